@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
@@ -59,6 +60,20 @@ var ended = []string{
 	"alter role app set synchronous_commit = off", // stays
 }
 
+// altered are prepared statements whose table changes before the primary does. A driver would read or write their values as the old types.
+var altered = []struct {
+	statement, change string
+	portal            bool // the driver asks for the columns of a portal, as pgjdbc does, and never about the statement
+	ends              bool
+}{
+	{"select a from changes where b > $1", "alter a type float4", false, true},
+	{"select a from changes where b > $1", "alter a type float4", true, true},
+	{"select * from changes where b > $1", "drop a, add a int4", false, true},
+	{"update changes set a = $1", "alter a type float4", false, true},
+	{"select a from changes where b > $1", "add c int", false, false},
+	{"select a, b from changes where b > $1", "alter b type varchar(9)", true, false},
+}
+
 // TestContractState: whatever a client did, after a change of the primary its session is as it was, or has ended.
 func TestContractState(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, lab *pgtest.Lab) {
@@ -88,6 +103,14 @@ func TestContractState(t *testing.T) {
 				t.Errorf("%s: %s (%v)", did, got, err)
 			}
 		}
+		pgtest.Query(t, pg.Conn(), "alter role app reset all")
+		for _, a := range altered {
+			pgtest.Query(t, pg.Conn(), "drop table if exists changes; create table changes (a int4, b varchar(5)); insert into changes values (1, 'b')")
+			err := c.outlives(a.statement, a.portal, func() { pgtest.Query(t, pg.Conn(), "alter table changes "+a.change) })
+			if ends := err != nil && strings.Contains(err.Error(), "a table has changed"); ends != a.ends || err != nil && !ends {
+				t.Errorf("%s, and then %s: %v", a.statement, a.change, err)
+			}
+		}
 	})
 }
 
@@ -110,10 +133,7 @@ func (c *changing) play(did, ask string) (string, error) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
 	defer cancel()
-	conn, err := pgconn.Connect(ctx, "postgres://app:secret@"+c.address+"/postgres?sslmode=disable")
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	conn := c.login(ctx)
 	defer conn.Close(ctx)
 	c.does(conn, did)
 	if _, err := conn.Prepare(ctx, "", ask, nil); err != nil {
@@ -125,6 +145,38 @@ func (c *changing) play(did, ask string) (string, error) {
 		return "", r.Err
 	}
 	return string(r.Rows[0][0]), nil
+}
+
+func (c *changing) login(ctx context.Context) *pgconn.PgConn {
+	c.t.Helper()
+	conn, err := pgconn.Connect(ctx, "postgres://app:secret@"+c.address+"/postgres?sslmode=disable")
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return conn
+}
+
+// outlives has a client prepare a statement with one parameter, and run it at the next primary. Something happens in between.
+func (c *changing) outlives(statement string, portal bool, between func()) error {
+	c.t.Helper()
+	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+	defer cancel()
+	conn := c.login(ctx)
+	defer conn.Close(ctx)
+	run := func() error { return conn.ExecPrepared(ctx, "kept", [][]byte{[]byte("1")}, nil, nil).Read().Err }
+	var err error
+	if portal {
+		conn.Frontend().Send(&pgproto3.Parse{Name: "kept", Query: statement})
+		err = run()
+	} else {
+		_, err = conn.Prepare(ctx, "kept", statement, nil)
+	}
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	between()
+	c.change()
+	return run()
 }
 
 // does has a client run statements, as most drivers do.

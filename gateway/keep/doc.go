@@ -5,6 +5,7 @@
 //   - session.go decides what the end of a server means for a client, and how the next server is made like the last one. It is pure: no
 //     clock, no network.
 //   - text.go finds out what a statement does to its session, as far as its text shows.
+//   - shape.go notices that a prepared statement has other types at the next server.
 //   - scram.go logs clients in, and then logs in for them, without ever having a password.
 //   - conn.go splits a connection into messages.
 package keep

@@ -9,6 +9,7 @@ type prepared struct {
 	name    string
 	effects []effect
 	message []byte // nil: it was closed
+	shape   *shape // nil: it has no name
 	place   int    // among what its group makes and closes
 }
 
@@ -26,8 +27,9 @@ func (s *Session) known(name string) *prepared {
 	return find(s.prepared, name)
 }
 
-func (s *Session) effectsOf(name string) []effect {
-	if p := s.known(name); p != nil {
+// does is what happens when it is run. A statement that is not known may do anything.
+func (p *prepared) does() []effect {
+	if p != nil {
 		return p.effects
 	}
 	return []effect{{kind: unclear}}

@@ -50,6 +50,9 @@ type Session struct {
 	prepared []prepared          // in the order in which they were made
 	unnamed  prepared            // the last one without a name
 	portals  map[string][]effect // what happens when they are run, if that is anything
+
+	lastPortal string // that was bound
+	lastBound  *shape // of its statement
 }
 
 // group is what ends with one ReadyForQuery.
@@ -69,6 +72,10 @@ type group struct {
 	asked    int        // how much the client wants to make or close, also without a name
 	done     int        // how much of that the server has confirmed
 	held     int        // its part of Session.held
+
+	questions int        // how often the client has sent Describe
+	answers   int        // how many of these are answered
+	open      []question // those whose answers are of interest
 }
 
 // NewSession is that of a client that is logging in.
@@ -145,7 +152,7 @@ func (s *Session) kindOf(m message) kind {
 		all = look(text(rest))
 	case 'B':
 		_, rest := cut(m.body)
-		all = s.effectsOf(text(rest))
+		all = s.known(text(rest)).does()
 	}
 	if len(all) != 1 {
 		return plain
@@ -199,20 +206,11 @@ func (s *Session) note(m message) {
 			return
 		}
 	case 'B':
-		portal, rest := cut(m.body)
-		if len(portal) > NameMax || len(s.portals) >= groupsMax {
-			s.goBlind(g, "very many portals")
+		if !s.binds(g, m) {
 			return
 		}
-		all := s.effectsOf(text(rest))
-		if slices.ContainsFunc(all, func(e effect) bool { return len(e.text) > NameMax*16 }) { // a portal lives as long as its transaction
-			all = []effect{{kind: unclear, binds: "a very long setting"}}
-		}
-		if slices.Equal(all, []effect{{}}) {
-			delete(s.portals, portal)
-		} else {
-			s.portals[portal] = all
-		}
+	case 'D':
+		s.describes(g, m.body)
 	case 'E':
 		g.effects = append(g.effects, s.runs(g, text(m.body))...)
 	case 'C':
@@ -246,6 +244,9 @@ func (s *Session) prepares(g *group, m message) bool {
 		return true // drivers prepare the same statement again for each row
 	}
 	p := prepared{name: name, effects: lookInto(m, rest), place: g.asked}
+	if name != "" {
+		p.shape = &shape{}
+	}
 	if m.long { // nobody can prepare it again
 		g.effects = append(g.effects, p.effects...)
 	} else {
@@ -258,6 +259,29 @@ func (s *Session) prepares(g *group, m message) bool {
 		p.effects = []effect{{kind: unclear, binds: "a prepared statement of very many parts"}}
 	}
 	g.made = append(g.made, p)
+	return true
+}
+
+// binds takes note of a portal. Its false means that it was too much.
+func (s *Session) binds(g *group, m message) bool {
+	portal, rest := cut(m.body)
+	if len(portal) > NameMax || len(s.portals) >= groupsMax {
+		s.goBlind(g, "very many portals")
+		return false
+	}
+	p := s.known(text(rest))
+	if s.lastPortal, s.lastBound = portal, nil; p != nil {
+		s.lastBound = p.shape
+	}
+	all := p.does()
+	if slices.ContainsFunc(all, func(e effect) bool { return len(e.text) > NameMax*16 }) { // a portal lives as long as its transaction
+		all = []effect{{kind: unclear, binds: "a very long setting"}}
+	}
+	if slices.Equal(all, []effect{{}}) {
+		delete(s.portals, portal)
+	} else {
+		s.portals[portal] = all
+	}
 	return true
 }
 
@@ -281,7 +305,7 @@ func (s *Session) goBlind(g *group, why string) {
 	s.Bind(why)
 }
 
-func (g *group) size() int { return len(g.made) + len(g.effects) }
+func (g *group) size() int { return len(g.made) + len(g.effects) + len(g.open) }
 
 // remember keeps the messages of a group that may be repeated.
 func (g *group) remember(m message) {
@@ -363,8 +387,11 @@ func (s *Session) Hear(b []byte) []byte {
 		case '1', '3':
 			g.done++
 			g.owed--
+		case 't':
+			g.described(m)
 		case 'T', 'n':
 			g.owed--
+			g.described(m)
 		}
 		g.answered = true
 	})

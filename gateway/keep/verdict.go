@@ -211,7 +211,9 @@ func (s *Session) Restore() (steps [][]byte, fails bool) {
 	}
 	var parses []byte
 	for _, p := range s.prepared {
-		parses = append(parses, p.message...)
+		if parses = append(parses, p.message...); p.shape.told() {
+			parses = append(parses, encode('D', []byte("S"+p.name+"\x00"))...)
+		}
 	}
 	if parses != nil {
 		steps = append(steps, append(parses, encode('S', nil)...))
@@ -242,6 +244,8 @@ func (s *Session) Make(b *Server) error {
 	if _, err := b.Write(slices.Concat(steps...)); err != nil {
 		return err
 	}
+	told := slices.DeleteFunc(slices.Clone(s.prepared), func(p prepared) bool { return !p.shape.told() })
+	var now *shape // of the statement that is being described
 	for left := len(steps); left > 0; {
 		said, part, err := b.Next()
 		if err != nil {
@@ -256,7 +260,15 @@ func (s *Session) Make(b *Server) error {
 				if left == len(steps) && err == nil {
 					err = errLowered
 				}
+			case 't', 'T', 'n':
+				if m.kind == 't' && len(told) > 0 {
+					now, told = told[0].shape, told[1:]
+				}
+				if now != nil && !now.take(m) && err == nil {
+					err = errShape
+				}
 			case 'Z':
+				now = nil
 				left--
 			case 'S':
 				name, rest := cut(m.body)
