@@ -65,9 +65,13 @@ func ServerEnv(environ []string) []string {
 	})
 }
 
-// ClientEnv is the environment for a client of Postgres, without our variables and the password for the first start.
+// ClientEnv is the environment for a client of Postgres, without our variables, the password for the first start, and the key of the bucket.
+// It runs as the user of Postgres, so a superuser can read it.
 func ClientEnv(environ []string) []string {
-	return slices.DeleteFunc(ServerEnv(environ), func(kv string) bool { return strings.HasPrefix(kv, "POSTGRES_PASSWORD") })
+	return slices.DeleteFunc(ServerEnv(environ), func(kv string) bool {
+		name, _, _ := strings.Cut(kv, "=")
+		return strings.HasPrefix(name, "POSTGRES_PASSWORD") || slices.Contains(backupSecrets, name)
+	})
 }
 
 func ours(name string) bool { return strings.HasPrefix(name, prefix) && !serviceLink.MatchString(name) }

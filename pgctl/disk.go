@@ -105,7 +105,7 @@ func (p *Postgres) Disk(_ context.Context) (Disk, error) {
 	if d.Outside, err = p.ranOutside(); err != nil {
 		return d, err
 	}
-	d.Outside = d.Outside && !d.Standby || exists(p.stateFile(usurpedNote))
+	d.Outside = d.Outside && !d.Standby || exists(p.dataFile(usurpedNote))
 	if d.Why, err = p.missingTablespace(); d.Why != "" {
 		d.Kind = Incomplete
 	}
@@ -132,15 +132,16 @@ func (p *Postgres) Usurped() bool {
 	p.mu.Lock()
 	p.usurped = true
 	p.mu.Unlock()
-	if err := p.save(p.stateFile(usurpedNote), nil); err != nil {
+	if err := p.save(p.dataFile(usurpedNote), nil); err != nil {
 		p.opt.Log.Error("this volume must not be used any more: another server has written to it", "err", err)
 	}
 	_ = p.opt.Children.KillAll() // a postmaster that can still do something would remove the other one's pid file
 	return true
 }
 
-// usurpedNote says for ever that two servers have written to the data at a time.
-const usurpedNote = "usurped"
+// usurpedNote says that two servers have written to the data at a time. It lies among them, and goes with them. Only a node with the only copy
+// starts on such data, and takes the note away: else its clones would have it.
+const usurpedNote = "pgquorum.usurped"
 
 // alone returns an error as long as the server may run that was found by Usurped.
 func (p *Postgres) alone() error {

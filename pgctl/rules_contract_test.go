@@ -361,7 +361,15 @@ func TestContractUsurped(t *testing.T) {
 		t.Fatalf("it starts beside another server: %v", err)
 	}
 	w.must(os.Remove(pid))
-	w.must(n.Start(w.ctx, StartSpec{}))
+	outside := func(want bool) {
+		t.Helper()
+		if d, err := n.Disk(w.ctx); err != nil || d.Outside != want {
+			t.Errorf("somebody else has written to the data: %t, want %t (%v)", d.Outside, want, err)
+		}
+	}
+	outside(true)
+	w.must(n.Start(w.ctx, StartSpec{})) // as a node does that has the only copy
+	outside(false)
 }
 
 // checkStuckReceiver: a WAL receiver that does not end is killed after a while, and Postgres ends with it; until then nobody

@@ -202,7 +202,7 @@ func (s *server) exit() Exit {
 func (p *Postgres) prepareStart(spec StartSpec) error {
 	// No other postmaster can use this directory, because we hold the lock of the volume. The process id in an old
 	// file may belong to any process by now.
-	stale := []string{p.dataFile("postmaster.pid"), p.dataFile("recovery.signal"), p.dataFile("promote")}
+	stale := []string{p.dataFile("postmaster.pid"), p.dataFile("recovery.signal"), p.dataFile("promote"), p.dataFile(usurpedNote)}
 	if !spec.Recovery {
 		stale = append(stale, p.dataFile("standby.signal"))
 	}

@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -227,6 +228,9 @@ func (r *userRules) again() {
 	r.judge, r.bad = nil, nil
 }
 
+// includes finds a line that may name another file, which can change without this one.
+var includes = regexp.MustCompile(`(?m)^[^#\n]*(include|@)`)
+
 // goodRules is where the last text without a mistake is kept.
 func (p *Postgres) goodRules() string { return filepath.Join(p.opt.StateDir, "pg_hba.good") }
 
@@ -238,7 +242,7 @@ func (p *Postgres) CheckRules(ctx context.Context) (string, error) {
 		return "", nil //nolint:nilerr // without the file nobody gets in, and Postgres says so
 	}
 	r.mu.Lock()
-	seen, why := r.judge != nil && bytes.Equal(text, r.judge), r.why
+	seen, why := r.judge != nil && bytes.Equal(text, r.judge) && (r.bad != nil || !includes.Match(text)), r.why
 	r.mu.Unlock()
 	p.mu.Lock()
 	closed := p.closed
@@ -254,9 +258,15 @@ func (p *Postgres) CheckRules(ctx context.Context) (string, error) {
 		return "", fmt.Errorf("check pg_hba.conf: %w", err)
 	}
 	why = ""
-	if rows := last(out); len(rows) > 0 {
+	old, err := os.ReadFile(p.goodRules())
+	wasGood := err == nil && bytes.Equal(old, text)
+	switch rows := last(out); {
+	case len(rows) > 0 && wasGood: // no copy helps
+		return fmt.Sprintf("a file that %s includes has a mistake. Correct it now: until then, Postgres can neither start nor take over on this node: %s",
+			file, rows[0][1]), nil
+	case len(rows) > 0:
 		why = fmt.Sprintf("%s has a mistake, so the rules of before count: %s", file, rows[0][1])
-	} else if old, err := os.ReadFile(p.goodRules()); err != nil || !bytes.Equal(old, text) {
+	case !wasGood:
 		if err := p.save(p.goodRules(), text); err != nil {
 			return "", err
 		}
@@ -267,8 +277,9 @@ func (p *Postgres) CheckRules(ctx context.Context) (string, error) {
 		r.bad = text
 	}
 	r.mu.Unlock()
-	if why != "" {
-		_, err = p.RefreshHBA()
+	if why == "" {
+		return "", nil
 	}
+	_, err = p.RefreshHBA()
 	return why, err
 }

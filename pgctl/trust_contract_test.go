@@ -106,3 +106,20 @@ func TestContractMistakenRules(t *testing.T) {
 		t.Errorf("the mistake counts as good: %s, %v", good, err)
 	}
 }
+
+// TestContractMistakeInIncludedRules: there is no copy of such a file, so the operator has to hear of it at once.
+func TestContractMistakeInIncludedRules(t *testing.T) {
+	w := newWorld(t)
+	n := w.founder("a", 0xa)
+	users := n.dataFile("users")
+	w.must(os.WriteFile(n.userFile("pg_hba.conf"), []byte("local all all trust\nhost all @"+users+" 127.0.0.2/32 trust\n"), 0o600))
+	for _, step := range []struct{ text, why string }{{"ann\n", ""}, {"\n", "includes has a mistake"}, {"bob\n", ""}} {
+		w.must(os.WriteFile(users, []byte(step.text), 0o600))
+		_, err := n.RefreshHBA()
+		w.must(err)
+		why, err := n.CheckRules(w.ctx)
+		if w.must(err); !strings.Contains(why, step.why) || (why == "") != (step.why == "") {
+			t.Fatalf("of %q it says %q", step.text, why)
+		}
+	}
+}

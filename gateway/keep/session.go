@@ -405,7 +405,7 @@ func farewell(b []byte) (last []byte) {
 		m := first(b)
 		switch {
 		case m.kind == 'E' && slices.Contains([]string{"FATAL", "PANIC"}, field(m.body, 'V')),
-			m.kind == 'N' && field(m.body, 'C') == "57P02": // another process of this Postgres has crashed
+			m.kind == 'N' && field(m.body, 'R') == "quickdie": // another process of this Postgres has crashed. A function can raise any code, but not from there
 			return m.all
 		case bytes.IndexByte([]byte("12tTn"), m.kind) < 0: // mostly the first one, so this costs nothing
 			return nil

@@ -299,6 +299,11 @@ func TestFarewell(t *testing.T) {
 			t.Errorf("%s: the client hears %q, and the next server is asked %q", said, out, v.Again)
 		}
 	}
+	for routine, last := range map[string]bool{"quickdie": true, "exec_stmt_raise": false} {
+		if notice := encode('N', []byte("C57P02\x00R"+routine+"\x00\x00")); (farewell(notice) != nil) != last {
+			t.Errorf("a notice from %s is the server's last word: %t", routine, !last)
+		}
+	}
 }
 
 // TestCompare: a driver that believes in another escaping than the new server would open the way for injections.
