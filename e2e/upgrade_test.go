@@ -13,12 +13,12 @@ import (
 	"time"
 )
 
-// TestUpgradePage does what docs/upgrade.md says: from 17 to 18 by dump and restore, and back to what was before.
+// TestUpgradePage does what docs/dump.md says: from 17 to 18 by dump and restore, and back to what was before.
 func TestUpgradePage(t *testing.T) {
 	onlyVariants(t)
 	w := quietWorld(t, setup{project: "pgq-upgrade", port: 25401, image: imageOf("17"), page: true})
 	w.write("old")
-	p := openPage(t, "upgrade.md", w.Environ())
+	p := openPage(t, "dump.md", w.Environ())
 	p.next("pg_dumpall")
 	next, err := w.Sibling(w.ctx, "postgres18", "pgquorum:18")
 	w.must(err)

@@ -15,7 +15,7 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
-// TestPages does what docs/backup.md and docs/way-back.md say, on one stack.
+// TestPages does what docs/copy.md and docs/way-back.md say, on one stack.
 func TestPages(t *testing.T) {
 	w := quietWorld(t, setup{project: "pgq-pages", port: 25391, page: true})
 	w.steps([]step{
@@ -53,7 +53,7 @@ func (w *world) everywhere(want string) {
 }
 
 func backupPage(w *world) {
-	p := openPage(w.t, "backup.md", w.Environ())
+	p := openPage(w.t, "copy.md", w.Environ())
 	before := w.write("before")
 	w.everywhere(before) // the page asks a standby
 	p.next("pg_basebackup")

@@ -184,7 +184,7 @@ func otherMajor(a Asked, others []Data) string {
 		return list(others) + ": the version of this image's Postgres is not known: set PG_MAJOR to it"
 	}
 	last := others[len(others)-1]
-	return fmt.Sprintf("%s: this image has Postgres %s: go back to the image of %s, or upgrade them (docs/upgrade.md); if nobody needs them, move them away",
+	return fmt.Sprintf("%s: this image has Postgres %s: go back to the image of %s, or upgrade them (docs/dump.md); if nobody needs them, move them away",
 		list(others), a.Major, last.Major)
 }
 
