@@ -370,6 +370,7 @@ type Result struct {
 	Lacks     bool             // TaskCompare: one of these is that what clients call is not there
 	Texts     cluster.Texts    // TaskCompare
 	Rebuild   string           // TaskCompare: which indexes pgquorum reindex would rebuild; empty: none
+	Altered   []string         // TaskKeepHouse: see cluster.Status
 	Advice    []string         // TaskCompare, TaskKeepHouse: what could be done for the data
 	Weak      int              // TaskCompare: where synchronous_commit is lowered: so many roles, databases and functions
 	NotCopied []string         // TaskCompare: what standbys do not have

@@ -92,8 +92,9 @@ type Machine struct {
 	deadline   time.Duration // what the watchdog was told
 	open       int           // transactions of sessions that gateways keep
 	archive    cluster.Archive
-	backups    int  // how often an operator has asked for a base backup
-	watchdog   bool // it is alive
+	altered    []string // see cluster.Status
+	backups    int      // how often an operator has asked for a base backup
+	watchdog   bool     // it is alive
 
 	pg          Facts
 	node        nodeState

@@ -118,7 +118,11 @@ func (m *Machine) backupOrdered(from cluster.Incarnation, r cluster.Request) {
 		m.refuse(from, r, "PGQUORUM_BACKUP is not set on "+string(m.opt.Name))
 	case m.serves():
 		m.backups++
-		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: "a base backup begins; pgquorum status says how it goes"})
+		text := "a base backup begins; pgquorum status says how it goes"
+		if m.archive.Trouble != "" { // no reason to refuse: the backup may be what mends it
+			text += ". It may fail, because there is TROUBLE: " + m.archive.Trouble
+		}
+		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: text})
 	case m.passedOn(from, r):
 	default:
 		m.refuse(from, r, noneServing)

@@ -315,6 +315,7 @@ func (m *Machine) Status() cluster.Status {
 	s.Known = s.Known && !m.otherSystem()
 	s.Eligible, s.WhyNot = m.eligible()
 	s.Differs, s.Lacks, s.Texts, s.Advice = m.image.differs(), m.image.lacks, m.image.texts, m.image.advice(m.node.serving)
+	s.Altered = m.altered
 	m.tellSlots(&s)
 	if m.st == nil {
 		return s

@@ -305,6 +305,7 @@ func (m *Machine) sideDone(t *running, e Done) {
 		}
 		m.node.kept, m.node.hoard, m.node.full, m.node.holder = e.Result.Kept, e.Result.Hoard, e.Result.Full, e.Result.Holder
 		if e.Err == nil {
+			m.altered = e.Result.Altered
 			m.slotsSeen(t.Primary, e.Result)
 		}
 	case TaskCloseGate, TaskOpenGate:

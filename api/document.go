@@ -44,7 +44,7 @@ func Status(v *view.View) status.Doc {
 	}
 	d.Lacking, d.WayOut = v.Lacking(), wayOut(v)
 	if v.Making() && d.Lacking == "" {
-		d.Forming = making(s)
+		d.Forming = making(v)
 	}
 	d.Durability = durability(s, s.D)
 	if s.Pending != nil {
@@ -58,7 +58,11 @@ func Status(v *view.View) status.Doc {
 }
 
 // making says how far the first start is.
-func making(s *cluster.State) string {
+func making(v *view.View) string {
+	s := v.State
+	if founder, _ := v.StatusOf(s.Founder); s.Phase == cluster.PhaseBlank && founder != nil && founder.Trouble != "" {
+		return "there is no database: " + string(s.NameOf(s.Founder)) + " has to make it, and is in trouble"
+	}
 	if s.Phase == cluster.PhaseBlank {
 		return "the database is being made on " + string(s.NameOf(s.Founder)) + "; the others copy it afterwards"
 	}
@@ -285,7 +289,7 @@ func member(v *view.View, name cluster.NodeName, inc cluster.Incarnation) status
 		}
 		m.Task = strings.TrimSuffix(s.Task+": "+s.TaskNote, ": ")
 		if inc == v.Primary() {
-			m.LeaseMS = v.LeaseLeft().Milliseconds()
+			m.LeaseMS, m.Advice = v.LeaseLeft().Milliseconds(), slices.Concat(m.Advice, altered(v, s))
 		}
 	}
 	m.WhyNot = whyNot(v, name, inc, s, m)
@@ -295,6 +299,28 @@ func member(v *view.View, name cluster.NodeName, inc cluster.Incarnation) status
 	m.WALKept = kept(v, inc, m)
 	m.Host, m.Port = reached(v, inc)
 	return m
+}
+
+// altered names the settings that ALTER SYSTEM has set otherwise on the primary than on a standby. Postgres does not replicate them.
+func altered(v *view.View, primary *cluster.Status) []string {
+	var names []string
+	for _, m := range v.State.Members {
+		s, _ := v.StatusOf(m.Inc)
+		if s == nil || !v.Streaming(m.Inc) {
+			continue
+		}
+		for _, a := range slices.Concat(s.Altered, primary.Altered) {
+			if !slices.Contains(s.Altered, a) || !slices.Contains(primary.Altered, a) {
+				name, _, _ := strings.Cut(a, "=")
+				names = append(names, name)
+			}
+		}
+	}
+	if slices.Sort(names); names == nil {
+		return nil
+	}
+	return []string{"ALTER SYSTEM changes one node only, so the next primary may have another " + strings.Join(slices.Compact(names), ", ") +
+		". Type the same on each node, or RESET it and use the compose file (docs/configuration.md). `pgquorum doctor` shows the values"}
 }
 
 // reached is where this node reaches a node's Postgres.

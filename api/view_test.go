@@ -286,6 +286,27 @@ func TestFirstStart(t *testing.T) {
 	}
 }
 
+// TestFirstStartFails: nobody is told that the database is being made, when it never will be.
+func TestFirstStartFails(t *testing.T) {
+	v := onStandby()
+	v.State.Founder, v.State.Phase, v.State.Epochs = pg1, cluster.PhaseBlank, nil
+	v.Peers[0] = peerOf("pg1", pg1, cluster.Status{Role: cluster.RoleDown, Trouble: "the first initialisation of the data failed"})
+	if got := Status(v).Forming; !strings.HasPrefix(got, "there is no database: pg1") {
+		t.Error(got)
+	}
+}
+
+// TestAltered: what ALTER SYSTEM has set on some nodes only is named, and what all have is not.
+func TestAltered(t *testing.T) {
+	v := onStandby()
+	v.Peers[0].Status.Altered = []string{"jit=1", "work_mem=2", "wal_buffers=3"}
+	v.Peers[1].Status.Altered = []string{"jit=1", "work_mem=2", "wal_buffers=4"}
+	v.Local.Altered = []string{"jit=1", "work_mem=2", "wal_buffers=3", "timezone=5"}
+	if got := Status(v).Members[0].Advice; len(got) != 1 || !strings.Contains(got[0], "may have another timezone, wal_buffers. ") {
+		t.Error(got)
+	}
+}
+
 // alone is a standby that reaches no other node.
 func alone() *view.View {
 	return change(onStandby(), func(v *view.View) {

@@ -175,6 +175,7 @@ const (
 	againMost   = time.Minute
 	lookEvery   = time.Second
 	lateArchive = 10 * time.Minute // when an operator is told
+	neverWorked = 5 * time.Second  // the same, if nothing could be sent since the start: he is probably setting it up
 )
 
 // ship sends WAL as long as this node is the primary, and as a standby what the primary has not.
@@ -256,7 +257,7 @@ func (a *Archiver) report(r *record, s *shipper, at Scene, err error) {
 	r.end = at.End
 	age := now.Sub(r.level)
 	trouble := ""
-	if err != nil && (age > lateArchive || !r.worked && now.Sub(r.begun) > lateArchive/20) {
+	if err != nil && (age > lateArchive || !r.worked && now.Sub(r.begun) > neverWorked) {
 		trouble = "the archive is " + age.Round(time.Second).String() + " behind: " + err.Error()
 		if sent != 0 {
 			trouble += "; every node keeps " + cluster.RoughSize(uint64(at.End-min(sent, at.End))) + " of WAL for it"

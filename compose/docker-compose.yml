@@ -56,6 +56,7 @@ services:
     environment:
       PGQUORUM_PEERS: pg1,pg2,pg3
       PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/pgquorum_gateway_key
+      PGHOST: localhost # for `docker compose exec db psql -U postgres`
     secrets: [pgquorum_gateway_key]
     ports: ["127.0.0.1:${PGQUORUM_PORT:-25430}:5432", "127.0.0.1:${PGQUORUM_READ_PORT:-25434}:5433"]
     depends_on: [pg1, pg2, pg3] # who starts an application that depends on this one gets the nodes too

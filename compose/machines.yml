@@ -53,6 +53,7 @@ services:
     environment:
       PGQUORUM_PEERS: *nodes
       PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/pgquorum_gateway_key
+      PGHOST: localhost # for `docker compose exec db psql -U postgres`
     secrets: [pgquorum_gateway_key]
     # For programs of this machine that are in no container. Port 5432 of the machine is its own node, which may be a standby.
     ports: ["127.0.0.1:${PGQUORUM_PORT:-25430}:5432", "127.0.0.1:${PGQUORUM_READ_PORT:-25434}:5433"]

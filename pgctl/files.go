@@ -5,6 +5,7 @@ package pgctl
 import (
 	"cmp"
 	"fmt"
+	"hash/crc32"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/first"
 	"github.com/pgquorum/pgquorum/pgctl/kit"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
@@ -154,3 +156,15 @@ func (p *Postgres) port(user map[string]string) int {
 	}
 	return 5432
 }
+
+// Altered is what ALTER SYSTEM has set on this node, for cluster.Status. A value may be a secret, so 16 bits stand for it.
+func (p *Postgres) Altered() (all []string) {
+	text, _ := os.ReadFile(p.dataFile("postgresql.auto.conf")) // no file, no settings
+	settings, _ := conf.Parse(string(text))
+	for _, s := range settings[:min(alteredMax, len(settings))] {
+		all = append(all, fmt.Sprintf("%.63s=%x", s.Name, crc32.ChecksumIEEE([]byte(s.Value))>>16))
+	}
+	return all
+}
+
+const alteredMax = 64

@@ -213,7 +213,7 @@ func (p *Postgres) EndPretenders(ctx context.Context) error {
 }
 
 const crowdSQL = `SELECT sum(count(*)) OVER (), most, usename, coalesce(host(client_addr), 'a unix socket'), count(*), count(*) FILTER (WHERE state LIKE 'idle%'),
-	application_name, format('usename = %L AND application_name = %L', usename, application_name)
+	application_name, format('usename = %L AND application_name = %L', usename, application_name), current_setting('max_connections')
 	FROM pg_stat_activity, (SELECT current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
 		- coalesce(current_setting('reserved_connections', true), '0')::int AS most) x
 	WHERE backend_type = 'client backend' GROUP BY most, usename, client_addr, application_name ORDER BY count(*) DESC LIMIT 1`
@@ -225,13 +225,16 @@ func (p *Postgres) Crowd(ctx context.Context) (full, holder string, err error) {
 		return "", "", fmt.Errorf("count connections: %w", err)
 	}
 	for _, r := range out[0] {
-		if number(r[0]) >= number(r[1]) {
-			return fmt.Sprintf("all %s connections that max_connections leaves to ordinary users are taken", r[1]),
-				fmt.Sprintf("most connections, %s, are those of %s from %s with application_name %q, and %s of them are idle. `pgquorum psql` still gets in. "+
-					"To see them: SELECT pid, client_addr, state, state_change, query FROM pg_stat_activity WHERE %s; "+
-					"to end the idle ones: SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE %s AND state LIKE 'idle%%'; "+
-					"then give their pool a limit", r[4], r[2], r[3], r[6], r[5], r[7], r[7]), nil
+		if number(r[0]) < number(r[1]) {
+			break
 		}
+		way := fmt.Sprintf("`pgquorum psql` still gets in. To see them: SELECT pid, client_addr, state, state_change, query FROM pg_stat_activity WHERE %s; "+
+			"to end the idle ones: SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE %[1]s AND state LIKE 'idle%%'; then give their pool a limit", r[7])
+		if number(r[0]) >= number(r[8]) {
+			way = "Superusers have also taken those that are kept for you, so nobody gets in. Restart that application, with a smaller pool and a role that is no superuser"
+		}
+		return fmt.Sprintf("all %s connections that max_connections leaves to ordinary users are taken", r[1]),
+			fmt.Sprintf("most connections, %s, are those of %s from %s with application_name %q, and %s of them are idle. %s", r[4], r[2], r[3], r[6], r[5], way), nil
 	}
 	return "", "", nil
 }

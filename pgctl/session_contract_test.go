@@ -156,8 +156,11 @@ func TestContractStuck(t *testing.T) {
 			t.Fatal(err)
 		}
 		full, holder, err := a.Crowd(w.ctx)
-		if err != nil || full == "" || !strings.Contains(holder, "those of app from a unix socket") ||
-			!strings.Contains(holder, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'app' AND application_name = '' AND") {
+		way := "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'app' AND application_name = '' AND"
+		if role == "boss" {
+			way = "nobody gets in"
+		}
+		if err != nil || full == "" || !strings.Contains(holder, "those of app from a unix socket") || !strings.Contains(holder, way) {
 			t.Fatalf("%s; %s, %v", full, holder, err)
 		}
 	}

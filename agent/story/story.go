@@ -51,7 +51,7 @@ type role struct {
 // Tell returns the sentences that are new.
 func (s *Story) Tell(v Scene) []string {
 	st := v.State
-	if st.Phase == cluster.PhaseElecting {
+	if st.Phase == cluster.PhaseElecting && v.Current {
 		s.cause, s.before = st.Election.Cause, st.NameOf(st.Primary())
 	}
 	if !v.Current {

@@ -70,6 +70,7 @@ type postgres interface {
 	QuickWAL(on bool) error
 	RefreshHBA() (changed bool, err error)
 	CheckRules(ctx context.Context) (string, error)
+	Altered() []string
 	AdmitMembers() error
 	Trusted(ctx context.Context, from netip.Addr) string
 	Verifier(ctx context.Context, user string) (string, error)

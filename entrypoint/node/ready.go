@@ -131,7 +131,7 @@ func (s *shell) keepHouse(ctx context.Context, t agent.Task) (agent.Result, erro
 	if err == nil {
 		err = s.keepSettings(ctx, t)
 	}
-	r := agent.Result{Kept: kept}
+	r := agent.Result{Kept: kept, Altered: s.n.pg.Altered()}
 	if err == nil {
 		r.Hoard, err = s.n.pg.Hoard(ctx)
 	}

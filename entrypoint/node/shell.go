@@ -15,6 +15,7 @@ import (
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/entrypoint/watchdog"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/raft"
 	"github.com/pgquorum/pgquorum/raft/transport"
@@ -151,7 +152,7 @@ func (s *shell) Deadline(at time.Duration) {
 	} else {
 		err = d.Extend(at)
 	}
-	if err != nil {
+	if err != nil && !errors.Is(err, watchdog.ErrGone) { // it ends with each kill of Postgres, and is started again
 		s.n.log.Warn("tell the watchdog", "err", err)
 	}
 }
