@@ -345,6 +345,7 @@ type Result struct {
 	Disk      cluster.DiskKind
 	System    cluster.SystemID
 	DiskTL    cluster.Timeline // in the control file
+	Crashed   bool             // that does not say "shut down"
 	HighestTL cluster.Timeline // in pg_wal
 	Base      cluster.History  // TaskPrepare: the timelines before the founder's
 	History   cluster.History  // of the newest timeline in the data; nil: not read

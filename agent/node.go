@@ -37,7 +37,7 @@ func (m *Machine) view() *cluster.NodeView {
 		State: m.st, Self: m.opt.Self, Registered: m.registered(), Removed: m.whyOut(), Promise: m.promise, FencedFor: m.fenced(),
 
 		Disk: m.disk(), DiskSystem: n.system, DiskTL: n.diskTL, HighestTL: n.highestTL, Cloned: n.copy == copyNew,
-		Position: n.end.pos, PositionKnown: m.mayAttach(),
+		Position: n.end.pos, PositionKnown: m.mayAttach(), Crashed: n.end.crashed,
 		Unreadable: n.end.quality == endUnreadable, ForeignWAL: n.end.quality == endForeign,
 		Initialized: n.initialized, InitFailed: n.initFailed != "",
 

@@ -4,6 +4,7 @@ package agent
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -329,6 +330,9 @@ func (m *Machine) Status() cluster.Status {
 	if m.isPrimary() {
 		if m.node.holder != "" {
 			s.Advice = append(s.Advice, m.node.holder)
+		}
+		if why := m.upgrades.failed; why != "" {
+			s.Advice = append(s.Advice, fmt.Sprintf("the last `pgquorum upgrade` failed, and the data are as they were: %.1000s", why))
 		}
 		s.Checks, s.Upgrading, s.Weak = m.image.made, m.upgrading(), m.image.weak
 		if text := m.node.cancelled.text(m.now); text != "" {

@@ -71,6 +71,7 @@ const (
 type walEnd struct {
 	pos     cluster.Position
 	quality endQuality
+	crashed bool // no shutdown record shows that nothing is missing behind pos
 }
 
 type endQuality uint8
@@ -84,13 +85,14 @@ const (
 )
 
 func endOf(r Result) walEnd {
+	e := walEnd{pos: r.Position, quality: endUnreadable, crashed: r.Crashed}
 	switch {
 	case r.Known:
-		return walEnd{r.Position, endKnown}
+		e.quality = endKnown
 	case r.Claim:
-		return walEnd{r.Position, endClaimed}
+		e.quality = endClaimed
 	}
-	return walEnd{r.Position, endUnreadable}
+	return e
 }
 
 func (e *walEnd) known() bool { return e.quality == endKnown }

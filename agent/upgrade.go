@@ -19,6 +19,8 @@ type upgradeState struct {
 	boot  cluster.Boot        // in this boot
 	away  time.Duration       // since when there is no link to it
 	tried bool                // the rehearsal went well
+
+	failed string // why the last one did, before anything had changed
 }
 
 // upgradeLimit is how long a step may take. With few tables it takes seconds.
@@ -258,7 +260,7 @@ func (m *Machine) upgrading() string {
 // upgradeFailed ends an upgrade before anything has changed.
 func (m *Machine) upgradeFailed(why string) {
 	o := m.upgrades.order
-	m.upgrades = upgradeState{}
+	m.upgrades = upgradeState{failed: why}
 	m.log(true, "upgrade failed", "", why)
 	m.run(Task{Kind: TaskDropOther, Limit: time.Hour}) // the new, empty data directory
 	m.refuse(o.from, o.Request, why)

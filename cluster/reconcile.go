@@ -71,6 +71,7 @@ type NodeView struct {
 	MarginOver    bool // enough time has passed since the old primary died (5.7.d)
 	Settled       bool // we have settled the pending change of durability, and the log does not say so yet
 	SameKernel    bool // the host has not rebooted since this node last served
+	Crashed       bool // the last Postgres on these data did not shut down as a primary does; known with the position
 	Spare         bool // the new primary is about to serve, and enough other nodes can confirm its commits
 	CouldFailover bool // without this node a majority of voters and a covering set are linked
 	NeverRan      bool // Postgres has not run since PID 1 started
@@ -128,6 +129,9 @@ func (v *NodeView) promoting() bool    { return v.primary() && v.State.Phase == 
 func (v *NodeView) promoted() bool     { return v.primary() && v.State.Phase == PhasePromoted }
 func (v *NodeView) epochNo() Epoch     { return v.State.Epoch().Epoch }
 func (v *NodeView) timeline() Timeline { return v.State.Epoch().Timeline }
+
+// copied reports whether other nodes may have acknowledged the primary's WAL.
+func (v *NodeView) copied() bool { return len(v.State.D.Set) > 1 || v.State.Pending != nil }
 
 // catchingUp reports whether this node streams from a donor. It is fenced all the same (PROTOCOL 1.11).
 func (v *NodeView) catchingUp() bool {
@@ -352,7 +356,7 @@ func restartRules() []Rule[NodeView, NodeOutcome] {
 		{
 			"R375", "5.8", "after a reboot of the host flushed WAL may be gone: if others may have it, they elect",
 			func(v *NodeView) bool {
-				return v.primary() && !v.Running && !v.SameKernel && (len(v.State.D.Set) > 1 || v.State.Pending != nil)
+				return v.primary() && !v.Running && !v.SameKernel && v.copied()
 			}, act(ActGiveUp, "the host was rebooted"),
 		},
 		{
@@ -362,6 +366,11 @@ func restartRules() []Rule[NodeView, NodeOutcome] {
 		{
 			"R377", "5.6.e", "a control file from before the promotion cannot be started read-write",
 			func(v *NodeView) bool { return v.primary() && !v.Running && v.DiskTL != v.timeline() }, act(ActGiveUp, "the promotion never reached the control file"),
+		},
+		{
+			"R378", "5.8", "recovery after a crash ends at the first record that it cannot read: if others may have more, they elect",
+			func(v *NodeView) bool { return v.primary() && !v.Running && v.Crashed && v.copied() && !v.State.Paused },
+			act(ActGiveUp, "postgres was not shut down"),
 		},
 		{
 			"R380", "5.8, 10.4", "restart in the same epoch",

@@ -68,7 +68,11 @@ func (c *containers) Bounce(ctx context.Context, nodes ...string) error {
 			return err
 		}
 		return docker.Wait(ctx, n+" to be started again", func(context.Context) error {
-			_, err := box.Init()
+			// Process 1 is Docker's own at first, and a signal to that one is lost.
+			all, err := box.Processes()
+			if err == nil && !slices.ContainsFunc(all, func(p docker.Process) bool { return p.Inner == 1 && p.Name == "pgquorum" }) {
+				err = fmt.Errorf("its processes are %v", all)
+			}
 			return err
 		})
 	})
@@ -413,6 +417,9 @@ var errSimOnly = errors.New("the simulation alone has it")
 
 // Reboot implements scenario.Faults.
 func (c *containers) Reboot(context.Context, string) error { return errSimOnly }
+
+// DamageWAL implements scenario.Faults.
+func (c *containers) DamageWAL(context.Context, string) error { return errSimOnly }
 
 // Strike implements scenario.Faults.
 func (c *containers) Strike(context.Context, string, string, bool, uint64) error { return errSimOnly }

@@ -228,6 +228,9 @@ func (p *Postgres) backup(ctx context.Context, env []string, id cluster.SystemID
 	if cause := context.Cause(ctx); cause != nil {
 		return cause
 	}
+	if err != nil && strings.Contains(err.Error(), "checksum") {
+		return fmt.Errorf("the data of the node that is copied are damaged, and its log names the file (docs/runbook.md): %w", err)
+	}
 	if err != nil {
 		return err
 	}

@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
@@ -262,6 +264,9 @@ func (p *Postgres) awaitReady(ctx context.Context, s *server, elected bool) erro
 		}
 		if ctx.Err() != nil {
 			return false, err
+		}
+		if pgconn.Timeout(err) { // replay may hold the lock of a catalog there, for a transaction whose end is in WAL that is yet to come
+			p.inTemplate.Store(true)
 		}
 		// 57P03: Postgres is still starting. Any other error that it reports will not go away by waiting.
 		if code := sqlState(err); code != "" && code != "57P03" && code != codeFull {

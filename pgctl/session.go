@@ -89,7 +89,7 @@ func (p *Postgres) connect(ctx context.Context, name string, other map[string]st
 	if err != nil {
 		return nil, err
 	}
-	out, err := s.query(ctx, "SELECT FROM pg_database WHERE datname = '"+mainDB+"' AND datallowconn AND datconnlimit <> -2")
+	out, err := s.query(ctx, mainUsable)
 	if err != nil {
 		s.close()
 		return nil, fmt.Errorf("connect to postgres: %w", err)
@@ -97,6 +97,10 @@ func (p *Postgres) connect(ctx context.Context, name string, other map[string]st
 	p.inTemplate.Store(len(out[0]) == 0)
 	return s, nil
 }
+
+// mainUsable has a row if our sessions can go back to database postgres. A login waits for as long as a catalog is locked, as VACUUM FULL does it.
+const mainUsable = "SELECT FROM pg_database d WHERE datname = '" + mainDB + "' AND datallowconn AND datconnlimit <> -2 AND NOT EXISTS " +
+	"(SELECT FROM pg_locks WHERE database = d.oid AND relation < 16384 AND mode = 'AccessExclusiveLock')"
 
 func (p *Postgres) params(name string, other map[string]string) map[string]string {
 	params := p.ours()

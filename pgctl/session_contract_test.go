@@ -337,3 +337,32 @@ func TestContractLockedCatalog(t *testing.T) {
 	w.exec(reader, "COMMIT")
 	w.must(<-ended)
 }
+
+// TestContractCrashWithLockedCatalog: all nodes die while a VACUUM FULL has pg_class of database postgres. Replay takes that lock again, and only WAL of
+// the next primary ends it. So a standby has to start, and to become that primary, without a login there.
+func TestContractCrashWithLockedCatalog(t *testing.T) {
+	w := newWorld(t)
+	a, b := w.founder("a", 0xa), w.node("b", 0xb)
+	w.slots(a, busy(b.inc))
+	w.must(b.Clone(w.ctx, a.source(), 0, nil))
+	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+	w.follow(b, a, "b.e1")
+	w.exec(w.as(a, "postgres", "postgres", ""), "BEGIN; LOCK pg_class")
+	w.exec(w.as(a, "postgres", "template1", ""), "CREATE TABLE flushed ()")
+	watcher := w.as(b, "postgres", "template1", "")
+	w.until("b has the lock", func() bool {
+		out, err := watcher.Exec(w.ctx, "SELECT FROM pg_locks WHERE relation = 1259 AND mode = 'AccessExclusiveLock'").ReadAll()
+		return err == nil && len(out[0].Rows) > 0
+	})
+	w.must(errors.Join(a.Kill(), b.Kill(), a.Gone(w.ctx), b.Gone(w.ctx)))
+	ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
+	defer cancel()
+	w.must(b.Start(ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+	_, err := b.EnsureSlots(ctx, nil)
+	w.must(err)
+	up, err := b.Fence(ctx)
+	w.must(errors.Join(err, b.CloseGateFor(ctx, Nobody())))
+	_, err = b.Promote(ctx, 3, up.Position)
+	w.must(err)
+	w.until("our sessions are in postgres again", func() bool { return w.sql(b, "SELECT current_database()")[0][0] == mainDB })
+}

@@ -30,6 +30,7 @@ type pgDisk struct {
 	flushed    int // how many are on disk
 	controlTL  cluster.Timeline
 	highest    cluster.Timeline
+	crashed    bool             // a server has run that has not shut down
 	working    bool             // a rewind or an init is changing the directory
 	trusted    bool             // a mutant takes a rewind for good that did nothing
 	viewTL     cluster.Timeline // what pg_stat_wal_receiver last said (S0.8)
@@ -147,6 +148,7 @@ func (l *life) pgStart(rw bool) *postgres {
 	p := &postgres{w: l.w, l: l, d: l.vol.pg, rw: rw, progress: l.w.now, armed: !rw} // a standby lists a name that is nobody's
 	p.reach = p.d.reach()
 	p.replayed = min(len(p.d.recs), p.reach)
+	p.d.crashed = true
 	p.d.viewTL = 0 // it was in shared memory
 	l.pg = p
 	l.pgGen++
@@ -336,7 +338,7 @@ func (p *postgres) lastRecord() cluster.LSN {
 		return 0
 	}
 	r := p.write(p.timeline(), 0)
-	p.d.controlTL = r.tl
+	p.d.controlTL, p.d.crashed = r.tl, false
 	return r.end
 }
 

@@ -204,6 +204,21 @@ func (s *scenarioWorld) DropWAL(_ context.Context, name string) error {
 	return nil
 }
 
+// DamageWAL implements scenario.Faults.
+func (s *scenarioWorld) DamageWAL(_ context.Context, name string) error {
+	n := s.nodeNamed(name)
+	if n.life != nil {
+		return fmt.Errorf("%s is up: stop or kill it first", name)
+	}
+	d := n.vol.pg
+	for _, other := range s.Data() {
+		d.flushed = min(d.flushed, s.nodeNamed(other).vol.pg.flushed)
+	}
+	d.flushed--
+	d.recs = slices.Clone(d.recs[:d.flushed])
+	return nil
+}
+
 // GrowWAL implements scenario.Faults.
 func (s *scenarioWorld) GrowWAL(_ context.Context, name string) error {
 	l, err := s.up(name)

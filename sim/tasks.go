@@ -235,7 +235,7 @@ func (l *life) look() agent.Result {
 		return r
 	}
 	d.flushed = len(d.recs) // its files are fsynced before they are read (5.2.f)
-	r.Known, r.Position, r.History = true, d.end(), d.history()
+	r.Known, r.Position, r.History, r.Crashed = true, d.end(), d.history(), d.crashed && l.w.opt.Mutant != MutantReboot
 	l.w.opt.Mutant.position(l, &r)
 	return r
 }

@@ -82,7 +82,7 @@ func TestMistakes(t *testing.T) {
 		{"another choice", head + "kill primary docker\n" + tail,
 			`x.txt:2: kill primary docker: "docker" is not container or postgres; the form is: kill NODES container|postgres`},
 		{"no such step", head + "shoot primary\n" + tail,
-			`x.txt:2: shoot primary: "shoot" is no step: begin with one of let, write, kill, bounce, stop, start, reboot, freeze, thaw, cut, heal, wipe, save, restore, drop, grow, block, promote, switchover, fault, at, pass, wait, expect, outage`},
+			`x.txt:2: shoot primary: "shoot" is no step: begin with one of let, write, kill, bounce, stop, start, reboot, freeze, thaw, cut, heal, wipe, save, restore, damage, drop, grow, block, promote, switchover, fault, at, pass, wait, expect, outage`},
 		{"fits none", head + "wait patiently\n" + tail,
 			`x.txt:2: wait patiently: "patiently" fits nothing; the forms are: wait redundant; wait primary [is|not NODE]; wait ahead NODE [by NUMBER]; wait rule RULE [on NODE]; wait rewinding NODE; wait struck; wait refused NODE`},
 		{"too early", head + tail + "expect\n",

@@ -71,6 +71,9 @@ var words = []word{
 	{pattern: "restore NODE", acts: true, means: "puts the copy in the volume's place", call: func(ctx context.Context, p *play, s Step) error {
 		return p.one(ctx, s.Node, func(n string) error { return p.w.Restore(ctx, n) })
 	}},
+	{pattern: "damage NODE wal", acts: true, only: Sim, why: "on containers, whether it is noticed depends on a race that no step can steer", means: "a node that is down cannot read the end of its WAL any more, from the last record on that all others have", call: func(ctx context.Context, p *play, s Step) error {
+		return p.one(ctx, s.Node, func(n string) error { return p.w.DamageWAL(ctx, n) })
+	}},
 	{pattern: "drop NODE wal", acts: true, means: "removes all WAL that the node does not need itself", call: func(ctx context.Context, p *play, s Step) error {
 		return p.one(ctx, s.Node, func(n string) error { return p.w.DropWAL(ctx, n) })
 	}},

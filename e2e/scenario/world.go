@@ -45,6 +45,7 @@ type Faults interface {
 	Save(ctx context.Context, node string) error                      // a copy of the volume of a node that is down
 	Restore(ctx context.Context, node string) error                   // the copy again
 	DropWAL(ctx context.Context, node string) error                   // what it does not need itself
+	DamageWAL(ctx context.Context, node string) error
 	GrowWAL(ctx context.Context, node string) error
 	BlockReplay(ctx context.Context, node string) error
 	Promote(ctx context.Context, node string) error // pg_promote(), which nobody should call

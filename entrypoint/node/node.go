@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"sync/atomic"
@@ -117,6 +118,9 @@ func Run(ctx context.Context, opt Options) int {
 	n.openDesk()
 	code, err := n.run(ctx)
 	if err != nil {
+		if errors.Is(err, raft.ErrCorrupt) {
+			err = fmt.Errorf("%w%s", err, damagedFix)
+		}
 		n.log.Error("node ends", "err", err)
 		var outdated *cluster.OutdatedError
 		switch {
@@ -150,7 +154,7 @@ func (n *node) run(ctx context.Context) (int, error) {
 	if err := n.openStore(); err != nil {
 		return exitFailure, err
 	}
-	why, err := n.store.left()
+	why, err := n.store.left(exists(filepath.Join(n.opt.Postgres.DataDir, "PG_VERSION")))
 	if err != nil {
 		return exitFailure, err
 	}

@@ -57,13 +57,16 @@ func openStore(dir, kernelBoot string) (*store, error) {
 	return s, nil
 }
 
+// damagedFix is the way out when a file on the volume cannot be read.
+const damagedFix = "; if the other nodes serve, give this one an empty volume (docs/runbook.md)"
+
 func (s *store) read(name string, into any) error {
 	b, err := os.ReadFile(filepath.Join(s.dir, name))
 	if err != nil {
 		return err
 	}
 	if err := json.Unmarshal(b, into); err != nil {
-		return fmt.Errorf("read %s: %w", filepath.Join(s.dir, name), err)
+		return fmt.Errorf("%s is damaged: %w%s", filepath.Join(s.dir, name), err, damagedFix)
 	}
 	return nil
 }
@@ -127,12 +130,19 @@ type leftFile struct {
 
 func (s *store) saveLeft(l leftFile) error { return s.write("left.json", l) }
 
-// left says why this volume takes no part any more; empty: it does.
-func (s *store) left() (string, error) {
+// left says why this volume takes no part any more; empty: it does. A new one that was still waiting to be taken into the old cluster has
+// nothing to keep, and has never voted. It forgets that cluster, and so joins the new one.
+func (s *store) left(hasData bool) (string, error) {
 	var l leftFile
 	err := s.read("left.json", &l)
 	if errors.Is(err, os.ErrNotExist) {
 		return "", nil
+	}
+	if g, e := s.genesis(); err == nil && !hasData && s.needs.Level == 0 && (errors.Is(e, os.ErrNotExist) || e == nil && len(g.State) == 0) {
+		if err := os.RemoveAll(filepath.Join(s.dir, "raft")); err != nil {
+			return "", err
+		}
+		return "", durable.Remove(filepath.Join(s.dir, "genesis.json"), filepath.Join(s.dir, "left.json"))
 	}
 	return fmt.Sprintf("an operator had %s go on without this node, as a new cluster. What is on this volume is left as it is, and may have commits "+
 		"that are nowhere else. To bring this node back, give it an empty volume", l.Node), err

@@ -171,15 +171,25 @@ func TestLeave(t *testing.T) {
 	if err := start().accept(again); err == nil {
 		t.Error("it takes the link")
 	}
-	if why, err := start().store.left(); why != "" || err != nil {
+	if why, err := start().store.left(false); why != "" || err != nil {
 		t.Errorf("it does not start again: %s, %v", why, err)
 	}
 
-	n := start()
-	if err := n.accept(transport.Hello{Name: "c", Cluster: "another", Former: []string{ours}}); err == nil || len(n.fatal) != 1 {
-		t.Errorf("without a leader: it does not end: %v", err)
-	}
-	if why, err := start().store.left(); why == "" || err != nil {
-		t.Errorf("it starts again: %v", err)
+	for _, member := range []bool{false, true} { // a new volume that had only begun to join forgets the old cluster
+		n := start()
+		err := n.store.saveGenesis(genesisFile{ClusterID: ours})
+		if member {
+			err = errors.Join(err, n.store.saveNeeds(cluster.Program{Level: 1}))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := n.accept(transport.Hello{Name: "c", Cluster: "another", Former: []string{ours}}); err == nil || len(n.fatal) != 1 {
+			t.Errorf("without a leader: it does not end: %v", err)
+		}
+		why, err := start().store.left(false)
+		if _, gone := n.store.genesis(); (why != "") != member || (gone == nil) != member || err != nil {
+			t.Errorf("it was a member: %t; it stands aside: %q, %v; its genesis: %v", member, why, err, gone)
+		}
 	}
 }

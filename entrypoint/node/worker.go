@@ -103,7 +103,7 @@ func (s *shell) compare(ctx context.Context, t agent.Task, progress func(string)
 	found, texts, err := s.n.pg.Compare(ctx, job, progress)
 	return agent.Result{
 		Differs: append(found.Differs, texts.Differs...), Lacks: found.Lacks, Texts: texts.Texts, Rebuild: texts.Rebuild,
-		Advice: slices.Concat(found.Lowered.Advice(), found.Updates, texts.Advice), Weak: len(found.Lowered), NotCopied: found.NotCopied,
+		Advice: slices.Concat(found.Lowered.Advice(), found.Updates, texts.Advice, found.Unlogged), Weak: len(found.Lowered), NotCopied: found.NotCopied,
 	}, err
 }
 
@@ -133,6 +133,9 @@ func (s *shell) look(ctx context.Context) (agent.Result, error) {
 
 func (s *shell) lookAtData(ctx context.Context) (agent.Result, error) {
 	d, err := s.n.pg.Disk(ctx)
+	if errors.Is(err, wal.ErrControlChecksum) {
+		err = fmt.Errorf("%w%s", err, damagedFix)
+	}
 	if err != nil {
 		return agent.Result{}, err
 	}
@@ -165,7 +168,7 @@ func (s *shell) lookAtData(ctx context.Context) (agent.Result, error) {
 	if !p.Known {
 		s.n.log.Warn("end of wal is not known", "reason", p.Why)
 	}
-	r.Known, r.Claim, r.Position = p.Known, p.Claim, p.Position
+	r.Known, r.Claim, r.Position, r.Crashed = p.Known, p.Claim, p.Position, d.Control.State != wal.StateShutDown
 	newest := max(r.DiskTL, r.Position.Timeline)
 	if r.History, err = wal.ReadHistory(s.n.opt.Postgres.DataDir+"/pg_wal", newest); err != nil {
 		s.n.log.Debug("no history of the newest timeline", "timeline", newest, "err", err)

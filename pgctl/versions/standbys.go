@@ -71,6 +71,10 @@ func (c *comparison) standbys(db string, used [][]string) {
 		case "indexes":
 			e.indexes, _ = strconv.Atoi(u[2])
 			e.first = u[3]
+		case "unlogged":
+			tables, _ := strconv.Atoi(u[2])
+			c.unlogged.add("each change of the primary empties tables that are UNLOGGED", "to keep their rows, ALTER TABLE ... SET LOGGED", u[3]+" in database "+db, tables)
+			continue
 		case "setting":
 			logs = logs || slices.Contains([]string{"on", "true", "yes", "1"}, strings.ToLower(u[2]))
 			continue

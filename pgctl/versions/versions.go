@@ -25,6 +25,7 @@ const extensionsSQL = `SELECT v.name, v.version, coalesce(e.default_version, '')
 
 // usedSQL lists what a database uses: its extensions, those that this image can update, the collations that something in it is sorted
 // by, the indexes of each extension that brings an access method, and the settings with which PGroonga writes its own into the WAL.
+// It also counts the tables that are not logged.
 const usedSQL = `SELECT 'extension', extname, extversion, extnamespace::regnamespace::text FROM pg_extension
 	UNION ALL SELECT 'update', extname, extversion, default_version
 		FROM pg_extension JOIN pg_available_extensions() a ON name = extname AND default_version <> extversion, pg_extension_update_paths(extname)
@@ -35,6 +36,7 @@ const usedSQL = `SELECT 'extension', extname, extversion, extnamespace::regnames
 	UNION ALL SELECT 'indexes', e.extname, count(*)::text, min(c.oid)::regclass::text FROM pg_extension e
 		JOIN pg_depend d ON refclassid = 'pg_extension'::regclass AND refobjid = e.oid AND classid = 'pg_am'::regclass
 		JOIN pg_class c ON c.relam = d.objid AND c.relkind = 'i' AND c.relpersistence = 'p' GROUP BY e.extname
+	UNION ALL SELECT 'unlogged', '', count(*)::text, min(oid)::regclass::text FROM pg_class WHERE relkind = 'r' AND relpersistence = 'u' HAVING count(*) > 0
 	UNION ALL SELECT 'setting', name, current_setting(name, true), ''
 		FROM unnest(ARRAY['pgroonga.enable_wal', 'pgroonga.enable_wal_resource_manager']) name
 	UNION ALL ` + loweringSQL
@@ -60,6 +62,7 @@ type Findings struct {
 	Lacks     bool     // one of these is that what clients call is not there
 	Updates   []string // extensions that are newer in this image than in the data
 	NotCopied []string // what standbys do not have, or cannot replay
+	Unlogged  []string // tables that a change of the primary empties. That may be wanted
 	Lowered   Lowered  // who does not wait for other nodes
 
 	Databases  []string    // those that can be asked
@@ -122,6 +125,7 @@ type comparison struct {
 	refuses            bool     // the library of pg_search ends standbys
 	differs, notCopied findings
 	updates, sorts     findings
+	unlogged           findings
 	found              Findings
 }
 
@@ -217,7 +221,7 @@ func Compare(ctx context.Context, ask Ask) (Findings, error) {
 		c.uses(db, used)
 	}
 	c.found.Differs, c.found.NotCopied = c.differs.sentences(), c.notCopied.sentences()
-	c.found.Updates, c.found.Sorted = c.updates.sentences(), c.sorts.sentences()
+	c.found.Updates, c.found.Sorted, c.found.Unlogged = c.updates.sentences(), c.sorts.sentences(), c.unlogged.sentences()
 	return c.found, nil
 }
 

@@ -42,6 +42,9 @@ func TestContractNotCopied(t *testing.T) {
 		p.One(`create table t (b box); create index "My index" on t using own (b); create index on t using own (b); create index on t using gist (b);
 			create unlogged table u (b box); create index on u using own (b); select 1`)
 		compare("")
+		if got, err := versions.Compare(t.Context(), ask); err != nil || !strings.Contains(strings.Join(got.Unlogged, ""), "(public.u in database postgres)") {
+			t.Errorf("unlogged: %q, %v", got.Unlogged, err)
+		}
 		p.One(`update pg_extension set extname = 'vectors'; select 1`)
 		compare(`no standby has the indexes of pgvecto.rs (index public."My index" in database postgres and 1 more): `)
 		p.One(`update pg_extension set extname = 'pgroonga'; select 1`)
