@@ -324,10 +324,27 @@ func (m *Machine) rejoin(a cluster.NodeAct) {
 // on the current lineage (PROTOCOL 8.4).
 func (m *Machine) newFloor() cluster.Position {
 	n := &m.node
+	if m.unreadable() { // it had no more than the primary
+		return m.raised(n.primaryEnd)
+	}
 	if !n.end.known() || n.end.pos.Timeline == 0 {
 		return n.floor
 	}
 	return m.raised(n.end.pos)
+}
+
+// unreadable reports whether the files do not show where the WAL ends, although they should.
+func (m *Machine) unreadable() bool {
+	n := &m.node
+	return n.disk == cluster.DiskPresent && n.end.quality == endUnreadable && n.copy != copyNew && !m.pg.Running
+}
+
+// lookTries is how often such a WAL is read, within some seconds, before it is taken for lost.
+const lookTries = 5
+
+// walLost reports whether only a clone can help such a node. The primary has all that was acknowledged (PROTOCOL 8.9).
+func (m *Machine) walLost() bool {
+	return m.unreadable() && m.node.failures >= lookTries && m.source() != nil
 }
 
 // raised is the floor of a node that had all WAL up to end.

@@ -364,7 +364,7 @@ type Result struct {
 	Slots     []string         // TaskKeepHouse: on the primary, the logical slots that are to survive a failover
 	Ending    []string         // TaskKeepHouse: on the primary, the other logical slots
 	Unready   []string         // TaskKeepHouse: on a standby, the primary's slots that would not survive if it won
-	Full      string           // TaskKeepHouse: that no connection is left
+	Full      string           // TaskKeepHouse: why no new client gets in
 	Holder    string           // TaskKeepHouse: who has most of them
 	Ended     Exited           // of a task that failed: why Postgres ended meanwhile
 	Differs   []string         // TaskCompare

@@ -3,6 +3,7 @@
 package agent
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -88,5 +89,32 @@ func TestPlugBeforeAttach(t *testing.T) {
 	l.done(TaskCheckAttach, Result{Flush: st.Epochs[1].Elected.LSN})
 	if got := l.sent(2, granted); got != nil {
 		t.Error("allowed to attach to a Postgres that somebody promoted")
+	}
+}
+
+// TestLostWAL: a standby that cannot read its WAL says so. It is cloned, but not at once, and only when the primary may be a source (PROTOCOL 8.9).
+func TestLostWAL(t *testing.T) {
+	l := newLab(t, 2, healthy(), nil)
+	primary := cluster.Status{Role: cluster.RolePromoting, Epoch: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x9000}}
+	look := func() {
+		l.done(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2})
+		l.now = l.m.node.retryAt
+		l.from(1, cluster.Envelope{Status: &primary})
+	}
+	for range lookTries + 1 {
+		look()
+	}
+	if s := l.m.Status(); l.task(TaskClone) != nil || !strings.Contains(s.Trouble, "its WAL cannot be read") {
+		t.Fatalf("without a source: %+v, %q", l.task(TaskClone), s.Trouble)
+	}
+	l.m.node.failures, primary.Checkpoint = 0, true
+	for range lookTries {
+		if l.task(TaskClone) != nil {
+			t.Fatal("it is cloned at once")
+		}
+		look()
+	}
+	if c := l.task(TaskClone); c == nil || c.Floor != primary.Position {
+		t.Errorf("the clone: %+v; rule %s", c, l.m.rule)
 	}
 }

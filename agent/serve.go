@@ -286,7 +286,7 @@ func (f *Facts) stuckWhy() string {
 	seconds := func(d time.Duration) string { return fmt.Sprintf(" for %d s", int(d.Seconds())) }
 	switch {
 	case f.Mute >= stuckTold:
-		return "postgres runs and has answered nothing" + seconds(f.Mute)
+		return "postgres runs and has answered nothing" + seconds(f.Mute) + ": `pgquorum doctor` says if the machine is overloaded"
 	case f.Hung >= stuckTold:
 		return "the disk has not answered" + seconds(f.Hung)
 	case f.Shut >= stuckTold:

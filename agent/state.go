@@ -52,7 +52,7 @@ type runState struct {
 	gateTask uint64         // the task that moves the gate
 	kept     []cluster.Kept // WAL for members that are away
 	hoard    string         // why WAL is kept for nobody
-	full     string         // that no connection is left
+	full     string         // why no new client gets in
 	holder   string         // and who has most of them
 	stuck    bool           // the log warns that Postgres is of no use
 }

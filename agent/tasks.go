@@ -106,7 +106,10 @@ func (m *Machine) finished(t *running, e Done) {
 		n.fenceTook = m.now - t.began
 		m.takePosition(r)
 	case TaskLook, TaskInit:
-		m.takeDisk(r)
+		if m.takeDisk(r); m.unreadable() {
+			n.failed = "its WAL cannot be read. When there is a primary, the data are copied anew"
+			m.backoff()
+		}
 	case TaskPrepare:
 		m.takeDisk(r)
 		n.initialized, n.base = r.System != 0, r.Base
@@ -301,7 +304,7 @@ func (m *Machine) sideDone(t *running, e Done) {
 			m.log(true, "wal is kept", "", e.Result.Hoard)
 		}
 		if e.Result.Full != "" && m.node.full == "" {
-			m.log(true, "no connection is left", "", e.Result.Full+"; "+e.Result.Holder)
+			m.log(true, "no new client gets in", "", e.Result.Full+"; "+e.Result.Holder)
 		}
 		m.node.kept, m.node.hoard, m.node.full, m.node.holder = e.Result.Kept, e.Result.Hoard, e.Result.Full, e.Result.Holder
 		if e.Err == nil {

@@ -306,7 +306,7 @@ func altered(v *view.View, primary *cluster.Status) []string {
 	var names []string
 	for _, m := range v.State.Members {
 		s, _ := v.StatusOf(m.Inc)
-		if s == nil || !v.Streaming(m.Inc) {
+		if s == nil || s.Altered == nil || primary.Altered == nil || !v.Streaming(m.Inc) {
 			continue
 		}
 		for _, a := range slices.Concat(s.Altered, primary.Altered) {

@@ -12,7 +12,7 @@ import (
 // How long an open election waits.
 const (
 	BetterWait   = 50 * time.Millisecond // 5.3.d: for a better position
-	SilentWait   = time.Second           // 5.3.d: the same, when the old primary has crashed, or its commits have made no progress
+	SilentWait   = time.Second           // 5.3.d: the same, when commits have made no progress
 	TargetWait   = time.Second           // 10.1.f: for the report of the node that an operator chose
 	ReplaceWait  = time.Second           // 5.4.e: for a node whose versions fit the data better than the winner's
 	LacksWait    = 10 * time.Second      // 5.4.f: for a node whose image has what the winner's lacks
@@ -359,10 +359,16 @@ func (t *Tally) mayImprove() bool {
 
 // betterWait is how long a better position is waited for. When commits have made no progress, the old primary's position
 // counts unless all others report: a report that was lost is sent again within this longer time (docs/decisions/0002).
-// After a crash it may have lost WAL, so it is better not to rely on it (docs/decisions/0027).
+// An old primary that has crashed may have lost WAL, so its position is relied on only after a long wait (docs/decisions/0027).
 func (t *Tally) betterWait() time.Duration {
-	if c := t.State.Election.Cause; c == CauseNoProgress || c == CausePgDown && slices.Contains(t.known, t.State.Primary()) {
+	switch t.State.Election.Cause {
+	case CauseNoProgress:
 		return SilentWait
+	case CausePgDown, CauseEvidence, CauseLeaseLapsed:
+		if slices.Contains(t.known, t.State.Primary()) {
+			return PrimaryAlone
+		}
+	default:
 	}
 	return BetterWait
 }

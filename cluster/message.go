@@ -122,7 +122,7 @@ type Status struct {
 	Slots       []string  `json:"slots,omitempty"`      // as primary: the logical slots that are to survive a failover (12.7)
 	Ending      []string  `json:"ending,omitempty"`     // as primary: the other ones
 	Unready     []string  `json:"unready,omitempty"`    // as standby: the primary's Slots that would not survive if this node won (12.9)
-	Altered     []string  `json:"altered,omitempty"`    // what ALTER SYSTEM has set on this node: each a name, "=", and a checksum of the value
+	Altered     []string  `json:"altered,omitzero"`     // what ALTER SYSTEM has set here: each a name, "=", and a checksum of the value; nil: not known
 	Archive     *Archive  `json:"archive,omitempty"`    // the backups; nil: this node makes none
 }
 

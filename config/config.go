@@ -84,7 +84,7 @@ type Postgres struct {
 	User           string `env:"POSTGRES_USER" envDefault:"postgres" type:"role name" scope:"C" doc:"The superuser's name."`
 	DB             string `env:"POSTGRES_DB" type:"name" scope:"C" doc:"The database to create. Default: the superuser's name."`
 	InitdbArgs     string `env:"POSTGRES_INITDB_ARGS" type:"arguments" scope:"C" doc:"Arguments for initdb. Without --wal-segsize a new cluster has WAL segments of 4 MB, from Postgres 16 on."`
-	InitdbWALDir   string `env:"POSTGRES_INITDB_WALDIR" type:"path" scope:"N" file:"no" doc:"A directory of its own for the write-ahead log."`
+	InitdbWALDir   string `env:"POSTGRES_INITDB_WALDIR" type:"path" scope:"N" file:"no" doc:"A directory of its own for the write-ahead log. In a cluster, only the node that makes the first data uses it: a copy has its log beside the tables."`
 	HostAuthMethod string `env:"POSTGRES_HOST_AUTH_METHOD" type:"method" scope:"C" file:"no" doc:"How clients from other hosts log in: the method in the last line of the new pg_hba.conf."`
 	DataDir        string `env:"PGDATA" type:"path" scope:"N" file:"no" doc:"The data directory."`
 	Port           int    `env:"PGPORT" type:"port" scope:"N" file:"no" doc:"Postgres' port, if neither arguments nor configuration files set it. Default: 5432."`

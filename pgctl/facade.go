@@ -187,8 +187,8 @@ func (p *Postgres) gateOf() (*gate.Gate, int, error) {
 }
 
 // ErrNeedsWAL means that a standby has replayed what it has, and lets nobody in until it gets more WAL: its data are not consistent yet, or
-// they know of a transaction with more than 64 subtransactions that was open.
-var ErrNeedsWAL = errors.New("postgres lets nobody in before the WAL goes on, or before a transaction with more than 64 subtransactions has ended on the primary")
+// they know of an open transaction that has more than 64 subtransactions, or has locked a catalog that every login needs.
+var ErrNeedsWAL = errors.New("postgres lets nobody in before the WAL goes on, or before a transaction that was open on the primary has ended")
 
 // starved finds out that a server waits for WAL without an upstream, for longer than it takes to open it for clients.
 type starved struct{ next, since time.Time }

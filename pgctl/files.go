@@ -158,7 +158,8 @@ func (p *Postgres) port(user map[string]string) int {
 }
 
 // Altered is what ALTER SYSTEM has set on this node, for cluster.Status. A value may be a secret, so 16 bits stand for it.
-func (p *Postgres) Altered() (all []string) {
+func (p *Postgres) Altered() []string {
+	all := []string{}
 	text, _ := os.ReadFile(p.dataFile("postgresql.auto.conf")) // no file, no settings
 	settings, _ := conf.Parse(string(text))
 	for _, s := range settings[:min(alteredMax, len(settings))] {

@@ -218,8 +218,12 @@ const crowdSQL = `SELECT sum(count(*)) OVER (), most, usename, coalesce(host(cli
 		- coalesce(current_setting('reserved_connections', true), '0')::int AS most) x
 	WHERE backend_type = 'client backend' GROUP BY most, usename, client_addr, application_name ORDER BY count(*) DESC LIMIT 1`
 
-// Crowd says that ordinary users get no connection any more, because all are taken, and who has most of them. Empty: they get one.
+// Crowd says that ordinary users get no connection any more, because all are taken, and who has most of them; or that a lock keeps
+// everybody out. Empty: they get one.
 func (p *Postgres) Crowd(ctx context.Context) (full, holder string, err error) {
+	if full, holder, err = p.locked(ctx); full != "" || err != nil {
+		return full, holder, err
+	}
 	out, err := p.ask(ctx, forLooking, crowdSQL)
 	if err != nil {
 		return "", "", fmt.Errorf("count connections: %w", err)

@@ -433,3 +433,19 @@ func (p *Postgres) ResumeReplay(ctx context.Context) (ended int, err error) {
 	}
 	return len(rows), nil
 }
+
+// lockSQL finds a session that has, or waits for, the whole of a catalog that every login reads: pg_authid, pg_auth_members, pg_database or
+// pg_db_role_setting. Any role can make one wait for that, and all logins wait behind it. The name of its role cannot be read meanwhile.
+const lockSQL = `SELECT pid, coalesce(host(client_addr), 'a unix socket'), relation::regclass FROM pg_lock_status() JOIN pg_stat_get_activity(NULL) USING (pid)
+	WHERE database = 0 AND relation IN (1260, 1261, 1262, 2964) AND mode = 'AccessExclusiveLock' AND xact_start < now() - interval '3 s'
+	ORDER BY xact_start LIMIT 1`
+
+// locked is Crowd for logins that wait for a lock.
+func (p *Postgres) locked(ctx context.Context) (shut, holder string, err error) {
+	out, err := p.ask(ctx, forLooking, lockSQL)
+	for _, r := range last(out) {
+		shut = "nobody can log in: a session locks " + r[2] + ", or waits to do so"
+		holder = fmt.Sprintf("it is process %s, from %s. To end it, type this on the primary's machine: docker exec -u postgres CONTAINER sh -c 'kill %[1]s'", r[0], r[1])
+	}
+	return shut, holder, err
+}

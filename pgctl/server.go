@@ -13,8 +13,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
@@ -257,7 +255,9 @@ func (p *Postgres) awaitReady(ctx context.Context, s *server, elected bool) erro
 			s.unopened.Store(true)
 			return true, nil
 		}
-		k, err := p.keep(ctx, forActing) // opened now, because later there may be no time
+		login, cancel := context.WithTimeout(ctx, connectTimeout)
+		defer cancel()
+		k, err := p.keep(login, forActing) // opened now, because later there may be no time
 		if err == nil {
 			p.leave(forActing, k)
 			return true, nil
@@ -265,8 +265,8 @@ func (p *Postgres) awaitReady(ctx context.Context, s *server, elected bool) erro
 		if ctx.Err() != nil {
 			return false, err
 		}
-		if pgconn.Timeout(err) { // replay may hold the lock of a catalog there, for a transaction whose end is in WAL that is yet to come
-			p.inTemplate.Store(true)
+		if login.Err() != nil && !elected && wait.yet(s.child.Pid(), p.Parked()) { // the second time, so in template1 too: see connect
+			return false, ErrNeedsWAL
 		}
 		// 57P03: Postgres is still starting. Any other error that it reports will not go away by waiting.
 		if code := sqlState(err); code != "" && code != "57P03" && code != codeFull {

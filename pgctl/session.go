@@ -79,6 +79,9 @@ func (p *Postgres) connect(ctx context.Context, name string, other map[string]st
 	params := p.params(name, other)
 	if !p.inTemplate.Load() {
 		s, err := p.open(ctx, mainDB, params)
+		if pgconn.Timeout(err) && exists(p.dataFile("standby.signal")) {
+			p.inTemplate.Store(true) // replay may hold the lock of a catalog there, for a transaction whose end is in WAL that is yet to come
+		}
 		if code := sqlState(err); code != codeNoDatabase && code != codeNotNow {
 			return s, err
 		}

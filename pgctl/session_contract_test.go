@@ -334,35 +334,62 @@ func TestContractLockedCatalog(t *testing.T) {
 	if _, err := a.Observe(ctx); err != nil {
 		t.Errorf("it looks mute: %v", err)
 	}
+	w.until("the session is named that keeps everybody out", func() bool {
+		shut, holder, _ := a.Crowd(w.ctx) // in the first seconds it goes on to count the connections, which waits for the lock too
+		return strings.Contains(shut, "locks pg_authid") && strings.Contains(holder, fmt.Sprintf("'kill %d'", vacuum.PID()))
+	})
 	w.exec(reader, "COMMIT")
 	w.must(<-ended)
 }
 
-// TestContractCrashWithLockedCatalog: all nodes die while a VACUUM FULL has pg_class of database postgres. Replay takes that lock again, and only WAL of
-// the next primary ends it. So a standby has to start, and to become that primary, without a login there.
-func TestContractCrashWithLockedCatalog(t *testing.T) {
-	w := newWorld(t)
+// crashedWithLock returns a standby that was killed, with its primary, while a transaction had locked a catalog, as VACUUM FULL does. Replay takes
+// that lock again, and only WAL of the next primary ends it.
+func crashedWithLock(w *world, catalog string) *node {
 	a, b := w.founder("a", 0xa), w.node("b", 0xb)
 	w.slots(a, busy(b.inc))
 	w.must(b.Clone(w.ctx, a.source(), 0, nil))
 	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
 	w.follow(b, a, "b.e1")
-	w.exec(w.as(a, "postgres", "postgres", ""), "BEGIN; LOCK pg_class")
-	w.exec(w.as(a, "postgres", "template1", ""), "CREATE TABLE flushed ()")
-	watcher := w.as(b, "postgres", "template1", "")
-	w.until("b has the lock", func() bool {
-		out, err := watcher.Exec(w.ctx, "SELECT FROM pg_locks WHERE relation = 1259 AND mode = 'AccessExclusiveLock'").ReadAll()
+	writer, watcher := w.as(a, "postgres", "template1", ""), w.as(b, "postgres", "template1", "")
+	locked := func() bool {
+		out, err := watcher.Exec(w.ctx, "SELECT FROM pg_locks WHERE relation = '"+catalog+"'::regclass AND mode = 'AccessExclusiveLock'").ReadAll()
 		return err == nil && len(out[0].Rows) > 0
-	})
+	}
+	const flush = "SELECT pg_switch_wal()"
+	locked() // both read now what they need of the catalogs
+	w.exec(writer, flush)
+	w.exec(w.as(a, "postgres", "postgres", ""), "BEGIN; LOCK "+catalog)
+	w.exec(writer, flush)
+	w.until("b has the lock", locked)
 	w.must(errors.Join(a.Kill(), b.Kill(), a.Gone(w.ctx), b.Gone(w.ctx)))
-	ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
-	defer cancel()
-	w.must(b.Start(ctx, StartSpec{Recovery: true, Settings: Nobody()}))
-	_, err := b.EnsureSlots(ctx, nil)
-	w.must(err)
-	up, err := b.Fence(ctx)
-	w.must(errors.Join(err, b.CloseGateFor(ctx, Nobody())))
-	_, err = b.Promote(ctx, 3, up.Position)
-	w.must(err)
-	w.until("our sessions are in postgres again", func() bool { return w.sql(b, "SELECT current_database()")[0][0] == mainDB })
+	return b
+}
+
+// TestContractCrashWithLockedCatalog: a standby starts, and becomes the next primary, although nobody can log in to database postgres. If nobody can log
+// in at all, its start ends, so that it can get an upstream.
+func TestContractCrashWithLockedCatalog(t *testing.T) {
+	t.Run("of postgres", func(t *testing.T) {
+		w := newWorld(t)
+		b := crashedWithLock(w, "pg_class")
+		ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
+		defer cancel()
+		w.must(b.Start(ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+		w.until("a new session gets in", func() bool {
+			_, err := b.run(ctx, "test", "SELECT")
+			return err == nil
+		})
+		w.must(b.CloseGateFor(ctx, Nobody()))
+		_, err := b.Promote(ctx, 3, b.Position(ctx).Position)
+		w.must(err)
+		w.until("our sessions are in postgres again", func() bool { return w.sql(b, "SELECT current_database()")[0][0] == mainDB })
+	})
+	t.Run("of all databases", func(t *testing.T) {
+		w := newWorld(t)
+		b := crashedWithLock(w, "pg_db_role_setting")
+		ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
+		defer cancel()
+		if err := b.Start(ctx, StartSpec{Recovery: true, Settings: Nobody()}); err != nil && !errors.Is(err, ErrNeedsWAL) { // nil: it was in before replay
+			t.Fatal(err)
+		}
+	})
 }

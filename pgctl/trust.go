@@ -266,6 +266,9 @@ func (p *Postgres) CheckRules(ctx context.Context) (string, error) {
 			file, rows[0][1]), nil
 	case len(rows) > 0:
 		why = fmt.Sprintf("%s has a mistake, so the rules of before count: %s", file, rows[0][1])
+		if includes.Match(old) {
+			why += ". If it is in a file that they include, Postgres can neither start nor take over on this node"
+		}
 	case !wasGood:
 		if err := p.save(p.goodRules(), text); err != nil {
 			return "", err

@@ -3,6 +3,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -127,16 +128,17 @@ func (s *shell) slowWAL(ctx context.Context, t agent.Task) error {
 }
 
 func (s *shell) keepHouse(ctx context.Context, t agent.Task) (agent.Result, error) {
-	kept, err := s.n.pg.EnsureSlots(ctx, t.Members)
-	if err == nil {
+	r := agent.Result{Altered: s.n.pg.Altered()}
+	var crowdErr error
+	if t.Primary { // first: what keeps clients out may also make the next steps fail
+		r.Full, r.Holder, crowdErr = s.n.pg.Crowd(ctx)
+	}
+	var err error
+	if r.Kept, err = s.n.pg.EnsureSlots(ctx, t.Members); err == nil {
 		err = s.keepSettings(ctx, t)
 	}
-	r := agent.Result{Kept: kept, Altered: s.n.pg.Altered()}
 	if err == nil {
 		r.Hoard, err = s.n.pg.Hoard(ctx)
-	}
-	if err == nil && t.Primary {
-		r.Full, r.Holder, err = s.n.pg.Crowd(ctx)
 	}
 	if err == nil {
 		err = s.keepLogical(ctx, t, &r)
@@ -147,7 +149,7 @@ func (s *shell) keepHouse(ctx context.Context, t agent.Task) (agent.Result, erro
 			r.Advice = append([]string{why}, r.Advice...)
 		}
 	}
-	return r, err
+	return r, cmp.Or(err, crowdErr)
 }
 
 // keepLogical looks after the logical slots of users (PROTOCOL 12.7).

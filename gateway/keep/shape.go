@@ -11,7 +11,10 @@ import (
 
 // shape is what a client was told of a prepared statement, as checksums; zero: nothing. A driver remembers the types, and reads and writes values
 // by them. Postgres keeps them as they are, also if a table changes. But the next server prepares the statement anew (PROTOCOL 16.13).
-type shape struct{ parameters, columns uint32 }
+type shape struct {
+	parameters, columns uint32
+	answered            bool // a Describe was, perhaps by saying that there are no columns
+}
 
 var errShape = errors.New("a table has changed since one of its statements was prepared")
 
@@ -34,7 +37,7 @@ func (s *Session) describes(g *group, body []byte) {
 		return
 	}
 	about := s.lastBound
-	if about != nil && about.columns == 0 && text(body[1:]) == s.lastPortal && !slices.ContainsFunc(g.open, func(q question) bool { return q.about == about }) {
+	if about != nil && !about.answered && text(body[1:]) == s.lastPortal && !slices.ContainsFunc(g.open, func(q question) bool { return q.about == about }) {
 		g.open = append(g.open, question{g.questions, about})
 	}
 }
@@ -49,7 +52,7 @@ func (g *group) described(m message) {
 		return
 	}
 	if g.answers++; asked {
-		g.open = g.open[1:]
+		g.open[0].about.answered, g.open = true, g.open[1:]
 	}
 }
 
@@ -81,4 +84,4 @@ func columns(body []byte) (sum uint32) {
 }
 
 // told reports whether a client knows something of the statement.
-func (s *shape) told() bool { return s != nil && *s != shape{} }
+func (s *shape) told() bool { return s != nil && s.parameters|s.columns != 0 }

@@ -15,7 +15,9 @@ import (
 
 const (
 	probeEvery = 200 * time.Microsecond
-	probeLimit = time.Second
+	// A probe that is given up has to begin anew. On a machine without a moment to spare, a short limit would never see an answer.
+	probeLimit  = 5 * time.Second
+	answerLimit = time.Second // for who only wants to know whether there is an answer
 )
 
 // Options says which Postgres the gate is in front of.
@@ -90,6 +92,8 @@ func (g *Gate) Open(ctx context.Context, postmaster int, open []byte) error {
 
 // Answers says whether the server answers who wants in, whatever it says.
 func (g *Gate) Answers(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, answerLimit)
+	defer cancel()
 	_, err := g.probe(ctx)
 	return err == nil
 }

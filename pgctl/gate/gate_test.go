@@ -3,7 +3,11 @@
 package gate
 
 import (
+	"context"
+	"net"
+	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
 )
@@ -44,5 +48,30 @@ func TestRejectedByHBA(t *testing.T) {
 		if got := (answer{refusal: pgproto3.ErrorResponse{Code: c.code, Message: c.message}}).rejectedByHBA(); got != c.want {
 			t.Errorf("%s %q: %t", c.code, c.message, got)
 		}
+	}
+}
+
+// TestSlowAnswer: on a machine without a moment to spare, every answer is late. It counts all the same.
+func TestSlowAnswer(t *testing.T) {
+	socket := filepath.Join(t.TempDir(), "s")
+	l, err := net.Listen("unix", socket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	go func() {
+		for {
+			c, err := l.Accept()
+			if err != nil {
+				return
+			}
+			t.Cleanup(func() { _ = c.Close() })
+			time.AfterFunc(answerLimit+200*time.Millisecond, func() { _, _ = c.Write([]byte{'R', 0, 0, 0, 4}) })
+		}
+	}()
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	if err := New(Options{Socket: socket}).until(ctx, func(a answer) (bool, error) { return a.kind == 'R', nil }); err != nil {
+		t.Error(err)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"io"
 	"net"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
 )
@@ -57,10 +58,7 @@ func (g *Gate) probe(ctx context.Context) (a answer, err error) {
 		return a, fmt.Errorf("probe gate: %w", err)
 	}
 	defer c.Close()
-	end, _ := ctx.Deadline()
-	if err := c.SetDeadline(end); err != nil {
-		return a, fmt.Errorf("probe gate: %w", err)
-	}
+	defer context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Now()) })()
 	if _, err := c.Write(packet); err != nil {
 		return a, fmt.Errorf("probe gate: %w", err)
 	}
