@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/pgquorum/pgquorum/e2e/seed"
 )
 
 // brokenImage is pgquorum:18 with another binary.
@@ -18,7 +20,7 @@ const brokenImage = "pgquorum:broken"
 
 // TestContainerMutants: a scenario on containers that no broken build fails proves nothing. Each build with a line
 // "container SCENARIO" becomes an image, and that scenario must fail on it; CI shows that it passes on the real one. The line may name
-// a test of e2e too.
+// a test of e2e too. With "chaos SEED" all checkers of `make chaos` watch the scenario, and the lines "says" name those that must object.
 func TestContainerMutants(t *testing.T) {
 	played := 0
 	for _, m := range readMutants(t) {
@@ -28,26 +30,47 @@ func TestContainerMutants(t *testing.T) {
 		played++
 		t.Run(strings.ReplaceAll(m.name, " ", "_"), func(t *testing.T) {
 			m.image(t)
-			test, name := "TestScenarios", "TestScenarios/"+m.scenario
-			if strings.HasPrefix(m.scenario, "Test") {
-				test, name = m.scenario, m.scenario
-			}
-			cmd := exec.Command("go", "test", "-tags", "grpcnotrace,nethttpomithttp2,e2e", "-count=1", "-timeout", "20m", "-run", "^"+test+"$", "-v", "./e2e")
-			cmd.Env = append(os.Environ(), "PGQUORUM_IMAGE="+brokenImage, "PGQ_SCENARIOS="+m.scenario, "PGQ_POWER_CUTS=5")
-			out, err := cmd.CombinedOutput()
-			if err == nil || !slices.Contains(failures(out), name) {
-				t.Fatalf("%s (%s) is not found by scenario %s: %v\n%s", m.name, m.rule, m.scenario, err, out)
-			}
-			for line := range strings.Lines(string(out)) {
-				if strings.Contains(line, m.scenario+".txt:") || strings.Contains(line, "_test.go:") && test == name { // the step that failed, and why
-					t.Log(strings.TrimSpace(line))
+			missing := m.says
+			for range runs {
+				out := m.play(t)
+				if missing = slices.DeleteFunc(missing, func(text string) bool { return strings.Contains(out, text) }); len(missing) == 0 {
+					return
 				}
 			}
+			t.Errorf("%s (%s): in %d runs nobody said %q", m.name, m.rule, runs, missing)
 		})
 	}
 	if played == 0 {
 		t.Fatal("no broken build has a scenario for containers")
 	}
+}
+
+// runs is how often a broken build is played until every checker has spoken. That of the registers sees a lost write only if somebody
+// reads the register before the next write.
+const runs = 4
+
+// play runs the scenario or the test, which must fail, and returns what it printed.
+func (m *sourceMutant) play(t *testing.T) string {
+	t.Helper()
+	test, name := "TestScenarios", "TestScenarios/"+m.scenario
+	switch {
+	case m.seed != "":
+		test, name = "TestChaos", "TestChaos"
+	case strings.HasPrefix(m.scenario, "Test"):
+		test, name = m.scenario, m.scenario
+	}
+	cmd := exec.Command("go", "test", "-tags", "grpcnotrace,nethttpomithttp2,e2e,bench", "-count=1", "-timeout", "20m", "-run", "^"+test+"$", "-v", "./e2e")
+	cmd.Env = append(os.Environ(), "PGQUORUM_IMAGE="+brokenImage, "PGQ_SCENARIOS="+m.scenario, "PGQ_POWER_CUTS=5", "PGQ_CHAOS_HOURS=0.04", seed.Variable+"="+m.seed)
+	out, err := cmd.CombinedOutput()
+	if err == nil || !slices.Contains(failures(out), name) {
+		t.Fatalf("%s (%s) is not found by %s: %v\n%s", m.name, m.rule, m.scenario, err, out)
+	}
+	for line := range strings.Lines(string(out)) { // what failed, and why
+		if strings.Contains(line, m.scenario+".txt:") || strings.Contains(line, "_test.go:") && test == name {
+			t.Log(strings.TrimSpace(line))
+		}
+	}
+	return string(out)
 }
 
 // image builds the broken program into an image.

@@ -31,11 +31,13 @@ type sourceMutant struct {
 	pkg              string
 	tests            []string
 	scenario         string      // of e2e/scenarios, or a test of e2e: on containers it must fail
+	seed             string      // of a cluster of `make chaos` that plays the scenario; empty: it is played alone
+	says             []string    // what the output has to hold then
 	edits            [][2]string // old, new
 }
 
 // readMutants reads testdata/mutants: for each a heading, its rule of the protocol, its file, "test PACKAGE NAME...",
-// for some "container SCENARIO", and its edits, lines with - replaced by lines with +. A first or last line may be a
+// for some "container SCENARIO" with "chaos SEED" and lines "says TEXT", and its edits, lines with - replaced by lines with +. A first or last line may be a
 // part of a line of the file.
 func readMutants(t *testing.T) []sourceMutant {
 	t.Helper()
@@ -78,6 +80,10 @@ func parseMutant(part string) (m sourceMutant, err error) {
 			m.file = rest
 		case key == "container":
 			m.scenario = rest
+		case key == "chaos":
+			m.seed = rest
+		case key == "says":
+			m.says = append(m.says, rest)
 		case key == "test":
 			words := strings.Fields(rest)
 			m.pkg, m.tests = words[0], words[1:]
@@ -85,8 +91,8 @@ func parseMutant(part string) (m sourceMutant, err error) {
 			return m, fmt.Errorf("line %q", line)
 		}
 	}
-	if m.rule == "" || m.file == "" || len(m.tests) == 0 || len(m.edits) == 0 {
-		return m, fmt.Errorf("a mutant needs rule, file, test and an edit")
+	if m.rule == "" || m.file == "" || len(m.tests) == 0 && m.scenario == "" || len(m.edits) == 0 {
+		return m, fmt.Errorf("a mutant needs rule, file, test or container, and an edit")
 	}
 	return m, nil
 }
@@ -202,10 +208,10 @@ func TestMutants(t *testing.T) {
 			t.Errorf("two mutants are called %s", all[i].name)
 		}
 	}
-	pick := all
+	pick := slices.DeleteFunc(slices.Clone(all), func(m sourceMutant) bool { return len(m.tests) == 0 }) // those are for containers alone
 	if *mutantsFlag == "sample" {
 		first := seed.First()
-		t.Logf("%d of %d broken builds, seed %d; -mutants all tries all", min(sampled, len(all)), len(all), first)
+		t.Logf("%d of %d broken builds, seed %d; -mutants all tries all", min(sampled, len(pick)), len(pick), first)
 		rng := rand.New(rand.NewPCG(first, 0))
 		rng.Shuffle(len(pick), func(i, j int) { pick[i], pick[j] = pick[j], pick[i] })
 		pick = pick[:min(sampled, len(pick))]

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -33,7 +34,9 @@ const (
 	clusterLife = 15 * time.Minute
 	// seedsPerCluster is how many scenarios have seeds of their own.
 	seedsPerCluster = 1000
-	chaosPort       = 26500
+	// chaosPort is the first port of the first run on this machine. Each other one has the next ten.
+	chaosPort = 26500
+	chaosRuns = 10
 )
 
 // TestChaos hurts clusters for PGQ_CHAOS_HOURS, or until one breaks a promise or does not recover. Each has a seed, which draws where it
@@ -45,7 +48,7 @@ func TestChaos(t *testing.T) {
 	}
 	ctx, stop := signal.NotifyContext(t.Context(), os.Interrupt, syscall.SIGTERM) // it shall leave nothing behind
 	defer stop()
-	total := newTally()
+	total, place := newTally(), freePlace(t)
 	end := time.Now().Add(time.Duration(hours * float64(time.Hour)))
 	done := make(chan struct{})
 	defer close(done)
@@ -62,12 +65,25 @@ func TestChaos(t *testing.T) {
 	round := benchNumber(t, "PGQ_CHAOS_ROUND", 1)
 	for n := seed.First(); time.Now().Before(end) && !t.Failed() && ctx.Err() == nil; n++ {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
-			c := startChaos(ctx, t, n, total)
+			c := startChaos(ctx, t, n, place, total)
 			c.hurtUntil(min(time.Until(end), clusterLife), round)
 		})
 		round = 1
 	}
 	t.Log(total)
+}
+
+// freePlace is a number that no other run on this machine has, so that several can go on side by side.
+func freePlace(t *testing.T) int {
+	t.Helper()
+	for place := range chaosRuns {
+		if l, err := net.Listen("unix", fmt.Sprintf("@pgq-chaos-%d", place)); err == nil { // the kernel frees the name, however the run ends
+			t.Cleanup(func() { _ = l.Close() })
+			return place
+		}
+	}
+	t.Fatalf("%d runs go on already", chaosRuns)
+	return 0
 }
 
 // chaos is a cluster under attack and under watch.
@@ -77,26 +93,26 @@ type chaos struct {
 	tally *tally
 	round int
 	began time.Time // the round
-	fail  context.CancelCauseFunc
-	told  []line // what was done to it
-	dir   string // for the logs, if they are needed
+	told  []line    // what was done to it
+	dir   string    // for the logs, if they are needed
 	where string
 }
 
 // startChaos starts a cluster as its seed wants it.
-func startChaos(ctx context.Context, t *testing.T, n uint64, total *tally) *chaos {
+func startChaos(ctx context.Context, t *testing.T, n uint64, place int, total *tally) *chaos {
 	t.Helper()
 	rng := rand.New(rand.NewPCG(n, 2))
 	onMachines, gateway, local := rng.IntN(3) == 0, rng.IntN(2) == 0, rng.IntN(3) == 0
 	c := &chaos{seed: n, tally: total, began: time.Now(), dir: filepath.Join("..", ".cache", "chaos", fmt.Sprint(n)), where: "one machine"}
-	set := setup{project: "pgq-chaos", port: chaosPort, minutes: 60, mute: true}
+	set := setup{project: fmt.Sprintf("pgq-chaos%d", place), port: chaosPort + 10*place, minutes: 60, mute: true}
 	if onMachines {
 		c.where = "three machines"
-		set.lab = chaosLab(t)
+		set.lab = chaosLab(t, set.project)
 	}
 	w := quietWorld(t, set)
-	w.ctx, c.fail = context.WithCancelCause(w.ctx)
-	context.AfterFunc(ctx, func() { c.fail(errStopped) })
+	var stop context.CancelCauseFunc
+	w.ctx, stop = context.WithCancelCause(w.ctx)
+	context.AfterFunc(ctx, func() { stop(errStopped) })
 	c.containers = &containers{world: w, lab: set.lab, frozen: map[string][]int{}, most: stepLimit}
 	w.must(os.MkdirAll(c.dir, 0o755))
 	t.Cleanup(c.end)
@@ -126,10 +142,10 @@ func startChaos(ctx context.Context, t *testing.T, n uint64, total *tally) *chao
 
 var errStopped = errors.New("somebody stopped it")
 
-func chaosLab(t *testing.T) *machines.Lab {
+func chaosLab(t *testing.T, name string) *machines.Lab {
 	t.Helper()
 	lab, err := machines.New(t.Context(), machines.Options{
-		Name: "pgq-chaos", Dir: filepath.Join(os.TempDir(), "pgq-chaos"), Names: append(nodes[:3:3], application), Images: []string{image()},
+		Name: name, Dir: filepath.Join(os.TempDir(), name), Names: append(nodes[:3:3], application), Images: []string{image()},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -142,38 +158,61 @@ func chaosLab(t *testing.T) *machines.Lab {
 	return lab
 }
 
-// broken takes a promise that was broken: everything ends.
-func (c *chaos) broken(err error) { c.fail(fmt.Errorf("a promise is broken: %w", err)) }
+// broken takes a promise that was broken. The round is the last one then.
+func (c *chaos) broken(err error) {
+	c.say("A PROMISE IS BROKEN")
+	c.t.Errorf("a promise is broken: %v", err)
+}
 
-// hurtUntil plays scenarios for so long, from a round on.
+// hurtUntil plays scenarios for so long, from a round on. In the end every checker gives its verdict, also if one has objected before.
 func (c *chaos) hurtUntil(life time.Duration, first int) {
 	c.t.Helper()
-	for end := time.Now().Add(life); time.Now().Before(end); first++ {
+	for end := time.Now().Add(life); time.Now().Before(end) && !c.t.Failed(); first++ {
 		c.round, c.began = first, time.Now()
-		list, err := c.scenarios()
-		c.must(err)
-		for _, s := range list {
-			err := scenario.Play(c.ctx, s, c, c.say)
-			if err == nil {
-				err = c.reset()
-			}
-			if err == nil {
-				err = c.watch.Check(c.ctx)
-			}
-			if cause := context.Cause(c.ctx); cause != nil {
-				err = cause
-			}
-			if errors.Is(err, errStopped) {
-				return
-			}
-			c.must(err)
+		err := c.play()
+		if errors.Is(context.Cause(c.ctx), errStopped) {
+			return
 		}
-		c.tally.round()
+		if err != nil {
+			c.t.Error(err)
+		}
 	}
 	c.watch.Stop()
-	c.must(c.watch.Check(c.ctx))
-	c.finish()
-	c.must(context.Cause(c.ctx))
+	ctx, cancel := c.limit(stepLimit)
+	defer cancel()
+	c.must(c.Heal(ctx))
+	rows, err := c.ledger.Verify(ctx, c.ledger.Stop())
+	c.must(errors.Join(err, rows.Err(), c.watch.Check(ctx)))
+}
+
+// aimed are the steps that need a node in a certain state, such as a Postgres that runs. Nobody has promised that it is still so: a lease may just
+// have ended. If one fails, the rest of its scenario is left out. That is told and counted, and the cluster still has to become whole.
+var aimed = []string{"let", "kill", "bounce", "freeze", "cut", "drop", "grow", "block", "promote", "switchover"}
+
+// play plays one round. After each scenario the cluster must be whole, with all rows and a right book of the bank.
+func (c *chaos) play() error {
+	list, err := c.scenarios()
+	if err != nil {
+		return err
+	}
+	for _, s := range list {
+		err := scenario.Play(c.ctx, s, c, c.say)
+		if e, ok := errors.AsType[*scenario.StepError](err); ok && c.ctx.Err() == nil && slices.Contains(aimed, strings.Fields(e.Step.Text)[0]) {
+			c.t.Logf("round %d is given up: %v", c.round, err)
+			c.say("abandoned")
+			_, err = c.Struck(c.ctx)
+		}
+		for _, next := range []func(context.Context) error{func(context.Context) error { return c.reset() }, c.NoLoss, c.watch.Check} {
+			if err == nil {
+				err = next(c.ctx)
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	c.tally.round()
+	return nil
 }
 
 // scenarios are what a round plays: a random one, or the files whose names hold PGQ_SCENARIOS.
@@ -213,9 +252,6 @@ func (c *chaos) end() {
 	if !c.t.Failed() {
 		c.must(os.RemoveAll(c.dir))
 		return
-	}
-	if cause := context.Cause(c.ctx); cause != nil {
-		c.t.Log(cause)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()

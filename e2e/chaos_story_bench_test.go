@@ -130,7 +130,7 @@ func (t *tally) round() {
 }
 
 // faults are the first words of steps that hurt.
-var faults = []string{"kill", "bounce", "stop", "freeze", "cut", "wipe", "restore", "drop", "block", "promote", "switchover", "missed"}
+var faults = []string{"kill", "bounce", "stop", "freeze", "cut", "wipe", "restore", "drop", "block", "promote", "switchover", "missed", "abandoned"}
 
 // step counts a fault. What strikes in a window of the protocol begins with the window's name, and counts as such too.
 func (t *tally) step(text string) {

@@ -94,19 +94,31 @@ func (w *world) react(ctx context.Context, then change, before stack.Status) (st
 // onePrimary checks that one node admits writes, and no other.
 func (w *world) onePrimary(ctx context.Context, primary string) {
 	w.t.Helper()
+	w.must(w.writesOnly(ctx, primary))
+}
+
+var errNoWrites = errors.New("the primary admits no writes")
+
+func (w *world) writesOnly(ctx context.Context, primary string) (failed error) {
 	for _, n := range w.Nodes() {
 		dsn, err := w.NodeDSN(n)
-		w.must(err)
+		if err != nil {
+			return err
+		}
 		c, err := w.connect(ctx, dsn)
 		writes := false
 		if err == nil {
 			err = c.QueryRow(ctx, "select not pg_is_in_recovery()").Scan(&writes)
 			c.Close(ctx)
 		}
-		if writes != (n == primary) {
-			w.t.Fatalf("%s admits writes: %t, but %s is primary (%v)", n, writes, primary, err)
+		switch {
+		case writes && n != primary:
+			return fmt.Errorf("%s admits writes, but %s is primary", n, primary)
+		case !writes && n == primary:
+			failed = fmt.Errorf("%w: %s (%v)", errNoWrites, n, err)
 		}
 	}
+	return failed
 }
 
 func killed(victim func(context.Context, *world) (string, error)) func(context.Context, *world) (heal, error) {

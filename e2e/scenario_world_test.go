@@ -5,6 +5,7 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -130,12 +131,17 @@ func (c *containers) Outage(context.Context) (time.Duration, bool, error) {
 	return d, false, nil
 }
 
-// Redundant implements scenario.Waits.
+// Redundant implements scenario.Waits. All nodes have to say so: one alone may not have heard of the last fault yet.
 func (c *containers) Redundant(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, c.most)
-	defer cancel()
-	_, err := c.WaitRedundant(ctx, nil)
-	return err
+	return c.poll(ctx, "all nodes to replicate", func(ctx context.Context) error {
+		return together(c.Nodes(), func(n string) error {
+			st, err := c.Status(ctx, n)
+			if err == nil {
+				err = st.Whole(len(c.Nodes()))
+			}
+			return err
+		})
+	})
 }
 
 // Serves implements scenario.Waits. Asking for the status costs processor time, which the cluster needs for its
@@ -272,13 +278,23 @@ func (c *containers) NoLoss(ctx context.Context) error {
 	return nil
 }
 
-// OnePrimary implements scenario.Checks.
+// OnePrimary implements scenario.Checks. The nodes are asked one after the other, so their answers count only if the same primary serves before
+// and afterwards.
 func (c *containers) OnePrimary(ctx context.Context) error {
-	p, err := c.Primary(ctx)
-	if err == nil {
-		c.onePrimary(ctx, p)
-	}
-	return err
+	var verdict error
+	err := c.poll(ctx, "a primary that stays while all nodes are asked", func(ctx context.Context) error {
+		before, err := c.AnyStatus(ctx)
+		if err != nil || before.Primary == "" {
+			return errors.Join(err, errors.New("nobody serves as primary"))
+		}
+		verdict = c.writesOnly(ctx, before.Primary)
+		after, err := c.AnyStatus(ctx)
+		if err == nil && (after.Primary != before.Primary || after.Epoch != before.Epoch || errors.Is(verdict, errNoWrites)) {
+			err = errors.Join(verdict, fmt.Errorf("%q serves in epoch %d now", after.Primary, after.Epoch))
+		}
+		return err
+	})
+	return cmp.Or(err, verdict)
 }
 
 // NoWrite implements scenario.Checks. A slow machine can only make it miss a write, never see one that is not there.

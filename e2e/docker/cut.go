@@ -8,10 +8,13 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // IP is the container's address on its networks; the first, if there are several.
@@ -132,22 +135,61 @@ func (c Container) reach(ctx context.Context, port int, open bool, peers []Conta
 	if err != nil {
 		return err
 	}
+	found := make(chan error)
 	for i, p := range peers {
-		for _, d := range []struct {
-			from Container
-			to   string
-		}{{c, ips[i]}, {p, own}} {
-			res, err := d.from.Exec(ctx, "timeout", "0.5", "bash", "-c", fmt.Sprintf("exec 3<>/dev/tcp/%s/%d", d.to, port))
-			if err != nil {
-				return err
-			}
-			// 124: nobody answered, which is a cut. 1: refused, which is an answer.
-			if answered := res.Code != 124; answered != open {
-				return fmt.Errorf("port %d of %s: answered %t (exit code %d %s), want %t", port, d.to, answered, res.Code, strings.TrimSpace(res.Stderr), open)
-			}
-		}
+		go func() { found <- c.knock(ctx, ips[i], port, open) }()
+		go func() { found <- p.knock(ctx, own, port, open) }()
 	}
-	return nil
+	for range 2 * len(peers) {
+		err = errors.Join(err, <-found)
+	}
+	return err
+}
+
+// knock dials from the container's network, and checks that there is an answer, or none. A refusal is one. Kernels alone take part, so
+// it is as quick on a busy machine, and works for a container that is frozen.
+func (c Container) knock(ctx context.Context, ip string, port int, want bool) error {
+	pid, err := c.Init()
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
+	defer cancel()
+	conn, err := Dial(ctx, fmt.Sprintf("/proc/%d/ns/net", pid), "tcp", net.JoinHostPort(ip, strconv.Itoa(port)))
+	if err == nil {
+		_ = conn.Close()
+	}
+	late, ok := errors.AsType[net.Error](err)
+	silent, answered := ok && late.Timeout(), err == nil || errors.Is(err, syscall.ECONNREFUSED)
+	if want && answered || !want && silent {
+		return nil
+	}
+	return fmt.Errorf("port %d of %s: answered %t (%w), want %t", port, ip, answered, err, want)
+}
+
+// Dial connects in another network. A socket belongs to the network in which its thread was when it was made.
+func Dial(ctx context.Context, namespace, network, addr string) (net.Conn, error) {
+	there, err := os.Open(namespace)
+	if err != nil {
+		return nil, fmt.Errorf("find the client's network: %w", err)
+	}
+	defer there.Close()
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	here, err := os.Open("/proc/thread-self/ns/net")
+	if err != nil {
+		return nil, fmt.Errorf("find the own network: %w", err)
+	}
+	defer here.Close()
+	if err := unix.Setns(int(there.Fd()), unix.CLONE_NEWNET); err != nil {
+		return nil, fmt.Errorf("enter the client's network: %w", err)
+	}
+	defer func() {
+		if err := unix.Setns(int(here.Fd()), unix.CLONE_NEWNET); err != nil {
+			panic(fmt.Sprintf("leave the client's network: %v", err)) // other code would run in it
+		}
+	}()
+	return new(net.Dialer).DialContext(ctx, network, addr)
 }
 
 // Silence loses every packet from and to the container, which notices nothing else: its machine is cut off the network. It proves that.

@@ -8,11 +8,8 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"runtime"
 	"syscall"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
@@ -25,7 +22,7 @@ func (l *Lab) PowerCut(ctx context.Context, machine string) error {
 	if err := l.end(machine, syscall.SIGKILL); err != nil {
 		return err
 	}
-	return l.net(ctx, Switch, "ip link del "+machine)
+	return l.unplug(ctx, machine)
 }
 
 // Shutdown ends a machine in order: its Docker stops the containers first.
@@ -33,7 +30,11 @@ func (l *Lab) Shutdown(ctx context.Context, machine string) error {
 	if err := l.end(machine, syscall.SIGTERM); err != nil {
 		return err
 	}
-	// Its kernel may keep the network until the last connection has ended, and with it the place at the switch.
+	return l.unplug(ctx, machine)
+}
+
+// unplug frees the place of a machine at the switch. The kernel may keep its network until the last connection has ended.
+func (l *Lab) unplug(ctx context.Context, machine string) error {
 	return l.net(ctx, Switch, "ip link del "+machine+" 2>/dev/null || ! ip link show "+machine+" 2>/dev/null")
 }
 
@@ -101,7 +102,7 @@ func (l *Lab) On(machine string) Place {
 			return []string{host}, nil
 		},
 		Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
-			return dial(ctx, fmt.Sprintf("/proc/%d/ns/net", l.pid(machine)), network, addr)
+			return docker.Dial(ctx, fmt.Sprintf("/proc/%d/ns/net", l.pid(machine)), network, addr)
 		},
 	}
 }
@@ -109,35 +110,10 @@ func (l *Lab) On(machine string) Place {
 // In is a client in a container, given the container's process 1. Its Docker tells it names.
 func (l *Lab) In(machine string, pid int) Place {
 	there := func(ctx context.Context, network, addr string) (net.Conn, error) {
-		return dial(ctx, fmt.Sprintf("/proc/%d/root/proc/%d/ns/net", l.pid(machine), pid), network, addr)
+		return docker.Dial(ctx, fmt.Sprintf("/proc/%d/root/proc/%d/ns/net", l.pid(machine), pid), network, addr)
 	}
 	names := &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return there(ctx, network, "127.0.0.11:53")
 	}}
 	return Place{Lookup: names.LookupHost, Dial: there}
-}
-
-// dial connects in another network. A socket belongs to the network in which its thread was when it was made.
-func dial(ctx context.Context, namespace, network, addr string) (net.Conn, error) {
-	there, err := os.Open(namespace)
-	if err != nil {
-		return nil, fmt.Errorf("find the client's network: %w", err)
-	}
-	defer there.Close()
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-	here, err := os.Open("/proc/thread-self/ns/net")
-	if err != nil {
-		return nil, fmt.Errorf("find the own network: %w", err)
-	}
-	defer here.Close()
-	if err := unix.Setns(int(there.Fd()), unix.CLONE_NEWNET); err != nil {
-		return nil, fmt.Errorf("enter the client's network: %w", err)
-	}
-	defer func() {
-		if err := unix.Setns(int(here.Fd()), unix.CLONE_NEWNET); err != nil {
-			panic(fmt.Sprintf("leave the client's network: %v", err)) // other code would run in it
-		}
-	}()
-	return new(net.Dialer).DialContext(ctx, network, addr)
 }

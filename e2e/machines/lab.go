@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -170,7 +171,9 @@ func (l *Lab) Boot(ctx context.Context, machine string) error {
 	l.mu.Unlock()
 	err = l.net(ctx, Switch, fmt.Sprintf("ip link add %s type veth peer name eth0 netns %d; ip link set %[1]s master br0 up", machine, c.Process.Pid))
 	if err == nil {
-		err = l.net(ctx, machine, "ip link set lo up; ip addr add "+l.Address(machine)+"/24 dev eth0; ip link set eth0 up")
+		at := l.Address(machine)
+		card := net.HardwareAddr(append([]byte{2, 0}, net.ParseIP(at).To4()...)) // the same at each boot: the others remember it for a minute
+		err = l.net(ctx, machine, "ip link set lo up; ip addr add "+at+"/24 dev eth0; ip link set eth0 address "+card.String()+" up")
 	}
 	if err == nil {
 		_, err = io.WriteString(ready, "\n")

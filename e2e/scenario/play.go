@@ -31,11 +31,24 @@ func Play(ctx context.Context, s *Scenario, w World, say func(string)) error {
 		case err != nil && p.armed && ctx.Err() == nil:
 			say("  it failed, and may: " + err.Error())
 		case err != nil:
-			return fmt.Errorf("%s:%d: %s: %w", s.File, step.Line, step.Text, err)
+			return &StepError{s.File, step, err}
 		}
 	}
 	return nil
 }
+
+// StepError is a step that has failed.
+type StepError struct {
+	File string
+	Step Step
+	Err  error
+}
+
+func (e *StepError) Error() string {
+	return fmt.Sprintf("%s:%d: %s: %v", e.File, e.Step.Line, e.Step.Text, e.Err)
+}
+
+func (e *StepError) Unwrap() error { return e.Err }
 
 func (p *play) step(ctx context.Context, s Step) error {
 	if s.word.acts {

@@ -96,6 +96,6 @@ func (w *Watch) probe(ctx context.Context, c *client, node string, local bool) {
 		if err != nil || standby || outcome != ledger.Acknowledged || local && w.excused(x.done) {
 			return
 		}
-		w.broken(w.order.add(x))
+		w.twoWriters(w.order.add(x))
 	})
 }

@@ -210,9 +210,9 @@ func (w *Watch) use(ctx context.Context, c *client, id int) {
 			saw[key] = a.now
 		}
 		if outcome == ledger.Acknowledged && a.wrote() {
-			w.broken(w.order.add(x))
+			w.twoWriters(w.order.add(x))
 		}
-		r.end(set, op, w.fail)
+		r.end(set, op, w.notLinear)
 	})
 }
 

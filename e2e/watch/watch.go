@@ -26,7 +26,7 @@ type Options struct {
 	Local  bool // the clients of the single nodes ask for no other node's acknowledgement. Then it is the lease alone that keeps two from writing
 	// Fate asks the cluster what has become of a transaction (PROTOCOL 17); nil: nobody asks.
 	Fate func(ctx context.Context, id string) (string, error)
-	// Broken is told of each promise that was broken.
+	// Broken is told of the first broken promise that each checker sees.
 	Broken func(error)
 }
 
@@ -40,6 +40,8 @@ type Watch struct {
 	order     *order
 	thawed    atomic.Int64 // when a node was thawed last
 	auditor   *client
+
+	twoWriters, notLinear func(error)
 }
 
 const tables = bankTables + `;
@@ -49,7 +51,8 @@ const tables = bankTables + `;
 // Start makes the tables and starts all clients.
 func Start(ctx context.Context, opt Options) (*Watch, error) {
 	w := &Watch{opt: opt, registers: &registers{began: time.Now()}, order: newOrder()}
-	w.bank = &bank{opt: opt, fail: w.fail, doubts: map[ledger.Key]string{}, said: map[ledger.Key]string{}}
+	w.twoWriters, w.notLinear = first(opt.Broken), first(opt.Broken)
+	w.bank = &bank{opt: opt, fail: first(opt.Broken), doubts: map[ledger.Key]string{}, said: map[ledger.Key]string{}}
 	var err error
 	if w.auditor, err = opt.client(opt.DSN, nil); err != nil {
 		return nil, err
@@ -89,11 +92,13 @@ func Start(ctx context.Context, opt Options) (*Watch, error) {
 	return w, err
 }
 
-func (w *Watch) fail(err error) { w.opt.Broken(err) }
-
-func (w *Watch) broken(err error) {
-	if err != nil {
-		w.fail(err)
+// first passes the first error on. A promise that is broken is mostly broken many times a second.
+func first(tell func(error)) func(error) {
+	var once sync.Once
+	return func(err error) {
+		if err != nil {
+			once.Do(func() { tell(err) })
+		}
 	}
 }
 
@@ -124,7 +129,7 @@ func (w *Watch) Stop() {
 	w.stop()
 	w.clients.Wait()
 	w.auditor.close()
-	w.registers.rest(w.fail)
+	w.registers.rest(w.notLinear)
 }
 
 // Counts is what was judged so far.
