@@ -342,9 +342,29 @@ func (m *Machine) unreadable() bool {
 // lookTries is how often such a WAL is read, within some seconds, before it is taken for lost.
 const lookTries = 5
 
+// countLook tells of a WAL that cannot be read, and has it read again later.
+func (m *Machine) countLook() {
+	n := &m.node
+	if !m.unreadable() {
+		n.badLooks = 0
+		return
+	}
+	n.badLooks++
+	n.failed = "its WAL cannot be read. When there is a primary, the data are copied anew"
+	if m.mayHaveLost() {
+		n.failed = "its WAL cannot be read, and its tables may have commits that the cluster went on without: keep this volume, and give the node an empty one"
+	}
+	m.backoff()
+}
+
+// mayHaveLost reports whether acknowledged commits may have been given up since these data last ran.
+func (m *Machine) mayHaveLost() bool {
+	return slices.ContainsFunc(m.st.Epochs, func(e cluster.EpochRecord) bool { return e.Lossy && e.Timeline > m.node.diskTL })
+}
+
 // walLost reports whether only a clone can help such a node. The primary has all that was acknowledged (PROTOCOL 8.9).
 func (m *Machine) walLost() bool {
-	return m.unreadable() && m.node.failures >= lookTries && m.source() != nil
+	return m.unreadable() && m.node.badLooks >= lookTries && m.source() != nil && !m.mayHaveLost()
 }
 
 // raised is the floor of a node that had all WAL up to end.

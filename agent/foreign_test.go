@@ -96,25 +96,35 @@ func TestPlugBeforeAttach(t *testing.T) {
 func TestLostWAL(t *testing.T) {
 	l := newLab(t, 2, healthy(), nil)
 	primary := cluster.Status{Role: cluster.RolePromoting, Epoch: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x9000}}
-	look := func() {
-		l.done(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2})
+	look := func(on cluster.Timeline) {
+		l.done(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: on, HighestTL: on})
 		l.now = l.m.node.retryAt
 		l.from(1, cluster.Envelope{Status: &primary})
 	}
 	for range lookTries + 1 {
-		look()
+		look(2)
 	}
 	if s := l.m.Status(); l.task(TaskClone) != nil || !strings.Contains(s.Trouble, "its WAL cannot be read") {
 		t.Fatalf("without a source: %+v, %q", l.task(TaskClone), s.Trouble)
 	}
-	l.m.node.failures, primary.Checkpoint = 0, true
+	l.m.node.badLooks, primary.Checkpoint = 0, true
 	for range lookTries {
 		if l.task(TaskClone) != nil {
 			t.Fatal("it is cloned at once")
 		}
-		look()
+		look(2)
 	}
 	if c := l.task(TaskClone); c == nil || c.Floor != primary.Position {
 		t.Errorf("the clone: %+v; rule %s", c, l.m.rule)
+	}
+
+	lossy := healthy()
+	lossy.Epochs[1].Lossy = true
+	l = newLab(t, 2, lossy, nil)
+	for range 2 * lookTries {
+		look(1)
+	}
+	if s := l.m.Status(); l.task(TaskClone) != nil || !strings.Contains(s.Trouble, "keep this volume") {
+		t.Errorf("the cluster has given commits up since: %+v, %q", l.task(TaskClone), s.Trouble)
 	}
 }

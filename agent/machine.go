@@ -440,6 +440,12 @@ func (m *Machine) role() cluster.Role {
 	return cluster.RoleFenced
 }
 
+// nobodyMayWin reports whether an election could not end now, whatever the positions are.
+func (m *Machine) nobodyMayWin() bool {
+	self, _ := m.eligible()
+	return !self && !slices.ContainsFunc(m.peers, func(p *peer) bool { return m.present(p) && p.status.Eligible && m.st.InSets(p.inc) })
+}
+
 // couldFailover reports whether the other nodes that are linked could elect a primary: with this node's vote they have a
 // majority, and they have coverage without its data (PROTOCOL 5.1.b).
 func (m *Machine) couldFailover() bool {

@@ -32,7 +32,6 @@ func (m *Machine) fenced() cluster.Epoch {
 func (m *Machine) view() *cluster.NodeView {
 	n, u := &m.node, &m.node.upstream
 	agreed := u.state == upAgreed
-	eligible, _ := m.eligible()
 	onlyClone := n.walGone || m.walLost() || n.refusedRecord && (n.end.known() || n.end.quality == endClaimed) // the floor of the clone is read first
 	return &cluster.NodeView{
 		State: m.st, Self: m.opt.Self, Registered: m.registered(), Removed: m.whyOut(), Promise: m.promise, FencedFor: m.fenced(),
@@ -54,7 +53,7 @@ func (m *Machine) view() *cluster.NodeView {
 		LeaseValid: m.leaseValid(), GaveUp: n.gaveUp(),
 		PromotedHere: n.promotedHere, PromoteTried: n.promoteTried && !m.taskIs(TaskPromote), Serving: n.serving,
 		FlushQuorum: m.flushQuorum(), MarginOver: m.marginOver(), Settled: n.settled != nil && m.st.Pending != nil,
-		Spare: m.spare(), Unfit: !eligible, CouldFailover: m.couldFailover(),
+		Spare: m.spare(), NobodyMayWin: m.nobodyMayWin(), CouldFailover: m.couldFailover(),
 		Beside: n.beside.System, UpgradeOrdered: n.upgrade != nil && n.upgraded == nil && n.notUpgraded == "",
 	}
 }

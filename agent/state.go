@@ -26,6 +26,7 @@ type nodeState struct {
 	base        cluster.History  // of the founder's data
 	initialized bool             // the founder's data are ready
 	end         walEnd
+	badLooks    int              // how often in a row the end of WAL could not be read
 	floor       cluster.Position // what this node must have again before its position counts (PROTOCOL 8.4)
 	copy        copyState
 

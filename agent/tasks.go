@@ -72,15 +72,8 @@ var worthTelling = map[TaskKind]string{
 	TaskInit: "the new database is made", TaskClone: "the data are copied", TaskRewind: "the data are rewound", TaskUpgrade: "the data are upgraded",
 }
 
-// finished takes the result of the task that was allowed to change Postgres.
-func (m *Machine) finished(t *running, e Done) {
-	if m.st == nil {
-		return
-	}
-	if e.Err != nil {
-		m.taskFailed(t, e)
-		return
-	}
+// succeeded takes note of how long a task took, and tells it.
+func (m *Machine) succeeded(t *running) {
 	n := &m.node
 	if t.Kind != TaskLook && t.Kind != TaskKill {
 		n.failures, n.retryAt, n.failed = 0, 0, ""
@@ -93,7 +86,19 @@ func (m *Machine) finished(t *running, e Done) {
 	if what := worthTelling[t.Kind]; what != "" {
 		m.tell(fmt.Sprintf("%s (%.1f s)", what, (m.now - t.began).Seconds()))
 	}
-	r := e.Result
+}
+
+// finished takes the result of the task that was allowed to change Postgres.
+func (m *Machine) finished(t *running, e Done) {
+	if m.st == nil {
+		return
+	}
+	if e.Err != nil {
+		m.taskFailed(t, e)
+		return
+	}
+	m.succeeded(t)
+	n, r := &m.node, e.Result
 	switch t.Kind {
 	case TaskKill:
 		n.killed = true
@@ -106,10 +111,8 @@ func (m *Machine) finished(t *running, e Done) {
 		n.fenceTook = m.now - t.began
 		m.takePosition(r)
 	case TaskLook, TaskInit:
-		if m.takeDisk(r); m.unreadable() {
-			n.failed = "its WAL cannot be read. When there is a primary, the data are copied anew"
-			m.backoff()
-		}
+		m.takeDisk(r)
+		m.countLook()
 	case TaskPrepare:
 		m.takeDisk(r)
 		n.initialized, n.base = r.System != 0, r.Base
@@ -134,7 +137,7 @@ func (m *Machine) finished(t *running, e Done) {
 		m.stoppedRunning()
 		n.disk, n.system, n.diskTL, n.beside = cluster.DiskPresent, t.System, r.DiskTL, r.Beside
 		n.end, n.floor, n.misfit = endOf(r), t.Floor, misfit{}
-		n.copy, n.ended, n.seen = copyNew, "", cluster.Position{}
+		n.copy, n.ended, n.seen, n.badLooks = copyNew, "", cluster.Position{}, 0
 		m.tablespaces = TablespacesSeen{}
 	case TaskHandover, TaskCheckpoint:
 		m.handoverDone(t, r)

@@ -350,10 +350,10 @@ var electionTable = []Rule[Tally, LeaderOutcome]{
 }
 
 // mayImprove reports whether a linked member of the durability set has still to report a position that would count. A
-// node that says nothing at all is frozen or cut off, although its link still stands.
+// node that says nothing at all is frozen or cut off, although its link still stands. One that is being copied will not know its position soon.
 func (t *Tally) mayImprove() bool {
 	return slices.ContainsFunc(t.Peers, func(p PeerView) bool {
-		return p.Linked && p.fresh() && t.State.InSets(p.Inc) && t.ignored[p.Inc] == "" && !slices.Contains(t.known, p.Inc)
+		return p.Linked && p.fresh() && !p.Status.Copying && t.State.InSets(p.Inc) && t.ignored[p.Inc] == "" && !slices.Contains(t.known, p.Inc)
 	})
 }
 

@@ -72,7 +72,7 @@ type NodeView struct {
 	Settled       bool // we have settled the pending change of durability, and the log does not say so yet
 	SameKernel    bool // the host has not rebooted since this node last served
 	Crashed       bool // the last Postgres on these data did not shut down as a primary does; known with the position
-	Unfit         bool // this node may not win an election, for example because its disk is tight
+	NobodyMayWin  bool // neither this node nor a linked member of Set may win an election, for example because all disks are tight
 	Spare         bool // the new primary is about to serve, and enough other nodes can confirm its commits
 	CouldFailover bool // without this node a majority of voters and a covering set are linked
 	NeverRan      bool // Postgres has not run since PID 1 started
@@ -371,8 +371,7 @@ func restartRules() []Rule[NodeView, NodeOutcome] {
 		{
 			"R378", "5.8", "recovery after a crash ends at the first record that it cannot read: if others may have more, they elect",
 			func(v *NodeView) bool {
-				somebodyMayWin := !v.State.Paused && (!v.Unfit || v.CouldFailover)
-				return v.primary() && !v.Running && v.Crashed && v.copied() && somebodyMayWin
+				return v.primary() && !v.Running && v.Crashed && v.copied() && !v.State.Paused && !v.NobodyMayWin
 			}, act(ActGiveUp, "postgres was not shut down"),
 		},
 		{

@@ -53,8 +53,8 @@ func (l *lang) peer(d *datadriven.TestData) string {
 			st.Eligible = yes(a)
 		case "differs", "unready":
 			*map[string]*[]string{"differs": &st.Differs, "unready": &st.Unready}[a.Key] = make([]string, l.num(a))
-		case "leaving", "lacks":
-			st.Leaving, st.Lacks = st.Leaving || a.Key == "leaving", st.Lacks || a.Key == "lacks"
+		case "leaving", "lacks", "copying":
+			*map[string]*bool{"leaving": &st.Leaving, "lacks": &st.Lacks, "copying": &st.Copying}[a.Key] = true
 		case "stuck", "shut", "refuses":
 			st.stuckFor(a.Key, l.dur(a))
 		case "senders": // of these nodes, at their own end
@@ -162,7 +162,7 @@ func nodeFlags(n *NodeView) map[string]*bool {
 		"broken": &n.Broken, "attach_ok": &n.AttachOK, "cloned": &n.Cloned, "foreign": &n.ForeignWAL, "unreadable": &n.Unreadable, "diverged": &n.Diverged, "no_rewind": &n.NoRewind, "source": &n.Source, "clone_from": &n.CloneFrom,
 		"catch_up": &n.CatchUp, "donor": &n.Donor, "catch_up_ok": &n.CatchUpOK, "catching_up": &n.CatchingUp, "lease": &n.LeaseValid, "promoted_here": &n.PromotedHere,
 		"tried": &n.PromoteTried, "serving": &n.Serving, "flushed": &n.FlushQuorum, "margin": &n.MarginOver, "settled": &n.Settled,
-		"same_kernel": &n.SameKernel, "crashed": &n.Crashed, "unfit": &n.Unfit, "could_failover": &n.CouldFailover, "spare": &n.Spare, "fresh": &n.NeverRan, "gave_up": &n.GaveUp,
+		"same_kernel": &n.SameKernel, "crashed": &n.Crashed, "nobody_may_win": &n.NobodyMayWin, "could_failover": &n.CouldFailover, "spare": &n.Spare, "fresh": &n.NeverRan, "gave_up": &n.GaveUp,
 		"upgrade_ordered": &n.UpgradeOrdered, "bar_rewind": &n.Rejoin.NoRewind, "bar_clone": &n.Rejoin.NoClone,
 	}
 }

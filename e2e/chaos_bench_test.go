@@ -34,6 +34,8 @@ const (
 	clusterLife = 15 * time.Minute
 	// seedsPerCluster is how many scenarios have seeds of their own.
 	seedsPerCluster = 1000
+	// mostMissed is how many rounds of one cluster may be given up: see aimed.
+	mostMissed = 3
 	// chaosPort is the first port of the first run on this machine. Each other one has the next ten.
 	chaosPort = 26500
 	chaosRuns = 10
@@ -89,13 +91,14 @@ func freePlace(t *testing.T) int {
 // chaos is a cluster under attack and under watch.
 type chaos struct {
 	*containers
-	seed  uint64
-	tally *tally
-	round int
-	began time.Time // the round
-	told  []line    // what was done to it
-	dir   string    // for the logs, if they are needed
-	where string
+	seed   uint64
+	tally  *tally
+	round  int
+	missed int       // rounds that were given up
+	began  time.Time // the round
+	told   []line    // what was done to it
+	dir    string    // for the logs, if they are needed
+	where  string
 }
 
 // startChaos starts a cluster as its seed wants it.
@@ -199,6 +202,9 @@ func (c *chaos) play() error {
 		err := scenario.Play(c.ctx, s, c, c.say)
 		if e, ok := errors.AsType[*scenario.StepError](err); ok && c.ctx.Err() == nil && slices.Contains(aimed, strings.Fields(e.Step.Text)[0]) {
 			c.t.Logf("round %d is given up: %v", c.round, err)
+			if c.missed++; c.missed > mostMissed {
+				return errors.New("so many faults do not miss by chance")
+			}
 			c.say("abandoned")
 			_, err = c.Struck(c.ctx)
 		}

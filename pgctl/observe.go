@@ -100,7 +100,7 @@ const receiverSQL = "SELECT status, received_tli, flushed_lsn FROM pg_stat_wal_r
 func (p *Postgres) Observe(ctx context.Context) (Status, error) {
 	cancelled, pid := p.cancelledWaits() // first: what was cancelled is before the end of WAL that is read now
 	out, err := p.ask(ctx, forLooking, observeSQL)
-	if err != nil && ctx.Err() != nil && p.inTemplate.Load() && p.answers(context.WithoutCancel(ctx)) {
+	if err != nil && ctx.Err() != nil && p.mainGone.Load() && p.answers(context.WithoutCancel(ctx)) {
 		err = ErrTemplateBusy
 	}
 	if sqlState(err) == codeFull {
@@ -228,19 +228,17 @@ func (p *Postgres) Crowd(ctx context.Context) (full, holder string, err error) {
 	if err != nil {
 		return "", "", fmt.Errorf("count connections: %w", err)
 	}
-	for _, r := range out[0] {
-		if number(r[0]) < number(r[1]) {
-			break
-		}
-		way := fmt.Sprintf("`pgquorum psql` still gets in. To see them: SELECT pid, client_addr, state, state_change, query FROM pg_stat_activity WHERE %s; "+
-			"to end the idle ones: SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE %[1]s AND state LIKE 'idle%%'; then give their pool a limit", r[7])
-		if number(r[0]) >= number(r[8]) {
-			way = "Superusers have also taken those that are kept for you, so nobody gets in. Restart that application, with a smaller pool and a role that is no superuser"
-		}
-		return fmt.Sprintf("all %s connections that max_connections leaves to ordinary users are taken", r[1]),
-			fmt.Sprintf("most connections, %s, are those of %s from %s with application_name %q, and %s of them are idle. %s", r[4], r[2], r[3], r[6], r[5], way), nil
+	if len(out[0]) == 0 || number(out[0][0][0]) < number(out[0][0][1]) {
+		return "", "", nil
 	}
-	return "", "", nil
+	r := out[0][0]
+	way := fmt.Sprintf("`pgquorum psql` still gets in. To see them: SELECT pid, client_addr, state, state_change, query FROM pg_stat_activity WHERE %s; "+
+		"to end the idle ones: SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE %[1]s AND state LIKE 'idle%%'; then give their pool a limit", r[7])
+	if number(r[0]) >= number(r[8]) {
+		way = "Superusers have also taken those that are kept for you, so nobody gets in. Restart that application, with a smaller pool and a role that is no superuser"
+	}
+	return fmt.Sprintf("all %s connections that max_connections leaves to ordinary users are taken", r[1]),
+		fmt.Sprintf("most connections, %s, are those of %s from %s with application_name %q, and %s of them are idle. %s", r[4], r[2], r[3], r[6], r[5], way), nil
 }
 
 // Fate says what has become of a transaction (PROTOCOL 17). It counts only if this primary still serves afterwards.

@@ -137,7 +137,8 @@ type Postgres struct {
 	closing    *procfs.Ending // the sessions of before it was closed; nil: it is open, or was closed from the start
 	checked    bool           // a new session has shown the settings that were applied last
 	kept       [keptCount]*session
-	inTemplate atomic.Bool   // our sessions use template1, because there is no database postgres
+	inTemplate atomic.Bool   // our sessions use template1
+	mainGone   atomic.Bool   // they do so because there is no database postgres, and not because of a lock in it
 	connecting chan struct{} // held while connecting to template1
 	autoSeen   fileStamp
 	usurped    bool             // another server was found on the data; see Usurped

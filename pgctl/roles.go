@@ -293,7 +293,7 @@ func (p *Postgres) keepLogical(ctx context.Context, c Consumers) (out Logical, e
 		}
 		p.opt.Log.Info("a logical slot was dropped, which this node had as the primary", "slot", name)
 	}
-	if out.Unready, out.Advice = slots.Unready(c.Slots, have); len(out.Unready) > 0 && p.inTemplate.Load() {
+	if out.Unready, out.Advice = slots.Unready(c.Slots, have); len(out.Unready) > 0 && p.mainGone.Load() {
 		out.Advice = append(out.Advice, "logical slots are copied over database postgres, which is not there: CREATE DATABASE postgres")
 	}
 	// Only now: a slot of the same name would end the slot sync worker, and Postgres starts the next one 10 s later.

@@ -87,23 +87,25 @@ func (p *Postgres) connect(ctx context.Context, name string, other map[string]st
 		}
 		p.opt.Log.Warn("database postgres cannot be used: our sessions go to template1", "err", err)
 		p.inTemplate.Store(true)
+		p.mainGone.Store(true)
 	}
 	s, err := p.openTemplate(ctx, params)
 	if err != nil {
 		return nil, err
 	}
-	out, err := s.query(ctx, mainUsable)
+	out, err := s.query(ctx, mainSQL)
 	if err != nil {
 		s.close()
 		return nil, fmt.Errorf("connect to postgres: %w", err)
 	}
-	p.inTemplate.Store(len(out[0]) == 0)
+	p.mainGone.Store(len(out[0]) == 0)
+	p.inTemplate.Store(len(out[0]) == 0 || out[0][0][0] == "t")
 	return s, nil
 }
 
-// mainUsable has a row if our sessions can go back to database postgres. A login waits for as long as a catalog is locked, as VACUUM FULL does it.
-const mainUsable = "SELECT FROM pg_database d WHERE datname = '" + mainDB + "' AND datallowconn AND datconnlimit <> -2 AND NOT EXISTS " +
-	"(SELECT FROM pg_locks WHERE database = d.oid AND relation < 16384 AND mode = 'AccessExclusiveLock')"
+// mainSQL has a row if database postgres lets somebody in. It says whether a catalog is locked there, as VACUUM FULL does it: then a login waits.
+const mainSQL = "SELECT EXISTS (SELECT FROM pg_locks WHERE database = d.oid AND relation < 16384 AND mode = 'AccessExclusiveLock') " +
+	"FROM pg_database d WHERE datname = '" + mainDB + "' AND datallowconn AND datconnlimit <> -2"
 
 func (p *Postgres) params(name string, other map[string]string) map[string]string {
 	params := p.ours()

@@ -111,7 +111,7 @@ var Differences = []Difference{
 	{
 		What:     "Up to 17, the data directory (`PGDATA`)",
 		Official: "`/var/lib/postgresql/data`. With a volume at `/var/lib/postgresql`, the next container does not find the data",
-		Ours:     "`/var/lib/postgresql/17/docker`, as from 18 on. A volume at either place works",
+		Ours:     "`/var/lib/postgresql/17/docker`, as from 18 on. A volume at either place works. With one at the old place, `$PGDATA` in `docker exec` still names the new one: set `PGDATA` if your scripts use it",
 		Why:      "one volume holds the data and, in a cluster, what is beside them",
 		Shows: []Lines{
 			{Says: "what the image declares", UpTo: 17, Diff: `

@@ -158,3 +158,27 @@ func (s *shell) keepLogical(ctx context.Context, t agent.Task, r *agent.Result) 
 	r.Slots, r.Ending, r.Unready, r.Advice = l.Keep, l.End, l.Unready, l.Advice
 	return err
 }
+
+func (s *shell) keepSettings(ctx context.Context, t agent.Task) error {
+	pg := s.n.pg
+	if changed, err := pg.RefreshHBA(); err != nil {
+		return err
+	} else if changed {
+		s.n.log.Debug("pg_hba.conf or pg_ident.conf is read again: yours has changed, or an address of a member")
+	}
+	if err := s.slowWAL(ctx, t); err != nil || !t.Primary {
+		return err
+	}
+	if over, err := pg.UndoOverrides(ctx); err != nil {
+		return err
+	} else if len(over) > 0 {
+		s.n.log.Warn("managed settings were changed and are put back", "count", len(over))
+		s.n.counters.OverrideRepairs(len(over))
+	}
+	if changed, err := pg.EnsureRole(ctx); err != nil { // somebody may lock it: the rest goes on
+		s.n.log.Warn("a role of the cluster cannot be put back", "err", err)
+	} else if changed {
+		s.n.log.Warn("a role of the cluster was changed and is put back")
+	}
+	return s.comparePassword(ctx)
+}

@@ -85,3 +85,21 @@ func columns(body []byte) (sum uint32) {
 
 // told reports whether a client knows something of the statement.
 func (s *shape) told() bool { return s != nil && s.parameters|s.columns != 0 }
+
+// sameShapes returns a check for the descriptions with which a new server answers Restore. Each begins with the parameters.
+func (s *Session) sameShapes() func(message) error {
+	told := slices.DeleteFunc(slices.Clone(s.prepared), func(p prepared) bool { return !p.shape.told() })
+	var now *shape // of the statement that is being described; nil: the columns are those of a query
+	return func(m message) error {
+		if m.kind == 't' && len(told) > 0 {
+			now, told = told[0].shape, told[1:]
+		}
+		if now != nil && !now.take(m) {
+			return errShape
+		}
+		if m.kind != 't' {
+			now = nil
+		}
+		return nil
+	}
+}

@@ -4,6 +4,7 @@ package keep
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"maps"
 	"slices"
@@ -244,8 +245,7 @@ func (s *Session) Make(b *Server) error {
 	if _, err := b.Write(slices.Concat(steps...)); err != nil {
 		return err
 	}
-	told := slices.DeleteFunc(slices.Clone(s.prepared), func(p prepared) bool { return !p.shape.told() })
-	var now *shape // of the statement that is being described
+	same := s.sameShapes()
 	for left := len(steps); left > 0; {
 		said, part, err := b.Next()
 		if err != nil {
@@ -261,14 +261,8 @@ func (s *Session) Make(b *Server) error {
 					err = errLowered
 				}
 			case 't', 'T', 'n':
-				if m.kind == 't' && len(told) > 0 {
-					now, told = told[0].shape, told[1:]
-				}
-				if now != nil && !now.take(m) && err == nil {
-					err = errShape
-				}
+				err = cmp.Or(err, same(m))
 			case 'Z':
-				now = nil
 				left--
 			case 'S':
 				name, rest := cut(m.body)
