@@ -109,7 +109,7 @@ func losses() []path {
 			p.wipe()
 			w.after(time.Second, p.start)
 		}},
-		{"restart of the whole stack", 3, 0, 0, 6 * time.Second, func(w *World, _ *node) {
+		{"restart of the whole stack", 3, 0, 1, 6 * time.Second, func(w *World, _ *node) { // after a crash there is an election (decision 0027)
 			for _, n := range w.nodes {
 				n.kill()
 				w.after(w.between(time.Second, 1500*time.Millisecond), n.start)
