@@ -243,6 +243,13 @@ func (p *plant) sound(primary string) {
 		line := "pg_amcheck -U postgres --heapallindexed postgres"
 		if n == primary {
 			line += " --install-missing"
+		} else { // it may not have replayed that yet
+			ctx, cancel := p.limit(time.Minute)
+			p.must(docker.Wait(ctx, n+" to have amcheck", func(ctx context.Context) error {
+				_, err := p.sql(ctx, n, "select 'bt_index_check(regclass)'::regprocedure")
+				return err
+			}))
+			cancel()
 		}
 		if _, err := p.exec(p.ctx, n, line); err != nil {
 			p.t.Fatalf("the data are damaged: %v", err)
