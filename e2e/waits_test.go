@@ -33,13 +33,13 @@ func unreplayable(w *world) {
 	p := w.primary()
 	oid, err := w.sql(w.ctx, p, "select oid from pg_database where datname = 'second'")
 	w.must(err)
-	move := func(from, to string) {
+	onStandbys := func(command string) {
 		for _, n := range w.standbys(p) {
-			_, err := w.exec(w.ctx, n, fmt.Sprintf("mv $PGDATA/base/%s%s $PGDATA/base/%s%s", oid, from, oid, to))
+			_, err := w.exec(w.ctx, n, fmt.Sprintf("%s $PGDATA/base/%s/unreadable", command, oid))
 			w.must(err)
 		}
 	}
-	move("", ".away")
+	onStandbys("install -m 0 /dev/null") // a missing directory would not do: the replay of any change in that database makes it again
 	_, err = w.exec(w.ctx, p, `PGOPTIONS="-c synchronous_commit=local" psql -XqU postgres -c "create database third template second strategy file_copy"`)
 	w.must(err)
 	record := "for Database/CREATE_FILE_COPY"
@@ -51,7 +51,7 @@ func unreplayable(w *world) {
 	defer cancel()
 	w.must(w.cancelCommit(ctx, p))
 	w.tells(p, `exec 3<>/dev/tcp/127.0.0.1/8008; printf 'GET /primary HTTP/1.0\r\n\r\n' >&3; cat <&3`, "200 OK", 0)
-	move(".away", "")
+	onStandbys("rm -f")
 	w.settle("the record can be replayed", time.Minute)
 	w.tells(p, "pgquorum health --ready", "", 0)
 }
