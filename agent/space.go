@@ -19,6 +19,12 @@ type spaceState struct {
 	room  cluster.Room
 	tried time.Duration // when a ballast was last begun
 	gave  time.Duration // when this node last handed over to one with more room
+	looks []spaceLook   // those of the last cluster.SpaceWindow
+}
+
+type spaceLook struct {
+	at time.Duration
+	cluster.Space
 }
 
 const (
@@ -36,7 +42,9 @@ func (s *spaceState) shortage() string {
 // spaceSeen takes the free space. It logs when a shortage begins and ends and, once, why this node never has a ballast.
 func (m *Machine) spaceSeen(seen cluster.Space) {
 	s := &m.space
-	s.Space, s.room = seen, seen.Room(s.room)
+	s.looks = append(slices.DeleteFunc(s.looks, func(l spaceLook) bool { return m.now-l.at > cluster.SpaceWindow }), spaceLook{m.now, seen})
+	s.Space = seen.Since(s.looks[0].Space)
+	s.room = s.Room(s.room)
 	if why := s.NoBallast(); s.Known && !s.said {
 		s.said = true
 		if why != "" {
@@ -133,7 +141,11 @@ func (m *Machine) weighWrites() {
 		w.why = o.Why
 	}
 	if (o.Refuse != w.refuses || w.unsure || o.End != "") && !m.sideIs(TaskWrites) && m.due("writes", writesEvery) {
-		m.run(Task{Kind: TaskWrites, Limit: 10 * time.Second, Refuse: o.Refuse, End: o.End, Since: m.now - w.since})
+		since := m.now - w.since
+		if !w.refuses { // each transaction is from before. A short one gets the time to end by itself
+			since = writesEvery
+		}
+		m.run(Task{Kind: TaskWrites, Limit: 10 * time.Second, Refuse: o.Refuse, End: o.End, Since: since})
 	}
 }
 

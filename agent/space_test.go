@@ -244,6 +244,7 @@ func TestRefuseWrites(t *testing.T) {
 	}{
 		{191, true, true, ""}, {383, false, true, ""}, {95, true, true, cluster.SessionsWriting}, {384, true, false, ""}, {191, true, true, ""},
 	} {
+		l.m.space.looks = nil // it fills slowly
 		l.step(volume(c.free, 128))
 		got := l.writes()
 		if (got != nil) != c.told || got != nil && (got.Refuse != c.refuse || got.End != c.end) {
@@ -259,6 +260,24 @@ func TestRefuseWrites(t *testing.T) {
 	l.step(Exited{Why: "killed"})
 	if l.m.writes != (writesState{}) {
 		t.Errorf("the next run of Postgres begins with %+v", l.m.writes)
+	}
+}
+
+// TestFillingFast: long transactions end at once if the rest of a disk would be gone in a moment, and only then (PROTOCOL 12.11.d).
+func TestFillingFast(t *testing.T) {
+	for _, c := range []struct {
+		before, free uint64
+		ago          time.Duration
+		ends         bool
+	}{{800, 383, time.Second, true}, {700, 383, time.Second, false}, {5000, 384, time.Second, false}, {800, 383, 3 * time.Second, false}} {
+		l := serving(t)
+		l.facts(2, 3)
+		l.m.space.looks = []spaceLook{{l.m.now - c.ago, volume(c.before, 128).Space}}
+		l.step(volume(c.free, 128))
+		got := l.writes()
+		if (got != nil) != c.ends || got != nil && (!got.Refuse || got.End != cluster.SessionsWriting || got.Since != writesEvery) {
+			t.Errorf("%d MB free, and %d MB %s ago: %+v", c.free, c.before, c.ago, got)
+		}
 	}
 }
 

@@ -26,7 +26,6 @@ type nodeState struct {
 	base        cluster.History  // of the founder's data
 	initialized bool             // the founder's data are ready
 	end         walEnd
-	badLooks    int              // how often in a row the end of WAL could not be read
 	floor       cluster.Position // what this node must have again before its position counts (PROTOCOL 8.4)
 	copy        copyState
 
@@ -235,6 +234,7 @@ type misfit struct {
 	refusedRecord bool
 	noRewind      bool // a rewind has failed
 	cloneFailed   bool // the last clone has failed, so the next one takes another source
+	badLooks      int  // how often in a row the end of WAL could not be read
 }
 
 // gaveUp reports whether this primary has given up the epoch, and not only has to.

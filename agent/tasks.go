@@ -137,7 +137,7 @@ func (m *Machine) finished(t *running, e Done) {
 		m.stoppedRunning()
 		n.disk, n.system, n.diskTL, n.beside = cluster.DiskPresent, t.System, r.DiskTL, r.Beside
 		n.end, n.floor, n.misfit = endOf(r), t.Floor, misfit{}
-		n.copy, n.ended, n.seen, n.badLooks = copyNew, "", cluster.Position{}, 0
+		n.copy, n.ended, n.seen = copyNew, "", cluster.Position{}
 		m.tablespaces = TablespacesSeen{}
 	case TaskHandover, TaskCheckpoint:
 		m.handoverDone(t, r)

@@ -349,26 +349,27 @@ var writesTable = []Rule[WritesView, WritesOutcome]{
 		func(v *WritesView) WritesOutcome {
 			to := v.relief()
 			return WritesOutcome{
-				Refuse: v.Room >= RoomNone, End: v.last(), HandTo: to.Inc,
+				Refuse: v.Room >= RoomNone || v.needsCrowded(), End: v.last(), HandTo: to.Inc,
 				Why: fmt.Sprintf("%s of the disk of %s are free, and %s on %s, which takes over", v.Space.Left(), v.Name, RoughSize(to.Free), to.Name),
 			}
 		},
 	},
 	{
 		"W220", "12.11.d", "long transactions go on writing, and a full disk would end Postgres",
-		func(v *WritesView) bool { return v.last() != SessionsNone },
+		func(v *WritesView) bool { return v.Room >= RoomOut },
 		func(v *WritesView) WritesOutcome { return WritesOutcome{Refuse: true, End: v.last(), Why: v.full()} },
 	},
 	{
 		"W230", "12.11.c", "a full disk would end Postgres",
 		func(v *WritesView) bool { return v.Room >= RoomNone },
-		func(v *WritesView) WritesOutcome { return WritesOutcome{Refuse: true, Why: v.full()} },
+		func(v *WritesView) WritesOutcome { return WritesOutcome{Refuse: true, End: v.last(), Why: v.full()} },
 	},
 	{
 		"W240", "12.11.e", "commits would wait for standbys whose disks are full",
-		func(v *WritesView) bool { full := len(v.crowded()); return full > 0 && len(v.Others)-full < v.K },
+		(*WritesView).needsCrowded,
 		func(v *WritesView) WritesOutcome {
-			return WritesOutcome{Refuse: true, Why: fmt.Sprintf("commits need a standby, and the disk is full on %s: %s", strings.Join(v.crowded(), " and on "), roomHow)}
+			why := fmt.Sprintf("commits need a standby, and the disk is full on %s: %s", strings.Join(v.crowded(), " and on "), roomHow)
+			return WritesOutcome{Refuse: true, End: v.last(), Why: why}
 		},
 	},
 	{
@@ -385,9 +386,9 @@ func (v *WritesView) full() string {
 	return fmt.Sprintf("%s of the disk of %s are free. New writes come back by themselves at %s: %s", v.Space.Left(), v.Name, RoughSize(v.Space.Back()), roomHow)
 }
 
-// last are the sessions that have to end before the disk is full.
+// last are the sessions that have to end before a disk is full. For standbys that is earlier: they have yet to replay what was written.
 func (v *WritesView) last() Sessions {
-	if v.Room >= RoomOut {
+	if v.Room >= RoomOut || v.needsCrowded() {
 		return SessionsWriting
 	}
 	return SessionsNone
@@ -416,6 +417,12 @@ func (v *WritesView) crowded() (names []string) {
 		}
 	}
 	return names
+}
+
+// needsCrowded reports whether commits need a standby whose disk is full.
+func (v *WritesView) needsCrowded() bool {
+	full := len(v.crowded())
+	return full > 0 && len(v.Others)-full < v.K
 }
 
 // relief is the member of Set with the most room, if it has clearly more than the primary.

@@ -121,6 +121,7 @@ type Space struct {
 	Free    uint64 // what Postgres may still write
 	Ballast uint64 // the size of the ballast; zero: there is none
 	Segment uint64 // the size of a WAL segment
+	Taken   uint64 // how much more was free SpaceWindow ago
 	Apart   bool   // the state directory is on another device, where a ballast would not help
 
 	DataSize, DataFree uint64 // of the device of the data directory, if pg_wal is on another one
@@ -129,6 +130,7 @@ type Space struct {
 // Bounds of space.
 const (
 	BallastSize   = 128 << 20
+	SpaceWindow   = 2 * time.Second
 	ballastShare  = 8        // a volume has a ballast if it is at least this many times as large
 	spaceMargin   = 64 << 20 // for history files, a checkpoint and our own files
 	spaceLook     = time.Second
@@ -147,7 +149,7 @@ const (
 	RoomLow         // an operator should hear of it
 	RoomShort       // twice the least: a node with clearly more room should be the primary
 	RoomNone        // the least: no new writes, until there is twice as much again
-	RoomOut         // half of it: whoever still writes is ended, because a full disk ends Postgres
+	RoomOut         // half of it, or short and filling fast: whoever still writes is ended, because a full disk ends Postgres
 )
 
 // fuller is the size of the device with less room, and what is free there.
@@ -156,6 +158,14 @@ func (s Space) fuller() (size, free uint64) {
 		return s.DataSize, s.DataFree
 	}
 	return s.Size, s.Free
+}
+
+// Since is s with what was taken since an earlier look.
+func (s Space) Since(before Space) Space {
+	_, was := before.fuller()
+	_, free := s.fuller()
+	s.Taken = max(was, free) - free
+	return s
 }
 
 // least is the free space below which a primary takes no new writes. Twice the limit of a promotion leaves room for one, for what
@@ -174,7 +184,7 @@ func (s Space) Room(was Room) Room {
 	switch least := s.least(); {
 	case !s.Known:
 		return RoomEnough
-	case free < least/2:
+	case free < least/2, free < min(s.Back(), s.Taken):
 		return RoomOut
 	case free < least, free < s.Back() && was >= RoomNone:
 		return RoomNone

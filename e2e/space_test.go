@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
@@ -102,6 +103,7 @@ func allFull(w *world) {
 	for _, n := range w.Nodes() {
 		w.leave(n, 150)
 	}
+	time.Sleep(cluster.SpaceWindow) // the nodes shall go by what the transaction takes, not by what was taken just now
 	began, err := w.sql(w.ctx, p, "select pg_postmaster_start_time()")
 	w.must(err)
 	_, err = w.sql(w.ctx, p, "create table big as select repeat(md5(i::text), 30) as x from (select generate_series(1, 100000000) as i) as n")
@@ -112,7 +114,9 @@ func allFull(w *world) {
 	w.takesWrites(p, false)
 	w.tells(p, "pgquorum status", "New writes come back by themselves", 0)
 	w.tells(p, "pgquorum health --ready", "new writes are refused", 1)
-	_, err = w.sql(w.ctx, p, "begin read write; create table mine (); drop table mine; commit")
+	ctx, cancel := w.limit(time.Minute) // it waits for ever if the standbys had no room to replay
+	defer cancel()
+	_, err = w.sql(ctx, p, "begin read write; create table mine (); drop table mine; commit")
 	w.must(err)
 	if now, err := w.sql(w.ctx, p, "select pg_postmaster_start_time()"); err != nil || now != began {
 		w.t.Errorf("postgres runs since %s, and not since %s (%v)", now, began, err)
