@@ -190,7 +190,11 @@ func (c *chaos) hurtUntil(life time.Duration, first int) {
 
 // aimed are the steps that need a node in a certain state, such as a Postgres that runs. Nobody has promised that it is still so: a lease may just
 // have ended. If one fails, the rest of its scenario is left out. That is told and counted, and the cluster still has to become whole.
-var aimed = []string{"let", "kill", "bounce", "freeze", "cut", "drop", "grow", "block", "promote", "switchover"}
+var aimed = []string{"let", "kill", "bounce", "freeze", "cut", "drop", "grow", "block", "promote", "switchover", "wait ahead"}
+
+func isAimed(step string) bool {
+	return slices.ContainsFunc(aimed, func(begin string) bool { return strings.HasPrefix(step+" ", begin+" ") })
+}
 
 // play plays one round. After each scenario the cluster must be whole, with all rows and a right book of the bank.
 func (c *chaos) play() error {
@@ -200,7 +204,7 @@ func (c *chaos) play() error {
 	}
 	for _, s := range list {
 		err := scenario.Play(c.ctx, s, c, c.say)
-		if e, ok := errors.AsType[*scenario.StepError](err); ok && c.ctx.Err() == nil && slices.Contains(aimed, strings.Fields(e.Step.Text)[0]) {
+		if e, ok := errors.AsType[*scenario.StepError](err); ok && c.ctx.Err() == nil && isAimed(e.Step.Text) {
 			c.t.Logf("round %d is given up: %v", c.round, err)
 			if c.missed++; c.missed > mostMissed {
 				return errors.New("so many faults do not miss by chance")

@@ -6,6 +6,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
+	"net"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -21,8 +23,13 @@ const limit = 5 * time.Second
 type client struct {
 	cfg    *pgx.ConnConfig
 	conn   *pgx.Conn
-	warned string // the last warning
+	warned string        // the last warning
+	pause  time.Duration // at most, after it was not let in
 }
+
+// login marks the context of a new session. The driver opens other connections too: when one breaks, it asks the server to cancel the
+// statement. Others can read a commit whose wait for standbys was cancelled, and it may be lost (PROTOCOL 15.a).
+type login struct{}
 
 // client makes one for a connection string. Set are settings of its sessions.
 func (o Options) client(dsn string, set map[string]string) (*client, error) {
@@ -33,11 +40,21 @@ func (o Options) client(dsn string, set map[string]string) (*client, error) {
 	if o.Dial != nil {
 		cfg.LookupFunc, cfg.DialFunc = o.Lookup, o.Dial
 	}
+	dial := cfg.DialFunc
+	cfg.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
+		if ctx.Value(login{}) == nil {
+			return nil, errors.New("no request to cancel is sent")
+		}
+		return dial(ctx, network, address)
+	}
 	cfg.ConnectTimeout = 2 * time.Second
 	for k, v := range set {
 		cfg.RuntimeParams[k] = v
 	}
-	c := &client{cfg: cfg}
+	c := &client{cfg: cfg, pause: 50 * time.Millisecond}
+	if dsn == o.DSN { // as pools do. Otherwise logins that are refused take most of the processors
+		c.pause = 500 * time.Millisecond
+	}
 	cfg.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
 		if n.SeverityUnlocalized == "WARNING" {
 			c.warned = n.Message
@@ -49,16 +66,16 @@ func (o Options) client(dsn string, set map[string]string) (*client, error) {
 // do lets f use the connection, and says what became of what f sent.
 func (c *client) do(ctx context.Context, f func(context.Context, *pgx.Conn) error) (ledger.Outcome, error) {
 	if c.conn == nil {
-		begin, cancel := context.WithTimeout(ctx, limit)
+		begin, cancel := context.WithTimeout(context.WithValue(ctx, login{}, true), limit)
 		defer cancel()
 		conn, err := pgx.ConnectConfig(begin, c.cfg)
 		if err != nil {
+			time.Sleep(rand.N(c.pause))
 			return ledger.Failed, err // nothing was sent
 		}
 		c.conn = conn
 	}
 	c.warned = ""
-	// A context with an end would make the driver cancel a COMMIT that waits for standbys. Others can read such a one, and it may be lost.
 	raw := c.conn.PgConn().Conn()
 	late := time.AfterFunc(limit, func() { _ = raw.Close() })
 	err := f(ctx, c.conn)
