@@ -121,7 +121,7 @@ func allFull(w *world) {
 	if now, err := w.sql(w.ctx, p, "select pg_postmaster_start_time()"); err != nil || now != began {
 		w.t.Errorf("postgres runs since %s, and not since %s (%v)", now, began, err)
 	}
-	w.unfill(w.Nodes()...)
+	w.unfill(append([]string{p}, w.standbys(p)...)...) // the primary first, or it would hand over
 	w.takesWrites(p, true)
 	w.settle("all disks have room again", time.Minute)
 }
