@@ -409,7 +409,7 @@ func (c *containers) Switchover(ctx context.Context, to string) error {
 	if err != nil {
 		return err
 	}
-	_, err = c.exec(ctx, p, strings.TrimSpace("pgquorum switchover "+to))
+	_, err = c.exec(ctx, p, strings.TrimSpace("pgquorum switchover --timeout 1m "+to)) // its node may be frozen meanwhile
 	return err
 }
 
