@@ -136,8 +136,8 @@ bench: ROUNDS := 3
 bench: gateway-image ## beside Patroni and pg_auto_failover: writes docs/benchmarks.md, ROUNDS=3. Parts are only printed: SYSTEM=Patroni, FAULT=frozen
 	PGQ_BENCH_ROUNDS=$(ROUNDS) PGQ_BENCH_SYSTEM='$(SYSTEM)' PGQ_BENCH_FAULT='$(FAULT)' go test -tags 'e2e bench' -count=1 -timeout 0 -run '^TestBenchPeers$$' -v ./e2e
 
-bench-failover: image ## the outages of every fault, p50 and max of ROUNDS=10. With no processor left: LOAD=writers, or logins
-	PGQ_BENCH_ROUNDS=$(ROUNDS) PGQ_BENCH_LOAD=$(LOAD) go test -tags 'e2e bench' -count=1 -timeout 60m -run TestBenchFailover -v ./e2e
+bench-failover: image ## the outages of every fault, or of FAULT='killed, stays down', in ROUNDS=10; p99 from 100 on. With no processor left: LOAD=writers, or logins
+	PGQ_BENCH_ROUNDS=$(ROUNDS) PGQ_BENCH_LOAD=$(LOAD) PGQ_BENCH_FAULT='$(FAULT)' go test -tags 'e2e bench' -count=1 -timeout 0 -run TestBenchFailover -v ./e2e
 
 bench-throughput: image ## quorum commits a second beside plain Postgres with the same settings, ROUNDS=10 of 5 s for each of 6 cases
 	PGQ_BENCH_ROUNDS=$(ROUNDS) go test -tags 'e2e bench' -count=1 -timeout 60m -run TestBenchThroughput -v ./e2e

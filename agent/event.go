@@ -327,6 +327,7 @@ type Task struct {
 	Lossy     bool          // likewise: commits behind it may have been acknowledged
 	Primary   bool          // TaskKeepHouse, TaskCompare: this is the primary; TaskRecovery: it is promoted next
 	Patience  time.Duration // TaskStop: how long sessions may take to end by themselves
+	Shutdown  time.Duration // TaskStop: how long Postgres may take after that, if it is more than ShutdownLimit
 	LetGo     bool          // TaskPromote, TaskPrimary, TaskOrder: delete the ballast first (12.5)
 	Tight     bool          // TaskOrder, TaskKeepHouse: the disk is below its limit (12.2.b)
 	Checks    bool          // TaskCompare: another node has to check its indexes, for which the primary makes an extension

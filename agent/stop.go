@@ -108,13 +108,21 @@ func (m *Machine) stopStep() bool {
 	return true
 }
 
-// lastStop is the task that stops Postgres at the end of a planned stop. With PGQUORUM_STOP_MODE=smart, sessions may take the time
-// that is left to end by themselves, except for the last second, which a fast stop needs.
+// ShutdownLimit is how long Postgres may take to shut down, unless a planned stop has more time left. Then it is killed.
+const ShutdownLimit = 8 * time.Second
+
+// lastStop is the task that stops Postgres at the end of a planned stop. Postgres may take the time that is left, except for the last second.
+// With PGQUORUM_STOP_MODE=smart that time is for the sessions, to end by themselves.
 func (m *Machine) lastStop(late bool) Task {
-	t := Task{Kind: TaskStop, Limit: 10 * time.Second}
-	if left := m.stop.at + m.opt.StopTimeout - m.now - time.Second; m.opt.StopSmart && !late && left > 0 {
+	t := Task{Kind: TaskStop, Limit: ShutdownLimit + 2*time.Second}
+	switch left := m.stop.at + m.opt.StopTimeout - m.now - time.Second; {
+	case late:
+	case m.opt.StopSmart && left > 0:
 		t.Patience = left
 		t.Limit += left
+	case left > ShutdownLimit:
+		t.Shutdown = left
+		t.Limit += left - ShutdownLimit
 	}
 	return t
 }

@@ -339,3 +339,14 @@ func TestHoldForTransactions(t *testing.T) {
 		}
 	}
 }
+
+// TestLongShutdown: a large Postgres needs long for its last checkpoint. It gets the time that PGQUORUM_STOP_TIMEOUT leaves.
+func TestLongShutdown(t *testing.T) {
+	for timeout, want := range map[time.Duration]time.Duration{8 * time.Second: ShutdownLimit, 2 * time.Minute: 119 * time.Second} {
+		l := serving(t)
+		l.m.opt.StopTimeout, l.m.stop.at = timeout, l.m.now
+		if stop := l.m.lastStop(false); max(stop.Shutdown, ShutdownLimit) != want || stop.Limit <= want {
+			t.Errorf("of %s, Postgres gets %s and the task %s", timeout, stop.Shutdown, stop.Limit)
+		}
+	}
+}

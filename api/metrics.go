@@ -134,7 +134,7 @@ func changeGauges() []metric {
 func commitGauges() []metric {
 	return []metric{
 		{
-			"pgquorum_sync_standbys", nil, "How many standbys acknowledge commits now; on the primary only.",
+			"pgquorum_sync_standbys", nil, "How many standbys acknowledge commits now; 0 on other nodes than the primary.",
 			one(syncStandbys), kindGauge,
 		},
 		{
@@ -185,11 +185,11 @@ func nodeGauges() []metric {
 			lags, kindGauge,
 		},
 		{
-			"pgquorum_redundant", nil, "1 while every node with data votes and replicates, and the witness is there. Then any one node may be lost; of only two nodes with data, writes may wait for a lost one.",
+			"pgquorum_redundant", nil, "1 while every node with data but learners votes and replicates, and the witness is there. Then any one node may be lost; of only two nodes with data, writes may wait for a lost one.",
 			yesno(redundant), kindGauge,
 		},
 		{
-			"pgquorum_one_copy", nil, "1 while a commit may be on a single node when it returns, although the cluster has more, or had more before `pgquorum recover`.",
+			"pgquorum_one_copy", nil, "1 while a commit may be on a single node when it returns, although the cluster has more, or had more before `pgquorum recover`. `PGQUORUM_DURABILITY=async` does not make it 1, although it promises no more.",
 			yesno((*view.View).OneCopy), kindGauge,
 		},
 		{

@@ -23,7 +23,7 @@ import (
 // storePaths describes the store for docs/openapi.json. The form of an answer depends on what was asked for.
 func (m maker) storePaths(t *testing.T) object {
 	given := map[string]string{
-		"key": "The key.", "prefix": "Lists all keys that begin so.", "watch": "Goes on with every change: one object after the other. A deleted key has version 0.",
+		"key": "The key.", "prefix": "Lists all keys that begin so.", "watch": "Goes on with each key that changes: one object after the other. A deleted key has version 0.",
 		"linearizable": "Asks the other nodes first for what is true now.", "if_version": "Only if the key has this version; 0: only if there is none.", "ttl": "Deletes the key after this time, such as 30s.",
 	}
 	takes := map[string][]string{"GET": {"key", "prefix", "watch", "linearizable"}, "PUT": {"key", "if_version", "ttl"}, "DELETE": {"key", "if_version"}}

@@ -89,7 +89,7 @@ func Find(ctx context.Context, b bucket.Bucket, m Moment) (*Point, error) {
 	case len(found) == 0:
 		return nil, fmt.Errorf("%s has no backups of %s, but of %s", b, m.Line, strings.Join(known, ", "))
 	case len(found) > 1:
-		return nil, fmt.Errorf("%s has backups of several clusters: %s. Say which, as in PGQUORUM_RESTORE=%s@latest (pgquorum backups shows what each has)", b, strings.Join(known, ", "), found[0].ID)
+		return nil, fmt.Errorf("%s has backups of several clusters: %s. Say which, as in PGQUORUM_RESTORE=<id>@latest (pgquorum backups shows what each has)", b, strings.Join(known, ", "))
 	}
 	return found[0].find(ctx, m.Time)
 }

@@ -36,6 +36,10 @@ func storePut(ctx context.Context, c Call) int {
 	if done {
 		return code
 	}
+	if absent && q.Has("if_version") {
+		fmt.Fprintln(c.Stderr, "pgquorum store put: give --if-absent or --if-version, not both")
+		return exitUsage
+	}
 	if absent {
 		q.Set("if_version", "0")
 	}
@@ -105,7 +109,7 @@ func (c Call) readStore(ctx context.Context, usage, name string, out any) int {
 	return exitOK
 }
 
-// storeWatch lists keys, and then every change.
+// storeWatch lists keys, and then each one that changes.
 func storeWatch(ctx context.Context, c Call) int {
 	rest, code, done := c.need("store watch PREFIX", 1, func(*flag.FlagSet) {})
 	if done {

@@ -311,7 +311,7 @@ func Operations() []Operation {
 	return []Operation{
 		{Op: OpSwitchover, SQL: true, HTTP: "/switchover", Target: true, Help: "hand over to NODE, or to the best standby"},
 		{Op: OpFailover, SQL: true, HTTP: "/failover", Loses: true, Help: "elect another primary at once, without a hand-over"},
-		{Op: OpPause, SQL: true, HTTP: "/pause", Help: "switch automatic failover off: only a switchover changes the primary"},
+		{Op: OpPause, SQL: true, HTTP: "/pause", Help: "switch automatic failover off: only your orders change the primary"},
 		{Op: OpResume, SQL: true, HTTP: "/resume", Help: "switch automatic failover on again"},
 		{Op: OpAdd, SQL: true, HTTP: "/member/add", Names: true, Help: "let a new node join under the name NODE"},
 		{Op: OpRemove, SQL: true, HTTP: "/member/remove", Names: true, Help: "take NODE out of the cluster, whether it runs or not; its data stay"},
@@ -330,7 +330,7 @@ func StoreOperations() []Operation {
 		{Op: "store get", SQL: true, HTTP: "GET /store?key=KEY", Help: "show the value of KEY"},
 		{Op: "store delete", SQL: true, HTTP: "DELETE /store?key=KEY", Help: "delete KEY"},
 		{Op: "store list", SQL: true, HTTP: "GET /store?prefix=PREFIX", Help: "list the keys that begin with PREFIX: version, key and value"},
-		{Op: "store watch", HTTP: "GET /store?watch&prefix=PREFIX", Help: "list the keys that begin with PREFIX, and then every change"},
+		{Op: "store watch", HTTP: "GET /store?watch&prefix=PREFIX", Help: "list the keys that begin with PREFIX, and then each one that changes"},
 	}
 }
 

@@ -5,6 +5,7 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -57,7 +58,7 @@ func TestBenchFailover(t *testing.T) {
 	w.ledger.Stop() // startWorld's two writers: the bench has its own, paced as the figures are defined
 	w.load(os.Getenv("PGQ_BENCH_LOAD"))
 	var table strings.Builder
-	fmt.Fprintf(&table, "%-26s %6s %8s %8s %8s %10s %10s %6s %4s %9s %9s %9s %8s\n", "fault", "rounds", "left out", "p50 ms", "max ms",
+	fmt.Fprintf(&table, "%-26s %6s %8s %8s %8s %8s %10s %10s %6s %4s %9s %9s %9s %8s\n", "fault", "rounds", "left out", "p50 ms", "p99 ms", "max ms",
 		"prober p50", "prober max", "failed", "lost", "back p50", "back max", "steal p50", "goal ms")
 	only := os.Getenv("PGQ_BENCH_FAULT")
 	for _, f := range benched() {
@@ -127,8 +128,17 @@ func row(f fault, got []sample, spoiled int) string {
 	libpq50, libpqMax := spread(got, func(s sample) time.Duration { return s.libpq })
 	prober50, proberMax := spread(got, func(s sample) time.Duration { return s.prober })
 	back50, backMax := spread(got, func(s sample) time.Duration { return s.back })
-	return fmt.Sprintf("%-26s %6d %8d %8d %8d %10d %10d %6d %4d %9d %9d %9d %8d\n", f.name, len(got), spoiled, libpq50, libpqMax, prober50,
+	return fmt.Sprintf("%-26s %6d %8d %8d %8s %8d %10d %10d %6d %4d %9d %9d %9d %8d\n", f.name, len(got), spoiled, libpq50, p99(got), libpqMax, prober50,
 		proberMax, failed, 0, back50, backMax, steal[(len(steal)-1)/2], f.goal.Milliseconds())
+}
+
+// p99 is the outage that 99 of 100 rounds did not exceed, in milliseconds. Fewer than 100 rounds have none.
+func p99(got []sample) string {
+	if len(got) < 100 {
+		return "-"
+	}
+	sorted := slices.SortedFunc(slices.Values(got), func(a, b sample) int { return cmp.Compare(a.libpq, b.libpq) })
+	return fmt.Sprint(sorted[len(got)-1-len(got)/100].libpq.Milliseconds())
 }
 
 // ticks are the processor time of this machine since its start: all of it, and what the host took away.

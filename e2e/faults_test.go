@@ -159,7 +159,7 @@ var (
 	killStandby    = fault{"standby SIGKILL", stays, 0, nil, killed(aStandby)}
 	killLeader     = fault{"raft leader SIGKILL", stays, 0, leaderElsewhere, killed(theLeader)}
 
-	killInit    = fault{"killed, restarts at once", moves, 300 * time.Millisecond, nil, noInit}
+	killInit    = fault{"killed, restarts at once", renews, 300 * time.Millisecond, nil, noInit}
 	wipeStandby = fault{"wiped standby", stays, 0, nil, wiped(aStandby)}
 	wipePrimary = fault{"wiped ex-primary", moves, 0, nil, wiped(thePrimary)}
 	stopAll     = fault{"whole stack stopped", nothing, 0, nil, allGone(func(ctx context.Context, c docker.Container) error {

@@ -45,6 +45,9 @@ func TestStore(t *testing.T) {
 			t.Errorf("store %.40s: code %d: %q; want %d: %q", x.line, code, out, x.code, x.want)
 		}
 	}
+	if code, out := command("store", "put", "lock", "v", "--if-absent", "--if-version", "7"); code != 2 || !strings.Contains(out, "not both") {
+		t.Errorf("two conditions: %d, %q", code, out)
+	}
 	if code, out := command("store", "put", "", "v"); code != 1 || out != "pgquorum: a key has at least one character\n" {
 		t.Errorf("without a key: code %d: %s", code, out)
 	}

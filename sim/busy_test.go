@@ -31,3 +31,24 @@ func TestBusyMachine(t *testing.T) {
 		t.Logf("seed %d: the first write after %s", w.opt.Seed, w.check.lastAck-at)
 	}
 }
+
+// TestOverload: on machines that are slower still, nobody serves. Nothing is lost, and the cluster comes back by itself when the load is gone.
+func TestOverload(t *testing.T) {
+	const runs = 10
+	unserved := 0
+	for seed := range uint64(runs) {
+		w := newWorld(t, Options{Seed: seed + 1, Data: 3, Clients: 3})
+		w.startAll()
+		healthy(t, w, 30*time.Second)
+		w.busy = 1000
+		w.mustRun(t, 2*time.Minute)
+		if w.now-w.check.lastAck > 30*time.Second {
+			unserved++
+		}
+		w.busy = 0
+		healthy(t, w, 3*time.Minute)
+	}
+	if unserved < runs/2 {
+		t.Errorf("the load stopped the service in only %d of %d runs", unserved, runs)
+	}
+}

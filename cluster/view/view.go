@@ -166,7 +166,7 @@ func (v *View) Lacking() string {
 	default:
 		text += fmt.Sprintf("start %d of %s, or mend the network", missing, strings.Join(away, ", "))
 	}
-	if v.HasData && len(stale) == 0 {
+	if me := v.State.Member(v.Self); v.HasData && len(stale) == 0 && (me == nil || !me.Learner) { // a learner cannot go on alone
 		text += ". The data of " + string(v.Name) + " are here; if the others are lost for ever: pgquorum recover"
 	}
 	return text

@@ -30,7 +30,7 @@ func (s *shell) work(ctx context.Context, t agent.Task, progress func(string)) (
 	case agent.TaskKill:
 		return agent.Result{}, s.kill(ctx, t)
 	case agent.TaskStop:
-		if _, err := pg.Stop(ctx, pgctl.StopSpec{Patience: t.Patience, Timeout: 8 * time.Second}); err != nil {
+		if _, err := pg.Stop(ctx, pgctl.StopSpec{Patience: t.Patience, Timeout: max(t.Shutdown, agent.ShutdownLimit)}); err != nil {
 			return agent.Result{}, err
 		}
 		return s.look(context.WithoutCancel(ctx)) // a cancel only ends the patience with sessions: Postgres has stopped

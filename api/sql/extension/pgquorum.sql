@@ -180,7 +180,7 @@ CREATE OR REPLACE FUNCTION pgquorum.pause()
     SELECT * FROM pgquorum.ask(pgquorum.node(), 'SELECT operation, what, target, state, message, begun, duration_ms FROM pause()')
         AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
 $$;
-COMMENT ON FUNCTION pgquorum.pause IS 'switch automatic failover off: only a switchover changes the primary';
+COMMENT ON FUNCTION pgquorum.pause IS 'switch automatic failover off: only your orders change the primary';
 
 CREATE OR REPLACE FUNCTION pgquorum.resume()
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
