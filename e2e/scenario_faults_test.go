@@ -409,7 +409,9 @@ func (c *containers) Switchover(ctx context.Context, to string) error {
 	if err != nil {
 		return err
 	}
-	_, err = c.exec(ctx, p, strings.TrimSpace("pgquorum switchover --timeout 1m "+to)) // its node may be frozen meanwhile
+	ctx, cancel := context.WithTimeout(ctx, time.Minute) // not --timeout: the command may be frozen together with its node
+	defer cancel()
+	_, err = c.exec(ctx, p, strings.TrimSpace("pgquorum switchover "+to))
 	return err
 }
 
