@@ -75,6 +75,9 @@ func (m *Machine) stopStep() bool {
 		m.task.Patience = 0
 		m.do(Cancel{ID: m.task.ID}) // this ends the patience, and the task goes on with a fast stop
 		return true
+	case m.taskIs(TaskStop) && m.task.Shutdown > 0 && m.stop.hurry && m.now > m.task.began+ShutdownLimit:
+		m.kill()
+		return true
 	case m.taskIs(TaskStop) || m.taskIs(TaskKill):
 		return true
 	case late:
@@ -111,7 +114,7 @@ func (m *Machine) stopStep() bool {
 // ShutdownLimit is how long Postgres may take to shut down, unless a planned stop has more time left. Then it is killed.
 const ShutdownLimit = 8 * time.Second
 
-// lastStop is the task that stops Postgres at the end of a planned stop. Postgres may take the time that is left, except for the last second.
+// lastStop is the task that stops Postgres at the end of a planned stop (PROTOCOL 10.3.a). It may take the time that is left, except for the last second.
 // With PGQUORUM_STOP_MODE=smart that time is for the sessions, to end by themselves.
 func (m *Machine) lastStop(late bool) Task {
 	t := Task{Kind: TaskStop, Limit: ShutdownLimit + 2*time.Second}
@@ -120,7 +123,7 @@ func (m *Machine) lastStop(late bool) Task {
 	case m.opt.StopSmart && left > 0:
 		t.Patience = left
 		t.Limit += left
-	case left > ShutdownLimit:
+	case left > ShutdownLimit && (!m.isPrimary() || m.st.Paused || !m.someoneStays()): // or the others would wait to take over
 		t.Shutdown = left
 		t.Limit += left - ShutdownLimit
 	}

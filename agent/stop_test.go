@@ -340,13 +340,17 @@ func TestHoldForTransactions(t *testing.T) {
 	}
 }
 
-// TestLongShutdown: a large Postgres needs long for its last checkpoint. It gets the time that PGQUORUM_STOP_TIMEOUT leaves.
+// TestLongShutdown: a large Postgres needs long for its last checkpoint. It gets the time that PGQUORUM_STOP_TIMEOUT leaves, unless others wait to take over.
 func TestLongShutdown(t *testing.T) {
-	for timeout, want := range map[time.Duration]time.Duration{8 * time.Second: ShutdownLimit, 2 * time.Minute: 119 * time.Second} {
+	for _, c := range []struct {
+		timeout time.Duration
+		paused  bool
+		want    time.Duration
+	}{{8 * time.Second, true, ShutdownLimit}, {2 * time.Minute, false, ShutdownLimit}, {2 * time.Minute, true, 119 * time.Second}} {
 		l := serving(t)
-		l.m.opt.StopTimeout, l.m.stop.at = timeout, l.m.now
-		if stop := l.m.lastStop(false); max(stop.Shutdown, ShutdownLimit) != want || stop.Limit <= want {
-			t.Errorf("of %s, Postgres gets %s and the task %s", timeout, stop.Shutdown, stop.Limit)
+		l.m.opt.StopTimeout, l.m.stop.at, l.m.st.Paused = c.timeout, l.m.now, c.paused
+		if stop := l.m.lastStop(false); max(stop.Shutdown, ShutdownLimit) != c.want || stop.Limit <= c.want {
+			t.Errorf("%+v: Postgres gets %s and the task %s", c, stop.Shutdown, stop.Limit)
 		}
 	}
 }

@@ -185,11 +185,11 @@ func nodeGauges() []metric {
 			lags, kindGauge,
 		},
 		{
-			"pgquorum_redundant", nil, "1 while every node with data but learners votes and replicates, and the witness is there. Then any one node may be lost; of only two nodes with data, writes may wait for a lost one.",
+			"pgquorum_redundant", nil, "1 while every node with data, except learners, votes and replicates, and the witness is there. Then any one node may be lost; of only two nodes with data, writes may wait for a lost one.",
 			yesno(redundant), kindGauge,
 		},
 		{
-			"pgquorum_one_copy", nil, "1 while a commit may be on a single node when it returns, although the cluster has more, or had more before `pgquorum recover`. `PGQUORUM_DURABILITY=async` does not make it 1, although it promises no more.",
+			"pgquorum_one_copy", nil, "1 while a commit may be on a single node when it returns, although the cluster has more, or had more before `pgquorum recover`. With `PGQUORUM_DURABILITY=async` it stays 0, although a commit may be on one node then too.",
 			yesno((*view.View).OneCopy), kindGauge,
 		},
 		{
