@@ -75,7 +75,7 @@ func (m *Machine) stopStep() bool {
 		m.task.Patience = 0
 		m.do(Cancel{ID: m.task.ID}) // this ends the patience, and the task goes on with a fast stop
 		return true
-	case m.taskIs(TaskStop) && m.task.Shutdown > 0 && m.stop.hurry && m.now > m.task.began+ShutdownLimit:
+	case m.shutdownCutShort():
 		m.kill()
 		return true
 	case m.taskIs(TaskStop) || m.taskIs(TaskKill):
@@ -109,6 +109,11 @@ func (m *Machine) stopStep() bool {
 	}
 	m.exit(0)
 	return true
+}
+
+// shutdownCutShort reports whether a second signal ends a shutdown that had more time than usual.
+func (m *Machine) shutdownCutShort() bool {
+	return m.taskIs(TaskStop) && m.task.Shutdown > 0 && m.stop.hurry && m.now > m.task.began+ShutdownLimit
 }
 
 // ShutdownLimit is how long Postgres may take to shut down, unless a planned stop has more time left. Then it is killed.

@@ -42,6 +42,7 @@ Write them into the compose file, below 'x-node' ([three machines](machines.md):
 
 Then start [one node after the other](updates.md#a-new-image) with it. **'ALTER SYSTEM', and files in the data directory, change
 only one node**: after a failover, another value counts. 'pgquorum doctor' names all such settings, and 'pgquorum status' those of 'ALTER SYSTEM'.
+**Nothing compares 'pg_hba.conf': change it on every node.**
 
 Some settings decide how failover works. A member of a cluster does not start if they are on its command line:
 
