@@ -385,6 +385,8 @@ func (c *containers) BlockReplay(ctx context.Context, node string) error {
 	if _, err := c.sql(ctx, node, "select pg_wal_replay_pause()"); err != nil {
 		return err
 	}
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second) // a node that does not stream resumes its replay (PROTOCOL 5.5.g)
+	defer cancel()
 	return docker.Wait(ctx, "replay on "+node+" to pause", func(ctx context.Context) error {
 		state, err := c.sql(ctx, node, "select pg_get_wal_replay_pause_state()")
 		if err == nil && state != "paused" {

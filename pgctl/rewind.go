@@ -335,6 +335,11 @@ func (p *Postgres) sourceEnv(src Source, app string) ([]string, error) {
 		{"sslmode", mode},
 		{"channel_binding", binding},
 		{"connect_timeout", "5"},
+		// A machine without power closes no connection. The program would wait for its answer for hours (PROTOCOL 8.3.f).
+		{"keepalives_idle", "10"},
+		{"keepalives_interval", "5"},
+		{"keepalives_count", "4"},
+		{"tcp_user_timeout", "30000"},
 	})
 	if err == nil {
 		err = p.save(p.confFile("source.conf"), []byte(text))
