@@ -7,6 +7,16 @@ import (
 	"time"
 )
 
+// busyWorld is a healthy cluster in which everything takes so many times as long from now on.
+func busyWorld(t *testing.T, seed uint64, times float64) *World {
+	t.Helper()
+	w := newWorld(t, Options{Seed: seed, Data: 3, Clients: 3})
+	w.startAll()
+	healthy(t, w, 30*time.Second)
+	w.busy = times
+	return w
+}
+
 // TestBusyMachine: where everything takes sixty times as long, a failover takes some seconds. Nobody gives up a new primary that is still on
 // its way, or a standby that is still connecting, only to begin anew and be as slow again (PROTOCOL 5.1.f, 5.5.c). In one run of 200 the latencies
 // that chance draws are so long that the promotion alone takes 10 s. Then it is given up, as it should be.
@@ -14,10 +24,7 @@ func TestBusyMachine(t *testing.T) {
 	const runs, unlucky = 40, 2
 	late := 0
 	for seed := range uint64(runs) {
-		w := newWorld(t, Options{Seed: seed + 1, Data: 3, Clients: 3})
-		w.startAll()
-		healthy(t, w, 30*time.Second)
-		w.busy = 60
+		w := busyWorld(t, seed+1, 60)
 		w.mustRun(t, 10*time.Second)
 		at := w.now
 		w.serving().kill()
@@ -37,10 +44,7 @@ func TestOverload(t *testing.T) {
 	const runs = 10
 	unserved := 0
 	for seed := range uint64(runs) {
-		w := newWorld(t, Options{Seed: seed + 1, Data: 3, Clients: 3})
-		w.startAll()
-		healthy(t, w, 30*time.Second)
-		w.busy = 1000
+		w := busyWorld(t, seed+1, 1000)
 		w.mustRun(t, 2*time.Minute)
 		if w.now-w.check.lastAck > 30*time.Second {
 			unserved++
