@@ -88,6 +88,7 @@ func (m *Machine) attachAsked(p *peer, a cluster.Attach) {
 		t := Task{Kind: TaskCheckAttach, Limit: 2 * time.Second, Slot: cluster.SlotName(p.inc), Peer: p.inc, Claim: a.Claim}
 		if !m.pg.ReadWrite {
 			m.addStubs(&t)
+			t.Fork = m.st.Epoch().Elected.LSN
 		}
 		m.run(t)
 	}
@@ -115,6 +116,9 @@ func (m *Machine) attachChecked(t *running, e Done) {
 		ok.Election, ok.App = m.st.Election.Index, cluster.ClonePrefix+string(mb.Name)
 	case !m.isPrimary() || m.promise > ep.Epoch:
 		return
+	case e.Result.HalfRecord: // in recovery, Postgres would send it on (PROTOCOL 5.5.i)
+		m.send(t.Peer, cluster.Envelope{Diverged: &cluster.Diverged{Epoch: ep.Epoch, Retry: true, Why: "not before the promotion"}})
+		return
 	case m.pg.ReadWrite && !m.node.promotedHere: // this node has not promoted it, as far as it knows yet
 		return
 	case m.pg.ReadWrite:
@@ -126,9 +130,9 @@ func (m *Machine) attachChecked(t *running, e Done) {
 	}
 	switch fit {
 	case cluster.FitPrefix:
-		if !t.CatchUp && claim.LSN < e.Result.Oldest {
+		if old := e.Result.Oldest; !t.CatchUp && (claim.LSN < old.LSN || claim.Timeline < old.Timeline) {
 			m.send(t.Peer, cluster.Envelope{Diverged: &cluster.Diverged{
-				Epoch: ep.Epoch, Gone: true, Why: "wal is kept from " + e.Result.Oldest.String() + " on: nothing leads there from " + claim.LSN.String(),
+				Epoch: ep.Epoch, Gone: true, Why: "wal is kept from " + old.String() + " on: nothing leads there from " + claim.String(),
 			}})
 			return
 		}
@@ -252,13 +256,18 @@ func (m *Machine) detached(p *peer, d cluster.Detach) {
 func (m *Machine) watchOrder() {
 	n := &m.node
 	u := &n.upstream
+	p := m.peer(m.st.Primary())
+	elsewhere := m.following() && u.state == upOrdered && p != nil && p.linked() && p.host != u.host
+	if m.taskIs(TaskRecovery) && u.attached() != 0 && (elsewhere || u.state == upBroken || !m.following()) {
+		m.kill() // the start of a new copy may wait for WAL of that upstream
+		return
+	}
 	if u.attached() == 0 || !m.pg.Running || m.taskIs(TaskOrder) || n.catchUp != nil && m.electing() {
 		u.silentAt = 0
 		m.catchUpReached()
 		return
 	}
-	p := m.peer(m.st.Primary())
-	if m.following() && u.state == upOrdered && p != nil && p.linked() && p.host != u.host {
+	if elsewhere {
 		u.fail()
 		n.end.moved()
 		return
@@ -418,7 +427,11 @@ func (m *Machine) orderCatchUp() {
 	n.end.moved()
 	n.upstream.order(m.epoch(), cluster.Boot{}, m.now)
 	n.catching = true
-	m.run(Task{Kind: TaskOrder, Limit: 5 * time.Second, Host: n.upstream.host, Port: ok.Port, App: ok.App, Tight: m.space.Tight()})
+	t := Task{Kind: TaskOrder, Limit: 5 * time.Second, Host: n.upstream.host, Port: ok.Port, App: ok.App, Tight: m.space.Tight(), CatchUp: true}
+	if own := n.end.pos; n.catchUp.End.Timeline > own.Timeline { // the donor's timeline may begin where this node's WAL ends (5.5.i)
+		t.Timeline, t.Lineage = n.catchUp.End.Timeline, cluster.History{{Timeline: own.Timeline, Switch: own.LSN}}
+	}
+	m.run(t)
 }
 
 // catchUpReached ends a catch-up when this node has the donor's last WAL, or after some time. The fence reads the new position.

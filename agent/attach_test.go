@@ -251,6 +251,50 @@ func TestStandbyAhead(t *testing.T) {
 	}
 }
 
+// TestStandbyTooFarBack: a primary that was cloned has no history of older timelines, even where its first segment has their WAL. A standby
+// on such a timeline could never stream from it, and is told to clone (PROTOCOL 5.5.c).
+func TestStandbyTooFarBack(t *testing.T) {
+	for oldest, gone := range map[cluster.Position]bool{{Timeline: 1, LSN: 0x100}: false, {Timeline: 2, LSN: 0x100}: true, {Timeline: 1, LSN: 0x101}: true} {
+		l := serving(t)
+		l.from(2, cluster.Envelope{Attach: &cluster.Attach{Epoch: 2, Claim: cluster.Position{Timeline: 1, LSN: 0x100}}})
+		l.done(TaskCheckAttach, Result{Flush: 0x3100, Oldest: oldest})
+		got := l.sent(2, func(e cluster.Envelope) bool { return e.AttachOK != nil || e.Diverged != nil })
+		if len(got) != 1 || (got[0].Diverged != nil && got[0].Diverged.Gone) != gone || (got[0].AttachOK != nil) == gone {
+			t.Errorf("oldest %s: answered %+v", oldest, got)
+		}
+	}
+}
+
+// TestHalfRecordIsNotSentOn: an upstream with half a record behind the fork lets nobody follow yet (PROTOCOL 5.5.i).
+func TestHalfRecordIsNotSentOn(t *testing.T) {
+	l := serving(t)
+	l.from(2, cluster.Envelope{Attach: &cluster.Attach{Epoch: 2, Claim: cluster.Position{Timeline: 2, LSN: 0x3000}}})
+	l.done(TaskCheckAttach, Result{HalfRecord: true})
+	got := l.sent(2, func(e cluster.Envelope) bool { return e.AttachOK != nil || e.Diverged != nil })
+	if len(got) != 1 || got[0].Diverged == nil || !got[0].Diverged.Retry {
+		t.Errorf("answered %+v", got)
+	}
+}
+
+// TestNewCopyLosesItsUpstream: the start of a new copy waits for WAL. It is given up when the primary has moved, or has let go (PROTOCOL 5.5.c).
+func TestNewCopyLosesItsUpstream(t *testing.T) {
+	for name, change := range map[string]func(*lab){
+		"moved":    func(l *lab) { l.step(LinkUp{Inc: 1, Name: "a", Boot: bootOf(1), Out: true, Host: "elsewhere"}) },
+		"detached": func(l *lab) { l.from(1, cluster.Envelope{Detach: &cluster.Detach{Epoch: 2}}) },
+	} {
+		l := newLab(t, 2, healthy(), nil)
+		l.done(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Claim: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
+		l.from(1, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 2, Timeline: 2, Port: 5432, App: "b.e2"}})
+		l.step(Tick{})
+		if start := l.task(TaskRecovery); start == nil || start.Host != "a" || l.task(TaskKill) != nil {
+			t.Fatalf("%s: started with %+v; rule %s", name, start, l.m.rule)
+		}
+		if change(l); l.task(TaskKill) == nil {
+			t.Errorf("%s: the start goes on", name)
+		}
+	}
+}
+
 // TestOrderAfterAFailedOne: an order fails because Postgres has ended. After the restart one new order is given, and it stays
 // in force.
 func TestOrderAfterAFailedOne(t *testing.T) {

@@ -316,13 +316,13 @@ type Task struct {
 	Slots     []string            // TaskHandover: whose WAL senders are kept; TaskKeepHouse: see slotState.ask
 	Peer      cluster.Incarnation // TaskCheckAttach: who asks to attach; TaskUpgrade: who has upgraded the data already
 	Claim     cluster.Position    // TaskCheckAttach: where its WAL ends
-	CatchUp   bool                // TaskCheckAttach: it asks for a catch-up
+	CatchUp   bool                // TaskCheckAttach, TaskOrder: it is for a catch-up
 	Members   []cluster.Place     // for whom WAL is kept (12.4)
 	System    cluster.SystemID
 	Keep      bool // TaskClone, TaskInstall: the data that are replaced stay beside the new ones: they are the way back (20.7)
 	Lineage   cluster.History
 	Floor     cluster.Position
-	Fork      cluster.LSN   // TaskRewind, TaskClone: where the histories diverge, if that is known
+	Fork      cluster.LSN   // TaskRewind, TaskClone: where the histories diverge, if that is known. TaskCheckAttach: the elected end
 	WentOn    cluster.Epoch // likewise: the first epoch without what this node has behind it
 	Lossy     bool          // likewise: commits behind it may have been acknowledged
 	Primary   bool          // TaskKeepHouse, TaskCompare: this is the primary; TaskRecovery: it is promoted next
@@ -343,40 +343,41 @@ type Task struct {
 
 // Result is what a task has found. Every task that looks at the disk fills in the first fields.
 type Result struct {
-	Disk      cluster.DiskKind
-	System    cluster.SystemID
-	DiskTL    cluster.Timeline // in the control file
-	Crashed   bool             // that does not say "shut down"
-	HighestTL cluster.Timeline // in pg_wal
-	Base      cluster.History  // TaskPrepare: the timelines before the founder's
-	History   cluster.History  // of the newest timeline in the data; nil: not read
-	Position  cluster.Position // the end of WAL
-	Known     bool             // Position was found
-	Claim     bool             // Position was found, but the data are not consistent: it will do for an attach, not for an election
-	Backlog   uint64           // bytes of WAL that are not replayed yet
-	Flush     cluster.LSN      // what Postgres has flushed
-	Oldest    cluster.LSN      // TaskCheckAttach: where the WAL begins that this node still has
-	Switch    cluster.LSN      // TaskPromote: where the new timeline begins
-	NextXID   uint64           // TaskPromote
-	Barrier   cluster.LSN      // TaskSettle
-	Port      int              // of Postgres, if it runs
-	Kept      []cluster.Kept   // TaskKeepHouse
-	Hoard     string           // TaskKeepHouse: why WAL is kept for nobody
-	Slots     []string         // TaskKeepHouse: on the primary, the logical slots that are to survive a failover
-	Ending    []string         // TaskKeepHouse: on the primary, the other logical slots
-	Unready   []string         // TaskKeepHouse: on a standby, the primary's slots that would not survive if it won
-	Full      string           // TaskKeepHouse: why no new client gets in
-	Holder    string           // TaskKeepHouse: who has most of them
-	Ended     Exited           // of a task that failed: why Postgres ended meanwhile
-	Differs   []string         // TaskCompare
-	Lacks     bool             // TaskCompare: one of these is that what clients call is not there
-	Texts     cluster.Texts    // TaskCompare
-	Rebuild   string           // TaskCompare: which indexes pgquorum reindex would rebuild; empty: none
-	Altered   []string         // TaskKeepHouse: see cluster.Status
-	Advice    []string         // TaskCompare, TaskKeepHouse: what could be done for the data
-	Weak      int              // TaskCompare: where synchronous_commit is lowered: so many roles, databases and functions
-	NotCopied []string         // TaskCompare: what standbys do not have
-	Fate      cluster.Fate     // TaskFate
-	Beside    cluster.Upgraded // the complete data directory beside this one; zero: there is none
-	Note      string           // TaskRehearse: how it went
+	Disk       cluster.DiskKind
+	System     cluster.SystemID
+	DiskTL     cluster.Timeline // in the control file
+	Crashed    bool             // that does not say "shut down"
+	HighestTL  cluster.Timeline // in pg_wal
+	Base       cluster.History  // TaskPrepare: the timelines before the founder's
+	History    cluster.History  // of the newest timeline in the data; nil: not read
+	Position   cluster.Position // the end of WAL
+	Known      bool             // Position was found
+	Claim      bool             // Position was found, but the data are not consistent: it will do for an attach, not for an election
+	Backlog    uint64           // bytes of WAL that are not replayed yet
+	Flush      cluster.LSN      // what Postgres has flushed
+	HalfRecord bool             // TaskCheckAttach: half a record lies behind the elected position
+	Oldest     cluster.Position // TaskCheckAttach: the oldest timeline, and the oldest WAL, from which a standby can follow
+	Switch     cluster.LSN      // TaskPromote: where the new timeline begins
+	NextXID    uint64           // TaskPromote
+	Barrier    cluster.LSN      // TaskSettle
+	Port       int              // of Postgres, if it runs
+	Kept       []cluster.Kept   // TaskKeepHouse
+	Hoard      string           // TaskKeepHouse: why WAL is kept for nobody
+	Slots      []string         // TaskKeepHouse: on the primary, the logical slots that are to survive a failover
+	Ending     []string         // TaskKeepHouse: on the primary, the other logical slots
+	Unready    []string         // TaskKeepHouse: on a standby, the primary's slots that would not survive if it won
+	Full       string           // TaskKeepHouse: why no new client gets in
+	Holder     string           // TaskKeepHouse: who has most of them
+	Ended      Exited           // of a task that failed: why Postgres ended meanwhile
+	Differs    []string         // TaskCompare
+	Lacks      bool             // TaskCompare: one of these is that what clients call is not there
+	Texts      cluster.Texts    // TaskCompare
+	Rebuild    string           // TaskCompare: which indexes pgquorum reindex would rebuild; empty: none
+	Altered    []string         // TaskKeepHouse: see cluster.Status
+	Advice     []string         // TaskCompare, TaskKeepHouse: what could be done for the data
+	Weak       int              // TaskCompare: where synchronous_commit is lowered: so many roles, databases and functions
+	NotCopied  []string         // TaskCompare: what standbys do not have
+	Fate       cluster.Fate     // TaskFate
+	Beside     cluster.Upgraded // the complete data directory beside this one; zero: there is none
+	Note       string           // TaskRehearse: how it went
 }

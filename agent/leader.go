@@ -22,6 +22,9 @@ type leadState struct {
 	stuckAt  time.Duration // since when it has been of no use
 	shortAt  time.Duration // since when commits have had too few standbys
 
+	replays  map[cluster.Incarnation]cluster.LSN // how far each node had replayed at the last look
+	replayAt time.Duration                       // when one got on for which a new primary has to wait
+
 	attempts  int // epochs in a row whose primary never served
 	hasServed bool
 }
@@ -114,11 +117,43 @@ func (m *Machine) leaderView() *cluster.LeaderView {
 	me := cluster.PeerView{Inc: m.opt.Self, Linked: true, LinkAge: m.now - m.opt.Start, Status: &self, Evidence: m.evidence()}
 	i, _ := slices.BinarySearchFunc(v.Peers, m.opt.Self, func(p cluster.PeerView, i cluster.Incarnation) int { return cmp.Compare(p.Inc, i) })
 	v.Peers = slices.Insert(v.Peers, i, me)
+	m.watchReplays(v.Peers)
+	v.Replayed = max(0, v.EpochAge-since(m.lead.replayAt))
 	v.EnoughFor = m.lasts(&m.lead.enoughAt, v.Enough())
 	v.CutFor = m.lasts(&m.lead.cutAt, v.CutOff())
 	v.StuckFor = m.lasts(&m.lead.stuckAt, v.Stuck())
 	v.Degrade, v.ShortFor = m.opt.Degrade, m.lasts(&m.lead.shortAt, m.opt.Degrade != 0 && v.Short())
 	return v
+}
+
+// watchReplays notes when a replay gets on for which a new primary has to wait (PROTOCOL 5.1.f). Before the promotion that is its own. After
+// it, it is that of a standby which does not stream yet. One that is starting replays too, and cannot say how far it is. A new
+// copy does not count, because its start may wait for WAL.
+func (m *Machine) watchReplays(peers []cluster.PeerView) {
+	l := &m.lead
+	if l.hasServed {
+		return
+	}
+	if l.replays == nil {
+		l.replays = map[cluster.Incarnation]cluster.LSN{}
+	}
+	for _, q := range peers {
+		s := q.Status
+		if s == nil || q.StatusAge > cluster.StatusFresh {
+			continue
+		}
+		was, seen := l.replays[q.Inc]
+		l.replays[q.Inc] = s.ReplayLSN
+		further := seen && s.ReplayLSN > was
+		if q.Inc == m.st.Primary() {
+			further = further && m.st.Phase == cluster.PhasePromoting
+		} else {
+			further = (further || s.Task == string(TaskRecovery) && !s.Copying) && m.st.Phase == cluster.PhasePromoted && s.Eligible && !s.Streaming && m.st.InSets(q.Inc)
+		}
+		if further {
+			l.replayAt = m.now
+		}
+	}
 }
 
 // lasts returns for how long something has been true. It keeps the beginning in since.

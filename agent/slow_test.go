@@ -80,3 +80,61 @@ func TestStuck(t *testing.T) {
 		}
 	}
 }
+
+// TestLongReplay: a new primary has time for as long as a replay gets on for which it waits, and 10 s more (PROTOCOL 5.1.f).
+func TestLongReplay(t *testing.T) {
+	for name, c := range map[string]struct {
+		phase  cluster.Phase
+		node   cluster.Incarnation
+		status cluster.Status
+		step   cluster.LSN
+		waits  bool
+	}{
+		"its own":                {cluster.PhasePromoting, 1, cluster.Status{}, 1, true},
+		"its own stands still":   {cluster.PhasePromoting, 1, cluster.Status{}, 0, false},
+		"another one, too early": {cluster.PhasePromoting, 3, cluster.Status{Eligible: true}, 1, false},
+		"a standby":              {cluster.PhasePromoted, 3, cluster.Status{Eligible: true}, 1, true},
+		"a standby starts":       {cluster.PhasePromoted, 3, cluster.Status{Eligible: true, Task: string(TaskRecovery)}, 0, true},
+		"a new copy starts":      {cluster.PhasePromoted, 3, cluster.Status{Eligible: true, Copying: true, Task: string(TaskRecovery)}, 0, false},
+		"a standby streams":      {cluster.PhasePromoted, 3, cluster.Status{Eligible: true, Streaming: true}, 1, false},
+		"a standby crashes":      {cluster.PhasePromoted, 3, cluster.Status{Task: string(TaskRecovery)}, 1, false},
+	} {
+		l := following(t)
+		l.m.st.Phase = c.phase
+		l.m.lead.becomeLeader(l.m.now)
+		l.m.lead.hasServed = false
+		var v *cluster.LeaderView
+		for range 20 {
+			l.m.now += time.Second
+			c.status.ReplayLSN += c.step
+			p := l.m.peer(c.node)
+			p.status, p.statusAt = &c.status, l.m.now
+			v = l.m.leaderView()
+		}
+		if idle := v.EpochAge - v.Replayed; (idle == 0) != c.waits || !c.waits && v.Replayed != 0 {
+			t.Errorf("%s: of %s, the last %s count", name, v.EpochAge, idle)
+		}
+	}
+}
+
+// TestSwitchoverWaitsForReplay: a target that has all WAL, and much of it to replay, would keep the clients waiting (PROTOCOL 10.1.b). The
+// time that it gets begins after the checkpoint.
+func TestSwitchoverWaitsForReplay(t *testing.T) {
+	l := serving(t)
+	const end = 5 * cluster.SegmentBytes
+	replayed := func(at cluster.LSN) {
+		l.step(Observed{PG: Facts{Running: true, ReadWrite: true, Position: cluster.Position{Timeline: 2, LSN: end}, Senders: []cluster.Sender{
+			{App: cluster.SyncName("b", 2, 2), Flush: end, Replay: at, State: "streaming"},
+		}}})
+	}
+	replayed(cluster.SegmentBytes)
+	l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpSwitchover, Target: "b"}})
+	l.m.handover.began -= 2 * closeWait
+	l.done(TaskCheckpoint, Result{})
+	if l.step(Tick{}); l.m.handover.phase != handoverClose {
+		t.Fatalf("phase %d with a backlog", l.m.handover.phase)
+	}
+	if replayed(end); l.m.handover.phase != handoverHold {
+		t.Fatalf("phase %d without one", l.m.handover.phase)
+	}
+}

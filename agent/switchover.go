@@ -13,7 +13,7 @@ import (
 type handoverState struct {
 	phase   handoverPhase
 	target  cluster.Incarnation
-	began   time.Duration
+	began   time.Duration // and again when the checkpoint is done
 	held    time.Duration // when gateways were told
 	epoch   cluster.Epoch
 	upgrade bool             // it hands over to itself, to upgrade the data in the election (20.5)
@@ -120,21 +120,21 @@ func (m *Machine) electByOrder(from cluster.Incarnation, r cluster.Request) {
 // target chooses the next primary. If name is not empty, it can only be that node.
 func (m *Machine) target(name cluster.NodeName) (cluster.Incarnation, string) {
 	var best *peer
-	var bestFlush cluster.LSN
+	var bestHas cluster.Sender
 	for _, p := range m.peers {
 		mb := m.st.Member(p.inc)
 		if mb == nil || name != "" && mb.Name != name {
 			continue
 		}
-		why, flush := m.whyNotTarget(p, mb)
+		why, has := m.whyNotTarget(p, mb)
 		if why != "" {
 			if name != "" {
 				return 0, string(name) + " cannot take over: " + why + cluster.Undone
 			}
 			continue
 		}
-		if best == nil || cmp.Or(cmp.Compare(best.status.Drawbacks(), p.status.Drawbacks()), cmp.Compare(flush, bestFlush)) > 0 {
-			best, bestFlush = p, flush
+		if best == nil || cmp.Or(cmp.Compare(best.status.Drawbacks(), p.status.Drawbacks()), m.further(has, bestHas)) > 0 {
+			best, bestHas = p, has
 		}
 	}
 	switch {
@@ -148,39 +148,49 @@ func (m *Machine) target(name cluster.NodeName) (cluster.Incarnation, string) {
 	return 0, "no standby can take over" + cluster.Undone
 }
 
-// whyNotTarget says why a peer cannot take over. If it can, the answer is empty, and comes with the end of WAL that it has flushed.
-func (m *Machine) whyNotTarget(p *peer, mb *cluster.Member) (string, cluster.LSN) {
-	switch {
-	case !m.st.InSets(p.inc):
-		return "not in the durability set", 0
-	case m.st.Dismissed(mb.Name):
-		return "about to be removed", 0
-	case !m.present(p):
-		return "not in reach", 0
-	case p.leaving || p.status.Leaving:
-		return "stopping", 0
-	case !p.status.Eligible:
-		return p.status.WhyNot, 0
-	case p.status.StuckWhy != "":
-		return p.status.StuckWhy, 0
-	case p.status.Lacks && !m.image.lacks:
-		return "its image lacks what clients use: see pgquorum status", 0
+// further compares two standbys. Of two that have almost all WAL, the one is ready first that has replayed more.
+func (m *Machine) further(a, b cluster.Sender) int {
+	flush := cmp.Compare(a.Flush, b.Flush)
+	if min(a.Flush, b.Flush)+cluster.SegmentBytes <= m.pg.Position.LSN {
+		return flush
 	}
-	if flush, streams := m.streamedTo(mb); streams {
-		return "", flush
-	}
-	return "not streaming", 0
+	return cmp.Or(cmp.Compare(a.Replay, b.Replay), flush)
 }
 
-// streamedTo is the end of WAL that a member has flushed, if it streams from this primary.
-func (m *Machine) streamedTo(mb *cluster.Member) (flush cluster.LSN, streams bool) {
+// whyNotTarget says why a peer cannot take over. If it can, the answer is empty, and comes with how far it is.
+func (m *Machine) whyNotTarget(p *peer, mb *cluster.Member) (string, cluster.Sender) {
+	var none cluster.Sender
+	switch {
+	case !m.st.InSets(p.inc):
+		return "not in the durability set", none
+	case m.st.Dismissed(mb.Name):
+		return "about to be removed", none
+	case !m.present(p):
+		return "not in reach", none
+	case p.leaving || p.status.Leaving:
+		return "stopping", none
+	case !p.status.Eligible:
+		return p.status.WhyNot, none
+	case p.status.StuckWhy != "":
+		return p.status.StuckWhy, none
+	case p.status.Lacks && !m.image.lacks:
+		return "its image lacks what clients use: see pgquorum status", none
+	}
+	if has, streams := m.streamedTo(mb); streams {
+		return "", has
+	}
+	return "not streaming", none
+}
+
+// streamedTo says how far a member is, if it streams from this primary.
+func (m *Machine) streamedTo(mb *cluster.Member) (has cluster.Sender, streams bool) {
 	name := cluster.SyncName(mb.Name, mb.Inc, m.epoch())
 	for _, s := range m.pg.Senders {
 		if s.App == name && s.State == "streaming" {
-			return s.Flush, true
+			return s, true
 		}
 	}
-	return 0, false
+	return has, false
 }
 
 // beginHandover begins a planned change of primary. For an upgrade, the target is the standby that has to be close.
@@ -219,9 +229,9 @@ func (m *Machine) handoverStep() {
 			m.handoverFailedSoft("the target is gone")
 			return
 		}
-		why, flush := m.whyNotTarget(q, mb)
+		why, has := m.whyNotTarget(q, mb)
 		switch {
-		case why == "" && flush+cluster.SegmentBytes > m.pg.Position.LSN:
+		case why == "" && m.closeBehind(has):
 			if h.phase == handoverClose {
 				h.phase, h.held = handoverHold, m.now
 			} else if m.now >= h.held+holdWait && m.open == 0 || m.now >= h.held+holdMost {
@@ -230,12 +240,22 @@ func (m *Machine) handoverStep() {
 		case q.leaving: // if all nodes stop, the others would be gone before the end of the wait, and the lease with them (10.3)
 			m.handoverFailedSoft("the target is stopping too")
 		case m.now > h.began+closeWait:
-			m.handoverFailedSoft("the target does not catch up: " + why)
+			m.handoverFailedSoft("the target does not catch up: " + cmp.Or(why, "it is more than 16 MB behind"))
 		default:
 			h.phase = handoverClose // new clients need not wait for the target
 		}
 	case handoverNone, handoverStopping, handoverElection:
 	}
+}
+
+// closeBehind reports whether the target is near enough for the stop (PROTOCOL 10.1.b). Clients wait while it replays the rest. So a switchover
+// that was ordered, and can be ordered again, also waits for its replay.
+func (m *Machine) closeBehind(has cluster.Sender) bool {
+	at := has.Flush
+	if m.handover.request != nil {
+		at = has.Replay
+	}
+	return at+cluster.SegmentBytes > m.pg.Position.LSN
 }
 
 // stopForTarget stops Postgres so that the target gets all WAL (PROTOCOL 10.1.c to e).
@@ -260,7 +280,7 @@ func (m *Machine) handoverDone(t *running, r Result) {
 	switch t.Kind {
 	case TaskCheckpoint:
 		if m.handover.phase == handoverCheckpoint {
-			m.handover.phase = handoverClose
+			m.handover.phase, m.handover.began = handoverClose, m.now
 		}
 	case TaskHandover:
 		m.stoppedRunning()

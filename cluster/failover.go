@@ -26,6 +26,7 @@ type LeaderView struct {
 
 	PhaseAge time.Duration // since this leader saw the phase begin, or became leader
 	EpochAge time.Duration // since this leader saw the epoch begin, or became leader
+	Replayed time.Duration // how old the epoch was when a replay last got on for which its primary has to wait
 	Backoff  time.Duration // how old the epoch must be before it can fail by a timeout
 	Served   bool          // the primary has served in this epoch
 	Down     *PgDown       // the primary gives up this epoch; nil: it does not
@@ -263,14 +264,14 @@ func (v *LeaderView) CutOff() bool {
 }
 
 // tooLate reports whether the primary has not promoted, or does not serve, within the deadline and the back-off (PROTOCOL 5.1.f). One that
-// is heard is at work: where it takes long because of load, another election takes longer.
+// is heard is at work: where it takes long because of load, another election takes longer. So it does where WAL is being replayed.
 func (v *LeaderView) tooLate() bool {
 	p := v.peer(v.State.Primary())
-	limit := StuckDeadline
+	age, limit := v.EpochAge-v.Replayed, StuckDeadline
 	if p == nil || p.Status == nil || p.StatusAge >= PromoteDeadline {
-		limit = PromoteDeadline
+		age, limit = v.EpochAge, PromoteDeadline
 	}
-	if v.Served || v.EpochAge < max(limit, v.Backoff) {
+	if v.Served || age < max(limit, v.Backoff) {
 		return false
 	}
 	serving := p != nil && p.Status != nil && p.Status.Serving

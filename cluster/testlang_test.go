@@ -315,6 +315,8 @@ func (l *lang) leader(d *datadriven.TestData) string {
 			l.v.TransferAge = l.dur(a)
 		case "phase_age":
 			l.v.PhaseAge = l.dur(a)
+		case "replayed":
+			l.v.Replayed = l.dur(a)
 		case "epoch_age":
 			l.v.EpochAge = l.dur(a)
 		case "degrade":

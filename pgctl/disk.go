@@ -214,12 +214,20 @@ func (p *Postgres) ConfirmStreaming() error {
 // HighestTimeline is the highest timeline that any file names.
 func (p *Postgres) HighestTimeline() (cluster.Timeline, error) { return p.dir.HighestTimeline() }
 
-// OldestWAL is where the oldest WAL begins that this node still has.
-func (p *Postgres) OldestWAL() (cluster.LSN, error) { return p.dir.OldestWAL() }
+// OldestWAL is how far back a standby may be that follows this node; see datadir.
+func (p *Postgres) OldestWAL() (cluster.Position, error) { return p.dir.OldestWAL() }
 
 // MoveForeign moves aside the WAL of all timelines except the given ones; see datadir.
 func (p *Postgres) MoveForeign(t cluster.Timeline, h cluster.History) (int, error) {
 	return p.dir.MoveForeign(t, h)
+}
+
+// HalfRecord reports whether half a record lies behind a fork; see datadir.
+func (p *Postgres) HalfRecord(fork cluster.HistoryEntry) (bool, error) { return p.dir.HalfRecord(fork) }
+
+// CutHalfRecord cuts it off; see datadir.
+func (p *Postgres) CutHalfRecord(t cluster.Timeline, h cluster.History) (bool, error) {
+	return p.dir.CutHalfRecord(t, h)
 }
 
 // Space says how much room the WAL has.

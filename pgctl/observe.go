@@ -37,6 +37,7 @@ type Status struct {
 	Receive  cluster.LSN // pg_last_wal_receive_lsn: it has no timeline, see Receiver
 	Receiver Receiver
 	Paused   bool // replay is paused
+	Starved  bool // replay waits for WAL to come
 
 	Backlog     uint64 // bytes received and not replayed
 	Senders     []Sender
@@ -49,8 +50,11 @@ type Status struct {
 }
 
 // WantsWAL reports whether a standby has replayed all its WAL and needs a WAL receiver. While replay is paused it
-// does not ask for one, even if nothing is left to replay (PROTOCOL 5.5.g).
-func (s Status) WantsWAL() bool { return s.InRecovery && !s.Paused && s.Replay >= s.Receive }
+// does not ask for one, even if nothing is left to replay (PROTOCOL 5.5.g). The positions alone do not show it: if a
+// stream has ended in the middle of a record, Replay stays behind Receive.
+func (s Status) WantsWAL() bool {
+	return s.InRecovery && !s.Paused && (s.Starved || s.Replay >= s.Receive)
+}
 
 // Receiver is the row of pg_stat_wal_receiver, which proves what this standby has flushed (PROTOCOL 5.7.c). It is
 // zero when there is no WAL receiver.
@@ -74,9 +78,10 @@ const observeSQL = `SELECT r, CASE WHEN r THEN
 			FROM pg_control_checkpoint() c, pg_control_recovery() v)
 		ELSE ('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::int END,
 	CASE WHEN NOT r THEN pg_current_wal_flush_lsn() END, pg_last_wal_replay_lsn(), pg_last_wal_receive_lsn(),
-	sync, r AND pause > 0, wal, concat_ws(' ', tables, array_to_string(pg_blocking_pids(extends), ' '))
+	sync, r AND pause > 0, wal, concat_ws(' ', tables, array_to_string(pg_blocking_pids(extends), ' ')), starved > 0
 	FROM (SELECT CASE WHEN pg_is_in_recovery() THEN true ELSE false END AS r) x,
 		(SELECT count(*) FILTER (WHERE wait_event = 'SyncRep') AS sync, count(*) FILTER (WHERE wait_event = 'RecoveryPause') AS pause,
+			count(*) FILTER (WHERE wait_event IN ('RecoveryWalStream', 'RecoveryRetrieveRetryInterval')) AS starved,
 			string_agg(pid::text, ' ') FILTER (WHERE wait_event_type = 'IO' AND lower(wait_event) IN ('walwrite', 'walsync', 'walinitwrite', 'walinitsync')) AS wal,
 			string_agg(pid::text, ' ') FILTER (WHERE wait_event_type = 'IO' AND ` + tableWait + `) AS tables,
 			min(pid) FILTER (WHERE wait_event_type = 'Lock' AND wait_event = 'extend') AS extends
@@ -293,7 +298,7 @@ func readStatus(out [][]row) Status {
 	f := out[0][0]
 	s := Status{
 		InRecovery: f[0] == "t", Timeline: timeline(f[1]), Flush: lsn(f[2]), Replay: lsn(f[3]), Receive: lsn(f[4]),
-		SyncWaiting: int(number(f[5])), Paused: f[6] == "t",
+		SyncWaiting: int(number(f[5])), Paused: f[6] == "t", Starved: f[9] == "t",
 	}
 	if s.InRecovery && s.Receive > s.Replay {
 		s.Backlog = uint64(s.Receive - s.Replay)

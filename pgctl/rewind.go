@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -36,17 +37,14 @@ type Expect struct {
 	Timeline cluster.Timeline // the source's
 }
 
-// ErrNothingToRewind means that the data directory has not diverged and can follow as it is.
-var ErrNothingToRewind = errors.New("nothing to rewind")
-
 // nudgeLimit limits a question to the source that is not necessary.
 const nudgeLimit = 5 * time.Second
 
 const sourceService = "pgquorum_source"
 
 // Rewind removes what this node wrote after the histories parted (PROTOCOL 8.3). The source must be a primary that
-// has completed a checkpoint on its timeline; otherwise pg_rewind finds nothing to do. After any error except
-// ErrNothingToRewind, ask Disk: if it says Interrupted, only a clone can help.
+// has completed a checkpoint on its timeline; otherwise pg_rewind finds nothing to do. After an error,
+// ask Disk: if it says Interrupted, only a clone can help.
 func (p *Postgres) Rewind(ctx context.Context, src Source, want Expect) error {
 	p.work.Lock()
 	defer p.work.Unlock()
@@ -63,7 +61,7 @@ func (p *Postgres) rewind(ctx context.Context, src Source, want Expect) error {
 	if err := p.dir.SetPlan(datadir.Plan{Kind: datadir.PlanRewind, Step: datadir.StepRecover}); err != nil {
 		return err
 	}
-	if err := p.recoverOld(ctx); err != nil {
+	if err := p.recoverPast(ctx, src.Fork.LSN); err != nil {
 		return err
 	}
 	p.setAside(ctx, src.Fork)
@@ -81,8 +79,8 @@ func (p *Postgres) rewind(ctx context.Context, src Source, want Expect) error {
 		return err
 	}
 	said, err := p.runRewind(ctx, mainDB, env)
-	if err != nil && ctx.Err() == nil && !touched(said) { // the source may have no database postgres
-		if again, other := p.runRewind(ctx, templateDB, env); !strings.Contains(again, unreached) {
+	if err != nil && ctx.Err() == nil && !touched(said) && !brokeOff(said) { // the source may have no database postgres
+		if again, other := p.runRewind(ctx, templateDB, env); touched(again) || !strings.Contains(again, unreached) {
 			said, err = again, other
 		}
 	}
@@ -102,8 +100,15 @@ var ErrSourceAway = errors.New("the source cannot be reached")
 // unreached is in what libpq says of a server that lets nobody in, or none that is there.
 const unreached = "connection to server"
 
+var lostConnection = regexp.MustCompile(`could not receive data from server|server closed the connection|terminating connection|SSL (SYSCALL error|error|connection has been closed)`)
+
+// brokeOff reports whether libpq says that it had a connection, and has lost it.
+func brokeOff(said string) bool {
+	return !strings.Contains(said, unreached) && lostConnection.MatchString(said)
+}
+
 func away(err error, said string) error {
-	if strings.Contains(err.Error()+said, unreached) {
+	if said += err.Error(); strings.Contains(said, unreached) || brokeOff(said) {
 		return fmt.Errorf("%w: %w", ErrSourceAway, err)
 	}
 	return err
@@ -111,10 +116,13 @@ func away(err error, said string) error {
 
 // recoverOld ends what a crash has left in the data that are to be replaced. It ends with a checkpoint on their own timeline. While there is a
 // server, it also says which databases there are: see nameDiscarded.
-func (p *Postgres) recoverOld(ctx context.Context) error {
+func (p *Postgres) recoverOld(ctx context.Context) error { return p.recoverPast(ctx, 0) }
+
+// recoverPast also recovers a standby that was shut down before its replay had passed a fork. pg_rewind does not see WAL that was only received.
+func (p *Postgres) recoverPast(ctx context.Context, fork cluster.LSN) error {
 	discarded.ForgetDatabases(p.opt.StateDir)
 	c, err := wal.ReadControl(p.opt.DataDir)
-	if err != nil || c.State == wal.StateShutDown || c.State == wal.StateShutDownInRecovery {
+	if err != nil || c.State == wal.StateShutDown || c.State == wal.StateShutDownInRecovery && (fork == 0 || c.MinRecoveryPoint > fork) {
 		return err
 	}
 	// Single-user mode does not work with a standby.signal.
@@ -218,9 +226,9 @@ func (p *Postgres) nameDiscarded(ctx context.Context, c wal.Control, count *disc
 // Discarded is what rewinds and clones have taken away here, as far as it is kept, the newest first.
 func (p *Postgres) Discarded() []discarded.Summary { return discarded.Load(p.dir.Diverged()) }
 
-// touched reports that pg_rewind has begun to change files: it prints this line before.
+// touched reports that pg_rewind has begun to change files: it prints this line before, and then fetches the list of files.
 func touched(said string) bool {
-	return strings.Contains(said, "rewinding from last common checkpoint")
+	return strings.Contains(said, "rewinding from last common checkpoint") && !strings.Contains(said, "could not fetch file list")
 }
 
 func (p *Postgres) runRewind(ctx context.Context, db string, env []string) (said string, err error) {
@@ -295,10 +303,8 @@ func (p *Postgres) verifyRewind(want Expect, said string) error {
 		return err
 	}
 	if strings.Contains(said, "no rewind required") {
-		if err := p.dir.SetPlan(datadir.Plan{}); err != nil { // pg_rewind has changed nothing
-			return err
-		}
-		return ErrNothingToRewind
+		// The recovery before it may have written a checkpoint that the source does not have. So these data must not follow.
+		return errors.New("pg_rewind finds nothing to do, although the histories have parted")
 	}
 	if c.SystemID != want.SystemID || c.CheckpointTimeline != want.Timeline {
 		return fmt.Errorf("verify: system %d timeline %d, not %d and %d", c.SystemID, c.CheckpointTimeline, want.SystemID, want.Timeline)

@@ -233,6 +233,9 @@ func (p *Postgres) prepareStart(spec StartSpec) error {
 		if _, err := p.MoveForeign(spec.Timeline, spec.History); err != nil {
 			return err
 		}
+		if _, err := p.CutHalfRecord(spec.Timeline, spec.History); err != nil {
+			return err
+		}
 	}
 	return errors.Join(p.fitTablespaces(spec.Recovery), p.dir.SetStubs())
 }

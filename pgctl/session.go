@@ -127,6 +127,7 @@ const (
 	codeNoDatabase = "3D000"
 	codeNotNow     = "55000"
 	codeFull       = "53300"
+	codeConflict   = "40001" // a replay that is far behind cancels at once what is in its way
 )
 
 // openTemplate opens a session in template1. A CREATE DATABASE makes it wait, and Postgres does not notice when a
@@ -314,7 +315,7 @@ func (p *Postgres) ask(ctx context.Context, as keptAs, sql string) ([][]row, err
 		}
 		out, err := s.query(ctx, sql)
 		p.leave(as, s)
-		if !errors.Is(err, errClosed) {
+		if !errors.Is(err, errClosed) && sqlState(err) != codeConflict {
 			return out, err
 		}
 	}

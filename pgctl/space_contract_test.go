@@ -153,7 +153,7 @@ func TestContractSlotOfTheAbsent(t *testing.T) {
 	oldest := func() cluster.LSN {
 		at, err := n.OldestWAL()
 		w.must(err)
-		return at
+		return at.LSN
 	}
 	begin := oldest()
 	for range 5 {

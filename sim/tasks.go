@@ -457,7 +457,7 @@ func (j *job) checkAttach() {
 			j.finish(agent.Result{}, errNotRunning)
 			return
 		}
-		r := agent.Result{Oldest: p.d.oldest()}
+		r := agent.Result{Oldest: cluster.Position{LSN: p.d.oldest()}}
 		if p.rw {
 			r.Flush = p.d.end().LSN
 		}

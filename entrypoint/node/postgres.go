@@ -48,8 +48,10 @@ type postgres interface {
 	Fence(ctx context.Context) (pgctl.Fenced, error)
 	Position(ctx context.Context) pgctl.Fenced
 	HighestTimeline() (cluster.Timeline, error)
-	OldestWAL() (cluster.LSN, error)
+	OldestWAL() (cluster.Position, error)
 	MoveForeign(t cluster.Timeline, h cluster.History) (int, error)
+	HalfRecord(fork cluster.HistoryEntry) (bool, error)
+	CutHalfRecord(t cluster.Timeline, h cluster.History) (bool, error)
 	AddStubs(own, next cluster.Timeline) error
 	Order(addr string, port int, app string) error
 	EndSender(ctx context.Context, slot string) (flush cluster.LSN, err error)

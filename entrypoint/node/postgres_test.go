@@ -61,7 +61,7 @@ func (p *fakePG) CloseGateFor(context.Context, pgctl.Settings) error { return p.
 func (p *fakePG) AddStubs(_, _ cluster.Timeline) error               { return p.do("stubs") }
 func (p *fakePG) QuickWAL(bool) error                                { return p.do("quick wal") }
 func (p *fakePG) Order(string, int, string) error                    { return p.do("order") }
-func (p *fakePG) OldestWAL() (cluster.LSN, error)                    { return 1, p.do("oldest wal") }
+func (p *fakePG) OldestWAL() (cluster.Position, error)               { return cluster.Position{}, p.do("oldest wal") }
 func (p *fakePG) AdmitMembers() error                                { return p.do("admit members") }
 func (p *fakePG) Start(context.Context, pgctl.StartSpec) error       { return p.do("start") }
 
@@ -104,6 +104,16 @@ func (p *fakePG) MoveForeign(t cluster.Timeline, _ cluster.History) (int, error)
 		return 1, p.do("move foreign")
 	}
 	return 0, p.do("move foreign")
+}
+
+func (p *fakePG) HalfRecord(fork cluster.HistoryEntry) (bool, error) { return fork.Timeline == 3, nil }
+
+// CutHalfRecord finds one when timeline 5 is to be followed.
+func (p *fakePG) CutHalfRecord(t cluster.Timeline, _ cluster.History) (bool, error) {
+	if t == 5 {
+		return true, p.do("cut half record")
+	}
+	return false, nil
 }
 
 func (p *fakePG) Apply(context.Context, pgctl.Settings) error { return p.do("apply") }
@@ -170,6 +180,11 @@ func TestOrderOfSteps(t *testing.T) {
 		{"5.5.f: nothing foreign", agent.Task{Kind: agent.TaskOrder, Timeline: 2}, "", []string{"move foreign", "quick wal", "order"}},
 		{"5.5.f: not moved", agent.Task{Kind: agent.TaskOrder, Timeline: 2}, "move foreign", []string{"move foreign"}},
 		{"5.5.f: it may be adopted", agent.Task{Kind: agent.TaskOrder, Timeline: 3}, "", []string{"move foreign", "stop", "start", "quick wal", "order"}},
+		{"5.5.i: it may be read", agent.Task{Kind: agent.TaskOrder, Timeline: 5}, "", []string{"move foreign", "cut half record", "stop", "start", "quick wal", "order"}},
+		{"5.5.i: not cut", agent.Task{Kind: agent.TaskOrder, Timeline: 5}, "cut half record", []string{"move foreign", "cut half record"}},
+		{"5.5.i: in a catch-up", agent.Task{Kind: agent.TaskOrder, Timeline: 5, CatchUp: true}, "", []string{"cut half record", "stop", "start", "quick wal", "order"}},
+		{"5.5.i: a promotion needs no restart", agent.Task{Kind: agent.TaskPromote, Timeline: 5, Parent: 1}, "watchdog", []string{"close gate", "move foreign", "stubs"}},
+		{"5.5.i: it is not sent on", agent.Task{Kind: agent.TaskCheckAttach, Timeline: 5, Parent: 3}, "", []string{"stubs"}},
 	} {
 		p := &fakePG{fails: c.fails}
 		_, err := worker(t, p).Work(t.Context(), c.task, nil)

@@ -221,17 +221,29 @@ func (s *shell) await(ctx context.Context, r cluster.Request, give func(cluster.
 }
 
 // moveForeign moves WAL away that is not of the epoch's lineage, before a running standby follows or is promoted. If there was any,
-// Postgres is started again, because it may have adopted the foreign timeline (PROTOCOL 5.5.f).
+// Postgres is started again, because it may have adopted the foreign timeline (PROTOCOL 5.5.f). One that follows also loses half a record (5.5.i).
 func (s *shell) moveForeign(ctx context.Context, t agent.Task) error {
 	if t.Timeline == 0 { // this node does not know the lineage yet
 		return nil
 	}
 	pg := s.n.pg
-	moved, err := pg.MoveForeign(t.Timeline, t.Lineage)
-	if err != nil || moved == 0 {
+	var moved int
+	var cut bool
+	var err error
+	if !t.CatchUp { // no lineage is elected yet
+		if moved, err = pg.MoveForeign(t.Timeline, t.Lineage); err != nil {
+			return err
+		}
+	}
+	if t.Kind == agent.TaskOrder {
+		cut, err = pg.CutHalfRecord(t.Timeline, t.Lineage)
+	}
+	if moved == 0 && !cut {
 		return err
 	}
-	_, err = pg.Stop(ctx, pgctl.StopSpec{Timeout: 2 * time.Second})
+	if err == nil {
+		_, err = pg.Stop(ctx, pgctl.StopSpec{Timeout: 2 * time.Second})
+	}
 	if err == nil {
 		err = pg.Start(ctx, pgctl.StartSpec{Recovery: true, Settings: pgctl.Nobody()})
 	}

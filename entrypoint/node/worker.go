@@ -410,7 +410,7 @@ func (s *shell) rejoin(ctx context.Context, t agent.Task, progress func(string))
 		if errors.Is(err, pgctl.ErrSourceAway) {
 			err = fmt.Errorf("%w: %w", agent.ErrSourceAway, err)
 		}
-		if err != nil && !errors.Is(err, pgctl.ErrNothingToRewind) {
+		if err != nil {
 			return agent.Result{}, err
 		}
 		return s.look(ctx)
@@ -441,6 +441,9 @@ func (s *shell) checkAttach(ctx context.Context, t agent.Task) (agent.Result, er
 	if t.Parent != 0 {
 		if err := s.n.pg.AddStubs(t.Parent, t.Timeline); err != nil {
 			return agent.Result{}, err
+		}
+		if half, err := s.n.pg.HalfRecord(cluster.HistoryEntry{Timeline: t.Parent, Switch: t.Fork}); half || err != nil {
+			return agent.Result{HalfRecord: half}, err
 		}
 	}
 	if err := s.n.pg.AdmitMembers(); err != nil {

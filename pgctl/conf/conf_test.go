@@ -249,3 +249,13 @@ func TestSmallVolume(t *testing.T) {
 		}
 	}
 }
+
+// TestPromotionDoesNotSleep: the settings of a promotion are those of a primary, and yet Postgres must look for WAL as often as a standby (PROTOCOL 12.2).
+func TestPromotionDoesNotSleep(t *testing.T) {
+	for promoting, zero := range map[bool]*bool{true: new(bool), false: nil} {
+		text, err := Managed(ManagedParams{Version: 18, SyncCommit: "on", SlotName: "s", WALInitZero: zero})
+		if err != nil || strings.Contains(text, "wal_retrieve_retry_interval = '10ms'") != promoting {
+			t.Errorf("promoting %t: %v\n%s", promoting, err, text)
+		}
+	}
+}

@@ -186,8 +186,9 @@ func conditional(p ManagedParams) (lines [][2]string) {
 	if p.ReadOnly {
 		lines = append(lines, [2]string{guc.ReadOnly, "on"})
 	}
-	if p.Recovery {
-		// It also slows logical replication, so on a primary the user's value counts.
+	if quick := p.WALInitZero != nil && !*p.WALInitZero; p.Recovery || quick {
+		// A promotion that meets replay at work sleeps this long once more. It also sets the pace of logical replication, so on a primary the
+		// user's value counts.
 		lines = append(lines, [2]string{"wal_retrieve_retry_interval", "10ms"})
 	}
 	if p.Version >= 17 && strings.EqualFold(p.User["wal_level"], "logical") {

@@ -24,13 +24,14 @@ func (d *Dir) HighestTimeline() (cluster.Timeline, error) {
 	return max(t, c.Timeline()), err
 }
 
-// OldestWAL is where the oldest WAL begins that this node still has.
-func (d *Dir) OldestWAL() (cluster.LSN, error) {
+// OldestWAL is the oldest timeline from which a standby can follow this node, and where the oldest WAL begins that it still has.
+func (d *Dir) OldestWAL() (cluster.Position, error) {
 	c, err := wal.ReadControl(d.opt.Path)
 	if err != nil {
-		return 0, err
+		return cluster.Position{}, err
 	}
-	return wal.Oldest(d.file("pg_wal"), c.WALSegmentSize)
+	at, err := wal.Oldest(d.file("pg_wal"), c.WALSegmentSize)
+	return cluster.Position{Timeline: wal.OldestTimeline(d.file("pg_wal"), c.Timeline()), LSN: at}, err
 }
 
 // SyncWAL makes the WAL durable that a killed server may have left in the page cache. A position must only count bytes that
@@ -64,6 +65,28 @@ func (d *Dir) MoveForeign(t cluster.Timeline, h cluster.History) (int, error) {
 		d.opt.Log.Warn("foreign wal moved aside", "count", len(moved), "path", d.stateFile("foreign"), "timeline", uint32(t))
 	}
 	return len(moved), err
+}
+
+// HalfRecord reports whether this node has half a record behind a fork that it would send to its standbys; see wal.HalfRecord.
+func (d *Dir) HalfRecord(fork cluster.HistoryEntry) (bool, error) {
+	c, err := wal.ReadControl(d.opt.Path)
+	if err != nil {
+		return false, err
+	}
+	return wal.HalfRecord(d.file("pg_wal"), fork, c.WALSegmentSize)
+}
+
+// CutHalfRecord cuts such a record off, before this node follows timeline t (PROTOCOL 5.5.i). A running server must then be restarted.
+func (d *Dir) CutHalfRecord(t cluster.Timeline, h cluster.History) (bool, error) {
+	c, err := wal.ReadControl(d.opt.Path)
+	if err != nil {
+		return false, err
+	}
+	cut, err := wal.CutHalfRecord(d.file("pg_wal"), t, h, c.WALSegmentSize)
+	if cut {
+		d.opt.Log.Info("the last primary left half a record, which no commit needs: postgres starts without it")
+	}
+	return cut, err
 }
 
 // SetStubs writes the stub history files that make recovery follow the timeline on which the position was read.

@@ -110,6 +110,8 @@ func (f *File) order(o Order) error {
 		{"channel_binding", binding},
 		{"connect_timeout", "5"},
 		{"tcp_user_timeout", "5000"}, // for data that nobody acknowledges
+		{"keepalives_idle", "5"},     // for an answer that never comes: wal_receiver_timeout counts only while WAL streams
+		{"keepalives_interval", "1"},
 	})
 	if err != nil {
 		return fmt.Errorf("order upstream %s: %w", o.Addr, err)

@@ -95,6 +95,17 @@ func HighestTimeline(names []string) (top cluster.Timeline) {
 	return top
 }
 
+// OldestTimeline is the oldest one from which a standby can reach timeline t. Its WAL receiver asks for the history file of every
+// number on the way, and ends if one is missing. A clone has none from before its own timeline.
+func OldestTimeline(dir string, t cluster.Timeline) cluster.Timeline {
+	for ; t > 1; t-- {
+		if _, err := os.Lstat(filepath.Join(dir, HistoryName(t))); os.IsNotExist(err) {
+			break
+		}
+	}
+	return t
+}
+
 // WriteStubs writes stub history files for the timeline numbers between own and next, so that a promotion takes next.
 // A number that has a history file keeps it. Files and directory are durable when it returns.
 func WriteStubs(dir string, own, next cluster.Timeline) error {

@@ -1,0 +1,165 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build contract
+
+package pgctl
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
+)
+
+// halfRecord has a primary write a record whose last page is not flushed. The WAL writer flushes whole pages only, unless a commit or the
+// background writer asks for more.
+func (w *world) halfRecord(n *node, size uint64) {
+	w.t.Helper()
+	writer := int(number(w.sql(n, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'background writer'")[0][0]))
+	w.must(syscall.Kill(writer, syscall.SIGSTOP))
+	w.t.Cleanup(func() { _ = syscall.Kill(writer, syscall.SIGCONT) })
+	w.sql(n, fmt.Sprintf("BEGIN; SELECT pg_logical_emit_message(false, 'test', repeat('x', %d)); ROLLBACK", size))
+}
+
+// TestContractHalfARecord: a stream may end in the middle of a record. Then replay stays behind what was received, and yet it wants WAL.
+// Only a standby that says so asks its upstream anew (PROTOCOL 5.5.c).
+func TestContractHalfARecord(t *testing.T) {
+	w := newWorld(t)
+	a, b := w.founder("a", 0xa), w.node("b", 0xb)
+	w.slots(a, busy(b.inc))
+	w.must(b.Clone(w.ctx, a.source(), 0, nil))
+	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+	w.follow(b, a, "b.e1")
+	const size = 100000
+	look := func() Status {
+		s, err := b.Observe(w.ctx)
+		w.must(err)
+		return s
+	}
+	was := look().Receive
+	w.halfRecord(a, size)
+	w.until("most of the record has come", func() bool { return look().Receive > was+size/2 })
+	_, err := b.Fence(w.ctx)
+	w.must(err)
+	if s := look(); s.Backlog < size/2 {
+		t.Fatalf("the stream did not end in the record: %+v", s)
+	}
+	w.until("replay wants WAL", func() bool { return look().WantsWAL() })
+}
+
+// TestContractCloneLacksHistory: a clone has the history file of its own timeline, and no older one. So a standby on an older timeline
+// cannot follow it, wherever its WAL ends. OldestWAL says so (PROTOCOL 5.5.c).
+func TestContractCloneLacksHistory(t *testing.T) {
+	w := newWorld(t)
+	_, b, late := w.three()
+	clone := w.node("clone", 0xd)
+	end, err := late.Fence(w.ctx)
+	w.must(err)
+	elected, err := b.Fence(w.ctx)
+	w.must(err)
+	const timeline = 3
+	_, err = b.Promote(w.ctx, timeline, elected.Position)
+	w.must(err)
+	w.slots(b, busy(clone.inc))
+	w.must(clone.Clone(w.ctx, b.source(), 0, nil))
+	w.must(clone.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+	for n, reaches := range map[*node]bool{b: true, clone: false} {
+		oldest, err := n.OldestWAL()
+		if err != nil || (oldest.Timeline <= end.Position.Timeline) != reaches || oldest.Timeline > timeline {
+			t.Errorf("%s: oldest %s, for a standby at %s: %v", n.name, oldest, end.Position, err)
+		}
+	}
+	w.slots(clone, busy(late.inc))
+	w.must(late.Order("127.0.0.1", clone.port, "late.e2"))
+	w.until("its receiver misses a history file", func() bool {
+		text, err := os.ReadFile(filepath.Join(w.dir, late.name, "log"))
+		return err == nil && strings.Contains(string(text), "could not receive timeline history file")
+	})
+}
+
+// three are a primary with a table t, and two standbys that stream from it.
+func (w *world) three() (a, b, c *node) {
+	w.t.Helper()
+	a, b, c = w.founder("a", 0xa), w.node("b", 0xb), w.node("c", 0xc)
+	w.sql(a, "CREATE TABLE t (x int)")
+	w.slots(a, busy(b.inc), busy(c.inc))
+	for _, n := range []*node{b, c} {
+		w.must(n.Clone(w.ctx, a.source(), 0, nil))
+		w.must(n.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+		w.follow(n, a, n.name+".e1")
+	}
+	return a, b, c
+}
+
+// received waits until a standby has the WAL up to at.
+func (w *world) received(n *node, at cluster.LSN) {
+	w.t.Helper()
+	w.until(n.name+" has received "+at.String(), func() bool {
+		s, err := n.Observe(w.ctx)
+		return err == nil && s.Receive >= at
+	})
+}
+
+// TestContractHalfARecordAtAFork: the stream of the last primary ends with a segment, in the middle of a record. Once that record is cut
+// off, a standby gets the first commit of the next timeline (PROTOCOL 5.5.i).
+func TestContractHalfARecordAtAFork(t *testing.T) {
+	w := newWorld(t)
+	a, b, c := w.three()
+	w.sql(a, "INSERT INTO t VALUES (0)")
+	at := lsn(w.sql(a, "SELECT pg_current_wal_insert_lsn()")[0][0])
+	rest := uint64(cluster.SegmentBytes - at%cluster.SegmentBytes)
+	w.halfRecord(a, rest-rest/8192*24+1000) // 24 bytes of each page are its header
+	w.received(b, at+cluster.LSN(rest))
+	w.received(c, at+cluster.LSN(rest))
+	elected, err := b.Fence(w.ctx)
+	w.must(err)
+	_, err = c.Fence(w.ctx)
+	w.must(err)
+	fork := cluster.HistoryEntry{Timeline: 1, Switch: elected.Position.LSN}
+	if half, err := b.HalfRecord(fork); err != nil || !half {
+		t.Fatalf("no half record at %s: %v", fork.Switch, err)
+	}
+	_, err = b.Promote(w.ctx, 3, elected.Position)
+	w.must(err)
+	if cut, err := b.CutHalfRecord(3, cluster.History{fork}); err != nil || cut {
+		t.Fatalf("cut on a node that has the next timeline: %v", err)
+	}
+	w.slots(b, busy(c.inc))
+	w.sql(b, "INSERT INTO t VALUES (1)")
+	_, err = c.Stop(w.ctx, StopSpec{Timeout: time.Minute})
+	w.must(err)
+	w.must(c.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody(), Timeline: 3, History: cluster.History{fork}}))
+	w.follow(c, b, "c.e2")
+	w.until("the commit is replayed", func() bool { return w.sql(c, "SELECT count(*) FROM t")[0][0] == "2" })
+}
+
+// TestContractRewindUnreplayed: a standby has received WAL behind the fork, and was shut down before it replayed that (PROTOCOL 8.3.a).
+func TestContractRewindUnreplayed(t *testing.T) {
+	w := newWorld(t)
+	a, b, c := w.three()
+	w.must(c.ConfirmStreaming())
+	elected, err := b.Fence(w.ctx)
+	w.must(err)
+	_, err = c.run(w.ctx, "test", "SELECT pg_wal_replay_pause()")
+	w.must(err)
+	w.until("replay is paused", func() bool { s, err := c.Observe(w.ctx); return err == nil && s.Paused })
+	w.sql(a, "INSERT INTO t VALUES (1)")
+	w.received(c, lsn(w.sql(a, "SELECT pg_current_wal_flush_lsn()")[0][0]))
+	_, err = c.Stop(w.ctx, StopSpec{Timeout: time.Minute})
+	w.must(err)
+	_, err = b.Promote(w.ctx, 3, elected.Position)
+	w.must(errors.Join(err, b.Checkpoint(w.ctx)))
+	w.slots(b, busy(c.inc))
+	d, err := wal.ReadControl(c.opt.DataDir)
+	w.must(err)
+	src := b.source()
+	src.Fork.LSN = elected.Position.LSN
+	w.must(c.Rewind(w.ctx, src, Expect{SystemID: d.SystemID, Timeline: 3}))
+}

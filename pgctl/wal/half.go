@@ -1,0 +1,88 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package wal
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// HalfRecord reports whether a record begins at a fork, on the timeline that ends there, and fills the rest of its segment without ending in it.
+//
+// A standby that has read such a record waits for the next segment, and asks the new timeline for that one. So it never gets the segment of the fork,
+// and yet it acknowledges the commits in it (PROTOCOL 5.5.i).
+func HalfRecord(dir string, fork cluster.HistoryEntry, segmentSize uint32) (bool, error) {
+	f, at, err := openHalf(dir, fork, segmentSize, os.O_RDONLY)
+	if f != nil {
+		_ = f.Close()
+	}
+	return at != 0, err
+}
+
+// CutHalfRecord overwrites such a record with zeros, so that Postgres takes the fork for the end of its WAL. All of it must go, because an
+// upstream may send its first pages again. It is left alone if the next timeline's segment has come. A server that runs may have read the
+// record already, and must be restarted.
+func CutHalfRecord(dir string, own cluster.Timeline, h cluster.History, segmentSize uint32) (cut bool, err error) {
+	c := newChain(own, h)
+	for i, next := range c.timelines[1:] {
+		fork := cluster.HistoryEntry{Timeline: c.timelines[i], Switch: c.end(i)}
+		if _, err := os.Lstat(filepath.Join(dir, SegmentName(next, fork.Switch, segmentSize))); err == nil {
+			continue
+		}
+		f, at, err := openHalf(dir, fork, segmentSize, os.O_RDWR)
+		if err != nil {
+			return false, err
+		}
+		if f == nil {
+			continue
+		}
+		_, err = f.WriteAt(make([]byte, int64(segmentSize)-at), at)
+		if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
+			return true, fmt.Errorf("cut off half a record: %w", err)
+		}
+		return true, nil
+	}
+	return false, nil
+}
+
+// openHalf returns the segment of such a record, and where its length is. Without one, the file is nil.
+func openHalf(dir string, fork cluster.HistoryEntry, segmentSize uint32, flag int) (*os.File, int64, error) {
+	f, err := os.OpenFile(filepath.Join(dir, SegmentName(fork.Timeline, fork.Switch, segmentSize)), flag, 0)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil, 0, nil
+	}
+	if err != nil {
+		return nil, 0, fmt.Errorf("look for half a record: %w", err)
+	}
+	size := int64(segmentSize)
+	at := int64(uint64(fork.Switch) % uint64(size))
+	begin := fork.Switch - cluster.LSN(at)
+	switch {
+	case at == 0:
+		at = longHeader
+	case at%pageSize == 0:
+		at += shortHeader
+	}
+	var length [4]byte
+	var last [shortHeader]byte // of the last page: a recycled segment has an old one there
+	_, err = f.ReadAt(length[:], at)
+	if err == nil {
+		_, err = f.ReadAt(last[:], size-pageSize)
+	}
+	room := size - at - (size-at)/pageSize*shortHeader
+	le := binary.LittleEndian
+	if err == nil && int64(le.Uint32(length[:])) > room && cluster.LSN(le.Uint64(last[8:])) == begin+cluster.LSN(size-pageSize) {
+		return f, at, nil
+	}
+	_ = f.Close()
+	if err != nil && !errors.Is(err, io.EOF) {
+		return nil, 0, fmt.Errorf("look for half a record: %w", err)
+	}
+	return nil, 0, nil
+}
