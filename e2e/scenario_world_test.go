@@ -186,6 +186,8 @@ func (c *containers) Acked(ctx context.Context, n int) error {
 func (c *containers) Ahead(ctx context.Context, node string, bytes uint64) error {
 	const end = `select case when pg_is_in_recovery() then coalesce(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn())
 		else pg_current_wal_flush_lsn() end`
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second) // a primary that is cut off is replaced before, and then it will never be
+	defer cancel()
 	return c.poll(ctx, node+" to be ahead", func(ctx context.Context) error {
 		mine, err := c.sql(ctx, node, end)
 		if err != nil {
