@@ -315,7 +315,7 @@ func (m *Machine) rejoin(a cluster.NodeAct) {
 		Timeline: ep.Timeline, Lineage: m.st.Lineage(), Floor: m.newFloor(), Keep: a == cluster.ActClone && m.keeps(),
 	}
 	if a == cluster.ActRewind {
-		t.Kind, t.Limit = TaskRewind, time.Hour
+		t.Kind = TaskRewind
 	}
 	if n.end.known() && !m.outdated() {
 		if _, t.Fork = m.st.FitsState(n.end.pos, 0); t.Fork != 0 { // what lies behind it is set aside for people

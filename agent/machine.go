@@ -56,7 +56,7 @@ const (
 	askMost       = 500 * time.Millisecond // the later ones
 	askLimit      = 400 * time.Millisecond // an answer that takes longer counts as lost
 	houseEvery    = time.Second
-	copyLimit     = 7 * 24 * time.Hour     // for all data to be restored or copied
+	copyLimit     = 7 * 24 * time.Hour     // for all data to be restored, copied or rewound, or all WAL to be replayed
 	rewindTries   = 20                     // while the source has no connection left, before a copy is made of another node
 	silence       = 300 * time.Millisecond // how long an order may bring no WAL (5.5.c)
 	silenceMost   = 10 * time.Second       // the same after several such orders

@@ -176,6 +176,9 @@ func (v *LeaderView) ready(voter bool) Incarnation {
 			q == nil || !q.Linked || !q.fresh() || !q.Status.Streaming || q.Status.Epoch != v.epoch() {
 			continue
 		}
+		if voter && q.Status.Backlog > SegmentBytes { // the change ends its stream, and it connects again only when all is replayed (5.5.g)
+			continue
+		}
 		name := SyncName(m.Name, m.Inc, v.epoch())
 		for _, s := range senders {
 			if s.App == name && s.State == "streaming" && s.Flush+SegmentBytes > p.Status.Position.LSN {

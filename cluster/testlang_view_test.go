@@ -43,10 +43,10 @@ func (l *lang) peer(d *datadriven.TestData) string {
 			}
 		case "epoch":
 			st.Epoch = Epoch(l.num(a))
-		case "serving":
-			st.Serving = yes(a)
-		case "streaming":
-			st.Streaming = yes(a)
+		case "serving", "streaming":
+			*map[string]*bool{"serving": &st.Serving, "streaming": &st.Streaming}[a.Key] = yes(a)
+		case "backlog":
+			st.Backlog = uint64(l.num(a))
 		case "lease":
 			st.LeaseMS = l.num(a)
 		case "eligible":

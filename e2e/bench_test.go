@@ -54,7 +54,7 @@ func benchNumber(t *testing.T, name string, otherwise int) int {
 // that the cluster is whole again after every round.
 func TestBenchFailover(t *testing.T) {
 	rounds := benchNumber(t, "PGQ_BENCH_ROUNDS", 10)
-	w := startWorld(t, setup{project: "pgq-bench", port: 26421})
+	w := startWorld(t, setup{project: "pgq-bench", port: 26421, minutes: 24 * 60})
 	w.ledger.Stop() // startWorld's two writers: the bench has its own, paced as the figures are defined
 	w.load(os.Getenv("PGQ_BENCH_LOAD"))
 	var table strings.Builder
