@@ -44,16 +44,30 @@ func halfARecord(w *world) {
 // tear has a primary write a message whose last page is not flushed, and waits until the standbys have the rest. Its size is an expression.
 func (c *containers) tear(p, size string) {
 	c.must(c.signalChild(p, "background writer", "STOP")) // its next record would have all flushed, as a commit would
-	_, err := c.sql(c.ctx, p, "begin; select pg_logical_emit_message(false, 'test', repeat('x', ("+size+")::int)); rollback")
-	c.must(err)
-	end, err := c.sql(c.ctx, p, "select pg_current_wal_insert_lsn() - (pg_current_wal_insert_lsn() - '0/0') % 8192")
-	c.must(err)
-	for _, n := range c.standbys(p) {
-		c.must(c.poll(c.ctx, "half a record", func(ctx context.Context) error {
-			is, err := c.sql(ctx, n, "select pg_last_wal_receive_lsn() = '"+end+"' and pg_last_wal_replay_lsn() < '"+end+"'")
-			return errors.Join(err, not(is != "t", "the WAL of "+n+" does not end at "+end))
-		}))
+	var err error
+	for range 5 { // any other session that writes WAL, if only by pruning a page, has all flushed too: then the fault has missed
+		if err = c.tearOnce(p, size); err == nil {
+			return
+		}
+		c.t.Log("missed:", err)
 	}
+	c.must(err)
+}
+
+func (c *containers) tearOnce(p, size string) error {
+	ctx, cancel := c.limit(10 * time.Second)
+	defer cancel()
+	end, err := c.sql(ctx, p, "begin; select pg_logical_emit_message(false, 'test', repeat('x', ("+size+")::int)) - '0/0'; rollback")
+	if err != nil {
+		return err
+	}
+	page := end + " - " + end + " % 8192"
+	return together(c.standbys(p), func(n string) error {
+		return c.poll(ctx, "half a record", func(ctx context.Context) error {
+			is, err := c.sql(ctx, n, "select pg_last_wal_receive_lsn() - '0/0' = "+page+" and pg_last_wal_replay_lsn() < pg_last_wal_receive_lsn()")
+			return errors.Join(err, not(is != "t", "the WAL of "+n+" does not end with the last whole page"))
+		})
+	})
 }
 
 // halfAtAFork kills a primary whose stream has ended with a segment, in the middle of a record. The next commit has to be on both other
