@@ -47,7 +47,7 @@ func TestCloneOfAStandby(t *testing.T) {
 	if s := l.m.Status(); s.Trouble != "" {
 		t.Errorf("the copy goes on, and it is called trouble: %s", s.Trouble)
 	}
-	l.m.node.end.quality = endForeign
+	l.m.node.end.quality, l.m.node.diskTL = endForeign, 3
 	if s := l.m.Status(); !strings.Contains(s.TaskNote, "promoted its Postgres by hand") {
 		t.Errorf("why it is copied: %q", s.TaskNote)
 	}

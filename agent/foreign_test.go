@@ -128,3 +128,38 @@ func TestLostWAL(t *testing.T) {
 		t.Errorf("the cluster has given commits up since: %+v, %q", l.task(TaskClone), s.Trouble)
 	}
 }
+
+// TestShortPromotion: data that have lost a part of the elected position do not count, unless there are no others (PROTOCOL 5.6.h).
+func TestShortPromotion(t *testing.T) {
+	elected := healthy().Epochs[1].Elected
+	short, ahead := cluster.Position{Timeline: 1, LSN: elected.LSN - 8}, cluster.Position{Timeline: 2, LSN: elected.LSN + 100}
+	for what, c := range map[string]struct {
+		self   cluster.Incarnation
+		end    cluster.Position
+		fork   cluster.LSN
+		alone  bool
+		counts bool
+	}{
+		"promoted at the right place":             {self: 1, end: ahead, fork: elected.LSN, counts: true},
+		"promoted too early":                      {self: 1, end: ahead, fork: short.LSN},
+		"killed before its first record":          {self: 1, end: short},
+		"followed one who was promoted too early": {self: 2, end: ahead, fork: short.LSN},
+		"a standby that is behind":                {self: 2, end: short, counts: true},
+		"the only copy":                           {self: 1, end: ahead, fork: short.LSN, alone: true, counts: true},
+	} {
+		st := healthy()
+		st.Phase, st.Epochs[1].Promoted = cluster.PhasePromoting, false
+		if c.alone {
+			st.D = cluster.Durability{Mode: st.D.Mode, Set: []cluster.Incarnation{1}}
+		}
+		r := Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 1, HighestTL: 2, Known: true, Position: c.end}
+		if c.fork != 0 {
+			r.History = cluster.History{{Timeline: 1, Switch: c.fork}}
+		}
+		l := newLab(t, c.self, st, nil)
+		l.m.takeDisk(r)
+		if n := l.m.node; (n.end.known() && n.floor.Compare(n.end.pos) <= 0) != c.counts || !c.counts && n.floor != elected {
+			t.Errorf("%s: quality %d, floor %s", what, n.end.quality, n.floor)
+		}
+	}
+}

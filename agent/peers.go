@@ -361,7 +361,7 @@ func (m *Machine) progress() string {
 		return ""
 	}
 	text := cmp.Or(m.note, inWords[m.task.Kind])
-	if m.taskIs(TaskClone) && m.node.end.quality == endForeign {
+	if m.taskIs(TaskClone) && m.node.end.quality == endForeign && !m.st.Assigned(max(m.node.diskTL, m.node.end.pos.Timeline)) {
 		text += "; somebody had promoted its Postgres by hand, which only pgquorum may do"
 	}
 	return text

@@ -81,7 +81,7 @@ const (
 	endClaimed                      // the data are not consistent yet: pos is good enough to attach a new copy, but not for an election
 	endKnown                        // pos is where it ends
 	endUnreadable                   // the files do not show it: it is read again once Postgres has run
-	endForeign                      // the data are on a timeline that no election assigned
+	endForeign                      // the data are on a timeline that no election assigned, or that began too early
 )
 
 func endOf(r Result) walEnd {

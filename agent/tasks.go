@@ -215,7 +215,24 @@ func (m *Machine) takePosition(r Result) {
 		m.log(true, "foreign timeline", "", fmt.Sprintf("the data are at %s, control file on timeline %d, which no election assigned: somebody promoted this Postgres by hand",
 			n.end.pos, n.diskTL))
 	}
+	m.checkPromotion(r)
 	delete(m.proposed, "report of position")
+}
+
+// checkPromotion keeps the position from counting if a promotion has lost WAL that the elected node had reported (PROTOCOL 5.6.h). Where there is no
+// other copy, this one is the best.
+func (m *Machine) checkPromotion(r Result) {
+	n := &m.node
+	if len(m.st.D.Set) < 2 {
+		return
+	}
+	if e := m.st.Epoch(); m.isPrimary() && !e.Promoted && !e.Root && n.end.known() && n.end.pos.Compare(e.Elected) < 0 {
+		n.floor = m.raised(e.Elected)
+	}
+	if elected, early := m.st.BeganEarly(max(r.DiskTL, r.Position.Timeline), r.History); early {
+		n.end.quality, n.floor = endForeign, m.raised(elected)
+		m.log(true, "wal is missing", "", fmt.Sprintf("a promotion could not read the WAL up to %s: these data do not count any more; check the disk of the node that was promoted", elected))
+	}
 }
 
 // taskFailed decides what follows from the failure of a task that was allowed to change Postgres.

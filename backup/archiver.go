@@ -3,7 +3,9 @@
 package backup
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -191,7 +193,7 @@ func (a *Archiver) ship(ctx context.Context) {
 			continue
 		}
 		if now := at.reign(); of != now {
-			s, of = nil, now
+			s, of, r.level = nil, now, time.Now()
 		}
 		more, err := a.shipOne(ctx, &s, at)
 		if at.Primary {
@@ -243,6 +245,8 @@ type record struct {
 	said   string // the error that was logged last
 }
 
+var errSlow = errors.New("changes come faster than the bucket takes them")
+
 // report tells how far the archive is.
 func (a *Archiver) report(r *record, s *shipper, at Scene, err error) {
 	now := time.Now()
@@ -257,8 +261,8 @@ func (a *Archiver) report(r *record, s *shipper, at Scene, err error) {
 	r.end = at.End
 	age := now.Sub(r.level)
 	trouble := ""
-	if err != nil && (age > lateArchive || !r.worked && now.Sub(r.begun) > neverWorked) {
-		trouble = "the archive is " + age.Round(time.Second).String() + " behind: " + err.Error()
+	if age > lateArchive || !r.worked && now.Sub(r.begun) > neverWorked {
+		trouble = "the archive is " + age.Round(time.Second).String() + " behind: " + cmp.Or(err, errSlow).Error()
 		if sent != 0 {
 			trouble += "; every node keeps " + cluster.RoughSize(uint64(at.End-min(sent, at.End))) + " of WAL for it"
 		}

@@ -66,9 +66,19 @@ func (l *Line) Bases(ctx context.Context) ([]Base, error) {
 		}
 		out = append(out, b)
 	}
-	slices.SortFunc(out, func(a, b Base) int { return a.Began.Compare(b.Began) })
-	return out, nil
+	return byAge(time.Now(), out), nil
 }
+
+// byAge puts the oldest first. Those that a wrong clock has dated ahead come before all: otherwise one would be the newest until that day.
+func byAge(now time.Time, bases []Base) []Base {
+	slices.SortFunc(bases, func(a, b Base) int { return a.Began.Compare(b.Began) })
+	if i := slices.IndexFunc(bases, func(b Base) bool { return b.ahead(now) }); i > 0 {
+		return slices.Concat(bases[i:], bases[:i])
+	}
+	return bases
+}
+
+func (b Base) ahead(now time.Time) bool { return b.Began.After(now.Add(clockError)) }
 
 func baseID(node string, at time.Time) string {
 	return at.UTC().Format("20060102T150405Z") + "-" + strings.ToLower(node)

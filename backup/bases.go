@@ -51,7 +51,7 @@ func (a *Archiver) makeBases(ctx context.Context) {
 			a.sayOf(&c, err)
 			order, maker = c.order, c.to
 		}
-		if maker != at.Self || order <= made {
+		if maker != at.Self || order == made {
 			wait(ctx, changed, 10*time.Second)
 			continue
 		}
@@ -115,10 +115,10 @@ func (a *Archiver) waits(c *chief, at Scene, now time.Time) bool {
 	if c.to == at.Self {
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		return a.said.Made < c.order
+		return a.said.Made != c.order
 	}
 	for _, s := range at.Standbys {
-		if s.ID != c.to || s.Made >= c.order {
+		if s.ID != c.to || s.Made == c.order {
 			continue
 		}
 		if s.Doing != "" {
@@ -217,6 +217,9 @@ func (a *Archiver) make(ctx context.Context, at Scene, when time.Time) error {
 	}
 	if there, err := l.has(ctx, l.baseFile(baseID(a.Node, when))); there || err != nil {
 		return err // this process began again after it was complete
+	}
+	if off := time.Since(when); off.Abs() > clockError { // a wrong date would decide what is deleted
+		return fmt.Errorf("it was ordered for %s, and here it is %s: is a clock wrong?", when.UTC().Format(time.RFC3339), time.Now().UTC().Format(time.RFC3339))
 	}
 	told := time.Now()
 	b, err := l.copyBase(ctx, a.Node, at.Server, when, func(bytes int64) {

@@ -33,6 +33,8 @@ func due(now time.Time, bases []Base, hole cluster.LSN) string {
 		return "WAL is missing behind the last one"
 	case now.Sub(last.Began) >= baseEvery:
 		return "the last one is a day old"
+	case last.ahead(now):
+		return "the date of the last one is in the future"
 	}
 	return ""
 }
@@ -72,6 +74,9 @@ func choose(now time.Time, all []Candidate, tried map[cluster.Incarnation]time.T
 // the oldest one that stays. The newest base backup that is older than that stays too: the first moments are restored from it
 // (PROTOCOL 19.7).
 func outdated(now time.Time, keep time.Duration, l *Line, of lineage, bases []Base, objects []bucket.Info) (keys []string) {
+	if n := len(bases); n > 1 && now.Sub(bases[n-2].Ended) > 2*baseEvery { // the clock may have jumped: the next backup will tell
+		now = bases[n-2].Ended
+	}
 	first := 0
 	for i, b := range bases {
 		if b.Ended.Before(now.Add(-keep)) && of.has(b.End) {

@@ -45,6 +45,9 @@ func TestDue(t *testing.T) {
 		{"there is none", nil, 0, true},
 		{"the last began an hour ago", daily(3, 2, 0), 0, false},
 		{"the last began yesterday", daily(3, 1), 0, true},
+		{"the last has a date in the future", daily(-300), 0, true},
+		{"one has a date in the future, and the last began yesterday", byAge(noon, daily(3, -300, 1)), 0, true},
+		{"one has a date in the future, and the last began an hour ago", byAge(noon, daily(3, -300, 0)), 0, false},
 		{"WAL is missing behind the last", daily(3, 0), 101 * tiny, true},
 		{"WAL was missing before the last", daily(3, 0), 99 * tiny, false},
 	} {
@@ -98,6 +101,9 @@ func TestOutdated(t *testing.T) {
 	}
 	if got := outdated(noon, 4*24*time.Hour, l, of, bases, objects); !slices.Equal(got, want) {
 		t.Errorf("deleted: %s", strings.Join(got, "\n"))
+	}
+	if got := outdated(noon.AddDate(1, 0, 0), 4*24*time.Hour, l, of, daily(4, 3, 2, 1, -365), objects); slices.Contains(got, "l/backups/4.json") {
+		t.Errorf("a clock that jumps ahead deletes %s", got)
 	}
 	bases[2].End.LSN = 96 * tiny // behind the place at which a failover has left this timeline
 	if got := outdated(noon, 4*24*time.Hour, l, of, bases, objects); slices.Contains(got, "l/backups/8.json") {
@@ -288,5 +294,19 @@ func TestMadeOnce(t *testing.T) {
 	}
 	if err = errors.Join(err, a.make(t.Context(), at, noon)); err != nil {
 		t.Errorf("it is made again: %v", err)
+	}
+}
+
+// TestSlowArchive: a bucket that takes everything, and too slowly, is trouble too.
+func TestSlowArchive(t *testing.T) {
+	var told cluster.Archive
+	a := &Archiver{Tell: func(now cluster.Archive) { told = now }}
+	r, s := &record{level: time.Now().Add(-2 * lateArchive), end: 1 << 30}, &shipper{sent: 1 << 20}
+	if a.report(r, s, Scene{End: 1 << 30}, nil); !strings.Contains(told.Trouble, errSlow.Error()) {
+		t.Errorf("far behind: %q", told.Trouble)
+	}
+	s.sent = 1 << 30
+	if a.report(r, s, Scene{End: 1 << 30}, nil); told.Trouble != "" {
+		t.Errorf("not behind: %q", told.Trouble)
 	}
 }

@@ -57,8 +57,12 @@ func (a *Archiver) tryRestore(ctx context.Context, l *Line, doing func(string)) 
 	}
 	doing("restoring a backup as a trial")
 	t := trial{At: time.Now().UTC(), Base: p.Base.ID}
-	err = a.restoreBeside(ctx, p)
-	if ctx.Err() != nil || errors.Is(err, errNoRoom) {
+	err = a.whileRoom(ctx, func(ctx context.Context) error { return a.restoreBeside(ctx, p) })
+	if errors.Is(err, errNoRoom) {
+		a.Log.Info("no trial restore", "reason", err.Error())
+		return
+	}
+	if ctx.Err() != nil {
 		return
 	}
 	if t.Took = time.Since(t.At); err != nil {
@@ -85,6 +89,24 @@ func (a *Archiver) room(bytes int64) error {
 	return nil
 }
 
+// whileRoom ends some work if a fifth of the disk is not free any more. A replay takes room that nobody knows before, and others write there too.
+func (a *Archiver) whileRoom(ctx context.Context, work func(context.Context) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go func() {
+		for ; ctx.Err() == nil; wait(ctx, nil, lookEvery) {
+			if err := a.room(0); err != nil {
+				cancel(err)
+			}
+		}
+	}()
+	err := work(ctx)
+	if err != nil && ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return err
+}
+
 // restoreBeside restores a backup, and asks every database of it something.
 func (a *Archiver) restoreBeside(ctx context.Context, p *Point) (err error) {
 	dir := a.TrialDir
@@ -96,23 +118,7 @@ func (a *Archiver) restoreBeside(ctx context.Context, p *Point) (err error) {
 		at := filepath.Join(dir, "pgquorum_tablespaces", strconv.FormatUint(uint64(oid), 10))
 		return at, os.MkdirAll(at, 0o700)
 	}
-	full := false
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	var looked int64
-	err = p.Unpack(ctx, dir, spaces, func(bytes int64) {
-		if bytes-looked > 256<<20 { // others write there too
-			looked = bytes
-			if a.room(0) != nil {
-				full = true
-				cancel()
-			}
-		}
-	})
-	if full {
-		return errNoRoom
-	}
-	if err != nil {
+	if err := p.Unpack(ctx, dir, spaces, func(int64) {}); err != nil {
 		return err
 	}
 	settings, done, err := p.Recovery(ctx, dir, a.Program)

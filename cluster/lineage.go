@@ -174,6 +174,17 @@ func (s *State) nextTimeline(high Timeline) Timeline {
 	return next
 }
 
+// BeganEarly reports whether the history of a node's timeline t leaves its parent before the position that was elected, and returns that. The
+// promotion has left out commits then (PROTOCOL 5.6.h).
+func (s *State) BeganEarly(t Timeline, h History) (Position, bool) {
+	i := s.epochOfTimeline(t, len(s.Epochs))
+	if i < 0 || s.Epochs[i].Promoted || len(h) == 0 {
+		return Position{}, false
+	}
+	from, elected := h[len(h)-1], s.Epochs[i].Elected
+	return elected, Position{Timeline: from.Timeline, LSN: from.Switch}.Compare(elected) < 0
+}
+
 // Assigned reports whether t may be the timeline of an epoch, perhaps of one that this node has not heard of yet. The
 // assigned numbers are all odd or all even. Only the ancestors of adopted data may have others. WAL on a timeline that was
 // not assigned is foreign (PROTOCOL 5.5.h).

@@ -46,7 +46,7 @@ type NodeView struct {
 	Initialized   bool // the founder's data is ready, and the log does not say so yet
 	InitFailed    bool // the founder's init has failed since PID 1 started
 
-	ForeignWAL bool // there is WAL, or a control file, of a timeline that no election assigned
+	ForeignWAL bool // there is WAL, or a control file, of a timeline that no election assigned, or that began too early (5.6.h)
 	Cloned     bool // the data directory is a new copy on which Postgres has not run yet
 	Unreadable bool // the end of WAL could not be read from files; it is read once Postgres runs
 
@@ -298,7 +298,7 @@ func primaryRules() []Rule[NodeView, NodeOutcome] {
 			func(v *NodeView) bool { return v.primary() && !v.Running && (v.Disk != DiskPresent || v.ForeignWAL) },
 			func(v *NodeView) NodeOutcome {
 				if v.ForeignWAL {
-					return NodeOutcome{Act: ActGiveUp, Why: "somebody promoted this postgres by hand"}
+					return NodeOutcome{Act: ActGiveUp, Why: "this postgres was promoted by hand, or without all its WAL"}
 				}
 				if v.Disk == DiskOutside {
 					return NodeOutcome{Act: ActGiveUp, Why: "postgres has run on its volume outside the cluster"}
@@ -435,7 +435,7 @@ func standbyRules() []Rule[NodeView, NodeOutcome] {
 		},
 		{
 			"R517", "5.5.h", "WAL of a timeline that no election assigned can neither be followed up nor rewound: clone",
-			func(v *NodeView) bool { return v.ForeignWAL && v.CloneFrom }, act(ActClone, "cloning: somebody promoted this standby by hand"),
+			func(v *NodeView) bool { return v.ForeignWAL && v.CloneFrom }, act(ActClone, "cloning: its data are of a promotion by hand, or of one without all WAL"),
 		},
 		{
 			"R520", "8.5", "no usable data: clone",

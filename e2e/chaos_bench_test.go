@@ -105,7 +105,7 @@ type chaos struct {
 func startChaos(ctx context.Context, t *testing.T, n uint64, place int, total *tally) *chaos {
 	t.Helper()
 	rng := rand.New(rand.NewPCG(n, 2))
-	onMachines, gateway, local := rng.IntN(3) == 0, rng.IntN(2) == 0, rng.IntN(3) == 0
+	onMachines, gateway, local, bulk := rng.IntN(3) == 0, rng.IntN(2) == 0, rng.IntN(3) == 0, rng.IntN(2) == 0
 	c := &chaos{seed: n, tally: total, began: time.Now(), dir: filepath.Join("..", ".cache", "chaos", fmt.Sprint(n)), where: "one machine"}
 	set := setup{project: fmt.Sprintf("pgq-chaos%d", place), port: chaosPort + 10*place, minutes: 60, mute: true}
 	if onMachines {
@@ -131,7 +131,7 @@ func startChaos(ctx context.Context, t *testing.T, n uint64, place int, total *t
 	w.must(err)
 	w.ledger, err = ledger.Start(w.ctx, ledger.Options{DSN: dsn, Writers: 2, Pace: 20 * time.Millisecond, Lookup: w.from.Lookup, Dial: w.from.Dial})
 	w.must(err)
-	opt := watch.Options{DSN: dsn, Nodes: map[string]string{}, Lookup: w.from.Lookup, Dial: w.from.Dial, Seed: n, Local: local, Fate: w.fate, Broken: c.broken}
+	opt := watch.Options{DSN: dsn, Nodes: map[string]string{}, Lookup: w.from.Lookup, Dial: w.from.Dial, Seed: n, Local: local, Bulk: bulk, Fate: w.fate, Broken: c.broken}
 	for _, node := range w.Nodes() {
 		opt.Nodes[node], err = w.NodeDSN(node)
 		w.must(err)
@@ -139,7 +139,7 @@ func startChaos(ctx context.Context, t *testing.T, n uint64, place int, total *t
 	c.watch, err = watch.Start(w.ctx, opt)
 	w.must(err)
 	total.cluster(c)
-	t.Logf("cluster %d: %s, local commits: %t", n, c.where, local)
+	t.Logf("cluster %d: %s, local commits: %t, large writes: %t", n, c.where, local, bulk)
 	return c
 }
 

@@ -31,7 +31,7 @@ var sameSettings = []string{
 // nothing else differs.
 var ourSettings = []string{
 	"-c", "wal_log_hints=on", "-c", "wal_keep_size=512MB", "-c", "wal_receiver_timeout=5s", "-c", "wal_sender_timeout=5s",
-	"-c", "wal_receiver_status_interval=1s", "-c", "tcp_user_timeout=10s", "-c", "restart_after_crash=off",
+	"-c", "wal_receiver_status_interval=1s", "-c", "restart_after_crash=off",
 	"-c", "max_wal_senders=26", "-c", "max_replication_slots=26",
 }
 

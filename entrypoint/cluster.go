@@ -45,7 +45,9 @@ func runClusterMode(ctx context.Context, args []string, in invocation) int {
 		}
 		return exitConfig
 	}
-	m := &member{cfg: cfg, in: in, log: newLogger(cfg, in.stderr)}
+	lines := &logQueue{out: in.stderr}
+	defer lines.wait(logLastWait)
+	m := &member{cfg: cfg, in: in, log: newLogger(cfg, lines)}
 	for _, w := range warnings {
 		m.log.Warn("configuration", "reason", string(w))
 	}

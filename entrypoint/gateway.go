@@ -49,7 +49,9 @@ func gatewayCommand(ctx context.Context, in invocation) int {
 		fmt.Fprintln(in.stderr, err)
 		return exitConfig
 	}
-	log := newLogger(cfg, in.stderr)
+	lines := &logQueue{out: in.stderr}
+	defer lines.wait(logLastWait)
+	log := newLogger(cfg, lines)
 	for _, w := range warnings {
 		log.Warn("configuration", "reason", string(w))
 	}
@@ -73,9 +75,11 @@ func gatewayCommand(ctx context.Context, in invocation) int {
 func gatewayOfNode(ctx context.Context, in invocation) int {
 	signals, release := early.Signals()
 	defer release()
+	lines := &logQueue{out: in.stderr}
+	defer lines.wait(logLastWait)
 	_, err := untilStop(ctx, signals, func(ctx context.Context) error {
 		return doors.Serve(ctx, func(ctx context.Context, o doors.Order, ports map[gateway.Door]net.Listener) error {
-			log := newLogger(config.Config{LogLevel: o.LogLevel, LogFormat: o.LogFormat}, in.stderr).With("process", "gateway")
+			log := newLogger(config.Config{LogLevel: o.LogLevel, LogFormat: o.LogFormat}, lines).With("process", "gateway")
 			g, err := newGateway(o, log)
 			if err != nil {
 				return err

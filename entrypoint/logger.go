@@ -3,9 +3,11 @@
 package main
 
 import (
+	"fmt"
 	"io"
 	"log/slog"
 	"os"
+	"sync"
 	"time"
 
 	"github.com/lmittmann/tint"
@@ -26,10 +28,80 @@ func newLogger(cfg config.Config, w io.Writer) *slog.Logger {
 }
 
 func terminal(w io.Writer) bool {
+	if q, ok := w.(*logQueue); ok {
+		w = q.out
+	}
 	f, ok := w.(*os.File)
 	if !ok {
 		return false
 	}
 	_, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS)
 	return err == nil
+}
+
+// logQueue lets a program go on while nobody reads its log. Docker blocks the output of a container when its disk or its log server stalls, and a
+// primary that waited for that would lose its lease.
+type logQueue struct {
+	out io.Writer
+
+	mu      sync.Mutex
+	waiting []byte
+	dropped int           // lines for which there was no room
+	empty   chan struct{} // closed when all is written; nil: it is
+}
+
+const (
+	logPatience = 20 * time.Millisecond // so that a line is mostly out before what it tells of goes on
+	logLastWait = 2 * time.Second       // when the program ends
+	logRoom     = 256 << 10
+)
+
+// Write takes one line.
+func (q *logQueue) Write(line []byte) (int, error) {
+	q.mu.Lock()
+	if len(q.waiting) < logRoom {
+		q.waiting = append(q.waiting, line...)
+	} else {
+		q.dropped++
+	}
+	idle := q.empty == nil
+	if idle {
+		q.empty = make(chan struct{})
+		go q.drain()
+	}
+	q.mu.Unlock()
+	if idle {
+		q.wait(logPatience)
+	}
+	return len(line), nil
+}
+
+func (q *logQueue) drain() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for len(q.waiting) > 0 {
+		lines := q.waiting
+		if q.dropped > 0 {
+			lines = fmt.Appendf(lines, "pgquorum: %d lines are left out here, because the log was not read\n", q.dropped)
+		}
+		q.waiting, q.dropped = nil, 0
+		q.mu.Unlock()
+		_, _ = q.out.Write(lines) // there is nobody to tell
+		q.mu.Lock()
+	}
+	close(q.empty)
+	q.empty = nil
+}
+
+// wait returns when all is written, or after some time.
+func (q *logQueue) wait(most time.Duration) {
+	q.mu.Lock()
+	empty := q.empty
+	q.mu.Unlock()
+	if empty != nil {
+		select {
+		case <-empty:
+		case <-time.After(most):
+		}
+	}
 }

@@ -9,9 +9,9 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -29,8 +29,11 @@ import (
 // ErrNoSpace means that the volume is too small for a clone beside the old data directory (PROTOCOL 8.5).
 var ErrNoSpace = errors.New("no space for a clone beside the old data directory")
 
-// cloneReserve is how much must stay free beside a clone, for the WAL that arrives meanwhile and for the node itself.
-const cloneReserve = 256 << 20
+// How much must stay free beside a clone: when it begins, for the WAL that arrives meanwhile too; and at all times, for the node itself.
+const (
+	cloneReserve = 256 << 20
+	cloneLeast   = 64 << 20
+)
 
 // recoverLimit bounds the recovery of data that a clone replaces. It only helps to say what is in them.
 const recoverLimit = 30 * time.Second
@@ -202,7 +205,7 @@ func (p *Postgres) backup(ctx context.Context, env []string, id cluster.SystemID
 	dir := plan.Clone
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	var checked atomic.Bool
+	reserve, dirs := int64(cloneReserve), append(slices.Clone(plan.Tablespaces), filepath.Dir(dir))
 	_, err := p.tool(ctx, toolSpec{
 		name: "pg_basebackup", env: env, args: append(mapping,
 			"--pgdata="+dir, "--dbname=service="+sourceService, "--wal-method=stream", "--checkpoint=fast",
@@ -215,11 +218,10 @@ func (p *Postgres) backup(ctx context.Context, env []string, id cluster.SystemID
 			}
 			done, _ := strconv.ParseInt(m[1], 10, 64)
 			total, _ := strconv.ParseInt(m[2], 10, 64)
-			if !checked.Swap(true) {
-				if err := spaceFor((total-done)*1024, append(plan.Tablespaces, filepath.Dir(dir))...); err != nil {
-					cancel(err)
-				}
+			if err := spaceFor((total-done)*1024+reserve, dirs...); err != nil {
+				cancel(err)
 			}
+			reserve = cloneLeast
 			if progress != nil {
 				progress(done*1024, total*1024)
 			}
@@ -265,9 +267,9 @@ func spaceFor(bytes int64, dirs ...string) error {
 			free += int64(st.Bavail) * st.Bsize
 		}
 	}
-	if free < bytes+cloneReserve {
-		return fmt.Errorf("%w: it needs %d MB, %d MB are free in %s: make room, or remove the old directory by hand",
-			ErrNoSpace, (bytes+cloneReserve)>>20, free>>20, strings.Join(dirs, ", "))
+	if free < bytes {
+		return fmt.Errorf("%w: it needs %d MB more, and room for the WAL that is written meanwhile; %d MB are free in %s: make room, or remove the old directory by hand",
+			ErrNoSpace, bytes>>20, free>>20, strings.Join(dirs, ", "))
 	}
 	return nil
 }

@@ -73,7 +73,11 @@ func (p *Postgres) Parked() bool { return p.file.Parked() }
 // Order points a parked node at the upstream that listens at addr (PROTOCOL 1.8), where it appears under the name app. The
 // caller has compared both histories (5.5.c) and made its promise durable.
 func (p *Postgres) Order(addr string, port int, app string) error {
-	return upstream.Give(p.file, p.Pid(), upstream.Order{Addr: addr, Port: port, AppName: app, Password: string(p.creds().Replication)})
+	o := upstream.Order{Addr: addr, Port: port, AppName: app, Password: string(p.creds().Replication)}
+	if _, set := p.userSettings()["wal_sender_timeout"]; !set { // for standbys alone: clones and logical consumers may be slow to answer
+		o.Options = "-c wal_sender_timeout=5s"
+	}
+	return upstream.Give(p.file, p.Pid(), o)
 }
 
 // Fence parks a standby, ends all its earlier WAL receivers, and reads how far its WAL reaches (PROTOCOL 5.2.b). The
@@ -190,8 +194,13 @@ func (p *Postgres) gateOf() (*gate.Gate, int, error) {
 // they know of an open transaction that has more than 64 subtransactions, or has locked a catalog that every login needs.
 var ErrNeedsWAL = errors.New("postgres lets nobody in before the WAL goes on, or before a transaction that was open on the primary has ended")
 
-// starved finds out that a server waits for WAL without an upstream, for longer than it takes to open it for clients.
-type starved struct{ next, since time.Time }
+// starved finds out that a server waits for WAL in vain, for longer than it takes to open it for clients. Either it has no upstream, or that
+// refuses one WAL receiver after the other.
+type starved struct {
+	next, since time.Time
+	receiver    int // the last one that was seen
+	refused     int // how many before it were seen only once
+}
 
 func (w *starved) yet(postmaster int, parked bool) bool {
 	const most, every = 5 * time.Second, 500 * time.Millisecond // a look at all processes takes some time
@@ -201,9 +210,16 @@ func (w *starved) yet(postmaster int, parked bool) bool {
 	}
 	w.next = now.Add(every)
 	receivers, err := procfs.OfKind(postmaster, procfs.KindReceiver)
-	if err != nil || !parked || len(receivers) == 0 {
+	if err != nil || len(receivers) == 0 {
 		w.since = time.Time{}
 		return false
+	}
+	if !parked {
+		if w.refused++; receivers[0].PID == w.receiver {
+			w.refused = 0
+		}
+		w.since, w.receiver = time.Time{}, receivers[0].PID
+		return w.refused >= int(most/every)
 	}
 	if w.since.IsZero() {
 		w.since = now

@@ -78,6 +78,20 @@ func TestContractLogicalSlots(t *testing.T) {
 	}
 	w.copied(b, a) // which has had that slot as the primary
 	w.forgets(b, a)
+	w.dropsLastCopy(b, a)
+}
+
+// dropsLastCopy: the last slot is dropped while a standby is away. Nobody can drop its copy by SQL, and it would keep WAL for ever.
+func (w *world) dropsLastCopy(primary, standby *node) {
+	w.t.Helper()
+	w.sql(primary, "SELECT pg_drop_replication_slot('cdc')")
+	w.must(standby.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+	w.keeps(standby, Consumers{})
+	w.follow(standby, primary, "a.e2")
+	w.until("the copy is gone", func() bool {
+		w.keeps(standby, Consumers{})
+		return w.sql(standby, "SELECT count(*) FROM pg_replication_slots WHERE slot_type = 'logical'")[0][0] == "0"
+	})
 }
 
 // keeps runs one round of housekeeping.

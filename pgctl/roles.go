@@ -287,7 +287,7 @@ func (p *Postgres) keepLogical(ctx context.Context, c Consumers) (out Logical, e
 		}
 		return out, err
 	}
-	for _, name := range slots.Left(have, p.major()) {
+	for _, name := range slots.Left(c.Slots, have, p.major()) {
 		if _, err := p.ask(ctx, forLooking, "SELECT pg_drop_replication_slot("+conf.SQLText(name)+")"); err != nil {
 			return out, err
 		}
@@ -297,7 +297,8 @@ func (p *Postgres) keepLogical(ctx context.Context, c Consumers) (out Logical, e
 		out.Advice = append(out.Advice, "logical slots are copied over database postgres, which is not there: CREATE DATABASE postgres")
 	}
 	// Only now: a slot of the same name would end the slot sync worker, and Postgres starts the next one 10 s later.
-	copies := len(c.Slots) > 0 && p.major() >= slots.FirstWithFailover
+	// Nobody but that worker can drop a copy, so it goes on until the last one is gone.
+	copies := p.major() >= slots.FirstWithFailover && (len(c.Slots) > 0 || slices.ContainsFunc(have, func(s slots.Logical) bool { return s.Copy }))
 	if err = p.setLogical(c, copies); err == nil && copies {
 		err = p.wakeSlotSync(ctx)
 	}

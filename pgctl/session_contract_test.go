@@ -116,6 +116,11 @@ func TestContractCheckIndexes(t *testing.T) {
 	if r := w.sql(a, count); r[0][0] != "0" {
 		t.Error("the extension is still there")
 	}
+	w.exec(w.as(a, "postgres", "postgres", ""), "CREATE EXTENSION amcheck SCHEMA pg_catalog") // as pg_amcheck --install-missing does
+	compare(cluster.TextsAlike, 0)
+	if r := w.sql(a, count); r[0][0] != "1" {
+		t.Error("the user's extension was dropped")
+	}
 }
 
 // TestContractStuck: a primary whose postmaster is stopped answers in the sessions that there are, and says that nobody new gets one. One

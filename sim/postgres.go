@@ -122,6 +122,7 @@ type postgres struct {
 	child    *stream // a child of the postmaster that will be the WAL receiver: it has no title yet (PROTOCOL 5.2.b)
 	replayed int     // records
 	reach    int     // records up to the end that recovery knows of
+	unread   int     // the record that a promotion cannot read, and takes for the end of WAL; zero: none
 	paused   bool    // replay is paused (S0.2): it asks for no WAL, not even when it has replayed everything
 	reader   bool    // a query keeps replay from going on (S0.11)
 	asked    bool    // pg_promote() was called, and waits for that query
@@ -373,9 +374,11 @@ func (p *postgres) promote(tl cluster.Timeline, elected cluster.Position, e clus
 		p.recv.close()
 	}
 	p.d.flushed = len(p.d.recs)
-	end := p.d.posAt(min(len(p.d.recs), p.reach))
-	if end != elected {
+	if end := p.d.posAt(min(len(p.d.recs), p.reach)); end != elected {
 		return agent.Result{}, fmt.Errorf("switched at %s, elected at %s", end, elected)
+	}
+	if p.unread > 0 {
+		p.d.recs = p.d.recs[:p.unread]
 	}
 	p.rw, p.epoch = true, e
 	r := p.write(tl, 0)
@@ -383,6 +386,9 @@ func (p *postgres) promote(tl cluster.Timeline, elected cluster.Position, e clus
 	p.d.flushed = len(p.d.recs)
 	p.d.highest = max(p.d.highest, tl)
 	p.flushedTo(len(p.d.recs))
+	if p.unread > 0 {
+		return agent.Result{}, fmt.Errorf("switched before %s", elected)
+	}
 	return agent.Result{Switch: elected.LSN, NextXID: 1000, Flush: r.end}, nil
 }
 

@@ -87,3 +87,30 @@ func unaskedOfTheElected(t *testing.T, seed uint64) bool {
 	healthy(t, w, 30*time.Second)
 	return true
 }
+
+// TestShortPromotion: the elected node cannot read its last records while it is promoted, and begins its timeline before them. Only the dead
+// primary has these commits too, so nobody may win until it is back (PROTOCOL 5.6.h).
+func TestShortPromotion(t *testing.T) {
+	w := newWorld(t, Options{Seed: 5})
+	w.startAll()
+	healthy(t, w, 30*time.Second)
+	was, c, behind := w.serving(), w.standbys()[0], w.standbys()[1]
+	behind.kill()
+	run := func(d time.Duration) {
+		t.Helper()
+		if err := w.Run(d); err != nil {
+			t.Fatalf("%v\n%s", err, w.Tail())
+		}
+	}
+	run(2 * time.Second)
+	c.life.pg.unread = len(c.vol.pg.recs)
+	run(2 * time.Second)
+	was.kill()
+	behind.start()
+	run(time.Minute)
+	if c.vol.pg.end().Timeline == 1 || w.serving() != nil {
+		t.Fatalf("%s is at %s; somebody serves: %t\n%s", c.name, c.vol.pg.end(), w.serving() != nil, w.Tail())
+	}
+	was.start()
+	healthy(t, w, time.Minute)
+}

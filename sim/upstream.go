@@ -186,7 +186,7 @@ func (j *job) fenced() {
 	if !l.w.opt.Mutant.fencesLate() {
 		d.flushed = len(d.recs)
 	}
-	r.Known, r.Position = true, d.end()
+	r.Known, r.Position, r.History = true, d.end(), d.history()
 	if l.w.opt.Mutant == MutantEarly {
 		r.Position = j.pos
 	}

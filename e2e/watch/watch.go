@@ -24,6 +24,7 @@ type Options struct {
 	Dial   pgconn.DialFunc   // the same
 	Seed   uint64
 	Local  bool // the clients of the single nodes ask for no other node's acknowledgement. Then it is the lease alone that keeps two from writing
+	Bulk   bool // one more client writes much at a time
 	// Fate asks the cluster what has become of a transaction (PROTOCOL 17); nil: nobody asks.
 	Fate func(ctx context.Context, id string) (string, error)
 	// Broken is told of the first broken promise that each checker sees.
@@ -46,7 +47,8 @@ type Watch struct {
 
 const tables = bankTables + `;
 	create table if not exists register (id int primary key, value bigint not null);
-	create table if not exists probe (node text not null)`
+	create table if not exists probe (node text not null);
+	create table if not exists bulk (n int primary key)`
 
 // Start makes the tables and starts all clients.
 func Start(ctx context.Context, opt Options) (*Watch, error) {
@@ -77,6 +79,9 @@ func Start(ctx context.Context, opt Options) (*Watch, error) {
 	start(opt.DSN, nil, func(c *client) { w.bank.count(ctx, c) })
 	for i := range 3 {
 		start(opt.DSN, nil, func(c *client) { w.use(ctx, c, i) })
+	}
+	if opt.Bulk {
+		start(opt.DSN, nil, func(c *client) { bulk(ctx, c, opt.Seed) })
 	}
 	set := map[string]string{}
 	if opt.Local {

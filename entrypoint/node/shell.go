@@ -220,9 +220,9 @@ func (s *shell) await(ctx context.Context, r cluster.Request, give func(cluster.
 	}
 }
 
-// moveForeign moves WAL away that is not of the epoch's lineage, before a running standby follows or is promoted. If there was any,
+// fitToLineage moves WAL away that is not of the epoch's lineage, before a running standby follows or is promoted. If there was any,
 // Postgres is started again, because it may have adopted the foreign timeline (PROTOCOL 5.5.f). One that follows also loses half a record (5.5.i).
-func (s *shell) moveForeign(ctx context.Context, t agent.Task) error {
+func (s *shell) fitToLineage(ctx context.Context, t agent.Task) error {
 	if t.Timeline == 0 { // this node does not know the lineage yet
 		return nil
 	}

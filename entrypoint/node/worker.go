@@ -36,7 +36,7 @@ func (s *shell) work(ctx context.Context, t agent.Task, progress func(string)) (
 		return s.look(context.WithoutCancel(ctx)) // a cancel only ends the patience with sessions: Postgres has stopped
 	case agent.TaskFence:
 		f, err := pg.Fence(ctx)
-		return agent.Result{Known: f.Known, Position: f.Position, HighestTL: f.Highest, Backlog: f.Backlog}, err
+		return agent.Result{Known: f.Known, Position: f.Position, HighestTL: f.Highest, Backlog: f.Backlog, History: s.history(f.Position.Timeline)}, err
 	case agent.TaskLook:
 		return s.look(ctx)
 	case agent.TaskInit:
@@ -169,11 +169,17 @@ func (s *shell) lookAtData(ctx context.Context) (agent.Result, error) {
 		s.n.log.Warn("end of wal is not known", "reason", p.Why)
 	}
 	r.Known, r.Claim, r.Position, r.Crashed = p.Known, p.Claim, p.Position, d.Control.State != wal.StateShutDown
-	newest := max(r.DiskTL, r.Position.Timeline)
-	if r.History, err = wal.ReadHistory(s.n.opt.Postgres.DataDir+"/pg_wal", newest); err != nil {
+	r.History = s.history(max(r.DiskTL, r.Position.Timeline))
+	return r, nil
+}
+
+// history is that of the newest timeline of the data, if it can be read.
+func (s *shell) history(newest cluster.Timeline) cluster.History {
+	h, err := wal.ReadHistory(s.n.opt.Postgres.DataDir+"/pg_wal", newest)
+	if err != nil {
 		s.n.log.Debug("no history of the newest timeline", "timeline", newest, "err", err)
 	}
-	return r, nil
+	return h
 }
 
 func (s *shell) prepare(ctx context.Context) (agent.Result, error) {
@@ -237,7 +243,7 @@ func (s *shell) startStandby(ctx context.Context, t agent.Task) error {
 func (s *shell) order(ctx context.Context, t agent.Task) error {
 	pg := s.n.pg
 	s.letGo(t)
-	if err := s.moveForeign(ctx, t); err != nil {
+	if err := s.fitToLineage(ctx, t); err != nil {
 		return err
 	}
 	// Postgres reads this setting with the order below. slowWAL takes it back.
@@ -315,7 +321,7 @@ func (s *shell) afterPrimary(ctx context.Context, t agent.Task, r agent.Result) 
 func (s *shell) promote(ctx context.Context, t agent.Task) (agent.Result, error) {
 	pg := s.n.pg
 	steps := newSteps()
-	if err := s.moveForeign(ctx, t); err != nil {
+	if err := s.fitToLineage(ctx, t); err != nil {
 		return agent.Result{}, err
 	}
 	saved := make(chan error, 1)

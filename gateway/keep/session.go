@@ -60,7 +60,7 @@ type group struct {
 	effects  []effect
 	all      []byte     // its messages, as long as they may be repeated
 	begun    bool       // nothing but a BEGIN came before it in its transaction
-	once     bool       // they may not: they may have had an effect, or are too long
+	once     bool       // they may not: they may have had an effect, are too long, or were sent again already
 	whole    bool       // its end was sent too
 	answered bool       // the client has got a part of the answer
 	failed   bool       // an error among it

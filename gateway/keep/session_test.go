@@ -187,6 +187,17 @@ func TestEnd(t *testing.T) {
 	}
 }
 
+// TestAgainOnce: a statement that crashes its server must not crash every next primary.
+func TestAgainOnce(t *testing.T) {
+	for _, script := range []string{"Q begin | > C | > Z T | Q crash", "P - begin | B - | E | P - crash | B - | E | S"} {
+		s := NewSession()
+		play(s, script)
+		if first, second := s.End(), s.End(); first.Again == nil || second.Again != nil || read(second.Tell) != "40001, ZE" {
+			t.Errorf("%s: sent again as %q, then as %q; the client gets %q", script, read(first.Again), read(second.Again), read(second.Tell))
+		}
+	}
+}
+
 // TestHeld: a client that does not stop to ask uses up no memory. Nobody can follow it then, so its session ends with its server.
 func TestHeld(t *testing.T) {
 	for name, m := range map[string][]byte{

@@ -46,6 +46,9 @@ func (s *Session) End() Verdict {
 		if s.state == open && s.begin == nil {
 			s.state = failed // the next server is put there, and answers ROLLBACK itself
 		}
+		for _, g := range s.groups {
+			g.once = true // it may be what has ended the server
+		}
 		return Verdict{Again: again}
 	}
 	var v Verdict

@@ -36,11 +36,11 @@ func Main(p MainParams) string {
 	for _, s := range [][2]string{
 		{"listen_addresses", "*"},
 		{"wal_receiver_timeout", "5s"},
-		{"wal_sender_timeout", "5s"},
 		{"wal_receiver_status_interval", "1s"},
 		{"wal_keep_size", walKept(p.Disk)},
 		{"authentication_timeout", "5s"}, // a client that connects and stays silent uses up a connection for this long
-		{"tcp_user_timeout", "10s"},
+		// A client whose machine is gone keeps its locks for so long. But this also ends one that pauses in the middle of a large result.
+		{"tcp_user_timeout", "2min"},
 		// Network equipment forgets idle connections; a Docker Swarm address does so after 15 minutes.
 		{"tcp_keepalives_idle", "60"},
 		{"tcp_keepalives_interval", "10"},

@@ -92,9 +92,9 @@ func Unready(wanted []string, have []Logical) (names, why []string) {
 
 // Left are the logical slots of a standby that it had as a primary. With their names there, Postgres copies no slot. Those of versions
 // before 16 are of no use on a standby, and later they would miss what the catalogs have lost meanwhile.
-func Left(have []Logical, version int) (names []string) {
+func Left(wanted []string, have []Logical, version int) (names []string) {
 	for _, s := range have {
-		if !s.Active && !s.Copy && (s.Failover || version < firstOnStandbys) {
+		if !s.Active && !s.Copy && (s.Failover || slices.Contains(wanted, s.Name) || version < firstOnStandbys) {
 			names = append(names, s.Name)
 		}
 	}

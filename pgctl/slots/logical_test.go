@@ -62,12 +62,13 @@ func TestLeft(t *testing.T) {
 		want    bool
 	}{
 		"a slot that was to survive":         {Logical{Failover: true}, 17, true},
+		"in the way of a copy":               {Logical{Name: "cdc"}, 17, true},
 		"a copy":                             {Logical{Failover: true, Copy: true}, 17, false},
 		"perhaps a user's, on the standby":   {Logical{}, 16, false},
 		"on 15 nobody can use it":            {Logical{}, 15, true},
 		"somebody reads it, whatever it may": {Logical{Active: true}, 15, false},
 	} {
-		if got := Left([]Logical{c.slot}, c.version); len(got) == 1 != c.want {
+		if got := Left([]string{"cdc"}, []Logical{c.slot}, c.version); len(got) == 1 != c.want {
 			t.Errorf("%s: %v", what, got)
 		}
 	}

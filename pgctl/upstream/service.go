@@ -25,6 +25,7 @@ type Order struct {
 	Port     int
 	AppName  string // the name in synchronous_standby_names (3.1.b), or one that is in no list
 	Password string
+	Options  string // settings of the WAL sender
 }
 
 // FileOptions describe the upstream file.
@@ -73,6 +74,7 @@ func (f *File) Park() error {
 		{"sslmode", "disable"},
 		{"channel_binding", "disable"},
 		{"connect_timeout", "0"}, // it is meant to wait
+		{"options", ""},
 	})
 	f.parked = err == nil
 	return err
@@ -112,6 +114,7 @@ func (f *File) order(o Order) error {
 		{"tcp_user_timeout", "5000"}, // for data that nobody acknowledges
 		{"keepalives_idle", "5"},     // for an answer that never comes: wal_receiver_timeout counts only while WAL streams
 		{"keepalives_interval", "1"},
+		{"options", o.Options},
 	})
 	if err != nil {
 		return fmt.Errorf("order upstream %s: %w", o.Addr, err)
@@ -125,7 +128,7 @@ func (f *File) order(o Order) error {
 
 // write writes our group and the user's others, and renames the file into place.
 func (f *File) write(group [][2]string) error {
-	text, err := conf.ServiceGroup(conf.Service, filepath.Join(f.opt.ParkingDir, "none"), append(group, [2]string{"options", ""}))
+	text, err := conf.ServiceGroup(conf.Service, filepath.Join(f.opt.ParkingDir, "none"), group)
 	if err != nil {
 		return fmt.Errorf("write upstream file: %w", err)
 	}

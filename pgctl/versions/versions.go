@@ -26,7 +26,7 @@ const extensionsSQL = `SELECT v.name, v.version, coalesce(e.default_version, '')
 // usedSQL lists what a database uses: its extensions, those that this image can update, the collations that something in it is sorted
 // by, the indexes of each extension that brings an access method, and the settings with which PGroonga writes its own into the WAL.
 // It also counts the tables that are not logged.
-const usedSQL = `SELECT 'extension', extname, extversion, extnamespace::regnamespace::text FROM pg_extension
+const usedSQL = `SELECT 'extension', extname, extversion, (pg_get_userbyid(extowner) = current_user)::text FROM pg_extension
 	UNION ALL SELECT 'update', extname, extversion, default_version
 		FROM pg_extension JOIN pg_available_extensions() a ON name = extname AND default_version <> extversion, pg_extension_update_paths(extname)
 		WHERE source = extversion AND target = default_version AND path IS NOT NULL
@@ -68,7 +68,7 @@ type Findings struct {
 	Databases  []string    // those that can be asked
 	Collations []Collation // those whose version is not that of the data
 	Sorted     []string    // the same in sentences, for when nothing is known of the indexes
-	Checkers   []string    // databases that have amcheck in the schema pg_catalog, where package sorted puts it
+	Checkers   []string    // databases in which package sorted has made the extension amcheck
 }
 
 // Collation is one that has sorted texts in another version than this image has.
@@ -146,10 +146,10 @@ func (c *comparison) sorted(db, name, data, here string) {
 		sameImage+", then REINDEX and "+cure, "database "+db, 1)
 }
 
-// extension compares one that a database uses. newer: this image can update it.
-func (c *comparison) extension(db, name, version, schema string, newer bool) {
+// extension compares one that a database uses. ours: our role has made it. newer: this image can update it.
+func (c *comparison) extension(db, name, version string, ours, newer bool) {
 	if name == Checker {
-		if schema == "pg_catalog" {
+		if ours {
 			c.found.Checkers = append(c.found.Checkers, db)
 		}
 		return
@@ -238,7 +238,7 @@ func (c *comparison) uses(db string, used [][]string) {
 	for _, u := range used {
 		switch u[0] {
 		case "extension":
-			c.extension(db, u[1], u[2], u[3], newer[u[1]])
+			c.extension(db, u[1], u[2], u[3] == "true", newer[u[1]])
 		case "collation":
 			c.sorted(db, u[1], u[2], u[3])
 		case "lowers":

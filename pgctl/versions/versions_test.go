@@ -55,7 +55,7 @@ func TestCompare(t *testing.T) {
 				"use the same image on every node, then REINDEX and ALTER DATABASE a REFRESH COLLATION VERSION"}, false},
 		{"extensions", image{
 			databases: [][]string{{"shop", "", ""}}, extensions: extensions,
-			used: map[string][][]string{"shop": {{"extension", "vector", "0.9.0", ""}, {"extension", "postgis", "3.5", ""}, {"extension", "amcheck", "1.4", "own"}}},
+			used: map[string][][]string{"shop": {{"extension", "vector", "0.9.0", ""}, {"extension", "postgis", "3.5", ""}, {"extension", "amcheck", "1.4", "false"}}},
 		}, []string{
 			"extension vector is 0.8.0 in this image, and 0.9.0 in the data (database shop): use the same image on every node",
 			"extension postgis is not in this image (database shop): use the same image on every node",

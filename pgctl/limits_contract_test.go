@@ -1,0 +1,82 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build contract
+
+package pgctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/pgctl/procfs"
+)
+
+// TestContractSlowReader: a client may take its time with a large result, as pg_dump does when its pipe is full. Only standbys have a short limit
+// (PROTOCOL 12.2).
+func TestContractSlowReader(t *testing.T) {
+	w := newWorld(t)
+	a, b, _ := w.three()
+	w.sql(a, "CREATE ROLE reader LOGIN PASSWORD 'slow'")
+	result := w.as(a, "reader", "postgres", "host=127.0.0.1 password=slow").ExecParams(w.ctx, "SELECT repeat('x', 1000) FROM generate_series(1, 50000)", nil, nil, nil, nil)
+	receivers, err := procfs.OfKind(b.Pid(), procfs.KindReceiver)
+	w.must(err)
+	w.must(syscall.Kill(receivers[0].PID, syscall.SIGSTOP))
+
+	time.Sleep(12 * time.Second) // the fault: neither of them reads
+
+	if n := w.sql(a, "SELECT count(*) FROM pg_stat_replication")[0][0]; n != "1" {
+		t.Errorf("%s of two standbys count as streaming, and one is silent", n)
+	}
+	if _, err := result.Close(); err != nil {
+		t.Errorf("the client is cut off: %v", err)
+	}
+	if limit := w.sql(a, "SHOW wal_sender_timeout")[0][0]; limit != "1min" {
+		t.Errorf("clones and logical consumers have %s to answer", limit)
+	}
+}
+
+// TestContractStartWithoutWAL: a start that needs WAL ends if the upstream does not send any. Then the node asks its upstream again, and learns why.
+func TestContractStartWithoutWAL(t *testing.T) {
+	w := newWorld(t)
+	a, b, _ := w.three()
+	c := w.as(a, "postgres", "postgres", "")
+	w.exec(c, "BEGIN")
+	for i := range 70 { // see TestContractManySubtransactions
+		w.exec(c, fmt.Sprintf("SAVEPOINT s%d; INSERT INTO t VALUES (%d)", i, i))
+	}
+	w.must(errors.Join(b.Kill(), b.Gone(w.ctx), b.Clone(w.ctx, a.source(), 0, nil)))
+	w.sql(a, "SELECT pg_drop_replication_slot('"+SlotName(b.inc)+"')") // from now on every WAL receiver is refused
+
+	ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
+	defer cancel()
+	started := make(chan error, 1)
+	go func() { started <- b.Start(ctx, StartSpec{Recovery: true, Settings: Nobody()}) }()
+	w.until("b wants WAL", func() bool {
+		receivers, _ := procfs.OfKind(b.Pid(), procfs.KindReceiver)
+		return len(receivers) > 0
+	})
+	w.must(b.Order("127.0.0.1", a.port, "b.e1"))
+	if err := <-started; !errors.Is(err, ErrNeedsWAL) {
+		t.Fatalf("its start says %v", err)
+	}
+}
+
+// TestContractDatabasePostgres: what docs/dump.md says about the database in which our sessions and grants are.
+func TestContractDatabasePostgres(t *testing.T) {
+	w := newWorld(t)
+	a := w.founder("a", 0xa)
+	dump := func(args ...string) string {
+		out, err := a.tool(w.ctx, toolSpec{name: "pg_dump", env: []string{"PGPASSWORD=p"}, args: append(args, "-U", "postgres", "-h", "127.0.0.1", "-p", fmt.Sprint(a.port))})
+		w.must(err)
+		return out
+	}
+	if all, without := dump(), dump("-N", "pg_catalog"); !strings.Contains(all, "TO pgquorum") || strings.Contains(without, "TO pgquorum") {
+		t.Errorf("a dump:\n%s\nwithout pg_catalog:\n%s", all, without)
+	}
+	w.exec(w.as(a, "postgres", "template1", ""), "DROP DATABASE postgres WITH (FORCE)")
+}
