@@ -332,6 +332,7 @@ type Task struct {
 	Tight     bool          // TaskOrder, TaskKeepHouse: the disk is below its limit (12.2.b)
 	Checks    bool          // TaskCompare: another node has to check its indexes, for which the primary makes an extension
 	Rebuild   bool          // TaskCompare: an operator wants the indexes that are not in order to be rebuilt
+	Unopened  bool          // TaskWatchFlush: Postgres lets nobody in, so the files are read, once
 
 	Refuse bool             // TaskWrites: new writes
 	End    cluster.Sessions // TaskWrites

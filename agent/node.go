@@ -91,6 +91,7 @@ func (m *Machine) decideNode() {
 			}
 			m.maintain()
 		}
+		m.watchUnopened()
 		return // the table is asked again when the task has ended
 	}
 	if d.Rule != m.rule || d.Outcome.Why != m.decision.Why {

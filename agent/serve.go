@@ -264,6 +264,15 @@ func (m *Machine) flushSeen(pos cluster.Position) {
 	}
 }
 
+// watchUnopened tells a primary that waits for it how far a standby has flushed whose start does not end. A prepared transaction can keep it
+// closed, and only a client of the primary can end that (PROTOCOL 5.6.g).
+func (m *Machine) watchUnopened() {
+	if m.taskIs(TaskRecovery) && m.now > m.task.began+time.Second && m.following() && !m.electing() && !m.otherServes() &&
+		!m.sideIs(TaskWatchFlush) && m.due("watch", time.Second) {
+		m.run(Task{Kind: TaskWatchFlush, Limit: time.Minute, Timeline: m.st.Epoch().Timeline, Unopened: true})
+	}
+}
+
 // marginOver reports whether every container whose death was seen has had time to end its last process (5.7.d).
 func (m *Machine) marginOver() bool {
 	for _, p := range m.peers {

@@ -18,9 +18,9 @@ import (
 // because there clients write all the time, and the simulation has no half records, slow replays or TCP.
 func TestBrokenOff(t *testing.T) {
 	onlyVariants(t)
-	quietWorld(t, setup{project: "pgq-broken-off", port: 26191}).steps([]step{
+	quietWorld(t, setup{project: "pgq-broken-off", port: 26191, args: []string{"-c", "max_prepared_transactions=1"}}).steps([]step{
 		{"half a record", halfARecord}, {"silent source", silentSource}, {"half a record at a fork", halfAtAFork},
-		{"long replay", longReplay},
+		{"long replay", longReplay}, {"prepared transaction", preparedTransaction},
 	})
 }
 
@@ -96,6 +96,38 @@ func halfAtAFork(w *world) {
 	}
 	c.must(c.Start(c.ctx, p))
 	c.must(c.Redundant(c.ctx))
+}
+
+// preparedTransaction kills all nodes while one is prepared that keeps standbys from letting anybody in. There has to be a primary, on which a
+// client ends it (PROTOCOL 5.6.g).
+func preparedTransaction(w *world) {
+	c := &containers{world: w, most: stepLimit}
+	p := c.redundant(stepLimit).Primary
+	_, err := c.sql(c.ctx, p, `create table parts (x int); begin; do 'begin for i in 1..70 loop
+		begin insert into parts values (i); exception when division_by_zero then null; end; end loop; end'; prepare transaction 'x'`)
+	c.must(err)
+	_, err = c.sql(c.ctx, p, "checkpoint; select pg_logical_emit_message(true, 'test', 'behind it')")
+	c.must(err)
+	end, err := c.sql(c.ctx, p, "select pg_current_wal_flush_lsn()")
+	c.must(err)
+	c.must(together(c.standbys(p), func(n string) error {
+		return c.poll(c.ctx, "a restart point", func(ctx context.Context) error {
+			is, err := c.sql(ctx, n, "select pg_last_wal_replay_lsn() >= '"+end+"'")
+			_, made := c.sql(ctx, n, "checkpoint")
+			return errors.Join(err, made, not(is != "t", "its replay is behind"))
+		})
+	}))
+	c.must(errors.Join(c.Kill(c.ctx, "container", c.Nodes()...), c.Start(c.ctx, c.Nodes()...)))
+	c.must(c.poll(c.ctx, "a primary", func(ctx context.Context) (err error) {
+		p, err = c.Primary(ctx)
+		return err
+	}))
+	if _, err := c.sql(c.ctx, c.other(p), "select 1"); err == nil {
+		c.t.Error("a standby is open: this test proves nothing")
+	}
+	_, err = c.sql(c.ctx, p, "commit prepared 'x'")
+	c.must(err)
+	c.redundant(stepLimit)
 }
 
 // longReplay kills a primary whose standbys need 25 s for their replay. One election has to be enough (PROTOCOL 5.1.f).

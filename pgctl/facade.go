@@ -138,6 +138,15 @@ func (p *Postgres) Position(ctx context.Context) Fenced {
 	return out
 }
 
+// FlushedInFiles is how much WAL a running standby has on disk at least. It needs no session.
+func (p *Postgres) FlushedInFiles() (cluster.Position, error) {
+	end, _, err := wal.EndOfDirectory(p.opt.DataDir)
+	if err != nil {
+		return cluster.Position{}, fmt.Errorf("read the end of wal: %w", err)
+	}
+	return end.Position, p.dir.SyncWAL() // after it was read, because more is coming
+}
+
 func (p *Postgres) runningPosition(ctx context.Context, pid int) (end wal.EndResult, backlog uint64, err error) {
 	end, replay, err := upstream.Position(ctx, p.opt.DataDir, pid, p.asker())
 	if err == nil && replay != 0 && end.LSN > replay {

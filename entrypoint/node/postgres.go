@@ -57,6 +57,7 @@ type postgres interface {
 	EndSender(ctx context.Context, slot string) (flush cluster.LSN, err error)
 	ResumeReplay(ctx context.Context) (ended int, err error)
 	Received(ctx context.Context) (pgctl.Receiver, error)
+	FlushedInFiles() (cluster.Position, error)
 
 	CloseGateFor(ctx context.Context, s pgctl.Settings) error
 	OpenGateFor(ctx context.Context, s pgctl.Settings) error

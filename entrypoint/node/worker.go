@@ -465,6 +465,13 @@ func (s *shell) checkAttach(ctx context.Context, t agent.Task) (agent.Result, er
 
 // watchFlush tells the machine how much WAL of a timeline this standby has on disk, each time that grows (PROTOCOL 5.7.c).
 func (s *shell) watchFlush(ctx context.Context, t agent.Task) error {
+	if t.Unopened {
+		p, err := s.n.pg.FlushedInFiles()
+		if err == nil && p.Timeline == t.Timeline {
+			s.n.loop.Post(agent.FlushSeen{Position: p})
+		}
+		return err
+	}
 	tick := time.NewTicker(2 * time.Millisecond)
 	defer tick.Stop()
 	var last cluster.Position

@@ -294,7 +294,7 @@ func (c *check) rebuild(ctx context.Context, i *index, v *Verdict) error {
 		return fmt.Errorf("rebuild index %s: %w", i, ctx.Err())
 	}
 	if err != nil {
-		v.Why = err.Error() // of a unique index, this names the duplicates
+		v.Why = fmt.Sprintf("%.1000s", err) // of a unique index, this names the duplicates; its owner can make it as long as he likes
 		return c.sweep(ctx, *i)
 	}
 	rows, err := c.Ask(ctx, i.db, "SELECT pg_relation_filepath("+conf.SQLText(i.name)+"::regclass)")

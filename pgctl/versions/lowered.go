@@ -14,7 +14,7 @@ import (
 // Some do so on purpose.
 type Lowered []Lower
 
-// Lower is a role, a database, both together, or a function.
+// Lower is a role, a database, both together, a function, or a subscription.
 type Lower struct {
 	Who   string // for people
 	Value string // of synchronous_commit
@@ -24,11 +24,18 @@ type Lower struct {
 // loweredSQL lists the settings of roles and databases.
 const loweredSQL = `SELECT coalesce(rolname, ''), coalesce(datname, ''), lower(substr(c, 20))
 	FROM pg_db_role_setting LEFT JOIN pg_roles r ON r.oid = setrole LEFT JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) c
-	WHERE c ~ '^synchronous_commit=' AND lower(substr(c, 20)) NOT IN ('on', 'remote_apply', 'true', 'yes', '1') ORDER BY 1, 2`
+	WHERE c ~ '^synchronous_commit=' AND lower(substr(c, 20)) NOT IN ` + waiting + ` ORDER BY 1, 2`
+
+// waiting are the values with which a commit waits.
+const waiting = `('on', 'remote_apply', 'true', 'yes', '1')`
+
+// subscribedSQL lists the subscriptions of a database that lower it. That is their default, and a publisher sends nothing twice.
+const subscribedSQL = `SELECT 'subscription', subname, subsynccommit, '' FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
+	WHERE datname = current_database() AND lower(subsynccommit) NOT IN ` + waiting
 
 // loweringSQL lists the functions of users whose text lowers it for their caller. The SET clause of a function does not: it ends with the
 // function, and the commit comes later.
-const loweringSQL = `SELECT 'lowers', p.oid::regprocedure::text, '', '' FROM pg_proc p JOIN pg_language l ON l.oid = prolang
+const loweringSQL = `SELECT 'lowers', left(p.oid::regprocedure::text, 200), '', '' FROM pg_proc p JOIN pg_language l ON l.oid = prolang
 	WHERE p.oid >= 16384 AND lanname NOT IN ('internal', 'c') AND prosrc ~*
 		'(set\s+((local|session)\s+)?synchronous_commit\s*(=|to)|set_config\s*\(\s*''synchronous_commit''\s*,)\s*''?(off|local|remote_write|false|no|0)'
 	AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_proc'::regclass AND objid = p.oid AND deptype = 'e')`
@@ -50,6 +57,13 @@ func (l *Lowered) settings(rows [][]string) {
 		}
 		x.Cure += " RESET synchronous_commit"
 		*l = append(*l, x)
+	}
+}
+
+func subscription(db, name, value string) Lower {
+	return Lower{
+		Who: "subscription " + name + " in database " + db, Value: value,
+		Cure: "ALTER SUBSCRIPTION " + conf.SQLName(name) + " SET (synchronous_commit = on)",
 	}
 }
 

@@ -37,6 +37,7 @@ const usedSQL = `SELECT 'extension', extname, extversion, (pg_get_userbyid(extow
 		JOIN pg_depend d ON refclassid = 'pg_extension'::regclass AND refobjid = e.oid AND classid = 'pg_am'::regclass
 		JOIN pg_class c ON c.relam = d.objid AND c.relkind = 'i' AND c.relpersistence = 'p' GROUP BY e.extname
 	UNION ALL SELECT 'unlogged', '', count(*)::text, min(oid)::regclass::text FROM pg_class WHERE relkind = 'r' AND relpersistence = 'u' HAVING count(*) > 0
+	UNION ALL ` + subscribedSQL + `
 	UNION ALL SELECT 'setting', name, current_setting(name, true), ''
 		FROM unnest(ARRAY['pgroonga.enable_wal', 'pgroonga.enable_wal_resource_manager']) name
 	UNION ALL ` + loweringSQL
@@ -241,6 +242,8 @@ func (c *comparison) uses(db string, used [][]string) {
 			c.extension(db, u[1], u[2], u[3] == "true", newer[u[1]])
 		case "collation":
 			c.sorted(db, u[1], u[2], u[3])
+		case "subscription":
+			c.found.Lowered = append(c.found.Lowered, subscription(db, u[1], u[2]))
 		case "lowers":
 			c.found.Lowered = append(c.found.Lowered, Lower{Who: "function " + u[1] + " in database " + db})
 		}

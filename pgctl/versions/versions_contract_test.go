@@ -128,8 +128,10 @@ func TestContractLowered(t *testing.T) {
 			t.Errorf("lowered: %q", got)
 		}
 		p.One(local + `alter role batch set synchronous_commit = off; alter role "Etl" in database postgres set synchronous_commit = local;
-			alter database postgres set synchronous_commit = remote_write; select 1`)
-		want := []string{"database postgres remote_write", "role batch off", "role Etl in database postgres local", "function public.body() in database postgres "}
+			alter database postgres set synchronous_commit = remote_write;
+			create subscription usual connection '' publication p with (connect = false);
+			create subscription safe connection '' publication p with (connect = false, synchronous_commit = on); select 1`)
+		want := []string{"subscription usual in database postgres off", "database postgres remote_write", "role batch off", "role Etl in database postgres local", "function public.body() in database postgres "}
 		if got := lowered(); !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(want))) {
 			t.Errorf("lowered: %q", got)
 		}
