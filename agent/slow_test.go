@@ -138,3 +138,14 @@ func TestSwitchoverWaitsForReplay(t *testing.T) {
 		t.Fatalf("phase %d without one", l.m.handover.phase)
 	}
 }
+
+// TestNoSwitchoverToAStart: a standby that streams and lets nobody in would have to start again.
+func TestNoSwitchoverToAStart(t *testing.T) {
+	l := serving(t)
+	p := l.m.peer(2)
+	before, _ := l.m.whyNotTarget(p, l.m.st.Member(2))
+	p.status.Task = string(TaskRecovery)
+	if why, _ := l.m.whyNotTarget(p, l.m.st.Member(2)); why == before || why == "" {
+		t.Errorf("%q, and before its start %q", why, before)
+	}
+}

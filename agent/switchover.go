@@ -173,6 +173,8 @@ func (m *Machine) whyNotTarget(p *peer, mb *cluster.Member) (string, cluster.Sen
 		return p.status.WhyNot, none
 	case p.status.StuckWhy != "":
 		return p.status.StuckWhy, none
+	case p.status.Task == string(cluster.TaskStartStandby): // it may stream all the same (PROTOCOL 5.6.g)
+		return "its postgres is still starting", none
 	case p.status.Lacks && !m.image.lacks:
 		return "its image lacks what clients use: see pgquorum status", none
 	}

@@ -50,7 +50,7 @@ Some settings decide how failover works. A member of a cluster does not start if
 
 const docsEnd = `
 A lower 'max_connections', 'max_worker_processes', 'max_prepared_transactions' or 'max_locks_per_transaction' than before has no effect
-while the cluster exists.
+as long as the nodes are restarted one after the other.
 
 <!-- Generated from config/ and guc/; do not edit: go test ./config -run TestDocs -rewrite -->
 `

@@ -80,3 +80,14 @@ func TestContractDatabasePostgres(t *testing.T) {
 	}
 	w.exec(w.as(a, "postgres", "template1", ""), "DROP DATABASE postgres WITH (FORCE)")
 }
+
+// TestContractNoPlaceForASlot: the slots of users have taken all places. That keeps a new member out, and nothing else.
+func TestContractNoPlaceForASlot(t *testing.T) {
+	w := newWorld(t)
+	a := w.founder("a", 0xa)
+	w.sql(a, "SELECT pg_create_physical_replication_slot('theirs' || i) FROM generate_series(1, current_setting('max_replication_slots')::int) i")
+	w.slots(a, busy(0xb))
+	if _, err := a.EndSender(w.ctx, SlotName(0xb)); sqlState(err) != "53400" {
+		t.Errorf("the new member is told %v", err)
+	}
+}

@@ -225,11 +225,12 @@ func (p *Postgres) ensureSlots(ctx context.Context, members []cluster.Place) ([]
 			slots.Make: makeSlot(x.Slot), slots.Drop: "SELECT pg_drop_replication_slot(" + conf.SQLText(x.Slot) + ")",
 			slots.Advance: fmt.Sprintf("SELECT pg_replication_slot_advance(%s, '%s')", conf.SQLText(x.Slot), x.To),
 		}[x.Act]
-		// 55006: the slot became active, so its member moves it itself. 55000: there is nothing to advance to.
+		// 55006: the slot became active, so its member moves it itself. 55000: there is nothing to advance to. 53400: there is no place for
+		// another slot. That must not end the start of this node: EndSender refuses the member that has none.
 		p.making.Lock()
 		_, err := s.query(ctx, sql)
 		p.making.Unlock()
-		if err != nil && sqlState(err) != "55006" && sqlState(err) != "55000" && sqlState(err) != "22023" {
+		if err != nil && !slices.Contains([]string{"55006", "55000", "22023", "53400"}, sqlState(err)) {
 			return nil, err
 		}
 		if k := x.Kept; k != nil && err == nil {
