@@ -23,7 +23,7 @@ type leadState struct {
 	shortAt  time.Duration // since when commits have had too few standbys
 
 	replays  map[cluster.Incarnation]cluster.LSN // how far each node had replayed at the last look
-	replayAt time.Duration                       // when one got on for which a new primary has to wait
+	replayAt time.Duration                       // when one advanced for which a new primary has to wait
 
 	attempts  int // epochs in a row whose primary never served
 	hasServed bool
@@ -126,9 +126,9 @@ func (m *Machine) leaderView() *cluster.LeaderView {
 	return v
 }
 
-// watchReplays notes when a replay gets on for which a new primary has to wait (PROTOCOL 5.1.f). Before the promotion that is its own. After
-// it, it is that of a standby which does not stream yet. One that is starting replays too, and cannot say how far it is. A new
-// copy does not count, because its start may wait for WAL.
+// watchReplays notes the last progress of the replays that a new primary waits for (PROTOCOL 5.1.f). Before its promotion it waits for its own
+// replay. Afterwards it waits for standbys that do not stream yet. A standby that is starting cannot say how far it is, so its start counts as
+// progress. The start of a new copy does not, because that may wait for WAL.
 func (m *Machine) watchReplays(peers []cluster.PeerView) {
 	l := &m.lead
 	if l.hasServed {

@@ -199,7 +199,7 @@ func (m *Machine) carryOut(a cluster.NodeAct) {
 		n.promoteTried = true
 		e := m.st.Epoch()
 		m.arm()
-		m.run(Task{ // Postgres replays all its WAL first. The leader ends a promotion that does not get on (PROTOCOL 5.1.f).
+		m.run(Task{ // Postgres replays all its WAL first. The leader ends a promotion that does not advance (PROTOCOL 5.1.f).
 			Kind: TaskPromote, Limit: copyLimit, Timeline: e.Timeline, Parent: e.Elected.Timeline, Lineage: m.st.Lineage(),
 			Elected: e.Elected, Settings: m.settings(), Members: m.places(), LetGo: m.letGo(),
 		})

@@ -81,7 +81,7 @@ func TestStuck(t *testing.T) {
 	}
 }
 
-// TestLongReplay: a new primary has time for as long as a replay gets on for which it waits, and 10 s more (PROTOCOL 5.1.f).
+// TestLongReplay: a new primary has time for as long as a replay advances for which it waits, and 10 s more (PROTOCOL 5.1.f).
 func TestLongReplay(t *testing.T) {
 	for name, c := range map[string]struct {
 		phase  cluster.Phase

@@ -148,7 +148,7 @@ func (m *Machine) target(name cluster.NodeName) (cluster.Incarnation, string) {
 	return 0, "no standby can take over" + cluster.Undone
 }
 
-// further compares two standbys. Of two that have almost all WAL, the one is ready first that has replayed more.
+// further compares two standbys. If both have almost all WAL, it goes by their replay; otherwise by what they have.
 func (m *Machine) further(a, b cluster.Sender) int {
 	flush := cmp.Compare(a.Flush, b.Flush)
 	if min(a.Flush, b.Flush)+cluster.SegmentBytes <= m.pg.Position.LSN {

@@ -26,7 +26,7 @@ type LeaderView struct {
 
 	PhaseAge time.Duration // since this leader saw the phase begin, or became leader
 	EpochAge time.Duration // since this leader saw the epoch begin, or became leader
-	Replayed time.Duration // how old the epoch was when a replay last got on for which its primary has to wait
+	Replayed time.Duration // how old the epoch was when a replay last advanced for which its primary has to wait
 	Backoff  time.Duration // how old the epoch must be before it can fail by a timeout
 	Served   bool          // the primary has served in this epoch
 	Down     *PgDown       // the primary gives up this epoch; nil: it does not

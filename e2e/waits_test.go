@@ -27,6 +27,31 @@ func TestWaits(t *testing.T) {
 	w.finish()
 }
 
+// TestCommitTimeout: no standby gets WAL. A commit that waits ends with an error, new writes are refused, and they come back by themselves (PROTOCOL 3.6).
+func TestCommitTimeout(t *testing.T) {
+	onlyVariants(t)
+	const timeout = 5 * time.Second
+	c := &containers{most: stepLimit, world: quietWorld(t, setup{
+		project: "pgq-commit-timeout", port: 26291, env: map[string]string{"PGQUORUM_COMMIT_TIMEOUT": timeout.String()},
+	})}
+	p := c.redundant(stepLimit).Primary
+	_, err := c.sql(c.ctx, p, "create table t (n int)")
+	c.must(err)
+	_, err = c.exec(c.ctx, p, "pgquorum pause") // or the others would take over after 10 s
+	c.must(errors.Join(err, c.Cut(c.ctx, "replication", p)))
+	if _, err = c.sql(c.ctx, p, "insert into t values (1)"); err == nil || !strings.Contains(err.Error(), "already committed locally") {
+		t.Fatalf("the commit that waited: %v", err)
+	}
+	if _, err = c.sql(c.ctx, p, "insert into t values (2)"); err == nil || !strings.Contains(err.Error(), "read-only transaction") {
+		t.Fatalf("the next one: %v", err)
+	}
+	c.must(c.Heal(c.ctx))
+	c.must(c.poll(c.ctx, "writes to come back", func(ctx context.Context) error {
+		_, err := c.sql(ctx, p, "insert into t values (3)")
+		return err
+	}))
+}
+
 // unreplayable makes every standby's Postgres end at one record, so that no commit returns. That is said with the record,
 // and ends by itself when the standbys can replay it.
 func unreplayable(w *world) {
