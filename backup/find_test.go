@@ -3,11 +3,13 @@
 package backup
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
 )
@@ -75,4 +77,59 @@ func TestFind(t *testing.T) {
 	find("latest", "memory has backups of several clusters: a-18 (shop, Postgres 18, since 2026-12-24), b-18 (shop, Postgres 18, since 2026-12-24). Say which, as in PGQUORUM_RESTORE=<id>@latest (pgquorum backups shows what each has)")
 	b.objects["lines/c-18.json"] = []byte("{}")
 	find("latest", "lines/c-18.json in memory is damaged: no cluster is described there")
+}
+
+// TestMissingFile: Postgres takes a file that is missing for the end of the WAL. Nobody gets such a restore unless he asks for it.
+func TestMissingFile(t *testing.T) {
+	of := lineage{Timeline: 1, segment: tiny}
+	for _, c := range []struct {
+		name         string
+		whole, parts []uint64 // the base backup begins in 100
+		missing      uint64
+	}{
+		{"all there", []uint64{100, 101}, []uint64{102}, 0},
+		{"nothing is complete yet", nil, []uint64{100}, 0},
+		{"an old part was not deleted", []uint64{100, 101}, []uint64{100}, 0},
+		{"missing before the base backup", []uint64{98, 100}, nil, 0},
+		{"missing before a file", []uint64{100, 102}, nil, 101},
+		{"missing before a part", []uint64{100}, []uint64{102}, 101},
+		{"never finished", []uint64{100, 102}, []uint64{101}, 101},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			b, base := newMemory(), daily(0)[0]
+			l, err := openLine(t.Context(), b, Facts{ID: "a-18", Cluster: "shop", Postgres: 18, Segment: tiny, Began: noon})
+			if err != nil {
+				t.Fatal(err)
+			}
+			err = l.writeJSON(t.Context(), l.baseFile(base.ID), base, false)
+			for _, n := range c.whole {
+				err = errors.Join(err, l.writeJSON(t.Context(), l.walKey(of.name(n)), "", false))
+			}
+			for _, n := range c.parts {
+				err = errors.Join(err, l.writeJSON(t.Context(), l.partKey(of.name(n)), "", false))
+			}
+			var list strings.Builder
+			partial, parseErr := ParseMoment("a-18@partial")
+			_, partialErr := Find(t.Context(), b, partial)
+			if err := errors.Join(err, parseErr, partialErr, Print(t.Context(), &list, b)); err != nil {
+				t.Fatal(err)
+			}
+			_, err = Find(t.Context(), b, Moment{})
+			key, want := l.walKey(of.name(c.missing)), c.missing != 0
+			if (err != nil) != want || want && !strings.Contains(err.Error(), key) {
+				t.Errorf("latest: %v", err)
+			}
+			if strings.Contains(list.String(), key) != want || strings.Contains(list.String(), "any moment") == want {
+				t.Errorf("the list:\n%s", &list)
+			}
+		})
+	}
+}
+
+// TestTrialIsDiscreet: port 8008 does not tell strangers what the Postgres of a trial has said.
+func TestTrialIsDiscreet(t *testing.T) {
+	text := trial{At: noon, Error: `database "payroll": postgres ended with status 1: [7] FATAL: no key`}.trouble()
+	if got := status.Quiet(text); !strings.Contains(text, "payroll") || got != "the trial restore of 2026-12-24T12:00:00Z failed (its log says more)" {
+		t.Errorf("%q is shown as %q", text, got)
+	}
 }

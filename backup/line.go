@@ -149,17 +149,47 @@ func (l *Line) files(ctx context.Context, folder string) (names []string, last t
 	return names, last, err
 }
 
-// sent lists the WAL files, and says when the last WAL came, also that of a file that was not complete.
-func (l *Line) sent(ctx context.Context) (names []string, last time.Time, err error) {
-	names, last, err = l.files(ctx, "wal")
+// stock is what a line has for a restore.
+type stock struct {
+	of    lineage   // of the newest timeline
+	bases []Base    // those that lead there
+	names []string  // the complete files of WAL
+	parts []string  // the unfinished ones
+	last  time.Time // when the last of these came
+}
+
+func (l *Line) stock(ctx context.Context) (s stock, err error) {
+	bases, err := l.Bases(ctx)
 	if err != nil {
-		return nil, last, err
+		return s, err
 	}
-	_, part, err := l.files(ctx, "part")
-	if part.After(last) {
-		last = part
+	// A cluster may be sending. It sends a part after the files before it, so in this order none of those seems to be missing.
+	var part time.Time
+	if s.parts, part, err = l.files(ctx, "part"); err != nil {
+		return s, err
 	}
-	return names, last, err
+	if s.names, s.last, err = l.files(ctx, "wal"); err != nil {
+		return s, err
+	}
+	if part.After(s.last) {
+		s.last = part
+	}
+	if s.of, err = l.newest(ctx, s.names); err != nil {
+		return s, err
+	}
+	s.bases = s.of.under(bases)
+	return s, nil
+}
+
+// missing is the first file of WAL behind the newest base backup that is not there, although a later one is. It is empty if there is none.
+// Postgres would take it for the end of the WAL.
+func (s stock) missing() string {
+	end := s.of.number(s.of.end(slices.Concat(s.names, s.parts)))
+	at := gap(s.names, s.of, s.bases[len(s.bases)-1].Start.LSN, s.of.start(max(end, 1)-1)) // the last file may be unfinished
+	if at == 0 {
+		return ""
+	}
+	return s.of.name(s.of.number(at))
 }
 
 // pack returns what r has, compressed. Closing it ends the reading of r.

@@ -33,29 +33,25 @@ func Print(ctx context.Context, w io.Writer, b bucket.Bucket) error {
 }
 
 func (l *Line) print(ctx context.Context, w io.Writer) error {
-	bases, err := l.Bases(ctx)
-	if err != nil {
-		return err
-	}
-	names, at, err := l.sent(ctx)
-	if err != nil {
-		return err
-	}
-	of, err := l.newest(ctx, names)
+	s, err := l.stock(ctx)
 	if err != nil {
 		return err
 	}
 	fmt.Fprintf(w, "%s: cluster %s, Postgres %d, since %s\n", l.ID, l.Cluster, l.Postgres, l.Began.Format(shown))
-	if bases = of.under(bases); len(bases) == 0 {
+	if len(s.bases) == 0 {
 		fmt.Fprintln(w, "  no complete base backup yet: nothing can be restored")
 		return nil
 	}
-	first := from(since(names, of, bases, of.end(names)))
+	first, at := from(since(s.names, s.of, s.bases, s.of.end(s.names))), s.last
 	if at.Before(first) { // nobody has written since
 		at = first
 	}
-	fmt.Fprintf(w, "  any moment since %s; the latest is of %s\n", first.Format(shown), at.UTC().Format(shown))
-	for _, b := range bases {
+	if name := s.missing(); name != "" {
+		fmt.Fprintf(w, "  the object %s is missing: nothing behind it can be restored\n", l.walKey(name))
+	} else {
+		fmt.Fprintf(w, "  any moment since %s; the latest is of %s\n", first.Format(shown), at.UTC().Format(shown))
+	}
+	for _, b := range s.bases {
 		fmt.Fprintf(w, "  base backup of %s by %s: %s, %s stored\n", b.Began.Format(shown), b.Node, cluster.RoughSize(uint64(b.Bytes)), cluster.RoughSize(uint64(b.Stored)))
 	}
 	return nil

@@ -24,6 +24,8 @@ import (
 type Moment struct {
 	Line string    // its id; empty: the only one
 	Time time.Time // zero: as late as possible
+	// Partial takes the WAL up to the first file that is missing. Otherwise such a file is an error.
+	Partial bool
 }
 
 // timeForms are how times with a zone are written: by RFC 3339, by Postgres, and by pgquorum status. Spaces are taken out before.
@@ -32,12 +34,12 @@ var timeForms = []string{
 	"2006-01-02T15:04Z07:00", "2006-01-02T15:04-07", "2006-01-02T15:04-0700", "2006-01-02T15:04UTC",
 }
 
-// ParseMoment reads latest or a time, perhaps with the id of a line before it, as in 3f9a2c1b-18@latest.
+// ParseMoment reads latest, partial or a time, perhaps with the id of a line before it, as in 3f9a2c1b-18@latest.
 func ParseMoment(text string) (m Moment, err error) {
 	if line, rest, ok := strings.Cut(text, "@"); ok {
 		m.Line, text = line, rest
 	}
-	if text == "latest" {
+	if m.Partial = text == "partial"; m.Partial || text == "latest" {
 		return m, nil
 	}
 	text = strings.ReplaceAll(strings.Replace(text, " ", "T", 1), " ", "")
@@ -91,24 +93,21 @@ func Find(ctx context.Context, b bucket.Bucket, m Moment) (*Point, error) {
 	case len(found) > 1:
 		return nil, fmt.Errorf("%s has backups of several clusters: %s. Say which, as in PGQUORUM_RESTORE=<id>@latest (pgquorum backups shows what each has)", b, strings.Join(known, ", "))
 	}
-	return found[0].find(ctx, m.Time)
+	return found[0].find(ctx, m)
 }
 
-func (l *Line) find(ctx context.Context, at time.Time) (*Point, error) {
-	bases, err := l.Bases(ctx)
+func (l *Line) find(ctx context.Context, m Moment) (*Point, error) {
+	s, err := l.stock(ctx)
 	if err != nil {
 		return nil, err
 	}
-	names, last, err := l.sent(ctx)
-	if err != nil {
-		return nil, err
-	}
-	of, err := l.newest(ctx, names)
-	if err != nil {
-		return nil, err
-	}
-	if bases = of.under(bases); len(bases) == 0 {
+	at, bases := m.Time, s.bases
+	if len(bases) == 0 {
 		return nil, fmt.Errorf("%s in %s has no complete base backup", l.ID, l.bucket)
+	}
+	if name := s.missing(); name != "" && at.IsZero() && !m.Partial {
+		return nil, fmt.Errorf("%s lacks the object %s, so the commits behind it cannot be restored: put it back if you have it, "+
+			"or do without them, by PGQUORUM_RESTORE=partial", l.bucket, l.walKey(name))
 	}
 	i := len(bases) - 1
 	for ; !at.IsZero() && !bases[i].Ended.Before(at); i-- {
@@ -116,11 +115,11 @@ func (l *Line) find(ctx context.Context, at time.Time) (*Point, error) {
 			return nil, fmt.Errorf("%s is before the first backup in %s: the first moment is %s", at.Format(time.RFC3339), l.bucket, from(bases[0].Ended).Format(time.RFC3339))
 		}
 	}
-	if at.After(last.Add(clockError)) {
+	if at.After(s.last.Add(clockError)) {
 		err = fmt.Errorf("the backups in %s end at %s, before %s: PGQUORUM_RESTORE=latest restores as much as there is",
-			l.bucket, last.UTC().Format(time.RFC3339), at.Format(time.RFC3339))
+			l.bucket, s.last.UTC().Format(time.RFC3339), at.Format(time.RFC3339))
 	}
-	return &Point{Line: l, Base: bases[i], Time: at, of: of}, err
+	return &Point{Line: l, Base: bases[i], Time: at, of: s.of}, err
 }
 
 // clockError is how much the clocks of a bucket and of a node may differ: S3 stores refuse more. Up to there, only recovery can tell

@@ -229,11 +229,34 @@ func failover(t *testing.T, l *pgtest.Lab, b bucket.Bucket, a *archiving, moment
 		t.Errorf("after the failover: %q", got)
 	}
 	q.One("insert into t (what) values ('after'); select 1")
-	archive(t, q, b, 2, h).ship(t)
+	next := archive(t, q, b, 2, h)
+	next.ship(t)
 	if got := restored(t, l, b, Moment{}); got != "first second third after" {
 		t.Errorf("after the failover: %q", got)
 	}
 	if got := restored(t, l, b, Moment{Time: moment}); got != "first second" {
 		t.Errorf("%s, after the failover: %q", moment, got)
+	}
+	loseFile(t, l, line[0], next)
+}
+
+// loseFile takes a file out of the middle of the archive. What lies before it can be restored, but only if one asks for that.
+func loseFile(t *testing.T, l *pgtest.Lab, line *Line, a *archiving) {
+	const closeFile = "select pg_walfile_name(pg_switch_wal())"
+	a.server.One(closeFile)
+	a.server.One("insert into t (what) values ('missing'); select 1")
+	key := line.walKey(a.server.One(closeFile))
+	a.server.One("insert into t (what) values ('behind'); select 1")
+	a.server.One(closeFile)
+	a.ship(t)
+	a.end() // or it makes another base backup
+	if err := line.bucket.Delete(t.Context(), key); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Find(t.Context(), line.bucket, Moment{}); err == nil || !strings.Contains(err.Error(), key) {
+		t.Errorf("latest, without %s: %v", key, err)
+	}
+	if got := restored(t, l, line.bucket, Moment{Partial: true}); got != "first second third after" {
+		t.Errorf("partial, without %s: %q", key, got)
 	}
 }

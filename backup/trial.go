@@ -31,7 +31,8 @@ func (t trial) trouble() string {
 	if t.Error == "" {
 		return ""
 	}
-	return "the trial restore of " + t.At.Format(time.RFC3339) + " failed: " + t.Error
+	// The cause may quote Postgres, and name a database. What stands behind "ERROR:" is not shown to strangers.
+	return "the trial restore of " + t.At.Format(time.RFC3339) + " failed: ERROR: " + t.Error
 }
 
 func (l *Line) trialKey() string { return l.key("trial.json") }
@@ -47,7 +48,7 @@ func (a *Archiver) tryRestore(ctx context.Context, l *Line, doing func(string)) 
 	if last.Error == "" && time.Since(last.At) < tryEvery {
 		return
 	}
-	p, err := l.find(ctx, time.Time{})
+	p, err := l.find(ctx, Moment{})
 	if err == nil {
 		err = a.room(p.Base.Bytes)
 	}

@@ -34,6 +34,9 @@ var hostPort = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^([a-zA-Z0-9._-]+|\[[0-9a-fA-F:.]+\])(:[0-9]{1,5})?$`)
 })
 
+// userIn finds USER@ or USER:PASSWORD@ before a bucket, and an @ in the options. A password may have slashes, and a prefix an @.
+var userIn = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[^/]*@|^[^/]*:.*@|\?.*(@|%40)`) })
+
 // parse reads an address. Its errors quote no part that could be a secret.
 func parse(address string) (place, error) {
 	scheme, rest, found := strings.Cut(address, "://")
@@ -43,7 +46,7 @@ func parse(address string) (place, error) {
 		}
 		return place{}, fmt.Errorf("%q is no address of a bucket: write %s", address, forms)
 	}
-	if before, _, _ := strings.Cut(rest, "/"); strings.Contains(before, "@") {
+	if scheme != "file" && userIn().MatchString(rest) {
 		return place{}, errors.New("the address of the bucket has a user or a password in it: take that out, and set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
 	}
 	switch scheme {
