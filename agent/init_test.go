@@ -6,6 +6,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
 )
@@ -35,5 +36,23 @@ func TestFailedInitIsNotRepeated(t *testing.T) {
 	}
 	if !strings.HasPrefix(s.Said, "psql:") || strings.Contains(s.Trouble, "hunter2") {
 		t.Errorf("said %q, trouble %q", s.Said, s.Trouble)
+	}
+}
+
+// TestLongInit: the first data may come from a backup whose restore takes a day. The task has that time, and nothing else ends it.
+func TestLongInit(t *testing.T) {
+	const takes = 24 * time.Hour
+	st := healthy()
+	st.Phase, st.Epochs, st.System = cluster.PhaseBlank, nil, 0
+	l := newLab(t, 1, st, nil)
+	l.done(TaskLook, Result{Disk: cluster.DiskEmpty})
+	if task := l.task(TaskInit); task == nil || task.Limit <= takes {
+		t.Fatalf("the first data may not take %s: %+v", takes, task)
+	}
+	l.now += takes
+	l.step(Tick{})
+	l.done(TaskInit, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 1, HighestTL: 1, Known: true, Position: cluster.Position{Timeline: 1, LSN: 0x3000}})
+	if l.task(TaskPrepare) == nil {
+		t.Errorf("the data are not used: rule %s: %s", l.m.rule, l.m.decision.Why)
 	}
 }

@@ -163,3 +163,20 @@ func TestContractRewindUnreplayed(t *testing.T) {
 	src.Fork.LSN = elected.Position.LSN
 	w.must(c.Rewind(w.ctx, src, Expect{SystemID: d.SystemID, Timeline: 3}))
 }
+
+// TestContractCloneIgnoresWALDir shows a known defect: only the founder puts its WAL where POSTGRES_INITDB_WALDIR says. Turn it round when
+// that is mended.
+func TestContractCloneIgnoresWALDir(t *testing.T) {
+	w := newWorld(t)
+	t.Setenv("POSTGRES_INITDB_WALDIR", filepath.Join(w.dir, "wal-a"))
+	a := w.founder("a", 0xa)
+	t.Setenv("POSTGRES_INITDB_WALDIR", filepath.Join(w.dir, "wal-b"))
+	b := w.node("b", 0xb)
+	w.slots(a, busy(b.inc))
+	w.must(b.Clone(w.ctx, a.source(), 0, nil))
+	for n, want := range map[*node]string{a: filepath.Join(w.dir, "wal-a"), b: b.dataFile("pg_wal")} {
+		if got, err := filepath.EvalSymlinks(n.dataFile("pg_wal")); err != nil || got != want {
+			t.Errorf("%s has its WAL in %s, not in %s: %v", n.name, got, want, err)
+		}
+	}
+}

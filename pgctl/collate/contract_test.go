@@ -16,10 +16,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
 
-// A difference is found and named, and the data directory stays as it is, down to the times of its files.
+// A difference is found and named, and the data directory stays as it is, down to the times of its files. The WAL segments are too large
+// for the default settings of Postgres.
 func TestContractDiffer(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
-		s := l.Init("old", "", "--locale=en_US.utf8")
+		s := l.Init("old", "", "--locale=en_US.utf8", "--wal-segsize=64")
 		run := func(args []string, input string) (string, error) {
 			cmd := exec.Command(filepath.Join(l.Bin, "postgres"), args...)
 			cmd.Stdin = strings.NewReader(input)

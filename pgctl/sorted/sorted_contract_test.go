@@ -99,7 +99,6 @@ func TestContractSorted(t *testing.T) {
 				t.Fatalf("the data record version %s", v)
 			}
 		}
-
 		want(look(b, sorted.Job{}), cluster.TextsAlike)
 		p.One(`update pg_collation set collversion = '1.0' where collname = 'mine'; select 1`)
 		want(look(b, sorted.Job{}), cluster.TextsUnknown, "use the same image on every node") // until the primary has made the extension
@@ -122,7 +121,9 @@ func TestContractSorted(t *testing.T) {
 		want(look(p, sorted.Job{Epoch: 2, Rebuild: true}), cluster.TextsAlike)
 		records(false)
 		want(look(b, sorted.Job{}), cluster.TextsAlike)
-		want(look(p, sorted.Job{Epoch: 2}), cluster.TextsAlike)
+		cutOff(t, p)
+		want(look(p, sorted.Job{Epoch: 3}), cluster.TextsAlike)
+		want(look(p, sorted.Job{Epoch: 3}), cluster.TextsAlike)
 		if p.One(`select (select count(*) from pg_extension where extname = 'amcheck') + (select count(*) from pg_index where not indisvalid)`) != "0" {
 			t.Error("the extension is still there, or what a rebuild left")
 		}
@@ -168,4 +169,26 @@ func besideAnother(t *testing.T, p *pgtest.Server, look func()) {
 		t.Fatal("an operator's rebuild is held up by a look")
 	}
 	<-looked
+}
+
+// cutOff leaves the data as a rebuild does that ends when the new index is in use, and the old one not yet dropped. A reader holds it there.
+func cutOff(t *testing.T, p *pgtest.Server) {
+	t.Helper()
+	p.One(`drop index "My tags"; update pg_collation set collversion = '1.0' where collname = 'mine'; select 1`)
+	reader, rebuilder := p.Conn(), p.Conn()
+	pgtest.Query(t, reader, "begin; lock table t in access share mode")
+	ended := make(chan error, 1)
+	pid := rebuilder.PID()
+	go func() {
+		_, err := pgtest.TryQuery(rebuilder, "reindex index concurrently t_pkey")
+		ended <- err
+	}()
+	pgtest.Wait(t, "the new index to be in use", 30*time.Second, func() bool {
+		return p.One("select count(*) from pg_class where relname = 't_pkey_ccold'") == "1"
+	})
+	p.One(fmt.Sprintf("select pg_cancel_backend(%d)", pid))
+	if err := <-ended; err == nil {
+		t.Fatal("the rebuild was not cut off")
+	}
+	pgtest.Query(t, reader, "commit")
 }

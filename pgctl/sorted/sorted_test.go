@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -69,8 +70,9 @@ type server struct {
 	schema  string // where the extension is
 	refuses string // statements that begin so fail
 	mark    string
-	silent  bool // the database was closed meanwhile
-	closed  bool // the same, during the checks
+	invalid string // an index that a rebuild has left
+	silent  bool   // the database was closed meanwhile
+	closed  bool   // the same, during the checks
 	said    []string
 }
 
@@ -105,6 +107,12 @@ func (s *server) ask(_ context.Context, db, sql string) ([][]string, error) {
 		return [][]string{{""}}, nil
 	case word == "SELECT" && strings.Contains(sql, "pg_relation_filepath"):
 		return [][]string{{"new file"}}, nil
+	case s.invalid != "" && strings.Contains(sql, "indisvalid"):
+		_, pattern, _ := strings.Cut(sql, "relname ~ '")
+		if pattern, _, _ = strings.Cut(pattern, "'"); regexp.MustCompile(pattern).MatchString(s.invalid) {
+			return [][]string{{s.invalid}}, nil
+		}
+		return nil, nil
 	case word == "SELECT":
 		return nil, nil
 	case word == "COMMENT":
@@ -204,6 +212,26 @@ func TestPrimary(t *testing.T) {
 	s.silent, s.closed = false, true
 	if s.check(t, file, Job{Epoch: 5}, true); slices.ContainsFunc(s.said, func(x string) bool { return strings.Contains(x, "REFRESH") }) {
 		t.Errorf("indexes that nobody could check were taken for good: %v", s.said)
+	}
+}
+
+// A rebuild that is cut off at its very end leaves the old index beside a new one that is in order. The primary drops it, and no index of a user's.
+func TestCutOffRebuild(t *testing.T) {
+	for _, c := range []struct {
+		invalid string
+		job     Job
+		dropped bool
+	}{
+		{"btree_a_ccold", Job{Epoch: 2}, true},
+		{"btree_a_ccold1", Job{Epoch: 2, Rebuild: true}, true},
+		{"btree_a_ccold", Job{}, false},
+		{"btree_mine", Job{Epoch: 2}, false},
+	} {
+		s := server{indexes: map[string]bool{"btree_a": true}, schema: "pg_catalog", invalid: c.invalid}
+		s.check(t, filepath.Join(t.TempDir(), "v"), c.job, true)
+		if slices.Contains(s.said, "shop: DROP INDEX CONCURRENTLY IF EXISTS "+c.invalid) != c.dropped {
+			t.Errorf("%+v: it says %q", c, s.said)
+		}
 	}
 }
 

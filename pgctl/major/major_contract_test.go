@@ -1,0 +1,83 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build contract
+
+package major_test
+
+import (
+	"context"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/pgquorum/pgquorum/pgctl/major"
+	"github.com/pgquorum/pgquorum/pgctl/pgtest"
+	"github.com/pgquorum/pgquorum/pgctl/versions"
+)
+
+// TestContractUpgrade: data with large WAL segments are upgraded, although the servers for that do not read their configuration. An image has
+// one version, so that is the old one and the new one.
+func TestContractUpgrade(t *testing.T) {
+	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
+		s := l.Init("old", "jit=off\n", "--wal-segsize=64", "--encoding=UTF8")
+		s.Start()
+		s.One(`create table t (x text collate "de-x-icu" primary key); insert into t values ('kept');
+			update pg_collation set collversion = '1.0' where collname = 'de-x-icu'; select 1`)
+		if found := otherRules(t, s); len(found) != 1 {
+			t.Fatalf("sorted by other rules before the upgrade: %+v", found)
+		}
+		s.Stop()
+
+		u := &major.Upgrade{
+			OldBin: l.Bin, NewBin: l.Bin, Major: l.Version, Old: s.Data, New: filepath.Join(l.Dir, "new"),
+			Work: filepath.Join(l.Dir, "work"), Sockets: l.Dir, User: pgtest.User,
+		}
+		u.Run = func(ctx context.Context, path string, args []string) (string, error) {
+			cmd := exec.CommandContext(ctx, path, args...)
+			cmd.Dir, cmd.Stdin = u.Work, strings.NewReader("\n")
+			out, err := cmd.CombinedOutput()
+			if err != nil {
+				err = fmt.Errorf("%w: %s", err, out)
+			}
+			return string(out), err
+		}
+		if err := u.Make(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if err := u.Link(t.Context(), 2); err != nil {
+			t.Fatal(err)
+		}
+		if err := major.Settle(u.Old, u.New); err != nil {
+			t.Fatal(err)
+		}
+		s.Data = u.New
+		s.Start()
+		if got := s.One("select x || ' ' || current_setting('wal_segment_size') from t"); got != "kept 64MB" {
+			t.Errorf("after the upgrade: %q", got)
+		}
+
+		// A known defect: the new data record the image's version of ICU, so nobody checks the index. Turn this round when it is mended.
+		if found := otherRules(t, s); len(found) != 0 {
+			t.Errorf("the upgrade no longer forgets by which rules an index was sorted: %+v", found)
+		}
+	})
+}
+
+// otherRules are the collations in database postgres for whose sake a node would check indexes.
+func otherRules(t *testing.T, s *pgtest.Server) []versions.Collation {
+	t.Helper()
+	c := s.Conn()
+	defer c.Close(t.Context())
+	found, err := versions.Compare(t.Context(), func(ctx context.Context, db, sql string) ([][]string, error) {
+		if db != "" && db != "postgres" {
+			return nil, nil
+		}
+		return pgtest.Ask(c)(ctx, sql)
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return found.Collations
+}

@@ -1,0 +1,144 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"errors"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/pgquorum/pgquorum/pgctl/datadir"
+	"github.com/pgquorum/pgquorum/pgctl/proc"
+)
+
+// answering is a session whose server has one result for each statement, of one row or, for nil, of none. No result at all is an error.
+func answering(t *testing.T, results func(sql string) []row) *session {
+	t.Helper()
+	s, theirs := talk(t)
+	go func() {
+		server := pgproto3.NewBackend(theirs, theirs)
+		for {
+			m, err := server.Receive()
+			q, ok := m.(*pgproto3.Query)
+			if err != nil || !ok {
+				return
+			}
+			all := results(q.String)
+			if len(all) == 0 {
+				server.Send(&pgproto3.ErrorResponse{Severity: "ERROR", Code: "XX000", Message: "the test has no answer"})
+			}
+			for _, r := range all {
+				server.Send(&pgproto3.RowDescription{Fields: make([]pgproto3.FieldDescription, max(1, len(r)))})
+				var values [][]byte
+				for _, v := range r {
+					values = append(values, []byte(v))
+				}
+				if r != nil {
+					server.Send(&pgproto3.DataRow{Values: values})
+				}
+				server.Send(&pgproto3.CommandComplete{CommandTag: []byte("SELECT")})
+			}
+			server.Send(&pgproto3.ReadyForQuery{TxStatus: 'I'})
+			_ = server.Flush()
+		}
+	}()
+	return s
+}
+
+// withData has data of a major version, and no server.
+func withData(t *testing.T, version string) *Postgres {
+	t.Helper()
+	dir := t.TempDir()
+	p := &Postgres{image: 18, opt: Options{DataDir: filepath.Join(dir, "data"), StateDir: dir, Log: slog.New(slog.DiscardHandler)}}
+	p.dir = datadir.New(datadir.Options{Path: p.opt.DataDir, State: dir, Log: p.opt.Log})
+	if err := errors.Join(os.MkdirAll(p.dataFile("pg_tblspc"), 0o700), os.WriteFile(p.dataFile("PG_VERSION"), []byte(version+"\n"), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	return p
+}
+
+// TestAwaitReplay: a standby waits until it has replayed what it has received. Unlike a primary, it names no flushed position.
+func TestAwaitReplay(t *testing.T) {
+	children, err := proc.New(proc.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer children.Close()
+	postmaster, err := children.Start(proc.Spec{Path: "/bin/sh", Args: []string{"-c", ":"}}) // only its number is needed
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := &Postgres{server: &server{child: postmaster, tail: &tail{out: io.Discard}}}
+	replayed := []string{"0/1000", "0/2000", "0/3000"}
+	var looks atomic.Int32
+	p.kept[forLooking] = answering(t, func(string) []row {
+		i := int(looks.Add(1)) - 1
+		if i >= len(replayed) {
+			return nil
+		}
+		return []row{{"t", "1", "", replayed[i], "0/3000", "0", "f", "", "", "f"}, nil, nil}
+	})
+	if err := p.AwaitReplay(t.Context()); err != nil || int(looks.Load()) != len(replayed) {
+		t.Errorf("the wait ended at look %d, and replay at look %d: %v", looks.Load(), len(replayed), err)
+	}
+}
+
+// TestSubscriptionStopsUpgrade: pg_upgrade takes subscriptions along only from data of 17 on. With older ones, the operator is told what to do.
+func TestSubscriptionStopsUpgrade(t *testing.T) {
+	const refused, goesOn = "the subscription orders would be switched off: drop it", "ask for the first superuser"
+	for _, c := range []struct {
+		version      string
+		subscription row
+		want         string
+	}{{"15", row{"orders"}, refused}, {"16", row{"orders"}, refused}, {"16", nil, goesOn}, {"17", row{"orders"}, goesOn}} {
+		p := withData(t, c.version)
+		p.kept[forActing] = answering(t, func(sql string) []row {
+			switch {
+			case strings.Contains(sql, "pg_replication_slots"):
+				return []row{nil}
+			case strings.Contains(sql, "pg_subscription"):
+				return []row{c.subscription}
+			}
+			return nil // the step after the checks fails, so that no programs are needed
+		})
+		if err := p.MakeNew(t.Context()); err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}
+
+// TestUpgradeCutOff: the next start deletes what pg_upgrade had linked when its node died, and the copies of a rehearsal. Upgraded data that
+// are complete stay: an election may choose them.
+func TestUpgradeCutOff(t *testing.T) {
+	for _, complete := range []bool{false, true} {
+		p := withData(t, "17")
+		made := []string{p.newDir()}
+		var want []string
+		var err error
+		if complete {
+			want, err = made, p.dir.SetOther(datadir.Other{Path: p.newDir()})
+		} else {
+			copied, upgraded := p.rehearsal()
+			made, err = append(made, copied, upgraded), p.dir.SetPlan(datadir.Plan{Kind: datadir.PlanRewind, Step: datadir.StepRewind, Garbage: true})
+		}
+		table := p.dataFile("16385")
+		err = errors.Join(err, os.WriteFile(table, []byte("rows"), 0o600))
+		for _, dir := range made {
+			err = errors.Join(err, os.Mkdir(dir, 0o700), os.Link(table, filepath.Join(dir, "16385")))
+		}
+		if err := errors.Join(err, p.Recover(t.Context())); err != nil {
+			t.Fatal(err)
+		}
+		if got, _ := filepath.Glob(p.opt.DataDir + ".*"); !slices.Equal(got, want) || !exists(table) {
+			t.Errorf("complete %t: beside the data there are %q, want %q; the table is there: %t", complete, got, want, exists(table))
+		}
+	}
+}
