@@ -3,9 +3,11 @@
 package agent
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
 )
@@ -64,6 +66,46 @@ func TestCloneOfAStandby(t *testing.T) {
 		change(&s)
 		if c := empty(s).task(TaskClone); c == nil || c.Host != "a" {
 			t.Errorf("a standby that is %s: %+v", what, c)
+		}
+	}
+}
+
+// TestLargeCopy: to clone or rewind a large database can take days, and so can the replay until the copy is consistent. What is cut off
+// begins again, and would never end.
+func TestLargeCopy(t *testing.T) {
+	const long = 3 * 24 * time.Hour
+	at := cluster.Position{Timeline: 2, LSN: 0x3000}
+	primary := cluster.Status{Role: cluster.RoleServing, Epoch: 2, Known: true, Position: at, Port: 5432, Serving: true, Checkpoint: true}
+	copied := Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Claim: true, Position: at}
+	for kind, data := range map[TaskKind]Result{
+		TaskClone:  {Disk: cluster.DiskEmpty},
+		TaskRewind: {Disk: cluster.DiskPresent, System: 7, DiskTL: 1, HighestTL: 1, Known: true, Position: cluster.Position{Timeline: 1, LSN: 0x2000}},
+	} {
+		l := newLab(t, 2, healthy(), nil)
+		// takesLong ends a task as the loop does: with an error, if its limit comes first.
+		takesLong := func(k TaskKind, r Result) {
+			task := l.task(k)
+			if task == nil {
+				t.Fatalf("%s: no task %s; rule %s: %s", kind, k, l.m.rule, l.m.decision.Why)
+			}
+			end := Done{ID: task.ID, Result: r}
+			if task.Limit < long {
+				end = Done{ID: task.ID, Err: context.DeadlineExceeded}
+			}
+			l.now += min(long, task.Limit)
+			l.from(1, cluster.Envelope{Status: &primary})
+			l.step(Tick{})
+			if l.step(end); l.m.node.failed != "" || l.task(TaskKill) != nil {
+				t.Fatalf("%s: the task %s is cut off: %s", kind, k, l.m.node.failed)
+			}
+		}
+		l.from(1, cluster.Envelope{Status: &primary})
+		l.done(TaskLook, data)
+		takesLong(kind, copied)
+		l.from(1, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 2, Timeline: 2, Port: 5432, App: "b.e2"}})
+		takesLong(TaskRecovery, Result{})
+		if !l.m.pg.Running {
+			t.Errorf("%s: the copy does not run; rule %s: %s", kind, l.m.rule, l.m.decision.Why)
 		}
 	}
 }

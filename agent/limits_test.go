@@ -109,6 +109,32 @@ func TestNeedsWAL(t *testing.T) {
 	}
 }
 
+// TestUnopenedDonor shows a known defect, and is to be turned round when that is mended. A node that may not win has the last WAL, and its
+// Postgres lets nobody in without more (PROTOCOL 5.6.g). It starts again and again, and never hands its WAL over.
+func TestUnopenedDonor(t *testing.T) {
+	l := newLab(t, 2, healthy(), func(o *Options) { o.Priority = 0 })
+	l.elect(cluster.CauseLeaseLapsed)
+	l.step(PromiseSaved{Epoch: 3})
+	data := Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}}
+	ask := cluster.Attach{Epoch: 2, Election: l.st.Election.Index, Claim: cluster.Position{Timeline: 2, LSN: 0x2000}}
+	for range 3 {
+		l.done(TaskLook, data)
+		l.from(3, cluster.Envelope{Attach: &ask})
+		if len(l.sent(3, func(e cluster.Envelope) bool { return e.Diverged != nil && e.Diverged.Retry })) != 1 {
+			t.Fatalf("the taker is not put off: %+v", l.out)
+		}
+		// Only a start with an upstream, or for a promotion, gets past such a transaction: see pgctl.TestContractManySubtransactions.
+		start := l.m.task
+		if !l.m.taskIs(TaskRecovery) || start.Host != "" || start.Primary {
+			t.Fatalf("the start is %+v; rule %s: %s", start, l.m.rule, l.m.decision.Why)
+		}
+		l.step(Done{ID: start.ID, Err: ErrNeedsWAL})
+		l.done(TaskKill, Result{})
+		l.now += time.Minute // after the pause that follows a failure
+		l.step(Tick{})
+	}
+}
+
 // TestSourceAway: a rewind that could not begin is tried again, and does not become a copy of all data.
 func TestSourceAway(t *testing.T) {
 	for _, err := range []error{errors.New("the histories have nothing in common"), fmt.Errorf("%w: all connections are taken", ErrSourceAway)} {

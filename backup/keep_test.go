@@ -142,6 +142,12 @@ func TestParseMoment(t *testing.T) {
 // small puts a base backup with one file into a line.
 func small(t *testing.T, l *Line, text, listed string) Base {
 	t.Helper()
+	return withFile(t, l, "PG_VERSION", text, listed)
+}
+
+// withFile is small for a file of any name.
+func withFile(t *testing.T, l *Line, name, text, listed string) Base {
+	t.Helper()
 	b := Base{ID: "b", Start: cluster.Position{Timeline: 1, LSN: tiny}, End: cluster.Position{Timeline: 1, LSN: tiny + 8}}
 	to := &taker{ctx: t.Context(), line: l, base: &b, progress: func(int64) {}}
 	file, err := to.Archive(basebackup.Archive{Name: "base.tar"})
@@ -149,7 +155,7 @@ func small(t *testing.T, l *Line, text, listed string) Base {
 		t.Fatal(err)
 	}
 	w := tar.NewWriter(file)
-	w.WriteHeader(&tar.Header{Name: "PG_VERSION", Mode: 0o600, Size: int64(len(text))})
+	w.WriteHeader(&tar.Header{Name: name, Mode: 0o600, Size: int64(len(text))})
 	io.WriteString(w, text)
 	w.Close()
 	if err := file.Close(); err != nil {
@@ -161,7 +167,7 @@ func small(t *testing.T, l *Line, text, listed string) Base {
 		t.Fatal(err)
 	}
 	fmt.Fprintf(manifest, `{ "PostgreSQL-Backup-Manifest-Version": 1, "Files": [
-{ "Path": "PG_VERSION", "Size": %d, "Last-Modified": "2026-12-24 00:00:00 GMT", "Checksum-Algorithm": "CRC32C", "Checksum": "%s" }], "WAL-Ranges": [] }`, len(listed), sum)
+{ "Path": %q, "Size": %d, "Last-Modified": "2026-12-24 00:00:00 GMT", "Checksum-Algorithm": "CRC32C", "Checksum": "%s" }], "WAL-Ranges": [] }`, name, len(listed), sum)
 	if err := manifest.Close(); err != nil {
 		t.Fatal(err)
 	}

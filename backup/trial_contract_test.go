@@ -5,11 +5,42 @@
 package backup
 
 import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
+	"github.com/pgquorum/pgquorum/backup/bucket"
+	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
+
+// TestContractTrialOnAFullDisk: a trial whose replay leaves less than a fifth of the disk is stopped and deleted. That says nothing
+// against the backup (PROTOCOL 19.6).
+func TestContractTrialOnAFullDisk(t *testing.T) {
+	a, l := stoppedTrial(t, func(volume string) error {
+		var vol syscall.Statfs_t
+		if err := syscall.Statfs(volume, &vol); err != nil {
+			return err
+		}
+		free, size := int64(vol.Bavail)*vol.Frsize, int64(vol.Blocks)*vol.Frsize
+		if size > 1<<30 {
+			return fmt.Errorf("/dev/shm has %d MB: run the container with --shm-size 256m", size>>20)
+		}
+		return durable.Reserve(t.Context(), filepath.Join(volume, "trial", "replayed"), free-size/6)
+	})
+	if _, err := os.Stat(a.TrialDir); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("the copy stays: %v", err)
+	}
+	var told trial
+	if err := readJSON(t.Context(), a.Bucket, l.trialKey(), &told); !errors.Is(err, bucket.ErrNotFound) {
+		t.Errorf("it counts as a trial: %+v, %v", told, err)
+	}
+}
 
 // TestContractLargeSegments: the server of a trial restore starts on data with large WAL segments, although it does not read their configuration.
 func TestContractLargeSegments(t *testing.T) {

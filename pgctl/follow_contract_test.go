@@ -84,6 +84,38 @@ func TestContractCloneLacksHistory(t *testing.T) {
 	})
 }
 
+// TestContractRenamedSegment shows a known defect, and is to be turned round when that is mended. With archive_mode=on a promotion renames the
+// last segment of the timeline that it leaves. After two promotions within one segment, a standby that was away asks for that file in vain.
+func TestContractRenamedSegment(t *testing.T) {
+	w := newWorld(t)
+	a, b, late := w.three()
+	restart := func(n *node) cluster.Position { // by a kill: a shutdown would go on to the next segment
+		w.must(errors.Join(n.Kill(), n.Gone(w.ctx)))
+		end := n.Position(w.ctx)
+		w.must(n.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+		return end.Position
+	}
+	away := restart(late)
+	w.sql(a, "INSERT INTO t VALUES (1)")
+	w.received(b, lsn(w.sql(a, "SELECT pg_current_wal_flush_lsn()")[0][0]))
+	b.args.Keep = append(b.args.Keep, "-c", "archive_mode=on", "-c", "archive_command=true")
+	for _, timeline := range []cluster.Timeline{2, 3} {
+		elected := restart(b)
+		w.slots(b, busy(late.inc))
+		_, err := b.Promote(w.ctx, timeline, elected)
+		w.must(err)
+		w.must(b.Checkpoint(w.ctx))
+	}
+	if oldest, err := b.OldestWAL(); err != nil || oldest.Timeline > away.Timeline || oldest.LSN > away.LSN {
+		t.Fatalf("a standby at %s is told that WAL is kept from %s on: %v", away, oldest, err)
+	}
+	w.must(late.Order("127.0.0.1", b.port, "late.e3"))
+	w.until("its receiver misses a segment", func() bool {
+		text, err := os.ReadFile(filepath.Join(w.dir, late.name, "log"))
+		return err == nil && strings.Contains(string(text), "requested WAL segment 00000002")
+	})
+}
+
 // three are a primary with a table t, and two standbys that stream from it.
 func (w *world) three() (a, b, c *node) {
 	w.t.Helper()

@@ -3,6 +3,7 @@
 package pgctl
 
 import (
+	"context"
 	"crypto/ecdsa"
 	"crypto/ed25519"
 	"crypto/elliptic"
@@ -21,12 +22,14 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest/proctest"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 	"github.com/pgquorum/pgquorum/pgctl/tablespace"
+	"github.com/pgquorum/pgquorum/pgctl/upstream"
 )
 
 // TestOnlyTheTargetsSenderStays: during a stop that hands over, a WAL sender that comes back is ended again, however often
@@ -46,6 +49,41 @@ func TestOnlyTheTargetsSenderStays(t *testing.T) {
 	}
 	keep.Rename("postgres: main: walsender pgquorum 10.0.0.2(5000) streaming 0/3000200")
 	session.Rename("postgres: main: app db 10.0.0.9(5000) SELECT")
+}
+
+// TestSilentClientIsNotKilled: to kill a child of the postmaster ends Postgres. One without a title is most likely a client that has said
+// nothing yet, so fences wait much longer for it than for a WAL receiver (PROTOCOL 5.2.b).
+func TestSilentClientIsNotKilled(t *testing.T) {
+	file, err := upstream.NewFile(upstream.FileOptions{Path: filepath.Join(t.TempDir(), "service.conf"), ParkingDir: "/parked", User: "pgquorum"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	over, cancel := context.WithCancel(t.Context())
+	cancel()
+	for _, c := range []struct {
+		title  string
+		waited time.Duration
+		want   syscall.Signal
+	}{
+		{"postgres: walreceiver streaming 0/3000148", 2 * time.Hour, syscall.SIGKILL},
+		{"postgres", 2 * time.Hour, syscall.SIGTERM},
+		{"postgres", 10 * time.Hour, syscall.SIGKILL},
+	} {
+		child := proctest.Child(t, c.title)
+		child.Hold() // only SIGKILL ends it now
+		p := &Postgres{killAfter: time.Hour, opt: Options{Log: slog.New(slog.DiscardHandler)}}
+		left, err := upstream.Fence(over, file, os.Getpid())
+		if err = p.overdue(time.Now().Add(-c.waited), left, err); !errors.Is(err, upstream.ErrNotGone) {
+			t.Fatalf("fenced beside %q: %v", c.title, err)
+		}
+		if err := syscall.Kill(child.PID, syscall.SIGTERM); err != nil {
+			t.Fatal(err)
+		}
+		child.Continue()
+		if got := child.Gone(); got != c.want {
+			t.Errorf("%q after %s: %v, not %v", c.title, c.waited, got, c.want)
+		}
+	}
 }
 
 // TestSourceSettingsAreNotUsed: a clone or rewind copies the source's settings file. What it says of upstream and quorum is

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/pgquorum/pgquorum/agent"
@@ -225,6 +226,56 @@ func TestNoPositionOfFilesInUse(t *testing.T) {
 	p.running = false
 	if r, err := s.Work(t.Context(), agent.Task{Kind: agent.TaskLook}, nil); err != nil || !r.Known {
 		t.Errorf("it is down: %+v, %v", r, err)
+	}
+}
+
+// orphaned has lost its postmaster. Its WAL receiver gets one more record before it ends.
+type orphaned struct {
+	fakePG
+	ends time.Time
+}
+
+func (p *orphaned) Gone(ctx context.Context) error {
+	select {
+	case <-time.After(time.Until(p.ends)):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (p *orphaned) Position(context.Context) pgctl.Fenced {
+	f := pgctl.Fenced{Known: true, Position: cluster.Position{Timeline: 1, LSN: 0x1000}}
+	if !time.Now().Before(p.ends) {
+		f.Position.LSN = 0x2000
+	}
+	return f
+}
+
+// TestPositionAfterTheOrphans: a WAL receiver outlives its postmaster for a moment, and what it acknowledges then counts too. A process
+// that stays may be somebody's shell, and is not waited for (PROTOCOL 5.2.f).
+func TestPositionAfterTheOrphans(t *testing.T) {
+	for lives, want := range map[time.Duration]cluster.LSN{200 * time.Millisecond: 0x2000, time.Minute: 0x1000} {
+		p := &orphaned{fakePG: fakePG{disk: pgctl.Disk{Kind: pgctl.Present}}}
+		s := worker(t, &p.fakePG)
+		s.n.pg = p
+		synctest.Test(t, func(t *testing.T) {
+			p.ends = time.Now().Add(lives)
+			if r, err := s.Work(t.Context(), agent.Task{Kind: agent.TaskLook}, nil); err != nil || !r.Known || r.Position.LSN != want {
+				t.Errorf("a process is left for %s: the WAL ends at %s, not %s: %v", lives, r.Position.LSN, want, err)
+			}
+		})
+	}
+}
+
+// TestFailedRestart: nobody is told of the end of a Postgres that was asked to stop. So a restart for a new primary that fails at any
+// step says that Postgres may be gone. For what follows, see agent.TestHalfStarted.
+func TestFailedRestart(t *testing.T) {
+	for fails, want := range map[string]bool{"move foreign": false, "stop": true, "start": true, "order": false} {
+		_, err := worker(t, &fakePG{fails: fails}).Work(t.Context(), agent.Task{Kind: agent.TaskOrder, Timeline: 3}, nil)
+		if !errors.Is(err, errFake) || errors.Is(err, agent.ErrHalfStarted) != want {
+			t.Errorf("%s fails: %v", fails, err)
+		}
 	}
 }
 

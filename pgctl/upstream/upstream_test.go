@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -80,6 +81,34 @@ func TestParkedAndOrdered(t *testing.T) {
 	}
 	if err := f.Park(); err != nil || read() != parked {
 		t.Error(err)
+	}
+}
+
+// TestSilentUpstream: before it streams, a WAL receiver has no time limit of its own. Only the kernel can tell it that its connection has
+// vanished, and it does so in time only if the file asks for that.
+func TestSilentUpstream(t *testing.T) {
+	f, o := testFile(t)
+	if err := f.order(Order{Addr: "10.0.0.1", Port: 5432, AppName: "pg2.00.e1"}); err != nil {
+		t.Fatal(err)
+	}
+	text, err := os.ReadFile(o.Path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	set := map[string]int{"keepalives": 1, "keepalives_idle": 7200, "keepalives_interval": 75, "keepalives_count": 9} // by libpq and Linux
+	for _, line := range strings.Split(string(text), "\n") {
+		name, value, _ := strings.Cut(line, "=")
+		if n, err := strconv.Atoi(value); err == nil && (n > 0 || name == "keepalives") {
+			set[name] = n
+		}
+	}
+	// Linux gives up after the last probe. With a user timeout it does so when that has passed and one probe was in vain.
+	seconds := set["keepalives_idle"] + set["keepalives_count"]*set["keepalives_interval"]
+	if ms := set["tcp_user_timeout"]; ms > 0 {
+		seconds = max(ms/1000, set["keepalives_idle"]+set["keepalives_interval"])
+	}
+	if set["keepalives"] == 0 || seconds > 30 {
+		t.Errorf("it waits for %d s or more:\n%s", seconds, text)
 	}
 }
 
