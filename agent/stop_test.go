@@ -156,6 +156,34 @@ func TestLeaseLostInHandover(t *testing.T) {
 	}
 }
 
+// TestOutageOfAHungHandover shows a known defect: the history counts an outage from the election, although clients have waited since the
+// hand-over began. Turn this round when it is mended.
+func TestOutageOfAHungHandover(t *testing.T) {
+	l := serving(t)
+	l.facts(2, 3)
+	l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpSwitchover, Target: "b"}})
+	l.done(TaskCheckpoint, Result{})
+	l.facts(2, 3)
+	l.held()
+	if l.task(TaskHandover) == nil || l.m.Service().Writes {
+		t.Fatal("no hand-over began")
+	}
+	l.now += 5 * time.Second
+	l.step(Tick{})
+	l.done(TaskKill, Result{})
+	l.grants()
+	l.step(PromiseSaved{Epoch: 3})
+	l.step(Tick{})
+	c := l.proposed(begins)
+	if c == nil {
+		t.Fatalf("no election begins: rule %s: %s", l.m.leadRule, l.m.leadWhy)
+	}
+	c.At = l.now.Milliseconds()
+	if l.apply(*c); l.st.Election.Down != c.At {
+		t.Errorf("the outage counts from %d ms before the election", c.At-l.st.Election.Down)
+	}
+}
+
 // TestNobodyAttachesDuringAHandover: only the target gets the shutdown record. The other standbys are disconnected before the
 // stop, and may not attach again (PROTOCOL 10.1.d).
 func TestNobodyAttachesDuringAHandover(t *testing.T) {

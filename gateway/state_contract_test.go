@@ -111,7 +111,27 @@ func TestContractState(t *testing.T) {
 				t.Errorf("%s, and then %s: %v", a.statement, a.change, err)
 			}
 		}
+		c.tableIsGone(pg)
 	})
+}
+
+// tableIsGone shows a known defect: a session ends for a statement that cannot be prepared again, although it never runs that one. Turn this
+// round when it is mended.
+func (c *changing) tableIsGone(pg *pgtest.Server) {
+	c.t.Helper()
+	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+	defer cancel()
+	conn := c.login(ctx)
+	defer conn.Close(ctx)
+	if _, err := conn.Prepare(ctx, "kept", "select from changes", nil); err != nil {
+		c.t.Fatal(err)
+	}
+	pgtest.Query(c.t, pg.Conn(), "drop table changes")
+	c.change()
+	_, err := conn.Exec(ctx, "select 1").ReadAll()
+	if e := (*pgconn.PgError)(nil); !errors.As(err, &e) || e.Code != "57P01" || !strings.Contains(e.Message, `"changes" does not exist`) {
+		c.t.Errorf("a session whose statement has lost its table does not end for that: %v", err)
+	}
 }
 
 // changing is a lab whose primary changes again and again.

@@ -5,6 +5,7 @@ package gateway
 import (
 	"context"
 	"net"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -73,4 +74,25 @@ func TestStrangers(t *testing.T) {
 	}
 	close(speak)
 	served.Wait()
+}
+
+// TestLongUserName: whatever name a stranger says, the links to the nodes stay. Postgres looks only at the beginning of a name.
+func TestLongUserName(t *testing.T) {
+	l := newKept(t, patience, answers, answers)
+	l.waitPrimary("a")
+	link := func() uint64 {
+		l.g.mu.Lock()
+		defer l.g.mu.Unlock()
+		return l.g.m.nodes["a"].link
+	}
+	before := link()
+	name := strings.Repeat("<", 9000) // it fits into a first message, and JSON makes six bytes of each
+	l.login("&user=" + name)
+	if _, err := l.g.ask(t.Context(), name); err == nil { // the second line of defence, for a name that was not cut
+		t.Error("a question is answered that is too long for the link")
+	}
+	l.login()
+	if link() != before {
+		t.Error("the link to the primary was cut")
+	}
 }

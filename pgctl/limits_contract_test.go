@@ -8,10 +8,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
@@ -90,4 +94,38 @@ func TestContractNoPlaceForASlot(t *testing.T) {
 	if _, err := a.EndSender(w.ctx, SlotName(0xb)); sqlState(err) != "53400" {
 		t.Errorf("the new member is told %v", err)
 	}
+}
+
+// TestContractStrangersAsSenders shows a known defect (docs/security.md): Postgres gives the place of a WAL sender away before it asks for a
+// password, so strangers can keep standbys out. Turn this round when it is mended.
+func TestContractStrangersAsSenders(t *testing.T) {
+	w := newWorld(t)
+	a := w.founder("a", 0xa)
+	standby := func() error {
+		c, err := pgconn.Connect(w.ctx, fmt.Sprintf("host=127.0.0.1 port=%d user=pgquorum password=%s replication=true sslmode=require", a.port, string(a.creds().Replication)))
+		if err != nil {
+			return err
+		}
+		return c.Close(w.ctx)
+	}
+	var strangers []net.Conn
+	for range number(w.sql(a, "SHOW max_wal_senders")[0][0]) {
+		c, err := net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", a.port))
+		w.must(err)
+		strangers = append(strangers, c)
+		f := pgproto3.NewFrontend(c, c)
+		f.Send(&pgproto3.StartupMessage{ProtocolVersion: 3 << 16, Parameters: map[string]string{"user": "nobody", "replication": "database"}})
+		w.must(f.Flush())
+		m, err := f.Receive()
+		if _, asked := m.(*pgproto3.AuthenticationSASL); !asked {
+			t.Fatalf("a stranger is not asked for a password: %+v, %v", m, err)
+		}
+	}
+	if err := standby(); sqlState(err) != codeFull {
+		t.Errorf("a standby is not kept out: %v", err)
+	}
+	for _, c := range strangers {
+		w.must(c.Close())
+	}
+	w.until("a standby gets in when they have left", func() bool { return standby() == nil })
 }

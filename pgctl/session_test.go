@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -126,5 +128,112 @@ func TestReceivedIsTimelineAndFlush(t *testing.T) {
 	}
 	if sql := <-asked; !strings.Contains(sql, "received_tli, flushed_lsn") || strings.Contains(sql, "conninfo") || strings.Contains(sql, "WHERE") {
 		t.Errorf("asked %q", sql)
+	}
+}
+
+// played is a Postgres whose server the test plays. That says atLogin to each new session, and what answer returns to each statement.
+func played(t *testing.T, answer func(sql string) []pgproto3.BackendMessage, atLogin ...pgproto3.BackendMessage) *Postgres {
+	t.Helper()
+	dir, err := os.MkdirTemp("", "pgq") // the path of a socket must be short
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = os.RemoveAll(dir) })
+	ln, err := net.Listen("unix", filepath.Join(dir, ".s.PGSQL.5432"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	serve := func(c net.Conn) {
+		defer c.Close()
+		b := pgproto3.NewBackend(c, c)
+		_, _ = b.ReceiveStartupMessage()
+		b.Send(&pgproto3.AuthenticationOk{})
+		for says := atLogin; ; {
+			for _, m := range says {
+				b.Send(m)
+			}
+			b.Send(&pgproto3.ReadyForQuery{TxStatus: 'I'})
+			_ = b.Flush()
+			m, _ := b.Receive()
+			q, ok := m.(*pgproto3.Query)
+			if !ok {
+				return
+			}
+			says = answer(q.String)
+		}
+	}
+	go func() {
+		for c, err := ln.Accept(); err == nil; c, err = ln.Accept() {
+			go serve(c)
+		}
+	}()
+	p := &Postgres{opt: Options{DataDir: dir}, server: &server{dir: dir, port: 5432, tail: &tail{}}}
+	t.Cleanup(func() {
+		_ = ln.Close()
+		closeKept(p.kept)
+	})
+	return p
+}
+
+// oneRow is the answer to a statement that finds one row.
+func oneRow(values ...string) []pgproto3.BackendMessage {
+	fields, data := &pgproto3.RowDescription{}, &pgproto3.DataRow{}
+	for _, v := range values {
+		fields.Fields = append(fields.Fields, pgproto3.FieldDescription{Name: []byte("x"), DataTypeOID: 25})
+		data.Values = append(data.Values, []byte(v))
+	}
+	return []pgproto3.BackendMessage{fields, data, &pgproto3.CommandComplete{CommandTag: []byte("SELECT 1")}}
+}
+
+// TestWarningAtLogin: a barrier fails by a warning about its commit. Postgres warns at each login too, if the database's collation has another
+// version. That must not count: nobody would ever be let in.
+func TestWarningAtLogin(t *testing.T) {
+	warning := func(text string) pgproto3.BackendMessage {
+		return &pgproto3.NoticeResponse{Severity: "WARNING", SeverityUnlocalized: "WARNING", Message: text}
+	}
+	const cancelled = "canceling wait for synchronous replication"
+	for want, atCommit := range map[string][]pgproto3.BackendMessage{"<nil>": nil, "write barrier: " + cancelled: {warning(cancelled)}} {
+		p := played(t, func(sql string) []pgproto3.BackendMessage {
+			if strings.Contains(sql, "pg_logical_emit_message") {
+				return append(oneRow("0/3000148"), atCommit...)
+			}
+			return oneRow("0") // no earlier barrier waits
+		}, warning(`database "postgres" has a collation version mismatch`))
+		if _, err := p.barrier(t.Context(), "barrier", "on"); fmt.Sprint(err) != want {
+			t.Errorf("the barrier ends with %v, want %s", err, want)
+		}
+	}
+}
+
+// TestLoginWaitsAlone: the password of a client at a gateway is looked up in pg_authid, which somebody may have locked. Postgres must not look
+// mute meanwhile.
+func TestLoginWaitsAlone(t *testing.T) {
+	waits, unlocked := make(chan struct{}), make(chan struct{})
+	p := played(t, func(sql string) []pgproto3.BackendMessage {
+		if strings.Contains(sql, "rolpassword") {
+			close(waits)
+			<-unlocked
+			return oneRow("stored")
+		}
+		return []pgproto3.BackendMessage{&pgproto3.ErrorResponse{Severity: "ERROR", Code: "XX000"}} // any answer will do
+	})
+	found := make(chan error, 1)
+	go func() {
+		_, err := p.Verifier(t.Context(), "app")
+		found <- err
+	}()
+	select {
+	case <-waits:
+	case err := <-found:
+		t.Fatalf("the login does not wait: %v", err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	defer cancel()
+	if _, err := p.Observe(ctx); sqlState(err) != "XX000" {
+		t.Errorf("it looks mute: %v", err)
+	}
+	close(unlocked)
+	if err := <-found; err != nil {
+		t.Error(err)
 	}
 }

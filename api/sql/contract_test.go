@@ -56,10 +56,16 @@ func call(f function) string {
 	return "select * from pgquorum." + f.name + "(" + strings.TrimSuffix(strings.Repeat("'pg3', ", len(needed)), ", ") + ")"
 }
 
+// trap is what a role can lay that may create functions in public. It matches pg_sleep(0.001) better than Postgres' own function does, and the
+// procedures that wait cannot pin their search path.
+const trap = `create function public.pg_sleep(numeric) returns void language plpgsql as $$ begin raise 'the code of a user is run'; end $$`
+
 // Every function works on the primary, on a standby and in a transaction that only reads, and says what the socket says.
+// Who waits does not run into the trap.
 func TestContractFunctions(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		s, n := install(t, l)
+		pgtest.Query(t, s.Conn(), trap)
 		standby := s.Backup("b", follow(s))
 		standby.Start()
 		primary, reading, replica := s.Conn(), s.Conn(), standby.Conn()

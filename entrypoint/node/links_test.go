@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"slices"
 	"strings"
 	"testing"
@@ -16,6 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/pgquorum/pgquorum/agent"
+	"github.com/pgquorum/pgquorum/certs"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/config"
@@ -196,6 +198,62 @@ func TestRolledBackVolume(t *testing.T) {
 	if applied(3, 2); hello(old...) == nil {
 		t.Error("let in against the state")
 	}
+}
+
+// listening is the transport of a node that dials these peers, and asks accept about each link.
+func listening(t *testing.T, self transport.Hello, accept func(transport.Hello) error, peers ...transport.Peer) *transport.Transport {
+	t.Helper()
+	id, err := certs.New(self.Name, []byte("a secret that is stretched elsewhere"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	tr, err := transport.New(transport.Options{
+		Self: self.Name, Listen: "127.0.0.1:0", Peers: func() []transport.Peer { return peers }, ServerTLS: id.ServerTLS(), ClientTLS: id.ClientTLS(""),
+		Hello: func() transport.Hello { return self }, Accept: accept, Handler: deaf{}, Logger: slog.New(slog.DiscardHandler),
+		Silence: time.Hour, // a busy machine ends no link
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = tr.Close(false) })
+	return tr
+}
+
+// deaf takes no notice of what a transport tells.
+type deaf struct{}
+
+func (deaf) LinkUp(transport.LinkUp)             {}
+func (deaf) LinkDown(transport.LinkDown)         {}
+func (deaf) HelloChanged(transport.HelloChanged) {}
+func (deaf) Message(transport.Message)           {}
+
+// TestLinkBeforeTheState: a node that starts lets a rolled-back volume in, because it knows nothing yet. That link ends when the node has read
+// its state (PROTOCOL 1.13).
+func TestLinkBeforeTheState(t *testing.T) {
+	id := "ours"
+	n := &node{opt: Options{Agent: agent.Options{Self: 1, Name: "a"}}, pg: &fakePG{}, noted: noted{level: 1}}
+	n.clusterID.Store(&id)
+	n.loop = agent.NewLoop(agent.LoopOptions{Machine: n.opt.Agent, Shell: quiet{}, Clock: Now, Log: slog.New(slog.DiscardHandler)}) // it need not run
+	n.fsm.Changed = n.stateChanged
+	tr := listening(t, transport.Hello{Name: "a", Node: 1, Cluster: "ours"}, n.accept)
+	n.tr.Store(tr)
+	links := func(want int, otherwise string) {
+		t.Helper()
+		for end := time.Now().Add(10 * time.Second); len(tr.Links()) != want; time.Sleep(time.Millisecond) {
+			if time.Now().After(end) {
+				t.Fatal(otherwise)
+			}
+		}
+	}
+	old := cluster.Boot{Number: 2, ID: 21}
+	listening(t, transport.Hello{Name: "b", Node: 2, Cluster: "ours", Boot: old, Boots: []cluster.Boot{old}}, func(transport.Hello) error { return nil },
+		transport.Peer{Name: "a", Host: "127.0.0.1", Port: tr.Addr().(*net.TCPAddr).Port})
+	links(1, "no link comes up before the state is read")
+	s := cluster.State{Level: 1, ClusterID: "ours", Seed: "s", Members: []cluster.Member{{Inc: 2, Name: "b", Boot: cluster.Boot{Number: 2, ID: 20}}}}
+	if err := n.fsm.Restore(1, s.Encode()); err != nil {
+		t.Fatal(err)
+	}
+	links(0, "the link of a rolled-back volume stays")
 }
 
 // TestMismatchedVolumes: why two volumes do not belong together is known by its kind, so that `pgquorum status` can say it first.

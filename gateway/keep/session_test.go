@@ -345,6 +345,19 @@ func TestMuchIsPrepared(t *testing.T) {
 	}
 }
 
+// TestManyArePrepared: statements may be too many although they are short. The session goes on with all of them, or ends.
+func TestManyArePrepared(t *testing.T) {
+	s := NewSession()
+	for i := range groupsMax + 1 {
+		play(s, fmt.Sprintf("P p%d x | S | > 1 | > Z I", i))
+	}
+	v := s.End()
+	steps, _ := s.Restore()
+	if again := strings.Count(read(slices.Concat(steps...)), "P p"); v.Over == "" && again <= groupsMax {
+		t.Errorf("the session goes on with %d of %d statements", again, groupsMax+1)
+	}
+}
+
 // TestLocalSetting: a setting that a driver knows of, and that ends with its transaction, does not end the session with it.
 func TestLocalSetting(t *testing.T) {
 	s := NewSession()
