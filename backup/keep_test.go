@@ -280,8 +280,9 @@ func TestAwayIsNotAbsent(t *testing.T) {
 	}
 }
 
-// TestMadeOnce: a process that has begun anew does not make a complete base backup again, over itself.
-func TestMadeOnce(t *testing.T) {
+// idle is an Archiver of data on which no server runs, with an empty bucket.
+func idle(t *testing.T) *Archiver {
+	t.Helper()
 	dir := t.TempDir()
 	for name, text := range map[string][]byte{"global/pg_control": pgtest.ControlFile(5), "PG_VERSION": []byte("18\n")} {
 		path := filepath.Join(dir, name)
@@ -289,8 +290,13 @@ func TestMadeOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	a := &Archiver{Setup: Setup{Cluster: "shop", Node: "pg2", DataDir: dir}, Bucket: newMemory(), Log: slog.New(slog.DiscardHandler), Tell: func(cluster.Archive) {}}
-	at := Scene{Cluster: "0123456789abcdef", Server: basebackup.Server{Dir: dir, Port: 1}}
+	return &Archiver{Setup: Setup{Cluster: "shop", Node: "pg2", DataDir: dir}, Bucket: newMemory(), Log: slog.New(slog.DiscardHandler), Tell: func(cluster.Archive) {}}
+}
+
+// TestMadeOnce: a process that has begun anew does not make a complete base backup again, over itself.
+func TestMadeOnce(t *testing.T) {
+	a := idle(t)
+	at := Scene{Cluster: "0123456789abcdef", Server: basebackup.Server{Dir: a.DataDir, Port: 1}}
 	if err := a.make(t.Context(), at, noon); err == nil {
 		t.Fatal("a backup of a server that is not there")
 	}
@@ -314,5 +320,39 @@ func TestSlowArchive(t *testing.T) {
 	s.sent = 1 << 30
 	if a.report(r, s, Scene{End: 1 << 30}, nil); told.Trouble != "" {
 		t.Errorf("not behind: %q", told.Trouble)
+	}
+}
+
+// TestHoleIsTrouble: WAL that is missing behind the newest base backup is trouble, until there is a base backup behind the hole.
+func TestHoleIsTrouble(t *testing.T) {
+	a, at := idle(t), Scene{Cluster: "0123456789abcdef", Self: 1, Primary: true, Timeline: 1}
+	var told cluster.Archive
+	a.Tell = func(now cluster.Archive) { told = now }
+	l, err := a.open(t.Context(), at)
+	if err != nil {
+		t.Fatal(err)
+	}
+	of := at.lineage(l)
+	for _, n := range []uint64{1, 2, 4} {
+		if err := l.put(t.Context(), l.walKey(of.name(n)), strings.NewReader("wal"), bucket.Options{}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	a.said.Sent = of.start(5)
+	troubleWith := func(file uint64, age time.Duration) string {
+		start := cluster.Position{Timeline: 1, LSN: of.start(file)}
+		b := Base{ID: fmt.Sprint(file), Began: time.Now().Add(-age), Ended: time.Now().Add(-age), Start: start, End: start}
+		var c chief
+		if err := errors.Join(l.writeJSON(t.Context(), l.baseFile(b.ID), b, false), a.lead(t.Context(), &c, at)); err != nil {
+			t.Fatal(err)
+		}
+		a.sayOf(&c, nil)
+		return told.Trouble
+	}
+	if got := troubleWith(1, 2*time.Hour); !strings.Contains(got, "WAL is missing") || !strings.Contains(got, of.start(3).String()) {
+		t.Errorf("a base backup before the hole: %q", got)
+	}
+	if got := troubleWith(4, time.Hour); got != "" {
+		t.Errorf("another one behind it: %q", got)
 	}
 }

@@ -147,7 +147,7 @@ func now(s *pgtest.Server) time.Time {
 }
 
 // TestContractRestore: any moment can be restored, also across a failover, and the tail of a dead primary is never in it. The trial
-// restore works too.
+// restore works too. A primary that is shut down sends its last changes.
 func TestContractRestore(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		b, err := bucket.Open("file://"+t.TempDir(), bucket.Credentials{})
@@ -231,13 +231,34 @@ func failover(t *testing.T, l *pgtest.Lab, b bucket.Bucket, a *archiving, moment
 	q.One("insert into t (what) values ('after'); select 1")
 	next := archive(t, q, b, 2, h)
 	next.ship(t)
+	next.end()
+	q.One("insert into t (what) values ('last'); select 1")
+	// A known defect: of a Postgres that was not shut down, the last changes are not sent. Expect 'last' here too when it is mended.
+	q.Kill()
+	next.finish(t)
 	if got := restored(t, l, b, Moment{}); got != "first second third after" {
 		t.Errorf("after the failover: %q", got)
 	}
 	if got := restored(t, l, b, Moment{Time: moment}); got != "first second" {
 		t.Errorf("%s, after the failover: %q", moment, got)
 	}
-	loseFile(t, l, line[0], next)
+	q.Start()
+	q.Stop()
+	next.finish(t)
+	if got := restored(t, l, b, Moment{}); got != "first second third after last" {
+		t.Errorf("after the last primary has stopped: %q", got)
+	}
+	q.Start()
+	loseFile(t, l, line[0], archive(t, q, b, 2, h))
+}
+
+// finish does what a node does last when it is stopped.
+func (a *archiving) finish(t *testing.T) {
+	t.Helper()
+	a.See(Scene{Self: a.scene.Self}) // it does not serve any more
+	if err := a.Finish(t.Context()); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // loseFile takes a file out of the middle of the archive. What lies before it can be restored, but only if one asks for that.
@@ -256,7 +277,7 @@ func loseFile(t *testing.T, l *pgtest.Lab, line *Line, a *archiving) {
 	if _, err := Find(t.Context(), line.bucket, Moment{}); err == nil || !strings.Contains(err.Error(), key) {
 		t.Errorf("latest, without %s: %v", key, err)
 	}
-	if got := restored(t, l, line.bucket, Moment{Partial: true}); got != "first second third after" {
+	if got := restored(t, l, line.bucket, Moment{Partial: true}); got != "first second third after last" {
 		t.Errorf("partial, without %s: %q", key, got)
 	}
 }

@@ -3,7 +3,9 @@
 package main
 
 import (
+	"errors"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -45,5 +47,34 @@ func TestComingFrom(t *testing.T) {
 				t.Errorf("the page names %s, which does not exist", m[0])
 			}
 		}
+	}
+}
+
+// TestRestoreByHand: the commands of docs/backups.md for a restore without pgquorum write over no data, also in a shell that goes on after an error.
+func TestRestoreByHand(t *testing.T) {
+	page, err := os.ReadFile("../docs/backups.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, section, _ := strings.Cut(string(page), "## Restore without pgquorum")
+	_, block, _ := strings.Cut(section, "```sh\n")
+	block, _, _ = strings.Cut(block, "```")
+	const programs = `cd() { :; }; zstd() { :; }; tar() { echo unpacked; }; postgres() { echo started; }; `
+	dir := t.TempDir()
+	restore := func(pgdata string) string {
+		cmd := exec.Command("bash", "-c", programs+block)
+		cmd.Dir, cmd.Env = dir, append(os.Environ(), "PGDATA="+pgdata)
+		out, _ := cmd.Output()
+		return string(out)
+	}
+	if did := restore(filepath.Join(dir, "18", "docker")); did != "unpacked\nstarted\n" {
+		t.Errorf("without data: %q", did)
+	}
+	old := filepath.Join(dir, "data")
+	if err := errors.Join(os.Mkdir(old, 0o700), os.WriteFile(filepath.Join(old, "PG_VERSION"), []byte("18\n"), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	if did := restore(old); did != "" || exists(filepath.Join(old, "recovery.signal")) {
+		t.Errorf("it touches the data that are there: %q", did)
 	}
 }

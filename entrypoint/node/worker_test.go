@@ -4,6 +4,7 @@ package node
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"time"
 
@@ -85,5 +86,26 @@ func TestFullIsAnAnswer(t *testing.T) {
 	k := stuck{mute: 9 * time.Second}
 	if n.observeOnce(t.Context(), &k); k.mute != 0 {
 		t.Errorf("mute for %s", k.mute)
+	}
+}
+
+// usurpedPG answers as if nothing were wrong, though another server runs on its data.
+type usurpedPG struct{ fakePG }
+
+func (*usurpedPG) Observe(context.Context) (pgctl.Status, error) {
+	return pgctl.Status{InRecovery: true}, nil
+}
+
+func (*usurpedPG) Majors() (image, data int) { return 18, 18 }
+func (p *usurpedPG) Usurped() bool           { return p.do("end if usurped") == nil }
+
+// TestLooksForAnotherServer: a node looks for another server on its volume each second. Postgres does it only once a minute, and both write meanwhile.
+func TestLooksForAnotherServer(t *testing.T) {
+	p := &usurpedPG{}
+	n := worker(t, &p.fakePG).n
+	n.pg = p
+	n.observeOnce(t.Context(), &stuck{looked: Now() - time.Second - time.Millisecond})
+	if !slices.Contains(p.did, "end if usurped") {
+		t.Error("a second after the last look, postgres goes on beside another server")
 	}
 }

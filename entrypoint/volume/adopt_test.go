@@ -4,6 +4,7 @@ package volume
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -110,6 +111,26 @@ func TestResume(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// The old container may be started again. It would make a new database in an empty directory, and makes none in one with a file.
+func TestOldPlaceIsNotEmpty(t *testing.T) {
+	root := t.TempDir()
+	from, dataDir := filepath.Join(root, "data"), filepath.Join(root, "17", "docker")
+	to, j := dataDir+unfinished, journal{From: from, Names: []string{versionFile}}
+	if err := errors.Join(os.Mkdir(from, 0o700), os.WriteFile(filepath.Join(from, versionFile), nil, 0o600), os.MkdirAll(to, 0o700), j.write(to)); err != nil {
+		t.Fatal(err)
+	}
+	if err := j.run(Facts{}, dataDir); err != nil {
+		t.Fatal(err)
+	}
+	left := files(t, from)
+	if len(left) != 1 {
+		t.Fatalf("in the old place there are %q", left)
+	}
+	if note, err := os.ReadFile(filepath.Join(from, left[0])); err != nil || !strings.Contains(string(note), dataDir) {
+		t.Errorf("%s does not say where the data are: %q, %v", left[0], note, err)
 	}
 }
 

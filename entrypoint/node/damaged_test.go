@@ -1,0 +1,96 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/pgquorum/pgquorum/agent"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/pgctl"
+	"github.com/pgquorum/pgquorum/pgctl/pgtest"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
+	"github.com/pgquorum/pgquorum/raft"
+)
+
+// TestDamagedFile: a node that cannot read one of its files names the way out, and the runbook knows its words.
+func TestDamagedFile(t *testing.T) {
+	page, err := os.ReadFile("../../docs/runbook.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for words, said := range map[string]string{
+		"is damaged":                             endsOn(t, "promise"),
+		"raft state is corrupt":                  endsOn(t, "raft/wal/0000000000000000-0000000000000000.wal"),
+		"pg_control does not match its checksum": looksAtDamagedControl(t),
+	} {
+		if !strings.Contains(said, words) || !strings.Contains(said, "give this one an empty volume (docs/runbook.md)") {
+			t.Errorf("%s: the node says %s", words, said)
+		}
+		if !strings.Contains(string(page), "`"+words+"`") {
+			t.Errorf("the runbook does not know %q", words)
+		}
+	}
+}
+
+// endsOn runs a witness with nonsense in a file of its state directory, and returns its log.
+func endsOn(t *testing.T, file string) string {
+	t.Helper()
+	dir, err := os.MkdirTemp("", "pgq") // t.TempDir is too long for a socket
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer os.RemoveAll(dir)
+	state := raft.WALOptions{Dir: filepath.Join(dir, "raft"), ID: 1, Logger: slog.New(slog.DiscardHandler)}
+	if err := errors.Join(raft.CreateEmpty(state), os.WriteFile(filepath.Join(dir, file), []byte("this is not what was written"), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	log, err := os.Create(filepath.Join(dir, "log"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer log.Close()
+	opt := Options{
+		Agent:    agent.Options{Name: "a", Self: 1, Witness: true, Program: cluster.Program{Level: cluster.Level}},
+		Postgres: pgctl.Options{StateDir: dir, RunDir: dir}, Config: config.Config{Listen: "127.0.0.1", Secret: "a secret"},
+		Log: slog.New(slog.NewTextHandler(log, nil)),
+	}
+	if code := Run(t.Context(), opt); code != exitFailure {
+		t.Errorf("%s: the node ends with code %d", file, code)
+	}
+	text, err := os.ReadFile(log.Name())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// controlPG has nothing but a control file.
+type controlPG struct {
+	fakePG
+	control []byte
+}
+
+func (p *controlPG) Disk(context.Context) (pgctl.Disk, error) {
+	_, err := wal.ParseControl(p.control)
+	return pgctl.Disk{}, err
+}
+
+// looksAtDamagedControl returns what a node makes of a control file in which one bit is wrong.
+func looksAtDamagedControl(t *testing.T) string {
+	t.Helper()
+	p := &controlPG{control: pgtest.ControlFile(uint32(wal.StateShutDown))}
+	p.control[0] ^= 1
+	s := worker(t, &p.fakePG)
+	s.n.pg = p
+	_, err := s.Work(t.Context(), agent.Task{Kind: agent.TaskLook}, nil)
+	return fmt.Sprint(err)
+}
