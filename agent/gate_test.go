@@ -40,6 +40,28 @@ func TestNoSessionAtPromotion(t *testing.T) {
 	}
 }
 
+// TestHalfClosedGate: a node was elected, its gate was not seen closed in time, and then another node is elected. As a standby, it has to let
+// readers in again (PROTOCOL 5.6.a).
+func TestHalfClosedGate(t *testing.T) {
+	l, r := reporting(t, volume(5000, 0))
+	elect := func(epoch cluster.Epoch, who cluster.Incarnation) {
+		r.Election, r.Promise = l.st.Election.Index, epoch
+		other := r
+		other.Inc, other.Boot = 3, bootOf(3)
+		l.apply(cluster.Command{Elect: &cluster.Elect{
+			Epoch: epoch, Election: l.st.Election.Index, Candidate: who, Reports: []cluster.Report{r, other}, Wait: cluster.WaitLease, Rule: "F250",
+		}})
+	}
+	elect(3, 2)
+	l.grants()
+	l.step(Done{ID: l.task(TaskCloseGate).ID, Err: errors.New("the probe got no answer")})
+	l.elect(cluster.CauseLeaseLapsed)
+	elect(4, 3)
+	if l.step(Tick{}); l.task(TaskOpenGate) == nil {
+		t.Fatalf("the gate stays as it is; rule %s: %s", l.m.rule, l.m.decision.Why)
+	}
+}
+
 // TestAdmissionTellsItsTimings: the record of a change of primary has the durations of its steps (I10).
 func TestAdmissionTellsItsTimings(t *testing.T) {
 	l := serving(t)

@@ -168,7 +168,7 @@ func (m *Machine) closeGate(s Settings) {
 // openGate lets clients of a standby in again after another node was elected.
 func (m *Machine) openGate() {
 	n := &m.node
-	if n.gate == gateClosed && !m.electing() && !m.isPrimary() && m.pg.Running && m.due("open gate", statusEvery) {
+	if (n.gate == gateClosed || n.gate == gateUnsure) && !m.electing() && !m.isPrimary() && m.pg.Running && m.due("open gate", statusEvery) {
 		n.gate = gateOpening
 		m.run(Task{Kind: TaskOpenGate, Limit: gateLimit})
 		n.gateTask = m.idSeq
@@ -182,12 +182,11 @@ func (m *Machine) gateMoved(t *running, e Done) {
 		return
 	}
 	switch {
-	case t.Kind == TaskCloseGate && e.Err != nil: // it may be half closed: a primary closes it again, any other node opens it
-		n.gate = gateOpen
-		if !m.isPrimary() {
-			n.gate = gateClosed
+	case e.Err != nil:
+		n.gate = gateUnsure
+		if t.Kind == TaskCloseGate {
+			m.backoff()
 		}
-		m.backoff()
 	case t.Kind == TaskCloseGate:
 		n.gate = gateClosed
 		held := n.held
@@ -197,8 +196,6 @@ func (m *Machine) gateMoved(t *running, e Done) {
 				m.attachAsked(p, h.Attach)
 			}
 		}
-	case e.Err != nil:
-		n.gate = gateClosed
 	default:
 		n.gate = gateOpen
 	}
