@@ -115,6 +115,27 @@ func TestBackups(t *testing.T) {
 	s.byHand(w, p, all)
 }
 
+// TestLastChanges: what was committed just before `docker compose down` is in the restored cluster.
+func TestLastChanges(t *testing.T) {
+	onlyVariants(t)
+	s := startStore(t, "")
+	w := quietWorld(t, setup{project: "pgq-last-changes", port: 26681, page: true, env: s.env()})
+	p := openPage(t, "backups.md", w.Environ(), "Go back to a moment")
+	w.backedUp(func(line string) bool { return strings.Contains(line, "; restored as a trial on ") })
+	objects := func() string {
+		list, err := s.local.List(w.ctx, "")
+		w.must(err)
+		return fmt.Sprint(list)
+	}
+	old := objects()
+	w.write("before")
+	w.must(docker.Wait(deadline(t, time.Minute), "a regular sending", func(context.Context) error { // then the next one is 10 s away
+		return not(objects() == old, "the bucket is as it was")
+	}))
+	all := w.write("last")
+	w.restored(func() { p.next("docker compose down") }, all)
+}
+
 // backedUp waits until the line of `pgquorum status` about the backups is as it should be.
 func (w *world) backedUp(good func(string) bool) {
 	w.t.Helper()
