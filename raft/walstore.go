@@ -140,6 +140,9 @@ func (s *WALStore) newestSnapshot(valid []*walpb.Snapshot) (*raftpb.Snapshot, er
 		wanted = wanted || v.GetIndex() > 0
 	}
 	ids, err := listSnaps(s.path(snapDir))
+	if errors.Is(err, os.ErrNotExist) { // a store is made with this directory, so no crash leaves one without it
+		return nil, fmt.Errorf("%w: %w", ErrCorrupt, err)
+	}
 	if err != nil {
 		return nil, err
 	}

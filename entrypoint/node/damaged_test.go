@@ -41,8 +41,22 @@ func TestDamagedFile(t *testing.T) {
 	}
 }
 
+// TestMissingSnapshotDirectory: raft's state without its directory of snapshots is damaged too, and has the same way out.
+func TestMissingSnapshotDirectory(t *testing.T) {
+	said := endsAfter(t, "raft/snap", os.Remove)
+	if !strings.Contains(said, "raft state is corrupt") || !strings.Contains(said, "give this one an empty volume (docs/runbook.md)") {
+		t.Errorf("the node says %s", said)
+	}
+}
+
 // endsOn runs a witness with nonsense in a file of its state directory, and returns its log.
 func endsOn(t *testing.T, file string) string {
+	t.Helper()
+	return endsAfter(t, file, func(path string) error { return os.WriteFile(path, []byte("this is not what was written"), 0o600) })
+}
+
+// endsAfter runs a witness after damage was done to a file of its state directory, and returns its log.
+func endsAfter(t *testing.T, file string, damage func(path string) error) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "pgq") // t.TempDir is too long for a socket
 	if err != nil {
@@ -50,7 +64,7 @@ func endsOn(t *testing.T, file string) string {
 	}
 	defer os.RemoveAll(dir)
 	state := raft.WALOptions{Dir: filepath.Join(dir, "raft"), ID: 1, Logger: slog.New(slog.DiscardHandler)}
-	if err := errors.Join(raft.CreateEmpty(state), os.WriteFile(filepath.Join(dir, file), []byte("this is not what was written"), 0o600)); err != nil {
+	if err := errors.Join(raft.CreateEmpty(state), damage(filepath.Join(dir, file))); err != nil {
 		t.Fatal(err)
 	}
 	log, err := os.Create(filepath.Join(dir, "log"))

@@ -146,7 +146,7 @@ type Options struct {
 	ClientTLS *tls.Config // ServerName is set for each peer
 
 	Hello   func() Hello      // our own; asked at every link and at RefreshHello
-	Accept  func(Hello) error // refuses a link: a volume that was rolled back, another cluster; also asked at Recheck
+	Accept  func(Hello) error // refuses a link: a volume that was rolled back, another cluster; asked again as the link comes up, and at Recheck
 	Handler Handler
 	// Mismatch is told which peers answer with a volume that does not belong to this node's, and when that ends; nil: nobody is.
 	Mismatch func(cluster.NodeName, cluster.Mismatch)

@@ -178,10 +178,14 @@ func (t *Transport) Rehold() {
 // Recheck asks Options.Accept about every link again and closes those that it refuses now.
 func (t *Transport) Recheck() {
 	for _, l := range t.all() {
-		if err := t.opts.Accept(l.peerHello()); err != nil {
-			t.opts.Logger.Debug("link closed", "peer", string(l.peerHello().Name), "err", err)
-			l.shut(false)
-		}
+		t.recheck(l)
+	}
+}
+
+func (t *Transport) recheck(l *link) {
+	if err := t.opts.Accept(l.peerHello()); err != nil {
+		t.opts.Logger.Debug("link closed", "peer", string(l.peerHello().Name), "err", err)
+		l.shut(false)
 	}
 }
 
@@ -272,6 +276,7 @@ func (t *Transport) serve(ctx context.Context, l *link) *link {
 		l.finish()
 		return nil
 	}
+	t.recheck(l) // a Recheck between the greeting and enter has not found this link
 	peer := l.peerHello()
 	if l.dialled {
 		t.reached(l.peer.Name)
