@@ -80,8 +80,9 @@ func (l Layout) stays(f Facts, path string) bool {
 
 // Moving reports whether a move of old data into this directory was interrupted.
 func Moving(dataDir string) bool {
-	_, err := os.Lstat(filepath.Join(dataDir+unfinished, journalFile))
-	return !absent(err)
+	_, errBefore := os.Lstat(filepath.Join(dataDir+unfinished, journalFile))
+	_, errAfter := os.Lstat(filepath.Join(dataDir, journalFile)) // the last rename takes the journal along
+	return !absent(errBefore) || errAfter == nil
 }
 
 // Resume completes an interrupted move, or undoes it. Call it before anything looks for data.
@@ -95,7 +96,7 @@ func Resume(dataDir string) error {
 func resume(dataDir string) error {
 	text, err := os.ReadFile(filepath.Join(dataDir+unfinished, journalFile))
 	if absent(err) {
-		return durable.Remove(filepath.Join(dataDir, journalFile))
+		return finish(dataDir)
 	}
 	var j journal
 	if err == nil {
@@ -105,6 +106,16 @@ func resume(dataDir string) error {
 		return fmt.Errorf("read %s: %w", journalFile, err)
 	}
 	return j.run(Facts{}, dataDir)
+}
+
+// finish does what is left of a move that was cut off after its last rename. The data are complete, so a damaged journal stops nothing.
+func finish(dataDir string) error {
+	path := filepath.Join(dataDir, journalFile)
+	var j journal
+	if text, err := os.ReadFile(path); err == nil && json.Unmarshal(text, &j) == nil {
+		occupy(j.From, dataDir)
+	}
+	return durable.Remove(path)
 }
 
 func (j journal) write(dir string) error {

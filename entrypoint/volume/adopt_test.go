@@ -134,6 +134,24 @@ func TestOldPlaceIsNotEmpty(t *testing.T) {
 	}
 }
 
+// A node that died just after the last rename leaves the note at its next start.
+func TestOldPlaceAfterCrash(t *testing.T) {
+	from, dataDir := t.TempDir(), t.TempDir()
+	j := journal{From: from, Names: []string{versionFile}}
+	if err := errors.Join(os.WriteFile(filepath.Join(dataDir, versionFile), nil, 0o600), j.write(dataDir)); err != nil {
+		t.Fatal(err)
+	}
+	if !Moving(dataDir) { // else nobody calls Resume
+		t.Error("it is not seen that a move was cut off")
+	}
+	if err := Resume(dataDir); err != nil {
+		t.Fatal(err)
+	}
+	if old, now := files(t, from), files(t, dataDir); len(old) != 1 || !slices.Equal(now, j.Names) {
+		t.Errorf("in the old place there are %q, in the new one %q", old, now)
+	}
+}
+
 // A server that was started while the move began has it undone.
 func TestMoveAgainstServer(t *testing.T) {
 	root, l := oldVolume(t)

@@ -74,6 +74,7 @@ type check struct {
 	blind    bool    // a database does not answer, or has no extension
 	lacks    string  // a database in which this primary could not make the extension
 	failed   bool    // a check came to no end
+	unswept  bool    // what a rebuild has left could not be dropped yet
 	saved    time.Time
 }
 
@@ -117,7 +118,7 @@ func Check(ctx context.Context, p Params, found *versions.Findings) (Result, err
 	if err := c.keep(false); err != nil {
 		return Result{}, err
 	}
-	if p.Epoch != 0 && c.proved() {
+	if p.Epoch != 0 && c.proved() && !c.unswept { // once the version is recorded, no look sweeps
 		return Result{}, c.refresh(ctx, found.Collations)
 	}
 	return c.result(found), nil
@@ -306,14 +307,16 @@ func (c *check) rebuild(ctx context.Context, i *index, v *Verdict) error {
 }
 
 // sweep drops what a rebuild that failed has left. A rebuild that still runs, ours or an operator's, holds a lock on the table, and would be
-// ended by the DROP.
+// ended by the DROP. A vacuum holds the same lock, and the DROP would wait for it. Both are left to a later look.
 func (c *check) sweep(ctx context.Context, i index) error {
-	left, err := c.Ask(ctx, i.db, `SELECT c.oid::regclass FROM pg_index i JOIN pg_index o USING (indrelid) JOIN pg_class c ON c.oid = o.indexrelid
-		WHERE i.indexrelid = `+i.oid+` AND NOT o.indisvalid AND relname ~ '_cc(new|old)\d*$'
-			AND NOT EXISTS (SELECT FROM pg_locks WHERE locktype = 'relation' AND relation = i.indrelid AND mode = 'ShareUpdateExclusiveLock'
-				AND database = (SELECT oid FROM pg_database WHERE datname = current_database()))`)
+	left, err := c.Ask(ctx, i.db, `SELECT c.oid::regclass, EXISTS (SELECT FROM pg_locks WHERE locktype = 'relation' AND relation = i.indrelid
+			AND mode = 'ShareUpdateExclusiveLock' AND database = (SELECT oid FROM pg_database WHERE datname = current_database()))::text
+		FROM pg_index i JOIN pg_index o USING (indrelid) JOIN pg_class c ON c.oid = o.indexrelid
+		WHERE i.indexrelid = `+i.oid+` AND NOT o.indisvalid AND relname ~ '_cc(new|old)\d*$'`)
 	for _, r := range left {
-		if err == nil {
+		if locked := r[1] == "true"; locked {
+			c.unswept = true
+		} else if err == nil {
 			_, err = c.Ask(ctx, i.db, "DROP INDEX CONCURRENTLY IF EXISTS "+r[0])
 		}
 	}

@@ -61,7 +61,7 @@ func check(t *testing.T, s *pgtest.Server, job sorted.Job) sorted.Result {
 // out, the primary rebuilds, and only then the data record the new version.
 func TestContractSorted(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
-		p := l.Init("p", "wal_level=replica\n", "--locale=C.UTF-8", "--encoding=UTF8")
+		p := l.Init("p", "wal_level=replica\nautovacuum=off\n", "--locale=C.UTF-8", "--encoding=UTF8")
 		p.Start()
 		p.One(`create role repl; create collation mine (provider = icu, locale = 'en'); select 1`)
 		p.One(`create table t (x text collate mine primary key, tags text[] collate mine, c text collate "C");
@@ -171,6 +171,17 @@ func besideAnother(t *testing.T, p *pgtest.Server, look func()) {
 	<-looked
 }
 
+// besideVacuum holds the lock of a vacuum while the primary is looked at. That look must neither wait, nor be the last one.
+func besideVacuum(t *testing.T, p *pgtest.Server) {
+	t.Helper()
+	vacuum := p.Conn()
+	pgtest.Query(t, vacuum, "begin; lock table t in share update exclusive mode")
+	if r := check(t, p, sorted.Job{Epoch: 3}); r.Texts != cluster.TextsInOrder {
+		t.Errorf("while the old index cannot be dropped, the texts are %q", r.Texts)
+	}
+	pgtest.Query(t, vacuum, "commit")
+}
+
 // cutOff leaves the data as a rebuild does that ends when the new index is in use, and the old one not yet dropped. A reader holds it there.
 func cutOff(t *testing.T, p *pgtest.Server) {
 	t.Helper()
@@ -191,4 +202,5 @@ func cutOff(t *testing.T, p *pgtest.Server) {
 		t.Fatal("the rebuild was not cut off")
 	}
 	pgtest.Query(t, reader, "commit")
+	besideVacuum(t, p)
 }

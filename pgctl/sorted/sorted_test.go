@@ -71,6 +71,7 @@ type server struct {
 	refuses string // statements that begin so fail
 	mark    string
 	invalid string // an index that a rebuild has left
+	locked  bool   // somebody holds its table, as a vacuum does
 	silent  bool   // the database was closed meanwhile
 	closed  bool   // the same, during the checks
 	said    []string
@@ -110,7 +111,7 @@ func (s *server) ask(_ context.Context, db, sql string) ([][]string, error) {
 	case s.invalid != "" && strings.Contains(sql, "indisvalid"):
 		_, pattern, _ := strings.Cut(sql, "relname ~ '")
 		if pattern, _, _ = strings.Cut(pattern, "'"); regexp.MustCompile(pattern).MatchString(s.invalid) {
-			return [][]string{{s.invalid}}, nil
+			return [][]string{{s.invalid, fmt.Sprint(s.locked)}}, nil
 		}
 		return nil, nil
 	case word == "SELECT":
@@ -233,6 +234,22 @@ func TestCutOffRebuild(t *testing.T) {
 			t.Errorf("%+v: it says %q", c, s.said)
 		}
 	}
+}
+
+// A vacuum holds the same lock as a rebuild. No look sweeps after the version is recorded, so that waits. Readers do not, and nothing is checked twice.
+func TestCutOffRebuildBesideVacuum(t *testing.T) {
+	file, job := filepath.Join(t.TempDir(), "v"), Job{Epoch: 2}
+	s := server{indexes: map[string]bool{"btree_a": true}, schema: "pg_catalog", mark: mark, invalid: "btree_a_ccold", locked: true}
+	for _, said := range [][]string{{"check btree_a"}, nil} {
+		if r := s.check(t, file, job, true); r.Texts != cluster.TextsInOrder || r.Differs != nil {
+			t.Errorf("during the vacuum: %+v", r)
+		}
+		s.want(t, said...)
+	}
+	s.locked = false
+	s.check(t, file, job, true)
+	s.want(t, "shop: DROP INDEX CONCURRENTLY IF EXISTS btree_a_ccold",
+		`: ALTER DATABASE "shop" REFRESH COLLATION VERSION`, "shop: ALTER COLLATION public.de REFRESH VERSION", `: COMMENT ON ROLE "repl" IS NULL`)
 }
 
 // An image without versions of collations proves nothing, and says what it wrote.
