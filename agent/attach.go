@@ -322,6 +322,7 @@ func (m *Machine) rejoin(a cluster.NodeAct) {
 			t.WentOn, t.Lossy = m.st.WentOn(n.end.pos)
 		}
 	}
+	n.floor = t.Floor // also if the task fails: what it leaves may not show where the WAL has ended
 	n.end.moved()
 	if a == cluster.ActClone {
 		m.tell("copying the data of " + string(m.st.NameOf(p.inc)))

@@ -109,3 +109,23 @@ func TestLargeCopy(t *testing.T) {
 		}
 	}
 }
+
+// TestFloorAfterAFailedRewind: what is left of a rewind that failed shows no end of WAL. The clone still has to reach what the node may have
+// acknowledged (PROTOCOL 8.4).
+func TestFloorAfterAFailedRewind(t *testing.T) {
+	primary := cluster.Status{Role: cluster.RoleServing, Epoch: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}, Port: 5432, Serving: true, Checkpoint: true}
+	l := newLab(t, 2, healthy(), nil)
+	l.from(1, cluster.Envelope{Status: &primary})
+	l.done(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 1, HighestTL: 1, Known: true, Position: cluster.Position{Timeline: 1, LSN: 0x2000}})
+	rewind := l.task(TaskRewind)
+	if rewind == nil || rewind.Floor.LSN == 0 {
+		t.Fatalf("rewind %+v; rule %s: %s", rewind, l.m.rule, l.m.decision.Why)
+	}
+	l.step(Done{ID: rewind.ID, Err: context.DeadlineExceeded})
+	l.now += retryMost
+	l.from(1, cluster.Envelope{Status: &primary})
+	l.done(TaskLook, Result{Disk: cluster.DiskInterrupted})
+	if clone := l.task(TaskClone); clone == nil || clone.Floor != rewind.Floor {
+		t.Errorf("the floor was %s; clone %+v; rule %s: %s", rewind.Floor, clone, l.m.rule, l.m.decision.Why)
+	}
+}

@@ -136,7 +136,7 @@ func (m *Machine) finished(t *running, e Done) {
 	case TaskClone, TaskRewind:
 		m.stoppedRunning()
 		n.disk, n.system, n.diskTL, n.beside = cluster.DiskPresent, t.System, r.DiskTL, r.Beside
-		n.end, n.floor, n.misfit = endOf(r), t.Floor, misfit{}
+		n.end, n.misfit = endOf(r), misfit{}
 		n.copy, n.ended, n.seen = copyNew, "", cluster.Position{}
 		m.tablespaces = TablespacesSeen{}
 	case TaskHandover, TaskCheckpoint:

@@ -373,7 +373,10 @@ func (p *Postgres) RefuseWrites(ctx context.Context, refuse bool) error {
 	if said := p.userSettings()[guc.ReadOnly]; refuse && said != "" && !guc.On(said) { // by ALTER SYSTEM, which would win
 		_, err = p.run(ctx, "writes", "ALTER SYSTEM RESET "+guc.ReadOnly)
 	}
-	if err = errors.Join(err, p.remakeManaged()); err != nil {
+	if err == nil {
+		err = p.remakeManaged()
+	}
+	if err != nil {
 		set(!refuse)
 		return fmt.Errorf("refuse writes: %w", err)
 	}

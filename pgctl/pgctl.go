@@ -141,6 +141,7 @@ type Postgres struct {
 	mainGone   atomic.Bool   // they do so because there is no database postgres, and not because of a lock in it
 	connecting chan struct{} // held while connecting to template1
 	autoSeen   fileStamp
+	undoing    atomic.Bool      // an override may be gone from its file, and still be in force
 	usurped    bool             // another server was found on the data; see Usurped
 	created    []wal.Tablespace // tablespaces that the next start creates when it replays the WAL; see Position
 	unfenced   time.Time        // since when fences wait for a WAL receiver to end; zero: they do not

@@ -296,11 +296,15 @@ func (p *Postgres) UndoOverrides(ctx context.Context) ([]guc.Setting, error) {
 		p.mu.Lock()
 		p.autoSeen = seen
 		p.mu.Unlock()
+		if p.undoing.Swap(false) {
+			return nil, p.reload()
+		}
 		return nil, nil
 	}
 	// Postgres itself removes them: it holds the lock that keeps a simultaneous ALTER SYSTEM from losing this change.
 	for _, s := range found {
 		if _, err := p.run(ctx, "undo", "ALTER SYSTEM RESET "+s.Name); err != nil {
+			p.undoing.Store(true)
 			return found, fmt.Errorf("undo override of %s: %w", s.Name, err)
 		}
 	}

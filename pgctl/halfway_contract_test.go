@@ -1,0 +1,49 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build contract
+
+package pgctl
+
+import (
+	"context"
+	"os"
+	"testing"
+)
+
+// TestContractHalfWay: a change of the settings whose time runs out half way leaves nothing behind for good.
+func TestContractHalfWay(t *testing.T) {
+	w := newWorld(t)
+	n := w.founder("n", 0xd)
+	w.must(n.Apply(w.ctx, Settings{SyncNames: []string{"x"}, SyncK: 1}))
+	alter := func(what string) {
+		_, err := n.run(w.ctx, "test", "ALTER SYSTEM "+what)
+		w.must(err)
+	}
+	late, cancel := context.WithCancel(w.ctx)
+	cancel()
+
+	alter("SET synchronous_standby_names = ''")
+	w.sql(n, "SELECT pg_reload_conf()")
+	w.until("the override shows", func() bool { return w.sql(n, "SHOW synchronous_standby_names")[0][0] == "" })
+	if _, err := n.UndoOverrides(late); err == nil {
+		t.Fatal("it is undone without time")
+	}
+	alter("RESET synchronous_standby_names") // Postgres has done it, and only the answer was late
+	_, err := n.UndoOverrides(w.ctx)
+	w.must(err)
+	w.until("the override is out of force", func() bool { return w.sql(n, "SHOW synchronous_standby_names")[0][0] != "" })
+
+	alter("SET default_transaction_read_only = off")
+	managed := func() string {
+		text, err := os.ReadFile(n.confFile("managed.conf"))
+		w.must(err)
+		return string(text)
+	}
+	before := managed()
+	if err := n.RefuseWrites(late, true); err == nil {
+		t.Fatal("writes are refused without time")
+	}
+	if w.must(n.RefuseWrites(w.ctx, false)); managed() != before {
+		t.Errorf("the next reload reads:\n%s", managed())
+	}
+}
