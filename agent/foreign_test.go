@@ -138,11 +138,15 @@ func TestShortPromotion(t *testing.T) {
 		end    cluster.Position
 		fork   cluster.LSN
 		alone  bool
+		later  int // 1: the next election is open; 2: it has elected another node, which is not promoted either
 		counts bool
 	}{
 		"promoted at the right place":             {self: 1, end: ahead, fork: elected.LSN, counts: true},
 		"promoted too early":                      {self: 1, end: ahead, fork: short.LSN},
 		"killed before its first record":          {self: 1, end: short},
+		"and looks when the election is open":     {self: 1, end: short, later: 1},
+		"and looks after the next election":       {self: 1, end: short, later: 2},
+		"killed before it was promoted":           {self: 1, end: elected, later: 1, counts: true},
 		"followed one who was promoted too early": {self: 2, end: ahead, fork: short.LSN},
 		"a standby that is behind":                {self: 2, end: short, counts: true},
 		"the only copy":                           {self: 1, end: ahead, fork: short.LSN, alone: true, counts: true},
@@ -156,7 +160,13 @@ func TestShortPromotion(t *testing.T) {
 		if c.fork != 0 {
 			r.History = cluster.History{{Timeline: 1, Switch: c.fork}}
 		}
+		if c.later == 2 {
+			st.Epochs = append(st.Epochs, cluster.EpochRecord{Epoch: 3, Primary: 3, Timeline: 4, Elected: elected})
+		}
 		l := newLab(t, c.self, st, nil)
+		if c.later == 1 {
+			l.elect(cluster.CausePgDown)
+		}
 		l.m.takeDisk(r)
 		if n := l.m.node; (n.end.known() && n.floor.Compare(n.end.pos) <= 0) != c.counts || !c.counts && n.floor != elected {
 			t.Errorf("%s: quality %d, floor %s", what, n.end.quality, n.floor)

@@ -226,8 +226,13 @@ func (m *Machine) checkPromotion(r Result) {
 	if len(m.st.D.Set) < 2 {
 		return
 	}
-	if e := m.st.Epoch(); m.isPrimary() && !e.Promoted && !e.Root && n.end.known() && n.end.pos.Compare(e.Elected) < 0 {
-		n.floor = m.raised(e.Elected)
+	for _, e := range slices.Backward(m.st.Epochs) { // mostly the next election has begun when the node looks
+		if e.Promoted || e.Root {
+			break
+		}
+		if e.Primary == m.opt.Self && n.end.known() && n.end.pos.Compare(e.Elected) < 0 {
+			n.floor = m.raised(e.Elected)
+		}
 	}
 	if elected, early := m.st.BeganEarly(max(r.DiskTL, r.Position.Timeline), r.History); early {
 		n.end.quality, n.floor = endForeign, m.raised(elected)

@@ -184,6 +184,9 @@ func (l *Line) stock(ctx context.Context) (s stock, err error) {
 // missing is the first file of WAL behind the newest base backup that is not there, although a later one is. It is empty if there is none.
 // Postgres would take it for the end of the WAL.
 func (s stock) missing() string {
+	if len(s.bases) == 0 {
+		return ""
+	}
 	end := s.of.number(s.of.end(slices.Concat(s.names, s.parts)))
 	at := gap(s.names, s.of, s.bases[len(s.bases)-1].Start.LSN, s.of.start(max(end, 1)-1)) // the last file may be unfinished
 	if at == 0 {

@@ -98,6 +98,9 @@ func Find(ctx context.Context, b bucket.Bucket, m Moment) (*Point, error) {
 
 func (l *Line) find(ctx context.Context, m Moment) (*Point, error) {
 	s, err := l.stock(ctx)
+	if err == nil && s.missing() != "" { // the list of a directory may overlook a file that comes meanwhile, and show the next one
+		s, err = l.stock(ctx)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -46,7 +46,7 @@ func parse(address string) (place, error) {
 		}
 		return place{}, fmt.Errorf("%q is no address of a bucket: write %s", address, forms)
 	}
-	if scheme != "file" && userIn().MatchString(rest) {
+	if !strings.HasPrefix(address, "file:///") && userIn().MatchString(rest) {
 		return place{}, errors.New("the address of the bucket has a user or a password in it: take that out, and set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
 	}
 	switch scheme {

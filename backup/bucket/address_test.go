@@ -48,6 +48,7 @@ func TestParseErrors(t *testing.T) {
 		"s3://AKIA:hunter2@abc/p":            `the address of the bucket has a user or a password in it: take that out, and set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY`,
 		"s3://AKIA:hunter2/x@abc/p":          `the address of the bucket has a user or a password in it: take that out, and set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY`,
 		"s3://abc/p?endpoint=AKIA:hunter2@h": `the address of the bucket has a user or a password in it: take that out, and set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY`,
+		"file://AKIA:hunter2@nas/p":          `the address of the bucket has a user or a password in it: take that out, and set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY`,
 		"s3://abc?secret_key=hunter2":        `the address of bucket abc has the option "secret_key", which does not exist: there are endpoint, region, tls, path, list, conditional`,
 		"https://AKIA:hunter2@abc/p?x=y":     `the address of the bucket has a user or a password in it: take that out, and set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY`,
 	} {
