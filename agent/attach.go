@@ -334,13 +334,13 @@ func (m *Machine) rejoin(a cluster.NodeAct) {
 // on the current lineage (PROTOCOL 8.4).
 func (m *Machine) newFloor() cluster.Position {
 	n := &m.node
-	if m.unreadable() { // it had no more than the primary
+	switch {
+	case n.end.known() && n.end.pos.Timeline != 0:
+		return m.raised(n.end.pos)
+	case m.unreadable() || m.st.InSets(m.opt.Self): // it had no more than the primary
 		return m.raised(n.primaryEnd)
 	}
-	if !n.end.known() || n.end.pos.Timeline == 0 {
-		return n.floor
-	}
-	return m.raised(n.end.pos)
+	return n.floor
 }
 
 // unreadable reports whether the files do not show where the WAL ends, although they should.

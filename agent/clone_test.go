@@ -122,10 +122,25 @@ func TestFloorAfterAFailedRewind(t *testing.T) {
 		t.Fatalf("rewind %+v; rule %s: %s", rewind, l.m.rule, l.m.decision.Why)
 	}
 	l.step(Done{ID: rewind.ID, Err: context.DeadlineExceeded})
+	if l.m.node.floor != rewind.Floor {
+		t.Errorf("the floor on the volume is %s, the one that counts %s", rewind.Floor, l.m.node.floor)
+	}
 	l.now += retryMost
 	l.from(1, cluster.Envelope{Status: &primary})
 	l.done(TaskLook, Result{Disk: cluster.DiskInterrupted})
-	if clone := l.task(TaskClone); clone == nil || clone.Floor != rewind.Floor {
+	if clone := l.task(TaskClone); clone == nil || clone.Floor.Compare(rewind.Floor) < 0 {
 		t.Errorf("the floor was %s; clone %+v; rule %s: %s", rewind.Floor, clone, l.m.rule, l.m.decision.Why)
+	}
+}
+
+// TestFloorWithoutData: somebody has emptied the data directory of a node that may have acknowledged commits, and left the rest of its volume.
+// Its clone may come from a standby that lacks them (PROTOCOL 8.4).
+func TestFloorWithoutData(t *testing.T) {
+	primary := cluster.Status{Role: cluster.RoleServing, Epoch: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}, Port: 5432, Serving: true, Checkpoint: true}
+	l := newLab(t, 2, healthy(), nil)
+	l.from(1, cluster.Envelope{Status: &primary})
+	l.done(TaskLook, Result{Disk: cluster.DiskEmpty})
+	if clone := l.task(TaskClone); clone == nil || clone.Floor != primary.Position {
+		t.Errorf("clone %+v; rule %s: %s", clone, l.m.rule, l.m.decision.Why)
 	}
 }

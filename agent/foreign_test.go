@@ -138,7 +138,7 @@ func TestShortPromotion(t *testing.T) {
 		end    cluster.Position
 		fork   cluster.LSN
 		alone  bool
-		later  int // 1: the next election is open; 2: it has elected another node, which is not promoted either
+		later  int // 1: the next election is open; 2: another node is promoted
 		counts bool
 	}{
 		"promoted at the right place":             {self: 1, end: ahead, fork: elected.LSN, counts: true},
@@ -161,7 +161,7 @@ func TestShortPromotion(t *testing.T) {
 			r.History = cluster.History{{Timeline: 1, Switch: c.fork}}
 		}
 		if c.later == 2 {
-			st.Epochs = append(st.Epochs, cluster.EpochRecord{Epoch: 3, Primary: 3, Timeline: 4, Elected: elected})
+			st.Epochs = append(st.Epochs, cluster.EpochRecord{Epoch: 3, Primary: 3, Timeline: 4, Elected: elected, Switch: elected.LSN, Promoted: true})
 		}
 		l := newLab(t, c.self, st, nil)
 		if c.later == 1 {

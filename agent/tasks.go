@@ -227,7 +227,7 @@ func (m *Machine) checkPromotion(r Result) {
 		return
 	}
 	for _, e := range slices.Backward(m.st.Epochs) { // mostly the next election has begun when the node looks
-		if e.Promoted || e.Root {
+		if e.Root {
 			break
 		}
 		if e.Primary == m.opt.Self && n.end.known() && n.end.pos.Compare(e.Elected) < 0 {
