@@ -29,6 +29,9 @@ func (m *Machine) cloneFrom() *peer {
 	if m.st.Phase != cluster.PhasePromoted || m.isPrimary() || primary == nil || primary.status == nil {
 		return nil
 	}
+	if s := primary.status; s.Epoch != m.epoch() || !s.Known || m.node.primaryEnd.Compare(s.Position) < 0 {
+		return nil // the floor of a clone may be primaryEnd, which the next status sets
+	}
 	for _, p := range m.peers {
 		s := p.status
 		if m.node.cloneFailed || p == primary || m.st.Member(p.inc) == nil || !m.present(p) || p.leaving ||

@@ -87,7 +87,7 @@ func TestArchiveSlot(t *testing.T) {
 // it will ask for.
 func TestCopyIsNotAway(t *testing.T) {
 	l := newLab(t, 2, healthy(), nil)
-	l.from(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Epoch: 2, Serving: true, Checkpoint: true, Position: cluster.Position{Timeline: 2, LSN: 0x9000}}})
+	l.from(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Epoch: 2, Known: true, Serving: true, Checkpoint: true, Position: cluster.Position{Timeline: 2, LSN: 0x9000}}})
 	l.done(TaskLook, Result{Disk: cluster.DiskEmpty})
 	copying := func(what string, want bool) {
 		t.Helper()

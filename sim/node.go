@@ -270,6 +270,7 @@ func (l *life) end(planned bool) {
 func (l *life) recover(s *cluster.State) {
 	l.write("recovery", func() {
 		l.vol.genesis, l.vol.store = &cluster.GenesisCopy{ClusterID: s.ClusterID, State: s.Encode()}, nil
+		l.vol.floor = cluster.Position{}
 		l.end(false)
 		l.w.check.recovered()
 		l.w.after(time.Second, l.n.start)

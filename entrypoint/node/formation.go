@@ -157,6 +157,10 @@ func (n *node) recover() error {
 	if err == nil && raft.Exists(n.raftDir()) {
 		err = durable.Rename(n.raftDir(), n.raftDir()+".before-"+g.ClusterID)
 	}
+	if err == nil { // what this node lacks is given up, and nobody is left from whom it could get that
+		n.store.floor = cluster.Position{}
+		err = n.store.saveFloor(n.store.floor)
+	}
 	if err == nil {
 		err = n.store.saveGenesis(g) // form makes the raft state that goes with it
 	}

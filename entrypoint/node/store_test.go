@@ -193,3 +193,27 @@ func TestLeave(t *testing.T) {
 		}
 	}
 }
+
+// TestRecoveryDropsTheFloor: the survivor may be a young copy. Below its floor, it would never be elected (PROTOCOL 9.10).
+func TestRecoveryDropsTheFloor(t *testing.T) {
+	n := &node{}
+	n.opt.Postgres.StateDir = t.TempDir()
+	open := func() *store {
+		s, err := openStore(n.opt.Postgres.StateDir, "kernel")
+		if err != nil {
+			t.Fatal(err)
+		}
+		return s
+	}
+	old := open()
+	if err := errors.Join(old.saveFloor(cluster.Position{Timeline: 3, LSN: 100}), old.write(recoveryFile, genesisFile{})); err != nil {
+		t.Fatal(err)
+	}
+	n.store = open()
+	if err := n.recover(); err != nil {
+		t.Fatal(err)
+	}
+	if now, later := n.store.floor, open().floor; now.LSN != 0 || later.LSN != 0 {
+		t.Errorf("the floor is %s, and after a restart %s", now, later)
+	}
+}
