@@ -92,8 +92,8 @@ model: ## the model check: every state of small clusters within its bounds, and 
 model-large: ## the same with larger bounds: half an hour, 6 GB of memory
 	go test -tags $(TAGS) -count=1 -timeout 0 -v ./model -run TestWorlds -args -large
 
-contract: ## the tests against real Postgres 15, 17 and 18
-	@go run ./e2e/cmd/suite images contract
+contract: ## the tests against real Postgres 15, 17 and 18; `make test` runs only a part of them on 17
+	@PGQ_CONTRACT=all go run ./e2e/cmd/suite images contract
 
 e2e: ## the tests on containers; one of them: RUN=TestName
 	@PGQ_E2E_RUN='$(RUN)' go run ./e2e/cmd/suite images containers

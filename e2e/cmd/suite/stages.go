@@ -47,7 +47,7 @@ func stages() []stage {
 		{"unit", "tests that need nothing but Go", false, false, unit},
 		{"simulation", "the whole on virtual time", false, false, simulation},
 		{"model", "every state of small clusters", false, false, modelCheck},
-		{"contract", "our code against real Postgres 15, 17 and 18", true, true, contract},
+		{"contract", "our code against real Postgres 15 and 18; 17 wholly only by `make contract`", true, true, contract},
 		{"containers", "the shipped image and compose file", true, true, containers},
 	}
 }

@@ -157,9 +157,22 @@ func contract(ctx context.Context, r *report) {
 		}
 		r.passed-- // compiling is no test
 		for _, major := range majors() {
-			goTest(r, contractCommand(ctx, dir, name, pkg, major, names))
+			if list := contractTests(names, major, os.Getenv("PGQ_CONTRACT") == "all"); len(list) > 0 {
+				goTest(r, contractCommand(ctx, dir, name, pkg, major, list))
+			}
 		}
 	}
+}
+
+// ofThe17 finds the tests of what is new in Postgres 17, and of going from one major version to another.
+var ofThe17 = regexp.MustCompile(`Logical|Slot|Upgrade|NewerImage`)
+
+// contractTests picks the tests for a major version. `make test` has the time for all of them only on the oldest and the newest.
+func contractTests(names []string, major string, all bool) []string {
+	if all || major != "17" {
+		return names
+	}
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !ofThe17.MatchString(name) })
 }
 
 // contractCommand is a shell line, for the container's output goes through test2json.
