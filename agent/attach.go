@@ -29,8 +29,8 @@ func (m *Machine) cloneFrom() *peer {
 	if m.st.Phase != cluster.PhasePromoted || m.isPrimary() || primary == nil || primary.status == nil {
 		return nil
 	}
-	if s := primary.status; s.Epoch != m.epoch() || !s.Known || m.node.primaryEnd.Compare(s.Position) < 0 {
-		return nil // the floor of a clone may be primaryEnd, which the next status sets
+	if m.st.InSets(m.opt.Self) && !m.knowsEnd() {
+		return m.source() // only the primary is sure to have all that this node has acknowledged (PROTOCOL 8.4)
 	}
 	for _, p := range m.peers {
 		s := p.status
@@ -338,13 +338,16 @@ func (m *Machine) rejoin(a cluster.NodeAct) {
 func (m *Machine) newFloor() cluster.Position {
 	n := &m.node
 	switch {
-	case n.end.known() && n.end.pos.Timeline != 0:
+	case m.knowsEnd():
 		return m.raised(n.end.pos)
 	case m.unreadable() || m.st.InSets(m.opt.Self): // it had no more than the primary
 		return m.raised(n.primaryEnd)
 	}
 	return n.floor
 }
+
+// knowsEnd reports whether the node has WAL, and knows where it ends.
+func (m *Machine) knowsEnd() bool { return m.node.end.known() && m.node.end.pos.Timeline != 0 }
 
 // unreadable reports whether the files do not show where the WAL ends, although they should.
 func (m *Machine) unreadable() bool {

@@ -12,14 +12,16 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestCloneOfAStandby: an empty node clones a standby that follows closely, even before the primary has made its checkpoint.
+// TestCloneOfAStandby: a new node clones a standby that follows closely, even before the primary has made its checkpoint.
 // After a failure it clones the primary (PROTOCOL 8.5, 1.11).
 func TestCloneOfAStandby(t *testing.T) {
 	at := cluster.Position{Timeline: 2, LSN: 0x3000000}
 	primary := cluster.Status{Role: cluster.RoleServing, Epoch: 2, Known: true, Position: at, Port: 5432, Serving: true, Checkpoint: true}
 	standby := cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Known: true, Streaming: true, Position: at, Port: 5433}
 	empty := func(s cluster.Status) *lab {
-		l := newLab(t, 2, healthy(), nil)
+		st := healthy()
+		st.D.Set = []cluster.Incarnation{1, 3}
+		l := newLab(t, 2, st, nil)
 		l.from(1, cluster.Envelope{Status: &primary})
 		l.from(3, cluster.Envelope{Status: &s})
 		l.done(TaskLook, Result{Disk: cluster.DiskEmpty})
@@ -133,31 +135,15 @@ func TestFloorAfterAFailedRewind(t *testing.T) {
 	}
 }
 
-// TestNoCloneWithoutFloor: a clone from a standby waits until the primary has said how far its WAL goes (PROTOCOL 8.4).
-func TestNoCloneWithoutFloor(t *testing.T) {
-	at := cluster.Position{Timeline: 2, LSN: 0x3000}
-	for what, early := range map[string]cluster.Status{"of the epoch before": {Epoch: 1, Known: true}, "before it has looked": {Epoch: 2}} {
-		l := newLab(t, 2, healthy(), nil)
-		l.from(1, cluster.Envelope{Status: &early})
-		l.from(3, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Known: true, Streaming: true, Position: at, Port: 5432}})
-		if l.done(TaskLook, Result{Disk: cluster.DiskEmpty}); l.task(TaskClone) != nil {
-			t.Fatalf("%s: it is cloned with the floor %s", what, l.task(TaskClone).Floor)
-		}
-		l.from(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Epoch: 2, Known: true, Position: at, Port: 5432, Serving: true}})
-		if clone := l.task(TaskClone); clone == nil || clone.Floor != at {
-			t.Errorf("%s: clone %+v; rule %s: %s", what, clone, l.m.rule, l.m.decision.Why)
-		}
-	}
-}
-
 // TestFloorWithoutData: somebody has emptied the data directory of a node that may have acknowledged commits, and left the rest of its volume.
-// Its clone may come from a standby that lacks them (PROTOCOL 8.4).
+// A standby may lack them, although it is as far as the primary was when it last told. So the node clones the primary (PROTOCOL 8.4).
 func TestFloorWithoutData(t *testing.T) {
-	primary := cluster.Status{Role: cluster.RoleServing, Epoch: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}, Port: 5432, Serving: true, Checkpoint: true}
+	at := cluster.Position{Timeline: 2, LSN: 0x3000}
 	l := newLab(t, 2, healthy(), nil)
-	l.from(1, cluster.Envelope{Status: &primary})
+	l.from(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Epoch: 2, Known: true, Position: at, Port: 5432, Serving: true, Checkpoint: true}})
+	l.from(3, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Known: true, Streaming: true, Position: at, Port: 5432}})
 	l.done(TaskLook, Result{Disk: cluster.DiskEmpty})
-	if clone := l.task(TaskClone); clone == nil || clone.Floor != primary.Position {
+	if clone := l.task(TaskClone); clone == nil || clone.Host != "a" || clone.Floor != at {
 		t.Errorf("clone %+v; rule %s: %s", clone, l.m.rule, l.m.decision.Why)
 	}
 }

@@ -294,7 +294,7 @@ func (m *Machine) whyNotRecover(self *cluster.Status) string {
 	case !self.Eligible:
 		return name + " cannot be the primary: " + self.WhyNot
 	case !self.Known:
-		return name + " does not know yet which commits it has"
+		return name + " does not know yet which commits it has: if that lasts, restart its container"
 	}
 	for _, p := range m.peers {
 		mb := m.st.Member(p.inc)

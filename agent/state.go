@@ -259,7 +259,7 @@ const (
 	gateClosing
 	gateClosed
 	gateOpening
-	gateUnsure // a task on it has failed, perhaps half way: who is elected closes it again, any other node opens it
+	gateUnsure // closing or opening has failed, so it may be either. An elected node closes it again; any other node opens it
 )
 
 // heldAttach is a question that is answered later.

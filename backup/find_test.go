@@ -54,7 +54,7 @@ func TestFind(t *testing.T) {
 	find("2026-12-24 13:14 UTC", "0") // the clocks may differ
 	find("2026-12-22 12:00 UTC", "2026-12-22T12:00:00Z is before the first backup in memory: the first moment is 2026-12-22T12:00:01Z")
 	find("2026-12-22 12:00:01 UTC", "2")
-	find("2026-12-25 12:00 UTC", "the backups in memory end at 2026-12-24T13:00:00Z, before 2026-12-25T12:00:00Z: PGQUORUM_RESTORE=latest restores as much as there is")
+	find("2026-12-25 12:00 UTC", "the backups in memory end at 2026-12-24T13:00:00Z, before 2026-12-25T12:00:00Z: name an earlier time, or set PGQUORUM_RESTORE=latest")
 	find("b-18@latest", "memory has no backups of b-18, but of a-18 (shop, Postgres 18, since 2026-12-24)")
 	var list strings.Builder
 	if err := Print(t.Context(), &list, b); err != nil || !strings.Contains(list.String(), "any moment since 2026-12-24 12:00:01Z; the latest is of 2026-12-24 13:00:00Z") {

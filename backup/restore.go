@@ -48,7 +48,7 @@ func ParseMoment(text string) (m Moment, err error) {
 			return m, nil
 		}
 	}
-	return m, errors.New("must be latest, or a time with its zone, such as 2026-12-17T05:59:00+01:00")
+	return m, errors.New("must be latest, partial, or a time with its zone, such as 2026-12-17T05:59:00+01:00")
 }
 
 // Point is a moment that can be restored.
@@ -119,7 +119,7 @@ func (l *Line) find(ctx context.Context, m Moment) (*Point, error) {
 		}
 	}
 	if at.After(s.last.Add(clockError)) {
-		err = fmt.Errorf("the backups in %s end at %s, before %s: PGQUORUM_RESTORE=latest restores as much as there is",
+		err = fmt.Errorf("the backups in %s end at %s, before %s: name an earlier time, or set PGQUORUM_RESTORE=latest",
 			l.bucket, s.last.UTC().Format(time.RFC3339), at.Format(time.RFC3339))
 	}
 	return &Point{Line: l, Base: bases[i], Time: at, of: s.of}, err

@@ -63,7 +63,7 @@ const tooLate = "recovery ended before configured recovery target was reached"
 // Explain adds the way out to an error of a restore.
 func Explain(err error) error {
 	if err != nil && strings.Contains(err.Error(), tooLate) {
-		return fmt.Errorf("the backups have no commit from after that moment, or lack WAL before it: PGQUORUM_RESTORE=latest restores as much as there is (%w)", err)
+		return fmt.Errorf("the backups have no commit from after that moment, or lack WAL before it: name an earlier time, or set PGQUORUM_RESTORE=latest (%w)", err)
 	}
 	return err
 }
