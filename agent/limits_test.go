@@ -80,6 +80,19 @@ func TestHalfStarted(t *testing.T) {
 	}
 }
 
+// TestUnkillable: while a process cannot be killed, the node does nothing else. Its status has to say why.
+func TestUnkillable(t *testing.T) {
+	l := serving(t)
+	l.step(Exited{Why: "killed by signal 9"})
+	l.step(Done{ID: l.task(TaskKill).ID, Err: errors.New("wait for the end of 1 processes")})
+	if got := l.m.Status().Trouble; got != "ending Postgres at once: wait for the end of 1 processes" {
+		t.Errorf("its trouble is %q", got)
+	}
+	if l.done(TaskKill, Result{}); l.m.Status().Trouble != "killed by signal 9" {
+		t.Errorf("the process has ended, and its trouble is %q", l.m.Status().Trouble)
+	}
+}
+
 // TestAbsent: a standby whose Postgres ended just as its start was done is not believed to run for ever.
 func TestAbsent(t *testing.T) {
 	l := following(t)

@@ -259,6 +259,7 @@ func (m *Machine) taskFailed(t *running, e Done) {
 		n.initFailed, n.failed, n.retryAt = e.Err.Error(), "", 0 // it is not run again, and rule R115 says why
 		n.lookAgain()
 	case TaskKill: // nothing else may happen before it has worked
+		n.trouble = n.failed
 		m.start(Task{Kind: TaskKill, Limit: t.Limit})
 	case TaskPromote, TaskPrimary:
 		if t.Epoch == m.epoch() {

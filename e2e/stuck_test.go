@@ -16,6 +16,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/ledger"
 	"github.com/pgquorum/pgquorum/e2e/loop"
+	"github.com/pgquorum/pgquorum/e2e/stack"
 )
 
 // TestStuck: a primary that runs and serves nobody is replaced, and the status, the log and the history say why (PROTOCOL 5.1.e).
@@ -28,14 +29,70 @@ func TestStuck(t *testing.T) {
 	w.finish()
 }
 
-// TestStuckDisks: it is enough that the write-ahead log hangs.
+// TestStuckDisks: it is enough that the write-ahead log hangs. A process that cannot be killed does not prevent a failover.
 func TestStuckDisks(t *testing.T) {
 	onlyVariants(t)
 	w, disks := onDisks(t, setup{project: "pgq-stuck-disks", port: 26106, env: map[string]string{"POSTGRES_INITDB_WALDIR": "/wal/pg_wal"}}, "/var/lib/postgresql", "/wal")
 	w.steps([]step{
 		{"the write-ahead log hangs", func(w *world) { w.apart(); w.stuck("the disk has not answered", disks.hang("/wal")) }},
+		{"a session cannot be killed", disks.unkillable},
 	})
 	w.finish()
+}
+
+// TestFullWALDisk: the disk that holds only the write-ahead log of the primary is full to the last byte, at once.
+func TestFullWALDisk(t *testing.T) {
+	onlyVariants(t)
+	w, _ := onDisks(t, setup{project: "pgq-full-wal", port: 26116, env: map[string]string{"POSTGRES_INITDB_WALDIR": "/wal/pg_wal"}}, "/wal")
+	w.apart()
+	before := w.redundant(time.Minute)
+	ctx, cancel := w.limit(time.Minute)
+	defer cancel()
+	free, err := w.exec(ctx, before.Primary, `fallocate -l $(df -B1 --output=avail /wal | tail -1) /wal/filler; cat /dev/zero >/wal/rest; df -B1 --output=avail /wal | tail -1`)
+	if err != nil || free != "0" {
+		t.Fatalf("%s bytes are left (%v)", free, err)
+	}
+	at := time.Now()
+	if _, err = w.sql(ctx, before.Primary, "create table big as select generate_series(1, 3000000)"); err == nil {
+		t.Fatal("more WAL was written than the disk had room for")
+	}
+	t.Log("a large write:", err)
+	w.replaced(ctx, before, at)
+	_, err = w.exec(ctx, before.Primary, "rm /wal/filler /wal/rest")
+	w.must(err)
+	w.settle("the disk has room again", 2*time.Minute)
+	w.finish()
+}
+
+// unkillable lets a session of the primary write to a disk that hangs, and which the node does not need. Then the postmaster dies.
+func (d disks) unkillable(w *world) {
+	before := w.redundant(time.Minute)
+	ctx, cancel := w.limit(2 * time.Minute)
+	defer cancel()
+	_, err := w.exec(ctx, before.Primary, `[ $(stat -Lc %d /wal) != $(stat -Lc %d $PGDATA/pg_wal/.) ] && install -o postgres /dev/null /wal/file`)
+	w.must(err)
+	thaw, err := d.hang("/wal")(ctx, w, before.Primary)
+	w.must(err)
+	_, err = w.exec(ctx, before.Primary, `psql -XAtqU postgres -c "select pg_backend_pid()" -c "copy (select 1) to '/wal/file'" >/tmp/session 2>&1 &
+		until grep -qs "^State:.D" /proc/$(head -1 /tmp/session)/status; do sleep 0.01; done; kill -9 $(head -1 $PGDATA/postmaster.pid)`)
+	w.must(err)
+	w.replaced(ctx, before, time.Now())
+	w.tells(before.Primary, "pgquorum status", "wait for the end of 1 processes", 0)
+	w.must(thaw(ctx))
+	w.settle("the session has ended", 2*time.Minute)
+}
+
+// replaced waits until another node takes writes.
+func (w *world) replaced(ctx context.Context, before stack.Status, fault time.Time) {
+	w.t.Helper()
+	after, err := w.waitEpoch(ctx, before.Epoch)
+	w.must(err)
+	w.must(w.ledger.WaitAck(ctx))
+	if after.Primary == before.Primary {
+		w.t.Fatalf("%s is the primary again, in epoch %d", after.Primary, after.Epoch)
+	}
+	outage, _ := w.ledger.Snapshot().Since(fault.Add(-time.Second)).Outage()
+	w.t.Logf("another node serves after %s; outage %s", time.Since(fault).Round(time.Millisecond), outage.Round(time.Millisecond))
 }
 
 // TestCrowded: a primary without a free connection stays.
