@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"net"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -41,6 +42,31 @@ func TestContractSlowReader(t *testing.T) {
 	}
 	if limit := w.sql(a, "SHOW wal_sender_timeout")[0][0]; limit != "1min" {
 		t.Errorf("clones and logical consumers have %s to answer", limit)
+	}
+}
+
+// TestContractSlowLogins: a login takes longer than a gateway waits for the answer about a password. The session for these answers is opened all
+// the same, and only once: each one that is given up would make the next login slower still.
+func TestContractSlowLogins(t *testing.T) {
+	w := newWorld(t)
+	a, _, _ := w.three()
+	c := w.as(a, "postgres", "postgres", "")
+	w.exec(c, "CREATE ROLE app LOGIN PASSWORD 'secret'")
+	w.exec(c, "ALTER SYSTEM SET post_auth_delay = 2")
+	w.exec(c, "SELECT pg_reload_conf()")
+	w.must(poll(w.ctx, 10*time.Millisecond, func() (bool, error) { return w.sql(a, "SHOW post_auth_delay")[0][0] == "2s", nil }))
+	ask := func() (string, error) {
+		ctx, cancel := context.WithTimeout(w.ctx, time.Second)
+		defer cancel()
+		return a.Verifier(ctx, "app")
+	}
+	var clients sync.WaitGroup
+	for range 8 {
+		clients.Go(func() { _, _ = ask() }) // most of them cannot get an answer in time
+	}
+	clients.Wait()
+	if stored, err := ask(); stored == "" {
+		t.Errorf("the next client gets no answer either: %v", err)
 	}
 }
 

@@ -140,6 +140,7 @@ type Postgres struct {
 	inTemplate atomic.Bool   // our sessions use template1
 	mainGone   atomic.Bool   // they do so because there is no database postgres, and not because of a lock in it
 	connecting chan struct{} // held while connecting to template1
+	lookingUp  chan struct{} // held while a password is looked up for a gateway
 	autoSeen   fileStamp
 	undoing    atomic.Bool      // an override may be gone from its file, and still be in force
 	usurped    bool             // another server was found on the data; see Usurped
@@ -164,7 +165,10 @@ func New(opt Options) (*Postgres, error) {
 		return nil, fmt.Errorf("make postgres: replication user %q cannot be used", opt.ReplUser)
 	}
 	setDefaults(&opt)
-	p := &Postgres{opt: opt, args: args, kits: map[int]kit.Programs{}, exits: make(chan Exit, 16), connecting: make(chan struct{}, 1), killAfter: killAfter, rowsLimit: rowsLimit}
+	p := &Postgres{
+		opt: opt, args: args, kits: map[int]kit.Programs{}, exits: make(chan Exit, 16), killAfter: killAfter, rowsLimit: rowsLimit,
+		connecting: make(chan struct{}, 1), lookingUp: make(chan struct{}, 1),
+	}
 	if args.DataDir != "" && args.ConfigFile == "" {
 		// As in the images of Supabase: -D names the directory of the configuration, which says where the data are.
 		p.args.ConfigFile = filepath.Join(args.DataDir, "postgresql.conf")

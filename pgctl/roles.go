@@ -149,7 +149,18 @@ func (p *Postgres) OtherPassword(ctx context.Context) (string, error) {
 }
 
 // Verifier is what is stored of a user's password, if that is for SCRAM and the user may log in. Ours are not told.
+//
+// One caller asks at a time, and ctx only limits the wait for that turn. To give up later would end the session. On a slow server each client would
+// then begin another login of ours, and these would keep the server slow.
 func (p *Postgres) Verifier(ctx context.Context, user string) (string, error) {
+	select {
+	case p.lookingUp <- struct{}{}:
+		defer func() { <-p.lookingUp }()
+	case <-ctx.Done():
+		return "", fmt.Errorf("wait to look up the password of a user: %w", ctx.Err())
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), connectTimeout)
+	defer cancel()
 	out, err := p.ask(ctx, forLogins, "SELECT rolpassword FROM pg_authid WHERE rolcanlogin AND rolpassword LIKE 'SCRAM-SHA-256$%' AND rolname = "+conf.SQLText(user)+
 		" AND rolname NOT IN ("+conf.SQLText(p.opt.ReplUser)+", "+conf.SQLText(conf.LocalRole)+")")
 	if err != nil {
