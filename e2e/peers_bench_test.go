@@ -281,10 +281,14 @@ func (b *peersBench) costs(c *peers.Cluster) {
 	b.run.Add(peers.Costs, "memory of all processes beside the three Postgres, MB", c.Name, b.memory(ctx, c))
 	_, err := c.Sh(ctx, peers.Clients, fmt.Sprintf("pgbench -iqs 10 '%s'", c.Entry()))
 	b.must(err)
-	for _, load := range []struct{ row, options string }{
-		{"waiting for a standby", ""}, {"without", "&options=-c%20synchronous_commit%3Dlocal"},
+	primary, err := c.Whole(ctx)
+	b.must(err)
+	for _, load := range []struct{ row, address string }{
+		{"waiting for a standby", c.Entry()},
+		{"without", c.Entry() + "&options=-c%20synchronous_commit%3Dlocal"},
+		{"waiting, and direct", peers.Direct(primary)},
 	} {
-		text, err := c.Sh(ctx, peers.Clients, fmt.Sprintf("pgbench -nNM prepared -c 16 -j 2 -T %d '%s%s'", peerLoad, c.Entry(), load.options))
+		text, err := c.Sh(ctx, peers.Clients, fmt.Sprintf("pgbench -nNM prepared -c 16 -j 2 -T %d '%s'", peerLoad, load.address))
 		b.must(err)
 		tps, err := rate("\n" + text)
 		b.must(err)

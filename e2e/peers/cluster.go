@@ -90,7 +90,14 @@ func (c *Cluster) Container(host string) docker.Container { return c.at[host] }
 
 // Entry is the connection string that the system's documentation gives to applications.
 func (c *Cluster) Entry() string {
-	return "postgresql://postgres:" + password + "@" + c.entry + "&connect_timeout=2"
+	return address(c.entry)
+}
+
+// Direct is the connection string of one node.
+func Direct(node string) string { return address(node + "/postgres?sslmode=require") }
+
+func address(end string) string {
+	return "postgresql://postgres:" + password + "@" + end + "&connect_timeout=2"
 }
 
 // Sh runs a line in a container's shell. A code other than 0 is an error.
