@@ -24,7 +24,7 @@ func tellsCommands(w *world) {
 	}
 	w.prints(primary, 0, "pgquorum psql -XAtc 'select current_user'", "postgres") // over the socket, as initdb allows
 	w.prints(w.other(primary), 2, "pgquorum psql -c 'select 1' </dev/null", "password")
-	w.prints(primary, 0, "timeout --preserve-status -s INT 1 pgquorum status --watch --every 200ms", " UTC\nprimary   "+primary)
+	w.prints(primary, 0, "timeout --foreground --preserve-status -s INT 1 pgquorum status --watch --every 200ms", " UTC\nprimary   "+primary)
 	w.prints(primary, 0, `source <(pgquorum completion bash); COMP_WORDS=(pgquorum switchover ""); COMP_CWORD=2; _pgquorum; echo "${COMPREPLY[@]}"`, "pg1 pg2 pg3")
 	w.prints(stack.Gateway, 0, "pgquorum doctor", "clients are led to "+primary)
 
@@ -54,7 +54,7 @@ func (w *world) commandsWithoutPostgres(node, why string) {
 	w.t.Helper()
 	w.prints(node, 1, "pgquorum doctor", why)
 	w.prints(node, 2, "pgquorum psql", why)
-	w.prints(node, 0, "timeout --preserve-status -s INT 1 pgquorum status --watch", "primary   none")
+	w.prints(node, 0, "timeout --foreground --preserve-status -s INT 1 pgquorum status --watch", "primary   none")
 	w.reports(node, "== status\n", "TROUBLE  cluster", "== environment\n")
 }
 
