@@ -333,9 +333,10 @@ func (b *peersBench) memory(ctx context.Context, c *peers.Cluster) (total float6
 	return total
 }
 
-// sameForAll are the settings on which the speed of commits depends, and which no system needs to have in its own way.
+// sameForAll are the settings on which the speed of commits depends, and which no system needs to have in its own way. Checksums are
+// not among them: only pgquorum has them by default, and the page says so.
 const sameForAll = `('shared_buffers', 'fsync', 'full_page_writes', 'synchronous_commit', 'max_connections', 'max_wal_size', 'checkpoint_timeout',
-	'wal_buffers', 'data_checksums', 'autovacuum', 'ssl', 'wal_sync_method')`
+	'wal_buffers', 'autovacuum', 'ssl', 'wal_sync_method')`
 
 // settings reads how Postgres is configured. The page shows what a system has set and another has not.
 func (b *peersBench) settings(ctx context.Context, c *peers.Cluster) {
