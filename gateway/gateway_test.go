@@ -259,9 +259,11 @@ func TestSilentClient(t *testing.T) {
 // TestClientThatGaveUp: who has left while there was no primary costs the new one no connection.
 func TestClientThatGaveUp(t *testing.T) {
 	l := newLab(t, patience)
-	left := l.client()
-	l.say(left, hello)
-	_ = left.Close()
+	for _, goodbye := range []string{"", "as a client with TLS says it"} {
+		left := l.client()
+		l.say(left, hello+goodbye)
+		_ = left.Close()
+	}
 	c := l.client()
 	l.say(c, hello)
 	l.a.says(view.Service{Epoch: 1, Writes: true})

@@ -5,12 +5,13 @@ package gateway
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 	"io"
 	"net"
 	"strconv"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/gateway/keep"
 )
@@ -254,7 +255,7 @@ func (s *session) dial(ctx context.Context, to Target) error {
 	return nil
 }
 
-// gone reports whether a client has closed its connection. It reads nothing.
+// gone reports whether a client has closed its connection, also if its last bytes are unread: TLS says goodbye first.
 func gone(client *net.TCPConn) bool {
 	raw, err := client.SyscallConn()
 	if err != nil {
@@ -262,8 +263,8 @@ func gone(client *net.TCPConn) bool {
 	}
 	closed := false
 	err = raw.Control(func(fd uintptr) {
-		n, _, err := syscall.Recvfrom(int(fd), make([]byte, 1), syscall.MSG_PEEK|syscall.MSG_DONTWAIT)
-		closed = n == 0 && err == nil || errors.Is(err, syscall.ECONNRESET)
+		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}, 0)
+		closed = n > 0 && err == nil
 	})
 	return closed || err != nil
 }
