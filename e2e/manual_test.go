@@ -131,9 +131,12 @@ func (w *world) waysOut(node, command string) {
 // are for TestGatewayOfNode, and those of commits that may be lost for TestCluster and TestWaits.
 func countersMove(w *world) {
 	p := w.primary()
-	_, err := w.sql(w.ctx, p, "alter system set synchronous_commit = off") // put right within a second
-	w.must(err)
-	_, err = w.exec(w.ctx, p, "exec 3<>/dev/tcp/127.0.0.1/7432 && echo hello >&3") // a stranger
+	for _, n := range w.Nodes() { // put right within a second, also on standbys
+		_, err := w.sql(w.ctx, n, "alter system set fsync = off")
+		w.must(err)
+		w.tells(n, `grep -c fsync "$PGDATA"/postgresql.auto.conf`, "0", 1)
+	}
+	_, err := w.exec(w.ctx, p, "exec 3<>/dev/tcp/127.0.0.1/7432 && echo hello >&3") // a stranger
 	w.must(err)
 	w.counted(6, func(name string) bool {
 		return !strings.HasPrefix(name, "pgquorum_gateway_") && name != cancelledWaits && name != discardedTransactions

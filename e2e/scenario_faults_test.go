@@ -362,22 +362,12 @@ func (c *containers) DropWAL(ctx context.Context, node string) error {
 	return err
 }
 
-// GrowWAL implements scenario.Faults.
+// GrowWAL implements scenario.Faults. It is one statement: a primary that is cut off is replaced after 10 s, and on a busy machine each takes a second.
 func (c *containers) GrowWAL(ctx context.Context, node string) error {
-	const end, local = "select pg_current_wal_flush_lsn()", "set synchronous_commit = local; "
-	was, err := c.sql(ctx, node, end)
-	if err != nil {
-		return err
-	}
-	for _, s := range []string{"create table unconfirmed as select generate_series(1, 1000)", "drop table unconfirmed"} {
-		if _, err := c.sql(ctx, node, local+s); err != nil {
-			return err
-		}
-	}
-	if more, err := c.sql(ctx, node, "select ("+end+") - '"+was+"' > 10000"); err != nil || more != "t" {
-		return errors.Join(err, fmt.Errorf("its WAL has not grown by 10000 bytes since %s", was))
-	}
-	return nil
+	_, err := c.sql(ctx, node, `do $$ declare was pg_lsn := pg_current_wal_flush_lsn(); begin
+		set synchronous_commit = local; create table unconfirmed as select generate_series(1, 1000); drop table unconfirmed; commit;
+		assert pg_current_wal_flush_lsn() - was > 10000, 'its WAL has not grown by 10000 bytes'; end $$`)
+	return err
 }
 
 // BlockReplay implements scenario.Faults.

@@ -200,7 +200,7 @@ func saveKit(ctx context.Context, in invocation) (bool, error) {
 	defer children.Close()
 	run := func(ctx context.Context, path string, args ...string) (string, error) {
 		var out bytes.Buffer
-		err := children.Run(ctx, proc.Spec{Path: path, Args: args, Env: in.env, Dir: "/", Stdout: &out})
+		err := children.Run(ctx, proc.Spec{Path: path, Args: args, Env: config.ClientEnv(in.env), Dir: "/", Stdout: &out})
 		if err != nil {
 			err = fmt.Errorf("run %s: %w", path, err)
 		}

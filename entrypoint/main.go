@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
 // Command pgquorum is process 1 of the container. This package looks at the arguments, does what process 1 owes
-// (signals, reaping, the watchdog child), prepares the node while it is still root, and wires the rooms together.
+// (signals, reaping, the watchdog child), prepares the node while it is still root, and connects the other packages.
 // It decides nothing about the cluster.
 //
 // Start with run in main.go, then dispatch.go, which decides whether the arguments mean a server of ours or belong to the

@@ -43,7 +43,10 @@ func (m *member) place(ctx context.Context) error {
 		if facts, err = volume.Look(asked); err != nil {
 			return err
 		}
-		l = volume.Find(asked, facts)
+		// Root gives the data directory to Postgres' user, who can write the journal of a move. So it has to be the one that is checked below.
+		if l = volume.Find(asked, facts); l.DataDir != m.dataDir || l.StateDir != m.stateDir {
+			return fmt.Errorf("%w: after an interrupted move to %s, the data are in %s: start the container again", errEnvironment, m.dataDir, l.DataDir)
+		}
 	}
 	var warning string
 	if warning, m.trouble, err = l.Check(asked, facts); err != nil {

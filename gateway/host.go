@@ -50,6 +50,7 @@ type Answer struct {
 	Verifier string `json:"verifier,omitempty"` // what Postgres stores of the password; empty: there is none for SCRAM
 	Cert     string `json:"cert,omitempty"`     // which clients see, and its key
 	Key      string `json:"key,omitempty"`
+	CA       string `json:"ca,omitempty"` // which has signed that certificate, and those of the nodes' Postgres
 	Error    string `json:"error,omitempty"`
 }
 

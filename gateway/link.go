@@ -261,7 +261,7 @@ func (g *Gateway) ask(ctx context.Context, user string) (Answer, error) {
 	return Answer{}, err
 }
 
-// certificate is what clients of the kept port see.
+// certificate is what clients of the kept port see, with the authority by which the gateway knows the cluster's servers.
 func (g *Gateway) certificate(ctx context.Context) (*tls.Config, error) {
 	g.mu.Lock()
 	conf := g.tls
@@ -277,7 +277,8 @@ func (g *Gateway) certificate(ctx context.Context) (*tls.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	conf = &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12, NextProtos: []string{"postgresql"}}
+	conf = &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12, NextProtos: []string{"postgresql"}, RootCAs: x509.NewCertPool()}
+	conf.RootCAs.AppendCertsFromPEM([]byte(a.CA))
 	g.mu.Lock()
 	g.tls = conf
 	g.mu.Unlock()

@@ -254,10 +254,15 @@ func (p *Postgres) prepare(ctx context.Context) error {
 
 // localRole are the statements that create our local role. It always has a password. Where the OS user has a name,
 // that is not needed, but on another node or after the next start he may have none (docker run --user 1234).
+//
+// Old data may have a role with one of our names that no superuser has made. Its members and its functions would get our rights, so it is renamed.
 func (p *Postgres) localRole() string {
 	role := conf.LocalRole
-	return "DO $$ BEGIN IF NOT EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname = '" + role + "') THEN CREATE ROLE " + role + "; END IF; END $$\n" +
-		"ALTER ROLE " + role + " LOGIN SUPERUSER REPLICATION CONNECTION LIMIT -1 VALID UNTIL 'infinity' PASSWORD " + conf.SQLText(verifier(p.creds().Local)) + "\n" +
+	return "DO $$ DECLARE r name; BEGIN FOR r IN SELECT rolname FROM pg_roles WHERE NOT rolsuper AND (rolname = '" + role + "' OR rolname = " +
+		conf.SQLText(p.opt.ReplUser) + " AND NOT rolreplication) LOOP " +
+		"EXECUTE format('ALTER ROLE %I RENAME TO %I', r, left(r, 50) || '_old_' || left(gen_random_uuid()::text, 8)); END LOOP; END $$\n" +
+		"DO $$ BEGIN IF NOT EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname = '" + role + "') THEN CREATE ROLE " + role + "; END IF; END $$\n" +
+		"ALTER ROLE " + role + localAttributes + conf.SQLText(verifier(p.creds().Local)) + "\n" +
 		"ALTER ROLE " + role + " RESET ALL\n" +
 		"SELECT '" + preparedToken + "_' || count(*) FROM pg_catalog.pg_roles WHERE rolname = '" + role + "' AND rolsuper AND rolcanlogin\n"
 }

@@ -333,15 +333,6 @@ func TestOverrideIsUndone(t *testing.T) {
 		t.Errorf("work_mem is %s", got)
 	}
 	checkPassword(w, n)
-	for _, role := range []string{"pgquorum NOLOGIN PASSWORD NULL", "pgquorum_local PASSWORD 'of another cluster'"} {
-		w.sql(n, "ALTER ROLE "+role)
-		if changed, err := n.EnsureRole(w.ctx); err != nil || !changed {
-			t.Errorf("ALTER ROLE %s was not repaired: %v", role, err)
-		}
-		if changed, err := n.EnsureRole(w.ctx); err != nil || changed {
-			t.Errorf("ALTER ROLE %s is repaired again: %v", role, err)
-		}
-	}
 	lockedRole(w, n)
 }
 

@@ -15,6 +15,6 @@
 // collate those of a stopped one. kit keeps the programs of one image for newer ones. discarded says what a rewind or clone takes away.
 // translated knows messages of Postgres in the language of its log.
 //
-// All sessions use the role pgquorum_local over the unix socket. Two are kept open, so that we can still ask Postgres
+// All sessions use the role pgquorum_local over the unix socket. Three are kept open, so that we can still ask Postgres
 // when it accepts no more connections. Everything that may block gets a session of its own.
 package pgctl

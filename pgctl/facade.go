@@ -195,7 +195,7 @@ func (p *Postgres) gateOf() (*gate.Gate, int, error) {
 	}
 	return gate.New(gate.Options{
 		HBAFile: p.confFile("pg_hba.conf"), Socket: upstream.SocketPath(dir, port),
-		LocalRole: conf.LocalRole, ReplicationRole: p.opt.ReplUser, ClusterName: p.userSettings()["cluster_name"],
+		LocalRole: conf.LocalRole, ReplicationRole: p.opt.ReplUser, ClusterName: s.name,
 	}), s.child.Pid(), nil
 }
 

@@ -44,7 +44,7 @@ type Status struct {
 	SyncWaiting int // sessions whose commit waits for standbys
 
 	Shut        time.Duration // how long the postmaster has hung: sessions go on, and nobody new gets one
-	Hung        time.Duration // how long the disk has hung, less tablesMore if WAL comes to the disk
+	Hung        time.Duration // how long the disk has hung; if only tables hang and WAL is written, tablesMore less
 	Cancelled   int           // waits of that kind that were cancelled since the last look, as the log of the server says
 	CancelledBy string        // the last one: who is in the session; empty: not known
 }
@@ -78,13 +78,14 @@ const observeSQL = `SELECT r, CASE WHEN r THEN
 			FROM pg_control_checkpoint() c, pg_control_recovery() v)
 		ELSE ('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::int END,
 	CASE WHEN NOT r THEN pg_current_wal_flush_lsn() END, pg_last_wal_replay_lsn(), pg_last_wal_receive_lsn(),
-	sync, r AND pause > 0, wal, concat_ws(' ', tables, array_to_string(pg_blocking_pids(extends), ' ')), starved > 0
+	sync, r AND pause > 0, wal, concat_ws(' ', tables, array_to_string(pg_blocking_pids(extends), ' ')), starved > 0, hidden > 0
 	FROM (SELECT CASE WHEN pg_is_in_recovery() THEN true ELSE false END AS r) x,
 		(SELECT count(*) FILTER (WHERE wait_event = 'SyncRep') AS sync, count(*) FILTER (WHERE wait_event = 'RecoveryPause') AS pause,
 			count(*) FILTER (WHERE wait_event IN ('RecoveryWalStream', 'RecoveryRetrieveRetryInterval')) AS starved,
 			string_agg(pid::text, ' ') FILTER (WHERE wait_event_type = 'IO' AND lower(wait_event) IN ('walwrite', 'walsync', 'walinitwrite', 'walinitsync')) AS wal,
 			string_agg(pid::text, ' ') FILTER (WHERE wait_event_type = 'IO' AND ` + tableWait + `) AS tables,
-			min(pid) FILTER (WHERE wait_event_type = 'Lock' AND wait_event = 'extend') AS extends
+			min(pid) FILTER (WHERE wait_event_type = 'Lock' AND wait_event = 'extend') AS extends,
+			count(*) FILTER (WHERE backend_type IS NULL AND query = '<insufficient privilege>') AS hidden
 			FROM pg_stat_get_activity(NULL)) y;
 ` + receiverSQL + `;
 SELECT pid, application_name, s.state, sync_state, client_addr, pg_get_userbyid(usesysid), flush_lsn, replay_lsn
@@ -116,6 +117,9 @@ func (p *Postgres) Observe(ctx context.Context) (Status, error) {
 	}
 	if len(out) != 3 || len(out[0]) != 1 {
 		return Status{}, fmt.Errorf("observe postgres: %d results", len(out))
+	}
+	if out[0][0][10] == "t" { // a superuser sees all sessions
+		p.renew(ctx)
 	}
 	s := readStatus(out)
 	s.Shut = p.shut.Look(0, p.Pid())
@@ -340,24 +344,6 @@ func (p *Postgres) Received(ctx context.Context) (Receiver, error) {
 	}
 	return readReceiver(out[0][0]), nil
 }
-
-func lsn(s string) cluster.LSN {
-	l, err := cluster.ParseLSN(s)
-	if err != nil {
-		return 0 // NULL
-	}
-	return l
-}
-
-func number(s string) uint64 {
-	n, err := strconv.ParseUint(s, 10, 63)
-	if err != nil {
-		return 0
-	}
-	return n
-}
-
-func timeline(s string) cluster.Timeline { return cluster.Timeline(number(s)) }
 
 // How much is kept of what Postgres wrote last.
 const (

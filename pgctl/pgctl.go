@@ -139,6 +139,7 @@ type Postgres struct {
 	kept       [keptCount]*session
 	inTemplate atomic.Bool   // our sessions use template1
 	mainGone   atomic.Bool   // they do so because there is no database postgres, and not because of a lock in it
+	renewed    atomic.Int64  // the second in which renew has tried last
 	connecting chan struct{} // held while connecting to template1
 	lookingUp  chan struct{} // held while a password is looked up for a gateway
 	autoSeen   fileStamp

@@ -7,7 +7,6 @@ import (
 	"crypto/x509/pkix"
 	"encoding/asn1"
 	"encoding/pem"
-	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -34,51 +33,73 @@ var rewindFunctions = []string{
 	"pg_read_binary_file(text, bigint, bigint, boolean)",
 }
 
-// EnsureRole creates or corrects the replication role. It also sets the password of our local role again, because
-// restoring a dump of another cluster changes it. It reports whether anything had to change. Call it on a primary
-// only. It does not wait for standbys: perhaps they cannot log in exactly because the role is wrong.
+// EnsureRole creates or corrects the cluster's two roles: restoring a dump of another cluster changes them, and so may a script that
+// locks unknown roles. It reports whether anything had to change. Call it on a primary only. It does not wait for standbys: perhaps they
+// cannot log in exactly because the role is wrong.
 func (p *Postgres) EnsureRole(ctx context.Context) (changed bool, err error) {
 	s, err := p.keep(ctx, forLooking)
 	if err != nil {
 		return false, fmt.Errorf("ensure replication role: %w", err)
 	}
 	defer p.leave(forLooking, s)
+	if err := p.keepDatabase(ctx, s); err != nil {
+		return false, fmt.Errorf("keep a database open for our sessions: %w", err)
+	}
 	if changed, err = p.ensureRole(ctx, s); err != nil {
 		return false, fmt.Errorf("ensure replication role: %w", err)
 	}
 	return changed, nil
 }
 
+// keepDatabase opens the database of a kept session again, if somebody has closed both in which our sessions can be (PROTOCOL 12.6).
+func (p *Postgres) keepDatabase(ctx context.Context, s *session) error {
+	out, err := s.query(ctx, "SELECT FROM pg_database WHERE datallowconn AND datname IN ('"+mainDB+"', '"+templateDB+"')")
+	if err != nil || len(out[0]) > 0 {
+		return err
+	}
+	p.opt.Log.Warn("database " + s.db + " is opened again: the cluster needs postgres or template1; to keep users out, REVOKE CONNECT from PUBLIC")
+	_, err = s.query(ctx, "SET LOCAL lock_timeout = '200ms'; ALTER DATABASE "+s.db+" ALLOW_CONNECTIONS true")
+	return err
+}
+
+// What the cluster's roles may do. The password follows.
+const (
+	replAttributes  = " LOGIN REPLICATION NOSUPERUSER NOCREATEDB NOCREATEROLE NOBYPASSRLS CONNECTION LIMIT -1 VALID UNTIL 'infinity' PASSWORD "
+	localAttributes = " LOGIN REPLICATION SUPERUSER CONNECTION LIMIT -1 VALID UNTIL 'infinity' PASSWORD "
+)
+
+// putBack is the statement that makes or corrects a role, if one is needed. found is the role's password, and whether its attributes are right.
+func putBack(name, attributes string, secret Secret, found []row) []string {
+	switch {
+	case len(found) == 0:
+		return []string{"CREATE ROLE " + name + attributes + conf.SQLText(verifier(secret))}
+	case found[0][1] != "t" || !verifies(found[0][0], secret):
+		return []string{"ALTER ROLE " + name + attributes + conf.SQLText(verifier(secret))}
+	}
+	return nil
+}
+
 func (p *Postgres) ensureRole(ctx context.Context, s *session) (bool, error) {
-	name, lit := conf.SQLName(p.opt.ReplUser), conf.SQLText(p.opt.ReplUser)
-	out, err := s.query(ctx, `SELECT coalesce(rolpassword, ''), rolcanlogin AND rolreplication AND NOT rolsuper AND rolconnlimit = -1
-		AND (rolvaliduntil IS NULL OR rolvaliduntil = 'infinity') AND NOT rolcreaterole AND NOT rolcreatedb
-		AND NOT rolbypassrls
-		AND NOT EXISTS (SELECT FROM pg_db_role_setting WHERE setrole = a.oid)
-		FROM pg_authid a WHERE rolname = `+lit+`;
-		SELECT m.rolname, g.rolname FROM pg_auth_members x JOIN pg_authid m ON m.oid = x.roleid
-		JOIN pg_authid a ON a.oid = x.member LEFT JOIN pg_authid g ON g.oid = x.grantor WHERE a.rolname = `+lit+`;
-		SELECT coalesce(rolpassword, '') FROM pg_authid WHERE rolname = '`+conf.LocalRole+`'`)
+	name, lit, local := conf.SQLName(p.opt.ReplUser), conf.SQLText(p.opt.ReplUser), conf.SQLText(conf.LocalRole)
+	const logsIn = "SELECT coalesce(rolpassword, ''), rolcanlogin AND rolreplication AND rolconnlimit = -1 AND coalesce(rolvaliduntil, 'infinity') = 'infinity'"
+	out, err := s.query(ctx, logsIn+` AND NOT (rolsuper OR rolcreaterole OR rolcreatedb OR rolbypassrls) FROM pg_authid WHERE rolname = `+lit+`;
+		`+logsIn+` FROM pg_authid WHERE rolname = `+local+`;
+		SELECT coalesce(' IN DATABASE ' || quote_ident(d.datname), '') FROM pg_db_role_setting JOIN pg_authid a ON a.oid = setrole
+		LEFT JOIN pg_database d ON d.oid = setdatabase WHERE a.rolname = `+lit+`;
+		SELECT r.rolname, m.rolname, g.rolname FROM pg_auth_members x JOIN pg_authid r ON r.oid = x.roleid JOIN pg_authid m ON m.oid = x.member
+		LEFT JOIN pg_authid g ON g.oid = x.grantor WHERE m.rolname = `+lit+` OR r.rolname IN (`+lit+`, `+local+`)`)
 	if err != nil {
 		return false, err
 	}
-	var sql []string
-	attributes := " LOGIN REPLICATION NOSUPERUSER NOCREATEDB NOCREATEROLE NOBYPASSRLS CONNECTION LIMIT -1 VALID UNTIL 'infinity' PASSWORD "
-	switch {
-	case len(out[0]) == 0:
-		sql = append(sql, "CREATE ROLE "+name+attributes+conf.SQLText(verifier(p.creds().Replication)))
-	case out[0][0][1] != "t" || !verifies(out[0][0][0], p.creds().Replication):
-		sql = append(sql, "ALTER ROLE "+name+" RESET ALL", "ALTER ROLE "+name+attributes+conf.SQLText(verifier(p.creds().Replication)))
+	sql := putBack(name, replAttributes, p.creds().Replication, out[0])
+	sql = append(sql, putBack(conf.LocalRole, localAttributes, p.creds().Local, out[1])...) // our session outlives a change of its role
+	for _, where := range out[2] {
+		sql = append(sql, "ALTER ROLE "+name+where[0]+" RESET ALL")
 	}
-	if len(out[2]) == 0 { // renamed or dropped, while our session lives on
-		sql = append(sql, "CREATE ROLE "+conf.LocalRole+" LOGIN SUPERUSER REPLICATION PASSWORD "+conf.SQLText(verifier(p.creds().Local)))
-	} else if !verifies(out[2][0][0], p.creds().Local) {
-		sql = append(sql, "ALTER ROLE "+conf.LocalRole+" PASSWORD "+conf.SQLText(verifier(p.creds().Local)))
-	}
-	for _, m := range out[1] {
-		revoke := "REVOKE " + conf.SQLName(m[0]) + " FROM " + name
+	for _, m := range out[3] {
+		revoke := "REVOKE " + conf.SQLName(m[0]) + " FROM " + conf.SQLName(m[1])
 		if p.major() >= 16 { // each grantor's grant is one of its own
-			revoke += " GRANTED BY " + conf.SQLName(m[1]) + " CASCADE"
+			revoke += " GRANTED BY " + conf.SQLName(m[2]) + " CASCADE"
 		}
 		sql = append(sql, revoke)
 	}
@@ -93,11 +114,9 @@ func (p *Postgres) ensureRole(ctx context.Context, s *session) (bool, error) {
 		return false, nil
 	}
 	// Whoever may change these roles can also lock them. Others watch Postgres in this session, so it must not wait for him.
-	if _, err = s.query(ctx, "BEGIN; SET LOCAL lock_timeout = '200ms'; "+strings.Join(sql, "; ")+"; COMMIT"); err != nil {
-		_, e := s.query(ctx, "ROLLBACK") // this session is shared, so end the transaction
-		return false, errors.Join(err, e)
-	}
-	return true, nil
+	// One query is one transaction, and an error leaves none open.
+	_, err = s.query(ctx, "SET LOCAL lock_timeout = '200ms'; "+strings.Join(sql, "; "))
+	return err == nil, err
 }
 
 // grants lets the role call what pg_rewind needs, in the database that our sessions use.
@@ -148,7 +167,7 @@ func (p *Postgres) OtherPassword(ctx context.Context) (string, error) {
 	return "", nil
 }
 
-// Verifier is what is stored of a user's password, if that is for SCRAM and the user may log in. Ours are not told.
+// Verifier is what is stored of a user's password, if that is for SCRAM and the user may log in. It is empty for the cluster's roles.
 //
 // One caller asks at a time, and ctx only limits the wait for that turn. To give up later would end the session. On a slow server each client would
 // then begin another login of ours, and these would keep the server slow.
@@ -352,7 +371,7 @@ func (p *Postgres) setLogical(c Consumers, copies bool) error {
 	p.copies = copies
 	p.mu.Unlock()
 	last := s.Awaited
-	if c.Primary && slices.Equal(s.SyncNames, c.Names) { // else commits wait for others by now, and that change has brought its own choice
+	if c.Primary && slices.Equal(s.SyncNames, c.Names) { // if the list has changed meanwhile, the Awaited that came with it stays
 		s.Awaited = c.Awaited
 	}
 	if had == copies && slices.Equal(s.Awaited, last) {
@@ -381,7 +400,7 @@ func (p *Postgres) wakeSlotSync(ctx context.Context) error {
 	return err
 }
 
-// makeSlot is for holders of making: nobody else makes the slot between the question and the answer.
+// makeSlot makes a slot if there is none. Hold p.making while it runs: the check and the creation are not atomic.
 func makeSlot(name string) string {
 	return "SELECT pg_create_physical_replication_slot(" + conf.SQLText(name) + `, true)
 		WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = ` + conf.SQLText(name) + ")"

@@ -78,6 +78,7 @@ func (e Exit) ReplicasRefused() bool {
 type server struct {
 	child   *proc.Child
 	dataDir string
+	name    string // its cluster_name, which only a start changes
 	tail    *tail
 	watched chan struct{} // closed after it has ended and Postgres.server is nil again
 	// Guarded by Postgres.mu. asked: somebody asked it to end. started: Start has returned without an error.
@@ -136,7 +137,7 @@ func (p *Postgres) Start(ctx context.Context, spec StartSpec) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("start postgres: %w", err)
 	}
-	s := &server{watched: make(chan struct{}), dataDir: p.opt.DataDir, tail: &tail{out: p.opt.Stderr}}
+	s := &server{watched: make(chan struct{}), dataDir: p.opt.DataDir, name: p.userSettings()["cluster_name"], tail: &tail{out: p.opt.Stderr}}
 	child, err := p.postmaster(s)
 	if err != nil {
 		return fmt.Errorf("start postgres: %w", err)

@@ -7,11 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"strconv"
 	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
 )
@@ -52,6 +54,24 @@ var errClosed = errors.New("the session has ended")
 // row is one row of text values; NULL is empty.
 type row []string
 
+func lsn(s string) cluster.LSN {
+	l, err := cluster.ParseLSN(s)
+	if err != nil {
+		return 0 // NULL
+	}
+	return l
+}
+
+func number(s string) uint64 {
+	n, err := strconv.ParseUint(s, 10, 63)
+	if err != nil {
+		return 0
+	}
+	return n
+}
+
+func timeline(s string) cluster.Timeline { return cluster.Timeline(number(s)) }
+
 // ours are the settings that each of our sessions has from its first moment on. The owner of a database may set
 // others for all sessions in it; with a search path of his own, our statements would call his functions as superuser.
 // These settings also keep a user's configuration from breaking or slowing our statements, and our statements from
@@ -91,6 +111,9 @@ func (p *Postgres) connect(ctx context.Context, name string, other map[string]st
 	}
 	s, err := p.openTemplate(ctx, params)
 	if err != nil {
+		if code := sqlState(err); code == codeNoDatabase || code == codeNotNow {
+			p.inTemplate.Store(false) // database postgres may be back
+		}
 		return nil, err
 	}
 	out, err := s.query(ctx, mainSQL)
@@ -127,7 +150,7 @@ const (
 	codeNoDatabase = "3D000"
 	codeNotNow     = "55000"
 	codeFull       = "53300"
-	codeConflict   = "40001" // a replay that is far behind cancels at once what is in its way
+	codeConflict   = "40001" // a conflict with recovery, on a standby
 )
 
 // openTemplate opens a session in template1. A CREATE DATABASE makes it wait, and Postgres does not notice when a
@@ -212,7 +235,7 @@ func (s *session) query(ctx context.Context, sql string) ([][]row, error) {
 	}
 	results, err := s.conn.Exec(ctx, sql).ReadAll()
 	if err != nil {
-		s.ended.Store(s.conn.IsClosed()) // a statement that was cut short ends its session
+		s.ended.CompareAndSwap(false, s.conn.IsClosed()) // a statement that was cut short ends its session
 		return nil, err
 	}
 	out := make([][]row, len(results))
@@ -245,9 +268,9 @@ func (s *session) close() {
 	_ = s.conn.Close(ctx)
 }
 
-// keptAs says which of the two kept sessions is meant. They are opened early and kept, so that we can still ask
+// keptAs says which of the kept sessions is meant. They are opened early and kept, so that we can still ask
 // Postgres when it accepts no more connections, and so that a fence or a promotion does not have to connect first.
-// There are two, so that urgent queries never wait for monitoring.
+// There are three, so that urgent queries, monitoring and lookups of passwords never wait for each other.
 type keptAs int
 
 const (
@@ -289,6 +312,30 @@ func (p *Postgres) keep(ctx context.Context, as keptAs) (*session, error) {
 		s.close()
 	}
 	return made, nil
+}
+
+// renew ends the kept sessions, which are no superuser's any more, if a new one is. That happens when a dump of pg_dumpall --clean drops our
+// role and makes it again. Until then they stay: they see little, but without them this Postgres would look mute.
+func (p *Postgres) renew(ctx context.Context) {
+	if now := time.Now().Unix(); p.renewed.Swap(now) == now {
+		return
+	}
+	s, err := p.connect(ctx, "check", nil)
+	if err == nil {
+		defer s.close()
+	}
+	if err != nil || s.conn.ParameterStatus("is_superuser") != "on" {
+		p.opt.Log.Error("role " + conf.LocalRole + " is gone or no superuser, so no node could take over: on the primary, type ALTER ROLE (or CREATE ROLE) " +
+			conf.LocalRole + " LOGIN SUPERUSER")
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, k := range p.kept {
+		if k != nil {
+			k.ended.Store(true)
+		}
+	}
 }
 
 // leave returns a kept session. A session in template1 is closed, unless this server is read-only: CREATE DATABASE

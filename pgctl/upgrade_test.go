@@ -84,7 +84,7 @@ func TestAwaitReplay(t *testing.T) {
 		if i >= len(replayed) {
 			return nil
 		}
-		return []row{{"t", "1", "", replayed[i], "0/3000", "0", "f", "", "", "f"}, nil, nil}
+		return []row{{"t", "1", "", replayed[i], "0/3000", "0", "f", "", "", "f", "f"}, nil, nil}
 	})
 	if err := p.AwaitReplay(t.Context()); err != nil || int(looks.Load()) != len(replayed) {
 		t.Errorf("the wait ended at look %d, and replay at look %d: %v", looks.Load(), len(replayed), err)

@@ -214,7 +214,7 @@ func TestContractUpdate(t *testing.T) {
 		run(t, c)
 		for asks, want := range map[string]string{
 			"select node from pgquorum.status()": "pg2", "select node from pgquorum.health()": "pg2", "select pgquorum.store_put('k', 'v')": "41",
-			`select string_agg(concat_ws(' ', r, f), ', ' order by r, f) from unnest('{oncall,pg_monitor,public}'::text[]) r,
+			`select string_agg(concat_ws(' ', r, f), ', ' order by r, f) from unnest('{app,oncall,pg_monitor,public}'::text[]) r,
 				unnest('{"ask(text,text)",leader(),pause(),resume(),status(),"store_get(text,boolean)"}'::text[]) f
 				where has_function_privilege(r, 'pgquorum.' || f, 'execute')`: "oncall pause(), pg_monitor status()",
 		} {

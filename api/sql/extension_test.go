@@ -33,11 +33,15 @@ $$;
 DO $$
 DECLARE
     made record;
+    whom regrole;
 BEGIN
     FOR made IN SELECT oid::regprocedure AS f, proname = ANY ('{%s}') AS shows FROM pg_proc
         WHERE pronamespace = 'pgquorum'::regnamespace AND prokind = 'f' AND oid <> ALL (current_setting('pgquorum.had')::oid[])
     LOOP
         EXECUTE format('REVOKE ALL ON FUNCTION %%s FROM PUBLIC', made.f);
+        FOR whom IN SELECT grantee FROM pg_proc, aclexplode(proacl) WHERE oid = made.f AND grantee <> proowner LOOP -- by default privileges
+            EXECUTE format('REVOKE ALL ON FUNCTION %%s FROM %%s', made.f, whom);
+        END LOOP;
         IF made.shows THEN
             EXECUTE format('GRANT EXECUTE ON FUNCTION %%s TO pg_monitor', made.f);
         END IF;

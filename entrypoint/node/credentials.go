@@ -141,5 +141,5 @@ func (n *node) login(ctx context.Context, user string) (gateway.Answer, error) {
 		return gateway.Answer{Verifier: v}, err
 	}
 	files, err := certs.Postgres([]byte(st.Seed), n.opt.Config.CertNames...)
-	return gateway.Answer{Cert: string(files.Cert), Key: string(files.Key)}, err
+	return gateway.Answer{Cert: string(files.Cert), Key: string(files.Key), CA: string(files.CA)}, err
 }

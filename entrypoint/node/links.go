@@ -84,11 +84,12 @@ func (k *links) loop() *agent.Loop {
 	return k.l
 }
 
-// attach sends events to the loop from now on, first the links that are up.
+// attach sends events to the loop from now on, first the state of the watchdog and the links that are up.
 func (k *links) attach(l *agent.Loop) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.l = l
+	l.Post(agent.WatchdogChanged{Alive: k.n.dog.Load() != nil}) // it may have changed since the loop was made
 	for _, e := range k.up {
 		l.Post(e)
 	}

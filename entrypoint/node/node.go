@@ -382,9 +382,7 @@ func (n *node) startWatchdog(ctx context.Context) error {
 				tr.Withdraw()
 			}
 		}
-		if l := n.links.loop(); l != nil {
-			go l.Post(agent.WatchdogChanged{Alive: c != nil})
-		}
+		n.links.post(agent.WatchdogChanged{Alive: c != nil}) // in order: a late "none" would keep the node from taking a lease
 	})
 	select {
 	case err := <-first:

@@ -166,14 +166,17 @@ func (s *shell) keepSettings(ctx context.Context, t agent.Task) error {
 	} else if changed {
 		s.n.log.Debug("pg_hba.conf or pg_ident.conf is read again: yours has changed, or an address of a member")
 	}
-	if err := s.slowWAL(ctx, t); err != nil || !t.Primary {
+	if err := s.slowWAL(ctx, t); err != nil {
 		return err
 	}
-	if over, err := pg.UndoOverrides(ctx); err != nil {
+	if over, err := pg.UndoOverrides(ctx); err != nil { // on standbys too: with fsync=off they would acknowledge what is not on their disks
 		return err
 	} else if len(over) > 0 {
 		s.n.log.Warn("managed settings were changed and are put back", "count", len(over))
 		s.n.counters.OverrideRepairs(len(over))
+	}
+	if !t.Primary {
+		return nil
 	}
 	if changed, err := pg.EnsureRole(ctx); err != nil { // somebody may lock it: the rest goes on
 		s.n.log.Warn("a role of the cluster cannot be put back", "err", err)

@@ -262,3 +262,19 @@ func TestLook(t *testing.T) {
 		t.Fatalf("found %q, want %q", got, want)
 	}
 }
+
+// TestLinkToASecret: root looks at files that Postgres' user can replace, and messages quote what it has read.
+func TestLinkToASecret(t *testing.T) {
+	for _, name := range []string{"17/docker/PG_VERSION", stateName + "/" + usedFile} {
+		home := t.TempDir()
+		secret, link := filepath.Join(t.TempDir(), "file"), filepath.Join(home, name)
+		if err := errors.Join(os.WriteFile(secret, []byte("sesame\n"), 0o400), os.MkdirAll(filepath.Dir(link), 0o700), os.Symlink(secret, link),
+			os.WriteFile(filepath.Join(filepath.Dir(link), identityFile), nil, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		f, err := look(Asked{DataDir: filepath.Join(home, "17", "docker")}, nil, home)
+		if got := fmt.Sprint(f, err); strings.Contains(got, "sesame") {
+			t.Errorf("%s: %s", name, got)
+		}
+	}
+}

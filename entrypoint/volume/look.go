@@ -5,6 +5,7 @@ package volume
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -71,7 +72,7 @@ const usedFile = "datadir"
 
 // remember reads what a node has left in its state directory.
 func (f *Facts) remember(state string) {
-	if text, err := os.ReadFile(filepath.Join(state, usedFile)); err == nil {
+	if text, err := readPlain(filepath.Join(state, usedFile)); err == nil {
 		f.Used[state] = filepath.Join(state, strings.TrimSpace(string(text)))
 	}
 	kits, _ := os.ReadDir(filepath.Join(state, kit.Dir))
@@ -168,6 +169,18 @@ func Neighbour(state string) (string, error) {
 	return f.Data[0].Path, nil
 }
 
+// readPlain reads a file that a message may quote. It follows no link: we are still root, and Postgres' user could point one at a secret.
+func readPlain(path string) ([]byte, error) {
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW, 0)
+	if errors.Is(err, syscall.ELOOP) {
+		return nil, fmt.Errorf("%s is a symbolic link, and has to be a file: put the file back, or give this node an empty volume", path)
+	} else if err != nil {
+		return nil, err
+	}
+	text, err := io.ReadAll(f)
+	return text, errors.Join(err, f.Close())
+}
+
 func absent(err error) bool { return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) }
 
 // resolve notes where a path really is. Its last parts need not exist yet.
@@ -193,7 +206,7 @@ func (f *Facts) resolve(path string) {
 
 // examine reads what a directory holds; found: it is a data directory.
 func examine(path string, mounts []Mount) (d Data, found bool, err error) {
-	version, err := os.ReadFile(filepath.Join(path, versionFile))
+	version, err := readPlain(filepath.Join(path, versionFile))
 	if absent(err) {
 		return d, false, nil
 	}

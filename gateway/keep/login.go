@@ -44,6 +44,7 @@ type Client struct {
 	hello    []byte // its first message, which every server gets
 	secure   bool   // it uses TLS, so the way to the server has to
 	binding  []byte
+	cluster  *x509.CertPool // the authority of the servers' certificates
 	verifier Verifier
 	key      []byte // logs in for it; nil: its login cannot be repeated
 	asked    bool   // it takes part in a login that has not ended
@@ -55,6 +56,8 @@ type Server struct {
 	*Conn
 	Key      []byte            // to cancel a statement
 	Reported map[string]string // settings
+
+	cert *x509.Certificate // that it has shown; nil: no TLS
 }
 
 // Refused is a login that the server has refused.
@@ -66,6 +69,7 @@ func (r *Refused) Error() string { return field(r.Message[headerSize:], 'M') }
 func (r *Refused) Code() string { return field(r.Message[headerSize:], 'C') }
 
 // Greet hears who a client is. Its first message was read before. It encrypts the connection if the client wants that.
+// The RootCAs of conf are the authority of the servers.
 func Greet(ctx context.Context, client net.Conn, first []byte, conf *tls.Config) (*Client, error) {
 	raw := &again{client, first}
 	c := &Client{Conn: &Conn{Conn: raw}}
@@ -145,7 +149,7 @@ func (c *Client) encrypt(ctx context.Context, raw net.Conn, conf *tls.Config) er
 	if err != nil {
 		return err
 	}
-	c.Conn.Conn, c.secure, c.binding = t, true, Binding(cert)
+	c.Conn.Conn, c.secure, c.binding, c.cluster = t, true, Binding(cert), conf.RootCAs
 	return nil
 }
 
@@ -220,7 +224,7 @@ func (c *Client) enter(ctx context.Context, raw net.Conn, g *greeting) (*Server,
 	}
 }
 
-// encrypt does not look at the server's certificate: the login is bound to it, and only who knows the password's verifier can finish that.
+// encrypt takes any certificate. Whether the server is genuine is decided during the login: see genuine.
 func (s *Server) encrypt(ctx context.Context, raw net.Conn) (binding []byte, err error) {
 	if _, err := raw.Write(binary.BigEndian.AppendUint32([]byte{0, 0, 0, 8}, TLSRequest)); err != nil {
 		return nil, err
@@ -236,8 +240,24 @@ func (s *Server) encrypt(ctx context.Context, raw net.Conn) (binding []byte, err
 	if err := t.HandshakeContext(ctx); err != nil {
 		return nil, err
 	}
-	s.Conn.Conn = t
-	return Binding(t.ConnectionState().PeerCertificates[0]), nil
+	s.Conn.Conn, s.cert = t, t.ConnectionState().PeerCertificates[0]
+	return Binding(s.cert), nil
+}
+
+// genuine says why a server must not get a client's password or session (PROTOCOL 16.10). A login with SCRAM is bound to the server's
+// certificate, and only who knows the password's verifier can finish it. For other logins, the certificate has to be the cluster's.
+func (s *Server) genuine(l *Login, c *Client) error {
+	if l.Key != nil && !l.proved {
+		return refusal("", errors.New("the server has not shown that it knows the password"))
+	}
+	if l.Key != nil || s.cert == nil {
+		return nil
+	}
+	if _, err := s.cert.Verify(x509.VerifyOptions{Roots: c.cluster, CurrentTime: s.cert.NotBefore}); err != nil {
+		return refusal("", errors.New("the server's certificate is not the cluster's: on this port of the gateway, that needs a login with SCRAM; "+
+			"the port two higher (5434) takes every login"))
+	}
+	return nil
 }
 
 // greets takes a message of a server that does not know yet who the client is, or has just learned it.
@@ -257,6 +277,10 @@ func (s *Server) greets(all []byte, l *Login, c *Client, g *greeting) (ready boo
 	case 'S':
 		name, rest := cut(body)
 		s.Reported[name] = text(rest)
+	case 'Z': // a false server may skip the login
+		if err := s.genuine(l, c); err != nil {
+			return false, err
+		}
 	}
 	if g == nil {
 		return all[0] == 'Z', nil
@@ -278,8 +302,8 @@ func (s *Server) asks(all []byte, l *Login, c *Client, g *greeting) error {
 	}
 	switch binary.BigEndian.Uint32(body) {
 	case pgproto3.AuthTypeOk:
-		if l.Key != nil && !l.proved {
-			return refusal(user, errors.New("the server asks for no password, and the last one did"))
+		if err := s.genuine(l, c); err != nil {
+			return err
 		}
 		if g != nil {
 			g.out = append(g.out, all...)
@@ -309,7 +333,7 @@ func (s *Server) asks(all []byte, l *Login, c *Client, g *greeting) error {
 		}
 		return nil
 	default:
-		return s.relays(all, c, g)
+		return s.relays(all, l, c, g)
 	}
 	b, err := m.Encode(nil)
 	if err == nil {
@@ -319,9 +343,12 @@ func (s *Server) asks(all []byte, l *Login, c *Client, g *greeting) error {
 }
 
 // relays passes on a question for a password in another form. The client answers itself.
-func (s *Server) relays(all []byte, c *Client, g *greeting) error {
+func (s *Server) relays(all []byte, l *Login, c *Client, g *greeting) error {
 	if g == nil || c.last != nil {
 		return errors.New("the server wants another login than the last one")
+	}
+	if err := s.genuine(l, c); err != nil {
+		return err
 	}
 	if _, err := c.Write(append(g.out, all...)); err != nil {
 		return err

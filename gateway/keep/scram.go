@@ -158,7 +158,7 @@ func (l *Login) Begin(mechanisms []string) (mechanism string, message []byte, er
 	if !slices.Contains(mechanisms, mechanism) { // somebody between us and a server with TLS would hide ScramPlus
 		return "", nil, errors.New("the server does not offer " + mechanism)
 	}
-	l.bare = "n=,r=" + random()
+	l.bare, l.said, l.proved = "n=,r="+random(), "", false
 	return mechanism, []byte(l.header + l.bare), nil
 }
 
@@ -166,7 +166,7 @@ func (l *Login) Begin(mechanisms []string) (mechanism string, message []byte, er
 func (l *Login) Prove(first []byte) ([]byte, error) {
 	f := string(first)
 	switch {
-	case !strings.HasPrefix(attribute(f, "r"), attribute(l.bare, "r")):
+	case l.bare == "" || !strings.HasPrefix(attribute(f, "r"), attribute(l.bare, "r")):
 		return nil, errDialogue
 	case attribute(f, "s") != l.Verifier.salt || attribute(f, "i") != l.Verifier.iterations:
 		return nil, ErrPassword // it was changed, or has expired
@@ -182,7 +182,7 @@ func (l *Login) Prove(first []byte) ([]byte, error) {
 
 // Check makes sure that the server knows the password's verifier, so that it is no stranger.
 func (l *Login) Check(last []byte) error {
-	if !bytes.Equal(last, []byte("v="+base64.StdEncoding.EncodeToString(mac(l.Verifier.server, l.said)))) {
+	if l.said == "" || !bytes.Equal(last, []byte("v="+base64.StdEncoding.EncodeToString(mac(l.Verifier.server, l.said)))) {
 		return errors.New("the server does not know the password")
 	}
 	l.proved = true

@@ -8,7 +8,6 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
-	"net"
 	"testing"
 )
 
@@ -89,16 +88,17 @@ func dialogue(l *Login, c *Check, want string) ([]byte, error) {
 	return key, l.Check(last)
 }
 
-// TestImpostor: a server that asks for no proof, and gives none, does not get a client's session.
-func TestImpostor(t *testing.T) {
-	v, key := stored(t, "secret")
-	near, far := net.Pipe()
-	go func() {
-		_, _ = far.Read(make([]byte, 100))
-		_, _ = far.Write(append(encode('R', make([]byte, 4)), encode('Z', []byte{idle})...))
-	}()
-	c := &Client{hello: []byte("\x00\x00\x00\x08\x00\x03\x00\x00"), verifier: v, key: key}
-	if _, err := c.Return(t.Context(), near); err == nil {
-		t.Error("it does")
+// TestProofOutOfTurn: before the gateway knows a verifier, anybody can sign for it. That must not count for the login that follows.
+func TestProofOutOfTurn(t *testing.T) {
+	for _, challenged := range []bool{false, true} {
+		l := &Login{}
+		if challenged {
+			_, _ = l.Prove(nil)
+		}
+		_ = l.Check([]byte("v=" + base64.StdEncoding.EncodeToString(mac(nil, l.said))))
+		l.Verifier, l.Key = stored(t, "secret")
+		if _, _, err := l.Begin([]string{Scram}); err != nil || l.proved {
+			t.Errorf("challenged %t: proved %t, %v", challenged, l.proved, err)
+		}
 	}
 }

@@ -398,8 +398,8 @@ func (s *Session) Hear(b []byte) []byte {
 	return out
 }
 
-// farewell is the word with which a server ends a session, if there is nothing before it but how an answer would look. Postgres keeps that back until
-// it has a row, or ends. Nil: there is something else.
+// farewell returns the message with which a server ends a session, if only acknowledgements of Parse and Bind, and descriptions, come before it.
+// Postgres keeps those back until it has a row, or ends. Nil: something else comes first.
 func farewell(b []byte) (last []byte) {
 	for len(b) > 0 {
 		m := first(b)

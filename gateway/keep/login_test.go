@@ -1,0 +1,95 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package keep
+
+import (
+	"bytes"
+	"crypto/tls"
+	"crypto/x509"
+	"io"
+	"net"
+	"slices"
+	"testing"
+
+	"github.com/pgquorum/pgquorum/certs"
+)
+
+const hello = "\x00\x00\x00\x08\x00\x03\x00\x00"
+
+var (
+	welcome   = encode('R', make([]byte, 4))
+	serves    = encode('Z', []byte{idle})
+	cleartext = encode('R', []byte{0, 0, 0, 3})
+)
+
+// impostor is a server that says this to each client, with the certificate of a cluster if it is given one.
+func impostor(t *testing.T, cluster string, says ...[]byte) net.Conn {
+	near, far := net.Pipe()
+	t.Cleanup(func() { _ = near.Close() })
+	conf := configOf(t, cluster)
+	go func() {
+		if cluster != "" {
+			_, _ = far.Read(make([]byte, 8))
+			_, _ = far.Write([]byte{'S'})
+			far = tls.Server(far, conf)
+		}
+		_, _ = far.Read(make([]byte, len(hello)))
+		_, _ = far.Write(slices.Concat(says...))
+		_, _ = io.Copy(io.Discard, far)
+	}()
+	return near
+}
+
+// configOf is what a gateway of a cluster has for TLS.
+func configOf(t *testing.T, cluster string) *tls.Config {
+	files, err := certs.Postgres([]byte(cluster+" is the name of a cluster, and long enough for a seed"), "db")
+	if err != nil {
+		t.Fatal(err)
+	}
+	pair, err := tls.X509KeyPair(files.Cert, files.Key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	conf := &tls.Config{Certificates: []tls.Certificate{pair}, RootCAs: x509.NewCertPool(), SessionTicketsDisabled: true}
+	conf.RootCAs.AppendCertsFromPEM(files.CA)
+	return conf
+}
+
+// TestImpostor: a server that asks for no proof, and gives none, does not get a client's session.
+func TestImpostor(t *testing.T) {
+	v, key := stored(t, "secret")
+	for _, says := range [][][]byte{{welcome, serves}, {serves}} {
+		c := &Client{hello: []byte(hello), verifier: v, key: key}
+		if _, err := c.Return(t.Context(), impostor(t, "", says...)); err == nil {
+			t.Errorf("it does by %q", says)
+		}
+	}
+}
+
+// TestFalseCertificate: a client with TLS verifies only the gateway. So the gateway passes on nothing of a server that has neither the
+// cluster's certificate nor the password's verifier (PROTOCOL 16.10).
+func TestFalseCertificate(t *testing.T) {
+	for _, says := range [][][]byte{{cleartext, welcome, serves}, {welcome, serves}, {serves}} {
+		for _, cluster := range []string{"ours", "other"} {
+			near, far := net.Pipe()
+			heard := make(chan []byte)
+			go func() {
+				app := tls.Client(far, &tls.Config{InsecureSkipVerify: true})
+				_, _ = app.Write([]byte(hello))
+				go func() { _, _ = app.Write(encode('p', []byte("secret\x00"))) }()
+				all, _ := io.ReadAll(app)
+				heard <- all
+			}()
+			c, err := Greet(t.Context(), near, nil, configOf(t, "ours"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, err = c.Admit(t.Context(), impostor(t, cluster, says...), nil)
+			_ = near.Close()
+			all := <-heard
+			if cluster == "ours" && !bytes.HasSuffix(all, serves) || cluster != "ours" && (err == nil || len(all) > 0) {
+				t.Errorf("the certificate is %s, the server says %q: the client hears %q, error %v", cluster, says, all, err)
+			}
+		}
+	}
+}

@@ -1,0 +1,91 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build contract
+
+package pgctl
+
+import (
+	"fmt"
+	"testing"
+)
+
+// TestContractChangedRoles: what somebody changes in the cluster's roles is put back, and at the first try. Without LOGIN, no node could
+// become primary again.
+func TestContractChangedRoles(t *testing.T) {
+	w := newWorld(t)
+	n := w.founder("a", 0xa)
+	w.sql(n, "CREATE ROLE eve")
+	for _, change := range []string{
+		"ALTER ROLE pgquorum NOLOGIN PASSWORD NULL", "ALTER ROLE pgquorum SET work_mem = 99", "ALTER ROLE pgquorum IN DATABASE postgres SET work_mem = 99",
+		"GRANT pgquorum TO eve", "GRANT pgquorum_local TO eve WITH ADMIN OPTION", "ALTER ROLE pgquorum_local PASSWORD 'of another cluster'",
+		"ALTER ROLE pgquorum_local VALID UNTIL '2001-01-01'", "ALTER ROLE pgquorum_local NOLOGIN",
+	} {
+		w.sql(n, change)
+		for _, want := range []bool{true, false} {
+			if changed, err := n.EnsureRole(w.ctx); err != nil || changed != want {
+				t.Errorf("%s: changed %v, want %v: %v", change, changed, want, err)
+			}
+		}
+	}
+	w.must(n.CheckSettings(w.ctx))
+}
+
+// TestContractPlantedRoles: who may create roles in old data gains nothing by making ours before the cluster does.
+func TestContractPlantedRoles(t *testing.T) {
+	w := newWorld(t)
+	n := w.node("a", 0xa)
+	w.must(n.Init(w.ctx))
+	_, err := n.singleIn(w.ctx, mainDB, "CREATE ROLE eve\nCREATE ROLE pgquorum ROLE eve\nCREATE ROLE pgquorum_local ROLE eve\n"+
+		"CREATE FUNCTION public.bait() RETURNS int SECURITY DEFINER RETURN 1\nALTER FUNCTION public.bait OWNER TO pgquorum_local\n")
+	w.must(err)
+	w.must(n.Prepare(w.ctx))
+	w.must(n.Prepare(w.ctx)) // our own role stays
+	w.must(n.Start(w.ctx, StartSpec{}))
+	_, err = n.EnsureRole(w.ctx)
+	w.must(err)
+	got := w.sql(n, "SELECT count(*), count(*) FILTER (WHERE (rolsuper OR rolreplication) AND (pg_has_role('eve', oid, 'MEMBER') OR "+
+		"oid = (SELECT proowner FROM pg_proc WHERE proname = 'bait'))) FROM pg_roles WHERE rolname LIKE 'pgquorum%'")
+	if fmt.Sprint(got) != "[[4 0]]" {
+		t.Errorf("roles, and those of them that give eve something: %v", got)
+	}
+}
+
+// TestContractRoleMadeAgain: a dump of pg_dumpall --clean drops our role and makes it again. The sessions of the old one can do nothing any more.
+func TestContractRoleMadeAgain(t *testing.T) {
+	w := newWorld(t)
+	n := w.founder("a", 0xa)
+	w.sql(n, "CREATE ROLE boss LOGIN SUPERUSER")
+	boss := w.as(n, "boss", mainDB, "options='-c synchronous_commit=local'")
+	w.exec(boss, "DROP OWNED BY pgquorum_local; DROP ROLE pgquorum_local")
+	if _, err := n.Observe(w.ctx); err != nil {
+		t.Errorf("without the role, Postgres looks mute: %v", err)
+	}
+	w.exec(boss, "CREATE ROLE pgquorum_local LOGIN SUPERUSER")
+	w.until("the kept sessions are a superuser's", func() bool {
+		_, err := n.Observe(w.ctx)
+		w.must(err)
+		_, looking := n.EnsureRole(w.ctx)
+		_, acting := n.EndSender(w.ctx, SlotName(0xb))
+		return looking == nil && acting == nil
+	})
+}
+
+// TestContractClosedDatabases: if postgres and template1 both stayed closed, no node could take over or start.
+func TestContractClosedDatabases(t *testing.T) {
+	w := newWorld(t)
+	n := w.founder("a", 0xa)
+	_, err := n.run(w.ctx, "test", "CREATE DATABASE shop")
+	w.must(err)
+	s, err := n.connectTo(w.ctx, "shop", "test")
+	w.must(err)
+	defer s.close()
+	_, err = s.query(w.ctx, "ALTER DATABASE postgres ALLOW_CONNECTIONS false; ALTER DATABASE template1 ALLOW_CONNECTIONS false")
+	w.must(err)
+	if _, err := n.checkSettings(w.ctx); sqlState(err) != codeNotNow {
+		t.Fatalf("a new session, while both are closed: %v", err)
+	}
+	_, err = n.EnsureRole(w.ctx)
+	w.must(err)
+	_, err = n.checkSettings(w.ctx)
+	w.must(err)
+}
