@@ -86,7 +86,7 @@ func becomeUser(files ...string) {
 		return
 	}
 	for _, file := range files {
-		if info, err := os.Stat(file); err == nil {
+		if info, err := os.Lstat(file); err == nil { // he can make it a link to a file of root
 			owner := info.Sys().(*syscall.Stat_t)
 			_ = errors.Join(syscall.Setgroups(nil), syscall.Setgid(int(owner.Gid)), syscall.Setuid(int(owner.Uid)))
 			return

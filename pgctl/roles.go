@@ -57,7 +57,7 @@ func (p *Postgres) keepDatabase(ctx context.Context, s *session) error {
 	if err != nil || len(out[0]) > 0 {
 		return err
 	}
-	p.opt.Log.Warn("database " + s.db + " is opened again: the cluster needs postgres or template1; to keep users out, REVOKE CONNECT from PUBLIC")
+	p.opt.Log.Warn("a database is opened again: the cluster needs postgres or template1; to keep users out, REVOKE CONNECT from PUBLIC", "name", s.db)
 	_, err = s.query(ctx, "SET LOCAL lock_timeout = '200ms'; ALTER DATABASE "+s.db+" ALLOW_CONNECTIONS true")
 	return err
 }

@@ -325,8 +325,7 @@ func (p *Postgres) renew(ctx context.Context) {
 		defer s.close()
 	}
 	if err != nil || s.conn.ParameterStatus("is_superuser") != "on" {
-		p.opt.Log.Error("role " + conf.LocalRole + " is gone or no superuser, so no node could take over: on the primary, type ALTER ROLE (or CREATE ROLE) " +
-			conf.LocalRole + " LOGIN SUPERUSER")
+		p.opt.Log.Error("role pgquorum_local is gone or no superuser, so no node could take over: on the primary, type ALTER ROLE (or CREATE ROLE) pgquorum_local LOGIN SUPERUSER")
 		return
 	}
 	p.mu.Lock()

@@ -288,7 +288,7 @@ func (p *Postgres) UndoOverrides(ctx context.Context) ([]guc.Setting, error) {
 		return nil, nil
 	}
 	text, err := os.ReadFile(path)
-	if err != nil {
+	if err != nil && !os.IsNotExist(err) {
 		return nil, fmt.Errorf("undo overrides: %w", err)
 	}
 	_, found := conf.StripManaged(string(text))

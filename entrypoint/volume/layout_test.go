@@ -189,9 +189,16 @@ func TestRemember(t *testing.T) {
 		t.Fatal(err)
 	}
 	a := Asked{DataDir: after + "/18/docker", StateDir: after + "/pgquorum", Major: "18", Member: true}
-	f, err := look(a, nil, after)
+	mounts := []Mount{{Point: "/"}, {Point: after}}
+	f, err := look(a, mounts, after)
 	if got := Find(a, f); err != nil || got.DataDir != after+"/17/docker" || len(got.Old) > 0 {
 		t.Errorf("%+v, %v; from %+v", got, err, f)
+	}
+	if err := (Layout{DataDir: home + "/system", StateDir: a.StateDir}).Remember(); err != nil {
+		t.Fatal(err)
+	}
+	if f, err = look(a, mounts, after); err != nil || len(f.Used) > 0 {
+		t.Errorf("a place off the volume counts: %v, %v", f.Used, err)
 	}
 }
 

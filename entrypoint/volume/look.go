@@ -73,7 +73,11 @@ const usedFile = "datadir"
 // remember reads what a node has left in its state directory.
 func (f *Facts) remember(state string) {
 	if text, err := readPlain(filepath.Join(state, usedFile)); err == nil {
-		f.Used[state] = filepath.Join(state, strings.TrimSpace(string(text)))
+		// Postgres' user can write this file, and root gives him the data directory. So that has to be on the same volume.
+		used, volume := filepath.Join(state, strings.TrimSpace(string(text))), on(f.Mounts, state)
+		if volume.Point != "/" && on(f.Mounts, used) == volume {
+			f.Used[state] = used
+		}
 	}
 	kits, _ := os.ReadDir(filepath.Join(state, kit.Dir))
 	for _, k := range kits {

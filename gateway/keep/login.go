@@ -57,7 +57,9 @@ type Server struct {
 	Key      []byte            // to cancel a statement
 	Reported map[string]string // settings
 
-	cert *x509.Certificate // that it has shown; nil: no TLS
+	cert       *x509.Certificate // that it has shown; nil: no TLS
+	negotiated bool              // it has said which version of the protocol it speaks
+	admitted   bool              // it is genuine, and has let the client in
 }
 
 // Refused is a login that the server has refused.
@@ -224,7 +226,7 @@ func (c *Client) enter(ctx context.Context, raw net.Conn, g *greeting) (*Server,
 	}
 }
 
-// encrypt takes any certificate. Whether the server is genuine is decided during the login: see genuine.
+// encrypt takes any certificate to which a login can be bound. Whether the server is genuine is decided during the login: see genuine.
 func (s *Server) encrypt(ctx context.Context, raw net.Conn) (binding []byte, err error) {
 	if _, err := raw.Write(binary.BigEndian.AppendUint32([]byte{0, 0, 0, 8}, TLSRequest)); err != nil {
 		return nil, err
@@ -241,7 +243,10 @@ func (s *Server) encrypt(ctx context.Context, raw net.Conn) (binding []byte, err
 		return nil, err
 	}
 	s.Conn.Conn, s.cert = t, t.ConnectionState().PeerCertificates[0]
-	return Binding(s.cert), nil
+	if binding = Binding(s.cert); binding == nil { // who stands between would choose such a one, and pass the login on
+		return nil, refusal("", errors.New("a login cannot be bound to the server's certificate, because its signature has no digest"))
+	}
+	return binding, nil
 }
 
 // genuine says why a server must not get a client's password or session (PROTOCOL 16.10). A login with SCRAM is bound to the server's
@@ -263,11 +268,17 @@ func (s *Server) genuine(l *Login, c *Client) error {
 // greets takes a message of a server that does not know yet who the client is, or has just learned it.
 func (s *Server) greets(all []byte, l *Login, c *Client, g *greeting) (ready bool, err error) {
 	body := all[headerSize:]
-	switch all[0] {
-	case 'E':
+	switch {
+	case all[0] == 'E':
 		return false, &Refused{all}
-	case 'R':
+	case all[0] == 'R':
 		return false, s.asks(all, l, c, g)
+	case all[0] == 'v' && !s.negotiated:
+		s.negotiated = true
+	case !s.admitted: // a false server may skip the login, or talk for ever
+		return false, refusal("", errMessage)
+	}
+	switch all[0] {
 	case 'K':
 		if s.Key = body; g != nil {
 			c.CancelKey = slices.Clone(body)
@@ -277,10 +288,6 @@ func (s *Server) greets(all []byte, l *Login, c *Client, g *greeting) (ready boo
 	case 'S':
 		name, rest := cut(body)
 		s.Reported[name] = text(rest)
-	case 'Z': // a false server may skip the login
-		if err := s.genuine(l, c); err != nil {
-			return false, err
-		}
 	}
 	if g == nil {
 		return all[0] == 'Z', nil
@@ -305,7 +312,7 @@ func (s *Server) asks(all []byte, l *Login, c *Client, g *greeting) error {
 		if err := s.genuine(l, c); err != nil {
 			return err
 		}
-		if g != nil {
+		if s.admitted = true; g != nil {
 			g.out = append(g.out, all...)
 		}
 		return nil

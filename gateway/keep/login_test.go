@@ -4,8 +4,11 @@ package keep
 
 import (
 	"bytes"
+	"crypto/ed25519"
+	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"io"
 	"net"
 	"slices"
@@ -69,7 +72,7 @@ func TestImpostor(t *testing.T) {
 // TestFalseCertificate: a client with TLS verifies only the gateway. So the gateway passes on nothing of a server that has neither the
 // cluster's certificate nor the password's verifier (PROTOCOL 16.10).
 func TestFalseCertificate(t *testing.T) {
-	for _, says := range [][][]byte{{cleartext, welcome, serves}, {welcome, serves}, {serves}} {
+	for _, says := range [][][]byte{{cleartext, welcome, serves}, {welcome, serves}} {
 		for _, cluster := range []string{"ours", "other"} {
 			near, far := net.Pipe()
 			heard := make(chan []byte)
@@ -91,5 +94,28 @@ func TestFalseCertificate(t *testing.T) {
 				t.Errorf("the certificate is %s, the server says %q: the client hears %q, error %v", cluster, says, all, err)
 			}
 		}
+	}
+}
+
+// TestCertificateWithoutDigest: no login can be bound to such a certificate, so a false server could pass the gateway's proof on to the real one.
+func TestCertificateWithoutDigest(t *testing.T) {
+	public, key, err := ed25519.GenerateKey(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{}, &x509.Certificate{}, public, key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	near, far := net.Pipe()
+	defer near.Close()
+	go func() {
+		_, _ = far.Read(make([]byte, 8))
+		_, _ = far.Write([]byte{'S'})
+		_, _ = io.Copy(io.Discard, tls.Server(far, &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}}))
+	}()
+	_, err = (&Server{Conn: &Conn{Conn: near}}).encrypt(t.Context(), near)
+	if _, refused := errors.AsType[*Refused](err); !refused {
+		t.Errorf("the login goes on: %v", err)
 	}
 }
