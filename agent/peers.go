@@ -304,7 +304,7 @@ func (m *Machine) Status() cluster.Status {
 	if m.tablespaces.Unfit || s.Trouble == "" && m.tablespaces.Trouble != "" {
 		s.Trouble = m.tablespaces.Trouble
 	}
-	s.Trouble = cmp.Or(s.Trouble, m.node.full, m.node.hoard, m.archive.Trouble)
+	s.Trouble = cmp.Or(s.Trouble, m.node.full, m.node.barred, m.node.hoard, m.archive.Trouble)
 	if m.space.room != cluster.RoomEnough {
 		s.DiskLeft = m.space.Left()
 	}
@@ -316,7 +316,7 @@ func (m *Machine) Status() cluster.Status {
 	s.Known = s.Known && !m.otherSystem()
 	s.Eligible, s.WhyNot = m.eligible()
 	s.Differs, s.Lacks, s.Texts, s.Advice = m.image.differs(), m.image.lacks, m.image.texts, m.image.advice(m.node.serving)
-	s.Altered = m.altered
+	s.Altered, s.Barred = m.altered, m.node.barred != ""
 	m.tellSlots(&s)
 	if m.st == nil {
 		return s

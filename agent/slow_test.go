@@ -149,3 +149,16 @@ func TestNoSwitchoverToAStart(t *testing.T) {
 		t.Errorf("%q, and before its start %q", why, before)
 	}
 }
+
+// TestBarredStandby: nobody could follow a node whose Postgres keeps the others out. It is no target (PROTOCOL 12.2.d).
+func TestBarredStandby(t *testing.T) {
+	l := serving(t)
+	l.facts(2, 3)
+	if to, why := l.m.target("b"); to != 2 {
+		t.Fatal(why)
+	}
+	l.m.peer(2).status.Barred = true
+	if to, _ := l.m.target("b"); to != 0 {
+		t.Errorf("the target is %d", to)
+	}
+}

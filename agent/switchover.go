@@ -175,6 +175,8 @@ func (m *Machine) whyNotTarget(p *peer, mb *cluster.Member) (string, cluster.Sen
 		return p.status.StuckWhy, none
 	case p.status.Task == string(cluster.TaskStartStandby): // it may stream all the same (PROTOCOL 5.6.g)
 		return "its postgres is still starting", none
+	case p.status.Barred:
+		return "a setting keeps the other nodes from its Postgres: see pgquorum status", none
 	case p.status.Lacks && !m.image.lacks:
 		return "its image lacks what clients use: see pgquorum status", none
 	}
@@ -349,6 +351,8 @@ func (m *Machine) followUp() {
 			ok, msg := h.target == 0 || m.st.Primary() == h.target, string(m.st.NameOf(m.st.Primary()))+" is the primary now"
 			if h.upgrade {
 				ok, msg = m.upgradeAnswer()
+			} else if !ok {
+				msg = string(m.st.NameOf(h.target)) + " did not take over, and " + msg + ": see pgquorum explain"
 			}
 			m.answerHandover(ok, msg)
 		}

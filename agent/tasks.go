@@ -326,17 +326,7 @@ func (m *Machine) sideDone(t *running, e Done) {
 			m.node.copy = copyConfirmed
 		}
 	case TaskKeepHouse:
-		if e.Result.Hoard != "" && m.node.hoard == "" {
-			m.log(true, "wal is kept", "", e.Result.Hoard)
-		}
-		if e.Result.Full != "" && m.node.full == "" {
-			m.log(true, "no new client gets in", "", e.Result.Full+"; "+e.Result.Holder)
-		}
-		m.node.kept, m.node.hoard, m.node.full, m.node.holder = e.Result.Kept, e.Result.Hoard, e.Result.Full, e.Result.Holder
-		if e.Err == nil {
-			m.altered = e.Result.Altered
-			m.slotsSeen(t.Primary, e.Result)
-		}
+		m.houseKept(t, e)
 	case TaskCloseGate, TaskOpenGate:
 		m.gateMoved(t, e)
 	case TaskCompare:
@@ -354,5 +344,24 @@ func (m *Machine) sideDone(t *running, e Done) {
 	case TaskMakeNew:
 		m.newMade(e)
 	default:
+	}
+}
+
+// houseKept takes what a round of housekeeping has found, and logs the trouble that is new.
+func (m *Machine) houseKept(t *running, e Done) {
+	r, n := &e.Result, &m.node
+	if r.Hoard != "" && n.hoard == "" {
+		m.log(true, "wal is kept", "", r.Hoard)
+	}
+	if r.Full != "" && n.full == "" {
+		m.log(true, "no new client gets in", "", r.Full+"; "+r.Holder)
+	}
+	if r.Barred != "" && r.Barred != n.barred {
+		m.log(true, "a setting endangers the failover", "", r.Barred)
+	}
+	n.kept, n.hoard, n.full, n.holder, n.barred = r.Kept, r.Hoard, r.Full, r.Holder, r.Barred
+	if e.Err == nil {
+		m.altered = r.Altered
+		m.slotsSeen(t.Primary, e.Result)
 	}
 }

@@ -214,7 +214,7 @@ func clock(ms int64) string {
 }
 
 // redundant reports whether any one node may be lost now without losing a commit or the service. That is so when every data
-// node votes, is in the durability set and streams, no change of these is under way, and no node waits to join.
+// node votes, is in the durability set, streams and could be followed, no change of these is under way, and no node waits to join.
 func redundant(v *view.View) bool {
 	s := v.State
 	if v.Server() == 0 || s.Phase != cluster.PhasePromoted || s.Pending != nil || !s.VotersConfirmed() || len(s.D.Set) < 2 {
@@ -222,16 +222,14 @@ func redundant(v *view.View) bool {
 	}
 	for i := range s.Members {
 		m := &s.Members[i]
-		if m.Witness {
-			if said, _ := v.StatusOf(m.Inc); said == nil {
-				return false
-			}
+		said, _ := v.StatusOf(m.Inc)
+		if m.Witness && said == nil {
+			return false
+		}
+		if m.Witness || m.Learner {
 			continue
 		}
-		if m.Learner {
-			continue
-		}
-		if !s.IsVoter(m.Inc) || !slices.Contains(s.D.Set, m.Inc) || m.Inc != s.Primary() && !v.Streaming(m.Inc) {
+		if said != nil && said.Barred || !s.IsVoter(m.Inc) || !slices.Contains(s.D.Set, m.Inc) || m.Inc != s.Primary() && !v.Streaming(m.Inc) {
 			return false
 		}
 	}

@@ -108,7 +108,8 @@ beside 'docker-compose.yml', and start Prometheus with the nodes:
 docker compose -f docker-compose.yml -f monitoring/compose.yml up -d
 '''
 
-If there is a 'docker-compose.override.yml', name it too, with another '-f'.
+If there is a 'docker-compose.override.yml', name it too, with another '-f'. On [three machines](machines.md) without DNS, give the service 'prometheus' the
+same 'extra_hosts' as the node.
 
 It answers on 'http://127.0.0.1:9090'. Do you have a Prometheus already? Take 'prometheus.yml' as a pattern for its configuration. In Grafana,
 import 'dashboard.json' and choose that Prometheus.
@@ -116,7 +117,8 @@ import 'dashboard.json' and choose that Prometheus.
 ## All metrics
 
 'pgquorum_gateway_*' is what each [gateway](gateway.md) tells every node to which it is linked. So do not add up the values of
-the nodes: take the highest. Gateways with the same hostname count as one.
+the nodes: take the highest. Gateways with the same hostname count as one. So on three machines, give each 'db' a hostname of its own, or the loss
+of one raises no alert.
 
 | metric | type | labels | meaning |
 |---|---|---|---|

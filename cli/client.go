@@ -100,23 +100,9 @@ func (c Call) client() *client {
 	path := SocketPath(c.Getenv)
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		var d net.Dialer
-		conn, err := d.DialContext(ctx, "unix", path)
-		if errors.Is(err, fs.ErrPermission) && becomeOwner(path) == nil {
-			return d.DialContext(ctx, "unix", path)
-		}
-		return conn, err
+		return d.DialContext(ctx, "unix", path)
 	}
 	return &client{path: path, quiet: c.quiet, single: !clustered(c.Getenv), http: &http.Client{Transport: &http.Transport{DialContext: dial, MaxIdleConns: 1}}}
-}
-
-// becomeOwner takes the identity of the socket's owner. Root needs it in a container without CAP_DAC_OVERRIDE, where root may
-// write only to files of its own.
-func becomeOwner(path string) error {
-	info, err := os.Stat(path)
-	if err != nil {
-		return err
-	}
-	return syscall.Setresuid(-1, int(info.Sys().(*syscall.Stat_t).Uid), -1)
 }
 
 // do sends a request, in as JSON or a string as it is, and decodes the answer into out, also when the code is not 200.

@@ -44,7 +44,9 @@ func Psql(ctx context.Context, c Call) int {
 	if err != nil {
 		return c.fail(errors.New("there is no psql in this image: use a node with data"))
 	}
-	becomeUser(c.socketFile(), cl.path)
+	if err := leaveRoot(); err != nil {
+		return c.fail(fmt.Errorf("give up root: %w", err))
+	}
 	return c.fail(fmt.Errorf("run psql: %w", syscall.Exec(path, append([]string{"psql"}, c.Args...), c.login(to))))
 }
 
@@ -63,11 +65,6 @@ func (c Call) socket() []string {
 	return []string{"PGHOST=" + dir, "PGPORT=" + port}
 }
 
-func (c Call) socketFile() string {
-	port, dir := c.listens()
-	return dir + "/.s.PGSQL." + port
-}
-
 // login is the environment of psql. Whoever sets PGUSER or PGDATABASE himself keeps them. Without HOME, psql takes that of the user
 // that it runs as.
 func (c Call) login(to []string) []string {
@@ -79,17 +76,8 @@ func (c Call) login(to []string) []string {
 	return append(env, append(to, "PGUSER="+user, "PGDATABASE="+cmp.Or(c.Getenv("PGDATABASE"), c.Getenv("POSTGRES_DB"), user))...)
 }
 
-// becomeUser takes the identity of the user that runs Postgres, who owns the first of these files that is there. pg_hba.conf may let
-// nobody else in over the socket. Without the right to change its user, root stays root, and Postgres decides.
-func becomeUser(files ...string) {
-	if os.Getuid() != 0 || syscall.Setresuid(-1, 0, -1) != nil { // see becomeOwner
-		return
-	}
-	for _, file := range files {
-		if info, err := os.Lstat(file); err == nil { // he can make it a link to a file of root
-			owner := info.Sys().(*syscall.Stat_t)
-			_ = errors.Join(syscall.Setgroups(nil), syscall.Setgid(int(owner.Gid)), syscall.Setuid(int(owner.Uid)))
-			return
-		}
-	}
+// leaveRoot makes the user for whom this process acts its only one. Otherwise psql could become root again.
+func leaveRoot() error {
+	uid, gid := os.Geteuid(), os.Getegid()
+	return errors.Join(syscall.Setresgid(gid, gid, gid), syscall.Setresuid(uid, uid, uid))
 }

@@ -266,6 +266,9 @@ func redundant(d status.Doc) string {
 			}
 		}
 	}
+	if streaming == data && slices.ContainsFunc(d.Members, func(m status.Member) bool { return m.Trouble != "" }) {
+		return "no, see TROUBLE below"
+	}
 	return fmt.Sprintf("no, %d of %d standbys stream", streaming, data)
 }
 

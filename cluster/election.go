@@ -147,13 +147,13 @@ func (t *Tally) reaches(pos, end Position) bool {
 }
 
 // differs is in how many ways a node's image differs from the one that made the data, as far as the node has said. An image that
-// lacks what clients call is worse than any other (PROTOCOL 5.4.f).
+// lacks what clients call is worse than any other (PROTOCOL 5.4.f). So is a Postgres that nobody could follow (12.2.d).
 func (t *Tally) differs(inc Incarnation) int {
 	p := t.peer(inc)
 	if p == nil || p.Status == nil {
 		return 0
 	}
-	if p.Status.Lacks {
+	if p.Status.Lacks || p.Status.Barred {
 		return lacking
 	}
 	return p.Status.Drawbacks()

@@ -53,8 +53,8 @@ func (l *lang) peer(d *datadriven.TestData) string {
 			st.Eligible = yes(a)
 		case "differs", "unready":
 			*map[string]*[]string{"differs": &st.Differs, "unready": &st.Unready}[a.Key] = make([]string, l.num(a))
-		case "leaving", "lacks", "copying":
-			*map[string]*bool{"leaving": &st.Leaving, "lacks": &st.Lacks, "copying": &st.Copying}[a.Key] = true
+		case "leaving", "lacks", "barred", "copying":
+			*map[string]*bool{"leaving": &st.Leaving, "lacks": &st.Lacks, "barred": &st.Barred, "copying": &st.Copying}[a.Key] = true
 		case "stuck", "shut", "refuses":
 			st.stuckFor(a.Key, l.dur(a))
 		case "senders": // of these nodes, at their own end

@@ -23,6 +23,9 @@ func tellsCommands(w *world) {
 		w.prints(n, 0, "PGPASSWORD="+password+" pgquorum psql -XAtc 'select not pg_is_in_recovery()'", "t")
 	}
 	w.prints(primary, 0, "pgquorum psql -XAtc 'select current_user'", "postgres") // over the socket, as initdb allows
+	// A superuser of Postgres can make the pid file a link to a file of root. Root neither reads it for him, nor runs psql.
+	w.prints(primary, 0, `mkdir /tmp/false && (umask 077; printf '1\n2\n3\n`+hunted+`\n/x\n' >/tmp/false/postmaster.pid) &&
+		PGDATA=/tmp/false pgquorum psql -XAtc '\! [ "$(id -ru):$(id -rg)" = "$(id -u postgres):$(id -g postgres)" ] && echo "port $PGPORT"'`, "port 5432")
 	w.prints(w.other(primary), 2, "pgquorum psql -c 'select 1' </dev/null", "password")
 	w.prints(primary, 0, "timeout --foreground --preserve-status -s INT 1 pgquorum status --watch --every 200ms", " UTC\nprimary   "+primary)
 	w.prints(primary, 0, `source <(pgquorum completion bash); COMP_WORDS=(pgquorum switchover ""); COMP_CWORD=2; _pgquorum; echo "${COMPREPLY[@]}"`, "pg1 pg2 pg3")

@@ -29,6 +29,7 @@ func TestManual(t *testing.T) {
 		{"the container of the primary is gone", manualGone},
 		{"a planned stop, and resume", manualStop},
 		{"a stranger acknowledges commits", pretended},
+		{"settings that keep the other nodes out", barred},
 		{"every counter moves", countersMove},
 	})
 	w.finish()
@@ -125,6 +126,30 @@ func (w *world) waysOut(node, command string) {
 		}
 		return nil
 	}))
+}
+
+// barred: a standby that nobody could follow streams like any other. The status tells of it before it is needed (PROTOCOL 12.2.d).
+func barred(w *world) {
+	p := w.primary()
+	s := w.standbys(p)[0]
+	alter := func(how string) {
+		_, err := w.sql(w.ctx, s, "alter system "+how)
+		w.must(err)
+	}
+	alter("set ssl = off")
+	w.tells(p, "pgquorum status | cat", "the setting ssl = off keeps the other nodes from this Postgres", 0)
+	alter("set ssl = on") // without a certificate of the user's
+	alter("set listen_addresses = 'localhost'")
+	w.tells(p, "pgquorum status | cat", "the setting listen_addresses = 'localhost' keeps", 0)
+	w.tells(p, "pgquorum status | cat", "redundant no", 0)
+	w.tells(p, "pgquorum switchover "+s, "a setting keeps the other nodes from its Postgres", 1)
+	alter("reset listen_addresses")
+	w.redundant(time.Minute)
+	_, err := docker.Command(w.ctx, "restart", w.container(s).ID)
+	w.must(err)
+	w.tells(s, `psql -U postgres -Atc 'show ssl_cert_file'`, "/pg/server.crt", 0)
+	alter("reset ssl")
+	w.redundant(time.Minute)
 }
 
 // countersMove: each counter that docs/metrics.md promises has counted something in this life, on one node at least. Those of gateways

@@ -181,15 +181,15 @@ func saveKit(ctx context.Context, in invocation) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	asked := volume.Asked{DataDir: config.Lookup(in.env, "PGDATA"), StateDir: config.Lookup(in.env, "PGQUORUM_STATE_DIR"), Major: major(in.env, bin)}
-	facts, err := volume.Look(asked)
-	if err != nil {
-		return false, err
-	}
 	user, err := findUser(os.ReadFile)
 	if err == nil {
 		err = user.drop()
 	}
+	if err != nil {
+		return false, err
+	}
+	asked := volume.Asked{DataDir: config.Lookup(in.env, "PGDATA"), StateDir: config.Lookup(in.env, "PGQUORUM_STATE_DIR"), Major: major(in.env, bin)}
+	facts, err := volume.Look(asked)
 	if err != nil {
 		return false, err
 	}

@@ -120,6 +120,7 @@ func main() {
 		}
 	}
 	setMemoryLimits(os.Environ())
+	wholeProcess = true
 	os.Exit(run(context.Background(), os.Args[1:], os.Environ(), os.Stdin, os.Stdout, os.Stderr))
 }
 
@@ -319,13 +320,29 @@ func extensionCommand(_ context.Context, in invocation) int {
 // operator makes a command of one of package cli's, which talk to the node in this container. help is what it does.
 func operator(f func(context.Context, cli.Call) int, help string) func(context.Context, invocation) int {
 	return func(ctx context.Context, in invocation) int {
-		return f(ctx, cli.Call{
+		call := cli.Call{
 			Args: in.args, Help: help, Stdout: in.stdout, Stderr: in.stderr, Version: version,
 			Settings: config.Public(in.env), Env: config.ClientEnv(in.env),
 			Getenv: func(name string) string { return config.Lookup(in.env, name) },
+		}
+		if !wholeProcess {
+			return f(ctx, call)
+		}
+		// docker exec is root, and these commands read files that Postgres' user can change.
+		code := exitFailure
+		err := nodeUser(cli.SocketPath(call.Getenv), call.Getenv("PGDATA")).as(func() error {
+			code = f(ctx, call)
+			return nil
 		})
+		if err != nil {
+			fmt.Fprintf(in.stderr, "pgquorum: act as the user of this node: %v\n  run this command as that user, and not as root\n", err)
+		}
+		return code
 	}
 }
+
+// wholeProcess is false in tests, which call run beside others, and must keep their user.
+var wholeProcess bool
 
 // setMemoryLimits keeps this process small: the memory of the container is for Postgres. GOGC and GOMEMLIMIT in the environment
 // have priority.

@@ -77,6 +77,23 @@ func anyUser() osUser {
 	}
 }
 
+// nodeUser returns who runs the node in this container, and never root. That is the image's user, unless the container was started with another
+// --user: he owns one of these files.
+func nodeUser(files ...string) osUser {
+	u := anyUser()
+	for _, file := range files {
+		info, err := os.Lstat(file)
+		if err != nil || owner(info) == 0 {
+			continue
+		}
+		if owner(info) != u.UID {
+			return osUser{UID: owner(info), GID: nobody}
+		}
+		break
+	}
+	return u
+}
+
 func parsePasswd(text string, match func(name string, uid int) bool) (osUser, bool) {
 	for line := range strings.Lines(text) {
 		f := strings.Split(strings.TrimSpace(line), ":")

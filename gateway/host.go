@@ -71,6 +71,14 @@ const (
 	between    = time.Millisecond       // two looks: the questions of gateways must not keep the agent from renewing the lease
 )
 
+// Whoever has the key of the gateways must not take the processor or the memory of process 1 (PROTOCOL 16.1).
+const (
+	lineCost = 100 * time.Microsecond // a link rests so long after each line, for each link that there is
+	byteCost = 200 * time.Nanosecond  // and so much longer for each byte of the line
+	selfMax  = 2 << 10                // bytes of a line in which a gateway describes itself
+	portsMax = 8                      // of which it tells
+)
+
 // gatewaysMax is how many gateways may be linked to a node. One more takes the place of an old one, of the address that has the most.
 const gatewaysMax = 256
 
@@ -209,7 +217,8 @@ func (h *Host) inform(ctx context.Context, c *tls.Conn, l *guest) error {
 // hear takes what a gateway says.
 func (h *Host) hear(ctx context.Context, c net.Conn, l *guest, from string) error {
 	logins := make(chan struct{}, loginsMax)
-	return lines(patient{c}, func(q Question) {
+	return lines(patient{c}, func(q Question, size int) {
+		defer h.rest(size)
 		if q.Login != nil { // Postgres may take its time, and other questions do not wait for that
 			select {
 			case logins <- struct{}{}:
@@ -222,7 +231,7 @@ func (h *Host) hear(ctx context.Context, c net.Conn, l *guest, from string) erro
 			}
 			return
 		}
-		if q.Self != nil {
+		if q.Self != nil && size <= selfMax && len(q.Self.Ports) <= portsMax {
 			q.Self.Address = from
 			l.self.Store(q.Self)
 			h.count()
@@ -232,6 +241,14 @@ func (h *Host) hear(ctx context.Context, c net.Conn, l *guest, from string) erro
 			time.Sleep(between) // nobody should ask so fast
 		}
 	})
+}
+
+// rest makes a link wait after a line. So all links together get a small share of the time, however many there are.
+func (h *Host) rest(size int) {
+	h.mu.Lock()
+	links := max(1, len(h.links))
+	h.mu.Unlock()
+	time.Sleep(time.Duration(links) * (lineCost + time.Duration(size)*byteCost))
 }
 
 func (h *Host) answer(ctx context.Context, r Request) *Answer {
@@ -320,7 +337,7 @@ func say(c net.Conn, message any) error {
 }
 
 // lines reads messages until the end, which is always an error.
-func lines[M any](r io.Reader, each func(M)) error {
+func lines[M any](r io.Reader, each func(m M, size int)) error {
 	s := bufio.NewScanner(r)
 	s.Buffer(nil, lineMax)
 	for s.Scan() {
@@ -328,7 +345,7 @@ func lines[M any](r io.Reader, each func(M)) error {
 		if err := json.Unmarshal(s.Bytes(), &m); err != nil {
 			return fmt.Errorf("read from the gateway's link: %w", err)
 		}
-		each(m)
+		each(m, len(s.Bytes()))
 	}
 	if err := s.Err(); err != nil {
 		return fmt.Errorf("read from the gateway's link: %w", err)

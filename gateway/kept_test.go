@@ -388,7 +388,7 @@ func TestSlowLogins(t *testing.T) {
 	}
 	_ = c.SetReadDeadline(time.Now().Add(askLimit / 2))
 	answered := false
-	_ = lines(c, func(n News) {
+	_ = lines(c, func(n News, _ int) {
 		if answered = answered || n.Answer == 7; answered {
 			_ = c.SetReadDeadline(time.Now())
 		}

@@ -128,7 +128,7 @@ func (g *Gateway) listen(ctx context.Context, n Node, c *tls.Conn) error {
 	}()
 	var nodes []Node
 	since := time.Now()
-	return lines(patient{c}, func(m News) {
+	return lines(patient{c}, func(m News, _ int) {
 		if m.Login != nil {
 			g.answered(*m.Login)
 			return

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"fmt"
 	"hash/crc32"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -169,3 +170,15 @@ func (p *Postgres) Altered() []string {
 }
 
 const alteredMax = 64
+
+// Barred says which of the user's settings keeps the other nodes from this Postgres; empty: none does.
+func (p *Postgres) Barred() string {
+	var peers []netip.Addr
+	if p.opt.Linked != nil {
+		peers = p.opt.Linked()
+	}
+	p.mu.Lock()
+	started := p.started
+	p.mu.Unlock()
+	return conf.Barred(p.userSettings(), started, p.opt.ReplTLS, peers)
+}

@@ -129,6 +129,7 @@ type Postgres struct {
 	applied    Settings             // as in the managed file
 	copies     bool                 // this standby copies the primary's logical slots
 	refuses    bool                 // new writes, likewise
+	started    map[string]string    // the user's settings at the last start
 	extra      []guc.Setting
 	limits     map[string]int // of the data, at the last start in recovery
 	raised     []guc.Setting  // those of which the user sets less

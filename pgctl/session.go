@@ -102,7 +102,7 @@ func (p *Postgres) connect(ctx context.Context, name string, other map[string]st
 		if pgconn.Timeout(err) && exists(p.dataFile("standby.signal")) {
 			p.inTemplate.Store(true) // replay may hold the lock of a catalog there, for a transaction whose end is in WAL that is yet to come
 		}
-		if code := sqlState(err); code != codeNoDatabase && code != codeNotNow {
+		if !databaseGone(err) {
 			return s, err
 		}
 		p.opt.Log.Warn("database postgres cannot be used: our sessions go to template1", "err", err)
@@ -111,7 +111,7 @@ func (p *Postgres) connect(ctx context.Context, name string, other map[string]st
 	}
 	s, err := p.openTemplate(ctx, params)
 	if err != nil {
-		if code := sqlState(err); code == codeNoDatabase || code == codeNotNow {
+		if databaseGone(err) {
 			p.inTemplate.Store(false) // database postgres may be back
 		}
 		return nil, err
@@ -314,8 +314,14 @@ func (p *Postgres) keep(ctx context.Context, as keptAs) (*session, error) {
 	return made, nil
 }
 
-// renew ends the kept sessions, which are no superuser's any more, if a new one is. That happens when a dump of pg_dumpall --clean drops our
-// role and makes it again. Until then they stay: they see little, but without them this Postgres would look mute.
+// databaseGone reports whether a login failed because its database was dropped or closed.
+func databaseGone(err error) bool {
+	code := sqlState(err)
+	return code == codeNoDatabase || code == codeNotNow
+}
+
+// renew replaces the kept sessions after they have lost their rights. A dump of pg_dumpall --clean does that: it drops our role and makes it
+// again. They are ended only once a new session is a superuser's. Without any session, this Postgres would seem to answer nothing.
 func (p *Postgres) renew(ctx context.Context) {
 	if now := time.Now().Unix(); p.renewed.Swap(now) == now {
 		return
@@ -323,6 +329,8 @@ func (p *Postgres) renew(ctx context.Context) {
 	s, err := p.connect(ctx, "check", nil)
 	if err == nil {
 		defer s.close()
+	} else if sqlState(err) == "" { // Postgres has not answered: the next look tries again
+		return
 	}
 	if err != nil || s.conn.ParameterStatus("is_superuser") != "on" {
 		p.opt.Log.Error("role pgquorum_local is gone or no superuser, so no node could take over: on the primary, type ALTER ROLE (or CREATE ROLE) pgquorum_local LOGIN SUPERUSER")
@@ -412,7 +420,7 @@ func (p *Postgres) askIn(ctx context.Context, db, sql string) ([][]string, error
 	} else {
 		s, err = p.connectTo(ctx, db, "versions")
 	}
-	if code := sqlState(err); code == codeNoDatabase || code == codeNotNow { // it was dropped or closed after it was listed
+	if databaseGone(err) { // it was dropped or closed after it was listed
 		return nil, nil
 	}
 	if err != nil {

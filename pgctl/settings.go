@@ -69,6 +69,7 @@ func (p *Postgres) writeAll(spec StartSpec) error {
 	raised := conf.Raised(user, limits)
 	p.mu.Lock()
 	p.extra, p.limits, p.raised, p.closed, p.closing, p.checked, p.copies, p.refuses = extra, limits, raised, spec.GateClosed, nil, false, false, false
+	p.started = user
 	p.mu.Unlock()
 	if err := p.writeTLS(user); err != nil {
 		return err
@@ -77,7 +78,7 @@ func (p *Postgres) writeAll(spec StartSpec) error {
 	main := conf.Main(conf.MainParams{
 		Disk:     space.Size,
 		UserFile: p.userConf(), ManagedFile: p.confFile("managed.conf"), User: user,
-		Cert: p.certFile("server.crt"), Key: p.certFile("server.key"),
+		Cert: p.certFile("server.crt"), Key: p.certFile("server.key"), CertInData: exists(p.dataFile("server.crt")),
 		CommandLine: slices.Concat(p.locations(user), p.args.Settings, raised), Environment: upstream.Settings(p.opt.Env),
 	})
 	if _, err := writeChanged(p.confFile("postgresql.conf"), []byte(main), p.save); err != nil {

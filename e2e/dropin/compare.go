@@ -15,6 +15,7 @@ type Note struct{ Says, Seen string }
 // varies are the words that differ from one start to the next, and what stands for them.
 // The dots of pg_ctl, which tell how long it has waited, come between the lines of the server.
 // Where a server that stops says that its launcher has ended, is chance: before or after the last words of its clients.
+// So is where it says that it is shut down: it has removed its pid file by then, and pg_ctl may have gone on.
 var varies = []struct {
 	word *regexp.Regexp
 	by   string
@@ -28,6 +29,7 @@ var varies = []struct {
 	{regexp.MustCompile(`\b(PID|pid) \d+`), "$1 N"},
 	{regexp.MustCompile(`(?m)^.*untracked child process \(PID N\) exited with exit code 0\n`), ""},
 	{regexp.MustCompile(`(?m)^.*background worker "logical replication launcher" \(PID N\) exited with exit code 1\n`), ""},
+	{regexp.MustCompile(`(?m)^.*LOG:  database system is shut down\n`), ""},
 	{regexp.MustCompile(`\b[0-9A-F]{1,8}/[0-9A-F]{2,8}\b`), "LSN"},
 	{regexp.MustCompile(`(checkpoint complete|redo done at).*`), "$1"},
 	{regexp.MustCompile(`\b\d{1,3}\.\d{1,3}\.\d{1,3}\.\d{1,3}\b`), "ADDRESS"},

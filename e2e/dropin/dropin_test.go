@@ -98,6 +98,8 @@ func TestSteady(t *testing.T) {
 		"..2026-12-23 16:57:41 x":                             "TIME x",
 		"redo starts at 0/1766488":                            "redo starts at LSN",
 		"a\n2026-12-23 16:57:41.705 UTC [1] LOG:  background worker \"logical replication launcher\" (PID 70) exited with exit code 1\nb": "a\nb",
+		"..2026-12-23 16:57:41.705 UTC [9] LOG:  database system is shut down\n done":                                                     " done",
+		" done\n2026-12-23 16:57:41.705 UTC [9] LOG:  database system is shut down\nx":                                                    " done\nx",
 		"in /data/18/docker/base": "in $PGDATA/base",
 		"exit code 3":             "exit code 3",
 	} {

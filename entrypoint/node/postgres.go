@@ -74,6 +74,7 @@ type postgres interface {
 	RefreshHBA() (changed bool, err error)
 	CheckRules(ctx context.Context) (string, error)
 	Altered() []string
+	Barred() (why string)
 	AdmitMembers() error
 	Trusted(ctx context.Context, from netip.Addr) string
 	Verifier(ctx context.Context, user string) (string, error)

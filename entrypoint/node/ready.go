@@ -128,7 +128,7 @@ func (s *shell) slowWAL(ctx context.Context, t agent.Task) error {
 }
 
 func (s *shell) keepHouse(ctx context.Context, t agent.Task) (agent.Result, error) {
-	r := agent.Result{Altered: s.n.pg.Altered()}
+	r := agent.Result{Altered: s.n.pg.Altered(), Barred: s.n.pg.Barred()}
 	var crowdErr error
 	if t.Primary { // first: what keeps clients out may also make the next steps fail
 		r.Full, r.Holder, crowdErr = s.n.pg.Crowd(ctx)

@@ -274,7 +274,9 @@ func (s *Server) greets(all []byte, l *Login, c *Client, g *greeting) (ready boo
 	case all[0] == 'R':
 		return false, s.asks(all, l, c, g)
 	case all[0] == 'v' && !s.negotiated:
-		s.negotiated = true
+		if s.negotiated = true; c.last != nil { // the client has heard that from an earlier server, and takes it only once
+			return false, nil
+		}
 	case !s.admitted: // a false server may skip the login, or talk for ever
 		return false, refusal("", errMessage)
 	}

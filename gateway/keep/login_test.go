@@ -119,3 +119,17 @@ func TestCertificateWithoutDigest(t *testing.T) {
 		t.Errorf("the login goes on: %v", err)
 	}
 }
+
+// TestNegotiatedOnce: a client that has proved its password has heard the version of the protocol. libpq gives up if it hears it again.
+func TestNegotiatedOnce(t *testing.T) {
+	version := encode('v', make([]byte, 8))
+	for last, want := range map[string][]byte{"": version, "proved": nil} {
+		g := &greeting{client: &Client{}}
+		if last != "" {
+			g.client.last = []byte(last)
+		}
+		if _, err := (&Server{}).greets(version, &Login{}, g.client, g); err != nil || !bytes.Equal(g.out, want) {
+			t.Errorf("%q: the client is to hear %q, error %v", last, g.out, err)
+		}
+	}
+}

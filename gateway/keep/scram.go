@@ -11,7 +11,6 @@ import (
 	"crypto/x509"
 	"encoding/base64"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 )
@@ -66,6 +65,17 @@ func Nobody(user string, secret []byte) Verifier {
 	}
 }
 
+// challenge is the server's first message. It and its answer must have exactly this form, without extensions. Both are signed with only a comma
+// between them, so somebody who may add to them can move the boundary, and make the channel binding look like an extension.
+func (v Verifier) challenge(nonce string) string {
+	return "r=" + nonce + ",s=" + v.salt + ",i=" + v.iterations
+}
+
+// answerTo is the client's last message, without its proof.
+func answerTo(challenge, channel string) string {
+	return "c=" + base64.StdEncoding.EncodeToString([]byte(channel)) + ",r=" + attribute(challenge, "r")
+}
+
 // Binding is what ScramPlus binds a login to: a digest of the server's certificate. Nil: the certificate has none.
 func Binding(cert *x509.Certificate) []byte {
 	switch cert.SignatureAlgorithm { //nolint:exhaustive // all others use SHA-256, also those that are older
@@ -115,7 +125,7 @@ func (c *Check) Begin(mechanism string, message []byte) ([]byte, error) {
 		return nil, errors.New("SCRAM channel binding negotiation error")
 	}
 	c.bare = bare
-	c.first = fmt.Sprintf("r=%s%s,s=%s,i=%s", nonce, random(), c.Verifier.salt, c.Verifier.iterations)
+	c.first = c.Verifier.challenge(nonce + random())
 	return []byte(c.first), nil
 }
 
@@ -123,8 +133,7 @@ func (c *Check) Begin(mechanism string, message []byte) ([]byte, error) {
 // password changes.
 func (c *Check) End(message []byte) (answer, key []byte, err error) {
 	without, proof64, found := strings.Cut(string(message), proofKey)
-	channel, err := base64.StdEncoding.DecodeString(attribute(without, "c"))
-	if !found || err != nil || string(channel) != c.channel || attribute(without, "r") != attribute(c.first, "r") {
+	if !found || without != answerTo(c.first, c.channel) {
 		return nil, nil, errDialogue
 	}
 	proof, err := base64.StdEncoding.DecodeString(proof64)
@@ -170,12 +179,14 @@ func (l *Login) Prove(first []byte) ([]byte, error) {
 		return nil, errDialogue
 	case attribute(f, "s") != l.Verifier.salt || attribute(f, "i") != l.Verifier.iterations:
 		return nil, ErrPassword // it was changed, or has expired
+	case f != l.Verifier.challenge(attribute(f, "r")):
+		return nil, errDialogue
 	}
-	channel := []byte(l.header)
+	channel := l.header
 	if l.header == binds {
-		channel = append(channel, l.Binding...)
+		channel += string(l.Binding)
 	}
-	without := "c=" + base64.StdEncoding.EncodeToString(channel) + ",r=" + attribute(f, "r")
+	without := answerTo(f, channel)
 	l.said = l.bare + "," + f + "," + without
 	return []byte(without + proofKey + base64.StdEncoding.EncodeToString(xor(l.Key, mac(l.Verifier.stored, l.said)))), nil
 }

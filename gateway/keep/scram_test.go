@@ -102,3 +102,26 @@ func TestProofOutOfTurn(t *testing.T) {
 		}
 	}
 }
+
+// TestMovedBoundary: both ends sign their messages with nothing but commas between them. Somebody between them adds an unbound answer to the
+// challenge, and gives the server the real answer as if it were an extension. Then both sign the same text, and the login is bound to nothing.
+func TestMovedBoundary(t *testing.T) {
+	v, key := stored(t, "secret")
+	l, server := &Login{Verifier: v, Key: key, Binding: []byte("false")}, &Check{Verifier: v, Binding: []byte("true")}
+	if _, _, err := l.Begin(server.Mechanisms()); err != nil {
+		t.Fatal(err)
+	}
+	challenge, err := server.Begin(Scram, []byte("n,,"+l.bare))
+	if err != nil {
+		t.Fatal(err)
+	}
+	unbound := "c=biws,r=" + attribute(string(challenge), "r")
+	if _, err := l.Prove([]byte(string(challenge) + "," + unbound)); !errors.Is(err, errDialogue) {
+		t.Errorf("the gateway signs a challenge with something behind it: %v", err)
+	}
+	without := unbound + ",c=Ym91bmQ=,r=x" // a driver that has signed it
+	proof := xor(key, mac(v.stored, l.bare+","+string(challenge)+","+without))
+	if _, _, err := server.End([]byte(without + proofKey + base64.StdEncoding.EncodeToString(proof))); !errors.Is(err, errDialogue) {
+		t.Errorf("the gateway takes an answer with something behind it: %v", err)
+	}
+}

@@ -5,6 +5,7 @@ package conf
 import (
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -40,6 +41,37 @@ func Raised(user map[string]string, need map[string]int) (out []guc.Setting) {
 		}
 	}
 	return out
+}
+
+// Barred says which of the user's settings keeps the other nodes from this Postgres, now or after its next start, and the way out; empty: none
+// does (PROTOCOL 12.2.d). started are the settings that the server has started with. peers are the addresses of the other nodes.
+func Barred(user, started map[string]string, replTLS bool, peers []netip.Addr) string {
+	const harm, wayOut = "keeps the other nodes from this Postgres", "Remove it from postgresql.conf or the command line, or by ALTER SYSTEM RESET"
+	if v, set := user["ssl"]; set && replTLS && !guc.On(v) {
+		return fmt.Sprintf("the setting ssl = %.10s %s, because replication uses TLS. %s", v, harm, wayOut)
+	}
+	if !slices.ContainsFunc(peers, func(a netip.Addr) bool { return !a.IsLoopback() }) {
+		return ""
+	}
+	if onlyLoopback(user) {
+		return fmt.Sprintf("the setting listen_addresses = '%.60s' %s. %s", user["listen_addresses"], harm, wayOut)
+	}
+	if onlyLoopback(started) {
+		return fmt.Sprintf("the former setting listen_addresses = '%.60s' still %s. Restart this container", started["listen_addresses"], harm)
+	}
+	return ""
+}
+
+// onlyLoopback reports whether a server with these settings cannot be reached from another machine or container.
+func onlyLoopback(settings map[string]string) bool {
+	list, set := settings["listen_addresses"]
+	for host := range strings.SplitSeq(list, ",") {
+		host = strings.Trim(host, "\t \"")
+		if a, _ := netip.ParseAddr(host); host != "" && !strings.EqualFold(host, "localhost") && !a.IsLoopback() {
+			return false
+		}
+	}
+	return set
 }
 
 // SyncNames renders synchronous_standby_names. Without names, and with k = 0, it is empty, and commits wait for

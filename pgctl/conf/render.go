@@ -19,6 +19,7 @@ type MainParams struct {
 	UserFile    string // the user's postgresql.conf; empty: none
 	ManagedFile string
 	Cert, Key   string            // our server certificate; empty: we do not configure TLS
+	CertInData  bool              // the data directory has a server.crt, which is where Postgres looks by default
 	Disk        uint64            // the size of the device of the WAL; zero: not known
 	User        map[string]string // what the user's files, command line and ALTER SYSTEM set
 	// Environment are settings that the server would have read from environment variables, which it does not get.
@@ -91,9 +92,9 @@ func walMost(disk uint64) string {
 }
 
 // tlsLines turns TLS on, unless the user has decided about it (PROTOCOL 12.2.c). A user who names a certificate but
-// does not set `ssl` wants that certificate.
+// does not set `ssl` wants that certificate. One who sets `ssl=on` and has no certificate gets ours.
 func tlsLines(p MainParams) string {
-	if _, set := p.User["ssl"]; set || p.Cert == "" {
+	if v, set := p.User["ssl"]; set && (!guc.On(v) || p.CertInData) || p.Cert == "" {
 		return ""
 	}
 	_, cert := p.User["ssl_cert_file"]
