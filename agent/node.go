@@ -406,8 +406,8 @@ func (m *Machine) report() {
 	r.PrimaryEnd = n.primaryEnd
 	r.Upgraded, r.NotUpgraded = n.upgraded, n.notUpgraded
 	r.Back = m.hasWayBack()
-	if n.upgrade != nil && n.upgrade.From == 0 && n.upgraded != nil { // another server has run on the old data
-		r.Known = false
+	if n.upgrade != nil && n.upgrade.From == 0 { // where the old data ended still shows that another node has them all (PROTOCOL 20.5)
+		r.Eligible, r.WhyNot = false, "pg_upgrade has run on its data"
 	}
 	if m.st.Primary() == m.opt.Self {
 		r.Evidence = nil

@@ -213,11 +213,12 @@ func clock(ms int64) string {
 	return time.UnixMilli(ms).UTC().Format("2006-01-02T15:04:05.000Z")
 }
 
-// redundant reports whether any one node may be lost now without losing a commit or the service. That is so when every data
-// node votes, is in the durability set, streams and could be followed, no change of these is under way, and no node waits to join.
+// redundant reports whether any one node may be lost now without losing a commit or the service. That is so when three
+// nodes vote, every data node votes, is in the durability set, streams and could be followed, no change of these is under way,
+// and no node waits to join.
 func redundant(v *view.View) bool {
 	s := v.State
-	if v.Server() == 0 || s.Phase != cluster.PhasePromoted || s.Pending != nil || !s.VotersConfirmed() || len(s.D.Set) < 2 {
+	if v.Server() == 0 || s.Phase != cluster.PhasePromoted || s.Pending != nil || !s.VotersConfirmed() || len(s.Voters()) < 3 || len(s.D.Set) < 2 {
 		return false
 	}
 	for i := range s.Members {

@@ -185,7 +185,7 @@ func nodeGauges() []metric {
 			lags, kindGauge,
 		},
 		{
-			"pgquorum_redundant", nil, "1 while every node with data, except learners, votes and replicates, and the witness is there. Then any one node may be lost; of only two nodes with data, writes may wait for a lost one.",
+			"pgquorum_redundant", nil, "1 while at least three nodes vote, every node with data, except learners, votes and replicates, and the witness is there. Then any one node may be lost; of only two nodes with data, writes may wait for a lost one.",
 			yesno(redundant), kindGauge,
 		},
 		{

@@ -51,7 +51,7 @@ var alerts = []alert{
 	},
 	{
 		"NodeAway", `max by (cluster, peer) (pgquorum_wal_kept_bytes) > 0`, "1h", false,
-		"{{ $labels.peer }} is away, and the primary keeps WAL for it.", "Start it again soon: if it comes back too late, it is cloned. If it is gone for good: `pgquorum member remove`.",
+		"{{ $labels.peer }} is away, and the primary keeps WAL for it.", "Start it again soon: if it comes back too late, it is cloned. If it is gone for good, replace it.",
 	},
 	{
 		"DiskAlmostFull", `pgquorum_wal_disk_free_bytes < 1e9 and pgquorum_wal_position_bytes > 0`, "5m", true,

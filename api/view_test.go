@@ -480,3 +480,16 @@ func TestOneCopy(t *testing.T) {
 		}
 	}
 }
+
+// TestTwoAreNotRedundant: of two nodes that vote, neither may be lost.
+func TestTwoAreNotRedundant(t *testing.T) {
+	v := onPrimary()
+	if !redundant(v) {
+		t.Fatal("three are not redundant")
+	}
+	s := v.State
+	s.Members, s.D.Set, s.Configs[0].Voters, v.Peers = s.Members[:2], s.D.Set[:2], s.Voters()[:2], v.Peers[:1]
+	if redundant(v) {
+		t.Error("two are redundant")
+	}
+}

@@ -22,14 +22,15 @@ const (
 	sweepAfter = 48 * time.Hour
 )
 
-// due says why a base backup has to be made now; empty: it has not.
+// due says why a base backup has to be made now; empty: it has not. hole is the beginning of the first file of WAL that the last one needs,
+// and that is missing. That may be the file in which it begins.
 func due(now time.Time, bases []Base, hole cluster.LSN) string {
 	if len(bases) == 0 {
 		return "there is none yet"
 	}
 	last := bases[len(bases)-1]
 	switch {
-	case last.Start.LSN < hole:
+	case hole != 0:
 		return "WAL is missing behind the last one"
 	case now.Sub(last.Began) >= baseEvery:
 		return "the last one is a day old"

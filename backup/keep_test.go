@@ -49,7 +49,7 @@ func TestDue(t *testing.T) {
 		{"one has a date in the future, and the last began yesterday", byAge(noon, daily(3, -300, 1)), 0, true},
 		{"one has a date in the future, and the last began an hour ago", byAge(noon, daily(3, -300, 0)), 0, false},
 		{"WAL is missing behind the last", daily(3, 0), 101 * tiny, true},
-		{"WAL was missing before the last", daily(3, 0), 99 * tiny, false},
+		{"the file is missing in which the last begins", daily(3, 0), 100 * tiny, true},
 	} {
 		if why := due(noon, c.bases, c.hole); (why != "") != c.want {
 			t.Errorf("%s: %q", c.what, why)

@@ -254,8 +254,11 @@ func redundant(d status.Doc) string {
 	if d.Primary == "" {
 		return "no, there is no primary"
 	}
-	streaming, data := 0, 0
+	streaming, data, voters := 0, 0, 0
 	for _, m := range d.Members {
+		if m.Role != status.RoleLearner {
+			voters++
+		}
 		if m.Role == status.RoleWitness && !m.Linked {
 			return "no, the witness " + m.Name + " is not there"
 		}
@@ -265,6 +268,9 @@ func redundant(d status.Doc) string {
 				streaming++
 			}
 		}
+	}
+	if streaming == data && voters == 2 {
+		return "no, only 2 nodes vote: add a third one"
 	}
 	if streaming == data && slices.ContainsFunc(d.Members, func(m status.Member) bool { return m.Trouble != "" }) {
 		return "no, see TROUBLE below"

@@ -103,6 +103,7 @@ func (t *Tally) prefer(a, b *TimedReport) int {
 	target, old := t.State.Election.Target, t.State.Primary()
 	return cmp.Or(
 		b.Position.Compare(a.Position),
+		trueFirst(t.outlasts(a.Inc), t.outlasts(b.Inc)),
 		trueFirst(a.Inc == target, b.Inc == target), // the node that an operator chose
 		cmp.Compare(t.differs(a.Inc), t.differs(b.Inc)),
 		cmp.Compare(b.Priority, a.Priority),

@@ -6,6 +6,7 @@ package e2e
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -94,10 +95,9 @@ func (w *world) version(want string) {
 	}
 }
 
-// TestUpgradeCutOff kills the primary while it upgrades the data from Postgres 15 to 18. The others go on with the old data. The next upgrade
-// works.
-func TestUpgradeCutOff(t *testing.T) {
-	w := startWorld(t, setup{project: "pgq-cutoff", port: 25491, image: imageOf("15")})
+// duringUpgrade returns when pg_upgrade runs on the primary p, from Postgres 15 to 18. ended gets the outcome of the command.
+func duringUpgrade(t *testing.T, project string, port int) (w *world, p string, ended chan error) {
+	w = startWorld(t, setup{project: project, port: port, image: imageOf("15")})
 	for _, n := range w.Nodes() {
 		_, err := w.exec(w.ctx, n, "pgquorum kit")
 		w.must(err)
@@ -106,8 +106,7 @@ func TestUpgradeCutOff(t *testing.T) {
 	w.redundant(90 * time.Second)
 	w.version("15")
 
-	p := w.primary()
-	ended := make(chan error, 1)
+	p, ended = w.primary(), make(chan error, 1)
 	go func() {
 		_, err := w.exec(w.ctx, w.other(p), "pgquorum upgrade")
 		ended <- err
@@ -118,6 +117,36 @@ func TestUpgradeCutOff(t *testing.T) {
 		_, err := w.exec(ctx, p, "grep -l '[-]-old-datadir' /proc/[0-9]*/cmdline") // the rehearsal was on a standby
 		return err
 	}))
+	return w, p, ended
+}
+
+// TestLostInUpgrade kills the standby that leads raft, and with it what that has reported. The two others take writes, with the old data.
+func TestLostInUpgrade(t *testing.T) {
+	onlyVariants(t)
+	w, p, _ := duringUpgrade(t, "pgq-lost-in-upgrade", 26391)
+	st, err := w.Status(w.ctx, p)
+	w.must(err)
+	lost := st.Leader
+	if lost == p {
+		lost = w.other(p)
+	}
+	w.must(w.container(lost).Kill(w.ctx))
+	left := slices.DeleteFunc(w.standbys(p), func(n string) bool { return n == lost })[0]
+	ctx, cancel := w.limit(3 * time.Minute)
+	defer cancel()
+	w.must(docker.Wait(ctx, "a commit on "+left, func(ctx context.Context) error {
+		_, err := w.sql(ctx, left, "SELECT pg_logical_emit_message(true, '', '') FROM txid_current()")
+		return err
+	}))
+	w.must(w.container(lost).Restart(w.ctx))
+	w.redundant(3 * time.Minute)
+	w.version("15")
+	w.finish()
+}
+
+// TestUpgradeCutOff kills the primary while it upgrades the data. The others go on with the old data. The next upgrade works.
+func TestUpgradeCutOff(t *testing.T) {
+	w, p, ended := duringUpgrade(t, "pgq-cutoff", 25491)
 	w.must(w.container(p).KillInit(w.ctx))
 	w.redundant(3 * time.Minute)
 	w.version("15")

@@ -440,7 +440,8 @@ func (c *checker) sent(l *life, env cluster.Envelope) {
 	if r.Promise > l.vol.promise {
 		c.fail("I13", "%s reports promise %d, durable is %d", l.n.name, r.Promise, l.vol.promise)
 	}
-	if r.Known && l.vol.pg.end().Compare(r.Position) < 0 {
+	upgraded := !r.Eligible && r.Upgraded != nil && l.vol.beside != nil // it holds them in their new form
+	if r.Known && !upgraded && l.vol.pg.end().Compare(r.Position) < 0 {
 		c.fail("I13", "%s reports %s and holds %s", l.n.name, r.Position, l.vol.pg.end())
 	}
 	if r.Known && r.Position.Compare(l.vol.floor) < 0 {

@@ -3,6 +3,7 @@
 package sim
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -132,6 +133,33 @@ func TestLostAfterUpgrade(t *testing.T) {
 				t.Fatalf("seed %d: nobody serves\n%s", w.opt.Seed, w.Tail())
 			}
 			break
+		}
+	}
+}
+
+// TestLostInUpgrade: a standby is lost for ever while the old data of the primary are spoilt already. The two others serve.
+func TestLostInUpgrade(t *testing.T) {
+	for seed := range uint64(16) {
+		w := newWorld(t, Options{Seed: seed + 1, Data: 3, Clients: 3})
+		w.startAll()
+		healthy(t, w, 30*time.Second)
+		p := w.serving()
+		p.life.post(agent.Requested{Request: cluster.Request{ID: w.nextUID(), Op: cluster.OpUpgrade}})
+		for began := w.now; p.vol.beside == nil && w.now < began+time.Minute; {
+			w.mustRun(t, time.Millisecond)
+		}
+		if p.vol.beside == nil { // pg_upgrade has failed
+			continue
+		}
+		victim := slices.DeleteFunc(slices.Clone(w.nodes), func(n *node) bool { return n == p })[seed%2]
+		if seed%4 < 2 {
+			victim.kill()
+		} else {
+			victim.freeze()
+		}
+		w.mustRun(t, time.Minute)
+		if w.check.lastAck < w.now-5*time.Second {
+			t.Errorf("seed %d: nobody serves\n%s", w.opt.Seed, w.Tail())
 		}
 	}
 }

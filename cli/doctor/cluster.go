@@ -79,7 +79,7 @@ func service(d status.Doc) status.Check {
 	case len(texts) > 0:
 		return trouble(name, "%s", strings.Join(texts, ". "))
 	case !d.Redundant && len(d.Members) > 1:
-		return trouble(name, "%s is the primary, and not every node follows it: pgquorum status says what each one does", d.Primary)
+		return trouble(name, "%s is the primary, but the cluster is not redundant: pgquorum status says why", d.Primary)
 	}
 	return ok(name, "%s is the primary", d.Primary)
 }

@@ -73,7 +73,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.peer }} is away, and the primary keeps WAL for it."
-          description: "Start it again soon: if it comes back too late, it is cloned. If it is gone for good: `pgquorum member remove`."
+          description: "Start it again soon: if it comes back too late, it is cloned. If it is gone for good, replace it."
           runbook: docs/runbook.md#pgquorumnodeaway
       - alert: PgquorumDiskAlmostFull
         expr: pgquorum_wal_disk_free_bytes < 1e9 and pgquorum_wal_position_bytes > 0
