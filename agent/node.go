@@ -406,9 +406,6 @@ func (m *Machine) report() {
 	r.PrimaryEnd = n.primaryEnd
 	r.Upgraded, r.NotUpgraded = n.upgraded, n.notUpgraded
 	r.Back = m.hasWayBack()
-	if n.upgrade != nil && n.upgrade.From == 0 { // where the old data ended still shows that another node has them all (PROTOCOL 20.5)
-		r.Eligible, r.WhyNot = false, "pg_upgrade has run on its data"
-	}
 	if m.st.Primary() == m.opt.Self {
 		r.Evidence = nil
 		if r.Known && r.Position.Compare(r.PrimaryEnd) > 0 {

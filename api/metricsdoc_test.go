@@ -58,6 +58,10 @@ var alerts = []alert{
 		"The node {{ $labels.instance }} has less than 1 GB of disk for its WAL.", "Make room: a larger volume, or less data. `pgquorum status` names a replication slot that nobody reads.",
 	},
 	{
+		"WritesRefused", `max by (cluster) (pgquorum_writes_refused) == 1`, "30s", true,
+		"The primary takes no writes.", "`pgquorum status` says why: mostly a disk is nearly full.",
+	},
+	{
 		"Paused", `max by (cluster) (pgquorum_paused) == 1`, "1h", false,
 		"Automatic failover is off.", "`pgquorum resume` switches it on.",
 	},

@@ -95,6 +95,9 @@ func (s *State) Recover(survivor Incarnation, id string) *State {
 		}
 	}
 	n.Members = []Member{me}
+	if !s.Keeps(survivor) {
+		n.WayBack = nil
+	}
 	n.Names = slices.DeleteFunc(n.Names, func(o NameOrder) bool { return o.Name == me.Name }) // it may have been about to leave
 	n.Configs = []VoterConfig{{Index: 1, Voters: []Incarnation{survivor}}}
 	n.D, n.Pending, n.Reverting, n.NeedsCopy = Durability{Set: []Incarnation{survivor}, Mode: s.D.Mode}, nil, false, false

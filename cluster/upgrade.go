@@ -236,7 +236,7 @@ func (t *Tally) upgrade() LeaderOutcome {
 			return LeaderOutcome{} // the old data must be safe on every node
 		}
 	}
-	if len(others) == 0 {
+	if len(others) == 0 || slices.ContainsFunc(others, func(r *TimedReport) bool { return !t.atWork(r.Inc) }) {
 		return LeaderOutcome{}
 	}
 	slices.SortFunc(others, func(a, b *TimedReport) int {
@@ -247,8 +247,6 @@ func (t *Tally) upgrade() LeaderOutcome {
 	switch {
 	case mine.Upgraded == nil:
 		return LeaderOutcome{To: first, Upgrade: &UpgradeOrder{Election: t.State.Election.Index}, Why: fmt.Sprintf("%s upgrades the data", name)}
-	case !t.atWork(second.Inc):
-		return LeaderOutcome{}
 	case second.Upgraded == nil || *second.Upgraded != *mine.Upgraded:
 		return LeaderOutcome{
 			To: second.Inc, Upgrade: &UpgradeOrder{Election: t.State.Election.Index, From: first},
@@ -260,6 +258,9 @@ func (t *Tally) upgrade() LeaderOutcome {
 	u := UpgradedData{Upgraded: *mine.Upgraded}
 	if len(others) > 1 {
 		u.Keeper = others[len(others)-1].Inc
+		if !t.peer(u.Keeper).fresh() { // the two others are about to give the old data up
+			return wait(fmt.Sprintf("waiting to hear from %s, which is to keep the old data", t.State.NameOf(u.Keeper)))
+		}
 	}
 	o := t.elect("F212", first, fmt.Sprintf("%s and %s have the data of Postgres %d", name, t.State.NameOf(second.Inc), u.Major))
 	o.Command.Elect.Upgrade = &u

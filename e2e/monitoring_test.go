@@ -316,6 +316,7 @@ const hours = `
   pgquorum_wal_disk_free_bytes{cluster="c"} 1e10 0
   pgquorum_wal_position_bytes{cluster="c"} 1e6 1e6
   pgquorum_paused{cluster="c"} 0 1
+  pgquorum_writes_refused{cluster="c"} 0 1
   pgquorum_gateway_waiting{cluster="c", gateway="db"} 0 1
   pgquorum_gateway_clients{cluster="c", gateway="db"} 1 _
   pgquorum_gateway_refused_total{cluster="c", gateway="db", reason="late"} 0 +`

@@ -155,3 +155,27 @@ func TestContractStrangersAsSenders(t *testing.T) {
 	}
 	w.until("a standby gets in when they have left", func() bool { return standby() == nil })
 }
+
+// TestContractLoginsBehindALock: the owner of database postgres locks a catalog there. Our logins do not pile up, and we get in elsewhere.
+func TestContractLoginsBehindALock(t *testing.T) {
+	w := newWorld(t)
+	a := w.founder("a", 0xa)
+	locker, watcher := w.as(a, "postgres", "postgres", ""), w.as(a, "postgres", "template1", "")
+	w.exec(locker, "BEGIN; LOCK pg_class")
+	for range 10 * givenUpMax {
+		ctx, cancel := context.WithTimeout(w.ctx, 200*time.Millisecond)
+		_, _ = a.run(ctx, "test", "SELECT")
+		cancel()
+	}
+	out, err := watcher.Exec(w.ctx, "SELECT count(DISTINCT pid) FROM pg_locks WHERE NOT granted").ReadAll()
+	w.must(err)
+	if n := number(string(out[0].Rows[0][0])); n == 0 || n > givenUpMax+1 { // autovacuum may wait too
+		t.Errorf("%d logins wait", n)
+	}
+	w.must(a.Checkpoint(w.ctx))
+	w.exec(locker, "COMMIT")
+	w.until("our sessions are in postgres again", func() bool {
+		out, err := a.run(w.ctx, "test", "SELECT current_database()")
+		return err == nil && out[0][0] == mainDB
+	})
+}

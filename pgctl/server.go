@@ -88,6 +88,14 @@ type server struct {
 	mu   sync.Mutex
 	dir  string
 	port int
+
+	givenUp sync.Map // of each database, how many of our logins still wait: see login
+}
+
+// countGivenUp adds to the number of logins to a database that we have given up, and returns it.
+func (s *server) countGivenUp(db string, add int32) int32 {
+	n, _ := s.givenUp.LoadOrStore(db, new(atomic.Int32))
+	return n.(*atomic.Int32).Add(add)
 }
 
 // Exits delivers each end of Postgres that nobody had asked for.

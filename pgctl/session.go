@@ -98,18 +98,19 @@ func (p *Postgres) ours() map[string]string {
 func (p *Postgres) connect(ctx context.Context, name string, other map[string]string) (*session, error) {
 	params := p.params(name, other)
 	if !p.inTemplate.Load() {
-		s, err := p.open(ctx, mainDB, params)
-		if pgconn.Timeout(err) && exists(p.dataFile("standby.signal")) {
+		s, err := p.login(ctx, mainDB, params)
+		if errors.Is(err, context.DeadlineExceeded) && exists(p.dataFile("standby.signal")) {
 			p.inTemplate.Store(true) // replay may hold the lock of a catalog there, for a transaction whose end is in WAL that is yet to come
 		}
-		if !databaseGone(err) {
+		if databaseGone(err) {
+			p.opt.Log.Warn("database postgres cannot be used: our sessions go to template1", "err", err)
+			p.mainGone.Store(true)
+		} else if !errors.Is(err, errLoginsWait) {
 			return s, err
 		}
-		p.opt.Log.Warn("database postgres cannot be used: our sessions go to template1", "err", err)
 		p.inTemplate.Store(true)
-		p.mainGone.Store(true)
 	}
-	s, err := p.openTemplate(ctx, params)
+	s, err := p.login(ctx, templateDB, params)
 	if err != nil {
 		if databaseGone(err) {
 			p.inTemplate.Store(false) // database postgres may be back
@@ -139,10 +140,7 @@ func (p *Postgres) params(name string, other map[string]string) map[string]strin
 
 // connectTo opens a session in a certain database.
 func (p *Postgres) connectTo(ctx context.Context, db, name string) (*session, error) {
-	if db == templateDB {
-		return p.openTemplate(ctx, p.params(name, nil))
-	}
-	return p.open(ctx, db, p.params(name, nil))
+	return p.login(ctx, db, p.params(name, nil))
 }
 
 // The SQLSTATEs for "there is no such database", "this database accepts no connections" and "all connections are taken".
@@ -153,44 +151,60 @@ const (
 	codeConflict   = "40001" // a conflict with recovery, on a standby
 )
 
-// openTemplate opens a session in template1. A CREATE DATABASE makes it wait, and Postgres does not notice when a
-// waiting client goes away. So only one connection waits at a time; otherwise they would use up all connections.
-func (p *Postgres) openTemplate(ctx context.Context, params map[string]string) (*session, error) {
-	select {
-	case p.connecting <- struct{}{}:
-	case <-ctx.Done():
-		return nil, fmt.Errorf("connect to postgres: %w", ctx.Err())
+// givenUpMax is how many logins to one database may still wait in Postgres after we have given them up.
+const givenUpMax = 3
+
+// errLoginsWait means that no further login is tried, because so many wait already.
+var errLoginsWait = errors.New("connect to postgres: our logins to this database wait, perhaps for a lock")
+
+// login opens a session. A locked catalog makes it wait, and Postgres does not notice when a waiting client goes away. So a login that we give
+// up stays open and is counted; otherwise ours would use up all connections. In template1 every CREATE DATABASE makes logins wait: one goes at a time.
+func (p *Postgres) login(ctx context.Context, db string, params map[string]string) (*session, error) {
+	p.mu.Lock()
+	s := p.server
+	p.mu.Unlock()
+	next := func() {}
+	switch {
+	case s == nil:
+		return nil, ErrNotRunning
+	case db == templateDB:
+		select {
+		case p.connecting <- struct{}{}:
+			next = func() { <-p.connecting }
+		case <-ctx.Done():
+			return nil, fmt.Errorf("connect to postgres: %w", ctx.Err())
+		}
+	case s.countGivenUp(db, 0) >= givenUpMax:
+		return nil, errLoginsWait
+	default:
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, connectTimeout)
+		defer cancel()
 	}
-	type opened struct {
-		s   *session
-		err error
-	}
-	made := make(chan opened, 1)
+	var made *session
+	opened := make(chan error, 1)
 	go func() {
-		defer func() { <-p.connecting }()
-		s, err := p.open(context.WithoutCancel(ctx), templateDB, params)
-		made <- opened{s, err}
+		defer next()
+		var err error
+		made, err = p.open(context.WithoutCancel(ctx), s, db, params)
+		opened <- err
 	}()
 	select {
-	case o := <-made:
-		return o.s, o.err
+	case err := <-opened:
+		return made, err
 	case <-ctx.Done():
+		s.countGivenUp(db, 1)
 		go func() {
-			if o := <-made; o.err == nil {
-				o.s.close()
+			defer s.countGivenUp(db, -1)
+			if <-opened == nil {
+				made.close()
 			}
 		}()
 		return nil, fmt.Errorf("connect to postgres: %w", ctx.Err())
 	}
 }
 
-func (p *Postgres) open(ctx context.Context, db string, params map[string]string) (*session, error) {
-	p.mu.Lock()
-	s := p.server
-	p.mu.Unlock()
-	if s == nil {
-		return nil, ErrNotRunning
-	}
+func (p *Postgres) open(ctx context.Context, s *server, db string, params map[string]string) (*session, error) {
 	dir, port, err := s.address()
 	if err != nil {
 		return nil, err
@@ -204,9 +218,9 @@ func (p *Postgres) open(ctx context.Context, db string, params map[string]string
 	cfg.Fallbacks, cfg.TLSConfig, cfg.ValidateConnect = nil, nil, nil
 	cfg.Database = db
 	cfg.Password = string(p.creds().Local)
-	cfg.ConnectTimeout = connectTimeout
+	cfg.ConnectTimeout = 0 // see login
 	if db == templateDB {
-		cfg.ConnectTimeout = time.Hour // see openTemplate
+		cfg.ConnectTimeout = time.Hour // every later one waits for it
 	}
 	cfg.RuntimeParams = params
 	out := &session{db: db, turn: make(chan struct{}, 1)}

@@ -161,5 +161,8 @@ func TestLostInUpgrade(t *testing.T) {
 		if w.check.lastAck < w.now-5*time.Second {
 			t.Errorf("seed %d: nobody serves\n%s", w.opt.Seed, w.Tail())
 		}
+		if seed%4 < 2 && p.vol.pg.major != oldMajor { // that a node is frozen may not show before the upgrade is done
+			t.Errorf("seed %d: the old data are given up, and nobody is there to keep them\n%s", w.opt.Seed, w.Tail())
+		}
 	}
 }
