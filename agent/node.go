@@ -232,7 +232,7 @@ func (m *Machine) carryOut(a cluster.NodeAct) {
 	case cluster.ActOrderCatchUp:
 		m.orderCatchUp()
 	case cluster.ActUpgrade:
-		m.run(Task{Kind: TaskUpgrade, Limit: upgradeLimit, Peer: n.upgrade.From, Timeline: m.st.FreeTimeline(max(n.highestTL, n.diskTL))})
+		m.run(Task{Kind: TaskUpgrade, Limit: cluster.UpgradeLimit, Peer: n.upgrade.From, Timeline: m.st.FreeTimeline(max(n.highestTL, n.diskTL))})
 	case cluster.ActInstall:
 		m.install()
 	}

@@ -359,7 +359,7 @@ func (m *Machine) followUp() {
 	}
 	most := answerWait
 	if h.upgrade {
-		most = 3 * upgradeLimit
+		most = 3 * cluster.UpgradeLimit
 	}
 	if m.now > h.began+most {
 		h.phase = handoverNone

@@ -23,9 +23,6 @@ type upgradeState struct {
 	failed string // why the last one did, before anything had changed
 }
 
-// upgradeLimit is how long a step may take. With few tables it takes seconds.
-const upgradeLimit = 10 * time.Minute
-
 // rehearseLimit: a rehearsal reads all data once, while clients go on.
 const rehearseLimit = 24 * time.Hour
 
@@ -73,7 +70,7 @@ func (m *Machine) upgrade(from cluster.Incarnation, r cluster.Request) {
 		return
 	}
 	m.upgrades = upgradeState{order: &order{Request: r, from: from, began: m.now}, phase: upgradeMaking, by: by, boot: m.peer(by).boot}
-	m.run(Task{Kind: TaskMakeNew, Limit: upgradeLimit})
+	m.run(Task{Kind: TaskMakeNew, Limit: cluster.UpgradeLimit})
 }
 
 // newMade: there is a new, empty data directory. A standby rehearses the upgrade.
@@ -227,7 +224,7 @@ func (m *Machine) answered(from cluster.Incarnation, a cluster.Response) {
 	default:
 		m.tell("the rehearsal went well: " + a.Msg)
 		m.upgrades.phase, m.upgrades.tried = upgradeMaking, true
-		m.run(Task{Kind: TaskMakeNew, Limit: upgradeLimit})
+		m.run(Task{Kind: TaskMakeNew, Limit: cluster.UpgradeLimit})
 	}
 }
 
@@ -282,7 +279,7 @@ func (m *Machine) upgradeStep() {
 		m.upgradeFailed("the primary has changed")
 	case u.phase == upgradeRehearsing && (away > rehearserAway || p != nil && p.linked() && p.boot != u.boot):
 		m.upgradeFailed(string(m.st.NameOf(u.by)) + ", which rehearsed, has gone")
-	case m.now > u.order.began+upgradeLimit+rehearseLimit:
+	case m.now > u.order.began+cluster.UpgradeLimit+rehearseLimit:
 		m.upgradeFailed("it takes too long")
 	}
 }

@@ -48,6 +48,8 @@ const (
 	UpgradeReports = 5 * time.Second
 	// UpgradeSilence is for how long a node that has work to do in an upgrade may say nothing.
 	UpgradeSilence = 5 * time.Second
+	// UpgradeLimit is how long a step of an upgrade may take. With few tables it takes seconds.
+	UpgradeLimit = 10 * time.Minute
 	// undoWait is how long an election waits for the node that keeps the old data.
 	undoWait = 10 * time.Second
 

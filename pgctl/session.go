@@ -97,6 +97,7 @@ func (p *Postgres) ours() map[string]string {
 // other holds settings that this session needs to be different from ours.
 func (p *Postgres) connect(ctx context.Context, name string, other map[string]string) (*session, error) {
 	params := p.params(name, other)
+	waits := false
 	if !p.inTemplate.Load() {
 		s, err := p.login(ctx, mainDB, params)
 		if errors.Is(err, context.DeadlineExceeded) && exists(p.dataFile("standby.signal")) {
@@ -105,7 +106,7 @@ func (p *Postgres) connect(ctx context.Context, name string, other map[string]st
 		if databaseGone(err) {
 			p.opt.Log.Warn("database postgres cannot be used: our sessions go to template1", "err", err)
 			p.mainGone.Store(true)
-		} else if !errors.Is(err, errLoginsWait) {
+		} else if waits = errors.Is(err, errLoginsWait); !waits {
 			return s, err
 		}
 		p.inTemplate.Store(true)
@@ -114,6 +115,9 @@ func (p *Postgres) connect(ctx context.Context, name string, other map[string]st
 	if err != nil {
 		if databaseGone(err) {
 			p.inTemplate.Store(false) // database postgres may be back
+			if waits {
+				err = errLoginsWait
+			}
 		}
 		return nil, err
 	}

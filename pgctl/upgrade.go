@@ -127,6 +127,9 @@ func (p *Postgres) Upgrade(ctx context.Context, t cluster.Timeline) (cluster.Upg
 	if err == nil {
 		c, err = wal.ReadControl(p.opt.DataDir)
 	}
+	if err == nil && c.State != wal.StateShutDown { // before the data are given up
+		err = errors.New("postgres did not shut down in time: try again when less is written")
+	}
 	if err != nil {
 		return cluster.Upgraded{}, fmt.Errorf("upgrade the data: %w", err)
 	}
@@ -284,6 +287,9 @@ func (p *Postgres) Rehearse(ctx context.Context) (note string, err error) {
 		return "", err
 	}
 	took := time.Since(began)
+	if took > cluster.UpgradeLimit/2 {
+		return "", fmt.Errorf("pg_upgrade took %s on a copy, and the real one would be cut off after %s: try at a quieter time, or see docs/dump.md", took.Round(time.Second), cluster.UpgradeLimit)
+	}
 	if err := major.Settle(copied, upgraded); err != nil {
 		return "", err
 	}

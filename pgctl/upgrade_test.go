@@ -16,7 +16,10 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
+	"github.com/pgquorum/pgquorum/pgctl/major"
+	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
 // answering is a session whose server has one result for each statement, of one row or, for nil, of none. No result at all is an error.
@@ -140,5 +143,21 @@ func TestUpgradeCutOff(t *testing.T) {
 		if got, _ := filepath.Glob(p.opt.DataDir + ".*"); !slices.Equal(got, want) || !exists(table) {
 			t.Errorf("complete %t: beside the data there are %q, want %q; the table is there: %t", complete, got, want, exists(table))
 		}
+	}
+}
+
+// TestUpgradeAfterAKill: pg_upgrade refuses data that were not shut down. So they must not be given up for it.
+func TestUpgradeAfterAKill(t *testing.T) {
+	p := withData(t, "17")
+	p.upgrade = &major.Upgrade{Old: p.opt.DataDir}
+	control := pgtest.ControlFile(uint32(wal.StateInProduction))
+	if err := errors.Join(os.Mkdir(p.dataFile("global"), 0o700), os.WriteFile(p.dataFile("global/pg_control"), control, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := p.Upgrade(t.Context(), 2); err == nil || !strings.Contains(err.Error(), "did not shut down in time") {
+		t.Errorf("the error is %v", err)
+	}
+	if plan, err := p.dir.Plan(); err != nil || plan.Garbage {
+		t.Errorf("the plan is %+v, %v", plan, err)
 	}
 }

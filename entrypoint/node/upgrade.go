@@ -73,7 +73,7 @@ func (s *shell) takeOver(ctx context.Context, t agent.Task) (u cluster.Upgraded,
 	if err := pg.AwaitReplay(limit); err != nil {
 		return u, err
 	}
-	if _, err := pg.Stop(ctx, pgctl.StopSpec{Timeout: 8 * time.Second}); err != nil {
+	if _, err := pg.Stop(ctx, pgctl.StopSpec{Timeout: cluster.UpgradeLimit / 2}); err != nil { // it may have GBs to write, and is of no use if killed
 		return u, err
 	}
 	c, err := s.n.tr.Load().Visit(ctx, t.Peer, copyProtocol)

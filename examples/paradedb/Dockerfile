@@ -10,6 +10,9 @@ FROM ${PGQUORUM} AS pgquorum
 FROM ${BASE}
 COPY --from=pgquorum /usr/local/bin/pgquorum /usr/local/bin/pgquorum
 RUN ["pgquorum", "extension"]
+# As in the images of Postgres 18: one volume holds the data and, beside them, the cluster's state.
+ENV PGDATA=/var/lib/postgresql/${PG_MAJOR}/docker
+VOLUME /var/lib/postgresql
 EXPOSE 5432 7432 8008
 STOPSIGNAL SIGINT
 HEALTHCHECK NONE

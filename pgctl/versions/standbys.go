@@ -26,12 +26,14 @@ var notCopied = []struct {
 	text, cure string
 }{
 	{
-		"pg_search", true, func(u use) bool { return u.refuses },
+		"pg_search", true, func(u use) bool { return u.refuses && !from27.MatchString(u.version) },
 		"each new bm25 index ends the standbys, because this is ParadeDB Community",
 		"they copy all data anew then, and commits wait meanwhile; examples/paradedb says what you can do",
 	},
 	{
-		"pg_search", false, func(u use) bool { return !u.refuses && before24.MatchString(u.version) },
+		"pg_search", false, func(u use) bool {
+			return !u.refuses && before24.MatchString(u.version) || from27.MatchString(u.version)
+		},
 		"no standby has the bm25 indexes, unless this is ParadeDB Enterprise",
 		"run REINDEX on them after each failover",
 	},
@@ -48,8 +50,11 @@ var notCopied = []struct {
 	},
 }
 
-// before24 matches the versions of pg_search that end no standby.
-var before24 = regexp.MustCompile(`^0\.(\d|1\d|2[0-3])(\.|$)`)
+// The versions of pg_search that end no standby. Their indexes are of no use there.
+var (
+	before24 = regexp.MustCompile(`^0\.(\d|1\d|2[0-3])(\.|$)`)
+	from27   = regexp.MustCompile(`^(0\.(2[7-9]|[3-9]\d)|[1-9])`)
+)
 
 // use is how a database uses an extension.
 type use struct {
@@ -97,7 +102,7 @@ func (c *comparison) standbys(db string, used [][]string) {
 }
 
 // Refusal is what ParadeDB's pg_search says when it ends a standby: at the record of each new bm25 index, in the Community edition
-// from 0.24 on. Only a library that may do so has the text in it, whatever its version is.
+// from 0.24 to 0.26. Only a library that may do so has the text in it, whatever its version is.
 const Refusal = "replicas are not supported on community"
 
 const librarySQL = `SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR'`

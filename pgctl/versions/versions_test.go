@@ -144,6 +144,7 @@ func TestNotCopied(t *testing.T) {
 		{"pg_search of old", map[string][][]string{"shop": has("pg_search", "0.15.2", 1)}, search},
 		{"pg_search of old, unused", map[string][][]string{"shop": has("pg_search", "0.15.2", 0)}, ""},
 		{"pg_search that replicates", map[string][][]string{"shop": has("pg_search", "0.24.0", 1)}, ""},
+		{"pg_search that wants a REINDEX", map[string][][]string{"shop": has("pg_search", "0.27.1", 1)}, search},
 	} {
 		i := image{used: c.used}
 		for _, db := range slices.Sorted(maps.Keys(c.used)) {
