@@ -78,7 +78,7 @@ func TestFind(t *testing.T) {
 	if err := other.writeJSON(t.Context(), other.baseFile("0"), daily(1, 0)[0], false); err != nil {
 		t.Fatal(err)
 	}
-	find("latest", "memory has backups of several clusters: a-18 (shop, Postgres 18, since 2026-12-24), b-18 (shop, Postgres 18, since 2026-12-24). Say which, as in PGQUORUM_RESTORE=<id>@latest (pgquorum backups shows what each has)")
+	find("latest", "memory has backups of several clusters: a-18 (shop, Postgres 18, since 2026-12-24), b-18 (shop, Postgres 18, since 2026-12-24). Say which, as in PGQUORUM_RESTORE=<id>@<time> or <id>@latest (pgquorum backups shows what each has)")
 	b.objects["lines/c-18.json"] = []byte("{}")
 	find("latest", "lines/c-18.json in memory is damaged: no cluster is described there")
 }
