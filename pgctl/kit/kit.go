@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -126,8 +127,8 @@ func write(ctx context.Context, state string, major int, name *string, fill func
 		return err
 	}
 	defer lock.Close()
-	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		return fmt.Errorf("another process writes a kit: %w", err)
+	if err := await(ctx, lock); err != nil {
+		return err
 	}
 	root, of := filepath.Join(kits, "new"), filepath.Join(kits, strconv.Itoa(major))
 	defer func() { _ = os.RemoveAll(root) }()
@@ -143,6 +144,9 @@ func write(ctx context.Context, state string, major int, name *string, fill func
 	}
 	if err == nil {
 		err = durable.Rename(root, filepath.Join(of, *name))
+		if errors.Is(err, fs.ErrExist) { // the process that had the lock before has written the same
+			return nil
+		}
 	}
 	if err != nil {
 		return err
@@ -154,6 +158,20 @@ func write(ctx context.Context, state string, major int, name *string, fill func
 		}
 	}
 	return err
+}
+
+// await locks a directory. The node and `pgquorum kit` may both be about to write there.
+func await(ctx context.Context, dir *os.File) error {
+	for {
+		if err := unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB); !errors.Is(err, unix.EWOULDBLOCK) {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("another process writes a kit: %w", ctx.Err())
+		case <-time.After(100 * time.Millisecond):
+		}
+	}
 }
 
 // settle makes all files durable. After the first one, most of the others are on the disk already. For half of the time the disk is

@@ -142,3 +142,17 @@ func TestReplace(t *testing.T) {
 		t.Errorf("left behind: %q in %s", found, root)
 	}
 }
+
+// TestSaveTwice: another process has written the same kit since this one has looked for it.
+func TestSaveTwice(t *testing.T) {
+	state := t.TempDir()
+	first, _ := image(t)
+	second := first
+	second.Run = func(ctx context.Context, name string, args ...string) (string, error) {
+		if name == "ldd" {
+			save(t, state, first)
+		}
+		return first.Run(ctx, name, args...)
+	}
+	save(t, state, second)
+}
