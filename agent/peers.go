@@ -475,7 +475,7 @@ func (m *Machine) eligible() (bool, string) {
 		return false, "its data are not read yet"
 	case m.node.disk != cluster.DiskPresent:
 		return false, "no data"
-	case m.node.upgrade != nil && m.node.upgrade.From == 0: // its position still shows that another node has all data (PROTOCOL 20.5)
+	case m.node.upgrade != nil && m.node.upgrade.From == 0 && m.node.notUpgraded == "": // its position still shows that another node has all data (PROTOCOL 20.5)
 		return false, "pg_upgrade has run on its data"
 	case m.outdated():
 		return false, "its data were replaced by an upgrade, or by its undoing"

@@ -74,7 +74,7 @@ func TestFind(t *testing.T) {
 	if _, err := openLine(t.Context(), b, Facts{ID: "c-18", Cluster: "blog", Postgres: 18, Segment: tiny, Began: noon}); err != nil {
 		t.Fatal(err)
 	}
-	find("latest", "memory is used by several clusters, and only a-18 (shop, Postgres 18, since 2026-12-24) has a complete base backup. If that is yours: PGQUORUM_RESTORE=a-18@latest")
+	find("latest", "memory is used by several clusters, and only a-18 (shop, Postgres 18, since 2026-12-24) has a complete base backup. If that is yours, write a-18@ before the value of PGQUORUM_RESTORE")
 	if err := other.writeJSON(t.Context(), other.baseFile("0"), daily(1, 0)[0], false); err != nil {
 		t.Fatal(err)
 	}

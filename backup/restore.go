@@ -91,7 +91,7 @@ func Find(ctx context.Context, b bucket.Bucket, m Moment) (*Point, error) {
 	case len(found) == 0:
 		return nil, fmt.Errorf("%s has no backups of %s, but of %s", b, m.Line, strings.Join(known, ", "))
 	case len(found) == 1 && slices.ContainsFunc(empty, func(l *Line) bool { return l.Cluster != found[0].Cluster }):
-		return nil, fmt.Errorf("%s is used by several clusters, and only %s has a complete base backup. If that is yours: PGQUORUM_RESTORE=%s@latest", b, known[0], found[0].ID)
+		return nil, fmt.Errorf("%s is used by several clusters, and only %s has a complete base backup. If that is yours, write %s@ before the value of PGQUORUM_RESTORE", b, known[0], found[0].ID)
 	case len(found) > 1:
 		return nil, fmt.Errorf("%s has backups of several clusters: %s. Say which, as in PGQUORUM_RESTORE=<id>@<time> or <id>@latest (pgquorum backups shows what each has)", b, strings.Join(known, ", "))
 	}

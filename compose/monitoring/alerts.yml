@@ -83,6 +83,14 @@ groups:
           summary: "The node {{ $labels.instance }} has less than 1 GB of disk for its WAL."
           description: "Make room: a larger volume, or less data. `pgquorum status` names a replication slot that nobody reads."
           runbook: docs/runbook.md#pgquorumdiskalmostfull
+      - alert: PgquorumWritesRefused
+        expr: max by (cluster) (pgquorum_writes_refused) == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "The primary takes no writes."
+          description: "`pgquorum status` says why: mostly a disk is nearly full."
+          runbook: docs/runbook.md#pgquorumwritesrefused
       - alert: PgquorumPaused
         expr: max by (cluster) (pgquorum_paused) == 1
         for: 1h
