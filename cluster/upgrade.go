@@ -204,8 +204,8 @@ func (t *Tally) atWork(inc Incarnation) bool {
 	return p != nil && p.Linked && (t.PhaseAge < UpgradeSilence || p.Status != nil && p.StatusAge < UpgradeSilence && !p.Status.Leaving)
 }
 
-// outlasts reports whether a node is still there in the election of an upgrade. One that is not must not win: in the next election the old
-// primary would know its position no more, and that one could not end (PROTOCOL 20.5).
+// outlasts reports whether a node is still there in the election of an upgrade. If a lost node won, another election would follow.
+// That one could not end, because the old primary no longer knows its position by then (PROTOCOL 20.5).
 func (t *Tally) outlasts(inc Incarnation) bool {
 	return t.State.Election.Cause == CauseUpgrade && t.atWork(inc)
 }
