@@ -157,7 +157,7 @@ func TestIdleMemory(t *testing.T) {
 		var f footprint
 		err := docker.Wait(deadline(t, 20*time.Second), node+" to give memory back once it is at rest", func(context.Context) error {
 			f = measure(t, s, node)
-			return not(f.rss > rssLimit, "process 1 has "+strconv.Itoa(f.rss)+" kB")
+			return not(f.rss > rssLimit || f.gateway > gatewayLimit, fmt.Sprintf("process 1 has %d kB, the gateway %d kB", f.rss, f.gateway))
 		})
 		if err != nil {
 			t.Error(err)

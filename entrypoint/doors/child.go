@@ -9,10 +9,14 @@ import (
 	"io"
 	"net"
 	"os"
+	"time"
 
 	"github.com/pgquorum/pgquorum/entrypoint/beside"
 	"github.com/pgquorum/pgquorum/gateway"
 )
+
+// started is the time after which the child no longer needs what only its start has used.
+const started = 5 * time.Second
 
 // Serve is the child: run serves the ports until ctx ends.
 func Serve(ctx context.Context, run func(context.Context, Order, map[gateway.Door]net.Listener) error) error {
@@ -39,6 +43,7 @@ func Serve(ctx context.Context, run func(context.Context, Order, map[gateway.Doo
 			_ = ln.Close()
 		}
 	}()
+	defer time.AfterFunc(started, beside.GiveBack).Stop()
 	return run(ctx, o, ports)
 }
 

@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"os"
 	"runtime"
-	"runtime/debug"
-	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -17,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/agent"
+	"github.com/pgquorum/pgquorum/entrypoint/beside"
 )
 
 // beat is the one timer for everything that a node at rest does regularly, so that it wakes up once for all of it. It is a timer
@@ -96,11 +95,11 @@ type pace struct {
 	calm *atomic.Bool
 	due  chan struct{}
 	use  func(processors int) (before int) // runtime.GOMAXPROCS
-	free func()                            // giveBack
+	free func()                            // beside.GiveBack
 }
 
 func newPace() pace {
-	return pace{calm: new(atomic.Bool), due: make(chan struct{}, 1), use: runtime.GOMAXPROCS, free: giveBack}
+	return pace{calm: new(atomic.Bool), due: make(chan struct{}, 1), use: runtime.GOMAXPROCS, free: beside.GiveBack}
 }
 
 func (p pace) set(calm bool) {
@@ -139,28 +138,6 @@ func (p pace) run(ctx context.Context) {
 		if now := time.Now(); now.Sub(freed) > freeEvery {
 			p.free()
 			freed = now
-		}
-	}
-}
-
-// giveBack returns memory to the kernel that this process does not need any more: the heap, and the parts of the program that only its
-// start has used. What is needed after all comes back from the kernel's cache, in microseconds for each part.
-func giveBack() {
-	debug.FreeOSMemory()
-	exe, err := os.Readlink("/proc/self/exe")
-	if err != nil {
-		return
-	}
-	maps, err := os.ReadFile("/proc/self/maps")
-	if err != nil {
-		return
-	}
-	for line := range strings.Lines(string(maps)) { // 00400000-00b3d000 r-xp 00000000 fe:00 1234 /usr/local/bin/pgquorum
-		var from, to uintptr
-		var rights string
-		n, _ := fmt.Sscanf(line, "%x-%x %s", &from, &to, &rights)
-		if n == 3 && !strings.Contains(rights, "w") && strings.HasSuffix(strings.TrimSpace(line), " "+exe) {
-			_, _, _ = syscall.Syscall(syscall.SYS_MADVISE, from, to-from, syscall.MADV_DONTNEED) // an error only means that it stays
 		}
 	}
 }
