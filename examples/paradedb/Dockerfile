@@ -9,6 +9,7 @@ FROM ${PGQUORUM} AS pgquorum
 
 FROM ${BASE}
 COPY --from=pgquorum /usr/local/bin/pgquorum /usr/local/bin/pgquorum
+USER root
 RUN ["pgquorum", "extension"]
 # As in the images of Postgres 18: one volume holds the data and, beside them, the cluster's state.
 ENV PGDATA=/var/lib/postgresql/${PG_MAJOR}/docker
