@@ -359,6 +359,7 @@ func (n *node) adopt(ctx context.Context, forms bool) (stopped bool) {
 func (n *node) standAside(ctx context.Context) (int, error) {
 	empty := ""
 	n.clusterID.Store(&empty)
+	n.pg = unstarted{opt: n.opt.Postgres}
 	servers, err := n.servers(ctx)
 	if err != nil {
 		return exitFailure, err

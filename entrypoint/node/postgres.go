@@ -13,6 +13,7 @@ import (
 	"github.com/pgquorum/pgquorum/guc"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgctl/basebackup"
+	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/discarded"
 	"github.com/pgquorum/pgquorum/pgctl/promote"
 	"github.com/pgquorum/pgquorum/pgctl/sorted"
@@ -127,6 +128,7 @@ func (noPostgres) Disk(context.Context) (pgctl.Disk, error) {
 }
 func (noPostgres) PackUpgraded(io.Writer) error                     { return errWitness }
 func (noPostgres) Discarded() []discarded.Summary                   { return nil }
+func (noPostgres) Args() []string                                   { return nil }
 func (noPostgres) Running() bool                                    { return false }
 func (noPostgres) Port() int                                        { return 0 }
 func (noPostgres) Exits() <-chan pgctl.Exit                         { return nil }
@@ -135,3 +137,15 @@ func (noPostgres) Reload() error                                    { return err
 func (noPostgres) AdmitMembers() error                              { return nil }
 func (noPostgres) Trusted(context.Context, netip.Addr) string       { return "" }
 func (noPostgres) Verifier(context.Context, string) (string, error) { return "", errWitness }
+
+// unstarted is in the place of Postgres on a node that stands aside. It tells what is known without a server.
+type unstarted struct {
+	noPostgres
+	opt pgctl.Options
+}
+
+func (unstarted) Reload() error    { return errors.New("this node runs no Postgres") }
+func (u unstarted) Args() []string { return u.opt.ServerArgs }
+func (u unstarted) Discarded() []discarded.Summary {
+	return discarded.Load(datadir.New(datadir.Options{Path: u.opt.DataDir, State: u.opt.StateDir}).Diverged())
+}
