@@ -20,8 +20,6 @@ import (
 	"slices"
 	"strings"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/pgquorum/pgquorum/api/sql"
 	"github.com/pgquorum/pgquorum/backup"
 	"github.com/pgquorum/pgquorum/cli"
@@ -115,7 +113,7 @@ func main() {
 	// Where we run as Postgres' user, somebody who may read files from SQL could otherwise read PGQUORUM_SECRET in our environment
 	// in /proc. A single server has no such secret, and scripts there write to /proc/1/fd/1.
 	if len(os.Args) > 1 && (os.Args[1] != "run" || config.ClusterMode(os.Environ())) {
-		if err := unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0); err != nil {
+		if err := setDumpable(false); err != nil {
 			fmt.Fprintln(os.Stderr, "pgquorum: warning: hide the environment:", err)
 		}
 	}

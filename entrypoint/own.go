@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"syscall"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/entrypoint/volume"
 )
@@ -23,19 +25,34 @@ func (u osUser) as(f func() error) error {
 	if os.Geteuid() != 0 {
 		return f()
 	}
-	group := os.Getegid()
+	group, visible := os.Getegid(), dumpable()
 	groups, err := syscall.Getgroups()
 	if err == nil {
-		err = errors.Join(syscall.Setgroups(u.Groups), syscall.Setresgid(-1, u.GID, -1), syscall.Setresuid(-1, u.UID, -1))
+		err = errors.Join(syscall.Setgroups(u.Groups), syscall.Setresgid(-1, u.GID, -1), syscall.Setresuid(-1, u.UID, -1), setDumpable(false))
 	}
 	if err == nil {
 		err = f()
 	}
-	back := errors.Join(syscall.Setresuid(-1, 0, -1), syscall.Setresgid(-1, group, -1), syscall.Setgroups(groups))
+	back := errors.Join(syscall.Setresuid(-1, 0, -1), syscall.Setresgid(-1, group, -1), syscall.Setgroups(groups), setDumpable(visible))
 	if back != nil {
 		return fmt.Errorf("be root again after acting as user %s: %w", u.Name, back)
 	}
 	return err
+}
+
+// dumpable reports whether other processes of our user may look into this one.
+func dumpable() bool {
+	now, err := unix.PrctlRetInt(unix.PR_GET_DUMPABLE, 0, 0, 0, 0)
+	return err == nil && now == 1
+}
+
+// setDumpable has to follow each change of the user: the kernel then takes the value of the host's fs.suid_dumpable.
+func setDumpable(yes bool) error {
+	var value uintptr
+	if yes {
+		value = 1
+	}
+	return unix.Prctl(unix.PR_SET_DUMPABLE, value, 0, 0, 0)
 }
 
 // dir makes a directory and its parents, if they are missing, and gives it to the user.
@@ -63,13 +80,18 @@ func (u osUser) own(path string, all bool) error {
 		return nil
 	}
 	root, name, err := open(path)
+	reached := false
 	if err == nil {
-		err = errors.Join(u.give(root, name, all), root.Close())
+		_, err = root.Lstat(name)
+		if reached = err == nil; reached {
+			err = u.give(root, name, all)
+		}
+		err = errors.Join(err, root.Close())
 	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if info, there := os.Stat(path); err != nil && there == nil && owner(info) == u.UID {
+	if info, there := os.Stat(path); err != nil && !reached && there == nil && owner(info) == u.UID {
 		return nil // a symbolic link leads off the volume, to something that belongs to the user already
 	}
 	if err != nil {
@@ -87,6 +109,9 @@ func (u osUser) give(root *os.Root, name string, all bool) error {
 		return err
 	}
 	entries, err := fs.ReadDir(root.FS(), name)
+	if errors.Is(err, fs.ErrPermission) && owner(info) == u.UID {
+		return nil // it was his before, and root without CAP_DAC_READ_SEARCH may not look into it
+	}
 	for _, e := range entries {
 		if err := u.give(root, filepath.Join(name, e.Name()), all); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err

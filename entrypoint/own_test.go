@@ -6,7 +6,10 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"runtime"
 	"testing"
+
+	"golang.org/x/sys/unix"
 )
 
 // Postgres' user can exchange what is on his volume for symbolic links at any moment. Root gives him nothing through them.
@@ -54,5 +57,56 @@ func TestPlantedLinks(t *testing.T) {
 	}
 	if os.Geteuid() != 0 || os.Getegid() != 0 {
 		t.Error("root is not root any more")
+	}
+}
+
+// TestHalfGiven: a start has given a directory to the user, and not all that is in it. If the next one cannot either, it says so.
+func TestHalfGiven(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("only root can give files away")
+	}
+	u, dir := osUser{Name: "somebody", UID: 12345, GID: 12345}, t.TempDir()
+	if err := errors.Join(os.WriteFile(filepath.Join(dir, "PG_VERSION"), nil, 0o600), os.Chown(dir, u.UID, -1), os.Chmod(dir, 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	lacking := func(capabilities uint32) error {
+		got := make(chan error)
+		go func() {
+			runtime.LockOSThread() // the thread ends with this function
+			head, have := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, [2]unix.CapUserData{}
+			err := unix.Capget(&head, &have[0])
+			have[0].Effective &^= capabilities
+			if err := errors.Join(err, unix.Capset(&head, &have[0])); err != nil {
+				t.Error(err)
+			}
+			got <- u.own(dir, true)
+		}()
+		return <-got
+	}
+	if err := lacking(1 << unix.CAP_CHOWN); !errors.Is(err, os.ErrPermission) {
+		t.Errorf("a file that cannot be given: %v", err)
+	}
+	if err := lacking(1<<unix.CAP_DAC_OVERRIDE | 1<<unix.CAP_DAC_READ_SEARCH); err != nil {
+		t.Errorf("a directory of the user, into which root may not look: %v", err)
+	}
+}
+
+// TestDumpable: the kernel resets at each change of the user whether others may look into a process. We keep what was chosen.
+func TestDumpable(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("only root can act as another user")
+	}
+	for _, want := range []int{0, 1} {
+		if err := unix.Prctl(unix.PR_SET_DUMPABLE, uintptr(want), 0, 0, 0); err != nil {
+			t.Fatal(err)
+		}
+		var during, after int
+		err := osUser{UID: 12345, GID: 12345}.as(func() (err error) {
+			during, err = unix.PrctlRetInt(unix.PR_GET_DUMPABLE, 0, 0, 0, 0)
+			return err
+		})
+		if after, _ = unix.PrctlRetInt(unix.PR_GET_DUMPABLE, 0, 0, 0, 0); err != nil || during != 0 || after != want {
+			t.Errorf("it was %d, is %d as the user, and %d afterwards: %v", want, during, after, err)
+		}
 	}
 }

@@ -145,6 +145,9 @@ func (u osUser) drop() error {
 	if err := syscall.Setuid(u.UID); err != nil {
 		return fmt.Errorf("become user %s: %w", u.Name, err)
 	}
+	if err := setDumpable(false); err != nil {
+		return fmt.Errorf("become user %s: hide this process: %w", u.Name, err)
+	}
 	if u.UID != 0 && syscall.Setuid(0) == nil {
 		return errors.New("become user " + u.Name + ": root is still there")
 	}

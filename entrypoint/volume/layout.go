@@ -132,6 +132,23 @@ func (f Facts) stateDir(a Asked, data string) string {
 	return beside
 }
 
+// plainName has nothing in it that means something to a shell, or to sed.
+var plainName = regexp.MustCompile(`^[A-Za-z0-9._/-]*$`)
+
+// plain refuses a data directory with an odd name, as far as the name comes from the volume and not from PGDATA. Postgres' user can
+// choose it, and scripts of images get it as root: one that puts it into a command would run his.
+func (a Asked) plain(path string) error {
+	found, set := strings.Split(path, "/"), strings.Split(a.DataDir, "/")
+	for len(found) > 0 && len(set) > 0 && found[0] == set[0] {
+		found, set = found[1:], set[1:]
+	}
+	if plainName.MatchString(strings.Join(found, "/")) {
+		return nil
+	}
+	return fmt.Errorf("data directory %q: was found on the volume, and its name is not safe for scripts that run as root"+
+		"\n  if these are your data, move them to %s; if nobody knows this name, somebody may have attacked this server", path, a.DataDir)
+}
+
 const fixMounts = "\n  mount one volume at /var/lib/postgresql and leave PGDATA unset, or use a data directory below it, such as PGDATA=" +
 	"/var/lib/postgresql/18/docker; or set PGQUORUM_STATE_DIR to a directory beside the data directory on its volume"
 
@@ -140,6 +157,9 @@ const fixMounts = "\n  mount one volume at /var/lib/postgresql and leave PGDATA 
 func (l Layout) Check(a Asked, f Facts) (warning, trouble string, err error) {
 	on, onData := f.on(l.StateDir), f.on(l.DataDir)
 	guessed := a.StateDir == ""
+	if err := a.plain(l.DataDir); err != nil {
+		return "", "", err
+	}
 	switch {
 	case config.Inside(f.real(l.StateDir), f.real(l.DataDir)):
 		return "", "", fmt.Errorf("state directory %s: is inside the data directory %s, which clones and rewinds replace%s", l.StateDir, l.DataDir, fixMounts)

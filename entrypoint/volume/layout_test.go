@@ -319,3 +319,27 @@ func TestNeighbour(t *testing.T) {
 		t.Errorf("got %q, %v, want %s", data, err, want)
 	}
 }
+
+// TestPlantedName: Postgres' user can name a directory as he likes, and write its name into the state directory. Scripts of images get
+// PGDATA as root, and some put it into a command of sed.
+func TestPlantedName(t *testing.T) {
+	for name, good := range map[string]bool{
+		"16/main": true, "pg_data-1.x": true, "x@;e id;#": false, "$(id)": false, "a b": false, "a\nb": false, "a'b": false, "*": false,
+	} {
+		for _, c := range []struct{ root, asked string }{{lib, d17}, {lib + "/my own", lib + "/my own/data"}} {
+			path, state := c.root+"/"+name, c.root+"/pgquorum"
+			a, f := Asked{DataDir: c.asked, Major: "17"}, factsOf(newLine, "", "")
+			f.Data, f.States, f.Used = []Data{{Path: path, Major: "17"}}, []string{state}, map[string]string{state: path}
+			l := Find(a, f)
+			if _, _, err := l.Check(a, f); l.DataDir != path || (err == nil) != good {
+				t.Errorf("a member takes %q: %v", l.DataDir, err)
+			}
+			for range 2 {
+				if got, err := Find(a, f).InPlace(a, f); (got == path) != good || (err == nil) != good {
+					t.Errorf("a single server takes %q for %q: %v", got, path, err)
+				}
+				f.Used = nil // it is found all the same
+			}
+		}
+	}
+}

@@ -150,6 +150,17 @@ func (a Asked) Chosen() bool {
 
 // InPlace returns the data directory for single mode, where old data stay at their place.
 func (l Layout) InPlace(a Asked, f Facts) (string, error) {
+	path, err := l.inPlace(a, f)
+	if err == nil {
+		err = a.plain(path)
+	}
+	if err != nil {
+		return "", err
+	}
+	return path, nil
+}
+
+func (l Layout) inPlace(a Asked, f Facts) (string, error) {
 	ours, others := l.split(a)
 	switch {
 	case len(l.Old) == 0 || !config.Inside(l.DataDir, home) || a.Chosen() && len(f.States) == 0 && !f.has(l.DataDir):
