@@ -56,6 +56,8 @@ type order struct {
 	from  cluster.Incarnation
 	began time.Duration
 	term  uint64 // of the leader to which it was last proposed
+
+	system cluster.SystemID // of the upgraded data, if it finishes their upgrade
 }
 
 // pauseStep proposes what was ordered, and answers when it is in the replicated state. It proposes once to each leader: a second copy

@@ -17,6 +17,7 @@ type handoverState struct {
 	held    time.Duration // when gateways were told
 	epoch   cluster.Epoch
 	upgrade bool             // it hands over to itself, to upgrade the data in the election (20.5)
+	system  cluster.SystemID // of the data that an upgrade, or its undoing, is to replace
 	request *cluster.Request // to be answered
 	from    cluster.Incarnation
 }
@@ -201,6 +202,7 @@ func (m *Machine) streamedTo(mb *cluster.Member) (has cluster.Sender, streams bo
 func (m *Machine) beginHandover(target cluster.Incarnation, upgrade bool) {
 	m.handover = handoverState{phase: handoverCheckpoint, target: target, began: m.now, epoch: m.epoch(), upgrade: upgrade}
 	if upgrade {
+		m.handover.system, m.node.lastUpgrade = m.st.System, ""
 		m.tell("stopping for the upgrade")
 	} else {
 		m.tell("handing over to " + string(m.st.NameOf(target)))
@@ -351,6 +353,8 @@ func (m *Machine) followUp() {
 			ok, msg := h.target == 0 || m.st.Primary() == h.target, string(m.st.NameOf(m.st.Primary()))+" is the primary now"
 			if h.upgrade {
 				ok, msg = m.upgradeAnswer()
+			} else if h.request != nil && h.request.Undo {
+				ok, msg = m.undoAnswer()
 			} else if !ok {
 				msg = string(m.st.NameOf(h.target)) + " did not take over, and " + msg + ": see pgquorum explain"
 			}

@@ -284,17 +284,26 @@ func (m *Machine) upgradeStep() {
 	}
 }
 
-// upgradeAnswer says to an operator what has become of his upgrade.
+// upgradeAnswer says to an operator what has become of his upgrade. The data tell, and not the last epoch: more than one may have begun.
 func (m *Machine) upgradeAnswer() (ok bool, msg string) {
 	name := string(m.st.NameOf(m.st.Primary()))
-	if !m.st.Epoch().Root {
-		return false, "the data are as they were, and " + name + " serves: " + cmp.Or(m.node.lastUpgrade, "the upgrade was cut off, as the logs say")
+	if m.st.System == m.handover.system {
+		return false, "the data are as they were, and " + name + " serves: " + cmp.Or(m.node.lastUpgrade, "the upgrade was cut off or undone, as the logs say")
 	}
 	if b := m.st.WayBack; b != nil {
 		return true, fmt.Sprintf("the data are of Postgres %d now. %s keeps those from before: `pgquorum upgrade --undo` goes back to them, `pgquorum upgrade --finish` lets them go",
 			b.Major, m.st.NameOf(b.Keeper))
 	}
 	return true, "the data are upgraded"
+}
+
+// undoAnswer says whether the data from before the upgrade are in force again. Their keeper may also win with the new ones.
+func (m *Machine) undoAnswer() (ok bool, msg string) {
+	msg = string(m.st.NameOf(m.st.Primary())) + " is the primary now"
+	if m.st.System == m.handover.system {
+		return false, "the upgrade is not undone, and " + msg + ": see pgquorum explain"
+	}
+	return true, msg
 }
 
 // finishOrdered proposes to let the old data go, and answers when that is in the replicated state.
@@ -305,7 +314,7 @@ func (m *Machine) finishOrdered(from cluster.Incarnation, r cluster.Request) {
 	case m.finishing != nil:
 		m.refuse(from, r, "that is under way")
 	default:
-		m.finishing = &order{Request: r, from: from, began: m.now}
+		m.finishing = &order{Request: r, from: from, began: m.now, system: m.st.System}
 	}
 }
 
@@ -313,6 +322,9 @@ func (m *Machine) finishStep() {
 	o := m.finishing
 	switch {
 	case o == nil:
+	case m.st.System != o.system:
+		m.finishing = nil
+		m.answer(o.from, cluster.Response{ID: o.ID, Msg: "the upgrade was undone meanwhile: see pgquorum status"})
 	case m.st.WayBack == nil:
 		m.finishing = nil
 		m.answer(o.from, cluster.Response{ID: o.ID, OK: true, Msg: "the data from before the upgrade go as soon as their node has copied the new ones"})
@@ -339,7 +351,7 @@ func (m *Machine) undoOrdered(from cluster.Incarnation, r cluster.Request) {
 	case b.Keeper != m.opt.Self && !m.present(m.peer(b.Keeper)):
 		m.refuse(from, r, string(m.st.NameOf(b.Keeper))+", which has the old data, is not in reach")
 	default:
-		m.handover = handoverState{phase: handoverElection, target: b.Keeper, began: m.now, epoch: m.epoch(), request: &r, from: from}
+		m.handover = handoverState{phase: handoverElection, target: b.Keeper, began: m.now, epoch: m.epoch(), system: m.st.System, request: &r, from: from}
 		m.lead.undo = m.electing() // perhaps nobody else can win
 		m.lead.down = &cluster.PgDown{Epoch: m.epoch(), Why: "an operator undoes the upgrade", Cause: cluster.CauseUndo, Target: b.Keeper}
 	}

@@ -3,6 +3,8 @@
 package agent
 
 import (
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -46,5 +48,70 @@ func TestLongRehearsal(t *testing.T) {
 	l.done(TaskMakeNew, Result{})
 	if !l.m.handover.upgrade {
 		t.Errorf("the upgrade does not go on: %s", l.m.upgrades.failed)
+	}
+}
+
+// TestUpgradeAnswers: the answer goes by the data that are in force when a primary serves again, however many epochs that took.
+func TestUpgradeAnswers(t *testing.T) {
+	const old, upgraded = 7, 8
+	up, undo, finish := cluster.Request{}, cluster.Request{Undo: true, MayLose: true}, cluster.Request{Finish: true}
+	root, back, plain := cluster.EpochRecord{Root: true}, cluster.EpochRecord{Root: true, Lossy: true}, cluster.EpochRecord{}
+	for name, c := range map[string]struct {
+		order   cluster.Request
+		epochs  []cluster.EpochRecord
+		primary cluster.Incarnation // 3 keeps the old data
+		system  cluster.SystemID
+		ok      bool
+	}{
+		"upgraded":                        {up, []cluster.EpochRecord{root}, 2, upgraded, true},
+		"given up":                        {up, []cluster.EpochRecord{plain}, 2, old, false},
+		"upgraded, and then a failover":   {up, []cluster.EpochRecord{root, plain}, 2, upgraded, true},
+		"upgraded, and undone at once":    {up, []cluster.EpochRecord{root, back}, 3, old, false},
+		"undone":                          {undo, []cluster.EpochRecord{back}, 3, old, true},
+		"the keeper wins with new data":   {undo, []cluster.EpochRecord{plain}, 3, upgraded, false},
+		"undone, and then a failover":     {undo, []cluster.EpochRecord{back, plain}, 2, old, true},
+		"finished":                        {finish, nil, 0, upgraded, true},
+		"undone before it could be ended": {finish, []cluster.EpochRecord{back}, 3, old, false},
+	} {
+		l := serving(t)
+		change := func(f func(*cluster.State)) {
+			s := *l.st
+			f(&s)
+			l.st, l.idx = &s, l.idx+1
+			l.step(Applied{Index: l.idx, State: l.st})
+		}
+		r := c.order
+		r.ID, r.Op = 9, cluster.OpUpgrade
+		if c.order == up {
+			l.m.node.lastUpgrade = "an earlier failure"
+			l.m.beginHandover(2, true)
+			l.m.handover.phase, l.m.handover.request, l.m.handover.from = handoverElection, &r, 1
+		} else {
+			l.m.node.system = upgraded
+			change(func(s *cluster.State) {
+				s.System, s.WayBack = upgraded, &cluster.WayBack{Keeper: 3, System: old, Next: upgraded, Major: 18}
+			})
+			l.step(Requested{Request: r})
+		}
+		change(func(s *cluster.State) {
+			s.System, s.WayBack = c.system, nil
+			for _, e := range c.epochs {
+				e.Epoch, e.Timeline, e.Primary, e.Promoted = s.Epoch().Epoch+1, s.Epoch().Timeline+1, c.primary, true
+				s.Epochs = append(slices.Clone(s.Epochs), e)
+			}
+		})
+		if c.primary != 0 {
+			l.from(c.primary, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Serving: true, Epoch: l.m.epoch()}})
+		}
+		l.step(Tick{})
+		var got []cluster.Response
+		for _, a := range l.all {
+			if a, ok := a.(Answer); ok {
+				got = append(got, a.Response)
+			}
+		}
+		if len(got) != 1 || got[0].OK != c.ok || strings.Contains(got[0].Msg, "earlier") {
+			t.Errorf("%s: %+v", name, got)
+		}
 	}
 }
