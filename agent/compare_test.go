@@ -7,6 +7,7 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -104,5 +105,24 @@ func TestCompareManyDatabases(t *testing.T) {
 	l.done(TaskCompare, Result{Differs: []string{"x"}})
 	if next := l.m.image.next - l.now; next < differShare*10*time.Second {
 		t.Errorf("again after %s", next)
+	}
+}
+
+// TestCompareFails: a node that cannot compare says so, until it can. One quick failure is no news: Postgres may just be starting.
+func TestCompareFails(t *testing.T) {
+	l := following(t)
+	says := func(takes time.Duration, err error) bool {
+		l.now = max(l.now+differFirst, l.m.image.next)
+		l.step(Tick{})
+		l.now += takes
+		l.step(Done{ID: l.task(TaskCompare).ID, Err: err})
+		return slices.ContainsFunc(l.m.Status().Advice, func(s string) bool { return strings.HasPrefix(s, "could not compare") && strings.Contains(s, "shop") })
+	}
+	err := errors.New("look into database shop: no answer")
+	if got := []bool{says(0, err), says(0, err), says(0, nil), says(time.Minute, err)}; !slices.Equal(got, []bool{false, true, false, true}) {
+		t.Errorf("after a failure, another one, a success and a slow failure it says that it could not look: %v", got)
+	}
+	if s := l.m.Status(); s.Drawbacks() != 0 {
+		t.Errorf("what is not known counts in an election: %v", s.Differs)
 	}
 }

@@ -3,6 +3,7 @@
 package agent
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -295,6 +296,8 @@ type imageState struct {
 	checks    bool          // what the last look knew: see checking
 	made      bool          // this primary has made the extension with which others check their indexes
 	doing     string        // which index is being checked or rebuilt
+	failed    bool          // the last look has
+	blind     string        // why this node cannot look; empty: it can, or one quick failure is all
 	took      time.Duration // until the first of them
 	next      time.Duration // when to compare again
 }
@@ -315,5 +318,25 @@ func (d *imageState) advice(primary bool) (told []string) {
 	if d.doing != "" {
 		told = append(told, d.doing)
 	}
+	if d.blind != "" {
+		told = append(told, fmt.Sprintf("%s, and tries again: %.500s", cluster.NotCompared, d.blind))
+	}
 	return told
+}
+
+// looked notes whether a comparison came to its end. One quick failure is no news: Postgres may just be starting, and the next look comes soon.
+func (m *Machine) looked(t *running, err error) {
+	d := &m.image
+	switch {
+	case err == nil:
+		d.failed, d.blind = false, ""
+	case t.canceled:
+	case !d.failed && m.now < t.began+time.Second:
+		d.failed = true
+	default:
+		if d.blind == "" {
+			m.log(true, cluster.NotCompared, "", err.Error())
+		}
+		d.failed, d.blind = true, err.Error()
+	}
 }

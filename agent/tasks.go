@@ -330,6 +330,7 @@ func (m *Machine) sideDone(t *running, e Done) {
 	case TaskCloseGate, TaskOpenGate:
 		m.gateMoved(t, e)
 	case TaskCompare:
+		m.looked(t, e.Err)
 		m.compared(t, e)
 	case TaskFate:
 		m.fateKnown(t, e)

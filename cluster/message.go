@@ -127,6 +127,9 @@ type Status struct {
 	Archive     *Archive  `json:"archive,omitempty"`    // the backups; nil: this node makes none
 }
 
+// NotCompared begins the Advice of a node whose comparison fails (PROTOCOL 5.4.e).
+const NotCompared = "could not compare this image with the data"
+
 // Drawbacks is in how many ways this node would be a worse primary than the last one (PROTOCOL 5.4.e).
 func (s *Status) Drawbacks() int { return len(s.Differs) + len(s.Unready) }
 

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/cluster"
 )
 
 // Answer is what a node said when it was asked for its facts.
@@ -175,13 +176,18 @@ func clocks(self string, answers map[string]Answer) status.Check {
 
 // versions: all nodes have the same program, and the image that their data were made with.
 func versions(d status.Doc) status.Check {
-	var texts, silent []string
+	var texts, silent, blind []string
 	if d.Update != "" {
 		texts = append(texts, "the update is "+d.Update+": start every node with the same image")
 	}
 	for _, m := range d.Members {
 		for _, text := range m.Differs {
 			texts = append(texts, m.Name+": "+text)
+		}
+		for _, text := range m.Advice {
+			if strings.HasPrefix(text, cluster.NotCompared) {
+				blind = append(blind, m.Name+": "+text)
+			}
 		}
 		if m.Role != status.RoleWitness && m.State != status.StateServing && m.State != status.StateStreaming {
 			silent = append(silent, m.Name)
@@ -192,6 +198,8 @@ func versions(d status.Doc) status.Check {
 		return trouble("versions", "%s", strings.Join(texts, "; "))
 	case len(silent) > 0:
 		return unknown("versions", fmt.Errorf("%s neither serves nor streams", strings.Join(silent, ", ")))
+	case len(blind) > 0:
+		return status.Check{Name: "versions", State: Unknown, Text: strings.Join(blind, "; ")}
 	}
 	return ok("versions", "collations and extensions are those that the data were made with")
 }

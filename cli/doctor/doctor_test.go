@@ -129,6 +129,9 @@ func TestCluster(t *testing.T) {
 		"another image": {func(d *status.Doc, _ map[string]Answer) {
 			d.Members[1].Differs = []string{"extension citext is not in this image"}
 		}, []string{"TROUBLE versions pg2: extension citext"}},
+		"an image that was not compared": {func(d *status.Doc, _ map[string]Answer) {
+			d.Members[1].Advice = []string{"could not compare this image with the data: no answer"}
+		}, []string{"unknown versions pg2: could not compare"}},
 		"a node's own trouble": {func(d *status.Doc, _ map[string]Answer) { d.Members[0].Trouble = "mount a volume" }, []string{"TROUBLE nodes pg1: mount a volume"}},
 		"a clock ahead":        {change("pg3", func(a *Answer) { a.At += 42_000 }), []string{"TROUBLE clocks compared with pg2, pg3 is 42s ahead"}},
 		"a clock behind":       {change("pg1", func(a *Answer) { a.At -= 3000 }), []string{"TROUBLE clocks compared with pg2, pg1 is 3s behind"}},
