@@ -86,7 +86,19 @@ func outcome(v *view.View, a verdict) status.Outcome {
 	if !a.ok {
 		return status.Outcome{Message: a.why}
 	}
-	return status.Outcome{OK: true, Message: cmp.Or(v.Removed, v.Lacking(), wayOut(v), v.Decision, v.Forming)}
+	if v.State == nil && v.Removed == "" {
+		return status.Outcome{OK: true, Message: notFormed(v)}
+	}
+	return status.Outcome{OK: true, Message: cmp.Or(v.Removed, v.Lacking(), wayOut(v), v.Decision)}
+}
+
+// notFormed says that a node is in no cluster, and what it waits for, once it knows that.
+func notFormed(v *view.View) string {
+	const text = "not part of a cluster yet"
+	if why := cmp.Or(v.Forming, v.Decision); why != "" {
+		return text + ": " + why
+	}
+	return text
 }
 
 // inService reports whether a node serves, with commits that return, or streams. The lag does not matter here, unlike for
@@ -101,7 +113,7 @@ func inService(v *view.View) verdict {
 		}
 		return yes
 	case v.State == nil:
-		return no("not part of a cluster yet: " + v.Forming)
+		return no(notFormed(v))
 	case role(v, v.Self) == status.RoleWitness && v.Registered:
 		return yes
 	case v.Local.Role == cluster.RoleFollowing && v.Local.Streaming:

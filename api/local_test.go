@@ -17,6 +17,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
 // socket serves a node's local side in a directory of its own, and returns the path and a client.
@@ -171,6 +172,16 @@ func TestHealthOfSituations(t *testing.T) {
 		b.WriteString(s.name + ": " + http.StatusText(w.Code) + ": " + o.Message + "\n")
 	}
 	golden(t, "testdata/ready.txt", b.String())
+}
+
+// TestNotFormed: each answer of a node that is in no cluster yet begins by saying so.
+func TestNotFormed(t *testing.T) {
+	for why, want := range map[string]string{"": "not part of a cluster yet", "waiting for pg2": "not part of a cluster yet: waiting for pg2"} {
+		v := &view.View{Now: 1, Forming: why}
+		if got := []string{outcome(v, yes).Message, inService(v).why}; got[0] != want || got[1] != want {
+			t.Errorf("health, and with --ready: %q", got)
+		}
+	}
 }
 
 // TestIdleConnectionsKeepNobodyOut: somebody holds as many connections as there may be, and a balancer asks.

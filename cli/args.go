@@ -32,8 +32,10 @@ func (c Call) parse(usage string, most int, define func(*flag.FlagSet)) (rest []
 	})
 	show := func(w io.Writer, does string) {
 		fmt.Fprint(w, Help(does, usage))
-		fs.SetOutput(w)
+		var b strings.Builder
+		fs.SetOutput(&b)
 		fs.PrintDefaults()
+		fmt.Fprint(w, strings.ReplaceAll("\n"+b.String(), "\n  -", "\n  --")[1:]) // the pages type two dashes, and package flag prints one
 	}
 	args := c.Args
 	for {
@@ -46,7 +48,7 @@ func (c Call) parse(usage string, most int, define func(*flag.FlagSet)) (rest []
 			err = fmt.Errorf("unexpected argument %q", fs.Arg(0))
 		}
 		if err != nil {
-			fmt.Fprintf(c.Stderr, "pgquorum: %v\n", err)
+			fmt.Fprintf(c.Stderr, "pgquorum: %s\n", strings.NewReplacer("defined: -", "defined: --", "argument: -", "argument: --", "flag -", "flag --", " for -", " for --").Replace(err.Error()))
 			show(c.Stderr, "")
 			return nil, exitUsage, true
 		}

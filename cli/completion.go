@@ -42,7 +42,7 @@ func Completion(commands map[string]func(context.Context, Call) int) func(contex
 }
 
 // flagName finds the flags in the text of --help.
-var flagName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?m)^  -([a-z-]+)`) })
+var flagName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?m)^  --([a-z-]+)`) })
 
 // words are those that may stand in the place of the last one, which is not finished.
 func (c Call) words(ctx context.Context, commands map[string]func(context.Context, Call) int, typed []string) []string {

@@ -45,13 +45,20 @@ func (c Call) order(ctx context.Context, o cluster.Operation) int {
 			fs.BoolVar(&r.Finish, "finish", false, "let the data from before the last upgrade go")
 		}
 		if o.Loses {
-			fs.BoolVar(&r.MayLose, "may-lose-commits", false, "go on without acknowledged commits that only lost nodes hold, or that came after an upgrade")
+			loss := "go on without acknowledged commits that only lost nodes hold"
+			if o.Ends {
+				loss = "with --undo: give up all that was written since the upgrade"
+			}
+			fs.BoolVar(&r.MayLose, "may-lose-commits", false, loss)
 		}
 	})
 	if done {
 		return code
 	}
 	switch {
+	case r.Undo && r.Finish:
+		fmt.Fprintln(c.Stderr, "pgquorum upgrade: give --undo or --finish, not both")
+		return exitUsage
 	case len(rest) == 0 && o.Names:
 		fmt.Fprintf(c.Stderr, "usage: pgquorum %s\n", usage)
 		return exitUsage

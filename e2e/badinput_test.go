@@ -221,7 +221,7 @@ func waitSaid(t *testing.T, c docker.Container, n waiting) {
 		if err := holds(text, n.log); err != nil {
 			return fmt.Errorf("log: %w", err)
 		}
-		if res, err := c.Exec(ctx, "pgquorum", "health"); err != nil || res.Code != 0 || !strings.HasPrefix(res.Stdout, "form a cluster: ") {
+		if res, err := c.Exec(ctx, "pgquorum", "health"); err != nil || res.Code != 0 || !strings.HasPrefix(res.Stdout, "not part of a cluster yet: form a cluster: ") {
 			return fmt.Errorf("a node that waits is not healthy, or does not say for what: exit code %d, %s, %w", res.Code, res.Stdout+res.Stderr, err)
 		}
 		return nil

@@ -115,14 +115,18 @@ func TestHelp(t *testing.T) {
 		code int
 		out  string
 	}{
-		"failover --help":    {exitOK, "usage: pgquorum failover [--may-lose-commits] [--timeout duration]\n"},
-		"upgrade --help":     {exitOK, "usage: pgquorum upgrade [--finish] [--may-lose-commits] [--timeout duration] [--undo]\n"},
-		"member --help":      {exitOK, "usage: pgquorum member COMMAND [ARGUMENTS]\n\n  member add    let"},
-		"store":              {exitUsage, "  store watch   list"},
-		"kit now":            {exitUsage, "pgquorum: unexpected argument \"now\"\nusage: pgquorum kit\n"},
-		"statu":              {exitUsage, "pgquorum: unknown command \"statu\"\nDid you mean: pgquorum status\nAll commands: pgquorum help\n"},
-		"member remvoe pg3":  {exitUsage, "pgquorum: unknown command \"member remvoe\"\nDid you mean: pgquorum member remove\n"},
-		"frobnicate --force": {exitUsage, "pgquorum: unknown command \"frobnicate\"\nAll commands: pgquorum help\n"},
+		"failover --help":         {exitOK, "usage: pgquorum failover [--may-lose-commits] [--timeout duration]\n"},
+		"upgrade --help":          {exitOK, "usage: pgquorum upgrade [--finish] [--may-lose-commits] [--timeout duration] [--undo]\n"},
+		"pause --help":            {exitOK, "\n  --timeout duration\n"},
+		"pause --now":             {exitUsage, "pgquorum: flag provided but not defined: --now\n"},
+		"pause --timeout x":       {exitUsage, "for flag --timeout: "},
+		"upgrade --undo --finish": {exitUsage, "not both"},
+		"member --help":           {exitOK, "usage: pgquorum member COMMAND [ARGUMENTS]\n\n  member add    let"},
+		"store":                   {exitUsage, "  store watch   list"},
+		"kit now":                 {exitUsage, "pgquorum: unexpected argument \"now\"\nusage: pgquorum kit\n"},
+		"statu":                   {exitUsage, "pgquorum: unknown command \"statu\"\nDid you mean: pgquorum status\nAll commands: pgquorum help\n"},
+		"member remvoe pg3":       {exitUsage, "pgquorum: unknown command \"member remvoe\"\nDid you mean: pgquorum member remove\n"},
+		"frobnicate --force":      {exitUsage, "pgquorum: unknown command \"frobnicate\"\nAll commands: pgquorum help\n"},
 	} {
 		if code, out := command(strings.Fields(line)...); code != want.code || !strings.Contains(out, want.out) {
 			t.Errorf("pgquorum %s: code %d: %s", line, code, out)
