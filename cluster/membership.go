@@ -169,7 +169,7 @@ func (v *LeaderView) ready(voter bool) Incarnation {
 	p := v.peer(v.State.Primary())
 	for _, m := range v.State.Members {
 		q := v.peer(m.Inc)
-		if m.Witness && !m.Voter && !voter && !m.Quarantined && !v.State.Dismissed(m.Name) && q != nil && q.Linked && q.fresh() {
+		if m.Witness && !m.Learner && !m.Voter && !voter && !m.Quarantined && !v.State.Dismissed(m.Name) && q != nil && q.Linked && q.fresh() {
 			return m.Inc // it has nothing to stream
 		}
 		if m.Witness || m.Learner || m.Quarantined || v.State.Dismissed(m.Name) || m.Voter != voter || (voter && v.State.InSets(m.Inc)) || m.Inc == v.State.Primary() ||
