@@ -195,7 +195,7 @@ func (p *Postgres) gateOf() (*gate.Gate, int, error) {
 	}
 	return gate.New(gate.Options{
 		HBAFile: p.confFile("pg_hba.conf"), Socket: upstream.SocketPath(dir, port),
-		LocalRole: conf.LocalRole, ReplicationRole: p.opt.ReplUser, ClusterName: s.name,
+		LocalRole: conf.LocalRole, ReplicationRole: p.opt.ReplUser, ClusterName: s.name, Standby: exists(p.dataFile("standby.signal")),
 	}), s.child.Pid(), nil
 }
 
@@ -234,6 +234,15 @@ func (w *starved) yet(postmaster int, parked bool) bool {
 		w.since = now
 	}
 	return now.Sub(w.since) >= most
+}
+
+// letsNobodyIn ends the start of a standby that only more WAL, or its promotion, will open.
+func (s *server) letsNobodyIn(elected bool) (done bool, err error) {
+	if !elected {
+		return false, ErrNeedsWAL
+	}
+	s.unopened.Store(true)
+	return true, nil
 }
 
 // isUnopened reports whether this server was elected, and lets nobody in before its promotion.
@@ -286,7 +295,7 @@ func (p *Postgres) closeGate(ctx context.Context) error {
 		return err
 	}
 	p.mu.Lock()
-	p.closing = c
+	p.closing, p.unproved = c, g.Unproved()
 	p.mu.Unlock()
 	return nil
 }
@@ -325,7 +334,7 @@ func (p *Postgres) openGate(ctx context.Context) error {
 		return fmt.Errorf("open gate: %w", err)
 	}
 	p.mu.Lock()
-	p.closed, p.closing = false, nil
+	p.closed, p.closing, p.unproved = false, nil, false
 	p.mu.Unlock()
 	return g.Open(ctx, pid, p.HBAText(false))
 }
@@ -417,7 +426,7 @@ func (p *Postgres) Promote(ctx context.Context, t cluster.Timeline, elected clus
 	p.plugging.Lock()
 	defer p.plugging.Unlock()
 	p.mu.Lock()
-	copies := p.copies
+	copies, unproved := p.copies, p.unproved
 	p.copies = false
 	p.mu.Unlock()
 	if copies {
@@ -427,5 +436,13 @@ func (p *Postgres) Promote(ctx context.Context, t cluster.Timeline, elected clus
 			return promote.Result{}, fmt.Errorf("promote: %w", err)
 		}
 	}
-	return promote.Promote(ctx, promote.Params{PGDATA: p.opt.DataDir, PostmasterPID: pid, Timeline: t, Elected: elected, Ask: p.asker(), Unopened: p.isUnopened()})
+	res, err := promote.Promote(ctx, promote.Params{
+		PGDATA: p.opt.DataDir, PostmasterPID: pid, Timeline: t, Elected: elected, Ask: p.asker(), Unopened: unproved || p.isUnopened(),
+	})
+	if err == nil && unproved { // the locks of replay are gone now (PROTOCOL 1.10.b)
+		p.gate.Lock()
+		defer p.gate.Unlock()
+		err = p.closeGate(ctx)
+	}
+	return res, err
 }

@@ -135,6 +135,7 @@ type Postgres struct {
 	raised     []guc.Setting  // those of which the user sets less
 	closed     bool           // whether the gate is closed, as last written
 	admitted   []string       // the addresses from which the replication role may come, as last written
+	unproved   bool           // it was closed while no probe got an answer
 	closing    *procfs.Ending // the sessions of before it was closed; nil: it is open, or was closed from the start
 	checked    bool           // a new session has shown the settings that were applied last
 	kept       [keptCount]*session

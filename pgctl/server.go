@@ -261,11 +261,7 @@ func (p *Postgres) awaitReady(ctx context.Context, s *server, elected bool) erro
 			if !wait.yet(s.child.Pid(), p.Parked()) {
 				return false, nil
 			}
-			if !elected {
-				return false, ErrNeedsWAL
-			}
-			s.unopened.Store(true)
-			return true, nil
+			return s.letsNobodyIn(elected)
 		}
 		login, cancel := context.WithTimeout(ctx, connectTimeout)
 		defer cancel()
@@ -277,8 +273,8 @@ func (p *Postgres) awaitReady(ctx context.Context, s *server, elected bool) erro
 		if ctx.Err() != nil {
 			return false, err
 		}
-		if login.Err() != nil && !elected && wait.yet(s.child.Pid(), p.Parked()) { // the second time, so in template1 too: see connect
-			return false, ErrNeedsWAL
+		if login.Err() != nil && (elected || wait.yet(s.child.Pid(), p.Parked())) { // yet: the second time, so in template1 too: see connect
+			return s.letsNobodyIn(elected)
 		}
 		// 57P03: Postgres is still starting. Any other error that it reports will not go away by waiting.
 		if code := sqlState(err); code != "" && code != "57P03" && code != codeFull {

@@ -347,9 +347,9 @@ func TestContractLockedCatalog(t *testing.T) {
 	w.must(<-ended)
 }
 
-// crashedWithLock returns a standby that was killed, with its primary, while a transaction had locked a catalog, as VACUUM FULL does. Replay takes
-// that lock again, and only WAL of the next primary ends it.
-func crashedWithLock(w *world, catalog string) *node {
+// leftWithLock returns a standby whose primary was killed while a transaction had locked a catalog, as VACUUM FULL does, and a client of that standby.
+// Only a promotion, or WAL of the next primary, ends that lock.
+func leftWithLock(w *world, catalog string) (*node, *pgconn.PgConn) {
 	a, b := w.founder("a", 0xa), w.node("b", 0xb)
 	w.slots(a, busy(b.inc))
 	w.must(b.Clone(w.ctx, a.source(), 0, nil))
@@ -366,7 +366,14 @@ func crashedWithLock(w *world, catalog string) *node {
 	w.exec(w.as(a, "postgres", "postgres", ""), "BEGIN; LOCK "+catalog)
 	w.exec(writer, flush)
 	w.until("b has the lock", locked)
-	w.must(errors.Join(a.Kill(), b.Kill(), a.Gone(w.ctx), b.Gone(w.ctx)))
+	w.must(errors.Join(a.Kill(), a.Gone(w.ctx)))
+	return b, watcher
+}
+
+// crashedWithLock returns such a standby after it was killed too. Replay takes the lock again.
+func crashedWithLock(w *world, catalog string) *node {
+	b, _ := leftWithLock(w, catalog)
+	w.must(errors.Join(b.Kill(), b.Gone(w.ctx)))
 	return b
 }
 
@@ -397,4 +404,31 @@ func TestContractCrashWithLockedCatalog(t *testing.T) {
 			t.Fatal(err)
 		}
 	})
+}
+
+// TestContractPromoteBehindALock: a standby becomes the primary although every login waits, also that of the gate's probe (decision 0036).
+func TestContractPromoteBehindALock(t *testing.T) {
+	for _, name := range []string{"it runs", "it starts"} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t)
+			b, client := leftWithLock(w, "pg_authid")
+			ctx, cancel := context.WithTimeout(w.ctx, 25*time.Second)
+			defer cancel()
+			if name == "it starts" {
+				w.exec(client, "CHECKPOINT") // so that nobody gets in before replay has the lock again
+				w.must(errors.Join(b.Kill(), b.Gone(ctx)))
+				w.must(b.Start(ctx, StartSpec{Recovery: true, Settings: Nobody(), Elected: true}))
+			}
+			fenced, err := b.Fence(ctx)
+			w.must(err)
+			w.must(b.CloseGateFor(ctx, Nobody()))
+			if _, err := client.Exec(ctx, "SELECT").ReadAll(); err == nil {
+				t.Error("a session goes on behind the closed gate")
+			}
+			_, err = b.Promote(ctx, 3, fenced.Position)
+			w.must(err)
+			w.must(errors.Join(b.AwaitSettings(ctx), b.GateGone(ctx), b.OpenGate(ctx)))
+			w.exec(w.as(b, "postgres", "postgres", "options='-c synchronous_commit=local'"), "CREATE TABLE t ()")
+		})
+	}
 }

@@ -233,9 +233,13 @@ func (s *shell) startStandby(ctx context.Context, t agent.Task) error {
 			return err
 		}
 	}
-	if _, err = s.n.pg.EnsureSlots(ctx, t.Members); t.Primary {
-		return nil // they are made after the promotion too, and perhaps nobody gets in before
+	if t.Primary { // they are made after the promotion too, and perhaps nobody gets in before
+		ctx, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		_, _ = s.n.pg.EnsureSlots(ctx, t.Members)
+		return nil
 	}
+	_, err = s.n.pg.EnsureSlots(ctx, t.Members)
 	return err
 }
 

@@ -7,7 +7,7 @@
 //
 //  1. the closed file renamed in, SIGHUP;
 //  2. a probe connection refused: a backend forked from then on has the new rules, so every older one is in the list
-//     taken next;
+//     taken next. On a standby whose logins all wait for a lock, less has to do until the promotion: see Gate.Unproved;
 //  3. SIGTERM to every session in that list, children without a title included.
 //
 // After Close every session is doomed: none begins another statement. That they are gone is a fact of its own: Ending.Gone.

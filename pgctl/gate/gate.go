@@ -4,6 +4,7 @@ package gate
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -27,10 +28,18 @@ type Options struct {
 	LocalRole       string // our sessions, over the unix socket
 	ReplicationRole string // our WAL senders
 	ClusterName     string // the effective cluster_name, which stands in every title
+	Standby         bool   // replay may hold a lock that keeps every probe waiting until the promotion
 }
 
 // Gate closes and opens one Postgres. It is used by one goroutine at a time.
-type Gate struct{ opt Options }
+type Gate struct {
+	opt      Options
+	unproved bool
+}
+
+// Unproved reports that Close got no answer to its probe. The postmaster has read the closed file, but nothing shows that it took the rules.
+// Close the gate again after the promotion (PROTOCOL 1.10.b).
+func (g *Gate) Unproved() bool { return g.unproved }
 
 // New returns a gate; it changes nothing yet.
 func New(o Options) *Gate { return &Gate{opt: o} }
@@ -64,12 +73,27 @@ func (g *Gate) Close(ctx context.Context, postmaster int, closed []byte) (*procf
 		}
 		return sessions.Signalled(ctx)
 	}
-	err := g.until(ctx, func(a answer) (bool, error) {
+	probing, cancel := ctx, func() {}
+	if g.opt.Standby {
+		probing, cancel = context.WithTimeout(ctx, answerLimit)
+	}
+	defer cancel()
+	open := false // a probe was not refused
+	closes := func(a answer) (bool, error) {
 		if a.refusal.Code == codeFull {
 			return false, end() // all slots are taken: nothing can be proven before there is room
 		}
-		return a.rejectedByHBA(), nil
-	})
+		open = !a.rejectedByHBA()
+		return !open, nil
+	}
+	err := g.until(probing, closes)
+	switch {
+	case !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil:
+	case open:
+		err = g.until(ctx, closes)
+	default: // Postgres looks the role up in pg_authid before it looks at its rules
+		g.unproved, err = true, g.reloaded(ctx)
+	}
 	if err == nil {
 		err = end() // every session that comes later has the closed rules
 	}

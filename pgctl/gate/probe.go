@@ -79,3 +79,32 @@ func (g *Gate) probe(ctx context.Context) (a answer, err error) {
 	}
 	return a, err
 }
+
+// reloaded returns when the postmaster has dealt with a SIGHUP that was sent before. It looks at its signals between any two connections that
+// it accepts. So it is asked twice for TLS, which it answers without any catalog.
+func (g *Gate) reloaded(ctx context.Context) error {
+	for range 2 {
+		if err := g.greet(ctx); err != nil {
+			return fmt.Errorf("probe gate without a login: %w", err)
+		}
+	}
+	return nil
+}
+
+func (g *Gate) greet(ctx context.Context) error {
+	packet, err := new(pgproto3.SSLRequest).Encode(nil)
+	if err != nil {
+		return err
+	}
+	var d net.Dialer
+	c, err := d.DialContext(ctx, "unix", g.opt.Socket)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	defer context.AfterFunc(ctx, func() { _ = c.SetDeadline(time.Now()) })()
+	if _, err = c.Write(packet); err == nil {
+		_, err = io.ReadFull(c, packet[:1])
+	}
+	return err
+}
