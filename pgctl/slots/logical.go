@@ -70,7 +70,24 @@ func (s Logical) wayOut(version int) string {
 		name := conf.SQLName(s.Name)
 		return fmt.Sprintf("run ALTER SUBSCRIPTION %s DISABLE; ALTER SUBSCRIPTION %s SET (failover = true); ALTER SUBSCRIPTION %s ENABLE where the subscription is", name, name, name)
 	}
-	return fmt.Sprintf(`stop the consumer, run pgquorum psql "dbname=%s replication=database" -c 'ALTER_REPLICATION_SLOT %s (FAILOVER true)', and start it again`, s.Database, s.Name)
+	return fmt.Sprintf(`stop the consumer, run pgquorum psql "%s" -c 'ALTER_REPLICATION_SLOT %s (FAILOVER true)', and start it again`, connectTo(s.Database), s.Name)
+}
+
+// connectTo names a database for a command that is pasted into a shell. Whoever may create databases chooses the name, so all but
+// letters and digits are written as in a URI.
+func connectTo(db string) string {
+	name := ""
+	for _, c := range []byte(db) {
+		if c == '_' || '0' <= c && c <= '9' || 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' {
+			name += string(rune(c))
+		} else {
+			name += fmt.Sprintf("%%%02X", c)
+		}
+	}
+	if name == db {
+		return "dbname=" + db + " replication=database"
+	}
+	return "postgresql:///" + name + "?replication=database"
 }
 
 // Unready are those of the primary's slots that would not survive if this standby became the primary, and why (PROTOCOL 12.9).

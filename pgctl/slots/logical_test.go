@@ -19,6 +19,7 @@ func TestOnPrimary(t *testing.T) {
 	}{
 		{"it survives", Logical{Failover: true}, 18, true, false, ""},
 		{"it does not", Logical{Database: "shop"}, 17, false, true, `stop the consumer, run pgquorum psql "dbname=shop replication=database" -c 'ALTER_REPLICATION_SLOT x (FAILOVER true)'`},
+		{"a shell would run its name", Logical{Database: `a"$(b) c`}, 17, false, true, `psql "postgresql:///a%22%24%28b%29%20c?replication=database" -c`},
 		{"another Postgres reads it", Logical{Active: true, Subscription: true}, 18, false, true, `ALTER SUBSCRIPTION "x" SET (failover = true)`},
 		{"this version cannot", Logical{}, 15, false, true, "Postgres 15 cannot take it along, 17 can"},
 		{"it is lost already", Logical{Failover: true, Lost: "wal_removed"}, 18, false, false, "is lost (wal_removed)"},

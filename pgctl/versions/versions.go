@@ -9,6 +9,8 @@ import (
 	"path"
 	"slices"
 	"strings"
+
+	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
 // Ask runs a statement in a database, in a session of its own. Without a name it uses the database of our sessions.
@@ -138,7 +140,7 @@ func (c *comparison) sorted(db, name, data, here string) {
 	if data == "" || data == here {
 		return
 	}
-	what, cure := "the collation of databases", "ALTER DATABASE "+db+" REFRESH COLLATION VERSION"
+	what, cure := "the collation of databases", "ALTER DATABASE "+conf.SQLName(db)+" REFRESH COLLATION VERSION"
 	if name != "" {
 		what, cure = "collation "+name, "ALTER COLLATION "+name+" REFRESH VERSION"
 	}

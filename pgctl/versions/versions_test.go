@@ -52,7 +52,7 @@ func TestCompare(t *testing.T) {
 		}, nil, false},
 		{"another libc, once for all databases", image{databases: [][]string{{"a", "2.36", "2.41"}, {"b", "2.36", "2.41"}, {"c", "2.36", "2.41"}}},
 			[]string{"the collation of databases has version 2.41 in this image, and the data were sorted by 2.36 (database a and 2 more): " +
-				"use the same image on every node, then REINDEX and ALTER DATABASE a REFRESH COLLATION VERSION"}, false},
+				"use the same image on every node, then REINDEX and ALTER DATABASE \"a\" REFRESH COLLATION VERSION"}, false},
 		{"extensions", image{
 			databases: [][]string{{"shop", "", ""}}, extensions: extensions,
 			used: map[string][][]string{"shop": {{"extension", "vector", "0.9.0", ""}, {"extension", "postgis", "3.5", ""}, {"extension", "amcheck", "1.4", "false"}}},
