@@ -158,7 +158,7 @@ func (a *Archiver) ask(ctx context.Context, dir string, p *Point, db string, set
 		return "", err
 	}
 	args := []string{
-		"--single", "-D", dir, "-c", "config_file=/dev/null", "-c", "shared_buffers=64MB", "-c", "search_path=pg_catalog", "-c", "log_min_messages=warning",
+		"--single", "-D", dir, "-c", "config_file=/dev/null", "-c", "shared_buffers=64MB", "-c", "search_path=pg_catalog,pg_temp", "-c", "log_min_messages=warning",
 		"-c", "shared_preload_libraries=" + p.Base.Libraries, "-c", "exit_on_error=on",
 	}
 	for _, s := range c.Room() {

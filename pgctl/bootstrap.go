@@ -304,7 +304,7 @@ func (p *Postgres) singleIn(ctx context.Context, db, input string, settings ...s
 
 // firstInSingle sets what the command line cannot set here: in single-user mode the settings of the database's owner
 // would override it.
-const firstInSingle = "SET search_path = pg_catalog\nSET ROLE NONE\nSET default_transaction_read_only = off\nSET synchronous_commit = local\n"
+const firstInSingle = "SET search_path = pg_catalog, pg_temp\nSET ROLE NONE\nSET default_transaction_read_only = off\nSET synchronous_commit = local\n"
 
 // capture keeps the end of what a program writes.
 type capture struct {

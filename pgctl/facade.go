@@ -74,8 +74,9 @@ func (p *Postgres) Parked() bool { return p.file.Parked() }
 // caller has compared both histories (5.5.c) and made its promise durable.
 func (p *Postgres) Order(addr string, port int, app string) error {
 	o := upstream.Order{Addr: addr, Port: port, AppName: app, Password: string(p.creds().Replication)}
+	o.Options = conf.PeerOptions                                // the slot sync worker logs in to database postgres
 	if _, set := p.userSettings()["wal_sender_timeout"]; !set { // for standbys alone: clones and logical consumers may be slow to answer
-		o.Options = "-c wal_sender_timeout=5s"
+		o.Options += " -c wal_sender_timeout=5s"
 	}
 	return upstream.Give(p.file, p.Pid(), o)
 }

@@ -337,7 +337,7 @@ func (p *Postgres) sourceEnv(src Source, app string) ([]string, error) {
 		{"user", p.opt.ReplUser},
 		{"password", string(p.creds().Replication)},
 		{"application_name", app},
-		{"options", "-c search_path=pg_catalog -c role=none"}, // the owner of the database may have set others
+		{"options", conf.PeerOptions},
 		{"sslmode", mode},
 		{"channel_binding", binding},
 		{"connect_timeout", "5"},

@@ -78,7 +78,7 @@ func timeline(s string) cluster.Timeline { return cluster.Timeline(number(s)) }
 // filling the log.
 func (p *Postgres) ours() map[string]string {
 	out := map[string]string{
-		"search_path": "pg_catalog", "role": "none", "local_preload_libraries": "", "session_preload_libraries": "",
+		"search_path": conf.SearchPath, "role": "none", "local_preload_libraries": "", "session_preload_libraries": "",
 		"synchronous_commit": "local", "default_transaction_read_only": "off", "default_transaction_deferrable": "off",
 		"default_transaction_isolation": "read committed", "row_security": "on", "exit_on_error": "off",
 		"statement_timeout": "0", "lock_timeout": "0", "idle_in_transaction_session_timeout": "0",

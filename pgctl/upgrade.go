@@ -52,7 +52,7 @@ func (p *Postgres) upgrader(old, to, user string) (*major.Upgrade, error) {
 }
 
 // plainSessions undoes what the owner of a database may have set for every session there.
-const plainSessions = "PGOPTIONS=-c role=none -c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=0 -c default_transaction_read_only=off"
+const plainSessions = "PGOPTIONS=" + conf.PlainOptions
 
 // superuser is the one that initdb made. pg_upgrade wants the same in both data directories.
 func (p *Postgres) superuser(ctx context.Context) (string, error) {

@@ -45,7 +45,7 @@ func Differ(data, work string, run Run) (differ string, err error) {
 	}
 	args := []string{
 		"--single", "-D", work, "-c", "config_file=/dev/null", "-c", "shared_preload_libraries=", "-c", "shared_buffers=16MB",
-		"-c", "log_min_messages=fatal", "-c", "search_path=pg_catalog",
+		"-c", "log_min_messages=fatal", "-c", "search_path=pg_catalog,pg_temp",
 	}
 	for _, s := range c.Room() {
 		args = append(args, "-c", s)

@@ -14,6 +14,17 @@ const (
 	ConnInfo = "service=" + Service + " dbname=postgres"
 )
 
+// SearchPath is that of all our sessions. Temporary objects come first unless they are named.
+const SearchPath = "pg_catalog,pg_temp"
+
+// PlainOptions undo, for the programs of Postgres, what the owner of a database may have set for every session there (PROTOCOL 12.6).
+// Every version knows them, and any role may set them.
+const PlainOptions = "-c search_path=" + SearchPath + " -c role=none -c local_preload_libraries= -c statement_timeout=0 -c lock_timeout=0" +
+	" -c idle_in_transaction_session_timeout=0 -c idle_session_timeout=0 -c default_transaction_read_only=off -c exit_on_error=off"
+
+// PeerOptions are those for a session on another node.
+const PeerOptions = PlainOptions + " -c client_encoding=SQL_ASCII -c max_parallel_workers_per_gather=0"
+
 // maxLine is how much libpq 15 reads of one line of a service file.
 const maxLine = 1000
 
