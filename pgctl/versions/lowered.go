@@ -36,7 +36,7 @@ const subscribedSQL = `SELECT 'subscription', subname, subsynccommit, '' FROM pg
 // loweringSQL lists the functions of users whose text lowers it for their caller. The SET clause of a function does not: it ends with the
 // function, and the commit comes later.
 const loweringSQL = `SELECT 'lowers', left(p.oid::regprocedure::text, 200), '', '' FROM pg_proc p JOIN pg_language l ON l.oid = prolang
-	WHERE p.oid >= 16384 AND lanname NOT IN ('internal', 'c') AND prosrc ~*
+	WHERE p.oid >= 16384 AND NOT pg_is_other_temp_schema(pronamespace) AND lanname NOT IN ('internal', 'c') AND prosrc ~*
 		'(set\s+((local|session)\s+)?synchronous_commit\s*(=|to)|set_config\s*\(\s*''synchronous_commit''\s*,)\s*''?(off|local|remote_write|false|no|0)'
 	AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_proc'::regclass AND objid = p.oid AND deptype = 'e')`
 

@@ -33,7 +33,7 @@ const usedSQL = `SELECT 'extension', extname, extversion, (pg_get_userbyid(extow
 		FROM pg_extension JOIN pg_available_extensions() a ON name = extname AND default_version <> extversion, pg_extension_update_paths(extname)
 		WHERE source = extversion AND target = default_version AND path IS NOT NULL
 	UNION ALL SELECT 'collation', oid::regcollation::text, left(collversion, 100), coalesce(pg_collation_actual_version(oid), '') FROM (
-		SELECT oid, collname, collversion FROM pg_collation c WHERE collversion IS NOT NULL
+		SELECT oid, collname, collversion FROM pg_collation c WHERE collversion IS NOT NULL AND NOT pg_is_other_temp_schema(collnamespace)
 		AND EXISTS (SELECT FROM pg_depend WHERE refclassid = 'pg_collation'::regclass AND refobjid = c.oid) OFFSET 0) used
 	UNION ALL SELECT 'indexes', e.extname, count(*)::text, min(c.oid)::regclass::text FROM pg_extension e
 		JOIN pg_depend d ON refclassid = 'pg_extension'::regclass AND refobjid = e.oid AND classid = 'pg_am'::regclass
