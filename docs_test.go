@@ -93,6 +93,19 @@ func TestTransactionStatement(t *testing.T) {
 	}
 }
 
+// TestWayBackDropsSlots: docs/way-back.md names every kind of slot that a node makes. One that is left fills the disk.
+func TestWayBackDropsSlots(t *testing.T) {
+	m := regexp.MustCompile(`pg_drop_replication_slot.* slot_name ~ '(.*)';`).FindSubmatch(read(t, "docs/way-back.md"))
+	if m == nil {
+		t.Fatal("the page drops no slots")
+	}
+	for _, name := range []string{cluster.SlotName(7), cluster.ArchiveSlot, "pgq_mine", "pgquorum_archive2"} {
+		if got := regexp.MustCompile(string(m[1])).MatchString(name); got != cluster.IsSlotName(name) {
+			t.Errorf("the page drops %s: %t", name, got)
+		}
+	}
+}
+
 // TestCitations: every rule of the protocol, every decision and every finding about Postgres that a text cites exists.
 func TestCitations(t *testing.T) {
 	all := texts(t)
