@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
@@ -32,6 +33,10 @@ type fetcher struct {
 	ahead map[string]*fetched
 	edits map[uint64][]wal.Edit // by the number of the file
 	mu    sync.Mutex
+
+	from    cluster.LSN                 // where recovery begins
+	all     bool                        // it has to reach the end of the archive
+	damaged atomic.Pointer[DamageError] // the first such file that Postgres has asked for
 }
 
 func newFetcher(l *Line, of lineage, spool string) *fetcher {
@@ -41,6 +46,7 @@ func newFetcher(l *Line, of lineage, spool string) *fetcher {
 // fetched is a file that is being fetched, or was.
 type fetched struct {
 	done chan struct{}
+	key  string // of its object
 	err  error
 }
 
@@ -116,7 +122,8 @@ func (f *fetcher) give(ctx context.Context, name, to string) error {
 	}
 	t, n, isFile := f.of.parse(name)
 	if !isFile {
-		return f.fetch(ctx, name, to)
+		_, err := f.fetch(ctx, name, to)
+		return err
 	}
 	if _, left := f.of.left(t, n); f.of.name(n) != name && !left {
 		return errAbsent
@@ -135,9 +142,15 @@ func (f *fetcher) give(ctx context.Context, name, to string) error {
 	f.mu.Lock()
 	delete(f.ahead, name) // Postgres may ask for it again
 	f.mu.Unlock()
-	err := got.err
+	if got.err != nil {
+		return f.meet(got.err, errAbsent)
+	}
+	p, err := f.withNext(ctx, name, t, n)
 	if err == nil {
-		err = f.keepInside(ctx, name, t, n)
+		err = f.meet(f.checkRecords(p, got.key, name), nil)
+	}
+	if err == nil {
+		err = f.keepInside(p, name, n)
 	}
 	if err != nil {
 		return err
@@ -145,8 +158,8 @@ func (f *fetcher) give(ctx context.Context, name, to string) error {
 	return durable.Move(filepath.Join(f.spool, name), to)
 }
 
-// keepInside changes the records of a file that create tablespaces: see wal.Inward. A record may end in the next file.
-func (f *fetcher) keepInside(ctx context.Context, name string, t cluster.Timeline, n uint64) error {
+// withNext says how the records of a file are read. It waits for the next file, in which the last one may end.
+func (f *fetcher) withNext(ctx context.Context, name string, t cluster.Timeline, n uint64) (wal.EndParams, error) {
 	p := wal.EndParams{Dir: f.spool, Timeline: t, History: f.of.Before, SegmentSize: uint32(f.of.segment), Start: f.of.start(n)}
 	if f.of.name(n) == name {
 		p.Timeline = f.of.Timeline
@@ -154,12 +167,20 @@ func (f *fetcher) keepInside(ctx context.Context, name string, t cluster.Timelin
 		select {
 		case <-next.done:
 		case <-ctx.Done():
-			return ctx.Err()
+			return p, ctx.Err()
 		}
-		if next.err != nil && !errors.Is(next.err, errAbsent) {
-			return next.err
+		if !settled(next.err) {
+			return p, next.err
 		}
 	}
+	return p, nil
+}
+
+// settled says that another attempt to fetch a file would end the same way.
+func settled(err error) bool { return err == nil || errors.Is(err, errAbsent) || asDamage(err) != nil }
+
+// keepInside changes the records of a file that create tablespaces: see wal.Inward.
+func (f *fetcher) keepInside(p wal.EndParams, name string, n uint64) error {
 	list, err := wal.Inward(p)
 	if err != nil {
 		return err
@@ -194,17 +215,17 @@ func (f *fetcher) start(ctx context.Context, name string) *fetched {
 	f.ahead[name] = g
 	go func() {
 		defer close(g.done)
-		g.err = f.fetch(ctx, name, filepath.Join(f.spool, name))
+		g.key, g.err = f.fetch(ctx, name, filepath.Join(f.spool, name))
 	}()
 	return g
 }
 
 // fetch writes a file of the archive to path. It tries for a while if the bucket does not answer.
-func (f *fetcher) fetch(ctx context.Context, name, to string) error {
+func (f *fetcher) fetch(ctx context.Context, name, to string) (key string, err error) {
 	for try := 1; ; try++ {
-		err := f.fetchOnce(ctx, name, to)
-		if err == nil || errors.Is(err, errAbsent) || ctx.Err() != nil || try == fetchTries {
-			return err
+		key, err := f.fetchOnce(ctx, name, to)
+		if settled(err) || ctx.Err() != nil || try == fetchTries {
+			return key, err
 		}
 		select {
 		case <-ctx.Done():
@@ -213,24 +234,34 @@ func (f *fetcher) fetch(ctx context.Context, name, to string) error {
 	}
 }
 
-func (f *fetcher) fetchOnce(ctx context.Context, name, to string) error {
-	r, err := f.line.get(ctx, f.line.walKey(name))
-	if errors.Is(err, bucket.ErrNotFound) && !strings.HasSuffix(name, ".history") {
-		r, err = f.line.get(ctx, f.line.partKey(name))
+func (f *fetcher) fetchOnce(ctx context.Context, name, to string) (key string, err error) {
+	key, size := f.line.walKey(name), int64(f.of.segment)
+	r, info, err := f.line.bucket.Get(ctx, key)
+	if strings.HasSuffix(name, ".history") {
+		size = 0
+	} else if errors.Is(err, bucket.ErrNotFound) {
+		key = f.line.partKey(name)
+		r, info, err = f.line.bucket.Get(ctx, key)
 	}
 	if errors.Is(err, bucket.ErrNotFound) {
-		return errAbsent
+		return key, errAbsent
 	}
 	if err != nil {
-		return err
+		return key, err
 	}
 	defer r.Close()
 	out, err := os.OpenFile(to, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {
-		return err
+		return key, err
 	}
-	_, err = io.Copy(out, f.cut(name, r))
-	return errors.Join(err, out.Close())
+	err = f.line.readWAL(r, key, info.Sum, size, func(r io.Reader) (err error) {
+		_, err = io.Copy(out, f.cut(name, r))
+		return err
+	})
+	if err = errors.Join(err, out.Close()); err != nil {
+		_ = os.Remove(to) // nobody shall read records there
+	}
+	return key, err
 }
 
 // cut puts zeros in place of what a timeline has behind the point at which the history left it: the last commits of a primary that was

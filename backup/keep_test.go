@@ -271,11 +271,11 @@ func TestAwayIsNotAbsent(t *testing.T) {
 	f := newFetcher(w.line, w.of, t.TempDir())
 	to := filepath.Join(t.TempDir(), "got")
 	w.bucket.away = true
-	if err := f.fetchOnce(t.Context(), w.of.name(2), to); err == nil || errors.Is(err, errAbsent) {
+	if _, err := f.fetchOnce(t.Context(), w.of.name(2), to); err == nil || errors.Is(err, errAbsent) {
 		t.Errorf("the bucket is away: %v", err)
 	}
 	w.bucket.away = false
-	if err := f.fetchOnce(t.Context(), w.of.name(9), to); !errors.Is(err, errAbsent) {
+	if _, err := f.fetchOnce(t.Context(), w.of.name(9), to); !errors.Is(err, errAbsent) {
 		t.Errorf("there is no such file: %v", err)
 	}
 }

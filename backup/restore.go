@@ -24,7 +24,7 @@ import (
 type Moment struct {
 	Line string    // its id; empty: the only one
 	Time time.Time // zero: as late as possible
-	// Partial takes the WAL up to the first file that is missing. Otherwise such a file is an error.
+	// Partial takes the WAL up to the first file that is missing or damaged. Otherwise such a file is an error.
 	Partial bool
 }
 
@@ -57,6 +57,7 @@ type Point struct {
 	Base Base
 	Time time.Time
 	of   lineage
+	all  bool // it is the end of the archive
 }
 
 // Find looks for a moment in a bucket. If it cannot be restored, the error says what can.
@@ -124,7 +125,7 @@ func (l *Line) find(ctx context.Context, m Moment) (*Point, error) {
 		err = fmt.Errorf("the backups in %s end at %s, before %s: name an earlier time, or set PGQUORUM_RESTORE=latest",
 			l.bucket, s.last.UTC().Format(time.RFC3339), at.Format(time.RFC3339))
 	}
-	return &Point{Line: l, Base: bases[i], Time: at, of: s.of}, err
+	return &Point{Line: l, Base: bases[i], Time: at, of: s.of, all: at.IsZero() && !m.Partial}, err
 }
 
 // clockError is how much the clocks of a bucket and of a node may differ: S3 stores refuse more. Up to there, only recovery can tell
@@ -208,7 +209,7 @@ func write(root string, h *tar.Header, body io.Reader) error {
 }
 
 // Recovery returns the settings with which a Postgres in dir recovers up to the point, and serves the WAL for it until done is called.
-// program is our own.
+// program is our own. If damaged WAL has kept the recovery from its end, done returns a DamageError.
 func (p *Point) Recovery(ctx context.Context, dir, program string) (settings []string, done func() error, err error) {
 	spool := filepath.Join(dir, restoreDir)
 	if err := os.MkdirAll(spool, 0o700); err != nil {
@@ -220,6 +221,7 @@ func (p *Point) Recovery(ctx context.Context, dir, program string) (settings []s
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	f := newFetcher(p.Line, p.of, spool)
+	f.from, f.all = p.Base.Start.LSN, p.all
 	go f.serve(ctx, ln)
 	settings = []string{
 		"restore_command='" + program + "' wal-get " + restoreDir + `/s %f "%p"`, "recovery_target_timeline=" + strconv.FormatUint(uint64(p.of.Timeline), 10),
@@ -231,6 +233,10 @@ func (p *Point) Recovery(ctx context.Context, dir, program string) (settings []s
 	}
 	return settings, func() error {
 		cancel()
-		return os.RemoveAll(spool)
+		err := os.RemoveAll(spool)
+		if _, gone := os.Stat(filepath.Join(dir, "recovery.signal")); gone == nil && f.damaged.Load() != nil { // Postgres removes it at the end
+			return errors.Join(f.damaged.Load(), err)
+		}
+		return err
 	}, nil
 }

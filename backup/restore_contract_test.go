@@ -6,8 +6,10 @@ package backup
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"log/slog"
 	"os"
 	"os/exec"
@@ -107,6 +109,16 @@ func single(l *pgtest.Lab) func(context.Context, []string, string) (string, erro
 // restored starts what a moment gives, and returns the rows of table t there.
 func restored(t *testing.T, l *pgtest.Lab, b bucket.Bucket, m Moment) string {
 	t.Helper()
+	rows, err := restore(t, l, b, m)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return rows
+}
+
+// restore is restored for a recovery that may fail. The error is ours, if there is one, and otherwise that of Postgres.
+func restore(t *testing.T, l *pgtest.Lab, b bucket.Bucket, m Moment) (string, error) {
+	t.Helper()
 	p, err := Find(t.Context(), b, m)
 	if err != nil {
 		t.Fatal(err)
@@ -128,14 +140,10 @@ func restored(t *testing.T, l *pgtest.Lab, b bucket.Bucket, m Moment) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer done()
 	out, err := a.ask(t.Context(), dir, p, "postgres", settings, "SELECT 'rows ' || string_agg(what, ' ' ORDER BY n) || ' end' FROM public.t")
-	if err != nil {
-		t.Fatal(err)
-	}
 	_, rows, _ := strings.Cut(out, `"rows `)
 	rows, _, _ = strings.Cut(rows, ` end"`)
-	return rows
+	return rows, cmp.Or(done(), err)
 }
 
 func now(s *pgtest.Server) time.Time {
@@ -266,11 +274,13 @@ func loseFile(t *testing.T, l *pgtest.Lab, line *Line, a *archiving) {
 	const closeFile = "select pg_walfile_name(pg_switch_wal())"
 	a.server.One(closeFile)
 	a.server.One("insert into t (what) values ('missing'); select 1")
-	key := line.walKey(a.server.One(closeFile))
+	name := a.server.One(closeFile)
+	key, behind := line.walKey(name), now(a.server)
 	a.server.One("insert into t (what) values ('behind'); select 1")
 	a.server.One(closeFile)
 	a.ship(t)
 	a.end() // or it makes another base backup
+	damageFile(t, l, line, name, behind)
 	if err := line.bucket.Delete(t.Context(), key); err != nil {
 		t.Fatal(err)
 	}
@@ -279,5 +289,31 @@ func loseFile(t *testing.T, l *pgtest.Lab, line *Line, a *archiving) {
 	}
 	if got := restored(t, l, line.bucket, Moment{Partial: true}); got != "first second third after last" {
 		t.Errorf("partial, without %s: %q", key, got)
+	}
+}
+
+// damageFile changes one byte in the first record of a file in the middle of the archive. Postgres takes that for the end of the WAL.
+func damageFile(t *testing.T, l *pgtest.Lab, line *Line, name string, behind time.Time) {
+	key := line.walKey(name)
+	r, err := line.get(t.Context(), key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Close()
+	text, err := io.ReadAll(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	text[66]++
+	if err := line.put(t.Context(), key, bytes.NewReader(text), bucket.Options{Sum: sumOf(text)}); err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range []Moment{{}, {Time: behind}} {
+		if got, err := restore(t, l, line.bucket, m); err == nil || !strings.Contains(err.Error(), key) {
+			t.Errorf("%+v, with %s damaged: %q, %v", m, key, got, err)
+		}
+	}
+	if got := restored(t, l, line.bucket, Moment{Partial: true}); got != "first second third after last" {
+		t.Errorf("partial, with %s damaged: %q", key, got)
 	}
 }

@@ -5,6 +5,7 @@ package archive
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -62,6 +63,9 @@ const tooLate = "recovery ended before configured recovery target was reached"
 
 // Explain adds the way out to an error of a restore.
 func Explain(err error) error {
+	if damage := (*backup.DamageError)(nil); errors.As(err, &damage) { // what Postgres says of it would only mislead
+		return fmt.Errorf("restore a backup: %w", damage)
+	}
 	if err != nil && strings.Contains(err.Error(), tooLate) {
 		return fmt.Errorf("the backups have no commit from after that moment, or lack WAL before it: name an earlier time, or set PGQUORUM_RESTORE=latest (%w)", err)
 	}

@@ -56,6 +56,7 @@ type reader struct {
 	exact       bool // only the limit's own segments
 	keep        byte // the kind of records whose bytes are kept
 
+	asked   cluster.LSN // the page that was asked for last
 	file    *os.File
 	fileIdx int    // timeline of file
 	segment uint64 // number of file
@@ -101,6 +102,7 @@ func (r *reader) open(segment uint64, limit int) error {
 
 // page returns the page at lsn, checked, and the size of its header.
 func (r *reader) page(lsn cluster.LSN, limit int) ([]byte, int, error) {
+	r.asked = lsn
 	segment := uint64(lsn) / r.segmentSize
 	if err := r.open(segment, limit); err != nil {
 		return nil, 0, err

@@ -1,0 +1,50 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"errors"
+	"io"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/iotest"
+)
+
+// TestDamagedObject: an object that is not what was sent fails a restore of all WAL by its name, and ends any other (PROTOCOL 19.9).
+func TestDamagedObject(t *testing.T) {
+	packedAs := func(text string) []byte {
+		b, _ := io.ReadAll(pack(strings.NewReader(text)))
+		return b
+	}
+	for what, change := range map[string]func([]byte) []byte{
+		"empty":         func(b []byte) []byte { return b[:0] },
+		"cut":           func(b []byte) []byte { return b[:len(b)-5] },
+		"a byte":        func(b []byte) []byte { b[len(b)-1]++; return b },
+		"other content": func([]byte) []byte { return packedAs(strings.Repeat("x", tiny)) },
+	} {
+		w := newWorld(t, 1)
+		w.write(w.nodes[0], 5*tiny)
+		for range 6 {
+			w.ship()
+		}
+		name := w.of.name(2)
+		key := w.line.walKey(name)
+		w.bucket.objects[key] = change(w.bucket.objects[key])
+		for _, all := range []bool{true, false} {
+			f := newFetcher(w.line, w.of, t.TempDir())
+			f.all = all
+			err := f.give(t.Context(), name, filepath.Join(t.TempDir(), "got"))
+			if d := f.damaged.Load(); err == nil || errors.Is(err, errAbsent) == all || d == nil || d.Key != key {
+				t.Errorf("%s, all %t: %v, %v", what, all, err, d)
+			}
+			for _, g := range f.ahead {
+				<-g.done
+			}
+		}
+	}
+	err := newWorld(t, 1).line.readWAL(iotest.ErrReader(io.ErrUnexpectedEOF), "key", "", tiny, func(io.Reader) error { return nil })
+	if err == nil || asDamage(err) != nil {
+		t.Errorf("a connection that breaks: %v", err)
+	}
+}

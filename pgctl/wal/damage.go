@@ -1,0 +1,86 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package wal
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// Damage finds the place at which recovery would take a file for ended, although the WAL goes on; zero: there is none. p.Start is the
+// beginning of the file, or that of a record in it. whole says that Postgres has filled the file. Then its last record may end in the next
+// file, which has to be in p.Dir if there is one.
+func Damage(p EndParams, whole bool) (cluster.LSN, error) {
+	size := cluster.LSN(p.SegmentSize)
+	r := reader{dir: p.Dir, chain: newChain(p.Timeline, p.History), segmentSize: uint64(size), keep: rmgrTablespace}
+	defer r.close()
+	newest, end := len(r.chain.timelines)-1, p.Start-p.Start%size+size
+	at, err := r.behindRest(p.Start, end, newest)
+	for prev := cluster.LSN(0); err == nil && at < end; {
+		var rec record
+		if rec, err = r.read(at, prev, newest); err == nil {
+			at, prev = rec.next, rec.start
+		}
+	}
+	if !errors.Is(err, errEnd) {
+		return 0, wrapDamage(at, err)
+	}
+	if r.asked == end-size && at == r.asked || whole && r.asked < end { // no file is sent before its first page is written
+		return at, nil
+	}
+	if whole {
+		end += size
+	}
+	if more, err := r.goesOn(at, end, newest); !more {
+		return 0, wrapDamage(at, err)
+	}
+	return at, nil
+}
+
+func wrapDamage(at cluster.LSN, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("look for damage in the wal at %s: %w", at, err)
+}
+
+// behindRest skips what a file has of a record from the file before. It goes page by page: a crash may have torn that record.
+func (r *reader) behindRest(at, end cluster.LSN, limit int) (cluster.LSN, error) {
+	for ; at%pageSize == 0 && at < end; at += pageSize {
+		page, header, err := r.page(at, limit)
+		if err != nil || binary.LittleEndian.Uint16(page[2:])&flagContRecord == 0 {
+			return at, err
+		}
+		if n := cluster.LSN(header) + cluster.LSN(binary.LittleEndian.Uint32(page[16:])); n <= pageSize {
+			return at + (n+alignment-1)&^(alignment-1), nil
+		}
+	}
+	return at, nil
+}
+
+// goesOn reports whether a valid record begins between from and to, and links to one at from or later.
+func (r *reader) goesOn(from, to cluster.LSN, limit int) (bool, error) {
+	const link = 8 // where a record has that
+	for at := from + alignment; at < to; at += alignment {
+		page, _, err := r.page(at-at%pageSize, limit)
+		if errors.Is(err, errEnd) {
+			at += pageSize - at%pageSize - alignment
+			continue
+		}
+		if err != nil {
+			return false, err
+		}
+		if off := at%pageSize + link; off < pageSize {
+			if prev := cluster.LSN(binary.LittleEndian.Uint64(page[off:])); prev < from || prev >= at {
+				continue
+			}
+		}
+		if rec, err := r.read(at, 0, limit); err == nil && rec.prev >= from || err != nil && !errors.Is(err, errEnd) {
+			return err == nil, err
+		}
+	}
+	return false, nil
+}

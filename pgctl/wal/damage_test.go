@@ -1,0 +1,54 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package wal
+
+import (
+	"encoding/binary"
+	"testing"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// TestDamage: damage is found in the file in which its record begins, and no end that WAL can have is taken for damage.
+func TestDamage(t *testing.T) {
+	const file = 1 << 20
+	for _, c := range []struct {
+		name   string
+		change func(l *logBuilder) // the first file is whole, and the second one is begun
+		want   [2]bool
+	}{
+		{"none", func(*logBuilder) {}, [2]bool{}},
+		{"the WAL ends in a record", func(l *logBuilder) { l.buf = l.buf[:file+3*pageSize] }, [2]bool{}},
+		{"it ends in the record that both files have", func(l *logBuilder) { l.buf = l.buf[:file+pageSize] }, [2]bool{}},
+		{"a crash tore that record", func(l *logBuilder) {
+			l.buf, l.prev = l.buf[:file+pageSize], cluster.LSN(binary.LittleEndian.Uint64(l.buf[file-4000+8:]))
+			l.pageHeader(0)
+			l.buf[file+pageSize+2] |= flagOverwrite
+			for range 20 {
+				l.record(1000, 0)
+			}
+		}, [2]bool{}},
+		{"a byte", func(l *logBuilder) { l.buf[file/2+100]++ }, [2]bool{true, false}},
+		{"zeros up to the end", func(l *logBuilder) { clear(l.buf[file/2 : file]) }, [2]bool{true, false}},
+		{"a byte in the record that both files have", func(l *logBuilder) { l.buf[file+100]++ }, [2]bool{true, false}},
+		{"a byte in the unfinished file", func(l *logBuilder) { l.buf[file+3*pageSize+100]++ }, [2]bool{false, true}},
+		{"the unfinished file has only zeros", func(l *logBuilder) { clear(l.buf[file:]) }, [2]bool{false, true}},
+	} {
+		l := newLog(t)
+		for len(l.buf) < file-pageSize {
+			l.record(1000, 0)
+		}
+		l.record(file-4000-len(l.buf), 0)
+		l.record(4000+2*pageSize, 0)
+		for range 20 {
+			l.record(1000, 0)
+		}
+		c.change(l)
+		l.write(t)
+		for i, want := range c.want {
+			if at, err := Damage(l.params(l.base+cluster.LSN(i*file)), i == 0); err != nil || (at != 0) != want {
+				t.Errorf("%s, file %d: %s, %v", c.name, i, at, err)
+			}
+		}
+	}
+}
