@@ -221,9 +221,7 @@ func (a *Archiver) shipOne(ctx context.Context, s **shipper, at Scene) (more boo
 	if at.Primary {
 		var others []cluster.LSN
 		for _, o := range at.Standbys {
-			if o.Oldest != 0 {
-				others = append(others, o.Oldest)
-			}
+			others = append(others, o.Oldest)
 		}
 		return (*s).step(ctx, at.End, others...)
 	}
@@ -260,7 +258,7 @@ func (a *Archiver) report(r *record, s *shipper, at Scene, err error) {
 	}
 	r.end = at.End
 	age := now.Sub(r.level)
-	trouble := ""
+	trouble := s.waiting()
 	if age > lateArchive || !r.worked && now.Sub(r.begun) > neverWorked {
 		trouble = "the archive is " + age.Round(time.Second).String() + " behind: " + cmp.Or(err, errSlow).Error()
 		if sent != 0 {
@@ -280,15 +278,13 @@ func (a *Archiver) report(r *record, s *shipper, at Scene, err error) {
 	}
 	if s != nil && s.hole {
 		a.Log.Warn("wal is missing in the archive for ever: some moments cannot be restored, and another base backup begins")
-		a.mu.Lock()
-		a.hole, s.hole = true, false
-		a.mu.Unlock()
 	}
 	a.say(func(out *cluster.Archive, t *troubles) {
 		t.shipping = trouble
 		out.AgeS = int64(age.Seconds())
 		out.LackFrom, out.LackTo = 0, 0
 		if s != nil && s.known {
+			a.hole, s.hole = a.hole || s.hole, false // at once with Sent, up to which list looks for the hole
 			out.Until, out.Sent = s.of.start(s.next), s.sent
 			out.LackFrom, out.LackTo = s.lacks.From, s.lacks.To
 		}

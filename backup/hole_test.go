@@ -226,7 +226,7 @@ func (w *world) failover() {
 	old := w.nodes[w.primary]
 	w.write(old, old.end+cluster.LSN(w.dice.IntN(3*tiny)))
 	for range w.dice.IntN(4) { // it sends that too, before it dies
-		_, _ = w.shipper(old).step(w.t.Context(), old.end)
+		_, _ = w.shipper(old).step(w.t.Context(), old.end, 0)
 	}
 	best := -1
 	for i, n := range w.nodes {

@@ -142,7 +142,7 @@ func (l *Line) files(ctx context.Context, folder string) (names []string, last t
 	list, err := l.bucket.List(ctx, l.key(folder)+"/")
 	for _, o := range list {
 		names = append(names, strings.TrimSuffix(path.Base(o.Key), packed))
-		if o.Modified.After(last) {
+		if o.Modified.After(last) && !strings.HasSuffix(o.Key, ".history"+packed) { // that has no commits
 			last = o.Modified
 		}
 	}

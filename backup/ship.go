@@ -48,13 +48,17 @@ var partEvery = 10 * time.Second
 // missingLimit is how long the other nodes may take to send what this one has not.
 const missingLimit = 2 * time.Minute
 
+// missingTold is when an operator is told of that wait.
+const missingTold = 10 * time.Second
+
 // errRecycled means that Postgres has used a file of WAL again while it was read.
 var errRecycled = errors.New("postgres does not keep this file any more")
 
 // errOther means that somebody else writes to this line.
 var errOther = errors.New("another cluster has written here: was a volume copied?")
 
-// step sends one file, if one is complete up to end. others say where the WAL of the other nodes begins. more: there may be another one.
+// step sends one file, if one is complete up to end. others say where the WAL of the other nodes begins, or zero if one has not told.
+// more: there may be another one.
 func (s *shipper) step(ctx context.Context, end cluster.LSN, others ...cluster.LSN) (more bool, err error) {
 	if !s.known {
 		if err := s.begin(ctx, end); err != nil {
@@ -150,7 +154,8 @@ func (s *shipper) askOthers(ctx context.Context, end cluster.LSN, others []clust
 	if s.missing.IsZero() {
 		s.missing = s.now()
 	}
-	if s.now().Sub(s.missing) < missingLimit {
+	hope := have == s.next || slices.ContainsFunc(others, func(at cluster.LSN) bool { return s.of.number(at) <= s.next })
+	if hope && s.now().Sub(s.missing) < missingLimit {
 		return false, nil
 	}
 	for _, at := range others {
@@ -161,6 +166,14 @@ func (s *shipper) askOthers(ctx context.Context, end cluster.LSN, others []clust
 	s.hole, s.next = true, max(have, s.next+1)-1
 	s.done()
 	return true, nil
+}
+
+// waiting says for which file the archive has stood still; empty: it has not.
+func (s *shipper) waiting() string {
+	if s == nil || s.missing.IsZero() || s.now().Sub(s.missing) < missingTold {
+		return ""
+	}
+	return "the archive waits for the WAL file " + s.of.name(s.next) + ", which the primary does not have: unless another node sends it, it is given up"
 }
 
 // help sends what the primary has not, as far as this standby has it. end is where its own WAL ends.
