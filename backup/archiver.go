@@ -29,6 +29,7 @@ type Setup struct {
 	Cluster, Node string
 	DataDir       string
 	TrialDir      string // for a trial restore; on the volume of the data
+	CopyFile      string // there too: it says that the address belongs to another cluster
 	Program       string // the path of our own
 }
 
@@ -60,6 +61,7 @@ type Archiver struct {
 	scene   Scene
 	changed chan struct{} // closed when the scene changes
 	reigned Scene         // the last one in which this node was the primary
+	writer  writer
 	said    cluster.Archive
 	hole    bool // WAL is missing for ever
 	wrong   troubles
@@ -118,6 +120,11 @@ func (a *Archiver) Work(ctx context.Context) {
 	var both sync.WaitGroup
 	both.Go(func() { a.ship(ctx) })
 	both.Go(func() { a.makeBases(ctx) })
+	both.Go(func() {
+		for last := ""; ctx.Err() == nil; wait(ctx, nil, objectEvery) {
+			a.object(ctx, &last)
+		}
+	})
 	both.Wait()
 }
 
@@ -126,7 +133,7 @@ func (a *Archiver) Finish(ctx context.Context) error {
 	a.mu.Lock()
 	at, now := a.reigned, a.scene
 	a.mu.Unlock()
-	if at.Cluster == "" || now.Cluster != "" && now.Timeline != at.Timeline {
+	if a.writes(at) == nil || now.Cluster != "" && now.Timeline != at.Timeline {
 		return nil
 	}
 	c, err := wal.ReadControl(a.DataDir)
@@ -184,18 +191,29 @@ const (
 func (a *Archiver) ship(ctx context.Context) {
 	var s *shipper
 	var of reign
+	var question turn
 	r := record{begun: time.Now(), level: time.Now()}
 	for ctx.Err() == nil {
 		at, changed := a.look()
+		if !at.Primary && at.Told.Refused == sumOf([]byte(a.Address)) {
+			_ = a.markCopy() // it is tried again with the next scene
+		}
 		if at.Cluster == "" || !at.Primary && (!at.Follows || at.Told.LackTo == 0) {
-			s = nil
+			s, question = nil, turn{}
 			wait(ctx, changed, time.Minute)
 			continue
 		}
 		if now := at.reign(); of != now {
-			s, of, r.level = nil, now, time.Now()
+			s, of, r.level, question = nil, now, time.Now(), turn{}
 		}
-		more, err := a.shipOne(ctx, &s, at)
+		may, more, err := true, false, error(nil)
+		if at.Primary {
+			may, err = a.mayWrite(ctx, &question, at, time.Now())
+			a.sayCopy(err)
+		}
+		if may {
+			more, err = a.shipOne(ctx, &s, at)
+		}
 		if at.Primary {
 			a.report(&r, s, at, err)
 		}
@@ -252,18 +270,21 @@ func (a *Archiver) report(r *record, s *shipper, at Scene, err error) {
 	if s != nil {
 		sent = s.sent
 	}
-	r.worked = r.worked || err == nil
+	r.worked = r.worked || err == nil && s != nil
 	if sent >= r.end || sent >= at.End { // until now it had all that there was
 		r.level = now
 	}
 	r.end = at.End
 	age := now.Sub(r.level)
 	trouble := s.waiting()
-	if age > lateArchive || !r.worked && now.Sub(r.begun) > neverWorked {
+	if age > lateArchive || !r.worked && err != nil && now.Sub(r.begun) > neverWorked {
 		trouble = "the archive is " + age.Round(time.Second).String() + " behind: " + cmp.Or(err, errSlow).Error()
 		if sent != 0 {
 			trouble += "; every node keeps " + cluster.RoughSize(uint64(at.End-min(sent, at.End))) + " of WAL for it"
 		}
+	}
+	if errors.Is(err, errOther) {
+		trouble = err.Error()
 	}
 	said := ""
 	if err != nil {

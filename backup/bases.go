@@ -41,8 +41,8 @@ func (a *Archiver) makeBases(ctx context.Context) {
 	var made int64
 	for ctx.Err() == nil {
 		at, changed := a.look()
-		if at.Cluster == "" || !at.Primary && !at.Follows {
-			wait(ctx, changed, time.Minute)
+		if at.Cluster == "" || !at.Primary && !at.Follows || at.Primary && a.writes(at) == nil {
+			wait(ctx, changed, lookEvery)
 			continue
 		}
 		order, maker := at.Told.Order, at.Told.Maker

@@ -36,7 +36,7 @@ func TestMain(m *testing.M) {
 		}
 		os.Exit(code)
 	}
-	partEvery = 100 * time.Millisecond
+	partEvery, askFor = 100*time.Millisecond, 0
 	os.Exit(m.Run())
 }
 

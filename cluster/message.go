@@ -163,6 +163,7 @@ type Archive struct {
 	Asked    int         `json:"asked,omitempty"`     // how often an operator has asked for a base backup
 	Tried    int64       `json:"tried,omitempty"`     // when a backup was restored as a trial
 	TriedS   int64       `json:"tried_s,omitempty"`   // and how long that took
+	Refused  string      `json:"refused,omitempty"`   // the checksum of the address, if that belongs to another cluster (PROTOCOL 19.10)
 
 	// Of every node.
 	Oldest  LSN    `json:"oldest,omitempty"` // where its WAL begins; only while the primary lacks some

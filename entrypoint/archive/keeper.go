@@ -76,7 +76,7 @@ func (k *Keeper) start() (*proc.Child, error) {
 	ours, theirs, err := beside.Pair(order{
 		Setup: backup.Setup{
 			Address: cfg.Backup, Credentials: credentials(cfg), Keep: cfg.BackupKeep, Cluster: cfg.Cluster, Node: string(pg.Node),
-			DataDir: pg.DataDir, TrialDir: filepath.Join(pg.StateDir, "trial"), Program: program,
+			DataDir: pg.DataDir, TrialDir: filepath.Join(pg.StateDir, "trial"), CopyFile: filepath.Join(pg.StateDir, "backups-refused"), Program: program,
 		},
 		StateDir: pg.StateDir, BinDir: pg.BinDir, Major: k.Major, LogLevel: cfg.LogLevel, LogFormat: cfg.LogFormat,
 	})
