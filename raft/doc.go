@@ -9,7 +9,7 @@
 //   - core.go: Core, one raft member without goroutine, clock or network. Core.Ready carries out one Ready of the
 //     library completely: persist, then hand out messages, then apply. The simulator runs this very code.
 //   - store.go: LogStore, what Core needs from a disk, and MemStore. walstore.go: the real one, on etcd's WAL plus
-//     small snapshot files (snapfile.go).
+//     small snapshot files (snapfile.go). walread.go mends what that WAL gets wrong when it is read.
 //   - node.go: Node, the loop around Core in the container: 50 ms ticks, its own or given, bounded queues, immediate handling.
 //   - storetest/: what a LogStore promises across a crash, for every store; powerloss_test.go cuts the power at every
 //     write of the real one.

@@ -11,7 +11,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"syscall"
 
@@ -169,6 +168,9 @@ func (s *WALStore) open(snap *raftpb.Snapshot) error {
 	meta, hs, entries, err := s.readLog(walSnap(snap), true)
 	if err != nil {
 		return err
+	}
+	if entries, err = s.dropReplaced(entries, snap.GetMetadata().GetIndex()); err != nil {
+		return errors.Join(err, s.wal.Close())
 	}
 	if err := s.check(meta, hs, entries, snap); err != nil {
 		return errors.Join(err, s.wal.Close())
@@ -332,9 +334,8 @@ func (s *WALStore) removeSegments(index uint64) error {
 	}
 	previous := ""
 	for _, e := range entries {
-		var seq, first uint64
-		if _, err := fmt.Sscanf(e.Name(), "%016x-%016x.wal", &seq, &first); err != nil ||
-			!strings.HasSuffix(e.Name(), ".wal") {
+		first, ok := segmentStart(e.Name())
+		if !ok {
 			continue
 		}
 		if previous != "" && first < index {

@@ -1,0 +1,90 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package raft
+
+import (
+	"errors"
+	"path/filepath"
+	"testing"
+
+	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+)
+
+func must(t *testing.T, errs ...error) {
+	t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// uncommitted is a store with entries 2 to 4 that are committed, and 5 to 10 of term 3 that are not.
+func uncommitted(t *testing.T) (*WALStore, string) {
+	t.Helper()
+	dir := genesisDir(t)
+	s := openTest(t, dir)
+	fill(t, s, 2, 4)
+	for i := uint64(5); i <= 10; i++ {
+		must(t, s.Save(hard(3, 8, 4), []*raftpb.Entry{entry(i, 3, "never committed")}, nil, true))
+	}
+	return s, dir
+}
+
+func snapshotOf(index, term uint64) *raftpb.Snapshot {
+	s := snapshotAt(index, "new")
+	s.Metadata.Term = proto.Uint64(term)
+	return s
+}
+
+func snapPath(dir string, index, term uint64) string {
+	return filepath.Join(dir, snapDir, snapID{term: term, index: index}.file())
+}
+
+// TestReplacedEntriesStayAway: a node votes by the end of its log, so a restart must not change that. What replaces an entry may be of an
+// earlier term than it.
+func TestReplacedEntriesStayAway(t *testing.T) {
+	for name, replace := range map[string]func(s *WALStore, term uint64) error{
+		"entries, then an own snapshot": func(s *WALStore, term uint64) error {
+			return errors.Join(s.Save(hard(4, 9, 6), []*raftpb.Entry{entry(5, term, "a"), entry(6, term, "b")}, nil, true),
+				s.CreateSnapshot(6, nil, []byte("new"), 0))
+		},
+		"the leader's snapshot": func(s *WALStore, term uint64) error {
+			return s.Save(hard(4, 9, 6), nil, snapshotOf(6, term), true)
+		},
+		"an entry, then the leader's snapshot": func(s *WALStore, term uint64) error {
+			return errors.Join(s.Save(hard(4, 9, 4), []*raftpb.Entry{entry(5, term, "a")}, nil, true),
+				s.Save(hard(4, 9, 6), nil, snapshotOf(6, term), true))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for _, term := range []uint64{2, 4} {
+				s, dir := uncommitted(t)
+				must(t, replace(s, term), s.Close())
+				expectState(t, dir, "new", 6)
+				s = openTest(t, dir)
+				must(t, s.Save(hard(4, 9, 6), []*raftpb.Entry{entry(7, 4, "c")}, nil, true), s.Close())
+				expectState(t, dir, "new", 7)
+			}
+		})
+	}
+}
+
+// TestUnfinishedSnapshotReplacesNothing: the node crashed before the leader's snapshot counted. What it has confirmed stays.
+func TestUnfinishedSnapshotReplacesNothing(t *testing.T) {
+	s, dir := uncommitted(t)
+	must(t, s.recordSnapshot(snapshotOf(6, 4)), s.Close())
+	expectState(t, dir, "genesis", 10)
+	s = openTest(t, dir)
+	must(t, s.Save(hard(4, 9, 7), []*raftpb.Entry{entry(5, 4, "a"), entry(6, 4, "b"), entry(7, 4, "c")}, nil, true), s.Close())
+	expectState(t, dir, "genesis", 7)
+}
+
+// TestNoWayBackBehindTheLeadersSnapshot: the snapshot before it would be followed by the replaced entries, as if they were committed.
+func TestNoWayBackBehindTheLeadersSnapshot(t *testing.T) {
+	s, dir := uncommitted(t)
+	must(t, s.Save(hard(4, 9, 6), nil, snapshotOf(6, 4), true), s.Close())
+	spoil(t, snapPath(dir, 6, 4))
+	if _, err := OpenWAL(walOptions(dir)); !errors.Is(err, ErrCorrupt) {
+		t.Fatalf("open: %v", err)
+	}
+}
