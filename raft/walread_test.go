@@ -4,6 +4,7 @@ package raft
 
 import (
 	"errors"
+	"os"
 	"path/filepath"
 	"testing"
 
@@ -86,5 +87,43 @@ func TestNoWayBackBehindTheLeadersSnapshot(t *testing.T) {
 	spoil(t, snapPath(dir, 6, 4))
 	if _, err := OpenWAL(walOptions(dir)); !errors.Is(err, ErrCorrupt) {
 		t.Fatalf("open: %v", err)
+	}
+}
+
+// twoSnapshots is a closed store with snapshots at 20 and 30.
+func twoSnapshots(t *testing.T) string {
+	t.Helper()
+	dir := genesisDir(t)
+	s := openTest(t, dir)
+	fill(t, s, 2, 40)
+	must(t, s.CreateSnapshot(20, nil, []byte("at 20"), 5), s.CreateSnapshot(30, nil, []byte("at 30"), 5), s.Close())
+	return dir
+}
+
+// TestRefusedStoreKeepsItsSnapshots: a log that has lost its end lists none of them, and they may be all that is left (PROTOCOL 9.11).
+func TestRefusedStoreKeepsItsSnapshots(t *testing.T) {
+	dir := twoSnapshots(t)
+	tear(t, segments(t, dir)[0], 512, false)
+	if _, err := OpenWAL(walOptions(dir)); !errors.Is(err, ErrCorrupt) {
+		t.Fatalf("open: %v", err)
+	}
+	if ids, err := listSnaps(filepath.Join(dir, snapDir)); len(ids) != 2 {
+		t.Errorf("snapshots left: %v, %v", ids, err)
+	}
+}
+
+// TestDamagedSnapshotDisplacesNone: of the snapshots that are kept, only those count that can be read.
+func TestDamagedSnapshotDisplacesNone(t *testing.T) {
+	dir := twoSnapshots(t)
+	spoil(t, snapPath(dir, 30, 2))
+	s := openTest(t, dir)
+	must(t, s.CreateSnapshot(35, nil, []byte("at 35"), 5), s.Close())
+	spoil(t, snapPath(dir, 35, 2))
+	expectState(t, dir, "at 20", 40)
+
+	s = openTest(t, dir)
+	must(t, s.CreateSnapshot(36, nil, []byte("at 36"), 5), s.CreateSnapshot(37, nil, []byte("at 37"), 5))
+	if files, err := os.ReadDir(filepath.Join(dir, snapDir)); len(files) != keepSnaps {
+		t.Errorf("snapshots left: %v, %v", files, err)
 	}
 }

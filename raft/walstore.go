@@ -119,19 +119,26 @@ func OpenWAL(o WALOptions) (*WALStore, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open raft state in %s: %w: %w", o.Dir, ErrCorrupt, err)
 	}
-	snap, err := s.newestSnapshot(valid)
+	snap, unlisted, err := s.newestSnapshot(valid)
 	if err != nil {
 		return nil, fmt.Errorf("open raft state in %s: %w", o.Dir, err)
 	}
 	if err := s.open(snap); err != nil {
 		return nil, fmt.Errorf("open raft state in %s: %w", o.Dir, err)
 	}
+	// Only now: a store that is refused keeps all its snapshots.
+	if err = s.removeSnaps(unlisted); err == nil {
+		err = s.release()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("open raft state in %s: %w", o.Dir, errors.Join(err, s.wal.Close()))
+	}
 	return s, nil
 }
 
-// newestSnapshot loads the newest snapshot that the log lists as committed. A file without a record in the log is
-// from a crash between the two and is removed; its content is covered by the log.
-func (s *WALStore) newestSnapshot(valid []*walpb.Snapshot) (*raftpb.Snapshot, error) {
+// newestSnapshot loads the newest snapshot that the log lists as committed. It also returns the newer files without a record in the log.
+// If the log is sound, they are from a crash between the two, and it covers their content.
+func (s *WALStore) newestSnapshot(valid []*walpb.Snapshot) (snap *raftpb.Snapshot, unlisted []snapID, err error) {
 	listed := make(map[snapID]bool, len(valid))
 	wanted := false
 	for _, v := range valid {
@@ -140,28 +147,26 @@ func (s *WALStore) newestSnapshot(valid []*walpb.Snapshot) (*raftpb.Snapshot, er
 	}
 	ids, err := listSnaps(s.path(snapDir))
 	if errors.Is(err, os.ErrNotExist) { // a store is made with this directory, so no crash leaves one without it
-		return nil, fmt.Errorf("%w: %w", ErrCorrupt, err)
+		return nil, nil, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	for _, id := range ids {
 		if !listed[id] {
-			if err := os.Remove(filepath.Join(s.path(snapDir), id.file())); err != nil {
-				return nil, fmt.Errorf("remove unlisted snapshot: %w", err)
-			}
+			unlisted = append(unlisted, id)
 			continue
 		}
 		snap, err := readSnap(s.path(snapDir), id)
 		if err == nil {
-			return snap, nil
+			return snap, unlisted, nil
 		}
 		s.opts.Logger.Error("snapshot is unreadable, trying the one before", "file", id.file(), "err", err)
 	}
 	if wanted {
-		return nil, fmt.Errorf("%w: no readable snapshot of those in the log", ErrCorrupt)
+		return nil, nil, fmt.Errorf("%w: no readable snapshot of those in the log", ErrCorrupt)
 	}
-	return nil, nil
+	return nil, unlisted, nil
 }
 
 func (s *WALStore) open(snap *raftpb.Snapshot) error {
@@ -185,7 +190,7 @@ func (s *WALStore) open(snap *raftpb.Snapshot) error {
 	if err := s.wal.Save(hs, nil); err != nil {
 		return errors.Join(fmt.Errorf("save hard state: %w", err), s.wal.Close())
 	}
-	return s.release()
+	return nil
 }
 
 // readLog opens the log behind the snapshot and reads all of it. A torn end is cut off once; whatever else is wrong
@@ -307,23 +312,36 @@ func (s *WALStore) listSnapshot(snap *raftpb.Snapshot) error {
 	return nil
 }
 
-// release removes all snapshots but the newest two, and the segments of the log that only older ones need.
+// release removes the snapshots that are older than the newest two that can be read back, and the segments of the log that only older ones need.
 func (s *WALStore) release() error {
 	ids, err := listSnaps(s.path(snapDir))
 	if err != nil || len(ids) == 0 {
 		return err
 	}
-	for len(ids) > keepSnaps {
-		if err := os.Remove(filepath.Join(s.path(snapDir), ids[len(ids)-1].file())); err != nil {
-			return fmt.Errorf("remove old snapshot: %w", err)
+	keep := 0
+	for good := 0; good < keepSnaps && keep < len(ids); keep++ {
+		if _, err := readSnap(s.path(snapDir), ids[keep]); err == nil {
+			good++
 		}
-		ids = ids[:len(ids)-1]
 	}
+	if err := s.removeSnaps(ids[keep:]); err != nil {
+		return err
+	}
+	ids = ids[:keep]
 	oldest := ids[len(ids)-1].index
 	if err := s.wal.ReleaseLockTo(oldest); err != nil {
 		return fmt.Errorf("release log segments: %w", err)
 	}
 	return s.removeSegments(oldest)
+}
+
+func (s *WALStore) removeSnaps(ids []snapID) error {
+	for _, id := range ids {
+		if err := os.Remove(filepath.Join(s.path(snapDir), id.file())); err != nil {
+			return fmt.Errorf("remove snapshot: %w", err)
+		}
+	}
+	return nil
 }
 
 // removeSegments deletes the segments that end before index. A segment's name says its first entry.
