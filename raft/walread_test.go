@@ -127,3 +127,42 @@ func TestDamagedSnapshotDisplacesNone(t *testing.T) {
 		t.Errorf("snapshots left: %v, %v", files, err)
 	}
 }
+
+// TestReadErrorIsNoDamage: who is told that the state is corrupt empties the volume. A file that cannot be read now may be whole. Rights do not
+// stop root, so links stand in for the files: one to itself cannot be opened, and one to a directory cannot be read.
+func TestReadErrorIsNoDamage(t *testing.T) {
+	for _, file := range []string{
+		walDir, filepath.Join(walDir, "0000000000000000-0000000000000000.wal"), filepath.Join(snapDir, snapID{term: 2, index: 100}.file()),
+	} {
+		for _, target := range []string{filepath.Base(file), "/dev"} {
+			if file == walDir && target == "/dev" {
+				continue // that is a directory without a log
+			}
+			dir := genesisDir(t)
+			s := openTest(t, dir)
+			must(t, s.Save(hard(2, 8, 100), nil, snapshotAt(100, "received"), true), s.Close())
+			path, aside := filepath.Join(dir, file), filepath.Join(dir, "aside")
+			must(t, os.Rename(path, aside), os.Symlink(target, path))
+			if _, err := OpenWAL(walOptions(dir)); err == nil || errors.Is(err, ErrCorrupt) || errors.Is(err, ErrNoStore) {
+				t.Errorf("%s as a link to %s: %v", file, target, err)
+			}
+			must(t, os.Remove(path), os.Rename(aside, path))
+			expectState(t, dir, "received", 100)
+		}
+	}
+}
+
+// TestNoRoomForTheRepair: before a torn end is cut off, the file is copied. If that fails, nothing is corrupt.
+func TestNoRoomForTheRepair(t *testing.T) {
+	dir := twoSnapshots(t)
+	s := openTest(t, dir)
+	fill(t, s, 41, 41)
+	seg := segments(t, dir)[0]
+	must(t, s.Close(), os.Symlink("/dev/full", seg+".broken"))
+	tear(t, seg, usedBytes(t, seg)-2, false)
+	if _, err := OpenWAL(walOptions(dir)); err == nil || errors.Is(err, ErrCorrupt) {
+		t.Errorf("open: %v", err)
+	}
+	must(t, os.Remove(seg+".broken"))
+	expectState(t, dir, "at 30", 41)
+}

@@ -54,10 +54,30 @@ type WALStore struct {
 	opts WALOptions
 	zap  *zap.Logger
 	wal  *wal.WAL
+
+	unread error // why a snapshot was passed over that may be whole
 }
 
-// Exists reports whether dir holds a store. Creation is atomic, so a half-made one does not count.
-func Exists(dir string) bool { return wal.Exist(filepath.Join(dir, walDir)) }
+// Exists reports whether dir holds a store. Creation is atomic, so a half-made one does not count. One that cannot be looked at does: OpenWAL
+// says what is wrong with it.
+func Exists(dir string) bool {
+	files, err := os.ReadDir(filepath.Join(dir, walDir))
+	return unreadable(err) || slices.ContainsFunc(files, func(f os.DirEntry) bool { return filepath.Ext(f.Name()) == ".wal" })
+}
+
+// unreadable reports whether the system has refused to read something that is there. That says nothing about what is in it.
+func unreadable(err error) bool {
+	var errno syscall.Errno
+	return errors.As(err, &errno) && errno != syscall.ENOENT
+}
+
+// corrupt marks an error of reading as ErrCorrupt, unless the files may be whole.
+func corrupt(err error) error {
+	if unreadable(err) {
+		return err
+	}
+	return fmt.Errorf("%w: %w", ErrCorrupt, err)
+}
 
 // CreateGenesis makes the store of a founding member: a snapshot at index 1, term 1, with all voters and the state.
 // Every founder must give the same voters and data.
@@ -117,13 +137,16 @@ func OpenWAL(o WALOptions) (*WALStore, error) {
 	s := &WALStore{MemoryStorage: etcdraft.NewMemoryStorage(), opts: o, zap: newZap(o.Logger)}
 	valid, err := wal.ValidSnapshotEntries(s.zap, s.path(walDir))
 	if err != nil {
-		return nil, fmt.Errorf("open raft state in %s: %w: %w", o.Dir, ErrCorrupt, err)
+		return nil, fmt.Errorf("open raft state in %s: %w", o.Dir, corrupt(err))
 	}
 	snap, unlisted, err := s.newestSnapshot(valid)
-	if err != nil {
-		return nil, fmt.Errorf("open raft state in %s: %w", o.Dir, err)
+	if err == nil {
+		err = s.open(snap)
 	}
-	if err := s.open(snap); err != nil {
+	if errors.Is(err, ErrCorrupt) && s.unread != nil { // with that snapshot, nothing may be missing
+		err = s.unread
+	}
+	if err != nil {
 		return nil, fmt.Errorf("open raft state in %s: %w", o.Dir, err)
 	}
 	// Only now: a store that is refused keeps all its snapshots.
@@ -160,6 +183,9 @@ func (s *WALStore) newestSnapshot(valid []*walpb.Snapshot) (snap *raftpb.Snapsho
 		snap, err := readSnap(s.path(snapDir), id)
 		if err == nil {
 			return snap, unlisted, nil
+		}
+		if unreadable(err) {
+			s.unread = err
 		}
 		s.opts.Logger.Error("snapshot is unreadable, trying the one before", "file", id.file(), "err", err)
 	}
@@ -207,14 +233,14 @@ func (s *WALStore) readLog(from *walpb.Snapshot, repair bool) ([]byte, *raftpb.H
 	}
 	closeErr := w.Close()
 	if !repair || !errors.Is(err, io.ErrUnexpectedEOF) {
-		return nil, nil, nil, fmt.Errorf("%w: read write-ahead log: %w", ErrCorrupt, err)
+		return nil, nil, nil, corrupt(fmt.Errorf("read write-ahead log: %w", err))
 	}
 	if closeErr != nil {
 		return nil, nil, nil, fmt.Errorf("close write-ahead log: %w", closeErr)
 	}
 	s.opts.Logger.Warn("cutting the torn end off the write-ahead log", "err", err)
-	if !wal.Repair(s.zap, s.path(walDir)) {
-		return nil, nil, nil, fmt.Errorf("%w: write-ahead log cannot be repaired: %w", ErrCorrupt, err)
+	if !wal.Repair(s.zap, s.path(walDir)) { // it has logged why: mostly there is no room for its copy of the file
+		return nil, nil, nil, fmt.Errorf("cut the torn end off the write-ahead log (is the disk full?): %w", err)
 	}
 	return s.readLog(from, false)
 }
