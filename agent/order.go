@@ -239,7 +239,7 @@ func (m *Machine) weighLoss() {
 		m.lead.force = true
 	default:
 		h.phase = handoverNone
-		m.answerHandover(false, loss+". If the others are lost for ever: pgquorum failover --may-lose-commits")
+		m.answerHandover(false, loss+". Are the others lost for ever? "+cluster.BackupsFirst+". Otherwise: pgquorum failover --may-lose-commits")
 	}
 }
 
@@ -266,7 +266,8 @@ func (m *Machine) recoverOrdered(from cluster.Incarnation, r cluster.Request, me
 	case why != "":
 		m.refuse(from, r, why)
 	case r.Old == "":
-		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: m.costOfRecovery(me.Position) + ". Nothing was done yet. To do it: pgquorum recover " + m.st.ClusterID})
+		text := cluster.BackupsFirst + ". " + m.costOfRecovery(me.Position)
+		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: text + ". Nothing was done yet. To do it: pgquorum recover " + m.st.ClusterID})
 	case r.Old != m.st.ClusterID:
 		m.refuse(from, r, "the id of this cluster is "+m.st.ClusterID+", not "+r.Old)
 	default:

@@ -72,7 +72,7 @@ func TestRecoverBesideAnotherCluster(t *testing.T) {
 		if r := recover(m); r.OK || r.Msg != want {
 			t.Errorf("%s: %+v", m, r)
 		}
-		if r := recover(""); !r.OK {
+		if r := recover(""); !r.OK || !strings.HasPrefix(r.Msg, "If you have backups, look at them first") {
 			t.Errorf("%s, and the others are gone: %+v", m, r)
 		}
 	}

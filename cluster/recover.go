@@ -43,6 +43,10 @@ func (v *LeaderView) Loss() string {
 	return text
 }
 
+// BackupsFirst comes before every advice to give commits up: a primary sends its WAL to the backups also while no other node gets it. It is
+// said whether or not this node makes backups, because the lost one may have.
+const BackupsFirst = "If you have backups, look at them first (pgquorum backups): a restore may bring back more"
+
 // RoughSize is a number of bytes for people, who need no single one.
 func RoughSize(n uint64) string {
 	if n < 1<<20 {

@@ -50,6 +50,9 @@ func TestFailoverMayLose(t *testing.T) {
 		if a.OK || !strings.Contains(a.Msg, string(lost.name)+" may hold acknowledged commits") || !strings.Contains(a.Msg, "--may-lose-commits") {
 			t.Fatalf("seed %d: the answer is %+v", w.opt.Seed, a)
 		}
+		if !strings.Contains(a.Msg, "If you have backups, look at them first") {
+			t.Fatalf("seed %d: the backups may have these commits, and the answer is %+v", w.opt.Seed, a)
+		}
 		at := w.now
 		w.mustRun(t, 10*time.Second)
 		if w.check.lastAck > at {

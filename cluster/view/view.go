@@ -167,7 +167,7 @@ func (v *View) Lacking() string {
 		text += fmt.Sprintf("start %d of %s, or mend the network", missing, strings.Join(away, ", "))
 	}
 	if me := v.State.Member(v.Self); v.HasData && len(stale) == 0 && (me == nil || !me.Learner) { // a learner cannot go on alone
-		text += ". The data of " + string(v.Name) + " are here; if the others are lost for ever: pgquorum recover"
+		text += ". The data of " + string(v.Name) + " are here. Are the others lost for ever? " + cluster.BackupsFirst + ". Otherwise: pgquorum recover"
 	}
 	return text
 }
@@ -238,7 +238,8 @@ func (v *View) lackingCopies() string {
 	start := "start " + strings.Join(away, " or ") + ", or mend the network"
 	switch here := len(d.Set) - len(away); {
 	case v.State.Phase == cluster.PhaseElecting && here < len(d.Set)-d.K:
-		return "the last commits may be on no other node than " + strings.Join(away, " and ") + ": " + start + ". If that is lost for ever: pgquorum failover"
+		return "the last commits may be on no other node than " + strings.Join(away, " and ") + ": " + start + ". Is that lost for ever? " +
+			cluster.BackupsFirst + ". Otherwise: pgquorum failover"
 	case v.State.Phase == cluster.PhasePromoted && v.Linked(v.State.Primary()) && here < d.K+1:
 		return fmt.Sprintf("each commit has to be on %d nodes with data, and %d can be reached: %s", d.K+1, here, start)
 	}
