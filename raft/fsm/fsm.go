@@ -97,7 +97,9 @@ func (f *FSM) Apply(index, _ uint64, data []byte) error {
 	}
 	c, err := cluster.DecodeCommand(data)
 	if err != nil {
-		f.Log.Warn("log entry is not a command of this version", "err", err)
+		// Every node skips it alike. Damage is caught by the checksums of the log, and what a later version adds is still JSON that
+		// decodes (PROTOCOL 2.5). To end here would end all nodes, at every start.
+		f.Log.Warn("log entry is not a command of this version", "index", index, "err", err)
 		return nil
 	}
 	if c.Store != nil {
