@@ -7,19 +7,37 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"time"
 
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
 // DamageError says that a file of WAL is not as Postgres wrote it. Recovery would take that for the end of the WAL (PROTOCOL 19.9).
-type DamageError struct{ Key, Bucket, How string }
-
-func (e *DamageError) Error() string {
-	return fmt.Sprintf("the object %s in %s is damaged (%s), so the commits behind it cannot be restored: put it back if you have it, "+
-		"or do without them, by PGQUORUM_RESTORE=partial", e.Key, e.Bucket, e.How)
+type DamageError struct {
+	Key, Bucket, How string
+	Base             time.Time // the end of the base backup, if that is of no use without the file
 }
 
-func (l *Line) damage(key, how string) *DamageError { return &DamageError{key, l.bucket.String(), how} }
+func (e *DamageError) Error() string {
+	way := "PGQUORUM_RESTORE=partial"
+	if !e.Base.IsZero() {
+		way = "a time in PGQUORUM_RESTORE that lies before this base backup, " + e.Base.UTC().Format(time.RFC3339) + " (pgquorum backups shows whether there is an older one)"
+	}
+	return fmt.Sprintf("the object %s in %s is damaged (%s), so the commits behind it cannot be restored: put it back if you have it, "+
+		"or do without them, by %s", e.Key, e.Bucket, e.How, way)
+}
+
+func (l *Line) damage(key, how string) *DamageError {
+	return &DamageError{Key: key, Bucket: l.bucket.String(), How: how}
+}
+
+// failedAt is the error of a recovery that damage has ended. A partial one fails only if its base backup needs the file.
+func (p *Point) failedAt(d DamageError) error {
+	if !p.all && p.Time.IsZero() {
+		d.Base = p.Base.Ended
+	}
+	return &d
+}
 
 func asDamage(err error) (d *DamageError) {
 	errors.As(err, &d)

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 	"testing/iotest"
+	"time"
 )
 
 // TestDamagedObject: an object that is not what was sent fails a restore of all WAL by its name, and ends any other (PROTOCOL 19.9).
@@ -46,5 +47,14 @@ func TestDamagedObject(t *testing.T) {
 	err := newWorld(t, 1).line.readWAL(iotest.ErrReader(io.ErrUnexpectedEOF), "key", "", tiny, func(io.Reader) error { return nil })
 	if err == nil || asDamage(err) != nil {
 		t.Errorf("a connection that breaks: %v", err)
+	}
+}
+
+// TestPartialFails: who has tried partial is not told to try it.
+func TestPartialFails(t *testing.T) {
+	for all, want := range map[bool]string{true: "=partial", false: "before this base backup, " + noon.UTC().Format(time.RFC3339)} {
+		if err := (&Point{Base: Base{Ended: noon}, all: all}).failedAt(DamageError{}); !strings.Contains(err.Error(), want) {
+			t.Errorf("all %t: %v", all, err)
+		}
 	}
 }

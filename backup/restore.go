@@ -235,7 +235,7 @@ func (p *Point) Recovery(ctx context.Context, dir, program string) (settings []s
 		cancel()
 		err := os.RemoveAll(spool)
 		if _, gone := os.Stat(filepath.Join(dir, "recovery.signal")); gone == nil && f.damaged.Load() != nil { // Postgres removes it at the end
-			return errors.Join(f.damaged.Load(), err)
+			return errors.Join(p.failedAt(*f.damaged.Load()), err)
 		}
 		return err
 	}, nil

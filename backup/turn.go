@@ -80,7 +80,7 @@ func (a *Archiver) mayWrite(ctx context.Context, t *turn, at Scene, now time.Tim
 	}
 	if top := wal.HighestTimeline(names); top > at.Timeline {
 		t.word = ""
-		return false, fmt.Errorf("%s has timeline %d, and this cluster only %d: %w", a.Bucket, top, at.Timeline, errOther)
+		return false, fmt.Errorf("%s has timeline %d, and this cluster only %d: %w Give this one another bucket or prefix", a.Bucket, top, at.Timeline, errOther)
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -28,6 +28,9 @@ func Damage(p EndParams, whole bool) (cluster.LSN, error) {
 	if !errors.Is(err, errEnd) {
 		return 0, wrapDamage(at, err)
 	}
+	if rest := at - (end - size); rest > longHeader && rest < longHeader+recordHeader { // perhaps that of a switch, behind which the file is empty
+		whole = false
+	}
 	if r.asked == end-size && at == r.asked || whole && r.asked < end { // no file is sent before its first page is written
 		return at, nil
 	}

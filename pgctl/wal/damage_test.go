@@ -52,3 +52,18 @@ func TestDamage(t *testing.T) {
 		}
 	}
 }
+
+// TestSwitchInTwoFiles: the rest of a file in which a switch ends is empty, and that is no damage.
+func TestSwitchInTwoFiles(t *testing.T) {
+	const file = 1 << 20
+	l := newLog(t)
+	for len(l.buf) < file-pageSize {
+		l.record(1000, 0)
+	}
+	l.record(file-8-len(l.buf), 0)
+	l.record(recordHeader, infoSwitch)
+	l.write(t)
+	if at, err := Damage(l.params(l.base+file), true); err != nil || at != 0 {
+		t.Errorf("%s, %v", at, err)
+	}
+}
