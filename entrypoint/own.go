@@ -66,7 +66,8 @@ func (u osUser) dir(path string, perm os.FileMode) error {
 		if err != nil {
 			return err
 		}
-		if err := errors.Join(root.MkdirAll(name, perm), root.Close(), durable.SyncDir(filepath.Dir(path))); err != nil {
+		// The parents stay with root, so the user must be able to pass through them.
+		if err := errors.Join(root.MkdirAll(filepath.Dir(name), 0o755), root.MkdirAll(name, perm), root.Close(), durable.SyncDir(filepath.Dir(path))); err != nil {
 			return fmt.Errorf("make directory %s: %w", path, err)
 		}
 	}
@@ -151,6 +152,9 @@ func open(path string) (root *os.Root, name string, err error) {
 	}
 	if base == "/" { // no other container has these files, and paths such as /var/run lead through links
 		base = parent
+		for _, err := os.Stat(base); errors.Is(err, fs.ErrNotExist); _, err = os.Stat(base) {
+			base = filepath.Dir(base)
+		}
 	}
 	if name, err = filepath.Rel(base, path); err == nil {
 		root, err = os.OpenRoot(base)

@@ -60,6 +60,21 @@ func TestPlantedLinks(t *testing.T) {
 	}
 }
 
+// A directory may be several levels below what root's volume has. The user can write to it.
+func TestMissingParents(t *testing.T) {
+	if os.Geteuid() != 0 {
+		t.Skip("only root can give files away")
+	}
+	u, top := osUser{Name: "somebody", UID: 12345, GID: 12345}, t.TempDir()
+	dir := filepath.Join(top, "18", "main", "data")
+	if err := errors.Join(os.Chmod(filepath.Dir(top), 0o755), os.Chmod(top, 0o755), u.dir(dir, 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	if err := u.as(func() error { return os.WriteFile(filepath.Join(dir, "PG_VERSION"), nil, 0o600) }); err != nil {
+		t.Error(err)
+	}
+}
+
 // TestHalfGiven: a start has given a directory to the user, and not all that is in it. If the next one cannot either, it says so.
 func TestHalfGiven(t *testing.T) {
 	if os.Geteuid() != 0 {
