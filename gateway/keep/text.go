@@ -249,7 +249,7 @@ func changes(w []string, body, text string, e effect) effect {
 	switch {
 	case len(rest) == 0, passing().MatchString(body):
 		return e
-	case rest[0] == "all":
+	case w[0] == "reset" && rest[0] == "all":
 		e.forgets = settings
 		return e
 	}

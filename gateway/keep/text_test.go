@@ -48,6 +48,7 @@ var looks = map[string][]effect{
 	"select 1; -- a; b\nCOMMIT":                            {{kind: unclear, binds: "a comment with a semicolon"}},
 	"explain analyze create temp table t as select 1":      {{binds: "a temporary table"}},
 	"update pg_settings set setting = 1":                   {{binds: "pg_settings"}},
+	"set all.x = 1":                                        {{setting: "all.x", text: "set all.x = 1"}},
 	"reset all":                                            {{forgets: settings}},
 	"discard all":                                          {{forgets: everything}},
 	"set synchronous_commit = off":                         {{setting: "synchronous_commit", text: "set synchronous_commit = off", binds: "synchronous_commit"}},
