@@ -55,7 +55,7 @@ type Config struct {
 	Restore     string        `env:"PGQUORUM_RESTORE" type:"latest, partial, or time" scope:"C" doc:"Begin the new cluster with its backup: as late as possible, or as it was at a time, such as 2026-12-17T05:59:00+01:00. If a file of WAL is missing or damaged, latest fails, and partial restores what lies before it. If the bucket has backups of several clusters, put the id of one before it: 3f9a2c1b-18@latest. It counts only while no node has data."`
 	RestoreFrom string        `env:"PGQUORUM_RESTORE_FROM" type:"address of a bucket or directory" scope:"C" doc:"Where the backup is that PGQUORUM_RESTORE means. Default: PGQUORUM_BACKUP."`
 	S3KeyID     string        `env:"AWS_ACCESS_KEY_ID" type:"id of a key" scope:"C" doc:"For PGQUORUM_BACKUP in S3. Without it, the machine's role is used."`
-	S3Secret    Secret        `env:"AWS_SECRET_ACCESS_KEY" type:"secret" scope:"C" doc:"The secret of this key. If PGQUORUM_BACKUP is set, Postgres does not get these three."`
+	S3Secret    Secret        `env:"AWS_SECRET_ACCESS_KEY" type:"secret" scope:"C" doc:"The secret of this key. In a cluster with PGQUORUM_BACKUP, Postgres does not get these three."`
 	S3Token     Secret        `env:"AWS_SESSION_TOKEN" type:"secret" scope:"C" doc:"The token of a temporary key."`
 
 	ReplicationUser string `env:"PGQUORUM_REPLICATION_USER" envDefault:"pgquorum" type:"role name" scope:"C" doc:"The role that the standbys use. It may replicate and nothing else."`
