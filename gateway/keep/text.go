@@ -84,6 +84,10 @@ var (
 	settingName = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`(?i)^(?:set(?:\s+session)?|reset)\s+([a-z_][a-z0-9_.$]*)\s*(?:=|\sto\s|$)`)
 	})
+	// lookalike is a setting of the user's own whose name begins with a word of SET or RESET.
+	lookalike = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`(?i)^(set(\s+session)?|reset)\s*"?(all|role|session)"?\s*\.`)
+	})
 	// preparedText ends a transaction that was prepared earlier, and undoText a part of the open one.
 	preparedText = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?i)^(commit|rollback)\s+prepared\s+'`) })
 	undoText     = sync.OnceValue(func() *regexp.Regexp {
@@ -249,7 +253,9 @@ func changes(w []string, body, text string, e effect) effect {
 	switch {
 	case len(rest) == 0, passing().MatchString(body):
 		return e
-	case w[0] == "reset" && rest[0] == "all":
+	case lookalike().MatchString(body):
+		rest = []string{""}
+	case rest[0] == "all":
 		e.forgets = settings
 		return e
 	}

@@ -49,6 +49,8 @@ var looks = map[string][]effect{
 	"explain analyze create temp table t as select 1":      {{binds: "a temporary table"}},
 	"update pg_settings set setting = 1":                   {{binds: "pg_settings"}},
 	"set all.x = 1":                                        {{setting: "all.x", text: "set all.x = 1"}},
+	`reset "all.x"`:                                        {{setting: `reset "all.x"`, text: `reset "all.x"`}},
+	`set "role.x" = 1`:                                     {{setting: `set "role.x" = 1`, text: `set "role.x" = 1`}},
 	"reset all":                                            {{forgets: settings}},
 	"discard all":                                          {{forgets: everything}},
 	"set synchronous_commit = off":                         {{setting: "synchronous_commit", text: "set synchronous_commit = off", binds: "synchronous_commit"}},
