@@ -133,8 +133,11 @@ func (a *Archiver) Finish(ctx context.Context) error {
 	a.mu.Lock()
 	at, now := a.reigned, a.scene
 	a.mu.Unlock()
-	if a.writes(at) == nil || now.Cluster != "" && now.Timeline != at.Timeline {
+	if !at.Primary || now.Cluster != "" && now.Timeline != at.Timeline {
 		return nil
+	}
+	if a.writes(at) == nil {
+		return errors.New("this primary had not begun to send them")
 	}
 	c, err := wal.ReadControl(a.DataDir)
 	if err != nil || c.State != wal.StateShutDown {
@@ -195,6 +198,7 @@ func (a *Archiver) ship(ctx context.Context) {
 	r := record{begun: time.Now(), level: time.Now()}
 	for ctx.Err() == nil {
 		at, changed := a.look()
+		r.hear(at)
 		if !at.Primary && at.Told.Refused == sumOf([]byte(a.Address)) {
 			_ = a.markCopy() // it is tried again with the next scene
 		}
@@ -204,7 +208,7 @@ func (a *Archiver) ship(ctx context.Context) {
 			continue
 		}
 		if now := at.reign(); of != now {
-			s, of, r.level, question = nil, now, time.Now(), turn{}
+			s, of, r.level, question = nil, now, time.Now().Add(-r.age), turn{}
 		}
 		may, more, err := true, false, error(nil)
 		if at.Primary {
@@ -254,11 +258,19 @@ func (a *Archiver) shipOne(ctx context.Context, s **shipper, at Scene) (more boo
 // record is how the sending goes.
 type record struct {
 	begun  time.Time
-	level  time.Time // when the archive had everything last
+	level  time.Time     // when the archive had everything last
+	age    time.Duration // how far it was behind when that was known last; the next primary goes on from there
 	end    cluster.LSN
 	worked bool
 	again  time.Duration
 	said   string // the error that was logged last
+}
+
+// hear notes what another node has told as the primary.
+func (r *record) hear(at Scene) {
+	if !at.Primary && (at.Told.Sent != 0 || at.Told.AgeS != 0) {
+		r.age = time.Duration(at.Told.AgeS) * time.Second
+	}
 }
 
 var errSlow = errors.New("changes come faster than the bucket takes them")
@@ -271,11 +283,12 @@ func (a *Archiver) report(r *record, s *shipper, at Scene, err error) {
 		sent = s.sent
 	}
 	r.worked = r.worked || err == nil && s != nil
-	if sent >= r.end || sent >= at.End { // until now it had all that there was
+	if sent != 0 && sent >= min(r.end, at.End) { // until now it had all that there was
 		r.level = now
 	}
 	r.end = at.End
 	age := now.Sub(r.level)
+	r.age = age
 	trouble := s.waiting()
 	if age > lateArchive || !r.worked && err != nil && now.Sub(r.begun) > neverWorked {
 		trouble = "the archive is " + age.Round(time.Second).String() + " behind: " + cmp.Or(err, errSlow).Error()

@@ -197,7 +197,7 @@ func (a *Archiver) sayOf(c *chief, err error) {
 	a.say(func(out *cluster.Archive, t *troubles) {
 		out.Order, out.Maker, t.basing = c.order, c.to, ""
 		switch {
-		case err != nil && c.listed.IsZero():
+		case err != nil && time.Since(c.listed) > listEvery+lateArchive: // at once, if nothing was listed yet
 			t.basing = err.Error()
 		case c.hole != 0:
 			t.basing = "WAL is missing in the archive, so nothing behind " + c.hole.String() + " can be restored before the next base backup is complete"

@@ -80,7 +80,7 @@ func TestFind(t *testing.T) {
 	}
 	find("latest", "memory has backups of several clusters: a-18 (shop, Postgres 18, since 2026-12-24), b-18 (shop, Postgres 18, since 2026-12-24). Say which, as in PGQUORUM_RESTORE=<id>@<time> or <id>@latest (pgquorum backups shows what each has)")
 	b.objects["lines/c-18.json"] = []byte("{}")
-	find("latest", "lines/c-18.json in memory is damaged: no cluster is described there")
+	find("latest", "the description lines/c-18.json in memory is damaged (no cluster is described there): put it back if you have it, or see docs/backups.md#when-something-is-wrong")
 }
 
 // TestMissingFile: Postgres takes a file that is missing for the end of the WAL. Nobody gets such a restore unless he asks for it.

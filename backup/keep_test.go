@@ -16,6 +16,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
@@ -320,6 +321,42 @@ func TestSlowArchive(t *testing.T) {
 	s.sent = 1 << 30
 	if a.report(r, s, Scene{End: 1 << 30}, nil); told.Trouble != "" {
 		t.Errorf("not behind: %q", told.Trouble)
+	}
+}
+
+// TestAgeAfterFailover: a new primary does not forget how far the archive is behind.
+func TestAgeAfterFailover(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, id := idle(t), "0123456789abcdef"
+		go a.ship(t.Context())
+		for _, at := range []Scene{
+			{Cluster: id, Follows: true, Timeline: 1, End: 1 << 30, Told: cluster.Archive{AgeS: 3600}},
+			{Cluster: id},
+			{Cluster: id, Primary: true, Timeline: 3, End: 1 << 30},
+		} {
+			a.See(at)
+			synctest.Wait()
+		}
+		if a.said.AgeS != 3600 || !strings.Contains(a.said.Trouble, "behind") {
+			t.Errorf("told: %+v", a.said)
+		}
+	})
+}
+
+// TestUnlistedIsTrouble: without a list no base backup is ordered, so an operator is told why there is none.
+func TestUnlistedIsTrouble(t *testing.T) {
+	a, at := idle(t), Scene{Cluster: "0123456789abcdef", Self: 1, Primary: true, Timeline: 1}
+	a.said.Sent = 1 << 20
+	l, err := a.open(t.Context(), at)
+	if err == nil {
+		err = l.writeJSON(t.Context(), l.baseFile("old"), "no description", false)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := &chief{reign: at.reign(), listed: time.Now().Add(-listEvery - 2*lateArchive)}
+	if a.sayOf(c, a.lead(t.Context(), c, at)); !strings.Contains(a.said.Trouble, l.baseFile("old")) || !strings.Contains(a.said.Trouble, "is damaged") {
+		t.Errorf("told: %q", a.said.Trouble)
 	}
 }
 

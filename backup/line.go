@@ -93,7 +93,7 @@ func openLine(ctx context.Context, b bucket.Bucket, f Facts) (*Line, error) {
 func (l *Line) read(ctx context.Context, key string) error {
 	err := readJSON(ctx, l.bucket, key, &l.Facts)
 	if err == nil && (l.ID == "" || l.Segment == 0) {
-		err = fmt.Errorf("%s in %s is damaged: no cluster is described there", key, l.bucket)
+		err = damaged(l.bucket, key, errors.New("no cluster is described there"))
 	}
 	return err
 }
@@ -104,13 +104,19 @@ func readJSON(ctx context.Context, b bucket.Bucket, key string, into any) error 
 		return err
 	}
 	text, err := io.ReadAll(r)
-	if err = errors.Join(err, r.Close()); err == nil {
-		err = json.Unmarshal(text, into)
-	}
-	if err != nil {
+	if err = errors.Join(err, r.Close()); err != nil {
 		return fmt.Errorf("read %s in %s: %w", key, b, err)
 	}
+	if err := json.Unmarshal(text, into); err != nil {
+		return damaged(b, key, err)
+	}
 	return nil
+}
+
+// damaged is the error about a description. None is skipped: the files of a base backup without one would be deleted, and a restore
+// might take another cluster for ours.
+func damaged(b bucket.Bucket, key string, why error) error {
+	return fmt.Errorf("the description %s in %s is damaged (%w): put it back if you have it, or see docs/backups.md#when-something-is-wrong", key, b, why)
 }
 
 // writeJSON stores a description; once: bucket.ErrExists if there is one.
