@@ -44,6 +44,9 @@ Then start [one node after the other](updates.md#a-new-image) with it. **'ALTER 
 only one node**: after a failover, another value counts. 'pgquorum doctor' names all such settings, and 'pgquorum status' those of 'ALTER SYSTEM'.
 **Nothing compares 'pg_hba.conf': change it on every node.**
 
+A cluster has other defaults than Postgres for a few settings. Your own values win. Clients notice 'authentication_timeout=5s',
+'tcp_user_timeout=2min', 'tcp_keepalives_idle=60' and 'superuser_reserved_connections=5'.
+
 Some settings decide how failover works. A member of a cluster does not start if they are on its command line:
 
 `
