@@ -96,6 +96,18 @@ func TestNotCopied(t *testing.T) {
 	}
 }
 
+// TestCompareFailedSlowly: one slow failure on a busy machine does not stay in the status for long.
+func TestCompareFailedSlowly(t *testing.T) {
+	l := following(t)
+	l.now += differFirst
+	l.step(Tick{})
+	l.now += 5 * time.Second
+	l.step(Done{ID: l.task(TaskCompare).ID, Err: errors.New("connection reset")})
+	if next := l.m.image.next - l.now; next > time.Minute {
+		t.Errorf("again after %s", next)
+	}
+}
+
 // TestCompareManyDatabases: a comparison that took long is not repeated soon.
 func TestCompareManyDatabases(t *testing.T) {
 	l := following(t)

@@ -367,15 +367,6 @@ func (m *Machine) progress() string {
 	return text
 }
 
-const (
-	differFirst = 2 * time.Second // after an epoch has begun
-	differEvery = 5 * time.Minute
-	differAgain = 15 * time.Second // while there are differences, or after a failure
-	differShare = 100              // a comparison may take a hundredth of the time: with many databases it is slow
-	differLimit = 24 * time.Hour   // checking and rebuilding large indexes takes hours
-	differTold  = 5                // how many differences a status carries
-)
-
 // compare looks for differences, and for what standbys do not have, once this node is well and has nothing else to do (PROTOCOL 5.4.e).
 func (m *Machine) compare() {
 	d, up := &m.image, m.node.serving || m.following() && m.pg.Streaming
@@ -446,7 +437,11 @@ func (m *Machine) compared(t *running, e Done) {
 	if e.Err != nil || len(d.found)+len(d.notCopied) > 0 || d.texts != cluster.TextsAlike {
 		every = differAgain
 	}
-	d.next = m.now + max(every, differShare*took)
+	pause := differShare * took
+	if e.Err != nil {
+		pause = differRetry * took
+	}
+	d.next = m.now + max(every, pause)
 }
 
 // checked logs that another version of the collations makes no difference.

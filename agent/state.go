@@ -283,6 +283,16 @@ type running struct {
 	canceled bool // by this node: its error is no failure
 }
 
+const (
+	differFirst = 2 * time.Second // after an epoch has begun
+	differEvery = 5 * time.Minute
+	differAgain = 15 * time.Second // while there are differences, or after a failure
+	differShare = 100              // a comparison may take a hundredth of the time: with many databases it is slow
+	differRetry = 10               // and a tenth while it fails: a node that was slow at its start is not blind for long
+	differLimit = 24 * time.Hour   // checking and rebuilding large indexes takes hours
+	differTold  = 5                // how many differences a status carries
+)
+
 // imageState is how this image differs from the one that the data were made with, for example in the versions of collations.
 type imageState struct {
 	found     []string
