@@ -28,7 +28,11 @@ func Print(ctx context.Context, w io.Writer, b bucket.Bucket) error {
 			return err
 		}
 	}
-	_, err = fmt.Fprint(w, "\nTo restore, start the nodes with empty volumes and PGQUORUM_RESTORE=latest, or a time.\n")
+	which := ""
+	if len(lines) > 1 {
+		which = "<id>@"
+	}
+	_, err = fmt.Fprintf(w, "\nTo restore, start the nodes with empty volumes and PGQUORUM_RESTORE=%slatest, or a time in place of latest.\n", which)
 	return err
 }
 

@@ -14,7 +14,7 @@ func TestBackups(t *testing.T) {
 	lacking := made
 	lacking.Lacking = "PGQUORUM_BACKUP is missing on pg3"
 	for want, b := range map[string]status.Backups{
-		"none is complete yet": {}, text: made, text + ". " + lacking.Lacking: lacking,
+		"no complete one is known yet": {}, text: made, text + ". " + lacking.Lacking: lacking,
 		lacking.Lacking: {Lacking: lacking.Lacking}, // the primary says nothing
 	} {
 		if got := backups(b); got != want {

@@ -158,7 +158,7 @@ func (c *client) explain(err error) error {
 	case errors.Is(err, fs.ErrNotExist) && c.single:
 		return errors.New("this is a single server, not a member of a cluster: PGQUORUM_PEERS is not set in this container")
 	case errors.Is(err, fs.ErrNotExist):
-		return fmt.Errorf("the node is starting or stopping: ask again in a moment (there is no socket %s)", c.path)
+		return fmt.Errorf("the node is starting or stopping: ask again in a moment, and if this stays, read the log of its container (there is no socket %s)", c.path)
 	case errors.Is(err, fs.ErrPermission):
 		return fmt.Errorf("%s may be used by root and by the postgres user only", c.path)
 	case errors.Is(err, syscall.ECONNREFUSED):

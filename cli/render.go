@@ -104,7 +104,7 @@ func primary(d status.Doc) (key, text string) {
 // backups says what could be restored, and how sure that is.
 func backups(b status.Backups) string {
 	at := func(clock string) string { return strings.Replace(clock[:min(16, len(clock))], "T", " ", 1) }
-	text := "none is complete yet"
+	text := "no complete one is known yet"
 	if b.Last == "" && b.Lacking != "" {
 		return b.Lacking
 	}

@@ -95,7 +95,7 @@ func (k *kept) greet(ctx context.Context, first []byte) bool {
 	}
 	if err != nil {
 		k.g.refused(ToPrimary, noPrimary)
-		k.g.refuse(k.raw, first, cannotConnect, "the gateway cannot keep sessions: "+err.Error())
+		k.g.refuse(k.raw, first, cannotConnect, "the gateway cannot let anybody in now, try again: "+err.Error())
 		return false
 	}
 	if k.client, err = keep.Greet(ctx, k.raw, first, conf); err != nil {
