@@ -161,14 +161,14 @@ func (a *Archiver) list(ctx context.Context, c *chief, at Scene) (err error) {
 	if err := l.sendHistory(ctx, of); err != nil { // a rule of the store may delete objects by their age
 		return err
 	}
+	var t trial
+	if err := readJSON(ctx, a.Bucket, l.trialKey(), &t); err != nil && !errors.Is(err, bucket.ErrNotFound) {
+		return err
+	}
 	bases = of.under(bases)
 	c.bases, c.hole, c.listed = bases, 0, time.Now()
 	if len(bases) > 0 {
 		c.hole = gap(names, of, bases[len(bases)-1].Start.LSN, sent)
-	}
-	var t trial
-	if err := readJSON(ctx, a.Bucket, l.trialKey(), &t); err != nil && !errors.Is(err, bucket.ErrNotFound) {
-		return err
 	}
 	a.say(func(out *cluster.Archive, tr *troubles) {
 		out.Last, out.Since, out.Tried, out.TriedS = nil, 0, 0, 0

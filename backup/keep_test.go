@@ -345,18 +345,20 @@ func TestAgeAfterFailover(t *testing.T) {
 
 // TestUnlistedIsTrouble: without a list no base backup is ordered, so an operator is told why there is none.
 func TestUnlistedIsTrouble(t *testing.T) {
-	a, at := idle(t), Scene{Cluster: "0123456789abcdef", Self: 1, Primary: true, Timeline: 1}
-	a.said.Sent = 1 << 20
-	l, err := a.open(t.Context(), at)
-	if err == nil {
-		err = l.writeJSON(t.Context(), l.baseFile("old"), "no description", false)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	c := &chief{reign: at.reign(), listed: time.Now().Add(-listEvery - 2*lateArchive)}
-	if a.sayOf(c, a.lead(t.Context(), c, at)); !strings.Contains(a.said.Trouble, l.baseFile("old")) || !strings.Contains(a.said.Trouble, "is damaged") {
-		t.Errorf("told: %q", a.said.Trouble)
+	for _, name := range []string{"backups/old.json", "trial.json"} {
+		a, at := idle(t), Scene{Cluster: "0123456789abcdef", Self: 1, Primary: true, Timeline: 1}
+		a.said.Sent = 1 << 20
+		l, err := a.open(t.Context(), at)
+		if err == nil {
+			err = l.writeJSON(t.Context(), l.key(name), "no description", false)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		c := &chief{reign: at.reign(), listed: time.Now().Add(-listEvery - 2*lateArchive)}
+		if a.sayOf(c, a.lead(t.Context(), c, at)); !strings.Contains(a.said.Trouble, name) || !strings.Contains(a.said.Trouble, "is damaged") {
+			t.Errorf("%s: told %q", name, a.said.Trouble)
+		}
 	}
 }
 
