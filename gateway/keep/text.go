@@ -3,6 +3,7 @@
 package keep
 
 import (
+	"cmp"
 	"regexp"
 	"slices"
 	"strings"
@@ -163,6 +164,9 @@ func lookAt(text string) effect {
 			return e
 		}
 	}
+	if slices.Contains([]string{"set", "reset", "discard", "deallocate"}, w[0]) && !passing().MatchString(body) && hasComment(body) {
+		e.binds = cmp.Or(e.binds, "a comment within "+strings.ToUpper(w[0])) // its words would be taken for those of the statement
+	}
 	switch w[0] {
 	case "begin", "start":
 		if e.kind = unclear; beginText().MatchString(strings.TrimSpace(body)) {
@@ -186,6 +190,12 @@ func lookAt(text string) effect {
 		e = deallocates(body, w, e)
 	}
 	return e
+}
+
+// hasComment says whether a comment may stand before the end of a statement.
+func hasComment(body string) bool {
+	body = lastComment().ReplaceAllString(body, "")
+	return strings.Contains(body, "/*") || strings.Contains(body, "--")
 }
 
 // bound says what in the text binds a session to its server.
@@ -255,7 +265,7 @@ func changes(w []string, body, text string, e effect) effect {
 		return e
 	case lookalike().MatchString(body):
 		rest = []string{""}
-	case rest[0] == "all":
+	case w[0] == "reset" && rest[0] == "all":
 		e.forgets = settings
 		return e
 	}

@@ -100,3 +100,15 @@ func TestLook(t *testing.T) {
 		}
 	}
 }
+
+// TestInnerComment: the words of a comment are not those of the statement, so such a session ends with its server.
+func TestInnerComment(t *testing.T) {
+	for text, binds := range map[string]bool{
+		"SET /* role for RLS */ app.tenant = '7'": true, "SET /* all pools */ statement_timeout = 5": true, "DISCARD /* pool */ ALL": true,
+		"RESET -- all\nrole": true, "SET app.tenant = '7' /* controller:shop */": false, "/* pool */ DISCARD ALL": false,
+	} {
+		if got := look(text)[0].binds; (got != "") != binds {
+			t.Errorf("%s: binds %q", text, got)
+		}
+	}
+}
