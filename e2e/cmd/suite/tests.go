@@ -56,7 +56,8 @@ func packages(ctx context.Context, r *report, tags string, skip func(string) boo
 		r.fail("go list", out)
 		return nil
 	}
-	return slices.DeleteFunc(strings.Fields(out), skip)
+	// On a fresh machine, go also says what it downloads.
+	return slices.DeleteFunc(strings.Split(strings.TrimSpace(out), "\n"), func(line string) bool { return strings.HasPrefix(line, "go: ") || skip(line) })
 }
 
 func unit(ctx context.Context, r *report) {
