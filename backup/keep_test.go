@@ -343,6 +343,17 @@ func TestAgeAfterFailover(t *testing.T) {
 	})
 }
 
+// TestFinishUnbegun: a primary that is stopped before it may write says that its changes are not in the backups. A standby has none.
+func TestFinishUnbegun(t *testing.T) {
+	for _, primary := range []bool{false, true} {
+		a := idle(t)
+		a.See(Scene{Cluster: "0123456789abcdef", Primary: primary, Timeline: 1})
+		if err := a.Finish(t.Context()); (err != nil) != primary {
+			t.Errorf("primary %t: %v", primary, err)
+		}
+	}
+}
+
 // TestUnlistedIsTrouble: without a list no base backup is ordered, so an operator is told why there is none.
 func TestUnlistedIsTrouble(t *testing.T) {
 	for _, name := range []string{"backups/old.json", "trial.json"} {
