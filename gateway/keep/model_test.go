@@ -119,6 +119,7 @@ func (p *postgres) run(sql string) (code string) {
 	case word == "insert":
 		p.rows = append(p.rows, rest)
 	case word == "set":
+		rest = strings.TrimPrefix(rest, "x = ")
 		p.changed = &rest
 	case word == "check": // the setting is as the client believes
 		if now := p.setting; p.changed != nil && *p.changed != rest || p.changed == nil && now != rest {
@@ -298,7 +299,7 @@ func (p *player) transaction() error {
 		}
 		if p.rng.IntN(3) == 0 {
 			setting = p.row()
-			state, code = p.say("set " + setting)
+			state, code = p.say("set x = " + setting)
 			continue
 		}
 		rows = append(rows, p.row())
@@ -336,7 +337,7 @@ func (p *player) transaction() error {
 	if code == "08007" && setting != p.setting { // its session is over: an application would set it again
 		p.setting = p.row()
 		for code != "" {
-			_, code = p.say("set " + p.setting)
+			_, code = p.say("set x = " + p.setting)
 		}
 	}
 	return nil

@@ -3,7 +3,6 @@
 package keep
 
 import (
-	"cmp"
 	"regexp"
 	"slices"
 	"strings"
@@ -81,21 +80,11 @@ var (
 		return regexp.MustCompile(`(?i)^select\s+(?:pg_catalog\.)?set_config\s*\(\s*'([a-z_][a-z0-9_.]*)'\s*,\s*'[\w/+:. -]*'\s*,\s*false\s*\)\s*$`)
 	})
 	lastComment = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\s*/\*[^*]*\*/\s*$`) })
-	// settingName is how SET and RESET usually name a setting.
-	settingName = sync.OnceValue(func() *regexp.Regexp {
-		return regexp.MustCompile(`(?i)^(?:set(?:\s+session)?|reset)\s+([a-z_][a-z0-9_.$]*)\s*(?:=|\sto\s|$)`)
-	})
-	// lookalike is a setting of the user's own whose name begins with a word of SET or RESET.
-	lookalike = sync.OnceValue(func() *regexp.Regexp {
-		return regexp.MustCompile(`(?i)^(set(\s+session)?|reset)\s*"?(all|role|session)"?\s*\.`)
-	})
 	// preparedText ends a transaction that was prepared earlier, and undoText a part of the open one.
 	preparedText = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?i)^(commit|rollback)\s+prepared\s+'`) })
 	undoText     = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`(?i)^(rollback|abort)(\s+(work|transaction))?\s+to\s`)
 	})
-	// passing is a SET that ends with its transaction.
-	passing = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?i)^set\s+(local|transaction|constraints)\s`) })
 	// hidden is a comment after which nobody knows where a statement begins.
 	hidden = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`--[^\r\n]*;`) })
 )
@@ -164,9 +153,6 @@ func lookAt(text string) effect {
 			return e
 		}
 	}
-	if slices.Contains([]string{"set", "reset", "discard", "deallocate"}, w[0]) && !passing().MatchString(body) && hasComment(body) {
-		e.binds = cmp.Or(e.binds, "a comment within "+strings.ToUpper(w[0])) // its words would be taken for those of the statement
-	}
 	switch w[0] {
 	case "begin", "start":
 		if e.kind = unclear; beginText().MatchString(strings.TrimSpace(body)) {
@@ -180,22 +166,10 @@ func lookAt(text string) effect {
 		} else {
 			e.binds = "PREPARE"
 		}
-	case "set", "reset":
+	case "set", "reset", "discard", "deallocate":
 		e = changes(w, body, text, e)
-	case "discard":
-		if len(w) > 1 && w[1] == "all" {
-			e.forgets = everything
-		}
-	case "deallocate":
-		e = deallocates(body, w, e)
 	}
 	return e
-}
-
-// hasComment says whether a comment may stand before the end of a statement.
-func hasComment(body string) bool {
-	body = lastComment().ReplaceAllString(body, "")
-	return strings.Contains(body, "/*") || strings.Contains(body, "--")
 }
 
 // bound says what in the text binds a session to its server.
@@ -244,63 +218,6 @@ func ends(w []string, body string, e effect) effect {
 		e.kind, e.undoes = plain, true
 	default:
 		e.kind = unclear
-	}
-	return e
-}
-
-// changes looks at SET and RESET.
-func changes(w []string, body, text string, e effect) effect {
-	rest := w[1:]
-	lower := func(word string) bool {
-		return !slices.Contains([]string{"to", "on", "remote_apply", "default", "true"}, word)
-	}
-	if i := slices.Index(rest, "synchronous_commit"); w[0] == "set" && i >= 0 && slices.ContainsFunc(rest[i+1:], lower) {
-		e.binds = "synchronous_commit" // what it commits may be lost with its server
-	}
-	if w[0] == "set" && len(rest) > 1 && rest[0] == "session" && rest[1] != "characteristics" && rest[1] != "authorization" {
-		rest = rest[1:]
-	}
-	switch {
-	case len(rest) == 0, passing().MatchString(body):
-		return e
-	case lookalike().MatchString(body):
-		rest = []string{""}
-	case w[0] == "reset" && rest[0] == "all":
-		e.forgets = settings
-		return e
-	}
-	name := settingName().FindStringSubmatch(body)
-	switch {
-	case name != nil:
-		e.setting = strings.ToLower(name[1])
-	case rest[0] == "role":
-		e.setting = "role"
-	case rest[0] == "session" && len(rest) > 1 && rest[1] == "authorization":
-		e.setting = "session_authorization"
-	default: // another way to say it: two of these are never taken for the same setting
-		e.setting = body
-	}
-	if e.text = text; e.setting == "seed" {
-		e.binds = "setseed"
-	}
-	return e
-}
-
-// deallocates looks at DEALLOCATE, which forgets named statements of the protocol too.
-func deallocates(text string, w []string, e effect) effect {
-	rest := w[1:]
-	if len(rest) > 1 && rest[0] == "prepare" {
-		rest = rest[1:]
-	}
-	switch {
-	case len(rest) == 0:
-	case rest[0] == "all":
-		e.forgets = statements
-	default:
-		e.forgets, e.name = statement, rest[0]
-		if _, quoted, found := strings.Cut(text, `"`); found {
-			e.name = strings.TrimSuffix(strings.TrimRight(quoted, " \t\r\n"), `"`)
-		}
 	}
 	return e
 }

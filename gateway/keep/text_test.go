@@ -36,21 +36,24 @@ var looks = map[string][]effect{
 	"insert into t values (1); commit":                     {{}, {kind: unclear}},
 	"UPDATE t SET a = 1":                                   {{}},
 	"SET app.tenant = '5'":                                 {{setting: "app.tenant", text: "SET app.tenant = '5'"}},
-	"set session time zone 'UTC'":                          {{setting: "set session time zone 'UTC'", text: "set session time zone 'UTC'"}},
+	"set session time zone 'UTC'":                          {{setting: "timezone", text: "set session time zone 'UTC'"}},
 	"SET ROLE bob":                                         {{setting: "role", text: "SET ROLE bob"}},
 	"set session authorization bob":                        {{setting: "session_authorization", text: "set session authorization bob"}},
 	"set local x.y = 1":                                    {{}},
 	"set transaction read only":                            {{}},
 	"reset search_path":                                    {{setting: "search_path", text: "reset search_path"}},
-	"SET SESSION CHARACTERISTICS AS TRANSACTION READ ONLY": {{setting: "SET SESSION CHARACTERISTICS AS TRANSACTION READ ONLY", text: "SET SESSION CHARACTERISTICS AS TRANSACTION READ ONLY"}},
+	"SET SESSION CHARACTERISTICS AS TRANSACTION READ ONLY": {{setting: "set session characteristics as transaction read only", text: "SET SESSION CHARACTERISTICS AS TRANSACTION READ ONLY"}},
 	"set local synchronous_commit = off":                   {{binds: "synchronous_commit"}},
 	"-- a\rCOMMIT":                                         {{kind: commits}},
 	"select 1; -- a; b\nCOMMIT":                            {{kind: unclear, binds: "a comment with a semicolon"}},
 	"explain analyze create temp table t as select 1":      {{binds: "a temporary table"}},
 	"update pg_settings set setting = 1":                   {{binds: "pg_settings"}},
 	"set all.x = 1":                                        {{setting: "all.x", text: "set all.x = 1"}},
-	`reset "all.x"`:                                        {{setting: `reset "all.x"`, text: `reset "all.x"`}},
-	`set "role.x" = 1`:                                     {{setting: `set "role.x" = 1`, text: `set "role.x" = 1`}},
+	`reset "all.x"`:                                        {{setting: "all.x", text: `reset "all.x"`}},
+	`set "role.x" = 1`:                                     {{setting: "role.x", text: `set "role.x" = 1`}},
+	`SET "role" TO bob`:                                    {{setting: "role", text: `SET "role" TO bob`}},
+	"set names 'utf8'":                                     {{setting: "client_encoding", text: "set names 'utf8'"}},
+	"DISCARD TEMP":                                         {{}},
 	"reset all":                                            {{forgets: settings}},
 	"discard all":                                          {{forgets: everything}},
 	"set synchronous_commit = off":                         {{setting: "synchronous_commit", text: "set synchronous_commit = off", binds: "synchronous_commit"}},
@@ -101,10 +104,12 @@ func TestLook(t *testing.T) {
 	}
 }
 
-// TestInnerComment: the words of a comment are not those of the statement, so such a session ends with its server.
-func TestInnerComment(t *testing.T) {
+// TestUnusualForms: what the gateway does not know is not guessed, so such a session ends with its server.
+func TestUnusualForms(t *testing.T) {
 	for text, binds := range map[string]bool{
 		"SET /* role for RLS */ app.tenant = '7'": true, "SET /* all pools */ statement_timeout = 5": true, "DISCARD /* pool */ ALL": true,
+		"SET local .tenant = '7'": true, `SET app."tenant" = '7'`: true, "SET work_mem FROM CURRENT": true, `DEALLOCATE "a""b"`: true,
+		"SET TIME ZONE INTERVAL '+00:00' HOUR TO MINUTE": false, `SET search_path TO "$user", public`: false, "SET SESSION AUTHORIZATION DEFAULT": false,
 		"RESET -- all\nrole": true, "SET app.tenant = '7' /* controller:shop */": false, "/* pool */ DISCARD ALL": false,
 	} {
 		if got := look(text)[0].binds; (got != "") != binds {
