@@ -62,8 +62,10 @@ type Archiver struct {
 	changed chan struct{} // closed when the scene changes
 	reigned Scene         // the last one in which this node was the primary
 	writer  writer
-	said    cluster.Archive
-	hole    bool // WAL is missing for ever
+	said    cluster.Archive // what this node knows
+	told    cluster.Archive // and what it has told of that
+	level   time.Time       // when the archive had everything last; only the primary knows
+	hole    bool            // WAL is missing for ever
 	wrong   troubles
 }
 
@@ -79,13 +81,23 @@ func (t troubles) String() string {
 	return ""
 }
 
-// See takes a new scene.
+// See takes a new scene. A standby notes what the primary says of the bucket: as the next one it goes on from there, also while the
+// bucket does not answer.
 func (a *Archiver) See(s Scene) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if s.Primary && !a.scene.Primary {
+		a.level = time.Now().Add(-time.Duration(a.said.AgeS) * time.Second)
+	}
+	if s.Primary && s.reign() != a.reigned.reign() { // what it knew as an earlier primary is out of date
+		a.said, a.wrong = ofBucket(ofNode(a.said), a.said), troubles{}
+	}
 	if a.scene = s; s.Primary {
 		a.reigned = s
+	} else if s.Told.Sent != 0 || s.Told.AgeS != 0 {
+		a.said = ofBucket(a.said, s.Told)
 	}
+	a.tell()
 	if a.changed != nil {
 		close(a.changed)
 	}
@@ -106,26 +118,51 @@ func (a *Archiver) look() (Scene, <-chan struct{}) {
 func (a *Archiver) say(change func(*cluster.Archive, *troubles)) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	before := a.said
 	change(&a.said, &a.wrong)
-	a.said.Trouble = a.wrong.String()
-	if a.said != before {
-		a.Tell(a.said)
+	a.tell()
+}
+
+// tell tells what has changed. Only the primary speaks for the backups. The caller has the lock.
+func (a *Archiver) tell() {
+	now := ofNode(a.said)
+	if a.scene.Primary {
+		a.said.AgeS, a.said.Trouble = int64(time.Since(a.level).Seconds()), a.wrong.String()
+		now = a.said
 	}
+	if now != a.told {
+		a.told = now
+		a.Tell(now)
+	}
+}
+
+// ofNode is what every node says of its own work.
+func ofNode(s cluster.Archive) cluster.Archive {
+	return cluster.Archive{Oldest: s.Oldest, Made: s.Made, Doing: s.Doing}
+}
+
+// ofBucket is s with what another one says of the bucket. That stays true when the primary changes.
+func ofBucket(s, other cluster.Archive) cluster.Archive {
+	s.AgeS, s.Last, s.Since, s.Tried, s.TriedS = other.AgeS, other.Last, other.Since, other.Tried, other.TriedS
+	return s
 }
 
 // Work archives until ctx ends.
 func (a *Archiver) Work(ctx context.Context) {
 	_ = os.RemoveAll(a.TrialDir)
-	var both sync.WaitGroup
-	both.Go(func() { a.ship(ctx) })
-	both.Go(func() { a.makeBases(ctx) })
-	both.Go(func() {
+	var all sync.WaitGroup
+	all.Go(func() { a.ship(ctx) })
+	all.Go(func() { a.makeBases(ctx) })
+	all.Go(func() { // the age grows also while ship waits for the bucket
+		for ; ctx.Err() == nil; wait(ctx, nil, lookEvery) {
+			a.say(func(*cluster.Archive, *troubles) {})
+		}
+	})
+	all.Go(func() {
 		for last := ""; ctx.Err() == nil; wait(ctx, nil, objectEvery) {
 			a.object(ctx, &last)
 		}
 	})
-	both.Wait()
+	all.Wait()
 }
 
 // Finish sends the last changes of a primary that was stopped with all other nodes, so that nobody else sends them. Call it after Work.
@@ -195,10 +232,9 @@ func (a *Archiver) ship(ctx context.Context) {
 	var s *shipper
 	var of reign
 	var question turn
-	r := record{begun: time.Now(), level: time.Now()}
+	r := record{begun: time.Now()}
 	for ctx.Err() == nil {
 		at, changed := a.look()
-		r.hear(at)
 		if !at.Primary && at.Told.Refused == sumOf([]byte(a.Address)) {
 			_ = a.markCopy() // it is tried again with the next scene
 		}
@@ -208,7 +244,7 @@ func (a *Archiver) ship(ctx context.Context) {
 			continue
 		}
 		if now := at.reign(); of != now {
-			s, of, r.level, question = nil, now, time.Now().Add(-r.age), turn{}
+			s, of, question = nil, now, turn{}
 		}
 		may, more, err := true, false, error(nil)
 		if at.Primary {
@@ -258,19 +294,10 @@ func (a *Archiver) shipOne(ctx context.Context, s **shipper, at Scene) (more boo
 // record is how the sending goes.
 type record struct {
 	begun  time.Time
-	level  time.Time     // when the archive had everything last
-	age    time.Duration // how far it was behind when that was known last; the next primary goes on from there
 	end    cluster.LSN
 	worked bool
 	again  time.Duration
 	said   string // the error that was logged last
-}
-
-// hear notes what another node has told as the primary.
-func (r *record) hear(at Scene) {
-	if !at.Primary && (at.Told.Sent != 0 || at.Told.AgeS != 0) {
-		r.age = time.Duration(at.Told.AgeS) * time.Second
-	}
 }
 
 var errSlow = errors.New("changes come faster than the bucket takes them")
@@ -283,12 +310,13 @@ func (a *Archiver) report(r *record, s *shipper, at Scene, err error) {
 		sent = s.sent
 	}
 	r.worked = r.worked || err == nil && s != nil
+	a.mu.Lock()
 	if sent != 0 && sent >= min(r.end, at.End) { // until now it had all that there was
-		r.level = now
+		a.level = now
 	}
+	age := now.Sub(a.level)
+	a.mu.Unlock()
 	r.end = at.End
-	age := now.Sub(r.level)
-	r.age = age
 	trouble := s.waiting()
 	if age > lateArchive || !r.worked && err != nil && now.Sub(r.begun) > neverWorked {
 		trouble = "the archive is " + age.Round(time.Second).String() + " behind: " + cmp.Or(err, errSlow).Error()
@@ -315,7 +343,6 @@ func (a *Archiver) report(r *record, s *shipper, at Scene, err error) {
 	}
 	a.say(func(out *cluster.Archive, t *troubles) {
 		t.shipping = trouble
-		out.AgeS = int64(age.Seconds())
 		out.LackFrom, out.LackTo = 0, 0
 		if s != nil && s.known {
 			a.hole, s.hole = a.hole || s.hole, false // at once with Sent, up to which list looks for the hole

@@ -39,6 +39,7 @@ type chief struct {
 func (a *Archiver) makeBases(ctx context.Context) {
 	var c chief
 	var made int64
+	logged := ""
 	for ctx.Err() == nil {
 		at, changed := a.look()
 		if at.Cluster == "" || !at.Primary && !at.Follows || at.Primary && a.writes(at) == nil {
@@ -48,6 +49,11 @@ func (a *Archiver) makeBases(ctx context.Context) {
 		order, maker := at.Told.Order, at.Told.Maker
 		if at.Primary {
 			err := a.lead(ctx, &c, at)
+			if text := fmt.Sprint(err); text != logged {
+				if logged = text; err != nil {
+					a.Log.Warn("the base backups cannot be listed", "err", err)
+				}
+			}
 			a.sayOf(&c, err)
 			order, maker = c.order, c.to
 		}

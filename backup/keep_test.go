@@ -4,6 +4,7 @@ package backup
 
 import (
 	"archive/tar"
+	"context"
 	"encoding/binary"
 	"encoding/hex"
 	"errors"
@@ -314,7 +315,9 @@ func TestMadeOnce(t *testing.T) {
 func TestSlowArchive(t *testing.T) {
 	var told cluster.Archive
 	a := &Archiver{Tell: func(now cluster.Archive) { told = now }}
-	r, s := &record{level: time.Now().Add(-2 * lateArchive), end: 1 << 30}, &shipper{sent: 1 << 20}
+	a.See(Scene{Primary: true})
+	a.level = time.Now().Add(-2 * lateArchive)
+	r, s := &record{end: 1 << 30}, &shipper{sent: 1 << 20}
 	if a.report(r, s, Scene{End: 1 << 30}, nil); !strings.Contains(told.Trouble, errSlow.Error()) {
 		t.Errorf("far behind: %q", told.Trouble)
 	}
@@ -324,21 +327,39 @@ func TestSlowArchive(t *testing.T) {
 	}
 }
 
-// TestAgeAfterFailover: a new primary does not forget how far the archive is behind.
-func TestAgeAfterFailover(t *testing.T) {
+// silent is a bucket that never answers.
+type silent struct{ *memory }
+
+func (silent) Get(ctx context.Context, _ string) (io.ReadCloser, bucket.Info, error) {
+	<-ctx.Done()
+	return nil, bucket.Info{}, ctx.Err()
+}
+
+// TestToldOverFailovers: while the bucket does not answer, a new primary says what the last one said, and the age grows. A former primary says
+// nothing of the backups.
+func TestToldOverFailovers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, id := idle(t), "0123456789abcdef"
-		go a.ship(t.Context())
-		for _, at := range []Scene{
-			{Cluster: id, Follows: true, Timeline: 1, End: 1 << 30, Told: cluster.Archive{AgeS: 3600}},
-			{Cluster: id},
-			{Cluster: id, Primary: true, Timeline: 3, End: 1 << 30},
-		} {
-			a.See(at)
+		a, id, base := idle(t), "0123456789abcdef", &cluster.BaseBackup{At: 7}
+		a.Bucket, a.TrialDir = silent{newMemory()}, filepath.Join(t.TempDir(), "trial")
+		told := func() cluster.Archive {
 			synctest.Wait()
+			a.mu.Lock()
+			defer a.mu.Unlock()
+			return a.told
 		}
-		if a.said.AgeS != 3600 || !strings.Contains(a.said.Trouble, "behind") {
-			t.Errorf("told: %+v", a.said)
+		go a.Work(t.Context())
+		for timeline, age := range []int64{20, 3600} {
+			a.See(Scene{Cluster: id, Follows: true, Timeline: cluster.Timeline(2*timeline + 1), Told: cluster.Archive{AgeS: age, Last: base}})
+			if got := told(); got != (cluster.Archive{}) {
+				t.Errorf("as a standby: %+v", got)
+			}
+			a.See(Scene{Cluster: id})
+			a.See(Scene{Cluster: id, Primary: true, Timeline: cluster.Timeline(2*timeline + 2), End: 1 << 30})
+			time.Sleep(30 * time.Second)
+			if got := told(); got != (cluster.Archive{AgeS: age + 30, Last: base}) {
+				t.Errorf("30 s after it heard of %d s: %+v", age, got)
+			}
+			a.say(func(out *cluster.Archive, tr *troubles) { out.Sent, tr.shipping = 9, "of this reign" })
 		}
 	})
 }
@@ -358,6 +379,7 @@ func TestFinishUnbegun(t *testing.T) {
 func TestUnlistedIsTrouble(t *testing.T) {
 	for _, name := range []string{"backups/old.json", "trial.json"} {
 		a, at := idle(t), Scene{Cluster: "0123456789abcdef", Self: 1, Primary: true, Timeline: 1}
+		a.See(at)
 		a.said.Sent = 1 << 20
 		l, err := a.open(t.Context(), at)
 		if err == nil {
@@ -388,6 +410,7 @@ func TestHoleIsTrouble(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	a.See(at)
 	a.said.Sent = of.start(5)
 	troubleWith := func(file uint64, age time.Duration) string {
 		start := cluster.Position{Timeline: 1, LSN: of.start(file)}

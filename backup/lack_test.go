@@ -37,7 +37,8 @@ func TestNobodyHasIt(t *testing.T) {
 		w.recycle(p)
 		var told cluster.Archive
 		a := &Archiver{Log: slog.New(slog.DiscardHandler), Tell: func(now cluster.Archive) { told = now }}
-		at, r := Scene{Primary: true, End: p.end}, &record{begun: time.Now(), level: time.Now()}
+		at, r := Scene{Primary: true, End: p.end}, &record{begun: time.Now()}
+		a.See(at)
 		for _, oldest := range c.others {
 			at.Standbys = append(at.Standbys, Candidate{Oldest: oldest})
 		}

@@ -48,17 +48,15 @@ func (a *Archiver) tryRestore(ctx context.Context, l *Line, doing func(string)) 
 	if last.Error == "" && time.Since(last.At) < tryEvery {
 		return
 	}
-	p, err := l.find(ctx, Moment{})
+	t := trial{At: time.Now().UTC()}
+	p, err := l.find(ctx, Moment{}) // if this fails, so would a restore
 	if err == nil {
-		err = a.room(p.Base.Bytes)
+		t.Base, err = p.Base.ID, a.room(p.Base.Bytes)
 	}
-	if err != nil {
-		a.Log.Info("no trial restore", "reason", err.Error())
-		return
+	if err == nil {
+		doing("restoring a backup as a trial")
+		err = a.whileRoom(ctx, func(ctx context.Context) error { return a.restoreBeside(ctx, p) })
 	}
-	doing("restoring a backup as a trial")
-	t := trial{At: time.Now().UTC(), Base: p.Base.ID}
-	err = a.whileRoom(ctx, func(ctx context.Context) error { return a.restoreBeside(ctx, p) })
 	if errors.Is(err, errNoRoom) {
 		a.Log.Info("no trial restore", "reason", err.Error())
 		return
@@ -69,7 +67,7 @@ func (a *Archiver) tryRestore(ctx context.Context, l *Line, doing func(string)) 
 	if t.Took = time.Since(t.At); err != nil {
 		t.Error = err.Error()
 	}
-	a.Log.Info("a backup was restored as a trial", "id", p.Base.ID, "took", t.Took.Round(time.Second).String(), "err", t.Error)
+	a.Log.Info("a backup was restored as a trial", "id", t.Base, "took", t.Took.Round(time.Second).String(), "err", t.Error)
 	if err := l.writeJSON(ctx, l.trialKey(), t, false); err != nil {
 		a.Log.Warn("the result of the trial restore is not kept", "err", err)
 	}

@@ -56,3 +56,17 @@ func stoppedTrial(t *testing.T, happen func(volume string) error) (*Archiver, *L
 // TestTrialWatchesItsRoom: a replay takes room that nobody knows before. So it goes on only while the volume says that there is some
 // (PROTOCOL 19.6). Here it says nothing any more. TestContractTrialOnAFullDisk has a volume that can be filled.
 func TestTrialWatchesItsRoom(t *testing.T) { stoppedTrial(t, os.Remove) }
+
+// TestTrialFindsNothing: if no restore could even begin, the trial has failed.
+func TestTrialFindsNothing(t *testing.T) {
+	a := idle(t)
+	l, err := a.open(t.Context(), Scene{Cluster: "0123456789abcdef"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	a.tryRestore(t.Context(), l, func(string) {})
+	var got trial
+	if err := readJSON(t.Context(), a.Bucket, l.trialKey(), &got); err != nil || got.trouble() == "" {
+		t.Errorf("%+v, %v", got, err)
+	}
+}

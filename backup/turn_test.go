@@ -36,8 +36,9 @@ func TestCopy(t *testing.T) {
 	}
 	for _, timeline := range []cluster.Timeline{1, 2} {
 		copied := node()
+		copied.See(at)
 		yes, err := ask(copied, timeline, 10)
-		if copied.report(&record{begun: time.Now(), level: time.Now()}, nil, at, err); yes || !strings.Contains(copied.said.Trouble, "another cluster has written here") {
+		if copied.report(&record{begun: time.Now()}, nil, at, err); yes || !strings.Contains(copied.said.Trouble, "another cluster has written here") {
 			t.Errorf("a copy on timeline %d: %t, %q", timeline, yes, copied.said.Trouble)
 		}
 		if yes, _ := ask(copied, 3, 0); yes {

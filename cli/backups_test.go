@@ -14,7 +14,7 @@ func TestBackups(t *testing.T) {
 	lacking := made
 	lacking.Lacking = "PGQUORUM_BACKUP is missing on pg3"
 	for want, b := range map[string]status.Backups{
-		"no complete one is known yet": {}, text: made, text + ". " + lacking.Lacking: lacking,
+		"none is known yet: the first one is not complete, or the bucket has not been read since the start": {}, text: made, text + ". " + lacking.Lacking: lacking,
 		lacking.Lacking: {Lacking: lacking.Lacking}, // the primary says nothing
 	} {
 		if got := backups(b); got != want {

@@ -104,7 +104,7 @@ func primary(d status.Doc) (key, text string) {
 // backups says what could be restored, and how sure that is.
 func backups(b status.Backups) string {
 	at := func(clock string) string { return strings.Replace(clock[:min(16, len(clock))], "T", " ", 1) }
-	text := "no complete one is known yet"
+	text := "none is known yet: the first one is not complete, or the bucket has not been read since the start"
 	if b.Last == "" && b.Lacking != "" {
 		return b.Lacking
 	}
@@ -244,7 +244,7 @@ func majors(members []status.Member) string {
 	if len(images) > 1 {
 		return text
 	}
-	return text + ": `pgquorum upgrade` when you like"
+	return text + ": `pgquorum upgrade` first tries it on a copy"
 }
 
 func redundant(d status.Doc) string {
