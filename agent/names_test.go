@@ -74,6 +74,11 @@ func TestNamesRefused(t *testing.T) {
 				s.Members = append(s.Members, cluster.Member{Inc: cluster.Incarnation(10 + i), Name: cluster.NodeName('m' + byte(i)), Program: program})
 			}
 		}, 0, "9 nodes"},
+		{"full when those have joined that were added", cluster.OpAdd, "x", func(s *cluster.State) {
+			for i := range cluster.MostNodes - 3 {
+				s.Names = append(s.Names, cluster.NameOrder{Name: cluster.NodeName('m' + byte(i))})
+			}
+		}, 0, "9 nodes"},
 		{"update", cluster.OpAdd, "x", func(s *cluster.State) { s.Level = cluster.LevelNames - 1 }, 0, "update them first"},
 	} {
 		l := streams(t, 3, c.change)

@@ -302,7 +302,7 @@ func (m *Machine) whyNotRecover(self *cluster.Status) string {
 	for _, p := range m.peers {
 		mb := m.st.Member(p.inc)
 		switch {
-		case mb == nil || mb.Witness || !p.linked():
+		case mb == nil || mb.Witness || mb.Learner || !p.linked(): // these cannot go on alone
 		case !m.present(p) || !p.status.Known:
 			return string(mb.Name) + " is there too, and does not say which commits it has"
 		case p.status.Position.Compare(self.Position) > 0:
@@ -324,6 +324,11 @@ func (m *Machine) costOfRecovery(end cluster.Position) string {
 	if n := cluster.Lost([]cluster.Report{{PrimaryEnd: m.node.primaryEnd}}, end); n > 0 {
 		text += fmt.Sprintf(", which is at least %s of WAL less than the last primary had", cluster.RoughSize(n))
 	}
+	for _, p := range m.peers {
+		if mb := m.st.Member(p.inc); mb != nil && mb.Learner && m.present(p) && (!p.status.Known || p.status.Position.Compare(end) > 0) {
+			text += ". The read replica " + string(mb.Name) + " may have newer commits, and cannot go on alone: save its data first"
+		}
+	}
 	return text + ". Commits that only " + strings.Join(others, " or ") + " had are lost, and their volumes can never be used with it again"
 }
 
@@ -341,8 +346,8 @@ func (m *Machine) nameOrdered(from cluster.Incarnation, r cluster.Request) {
 		why = "some nodes run an older version, which does not know this order: update them first"
 	case r.Op == cluster.OpAdd && mb != nil && !m.st.Dismissed(n):
 		why = string(n) + " is a member already; to replace it, start a container with its name and an empty volume"
-	case r.Op == cluster.OpAdd && mb == nil && len(m.st.Members) >= cluster.MostNodes:
-		why = fmt.Sprintf("the cluster has %d nodes, and no more are possible", len(m.st.Members))
+	case r.Op == cluster.OpAdd && len(m.namesWith(n)) > cluster.MostNodes:
+		why = fmt.Sprintf("the cluster has %d nodes, with those that were added and have not joined yet, and no more are possible", cluster.MostNodes)
 	case r.Op == cluster.OpRemove && mb == nil && !m.st.MayJoin(n, slices.ContainsFunc(m.peers, func(p *peer) bool { return p.name == n })):
 		why = string(n) + " is not a member of this cluster"
 	case r.Op == cluster.OpRemove && mb != nil:
@@ -392,6 +397,12 @@ func (m *Machine) nameStep() {
 
 // howToJoin says what an operator does after he has added a name.
 func (m *Machine) howToJoin(n cluster.NodeName) string {
+	return fmt.Sprintf("%s may join: start a container with this hostname, an empty volume, the secrets of the others and PGQUORUM_PEERS=%s",
+		n, cluster.JoinNames(m.namesWith(n), ","))
+}
+
+// namesWith are the names that the cluster has when n and all others that were added have joined.
+func (m *Machine) namesWith(n cluster.NodeName) []cluster.NodeName {
 	peers := []cluster.NodeName{n}
 	for _, mb := range m.st.Members {
 		if !m.st.Dismissed(mb.Name) {
@@ -404,8 +415,7 @@ func (m *Machine) howToJoin(n cluster.NodeName) string {
 		}
 	}
 	slices.Sort(peers)
-	return fmt.Sprintf("%s may join: start a container with this hostname, an empty volume, the secrets of the others and PGQUORUM_PEERS=%s",
-		n, cluster.JoinNames(slices.Compact(peers), ","))
+	return slices.Compact(peers)
 }
 
 // whyOut says why the cluster has no place for this node any more; empty: it has, as far as this node knows.

@@ -48,6 +48,24 @@ func TestRecoverRefuses(t *testing.T) {
 	}
 }
 
+// TestRecoverBesideAReadReplica: that one cannot go on alone, so nobody is sent there. But the operator hears of its commits (PROTOCOL 9.10).
+func TestRecoverBesideAReadReplica(t *testing.T) {
+	st := healthy()
+	st.Members = append(st.Members, cluster.Member{Inc: 4, Name: "d", Learner: true, Boot: bootOf(4), Program: program})
+	l := newLab(t, 2, st, nil)
+	for _, inc := range []cluster.Incarnation{1, 3} {
+		l.step(LinkDown{Inc: inc, Boot: bootOf(inc), Out: true})
+		l.step(LinkDown{Inc: inc, Boot: bootOf(inc)})
+	}
+	l.step(RaftChanged{Term: 2})
+	l.done(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
+	l.from(4, cluster.Envelope{Status: &cluster.Status{Epoch: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3001}}})
+	l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpRecover}})
+	if got := l.answers()[0]; !got.OK || !strings.Contains(got.Msg, "The read replica d may have newer commits") {
+		t.Errorf("%+v", got)
+	}
+}
+
 // TestRecoverBesideAnotherCluster: a node with a volume from elsewhere, or an old one, does not go on alone while the others answer. Once they
 // are gone, it may (PROTOCOL 9.10).
 func TestRecoverBesideAnotherCluster(t *testing.T) {
