@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -72,7 +73,11 @@ func TestLogin(t *testing.T) {
 		t.Errorf("the address is not known, and is %v", to)
 	}
 	d.Members[0].Host, d.Members[0].Port = "10.0.0.1", 5433
-	c, _ := call(map[string]string{"POSTGRES_DB": "shop", "POSTGRES_USER": "boss", "PGUSER": "app"})
+	file := filepath.Join(t.TempDir(), "db")
+	if err := os.WriteFile(file, []byte("shop\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	c, _ := call(map[string]string{"POSTGRES_DB_FILE": file, "POSTGRES_USER": "boss", "PGUSER": "app"})
 	c.Env = []string{"HOME=/root", "PGPORT=5432", "PGUSER=app", "PGPASSWORD=x", "TERM=xterm"}
 	got := c.login(address(d))
 	want := []string{"PGUSER=app", "PGPASSWORD=x", "TERM=xterm", "PGHOST=10.0.0.1", "PGPORT=5433", "PGUSER=app", "PGDATABASE=shop"}

@@ -68,7 +68,7 @@ func clustered(getenv func(string) string) bool {
 // healthy, and not ready.
 func (c Call) lone(ctx context.Context, ready bool) (string, error) {
 	port, dir := c.listens()
-	user := cmp.Or(c.Getenv("POSTGRES_USER"), "postgres")
+	user := cmp.Or(c.orFile("POSTGRES_USER"), "postgres")
 	err := accepts(ctx, "tcp", net.JoinHostPort("127.0.0.1", port), user)
 	if err != nil && !ready {
 		if accepts(ctx, "unix", dir+"/.s.PGSQL."+port, user) == nil {

@@ -72,8 +72,14 @@ func (c Call) login(to []string) []string {
 		name, _, _ := strings.Cut(kv, "=")
 		return slices.Contains([]string{"HOME", "PGHOST", "PGPORT", "PGHOSTADDR", "PGSERVICE"}, name)
 	})
-	user := cmp.Or(c.Getenv("PGUSER"), c.Getenv("POSTGRES_USER"), "postgres")
-	return append(env, append(to, "PGUSER="+user, "PGDATABASE="+cmp.Or(c.Getenv("PGDATABASE"), c.Getenv("POSTGRES_DB"), user))...)
+	user := cmp.Or(c.Getenv("PGUSER"), c.orFile("POSTGRES_USER"), "postgres")
+	return append(env, append(to, "PGUSER="+user, "PGDATABASE="+cmp.Or(c.Getenv("PGDATABASE"), c.orFile("POSTGRES_DB"), user))...)
+}
+
+// orFile is a setting of the image, which may stand in the file that NAME_FILE names. If that cannot be read, it is empty.
+func (c Call) orFile(name string) string {
+	text, _ := os.ReadFile(c.Getenv(name + "_FILE"))
+	return cmp.Or(c.Getenv(name), strings.TrimSpace(string(text)))
 }
 
 // leaveRoot makes the user for whom this process acts its only one. Otherwise psql could become root again.
