@@ -46,11 +46,10 @@ var forms = sync.OnceValue(func() []form {
 	}
 })
 
-// changes looks at a statement that changes its session. body is its text without the comments before it, and w are the words of that.
+// changes looks at a statement that changes its session. body is its text without comments, and w are the words of that.
 func changes(w []string, body, text string, e effect) effect {
 	binds := e.binds
 	e = effect{binds: "an unusual form of " + strings.ToUpper(w[0])}
-	body = strings.TrimSpace(lastComment().ReplaceAllString(body, ""))
 	for _, f := range forms() {
 		if found := f.pattern.FindStringSubmatch(body); found != nil {
 			e = f.means(found[len(found)-1])

@@ -161,7 +161,7 @@ var endings = []struct {
 	{"the same behind a BEGIN", "Q begin | > C | > Z T | P a select $1 | D | H | > 1 | > t | > T", "", "", "", "P a select $1, S , Q begin"},
 	{"the same later in a transaction", "Q begin | > C | > Z T | Q insert | > C | > Z T | P a select $1 | D | H | > 1 | > t | > T", "", "", "", "P a select $1, S "},
 	{"a setting whose COMMIT is in doubt", "Q begin | > C | > Z T | Q set role a | > C | > Z T | Q commit", "08007", "", "it used a setting that was perhaps rolled back", ""},
-	{"a function that ends with END, in a transaction", "Q begin | > C | > Z T | Q insert | > C | > Z T | Q create function f() as $$ begin; end $$", "08007, ZE", "", "", "Q BEGIN, Q ROLLBACK TO SAVEPOINT the_primary_has_ended"},
+	{"a function that ends with END, in a transaction", "Q begin | > C | > Z T | Q insert | > C | > Z T | Q create function f() begin atomic select 1; end", "08007, ZE", "", "", "Q BEGIN, Q ROLLBACK TO SAVEPOINT the_primary_has_ended"},
 	{"a goodbye behind a statement", "Q select 1 | X | > C | > Z I", "", "", "its client has left", ""},
 	{"EXECUTE of what the protocol has prepared", "P a select pg_advisory_lock(1) | S | > 1 | > Z I | Q execute a | > C | > Z I", "57P01", "", "it used EXECUTE", ""},
 	{"a statement that could not be prepared", "P a select 1 | P b x | S | > 1 | > E 1 | > Z I", "", "", "", "P a select 1, S "},

@@ -79,65 +79,30 @@ var (
 	configText = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`(?i)^select\s+(?:pg_catalog\.)?set_config\s*\(\s*'([a-z_][a-z0-9_.]*)'\s*,\s*'[\w/+:. -]*'\s*,\s*false\s*\)\s*$`)
 	})
-	lastComment = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\s*/\*[^*]*\*/\s*$`) })
 	// preparedText ends a transaction that was prepared earlier, and undoText a part of the open one.
 	preparedText = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?i)^(commit|rollback)\s+prepared\s+'`) })
 	undoText     = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`(?i)^(rollback|abort)(\s+(work|transaction))?\s+to\s`)
 	})
-	// hidden is a comment after which nobody knows where a statement begins.
-	hidden = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`--[^\r\n]*;`) })
 )
 
 // look finds out what a text does. If in doubt it says more than there is.
 func look(text string) []effect {
-	text = strings.TrimRight(text, "; \t\r\n\f")
-	switch body, _ := afterComments(text); {
-	case !strings.Contains(body, ";"):
-		return []effect{lookAt(text)}
-	case hidden().MatchString(body):
-		return []effect{{kind: unclear, binds: "a comment with a semicolon"}}
+	parts, ok := split(text)
+	if !ok {
+		return []effect{{kind: unclear, binds: "a text in which the gateway cannot tell where statements end"}}
 	}
-	exact := !strings.ContainsAny(text, `\$`) && !strings.Contains(text, "--") && !strings.Contains(text, "/*")
-	parts := strings.Split(text, ";")
-	if exact {
-		parts = split(text)
-	}
-	var all []effect
-	for _, part := range parts {
-		e := lookAt(part)
-		if e.kind != plain {
-			e.kind = unclear // others stand beside it
+	all := make([]effect, max(len(parts), 1))
+	for i, p := range parts {
+		if all[i] = lookAt(p.text, p.bare); len(parts) > 1 && all[i].kind != plain {
+			all[i].kind = unclear // others stand beside it
 		}
-		if !exact && (e.setting != "" || e.forgets != nothing) { // the part may end within a string
-			e = effect{kind: e.kind, binds: "a setting that was changed among other statements"}
-		}
-		all = append(all, e)
 	}
 	return all
 }
 
-// split cuts a text without escapes and comments at the semicolons that stand in no quotes.
-func split(text string) (parts []string) {
-	from, quote := 0, byte(0)
-	for i := range len(text) {
-		switch c := text[i]; {
-		case quote != 0 && c == quote:
-			quote = 0
-		case quote == 0 && (c == '\'' || c == '"'):
-			quote = c
-		case quote == 0 && c == ';':
-			parts, from = append(parts, text[from:i]), i+1
-		}
-	}
-	return append(parts, text[from:])
-}
-
-func lookAt(text string) effect {
-	body, ok := afterComments(text)
-	if !ok {
-		return effect{kind: unclear, binds: "a comment that does not end"}
-	}
+// lookAt looks at one statement. body is its text without comments.
+func lookAt(text, body string) effect {
 	w := words(body)
 	if len(w) == 0 {
 		return effect{}
@@ -147,15 +112,9 @@ func lookAt(text string) effect {
 		return effect{setting: strings.ToLower(set[1]), text: text}
 	}
 	e := effect{binds: bound(body, w)}
-	if slices.Contains([]string{"begin", "start", "commit", "end", "rollback", "abort"}, w[0]) {
-		body = lastComment().ReplaceAllString(body, "") // some frameworks say there who asks
-		if w = words(body); len(w) == 0 {               // the word stood in the comment
-			return e
-		}
-	}
 	switch w[0] {
 	case "begin", "start":
-		if e.kind = unclear; beginText().MatchString(strings.TrimSpace(body)) {
+		if e.kind = unclear; beginText().MatchString(body) {
 			e.kind = begins
 		}
 	case "commit", "end", "rollback", "abort":
@@ -220,33 +179,6 @@ func ends(w []string, body string, e effect) effect {
 		e.kind = unclear
 	}
 	return e
-}
-
-// afterComments is a text without the comments at its beginning; false: one does not end.
-func afterComments(text string) (string, bool) {
-	for {
-		text = strings.TrimLeft(text, " \t\r\n\f\v")
-		switch {
-		case strings.HasPrefix(text, "--"):
-			text = text[strings.IndexAny(text+"\n", "\r\n"):]
-		case strings.HasPrefix(text, "/*"):
-			depth, i := 1, 2
-			for ; depth > 0; i++ {
-				if i+1 >= len(text) {
-					return "", false
-				}
-				switch text[i : i+2] {
-				case "/*":
-					depth, i = depth+1, i+1
-				case "*/":
-					depth, i = depth-1, i+1
-				}
-			}
-			text = text[i:]
-		default:
-			return text, true
-		}
-	}
 }
 
 // words are those of a text, in small letters.

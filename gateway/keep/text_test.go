@@ -22,8 +22,8 @@ var looks = map[string][]effect{
 	"ROLLBACK":                                    {{kind: rolls}},
 	"rollback to savepoint a":                     {{undoes: true}},
 	"ROLLBACK TRANSACTION TO a":                   {{undoes: true}},
-	"commit -- prepared by job 7":                 {{kind: unclear}},
-	"ROLLBACK -- to be safe":                      {{kind: unclear}},
+	"commit -- prepared by job 7":                 {{kind: commits}},
+	"ROLLBACK -- to be safe":                      {{kind: rolls}},
 	"SET local.userid = '7'":                      {{setting: "local.userid", text: "SET local.userid = '7'"}},
 	"BEGIN /*application='Shop'*/":                {{kind: begins}},
 	"ROLLBACK /*application='Shop'*/":             {{kind: rolls}},
@@ -45,7 +45,13 @@ var looks = map[string][]effect{
 	"SET SESSION CHARACTERISTICS AS TRANSACTION READ ONLY": {{setting: "set session characteristics as transaction read only", text: "SET SESSION CHARACTERISTICS AS TRANSACTION READ ONLY"}},
 	"set local synchronous_commit = off":                   {{binds: "synchronous_commit"}},
 	"-- a\rCOMMIT":                                         {{kind: commits}},
-	"select 1; -- a; b\nCOMMIT":                            {{kind: unclear, binds: "a comment with a semicolon"}},
+	"select 1; -- a; b\nCOMMIT":                            {{}, {kind: unclear}},
+	"-- save; then go on\nCOMMIT; SELECT 1":                {{kind: unclear}, {}},
+	"-- less; see 12\nSET ROLE a; SELECT 1":                {{setting: "role", text: "-- less; see 12\nSET ROLE a"}, {}},
+	"SET /* role for RLS */ app.tenant = 7":                {{setting: "app.tenant", text: "SET /* role for RLS */ app.tenant = 7"}},
+	"DISCARD /* pool */ ALL; -- done":                      {{forgets: everything}},
+	"select $a$; commit $$ $a$, b$$; commit":               {{}, {kind: unclear}},
+	`select a like 'b' escape '\'`:                         {{}},
 	"explain analyze create temp table t as select 1":      {{binds: "a temporary table"}},
 	"update pg_settings set setting = 1":                   {{binds: "pg_settings"}},
 	"set all.x = 1":                                        {{setting: "all.x", text: "set all.x = 1"}},
@@ -62,7 +68,7 @@ var looks = map[string][]effect{
 	"select 1; set x = 1":                                  {{}, {setting: "x", text: " set x = 1"}},
 	"select ';'; set x = 'a;b'":                            {{}, {setting: "x", text: " set x = 'a;b'"}},
 	"set timezone='Asia/Tokyo'; set search_path=app":       {{setting: "timezone", text: "set timezone='Asia/Tokyo'"}, {setting: "search_path", text: " set search_path=app"}},
-	`select '\'; set x = 'a'`:                              {{}, {binds: "a setting that was changed among other statements"}},
+	`select '\'; set x = 'a'`:                              {{kind: unclear, binds: "a text in which the gateway cannot tell where statements end"}},
 	"LISTEN a":                                             {{binds: "LISTEN"}},
 	"unlisten *":                                           {{}},
 	"do $$ begin end $$":                                   {{binds: "DO"}},
@@ -86,10 +92,10 @@ var looks = map[string][]effect{
 	"declare c cursor for select 1":                        {{}},
 	"deallocate all":                                       {{forgets: statements}},
 	`DEALLOCATE PREPARE "Abc"`:                             {{forgets: statement, name: "Abc"}},
-	"/* never ends; set x = 1":                             {{kind: unclear, binds: "a comment that does not end"}},
+	"/* never ends; set x = 1":                             {{kind: unclear, binds: "a text in which the gateway cannot tell where statements end"}},
 	`select U&"\0073et_config"('a','b',false)`:             {{binds: "a name in Unicode escapes"}},
 	"( /* end */":                                          {{}},
-	"select string_agg(a, ';') /* end of report */":        {{}, {}},
+	"select string_agg(a, ';') /* end of report */":        {{}},
 	"select set_config('search_path', 'pg_temp', false)":   {{binds: "set_config"}},
 	// what asyncpg sends before it gives a connection back
 	"SELECT pg_advisory_unlock_all();\nCLOSE ALL;\nUNLISTEN *;\nRESET ALL;": {{}, {}, {}, {forgets: settings}},
@@ -107,10 +113,9 @@ func TestLook(t *testing.T) {
 // TestUnusualForms: what the gateway does not know is not guessed, so such a session ends with its server.
 func TestUnusualForms(t *testing.T) {
 	for text, binds := range map[string]bool{
-		"SET /* role for RLS */ app.tenant = '7'": true, "SET /* all pools */ statement_timeout = 5": true, "DISCARD /* pool */ ALL": true,
 		"SET local .tenant = '7'": true, `SET app."tenant" = '7'`: true, "SET work_mem FROM CURRENT": true, `DEALLOCATE "a""b"`: true,
 		"SET TIME ZONE INTERVAL '+00:00' HOUR TO MINUTE": false, `SET search_path TO "$user", public`: false, "SET SESSION AUTHORIZATION DEFAULT": false,
-		"RESET -- all\nrole": true, "SET app.tenant = '7' /* controller:shop */": false, "/* pool */ DISCARD ALL": false,
+		"SET app.tenant = '7' /* controller:shop */": false, "/* pool */ DISCARD ALL": false,
 	} {
 		if got := look(text)[0].binds; (got != "") != binds {
 			t.Errorf("%s: binds %q", text, got)
