@@ -62,6 +62,23 @@ func (u *Upgrade) Make(ctx context.Context) error {
 // Link fills the new directory. Both share the files of tables and indexes from now on: of the two, only one may ever be used. The new
 // data begin on timeline t.
 func (u *Upgrade) Link(ctx context.Context, t cluster.Timeline) error {
+	return u.isolated(func() error { return u.link(ctx, t) })
+}
+
+// isolated does some work without what ALTER SYSTEM has set in the old data. That would override our settings: it could start workers that
+// write, or send the WAL of a rehearsal to the real archive.
+func (u *Upgrade) isolated(work func() error) error {
+	file, aside := filepath.Join(u.Old, "postgresql.auto.conf"), filepath.Join(u.Old, "pgquorum_auto.conf")
+	switch err := os.Rename(file, aside); {
+	case errors.Is(err, os.ErrNotExist):
+		return work()
+	case err != nil:
+		return err
+	}
+	return errors.Join(work(), os.Rename(aside, file))
+}
+
+func (u *Upgrade) link(ctx context.Context, t cluster.Timeline) error {
 	c, err := wal.ReadControl(u.Old)
 	if err != nil {
 		return err
@@ -123,12 +140,14 @@ func (u *Upgrade) Recover(ctx context.Context) error {
 		return err
 	}
 	workers := "max_worker_processes=" + strconv.Itoa(c.Limits["max_worker_processes"]) // recovery wants as many as there were
-	_, err = u.Run(ctx, filepath.Join(u.OldBin, "postgres"), []string{
-		"--single", "-c", "config_file=" + u.file("server.conf"), "-c", "restore_command=false", "-c", "hot_standby=off",
-		"-c", "ignore_invalid_pages=on", "-c", workers,
-		"-D", u.Old, "template1",
+	return u.isolated(func() error {
+		_, err := u.Run(ctx, filepath.Join(u.OldBin, "postgres"), []string{
+			"--single", "-c", "config_file=" + u.file("server.conf"), "-c", "restore_command=false", "-c", "hot_standby=off",
+			"-c", "ignore_invalid_pages=on", "-c", workers,
+			"-D", u.Old, "template1",
+		})
+		return err
 	})
-	return err
 }
 
 func (u *Upgrade) file(name string) string { return filepath.Join(u.Work, name) }

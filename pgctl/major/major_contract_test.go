@@ -7,6 +7,7 @@ package major_test
 import (
 	"context"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -29,6 +30,7 @@ func TestContractUpgrade(t *testing.T) {
 			t.Fatalf("sorted by other rules before the upgrade: %+v", found)
 		}
 		s.Stop()
+		s.Append("postgresql.auto.conf", "archive_mode=on\narchive_command='touch "+l.Dir+"/archived'\n")
 
 		u := &major.Upgrade{
 			OldBin: l.Bin, NewBin: l.Bin, Major: l.Version, Old: s.Data, New: filepath.Join(l.Dir, "new"),
@@ -49,12 +51,15 @@ func TestContractUpgrade(t *testing.T) {
 		if err := u.Link(t.Context(), 2); err != nil {
 			t.Fatal(err)
 		}
+		if _, err := os.Stat(l.Dir + "/archived"); err == nil {
+			t.Error("the server of the upgrade has used the archive that ALTER SYSTEM names")
+		}
 		if err := major.Settle(u.Old, u.New); err != nil {
 			t.Fatal(err)
 		}
 		s.Data = u.New
 		s.Start()
-		if got := s.One("select x || ' ' || current_setting('wal_segment_size') from t"); got != "kept 64MB" {
+		if got := s.One("select x || ' ' || current_setting('wal_segment_size') || ' ' || current_setting('archive_mode') from t"); got != "kept 64MB on" {
 			t.Errorf("after the upgrade: %q", got)
 		}
 
