@@ -124,6 +124,7 @@ func (a *Archiver) say(change func(*cluster.Archive, *troubles)) {
 
 // tell tells what has changed. Only the primary speaks for the backups. The caller has the lock.
 func (a *Archiver) tell() {
+	a.said.KeepS = int64(a.Keep.Seconds())
 	now := ofNode(a.said)
 	if a.scene.Primary {
 		a.said.AgeS, a.said.Trouble = int64(time.Since(a.level).Seconds()), a.wrong.String()
@@ -137,7 +138,7 @@ func (a *Archiver) tell() {
 
 // ofNode is what every node says of its own work.
 func ofNode(s cluster.Archive) cluster.Archive {
-	return cluster.Archive{Oldest: s.Oldest, Made: s.Made, Doing: s.Doing}
+	return cluster.Archive{Oldest: s.Oldest, KeepS: s.KeepS, Made: s.Made, Doing: s.Doing}
 }
 
 // ofBucket is s with what another one says of the bucket. That stays true when the primary changes.

@@ -250,7 +250,7 @@ func (a *Archiver) make(ctx context.Context, at Scene, when time.Time) error {
 	a.Log.Info("a base backup is complete, and was read back", "id", b.ID, "data", cluster.RoughSize(uint64(b.Bytes)),
 		"stored", cluster.RoughSize(uint64(b.Stored)), "took", b.Ended.Sub(b.Began).Round(time.Second).String())
 	doing("deleting old backups")
-	if err := l.sweep(ctx, of, a.Keep); err != nil {
+	if err := l.sweep(ctx, of, longest(a.Keep, now.Standbys)); err != nil {
 		a.Log.Warn("old backups are not deleted", "err", err)
 	}
 	a.tryRestore(ctx, l, doing)

@@ -45,11 +45,12 @@ type Candidate struct {
 	ID       cluster.Incarnation
 	Learner  bool
 	Streams  bool
-	Backlog  uint64      // bytes of WAL that it has not replayed
-	Archives bool        // it has the bucket's address
-	Oldest   cluster.LSN // where its WAL begins; zero: it was not asked
-	Made     int64       // the last order that it has ended
-	Doing    string      // what it is at
+	Backlog  uint64        // bytes of WAL that it has not replayed
+	Archives bool          // it has the bucket's address
+	Oldest   cluster.LSN   // where its WAL begins; zero: it was not asked
+	Keep     time.Duration // for how long it is set to keep backups
+	Made     int64         // the last order that it has ended
+	Doing    string        // what it is at
 }
 
 // choose says which node makes a base backup: a standby, so that the primary has no work with it, and best one on which nobody waits.
@@ -69,6 +70,14 @@ func choose(now time.Time, all []Candidate, tried map[cluster.Incarnation]time.T
 		return 0
 	}
 	return best.ID
+}
+
+// longest is for how long backups are kept. One node that lacks the setting must not delete what the others would keep.
+func longest(own time.Duration, others []Candidate) time.Duration {
+	for _, o := range others {
+		own = max(own, o.Keep)
+	}
+	return own
 }
 
 // outdated lists what is not needed any more to restore any moment of the last keep: base backups with their files, and WAL from before

@@ -429,3 +429,13 @@ func TestHoleIsTrouble(t *testing.T) {
 		t.Errorf("another one behind it: %q", got)
 	}
 }
+
+// TestLongestKeep: each node tells for how long it keeps backups, and the longest counts (PROTOCOL 19.7).
+func TestLongestKeep(t *testing.T) {
+	a := idle(t)
+	a.Keep = 90 * baseEvery
+	a.See(Scene{Follows: true})
+	if got := longest(14*baseEvery, []Candidate{{Keep: time.Duration(a.told.KeepS) * time.Second}, {}}); got != a.Keep {
+		t.Errorf("kept for %s", got)
+	}
+}

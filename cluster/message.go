@@ -167,6 +167,7 @@ type Archive struct {
 
 	// Of every node.
 	Oldest  LSN    `json:"oldest,omitempty"` // where its WAL begins; only while the primary lacks some
+	KeepS   int64  `json:"keep_s,omitempty"` // for how long it is set to keep backups
 	Made    int64  `json:"made,omitempty"`   // the last order that it has carried out, or given up
 	Doing   string `json:"doing,omitempty"`  // in words
 	Trouble string `json:"trouble,omitempty"`

@@ -3,6 +3,8 @@
 package archive
 
 import (
+	"time"
+
 	"github.com/pgquorum/pgquorum/backup"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
@@ -32,6 +34,7 @@ func Scene(v *view.View, server basebackup.Server) backup.Scene {
 		c := backup.Candidate{ID: m.Inc, Learner: m.Learner, Streams: v.Streaming(m.Inc)}
 		if st, _ := v.StatusOf(m.Inc); st != nil && st.Archive != nil {
 			c.Backlog, c.Archives, c.Oldest, c.Made, c.Doing = st.Backlog, true, st.Archive.Oldest, st.Archive.Made, st.Archive.Doing
+			c.Keep = time.Duration(st.Archive.KeepS) * time.Second
 		}
 		s.Standbys = append(s.Standbys, c)
 	}
