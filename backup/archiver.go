@@ -225,6 +225,7 @@ const (
 	againMost   = time.Minute
 	lookEvery   = time.Second
 	lateArchive = 10 * time.Minute // when an operator is told
+	failsTold   = 30 * time.Second // the same, if the bucket answers with errors
 	neverWorked = 5 * time.Second  // the same, if nothing could be sent since the start: he is probably setting it up
 )
 
@@ -319,7 +320,7 @@ func (a *Archiver) report(r *record, s *shipper, at Scene, err error) {
 	a.mu.Unlock()
 	r.end = at.End
 	trouble := s.waiting()
-	if age > lateArchive || !r.worked && err != nil && now.Sub(r.begun) > neverWorked {
+	if age > lateArchive || err != nil && (age > failsTold || !r.worked && now.Sub(r.begun) > neverWorked) {
 		trouble = "the archive is " + age.Round(time.Second).String() + " behind: " + cmp.Or(err, errSlow).Error()
 		if sent != 0 {
 			trouble += "; every node keeps " + cluster.RoughSize(uint64(at.End-min(sent, at.End))) + " of WAL for it"

@@ -325,6 +325,10 @@ func TestSlowArchive(t *testing.T) {
 	if a.report(r, s, Scene{End: 1 << 30}, nil); told.Trouble != "" {
 		t.Errorf("not behind: %q", told.Trouble)
 	}
+	a.Log, a.level, s.sent = slog.New(slog.DiscardHandler), time.Now().Add(-2*failsTold), 1<<20
+	if a.report(r, s, Scene{End: 1 << 30}, errors.New("no such bucket")); !strings.Contains(told.Trouble, "no such bucket") {
+		t.Errorf("a bucket that fails: %q", told.Trouble)
+	}
 }
 
 // silent is a bucket that never answers.
