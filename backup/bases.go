@@ -23,6 +23,7 @@ const (
 // chief is what a primary keeps in mind about base backups.
 type chief struct {
 	reign  reign
+	began  time.Time // the reign
 	asked  int
 	listed time.Time
 	bases  []Base
@@ -73,7 +74,7 @@ func (a *Archiver) makeBases(ctx context.Context) {
 // lead gives an order when a base backup is due.
 func (a *Archiver) lead(ctx context.Context, c *chief, at Scene) error {
 	if c.reign != at.reign() {
-		*c = chief{reign: at.reign(), asked: c.asked, tried: map[cluster.Incarnation]time.Time{}}
+		*c = chief{reign: at.reign(), began: time.Now(), asked: c.asked, tried: map[cluster.Incarnation]time.Time{}}
 	}
 	if err := a.list(ctx, c, at); err != nil || c.listed.IsZero() {
 		return err
@@ -183,7 +184,7 @@ func (a *Archiver) list(ctx context.Context, c *chief, at Scene) (err error) {
 			out.Last = &cluster.BaseBackup{At: b.Began.Unix(), Node: cluster.NodeName(b.Node), Bytes: b.Bytes, Stored: b.Stored}
 			out.Since = since(names, of, bases, sent).Unix()
 		}
-		if tr.trying = t.trouble(); !t.At.IsZero() {
+		if tr.trying = t.trouble(); !t.At.IsZero() && t.Error == "" {
 			out.Tried, out.TriedS = t.At.Unix(), int64(t.Took.Seconds())
 		}
 	})
@@ -207,6 +208,8 @@ func (a *Archiver) sayOf(c *chief, err error) {
 			t.basing = err.Error()
 		case c.hole != 0:
 			t.basing = "WAL is missing in the archive, so nothing behind " + c.hole.String() + " can be restored before the next base backup is complete"
+		case len(c.bases) == 0 && (len(c.tried) > 0 || time.Since(c.began) > lateBase):
+			t.basing = "the first base backup could not be made, so nothing can be restored yet: see the logs"
 		case len(c.bases) > 0 && time.Since(c.bases[len(c.bases)-1].Began) > lateBase:
 			t.basing = "the newest base backup is from " + c.bases[len(c.bases)-1].Began.Format(time.RFC3339) + ", and no newer one could be made: see the logs"
 		}

@@ -443,3 +443,23 @@ func TestLongestKeep(t *testing.T) {
 		t.Errorf("kept for %s", got)
 	}
 }
+
+// TestNoFirstBaseIsTrouble: WAL alone restores nothing. So an operator is told if the first base backup fails, or never ends.
+func TestNoFirstBaseIsTrouble(t *testing.T) {
+	for what, happen := range map[string]func(*Archiver, *chief){
+		"fails":      func(a *Archiver, c *chief) { a.said.Made = c.order },
+		"never ends": func(_ *Archiver, c *chief) { c.began = c.began.Add(-2 * lateBase) },
+	} {
+		a, at := idle(t), Scene{Cluster: "0123456789abcdef", Self: 1, Primary: true, Timeline: 1}
+		a.See(at)
+		a.said.Sent = 1 << 20
+		var c chief
+		if a.sayOf(&c, a.lead(t.Context(), &c, at)); c.order == 0 || a.told.Trouble != "" {
+			t.Fatalf("while it is made: order %d, %q", c.order, a.told.Trouble)
+		}
+		happen(a, &c)
+		if a.sayOf(&c, a.lead(t.Context(), &c, at)); !strings.Contains(a.told.Trouble, "nothing can be restored") {
+			t.Errorf("it %s: %q", what, a.told.Trouble)
+		}
+	}
+}
