@@ -150,7 +150,7 @@ func bound(text string, w []string) string {
 			return why
 		}
 		switch {
-		case word == "pg_settings" && w[0] == "update":
+		case word == "pg_settings" && slices.Contains(w[:i], "update"):
 			return word
 		case slices.Contains(temporary, word) && (slices.Contains(w[:i], "create") || i > 0 && slices.Contains(beforeTemp, w[i-1])):
 			return "a temporary table"
