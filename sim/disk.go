@@ -263,6 +263,7 @@ func (l *life) stateChanged(c fsm.Change) error {
 	if me := s.Member(l.vol.inc); me != nil && me.Boot == l.boot {
 		l.vol.boots = []cluster.Boot{me.Boot}
 	}
+	l.vol.alone = s.HasMajority([]cluster.Incarnation{l.vol.inc})
 	l.w.check.applied(l, c.Index, s)
 	if m := l.w.opt.Mutant; m != MutantNone {
 		s = m.seen(s, l.vol.inc)

@@ -361,7 +361,7 @@ func (m *nemesis) tells(n *node) bool {
 			unaware = append(unaware, o.vol.inc)
 		}
 	}
-	return knowsLater(s, n) && !s.HasMajority(unaware)
+	return knowsLater(s, n) && !s.HasMajority(unaware) && !n.old.alone
 }
 
 func knowsLater(s *cluster.State, n *node) bool {

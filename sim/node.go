@@ -55,6 +55,7 @@ type volume struct {
 	pg      *pgDisk
 	beside  *pgDisk // another complete data directory (PROTOCOL 20.7); nil: there is none
 	disk    disk
+	alone   bool // by the last state that it applied, it is a majority by itself
 }
 
 func newNode(w *World, i int) *node {
