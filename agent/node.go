@@ -204,7 +204,7 @@ func (m *Machine) carryOut(a cluster.NodeAct) {
 			Elected: e.Elected, Settings: m.settings(), Members: m.places(), LetGo: m.letGo(),
 		})
 	case cluster.ActStartPrimary:
-		n.flushed = nil
+		n.flushed, n.leaseLost = nil, false
 		m.arm()
 		e := m.st.Epoch()
 		m.run(Task{Kind: TaskPrimary, Limit: time.Hour, Timeline: e.Timeline, Settings: m.settings(), Members: m.places(), LetGo: m.letGo()})
@@ -221,6 +221,9 @@ func (m *Machine) carryOut(a cluster.NodeAct) {
 	case cluster.ActGiveUp:
 		if n.down == nil { // a hand-over may have left a reason that names its target
 			n.down = &cluster.PgDown{Epoch: m.epoch(), Why: m.decision.Why, Cause: cluster.CausePgDown}
+			if n.leaseLost {
+				n.down.Why = "it lost its lease, and so it stopped its Postgres (an overloaded machine, or the network)"
+			}
 		}
 		m.followUp()
 	case cluster.ActClone, cluster.ActRewind:
@@ -346,7 +349,7 @@ func (m *Machine) exited(e Exited) {
 	case m.taskIs(TaskKill):
 		e.Why = "" // the reason for the kill is known
 	case m.deadline != 0 && m.now >= m.deadline:
-		m.log(true, "lease lost", "", "no majority of voters renewed it: the watchdog has killed postgres")
+		m.loseLease("the watchdog has killed postgres")
 		e.Why = ""
 	default:
 		m.log(true, "postgres ended", "", e.Why)

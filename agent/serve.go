@@ -38,9 +38,15 @@ func (m *Machine) keepLease() {
 	}
 	m.arm()
 	if m.now >= m.deadline && !m.taskIs(TaskKill) {
-		m.log(true, "lease lost", "", "no majority of voters renewed it: killing postgres")
+		m.loseLease("killing postgres")
 		m.kill()
 	}
+}
+
+// loseLease notes why Postgres is killed: the election that follows should name the cause.
+func (m *Machine) loseLease(how string) {
+	m.node.leaseLost = true
+	m.log(true, "lease lost", "", "no majority of voters renewed it: "+how)
 }
 
 // renewEvery is a fifth of the lease. It is much less until there is a lease, because voters refuse until they have applied the

@@ -5,6 +5,7 @@ package agent
 import (
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -380,5 +381,20 @@ func TestLongShutdown(t *testing.T) {
 		if stop := l.m.lastStop(false); max(stop.Shutdown, ShutdownLimit) != c.want || stop.Limit <= c.want {
 			t.Errorf("%+v: Postgres gets %s and the task %s", c, stop.Shutdown, stop.Limit)
 		}
+	}
+}
+
+// TestLostLeaseIsNamed: the election after a lost lease says so, and not just that Postgres is down.
+func TestLostLeaseIsNamed(t *testing.T) {
+	l := serving(t)
+	l.now += 3 * time.Second
+	l.step(Tick{})
+	for _, i := range []cluster.Incarnation{2, 3} {
+		l.from(i, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Known: true}})
+	}
+	l.done(TaskKill, Result{})
+	l.grants()
+	if d := l.m.node.down; d == nil || !strings.Contains(d.Why, "lost its lease") {
+		t.Errorf("it gives up with %+v, by rule %s", d, l.m.rule)
 	}
 }

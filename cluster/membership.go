@@ -28,6 +28,17 @@ var membershipTable = slices.Concat(membershipFirst(), membershipSteps())
 func membershipFirst() []Rule[LeaderView, LeaderOutcome] {
 	return []Rule[LeaderView, LeaderOutcome]{
 		{
+			"M090", "2.4, 4.7", "every voter was started with another length of the lease: put it in force, also before the primary serves",
+			func(v *LeaderView) bool { return v.askedLease() != 0 },
+			func(v *LeaderView) LeaderOutcome {
+				l := v.askedLease()
+				return LeaderOutcome{
+					Command: &Command{SetLease: &SetLease{LeaseMS: l, Was: v.State.LeaseMS, Rule: "M090"}},
+					Why:     fmt.Sprintf("every voter asks for a lease of %d ms instead of %d", l, v.State.LeaseMS),
+				}
+			},
+		},
+		{
 			"M100", "3.3.c, 9.8", "members and durability change only while the primary runs on its timeline",
 			func(v *LeaderView) bool { return v.State.Phase != PhasePromoted },
 			func(*LeaderView) LeaderOutcome { return LeaderOutcome{} },
@@ -51,17 +62,6 @@ func membershipFirst() []Rule[LeaderView, LeaderOutcome] {
 			(*LeaderView).pendingLost,
 			func(v *LeaderView) LeaderOutcome {
 				return LeaderOutcome{Why: "a member that the new durability set needs is gone", Command: &Command{RevertD: &RevertD{Epoch: v.epoch(), Rule: "M120"}}}
-			},
-		},
-		{
-			"M125", "2.4, 4.7", "every voter was started with another length of the lease: put it in force",
-			func(v *LeaderView) bool { return v.askedLease() != 0 },
-			func(v *LeaderView) LeaderOutcome {
-				l := v.askedLease()
-				return LeaderOutcome{
-					Command: &Command{SetLease: &SetLease{LeaseMS: l, Was: v.State.LeaseMS, Rule: "M125"}},
-					Why:     fmt.Sprintf("every voter asks for a lease of %d ms instead of %d", l, v.State.LeaseMS),
-				}
 			},
 		},
 		{
@@ -113,12 +113,12 @@ func membershipSteps() []Rule[LeaderView, LeaderOutcome] {
 }
 
 // askedLease is the L that all voters ask for, if it is not the one in force; zero: there is none. While one voter is not
-// heard, or still asks for the old L, nothing changes.
+// linked, or still asks for the old L, nothing changes. An old status will do: a node asks for the same L as long as it runs.
 func (v *LeaderView) askedLease() int64 {
 	var l int64
 	for i, inc := range v.State.Voters() {
 		q := v.peer(inc)
-		if q == nil || !q.Linked || !q.fresh() || i > 0 && q.Status.LeaseMS != l {
+		if q == nil || !q.Linked || q.Status == nil || i > 0 && q.Status.LeaseMS != l {
 			return 0
 		}
 		l = q.Status.LeaseMS
