@@ -3,13 +3,17 @@
 package backup
 
 import (
+	"context"
 	"errors"
 	"io"
 	"path/filepath"
 	"strings"
 	"testing"
 	"testing/iotest"
+
 	"time"
+
+	"github.com/pgquorum/pgquorum/backup/bucket"
 )
 
 // TestDamagedObject: an object that is not what was sent fails a restore of all WAL by its name, and ends any other (PROTOCOL 19.9).
@@ -56,5 +60,45 @@ func TestPartialFails(t *testing.T) {
 		if err := (&Point{Base: Base{Ended: noon}, all: all}).failedAt(DamageError{}); !strings.Contains(err.Error(), want) {
 			t.Errorf("all %t: %v", all, err)
 		}
+	}
+}
+
+// TestNoSum: an object that has lost its checksum, as in a copy of the bucket, is compared by its content.
+func TestNoSum(t *testing.T) {
+	w := newWorld(t, 1)
+	put := func(text string) error {
+		defer clear(w.bucket.sums)
+		return w.line.put(t.Context(), "key", strings.NewReader(text), bucket.Options{Once: true, Sum: sumOf([]byte(text))})
+	}
+	if first, same, other := put("a"), put("a"), put("b"); first != nil || same != nil || !errors.Is(other, errOther) {
+		t.Errorf("new: %v; the same: %v; another one: %v", first, same, other)
+	}
+}
+
+// completing is a bucket in which a file of WAL becomes complete just after somebody has asked for it.
+type completing struct {
+	*memory
+	key   string
+	whole []byte
+}
+
+func (c completing) Get(ctx context.Context, key string) (io.ReadCloser, bucket.Info, error) {
+	defer func() { c.objects[c.key] = c.whole }()
+	return c.memory.Get(ctx, key)
+}
+
+// TestCompletedMeanwhile: a restore beside a running cluster does not miss the file whose part has just been deleted.
+func TestCompletedMeanwhile(t *testing.T) {
+	w := newWorld(t, 1)
+	w.write(w.nodes[0], 5*tiny)
+	for range 6 {
+		w.ship()
+	}
+	name := w.of.name(2)
+	key := w.line.walKey(name)
+	w.line.bucket = completing{w.bucket, key, w.bucket.objects[key]}
+	delete(w.bucket.objects, key)
+	if _, err := newFetcher(w.line, w.of, t.TempDir()).fetchOnce(t.Context(), name, filepath.Join(t.TempDir(), "got")); err != nil {
+		t.Error(err)
 	}
 }

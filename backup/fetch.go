@@ -241,7 +241,10 @@ func (f *fetcher) fetchOnce(ctx context.Context, name, to string) (key string, e
 		size = 0
 	} else if errors.Is(err, bucket.ErrNotFound) {
 		key = f.line.partKey(name)
-		r, info, err = f.line.bucket.Get(ctx, key)
+		if r, info, err = f.line.bucket.Get(ctx, key); errors.Is(err, bucket.ErrNotFound) { // a primary may have replaced the part by the whole file meanwhile
+			key = f.line.walKey(name)
+			r, info, err = f.line.bucket.Get(ctx, key)
+		}
 	}
 	if errors.Is(err, bucket.ErrNotFound) {
 		return key, errAbsent

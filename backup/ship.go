@@ -219,10 +219,27 @@ func (l *Line) put(ctx context.Context, key string, r io.Reader, o bucket.Option
 		return err
 	}
 	have, err := l.bucket.Head(ctx, key)
+	if err == nil && have.Sum == "" { // a copy of a bucket may have no sums
+		have.Sum, err = l.sumOfObject(ctx, key)
+	}
 	if err == nil && have.Sum != o.Sum {
 		err = fmt.Errorf("%s in %s: %w", key, l.bucket, errOther)
 	}
 	return err
+}
+
+func (l *Line) sumOfObject(ctx context.Context, key string) (string, error) {
+	r, _, err := l.bucket.Get(ctx, key)
+	if err != nil {
+		return "", err
+	}
+	defer r.Close()
+	crc := crc32.New(castagnoli)
+	err = l.readWAL(r, key, "", 0, func(text io.Reader) error {
+		_, err := io.Copy(crc, text)
+		return err
+	})
+	return hexSum(crc.Sum32()), err
 }
 
 // sendFile stores a complete file of WAL.

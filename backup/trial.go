@@ -124,7 +124,7 @@ func (a *Archiver) restoreBeside(ctx context.Context, p *Point) (err error) {
 	if err != nil {
 		return err
 	}
-	out, err := a.ask(ctx, dir, p, "template1", settings, "SELECT 'name ' || encode(namesend(datname), 'hex') || ' end' FROM pg_database WHERE datallowconn")
+	out, err := a.ask(ctx, dir, p, "template1", settings, "SELECT 'name ' || encode(namesend(datname), 'hex') || ' end' FROM pg_database WHERE datallowconn AND datconnlimit <> -2")
 	if err = errors.Join(err, done()); err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ package archive
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -42,11 +43,15 @@ type Keeper struct {
 	Children *proc.Children
 	Log      *slog.Logger
 	Look     func() backup.Scene
-	Tell     func(cluster.Archive) // what the child says
+	Tell     func(cluster.Archive) // what the child says, or that it does nothing
 
 	mu      sync.Mutex
 	control *os.File
 	told    []byte // the last scene; nil: the child has just begun
+
+	telling sync.Mutex // keeps the calls of Tell in order
+	said    cluster.Archive
+	stall   stall
 }
 
 const sceneEvery = time.Second
@@ -57,7 +62,9 @@ func (k *Keeper) Run(ctx context.Context) {
 		tick := time.NewTicker(sceneEvery)
 		defer tick.Stop()
 		for ctx.Err() == nil {
-			k.show()
+			scene := k.Look()
+			k.show(scene)
+			k.watch(scene, time.Now())
 			select {
 			case <-ctx.Done():
 			case <-tick.C:
@@ -112,14 +119,62 @@ func (k *Keeper) listen(control *os.File) {
 	for lines := bufio.NewScanner(control); lines.Scan(); {
 		var said cluster.Archive
 		if err := json.Unmarshal(lines.Bytes(), &said); err == nil {
-			k.Tell(said)
+			k.heard(said)
 		}
 	}
 }
 
+func (k *Keeper) heard(said cluster.Archive) {
+	k.telling.Lock()
+	defer k.telling.Unlock()
+	k.said = said
+	k.Tell(k.stall.amend(said))
+}
+
+// watch tells of a child that sends nothing. One that hangs, or is killed again and again, cannot say that itself.
+func (k *Keeper) watch(scene backup.Scene, now time.Time) {
+	k.telling.Lock()
+	defer k.telling.Unlock()
+	before := k.stall.amend(k.said)
+	k.stall.see(scene, k.said.Sent, now)
+	if after := k.stall.amend(k.said); after != before {
+		k.Tell(after)
+	}
+}
+
+// stall is for how long a primary has had WAL to send, and nothing has reached the bucket (PROTOCOL 19.11).
+type stall struct {
+	sent  cluster.LSN // the furthest so far: a new child begins at zero
+	since time.Time
+	lasts time.Duration
+}
+
+const stallTold = 2 * time.Minute
+
+func (s *stall) see(scene backup.Scene, sent cluster.LSN, now time.Time) {
+	if !scene.Primary {
+		*s = stall{}
+		return
+	}
+	if s.since.IsZero() || sent > s.sent || sent >= scene.End {
+		s.since = now
+	}
+	s.sent, s.lasts = max(s.sent, sent), now.Sub(s.since)
+}
+
+// amend corrects what the child has said last.
+func (s *stall) amend(said cluster.Archive) cluster.Archive {
+	if s.lasts >= stallTold {
+		said.AgeS = max(said.AgeS, int64(s.lasts.Seconds()))
+		said.Trouble = cmp.Or(said.Trouble, "backups: nothing has reached the bucket for "+s.lasts.Round(time.Second).String()+
+			". It does not answer, or the process for the backups does not run: see the log")
+	}
+	return said
+}
+
 // show sends the scene if it has changed.
-func (k *Keeper) show() {
-	text, err := json.Marshal(k.Look())
+func (k *Keeper) show(scene backup.Scene) {
+	text, err := json.Marshal(scene)
 	if err != nil {
 		return
 	}
