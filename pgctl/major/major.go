@@ -125,7 +125,7 @@ func (u *Upgrade) Touch(ctx context.Context, args []string) error {
 	if args == nil {
 		args = []string{"-c", "config_file=" + u.file("server.conf")}
 	}
-	args = append(append([]string{"--single"}, args...), "-D", u.New, "template1")
+	args = append(append([]string{"--single"}, args...), "-D", u.New, "-c", "data_directory="+u.New, "template1") // a file of settings would win against -D
 	_, err := u.Run(ctx, filepath.Join(u.NewBin, "postgres"), args)
 	return err
 }

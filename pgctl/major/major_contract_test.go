@@ -6,6 +6,7 @@ package major_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -56,6 +57,10 @@ func TestContractUpgrade(t *testing.T) {
 		}
 		if err := major.Settle(u.Old, u.New); err != nil {
 			t.Fatal(err)
+		}
+		own := filepath.Join(l.Dir, "own.conf")
+		if err := errors.Join(os.WriteFile(own, []byte("min_wal_size=128MB\ndata_directory='"+u.Old+"'\n"), 0o600), u.Touch(t.Context(), []string{"-c", "config_file=" + own})); err != nil {
+			t.Errorf("with settings that name the old data: %v", err)
 		}
 		s.Data = u.New
 		s.Start()

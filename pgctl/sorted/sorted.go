@@ -326,11 +326,11 @@ func (c *check) sweep(ctx context.Context, i index) error {
 // refresh has the data record the versions of this image, and takes the mark away.
 func (c *check) refresh(ctx context.Context, collations []versions.Collation) error {
 	for _, x := range collations {
-		db, sql := "", "ALTER DATABASE "+conf.SQLName(x.DB)+" REFRESH COLLATION VERSION"
+		db := ""
 		if x.Name != "" {
-			db, sql = x.DB, "ALTER COLLATION "+x.Name+" REFRESH VERSION"
+			db = x.DB
 		}
-		if _, err := c.Ask(ctx, db, sql); err != nil {
+		if _, err := c.Ask(ctx, db, x.Record()); err != nil {
 			return fmt.Errorf("record the version of a collation: %w", err)
 		}
 	}

@@ -204,3 +204,24 @@ func cutOff(t *testing.T, p *pgtest.Server) {
 	pgtest.Query(t, reader, "commit")
 	besideVacuum(t, p)
 }
+
+// TestContractNoVersion plays data from Alpine in another image: they record no version, and are sorted by other rules.
+func TestContractNoVersion(t *testing.T) {
+	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
+		p := l.Init("p", "autovacuum=off\n", "--locale=C.UTF-8", "--encoding=UTF8", "--locale-provider=icu", "--icu-locale=en")
+		p.Start()
+		locale := "daticulocale"
+		if l.Version >= 17 {
+			locale = "datlocale"
+		}
+		p.One(`create role repl; create table t (x text primary key); insert into t select chr(97 + i % 26) || i from generate_series(1, 5000) i;
+			update pg_database set datcollversion = null, ` + locale + ` = 'et' where datname = 'postgres'; select 1`)
+		if r := check(t, p, sorted.Job{Epoch: 1}); r.Texts != cluster.TextsOutOfOrder {
+			t.Fatalf("before a rebuild: %+v", r)
+		}
+		check(t, p, sorted.Job{Epoch: 1, Rebuild: true})
+		if found, err := versions.Compare(t.Context(), asker(p)); err != nil || len(found.Collations) > 0 {
+			t.Errorf("after a rebuild: %+v, %v", found.Collations, err)
+		}
+	})
+}

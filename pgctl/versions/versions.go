@@ -79,6 +79,18 @@ type Collation struct {
 	DB   string
 	Name string // as it is written in SQL; empty: the default of this database
 	None bool   // this image knows no versions of collations
+	Bare bool   // the data record none: they come from such an image
+}
+
+// Record is the statement that has the data record this image's version.
+func (c Collation) Record() string {
+	switch {
+	case c.Name != "":
+		return "ALTER COLLATION " + c.Name + " REFRESH VERSION"
+	case c.Bare: // REFRESH refuses that
+		return "UPDATE pg_database SET datcollversion = pg_database_collation_actual_version(oid) WHERE datname = " + conf.SQLText(c.DB)
+	}
+	return "ALTER DATABASE " + conf.SQLName(c.DB) + " REFRESH COLLATION VERSION"
 }
 
 // Checker is the extension that checks indexes. It comes and goes, and no client uses it.
@@ -134,19 +146,19 @@ type comparison struct {
 
 func (c *comparison) add(db, text, cure string) { c.differs.add(text, cure, "database "+db, 1) }
 
-// sorted compares the version of a collation that the data record with that of this image; empty: no difference is
-// known. The default of a database has no name.
+// sorted compares the version of a collation that the data record with that of this image. Alpine has no versions, and neither has the
+// collation C. The default of a database has no name.
 func (c *comparison) sorted(db, name, data, here string) {
-	if data == "" || data == here {
+	if data == here {
 		return
 	}
-	what, cure := "the collation of databases", "ALTER DATABASE "+conf.SQLName(db)+" REFRESH COLLATION VERSION"
+	x, what := Collation{DB: db, Name: name, None: here == "", Bare: data == ""}, "the collation of databases"
 	if name != "" {
-		what, cure = "collation "+name, "ALTER COLLATION "+name+" REFRESH VERSION"
+		what = "collation " + name
 	}
-	c.found.Collations = append(c.found.Collations, Collation{DB: db, Name: name, None: here == ""})
-	c.sorts.add(fmt.Sprintf("%s has version %s in this image, and the data were sorted by %s", what, orNone(here), data),
-		sameImage+", then REINDEX and "+cure, "database "+db, 1)
+	c.found.Collations = append(c.found.Collations, x)
+	c.sorts.add(fmt.Sprintf("%s has version %s in this image, and the data were sorted by %s", what, orNone(here), orNone(data)),
+		sameImage+", then REINDEX and "+x.Record(), "database "+db, 1)
 }
 
 // extension compares one that a database uses. ours: our role has made it. newer: this image can update it.

@@ -47,7 +47,7 @@ func TestCompare(t *testing.T) {
 		lacks bool
 	}{
 		{"all the same", image{
-			databases:  [][]string{{"postgres", "2.36", "2.36"}, {"old", "", "2.36"}, {"c", "", ""}},
+			databases:  [][]string{{"postgres", "2.36", "2.36"}, {"c", "", ""}},
 			extensions: extensions, used: map[string][][]string{"postgres": {{"extension", "citext", "1.5", ""}, {"collation", "de", "57", "57"}}},
 		}, nil, false},
 		{"another libc, once for all databases", image{databases: [][]string{{"a", "2.36", "2.41"}, {"b", "2.36", "2.41"}, {"c", "2.36", "2.41"}}},
