@@ -46,10 +46,10 @@ var forms = sync.OnceValue(func() []form {
 	}
 })
 
-// changes looks at a statement that changes its session. body is its text without comments, and w are the words of that.
-func changes(w []string, body, text string, e effect) effect {
-	binds := e.binds
-	e = effect{binds: "an unusual form of " + strings.ToUpper(w[0])}
+// changes looks at a statement that changes its session. body is its text without comments, and w are the words of that. binds is
+// what binds the session in any case.
+func changes(w []string, body, text, binds string) effect {
+	e := effect{binds: "an unusual form of " + strings.ToUpper(w[0])}
 	for _, f := range forms() {
 		if found := f.pattern.FindStringSubmatch(body); found != nil {
 			e = f.means(found[len(found)-1])

@@ -64,7 +64,8 @@ type group struct {
 	whole    bool       // its end was sent too
 	answered bool       // the client has got a part of the answer
 	failed   bool       // an error among it
-	synced   bool       // that was a Sync
+	ran      bool       // a statement has come to its end
+	synced   bool       // its end was a Sync
 	mixed    bool       // it ends with a simple query, with something to run before it
 	runs     bool       // the client has asked for more than to prepare and describe statements
 	owed     int        // answers that it waits for, while that is all
@@ -384,6 +385,8 @@ func (s *Session) Hear(b []byte) []byte {
 					s.Bind("COPY in a pipeline")
 				}
 			}
+		case 'C':
+			g.ran = true
 		case '1', '3':
 			g.done++
 			g.owed--

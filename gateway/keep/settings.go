@@ -9,10 +9,10 @@ import (
 
 // changed collects the settings that a group has changed. They count when their transaction has been committed.
 func (s *Session) changed(g *group, before byte) {
-	alone := len(g.effects) == 1
-	if g.failed && alone {
+	if g.failed && !g.ran && len(g.effects) == 1 {
 		return
 	}
+	alone := len(g.effects) == 1 && !g.failed // an error behind a statement is like another one
 	for _, e := range g.effects {
 		switch {
 		case e.forgets == statement, e.forgets == statements:
@@ -33,6 +33,8 @@ func (s *Session) changed(g *group, before byte) {
 	is := func(k kind) bool { return slices.ContainsFunc(g.effects, func(e effect) bool { return e.kind == k }) }
 	switch {
 	case len(s.pending) == 0:
+	case g.failed && g.ran && s.state == idle: // some statements commit at once, such as DISCARD ALL in a pipeline
+		s.bind(perhaps)
 	case is(unclear), !alone && (is(rolls) || (undone || s.state != idle) && is(commits)):
 		s.bind(perhaps)
 	case s.state == idle && !undone && !is(rolls):

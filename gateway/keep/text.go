@@ -126,7 +126,7 @@ func lookAt(text, body string) effect {
 			e.binds = "PREPARE"
 		}
 	case "set", "reset", "discard", "deallocate":
-		e = changes(w, body, text, e)
+		e = changes(w, body, text, e.binds)
 	}
 	return e
 }
