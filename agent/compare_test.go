@@ -131,7 +131,7 @@ func TestCompareFails(t *testing.T) {
 		return slices.ContainsFunc(l.m.Status().Advice, func(s string) bool { return strings.HasPrefix(s, "could not compare") && strings.Contains(s, "shop") })
 	}
 	err := errors.New("look into database shop: no answer")
-	if got := []bool{says(0, err), says(0, err), says(0, nil), says(time.Minute, err)}; !slices.Equal(got, []bool{false, true, false, true}) {
+	if got := []bool{says(5*time.Second, err), says(0, err), says(0, nil), says(time.Minute, err)}; !slices.Equal(got, []bool{false, true, false, true}) {
 		t.Errorf("after a failure, another one, a success and a slow failure it says that it could not look: %v", got)
 	}
 	if s := l.m.Status(); s.Drawbacks() != 0 {

@@ -335,14 +335,14 @@ func (d *imageState) advice(primary bool) (told []string) {
 	return told
 }
 
-// looked notes whether a comparison came to its end. One quick failure is no news: Postgres may just be starting, and the next look comes soon.
+// looked notes whether a comparison came to its end. One failure is no news if the next look comes soon: Postgres may just be starting, or be busy.
 func (m *Machine) looked(t *running, err error) {
 	d := &m.image
 	switch {
 	case err == nil:
 		d.failed, d.blind = false, ""
 	case t.canceled:
-	case !d.failed && m.now < t.began+time.Second:
+	case !d.failed && m.now < t.began+differAgain:
 		d.failed = true
 	default:
 		if d.blind == "" {

@@ -463,3 +463,13 @@ func TestNoFirstBaseIsTrouble(t *testing.T) {
 		}
 	}
 }
+
+// TestInheritedAgeIsTrouble: a new primary whose bucket fails warns at once if the last one was far behind.
+func TestInheritedAgeIsTrouble(t *testing.T) {
+	a, at := idle(t), Scene{Primary: true}
+	a.See(Scene{Follows: true, Told: cluster.Archive{AgeS: 3600}})
+	a.See(at)
+	if a.report(&record{begun: time.Now()}, nil, at, errAway); !strings.Contains(a.told.Trouble, "1h0m0s behind") {
+		t.Errorf("told: %+v", a.told)
+	}
+}

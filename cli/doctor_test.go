@@ -77,7 +77,11 @@ func TestLogin(t *testing.T) {
 	if err := os.WriteFile(file, []byte("shop\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	c, _ := call(map[string]string{"POSTGRES_DB_FILE": file, "POSTGRES_USER": "boss", "PGUSER": "app"})
+	c, _ := call(map[string]string{"POSTGRES_DB": "plain"})
+	if got := c.login(nil); !slices.Contains(got, "PGDATABASE=plain") {
+		t.Errorf("with POSTGRES_DB: %q", got)
+	}
+	c, _ = call(map[string]string{"POSTGRES_DB_FILE": file, "POSTGRES_USER": "boss", "PGUSER": "app"})
 	c.Env = []string{"HOME=/root", "PGPORT=5432", "PGUSER=app", "PGPASSWORD=x", "TERM=xterm"}
 	got := c.login(address(d))
 	want := []string{"PGUSER=app", "PGPASSWORD=x", "TERM=xterm", "PGHOST=10.0.0.1", "PGPORT=5433", "PGUSER=app", "PGDATABASE=shop"}
