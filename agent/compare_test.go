@@ -103,7 +103,7 @@ func TestCompareFailedSlowly(t *testing.T) {
 	l.step(Tick{})
 	l.now += 5 * time.Second
 	l.step(Done{ID: l.task(TaskCompare).ID, Err: errors.New("connection reset")})
-	if next := l.m.image.next - l.now; next > time.Minute {
+	if next := l.m.image.next - l.now; next > differAgain {
 		t.Errorf("again after %s", next)
 	}
 }

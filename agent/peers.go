@@ -438,7 +438,9 @@ func (m *Machine) compared(t *running, e Done) {
 		every = differAgain
 	}
 	pause := differShare * took
-	if e.Err != nil {
+	if e.Err != nil && d.blind == "" { // nobody is told yet
+		pause = 0
+	} else if e.Err != nil {
 		pause = differRetry * took
 	}
 	d.next = m.now + max(every, pause)

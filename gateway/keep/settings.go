@@ -18,6 +18,8 @@ func (s *Session) changed(g *group, before byte) {
 		case e.forgets == statement, e.forgets == statements:
 			if !g.failed {
 				s.apply(e) // a rollback does not bring it back
+			} else if g.ran {
+				s.bind("DEALLOCATE in a pipeline")
 			}
 		case s.always: // no other server will need it
 		case e.setting != "" || e.forgets != nothing:

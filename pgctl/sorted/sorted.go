@@ -48,15 +48,20 @@ const mark = "texts were written by several versions of the collations"
 // always there: no answer at all must not be taken for a database without indexes. Only a schema of a superuser counts: the owner of
 // any other one could have us call his own function. Of the indexes that are no btrees, those that keep texts in their order are
 // listed: nothing can check them.
+//
+// A key may have texts inside, and name no collation: jsonb, a row, a range, a type of an extension. Btrees on such keys are all listed.
+// Collation 100 is the default of the database, whose version Postgres 15 tells in another way.
 const lookSQL = `SELECT 'checker', coalesce((SELECT quote_ident(nspname) FROM pg_extension JOIN pg_namespace n ON n.oid = extnamespace
 		JOIN pg_authid r ON r.oid = CASE nspowner WHEN 'pg_database_owner'::regrole THEN datdba ELSE nspowner END
 		WHERE extname = '` + versions.Checker + `' AND rolsuper), ''), '', '', '', '', '' FROM pg_database WHERE datname = current_database()
-	UNION ALL SELECT amname, c.oid::text, c.oid::regclass::text, pg_relation_filepath(c.oid), pg_relation_size(c.oid)::text, indisunique::text, v
+	UNION ALL SELECT amname, c.oid::text, c.oid::regclass::text, pg_relation_filepath(c.oid), pg_relation_size(c.oid)::text, indisunique::text, concat(v, ' ', dv)
 		FROM pg_index i JOIN pg_class c ON c.oid = indexrelid AND relkind = 'i' AND relpersistence <> 't' JOIN pg_am a ON a.oid = relam,
-		LATERAL (SELECT string_agg(DISTINCT pg_collation_actual_version(o), ' ') v FROM unnest(indcollation::oid[]) o WHERE o <> 0) x
-		WHERE indisvalid AND v IS NOT NULL AND (amname = 'btree' OR amname IN ('gin', 'gist', 'brin') AND EXISTS (
-			SELECT FROM pg_opclass o JOIN pg_type t ON t.oid = coalesce(nullif(opckeytype, 0), opcintype)
-			WHERE o.oid = ANY (indclass::oid[]) AND (typcollation <> 0 OR typname IN ('anyelement', 'gbtreekey_var'))))`
+		(SELECT pg_database_collation_actual_version(oid) dv FROM pg_database WHERE datname = current_database()) d,
+		LATERAL (SELECT string_agg(DISTINCT CASE o WHEN 100 THEN dv ELSE pg_collation_actual_version(o) END, ' ') v FROM unnest(indcollation::oid[]) o WHERE o <> 0) x,
+		LATERAL (SELECT bool_or(typcollation <> 0 OR typname IN ('anyelement', 'gbtreekey_var')) texts,
+				bool_or(typname = 'jsonb' OR typtype = 'p' AND typname <> 'anyenum' OR t.oid >= 16384) inside
+			FROM pg_opclass o JOIN pg_type t ON t.oid = coalesce(nullif(opckeytype, 0), opcintype) WHERE o.oid = ANY (indclass::oid[])) k
+		WHERE indisvalid AND (amname = 'btree' AND (v IS NOT NULL OR inside) OR amname IN ('gin', 'gist', 'brin') AND v IS NOT NULL AND texts)`
 
 // index is one whose order depends on a collation.
 type index struct {

@@ -205,7 +205,8 @@ func cutOff(t *testing.T, p *pgtest.Server) {
 	besideVacuum(t, p)
 }
 
-// TestContractNoVersion plays data from Alpine in another image: they record no version, and are sorted by other rules.
+// TestContractNoVersion plays data from Alpine in another image: they record no version, and are sorted by other rules. That is the default
+// collation, which texts inside of other types follow too.
 func TestContractNoVersion(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		p := l.Init("p", "autovacuum=off\n", "--locale=C.UTF-8", "--encoding=UTF8", "--locale-provider=icu", "--icu-locale=en")
@@ -215,13 +216,24 @@ func TestContractNoVersion(t *testing.T) {
 			locale = "datlocale"
 		}
 		p.One(`create role repl; create table t (x text primary key); insert into t select chr(97 + i % 26) || i from generate_series(1, 5000) i;
+			create type pair as (x text); create index of_row on t ((row(x)::pair));
+			create table j (doc jsonb); create index of_json on j (doc); insert into j select to_jsonb(x) from t;
 			update pg_database set datcollversion = null, ` + locale + ` = 'et' where datname = 'postgres'; select 1`)
-		if r := check(t, p, sorted.Job{Epoch: 1}); r.Texts != cluster.TextsOutOfOrder {
-			t.Fatalf("before a rebuild: %+v", r)
+		r := check(t, p, sorted.Job{Epoch: 1})
+		for _, index := range []string{"t_pkey", "of_row", "of_json"} {
+			if r.Texts != cluster.TextsOutOfOrder || !strings.Contains(r.Rebuild, index) {
+				t.Fatalf("%s before a rebuild: %+v", index, r)
+			}
 		}
 		check(t, p, sorted.Job{Epoch: 1, Rebuild: true})
 		if found, err := versions.Compare(t.Context(), asker(p)); err != nil || len(found.Collations) > 0 {
 			t.Errorf("after a rebuild: %+v, %v", found.Collations, err)
+		}
+		if l.Version >= 16 {
+			p.One(`create index on t (x collate unicode); update pg_collation set collversion = '1.0' where collname = 'unicode'; select 1`)
+			if check(t, p, sorted.Job{Epoch: 1}); p.One(`select collversion from pg_collation where collname = 'unicode'`) == "1.0" {
+				t.Error("a collation that is built in was overlooked")
+			}
 		}
 	})
 }

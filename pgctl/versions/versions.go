@@ -27,14 +27,15 @@ const extensionsSQL = `SELECT v.name, v.version, coalesce(e.default_version, '')
 
 // usedSQL lists what a database uses: its extensions, those that this image can update, the collations that something in it is sorted
 // by, the indexes of each extension that brings an access method, and the settings with which PGroonga writes its own into the WAL.
-// It also counts the tables that are not logged.
+// It also counts the tables that are not logged. pg_depend does not know who uses a collation that is built in, such as unicode.
 const usedSQL = `SELECT 'extension', extname, extversion, (pg_get_userbyid(extowner) = current_user)::text FROM pg_extension
 	UNION ALL SELECT 'update', extname, extversion, default_version
 		FROM pg_extension JOIN pg_available_extensions() a ON name = extname AND default_version <> extversion, pg_extension_update_paths(extname)
 		WHERE source = extversion AND target = default_version AND path IS NOT NULL
 	UNION ALL SELECT 'collation', oid::regcollation::text, left(collversion, 100), coalesce(pg_collation_actual_version(oid), '') FROM (
 		SELECT oid, collname, collversion FROM pg_collation c WHERE collversion IS NOT NULL AND NOT pg_is_other_temp_schema(collnamespace)
-		AND EXISTS (SELECT FROM pg_depend WHERE refclassid = 'pg_collation'::regclass AND refobjid = c.oid) OFFSET 0) used
+		AND (EXISTS (SELECT FROM pg_depend WHERE refclassid = 'pg_collation'::regclass AND refobjid = c.oid)
+			OR oid < 10000 AND oid IN (SELECT unnest(indcollation::oid[]) FROM pg_index)) OFFSET 0) used
 	UNION ALL SELECT 'indexes', e.extname, count(*)::text, min(c.oid)::regclass::text FROM pg_extension e
 		JOIN pg_depend d ON refclassid = 'pg_extension'::regclass AND refobjid = e.oid AND classid = 'pg_am'::regclass
 		JOIN pg_class c ON c.relam = d.objid AND c.relkind = 'i' AND c.relpersistence = 'p' GROUP BY e.extname
