@@ -267,7 +267,7 @@ func (m *Machine) recoverOrdered(from cluster.Incarnation, r cluster.Request, me
 		m.refuse(from, r, why)
 	case r.Old == "":
 		text := cluster.BackupsFirst + ". " + m.costOfRecovery(me.Position)
-		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: text + ". Nothing was done yet. To do it: pgquorum recover " + m.st.ClusterID})
+		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: text + ". " + othersOff + ". Nothing was done yet. To do it: pgquorum recover " + m.st.ClusterID})
 	case r.Old != m.st.ClusterID:
 		m.refuse(from, r, "the id of this cluster is "+m.st.ClusterID+", not "+r.Old)
 	default:
@@ -425,3 +425,6 @@ func (m *Machine) whyOut() string {
 	}
 	return m.st.WhyOut(m.opt.Name, m.opt.Self)
 }
+
+// othersOff is what a node cannot see: it may be the one that is cut off.
+const othersOff = "First make sure that the others are off and stay off: if they are only out of reach, two databases would accept writes"
