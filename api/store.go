@@ -77,6 +77,11 @@ func storeCommand(w http.ResponseWriter, r *http.Request) (cluster.StoreCommand,
 	if c.Delete {
 		c.Value = ""
 	}
+	for name := range q { // a condition that is misspelt must not count as none
+		if name != "key" && name != "if_version" && name != "ttl" {
+			return c, store.InvalidError(fmt.Sprintf("%q is no parameter: there are key, if_version and ttl", name))
+		}
+	}
 	if c.Key == "" { // in the log, that is a question
 		return c, store.InvalidError("a key has at least one character")
 	}
@@ -96,7 +101,7 @@ func Conditions(c *cluster.StoreCommand, q url.Values) error {
 		}
 		c.If = &n
 	}
-	if v := q.Get("ttl"); v != "" {
+	if v := q.Get("ttl"); q.Has("ttl") {
 		ttl, err := time.ParseDuration(v)
 		if err != nil || ttl < time.Millisecond {
 			return store.InvalidError(fmt.Sprintf("%q is no time to live, such as 30s", v))

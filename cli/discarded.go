@@ -90,8 +90,8 @@ func (x discardedBy) text() string {
 	head("discarded", fmt.Sprintf("%s, when it came back on %s UTC. Epoch %d had begun without them",
 		x.sum(), time.UnixMilli(x.At).UTC().Format(time.DateTime), x.Epoch))
 	switch {
-	case x.Transactions == 0 && x.Why == "":
-		head("lost", "nothing: this is WAL without a transaction")
+	case x.Acked && x.Transactions == 0 && !x.More && x.Why == "":
+		head("LOST", "perhaps: no transaction was found, but one is overlooked if all its changes are in earlier files of WAL")
 	case x.Acked:
 		head("LOST", "clients may have been told that these are committed")
 	default:

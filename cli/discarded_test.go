@@ -82,11 +82,11 @@ The steps are forgotten: only those of the last changes are kept.
 	run(list, exitFailure, "No node that answers keeps anything that was discarded.\npgquorum: not asked: pg2 (there is no link to it)\n")
 }
 
-// TestDiscardedNothing: WAL without a transaction is no loss, and after a recovery nobody keeps what is lost.
+// TestDiscardedNothing: to have found no transaction is no proof that none is lost, and after a recovery nobody keeps what is lost.
 func TestDiscardedNothing(t *testing.T) {
 	doc := status.Doc{Members: members(status.Member{Name: "pg1"}), Changes: []status.Change{{Epoch: 3, Primary: "pg1", MayLack: true}}}
-	found := status.Facts{Discarded: []status.Discarded{{At: 1798046000000, Epoch: 3, Dir: "/state/diverged/3-14002A8", Bytes: 5000}}}
-	for _, want := range []string{"\nlost      nothing: this is WAL without a transaction\n", "discarded.\nCommits may be lost all the same: pgquorum explain 3\n"} {
+	found := status.Facts{Discarded: []status.Discarded{{At: 1798046000000, Epoch: 3, Dir: "/state/diverged/3-14002A8", Bytes: 5000, Acked: true}}}
+	for _, want := range []string{"\nLOST      perhaps: no transaction was found", "discarded.\nCommits may be lost all the same: pgquorum explain 3\n"} {
 		asked, out := call(node(t, func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == status.PathStatus {
 				answer(http.StatusOK, doc)(w, r)

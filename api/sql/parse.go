@@ -27,7 +27,7 @@ type value struct {
 	from int // the number of the parameter; 0: it is a literal
 }
 
-func (v value) isTrue() bool { return !v.null && (v.text == "true" || v.text == "t") }
+func (v value) isTrue() bool { return !v.null && (strings.EqualFold(v.text, "true") || v.text == "t") }
 
 var (
 	comments = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(?:\s*--[^\n]*(?:\n|$))+`) })

@@ -63,7 +63,7 @@ var Differences = []Difference{
 	{
 		What:     "A second container on the same volume",
 		Official: "starts a second server, and they destroy the data",
-		Ours:     "waits until the first has ended, for a minute at most (code 75)",
+		Ours:     "waits until the first has ended, for a minute at most (code 75), if the first one runs pgquorum too",
 		Why:      "Postgres does not see a server in another container",
 		Shows: []Lines{{Says: "a second container on the same volume", Diff: `
 -` + ready + `

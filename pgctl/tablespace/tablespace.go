@@ -179,7 +179,11 @@ func (k *Keeper) Fit(created []wal.Tablespace, standby bool) error {
 		if err != nil {
 			return err
 		}
-		if err := k.vacant(l, d, slices.Contains(links, l)); standby && err != nil {
+		i := slices.IndexFunc(links, func(there Link) bool { return there.Path == l.Path })
+		if i >= 0 { // it may be another tablespace: one was dropped, and the next one made in its place
+			l = links[i]
+		}
+		if err := k.vacant(l, d, i >= 0); standby && err != nil {
 			return err
 		}
 	}
