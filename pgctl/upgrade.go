@@ -85,12 +85,12 @@ func (p *Postgres) makeNew(ctx context.Context) error {
 		return fmt.Errorf("the logical replication slot %s would be lost: drop it, and have its consumer begin anew afterwards", out[0][0][0])
 	}
 	if p.dataMajor() < 17 { // from there on, pg_upgrade takes them along
-		out, err := p.ask(ctx, forActing, "SELECT quote_ident(subname) FROM pg_subscription WHERE subenabled")
+		out, err := p.ask(ctx, forActing, "SELECT quote_ident(subname) FROM pg_subscription")
 		if err != nil {
 			return err
 		}
 		if len(out[0]) > 0 {
-			return fmt.Errorf("the subscription %s would be switched off: drop it, and create it again afterwards, with its tables empty", out[0][0][0])
+			return fmt.Errorf("the subscription %s would forget its tables: drop it, and create it again afterwards, with its tables empty", out[0][0][0])
 		}
 	}
 	user, err := p.superuser(ctx)
@@ -415,6 +415,8 @@ func (s *sieve) write(t io.Reader, h *tar.Header, path string) error {
 	}
 	if h.Size <= largeTable || !strings.HasPrefix(h.Name, "base/") || s.whole[relation(h.Name)] {
 		_, err = io.Copy(f, t)
+	} else {
+		err = f.Truncate(h.Size) // a hole takes no room. In a shorter file, replay would write all blocks before the one that it needs
 	}
 	return errors.Join(err, f.Close())
 }

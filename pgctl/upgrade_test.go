@@ -3,6 +3,7 @@
 package pgctl
 
 import (
+	"archive/tar"
 	"errors"
 	"io"
 	"log/slog"
@@ -11,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -96,7 +98,7 @@ func TestAwaitReplay(t *testing.T) {
 
 // TestSubscriptionStopsUpgrade: pg_upgrade takes subscriptions along only from data of 17 on. With older ones, the operator is told what to do.
 func TestSubscriptionStopsUpgrade(t *testing.T) {
-	const refused, goesOn = "the subscription orders would be switched off: drop it", "ask for the first superuser"
+	const refused, goesOn = "the subscription orders would forget its tables: drop it", "ask for the first superuser"
 	for _, c := range []struct {
 		version      string
 		subscription row
@@ -159,5 +161,18 @@ func TestUpgradeAfterAKill(t *testing.T) {
 	}
 	if plan, err := p.dir.Plan(); err != nil || plan.Garbage {
 		t.Errorf("the plan is %+v, %v", plan, err)
+	}
+}
+
+// TestSieveLeavesHoles: a large table has its length in the copy, and takes no room.
+func TestSieveLeavesHoles(t *testing.T) {
+	const size = 8 * largeTable
+	path := filepath.Join(t.TempDir(), "16385")
+	if err := (&sieve{}).write(strings.NewReader(strings.Repeat("x", size)), &tar.Header{Name: "base/5/16385", Size: size}, path); err != nil {
+		t.Fatal(err)
+	}
+	var got syscall.Stat_t
+	if err := syscall.Stat(path, &got); err != nil || got.Size != size || got.Blocks*512 >= largeTable {
+		t.Errorf("%d bytes in %d blocks, %v", got.Size, got.Blocks, err)
 	}
 }

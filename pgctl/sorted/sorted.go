@@ -258,21 +258,29 @@ func (c *check) index(ctx context.Context, schema string, i index) error {
 }
 
 const (
-	outOfOrder    = "out of order"
-	noBtree       = "nothing can check an index of this kind"
-	codeCorrupted = "XX002" // what the extension says of an index that is not in order
+	outOfOrder       = "out of order"
+	noBtree          = "nothing can check an index of this kind"
+	codeCorrupted    = "XX002" // what the extension says of an index that is not in order
+	codeNotSupported = "0A000"
 )
+
+func stateOf(err error) string {
+	var said interface{ SQLState() string }
+	if errors.As(err, &said) {
+		return said.SQLState()
+	}
+	return ""
+}
 
 // verify has the extension read an index. It is gentle: after each index it rests as long as that took.
 func (c *check) verify(ctx context.Context, schema string, i index, v *Verdict) (done bool, err error) {
 	c.Tell("checks whether " + i.String() + " is in order")
 	began := time.Now()
 	answer, err := c.Ask(ctx, i.db, "SELECT "+schema+".bt_index_check("+i.oid+"::oid::regclass)")
-	var said interface{ SQLState() string }
 	switch {
 	case ctx.Err() != nil:
 		return false, fmt.Errorf("check index %s: %w", i, ctx.Err())
-	case errors.As(err, &said) && said.SQLState() == codeCorrupted:
+	case stateOf(err) == codeCorrupted:
 		v.Why = outOfOrder
 	case err != nil: // it was dropped, or replay has ended the check
 		left, err := c.Ask(ctx, i.db, "SELECT count(*) FROM pg_class WHERE oid = "+i.oid)
@@ -296,6 +304,9 @@ func (c *check) rebuild(ctx context.Context, i *index, v *Verdict) error {
 		return err
 	}
 	_, err := c.Ask(ctx, i.db, "REINDEX INDEX CONCURRENTLY "+i.name)
+	if stateOf(err) == codeNotSupported { // that of an exclusion constraint: clients of its table have to wait
+		_, err = c.Ask(ctx, i.db, "SET lock_timeout = '2s'; REINDEX INDEX "+i.name)
+	}
 	if ctx.Err() != nil {
 		return fmt.Errorf("rebuild index %s: %w", i, ctx.Err())
 	}

@@ -216,7 +216,7 @@ func TestContractNoVersion(t *testing.T) {
 			locale = "datlocale"
 		}
 		p.One(`create role repl; create table t (x text primary key); insert into t select chr(97 + i % 26) || i from generate_series(1, 5000) i;
-			create type pair as (x text); create index of_row on t ((row(x)::pair));
+			create extension btree_gist; create table rooms (x text, exclude using gist (x with =)); create type pair as (x text); create index of_row on t ((row(x)::pair));
 			create table j (doc jsonb); create index of_json on j (doc); insert into j select to_jsonb(x) from t;
 			update pg_database set datcollversion = null, ` + locale + ` = 'et' where datname = 'postgres'; select 1`)
 		r := check(t, p, sorted.Job{Epoch: 1})

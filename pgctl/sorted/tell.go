@@ -39,7 +39,7 @@ func (c *check) advice() []string {
 		return nil
 	}
 	return []string{"the indexes on texts cannot be checked, because CREATE EXTENSION " + versions.Checker + " fails in database " + c.lacks +
-		": install the package postgresql-contrib in the image"}
+		": install the package postgresql-contrib in the image. If the database has the extension already, move it into a schema of a superuser"}
 }
 
 // result says what is known, and what to do.
@@ -53,19 +53,19 @@ func (c *check) result(found *versions.Findings) Result {
 	default:
 		return Result{Texts: cluster.TextsInOrder}
 	}
-	list := c.list()
+	list, failed := c.list(), ""
+	if c.why != "" {
+		failed = ". Last time, one of them could not be rebuilt: " + c.why
+	}
 	if !slices.ContainsFunc(c.wrong, func(i index) bool { return i.btree }) {
 		return Result{Texts: cluster.TextsInOrder, Rebuild: list, Advice: []string{"the collations of this image have another version than those that sorted the data. " +
-			"Nothing can check whether these indexes are still in order: " + list + ". Run pgquorum reindex, which rebuilds them"}}
+			"Nothing can check whether these indexes are still in order: " + list + ". Run pgquorum reindex, which rebuilds them" + failed}}
 	}
 	if c.Epoch == 0 {
 		return Result{Texts: cluster.TextsOutOfOrder, Differs: []string{"the collations of this image sort otherwise than the data are sorted, so readers here may miss rows. " +
 			"When a node with this image is the primary, run pgquorum reindex. It rebuilds " + list}}
 	}
 	text := "the collations of this image sort otherwise than the data are sorted, so searches may miss rows, and unique keys accept duplicates. " +
-		"Run pgquorum reindex. It rebuilds " + list
-	if c.why != "" {
-		text += ". Last time, one of them could not be rebuilt: " + c.why
-	}
+		"Run pgquorum reindex. It rebuilds " + list + failed
 	return Result{Texts: cluster.TextsOutOfOrder, Differs: []string{text}, Rebuild: list}
 }
