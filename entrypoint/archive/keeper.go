@@ -47,7 +47,8 @@ type Keeper struct {
 
 	mu      sync.Mutex
 	control *os.File
-	told    []byte // the last scene; nil: the child has just begun
+	kill    func() error // the child
+	told    []byte       // the last scene; nil: the child has just begun
 
 	telling sync.Mutex // keeps the calls of Tell in order
 	said    cluster.Archive
@@ -108,7 +109,7 @@ func (k *Keeper) start() (*proc.Child, error) {
 	}
 	k.mu.Lock()
 	_ = k.control.Close() // of the last child
-	k.control, k.told = ours, nil
+	k.control, k.kill, k.told = ours, child.Kill, nil
 	k.mu.Unlock()
 	go k.listen(ours)
 	return child, nil
@@ -184,8 +185,8 @@ func (k *Keeper) show(scene backup.Scene) {
 		return
 	}
 	_ = k.control.SetWriteDeadline(time.Now().Add(sceneEvery))
-	if _, err := k.control.Write(append(text, '\n')); err != nil { // the child is dead, or will be: half a line is of no use to it
-		_ = k.control.Close()
+	if _, err := k.control.Write(append(text, '\n')); err != nil { // the child is dead, or has read nothing for long: the next one may do better
+		_, _ = k.kill(), k.control.Close()
 		k.control = nil
 		return
 	}

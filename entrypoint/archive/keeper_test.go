@@ -9,6 +9,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/backup"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/entrypoint/beside"
 )
 
 // TestStall: process 1 tells of backups that stand still, whatever their own process says.
@@ -45,5 +46,26 @@ func TestStall(t *testing.T) {
 				t.Errorf("all is sent, and it tells %+v", told)
 			}
 		})
+	}
+}
+
+// TestChildReadsNothing: a child that hangs does not hold up process 1, and is replaced.
+func TestChildReadsNothing(t *testing.T) {
+	ours, theirs, err := beside.Pair(order{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer theirs.Close()
+	killed := make(chan struct{})
+	k := &Keeper{control: ours, kill: func() error { close(killed); return nil }}
+	go func() {
+		for end := cluster.LSN(0); k.control != nil; end++ {
+			k.show(backup.Scene{End: end})
+		}
+	}()
+	select {
+	case <-killed:
+	case <-time.After(time.Minute):
+		t.Error("it waits for the child")
 	}
 }

@@ -90,6 +90,9 @@ func Pair(first any) (ours, theirs *os.File, err error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("make socket pair: %w", err)
 	}
+	if err := unix.SetNonblock(fds[0], true); err != nil { // else a deadline would not count
+		return nil, nil, errors.Join(fmt.Errorf("make socket pair: %w", err), unix.Close(fds[0]), unix.Close(fds[1]))
+	}
 	ours, theirs = os.NewFile(uintptr(fds[0]), "control"), os.NewFile(uintptr(fds[1]), "control")
 	if _, err := ours.Write(append(text, '\n')); err != nil { // it fits into the socket's buffer
 		return nil, nil, errors.Join(err, ours.Close(), theirs.Close())
