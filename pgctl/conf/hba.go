@@ -4,7 +4,9 @@ package conf
 
 import (
 	"path/filepath"
+	"regexp"
 	"strings"
+	"sync"
 )
 
 // LocalRole is the superuser that pgquorum uses over the unix socket.
@@ -59,9 +61,15 @@ func HBA(p HBAParams) string {
 	}
 	b.WriteString(p.Probe)
 	b.WriteString("\n# A copy of " + strings.ReplaceAll(p.UserFile, "\n", " ") + "\n")
-	b.WriteString(absoluteNames(p.User, filepath.Dir(p.UserFile)))
+	b.WriteString(loopbackTrust().ReplaceAllString(absoluteNames(p.User, filepath.Dir(p.UserFile)), "# left out: $0"))
 	return b.String()
 }
+
+// loopbackTrust finds the lines of initdb that trust loopback addresses. On the network of the host, they would let everybody on the
+// machine in as the superuser (PROTOCOL 12.1.c).
+var loopbackTrust = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(?m)^host[ \t]+(all|replication)[ \t]+all[ \t]+(127\.0\.0\.1/32|::1/128)[ \t]+trust[ \t]*$`)
+})
 
 // HBAQuote quotes a name for pg_hba.conf and pg_ident.conf, where quotes also take away the meaning of words
 // such as all.
