@@ -59,7 +59,7 @@ const lookSQL = `SELECT 'checker', coalesce((SELECT quote_ident(nspname) FROM pg
 		(SELECT pg_database_collation_actual_version(oid) dv FROM pg_database WHERE datname = current_database()) d,
 		LATERAL (SELECT string_agg(DISTINCT CASE o WHEN 100 THEN dv ELSE pg_collation_actual_version(o) END, ' ') v FROM unnest(indcollation::oid[]) o WHERE o <> 0) x,
 		LATERAL (SELECT bool_or(typcollation <> 0 OR typname IN ('anyelement', 'gbtreekey_var')) texts,
-				bool_or(typname = 'jsonb' OR typtype = 'p' AND typname <> 'anyenum' OR t.oid >= 16384) inside
+				bool_or(typname = 'jsonb' OR typtype = 'p' AND typname NOT IN ('anyenum', 'cstring') OR t.oid >= 16384) inside
 			FROM pg_opclass o JOIN pg_type t ON t.oid = coalesce(nullif(opckeytype, 0), opcintype) WHERE o.oid = ANY (indclass::oid[])) k
 		WHERE indisvalid AND (amname = 'btree' AND (v IS NOT NULL OR inside) OR amname IN ('gin', 'gist', 'brin') AND v IS NOT NULL AND texts)`
 

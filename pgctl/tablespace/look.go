@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -31,6 +32,12 @@ func ownerFile(path string) string { return filepath.Join(path, "pgquorum.owner"
 
 func (k *Keeper) owner(l Link, d data) owner {
 	return owner{Node: k.opt.Node, Incarnation: k.opt.Incarnation, System: d.system, Tablespace: l.OID}
+}
+
+// ours reports whether this node has claimed a directory for a tablespace that it has there. Replay may link a second one to it: that
+// was dropped, and the present one made in its place.
+func (k *Keeper) ours(o owner, path string, d data, links []Link) bool {
+	return slices.ContainsFunc(links, func(l Link) bool { return l.Path == path && o == k.owner(l, d) })
 }
 
 // others reports whether another node of the same cluster uses the directory. A node whose volume was wiped has a new
@@ -96,7 +103,7 @@ func (k *Keeper) Look() (Seen, error) {
 	var troubles []string
 	for _, l := range links {
 		fresh := before != nil && !before[l]
-		err := k.look(l, d, standby, fresh)
+		err := k.look(l, d, links, standby, fresh)
 		if errors.Is(err, errWait) {
 			delete(k.known, l)
 			k.soon, err = true, nil
@@ -123,7 +130,7 @@ var errWait = errors.New("nobody has claimed it yet")
 // unfit is a reason why a standby must not go on.
 type unfit struct{ error }
 
-func (k *Keeper) look(l Link, d data, standby, fresh bool) error {
+func (k *Keeper) look(l Link, d data, links []Link, standby, fresh bool) error {
 	if _, err := os.Stat(filepath.Join(l.Path, d.version)); errors.Is(err, fs.ErrNotExist) {
 		return errors.New(missing(l, d))
 	}
@@ -131,8 +138,7 @@ func (k *Keeper) look(l Link, d data, standby, fresh bool) error {
 		return nil // no other node can use it
 	}
 	o, err := readOwner(l.Path)
-	me := k.owner(l, d)
-	if err != nil || o == me {
+	if err != nil || k.ours(o, l.Path, d, links) {
 		return err
 	}
 	var trouble error
@@ -147,7 +153,7 @@ func (k *Keeper) look(l Link, d data, standby, fresh bool) error {
 	case standby && fresh && time.Since(k.linkedAt(l)) < primaryFirst:
 		return errWait
 	}
-	return errors.Join(trouble, me.write(l))
+	return errors.Join(trouble, k.owner(l, d).write(l))
 }
 
 func (o owner) write(l Link) error {

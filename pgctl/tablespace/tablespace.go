@@ -179,11 +179,7 @@ func (k *Keeper) Fit(created []wal.Tablespace, standby bool) error {
 		if err != nil {
 			return err
 		}
-		i := slices.IndexFunc(links, func(there Link) bool { return there.Path == l.Path })
-		if i >= 0 { // it may be another tablespace: one was dropped, and the next one made in its place
-			l = links[i]
-		}
-		if err := k.vacant(l, d, i >= 0); standby && err != nil {
+		if err := k.vacant(l, d, links); standby && err != nil {
 			return err
 		}
 	}
@@ -191,18 +187,18 @@ func (k *Keeper) Fit(created []wal.Tablespace, standby bool) error {
 }
 
 // vacant refuses a directory with files that this data directory has not put there.
-func (k *Keeper) vacant(l Link, d data, linked bool) error {
+func (k *Keeper) vacant(l Link, d data, links []Link) error {
 	o, err := readOwner(l.Path)
 	switch {
 	case err != nil:
 		return err
 	case k.others(o, d):
 		return shared(l, o)
-	case linked && o == k.owner(l, d):
+	case k.ours(o, l.Path, d, links):
 		return nil
 	}
 	since := time.Time{} // this data directory does not use it yet, so any file there belongs to somebody else
-	if linked {
+	if slices.Contains(links, l) {
 		since = k.linkedAt(l)
 	}
 	return leftovers(l, d, since)

@@ -188,6 +188,10 @@ func TestOldFilesAreNotTaken(t *testing.T) {
 	l.must(os.Chtimes(filepath.Join(fresh, version, "5"), at, at))
 	l.must(k.Fit([]wal.Tablespace{{OID: 16385, Path: fresh}}, true)) // its own of before
 	l.must(k.Fit([]wal.Tablespace{{OID: 16383, Path: fresh}}, true)) // one that was dropped had the same place
+	l.replay(k, 16383, fresh)
+	l.says(l.look(k).Trouble, "")
+	l.must(k.Fit([]wal.Tablespace{{OID: 16383, Path: fresh}, {OID: 16385, Path: fresh}}, true))
+	l.must(os.Remove(filepath.Join(k.opt.DataDir, "pg_tblspc/16383")))
 
 	l.look(k)
 	l.must(os.Remove(filepath.Join(k.opt.DataDir, "pg_tblspc/16385"))) // a restarted standby makes the link again, and is looked at in between

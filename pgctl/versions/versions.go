@@ -17,9 +17,9 @@ import (
 // If the database accepts no more connections it returns nothing.
 type Ask func(ctx context.Context, db, sql string) ([][]string, error)
 
-// Users choose the versions of their collations, and every node tells the others about them.
+// Users choose the versions of their collations, and every node tells the others about them. template0 has none, and needs none.
 const databasesSQL = `SELECT datname, coalesce(left(datcollversion, 100), ''), coalesce(pg_database_collation_actual_version(oid), '')
-	FROM pg_database WHERE datallowconn AND datconnlimit <> -2 ORDER BY oid`
+	FROM pg_database WHERE datallowconn AND datconnlimit <> -2 AND (datname <> 'template0' OR datcollversion IS NOT NULL) ORDER BY oid`
 
 // extensionsSQL lists the extensions of this image: each version that it can install, and its default version.
 const extensionsSQL = `SELECT v.name, v.version, coalesce(e.default_version, '')
