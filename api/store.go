@@ -70,7 +70,10 @@ func readStore(w http.ResponseWriter, r *http.Request, d *store.Desk) {
 
 // storeCommand reads a PUT or a DELETE.
 func storeCommand(w http.ResponseWriter, r *http.Request) (cluster.StoreCommand, error) {
-	q := r.URL.Query()
+	q, err := url.ParseQuery(r.URL.RawQuery)
+	if err != nil {
+		return cluster.StoreCommand{}, store.InvalidError(err.Error())
+	}
 	c := cluster.StoreCommand{Key: q.Get("key"), Delete: r.Method == http.MethodDelete}
 	value, err := io.ReadAll(http.MaxBytesReader(w, r.Body, store.MaxValue+1))
 	c.Value = string(value)

@@ -84,6 +84,7 @@ func TestStoreOverHTTP(t *testing.T) {
 		{"PUT /store?key=lock/a&if_version=0&ttl=30s", "pg1", 200, `{"key":"lock/a","value":"pg1","version":41,"ttl_ms":30000}`},
 		{"PUT /store?key=lock/a&if_version=0", "pg2", 409, "the key has version 41"},
 		{"PUT /store?key=lock/a&if_absent", "pg2", 400, "is no parameter"},
+		{"PUT /store?key=lock/a&if_version=0;ttl=30s", "pg2", 400, "semicolon"},
 		{"PUT /store?key=lock/a&ttl=", "pg2", 400, "is no time to live"},
 		{"PUT /store?key=colour", "blue & green\n", 200, `"version":43`},
 		{"PUT /store?key=large", strings.Repeat("x", store.MaxValue+1), 400, "at most 16384 bytes"},

@@ -27,7 +27,9 @@ type value struct {
 	from int // the number of the parameter; 0: it is a literal
 }
 
-func (v value) isTrue() bool { return !v.null && (strings.EqualFold(v.text, "true") || v.text == "t") }
+func (v value) isTrue() bool {
+	return !v.null && slices.Contains([]string{"t", "true", "y", "yes", "on", "1"}, strings.ToLower(v.text))
+}
 
 var (
 	comments = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(?:\s*--[^\n]*(?:\n|$))+`) })

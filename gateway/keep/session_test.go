@@ -133,6 +133,8 @@ var endings = []struct {
 	{"a COMMIT before a text that is refused", "Q begin | > C | > Z T | Q set role a | > C | > Z T | P - commit | B - | E | P - x | S | > 1 | > 2 | > C | > E 42601 | > Z I",
 		"57P01", "", "it used a setting that was perhaps rolled back", ""},
 	{"DEALLOCATE before an error", "P a select 1 | S | > 1 | > Z I | Q deallocate a; select 1/0 | > C | > E 22012 | > Z I", "57P01", "", "it used DEALLOCATE in a pipeline", ""},
+	{"DISCARD ALL before a transaction that is rolled back", "Q set role a | > C | > Z I | P - discard all | B - | E | P - begin | B - | E | S | > 1 | > 2 | > C | > 1 | > 2 | > C | > Z T | Q rollback | > C | > Z I",
+		"57P01", "", "it used a setting that was perhaps rolled back", ""},
 	{"a COMMIT before an error", "Q begin | > C | > Z T | Q set a = 1 | > C | > Z T | Q commit; select 1/0 | > C | > E 22012 | > Z I",
 		"57P01", "", "it used a setting that was perhaps rolled back", ""},
 	{"a setting that was rolled back in the same pipeline", "Q begin | > C | > Z T | P - set a = 1 | B - | E | P - rollback | B - | E | S | > 1 | > 2 | > C | > 1 | > 2 | > C | > Z I",

@@ -35,8 +35,8 @@ func (s *Session) changed(g *group, before byte) {
 	is := func(k kind) bool { return slices.ContainsFunc(g.effects, func(e effect) bool { return e.kind == k }) }
 	switch {
 	case len(s.pending) == 0:
-	case g.failed && g.ran && s.state == idle: // some statements commit at once, such as DISCARD ALL in a pipeline
-		s.bind(perhaps)
+	case !alone && slices.ContainsFunc(g.effects, func(e effect) bool { return e.forgets == everything }): // DISCARD ALL commits at once
+		s.bind(cmp.Or(s.bound, perhaps))
 	case is(unclear), !alone && (is(rolls) || (undone || s.state != idle) && is(commits)):
 		s.bind(perhaps)
 	case s.state == idle && !undone && !is(rolls):
