@@ -54,13 +54,15 @@ func (m *Machine) loseLease(how string) {
 func (m *Machine) renewEvery() time.Duration {
 	every := cluster.RenewEvery(m.st.Lease())
 	switch e := m.lease.Ends(m.st.Voters()); {
-	case e > m.now:
-		return every
+	case e > m.now: // the lease that it has may be a much shorter one, of before a change
+		return min(every, max((e-m.lease.renewedAt)/3, renewLeast))
 	case m.now < m.epochAt+eager:
 		return eagerEvery
 	}
 	return every / 4
 }
+
+const renewLeast = 200 * time.Millisecond
 
 // A primary asks for its first lease very often, but only for a short time.
 const (

@@ -398,3 +398,17 @@ func TestLostLeaseIsNamed(t *testing.T) {
 		t.Errorf("it gives up with %+v, by rule %s", d, l.m.rule)
 	}
 }
+
+// TestLongerLease: a primary asks for the longer lease before the short one has ended.
+func TestLongerLease(t *testing.T) {
+	l := serving(t)
+	l.apply(cluster.Command{SetLease: &cluster.SetLease{LeaseMS: cluster.LeaseMaxMS}})
+	for range 30 {
+		l.now += 100 * time.Millisecond
+		l.step(Tick{})
+		l.grants()
+	}
+	if l.task(TaskKill) != nil {
+		t.Error("it has lost its lease")
+	}
+}
