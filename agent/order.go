@@ -239,7 +239,7 @@ func (m *Machine) weighLoss() {
 		m.lead.force = true
 	default:
 		h.phase = handoverNone
-		m.answerHandover(false, loss+". Are the others lost for ever? "+cluster.BackupsFirst+". Otherwise: pgquorum failover --may-lose-commits")
+		m.answerHandover(false, loss+". Are the others lost for ever? "+cluster.BackupsFirst+". Otherwise: pgquorum failover --may-lose-commits. After that, no restore brings these commits back")
 	}
 }
 

@@ -171,6 +171,8 @@ func (m *Machine) whyNotUpgrade() string {
 			continue
 		} else if !m.present(p) {
 			return string(mb.Name) + " is not in reach" + cluster.Undone
+		} else if !p.status.Streaming {
+			return string(mb.Name) + " does not follow the primary yet: see pgquorum status" + cluster.Undone
 		} else if p.status.Image != image {
 			return fmt.Sprintf("%s runs the image of Postgres %d, and %s that of %d: start every node with the same image first%s", mb.Name, p.status.Image, m.opt.Name, image, cluster.Undone)
 		}

@@ -19,6 +19,7 @@ func TestUpgradePage(t *testing.T) {
 	w := quietWorld(t, setup{project: "pgq-upgrade", port: 25401, image: imageOf("17"), page: true})
 	w.write("old")
 	p := openPage(t, "dump.md", w.Environ())
+	p.set("PRIMARY", w.primary())
 	p.next("pg_dumpall")
 	next, err := w.Sibling(w.ctx, "postgres18", "pgquorum:18")
 	w.must(err)
