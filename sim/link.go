@@ -44,6 +44,9 @@ type frame struct {
 
 const wireEach = 16
 
+// delayMost bounds how long a frame is on its way. A busy machine multiplies delays, but a real link would be closed and dialled again.
+const delayMost = 10 * time.Second
+
 func newNetwork(w *World, n int) *network {
 	t := &network{w: w}
 	for range n {
@@ -232,7 +235,7 @@ func (t *network) deliver(c *conn, f frame, extra time.Duration) {
 	if t.w.faults && t.w.chance(0.002) {
 		d += t.w.us(1000, 300000)
 	}
-	at := max(t.w.now+d, c.last+time.Microsecond)
+	at := max(t.w.now+min(d, delayMost), c.last+time.Microsecond)
 	c.last = at
 	t.w.at(at, func() { c.to.now(byAgent, func() { c.receive(t, f) }) })
 }
