@@ -76,7 +76,7 @@ func (p *Postgres) writeAll(spec StartSpec) error {
 	}
 	space, _ := p.Space() // without it, the volume counts as a large one
 	main := conf.Main(conf.MainParams{
-		Disk:     space.Size,
+		Disk: space.Size, HostNetwork: hostNetwork(),
 		UserFile: p.userConf(), ManagedFile: p.confFile("managed.conf"), User: user,
 		Cert: p.certFile("server.crt"), Key: p.certFile("server.key"), CertInData: exists(p.dataFile("server.crt")),
 		CommandLine: slices.Concat(p.locations(user), p.args.Settings, raised), Environment: upstream.Settings(p.opt.Env),
@@ -184,7 +184,7 @@ func (p *Postgres) hbaText(closed bool, from []string, user func() map[string]st
 	text := p.rules.read(file, p.goodRules())
 	return []byte(conf.HBA(conf.HBAParams{
 		ReplUser: p.opt.ReplUser, ReplTLS: p.opt.ReplTLS, LocalPassword: p.opt.OSUser == "", From: from,
-		Closed: closed, Probe: gate.ProbeLine, User: string(text), UserFile: file,
+		Closed: closed, Probe: gate.ProbeLine, User: string(text), UserFile: file, HostNetwork: hostNetwork(),
 	}))
 }
 

@@ -167,6 +167,16 @@ func ownAddresses() []netip.Prefix {
 	return out
 }
 
+// hostNetwork reports whether others may share our loopback addresses. A container with a network of its own has only devices whose other
+// end is elsewhere. In doubt, it is so.
+var hostNetwork = sync.OnceValue(func() bool {
+	all, err := net.Interfaces()
+	return err != nil || slices.ContainsFunc(all, func(i net.Interface) bool {
+		end, err := os.ReadFile("/sys/class/net/" + i.Name + "/iflink")
+		return i.Flags&(net.FlagUp|net.FlagLoopback) == net.FlagUp && (err != nil || strings.TrimSpace(string(end)) == strconv.Itoa(i.Index))
+	})
+})
+
 // changed reports whether a file is not the one that was read.
 func (t *trust) changed() bool {
 	for path, old := range t.files {

@@ -4,9 +4,7 @@ package conf
 
 import (
 	"path/filepath"
-	"regexp"
 	"strings"
-	"sync"
 )
 
 // LocalRole is the superuser that pgquorum uses over the unix socket.
@@ -25,6 +23,8 @@ type HBAParams struct {
 	// are refused before a password is asked for. Postgres reserves a WAL sender before it asks, so strangers who stay
 	// silent could otherwise use them all up.
 	From []string
+	// HostNetwork: everybody on the machine can come from a loopback address.
+	HostNetwork bool
 	// Closed: every role except ours is rejected (PROTOCOL 1.10).
 	Closed bool
 	// Probe is a line by which the gate can tell an open file from a closed one. It stands before the user's lines.
@@ -61,15 +61,26 @@ func HBA(p HBAParams) string {
 	}
 	b.WriteString(p.Probe)
 	b.WriteString("\n# A copy of " + strings.ReplaceAll(p.UserFile, "\n", " ") + "\n")
-	b.WriteString(loopbackTrust().ReplaceAllString(absoluteNames(p.User, filepath.Dir(p.UserFile)), "# left out: $0"))
+	if p.HostNetwork {
+		p.User = withoutLoopback(p.User)
+	}
+	b.WriteString(absoluteNames(p.User, filepath.Dir(p.UserFile)))
 	return b.String()
 }
 
-// loopbackTrust finds the lines of initdb that trust loopback addresses. On the network of the host, they would let everybody on the
-// machine in as the superuser (PROTOCOL 12.1.c).
-var loopbackTrust = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`(?m)^host[ \t]+(all|replication)[ \t]+all[ \t]+(127\.0\.0\.1/32|::1/128)[ \t]+trust[ \t]*$`)
-})
+// withoutLoopback leaves out the lines of initdb that trust loopback addresses (PROTOCOL 12.1.c).
+func withoutLoopback(text string) string {
+	var b strings.Builder
+	for line := range strings.Lines(text) {
+		rule, _, _ := strings.Cut(line, "#")
+		if f := strings.Fields(rule); len(f) == 5 && f[0] == "host" && (f[1] == "all" || f[1] == "replication") && f[2] == "all" &&
+			(f[3] == "127.0.0.1/32" || f[3] == "::1/128") && f[4] == "trust" {
+			b.WriteString("# left out: ")
+		}
+		b.WriteString(line)
+	}
+	return b.String()
+}
 
 // HBAQuote quotes a name for pg_hba.conf and pg_ident.conf, where quotes also take away the meaning of words
 // such as all.

@@ -19,6 +19,7 @@ type MainParams struct {
 	UserFile    string // the user's postgresql.conf; empty: none
 	ManagedFile string
 	Cert, Key   string            // our server certificate; empty: we do not configure TLS
+	HostNetwork bool              // as in HBAParams
 	CertInData  bool              // the data directory has a server.crt, which is where Postgres looks by default
 	Disk        uint64            // the size of the device of the WAL; zero: not known
 	User        map[string]string // what the user's files, command line and ALTER SYSTEM set
@@ -51,6 +52,9 @@ func Main(p MainParams) string {
 	}
 	if n, err := strconv.Atoi(p.User["max_connections"]); err != nil || n >= 20 { // two are ours all the time, a third one while clients log in at gateways
 		b.WriteString(Line("superuser_reserved_connections", "5"))
+	}
+	if p.HostNetwork { // otherwise pg_cron logs in at localhost without a password
+		b.WriteString(Line("cron.use_background_workers", "on"))
 	}
 	for _, n := range slices.Sorted(maps.Keys(p.Environment)) {
 		b.WriteString(Line(n, p.Environment[n]))

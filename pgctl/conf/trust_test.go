@@ -101,13 +101,16 @@ func FuzzTrusted(f *testing.F) {
 	})
 }
 
-// TestLoopbackIsNotTrusted: the lines of initdb do not count, and one that somebody has written himself does.
+// TestLoopbackIsNotTrusted: on the host's network the lines of initdb do not count, and one that somebody has written himself does.
 func TestLoopbackIsNotTrusted(t *testing.T) {
 	const initdb = "host    all             all             127.0.0.1/32            trust\nhost    all             all             ::1/128                 trust\n" +
 		"host    replication     all             127.0.0.1/32            trust\n"
 	const own = "host shop app 127.0.0.1/32 trust\n"
-	got := HBA(HBAParams{ReplUser: "pgquorum", User: initdb + own, UserFile: "/d/pg_hba.conf"})
-	if strings.Count(got, "# left out: host ") != 3 || !strings.HasSuffix(got, "\n"+own) {
-		t.Error(got)
+	const edited = "host all all ::1/128 trust\r\nhost all all ::1/128 trust # mine\n"
+	for host, want := range map[bool]int{true: 5, false: 0} {
+		got := HBA(HBAParams{ReplUser: "pgquorum", User: initdb + edited + own, UserFile: "/d/pg_hba.conf", HostNetwork: host})
+		if strings.Count(got, "# left out: host ") != want || !strings.HasSuffix(got, "\n"+own) {
+			t.Error(got)
+		}
 	}
 }
