@@ -9,7 +9,9 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/pgquorum/pgquorum/api/status"
@@ -44,15 +46,28 @@ func storeHandler(d *store.Desk) http.Handler {
 	return mux
 }
 
-func readStore(w http.ResponseWriter, r *http.Request, d *store.Desk) {
-	q := r.URL.Query()
-	if q.Has("linearizable") {
-		if err := d.Current(r.Context()); err != nil {
-			storeAnswer(w, nil, err)
-			return
+// parameters reads those of a request, and refuses any that is not known: a condition that is misspelt must not count as none.
+func parameters(r *http.Request, known ...string) (url.Values, error) {
+	q, err := url.ParseQuery(r.URL.RawQuery)
+	if err != nil {
+		return nil, store.InvalidError(err.Error())
+	}
+	for name := range q {
+		if !slices.Contains(known, name) {
+			return nil, store.InvalidError(fmt.Sprintf("%q is no parameter: there are %s", name, strings.Join(known, ", ")))
 		}
 	}
+	return q, nil
+}
+
+func readStore(w http.ResponseWriter, r *http.Request, d *store.Desk) {
+	q, err := parameters(r, "key", "prefix", "watch", "linearizable")
+	if err == nil && q.Has("linearizable") {
+		err = d.Current(r.Context())
+	}
 	switch {
+	case err != nil:
+		storeAnswer(w, nil, err)
 	case q.Has("key"):
 		e, err := d.Get(q.Get("key"))
 		storeAnswer(w, e, err)
@@ -70,20 +85,15 @@ func readStore(w http.ResponseWriter, r *http.Request, d *store.Desk) {
 
 // storeCommand reads a PUT or a DELETE.
 func storeCommand(w http.ResponseWriter, r *http.Request) (cluster.StoreCommand, error) {
-	q, err := url.ParseQuery(r.URL.RawQuery)
+	q, err := parameters(r, "key", "if_version", "ttl")
 	if err != nil {
-		return cluster.StoreCommand{}, store.InvalidError(err.Error())
+		return cluster.StoreCommand{}, err
 	}
 	c := cluster.StoreCommand{Key: q.Get("key"), Delete: r.Method == http.MethodDelete}
 	value, err := io.ReadAll(http.MaxBytesReader(w, r.Body, store.MaxValue+1))
 	c.Value = string(value)
 	if c.Delete {
 		c.Value = ""
-	}
-	for name := range q { // a condition that is misspelt must not count as none
-		if name != "key" && name != "if_version" && name != "ttl" {
-			return c, store.InvalidError(fmt.Sprintf("%q is no parameter: there are key, if_version and ttl", name))
-		}
 	}
 	if c.Key == "" { // in the log, that is a question
 		return c, store.InvalidError("a key has at least one character")

@@ -89,6 +89,7 @@ func TestStoreOverHTTP(t *testing.T) {
 		{"PUT /store?key=colour", "blue & green\n", 200, `"version":43`},
 		{"PUT /store?key=large", strings.Repeat("x", store.MaxValue+1), 400, "at most 16384 bytes"},
 		{"PUT /store", "x", 400, "a key has at least one character"},
+		{"GET /store?key=colour&linearisable", "", 400, "is no parameter"},
 		{"GET /store?key=colour&linearizable", "", 200, `"value":"blue \u0026 green\n"`},
 		{"GET /store?prefix=lock/", "", 200, `[{"key":"lock/a",`},
 		{"DELETE /store?key=lock/a&if_version=40", "", 409, "the key has version 41"},
