@@ -51,6 +51,23 @@ func TestLongRehearsal(t *testing.T) {
 	}
 }
 
+// TestUpgradeNeedsAllStandbys: a standby that does not follow could neither take over nor keep the old data.
+func TestUpgradeNeedsAllStandbys(t *testing.T) {
+	for _, streams := range []bool{true, false} {
+		l := serving(t)
+		l.facts(2, 3)
+		facts := l.m.pg
+		facts.Image, facts.Data = 18, 17
+		l.step(Observed{PG: facts})
+		for _, i := range []cluster.Incarnation{2, 3} {
+			l.from(i, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Streaming: streams || i == 2, Known: true, Image: 18}})
+		}
+		if why := l.m.whyNotUpgrade(); strings.Contains(why, "c does not follow") == streams {
+			t.Errorf("c streams: %t; the upgrade is refused with %q", streams, why)
+		}
+	}
+}
+
 // TestUpgradeAnswers: the answer goes by the data that are in force when a primary serves again, however many epochs that took.
 func TestUpgradeAnswers(t *testing.T) {
 	const old, upgraded = 7, 8

@@ -109,7 +109,7 @@ func TestSubscriptionStopsUpgrade(t *testing.T) {
 			switch {
 			case strings.Contains(sql, "pg_replication_slots"):
 				return []row{nil}
-			case strings.Contains(sql, "pg_subscription"):
+			case strings.HasSuffix(sql, "FROM pg_subscription"): // all of them: a disabled one forgets its tables too
 				return []row{c.subscription}
 			}
 			return nil // the step after the checks fails, so that no programs are needed
