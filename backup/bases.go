@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
@@ -168,8 +167,8 @@ func (a *Archiver) list(ctx context.Context, c *chief, at Scene) (err error) {
 	if err := l.sendHistory(ctx, of); err != nil { // a rule of the store may delete objects by their age
 		return err
 	}
-	var t trial
-	if err := readJSON(ctx, a.Bucket, l.trialKey(), &t); err != nil && !errors.Is(err, bucket.ErrNotFound) {
+	t, err := l.lastTrial(ctx)
+	if err != nil {
 		return err
 	}
 	bases = of.under(bases)
@@ -252,11 +251,11 @@ func (a *Archiver) make(ctx context.Context, at Scene, when time.Time) error {
 	}
 	a.Log.Info("a base backup is complete, and was read back", "id", b.ID, "data", cluster.RoughSize(uint64(b.Bytes)),
 		"stored", cluster.RoughSize(uint64(b.Stored)), "took", b.Ended.Sub(b.Began).Round(time.Second).String())
+	a.tryRestore(ctx, l, doing)
 	doing("deleting old backups")
 	if err := l.sweep(ctx, of, longest(a.Keep, now.Standbys)); err != nil {
 		a.Log.Warn("old backups are not deleted", "err", err)
 	}
-	a.tryRestore(ctx, l, doing)
 	return nil
 }
 
@@ -293,8 +292,15 @@ func (a *Archiver) awaitWAL(ctx context.Context, end cluster.LSN) error {
 	}
 }
 
-// sweep deletes what is not needed any more.
+// sweep deletes what is not needed any more. After a trial that failed it deletes nothing: an old backup may be the last good one.
 func (l *Line) sweep(ctx context.Context, of lineage, keep time.Duration) error {
+	t, err := l.lastTrial(ctx)
+	if err != nil {
+		return err
+	}
+	if t.Error != "" {
+		return errors.New("the last trial restore has failed")
+	}
 	bases, err := l.Bases(ctx)
 	if err != nil {
 		return err

@@ -37,11 +37,18 @@ func (t trial) trouble() string {
 
 func (l *Line) trialKey() string { return l.key("trial.json") }
 
+// lastTrial is zero if there was none.
+func (l *Line) lastTrial(ctx context.Context) (t trial, err error) {
+	if err = readJSON(ctx, l.bucket, l.trialKey(), &t); errors.Is(err, bucket.ErrNotFound) {
+		err = nil
+	}
+	return t, err
+}
+
 // tryRestore restores the newest backup if that has not been done for a week, and if there is room.
 func (a *Archiver) tryRestore(ctx context.Context, l *Line, doing func(string)) {
-	var last trial
-	err := readJSON(ctx, a.Bucket, l.trialKey(), &last)
-	if err != nil && !errors.Is(err, bucket.ErrNotFound) {
+	last, err := l.lastTrial(ctx)
+	if err != nil {
 		a.Log.Warn("no trial restore", "err", err)
 		return
 	}

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
 
@@ -68,5 +69,29 @@ func TestTrialFindsNothing(t *testing.T) {
 	var got trial
 	if err := readJSON(t.Context(), a.Bucket, l.trialKey(), &got); err != nil || got.trouble() == "" {
 		t.Errorf("%+v, %v", got, err)
+	}
+}
+
+// TestFailedTrialKeepsOldBackups: while the newest backup cannot be restored, an old one may be the last good one (PROTOCOL 19.7).
+func TestFailedTrialKeepsOldBackups(t *testing.T) {
+	w := newWorld(t, 1)
+	for i, id := range []string{"a", "b"} {
+		at := time.Now().Add(time.Duration(i-10) * time.Hour)
+		b := Base{ID: id, Began: at, Ended: at, Start: cluster.Position{Timeline: 1, LSN: tiny}, End: cluster.Position{Timeline: 1, LSN: tiny + 8}}
+		if err := w.line.writeJSON(t.Context(), w.line.baseFile(id), b, false); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, c := range []struct {
+		last trial
+		want int
+	}{{trial{Error: "it does not start"}, 2}, {trial{}, 1}} {
+		if err := w.line.writeJSON(t.Context(), w.line.trialKey(), c.last, false); err != nil {
+			t.Fatal(err)
+		}
+		said := w.line.sweep(t.Context(), w.of, time.Hour)
+		if left, err := w.line.Bases(t.Context()); err != nil || len(left) != c.want {
+			t.Errorf("after the trial %+v, %d backups are left, want %d (%v, %v)", c.last, len(left), c.want, said, err)
+		}
 	}
 }

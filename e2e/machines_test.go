@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/stack"
 )
@@ -24,6 +26,7 @@ func TestMachines(t *testing.T) {
 	s := startSite(t, "pgq-machines", "com.docker.compose.service=")
 	c := &composed{site: s, dir: t.TempDir()}
 	c.form()
+	s.asksLocalUsers()
 	s.write("127.0.0.1:25430", s.lab.On(application))
 	events := []event{{"primary's container killed", 1, killContainer}, {"primary's machine: power cut", 1, powerCut}}
 	if os.Getenv("PGQ_MACHINES") == "all" {
@@ -40,6 +43,23 @@ func TestMachines(t *testing.T) {
 		s.suffer(e)
 	}
 	s.finish()
+}
+
+// asksLocalUsers: a node shares the loopback addresses with every account of its machine, so it asks them for a password (PROTOCOL 12.1.c).
+func (s *site) asksLocalUsers() {
+	s.t.Helper()
+	for _, m := range nodes {
+		cfg, err := pgconn.ParseConfig("postgresql://postgres:wrong@127.0.0.1:5432/postgres")
+		s.must(err)
+		cfg.DialFunc = s.lab.On(m).Dial
+		conn, err := pgconn.ConnectConfig(s.ctx, cfg)
+		if err == nil {
+			_ = conn.Close(s.ctx)
+		}
+		if said, ok := errors.AsType[*pgconn.PgError](err); !ok || said.Code != "28P01" {
+			s.t.Errorf("a wrong password at 127.0.0.1 of %s: %v", m, err)
+		}
+	}
 }
 
 // composed is a site of docs/machines.md: each machine has the same directory.

@@ -168,7 +168,7 @@ func ownAddresses() []netip.Prefix {
 }
 
 // hostNetwork reports whether others may share our loopback addresses. A container with a network of its own has only devices whose other
-// end is elsewhere. In doubt, it is so.
+// end is elsewhere. If the devices cannot be read, the answer is yes, which is the safe one.
 var hostNetwork = sync.OnceValue(func() bool {
 	all, err := net.Interfaces()
 	return err != nil || slices.ContainsFunc(all, func(i net.Interface) bool {

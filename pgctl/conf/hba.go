@@ -4,6 +4,7 @@ package conf
 
 import (
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -68,13 +69,14 @@ func HBA(p HBAParams) string {
 	return b.String()
 }
 
-// withoutLoopback leaves out the lines of initdb that trust loopback addresses (PROTOCOL 12.1.c).
+// withoutLoopback leaves out the lines that let every role in from a loopback address without a password, as those of initdb do
+// (PROTOCOL 12.1.c).
 func withoutLoopback(text string) string {
 	var b strings.Builder
 	for line := range strings.Lines(text) {
-		rule, _, _ := strings.Cut(line, "#")
-		if f := strings.Fields(rule); len(f) == 5 && f[0] == "host" && (f[1] == "all" || f[1] == "replication") && f[2] == "all" &&
-			(f[3] == "127.0.0.1/32" || f[3] == "::1/128") && f[4] == "trust" {
+		r, ok := rule(split(strings.TrimSuffix(line, "\n"), func(string) []fields { return nil }))
+		loopback := r.net.Addr().IsLoopback() || strings.EqualFold(r.host, "localhost")
+		if ok && r.method == "trust" && loopback && slices.Contains(r.users, word{"all", everything}) {
 			b.WriteString("# left out: ")
 		}
 		b.WriteString(line)

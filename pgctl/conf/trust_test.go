@@ -101,16 +101,26 @@ func FuzzTrusted(f *testing.F) {
 	})
 }
 
-// TestLoopbackIsNotTrusted: on the host's network the lines of initdb do not count, and one that somebody has written himself does.
+// TestLoopbackIsNotTrusted: on the host's network the lines of initdb do not count, however they are spelt. One for a certain role does.
 func TestLoopbackIsNotTrusted(t *testing.T) {
 	const initdb = "host    all             all             127.0.0.1/32            trust\nhost    all             all             ::1/128                 trust\n" +
 		"host    replication     all             127.0.0.1/32            trust\n"
 	const own = "host shop app 127.0.0.1/32 trust\n"
-	const edited = "host all all ::1/128 trust\r\nhost all all ::1/128 trust # mine\n"
-	for host, want := range map[bool]int{true: 5, false: 0} {
+	const edited = "host all all ::1/128 trust\r\nhost all all ::1/128 trust # mine\n" +
+		"host all all localhost trust\nhost shop all 127.0.0.1 255.0.0.0 trust\n"
+	for host, want := range map[bool]int{true: 7, false: 0} {
 		got := HBA(HBAParams{ReplUser: "pgquorum", User: initdb + edited + own, UserFile: "/d/pg_hba.conf", HostNetwork: host})
 		if strings.Count(got, "# left out: host ") != want || !strings.HasSuffix(got, "\n"+own) {
 			t.Error(got)
+		}
+	}
+}
+
+// TestCronOnTheHost: pg_cron logs in at localhost without a password, unless it uses background workers.
+func TestCronOnTheHost(t *testing.T) {
+	for _, host := range []bool{true, false} {
+		if got := Main(MainParams{HostNetwork: host}); strings.Contains(got, Line("cron.use_background_workers", "on")) != host {
+			t.Errorf("on the network of the host: %t\n%s", host, got)
 		}
 	}
 }
