@@ -115,7 +115,7 @@ func Fetch(ctx context.Context, socket, name, to string) (code int, err error) {
 	return FetchFailed, errors.Join(err, errors.New(strings.TrimSpace(answer)))
 }
 
-// give puts a file where Postgres wants it, and begins to fetch the next ones.
+// give puts a file where Postgres wants it.
 func (f *fetcher) give(ctx context.Context, name, to string) error {
 	if path.Base(name) != name { // SQL can reach this socket during a trial restore: it must not lead to the WAL of other clusters
 		return errAbsent
@@ -128,20 +128,10 @@ func (f *fetcher) give(ctx context.Context, name, to string) error {
 	if _, left := f.of.left(t, n); f.of.name(n) != name && !left {
 		return errAbsent
 	}
-	got := f.start(ctx, name)
-	if f.of.name(n) == name {
-		for i := n + 1; i <= n+aheadFiles; i++ {
-			f.start(ctx, f.of.name(i))
-		}
+	got, err := f.await(ctx, name, n)
+	if err != nil {
+		return err
 	}
-	select {
-	case <-got.done:
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	f.mu.Lock()
-	delete(f.ahead, name) // Postgres may ask for it again
-	f.mu.Unlock()
 	if got.err != nil {
 		return f.meet(got.err, errAbsent)
 	}
@@ -156,6 +146,25 @@ func (f *fetcher) give(ctx context.Context, name, to string) error {
 		return err
 	}
 	return durable.Move(filepath.Join(f.spool, name), to)
+}
+
+// await waits until a file is in the spool or cannot be had, and begins to fetch the next ones.
+func (f *fetcher) await(ctx context.Context, name string, n uint64) (*fetched, error) {
+	got := f.start(ctx, name)
+	if f.of.name(n) == name {
+		for i := n + 1; i <= n+aheadFiles; i++ {
+			f.start(ctx, f.of.name(i))
+		}
+	}
+	select {
+	case <-got.done:
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	delete(f.ahead, name) // it may be asked for again
+	return got, nil
 }
 
 // withNext says how the records of a file are read. It waits for the next file, in which the last one may end.

@@ -223,15 +223,17 @@ func (p *Point) Recovery(ctx context.Context, dir, program string) (settings []s
 	f := newFetcher(p.Line, p.of, spool)
 	f.from, f.all = p.Base.Start.LSN, p.all
 	go f.serve(ctx, ln)
+	target, err := p.target(ctx, f)
+	if err != nil {
+		cancel()
+		return nil, nil, err
+	}
 	settings = []string{
 		"restore_command='" + program + "' wal-get " + restoreDir + `/s %f "%p"`, "recovery_target_timeline=" + strconv.FormatUint(uint64(p.of.Timeline), 10),
 		"recovery_target_action=promote", "hot_standby=off", "recovery_target=", "recovery_target_name=", "recovery_target_xid=", "recovery_target_lsn=",
 		"recovery_target_time=",
 	}
-	if !p.Time.IsZero() {
-		settings[len(settings)-1] += p.Time.Format("2006-01-02 15:04:05.999999-07:00")
-	}
-	return settings, func() error {
+	return append(settings, target...), func() error {
 		cancel()
 		err := os.RemoveAll(spool)
 		if _, gone := os.Stat(filepath.Join(dir, "recovery.signal")); gone == nil && f.damaged.Load() != nil { // Postgres removes it at the end

@@ -202,6 +202,42 @@ func TestContractRestore(t *testing.T) {
 	})
 }
 
+// TestContractBeforeDropDatabase: a database that was dropped after the moment is there, also if nobody committed anything in between.
+// DROP DATABASE deletes before it commits, and Postgres looks at the time of commits only.
+func TestContractBeforeDropDatabase(t *testing.T) {
+	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
+		b, err := bucket.Open("file://"+t.TempDir(), bucket.Credentials{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		p := l.Init("p", "full_page_writes=on\nautovacuum=off\n", "--wal-segsize=1")
+		p.Start()
+		p.One("create role " + conf.LocalRole + " superuser login replication; select pg_create_physical_replication_slot('" + cluster.ArchiveSlot + "', true)")
+		c := p.Conn()
+		pgtest.Query(t, c, "create database first")
+		pgtest.Query(t, c, "create database second")
+		pgtest.Query(t, c, `create view t as select oid as n, datname as what from pg_database where datname in ('first', 'second') and datconnlimit <> -2
+			and (pg_stat_file('base/' || oid || '/PG_VERSION', true)).size > 0 union all select 4294967295::oid, count(*)::name from pg_tables where tablename like 'many%'`)
+		a := archive(t, p, b, 1, nil)
+		pgtest.Wait(t, "a base backup was made", 2*time.Minute, func() bool {
+			a.ship(t)
+			return a.told().Last != nil
+		})
+		behindBase := now(p)
+		pgtest.Query(t, c, "drop database first")
+		pgtest.Query(t, c, "do $$ begin for i in 1..200 loop execute format('create table many%s ()', i); end loop; end $$") // a commit of several pages
+		behindCommit := now(p)
+		p.One("select pg_switch_wal()")
+		pgtest.Query(t, c, "drop database second")
+		a.ship(t)
+		for moment, want := range map[time.Time]string{behindBase: "first second 0", behindCommit: "second 200"} {
+			if got := restored(t, l, b, Moment{Time: moment}); got != want {
+				t.Errorf("%s: %q, want %q", moment, got, want)
+			}
+		}
+	})
+}
+
 // failover promotes a standby that has everything up to here, while the old primary goes on for a while.
 func failover(t *testing.T, l *pgtest.Lab, b bucket.Bucket, a *archiving, moment time.Time) {
 	p := a.server

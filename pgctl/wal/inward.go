@@ -4,8 +4,6 @@ package wal
 
 import (
 	"encoding/binary"
-	"errors"
-	"fmt"
 	"hash/crc32"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -20,23 +18,12 @@ type Edit struct {
 // Inward finds the records that begin in the file at p.Start and create a tablespace. With the edits, replay makes it inside the data
 // directory, and keeps a link that is there already. Otherwise replay goes on in the directory that the record names, which may belong to
 // a running server. A record may end in the next file, so that has to be in p.Dir too.
-func Inward(p EndParams) ([]Edit, error) {
-	size := cluster.LSN(p.SegmentSize)
-	r := reader{dir: p.Dir, chain: newChain(p.Timeline, p.History), segmentSize: uint64(size), keep: rmgrTablespace}
-	defer r.close()
-	newest := len(r.chain.timelines) - 1
-	var out []Edit
-	var rec record
-	at, err := r.firstBoundary(p.Start, newest)
-	for ; err == nil && at < p.Start+size; at = rec.next {
-		if rec, err = r.read(at, rec.start, newest); err == nil && rec.space {
-			out = append(out, r.inward(rec)...)
-		}
-	}
-	if err != nil && !errors.Is(err, errEnd) {
-		return nil, fmt.Errorf("look for tablespaces in the wal at %s: %w", p.Start, err)
-	}
-	return out, nil
+func Inward(p EndParams) (out []Edit, err error) {
+	err = eachRecord(p, rmgrTablespace, func(r *reader, rec record) bool {
+		out = append(out, r.inward(rec)...)
+		return true
+	})
+	return out, err
 }
 
 // inward takes the path out of the record that was just read.

@@ -55,7 +55,7 @@ func message(p EndParams, end cluster.LSN, content string) (Found, error) {
 			return FoundNothing, nil
 		}
 		if rec.next >= end {
-			if rec.next == end && r.head[17] == rmgrMessage && bytes.HasSuffix(r.kept, []byte(content)) {
+			if rec.next == end && r.head[17] == rmgrMessage && len(r.kept) < maxKept && bytes.HasSuffix(r.kept, []byte(content)) {
 				return FoundMessage, nil
 			}
 			return FoundOther, nil

@@ -22,7 +22,7 @@ const (
 	longHeader      = 40
 	recordHeader    = 24
 	maxRecord       = 1 << 30
-	maxKept         = 4096 // a path, or a short message
+	maxKept         = 4096 // a path, a short message, or the beginning of a commit
 	windowSize      = 16 * pageSize
 	flagContRecord  = 0x0001
 	flagLongHeader  = 0x0002
@@ -64,7 +64,7 @@ type reader struct {
 	at      int64  // offset of window in file
 	window  []byte
 	head    [recordHeader]byte // of the record being read
-	kept    []byte             // its other bytes, if it is a short one of the kind to keep
+	kept    []byte             // its other bytes, if it is of the kind to keep; of a long one, only the first
 	buf     [windowSize]byte
 }
 
@@ -196,7 +196,7 @@ restart:
 		if before < recordHeader && got >= recordHeader && !plausible(head, rec.start, prev) {
 			return record{}, errEnd
 		}
-		if got >= recordHeader && head[17] == r.keep && total <= maxKept {
+		if got >= recordHeader && head[17] == r.keep && len(r.kept) < maxKept {
 			r.kept = append(r.kept, part[max(0, recordHeader-before):]...)
 		}
 		if got == total {

@@ -24,34 +24,29 @@ const (
 
 // createdTablespace reads the body of a record of the tablespace manager. False: it is no creation.
 func createdTablespace(info byte, body []byte) (t Tablespace, ok bool) {
-	if info&infoMask != infoCreateTablespace {
+	data := mainData(body)
+	if info&infoMask != infoCreateTablespace || len(data) < 4 {
 		return t, false
 	}
-	for len(body) > 0 {
-		skip := 0
-		switch body[0] {
-		case blockOrigin:
-			skip = 3
-		case blockTopXID:
-			skip = 5
-		case blockDataShort:
-			return readTablespace(body, 2)
-		case blockDataLong:
-			return readTablespace(body, 5)
-		}
-		if skip == 0 || skip > len(body) {
-			return t, false
-		}
-		body = body[skip:]
-	}
-	return t, false
+	path, _, ok := bytes.Cut(data[4:], []byte{0})
+	return Tablespace{OID: binary.LittleEndian.Uint32(data), Path: string(path)}, ok
 }
 
-// readTablespace reads the number and the path, which ends with a zero. The data are the last of the record.
-func readTablespace(body []byte, at int) (t Tablespace, ok bool) {
-	if len(body) < at+4 {
-		return t, false
+// mainData takes the headers off the body of a record that changes no page. It is empty for any other.
+func mainData(body []byte) []byte {
+	for len(body) > 0 {
+		switch body[0] {
+		case blockOrigin:
+			body = body[min(3, len(body)):]
+		case blockTopXID:
+			body = body[min(5, len(body)):]
+		case blockDataShort:
+			return body[min(2, len(body)):]
+		case blockDataLong:
+			return body[min(5, len(body)):]
+		default:
+			return nil
+		}
 	}
-	path, _, ok := bytes.Cut(body[at+4:], []byte{0})
-	return Tablespace{OID: binary.LittleEndian.Uint32(body[at:]), Path: string(path)}, ok
+	return nil
 }

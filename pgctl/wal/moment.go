@@ -1,0 +1,72 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package wal
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// The records that end a transaction: commits and aborts, also of prepared ones. Their data begin with the time.
+const (
+	rmgrTransaction    = 1
+	infoKindOfEnd      = 0x70
+	infoCommit         = 0x00
+	infoAbort          = 0x20
+	infoCommitPrepared = 0x30
+	infoAbortPrepared  = 0x40
+)
+
+// postgresEpoch is the year 2000, from which Postgres counts microseconds.
+const postgresEpoch = 946_684_800_000_000
+
+// Until reads the records that begin in the file at p.Start, up to the first transaction that ended after a moment. later is where that
+// record begins, and last is the end of the transaction before it. Each is zero if this file has none. A record may end in the next
+// file, so that has to be in p.Dir too.
+func Until(p EndParams, moment time.Time) (last, later cluster.LSN, err error) {
+	err = eachRecord(p, rmgrTransaction, func(r *reader, rec record) bool {
+		at, ends := endedAt(r.head[16], r.kept)
+		switch {
+		case ends && at.After(moment):
+			later = rec.start
+		case ends:
+			last = rec.next
+		}
+		return later == 0
+	})
+	return last, later, err
+}
+
+// endedAt reads the body of a record of the transaction manager. False: it ends no transaction.
+func endedAt(info byte, body []byte) (time.Time, bool) {
+	switch data := mainData(body); info & infoKindOfEnd {
+	case infoCommit, infoAbort, infoCommitPrepared, infoAbortPrepared:
+		if len(data) >= 8 {
+			return time.UnixMicro(postgresEpoch + int64(binary.LittleEndian.Uint64(data))), true //nolint:gosec // Postgres wrote a signed number
+		}
+	}
+	return time.Time{}, false
+}
+
+// eachRecord visits the records of one kind that begin in the file at p.Start, for as long as visit wants more.
+func eachRecord(p EndParams, kind byte, visit func(*reader, record) (more bool)) error {
+	size := cluster.LSN(p.SegmentSize)
+	r := reader{dir: p.Dir, chain: newChain(p.Timeline, p.History), segmentSize: uint64(size), keep: kind}
+	defer r.close()
+	newest := len(r.chain.timelines) - 1
+	var rec record
+	at, err := r.firstBoundary(p.Start, newest)
+	for ; err == nil && at < p.Start+size; at = rec.next {
+		if rec, err = r.read(at, rec.start, newest); err == nil && r.head[17] == kind && !visit(&r, rec) {
+			break
+		}
+	}
+	if err != nil && !errors.Is(err, errEnd) {
+		return fmt.Errorf("read the wal at %s: %w", p.Start, err)
+	}
+	return nil
+}
