@@ -42,7 +42,7 @@ Write them into the compose file, below 'x-node' ([three machines](machines.md):
 
 Then start [one node after the other](updates.md#a-new-image) with it. **'ALTER SYSTEM', and files in the data directory, change
 only one node**: after a failover, another value counts. 'pgquorum doctor' names all such settings, and 'pgquorum status' those of 'ALTER SYSTEM'.
-**Nothing compares 'pg_hba.conf': change it on every node.** A node that is repaired or copied gets these files from the primary.
+**Change 'pg_hba.conf' on every node, too.** 'pgquorum doctor' compares the one in the data directory. A node that is repaired or copied gets these files from the primary.
 
 A cluster has other defaults than Postgres for a few settings. Your own values win. Clients notice 'authentication_timeout=5s',
 'tcp_user_timeout=2min', 'tcp_keepalives_idle=60' and 'superuser_reserved_connections=5'.

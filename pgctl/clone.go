@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -34,6 +35,15 @@ const (
 	cloneReserve = 256 << 20
 	cloneLeast   = 64 << 20
 )
+
+// lack is the room that the last clone needed and did not have. Each attempt makes the source write a checkpoint, so the next one waits
+// until there is that much, or until the source may have become smaller.
+type lack struct {
+	bytes int64
+	at    time.Time
+}
+
+const lackKept = 10 * time.Minute
 
 // recoverLimit bounds the recovery of data that a clone replaces. It only helps to say what is in them.
 const recoverLimit = 30 * time.Second
@@ -206,6 +216,12 @@ func (p *Postgres) backup(ctx context.Context, env []string, id cluster.SystemID
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	reserve, dirs := int64(cloneReserve), append(slices.Clone(plan.Tablespaces), filepath.Dir(dir))
+	if time.Since(p.lacked.at) < lackKept {
+		if err := spaceFor(p.lacked.bytes, dirs...); err != nil {
+			return err
+		}
+	}
+	var whole atomic.Int64
 	_, err := p.tool(ctx, toolSpec{
 		name: "pg_basebackup", env: env, args: append(mapping,
 			"--pgdata="+dir, "--dbname=service="+sourceService, "--wal-method=stream", "--checkpoint=fast",
@@ -218,6 +234,7 @@ func (p *Postgres) backup(ctx context.Context, env []string, id cluster.SystemID
 			}
 			done, _ := strconv.ParseInt(m[1], 10, 64)
 			total, _ := strconv.ParseInt(m[2], 10, 64)
+			whole.Store(total * 1024)
 			if err := spaceFor((total-done)*1024+reserve, dirs...); err != nil {
 				cancel(err)
 			}
@@ -228,6 +245,9 @@ func (p *Postgres) backup(ctx context.Context, env []string, id cluster.SystemID
 		},
 	})
 	if cause := context.Cause(ctx); cause != nil {
+		if errors.Is(cause, ErrNoSpace) {
+			p.lacked = lack{whole.Load() + cloneReserve, time.Now()}
+		}
 		return cause
 	}
 	if err != nil && strings.Contains(err.Error(), "checksum") {
@@ -268,7 +288,7 @@ func spaceFor(bytes int64, dirs ...string) error {
 		}
 	}
 	if free < bytes {
-		return fmt.Errorf("%w: it needs %d MB more, and room for the WAL that is written meanwhile; %d MB are free in %s: make room, or remove the old directory by hand",
+		return fmt.Errorf("%w: it needs %d MB more, and room for the WAL that is written meanwhile; %d MB are free in %s: make room, or give this node an empty volume (docs/runbook.md)",
 			ErrNoSpace, bytes>>20, free>>20, strings.Join(dirs, ", "))
 	}
 	return nil

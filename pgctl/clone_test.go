@@ -35,4 +35,12 @@ func TestCloneOutOfRoom(t *testing.T) {
 	if !errors.Is(err, ErrNoSpace) || ctx.Err() != nil {
 		t.Errorf("the clone goes on: %v", err)
 	}
+	p.opt.BinDir = t.TempDir() // without pg_basebackup: to start it would be another error
+	if err = p.backup(ctx, nil, 0, plan, nil, nil); !errors.Is(err, ErrNoSpace) {
+		t.Errorf("the source is asked again, although there is no more room than before: %v", err)
+	}
+	p.lacked.at = p.lacked.at.Add(-lackKept)
+	if err = p.backup(ctx, nil, 0, plan, nil, nil); errors.Is(err, ErrNoSpace) {
+		t.Errorf("the source is never asked again: %v", err)
+	}
 }

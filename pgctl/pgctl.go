@@ -150,6 +150,8 @@ type Postgres struct {
 	created    []wal.Tablespace // tablespaces that the next start creates when it replays the WAL; see Position
 	unfenced   time.Time        // since when fences wait for a WAL receiver to end; zero: they do not
 
+	lacked lack // under work
+
 	killAfter time.Duration // default killAfter
 	rowsLimit time.Duration // default rowsLimit
 }

@@ -185,3 +185,23 @@ func TestSettings(t *testing.T) {
 		}
 	}
 }
+
+// TestFilesOfNodes: a rule that only one node has is gone after a failover, and a comment is not. Replaced data are named.
+func TestFilesOfNodes(t *testing.T) {
+	look := func(hba string) status.Facts {
+		dir := filepath.Join(t.TempDir(), "data")
+		if err := errors.Join(os.Mkdir(dir, 0o700), os.Mkdir(dir+".old-1", 0o700), os.WriteFile(filepath.Join(dir, hbaFile), []byte(hba), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		return Look(Place{DataDir: dir})
+	}
+	const all = "host all all 10.0.0.0/8 scram-sha-256\n"
+	for hba, want := range map[string]string{"# ours\n" + all: OK, "host all app all reject\n" + all: Trouble} {
+		if c := compare(map[string]map[string]string{"pg1": look(all).Settings, "pg2": look(hba).Settings}); c.State != want {
+			t.Errorf("%q: %+v", hba, c)
+		}
+	}
+	if c := look(all).Checks[0]; !strings.HasSuffix(c.Text, "data.old-1") {
+		t.Errorf("%+v", c)
+	}
+}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
 // Place is where a node has its data. All may be empty.
@@ -55,6 +56,9 @@ func Look(p Place) status.Facts {
 		if p.User != "" {
 			f.Settings[userVariable] = p.User
 		}
+		if rules := conf.ReadHBA(conf.Disk{}, filepath.Join(p.DataDir, hbaFile)); len(rules) > 0 {
+			f.Settings[hbaFile] = show(hbaFile, fmt.Sprint(rules))
+		}
 		f.Checks = append(f.Checks, shm("/dev/shm"))
 	}
 	f.Checks = append(f.Checks, limits("/sys/fs/cgroup", f.Settings["max_connections"]))
@@ -93,6 +97,9 @@ func disk(dir string) status.Check {
 		if c := judgeDisk(path, free, size); worst.State != Trouble {
 			worst = c
 		}
+	}
+	if old, _ := filepath.Glob(dir + ".old-*"); len(old) > 0 { // each is as large as the data, and nothing else tells of it
+		worst.Text += "; data that a new copy has replaced are kept in " + strings.Join(old, " and ")
 	}
 	return worst
 }

@@ -100,8 +100,11 @@ var own = []string{
 	"unix_socket_directories",
 }
 
-// userVariable is compared like a setting.
-const userVariable = "POSTGRES_USER"
+// These are compared like settings.
+const (
+	userVariable = "POSTGRES_USER"
+	hbaFile      = "pg_hba.conf" // of the data directory; only its rules for the network count
+)
 
 // compare says which settings differ between nodes. After a change of the primary, clients would feel it.
 func compare(nodes map[string]map[string]string) status.Check {
@@ -117,7 +120,7 @@ func compare(nodes map[string]map[string]string) status.Check {
 		for _, node := range slices.Sorted(maps.Keys(nodes)) {
 			on[nodes[node][name]] = append(on[nodes[node][name]], node)
 		}
-		if name == userVariable {
+		if name == userVariable || name == hbaFile {
 			delete(on, "") // older versions do not tell
 		}
 		if len(on) == 1 || !names[name] {
@@ -138,7 +141,7 @@ func compare(nodes map[string]map[string]string) status.Check {
 		differ = append(differ, name+" is "+strings.Join(texts, ", and "))
 	}
 	if len(differ) > 0 {
-		return trouble("settings", "%s: give every node the same, by the arguments and variables of its container or by ALTER SYSTEM, or clients notice when the primary changes",
+		return trouble("settings", "%s: give every node the same, by the arguments and variables of its container, by ALTER SYSTEM or in that file, or clients notice when the primary changes",
 			strings.Join(differ, "; "))
 	}
 	return ok("settings", "the same on %s", strings.Join(slices.Sorted(maps.Keys(nodes)), ", "))

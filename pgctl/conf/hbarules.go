@@ -24,6 +24,9 @@ type HBARule struct {
 	method           string
 }
 
+// String is the rule as it stands in the file.
+func (r HBARule) String() string { return r.text }
+
 // encryption is how a connection is encrypted; a rule may be for several kinds.
 type encryption int
 
