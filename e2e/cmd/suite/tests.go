@@ -3,6 +3,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"io"
@@ -14,6 +15,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 )
 
@@ -150,6 +152,7 @@ func contract(ctx context.Context, r *report) {
 		r.fail("contract", err.Error())
 		return
 	}
+	var runs []*exec.Cmd
 	for _, pkg := range slices.Sorted(maps.Keys(files)) {
 		names := files[pkg]
 		name := strings.ReplaceAll(pkg, "/", "-") + ".test"
@@ -159,10 +162,34 @@ func contract(ctx context.Context, r *report) {
 		r.passed-- // compiling is no test
 		for _, major := range majors() {
 			if list := contractTests(names, major, os.Getenv("PGQ_CONTRACT") == "all"); len(list) > 0 {
-				goTest(r, contractCommand(ctx, dir, name, pkg, major, list))
+				runs = append(runs, contractCommand(ctx, dir, name, pkg, major, list))
 			}
 		}
 	}
+	twoAtATime(r, runs)
+}
+
+// twoAtATime is goTest for commands that mostly wait. What each has to say is added to the report when it has ended.
+func twoAtATime(r *report, runs []*exec.Cmd) {
+	var all sync.WaitGroup
+	var adding sync.Mutex
+	places := make(chan struct{}, 2)
+	for _, cmd := range runs {
+		places <- struct{}{}
+		all.Go(func() {
+			defer func() { <-places }()
+			var said bytes.Buffer
+			own := newReport(&said)
+			goTest(own, cmd)
+			adding.Lock()
+			defer adding.Unlock()
+			r.add(own.counts)
+			r.failures = append(r.failures, own.failures...)
+			_, _ = own.log.WriteTo(&r.log)
+			_, _ = said.WriteTo(r.out)
+		})
+	}
+	all.Wait()
 }
 
 // ofThe17 finds the tests of what is new in Postgres 17, and of going from one major version to another.
