@@ -130,6 +130,9 @@ func (p *Postgres) Upgrade(ctx context.Context, t cluster.Timeline) (cluster.Upg
 	if err == nil && c.State != wal.StateShutDown { // before the data are given up
 		err = errors.New("postgres did not shut down in time: try again when less is written")
 	}
+	if prepared, _ := os.ReadDir(p.dataFile("pg_twophase")); err == nil && len(prepared) > 0 { // pg_upgrade would refuse, but too late
+		err = errors.New("a transaction is prepared: stop the applications that use PREPARE TRANSACTION, empty pg_prepared_xacts, and try again")
+	}
 	if err != nil {
 		return cluster.Upgraded{}, fmt.Errorf("upgrade the data: %w", err)
 	}

@@ -148,19 +148,21 @@ func TestUpgradeCutOff(t *testing.T) {
 	}
 }
 
-// TestUpgradeAfterAKill: pg_upgrade refuses data that were not shut down. So they must not be given up for it.
+// TestUpgradeAfterAKill: pg_upgrade refuses data that were not shut down, or have a prepared transaction. So they must not be given up for it.
 func TestUpgradeAfterAKill(t *testing.T) {
-	p := withData(t, "17")
-	p.upgrade = &major.Upgrade{Old: p.opt.DataDir}
-	control := pgtest.ControlFile(uint32(wal.StateInProduction))
-	if err := errors.Join(os.Mkdir(p.dataFile("global"), 0o700), os.WriteFile(p.dataFile("global/pg_control"), control, 0o600)); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := p.Upgrade(t.Context(), 2); err == nil || !strings.Contains(err.Error(), "did not shut down in time") {
-		t.Errorf("the error is %v", err)
-	}
-	if plan, err := p.dir.Plan(); err != nil || plan.Garbage {
-		t.Errorf("the plan is %+v, %v", plan, err)
+	for state, want := range map[wal.DBState]string{wal.StateInProduction: "did not shut down in time", wal.StateShutDown: "a transaction is prepared"} {
+		p := withData(t, "17")
+		p.upgrade = &major.Upgrade{Old: p.opt.DataDir}
+		if err := errors.Join(os.Mkdir(p.dataFile("global"), 0o700), os.WriteFile(p.dataFile("global/pg_control"), pgtest.ControlFile(uint32(state)), 0o600),
+			os.Mkdir(p.dataFile("pg_twophase"), 0o700), os.WriteFile(p.dataFile("pg_twophase/000002E9"), nil, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := p.Upgrade(t.Context(), 2); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: the error is %v", state, err)
+		}
+		if plan, err := p.dir.Plan(); err != nil || plan.Garbage {
+			t.Errorf("%s: the plan is %+v, %v", state, plan, err)
+		}
 	}
 }
 
