@@ -36,6 +36,7 @@ type fetcher struct {
 
 	from    cluster.LSN                 // where recovery begins
 	all     bool                        // it has to reach the end of the archive
+	next    atomic.Uint64               // the number of the file behind the last one that Postgres has got
 	damaged atomic.Pointer[DamageError] // the first such file that Postgres has asked for
 }
 
@@ -142,10 +143,13 @@ func (f *fetcher) give(ctx context.Context, name, to string) error {
 	if err == nil {
 		err = f.keepInside(p, name, n)
 	}
-	if err != nil {
-		return err
+	if err == nil {
+		err = durable.Move(filepath.Join(f.spool, name), to)
 	}
-	return durable.Move(filepath.Join(f.spool, name), to)
+	if err == nil {
+		f.next.Store(max(f.next.Load(), n+1)) // Postgres asks for one file at a time
+	}
+	return err
 }
 
 // await waits until a file is in the spool or cannot be had, and begins to fetch the next ones.

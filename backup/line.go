@@ -187,13 +187,16 @@ func (l *Line) stock(ctx context.Context) (s stock, err error) {
 	return s, nil
 }
 
+// end is that of the last file, which may be unfinished.
+func (s stock) end() cluster.LSN { return s.of.end(slices.Concat(s.names, s.parts)) }
+
 // missing is the first file of WAL behind the newest base backup that is not there, although a later one is. It is empty if there is none.
 // Postgres would take it for the end of the WAL.
 func (s stock) missing() string {
 	if len(s.bases) == 0 {
 		return ""
 	}
-	end := s.of.number(s.of.end(slices.Concat(s.names, s.parts)))
+	end := s.of.number(s.end())
 	at := gap(s.names, s.of, s.bases[len(s.bases)-1].Start.LSN, s.of.start(max(end, 1)-1)) // the last file may be unfinished
 	if at == 0 {
 		return ""

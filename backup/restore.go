@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
 )
 
@@ -57,7 +58,8 @@ type Point struct {
 	Base Base
 	Time time.Time
 	of   lineage
-	all  bool // it is the end of the archive
+	all  bool        // it is the end of the archive
+	end  cluster.LSN // of the last file that the archive had when the point was found
 }
 
 // Find looks for a moment in a bucket. If it cannot be restored, the error says what can.
@@ -125,7 +127,7 @@ func (l *Line) find(ctx context.Context, m Moment) (*Point, error) {
 		err = fmt.Errorf("the backups in %s end at %s, before %s: name an earlier time, or set PGQUORUM_RESTORE=latest",
 			l.bucket, s.last.UTC().Format(time.RFC3339), at.Format(time.RFC3339))
 	}
-	return &Point{Line: l, Base: bases[i], Time: at, of: s.of, all: at.IsZero() && !m.Partial}, err
+	return &Point{Line: l, Base: bases[i], Time: at, of: s.of, all: at.IsZero() && !m.Partial, end: s.end()}, err
 }
 
 // clockError is how much the clocks of a bucket and of a node may differ: S3 stores refuse more. Up to there, only recovery can tell
@@ -236,8 +238,12 @@ func (p *Point) Recovery(ctx context.Context, dir, program string) (settings []s
 	return append(settings, target...), func() error {
 		cancel()
 		err := os.RemoveAll(spool)
-		if _, gone := os.Stat(filepath.Join(dir, "recovery.signal")); gone == nil && f.damaged.Load() != nil { // Postgres removes it at the end
+		_, gone := os.Stat(filepath.Join(dir, "recovery.signal")) // Postgres removes it at the end
+		switch next := f.next.Load(); {
+		case gone == nil && f.damaged.Load() != nil:
 			return errors.Join(p.failedAt(*f.damaged.Load()), err)
+		case gone != nil && p.all && p.of.start(next) < p.end: // Postgres takes a file that it does not get for the end
+			return errors.Join(fmt.Errorf("the recovery has ended before %s, which was there when it began: try again", p.Line.walKey(p.of.name(next))), err)
 		}
 		return err
 	}, nil

@@ -8,6 +8,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -123,6 +124,11 @@ func restore(t *testing.T, l *pgtest.Lab, b bucket.Bucket, m Moment) (string, er
 	if err != nil {
 		t.Fatal(err)
 	}
+	return restoreAt(t, l, p)
+}
+
+func restoreAt(t *testing.T, l *pgtest.Lab, p *Point) (string, error) {
+	t.Helper()
 	a := &Archiver{Setup: Setup{}, Run: single(l)}
 	a.Program, _ = os.Executable()
 	dir := filepath.Join(l.Dir, fmt.Sprintf("r%d", l.Rand.Uint32()))
@@ -317,8 +323,12 @@ func loseFile(t *testing.T, l *pgtest.Lab, line *Line, a *archiving) {
 	a.ship(t)
 	a.end() // or it makes another base backup
 	damageFile(t, l, line, name, behind)
-	if err := line.bucket.Delete(t.Context(), key); err != nil {
+	found, err := Find(t.Context(), line.bucket, Moment{})
+	if err = errors.Join(err, line.bucket.Delete(t.Context(), key)); err != nil {
 		t.Fatal(err)
+	}
+	if got, err := restoreAt(t, l, found); err == nil || !strings.Contains(err.Error(), key) {
+		t.Errorf("latest, and %s is deleted meanwhile: %q, %v", key, got, err)
 	}
 	if _, err := Find(t.Context(), line.bucket, Moment{}); err == nil || !strings.Contains(err.Error(), key) {
 		t.Errorf("latest, without %s: %v", key, err)

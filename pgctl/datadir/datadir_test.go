@@ -286,6 +286,7 @@ func TestSwapThatCannotLook(t *testing.T) {
 }
 
 // TestInterruptedRestore: the copies of tablespaces, which are beside the data or on other volumes, go with the rest. Others stay.
+// Only another restore may follow.
 func TestInterruptedRestore(t *testing.T) {
 	top := t.TempDir()
 	d := New(Options{Path: filepath.Join(top, "data"), State: top, Log: slog.New(slog.DiscardHandler)})
@@ -307,5 +308,8 @@ func TestInterruptedRestore(t *testing.T) {
 	}
 	if exists(links) || exists(copied) || !exists(other) {
 		t.Errorf("links: %v, copy: %v, other: %v", exists(links), exists(copied), exists(other))
+	}
+	if err := d.BeginInit(); err == nil { // Compose forgets a variable that stood before its command
+		t.Error("an empty database takes the place of the restore")
 	}
 }

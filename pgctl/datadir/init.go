@@ -48,6 +48,10 @@ func (d *Dir) begin(next initMark) error {
 	if err := readJSON(d.stateFile(initFile), &mark); err != nil {
 		return err
 	}
+	if mark.State == initBegun && mark.Restore && !next.Restore { // PROTOCOL 19.9
+		return errors.New("a restore was begun here and has not ended, but PGQUORUM_RESTORE is not set any more: set it again. " +
+			"If you want an empty database, give all nodes empty volumes")
+	}
 	empty, err := d.Empty()
 	if err != nil {
 		return err

@@ -59,7 +59,7 @@ func eachRecord(p EndParams, kind byte, visit func(*reader, record) (more bool))
 	defer r.close()
 	newest := len(r.chain.timelines) - 1
 	var rec record
-	at, err := r.firstBoundary(p.Start, newest)
+	at, err := r.behindRest(p.Start, p.Start+size, newest)
 	for ; err == nil && at < p.Start+size; at = rec.next {
 		if rec, err = r.read(at, rec.start, newest); err == nil && r.head[17] == kind && !visit(&r, rec) {
 			break

@@ -1,0 +1,41 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package wal
+
+import (
+	"encoding/binary"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// TestUntil: the transactions of a file are found, also long ones, and also if the file begins with a record that a crash has torn.
+func TestUntil(t *testing.T) {
+	const file = 1 << 20
+	noon := time.Date(2026, 12, 28, 12, 0, 0, 0, time.UTC)
+	l := newLog(t)
+	end := func(info byte, after time.Duration, size int) cluster.LSN {
+		body := binary.LittleEndian.AppendUint32([]byte{blockDataLong}, uint32(8+size))
+		body = binary.LittleEndian.AppendUint64(body, uint64(noon.Add(after).UnixMicro()-postgresEpoch))
+		return l.put(rmgrTransaction, info, append(body, make([]byte, size)...))
+	}
+	for len(l.buf) < file-pageSize {
+		l.record(1000, 0)
+	}
+	l.record(file-4000-len(l.buf), 0)
+	l.record(4000+2*pageSize, 0)
+	l.buf, l.prev = l.buf[:file+pageSize], cluster.LSN(binary.LittleEndian.Uint64(l.buf[file-4000+8:]))
+	l.pageHeader(0)
+	l.buf[file+pageSize+2] |= flagOverwrite
+	first := end(infoCommit, 0, 0)
+	long := end(infoCommitPrepared, time.Second, 3*pageSize)
+	aborted := l.record(1000, 0)
+	last := end(infoAbort, 2*time.Second, 0)
+	l.write(t)
+	for after, want := range map[time.Duration][2]cluster.LSN{0: {first, first}, time.Second: {long, aborted}, time.Hour: {last, 0}} {
+		if last, later, err := Until(l.params(l.base+file), noon.Add(after)); err != nil || [2]cluster.LSN{last, later} != want {
+			t.Errorf("%s after noon: %s and %s, want %s (%v)", after, last, later, want, err)
+		}
+	}
+}
