@@ -270,6 +270,9 @@ func (g *Gateway) do(actions []Action) (ended int) {
 		case Speak:
 			g.sessions[a.Client].order(a)
 		case End:
+			if a.Abort {
+				_ = g.sessions[a.Client].server.SetLinger(0) // else the kernel goes on sending after the close
+			}
 			g.sessions[a.Client].end()
 			ended++
 		}

@@ -36,7 +36,7 @@ var errLoopback = errors.New("its name leads to a loopback address, from which P
 func (g *Gateway) keepLink(ctx context.Context, n Node) {
 	pause := againFirst
 	since, told := time.Now(), time.Time{}
-	for failed := 0; ctx.Err() == nil; {
+	for failed, away := 0, false; ctx.Err() == nil; {
 		n.Address = g.place(n, failed)
 		c, err := g.dial(ctx, n)
 		if err == nil {
@@ -45,7 +45,7 @@ func (g *Gateway) keepLink(ctx context.Context, n Node) {
 			if ctx.Err() == nil {
 				g.opt.Log.Info("the link to a node has ended", "peer", string(n.Name), "reason", err.Error())
 			}
-			pause, since, told = againFirst, time.Now(), time.Time{}
+			pause, since, told, away = againFirst, time.Now(), time.Time{}, false
 		} else if failed++; ctx.Err() == nil {
 			reason := why(n, err)
 			g.mu.Lock()
@@ -54,6 +54,10 @@ func (g *Gateway) keepLink(ctx context.Context, n Node) {
 			if now := time.Now(); now.Sub(since) > tellAfter && now.Sub(told) > tellAgain {
 				g.opt.Log.Warn("no link to a node", "peer", string(n.Name), "reason", reason)
 				told = now
+			}
+			if !away && time.Since(since) > g.opt.Wait { // perhaps no node is left that could tell of a later epoch (PROTOCOL 16.5)
+				away = true
+				g.news(Away{Node: n.Name})
 			}
 			if time.Since(since) > countedFor {
 				g.news(Known{Node: n.Name, Silent: true})

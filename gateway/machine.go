@@ -72,6 +72,8 @@ type (
 		Node cluster.NodeName
 		Link uint64
 	}
+	// Away is a node that has had no link for as long as clients wait.
+	Away struct{ Node cluster.NodeName }
 	// Heard is what a node says over a link.
 	Heard struct {
 		Node cluster.NodeName
@@ -104,6 +106,7 @@ func (Known) event()     {}
 func (Forgotten) event() {}
 func (LinkUp) event()    {}
 func (LinkDown) event()  {}
+func (Away) event()      {}
 func (Heard) event()     {}
 func (Spoke) event()     {}
 func (Connected) event() {}
@@ -132,7 +135,10 @@ type (
 	// Speak passes on what the client has said, and everything that follows.
 	Speak struct{ Client ClientID }
 	// End ends a session. What the server had answered is delivered first.
-	End struct{ Client ClientID }
+	End struct {
+		Client ClientID
+		Abort  bool // the server may go on, so what it has not got yet must never reach it
+	}
 )
 
 func (Dial) action()  {}
@@ -168,6 +174,8 @@ func (m *Machine) Step(e Event) []Action {
 	case LinkDown:
 		m.lost(e.Node, e.Link)
 		out = m.sweep(out)
+	case Away:
+		out = m.endIf(out, true, func(to Target) bool { return to.Node == e.Node })
 	case Heard:
 		epoch := m.newest[e.News.Cluster]
 		if !m.heard(e.Node, e.Link, e.News) {
@@ -304,10 +312,12 @@ func (m *Machine) serverFor(c *client) (Target, bool) {
 }
 
 // sweep ends the sessions that are over. It looks at all of them, so it is called only when a link has ended or an epoch has begun.
-func (m *Machine) sweep(out []Action) []Action {
+func (m *Machine) sweep(out []Action) []Action { return m.endIf(out, false, m.over) }
+
+func (m *Machine) endIf(out []Action, abort bool, over func(Target) bool) []Action {
 	for _, id := range slices.Sorted(maps.Keys(m.clients)) {
-		if c := m.clients[id]; c.phase == speaking && m.over(c.to) {
-			out = append(out, End{Client: id})
+		if c := m.clients[id]; c.phase == speaking && over(c.to) {
+			out = append(out, End{Client: id, Abort: abort})
 			m.forget(id)
 		}
 	}

@@ -136,7 +136,7 @@ func (t *table) goesOn(to Target) bool {
 	return e.says.Writes
 }
 
-// over reports whether a session has to end. One with a primary ends with its epoch, and not before: as long as nobody else may
+// over reports whether a session has to end. One with a primary ends with its epoch, and not with its link: as long as nobody else may
 // write, a silent primary may come back. One with a standby ends with the link, because no epoch tells that a standby is frozen.
 func (t *table) over(to Target) bool {
 	if to.cluster != t.ours {
