@@ -87,7 +87,7 @@ func service(d status.Doc) status.Check {
 
 // NoPrimary says why there is no primary, and the way out if one is known.
 func NoPrimary(d status.Doc) string {
-	return cmp.Or(d.WayOut, d.Lacking, d.Forming, "one is on its way ("+d.Phase+"). If that lasts, see `pgquorum doctor` and the logs of the nodes")
+	return cmp.Or(d.WayOut, d.Lacking, d.Forming, "one is on its way ("+d.Phase+"). If that lasts, `pgquorum status` says what it waits for, and docs/runbook.md what to do")
 }
 
 // members have no trouble that they know of.

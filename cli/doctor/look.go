@@ -107,7 +107,7 @@ func disk(dir string) status.Check {
 // judgeDisk calls the same little that `pgquorum status` does.
 func judgeDisk(path string, free, size uint64) status.Check {
 	if (cluster.Space{Known: true, Size: size, Free: free, Segment: cluster.SegmentBytes}).Room(cluster.RoomEnough) != cluster.RoomEnough {
-		return trouble("disk", "%s of %s are free at %s: make room, or enlarge the volume, before writes stop", bytes(free), bytes(size), path)
+		return trouble("disk", "%s of %s are free at %s: make room, or enlarge the volume: on a full disk writes are refused", bytes(free), bytes(size), path)
 	}
 	return ok("disk", "%s of %s are free", bytes(free), bytes(size))
 }

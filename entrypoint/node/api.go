@@ -216,8 +216,10 @@ func ports(ctx context.Context, v *view.View) status.Check {
 	var mu sync.Mutex
 	var dials sync.WaitGroup
 	for _, p := range v.Peers {
-		if v.State != nil && v.State.Member(p.Inc) != nil && v.State.Member(p.Inc).Witness {
-			continue
+		if v.State != nil {
+			if m := v.State.Member(p.Inc); m == nil || m.Witness { // nil: it was removed, or a new volume has taken its place
+				continue
+			}
 		}
 		if p.Host == "" || p.Status == nil || p.Status.Port == 0 || p.Status.Role == cluster.RoleDown {
 			down = append(down, string(p.Name))

@@ -37,5 +37,11 @@ func TestPorts(t *testing.T) {
 			t.Errorf("got %+v, want %s with %q", got, c.state, c.says)
 		}
 	}
+	replaced, fresh := peer("a", cluster.RoleDown), peer("a", cluster.RoleFollowing)
+	replaced.Inc, fresh.Inc = 1, 2
+	v := &view.View{Peers: []view.Peer{replaced, fresh}, State: &cluster.State{Members: []cluster.Member{{Name: "a", Inc: 2}}}}
+	if got := ports(t.Context(), v); got.State != doctor.OK {
+		t.Errorf("a node that has a new volume: %+v", got)
+	}
 	ln.Close()
 }
