@@ -22,6 +22,7 @@ type Options struct {
 	Boots   []cluster.Boot // the last boot of this volume that is known to be registered, and all since, up to Boot
 	Port    int            // of Postgres, by its configuration
 	Trouble string         // what an operator has to mend, known before the start
+	Advice  string         // what he should know, likewise
 
 	// Settings of the node.
 	Witness     bool

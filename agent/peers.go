@@ -316,6 +316,9 @@ func (m *Machine) Status() cluster.Status {
 	s.Known = s.Known && !m.otherSystem()
 	s.Eligible, s.WhyNot = m.eligible()
 	s.Differs, s.Lacks, s.Texts, s.Advice = m.image.differs(), m.image.lacks, m.image.texts, m.image.advice(m.node.serving)
+	if m.opt.Advice != "" {
+		s.Advice = append([]string{m.opt.Advice}, s.Advice...)
+	}
 	s.Altered, s.Barred = m.altered, m.node.barred != ""
 	m.tellSlots(&s)
 	if m.st == nil {

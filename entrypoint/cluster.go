@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"syscall"
@@ -20,6 +21,7 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/early"
 	"github.com/pgquorum/pgquorum/entrypoint/node"
 	"github.com/pgquorum/pgquorum/pgctl"
+	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
@@ -102,6 +104,17 @@ func exposed(env []string, asRoot bool) string {
 	return ""
 }
 
+// idleRestore says that PGQUORUM_RESTORE has no effect; empty: it is not set, or may have one. Who meant to restore, and has started a node on
+// an old volume, must not take the old cluster for the restored one.
+func idleRestore(moment, stateDir, dataDir string) string {
+	unfinished, _ := datadir.New(datadir.Options{Path: dataDir, State: stateDir}).InitUnfinished()
+	if moment == "" || unfinished || !exists(filepath.Join(dataDir, "PG_VERSION")) {
+		return ""
+	}
+	return "PGQUORUM_RESTORE has no effect, because this node had data when it started. If you expected a restore now, these are the old data. " +
+		"If it was done earlier, take the setting out"
+}
+
 func (m *member) run(ctx context.Context, signals <-chan os.Signal) int {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -109,6 +122,9 @@ func (m *member) run(ctx context.Context, signals <-chan os.Signal) int {
 	reload := make(chan struct{}, 1)
 	go clusterSignals(ctx, signals, stop, reload, m.in.stderr)
 	opt := m.options()
+	if opt.Agent.Advice = idleRestore(m.cfg.Restore, m.stateDir, m.dataDir); opt.Agent.Advice != "" {
+		m.log.Warn("configuration", "reason", opt.Agent.Advice)
+	}
 	opt.Stop, opt.Reload = stop, reload
 	return node.Run(ctx, opt)
 }

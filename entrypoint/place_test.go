@@ -3,12 +3,14 @@
 package main
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/pgquorum/pgquorum/entrypoint/volume"
+	"github.com/pgquorum/pgquorum/pgctl/datadir"
 )
 
 // Files are not taken from a server that runs as another user (the Alpine images have other numbers): it would end.
@@ -33,5 +35,21 @@ func TestFilesOfARunningServerStayItsOwn(t *testing.T) {
 		if got := strings.Contains(m.old.Waits, "restart this container"); got != waits || (m.old.Adopt == "") != waits {
 			t.Errorf("files of user %d, wanted by %d: %+v", os.Geteuid(), uid, m.old)
 		}
+	}
+}
+
+// TestIdleRestore: a node on an old volume says that it restores nothing. One whose restore was broken off does not: it begins again.
+func TestIdleRestore(t *testing.T) {
+	state, data := t.TempDir(), t.TempDir()
+	says := func(moment string) bool { return idleRestore(moment, state, data) != "" }
+	d := datadir.New(datadir.Options{Path: data, State: state})
+	if says("latest") {
+		t.Error("on an empty volume")
+	}
+	if err := errors.Join(d.BeginRestore(), os.WriteFile(filepath.Join(data, "PG_VERSION"), nil, 0o600)); err != nil || says("latest") {
+		t.Errorf("after half a restore (%v)", err)
+	}
+	if err := d.EndInit(1); err != nil || !says("latest") || says("") {
+		t.Errorf("with data, it says so with the setting: %t, and without: %t (%v)", says("latest"), says(""), err)
 	}
 }
