@@ -58,6 +58,8 @@ func (p *Point) stop(ctx context.Context, f *fetcher) (cluster.LSN, error) {
 			return 0, err
 		case later != 0:
 			return stop, nil
+		case got.key != p.Line.walKey(name): // it is unfinished, and the moment may lie in the rest
+			return 0, nil
 		}
 	}
 }

@@ -315,7 +315,10 @@ func (a *archiving) finish(t *testing.T) {
 func loseFile(t *testing.T, l *pgtest.Lab, line *Line, a *archiving) {
 	const closeFile = "select pg_walfile_name(pg_switch_wal())"
 	a.server.One(closeFile)
-	a.server.One("insert into t (what) values ('missing'); select 1")
+	uncommitted, err := cluster.ParseLSN(a.server.One("insert into t (what) values ('missing'); select pg_current_wal_insert_lsn()"))
+	if err != nil {
+		t.Fatal(err)
+	}
 	name := a.server.One(closeFile)
 	key, behind := line.walKey(name), now(a.server)
 	a.server.One("insert into t (what) values ('behind'); select 1")
@@ -335,6 +338,17 @@ func loseFile(t *testing.T, l *pgtest.Lab, line *Line, a *archiving) {
 	}
 	if got := restored(t, l, line.bucket, Moment{Partial: true}); got != "first second third after last" {
 		t.Errorf("partial, without %s: %q", key, got)
+	}
+	text, err := os.ReadFile(filepath.Join(a.server.Data, "pg_wal", name))
+	if err == nil {
+		clear(text[int(uncommitted)%len(text):])
+		err = line.put(t.Context(), line.partKey(name), bytes.NewReader(text), bucket.Options{})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, err := restore(t, l, line.bucket, Moment{Time: behind}); err == nil {
+		t.Errorf("a moment in the rest of a file of which only a part is there: %q", got)
 	}
 }
 
