@@ -10,11 +10,14 @@ import (
 	"slices"
 )
 
+// doubt is true also if the server goes on, and only the way to it has failed (PROTOCOL 16.5).
+const doubt = "the primary has ended or is out of reach, and has not answered: look whether your change is there, or still runs, before you repeat it"
+
 // What a client is told when its server has ended. After the first two its session goes on.
 var (
 	rolledBack = errorOf("ERROR", "40001", "the primary has ended, and this transaction was rolled back: repeat it")
-	inDoubt    = errorOf("ERROR", "08007", "the primary has ended before it answered: look whether your change is there before you repeat it")
-	overDoubt  = errorOf("FATAL", "08007", "the primary has ended before it answered: look whether your change is there before you repeat it")
+	inDoubt    = errorOf("ERROR", "08007", doubt)
+	overDoubt  = errorOf("FATAL", "08007", doubt)
 )
 
 // Verdict is what the end of a server means for its client.
