@@ -288,7 +288,7 @@ func spaceFor(bytes int64, dirs ...string) error {
 		}
 	}
 	if free < bytes {
-		return fmt.Errorf("%w: it needs %d MB more, and room for the WAL that is written meanwhile; %d MB are free in %s: make room; read docs/runbook.md before you delete any data",
+		return fmt.Errorf("%w: it needs %d MB, some of that for the WAL that is written meanwhile; %d MB are free in %s: make room; read docs/runbook.md before you delete any data",
 			ErrNoSpace, bytes>>20, free>>20, strings.Join(dirs, ", "))
 	}
 	return nil
