@@ -45,7 +45,7 @@ only one node**: after a failover, another value counts. 'pgquorum doctor' names
 **Change 'pg_hba.conf' on every node, too.** 'pgquorum doctor' compares the one in the data directory. A node that is repaired or copied gets these files from the primary.
 
 A cluster has other defaults than Postgres for a few settings. Your own values win. Clients notice 'authentication_timeout=5s',
-'tcp_user_timeout=2min', 'tcp_keepalives_idle=60' and 'superuser_reserved_connections=5'.
+'tcp_user_timeout=2min', 'tcp_keepalives_idle=10' and 'superuser_reserved_connections=5'.
 
 Some settings decide how failover works. A member of a cluster does not start if they are on its command line:
 

@@ -47,7 +47,7 @@ func TestReload(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if got := query(t, c, "SHOW tcp_keepalives_idle"); got != "60" {
+	if got := query(t, c, "SHOW tcp_keepalives_idle"); got != "10" {
 		t.Errorf("an idle connection is kept alive after %s s: addresses of Docker Swarm forget it after 900", got)
 	}
 	change("work_mem = '7MB'", "postgresql.conf")

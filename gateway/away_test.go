@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -16,9 +17,23 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-// cutOff ends the link to node a for ever. No node tells of a later epoch, as when most machines have died.
+// gated is a listener that can turn everybody away for a while.
+type gated struct {
+	net.Listener
+	shut atomic.Bool
+}
+
+func (g *gated) Accept() (net.Conn, error) {
+	c, err := g.Listener.Accept()
+	if err == nil && g.shut.Load() {
+		_ = c.Close()
+	}
+	return c, err
+}
+
+// cutOff ends the link to node a. No node tells of a later epoch, as when most machines have died.
 func (l *lab) cutOff() {
-	_ = l.a.links.Close()
+	l.a.links.shut.Store(true)
 	l.g.mu.Lock()
 	defer l.g.mu.Unlock()
 	_ = l.g.links[l.g.m.nodes["a"].link].conn.(*tls.Conn).NetConn().Close()
@@ -35,6 +50,32 @@ func TestPrimaryStaysAway(t *testing.T) {
 	l.cutOff()
 	if _, err := c.Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
 		t.Fatalf("the session: %v, want its end", err)
+	}
+}
+
+// TestOrphansAreCancelled: the statement of a session that was given up is cancelled before the node counts as linked again.
+func TestOrphansAreCancelled(t *testing.T) {
+	l := newKept(t, time.Second, answers, nil)
+	l.login()
+	postgres := listen(t)
+	l.g.mu.Lock()
+	for _, s := range l.g.sessions {
+		s.to.Port = postgres.Addr().(*net.TCPAddr).Port // where the request will go
+	}
+	l.g.mu.Unlock()
+	l.cutOff()
+	l.wait(func(k *kept) bool { return k.server == nil })
+	l.a.links.shut.Store(false)
+	_ = postgres.(*net.TCPListener).SetDeadline(time.Now().Add(patience))
+	c, err := postgres.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	primary := l.g.Primary()
+	m, err := pgproto3.NewBackend(c, c).ReceiveStartupMessage()
+	if r, ok := m.(*pgproto3.CancelRequest); !ok || string(r.SecretKey) != serverSecret || primary != "" {
+		t.Errorf("the server gets %+v (%v), while clients are led to %q", m, err, primary)
 	}
 }
 

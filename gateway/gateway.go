@@ -65,6 +65,7 @@ type Gateway struct {
 	kept    map[string]*kept // those who stay when the primary changes
 	tls     *tls.Config      // that they see; nil: no node was asked yet
 	secret  [32]byte         // for the dialogue with users that do not exist
+	orphans map[cluster.NodeName][]orphan
 	tickets map[uint64]chan Answer
 	ticket  uint64
 	holds   atomic.Bool // the primary waits for the transactions that are open
@@ -76,6 +77,7 @@ func New(opt Options) *Gateway {
 	g := &Gateway{opt: opt, silent: connlimit.New(silent), strangers: connlimit.New(strangersMax), most: most, m: NewMachine(), links: map[uint64]*link{}, sessions: map[ClientID]*session{}}
 	g.known, g.places = map[cluster.NodeName]context.CancelFunc{}, map[cluster.NodeName][]string{}
 	g.unlinked, g.kept, g.tickets = map[cluster.NodeName]string{}, map[string]*kept{}, map[uint64]chan Answer{}
+	g.orphans = map[cluster.NodeName][]orphan{}
 	_, _ = rand.Read(g.secret[:])
 	for d, to := range [doors]string{ToPrimary: "primary", ToStandby: "standby", Passthrough: "passthrough"} {
 		g.ports[d] = view.GatewayPort{Leads: to, Refused: map[string]uint64{}}
@@ -135,6 +137,7 @@ func (g *Gateway) part(nodes []Node) {
 			delete(g.known, name)
 			delete(g.unlinked, name)
 			delete(g.places, name)
+			delete(g.orphans, name)
 			gone = append(gone, name)
 		}
 	}
@@ -271,7 +274,7 @@ func (g *Gateway) do(actions []Action) (ended int) {
 			g.sessions[a.Client].order(a)
 		case End:
 			if a.Abort {
-				_ = g.sessions[a.Client].server.SetLinger(0) // else the kernel goes on sending after the close
+				g.abort(g.sessions[a.Client])
 			}
 			g.sessions[a.Client].end()
 			ended++

@@ -42,7 +42,7 @@ type node struct {
 	now   atomic.Pointer[view.Service]
 	nodes atomic.Pointer[[]Node] // that it knows
 	port  int
-	links net.Listener
+	links *gated
 	conns atomic.Int64 // that Postgres has had
 	heard atomic.Int64 // bytes
 }
@@ -77,7 +77,7 @@ func startNode(t *testing.T, name string, key []byte) (*node, Node) {
 	}
 	conf := id.ServerTLS()
 	conf.NextProtos = []string{Protocol}
-	links, postgres := listen(t), listen(t)
+	links, postgres := &gated{Listener: listen(t)}, listen(t)
 	n := &node{name: name, links: links, port: postgres.Addr().(*net.TCPAddr).Port}
 	n.turns(view.Service{})
 	n.host = NewHost(func(context.Context) (view.Service, error) { return *n.now.Load(), nil }, slog.New(slog.DiscardHandler))

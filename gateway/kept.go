@@ -4,10 +4,8 @@ package gateway
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"net"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -146,6 +144,9 @@ func (k *kept) reach(ctx context.Context, limited time.Duration, login func(net.
 			k.g.step(Answered{Client: s.id})
 		}
 		if err == nil {
+			k.g.mu.Lock()
+			s.key = server.Key
+			k.g.mu.Unlock()
 			return &backend{session: s, Server: server, to: s.to}, nil
 		}
 		k.g.leave(s)
@@ -264,7 +265,7 @@ func (k *kept) ready(ctx context.Context, b []byte) (*backend, []byte, error) {
 				code, end = "08007", ": look whether your change is there before you repeat it"
 			}
 			k.mu.Unlock()
-			k.client.Fail(code, "no primary has served for "+k.g.opt.Wait.String()+end)
+			k.client.Fail(code, "the gateway has reached no primary for "+k.g.opt.Wait.String()+end)
 			k.mu.Lock()
 			return nil, nil, net.ErrClosed
 		}
@@ -281,7 +282,7 @@ func (k *kept) move(ctx context.Context, again []byte) {
 	}
 	if err != nil {
 		k.g.opt.Log.Debug("a session could not go on at another primary", "reason", err.Error())
-		k.client.Fail("57P01", "the primary has ended, and this session cannot go on at another one: "+err.Error())
+		k.client.Fail("57P01", "the primary has ended or is out of reach, and this session cannot go on: "+err.Error())
 		if b != nil {
 			k.g.leave(b.session)
 			b.hangUp()
@@ -354,33 +355,6 @@ func (k *kept) close() {
 	}
 	defer time.AfterFunc(lastWords, func() { _ = k.raw.Close() }).Stop()
 	_ = k.client.Close() // TLS has a goodbye of its own, for which it would wait for 5 s
-}
-
-// cancel passes a request to cancel on to the server that runs the statement now, if there is one.
-func (g *Gateway) cancel(ctx context.Context, key []byte) {
-	g.mu.Lock()
-	k := g.kept[string(key)]
-	g.mu.Unlock()
-	if k == nil {
-		return
-	}
-	k.mu.Lock()
-	b, runs := k.server, k.s.Waiting()
-	k.mu.Unlock()
-	if b == nil || !runs {
-		return
-	}
-	c, err := (&net.Dialer{Timeout: serverLimit}).DialContext(ctx, "tcp", net.JoinHostPort(b.to.Host, strconv.Itoa(b.to.Port)))
-	if err != nil {
-		return
-	}
-	defer func() { _ = c.Close() }()
-	_ = c.SetDeadline(time.Now().Add(serverLimit))
-	m := binary.BigEndian.AppendUint32(nil, uint32(8+len(b.Key)))
-	m = binary.BigEndian.AppendUint32(m, keep.CancelRequest)
-	if _, err := c.Write(append(m, b.Key...)); err == nil {
-		_, _ = c.Read(make([]byte, 1)) // its end: the server has passed it on
-	}
 }
 
 // table looks at what the nodes say.

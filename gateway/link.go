@@ -41,6 +41,7 @@ func (g *Gateway) keepLink(ctx context.Context, n Node) {
 		c, err := g.dial(ctx, n)
 		if err == nil {
 			g.opt.Log.Info("linked to a node", "peer", string(n.Name))
+			g.cancelOrphans(ctx, n.Name)
 			err = g.listen(ctx, n, c)
 			if ctx.Err() == nil {
 				g.opt.Log.Info("the link to a node has ended", "peer", string(n.Name), "reason", err.Error())

@@ -70,8 +70,9 @@ type session struct {
 	to             Target
 	orders         chan order // the last one that the machine gave
 	cancel         context.CancelFunc
-	cancels        bool // it asks to cancel a statement: some drivers say that and leave at once
-	kept           bool // the client stays when the server ends
+	key            []byte // by which its server's statements are cancelled, if it is kept; under the gateway's lock
+	cancels        bool   // it asks to cancel a statement: some drivers say that and leave at once
+	kept           bool   // the client stays when the server ends
 }
 
 // order is an action of the machine for one session.

@@ -15,7 +15,7 @@ const doubt = "the primary has ended or is out of reach, and has not answered: l
 
 // What a client is told when its server has ended. After the first two its session goes on.
 var (
-	rolledBack = errorOf("ERROR", "40001", "the primary has ended, and this transaction was rolled back: repeat it")
+	rolledBack = errorOf("ERROR", "40001", "the primary has ended or is out of reach, and this transaction is not committed: repeat it")
 	inDoubt    = errorOf("ERROR", "08007", doubt)
 	overDoubt  = errorOf("FATAL", "08007", doubt)
 )
@@ -38,7 +38,7 @@ func (s *Session) End() Verdict {
 		if s.Doubtful() {
 			return Verdict{Tell: overDoubt, Over: why}
 		}
-		return Verdict{Tell: errorOf("FATAL", "57P01", "the primary has ended, and this session cannot go on at another one: "+why), Over: why}
+		return Verdict{Tell: errorOf("FATAL", "57P01", "the primary has ended or is out of reach, and this session cannot go on: "+why), Over: why}
 	}
 	if len(s.pending) > 0 && s.Doubtful() { // nobody knows which settings it has now
 		return Verdict{Tell: overDoubt, Over: "it used " + perhaps}

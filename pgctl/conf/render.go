@@ -44,7 +44,8 @@ func Main(p MainParams) string {
 		// A client whose machine is gone keeps its locks for so long. But this also ends one that pauses in the middle of a large result.
 		{"tcp_user_timeout", "2min"},
 		// Network equipment forgets idle connections; a Docker Swarm address does so after 15 minutes.
-		{"tcp_keepalives_idle", "60"},
+		// And a client that has given up while its network was away keeps its locks until the next probe.
+		{"tcp_keepalives_idle", "10"},
 		{"tcp_keepalives_interval", "10"},
 		{"tcp_keepalives_count", "6"},
 	} {
