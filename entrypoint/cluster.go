@@ -111,8 +111,8 @@ func idleRestore(moment, stateDir, dataDir string) string {
 	if moment == "" || unfinished || !exists(filepath.Join(dataDir, "PG_VERSION")) {
 		return ""
 	}
-	return "PGQUORUM_RESTORE has no effect, because this node had data when it started. If you expected a restore now, these are the old data. " +
-		"If it was done earlier, take the setting out"
+	return "PGQUORUM_RESTORE has no effect, because this node had data when it started. If you expected a restore now, these are the old data: " +
+		"begin again, with new volumes for all nodes. If it was done earlier, take the setting out"
 }
 
 func (m *member) run(ctx context.Context, signals <-chan os.Signal) int {
