@@ -12,10 +12,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
+
+// awayAfter is how long clients wait in these tests, and so how long a node may have no link.
+const awayAfter = 2 * time.Second
 
 // gated is a listener that can turn everybody away for a while.
 type gated struct {
@@ -36,12 +40,14 @@ func (l *lab) cutOff() {
 	l.a.links.shut.Store(true)
 	l.g.mu.Lock()
 	defer l.g.mu.Unlock()
-	_ = l.g.links[l.g.m.nodes["a"].link].conn.(*tls.Conn).NetConn().Close()
+	if a := l.g.m.nodes["a"]; a != nil && l.g.links[a.link] != nil {
+		_ = l.g.links[a.link].conn.(*tls.Conn).NetConn().Close()
+	}
 }
 
 // TestPrimaryStaysAway: a session does not wait for ever for a primary that is out of reach (PROTOCOL 16.5).
 func TestPrimaryStaysAway(t *testing.T) {
-	l := newLab(t, time.Second)
+	l := newLab(t, awayAfter)
 	l.a.says(view.Service{Epoch: 1, Writes: true})
 	l.waitPrimary("a")
 	c := l.client()
@@ -55,7 +61,8 @@ func TestPrimaryStaysAway(t *testing.T) {
 
 // TestOrphansAreCancelled: the statement of a session that was given up is cancelled before the node counts as linked again.
 func TestOrphansAreCancelled(t *testing.T) {
-	l := newKept(t, time.Second, answers, nil)
+	l := newKept(t, awayAfter, answers, nil)
+	l.waitPrimary("a")
 	l.login()
 	postgres := listen(t)
 	l.g.mu.Lock()
@@ -82,16 +89,7 @@ func TestOrphansAreCancelled(t *testing.T) {
 // TestKeptPrimaryStaysAway: a statement that was sent is in doubt then. The connection to the server is reset and not closed: the kernel
 // would go on sending the statement, and it might arrive after the client has looked for its effect.
 func TestKeptPrimaryStaysAway(t *testing.T) {
-	heard, ended := make(chan struct{}), make(chan error, 1)
-	l := newKept(t, time.Second, func(b *pgproto3.Backend, c net.Conn) {
-		_, _ = b.Receive()
-		close(heard)
-		_, err := c.Read(make([]byte, 1))
-		ended <- err
-	}, nil)
-	c := l.login()
-	query(c, "insert into t values (1)")
-	<-heard
+	l, c, ended := awayWithStatement(t, awayAfter)
 	l.cutOff()
 	if code := until(t, c); code != "08007" {
 		t.Errorf("the client is told %q", code)
@@ -99,4 +97,34 @@ func TestKeptPrimaryStaysAway(t *testing.T) {
 	if err := <-ended; !errors.Is(err, syscall.ECONNRESET) {
 		t.Errorf("the server reads %v", err)
 	}
+}
+
+// TestClientGivesUpFirst: its statement is given up in the same way.
+func TestClientGivesUpFirst(t *testing.T) {
+	l, c, _ := awayWithStatement(t, patience)
+	l.cutOff()
+	l.waitPrimary("")
+	_ = c.Conn.Close()
+	for end := time.Now().Add(patience / 2); !l.g.table(func(*table) bool { return len(l.g.orphans["a"]) > 0 }); time.Sleep(time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatal("nothing is to be cancelled")
+		}
+	}
+}
+
+// awayWithStatement has a client whose statement the server has got and does not answer. ended tells what the server reads next.
+func awayWithStatement(t *testing.T, wait time.Duration) (l *lab, c *pgconn.HijackedConn, ended chan error) {
+	t.Helper()
+	heard, ended := make(chan struct{}), make(chan error, 1)
+	l = newKept(t, wait, func(b *pgproto3.Backend, c net.Conn) {
+		_, _ = b.Receive()
+		close(heard)
+		_, err := c.Read(make([]byte, 1))
+		ended <- err
+	}, nil)
+	l.waitPrimary("a")
+	c = l.login()
+	query(c, "insert into t values (1)")
+	<-heard
+	return l, c, ended
 }

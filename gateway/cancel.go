@@ -5,8 +5,10 @@ package gateway
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"net"
 	"strconv"
+	"syscall"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -50,12 +52,24 @@ func (g *Gateway) cancelOrphans(ctx context.Context, n cluster.NodeName) {
 	all := g.orphans[n]
 	delete(g.orphans, n)
 	g.mu.Unlock()
-	for _, o := range all {
-		if sendCancel(ctx, o.to, o.key) != nil { // mostly its Postgres has ended
+	for missed := 0; len(all) > 0; {
+		err := sendCancel(ctx, all[0].to, all[0].key)
+		switch {
+		case err == nil:
+			all = all[1:]
+		case errors.Is(err, syscall.ECONNREFUSED): // their Postgres has ended
 			return
+		default:
+			if missed++; missed == cancelTries {
+				g.opt.Log.Warn("statements that were given up could not be cancelled", "peer", string(n), "err", err)
+				return
+			}
 		}
 	}
 }
+
+// cancelTries: a network that has just come back may lose a packet. But the node may also have another address by now.
+const cancelTries = 3
 
 // sendCancel asks a server to cancel the statement of one of its processes, and waits until it has passed that on.
 func sendCancel(ctx context.Context, to Target, key []byte) error {

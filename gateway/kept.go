@@ -345,9 +345,14 @@ func (k *kept) close() {
 	k.g.mu.Unlock()
 	k.mu.Lock()
 	k.stopped = true
-	b := k.server
+	b, runs := k.server, k.s.Waiting()
 	k.mu.Unlock()
 	if b != nil {
+		k.g.mu.Lock()
+		if runs && k.g.m.nodes[b.to.Node] == nil { // the client has given up before the gateway has
+			k.g.abort(b.session)
+		}
+		k.g.mu.Unlock()
 		if !k.client.Cut() { // else the server would take it for the rest of a message
 			_, _ = b.Write([]byte{'X', 0, 0, 0, 4})
 		}
