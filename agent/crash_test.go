@@ -99,3 +99,26 @@ func TestEndIsTheTrouble(t *testing.T) {
 		t.Errorf("it streams: %q", l.m.node.ended)
 	}
 }
+
+// TestOutageWithoutAMajority: the outage in the history begins when the primary lost its lease, and not when a majority was back.
+func TestOutageWithoutAMajority(t *testing.T) {
+	const away = 25 * time.Second
+	l := serving(t)
+	l.now += 3 * time.Second
+	l.step(Tick{})
+	l.done(TaskKill, Result{})
+	l.now += away
+	l.step(RaftChanged{Term: 3, Leader: 1})
+	for range 3 {
+		for _, i := range []cluster.Incarnation{2, 3} {
+			l.from(i, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Known: true}})
+		}
+		l.grants()
+		l.step(PromiseSaved{Epoch: 3})
+		l.now += 100 * time.Millisecond
+	}
+	c := l.proposed(func(c cluster.Command) bool { return c.BeginElection != nil })
+	if c == nil || c.BeginElection.Silent < away.Milliseconds() {
+		t.Errorf("proposed %+v, by rule %s", c, l.m.rule)
+	}
+}

@@ -126,6 +126,17 @@ func (m *Machine) leaderView() *cluster.LeaderView {
 	return v
 }
 
+// outageMS is for how long nobody has served, as far as the leader can tell when it opens an election. It is only for the history.
+func (m *Machine) outageMS(said *cluster.PgDown) (ms int64) {
+	if p := m.peer(m.st.Primary()); p != nil && p.status != nil {
+		ms = (m.now - p.statusAt).Milliseconds()
+	}
+	if said != nil {
+		ms = max(ms, said.ForMS)
+	}
+	return ms
+}
+
 // watchReplays notes the last progress of the replays that a new primary waits for (PROTOCOL 5.1.f). Before its promotion it waits for its own
 // replay. Afterwards it waits for standbys that do not stream yet. A standby that is starting cannot say how far it is, so its start counts as
 // progress. The start of a new copy does not, because that may wait for WAL.
@@ -200,8 +211,8 @@ func (m *Machine) decideLeader() {
 	o := d.Outcome
 	switch {
 	case o.Command != nil:
-		if p := m.peer(m.st.Primary()); o.Command.BeginElection != nil && p != nil && p.status != nil {
-			o.Command.BeginElection.Silent = (m.now - p.statusAt).Milliseconds()
+		if b := o.Command.BeginElection; b != nil {
+			b.Silent = m.outageMS(v.Down)
 		}
 		m.propose("lead "+string(d.Rule), *o.Command)
 		if o.Command.Elect != nil {

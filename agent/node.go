@@ -204,7 +204,7 @@ func (m *Machine) carryOut(a cluster.NodeAct) {
 			Elected: e.Elected, Settings: m.settings(), Members: m.places(), LetGo: m.letGo(),
 		})
 	case cluster.ActStartPrimary:
-		n.flushed, n.leaseLost = nil, false
+		n.flushed, n.leaseLost = nil, 0
 		m.arm()
 		e := m.st.Epoch()
 		m.run(Task{Kind: TaskPrimary, Limit: time.Hour, Timeline: e.Timeline, Settings: m.settings(), Members: m.places(), LetGo: m.letGo()})
@@ -221,8 +221,8 @@ func (m *Machine) carryOut(a cluster.NodeAct) {
 	case cluster.ActGiveUp:
 		if n.down == nil { // a hand-over may have left a reason that names its target
 			n.down = &cluster.PgDown{Epoch: m.epoch(), Why: m.decision.Why, Cause: cluster.CausePgDown}
-			if n.leaseLost {
-				n.down.Why = "it lost its lease, and so it stopped its Postgres (an overloaded machine, or the network)"
+			if n.leaseLost != 0 {
+				n.down.Why = "it lost its lease, and so it stopped its Postgres (most nodes were away, or out of reach, or a machine was overloaded)"
 			}
 		}
 		m.followUp()
@@ -261,10 +261,14 @@ func (m *Machine) giveUp() {
 func (m *Machine) sayDown() {
 	n := &m.node
 	if n.gaveUp() && !m.electing() && m.again(&n.downAt, statusEvery) {
-		if m.leading() {
-			m.lead.heard(n.down)
+		down := *n.down
+		if n.leaseLost != 0 {
+			down.ForMS = (m.now - n.leaseLost).Milliseconds()
 		}
-		m.send(m.raftLeader, cluster.Envelope{PgDown: n.down})
+		if m.leading() {
+			m.lead.heard(&down)
+		}
+		m.send(m.raftLeader, cluster.Envelope{PgDown: &down})
 	}
 }
 

@@ -45,7 +45,7 @@ func (m *Machine) keepLease() {
 
 // loseLease notes why Postgres is killed: the election that follows should name the cause.
 func (m *Machine) loseLease(how string) {
-	m.node.leaseLost = true
+	m.node.leaseLost = cmp.Or(m.node.leaseLost, m.now)
 	m.log(true, "lease lost", "", "no majority of voters renewed it: "+how)
 }
 

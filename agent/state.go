@@ -212,7 +212,7 @@ type epochState struct {
 	checkpoint   bool         // there is one on the epoch's timeline, so that others can be rewound to this node
 	held         []heldAttach // questions that wait until the gate is closed
 	settled      *cluster.SettleD
-	leaseLost    bool            // Postgres was killed for that, and not started since
+	leaseLost    time.Duration   // when Postgres was killed for that; zero: it was not, or was started since
 	killed       bool            // a kill of Postgres has returned
 	down         *cluster.PgDown // why this primary gives up the epoch; Killed: it has done so
 	downAt       time.Duration   // when the leader was told last

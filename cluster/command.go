@@ -103,7 +103,7 @@ type BeginElection struct {
 	Rule   RuleID      `json:"rule"`
 	Detail string      `json:"detail,omitempty"`
 	Target Incarnation `json:"target,omitempty"`
-	Silent int64       `json:"silent,omitempty"` // for how many ms the leader had heard nothing from the primary
+	Silent int64       `json:"silent,omitempty"` // for how many ms the leader had heard nothing from the primary, or that had had no lease
 }
 
 // Wait says how the leader knows that the old epoch's lease has ended (PROTOCOL 5.3.c).
