@@ -251,7 +251,10 @@ func (a *Archiver) make(ctx context.Context, at Scene, when time.Time) error {
 	}
 	a.Log.Info("a base backup is complete, and was read back", "id", b.ID, "data", cluster.RoughSize(uint64(b.Bytes)),
 		"stored", cluster.RoughSize(uint64(b.Stored)), "took", b.Ended.Sub(b.Began).Round(time.Second).String())
-	a.tryRestore(ctx, l, doing)
+	if err := a.tryRestore(ctx, l, doing); err != nil {
+		a.Log.Warn("the result of the trial restore is not known, so old backups are not deleted", "err", err)
+		return nil
+	}
 	doing("deleting old backups")
 	if err := l.sweep(ctx, of, longest(a.Keep, now.Standbys)); err != nil {
 		a.Log.Warn("old backups are not deleted", "err", err)

@@ -45,15 +45,12 @@ func (l *Line) lastTrial(ctx context.Context) (t trial, err error) {
 	return t, err
 }
 
-// tryRestore restores the newest backup if that has not been done for a week, and if there is room.
-func (a *Archiver) tryRestore(ctx context.Context, l *Line, doing func(string)) {
+// tryRestore restores the newest backup if that has not been done for a week, and if there is room. An error means that the bucket
+// may not show how the last trial went.
+func (a *Archiver) tryRestore(ctx context.Context, l *Line, doing func(string)) error {
 	last, err := l.lastTrial(ctx)
-	if err != nil {
-		a.Log.Warn("no trial restore", "err", err)
-		return
-	}
-	if last.Error == "" && time.Since(last.At) < tryEvery {
-		return
+	if err != nil || last.Error == "" && time.Since(last.At) < tryEvery {
+		return err
 	}
 	t := trial{At: time.Now().UTC()}
 	p, err := l.find(ctx, Moment{}) // if this fails, so would a restore
@@ -66,18 +63,16 @@ func (a *Archiver) tryRestore(ctx context.Context, l *Line, doing func(string)) 
 	}
 	if errors.Is(err, errNoRoom) {
 		a.Log.Info("no trial restore", "reason", err.Error())
-		return
+		return nil
 	}
 	if ctx.Err() != nil {
-		return
+		return ctx.Err()
 	}
 	if t.Took = time.Since(t.At); err != nil {
 		t.Error = err.Error()
 	}
 	a.Log.Info("a backup was restored as a trial", "id", t.Base, "took", t.Took.Round(time.Second).String(), "err", t.Error)
-	if err := l.writeJSON(ctx, l.trialKey(), t, false); err != nil {
-		a.Log.Warn("the result of the trial restore is not kept", "err", err)
-	}
+	return l.writeJSON(ctx, l.trialKey(), t, false)
 }
 
 var errNoRoom = errors.New("there is no room for a second copy beside the data")

@@ -48,7 +48,7 @@ func stoppedTrial(t *testing.T, happen func(volume string) error) (*Archiver, *L
 		<-ctx.Done()
 		return "", ctx.Err()
 	}
-	if a.tryRestore(limit, w.line, func(string) {}); !replays || limit.Err() != nil {
+	if err := a.tryRestore(limit, w.line, func(string) {}); err != nil || !replays || limit.Err() != nil {
 		t.Fatalf("the replay has begun: %t; it went on until the test ended it: %t", replays, limit.Err() != nil)
 	}
 	return a, w.line
@@ -65,7 +65,9 @@ func TestTrialFindsNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	a.tryRestore(t.Context(), l, func(string) {})
+	if err := a.tryRestore(t.Context(), l, func(string) {}); err != nil {
+		t.Fatal(err)
+	}
 	var got trial
 	if err := readJSON(t.Context(), a.Bucket, l.trialKey(), &got); err != nil || got.trouble() == "" {
 		t.Errorf("%+v, %v", got, err)
