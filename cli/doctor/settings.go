@@ -98,6 +98,7 @@ func Lines(settings map[string]string) []string {
 var own = []string{
 	"cluster_name", "data_directory", "external_pid_file", "hba_file", "ident_file", "listen_addresses", "port", "ssl_cert_file", "ssl_key_file",
 	"unix_socket_directories",
+	"max_wal_size", "wal_keep_size", // pgquorum chooses them by the size of the volume
 }
 
 // These are compared like settings.
@@ -141,7 +142,7 @@ func compare(nodes map[string]map[string]string) status.Check {
 		differ = append(differ, name+" is "+strings.Join(texts, ", and "))
 	}
 	if len(differ) > 0 {
-		return trouble("settings", "%s: give every node the same, by the arguments and variables of its container, by ALTER SYSTEM or in that file, or clients notice when the primary changes",
+		return trouble("settings", "%s: make it the same on every node, or clients notice when the primary changes. It comes from the container's arguments or variables, from ALTER SYSTEM, or from a file in the data directory",
 			strings.Join(differ, "; "))
 	}
 	return ok("settings", "the same on %s", strings.Join(slices.Sorted(maps.Keys(nodes)), ", "))
