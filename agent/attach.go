@@ -3,6 +3,7 @@
 package agent
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -240,6 +241,7 @@ func (m *Machine) addStubs(t *Task) {
 
 // ordered notes that the upstream file names p, or is about to. From now on the end of WAL moves.
 func (m *Machine) ordered(p *peer) {
+	m.node.had = cluster.Position{}
 	m.node.end.moved()
 	m.node.upstream.order(m.epoch(), p.boot, m.now)
 	delete(m.proposed, "watch")
@@ -319,6 +321,9 @@ func (m *Machine) rejoin(a cluster.NodeAct) {
 	}
 	if a == cluster.ActRewind {
 		t.Kind = TaskRewind
+	} else {
+		n.had = cmp.Or(n.had, t.Floor) // later floors follow the primary, and a standby is always a little behind that
+		t.Needless = !t.Keep && m.needless(n.had)
 	}
 	if n.end.known() && !m.outdated() {
 		if _, t.Fork = m.st.FitsState(n.end.pos, 0); t.Fork != 0 { // what lies behind it is set aside for people
@@ -331,6 +336,21 @@ func (m *Machine) rejoin(a cluster.NodeAct) {
 		m.tell("copying the data of " + string(m.st.NameOf(p.inc)))
 	}
 	m.run(t)
+}
+
+// needless reports whether the cluster can do without this node's data: they have no commit that it went on without, and all up to
+// floor is on as many nodes as a commit needs, and on two at least (PROTOCOL 8.5.a).
+func (m *Machine) needless(floor cluster.Position) bool {
+	if !m.otherServes() || m.source() == nil || m.mayHaveLost() || m.node.end.quality == endForeign {
+		return false
+	}
+	copies := 0
+	for _, p := range m.peers {
+		if s := p.status; m.present(p) && m.st.InSets(p.inc) && s.Epoch == m.epoch() && (s.Serving || s.Streaming) && s.Known && floor.Compare(s.Position) <= 0 {
+			copies++
+		}
+	}
+	return copies > max(1, m.st.D.K)
 }
 
 // newFloor is the floor for the copy that replaces the present data: this incarnation may have acknowledged all WAL that it has

@@ -320,6 +320,7 @@ type Task struct {
 	Members   []cluster.Place     // for whom WAL is kept (12.4)
 	System    cluster.SystemID
 	Keep      bool // TaskClone, TaskInstall: the data that are replaced stay beside the new ones: they are the way back (20.7)
+	Needless  bool // TaskClone: the old data may be deleted first, if the copy does not fit beside them (8.5.a)
 	Lineage   cluster.History
 	Floor     cluster.Position
 	Fork      cluster.LSN   // TaskRewind, TaskClone: where the histories diverge, if that is known. TaskCheckAttach: the elected end

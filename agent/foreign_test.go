@@ -129,6 +129,29 @@ func TestLostWAL(t *testing.T) {
 	}
 }
 
+// TestNeedlessData: a clone may delete the old data only if two other nodes have all that counts in them (PROTOCOL 8.5.a).
+func TestNeedlessData(t *testing.T) {
+	floor := cluster.Position{Timeline: 2, LSN: 0x9000}
+	for what, change := range map[string]func(l *lab, primary, standby *cluster.Status){
+		"":                            func(*lab, *cluster.Status, *cluster.Status) {},
+		"the primary does not serve":  func(_ *lab, p, _ *cluster.Status) { p.Serving = false },
+		"the standby does not stream": func(_ *lab, _, s *cluster.Status) { s.Streaming = false },
+		"the standby is behind":       func(_ *lab, _, s *cluster.Status) { s.Position.LSN-- },
+		"the standby is a new copy":   func(_ *lab, _, s *cluster.Status) { s.Known = false },
+		"commits were given up":       func(l *lab, _, _ *cluster.Status) { l.m.st.Epochs[1].Lossy, l.m.node.diskTL = true, 1 },
+		"it was promoted by hand":     func(l *lab, _, _ *cluster.Status) { l.m.node.end.quality = endForeign },
+		"nothing was heard for long":  func(l *lab, _, _ *cluster.Status) { l.m.now += 2 * cluster.StatusFresh },
+	} {
+		l := newLab(t, 2, healthy(), nil)
+		l.from(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Serving: true, Checkpoint: true, Epoch: 2, Known: true, Position: floor}})
+		l.from(3, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Streaming: true, Epoch: 2, Known: true, Position: floor}})
+		change(l, l.m.peer(1).status, l.m.peer(3).status)
+		if got := l.m.needless(floor); got != (what == "") {
+			t.Errorf("%q: needless: %t", what, got)
+		}
+	}
+}
+
 // TestShortPromotion: data that have lost a part of the elected position do not count, unless there are no others (PROTOCOL 5.6.h).
 func TestShortPromotion(t *testing.T) {
 	elected := healthy().Epochs[1].Elected

@@ -28,6 +28,7 @@ type nodeState struct {
 	initialized bool             // the founder's data are ready
 	end         walEnd
 	floor       cluster.Position // what this node must have again before its position counts (PROTOCOL 8.4)
+	had         cluster.Position // the floor of the first clone since this node last took WAL: it has acknowledged no more
 	copy        copyState
 
 	// Since PID 1 started.

@@ -30,6 +30,27 @@ func TestWritesRefused(t *testing.T) {
 	w.finish()
 }
 
+// TestNoRoomForACopy: a node that must copy all data, on a disk without room for them twice, deletes its old ones. But only while two
+// other nodes have them (PROTOCOL 8.5.a).
+func TestNoRoomForACopy(t *testing.T) {
+	onlyVariants(t)
+	w := startWorld(t, setup{project: "pgq-no-room", port: 26010, disk: 1000})
+	p := w.primary()
+	node, other := w.standbys(p)[0], w.standbys(p)[1]
+	_, err := w.sql(w.ctx, p, "create table big as select repeat(md5(i::text), 30) as x from generate_series(1, 200000) as i")
+	w.must(err)
+	w.settle("all have the table", time.Minute)
+	w.must(w.container(other).Pause(w.ctx))
+	w.leave(node, 380)
+	_, err = w.exec(w.ctx, node, `pkill -STOP -x postgres; mv "$PGDATA"/pg_wal/0* `+mountPoint+`; pkill -KILL -x postgres`) // that frees no room
+	w.must(err)
+	waitLog(w.t, w.container(node), "old data are kept, because they may be needed", 1)
+	w.must(w.container(other).Unpause(w.ctx))
+	w.settle("the other standby is back", 2*time.Minute)
+	waitLog(w.t, w.container(node), "old data are deleted to make room", 1)
+	w.finish()
+}
+
 const mountPoint = "/var/lib/postgresql"
 
 // leave fills the disk of a node, except for so many MB, and makes sure that they are what is left.

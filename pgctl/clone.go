@@ -27,8 +27,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// ErrNoSpace means that the volume is too small for a clone beside the old data directory (PROTOCOL 8.5).
-var ErrNoSpace = errors.New("no space for a clone beside the old data directory")
+// ErrNoSpace means that the volume is too small for a clone (PROTOCOL 8.5).
+var ErrNoSpace = errors.New("no space for a clone")
 
 // How much must stay free beside a clone: when it begins, for the WAL that arrives meanwhile too; and at all times, for the node itself.
 const (
@@ -41,9 +41,13 @@ const (
 type lack struct {
 	bytes int64
 	at    time.Time
+	dirs  []string // where it was to go
 }
 
 const lackKept = 10 * time.Minute
+
+// needlessFor is how long the word holds that the old data are needless.
+const needlessFor = time.Minute
 
 // recoverLimit bounds the recovery of data that a clone replaces. It only helps to say what is in them.
 const recoverLimit = 30 * time.Second
@@ -54,7 +58,13 @@ const recoverLimit = 30 * time.Second
 func (p *Postgres) Clone(ctx context.Context, src Source, id cluster.SystemID, progress func(done, total int64)) error {
 	p.work.Lock()
 	defer p.work.Unlock()
-	if err := p.clone(ctx, src, id, progress); err != nil {
+	began := time.Now()
+	err := p.clone(ctx, src, id, progress)
+	if p.lacked.at.After(began) { // now it is known how much it needs. What is discarded has been set aside
+		src.Needless, src.Fork.LSN = src.Needless && time.Since(began) < needlessFor, 0
+		err = p.clone(ctx, src, id, progress)
+	}
+	if err != nil {
 		return fmt.Errorf("clone from %s: %w", src.Host, err)
 	}
 	return nil
@@ -93,6 +103,9 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 	if err != nil {
 		return err
 	}
+	if err := p.endLack(&plan, src.Needless); err != nil {
+		return err
+	}
 	if err := p.dir.SetPlan(plan); err != nil {
 		return err
 	}
@@ -121,6 +134,30 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 		return err
 	}
 	return p.dir.Swap(plan)
+}
+
+// endLack returns an error if the room that the last clone lacked is still missing. But if the old data are needless, and the clone fits
+// without them, it deletes them (PROTOCOL 8.5.a).
+func (p *Postgres) endLack(plan *datadir.Plan, needless bool) error {
+	if time.Since(p.lacked.at) >= lackKept {
+		return nil
+	}
+	lacks := spaceFor(p.lacked.bytes, p.lacked.dirs...)
+	if !errors.Is(lacks, ErrNoSpace) {
+		return nil
+	}
+	old, err := p.dir.Size()
+	switch {
+	case err != nil:
+		return errors.Join(lacks, err)
+	case spaceFor(p.lacked.bytes-old, p.lacked.dirs...) != nil:
+		return fmt.Errorf("%w, and this node's old data take only %d MB: enlarge the volume, or make room on it", lacks, old>>20)
+	case !needless:
+		return fmt.Errorf("%w; this node's old data are kept, because they may be needed: enlarge the volume, or see \"No room for a copy\" in docs/runbook.md", lacks)
+	}
+	p.opt.Log.Warn("the old data are deleted to make room for the copy: the primary and a standby have all commits", "mb", old>>20)
+	plan.Garbage = true
+	return p.dir.Discard(*plan)
 }
 
 var progressLine = regexp.MustCompile(`^\s*(\d+)/(\d+) kB`)
@@ -216,11 +253,6 @@ func (p *Postgres) backup(ctx context.Context, env []string, id cluster.SystemID
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	reserve, dirs := int64(cloneReserve), append(slices.Clone(plan.Tablespaces), filepath.Dir(dir))
-	if time.Since(p.lacked.at) < lackKept {
-		if err := spaceFor(p.lacked.bytes, dirs...); err != nil {
-			return err
-		}
-	}
 	var whole atomic.Int64
 	_, err := p.tool(ctx, toolSpec{
 		name: "pg_basebackup", env: env, args: append(mapping,
@@ -244,9 +276,15 @@ func (p *Postgres) backup(ctx context.Context, env []string, id cluster.SystemID
 			}
 		},
 	})
+	if err != nil && strings.Contains(err.Error(), "No space left on device") { // between two lines of progress
+		cancel(fmt.Errorf("%w: %w", ErrNoSpace, err))
+	}
 	if cause := context.Cause(ctx); cause != nil {
 		if errors.Is(cause, ErrNoSpace) {
-			p.lacked = lack{whole.Load() + cloneReserve, time.Now()}
+			p.lacked = lack{bytes: whole.Load() + cloneReserve, at: time.Now()}
+			for _, d := range append(plan.Tablespaces, dir) { // these are removed with the clone
+				p.lacked.dirs = append(p.lacked.dirs, filepath.Dir(d))
+			}
 		}
 		return cause
 	}
@@ -288,7 +326,7 @@ func spaceFor(bytes int64, dirs ...string) error {
 		}
 	}
 	if free < bytes {
-		return fmt.Errorf("%w: it needs %d MB, some of that for the WAL that is written meanwhile; %d MB are free in %s: make room; read docs/runbook.md before you delete any data",
+		return fmt.Errorf("%w: it needs %d MB, some of that for the WAL that is written meanwhile; %d MB are free in %s",
 			ErrNoSpace, bytes>>20, free>>20, strings.Join(dirs, ", "))
 	}
 	return nil

@@ -5,8 +5,10 @@ package pgctl
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -29,18 +31,57 @@ func TestCloneOutOfRoom(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	p := &Postgres{opt: Options{BinDir: dir, DataDir: filepath.Join(dir, "data"), Children: children}}
+	p := withDir(dir)
+	p.opt.BinDir, p.opt.Children = dir, children
 	plan := datadir.Plan{Clone: filepath.Join(dir, "clone")}
 	err = p.backup(ctx, []string{"PATH=" + os.Getenv("PATH")}, 0, plan, nil, nil)
 	if !errors.Is(err, ErrNoSpace) || ctx.Err() != nil {
 		t.Errorf("the clone goes on: %v", err)
 	}
-	p.opt.BinDir = t.TempDir() // without pg_basebackup: to start it would be another error
-	if err = p.backup(ctx, nil, 0, plan, nil, nil); !errors.Is(err, ErrNoSpace) {
+	if err = p.endLack(&plan, true); !errors.Is(err, ErrNoSpace) {
 		t.Errorf("the source is asked again, although there is no more room than before: %v", err)
 	}
 	p.lacked.at = p.lacked.at.Add(-lackKept)
-	if err = p.backup(ctx, nil, 0, plan, nil, nil); errors.Is(err, ErrNoSpace) {
+	if err = p.endLack(&plan, true); err != nil {
 		t.Errorf("the source is never asked again: %v", err)
 	}
+}
+
+// TestOldDataMakeRoom: they go only if they are needless, and if that helps (PROTOCOL 8.5.a). Here they are one file that is all holes.
+func TestOldDataMakeRoom(t *testing.T) {
+	const old = 1 << 40
+	for what, c := range map[string]struct {
+		lacked   int64
+		needless bool
+		says     string
+		gone     bool
+	}{
+		"there is room":      {lacked: 1, needless: true},
+		"they may be needed": {lacked: old, says: "may be needed"},
+		"it would not help":  {lacked: 1000 * old, needless: true, says: "enlarge the volume, or make room"},
+		"they go":            {lacked: old, needless: true, gone: true},
+	} {
+		p := withDir(t.TempDir())
+		table := filepath.Join(p.opt.DataDir, "table")
+		if err := errors.Join(os.Mkdir(p.opt.DataDir, 0o700), os.WriteFile(table, nil, 0o600), os.Truncate(table, old)); err != nil {
+			t.Fatal(err)
+		}
+		p.lacked = lack{c.lacked, time.Now(), []string{p.opt.DataDir}}
+		plan := datadir.Plan{Kind: datadir.PlanClone, Step: datadir.StepBackup, Clone: p.dir.FreeName("clone")}
+		err := p.endLack(&plan, c.needless)
+		if (err == nil) != (c.says == "") || err != nil && !strings.Contains(err.Error(), c.says) {
+			t.Errorf("%s: %v", what, err)
+		}
+		stored, err := p.dir.Plan()
+		if exists(table) == c.gone || exists(plan.Clone) || plan.Garbage != c.gone || stored.Garbage != c.gone || err != nil {
+			t.Errorf("%s: the old data are there: %t; the plan: %+v (%v)", what, exists(table), stored, err)
+		}
+	}
+}
+
+// withDir is a Postgres that has only its data directory, in dir.
+func withDir(dir string) *Postgres {
+	p := &Postgres{opt: Options{DataDir: filepath.Join(dir, "data"), Log: slog.New(slog.DiscardHandler)}}
+	p.dir = datadir.New(datadir.Options{Path: p.opt.DataDir, State: dir})
+	return p
 }

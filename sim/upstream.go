@@ -18,6 +18,9 @@ func (j *job) rejoin() {
 	d := l.vol.pg
 	rewind := j.t.Kind == agent.TaskRewind
 	source := func() *postgres { return l.upstream(j.t.Host) }
+	if j.t.Needless && l.w.opt.Seed%2 == 1 && d.kind == cluster.DiskPresent { // with these seeds, no disk has room for two copies
+		*d = pgDisk{kind: cluster.DiskInterrupted}
+	}
 	j.later(5000, 100000, func() {
 		p := source()
 		if p == nil || l.pg != nil {

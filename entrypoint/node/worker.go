@@ -412,7 +412,8 @@ func (s *shell) rejoin(ctx context.Context, t agent.Task, progress func(string))
 		return agent.Result{}, err
 	}
 	src := pgctl.Source{
-		Host: t.Host, Addr: t.Host, Port: t.Port, Keep: t.Keep, Fork: discarded.Fork{LSN: t.Fork, Epoch: t.WentOn, Acked: t.Lossy},
+		Host: t.Host, Addr: t.Host, Port: t.Port, Keep: t.Keep, Needless: t.Needless,
+		Fork: discarded.Fork{LSN: t.Fork, Epoch: t.WentOn, Acked: t.Lossy},
 	}
 	defer s.countDiscarded(time.Now())
 	if t.Kind == agent.TaskRewind {

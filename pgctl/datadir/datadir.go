@@ -63,6 +63,22 @@ func (d *Dir) FreeName(kind string) string {
 // Empty reports whether the data directory is missing or empty.
 func (d *Dir) Empty() (bool, error) { return isEmpty(d.opt.Path) }
 
+// Size is how many bytes the files in the data directory and in its tablespaces have.
+func (d *Dir) Size() (bytes int64, err error) {
+	links, err := tablespace.Links(d.opt.Path)
+	for _, l := range append(links, tablespace.Link{Path: d.opt.Path}) {
+		err = errors.Join(err, filepath.Walk(l.Path, func(_ string, info fs.FileInfo, err error) error {
+			if errors.Is(err, fs.ErrNotExist) {
+				return nil
+			} else if err == nil && info.Mode().IsRegular() {
+				bytes += info.Size()
+			}
+			return err
+		}))
+	}
+	return bytes, err
+}
+
 func isEmpty(dir string) (bool, error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
