@@ -103,16 +103,16 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 	if err != nil {
 		return err
 	}
+	if err := p.matchSource(ctx, env); err != nil {
+		return err
+	}
 	if err := p.endLack(&plan, src.Needless); err != nil {
 		return err
 	}
 	if err := p.dir.SetPlan(plan); err != nil {
 		return err
 	}
-	var mapping []string
-	if err = p.matchSource(ctx, env); err == nil {
-		mapping, err = p.placeTablespaces(ctx, env, &plan)
-	}
+	mapping, err := p.placeTablespaces(ctx, env, &plan)
 	if err == nil {
 		err = p.backup(ctx, env, id, plan, mapping, progress)
 	}

@@ -246,8 +246,11 @@ func (p *Postgres) Crowd(ctx context.Context) (full, holder string, err error) {
 	if number(r[0]) >= number(r[8]) {
 		way = "Superusers have also taken those that are kept for you, so nobody gets in. Restart that application, with a smaller pool and a role that is no superuser"
 	}
-	return fmt.Sprintf("all %s connections that max_connections leaves to ordinary users are taken", r[1]),
-		fmt.Sprintf("most connections, %s, are those of %s from %s with application_name %q, and %s of them are idle. %s", r[4], r[2], r[3], r[6], r[5], way), nil
+	full = fmt.Sprintf("all %s connections that max_connections leaves to ordinary users are taken", r[1])
+	if r[2] == "" {
+		return full, fmt.Sprintf("most connections, %s, come from %s and have not logged in. If that is no application of yours, close the port to it", r[4], r[3]), nil
+	}
+	return full, fmt.Sprintf("most connections, %s, are those of %s from %s with application_name %q, and %s of them are idle. %s", r[4], r[2], r[3], r[6], r[5], way), nil
 }
 
 // Fate says what has become of a transaction (PROTOCOL 17). It counts only if this primary still serves afterwards.

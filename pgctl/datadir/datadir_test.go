@@ -90,6 +90,16 @@ func TestReplacedDirectoriesAreKept(t *testing.T) {
 	}
 }
 
+// TestOriginalIsKept: copies that never streamed do not push out the data that the first of them replaced.
+func TestOriginalIsKept(t *testing.T) {
+	dir := t.TempDir()
+	d := New(Options{Path: filepath.Join(dir, "data"), State: dir, KeepOld: 1, Log: slog.New(slog.DiscardHandler)})
+	cloned(t, d, "old-3", false, d.opt.Path+".old-1", d.opt.Path+".old-2")
+	if got := beside(t, d); !slices.Equal(got, []string{"data.old-1", "data.old-3"}) {
+		t.Errorf("kept: %v", got)
+	}
+}
+
 // TestOldDirectoryStays: a clone that is swapped in takes the place of the old directory, which stays aside until the clone
 // streams, whatever is said before (PROTOCOL 8.5).
 func TestOldDirectoryStays(t *testing.T) {

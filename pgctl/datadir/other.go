@@ -65,12 +65,13 @@ func (d *Dir) destroy(path string) error {
 // Replace puts another complete directory in the place of the one in use. keep describes the latter if it has to stay as the other one;
 // nil: it is deleted.
 func (d *Dir) Replace(with string, keep *cluster.Upgraded) error {
-	return d.SwapFor(Plan{Kind: PlanClone, Clone: with, Old: d.FreeName("old")}, keep)
+	return d.SwapFor(Plan{Kind: PlanClone, Clone: with}, keep)
 }
 
 // SwapFor puts the complete copy of a plan in the place of the directory in use, as Replace does.
 func (d *Dir) SwapFor(plan Plan, keep *cluster.Upgraded) error {
 	plan.Step, plan.Apart, plan.Was = StepSwap, true, keep
+	plan.Old = d.FreeName("way-back") // not "old": people are told that they may delete those
 	if err := d.SetPlan(plan); err != nil { // from here on, a restart goes on with it
 		return err
 	}

@@ -185,8 +185,11 @@ func (d *Dir) ConfirmStreaming() error {
 	if plan.Apart {
 		return d.swapApart(plan)
 	}
-	slices.Reverse(plan.Older)
-	if err := d.keep(append([]string{plan.Old}, plan.Older...), d.opt.KeepOld); err != nil {
+	n := d.opt.KeepOld
+	if n > 0 && len(plan.Older) > 0 { // the first is the original, and the last may have been a primary: either may have rows of its own
+		n++
+	}
+	if err := d.keep(append([]string{plan.Old}, plan.Older...), n); err != nil {
 		return err
 	}
 	return d.SetPlan(Plan{})
@@ -210,6 +213,8 @@ func (d *Dir) keep(newest []string, n int) error {
 		} else if !empty && len(stay) < n {
 			stay = append(stay, dir)
 			continue
+		} else if !empty {
+			d.opt.Log.Info("replaced data directory is deleted", "path", dir)
 		}
 		if err := errors.Join(d.opt.Spaces.Remove(dir), os.RemoveAll(dir)); err != nil {
 			return fmt.Errorf("remove old data directory: %w", err)
