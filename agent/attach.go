@@ -339,18 +339,25 @@ func (m *Machine) rejoin(a cluster.NodeAct) {
 }
 
 // needless reports whether the cluster can do without this node's data: they have no commit that it went on without, and all up to
-// floor is on as many nodes as a commit needs, and on two at least (PROTOCOL 8.5.a).
+// floor is on as many nodes as a commit needs, and on two at least. If the user keeps no old data, the primary is enough (PROTOCOL 8.5.a).
 func (m *Machine) needless(floor cluster.Position) bool {
-	if !m.otherServes() || m.source() == nil || m.mayHaveLost() || m.node.end.quality == endForeign {
+	has := func(p *peer) bool {
+		return m.present(p) && p.status.Epoch == m.epoch() && p.status.Known && floor.Compare(p.status.Position) <= 0
+	}
+	primary := m.source()
+	if !has(primary) {
 		return false
 	}
-	copies := 0
+	if m.opt.Rejoin.KeepNone {
+		return true
+	}
+	standbys := 0
 	for _, p := range m.peers {
-		if s := p.status; m.present(p) && m.st.InSets(p.inc) && s.Epoch == m.epoch() && (s.Serving || s.Streaming) && s.Known && floor.Compare(s.Position) <= 0 {
-			copies++
+		if p != primary && has(p) && p.status.Streaming && m.st.InSets(p.inc) {
+			standbys++
 		}
 	}
-	return copies > max(1, m.st.D.K)
+	return primary.status.Serving && standbys >= max(1, m.st.D.K) && !m.mayHaveLost() && m.node.end.quality != endForeign
 }
 
 // newFloor is the floor for the copy that replaces the present data: this incarnation may have acknowledged all WAL that it has

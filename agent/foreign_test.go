@@ -149,6 +149,10 @@ func TestNeedlessData(t *testing.T) {
 		if got := l.m.needless(floor); got != (what == "") {
 			t.Errorf("%q: needless: %t", what, got)
 		}
+		l.m.opt.Rejoin.KeepNone = true
+		if got := l.m.needless(floor); got == (what == "nothing was heard for long") {
+			t.Errorf("%q, and the user keeps none: needless: %t", what, got)
+		}
 	}
 }
 

@@ -153,9 +153,9 @@ func (p *Postgres) endLack(plan *datadir.Plan, needless bool) error {
 	case spaceFor(p.lacked.bytes-old, p.lacked.dirs...) != nil:
 		return fmt.Errorf("%w, and this node's old data take only %d MB: enlarge the volume, or make room on it", lacks, old>>20)
 	case !needless:
-		return fmt.Errorf("%w; this node's old data are kept, because they may be needed: enlarge the volume, or see \"No room for a copy\" in docs/runbook.md", lacks)
+		return fmt.Errorf("%w; this node's old data are kept, because they may be needed: start the other standby, enlarge the volume, or see \"No room for a copy\" in docs/runbook.md", lacks)
 	}
-	p.opt.Log.Warn("the old data are deleted to make room for the copy: the primary and a standby have all commits", "mb", old>>20)
+	p.opt.Log.Warn("the old data are deleted to make room for the copy", "mb", old>>20)
 	plan.Garbage = true
 	return p.dir.Discard(*plan)
 }
@@ -248,11 +248,15 @@ func (p *Postgres) placeTablespaces(ctx context.Context, env []string, plan *dat
 	return args, p.dir.SetPlan(*plan)
 }
 
+// slowly is for a copy that only has to tell the size of the data. That takes a second, in which a fast one can fill a disk.
+const slowly = "--max-rate=1M"
+
 func (p *Postgres) backup(ctx context.Context, env []string, id cluster.SystemID, plan datadir.Plan, mapping []string, progress func(done, total int64)) error {
 	dir := plan.Clone
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	reserve, dirs := int64(cloneReserve), append(slices.Clone(plan.Tablespaces), filepath.Dir(dir))
+	measuring := slices.Contains(mapping, slowly)
 	var whole atomic.Int64
 	_, err := p.tool(ctx, toolSpec{
 		name: "pg_basebackup", env: env, args: append(mapping,
@@ -270,6 +274,9 @@ func (p *Postgres) backup(ctx context.Context, env []string, id cluster.SystemID
 			if err := spaceFor((total-done)*1024+reserve, dirs...); err != nil {
 				cancel(err)
 			}
+			if measuring {
+				cancel(ErrNoSpace)
+			}
 			reserve = cloneLeast
 			if progress != nil {
 				progress(done*1024, total*1024)
@@ -277,6 +284,9 @@ func (p *Postgres) backup(ctx context.Context, env []string, id cluster.SystemID
 		},
 	})
 	if err != nil && strings.Contains(err.Error(), "No space left on device") { // between two lines of progress
+		if whole.Load() == 0 && !measuring {
+			return p.backup(ctx, env, id, plan, append(mapping, slowly), nil)
+		}
 		cancel(fmt.Errorf("%w: %w", ErrNoSpace, err))
 	}
 	if cause := context.Cause(ctx); cause != nil {

@@ -19,22 +19,10 @@ import (
 // TestCloneOutOfRoom: WAL arrives beside a clone, so what fitted at first may not fit later. Then the clone ends (PROTOCOL 8.5). A test cannot
 // fill this disk, so here it is the rest of the copy that grows.
 func TestCloneOutOfRoom(t *testing.T) {
-	children, err := proc.New(proc.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer children.Close()
-	dir := t.TempDir()
-	const script = "#!/bin/sh\nprintf '0/9 kB\\n1/9 kB\\n2/9000000000000 kB\\n' >&2\nexec sleep 600\n"
-	if err := os.WriteFile(filepath.Join(dir, "pg_basebackup"), []byte(script), 0o700); err != nil {
-		t.Fatal(err)
-	}
+	p, plan := withBackup(t, `printf '0/9 kB\n1/9 kB\n2/9000000000000 kB\n' >&2; exec sleep 600`)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	p := withDir(dir)
-	p.opt.BinDir, p.opt.Children = dir, children
-	plan := datadir.Plan{Clone: filepath.Join(dir, "clone")}
-	err = p.backup(ctx, []string{"PATH=" + os.Getenv("PATH")}, 0, plan, nil, nil)
+	err := p.backup(ctx, []string{"PATH=" + os.Getenv("PATH")}, 0, plan, nil, nil)
 	if !errors.Is(err, ErrNoSpace) || ctx.Err() != nil {
 		t.Errorf("the clone goes on: %v", err)
 	}
@@ -45,6 +33,34 @@ func TestCloneOutOfRoom(t *testing.T) {
 	if err = p.endLack(&plan, true); err != nil {
 		t.Errorf("the source is never asked again: %v", err)
 	}
+}
+
+// TestCloneFillsTheDisk: that can happen before pg_basebackup has told how much there is to copy. Then it is asked for that.
+func TestCloneFillsTheDisk(t *testing.T) {
+	p, plan := withBackup(t, `case "$*" in *max-rate*) echo '1/9 kB' >&2 ;; *) echo 'No space left on device' >&2 ;; esac; exit 1`)
+	if err := p.backup(t.Context(), nil, 0, plan, nil, nil); !errors.Is(err, ErrNoSpace) {
+		t.Errorf("the clone: %v", err)
+	}
+	if p.lacked.bytes != 9<<10+cloneReserve {
+		t.Errorf("it is said to need %d bytes", p.lacked.bytes)
+	}
+}
+
+// withBackup is a Postgres whose pg_basebackup is a script.
+func withBackup(t *testing.T, script string) (*Postgres, datadir.Plan) {
+	t.Helper()
+	children, err := proc.New(proc.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { children.Close() })
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "pg_basebackup"), []byte("#!/bin/sh\n"+script+"\n"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	p := withDir(dir)
+	p.opt.BinDir, p.opt.Children = dir, children
+	return p, datadir.Plan{Clone: filepath.Join(dir, "clone")}
 }
 
 // TestOldDataMakeRoom: they go only if they are needless, and if that helps (PROTOCOL 8.5.a). Here they are one file that is all holes.

@@ -71,7 +71,7 @@ func (d *Dir) Replace(with string, keep *cluster.Upgraded) error {
 // SwapFor puts the complete copy of a plan in the place of the directory in use, as Replace does.
 func (d *Dir) SwapFor(plan Plan, keep *cluster.Upgraded) error {
 	plan.Step, plan.Apart, plan.Was = StepSwap, true, keep
-	plan.Old = d.FreeName("way-back") // not "old": people are told that they may delete those
+	plan.Old = d.FreeName("way-back")       // not "old": people are told that they may delete those
 	if err := d.SetPlan(plan); err != nil { // from here on, a restart goes on with it
 		return err
 	}
