@@ -3,6 +3,7 @@
 package pgctl
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -42,6 +43,14 @@ type lack struct {
 	bytes int64
 	at    time.Time
 	dirs  []string // where it was to go
+}
+
+// needed is the room for the next attempt, after a copy of so many bytes has not fitted into what was free.
+func needed(data, free int64) int64 {
+	if data+cloneReserve > free {
+		return data + cloneReserve
+	}
+	return free + cloneReserve // the WAL that came meanwhile has taken the rest
 }
 
 const lackKept = 10 * time.Minute
@@ -106,7 +115,7 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 	if err := p.matchSource(ctx, env); err != nil {
 		return err
 	}
-	if err := p.endLack(&plan, src.Needless); err != nil {
+	if err := p.endLack(&plan, src.Needless, freeIn); err != nil {
 		return err
 	}
 	if err := p.dir.SetPlan(plan); err != nil {
@@ -138,22 +147,24 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 
 // endLack returns an error if the room that the last clone lacked is still missing. But if the old data are needless, and the clone fits
 // without them, it deletes them (PROTOCOL 8.5.a).
-func (p *Postgres) endLack(plan *datadir.Plan, needless bool) error {
+func (p *Postgres) endLack(plan *datadir.Plan, needless bool, freeIn func([]string) (int64, error)) error {
 	if time.Since(p.lacked.at) >= lackKept {
 		return nil
 	}
-	lacks := spaceFor(p.lacked.bytes, p.lacked.dirs...)
-	if !errors.Is(lacks, ErrNoSpace) {
-		return nil
+	free, err := freeIn(p.lacked.dirs)
+	if err != nil || free >= p.lacked.bytes {
+		return err
 	}
+	lacks := fmt.Errorf("%w: it needs %d MB, some of that for the WAL that is written meanwhile; %d MB are free in %s",
+		ErrNoSpace, p.lacked.bytes>>20, free>>20, strings.Join(p.lacked.dirs, ", "))
 	old, err := p.dir.Size()
 	switch {
 	case err != nil:
 		return errors.Join(lacks, err)
-	case spaceFor(p.lacked.bytes-old, p.lacked.dirs...) != nil:
+	case free+old < p.lacked.bytes:
 		return fmt.Errorf("%w, and this node's old data take only %d MB: enlarge the volume, or make room on it", lacks, old>>20)
 	case !needless:
-		return fmt.Errorf("%w; this node's old data are kept, because they may be needed: start the other standby, enlarge the volume, or see \"No room for a copy\" in docs/runbook.md", lacks)
+		return fmt.Errorf("%w; this node's old data are kept, because they may be needed: enlarge the volume, or see \"No room for a copy\" in docs/runbook.md", lacks)
 	}
 	p.opt.Log.Warn("the old data are deleted to make room for the copy", "mb", old>>20)
 	plan.Garbage = true
@@ -255,10 +266,17 @@ func (p *Postgres) backup(ctx context.Context, env []string, id cluster.SystemID
 	dir := plan.Clone
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	reserve, dirs := int64(cloneReserve), append(slices.Clone(plan.Tablespaces), filepath.Dir(dir))
+	reserve, dirs := int64(cloneReserve), []string{filepath.Dir(dir)}
+	for _, d := range plan.Tablespaces {
+		dirs = append(dirs, filepath.Dir(d))
+	}
+	atFirst, err := freeIn(dirs)
+	if err != nil {
+		return err
+	}
 	measuring := slices.Contains(mapping, slowly)
 	var whole atomic.Int64
-	_, err := p.tool(ctx, toolSpec{
+	_, err = p.tool(ctx, toolSpec{
 		name: "pg_basebackup", env: env, args: append(mapping,
 			"--pgdata="+dir, "--dbname=service="+sourceService, "--wal-method=stream", "--checkpoint=fast",
 			"--progress", "--no-password", "--label=pgquorum", "--no-manifest",
@@ -271,11 +289,8 @@ func (p *Postgres) backup(ctx context.Context, env []string, id cluster.SystemID
 			done, _ := strconv.ParseInt(m[1], 10, 64)
 			total, _ := strconv.ParseInt(m[2], 10, 64)
 			whole.Store(total * 1024)
-			if err := spaceFor((total-done)*1024+reserve, dirs...); err != nil {
-				cancel(err)
-			}
-			if measuring {
-				cancel(ErrNoSpace)
+			if free, err := freeIn(dirs); err != nil || free < (total-done)*1024+reserve || measuring {
+				cancel(cmp.Or(err, ErrNoSpace))
 			}
 			reserve = cloneLeast
 			if progress != nil {
@@ -291,10 +306,7 @@ func (p *Postgres) backup(ctx context.Context, env []string, id cluster.SystemID
 	}
 	if cause := context.Cause(ctx); cause != nil {
 		if errors.Is(cause, ErrNoSpace) {
-			p.lacked = lack{bytes: whole.Load() + cloneReserve, at: time.Now()}
-			for _, d := range append(plan.Tablespaces, dir) { // these are removed with the clone
-				p.lacked.dirs = append(p.lacked.dirs, filepath.Dir(d))
-			}
+			p.lacked = lack{needed(whole.Load(), atFirst), time.Now(), dirs}
 		}
 		return cause
 	}
@@ -304,6 +316,11 @@ func (p *Postgres) backup(ctx context.Context, env []string, id cluster.SystemID
 	if err != nil {
 		return err
 	}
+	return p.finishCopy(dir, id)
+}
+
+// finishCopy makes a standby of a complete copy.
+func (p *Postgres) finishCopy(dir string, id cluster.SystemID) error {
 	c, err := wal.ReadControl(dir)
 	if err != nil {
 		return err
@@ -319,27 +336,22 @@ func (p *Postgres) backup(ctx context.Context, env []string, id cluster.SystemID
 	return p.save(filepath.Join(dir, "standby.signal"), nil)
 }
 
-// spaceFor returns an error if a copy cannot fit into the volumes that it will use. How much goes into which volume
-// is not known before, so only the sum counts.
-func spaceFor(bytes int64, dirs ...string) error {
-	var free int64
+// freeIn is the free space of the volumes that hold some directories. How much of a copy goes into which volume is not known before, so only
+// the sum counts.
+func freeIn(dirs []string) (free int64, err error) {
 	seen := map[uint64]bool{}
 	for _, dir := range dirs {
 		var st syscall.Statfs_t
 		info, err := os.Stat(dir)
 		if err = errors.Join(err, syscall.Statfs(dir, &st)); err != nil {
-			return fmt.Errorf("ask for free space: %w", err)
+			return 0, fmt.Errorf("ask for free space: %w", err)
 		}
 		if dev := info.Sys().(*syscall.Stat_t).Dev; !seen[dev] {
 			seen[dev] = true
 			free += int64(st.Bavail) * st.Bsize
 		}
 	}
-	if free < bytes {
-		return fmt.Errorf("%w: it needs %d MB, some of that for the WAL that is written meanwhile; %d MB are free in %s",
-			ErrNoSpace, bytes>>20, free>>20, strings.Join(dirs, ", "))
-	}
-	return nil
+	return free, nil
 }
 
 // Fill puts the files of a backup into an empty directory. place makes the directory of a tablespace that was at source. It returns the

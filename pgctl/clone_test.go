@@ -4,6 +4,7 @@ package pgctl
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"log/slog"
 	"os"
@@ -12,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
@@ -26,23 +28,30 @@ func TestCloneOutOfRoom(t *testing.T) {
 	if !errors.Is(err, ErrNoSpace) || ctx.Err() != nil {
 		t.Errorf("the clone goes on: %v", err)
 	}
-	if err = p.endLack(&plan, true); !errors.Is(err, ErrNoSpace) {
+	if err = p.endLack(&plan, true, freeIn); !errors.Is(err, ErrNoSpace) {
 		t.Errorf("the source is asked again, although there is no more room than before: %v", err)
 	}
 	p.lacked.at = p.lacked.at.Add(-lackKept)
-	if err = p.endLack(&plan, true); err != nil {
+	if err = p.endLack(&plan, true, freeIn); err != nil {
 		t.Errorf("the source is never asked again: %v", err)
 	}
 }
 
 // TestCloneFillsTheDisk: that can happen before pg_basebackup has told how much there is to copy. Then it is asked for that.
 func TestCloneFillsTheDisk(t *testing.T) {
-	p, plan := withBackup(t, `case "$*" in *max-rate*) echo '1/9 kB' >&2 ;; *) echo 'No space left on device' >&2 ;; esac; exit 1`)
+	p, plan := withBackup(t, `case "$*" in *max-rate*) echo '1/9000000000000 kB' >&2 ;; *) echo 'No space left on device' >&2 ;; esac; exit 1`)
 	if err := p.backup(t.Context(), nil, 0, plan, nil, nil); !errors.Is(err, ErrNoSpace) {
 		t.Errorf("the clone: %v", err)
 	}
-	if p.lacked.bytes != 9<<10+cloneReserve {
+	if p.lacked.bytes != 9000000000000<<10+cloneReserve {
 		t.Errorf("it is said to need %d bytes", p.lacked.bytes)
+	}
+}
+
+func TestNeeded(t *testing.T) {
+	const gb = 1 << 30
+	if got := needed(45*gb, 55*gb); got <= 55*gb {
+		t.Errorf("WAL has filled the disk, and the next attempt is content with the same room: %d", got)
 	}
 }
 
@@ -63,28 +72,30 @@ func withBackup(t *testing.T, script string) (*Postgres, datadir.Plan) {
 	return p, datadir.Plan{Clone: filepath.Join(dir, "clone")}
 }
 
-// TestOldDataMakeRoom: they go only if they are needless, and if that helps (PROTOCOL 8.5.a). Here they are one file that is all holes.
+// TestOldDataMakeRoom: they go only if they are needless, and if that helps (PROTOCOL 8.5.a). The holes of a file do not help.
 func TestOldDataMakeRoom(t *testing.T) {
-	const old = 1 << 40
+	const free, old = 1000, 1 << 20
 	for what, c := range map[string]struct {
 		lacked   int64
 		needless bool
 		says     string
 		gone     bool
 	}{
-		"there is room":      {lacked: 1, needless: true},
-		"they may be needed": {lacked: old, says: "may be needed"},
-		"it would not help":  {lacked: 1000 * old, needless: true, says: "enlarge the volume, or make room"},
-		"they go":            {lacked: old, needless: true, gone: true},
+		"there is room":      {lacked: free, needless: true},
+		"they may be needed": {lacked: old / 2, says: "may be needed"},
+		"it would not help":  {lacked: 100 * old, needless: true, says: "enlarge the volume, or make room"},
+		"they go":            {lacked: old / 2, needless: true, gone: true},
 	} {
 		p := withDir(t.TempDir())
 		table := filepath.Join(p.opt.DataDir, "table")
-		if err := errors.Join(os.Mkdir(p.opt.DataDir, 0o700), os.WriteFile(table, nil, 0o600), os.Truncate(table, old)); err != nil {
+		rows := make([]byte, old)
+		_, _ = rand.Read(rows)
+		if err := errors.Join(os.Mkdir(p.opt.DataDir, 0o700), durable.WriteFile(table, rows), os.Truncate(table, 1000*old)); err != nil {
 			t.Fatal(err)
 		}
 		p.lacked = lack{c.lacked, time.Now(), []string{p.opt.DataDir}}
 		plan := datadir.Plan{Kind: datadir.PlanClone, Step: datadir.StepBackup, Clone: p.dir.FreeName("clone")}
-		err := p.endLack(&plan, c.needless)
+		err := p.endLack(&plan, c.needless, func([]string) (int64, error) { return free, nil })
 		if (err == nil) != (c.says == "") || err != nil && !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v", what, err)
 		}

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"syscall"
 
 	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/pgctl/tablespace"
@@ -63,7 +64,7 @@ func (d *Dir) FreeName(kind string) string {
 // Empty reports whether the data directory is missing or empty.
 func (d *Dir) Empty() (bool, error) { return isEmpty(d.opt.Path) }
 
-// Size is how many bytes the files in the data directory and in its tablespaces have.
+// Size is the room that the data directory and its tablespaces take. On a file system that compresses, that is less than their files have.
 func (d *Dir) Size() (bytes int64, err error) {
 	links, err := tablespace.Links(d.opt.Path)
 	for _, l := range append(links, tablespace.Link{Path: d.opt.Path}) {
@@ -71,7 +72,7 @@ func (d *Dir) Size() (bytes int64, err error) {
 			if errors.Is(err, fs.ErrNotExist) {
 				return nil
 			} else if err == nil && info.Mode().IsRegular() {
-				bytes += info.Size()
+				bytes += info.Sys().(*syscall.Stat_t).Blocks * 512
 			}
 			return err
 		}))
