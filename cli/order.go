@@ -73,7 +73,7 @@ func (c Call) order(ctx context.Context, o cluster.Operation) int {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if o.Ends && !r.Undo && !r.Finish {
-		fmt.Fprintln(c.Stderr, "A standby tries it first. `pgquorum status` shows how far it is.")
+		fmt.Fprintln(c.Stderr, "If an upgrade can begin, a standby tries it first. `pgquorum status` shows how far it is.")
 	}
 	var out status.Outcome
 	code, err := c.client().do(ctx, http.MethodPost, status.PathRequest, r, &out)
