@@ -241,7 +241,7 @@ func (m *Machine) addStubs(t *Task) {
 
 // ordered notes that the upstream file names p, or is about to. From now on the end of WAL moves.
 func (m *Machine) ordered(p *peer) {
-	m.node.had = cluster.Position{}
+	m.node.had, m.node.crowded, m.node.givenUp = cluster.Position{}, false, false
 	m.node.end.moved()
 	m.node.upstream.order(m.epoch(), p.boot, m.now)
 	delete(m.proposed, "watch")
@@ -339,7 +339,7 @@ func (m *Machine) rejoin(a cluster.NodeAct) {
 }
 
 // needless reports whether the cluster can do without this node's data: they have no commit that it went on without, and all up to
-// floor is on as many nodes as a commit needs, and on two at least. If the user keeps no old data, the primary is enough (PROTOCOL 8.5.a).
+// floor is on as many nodes as a commit needs, and on two at least. If an operator has given them up, the primary is enough (PROTOCOL 8.5.a).
 func (m *Machine) needless(floor cluster.Position) bool {
 	has := func(p *peer) bool {
 		return m.present(p) && p.status.Epoch == m.epoch() && p.status.Known && floor.Compare(p.status.Position) <= 0
@@ -348,7 +348,7 @@ func (m *Machine) needless(floor cluster.Position) bool {
 	if !has(primary) {
 		return false
 	}
-	if m.opt.Rejoin.KeepNone {
+	if m.node.givenUp {
 		return true
 	}
 	standbys := 0

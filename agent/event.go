@@ -115,6 +115,9 @@ var ErrNeedsWAL = errors.New("it gets WAL of the primary first")
 // ErrSourceAway is the error of a rewind that has not begun, because its source could not be reached: it is tried again.
 var ErrSourceAway = errors.New("nothing was changed")
 
+// ErrOldDataKept is the error of a clone that would fit if the old data were deleted.
+var ErrOldDataKept = errors.New("to delete them, type `pgquorum make-room` on this node: read \"No room for a copy\" in docs/runbook.md first")
+
 func (Tick) event()            {}
 func (Applied) event()         {}
 func (Killed) event()          {}
@@ -320,6 +323,7 @@ type Task struct {
 	Members   []cluster.Place     // for whom WAL is kept (12.4)
 	System    cluster.SystemID
 	Keep      bool // TaskClone, TaskInstall: the data that are replaced stay beside the new ones: they are the way back (20.7)
+	Standby   bool // TaskCloseGate: Postgres keeps the settings of a standby
 	Needless  bool // TaskClone: the old data may be deleted first, if the copy does not fit beside them (8.5.a)
 	Lineage   cluster.History
 	Floor     cluster.Position
@@ -345,6 +349,8 @@ type Task struct {
 
 // Result is what a task has found. Every task that looks at the disk fills in the first fields.
 type Result struct {
+	NoLocks bool // the task has failed because the table of locks is full (PROTOCOL 12.12)
+
 	Disk       cluster.DiskKind
 	System     cluster.SystemID
 	DiskTL     cluster.Timeline // in the control file

@@ -149,10 +149,36 @@ func TestNeedlessData(t *testing.T) {
 		if got := l.m.needless(floor); got != (what == "") {
 			t.Errorf("%q: needless: %t", what, got)
 		}
-		l.m.opt.Rejoin.KeepNone = true
+		l.m.node.givenUp = true
 		if got := l.m.needless(floor); got == (what == "nothing was heard for long") {
-			t.Errorf("%q, and the user keeps none: needless: %t", what, got)
+			t.Errorf("%q, and an operator has given them up: needless: %t", what, got)
 		}
+	}
+}
+
+// TestMakeRoom: the order counts only on a node that waits for it, and for one clone (PROTOCOL 8.5.a).
+func TestMakeRoom(t *testing.T) {
+	l := newLab(t, 2, healthy(), nil)
+	primary := cluster.Status{Role: cluster.RolePromoting, Checkpoint: true, Epoch: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x9000}}
+	clone := func() *Task {
+		l.now = max(l.now, l.m.node.retryAt)
+		l.from(1, cluster.Envelope{Status: &primary})
+		l.done(TaskLook, Result{Disk: cluster.DiskInterrupted})
+		return l.task(TaskClone)
+	}
+	order := Requested{Request: cluster.Request{ID: 1, Op: cluster.OpMakeRoom}}
+	l.step(order)
+	first := clone()
+	if first == nil || first.Needless {
+		t.Fatalf("after an order for which it did not wait: %+v", first)
+	}
+	l.step(Done{ID: first.ID, Err: ErrOldDataKept})
+	l.step(order)
+	if second := clone(); second == nil || !second.Needless {
+		t.Fatalf("after the order: %+v", second)
+	}
+	if l.done(TaskClone, Result{}); l.m.node.givenUp {
+		t.Error("the order counts for the next data too")
 	}
 }
 

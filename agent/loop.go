@@ -267,7 +267,7 @@ func (m *Machine) Service() view.Service {
 	serves, ends := m.serves(), m.handover.phase == handoverHold || m.taskIs(TaskStop) && m.now >= m.task.began+m.task.Patience
 	s.Writes, s.Holds = serves && !ends, serves && ends
 	s.KeptFrom = m.st.KeptFrom()
-	s.Reads = m.following() && m.pg.Streaming && !m.stop.begun && !m.image.texts.MissesRows()
+	s.Reads = m.following() && m.pg.Streaming && m.node.gate == gateOpen && !m.stop.begun && !m.image.texts.MissesRows()
 	return s
 }
 

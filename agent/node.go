@@ -99,6 +99,9 @@ func (m *Machine) decideNode() {
 	}
 	m.rule, m.decision = d.Rule, d.Outcome
 	m.node.trouble = cmp.Or(m.node.ended, m.node.failed) // a task that fails after Postgres ended is seldom the cause
+	if m.node.notCloned {                                // but a clone is the cure for that
+		m.node.trouble = cmp.Or(m.node.failed, m.node.ended)
+	}
 	if d.Outcome.Trouble {
 		m.node.trouble = d.Outcome.Why
 	}
@@ -222,7 +225,7 @@ func (m *Machine) carryOut(a cluster.NodeAct) {
 		if n.down == nil { // a hand-over may have left a reason that names its target
 			n.down = &cluster.PgDown{Epoch: m.epoch(), Why: m.decision.Why, Cause: cluster.CausePgDown}
 			if n.leaseLost != 0 {
-				n.down.Why = "it lost its lease, and so it stopped its Postgres (most nodes were away, or out of reach, or a machine was overloaded)"
+				n.down.Why = cluster.LostLease
 			}
 		}
 		m.followUp()

@@ -18,7 +18,7 @@ import (
 func (m *Machine) request(from cluster.Incarnation, r cluster.Request) {
 	switch {
 	case m.st == nil:
-		m.refuse(from, r, "the cluster is not formed yet")
+		m.refuse(from, r, "this node has not joined a cluster yet: pgquorum status says why")
 	case r.Op == cluster.OpSwitchover:
 		m.switchoverOrdered(from, r)
 	case r.Op == cluster.OpPause, r.Op == cluster.OpResume:
@@ -35,6 +35,8 @@ func (m *Machine) request(from cluster.Incarnation, r cluster.Request) {
 		m.backupOrdered(from, r)
 	case r.Op == cluster.OpReindex:
 		m.reindexOrdered(from, r)
+	case r.Op == cluster.OpMakeRoom:
+		m.roomOrdered(from, r)
 	case r.Op == cluster.OpTransaction:
 		m.fateAsked(from, r)
 	case r.Op == cluster.OpUpgrade:
@@ -128,6 +130,21 @@ func (m *Machine) backupOrdered(from cluster.Incarnation, r cluster.Request) {
 	case m.passedOn(from, r):
 	default:
 		m.refuse(from, r, noneServing)
+	}
+}
+
+// roomOrdered allows the next clone of this node to delete the old data first (PROTOCOL 8.5.a).
+func (m *Machine) roomOrdered(from cluster.Incarnation, r cluster.Request) {
+	switch name := string(m.opt.Name); {
+	case !m.node.crowded:
+		m.refuse(from, r, name+" does not wait for this: type it on a node of which pgquorum status says that its old data are kept")
+	case m.keeps():
+		m.refuse(from, r, "the old data of "+name+" are the way back from the last upgrade: pgquorum upgrade --finish gives that up")
+	case m.source() == nil:
+		m.refuse(from, r, "there is no primary to copy from")
+	default:
+		m.node.givenUp, m.node.retryAt = true, 0
+		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: name + " deletes its old data, and copies them anew; pgquorum status says how it goes"})
 	}
 }
 

@@ -173,10 +173,26 @@ func (m *Machine) closeGate(s Settings) {
 	n.gateTask = m.idSeq
 }
 
-// openGate lets clients of a standby in again after another node was elected.
+// shutFor is long enough for a failover.
+const shutFor = 30 * time.Second
+
+// shutOut ends the sessions of a standby whose table of locks is full, and keeps readers out for a while. Otherwise one of them could
+// keep it from following the next primary (PROTOCOL 12.12).
+func (m *Machine) shutOut() {
+	n := &m.node
+	if m.st == nil || m.isPrimary() || !m.pg.Running || n.gate != gateOpen && n.gate != gateUnsure {
+		return
+	}
+	m.log(true, "readers are kept out", "", "this standby is out of shared memory, mostly because a session holds too many locks: all sessions end, and nobody gets in for 30 s")
+	n.gate, n.shutUntil = gateClosing, m.now+shutFor
+	m.run(Task{Kind: TaskCloseGate, Limit: gateLimit, Standby: true})
+	n.gateTask = m.idSeq
+}
+
+// openGate lets clients of a standby in again, after another node was elected or after shutOut.
 func (m *Machine) openGate() {
 	n := &m.node
-	if (n.gate == gateClosed || n.gate == gateUnsure) && !m.electing() && !m.isPrimary() && m.pg.Running && m.due("open gate", statusEvery) {
+	if (n.gate == gateClosed || n.gate == gateUnsure) && m.now >= n.shutUntil && !m.electing() && !m.isPrimary() && m.pg.Running && m.due("open gate", statusEvery) {
 		n.gate = gateOpening
 		m.run(Task{Kind: TaskOpenGate, Limit: gateLimit})
 		n.gateTask = m.idSeq

@@ -51,13 +51,14 @@ func (n *nodeState) endedBy(e Exited) {
 
 // runState is what belongs to one run of Postgres.
 type runState struct {
-	gate     gateState
-	gateTask uint64         // the task that moves the gate
-	kept     []cluster.Kept // WAL for members that are away
-	hoard    string         // why WAL is kept for nobody
-	full     string         // why no new client gets in
-	holder   string         // and who has most of them
-	stuck    bool           // the log warns that Postgres is of no use
+	gate      gateState
+	gateTask  uint64         // the task that moves the gate
+	kept      []cluster.Kept // WAL for members that are away
+	shutUntil time.Duration  // till when this standby keeps readers out (PROTOCOL 12.12)
+	hoard     string         // why WAL is kept for nobody
+	full      string         // why no new client gets in
+	holder    string         // and who has most of them
+	stuck     bool           // the log warns that Postgres is of no use
 }
 
 // copyState is what has become of the last rewind or clone.
@@ -238,6 +239,9 @@ type misfit struct {
 	refusedRecord bool
 	noRewind      bool // a rewind has failed
 	cloneFailed   bool // the last clone has failed, so the next one takes another source
+	notCloned     bool // a clone has failed
+	crowded       bool // it has failed because the old data are in its way, and may be needed (PROTOCOL 8.5.a)
+	givenUp       bool // an operator has allowed to delete them
 	badLooks      int  // how often in a row the end of WAL could not be read
 }
 

@@ -50,6 +50,9 @@ func (m *Machine) taskDone(e Done) {
 	if e.Result.Port != 0 {
 		m.opt.Port = e.Result.Port
 	}
+	if e.Result.NoLocks {
+		m.shutOut()
+	}
 	if m.task != nil && m.task.ID == e.ID {
 		t := m.task
 		m.task, m.note = nil, ""
@@ -293,6 +296,7 @@ func (m *Machine) taskFailed(t *running, e Done) {
 		n.lookAgain()
 	case TaskClone, TaskPrepare, TaskLook:
 		n.cloneFailed = t.Kind == TaskClone && !n.cloneFailed
+		n.notCloned, n.crowded = t.Kind == TaskClone, errors.Is(e.Err, ErrOldDataKept)
 		n.lookAgain()
 	case TaskHandover, TaskCheckpoint:
 		m.handoverFailed(e.Err)
@@ -351,6 +355,10 @@ func (m *Machine) sideDone(t *running, e Done) {
 // houseKept takes what a round of housekeeping has found, and logs the trouble that is new.
 func (m *Machine) houseKept(t *running, e Done) {
 	r, n := &e.Result, &m.node
+	if r.NoLocks && t.Primary {
+		r.Full, r.Holder = "nobody can log in: Postgres is out of shared memory", "mostly one session holds too many locks, and the log of Postgres has its statement. "+
+			"End that application, or type `pgquorum failover`"
+	}
 	if r.Hoard != "" && n.hoard == "" {
 		m.log(true, "wal is kept", "", r.Hoard)
 	}

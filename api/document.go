@@ -195,6 +195,11 @@ func changes(s *cluster.State) []status.Change {
 			if c.Before = string(before); e.Cause != "" {
 				c.Why = e.Cause.Because(before)
 			}
+			if slices.ContainsFunc(s.History, func(d cluster.Decided) bool {
+				return d.Epoch == e.Epoch && strings.HasSuffix(d.Detail, cluster.LostLease)
+			}) {
+				c.Why = string(before) + " had lost the majority"
+			}
 		}
 		if e.Down != 0 && e.Served != 0 {
 			ms := max(0, e.Served-e.Down)

@@ -96,6 +96,9 @@ func (c Cause) Because(before NodeName) string {
 	return string(c)
 }
 
+// LostLease is the detail of CausePgDown if nothing was wrong with Postgres.
+const LostLease = "it lost its lease, and so it stopped its Postgres (most nodes were away, or out of reach, or a machine was overloaded)"
+
 // BeginElection opens the election of Epoch.
 type BeginElection struct {
 	Epoch  Epoch       `json:"epoch"`
@@ -103,7 +106,7 @@ type BeginElection struct {
 	Rule   RuleID      `json:"rule"`
 	Detail string      `json:"detail,omitempty"`
 	Target Incarnation `json:"target,omitempty"`
-	Silent int64       `json:"silent,omitempty"` // for how many ms the leader had heard nothing from the primary, or that had had no lease
+	Silent int64       `json:"silent,omitempty"` // for how many ms the primary had been silent, or without a lease
 }
 
 // Wait says how the leader knows that the old epoch's lease has ended (PROTOCOL 5.3.c).

@@ -22,8 +22,8 @@ func (s *State) OtherSystem(d DiskKind, system SystemID) bool {
 }
 
 // Rejoin says what a node may do to its own data directory when it cannot follow as it is. Each node has its own setting.
-// The zero value allows a rewind and a clone. KeepNone: the user does not want the data that a clone replaces (PROTOCOL 8.5.a).
-type Rejoin struct{ NoRewind, NoClone, KeepNone bool }
+// The zero value allows everything.
+type Rejoin struct{ NoRewind, NoClone bool }
 
 // NodeView is all that a node knows when it decides what to do with its own Postgres.
 type NodeView struct {

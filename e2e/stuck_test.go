@@ -7,7 +7,9 @@ package e2e
 import (
 	"context"
 	"errors"
+	"fmt"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -100,6 +102,43 @@ func TestCrowded(t *testing.T) {
 	onlyVariants(t)
 	w := startWorld(t, setup{project: "pgq-crowded", port: 26111})
 	crowdedOut(w)
+	w.finish()
+}
+
+// TestNoLocks: a session that uses up all locks is told of on the primary. On the standbys it does not hold a failover up (PROTOCOL 12.12).
+func TestNoLocks(t *testing.T) {
+	onlyVariants(t)
+	w := startWorld(t, setup{project: "pgq-no-locks", port: 26111})
+	hoard := func(node string) *pgx.Conn {
+		dsn, err := w.NodeDSN(node)
+		w.must(err)
+		c, err := pgx.Connect(w.ctx, dsn)
+		w.must(err)
+		t.Cleanup(func() { _ = c.Close(context.Background()) })
+		if _, err = c.Exec(w.ctx, "select count(pg_advisory_lock(i)) from generate_series(1, 1000000) i"); !strings.Contains(fmt.Sprint(err), "out of shared memory") {
+			t.Fatalf("the locks of %s are not used up: %v", node, err)
+		}
+		return c
+	}
+	p := w.primary()
+	c := hoard(p)
+	w.tells(p, "pgquorum status", "Postgres is out of shared memory", 0)
+	w.must(c.Close(w.ctx))
+	before := w.redundant(time.Minute)
+	for _, n := range w.standbys(p) {
+		hoard(n)
+	}
+	w.must(w.container(p).Kill(w.ctx))
+	ctx, cancel := w.limit(20 * time.Second)
+	defer cancel()
+	now, err := w.waitEpoch(ctx, before.Epoch)
+	w.must(err)
+	w.takesWrites(now.Primary, true)
+	w.must(w.Up(w.ctx, p))
+	for _, n := range w.Nodes() { // a standby opens again by itself
+		w.tells(n, "psql -U postgres -Atc 'select 41 + 1'", "42", 0)
+	}
+	w.settle("the old primary is back", time.Minute)
 	w.finish()
 }
 

@@ -183,7 +183,7 @@ func (m *member) options() node.Options {
 			Archive:     cfg.Backup != "" && !cfg.Witness(),
 			StopTimeout: cfg.StopTimeout, StopGuard: cfg.StopGuard, StopSmart: cfg.StopMode == "smart",
 			Rejoin: cluster.Rejoin{
-				NoRewind: !slices.Contains(cfg.Rejoin, "rewind"), NoClone: !slices.Contains(cfg.Rejoin, "clone"), KeepNone: cfg.RejoinKeep == 0,
+				NoRewind: !slices.Contains(cfg.Rejoin, "rewind"), NoClone: !slices.Contains(cfg.Rejoin, "clone"),
 			},
 		},
 		Postgres: pgctl.Options{

@@ -31,6 +31,9 @@ import (
 // ErrNoSpace means that the volume is too small for a clone (PROTOCOL 8.5).
 var ErrNoSpace = errors.New("no space for a clone")
 
+// ErrOldDataKept means that it would do without the old data directory (PROTOCOL 8.5.a).
+var ErrOldDataKept = errors.New("this node's old data are kept, because they may be needed")
+
 // How much must stay free beside a clone: when it begins, for the WAL that arrives meanwhile too; and at all times, for the node itself.
 const (
 	cloneReserve = 256 << 20
@@ -164,7 +167,7 @@ func (p *Postgres) endLack(plan *datadir.Plan, needless bool, freeIn func([]stri
 	case free+old < p.lacked.bytes:
 		return fmt.Errorf("%w, and this node's old data take only %d MB: enlarge the volume, or make room on it", lacks, old>>20)
 	case !needless:
-		return fmt.Errorf("%w; this node's old data are kept, because they may be needed: enlarge the volume, or see \"No room for a copy\" in docs/runbook.md", lacks)
+		return fmt.Errorf("%w; %w", lacks, ErrOldDataKept)
 	}
 	p.opt.Log.Warn("the old data are deleted to make room for the copy", "mb", old>>20)
 	plan.Garbage = true
@@ -172,6 +175,17 @@ func (p *Postgres) endLack(plan *datadir.Plan, needless bool, freeIn func([]stri
 }
 
 var progressLine = regexp.MustCompile(`^\s*(\d+)/(\d+) kB`)
+
+// onProgress reads the lines of pg_basebackup, and tells f how many bytes are copied.
+func onProgress(f func(done, total int64)) func(line string) {
+	return func(line string) {
+		if m := progressLine.FindStringSubmatch(line); m != nil {
+			done, _ := strconv.ParseInt(m[1], 10, 64)
+			total, _ := strconv.ParseInt(m[2], 10, 64)
+			f(done*1024, total*1024)
+		}
+	}
+}
 
 // askSource runs a statement on the source.
 func (p *Postgres) askSource(ctx context.Context, db string, env []string, sql string) (string, error) {
@@ -281,24 +295,18 @@ func (p *Postgres) backup(ctx context.Context, env []string, id cluster.SystemID
 			"--pgdata="+dir, "--dbname=service="+sourceService, "--wal-method=stream", "--checkpoint=fast",
 			"--progress", "--no-password", "--label=pgquorum", "--no-manifest",
 		),
-		stderr: func(line string) {
-			m := progressLine.FindStringSubmatch(line)
-			if m == nil {
-				return
-			}
-			done, _ := strconv.ParseInt(m[1], 10, 64)
-			total, _ := strconv.ParseInt(m[2], 10, 64)
-			whole.Store(total * 1024)
-			if free, err := freeIn(dirs); err != nil || free < (total-done)*1024+reserve || measuring {
+		stderr: onProgress(func(done, total int64) {
+			whole.Store(total)
+			if free, err := freeIn(dirs); err != nil || free < total-done+reserve || measuring {
 				cancel(cmp.Or(err, ErrNoSpace))
 			}
 			reserve = cloneLeast
 			if progress != nil {
-				progress(done*1024, total*1024)
+				progress(done, total)
 			}
-		},
+		}),
 	})
-	if err != nil && strings.Contains(err.Error(), "No space left on device") { // between two lines of progress
+	if strings.Contains(fmt.Sprint(err), "No space left on device") { // between two lines of progress
 		if whole.Load() == 0 && !measuring {
 			return p.backup(ctx, env, id, plan, append(mapping, slowly), nil)
 		}
@@ -310,7 +318,7 @@ func (p *Postgres) backup(ctx context.Context, env []string, id cluster.SystemID
 		}
 		return cause
 	}
-	if err != nil && strings.Contains(err.Error(), "checksum") {
+	if strings.Contains(fmt.Sprint(err), "checksum") {
 		return fmt.Errorf("the data of the node that is copied are damaged, and its log names the file (docs/runbook.md): %w", err)
 	}
 	if err != nil {

@@ -338,6 +338,9 @@ func databaseGone(err error) bool {
 	return code == codeNoDatabase || code == codeNotNow
 }
 
+// OutOfMemory reports whether Postgres has refused for lack of memory. Mostly that is the table of locks, which any session can fill.
+func OutOfMemory(err error) bool { return sqlState(err) == "53200" }
+
 // renew replaces the kept sessions after they have lost their rights. A dump of pg_dumpall --clean does that: it drops our role and makes it
 // again. They are ended only once a new session is a superuser's. Without any session, this Postgres would seem to answer nothing.
 func (p *Postgres) renew(ctx context.Context) {

@@ -185,3 +185,18 @@ func (s *shell) keepSettings(ctx context.Context, t agent.Task) error {
 	}
 	return s.comparePassword(ctx)
 }
+
+func settings(t agent.Task) pgctl.Settings {
+	if t.Standby {
+		return pgctl.Nobody()
+	}
+	off := false
+	x := pgctl.Settings{SyncNames: t.Settings.Names, SyncK: t.Settings.K, SyncCommit: "on", Awaited: t.Settings.Awaited}
+	if t.Settings.Async {
+		x.SyncCommit = "local"
+	}
+	if t.Settings.FastWAL {
+		x.WALInitZero = &off
+	}
+	return x
+}

@@ -136,7 +136,7 @@ func (s *shell) Work(ctx context.Context, t agent.Task, progress func(string)) (
 		result = "error"
 	}
 	s.n.counters.Task(string(t.Kind), result, Now()-begun)
-	r.Port = s.n.pg.Port()
+	r.Port, r.NoLocks = s.n.pg.Port(), pgctl.OutOfMemory(err)
 	return r, err
 }
 

@@ -284,18 +284,6 @@ func exists(path string) bool {
 	return err == nil
 }
 
-func settings(t agent.Task) pgctl.Settings {
-	off := false
-	x := pgctl.Settings{SyncNames: t.Settings.Names, SyncK: t.Settings.K, SyncCommit: "on", Awaited: t.Settings.Awaited}
-	if t.Settings.Async {
-		x.SyncCommit = "local"
-	}
-	if t.Settings.FastWAL {
-		x.WALInitZero = &off
-	}
-	return x
-}
-
 func (s *shell) startPrimary(ctx context.Context, t agent.Task) (agent.Result, error) {
 	if err := s.mayWrite(ctx, t); err != nil {
 		return agent.Result{}, err
@@ -429,6 +417,9 @@ func (s *shell) rejoin(ctx context.Context, t agent.Task, progress func(string))
 	err := s.n.pg.Clone(ctx, src, t.System, func(done, total int64) {
 		progress(fmt.Sprintf("%d of %d MB", done>>20, total>>20))
 	})
+	if errors.Is(err, pgctl.ErrOldDataKept) {
+		err = fmt.Errorf("%w; %w", err, agent.ErrOldDataKept)
+	}
 	if err != nil {
 		return agent.Result{}, err
 	}

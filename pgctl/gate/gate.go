@@ -80,8 +80,8 @@ func (g *Gate) Close(ctx context.Context, postmaster int, closed []byte) (*procf
 	defer cancel()
 	open := false // a probe was not refused
 	closes := func(a answer) (bool, error) {
-		if a.refusal.Code == codeFull {
-			return false, end() // all slots are taken: nothing can be proven before there is room
+		if a.refusal.Code == codeFull || a.refusal.Code == codeNoLocks {
+			return false, end() // nothing can be proven before there is room
 		}
 		open = !a.rejectedByHBA()
 		return !open, nil

@@ -31,6 +31,7 @@ const (
 const (
 	codeRejected   = "28000" // a line of pg_hba.conf rejects it, or none lets it in
 	codeFull       = "53300" // no slot is free: said before pg_hba.conf is looked at
+	codeNoLocks    = "53200" // the table of locks is full: that may come first, too
 	maxProbeAnswer = 64 << 10
 )
 
