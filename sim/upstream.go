@@ -18,7 +18,6 @@ func (j *job) rejoin() {
 	d := l.vol.pg
 	rewind := j.t.Kind == agent.TaskRewind
 	source := func() *postgres { return l.upstream(j.t.Host) }
-	j.makeRoom()
 	j.later(5000, 100000, func() {
 		p := source()
 		if p == nil || l.pg != nil {
@@ -57,13 +56,6 @@ func (j *job) rejoin() {
 			j.backedUp(p, p.switchWAL())
 		})
 	})
-}
-
-// makeRoom deletes the old data before a clone: with odd seeds, no disk has room for two copies (PROTOCOL 8.5.a).
-func (j *job) makeRoom() {
-	if d := j.l.vol.pg; j.t.Needless && j.l.w.opt.Seed%2 == 1 && d.kind == cluster.DiskPresent {
-		*d = pgDisk{kind: cluster.DiskInterrupted}
-	}
 }
 
 // backedUp ends a base backup. A primary switches to a new segment for that, and the backup has the WAL up to there.
