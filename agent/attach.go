@@ -3,7 +3,6 @@
 package agent
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
@@ -241,7 +240,6 @@ func (m *Machine) addStubs(t *Task) {
 
 // ordered notes that the upstream file names p, or is about to. From now on the end of WAL moves.
 func (m *Machine) ordered(p *peer) {
-	m.node.had, m.node.crowded, m.node.givenUp = cluster.Position{}, false, false
 	m.node.end.moved()
 	m.node.upstream.order(m.epoch(), p.boot, m.now)
 	delete(m.proposed, "watch")
@@ -318,12 +316,10 @@ func (m *Machine) rejoin(a cluster.NodeAct) {
 	t := Task{
 		Kind: TaskClone, Limit: copyLimit, Host: p.host, Port: p.status.Port, System: m.st.System,
 		Timeline: ep.Timeline, Lineage: m.st.Lineage(), Floor: m.newFloor(), Keep: a == cluster.ActClone && m.keeps(),
+		GivenUp: m.now < n.givenUpUntil && !m.keeps() && m.source() != nil,
 	}
 	if a == cluster.ActRewind {
 		t.Kind = TaskRewind
-	} else {
-		n.had = cmp.Or(n.had, t.Floor) // later floors follow the primary, and a standby is always a little behind that
-		t.Needless = !t.Keep && m.needless(n.had)
 	}
 	if n.end.known() && !m.outdated() {
 		if _, t.Fork = m.st.FitsState(n.end.pos, 0); t.Fork != 0 { // what lies behind it is set aside for people
@@ -336,28 +332,6 @@ func (m *Machine) rejoin(a cluster.NodeAct) {
 		m.tell("copying the data of " + string(m.st.NameOf(p.inc)))
 	}
 	m.run(t)
-}
-
-// needless reports whether the cluster can do without this node's data: they have no commit that it went on without, and all up to
-// floor is on as many nodes as a commit needs, and on two at least. If an operator has given them up, the primary is enough (PROTOCOL 8.5.a).
-func (m *Machine) needless(floor cluster.Position) bool {
-	has := func(p *peer) bool {
-		return m.present(p) && p.status.Epoch == m.epoch() && p.status.Known && floor.Compare(p.status.Position) <= 0
-	}
-	primary := m.source()
-	if !has(primary) {
-		return false
-	}
-	if m.node.givenUp {
-		return true
-	}
-	standbys := 0
-	for _, p := range m.peers {
-		if p != primary && has(p) && p.status.Streaming && m.st.InSets(p.inc) {
-			standbys++
-		}
-	}
-	return primary.status.Serving && standbys >= max(1, m.st.D.K) && !m.mayHaveLost() && m.node.end.quality != endForeign
 }
 
 // newFloor is the floor for the copy that replaces the present data: this incarnation may have acknowledged all WAL that it has

@@ -116,7 +116,7 @@ var ErrNeedsWAL = errors.New("it gets WAL of the primary first")
 var ErrSourceAway = errors.New("nothing was changed")
 
 // ErrOldDataKept is the error of a clone that would fit if the old data were deleted.
-var ErrOldDataKept = errors.New("to delete them, type `pgquorum make-room` on this node: read \"No room for a copy\" in docs/runbook.md first")
+var ErrOldDataKept = errors.New("enlarge the volume, or delete them with `pgquorum make-room` on this node (docs/runbook.md, \"No room for a copy\")")
 
 func (Tick) event()            {}
 func (Applied) event()         {}
@@ -324,7 +324,7 @@ type Task struct {
 	System    cluster.SystemID
 	Keep      bool // TaskClone, TaskInstall: the data that are replaced stay beside the new ones: they are the way back (20.7)
 	Standby   bool // TaskCloseGate: Postgres keeps the settings of a standby
-	Needless  bool // TaskClone: the old data may be deleted first, if the copy does not fit beside them (8.5.a)
+	GivenUp   bool // TaskClone: the old data may be deleted first, if the copy does not fit beside them (8.5.a)
 	Lineage   cluster.History
 	Floor     cluster.Position
 	Fork      cluster.LSN   // TaskRewind, TaskClone: where the histories diverge, if that is known. TaskCheckAttach: the elected end

@@ -129,33 +129,6 @@ func TestLostWAL(t *testing.T) {
 	}
 }
 
-// TestNeedlessData: a clone may delete the old data only if two other nodes have all that counts in them (PROTOCOL 8.5.a).
-func TestNeedlessData(t *testing.T) {
-	floor := cluster.Position{Timeline: 2, LSN: 0x9000}
-	for what, change := range map[string]func(l *lab, primary, standby *cluster.Status){
-		"":                            func(*lab, *cluster.Status, *cluster.Status) {},
-		"the primary does not serve":  func(_ *lab, p, _ *cluster.Status) { p.Serving = false },
-		"the standby does not stream": func(_ *lab, _, s *cluster.Status) { s.Streaming = false },
-		"the standby is behind":       func(_ *lab, _, s *cluster.Status) { s.Position.LSN-- },
-		"the standby is a new copy":   func(_ *lab, _, s *cluster.Status) { s.Known = false },
-		"commits were given up":       func(l *lab, _, _ *cluster.Status) { l.m.st.Epochs[1].Lossy, l.m.node.diskTL = true, 1 },
-		"it was promoted by hand":     func(l *lab, _, _ *cluster.Status) { l.m.node.end.quality = endForeign },
-		"nothing was heard for long":  func(l *lab, _, _ *cluster.Status) { l.m.now += 2 * cluster.StatusFresh },
-	} {
-		l := newLab(t, 2, healthy(), nil)
-		l.from(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Serving: true, Checkpoint: true, Epoch: 2, Known: true, Position: floor}})
-		l.from(3, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Streaming: true, Epoch: 2, Known: true, Position: floor}})
-		change(l, l.m.peer(1).status, l.m.peer(3).status)
-		if got := l.m.needless(floor); got != (what == "") {
-			t.Errorf("%q: needless: %t", what, got)
-		}
-		l.m.node.givenUp = true
-		if got := l.m.needless(floor); got == (what == "nothing was heard for long") {
-			t.Errorf("%q, and an operator has given them up: needless: %t", what, got)
-		}
-	}
-}
-
 // TestMakeRoom: the order counts only on a node that waits for it, and for one clone (PROTOCOL 8.5.a).
 func TestMakeRoom(t *testing.T) {
 	l := newLab(t, 2, healthy(), nil)
@@ -169,15 +142,15 @@ func TestMakeRoom(t *testing.T) {
 	order := Requested{Request: cluster.Request{ID: 1, Op: cluster.OpMakeRoom}}
 	l.step(order)
 	first := clone()
-	if first == nil || first.Needless {
+	if first == nil || first.GivenUp {
 		t.Fatalf("after an order for which it did not wait: %+v", first)
 	}
 	l.step(Done{ID: first.ID, Err: ErrOldDataKept})
 	l.step(order)
-	if second := clone(); second == nil || !second.Needless {
+	if second := clone(); second == nil || !second.GivenUp {
 		t.Fatalf("after the order: %+v", second)
 	}
-	if l.done(TaskClone, Result{}); l.m.node.givenUp {
+	if l.done(TaskClone, Result{}); l.m.node.givenUpUntil != 0 {
 		t.Error("the order counts for the next data too")
 	}
 }

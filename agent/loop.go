@@ -238,7 +238,7 @@ func (m *Machine) View() *view.View {
 	v := &view.View{
 		Name: m.opt.Name, Self: m.opt.Self, Version: m.opt.Program.Version,
 		State: m.st, Applied: m.applied, Term: m.term, Leader: m.raftLeader, Registered: m.st != nil && m.registered(),
-		Removed: m.whyOut(), Apart: m.apart,
+		Removed: m.whyOut(), Apart: m.apart, Shut: m.now < m.node.shutUntil,
 		HasData: m.node.disk == cluster.DiskPresent || m.node.disk == cluster.DiskUnknown && m.opt.HasData,
 		Local:   m.Status(), Decision: m.decision.Why, Rule: m.rule, Now: m.now,
 	}

@@ -137,13 +137,13 @@ func (m *Machine) backupOrdered(from cluster.Incarnation, r cluster.Request) {
 func (m *Machine) roomOrdered(from cluster.Incarnation, r cluster.Request) {
 	switch name := string(m.opt.Name); {
 	case !m.node.crowded:
-		m.refuse(from, r, name+" does not wait for this: type it on a node of which pgquorum status says that its old data are kept")
+		m.refuse(from, r, name+" does not wait for this: type it on a node of which pgquorum status says that its old data are in the way")
 	case m.keeps():
 		m.refuse(from, r, "the old data of "+name+" are the way back from the last upgrade: pgquorum upgrade --finish gives that up")
 	case m.source() == nil:
 		m.refuse(from, r, "there is no primary to copy from")
 	default:
-		m.node.givenUp, m.node.retryAt = true, 0
+		m.node.givenUpUntil, m.node.retryAt = m.now+time.Minute, 0
 		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: name + " deletes its old data, and copies them anew; pgquorum status says how it goes"})
 	}
 }

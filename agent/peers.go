@@ -397,7 +397,7 @@ func (m *Machine) progressed(e Progress) {
 	if i < 0 {
 		m.note = e.Note
 		if m.taskIs(TaskClone) { // it goes on, so its last failure is over
-			m.node.failed, m.node.trouble = "", m.node.ended
+			m.node.failed, m.node.trouble, m.node.crowded = "", m.node.ended, false
 		}
 		return
 	}

@@ -28,7 +28,6 @@ type nodeState struct {
 	initialized bool             // the founder's data are ready
 	end         walEnd
 	floor       cluster.Position // what this node must have again before its position counts (PROTOCOL 8.4)
-	had         cluster.Position // the floor of the first clone since this node last took WAL: it has acknowledged no more
 	copy        copyState
 
 	// Since PID 1 started.
@@ -237,12 +236,12 @@ type misfit struct {
 	walGone  bool // the primary does not keep the WAL that this node needs next
 	// refusedRecord: Postgres ends at a record that no standby can replay (PROTOCOL 8.6).
 	refusedRecord bool
-	noRewind      bool // a rewind has failed
-	cloneFailed   bool // the last clone has failed, so the next one takes another source
-	notCloned     bool // a clone has failed
-	crowded       bool // it has failed because the old data are in its way, and may be needed (PROTOCOL 8.5.a)
-	givenUp       bool // an operator has allowed to delete them
-	badLooks      int  // how often in a row the end of WAL could not be read
+	noRewind      bool          // a rewind has failed
+	cloneFailed   bool          // the last clone has failed, so the next one takes another source
+	notCloned     bool          // a clone has failed
+	crowded       bool          // it has failed because the old data are in its way (PROTOCOL 8.5.a)
+	givenUpUntil  time.Duration // an operator allows a clone that begins before this to delete them
+	badLooks      int           // how often in a row the end of WAL could not be read
 }
 
 // gaveUp reports whether this primary has given up the epoch, and not only has to.

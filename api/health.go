@@ -61,6 +61,8 @@ func isReplica(v *view.View, q url.Values) verdict {
 		return no("the primary")
 	case v.Local.Role != cluster.RoleFollowing && (v.Local.Role != cluster.RoleFenced || v.State.Phase == cluster.PhasePromoted):
 		return no("not following the primary")
+	case v.Shut:
+		return no("readers are kept out, because they have used up all locks")
 	case v.Local.Texts.MissesRows():
 		return no("readers may miss rows, because the collations of this image are not those that sorted the data")
 	}

@@ -30,39 +30,28 @@ func TestWritesRefused(t *testing.T) {
 	w.finish()
 }
 
-// TestNoRoomForACopy: a node that must copy all data, on a disk without room for them twice, deletes its old ones. But only while two
-// other nodes have them, or if an operator says so (PROTOCOL 8.5.a).
+// TestNoRoomForACopy: a node that must copy all data, on a disk without room for them twice, deletes its old ones when an operator says
+// so. That works without the other standby too (PROTOCOL 8.5.a).
 func TestNoRoomForACopy(t *testing.T) {
 	onlyVariants(t)
-	const deleted = "old data are deleted to make room"
 	w := startWorld(t, setup{project: "pgq-no-room", port: 26010, disk: 1200})
 	p := w.primary()
 	node, other := w.standbys(p)[0], w.standbys(p)[1]
 	_, err := w.sql(w.ctx, p, "create table big as select repeat(md5(i::text), 30) as x from generate_series(1, 200000) as i")
 	w.must(err)
 	w.settle("all have the table", time.Minute)
-	crowd := func(times int) {
-		w.must(w.container(other).Pause(w.ctx))
-		w.leave(node, 380)
-		_, err = w.exec(w.ctx, node, `pkill -STOP -x postgres; mv --backup=t "$PGDATA"/pg_wal/0* `+mountPoint+`; pkill -KILL -x postgres`) // that frees no room
-		w.must(err)
-		w.tells(p, "pgquorum status", "make-room", 0)
-		if got := strings.Count(logs(t, w.container(node)), deleted); got != times {
-			t.Fatalf("the old data were deleted %d times, not %d", got, times)
-		}
-	}
-	crowd(0)
+	w.must(w.container(other).Pause(w.ctx))
+	w.leave(node, 380)
+	_, err = w.exec(w.ctx, node, `pkill -STOP -x postgres; mv "$PGDATA"/pg_wal/0* `+mountPoint+`; pkill -KILL -x postgres`) // that frees no room
+	w.must(err)
+	w.tells(p, "pgquorum status", "make-room", 0)
 	w.tells(p, "pgquorum make-room", "does not wait for this", 1)
+	w.tells(node, `cat "$PGDATA"/PG_VERSION`, "", 0)
 	w.tells(node, "pgquorum make-room", "deletes its old data", 0)
-	waitLog(t, w.container(node), deleted, 1)
+	waitLog(t, w.container(node), "old data are deleted to make room", 1)
+	w.takesWrites(p, true)
 	w.must(w.container(other).Unpause(w.ctx))
 	w.settle("an operator has allowed it", 2*time.Minute)
-
-	w.unfill(node)
-	crowd(1)
-	w.must(w.container(other).Unpause(w.ctx))
-	w.settle("the other standby is back", 2*time.Minute)
-	waitLog(t, w.container(node), deleted, 2)
 	w.finish()
 }
 

@@ -32,7 +32,7 @@ import (
 var ErrNoSpace = errors.New("no space for a clone")
 
 // ErrOldDataKept means that it would do without the old data directory (PROTOCOL 8.5.a).
-var ErrOldDataKept = errors.New("this node's old data are kept, because they may be needed")
+var ErrOldDataKept = errors.New("this node's old data are in the way")
 
 // How much must stay free beside a clone: when it begins, for the WAL that arrives meanwhile too; and at all times, for the node itself.
 const (
@@ -58,9 +58,6 @@ func needed(data, free int64) int64 {
 
 const lackKept = 10 * time.Minute
 
-// needlessFor is how long the word holds that the old data are needless.
-const needlessFor = time.Minute
-
 // recoverLimit bounds the recovery of data that a clone replaces. It only helps to say what is in them.
 const recoverLimit = 30 * time.Second
 
@@ -73,7 +70,7 @@ func (p *Postgres) Clone(ctx context.Context, src Source, id cluster.SystemID, p
 	began := time.Now()
 	err := p.clone(ctx, src, id, progress)
 	if p.lacked.at.After(began) { // now it is known how much it needs. What is discarded has been set aside
-		src.Needless, src.Fork.LSN = src.Needless && time.Since(began) < needlessFor, 0
+		src.Fork.LSN = 0
 		err = p.clone(ctx, src, id, progress)
 	}
 	if err != nil {
@@ -118,7 +115,7 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 	if err := p.matchSource(ctx, env); err != nil {
 		return err
 	}
-	if err := p.endLack(&plan, src.Needless, freeIn); err != nil {
+	if err := p.endLack(&plan, src.GivenUp, freeIn); err != nil {
 		return err
 	}
 	if err := p.dir.SetPlan(plan); err != nil {
@@ -148,9 +145,9 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 	return p.dir.Swap(plan)
 }
 
-// endLack returns an error if the room that the last clone lacked is still missing. But if the old data are needless, and the clone fits
+// endLack returns an error if the room that the last clone lacked is still missing. But if an operator has given the old data up, and the clone fits
 // without them, it deletes them (PROTOCOL 8.5.a).
-func (p *Postgres) endLack(plan *datadir.Plan, needless bool, freeIn func([]string) (int64, error)) error {
+func (p *Postgres) endLack(plan *datadir.Plan, givenUp bool, freeIn func([]string) (int64, error)) error {
 	if time.Since(p.lacked.at) >= lackKept {
 		return nil
 	}
@@ -161,12 +158,15 @@ func (p *Postgres) endLack(plan *datadir.Plan, needless bool, freeIn func([]stri
 	lacks := fmt.Errorf("%w: it needs %d MB, some of that for the WAL that is written meanwhile; %d MB are free in %s",
 		ErrNoSpace, p.lacked.bytes>>20, free>>20, strings.Join(p.lacked.dirs, ", "))
 	old, err := p.dir.Size()
-	switch {
+	links, noLinks := tablespace.Links(p.opt.DataDir)
+	switch err := errors.Join(err, noLinks); {
 	case err != nil:
 		return errors.Join(lacks, err)
+	case len(links) > 0 || len(p.lacked.dirs) > 1: // nobody knows which volume lacks the room
+		return fmt.Errorf("%w: enlarge the volumes, or make room on them", lacks)
 	case free+old < p.lacked.bytes:
 		return fmt.Errorf("%w, and this node's old data take only %d MB: enlarge the volume, or make room on it", lacks, old>>20)
-	case !needless:
+	case !givenUp:
 		return fmt.Errorf("%w; %w", lacks, ErrOldDataKept)
 	}
 	p.opt.Log.Warn("the old data are deleted to make room for the copy", "mb", old>>20)
@@ -297,8 +297,10 @@ func (p *Postgres) backup(ctx context.Context, env []string, id cluster.SystemID
 		),
 		stderr: onProgress(func(done, total int64) {
 			whole.Store(total)
-			if free, err := freeIn(dirs); err != nil || free < total-done+reserve || measuring {
+			if free, err := freeIn(dirs); err != nil || free < total-done+reserve {
 				cancel(cmp.Or(err, ErrNoSpace))
+			} else if measuring {
+				cancel(errors.New("a disk was full a moment ago, and this one has room: look at that of the node that is copied"))
 			}
 			reserve = cloneLeast
 			if progress != nil {
@@ -306,11 +308,8 @@ func (p *Postgres) backup(ctx context.Context, env []string, id cluster.SystemID
 			}
 		}),
 	})
-	if strings.Contains(fmt.Sprint(err), "No space left on device") { // between two lines of progress
-		if whole.Load() == 0 && !measuring {
-			return p.backup(ctx, env, id, plan, append(mapping, slowly), nil)
-		}
-		cancel(fmt.Errorf("%w: %w", ErrNoSpace, err))
+	if strings.Contains(fmt.Sprint(err), "No space left on device") && !measuring && context.Cause(ctx) == nil { // it may be the source's disk
+		return p.backup(ctx, env, id, plan, append(mapping, slowly), nil)
 	}
 	if cause := context.Cause(ctx); cause != nil {
 		if errors.Is(cause, ErrNoSpace) {

@@ -48,6 +48,14 @@ func TestCloneFillsTheDisk(t *testing.T) {
 	}
 }
 
+// TestSourceIsFull: pg_basebackup says the same of the source's disk. That is no reason to delete anything here.
+func TestSourceIsFull(t *testing.T) {
+	p, plan := withBackup(t, `case "$*" in *max-rate*) echo '1/9 kB' >&2 ;; esac; echo 'No space left on device' >&2; exit 1`)
+	if err := p.backup(t.Context(), nil, 0, plan, nil, nil); err == nil || errors.Is(err, ErrNoSpace) || p.lacked.bytes != 0 {
+		t.Errorf("it lacks %d bytes: %v", p.lacked.bytes, err)
+	}
+}
+
 func TestNeeded(t *testing.T) {
 	const gb = 1 << 30
 	if got := needed(45*gb, 55*gb); got <= 55*gb {
@@ -72,19 +80,19 @@ func withBackup(t *testing.T, script string) (*Postgres, datadir.Plan) {
 	return p, datadir.Plan{Clone: filepath.Join(dir, "clone")}
 }
 
-// TestOldDataMakeRoom: they go only if they are needless, and if that helps (PROTOCOL 8.5.a). The holes of a file do not help.
+// TestOldDataMakeRoom: they go only if an operator says so, and if that helps (PROTOCOL 8.5.a). The holes of a file do not help.
 func TestOldDataMakeRoom(t *testing.T) {
 	const free, old = 1000, 1 << 20
 	for what, c := range map[string]struct {
-		lacked   int64
-		needless bool
-		says     string
-		gone     bool
+		lacked  int64
+		givenUp bool
+		says    string
+		gone    bool
 	}{
-		"there is room":      {lacked: free, needless: true},
-		"they may be needed": {lacked: old / 2, says: "may be needed"},
-		"it would not help":  {lacked: 100 * old, needless: true, says: "enlarge the volume, or make room"},
-		"they go":            {lacked: old / 2, needless: true, gone: true},
+		"there is room":      {lacked: free, givenUp: true},
+		"nobody has said so": {lacked: old / 2, says: "in the way"},
+		"it would not help":  {lacked: 100 * old, givenUp: true, says: "enlarge the volume, or make room"},
+		"they go":            {lacked: old / 2, givenUp: true, gone: true},
 	} {
 		p := withDir(t.TempDir())
 		table := filepath.Join(p.opt.DataDir, "table")
@@ -95,7 +103,7 @@ func TestOldDataMakeRoom(t *testing.T) {
 		}
 		p.lacked = lack{c.lacked, time.Now(), []string{p.opt.DataDir}}
 		plan := datadir.Plan{Kind: datadir.PlanClone, Step: datadir.StepBackup, Clone: p.dir.FreeName("clone")}
-		err := p.endLack(&plan, c.needless, func([]string) (int64, error) { return free, nil })
+		err := p.endLack(&plan, c.givenUp, func([]string) (int64, error) { return free, nil })
 		if (err == nil) != (c.says == "") || err != nil && !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v", what, err)
 		}

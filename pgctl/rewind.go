@@ -28,7 +28,7 @@ type Source struct {
 	Port int
 	Keep bool // the data that a clone replaces stay beside it (PROTOCOL 20.7)
 
-	Needless bool // a clone may delete the old data first, if it does not fit beside them (PROTOCOL 8.5.a)
+	GivenUp bool // a clone may delete the old data first, if it does not fit beside them (PROTOCOL 8.5.a)
 
 	Fork discarded.Fork // what this node has behind it is set aside for people
 }

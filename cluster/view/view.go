@@ -30,6 +30,7 @@ type View struct {
 	Leader     cluster.Incarnation // of raft; zero: none known
 	Registered bool                // the cluster knows this boot of the node
 	HasData    bool                // the node's data directory is complete
+	Shut       bool                // this standby keeps readers out (PROTOCOL 12.12)
 
 	Local     cluster.Status              // what the node says of itself
 	Peers     []Peer                      // the other nodes, members or not

@@ -400,7 +400,7 @@ func (s *shell) rejoin(ctx context.Context, t agent.Task, progress func(string))
 		return agent.Result{}, err
 	}
 	src := pgctl.Source{
-		Host: t.Host, Addr: t.Host, Port: t.Port, Keep: t.Keep, Needless: t.Needless,
+		Host: t.Host, Addr: t.Host, Port: t.Port, Keep: t.Keep, GivenUp: t.GivenUp,
 		Fork: discarded.Fork{LSN: t.Fork, Epoch: t.WentOn, Acked: t.Lossy},
 	}
 	defer s.countDiscarded(time.Now())

@@ -64,19 +64,16 @@ func (d *Dir) FreeName(kind string) string {
 // Empty reports whether the data directory is missing or empty.
 func (d *Dir) Empty() (bool, error) { return isEmpty(d.opt.Path) }
 
-// Size is the room that the data directory and its tablespaces take. On a file system that compresses, that is less than their files have.
+// Size is the room that the data directory takes. On a file system that compresses, that is less than its files have.
 func (d *Dir) Size() (bytes int64, err error) {
-	links, err := tablespace.Links(d.opt.Path)
-	for _, l := range append(links, tablespace.Link{Path: d.opt.Path}) {
-		err = errors.Join(err, filepath.Walk(l.Path, func(_ string, info fs.FileInfo, err error) error {
-			if errors.Is(err, fs.ErrNotExist) {
-				return nil
-			} else if err == nil && info.Mode().IsRegular() {
-				bytes += info.Sys().(*syscall.Stat_t).Blocks * 512
-			}
-			return err
-		}))
-	}
+	err = filepath.Walk(d.opt.Path, func(_ string, info fs.FileInfo, err error) error {
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		} else if err == nil {
+			bytes += info.Sys().(*syscall.Stat_t).Blocks * 512
+		}
+		return err
+	})
 	return bytes, err
 }
 

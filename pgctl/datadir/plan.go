@@ -125,7 +125,7 @@ func (d *Dir) DropClone(plan Plan) error {
 	return d.SetPlan(Plan{})
 }
 
-// Discard deletes the data directory, to make room for the clone of plan. It takes the name of that clone first, so that after a crash the
+// Discard deletes a data directory without tablespaces, to make room for the clone of plan. It takes the name of that clone first, so that after a crash the
 // rest of it is removed as half a clone is. The plan must call it garbage.
 func (d *Dir) Discard(plan Plan) error {
 	if err := d.SetPlan(plan); err != nil {
@@ -134,7 +134,7 @@ func (d *Dir) Discard(plan Plan) error {
 	if err := durable.Rename(d.opt.Path, plan.Clone); err != nil {
 		return err
 	}
-	return errors.Join(os.Mkdir(d.opt.Path, 0o700), d.opt.Spaces.Remove(plan.Clone), d.DropClone(plan))
+	return errors.Join(os.Mkdir(d.opt.Path, 0o700), d.DropClone(plan))
 }
 
 // Swap puts a complete clone in place. Each of its two renames may have happened already.
