@@ -424,6 +424,9 @@ func (e Exit) Error() string {
 	if _, record, found := strings.Cut(said, redoAt); found { // "0/3033A78 for Tablespace/CREATE: ..."
 		_, manager, _ := strings.Cut(record, " for ")
 		manager, _, _ = strings.Cut(manager, "/")
+		if strings.Contains(said, "No space left on device") {
+			said += "; a DROP on the primary does not reach this node: enlarge its volume, or give it an empty one while the other nodes serve (docs/runbook.md)"
+		}
 		return "postgres cannot replay a record of " + manager + ": " + said
 	}
 	if e.Status.Signal != 0 && !strings.HasPrefix(said, "FATAL:") && !strings.HasPrefix(said, "PANIC:") {
