@@ -316,7 +316,7 @@ func (m *Machine) rejoin(a cluster.NodeAct) {
 	t := Task{
 		Kind: TaskClone, Limit: copyLimit, Host: p.host, Port: p.status.Port, System: m.st.System,
 		Timeline: ep.Timeline, Lineage: m.st.Lineage(), Floor: m.newFloor(), Keep: a == cluster.ActClone && m.keeps(),
-		GivenUp: m.now < n.givenUpUntil && !m.keeps() && m.source() != nil,
+		GivenUp: m.now < n.givenUpUntil && !m.keeps() && m.present(m.source()),
 	}
 	if a == cluster.ActRewind {
 		t.Kind = TaskRewind

@@ -146,6 +146,11 @@ func TestMakeRoom(t *testing.T) {
 		t.Fatalf("after an order for which it did not wait: %+v", first)
 	}
 	l.step(Done{ID: first.ID, Err: ErrOldDataKept})
+	l.m.st.Epochs[1].Lossy = true
+	if l.step(order); l.m.node.givenUpUntil != 0 {
+		t.Fatal("commits that the cluster went on without are given up in silence")
+	}
+	order.Request.MayLose = true
 	l.step(order)
 	if second := clone(); second == nil || !second.GivenUp {
 		t.Fatalf("after the order: %+v", second)

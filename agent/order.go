@@ -140,8 +140,10 @@ func (m *Machine) roomOrdered(from cluster.Incarnation, r cluster.Request) {
 		m.refuse(from, r, name+" does not wait for this: type it on a node of which pgquorum status says that its old data are in the way")
 	case m.keeps():
 		m.refuse(from, r, "the old data of "+name+" are the way back from the last upgrade: pgquorum upgrade --finish gives that up")
-	case m.source() == nil:
+	case !m.present(m.source()):
 		m.refuse(from, r, "there is no primary to copy from")
+	case !r.MayLose && (m.mayHaveLost() || m.node.end.quality == endForeign):
+		m.refuse(from, r, "the old data of "+name+" may have commits that no other node has: copy its volume if you want them (docs/lost-commits.md), and add --may-lose-commits")
 	default:
 		m.node.givenUpUntil, m.node.retryAt = m.now+time.Minute, 0
 		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: name + " deletes its old data, and copies them anew; pgquorum status says how it goes"})

@@ -198,7 +198,7 @@ func changes(s *cluster.State) []status.Change {
 			if slices.ContainsFunc(s.History, func(d cluster.Decided) bool {
 				return d.Epoch == e.Epoch && strings.HasSuffix(d.Detail, cluster.LostLease)
 			}) {
-				c.Why = string(before) + " had lost the majority"
+				c.Why = string(before) + " had lost the majority, or was overloaded"
 			}
 		}
 		if e.Down != 0 && e.Served != 0 {

@@ -45,7 +45,7 @@ func (c Call) order(ctx context.Context, o cluster.Operation) int {
 			fs.BoolVar(&r.Finish, "finish", false, "let the data from before the last upgrade go")
 		}
 		if o.Loses {
-			loss := "go on without acknowledged commits that only lost nodes hold"
+			loss := "go on without acknowledged commits that only lost nodes, or replaced data, hold"
 			if o.Ends {
 				loss = "with --undo: give up all that was written since the upgrade"
 			}

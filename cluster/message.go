@@ -326,7 +326,7 @@ func Operations() []Operation {
 		{Op: OpBackup, SQL: true, HTTP: "/backup", Help: "make a base backup now, and every day at this hour"},
 		{Op: OpUpgrade, Ends: true, Loses: true, Help: "upgrade the data to the major version of Postgres in the image"},
 		{Op: OpReindex, Help: "rebuild the indexes that are not in order after an update of the image"},
-		{Op: OpMakeRoom, Help: "delete this node's old data, if it waits for room to copy them anew"},
+		{Op: OpMakeRoom, Loses: true, Help: "delete this node's old data, if it waits for room to copy them anew"},
 		{Op: OpTransaction, SQL: true, HTTP: "/transaction/ID", Asks: true, Help: "say whether the transaction ID was committed, although the primary has changed"},
 		{Op: OpRecover, Old: true, Help: "go on with this node alone, when the others are lost for ever"},
 	}
@@ -350,7 +350,7 @@ type Request struct {
 	Target NodeName `json:"target,omitempty"` // empty: the operator named no node
 
 	Transaction string `json:"transaction,omitempty"` // OpTransaction: see TransactionID; OpOrder: the order's id
-	MayLose     bool   `json:"may_lose,omitempty"`    // OpFailover, OpUpgrade: acknowledged commits may be lost
+	MayLose     bool   `json:"may_lose,omitempty"`    // OpFailover, OpUpgrade, OpMakeRoom: acknowledged commits may be lost
 	Undo        bool   `json:"undo,omitempty"`        // OpUpgrade: go back to the data from before the last one
 	Finish      bool   `json:"finish,omitempty"`      // OpUpgrade: let them go
 	Old         string `json:"old,omitempty"`         // OpRecover: the id of the cluster that it ends; empty: only say what would happen

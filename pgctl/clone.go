@@ -70,7 +70,7 @@ func (p *Postgres) Clone(ctx context.Context, src Source, id cluster.SystemID, p
 	began := time.Now()
 	err := p.clone(ctx, src, id, progress)
 	if p.lacked.at.After(began) { // now it is known how much it needs. What is discarded has been set aside
-		src.Fork.LSN = 0
+		src.Fork.LSN, src.GivenUp = 0, src.GivenUp && time.Since(began) < time.Minute
 		err = p.clone(ctx, src, id, progress)
 	}
 	if err != nil {

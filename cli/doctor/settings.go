@@ -66,8 +66,14 @@ func Settings(p Place) map[string]string {
 	if p.StateDir != "" {
 		files[0] = filepath.Join(p.StateDir, "pg", "postgresql.conf") // includes the user's
 	}
-	for _, file := range files {
+	for i, file := range files {
 		found, _ := conf.Load(except{file: filepath.Join(p.StateDir, "pg", "managed.conf")}, file) // the first is missing before the first start
+		if i == 0 && p.StateDir != "" { // pgquorum chooses these by the size of the volume, unless the user has done so
+			yours, _ := conf.Load(conf.Disk{}, filepath.Join(p.DataDir, "postgresql.conf"))
+			maps.DeleteFunc(found, func(name, _ string) bool {
+				return name == "wal_keep_size" && yours[name] == "" || name == "max_wal_size" && (yours[name] == "" || yours[name] == "1GB")
+			})
+		}
 		maps.Copy(all, found)
 	}
 	for _, o := range guc.Options(p.Args) {
@@ -98,7 +104,6 @@ func Lines(settings map[string]string) []string {
 var own = []string{
 	"cluster_name", "data_directory", "external_pid_file", "hba_file", "ident_file", "listen_addresses", "port", "ssl_cert_file", "ssl_key_file",
 	"unix_socket_directories",
-	"max_wal_size", "wal_keep_size", // pgquorum chooses them by the size of the volume
 }
 
 // These are compared like settings.
