@@ -32,7 +32,8 @@ func (m *Machine) fenced() cluster.Epoch {
 func (m *Machine) view() *cluster.NodeView {
 	n, u := &m.node, &m.node.upstream
 	agreed := u.state == upAgreed
-	onlyClone := n.walGone || m.walLost() || n.refusedRecord && (n.end.known() || n.end.quality == endClaimed) // the floor of the clone is read first
+	noReplay := n.refusedRecord || m.now < n.givenUpUntil
+	onlyClone := n.walGone || m.walLost() || noReplay && (n.end.known() || n.end.quality == endClaimed) // the floor of the clone is read first
 	return &cluster.NodeView{
 		State: m.st, Self: m.opt.Self, Registered: m.registered(), Removed: m.whyOut(), Promise: m.promise, FencedFor: m.fenced(),
 

@@ -133,11 +133,14 @@ func (m *Machine) backupOrdered(from cluster.Incarnation, r cluster.Request) {
 	}
 }
 
-// roomOrdered allows the next clone of this node to delete the old data first (PROTOCOL 8.5.a).
+// roomOrdered has this node cloned, and allows that to delete the old data first. It is for a node whose clone has no room, and for one
+// whose Postgres has ended on a full disk (PROTOCOL 8.5.a).
 func (m *Machine) roomOrdered(from cluster.Incarnation, r cluster.Request) {
 	switch name := string(m.opt.Name); {
-	case !m.node.crowded:
-		m.refuse(from, r, name+" does not wait for this: type it on a node of which pgquorum status says that its old data are in the way")
+	case m.isPrimary() || !m.node.crowded && (m.node.ended == "" || !m.space.Tight()):
+		m.refuse(from, r, name+" does not wait for this: type it on a node for which pgquorum status proposes it")
+	case m.opt.Rejoin.NoClone:
+		m.refuse(from, r, "PGQUORUM_REJOIN does not allow a clone on "+name)
 	case m.keeps():
 		m.refuse(from, r, "the old data of "+name+" are the way back from the last upgrade: pgquorum upgrade --finish gives that up")
 	case !m.present(m.source()):
@@ -146,7 +149,7 @@ func (m *Machine) roomOrdered(from cluster.Incarnation, r cluster.Request) {
 		m.refuse(from, r, "the old data of "+name+" may have commits that no other node has: copy its volume if you want them (docs/lost-commits.md), and add --may-lose-commits")
 	default:
 		m.node.givenUpUntil, m.node.retryAt = m.now+time.Minute, 0
-		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: name + " deletes its old data, and copies them anew; pgquorum status says how it goes"})
+		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: name + " copies the data anew, and deletes its old data first if it needs their room; pgquorum status says how it goes"})
 	}
 }
 

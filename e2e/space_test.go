@@ -31,7 +31,7 @@ func TestWritesRefused(t *testing.T) {
 }
 
 // TestNoRoomForACopy: a node that must copy all data, on a disk without room for them twice, deletes its old ones when an operator says
-// so. That works without the other standby too (PROTOCOL 8.5.a).
+// so. That works without the other standby too, and on a disk that replay has filled (PROTOCOL 8.5.a).
 func TestNoRoomForACopy(t *testing.T) {
 	onlyVariants(t)
 	w := startWorld(t, setup{project: "pgq-no-room", port: 26010, disk: 1200})
@@ -41,17 +41,26 @@ func TestNoRoomForACopy(t *testing.T) {
 	w.must(err)
 	w.settle("all have the table", time.Minute)
 	w.must(w.container(other).Pause(w.ctx))
-	w.leave(node, 380)
+	w.leave(node, 300)
 	_, err = w.exec(w.ctx, node, `pkill -STOP -x postgres; mv "$PGDATA"/pg_wal/0* `+mountPoint+`; pkill -KILL -x postgres`) // that frees no room
 	w.must(err)
 	w.tells(p, "pgquorum status", "make-room", 0)
 	w.tells(p, "pgquorum make-room", "does not wait for this", 1)
 	w.tells(node, `cat "$PGDATA"/PG_VERSION`, "", 0)
-	w.tells(node, "pgquorum make-room", "deletes its old data", 0)
+	w.tells(node, "pgquorum make-room", "copies the data anew", 0)
 	waitLog(t, w.container(node), "old data are deleted to make room", 1)
 	w.takesWrites(p, true)
 	w.must(w.container(other).Unpause(w.ctx))
 	w.settle("an operator has allowed it", 2*time.Minute)
+
+	w.leave(node, 130) // now its replay fills the disk, and never gets to the DROP
+	for _, sql := range []string{"create table more as table big", "drop table big, more"} {
+		_, err = w.sql(w.ctx, p, sql)
+		w.must(err)
+	}
+	w.tells(p, "pgquorum status", "pgquorum make-room", 0)
+	w.tells(node, "pgquorum make-room", "copies the data anew", 0)
+	w.settle("it has copied the data as they are now", time.Minute)
 	w.finish()
 }
 

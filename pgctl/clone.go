@@ -67,6 +67,13 @@ const recoverLimit = 30 * time.Second
 func (p *Postgres) Clone(ctx context.Context, src Source, id cluster.SystemID, progress func(done, total int64)) error {
 	p.work.Lock()
 	defer p.work.Unlock()
+	defer p.dir.MakeSpare()
+	if err := p.dir.DropSpare(); err != nil {
+		return err
+	}
+	if time.Since(p.lacked.at) >= lackKept { // every clone needs so much; on a full disk, none could find out more
+		p.lacked = lack{cloneReserve, time.Now(), []string{filepath.Dir(p.opt.DataDir)}}
+	}
 	began := time.Now()
 	err := p.clone(ctx, src, id, progress)
 	if p.lacked.at.After(began) { // now it is known how much it needs. What is discarded has been set aside
@@ -76,6 +83,7 @@ func (p *Postgres) Clone(ctx context.Context, src Source, id cluster.SystemID, p
 	if err != nil {
 		return fmt.Errorf("clone from %s: %w", src.Host, err)
 	}
+	p.lacked = lack{}
 	return nil
 }
 
@@ -155,7 +163,7 @@ func (p *Postgres) endLack(plan *datadir.Plan, givenUp bool, freeIn func([]strin
 	if err != nil || free >= p.lacked.bytes {
 		return err
 	}
-	lacks := fmt.Errorf("%w: it needs %d MB, some of that for the WAL that is written meanwhile; %d MB are free in %s",
+	lacks := fmt.Errorf("%w: it needs at least %d MB, some of that for the WAL that is written meanwhile; %d MB are free in %s",
 		ErrNoSpace, p.lacked.bytes>>20, free>>20, strings.Join(p.lacked.dirs, ", "))
 	old, err := p.dir.Size()
 	links, noLinks := tablespace.Links(p.opt.DataDir)

@@ -425,7 +425,7 @@ func (e Exit) Error() string {
 		_, manager, _ := strings.Cut(record, " for ")
 		manager, _, _ = strings.Cut(manager, "/")
 		if strings.Contains(said, "No space left on device") {
-			said += "; a DROP on the primary does not reach this node: enlarge its volume, or give it an empty one while the other nodes serve (docs/runbook.md)"
+			said += "; a DROP on the primary does not reach this node: enlarge its volume, or, if the data are small enough now, have it copy them anew with `pgquorum make-room` there (docs/runbook.md)"
 		}
 		return "postgres cannot replay a record of " + manager + ": " + said
 	}

@@ -23,7 +23,7 @@ func TestJudge(t *testing.T) {
 		{judgeDisk("/data", 4*gb, 100*gb), Trouble, "4096 MB of 100 GB are free at /data"},
 		{judgeDisk("/data", 20*gb, 1000*gb), OK, "20 GB"},
 		{judgeDisk("/data", 85*mb, 1440*mb), Trouble, "85 MB of 1440 MB"}, // the primary refuses writes
-		{judgeLoad(8, 2), OK, "processor time"},
+		{judgeLoad(8, 2), OK, "for each processor"},
 		{judgeLoad(9, 2), Trouble, "9 processes at a time"},
 		{judgeShm(64 * mb), Trouble, "--shm-size"},
 		{judgeShm(256 * mb), OK, "256 MB"},

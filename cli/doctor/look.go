@@ -211,7 +211,7 @@ func judgeLoad(waiting float64, processors int) status.Check {
 		return trouble("load", "in the last 5 minutes %.0f processes at a time wanted to run or waited for a disk, and the machine has %d processors: give it less work, "+
 			"or more processors. A node that does not run for PGQUORUM_LEASE loses its role", waiting, processors)
 	}
-	return ok("load", "the machine has processor time left")
+	return ok("load", "no more than %d processes for each processor, in the last 5 minutes", overload)
 }
 
 func bytes(n uint64) string {

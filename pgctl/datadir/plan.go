@@ -83,6 +83,7 @@ func (d *Dir) Recover() error {
 	if err != nil {
 		return fmt.Errorf("recover plan: %w", err)
 	}
+	d.MakeSpare()
 	return durable.Remove(durable.Unfinished(d.ballastFile()))
 }
 

@@ -86,3 +86,19 @@ func (d *Dir) DropBallast() error {
 	defer d.ballast.Unlock()
 	return durable.Remove(d.ballastFile(), durable.Unfinished(d.ballastFile()))
 }
+
+// A clone deletes the spare file, to have room for its first small files on a full disk. The ballast is mostly gone by then (PROTOCOL 8.5.a).
+const (
+	spareFile = "spare"
+	spareSize = 256 << 10
+)
+
+// MakeSpare makes that file, if it is missing and there is room.
+func (d *Dir) MakeSpare() {
+	if _, err := os.Lstat(d.stateFile(spareFile)); err != nil {
+		_ = durable.Reserve(context.Background(), d.stateFile(spareFile), spareSize)
+	}
+}
+
+// DropSpare deletes it.
+func (d *Dir) DropSpare() error { return durable.Remove(d.stateFile(spareFile)) }
