@@ -32,6 +32,9 @@ func (m *Machine) cloneFrom() *peer {
 	if m.st.InSets(m.opt.Self) && !m.knowsEnd() {
 		return m.source() // only the primary is sure to have all that this node has acknowledged (PROTOCOL 8.4)
 	}
+	if m.now < m.node.givenUpUntil {
+		return m.source() // a copy of a standby begins at an older checkpoint, and would replay what has filled the disk (PROTOCOL 8.5.a)
+	}
 	for _, p := range m.peers {
 		s := p.status
 		if m.node.cloneFailed || p == primary || m.st.Member(p.inc) == nil || !m.present(p) || p.leaving ||

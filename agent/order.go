@@ -149,6 +149,9 @@ func (m *Machine) roomOrdered(from cluster.Incarnation, r cluster.Request) {
 		m.refuse(from, r, "the old data of "+name+" may have commits that no other node has: copy its volume if you want them (docs/lost-commits.md), and add --may-lose-commits")
 	default:
 		m.node.givenUpUntil, m.node.retryAt = m.now+time.Minute, 0
+		if m.taskIs(TaskRecovery) { // its replay may take longer than that to fail again
+			m.kill()
+		}
 		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: name + " copies the data anew, and deletes its old data first if it needs their room; pgquorum status says how it goes"})
 	}
 }

@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -70,9 +69,6 @@ func (p *Postgres) Clone(ctx context.Context, src Source, id cluster.SystemID, p
 	defer p.dir.MakeSpare()
 	if err := p.dir.DropSpare(); err != nil {
 		return err
-	}
-	if time.Since(p.lacked.at) >= lackKept { // every clone needs so much; on a full disk, none could find out more
-		p.lacked = lack{cloneReserve, time.Now(), []string{filepath.Dir(p.opt.DataDir)}}
 	}
 	began := time.Now()
 	err := p.clone(ctx, src, id, progress)
@@ -163,7 +159,7 @@ func (p *Postgres) endLack(plan *datadir.Plan, givenUp bool, freeIn func([]strin
 	if err != nil || free >= p.lacked.bytes {
 		return err
 	}
-	lacks := fmt.Errorf("%w: it needs at least %d MB, some of that for the WAL that is written meanwhile; %d MB are free in %s",
+	lacks := fmt.Errorf("%w: it needs %d MB, some of that for the WAL that is written meanwhile; %d MB are free in %s",
 		ErrNoSpace, p.lacked.bytes>>20, free>>20, strings.Join(p.lacked.dirs, ", "))
 	old, err := p.dir.Size()
 	links, noLinks := tablespace.Links(p.opt.DataDir)
@@ -281,8 +277,22 @@ func (p *Postgres) placeTablespaces(ctx context.Context, env []string, plan *dat
 	return args, p.dir.SetPlan(*plan)
 }
 
-// slowly is for a copy that only has to tell the size of the data. That takes a second, in which a fast one can fill a disk.
-const slowly = "--max-rate=1M"
+// measure is the size of a copy of the source; zero: it is not known. It writes nothing here, so it works on a full disk.
+func (p *Postgres) measure(ctx context.Context, env []string) int64 {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var size atomic.Int64
+	_, _ = p.tool(ctx, toolSpec{
+		name: "pg_basebackup", env: env, args: []string{
+			"--target=blackhole", "--dbname=service=" + sourceService, "--wal-method=none", "--checkpoint=fast", "--progress", "--no-password", "--no-manifest",
+		},
+		stderr: onProgress(func(_, total int64) {
+			size.Store(total)
+			cancel()
+		}),
+	})
+	return size.Load()
+}
 
 func (p *Postgres) backup(ctx context.Context, env []string, id cluster.SystemID, plan datadir.Plan, mapping []string, progress func(done, total int64)) error {
 	dir := plan.Clone
@@ -296,7 +306,6 @@ func (p *Postgres) backup(ctx context.Context, env []string, id cluster.SystemID
 	if err != nil {
 		return err
 	}
-	measuring := slices.Contains(mapping, slowly)
 	var whole atomic.Int64
 	_, err = p.tool(ctx, toolSpec{
 		name: "pg_basebackup", env: env, args: append(mapping,
@@ -307,8 +316,6 @@ func (p *Postgres) backup(ctx context.Context, env []string, id cluster.SystemID
 			whole.Store(total)
 			if free, err := freeIn(dirs); err != nil || free < total-done+reserve {
 				cancel(cmp.Or(err, ErrNoSpace))
-			} else if measuring {
-				cancel(errors.New("a disk was full a moment ago, and this one has room: look at that of the node that is copied"))
 			}
 			reserve = cloneLeast
 			if progress != nil {
@@ -316,8 +323,10 @@ func (p *Postgres) backup(ctx context.Context, env []string, id cluster.SystemID
 			}
 		}),
 	})
-	if strings.Contains(fmt.Sprint(err), "No space left on device") && !measuring && context.Cause(ctx) == nil { // it may be the source's disk
-		return p.backup(ctx, env, id, plan, append(mapping, slowly), nil)
+	if strings.Contains(fmt.Sprint(err), "No space left on device") && ctx.Err() == nil { // before a line of progress; or it is the source's disk
+		if whole.Store(p.measure(ctx, env)); whole.Load() > 0 && whole.Load()+cloneReserve > atFirst {
+			cancel(ErrNoSpace)
+		}
 	}
 	if cause := context.Cause(ctx); cause != nil {
 		if errors.Is(cause, ErrNoSpace) {

@@ -39,7 +39,7 @@ func TestCloneOutOfRoom(t *testing.T) {
 
 // TestCloneFillsTheDisk: that can happen before pg_basebackup has told how much there is to copy. Then it is asked for that.
 func TestCloneFillsTheDisk(t *testing.T) {
-	p, plan := withBackup(t, `case "$*" in *max-rate*) echo '1/9000000000000 kB' >&2 ;; *) echo 'No space left on device' >&2 ;; esac; exit 1`)
+	p, plan := withBackup(t, `case "$*" in *blackhole*) echo '1/9000000000000 kB' >&2 ;; *) echo 'No space left on device' >&2 ;; esac; exit 1`)
 	if err := p.backup(t.Context(), nil, 0, plan, nil, nil); !errors.Is(err, ErrNoSpace) {
 		t.Errorf("the clone: %v", err)
 	}
@@ -50,7 +50,7 @@ func TestCloneFillsTheDisk(t *testing.T) {
 
 // TestSourceIsFull: pg_basebackup says the same of the source's disk. That is no reason to delete anything here.
 func TestSourceIsFull(t *testing.T) {
-	p, plan := withBackup(t, `case "$*" in *max-rate*) echo '1/9 kB' >&2 ;; esac; echo 'No space left on device' >&2; exit 1`)
+	p, plan := withBackup(t, `case "$*" in *blackhole*) echo '1/9 kB' >&2 ;; esac; echo 'No space left on device' >&2; exit 1`)
 	if err := p.backup(t.Context(), nil, 0, plan, nil, nil); err == nil || errors.Is(err, ErrNoSpace) || p.lacked.bytes != 0 {
 		t.Errorf("it lacks %d bytes: %v", p.lacked.bytes, err)
 	}
