@@ -122,3 +122,13 @@ func TestOutageWithoutAMajority(t *testing.T) {
 		t.Errorf("proposed %+v, by rule %s", c, l.m.rule)
 	}
 }
+
+// TestOutageOfAHungPostgres: the time in which the primary was heard, and nobody could commit, belongs to the outage.
+func TestOutageOfAHungPostgres(t *testing.T) {
+	l := newLab(t, 2, healthy(), nil)
+	stuck := cluster.StuckDeadline.Milliseconds()
+	l.from(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Epoch: 2, StuckMS: stuck}})
+	if got := l.m.outageMS(nil); got < stuck {
+		t.Errorf("the outage is %d ms", got)
+	}
+}

@@ -130,6 +130,9 @@ func (m *Machine) leaderView() *cluster.LeaderView {
 func (m *Machine) outageMS(said *cluster.PgDown) (ms int64) {
 	if p := m.peer(m.st.Primary()); p != nil && p.status != nil {
 		ms = (m.now - p.statusAt).Milliseconds()
+		if p.status.StuckMS >= cluster.StuckDeadline.Milliseconds() { // it ran, but nobody could commit
+			ms += p.status.StuckMS
+		}
 	}
 	if said != nil {
 		ms = max(ms, said.ForMS)

@@ -45,11 +45,7 @@ func (c Call) order(ctx context.Context, o cluster.Operation) int {
 			fs.BoolVar(&r.Finish, "finish", false, "let the data from before the last upgrade go")
 		}
 		if o.Loses {
-			loss := "go on without acknowledged commits that only lost nodes, or replaced data, hold"
-			if o.Ends {
-				loss = "with --undo: give up all that was written since the upgrade"
-			}
-			fs.BoolVar(&r.MayLose, "may-lose-commits", false, loss)
+			fs.BoolVar(&r.MayLose, "may-lose-commits", false, loss(o.Op))
 		}
 	})
 	if done {
@@ -96,3 +92,15 @@ func (c Call) order(ctx context.Context, o cluster.Operation) int {
 }
 
 func seconds(ms int64) string { return fmt.Sprintf("%.2f s", float64(ms)/1000) }
+
+// loss says what --may-lose-commits allows to an order.
+func loss(op cluster.Op) string {
+	switch op {
+	case cluster.OpUpgrade:
+		return "with --undo: give up all that was written since the upgrade"
+	case cluster.OpMakeRoom:
+		return "delete the data although they may have commits that no other node has"
+	default:
+		return "go on without acknowledged commits that only lost nodes hold"
+	}
+}
