@@ -141,6 +141,10 @@ func TestContractStuck(t *testing.T) {
 	}
 	shut(false)
 	w.must(syscall.Kill(a.Pid(), syscall.SIGSTOP))
+	w.until("the signal has stopped it", func() bool { // it must get a processor for that
+		s, err := a.Observe(w.ctx)
+		return err == nil && s.Shut > 0
+	})
 	shut(true)
 	w.must(syscall.Kill(a.Pid(), syscall.SIGCONT))
 	shut(false)

@@ -68,7 +68,7 @@ func Settings(p Place) map[string]string {
 	}
 	for i, file := range files {
 		found, _ := conf.Load(except{file: filepath.Join(p.StateDir, "pg", "managed.conf")}, file) // the first is missing before the first start
-		if i == 0 && p.StateDir != "" { // pgquorum chooses these by the size of the volume, unless the user has done so
+		if i == 0 && p.StateDir != "" {                                                            // pgquorum chooses these by the size of the volume, unless the user has done so
 			yours, _ := conf.Load(conf.Disk{}, filepath.Join(p.DataDir, "postgresql.conf"))
 			maps.DeleteFunc(found, func(name, _ string) bool {
 				return name == "wal_keep_size" && yours[name] == "" || name == "max_wal_size" && (yours[name] == "" || yours[name] == "1GB")
