@@ -132,3 +132,21 @@ func TestOutageOfAHungPostgres(t *testing.T) {
 		t.Errorf("the outage is %d ms", got)
 	}
 }
+
+// TestReadersAreShutOut: a standby whose locks are used up closes its gate, and opens it only later (PROTOCOL 12.12).
+func TestReadersAreShutOut(t *testing.T) {
+	l := newLab(t, 2, healthy(), nil)
+	l.m.pg.Running = true
+	l.m.taskDone(Done{Result: Result{NoLocks: true}})
+	if !l.m.sideIs(TaskCloseGate) || !l.m.View().Shut {
+		t.Fatal("the gate stays open")
+	}
+	l.m.node.gate = gateClosed
+	if l.m.openGate(); l.m.sideIs(TaskOpenGate) {
+		t.Fatal("it opens at once")
+	}
+	l.m.now += shutFor
+	if l.m.openGate(); !l.m.sideIs(TaskOpenGate) || l.m.View().Shut {
+		t.Error("it stays closed")
+	}
+}

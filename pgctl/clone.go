@@ -30,7 +30,7 @@ import (
 // ErrNoSpace means that the volume is too small for a clone (PROTOCOL 8.5).
 var ErrNoSpace = errors.New("no space for a clone")
 
-// ErrOldDataKept means that it would do without the old data directory (PROTOCOL 8.5.a).
+// ErrOldDataKept means that the clone would fit if the old data directory were deleted (PROTOCOL 8.5.a).
 var ErrOldDataKept = errors.New("this node's old data are in the way")
 
 // How much must stay free beside a clone: when it begins, for the WAL that arrives meanwhile too; and at all times, for the node itself.
