@@ -28,6 +28,7 @@ import (
 	"github.com/pgquorum/pgquorum/gateway"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
+	"github.com/pgquorum/pgquorum/pgctl/procfs"
 	"github.com/pgquorum/pgquorum/raft"
 	"github.com/pgquorum/pgquorum/raft/fsm"
 	"github.com/pgquorum/pgquorum/raft/transport"
@@ -191,6 +192,9 @@ func (n *node) run(ctx context.Context) (int, error) {
 	_ = n.raft.Close()
 	if err == nil {
 		n.finish() // the last changes go to the bucket, and nobody waits for that
+	}
+	if errors.Is(err, errRecover) {
+		awaitGuests(procfs.List)
 	}
 	return code, err
 }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,6 +18,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/entrypoint/watchdog"
 	"github.com/pgquorum/pgquorum/pgctl"
+	"github.com/pgquorum/pgquorum/pgctl/procfs"
 	"github.com/pgquorum/pgquorum/raft"
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
@@ -184,6 +186,20 @@ func (s *shell) Recover(st *cluster.State, r cluster.Response) {
 			s.Fatal(errRecover)
 		}
 	}()
+}
+
+// guestWait is enough for a command that has its answer. A shell that stays open is not waited for any longer.
+const guestWait = 2 * time.Second
+
+// awaitGuests waits for the commands of `docker exec`, which have no parent in the container. The end of PID 1 would kill them, and an
+// order that was carried out would seem to have failed.
+func awaitGuests(list func() ([]procfs.Process, error)) {
+	for end := Now() + guestWait; Now() < end; time.Sleep(10 * time.Millisecond) {
+		all, err := list()
+		if err == nil && !slices.ContainsFunc(all, func(p procfs.Process) bool { return p.Parent == 0 && p.PID != 1 }) {
+			return
+		}
+	}
 }
 
 // Fatal ends PID 1 at once (PROTOCOL 4.9).
