@@ -118,7 +118,7 @@ func TestOutageWithoutAMajority(t *testing.T) {
 		l.now += 100 * time.Millisecond
 	}
 	c := l.proposed(func(c cluster.Command) bool { return c.BeginElection != nil })
-	if c == nil || c.BeginElection.Silent < away.Milliseconds() {
+	if c == nil || c.BeginElection.Silent < away.Milliseconds() || c.BeginElection.Silent == cluster.SilentUnknown {
 		t.Errorf("proposed %+v, by rule %s", c, l.m.rule)
 	}
 }
@@ -127,8 +127,13 @@ func TestOutageWithoutAMajority(t *testing.T) {
 func TestOutageOfAHungPostgres(t *testing.T) {
 	l := newLab(t, 2, healthy(), nil)
 	stuck := cluster.StuckDeadline.Milliseconds()
-	l.from(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Epoch: 2, StuckMS: stuck}})
-	if got := l.m.outageMS(nil); got < stuck {
+	l.m.lead.hasServed = false // as after a start
+	if got := l.m.outageMS(nil); got != cluster.SilentUnknown {
+		t.Errorf("a node that has not seen the primary serve knows of an outage of %d ms", got)
+	}
+	l.from(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RolePromoting, Epoch: 2}})
+	l.from(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Serving: true, Epoch: 2, StuckMS: stuck}})
+	if got := l.m.outageMS(nil); got != stuck {
 		t.Errorf("the outage is %d ms", got)
 	}
 }

@@ -371,7 +371,7 @@ type Result struct {
 	Port       int              // of Postgres, if it runs
 	Kept       []cluster.Kept   // TaskKeepHouse
 	Hoard      string           // TaskKeepHouse: why WAL is kept for nobody
-	Barred     string           // TaskKeepHouse: which setting keeps the other nodes from this Postgres
+	Barred     string           // TaskKeepHouse: what keeps other nodes from this Postgres
 	Slots      []string         // TaskKeepHouse: on the primary, the logical slots that are to survive a failover
 	Ending     []string         // TaskKeepHouse: on the primary, the other logical slots
 	Unready    []string         // TaskKeepHouse: on a standby, the primary's slots that would not survive if it won

@@ -128,6 +128,9 @@ func (m *Machine) leaderView() *cluster.LeaderView {
 
 // outageMS is for how long nobody has served, as far as the leader can tell when it opens an election. It is only for the history.
 func (m *Machine) outageMS(said *cluster.PgDown) (ms int64) {
+	if !m.lead.hasServed { // this node has not seen the primary serve
+		return cluster.SilentUnknown
+	}
 	if p := m.peer(m.st.Primary()); p != nil && p.status != nil {
 		ms = (m.now - p.statusAt).Milliseconds()
 		if p.status.StuckMS >= cluster.StuckDeadline.Milliseconds() { // it ran, but nobody could commit

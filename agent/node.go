@@ -218,16 +218,14 @@ func (m *Machine) carryOut(a cluster.NodeAct) {
 		m.run(Task{Kind: TaskAdmit, Limit: 5 * time.Second, Settings: m.settings()})
 	case cluster.ActSettle:
 		x := m.settings()
+		m.tell("the list of standbys that confirm commits changes, so they connect anew: the lines of Postgres about terminated connections are normal")
 		m.run(Task{
 			Kind: TaskSettle, Limit: time.Hour, Settings: x, FromZero: m.st.D.K == 0,
 			FromAsync: !x.Async && m.st.Async(), // true as well when a change to async is taken back
 		})
 	case cluster.ActGiveUp:
 		if n.down == nil { // a hand-over may have left a reason that names its target
-			n.down = &cluster.PgDown{Epoch: m.epoch(), Why: m.decision.Why, Cause: cluster.CausePgDown}
-			if n.leaseLost != 0 {
-				n.down.Why = cluster.LostLease
-			}
+			n.down = &cluster.PgDown{Epoch: m.epoch(), Why: m.whyDown(), Cause: cluster.CausePgDown}
 		}
 		m.followUp()
 	case cluster.ActClone, cluster.ActRewind:
@@ -243,6 +241,17 @@ func (m *Machine) carryOut(a cluster.NodeAct) {
 	case cluster.ActInstall:
 		m.install()
 	}
+}
+
+// whyDown says why this primary gives up, for the history.
+func (m *Machine) whyDown() string {
+	switch {
+	case m.node.leaseLost != 0:
+		return cluster.LostLease
+	case !m.node.ran:
+		return cluster.StartedAgain + m.decision.Why
+	}
+	return m.decision.Why
 }
 
 // giveUp ends the epoch of this primary. It promises, kills Postgres, and then tells the leader (5.1.b).

@@ -125,7 +125,7 @@ func (m *Machine) weighWrites() {
 	heard := w.relief != 0 && m.now > w.relief+cluster.StatusFresh // the others may be on the same disk, and not have told yet
 	if heard && m.task == nil && !m.stop.begun && m.handover.phase == handoverNone && m.again(&m.space.gave, reliefEvery) {
 		m.logDecision(true, "writes", d.Rule, o.Why)
-		m.beginHandover(o.HandTo, false)
+		m.beginHandover(o.HandTo, "its disk was nearly full")
 	}
 	switch {
 	case o.Refuse && w.why == "":

@@ -40,7 +40,7 @@ type nodeState struct {
 	ended      string           // why Postgres last ended by itself, until it serves or streams again
 
 	lastUpgrade string // why the last upgrade here failed
-	barred      string // which setting keeps the other nodes from this Postgres; an election needs that after Postgres has ended
+	barred      string // what keeps other nodes from this Postgres; an election needs that after Postgres has ended
 }
 
 // endedBy takes note of why Postgres has ended.

@@ -58,7 +58,7 @@ func (m *Machine) leave() {
 	}
 	if primary && m.node.serving && !m.handover.active() && !m.stop.hurry && !m.st.Paused {
 		if t, _ := m.target(""); t != 0 {
-			m.beginHandover(t, false)
+			m.beginHandover(t, "its container was stopped")
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 type handoverState struct {
 	phase   handoverPhase
 	target  cluster.Incarnation
+	why     string        // for the history
 	began   time.Duration // and again when the checkpoint is done
 	held    time.Duration // when gateways were told
 	epoch   cluster.Epoch
@@ -85,7 +86,7 @@ func (m *Machine) switchover(from cluster.Incarnation, r cluster.Request) {
 	case !m.node.serving:
 		why = "the primary is not serving yet" + cluster.Undone
 	case target != 0:
-		m.beginHandover(target, false)
+		m.beginHandover(target, "an operator ordered it")
 		m.handover.request, m.handover.from = &r, from
 		return
 	}
@@ -177,7 +178,7 @@ func (m *Machine) whyNotTarget(p *peer, mb *cluster.Member) (string, cluster.Sen
 	case p.status.Task == string(cluster.TaskStartStandby): // it may stream all the same (PROTOCOL 5.6.g)
 		return "its postgres is still starting", none
 	case p.status.Barred:
-		return "a setting keeps the other nodes from its Postgres: see pgquorum status", none
+		return "other nodes could not follow it: see its TROUBLE in pgquorum status", none
 	case p.status.Lacks && !m.image.lacks:
 		return "its image lacks what clients use: see pgquorum status", none
 	}
@@ -198,14 +199,16 @@ func (m *Machine) streamedTo(mb *cluster.Member) (has cluster.Sender, streams bo
 	return has, false
 }
 
+const forUpgrade = "stopped for an upgrade"
+
 // beginHandover begins a planned change of primary. For an upgrade, the target is the standby that has to be close.
-func (m *Machine) beginHandover(target cluster.Incarnation, upgrade bool) {
-	m.handover = handoverState{phase: handoverCheckpoint, target: target, began: m.now, epoch: m.epoch(), upgrade: upgrade}
-	if upgrade {
+func (m *Machine) beginHandover(target cluster.Incarnation, why string) {
+	m.handover = handoverState{phase: handoverCheckpoint, target: target, why: why, began: m.now, epoch: m.epoch(), upgrade: why == forUpgrade}
+	if m.handover.upgrade {
 		m.handover.system, m.node.lastUpgrade = m.st.System, ""
 		m.tell("stopping for the upgrade")
 	} else {
-		m.tell("handing over to " + string(m.st.NameOf(target)))
+		m.tell("handing over to " + string(m.st.NameOf(target)) + ": " + why)
 	}
 	m.endSide(TaskCompare) // it may be rebuilding an index, which takes long to end by itself
 	m.run(Task{Kind: TaskCheckpoint, Limit: time.Minute})
@@ -293,9 +296,9 @@ func (m *Machine) handoverDone(t *running, r Result) {
 		m.node.killed = true
 		m.takePosition(r)
 		m.handover.phase = handoverElection
-		m.node.down = &cluster.PgDown{Epoch: t.Epoch, Why: "handed over", Cause: cluster.CauseSwitchover, Target: m.handover.target}
+		m.node.down = &cluster.PgDown{Epoch: t.Epoch, Why: cluster.HandedOver + m.handover.why, Cause: cluster.CauseSwitchover, Target: m.handover.target}
 		if m.handover.upgrade {
-			m.node.down = &cluster.PgDown{Epoch: t.Epoch, Why: "stopped for an upgrade", Cause: cluster.CauseUpgrade, Target: m.opt.Self}
+			m.node.down = &cluster.PgDown{Epoch: t.Epoch, Why: forUpgrade, Cause: cluster.CauseUpgrade, Target: m.opt.Self}
 		}
 	default:
 	}

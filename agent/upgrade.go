@@ -239,7 +239,7 @@ func (m *Machine) handUpgrade() {
 	}
 	o := m.upgrades.order
 	m.upgrades = upgradeState{}
-	m.beginHandover(t, true)
+	m.beginHandover(t, forUpgrade)
 	m.handover.request, m.handover.from = &o.Request, o.from
 }
 

@@ -101,7 +101,7 @@ func TestUpgradeAnswers(t *testing.T) {
 		r.ID, r.Op = 9, cluster.OpUpgrade
 		if c.order == up {
 			l.m.node.lastUpgrade = "an earlier failure"
-			l.m.beginHandover(2, true)
+			l.m.beginHandover(2, forUpgrade)
 			l.m.handover.phase, l.m.handover.request, l.m.handover.from = handoverElection, &r, 1
 		} else {
 			l.m.node.system = upgraded

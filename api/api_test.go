@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
@@ -162,5 +163,28 @@ func TestSecretsStayLocal(t *testing.T) {
 	}
 	if seen := on(NewLocal(Options{Node: &fixed{view: v}}), status.PathStatus); !slices.Equal(seen, secrets) {
 		t.Errorf("the socket shows only %q", seen)
+	}
+}
+
+// TestUnknownOutage: the history gives no length for an outage whose beginning nobody has seen.
+func TestUnknownOutage(t *testing.T) {
+	s := state()
+	s.Epochs[1].Down -= cluster.SilentUnknown
+	if got := changes(s)[1]; got.OutageMS != nil || got.Down != "" {
+		t.Errorf("%+v", got)
+	}
+}
+
+// TestNewcomer: a node with a new volume is not called unreachable, and the status says what it waits for.
+func TestNewcomer(t *testing.T) {
+	v := onPrimary()
+	v.Peers = []view.Peer{peerOf("pg2", pg2, standbyStatus()), {Name: "pg3", Inc: 0x4444, Linked: true}}
+	without := v.State.D.Without(pg3)
+	v.State.Pending = &without
+	for _, want := range []string{"waits to be let in", "only when another standby streams"} {
+		if m := members(v)[2]; m.State != "waiting" || !strings.Contains(m.WhyNot, want) {
+			t.Errorf("not %q: %+v", want, m)
+		}
+		v.Local.Senders = nil
 	}
 }

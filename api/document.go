@@ -192,16 +192,9 @@ func changes(s *cluster.State) []status.Change {
 		c := status.Change{Epoch: uint64(e.Epoch), Primary: string(s.PrimaryOf(e)), Down: clock(e.Down), Served: clock(e.Served), MayLack: e.Lossy}
 		if i > 0 {
 			before := s.PrimaryOf(s.Epochs[i-1])
-			if c.Before = string(before); e.Cause != "" {
-				c.Why = e.Cause.Because(before)
-			}
-			if slices.ContainsFunc(s.History, func(d cluster.Decided) bool {
-				return d.Epoch == e.Epoch && strings.HasSuffix(d.Detail, cluster.LostLease)
-			}) {
-				c.Why = string(before) + " had lost the majority, or was overloaded"
-			}
+			c.Before, c.Why = string(before), s.WhyElected(e.Epoch, e.Cause, before)
 		}
-		if e.Down != 0 && e.Served != 0 {
+		if e.Down > 0 && e.Served != 0 {
 			ms := max(0, e.Served-e.Down)
 			c.OutageMS = &ms
 		}
@@ -212,7 +205,7 @@ func changes(s *cluster.State) []status.Change {
 
 // clock writes a time of the replicated state, in ms since 1970.
 func clock(ms int64) string {
-	if ms == 0 {
+	if ms <= 0 {
 		return ""
 	}
 	return time.UnixMilli(ms).UTC().Format("2006-01-02T15:04:05.000Z")
@@ -264,6 +257,7 @@ func members(v *view.View) []status.Member {
 		switch {
 		case p.Inc == 0:
 			out = append(out, member(v, p.Name, 0))
+		case v.State == nil && p.Linked && p.Status == nil: // a node that is not let in yet hears nothing of the members
 		case v.State == nil || p.Linked: // once there is a cluster, nobody waits for a node that is neither a member nor there
 			add(p.Name, p.Inc)
 		}
@@ -386,9 +380,17 @@ func otherSystem(v *view.View, inc cluster.Incarnation) bool {
 	return s != nil && s.OtherSystem
 }
 
+// newcomer reports whether a node is linked, and says nothing of itself because it is not a member yet.
+func newcomer(v *view.View, inc cluster.Incarnation) bool {
+	p := v.Peer(inc)
+	return p != nil && p.Linked && p.Status == nil && v.State != nil && v.State.Member(inc) == nil
+}
+
 func stateOf(v *view.View, inc cluster.Incarnation) string {
 	s, _ := v.StatusOf(inc)
 	switch {
+	case newcomer(v, inc):
+		return status.StateWaiting
 	case inc == 0 || s == nil || !v.Linked(inc):
 		return status.StateUnreachable
 	case s.Leaving:
@@ -419,6 +421,12 @@ func stateOf(v *view.View, inc cluster.Incarnation) string {
 func whyNot(v *view.View, name cluster.NodeName, inc cluster.Incarnation, s *cluster.Status, m status.Member) string {
 	if inc == 0 {
 		return strings.TrimSuffix("never heard of: "+v.Unreached[name], ": ")
+	}
+	if newcomer(v, inc) && v.Stalled() {
+		return "new, and can join only when another standby streams: mend that one first (docs/runbook.md)"
+	}
+	if newcomer(v, inc) {
+		return "new, and waits to be let in"
 	}
 	if s == nil || !v.Linked(inc) {
 		return silence(v, name, inc)

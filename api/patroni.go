@@ -187,7 +187,7 @@ func patroniHistory(v *view.View) [][]any {
 			continue // the first epoch left no timeline
 		}
 		at := cmp.Or(e.Switch, e.Elected.LSN)
-		rows = append(rows, []any{e.Elected.Timeline, uint64(at), fmt.Sprintf("epoch %d", e.Epoch), clock(e.Down), v.State.NameOf(e.Primary)})
+		rows = append(rows, []any{e.Elected.Timeline, uint64(at), fmt.Sprintf("epoch %d", e.Epoch), cmp.Or(clock(e.Down), clock(e.Served)), v.State.NameOf(e.Primary)})
 	}
 	return rows
 }

@@ -95,11 +95,17 @@ func why(h status.Change) string {
 }
 
 func outage(h status.Change) string {
-	if h.OutageMS == nil {
-		return none
+	switch {
+	case h.OutageMS != nil:
+		return seconds(*h.OutageMS)
+	case unseen(h):
+		return "unknown"
 	}
-	return seconds(*h.OutageMS)
+	return none
 }
+
+// unseen reports whether it is not known when an outage began that has ended.
+func unseen(h status.Change) bool { return h.Before != "" && h.Down == "" && h.Served != "" }
 
 // day is a time without its fraction: 2026-12-23 17:05:12.
 func day(at string) string {
@@ -138,6 +144,8 @@ func explain(d status.Doc, h status.Change, without ...string) string {
 	switch {
 	case h.OutageMS != nil:
 		head("outage", fmt.Sprintf("%s: nobody served from %s until %s (UTC, by the clocks of the nodes)", seconds(*h.OutageMS), day(h.Down), day(h.Served)))
+	case unseen(h):
+		head("outage", "until "+day(h.Served)+" (UTC). It began before the nodes that ended it were started, so its length is not known")
 	case h.Down != "" && h.Epoch == d.Epoch && d.Phase != string(cluster.PhaseElecting):
 		head("outage", "since "+day(h.Down)+" (UTC): "+h.Primary+" is being promoted")
 	case h.Down != "":

@@ -95,6 +95,8 @@ func primary(d status.Doc) (key, text string) {
 		return "primary", "none, the cluster is not formed yet: " + d.Forming
 	case d.Lacking != "":
 		return "primary", "none: " + d.Lacking
+	case d.Phase == status.PhaseForming:
+		return "primary", "not known here: this node waits to be let into the cluster. Ask another node for the status"
 	case chosen >= 0:
 		return "primary", "none: " + d.Members[chosen].Name + " was chosen, and does not accept clients now"
 	}

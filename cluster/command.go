@@ -5,6 +5,7 @@ package cluster
 import (
 	"encoding/json"
 	"fmt"
+	"strings"
 	"time"
 )
 
@@ -96,8 +97,29 @@ func (c Cause) Because(before NodeName) string {
 	return string(c)
 }
 
-// LostLease is the detail of CausePgDown if nothing was wrong with Postgres.
-const LostLease = "it lost its lease, and so it stopped its Postgres (most nodes were away, or out of reach, or a machine was overloaded)"
+// What a primary says when it gives up its epoch.
+const (
+	LostLease    = "it lost its lease, and so it stopped its Postgres (most nodes were away, or out of reach, or a machine was overloaded)"
+	HandedOver   = "handed over: "       // and why
+	StartedAgain = "was started again: " // and why it cannot go on
+)
+
+// WhyElected says in words why an epoch began. While the history has what the old primary said, that is more than the cause tells.
+func (s *State) WhyElected(epoch Epoch, c Cause, before NodeName) string {
+	for _, d := range s.History {
+		switch said := strings.TrimPrefix(d.Detail, string(c)+": "+string(before)+": "); {
+		case d.Epoch != epoch || d.What != "begin_election":
+		case strings.HasPrefix(said, HandedOver), strings.HasPrefix(said, StartedAgain):
+			return string(before) + " " + said
+		case said == LostLease:
+			return string(before) + " had lost the majority, or was overloaded"
+		}
+	}
+	return c.Because(before)
+}
+
+// SilentUnknown is BeginElection.Silent if the outage began before the leader was started. It is longer than clocks have run, so Down is below zero.
+const SilentUnknown = 1 << 50
 
 // BeginElection opens the election of Epoch.
 type BeginElection struct {

@@ -65,3 +65,24 @@ func TestHistoryTellsEachChange(t *testing.T) {
 		t.Errorf("timings %v", got)
 	}
 }
+
+// TestWhyElected: the history says what the old primary said, where that is more than the cause.
+func TestWhyElected(t *testing.T) {
+	for _, c := range []struct {
+		cause      Cause
+		said, want string
+	}{
+		{CauseSwitchover, HandedOver + "its disk was nearly full", "pg2 handed over: its disk was nearly full"},
+		{CausePgDown, StartedAgain + "the host was rebooted", "pg2 was started again: the host was rebooted"},
+		{CausePgDown, LostLease, "pg2 had lost the majority, or was overloaded"},
+		{CausePgDown, "postgres is down", "Postgres ended on pg2"},
+	} {
+		s := State{History: []Decided{{Epoch: 2, What: "begin_election", Detail: string(c.cause) + ": pg2: " + c.said}}}
+		if got := s.WhyElected(2, c.cause, "pg2"); got != c.want {
+			t.Errorf("%q, not %q", got, c.want)
+		}
+		if got := s.WhyElected(3, c.cause, "pg2"); got != c.cause.Because("pg2") {
+			t.Errorf("of another epoch: %q", got)
+		}
+	}
+}

@@ -142,7 +142,7 @@ func barred(w *world) {
 	alter("set listen_addresses = 'localhost'")
 	w.tells(p, "pgquorum status | cat", "the setting listen_addresses = 'localhost' keeps", 0)
 	w.tells(p, "pgquorum status | cat", "redundant no", 0)
-	w.tells(p, "pgquorum switchover "+s, "a setting keeps the other nodes from its Postgres", 1)
+	w.tells(p, "pgquorum switchover "+s, "other nodes could not follow it", 1)
 	alter("reset listen_addresses")
 	w.redundant(time.Minute)
 	_, err := docker.Command(w.ctx, "restart", w.container(s).ID)

@@ -14,6 +14,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -397,6 +398,22 @@ func (p *Postgres) EndSessions(ctx context.Context, which cluster.Sessions, sinc
 		return 0, fmt.Errorf("end sessions: %w", err)
 	}
 	return len(out[0]), nil
+}
+
+// NoSlot says that the replication slots are used up, if a member has none here: it could not follow this node. Empty: each has one, or can have.
+func (p *Postgres) NoSlot(ctx context.Context, members []cluster.Place) (string, error) {
+	out, err := p.ask(ctx, forLooking, `SELECT slot_name FROM pg_replication_slots
+		WHERE (SELECT count(*) FROM pg_replication_slots) >= current_setting('max_replication_slots')::int`)
+	if err != nil {
+		return "", fmt.Errorf("count the replication slots: %w", err)
+	}
+	for _, m := range members {
+		if all := out[0]; len(all) > 0 && !m.Archive && !slices.ContainsFunc(all, func(r row) bool { return r[0] == m.Slot() }) {
+			return fmt.Sprintf("all %d replication slots are in use, and none is left for a node that has to follow this one: drop a slot of yours here "+
+				"(docs/runbook.md), or raise max_replication_slots", len(all)), nil
+		}
+	}
+	return "", nil
 }
 
 const hoardSQL = `SELECT slot_name, (CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END - restart_lsn)::bigint

@@ -18,6 +18,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
 
@@ -111,12 +112,24 @@ func TestContractDatabasePostgres(t *testing.T) {
 	w.exec(w.as(a, "postgres", "template1", ""), "DROP DATABASE postgres WITH (FORCE)")
 }
 
-// TestContractNoPlaceForASlot: the slots of users have taken all places. That keeps a new member out, and nothing else.
+// TestContractNoPlaceForASlot: the slots of users have taken all places. That keeps a new member out, and the node says so.
 func TestContractNoPlaceForASlot(t *testing.T) {
 	w := newWorld(t)
 	a := w.founder("a", 0xa)
-	w.sql(a, "SELECT pg_create_physical_replication_slot('theirs' || i) FROM generate_series(1, current_setting('max_replication_slots')::int) i")
-	w.slots(a, busy(0xb))
+	told := func(members ...cluster.Place) bool {
+		why, err := a.NoSlot(w.ctx, members)
+		w.must(err)
+		return why != ""
+	}
+	w.slots(a, busy(0xc))
+	if told(busy(0xb), busy(0xc)) {
+		t.Error("it complains while there are places")
+	}
+	w.sql(a, "SELECT pg_create_physical_replication_slot('theirs' || i) FROM generate_series(2, current_setting('max_replication_slots')::int) i")
+	w.slots(a, busy(0xb), busy(0xc))
+	if with, without := told(busy(0xc)), told(busy(0xb), busy(0xc)); with || !without {
+		t.Errorf("it complains for a member with a slot: %t; for one without: %t", with, without)
+	}
 	if _, err := a.EndSender(w.ctx, SlotName(0xb)); sqlState(err) != "53400" {
 		t.Errorf("the new member is told %v", err)
 	}

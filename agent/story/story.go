@@ -80,7 +80,7 @@ func (s *Story) sentence(v Scene) string {
 	case epoch == 1 || epoch == s.role.epoch || s.cause == "":
 		return name + " is the primary"
 	}
-	return name + " is the new primary: " + s.cause.Because(s.before)
+	return name + " is the new primary: " + v.State.WhyElected(epoch, s.cause, s.before)
 }
 
 // joined tells of members that came or went since the last time.

@@ -174,7 +174,7 @@ type Change struct {
 	Primary  string `json:"primary"`
 	Before   string `json:"before,omitempty"` // the primary until then
 	Why      string `json:"why,omitempty"`
-	Down     string `json:"down,omitempty"`      // when Before was heard last
+	Down     string `json:"down,omitempty"`      // when Before was heard last; absent: it is not known
 	Served   string `json:"served,omitempty"`    // when clients were let in; absent: they were not, or it is unknown
 	OutageMS *int64 `json:"outage_ms,omitempty"` // between the two
 	MayLack  bool   `json:"may_lack,omitempty"`  // commits that were acknowledged before it may be missing

@@ -87,6 +87,9 @@ func service(d status.Doc) status.Check {
 
 // NoPrimary says why there is no primary, and the way out if one is known.
 func NoPrimary(d status.Doc) string {
+	if d.Phase == status.PhaseForming && d.Forming == "" {
+		return "none that this node knows of, because it waits to be let into the cluster. Ask another node"
+	}
 	return cmp.Or(d.WayOut, d.Lacking, d.Forming, "one is on its way ("+d.Phase+"). If that lasts, `pgquorum status` says what it waits for, and docs/runbook.md what to do")
 }
 

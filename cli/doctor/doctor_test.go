@@ -205,3 +205,21 @@ func TestFilesOfNodes(t *testing.T) {
 		t.Errorf("%+v", c)
 	}
 }
+
+// TestNoRoomForACopy: doctor tells beforehand that the data would not fit a second time.
+func TestNoRoomForACopy(t *testing.T) {
+	dir := t.TempDir()
+	table := filepath.Join(dir, "base", "5", "16384")
+	free, _, err := room(dir)
+	if err = errors.Join(err, os.MkdirAll(filepath.Dir(table), 0o700), os.WriteFile(table, nil, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	for _, size := range []uint64{0, 2 * free} { // the file has nothing but a hole
+		if err := os.Truncate(table, int64(size)); err != nil {
+			t.Fatal(err)
+		}
+		if c := disk(dir); strings.Contains(c.Text, "make-room") != (size > 0) {
+			t.Errorf("with %d bytes: %s", size, c.Text)
+		}
+	}
+}

@@ -98,10 +98,25 @@ func disk(dir string) status.Check {
 			worst = c
 		}
 	}
+	if free, _, err := room(dir); err == nil && larger(dir, free) {
+		worst.Text += ", less than the data take: if they have to be copied anew, this node will wait for `pgquorum make-room`"
+	}
 	if old, _ := filepath.Glob(dir + ".old-*"); len(old) > 0 { // each is as large as the data, and nothing else tells of it
 		worst.Text += "; data that a new copy has replaced are kept in " + strings.Join(old, " and ")
 	}
 	return worst
+}
+
+// larger reports whether the tables of a data directory take more than so many bytes.
+func larger(dir string, than uint64) bool {
+	files, _ := filepath.Glob(filepath.Join(dir, "base", "*", "*"))
+	var sum uint64
+	for _, f := range files {
+		if info, err := os.Lstat(f); err == nil { // Postgres may have deleted it just now
+			sum += uint64(info.Size()) //nolint:gosec // it is no negative number
+		}
+	}
+	return sum > than
 }
 
 // judgeDisk calls the same little that `pgquorum status` does.

@@ -365,6 +365,12 @@ func (v *View) Streaming(inc cluster.Incarnation) bool {
 	return st.Streaming
 }
 
+// Stalled reports whether a change of durability waits for a standby, and none streams. Until one does, no member comes or goes (PROTOCOL 9.8).
+func (v *View) Stalled() bool {
+	p := v.State.Pending
+	return p != nil && p.K > 0 && !slices.ContainsFunc(p.Set, v.Streaming)
+}
+
 // Sync reports whether a node's acknowledgement counts now, as the primary's Postgres sees it.
 func (v *View) Sync(inc cluster.Incarnation) bool {
 	if v.State == nil || !slices.Contains(v.State.D.Set, inc) {

@@ -137,6 +137,9 @@ func (s *shell) keepHouse(ctx context.Context, t agent.Task) (agent.Result, erro
 	if r.Kept, err = s.n.pg.EnsureSlots(ctx, t.Members); err == nil {
 		err = s.keepSettings(ctx, t)
 	}
+	if err == nil && r.Barred == "" {
+		r.Barred, err = s.n.pg.NoSlot(ctx, t.Members)
+	}
 	if err == nil {
 		r.Hoard, err = s.n.pg.Hoard(ctx)
 	}
