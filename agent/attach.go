@@ -319,7 +319,7 @@ func (m *Machine) rejoin(a cluster.NodeAct) {
 	t := Task{
 		Kind: TaskClone, Limit: copyLimit, Host: p.host, Port: p.status.Port, System: m.st.System,
 		Timeline: ep.Timeline, Lineage: m.st.Lineage(), Floor: m.newFloor(), Keep: a == cluster.ActClone && m.keeps(),
-		GivenUp: m.now < n.givenUpUntil && !m.keeps() && m.present(m.source()),
+		GivenUp: m.now < n.givenUpUntil && !m.keeps() && m.present(m.source()) && (n.lossAccepted || !m.mayHaveMore()),
 	}
 	if a == cluster.ActRewind {
 		t.Kind = TaskRewind
@@ -380,6 +380,13 @@ func (m *Machine) countLook() {
 // mayHaveLost reports whether acknowledged commits may have been given up since these data last ran.
 func (m *Machine) mayHaveLost() bool {
 	return slices.ContainsFunc(m.st.Epochs, func(e cluster.EpochRecord) bool { return e.Lossy && e.Timeline > m.node.diskTL })
+}
+
+// mayHaveMore reports whether these data may have acknowledged commits that the primary lacks. One reason is a primary that has lost the
+// end of its WAL in a crash: it learns of that only from a standby that runs (PROTOCOL 8.5.a).
+func (m *Machine) mayHaveMore() bool {
+	p := m.source()
+	return p == nil || m.mayHaveLost() || m.node.end.quality == endForeign || m.newFloor().Compare(p.status.Position) > 0
 }
 
 // walLost reports whether only a clone can help such a node. The primary has all that was acknowledged (PROTOCOL 8.9).

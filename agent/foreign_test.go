@@ -160,6 +160,29 @@ func TestMakeRoom(t *testing.T) {
 	}
 }
 
+// TestMakeRoomAhead: data with more WAL than the primary has are not deleted, also if the node learns that after the order (PROTOCOL 8.5.a).
+func TestMakeRoomAhead(t *testing.T) {
+	for _, accepted := range []bool{false, true} {
+		l := newLab(t, 2, healthy(), nil)
+		l.from(1, cluster.Envelope{Status: &cluster.Status{
+			Role: cluster.RolePromoting, Checkpoint: true, Epoch: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x9000},
+		}})
+		l.m.node.crowded = true
+		order := Requested{Request: cluster.Request{ID: 1, Op: cluster.OpMakeRoom, MayLose: accepted}}
+		if l.step(order); l.m.node.givenUpUntil == 0 {
+			t.Fatal("the order is refused before the end of WAL is read")
+		}
+		l.done(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0xa000}})
+		if c := l.task(TaskClone); c == nil || c.GivenUp != accepted {
+			t.Errorf("loss accepted: %t; the clone: %+v", accepted, c)
+		}
+		l.m.node.givenUpUntil = 0
+		if l.step(order); (l.m.node.givenUpUntil != 0) != accepted {
+			t.Errorf("loss accepted: %t; the second order has the wrong outcome", accepted)
+		}
+	}
+}
+
 // TestShortPromotion: data that have lost a part of the elected position do not count, unless there are no others (PROTOCOL 5.6.h).
 func TestShortPromotion(t *testing.T) {
 	elected := healthy().Epochs[1].Elected

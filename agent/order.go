@@ -145,10 +145,10 @@ func (m *Machine) roomOrdered(from cluster.Incarnation, r cluster.Request) {
 		m.refuse(from, r, "the old data of "+name+" are the way back from the last upgrade: pgquorum upgrade --finish gives that up")
 	case !m.present(m.source()):
 		m.refuse(from, r, "there is no primary to copy from")
-	case !r.MayLose && (m.mayHaveLost() || m.node.end.quality == endForeign):
+	case !r.MayLose && m.mayHaveMore():
 		m.refuse(from, r, "the old data of "+name+" may have commits that no other node has: copy its volume if you want them (docs/lost-commits.md), and add --may-lose-commits")
 	default:
-		m.node.givenUpUntil, m.node.retryAt = m.now+time.Minute, 0
+		m.node.givenUpUntil, m.node.lossAccepted, m.node.retryAt = m.now+time.Minute, r.MayLose, 0
 		if m.taskIs(TaskRecovery) { // its replay may take longer than that to fail again
 			m.kill()
 		}

@@ -70,10 +70,13 @@ func (p *Postgres) Clone(ctx context.Context, src Source, id cluster.SystemID, p
 	if err := p.dir.DropSpare(); err != nil {
 		return err
 	}
+	if src.GivenUp { // the source may have grown since it was measured
+		p.lacked = lack{}
+	}
 	began := time.Now()
 	err := p.clone(ctx, src, id, progress)
 	if p.lacked.at.After(began) { // now it is known how much it needs. What is discarded has been set aside
-		src.Fork.LSN, src.GivenUp = 0, src.GivenUp && time.Since(began) < time.Minute
+		src.Fork.LSN, src.GivenUp = 0, src.GivenUp && time.Since(began) < lackKept
 		err = p.clone(ctx, src, id, progress)
 	}
 	if err != nil {
