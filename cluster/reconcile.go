@@ -204,7 +204,7 @@ func standingRules() []Rule[NodeView, NodeOutcome] {
 				return v.State.Phase == PhaseBlank && v.State.Founder == v.Self && v.InitFailed
 			},
 			trouble(ActNone, "the first initialisation of the data failed, as the log of this node shows: mend the cause (often a script in "+
-				"/docker-entrypoint-initdb.d, or PGQUORUM_RESTORE) and restart this container, which begins anew"),
+				"/docker-entrypoint-initdb.d, or PGQUORUM_RESTORE) and start this container again, by `up -d` if a setting has changed"),
 		},
 		{
 			"R120", "9.3", "the founder makes the data once",

@@ -109,7 +109,7 @@ func (a apiNode) Request(ctx context.Context, r cluster.Request) (cluster.Respon
 	res, err := a.n.shell.request(ctx, r)
 	if r.Op == cluster.OpRecover && r.Old == "" && res.OK {
 		if c, err := wal.ReadControl(a.n.opt.Postgres.DataDir); err == nil { // otherwise he has the LSN
-			res.Msg = fmt.Sprintf("The data of %s are newer than its last checkpoint, which was at %s UTC. %s", a.n.opt.Agent.Name, c.CheckpointTime.UTC().Format(time.DateTime), res.Msg)
+			res.Msg = fmt.Sprintf("The last checkpoint that %s has is of %s UTC: commits after that may be missing. %s", a.n.opt.Agent.Name, c.CheckpointTime.UTC().Format(time.DateTime), res.Msg)
 		}
 	}
 	return res, err
