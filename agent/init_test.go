@@ -31,7 +31,7 @@ func TestFailedInitIsNotRepeated(t *testing.T) {
 		}
 	}
 	s := l.m.Status()
-	if again := l.task(TaskInit); again.ID != first.ID || l.m.rule != "R115" || !strings.Contains(s.Trouble, "restart this container") {
+	if again := l.task(TaskInit); again.ID != first.ID || l.m.rule != "R115" || !strings.Contains(s.Trouble, "start this container again") {
 		t.Errorf("rule %s, trouble %q; first task %d, last %d", l.m.rule, s.Trouble, first.ID, again.ID)
 	}
 	if !strings.HasPrefix(s.Said, "psql:") || strings.Contains(s.Trouble, "hunter2") {

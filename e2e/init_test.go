@@ -45,7 +45,7 @@ func TestFailingInitScript(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		return holds(strings.Join(strings.Fields(res.Stdout), " "), []string{said, "mend the cause", "restart this container"})
+		return holds(strings.Join(strings.Fields(res.Stdout), " "), []string{said, "mend the cause", "start this container again"})
 	}); err != nil {
 		t.Fatal(err)
 	}
