@@ -170,7 +170,11 @@ func (p *Postgres) setAside(ctx context.Context, fork discarded.Fork) {
 	if err := s.Save(); err != nil {
 		p.opt.Log.Warn("what is discarded here is not described", "err", err)
 	}
-	p.opt.Log.Warn("transactions are discarded, because the cluster went on without them: see pgquorum discarded", "count", s.Transactions, "path", s.Dir)
+	told := "no client that waited for the standbys was told that they are committed"
+	if s.Acked {
+		told = "clients may have been told that they are committed"
+	}
+	p.opt.Log.Warn("transactions are discarded, because the cluster went on without them; "+told+": see pgquorum discarded", "count", s.Transactions, "path", s.Dir)
 }
 
 // countDiscarded counts what the WAL holds that was set aside.

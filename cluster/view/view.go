@@ -168,7 +168,7 @@ func (v *View) Lacking() string {
 		text += fmt.Sprintf("start %d of %s, or mend the network", missing, strings.Join(away, ", "))
 	}
 	if me := v.State.Member(v.Self); v.HasData && len(stale) == 0 && (me == nil || !me.Learner) { // a learner cannot go on alone
-		text += ". The data of " + string(v.Name) + " are here. Are the others lost for ever? " + cluster.BackupsFirst + ". Otherwise: pgquorum recover"
+		text += ". The data of " + string(v.Name) + " are here. Ask the others for their status: they may serve. Are they lost for ever? " + cluster.BackupsFirst + ". Otherwise: pgquorum recover"
 	}
 	return text
 }
