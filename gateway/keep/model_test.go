@@ -335,10 +335,10 @@ func (p *player) transaction() error {
 		p.setting = setting
 	}
 	if code == "08007" && setting != p.setting { // its session is over: an application would set it again
-		p.setting = p.row()
 		for code != "" {
-			_, code = p.say("set x = " + p.setting)
+			_, code = p.say("set x = " + setting)
 		}
+		p.setting = setting
 	}
 	return nil
 }

@@ -422,7 +422,7 @@ func farewell(b []byte) (last []byte) {
 func (s *Session) done(g *group, state byte) {
 	before := s.state
 	s.state, s.begin = state, nil
-	if before == idle && state == open && len(g.effects) == 1 && !g.names() { // so it is a BEGIN
+	if before == idle && state == open && len(g.effects) == 1 && !g.names() && !slices.ContainsFunc(g.made, prepared.other) { // so it is a BEGIN, and nothing else
 		s.begin = g.all
 	}
 	if len(s.groups) > 0 {

@@ -82,9 +82,9 @@ var endings = []struct {
 	{"a BEGIN, the first statement and COMMIT behind it", "Q begin | Q insert | Q commit", "08007, ZE, 08007, ZE, 08007, ZI", "", "", ""},
 	{"a ROLLBACK and another statement", "Q begin | > C | > Z T | P - rollback | B - | E | P - insert | B - | E | S", "08007, ZE", "", "", "Q BEGIN, Q ROLLBACK TO SAVEPOINT the_primary_has_ended"},
 	{"a transaction and another statement", "P - begin | B - | E | P - x | B - | E | P - rollback | B - | E | P - insert | B - | E | S", "08007, ZI", "", "", ""},
-	{"a BEGIN that is refused, and a statement behind it", "Q begin read-write | Q insert", "08007, ZI, 08007, ZI", "", "", ""},
-	{"a BEGIN under a name that is taken, and a statement behind it", "P a insert | S | > 1 | > Z I | P a begin | S | B a | E | S", "40001, ZI, 08007, ZI", "", "", "P a insert, S "},
-	{"BEGIN, the first statement and COMMIT", "Q begin; insert; commit", "08007, ZI", "", "", ""},
+	{"a BEGIN that is refused, and a statement behind it", "Q begin read-write | Q insert", "08007", "", "it used " + tangled, ""},
+	{"a BEGIN under a name that is taken, and a statement behind it", "P a insert | S | > 1 | > Z I | P a begin | S | B a | E | S", "08007", "", "it used " + tangled, ""},
+	{"BEGIN, the first statement and COMMIT", "Q begin; insert; commit", "08007", "", "it used " + tangled, ""},
 	{"BEGIN and rows that are copied", "P - begin | B - | E | P - copy t from stdin | B - | E | d x", "40001", "", "", "Q BEGIN, Q ROLLBACK TO SAVEPOINT the_primary_has_ended"},
 	{"the first statement", "Q begin | > C | > Z T | Q insert", "", "Q insert", "", "Q begin"},
 	{"the first statement, which COMMIT follows", "Q begin | > C | > Z T | Q insert | Q commit", "08007, ZE, 08007, ZI", "", "", ""},
@@ -103,7 +103,7 @@ var endings = []struct {
 	{"a COMMIT behind an error", "Q begin | > C | > Z T | Q x | Q commit | > E 42601", "ZE, 40001, ZI", "", "", ""},
 	{"an error, a savepoint and a COMMIT", "Q begin | > C | > Z T | Q x | > E 1 | > Z E | Q y | Q rollback to a | Q commit", "08007, ZE, 08007, ZE, 08007, ZI", "", "", ""},
 	{"a COMMIT with a comment", "Q begin | > C | > Z T | P - insert | B - | E | P - commit -- prepared by job 7 | B - | E | S", "08007, ZE", "", "", "Q BEGIN, Q ROLLBACK TO SAVEPOINT the_primary_has_ended"},
-	{"a BEGIN behind a statement that may be refused", "P a selec | P - begin | B - | E | S | Q insert", "08007, ZI, 08007, ZI", "", "", ""},
+	{"a BEGIN behind a statement that may be refused", "P a selec | P - begin | B - | E | S | Q insert", "08007", "", "it used " + tangled, ""},
 	{"a setting whose COMMIT has a BEGIN behind it", "Q begin | > C | > Z T | Q set a = 1 | > C | > Z T | P - commit | B - | E | P - begin | B - | E | S | > 1 | > 2 | > C | > 1 | > 2 | > C | > Z T | Q rollback | > C | > Z I",
 		"57P01", "", "it used a setting that was perhaps rolled back", ""},
 	{"DEALLOCATE of another statement in a pipeline", "P a select 1 | S | > 1 | > Z I | P b select 2 | P - deallocate a | B - | E | S | > 1 | > 1 | > 2 | > C | > Z I", "", "", "",
@@ -169,6 +169,14 @@ var endings = []struct {
 	{"the same later in a transaction", "Q begin | > C | > Z T | Q insert | > C | > Z T | P a select $1 | D | H | > 1 | > t | > T", "", "", "", "P a select $1, S "},
 	{"a setting whose COMMIT is in doubt", "Q begin | > C | > Z T | Q set role a | > C | > Z T | Q commit", "08007", "", "it used a setting that was perhaps rolled back", ""},
 	{"a function that ends with END, in a transaction", "Q begin | > C | > Z T | Q insert | > C | > Z T | Q create function f() begin atomic select 1; end", "08007, ZE", "", "", "Q BEGIN, Q ROLLBACK TO SAVEPOINT the_primary_has_ended"},
+	{"a setting without an answer", "Q set role a | > C | > Z I | Q set role b", "08007", "", "it used " + perhaps, ""},
+	{"a setting and its COMMIT without an answer", "P - begin | B - | E | P - set role a | B - | E | P - commit | B - | E | S", "08007", "", "it used " + perhaps, ""},
+	{"DISCARD ALL without an answer", "Q set role a | > C | > Z I | Q discard all", "08007", "", "it used " + perhaps, ""},
+	{"a BEGIN in one text with the first statement", "Q begin; update debit", "08007", "", "it used " + tangled, ""},
+	{"the same, with an error", "Q begin; update debit | > C | > E 1", "57P01", "", "it used " + tangled, ""},
+	{"a second transaction before the Sync", "P - begin | B - | E | P - commit | B - | E | P - begin | B - | E | P - update debit | B - | E | S", "08007", "", "it used " + tangled, ""},
+	{"a BEGIN whose statement is replaced behind it", "P - begin | S | > 1 | > Z I | B - | E | P - insert | S | > 2 | > C | > 1 | > Z T | B - | E | S",
+		"40001, ZE", "", "", "Q BEGIN, Q ROLLBACK TO SAVEPOINT the_primary_has_ended"},
 	{"a goodbye behind a statement", "Q select 1 | X | > C | > Z I", "", "", "its client has left", ""},
 	{"EXECUTE of what the protocol has prepared", "P a select pg_advisory_lock(1) | S | > 1 | > Z I | Q execute a | > C | > Z I", "57P01", "", "it used EXECUTE", ""},
 	{"a statement that could not be prepared", "P a select 1 | P b x | S | > 1 | > E 1 | > Z I", "", "", "", "P a select 1, S "},
@@ -414,4 +422,14 @@ func FuzzSession(f *testing.F) {
 			}
 		}
 	})
+}
+
+// TestLostSavepoint: a transaction that had failed is lost too, and a client that wants to go back to a savepoint is told to repeat it.
+func TestLostSavepoint(t *testing.T) {
+	s := NewSession()
+	play(s, "Q begin | > C | > Z T | Q savepoint a | > C | > Z T | Q insert | > E 23505 | > Z E")
+	s.End()
+	if left, tell := s.Answer(spell("Q rollback to a")); len(left) > 0 || read(tell) != "40001, ZE" {
+		t.Errorf("the client gets %q, the next server %q", read(tell), read(left))
+	}
 }

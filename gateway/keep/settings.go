@@ -62,7 +62,34 @@ func (s *Session) binding() string {
 			why = cmp.Or(why, e.binds)
 		}
 	}
+	if why == "" && s.mayHaveBegun() { // what the client sends next might be committed without the rest
+		return tangled
+	}
 	return why
+}
+
+// mayHaveBegun reports whether something without an answer may have opened a transaction, although the client would be told that there is none.
+func (s *Session) mayHaveBegun() bool {
+	state := s.state
+	for i, o := range s.fates() {
+		g := s.groups[i]
+		for j, e := range g.effects {
+			if (e.kind == unclear || e.kind == begins && j > 0) && o.told(state != idle, g) == idle {
+				return true
+			}
+		}
+		state = o.state
+	}
+	return false
+}
+
+const tangled = "statements that do not show whether a transaction is open behind them"
+
+// changesSettings reports whether the open transaction changes a setting, or something that was not answered.
+func (s *Session) changesSettings() bool {
+	return len(s.pending) > 0 || slices.ContainsFunc(s.groups, func(g *group) bool {
+		return slices.ContainsFunc(g.effects, func(e effect) bool { return e.setting != "" || e.forgets != nothing })
+	})
 }
 
 // apply takes note of a change that has been committed.

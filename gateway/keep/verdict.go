@@ -40,7 +40,7 @@ func (s *Session) End() Verdict {
 		}
 		return Verdict{Tell: errorOf("FATAL", "57P01", "the primary has ended or is out of reach, and this session cannot go on: "+why), Over: why}
 	}
-	if len(s.pending) > 0 && s.Doubtful() { // nobody knows which settings it has now
+	if s.changesSettings() && s.Doubtful() { // nobody knows which settings it has now
 		return Verdict{Tell: overDoubt, Over: "it used " + perhaps}
 	}
 	s.pending = nil
@@ -56,7 +56,7 @@ func (s *Session) End() Verdict {
 	}
 	var v Verdict
 	if len(s.groups) == 0 {
-		s.lost = s.state == open && s.begin == nil
+		s.lost = s.state != idle && s.begin == nil // a failed one has lost its savepoints
 		return v
 	}
 	s.begin = nil
