@@ -183,6 +183,24 @@ func TestMakeRoomAhead(t *testing.T) {
 	}
 }
 
+// TestLastCopyIsNotRewound: data with commits that an operator has given up are cloned over, and so they are kept (PROTOCOL 5.9.c).
+func TestLastCopyIsNotRewound(t *testing.T) {
+	for _, c := range []struct {
+		lossy bool
+		mode  cluster.Mode
+		want  TaskKind
+	}{{false, cluster.ModeQuorum, TaskRewind}, {true, cluster.ModeAsync, TaskRewind}, {true, cluster.ModeQuorum, TaskClone}} {
+		st := healthy()
+		st.Epochs[1].Lossy, st.D.Mode = c.lossy, c.mode
+		l := newLab(t, 2, st, nil)
+		l.from(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Serving: true, Checkpoint: true, Epoch: 2}})
+		l.done(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 1, HighestTL: 1, Known: true, Position: cluster.Position{Timeline: 1, LSN: 0x90000000}})
+		if l.task(c.want) == nil {
+			t.Errorf("%+v: rule %s", c, l.m.rule)
+		}
+	}
+}
+
 // TestShortPromotion: data that have lost a part of the elected position do not count, unless there are no others (PROTOCOL 5.6.h).
 func TestShortPromotion(t *testing.T) {
 	elected := healthy().Epochs[1].Elected

@@ -99,7 +99,9 @@ func (m *Machine) leaderView() *cluster.LeaderView {
 	if m.lead.transfer != 0 {
 		v.TransferAge = m.now - m.lead.transfer
 	}
-	if d := m.lead.down; d != nil && d.Epoch == m.epoch() {
+	if d := m.lead.down; d != nil && d.Cause == cluster.CauseUndo && m.st.WayBack == nil {
+		m.lead.down = nil // the upgrade was finished first, and this order would be refused for ever
+	} else if d != nil && d.Epoch == m.epoch() {
 		v.Down = d
 	}
 	for _, r := range m.lead.reports {

@@ -34,6 +34,7 @@ func (m *Machine) view() *cluster.NodeView {
 	agreed := u.state == upAgreed
 	noReplay := n.refusedRecord || m.now < n.givenUpUntil
 	onlyClone := n.walGone || m.walLost() || noReplay && (n.end.known() || n.end.quality == endClaimed) // the floor of the clone is read first
+	lastCopy := m.mayHaveLost() && !m.st.Async()                                                        // a clone keeps the old data, and a rewind does not (PROTOCOL 5.9.c)
 	return &cluster.NodeView{
 		State: m.st, Self: m.opt.Self, Registered: m.registered(), Removed: m.whyOut(), Promise: m.promise, FencedFor: m.fenced(),
 
@@ -45,7 +46,7 @@ func (m *Machine) view() *cluster.NodeView {
 		Running: m.pg.Running, ReadWrite: m.pg.Running && m.pg.ReadWrite, NeverRan: !n.ran && !m.slowStart(), SameKernel: m.opt.LastServed || n.ran,
 
 		Attached: u.attached(), Broken: u.state == upBroken, AttachOK: agreed,
-		Diverged: n.diverged || onlyClone, NoRewind: n.noRewind || onlyClone, Rejoin: m.opt.Rejoin,
+		Diverged: n.diverged || onlyClone, NoRewind: n.noRewind || onlyClone || lastCopy, Rejoin: m.opt.Rejoin,
 		Source: m.source() != nil, CloneFrom: m.cloneFrom() != nil,
 		CatchUp: n.catchUp != nil, CatchingUp: n.catchUp != nil && u.attached() != 0,
 		CatchUpOK: n.catchUp != nil && agreed && u.ok.Election == n.catchUp.Election && n.catchUp.Election != 0,

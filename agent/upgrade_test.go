@@ -132,3 +132,18 @@ func TestUpgradeAnswers(t *testing.T) {
 		}
 	}
 }
+
+// TestUndoComesTooLate: an undoing that the finish has overtaken does not stand in the way of the next failover.
+func TestUndoComesTooLate(t *testing.T) {
+	st := healthy()
+	st.System, st.WayBack = 8, &cluster.WayBack{Keeper: 3, System: 7, Next: 8, Major: 18}
+	l := newLab(t, 2, st, nil)
+	l.step(RaftChanged{Term: 2, Leader: 2})
+	l.from(3, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2}})
+	l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpUpgrade, Undo: true, MayLose: true}})
+	l.apply(cluster.Command{FinishUpgrade: &cluster.FinishUpgrade{System: 8}})
+	l.from(1, cluster.Envelope{PgDown: &cluster.PgDown{Epoch: 2, Cause: cluster.CausePgDown, Killed: true}})
+	if l.m.leadRule != "F330" {
+		t.Errorf("the leader decides by %s", l.m.leadRule)
+	}
+}
