@@ -234,6 +234,7 @@ func (p *Point) Recovery(ctx context.Context, dir, program string) (settings []s
 		"restore_command='" + program + "' wal-get " + restoreDir + `/s %f "%p"`, "recovery_target_timeline=" + strconv.FormatUint(uint64(p.of.Timeline), 10),
 		"recovery_target_action=promote", "hot_standby=off", "recovery_target=", "recovery_target_name=", "recovery_target_xid=", "recovery_target_lsn=",
 		"recovery_target_time=",
+		"allow_in_place_tablespaces=on", // see wal.Inward
 	}
 	return append(settings, target...), func() error {
 		cancel()

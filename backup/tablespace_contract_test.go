@@ -6,6 +6,7 @@ package backup
 
 import (
 	"crypto/sha256"
+	"io"
 	"io/fs"
 	"maps"
 	"os"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/pgctl/basebackup"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
@@ -87,4 +89,56 @@ func sums(t *testing.T, dir string) map[string][32]byte {
 		t.Fatal(err)
 	}
 	return out
+}
+
+// during does something when a base backup has begun.
+type during struct {
+	*taker
+	do func()
+}
+
+func (d during) Archive(a basebackup.Archive) (io.WriteCloser, error) {
+	d.do()
+	return d.taker.Archive(a)
+}
+
+// TestContractTablespaceDuringBackup: replay makes a tablespace inside the data directory before the data are consistent. Postgres ends at that, unless it is allowed.
+func TestContractTablespaceDuringBackup(t *testing.T) {
+	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
+		must := func(err error) {
+			t.Helper()
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		b, err := bucket.Open("file://"+t.TempDir(), bucket.Credentials{})
+		must(err)
+		p := l.Init("p", "full_page_writes=on\n", "--wal-segsize=1")
+		p.Start()
+		p.One("create role " + conf.LocalRole + " superuser login replication; select pg_create_physical_replication_slot('" + cluster.ArchiveSlot + "', true)")
+		a := archive(t, p, b, 1, nil)
+		pgtest.Wait(t, "a base backup was made and tried", 2*time.Minute, func() bool {
+			a.ship(t)
+			return a.told().Last != nil && a.told().Tried != 0
+		})
+		line, err := a.open(t.Context(), a.scene)
+		must(err)
+		space := filepath.Join(l.Dir, "late")
+		must(os.Mkdir(space, 0o700))
+		base := Base{ID: "during", Node: "p", Began: time.Now().UTC()}
+		to := during{&taker{ctx: t.Context(), line: line, base: &base, progress: func(int64) {}}, func() {
+			pgtest.Query(t, p.Conn(), "create tablespace late location '"+space+"'")
+		}}
+		base.Start, base.End, base.Libraries, err = basebackup.Run(t.Context(), a.scene.Server, false, to)
+		must(err)
+		p.One("create table t (n serial, what text) tablespace late; insert into t (what) values ('first'); select 1")
+		a.ship(t)
+		must(line.finish(t.Context(), &base, a.scene.lineage(line)))
+		if point, err := Find(t.Context(), b, Moment{}); err != nil || point.Base.ID != base.ID {
+			t.Fatalf("another base backup would be restored: %+v, %v", point, err)
+		}
+		if got := restored(t, l, b, Moment{}); got != "first" {
+			t.Errorf("restored: %q", got)
+		}
+	})
 }

@@ -49,7 +49,7 @@ func (l *Line) lastTrial(ctx context.Context) (t trial, err error) {
 // may not show how the last trial went.
 func (a *Archiver) tryRestore(ctx context.Context, l *Line, doing func(string)) error {
 	last, err := l.lastTrial(ctx)
-	if err != nil || last.Error == "" && time.Since(last.At) < tryEvery {
+	if err != nil || last.Error == "" && time.Since(last.At).Abs() < tryEvery {
 		return err
 	}
 	t := trial{At: time.Now().UTC()}

@@ -414,6 +414,9 @@ func (p *Postgres) Restore(ctx context.Context, fill Fill) error {
 	if err == nil && c.State != wal.StateShutDown {
 		err = fmt.Errorf("its recovery left the server %s", c.State)
 	}
+	if err == nil {
+		err = p.spaces.MoveOut()
+	}
 	if err != nil {
 		return fmt.Errorf("restore a backup: %w", errors.Join(err, p.dir.DropRestore()))
 	}

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"strings"
 	"sync"
 	"syscall"
@@ -132,6 +133,25 @@ func TestContractNoPlaceForASlot(t *testing.T) {
 	}
 	if _, err := a.EndSender(w.ctx, SlotName(0xb)); sqlState(err) != "53400" {
 		t.Errorf("the new member is told %v", err)
+	}
+}
+
+// TestContractRestoredTablespace: a restore leaves no tablespace inside the data directory, because no standby would start with it.
+func TestContractRestoredTablespace(t *testing.T) {
+	w := newWorld(t)
+	old, a := w.founder("old", 0xc), w.node("a", 0xa)
+	c := w.as(old, "postgres", "postgres", "")
+	for _, sql := range []string{"SET allow_in_place_tablespaces = on", "CREATE TABLESPACE late LOCATION ''", "CREATE TABLE t TABLESPACE late AS SELECT 7 AS n"} {
+		w.exec(c, sql)
+	}
+	_, err := old.Stop(w.ctx, StopSpec{})
+	w.must(err)
+	w.must(a.Restore(w.ctx, func(_ context.Context, dir string, _ func(uint32, string) (string, error)) ([]string, func() error, error) {
+		return nil, func() error { return nil }, os.CopyFS(dir, os.DirFS(old.opt.DataDir))
+	}))
+	w.must(a.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+	if got := w.sql(a, "SELECT n FROM public.t"); got[0][0] != "7" {
+		t.Errorf("the table has %q", got)
 	}
 }
 

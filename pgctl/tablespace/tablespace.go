@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -280,6 +281,34 @@ func (k *Keeper) Place(oid uint32, source string) (string, error) {
 		}
 	}
 	return makeNew(k.opt.DataDir, oid)
+}
+
+// MoveOut moves the tablespaces that lie inside the data directory beside it. A restore makes such ones, and Postgres does not start a
+// standby with them. No server may be running.
+func (k *Keeper) MoveOut() error {
+	dir := filepath.Join(k.opt.DataDir, "pg_tblspc")
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return fmt.Errorf("list tablespaces: %w", err)
+	}
+	for _, e := range entries {
+		oid, err := strconv.ParseUint(e.Name(), 10, 32)
+		if err != nil || !e.IsDir() {
+			continue
+		}
+		from := filepath.Join(dir, e.Name())
+		to, err := makeNew(k.opt.DataDir, uint32(oid))
+		if err != nil {
+			return err
+		}
+		if err = syscall.Rename(from, to); errors.Is(err, syscall.EXDEV) { // the data directory is a volume of its own
+			err = errors.Join(os.CopyFS(to, os.DirFS(from)), os.RemoveAll(from))
+		}
+		if err := errors.Join(err, os.Symlink(to, from), durable.SyncVolume(to), durable.SyncDir(dir)); err != nil {
+			return fmt.Errorf("move tablespace %d to %s: %w", oid, to, err)
+		}
+	}
+	return nil
 }
 
 // makeNew creates a directory that did not exist before, even if another node does the same in a shared place.
