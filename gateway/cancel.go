@@ -15,7 +15,7 @@ import (
 	"github.com/pgquorum/pgquorum/gateway/keep"
 )
 
-// cancel passes a request to cancel on to the server that runs the statement now, if there is one.
+// cancel passes a request to cancel on to the server that runs the statement now. One that still waits for a server is not sent.
 func (g *Gateway) cancel(ctx context.Context, key []byte) {
 	g.mu.Lock()
 	k := g.kept[string(key)]
@@ -25,7 +25,9 @@ func (g *Gateway) cancel(ctx context.Context, key []byte) {
 	}
 	k.mu.Lock()
 	b, runs := k.server, k.s.Waiting()
+	k.unsaid = k.unsaid || k.held
 	k.mu.Unlock()
+	signal(k.wake)
 	if b != nil && runs {
 		_ = sendCancel(ctx, b.to, b.Key) // the protocol has no answer to it
 	}

@@ -39,6 +39,8 @@ type kept struct {
 	place   *session // its place at the gateway, since its last server was looked for
 	leaves  bool     // the gateway stops
 	stopped bool
+	held    bool // a message of the client waits for a server
+	unsaid  bool // and the client has cancelled it
 }
 
 // backend is a kept client's connection to a Postgres.
@@ -151,7 +153,7 @@ func (k *kept) reach(ctx context.Context, limited time.Duration, login func(net.
 		}
 		k.g.leave(s)
 		s.hangUp()
-		if !k.client.MayTry(err) || ctx.Err() != nil || time.Now().After(limit) || gone(k.raw) {
+		if !k.client.MayTry(err, k.last != Target{}) || ctx.Err() != nil || time.Now().After(limit) || gone(k.raw) {
 			return nil, err
 		}
 		time.Sleep(againAfter)
@@ -229,10 +231,13 @@ func (k *kept) ready(ctx context.Context, b []byte) (*backend, []byte, error) {
 		switch {
 		case k.stopped:
 			return nil, nil, net.ErrClosed
+		case k.unsaid || k.held && gone(k.raw): // it would run after what the client has done in its place (PROTOCOL 16.11)
+			return nil, nil, k.unsent(cancelled, "the client has cancelled while it waited for a primary")
 		case k.busy:
 		case k.s.Mute():
 			var tell []byte
 			b, tell = k.s.Answer(b)
+			k.held = k.held && len(b) > 0
 			k.mu.Unlock() // the client may not listen
 			_, err := k.client.Write(tell)
 			k.mu.Lock()
@@ -244,10 +249,12 @@ func (k *kept) ready(ctx context.Context, b []byte) (*backend, []byte, error) {
 			k.busy = true
 			go k.move(ctx, nil)
 		case k.g.table(func(t *table) bool { return t.Serves(k.server.to, k.s.InTransaction()) }):
+			k.held = false
 			k.s.Send(b)
 			k.open.Store(k.s.InTransaction())
 			return k.server, b, nil
 		}
+		k.held = true
 		k.mu.Unlock()
 		if limit == nil {
 			limit = time.After(k.g.opt.Wait)
@@ -260,17 +267,24 @@ func (k *kept) ready(ctx context.Context, b []byte) (*backend, []byte, error) {
 				break
 			}
 			k.mu.Lock()
-			code, end := cannotConnect, "; the statement was not sent"
-			if k.s.Doubtful() { // this is the answer to something else, which was sent
-				code, end = "08007", ": look whether your change is there before you repeat it"
-			}
-			k.mu.Unlock()
-			k.client.Fail(code, "the gateway has reached no primary for "+k.g.opt.Wait.String()+end)
-			k.mu.Lock()
-			return nil, nil, net.ErrClosed
+			return nil, nil, k.unsent(cannotConnect, "the gateway has reached no primary for "+k.g.opt.Wait.String())
 		}
 		k.mu.Lock()
 	}
+}
+
+const cancelled = "57014"
+
+// unsent tells the client that its session ends with a message that was held. The session's lock is held.
+func (k *kept) unsent(code, why string) error {
+	end := "; the statement was not sent"
+	if k.s.Doubtful() { // this is the answer to something else, which was sent
+		code, end = "08007", ": look whether your change is there before you repeat it"
+	}
+	k.mu.Unlock() // the client may not listen
+	defer k.mu.Lock()
+	k.client.Fail(code, why+end)
+	return net.ErrClosed
 }
 
 // move logs the client in at the next primary, makes that server like the last one, and asks it again what had no effect there.

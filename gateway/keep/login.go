@@ -170,10 +170,10 @@ func (c *Client) Setting(name string) string {
 func (c *Client) Repeatable() bool { return c.key != nil }
 
 // MayTry reports whether the same login may be tried again after an error: the server did not refuse the client, but ended or was starting,
-// and the client will not be asked anything twice.
-func (c *Client) MayTry(err error) bool {
+// and the client will not be asked anything twice. A server without a free connection is tried again only for a session that returns.
+func (c *Client) MayTry(err error, returns bool) bool {
 	var no *Refused
-	return (!c.asked || c.last != nil) && (!errors.As(err, &no) || slices.Contains([]string{"57P01", "57P02", "57P03", "53300"}, no.Code()))
+	return (!c.asked || c.last != nil) && (!errors.As(err, &no) || slices.Contains([]string{"57P01", "57P02", "57P03"}, no.Code()) || returns && no.Code() == "53300")
 }
 
 // Fail sends the client an error that ends its session.

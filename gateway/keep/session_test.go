@@ -177,6 +177,7 @@ var endings = []struct {
 	{"a second transaction before the Sync", "P - begin | B - | E | P - commit | B - | E | P - begin | B - | E | P - update debit | B - | E | S", "08007", "", "it used " + tangled, ""},
 	{"a BEGIN whose statement is replaced behind it", "P - begin | S | > 1 | > Z I | B - | E | P - insert | S | > 2 | > C | > 1 | > Z T | B - | E | S",
 		"40001, ZE", "", "", "Q BEGIN, Q ROLLBACK TO SAVEPOINT the_primary_has_ended"},
+	{"a change of the store", "Q begin | > C | > Z T | Q select pgquorum.store_put('a', 'b')", "08007, ZE", "", "", "Q BEGIN, Q ROLLBACK TO SAVEPOINT the_primary_has_ended"},
 	{"a goodbye behind a statement", "Q select 1 | X | > C | > Z I", "", "", "its client has left", ""},
 	{"EXECUTE of what the protocol has prepared", "P a select pg_advisory_lock(1) | S | > 1 | > Z I | Q execute a | > C | > Z I", "57P01", "", "it used EXECUTE", ""},
 	{"a statement that could not be prepared", "P a select 1 | P b x | S | > 1 | > E 1 | > Z I", "", "", "", "P a select 1, S "},

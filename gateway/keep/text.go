@@ -127,8 +127,22 @@ func lookAt(text, body string) effect {
 		}
 	case "set", "reset", "discard", "deallocate":
 		e = changes(w, body, text, e.binds)
+	default:
+		if orders(w) {
+			e.kind = unclear
+		}
 	}
 	return e
+}
+
+// orders reports whether a statement calls a function of pgquorum whose effect no rollback takes back. It must not be sent twice.
+func orders(w []string) bool {
+	for i, word := range w {
+		if word == "store_put" || word == "store_delete" || i > 0 && w[i-1] == "pgquorum" && (word == "switchover" || word == "failover") {
+			return true
+		}
+	}
+	return false
 }
 
 // bound says what in the text binds a session to its server.
