@@ -241,8 +241,9 @@ func (t *Tally) upgrade() LeaderOutcome {
 	if len(others) == 0 || slices.ContainsFunc(others, func(r *TimedReport) bool { return !t.atWork(r.Inc) }) {
 		return LeaderOutcome{}
 	}
+	// The order must not change during the election. A keeper that was told to take over would share its files with the new data.
 	slices.SortFunc(others, func(a, b *TimedReport) int {
-		return cmp.Or(trueFirst(a.Upgraded != nil, b.Upgraded != nil), t.prefer(a, b))
+		return cmp.Or(trueFirst(a.Upgraded != nil, b.Upgraded != nil), cmp.Compare(b.Priority, a.Priority), cmp.Compare(a.Inc, b.Inc))
 	})
 	second := others[0]
 	name := t.State.NameOf(first)

@@ -160,6 +160,11 @@ func (u *Upgrade) configure(c wal.Control) error {
 		{Name: "autovacuum", Value: "off"}, {Name: "max_worker_processes", Value: "0"}, {Name: "synchronous_standby_names"},
 		{Name: "logging_collector", Value: "off"}, {Name: "log_destination", Value: "stderr"},
 	}
+	if old, err := version(u.Old); err != nil {
+		return err
+	} else if old >= 17 { // a trigger on logins might write
+		set = append(set, guc.Setting{Name: "event_triggers", Value: "off"})
+	}
 	for name, n := range c.Limits { // standbys compare them with their own
 		if name != "max_worker_processes" {
 			set = append(set, guc.Setting{Name: name, Value: strconv.Itoa(n)})
@@ -208,15 +213,19 @@ func (u *Upgrade) reason() string {
 
 // Describe says what a data directory is that was shut down; its end of WAL is the end of the shutdown record.
 func Describe(dir string) (d cluster.Upgraded, err error) {
-	text, err := os.ReadFile(filepath.Join(dir, "PG_VERSION"))
-	if err != nil {
-		return d, err
-	}
 	end, c, err := wal.EndOfDirectory(dir)
 	if err != nil {
 		return d, err
 	}
 	d.System, d.End = c.SystemID, end.Position
-	d.Major, err = strconv.Atoi(strings.TrimSpace(string(text)))
+	d.Major, err = version(dir)
 	return d, err
+}
+
+func version(dir string) (int, error) {
+	text, err := os.ReadFile(filepath.Join(dir, "PG_VERSION"))
+	if err != nil {
+		return 0, err
+	}
+	return strconv.Atoi(strings.TrimSpace(string(text)))
 }

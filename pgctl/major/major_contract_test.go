@@ -30,6 +30,11 @@ func TestContractUpgrade(t *testing.T) {
 		if found := otherRules(t, s); len(found) != 1 {
 			t.Fatalf("sorted by other rules before the upgrade: %+v", found)
 		}
+		if l.Version >= 17 {
+			s.One(`create function f() returns event_trigger language plpgsql as $$ begin
+				if current_setting('listen_addresses') = '' and current_setting('max_worker_processes') = '0' then update public.t set x = 'changed'; end if; end $$;
+				create event trigger l on login execute function f(); select 1`)
+		}
 		s.Stop()
 		s.Append("postgresql.auto.conf", "archive_mode=on\narchive_command='touch "+l.Dir+"/archived'\n")
 
