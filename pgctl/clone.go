@@ -401,9 +401,10 @@ func (p *Postgres) Restore(ctx context.Context, fill Fill) error {
 		link := p.dataFile("pg_tblspc/" + strconv.FormatUint(uint64(oid), 10)) // DropRestore goes by it
 		return dir, errors.Join(os.MkdirAll(filepath.Dir(link), 0o700), os.Symlink(dir, link))
 	})
+	var said string
 	if err == nil {
 		if err = p.moveWAL(); err == nil {
-			_, err = p.single(ctx, "", settings...)
+			said, err = p.single(ctx, stopSubscriptions, settings...)
 		}
 		err = errors.Join(err, done())
 	}
@@ -420,8 +421,14 @@ func (p *Postgres) Restore(ctx context.Context, fill Fill) error {
 	if err != nil {
 		return fmt.Errorf("restore a backup: %w", errors.Join(err, p.dir.DropRestore()))
 	}
+	if strings.Contains(said, `subname = "`) {
+		p.opt.Log.Warn("the subscriptions of the restored data are switched off: ALTER SUBSCRIPTION ... ENABLE switches one on (docs/backups.md)")
+	}
 	return p.dir.EndInit(c.SystemID)
 }
+
+// stopSubscriptions keeps a restored copy from taking the changes that are meant for the original.
+const stopSubscriptions = "UPDATE pg_subscription SET subenabled = false WHERE subenabled RETURNING subname\n"
 
 // moveWAL puts pg_wal where the user wants it, as initdb does.
 func (p *Postgres) moveWAL() error {

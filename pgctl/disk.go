@@ -400,12 +400,19 @@ func (p *Postgres) EndSessions(ctx context.Context, which cluster.Sessions, sinc
 	return len(out[0]), nil
 }
 
-// NoSlot says that the replication slots are used up, if a member has none here: it could not follow this node. Empty: each has one, or can have.
-func (p *Postgres) NoSlot(ctx context.Context, members []cluster.Place) (string, error) {
-	out, err := p.ask(ctx, forLooking, `SELECT slot_name FROM pg_replication_slots
-		WHERE (SELECT count(*) FROM pg_replication_slots) >= current_setting('max_replication_slots')::int`)
+// obstacleSQL lists the slots if there is no place for another one, and the mistake for which Postgres refuses its settings as a whole.
+const obstacleSQL = `SELECT slot_name FROM pg_replication_slots WHERE (SELECT count(*) FROM pg_replication_slots) >= current_setting('max_replication_slots')::int;
+WITH s AS (SELECT * FROM pg_file_settings) SELECT sourcefile, sourceline, error FROM s WHERE error IS NOT NULL AND NOT EXISTS (SELECT FROM s WHERE applied) LIMIT 1`
+
+// Obstacle says why a member could not follow this Postgres if it were the primary (PROTOCOL 12.2.d); empty: each could.
+func (p *Postgres) Obstacle(ctx context.Context, members []cluster.Place) (string, error) {
+	out, err := p.ask(ctx, forLooking, obstacleSQL)
 	if err != nil {
-		return "", fmt.Errorf("count the replication slots: %w", err)
+		return "", fmt.Errorf("look at slots and settings: %w", err)
+	}
+	for _, r := range out[1] {
+		return fmt.Sprintf("there is a mistake in line %s of %s: %s. Correct it now: until then, Postgres takes no new settings, and can neither start nor take over on this node",
+			r[1], r[0], r[2]), nil
 	}
 	for _, m := range members {
 		if all := out[0]; len(all) > 0 && !m.Archive && !slices.ContainsFunc(all, func(r row) bool { return r[0] == m.Slot() }) {

@@ -118,7 +118,7 @@ func TestContractNoPlaceForASlot(t *testing.T) {
 	w := newWorld(t)
 	a := w.founder("a", 0xa)
 	told := func(members ...cluster.Place) bool {
-		why, err := a.NoSlot(w.ctx, members)
+		why, err := a.Obstacle(w.ctx, members)
 		w.must(err)
 		return why != ""
 	}
@@ -136,12 +136,45 @@ func TestContractNoPlaceForASlot(t *testing.T) {
 	}
 }
 
-// TestContractRestoredTablespace: a restore leaves no tablespace inside the data directory, because no standby would start with it.
+// TestContractMistakes: a line that makes Postgres refuse all its settings is told at once, and one that needs a restart is none. With a mistake in
+// pg_hba.conf the second start works, also if the log goes elsewhere.
+func TestContractMistakes(t *testing.T) {
+	w := newWorld(t)
+	a := w.founder("a", 0xa)
+	with := func(file, line string) (undo func()) {
+		old, err := os.ReadFile(file)
+		w.must(errors.Join(err, os.WriteFile(file, []byte(string(old)+line+"\n"), 0o600)))
+		return func() { w.must(os.WriteFile(file, old, 0o600)) }
+	}
+	for line, want := range map[string]string{"work_men = 8MB": "unrecognized", "work_mem = 8 MB": "syntax error", "shared_buffers = 77MB": ""} {
+		undo := with(a.dataFile("postgresql.conf"), line)
+		if why, err := a.Obstacle(w.ctx, nil); err != nil || !strings.Contains(why, want) || want == "" && why != "" {
+			t.Errorf("%s: %q, %v", line, why, err)
+		}
+		undo()
+	}
+	_, err := a.RefreshHBA()
+	w.must(err)
+	_, err = a.CheckRules(w.ctx)
+	w.must(err)
+	_, err = a.Stop(w.ctx, StopSpec{})
+	w.must(err)
+	with(a.dataFile("postgresql.conf"), "logging_collector = on")
+	with(a.userFile("pg_hba.conf"), "host all all 10.0.0.0/8 scram-sha256")
+	if a.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}) == nil {
+		t.Fatal("the mistake has no effect")
+	}
+	w.must(a.Gone(w.ctx))
+	w.must(a.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+}
+
+// TestContractRestoredTablespace: a restore leaves no tablespace inside the data directory, because no standby would start with it. Nor does a subscription run.
 func TestContractRestoredTablespace(t *testing.T) {
 	w := newWorld(t)
 	old, a := w.founder("old", 0xc), w.node("a", 0xa)
 	c := w.as(old, "postgres", "postgres", "")
-	for _, sql := range []string{"SET allow_in_place_tablespaces = on", "CREATE TABLESPACE late LOCATION ''", "CREATE TABLE t TABLESPACE late AS SELECT 7 AS n"} {
+	for _, sql := range []string{"SET allow_in_place_tablespaces = on", "CREATE TABLESPACE late LOCATION ''", "CREATE TABLE t TABLESPACE late AS SELECT 7 AS n",
+		"CREATE SUBSCRIPTION s CONNECTION 'host=/nowhere' PUBLICATION p WITH (connect = false)", "ALTER SUBSCRIPTION s ENABLE"} {
 		w.exec(c, sql)
 	}
 	_, err := old.Stop(w.ctx, StopSpec{})
@@ -150,8 +183,8 @@ func TestContractRestoredTablespace(t *testing.T) {
 		return nil, func() error { return nil }, os.CopyFS(dir, os.DirFS(old.opt.DataDir))
 	}))
 	w.must(a.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
-	if got := w.sql(a, "SELECT n FROM public.t"); got[0][0] != "7" {
-		t.Errorf("the table has %q", got)
+	if got := w.sql(a, "SELECT n, subenabled FROM public.t, pg_subscription"); got[0][0] != "7" || got[0][1] != "f" {
+		t.Errorf("the table has, and the subscription runs: %q", got)
 	}
 }
 

@@ -170,7 +170,7 @@ func (p *Postgres) setAside(ctx context.Context, fork discarded.Fork) {
 	if err := s.Save(); err != nil {
 		p.opt.Log.Warn("what is discarded here is not described", "err", err)
 	}
-	told := "no client that waited for the standbys was told that they are committed"
+	told := "no client that waited for the standbys should have been told that they are committed"
 	if s.Acked {
 		told = "clients may have been told that they are committed"
 	}

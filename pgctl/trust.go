@@ -219,15 +219,17 @@ func (r *userRules) read(file, good string) []byte {
 	return text
 }
 
-// suspect is told why Postgres did not start.
-func (r *userRules) suspect(file string, said []string) {
+// suspect is told why Postgres did not start. With logging_collector it does not say that: then rules that it has never taken are the suspect.
+func (r *userRules) suspect(file, good string, said []string) {
+	text, _ := os.ReadFile(file)
+	old, err := os.ReadFile(good)
+	untried := err == nil && !bytes.Equal(old, text)
 	if slices.ContainsFunc(said, func(line string) bool {
-		return strings.Contains(line, "could not load") && strings.Contains(line, "pg_hba.conf")
+		return strings.Contains(line, "could not load") && strings.Contains(line, "pg_hba.conf") || untried && strings.Contains(line, "Future log output will appear")
 	}) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.bad, _ = os.ReadFile(file)
-		r.judge, r.why = r.bad, file+" has a mistake, so the rules of before count: see the log"
+		r.bad, r.judge, r.why = text, text, file+" has a mistake, so the rules of before count: see the log"
 	}
 }
 

@@ -67,7 +67,7 @@ func Explain(err error) error {
 		return fmt.Errorf("restore a backup: %w", damage)
 	}
 	if err != nil && strings.Contains(err.Error(), tooLate) {
-		return fmt.Errorf("the backups have no commit from after that moment, or lack WAL before it: name an earlier time (pgquorum backups shows the latest), or set PGQUORUM_RESTORE=latest (%w)", err)
+		return fmt.Errorf("the backups have no commit from after that moment, or lack WAL before it: name a time before the last commit, or set PGQUORUM_RESTORE=latest (%w)", err)
 	}
 	return err
 }

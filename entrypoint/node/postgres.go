@@ -86,7 +86,7 @@ type postgres interface {
 	RefuseWrites(ctx context.Context, refuse bool) error
 	EndSessions(ctx context.Context, which cluster.Sessions, since time.Duration) (int, error)
 	Compare(ctx context.Context, job sorted.Job, tell func(string)) (versions.Findings, sorted.Result, error)
-	NoSlot(ctx context.Context, members []cluster.Place) (why string, err error)
+	Obstacle(ctx context.Context, members []cluster.Place) (why string, err error)
 	Hoard(ctx context.Context) (why string, err error)
 	Crowd(ctx context.Context) (full, holder string, err error)
 	Fate(ctx context.Context, id cluster.TransactionID) (cluster.Fate, error)

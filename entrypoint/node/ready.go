@@ -138,7 +138,7 @@ func (s *shell) keepHouse(ctx context.Context, t agent.Task) (agent.Result, erro
 		err = s.keepSettings(ctx, t)
 	}
 	if err == nil && r.Barred == "" {
-		r.Barred, err = s.n.pg.NoSlot(ctx, t.Members)
+		r.Barred, err = s.n.pg.Obstacle(ctx, t.Members)
 	}
 	if err == nil {
 		r.Hoard, err = s.n.pg.Hoard(ctx)

@@ -302,7 +302,9 @@ func (k *Keeper) MoveOut() error {
 			return err
 		}
 		if err = syscall.Rename(from, to); errors.Is(err, syscall.EXDEV) { // the data directory is a volume of its own
-			err = errors.Join(os.CopyFS(to, os.DirFS(from)), os.RemoveAll(from))
+			if err = os.CopyFS(to, os.DirFS(from)); err == nil {
+				err = os.RemoveAll(from)
+			}
 		}
 		if err := errors.Join(err, os.Symlink(to, from), durable.SyncVolume(to), durable.SyncDir(dir)); err != nil {
 			return fmt.Errorf("move tablespace %d to %s: %w", oid, to, err)
