@@ -118,6 +118,9 @@ var ErrSourceAway = errors.New("nothing was changed")
 // ErrOldDataKept is the error of a clone that would fit if the old data were deleted.
 var ErrOldDataKept = errors.New("enlarge the volume, or delete them with `pgquorum make-room` on this node (docs/runbook.md, \"No room for a copy\")")
 
+// ErrNoRoom is the error of a clone that would not fit without them either, by the size that was measured last.
+var ErrNoRoom = errors.New("if you have made the database smaller, `pgquorum make-room` on this node measures it again")
+
 func (Tick) event()            {}
 func (Applied) event()         {}
 func (Killed) event()          {}

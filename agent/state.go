@@ -239,7 +239,7 @@ type misfit struct {
 	noRewind      bool          // a rewind has failed
 	cloneFailed   bool          // the last clone has failed, so the next one takes another source
 	notCloned     bool          // a clone has failed
-	crowded       bool          // it has failed because the old data are in its way (PROTOCOL 8.5.a)
+	crowded       bool          // it has failed for lack of room (PROTOCOL 8.5.a)
 	lossAccepted  bool          // the operator accepts that they may have commits of their own
 	givenUpUntil  time.Duration // an operator allows a clone that begins before this to delete them
 	badLooks      int           // how often in a row the end of WAL could not be read

@@ -296,7 +296,7 @@ func (m *Machine) taskFailed(t *running, e Done) {
 		n.lookAgain()
 	case TaskClone, TaskPrepare, TaskLook:
 		n.cloneFailed = t.Kind == TaskClone && !n.cloneFailed
-		n.notCloned, n.crowded = t.Kind == TaskClone, errors.Is(e.Err, ErrOldDataKept)
+		n.notCloned, n.crowded = t.Kind == TaskClone, errors.Is(e.Err, ErrOldDataKept) || errors.Is(e.Err, ErrNoRoom)
 		n.lookAgain()
 	case TaskHandover, TaskCheckpoint:
 		m.handoverFailed(e.Err)

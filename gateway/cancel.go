@@ -25,7 +25,7 @@ func (g *Gateway) cancel(ctx context.Context, key []byte) {
 	}
 	k.mu.Lock()
 	b, runs := k.server, k.s.Waiting()
-	k.unsaid = k.unsaid || k.held
+	k.unsaid = k.unsaid || k.held || k.repeats
 	k.mu.Unlock()
 	signal(k.wake)
 	if b != nil && runs {

@@ -42,3 +42,27 @@ func TestHeldIsNotSentLate(t *testing.T) {
 		}
 	}
 }
+
+// TestCancelledIsNotRepeated: neither does the first statement of a transaction, which the last primary has not answered.
+func TestCancelledIsNotRepeated(t *testing.T) {
+	got, ends := make(chan struct{}), make(chan struct{})
+	l := newKept(t, patience, func(b *pgproto3.Backend, _ net.Conn) {
+		_, _ = b.Receive()
+		close(got)
+		<-ends
+	}, answers)
+	c := l.login()
+	query(c, "begin")
+	<-got
+	l.a.says(view.Service{Epoch: 2})
+	l.waitPrimary("")
+	close(ends)
+	var session *kept
+	l.wait(func(k *kept) bool { session = k; return k.repeats })
+	l.g.cancel(t.Context(), session.client.CancelKey)
+	l.b.says(view.Service{Epoch: 2, Writes: true})
+	m, err := c.Frontend.Receive()
+	if e, ok := m.(*pgproto3.ErrorResponse); !ok || e.Code != cancelled {
+		t.Errorf("the client is told %+v, %v", m, err)
+	}
+}

@@ -40,6 +40,7 @@ type kept struct {
 	leaves  bool     // the gateway stops
 	stopped bool
 	held    bool // a message of the client waits for a server
+	repeats bool // so does one that the last server has not answered
 	unsaid  bool // and the client has cancelled it
 }
 
@@ -290,13 +291,22 @@ func (k *kept) unsent(code, why string) error {
 // move logs the client in at the next primary, makes that server like the last one, and asks it again what had no effect there.
 func (k *kept) move(ctx context.Context, again []byte) {
 	defer k.survive()
+	k.mu.Lock()
+	k.repeats = len(again) > 0
+	k.mu.Unlock()
 	b, err := k.reach(ctx, min(returning, k.g.opt.Wait), func(c net.Conn) (*keep.Server, error) { return k.client.Return(ctx, c) })
 	if err == nil {
 		err = k.restore(b)
 	}
+	code := "57P01"
+	k.mu.Lock()
+	if k.repeats = false; k.unsaid && len(again) > 0 {
+		code, err = cancelled, errors.New("its client has cancelled meanwhile")
+	}
+	k.mu.Unlock()
 	if err != nil {
 		k.g.opt.Log.Debug("a session could not go on at another primary", "reason", err.Error())
-		k.client.Fail("57P01", "the primary has ended or is out of reach, and this session cannot go on: "+err.Error())
+		k.client.Fail(code, "the primary has ended or is out of reach, and this session cannot go on: "+err.Error())
 		if b != nil {
 			k.g.leave(b.session)
 			b.hangUp()

@@ -400,9 +400,11 @@ func (p *Postgres) EndSessions(ctx context.Context, which cluster.Sessions, sinc
 	return len(out[0]), nil
 }
 
-// obstacleSQL lists the slots if there is no place for another one, and the mistake for which Postgres refuses its settings as a whole.
+// obstacleSQL lists the slots if there is no place for another one, and a mistake in the files of settings. Postgres also calls it an error if a
+// setting needs a restart, or names something that is only in another database.
 const obstacleSQL = `SELECT slot_name FROM pg_replication_slots WHERE (SELECT count(*) FROM pg_replication_slots) >= current_setting('max_replication_slots')::int;
-WITH s AS (SELECT * FROM pg_file_settings) SELECT sourcefile, sourceline, error FROM s WHERE error IS NOT NULL AND NOT EXISTS (SELECT FROM s WHERE applied) LIMIT 1`
+WITH s AS (SELECT * FROM pg_file_settings) SELECT sourcefile, sourceline, error FROM s WHERE error IS NOT NULL AND (NOT EXISTS (SELECT FROM s WHERE applied)
+	OR lower(name) IN (SELECT lower(name) FROM pg_settings WHERE vartype <> 'string' AND NOT pending_restart)) LIMIT 1`
 
 // Obstacle says why a member could not follow this Postgres if it were the primary (PROTOCOL 12.2.d); empty: each could.
 func (p *Postgres) Obstacle(ctx context.Context, members []cluster.Place) (string, error) {
@@ -411,7 +413,7 @@ func (p *Postgres) Obstacle(ctx context.Context, members []cluster.Place) (strin
 		return "", fmt.Errorf("look at slots and settings: %w", err)
 	}
 	for _, r := range out[1] {
-		return fmt.Sprintf("there is a mistake in line %s of %s: %s. Correct it now: until then, Postgres takes no new settings, and can neither start nor take over on this node",
+		return fmt.Sprintf("there is a mistake in line %s of %s: %s. Correct it now: until then, Postgres cannot start again on this node, and may be unable to take over",
 			r[1], r[0], r[2]), nil
 	}
 	for _, m := range members {

@@ -136,7 +136,7 @@ func TestContractNoPlaceForASlot(t *testing.T) {
 	}
 }
 
-// TestContractMistakes: a line that makes Postgres refuse all its settings is told at once, and one that needs a restart is none. With a mistake in
+// TestContractMistakes: a line with which Postgres would not start is told at once, and one that needs a restart is none. With a mistake in
 // pg_hba.conf the second start works, also if the log goes elsewhere.
 func TestContractMistakes(t *testing.T) {
 	w := newWorld(t)
@@ -146,21 +146,28 @@ func TestContractMistakes(t *testing.T) {
 		w.must(errors.Join(err, os.WriteFile(file, []byte(string(old)+line+"\n"), 0o600)))
 		return func() { w.must(os.WriteFile(file, old, 0o600)) }
 	}
-	for line, want := range map[string]string{"work_men = 8MB": "unrecognized", "work_mem = 8 MB": "syntax error", "shared_buffers = 77MB": ""} {
+	for line, want := range map[string]string{"work_men = 8MB": "unrecognized", "work_mem = 8 MB": "syntax error", "max_files_per_process = 4G": "could not be applied",
+		"Work_Mem = 64mb": "could not be applied", "wal_buffers = 1MB": "", "default_text_search_config = 'of.another_database'": ""} {
 		undo := with(a.dataFile("postgresql.conf"), line)
 		if why, err := a.Obstacle(w.ctx, nil); err != nil || !strings.Contains(why, want) || want == "" && why != "" {
 			t.Errorf("%s: %q, %v", line, why, err)
 		}
 		undo()
+		if why, err := a.Obstacle(w.ctx, nil); err != nil || why != "" {
+			t.Errorf("without %s: %q, %v", line, why, err)
+		}
 	}
-	_, err := a.RefreshHBA()
+	for _, line := range []string{"", "host all all 10.0.0.0/8 scram-sha256"} {
+		with(a.userFile("pg_hba.conf"), line)
+		_, err := a.RefreshHBA()
+		w.must(err)
+		_, err = a.CheckRules(w.ctx)
+		w.must(err)
+	}
+	_, err := a.Stop(w.ctx, StopSpec{})
 	w.must(err)
-	_, err = a.CheckRules(w.ctx)
-	w.must(err)
-	_, err = a.Stop(w.ctx, StopSpec{})
-	w.must(err)
+	a.rules.again() // as after a start of the container
 	with(a.dataFile("postgresql.conf"), "logging_collector = on")
-	with(a.userFile("pg_hba.conf"), "host all all 10.0.0.0/8 scram-sha256")
 	if a.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}) == nil {
 		t.Fatal("the mistake has no effect")
 	}

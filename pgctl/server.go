@@ -162,7 +162,7 @@ func (p *Postgres) Start(ctx context.Context, spec StartSpec) error {
 	}
 	if err := p.awaitReady(ctx, s, spec.Elected); err != nil {
 		if x, ended := errors.AsType[Exit](err); ended {
-			p.rules.suspect(p.userFileBy("pg_hba.conf", p.userSettings), p.goodRules(), x.Tail)
+			p.rules.suspect(p.userFileBy("pg_hba.conf", p.userSettings), p.badRules(), x.Tail)
 			<-s.watched // so that Running is false when the caller gets this error
 		}
 		return fmt.Errorf("start postgres: %w", err)

@@ -5,6 +5,7 @@ package pgctl
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -17,6 +18,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
@@ -219,13 +221,12 @@ func (r *userRules) read(file, good string) []byte {
 	return text
 }
 
-// suspect is told why Postgres did not start. With logging_collector it does not say that: then rules that it has never taken are the suspect.
-func (r *userRules) suspect(file, good string, said []string) {
+// suspect is told why Postgres did not start. With logging_collector it does not say that: then it counts that it has refused this very text before.
+func (r *userRules) suspect(file, refused string, said []string) {
 	text, _ := os.ReadFile(file)
-	old, err := os.ReadFile(good)
-	untried := err == nil && !bytes.Equal(old, text)
-	if slices.ContainsFunc(said, func(line string) bool {
-		return strings.Contains(line, "could not load") && strings.Contains(line, "pg_hba.conf") || untried && strings.Contains(line, "Future log output will appear")
+	old, err := os.ReadFile(refused)
+	if err == nil && bytes.Equal(old, text) || slices.ContainsFunc(said, func(line string) bool {
+		return strings.Contains(line, "could not load") && strings.Contains(line, "pg_hba.conf")
 	}) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -245,6 +246,9 @@ var includes = regexp.MustCompile(`(?m)^[^#\n]*(include|@)`)
 
 // goodRules is where the last text without a mistake is kept.
 func (p *Postgres) goodRules() string { return filepath.Join(p.opt.StateDir, "pg_hba.good") }
+
+// badRules is where the last text with a mistake is kept, until that is corrected.
+func (p *Postgres) badRules() string { return filepath.Join(p.opt.StateDir, "pg_hba.bad") }
 
 // CheckRules says what is wrong with the user's pg_hba.conf; empty: nothing. Call it on a server whose gate is open.
 func (p *Postgres) CheckRules(ctx context.Context) (string, error) {
@@ -293,8 +297,8 @@ func (p *Postgres) CheckRules(ctx context.Context) (string, error) {
 	}
 	r.mu.Unlock()
 	if why == "" {
-		return "", nil
+		return "", durable.Remove(p.badRules())
 	}
 	_, err = p.RefreshHBA()
-	return why, err
+	return why, errors.Join(err, p.save(p.badRules(), text))
 }

@@ -419,6 +419,8 @@ func (s *shell) rejoin(ctx context.Context, t agent.Task, progress func(string))
 	})
 	if errors.Is(err, pgctl.ErrOldDataKept) {
 		err = fmt.Errorf("%w; %w", err, agent.ErrOldDataKept)
+	} else if errors.Is(err, pgctl.ErrNoSpace) {
+		err = fmt.Errorf("%w; %w", err, agent.ErrNoRoom)
 	}
 	if err != nil {
 		return agent.Result{}, err
