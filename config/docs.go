@@ -47,7 +47,7 @@ only one node**: after a failover, another value counts. 'pgquorum doctor' names
 A cluster has other defaults than Postgres for a few settings. Your own values win. Clients notice 'authentication_timeout=5s',
 'tcp_user_timeout=2min', 'tcp_keepalives_idle=10' and 'superuser_reserved_connections=5'.
 
-Some settings decide how failover works. A member of a cluster does not start if they are on its command line:
+Some settings decide how failover works. In files and by ALTER SYSTEM, most of them are overridden. A member of a cluster does not start if they are on its command line:
 
 `
 

@@ -174,7 +174,7 @@ func (p *Postgres) setAside(ctx context.Context, fork discarded.Fork) {
 	if s.Acked {
 		told = "clients may have been told that they are committed"
 	}
-	p.opt.Log.Warn("transactions are discarded, because the cluster went on without them; "+told+": see pgquorum discarded", "count", s.Transactions, "path", s.Dir)
+	p.opt.Log.Warn("transactions are discarded, because the cluster went on without them: see pgquorum discarded", "count", s.Transactions, "meaning", told, "path", s.Dir)
 }
 
 // countDiscarded counts what the WAL holds that was set aside.
