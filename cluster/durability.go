@@ -425,10 +425,17 @@ func (v *WritesView) needsCrowded() bool {
 	return full > 0 && len(v.Others)-full < v.K
 }
 
-// relief is the member of Set with the most room, if it has clearly more than the primary.
+// relief is the member of Set with the most room, if it has clearly more than the primary. It must have enough standbys without this node:
+// on a full disk this one cannot follow it, and then not even readers would be let in.
 func (v *WritesView) relief() (best *OtherMember) {
+	able := 0
 	for i := range v.Others {
-		if o := &v.Others[i]; o.Fit && o.Room < RoomShort && v.Space.Relieved(o.Free) && (best == nil || o.Free > best.Free) {
+		if o := &v.Others[i]; o.Streams && o.Room < RoomNone {
+			able++
+		}
+	}
+	for i := range v.Others {
+		if o := &v.Others[i]; able > v.K && o.Fit && o.Room < RoomShort && v.Space.Relieved(o.Free) && (best == nil || o.Free > best.Free) {
 			best = o
 		}
 	}

@@ -25,6 +25,7 @@ func (g *Gateway) cancel(ctx context.Context, key []byte) {
 	}
 	k.mu.Lock()
 	b, runs := k.server, k.s.Waiting()
+	k.s.Cancel()
 	k.unsaid = k.unsaid || k.held || k.repeats
 	k.mu.Unlock()
 	signal(k.wake)

@@ -90,7 +90,7 @@ func NoPrimary(d status.Doc) string {
 	if d.Phase == status.PhaseForming && d.Forming == "" {
 		return "none that this node knows of, because it waits to be let into the cluster. Ask another node"
 	}
-	return cmp.Or(d.WayOut, d.Lacking, d.Forming, "one is on its way ("+d.Phase+"). If that lasts, `pgquorum status` says what it waits for, and docs/runbook.md what to do")
+	return cmp.Or(d.WayOut, d.Lacking, d.Forming, "none lets clients in yet. `pgquorum status` says what the cluster waits for, and docs/runbook.md what to do")
 }
 
 // members have no trouble that they know of.

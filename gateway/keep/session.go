@@ -96,6 +96,13 @@ func (s *Session) Full() bool { return len(s.groups) >= groupsMax }
 // Waiting reports whether the server has something to answer.
 func (s *Session) Waiting() bool { return len(s.groups) > 0 }
 
+// Cancel says that the client does not want any more what it waits for: no other server gets it.
+func (s *Session) Cancel() {
+	for _, g := range s.groups {
+		g.never()
+	}
+}
+
 // InTransaction reports whether a transaction is open, or something was sent that the server has not answered.
 func (s *Session) InTransaction() bool { return s.state != idle || len(s.groups) > 0 }
 

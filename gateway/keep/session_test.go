@@ -434,3 +434,13 @@ func TestLostSavepoint(t *testing.T) {
 		t.Errorf("the client gets %q, the next server %q", read(tell), read(left))
 	}
 }
+
+// TestCancel: a statement that was cancelled at a server which had died already is not sent to the next one.
+func TestCancel(t *testing.T) {
+	s := NewSession()
+	play(s, "Q begin | > C | > Z T | Q delete")
+	s.Cancel()
+	if v := s.End(); v.Again != nil || read(v.Tell) != "40001, ZE" {
+		t.Errorf("sent again as %q; the client gets %q", read(v.Again), read(v.Tell))
+	}
+}
