@@ -136,6 +136,11 @@ func TestOutageOfAHungPostgres(t *testing.T) {
 	if got := l.m.outageMS(nil); got != stuck {
 		t.Errorf("the outage is %d ms", got)
 	}
+	l.now += 30 * time.Second // it was away, and no majority was left. It is heard again, but does not serve
+	l.from(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleDown, Epoch: 2}})
+	if got := l.m.outageMS(nil); got < 30_000 || got == cluster.SilentUnknown {
+		t.Errorf("after its return the outage is %d ms", got)
+	}
 }
 
 // TestReadersAreShutOut: a standby whose locks are used up closes its gate, and opens it only later (PROTOCOL 12.12).

@@ -11,7 +11,7 @@ import (
 )
 
 // leadState is what this node remembers as raft's leader. A new leader begins without it,
-// except for attempts and hasServed, which every node keeps.
+// except for attempts, hasServed and seenAt, which every node keeps.
 type leadState struct {
 	gathered
 	since    time.Duration // when this node became the leader
@@ -27,6 +27,7 @@ type leadState struct {
 
 	attempts  int // epochs in a row whose primary never served
 	hasServed bool
+	seenAt    time.Duration // when another node last said that it serves
 }
 
 // gathered is what the leader has collected for the open election. The next election begins without any of it.
@@ -47,11 +48,18 @@ type timedReport struct {
 }
 
 func (l *leadState) becomeLeader(now time.Duration) {
-	*l = leadState{since: now, attempts: l.attempts, hasServed: l.hasServed}
+	*l = leadState{since: now, attempts: l.attempts, hasServed: l.hasServed, seenAt: l.seenAt}
 }
 
 func (l *leadState) newEpoch() { l.attempts, l.hasServed, l.down = l.attempts+1, false, nil }
 func (l *leadState) served()   { l.attempts, l.hasServed = 0, true }
+
+// sawServe notes that the primary says that it serves. again: it said so the last time too.
+func (l *leadState) sawServe(now time.Duration, again bool) {
+	if l.seenAt = now; !again {
+		l.served()
+	}
+}
 
 // heard notes that the primary has given up. The primary repeats this message, which must not replace the order of an operator.
 func (l *leadState) heard(d *cluster.PgDown) {
@@ -133,9 +141,9 @@ func (m *Machine) outageMS(said *cluster.PgDown) (ms int64) {
 	if !m.lead.hasServed { // this node has not seen the primary serve
 		return cluster.SilentUnknown
 	}
-	if p := m.peer(m.st.Primary()); p != nil && p.status != nil {
-		ms = (m.now - p.statusAt).Milliseconds()
-		if p.status.StuckMS >= cluster.StuckDeadline.Milliseconds() { // it ran, but nobody could commit
+	if p := m.peer(m.st.Primary()); p != nil {
+		ms = (m.now - m.lead.seenAt).Milliseconds()
+		if p.status != nil && p.status.StuckMS >= cluster.StuckDeadline.Milliseconds() { // it ran, but nobody could commit
 			ms += p.status.StuckMS
 		}
 	}

@@ -343,6 +343,9 @@ func (m *Machine) observed(f Facts) {
 	}
 	f.Running = true
 	f.ReadWrite = f.ReadWrite || m.pg.ReadWrite
+	if was := m.pg.Position; was.LSN == f.Position.LSN { // without a WAL receiver, Postgres names the timeline of its last checkpoint
+		f.Position.Timeline = max(f.Position.Timeline, was.Timeline)
+	}
 	m.pg = f
 	if m.node.serving {
 		m.node.cancelled.seen(f, m.st.D.K, m.now)

@@ -234,8 +234,8 @@ func (m *Machine) statusOf(p *peer, s cluster.Status) {
 	if p.inc == m.st.Primary() && s.Epoch == m.epoch() && s.Position.Compare(m.node.primaryEnd) > 0 {
 		m.node.primaryEnd = s.Position
 	}
-	if s.Serving && !was && p.inc == m.st.Primary() {
-		m.lead.served()
+	if s.Serving && p.inc == m.st.Primary() {
+		m.lead.sawServe(m.now, was)
 	}
 	if s.Serving && s.Epoch == m.epoch() && p.inc == m.st.Primary() {
 		m.endSide(TaskWatchFlush) // a primary that serves does not wait for flushes any more
