@@ -160,3 +160,14 @@ func TestReadersAreShutOut(t *testing.T) {
 		t.Error("it stays closed")
 	}
 }
+
+// TestTimelineStays: a standby that has lost its primary does not seem to go back to the timeline of its last checkpoint.
+func TestTimelineStays(t *testing.T) {
+	l := newLab(t, 2, healthy(), nil)
+	l.m.pg.Running = true
+	for _, told := range []cluster.Timeline{2, 1} {
+		if l.m.observed(Facts{Position: cluster.Position{Timeline: told, LSN: 0x9000}}); l.m.pg.Position.Timeline != 2 {
+			t.Errorf("Postgres says %d, and the node %s", told, l.m.pg.Position)
+		}
+	}
+}

@@ -119,7 +119,7 @@ var ErrSourceAway = errors.New("nothing was changed")
 var ErrOldDataKept = errors.New("enlarge the volume, or delete them with `pgquorum make-room` on this node (docs/runbook.md, \"No room for a copy\")")
 
 // ErrNoRoom is the error of a clone that would not fit without them either, by the size that was measured last.
-var ErrNoRoom = errors.New("if you have made the database smaller, `pgquorum make-room` on this node measures it again")
+var ErrNoRoom = errors.New("if you have made the database smaller, `pgquorum make-room` on this node tries again: it DELETES the old data if the copy fits then")
 
 func (Tick) event()            {}
 func (Applied) event()         {}
