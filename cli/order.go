@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 	"syscall"
 	"time"
 
@@ -84,7 +85,7 @@ func (c Call) order(ctx context.Context, o cluster.Operation) int {
 		return c.fail(fmt.Errorf("%s: %s", o.Op, cmp.Or(out.Message, fmt.Sprintf("refused with code %d", code))))
 	}
 	text := cmp.Or(out.Message, string(o.Op)+" done")
-	if out.DurationMS >= 10 {
+	if out.DurationMS >= 10 && !strings.Contains(text, "To do it: ") { // that ends with a command, which is copied
 		text += " (" + seconds(out.DurationMS) + ")"
 	}
 	fmt.Fprintln(c.Stdout, text)

@@ -99,7 +99,6 @@ func (w *world) recover(node string) {
 	w.must(err)
 	w.t.Log(said)
 	_, command, _ := strings.Cut(said, "To do it: ")
-	command, _, _ = strings.Cut(command, " (") // how long it took
 	said, err = w.exec(w.ctx, node, strings.TrimSpace(command))
 	w.must(err)
 	w.t.Log(said)
