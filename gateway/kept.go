@@ -40,8 +40,8 @@ type kept struct {
 	leaves  bool     // the gateway stops
 	stopped bool
 	held    bool // a message of the client waits for a server
-	repeats bool // so does one that the last server has not answered
-	unsaid  bool // and the client has cancelled it
+	repeats bool // a message that the last server has not answered waits to be sent again
+	unsaid  bool // the client has cancelled one of these two
 }
 
 // backend is a kept client's connection to a Postgres.

@@ -412,7 +412,8 @@ func (p *Postgres) Obstacle(ctx context.Context, members []cluster.Place) (strin
 	if err != nil {
 		return "", fmt.Errorf("look at slots and settings: %w", err)
 	}
-	for _, r := range out[1] {
+	if mistakes := out[1]; len(mistakes) > 0 {
+		r := mistakes[0]
 		return fmt.Sprintf("there is a mistake in line %s of %s: %s. Correct it now: until then, Postgres cannot start again on this node, and may be unable to take over",
 			r[1], r[0], r[2]), nil
 	}

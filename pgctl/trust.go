@@ -221,7 +221,7 @@ func (r *userRules) read(file, good string) []byte {
 	return text
 }
 
-// suspect is told why Postgres did not start. With logging_collector it does not say that: then it counts that it has refused this very text before.
+// suspect is told why Postgres did not start. With logging_collector the reason goes to a file, so a text that Postgres has refused before is blamed too.
 func (r *userRules) suspect(file, refused string, said []string) {
 	text, _ := os.ReadFile(file)
 	old, err := os.ReadFile(refused)

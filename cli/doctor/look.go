@@ -88,17 +88,20 @@ func room(path string) (free, size uint64, err error) {
 
 // disk looks at the data directory, and at that of the WAL, which may be on a disk of its own.
 func disk(dir string) status.Check {
-	worst := status.Check{}
+	worst, forData := status.Check{}, uint64(0)
 	for _, path := range []string{dir, filepath.Join(dir, "pg_wal")} {
 		free, size, err := room(path)
 		if err != nil {
 			return unknown("disk", err)
 		}
+		if path == dir {
+			forData = free
+		}
 		if c := judgeDisk(path, free, size); worst.State != Trouble {
 			worst = c
 		}
 	}
-	if free, _, err := room(dir); err == nil && larger(dir, free) {
+	if larger(dir, forData) {
 		worst.Text += ", less than the data take: if they have to be copied anew, this node will wait for `pgquorum make-room`"
 	}
 	if old, _ := filepath.Glob(dir + ".old-*"); len(old) > 0 { // each is as large as the data, and nothing else tells of it

@@ -96,7 +96,7 @@ func (s *Session) Full() bool { return len(s.groups) >= groupsMax }
 // Waiting reports whether the server has something to answer.
 func (s *Session) Waiting() bool { return len(s.groups) > 0 }
 
-// Cancel says that the client does not want any more what it waits for: no other server gets it.
+// Cancel notes that the client has cancelled what it waits for. No other server gets that.
 func (s *Session) Cancel() {
 	for _, g := range s.groups {
 		g.never()

@@ -85,7 +85,7 @@ func (s *Session) mayHaveBegun() bool {
 
 const tangled = "statements that do not show whether a transaction is open behind them"
 
-// changesSettings reports whether the open transaction changes a setting, or something that was not answered.
+// changesSettings reports whether a setting is changed by the open transaction, or by a statement without an answer.
 func (s *Session) changesSettings() bool {
 	return len(s.pending) > 0 || slices.ContainsFunc(s.groups, func(g *group) bool {
 		return slices.ContainsFunc(g.effects, func(e effect) bool { return e.setting != "" || e.forgets != nothing })
