@@ -75,6 +75,15 @@ func TestSameSecretTrustsAcrossNodes(t *testing.T) {
 	}
 }
 
+// TestNoChains: to verify a long chain would take the processor from the lease.
+func TestNoChains(t *testing.T) {
+	a, b := identity(t, "s3cret", "pg1"), identity(t, "s3cret", "pg2")
+	a.leaf.Certificate = append(a.leaf.Certificate, b.leaf.Certificate...)
+	if _, _, err := handshake(t, b.ServerTLS(), a.ClientTLS("pg2")); err == nil {
+		t.Error("a chain is accepted")
+	}
+}
+
 func TestDifferentSecretsRefuseEachOther(t *testing.T) {
 	a, b := identity(t, "one", "pg1"), identity(t, "two", "pg2")
 	_, cerr, _ := handshake(t, b.ServerTLS(), a.ClientTLS("pg2"))

@@ -5,6 +5,7 @@ package certs
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"time"
 
@@ -62,9 +63,28 @@ func newIdentity(purpose string, name cluster.NodeName, secret []byte, others ..
 // ServerTLS is for listeners. It accepts only certificates of the same purpose, which hold the names of their owners.
 func (id *Identity) ServerTLS() *tls.Config {
 	c := id.config()
-	c.ClientAuth, c.ClientCAs = tls.RequireAndVerifyClientCert, id.roots
+	c.ClientAuth, c.ClientCAs, c.VerifyPeerCertificate = tls.RequireAnyClientCert, id.roots, id.verifyClient
 	return c
 }
+
+// verifyClient takes one certificate, and no chain. crypto/tls would try all that a stranger sends: a hundred of them
+// take 0.2 s of a processor that the lease needs.
+func (id *Identity) verifyClient(chain [][]byte, _ [][]*x509.Certificate) error {
+	leaf, err := x509.ParseCertificate(chain[0])
+	if len(chain) > 1 {
+		err = errors.New("a chain of certificates")
+	}
+	if err == nil {
+		_, err = leaf.Verify(x509.VerifyOptions{Roots: id.roots, CurrentTime: checkedAt(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}})
+	}
+	if err != nil {
+		return &tls.CertificateVerificationError{Err: err}
+	}
+	return nil
+}
+
+// checkedAt is the time for certificates, because the machine's clock may be wrong.
+func checkedAt() time.Time { return validFrom.AddDate(1, 0, 0) }
 
 // ClientTLS is for dialling the node called peer. With an empty peer the caller must set ServerName before use;
 // crypto/tls refuses to connect otherwise.
@@ -76,8 +96,7 @@ func (id *Identity) ClientTLS(peer cluster.NodeName) *tls.Config {
 
 func (id *Identity) config() *tls.Config {
 	return &tls.Config{
-		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{id.leaf}, SessionTicketsDisabled: true,
-		Time: func() time.Time { return validFrom.AddDate(1, 0, 0) }, // the machine's clock may be wrong
+		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{id.leaf}, SessionTicketsDisabled: true, Time: checkedAt,
 	}
 }
 

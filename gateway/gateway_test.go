@@ -24,6 +24,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/connlimit"
+	"github.com/pgquorum/pgquorum/lookup"
 )
 
 // What clients say first: its length comes before it.
@@ -364,7 +365,7 @@ func TestRefusedAreFew(t *testing.T) {
 // TestNoLoopback: where Postgres trusts whoever comes from its own machine, every client of a gateway would be a superuser.
 func TestNoLoopback(t *testing.T) {
 	_, n := startNode(t, "a", []byte("key"))
-	if _, err := New(Options{}).dial(t.Context(), n); !errors.Is(err, errLoopback) {
+	if _, err := New(Options{}).dial(t.Context(), &lookup.Dialer{}, n); !errors.Is(err, errLoopback) {
 		t.Errorf("a link to a node at %s: %v", n.Address, err)
 	}
 }

@@ -3,6 +3,7 @@
 package gateway
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"runtime/debug"
@@ -74,7 +75,7 @@ func (k *kept) heard(b []byte) (said []byte, open, over bool) {
 		signal(k.wake)
 	}
 	open = k.s.InTransaction()
-	return said, open, k.leaves && !open
+	return said, open, k.leaves && !open || k.s.Over()
 }
 
 // lose takes note that the server has ended, and returns its last word.
@@ -115,6 +116,9 @@ func (g *Gateway) onPurpose(ctx context.Context, to Target, last []byte) bool {
 	case "57P02", "57P03": // it has crashed, or starts
 		return false
 	case "57P01": // it stops, or an administrator has ended this session
+		if bytes.Contains(last, []byte("\x00Rsecure_read\x00")) { // from there, Postgres says so only when its first process has died
+			return false
+		}
 	default:
 		return true
 	}

@@ -67,7 +67,7 @@ const (
 	silence    = 3 * heartbeat          // after which a link is dead
 	writeLimit = 3 * time.Second        // for one line
 	lineMax    = 16 << 10               // bytes
-	loginsMax  = 16                     // that one gateway may look up at a time
+	loginsMax  = 64                     // that one gateway may look up at a time: more than log in, or a standby with an older password would be asked
 	between    = time.Millisecond       // two looks: the questions of gateways must not keep the agent from renewing the lease
 )
 

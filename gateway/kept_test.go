@@ -27,6 +27,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/gateway/keep"
+	"github.com/pgquorum/pgquorum/lookup"
 	"github.com/pgquorum/pgquorum/pgctl/password"
 )
 
@@ -373,7 +374,7 @@ func TestNewUser(t *testing.T) {
 func TestSlowLogins(t *testing.T) {
 	l := newKept(t, patience, answers, answers)
 	l.a.host.Login = func(ctx context.Context, _ string) (Answer, error) { <-ctx.Done(); return Answer{}, ctx.Err() }
-	c, err := l.g.dial(t.Context(), l.g.opt.Nodes[0])
+	c, err := l.g.dial(t.Context(), &lookup.Dialer{}, l.g.opt.Nodes[0])
 	if err != nil {
 		t.Fatal(err)
 	}

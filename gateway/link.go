@@ -15,6 +15,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/gateway/keep"
+	"github.com/pgquorum/pgquorum/lookup"
 )
 
 const (
@@ -34,11 +35,12 @@ var errLoopback = errors.New("its name leads to a loopback address, from which P
 
 // keepLink keeps a link to a node up until ctx ends.
 func (g *Gateway) keepLink(ctx context.Context, n Node) {
+	var names lookup.Dialer
 	pause := againFirst
 	since, told := time.Now(), time.Time{}
 	for failed, away := 0, false; ctx.Err() == nil; {
 		n.Address = g.place(n, failed)
-		c, err := g.dial(ctx, n)
+		c, err := g.dial(ctx, &names, n)
 		if err == nil {
 			g.opt.Log.Info("linked to a node", "peer", string(n.Name))
 			g.cancelOrphans(ctx, n.Name)
@@ -83,8 +85,8 @@ func (g *Gateway) place(n Node, failed int) string {
 	return all[len(all)-1-failed%len(all)]
 }
 
-func (g *Gateway) dial(ctx context.Context, n Node) (*tls.Conn, error) {
-	raw, err := (&net.Dialer{Timeout: dialLimit}).DialContext(ctx, "tcp", n.Address)
+func (g *Gateway) dial(ctx context.Context, names *lookup.Dialer, n Node) (*tls.Conn, error) {
+	raw, err := names.Dial(ctx, n.Address, dialLimit)
 	if err != nil {
 		return nil, err
 	}

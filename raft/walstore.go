@@ -309,7 +309,7 @@ func (s *WALStore) CreateSnapshot(index uint64, conf *raftpb.ConfState, data []b
 	if err != nil {
 		return fmt.Errorf("create snapshot at %d: %w", index, err)
 	}
-	if err := writeSnap(s.path(snapDir), snap); errors.Is(err, syscall.ENOSPC) {
+	if err := writeSnap(s.path(snapDir), snap); errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
 		s.opts.Logger.Warn("no room for a snapshot of raft's log: all of the log is kept", "err", err)
 		return nil
 	} else if err != nil {

@@ -236,7 +236,8 @@ func (s *Server) encrypt(ctx context.Context, raw net.Conn) (binding []byte, err
 		return nil, err
 	}
 	if yes[0] != 'S' {
-		return nil, refusal("", errors.New("the server has no TLS, and the client uses it"))
+		// After this code, and no other, JDBC and asyncpg try again without TLS if they may.
+		return nil, &Refused{errorOf("FATAL", "28000", "the server has no TLS, and the client uses it")}
 	}
 	t := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS12}) //nolint:gosec // as said above
 	if err := t.HandshakeContext(ctx); err != nil {

@@ -133,3 +133,11 @@ func TestNegotiatedOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestServerWithoutTLS(t *testing.T) {
+	near := impostor(t, "", []byte("N"))
+	_, err := (&Server{Conn: &Conn{Conn: near}}).encrypt(t.Context(), near)
+	if no, ok := errors.AsType[*Refused](err); !ok || no.Code() != "28000" {
+		t.Errorf("drivers would not try it without: %v", err)
+	}
+}

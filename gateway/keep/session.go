@@ -4,11 +4,7 @@ package keep
 
 import (
 	"bytes"
-	"encoding/binary"
-	"fmt"
 	"slices"
-
-	"github.com/jackc/pgx/v5/pgproto3"
 )
 
 // How a client's transaction stands, as ReadyForQuery says it.
@@ -41,6 +37,8 @@ type Session struct {
 	held   int      // see heldMax
 	blind  bool     // it was more. Nothing is remembered since, so nothing is known of what the client runs
 	begin  []byte   // the BEGIN of an open transaction in which nothing else was answered
+	doomed []byte   // the error for a COMMIT of a transaction that has ended with its server; nil: there is no such one
+	over   bool     // the client was told that its session ends
 	last   []byte   // the server's last word, if that ends the session
 
 	reported map[string]string   // settings that servers report, as the client knows them
@@ -65,6 +63,7 @@ type group struct {
 	answered bool       // the client has got a part of the answer
 	failed   bool       // an error among it
 	ran      bool       // a statement has come to its end
+	refused  bool       // it is a COMMIT that the gateway has answered with an error
 	synced   bool       // its end was a Sync
 	mixed    bool       // it ends with a simple query, with something to run before it
 	runs     bool       // the client has asked for more than to prepare and describe statements
@@ -144,8 +143,6 @@ func (s *Session) Answer(b []byte) (left, tell []byte) {
 	}
 	return b, tell
 }
-
-func (s *Session) ready(tell []byte) []byte { return append(tell, encode('Z', []byte{s.state})...) }
 
 func (s *Session) takesBack(m message) bool { return s.kindOf(m) == rolls }
 
@@ -357,6 +354,7 @@ func (s *Session) Hear(b []byte) []byte {
 		return b[:0] // the client has not heard anything yet, so the next server may be asked the same
 	}
 	out := b
+	var refusal, refused []byte // what the client gets in place of a message
 	each(b, func(m message) {
 		g := &group{}
 		if len(s.groups) > 0 {
@@ -375,10 +373,7 @@ func (s *Session) Hear(b []byte) []byte {
 			g.failed = true
 		case 'S':
 			name, rest := cut(m.body)
-			if _, known := s.before[name]; !known {
-				s.before[name] = s.reported[name]
-			}
-			s.reported[name] = text(rest)
+			s.report(name, text(rest))
 			return
 		case 'A': // perhaps a function has asked for it
 			s.bind("LISTEN")
@@ -393,6 +388,9 @@ func (s *Session) Hear(b []byte) []byte {
 				}
 			}
 		case 'C':
+			if why := s.notCommitted(g); why != nil {
+				refusal, refused = why, m.all
+			}
 			g.ran = true
 		case '1', '3':
 			g.done++
@@ -405,7 +403,27 @@ func (s *Session) Hear(b []byte) []byte {
 		}
 		g.answered = true
 	})
-	return out
+	return s.replace(out, refused, refusal)
+}
+
+// report takes a setting that the server has reported.
+func (s *Session) report(name, value string) {
+	if _, known := s.before[name]; !known {
+		s.before[name] = s.reported[name]
+	}
+	s.reported[name] = value
+}
+
+// replace puts an error in the place of a message in b; nil: there is none.
+func (s *Session) replace(b, part, refusal []byte) []byte {
+	if refusal == nil {
+		return b
+	}
+	head := before(b, part)
+	if s.over {
+		return slices.Concat(head, refusal)
+	}
+	return slices.Concat(head, refusal, b[len(head)+len(part):])
 }
 
 // farewell returns the message with which a server ends a session, if only acknowledgements of Parse and Bind, and descriptions, come before it.
@@ -429,6 +447,9 @@ func farewell(b []byte) (last []byte) {
 func (s *Session) done(g *group, state byte) {
 	before := s.state
 	s.state, s.begin = state, nil
+	if !g.refused && (g.ran || len(g.effects) > 0 && (before != failed || state != failed)) {
+		s.doomed = nil
+	}
 	if before == idle && state == open && len(g.effects) == 1 && !g.names() && !slices.ContainsFunc(g.made, prepared.other) { // so it is a BEGIN, and nothing else
 		s.begin = g.all
 	}
@@ -461,36 +482,4 @@ func (s *Session) done(g *group, state byte) {
 	if state != open && len(s.groups) == 0 {
 		clear(s.portals)
 	}
-}
-
-func text(body []byte) string { s, _ := cut(body); return s }
-
-// cut splits a message's body after its first text.
-func cut(body []byte) (string, []byte) {
-	text, rest, _ := bytes.Cut(body, []byte{0})
-	return string(text), rest
-}
-
-// field is one of an error's fields.
-func field(body []byte, kind byte) string {
-	for len(body) > 1 {
-		value, rest := cut(body[1:])
-		if body[0] == kind {
-			return value
-		}
-		body = rest
-	}
-	return ""
-}
-
-func encode(kind byte, body []byte) []byte {
-	return append(binary.BigEndian.AppendUint32([]byte{kind}, uint32(len(body)+4)), body...)
-}
-
-func errorOf(severity, code, message string) []byte {
-	b, err := (&pgproto3.ErrorResponse{Severity: severity, SeverityUnlocalized: severity, Code: code, Message: message}).Encode(nil)
-	if err != nil {
-		panic(fmt.Sprintf("keep: %v", err)) // only for texts of a gigabyte
-	}
-	return b
 }

@@ -28,6 +28,7 @@ type effect struct {
 	text    string // with which to change it again
 	forgets forgets
 	name    string // of the prepared statement that is forgotten
+	back    bool   // it is unclear, but begins with ROLLBACK
 	undoes  bool   // a part of the transaction
 }
 
@@ -96,6 +97,10 @@ func look(text string) []effect {
 	for i, p := range parts {
 		if all[i] = lookAt(p.text, p.bare); len(parts) > 1 && all[i].kind != plain {
 			all[i].kind = unclear // others stand beside it
+		}
+		if all[i].kind == unclear {
+			first := words(p.bare)[0]
+			all[i].back = first == "rollback" || first == "abort"
 		}
 	}
 	return all

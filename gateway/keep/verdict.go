@@ -44,6 +44,9 @@ func (s *Session) End() Verdict {
 		return Verdict{Tell: overDoubt, Over: "it used " + perhaps}
 	}
 	s.pending = nil
+	if s.state == open || s.state == failed && s.doomed == nil {
+		s.doomed = rolledBack
+	}
 	s.rest()
 	if again := s.again(); again != nil {
 		if s.state == open && s.begin == nil {
@@ -54,11 +57,15 @@ func (s *Session) End() Verdict {
 		}
 		return Verdict{Again: again}
 	}
-	var v Verdict
 	if len(s.groups) == 0 {
 		s.lost = s.state != idle && s.begin == nil // a failed one has lost its savepoints
-		return v
+		return Verdict{}
 	}
+	return s.answerAll()
+}
+
+// answerAll tells the client what has become of each group that it waits for.
+func (s *Session) answerAll() (v Verdict) {
 	s.begin = nil
 	for i, o := range s.fates() {
 		g, begun := s.groups[i], s.state != idle
@@ -67,9 +74,13 @@ func (s *Session) End() Verdict {
 		switch {
 		case g.failed: // the client knows that
 		case o.certain:
-			v.Tell = append(v.Tell, rolledBack...)
+			if v.Tell = append(v.Tell, rolledBack...); s.doomed == nil { // a doubt about an earlier group stays
+				s.doomed = rolledBack
+			}
 		default:
-			v.Tell = append(v.Tell, inDoubt...)
+			if v.Tell = append(v.Tell, inDoubt...); begun || s.doomed != nil || slices.ContainsFunc(g.effects, func(e effect) bool { return e.kind != plain }) {
+				s.doomed = inDoubt
+			}
 		}
 		// Behind an error, Postgres leaves out everything up to the next Sync, also a simple query.
 		if s.skips = !g.whole || !g.synced && (s.skips || g.mixed && !g.answered); !s.skips {
@@ -79,6 +90,39 @@ func (s *Session) End() Verdict {
 	s.groups, s.held = nil, 0
 	return v
 }
+
+// notCommitted is called when a statement has come to its end. If that was the COMMIT of a transaction that has ended with its server, it
+// returns the error for the client. Postgres only says ROLLBACK, and no error, because it has sent one before. But the gateway's error may
+// have gone to a statement whose answer nobody reads: PHP sends DEALLOCATE in that way (PROTOCOL 16.12).
+func (s *Session) notCommitted(g *group) []byte {
+	switch {
+	case s.doomed == nil || s.state == open || g.ran:
+		return nil
+	case g.whole && len(g.effects) == 1 && g.effects[0].kind == commits: // also outside a transaction: some clients repeat a COMMIT that has failed
+		g.refused = true
+		return s.doomed
+	case s.state == idle || len(g.effects) > 0 && (g.effects[0].kind == rolls || g.effects[0].back):
+		return nil
+	}
+	s.over = true // the server goes on with what follows, which it would not do after an error
+	return overDoubt
+}
+
+// ready ends an answer that the gateway has made up. After a transaction, settings that only that one had are taken back first, as Postgres does
+// it: a pooler would hand them on.
+func (s *Session) ready(tell []byte) []byte {
+	if s.state == idle {
+		for _, name := range slices.Sorted(maps.Keys(s.before)) {
+			s.reported[name] = s.before[name]
+			tell = append(tell, encode('S', []byte(name+"\x00"+s.before[name]+"\x00"))...)
+		}
+		clear(s.before)
+	}
+	return append(tell, encode('Z', []byte{s.state})...)
+}
+
+// Over reports whether Hear has told the client that its session ends.
+func (s *Session) Over() bool { return s.over }
 
 // rest ends a group for whose answers the client does not wait, and whose statements it may run later.
 func (s *Session) rest() {

@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"syscall"
 	"time"
+
+	"github.com/pgquorum/pgquorum/lookup"
 )
 
 // keepPeers starts and ends dial loops as the list of peers changes.
@@ -56,13 +58,14 @@ func (t *Transport) dialLoop(ctx context.Context, p Peer) {
 	backoff := t.opts.BackoffMin
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+	var names lookup.Dialer
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-timer.C:
 		}
-		l, err := t.dial(ctx, p)
+		l, err := t.dial(ctx, &names, p)
 		if err != nil {
 			if ctx.Err() == nil {
 				t.noteDial(p, err)
@@ -79,12 +82,12 @@ func (t *Transport) dialLoop(ctx context.Context, p Peer) {
 	}
 }
 
-func (t *Transport) dial(ctx context.Context, p Peer) (*link, error) {
-	raw, err := t.connect(ctx, net.JoinHostPort(p.Host, strconv.Itoa(p.Port)), dialTimeout)
+func (t *Transport) dial(ctx context.Context, names *lookup.Dialer, p Peer) (*link, error) {
+	raw, err := names.Dial(ctx, net.JoinHostPort(p.Host, strconv.Itoa(p.Port)), dialTimeout)
 	if err != nil {
 		return nil, err
 	}
-	return t.establish(ctx, raw, p, true)
+	return t.establish(ctx, raw.(*net.TCPConn), p, true)
 }
 
 func (t *Transport) connect(ctx context.Context, address string, limit time.Duration) (*net.TCPConn, error) {

@@ -270,7 +270,7 @@ func (l *link) meet() error {
 
 // certificateName is the node name that the peer's verified certificate is for: its first alternative name.
 func certificateName(s tls.ConnectionState) (cluster.NodeName, error) {
-	if len(s.VerifiedChains) == 0 || len(s.PeerCertificates[0].DNSNames) == 0 {
+	if len(s.PeerCertificates) == 0 || len(s.PeerCertificates[0].DNSNames) == 0 {
 		return "", errors.New("read peer name: no verified certificate with a name")
 	}
 	return cluster.NodeName(s.PeerCertificates[0].DNSNames[0]), nil
