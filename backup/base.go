@@ -87,7 +87,7 @@ func baseID(node string, at time.Time) string {
 // copyBase has Postgres send its data, and stores them as they come.
 func (l *Line) copyBase(ctx context.Context, node string, from basebackup.Server, at time.Time, progress func(bytes int64)) (Base, error) {
 	b := Base{ID: baseID(node, at), Node: node, Began: at.UTC()}
-	t := &taker{ctx: ctx, line: l, base: &b, progress: progress}
+	t := &taker{ctx: bucket.Patient(ctx), line: l, base: &b, progress: progress}
 	var err error
 	b.Start, b.End, b.Libraries, err = basebackup.Run(ctx, from, false, t)
 	b.Stored = t.stored.Load()

@@ -216,7 +216,7 @@ func (a *Archiver) sayOf(c *chief, err error) {
 }
 
 // make makes a base backup, reads it back, and deletes what is not needed any more.
-func (a *Archiver) make(ctx context.Context, at Scene, when time.Time) error {
+func (a *Archiver) make(ctx context.Context, at Scene, when time.Time) (err error) {
 	doing := func(text string) { a.say(func(out *cluster.Archive, _ *troubles) { out.Doing = text }) }
 	doing("copying the data")
 	l, err := a.open(ctx, at)
@@ -229,6 +229,11 @@ func (a *Archiver) make(ctx context.Context, at Scene, when time.Time) error {
 	if off := time.Since(when); off.Abs() > clockError { // a wrong date would decide what is deleted
 		return fmt.Errorf("it was ordered for %s, and here it is %s: is a clock wrong?", when.UTC().Format(time.RFC3339), time.Now().UTC().Format(time.RFC3339))
 	}
+	defer func() {
+		if err != nil { // attempt after attempt would fill the bucket
+			err = errors.Join(err, l.dropUnfinished(ctx, baseID(a.Node, when)))
+		}
+	}()
 	told := time.Now()
 	b, err := l.copyBase(ctx, a.Node, at.Server, when, func(bytes int64) {
 		if time.Since(told) > 2*time.Second {
@@ -260,6 +265,22 @@ func (a *Archiver) make(ctx context.Context, at Scene, when time.Time) error {
 		a.Log.Warn("old backups are not deleted", "err", err)
 	}
 	return nil
+}
+
+// dropUnfinished deletes the files of a base backup that does not count.
+func (l *Line) dropUnfinished(ctx context.Context, id string) error {
+	if counts, err := l.has(ctx, l.baseFile(id)); counts || err != nil { // it may be there although its writer got an error
+		return err
+	}
+	objects, err := l.bucket.List(ctx, l.key("base", id)+"/")
+	if err != nil {
+		return err
+	}
+	var keys []string
+	for _, o := range objects {
+		keys = append(keys, o.Key)
+	}
+	return l.bucket.Delete(ctx, keys...)
 }
 
 // finish reads a base backup back, and only then writes that there is one.

@@ -16,6 +16,7 @@ import (
 	"path"
 	"strings"
 
+	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
@@ -25,6 +26,7 @@ type visit func(a Archive, h *tar.Header, body io.Reader) error
 // walk reads a whole base backup and compares each file with the manifest. Postgres lists the files there in the sequence in which it
 // sent them, so nothing has to be remembered.
 func (l *Line) walk(ctx context.Context, b Base, see visit) error {
+	ctx = bucket.Patient(ctx)
 	m, err := l.get(ctx, l.baseKey(b.ID, manifestFile))
 	if err != nil {
 		return err
@@ -166,7 +168,7 @@ func (p *parts) Read(b []byte) (int, error) {
 			p.now, p.n = r, p.n+1
 		}
 		n, err := p.now.Read(b)
-		if !errors.Is(err, io.EOF) {
+		if err != io.EOF { // not errors.Is: the error of a connection that broke may wrap it
 			return n, err
 		}
 		if err := p.Close(); err != nil || n > 0 {

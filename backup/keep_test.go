@@ -295,6 +295,21 @@ func idle(t *testing.T) *Archiver {
 	return &Archiver{Setup: Setup{Cluster: "shop", Node: "pg2", DataDir: dir}, Bucket: newMemory(), Log: slog.New(slog.DiscardHandler), Tell: func(cluster.Archive) {}}
 }
 
+func TestFailedBackupLeavesNothing(t *testing.T) {
+	a, now := idle(t), time.Now()
+	at := Scene{Cluster: "0123456789abcdef", Server: basebackup.Server{Dir: a.DataDir, Port: 1}}
+	l, err := a.open(t.Context(), at)
+	if err != nil {
+		t.Fatal(err)
+	}
+	objects := a.Bucket.(*memory).objects
+	own, other := l.baseKey(baseID("pg2", now), "x"), l.baseKey(baseID("pg22", now), "x")
+	objects[own], objects[other] = []byte("x"), []byte("x")
+	if err := a.make(t.Context(), at, now); err == nil || objects[own] != nil || objects[other] == nil {
+		t.Errorf("%v: its own file has %q, and that of another backup %q", err, objects[own], objects[other])
+	}
+}
+
 // TestMadeOnce: a process that has begun anew does not make a complete base backup again, over itself.
 func TestMadeOnce(t *testing.T) {
 	a := idle(t)

@@ -4,6 +4,7 @@ package bucket
 
 import (
 	"bytes"
+	"context"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -102,6 +103,17 @@ func TestLostAnswer(t *testing.T) {
 			if err := b.Put(t.Context(), key, strings.NewReader("x"), Options{Once: true}); !errors.Is(err, ErrExists) {
 				t.Errorf("another one with the same key: %v", err)
 			}
+		}
+	}
+}
+
+func TestPatient(t *testing.T) {
+	quick(t)
+	for i, ctx := range []context.Context{t.Context(), Patient(t.Context())} {
+		b, server := store(t, "region=fsn1")
+		fail(t, server, "slow-down", 20)
+		if err := b.Put(ctx, "a", bytes.NewReader(content(100)), Options{}); (err == nil) != (i == 1) {
+			t.Errorf("patient: %t, and it ends with %v", i == 1, err)
 		}
 	}
 }

@@ -111,7 +111,7 @@ func again(err error) bool {
 	var f *fault
 	if errors.As(err, &f) {
 		return f.status >= 500 && f.status != http.StatusNotImplemented || f.status == http.StatusTooManyRequests || f.status == http.StatusRequestTimeout ||
-			f.Code == "RequestTimeout" || f.Code == "ConditionalRequestConflict" || f.Code == "OperationAborted"
+			f.Code == "RequestTimeout" || f.Code == "IncompleteBody" || f.Code == "ConditionalRequestConflict" || f.Code == "OperationAborted"
 	}
 	return !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded) && !strings.Contains(err.Error(), "x509:")
 }

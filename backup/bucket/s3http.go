@@ -18,6 +18,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -31,6 +32,18 @@ const patience = 30 * time.Second
 
 // pauses are between the tries of one request. Whoever calls us tries again later, but he has to begin the object anew.
 var pauses = []time.Duration{200 * time.Millisecond, time.Second, 5 * time.Second}
+
+type patientKey struct{}
+
+// Patient makes requests go on for at least three minutes while the store fails. That is for work of hours, which would have to begin anew.
+func Patient(ctx context.Context) context.Context { return context.WithValue(ctx, patientKey{}, true) }
+
+func pausesOf(ctx context.Context) []time.Duration {
+	if ctx.Value(patientKey{}) == nil {
+		return pauses
+	}
+	return slices.Concat(pauses, slices.Repeat(pauses[len(pauses)-1:], 35))
+}
 
 func newS3(at place, c Credentials) *s3store {
 	keys := credentials.NewStaticV4(c.KeyID, c.Secret, c.Token)
@@ -120,6 +133,7 @@ func (s *s3store) ask(ctx context.Context, c call, out any) error {
 
 // do sends a request until the store has answered it: again in the right region, and a few times more if the store was only busy.
 func (s *s3store) do(ctx context.Context, c call) (*http.Response, error) {
+	pauses := pausesOf(ctx)
 	for try := 0; ; try++ {
 		s.mu.Lock()
 		region := s.region
