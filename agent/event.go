@@ -112,8 +112,8 @@ var ErrHalfStarted = errors.New("postgres was to be started again, and is not re
 // ErrNeedsWAL is the error of a start in recovery that cannot end without an upstream.
 var ErrNeedsWAL = errors.New("it gets WAL of the primary first")
 
-// ErrSourceAway is the error of a rewind that has not begun, because its source could not be reached: it is tried again.
-var ErrSourceAway = errors.New("nothing was changed")
+// ErrSourceAway is the error of a rewind whose source could not be reached: it is tried again, if the data are still whole.
+var ErrSourceAway = errors.New("it is tried again")
 
 // ErrOldDataKept is the error of a clone that would fit if the old data were deleted.
 var ErrOldDataKept = errors.New("enlarge the volume, or delete them with `pgquorum make-room` on this node (docs/runbook.md, \"No room for a copy\")")
@@ -155,6 +155,7 @@ type Facts struct {
 	Position  cluster.Position
 	Replay    cluster.LSN
 	Backlog   uint64
+	Paused    bool // somebody has paused replay
 	Senders   []cluster.Sender
 	Stuck     time.Duration // how long commits have waited without progress
 	Mute      time.Duration // how long it has answered nothing

@@ -20,6 +20,7 @@ type leadState struct {
 	transfer time.Duration // when it last offered leadership to another node
 	cutAt    time.Duration // since when the primary has been cut off
 	stuckAt  time.Duration // since when it has been of no use
+	blockAt  time.Duration // since when a pending change has blocked commits
 	shortAt  time.Duration // since when commits have had too few standbys
 
 	replays  map[cluster.Incarnation]cluster.LSN // how far each node had replayed at the last look
@@ -132,6 +133,7 @@ func (m *Machine) leaderView() *cluster.LeaderView {
 	v.EnoughFor = m.lasts(&m.lead.enoughAt, v.Enough())
 	v.CutFor = m.lasts(&m.lead.cutAt, v.CutOff())
 	v.StuckFor = m.lasts(&m.lead.stuckAt, v.Stuck())
+	v.BlockedFor = m.lasts(&m.lead.blockAt, v.Blocked())
 	v.Degrade, v.ShortFor = m.opt.Degrade, m.lasts(&m.lead.shortAt, m.opt.Degrade != 0 && v.Short())
 	return v
 }

@@ -68,7 +68,7 @@ func (m *Machine) pauseStep() {
 	m.pauses = slices.DeleteFunc(m.pauses, func(o *order) bool {
 		pause := o.Op == cluster.OpPause
 		switch {
-		case m.st.Paused == pause:
+		case m.st.Paused == pause && m.raftLeader != 0: // a node that is cut off may not know the last order
 			msg := "automatic failover is on"
 			if pause {
 				msg = "automatic failover is off until pgquorum resume"

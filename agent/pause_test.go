@@ -149,6 +149,16 @@ func TestPausedPrimaryStartsAgain(t *testing.T) {
 	}
 }
 
+func TestResumeWhileCutOff(t *testing.T) {
+	l := newLab(t, 3, healthy(), nil)
+	l.step(RaftChanged{Term: l.m.term + 1})
+	l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpResume}})
+	l.now += answerWait + time.Second
+	if l.step(Tick{}); len(l.answers()) != 1 || l.answers()[0].OK {
+		t.Errorf("answers %+v", l.answers())
+	}
+}
+
 // TestPausedPrimaryStopsInPlace: while failover is paused, only `pgquorum switchover` changes the primary (PROTOCOL 10.2).
 func TestPausedPrimaryStopsInPlace(t *testing.T) {
 	l := serving(t)

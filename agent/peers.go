@@ -319,6 +319,7 @@ func (m *Machine) Status() cluster.Status {
 	if m.opt.Advice != "" {
 		s.Advice = append([]string{m.opt.Advice}, s.Advice...)
 	}
+	m.tellBacklog(&s)
 	s.Altered, s.Barred = m.altered, m.node.barred != ""
 	m.tellSlots(&s)
 	if m.st == nil {

@@ -347,3 +347,15 @@ func (m *Machine) tellSlots(status *cluster.Status) {
 			strings.Join(s.lost, ", ")))
 	}
 }
+
+// muchBacklog is from when on an operator is told of WAL that is not replayed. The alert PgquorumReplayBehind has the same limit.
+const muchBacklog = 256e6
+
+func (m *Machine) tellBacklog(s *cluster.Status) {
+	if m.pg.Running && m.pg.Paused {
+		s.Advice = append(s.Advice, "its replay is paused, so its readers see old data: SELECT pg_wal_replay_resume()")
+	}
+	if m.pg.Running && m.pg.Backlog > muchBacklog {
+		s.Advice = append(s.Advice, cluster.RoughSize(m.pg.Backlog)+" of WAL are not replayed yet: its readers see old data, and a failover to it takes longer")
+	}
+}

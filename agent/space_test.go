@@ -340,3 +340,17 @@ func TestCommitLimit(t *testing.T) {
 		t.Errorf("a standby is back: %+v", w)
 	}
 }
+
+func TestBacklogIsTold(t *testing.T) {
+	l := newLab(t, 3, healthy(), nil)
+	for backlog, want := range map[uint64]bool{1 << 20: false, 1 << 30: true} {
+		l.m.pg = Facts{Running: true, Backlog: backlog}
+		if advice := l.m.Status().Advice; strings.Contains(strings.Join(advice, ""), "not replayed") != want {
+			t.Errorf("%d bytes: %q", backlog, advice)
+		}
+	}
+	l.m.pg = Facts{Running: true, Paused: true}
+	if advice := l.m.Status().Advice; !strings.Contains(strings.Join(advice, ""), "paused") {
+		t.Errorf("paused: %q", advice)
+	}
+}

@@ -223,7 +223,7 @@ type epochState struct {
 	refused bool             // the primary has refused our position in this epoch, and the log warns of it
 	seen    cluster.Position // the flushed position that the primary was told last
 
-	analyzed bool // after an upgrade, statistics were made
+	analyzed cluster.Epoch // of the upgrade after which statistics were made
 
 	failures int // failed tasks in a row
 	retryAt  time.Duration

@@ -82,7 +82,7 @@ func (m *Machine) switchover(from cluster.Incarnation, r cluster.Request) {
 	target, why := m.target(r.Target)
 	switch {
 	case m.handover.phase != handoverNone && m.handover.epoch == m.epoch():
-		why = "a switchover is under way"
+		why = "a switchover is under way" + cluster.Undone
 	case !m.node.serving:
 		why = "the primary is not serving yet" + cluster.Undone
 	case target != 0:
@@ -178,7 +178,7 @@ func (m *Machine) whyNotTarget(p *peer, mb *cluster.Member) (string, cluster.Sen
 	case p.status.Task == string(cluster.TaskStartStandby): // it may stream all the same (PROTOCOL 5.6.g)
 		return "its postgres is still starting", none
 	case p.status.Barred:
-		return "other nodes could not follow it: see its TROUBLE in pgquorum status", none
+		return "other nodes could not follow it, or its pg_hba.conf is wrong: see its TROUBLE in pgquorum status", none
 	case p.status.Lacks && !m.image.lacks:
 		return "its image lacks what clients use: see pgquorum status", none
 	}

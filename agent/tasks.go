@@ -366,7 +366,7 @@ func (m *Machine) houseKept(t *running, e Done) {
 		m.log(true, "no new client gets in", "", r.Full+"; "+r.Holder)
 	}
 	if r.Barred != "" && r.Barred != n.barred {
-		m.log(true, "other nodes could not follow this one", "", r.Barred)
+		m.log(true, "this node is not fit to be the primary", "", r.Barred)
 	}
 	n.kept, n.hoard, n.full, n.holder, n.barred = r.Kept, r.Hoard, r.Full, r.Holder, r.Barred
 	if e.Err == nil {

@@ -147,8 +147,8 @@ func (m *Machine) dropOther() {
 
 // analyze has the primary make statistics after an upgrade. Without them, queries would be slow.
 func (m *Machine) analyze() {
-	if e := m.st.Epoch(); e.Root && !e.Lossy && m.serves() && !m.node.analyzed {
-		m.node.analyzed = true
+	if e := m.st.Epoch(); e.Root && !e.Lossy && m.serves() && m.node.analyzed != e.Epoch {
+		m.node.analyzed = e.Epoch
 		m.run(Task{Kind: TaskAnalyze, Limit: 24 * time.Hour})
 	}
 }
@@ -164,6 +164,9 @@ func (m *Machine) whyNotUpgrade() string {
 	}
 	if image <= data {
 		return fmt.Sprintf("the data are of Postgres %d, and so is the image of %s: start every node with the image of the version that you want, one after the other%s", data, m.opt.Name, cluster.Undone)
+	}
+	if m.image.texts.MissesRows() { // the new data would record the collations of this image, and nothing would tell of these indexes any more
+		return "some indexes on texts may not be in order with this image: do what pgquorum status says first" + cluster.Undone
 	}
 	for i := range m.st.Members {
 		mb := &m.st.Members[i]

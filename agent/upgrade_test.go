@@ -68,6 +68,15 @@ func TestUpgradeNeedsAllStandbys(t *testing.T) {
 	}
 }
 
+// TestNoUpgradeOutOfOrder: the new data would record the collations of the image, and nothing would tell of the indexes any more.
+func TestNoUpgradeOutOfOrder(t *testing.T) {
+	l := serving(t)
+	l.m.pg.Image, l.m.pg.Data, l.m.image.texts = 18, 17, cluster.TextsOutOfOrder
+	if why := l.m.whyNotUpgrade(); !strings.Contains(why, "indexes") {
+		t.Errorf("the upgrade is refused with %q", why)
+	}
+}
+
 // TestUpgradeAnswers: the answer goes by the data that are in force when a primary serves again, however many epochs that took.
 func TestUpgradeAnswers(t *testing.T) {
 	const old, upgraded = 7, 8

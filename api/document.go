@@ -125,7 +125,7 @@ func wayOut(v *view.View) string {
 		v.Lacking() != "" { // no order can be carried out
 		return ""
 	}
-	return "automatic failover is off, and the primary " + string(v.State.NameOf(v.State.Primary())) + " does not serve. If it is not to come back: " +
+	return "automatic failover is off, and the primary " + string(v.State.NameOf(v.State.Primary())) + " does not serve. If it is not to come back, or its machine was rebooted: " +
 		cluster.WayOutOfPause
 }
 

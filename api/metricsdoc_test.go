@@ -50,6 +50,10 @@ var alerts = []alert{
 		"{{ $labels.peer }} is more than 256 MB behind the primary.", "See whether its disk or network is slower than the primary's.",
 	},
 	{
+		"ReplayBehind", `pgquorum_wal_position_bytes - (pgquorum_replay_position_bytes > 0) > 256e6`, "5m", false,
+		"{{ $labels.instance }} has more than 256 MB that it has not replayed.", "Its readers see old data, and a failover to it takes longer.",
+	},
+	{
 		"NodeAway", `max by (cluster, peer) (pgquorum_wal_kept_bytes) > 0`, "1h", false,
 		"{{ $labels.peer }} is away, and the primary keeps WAL for it.", "Start it again soon: if it comes back too late, it is cloned. If it is gone for good, replace it.",
 	},

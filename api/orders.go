@@ -38,7 +38,7 @@ type Order struct {
 var instead = map[string]string{
 	"/switchover":   "no order is ever put off to a later time, so there is none to take back",
 	"/restart":      "start the container again",
-	"/reload":       "send SIGHUP to the container, or run SELECT pg_reload_conf()",
+	"/reload":       "run SELECT pg_reload_conf()",
 	"/reinitialize": "a node repairs itself; for a new copy of all data, start it with an empty volume",
 	"/config":       "settings are variables of the containers, the arguments for Postgres, and ALTER SYSTEM",
 }

@@ -386,7 +386,7 @@ func TestCommitsWait(t *testing.T) {
 		}
 	}
 	frozen := change(onPrimary(), func(v *view.View) { v.Local.StuckMS = 20000 })
-	if w := Status(frozen).Waits; w == nil || w.Why != "pg2 and pg3 stream from the primary, and confirm nothing" {
+	if w := Status(frozen).Waits; w == nil || w.Why != "no confirmation comes from pg2 and pg3, although the stream from the primary stands" {
 		t.Errorf("all stream: %+v", w)
 	}
 	if w := Status(change(commitsWait(time.Minute), func(v *view.View) {

@@ -52,7 +52,7 @@ func waits(v *view.View) *status.Wait {
 	switch acks := len(all); {
 	case acks >= d.K: // enough standbys stream, but none of them confirms
 		w.For = all
-		why = []string{cmp.Or(p.Trouble, strings.Join(all, " and ")+" stream from the primary, and confirm nothing")}
+		why = []string{cmp.Or(p.Trouble, "no confirmation comes from "+strings.Join(all, " and ")+", although the stream from the primary stands")}
 	case acks == 0:
 		why = append([]string{"no standby acknowledges"}, why...)
 	default:

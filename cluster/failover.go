@@ -35,6 +35,8 @@ type LeaderView struct {
 	Degrade  time.Duration // after how long with too few standbys the cluster goes on with fewer; zero: never
 	ShortFor time.Duration // how long Short has been true
 
+	BlockedFor time.Duration // how long Blocked has been true
+
 	// While an election is open:
 	Reports      []TimedReport // sorted by incarnation
 	Force        bool          // an operator gives up the commits that no reporter has (5.9)

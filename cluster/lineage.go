@@ -2,7 +2,10 @@
 
 package cluster
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
 // Lineage is the ancestry of the current epoch's timeline, oldest first, by the replicated list of epochs (PROTOCOL 1.6). It
 // does not contain that timeline itself.
@@ -153,15 +156,14 @@ func (s *State) FitsTimeline(pos, claim Position) (Fit, LSN) {
 
 // TimelineAt is the timeline that the byte before lsn is on in the current lineage. Before the first epoch it is own.
 func (s *State) TimelineAt(lsn LSN, own Timeline) Timeline {
-	for _, h := range s.Lineage() {
-		if lsn <= h.Switch {
-			return h.Timeline
+	t := cmp.Or(s.Epoch().Timeline, own)
+	for _, h := range slices.Backward(s.Lineage()) { // after a restore to a moment before a failover, an older timeline may seem to end later
+		if lsn > h.Switch {
+			break
 		}
+		t = h.Timeline
 	}
-	if e := s.Epoch(); e.Timeline != 0 {
-		return e.Timeline
-	}
-	return own
+	return t
 }
 
 // nextTimeline is the timeline of the next epoch. It is above every timeline that was assigned or seen, and never the number

@@ -11,11 +11,12 @@ import (
 
 // Bounds of the membership table.
 const (
-	SegmentBytes  = 16 << 20        // 9.6: a node is close if it lags less. The segments of this cluster may have another size
-	ReplacedAfter = 5 * time.Second // 9.7: a member may be replaced when it has had no link for so long
-	LostAfter     = 5 * time.Second // 3.3.d: a new member of the Set is lost when it has had no link for so long
-	TransferAfter = 2 * time.Second // 7.1: how long the leader must have led, and the next one been linked, before leadership moves
-	TransferAgain = 5 * time.Second // how soon a failed transfer is tried again; the other rules must get their turn
+	SegmentBytes  = 16 << 20         // 9.6: a node is close if it lags less. The segments of this cluster may have another size
+	ReplacedAfter = 5 * time.Second  // 9.7: a member may be replaced when it has had no link for so long
+	LostAfter     = 5 * time.Second  // 3.3.d: a new member of the Set is lost when it has had no link for so long
+	BlockedAfter  = 30 * time.Second // 3.3.d: or when commits have waited so long for it, although it has one
+	TransferAfter = 2 * time.Second  // 7.1: how long the leader must have led, and the next one been linked, before leadership moves
+	TransferAgain = 5 * time.Second  // how soon a failed transfer is tried again; the other rules must get their turn
 )
 
 // MembershipTable is what the leader does about members, durability and its own place. It is asked when the primary needs
@@ -318,6 +319,12 @@ func (v *LeaderView) copies(d Durability) int {
 	return n
 }
 
+// Blocked reports whether commits wait only because of a pending change.
+func (v *LeaderView) Blocked() bool {
+	p := v.State.Pending
+	return p != nil && v.copies(*p) <= p.K && v.copies(v.State.D) > v.State.D.K
+}
+
 // pendingLost reports whether a pending change needs a node that has been away for long: the one that it adds, or, while another one
 // leaves, one without which commits would wait.
 func (v *LeaderView) pendingLost() bool {
@@ -325,7 +332,10 @@ func (v *LeaderView) pendingLost() bool {
 	if p == nil || v.State.Reverting || !slices.Contains(v.State.D.Set, v.State.Primary()) {
 		return false
 	}
-	fewer := v.copies(*p) <= p.K && v.copies(v.State.D) > v.State.D.K
+	fewer := v.Blocked()
+	if fewer && v.BlockedFor >= BlockedAfter {
+		return true
+	}
 	for _, inc := range p.Set {
 		if slices.Contains(v.State.D.Set, inc) && !fewer {
 			continue

@@ -376,6 +376,8 @@ type Join struct {
 type GenesisCopy struct {
 	ClusterID string `json:"cluster_id"`
 	State     []byte `json:"state,omitempty"`
+
+	System SystemID `json:"system,omitempty"` // of the cluster's data now; zero: it has none yet
 }
 
 // For is the answer to the offer of one node.

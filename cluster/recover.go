@@ -14,9 +14,11 @@ import (
 // wouldLose reports whether the next epoch would lack acknowledged commits, or more of them than async mode may lose.
 func (t *Tally) wouldLose() bool { return !t.State.Decisive(t.known) || t.tooFarBehind() }
 
-// tooFarBehind reports whether the best position lacks more than async mode may lose.
+// tooFarBehind reports whether the best position lacks more than async mode may lose, or may do so.
 func (t *Tally) tooFarBehind() bool {
-	return t.State.Async() && t.best != (Position{}) && t.lost > t.State.MaxLag
+	unknown := lastEnd(t.reports) == Position{} && !slices.Contains(t.known, t.State.Primary()) &&
+		t.State.Election.Cause != CauseRecovery // then an operator has given the old primary up
+	return t.State.Async() && t.best != (Position{}) && (t.lost > t.State.MaxLag || unknown)
 }
 
 // mayForce reports whether an operator's wish to give commits up counts. The nodes that are there first get time to say what they have.

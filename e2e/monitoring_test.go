@@ -314,7 +314,8 @@ const hours = `
   pgquorum_replication_lag_bytes{cluster="c", peer="pg2"} 1e6 1e9
   pgquorum_wal_kept_bytes{cluster="c", peer="pg2"} 0 1e6
   pgquorum_wal_disk_free_bytes{cluster="c"} 1e10 0
-  pgquorum_wal_position_bytes{cluster="c"} 1e6 1e6
+  pgquorum_wal_position_bytes{cluster="c"} 1e6 1e9
+  pgquorum_replay_position_bytes{cluster="c"} 1e6 1e6
   pgquorum_paused{cluster="c"} 0 1
   pgquorum_writes_refused{cluster="c"} 0 1
   pgquorum_gateway_waiting{cluster="c", gateway="db"} 0 1

@@ -204,6 +204,45 @@ func TestLostAgainWhileItReturns(t *testing.T) {
 	}
 }
 
+// TestSickWhileItReturns: its process 1 lives, but it streams no more.
+func TestSickWhileItReturns(t *testing.T) {
+	w, primary, standby, _ := pair(t, 1, 30*time.Second)
+	standby.kill()
+	if ok, err := w.Until(90*time.Second, func() bool { d := w.check.newest; return len(d.D.Set) == 1 && d.Pending == nil }); err != nil || !ok {
+		t.Fatalf("no degradation %v", err)
+	}
+	standby.start()
+	if ok, err := w.Until(60*time.Second, func() bool { return w.check.newest.Pending != nil }); err != nil || !ok {
+		t.Fatalf("does not return %v", err)
+	}
+	w.net.cutPG[primary.idx][standby.idx], w.net.cutPG[standby.idx][primary.idx] = true, true
+	at := w.now
+	if ok, err := w.Until(2*time.Minute, func() bool { return w.check.lastAck > at+10*time.Second }); err != nil || !ok {
+		t.Fatalf("commits wait for ever: %v", err)
+	}
+}
+
+// TestAsyncAfterRestarts: the standby is far behind, and the witness has forgotten that in a restart (PROTOCOL 3.5.b).
+func TestAsyncAfterRestarts(t *testing.T) {
+	w := newWorld(t, Options{Seed: 1, Data: 2, Witnesses: 1, Mode: "async", Clients: 3})
+	w.startAll()
+	healthy(t, w, 30*time.Second)
+	primary, witness := w.serving(), w.nodes[2]
+	standby := w.nodes[1-primary.idx]
+	standby.kill()
+	w.mustRun(t, time.Minute)
+	primary.kill()
+	witness.kill()
+	w.mustRun(t, time.Second)
+	witness.start()
+	standby.start()
+	if w.mustRun(t, 20*time.Second); w.serving() != nil {
+		t.Fatal("the standby has taken over")
+	}
+	primary.start()
+	writesGoOn(t, w)
+}
+
 // TestLostWhileItJoins: three data nodes begin with data that one of them has brought. The second copy is lost while it joins; the third
 // node lives. No setting is needed for that.
 func TestLostWhileItJoins(t *testing.T) {

@@ -103,8 +103,12 @@ func TestFailoverLosesNothing(t *testing.T) {
 // TestRecover: two of three volumes are lost. The survivor goes on alone when an operator wants that, with everything that it has, and the
 // others join again (PROTOCOL 9.10).
 func TestRecover(t *testing.T) {
-	for seed := range uint64(8) {
-		w := newWorld(t, Options{Seed: seed + 1, Data: 3, Clients: 3})
+	for seed := range uint64(11) {
+		opt := Options{Seed: seed + 1, Data: 3, Clients: 3}
+		if seed >= 8 {
+			opt.Mode = cluster.ModeAsync
+		}
+		w := newWorld(t, opt)
 		w.startAll()
 		healthy(t, w, 30*time.Second)
 		survivor := w.nodes[seed%3]

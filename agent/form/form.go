@@ -35,6 +35,7 @@ type heardOffer struct {
 type Formation struct {
 	ClusterID string
 	State     *cluster.State
+	System    cluster.SystemID // of the data of the cluster to join, if it has any
 }
 
 // Genesis is what the node stores to be part of that cluster, and what it sends to nodes whose offers come later.
@@ -166,7 +167,7 @@ func (f *Former) Received(e cluster.Envelope) {
 
 func (f *Former) existing(g cluster.GenesisCopy) {
 	if len(g.State) == 0 {
-		f.result = &Formation{ClusterID: g.ClusterID}
+		f.result = &Formation{ClusterID: g.ClusterID, System: g.System}
 		return
 	}
 	s, err := cluster.DecodeState(g.State)

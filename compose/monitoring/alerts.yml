@@ -67,6 +67,14 @@ groups:
           summary: "{{ $labels.peer }} is more than 256 MB behind the primary."
           description: "See whether its disk or network is slower than the primary's."
           runbook: docs/runbook.md#pgquorumstandbybehind
+      - alert: PgquorumReplayBehind
+        expr: pgquorum_wal_position_bytes - (pgquorum_replay_position_bytes > 0) > 256e6
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has more than 256 MB that it has not replayed."
+          description: "Its readers see old data, and a failover to it takes longer."
+          runbook: docs/runbook.md#pgquorumreplaybehind
       - alert: PgquorumNodeAway
         expr: max by (cluster, peer) (pgquorum_wal_kept_bytes) > 0
         for: 1h
