@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -52,6 +54,11 @@ func runCommand(ctx context.Context, in invocation) int {
 			return exitSignal + int(sig)
 		}
 		calls := func(arg string) bool { return strings.Contains(arg+script(arg), "docker-entrypoint.sh") }
+		if config.ClusterMode(in.env) && startsServer(args) {
+			fmt.Fprintf(in.stderr, "error: command %q: would start a Postgres outside the cluster, although PGQUORUM_PEERS is set: "+
+				"begin the command with the word postgres, and put what has to run before it into PGQUORUM_PRESTART\n", args[0])
+			return exitConfig
+		}
 		if !config.ClusterMode(in.env) && slices.ContainsFunc(args, calls) { // for another program, $PGDATA is where new data go
 			in.env = withData(in.env, whereData(in.env))
 		}
@@ -61,6 +68,17 @@ func runCommand(ctx context.Context, in invocation) int {
 	case kindSingle:
 	}
 	return runSingle(ctx, args, in)
+}
+
+// serverCall matches the usual ways in which a wrapper starts a server. No list can know them all.
+var serverCall = regexp.MustCompile(`(?m)^([^#\n]*[^\w#-])?(docker-entrypoint\.sh|((exec|(gosu|su-exec) +\S+) +(\S*/)?postgres([^\w/.-]|$)))|(^|&&|;) *postgres +-`)
+
+// startsServer reports whether a command that does not begin with the word postgres starts a server all the same.
+func startsServer(args []string) bool {
+	if filepath.Base(args[0]) == "postgres" {
+		return !slices.ContainsFunc(args, func(a string) bool { return slices.Contains(helpFlags, a) })
+	}
+	return serverCall.MatchString(strings.Join(args, " ")) || slices.ContainsFunc(args, func(a string) bool { return serverCall.MatchString(a + "\n" + script(a)) })
 }
 
 // script is the text of a small file; empty: this is none. A pipe is left alone: it is for the program.

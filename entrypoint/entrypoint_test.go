@@ -51,6 +51,21 @@ func TestSignalsFirst(t *testing.T) {
 	}
 }
 
+// TestStartsServer: with PGQUORUM_PEERS such a command would be a second primary.
+func TestStartsServer(t *testing.T) {
+	for line, want := range map[string]bool{
+		"/usr/lib/postgresql/18/bin/postgres|-c|a=b": true, "docker-entrypoint.sh|postgres": true, "sh|-c|cp a b && exec docker-entrypoint.sh postgres": true,
+		"bash|-c|exec gosu postgres postgres": true, "sh|-c|exec postgres -c a=b": true, "sh|-c|postgres -c a=b": true,
+		"su|postgres|-c|sh -c 'exec postgres;'": true, "sh|-c|su-exec postgres postgres": true, "sh|-c|x && postgres -c a=b": true, "/usr/local/bin/docker-entrypoint.sh": true,
+		"gosu|postgres|postgres": true, "sh|-c|su-exec postgres psql": false, "sh|-c|exec /opt/postgres/bin/psql": false,
+		"postgres|--version": false, "bash": false, "psql|-U|postgres": false, "sh|-c|exec psql postgres": false, "sh|-c|exec gosu postgres psql": false,
+	} {
+		if got := startsServer(strings.Split(line, "|")); got != want {
+			t.Errorf("%s: %t", line, got)
+		}
+	}
+}
+
 func TestDispatch(t *testing.T) {
 	const peers = "PGQUORUM_PEERS=a,b,c"
 	for _, c := range []struct {

@@ -277,6 +277,9 @@ func (p *Postgres) singleIn(ctx context.Context, db, input string, settings ...s
 	if p.Running() {
 		return "", errors.New("run a single-user server: postgres is running")
 	}
+	if err := p.alone(); err != nil {
+		return "", err
+	}
 	if err := durable.Remove(p.dataFile("postmaster.pid")); err != nil {
 		return "", err
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/basebackup"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
+	"github.com/pgquorum/pgquorum/pgctl/discarded"
 	"github.com/pgquorum/pgquorum/pgctl/kit"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/pgctl/tablespace"
@@ -96,7 +97,10 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 	}
 	if src.Fork.LSN != 0 && plan.Kind == "" {
 		limited, cancel := context.WithTimeout(ctx, recoverLimit)
-		if err := p.recoverOld(limited); err != nil {
+		if p.recoverySpoils(0) { // and the clone may fail
+			discarded.ForgetDatabases(p.opt.StateDir)
+			p.setAside(ctx, src.Fork)
+		} else if err := p.recoverOld(limited); err != nil {
 			p.opt.Log.Warn("what is discarded here cannot be kept", "err", err)
 		} else {
 			p.setAside(ctx, src.Fork)

@@ -17,6 +17,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -130,9 +131,6 @@ func (p *Postgres) Usurped() bool {
 	if owner, _, whole := strings.Cut(string(text), "\n"); !whole || owner == strconv.Itoa(s.child.Pid()) {
 		return false
 	}
-	p.mu.Lock()
-	p.usurped = true
-	p.mu.Unlock()
 	if err := p.save(p.dataFile(usurpedNote), nil); err != nil {
 		p.opt.Log.Error("this volume must not be used any more: another server has written to it", "err", err)
 	}
@@ -140,19 +138,49 @@ func (p *Postgres) Usurped() bool {
 	return true
 }
 
+// unaskedLimit is how long a shutdown may take that somebody else has begun. Meanwhile nobody gets in, and nobody takes over.
+const unaskedLimit = 3 * time.Second
+
+// hurryUnasked ends such a shutdown. After kill, Postgres would wait for our own sessions for ever. After pg_ctl stop, it may do so for a
+// consumer of a logical slot (PROTOCOL 5.1.b).
+func (p *Postgres) hurryUnasked() {
+	p.mu.Lock()
+	s := p.server
+	started := s != nil && s.started
+	p.mu.Unlock()
+	if !started || !datadir.Stopping(p.opt.DataDir, s.child.Pid()) {
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if s.stopping.IsZero() {
+		s.stopping = time.Now()
+	}
+	signal := syscall.SIGINT
+	if time.Since(s.stopping) > unaskedLimit {
+		signal = syscall.SIGQUIT
+	}
+	if !s.asked {
+		_ = s.child.Signal(signal) // it may have ended meanwhile
+	}
+}
+
 // usurpedNote says that two servers have written to the data at a time. It lies among them, and goes with them. Only a node with the only copy
 // starts on such data, and takes the note away: else its clones would have it.
 const usurpedNote = "pgquorum.usurped"
 
-// alone returns an error as long as the server may run that was found by Usurped.
+// alone returns an error if somebody else has started a server on the data, and that has not shut down. It may still run in another container.
 func (p *Postgres) alone() error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.usurped && exists(p.dataFile("postmaster.pid")) {
-		return errors.New("another server runs on this volume: stop its container. If it was killed, start this one anew")
+	path := p.dataFile("postmaster.pid")
+	pid, err := os.ReadFile(path)
+	if err != nil || bytes.HasPrefix(pid, []byte("-")) { // a single-user server, as we start them, writes its id with a minus
+		return nil //nolint:nilerr // without that file no server runs
 	}
-	p.usurped = false
-	return nil
+	outside, err := p.ranOutside()
+	if outside || exists(p.dataFile(usurpedNote)) {
+		return fmt.Errorf("another server runs on this volume: stop its container. If it was killed, delete %s", path)
+	}
+	return err
 }
 
 // ranOutside reports whether somebody else has started a server on the data since our last one: Postgres notes the command line of
@@ -385,12 +413,14 @@ func (p *Postgres) RefuseWrites(ctx context.Context, refuse bool) error {
 }
 
 // EndSessions ends clients' sessions, and returns how many. Those that wait for an acknowledgement are never cancelled: Postgres would
-// report success (PROTOCOL 3.6.b). Of those that write, it ends the ones whose transaction is older than since (PROTOCOL 12.11.d).
+// report success (PROTOCOL 3.6.b). Of those that write, it ends the ones whose transaction or statement is older than since (PROTOCOL 12.11.d): a
+// procedure that commits as it goes never learns that writes are refused.
 func (p *Postgres) EndSessions(ctx context.Context, which cluster.Sessions, since time.Duration) (int, error) {
 	where := "wait_event = 'SyncRep'"
 	if which == cluster.SessionsWriting {
-		where = fmt.Sprintf(`state = 'active' AND backend_xid IS NOT NULL AND wait_event IS DISTINCT FROM 'SyncRep'
-			AND xact_start < clock_timestamp() - interval '%d ms'`, since.Milliseconds())
+		where = fmt.Sprintf(`state = 'active' AND wait_event IS DISTINCT FROM 'SyncRep'
+			AND (backend_xid IS NOT NULL OR pid IN (SELECT pid FROM pg_stat_progress_create_index))
+			AND least(xact_start, query_start) < clock_timestamp() - interval '%d ms'`, since.Milliseconds())
 	}
 	out, err := p.ask(ctx, forLooking, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_type = 'client backend' AND usename <> '"+
 		conf.LocalRole+"' AND "+where)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/guc"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
@@ -175,6 +176,43 @@ func TestContractHalfARecordAtAFork(t *testing.T) {
 // TestContractRewindUnreplayed: a standby has received WAL behind the fork, and was shut down before it replayed that (PROTOCOL 8.3.a).
 func TestContractRewindUnreplayed(t *testing.T) {
 	w := newWorld(t)
+	_, c, src, want := w.behindTheFork()
+	w.must(c.Rewind(w.ctx, src, want))
+}
+
+// TestContractStandbyWritesNoWAL: the source of such a standby is lost. If its WAL has got a record of its own, it must not be used any more.
+func TestContractStandbyWritesNoWAL(t *testing.T) {
+	w := newWorld(t)
+	b, c, src, want := w.behindTheFork()
+	gone := src
+	gone.Port = 1
+	end := func() cluster.Position {
+		r, _, err := wal.EndOfDirectory(c.opt.DataDir)
+		w.must(err)
+		return r.Position
+	}
+	before := end()
+	// As after a crash: a clone would have to recover it, to say what is discarded.
+	w.must(c.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+	w.until("it runs as a standby", func() bool {
+		d, err := wal.ReadControl(c.opt.DataDir)
+		return err == nil && d.State == wal.StateInArchiveRecovery
+	})
+	w.must(errors.Join(c.Kill(), c.Gone(w.ctx)))
+	if err := errors.Join(c.Clone(w.ctx, gone, want.SystemID, nil), c.Rewind(w.ctx, gone, want)); !errors.Is(err, ErrSourceAway) || end() != before {
+		t.Fatalf("without a source (%v) the WAL ends at %s, and no longer at %s", err, end(), before)
+	}
+	w.sql(b, "SET synchronous_commit = local; REVOKE EXECUTE ON FUNCTION pg_read_binary_file(text) FROM pgquorum") // so it fails after the recovery
+	if err := c.Rewind(w.ctx, src, want); err == nil || end() == before {
+		t.Fatalf("the rewind has written no WAL, so this test shows nothing: %v", err)
+	}
+	w.must(c.Recover(w.ctx))
+	if d, err := c.Disk(w.ctx); err != nil || d.Kind != Interrupted {
+		t.Fatalf("data with WAL that no primary has written count as %s: %v", d.Kind, err)
+	}
+}
+
+func (w *world) behindTheFork() (b, c *node, src Source, want Expect) {
 	a, b, c := w.three()
 	w.must(c.ConfirmStreaming())
 	elected, err := b.Fence(w.ctx)
@@ -191,9 +229,9 @@ func TestContractRewindUnreplayed(t *testing.T) {
 	w.slots(b, busy(c.inc))
 	d, err := wal.ReadControl(c.opt.DataDir)
 	w.must(err)
-	src := b.source()
+	src = b.source()
 	src.Fork.LSN = elected.Position.LSN
-	w.must(c.Rewind(w.ctx, src, Expect{SystemID: d.SystemID, Timeline: 3}))
+	return b, c, src, Expect{SystemID: d.SystemID, Timeline: 3}
 }
 
 // TestContractCloneIgnoresWALDir shows a known defect: only the founder puts its WAL where POSTGRES_INITDB_WALDIR says. Turn it round when
@@ -210,5 +248,71 @@ func TestContractCloneIgnoresWALDir(t *testing.T) {
 		if got, err := filepath.EvalSymlinks(n.dataFile("pg_wal")); err != nil || got != want {
 			t.Errorf("%s has its WAL in %s, not in %s: %v", n.name, got, want, err)
 		}
+	}
+}
+
+// TestContractOddClusterName: the gate knows our sessions by their titles, in which Postgres would change such a name.
+func TestContractOddClusterName(t *testing.T) {
+	w := newWorld(t)
+	a, b := w.founder("a", 0xa), w.node("b", 0xb)
+	w.slots(a, busy(b.inc))
+	w.must(b.Clone(w.ctx, a.source(), 0, nil))
+	odd := guc.Setting{Name: "cluster_name", Value: "münchen(1) " + strings.Repeat("x", 70)}
+	b.args.Settings, b.args.Keep = append(b.args.Settings, odd), append(b.args.Keep, "-c", odd.Name+"="+odd.Value)
+	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+	w.follow(b, a, "b.e1")
+	elected, err := b.Fence(w.ctx)
+	w.must(errors.Join(err, b.CloseGateFor(w.ctx, Nobody())))
+	_, err = b.Promote(w.ctx, 3, elected.Position)
+	w.must(err)
+}
+
+// TestContractRewindKeepsItsWAL: under load a checkpoint begins some files before its record. The new primary does not have these any more.
+func TestContractRewindKeepsItsWAL(t *testing.T) {
+	w := newWorld(t)
+	a, b, _ := w.three()
+	w.sql(a, "CREATE TABLE big AS SELECT generate_series(1, 200000)")
+	_, err := a.run(w.ctx, "test", "ALTER SYSTEM SET checkpoint_timeout = '1h'")
+	w.must(errors.Join(err, a.Reload()))
+	go func() { _, _ = a.run(w.ctx, "test", "SELECT pg_backup_start('a slow checkpoint', false)") }()
+	w.until("the checkpoint has begun", func() bool {
+		return w.sql(a, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'CheckpointWriteDelay'")[0][0] == "1"
+	})
+	for range 3 {
+		w.sql(a, "INSERT INTO t VALUES (1); SELECT pg_switch_wal()")
+	}
+	before, err := wal.ReadControl(a.opt.DataDir)
+	w.must(err)
+	// A smaller limit makes the checkpoint late, so it ends at once. Another checkpoint would have its own redo point.
+	_, err = a.run(w.ctx, "test", "ALTER SYSTEM SET checkpoint_completion_target = 0")
+	w.must(errors.Join(err, a.Reload()))
+	var c wal.Control
+	w.until("it has ended", func() bool {
+		c, err = wal.ReadControl(a.opt.DataDir)
+		return err == nil && c.Checkpoint != before.Checkpoint
+	})
+	w.sql(a, "INSERT INTO t VALUES (2)")
+	w.received(b, lsn(w.sql(a, "SELECT pg_current_wal_flush_lsn()")[0][0]))
+	w.must(errors.Join(a.Kill(), a.Gone(w.ctx)))
+	elected, err := b.Fence(w.ctx)
+	w.must(err)
+	_, err = b.Promote(w.ctx, 3, elected.Position)
+	w.must(errors.Join(err, b.Checkpoint(w.ctx)))
+	w.slots(b, busy(a.inc))
+	needed := "pg_wal/" + wal.SegmentName(c.CheckpointTimeline, c.Redo+cluster.LSN(c.WALSegmentSize), c.WALSegmentSize)
+	if c.Checkpoint-c.Redo < 2*cluster.LSN(c.WALSegmentSize) {
+		t.Fatalf("the checkpoint from %s to %s is too short to show anything", c.Redo, c.Checkpoint)
+	}
+	w.must(os.Remove(b.dataFile(needed)))
+	src := b.source()
+	src.Fork.LSN = elected.Position.LSN
+	w.must(a.Rewind(w.ctx, src, Expect{SystemID: c.SystemID, Timeline: 3}))
+	rewound, err := wal.ReadControl(a.opt.DataDir)
+	if err != nil || !exists(a.dataFile(needed)) {
+		t.Fatalf("%s is gone: %v", needed, err)
+	}
+	w.must(os.Truncate(a.dataFile(needed), 0))
+	if a.dir.CompleteWAL(rewound) == nil {
+		t.Error("data that lack this file are taken for good")
 	}
 }

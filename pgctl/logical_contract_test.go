@@ -6,6 +6,7 @@ package pgctl
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -152,4 +153,31 @@ func (w *world) endsWithPrimary(a, b *node) {
 	if n := w.sql(a, "SELECT count(*) FROM pg_replication_slots WHERE slot_type = 'logical'")[0][0]; n != "0" {
 		w.t.Errorf("%s slots are left", n)
 	}
+}
+
+// TestContractFormerPrimaryKeepsNoRows: after a switchover, the slots of the old primary still have what its standbys wanted to keep.
+func TestContractFormerPrimaryKeepsNoRows(t *testing.T) {
+	w := newWorld(t)
+	a, b, _ := w.three()
+	_, err := b.run(w.ctx, "test", "ALTER SYSTEM SET hot_standby_feedback = on")
+	w.must(errors.Join(err, b.Reload()))
+	held := func() bool { return w.sql(a, "SELECT count(s.xmin) FROM pg_replication_slots s")[0][0] != "0" }
+	w.until("the feedback is there", held)
+	_, err = a.Stop(w.ctx, StopSpec{KeepSlots: []string{SlotName(b.inc)}, Timeout: time.Minute})
+	w.must(err)
+	elected, err := b.Fence(w.ctx)
+	w.must(err)
+	_, err = b.Promote(w.ctx, 3, elected.Position)
+	w.must(err)
+	w.slots(b, busy(a.inc))
+	w.until("the old primary is gone", func() bool { return !a.Running() })
+	w.must(a.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+	w.follow(a, b, "a.e2")
+	if !held() {
+		t.Fatal("no slot keeps rows, so this test shows nothing")
+	}
+	w.until("no rows are kept", func() bool {
+		_, err := a.KeepLogical(w.ctx, Consumers{})
+		return err == nil && !held()
+	})
 }

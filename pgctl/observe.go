@@ -104,6 +104,7 @@ const receiverSQL = "SELECT status, received_tli, flushed_lsn FROM pg_stat_wal_r
 // Observe reads the status of a running Postgres in one round trip. It uses a kept session, so that it works even
 // when Postgres accepts no more connections.
 func (p *Postgres) Observe(ctx context.Context) (Status, error) {
+	p.hurryUnasked()
 	cancelled, pid := p.cancelledWaits() // first: what was cancelled is before the end of WAL that is read now
 	out, err := p.ask(ctx, forLooking, observeSQL)
 	if err != nil && ctx.Err() != nil && p.mainGone.Load() && p.answers(context.WithoutCancel(ctx)) {
@@ -213,8 +214,8 @@ func (s Sender) Pretends(role string) bool { return s.SyncState != "async" && s.
 
 // EndPretenders ends all WAL senders that pretend to be a member.
 func (p *Postgres) EndPretenders(ctx context.Context) error {
-	_, err := p.ask(ctx, forLooking, `SELECT pg_terminate_backend(pid) FROM pg_stat_replication
-		WHERE sync_state <> 'async' AND usename IS DISTINCT FROM '`+p.opt.ReplUser+"'")
+	_, err := p.ask(ctx, forLooking, `SELECT pg_terminate_backend(pid) FROM pg_stat_get_wal_senders() JOIN pg_stat_get_activity(NULL) USING (pid)
+		WHERE sync_state <> 'async' AND pg_get_userbyid(usesysid) IS DISTINCT FROM '`+p.opt.ReplUser+"'")
 	if err != nil {
 		return fmt.Errorf("end wal senders of strangers: %w", err)
 	}
@@ -368,7 +369,7 @@ type tail struct {
 }
 
 func (t *tail) Write(b []byte) (int, error) {
-	n, err := t.out.Write(b)
+	_, _ = t.out.Write(b) // after an error nobody would read the pipe any more, and Postgres would hang
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for rest := b; len(rest) > 0; {
@@ -398,7 +399,7 @@ func (t *tail) Write(b []byte) (int, error) {
 			t.kept = t.kept[1:]
 		}
 	}
-	return n, err
+	return len(b), nil
 }
 
 // processID finds it in the prefix of a line, where Postgres has it unless the user wants another prefix.

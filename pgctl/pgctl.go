@@ -146,7 +146,6 @@ type Postgres struct {
 	lookingUp  chan struct{} // held while a password is looked up for a gateway
 	autoSeen   fileStamp
 	undoing    atomic.Bool      // an override may be gone from its file, and still be in force
-	usurped    bool             // another server was found on the data; see Usurped
 	created    []wal.Tablespace // tablespaces that the next start creates when it replays the WAL; see Position
 	unfenced   time.Time        // since when fences wait for a WAL receiver to end; zero: they do not
 

@@ -56,7 +56,11 @@ func TestTail(t *testing.T) {
 	if last := l.lines(); last[len(last)-1] != got[tailLines-1] {
 		t.Errorf("answers to clients drive the reason out: %q", last)
 	}
-	if !(Exit{Tail: []string{"ERROR: replicas are not supported on community and require"}}).ReplicasRefused() {
+	words := []string{"ERROR: replicas are not supported on community and require"}
+	if (Exit{Tail: words}).ReplicasRefused() {
+		t.Error("any client can make a standby copy its data anew")
+	}
+	if !(Exit{Tail: words, MayRefuse: true}).ReplicasRefused() {
 		t.Error("paradedb was not recognised")
 	}
 }
@@ -185,6 +189,27 @@ func TestOutside(t *testing.T) {
 		}
 		if got, err := p.ranOutside(); err != nil || got != want {
 			t.Errorf("%q: %v, %v", line, got, err)
+		}
+	}
+}
+
+// TestNoStartBesideAnotherServer: that is known from the files alone, so also after a restart of this node.
+func TestNoStartBesideAnotherServer(t *testing.T) {
+	p := &Postgres{opt: Options{DataDir: t.TempDir(), StateDir: "/my/state"}}
+	own, other := `postgres "`+strings.Join(p.fileArgs(), `" "`)+"\"\n", "postgres\n"
+	for _, c := range []struct {
+		note, pid string
+		alone     bool
+	}{{other, "", true}, {own, "7\n", true}, {other, "-7\n", true}, {other, "1\n", false}} {
+		err := os.WriteFile(p.dataFile(startNote), []byte(c.note), 0o600)
+		if err == nil && c.pid != "" {
+			err = os.WriteFile(p.dataFile("postmaster.pid"), []byte(c.pid), 0o600)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := p.alone(); (err == nil) != c.alone {
+			t.Errorf("%+v: %v", c, err)
 		}
 	}
 }

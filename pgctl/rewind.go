@@ -60,7 +60,20 @@ func (p *Postgres) rewind(ctx context.Context, src Source, want Expect) error {
 	if err := p.mayReplace(want.SystemID); err != nil {
 		return err
 	}
-	if err := p.dir.SetPlan(datadir.Plan{Kind: datadir.PlanRewind, Step: datadir.StepRecover}); err != nil {
+	env, err := p.sourceEnv(src, "pgq_rewind_"+p.opt.Incarnation.String())
+	if err != nil {
+		return err
+	}
+	// ifFails is the plan that is left if pg_rewind changes nothing.
+	first, ifFails := datadir.Plan{Kind: datadir.PlanRewind, Step: datadir.StepRecover}, datadir.Plan{}
+	garbage := datadir.Plan{Kind: datadir.PlanRewind, Step: datadir.StepRewind, Garbage: true}
+	if p.recoverySpoils(src.Fork.LSN) {
+		if _, err := p.askEither(ctx, env, "SELECT 1"); err != nil { // a source that is busy for a moment must not cost a clone
+			return away(err, "")
+		}
+		first, ifFails = garbage, garbage
+	}
+	if err := p.dir.SetPlan(first); err != nil {
 		return err
 	}
 	if err := p.recoverPast(ctx, src.Fork.LSN); err != nil {
@@ -70,16 +83,14 @@ func (p *Postgres) rewind(ctx context.Context, src Source, want Expect) error {
 	if err := p.recoverOld(ctx); err != nil { // a look that was cut short has left a crash
 		return err
 	}
-	env, err := p.sourceEnv(src, "pgq_rewind_"+p.opt.Incarnation.String())
-	if err != nil {
-		return err
-	}
 	if err := p.mayRewindTablespaces(ctx, env); err != nil {
-		return errors.Join(away(err, ""), p.dir.SetPlan(datadir.Plan{}))
+		return errors.Join(away(err, ""), p.dir.SetPlan(ifFails))
 	}
-	if err := p.dir.SetPlan(datadir.Plan{Kind: datadir.PlanRewind, Step: datadir.StepRewind, Garbage: true}); err != nil {
+	if err := p.dir.SetPlan(garbage); err != nil {
 		return err
 	}
+	p.dir.HoldWAL()
+	defer func() { _ = p.dir.DropHeldWAL() }() // or the next start does
 	said, err := p.runRewind(ctx, mainDB, env)
 	if err != nil && ctx.Err() == nil && !touched(said) && !brokeOff(said) { // the source may have no database postgres
 		if again, other := p.runRewind(ctx, templateDB, env); touched(again) || !strings.Contains(again, unreached) {
@@ -89,14 +100,14 @@ func (p *Postgres) rewind(ctx context.Context, src Source, want Expect) error {
 	if err != nil {
 		// Most failures mean that the source cannot be reached. They must not make a clone necessary.
 		if ctx.Err() == nil && !touched(said) {
-			err = errors.Join(away(err, said), p.dir.SetPlan(datadir.Plan{}))
+			err = errors.Join(away(err, said), p.dir.SetPlan(ifFails))
 		}
 		return err
 	}
 	return p.verifyRewind(want, said)
 }
 
-// ErrSourceAway means that a rewind did not reach its source. It has changed nothing.
+// ErrSourceAway means that a rewind did not reach its source.
 var ErrSourceAway = errors.New("the source cannot be reached")
 
 // unreached is in what libpq says of a server that lets nobody in, or none that is there.
@@ -124,7 +135,7 @@ func (p *Postgres) recoverOld(ctx context.Context) error { return p.recoverPast(
 func (p *Postgres) recoverPast(ctx context.Context, fork cluster.LSN) error {
 	discarded.ForgetDatabases(p.opt.StateDir)
 	c, err := wal.ReadControl(p.opt.DataDir)
-	if err != nil || c.State == wal.StateShutDown || c.State == wal.StateShutDownInRecovery && (fork == 0 || c.MinRecoveryPoint > fork) {
+	if err != nil || recovered(c, fork) {
 		return err
 	}
 	// Single-user mode does not work with a standby.signal.
@@ -137,6 +148,17 @@ func (p *Postgres) recoverPast(ctx context.Context, fork cluster.LSN) error {
 	return nil
 }
 
+func recovered(c wal.Control, fork cluster.LSN) bool {
+	return c.State == wal.StateShutDown || c.State == wal.StateShutDownInRecovery && (fork == 0 || c.MinRecoveryPoint > fork)
+}
+
+// recoverySpoils reports whether recoverPast would write into the WAL of a standby. Its primary may have written something else at that place, and
+// may be elected again. So such data must never follow or win, unless a rewind has taken that WAL away (PROTOCOL 8.3.a).
+func (p *Postgres) recoverySpoils(fork cluster.LSN) bool {
+	c, err := wal.ReadControl(p.opt.DataDir)
+	return err == nil && !recovered(c, fork) && (c.State == wal.StateShutDownInRecovery || c.State == wal.StateInArchiveRecovery)
+}
+
 // How long it may take to find out what is discarded. Until then, this node is missing.
 const (
 	countLimit = 2 * time.Second
@@ -145,7 +167,7 @@ const (
 )
 
 // setAside saves what this node has behind a fork, for people who want to see what was lost, or to have it back (PROTOCOL 8.8). Nothing
-// depends on it, so it returns no error. The data must be recovered.
+// depends on it, so it returns no error. Only recovered data tell names and rows.
 func (p *Postgres) setAside(ctx context.Context, fork discarded.Fork) {
 	c, err := wal.ReadControl(p.opt.DataDir)
 	if err != nil || fork.LSN == 0 {
@@ -314,6 +336,9 @@ func (p *Postgres) verifyRewind(want Expect, said string) error {
 	}
 	if c.SystemID != want.SystemID || c.CheckpointTimeline != want.Timeline {
 		return fmt.Errorf("verify: system %d timeline %d, not %d and %d", c.SystemID, c.CheckpointTimeline, want.SystemID, want.Timeline)
+	}
+	if err := p.dir.CompleteWAL(c); err != nil {
+		return fmt.Errorf("verify: %w", err)
 	}
 	if err := p.spaces.Rewound(); err != nil {
 		return err

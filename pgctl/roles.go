@@ -7,6 +7,7 @@ import (
 	"crypto/x509/pkix"
 	"encoding/asn1"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -333,17 +334,19 @@ func (p *Postgres) keepLogical(ctx context.Context, c Consumers) (out Logical, e
 	if err = p.setLogical(c, copies); err == nil && copies {
 		err = p.wakeSlotSync(ctx)
 	}
-	return out, err
+	return out, errors.Join(err, p.forgetRows(ctx, 0))
 }
 
 // rowsKept is how long a standby that is away keeps the primary from removing dead rows.
 const rowsKept = 10 * time.Minute
 
 // forgetRows lets VACUUM remove what members wanted to keep that have been away for so long. When such a member is back, it copies the logical
-// slots anew that would have needed these rows.
+// slots anew that would have needed these rows. A standby keeps rows for nobody. What its slots have from its time as the primary would
+// go on to the new one with its feedback, for ever (PROTOCOL 12.4).
 func (p *Postgres) forgetRows(ctx context.Context, away time.Duration) error {
-	out, err := p.ask(ctx, forLooking, fmt.Sprintf(`SELECT slot_name, pg_current_wal_flush_lsn() FROM pg_replication_slots
-		WHERE slot_type = 'physical' AND NOT active AND coalesce(xmin, catalog_xmin) IS NOT NULL AND inactive_since < now() - interval '%d ms'`, away.Milliseconds()))
+	out, err := p.ask(ctx, forLooking, fmt.Sprintf(`SELECT slot_name, CASE WHEN r THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END
+		FROM pg_replication_slots s, pg_is_in_recovery() r WHERE slot_type = 'physical' AND NOT active AND coalesce(s.xmin, catalog_xmin) IS NOT NULL
+		AND (r OR (to_jsonb(s)->>'inactive_since')::timestamptz < now() - interval '%d ms')`, away.Milliseconds()))
 	if err != nil {
 		return err
 	}
@@ -354,7 +357,7 @@ func (p *Postgres) forgetRows(ctx context.Context, away time.Duration) error {
 		if err := basebackup.ForgetRows(ctx, p.Local(), r[0], lsn(r[1])); err != nil && sqlState(err) != codeSlotInUse {
 			return err
 		}
-		p.opt.Log.Info("a member is away: dead rows are not kept for it any more", "slot", r[0])
+		p.opt.Log.Info("dead rows are not kept any more for a member that does not stream from here", "slot", r[0])
 	}
 	return nil
 }

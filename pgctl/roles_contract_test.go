@@ -5,7 +5,10 @@
 package pgctl
 
 import (
+	"errors"
 	"fmt"
+	"strings"
+	"syscall"
 	"testing"
 )
 
@@ -87,5 +90,45 @@ func TestContractClosedDatabases(t *testing.T) {
 	_, err = n.EnsureRole(w.ctx)
 	w.must(err)
 	_, err = n.checkSettings(w.ctx)
+	w.must(err)
+}
+
+// TestContractKilledByHand: after SIGTERM, Postgres lets nobody in and waits for all sessions, among them ours.
+func TestContractKilledByHand(t *testing.T) {
+	w := newWorld(t)
+	a := w.founder("a", 0xa)
+	_, err := a.Observe(w.ctx)
+	w.must(errors.Join(err, syscall.Kill(a.Pid(), syscall.SIGTERM)))
+	w.until("it has ended", func() bool {
+		_, _ = a.Observe(w.ctx)
+		return !a.Running()
+	})
+}
+
+// TestContractStopThatHangs: a shutdown waits for each WAL sender, and somebody else has begun it.
+func TestContractStopThatHangs(t *testing.T) {
+	w := newWorld(t)
+	a, b, _ := w.three()
+	receiver := int(number(w.sql(b, "SELECT pid FROM pg_stat_wal_receiver")[0][0]))
+	w.must(errors.Join(syscall.Kill(receiver, syscall.SIGSTOP), syscall.Kill(a.Pid(), syscall.SIGINT)))
+	defer func() { _ = syscall.Kill(receiver, syscall.SIGCONT) }()
+	w.until("it has ended", func() bool {
+		_, _ = a.Observe(w.ctx)
+		return !a.Running()
+	})
+	if x := <-a.Exits(); !strings.Contains(strings.Join(x.Tail, "\n"), "immediate shutdown") {
+		t.Errorf("it has ended by itself: %q", x.Tail)
+	}
+}
+
+// TestContractIdleSessionsEnded: some people end all idle sessions now and then. The next use of ours may be a switchover.
+func TestContractIdleSessionsEnded(t *testing.T) {
+	w := newWorld(t)
+	a := w.founder("a", 0xa)
+	out, err := a.ask(w.ctx, forActing, "SELECT pg_backend_pid()")
+	w.must(err)
+	_, err = a.run(w.ctx, "test", "SELECT pg_terminate_backend("+out[0][0][0]+", 10000)")
+	w.must(err)
+	_, err = a.ask(w.ctx, forActing, "SELECT 1")
 	w.must(err)
 }

@@ -62,16 +62,13 @@ type Stopped struct {
 type Exit struct {
 	Status proc.Exit
 	Tail   []string // the last lines it wrote to stderr
+
+	MayRefuse bool // it had loaded the extension that does so: see ReplicasRefused
 }
 
-// ReplicasRefused reports that an extension refuses to replay a record on any standby (PROTOCOL 8.6).
+// ReplicasRefused reports that an extension refuses to replay a record on any standby (PROTOCOL 8.6). Any client can get these words into the log.
 func (e Exit) ReplicasRefused() bool {
-	for _, l := range e.Tail {
-		if strings.Contains(l, versions.Refusal) {
-			return true
-		}
-	}
-	return false
+	return e.MayRefuse && slices.ContainsFunc(e.Tail, func(l string) bool { return strings.Contains(l, versions.Refusal) })
 }
 
 // server is one life of a postmaster.
@@ -79,10 +76,12 @@ type server struct {
 	child   *proc.Child
 	dataDir string
 	name    string // its cluster_name, which only a start changes
+	preload string // its shared_preload_libraries
 	tail    *tail
 	watched chan struct{} // closed after it has ended and Postgres.server is nil again
 	// Guarded by Postgres.mu. asked: somebody asked it to end. started: Start has returned without an error.
 	asked, started bool
+	stopping       time.Time   // since when it is seen to shut down; guarded likewise
 	unopened       atomic.Bool // it was elected, and let nobody in when its start was done
 
 	mu   sync.Mutex
@@ -145,7 +144,7 @@ func (p *Postgres) Start(ctx context.Context, spec StartSpec) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("start postgres: %w", err)
 	}
-	s := &server{watched: make(chan struct{}), dataDir: p.opt.DataDir, name: p.userSettings()["cluster_name"], tail: &tail{out: p.opt.Stderr}}
+	s := &server{watched: make(chan struct{}), dataDir: p.opt.DataDir, tail: &tail{out: p.opt.Stderr}}
 	child, err := p.postmaster(s)
 	if err != nil {
 		return fmt.Errorf("start postgres: %w", err)
@@ -193,8 +192,12 @@ func (p *Postgres) postmaster(s *server) (*proc.Child, error) {
 		return nil, err
 	}
 	s.tail.cancels = p.cancelWords(of.Bin)
+	args, user := p.Args(), p.userSettings()
+	if s.preload, s.name = user["shared_preload_libraries"], procfs.PlainName(user["cluster_name"]); s.name != user["cluster_name"] {
+		args = append(args, "-c", "cluster_name="+s.name)
+	}
 	spec := proc.Spec{
-		Path: path, Args: append(p.Args(), p.fileArgs()...), Env: of.In(p.env), Dir: "/",
+		Path: path, Args: append(args, p.fileArgs()...), Env: of.In(p.env), Dir: "/",
 		Stdout: p.opt.Stdout, Stderr: s.tail, Setpgid: true,
 	}
 	if of.Bin == p.opt.BinDir { // by a name without a path Postgres looks for its files beside the one in PATH
@@ -205,13 +208,13 @@ func (p *Postgres) postmaster(s *server) (*proc.Child, error) {
 
 // exit says how the server ended. Call it after the end only.
 func (s *server) exit() Exit {
-	return Exit{Status: s.child.Exit(), Tail: s.tail.lines()}
+	return Exit{Status: s.child.Exit(), Tail: s.tail.lines(), MayRefuse: versions.MayRefuse(s.preload)}
 }
 
 func (p *Postgres) prepareStart(spec StartSpec) error {
 	// No other postmaster can use this directory, because we hold the lock of the volume. The process id in an old
 	// file may belong to any process by now.
-	stale := []string{p.dataFile("postmaster.pid"), p.dataFile("recovery.signal"), p.dataFile("promote"), p.dataFile(usurpedNote)}
+	stale := []string{p.dataFile("postmaster.pid"), p.dataFile("recovery.signal"), p.dataFile("promote"), p.dataFile(usurpedNote), p.dataFile(startNote)}
 	if !spec.Recovery {
 		stale = append(stale, p.dataFile("standby.signal"))
 	}

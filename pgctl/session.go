@@ -15,6 +15,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
+	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
 )
 
@@ -83,7 +84,7 @@ func (p *Postgres) ours() map[string]string {
 		"default_transaction_isolation": "read committed", "row_security": "on", "exit_on_error": "off",
 		"statement_timeout": "0", "lock_timeout": "0", "idle_in_transaction_session_timeout": "0",
 		"idle_session_timeout": "0", "client_min_messages": "error", "log_statement": "none",
-		"log_min_duration_statement": "-1", "log_min_error_statement": "panic", "jit": "off",
+		"log_min_duration_statement": "-1", "log_min_error_statement": "panic", "jit": "off", "geqo": "off",
 		"max_parallel_workers_per_gather": "0", // a worker begins with what the owner of the database has set
 		"client_encoding":                 "SQL_ASCII", "standard_conforming_strings": "on", "DateStyle": "ISO", "TimeZone": "UTC",
 	}
@@ -248,7 +249,8 @@ func (s *session) query(ctx context.Context, sql string) ([][]row, error) {
 		return nil, fmt.Errorf("wait for another statement of ours: %w", ctx.Err())
 	}
 	defer func() { <-s.turn }()
-	if s.ended.Load() {
+	if s.ended.Load() || proc.HungUp(s.conn.Conn()) { // somebody may have ended all idle sessions, weeks ago
+		s.ended.Store(true)
 		return nil, errClosed
 	}
 	results, err := s.conn.Exec(ctx, sql).ReadAll()

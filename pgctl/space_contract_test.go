@@ -293,3 +293,22 @@ func TestContractEndSessions(t *testing.T) {
 	end("INSERT INTO t VALUES (1)", cluster.SessionsWaiting, "1")
 	end("WITH x AS (INSERT INTO t VALUES (2) RETURNING i) SELECT pg_sleep(60) FROM x", cluster.SessionsWriting, "1")
 }
+
+// TestContractBatchIsEnded: a procedure that commits as it goes has only young transactions (PROTOCOL 12.11.d).
+func TestContractBatchIsEnded(t *testing.T) {
+	w := newWorld(t)
+	a := w.founder("a", 0xa)
+	w.sql(a, "CREATE TABLE t (i int); CREATE ROLE app LOGIN; GRANT ALL ON t TO app")
+	c, done := w.as(a, "app", "postgres", ""), make(chan error, 1)
+	go func() {
+		_, err := c.Exec(w.ctx, "DO $$ BEGIN LOOP INSERT INTO t VALUES (1); PERFORM pg_sleep(0.01); COMMIT; END LOOP; END $$").ReadAll()
+		done <- err
+	}()
+	w.until("it is ended", func() bool {
+		n, err := a.EndSessions(w.ctx, cluster.SessionsWriting, 2*time.Second)
+		return err == nil && n == 1
+	})
+	if err := <-done; sqlState(err) != "57P01" {
+		t.Error(err)
+	}
+}

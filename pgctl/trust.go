@@ -210,12 +210,14 @@ type userRules struct {
 	judge []byte // the text that was looked at last
 }
 
+const rulesOfBefore = ". The rules of before count, but a new node has none and lets nobody in: "
+
 // read returns the lines that count.
 func (r *userRules) read(file, good string) []byte {
-	text, _ := os.ReadFile(file)
+	text, err := os.ReadFile(file)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.bad != nil && bytes.Equal(text, r.bad) {
+	if err != nil || r.bad != nil && bytes.Equal(text, r.bad) {
 		text, _ = os.ReadFile(good) // a new node has none: then nobody gets in but the cluster itself
 	}
 	return text
@@ -230,7 +232,7 @@ func (r *userRules) suspect(file, refused string, said []string) {
 	}) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.bad, r.judge, r.why = text, text, file+" has a mistake, so the rules of before count: see the log"
+		r.bad, r.judge, r.why = text, text, file+" has a mistake"+rulesOfBefore+"see the log"
 	}
 }
 
@@ -255,7 +257,7 @@ func (p *Postgres) CheckRules(ctx context.Context) (string, error) {
 	r, file := &p.rules, p.userFileBy("pg_hba.conf", p.userSettings)
 	text, err := os.ReadFile(file)
 	if err != nil {
-		return "", nil //nolint:nilerr // without the file nobody gets in, and Postgres says so
+		return fmt.Sprintf("pg_hba.conf cannot be read, and no node can copy these data%s%v. Put the file back. If it only belongs to somebody else, as after docker cp, restart this container", rulesOfBefore, err), nil
 	}
 	r.mu.Lock()
 	seen, why := r.judge != nil && bytes.Equal(text, r.judge) && (r.bad != nil || !includes.Match(text)), r.why
@@ -281,7 +283,7 @@ func (p *Postgres) CheckRules(ctx context.Context) (string, error) {
 		return fmt.Sprintf("a file that %s includes has a mistake. Correct it now: until then, Postgres can neither start nor take over on this node: %s",
 			file, rows[0][1]), nil
 	case len(rows) > 0:
-		why = fmt.Sprintf("%s has a mistake, so the rules of before count: %s", file, rows[0][1])
+		why = file + " has a mistake" + rulesOfBefore + rows[0][1]
 		if includes.Match(old) {
 			why += ". If it is in a file that they include, Postgres can neither start nor take over on this node"
 		}

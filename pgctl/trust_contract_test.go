@@ -6,6 +6,7 @@ package pgctl
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -104,6 +105,18 @@ func TestContractMistakenRules(t *testing.T) {
 	}
 	if good, err := os.ReadFile(n.goodRules()); err != nil || strings.Contains(string(good), "trusty") {
 		t.Errorf("the mistake counts as good: %s, %v", good, err)
+	}
+}
+
+// TestContractUnreadableRules: as after docker cp. That must not shut all clients out.
+func TestContractUnreadableRules(t *testing.T) {
+	w := newWorld(t)
+	n := w.founder("a", 0xa)
+	_, err := n.CheckRules(w.ctx)
+	before := string(n.HBAText(false))
+	w.must(errors.Join(err, os.Chmod(n.userFile("pg_hba.conf"), 0)))
+	if why, err := n.CheckRules(w.ctx); err != nil || !strings.Contains(why, "permission denied") || string(n.HBAText(false)) != before {
+		t.Errorf("it says %q, %v, and has the rules\n%s", why, err, n.HBAText(false))
 	}
 }
 

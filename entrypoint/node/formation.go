@@ -3,6 +3,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -58,7 +59,7 @@ func (n *node) gather(ctx context.Context, offer cluster.Offer) (stopped bool, e
 	for {
 		r, why := f.Result(), f.Why(n.unreached())
 		if r != nil {
-			why = n.leftOut(r.State == nil)
+			why = n.leftOut(r, offer)
 		}
 		if r != nil && why == "" {
 			c := r.Genesis()
@@ -239,6 +240,9 @@ func (n *node) answerOffer(to cluster.NodeName, o cluster.Offer) {
 		return
 	}
 	c := cluster.GenesisCopy{ClusterID: g.ClusterID, State: g.State}.For(o.Inc)
+	if s := n.fsm.State(); s != nil {
+		c.System = s.System
+	}
 	env := cluster.Envelope{ClusterID: g.ClusterID, From: n.opt.Agent.Self, Boot: n.opt.Agent.Boot, Genesis: c}
 	n.tr.Load().SendName(to, env.Encode())
 }
@@ -309,15 +313,16 @@ type collations struct {
 	differ string
 }
 
-// leftOut says why a node with old data does not join the cluster that it has found; empty: it joins. Data in the data directory
-// itself do not keep it from joining: they may be the cluster's, which is checked afterwards.
-func (n *node) leftOut(join bool) string {
+// leftOut says why a node with old data does not join the cluster that it has found; empty: it joins. A volume that has joined
+// belongs to that cluster for ever. So only data that are in the data directory, and may be the cluster's own, are taken there.
+func (n *node) leftOut(f *form.Formation, own cluster.Offer) string {
 	const found = "join a cluster: there is one already, and PGQUORUM_ADOPT counts only while it is being formed: "
 	switch o := n.opt.Old; {
 	case o.Waits != "":
 		return found + o.Waits
-	case join && o.Adopt != "" && o.Adopt != n.opt.Postgres.DataDir:
-		return found + "the data in " + o.Adopt + " are left as they are: move them away, or give this node an empty volume"
+	case f.State == nil && (o.Adopt != "" && o.Adopt != n.opt.Postgres.DataDir || own.System != 0 && f.System != 0 && own.System != f.System):
+		return found + "the data in " + cmp.Or(o.Adopt, n.opt.Postgres.DataDir) + " are left as they are: move them away, or give this node an empty volume" +
+			" (to move in with them, begin the cluster anew: docs/moving-in.md)"
 	}
 	return ""
 }

@@ -188,6 +188,9 @@ func (n *node) run(ctx context.Context) (int, error) {
 		return exitFailure, err
 	}
 	code, err := n.live(ctx)
+	if err != nil && !errors.Is(err, errRecover) { // the watchdog is about to go, and this process may still wait for its log
+		_ = n.pg.Kill()
+	}
 	_ = n.tr.Load().Close(err == nil) // a goodbye only when Postgres has ended on purpose (PROTOCOL 6.1)
 	_ = n.raft.Close()
 	if err == nil {

@@ -124,7 +124,7 @@ func (n *node) observeOnce(ctx context.Context, k *stuck) {
 			return
 		}
 	}
-	f := agent.Facts{Running: true, ReadWrite: !st.InRecovery, Replay: st.Replay, Backlog: st.Backlog, Hung: st.Hung, Shut: st.Shut}
+	f := agent.Facts{Running: true, ReadWrite: !st.InRecovery, Replay: st.Replay, Backlog: st.Backlog, Paused: st.Paused, Hung: st.Hung, Shut: st.Shut}
 	f.Image, f.Data = n.pg.Majors()
 	if st.InRecovery {
 		f.Streaming = st.Receiver.State == "streaming"
@@ -163,7 +163,8 @@ func (n *node) members(ctx context.Context, k *stuck, senders []pgctl.Sender) (o
 			continue
 		}
 		if found = append(found, x.Pid); !slices.Contains(k.pretenders, x.Pid) {
-			n.log.Warn("ending a wal sender: it acknowledges commits under the name of a member, for a role that is not the members'",
+			n.log.Warn("ending a wal sender: it acknowledges commits under the name of a member, for a role that is not the members'. "+
+				"Commits may not wait for standbys any more: take REPLICATION from that role, and run pgquorum switchover",
 				"role", x.User, "address", x.Addr, "name", x.App)
 			n.counters.Pretender()
 		}

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pgquorum/pgquorum/agent/form"
 	"github.com/pgquorum/pgquorum/api"
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
@@ -68,6 +69,17 @@ func TestDataInPlaceAreLookedAtAgain(t *testing.T) {
 	n.opt.Old.Sound = func() error { return nil }
 	if n.adopt(ctx, true) {
 		t.Error("a cluster does not begin with data that are sound")
+	}
+}
+
+// TestOtherDataDoNotJoin: a volume that had joined could not begin a cluster of its own any more.
+func TestOtherDataDoNotJoin(t *testing.T) {
+	n := worker(t, &fakePG{}).n
+	n.opt.Old.Adopt = n.opt.Postgres.DataDir
+	for system, joins := range map[cluster.SystemID]bool{0: true, 7: true, 8: false} {
+		if why := n.leftOut(&form.Formation{System: system}, cluster.Offer{System: 7}); (why == "") != joins {
+			t.Errorf("a cluster of system %d: %q", system, why)
+		}
 	}
 }
 

@@ -137,6 +137,11 @@ func (s *shell) keepHouse(ctx context.Context, t agent.Task) (agent.Result, erro
 	if r.Kept, err = s.n.pg.EnsureSlots(ctx, t.Members); err == nil {
 		err = s.keepSettings(ctx, t)
 	}
+	if err == nil { // this node may have the rules of before, but a copy of its data would not
+		var why string
+		why, err = s.n.pg.CheckRules(ctx)
+		r.Barred = cmp.Or(r.Barred, why)
+	}
 	if err == nil && r.Barred == "" {
 		r.Barred, err = s.n.pg.Obstacle(ctx, t.Members)
 	}
@@ -145,12 +150,6 @@ func (s *shell) keepHouse(ctx context.Context, t agent.Task) (agent.Result, erro
 	}
 	if err == nil {
 		err = s.keepLogical(ctx, t, &r)
-	}
-	if err == nil {
-		var why string
-		if why, err = s.n.pg.CheckRules(ctx); why != "" {
-			r.Advice = append([]string{why}, r.Advice...)
-		}
 	}
 	return r, cmp.Or(err, crowdErr)
 }

@@ -293,3 +293,22 @@ func TestPromotionDoesNotSleep(t *testing.T) {
 		}
 	}
 }
+
+// TestReceiverTimeout: on a primary it counts for subscriptions, whose publisher may be silent for 30 s.
+func TestReceiverTimeout(t *testing.T) {
+	for _, c := range []struct {
+		recovery, ours bool
+		user           string
+	}{{true, true, ""}, {true, false, "1min"}, {false, false, ""}} {
+		text, err := Managed(ManagedParams{SyncCommit: "on", Recovery: c.recovery, User: map[string]string{"wal_receiver_timeout": c.user}})
+		if err != nil || strings.Contains(Main(MainParams{})+text, "wal_receiver_timeout") != c.ours {
+			t.Errorf("%+v: %v\n%s", c, err, text)
+		}
+	}
+}
+
+func TestNameWithTwoDots(t *testing.T) {
+	if text := Main(MainParams{CommandLine: []guc.Setting{{Name: "app.settings.key", Value: "x"}}}); strings.Contains(text, "app.settings") {
+		t.Errorf("Postgres cannot read this:\n%s", text)
+	}
+}

@@ -37,7 +37,6 @@ func Main(p MainParams) string {
 	b.WriteString("\n# Defaults. Any of them may be set in the file included next, by -c or by ALTER SYSTEM.\n")
 	for _, s := range [][2]string{
 		{"listen_addresses", "*"},
-		{"wal_receiver_timeout", "5s"},
 		{"wal_receiver_status_interval", "1s"},
 		{"wal_keep_size", walKept(p.Disk)},
 		{"authentication_timeout", "5s"}, // a client that connects and stays silent uses up a connection for this long
@@ -72,7 +71,9 @@ func Main(p MainParams) string {
 		b.WriteString("\n# As on the command line.\n")
 	}
 	for _, s := range p.CommandLine {
-		b.WriteString(Line(s.Name, s.Value))
+		if strings.Count(s.Name, ".") < 2 { // a file cannot hold a name such as app.settings.jwt_secret
+			b.WriteString(Line(s.Name, s.Value))
+		}
 	}
 	return b.String()
 }
@@ -196,6 +197,9 @@ func conditional(p ManagedParams) (lines [][2]string) {
 		// A promotion that meets replay at work sleeps this long once more. It also sets the pace of logical replication, so on a primary the
 		// user's value counts.
 		lines = append(lines, [2]string{"wal_retrieve_retry_interval", "10ms"})
+	}
+	if p.Recovery && p.User["wal_receiver_timeout"] == "" { // on a primary it would end subscriptions whose publisher works through a large transaction
+		lines = append(lines, [2]string{"wal_receiver_timeout", "5s"})
 	}
 	if p.Version >= 17 && strings.EqualFold(p.User["wal_level"], "logical") {
 		lines = append(lines, logical(p)...)

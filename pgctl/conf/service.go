@@ -20,7 +20,7 @@ const SearchPath = "pg_catalog,pg_temp"
 // PlainOptions undo, for the programs of Postgres, what the owner of a database may have set for every session there (PROTOCOL 12.6).
 // Every version knows them, and any role may set them.
 const PlainOptions = "-c search_path=" + SearchPath + " -c role=none -c local_preload_libraries= -c statement_timeout=0 -c lock_timeout=0" +
-	" -c idle_in_transaction_session_timeout=0 -c idle_session_timeout=0 -c default_transaction_read_only=off -c exit_on_error=off"
+	" -c idle_in_transaction_session_timeout=0 -c idle_session_timeout=0 -c default_transaction_read_only=off -c exit_on_error=off -c geqo=off"
 
 // PeerOptions are those for a session on another node.
 const PeerOptions = PlainOptions + " -c client_encoding=SQL_ASCII -c max_parallel_workers_per_gather=0"

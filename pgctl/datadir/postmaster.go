@@ -12,17 +12,26 @@ import (
 // Postmaster reads in postmaster.pid whether the server with this process id accepts connections, and where its socket is.
 // That is cheaper than connecting.
 func Postmaster(dataDir string, pid int) (socketDir string, port int, ready bool) {
-	text, err := os.ReadFile(filepath.Join(dataDir, "postmaster.pid"))
-	if err != nil {
-		return "", 0, false
-	}
-	l := strings.Split(string(text), "\n")
-	if len(l) < 8 || strings.TrimSpace(l[0]) != strconv.Itoa(pid) {
-		return "", 0, false
-	}
-	if st := strings.TrimSpace(l[7]); st != "ready" && st != "standby" {
+	l, state := pidFile(dataDir, pid)
+	if state != "ready" && state != "standby" {
 		return "", 0, false
 	}
 	port, _ = strconv.Atoi(l[3])
 	return l[4], port, true
+}
+
+// Stopping reports whether the server with this process id has begun to shut down.
+func Stopping(dataDir string, pid int) bool {
+	_, state := pidFile(dataDir, pid)
+	return state == "stopping"
+}
+
+// pidFile reads postmaster.pid. The state is empty if the file is not whole, or of another server.
+func pidFile(dataDir string, pid int) (lines []string, state string) {
+	text, _ := os.ReadFile(filepath.Join(dataDir, "postmaster.pid"))
+	lines = strings.Split(string(text), "\n")
+	if len(lines) < 8 || strings.TrimSpace(lines[0]) != strconv.Itoa(pid) {
+		return nil, ""
+	}
+	return lines, strings.TrimSpace(lines[7])
 }

@@ -144,7 +144,7 @@ func SessionOf(title, role, clusterName string) bool {
 		return false
 	}
 	words := strings.Fields(s)
-	return len(words) >= 3 && words[0] == role && words[2] == "[local]"
+	return len(words) >= 3 && words[0] == role && words[2] == "[local]" && !hasHost(strings.Join(words[3:], " ")) // else all that is a role's name
 }
 
 // SenderOf says whether a title is a physical WAL sender of exactly this role, or one for a database. A role
@@ -159,6 +159,18 @@ func SenderOf(title, role, clusterName string) bool {
 		return false
 	}
 	return hasHost(words[2]) || len(words) > 3 && hasHost(words[3])
+}
+
+// PlainName makes a cluster_name that Postgres puts into titles as it is, and that looks like no host there. Postgres itself would cut a
+// long one, and replace what is not ASCII, in a way that depends on its version.
+func PlainName(name string) string {
+	name = strings.Map(func(r rune) rune {
+		if r < ' ' || r > '~' || r == '(' || r == '[' {
+			return '?'
+		}
+		return r
+	}, name)
+	return name[:min(len(name), 63)]
 }
 
 func cutCluster(title, clusterName string) (string, bool) {

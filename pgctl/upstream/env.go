@@ -48,11 +48,11 @@ func Settings(env []string) map[string]string {
 	return out
 }
 
-// isLibpq treats every name that begins with PG and a letter as a variable of libpq, except those that other programs
-// are known to read. A newer libpq may read names that we do not know.
+// isLibpq treats every name that begins with PG as a variable of libpq, because a newer libpq may read names that we do not know. But only
+// one of its names has an underscore: PGBACKREST_STANZA and its like are for other programs.
 func isLibpq(name string) bool {
-	if len(name) < 3 || !strings.HasPrefix(name, "PG") || name[2] == '_' {
-		return false
+	if strings.Contains(name, "_") {
+		return name == "PGCONNECT_TIMEOUT"
 	}
-	return !slices.Contains([]string{"PGDATA", "PGTZ", "PGCTLTIMEOUT"}, name) && !strings.HasPrefix(name, "PGQUORUM")
+	return strings.HasPrefix(name, "PG") && !slices.Contains([]string{"PG", "PGDATA", "PGTZ", "PGCTLTIMEOUT"}, name)
 }

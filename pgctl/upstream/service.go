@@ -44,6 +44,7 @@ type File struct {
 
 	mu     sync.Mutex
 	parked bool
+	last   *string // the user's groups, as they could last be read
 }
 
 // NewFile returns the file, parked.
@@ -132,12 +133,13 @@ func (f *File) write(group [][2]string) error {
 	if err != nil {
 		return fmt.Errorf("write upstream file: %w", err)
 	}
-	others, err := f.others()
-	if err != nil {
+	if others, err := f.others(); err == nil {
+		f.last = &others
+	} else if f.last == nil { // at the start. Later it must not stop a fence
 		return err
 	}
 	// No fsync: the file is written again before every start of Postgres.
-	if err := durable.Replace(f.opt.Path, []byte(text+others)); err != nil {
+	if err := durable.Replace(f.opt.Path, []byte(text+*f.last)); err != nil {
 		return fmt.Errorf("write upstream file: %w", err)
 	}
 	return nil

@@ -114,8 +114,9 @@ func TestSilentUpstream(t *testing.T) {
 
 func TestEnv(t *testing.T) {
 	in := []string{"PATH=/bin", "PGHOSTADDR=1.2.3.4", "PGDATA=/d", "PG_MAJOR=18", "PGPASSWORD=x", "PGSERVICEFILE=/other", "HOME=/root", "PGPORT=5433", "PGTARGETSESSIONATTRS=primary"}
+	in = append(in, "PGBACKREST_STANZA=shop", "PGCONNECT_TIMEOUT=1")
 	out := Env(in, "/s/service.conf")
-	for _, want := range []string{"PATH=/bin", "PGDATA=/d", "PG_MAJOR=18", "PGSERVICEFILE=/s/service.conf", "HOME=/root"} {
+	for _, want := range []string{"PATH=/bin", "PGDATA=/d", "PG_MAJOR=18", "PGSERVICEFILE=/s/service.conf", "HOME=/root", "PGBACKREST_STANZA=shop"} {
 		if !slices.Contains(out, want) {
 			t.Errorf("lacks %s", want)
 		}
@@ -123,7 +124,7 @@ func TestEnv(t *testing.T) {
 	size := 0
 	for _, kv := range out {
 		size += len(kv)
-		if strings.HasPrefix(kv, "PGHOSTADDR") || strings.HasPrefix(kv, "PGTARGET") || strings.HasPrefix(kv, "PGPASS") {
+		if strings.HasPrefix(kv, "PGHOSTADDR") || strings.HasPrefix(kv, "PGTARGET") || strings.HasPrefix(kv, "PGPASS") || strings.HasPrefix(kv, "PGCONNECT") {
 			t.Errorf("holds %s", kv)
 		}
 	}

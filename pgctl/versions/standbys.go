@@ -149,3 +149,6 @@ func contains(r io.Reader, text []byte) (bool, error) {
 		kept = copy(buf, have[len(have)-len(text)+1:])
 	}
 }
+
+// MayRefuse reports whether a server with these shared_preload_libraries has the extension whose words are Refusal.
+func MayRefuse(preload string) bool { return slices.Contains(libraries(preload), refusing) }

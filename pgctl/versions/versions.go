@@ -21,6 +21,10 @@ type Ask func(ctx context.Context, db, sql string) ([][]string, error)
 const databasesSQL = `SELECT datname, coalesce(left(datcollversion, 100), ''), coalesce(pg_database_collation_actual_version(oid), '')
 	FROM pg_database WHERE datallowconn AND datconnlimit <> -2 AND (datname <> 'template0' OR datcollversion IS NOT NULL) ORDER BY oid`
 
+// byBytes matches the locales of the C library that have no version in any image. If a user gives one of them a version, that must not look
+// like an image without versions, in which nothing is checked.
+const byBytes = `'^(c|posix|c[.].*)$'`
+
 // extensionsSQL lists the extensions of this image: each version that it can install, and its default version.
 const extensionsSQL = `SELECT v.name, v.version, coalesce(e.default_version, '')
 	FROM pg_available_extension_versions() v JOIN pg_available_extensions() e ON e.name = v.name`
@@ -34,6 +38,7 @@ const usedSQL = `SELECT 'extension', extname, extversion, (pg_get_userbyid(extow
 		WHERE source = extversion AND target = default_version AND path IS NOT NULL
 	UNION ALL SELECT 'collation', oid::regcollation::text, left(collversion, 100), coalesce(pg_collation_actual_version(oid), '') FROM (
 		SELECT oid, collname, collversion FROM pg_collation c WHERE collversion IS NOT NULL AND NOT pg_is_other_temp_schema(collnamespace)
+		AND NOT (collprovider = 'c' AND collcollate ~* ` + byBytes + `)
 		AND (EXISTS (SELECT FROM pg_depend WHERE refclassid = 'pg_collation'::regclass AND refobjid = c.oid)
 			OR oid < 10000 AND oid IN (SELECT unnest(indcollation::oid[]) FROM pg_index)) OFFSET 0) used
 	UNION ALL SELECT 'indexes', e.extname, count(*)::text, min(c.oid)::regclass::text FROM pg_extension e

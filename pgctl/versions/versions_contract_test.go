@@ -54,6 +54,21 @@ func TestContractNotCopied(t *testing.T) {
 	})
 }
 
+// TestContractVersionOfC: in Postgres 15 any role can give a version to a collation that has none. That is no image without versions.
+func TestContractVersionOfC(t *testing.T) {
+	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
+		p := l.Init("p", "", "--locale=C.UTF-8")
+		p.Start()
+		p.One(`create collation y (locale = 'C'); create table t (k text collate y); update pg_collation set collversion = '1' where collname = 'y'; select 1`)
+		got, err := versions.Compare(t.Context(), func(_ context.Context, _, sql string) ([][]string, error) {
+			return pgtest.Ask(p.Conn())(t.Context(), sql)
+		})
+		if err != nil || len(got.Collations) > 0 {
+			t.Errorf("%+v, %v", got.Collations, err)
+		}
+	})
+}
+
 // TestContractCompare: what Postgres records of collations and extensions is what we compare with.
 func TestContractCompare(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {

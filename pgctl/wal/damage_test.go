@@ -53,6 +53,29 @@ func TestDamage(t *testing.T) {
 	}
 }
 
+// TestForkBehindATornRecord: the file in which a timeline begins starts with the rest of a record that a crash has torn. It is not foreign.
+func TestForkBehindATornRecord(t *testing.T) {
+	const file = 1 << 20
+	l := newLog(t)
+	for len(l.buf) < file-pageSize {
+		l.record(1000, 0)
+	}
+	prev := l.prev
+	l.record(4*pageSize, 0)
+	l.buf, l.prev = l.buf[:file+pageSize], prev
+	l.pageHeader(0)
+	l.buf[file+pageSize+2] |= flagOverwrite
+	for range 50 {
+		l.record(1000, 0)
+	}
+	h := cluster.History{{Timeline: 1, Switch: l.at()}}
+	l.tli, l.buf, l.base = 2, l.buf[file:], l.base+file
+	l.write(t)
+	if moved, err := MoveForeignAside(l.dir, t.TempDir(), 2, h, file); err != nil || len(moved) > 0 {
+		t.Error(moved, err)
+	}
+}
+
 // TestSwitchInTwoFiles: the rest of a file in which a switch ends is empty, and that is no damage.
 func TestSwitchInTwoFiles(t *testing.T) {
 	const file = 1 << 20

@@ -232,7 +232,7 @@ func reachesFork(dir string, c chain, i int, segmentSize uint32) (bool, error) {
 	defer r.close()
 	r.exact = true
 	lsn := fork - fork%cluster.LSN(segmentSize)
-	first, err := r.firstBoundary(lsn, i)
+	first, err := r.behindRest(lsn, fork, i)
 	if errors.Is(err, errEnd) {
 		return false, nil
 	}

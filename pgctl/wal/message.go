@@ -75,6 +75,10 @@ func (r *reader) boundaryBefore(end cluster.LSN) (cluster.LSN, error) {
 	}
 	for page := (end - 1) &^ (pageSize - 1); end-page <= maxBack; page -= pageSize {
 		first, err := r.firstBoundary(page, len(r.chain.timelines)-1)
+		if errors.Is(err, errEnd) && uint64(page)%r.segmentSize != 0 { // behind a switch, the rest of the file is empty
+			end = page
+			continue
+		}
 		if err != nil || first < end {
 			return first, err
 		}

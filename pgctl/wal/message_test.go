@@ -54,6 +54,17 @@ func TestMessage(t *testing.T) {
 	}
 }
 
+// TestMessageBehindASwitch: where a lost primary wrote the message, the next one has left its file empty.
+func TestMessageBehindASwitch(t *testing.T) {
+	l := newLog(t)
+	l.say("kept")
+	at := l.record(recordHeader, infoSwitch)
+	l.write(t)
+	if got, err := message(l.params(0), at+5*pageSize, "\x00lost"); got != FoundOther || err != nil {
+		t.Error(got, err)
+	}
+}
+
 // TestMessageOfLostTimeline: what a lost primary wrote after the next one was elected is in no history, although its file may stay
 // longer than that of the next timeline, for example because it could not be archived.
 func TestMessageOfLostTimeline(t *testing.T) {
