@@ -7,7 +7,7 @@ BASE       ?= postgres:$(PG)
 IMAGE      ?= pgquorum:$(PG)
 GATEWAY    ?= pgquorum-gateway
 TAGS       := grpcnotrace,nethttpomithttp2
-LDFLAGS    := -s -w -funcalign=16 -X main.version=$(VERSION)
+LDFLAGS    := -s -w -funcalign=8 -X main.version=$(VERSION)
 GO_FILES    = $(shell git ls-files -co --exclude-standard '*.go')
 GOLANGCI   := v2.15.0
 SIZE_LIMIT := 20000000

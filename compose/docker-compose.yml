@@ -35,6 +35,7 @@ x-node: &node
   restart: unless-stopped
   stop_grace_period: 2m
   shm_size: 256m
+  init: false # pgquorum has to be process 1, also if Docker is set to add one
   # Process 1 needs root for a moment, to read the secrets and to give the volume to Postgres. Nothing else is left of it.
   cap_drop: [ALL]
   cap_add: [CHOWN, DAC_READ_SEARCH, FOWNER, SETGID, SETUID]

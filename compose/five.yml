@@ -27,6 +27,7 @@ x-node: &node # as in docker-compose.yml: make your changes in both
   restart: unless-stopped
   stop_grace_period: 2m
   shm_size: 256m
+  init: false # pgquorum has to be process 1, also if Docker is set to add one
   cap_drop: [ALL]
   cap_add: [CHOWN, DAC_READ_SEARCH, FOWNER, SETGID, SETUID]
   security_opt: ["no-new-privileges:true"]

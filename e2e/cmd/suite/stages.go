@@ -103,7 +103,7 @@ func version(ctx context.Context) string {
 
 func build(ctx context.Context, r *report) {
 	check(ctx, r, "go build", "go", "build", "-trimpath", "-tags", tags,
-		"-ldflags", "-s -w -funcalign=16 -X main.version="+version(ctx), "-o", binary, "./entrypoint")
+		"-ldflags", "-s -w -funcalign=8 -X main.version="+version(ctx), "-o", binary, "./entrypoint")
 }
 
 func lint(ctx context.Context, r *report) {
