@@ -244,7 +244,7 @@ func (v *LeaderView) WhyStays(m *Member) string {
 	if s.Keeps(m.Inc) {
 		return "it keeps the data from before the upgrade: run `pgquorum upgrade --finish` first"
 	}
-	others := slices.DeleteFunc(slices.Clone(s.Voters()), func(i Incarnation) bool { return i == m.Inc || !v.linked(i) })
+	others := slices.DeleteFunc(slices.Clone(s.Voters()), func(i Incarnation) bool { return i == m.Inc || !v.linked(i) || s.Member(i).Quarantined })
 	if left := len(s.Voters()) - 1; s.IsVoter(m.Inc) && len(others) < Majority(left) {
 		return fmt.Sprintf("%d of the %d nodes that vote without it are in reach, and %d are needed: start the others, or remove them first",
 			len(others), left, Majority(left))
