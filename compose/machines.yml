@@ -4,7 +4,7 @@
 # Compose names the volume after this directory. Before you rename it, write its old name into the file .env, as
 # COMPOSE_PROJECT_NAME=OLDNAME. Otherwise the node begins with an empty volume.
 #
-# Edit the next two lines, and nothing else: the hostnames of the machines, and their addresses.
+# To begin with, edit only the next two lines: the hostnames of the machines, and their addresses.
 x-nodes: &nodes "pg1,pg2,pg3"
 x-addresses: &addresses ["pg1:10.0.0.1", "pg2:10.0.0.2", "pg3:10.0.0.3"]
 

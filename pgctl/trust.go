@@ -210,7 +210,7 @@ type userRules struct {
 	judge []byte // the text that was looked at last
 }
 
-const rulesOfBefore = ". The rules of before count, but a new node has none and lets nobody in: "
+const rulesOfBefore = ". The rules of before count, if there were any: "
 
 // read returns the lines that count.
 func (r *userRules) read(file, good string) []byte {
@@ -218,7 +218,7 @@ func (r *userRules) read(file, good string) []byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err != nil || r.bad != nil && bytes.Equal(text, r.bad) {
-		text, _ = os.ReadFile(good) // a new node has none: then nobody gets in but the cluster itself
+		text, _ = os.ReadFile(good) // without any, nobody gets in but the cluster itself
 	}
 	return text
 }
@@ -246,8 +246,8 @@ func (r *userRules) again() {
 // includes finds a line that may name another file, which can change without this one.
 var includes = regexp.MustCompile(`(?m)^[^#\n]*(include|@)`)
 
-// goodRules is where the last text without a mistake is kept.
-func (p *Postgres) goodRules() string { return filepath.Join(p.opt.StateDir, "pg_hba.good") }
+// goodRules is where the last text without a mistake is kept. That is among the data, so that whoever copies a mistake gets these rules too.
+func (p *Postgres) goodRules() string { return p.dataFile("pgquorum.hba") }
 
 // badRules is where the last text with a mistake is kept, until that is corrected.
 func (p *Postgres) badRules() string { return filepath.Join(p.opt.StateDir, "pg_hba.bad") }

@@ -108,6 +108,28 @@ func TestContractMistakenRules(t *testing.T) {
 	}
 }
 
+// TestContractCopyOfMistakenRules: a new node copies the mistake. It must get the rules of before too.
+func TestContractCopyOfMistakenRules(t *testing.T) {
+	w := newWorld(t)
+	a, b := w.founder("a", 0xa), w.node("b", 0xb)
+	const good = "local all all trust\nhost all all 127.0.0.2/32 trust\n"
+	for _, text := range []string{good, good + "host all all all trusty\n"} {
+		w.must(os.WriteFile(a.userFile("pg_hba.conf"), []byte(text), 0o600))
+		_, err := a.RefreshHBA()
+		w.must(err)
+		_, err = a.CheckRules(w.ctx)
+		w.must(err)
+	}
+	w.slots(a, busy(b.inc))
+	w.must(b.Clone(w.ctx, a.source(), 0, nil))
+	if b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}) == nil {
+		t.Fatal("the mistake was not copied")
+	}
+	if text := string(b.HBAText(false)); !strings.Contains(text, "127.0.0.2/32") || strings.Contains(text, "trusty") {
+		t.Errorf("its rules are\n%s", text)
+	}
+}
+
 // TestContractUnreadableRules: as after docker cp. That must not shut all clients out.
 func TestContractUnreadableRules(t *testing.T) {
 	w := newWorld(t)

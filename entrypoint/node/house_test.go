@@ -27,7 +27,7 @@ func (*typoPG) KeepLogical(context.Context, pgctl.Consumers) (pgctl.Logical, err
 	return pgctl.Logical{}, nil
 }
 
-// TestMistakenRulesAreTrouble: a new node would copy the mistake, and let nobody in (PROTOCOL 12.2.d).
+// TestMistakenRulesAreTrouble: there may be no rules of before, and then nobody gets in (PROTOCOL 12.2.d).
 func TestMistakenRulesAreTrouble(t *testing.T) {
 	s := worker(t, &fakePG{})
 	s.n.pg = &typoPG{}

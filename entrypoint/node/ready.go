@@ -137,7 +137,7 @@ func (s *shell) keepHouse(ctx context.Context, t agent.Task) (agent.Result, erro
 	if r.Kept, err = s.n.pg.EnsureSlots(ctx, t.Members); err == nil {
 		err = s.keepSettings(ctx, t)
 	}
-	if err == nil { // this node may have the rules of before, but a copy of its data would not
+	if err == nil {
 		var why string
 		why, err = s.n.pg.CheckRules(ctx)
 		r.Barred = cmp.Or(r.Barred, why)
