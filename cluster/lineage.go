@@ -115,6 +115,13 @@ func (s *State) FitsState(claim Position, end LSN) (Fit, LSN) {
 	return CheckAttach(s.Lineage(), e.Timeline, e.Elected.LSN, claim)
 }
 
+// NeverReaches reports whether data need WAL up to a position that the cluster went on without. That happens if the source of a rewind
+// is lost just after it. Postgres would refuse to follow the next primary (PROTOCOL 8.3.e).
+func (s *State) NeverReaches(system SystemID, needs Position) bool {
+	fit, _ := s.FitsState(needs, 0)
+	return s.System == system && needs.Timeline < s.Epoch().Timeline && fit == FitDiverged
+}
+
 // WentOn says which epoch was the first to go on without the WAL that a diverged node has, given where that ends. lossy: commits in it may
 // have been acknowledged, because an election since then may have lost some (PROTOCOL 5.9.d).
 func (s *State) WentOn(end Position) (first Epoch, lossy bool) {

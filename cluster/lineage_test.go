@@ -179,3 +179,16 @@ func TestTimelineAfterARestore(t *testing.T) {
 		t.Errorf("timelines %d and %d", before, after)
 	}
 }
+
+// TestSourceLostAfterARewind: the data were rewound to timeline 3, which the next primary has left at 500.
+func TestSourceLostAfterARewind(t *testing.T) {
+	st := &State{Epochs: []EpochRecord{
+		{Epoch: 1, Timeline: 3, Promoted: true},
+		{Epoch: 2, Timeline: 5, Promoted: true, Elected: Position{Timeline: 3, LSN: 500}, Switch: 500},
+	}}
+	for needs, never := range map[Position]bool{{Timeline: 3, LSN: 500}: false, {Timeline: 3, LSN: 600}: true, {Timeline: 5, LSN: 600}: false} {
+		if got := st.NeverReaches(0, needs); got != never {
+			t.Errorf("data that need %s: %t", needs, got)
+		}
+	}
+}

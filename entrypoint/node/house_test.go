@@ -10,7 +10,6 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/guc"
 	"github.com/pgquorum/pgquorum/pgctl"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
 // typoPG is a standby on which all is well, except for its pg_hba.conf.
@@ -33,18 +32,5 @@ func TestMistakenRulesAreTrouble(t *testing.T) {
 	s.n.pg = &typoPG{}
 	if r, err := s.keepHouse(t.Context(), agent.Task{Settings: agent.Settings{FastWAL: true}}); err != nil || r.Barred != "a mistake" {
 		t.Errorf("%+v, %v", r, err)
-	}
-}
-
-// TestSourceLostAfterARewind: the data were rewound to timeline 3, which the next primary has left at 500.
-func TestSourceLostAfterARewind(t *testing.T) {
-	st := &cluster.State{Epochs: []cluster.EpochRecord{
-		{Epoch: 1, Timeline: 3, Promoted: true},
-		{Epoch: 2, Timeline: 5, Promoted: true, Elected: cluster.Position{Timeline: 3, LSN: 500}, Switch: 500},
-	}}
-	for needs, never := range map[cluster.Position]bool{{Timeline: 3, LSN: 500}: false, {Timeline: 3, LSN: 600}: true, {Timeline: 5, LSN: 600}: false} {
-		if got := neverConsistent(st, wal.Control{MinRecoveryTimeline: needs.Timeline, MinRecoveryPoint: needs.LSN}); got != never {
-			t.Errorf("data that need %s: %t", needs, got)
-		}
 	}
 }

@@ -131,16 +131,6 @@ func (s *shell) look(ctx context.Context) (agent.Result, error) {
 	return r, err
 }
 
-// neverConsistent reports whether rewound data need WAL of their source that is in no history any more: the source was lost just after
-// the rewind. Postgres would refuse to follow the next primary (PROTOCOL 8.3.e).
-func neverConsistent(st *cluster.State, c wal.Control) bool {
-	if st == nil || st.System != c.SystemID || c.MinRecoveryTimeline >= st.Epoch().Timeline {
-		return false
-	}
-	fit, _ := st.FitsState(cluster.Position{Timeline: c.MinRecoveryTimeline, LSN: c.MinRecoveryPoint}, 0)
-	return fit == cluster.FitDiverged
-}
-
 func (s *shell) lookAtData(ctx context.Context) (agent.Result, error) {
 	d, err := s.n.pg.Disk(ctx)
 	if errors.Is(err, wal.ErrControlChecksum) {
@@ -178,9 +168,10 @@ func (s *shell) lookAtData(ctx context.Context) (agent.Result, error) {
 	if !p.Known {
 		s.n.log.Warn("end of wal is not known", "reason", p.Why)
 	}
-	if p.Claim && neverConsistent(s.n.fsm.State(), d.Control) {
+	needs := cluster.Position{Timeline: d.Control.MinRecoveryTimeline, LSN: d.Control.MinRecoveryPoint}
+	if st := s.n.fsm.State(); p.Claim && st != nil && st.NeverReaches(r.System, needs) {
 		s.n.log.Warn("data directory is incomplete", "reason", "it needs WAL that the cluster went on without")
-		return agent.Result{Disk: cluster.DiskInterrupted}, nil
+		return agent.Result{Disk: cluster.DiskInterrupted}, nil // the floor was stored before the rewind
 	}
 	r.Known, r.Claim, r.Position, r.Crashed = p.Known, p.Claim, p.Position, d.Control.State != wal.StateShutDown
 	r.History = s.history(max(r.DiskTL, r.Position.Timeline))
