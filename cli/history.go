@@ -132,6 +132,20 @@ func lost(h status.Change) string {
 	return "nothing that was acknowledged, unless a client did not wait for a standby (by a lower synchronous_commit, or a cancelled COMMIT)"
 }
 
+// lostInOutage is lost for the whole outage that a change has ended. An earlier primary may have given commits up, and never served.
+func lostInOutage(all []status.Change, h status.Change) string {
+	for _, e := range slices.Backward(all) {
+		switch {
+		case e.Epoch >= h.Epoch:
+		case h.MayLack || e.Served != "":
+			return lost(h)
+		case e.MayLack:
+			return lost(e) + fmt.Sprintf(". That was just before: pgquorum explain %d", e.Epoch)
+		}
+	}
+	return lost(h)
+}
+
 // explain is one change with all that was decided, and the transactions that it went on without.
 func explain(d status.Doc, h status.Change, without ...string) string {
 	var b strings.Builder
@@ -151,7 +165,7 @@ func explain(d status.Doc, h status.Change, without ...string) string {
 	case h.Down != "":
 		head("outage", "since "+day(h.Down)+" (UTC): this primary did not get to serve")
 	}
-	if text := lost(h); text != "" {
+	if text := lostInOutage(d.Changes, h); text != "" {
 		head("lost", text)
 	}
 	if len(without) > 0 {

@@ -5,6 +5,7 @@ package cli
 import (
 	"context"
 	"net/http"
+	"strings"
 	"testing"
 
 	"github.com/pgquorum/pgquorum/api/status"
@@ -100,5 +101,15 @@ lost      perhaps commits that only the lost nodes had. If their old volumes are
 The steps are forgotten: only those of the last changes are kept.
 ` {
 		t.Errorf("code %d:\n%s", code, out)
+	}
+}
+
+// TestLossOfAPrimaryThatNeverServed: the node was slow to start after a recovery, so another election followed.
+func TestLossOfAPrimaryThatNeverServed(t *testing.T) {
+	last := status.Change{Epoch: 5, Before: "pg2", Why: "it was slow"}
+	for served, want := range map[string]string{"": "perhaps", "2026-12-23T03:05:11.000Z": "nothing"} {
+		if got := lostInOutage([]status.Change{{Epoch: 4, MayLack: true, Served: served}, last}, last); !strings.HasPrefix(got, want) {
+			t.Errorf("served %q: %s", served, got)
+		}
 	}
 }

@@ -222,7 +222,7 @@ func (g *Gateway) news(e Event) {
 	}
 	shut, mixed, ours := g.m.shut(), g.m.mixed(), g.m.ours
 	if ended := g.do(g.m.Step(e)); ended > 0 {
-		g.opt.Log.Info("sessions ended, because their server is no longer the one to use", "sessions", ended)
+		g.opt.Log.Info("sessions leave their server, because it is no longer the one to use", "sessions", ended)
 	}
 	if _, heard := e.(Heard); heard {
 		g.holds.Store(g.m.holds())
