@@ -16,9 +16,18 @@ func (t *Tally) wouldLose() bool { return !t.State.Decisive(t.known) || t.tooFar
 
 // tooFarBehind reports whether the best position lacks more than async mode may lose, or may do so.
 func (t *Tally) tooFarBehind() bool {
-	unknown := lastEnd(t.reports) == Position{} && !slices.Contains(t.known, t.State.Primary()) &&
-		t.State.Election.Cause != CauseRecovery // then an operator has given the old primary up
+	unknown := lastEnd(t.reports) == Position{} && t.primaryMayTell()
 	return t.State.Async() && t.best != (Position{}) && (t.lost > t.State.MaxLag || unknown)
+}
+
+// primaryMayTell reports whether the old primary has not told its position, and may still do so. It cannot if its volume is lost or
+// given up, or if it has been there for long without a position.
+func (t *Tally) primaryMayTell() bool {
+	p := t.State.Member(t.State.Primary())
+	if p == nil || p.Quarantined || slices.Contains(t.known, p.Inc) || slices.Contains(t.voters, p.Inc) && t.PhaseAge >= ServeDeadline {
+		return false
+	}
+	return !slices.ContainsFunc(t.Peers, func(q PeerView) bool { return q.Linked && q.Join != nil && q.Join.Name == p.Name && q.Inc != p.Inc })
 }
 
 // mayForce reports whether an operator's wish to give commits up counts. The nodes that are there first get time to say what they have.

@@ -243,6 +243,20 @@ func TestAsyncAfterRestarts(t *testing.T) {
 	writesGoOn(t, w)
 }
 
+// TestAsyncWithoutTheOldData: nobody knows the loss, and the old primary is back with an empty volume. It can never tell.
+func TestAsyncWithoutTheOldData(t *testing.T) {
+	w := newWorld(t, Options{Seed: 1, Data: 3, Mode: "async", Clients: 3})
+	w.startAll()
+	healthy(t, w, 30*time.Second)
+	w.serving().wipe()
+	for _, n := range w.nodes {
+		n.kill()
+	}
+	w.mustRun(t, time.Second)
+	w.startAll()
+	healthy(t, w, time.Minute)
+}
+
 // TestLostWhileItJoins: three data nodes begin with data that one of them has brought. The second copy is lost while it joins; the third
 // node lives. No setting is needed for that.
 func TestLostWhileItJoins(t *testing.T) {
