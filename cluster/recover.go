@@ -21,10 +21,10 @@ func (t *Tally) tooFarBehind() bool {
 }
 
 // primaryMayTell reports whether the old primary has not told its position, and may still do so. It cannot if its volume is lost or
-// given up, or if it has been there for long without a position.
+// given up. A report without a position means nothing: every node sends one before it has read its WAL.
 func (t *Tally) primaryMayTell() bool {
 	p := t.State.Member(t.State.Primary())
-	if p == nil || p.Quarantined || slices.Contains(t.known, p.Inc) || slices.Contains(t.voters, p.Inc) && t.PhaseAge >= ServeDeadline {
+	if p == nil || p.Quarantined || slices.Contains(t.known, p.Inc) {
 		return false
 	}
 	return !slices.ContainsFunc(t.Peers, func(q PeerView) bool { return q.Linked && q.Join != nil && q.Join.Name == p.Name && q.Inc != p.Inc })

@@ -239,8 +239,11 @@ func TestAsyncAfterRestarts(t *testing.T) {
 	if w.mustRun(t, 20*time.Second); w.serving() != nil {
 		t.Fatal("the standby has taken over")
 	}
+	old := primary.vol.inc
 	primary.start()
-	writesGoOn(t, w)
+	if writesGoOn(t, w); w.check.newest.Epoch().Primary != old {
+		t.Error("the old primary is back with its data, and the standby has taken over")
+	}
 }
 
 // TestAsyncWithoutTheOldData: nobody knows the loss, and the old primary is back with an empty volume. It can never tell.
