@@ -3,6 +3,7 @@
 package cluster
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -43,11 +44,12 @@ func (v *LeaderView) Loss() string {
 	forced := *v
 	forced.Force, forced.PhaseAge = true, max(v.PhaseAge, PrimaryAlone)
 	t := forced.tally()
-	if !t.forced || t.winner == nil || !v.State.HasMajority(t.voters) {
+	next := cmp.Or(t.winner, t.taker)
+	if !t.forced || next == nil || !v.State.HasMajority(t.voters) {
 		return ""
 	}
 	text := fmt.Sprintf("%s may hold acknowledged commits that nobody else has. %s would take over with what it has, up to %s",
-		t.unheard(), v.State.NameOf(t.winner.Inc), t.best.LSN)
+		t.unheard(), v.State.NameOf(next.Inc), t.best.LSN)
 	if t.lost > 0 {
 		text += fmt.Sprintf(": at least %s of WAL would be lost", RoughSize(t.lost))
 	}
