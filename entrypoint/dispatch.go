@@ -29,6 +29,10 @@ const (
 // helpFlags are arguments for which the image's entrypoint makes no database, at whatever place they stand.
 var helpFlags = []string{"-?", "--help", "--describe-config", "-V", "--version"}
 
+func asksForHelp(args []string) bool {
+	return slices.ContainsFunc(args, func(a string) bool { return slices.Contains(helpFlags, a) })
+}
+
 // dispatch decides what runs. No arguments mean postgres: a Dockerfile that sets ENTRYPOINT silently loses the CMD of its base
 // image, and without arguments the image's own entrypoint ends with code 0 and no message.
 func dispatch(args, env []string) (kind, []string) {
@@ -36,9 +40,8 @@ func dispatch(args, env []string) (kind, []string) {
 		args = []string{"postgres"}
 	}
 	server := args[0] == "postgres" || strings.HasPrefix(args[0], "-")
-	help := slices.ContainsFunc(args, func(a string) bool { return slices.Contains(helpFlags, a) })
 	switch {
-	case !server || help:
+	case !server || asksForHelp(args):
 		return kindForeign, args
 	case config.ClusterMode(env):
 		return kindCluster, args
@@ -71,14 +74,15 @@ func runCommand(ctx context.Context, in invocation) int {
 }
 
 // serverCall matches the usual ways in which a wrapper starts a server. No list can know them all.
-var serverCall = regexp.MustCompile(`(?m)^([^#\n]*[^\w#-])?(docker-entrypoint\.sh|((exec|(gosu|su-exec) +\S+) +(\S*/)?postgres([^\w/.-]|$)))|(^|&&|;) *postgres +-`)
+const serverCall = `(?m)^([^#\n]*[^\w#-])?(docker-entrypoint\.sh|((exec|(gosu|su-exec) +\S+) +(\S*/)?postgres([^\w/.-]|$)))|(^|&&|;) *postgres +-`
 
 // startsServer reports whether a command that does not begin with the word postgres starts a server all the same.
 func startsServer(args []string) bool {
 	if filepath.Base(args[0]) == "postgres" {
-		return !slices.ContainsFunc(args, func(a string) bool { return slices.Contains(helpFlags, a) })
+		return !asksForHelp(args)
 	}
-	return serverCall.MatchString(strings.Join(args, " ")) || slices.ContainsFunc(args, func(a string) bool { return serverCall.MatchString(a + "\n" + script(a)) })
+	calls := regexp.MustCompile(serverCall).MatchString // here, because most starts never need it
+	return calls(strings.Join(args, " ")) || slices.ContainsFunc(args, func(a string) bool { return calls(a + "\n" + script(a)) })
 }
 
 // script is the text of a small file; empty: this is none. A pipe is left alone: it is for the program.

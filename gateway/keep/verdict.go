@@ -113,12 +113,17 @@ func (s *Session) notCommitted(g *group) []byte {
 func (s *Session) ready(tell []byte) []byte {
 	if s.state == idle {
 		for _, name := range slices.Sorted(maps.Keys(s.before)) {
-			s.reported[name] = s.before[name]
-			tell = append(tell, encode('S', []byte(name+"\x00"+s.before[name]+"\x00"))...)
+			tell = s.announce(tell, name, s.before[name])
 		}
 		clear(s.before)
 	}
 	return append(tell, encode('Z', []byte{s.state})...)
+}
+
+// announce adds the message that tells the client of a setting's value.
+func (s *Session) announce(tell []byte, name, value string) []byte {
+	s.reported[name] = value
+	return append(tell, encode('S', []byte(name+"\x00"+value+"\x00"))...)
 }
 
 // Over reports whether Hear has told the client that its session ends.
@@ -344,8 +349,7 @@ func (s *Session) Compare(now map[string]string) (tell []byte, differs string) {
 		switch {
 		case s.reported[name] == now[name]:
 		case slices.Contains(mayDiffer, name), changed && before == now[name]: // the change was rolled back
-			tell = append(tell, encode('S', []byte(name+"\x00"+now[name]+"\x00"))...)
-			s.reported[name] = now[name]
+			tell = s.announce(tell, name, now[name])
 		default:
 			return nil, name
 		}
