@@ -186,6 +186,7 @@ func (c *checker) elected(l *life, old, s *cluster.State, e cluster.Elect) {
 		}
 	}
 	c.covered(old, e, known)
+	c.bounded(old, e, best, known)
 	c.leaseOver(old, e)
 	c.explained(s, e)
 	c.choose(s, e)
@@ -206,6 +207,25 @@ func (c *checker) covered(old *cluster.State, e cluster.Elect, known map[cluster
 		if n < len(d.Set)-d.K {
 			c.fail("I4", "epoch %d elected with %d of the set of %d, k %d", e.Epoch, n, len(d.Set), d.K)
 		}
+	}
+}
+
+// bounded checks what async mode loses (3.5.b). If nobody knows how much, the old primary's data must be gone.
+func (c *checker) bounded(old *cluster.State, e cluster.Elect, best cluster.Position, known map[cluster.Incarnation]bool) {
+	p := old.Member(old.Primary())
+	if c.safe() || e.Forced || p == nil || known[p.Inc] {
+		return
+	}
+	heard := false
+	for _, r := range e.Reports {
+		end := r.PrimaryEnd
+		heard = heard || end != cluster.Position{}
+		if end.Timeline >= best.Timeline && end.LSN > best.LSN+cluster.LSN(c.w.opt.MaxLag) {
+			c.fail("3.5.b", "epoch %d is elected at %s, and %s has heard of %s", e.Epoch, best, c.w.nameOf(r.Inc), end)
+		}
+	}
+	if !heard && !p.Quarantined && c.w.volume(p.Inc) != nil {
+		c.fail("3.5.b", "epoch %d is elected, and only %s can tell how much that loses", e.Epoch, p.Name)
 	}
 }
 
@@ -451,47 +471,3 @@ func (c *checker) sent(l *life, env cluster.Envelope) {
 
 // stepped is called after each step of a machine.
 func (c *checker) stepped(*life) {}
-
-// Healthy says what is still wrong with the cluster; empty: nothing.
-func (w *World) Healthy() string {
-	s := w.check.newest
-	if s == nil {
-		return "no state"
-	}
-	if s.Phase != cluster.PhasePromoted || s.Pending != nil || !s.VotersConfirmed() {
-		return fmt.Sprintf("phase %s, pending %v, configurations %d", s.Phase, s.Pending, len(s.Configs))
-	}
-	members, voters, data, copies := w.size()
-	if len(s.Members) != members || len(s.Voters()) != voters || len(s.D.Set) != data {
-		return fmt.Sprintf("%d members, %d voters, set of %d", len(s.Members), len(s.Voters()), len(s.D.Set))
-	}
-	for _, n := range w.nodes {
-		l := n.life
-		switch {
-		case n.out:
-			if l != nil && l.pg != nil {
-				return string(n.name) + " is no member, and runs postgres"
-			}
-		case l == nil || l.frozen:
-			return string(n.name) + " is down"
-		case s.Level != n.program.Level:
-			return fmt.Sprintf("%s runs a program of level %d, level %d is in force", n.name, n.program.Level, s.Level)
-		case s.IsVoter(n.vol.inc) == n.learner:
-			return string(n.name) + " runs from a volume that does not vote yet, or votes as a learner"
-		case s.Member(n.vol.inc).Boot != l.boot:
-			return string(n.name) + " is not registered"
-		case n.witness:
-		case l.pg == nil:
-			return string(n.name) + " has no postgres"
-		case n.vol.inc == s.Primary():
-			if !l.pg.gate || !l.pg.rw || len(l.pg.senders) != copies-1 {
-				return fmt.Sprintf("%s is the primary, gate open %v, %d senders", n.name, l.pg.gate, len(l.pg.senders))
-			}
-		case l.pg.gate || l.pg.rw:
-			return string(n.name) + " is not the primary and runs read-write"
-		case l.pg.recv == nil || l.pg.recv.up.l.vol.inc != s.Primary() || l.pg.recv.diverged:
-			return string(n.name) + " does not stream from the primary"
-		}
-	}
-	return ""
-}

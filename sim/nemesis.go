@@ -353,3 +353,47 @@ func (l *life) shut() {
 	l.note("postmaster stopped, sessions go on")
 	l.pg.shut = l.w.now
 }
+
+// Healthy says what is still wrong with the cluster; empty: nothing.
+func (w *World) Healthy() string {
+	s := w.check.newest
+	if s == nil {
+		return "no state"
+	}
+	if s.Phase != cluster.PhasePromoted || s.Pending != nil || !s.VotersConfirmed() {
+		return fmt.Sprintf("phase %s, pending %v, configurations %d", s.Phase, s.Pending, len(s.Configs))
+	}
+	members, voters, data, copies := w.size()
+	if len(s.Members) != members || len(s.Voters()) != voters || len(s.D.Set) != data {
+		return fmt.Sprintf("%d members, %d voters, set of %d", len(s.Members), len(s.Voters()), len(s.D.Set))
+	}
+	for _, n := range w.nodes {
+		l := n.life
+		switch {
+		case n.out:
+			if l != nil && l.pg != nil {
+				return string(n.name) + " is no member, and runs postgres"
+			}
+		case l == nil || l.frozen:
+			return string(n.name) + " is down"
+		case s.Level != n.program.Level:
+			return fmt.Sprintf("%s runs a program of level %d, level %d is in force", n.name, n.program.Level, s.Level)
+		case s.IsVoter(n.vol.inc) == n.learner:
+			return string(n.name) + " runs from a volume that does not vote yet, or votes as a learner"
+		case s.Member(n.vol.inc).Boot != l.boot:
+			return string(n.name) + " is not registered"
+		case n.witness:
+		case l.pg == nil:
+			return string(n.name) + " has no postgres"
+		case n.vol.inc == s.Primary():
+			if !l.pg.gate || !l.pg.rw || len(l.pg.senders) != copies-1 {
+				return fmt.Sprintf("%s is the primary, gate open %v, %d senders", n.name, l.pg.gate, len(l.pg.senders))
+			}
+		case l.pg.gate || l.pg.rw:
+			return string(n.name) + " is not the primary and runs read-write"
+		case l.pg.recv == nil || l.pg.recv.up.l.vol.inc != s.Primary() || l.pg.recv.diverged:
+			return string(n.name) + " does not stream from the primary"
+		}
+	}
+	return ""
+}
