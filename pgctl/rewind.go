@@ -254,10 +254,23 @@ func (p *Postgres) nameDiscarded(ctx context.Context, c wal.Control, count *disc
 // Discarded is what rewinds and clones have taken away here, as far as it is kept, the newest first.
 func (p *Postgres) Discarded() []discarded.Summary { return discarded.Load(p.dir.Diverged()) }
 
-// touched reports that pg_rewind has begun to change files: it prints this line before, and then fetches the list of files.
+// touched reports whether a pg_rewind that failed may have changed files. Before it does, it says from where it rewinds, and fetches the
+// list of files. Another version may word that otherwise, so every message counts that is not known to come earlier or to be an error.
 func touched(said string) bool {
-	return strings.Contains(said, "rewinding from last common checkpoint") && !strings.Contains(said, "could not fetch file list")
+	if strings.Contains(said, "could not fetch file list") {
+		return false
+	}
+	for line := range strings.Lines(said) {
+		_, text, ours := strings.Cut(line, "pg_rewind: ")
+		if ours && !slices.ContainsFunc(harmless, func(start string) bool { return strings.HasPrefix(text, start) }) {
+			return true
+		}
+	}
+	return false
 }
+
+// harmless are the beginnings of those messages of pg_rewind that do not announce a change.
+var harmless = []string{"servers diverged at ", "source and target cluster are on the same timeline", "error: ", "detail: ", "hint: ", "warning: "}
 
 func (p *Postgres) runRewind(ctx context.Context, db string, env []string) (said string, err error) {
 	var b strings.Builder

@@ -44,3 +44,24 @@ func TestAway(t *testing.T) {
 		}
 	}
 }
+
+// TestTouched: words that we do not know must not let half rewound data count as whole.
+func TestTouched(t *testing.T) {
+	const (
+		diverged  = "pg_rewind: servers diverged at WAL location 0/3000060 on timeline 1\n"
+		rewinding = diverged + "pg_rewind: rewinding from last common checkpoint at 0/2000060 on timeline 1\n"
+	)
+	for said, want := range map[string]bool{
+		"": false,
+		"pg_rewind: error: connection to server failed\n\tIs the server running?\n": false,
+		diverged + "pg_rewind: error: could not find previous WAL record\n":         false,
+		rewinding + "pg_rewind: error: could not fetch file list: EOF detected\n":   false,
+		rewinding: true,
+		rewinding + "pg_rewind: error: could not write file\n":                       true,
+		diverged + "pg_rewind: going back\npg_rewind: error: could not write file\n": true,
+	} {
+		if got := touched(said); got != want {
+			t.Errorf("%q: touched is %t", said, got)
+		}
+	}
+}
