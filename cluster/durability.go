@@ -58,19 +58,14 @@ func (s *State) CoveredInFull(who []Incarnation) bool {
 // Lost is how many bytes of the old primary's WAL are lost if the next epoch begins at best. It counts up to the last end
 // that any reporter has heard of.
 func Lost(reports []Report, best Position) uint64 {
-	end := lastEnd(reports)
+	var end Position
+	for _, r := range reports {
+		end = further(end, r.PrimaryEnd)
+	}
 	if end.Timeline < best.Timeline || end.LSN <= best.LSN {
 		return 0
 	}
 	return uint64(end.LSN - best.LSN)
-}
-
-// lastEnd is zero if all reporters were started after the old primary was lost.
-func lastEnd(reports []Report) (end Position) {
-	for _, r := range reports {
-		end = further(end, r.PrimaryEnd)
-	}
-	return end
 }
 
 // Covered reports whether who covers both the durability in force and the pending one (PROTOCOL 3.3.a).

@@ -325,7 +325,7 @@ var electionTable = []Rule[Tally, LeaderOutcome]{
 		"F245", "3.5.b", "async mode loses no more than PGQUORUM_MAX_LAG allows",
 		func(t *Tally) bool { return t.tooFarBehind() && !t.forced },
 		func(t *Tally) LeaderOutcome {
-			if t.lost == 0 {
+			if t.lost <= t.State.MaxLag {
 				return wait("nobody knows how much the others lack of what " + string(t.State.NameOf(t.State.Primary())) + " has written: waiting for that node")
 			}
 			return wait(fmt.Sprintf("the best position %s is %d bytes behind the last known end of %s, and PGQUORUM_MAX_LAG allows %d: waiting for that node",

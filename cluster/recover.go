@@ -17,8 +17,23 @@ func (t *Tally) wouldLose() bool { return !t.State.Decisive(t.known) || t.tooFar
 
 // tooFarBehind reports whether the best position lacks more than async mode may lose, or may do so.
 func (t *Tally) tooFarBehind() bool {
-	unknown := lastEnd(t.reports) == Position{} && t.primaryMayTell()
+	unknown := !t.State.knowsEnd(t.reports) && t.primaryMayTell()
 	return t.State.Async() && t.best != (Position{}) && (t.lost > t.State.MaxLag || unknown)
+}
+
+// knowsEnd reports whether the reports tell how far the old primary has come. It may say so itself. What others have heard may be old, unless
+// they are a majority: then one of them has granted its last lease (PROTOCOL 3.5.b).
+func (s *State) knowsEnd(reports []Report) bool {
+	var heard []Incarnation
+	for _, r := range reports {
+		if r.Inc == s.Primary() && r.Known {
+			return true
+		}
+		if r.Inc != s.Primary() && r.PrimaryEnd != (Position{}) {
+			heard = append(heard, r.Inc)
+		}
+	}
+	return s.HasMajority(heard)
 }
 
 // primaryMayTell reports whether the old primary has not told its position, and may still do so. It cannot if its volume is lost or

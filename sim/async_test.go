@@ -24,7 +24,19 @@ func TestAsyncLimit(t *testing.T) {
 	p.start()
 	healthy(t, w, 30*time.Second)
 
-	p = killFarAhead(t, w)
+	p = w.serving()
+	for _, n := range w.nodes {
+		if n != p {
+			w.net.cutPG[p.idx][n.idx], w.net.cutPG[n.idx][p.idx] = true, true
+		}
+	}
+	from := p.vol.pg.end().LSN
+	ok, err = w.Until(30*time.Second, func() bool { return p.vol.pg.end().LSN > from+2<<20 })
+	if err != nil || !ok {
+		t.Fatalf("the primary does not write: %v\n%s", err, w.Tail())
+	}
+	p.kill()
+	w.net.heal()
 	if ok, err = w.Until(10*time.Second, func() bool { return w.serving() != nil }); err != nil || ok {
 		t.Fatalf("%s lost more than the limit: %v\n%s", w.serving().name, err, w.Tail())
 	}
@@ -35,37 +47,43 @@ func TestAsyncLimit(t *testing.T) {
 	}
 }
 
-// killFarAhead kills the primary when it has 2 MB more than the others.
-func killFarAhead(t *testing.T, w *World) *node {
+// cutOffThenKill lets the primary and a witness go on for a minute without the standby. Then the primary dies, and the network heals.
+func cutOffThenKill(t *testing.T, w *World) (primary *node) {
 	t.Helper()
-	p := w.serving()
-	for _, n := range w.nodes {
-		if n != p {
-			w.net.cutPG[p.idx][n.idx], w.net.cutPG[n.idx][p.idx] = true, true
-		}
-	}
-	from := p.vol.pg.end().LSN
-	ok, err := w.Until(30*time.Second, func() bool { return p.vol.pg.end().LSN > from+2<<20 })
-	if err != nil || !ok {
-		t.Fatalf("the primary does not write: %v\n%s", err, w.Tail())
-	}
-	p.kill()
-	w.net.heal()
-	return p
-}
-
-// TestAsyncUnbounded checks the checker: with nodes that ignore the limit, and with an election in which nobody knows the loss.
-func TestAsyncUnbounded(t *testing.T) {
-	w := newWorld(t, Options{Seed: 51, Data: 3, Clients: 3, Mode: cluster.ModeAsync, MaxLag: 1 << 40})
 	w.startAll()
 	healthy(t, w, 30*time.Second)
-	blind := newChecker(w)
-	if blind.bounded(w.check.newest, cluster.Elect{}, cluster.Position{}, nil); RuleOf(blind.err) != "3.5.b" {
-		t.Errorf("nobody knows the loss: %v", blind.err)
+	primary = w.serving()
+	standby := 1 - primary.idx
+	for i := range w.nodes {
+		w.net.cut[i][standby], w.net.cut[standby][i], w.net.cutPG[i][standby], w.net.cutPG[standby][i] = true, true, true, true
 	}
+	w.mustRun(t, time.Minute)
+	primary.kill()
+	w.net.heal()
+	return primary
+}
+
+// TestAsyncOldEnd: the standby knows only an old end of the primary, and the witness has forgotten the true one in a restart (PROTOCOL 3.5.b).
+func TestAsyncOldEnd(t *testing.T) {
+	w := newWorld(t, Options{Seed: 1, Data: 2, Witnesses: 1, Clients: 3, Mode: cluster.ModeAsync})
+	primary := cutOffThenKill(t, w)
+	w.nodes[2].kill()
+	w.nodes[2].start()
+	if w.mustRun(t, 20*time.Second); w.serving() != nil {
+		t.Fatal("the standby has taken over")
+	}
+	primary.start()
+	if writesGoOn(t, w); w.serving() != primary {
+		t.Error("the old primary is back with its data, and the standby has taken over")
+	}
+}
+
+// TestAsyncUnbounded checks the checker, with nodes that go by a higher limit than it does.
+func TestAsyncUnbounded(t *testing.T) {
+	w := newWorld(t, Options{Seed: 1, Data: 2, Witnesses: 1, Clients: 3, Mode: cluster.ModeAsync, MaxLag: 1 << 40})
+	cutOffThenKill(t, w)
 	w.opt.MaxLag = 1 << 20
-	killFarAhead(t, w)
-	if err := w.Run(10 * time.Second); RuleOf(err) != "3.5.b" {
-		t.Errorf("2 MB are lost: %v", err)
+	if err := w.Run(20 * time.Second); RuleOf(err) != "3.5.b" {
+		t.Errorf("the commits of a minute are lost: %v", err)
 	}
 }

@@ -33,6 +33,14 @@ type checker struct {
 
 	admissions int
 	lastAck    time.Duration
+	unsafe     []unsafeAck
+}
+
+// unsafeAck is a commit that was acknowledged in async mode.
+type unsafeAck struct {
+	at    time.Duration
+	epoch cluster.Epoch
+	lsn   cluster.LSN
 }
 
 // reported is what a node said of itself in its last report for an election.
@@ -186,7 +194,7 @@ func (c *checker) elected(l *life, old, s *cluster.State, e cluster.Elect) {
 		}
 	}
 	c.covered(old, e, known)
-	c.bounded(old, e, best, known)
+	c.bounded(old, e, best)
 	c.leaseOver(old, e)
 	c.explained(s, e)
 	c.choose(s, e)
@@ -210,22 +218,20 @@ func (c *checker) covered(old *cluster.State, e cluster.Elect, known map[cluster
 	}
 }
 
-// bounded checks what async mode loses (3.5.b). If nobody knows how much, the old primary's data must be gone.
-func (c *checker) bounded(old *cluster.State, e cluster.Elect, best cluster.Position, known map[cluster.Incarnation]bool) {
+// unheardFor is how long a primary may acknowledge commits of which no majority hears: a lease, and the age of a status.
+const unheardFor = 3 * time.Second
+
+// bounded checks that async mode loses no more than its limit and the commits of the last moments (3.5.b), unless the old primary's data are gone.
+func (c *checker) bounded(old *cluster.State, e cluster.Elect, best cluster.Position) {
 	p := old.Member(old.Primary())
-	if c.safe() || e.Forced || p == nil || known[p.Inc] {
+	if e.Forced || p == nil || p.Quarantined || c.w.volume(p.Inc) == nil {
 		return
 	}
-	heard := false
-	for _, r := range e.Reports {
-		end := r.PrimaryEnd
-		heard = heard || end != cluster.Position{}
-		if end.Timeline >= best.Timeline && end.LSN > best.LSN+cluster.LSN(c.w.opt.MaxLag) {
-			c.fail("3.5.b", "epoch %d is elected at %s, and %s has heard of %s", e.Epoch, best, c.w.nameOf(r.Inc), end)
+	for _, a := range c.unsafe {
+		if a.at < c.lastAck-unheardFor && a.epoch == old.Epoch().Epoch && a.lsn > best.LSN+cluster.LSN(c.w.opt.MaxLag) {
+			c.fail("3.5.b", "epoch %d is elected at %s, and %s had acknowledged %s, %s before its last commit", e.Epoch, best, p.Name, a.lsn, c.lastAck-a.at)
+			return
 		}
-	}
-	if !heard && !p.Quarantined && c.w.volume(p.Inc) != nil {
-		c.fail("3.5.b", "epoch %d is elected, and only %s can tell how much that loses", e.Epoch, p.Name)
 	}
 }
 
@@ -330,6 +336,9 @@ func idsOf(d *pgDisk) map[uint64]bool {
 func (c *checker) acked(p *postgres, t *commit) {
 	c.acks = append(c.acks, t.id)
 	c.lastAck = c.w.now
+	if !c.safe() {
+		c.unsafe = append(c.unsafe, unsafeAck{c.w.now, p.epoch, t.lsn})
+	}
 	if !c.safe() || c.newest == nil || p.epoch >= c.newest.Epoch().Epoch {
 		return
 	}
