@@ -427,7 +427,7 @@ func (m *Machine) report() {
 		Evidence: m.evidence(), Priority: m.opt.Priority, Backlog: m.pg.Backlog, Running: m.pg.Running,
 	}
 	r.Eligible, r.WhyNot = m.eligible()
-	r.PrimaryEnd = n.primaryEnd
+	r.PrimaryEnd = cmp.Or(n.primaryEnd, cluster.Position{Timeline: n.led}) // who was the primary itself has forgotten nothing either (PROTOCOL 3.5.b)
 	r.Upgraded, r.NotUpgraded = n.upgraded, n.notUpgraded
 	r.Back = m.hasWayBack()
 	if m.st.Primary() == m.opt.Self {

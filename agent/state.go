@@ -34,6 +34,7 @@ type nodeState struct {
 	ran        bool             // Postgres has run
 	fenceTook  time.Duration    // the last time
 	primaryEnd cluster.Position // the furthest position that any primary has reported
+	led        cluster.Timeline // the last one on which this node was the primary
 	trouble    string           // what an operator has to know
 	failed     string           // which task failed last, until one succeeds
 	initFailed string           // why the first initialisation failed

@@ -157,7 +157,7 @@ func (m *Machine) finished(t *running, e Done) {
 func (m *Machine) becamePrimary(t *running, r Result) {
 	n := &m.node
 	m.pg = Facts{Running: true, ReadWrite: true}
-	n.ran = true
+	n.ran, n.led = true, t.Timeline
 	n.upstream.park()
 	n.end.moved()
 	n.flush = r.Flush // n.flushed stays: standbys may have told their positions already

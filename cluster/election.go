@@ -164,11 +164,8 @@ const lacking = 1000 // more than a status can tell
 
 // ignore finds the nodes whose position is treated as unknown, and says why. WAL that only such a node holds would
 // keep the others from serving. None of it was acknowledged: the other reports cover the durability set by themselves,
-// and one of them may win. Async mode ignores nobody, because there a primary acknowledges alone.
+// and one of them may win. In async mode a primary acknowledges alone: only WAL that is out of reach is ignored, and F245 limits the loss.
 func (t *Tally) ignore() map[Incarnation]string {
-	if t.State.Async() {
-		return nil
-	}
 	deposed := func(i Incarnation) bool { return t.deposed(i) != "" }
 	withoutDeposed := t.suffice(deposed)
 	withoutGone := t.suffice(func(i Incarnation) bool { return deposed(i) || t.gone(i) != "" })
@@ -188,7 +185,7 @@ func (t *Tally) ignore() map[Incarnation]string {
 func (t *Tally) deposed(inc Incarnation) string {
 	e := t.State.Election
 	switch {
-	case inc != t.State.Primary():
+	case inc != t.State.Primary(), t.State.Async():
 	case e.Cause == CauseNoProgress:
 		return "its commits reached nobody"
 	case e.Cause == CausePgDown:
@@ -204,7 +201,7 @@ func (t *Tally) deposed(inc Incarnation) string {
 // gone says why nobody can get a node's WAL; empty: somebody can (docs/decisions/0010, 0012). A node that starts again
 // sends a new report.
 func (t *Tally) gone(inc Incarnation) string {
-	if m := t.State.Member(inc); m != nil && m.Learner {
+	if m := t.State.Member(inc); m != nil && m.Learner && !t.State.Async() {
 		return "no commit was ever acknowledged by a read replica"
 	}
 	if p := t.peer(inc); p != nil && !p.Linked && p.LinkAge >= AwayAfter {
@@ -322,7 +319,7 @@ var electionTable = []Rule[Tally, LeaderOutcome]{
 		},
 	},
 	{
-		"F245", "3.5.b", "async mode loses no more than PGQUORUM_MAX_LAG allows",
+		"F245", "3.5.b", "async mode loses no more of the known WAL than PGQUORUM_MAX_LAG allows",
 		func(t *Tally) bool { return t.tooFarBehind() && !t.forced },
 		func(t *Tally) LeaderOutcome {
 			if t.lost <= t.State.MaxLag {

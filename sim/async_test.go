@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
@@ -53,10 +54,7 @@ func cutOffThenKill(t *testing.T, w *World) (primary *node) {
 	w.startAll()
 	healthy(t, w, 30*time.Second)
 	primary = w.serving()
-	standby := 1 - primary.idx
-	for i := range w.nodes {
-		w.net.cut[i][standby], w.net.cut[standby][i], w.net.cutPG[i][standby], w.net.cutPG[standby][i] = true, true, true, true
-	}
+	cutOff(w, 1-primary.idx)
 	w.mustRun(t, time.Minute)
 	primary.kill()
 	w.net.heal()
@@ -85,5 +83,45 @@ func TestAsyncUnbounded(t *testing.T) {
 	w.opt.MaxLag = 1 << 20
 	if err := w.Run(20 * time.Second); RuleOf(err) != "3.5.b" {
 		t.Errorf("the commits of a minute are lost: %v", err)
+	}
+}
+
+// TestAsyncPrimaryLeaves: the primary reports a little more WAL than the others have, and ends before they can take it.
+func TestAsyncPrimaryLeaves(t *testing.T) {
+	w := newWorld(t, Options{Seed: 2, Data: 3, Clients: 3, Mode: cluster.ModeAsync})
+	w.startAll()
+	healthy(t, w, 30*time.Second)
+	p := w.serving()
+	for i := range w.nodes {
+		w.net.cutPG[p.idx][i], w.net.cutPG[i][p.idx] = true, true
+	}
+	w.mustRun(t, 300*time.Millisecond)
+	p.life.now(byAgent, func() { p.life.post(agent.StopAsked{}) })
+	if ok, err := w.Until(30*time.Second, func() bool { return p.life == nil }); err != nil || !ok {
+		t.Fatalf("the primary has not ended: %v", err)
+	}
+	w.net.heal()
+	writesGoOn(t, w)
+}
+
+// TestAsyncBackToTheFirst: the first primary has never heard another one. It has not been restarted, so it counts among those who remember.
+func TestAsyncBackToTheFirst(t *testing.T) {
+	w := newWorld(t, Options{Seed: 2, Data: 3, Clients: 3, Mode: cluster.ModeAsync})
+	w.startAll()
+	healthy(t, w, 30*time.Second)
+	first := w.serving()
+	cutOff(w, first.idx)
+	if ok, err := w.Until(30*time.Second, func() bool { return w.serving() != nil && w.serving() != first }); err != nil || !ok {
+		t.Fatalf("no failover: %v", err)
+	}
+	w.mustRun(t, time.Second)
+	w.serving().kill()
+	w.net.heal()
+	writesGoOn(t, w)
+}
+
+func cutOff(w *World, idx int) {
+	for i := range w.nodes {
+		w.net.cut[i][idx], w.net.cut[idx][i], w.net.cutPG[i][idx], w.net.cutPG[idx][i] = true, true, true, true
 	}
 }
