@@ -164,8 +164,11 @@ const lacking = 1000 // more than a status can tell
 
 // ignore finds the nodes whose position is treated as unknown, and says why. WAL that only such a node holds would
 // keep the others from serving. None of it was acknowledged: the other reports cover the durability set by themselves,
-// and one of them may win. In async mode a primary acknowledges alone: only WAL that is out of reach is ignored, and F245 limits the loss.
+// and one of them may win. That does not hold in async mode, where a primary acknowledges alone.
 func (t *Tally) ignore() map[Incarnation]string {
+	if t.State.Async() {
+		return t.ignoreAsync()
+	}
 	deposed := func(i Incarnation) bool { return t.deposed(i) != "" }
 	withoutDeposed := t.suffice(deposed)
 	withoutGone := t.suffice(func(i Incarnation) bool { return deposed(i) || t.gone(i) != "" })
@@ -180,12 +183,28 @@ func (t *Tally) ignore() map[Incarnation]string {
 	return ignored
 }
 
+// ignoreAsync finds the nodes that may not win, and have gone. Nobody could win while such a node has the best position. F245 limits the loss.
+func (t *Tally) ignoreAsync() map[Incarnation]string {
+	ignored := map[Incarnation]string{}
+	for i := range t.Reports {
+		if r := &t.Reports[i]; t.holdsData(r) && !t.mayWin(r) && t.away(r.Inc) {
+			ignored[r.Inc] = "it has gone"
+		}
+	}
+	return ignored
+}
+
+func (t *Tally) away(inc Incarnation) bool {
+	p := t.peer(inc)
+	return p != nil && !p.Linked && p.LinkAge >= AwayAfter
+}
+
 // deposed says why the old primary should not win with WAL that it alone holds; empty: it may, or inc is another node
 // (docs/decisions/0002, 0006, 0015).
 func (t *Tally) deposed(inc Incarnation) string {
 	e := t.State.Election
 	switch {
-	case inc != t.State.Primary(), t.State.Async():
+	case inc != t.State.Primary():
 	case e.Cause == CauseNoProgress:
 		return "its commits reached nobody"
 	case e.Cause == CausePgDown:
@@ -201,10 +220,10 @@ func (t *Tally) deposed(inc Incarnation) string {
 // gone says why nobody can get a node's WAL; empty: somebody can (docs/decisions/0010, 0012). A node that starts again
 // sends a new report.
 func (t *Tally) gone(inc Incarnation) string {
-	if m := t.State.Member(inc); m != nil && m.Learner && !t.State.Async() {
+	if m := t.State.Member(inc); m != nil && m.Learner {
 		return "no commit was ever acknowledged by a read replica"
 	}
-	if p := t.peer(inc); p != nil && !p.Linked && p.LinkAge >= AwayAfter {
+	if t.away(inc) {
 		return "it has gone"
 	}
 	if slices.Contains(t.FailedDonors, inc) {
