@@ -177,15 +177,20 @@ func (s *Stack) WaitRedundant(ctx context.Context, progress func(string)) (Statu
 	return last, err
 }
 
-// Whole is nil when all nodes but the primary stream from it. A witness has nothing to stream.
+// Whole is nil when all nodes but the primary stream from it. A witness has nothing to stream. The status must say redundant
+// too, unless so many nodes are learners that it never will.
 func (s Status) Whole(nodes int) error {
-	streaming := 0
+	streaming, learners := 0, 0
 	for _, m := range s.Members {
+		if m.Role == "learner" {
+			learners++
+		}
 		if m.Streaming || m.Role == "witness" {
 			streaming++
 		}
 	}
-	if s.Primary == "" || !s.Redundant || streaming < nodes-1 {
+	never := learners > 0 && nodes-learners < 3
+	if s.Primary == "" || !s.Redundant && !never || streaming < nodes-1 {
 		return fmt.Errorf("primary %q, %d of %d standbys stream, redundant: %t (%s)", s.Primary, streaming, nodes-1, s.Redundant, s)
 	}
 	return nil
