@@ -296,7 +296,7 @@ type Report struct {
 	HighestTL Timeline    `json:"highest_timeline"`
 
 	// PrimaryEnd is the last position that the node heard from the old primary. In async mode it shows how much may be lost
-	// (3.5.b).
+	// (3.5.b). Without an LSN it only says that the node has heard none, but was the primary itself since its start.
 	PrimaryEnd Position `json:"primary_end,omitzero"`
 
 	GrantAgeMS   int64     `json:"grant_age_ms"`   // how old the grant that ends latest was when the node reported

@@ -60,7 +60,9 @@ func (s *State) CoveredInFull(who []Incarnation) bool {
 func Lost(reports []Report, best Position) uint64 {
 	var end Position
 	for _, r := range reports {
-		end = further(end, r.PrimaryEnd)
+		if r.PrimaryEnd.LSN != 0 {
+			end = further(end, r.PrimaryEnd)
+		}
 	}
 	if end.Timeline < best.Timeline || end.LSN <= best.LSN {
 		return 0
