@@ -106,7 +106,7 @@ func (w *world) keepsDiscarded(p string, cloned bool) {
 		!strings.Contains(all, "public.stock in database postgres: 7 rows inserted (postgres.public.stock.csv)") {
 		w.t.Fatalf("%s has discarded rows, and this is said:\n%s", p, text)
 	}
-	page.env = append(page.env, "NODE="+p, "DIR="+found[len(found)-1][1], "FILE=postgres.public.stock.csv", "PRIMARY="+w.primary(), "DATABASE=postgres", "TABLE=stock")
+	page.env = append(page.env, "NODE="+p, "DIR="+found[len(found)-1][1], "FILE=postgres.public.stock.csv", "PRIMARY="+w.primary(), "OWNER=postgres", "DATABASE=postgres", "TABLE=stock")
 	page.next("CREATE TABLE discarded")
 	if rows, err := w.sql(w.ctx, w.primary(), "select string_agg(id || what, ' ' order by id) from discarded"); err != nil || rows != "1lost 2lost 3lost 4lost 5lost 6lost 7lost" {
 		w.t.Errorf("the rows that came back are %q, %v", rows, err)

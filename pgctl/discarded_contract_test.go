@@ -84,7 +84,7 @@ func TestContractDiscarded(t *testing.T) {
 		t.Fatalf("discarded: %+v", all)
 	}
 	want := []discarded.Table{
-		{Database: "shop", Name: `public."New one"`, Inserted: 500, File: "shop.public.New one.csv"},
+		{Database: "shop", Name: `public."New one"`, Inserted: 500, File: "shop.public.New_one.csv"},
 		{Database: "shop", Name: "public.orders", Inserted: 4, Updated: 1, Deleted: 1, File: "shop.public.orders.csv"},
 		{Database: "shop", Inserted: 1},
 		{Database: "postgres", Name: "public.other", Inserted: 1, File: "postgres.public.other.csv"},

@@ -96,3 +96,10 @@ func TestNames(t *testing.T) {
 		t.Errorf("loaded %+v", all)
 	}
 }
+
+// TestFileNames: an operator pastes the name of a file into a shell.
+func TestFileNames(t *testing.T) {
+	if got := strings.Map(forFile, "shop.public.\"Bücher_2 $(id);`id`\n/\""); got != "shop.public.Bücher_2___id___id___" {
+		t.Error(got)
+	}
+}

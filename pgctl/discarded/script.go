@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
@@ -158,11 +159,22 @@ func keepRows(dir string, r relation, name string) string {
 		_ = os.Remove(path)
 		return ""
 	}
-	name = strings.NewReplacer("/", "_", `"`, "", "\n", "_").Replace(name) + ".csv"
+	name = strings.Map(forFile, name) + ".csv"
 	if _, err := os.Lstat(filepath.Join(dir, name)); err == nil || os.Rename(path, filepath.Join(dir, name)) != nil {
 		return r.file()
 	}
 	return name
+}
+
+// forFile keeps out of a file's name what a shell would run: the table's owner has chosen it, and an operator pastes it.
+func forFile(r rune) rune {
+	switch {
+	case r == '"':
+		return -1
+	case r == '.', r == '-', unicode.IsLetter(r), unicode.IsDigit(r):
+		return r
+	}
+	return '_'
 }
 
 // Sum is what was counted, without names.
