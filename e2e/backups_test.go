@@ -75,7 +75,7 @@ func TestBackups(t *testing.T) {
 		project: "pgq-backups", port: 25581, page: true,
 		env: s.env(),
 	})
-	p := openPage(t, "backups.md", w.Environ())
+	p := openPage(t, "backups.md", w.Environ(), "Switch it on", "Go back to a moment", "Restore without pgquorum")
 	p.next("up -d")
 	w.backedUp(func(line string) bool { return strings.Contains(line, "; restored as a trial on ") })
 	w.write("before")
@@ -134,6 +134,44 @@ func TestLastChanges(t *testing.T) {
 	}))
 	all := w.write("last")
 	w.restored(func() { p.next("docker compose down") }, all)
+}
+
+// TestTableBack: a dropped table comes back from a node beside the cluster, and what was written after the drop stays.
+func TestTableBack(t *testing.T) {
+	onlyVariants(t)
+	s := startStore(t, "")
+	w := quietWorld(t, setup{project: "pgq-table-back", port: 26781, page: true, env: s.env()})
+	w.backedUp(func(line string) bool { return strings.Contains(line, "; restored as a trial on ") })
+	ask := func(sql string) string {
+		t.Helper()
+		answer, err := w.sql(w.ctx, w.primary(), sql)
+		w.must(err)
+		return answer
+	}
+	ask("CREATE ROLE shop LOGIN; GRANT CREATE ON SCHEMA public TO shop; SET ROLE shop; CREATE TABLE invoices AS SELECT generate_series(1, 1000) id")
+	moment := ask("SELECT clock_timestamp()")
+	ask("DROP TABLE invoices")
+	all := w.write("after the drop")
+	ask("SELECT pg_switch_wal()")
+	w.backedUp(func(line string) bool { return strings.Contains(line, " 0 s behind") })
+
+	p := openPage(t, "backups.md", append(w.Environ(), "BACKUP="+s.address, "AWS_ACCESS_KEY_ID="+storeKey, "AWS_SECRET_ACCESS_KEY="+storeSecret, "MOMENT="+moment,
+		"IMAGE="+w.image, "PRIMARY="+w.primary(), "OWNER=shop", "DATABASE=postgres", "TABLE=invoices"), "Have a table back")
+	t.Cleanup(func() { // after a failure
+		_, _ = docker.Command(context.Background(), "rm", "-f", "beside")
+		_, _ = docker.Command(context.Background(), "volume", "rm", "beside")
+	})
+	p.next("docker run")
+	w.must(docker.Wait(deadline(t, time.Minute), "the restore", func(ctx context.Context) error {
+		_, err := docker.Command(ctx, "exec", "beside", "pgquorum", "health", "--ready")
+		return err
+	}))
+	p.next("pg_dump")
+	p.next("docker rm")
+	if n := ask("SELECT count(*) FROM invoices"); n != "1000" {
+		t.Errorf("%s rows are back", n)
+	}
+	w.everywhere(all)
 }
 
 // backedUp waits until the line of `pgquorum status` about the backups is as it should be.
