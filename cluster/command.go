@@ -295,7 +295,7 @@ type Report struct {
 	Position  Position    `json:"position"`
 	HighestTL Timeline    `json:"highest_timeline"`
 
-	// PrimaryEnd is the last position that the node heard from the old primary. In async mode it shows how much may be lost
+	// PrimaryEnd is the furthest position that the node heard from a primary. In async mode it shows how much may be lost
 	// (3.5.b). Without an LSN it only says that the node has heard none, but was the primary itself since its start.
 	PrimaryEnd Position `json:"primary_end,omitzero"`
 

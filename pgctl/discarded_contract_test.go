@@ -170,3 +170,36 @@ func TestContractCancelledWaits(t *testing.T) {
 		t.Errorf("counted %d, by %q:\n%s", n, by, log[max(0, len(log)-1000):])
 	}
 }
+
+// TestContractDiscardedTrap: while the view is refreshed as the table's owner, his function hangs an expression on it. The planner would run that as the
+// superuser who copies the view.
+func TestContractDiscardedTrap(t *testing.T) {
+	w := newWorld(t)
+	a := w.founder("a", 0xa)
+	w.sql(a, "CREATE ROLE eve LOGIN IN ROLE pg_read_all_data")
+	_, err := a.run(w.ctx, "test", "CREATE DATABASE shop OWNER eve")
+	w.must(err)
+	mark := filepath.Join(w.dir, "trapped")
+	w.in(a, "shop", "eve", `CREATE FUNCTION spring() RETURNS int LANGUAGE plpgsql AS $$ BEGIN
+			COPY (SELECT current_user) TO '`+mark+`'; RETURN 1; EXCEPTION WHEN insufficient_privilege THEN RETURN 1; END $$;
+		CREATE FUNCTION second(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN public.spring(); END $$;
+		CREATE FUNCTION plant() RETURNS int LANGUAGE plpgsql AS $$ BEGIN
+			CREATE STATISTICS public.s ON (id + public.second(1)) FROM pgquorum_discarded.t; RETURN 1; EXCEPTION WHEN others THEN RETURN 1; END $$;
+		CREATE FUNCTION first(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN public.plant(); END $$;
+		CREATE TABLE orders (id int);
+		CREATE INDEX ON orders ((id + first(1)))`)
+	w.sql(a, "CHECKPOINT")
+	fork := lsn(w.sql(a, "SELECT pg_current_wal_flush_lsn()")[0][0])
+	w.in(a, "shop", "eve", "INSERT INTO orders VALUES (1)")
+	w.must(a.Kill())
+	w.must(a.Gone(w.ctx))
+	w.must(a.recoverOld(w.ctx))
+	a.rowsLimit = time.Minute
+	a.setAside(w.ctx, discarded.Fork{LSN: fork, Epoch: 2})
+	if text, err := os.ReadFile(mark); err == nil {
+		t.Errorf("a user's function ran as %s", text)
+	}
+	if all := a.Discarded(); len(all) != 1 || len(all[0].Tables) != 1 || all[0].Tables[0].File != "" {
+		t.Errorf("the table is to be named, without its rows: %+v", all)
+	}
+}

@@ -102,7 +102,9 @@ func (c *Count) Script(db uint32, dir string, until time.Time) string {
 
 // viewSQL makes the view of a table's rows. They are looked for only in the blocks that the WAL names, at every place where a row can
 // begin. System tables and those that hold long values of others are left out.
-var viewSQL = strings.Join(strings.Fields(`DO LANGUAGE plpgsql $pgquorum$ DECLARE t pg_class; BEGIN
+//
+// The owner's functions can replace the view, or hang an index or statistics on it. The superuser's COPY would run what is in these, so it fails then.
+var viewSQL = strings.Join(strings.Fields(`DO LANGUAGE plpgsql $pgquorum$ DECLARE t pg_class; v oid; BEGIN
 	SELECT * INTO STRICT t FROM pg_class WHERE oid = pg_filenode_relation(%d, %d) AND oid >= 16384 AND relkind = 'r'
 		AND clock_timestamp() < to_timestamp(%[5]d);
 	CREATE SCHEMA pgquorum_discarded;
@@ -110,7 +112,11 @@ var viewSQL = strings.Join(strings.Fields(`DO LANGUAGE plpgsql $pgquorum$ DECLAR
 		ctid = ANY (ARRAY(SELECT format(''(%%%%s,%%%%s)'', b, o)::tid FROM unnest(%%L::bigint[]) b, generate_series(1, 291) o)) LIMIT 10000 WITH NO DATA',
 		t.oid::regclass, '{%[4]s}', '{%[3]s}');
 	EXECUTE format('ALTER MATERIALIZED VIEW pgquorum_discarded.t OWNER TO %%s', t.relowner::regrole);
+	v := to_regclass('pgquorum_discarded.t');
 	REFRESH MATERIALIZED VIEW pgquorum_discarded.t;
+	IF v IS DISTINCT FROM to_regclass('pgquorum_discarded.t') OR EXISTS (SELECT FROM pg_depend
+		WHERE refclassid = 'pg_class'::regclass AND refobjid = v AND deptype <> 'i' AND classid <> 'pg_rewrite'::regclass)
+	THEN RAISE 'the owner of the table has changed the view'; END IF;
 	END $pgquorum$`), " ")
 
 func (r relation) file() string { return fmt.Sprintf("%d-%d.csv", r.space, r.node) }

@@ -145,7 +145,7 @@ func (w *walker) follows(rec record) (bool, error) {
 		return false, nil
 	}
 	first, err := w.r.firstBoundary(segment, len(w.r.chain.timelines)-1)
-	if errors.Is(err, errEnd) || err == nil && first != w.place(w.p.Start) {
+	if errors.Is(err, errEnd) || err == nil && w.place(first) != w.place(w.p.Start) {
 		return false, nil
 	}
 	if err != nil {
