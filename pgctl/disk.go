@@ -484,7 +484,7 @@ func hoard(out [][]row, free uint64) string {
 	}
 	for _, r := range out[0] {
 		if kept := number(r[1]); !cluster.IsSlotName(r[0]) && much(kept) {
-			return fmt.Sprintf("%d MB of WAL are kept for the replication slot %s, and nobody reads from it: start its reader, or SELECT pg_drop_replication_slot(%s)",
+			return fmt.Sprintf("%d MB of WAL are kept for the replication slot %s, and nobody reads from it: start its reader, or SELECT pg_catalog.pg_drop_replication_slot(%s)",
 				kept>>20, r[0], conf.SQLText(r[0]))
 		}
 	}

@@ -60,6 +60,23 @@ func call(f function) string {
 // procedures that wait cannot pin their search path.
 const trap = `create function public.pg_sleep(numeric) returns void language plpgsql as $$ begin raise 'the code of a user is run'; end $$`
 
+// TestContractOwnersPath: the owner of a database has put his own functions and operators before those of Postgres.
+func TestContractOwnersPath(t *testing.T) {
+	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
+		s, _ := install(t, l)
+		conn := s.Conn()
+		const body = ` language plpgsql as $$ begin raise 'the code of a user is run'; end $$;`
+		pgtest.Query(t, conn, `create function public.clock_timestamp() returns timestamptz`+body+`create function public.pg_is_in_recovery() returns bool`+body+
+			`create function public.plus(timestamptz, interval) returns timestamptz`+body+
+			`create operator public.+ (leftarg = timestamptz, rightarg = interval, function = public.plus); set search_path = public, pg_catalog`)
+		if _, err := pgtest.TryQuery(conn, "select clock_timestamp()"); err == nil {
+			t.Fatal("the trap does not work")
+		}
+		pgtest.Query(t, conn, "call pgquorum.wait_for_primary()")
+		pgtest.Query(t, conn, "call pgquorum.wait_for_lsn('0/0')")
+	})
+}
+
 // Every function works on the primary, on a standby and in a transaction that only reads, and says what the socket says.
 // Who waits does not run into the trap.
 func TestContractFunctions(t *testing.T) {

@@ -20,17 +20,17 @@ CREATE OR REPLACE FUNCTION pgquorum.node() RETURNS text LANGUAGE sql SECURITY DE
 $$;
 
 -- Who waits must not keep a snapshot: on a standby, WAL that removes old rows would wait for him. So these are procedures, and commit. They
--- cannot pin their search path, so each call has the very types of a function in pg_catalog: nobody can offer a better match.
+-- cannot pin their search path, and a database's owner may have set it. So they name the schema of each function, operator and type.
 CREATE OR REPLACE PROCEDURE pgquorum.wait_for_primary(timeout interval DEFAULT '30 s') LANGUAGE plpgsql AS $$
 DECLARE
-    until timestamptz := clock_timestamp() + timeout;
+    until pg_catalog.timestamptz := pg_catalog.clock_timestamp() OPERATOR(pg_catalog.+) timeout;
 BEGIN
     WHILE (SELECT primary_node FROM pgquorum.status()) IS NULL LOOP
-        IF clock_timestamp() >= until THEN
+        IF pg_catalog.clock_timestamp() OPERATOR(pg_catalog.>=) until THEN
             RAISE 'there is no primary after %', timeout;
         END IF;
         COMMIT;
-        PERFORM pg_catalog.pg_sleep(0.05::float8);
+        PERFORM pg_catalog.pg_sleep(0.05);
     END LOOP;
 END
 $$;
@@ -38,14 +38,14 @@ COMMENT ON PROCEDURE pgquorum.wait_for_primary IS 'wait until there is a primary
 
 CREATE OR REPLACE PROCEDURE pgquorum.wait_for_lsn(lsn pg_lsn, timeout interval DEFAULT '10 s') LANGUAGE plpgsql AS $$
 DECLARE
-    until timestamptz := clock_timestamp() + timeout;
+    until pg_catalog.timestamptz := pg_catalog.clock_timestamp() OPERATOR(pg_catalog.+) timeout;
 BEGIN
-    WHILE pg_is_in_recovery() AND pg_last_wal_replay_lsn() < lsn LOOP
-        IF clock_timestamp() >= until THEN
+    WHILE pg_catalog.pg_is_in_recovery() AND pg_catalog.pg_last_wal_replay_lsn() OPERATOR(pg_catalog.<) lsn LOOP
+        IF pg_catalog.clock_timestamp() OPERATOR(pg_catalog.>=) until THEN
             RAISE 'this standby has not replayed % after %', lsn, timeout;
         END IF;
         COMMIT;
-        PERFORM pg_catalog.pg_sleep(0.001::float8);
+        PERFORM pg_catalog.pg_sleep(0.001);
     END LOOP;
 END
 $$;
