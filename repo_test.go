@@ -68,7 +68,7 @@ var sessions = map[string]string{
 	"pgctl/session.go":               "the one way to a session of ours: its first packet pins all that an owner may set",
 	"pgctl/bootstrap.go":             "the single-user server: its first statements pin the same",
 	"pgctl/collate/collate.go":       "the single-user server, in a copy of template0: it obeys no settings of databases and roles",
-	"pgctl/major/major.go":           "pg_upgrade and the single-user server without a statement, on data that nobody else can reach",
+	"pgctl/major/major.go":           "the single-user server gets no statement; pg_upgrade does run functions of owners, as security.md says",
 	"pgctl/first/first.go":           "the user's own scripts, before anybody else could log in",
 	"pgctl/basebackup/basebackup.go": "a base backup: a replication connection is in no database",
 	"backup/trial.go":                "the single-user server, on a copy that is deleted afterwards",

@@ -305,8 +305,7 @@ func (p *Postgres) singleIn(ctx context.Context, db, input string, settings ...s
 	return p.tool(ctx, toolSpec{name: "postgres", args: args, env: p.named(), input: input})
 }
 
-// firstInSingle sets what the command line cannot set here: in single-user mode the settings of the database's owner
-// would override it.
+// firstInSingle sets what our statements rely on, whatever the configuration says.
 const firstInSingle = "SET search_path = pg_catalog, pg_temp\nSET ROLE NONE\nSET default_transaction_read_only = off\nSET synchronous_commit = local\n"
 
 // capture keeps the end of what a program writes.

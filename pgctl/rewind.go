@@ -226,7 +226,7 @@ func (p *Postgres) nameDiscarded(ctx context.Context, c wal.Control, count *disc
 		return nil
 	}
 	if space, err := p.Space(); err == nil && space.Known && space.Free < roomForRows {
-		return errors.New("the disk has too little room for the rows")
+		return errors.New("the disk had too little room for the rows")
 	}
 	until := time.Now().Add(p.rowsLimit)
 	ctx, cancel := context.WithTimeout(ctx, namesLimit)

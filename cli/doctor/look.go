@@ -102,7 +102,7 @@ func disk(dir string) status.Check {
 		}
 	}
 	if larger(dir, forData) {
-		worst.Text += ", less than the data take: if they have to be copied anew, this node will wait for `pgquorum make-room`"
+		worst.Text += "; the free room is less than the data take: if they have to be copied anew, this node will wait for `pgquorum make-room`"
 	}
 	if old, _ := filepath.Glob(dir + ".old-*"); len(old) > 0 { // each is as large as the data, and nothing else tells of it
 		worst.Text += "; data that a new copy has replaced are kept in " + strings.Join(old, " and ")
