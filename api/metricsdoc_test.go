@@ -59,7 +59,7 @@ var alerts = []alert{
 	},
 	{
 		"DiskAlmostFull", `pgquorum_wal_disk_free_bytes < 1e9 and pgquorum_wal_position_bytes > 0`, "5m", true,
-		"The node {{ $labels.instance }} has less than 1 GB of disk for its WAL.", "Make room: a larger volume, or less data. `pgquorum status` names a replication slot that nobody reads.",
+		"The node {{ $labels.instance }} has less than 1 GB of disk for its WAL.", "Make room: a larger volume, or less data. If a replication slot that nobody reads is the cause, `pgquorum status` names it.",
 	},
 	{
 		"WritesRefused", `max by (cluster) (pgquorum_writes_refused) == 1`, "30s", true,

@@ -183,7 +183,7 @@ func (t *Tally) ignore() map[Incarnation]string {
 	return ignored
 }
 
-// ignoreAsync finds the nodes that may not win, and have gone. Nobody could win while such a node has the best position. F245 limits the loss.
+// ignoreAsync finds the nodes that may not win, and have gone. Nobody could win while such a node has the best position. F245 still goes by the primary's last known end.
 func (t *Tally) ignoreAsync() map[Incarnation]string {
 	ignored := map[Incarnation]string{}
 	for i := range t.Reports {

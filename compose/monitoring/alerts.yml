@@ -89,7 +89,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The node {{ $labels.instance }} has less than 1 GB of disk for its WAL."
-          description: "Make room: a larger volume, or less data. `pgquorum status` names a replication slot that nobody reads."
+          description: "Make room: a larger volume, or less data. If a replication slot that nobody reads is the cause, `pgquorum status` names it."
           runbook: docs/runbook.md#pgquorumdiskalmostfull
       - alert: PgquorumWritesRefused
         expr: max by (cluster) (pgquorum_writes_refused) == 1

@@ -120,7 +120,7 @@ func (n *node) observeOnce(ctx context.Context, k *stuck) {
 	k.mute = 0
 	if now := Now(); now > k.looked+time.Second {
 		if k.looked = now; n.pg.Usurped() {
-			n.log.Error("another server was started on this node's volume: postgres ends here at once. Stop that container, and give this node an empty volume")
+			n.log.Error("another server was started on this node's volume: postgres ends here at once. Stop that container. What it wrote is only on this volume: save that, and then give this node an empty one")
 			return
 		}
 	}
