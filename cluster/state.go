@@ -14,7 +14,7 @@ import (
 
 // Level is the newest set of rules that this program knows. It covers what Apply does, and what is written into the log
 // and the state. During an update, nodes of two versions run side by side, and each log entry must have the same effect on
-// all of them. So a level that has been on the main branch never changes: a new command, guard or field gets the next
+// all of them. So a level that has been in a release never changes: a new command, guard or field gets the next
 // number, and has no effect before State.Level has reached it (PROTOCOL 2.5).
 //
 //	1  programs from before there were levels; they cannot run beside later ones
