@@ -475,7 +475,7 @@ func (m *Machine) eligible() (bool, string) {
 	case m.node.disk == cluster.DiskUnknown:
 		return false, "its data are not read yet"
 	case m.node.disk != cluster.DiskPresent:
-		return false, "no data"
+		return false, "no data that it may use"
 	case m.node.upgrade != nil && m.node.upgrade.From == 0 && m.node.notUpgraded == "": // its position still shows that another node has all data (PROTOCOL 20.5)
 		return false, "pg_upgrade has run on its data"
 	case m.outdated():

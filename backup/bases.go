@@ -227,7 +227,7 @@ func (a *Archiver) make(ctx context.Context, at Scene, when time.Time) (err erro
 		return err // this process began again after it was complete
 	}
 	if off := time.Since(when); off.Abs() > clockError { // a wrong date would decide what is deleted
-		return fmt.Errorf("it was ordered for %s, and here it is %s: is a clock wrong?", when.UTC().Format(time.RFC3339), time.Now().UTC().Format(time.RFC3339))
+		return fmt.Errorf("it was ordered for %s, and here it is %s: is a clock wrong, or did an earlier attempt end?", when.UTC().Format(time.RFC3339), time.Now().UTC().Format(time.RFC3339))
 	}
 	defer func() {
 		if err != nil { // attempt after attempt would fill the bucket

@@ -242,10 +242,8 @@ func (s *State) heard(reports []Report) []string {
 			text += " had " + r.Position.String()
 		case s.Member(r.Inc) != nil && s.Member(r.Inc).Witness:
 			text += " is a witness"
-		case r.Position != Position{}: // it was ignored (5.4.a), or is below its floor (8.4)
-			text += " reported " + r.Position.String() + ", which did not count"
-		default:
-			text += " did not know its position"
+		default: // it did not know it, or it was ignored (5.4.a)
+			text += " gave no position that counts"
 		}
 		if !r.Eligible && r.WhyNot != "" {
 			text += ", and could not win: " + r.WhyNot
