@@ -9,7 +9,7 @@ version: "2"
 #   gosec            its findings here are modes and slices of checked length
 #   modernize        says how, not whether: to be applied at once when everything is quiet
 #   perfsprint       fmt reads better where nothing is fast
-#   revive           repo_test.go has the lengths; the form of comments is the reader's
+#   revive           the form of comments is the reader's
 #   thelper, usetesting  a socket's path must be short, so tests make directories of their own
 #   unparam          several implementations share one signature
 linters:

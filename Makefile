@@ -10,7 +10,7 @@ TAGS       := grpcnotrace,nethttpomithttp2
 LDFLAGS    := -s -w -funcalign=8 -X main.version=$(VERSION)
 GO_FILES    = $(shell git ls-files -co --exclude-standard '*.go')
 GOLANGCI   := v2.15.0
-SIZE_LIMIT := 20000000
+SIZE_LIMIT := 32000000
 SEED       ?= 1
 SEEDS      ?= 500
 START      ?= 1

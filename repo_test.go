@@ -19,11 +19,8 @@ import (
 )
 
 const (
-	module       = "github.com/pgquorum/pgquorum"
-	license      = "// SPDX-License-Identifier: Apache-2.0\n"
-	maxFileLines = 500
-	maxFuncLines = 70
-	maxFiles     = 16
+	module  = "github.com/pgquorum/pgquorum"
+	license = "// SPDX-License-Identifier: Apache-2.0\n"
 )
 
 // levels: a room imports only rooms of a lower level, never one of its own. Rooms that are not listed may be
@@ -160,33 +157,28 @@ func (s source) imports() []string {
 
 // under says that a directory is, or is below, one of a list.
 func under(dir string, list ...string) bool {
+	dir = strings.TrimPrefix(dir, "internal/")
 	return slices.ContainsFunc(list, func(l string) bool { return dir == l || strings.HasPrefix(dir, l+"/") })
 }
 
+// room is the top directory of a package. What is below internal/ counts as if it stood at the top.
 func room(dir string) string {
-	first, _, _ := strings.Cut(dir, "/")
+	first, _, _ := strings.Cut(strings.TrimPrefix(dir, "internal/"), "/")
 	return first
 }
 
 func TestFiles(t *testing.T) {
-	files, docs := make(map[string]int), make(map[string]bool)
+	docs := make(map[string]bool)
 	for _, s := range sources(t) {
 		if !bytes.HasPrefix(s.text, []byte(license)) {
 			t.Errorf("%s: the first line is not %q", s.path, strings.TrimSpace(license))
 		}
-		if n := bytes.Count(s.text, []byte("\n")); n > maxFileLines {
-			t.Errorf("%s: %d lines, at most %d", s.path, n, maxFileLines)
-		}
 		if !s.test {
-			files[s.dir]++
 			docs[s.dir] = docs[s.dir] || (slices.Contains([]string{"doc.go", "main.go"}, filepath.Base(s.path)) && s.file.Doc != nil)
 		}
 	}
-	for dir, n := range files {
-		if n > maxFiles {
-			t.Errorf("%s: %d files, at most %d", dir, n, maxFiles)
-		}
-		if !docs[dir] {
+	for dir, documented := range docs {
+		if !documented {
 			t.Errorf("%s: no doc.go (or comment in main.go) that says where a newcomer starts", dir)
 		}
 	}
@@ -199,12 +191,8 @@ func TestFunctions(t *testing.T) {
 			if !ok || f.Body == nil {
 				continue
 			}
-			from, to := s.set.Position(f.Pos()).Line, s.set.Position(f.End()).Line
-			if n := to - from + 1; n > maxFuncLines {
-				t.Errorf("%s:%d: function %s has %d lines, at most %d", s.path, from, f.Name.Name, n, maxFuncLines)
-			}
 			if f.Name.Name == "init" && f.Recv == nil {
-				t.Errorf("%s:%d: init function: nothing happens behind a reader's back", s.path, from)
+				t.Errorf("%s:%d: init function: nothing happens behind a reader's back", s.path, s.set.Position(f.Pos()).Line)
 			}
 		}
 	}

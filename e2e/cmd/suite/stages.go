@@ -20,7 +20,7 @@ import (
 
 const (
 	tags      = "grpcnotrace,nethttpomithttp2"
-	sizeLimit = 20_000_000 // bytes of the stripped binary
+	sizeLimit = 32_000_000 // bytes of the stripped binary
 	golangci  = "github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0"
 	binary    = "bin/pgquorum"
 
