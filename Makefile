@@ -171,7 +171,7 @@ mutants: ## every broken build of code, model and simulator: its tests must find
 	go test -tags $(TAGS) -count=1 -timeout 0 -v -run '^TestMutant' ./sim -args -mutants
 
 mutants-containers: image ## broken builds as images: their scenarios on containers must fail on them
-	go test -tags $(TAGS),e2e,bench -count=1 -timeout 0 -v -run '^TestContainerMutants$$' .
+	go test -tags $(TAGS),e2e,bench -count=1 -timeout 0 -v -run '^TestContainerMutants$$' . -args -mutants all
 
 fmt: ## format
 	gofmt -w $(GO_FILES)

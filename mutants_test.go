@@ -20,9 +20,9 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/seed"
 )
 
-var mutantsFlag = flag.String("mutants", "sample", "which broken builds to try: all, sample, or a pattern of their names")
+var mutantsFlag = flag.String("mutants", "", "which broken builds to try: all, sample, or a pattern of their names")
 
-// sampled is how many broken builds an ordinary run tries; `make mutants` tries all.
+// sampled is how many broken builds `make test-slow` tries; `make mutants` tries all.
 const sampled = 4
 
 // sourceMutant is a broken build: some lines of one file replaced, and the tests that must find it.
@@ -131,7 +131,7 @@ func (m *sourceMutant) source() ([]byte, error) {
 // asked reports whether -mutants names it, or names none.
 func (m *sourceMutant) asked() bool {
 	p := *mutantsFlag
-	return p == "sample" || p == "all" || strings.Contains(m.name, p)
+	return p == "sample" || p == "all" || p != "" && strings.Contains(m.name, p)
 }
 
 // overlay tells go to build with the broken file, which it writes to dir.
