@@ -70,6 +70,8 @@ type (
 	Exited struct {
 		Why     string
 		Refused bool // no standby with this image can replay the next record: only a copy helps, which begins behind it (PROTOCOL 8.6)
+
+		OutOfMemory bool // the kernel's OOM killer ended one of its processes
 	}
 	// SpaceSeen is the free space for WAL.
 	SpaceSeen struct{ Space cluster.Space }
@@ -379,6 +381,7 @@ type Result struct {
 	Slots      []string         // TaskKeepHouse: on the primary, the logical slots that are to survive a failover
 	Ending     []string         // TaskKeepHouse: on the primary, the other logical slots
 	Unready    []string         // TaskKeepHouse: on a standby, the primary's slots that would not survive if it won
+	Decoding   bool             // TaskKeepHouse: wal_level allows logical slots
 	Full       string           // TaskKeepHouse: why no new client gets in
 	Holder     string           // TaskKeepHouse: who has most of them
 	Ended      Exited           // of a task that failed: why Postgres ended meanwhile

@@ -247,6 +247,8 @@ func (m *Machine) carryOut(a cluster.NodeAct) {
 // whyDown says why this primary gives up, for the history.
 func (m *Machine) whyDown() string {
 	switch {
+	case m.node.oomKilled && m.node.ended != "":
+		return cluster.OutOfMemory
 	case m.node.leaseLost != 0:
 		return cluster.LostLease
 	case !m.node.ran:
@@ -390,7 +392,7 @@ func (m *Machine) exited(e Exited) {
 
 // stoppedRunning forgets what belonged to the run of Postgres that has ended.
 func (m *Machine) stoppedRunning() {
-	m.pg = Facts{}
+	m.pg, m.slots.synced = Facts{}, nil
 	m.node.runState = runState{} // the next one starts with its gate open
 	m.node.serving, m.node.held = false, nil
 	m.node.upstream.park()
@@ -442,23 +444,28 @@ func (m *Machine) report() {
 	m.send(m.raftLeader, cluster.Envelope{Report: &r})
 }
 
-// maintain starts the tasks that run beside others.
-func (m *Machine) maintain() {
-	n := &m.node
-	if !m.pg.Running {
-		return
-	}
+// keepHouse starts the task that looks after slots, roles and settings, if it is due.
+func (m *Machine) keepHouse() {
 	if m.now >= m.houseAt+houseEvery && !m.sideIs(TaskKeepHouse) && (m.pg.ReadWrite || m.following()) {
 		m.houseAt = m.now
 		primary := m.pg.ReadWrite && m.isPrimary()
 		s := m.settings()
-		s.FastWAL = primary && !n.serving && !m.space.Tight()
+		s.FastWAL = primary && !m.node.serving && !m.space.Tight()
 		m.slots.awaited = s.Awaited
 		m.run(Task{
 			Kind: TaskKeepHouse, Limit: 10 * time.Second, Members: m.places(), Primary: primary, Slots: m.askSlots(primary),
 			Timeline: m.st.Epoch().Timeline, Tight: m.space.Tight(), Settings: s,
 		})
 	}
+}
+
+// maintain starts the tasks that run beside others.
+func (m *Machine) maintain() {
+	n := &m.node
+	if !m.pg.Running {
+		return
+	}
+	m.keepHouse()
 	if m.isPrimary() && m.pg.ReadWrite && !n.checkpoint && !m.sideIs(TaskFirstChkpt) &&
 		(n.serving || m.now > m.phaseAt+retryFirst) && m.st.Phase == cluster.PhasePromoted {
 		m.run(Task{Kind: TaskFirstChkpt, Limit: 10 * time.Minute})

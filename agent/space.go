@@ -265,11 +265,15 @@ type slotState struct {
 	keep, ending []string
 
 	unready []string // as a standby: those of keep that would not survive if this node won
+	synced  []string // and those that would
 	lost    []string // as a primary: the last one had them, and this one had not when it was promoted
 	lostAt  time.Duration
 	said    bool // in the log
 	advice  []string
 	awaited []string // as a primary: for whose slots consumers wait
+
+	possible bool          // wal_level allows logical slots
+	listedAt time.Duration // when the last look at them began
 }
 
 // lostTold is for how long an operator reads of slots that are lost. Perhaps nobody misses them.
@@ -311,7 +315,7 @@ func (m *Machine) askSlots(primary bool) (names []string) {
 // slotsSeen takes what a TaskKeepHouse has found.
 func (m *Machine) slotsSeen(primary bool, r Result) {
 	s := &m.slots
-	s.advice, s.unready = r.Advice, r.Unready
+	s.advice, s.unready, s.possible = r.Advice, r.Unready, r.Decoding
 	if !primary {
 		return
 	}
@@ -337,7 +341,7 @@ func (m *Machine) slotsPromoted() {
 func (m *Machine) tellSlots(status *cluster.Status) {
 	s := &m.slots
 	status.Advice = append(status.Advice, s.advice[:min(differTold, len(s.advice))]...)
-	status.Unready = s.unready
+	status.Unready, status.Synced = s.unready, append([]string{}, s.synced...)
 	if !m.node.serving {
 		return
 	}

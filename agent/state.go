@@ -39,6 +39,7 @@ type nodeState struct {
 	failed     string           // which task failed last, until one succeeds
 	initFailed string           // why the first initialisation failed
 	ended      string           // why Postgres last ended by itself, until it serves or streams again
+	oomKilled  bool             // and that was the OOM killer
 
 	lastUpgrade string // why the last upgrade here failed
 	barred      string // what keeps other nodes from this Postgres; an election needs that after Postgres has ended
@@ -46,7 +47,7 @@ type nodeState struct {
 
 // endedBy takes note of why Postgres has ended.
 func (n *nodeState) endedBy(e Exited) {
-	n.ended, n.refusedRecord = e.Why, e.Refused
+	n.ended, n.refusedRecord, n.oomKilled = e.Why, e.Refused, e.OutOfMemory
 }
 
 // runState is what belongs to one run of Postgres.

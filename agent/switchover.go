@@ -21,6 +21,8 @@ type handoverState struct {
 	system  cluster.SystemID // of the data that an upgrade, or its undoing, is to replace
 	request *cluster.Request // to be answered
 	from    cluster.Incarnation
+
+	orderedAt time.Duration // of an operator's switchover
 }
 
 type handoverPhase uint8
@@ -87,7 +89,11 @@ func (m *Machine) switchover(from cluster.Incarnation, r cluster.Request) {
 		why = "the primary is not serving yet" + cluster.Undone
 	case target != 0:
 		m.beginHandover(target, "an operator ordered it")
-		m.handover.request, m.handover.from = &r, from
+		m.handover.request, m.handover.from, m.handover.orderedAt = &r, from, m.now
+		if m.slots.possible {
+			m.houseAt = m.now - houseEvery // list the slots now: one may be new
+			m.keepHouse()
+		}
 		return
 	}
 	m.answer(from, cluster.Response{ID: r.ID, Msg: why})
@@ -240,6 +246,7 @@ func (m *Machine) handoverStep() {
 		}
 		why, has := m.whyNotTarget(q, mb)
 		switch {
+		case why == "" && !m.slotsAllow(q):
 		case why == "" && m.closeBehind(has):
 			if h.phase == handoverClose {
 				h.phase, h.held = handoverHold, m.now

@@ -372,5 +372,7 @@ func (m *Machine) houseKept(t *running, e Done) {
 	if e.Err == nil {
 		m.altered = r.Altered
 		m.slotsSeen(t.Primary, e.Result)
+		m.slots.synced = slices.DeleteFunc(slices.Clone(t.Slots), func(name string) bool { return t.Primary || slices.Contains(r.Unready, name) })
 	}
+	m.slots.listedAt = t.began
 }

@@ -32,6 +32,8 @@ type Order struct {
 	ScheduledAt string `json:"scheduled_at,omitempty"` // refused: there are no orders for later
 	Node        string `json:"node,omitempty"`         // the node to add or to remove
 	MayLose     *bool  `json:"may_lose_commits,omitempty"`
+
+	MayLoseSlots bool `json:"may_lose_slots,omitempty"` // a switchover may destroy logical slots
 }
 
 // instead says how to do what Patroni's API has and this one has not.
@@ -140,13 +142,14 @@ func (o Order) request(op cluster.Operation, v *view.View) (r cluster.Request, c
 	if v.State != nil {
 		primary = string(v.State.NameOf(v.State.Primary()))
 	}
-	r = cluster.Request{Op: op.Op, Target: cluster.NodeName(cmp.Or(o.Candidate, o.Node))}
+	r = cluster.Request{Op: op.Op, Target: cluster.NodeName(cmp.Or(o.Candidate, o.Node)), MayLoseSlots: o.MayLoseSlots}
 	switch {
 	case o.ScheduledAt != "":
 		return bad("scheduled_at is not offered: give the order when it is due, from cron for example")
 	case o.Leader != "" && o.Leader == o.Candidate:
 		return bad(o.Leader + " cannot hand over to itself")
-	case o.Node != "" && !op.Names, o.Candidate != "" && !op.Target && !op.Loses, o.MayLose != nil && (!op.Loses || o.Candidate != ""):
+	case o.Node != "" && !op.Names, o.Candidate != "" && !op.Target && !op.Loses, o.MayLose != nil && (!op.Loses || o.Candidate != ""),
+		o.MayLoseSlots && !op.Slots && o.Candidate == "":
 		return bad("the order " + op.HTTP + " does not go with all of that: see docs/http.md")
 	case op.Names && o.Node == "":
 		return bad(`name the node: {"node": "pg4"}`)

@@ -45,6 +45,9 @@ func (c Call) order(ctx context.Context, o cluster.Operation) int {
 			fs.BoolVar(&r.Undo, "undo", false, "go back to the data from before the last upgrade; without --may-lose-commits, only say what would be lost")
 			fs.BoolVar(&r.Finish, "finish", false, "let the data from before the last upgrade go")
 		}
+		if o.Slots {
+			fs.BoolVar(&r.MayLoseSlots, "may-lose-slots", false, "hand over although the next primary lacks logical replication slots")
+		}
 		if o.Loses {
 			fs.BoolVar(&r.MayLose, "may-lose-commits", false, loss(o.Op))
 		}

@@ -100,6 +100,7 @@ func (c Cause) Because(before NodeName) string {
 // What a primary says when it gives up its epoch.
 const (
 	LostLease    = "it lost its lease, and so it stopped its Postgres (most nodes were away, or out of reach, or a machine was overloaded)"
+	OutOfMemory  = "out of memory: the kernel's OOM killer ended a process of Postgres"
 	HandedOver   = "handed over: "       // and why
 	StartedAgain = "was started again: " // and why it cannot go on
 )
@@ -111,6 +112,8 @@ func (s *State) WhyElected(epoch Epoch, c Cause, before NodeName) string {
 		case d.Epoch != epoch || d.What != "begin_election":
 		case strings.HasPrefix(said, HandedOver), strings.HasPrefix(said, StartedAgain):
 			return string(before) + " " + said
+		case said == OutOfMemory:
+			return string(before) + " ran " + OutOfMemory
 		case said == LostLease:
 			return string(before) + " had lost the majority, or was overloaded"
 		}

@@ -123,6 +123,7 @@ type Status struct {
 	Slots       []string  `json:"slots,omitempty"`      // as primary: the logical slots that are to survive a failover (12.7)
 	Ending      []string  `json:"ending,omitempty"`     // as primary: the other ones
 	Unready     []string  `json:"unready,omitempty"`    // as standby: the primary's Slots that would not survive if this node won (12.9)
+	Synced      []string  `json:"synced,omitzero"`      // as standby: the primary's Slots that would survive; nil: its program does not say
 	Altered     []string  `json:"altered,omitzero"`     // what ALTER SYSTEM has set here: each a name, "=", and a checksum of the value; nil: not known
 	Archive     *Archive  `json:"archive,omitempty"`    // the backups; nil: this node makes none
 }
@@ -307,6 +308,7 @@ type Operation struct {
 	Names  bool   // it takes the name of a node, which is not
 	Asks   bool   // it changes nothing, and takes the id of a transaction
 	Loses  bool   // it has the flag --may-lose-commits
+	Slots  bool   // it has the flag --may-lose-slots
 	Ends   bool   // it has the flags --undo and --finish
 	Old    bool   // it takes the id of the cluster that it ends; without it, it only says what would happen
 	SQL    bool   // it is a function in SQL, too
@@ -317,7 +319,7 @@ type Operation struct {
 // Operations are all that the agent carries out.
 func Operations() []Operation {
 	return []Operation{
-		{Op: OpSwitchover, SQL: true, HTTP: "/switchover", Target: true, Help: "hand over to NODE, or to the best standby"},
+		{Op: OpSwitchover, SQL: true, HTTP: "/switchover", Target: true, Slots: true, Help: "hand over to NODE, or to the best standby"},
 		{Op: OpFailover, SQL: true, HTTP: "/failover", Loses: true, Help: "elect another primary at once, without a hand-over"},
 		{Op: OpPause, SQL: true, HTTP: "/pause", Help: "switch automatic failover off: only your orders change the primary"},
 		{Op: OpResume, SQL: true, HTTP: "/resume", Help: "switch automatic failover on again"},
@@ -354,6 +356,8 @@ type Request struct {
 	Undo        bool   `json:"undo,omitempty"`        // OpUpgrade: go back to the data from before the last one
 	Finish      bool   `json:"finish,omitempty"`      // OpUpgrade: let them go
 	Old         string `json:"old,omitempty"`         // OpRecover: the id of the cluster that it ends; empty: only say what would happen
+
+	MayLoseSlots bool `json:"may_lose_slots,omitempty"` // OpSwitchover: logical slots may be lost
 }
 
 // Response answers a Request when it has ended.

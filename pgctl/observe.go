@@ -422,6 +422,9 @@ var refused = regexp.MustCompile(`FATAL:  (the database system is |\w+ authentic
 
 func (e Exit) Error() string {
 	text, said := fmt.Sprintf("postgres ended (%v)", e.Status), lastSaid(e.Tail)
+	if e.OutOfMemory {
+		return text + ": " + cluster.OutOfMemory + "; raise the container's memory limit, or lower work_mem, shared_buffers or max_connections"
+	}
 	if _, record, found := strings.Cut(said, redoAt); found { // "0/3033A78 for Tablespace/CREATE: ..."
 		_, manager, _ := strings.Cut(record, " for ")
 		manager, _, _ = strings.Cut(manager, "/")

@@ -285,6 +285,7 @@ type Logical struct {
 	Keep, End []string // on a primary: the slots that are to survive, and the others
 	Unready   []string // on a standby: those that would not survive if it won
 	Advice    []string
+	Decoding  bool // wal_level allows logical slots
 }
 
 // KeepLogical looks after the logical slots of users, so that their consumers go on after a failover (PROTOCOL 12.7 to 12.10).
@@ -297,10 +298,11 @@ func (p *Postgres) KeepLogical(ctx context.Context, c Consumers) (Logical, error
 }
 
 func (p *Postgres) keepLogical(ctx context.Context, c Consumers) (out Logical, err error) {
-	rows, err := p.ask(ctx, forLooking, slots.LogicalSQL)
+	rows, err := p.ask(ctx, forLooking, slots.LogicalSQL+"; SHOW wal_level")
 	if err != nil {
 		return out, err
 	}
+	out.Decoding = rows[1][0][0] == "logical"
 	var have []slots.Logical
 	for _, r := range rows[0] {
 		have = append(have, slots.ReadLogical(r))

@@ -63,7 +63,8 @@ type Exit struct {
 	Status proc.Exit
 	Tail   []string // the last lines it wrote to stderr
 
-	MayRefuse bool // it had loaded the extension that does so: see ReplicasRefused
+	MayRefuse   bool // it had loaded the extension that does so: see ReplicasRefused
+	OutOfMemory bool // the kernel's OOM killer ended one of its processes
 }
 
 // ReplicasRefused reports that an extension refuses to replay a record on any standby (PROTOCOL 8.6). Any client can get these words into the log.
@@ -73,12 +74,13 @@ func (e Exit) ReplicasRefused() bool {
 
 // server is one life of a postmaster.
 type server struct {
-	child   *proc.Child
-	dataDir string
-	name    string // its cluster_name, which only a start changes
-	preload string // its shared_preload_libraries
-	tail    *tail
-	watched chan struct{} // closed after it has ended and Postgres.server is nil again
+	child    *proc.Child
+	dataDir  string
+	name     string // its cluster_name, which only a start changes
+	preload  string // its shared_preload_libraries
+	tail     *tail
+	oomKills int           // in the container, before its start
+	watched  chan struct{} // closed after it has ended and Postgres.server is nil again
 	// Guarded by Postgres.mu. asked: somebody asked it to end. started: Start has returned without an error.
 	asked, started bool
 	stopping       time.Time   // since when it is seen to shut down; guarded likewise
@@ -144,7 +146,7 @@ func (p *Postgres) Start(ctx context.Context, spec StartSpec) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("start postgres: %w", err)
 	}
-	s := &server{watched: make(chan struct{}), dataDir: p.opt.DataDir, tail: &tail{out: p.opt.Stderr}}
+	s := &server{watched: make(chan struct{}), dataDir: p.opt.DataDir, tail: &tail{out: p.opt.Stderr}, oomKills: oomKills()}
 	child, err := p.postmaster(s)
 	if err != nil {
 		return fmt.Errorf("start postgres: %w", err)
@@ -208,7 +210,9 @@ func (p *Postgres) postmaster(s *server) (*proc.Child, error) {
 
 // exit says how the server ended. Call it after the end only.
 func (s *server) exit() Exit {
-	return Exit{Status: s.child.Exit(), Tail: s.tail.lines(), MayRefuse: versions.MayRefuse(s.preload)}
+	e := Exit{Status: s.child.Exit(), Tail: s.tail.lines(), MayRefuse: versions.MayRefuse(s.preload)}
+	e.OutOfMemory = oomKills() > s.oomKills && e.killedForMemory()
+	return e
 }
 
 func (p *Postgres) prepareStart(spec StartSpec) error {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/cgroup"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
@@ -61,7 +62,7 @@ func Look(p Place) status.Facts {
 		}
 		f.Checks = append(f.Checks, shm("/dev/shm"))
 	}
-	f.Checks = append(f.Checks, limits("/sys/fs/cgroup", f.Settings["max_connections"]))
+	f.Checks = append(f.Checks, limits(cgroup.Dir, f.Settings["max_connections"]))
 	if p.DataDir != "" || p.StateDir != "" { // clients of a gateway notice no delay
 		f.Checks = append(f.Checks, load("/proc"))
 	}
@@ -149,15 +150,14 @@ func judgeShm(size uint64) status.Check {
 
 // limits looks at the control group, where the container's limits are.
 func limits(dir, connections string) status.Check {
-	killed, err := killed(dir)
+	killed, err := cgroup.OOMKills(dir)
 	if err != nil {
 		return unknown("limits", err)
 	}
-	processes, err := first(filepath.Join(dir, "pids.max"), filepath.Join(dir, "pids", "pids.max"))
-	if err != nil && !errors.Is(err, os.ErrNotExist) { // there is no such file where no limit can be set
+	most, err := cgroup.MaxProcesses(dir)
+	if err != nil {
 		return unknown("limits", err)
 	}
-	most, _ := strconv.Atoi(processes) // "max" is no number: there is no limit
 	sessions, _ := strconv.Atoi(connections)
 	return judgeLimits(killed, most, sessions)
 }
@@ -177,48 +177,22 @@ func judgeLimits(killed, processes, connections int) status.Check {
 	return ok("limits", "no process was killed for lack of memory")
 }
 
-// killed is how often the kernel has ended a process of this container because its memory was used up.
-func killed(dir string) (int, error) {
-	text, err := first(filepath.Join(dir, "memory.events"), filepath.Join(dir, "memory", "memory.oom_control"))
-	if err != nil {
-		return 0, err
-	}
-	for line := range strings.Lines(text) {
-		if f := strings.Fields(line); len(f) == 2 && f[0] == "oom_kill" {
-			return strconv.Atoi(f[1])
-		}
-	}
-	return 0, errors.New("the kernel does not count processes that it kills")
-}
-
-// first is the text of the first file that is there: the second version of control groups, or the first.
-func first(paths ...string) (string, error) {
-	var err error
-	for _, path := range paths {
-		var text []byte
-		if text, err = os.ReadFile(path); err == nil {
-			return strings.TrimSpace(string(text)), nil
-		}
-	}
-	return "", err
-}
-
 // load looks at the work of the whole machine: a container sees that, too.
 func load(proc string) status.Check {
-	text, err := first(filepath.Join(proc, "loadavg"))
+	text, err := os.ReadFile(filepath.Join(proc, "loadavg"))
 	if err != nil {
 		return unknown("load", err)
 	}
-	stat, err := first(filepath.Join(proc, "stat"))
+	stat, err := os.ReadFile(filepath.Join(proc, "stat"))
 	if err != nil {
 		return unknown("load", err)
 	}
-	f := append(strings.Fields(text), "", "")
+	f := append(strings.Fields(string(text)), "", "")
 	waiting, err := strconv.ParseFloat(f[1], 64) // on average of five minutes
 	if err != nil {
 		return unknown("load", err)
 	}
-	return judgeLoad(waiting, strings.Count(stat, "\ncpu")) // the first line is their sum
+	return judgeLoad(waiting, strings.Count(string(stat), "\ncpu")) // the first line is their sum
 }
 
 // overload is how many processes for each processor are too many. Less than that is common on busy machines, and does no harm to leases.

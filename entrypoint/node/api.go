@@ -21,7 +21,6 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/pgctl/discarded"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
 	keys "github.com/pgquorum/pgquorum/store"
 )
 
@@ -107,11 +106,7 @@ func (a apiNode) Request(ctx context.Context, r cluster.Request) (cluster.Respon
 		return cluster.Response{}, errEarly
 	}
 	res, err := a.n.shell.request(ctx, r)
-	if r.Op == cluster.OpRecover && r.Old == "" && res.OK {
-		if c, err := wal.ReadControl(a.n.opt.Postgres.DataDir); err == nil { // otherwise he has the LSN
-			res.Msg = fmt.Sprintf("The last checkpoint that %s has is of %s UTC: commits after that may be missing. %s", a.n.opt.Agent.Name, c.CheckpointTime.UTC().Format(time.DateTime), res.Msg)
-		}
-	}
+	res.Msg = a.lossNotes(ctx, r, res) + res.Msg
 	return res, err
 }
 

@@ -157,7 +157,7 @@ func (s *shell) keepHouse(ctx context.Context, t agent.Task) (agent.Result, erro
 // keepLogical looks after the logical slots of users (PROTOCOL 12.7).
 func (s *shell) keepLogical(ctx context.Context, t agent.Task, r *agent.Result) error {
 	l, err := s.n.pg.KeepLogical(ctx, pgctl.Consumers{Primary: t.Primary, Slots: t.Slots, Names: t.Settings.Names, Awaited: t.Settings.Awaited})
-	r.Slots, r.Ending, r.Unready, r.Advice = l.Keep, l.End, l.Unready, l.Advice
+	r.Slots, r.Ending, r.Unready, r.Advice, r.Decoding = l.Keep, l.End, l.Unready, l.Advice, l.Decoding
 	return err
 }
 

@@ -213,7 +213,7 @@ func ended(err error) agent.Exited {
 }
 
 func exited(x pgctl.Exit) agent.Exited {
-	return agent.Exited{Why: x.Error(), Refused: x.ReplicasRefused()}
+	return agent.Exited{Why: x.Error(), Refused: x.ReplicasRefused(), OutOfMemory: x.OutOfMemory}
 }
 
 func (s *shell) startStandby(ctx context.Context, t agent.Task) error {

@@ -1,0 +1,60 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+const (
+	slotListWait = 2 * time.Second  // for a fresh list of the logical slots; after that the last one counts
+	slotSyncWait = 10 * time.Second // for the target to synchronize them
+
+	loseSlotsHint = "To give them up, drop them or run pgquorum switchover --may-lose-slots"
+)
+
+// slotsAllow reports whether a switchover may stop Postgres without destroying a logical slot (PROTOCOL 10.1.g). If it may not, the
+// switchover waits, or has been refused.
+func (m *Machine) slotsAllow(target *peer) bool {
+	h, s := &m.handover, &m.slots
+	if h.request == nil || h.upgrade || h.request.MayLoseSlots || !s.possible || m.stop.begun {
+		return true
+	}
+	missing := unsynchronized(s.keep, target.status)
+	switch {
+	case s.listedAt < h.orderedAt && m.now < h.orderedAt+slotListWait:
+	case len(s.ending) > 0:
+		m.refuseHandover("these logical slots exist only on the primary, and would be lost: " + strings.Join(s.ending, ", ") +
+			". pgquorum status says how to keep them. " + loseSlotsHint)
+		return false
+	case len(missing) == 0:
+		return true
+	case m.now > h.orderedAt+slotSyncWait:
+		m.refuseHandover(string(target.name) + " has not synchronized these logical slots yet, and they would be lost: " + strings.Join(missing, ", ") +
+			". Let their consumers confirm newer changes, and try again. " + loseSlotsHint)
+		return false
+	}
+	m.keepHouse()
+	h.phase, h.began = handoverClose, m.now // clients need not wait meanwhile, and the other steps keep their time
+	return false
+}
+
+// unsynchronized are those of the primary's failover slots of which a standby has no usable copy.
+func unsynchronized(slots []string, standby *cluster.Status) []string {
+	return slices.DeleteFunc(slices.Clone(slots), func(name string) bool {
+		if standby.Synced == nil { // 0.1.0 names only what it lacks
+			return !slices.Contains(standby.Unready, name)
+		}
+		return slices.Contains(standby.Synced, name)
+	})
+}
+
+func (m *Machine) refuseHandover(why string) {
+	m.handover.phase = handoverNone
+	m.log(true, "switchover refused", "", why)
+	m.answerHandover(false, why+cluster.Undone)
+}

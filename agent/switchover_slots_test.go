@@ -1,0 +1,88 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// pass lets time go by for a primary whose lease is renewed, whose standby b says s, and whose Postgres lists slots.
+func (l *lab) pass(d time.Duration, s cluster.Status, slots Result) {
+	s.Role, s.Epoch, s.Eligible, s.Streaming, s.Known = cluster.RoleFollowing, 2, true, true, true
+	for end := l.now + d; l.now < end && l.task(TaskHandover) == nil; l.now += 20 * time.Millisecond {
+		l.from(2, cluster.Envelope{Status: &s})
+		l.facts(2)
+		if l.step(Tick{}); l.m.sideIs(TaskKeepHouse) {
+			l.done(TaskKeepHouse, slots)
+		}
+		for _, a := range slices.Backward(l.all) {
+			if s, ok := a.(Send); ok && s.Env.Renew != nil {
+				l.from(2, cluster.Envelope{Grant: (*cluster.Grant)(s.Env.Renew)})
+				break
+			}
+		}
+	}
+}
+
+// TestSwitchoverKeepsSlots: each slot is created just before the order, so neither node knows it yet (PROTOCOL 10.1.g).
+func TestSwitchoverKeepsSlots(t *testing.T) {
+	none, cdc := []string{}, []string{"cdc"}
+	for name, c := range map[string]struct {
+		slots        Result
+		first, later cluster.Status
+		mayLose      bool
+		refusal      string
+	}{
+		"no slots":                 {},
+		"no failover slot":         {slots: Result{Ending: cdc}, refusal: "only on the primary, and would be lost: cdc"},
+		"no failover slot, forced": {slots: Result{Ending: cdc}, mayLose: true},
+		"never synchronized":       {slots: Result{Slots: cdc}, first: cluster.Status{Synced: none}, later: cluster.Status{Synced: none}, refusal: "b has not synchronized"},
+		"not synchronized, forced": {slots: Result{Slots: cdc}, first: cluster.Status{Synced: none}, later: cluster.Status{Synced: none}, mayLose: true},
+		"synchronized later":       {slots: Result{Slots: cdc}, first: cluster.Status{Synced: none}, later: cluster.Status{Synced: cdc}},
+		"0.1.0 has it":             {slots: Result{Slots: cdc}},
+		"0.1.0 lacks it":           {slots: Result{Slots: cdc}, first: cluster.Status{Unready: cdc}, later: cluster.Status{Unready: cdc}, refusal: "b has not synchronized"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := serving(t)
+			l.pass(houseEvery+houseEvery/2, c.first, Result{Decoding: true})
+			l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpSwitchover, Target: "b", MayLoseSlots: c.mayLose}})
+			l.done(TaskCheckpoint, Result{})
+			c.slots.Decoding = true
+			l.pass(closeWait+time.Second, c.first, c.slots)
+			if waits := len(c.first.Synced) < len(c.later.Synced); waits && (l.task(TaskHandover) != nil || !l.m.Service().Writes) {
+				t.Fatal("clients are not served until the slot is synchronized")
+			}
+			l.pass(slotSyncWait, c.later, c.slots)
+			if stopped := l.task(TaskHandover) != nil; stopped != (c.refusal == "") {
+				t.Fatalf("Postgres is stopped: %t; answers: %+v", stopped, l.answers())
+			}
+			if c.refusal == "" {
+				return
+			}
+			got := l.answers()[0]
+			if got.OK || !strings.Contains(got.Msg, c.refusal) || !strings.HasSuffix(got.Msg, "--may-lose-slots"+cluster.Undone) || !l.m.Service().Writes {
+				t.Errorf("%+v, and gateways are told %+v", got, l.m.Service())
+			}
+		})
+	}
+}
+
+// TestStandbyNamesSyncedSlots: it names only slots that it has looked for.
+func TestStandbyNamesSyncedSlots(t *testing.T) {
+	l := newLab(t, 2, healthy(), nil)
+	if got := l.m.Status().Synced; got == nil || len(got) > 0 {
+		t.Errorf("before it has looked: %#v", got)
+	}
+	l.m.houseKept(&running{Task: Task{Slots: []string{"good", "new"}}}, Done{Result: Result{Unready: []string{"new"}}})
+	if got := l.m.Status().Synced; !slices.Equal(got, []string{"good"}) {
+		t.Errorf("it says %v", got)
+	}
+	if l.m.stoppedRunning(); len(l.m.Status().Synced) > 0 {
+		t.Error("it vouches for slots that a rewind or clone may have removed")
+	}
+}

@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/pgctl/slots"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
+)
+
+// lossNotes is what an operator must know of this node's data when an order of his may give commits up; empty: this one does not.
+func (a apiNode) lossNotes(ctx context.Context, r cluster.Request, res cluster.Response) string {
+	name, dir := string(a.n.opt.Agent.Name), a.n.opt.Postgres.DataDir
+	switch {
+	case r.Op == cluster.OpRecover && res.OK && r.Old == "":
+		return lastCommitNote(ctx, name, dir, a.View().Local.Position) + slotsNote(dir)
+	case r.Op == cluster.OpRecover && res.OK, r.Op == cluster.OpFailover && (r.MayLose && res.OK || strings.Contains(res.Msg, cluster.BackupsFirst)):
+		return slotsNote(dir)
+	}
+	return ""
+}
+
+// lastCommitNote says how new a node's data are. It is empty if they cannot be read: the answer has their LSN.
+func lastCommitNote(ctx context.Context, node, pgdata string, end cluster.Position) string {
+	c, err := wal.ReadControl(pgdata)
+	if err != nil {
+		return ""
+	}
+	p := wal.EndParams{Dir: filepath.Join(pgdata, "pg_wal"), Timeline: end.Timeline, SegmentSize: c.WALSegmentSize, Limit: end.LSN}
+	if p.History, err = wal.ReadHistory(p.Dir, end.Timeline); err != nil {
+		return ""
+	}
+	switch last, err := wal.LastCommit(ctx, p); {
+	case err != nil:
+		return ""
+	case last.IsZero():
+		return fmt.Sprintf("The last commit that %s has is older than its checkpoint of %s UTC. ", node, c.CheckpointTime.UTC().Format(time.DateTime))
+	default:
+		return fmt.Sprintf("The last commit that %s has is of %s UTC. ", node, last.UTC().Format("2006-01-02 15:04:05.000"))
+	}
+}
+
+func slotsNote(pgdata string) string {
+	names := slots.LogicalOnDisk(pgdata)
+	if len(names) == 0 {
+		return ""
+	}
+	return "If commits are given up, the consumers of these logical slots may have read them, and would skip new ones: " + strings.Join(names, ", ") +
+		". Drop the slots then, and start the consumers from a new snapshot. "
+}
