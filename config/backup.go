@@ -25,6 +25,7 @@ func ParseBackup(environ []string, readFile func(string) ([]byte, error)) (Confi
 	})
 	p.gather(environ)
 	p.fill()
+	p.backupOff()
 	if p.cfg.Backup == "" && p.cfg.RestoreFrom == "" && !p.hasProblem(backupVar) {
 		p.fail(backupVar, "for example s3://bucket/prefix?endpoint=s3.example.com or file:///backup", "is not set")
 	}
@@ -34,7 +35,15 @@ func ParseBackup(environ []string, readFile func(string) ([]byte, error)) (Confi
 	return p.cfg, nil
 }
 
+// backupOff tells backups that were switched off from a setting that got lost.
+func (p *parser) backupOff() {
+	if strings.EqualFold(p.cfg.Backup, "off") {
+		p.cfg.Backup, p.cfg.BackupOff = "", true
+	}
+}
+
 func (p *parser) backup() {
+	p.backupOff()
 	p.between("PGQUORUM_BACKUP_KEEP", p.cfg.BackupKeep, 24*time.Hour, 10*366*24*time.Hour)
 	if p.cfg.Restore != "" && p.cfg.Backup == "" && p.cfg.RestoreFrom == "" && !p.hasProblem(backupVar) {
 		p.fail("PGQUORUM_RESTORE", "set PGQUORUM_BACKUP, or PGQUORUM_RESTORE_FROM for backups that this cluster is not to continue", "is set, but no place with backups")
@@ -44,5 +53,5 @@ func (p *parser) backup() {
 // opensBackups reports whether a variable belongs to the bucket of the backups, where Postgres' users must not see it: whoever has
 // broken into the database could delete them.
 func (c Config) opensBackups(name string) bool {
-	return (c.Backup != "" || c.RestoreFrom != "") && slices.Contains(backupSecrets, strings.TrimSuffix(name, fileSuffix))
+	return (c.Backup != "" || c.BackupOff || c.RestoreFrom != "") && slices.Contains(backupSecrets, strings.TrimSuffix(name, fileSuffix))
 }

@@ -1,0 +1,16 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package config
+
+import (
+	"os"
+	"testing"
+)
+
+// TestBackupOff: off is no address.
+func TestBackupOff(t *testing.T) {
+	cfg, err := ParseBackup([]string{"PGQUORUM_BACKUP=off", "PGQUORUM_RESTORE_FROM=file:///backup"}, os.ReadFile)
+	if err != nil || cfg.Backup != "" || !cfg.BackupOff {
+		t.Errorf("address %q, off %t: %v", cfg.Backup, cfg.BackupOff, err)
+	}
+}
