@@ -273,7 +273,7 @@ func (s *State) checkLoss(c Elect, best Position) (string, error) {
 	if !s.CoveredInFull(known) {
 		coverage = "without coverage: transactions that asked for safety may be lost too"
 	}
-	if !s.knowsEnd(c.Reports) {
+	if s.Level > 1 && !s.knowsEnd(c.Reports) { // level 1 is a release, and has no such text
 		return "; nobody knows how much is lost, " + coverage, nil
 	}
 	return fmt.Sprintf("; %d bytes behind the last known end of %s, %s", lost, s.NameOf(s.Primary()), coverage), nil
