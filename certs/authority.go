@@ -20,6 +20,7 @@ import (
 const (
 	scalarLen     = 32
 	maxCAAttempts = 8
+	forPostgres   = "postgres"
 )
 
 // validFrom and validUntil hold for every certificate.
@@ -50,7 +51,9 @@ func newAuthority(purpose string, root []byte) (*authority, error) {
 	t.SubjectKeyId = sum[:20]
 	t.IsCA = true
 	t.BasicConstraintsValid = true
-	t.MaxPathLenZero = true
+	if t.MaxPathLenZero = purpose == forPostgres; !t.MaxPathLenZero {
+		t.MaxPathLen = 1 // see vouch
+	}
 	t.KeyUsage = x509.KeyUsageCertSign | x509.KeyUsageCRLSign
 	der, err := x509.CreateCertificate(rand.Reader, t, t, &key.PublicKey, key)
 	if err != nil {
@@ -61,6 +64,17 @@ func newAuthority(purpose string, root []byte) (*authority, error) {
 		return nil, fmt.Errorf("read the authority's certificate: %w", err)
 	}
 	return &authority{key: key, cert: cert}, nil
+}
+
+// vouch signs the certificate of another authority, so that what that one has signed is accepted by those who trust a.
+func (a *authority) vouch(other *authority) ([]byte, error) {
+	t := *other.cert
+	t.AuthorityKeyId, t.MaxPathLen, t.MaxPathLenZero = a.cert.SubjectKeyId, 0, true
+	der, err := x509.CreateCertificate(rand.Reader, &t, a.cert, &other.key.PublicKey, a.key)
+	if err != nil {
+		return nil, fmt.Errorf("sign the certificate of another authority: %w", err)
+	}
+	return der, nil
 }
 
 // authorityKey derives the key. A scalar out of range has a chance of 2^-32, and the next label is tried then, which is the

@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -16,8 +17,62 @@ import (
 // use.
 type Identity struct {
 	roots *x509.CertPool
+	own   *authority
 	leaf  tls.Certificate
+
+	// Only for a secret with two spellings: see Key.
+	bridge []byte           // leaf's authority, signed by that of the clean spelling
+	clean  *tls.Certificate // for servers that know the clean spelling
 }
+
+// Key is a stretched secret. Version 0.1.0 takes a secret byte for byte, with a carriage return or quotes, and later versions clean it.
+// An Identity links with both: its certificate is of the verbatim spelling, and it also proves that it knows the clean one.
+type Key struct {
+	Clean    []byte
+	Verbatim []byte // nil: the same
+}
+
+// StretchKey stretches both spellings of a secret. verbatim is empty if there is only one.
+func StretchKey(clean, verbatim string) (k Key, err error) {
+	if k.Clean, err = Stretch([]byte(clean)); err == nil && verbatim != "" {
+		k.Verbatim, err = Stretch([]byte(verbatim))
+	}
+	return k, err
+}
+
+// Member is New for secrets that may have two spellings.
+func (k Key) Member(name cluster.NodeName, others ...Key) (*Identity, error) {
+	var accepted [][]byte
+	for _, o := range others {
+		if accepted = append(accepted, o.Clean); o.Verbatim != nil {
+			accepted = append(accepted, o.Verbatim)
+		}
+	}
+	return k.identity("members", name, accepted)
+}
+
+// Gateway is the function Gateway for a key that may have two spellings.
+func (k Key) Gateway(name cluster.NodeName) (*Identity, error) {
+	return k.identity("gateways", name, nil)
+}
+
+func (k Key) identity(purpose string, name cluster.NodeName, others [][]byte) (*Identity, error) {
+	clean, err := newIdentity(purpose, name, k.Clean, others...)
+	if err != nil || k.Verbatim == nil {
+		return clean, err
+	}
+	id, err := newIdentity(purpose, name, k.Verbatim, append(others, k.Clean)...)
+	if err != nil {
+		return nil, err
+	}
+	id.clean = &clean.leaf
+	id.bridge, err = clean.own.vouch(id.own)
+	return id, err
+}
+
+// cleansSecrets is a name among the authorities that a server asks a client's certificate from. No authority has it: it says that
+// the server accepts the clean spelling. It is the DER of CN=clean.
+const cleansSecrets = "\x30\x10\x31\x0e\x30\x0c\x06\x03\x55\x04\x03\x13\x05clean"
 
 // New signs a certificate for name with the authority of the secret, and accepts members of it and of the other secrets.
 // All of them are stretched.
@@ -39,7 +94,7 @@ func newIdentity(purpose string, name cluster.NodeName, secret []byte, others ..
 	if err != nil {
 		return nil, err
 	}
-	id := &Identity{roots: x509.NewCertPool()}
+	id := &Identity{roots: x509.NewCertPool(), own: own}
 	id.roots.AddCert(own.cert)
 	for _, s := range others {
 		other, err := newAuthority(purpose, s)
@@ -63,7 +118,11 @@ func newIdentity(purpose string, name cluster.NodeName, secret []byte, others ..
 // ServerTLS is for listeners. It accepts only certificates of the same purpose, which hold the names of their owners.
 func (id *Identity) ServerTLS() *tls.Config {
 	c := id.config()
-	c.ClientAuth, c.ClientCAs, c.VerifyPeerCertificate = tls.RequireAnyClientCert, id.roots, id.verifyClient
+	c.ClientAuth, c.ClientCAs, c.VerifyPeerCertificate = tls.RequireAnyClientCert, id.roots.Clone(), id.verifyClient
+	c.ClientCAs.AddCert(&x509.Certificate{RawSubject: []byte(cleansSecrets)}) // this pool is only announced: verifyClient has its own
+	if id.bridge != nil {
+		c.Certificates[0].Certificate = [][]byte{id.leaf.Certificate[0], id.bridge}
+	}
 	return c
 }
 
@@ -91,7 +150,18 @@ func checkedAt() time.Time { return validFrom.AddDate(1, 0, 0) }
 func (id *Identity) ClientTLS(peer cluster.NodeName) *tls.Config {
 	c := id.config()
 	c.RootCAs, c.ServerName = id.roots, string(peer)
+	if id.clean != nil {
+		c.GetClientCertificate = id.clientCertificate
+	}
 	return c
+}
+
+// clientCertificate chooses a spelling, because a server takes no chain.
+func (id *Identity) clientCertificate(asked *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+	if slices.ContainsFunc(asked.AcceptableCAs, func(name []byte) bool { return string(name) == cleansSecrets }) {
+		return id.clean, nil
+	}
+	return &id.leaf, nil
 }
 
 func (id *Identity) config() *tls.Config {
@@ -111,7 +181,7 @@ func Postgres(seed []byte, names ...string) (PostgresFiles, error) {
 	if len(names) == 0 {
 		return PostgresFiles{}, fmt.Errorf("make certificates: no name for Postgres")
 	}
-	a, err := newAuthority("postgres", seed)
+	a, err := newAuthority(forPostgres, seed)
 	if err != nil {
 		return PostgresFiles{}, err
 	}

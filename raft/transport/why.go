@@ -138,7 +138,11 @@ func (t *Transport) distrust(p Peer, e *tls.CertificateVerificationError) (kind,
 	}
 	own := t.ownCertificate()
 	// The name is checked by itself: package x509 looks at it first, and then the signature is not looked at.
-	_, err := theirs.Verify(x509.VerifyOptions{Roots: t.opts.ClientTLS.RootCAs})
+	between := x509.NewCertPool()
+	for _, c := range e.UnverifiedCertificates[1:] {
+		between.AddCert(c)
+	}
+	_, err := theirs.Verify(x509.VerifyOptions{Roots: t.opts.ClientTLS.RootCAs, Intermediates: between})
 	switch {
 	case err != nil && (own == nil || !bytes.Equal(own.RawIssuer, theirs.RawIssuer)):
 		return kind, fmt.Sprintf("what listens on %s is no pgquorum node (its certificate is for %s)",
