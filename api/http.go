@@ -41,6 +41,8 @@ type Options struct {
 	Counters *Counters                                                    // nil: there are only the metrics that are computed from the View
 	Store    *store.Desk
 	Token    string // who sends it over TLS may give orders on the network; empty: nobody may
+
+	VerbatimToken string // another spelling of Token, with quotes for example; empty: there is none
 }
 
 // stuckAfter is how long the node's clock may stand still before the node counts as dead. A step takes microseconds; the rest

@@ -56,8 +56,12 @@ func sentToken(r *http.Request) string {
 
 // knows reports whether a request has the token. The time that it takes says nothing about the token.
 func (f *front) knows(r *http.Request) bool {
-	given, want := sha256.Sum256([]byte(sentToken(r))), sha256.Sum256([]byte(f.opt.Token))
-	return f.opt.Token != "" && subtle.ConstantTimeCompare(given[:], want[:]) == 1
+	given := sha256.Sum256([]byte(sentToken(r)))
+	is := func(token string) bool {
+		want := sha256.Sum256([]byte(token))
+		return token != "" && subtle.ConstantTimeCompare(given[:], want[:]) == 1
+	}
+	return is(f.opt.Token) || is(f.opt.VerbatimToken)
 }
 
 // leaked is the answer to the right token without TLS, whatever was asked.
@@ -142,7 +146,7 @@ func (o Order) request(op cluster.Operation, v *view.View) (r cluster.Request, c
 	if v.State != nil {
 		primary = string(v.State.NameOf(v.State.Primary()))
 	}
-	r = cluster.Request{Op: op.Op, Target: cluster.NodeName(cmp.Or(o.Candidate, o.Node)), MayLoseSlots: o.MayLoseSlots}
+	r = cluster.Request{Op: op.Op, Target: cluster.NameOf(cmp.Or(o.Candidate, o.Node)), MayLoseSlots: o.MayLoseSlots}
 	switch {
 	case o.ScheduledAt != "":
 		return bad("scheduled_at is not offered: give the order when it is due, from cron for example")

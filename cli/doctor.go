@@ -142,6 +142,7 @@ func (c Call) withoutStatus(ctx context.Context, cl *client, err error) []status
 func (c Call) peers(ctx context.Context) []status.Check {
 	var checks []status.Check
 	for _, peer := range strings.FieldsFunc(c.Getenv("PGQUORUM_PEERS"), func(r rune) bool { return strings.ContainsRune(",; ", r) }) {
+		peer = peer[strings.IndexByte(peer, '=')+1:] // name=host
 		address := peer
 		if _, _, err := net.SplitHostPort(peer); err != nil {
 			address = net.JoinHostPort(strings.Trim(peer, "[]"), cmp.Or(c.Getenv("PGQUORUM_RAFT_PORT"), "7432"))

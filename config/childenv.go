@@ -3,29 +3,31 @@
 package config
 
 import (
+	"maps"
 	"slices"
+	"strconv"
 	"strings"
 )
 
-// InitEnv is the environment for the first initialisation by the base image: the variables as the user gave them.
-// Those given by a _FILE variable are replaced by the content of the file, because only root may be able to read it.
+// InitEnv is the environment for the first initialisation by the base image. Its variables have the values that we read: cleaned,
+// and from the file if a _FILE variable names one, because only root may be able to read it.
 func (c Config) InitEnv(environ []string, home string) []string {
-	resolved := map[string]string{
-		"POSTGRES_PASSWORD": c.Postgres.Password.Reveal(), "POSTGRES_USER": c.Postgres.User,
-		"POSTGRES_DB": c.Postgres.DB, "POSTGRES_INITDB_ARGS": c.Postgres.InitdbArgs,
+	pg := c.Postgres
+	values := map[string]string{
+		passwordVar: pg.Password.Reveal(), "POSTGRES_USER": pg.User, "POSTGRES_DB": pg.DB, "POSTGRES_INITDB_ARGS": pg.InitdbArgs,
+		"POSTGRES_INITDB_WALDIR": pg.InitdbWALDir, "POSTGRES_HOST_AUTH_METHOD": pg.HostAuthMethod, "PGDATA": pg.DataDir, "PGPORT": "",
 	}
-	out := make([]string, 0, len(environ)+1)
-	for _, kv := range environ {
+	if pg.Port != 0 {
+		values["PGPORT"] = strconv.Itoa(pg.Port)
+	}
+	out := slices.DeleteFunc(slices.Clone(environ), func(kv string) bool {
 		name, _, _ := strings.Cut(kv, "=")
-		_, twin := resolved[strings.TrimSuffix(name, fileSuffix)]
-		if ours(name) || c.opensBackups(name) || name == "HOME" || (twin && strings.HasSuffix(name, fileSuffix)) {
-			continue
-		}
-		out = append(out, kv)
-	}
-	for _, name := range []string{"POSTGRES_PASSWORD", "POSTGRES_USER", "POSTGRES_DB", "POSTGRES_INITDB_ARGS"} {
-		if c.resolved[name] && resolved[name] != "" {
-			out = append(out, name+"="+resolved[name])
+		_, read := values[strings.TrimSuffix(name, fileSuffix)]
+		return ours(name) || c.opensBackups(name) || name == "HOME" || read
+	})
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		if values[name] != "" && (c.resolved[name] || Lookup(environ, name) != "") {
+			out = append(out, name+"="+values[name])
 		}
 	}
 	return append(out, "HOME="+home)
@@ -33,7 +35,7 @@ func (c Config) InitEnv(environ []string, home string) []string {
 
 // FromFiles replaces the base image's _FILE variables by what is in the files, as its entrypoint does.
 func FromFiles(environ []string, readFile func(string) ([]byte, error)) ([]string, error) {
-	p := &parser{readFile: readFile, set: map[string]string{}}
+	p := &parser{readFile: readFile, set: map[string]string{}, single: true}
 	p.cfg.resolved = map[string]bool{}
 	for _, v := range variables() {
 		if v.twin && !ours(v.name) {

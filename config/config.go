@@ -15,11 +15,11 @@ import (
 //	scope            C: the same on all nodes, seeds the cluster when it is formed; N: of this node
 //	doc              one or two sentences
 type Config struct {
-	Peers      List   `env:"PGQUORUM_PEERS" type:"list of host[:port]" scope:"C" doc:"All members of the cluster, this node included. When a cluster begins, every node needs the same list; later, see [grow.md](grow.md). It turns cluster mode on. Names are looked up at every connection. An IP address must be one that stays, such as a machine's own with host networking."`
+	Peers      List   `env:"PGQUORUM_PEERS" type:"list of [name=]host[:port]" scope:"C" doc:"All members of the cluster, this node included. When a cluster begins, every node needs the same list; later, see [grow.md](grow.md). It turns cluster mode on. Names are looked up at every connection. An IP address must be one that stays, such as a machine's own with host networking."`
 	Secret     Secret `env:"PGQUORUM_SECRET" type:"secret" scope:"C" doc:"At least 32 random characters, the same on every node. Whoever knows them can join the cluster: the nodes recognise each other by certificates that are derived from this secret."`
 	SecretAlso Secret `env:"PGQUORUM_SECRET_ALSO" type:"secret" scope:"C" doc:"A second secret that this node accepts too, only while PGQUORUM_SECRET is being changed. See [security.md](security.md#a-new-pgquorum_secret-without-an-outage)."`
 	GatewayKey Secret `env:"PGQUORUM_GATEWAY_KEY" type:"secret" scope:"C" doc:"At least 32 random characters, the same on every node and gateway, and not PGQUORUM_SECRET. Whoever knows them can ask the nodes who is primary. Unset on a node: no gateway is let in. See [gateway.md](gateway.md)."`
-	Node       string `env:"PGQUORUM_NODE" type:"name" scope:"N" doc:"This node's name. Default: the hostname, up to its first dot."`
+	Node       string `env:"PGQUORUM_NODE" type:"name" scope:"N" doc:"This node's name or host in PGQUORUM_PEERS. Default: the hostname."`
 
 	Cluster        string `env:"PGQUORUM_CLUSTER" envDefault:"pgquorum" type:"name" scope:"C" doc:"The cluster's name. It keeps a node from joining the wrong cluster."`
 	Role           string `env:"PGQUORUM_ROLE" envDefault:"data" type:"data, witness or learner" scope:"N" doc:"What this node does. data: it runs Postgres and votes. witness: it only votes, and has no Postgres. learner: it is a copy for reading, on which nothing waits, and which never becomes primary. The settings for Postgres have no effect on a witness. See [members.md](members.md)."`
@@ -74,6 +74,7 @@ type Config struct {
 	LogFormat  string `env:"PGQUORUM_LOG_FORMAT" envDefault:"text" type:"text or json" scope:"N" doc:"The format of pgquorum's own log lines."`
 
 	Postgres Postgres
+	Verbatim Verbatim
 	Args     []string        // the arguments for Postgres as they were given, without the word postgres
 	Self     Peer            // this node
 	Members  []Peer          // all nodes, this one included, in the order of PGQUORUM_PEERS

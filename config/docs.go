@@ -20,8 +20,11 @@ except 'PGQUORUM_ENTRYPOINT' and 'PGQUORUM_PRESTART'. If 'PGQUORUM_SECRET' is se
 you probably wanted a cluster.
 
 - An empty value counts as not set.
-- Each variable can be read from a file: set 'NAME_FILE' to the path of the file. Line breaks at its end are dropped. It is an
-  error to set both. The table marks the exceptions.
+- Each variable can be read from a file, in UTF-8 or UTF-16: set 'NAME_FILE' to its path. It is an error to set both. The table marks the exceptions.
+- Blanks, line ends, a byte order mark and quotes around a value are dropped, unless they are in the name of a path that exists. In keywords, units and host
+  names, letter case does not count, and '#' begins a comment. An unexpanded '${NAME:-default}' is its default.
+- 'POSTGRES_PASSWORD' is read as the official image reads it: quotes, blanks and a byte order mark are a part of it, and a node warns of them.
+  A single server passes all variables of the second table on as they are.
 - Boolean: '1 0 true false yes no on off'. Duration: '500ms', '10s', '2m', '14d'; a number alone is seconds. Size: '512kB', '16MB',
   '1GB', as in Postgres. List: separated by commas, semicolons or spaces.
 - A name that begins with 'PGQUORUM_' and is not in the table is an error. All errors are reported together, and the container
@@ -32,6 +35,16 @@ you probably wanted a cluster.
 `
 
 const docsArgs = `
+## Names of nodes
+
+| Entries of 'PGQUORUM_PEERS' | Names of the nodes | Rule |
+|---|---|---|
+| 'pg1.example.com', 'Shop_DB_2' | 'pg1', 'shop-db-2' | the host up to its first dot, in lower case, with dashes for underscores |
+| 'db.site1', 'db.site2' | 'db-site1', 'db-site2' | the whole host, if two begin alike |
+| '192.0.2.1' | '192-0-2-1' | the address |
+| 'east=db.site1:7000' | 'east' | the name that you give |
+
+Nodes and gateways must arrive at the same names. If a change of the list would rename a member, write its name before its host.
 ## Settings of Postgres
 
 Write them into the compose file, below 'x-node' ([three machines](machines.md): below 'pg', in each copy of the file):
@@ -52,6 +65,17 @@ Some settings decide how failover works. In files and by ALTER SYSTEM, most of t
 `
 
 const docsEnd = `
+A cluster cannot work with the following values. Wherever they were set, a node overrides them when it starts Postgres, and logs a warning:
+
+| Setting | Value | Becomes |
+|---|---|---|
+| 'max_wal_senders', 'max_replication_slots' | below 10 | 14 |
+| 'max_connections' | below 10 | 10 |
+| 'wal_sender_timeout', 'wal_receiver_timeout' | 1 to 499 ms | 5 s |
+| 'pre_auth_delay', 'post_auth_delay', 'db_user_namespace' | on | off |
+| 'ssl_max_protocol_version' | below TLSv1.2 | TLSv1.2 |
+| 'unix_socket_directories' | without an absolute path in front | one is moved there, or pgquorum's private directory is added |
+| 'unix_socket_permissions' | the owner may not write | the owner may |
 A lower 'max_connections', 'max_worker_processes', 'max_prepared_transactions' or 'max_locks_per_transaction' than before has no effect
 as long as the nodes are restarted one after the other.
 

@@ -16,7 +16,7 @@ func ParseGateway(environ []string, readFile func(string) ([]byte, error)) (Conf
 	p := &parser{vars: variables(), set: make(map[string]string), readFile: readFile}
 	p.cfg.resolved = make(map[string]bool)
 	p.unknown(environ)
-	if Lookup(environ, secretVar) != "" || Lookup(environ, secretVar+fileSuffix) != "" {
+	if given(environ, secretVar) != "" || given(environ, secretVar+fileSuffix) != "" {
 		p.warn("%s is set: a gateway does not need it, and whoever breaks into the gateway has it then", secretVar)
 	}
 	p.vars = slices.DeleteFunc(p.vars, func(v variable) bool { return !slices.Contains(gatewayVars, v.name) })

@@ -3,6 +3,7 @@
 package config
 
 import (
+	"os"
 	"slices"
 	"strings"
 )
@@ -24,20 +25,20 @@ const (
 // ClusterMode reports whether this container is a member of a cluster. It is if PGQUORUM_PEERS, or its _FILE
 // variable, is set and not empty.
 func ClusterMode(environ []string) bool {
-	return Lookup(environ, peersVar) != "" || Lookup(environ, peersVar+fileSuffix) != ""
+	return given(environ, peersVar) != "" || given(environ, peersVar+fileSuffix) != ""
 }
 
 // EntrypointPath is the entrypoint of the base image, and whether the user has chosen it. It does not need a valid Config,
 // because other commands (bash, psql) must run whatever the environment says.
 func EntrypointPath(environ []string) (name string, chosen bool) {
-	if v := Lookup(environ, entrypointVar); v != "" {
+	if v := given(environ, entrypointVar); v != "" {
 		return v, true
 	}
 	return defaultEntrypoint, false
 }
 
 // Prestart is the command to run before each start, for a container without a Config.
-func Prestart(environ []string) string { return Lookup(environ, prestartVar) }
+func Prestart(environ []string) string { return Setting(environ, prestartVar, os.ReadFile) }
 
 // Lookup returns the value of a variable; if it is there twice, the last one. Empty means unset.
 func Lookup(environ []string, name string) string {
@@ -58,7 +59,8 @@ func CheckSingle(environ []string) ([]Warning, error) {
 	p := &parser{vars: variables()}
 	p.unknown(environ)
 	for _, kv := range environ {
-		name, value, _ := strings.Cut(kv, "=")
+		name, _, _ := strings.Cut(kv, "=")
+		value := strings.ToLower(given([]string{kv}, name))
 		base := strings.TrimSuffix(name, fileSuffix)
 		switch {
 		case value == "" || base == entrypointVar || name == prestartVar || !slices.ContainsFunc(p.vars, func(v variable) bool { return v.name == base }):

@@ -17,6 +17,8 @@ type parser struct {
 	cfg      Config
 	vars     []variable
 	set      map[string]string // the variables that are not empty, with the content of _FILE variables
+	verbatim map[string]string // the same before they were cleaned
+	single   bool              // the values are for the entrypoint of a single server
 	hostname string
 	readFile func(string) ([]byte, error)
 	problems []Problem
@@ -52,47 +54,14 @@ func (p *parser) warn(format string, a ...any) {
 // fail records a mistake in a variable. The value is shown unless it is secret.
 func (p *parser) fail(name, fix, format string, a ...any) {
 	problem := Problem{Variable: name, Rule: fmt.Sprintf(format, a...), Fix: fix, Value: p.set[name]}
+	if hint := unexpanded(problem.Value); hint != "" {
+		problem.Fix = hint
+	}
 	i := slices.IndexFunc(p.vars, func(v variable) bool { return v.name == name })
 	if i >= 0 && p.vars[i].secret && problem.Value != "" {
 		problem.Value = masked
 	}
 	p.problems = append(p.problems, problem)
-}
-
-// gather reads the variables of the table from the environment. Empty means unset, as in the base image.
-func (p *parser) gather(environ []string) {
-	for _, v := range p.vars {
-		if p.set[roleVar] == RoleWitness && !strings.HasPrefix(v.name, prefix) {
-			continue // a witness may have the others' environment, and lack the files that it names for Postgres
-		}
-		value := Lookup(environ, v.name)
-		file := ""
-		if v.twin {
-			file = Lookup(environ, v.name+fileSuffix)
-		}
-		switch {
-		case value != "" && file != "":
-			p.problems = append(p.problems, Problem{
-				Variable: v.name, official: true,
-				Rule: fmt.Sprintf("both %s and %s%s are set (but are exclusive)", v.name, v.name, fileSuffix),
-			})
-		case file != "":
-			raw, err := p.readFile(file)
-			if err != nil {
-				p.problems = append(p.problems, Problem{
-					Variable: v.name + fileSuffix, Value: file, Rule: fmt.Sprintf("cannot be read: %v", err),
-				})
-				p.set[v.name] = "" // it was meant to be set, so do not report it as missing too
-				p.cfg.resolved[v.name] = true
-				continue
-			}
-			value = strings.TrimRight(string(raw), "\n")
-			p.cfg.resolved[v.name] = true
-		}
-		if value != "" {
-			p.set[v.name] = value
-		}
-	}
 }
 
 // serviceLink matches variables that Kubernetes, and the old links of Docker, set in every container beside a service
@@ -109,7 +78,7 @@ func (p *parser) unknown(environ []string) {
 	var names []string
 	for _, kv := range environ {
 		name, value, _ := strings.Cut(kv, "=")
-		if strings.HasPrefix(name, prefix) && value != "" && !known[name] && !serviceLink.MatchString(name) {
+		if strings.HasPrefix(name, prefix) && (variable{}).clean(value) != "" && !known[name] && !serviceLink.MatchString(name) {
 			names = append(names, name)
 		}
 	}
@@ -129,6 +98,7 @@ func (p *parser) unknown(environ []string) {
 
 // fill parses the values and stores them in the struct.
 func (p *parser) fill() {
+	p.cfg.Verbatim = Verbatim{p.keepVerbatim(secretVar), p.keepVerbatim(alsoVar), p.keepVerbatim(gatewayKeyVar), p.keepVerbatim(tokenVar)}
 	err := env.ParseWithOptions(&p.cfg, env.Options{Environment: p.set, FuncMap: parsers()})
 	var all env.AggregateError
 	if err == nil || !errors.As(err, &all) {

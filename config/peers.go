@@ -3,6 +3,9 @@
 package config
 
 import (
+	"cmp"
+	"fmt"
+	"hash/crc32"
 	"net/netip"
 	"regexp"
 	"slices"
@@ -41,17 +44,20 @@ func (p *parser) members() bool {
 		return false
 	}
 	ok := true
+	var entries []string // of the members
 	for _, entry := range p.cfg.Peers {
-		peer, good := p.peer(entry)
-		ok = ok && good
-		if !good {
-			continue
+		peer, good := p.namedPeer(entry)
+		if ok = ok && good; good {
+			p.cfg.Members, entries = append(p.cfg.Members, peer), append(entries, entry)
 		}
-		if i := slices.IndexFunc(p.cfg.Members, func(q Peer) bool { return q.Name == peer.Name }); i >= 0 {
-			p.fail(peersName, "name each node once", "lists %s twice (%s and %s)", peer.Name, p.cfg.Peers[i], entry)
+	}
+	p.cfg.Members = named(p.cfg.Members)
+	for j, peer := range p.cfg.Members {
+		if i := slices.IndexFunc(p.cfg.Members[:j], func(q Peer) bool { return q.Name == peer.Name }); i >= 0 {
+			p.fail(peersName, "list each node once; if these are two nodes, give them names of their own, as NAME=HOST",
+				"lists %s twice (%s and %s)", peer.Name, entries[i], entries[j])
 			ok = false
 		}
-		p.cfg.Members = append(p.cfg.Members, peer)
 	}
 	if n := len(p.cfg.Peers); n > cluster.MostNodes {
 		p.fail(peersName, "", "lists %d nodes; 1 to %d are possible", n, cluster.MostNodes)
@@ -60,7 +66,21 @@ func (p *parser) members() bool {
 	return ok
 }
 
-// peer reads host[:port].
+// namedPeer reads [name=]host[:port].
+func (p *parser) namedPeer(entry string) (Peer, bool) {
+	name, address, found := strings.Cut(entry, "=")
+	if !found {
+		return p.peer(entry)
+	}
+	peer, ok := p.peer(address)
+	if peer.Name = cluster.NameOf(name); ok && !peer.Name.Valid() {
+		p.fail(peersName, "", "%q: a node's name %s", entry, cluster.NameText)
+		return Peer{}, false
+	}
+	return peer, ok
+}
+
+// peer reads host[:port]. The name of a node with a host name depends on the others: see named.
 func (p *parser) peer(entry string) (Peer, bool) {
 	host, port := strings.ToLower(entry), p.cfg.RaftPort
 	if addr, err := netip.ParseAddr(strings.Trim(host, "[]")); err == nil && addr.Is6() {
@@ -86,12 +106,50 @@ func (p *parser) peer(entry string) (Peer, bool) {
 		p.fail(peersName, "", "%q is not host or host:port", entry)
 		return Peer{}, false
 	}
-	label := firstLabel(host)
-	if !cluster.NodeName(label).Valid() {
-		p.fail(peersName, "", "%q: a node's name %s", entry, cluster.NameText)
+	host = strings.TrimSuffix(host, ".")
+	badLabel := func(label string) bool {
+		return label == "" || len(label) > longestName || strings.Trim(label, "-") != label
+	}
+	if slices.ContainsFunc(strings.Split(host, "."), badLabel) || !cluster.NameOf(firstLabel(host)).Valid() {
+		p.fail(peersName, "use another name, such as a network alias of the container",
+			"%q cannot be looked up: each part of a host name has 1 to %d characters, and no dash at either end", entry, longestName)
 		return Peer{}, false
 	}
-	return Peer{Name: cluster.NodeName(label), Host: strings.TrimSuffix(host, "."), Port: port}, true
+	if strings.Trim(host, "0123456789.") == "" {
+		p.warn("PGQUORUM_PEERS: %s is no IP address, and a host name of digits alone is not looked up in DNS: put a letter into it", host)
+	}
+	return Peer{Host: host, Port: port}, true
+}
+
+// longestName is the limit of a label in DNS, and of a node's name.
+const longestName = 63
+
+// named gives a name to each peer that has none: the first label of its host, or the whole host where that label is another
+// node's too, as in db.site1 and db.site2. A host beside its own short form is one node, and keeps the name that shows this.
+func named(peers []Peer) []Peer {
+	out := slices.Clone(peers)
+	for i, p := range peers {
+		if p.Name != "" {
+			continue
+		}
+		label := firstLabel(p.Host)
+		out[i].Name = cluster.NameOf(label)
+		if slices.ContainsFunc(peers, func(q Peer) bool {
+			return q.Name == "" && firstLabel(q.Host) == label && !strings.HasPrefix(q.Host+".", p.Host+".") && !strings.HasPrefix(p.Host, q.Host+".")
+		}) {
+			out[i].Name = wholeName(p.Host)
+		}
+	}
+	return out
+}
+
+// wholeName makes a node's name of all labels of a host. A checksum stands for what does not fit.
+func wholeName(host string) cluster.NodeName {
+	name := cluster.NameOf(strings.ReplaceAll(host, ".", "-"))
+	if len(name) <= longestName {
+		return name
+	}
+	return cluster.NodeName(fmt.Sprintf("%.54s-%08x", name, crc32.ChecksumIEEE([]byte(host))))
 }
 
 func firstLabel(host string) string {
@@ -108,15 +166,17 @@ func addressName(addr netip.Addr) cluster.NodeName {
 // self finds this node in the list.
 func (p *parser) self() {
 	given := p.cfg.Node != ""
-	name := p.cfg.Node
-	if !given {
-		name = firstLabel(p.hostname)
+	host := strings.TrimSuffix(strings.ToLower(cmp.Or(p.cfg.Node, p.hostname)), ".")
+	name := cluster.NameOf(firstLabel(host))
+	if addr, err := netip.ParseAddr(host); err == nil && given {
+		name = addressName(addr)
 	}
-	if addr, err := netip.ParseAddr(name); err == nil {
-		name = string(addressName(addr))
+	i := slices.IndexFunc(p.cfg.Members, func(q Peer) bool { return q.Name == name })
+	if i < 0 {
+		i = p.onlyMember(func(q Peer) bool {
+			return strings.HasPrefix(q.Host+".", host+".") || strings.HasPrefix(host, q.Host+".")
+		})
 	}
-	name = firstLabel(name)
-	i := slices.IndexFunc(p.cfg.Members, func(q Peer) bool { return string(q.Name) == name })
 	if i < 0 && !given && p.cfg.Advertise != "" {
 		i = slices.IndexFunc(p.cfg.Members, func(q Peer) bool { return strings.EqualFold(q.Host, p.cfg.Advertise) })
 	}
@@ -130,7 +190,7 @@ func (p *parser) self() {
 		p.fail(nodeName, "set hostname: (docker run --hostname) or PGQUORUM_NODE to this node's name in the list, or add it",
 			"is not set, and the hostname %s is not in PGQUORUM_PEERS (%s)", p.hostname, list)
 		return
-	case i < 0 && !cluster.NodeName(name).Valid():
+	case i < 0 && !name.Valid():
 		p.fail(nodeName, "", "%s", cluster.NameText)
 		return
 	case i < 0:
@@ -145,6 +205,15 @@ func (p *parser) self() {
 	if p.set["PGQUORUM_RAFT_PORT"] == "" {
 		p.cfg.RaftPort = p.cfg.Self.Port
 	}
+}
+
+// onlyMember returns the index of the member that matches; -1: none does, or several do.
+func (p *parser) onlyMember(match func(Peer) bool) int {
+	i := slices.IndexFunc(p.cfg.Members, match)
+	if i >= 0 && slices.ContainsFunc(p.cfg.Members[i+1:], match) {
+		return -1
+	}
+	return i
 }
 
 func (p *parser) advice() {

@@ -11,7 +11,7 @@ import (
 // variable is one row of the table of variables, read from a struct field's tags.
 type variable struct {
 	field, name, def, kind, scope, doc string
-	secret, twin                       bool // twin: NAME_FILE may be set instead
+	secret, list, twin                 bool // twin: NAME_FILE may be set instead
 }
 
 // variables reads the table from the tags of Config.
@@ -29,7 +29,7 @@ func rows(t reflect.Type) []variable {
 		out = append(out, variable{
 			field: f.Name, name: name, def: f.Tag.Get("envDefault"), kind: f.Tag.Get("type"), scope: f.Tag.Get("scope"),
 			doc:    f.Tag.Get("doc"),
-			secret: f.Type == reflect.TypeFor[Secret](), twin: f.Tag.Get("file") != "no",
+			secret: f.Type == reflect.TypeFor[Secret](), list: f.Type == reflect.TypeFor[List](), twin: f.Tag.Get("file") != "no",
 		})
 	}
 	return out

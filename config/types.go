@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"math"
 	"reflect"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -94,8 +95,10 @@ func parseBool(s string) (bool, error) {
 	return false, errBool
 }
 
+var unitGap = regexp.MustCompile(`([0-9]) +([a-z])`)
+
 func parseDuration(s string) (time.Duration, error) {
-	s = strings.TrimSpace(s)
+	s = strings.Replace(unitGap.ReplaceAllString(strings.TrimSpace(s), "$1$2"), "min", "m", 1) // as Postgres writes it: 2 min
 	if n, err := strconv.ParseInt(s, 10, 64); err == nil {
 		if n < 0 || n > math.MaxInt64/int64(time.Second) {
 			return 0, errDuration
@@ -127,12 +130,12 @@ func parsePatience(s string) (Patience, error) {
 	return Patience(d), nil
 }
 
-// parseSize reads a size in the units of Postgres: powers of 1024, with a small k.
+// parseSize reads a size in the units of Postgres: powers of 1024. It takes those of Docker (16m) and Kubernetes (16Mi) too.
 func parseSize(s string) (Size, error) {
 	s = strings.TrimSpace(s)
 	number := strings.TrimRightFunc(s, unicode.IsLetter)
-	units := map[string]uint{"": 0, "B": 0, "kB": 10, "MB": 20, "GB": 30, "TB": 40}
-	shift, known := units[s[len(number):]]
+	units := map[string]uint{"": 0, "k": 10, "ki": 10, "m": 20, "mi": 20, "g": 30, "gi": 30, "t": 40, "ti": 40}
+	shift, known := units[strings.TrimSuffix(strings.ToLower(s[len(number):]), "b")]
 	n, err := strconv.ParseInt(strings.TrimSpace(number), 10, 64)
 	if err != nil || !known || n < 0 || n > math.MaxInt64>>shift {
 		return 0, errSize

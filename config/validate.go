@@ -14,8 +14,6 @@ import (
 )
 
 const (
-	minSecret   = 32
-	minDistinct = 10
 	// dockerGrace is how long Docker, Swarm and Compose wait between SIGTERM and SIGKILL by default.
 	dockerGrace = 10 * time.Second
 )
@@ -73,7 +71,7 @@ func (p *parser) validate() {
 }
 
 func (p *parser) secret() {
-	const name, also = secretVar, "PGQUORUM_SECRET_ALSO"
+	const name, also = secretVar, alsoVar
 	if p.cfg.Secret.Empty() {
 		if p.hasProblem(name) {
 			return
@@ -88,7 +86,7 @@ func (p *parser) secret() {
 	p.strong(name, p.cfg.Secret)
 	switch {
 	case p.cfg.SecretAlso.Empty():
-	case p.cfg.SecretAlso == p.cfg.Secret:
+	case p.verbatim[also] == p.verbatim[name]: // two spellings are two secrets to version 0.1.0
 		p.fail(also, "leave it unset, or give it the other one", "is PGQUORUM_SECRET's value too")
 	default:
 		p.strong(also, p.cfg.SecretAlso)
@@ -97,13 +95,13 @@ func (p *parser) secret() {
 
 // gatewayKey checks the key of the gateways, if there is one.
 func (p *parser) gatewayKey() {
-	switch p.cfg.GatewayKey {
-	case "":
+	switch {
+	case p.cfg.GatewayKey.Empty():
 		if p.cfg.GatewayPort != 0 && !p.hasProblem(gatewayKeyVar) {
 			p.fail(gatewayKeyVar, "make one with\n    openssl rand -hex 32\n  and give the same to every node",
 				"is missing, and PGQUORUM_GATEWAY_PORT is set: without the key no node tells a gateway who is primary")
 		}
-	case p.cfg.Secret, p.cfg.SecretAlso:
+	case p.reused(gatewayKeyVar, secretVar, alsoVar):
 		p.fail(gatewayKeyVar, "make another one", "is the nodes' secret too, which a gateway must not know")
 	default:
 		p.strong(gatewayKeyVar, p.cfg.GatewayKey)
@@ -112,32 +110,13 @@ func (p *parser) gatewayKey() {
 
 // apiToken checks the token for orders over HTTP, if there is one.
 func (p *parser) apiToken() {
-	const name = "PGQUORUM_API_TOKEN"
-	switch p.cfg.APIToken {
-	case "":
-	case p.cfg.Secret, p.cfg.SecretAlso, p.cfg.GatewayKey:
+	const name = tokenVar
+	switch {
+	case p.cfg.APIToken.Empty():
+	case p.reused(name, secretVar, alsoVar, gatewayKeyVar):
 		p.fail(name, "make another one", "is also another secret of this cluster, which opens more")
 	default:
 		p.strong(name, p.cfg.APIToken)
-	}
-}
-
-// strong refuses a secret that a person may have made up. Everybody who can reach a node can test guesses for as long
-// as he likes, with the certificate that the node shows.
-func (p *parser) strong(name string, secret Secret) {
-	text := []rune(secret.Reveal())
-	distinct := slices.Clone(text)
-	slices.Sort(distinct)
-	half := len(text) / 2
-	switch n := len(slices.Compact(distinct)); {
-	case len(text) < minSecret:
-		p.fail(name, secretFix(name), "is too short: %d characters, at least %d are needed", len(text), minSecret)
-	case n < minDistinct:
-		p.fail(name, secretFix(name), "is too easy to guess: only %d different characters, at least %d are needed", n, minDistinct)
-	case slices.Equal(text[:half], text[len(text)-half:]):
-		p.fail(name, secretFix(name), "is too easy to guess: its second half repeats the first")
-	case secret == p.cfg.Postgres.Password:
-		p.fail(name, secretFix(name), "is too easy to guess: POSTGRES_PASSWORD is the same, and applications know that")
 	}
 }
 
@@ -209,7 +188,7 @@ func (p *parser) rejoin() {
 }
 
 // hostName matches a host name in pg_hba.conf. One that begins with a dot stands for a whole domain.
-var hostName = regexp.MustCompile(`^\.?[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?$`)
+var hostName = regexp.MustCompile(`^\.?\w([\w.-]*\w)?$`)
 
 // addresses refuses entries that Postgres cannot read, because it would not start with them. It also adds the mask
 // that Postgres expects after an address.

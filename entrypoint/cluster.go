@@ -95,7 +95,7 @@ func exposed(env []string, asRoot bool) string {
 		return "PGQUORUM_SECRET" + who + "start the container as root, without --user; Postgres never runs as root"
 	}
 	for _, name := range []string{"PGQUORUM_SECRET_FILE", "PGQUORUM_SECRET_ALSO_FILE"} {
-		path := config.Lookup(env, name)
+		path := config.Setting(env, name, os.ReadFile)
 		if f, err := os.Open(path); err == nil {
 			_ = f.Close()
 			return path + " (" + name + ")" + who + "let only root read it (chmod 0400; for a secret of Swarm, mode: 0400)"

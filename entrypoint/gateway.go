@@ -95,7 +95,7 @@ func gatewayOfNode(ctx context.Context, in invocation) int {
 }
 
 func newGateway(o doors.Order, log *slog.Logger) (*gateway.Gateway, error) {
-	id, err := certs.Gateway("gateway", o.Key)
+	id, err := certs.Key{Clean: o.Key, Verbatim: o.VerbatimKey}.Gateway("gateway")
 	if err != nil {
 		return nil, err
 	}
@@ -109,11 +109,11 @@ func newGateway(o doors.Order, log *slog.Logger) (*gateway.Gateway, error) {
 }
 
 func runGateway(ctx context.Context, cfg config.Config, log *slog.Logger) error {
-	key, err := certs.Stretch([]byte(cfg.GatewayKey.Reveal()))
+	key, err := certs.StretchKey(cfg.GatewayKey.Reveal(), cfg.Verbatim.GatewayKey.Reveal())
 	if err != nil {
 		return err
 	}
-	g, err := newGateway(doors.Order{Nodes: doors.Nodes(cfg.Members), Key: key, TLSOnly: cfg.GatewayTLS == config.TLSRequire}, log)
+	g, err := newGateway(doors.Order{Nodes: doors.Nodes(cfg.Members), Key: key.Clean, VerbatimKey: key.Verbatim, TLSOnly: cfg.GatewayTLS == config.TLSRequire}, log)
 	if err != nil {
 		return err
 	}

@@ -188,7 +188,8 @@ func saveKit(ctx context.Context, in invocation) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	asked := volume.Asked{DataDir: config.Lookup(in.env, "PGDATA"), StateDir: config.Lookup(in.env, "PGQUORUM_STATE_DIR"), Major: major(in.env, bin)}
+	setting := func(name string) string { return config.Setting(in.env, name, os.ReadFile) }
+	asked := volume.Asked{DataDir: setting("PGDATA"), StateDir: setting("PGQUORUM_STATE_DIR"), Major: major(in.env, bin)}
 	facts, err := volume.Look(asked)
 	if err != nil {
 		return false, err

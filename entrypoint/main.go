@@ -321,7 +321,7 @@ func operator(f func(context.Context, cli.Call) int, help string) func(context.C
 		call := cli.Call{
 			Args: in.args, Help: help, Stdout: in.stdout, Stderr: in.stderr, Version: version,
 			Settings: config.Public(in.env), Env: config.ClientEnv(in.env),
-			Getenv: func(name string) string { return config.Lookup(in.env, name) },
+			Getenv: func(name string) string { return config.Setting(in.env, name, os.ReadFile) },
 		}
 		if !wholeProcess {
 			return f(ctx, call)

@@ -28,6 +28,7 @@ var Args = []string{"gateway", "--of-this-node"}
 type Order struct {
 	Nodes               []gateway.Node
 	Key                 []byte // of the gateways, stretched
+	VerbatimKey         []byte // its other spelling, as in certs.Key
 	TLSOnly             bool   // as in gateway.Options
 	LogLevel, LogFormat string
 }

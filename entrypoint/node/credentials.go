@@ -17,18 +17,19 @@ import (
 
 // identify makes this node's certificate, and the check of the others' certificates.
 func (n *node) identify() (*certs.Identity, error) {
-	secret, err := certs.Stretch([]byte(n.opt.Config.Secret.Reveal()))
+	cfg := &n.opt.Config
+	secret, err := certs.StretchKey(cfg.Secret.Reveal(), cfg.Verbatim.Secret.Reveal())
 	if err != nil {
 		return nil, err
 	}
-	if n.opt.Config.SecretAlso.Empty() {
-		return certs.New(n.opt.Agent.Name, secret)
+	if cfg.SecretAlso.Empty() {
+		return secret.Member(n.opt.Agent.Name)
 	}
-	also, err := certs.Stretch([]byte(n.opt.Config.SecretAlso.Reveal()))
+	also, err := certs.StretchKey(cfg.SecretAlso.Reveal(), cfg.Verbatim.SecretAlso.Reveal())
 	if err != nil {
 		return nil, err
 	}
-	return certs.New(n.opt.Agent.Name, secret, also)
+	return secret.Member(n.opt.Agent.Name, also)
 }
 
 // serverTLS is what the members' port shows and accepts: to a gateway the certificates of gateways, to everybody else those of
@@ -46,11 +47,12 @@ func (n *node) serverTLS(members *certs.Identity) (*tls.Config, error) {
 	if n.opt.Config.GatewayKey.Empty() {
 		return conf, nil
 	}
-	var err error
-	if n.key, err = certs.Stretch([]byte(n.opt.Config.GatewayKey.Reveal())); err != nil {
+	key, err := certs.StretchKey(n.opt.Config.GatewayKey.Reveal(), n.opt.Config.Verbatim.GatewayKey.Reveal())
+	if err != nil {
 		return nil, err
 	}
-	id, err := certs.Gateway(n.opt.Agent.Name, n.key)
+	n.key, n.verbatimKey = key.Clean, key.Verbatim
+	id, err := key.Gateway(n.opt.Agent.Name)
 	if err != nil {
 		return nil, err
 	}

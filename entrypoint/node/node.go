@@ -61,11 +61,12 @@ type node struct {
 	store *store
 	pg    postgres
 
-	tr       atomic.Pointer[transport.Transport]
-	links    *links
-	gateways *gateway.Host
-	key      []byte       // of the gateways, stretched
-	doors    *doors.Doors // of this node's own gateway; nil: it has none
+	tr          atomic.Pointer[transport.Transport]
+	links       *links
+	gateways    *gateway.Host
+	key         []byte       // of the gateways, stretched
+	verbatimKey []byte       // its other spelling, as in certs.Key
+	doors       *doors.Doors // of this node's own gateway; nil: it has none
 
 	collations collations
 

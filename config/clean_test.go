@@ -1,0 +1,182 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package config
+
+import (
+	"encoding/binary"
+	"io/fs"
+	"reflect"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"unicode/utf16"
+)
+
+func inUTF16(order binary.AppendByteOrder, text string) string {
+	var out []byte
+	for _, u := range utf16.Encode([]rune("\ufeff" + text)) {
+		out = order.AppendUint16(out, u)
+	}
+	return string(out)
+}
+
+func filesOf(files map[string]string) func(string) ([]byte, error) {
+	return func(name string) ([]byte, error) {
+		if _, dir := files[name+"/"]; dir {
+			return nil, syscall.EISDIR
+		}
+		if text, ok := files[name]; ok {
+			return []byte(text), nil
+		}
+		return nil, fs.ErrNotExist
+	}
+}
+
+// samples has a value for each variable whose default will not do.
+var samples = map[string]string{
+	peersVar: "pg1,pg2,pg3", secretVar: goodSecret, alsoVar: "Also-" + goodSecret, gatewayKeyVar: "Key-" + goodSecret, tokenVar: "Token-" + goodSecret,
+	nodeName: "pg2", "PGQUORUM_STATE_DIR": "/Vol/state", "PGQUORUM_ADVERTISE": "pg2.example", "PGQUORUM_LISTEN": "fd00::a",
+	backupVar: "s3://bucket/Shop?endpoint=store", fromVar: "file:///Backup", "PGQUORUM_RESTORE": "3f9a-18@2026-12-17T05:59:00Z",
+	"AWS_ACCESS_KEY_ID": "Id", "AWS_SECRET_ACCESS_KEY": "Key", "AWS_SESSION_TOKEN": "Token", "PGQUORUM_HBA_REPLICATION": "samenet,my_host",
+	prestartVar: "Setup.sh --now", "POSTGRES_DB": "Shop", "POSTGRES_USER": "Bob", "POSTGRES_INITDB_ARGS": "--locale=C -k",
+	"POSTGRES_INITDB_WALDIR": "/Wal", "POSTGRES_HOST_AUTH_METHOD": "trust", "PGDATA": "/Vol/data", "PGPORT": "5433", passwordVar: "pw",
+}
+
+// TestAsPeopleSaveThem: every variable but the password gives the same Config, and the same environment for initdb, however it was saved.
+func TestAsPeopleSaveThem(t *testing.T) {
+	var plain []string
+	for _, v := range variables() {
+		if samples[v.name]+v.def == "" {
+			t.Fatalf("%s has no sample", v.name)
+		}
+		if samples[v.name] != "" {
+			plain = append(plain, v.name+"="+samples[v.name])
+		} else {
+			plain = append(plain, v.name+"="+v.def)
+		}
+	}
+	want, _ := mustParse(t, plain)
+	wantEnv := want.InitEnv(plain, "/h")
+	want.resolved = nil
+	for _, v := range variables() {
+		if v.name == passwordVar {
+			continue
+		}
+		s := Lookup(plain, v.name)
+		forms := []string{s + "\r", s + " ", "\t" + s, s + "\u00a0", "\ufeff" + s, `"` + s + `"`, "'" + s + "' \r", "“" + s + "”"}
+		if v.kind != kindCommand {
+			forms = append(forms, "${"+v.name+":-"+s+"}")
+		}
+		if v.words() {
+			forms = append(forms, strings.ToUpper(s), s+" # as agreed")
+		}
+		check := func(files map[string]string, set ...string) {
+			environ := slices.Concat(plain, set)
+			got, _, err := Parse(environ, nil, "pg2", filesOf(files))
+			env := got.InitEnv(environ, "/h")
+			if got.Verbatim, got.resolved = (Verbatim{}), nil; err != nil || !reflect.DeepEqual(got, want) || !slices.Equal(env, wantEnv) {
+				t.Errorf("%q %q: another result, or %v", set, files, err)
+			}
+		}
+		for _, form := range forms {
+			check(nil, v.name+"="+form)
+		}
+		for _, form := range append(forms, s+"\r\n\r\n", inUTF16(binary.LittleEndian, s+"\r\n"), inUTF16(binary.BigEndian, s+"\r\n")) {
+			if v.twin {
+				check(map[string]string{"/f": form}, v.name+"=", v.name+"_FILE=\"/f\"\r")
+			}
+		}
+	}
+}
+
+func TestOtherSpellings(t *testing.T) {
+	for _, c := range [][2]string{
+		{"PGQUORUM_MAX_LAG=1 gb", "PGQUORUM_MAX_LAG=1GB"},
+		{"PGQUORUM_MAX_LAG=8Mi", "PGQUORUM_MAX_LAG=8MB"},
+		{"PGQUORUM_DEGRADE=2 min", "PGQUORUM_DEGRADE=120"},
+		{`PGQUORUM_PEERS="pg1", "pg2", "pg3"`, "PGQUORUM_PEERS=pg1,pg2,pg3"},
+		{"PGQUORUM_PEERS=# ours\r\npg1 # here\r\npg2\r\npg3", "PGQUORUM_PEERS=pg1,pg2,pg3"},
+		{"PGQUORUM_BACKUP=S3://bucket ", "PGQUORUM_BACKUP=s3://bucket"},
+		{"POSTGRES_HOST_AUTH_METHOD=LDAP ldapprefix=CN", "POSTGRES_HOST_AUTH_METHOD=ldap ldapprefix=CN"},
+	} {
+		got, _ := mustParse(t, with(c[0]))
+		if want, _ := mustParse(t, with(c[1])); !reflect.DeepEqual(got, want) {
+			t.Errorf("%q is not %q", c[0], c[1])
+		}
+	}
+}
+
+// TestUnexpanded: podman-compose 1.3 passes X: ${X:-} on as it is.
+func TestUnexpanded(t *testing.T) {
+	environ := with()
+	for _, name := range append([]string{backupVar, "PGQUORUM_BACKUP_KEEP", "PGQUORUM_RESTORE", fromVar, gatewayKeyVar}, backupSecrets...) {
+		environ = append(environ, name+"=${"+name+":-}")
+	}
+	got, warnings := mustParse(t, environ)
+	if want, _ := mustParse(t, base); !reflect.DeepEqual(got, want) || len(warnings) > 0 {
+		t.Errorf("got %+v, warnings %q", got, warnings)
+	}
+	for _, set := range []string{"PGQUORUM_LEASE=${LEASE}", "PGQUORUM_SECRET=${SECRET:?}", "PGQUORUM_NODE_FILE=${DIR}/node"} {
+		if _, _, err := Parse(with(set), nil, "pg2", noFiles); err == nil || !strings.Contains(err.Error(), "nothing has expanded") {
+			t.Errorf("%s: %v", set, err)
+		}
+	}
+	for _, set := range []string{"PGQUORUM_BACKUP=${WHERE:-}", "AWS_SECRET_ACCESS_KEY=${KEY}", "POSTGRES_PASSWORD=${PW:-}"} {
+		if _, warnings := mustParse(t, with(set)); len(warnings) != 1 || !strings.Contains(string(warnings[0]), "expanded") {
+			t.Errorf("%s: %q", set, warnings)
+		}
+	}
+}
+
+// TestPasswordAsOfficial: the official entrypoint reads a file with $(<file), which drops NUL bytes and line feeds at the end.
+func TestPasswordAsOfficial(t *testing.T) {
+	for _, c := range []struct{ file, want, warning string }{
+		{"pw\r\n", "pw\r", ""},
+		{"\"pw\" \n", `"pw" `, "has blanks and quotes"},
+		{"\ufeffpw", "\ufeffpw", "has a byte order mark"},
+		{inUTF16(binary.LittleEndian, "pw\r\n"), "\xff\xfepw\r", "has a byte order mark"},
+	} {
+		environ, read := with("POSTGRES_PASSWORD=", "POSTGRES_PASSWORD_FILE=/p"), filesOf(map[string]string{"/p": c.file})
+		cfg, warnings, err := Parse(environ, nil, "pg2", read)
+		single, _ := FromFiles(environ, read)
+		if err != nil || Lookup(cfg.InitEnv(environ, "/h"), passwordVar) != c.want || Lookup(single, passwordVar) != c.want {
+			t.Errorf("%q: got %q, %v", c.file, cfg.Postgres.Password.Reveal(), err)
+		}
+		if said := slices.Concat(warnings, []Warning{""})[0]; (said == "") != (c.warning == "") || !strings.Contains(string(said), c.warning) {
+			t.Errorf("%q: warnings %q", c.file, warnings)
+		}
+	}
+}
+
+// TestWhatRanGoesOn: version 0.1.0 took these values byte for byte.
+func TestWhatRanGoesOn(t *testing.T) {
+	read := filesOf(map[string]string{"/s": goodSecret[1:] + "\r\n", "/vol/data /": "", "/vol/state\r/": "", "/backup /": "", "/my dir/setup": ""})
+	cfg, warnings, err := Parse(with("PGQUORUM_SECRET=", "PGQUORUM_SECRET_FILE=/s", "PGDATA=/vol/data ", "PGQUORUM_STATE_DIR=/vol/state\r",
+		"PGQUORUM_BACKUP=file:///backup ", "PGQUORUM_RESTORE_FROM=s3://bucket/shop ", `PGQUORUM_PRESTART="/my dir/setup"`,
+		`POSTGRES_INITDB_ARGS="--icu-rules=&a < b"`), nil, "pg2", read)
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := []string{cfg.Verbatim.Secret.Reveal(), cfg.Postgres.DataDir, cfg.StateDir, cfg.Backup, cfg.RestoreFrom, cfg.Prestart, cfg.Postgres.InitdbArgs}
+	want := []string{goodSecret[1:] + "\r", "/vol/data ", "/vol/state\r", "file:///backup ", "s3://bucket/shop ", `"/my dir/setup"`, `"--icu-rules=&a < b"`}
+	if !slices.Equal(got, want) || len(warnings) != 3 { // the short secret, and the two addresses
+		t.Errorf("got %q, warnings %q", got, warnings)
+	}
+	// A cluster of 0.1.0 gets rid of such bytes by a change of the secret.
+	if cfg, _ = mustParse(t, with("PGQUORUM_SECRET_ALSO="+goodSecret+"\r")); cfg.Verbatim.SecretAlso != goodSecret+"\r" {
+		t.Error("the old spelling is not accepted")
+	}
+}
+
+func TestModeAsPeopleSaveIt(t *testing.T) {
+	for _, empty := range []string{`""`, "\r", "${PGQUORUM_PEERS:-}"} {
+		environ := []string{"PGQUORUM_PEERS=" + empty, "PGQUORUM_SECRET=" + empty, "PGQUORUM_ROLE=Data ", `POSTGRES_USER="bob"`}
+		if _, err := CheckSingle(environ); ClusterMode(environ) || err != nil || Setting(environ, "POSTGRES_USER", noFiles) != `"bob"` {
+			t.Errorf("%q: not a single server as the official image runs it: %v", empty, err)
+		}
+	}
+	if got := Setting(with("POSTGRES_USER_FILE=/u"), "POSTGRES_USER", filesOf(map[string]string{"/u": "\ufeffbob\r\n"})); got != "bob" {
+		t.Errorf("commands in a node's container use the role %q", got)
+	}
+}
