@@ -62,12 +62,10 @@ func (u osUser) dir(path string, perm os.FileMode) error {
 		return err
 	}
 	if err != nil { // its parent does not belong to the user, as on a new volume
-		root, name, err := open(path)
-		if err != nil {
+		if err := u.descend(path, perm); err != nil {
 			return err
 		}
-		// The parents stay with root, so the user must be able to pass through them.
-		if err := errors.Join(root.MkdirAll(filepath.Dir(name), 0o755), root.MkdirAll(name, perm), root.Close(), durable.SyncDir(filepath.Dir(path))); err != nil {
+		if err := durable.SyncDir(filepath.Dir(path)); err != nil {
 			return fmt.Errorf("make directory %s: %w", path, err)
 		}
 	}
