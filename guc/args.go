@@ -25,7 +25,7 @@ const letters = "B:bc:C:D:d:EeFf:h:ijk:lN:nOPp:r:S:sTt:v:W:-:"
 // sets has the settings behind the letters, where one matters.
 var sets = map[byte]string{
 	'B': "shared_buffers", 'D': "data_directory", 'h': "listen_addresses", 'k': "unix_socket_directories",
-	'N': "max_connections", 'p': "port", 'S': "work_mem",
+	'N': "max_connections", 'p': "port", 'S': "work_mem", 'W': "post_auth_delay",
 }
 
 // Options reads the arguments after "postgres" as the server does: -c a=b, -ca=b, --a=b, with dashes for underscores, and

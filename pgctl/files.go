@@ -134,14 +134,17 @@ func (p *Postgres) locations(user map[string]string) []guc.Setting {
 
 // socketFiles are the sockets that Postgres will create, and their lock files.
 func (p *Postgres) socketFiles() []string {
-	dirs := "/var/run/postgresql"
+	dirs := conf.DefaultSocketDir
 	user := p.userSettings()
+	for _, c := range conf.Corrections(user, p.opt.RunDir) {
+		user[c.Name] = c.Value
+	}
 	if d := user["unix_socket_directories"]; d != "" {
 		dirs = d
 	}
 	var files []string
 	for dir := range strings.SplitSeq(dirs, ",") {
-		name := filepath.Join(strings.TrimSpace(dir), ".s.PGSQL."+strconv.Itoa(p.port(user)))
+		name := filepath.Join(strings.Trim(dir, "\t \""), ".s.PGSQL."+strconv.Itoa(p.port(user)))
 		files = append(files, name, name+".lock")
 	}
 	return files

@@ -66,7 +66,8 @@ func (p *Postgres) writeAll(spec StartSpec) error {
 		limits = c.Limits
 	}
 	user := p.userSettings()
-	raised := conf.Raised(user, limits)
+	corrected := p.correct(user)
+	raised := slices.Concat(corrected, conf.Raised(user, limits))
 	p.mu.Lock()
 	p.extra, p.limits, p.raised, p.closed, p.closing, p.checked, p.copies, p.refuses = extra, limits, raised, spec.GateClosed, nil, false, false, false
 	p.started = user

@@ -36,7 +36,7 @@ const leastSenders = 14
 // user's own command line and ALTER SYSTEM win over the managed file.
 func Raised(user map[string]string, need map[string]int) (out []guc.Setting) {
 	for _, n := range slices.Sorted(maps.Keys(need)) {
-		if v, err := strconv.Atoi(strings.TrimSpace(user[n])); err == nil && v < need[n] {
+		if v, ok := guc.Int(user[n]); ok && v < need[n] {
 			out = append(out, guc.Setting{Name: n, Value: strconv.Itoa(need[n])})
 		}
 	}

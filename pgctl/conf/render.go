@@ -183,7 +183,7 @@ func conditional(p ManagedParams) (lines [][2]string) {
 	}
 	for _, n := range slices.Sorted(maps.Keys(limits)) {
 		need, have := max(p.Limits[n], limits[n].least), limits[n].preset
-		if v, err := strconv.Atoi(strings.TrimSpace(p.User[n])); err == nil {
+		if v, ok := guc.Int(p.User[n]); ok {
 			have = v
 		}
 		if have < need {

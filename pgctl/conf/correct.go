@@ -1,0 +1,93 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package conf
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/pgquorum/pgquorum/guc"
+)
+
+// Correction replaces a value of the user's with which a cluster cannot work (PROTOCOL 12.2.e). It belongs at the end of the
+// command line, which wins over every other place.
+type Correction struct {
+	guc.Setting
+	Why string
+}
+
+const (
+	// fewest is the default of Postgres for WAL senders and slots, and enough connections for our own sessions and a repair.
+	fewest = 10
+	// shortestTimeout is what a busy standby or primary may take to answer. Less mostly is a number of seconds without its unit.
+	shortestTimeout = 500 * time.Millisecond
+)
+
+// Corrections are those that the user's settings need. socketDir is for a server that would have no socket that we can use.
+func Corrections(user map[string]string, socketDir string) (out []Correction) {
+	correct := func(name, value, why string) {
+		out = append(out, Correction{guc.Setting{Name: name, Value: value}, why})
+	}
+	for _, name := range []string{"max_wal_senders", "max_replication_slots"} {
+		if n, ok := guc.Int(user[name]); ok && n < fewest {
+			correct(name, strconv.Itoa(leastSenders), "standbys, clones and backups need more")
+		}
+	}
+	if n, ok := guc.Int(user["max_connections"]); ok && n < fewest {
+		correct("max_connections", strconv.Itoa(fewest), "a failover and a repair need several connections")
+	}
+	for _, name := range []string{"wal_sender_timeout", "wal_receiver_timeout"} {
+		if d, ok := guc.Duration(user[name], time.Millisecond); ok && d > 0 && d < shortestTimeout {
+			correct(name, "5s", "replication would break off again and again; a number without a unit is milliseconds")
+		}
+	}
+	for _, name := range []string{"pre_auth_delay", "post_auth_delay"} {
+		if d, ok := guc.Duration(user[name], time.Second); ok && d > 0 {
+			correct(name, "0", "the logins of pgquorum and of standbys would time out")
+		}
+	}
+	if guc.On(user["db_user_namespace"]) {
+		correct("db_user_namespace", "off", "the roles of the cluster could not log in")
+	}
+	if v := user["ssl_max_protocol_version"]; strings.EqualFold(v, "TLSv1") || strings.EqualFold(v, "TLSv1.1") {
+		correct("ssl_max_protocol_version", "TLSv1.2", "standbys accept no older version")
+	}
+	const socket = "pgquorum logs in through the first socket, which has to be a file that it may write"
+	if list, set := user["unix_socket_directories"]; set {
+		if usable := socketFirst(list, socketDir); usable != list {
+			correct("unix_socket_directories", usable, socket)
+		}
+	}
+	if mode, ok := guc.Int(user["unix_socket_permissions"]); ok && mode&0o200 == 0 {
+		correct("unix_socket_permissions", fmt.Sprintf("%#o", mode|0o700), socket)
+	}
+	return out
+}
+
+// socketFirst returns a value of unix_socket_directories that begins with an absolute path: postmaster.pid names only the first entry.
+func socketFirst(list, otherwise string) string {
+	dirs := strings.FieldsFunc(strings.TrimSpace(list), func(r rune) bool { return r == ',' })
+	switch i := slices.IndexFunc(dirs, func(dir string) bool { return filepath.IsAbs(strings.Trim(dir, "\t \"")) }); {
+	case i == 0:
+		return list
+	case i > 0:
+		return strings.Join(slices.Concat(dirs[i:], dirs[:i]), ",")
+	}
+	return strings.Join(append([]string{otherwise}, dirs...), ",")
+}
+
+// InitArgs are further arguments for the temporary server of a first start, which reads the user's files and not ours.
+func InitArgs(user map[string]string) []string {
+	args := []string{"-c", "synchronous_standby_names="} // it has no standby, so a commit would wait for ever
+	for _, c := range Corrections(user, DefaultSocketDir) {
+		args = append(args, "-c", c.Name+"="+c.Value)
+	}
+	return args
+}
+
+// DefaultSocketDir is where the clients of the base image look for a server.
+const DefaultSocketDir = "/var/run/postgresql"
