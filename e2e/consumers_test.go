@@ -49,6 +49,9 @@ func consumers(t *testing.T, image string, port int) {
 	w.must(err)
 	kept, loose := w.consumer("cdc", "host=db port=5434"), w.consumer("loose", "host=pg1,pg2,pg3 target_session_attrs=read-write")
 	w.copied("cdc")
+	if _, err := w.exec(w.ctx, first, "pgquorum switchover"); err == nil || !strings.Contains(err.Error(), "would be lost: loose.") {
+		t.Fatalf("a switchover that destroys a slot: %v", err)
+	}
 
 	// A row that only this primary has: an ordinary consumer sees it, and then it is lost.
 	var changes []time.Time

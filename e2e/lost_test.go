@@ -53,6 +53,9 @@ func TestLostNodes(t *testing.T) {
 	w.tells(first, "pgquorum health", "pgquorum recover", 0)
 	said := page.next("pgquorum recover")
 	t.Log(said)
+	if !strings.Contains(said, "The last commit that "+first+" has is of ") {
+		t.Error("it does not say how new the data are")
+	}
 	page.set("CLUSTER", said[strings.LastIndex(said, "recover ")+len("recover "):][:32])
 	page.next("pgquorum recover $CLUSTER")
 	w.holds(first, "both")
