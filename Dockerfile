@@ -16,10 +16,10 @@ COPY go.mod go.sum ./
 COPY images/deps ./images/deps
 RUN CGO_ENABLED=0 GOFLAGS=-buildvcs=false go build -trimpath -tags grpcnotrace,nethttpomithttp2 -ldflags "-s -w" -o /dev/null ./images/deps
 COPY . .
-ARG VERSION=dev
+ARG VERSION
 # Functions at every 8 bytes, not 32: the binary is 0.24 MB smaller.
 RUN CGO_ENABLED=0 GOFLAGS=-buildvcs=false go build -trimpath -tags grpcnotrace,nethttpomithttp2 \
-        -ldflags "-s -w -funcalign=8 -X main.version=${VERSION}" -o /out/pgquorum ./entrypoint
+        -ldflags "-s -w -funcalign=8 -X main.version=${VERSION:-$(sh images/version)}" -o /out/pgquorum ./entrypoint
 RUN mkdir -p /out/volume/postgresql
 
 # A gateway needs nothing but the program, and neither does a witness. Their user needs no name: it is nobody's number on most systems.

@@ -1,18 +1,11 @@
 # Three nodes that hold the data, and `db`, the address for your applications: it always leads to the node that is primary.
 #
-# Nothing but this file and the image pgquorum:18 is needed (in the repository, `make image` builds it). Make the three secrets, in
-# the directory of this file, and start:
+# `pgquorum init` writes this file, the secrets in .secrets/, and .env:
 #
-#   (umask 077; mkdir -p .secrets; cd .secrets; for f in postgres_password pgquorum_secret pgquorum_gateway_key; do [ -s $f ] || openssl rand -hex 24 >$f; done)
+#   docker run --rm -v "$PWD:/out" pgquorum:18 init
 #   docker compose up -d
 #
-# docker-compose from 1.29 on does as well. In the repository, `make up` does all of it. If Compose says
-# `bind source path does not exist`, run the first command again: it makes the secrets that are missing, and changes nothing else.
-#
-# If it says `port is already allocated`, choose others in the file .env: PGQUORUM_PORT and so on, as below.
-#
-# Compose names the volumes after this directory. Before you rename it, write its old name into the file .env, as
-# COMPOSE_PROJECT_NAME=OLDNAME. Otherwise the nodes begin with empty volumes.
+# docker-compose from 1.29 on does as well. If a port is already allocated, choose others in .env: PGQUORUM_PORT and so on, as below.
 #
 # An application of this file connects to the host `db`. With `depends_on: {db: {condition: service_healthy}}` it starts when there
 # is a primary.

@@ -1,5 +1,5 @@
-# Five nodes instead of three: the database goes on when any two of them die. Put this file beside docker-compose.yml, make the
-# secrets as that file says, and start both:
+# Five nodes instead of three: the database goes on when any two of them die. Put this file beside docker-compose.yml, and
+# start both:
 #
 #   docker compose -f docker-compose.yml -f five.yml up -d
 #

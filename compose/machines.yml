@@ -1,10 +1,9 @@
-# Three machines: this same file on each of them. `pg` holds the data. `db` is the address for the applications on the machine: it
-# always leads to the node that is primary, on whichever machine that is. docs/machines.md has the steps.
+# One node on each machine. `pg` holds the data. `db` is the address for the applications on the machine: it always leads to the
+# primary, on whichever machine that is. docs/machines.md has the steps.
 #
-# Compose names the volume after this directory. Before you rename it, write its old name into the file .env, as
-# COMPOSE_PROJECT_NAME=OLDNAME. Otherwise the node begins with an empty volume.
+# `pgquorum init --hosts` writes a directory for each machine. They differ only in .env, which names the node and its gateway.
 #
-# To begin with, edit only the next two lines: the hostnames of the machines, and their addresses.
+# The names of the nodes, and the addresses of their machines:
 x-nodes: &nodes "pg1,pg2,pg3"
 x-addresses: &addresses ["pg1:10.0.0.1", "pg2:10.0.0.2", "pg3:10.0.0.3"]
 
@@ -20,6 +19,7 @@ services:
       PGQUORUM_SECRET_FILE: /run/secrets/pgquorum_secret
       PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/pgquorum_gateway_key
       PGQUORUM_PEERS: *nodes
+      PGQUORUM_NODE: ${PGQUORUM_NODE:-} # empty: the hostname of the machine
       # Backups: set these in the file .env (docs/backups.md).
       PGQUORUM_BACKUP: ${PGQUORUM_BACKUP:-}
       PGQUORUM_BACKUP_KEEP: ${PGQUORUM_BACKUP_KEEP:-}
@@ -48,7 +48,7 @@ services:
   # A gateway: port 5432 leads to the primary, port 5433 to a standby, for reading.
   db:
     image: ${PGQUORUM_IMAGE:-pgquorum:18}
-    hostname: db # by which `pgquorum status` lists it
+    hostname: ${PGQUORUM_GATEWAY_NAME:-db} # by which `pgquorum status` lists it
     command: ["pgquorum", "gateway"]
     extra_hosts: *addresses
     environment:

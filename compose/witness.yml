@@ -1,5 +1,5 @@
 # Two nodes with the data, and a witness: pg3 votes and has no Postgres, so it takes little memory. Put this file beside
-# docker-compose.yml, make the secrets as that file says, and start both:
+# docker-compose.yml, and start both:
 #
 #   docker compose -f docker-compose.yml -f witness.yml up -d
 #

@@ -25,8 +25,8 @@ var alarming = regexp.MustCompile(`\b(WRN|ERR|WARNING|ERROR|FATAL|PANIC)\b`)
 // normal finds the first column of the table in docs/bad-input.md that lists the alarming lines of a healthy start.
 var normal = regexp.MustCompile("(?m)^\\| `([^`]+)` \\|")
 
-// TestFreshStack is the first minute of somebody who has the image and the compose file and nothing else: the commands at
-// the head of that file start it, and no node complains. A member that is replaced finds its replication slot,
+// TestFreshStack is the first minute of somebody who has the image and nothing else: the commands at
+// the head of the compose file start it, and no node complains. A member that is replaced finds its replication slot,
 // and a password that was changed in the file alone is said to be another one.
 func TestFreshStack(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
@@ -49,10 +49,7 @@ func TestFreshStack(t *testing.T) {
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join(dir, "docker-compose.yml"), text, 0o644); err != nil {
-		t.Fatal(err)
-	}
-	runIn(ctx, t, dir, commands[0])
+	runIn(ctx, t, dir, strings.Replace(commands[0], "pgquorum:18", image(), 1))
 	before, err := os.ReadFile(filepath.Join(dir, ".secrets", "pgquorum_secret"))
 	if err != nil {
 		t.Fatal(err)

@@ -62,7 +62,7 @@ func (s *site) asksLocalUsers() {
 	}
 }
 
-// composed is a site of docs/machines.md: each machine has the same directory.
+// composed is a site of docs/machines.md: each machine has a directory from `pgquorum init`.
 type composed struct {
 	*site
 	dir string // has the directories of all machines
@@ -77,19 +77,13 @@ func (c *composed) form() {
 	on := func(machine string) {
 		p.dir, p.env = c.home(machine), append(c.lab.Docker(machine), "PGQUORUM_IMAGE="+image())
 	}
-	on(nodes[0])
-	c.must(os.Mkdir(p.dir, 0o700))
-	file, err := os.ReadFile("../compose/machines.yml")
+	p.dir = c.dir
+	p.next("init --hosts")
+	var err error
+	c.password, err = readPassword(filepath.Join(c.home(nodes[0]), ".secrets"))
 	c.must(err)
-	c.must(os.WriteFile(filepath.Join(p.dir, "docker-compose.yml"), file, 0o600))
-	p.next("umask 077")
-	c.password, err = readPassword(filepath.Join(p.dir, ".secrets"))
-	c.must(err)
-	c.must(os.Remove(filepath.Join(p.dir, exported))) // the other machines have shells of their own
-	for _, m := range append(nodes[1:3:3], application) {
-		_, err := docker.Run(c.ctx, nil, "cp", "-a", c.home(nodes[0]), c.home(m))
-		c.must(err)
-	}
+	c.must(os.CopyFS(c.home(application), os.DirFS(c.home(nodes[0]))))
+	c.must(os.WriteFile(filepath.Join(c.home(application), ".env"), []byte("PGQUORUM_GATEWAY_NAME=db-"+application+"\n"), 0o600))
 	up := p.blocks
 	began := time.Now()
 	for _, m := range nodes {
@@ -115,6 +109,17 @@ func (c *composed) form() {
 		}))
 		cancel()
 	}
+	c.must(docker.Wait(deadline(c.t, 30*time.Second), "the status to list the gateway of each machine", func(ctx context.Context) error {
+		node, err := c.container(ctx, nodes[0], "pg")
+		if err != nil {
+			return err
+		}
+		res, err := node.Exec(ctx, "pgquorum", "status")
+		for _, m := range append(nodes[:3:3], application) {
+			err = errors.Join(err, not(!strings.Contains(res.Stdout, "db-"+m), "it says\n"+res.Stdout))
+		}
+		return err
+	}))
 }
 
 // compose runs the compose client in a machine's directory.

@@ -87,6 +87,7 @@ func (p *page) next(holds string) string {
 	if image := "postgres:18"; strings.Contains(block, " "+image) {
 		block = strings.ReplaceAll(block, " "+image, " "+official(p.t, "18"))
 	}
+	block = strings.ReplaceAll(block, " pgquorum:18 init", " "+image()+" init")
 	prelude := "set -eo pipefail; [ ! -f " + exported + " ] || . ./" + exported + "\n" + p.client()
 	ctx, cancel := context.WithTimeout(p.t.Context(), 2*time.Minute)
 	defer cancel()

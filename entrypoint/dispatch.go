@@ -50,6 +50,10 @@ func dispatch(args, env []string) (kind, []string) {
 }
 
 func runCommand(ctx context.Context, in invocation) int {
+	if len(in.args) > 0 && in.args[0] == "init" { // docker run IMAGE init
+		in.args = in.args[1:]
+		return initCommand(ctx, in)
+	}
 	kind, args := dispatch(in.args, in.env)
 	switch kind {
 	case kindForeign:

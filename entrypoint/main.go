@@ -29,6 +29,7 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/doors"
 	"github.com/pgquorum/pgquorum/entrypoint/early"
 	"github.com/pgquorum/pgquorum/entrypoint/watchdog"
+	"github.com/pgquorum/pgquorum/internal/scaffold"
 )
 
 // Exit codes of our own. When Postgres ends, its code is passed on, or 128+n if signal n ended it.
@@ -41,9 +42,6 @@ const (
 	exitNotFound = 127
 	exitSignal   = 128
 )
-
-// version is set by the linker (-X main.version=...).
-var version = "dev"
 
 // invocation is what a command may use of the outside world.
 type invocation struct {
@@ -91,6 +89,7 @@ func sections() []section {
 		{"Change it", orders},
 		{"Keep locks and small values that outlive Postgres", onStore},
 		{"For containers and scripts", []command{
+			{name: "init", help: scaffold.Help, run: initCommand},
 			{name: "run", help: "run Postgres (the container's entrypoint); arguments as for the image's own", run: runCommand},
 			{name: strings.Join(doors.Args, " "), run: gatewayOfNode},
 			{name: "gateway", help: "lead clients to the primary, in a container without Postgres", run: gatewayCommand},
@@ -152,7 +151,7 @@ func (c command) start(ctx context.Context, in invocation) int {
 	switch {
 	case c.ask != nil:
 		return operator(c.ask, c.help)(ctx, in)
-	case c.help == "" || c.name == "run" || len(in.args) == 0:
+	case c.help == "" || c.name == "run" || c.name == "init" || len(in.args) == 0:
 	case in.args[0] == "--help":
 		fmt.Fprint(in.stdout, cli.Help(c.help, strings.TrimSpace(c.name+" "+c.takes)))
 		return exitOK

@@ -1,0 +1,6 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+// version is the newest release in CHANGELOG.md, or the next one with -dev. images/version reads this line.
+var version = "0.2.0-dev"

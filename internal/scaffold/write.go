@@ -1,0 +1,128 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package scaffold
+
+import (
+	"crypto/rand"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"slices"
+	"strings"
+	"syscall"
+)
+
+// composeNames are the files that Compose looks for. With two of them in a directory, it ignores one.
+var composeNames = []string{composeFile, "docker-compose.yaml", "compose.yml", "compose.yaml"}
+
+func randomHex(bytes int) string {
+	b := make([]byte, bytes)
+	_, _ = rand.Read(b) // it never fails
+	return hex.EncodeToString(b)
+}
+
+// readSecrets takes the secrets that the directory has, which belong to somebody's data, and draws the others.
+func readSecrets(root *os.Root) (secrets map[string]string, kept []string, err error) {
+	secrets = map[string]string{}
+	for _, name := range secretNames {
+		file := path.Join(secretsDir, name)
+		text, err := root.ReadFile(file)
+		switch {
+		case errors.Is(err, fs.ErrNotExist):
+			secrets[name] = randomHex(24) + "\n"
+		case err != nil:
+			return nil, nil, err
+		case strings.TrimSpace(string(text)) == "":
+			return nil, nil, fmt.Errorf("%s is empty: fill it, or delete it to get a random one", file)
+		default:
+			secrets[name], kept = string(text), append(kept, file)
+		}
+	}
+	return secrets, kept, nil
+}
+
+// inTheWay finds what is there already. Even a new .env would do harm: it gives an existing project another name, and so empty volumes.
+func inTheWay(root *os.Root, files []file) error {
+	for _, f := range files {
+		paths := []string{f.path}
+		if path.Base(f.path) == composeFile {
+			paths = nil
+			for _, name := range composeNames {
+				paths = append(paths, path.Join(path.Dir(f.path), name))
+			}
+		}
+		for _, p := range paths {
+			if _, err := root.Lstat(p); err == nil {
+				return fmt.Errorf("%s exists, and init never overwrites: run it in an empty directory", p)
+			}
+		}
+	}
+	return nil
+}
+
+// writer creates files for the owner of their directory.
+type writer struct {
+	root     *os.Root
+	uid, gid int
+	created  []string
+}
+
+// write creates all files, or none.
+func write(root *os.Root, files []file) error {
+	if err := inTheWay(root, files); err != nil {
+		return err
+	}
+	info, err := root.Stat(".")
+	if err != nil {
+		return err
+	}
+	w := writer{root: root, uid: -1, gid: -1}
+	if owner, ok := info.Sys().(*syscall.Stat_t); ok && os.Geteuid() == 0 {
+		w.uid, w.gid = int(owner.Uid), int(owner.Gid)
+	}
+	for _, f := range files {
+		if err := w.create(f); err != nil {
+			for _, p := range slices.Backward(w.created) {
+				err = errors.Join(err, root.Remove(p))
+			}
+			return err
+		}
+	}
+	return nil
+}
+
+func (w *writer) create(f file) error {
+	if err := w.mkdir(path.Dir(f.path)); err != nil {
+		return err
+	}
+	out, err := w.root.OpenFile(f.path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, f.mode)
+	if err != nil {
+		return err
+	}
+	_, err = out.WriteString(f.text)
+	return errors.Join(err, w.own(f.path), out.Sync(), out.Close())
+}
+
+func (w *writer) mkdir(dir string) error {
+	if _, err := w.root.Stat(dir); err == nil {
+		return nil
+	}
+	if err := w.mkdir(path.Dir(dir)); err != nil {
+		return err
+	}
+	if err := w.root.Mkdir(dir, 0o700); err != nil {
+		return err
+	}
+	return w.own(dir)
+}
+
+func (w *writer) own(p string) error {
+	w.created = append(w.created, p)
+	if err := w.root.Lchown(p, w.uid, w.gid); !errors.Is(err, errors.ErrUnsupported) { // some shared folders have no owners
+		return err
+	}
+	return nil
+}
