@@ -1,13 +1,13 @@
 # The verbs. Each installs what it needs and does not have.
 SHELL      := /bin/bash
 MODULE     := github.com/pgquorum/pgquorum
-VERSION    ?= $(shell git describe --always --dirty 2>/dev/null || echo dev)
+VERSION    ?=
 PG         ?= 18
 BASE       ?= postgres:$(PG)
 IMAGE      ?= pgquorum:$(PG)
 GATEWAY    ?= pgquorum-gateway
 TAGS       := grpcnotrace,nethttpomithttp2
-LDFLAGS    := -s -w -funcalign=8 -X main.version=$(VERSION)
+LDFLAGS    := -s -w -funcalign=8 -X main.version=$(or $(VERSION),$(shell images/version))
 GO_FILES    = $(shell git ls-files -co --exclude-standard '*.go')
 GOLANGCI   := v2.15.0
 SIZE_LIMIT := 32000000
@@ -23,7 +23,7 @@ export PGQUORUM_GATEWAY_IMAGE = $(GATEWAY)
 STACK      := go run ./e2e/cmd/stack
 
 .DEFAULT_GOAL := help
-.PHONY: help build images image gateway-image release up down destroy status logs kill-primary test unit lint sim sim-seed sim-soak model model-large contract \
+.PHONY: help build images image gateway-image release up down destroy status logs kill-primary test test-slow unit lint sim sim-seed sim-soak model model-large contract \
 	e2e scenarios machines variants monitoring official other-backups regress chaos soak-sessions power-cuts bench bench-failover bench-throughput bench-gateway bench-store bench-backup size rss fuzz mutants mutants-containers fmt clean needs
 
 help: ## this list
@@ -42,12 +42,12 @@ image: needs ## the image pgquorum:18 (PG=17, PG=15)
 	@images/product $(BASE) $(IMAGE) $(VERSION)
 
 gateway-image: needs ## the image pgquorum-gateway: the program alone, for gateways beside applications
-	@images/product $(BASE) $(GATEWAY) $(VERSION) gateway
+	@images/product $(BASE) $(GATEWAY) '$(VERSION)' gateway
 
 release: needs ## both images to be published: of a commit, on the registry's bases by their digests, with labels that say so
 	@[ -z "$$(git status --porcelain)" ] || { git status --short; echo "release: commit this first"; exit 1; }
 	@PGQ_RELEASE=1 images/product $(BASE) $(IMAGE) $(VERSION)
-	@PGQ_RELEASE=1 images/product $(BASE) $(GATEWAY) $(VERSION) gateway
+	@PGQ_RELEASE=1 images/product $(BASE) $(GATEWAY) '$(VERSION)' gateway
 
 up: image ## build, start three nodes, wait until they replicate, print the address to connect to
 	@$(STACK) up
@@ -67,9 +67,13 @@ logs: ## what the nodes printed
 kill-primary: ## kill the primary under two running clients; print the outage and the lost rows of each
 	@$(STACK) kill-primary
 
-test: ## everything that can be tested, with times and counts per stage
+test: ## lint, unit tests, a slice of the simulation, contract tests on the newest Postgres, one failover on containers
 	@images/prepare go
-	@go run ./e2e/cmd/suite
+	@go run ./e2e/cmd/suite quick
+
+test-slow: ## the rest of CI: simulation, model check, mutants, older Postgres, all container tests
+	@images/prepare go
+	@go run ./e2e/cmd/suite slow
 
 unit: ## tests that need nothing but Go
 	@go run ./e2e/cmd/suite unit
@@ -92,8 +96,8 @@ model: ## the model check: every state of small clusters within its bounds, and 
 model-large: ## the same with larger bounds: half an hour, 6 GB of memory
 	go test -tags $(TAGS) -count=1 -timeout 0 -v ./model -run TestWorlds -args -large
 
-contract: ## the tests against real Postgres 15, 17 and 18; `make test` runs only a part of them on 17
-	@PGQ_CONTRACT=all go run ./e2e/cmd/suite images contract
+contract: ## the tests against real Postgres 15, 17 and 18; CI runs only a part of them on 17
+	@PGQ_CONTRACT=all go run ./e2e/cmd/suite images contract contract-old
 
 e2e: ## the tests on containers; one of them: RUN=TestName
 	@PGQ_E2E_RUN='$(RUN)' go run ./e2e/cmd/suite images containers
@@ -104,7 +108,7 @@ scenarios: image ## every file of e2e/scenarios on containers; some of them: SCE
 machines: image ## three simulated machines, with plain Docker and as a Swarm: every fault with its outage. As root, on Linux
 	PGQ_MACHINES=all go test -tags $(TAGS),e2e,bench -count=1 -timeout 30m -run '^Test(Machines|Swarm)$$' -v ./e2e
 
-variants: image gateway-image ## container tests for which `make test` has no time: other numbers of nodes, lost ones, hung and full disks, other images, new secrets
+variants: image gateway-image ## container tests for which CI has no time: other numbers of nodes, lost ones, hung and full disks, other images, new secrets
 	@for major in 17 15; do images/product postgres:$$major $(firstword $(subst :, ,$(IMAGE))):$$major $(VERSION) || exit; done
 	PGQ_VARIANTS=1 go test -tags $(TAGS),e2e -count=1 -timeout 60m -run '^Test(Variants|ParadeDB|Families|Members|ReadReplica|LostNodes|Grow|InDoubt|NewSecret|OddImage|ForeignImage|UpgradePage|UpgradeCommand|LostInUpgrade|NewerImage|MovingIn|ConsumersOn17|StuckDisks|FullWALDisk|Crowded|NoLocks|WritesRefused|NoRoomForACopy|BrokenOff|CommitTimeout|LastChanges|TableBack)$$' -v ./e2e
 

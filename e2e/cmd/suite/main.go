@@ -1,14 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command suite runs the stages of `make test`, counts their tests and prints the time of each. Its last line is
+// Command suite runs the stages of `make test` and `make test-slow`, counts their tests and prints the time of each. Its last line is
 // "N passed, N failed, N skipped"; it exits with 1 when anything failed.
 //
-// Start with stages in stages.go. With arguments, only the stages named run.
+// Start with stages in stages.go. The arguments name a group, or stages.
 package main
 
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -38,9 +39,15 @@ func main() {
 	}
 }
 
-// run runs the stages named, or all, in order.
+// run runs the stages named, in order.
 func run(ctx context.Context, out io.Writer, names []string) (counts, error) {
 	var total counts
+	if len(names) == 0 {
+		return total, errors.New("name a group (quick, slow) or stages")
+	}
+	if len(names) == 1 && groups[names[0]] != nil {
+		names = groups[names[0]]
+	}
 	for _, n := range names {
 		if !slices.ContainsFunc(stages(), func(s stage) bool { return s.name == n }) {
 			return total, fmt.Errorf("no stage is named %q", n)
@@ -61,10 +68,10 @@ func run(ctx context.Context, out io.Writer, names []string) (counts, error) {
 	made := make(chan ended, 1) // the images, which are mostly waited for, while the stages run that need none
 	var said bytes.Buffer
 	for _, s := range stages() {
-		if len(names) > 0 && !slices.Contains(names, s.name) {
+		if !slices.Contains(names, s.name) {
 			continue
 		}
-		if s.name == "images" {
+		if s.docker && !s.images { // it makes them
 			go func() { made <- p.play(ctx, &said, s) }()
 			p.images = made
 			continue

@@ -33,23 +33,37 @@ const (
 type stage struct {
 	name, what string
 	docker     bool // it needs a docker daemon
-	images     bool // it needs what the stage "images" makes
+	images     bool // it needs what the stage "image" or "images" makes
 	run        func(context.Context, *report)
 }
+
+// The major versions of Postgres that are tested.
+var newest, older = []string{"18"}, []string{"17", "15"}
 
 // stages in the order in which they run: what fails fast and cheaply comes first. The images are made meanwhile.
 func stages() []stage {
 	return []stage{
-		{"images", "base images and the product's for 18, 17 and 15", true, false, images},
+		{"image", "the product's image for Postgres 18, and its bases", true, false, imagesOf(newest)},
+		{"images", "the product's images for 18, 17 and 15 and for gateways, and their bases", true, false, allImages},
 		{"build", "the binary", false, false, build},
 		{"lint", "gofmt, go vet, golangci-lint, the job for Nomad, govulncheck", false, false, lint},
 		{"size", "the binary's size", false, false, size},
 		{"unit", "tests that need nothing but Go", false, false, unit},
+		{"seeds", "a slice of the simulation", false, false, someSeeds},
 		{"simulation", "the whole on virtual time", false, false, simulation},
 		{"model", "every state of small clusters", false, false, modelCheck},
-		{"contract", "our code against real Postgres 15 and 18; 17 wholly only by `make contract`", true, true, contract},
+		{"mutants", "a sample of broken builds, which the tests must find", false, false, mutants},
+		{"contract", "our code against real Postgres 18", true, true, contractOn(newest)},
+		{"contract-old", "our code against real Postgres 15, and a part of it against 17", true, true, contractOn(older)},
+		{"failover", "three nodes and a gateway, through a kill and a switchover", true, true, failover},
 		{"containers", "the shipped image and compose file", true, true, containers},
 	}
+}
+
+// groups are the stages of `make test` and of `make test-slow`.
+var groups = map[string][]string{
+	"quick": {"image", "build", "lint", "size", "unit", "seeds", "contract", "failover"},
+	"slow":  {"images", "simulation", "model", "mutants", "contract-old", "containers"},
 }
 
 // command runs a program, logs all of its output and returns it.
@@ -77,33 +91,25 @@ func check(ctx context.Context, r *report, what string, name string, args ...str
 	return true
 }
 
-func images(ctx context.Context, r *report) {
-	tools := []string{"docker", "compose"}
-	if !check(ctx, r, "prepare", "images/prepare", tools...) || !check(ctx, r, "base images", "images/build") {
-		return
+func imagesOf(majors []string) func(context.Context, *report) {
+	return func(ctx context.Context, r *report) {
+		if !check(ctx, r, "prepare", "images/prepare", "docker", "compose") {
+			return
+		}
+		for _, major := range majors {
+			check(ctx, r, "pgquorum:"+major, "images/product", "postgres:"+major, "pgquorum:"+major)
+		}
 	}
-	for _, major := range majors() {
-		check(ctx, r, "pgquorum:"+major, "images/product", "postgres:"+major, "pgquorum:"+major, version(ctx))
-	}
-	check(ctx, r, "pgquorum-gateway", "images/product", "postgres:18", "pgquorum-gateway", version(ctx), "gateway")
 }
 
-func majors() []string { return []string{"18", "17", "15"} }
-
-func version(ctx context.Context) string {
-	if v := os.Getenv("VERSION"); v != "" {
-		return v
+func allImages(ctx context.Context, r *report) {
+	if imagesOf(slices.Concat(newest, older))(ctx, r); r.failed == 0 {
+		check(ctx, r, "pgquorum-gateway", "images/product", "postgres:18", "pgquorum-gateway", "", "gateway")
 	}
-	out, err := command(ctx, io.Discard, nil, "git", "describe", "--always", "--dirty")
-	if err != nil {
-		return "dev"
-	}
-	return strings.TrimSpace(out)
 }
 
 func build(ctx context.Context, r *report) {
-	check(ctx, r, "go build", "go", "build", "-trimpath", "-tags", tags,
-		"-ldflags", "-s -w -funcalign=8 -X main.version="+version(ctx), "-o", binary, "./entrypoint")
+	check(ctx, r, "go build", "make", "--no-print-directory", "build")
 }
 
 func lint(ctx context.Context, r *report) {

@@ -17,6 +17,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/pgquorum/pgquorum/e2e/seed"
 )
 
 // goTest runs a command that prints the events of `go test -json` and adds them to the report.
@@ -109,11 +111,17 @@ func coverShare(out string) (float64, error) {
 	return strconv.ParseFloat(m[1], 64)
 }
 
+// someSeeds begins far from the seeds of the whole simulation, so that the two do not run the same ones.
+func someSeeds(ctx context.Context, r *report) {
+	start := strconv.FormatUint(seed.First()+1<<32, 10)
+	goTest(r, exec.CommandContext(ctx, "go", "test", "-json", "-tags", tags, "-count=1", "-run", "^TestSeeds$", "./sim", "-args", "-seeds", "50", "-start", start))
+}
+
+func mutants(ctx context.Context, r *report) {
+	goTest(r, exec.CommandContext(ctx, "go", "test", "-json", "-tags", tags, "-count=1", "-run", "^TestMutants$", ".", "-args", "-mutants", "sample"))
+}
+
 func simulation(ctx context.Context, r *report) {
-	if _, err := os.Stat("sim"); err != nil {
-		r.skip("simulation", "there is no sim/ yet")
-		return
-	}
 	args := []string{"test", "-json", "-tags", tags, "-count=1", "-timeout", "15m", "./sim"}
 	if n := os.Getenv("PGQ_SIM_SEEDS"); n != "" {
 		args = append(args, "-args", "-seeds", n)
@@ -125,26 +133,36 @@ func modelCheck(ctx context.Context, r *report) {
 	goTest(r, exec.CommandContext(ctx, "go", "test", "-json", "-tags", tags, "-count=1", "-timeout", "15m", "./model"))
 }
 
-// containers runs the tests of e2e. Those of the cluster measure times and run one after the other; those of single
-// containers mostly wait and run three at a time afterwards.
+// failoverTest is the container test of `make test`.
+const failoverTest = "^TestKeptSessions$"
+
+func failover(ctx context.Context, r *report) { e2e(ctx, r, "-run", failoverTest) }
+
+// containers runs the other tests of e2e, or those that PGQ_E2E_RUN names: all, if it is set and empty.
 func containers(ctx context.Context, r *report) {
-	args := []string{"test", "-json", "-tags", tags + ",e2e", "-count=1", "-timeout", "35m", "-parallel", "3"}
-	if run := os.Getenv("PGQ_E2E_RUN"); run != "" {
-		args = append(args, "-run", run)
+	if run, given := os.LookupEnv("PGQ_E2E_RUN"); given {
+		e2e(ctx, r, "-run", run)
+		return
 	}
-	goTest(r, exec.CommandContext(ctx, "go", append(args, "./e2e")...))
+	e2e(ctx, r, "-skip", failoverTest)
+}
+
+// e2e runs tests of a cluster one at a time, because they measure times. Those of single containers mostly wait, and run three at a
+// time afterwards.
+func e2e(ctx context.Context, r *report, flag, pattern string) {
+	goTest(r, exec.CommandContext(ctx, "go", "test", "-json", "-tags", tags+",e2e", "-count=1", "-timeout", "45m", "-parallel", "3", flag, pattern, "./e2e"))
+}
+
+func contractOn(majors []string) func(context.Context, *report) {
+	return func(ctx context.Context, r *report) { contract(ctx, r, majors) }
 }
 
 // contract compiles each package's contract tests once and runs them in a container of each major, where the programs
 // are that the product will find.
-func contract(ctx context.Context, r *report) {
+func contract(ctx context.Context, r *report, majors []string) {
 	files, err := contractFiles(".")
 	if err != nil {
 		r.fail("contract", err.Error())
-		return
-	}
-	if len(files) == 0 {
-		r.skip("contract", "no file is tagged contract yet")
 		return
 	}
 	dir, err := filepath.Abs(".cache/contract")
@@ -160,7 +178,7 @@ func contract(ctx context.Context, r *report) {
 			continue
 		}
 		r.passed-- // compiling is no test
-		for _, major := range majors() {
+		for _, major := range majors {
 			if list := contractTests(names, major, os.Getenv("PGQ_CONTRACT") == "all"); len(list) > 0 {
 				runs = append(runs, contractCommand(ctx, dir, name, pkg, major, list))
 			}
@@ -195,7 +213,7 @@ func twoAtATime(r *report, runs []*exec.Cmd) {
 // ofThe17 finds the tests of what is new in Postgres 17, and of going from one major version to another.
 var ofThe17 = regexp.MustCompile(`Logical|Slot|Upgrade|NewerImage`)
 
-// contractTests picks the tests for a major version. `make test` has the time for all of them only on the oldest and the newest.
+// contractTests picks the tests for a major version. CI has the time for all of them only on the oldest and the newest.
 func contractTests(names []string, major string, all bool) []string {
 	if all || major != "17" {
 		return names
