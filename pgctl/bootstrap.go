@@ -82,7 +82,7 @@ func (p *Postgres) runInit(ctx context.Context) error {
 	env = append(env, "PGDATA="+p.opt.DataDir, "POSTGRES_INITDB_ARGS="+p.initArgs())
 	var out initOutput
 	run := toolSpec{env: env, passOn: true, stdout: out.stdout, stderr: out.stderr}
-	server := slices.Clone(p.opt.ServerArgs)
+	server := slices.Concat(p.opt.ServerArgs, conf.InitArgs(p.userSettings()))
 	if p.userSettings()["data_directory"] != "" {
 		server = append(server, "-c", "data_directory="+p.opt.DataDir)
 	}
