@@ -64,7 +64,7 @@ func (c Call) order(ctx context.Context, o cluster.Operation) int {
 		return exitUsage
 	case len(rest) == 0:
 	case o.Target, o.Names:
-		r.Target = cluster.NodeName(rest[0])
+		r.Target = cluster.NameOf(rest[0])
 	case o.Old:
 		r.Old = rest[0]
 	default:

@@ -62,6 +62,7 @@ func (n *node) fail(err error) {
 func (n *node) servers(ctx context.Context) ([]component, error) {
 	cfg := &n.opt.Config
 	o := api.Options{Node: apiNode{n}, CA: n.ca, Facts: n.facts, Log: n.log, Port: cfg.APIPort, Counters: n.counters, Store: n.desk, Token: cfg.APIToken.Reveal()}
+	o.VerbatimToken = cfg.Verbatim.APIToken.Reveal()
 	sock, err := api.ListenSocket(n.opt.Postgres.RunDir, -1, -1)
 	if err != nil {
 		return nil, err
@@ -100,7 +101,7 @@ func (n *node) openDoors(ctx context.Context) error {
 		return err
 	}
 	n.doors, err = doors.New(doors.Options{
-		Order:    doors.Order{Nodes: doors.Nodes(cfg.Members), Key: n.key, TLSOnly: cfg.GatewayTLS == config.TLSRequire, LogLevel: cfg.LogLevel, LogFormat: cfg.LogFormat},
+		Order:    doors.Order{Nodes: doors.Nodes(cfg.Members), Key: n.key, VerbatimKey: n.verbatimKey, TLSOnly: cfg.GatewayTLS == config.TLSRequire, LogLevel: cfg.LogLevel, LogFormat: cfg.LogFormat},
 		Children: n.opt.Children, Log: n.log,
 		Env: slices.DeleteFunc(slices.Clone(n.opt.Postgres.Env), func(kv string) bool { return !strings.HasPrefix(kv, "TZ=") }), // for its log
 	}, ports)
