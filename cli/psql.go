@@ -15,6 +15,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cli/doctor"
+	"github.com/pgquorum/pgquorum/internal/pgctl/libpq"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
@@ -72,6 +73,9 @@ func (c Call) login(to []string) []string {
 		name, _, _ := strings.Cut(kv, "=")
 		return slices.Contains([]string{"HOME", "PGHOST", "PGPORT", "PGHOSTADDR", "PGSERVICE"}, name)
 	})
+	if len(to) > 0 && strings.HasPrefix(to[0], "PGHOST=/") {
+		env = libpq.ForSocket(env)
+	}
 	user := cmp.Or(c.Getenv("PGUSER"), c.orFile("POSTGRES_USER"), "postgres")
 	return append(env, append(to, "PGUSER="+user, "PGDATABASE="+cmp.Or(c.Getenv("PGDATABASE"), c.orFile("POSTGRES_DB"), user))...)
 }

@@ -59,7 +59,7 @@ func Run(ctx context.Context, s Server, withWAL bool, to Taker) (start, end clus
 }
 
 func connect(ctx context.Context, s Server) (*pgconn.PgConn, error) {
-	// Each value that an environment variable of libpq could change is set below. Such a session is in no database.
+	// pgx would also obey the variables of libpq: main has unset them. Such a session is in no database.
 	cfg, err := pgconn.ParseConfig(fmt.Sprintf("host='%s' port=%d user=%s sslmode=disable passfile=/dev/null", s.Dir, s.Port, conf.LocalRole))
 	if err != nil {
 		return nil, err

@@ -1,0 +1,44 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// Package libpq keeps the connection variables of libpq out of pgquorum's own connections. Nodes often share an env_file with an
+// application, and there these variables describe how the application connects.
+package libpq
+
+import (
+	"os"
+	"slices"
+	"strings"
+)
+
+// Unset takes the variables out of this process's own environment, of which env is a copy. Programs that we start get theirs from the copy.
+// pgx reads them by itself at every connection, and no connection string cancels PGSERVICE.
+func Unset(env []string) {
+	for _, kv := range env {
+		if name, _, _ := strings.Cut(kv, "="); strings.HasPrefix(name, "PG") && !strings.Contains(name, "_") || name == "PGCONNECT_TIMEOUT" {
+			_ = os.Unsetenv(name) // it cannot fail on Linux
+		}
+	}
+}
+
+// demands are the variables by which libpq refuses a server or is sent to another one whatever the host is.
+var demands = []string{
+	"PGCHANNELBINDING", "PGGSSENCMODE", "PGMAXPROTOCOLVERSION", "PGMINPROTOCOLVERSION", "PGREQUIREAUTH", "PGREQUIREPEER", "PGREQUIRESSL", "PGSERVICE",
+	"PGTARGETSESSIONATTRS",
+}
+
+// ForSocket is the environment for the user's programs that we point at this node's unix socket, such as init scripts. It leaves out what
+// such a connection cannot satisfy. Variables such as PGOPTIONS and PGUSER stay: the user may have set them for these programs.
+func ForSocket(env []string) []string {
+	return slices.DeleteFunc(slices.Clone(env), func(kv string) bool {
+		name, value, _ := strings.Cut(kv, "=")
+		switch name { // libpq ignores TLS on a socket, but first checks these against sslmode
+		case "PGSSLCERTMODE", "PGSSLNEGOTIATION":
+			return true
+		case "PGSSLROOTCERT":
+			return value == "system"
+		case "PGSSLMODE": // drivers have modes of their own, such as no-verify
+			return !slices.Contains([]string{"disable", "allow", "prefer", "require", "verify-ca", "verify-full"}, value)
+		}
+		return slices.Contains(demands, name)
+	})
+}
