@@ -248,6 +248,7 @@ func TestContractLoginsBehindALock(t *testing.T) {
 	w.must(a.Checkpoint(w.ctx))
 	w.exec(locker, "COMMIT")
 	w.until("our sessions are in postgres again", func() bool {
+		_, _ = a.Observe(w.ctx)
 		out, err := a.run(w.ctx, "test", "SELECT current_database()")
 		return err == nil && out[0][0] == mainDB
 	})

@@ -102,12 +102,13 @@ const tablesMore = 20 * time.Second
 const receiverSQL = "SELECT status, received_tli, flushed_lsn FROM pg_stat_wal_receiver"
 
 // Observe reads the status of a running Postgres in one round trip. It uses a kept session, so that it works even
-// when Postgres accepts no more connections.
+// when Postgres accepts no more connections. Call it several times a second: it also has our sessions give way (home.go).
 func (p *Postgres) Observe(ctx context.Context) (Status, error) {
 	p.hurryUnasked()
 	cancelled, pid := p.cancelledWaits() // first: what was cancelled is before the end of WAL that is read now
 	out, err := p.ask(ctx, forLooking, observeSQL)
-	if err != nil && ctx.Err() != nil && p.mainGone.Load() && p.answers(context.WithoutCancel(ctx)) {
+	p.tendSessions(ctx)
+	if err != nil && ctx.Err() != nil && p.homes.mayWait() && p.answers(context.WithoutCancel(ctx)) {
 		err = ErrTemplateBusy
 	}
 	if sqlState(err) == codeFull {
@@ -296,7 +297,7 @@ func (p *Postgres) Compare(ctx context.Context, job sorted.Job, tell func(string
 	return found, texts, err
 }
 
-// answers reports whether Postgres answers a client that asks for another database than template1.
+// answers reports whether Postgres answers a client before it looks at his database.
 func (p *Postgres) answers(ctx context.Context) bool {
 	g, _, err := p.gateOf()
 	return err == nil && g.Answers(ctx)

@@ -139,8 +139,8 @@ type Postgres struct {
 	closing    *procfs.Ending // the sessions of before it was closed; nil: it is open, or was closed from the start
 	checked    bool           // a new session has shown the settings that were applied last
 	kept       [keptCount]*session
-	inTemplate atomic.Bool   // our sessions use template1
-	mainGone   atomic.Bool   // they do so because there is no database postgres, and not because of a lock in it
+	homes      homes
+	evictions  atomic.Uint64 // changes when sessions of ours are ended: see evicted
 	renewed    atomic.Int64  // the second in which renew has tried last
 	connecting chan struct{} // held while connecting to template1
 	lookingUp  chan struct{} // held while a password is looked up for a gateway
@@ -182,6 +182,7 @@ func New(opt Options) (*Postgres, error) {
 	if p.image, err = p.version(kit.Programs{Bin: opt.BinDir}); err != nil {
 		return nil, err
 	}
+	p.loadHomes()
 	p.env = serverEnv(opt.Env, p.serviceFile())
 	for _, dir := range []string{opt.StateDir, p.confDir(), opt.RunDir} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {

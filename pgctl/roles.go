@@ -28,11 +28,9 @@ import (
 // each connection. Server and libpq of 15 to 18 accept it.
 const scramIterations = 1
 
-// rewindFunctions are the functions that pg_rewind calls on its source.
-var rewindFunctions = []string{
-	"pg_ls_dir(text, boolean, boolean)", "pg_stat_file(text, boolean)", "pg_read_binary_file(text)",
-	"pg_read_binary_file(text, bigint, bigint, boolean)",
-}
+// rewindFunctions is a table f of the functions that pg_rewind calls on its source.
+const rewindFunctions = `unnest(ARRAY['pg_catalog.pg_ls_dir(text, boolean, boolean)', 'pg_catalog.pg_stat_file(text, boolean)',
+	'pg_catalog.pg_read_binary_file(text)', 'pg_catalog.pg_read_binary_file(text, bigint, bigint, boolean)']) f`
 
 // EnsureRole creates or corrects the cluster's two roles: restoring a dump of another cluster changes them, and so may a script that
 // locks unknown roles. It reports whether anything had to change. Call it on a primary only. It does not wait for standbys: perhaps they
@@ -46,20 +44,25 @@ func (p *Postgres) EnsureRole(ctx context.Context) (changed bool, err error) {
 	if err := p.keepDatabase(ctx, s); err != nil {
 		return false, fmt.Errorf("keep a database open for our sessions: %w", err)
 	}
-	if changed, err = p.ensureRole(ctx, s); err != nil {
+	if changed, err = p.putRolesBack(ctx, s); err != nil {
 		return false, fmt.Errorf("ensure replication role: %w", err)
 	}
-	return changed, nil
+	granted, err := p.putGrantsBack(ctx, s)
+	if err != nil {
+		return false, fmt.Errorf("grant the cluster's roles what they need: %w", err)
+	}
+	return changed || granted, nil
 }
 
-// keepDatabase opens the database of a kept session again, if somebody has closed both in which our sessions can be (PROTOCOL 12.6).
+// keepDatabase opens postgres or template1 again if neither is open: other nodes can log in to no other database (PROTOCOL 12.6).
 func (p *Postgres) keepDatabase(ctx context.Context, s *session) error {
-	out, err := s.query(ctx, "SELECT FROM pg_database WHERE datallowconn AND datname IN ('"+mainDB+"', '"+templateDB+"')")
-	if err != nil || len(out[0]) > 0 {
+	out, err := s.query(ctx, "SELECT datname, datallowconn FROM pg_database WHERE datname IN ('"+mainDB+"', '"+templateDB+"') AND datconnlimit <> -2 ORDER BY 2 DESC, 1")
+	if err != nil || len(out[0]) == 0 || out[0][0][1] == "t" {
 		return err
 	}
-	p.opt.Log.Warn("a database is opened again: the cluster needs postgres or template1; to keep users out, REVOKE CONNECT from PUBLIC", "name", s.db)
-	_, err = s.query(ctx, "SET LOCAL lock_timeout = '200ms'; ALTER DATABASE "+s.db+" ALLOW_CONNECTIONS true")
+	db := out[0][0][0]
+	p.opt.Log.Warn("a database is opened again: the cluster needs postgres or template1; to keep users out, REVOKE CONNECT from PUBLIC", "name", db)
+	_, err = s.change(ctx, []string{"ALTER DATABASE " + db + " ALLOW_CONNECTIONS true"})
 	return err
 }
 
@@ -80,7 +83,7 @@ func putBack(name, attributes string, secret Secret, found []row) []string {
 	return nil
 }
 
-func (p *Postgres) ensureRole(ctx context.Context, s *session) (bool, error) {
+func (p *Postgres) putRolesBack(ctx context.Context, s *session) (bool, error) {
 	name, lit, local := conf.SQLName(p.opt.ReplUser), conf.SQLText(p.opt.ReplUser), conf.SQLText(conf.LocalRole)
 	const logsIn = "SELECT coalesce(rolpassword, ''), rolcanlogin AND rolreplication AND rolconnlimit = -1 AND coalesce(rolvaliduntil, 'infinity') = 'infinity'"
 	out, err := s.query(ctx, logsIn+` AND NOT (rolsuper OR rolcreaterole OR rolcreatedb OR rolbypassrls) FROM pg_authid WHERE rolname = `+lit+`;
@@ -104,39 +107,47 @@ func (p *Postgres) ensureRole(ctx context.Context, s *session) (bool, error) {
 		}
 		sql = append(sql, revoke)
 	}
-	if len(out[0]) == 0 {
-		sql = append(sql, grants(s.db, name)...)
-	} else if ok, err := p.hasGrants(ctx, s); err != nil {
-		return false, err
-	} else if !ok {
-		sql = append(sql, grants(s.db, name)...)
-	}
+	return s.change(ctx, sql)
+}
+
+// change runs statements, if there are any, as one transaction. An error leaves none open.
+func (s *session) change(ctx context.Context, sql []string) (changed bool, err error) {
 	if len(sql) == 0 {
 		return false, nil
 	}
-	// Whoever may change these roles can also lock them. Others watch Postgres in this session, so it must not wait for him.
-	// One query is one transaction, and an error leaves none open.
+	// Whoever may change these objects can also lock them. Others watch Postgres in this session, so it must not wait for him.
 	_, err = s.query(ctx, "SET LOCAL lock_timeout = '200ms'; "+strings.Join(sql, "; "))
 	return err == nil, err
 }
 
-// grants lets the role call what pg_rewind needs, in the database that our sessions use.
-func grants(db, name string) []string {
-	sql := []string{"GRANT CONNECT ON DATABASE " + db + " TO " + name, "GRANT USAGE ON SCHEMA pg_catalog TO " + name}
-	for _, f := range rewindFunctions {
-		sql = append(sql, "GRANT EXECUTE ON FUNCTION pg_catalog."+f+" TO "+name)
-	}
-	return sql
-}
-
-func (p *Postgres) hasGrants(ctx context.Context, s *session) (bool, error) {
+// putGrantsBack grants only what is missing: a restore may be changing the same objects, and one of two such statements fails.
+//
+// The replication role gets what pg_rewind needs, in database postgres. It gets that in template1 only if postgres is gone, because every new
+// database would inherit it.
+//
+// Both roles get CONNECT on template0, which lets nobody in and is in no dump. Postgres refuses to drop a role that has a privilege, so the
+// DROP ROLE in a dump of pg_dumpall --clean cannot take them away.
+func (p *Postgres) putGrantsBack(ctx context.Context, s *session) (bool, error) {
 	role := conf.SQLText(p.opt.ReplUser)
-	terms := []string{"has_database_privilege(" + role + ", current_database(), 'CONNECT')"}
-	for _, f := range rewindFunctions {
-		terms = append(terms, "has_function_privilege("+role+", 'pg_catalog."+f+"', 'EXECUTE')")
+	here := "current_database() = '" + mainDB + "'"
+	if p.homes.mainGone() {
+		here = "current_database() IN ('" + mainDB + "', '" + templateDB + "')"
 	}
-	out, err := s.query(ctx, "SELECT "+strings.Join(terms, " AND "))
-	return err == nil && out[0][0][0] == "t", err
+	out, err := s.query(ctx, `SELECT 'CONNECT ON DATABASE template0', rolname FROM pg_database d, pg_authid a WHERE datname = 'template0' AND datconnlimit <> -2
+			AND rolname IN (`+role+`, '`+conf.LocalRole+`') AND NOT EXISTS (SELECT FROM aclexplode(datacl) WHERE grantee = a.oid)
+		UNION ALL SELECT what, `+role+` FROM (
+			SELECT 'CONNECT ON DATABASE ' || current_database() WHERE NOT has_database_privilege(`+role+`, current_database(), 'CONNECT')
+			UNION ALL SELECT 'USAGE ON SCHEMA pg_catalog' WHERE NOT has_schema_privilege(`+role+`, 'pg_catalog', 'USAGE')
+			UNION ALL SELECT 'EXECUTE ON FUNCTION ' || f FROM `+rewindFunctions+` WHERE NOT has_function_privilege(`+role+`, f, 'EXECUTE')
+		) missing (what) WHERE `+here)
+	if err != nil {
+		return false, err
+	}
+	var sql []string
+	for _, r := range out[0] {
+		sql = append(sql, "GRANT "+r[0]+" TO "+conf.SQLName(r[1]))
+	}
+	return s.change(ctx, sql)
 }
 
 // verifier is the form in which Postgres stores a password of ours.
@@ -312,6 +323,7 @@ func (p *Postgres) keepLogical(ctx context.Context, c Consumers) (out Logical, e
 			return out, err
 		}
 		out.Keep, out.End, out.Advice = slots.OnPrimary(have, p.major())
+		out.Advice = append(out.Advice, p.homes.advice()...)
 		if slices.ContainsFunc(have, func(s slots.Logical) bool { return s.Active && slices.Contains(c.Slots, s.Name) }) {
 			// A copy begins where no transaction is open. This record is such a place, and Postgres writes one only every 15 s.
 			_, err = p.ask(ctx, forLooking, "SELECT pg_log_standby_snapshot()")
@@ -327,9 +339,7 @@ func (p *Postgres) keepLogical(ctx context.Context, c Consumers) (out Logical, e
 		}
 		p.opt.Log.Info("a logical slot was dropped, which this node had as the primary", "slot", name)
 	}
-	if out.Unready, out.Advice = slots.Unready(c.Slots, have); len(out.Unready) > 0 && p.mainGone.Load() {
-		out.Advice = append(out.Advice, "logical slots are copied over database postgres, which is not there: CREATE DATABASE postgres")
-	}
+	out.Unready, out.Advice = slots.Unready(c.Slots, have)
 	// Only now: a slot of the same name would end the slot sync worker, and Postgres starts the next one 10 s later.
 	// Nobody but that worker can drop a copy, so it goes on until the last one is gone.
 	copies := p.major() >= slots.FirstWithFailover && (len(c.Slots) > 0 || slices.ContainsFunc(have, func(s slots.Logical) bool { return s.Copy }))
@@ -371,22 +381,27 @@ const codeSlotInUse = "55006"
 func (p *Postgres) setLogical(c Consumers, copies bool) error {
 	p.setting.Lock()
 	defer p.setting.Unlock()
+	gone := p.homes.mainGone()
 	p.mu.Lock()
-	s, checked, had := p.applied, p.checked, p.copies
+	s, checked, had, extra := p.applied, p.checked, p.copies, p.extra
 	p.copies = copies
+	if copies { // only then, because a change restarts the WAL receiver
+		p.extra = withSyncDatabase(extra, gone)
+	}
+	same := had == copies && slices.Equal(extra, p.extra)
 	p.mu.Unlock()
 	last := s.Awaited
 	if c.Primary && slices.Equal(s.SyncNames, c.Names) { // if the list has changed meanwhile, the Awaited that came with it stays
 		s.Awaited = c.Awaited
 	}
-	if had == copies && slices.Equal(s.Awaited, last) {
+	if same && slices.Equal(s.Awaited, last) {
 		return nil
 	}
 	changed, err := p.write(s, true)
 	p.mu.Lock()
 	p.checked = checked
 	if err != nil {
-		p.copies = had
+		p.copies, p.extra = had, extra
 	}
 	p.mu.Unlock()
 	if err != nil || !changed {

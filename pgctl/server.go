@@ -30,6 +30,8 @@ const (
 
 	sendersPoll  = 10 * time.Millisecond // how often Stop looks for WAL senders to end
 	leftoverWait = 5 * time.Second       // how long Start waits for an earlier server that is still stopping
+
+	unreachableLimit = 3 * time.Second // how long Start tries to reach a server that says it is ready
 )
 
 // StartSpec says how Postgres is to be started.
@@ -258,6 +260,8 @@ func (p *Postgres) prepareStart(spec StartSpec) error {
 
 func (p *Postgres) awaitReady(ctx context.Context, s *server, elected bool) error {
 	wait := starved{next: time.Now().Add(time.Second)}
+	var failing time.Time // since when logins fail without an answer from Postgres
+	warn := sync.OnceFunc(func() { p.opt.Log.Warn("postgres is ready, but our login waits, perhaps for a lock") })
 	return poll(ctx, startPoll, func() (bool, error) {
 		select {
 		case <-s.child.Done():
@@ -283,8 +287,16 @@ func (p *Postgres) awaitReady(ctx context.Context, s *server, elected bool) erro
 		if login.Err() != nil && (elected || wait.yet(s.child.Pid(), p.Parked())) { // yet: the second time, so in template1 too: see connect
 			return s.letsNobodyIn(elected)
 		}
-		// 57P03: Postgres is still starting. Any other error that it reports will not go away by waiting.
-		if code := sqlState(err); code != "" && code != "57P03" && code != codeFull {
+		switch code := sqlState(err); {
+		case code == "57P03" || code == codeFull || code == codeDropped: // 57P03: Postgres is still starting
+			failing = time.Time{}
+		case code != "": // it will not go away by waiting
+			return false, err
+		case login.Err() != nil || errors.Is(err, errLoginsWait):
+			warn()
+		case failing.IsZero(): // Postgres may be ending, and its exit says more
+			failing = time.Now()
+		case time.Since(failing) > unreachableLimit:
 			return false, err
 		}
 		return false, nil

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/pgctl/home"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
@@ -25,29 +26,30 @@ var ErrNotRunning = errors.New("postgres is not running")
 // connectTimeout bounds a connection over the unix socket when ctx has no earlier end.
 const connectTimeout = 5 * time.Second
 
-// Our sessions are in database postgres. initdb creates it, but users may drop, rename or close it. Then our sessions
-// are in template1.
+// Our sessions are in database postgres while they can be there, else in template1, else in a database of the users: see home.go.
 const (
-	mainDB     = "postgres"
-	templateDB = "template1"
+	mainDB     = home.Main
+	templateDB = home.Template
 )
 
-// ErrTemplateBusy means that our sessions have to use template1, because there is no database postgres, and that a
-// CREATE DATABASE is copying template1. Postgres itself answers.
-var ErrTemplateBusy = errors.New("template1 is being copied, and database postgres is gone")
+// ErrTemplateBusy means that our sessions cannot be in database postgres, and that logins to the other database wait, mostly
+// because a CREATE DATABASE is copying template1. Postgres itself answers.
+var ErrTemplateBusy = errors.New("every database that our sessions can use is locked")
 
 // ErrFull means that Postgres has refused our session too, because all connections are taken. That is an answer.
 var ErrFull = errors.New("all connections to postgres are taken")
 
 // session is a connection of the local role. It is used by one goroutine at a time.
 type session struct {
-	db      string
 	turn    chan struct{} // holds one element while somebody uses conn
 	conn    *pgconn.PgConn
 	ended   atomic.Bool            // nothing more can be asked in it
 	warning atomic.Pointer[string] // the first WARNING that Postgres sent
 	users   int                    // how many use this kept session now; guarded by Postgres.mu
 }
+
+// pid is the process id of its backend.
+func (s *session) pid() string { return strconv.FormatUint(uint64(s.conn.PID()), 10) }
 
 // errClosed means that a session had ended before a statement was sent.
 var errClosed = errors.New("the session has ended")
@@ -98,43 +100,39 @@ func (p *Postgres) ours() map[string]string {
 // other holds settings that this session needs to be different from ours.
 func (p *Postgres) connect(ctx context.Context, name string, other map[string]string) (*session, error) {
 	params := p.params(name, other)
-	waits := false
-	if !p.inTemplate.Load() {
-		s, err := p.login(ctx, mainDB, params)
-		if errors.Is(err, context.DeadlineExceeded) && exists(p.dataFile("standby.signal")) {
-			p.inTemplate.Store(true) // replay may hold the lock of a catalog there, for a transaction whose end is in WAL that is yet to come
-		}
-		if databaseGone(err) {
-			p.opt.Log.Warn("database postgres cannot be used: our sessions go to template1", "err", err)
-			p.mainGone.Store(true)
-		} else if waits = errors.Is(err, errLoginsWait); !waits {
+	for {
+		if s, err := p.connectHome(ctx, params); !errors.Is(err, errMoved) {
 			return s, err
 		}
-		p.inTemplate.Store(true)
 	}
-	s, err := p.login(ctx, templateDB, params)
-	if err != nil {
-		if databaseGone(err) {
-			p.inTemplate.Store(false) // database postgres may be back
-			if waits {
-				err = errLoginsWait
-			}
-		}
-		return nil, err
-	}
-	out, err := s.query(ctx, mainSQL)
-	if err != nil {
-		s.close()
-		return nil, fmt.Errorf("connect to postgres: %w", err)
-	}
-	p.mainGone.Store(len(out[0]) == 0)
-	p.inTemplate.Store(len(out[0]) == 0 || out[0][0][0] == "t")
-	return s, nil
 }
 
-// mainSQL has a row if database postgres lets somebody in. It says whether a catalog is locked there, as VACUUM FULL does it: then a login waits.
-const mainSQL = "SELECT EXISTS (SELECT FROM pg_locks WHERE database = d.oid AND relation < 16384 AND mode = 'AccessExclusiveLock') " +
-	"FROM pg_database d WHERE datname = '" + mainDB + "' AND datallowconn AND datconnlimit <> -2"
+// connectHome logs in to the first database that lets us in.
+func (p *Postgres) connectHome(ctx context.Context, params map[string]string) (*session, error) {
+	choices, moved := p.homes.choices()
+	var failed error
+	for _, db := range choices {
+		waits := errors.Is(failed, errLoginsWait)
+		if waits && db != templateDB { // the lock may be on all databases, and logins that wait use up connections
+			continue
+		}
+		s, err := p.login(ctx, db, params, moved)
+		switch {
+		case databaseGone(err), errors.Is(err, errLoginsWait) && db == mainDB:
+			p.homes.passOver(db, err)
+		case errors.Is(err, errLoginsWait):
+		case errors.Is(err, context.DeadlineExceeded) && db == mainDB && exists(p.dataFile("standby.signal")):
+			p.homes.passOver(db, err) // replay may hold the lock of a catalog there, for a transaction whose end is in WAL that is yet to come
+			return nil, err
+		default:
+			return s, err
+		}
+		if !waits {
+			failed = err
+		}
+	}
+	return nil, failed
+}
 
 func (p *Postgres) params(name string, other map[string]string) map[string]string {
 	params := p.ours()
@@ -145,7 +143,7 @@ func (p *Postgres) params(name string, other map[string]string) map[string]strin
 
 // connectTo opens a session in a certain database.
 func (p *Postgres) connectTo(ctx context.Context, db, name string) (*session, error) {
-	return p.login(ctx, db, p.params(name, nil))
+	return p.login(ctx, db, p.params(name, nil), nil)
 }
 
 // The SQLSTATEs for "there is no such database", "this database accepts no connections" and "all connections are taken".
@@ -154,6 +152,8 @@ const (
 	codeNotNow     = "55000"
 	codeFull       = "53300"
 	codeConflict   = "40001" // a conflict with recovery, on a standby
+	codeDropped    = "57P04" // replay has dropped or moved the session's database
+	codeTerminated = "57P01"
 )
 
 // givenUpMax is how many logins to one database may still wait in Postgres after we have given them up.
@@ -162,9 +162,12 @@ const givenUpMax = 3
 // errLoginsWait means that no further login is tried, because so many wait already.
 var errLoginsWait = errors.New("connect to postgres: our logins to this database wait, perhaps for a lock")
 
+// errMoved means that a login was given up because our sessions go to another database now.
+var errMoved = errors.New("connect to postgres: our sessions have moved")
+
 // login opens a session. A locked catalog makes it wait, and Postgres does not notice when a waiting client goes away. So a login that we give
 // up stays open and is counted; otherwise ours would use up all connections. In template1 every CREATE DATABASE makes logins wait: one goes at a time.
-func (p *Postgres) login(ctx context.Context, db string, params map[string]string) (*session, error) {
+func (p *Postgres) login(ctx context.Context, db string, params map[string]string, moved <-chan struct{}) (*session, error) {
 	p.mu.Lock()
 	s := p.server
 	p.mu.Unlock()
@@ -176,6 +179,8 @@ func (p *Postgres) login(ctx context.Context, db string, params map[string]strin
 		select {
 		case p.connecting <- struct{}{}:
 			next = func() { <-p.connecting }
+		case <-moved:
+			return nil, errMoved
 		case <-ctx.Done():
 			return nil, fmt.Errorf("connect to postgres: %w", ctx.Err())
 		}
@@ -194,19 +199,22 @@ func (p *Postgres) login(ctx context.Context, db string, params map[string]strin
 		made, err = p.open(context.WithoutCancel(ctx), s, db, params)
 		opened <- err
 	}()
+	err := errMoved
 	select {
 	case err := <-opened:
 		return made, err
+	case <-moved:
 	case <-ctx.Done():
-		s.countGivenUp(db, 1)
-		go func() {
-			defer s.countGivenUp(db, -1)
-			if <-opened == nil {
-				made.close()
-			}
-		}()
-		return nil, fmt.Errorf("connect to postgres: %w", ctx.Err())
+		err = fmt.Errorf("connect to postgres: %w", ctx.Err())
 	}
+	s.countGivenUp(db, 1)
+	go func() {
+		defer s.countGivenUp(db, -1)
+		if <-opened == nil {
+			made.close()
+		}
+	}()
+	return nil, err
 }
 
 func (p *Postgres) open(ctx context.Context, s *server, db string, params map[string]string) (*session, error) {
@@ -214,7 +222,7 @@ func (p *Postgres) open(ctx context.Context, s *server, db string, params map[st
 	if err != nil {
 		return nil, err
 	}
-	// Each value that an environment variable of libpq could change is set below.
+	// pgx would also obey the variables of libpq: main has unset them.
 	cfg, err := pgconn.ParseConfig(fmt.Sprintf("host='%s' port=%d user=%s sslmode=disable passfile=/dev/null",
 		dir, port, conf.LocalRole))
 	if err != nil {
@@ -228,7 +236,7 @@ func (p *Postgres) open(ctx context.Context, s *server, db string, params map[st
 		cfg.ConnectTimeout = time.Hour // every later one waits for it
 	}
 	cfg.RuntimeParams = params
-	out := &session{db: db, turn: make(chan struct{}, 1)}
+	out := &session{turn: make(chan struct{}, 1)}
 	cfg.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
 		if n.SeverityUnlocalized == "WARNING" {
 			out.warning.CompareAndSwap(nil, &n.Message)
@@ -300,6 +308,16 @@ const (
 	keptCount
 )
 
+func (as keptAs) name() string { return [...]string{"observer", "agent", "logins"}[as] }
+
+// settings are those in which this session differs from ours.
+func (as keptAs) settings() map[string]string {
+	if as == forActing {
+		return nil
+	}
+	return map[string]string{"lock_timeout": "500"} // nobody's lock may hold these up for long
+}
+
 // keep returns a kept session, and opens it again if it was lost. The caller returns it with leave.
 func (p *Postgres) keep(ctx context.Context, as keptAs) (*session, error) {
 	p.mu.Lock()
@@ -310,11 +328,7 @@ func (p *Postgres) keep(ctx context.Context, as keptAs) (*session, error) {
 		return s, nil
 	}
 	p.mu.Unlock()
-	var other map[string]string
-	if as != forActing { // nobody's lock may hold these up for long
-		other = map[string]string{"lock_timeout": "500"}
-	}
-	made, err := p.connect(ctx, [...]string{"observer", "agent", "logins"}[as], other)
+	made, err := p.connect(ctx, as.name(), as.settings())
 	if err != nil {
 		return nil, err
 	}
@@ -368,15 +382,11 @@ func (p *Postgres) renew(ctx context.Context) {
 	}
 }
 
-// leave returns a kept session. A session in template1 is closed, unless this server is read-only: CREATE DATABASE
-// copies template1 and fails while anybody is connected to it.
+// leave returns a kept session. The last user of one that was replaced meanwhile closes it.
 func (p *Postgres) leave(as keptAs, s *session) {
 	p.mu.Lock()
 	s.users--
-	over := s.users == 0 && s.db == templateDB && s.conn.ParameterStatus("in_hot_standby") != "on"
-	if over && p.kept[as] == s {
-		p.kept[as] = nil
-	}
+	over := s.users == 0 && p.kept[as] != s
 	p.mu.Unlock()
 	if over {
 		s.close()
@@ -390,9 +400,10 @@ func (p *Postgres) ask(ctx context.Context, as keptAs, sql string) ([][]row, err
 		if err != nil {
 			return nil, err
 		}
+		before := p.evictions.Load()
 		out, err := s.query(ctx, sql)
 		p.leave(as, s)
-		if !errors.Is(err, errClosed) && sqlState(err) != codeConflict {
+		if !errors.Is(err, errClosed) && sqlState(err) != codeConflict && !p.evicted(err, before) {
 			return out, err
 		}
 	}
@@ -417,8 +428,17 @@ func last(out [][]row) (rows [][]string) {
 }
 
 // run runs statements in a session of their own and returns the rows of the last one. If superusers have taken all connections, it uses a
-// kept session.
+// kept session. If the session has to leave its database, the statements run again in another one.
 func (p *Postgres) run(ctx context.Context, name, sql string) ([]row, error) {
+	for {
+		before := p.evictions.Load()
+		if rows, err := p.runOnce(ctx, name, sql); !p.evicted(err, before) {
+			return rows, err
+		}
+	}
+}
+
+func (p *Postgres) runOnce(ctx context.Context, name, sql string) ([]row, error) {
 	var out [][]row
 	s, err := p.connect(ctx, name, nil)
 	switch {

@@ -235,6 +235,11 @@ func noDatabasePostgres(w *world, a *node) {
 	close(stop)
 	w.must(<-watched)
 
+	// Without any session, nobody tells us of another database.
+	a.homes.surveying.Lock()
+	closeKept(a.kept)
+	a.homes.known = nil
+	a.homes.surveying.Unlock()
 	w.exec(user, "BEGIN; ALTER DATABASE template1 RENAME TO held") // holds the lock that keeps sessions out of it
 	for range 3 {
 		ctx, cancel := context.WithTimeout(w.ctx, 200*time.Millisecond)
@@ -248,6 +253,7 @@ func noDatabasePostgres(w *world, a *node) {
 		t.Errorf("%s sessions of ours wait, %v", out[0].Rows[0][0], err)
 	}
 	w.exec(user, "ROLLBACK")
+	w.watched(a)
 	w.exec(user, "CREATE DATABASE postgres")
 	w.until("our sessions are back in postgres", func() bool {
 		_, err := a.Observe(w.ctx)
@@ -397,7 +403,10 @@ func TestContractCrashWithLockedCatalog(t *testing.T) {
 		w.must(b.CloseGateFor(ctx, Nobody()))
 		_, err := b.Promote(ctx, 3, b.Position(ctx).Position)
 		w.must(err)
-		w.until("our sessions are in postgres again", func() bool { return w.sql(b, "SELECT current_database()")[0][0] == mainDB })
+		w.until("our sessions are in postgres again", func() bool {
+			_, err := b.Observe(ctx)
+			return err == nil && w.sql(b, "SELECT current_database()")[0][0] == mainDB
+		})
 	})
 	t.Run("of all databases", func(t *testing.T) {
 		w := newWorld(t)

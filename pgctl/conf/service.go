@@ -7,11 +7,12 @@ import (
 	"strings"
 )
 
-// ConnInfo is the value of primary_conninfo, which never changes: the upstream is in the group Service of a file of
-// ours.
+// ConnInfo is the value of primary_conninfo. It does not change with the upstream, which is in the group Service of a file of
+// ours. TemplateConnInfo takes its place while a standby copies logical slots and database postgres is gone.
 const (
-	Service  = "pgquorum"
-	ConnInfo = "service=" + Service + " dbname=postgres"
+	Service          = "pgquorum"
+	ConnInfo         = "service=" + Service + " dbname=postgres"
+	TemplateConnInfo = "service=" + Service + " dbname=template1"
 )
 
 // SearchPath is that of all our sessions. Temporary objects come first unless they are named.
