@@ -1,0 +1,81 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package format1
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/config"
+)
+
+// Protocol is the application protocol (ALPN) that only the members of a migrated cluster agree to. Nothing is sent in it.
+const Protocol = "pgquorum-format1"
+
+// OnVolume reports whether a state directory holds a cluster that release 950565f formed, migrated or not. It only reads.
+func OnVolume(stateDir string) (found bool, err error) {
+	err = editStates(stateDir, func(s *cluster.State) (bool, error) {
+		_, migrated := PasswordsOf(s.Seed)
+		found = found || migrated || s.Seed == ""
+		return false, nil
+	})
+	return found, err
+}
+
+// Announce makes the server of the members' port agree to Protocol while the seed is that of a migrated cluster.
+func Announce(server *tls.Config, seed func() string) {
+	agreeing, others := server.Clone(), server.GetConfigForClient
+	agreeing.NextProtos = []string{Protocol}
+	server.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		if _, migrated := PasswordsOf(seed()); migrated && slices.Contains(hello.SupportedProtos, Protocol) {
+			return agreeing, nil
+		}
+		if others == nil {
+			return nil, nil // server itself
+		}
+		return others(hello)
+	}
+}
+
+// askAgain is the pause before a peer is dialled again: it may be starting too.
+const askAgain = 200 * time.Millisecond
+
+// AmongPeers reports whether a peer proves to be a member of a migrated cluster before ctx ends. That is how a node with an empty volume
+// finds out.
+func AmongPeers(ctx context.Context, peers []config.Peer, client func(cluster.NodeName) *tls.Config) bool {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	answers := make(chan bool, len(peers))
+	for _, p := range peers {
+		go func() { answers <- ask(ctx, net.JoinHostPort(p.Host, strconv.Itoa(p.Port)), client(p.Name)) }()
+	}
+	for range peers {
+		if <-answers {
+			return true
+		}
+	}
+	return false
+}
+
+func ask(ctx context.Context, address string, client *tls.Config) bool {
+	client.NextProtos = []string{Protocol}
+	for {
+		if c, err := (&tls.Dialer{Config: client}).DialContext(ctx, "tcp", address); err == nil {
+			secure, _ := c.(*tls.Conn)
+			agreed := secure.ConnectionState().NegotiatedProtocol == Protocol
+			if _ = c.Close(); agreed {
+				return true
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return false
+		case <-time.After(askAgain):
+		}
+	}
+}

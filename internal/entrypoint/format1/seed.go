@@ -1,0 +1,62 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package format1
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/hkdf"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/hex"
+	"errors"
+	"strconv"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/certs"
+)
+
+// seedMark begins the seed of a migrated cluster: format1:REPLICATION:LOCAL:RANDOM. Other seeds are hexadecimal.
+const seedMark = "format1"
+
+// derive is the derivation of release 950565f.
+func derive(secret, label string) ([]byte, error) {
+	return hkdf.Key(sha256.New, []byte(secret), nil, "pgquorum/1/"+label, 32)
+}
+
+// newSeed makes the seed. Its last part is stretched, because Postgres shows everybody a certificate that confirms a right guess of the seed.
+func newSeed(secret string) (string, error) {
+	replication, errReplication := derive(secret, "replication password")
+	local, errLocal := derive(secret, "local password")
+	stretched, errStretch := certs.Stretch([]byte(secret))
+	random, err := certs.Password(stretched, seedMark)
+	return strings.Join([]string{seedMark, hex.EncodeToString(replication), hex.EncodeToString(local), random}, ":"),
+		errors.Join(errReplication, errLocal, errStretch, err)
+}
+
+// Passwords are those of the cluster's two roles.
+type Passwords struct{ Replication, Local string }
+
+// PasswordsOf returns the passwords in the seed of a migrated cluster; false: it is the seed of another one.
+func PasswordsOf(seed string) (Passwords, bool) {
+	parts := strings.Split(seed, ":")
+	if len(parts) != 4 || parts[0] != seedMark {
+		return Passwords{}, false
+	}
+	return Passwords{Replication: parts[1], Local: parts[2]}, true
+}
+
+// madeOf reports whether release 950565f derived the key of this authority from a secret.
+func madeOf(authority *x509.Certificate, secret string) bool {
+	const attempts = 8 // a number that is no key was followed by the next one
+	for i := range attempts {
+		raw, err := derive(secret, "ca-key/"+strconv.Itoa(i))
+		if err != nil {
+			return false
+		}
+		if key, err := ecdsa.ParseRawPrivateKey(elliptic.P256(), raw); err == nil {
+			return key.PublicKey.Equal(authority.PublicKey)
+		}
+	}
+	return false
+}
