@@ -23,6 +23,7 @@ services:
       # Backups: Swarm takes these from the shell that runs `docker stack deploy` (docs/backups.md).
       PGQUORUM_BACKUP: ${PGQUORUM_BACKUP:-}
       PGQUORUM_BACKUP_KEEP: ${PGQUORUM_BACKUP_KEEP:-}
+      PGQUORUM_BACKUP_TRIAL: ${PGQUORUM_BACKUP_TRIAL:-}
       PGQUORUM_RESTORE: ${PGQUORUM_RESTORE:-}
       PGQUORUM_RESTORE_FROM: ${PGQUORUM_RESTORE_FROM:-}
       AWS_ACCESS_KEY_ID: ${AWS_ACCESS_KEY_ID:-}
