@@ -18,30 +18,22 @@ import (
 // grantsWait is how long a rewind waits for its source to grant it rights, which it does within seconds in a new database postgres.
 const grantsWait = 15 * time.Second
 
-// rewindDatabase is the database of the source in which pg_rewind has its rights. A failed rewind costs a clone, so it waits for them. If there
-// is no such database, pg_rewind is left to say why.
-func (p *Postgres) rewindDatabase(ctx context.Context, env []string) string {
+// awaitGrants waits until pg_rewind has its rights in a database of the source, because a rewind that fails costs a clone. If they do not
+// come, or the source does not answer, pg_rewind is left to say so.
+func (p *Postgres) awaitGrants(ctx context.Context, env []string) {
 	ctx, cancel := context.WithTimeout(ctx, grantsWait)
 	defer cancel()
-	found := mainDB
 	_ = poll(ctx, 250*time.Millisecond, func() (done bool, err error) {
 		answered := false
 		for _, db := range []string{mainDB, templateDB} {
 			out, err := p.askSource(ctx, db, env, "SELECT bool_and(has_function_privilege(f, 'EXECUTE')) FROM "+rewindFunctions)
-			if err != nil {
-				continue
-			}
-			if !answered {
-				answered, found = true, db
-			}
-			if strings.TrimSpace(out) == "t" {
-				found = db
+			if err == nil && strings.TrimSpace(out) == "t" {
 				return true, nil
 			}
+			answered = answered || err == nil
 		}
 		return !answered, nil
 	})
-	return found
 }
 
 // singlePrompt is what a single-user server prints, in any language, once it has entered its database.
