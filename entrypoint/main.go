@@ -29,6 +29,7 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/doors"
 	"github.com/pgquorum/pgquorum/entrypoint/early"
 	"github.com/pgquorum/pgquorum/entrypoint/watchdog"
+	"github.com/pgquorum/pgquorum/internal/pgctl/libpq"
 	"github.com/pgquorum/pgquorum/internal/scaffold"
 )
 
@@ -116,9 +117,11 @@ func main() {
 			fmt.Fprintln(os.Stderr, "pgquorum: warning: hide the environment:", err)
 		}
 	}
-	setMemoryLimits(os.Environ())
+	env := os.Environ()
+	libpq.Unset(env)
+	setMemoryLimits(env)
 	wholeProcess = true
-	os.Exit(run(context.Background(), os.Args[1:], os.Environ(), os.Stdin, os.Stdout, os.Stderr))
+	os.Exit(run(context.Background(), os.Args[1:], env, os.Stdin, os.Stdout, os.Stderr))
 }
 
 // run is the whole program, so that a test can call it.

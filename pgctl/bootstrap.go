@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/pgctl/libpq"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/first"
 	"github.com/pgquorum/pgquorum/pgctl/leftover"
@@ -73,7 +74,7 @@ func (p *Postgres) init(ctx context.Context) error {
 // official one, else by our own code.
 func (p *Postgres) runInit(ctx context.Context) error {
 	var env []string
-	for _, kv := range p.opt.Env {
+	for _, kv := range libpq.ForSocket(p.opt.Env) {
 		name, _, _ := strings.Cut(kv, "=")
 		if !strings.HasPrefix(name, "PGQUORUM_") && name != "PGDATA" && name != "POSTGRES_INITDB_ARGS" {
 			env = append(env, kv)
@@ -270,7 +271,7 @@ func (p *Postgres) localRole() string {
 // single runs statements, one per line, in single-user mode. Postgres recovers from a crash first. All WAL is kept,
 // because a rewind may need segments that the checkpoint would recycle (E11). The settings, as name=value, count before all others.
 func (p *Postgres) single(ctx context.Context, input string, settings ...string) (string, error) {
-	return p.singleIn(ctx, templateDB, input, settings...)
+	return p.singleAnywhere(ctx, input, settings...)
 }
 
 func (p *Postgres) singleIn(ctx context.Context, db, input string, settings ...string) (string, error) {

@@ -86,6 +86,7 @@ func (p *Postgres) rewind(ctx context.Context, src Source, want Expect) error {
 	if err := p.mayRewindTablespaces(ctx, env); err != nil {
 		return errors.Join(away(err, ""), p.dir.SetPlan(ifFails))
 	}
+	p.awaitGrants(ctx, env)
 	if err := p.dir.SetPlan(garbage); err != nil {
 		return err
 	}

@@ -373,7 +373,7 @@ func (p *Postgres) checkSettings(ctx context.Context) (loaded string, err error)
 		{"fsync", "on"},
 		{"full_page_writes", "on"},
 		{"restart_after_crash", "off"},
-		{"primary_conninfo", conf.ConnInfo},
+		{"primary_conninfo", p.connInfo()},
 	} {
 		if got := out[0][0][i]; got != w.value {
 			return "", fmt.Errorf("check settings: %s is %q, not %q: %w", w.name, got, w.value, errUnsettled)

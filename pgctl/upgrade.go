@@ -256,11 +256,16 @@ func (p *Postgres) Analyze(ctx context.Context) error {
 	if p.opt.OSUser == "" { // else Postgres knows us by our name
 		env = append(env, "PGPASSWORD="+s.Password)
 	}
-	_, err := p.tool(ctx, toolSpec{name: "vacuumdb", args: args, env: env})
-	if err != nil {
-		return fmt.Errorf("make statistics: %w", err)
+	for {
+		before := p.evictions.Load()
+		_, err := p.tool(ctx, toolSpec{name: "vacuumdb", args: args, env: env})
+		if err == nil {
+			return nil
+		}
+		if ctx.Err() != nil || p.evictions.Load() == before { // otherwise it had to give way, and nobody would start it again
+			return fmt.Errorf("make statistics: %w", err)
+		}
 	}
-	return nil
 }
 
 // Rehearse upgrades a copy of the running server's data, and says how long that took. Large tables are empty in the copy: pg_upgrade does
