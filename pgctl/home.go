@@ -134,8 +134,9 @@ func (p *Postgres) tendSessions(ctx context.Context) {
 	}
 	p.mu.Lock()
 	srv, kept := p.server, p.kept
+	up := srv != nil && srv.started && kept[forLooking] != nil && !kept[forLooking].ended.Load()
 	p.mu.Unlock()
-	if s := kept[forLooking]; s == nil || s.ended.Load() || time.Now().Before(h.next) && len(h.claims) == 0 && !h.isAway() {
+	if !up || time.Now().Before(h.next) && len(h.claims) == 0 && !h.isAway() {
 		h.surveying.Unlock()
 		return
 	}

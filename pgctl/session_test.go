@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
@@ -168,7 +167,7 @@ func played(t *testing.T, answer func(sql string) []pgproto3.BackendMessage, atL
 			go serve(c)
 		}
 	}()
-	p := &Postgres{lookingUp: make(chan struct{}, 1), opt: Options{DataDir: dir, Log: slog.New(slog.DiscardHandler)}, server: &server{dir: dir, port: 5432, tail: &tail{}}}
+	p := &Postgres{lookingUp: make(chan struct{}, 1), opt: Options{DataDir: dir}, server: &server{dir: dir, port: 5432, tail: &tail{}}}
 	t.Cleanup(func() {
 		_ = ln.Close()
 		closeKept(p.kept)
