@@ -48,6 +48,7 @@ type Facts struct {
 	Used   map[string]string   // where the node of a state directory had its data last
 	Kits   map[string][]string // the major versions whose programs are in a state directory
 	Real   map[string]string   // where symbolic links lead; what is not here is itself
+	Same   map[string]string   // other paths of the directories in Data, and the path that they have there
 }
 
 // Layout is where a node has its data and its state.
@@ -65,8 +66,10 @@ func (f Facts) has(name string) bool { return f.at(name) != nil }
 
 // at returns the data in a directory; nil: there are none.
 func (f Facts) at(name string) *Data {
-	if i := slices.IndexFunc(f.Data, func(d Data) bool { return d.Path == name }); i >= 0 {
-		return &f.Data[i]
+	if i := slices.IndexFunc(f.Data, func(d Data) bool { return d.Path == cmp.Or(f.Same[name], name) }); i >= 0 {
+		d := f.Data[i]
+		d.Path = name
+		return &d
 	}
 	return nil
 }

@@ -37,7 +37,7 @@ func Look(a Asked) (Facts, error) {
 }
 
 func look(a Asked, mounts []Mount, home string) (Facts, error) {
-	f := Facts{Mounts: mounts, Real: map[string]string{}, Used: map[string]string{}, Kits: map[string][]string{}}
+	f := Facts{Mounts: mounts, Real: map[string]string{}, Used: map[string]string{}, Kits: map[string][]string{}, Same: map[string]string{}}
 	places, err := places(a, mounts, home)
 	if err != nil {
 		return f, err
@@ -48,8 +48,8 @@ func look(a Asked, mounts []Mount, home string) (Facts, error) {
 		if err != nil {
 			return f, fmt.Errorf("look for data in %s: %w", path, err)
 		}
-		if found {
-			f.Data = append(f.Data, d)
+		if f.resolve(path); found {
+			f.add(d)
 		}
 		state := filepath.Join(path, stateName) // of a data directory it is the neighbour's, and harmless
 		for _, state := range []string{state, filepath.Join(filepath.Dir(path), stateName), a.StateDir} {
@@ -62,9 +62,32 @@ func look(a Asked, mounts []Mount, home string) (Facts, error) {
 			}
 			f.resolve(state)
 		}
-		f.resolve(path)
 	}
 	return f, nil
+}
+
+// add notes a data directory, once: links and mounts may show it at several paths. It goes by a path without a link, if there is one.
+func (f *Facts) add(d Data) {
+	i := slices.IndexFunc(f.Data, func(known Data) bool { return sameFile(known.Path, d.Path) })
+	if i < 0 {
+		f.Data = append(f.Data, d)
+		return
+	}
+	if f.Real[f.Data[i].Path] != "" && f.Real[d.Path] == "" {
+		f.Data[i], d = d, f.Data[i]
+	}
+	for alias, path := range f.Same {
+		if path == d.Path {
+			f.Same[alias] = f.Data[i].Path
+		}
+	}
+	f.Same[d.Path] = f.Data[i].Path
+}
+
+func sameFile(a, b string) bool {
+	x, errA := os.Stat(a)
+	y, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(x, y)
 }
 
 // usedFile says where the data are, as a path from the state directory.
