@@ -61,7 +61,7 @@ const lackKept = 10 * time.Minute
 // recoverLimit bounds the recovery of data that a clone replaces. It only helps to say what is in them.
 const recoverLimit = 30 * time.Second
 
-// Clone copies the data directory of the source, and replaces ours once the copy is complete. The old directory is
+// Clone copies the data directory of the source, and replaces our database once the copy is complete. The old directory is
 // kept until ConfirmStreaming. The connections of the copy have a name that is in no list of standbys (PROTOCOL
 // 3.1.d).
 func (p *Postgres) Clone(ctx context.Context, src Source, id cluster.SystemID, progress func(done, total int64)) error {
@@ -91,7 +91,7 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 	if p.Running() {
 		return errors.New("postgres is running")
 	}
-	plan, err := p.dir.Plan()
+	plan, err := p.dir.FinishSwap()
 	if err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 	}
 	plan = datadir.Plan{
 		Kind: datadir.PlanClone, Step: datadir.StepBackup, Garbage: plan.Garbage, Clone: p.dir.FreeName("clone"),
-		Old: p.dir.FreeName("old"), Older: older,
+		Old: p.dir.FreeName("old"), Older: older, Intact: plan.Intact || !plan.Garbage,
 	}
 	env, err := p.sourceEnv(src, "pg_basebackup")
 	if err != nil {
@@ -385,7 +385,7 @@ func freeIn(dirs []string) (free int64, err error) {
 	return free, nil
 }
 
-// Fill puts the files of a backup into an empty directory. place makes the directory of a tablespace that was at source. It returns the
+// Fill puts the files of a backup into a directory without a database; see datadir.Unpack. place makes the directory of a tablespace that was at source. It returns the
 // settings with which recovery gets the WAL, and what ends that.
 type Fill func(ctx context.Context, dir string, place func(oid uint32, source string) (string, error)) (settings []string, done func() error, err error)
 

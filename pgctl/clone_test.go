@@ -95,10 +95,10 @@ func TestOldDataMakeRoom(t *testing.T) {
 		"they go":            {lacked: old / 2, givenUp: true, gone: true},
 	} {
 		p := withDir(t.TempDir())
-		table := filepath.Join(p.opt.DataDir, "table")
+		table := filepath.Join(p.opt.DataDir, "base", "table")
 		rows := make([]byte, old)
 		_, _ = rand.Read(rows)
-		if err := errors.Join(os.Mkdir(p.opt.DataDir, 0o700), durable.WriteFile(table, rows), os.Truncate(table, 1000*old)); err != nil {
+		if err := errors.Join(os.MkdirAll(filepath.Dir(table), 0o700), durable.WriteFile(table, rows), os.Truncate(table, 1000*old)); err != nil {
 			t.Fatal(err)
 		}
 		p.lacked = lack{c.lacked, time.Now(), []string{p.opt.DataDir}}

@@ -71,7 +71,7 @@ func (p *Postgres) Disk(_ context.Context) (Disk, error) {
 		d.Kind, d.Why = Interrupted, "a "+string(plan.Kind)+" did not end"
 		return d, nil
 	}
-	empty, err := p.dir.Empty()
+	empty, err := p.dir.Vacant()
 	if err != nil || empty {
 		return d, err
 	}

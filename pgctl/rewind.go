@@ -60,13 +60,16 @@ func (p *Postgres) rewind(ctx context.Context, src Source, want Expect) error {
 	if err := p.mayReplace(want.SystemID); err != nil {
 		return err
 	}
+	if err := p.dir.MayRewind(); err != nil {
+		return err
+	}
 	env, err := p.sourceEnv(src, "pgq_rewind_"+p.opt.Incarnation.String())
 	if err != nil {
 		return err
 	}
 	// ifFails is the plan that is left if pg_rewind changes nothing.
 	first, ifFails := datadir.Plan{Kind: datadir.PlanRewind, Step: datadir.StepRecover}, datadir.Plan{}
-	garbage := datadir.Plan{Kind: datadir.PlanRewind, Step: datadir.StepRewind, Garbage: true}
+	garbage := datadir.Plan{Kind: datadir.PlanRewind, Step: datadir.StepRewind, Garbage: true, Intact: true}
 	if p.recoverySpoils(src.Fork.LSN) {
 		if _, err := p.askEither(ctx, env, "SELECT 1"); err != nil { // a source that is busy for a moment must not cost a clone
 			return away(err, "")
@@ -92,11 +95,21 @@ func (p *Postgres) rewind(ctx context.Context, src Source, want Expect) error {
 	}
 	p.dir.HoldWAL()
 	defer func() { _ = p.dir.DropHeldWAL() }() // or the next start does
-	said, err := p.runRewind(ctx, mainDB, env)
+	target, err := p.dir.BeginRewind()
+	if err != nil {
+		if stuck := p.dir.EndRewind(false); stuck != nil {
+			return errors.Join(err, stuck)
+		}
+		return errors.Join(err, p.dir.SetPlan(ifFails))
+	}
+	said, err := p.runRewind(ctx, target, mainDB, env)
 	if err != nil && ctx.Err() == nil && !touched(said) && !brokeOff(said) { // the source may have no database postgres
-		if again, other := p.runRewind(ctx, templateDB, env); touched(again) || !strings.Contains(again, unreached) {
+		if again, other := p.runRewind(ctx, target, templateDB, env); touched(again) || !strings.Contains(again, unreached) {
 			said, err = again, other
 		}
+	}
+	if stuck := p.dir.EndRewind(err == nil); stuck != nil {
+		return errors.Join(err, stuck)
 	}
 	if err != nil {
 		// Most failures mean that the source cannot be reached. They must not make a clone necessary.
@@ -273,10 +286,10 @@ func touched(said string) bool {
 // harmless are the beginnings of those messages of pg_rewind that do not announce a change.
 var harmless = []string{"servers diverged at ", "source and target cluster are on the same timeline", "error: ", "detail: ", "hint: ", "warning: "}
 
-func (p *Postgres) runRewind(ctx context.Context, db string, env []string) (said string, err error) {
+func (p *Postgres) runRewind(ctx context.Context, target, db string, env []string) (said string, err error) {
 	var b strings.Builder
 	_, err = p.tool(ctx, toolSpec{name: "pg_rewind", env: env, stderr: func(l string) { b.WriteString(l + "\n") }, args: []string{
-		"--target-pgdata=" + p.opt.DataDir, "--no-ensure-shutdown",
+		"--target-pgdata=" + target, "--no-ensure-shutdown",
 		"--source-server=service=" + sourceService + " dbname=" + db,
 	}})
 	if err == nil {

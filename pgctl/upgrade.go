@@ -77,6 +77,9 @@ func (p *Postgres) makeNew(ctx context.Context) error {
 	if spaces, err := os.ReadDir(p.dataFile("pg_tblspc")); err != nil || len(spaces) > 0 {
 		return errors.Join(err, errors.New("there are tablespaces, with which this does not work: move their tables into the default one, or dump the data and restore them"))
 	}
+	if err := p.dir.MayUpgrade(); err != nil {
+		return err
+	}
 	out, err := p.ask(ctx, forActing, "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical'")
 	if err != nil {
 		return err
@@ -136,7 +139,7 @@ func (p *Postgres) Upgrade(ctx context.Context, t cluster.Timeline) (cluster.Upg
 	if err != nil {
 		return cluster.Upgraded{}, fmt.Errorf("upgrade the data: %w", err)
 	}
-	if err := p.dir.SetPlan(datadir.Plan{Kind: datadir.PlanRewind, Step: datadir.StepRewind, Garbage: true}); err != nil {
+	if err := p.dir.SetPlan(datadir.Plan{Kind: datadir.PlanRewind, Step: datadir.StepRewind, Garbage: true, Intact: true}); err != nil {
 		return cluster.Upgraded{}, err
 	}
 	err = u.Link(ctx, t)
@@ -225,7 +228,7 @@ func (p *Postgres) install(keep bool) error {
 		return errors.Join(err, errors.New("there are none, or postgres runs"))
 	}
 	if o.Path == p.newDir() {
-		if err := major.Settle(p.opt.DataDir, o.Path); err != nil {
+		if err := p.dir.CarryExtensions(o.Path); err != nil {
 			return err
 		}
 	}
@@ -301,7 +304,7 @@ func (p *Postgres) Rehearse(ctx context.Context) (note string, err error) {
 	if err := major.Settle(copied, upgraded); err != nil {
 		return "", err
 	}
-	args := append(slices.Clone(p.args.Keep), "-c", "config_file="+cmp.Or(p.args.ConfigFile, filepath.Join(upgraded, "postgresql.conf")), "-c", "logging_collector=off")
+	args := append(slices.Clone(p.args.Keep), "-c", "config_file="+cmp.Or(p.args.ConfigFile, p.dataFile("postgresql.conf")), "-c", "logging_collector=off")
 	if err := u.Touch(ctx, args); err != nil {
 		return "", fmt.Errorf("postgres %d does not start with your settings: %w", p.image, err)
 	}

@@ -14,6 +14,7 @@ import (
 	"syscall"
 
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/pgctl/mounts"
 	"github.com/pgquorum/pgquorum/pgctl/tablespace"
 )
 
@@ -31,10 +32,13 @@ type Options struct {
 type Dir struct {
 	opt     Options
 	ballast sync.Mutex // held while the ballast file is created or deleted
+
+	mounts func(dir string) ([]string, error)
+	rename func(from, to string) error
 }
 
 // New returns a data directory. It reads and changes nothing.
-func New(o Options) *Dir { return &Dir{opt: o} }
+func New(o Options) *Dir { return &Dir{opt: o, mounts: mounts.Below, rename: os.Rename} }
 
 // file is the path of a file in the data directory.
 func (d *Dir) file(name string) string { return filepath.Join(d.opt.Path, name) }
@@ -64,12 +68,42 @@ func (d *Dir) FreeName(kind string) string {
 // Empty reports whether the data directory is missing or empty.
 func (d *Dir) Empty() (bool, error) { return isEmpty(d.opt.Path) }
 
-// Size is the room that the data directory takes. On a file system that compresses, that is less than its files have.
+// Vacant reports whether the data directory has nothing but what a user has mounted or linked into it. WAL on a volume of its own may have
+// outlived its data.
+func (d *Dir) Vacant() (bool, error) {
+	if _, err := os.Lstat(d.file(versionFile)); err == nil {
+		return false, nil
+	}
+	m, err := d.mover()
+	if err != nil {
+		return false, err
+	}
+	found, err := m.parts(func(name string) bool { return !d.ownLink(name) && (name != walDir || !m.mounted(name)) })
+	if err != nil {
+		return false, fmt.Errorf("look at %s: %w", d.opt.Path, err)
+	}
+	return len(found) == 0, nil
+}
+
+func (d *Dir) ownLink(name string) bool { return isOwn(name) && isLink(d.file(name)) }
+
+// Size is the room that the database takes on the data directory's volume. On a file system that compresses, that is less than its files have.
 func (d *Dir) Size() (bytes int64, err error) {
-	err = filepath.Walk(d.opt.Path, func(_ string, info fs.FileInfo, err error) error {
-		if errors.Is(err, fs.ErrNotExist) {
+	m, err := d.mover()
+	if err != nil {
+		return 0, err
+	}
+	err = filepath.Walk(d.opt.Path+"/", func(path string, info fs.FileInfo, err error) error {
+		name, _ := filepath.Rel(d.opt.Path, path)
+		switch {
+		case errors.Is(err, fs.ErrNotExist):
 			return nil
-		} else if err == nil {
+		case name != "." && (m.mounted(name) || filepath.Dir(name) == "." && isOwn(name)):
+			if info != nil && info.IsDir() {
+				return filepath.SkipDir
+			}
+			return nil
+		case err == nil:
 			bytes += info.Sys().(*syscall.Stat_t).Blocks * 512
 		}
 		return err

@@ -44,11 +44,6 @@ func cloned(t *testing.T, d *Dir, name string, empty bool, older ...string) {
 	}
 }
 
-func exists(path string) bool {
-	_, err := os.Lstat(path)
-	return err == nil
-}
-
 func beside(t *testing.T, d *Dir) []string {
 	t.Helper()
 	found, err := filepath.Glob(d.opt.Path + ".*")

@@ -5,5 +5,5 @@
 //
 // Start with plan.go. Replacing a data directory takes several steps, and the node may crash at any of them. So each step
 // is written into plan.json before it begins, and Recover continues from there. The only good copy is never deleted
-// (PROTOCOL 8.5).
+// (PROTOCOL 8.5). Only the database is replaced, and the directory itself never moves: see entries.go.
 package datadir

@@ -9,9 +9,9 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/pgctl/tablespace"
 )
 
@@ -23,6 +23,9 @@ type initMark struct {
 	Left     string           `json:"left,omitempty"` // controlSum after an initialisation that has failed
 	Restore  bool             `json:"restore,omitempty"`
 	SystemID cluster.SystemID `json:"system_id,omitempty"`
+
+	Own     []string `json:"own,omitempty"`     // the node's files from before a restore
+	Dropped bool     `json:"dropped,omitempty"` // the restore has left nothing
 }
 
 const (
@@ -52,14 +55,14 @@ func (d *Dir) begin(next initMark) error {
 		return errors.New("a restore was begun here and has not ended, but PGQUORUM_RESTORE is not set any more: set it again. " +
 			"If you want an empty database, give all nodes empty volumes")
 	}
-	empty, err := d.Empty()
+	vacant, err := d.Vacant()
 	if err != nil {
 		return err
 	}
-	if !empty && mark.State != initBegun {
+	if !vacant && mark.State != initBegun {
 		return fmt.Errorf("%s is not empty", d.opt.Path)
 	}
-	if !empty {
+	if !vacant {
 		if err := d.clearUnfinished(mark); err != nil {
 			return err
 		}
@@ -67,12 +70,63 @@ func (d *Dir) begin(next initMark) error {
 	if err := os.MkdirAll(d.opt.Path, 0o700); err != nil {
 		return err
 	}
+	if next.Own, err = list(d.opt.Path, func(name string) bool { return !next.Restore || isOwn(name) }); err != nil {
+		return err
+	}
+	if !next.Restore && len(next.Own) > 0 {
+		return fmt.Errorf("initdb needs an empty directory, and %s has the mount or link %s: begin the cluster on new volumes without it, and add it afterwards",
+			d.opt.Path, next.Own[0])
+	}
+	if err := d.setAside(isData); err != nil { // old WAL on a volume of its own
+		return err
+	}
 	return writeJSON(d.stateFile(initFile), next)
+}
+
+// made says which entries an unfinished initialisation or restore has made.
+func (d *Dir) made(mark initMark) func(name string) bool {
+	return func(name string) bool {
+		return isData(name) || !mark.Dropped && !slices.Contains(mark.Own, name) && !d.ownLink(name)
+	}
+}
+
+// setAside moves entries to a new directory beside the data directory, if there are any.
+func (d *Dir) setAside(want func(name string) bool) error {
+	m, err := d.mover()
+	if err != nil {
+		return err
+	}
+	if found, err := m.parts(want); err != nil || len(found) == 0 {
+		return err
+	}
+	aside := d.FreeName("unfinished")
+	d.opt.Log.Warn("unfinished data directory moved aside", "path", aside)
+	return m.out(aside, want)
+}
+
+// drop deletes what an unfinished initialisation or restore has made.
+func (d *Dir) drop(mark initMark) error {
+	m, err := d.mover()
+	if err != nil {
+		return err
+	}
+	if isLink(d.file(walDir)) { // initdb needs that directory to be empty too
+		err = clearDir(d.WALDir())
+	}
+	return errors.Join(err, m.remove(d.made(mark)))
 }
 
 // DropRestore deletes what an unfinished restore has left.
 func (d *Dir) DropRestore() error {
-	return errors.Join(tablespace.RemoveCopies(d.opt.Path), clearDir(d.WALDir()), os.RemoveAll(d.opt.Path), os.MkdirAll(d.opt.Path, 0o700))
+	var mark initMark
+	if err := readJSON(d.stateFile(initFile), &mark); err != nil {
+		return err
+	}
+	if err := errors.Join(tablespace.RemoveCopies(d.opt.Path), d.drop(mark), os.MkdirAll(d.opt.Path, 0o700)); err != nil {
+		return err
+	}
+	mark.Dropped = true
+	return writeJSON(d.stateFile(initFile), mark)
 }
 
 // copyOnly reports whether a directory has only the files of a backup: no server has come to the end of the recovery there.
@@ -103,16 +157,13 @@ func (d *Dir) clearUnfinished(mark initMark) error {
 	case mark.Restore && d.copyOnly():
 		return d.DropRestore()
 	case mark.Left == "" || sum == "":
-		aside := d.FreeName("unfinished")
-		d.opt.Log.Warn("unfinished data directory moved aside", "path", aside)
-		return durable.Rename(d.opt.Path, aside)
+		return d.setAside(d.made(mark))
 	case sum != mark.Left:
 		return fmt.Errorf("a server has run on what a failed initialisation left in %s: dump these data with a single server if you need them, "+
 			"then move them away", d.opt.Path)
 	}
-	logs := d.WALDir() // may be outside, and initdb needs it to be empty
 	d.opt.Log.Info("data directory of an init that did not end is deleted", "path", d.opt.Path)
-	return errors.Join(clearDir(logs), os.RemoveAll(d.opt.Path))
+	return d.drop(mark)
 }
 
 // controlSum is a checksum of pg_control, which each start of a server changes; empty: not known.

@@ -65,7 +65,7 @@ func (d *Dir) destroy(path string) error {
 // Replace puts another complete directory in the place of the one in use. keep describes the latter if it has to stay as the other one;
 // nil: it is deleted.
 func (d *Dir) Replace(with string, keep *cluster.Upgraded) error {
-	return d.SwapFor(Plan{Kind: PlanClone, Clone: with}, keep)
+	return d.SwapFor(Plan{Kind: PlanClone, Clone: with, Intact: true}, keep)
 }
 
 // SwapFor puts the complete copy of a plan in the place of the directory in use, as Replace does.

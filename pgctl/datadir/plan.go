@@ -5,14 +5,12 @@ package datadir
 import (
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
 // PlanKind says how a data directory is being replaced.
@@ -29,11 +27,13 @@ type Step string
 
 // The steps.
 const (
-	StepRecover Step = "recover" // rewind: the directory is still whole
-	StepRewind  Step = "rewind"  // pg_rewind is running: the directory is garbage until it is done
-	StepBackup  Step = "backup"  // clone: the copy is being made, beside the data directory
-	StepSwap    Step = "swap"    // the copy is complete; two renames put it in place
-	StepSwapped Step = "swapped" // the old directory stays until the copy streams
+	StepRecover Step = "recover"  // rewind: the directory is still whole
+	StepRewind  Step = "rewind"   // pg_rewind is running: the directory is garbage until it is done
+	StepBackup  Step = "backup"   // clone: the copy is being made, beside the data directory
+	StepSwap    Step = "swap"     // the copy is complete
+	StepMoveOut Step = "move-out" // the database goes into the old directory
+	StepMoveIn  Step = "move-in"  // the copy's takes its place
+	StepSwapped Step = "swapped"  // the old directory stays until the copy streams
 )
 
 // Plan is the content of plan.json. The zero Plan means that nothing is being replaced.
@@ -52,6 +52,15 @@ type Plan struct {
 	// Apart: the old directory is no copy that went bad. It becomes the other one, which Was describes; without that it is deleted at once.
 	Apart bool              `json:"apart,omitempty"`
 	Was   *cluster.Upgraded `json:"was,omitempty"`
+
+	// Intact: the node's own files are in the data directory, and whole. Release 0.1.0 let pg_rewind write them, and moved them to Old.
+	Intact bool `json:"intact,omitempty"`
+	// Fill: they are new or damaged, so the copy supplies what is missing or empty in their directories too.
+	Fill bool `json:"fill,omitempty"`
+	// Config: the configuration files come with the copy. Those in place are for a newer major version.
+	Config bool `json:"config,omitempty"`
+	// Discard: the database is being deleted, to make space for the copy.
+	Discard bool `json:"discard,omitempty"`
 }
 
 // PlanFile is the name of the plan in the state directory.
@@ -77,8 +86,19 @@ func (d *Dir) SetPlan(plan Plan) error {
 // file, and marks a directory whose rewind did not end as garbage. Call it at the start, before anything else.
 func (d *Dir) Recover() error {
 	plan, err := d.Plan()
+	if err == nil && plan.Garbage {
+		err = errors.Join(d.EndRewind(false), d.unhideAutoFile())
+	}
 	if err == nil && plan.Kind != "" {
 		err = d.recover(plan)
+	}
+	if err == nil {
+		plan, err = d.Plan()
+	}
+	if err == nil && plan.Step == StepSwapped && !plan.Intact { // ConfirmStreaming would delete the node's files
+		if plan.Intact, err = true, d.reclaim(plan); err == nil {
+			err = d.SetPlan(plan)
+		}
 	}
 	if err != nil {
 		return fmt.Errorf("recover plan: %w", err)
@@ -102,7 +122,7 @@ func (d *Dir) recover(plan Plan) error {
 		return d.SetPlan(plan)
 	case StepBackup:
 		return d.DropClone(plan)
-	case StepSwap:
+	case StepSwap, StepMoveOut, StepMoveIn:
 		return d.Swap(plan)
 	case StepSwapped:
 		return nil
@@ -110,8 +130,30 @@ func (d *Dir) recover(plan Plan) error {
 	return fmt.Errorf("unknown step %q", plan.Step)
 }
 
+// FinishSwap completes a swap that has failed half way, and returns the plan after that. No other plan may take its place: the
+// database is in two directories.
+func (d *Dir) FinishSwap() (Plan, error) {
+	plan, err := d.Plan()
+	if err != nil || plan.Step != StepMoveOut && plan.Step != StepMoveIn {
+		return plan, err
+	}
+	if err := d.recover(plan); err != nil {
+		return plan, err
+	}
+	return d.Plan()
+}
+
 // DropClone removes half a clone. The data directory in place does not change, and the plan says again what it is.
 func (d *Dir) DropClone(plan Plan) error {
+	if plan.Discard {
+		m, err := d.mover()
+		if err == nil {
+			err = m.remove(func(name string) bool { return isData(name) && name != versionFile })
+		}
+		if err != nil {
+			return fmt.Errorf("delete the old data: %w", err)
+		}
+	}
 	for _, dir := range append([]string{plan.Clone}, plan.Tablespaces...) {
 		if err := os.RemoveAll(dir); err != nil {
 			return fmt.Errorf("remove half a clone: %w", err)
@@ -119,57 +161,21 @@ func (d *Dir) DropClone(plan Plan) error {
 	}
 	switch {
 	case plan.Garbage:
-		return d.SetPlan(Plan{Kind: PlanRewind, Step: StepRewind, Garbage: true, Older: plan.Older})
+		return d.SetPlan(Plan{Kind: PlanRewind, Step: StepRewind, Garbage: true, Intact: plan.Intact, Older: plan.Older})
 	case len(plan.Older) > 0:
-		return d.SetPlan(Plan{Kind: PlanClone, Step: StepSwapped, Older: plan.Older})
+		return d.SetPlan(Plan{Kind: PlanClone, Step: StepSwapped, Intact: plan.Intact, Older: plan.Older})
 	}
 	return d.SetPlan(Plan{})
 }
 
-// Discard deletes a data directory without tablespaces, to make room for the clone of plan. It takes the name of that clone first, so that after a crash the
-// rest of it is removed as half a clone is. The plan must call it garbage.
+// Discard deletes a database without tablespaces, to make room for the clone of plan. After a crash, Recover deletes the rest. The plan must
+// call it garbage.
 func (d *Dir) Discard(plan Plan) error {
+	plan.Discard = true
 	if err := d.SetPlan(plan); err != nil {
 		return err
 	}
-	if err := durable.Rename(d.opt.Path, plan.Clone); err != nil {
-		return err
-	}
-	return errors.Join(os.Mkdir(d.opt.Path, 0o700), d.DropClone(plan))
-}
-
-// Swap puts a complete clone in place. Each of its two renames may have happened already.
-func (d *Dir) Swap(plan Plan) error {
-	_, err := os.Lstat(plan.Clone)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	if err == nil {
-		empty, err := d.Empty()
-		if err == nil && empty { // the first rename has happened, and a start has created an empty directory since
-			err = durable.Remove(d.opt.Path)
-		} else if err == nil {
-			err = durable.Rename(d.opt.Path, plan.Old)
-		}
-		if err != nil {
-			return err
-		}
-		if err := durable.Rename(plan.Clone, d.opt.Path); err != nil {
-			return err
-		}
-	}
-	if _, err := wal.ReadControl(d.opt.Path); err != nil {
-		return err
-	}
-	plan.Step, plan.Garbage, plan.Clone, plan.Tablespaces = StepSwapped, false, "", nil
-	if err := d.SetPlan(plan); err != nil {
-		return err
-	}
-	// What an unfinished initialisation has left is in the old directory now.
-	if unfinished, err := d.InitUnfinished(); err == nil && unfinished {
-		return durable.Remove(d.stateFile(initFile))
-	}
-	return nil
+	return d.DropClone(plan)
 }
 
 // keptFile lists the replaced data directories that are kept for people, the newest first. Only directories in this list or in

@@ -8,9 +8,11 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/pgctl/mounts"
 )
 
 const hbaFile, mainFile = "pg_hba.conf", "postgresql.conf"
@@ -44,6 +46,10 @@ func Clear(data string) (did []string, err error) {
 		_, err := os.Stat(path)
 		return err == nil
 	}
+	mounted, err := mounts.Below(data)
+	if err != nil {
+		return did, err
+	}
 	for _, path := range append(files, filepath.Join(data, hbaFile)) {
 		text, err := os.ReadFile(path)
 		if err != nil {
@@ -55,6 +61,10 @@ func Clear(data string) (did []string, err error) {
 		}
 		out, changes := edit(string(text), data, there)
 		if out == string(text) {
+			continue
+		}
+		if _, err := os.Readlink(path); err == nil || slices.Contains(mounted, filepath.Base(path)) { // others may use that file too
+			did = append(did, filepath.Base(path)+" is a mount or a link, and stays as it is. Change it yourself: "+strings.Join(changes, "; "))
 			continue
 		}
 		if err := durable.WriteFile(path, []byte(out)); err != nil {

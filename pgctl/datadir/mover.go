@@ -1,0 +1,260 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package datadir
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/pgquorum/pgquorum/durable"
+)
+
+// mover moves entries into and out of the data directory. No mount ever moves: a renamed directory would take its mounts along, and
+// the next container would have them at the old path again. Whatever it does may be interrupted and repeated.
+//
+// Names are relative to the data directory.
+type mover struct {
+	root    string
+	mounts  []string
+	rename  func(from, to string) error
+	changed map[string]bool // directories that are not synced yet
+}
+
+func (d *Dir) mover() (*mover, error) {
+	mounts, err := d.mounts(d.opt.Path)
+	return &mover{root: d.opt.Path, mounts: mounts, rename: d.rename, changed: map[string]bool{}}, err
+}
+
+func (m *mover) path(name string) string { return filepath.Join(m.root, name) }
+
+func (m *mover) mounted(name string) bool { return slices.Contains(m.mounts, name) }
+
+func (m *mover) mountBelow(name string) bool {
+	return slices.ContainsFunc(m.mounts, func(mount string) bool { return strings.HasPrefix(mount, name+"/") })
+}
+
+// storage reports whether a mount is a writable directory in which Postgres keeps data. Its content is replaced like any data.
+func (m *mover) storage(name string) bool {
+	info, err := os.Stat(m.path(name))
+	return holdsData(name) && err == nil && info.IsDir() && !errors.Is(unix.Access(m.path(name), unix.W_OK), unix.EROFS)
+}
+
+// list names the wanted entries of a directory, global first. A missing directory has none.
+func list(dir string, want func(name string) bool) (names []string, err error) {
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	for _, e := range entries {
+		switch name := e.Name(); {
+		case !want(name):
+		case name == globalDir:
+			names = slices.Insert(names, 0, name)
+		default:
+			names = append(names, name)
+		}
+	}
+	return names, err
+}
+
+// each calls f for the largest parts of the named entries of dir that are clear of the data directory's mounts.
+func (m *mover) each(dir string, names []string, f func(name string) error) error {
+	for _, name := range names {
+		var err error
+		switch mounted := m.mounted(name); {
+		case mounted && !m.storage(name):
+		case mounted || m.mountBelow(name):
+			var inside []string
+			inside, err = list(filepath.Join(dir, name), func(name string) bool { return name != "lost+found" })
+			for i := range inside {
+				inside[i] = filepath.Join(name, inside[i])
+			}
+			if err == nil {
+				err = m.each(dir, inside, f)
+			}
+		default:
+			err = f(name)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// parts lists what each finds in the wanted entries of the data directory.
+func (m *mover) parts(want func(name string) bool) (found []string, err error) {
+	names, err := list(m.root, want)
+	if err != nil {
+		return nil, err
+	}
+	err = m.each(m.root, names, func(name string) error {
+		found = append(found, name)
+		return nil
+	})
+	return found, err
+}
+
+// out moves the wanted entries of the data directory to another one.
+func (m *mover) out(to string, want func(name string) bool) error {
+	names, err := m.parts(want)
+	for _, name := range names {
+		if err == nil {
+			err = m.move(m.path(name), filepath.Join(to, name))
+		}
+	}
+	return errors.Join(err, m.sync())
+}
+
+// in moves the database of another directory into the data directory, global last.
+func (m *mover) in(from string) error {
+	names, err := list(from, isData)
+	if err != nil {
+		return err
+	}
+	slices.Reverse(names)
+	return errors.Join(m.each(from, names, func(name string) error { return m.move(filepath.Join(from, name), m.path(name)) }), m.sync())
+}
+
+// remove deletes the wanted entries of the data directory.
+func (m *mover) remove(want func(name string) bool) error {
+	names, err := m.parts(want)
+	for _, name := range names {
+		if err == nil {
+			err = os.RemoveAll(m.path(name))
+			m.changed[filepath.Dir(m.path(name))] = true
+		}
+	}
+	return errors.Join(err, m.sync())
+}
+
+// A conflict says which of two files of the same name counts: true for the one that comes.
+type conflict func(name string, comes, stays fs.FileInfo) bool
+
+// add moves the entries of another directory that are no data into the data directory, where that has none of their names. With a
+// conflict, it also goes into the directories that both have, and may replace files. It never passes a mount or a symbolic link.
+func (m *mover) add(from string, replaces conflict) error {
+	names, err := list(from, isOwn)
+	for _, name := range names {
+		if err == nil {
+			err = m.addOne(from, name, replaces)
+		}
+	}
+	return errors.Join(err, m.sync())
+}
+
+func (m *mover) addOne(from, name string, replaces conflict) error {
+	source, target := filepath.Join(from, name), m.path(name)
+	stays, err := os.Lstat(target)
+	if errors.Is(err, fs.ErrNotExist) {
+		return m.move(source, target)
+	}
+	if err != nil || replaces == nil || m.mounted(name) || stays.Mode()&fs.ModeSymlink != 0 {
+		return err
+	}
+	comes, err := os.Lstat(source)
+	switch {
+	case err != nil:
+		return err
+	case comes.IsDir() && stays.IsDir():
+		entries, err := os.ReadDir(source)
+		for _, e := range entries {
+			if err == nil {
+				err = m.addOne(from, filepath.Join(name, e.Name()), replaces)
+			}
+		}
+		return err
+	case m.mountBelow(name) || !replaces(name, comes, stays):
+		return nil
+	case comes.IsDir() || stays.IsDir(): // rename replaces neither by the other kind
+		if err := os.RemoveAll(target); err != nil {
+			return err
+		}
+	}
+	return m.move(source, target)
+}
+
+// move is a rename that also fills a directory which exists, and copies into or out of a mount.
+func (m *mover) move(from, to string) error {
+	if err := m.mkdir(filepath.Dir(to)); err != nil {
+		return err
+	}
+	m.changed[filepath.Dir(from)], m.changed[filepath.Dir(to)] = true, true
+	failed := m.rename(from, to)
+	if !errors.Is(failed, syscall.EXDEV) && !errors.Is(failed, syscall.EEXIST) {
+		return failed
+	}
+	info, err := os.Lstat(from)
+	switch {
+	case err != nil:
+		return err
+	case info.IsDir():
+		entries, err := os.ReadDir(from)
+		err = errors.Join(err, m.mkdir(to))
+		for _, e := range entries {
+			if err == nil {
+				err = m.move(filepath.Join(from, e.Name()), filepath.Join(to, e.Name()))
+			}
+		}
+		if err != nil {
+			return err
+		}
+	case info.Mode()&fs.ModeSymlink != 0:
+		err = errors.Join(durable.Remove(to), copyLink(from, to), durable.SyncDir(filepath.Dir(to)))
+	case info.Mode().IsRegular():
+		err = errors.Join(durable.Remove(to), durable.Copy(from, to), durable.SyncDir(filepath.Dir(to)))
+	}
+	if err != nil {
+		return err
+	}
+	delete(m.changed, from)
+	return os.Remove(from)
+}
+
+func copyLink(from, to string) error {
+	target, err := os.Readlink(from)
+	if err != nil {
+		return err
+	}
+	return os.Symlink(target, to)
+}
+
+// mkdir makes a directory and its parents durably, with the data directory's mode: that tells Postgres' programs whether the group may read.
+func (m *mover) mkdir(dir string) error {
+	if _, err := os.Lstat(dir); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if err := m.mkdir(filepath.Dir(dir)); err != nil {
+		return err
+	}
+	mode := fs.FileMode(0o700)
+	if info, err := os.Stat(m.root); err == nil && info.Mode().Perm() == 0o750 {
+		mode = 0o750
+	}
+	return durable.Mkdir(dir, mode)
+}
+
+func (m *mover) sync() (err error) {
+	for dir := range m.changed {
+		err = errors.Join(err, durable.SyncDir(dir))
+	}
+	clear(m.changed)
+	return err
+}
+
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
+}
+
+func isLink(path string) bool {
+	info, err := os.Lstat(path)
+	return err == nil && info.Mode()&fs.ModeSymlink != 0
+}

@@ -1,0 +1,242 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
+)
+
+// Swap moves the database out of the data directory, and that of a complete clone into it. It goes on where it was interrupted.
+func (d *Dir) Swap(plan Plan) error {
+	m, err := d.mover()
+	if err == nil {
+		err = m.mkdir(d.opt.Path)
+	}
+	if err == nil && plan.Step == StepSwap {
+		plan, err = d.beginSwap(m, plan)
+	}
+	if err == nil && plan.Step == StepMoveOut {
+		if plan.Step, err = StepMoveIn, d.moveOut(m, plan); err == nil {
+			err = d.SetPlan(plan)
+		}
+	}
+	if err == nil && plan.Step == StepMoveIn {
+		err = moveIn(m, plan)
+	}
+	if err == nil && !plan.Intact {
+		err = d.reclaim(plan)
+	}
+	if err != nil {
+		return fmt.Errorf("put the copy in place: %w", err)
+	}
+	if _, err := wal.ReadControl(d.opt.Path); err != nil {
+		return err
+	}
+	// What an unfinished initialisation has left is in the old directory now.
+	if unfinished, err := d.InitUnfinished(); err == nil && unfinished {
+		if err := durable.Remove(d.stateFile(initFile)); err != nil {
+			return err
+		}
+	}
+	return d.SetPlan(Plan{Kind: plan.Kind, Step: StepSwapped, Intact: true, Old: plan.Old, Older: plan.Older, Apart: plan.Apart, Was: plan.Was})
+}
+
+// beginSwap decides what moves. Release 0.1.0 swapped by two renames of whole directories, and each of them may have happened.
+func (d *Dir) beginSwap(m *mover, plan Plan) (Plan, error) {
+	if _, err := os.Lstat(plan.Clone); errors.Is(err, fs.ErrNotExist) { // both have
+		return plan, nil
+	} else if err != nil {
+		return plan, err
+	}
+	unfinished, err := d.InitUnfinished()
+	if err != nil {
+		return plan, err
+	}
+	was := d.opt.Path
+	if exists(plan.Old) {
+		was = plan.Old
+	}
+	plan.Config = majorOf(plan.Clone) < majorOf(was)
+	plan.Fill = unfinished || plan.Garbage && !plan.Intact || !exists(filepath.Join(was, versionFile))
+	if !plan.Intact {
+		err = d.reclaim(plan)
+	}
+	data, e := m.parts(isData)
+	if err = errors.Join(err, e); err != nil {
+		return plan, err
+	}
+	plan.Step = StepMoveOut
+	if discarded := plan.Garbage && slices.Equal(data, []string{versionFile}); !plan.Config && !unfinished && (len(data) == 0 || discarded) {
+		plan.Step = StepMoveIn // there is nothing to keep
+	}
+	plan.Garbage, plan.Intact = true, true
+	return plan, d.SetPlan(plan)
+}
+
+// majorOf is the major version of the data in a directory; 0: not known.
+func majorOf(dir string) int {
+	text, _ := os.ReadFile(filepath.Join(dir, versionFile))
+	major, _ := strconv.Atoi(strings.TrimSpace(string(text)))
+	return major
+}
+
+// moveOut makes the old directory. PG_VERSION stays until the copy's takes its place: by it, a start finds the data directory and the programs for it.
+func (d *Dir) moveOut(m *mover, plan Plan) error {
+	var mark initMark
+	if err := errors.Join(readJSON(d.stateFile(initFile), &mark), m.mkdir(plan.Old)); err != nil {
+		return err
+	}
+	goes := isData
+	if mark.State == initBegun {
+		goes = d.made(mark)
+	}
+	if err := m.share(plan.Old); err != nil { // the database matters more
+		d.opt.Log.Warn("the replaced data directory lacks some of this node's files", "path", plan.Old, "err", err)
+	}
+	if exists(d.file(versionFile)) {
+		if err := durable.Copy(d.file(versionFile), filepath.Join(plan.Old, versionFile)); err != nil {
+			return err
+		}
+	}
+	m.changed[plan.Old] = true
+	return m.out(plan.Old, func(name string) bool {
+		return goes(name) && name != versionFile || plan.Config && isConfig(name) && !isLink(d.file(name))
+	})
+}
+
+// sharedMax is more than a file of settings or a key has. A second name for a log or a dump would keep its space from being freed.
+const sharedMax = 1 << 20
+
+// share gives a replaced data directory what a server needs to start there: copies of the configuration files, and second names for the
+// node's other small files.
+func (m *mover) share(old string) error {
+	own, err := m.parts(func(name string) bool { return isOwn(name) && !isConfig(name) })
+	for _, name := range own {
+		err = errors.Join(err, m.link(name, old, sharedMax))
+	}
+	for _, name := range configFiles {
+		if _, missing := os.Stat(m.path(name)); missing == nil {
+			to := filepath.Join(old, name)
+			err = errors.Join(err, durable.Remove(to), durable.Copy(m.path(name), to))
+		}
+	}
+	return err
+}
+
+// link gives the files of an entry, up to a size, second names in another directory.
+func (m *mover) link(name, dir string, size int64) error {
+	return filepath.Walk(m.path(name), func(path string, info fs.FileInfo, err error) error {
+		if err != nil {
+			return err
+		}
+		to := filepath.Join(dir, name, strings.TrimPrefix(path, m.path(name)))
+		if err := m.mkdir(filepath.Dir(to)); err != nil || exists(to) {
+			return err
+		}
+		m.changed[filepath.Dir(to)] = true
+		switch {
+		case info.IsDir():
+			return m.mkdir(to)
+		case info.Mode()&fs.ModeSymlink != 0:
+			return copyLink(path, to)
+		case info.Mode().IsRegular() && info.Size() <= size:
+			return os.Link(path, to)
+		}
+		return nil
+	})
+}
+
+func moveIn(m *mover, plan Plan) error {
+	info, err := os.Stat(plan.Clone)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	var replaces conflict
+	if plan.Fill {
+		replaces = fillsEmpty
+	}
+	if err := m.add(plan.Clone, replaces); err != nil {
+		return err
+	}
+	if err := errors.Join(os.Chmod(m.root, info.Mode().Perm()), m.in(plan.Clone)); err != nil {
+		return err
+	}
+	return errors.Join(os.RemoveAll(plan.Clone), durable.SyncDir(filepath.Dir(plan.Clone)))
+}
+
+// fillsEmpty replaces a file that has no content. pg_rewind empties all files before it fetches any.
+func fillsEmpty(_ string, comes, stays fs.FileInfo) bool {
+	return comes.Mode().IsRegular() && stays.Mode().IsRegular() && stays.Size() == 0
+}
+
+// reclaim takes the node's own files back from the directory with which release 0.1.0 has moved them away. They replace the source's.
+// Configuration files that are in place stay, unless the node had a link there: it may have run with them, and they may have been edited since.
+func (d *Dir) reclaim(plan Plan) error {
+	original := plan.Old
+	if len(plan.Older) > 0 {
+		original = plan.Older[0]
+	}
+	if original == "" {
+		return nil
+	}
+	m, err := d.mover()
+	if err != nil {
+		return err
+	}
+	err = m.add(original, func(name string, comes, _ fs.FileInfo) bool {
+		// An empty file or directory may be what was under a mount, or what a rewind has left.
+		return comes.Mode()&fs.ModeSymlink != 0 || !isConfig(name) && comes.Mode().IsRegular() && comes.Size() > 0
+	})
+	if err != nil || !exists(filepath.Join(original, versionFile)) {
+		return err
+	}
+	names, err := list(d.opt.Path, func(name string) bool { return isOwn(name) && !exists(filepath.Join(original, name)) })
+	return errors.Join(err, m.each(m.root, names, func(name string) error { return m.link(name, original, sharedMax) }), m.sync())
+}
+
+// CarryExtensions gives upgraded data what extensions keep beside Postgres' own entries. pg_upgrade knows nothing of it.
+func (d *Dir) CarryExtensions(upgraded string) error {
+	m, err := d.mover()
+	if err != nil {
+		return err
+	}
+	names, err := m.parts(func(name string) bool { return slices.Contains(extensionEntries, name) })
+	for _, name := range names {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(upgraded, name)), m.link(name, upgraded, 1<<62))
+	}
+	return errors.Join(err, m.sync())
+}
+
+// MayUpgrade returns an error if a mount keeps pg_upgrade from working here. It would fail only after the data were given up.
+func (d *Dir) MayUpgrade() error {
+	m, err := d.mover()
+	for _, name := range m.mounts {
+		switch top, _, _ := strings.Cut(name, "/"); {
+		case name == autoFile:
+			return fmt.Errorf("%s is mounted, and has to be put aside meanwhile: move its settings to the command line, and remove the mount", d.file(name))
+		case holdsData(name) && name != "base/pgsql_tmp" && (top == "base" || top == globalDir || slices.Contains(extensionEntries, top)):
+			return fmt.Errorf("%s is mounted, so its files cannot be linked: copy them into the data directory in its place, or dump the data and restore them", d.file(name))
+		}
+	}
+	return err
+}
+
+// unhideAutoFile undoes what an interrupted upgrade has done to the settings of ALTER SYSTEM.
+func (d *Dir) unhideAutoFile() error {
+	if !exists(d.file(hiddenAutoFile)) || exists(d.file(autoFile)) {
+		return nil
+	}
+	return durable.Rename(d.file(hiddenAutoFile), d.file(autoFile))
+}

@@ -1,0 +1,118 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/pgquorum/pgquorum/durable"
+)
+
+// pg_rewind makes all of its target like the source, and writes into files in place. So its target is a directory that has only the database.
+
+// MayRewind returns an error if pg_rewind would reach a mount all the same. It changes nothing.
+func (d *Dir) MayRewind() error {
+	m, err := d.mover()
+	if err != nil || !m.walStays() {
+		return err
+	}
+	inside, err := d.mounts(d.WALDir())
+	for _, name := range inside {
+		if !holdsData(filepath.Join(walDir, name)) {
+			return fmt.Errorf("pg_rewind would delete what is mounted at %s: only a clone can leave it alone", filepath.Join(d.WALDir(), name))
+		}
+	}
+	return err
+}
+
+// walStays reports whether the WAL is elsewhere. Then the target has a link to it, which pg_rewind follows.
+func (m *mover) walStays() bool { return m.mounted(walDir) || isLink(m.path(walDir)) }
+
+// BeginRewind moves the database into the target for pg_rewind, and returns its path. The plan must call the data garbage until
+// EndRewind has succeeded, which has to be called after an error too.
+func (d *Dir) BeginRewind() (string, error) {
+	target := d.file(rewindDir)
+	m, err := d.mover()
+	if err == nil {
+		err = m.mkdir(target)
+	}
+	if err == nil { // the original says which pg_rewind to run
+		err = durable.Copy(d.file(versionFile), filepath.Join(target, versionFile))
+	}
+	if err == nil && m.walStays() {
+		err = os.Symlink(d.file(walDir), filepath.Join(target, walDir))
+	}
+	if err == nil {
+		err = m.out(target, func(name string) bool {
+			return isData(name) && name != rewindDir && name != versionFile && (name != walDir || !m.walStays())
+		})
+	}
+	if err != nil {
+		return "", fmt.Errorf("set the database apart for pg_rewind: %w", err)
+	}
+	return target, nil
+}
+
+// EndRewind moves the database back. If pg_rewind was done, the node also gets those files of the source that it does not have.
+func (d *Dir) EndRewind(done bool) error {
+	target := d.file(rewindDir)
+	if !exists(target) {
+		return nil
+	}
+	m, err := d.mover()
+	if err == nil {
+		err = durable.Remove(filepath.Join(target, versionFile))
+	}
+	if link := filepath.Join(target, walDir); err == nil && isLink(link) {
+		err = durable.Remove(link)
+	}
+	if err == nil && done {
+		err = m.add(target, nil)
+	}
+	if err == nil {
+		err = m.in(target)
+	}
+	if err == nil {
+		err = errors.Join(os.RemoveAll(target), durable.SyncDir(d.opt.Path))
+	}
+	if err != nil {
+		return fmt.Errorf("take the database back from pg_rewind: %w", err)
+	}
+	return nil
+}
+
+// Unpack has a function write a base backup, and gives its files to a data directory that has no database. The node's own files stay as they are.
+func Unpack(pgdata string, write func(dir string) error) error {
+	return New(Options{Path: pgdata}).unpack(write)
+}
+
+func (d *Dir) unpack(write func(dir string) error) error {
+	if empty, err := d.Empty(); err != nil {
+		return err
+	} else if empty {
+		return write(d.opt.Path)
+	}
+	stage := d.file(stageDir)
+	m, err := d.mover()
+	if err == nil {
+		err = m.mkdir(stage)
+	}
+	if err == nil {
+		err = write(stage)
+	}
+	if err != nil {
+		return err
+	}
+	if err := m.add(stage, keepsAll); err != nil {
+		return err
+	}
+	if err := m.in(stage); err != nil {
+		return err
+	}
+	return os.RemoveAll(stage)
+}
+
+func keepsAll(string, os.FileInfo, os.FileInfo) bool { return false }
