@@ -378,6 +378,7 @@ type Result struct {
 	Kept       []cluster.Kept   // TaskKeepHouse
 	Hoard      string           // TaskKeepHouse: why WAL is kept for nobody
 	Barred     string           // TaskKeepHouse: what keeps other nodes from this Postgres
+	NoLogin    string           // TaskKeepHouse: why pg_hba.conf rejects every client
 	Slots      []string         // TaskKeepHouse: on the primary, the logical slots that are to survive a failover
 	Ending     []string         // TaskKeepHouse: on the primary, the other logical slots
 	Unready    []string         // TaskKeepHouse: on a standby, the primary's slots that would not survive if it won

@@ -43,6 +43,7 @@ type nodeState struct {
 
 	lastUpgrade string // why the last upgrade here failed
 	barred      string // what keeps other nodes from this Postgres; an election needs that after Postgres has ended
+	noLogin     string // why its pg_hba.conf rejects every client
 }
 
 // endedBy takes note of why Postgres has ended.

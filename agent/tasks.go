@@ -370,7 +370,7 @@ func (m *Machine) houseKept(t *running, e Done) {
 	}
 	n.kept, n.hoard, n.full, n.holder, n.barred = r.Kept, r.Hoard, r.Full, r.Holder, r.Barred
 	if e.Err == nil {
-		m.altered = r.Altered
+		m.altered, n.noLogin = r.Altered, r.NoLogin
 		m.slotsSeen(t.Primary, e.Result)
 		m.slots.synced = slices.DeleteFunc(slices.Clone(t.Slots), func(name string) bool { return t.Primary || slices.Contains(r.Unready, name) })
 	}

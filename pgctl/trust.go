@@ -254,6 +254,38 @@ func (p *Postgres) badRules() string { return filepath.Join(p.opt.StateDir, "pg_
 
 // CheckRules says what is wrong with the user's pg_hba.conf; empty: nothing. Call it on a server whose gate is open.
 func (p *Postgres) CheckRules(ctx context.Context) (string, error) {
+	why, err := p.checkSyntax(ctx)
+	file := p.userFile("pg_hba.conf")
+	if err != nil || conf.AdmitsClients(conf.ReadHBA(inForce{file, p.rules.read(file, p.goodRules())}, file)) {
+		return why, err
+	}
+	if why != "" {
+		return NoClientRule + ": " + why, nil
+	}
+	return NoClientRule + ": add a line to " + file + ", such as `host all all all scram-sha-256`, above any that rejects everybody", nil
+}
+
+// NoClientRule begins the answer of CheckRules if the rules in force reject every client that comes over the network.
+const NoClientRule = "pg_hba.conf lets no client in"
+
+// inForce is the file system, with the text that counts in place of the user's pg_hba.conf.
+type inForce struct {
+	file string
+	text []byte
+}
+
+// ReadFile reads a file.
+func (f inForce) ReadFile(path string) ([]byte, error) {
+	if path == f.file {
+		return f.text, nil
+	}
+	return conf.Disk{}.ReadFile(path)
+}
+
+// List lists a directory.
+func (inForce) List(dir string) ([]string, error) { return conf.Disk{}.List(dir) }
+
+func (p *Postgres) checkSyntax(ctx context.Context) (string, error) {
 	r, file := &p.rules, p.userFileBy("pg_hba.conf", p.userSettings)
 	text, err := os.ReadFile(file)
 	if err != nil {

@@ -34,3 +34,18 @@ func TestMistakenRulesAreTrouble(t *testing.T) {
 		t.Errorf("%+v, %v", r, err)
 	}
 }
+
+// lockedPG is a standby whose pg_hba.conf has no rule for clients.
+type lockedPG struct{ typoPG }
+
+func (*lockedPG) CheckRules(context.Context) (string, error) {
+	return pgctl.NoClientRule + ": add one", nil
+}
+
+func TestNoClientRuleIsTrouble(t *testing.T) {
+	s := worker(t, &fakePG{})
+	s.n.pg = &lockedPG{}
+	if r, err := s.keepHouse(t.Context(), agent.Task{Settings: agent.Settings{FastWAL: true}}); err != nil || r.Barred == "" || r.NoLogin != r.Barred {
+		t.Errorf("%+v, %v", r, err)
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/pgquorum/pgquorum/agent"
@@ -141,6 +142,9 @@ func (s *shell) keepHouse(ctx context.Context, t agent.Task) (agent.Result, erro
 		var why string
 		why, err = s.n.pg.CheckRules(ctx)
 		r.Barred = cmp.Or(r.Barred, why)
+		if strings.HasPrefix(why, pgctl.NoClientRule) {
+			r.NoLogin = why
+		}
 	}
 	if err == nil && r.Barred == "" {
 		r.Barred, err = s.n.pg.Obstacle(ctx, t.Members)
