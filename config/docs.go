@@ -45,6 +45,10 @@ const docsArgs = `
 | 'east=db.site1:7000' | 'east' | the name that you give |
 
 Nodes and gateways must arrive at the same names. If a change of the list would rename a member, write its name before its host.
+## Directories of the host
+
+A directory in place of a volume may have any owner and mode. A node makes its own directories in it. If Postgres' user cannot enter it, he becomes its owner.
+
 ## Settings of Postgres
 
 Write them into the compose file, below 'x-node' ([three machines](machines.md): below 'pg', in each copy of the file):

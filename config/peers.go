@@ -54,8 +54,11 @@ func (p *parser) members() bool {
 	p.cfg.Members = named(p.cfg.Members)
 	for j, peer := range p.cfg.Members {
 		if i := slices.IndexFunc(p.cfg.Members[:j], func(q Peer) bool { return q.Name == peer.Name }); i >= 0 {
-			p.fail(peersName, "list each node once; if these are two nodes, give them names of their own, as NAME=HOST",
-				"lists %s twice (%s and %s)", peer.Name, entries[i], entries[j])
+			fix := "name each node once"
+			if entries[i] != entries[j] {
+				fix += "; if these are two nodes, give them names of their own, as NAME=HOST"
+			}
+			p.fail(peersName, fix, "lists %s twice (%s and %s)", peer.Name, entries[i], entries[j])
 			ok = false
 		}
 	}
