@@ -321,6 +321,7 @@ func (m *Machine) Status() cluster.Status {
 	}
 	m.tellBacklog(&s)
 	s.Altered, s.Barred = m.altered, m.node.barred != ""
+	s.NoLogin = m.node.noLogin
 	m.tellSlots(&s)
 	if m.st == nil {
 		return s

@@ -107,6 +107,8 @@ func inService(v *view.View) verdict {
 	switch {
 	case v.Removed != "":
 		return no(v.Removed)
+	case v.Local.NoLogin != "":
+		return no(v.Local.NoLogin)
 	case v.Serving():
 		if why := cmp.Or(refuses(v), waitsLong(v)); why != "" {
 			return no(why)

@@ -113,6 +113,7 @@ type Status struct {
 	Differs     []string  `json:"differs,omitempty"`    // where its versions are not those that made the data (5.4.e)
 	Lacks       bool      `json:"lacks,omitempty"`      // one of these is that what clients call is not there (5.4.f)
 	Barred      bool      `json:"barred,omitempty"`     // a setting, a mistake in one, or the lack of a slot keeps other nodes from its Postgres (12.2.d); Trouble names it
+	NoLogin     string    `json:"no_login,omitempty"`   // why its pg_hba.conf rejects every client
 	Texts       Texts     `json:"texts,omitempty"`      // whether it sorts as the data are sorted (5.4.g)
 	NotCopied   []string  `json:"not_copied,omitempty"` // as primary: what standbys do not have, such as an extension's indexes
 	Checks      bool      `json:"checks,omitempty"`     // as primary: standbys can check their indexes (5.4.g)

@@ -17,6 +17,7 @@ import (
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/pgctl"
+	"github.com/pgquorum/pgquorum/pgctl/datadir"
 )
 
 func credentials(cfg *config.Config) bucket.Credentials {
@@ -36,8 +37,10 @@ func Fill(cfg *config.Config, log *slog.Logger, progress func(string)) pgctl.Fil
 			return nil, nil, err
 		}
 		of := "restoring the backup of " + p.Base.Began.Format(time.RFC3339) + ": "
-		if err := p.Unpack(ctx, dir, place, func(bytes int64) {
-			progress(of + fmt.Sprintf("%d of %d MB", bytes>>20, p.Base.Bytes>>20))
+		if err := datadir.Unpack(dir, func(into string) error {
+			return p.Unpack(ctx, into, place, func(bytes int64) {
+				progress(of + fmt.Sprintf("%d of %d MB", bytes>>20, p.Base.Bytes>>20))
+			})
 		}); err != nil {
 			return nil, nil, err
 		}
