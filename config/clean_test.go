@@ -46,7 +46,8 @@ var samples = map[string]string{
 // TestAsPeopleSaveThem: every variable but the password gives the same Config, and the same environment for initdb, however it was saved.
 func TestAsPeopleSaveThem(t *testing.T) {
 	var plain []string
-	for _, v := range variables() {
+	all := slices.DeleteFunc(variables(), func(v variable) bool { return v.name == replicationPasswordVar }) // see TestFormat1
+	for _, v := range all {
 		if samples[v.name]+v.def == "" {
 			t.Fatalf("%s has no sample", v.name)
 		}
@@ -59,7 +60,7 @@ func TestAsPeopleSaveThem(t *testing.T) {
 	want, _ := mustParse(t, plain)
 	wantEnv := want.InitEnv(plain, "/h")
 	want.resolved = nil
-	for _, v := range variables() {
+	for _, v := range all {
 		if v.name == passwordVar {
 			continue
 		}

@@ -68,6 +68,8 @@ type Config struct {
 	GatewayKeep     bool   `env:"PGQUORUM_GATEWAY_KEEP" envDefault:"on" type:"boolean" scope:"C" doc:"Gateways keep sessions when the primary changes. For that the nodes tell them how passwords are checked. off: they pass bytes through. See [gateway.md](gateway.md#what-happens-at-a-failover)."`
 	GatewayTLS      string `env:"PGQUORUM_GATEWAY_TLS" envDefault:"allow" type:"allow or require" scope:"N" doc:"For a gateway, also one inside this node. require: it refuses clients that do not use TLS, on all its ports."`
 
+	ReplicationPassword Secret `env:"PGQUORUM_REPLICATION_PASSWORD" type:"secret" scope:"C" doc:"Deprecated. The password of PGQUORUM_REPLICATION_USER, only in a cluster that release 950565f formed. See [updates.md](updates.md#from-release-950565f)."`
+
 	Entrypoint string `env:"PGQUORUM_ENTRYPOINT" envDefault:"docker-entrypoint.sh" type:"path" scope:"N" doc:"The entrypoint of the base image. It creates the database at the first start. If it is not made from the official image's, a cluster does without it; a single server does so too, unless this is set. See [images.md](images.md#the-first-start)."`
 	Prestart   string `env:"PGQUORUM_PRESTART" type:"shell command" scope:"N" file:"no" doc:"A command that runs at each start of the container, before Postgres and as root if the container starts as root. If it fails, the container ends with code 78. See [images.md](images.md#a-command-before-each-start)."`
 	LogLevel   string `env:"PGQUORUM_LOG_LEVEL" envDefault:"info" type:"debug, info, warn or error" scope:"N" doc:"How much pgquorum itself logs. Postgres' own lines are always passed on."`

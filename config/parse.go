@@ -30,6 +30,13 @@ type parser struct {
 func Parse(
 	environ, args []string, hostname string, readFile func(string) ([]byte, error),
 ) (Config, []Warning, error) {
+	p := read(environ, args, hostname, readFile)
+	p.noReplicationPassword()
+	return p.result()
+}
+
+// read makes the checks that hold for every cluster.
+func read(environ, args []string, hostname string, readFile func(string) ([]byte, error)) *parser {
 	p := &parser{vars: variables(), set: make(map[string]string), hostname: hostname, readFile: readFile}
 	p.cfg.resolved = make(map[string]bool)
 	p.gather(environ)
@@ -41,6 +48,10 @@ func Parse(
 		p.arguments(args)
 	}
 	p.ports()
+	return p
+}
+
+func (p *parser) result() (Config, []Warning, error) {
 	if len(p.problems) > 0 {
 		return Config{}, p.warnings, &Error{p.problems}
 	}

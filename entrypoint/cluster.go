@@ -35,7 +35,7 @@ func runClusterMode(ctx context.Context, args []string, in invocation) int {
 		fmt.Fprintf(in.stderr, "error: read the hostname: %v\n", err)
 		return exitFailure
 	}
-	cfg, warnings, err := config.Parse(in.env, args, hostname, os.ReadFile)
+	cfg, warnings, err := parseMember(ctx, in.env, args, hostname)
 	if err == nil {
 		err = archive.Check(&cfg)
 	}

@@ -71,8 +71,7 @@ func (n *node) serverTLS(members *certs.Identity) (*tls.Config, error) {
 // credentials are what Postgres needs, made from the cluster's seed.
 func (n *node) credentials(s *cluster.State) (pgctl.Credentials, error) {
 	if s.Seed == "" {
-		return pgctl.Credentials{}, errors.New("this cluster was formed by a version from before the first release, which made the passwords " +
-			"inside Postgres of PGQUORUM_SECRET: dump its data with that version, and load them into a new cluster")
+		return pgctl.Credentials{}, errors.New("the replicated state has no seed" + damagedFix) // migrate gives one to every old state
 	}
 	seed := []byte(s.Seed)
 	replication, err := certs.Password(seed, "replication")

@@ -26,6 +26,7 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/doors"
 	"github.com/pgquorum/pgquorum/entrypoint/watchdog"
 	"github.com/pgquorum/pgquorum/gateway"
+	"github.com/pgquorum/pgquorum/internal/entrypoint/format1"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
@@ -126,7 +127,7 @@ func Run(ctx context.Context, opt Options) int {
 		n.log.Error("node ends", "err", err)
 		var outdated *cluster.OutdatedError
 		switch {
-		case errors.As(err, &outdated):
+		case errors.As(err, &outdated), errors.Is(err, format1.ErrSecret):
 			code = exitConfig
 		case errors.Is(err, errNotFormed):
 			code = exitTemp
@@ -215,6 +216,9 @@ func (n *node) openStore() (err error) {
 func (n *node) prepare(ctx context.Context) error {
 	o := n.opt
 	var err error
+	if err := n.migrate(); err != nil {
+		return err
+	}
 	if err := n.recover(); err != nil {
 		return err
 	}
@@ -251,7 +255,7 @@ func (n *node) prepare(ctx context.Context) error {
 	tr, err := transport.New(transport.Options{
 		Self: o.Agent.Name, Listen: net.JoinHostPort(o.Config.Listen, strconv.Itoa(o.Config.Self.Port)), Peers: n.links.peers,
 		ServerTLS: server, ClientTLS: id.ClientTLS(""), Hello: n.hello, Accept: n.accept,
-		Handler: n.links, Mismatch: n.links.mismatch, Holder: holder, Guest: n.guest, Logger: n.log,
+		Handler: n.links, Mismatch: n.links.mismatch, Holder: holder, Guest: n.announceFormat1(server), Logger: n.log,
 	})
 	if err != nil {
 		return fmt.Errorf("listen for peers: %w", err)

@@ -1,0 +1,68 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import (
+	"cmp"
+	"context"
+	"os"
+	"time"
+
+	"github.com/pgquorum/pgquorum/certs"
+	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/entrypoint/volume"
+	"github.com/pgquorum/pgquorum/internal/entrypoint/format1"
+)
+
+// peersWait is how long a node with an empty volume looks for a cluster that may keep its settings, before it refuses them.
+const peersWait = 3 * time.Second
+
+// parseMember reads the settings of a member. Those of release 950565f are accepted if the node belongs to a cluster that this
+// release formed (PROTOCOL 2.5.f). It changes nothing on the volume.
+func parseMember(ctx context.Context, env, args []string, hostname string) (config.Config, []config.Warning, error) {
+	cfg, warnings, err := config.Parse(env, args, hostname, os.ReadFile)
+	if err == nil {
+		return cfg, warnings, nil
+	}
+	if old, oldWarnings, oldErr := config.ParseFormat1(env, args, hostname, os.ReadFile); oldErr == nil && (format1Volume(old, env) || format1Peer(ctx, old)) {
+		return old, oldWarnings, nil
+	}
+	return cfg, warnings, err
+}
+
+func format1Volume(cfg config.Config, env []string) (found bool) {
+	stateDir := cmp.Or(cfg.StateDir, volume.Witness)
+	if !cfg.Witness() {
+		asked, _ := askedFor(env, cfg.Postgres.DataDir)
+		asked.StateDir, asked.Member = cfg.StateDir, true
+		facts, err := lookAsUser(asked)
+		if err != nil {
+			return false
+		}
+		stateDir = volume.Find(asked, facts).StateDir
+	}
+	look := func() (err error) {
+		found, err = format1.OnVolume(stateDir)
+		return err
+	}
+	return (look() == nil || anyUser().as(look) == nil) && found // root can be without CAP_DAC_READ_SEARCH
+}
+
+func format1Peer(ctx context.Context, cfg config.Config) bool {
+	key, err := certs.StretchKey(cfg.Secret.Reveal(), cfg.Verbatim.Secret.Reveal())
+	var others []certs.Key
+	if err == nil && !cfg.SecretAlso.Empty() {
+		others = make([]certs.Key, 1)
+		others[0], err = certs.StretchKey(cfg.SecretAlso.Reveal(), cfg.Verbatim.SecretAlso.Reveal())
+	}
+	if err != nil {
+		return false
+	}
+	id, err := key.Member(cfg.Self.Name, others...)
+	if err != nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, peersWait)
+	defer cancel()
+	return format1.AmongPeers(ctx, cfg.Members, id.ClientTLS)
+}

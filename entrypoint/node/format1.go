@@ -1,0 +1,47 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/entrypoint/format1"
+	"github.com/pgquorum/pgquorum/pgctl"
+)
+
+// migrate opens a volume of release 950565f (PROTOCOL 2.5.f). That release read the secret byte for byte.
+func (n *node) migrate() error {
+	c := &n.opt.Config
+	migrated, err := format1.Migrate(n.opt.Postgres.StateDir,
+		c.Verbatim.Secret.Reveal(), c.Secret.Reveal(), c.Verbatim.SecretAlso.Reveal(), c.SecretAlso.Reveal())
+	if migrated {
+		n.log.Info("the state of format 1 is migrated")
+	}
+	return err
+}
+
+// keepPasswords puts the passwords that the roles of a migrated cluster have in place of those that a seed gives.
+func (n *node) keepPasswords(s *cluster.State, c pgctl.Credentials) pgctl.Credentials {
+	if old, migrated := format1.PasswordsOf(s.Seed); migrated {
+		c.Replication, c.Local = pgctl.Secret(cmp.Or(n.opt.Config.ReplicationPassword.Reveal(), old.Replication)), pgctl.Secret(old.Local)
+	}
+	return c
+}
+
+// announceFormat1 lets a node with an empty volume find out whether this cluster was migrated. It returns the handler for guests.
+func (n *node) announceFormat1(server *tls.Config) func(context.Context, *tls.Conn) {
+	format1.Announce(server, func() string {
+		if s := n.fsm.State(); s != nil {
+			return s.Seed
+		}
+		return ""
+	})
+	return func(ctx context.Context, c *tls.Conn) {
+		if c.ConnectionState().NegotiatedProtocol != format1.Protocol { // there the handshake was the answer
+			n.guest(ctx, c)
+		}
+	}
+}
