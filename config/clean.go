@@ -5,6 +5,7 @@ package config
 import (
 	"encoding/binary"
 	"regexp"
+	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf16"
@@ -30,7 +31,7 @@ func (v variable) clean(text string) string {
 	case v.name == "PGQUORUM_RESTORE" && strings.Contains(text, ":"): // a time, with T and Z
 		at := strings.IndexByte(text, '@') + 1
 		return strings.ToLower(text[:at]) + strings.ToUpper(text[at:])
-	case v.kind == kindPlace && strings.Contains(text, "://"):
+	case v.place() && strings.Contains(text, "://"):
 		scheme, rest, _ := strings.Cut(text, "://")
 		return strings.ToLower(scheme) + "://" + rest
 	case v.list:
@@ -44,15 +45,20 @@ func (v variable) clean(text string) string {
 // Types of the table with rules of their own.
 const (
 	kindPath      = "path"
-	kindPlace     = "address of a bucket or directory"
 	kindCommand   = "shell command"
 	kindArguments = "arguments"
 )
 
 // words reports whether the value consists of keywords, numbers or host names, in which letter case means nothing and # cannot occur.
 func (v variable) words() bool {
-	return strings.HasPrefix(v.name, prefix) && !v.secret && v.kind != kindPath && v.kind != kindPlace && v.kind != kindCommand || v.name == "PGPORT"
+	if slices.Contains([]string{nodeName, "PGQUORUM_ADVERTISE", "PGQUORUM_LISTEN", "PGQUORUM_RESTORE", "PGPORT"}, v.name) {
+		return true
+	}
+	return strings.HasPrefix(v.name, prefix) && (v.list || v.def != "" && v.kind != kindPath)
 }
+
+// place reports whether the value is the address of backups.
+func (v variable) place() bool { return v.name == backupVar || v.name == fromVar }
 
 var (
 	comment = regexp.MustCompile(`(?m)(^|[ \t])#.*$`)

@@ -65,6 +65,9 @@ func TestAsPeopleSaveThem(t *testing.T) {
 			continue
 		}
 		s := Lookup(plain, v.name)
+		if got := v.clean(s); samples[v.name] != "" && got != s {
+			t.Errorf("%s: the clean value %q becomes %q", v.name, s, got)
+		}
 		forms := []string{s + "\r", s + " ", "\t" + s, s + "\u00a0", "\ufeff" + s, `"` + s + `"`, "'" + s + "' \r", "“" + s + "”"}
 		if v.kind != kindCommand {
 			forms = append(forms, "${"+v.name+":-"+s+"}")

@@ -84,7 +84,7 @@ func (p *parser) literal(v variable, text string) bool {
 	case v.kind == kindCommand: // the quotes around the name of a program are for the shell
 		_, quoted := unquote(text)
 		return quoted && p.exists(cleaned)
-	case v.kind != kindPlace:
+	case !v.place():
 		return false
 	}
 	if dir, local := strings.CutPrefix(text, "file://"); local {
@@ -112,7 +112,7 @@ func (p *parser) doubt(v variable, text, value string) {
 		p.warn("%s: %s", v.name, unexpanded(value))
 	case found != nil && found[1] != v.name && !v.secret:
 		p.warn("%s: ${%s} was not expanded, so the default after it counts", v.name, found[1])
-	case v.kind == kindPlace && strings.HasSuffix(value, " "):
+	case v.place() && strings.HasSuffix(value, " "):
 		p.warn("%s ends with a blank, which is a part of the address: remove it, unless there are backups at %q", v.name, value)
 	}
 }
