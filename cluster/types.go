@@ -272,10 +272,14 @@ type Place struct {
 	End  LSN  // only on a standby: the member needs no WAL before this; zero: not known
 
 	Archive bool // the backups, in place of a member
+	Command bool // with Archive: not the backups, but the archive of the user's archive_command (PROTOCOL 12.13)
 }
 
 // Slot is the name of its replication slot.
 func (p Place) Slot() string {
+	if p.Command {
+		return SlotName(0) // of no member, so a version that does not know this slot drops it
+	}
 	if p.Archive {
 		return ArchiveSlot
 	}

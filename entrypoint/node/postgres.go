@@ -11,6 +11,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/pgctl/walarchive"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgctl/basebackup"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
@@ -87,6 +88,7 @@ type postgres interface {
 	EndSessions(ctx context.Context, which cluster.Sessions, since time.Duration) (int, error)
 	Compare(ctx context.Context, job sorted.Job, tell func(string)) (versions.Findings, sorted.Result, error)
 	Obstacle(ctx context.Context, members []cluster.Place) (why string, err error)
+	ArchiveKeeper() *walarchive.Keeper
 	Hoard(ctx context.Context) (why string, err error)
 	Crowd(ctx context.Context) (full, holder string, err error)
 	Fate(ctx context.Context, id cluster.TransactionID) (cluster.Fate, error)

@@ -1,0 +1,143 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package walarchive
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
+)
+
+// status is what archive_status says of a file.
+type status uint8
+
+const (
+	owed status = iota // nothing
+	ready
+	done
+)
+
+// files are the files of pg_wal that can be archived.
+type files map[string]status
+
+func (f files) has(name string) bool {
+	_, there := f[name]
+	return there
+}
+
+var archivable = regexp.MustCompile(`^[0-9A-F]{8}(\.history|[0-9A-F]{16}(\.partial|\.[0-9A-F]{8}\.backup)?)$`)
+
+func isHistory(name string) bool { return strings.HasSuffix(name, ".history") }
+func isSegment(name string) bool { return !strings.Contains(name, ".") }
+
+// walDir is pg_wal. Postgres changes it at the same time, so a status file may be gone at any moment.
+type walDir string
+
+func (d walDir) path(name string) string { return filepath.Join(string(d), name) }
+
+func (d walDir) status(name, suffix string) string {
+	return filepath.Join(string(d), "archive_status", name+suffix)
+}
+
+func (d walDir) list() (files, error) {
+	entries, err := os.ReadDir(string(d))
+	if err != nil {
+		return nil, err
+	}
+	have := files{}
+	for _, e := range entries {
+		if archivable.MatchString(e.Name()) {
+			have[e.Name()] = owed
+		}
+	}
+	if entries, err = os.ReadDir(d.path("archive_status")); err != nil {
+		return nil, err
+	}
+	for _, e := range entries {
+		if name, ok := strings.CutSuffix(e.Name(), ".ready"); ok && have.has(name) {
+			have[name] = ready // sorted after .done, so it wins, as it does for the archiver
+		} else if name, ok := strings.CutSuffix(e.Name(), ".done"); ok && have.has(name) {
+			have[name] = done
+		}
+	}
+	return have, nil
+}
+
+func (d walDir) markReady(name string) error {
+	if exists(d.status(name, ".ready")) || exists(d.status(name, ".done")) { // in this order: a listing can miss a file that is being renamed
+		return nil
+	}
+	return os.WriteFile(d.status(name, ".ready"), nil, 0o600)
+}
+
+func (d walDir) markDone(name string) error {
+	if err := os.WriteFile(d.status(name, ".done"), nil, 0o600); err != nil {
+		return err
+	}
+	return d.unmark(name, ".ready")
+}
+
+func (d walDir) unmark(name, suffix string) error {
+	if err := os.Remove(d.status(name, suffix)); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+func (d walDir) isStub(name string) bool {
+	if !isHistory(name) {
+		return false
+	}
+	h, err := wal.ReadHistory(string(d), wal.HighestTimeline([]string{name}))
+	return err == nil && wal.IsStub(h)
+}
+
+// fillHistories writes the history files above a number that this node lacks, as a clone does.
+func (d walDir) fillHistories(l lineage, above cluster.Timeline) error {
+	if len(l.ancestors) == 0 {
+		return nil
+	}
+	text, err := os.ReadFile(d.path(wal.HistoryName(l.timeline)))
+	if err != nil {
+		return err
+	}
+	for i, e := range l.ancestors {
+		next := l.timeline
+		if i+1 < len(l.ancestors) {
+			next = l.ancestors[i+1].Timeline
+		}
+		if path := d.path(wal.HistoryName(e.Timeline)); i > 0 && e.Timeline > above && !exists(path) {
+			if err := durable.WriteFile(path, []byte(ancestorHistory(string(text), e.Timeline))); err != nil {
+				return err
+			}
+		}
+		if next > above {
+			if err := wal.WriteStubs(string(d), e.Timeline, next); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// KeepName keeps a promotion from renaming the segment in which the old timeline ends to .partial. A standby that was away may still ask
+// for it, and another candidate may have archived other content under that name. The new timeline's first segment has the same WAL.
+func KeepName(dataDir string, end cluster.Position) error {
+	c, err := wal.ReadControl(dataDir)
+	if err != nil || uint64(end.LSN)%uint64(c.WALSegmentSize) == 0 {
+		return err
+	}
+	return walDir(filepath.Join(dataDir, "pg_wal")).markDone(wal.SegmentName(end.Timeline, end.LSN, c.WALSegmentSize))
+}
+
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
+}
