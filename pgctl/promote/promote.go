@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/pgctl/walarchive"
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
@@ -73,6 +74,7 @@ func Promote(ctx context.Context, p Params) (Result, error) {
 	if err := wal.WriteStubs(dir, p.Elected.Timeline, p.Timeline); err != nil {
 		return res, fmt.Errorf("promote to timeline %d: %w", p.Timeline, err)
 	}
+	_ = walarchive.KeepName(p.PGDATA, p.Elected) // no reason to stay without a primary
 	if err := os.WriteFile(filepath.Join(p.PGDATA, "promote"), nil, 0o600); err != nil {
 		return res, fmt.Errorf("write promotion signal: %w", err)
 	}
