@@ -51,6 +51,8 @@ type State struct {
 type Cluster struct {
 	Serving bool   // this node is the primary, and lets clients in
 	Peers   []Peer // the other members with data
+	// First is the timeline on which the cluster began; zero: not known. It has skipped no number before, and those may be another server's.
+	First cluster.Timeline
 }
 
 // Peer is another member.

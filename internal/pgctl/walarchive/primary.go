@@ -20,9 +20,10 @@ type term struct {
 	lineage
 	pid         int
 	queue       queue
-	interrupted string          // the segment that the archiver may have been at when Postgres last ended
-	absent      map[uint64]bool // inherited segments that are owed, and not here
-	fetched     map[string]bool // those that came from other nodes, until they are done
+	settled     cluster.Timeline // no history file up to this number was owed at the beginning
+	interrupted string           // the segment that the archiver may have been at when Postgres last ended
+	absent      map[uint64]bool  // inherited segments that are owed, and not here
+	fetched     map[string]bool  // those that came from other nodes, until they are done
 	fetchAt     time.Time
 	waits       string // why absent ones cannot be had now
 }
@@ -69,6 +70,7 @@ func (k *Keeper) begin(pid int, s State, c Cluster) error {
 		}
 	}
 	a, current := l.furthest(reports...), l.number(s.Flush.LSN)
+	a.Histories = max(a.Histories, min(c.First, l.timeline))
 	if err := k.dir.fillHistories(l, a.Histories); err != nil {
 		return err
 	}
@@ -79,7 +81,7 @@ func (k *Keeper) begin(pid int, s State, c Cluster) error {
 	if a.Timeline == 0 {
 		a.Timeline, a.Until = l.timeline, l.oldest(have, current)
 	}
-	t := &term{lineage: l, pid: pid, queue: queue{}, absent: map[uint64]bool{}, fetched: map[string]bool{}}
+	t := &term{lineage: l, pid: pid, settled: a.Histories, queue: queue{}, absent: map[uint64]bool{}, fetched: map[string]bool{}}
 	inherited := l.histories(a.Histories)
 	for n := l.number(a.Until); l.timelineOf(n) != l.timeline; n++ {
 		if name := l.segment(n); have.has(name) {
@@ -116,7 +118,7 @@ func (t *term) doubts(name string, s status, current uint64) bool {
 	case s == done || wal.HighestTimeline([]string{name}) > t.timeline:
 		return false
 	case isHistory(name):
-		return s == ready || t.queue[name] != nil || wal.HighestTimeline([]string{name}) > t.root()
+		return s == ready || t.queue[name] != nil || wal.HighestTimeline([]string{name}) > max(t.root(), t.settled)
 	case !segment || timeline < t.timeline:
 		return true
 	}

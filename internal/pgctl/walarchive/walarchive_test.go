@@ -255,3 +255,13 @@ func TestStandbyFollowsThePrimarysReport(t *testing.T) {
 		}
 	}
 }
+
+// Data that were restored to an earlier moment skip the numbers of the original, which an unknown command might overwrite.
+func TestNoStubsBeforeTheFirstTimeline(t *testing.T) {
+	f := newFake(t, "upload %p")
+	f.takes = func(string) bool { return true }
+	write(t, f.keeper.dir.path("00000002.history"), "1\t0/1\tpgquorum stub\n")
+	if f.run(Cluster{Serving: true, First: 3}); !f.complete() || slices.Contains(f.got, "00000002.history") {
+		t.Errorf("%+v, with %s", f.report.Archived, f.got)
+	}
+}
