@@ -85,8 +85,8 @@ func TestContractCloneLacksHistory(t *testing.T) {
 	})
 }
 
-// TestContractRenamedSegment shows a known defect, and is to be turned round when that is mended. With archive_mode=on a promotion renames the
-// last segment of the timeline that it leaves. After two promotions within one segment, a standby that was away asks for that file in vain.
+// TestContractRenamedSegment: with archive_mode=on Postgres would rename the last segment of the timeline that a promotion leaves. After two
+// promotions within one segment, a standby that was away needs that file.
 func TestContractRenamedSegment(t *testing.T) {
 	w := newWorld(t)
 	a, b, late := w.three()
@@ -110,10 +110,10 @@ func TestContractRenamedSegment(t *testing.T) {
 	if oldest, err := b.OldestWAL(); err != nil || oldest.Timeline > away.Timeline || oldest.LSN > away.LSN {
 		t.Fatalf("a standby at %s is told that WAL is kept from %s on: %v", away, oldest, err)
 	}
-	w.must(late.Order("127.0.0.1", b.port, "late.e3"))
-	w.until("its receiver misses a segment", func() bool {
-		text, err := os.ReadFile(filepath.Join(w.dir, late.name, "log"))
-		return err == nil && strings.Contains(string(text), "requested WAL segment 00000002")
+	w.follow(late, b, "late.e3")
+	w.until("it has replayed the last timeline", func() bool {
+		s, err := late.Observe(w.ctx)
+		return err == nil && s.Receiver.Timeline == 3 && s.Replay >= lsn(w.sql(b, "SELECT checkpoint_lsn FROM pg_control_checkpoint()")[0][0])
 	})
 }
 
