@@ -120,7 +120,7 @@ official: ## a single server on ours and on the image it was made from, started 
 	PGQ_OFFICIAL='$(if $(filter file,$(origin BASE)),postgres:18 postgres:17 postgres:15,$(BASE))' \
 		go test -tags $(TAGS),e2e -count=1 -timeout 90m -parallel 4 -run '^TestOfficial$$' -v ./e2e
 
-other-backups: image ## pgBackRest beside a cluster, as docs/other-backups.md says: a failover leaves a gap in its archive, and the page closes it
+other-backups: image ## pgBackRest beside a cluster, as docs/other-backups.md says: it restores everything after a failover
 	PGQ_OTHER_BACKUPS=1 go test -tags $(TAGS),e2e -count=1 -timeout 20m -run '^TestOtherBackups$$' -v ./e2e
 
 regress: image ## the tests of Postgres itself and of two drivers, without and through a gateway; one of them: SUITE=pgx, or postgres, isolation, libpq, node

@@ -93,6 +93,7 @@ type Machine struct {
 	deadline   time.Duration // what the watchdog was told
 	open       int           // transactions of sessions that gateways keep
 	archive    cluster.Archive
+	walArchive ArchivedSeen
 	altered    []string // see cluster.Status
 	backups    int      // how often an operator has asked for a base backup
 	watchdog   bool     // it is alive
@@ -212,6 +213,8 @@ func (m *Machine) handle(e Event) {
 		m.open = e.Transactions
 	case ArchiveSeen:
 		m.archive = e.Archive
+	case ArchivedSeen:
+		m.walArchive = e
 	case WatchdogChanged:
 		m.watchdog = e.Alive
 		if e.Alive && m.deadline != 0 { // a new watchdog does not know the deadline

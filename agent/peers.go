@@ -305,6 +305,7 @@ func (m *Machine) Status() cluster.Status {
 		s.Trouble = m.tablespaces.Trouble
 	}
 	s.Trouble = cmp.Or(s.Trouble, m.node.full, m.node.barred, m.node.hoard, m.archive.Trouble)
+	s.Archived, s.Trouble = m.walArchive.Archived, cmp.Or(s.Trouble, m.walArchive.Trouble)
 	if m.space.room != cluster.RoomEnough {
 		s.DiskLeft = m.space.Left()
 	}

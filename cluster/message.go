@@ -127,6 +127,7 @@ type Status struct {
 	Synced      []string  `json:"synced,omitzero"`      // as standby: the primary's Slots that would survive; nil: its program does not say
 	Altered     []string  `json:"altered,omitzero"`     // what ALTER SYSTEM has set here: each a name, "=", and a checksum of the value; nil: not known
 	Archive     *Archive  `json:"archive,omitempty"`    // the backups; nil: this node makes none
+	Archived    *Archived `json:"archived,omitempty"`   // the archive of the user's archive_command; nil: this node has none
 }
 
 // NotCompared begins the Advice of a node whose comparison fails (PROTOCOL 5.4.e).

@@ -234,7 +234,7 @@ func checkCertificate(path string) error {
 // EnsureSlots creates, moves and drops replication slots, so that WAL is kept for the other members (PROTOCOL 12.4).
 // Package slots decides what is needed. It returns how much WAL is kept for members that are away.
 func (p *Postgres) EnsureSlots(ctx context.Context, members []cluster.Place) ([]cluster.Kept, error) {
-	kept, err := p.ensureSlots(ctx, members)
+	kept, err := p.ensureSlots(ctx, p.withUnarchived(members))
 	if err != nil {
 		return nil, fmt.Errorf("ensure slots: %w", err)
 	}

@@ -121,7 +121,7 @@ func (n *node) watchers() []component {
 		observed := n.beat.listen()
 		list = append(list, component{"postgres", steady(func(ctx context.Context) { n.observe(ctx, observed) })})
 		list = append(list, component{"disk space", steady(n.watchSpace)}, component{"tablespaces", steady(n.watchTablespaces)},
-			component{"kit", steady(n.saveKit)})
+			component{"kit", steady(n.saveKit)}, component{"wal archive", steady(n.keepArchive)})
 	}
 	return list
 }

@@ -1,0 +1,85 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"context"
+	"reflect"
+	"time"
+
+	"github.com/pgquorum/pgquorum/agent"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/internal/pgctl/walarchive"
+)
+
+const (
+	archivePass  = time.Second
+	archiveQuick = 100 * time.Millisecond // while there is work; and so soon a new primary begins
+	archiveQuiet = 30 * time.Second       // shorter failures come with every start and stop of Postgres
+)
+
+// keepArchive keeps the archive of the user's archive_command complete (PROTOCOL 12.13).
+func (n *node) keepArchive(ctx context.Context) {
+	keeper := n.pg.ArchiveKeeper()
+	told := agent.ArchivedSeen{Archived: &cluster.Archived{}}
+	n.loop.Post(told)
+	var due time.Time
+	var epoch cluster.Epoch // of the last pass
+	for quietSince := time.Now(); ; {
+		wait := archiveQuick
+		if told.Archived == nil {
+			wait = archivePass
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(wait):
+		}
+		v := apiNode{n}.View()
+		if !v.PostgresUp() || v.Server() == 0 {
+			quietSince = time.Now()
+			continue
+		}
+		if v.Epoch().Epoch == epoch && time.Now().Before(due) {
+			continue
+		}
+		r, err := keeper.Pass(ctx, archiveCluster(v))
+		if epoch = v.Epoch().Epoch; !r.Busy {
+			due = time.Now().Add(archivePass)
+		} else {
+			due = time.Time{}
+		}
+		if err == nil {
+			quietSince = time.Now()
+		} else if time.Since(quietSince) > archiveQuiet {
+			quietSince = time.Now()
+			n.log.Warn("the archive of archive_command may have gaps", "err", err)
+		}
+		if seen := (agent.ArchivedSeen{Archived: r.Archived, Trouble: r.Trouble}); !reflect.DeepEqual(seen, told) {
+			told = seen
+			n.loop.Post(told)
+		}
+	}
+}
+
+func archiveCluster(v *view.View) walarchive.Cluster {
+	c := walarchive.Cluster{Serving: v.Serving()}
+	if first := v.State.Epochs[0]; first.Elected.Timeline == 0 { // or it is not in the list any more
+		c.First = first.Timeline
+	}
+	for _, m := range v.State.Members {
+		if m.Inc == v.Self || m.Witness {
+			continue
+		}
+		p := walarchive.Peer{Name: m.Name, Serving: v.Server() == m.Inc}
+		if s, _ := v.StatusOf(m.Inc); s != nil {
+			p.Archived, p.Port, p.Position = s.Archived, s.Port, s.Position
+			if v.Streaming(m.Inc) {
+				p.Host = v.Peer(m.Inc).Host
+			}
+		}
+		c.Peers = append(c.Peers, p)
+	}
+	return c
+}
