@@ -14,3 +14,11 @@ func TestBackupOff(t *testing.T) {
 		t.Errorf("address %q, off %t: %v", cfg.Backup, cfg.BackupOff, err)
 	}
 }
+
+// TestBackupKeepsItsCase: a prefix or a directory in lower case would be another place.
+func TestBackupKeepsItsCase(t *testing.T) {
+	cfg, err := ParseBackup([]string{"PGQUORUM_BACKUP=file:///Backup"}, os.ReadFile)
+	if err != nil || cfg.Backup != "file:///Backup" {
+		t.Errorf("%q, %v", cfg.Backup, err)
+	}
+}
