@@ -59,7 +59,10 @@ Write them into the compose file, below 'x-node' ([three machines](machines.md):
 
 Then start [one node after the other](updates.md#a-new-image) with it. **'ALTER SYSTEM', and files in the data directory, change
 only one node**: after a failover, another value counts. 'pgquorum doctor' names all such settings, and 'pgquorum status' those of 'ALTER SYSTEM'.
-**Change 'pg_hba.conf' on every node, too.** 'pgquorum doctor' compares the one in the data directory. A node that is repaired or copied gets these files from the primary.
+**Change 'pg_hba.conf' on every node, too.** 'pgquorum doctor' compares the one in the data directory. A new node gets these files from the node that it copies.
+
+A rewind, clone, restore or upgrade replaces only the database. Whatever else is in the data directory stays in use: configuration files, keys, logs, mounts and symbolic links.
+Only 'pgquorum upgrade --undo' brings back the configuration files of the older version. 'initdb' needs an empty directory, so add mounts there after the first start of the cluster.
 
 A cluster has other defaults than Postgres for a few settings. Your own values win. Clients notice 'authentication_timeout=5s',
 'tcp_user_timeout=2min', 'tcp_keepalives_idle=10' and 'superuser_reserved_connections=5'.
