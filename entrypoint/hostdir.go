@@ -52,7 +52,10 @@ func (u osUser) letPass(root *os.Root, name string) error {
 	}
 	info, err := root.Stat(name)
 	if err == nil {
-		err = errors.Join(root.Lchown(name, u.UID, -1), root.Chmod(name, info.Mode()|0o700))
+		err = root.Lchown(name, u.UID, -1)
+	}
+	if err == nil && info.Mode()&0o700 != 0o700 {
+		err = root.Chmod(name, info.Mode()|0o700)
 	}
 	if err != nil {
 		return fmt.Errorf("user %s cannot enter %s: on the host, run chown %d on the directory that is mounted there: %w", u.Name, path, u.UID, err)
