@@ -134,7 +134,7 @@ func (p *Postgres) tendSessions(ctx context.Context) {
 	}
 	p.mu.Lock()
 	srv, kept := p.server, p.kept
-	up := srv != nil && srv.started && kept[forLooking] != nil && !kept[forLooking].ended.Load()
+	up := srv != nil && srv.started && !srv.asked && kept[forLooking] != nil && !kept[forLooking].ended.Load()
 	p.mu.Unlock()
 	if !up || time.Now().Before(h.next) && len(h.claims) == 0 && !h.isAway() {
 		h.surveying.Unlock()
