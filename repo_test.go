@@ -82,6 +82,7 @@ var sessions = map[string]string{
 	"api/sql/session.go":             "opens none: it is the server",
 	"gateway/keep/login.go":          "it is the client's own session",
 	"gateway/keep/message.go":        "likewise",
+	"gateway/keep/script.go":         "opens none: it tells from a client's login whether that is psql",
 	"config/args.go":                 "opens none: it knows with which arguments postgres is no server",
 }
 
