@@ -57,7 +57,11 @@ func TestKeptSessions(t *testing.T) {
 		go func() { watched <- w.watch(f) }()
 		do(busy, "begin")
 		do(busy, "insert into kept values ('lost')")
+		first := w.firstStatement(connect("postgres", ""), plain)
 		w.hurt(f)
+		if got, want := <-first, map[string]string{killInit.name: "57P02"}[f.name]; got != want {
+			t.Errorf("%s: the first statement of a transaction gets %q, want %q", f.name, got, want)
+		}
 		var said string
 		w.must(secure.QueryRow(w.ctx, "shout", "a").Scan(&said))
 		if said != "A5" {
@@ -88,6 +92,33 @@ func TestKeptSessions(t *testing.T) {
 	w.finish()
 	do(busy, "rollback")
 	w.stopsAfter(g, busy, plain)
+}
+
+// firstStatement begins a transaction with a statement that runs until this primary ends, and is done at once on another. It returns when that
+// runs. The channel gets its SQLSTATE, which is empty if the gateway has repeated it.
+func (w *world) firstStatement(c, other *pgx.Conn) <-chan string {
+	w.t.Helper()
+	var started string
+	w.must(c.QueryRow(w.ctx, "select pg_postmaster_start_time()::text").Scan(&started))
+	_, err := c.Exec(w.ctx, "begin")
+	w.must(err)
+	code := make(chan string, 1)
+	go func() {
+		_, err := c.Exec(w.ctx, "select pg_sleep(600) where pg_postmaster_start_time()::text = '"+started+"'")
+		_, _ = c.Exec(w.ctx, "rollback")
+		switch state, ok := errors.AsType[*pgconn.PgError](err); {
+		case ok:
+			code <- state.Code
+		case err != nil:
+			code <- err.Error()
+		default:
+			code <- ""
+		}
+	}()
+	w.must(docker.Wait(w.ctx, "the statement to run", func(ctx context.Context) error {
+		return other.QueryRow(ctx, "select from pg_stat_activity where wait_event = 'PgSleep' and query like 'select pg_sleep(600)%'").Scan()
+	}))
+	return code
 }
 
 // stopsAfter stops a gateway as Docker does, and shows that an open transaction goes on to its end. Other sessions end at once.

@@ -5,8 +5,10 @@ package gateway
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"runtime/debug"
+	"syscall"
 	"time"
 
 	"github.com/pgquorum/pgquorum/gateway/keep"
@@ -15,9 +17,11 @@ import (
 // hear passes on what a server says, until it ends. Then it judges what that means for the client.
 func (k *kept) hear(ctx context.Context, b *backend) {
 	defer k.survive()
+	reset := false
 	for {
 		said, part, err := b.Next()
 		if err != nil {
+			reset = errors.Is(err, syscall.ECONNRESET)
 			break
 		}
 		over := false
@@ -50,7 +54,7 @@ func (k *kept) hear(ctx context.Context, b *backend) {
 		k.stop()
 		return
 	}
-	v := k.judge()
+	v := k.judge(reset)
 	if _, err := k.client.Write(v.Tell); err != nil || v.Over != "" {
 		k.stop()
 		return
@@ -87,9 +91,12 @@ func (k *kept) lose() (last []byte, stopped bool) {
 	return k.s.Last(), k.stopped
 }
 
-func (k *kept) judge() keep.Verdict {
+func (k *kept) judge(reset bool) keep.Verdict {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	if reset {
+		k.s.Reset()
+	}
 	return k.s.End()
 }
 

@@ -76,6 +76,7 @@ func (g *Gateway) hold(ctx context.Context, raw *net.TCPConn, first []byte) {
 		k.s.Bind("synchronous_commit")
 	}
 	k.s.Know(b.Reported)
+	k.s.Introduce(k.client)
 	g.mu.Lock()
 	g.kept[string(k.client.CancelKey)] = k
 	g.mu.Unlock()

@@ -166,8 +166,15 @@ func (t *tenant) execute(to *server, id uint64, text string, answer func(bool)) 
 
 // ended is called when the server has ended, or the gateway gives it up.
 func (t *tenant) ended() {
+	stopped := t.to != nil && t.to.p.stop
+	if stopped {
+		t.s.Hear(message('E', "VFATAL\x00C57P01\x00\x00"))
+	}
 	t.g, t.to = nil, nil
 	v := t.s.End()
+	if !stopped && bytes.Contains(v.Again, []byte("insert")) {
+		t.e.w.check.fail("16.17", "transaction %d is sent again, and may have crashed its server", t.id)
+	}
 	t.again = v.Again
 	if v.Over != "" {
 		t.e.w.check.fail("16.13", "a session ends that could stay: %s", v.Over)
@@ -184,7 +191,7 @@ func (t *tenant) told(b []byte) {
 		n := int(binary.BigEndian.Uint32(b[1:])) + 1
 		m := b[:n]
 		b = b[n:]
-		for _, c := range []string{"40001", "08007"} {
+		for _, c := range []string{"40001", "57P02", "08007"} {
 			if m[0] == 'E' && bytes.Contains(m, []byte("C"+c+"\x00")) {
 				code = c
 			}
@@ -202,7 +209,7 @@ func (t *tenant) answered(code string, state byte) {
 	switch {
 	case code == "" && ends && !t.e.fates.acked[t.id]:
 		t.e.w.check.fail("16.12", "transaction %d is called committed, and nobody has committed it", t.id)
-	case code == "40001" && t.e.fates.begun[t.id]:
+	case (code == "40001" || code == "57P02") && t.e.fates.begun[t.id]:
 		t.e.w.check.fail("16.12", "transaction %d is called rolled back, and may be committed", t.id)
 	case code != "" && state != 'I':
 		t.todo = []string{"rollback"}

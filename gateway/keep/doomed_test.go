@@ -36,7 +36,7 @@ func TestCommitOfALostTransaction(t *testing.T) {
 		{"", "", "Q begin; x | > C | > E 1 | > Z E | Q commit", "C ROLLBACK, ZI", false},
 	} {
 		s := NewSession()
-		play(s, c.before)
+		play(s, c.before+stops)
 		s.End()
 		if c.ignored != "" {
 			left, _ := s.Answer(spell(c.ignored))

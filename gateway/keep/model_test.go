@@ -75,6 +75,10 @@ func (p *postgres) take(m message) (out []byte) {
 			return out
 		}
 		return encode('C', []byte("\x00"))
+	case 'D': // only that of a portal which is not there
+		fail("34000")
+		p.skips = true
+		return out
 	case 'S':
 		p.skips = false
 		return p.end()
@@ -169,7 +173,9 @@ func (p *player) ask(b []byte) (state byte, code string) {
 		if alive {
 			return outcome(heard)
 		}
-		p.server, dies = nil, false
+		if p.server, dies = nil, false; p.rng.IntN(3) > 0 { // else it has crashed
+			play(p.s, stops)
+		}
 		v := p.s.End()
 		if v.Over != "" { // the client connects again
 			if state, code := outcome(append(heard, v.Tell...)); code != "08007" {
@@ -305,7 +311,7 @@ func (p *player) transaction() error {
 		rows = append(rows, p.row())
 		state, code = p.say("insert " + rows[len(rows)-1])
 	}
-	if code != "" && code != "40001" || code == "" && state != open {
+	if code != "" && code != "40001" && code != "57P02" || code == "" && state != open {
 		return fmt.Errorf("a transaction says %q, and stands at %c", code, state)
 	}
 	if code != "" || p.rng.IntN(3) == 0 {
@@ -371,7 +377,7 @@ func (p *player) play() error {
 			_, code := p.say("insert "+a, "insert "+b)
 			p.judge(code, a, b)
 		case 2:
-			if _, code := p.say("check " + p.setting); code != "" && code != "08007" && code != "40001" {
+			if _, code := p.say("check " + p.setting); code != "" && code != "08007" && code != "40001" && code != "57P02" {
 				err = fmt.Errorf("the setting is not %q (%s)", p.setting, code)
 			}
 		default:

@@ -21,6 +21,11 @@ func (s *Session) known(name string) *prepared {
 			return p
 		}
 	}
+	return s.confirmed(name)
+}
+
+// confirmed is known without what the server has yet to answer.
+func (s *Session) confirmed(name string) *prepared {
 	if name == "" {
 		return &s.unnamed
 	}
@@ -58,6 +63,9 @@ func (s *Session) make(g *group) {
 		if p.message != nil {
 			s.prepared = append(s.prepared, p)
 		}
+	}
+	if g.unnames {
+		s.unnamed = prepared{}
 	}
 	if len(g.made) == 0 {
 		return

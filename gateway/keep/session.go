@@ -40,6 +40,15 @@ type Session struct {
 	doomed []byte   // the error for a COMMIT of a transaction that has ended with its server; nil: there is no such one
 	over   bool     // the client was told that its session ends
 	last   []byte   // the server's last word, if that ends the session
+	owed   []byte   // the error for the client's next message: it was in the middle of a group, and waited for nothing
+
+	pipe    pipeline
+	unsure  bool // which answers are to come. Nothing is followed since
+	program program
+
+	writes, written int  // to the server since it last had nothing to answer, and their bytes
+	heard           bool // it has answered some of that
+	reset           bool // its connection
 
 	reported map[string]string   // settings that servers report, as the client knows them
 	before   map[string]string   // what of them was otherwise before the open transaction
@@ -59,15 +68,17 @@ type group struct {
 	all      []byte     // its messages, as long as they may be repeated
 	begun    bool       // nothing but a BEGIN came before it in its transaction
 	once     bool       // they may not: they may have had an effect, are too long, or were sent again already
-	whole    bool       // its end was sent too
+	end      byte       // the type of its last message; zero: that was not sent yet
 	answered bool       // the client has got a part of the answer
 	failed   bool       // an error among it
 	ran      bool       // a statement has come to its end
 	refused  bool       // it is a COMMIT that the gateway has answered with an error
-	synced   bool       // its end was a Sync
-	mixed    bool       // it ends with a simple query, with something to run before it
 	runs     bool       // the client has asked for more than to prepare and describe statements
-	owed     int        // answers that it waits for, while that is all
+	works    bool       // it has to do with a statement other than BEGIN and ROLLBACK
+	executes bool       // it has an Execute
+	borrows  bool       // it binds a statement that an earlier group has yet to prepare
+	unnames  bool       // the statement without a name is gone after it
+	messages int        // how many it has
 	made     []prepared // or closed, in this order
 	asked    int        // how much the client wants to make or close, also without a name
 	done     int        // how much of that the server has confirmed
@@ -93,7 +104,7 @@ func (s *Session) Know(reported map[string]string) { s.reported = reported }
 func (s *Session) Full() bool { return len(s.groups) >= groupsMax }
 
 // Waiting reports whether the server has something to answer.
-func (s *Session) Waiting() bool { return len(s.groups) > 0 }
+func (s *Session) Waiting() bool { return len(s.groups) > 0 || s.unsure }
 
 // Cancel notes that the client has cancelled what it waits for. No other server gets that.
 func (s *Session) Cancel() {
@@ -103,10 +114,10 @@ func (s *Session) Cancel() {
 }
 
 // InTransaction reports whether a transaction is open, or something was sent that the server has not answered.
-func (s *Session) InTransaction() bool { return s.state != idle || len(s.groups) > 0 }
+func (s *Session) InTransaction() bool { return s.state != idle || s.Waiting() }
 
 // Mute reports whether Answer has to be asked first what a client's message needs.
-func (s *Session) Mute() bool { return s.lost || s.skips }
+func (s *Session) Mute() bool { return s.lost || s.skips || s.owed != nil }
 
 // Answer takes messages of a client that has to learn that its transaction is lost. It returns what is left for the server, and the answer.
 func (s *Session) Answer(b []byte) (left, tell []byte) {
@@ -118,30 +129,35 @@ func (s *Session) Answer(b []byte) (left, tell []byte) {
 		}
 		b = b[len(m.all):]
 		switch {
-		case s.skips && m.kind != 'S':
+		case s.skips && m.kind != 'S', copies(m), m.kind == 'H', m.kind == 'X':
 		case s.skips:
 			s.skips = false
 			tell = s.ready(tell)
+		case s.owed != nil:
+			tell, s.owed = s.refuse(tell, m, s.owed), nil
 		case m.kind == 'S':
 			tell = s.ready(tell)
 		case m.kind == 'C': // some drivers send this before a ROLLBACK
 			if tell = append(tell, encode('3', nil)...); len(m.body) > 1 && m.body[0] == 'S' {
 				s.forget(text(m.body[1:]))
 			}
-		case copies(m):
 		default:
 			s.lost, s.state = false, failed
-			if s.kindOf(m) == commits {
-				s.state = idle
-			}
-			if tell = append(tell, rolledBack...); m.kind == 'Q' || m.kind == 'F' {
-				tell = s.ready(tell)
-			} else {
-				s.skips = true
-			}
+			tell = s.refuse(tell, m, rolledBack)
 		}
 	}
 	return b, tell
+}
+
+// refuse answers a message with an error, as Postgres would.
+func (s *Session) refuse(tell []byte, m message, why []byte) []byte {
+	if k := s.kindOf(m); k == commits || k == rolls {
+		s.state = idle
+	}
+	if tell, s.skips = append(tell, why...), !oneOf(m.kind, readied); s.skips {
+		return tell
+	}
+	return s.ready(tell)
 }
 
 func (s *Session) takesBack(m message) bool { return s.kindOf(m) == rolls }
@@ -168,38 +184,43 @@ func (s *Session) kindOf(m message) kind {
 // Send takes note of what is about to be sent to the server. COPY data are no question: some drivers send them before the server has asked
 // for them, and after it has refused them. It ignores those itself.
 func (s *Session) Send(b []byte) {
+	s.wrote(len(b), s.pipe.next() == 0)
 	each(b, func(m message) {
-		switch {
+		if m.kind == 'X' { // the server answers what came before, and ends
+			s.left = true
+		}
+		if s.left || s.unsure {
+			return
+		}
+		s.program.sends(m)
+		n := len(s.groups)
+		switch ignored, sure := s.pipe.send(m.kind); {
+		case !sure:
+			s.loseCount()
 		case copies(m):
-			if n := len(s.groups); n > 0 {
+			if n > 0 {
 				s.groups[n-1].never()
 			}
-		case m.kind == 'X': // the server answers what came before, and ends
-			s.left = true
+		case ignored, m.kind == 'H' && (n == 0 || s.groups[n-1].whole()):
 		default:
 			s.note(m)
 		}
 	})
 }
 
-func copies(m message) bool { return bytes.IndexByte([]byte("dcf"), m.kind) >= 0 }
-
-// before is what stands before a part of b.
-func before(b, part []byte) []byte { return b[:cap(b)-cap(part)] }
+func copies(m message) bool { return m.kind == 'd' || oneOf(m.kind, copyEnds) }
 
 func (s *Session) note(m message) {
 	g := s.group()
-	g.whole, g.synced = g.whole || bytes.IndexByte([]byte("QSF"), m.kind) >= 0, m.kind == 'S'
+	if g.messages++; oneOf(m.kind, readied) {
+		g.end = m.kind
+	}
 	if s.blind {
 		g.effects = []effect{{kind: unclear}}
 		g.never()
 		return
 	}
-	g.mixed = g.mixed || m.kind == 'Q' && g.runs
-	g.runs = g.runs || bytes.IndexByte([]byte("PDCH"), m.kind) < 0
-	if m.kind != 'H' {
-		g.owed++
-	}
+	g.runs = g.runs || !oneOf(m.kind, "PDCH")
 	was := g.size() + len(s.portals)
 	switch m.kind {
 	case 'Q':
@@ -217,13 +238,14 @@ func (s *Session) note(m message) {
 	case 'D':
 		s.describes(g, m.body)
 	case 'E':
-		g.effects = append(g.effects, s.runs(g, text(m.body))...)
+		g.effects, g.executes = append(g.effects, s.runs(g, text(m.body))...), true
 	case 'C':
 		g.asked++
 		if len(m.body) > 1 && m.body[0] == 'S' {
 			g.made = append(g.made, prepared{name: text(m.body[1:]), place: g.asked})
 		}
 	}
+	g.works = g.works || works(g.effects)
 	g.remember(m)
 	if n := len(g.effects); n > 2 && g.effects[n-1] == (effect{}) && g.effects[n-2] == (effect{}) { // they change nothing, and there may be a million
 		g.effects = g.effects[:n-1]
@@ -249,7 +271,7 @@ func (s *Session) prepares(g *group, m message) bool {
 		return true // drivers prepare the same statement again for each row
 	}
 	p := prepared{name: name, effects: lookInto(m, rest), place: g.asked}
-	if name != "" {
+	if g.works = g.works || works(p.effects); name != "" {
 		p.shape = &shape{}
 	}
 	if m.long { // nobody can prepare it again
@@ -279,6 +301,8 @@ func (s *Session) binds(g *group, m message) bool {
 		s.lastBound = p.shape
 	}
 	all := p.does()
+	g.works = g.works || works(all)
+	g.borrows = g.borrows || len(s.groups) > 1 && p != s.confirmed(text(rest)) && find(g.made, text(rest)) == nil
 	if slices.ContainsFunc(all, func(e effect) bool { return len(e.text) > NameMax*16 }) { // a portal lives as long as its transaction
 		all = []effect{{kind: unclear, binds: "a very long setting"}}
 	}
@@ -310,6 +334,10 @@ func (s *Session) goBlind(g *group, why string) {
 	s.Bind(why)
 }
 
+func (g *group) whole() bool { return g.end != 0 }
+
+func (g *group) onlySync() bool { return g.end == 'S' && g.messages == 1 }
+
 func (g *group) size() int { return len(g.made) + len(g.effects) + len(g.open) }
 
 // remember keeps the messages of a group that may be repeated.
@@ -327,7 +355,7 @@ func (g *group) never() { g.once, g.all = true, nil }
 // group is the one to which the client's next message belongs.
 func (s *Session) group() *group {
 	n := len(s.groups)
-	if n > 0 && !s.groups[n-1].whole {
+	if n > 0 && !s.groups[n-1].whole() {
 		return s.groups[n-1]
 	}
 	g := &group{begun: n == 0 && s.begin != nil}
@@ -346,103 +374,6 @@ func lookInto(m message, body []byte) []effect {
 	return look(text(body))
 }
 
-// Hear takes what the server says, and returns what the client gets of it. A word that ends the session is kept: it depends on why the
-// server ends what it means for the client.
-func (s *Session) Hear(b []byte) []byte {
-	if last := farewell(b); last != nil && (len(s.groups) == 0 || !s.groups[0].answered) {
-		s.last = bytes.Clone(last)
-		return b[:0] // the client has not heard anything yet, so the next server may be asked the same
-	}
-	out := b
-	var refusal, refused []byte // what the client gets in place of a message
-	each(b, func(m message) {
-		g := &group{}
-		if len(s.groups) > 0 {
-			g = s.groups[0]
-		}
-		switch m.kind {
-		case 'Z':
-			s.done(g, m.body[0])
-			return
-		case 'E':
-			if severity := field(m.body, 'V'); severity == "FATAL" || severity == "PANIC" {
-				s.last = bytes.Clone(m.all)
-				out = before(b, m.all) // nothing follows
-				return
-			}
-			g.failed = true
-		case 'S':
-			name, rest := cut(m.body)
-			s.report(name, text(rest))
-			return
-		case 'A': // perhaps a function has asked for it
-			s.bind("LISTEN")
-			return
-		case 'N':
-			return
-		case 'G', 'W':
-			if g.synced { // the server leaves out every Sync until the data end
-				g.whole, g.synced = false, false
-				if len(s.groups) > 1 {
-					s.Bind("COPY in a pipeline")
-				}
-			}
-		case 'C':
-			if why := s.notCommitted(g); why != nil {
-				refusal, refused = why, m.all
-			}
-			g.ran = true
-		case '1', '3':
-			g.done++
-			g.owed--
-		case 't':
-			g.described(m)
-		case 'T', 'n':
-			g.owed--
-			g.described(m)
-		}
-		g.answered = true
-	})
-	return s.replace(out, refused, refusal)
-}
-
-// report takes a setting that the server has reported.
-func (s *Session) report(name, value string) {
-	if _, known := s.before[name]; !known {
-		s.before[name] = s.reported[name]
-	}
-	s.reported[name] = value
-}
-
-// replace puts an error in the place of a message in b; nil: there is none.
-func (s *Session) replace(b, part, refusal []byte) []byte {
-	if refusal == nil {
-		return b
-	}
-	head := before(b, part)
-	if s.over {
-		return slices.Concat(head, refusal)
-	}
-	return slices.Concat(head, refusal, b[len(head)+len(part):])
-}
-
-// farewell returns the message with which a server ends a session, if only acknowledgements of Parse and Bind, and descriptions, come before it.
-// Postgres keeps those back until it has a row, or ends. Nil: something else comes first.
-func farewell(b []byte) (last []byte) {
-	for len(b) > 0 {
-		m := first(b)
-		switch {
-		case m.kind == 'E' && slices.Contains([]string{"FATAL", "PANIC"}, field(m.body, 'V')),
-			m.kind == 'N' && field(m.body, 'R') == "quickdie": // another process of this Postgres has crashed. A function can raise any code, but not from there
-			return m.all
-		case bytes.IndexByte([]byte("12tTn"), m.kind) < 0: // mostly the first one, so this costs nothing
-			return nil
-		}
-		b = b[len(m.all):]
-	}
-	return nil
-}
-
 // done takes the end of a group's answer.
 func (s *Session) done(g *group, state byte) {
 	before := s.state
@@ -453,13 +384,9 @@ func (s *Session) done(g *group, state byte) {
 	if before == idle && state == open && len(g.effects) == 1 && !g.names() && !slices.ContainsFunc(g.made, prepared.other) { // so it is a BEGIN, and nothing else
 		s.begin = g.all
 	}
-	if len(s.groups) > 0 {
-		s.groups = s.groups[1:]
-		s.held -= g.held
-	}
-	if !g.synced {
-		s.unnamed = prepared{} // a simple query ends it
-	}
+	s.groups = s.groups[1:]
+	s.held -= g.held
+	g.unnames = g.unnames || g.end == 'Q'
 	s.make(g)
 	for _, e := range g.effects {
 		if e.forgets == everything && !g.failed && !s.always {

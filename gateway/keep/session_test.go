@@ -22,6 +22,9 @@ func play(s *Session, script string) {
 	}
 }
 
+// stops is the last word of a server that is told to stop.
+const stops = " | > FATAL 57P01"
+
 // spell makes a message.
 func spell(line string) []byte {
 	kind, rest, _ := strings.Cut(line, " ")
@@ -73,36 +76,36 @@ var endings = []struct {
 	{"idle", "Q select 1 | > C | > Z I", "", "", "", ""},
 	{"a statement in doubt", "Q insert", "08007, ZI", "", "", ""},
 	{"a BEGIN", "Q BEGIN", "", "Q BEGIN", "", ""},
-	{"a BEGIN that was answered in part", "Q BEGIN | > C BEGIN", "40001, ZE", "", "", "Q BEGIN, Q ROLLBACK TO SAVEPOINT the_primary_has_ended"},
+	{"a BEGIN that was answered in part", "Q BEGIN | > C BEGIN", "40001, ZE", "", "", "Q BEGIN, D Pthe_primary_has_ended, S "},
 	{"BEGIN and the first statement", "P - begin | B - | E | P - insert | B - | E | S", "", "P begin, B , , P insert, B , , S ", "", ""},
-	{"BEGIN and the first statement, answered in part", "P - begin | B - | E | P - insert | B - | E | S | > 1", "40001, ZE", "", "", "Q BEGIN, Q ROLLBACK TO SAVEPOINT the_primary_has_ended"},
+	{"BEGIN and the first statement, answered in part", "P - begin | B - | E | P - insert | B - | E | S | > 1", "40001, ZE", "", "", "Q BEGIN, P begin, D Pthe_primary_has_ended, S "},
 	{"a BEGIN and the first statement behind it", "Q begin | P - insert | B - | E | S", "", "Q begin, P insert, B , , S ", "", ""},
 	{"the first statement behind a BEGIN that was answered", "Q begin | P - insert | B - | E | S | > C | > Z T", "", "P insert, B , , S ", "", "Q begin"},
 	{"the first statement behind a BEGIN that was refused", "Q begin | Q insert | > E 1 | > Z I", "08007, ZI", "", "", ""},
 	{"a BEGIN, the first statement and COMMIT behind it", "Q begin | Q insert | Q commit", "08007, ZE, 08007, ZE, 08007, ZI", "", "", ""},
-	{"a ROLLBACK and another statement", "Q begin | > C | > Z T | P - rollback | B - | E | P - insert | B - | E | S", "08007, ZE", "", "", "Q BEGIN, Q ROLLBACK TO SAVEPOINT the_primary_has_ended"},
+	{"a ROLLBACK and another statement", "Q begin | > C | > Z T | P - rollback | B - | E | P - insert | B - | E | S", "08007, ZE", "", "", "Q BEGIN, D Pthe_primary_has_ended, S "},
 	{"a transaction and another statement", "P - begin | B - | E | P - x | B - | E | P - rollback | B - | E | P - insert | B - | E | S", "08007, ZI", "", "", ""},
 	{"a BEGIN that is refused, and a statement behind it", "Q begin read-write | Q insert", "08007", "", "it used " + tangled, ""},
 	{"a BEGIN under a name that is taken, and a statement behind it", "P a insert | S | > 1 | > Z I | P a begin | S | B a | E | S", "08007", "", "it used " + tangled, ""},
 	{"BEGIN, the first statement and COMMIT", "Q begin; insert; commit", "08007", "", "it used " + tangled, ""},
-	{"BEGIN and rows that are copied", "P - begin | B - | E | P - copy t from stdin | B - | E | d x", "40001", "", "", "Q BEGIN, Q ROLLBACK TO SAVEPOINT the_primary_has_ended"},
+	{"BEGIN and rows that are copied", "P - begin | B - | E | P - copy t from stdin | B - | E | d x", "40001", "", "", "Q BEGIN, D Pthe_primary_has_ended, S "},
 	{"the first statement", "Q begin | > C | > Z T | Q insert", "", "Q insert", "", "Q begin"},
 	{"the first statement, which COMMIT follows", "Q begin | > C | > Z T | Q insert | Q commit", "08007, ZE, 08007, ZI", "", "", ""},
-	{"a BEGIN that got a name", "P a begin | B a | E | S | > 1 | > 2 | > C | > Z T | Q insert", "40001, ZE", "", "", "P a begin, S , Q BEGIN, Q ROLLBACK TO SAVEPOINT the_primary_has_ended"},
+	{"a BEGIN that got a name", "P a begin | B a | E | S | > 1 | > 2 | > C | > Z T | Q insert", "40001, ZE", "", "", "P a begin, S , Q BEGIN, D Pthe_primary_has_ended, S "},
 	{"a BEGIN that was prepared", "P - begin | S | > 1 | > Z I | B - | E | S | > 2 | > C | > Z T", "", "", "", "P begin, S , B , , S "},
 	{"a statement is prepared", "P a select 1 | D | S", "", "P a select 1, D , S ", "", ""},
-	{"in a transaction", "Q begin | > C | > Z T | Q select | > C | > Z T | Q insert", "40001, ZE", "", "", "Q BEGIN, Q ROLLBACK TO SAVEPOINT the_primary_has_ended"},
+	{"in a transaction", "Q begin | > C | > Z T | Q select | > C | > Z T | Q insert", "40001, ZE", "", "", "Q BEGIN, D Pthe_primary_has_ended, S "},
 	{"a COMMIT", "Q begin | > C | > Z T | Q commit", "08007, ZI", "", "", ""},
-	{"a COMMIT among others", "Q begin | > C | > Z T | Q insert; commit", "08007, ZE", "", "", "Q BEGIN, Q ROLLBACK TO SAVEPOINT the_primary_has_ended"},
-	{"a ROLLBACK", "Q begin | > C | > Z T | Q insert | > C | > Z T | Q rollback", "", "Q rollback", "", "Q BEGIN, Q ROLLBACK TO SAVEPOINT the_primary_has_ended"},
-	{"a failed transaction", "Q begin | > C | > Z T | Q x | > E 42601 | > Z E", "", "", "", "Q BEGIN, Q ROLLBACK TO SAVEPOINT the_primary_has_ended"},
+	{"a COMMIT among others", "Q begin | > C | > Z T | Q insert; commit", "08007, ZE", "", "", "Q BEGIN, D Pthe_primary_has_ended, S "},
+	{"a ROLLBACK", "Q begin | > C | > Z T | Q insert | > C | > Z T | Q rollback", "", "Q rollback", "", "Q BEGIN, D Pthe_primary_has_ended, S "},
+	{"a failed transaction", "Q begin | > C | > Z T | Q x | > E 42601 | > Z E", "", "", "", "Q BEGIN, D Pthe_primary_has_ended, S "},
 	{"an error that was not answered to its end", "Q x | > E 42601", "ZI", "", "", ""},
 	{"two at once", "Q insert | Q insert", "08007, ZI, 08007, ZI", "", "", ""},
 	{"a COMMIT behind a statement", "Q begin | > C | > Z T | Q insert | Q commit", "08007, ZE, 08007, ZI", "", "", ""},
 	{"a ROLLBACK behind a statement", "Q begin | > C | > Z T | Q insert | Q rollback", "", "Q insert, Q rollback", "", "Q begin"},
 	{"a COMMIT behind an error", "Q begin | > C | > Z T | Q x | Q commit | > E 42601", "ZE, 40001, ZI", "", "", ""},
 	{"an error, a savepoint and a COMMIT", "Q begin | > C | > Z T | Q x | > E 1 | > Z E | Q y | Q rollback to a | Q commit", "08007, ZE, 08007, ZE, 08007, ZI", "", "", ""},
-	{"a COMMIT with a comment", "Q begin | > C | > Z T | P - insert | B - | E | P - commit -- prepared by job 7 | B - | E | S", "08007, ZE", "", "", "Q BEGIN, Q ROLLBACK TO SAVEPOINT the_primary_has_ended"},
+	{"a COMMIT with a comment", "Q begin | > C | > Z T | P - insert | B - | E | P - commit -- prepared by job 7 | B - | E | S", "08007, ZE", "", "", "Q BEGIN, D Pthe_primary_has_ended, S "},
 	{"a BEGIN behind a statement that may be refused", "P a selec | P - begin | B - | E | S | Q insert", "08007", "", "it used " + tangled, ""},
 	{"a setting whose COMMIT has a BEGIN behind it", "Q begin | > C | > Z T | Q set a = 1 | > C | > Z T | P - commit | B - | E | P - begin | B - | E | S | > 1 | > 2 | > C | > 1 | > 2 | > C | > Z T | Q rollback | > C | > Z I",
 		"57P01", "", "it used a setting that was perhaps rolled back", ""},
@@ -110,7 +113,7 @@ var endings = []struct {
 		"P b select 2, S , P deallocate a, S "},
 	{"a statement that is prepared behind DEALLOCATE ALL", "P - deallocate all | B - | E | P b select 2 | S | > 1 | > 2 | > C | > 1 | > Z I", "57P01", "", "it used DEALLOCATE in a pipeline", ""},
 	{"a COMMIT behind a savepoint", "Q begin | > C | > Z T | Q x | > E 1 | > Z E | Q rollback to a | Q commit", "08007, ZE, 08007, ZI", "", "", ""},
-	{"a COMMIT behind a savepoint, with one Sync", "Q begin | > C | > Z T | Q x | > E 1 | > Z E | P - rollback to a | B - | E | P - commit | B - | E | S", "08007, ZE", "", "", "Q BEGIN, Q ROLLBACK TO SAVEPOINT the_primary_has_ended"},
+	{"a COMMIT behind a savepoint, with one Sync", "Q begin | > C | > Z T | Q x | > E 1 | > Z E | P - rollback to a | B - | E | P - commit | B - | E | S", "08007, ZE", "", "", "Q BEGIN, D Pthe_primary_has_ended, S "},
 	{"a COMMIT behind an error and a savepoint", "Q begin | > C | > Z T | Q x | Q rollback to a | Q commit | > E 1", "ZE, 08007, ZE, 08007, ZI", "", "", ""},
 	{"without a Sync", "P - insert | B - | E | H", "08007", "", "", ""},
 	{"LISTEN", "Q listen a | > C | > Z I", "57P01", "", "it used LISTEN", ""},
@@ -145,9 +148,9 @@ var endings = []struct {
 	{"COPY with a Sync too many", "P - copy t from stdin | B - | E | S | > 1 | > 2 | > G | d x | c | S | > C | > Z I", "", "", "", "P copy t from stdin, S "},
 	{"COPY without parameters", "Q copy t from stdin | > G | d x | c | > C | > Z I", "", "", "", ""},
 	{"a COMMIT that was bound earlier", "Q begin | > C | > Z T | P - commit | B - | S | > 1 | > 2 | > Z T | E | S", "08007, ZI", "", "", "P commit, S "},
-	{"rows that were asked for earlier", "Q begin | > C | > Z T | P - select | B - | S | > 1 | > 2 | > Z T | E | S", "40001, ZE", "", "", "Q BEGIN, Q ROLLBACK TO SAVEPOINT the_primary_has_ended"},
+	{"rows that were asked for earlier", "Q begin | > C | > Z T | P - select | B - | S | > 1 | > 2 | > Z T | E | S", "40001, ZE", "", "", "Q BEGIN, P select, D Pthe_primary_has_ended, S "},
 	{"prepared statements", "P a select 1 | P b select 2 | S | > 1 | > 1 | > Z I | C-S a | S | > 3 | > Z I", "", "", "", "P b select 2, S "},
-	{"a BEGIN that was bound and not run", "P - begin | B - | H | > 1 | > 2", "40001", "", "", "P begin, S "},
+	{"a BEGIN that was bound and not run", "P - begin | B - | H | > 1 | > 2", "", "", "", "P begin, S "},
 	{"a statement is prepared, without a Sync yet", "P a select 1 | D | H", "", "P a select 1, D , H ", "", ""},
 	{"a SET that was bound and not run", "P - set a = 1 | B - | S | > 1 | > 2 | > Z I", "", "", "", "P set a = 1, S "},
 	{"a SET that was bound earlier", "Q begin | > C | > Z T | P - set a = 1 | B - | S | > 1 | > 2 | > Z T | E | S | > C | > Z T | Q commit | > C | > Z I", "", "", "", "Q set a = 1"},
@@ -160,15 +163,15 @@ var endings = []struct {
 	{"a notification that nobody has seen coming", "Q select f() | > C | > Z I | > A", "57P01", "", "it used LISTEN", ""},
 	{"a savepoint of the driver behind a BEGIN without a Sync", "P - begin | B - | E | Q savepoint a | P - insert | B - | E | S",
 		"", "P begin, B , , Q savepoint a, P insert, B , , S ", "", ""},
-	{"the same with a long statement", "P - begin | B - | E | Q savepoint a | P - insert " + strings.Repeat("x", againMax) + " | B - | E | S", "40001, 40001, ZE", "", "",
-		"Q BEGIN, Q ROLLBACK TO SAVEPOINT the_primary_has_ended"},
+	{"the same with a long statement", "P - begin | B - | E | Q savepoint a | P - insert " + strings.Repeat("x", againMax) + " | B - | E | S", "40001, ZE", "", "",
+		"Q BEGIN, D Pthe_primary_has_ended, S "},
 	{"a statement without a name behind a BEGIN, run after a while", "Q begin | > C | > Z T | P - select $1 | D | H | > 1 | > t | > T", "", "", "", "P select $1, S "},
 	{"settings in one text", "Q set a = 'b;c'; set d = 1 | > C | > C | > Z I", "", "", "", "Q set a = 'b;c', Q set d = 1"},
 	{"a statement that was prepared, and is run after a while", "P a select $1 | D | H | > 1 | > t | > T", "", "", "", "P a select $1, S "},
 	{"the same behind a BEGIN", "Q begin | > C | > Z T | P a select $1 | D | H | > 1 | > t | > T", "", "", "", "P a select $1, S , Q begin"},
 	{"the same later in a transaction", "Q begin | > C | > Z T | Q insert | > C | > Z T | P a select $1 | D | H | > 1 | > t | > T", "", "", "", "P a select $1, S "},
 	{"a setting whose COMMIT is in doubt", "Q begin | > C | > Z T | Q set role a | > C | > Z T | Q commit", "08007", "", "it used a setting that was perhaps rolled back", ""},
-	{"a function that ends with END, in a transaction", "Q begin | > C | > Z T | Q insert | > C | > Z T | Q create function f() begin atomic select 1; end", "08007, ZE", "", "", "Q BEGIN, Q ROLLBACK TO SAVEPOINT the_primary_has_ended"},
+	{"a function that ends with END, in a transaction", "Q begin | > C | > Z T | Q insert | > C | > Z T | Q create function f() begin atomic select 1; end", "08007, ZE", "", "", "Q BEGIN, D Pthe_primary_has_ended, S "},
 	{"a setting without an answer", "Q set role a | > C | > Z I | Q set role b", "08007", "", "it used " + perhaps, ""},
 	{"a setting and its COMMIT without an answer", "P - begin | B - | E | P - set role a | B - | E | P - commit | B - | E | S", "08007", "", "it used " + perhaps, ""},
 	{"DISCARD ALL without an answer", "Q set role a | > C | > Z I | Q discard all", "08007", "", "it used " + perhaps, ""},
@@ -176,8 +179,8 @@ var endings = []struct {
 	{"the same, with an error", "Q begin; update debit | > C | > E 1", "57P01", "", "it used " + tangled, ""},
 	{"a second transaction before the Sync", "P - begin | B - | E | P - commit | B - | E | P - begin | B - | E | P - update debit | B - | E | S", "08007", "", "it used " + tangled, ""},
 	{"a BEGIN whose statement is replaced behind it", "P - begin | S | > 1 | > Z I | B - | E | P - insert | S | > 2 | > C | > 1 | > Z T | B - | E | S",
-		"40001, ZE", "", "", "Q BEGIN, Q ROLLBACK TO SAVEPOINT the_primary_has_ended"},
-	{"a change of the store", "Q begin | > C | > Z T | Q select pgquorum.store_put('a', 'b')", "08007, ZE", "", "", "Q BEGIN, Q ROLLBACK TO SAVEPOINT the_primary_has_ended"},
+		"40001, ZE", "", "", "Q BEGIN, P insert, D Pthe_primary_has_ended, S "},
+	{"a change of the store", "Q begin | > C | > Z T | Q select pgquorum.store_put('a', 'b')", "08007, ZE", "", "", "Q BEGIN, D Pthe_primary_has_ended, S "},
 	{"a goodbye behind a statement", "Q select 1 | X | > C | > Z I", "", "", "its client has left", ""},
 	{"EXECUTE of what the protocol has prepared", "P a select pg_advisory_lock(1) | S | > 1 | > Z I | Q execute a | > C | > Z I", "57P01", "", "it used EXECUTE", ""},
 	{"a statement that could not be prepared", "P a select 1 | P b x | S | > 1 | > E 1 | > Z I", "", "", "", "P a select 1, S "},
@@ -188,7 +191,7 @@ var endings = []struct {
 func TestEnd(t *testing.T) {
 	for _, c := range endings {
 		s := NewSession()
-		play(s, c.script)
+		play(s, c.script+stops)
 		v := s.End()
 		var restore []string
 		if v.Over == "" {
@@ -203,12 +206,14 @@ func TestEnd(t *testing.T) {
 	}
 }
 
-// TestAgainOnce: a statement that crashes its server must not crash every next primary.
+// TestAgainOnce: a statement does not follow one primary after another.
 func TestAgainOnce(t *testing.T) {
 	for _, script := range []string{"Q begin | > C | > Z T | Q crash", "P - begin | B - | E | P - crash | B - | E | S"} {
 		s := NewSession()
-		play(s, script)
-		if first, second := s.End(), s.End(); first.Again == nil || second.Again != nil || read(second.Tell) != "40001, ZE" {
+		play(s, script+stops)
+		first := s.End()
+		play(s, stops)
+		if second := s.End(); first.Again == nil || second.Again != nil || read(second.Tell) != "40001, ZE" {
 			t.Errorf("%s: sent again as %q, then as %q; the client gets %q", script, read(first.Again), read(second.Again), read(second.Tell))
 		}
 	}
@@ -267,6 +272,9 @@ func TestMuchInATransaction(t *testing.T) {
 		s.Hear(encode('Z', []byte("T")))
 		for i := range 5_000 {
 			s.Send(messages(i))
+			if messages(i)[0] == 'B' {
+				s.Hear(encode('2', nil))
+			}
 			s.Hear(encode('Z', []byte("T")))
 		}
 		size := sizeOf(s.pending) + 100*len(s.pending)
@@ -355,7 +363,7 @@ func TestMuchIsPrepared(t *testing.T) {
 	for _, p := range s.prepared {
 		size += len(p.message)
 	}
-	play(s, "Q begin | > C | > Z T | Q x | > C | > Z T | B p511 | E | S") // it only reads, as all of them
+	play(s, "Q begin | > C | > Z T | Q x | > C | > Z T | B p511 | E | S"+stops) // it only reads, as all of them
 	if v := s.End(); v.Over == "" || size > preparedMax || field(v.Tell[headerSize:], 'C') != "57P01" {
 		t.Errorf("the gateway keeps %d bytes, and the session ends because %q: %s", size, v.Over, read(v.Tell))
 	}
@@ -378,7 +386,7 @@ func TestManyArePrepared(t *testing.T) {
 func TestLocalSetting(t *testing.T) {
 	s := NewSession()
 	s.Know(map[string]string{"search_path": "public"})
-	play(s, "Q begin | > C | > Z T | Q set local search_path to a | > C | > S= search_path a | > Z T | Q insert")
+	play(s, "Q begin | > C | > Z T | Q set local search_path to a | > C | > S= search_path a | > Z T | Q insert"+stops)
 	if v := s.End(); read(v.Tell) != "40001, ZE" {
 		t.Fatalf("the client gets %q", read(v.Tell))
 	}
@@ -438,7 +446,7 @@ func TestLostSavepoint(t *testing.T) {
 // TestCancel: a statement that was cancelled at a server which had died already is not sent to the next one.
 func TestCancel(t *testing.T) {
 	s := NewSession()
-	play(s, "Q begin | > C | > Z T | Q delete")
+	play(s, "Q begin | > C | > Z T | Q delete"+stops)
 	s.Cancel()
 	if v := s.End(); v.Again != nil || read(v.Tell) != "40001, ZE" {
 		t.Errorf("sent again as %q; the client gets %q", read(v.Again), read(v.Tell))

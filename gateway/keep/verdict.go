@@ -13,12 +13,32 @@ import (
 // doubt is true also if the server goes on, and only the way to it has failed (PROTOCOL 16.5).
 const doubt = "the primary has ended or is out of reach, and has not answered: look whether your change is there, or still runs, before you repeat it"
 
-// What a client is told when its server has ended. After the first two its session goes on.
+const (
+	loss  = "the primary has ended or is out of reach, and this transaction is not committed"
+	cause = ". The primary ended without warning while this statement ran, so the statement may be the cause, as by using up the memory: " +
+		"ask `pgquorum explain` before you run it again"
+)
+
+// What a client is told when its server has ended. Its session goes on after an ERROR, and ends with a FATAL.
 var (
-	rolledBack = errorOf("ERROR", "40001", "the primary has ended or is out of reach, and this transaction is not committed: repeat it")
+	rolledBack = errorOf("ERROR", "40001", loss+": repeat it")
 	inDoubt    = errorOf("ERROR", "08007", doubt)
 	overDoubt  = errorOf("FATAL", "08007", doubt)
 )
+
+// bad is the error for what a client has waited for. certain: it was rolled back. A statement that may have crashed the server does not
+// get 40001, which asks for it again.
+func bad(severity string, certain, crashed bool) []byte {
+	switch {
+	case certain && crashed:
+		return errorOf(severity, "57P02", loss+cause)
+	case certain:
+		return errorOf(severity, "40001", loss+": repeat it")
+	case crashed:
+		return errorOf(severity, "08007", doubt+cause)
+	}
+	return errorOf(severity, "08007", doubt)
+}
 
 // Verdict is what the end of a server means for its client.
 type Verdict struct {
@@ -29,66 +49,91 @@ type Verdict struct {
 
 // End takes the end of the server. What the client has waited for is judged.
 func (s *Session) End() Verdict {
-	s.last = nil
-	if s.left && len(s.groups) == 0 {
+	crashed := s.mayHaveCrashed()
+	s.last, s.reset = nil, false
+	if s.left && !s.Waiting() {
 		return Verdict{Over: "its client has left"}
 	}
 	if why := s.binding(); why != "" {
 		why = "it used " + why
 		if s.Doubtful() {
-			return Verdict{Tell: overDoubt, Over: why}
+			return Verdict{Tell: bad("FATAL", false, crashed), Over: why}
+		}
+		if crashed {
+			return Verdict{Tell: bad("FATAL", true, crashed), Over: why}
 		}
 		return Verdict{Tell: errorOf("FATAL", "57P01", "the primary has ended or is out of reach, and this session cannot go on: "+why), Over: why}
 	}
 	if s.changesSettings() && s.Doubtful() { // nobody knows which settings it has now
-		return Verdict{Tell: overDoubt, Over: "it used " + perhaps}
+		return Verdict{Tell: bad("FATAL", false, crashed), Over: "it used " + perhaps}
 	}
 	s.pending = nil
 	if s.state == open || s.state == failed && s.doomed == nil {
 		s.doomed = rolledBack
 	}
 	s.rest()
-	if again := s.again(); again != nil {
+	var again []byte
+	if !crashed {
+		again = s.again()
+	}
+	if s.runsScript() && (s.state != idle && s.begin == nil || again == nil && len(s.groups) > 0) {
+		return Verdict{Tell: bad("FATAL", !s.Doubtful(), crashed), Over: "its client would go on after an error"}
+	}
+	if again != nil {
 		if s.state == open && s.begin == nil {
 			s.state = failed // the next server is put there, and answers ROLLBACK itself
 		}
 		for _, g := range s.groups {
-			g.once = true // it may be what has ended the server
+			g.once = true // the client does not wait for one primary after another
 		}
+		s.wrote(len(again), true)
 		return Verdict{Again: again}
 	}
 	if len(s.groups) == 0 {
 		s.lost = s.state != idle && s.begin == nil // a failed one has lost its savepoints
 		return Verdict{}
 	}
-	return s.answerAll()
+	return s.answerAll(crashed)
 }
 
-// answerAll tells the client what has become of each group that it waits for.
-func (s *Session) answerAll() (v Verdict) {
-	s.begin = nil
+// answerAll tells the client what has become of each group that it waits for, with the messages that Postgres sends for one that fails.
+func (s *Session) answerAll(crashed bool) (v Verdict) {
+	s.begin, s.skips = nil, s.pipe.skipping
+	if crashed && bytes.Equal(s.doomed, rolledBack) {
+		s.doomed = bad("ERROR", true, crashed)
+	}
+	certain := true // what the last error has said
 	for i, o := range s.fates() {
-		g, begun := s.groups[i], s.state != idle
+		g, begun, asked := s.groups[i], s.state != idle, s.pipe.giveUp()
 		s.make(g)
-		s.state = o.told(begun, g)
-		switch {
-		case g.failed: // the client knows that
-		case o.certain:
-			if v.Tell = append(v.Tell, rolledBack...); s.doomed == nil { // a doubt about an earlier group stays
-				s.doomed = rolledBack
-			}
-		default:
-			if v.Tell = append(v.Tell, inDoubt...); begun || s.doomed != nil || slices.ContainsFunc(g.effects, func(e effect) bool { return e.kind != plain }) {
-				s.doomed = inDoubt
-			}
+		if s.state != failed || len(g.effects) > 0 {
+			s.state = o.told(begun, g)
 		}
-		// Behind an error, Postgres leaves out everything up to the next Sync, also a simple query.
-		if s.skips = !g.whole || !g.synced && (s.skips || g.mixed && !g.answered); !s.skips {
+		switch {
+		case s.skips && !g.failed && certain && !o.certain: // the client takes it for discarded, and it may be committed
+			return Verdict{Tell: bad("FATAL", false, crashed), Over: "it used " + tangled}
+		case s.skips, g.failed, g.onlySync() && (i > 0 || !begun): // the client has its error, or has lost nothing
+		default:
+			why := bad("ERROR", o.certain, crashed)
+			if s.doom(g, o, begun, why); asked == 0 {
+				s.owed = why
+				break
+			}
+			v.Tell, s.skips, certain = append(v.Tell, why...), oneOf(asked, extended), o.certain
+		}
+		if s.skips = s.skips && g.end != 'S'; g.whole() && !s.skips {
 			v.Tell = s.ready(v.Tell)
 		}
 	}
-	s.groups, s.held = nil, 0
+	s.groups, s.pipe, s.held = nil, pipeline{}, 0
 	return v
+}
+
+// doom keeps a group's error for a COMMIT that may follow. A doubt about an earlier group stays.
+func (s *Session) doom(g *group, o fate, begun bool, why []byte) {
+	if o.certain && s.doomed == nil || !o.certain && (begun || s.doomed != nil || slices.ContainsFunc(g.effects, func(e effect) bool { return e.kind != plain })) {
+		s.doomed = why
+	}
 }
 
 // notCommitted is called when a statement has come to its end. If that was the COMMIT of a transaction that has ended with its server, it
@@ -98,7 +143,7 @@ func (s *Session) notCommitted(g *group) []byte {
 	switch {
 	case s.doomed == nil || s.state == open || g.ran:
 		return nil
-	case g.whole && len(g.effects) == 1 && g.effects[0].kind == commits: // also outside a transaction: some clients repeat a COMMIT that has failed
+	case oneOf(s.pipe.next(), readied) && len(g.effects) == 1 && g.effects[0].kind == commits: // also outside a transaction: some clients repeat a COMMIT that has failed
 		g.refused = true
 		return s.doomed
 	case s.state == idle || len(g.effects) > 0 && (g.effects[0].kind == rolls || g.effects[0].back):
@@ -131,13 +176,13 @@ func (s *Session) Over() bool { return s.over }
 
 // rest ends a group for whose answers the client does not wait, and whose statements it may run later.
 func (s *Session) rest() {
-	if len(s.groups) != 1 || !s.groups[0].idle() {
+	if len(s.groups) != 1 || !s.groups[0].idle() || s.pipe.next() != 0 {
 		return
 	}
 	if s.make(s.groups[0]); find(s.groups[0].made, "") != nil {
 		s.begin = nil // a BEGIN would end the statement without a name: the client repeats the transaction
 	}
-	s.groups, s.held = nil, 0
+	s.groups, s.pipe, s.held = nil, pipeline{}, 0
 }
 
 // Last is the server's last word, if it has said why it ends this session.
@@ -179,9 +224,9 @@ func (g *group) harmless(begun bool) (harmless, open bool) {
 	return true, begun
 }
 
-// idle reports whether the client waits for nothing, although it has not said that its group is whole: some drivers prepare a statement and
+// idle reports whether a group has run nothing, and is not whole: some drivers prepare a statement and
 // ask for its types, and think before they run it.
-func (g *group) idle() bool { return !g.whole && !g.runs && !g.failed && g.owed == 0 }
+func (g *group) idle() bool { return !g.whole() && !g.runs && !g.failed }
 
 // names reports whether a group prepares a statement with a name. The next server gets that anyway.
 func (g *group) names() bool {
@@ -195,7 +240,7 @@ func (s *Session) Doubtful() bool {
 			return true
 		}
 	}
-	return false
+	return s.unsure
 }
 
 // fate is what became of a group that was not answered to its end.
@@ -274,8 +319,8 @@ func (s *Session) Restore() (steps [][]byte, fails bool) {
 	if parses != nil {
 		steps = append(steps, append(parses, encode('S', nil)...))
 	}
-	if s.state == failed {
-		return append(steps, query("BEGIN"), query("ROLLBACK TO SAVEPOINT the_primary_has_ended")), true
+	if s.state == failed { // not by a simple query, which would end the statement without a name
+		return append(steps, query("BEGIN"), slices.Concat(s.unnamed.message, encode('D', []byte("Pthe_primary_has_ended\x00")), encode('S', nil))), true
 	}
 	if s.unnamed.message != nil { // some drivers prepare in one step and run in the next
 		steps, fails = append(steps, slices.Concat(s.unnamed.message, encode('S', nil))), true
