@@ -1,0 +1,348 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build contract
+
+package gateway
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/pgquorum/pgquorum/gateway/keep"
+	"github.com/pgquorum/pgquorum/pgctl/pgtest"
+)
+
+// tokens is how many each sequence may use.
+const tokens = 1000
+
+// TestContractDifferential sends random sequences of messages to Postgres, directly and through a gateway whose primary changes between
+// them and in the middle of their answers. Both clients must get the same bytes and leave the same rows. They may differ only from an
+// error on, after a change that has taken something from the client; even then each message gets its own answer (PROTOCOL 16.16).
+//
+// PGQ_CONTRACT_ROUNDS is the number of sequences, PGQ_CONTRACT_SEED the seed of the first one.
+func TestContractDifferential(t *testing.T) {
+	pgtest.Each(t, func(t *testing.T, lab *pgtest.Lab) {
+		first, _ := strconv.Atoi(os.Getenv("PGQ_CONTRACT_SEED"))
+		rounds := pgtest.Rounds(300)
+		pg := startPostgres(t, lab)
+		pgtest.Query(t, pg.Conn(), sequenceTables)
+		var (
+			all     tally
+			next    atomic.Int64
+			workers sync.WaitGroup
+		)
+		trials := make([]*trial, rounds)
+		for i := range 8 {
+			workers.Go(func() {
+				t.Run(fmt.Sprint("gateway", i), func(t *testing.T) {
+					b := newBench(t, pg)
+					for n := int(next.Add(1)) - 1; n < rounds; n = int(next.Add(1)) - 1 {
+						r := &trial{bench: b, tally: &all, seed: first + n, s: &sequence{rng: rand.New(rand.NewPCG(uint64(first+n), 1)), token: n * tokens}}
+						if err := r.run(); err != nil {
+							t.Fatalf("seed %d: %v\n%s", r.seed, err, strings.Join(r.story, "\n"))
+						}
+						r.story, trials[n] = nil, r
+					}
+				})
+			})
+		}
+		if workers.Wait(); t.Failed() {
+			t.Log(pg.LogTail())
+			return
+		}
+		compareRows(t, pg, trials)
+		t.Logf("%d sequences from seed %d, %d messages, %d equal answers; %d changes of the primary, %d of them within an answer; "+
+			"%d sessions went on after one and %d after all, %d batches got an error for one; %d rows", rounds, first, all.messages.Load(), all.answers.Load(),
+			all.changes.Load(), all.cuts.Load(), all.survived.Load(), all.finished.Load(), all.errors.Load(), all.rows.Load())
+		if n := int64(rounds); n >= 100 && (all.finished.Load() < n*6/10 || all.errors.Load() < n/4 || all.cuts.Load() < n/4) {
+			t.Error("too few sessions were kept, or hurt, to show anything")
+		}
+	})
+}
+
+// tally counts what all trials have done.
+type tally struct{ messages, answers, changes, cuts, survived, finished, errors, rows atomic.Int64 }
+
+// startPostgres starts a server that asks for passwords.
+func startPostgres(t *testing.T, lab *pgtest.Lab) *pgtest.Server {
+	t.Helper()
+	pg := lab.Init("a", "fsync=off\nlog_min_messages=log\nmax_connections=50\nrestart_after_crash=on\n")
+	if err := os.WriteFile(filepath.Join(pg.Data, "pg_hba.conf"), []byte("local all all trust\nhost all all 127.0.0.1/32 scram-sha-256\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	pg.Start()
+	return pg
+}
+
+// bench is a gateway for one session at a time. Both its nodes lead to the same Postgres, through a tap.
+type bench struct {
+	*changing
+	tap    *tap
+	user   string
+	direct *pgconn.HijackedConn
+}
+
+func newBench(t *testing.T, pg *pgtest.Server) *bench {
+	t.Helper()
+	p := &tap{t: t}
+	b := &bench{changing: &changing{lab: newKept(t, 3*patience, p.serve, p.serve), epoch: 1}, tap: p, user: filepath.Base(t.Name())}
+	b.addRole(pg, b.user)
+	address := "127.0.0.1:" + strconv.Itoa(pg.Port)
+	b.direct, p.backend = b.connect(address, "direct", ""), &keep.Conn{Conn: b.connect(address, "gateway", "").Conn}
+	t.Cleanup(func() {
+		p.idle()
+		_, _ = b.direct.Conn.Close(), p.backend.Close()
+	})
+	return b
+}
+
+// addRole makes a user whose password the nodes know.
+func (l *lab) addRole(pg *pgtest.Server, name string) {
+	l.t.Helper()
+	stored, err := l.a.host.Login(l.t.Context(), "")
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	pgtest.Query(l.t, pg.Conn(), "create role "+name+" login superuser password '"+stored.Verifier+"'")
+}
+
+func (b *bench) connect(address, side, name string) *pgconn.HijackedConn {
+	b.t.Helper()
+	c, err := pgconn.Connect(b.t.Context(), "postgres://"+b.user+":secret@"+address+"/postgres?sslmode=disable&test.value=v&test.side="+side+"&application_name="+name)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	h, err := c.Hijack()
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	return h
+}
+
+// trial is one sequence.
+type trial struct {
+	*bench
+	*tally
+	seed  int
+	s     *sequence
+	story []string
+
+	want, got *strict // the direct client, and the gateway's
+	script    bool    // it calls itself psql
+	served    bool    // the gateway has a server for it
+	exposed   bool    // a change may have taken something from it
+	moved     bool    // it has not been answered since a change
+	rested    int     // the last token before what can be taken
+	sets      bool    // a setting is among that
+
+	unknown map[int]bool // tokens that were disturbed by a change, and whether they may have been committed
+}
+
+func (r *trial) run() error {
+	rng := r.s.rng
+	r.script, r.served, r.rested, r.unknown = rng.IntN(12) == 0, true, r.s.token, map[int]bool{}
+	last := r.tap.current()
+	r.want, r.got = newStrict(r.direct), newStrict(r.connect(r.address, "gateway", map[bool]string{true: "psql"}[r.script]))
+	defer r.got.Conn.Close()
+	pgtest.Wait(r.t, "the session has its backend", patience, func() bool { return r.tap.current() != last })
+	err := r.batches()
+	if errors.Is(err, errFatal) {
+		r.disturbed()
+	} else if err != nil {
+		return err
+	}
+	r.s.batch = nil
+	r.s.add(&pgproto3.CopyDone{}, &pgproto3.Sync{}, &pgproto3.Query{String: "rollback"}, &pgproto3.Query{String: "discard all"})
+	return r.want.exchange(r.s.batch)
+}
+
+// batches ends with errFatal if a change has ended the session.
+func (r *trial) batches() error {
+	rng := r.s.rng
+	for n := 3 + rng.IntN(8); n > 0 || r.s.rest != nil; n-- {
+		when := rng.IntN(10)
+		if when == 0 {
+			r.fail(!r.got.rests())
+		}
+		if err := r.compare(r.s.next(), when == 1); err != nil {
+			return err
+		}
+	}
+	// Whatever the gateway has miscounted shows at a change that takes nothing.
+	r.s.batch = nil
+	r.s.add(&pgproto3.Sync{}, &pgproto3.Query{String: "commit"})
+	if err := r.compare(r.s.batch, false); err != nil {
+		return err
+	}
+	r.fail(false)
+	r.s.batch = nil
+	for _, name := range []string{"", "a", "b"} {
+		r.s.add(r.s.bind("", name), &pgproto3.Execute{}, &pgproto3.Sync{})
+	}
+	r.s.add(&pgproto3.Query{String: "rollback"}, &pgproto3.Query{String: "show test.value"})
+	if err := r.compare(r.s.batch, false); err != nil {
+		return err
+	}
+	_, _ = r.got.Conn.Write(encodeAll([]request{{FrontendMessage: &pgproto3.Terminate{}}}))
+	if m, _, err := r.got.receive(); !errors.Is(err, io.ErrUnexpectedEOF) {
+		return fmt.Errorf("after all answers the client gets %+v (%v)", m, err)
+	}
+	r.finished.Add(1)
+	return nil
+}
+
+// fail changes the primary. The old one is stopped, or has crashed.
+func (r *trial) fail(takes bool) {
+	var last []byte
+	if r.s.rng.IntN(3) > 0 {
+		last, _ = (&pgproto3.ErrorResponse{Severity: "FATAL", SeverityUnlocalized: "FATAL", Code: "57P01"}).Encode(nil)
+	}
+	r.story = append(r.story, fmt.Sprintf("the primary changes, with a last word: %t", last != nil))
+	old := r.tap.current()
+	r.change()
+	r.tap.end(old, last)
+	r.changes.Add(1)
+	r.got.changes++
+	r.served, r.moved, r.exposed = false, true, r.exposed || takes
+}
+
+// compare sends a batch both ways. If cut is true, the primary changes before all of it is answered.
+func (r *trial) compare(batch []request, cut bool) error {
+	for _, m := range batch {
+		b, _ := json.Marshal(m.FrontendMessage)
+		r.story, r.sets = append(r.story, "  "+string(b)), r.sets || strings.Contains(string(b), "set test") || strings.Contains(string(b), `"Execute"`)
+	}
+	if err := r.want.exchange(batch); err != nil {
+		return fmt.Errorf("the direct client, after %q: %v", r.want.told, err) //nolint:errorlint // its end is never in order
+	}
+	if cut && r.served && len(r.want.told) > 0 {
+		r.cutOff(len(encodeAll(batch)))
+	}
+	err := r.got.exchange(batch)
+	want, got := r.want.told, r.got.told
+	r.story = append(r.story, fmt.Sprintf("direct:  %.40q\ngateway: %.40q", want, got))
+	same := 0
+	for same < min(len(want), len(got)) && want[same] == got[same] {
+		same++
+	}
+	r.messages.Add(int64(len(batch)))
+	r.answers.Add(int64(same))
+	switch {
+	case errors.Is(err, errFatal) && !r.moved:
+		return fmt.Errorf("the session ends without a change: %s", got[len(got)-1])
+	case err != nil && !errors.Is(err, errFatal):
+		return err
+	case err != nil && same == len(got)-1:
+		return err
+	case same == len(want) && same == len(got):
+		r.equal()
+		return nil
+	case !r.exposed || r.script || same == len(got) || !isLoss(got[same]):
+		return fmt.Errorf("answer %d differs", same)
+	case err != nil:
+		return err
+	}
+	r.errors.Add(1)
+	return r.recover(batch)
+}
+
+// isLoss reports whether an answer tells the client that something is lost: by an error, or because its transaction has failed.
+func isLoss(answer string) bool {
+	return slices.ContainsFunc([]string{"ERROR 40001", "ERROR 08007", "ERROR 57P02", "ERROR 25P02", "ZE"}, func(s string) bool { return strings.HasPrefix(answer, s) })
+}
+
+// cutOff makes the primary change when the client has read a part of the next answer.
+func (r *trial) cutOff(bytes int) {
+	left := pick(r.s.rng, 0, r.s.rng.IntN(len(r.want.told)))
+	r.tap.hold(left, left == 0 && r.s.rng.IntN(2) == 0)
+	r.got.read = func() {
+		if left--; left == -1 {
+			pgtest.Wait(r.t, "the gateway has sent the batch", patience, func() bool { return r.tap.received() >= bytes })
+			r.cuts.Add(1)
+			r.fail(true)
+		}
+	}
+}
+
+// equal takes note of a batch that was answered as without a gateway.
+func (r *trial) equal() {
+	if !r.got.rests() || len(r.got.told) == 0 {
+		return
+	}
+	if r.moved {
+		r.survived.Add(1)
+	}
+	r.served, r.moved, r.exposed, r.rested, r.sets = true, false, false, r.s.token, false
+}
+
+// disturbed takes note of what the client knows of its statements since it last rested.
+func (r *trial) disturbed() {
+	doubt := slices.ContainsFunc(r.got.told, func(s string) bool { return strings.Contains(s, " 08007 ") })
+	for token := r.rested + 1; token <= r.s.token; token++ {
+		r.unknown[token] = r.unknown[token] || doubt || r.got.ran[token]
+	}
+}
+
+// recover makes both sessions alike again after a batch in which they have differed.
+func (r *trial) recover(batch []request) error {
+	r.disturbed()
+	r.s.batch, r.s.rest = nil, nil
+	r.s.add(&pgproto3.CopyDone{}, &pgproto3.Sync{}, &pgproto3.Query{String: "rollback"}, &pgproto3.Query{String: "rollback"})
+	for _, m := range batch {
+		switch m := m.FrontendMessage.(type) {
+		case *pgproto3.Parse:
+			r.s.add(&pgproto3.Close{ObjectType: 'S', Name: m.Name})
+		case *pgproto3.Close:
+			r.s.add(m)
+		}
+	}
+	if r.s.add(&pgproto3.Sync{}); r.sets {
+		r.s.add(&pgproto3.Query{String: "set test.value = 'again'"})
+	}
+	if err := r.want.exchange(r.s.batch); err != nil {
+		return fmt.Errorf("the direct client does not recover: %v", err) //nolint:errorlint // as above
+	}
+	err := r.got.exchange(r.s.batch)
+	r.story = append(r.story, fmt.Sprintf("both roll back; gateway: %.40q", r.got.told))
+	if r.disturbed(); err == nil && !r.got.rests() {
+		err = errors.New("the client does not recover")
+	}
+	if err == nil {
+		r.equal()
+	}
+	return err
+}
+
+// compareRows checks that each insert is there as often as on the direct connection. One that a change has disturbed is there at most
+// once, and only if the client was told that it has run, or that nobody knows.
+func compareRows(t *testing.T, pg *pgtest.Server, trials []*trial) {
+	t.Helper()
+	pgtest.Wait(t, "all sessions have ended", patience, func() bool {
+		return pg.One("select count(*) from pg_stat_activity where usename like 'gateway%'") == "0"
+	})
+	for _, row := range pgtest.Query(t, pg.Conn(), "select token, count(*) filter (where side = 'direct'), count(*) filter (where side = 'gateway') from rows group by 1") {
+		var token, want, got int
+		if _, err := fmt.Sscanf(row, "%d|%d|%d", &token, &want, &got); err != nil {
+			t.Fatal(err)
+		}
+		r := trials[token/tokens]
+		r.rows.Add(int64(got))
+		if may, disturbed := r.unknown[token]; !disturbed && got != want || got > 1 || disturbed && !may && got > 0 {
+			t.Errorf("seed %d: token %d is there %d times, and %d times without a gateway", r.seed, token%tokens, got, want)
+		}
+	}
+}

@@ -1,0 +1,128 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build contract
+
+package gateway
+
+import (
+	"bytes"
+	"encoding/binary"
+	"net"
+	"sync"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/pgquorum/pgquorum/gateway/keep"
+)
+
+// tap stands between a gateway and Postgres, and lets a server end after any message of an answer. All connections of the gateway get the
+// same backend, one after the other: starting one would take most of the time.
+type tap struct {
+	t       *testing.T
+	serving sync.Mutex // held as long as a connection has the backend
+	backend *keep.Conn
+
+	mu      sync.Mutex
+	gateway net.Conn // its last connection
+	answers int      // that are still passed on; below zero: all
+	deaf    bool     // Postgres gets nothing
+	got     int      // bytes from the gateway since hold
+}
+
+// fresh is the row by which a backend says that it is like a new one.
+const fresh = "like a new backend"
+
+// renew takes from a backend what the end of its connection would. The error before the Sync rolls back what that would commit.
+var renew = encodeAll([]request{
+	{FrontendMessage: &pgproto3.CopyFail{}}, {FrontendMessage: &pgproto3.Parse{Query: "selec"}}, {FrontendMessage: &pgproto3.Sync{}},
+	{FrontendMessage: &pgproto3.Query{String: "rollback"}}, {FrontendMessage: &pgproto3.Query{String: "discard all"}},
+	{FrontendMessage: &pgproto3.Query{String: "select '" + fresh + "'"}},
+})
+
+func (p *tap) serve(_ *pgproto3.Backend, gateway net.Conn) {
+	p.serving.Lock()
+	defer p.serving.Unlock()
+	p.mu.Lock()
+	p.gateway, p.answers, p.deaf = gateway, -1, false
+	p.mu.Unlock()
+	var answers sync.WaitGroup
+	answers.Go(func() { p.answer(gateway) })
+	for from := (&keep.Conn{Conn: gateway}); ; {
+		b, _, err := from.Next()
+		if err != nil {
+			break
+		}
+		p.mu.Lock()
+		deaf := p.deaf
+		p.got += len(b)
+		p.mu.Unlock()
+		if !deaf {
+			_, _ = p.backend.Write(bytes.TrimSuffix(b, []byte("X\x00\x00\x00\x04")))
+		}
+	}
+	_ = gateway.Close()
+	_, _ = p.backend.Write(renew)
+	answers.Wait()
+}
+
+// answer passes on together what has arrived together, until the backend is renewed.
+func (p *tap) answer(gateway net.Conn) {
+	for renewed, passes := false, false; ; {
+		b, part, err := p.backend.Next()
+		if err != nil {
+			p.t.Errorf("the backend has ended: %v", err)
+			return
+		}
+		p.mu.Lock()
+		n := 0
+		for !part && n < len(b) && p.answers != 0 {
+			if b[n] != 'N' && b[n] != 'S' {
+				p.answers--
+			}
+			n = min(len(b), n+1+int(binary.BigEndian.Uint32(b[n+1:])))
+		}
+		if part && passes {
+			n = len(b)
+		}
+		passes = n == len(b)
+		_, _ = gateway.Write(b[:n])
+		p.mu.Unlock()
+		if renewed = renewed || bytes.Contains(b, []byte(fresh)); renewed && bytes.HasSuffix(b, []byte("Z\x00\x00\x00\x05I")) {
+			return
+		}
+	}
+}
+
+// hold lets only so many more answers through.
+func (p *tap) hold(answers int, deaf bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.answers, p.deaf, p.got = answers, deaf, 0
+}
+
+func (p *tap) received() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.got
+}
+
+// idle waits until the backend has done all that it was asked.
+func (p *tap) idle() {
+	p.serving.Lock()
+	defer p.serving.Unlock()
+}
+
+func (p *tap) current() net.Conn {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.gateway
+}
+
+// end closes a connection of the gateway after a last word.
+func (p *tap) end(gateway net.Conn, last []byte) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	_, _ = gateway.Write(last)
+	_ = gateway.Close()
+}
