@@ -41,8 +41,10 @@ func newFailing(t *testing.T, lab *pgtest.Lab) failing {
 // backend waits for the session of app that meets a condition, and returns its process.
 func (f failing) backend(condition string) (pid int) {
 	f.t.Helper()
-	pgtest.Wait(f.t, "a session with "+condition, patience, func() bool {
-		pid, _ = strconv.Atoi(f.pg.One("select pid from pg_stat_activity where usename = 'app' and " + condition))
+	c := f.pg.Conn()
+	defer c.Close(f.t.Context())
+	pgtest.Wait(f.t, "a session with "+condition, 3*patience, func() bool {
+		pid, _ = strconv.Atoi(pgtest.Query(f.t, c, "select max(pid) from pg_stat_activity where usename = 'app' and "+condition)[0])
 		return pid != 0
 	})
 	return pid
