@@ -46,7 +46,7 @@ func TestContractDifferential(t *testing.T) {
 			workers sync.WaitGroup
 		)
 		trials := make([]*trial, rounds)
-		for i := range 8 {
+		for i := range 16 {
 			workers.Go(func() {
 				t.Run(fmt.Sprint("gateway", i), func(t *testing.T) {
 					b := newBench(t, pg)
@@ -80,7 +80,7 @@ type tally struct{ messages, answers, changes, cuts, survived, finished, errors,
 // startPostgres starts a server that asks for passwords.
 func startPostgres(t *testing.T, lab *pgtest.Lab) *pgtest.Server {
 	t.Helper()
-	pg := lab.Init("a", "fsync=off\nlog_min_messages=log\nmax_connections=50\nrestart_after_crash=on\n")
+	pg := lab.Init("a", "fsync=off\nlog_min_messages=log\nmax_connections=80\nrestart_after_crash=on\n")
 	if err := os.WriteFile(filepath.Join(pg.Data, "pg_hba.conf"), []byte("local all all trust\nhost all all 127.0.0.1/32 scram-sha-256\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
