@@ -32,13 +32,19 @@ type Options struct {
 type Dir struct {
 	opt     Options
 	ballast sync.Mutex // held while the ballast file is created or deleted
+	*system            // a pointer, so that a Dir stays comparable
+}
 
+// system is what tests replace.
+type system struct {
 	mounts func(dir string) ([]string, error)
 	rename func(from, to string) error
 }
 
 // New returns a data directory. It reads and changes nothing.
-func New(o Options) *Dir { return &Dir{opt: o, mounts: mounts.Below, rename: os.Rename} }
+func New(o Options) *Dir {
+	return &Dir{opt: o, system: &system{mounts: mounts.Below, rename: os.Rename}}
+}
 
 // file is the path of a file in the data directory.
 func (d *Dir) file(name string) string { return filepath.Join(d.opt.Path, name) }
