@@ -28,7 +28,7 @@ var (
 )
 
 // All are the releases, oldest first.
-func All() []Release { return []Release{V010} }
+func All() []Release { return []Release{Format1, V010} }
 
 // The files of a release in testdata.
 const (
