@@ -18,31 +18,28 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
+	"github.com/pgquorum/pgquorum/internal/e2e/release"
 )
 
-// earlier is the version that an update starts from: the last release, and a commit of the main branch before the first one.
-// A change that fails this test breaks updates node by node.
-const earlier = "f365b222d75db41a44f02fb1b173bb01c6eb7ef0"
-
-// TestUpdate updates a cluster node by node while it is written to, from an earlier version to this one, which is built to
-// know one level more, so that there is something that the earlier one does not know (PROTOCOL 2.5).
+// TestUpdate updates a cluster node by node while it is written to, from the last release to this version, which is built to
+// know one level more, so that there is something that the release does not know (PROTOCOL 2.5).
 func TestUpdate(t *testing.T) {
-	old, next := "pgquorum:e2e-earlier", "pgquorum:e2e-next"
-	program(t, old, earlierSource(t), "earlier")
+	earlier := release.All()[len(release.All())-1]
+	old, next := releasedImage(t, earlier), "pgquorum:e2e-next"
 	program(t, next, "..", "next", "-overlay", oneLevelMore(t))
-	w := startWorld(t, setup{project: "pgq-update", port: 25371, image: old, env: map[string]string{"PGQUORUM_GATEWAY_KEY_FILE": ""}}) // which it does not know
+	w := startWorld(t, setup{project: "pgq-update", port: 25371, image: old})
 	p := w.primary()
 	a, b := w.standbys(p)[0], w.standbys(p)[1]
 
 	w.exchange(a, next, "")
-	w.exchange(b, next, fmt.Sprintf("not finished: %s runs earlier", p))
+	w.exchange(b, next, fmt.Sprintf("not finished: %s runs %s", p, earlier.Commit))
 	w.exchange(a, old, "") // half-way back
-	w.exchange(p, next, fmt.Sprintf("not finished: %s runs earlier", a))
+	w.exchange(p, next, fmt.Sprintf("not finished: %s runs %s", a, earlier.Commit))
 	w.settle("half-way", time.Minute)
 	w.exchange(a, next, "finished")
 
 	w.must(w.On(old).Up(w.ctx, b)) // too late
-	const says = "version earlier is too old for this cluster, which was updated to version next: start this node with the newer image"
+	says := "version " + earlier.Commit + " is too old for this cluster, which was updated to version next: start this node with the newer image"
 	c := w.container(b)
 	_, err := c.WaitState(deadline(t, time.Minute), b+" to end", func(s docker.State) bool { return s.ExitCode == 78 })
 	w.must(err)
@@ -60,7 +57,8 @@ func (w *world) exchange(node, image, update string) {
 	w.t.Helper()
 	began := time.Now()
 	w.must(w.On(image).Up(w.ctx, node))
-	version := strings.TrimPrefix(image, "pgquorum:e2e-")
+	_, tag, _ := strings.Cut(image, ":")
+	version, _, _ := strings.Cut(strings.TrimPrefix(tag, "e2e-"), "-")
 	ctx, cancel := w.limit(time.Minute)
 	defer cancel()
 	w.must(docker.Wait(ctx, node+" to be in its place again with version "+version, func(ctx context.Context) error {
@@ -76,24 +74,6 @@ func (w *world) exchange(node, image, update string) {
 		return nil
 	}))
 	w.t.Logf("%s runs %s after %s", node, version, time.Since(began).Round(time.Millisecond))
-}
-
-// earlierSource is the source of the earlier version.
-func earlierSource(t *testing.T) string {
-	t.Helper()
-	ctx, dir := deadline(t, time.Minute), t.TempDir()
-	if _, err := docker.Run(ctx, nil, "git", "-C", "..", "cat-file", "-e", earlier+"^{commit}"); err != nil {
-		t.Skipf("commit %s is not in this clone (git fetch --unshallow brings it): %v", earlier, err)
-	}
-	tar := filepath.Join(dir, "source.tar")
-	_, err := docker.Run(ctx, nil, "git", "-C", "..", "archive", "-o", tar, earlier)
-	if err == nil {
-		_, err = docker.Run(ctx, nil, "tar", "-xf", tar, "-C", dir)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	return dir
 }
 
 // oneLevelMore is an overlay for go build.
