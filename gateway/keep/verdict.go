@@ -55,14 +55,7 @@ func (s *Session) End() Verdict {
 		return Verdict{Over: "its client has left"}
 	}
 	if why := s.binding(); why != "" {
-		why = "it used " + why
-		if s.Doubtful() {
-			return Verdict{Tell: bad("FATAL", false, crashed), Over: why}
-		}
-		if crashed {
-			return Verdict{Tell: bad("FATAL", true, crashed), Over: why}
-		}
-		return Verdict{Tell: errorOf("FATAL", "57P01", "the primary has ended or is out of reach, and this session cannot go on: "+why), Over: why}
+		return s.cannotMove("it used "+why, crashed)
 	}
 	if s.changesSettings() && s.Doubtful() { // nobody knows which settings it has now
 		return Verdict{Tell: bad("FATAL", false, crashed), Over: "it used " + perhaps}
@@ -94,6 +87,14 @@ func (s *Session) End() Verdict {
 		return Verdict{}
 	}
 	return s.answerAll(crashed)
+}
+
+// cannotMove ends a session that has something which no other server has.
+func (s *Session) cannotMove(why string, crashed bool) Verdict {
+	if doubtful := s.Doubtful(); doubtful || crashed {
+		return Verdict{Tell: bad("FATAL", !doubtful, crashed), Over: why}
+	}
+	return Verdict{Tell: errorOf("FATAL", "57P01", "the primary has ended or is out of reach, and this session cannot go on: "+why), Over: why}
 }
 
 // answerAll tells the client what has become of each group that it waits for, with the messages that Postgres sends for one that fails.
