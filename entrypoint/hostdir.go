@@ -80,3 +80,12 @@ func mkdirIn(root *os.Root, name string, perm os.FileMode) error {
 	his := osUser{Name: fmt.Sprint(owner(info)), UID: owner(info), GID: int(info.Sys().(*syscall.Stat_t).Gid)}
 	return his.as(func() error { return root.Mkdir(name, perm) })
 }
+
+// ownerWrites gives the owner of a directory all rights in it, if he lacks one.
+func ownerWrites(path string) error {
+	info, err := os.Stat(path)
+	if err != nil || info.Mode()&0o700 == 0o700 {
+		return err
+	}
+	return os.Chmod(path, info.Mode()|0o700)
+}

@@ -189,6 +189,9 @@ func (m *member) directories() error {
 		if err := m.user.dir(parent, 0o755); err != nil {
 			return err
 		}
+		if err := m.user.as(func() error { return ownerWrites(parent) }); err != nil {
+			m.log.Warn("configuration", "reason", "no copy of the data can be made beside them: "+err.Error())
+		}
 	}
 	if err := m.user.databaseDirs(m.dataDir, m.cfg.Postgres.InitdbWALDir); err != nil {
 		return err
