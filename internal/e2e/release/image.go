@@ -27,7 +27,7 @@ func (r Release) Image(ctx context.Context, repo, base string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	defer os.RemoveAll(tree)
+	defer func() { _ = os.RemoveAll(tree) }()
 	if err := r.Extract(ctx, repo, tree); err != nil {
 		return "", err
 	}

@@ -23,7 +23,7 @@ func (s *surface) program(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(dir)
+	defer func() { _ = os.RemoveAll(dir) }()
 	path := filepath.Join(dir, "pgquorum")
 	if err := Build(ctx, s.tree, path, "surface"); err != nil {
 		return err
