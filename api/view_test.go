@@ -321,7 +321,7 @@ func alone() *view.View {
 func TestMembersSayWhatTheyRun(t *testing.T) {
 	v := change(onPrimary(), func(v *view.View) {
 		v.Version = "0.3"
-		for i, p := range []cluster.Program{{Level: 7, Version: "0.3"}, {Level: 7, Version: "0.3"}, {Level: 6, Version: "0.2"}} {
+		for i, p := range []cluster.Program{{Level: cluster.Level, Version: "0.3"}, {Level: cluster.Level, Version: "0.3"}, {Level: cluster.Level - 1, Version: "0.2"}} {
 			v.State.Members[i].Program = p
 		}
 		v.Peers[0].Version = "0.3.1" // started again, and not registered yet

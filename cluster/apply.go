@@ -85,6 +85,11 @@ func (s *State) apply(index uint64, c Command) (kind string, rule RuleID, detail
 	case c.FinishUpgrade != nil:
 		detail, err = s.finishUpgrade(index, *c.FinishUpgrade)
 		return "finish_upgrade", "", detail, err
+	case c.ClaimArchive != nil:
+		return "claim_archive", "", c.ClaimArchive.Target, s.claimArchive(*c.ClaimArchive)
+	case c.MoveArchive != nil:
+		detail, err = s.moveArchive(*c.MoveArchive)
+		return "move_archive", "", detail, err
 	}
 	return "unknown", "", "", fmt.Errorf("no command of this version")
 }

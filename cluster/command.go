@@ -27,6 +27,8 @@ type Command struct {
 	OrderName     *NameOrder     `json:"order_name,omitempty"`
 	Store         *StoreCommand  `json:"store,omitempty"`
 	FinishUpgrade *FinishUpgrade `json:"finish_upgrade,omitempty"`
+	ClaimArchive  *ClaimArchive  `json:"claim_archive,omitempty"`
+	MoveArchive   *MoveArchive   `json:"move_archive,omitempty"`
 
 	At int64 `json:"at,omitempty"` // when it was proposed, for people: the clocks of the nodes may differ. In ms since 1970
 }

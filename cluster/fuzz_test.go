@@ -28,6 +28,8 @@ func samples() map[string]interface{ Encode() []byte } {
 		"elect": Command{Elect: &Elect{Epoch: 3, Election: 50, Candidate: 2, Reports: []Report{report}, Wait: WaitLease, Rule: "F250", Reason: "why", Forced: true,
 			Upgrade: &UpgradedData{Upgraded: *report.Upgraded, Keeper: 3}, Back: true}},
 		"finish_upgrade": Command{FinishUpgrade: &FinishUpgrade{System: 9}},
+		"claim_archive":  Command{ClaimArchive: &ClaimArchive{Epoch: 3, Claim: Claim{Target: "9f2c", Token: "B"}, Stored: "A"}},
+		"move_archive":   Command{MoveArchive: &MoveArchive{Epoch: 3, From: "00c0ffee", To: "0badcafe"}},
 		"promoted":       Command{Promoted: &Promoted{Epoch: 3, From: 2, Timeline: 3, Switch: 0x3000, NextXID: 700}},
 		"admitted":       Command{Admitted: &Admitted{Epoch: 3, From: 2, Timings: []NamedDuration{{"gate", 3}}}, At: 1766511120000},
 		"change_d":       Command{ChangeD: &ChangeD{Epoch: 3, D: d, Rule: "M320"}},
@@ -109,6 +111,7 @@ func TestEncoding(t *testing.T) {
 	s.Names = []NameOrder{{Name: "c", Out: true}, {Name: "d"}}
 	s.Election.Down = 1766511110000
 	s.Replaced = []SystemID{6}
+	s.Claims, s.ArchiveFolder = []Claim{{Target: "9f2c", Token: "A"}}, "00c0ffee"
 	s.WayBack = &WayBack{Keeper: 3, System: 6, End: Position{1, 0x900}, Lineage: History{{1, 0x800}}, Major: 18, Next: 7, At: 1766511120000}
 	e := &s.Epochs[len(s.Epochs)-1]
 	e.Root = true

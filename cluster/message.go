@@ -128,6 +128,8 @@ type Status struct {
 	Altered     []string  `json:"altered,omitzero"`     // what ALTER SYSTEM has set here: each a name, "=", and a checksum of the value; nil: not known
 	Archive     *Archive  `json:"archive,omitempty"`    // the backups; nil: this node makes none
 	Archived    *Archived `json:"archived,omitempty"`   // the archive of the user's archive_command; nil: this node has none
+
+	BackupsExpected bool `json:"backups_expected,omitempty"` // it makes backups, or should (19.15)
 }
 
 // NotCompared begins the Advice of a node whose comparison fails (PROTOCOL 5.4.e).
@@ -168,13 +170,33 @@ type Archive struct {
 	TriedS   int64       `json:"tried_s,omitempty"`   // and how long that took
 	Refused  string      `json:"refused,omitempty"`   // the checksum of the address, if that belongs to another cluster (PROTOCOL 19.10)
 
+	Doubt        bool         `json:"doubt,omitempty"`         // the folder may be another cluster's, so nothing is written there (19.13)
+	Blocked      string       `json:"blocked,omitempty"`       // the error that keeps any backup from being completed now
+	Answers      bool         `json:"answers,omitempty"`       // this version sets Answered
+	Answered     int          `json:"answered,omitempty"`      // Asked, as it was when the last backup began that an operator asked for and that has ended
+	Failure      string       `json:"failure,omitempty"`       // why that one cannot be restored; empty: it can
+	TrialOverdue bool         `json:"trial_overdue,omitempty"` // the last trial restore has failed, or is too long ago
+	Claim        ClaimArchive `json:"claim,omitzero"`          // what the agent is to propose
+
 	// Of every node.
+	Volume  Volume `json:"volume,omitempty"`
+	Failed  string `json:"failed,omitempty"` // why it has given up the order Made
 	Oldest  LSN    `json:"oldest,omitempty"` // where its WAL begins; only while the primary lacks some
 	KeepS   int64  `json:"keep_s,omitempty"` // for how long it is set to keep backups
 	Made    int64  `json:"made,omitempty"`   // the last order that it has carried out, or given up
 	Doing   string `json:"doing,omitempty"`  // in words
 	Trouble string `json:"trouble,omitempty"`
 }
+
+// Volume says whether a node runs on the files on which it saw its cluster write backups last (PROTOCOL 19.12). Empty: it never saw that,
+// or the file system does not tell.
+type Volume string
+
+// What is known of a volume.
+const (
+	VolumeOriginal Volume = "original"
+	VolumeCopied   Volume = "copied"
+)
 
 // BaseBackup is a complete one.
 type BaseBackup struct {
@@ -360,6 +382,7 @@ type Request struct {
 	Old         string `json:"old,omitempty"`         // OpRecover: the id of the cluster that it ends; empty: only say what would happen
 
 	MayLoseSlots bool `json:"may_lose_slots,omitempty"` // OpSwitchover: logical slots may be lost
+	TakeOver     bool `json:"take_over,omitempty"`      // OpBackup: go on in a new folder, if the present one may be another cluster's
 }
 
 // Response answers a Request when it has ended.

@@ -25,7 +25,11 @@ import (
 //	5  the history has times: At in Command, Silent in BeginElection, and what follows from them
 //	6  there is a store beside the state: Store in Command, and its part of a snapshot
 //	7  data can be upgraded: Upgrade and Back in Elect, FinishUpgrade, and Replaced and WayBack in State
-const Level = 7
+//	8  the cluster remembers which backups are its own: ClaimArchive, MoveArchive, and Claims and ArchiveFolder in State
+const Level = 8
+
+// LevelClaims is the level from which a cluster can tell its own backups from those of a copy of its volumes.
+const LevelClaims = 8
 
 // LevelUpgrade is the level from which data can be upgraded to another major version of Postgres.
 const LevelUpgrade = 7
@@ -47,7 +51,7 @@ const LevelNames = 4
 
 // since is the level from which a command or a change of members has an effect, by the kind of its event. Those that are
 // not listed have one at every level.
-var since = map[string]int{"order_name": LevelNames, "finish_upgrade": LevelUpgrade}
+var since = map[string]int{"order_name": LevelNames, "finish_upgrade": LevelUpgrade, "claim_archive": LevelClaims, "move_archive": LevelClaims}
 
 // Program is the build that a node runs.
 type Program struct {
@@ -106,6 +110,9 @@ type State struct {
 	FastOff   bool          `json:"fast_off"` // PGQUORUM_FAST_FAILOVER=off
 	MaxLag    uint64        `json:"max_lag"`  // bytes; async only
 	History   []Decided     `json:"history"`  // bounded
+
+	Claims        []Claim `json:"claims,omitempty"`         // on the backups, oldest first; bounded (19.12)
+	ArchiveFolder string  `json:"archive_folder,omitempty"` // ends the name of the backups' folder since the last takeover (19.13)
 }
 
 // Member is one incarnation of a node.
