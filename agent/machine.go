@@ -95,8 +95,8 @@ type Machine struct {
 	archive    cluster.Archive
 	walArchive ArchivedSeen
 	altered    []string // see cluster.Status
-	backups    int      // how often an operator has asked for a base backup
-	watchdog   bool     // it is alive
+	backups    backupState
+	watchdog   bool // it is alive
 
 	pg          Facts
 	node        nodeState
@@ -215,6 +215,8 @@ func (m *Machine) handle(e Event) {
 		m.archive = e.Archive
 	case ArchivedSeen:
 		m.walArchive = e
+	case BackupSettings:
+		m.backups.BackupSettings = e
 	case WatchdogChanged:
 		m.watchdog = e.Alive
 		if e.Alive && m.deadline != 0 { // a new watchdog does not know the deadline
@@ -241,6 +243,7 @@ func (m *Machine) settle() {
 	m.upgradeStep()
 	m.finishStep()
 	m.decideNode()
+	m.backupStep()
 	m.weighWrites()
 	m.report() // before the leader decides, because its own may be the last one that it needs
 	m.decideLeader()

@@ -115,24 +115,6 @@ func (m *Machine) orphaned(p *peer) {
 	})
 }
 
-// backupOrdered has the primary order a base backup.
-func (m *Machine) backupOrdered(from cluster.Incarnation, r cluster.Request) {
-	switch {
-	case !m.opt.Archive:
-		m.refuse(from, r, "PGQUORUM_BACKUP is not set on "+string(m.opt.Name))
-	case m.serves():
-		m.backups++
-		text := "a base backup begins; pgquorum status says how it goes"
-		if m.archive.Trouble != "" { // no reason to refuse: the backup may be what mends it
-			text += ". It may fail, because there is TROUBLE: " + m.archive.Trouble
-		}
-		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: text})
-	case m.passedOn(from, r):
-	default:
-		m.refuse(from, r, noneServing)
-	}
-}
-
 // roomOrdered has this node cloned, and allows that to delete the old data first. It is for a node whose clone has no room, and for one
 // whose Postgres has ended on a full disk (PROTOCOL 8.5.a).
 func (m *Machine) roomOrdered(from cluster.Incarnation, r cluster.Request) {

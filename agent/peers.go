@@ -309,17 +309,13 @@ func (m *Machine) Status() cluster.Status {
 	if m.space.room != cluster.RoomEnough {
 		s.DiskLeft = m.space.Left()
 	}
-	if m.opt.Archive {
-		a := m.archive
-		a.Asked = m.backups
-		s.Archive = &a
-	}
 	s.Known = s.Known && !m.otherSystem()
 	s.Eligible, s.WhyNot = m.eligible()
 	s.Differs, s.Lacks, s.Texts, s.Advice = m.image.differs(), m.image.lacks, m.image.texts, m.image.advice(m.node.serving)
 	if m.opt.Advice != "" {
 		s.Advice = append([]string{m.opt.Advice}, s.Advice...)
 	}
+	m.tellBackups(&s)
 	m.tellBacklog(&s)
 	s.Altered, s.Barred = m.altered, m.node.barred != ""
 	s.NoLogin = m.node.noLogin

@@ -30,7 +30,9 @@ type Setup struct {
 	DataDir       string
 	TrialDir      string // for a trial restore; on the volume of the data
 	CopyFile      string // there too: it says that the address belongs to another cluster
+	VolumeFile    string // there too: by it a copy of the volume is told from the original
 	Program       string // the path of our own
+	NoTrial       bool   // no trial restores are made, or expected
 }
 
 // Scene is the cluster as an Archiver needs to see it. It comes again whenever it has changed.
@@ -46,6 +48,17 @@ type Scene struct {
 	Standbys []Candidate     // the other nodes with data
 	Server   basebackup.Server
 	Asked    int // how often an operator has asked for a base backup
+
+	Epoch    cluster.Epoch
+	Folder   string   // ends the name of the line since a takeover
+	Claiming bool     // all nodes know claims
+	Claims   []string // the tokens that the cluster has committed
+
+	// Stopped marks the last scene of a node. Timeline and Before are then those of the last promotion, and End is zero unless the next
+	// timeline was to begin there.
+	Stopped bool
+	Elected bool // in the last scene: no other node was elected after this one
+	Wrote *Scene // in the last scene: the last one in which this node was the writer. A hand-over kills the Archiver that knew
 }
 
 // Archiver does the work of one node for the backups. It lives in a process of its own, which a fence may kill at any moment: what is
@@ -62,15 +75,20 @@ type Archiver struct {
 	changed chan struct{} // closed when the scene changes
 	reigned Scene         // the last one in which this node was the primary
 	writer  writer
+	asking  writer          // the question that was open when Work ended
 	said    cluster.Archive // what this node knows
 	told    cluster.Archive // and what it has told of that
 	level   time.Time       // when the archive had everything last; only the primary knows
+	folder  string          // of which said tells
 	hole    bool            // WAL is missing for ever
 	wrong   troubles
 }
 
 // troubles are what an operator has to know, by the part that says it.
-type troubles struct{ shipping, basing, trying string }
+type troubles struct {
+	shipping, basing, trying string
+	walError, listError      string // at once, for somebody who waits
+}
 
 func (t troubles) String() string {
 	for _, s := range []string{t.shipping, t.basing, t.trying} {
@@ -91,6 +109,9 @@ func (a *Archiver) See(s Scene) {
 	}
 	if s.Primary && s.reign() != a.reigned.reign() { // what it knew as an earlier primary is out of date
 		a.said, a.wrong = ofBucket(ofNode(a.said), a.said), troubles{}
+	}
+	if s.Cluster != "" && s.Folder != a.folder { // nothing is known of a new folder
+		a.said, a.folder = ofNode(a.said), s.Folder
 	}
 	if a.scene = s; s.Primary {
 		a.reigned = s
@@ -128,6 +149,7 @@ func (a *Archiver) tell() {
 	now := ofNode(a.said)
 	if a.scene.Primary {
 		a.said.AgeS, a.said.Trouble = int64(time.Since(a.level).Seconds()), a.wrong.String()
+		a.said.Blocked = cmp.Or(a.wrong.walError, a.wrong.listError)
 		now = a.said
 	}
 	if now != a.told {
@@ -138,18 +160,20 @@ func (a *Archiver) tell() {
 
 // ofNode is what every node says of its own work.
 func ofNode(s cluster.Archive) cluster.Archive {
-	return cluster.Archive{Oldest: s.Oldest, KeepS: s.KeepS, Made: s.Made, Doing: s.Doing}
+	return cluster.Archive{Oldest: s.Oldest, KeepS: s.KeepS, Made: s.Made, Failed: s.Failed, Doing: s.Doing, Volume: s.Volume}
 }
 
 // ofBucket is s with what another one says of the bucket. That stays true when the primary changes.
 func ofBucket(s, other cluster.Archive) cluster.Archive {
 	s.AgeS, s.Last, s.Since, s.Tried, s.TriedS = other.AgeS, other.Last, other.Since, other.Tried, other.TriedS
+	s.TrialOverdue = other.TrialOverdue
 	return s
 }
 
 // Work archives until ctx ends.
 func (a *Archiver) Work(ctx context.Context) {
 	_ = os.RemoveAll(a.TrialDir)
+	a.lookAtVolume()
 	var all sync.WaitGroup
 	all.Go(func() { a.ship(ctx) })
 	all.Go(func() { a.makeBases(ctx) })
@@ -163,31 +187,14 @@ func (a *Archiver) Work(ctx context.Context) {
 			a.object(ctx, &last)
 		}
 	})
+	all.Go(func() {
+		var c claimer
+		for ; ctx.Err() == nil; wait(ctx, nil, lookEvery) {
+			a.adoptVolume()
+			a.renewClaim(ctx, &c, time.Now())
+		}
+	})
 	all.Wait()
-}
-
-// Finish sends the last changes of a primary that was stopped with all other nodes, so that nobody else sends them. Call it after Work.
-func (a *Archiver) Finish(ctx context.Context) error {
-	a.mu.Lock()
-	at, now := a.reigned, a.scene
-	a.mu.Unlock()
-	if !at.Primary || now.Cluster != "" && now.Timeline != at.Timeline {
-		return nil
-	}
-	if a.writes(at) == nil {
-		return errors.New("this primary had not begun to send them")
-	}
-	c, err := wal.ReadControl(a.DataDir)
-	if err != nil || c.State != wal.StateShutDown {
-		return err
-	}
-	end, _, err := wal.EndOfDirectory(a.DataDir)
-	at.End = end.LSN
-	var s *shipper
-	for more := true; more && err == nil; {
-		more, err = a.shipOne(ctx, &s, at)
-	}
-	return err
 }
 
 // open finds the line of the cluster, or begins it.
@@ -204,8 +211,12 @@ func (a *Archiver) open(ctx context.Context, at Scene) (*Line, error) {
 	if err != nil {
 		return nil, err
 	}
+	id := LineID(at.Cluster, major)
+	if at.Folder != "" {
+		id += "-" + at.Folder
+	}
 	return openLine(ctx, a.Bucket, Facts{
-		ID: LineID(at.Cluster, major), Cluster: a.Cluster, System: c.SystemID, Postgres: major, Segment: c.WALSegmentSize, Began: time.Now().UTC(),
+		ID: id, Cluster: a.Cluster, System: c.SystemID, Postgres: major, Segment: c.WALSegmentSize, Began: time.Now().UTC(),
 	})
 }
 
@@ -214,9 +225,10 @@ type reign struct {
 	cluster  string
 	timeline cluster.Timeline
 	primary  bool
+	folder   string
 }
 
-func (s Scene) reign() reign { return reign{s.Cluster, s.Timeline, s.Primary} }
+func (s Scene) reign() reign { return reign{s.Cluster, s.Timeline, s.Primary, s.Folder} }
 
 func (s Scene) lineage(l *Line) lineage { return lineage{s.Timeline, s.Before, uint64(l.Segment)} }
 
@@ -235,10 +247,15 @@ func (a *Archiver) ship(ctx context.Context) {
 	var of reign
 	var question turn
 	r := record{begun: time.Now()}
+	defer func() {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		a.asking = writer{of, question}
+	}()
 	for ctx.Err() == nil {
 		at, changed := a.look()
-		if !at.Primary && at.Told.Refused == sumOf([]byte(a.Address)) {
-			_ = a.markCopy() // it is tried again with the next scene
+		if !at.Primary && at.Told.Refused == sumOf([]byte(a.place(at))) {
+			_ = a.markCopy(at) // it is tried again with the next scene
 		}
 		if at.Cluster == "" || !at.Primary && (!at.Follows || at.Told.LackTo == 0) {
 			s, question = nil, turn{}
@@ -251,7 +268,7 @@ func (a *Archiver) ship(ctx context.Context) {
 		may, more, err := true, false, error(nil)
 		if at.Primary {
 			may, err = a.mayWrite(ctx, &question, at, time.Now())
-			a.sayCopy(err)
+			a.sayCopy(at, err)
 		}
 		if may {
 			more, err = a.shipOne(ctx, &s, at)
@@ -262,11 +279,24 @@ func (a *Archiver) ship(ctx context.Context) {
 		switch {
 		case err != nil:
 			r.again = min(max(2*r.again, againFirst), againMost)
-			wait(ctx, nil, r.again)
+			a.backOff(ctx, at, r.again)
 		case !more:
 			r.again = 0
 			wait(ctx, nil, lookEvery)
 		}
+	}
+}
+
+// backOff waits after an error. An operator's request ends the wait, and so does a new reign: the cause may be gone.
+func (a *Archiver) backOff(ctx context.Context, at Scene, most time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, most)
+	defer cancel()
+	for ctx.Err() == nil {
+		now, changed := a.look()
+		if now.Asked != at.Asked || now.reign() != at.reign() {
+			return
+		}
+		wait(ctx, changed, most)
 	}
 }
 
@@ -326,16 +356,17 @@ func (a *Archiver) report(r *record, s *shipper, at Scene, err error) {
 			trouble += "; every node keeps " + cluster.RoughSize(uint64(at.End-min(sent, at.End))) + " of WAL for it"
 		}
 	}
-	if errors.Is(err, errOther) {
-		trouble = err.Error()
-	}
 	said := ""
 	if err != nil {
 		said = err.Error()
 	}
+	if errors.Is(err, errOther) {
+		said += " " + doubtWayOut
+		trouble = said
+	}
 	if said != r.said {
 		if r.said = said; err != nil {
-			a.Log.Warn("wal is not archived", "err", err)
+			a.Log.Warn("wal is not archived", "err", said)
 		} else {
 			a.Log.Info("wal is archived again")
 		}
@@ -344,7 +375,7 @@ func (a *Archiver) report(r *record, s *shipper, at Scene, err error) {
 		a.Log.Warn("wal is missing in the archive for ever: some moments cannot be restored, and another base backup begins")
 	}
 	a.say(func(out *cluster.Archive, t *troubles) {
-		t.shipping = trouble
+		t.shipping, t.walError, out.Doubt = trouble, said, errors.Is(err, errOther)
 		out.LackFrom, out.LackTo = 0, 0
 		if s != nil && s.known {
 			a.hole, s.hole = a.hole || s.hole, false // at once with Sent, up to which list looks for the hole

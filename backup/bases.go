@@ -3,9 +3,11 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -33,6 +35,10 @@ type chief struct {
 	heard time.Time // when the node that has the order was at it last
 	wants time.Time // since when a base backup is due and nobody could make it
 	tried map[cluster.Incarnation]time.Time
+
+	trial    trial
+	answered int    // asked, when the last order has ended that an operator had asked for
+	failure  string // why that backup cannot be restored
 }
 
 // makeBases makes base backups on this node when the primary says so. As the primary it decides when, and who.
@@ -62,11 +68,13 @@ func (a *Archiver) makeBases(ctx context.Context) {
 			continue
 		}
 		err := a.make(ctx, at, time.UnixMilli(order))
+		failed := ""
 		if err != nil {
 			a.Log.Warn("no base backup was made", "err", err)
+			failed = fmt.Sprintf("%s: %.1000s", a.Node, err)
 		}
 		made = order
-		a.say(func(out *cluster.Archive, _ *troubles) { out.Made, out.Doing = order, "" })
+		a.say(func(out *cluster.Archive, _ *troubles) { out.Made, out.Failed, out.Doing = order, failed, "" })
 	}
 }
 
@@ -90,11 +98,18 @@ func (a *Archiver) lead(ctx context.Context, c *chief, at Scene) error {
 		if n := len(c.bases); n == 0 || c.bases[n-1].Began.UnixMilli() < c.order {
 			c.tried[c.to] = now
 		}
+		if c.asked > c.answered {
+			c.answered, c.failure = c.asked, c.verdict(a.failedWith(c, at))
+		}
 		c.order, c.to = 0, 0
 	}
 	why := due(now, c.bases, c.hole)
 	if at.Asked > c.asked {
 		why = "an operator has asked for it"
+		clear(c.tried) // the cause of the last failures may be gone
+	}
+	if n := len(c.bases); n > 0 && c.bases[n-1].Began.Unix() == now.Unix() { // it would have the id of the last one
+		return nil
 	}
 	if why == "" {
 		return nil
@@ -103,7 +118,7 @@ func (a *Archiver) lead(ctx context.Context, c *chief, at Scene) error {
 	if c.wants.IsZero() {
 		c.wants = now
 	}
-	if c.to == 0 && (len(at.Standbys) == 0 || now.Sub(c.wants) > standbyWait) {
+	if c.to == 0 && (len(at.Standbys) == 0 || at.Asked > c.asked || now.Sub(c.wants) > standbyWait) {
 		if last, ok := c.tried[at.Self]; ok && now.Sub(last) < standbyWait {
 			return nil
 		}
@@ -114,6 +129,32 @@ func (a *Archiver) lead(ctx context.Context, c *chief, at Scene) error {
 		c.order, c.heard, c.wants, c.asked = now.UnixMilli(), now, time.Time{}, at.Asked
 	}
 	return nil
+}
+
+// failedWith is what the node that had the order says of its failure; empty: nothing.
+func (a *Archiver) failedWith(c *chief, at Scene) string {
+	if c.to == at.Self {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		return a.said.Failed
+	}
+	for _, s := range at.Standbys {
+		if s.ID == c.to && s.Made == c.order {
+			return s.Failed
+		}
+	}
+	return ""
+}
+
+// verdict says why the backup of an order that has ended cannot be restored; empty: it can. It goes by the bucket, not by the maker's word.
+func (c *chief) verdict(makerSaid string) string {
+	switch {
+	case !slices.ContainsFunc(c.bases, func(b Base) bool { return b.Began.UnixMilli() == c.order }):
+		return cmp.Or(makerSaid, "the node that was to make it has stopped or given up: see the logs of the nodes")
+	case c.hole != 0:
+		return "WAL is missing in the archive at " + c.hole.String()
+	}
+	return c.trial.trouble()
 }
 
 // waits says whether an order is still being carried out.
@@ -172,7 +213,7 @@ func (a *Archiver) list(ctx context.Context, c *chief, at Scene) (err error) {
 		return err
 	}
 	bases = of.under(bases)
-	c.bases, c.hole, c.listed = bases, 0, time.Now()
+	c.bases, c.hole, c.trial, c.listed = bases, 0, t, time.Now()
 	if len(bases) > 0 {
 		c.hole = gap(names, of, bases[len(bases)-1].Start.LSN, sent)
 	}
@@ -183,7 +224,10 @@ func (a *Archiver) list(ctx context.Context, c *chief, at Scene) (err error) {
 			out.Last = &cluster.BaseBackup{At: b.Began.Unix(), Node: cluster.NodeName(b.Node), Bytes: b.Bytes, Stored: b.Stored}
 			out.Since = since(names, of, bases, sent).Unix()
 		}
-		if tr.trying = t.trouble(); !t.At.IsZero() && t.Error == "" {
+		if tr.trying = t.trouble(); tr.trying == "" && !a.NoTrial && len(bases) > 0 {
+			tr.trying = t.overdue(time.Now(), l.Began)
+		}
+		if out.TrialOverdue = tr.trying != ""; !t.At.IsZero() && t.Error == "" {
 			out.Tried, out.TriedS = t.At.Unix(), int64(t.Took.Seconds())
 		}
 	})
@@ -202,6 +246,10 @@ func since(names []string, of lineage, bases []Base, end cluster.LSN) time.Time 
 func (a *Archiver) sayOf(c *chief, err error) {
 	a.say(func(out *cluster.Archive, t *troubles) {
 		out.Order, out.Maker, t.basing = c.order, c.to, ""
+		out.Answered, out.Failure, t.listError = c.answered, c.failure, ""
+		if err != nil {
+			t.listError = err.Error()
+		}
 		switch {
 		case err != nil && time.Since(c.listed) > listEvery+lateArchive: // at once, if nothing was listed yet
 			t.basing = err.Error()
@@ -218,7 +266,7 @@ func (a *Archiver) sayOf(c *chief, err error) {
 // make makes a base backup, reads it back, and deletes what is not needed any more.
 func (a *Archiver) make(ctx context.Context, at Scene, when time.Time) (err error) {
 	doing := func(text string) { a.say(func(out *cluster.Archive, _ *troubles) { out.Doing = text }) }
-	doing("copying the data")
+	doing("beginning a base backup")
 	l, err := a.open(ctx, at)
 	if err != nil {
 		return err
@@ -234,24 +282,21 @@ func (a *Archiver) make(ctx context.Context, at Scene, when time.Time) (err erro
 			err = errors.Join(err, l.dropUnfinished(ctx, baseID(a.Node, when)))
 		}
 	}()
-	told := time.Now()
-	b, err := l.copyBase(ctx, a.Node, at.Server, when, func(bytes int64) {
-		if time.Since(told) > 2*time.Second {
-			told = time.Now()
-			doing("copying the data: " + cluster.RoughSize(uint64(bytes)))
-		}
-	})
+	var estimate int64
+	if last := at.Told.Last; last != nil {
+		estimate = last.Bytes
+	}
+	b, err := l.copyBase(ctx, a.Node, at.Server, when, meter(doing, "copying the data", estimate))
 	if err != nil {
 		return err
 	}
-	doing("waiting for the WAL of the base backup")
+	doing("waiting for the WAL of the base backup (" + cluster.RoughSize(uint64(b.Bytes)) + " copied)")
 	if err := a.awaitWAL(ctx, b.End.LSN); err != nil {
 		return err
 	}
-	doing("reading the base backup back")
 	now, _ := a.look()
 	of := now.lineage(l)
-	if err := l.finish(ctx, &b, of); err != nil {
+	if err := l.finish(ctx, &b, of, meter(doing, "reading the base backup back", b.Bytes)); err != nil {
 		return err
 	}
 	a.Log.Info("a base backup is complete, and was read back", "id", b.ID, "data", cluster.RoughSize(uint64(b.Bytes)),
@@ -265,6 +310,24 @@ func (a *Archiver) make(ctx context.Context, at Scene, when time.Time) (err erro
 		a.Log.Warn("old backups are not deleted", "err", err)
 	}
 	return nil
+}
+
+// meter tells of a step at once, and then of its bytes once a second. total is an estimate; zero: there is none.
+func meter(doing func(string), step string, total int64) func(bytes int64) {
+	var told time.Time
+	tell := func(bytes int64) {
+		if time.Since(told) < time.Second {
+			return
+		}
+		told = time.Now()
+		text := step + ": " + cluster.RoughSize(uint64(bytes))
+		if total > 0 && total >= bytes {
+			text += " of about " + cluster.RoughSize(uint64(total))
+		}
+		doing(text)
+	}
+	tell(0)
+	return tell
 }
 
 // dropUnfinished deletes the files of a base backup that does not count.
@@ -284,8 +347,8 @@ func (l *Line) dropUnfinished(ctx context.Context, id string) error {
 }
 
 // finish reads a base backup back, and only then writes that there is one.
-func (l *Line) finish(ctx context.Context, b *Base, of lineage) error {
-	if err := l.readBack(ctx, *b, of); err != nil {
+func (l *Line) finish(ctx context.Context, b *Base, of lineage, progress func(bytes int64)) error {
+	if err := l.readBack(ctx, *b, of, progress); err != nil {
 		return err
 	}
 	b.Ended = time.Now().UTC()

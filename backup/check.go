@@ -187,8 +187,13 @@ func (p *parts) Close() error {
 }
 
 // readBack reads a base backup as a restore would, and looks for its WAL.
-func (l *Line) readBack(ctx context.Context, b Base, of lineage) error {
-	if err := l.walk(ctx, b, func(Archive, *tar.Header, io.Reader) error { return nil }); err != nil {
+func (l *Line) readBack(ctx context.Context, b Base, of lineage, progress func(bytes int64)) error {
+	var done int64
+	if err := l.walk(ctx, b, func(_ Archive, h *tar.Header, _ io.Reader) error {
+		progress(done)
+		done += h.Size
+		return nil
+	}); err != nil {
 		return err
 	}
 	for n := of.number(b.Start.LSN); n <= of.number(b.End.LSN-1); n++ {

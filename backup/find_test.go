@@ -70,7 +70,14 @@ func TestFind(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	find("latest", "2") // the other one was begun by mistake, and is empty
+	newer := "memory has a newer cluster without a complete base backup, which cannot be restored: b-18 (shop, Postgres 18, since 2026-12-24), " +
+		"last written 2026-12-24T13:00:00Z. If its volumes still exist, start it and run pgquorum backup --wait. If it was begun by mistake, or to do without its data, restore " +
+		"a-18 (shop, Postgres 18, since 2026-12-24), last written 2026-12-24T13:00:00Z: write a-18@ before the value of PGQUORUM_RESTORE"
+	for _, text := range []string{"latest", "partial", "2026-12-24 13:05 UTC"} {
+		find(text, newer)
+	}
+	find("a-18@latest", "2")
+	find("2026-12-24 12:30 UTC", "2") // the newer one did not exist yet
 	if _, err := openLine(t.Context(), b, Facts{ID: "c-18", Cluster: "blog", Postgres: 18, Segment: tiny, Began: noon}); err != nil {
 		t.Fatal(err)
 	}
@@ -78,7 +85,7 @@ func TestFind(t *testing.T) {
 	if err := other.writeJSON(t.Context(), other.baseFile("0"), daily(1, 0)[0], false); err != nil {
 		t.Fatal(err)
 	}
-	find("latest", "memory has backups of several clusters: a-18 (shop, Postgres 18, since 2026-12-24), b-18 (shop, Postgres 18, since 2026-12-24). Say which, as in PGQUORUM_RESTORE=<id>@<time> or <id>@latest (pgquorum backups shows what each has)")
+	find("latest", "memory has backups of several clusters: a-18 (shop, Postgres 18, since 2026-12-24), b-18 (shop, Postgres 18, since 2026-12-24), c-18 (blog, Postgres 18, since 2026-12-24) without a base backup. Say which, as in PGQUORUM_RESTORE=<id>@<time> or <id>@latest (pgquorum backups shows what each has)")
 	b.objects["lines/c-18.json"] = []byte("{}")
 	find("latest", "the description lines/c-18.json in memory is damaged (no cluster is described there): put it back if you have it, or see docs/backups.md#when-something-is-wrong")
 }

@@ -51,6 +51,8 @@ type Candidate struct {
 	Keep     time.Duration // for how long it is set to keep backups
 	Made     int64         // the last order that it has ended
 	Doing    string        // what it is at
+	Failed   string        // why it has given up the order Made
+	Volume   cluster.Volume
 }
 
 // choose says which node makes a base backup: a standby, so that the primary has no work with it, and best one on which nobody waits.

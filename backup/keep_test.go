@@ -195,7 +195,7 @@ func TestFinish(t *testing.T) {
 			}
 		}
 		b := small(t, w.line, c.text, c.listed)
-		err := w.line.finish(t.Context(), &b, w.of)
+		err := w.line.finish(t.Context(), &b, w.of, func(int64) {})
 		counts, errList := w.line.Bases(t.Context())
 		if (err == nil) != c.want || errList != nil || len(counts) == 1 != c.want {
 			t.Errorf("%s: %v, %d count, %v", c.what, err, len(counts), errList)
@@ -381,17 +381,6 @@ func TestToldOverFailovers(t *testing.T) {
 			a.say(func(out *cluster.Archive, tr *troubles) { out.Sent, tr.shipping = 9, "of this reign" })
 		}
 	})
-}
-
-// TestFinishUnbegun: a primary that is stopped before it may write says that its changes are not in the backups. A standby has none.
-func TestFinishUnbegun(t *testing.T) {
-	for _, primary := range []bool{false, true} {
-		a := idle(t)
-		a.See(Scene{Cluster: "0123456789abcdef", Primary: primary, Timeline: 1})
-		if err := a.Finish(t.Context()); (err != nil) != primary {
-			t.Errorf("primary %t: %v", primary, err)
-		}
-	}
 }
 
 // TestUnlistedIsTrouble: without a list no base backup is ordered, so an operator is told why there is none.

@@ -69,7 +69,7 @@ func Find(ctx context.Context, b bucket.Bucket, m Moment) (*Point, error) {
 		return nil, err
 	}
 	var found, empty []*Line
-	var known []string
+	var known, without []string
 	for _, l := range lines {
 		if m.Line == "" { // an empty cluster that was begun by mistake has none yet
 			bases, err := l.Bases(ctx)
@@ -78,13 +78,14 @@ func Find(ctx context.Context, b bucket.Bucket, m Moment) (*Point, error) {
 			}
 			if len(bases) == 0 {
 				empty = append(empty, l)
+				without = append(without, l.described())
 				continue
 			}
 		}
 		if m.Line == "" || l.ID == m.Line {
 			found = append(found, l)
 		}
-		known = append(known, fmt.Sprintf("%s (%s, Postgres %d, since %s)", l.ID, l.Cluster, l.Postgres, l.Began.Format(time.DateOnly)))
+		known = append(known, l.described())
 	}
 	switch {
 	case len(lines) == 0:
@@ -96,9 +97,54 @@ func Find(ctx context.Context, b bucket.Bucket, m Moment) (*Point, error) {
 	case len(found) == 1 && slices.ContainsFunc(empty, func(l *Line) bool { return l.Cluster != found[0].Cluster }):
 		return nil, fmt.Errorf("%s is used by several clusters, and only %s has a complete base backup. If that is yours, write %s@ before the value of PGQUORUM_RESTORE", b, known[0], found[0].ID)
 	case len(found) > 1:
+		for _, text := range without {
+			known = append(known, text+" without a base backup")
+		}
 		return nil, fmt.Errorf("%s has backups of several clusters: %s. Say which, as in PGQUORUM_RESTORE=<id>@<time> or <id>@latest (pgquorum backups shows what each has)", b, strings.Join(known, ", "))
 	}
+	if err := passesOver(ctx, found[0], empty, m); err != nil {
+		return nil, err
+	}
 	return found[0].find(ctx, m)
+}
+
+func (l *Line) described() string {
+	return fmt.Sprintf("%s (%s, Postgres %d, since %s)", l.ID, l.Cluster, l.Postgres, l.Began.Format(time.DateOnly))
+}
+
+// passesOver fails if one of the lines without a base backup may have the data that are meant: it began or wrote later than the one that
+// can be restored, and before the moment.
+func passesOver(ctx context.Context, l *Line, empty []*Line, m Moment) error {
+	if len(empty) == 0 {
+		return nil
+	}
+	last, err := l.lastWrite(ctx)
+	if err != nil {
+		return err
+	}
+	var newer []string
+	for _, e := range empty {
+		wrote, err := e.lastWrite(ctx)
+		if err != nil {
+			return err
+		}
+		if (e.Began.After(l.Began) || wrote.After(last)) && (m.Time.IsZero() || e.Began.Before(m.Time)) {
+			newer = append(newer, fmt.Sprintf("%s, last written %s", e.described(), wrote.UTC().Format(time.RFC3339)))
+		}
+	}
+	if len(newer) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%s has a newer cluster without a complete base backup, which cannot be restored: %s. If its volumes still exist, start it and run pgquorum backup --wait. "+
+		"If it was begun by mistake, or to do without its data, restore %s, last written %s: write %s@ before the value of PGQUORUM_RESTORE",
+		l.bucket, strings.Join(newer, "; "), l.described(), last.UTC().Format(time.RFC3339), l.ID)
+}
+
+// lastWrite is when the last WAL came, or else when the line began.
+func (l *Line) lastWrite(ctx context.Context) (time.Time, error) {
+	_, whole, errWhole := l.files(ctx, "wal")
+	_, part, err := l.files(ctx, "part")
+	return slices.MaxFunc([]time.Time{l.Began, whole, part}, time.Time.Compare), errors.Join(errWhole, err)
 }
 
 func (l *Line) find(ctx context.Context, m Moment) (*Point, error) {

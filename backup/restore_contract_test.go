@@ -283,23 +283,46 @@ func failover(t *testing.T, l *pgtest.Lab, b bucket.Bucket, a *archiving, moment
 	next.ship(t)
 	next.end()
 	q.One("insert into t (what) values ('last'); select 1")
-	// A known defect: of a Postgres that was not shut down, the last changes are not sent. Expect 'last' here too when it is mended.
-	q.Kill()
+	q.Kill() // as after the end of its lease
 	next.finish(t)
-	if got := restored(t, l, b, Moment{}); got != "first second third after" {
-		t.Errorf("after the failover: %q", got)
+	if got := restored(t, l, b, Moment{}); got != "first second third after last" {
+		t.Errorf("after the primary was killed and stopped: %q", got)
 	}
 	if got := restored(t, l, b, Moment{Time: moment}); got != "first second" {
 		t.Errorf("%s, after the failover: %q", moment, got)
 	}
 	q.Start()
 	q.Stop()
-	next.finish(t)
+	unserved := &Archiver{Setup: next.Setup, Bucket: b, Log: next.Log, Tell: next.Tell} // it is stopped before it was seen to serve
+	unserved.See(Scene{Cluster: next.scene.Cluster, Timeline: 2, Before: h, Stopped: true, Elected: true})
+	if err := unserved.Finish(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	hasShutdown(t, line[0], lineage{2, h, 1 << 20}, q.Data)
 	if got := restored(t, l, b, Moment{}); got != "first second third after last" {
 		t.Errorf("after the last primary has stopped: %q", got)
 	}
 	q.Start()
 	loseFile(t, l, line[0], archive(t, q, b, 2, h))
+}
+
+// hasShutdown checks that the last record of the archive is the shutdown checkpoint of a data directory.
+func hasShutdown(t *testing.T, l *Line, of lineage, data string) {
+	t.Helper()
+	c, err := wal.ReadControl(data)
+	if err != nil || c.State != wal.StateShutDown {
+		t.Fatalf("%s: %v", c.State, err)
+	}
+	dir := t.TempDir()
+	for n := of.number(c.Checkpoint); n <= of.number(c.Checkpoint)+1; n++ { // the record may end in the next file
+		if _, err := newFetcher(l, of, dir).fetchOnce(t.Context(), of.name(n), filepath.Join(dir, of.name(n))); !settled(err) {
+			t.Fatal(err)
+		}
+	}
+	end, err := wal.End(wal.EndParams{Dir: dir, Timeline: of.Timeline, History: of.Before, SegmentSize: c.WALSegmentSize, Start: c.Checkpoint, RedoPoint: true})
+	if err != nil || end.LastRecord != c.Checkpoint {
+		t.Errorf("the last record of the archive is at %s, and the shutdown checkpoint at %s: %v", end.LastRecord, c.Checkpoint, err)
+	}
 }
 
 // finish does what a node does last when it is stopped.

@@ -133,7 +133,7 @@ func TestContractTablespaceDuringBackup(t *testing.T) {
 		must(err)
 		p.One("create table t (n serial, what text) tablespace late; insert into t (what) values ('first'); select 1")
 		a.ship(t)
-		must(line.finish(t.Context(), &base, a.scene.lineage(line)))
+		must(line.finish(t.Context(), &base, a.scene.lineage(line), func(int64) {}))
 		if point, err := Find(t.Context(), b, Moment{}); err != nil || point.Base.ID != base.ID {
 			t.Fatalf("another base backup would be restored: %+v, %v", point, err)
 		}

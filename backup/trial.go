@@ -3,6 +3,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"errors"
@@ -16,6 +17,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/backup/bucket"
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
@@ -25,6 +27,24 @@ type trial struct {
 	Base  string        `json:"base"`
 	Took  time.Duration `json:"took"`
 	Error string        `json:"error,omitempty"`
+
+	Skipped string `json:"skipped,omitempty"` // why the one after it was not made
+}
+
+// lateTrial is when an operator is told. A trial follows the first daily backup after tryEvery.
+const lateTrial = tryEvery + 2*baseEvery
+
+// overdue is the trouble of a line that has gone too long without a trial; empty: it has not (PROTOCOL 19.15).
+func (t trial) overdue(now, lineBegan time.Time) string {
+	since := cmp.Or(t.At, lineBegan)
+	if now.Sub(since) <= lateTrial {
+		return ""
+	}
+	text := "no trial restore since " + since.Format(time.DateOnly)
+	if t.Skipped == "" {
+		return text + ": run pgquorum backup --wait, which makes one"
+	}
+	return text + ": " + t.Skipped + ". Enlarge the volumes and run pgquorum backup --wait, or test restores elsewhere and set PGQUORUM_BACKUP_TRIAL=no"
 }
 
 func (t trial) trouble() string {
@@ -49,7 +69,7 @@ func (l *Line) lastTrial(ctx context.Context) (t trial, err error) {
 // may not show how the last trial went.
 func (a *Archiver) tryRestore(ctx context.Context, l *Line, doing func(string)) error {
 	last, err := l.lastTrial(ctx)
-	if err != nil || last.Error == "" && time.Since(last.At).Abs() < tryEvery {
+	if err != nil || a.NoTrial || last.Error == "" && time.Since(last.At).Abs() < tryEvery {
 		return err
 	}
 	t := trial{At: time.Now().UTC()}
@@ -58,11 +78,15 @@ func (a *Archiver) tryRestore(ctx context.Context, l *Line, doing func(string)) 
 		t.Base, err = p.Base.ID, a.room(p.Base.Bytes)
 	}
 	if err == nil {
-		doing("restoring a backup as a trial")
+		doing("restoring a backup of " + cluster.RoughSize(uint64(p.Base.Bytes)) + " as a trial")
 		err = a.whileRoom(ctx, func(ctx context.Context) error { return a.restoreBeside(ctx, p) })
 	}
 	if errors.Is(err, errNoRoom) {
-		a.Log.Info("no trial restore", "reason", err.Error())
+		a.Log.Warn("no trial restore", "reason", err.Error())
+		last.Skipped = a.Node + " has too little free space for a second copy of the data"
+		if err := l.writeJSON(ctx, l.trialKey(), last, false); err != nil { // the last result is still there
+			a.Log.Warn("the reason for the skipped trial restore is not stored", "err", err)
+		}
 		return nil
 	}
 	if ctx.Err() != nil {

@@ -13,7 +13,6 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
@@ -36,8 +35,8 @@ func TestContractTrialOnAFullDisk(t *testing.T) {
 		t.Errorf("the copy stays: %v", err)
 	}
 	var told trial
-	if err := readJSON(t.Context(), a.Bucket, l.trialKey(), &told); !errors.Is(err, bucket.ErrNotFound) {
-		t.Errorf("it counts as a trial: %+v, %v", told, err)
+	if err := readJSON(t.Context(), a.Bucket, l.trialKey(), &told); err != nil || told.Skipped == "" || told != (trial{Skipped: told.Skipped}) {
+		t.Errorf("it counts as a trial, or the reason is not stored: %+v, %v", told, err)
 	}
 }
 

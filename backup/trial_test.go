@@ -33,7 +33,7 @@ func stoppedTrial(t *testing.T, happen func(volume string) error) (*Archiver, *L
 		w.ship()
 	}
 	b := withFile(t, w.line, "global/pg_control", control, control)
-	if err := w.line.finish(t.Context(), &b, w.of); err != nil {
+	if err := w.line.finish(t.Context(), &b, w.of, func(int64) {}); err != nil {
 		t.Fatal(err)
 	}
 	limit, cancel := context.WithTimeout(t.Context(), 20*time.Second)

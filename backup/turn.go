@@ -24,7 +24,7 @@ const objectEvery = 2 * time.Second
 // askFor is how long a primary waits for an objection. Tests have less.
 var askFor = 3 * objectEvery
 
-var errCopy = fmt.Errorf("%w This one makes no backups until it has another bucket or prefix in PGQUORUM_BACKUP", errOther)
+var errCopy = fmt.Errorf("a running primary has objected: %w", errOther)
 
 // turn is the question of one reign whether it may write.
 type turn struct {
@@ -32,6 +32,7 @@ type turn struct {
 	word     string // by which an objection names the question; empty: none is open
 	asked    time.Time
 	objected bool // once
+	began    time.Time
 }
 
 // mayWrite takes the question one step further. Only the second objection counts: the first may be the last act of a fenced primary.
@@ -39,7 +40,7 @@ func (a *Archiver) mayWrite(ctx context.Context, t *turn, at Scene, now time.Tim
 	if a.writes(at) != nil {
 		return true, nil
 	}
-	if a.isCopy() {
+	if a.isCopy(at) {
 		return false, errCopy
 	}
 	if t.line == nil {
@@ -47,12 +48,18 @@ func (a *Archiver) mayWrite(ctx context.Context, t *turn, at Scene, now time.Tim
 			return false, err
 		}
 	}
-	if t.word == "" {
-		word := rand.Text()
-		if err := t.line.writeJSON(ctx, t.line.key("question.json"), word, false); err != nil {
-			return false, err
+	if t.began.IsZero() {
+		t.began = now
+	}
+	// A cluster in doubt does not ask: its questions would hold up the original's.
+	if err := a.doubt(ctx, t.line, at); err != nil {
+		if t.word = ""; errors.Is(err, errCopiedVolumes) && now.Sub(t.began) < askFor { // a node with its original volume may yet be heard
+			return false, nil
 		}
-		t.word, t.asked = word, now
+		return false, err
+	}
+	if err := t.ask(ctx, now); err != nil {
+		return false, err
 	}
 	if now.Sub(t.asked) < askFor {
 		return false, nil
@@ -64,7 +71,7 @@ func (a *Archiver) mayWrite(ctx context.Context, t *turn, at Scene, now time.Tim
 	}
 	switch {
 	case objection == t.word && t.objected:
-		return false, errors.Join(errCopy, a.markCopy())
+		return false, errors.Join(errCopy, a.markCopy(at))
 	case objection == t.word:
 		t.word, t.objected = "", true
 		return false, nil
@@ -74,18 +81,37 @@ func (a *Archiver) mayWrite(ctx context.Context, t *turn, at Scene, now time.Tim
 		}
 		return false, nil
 	}
-	names, err := t.line.names(ctx)
-	if err != nil {
-		return false, err
-	}
-	if top := wal.HighestTimeline(names); top > at.Timeline {
+	if err := t.line.notBeyond(ctx, at.Timeline); err != nil {
 		t.word = ""
-		return false, fmt.Errorf("%s has timeline %d, and this cluster only %d: %w Give this one another bucket or prefix", a.Bucket, top, at.Timeline, errOther)
+		return false, err
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.writer = writer{at.reign(), *t}
+	*t = turn{}
 	return true, nil
+}
+
+// ask puts a question, unless one is open.
+func (t *turn) ask(ctx context.Context, now time.Time) error {
+	if t.word != "" {
+		return nil
+	}
+	word := rand.Text()
+	if err := t.line.writeJSON(ctx, t.line.key("question.json"), word, false); err != nil {
+		return err
+	}
+	t.word, t.asked = word, now
+	return nil
+}
+
+// notBeyond fails if a line has a later timeline.
+func (l *Line) notBeyond(ctx context.Context, own cluster.Timeline) error {
+	names, err := l.names(ctx)
+	if top := wal.HighestTimeline(names); err == nil && top > own {
+		err = fmt.Errorf("%s has timeline %d, and this node only %d: %w", l.bucket, top, own, errOther)
+	}
+	return err
 }
 
 // writer is the last reign of this process that was allowed to write.
@@ -125,24 +151,32 @@ func (l *Line) word(ctx context.Context, name string) (word string, err error) {
 	return word, err
 }
 
-// markCopy keeps on the volume that this address is another cluster's: that one may be away when this node asks next.
-func (a *Archiver) markCopy() error {
-	if a.isCopy() {
+// place is the address with the folder of a takeover.
+func (a *Archiver) place(at Scene) string {
+	if at.Folder == "" {
+		return a.Address
+	}
+	return a.Address + " " + at.Folder
+}
+
+// markCopy keeps on the volume that this place is another cluster's: that one may be away when this node asks next.
+func (a *Archiver) markCopy(at Scene) error {
+	if a.isCopy(at) {
 		return nil
 	}
-	return durable.WriteFile(a.CopyFile, []byte(a.Address))
+	return durable.WriteFile(a.CopyFile, []byte(a.place(at)))
 }
 
-func (a *Archiver) isCopy() bool {
+func (a *Archiver) isCopy(at Scene) bool {
 	text, err := os.ReadFile(a.CopyFile)
-	return err == nil && string(text) == a.Address
+	return err == nil && string(text) == a.place(at)
 }
 
-// sayCopy tells the standbys that the primary was refused. The address is in it, because they may have a new one already.
-func (a *Archiver) sayCopy(err error) {
+// sayCopy tells the standbys that the primary was refused. The place is in it, because they may have a new one already.
+func (a *Archiver) sayCopy(at Scene, err error) {
 	a.say(func(out *cluster.Archive, _ *troubles) {
 		if out.Refused = ""; errors.Is(err, errCopy) {
-			out.Refused = sumOf([]byte(a.Address))
+			out.Refused = sumOf([]byte(a.place(at)))
 		}
 	})
 }

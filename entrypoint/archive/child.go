@@ -24,8 +24,12 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
-// endLimit is how long a node that stops waits for its last changes to be in the bucket.
-const endLimit = 3 * time.Second
+// endLimit is how long a node that stops may take to archive its last WAL, unless PGQUORUM_STOP_TIMEOUT is longer. A primary that has only
+// just begun may have to ask twice whether it may write.
+const endLimit = 15 * time.Second
+
+// notArchived is the warning of a stop.
+const notArchived = "the last wal before the stop is not archived: it is on the volumes only, until a primary runs again"
 
 // nice lets Postgres go first.
 const nice = 10
@@ -63,7 +67,9 @@ func Serve(ctx context.Context, env []string, logger func(level, format string) 
 		},
 		Run: server{children, &o, env}.run,
 	}
+	heard := make(chan struct{})
 	go func() {
+		defer close(heard)
 		defer cancel()
 		lines := bufio.NewScanner(r)
 		lines.Buffer(nil, 1<<20)
@@ -73,14 +79,20 @@ func Serve(ctx context.Context, env []string, logger func(level, format string) 
 				log.Warn("a line of process 1 is not understood", "err", err)
 				return
 			}
-			a.See(s)
+			if a.See(s); s.Stopped {
+				return
+			}
 		}
 	}()
 	a.Work(ctx)
-	last, done := context.WithTimeout(context.WithoutCancel(ctx), endLimit)
+	select { // the signal may have overtaken the last scene
+	case <-heard:
+	case <-time.After(sceneEvery):
+	}
+	last, done := context.WithTimeout(context.WithoutCancel(ctx), o.EndLimit)
 	defer done()
 	if err := a.Finish(last); err != nil {
-		log.Warn("the last changes before the stop are on this node's volume only, and not in the backups", "err", err)
+		log.Warn(notArchived, "err", err)
 	}
 	return nil
 }

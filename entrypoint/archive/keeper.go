@@ -8,6 +8,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -33,6 +34,7 @@ type order struct {
 	StateDir, BinDir    string
 	Major               int // of the programs in BinDir
 	LogLevel, LogFormat string
+	EndLimit            time.Duration
 }
 
 // Keeper keeps the child running.
@@ -43,10 +45,12 @@ type Keeper struct {
 	Children *proc.Children
 	Log      *slog.Logger
 	Look     func() backup.Scene
+	Last     func() backup.Scene   // when the node has stopped: see LastScene; may be nil
 	Tell     func(cluster.Archive) // what the child says, or that it does nothing
 
 	mu      sync.Mutex
 	control *os.File
+	child   *proc.Child
 	kill    func() error // the child
 	told    []byte       // the last scene; nil: the child has just begun
 
@@ -57,23 +61,71 @@ type Keeper struct {
 
 const sceneEvery = time.Second
 
-// Run returns when ctx ends.
+// Run returns when ctx has ended, and the child has archived the last WAL or given up.
 func (k *Keeper) Run(ctx context.Context) {
+	keep, end := context.WithCancel(context.WithoutCancel(ctx))
+	var last backup.Scene
+	var deadline time.Time
 	go func() {
+		defer end()
 		tick := time.NewTicker(sceneEvery)
 		defer tick.Stop()
+		var wrote *backup.Scene
 		for ctx.Err() == nil {
 			scene := k.Look()
 			k.show(scene)
 			k.watch(scene, time.Now())
+			wrote = lastAsWriter(wrote, scene)
 			select {
 			case <-ctx.Done():
 			case <-tick.C:
 			}
 		}
+		if k.Last != nil {
+			last, deadline = k.Last(), time.Now().Add(k.endLimit()+endMargin)
+			last.Wrote = wrote
+			k.show(last)
+		}
 	}()
-	beside.Keep(ctx, k.Log, "backups", k.start, endLimit+time.Second)
+	beside.Keep(keep, k.Log, "backups", k.start, k.endLimit()+endMargin)
+	if !last.Elected && last.Wrote == nil {
+		return
+	}
+	if err := k.finish(last, deadline); err != nil {
+		k.Log.Warn(notArchived, "err", err)
+	}
 }
+
+// endMargin lets a child say that its time is over before it is killed.
+const endMargin = 2 * time.Second
+
+// finish sees to it that a child gets the last scene and ends by itself: it has then logged how it went. A hand-over and the end of the lease
+// kill the child along with Postgres, so it may take another one.
+func (k *Keeper) finish(last backup.Scene, deadline time.Time) error {
+	text, err := json.Marshal(last)
+	if err != nil {
+		return err
+	}
+	for tries := 0; k.child == nil || !k.child.Exit().OK() || !bytes.Equal(k.told, text); tries++ {
+		if tries == 3 || !time.Now().Before(deadline) {
+			return errors.New("the process for the backups hangs, or ends again and again")
+		}
+		child, err := k.start()
+		if err != nil {
+			return err
+		}
+		k.show(last)
+		select {
+		case <-child.Done():
+		case <-time.After(time.Until(deadline)):
+			_ = child.Kill()
+			<-child.Done()
+		}
+	}
+	return nil
+}
+
+func (k *Keeper) endLimit() time.Duration { return max(endLimit, k.Config.StopTimeout) }
 
 func (k *Keeper) start() (*proc.Child, error) {
 	program, err := os.Executable()
@@ -85,8 +137,9 @@ func (k *Keeper) start() (*proc.Child, error) {
 		Setup: backup.Setup{
 			Address: cfg.Backup, Credentials: credentials(cfg), Keep: cfg.BackupKeep, Cluster: cfg.Cluster, Node: string(pg.Node),
 			DataDir: pg.DataDir, TrialDir: filepath.Join(pg.StateDir, "trial"), CopyFile: filepath.Join(pg.StateDir, "backups-refused"), Program: program,
+			VolumeFile: filepath.Join(pg.StateDir, "backups-volume"), NoTrial: !cfg.BackupTrial,
 		},
-		StateDir: pg.StateDir, BinDir: pg.BinDir, Major: k.Major, LogLevel: cfg.LogLevel, LogFormat: cfg.LogFormat,
+		StateDir: pg.StateDir, BinDir: pg.BinDir, Major: k.Major, LogLevel: cfg.LogLevel, LogFormat: cfg.LogFormat, EndLimit: k.endLimit(),
 	})
 	if err != nil {
 		return nil, fmt.Errorf("start the backups: %w", err)
@@ -109,7 +162,7 @@ func (k *Keeper) start() (*proc.Child, error) {
 	}
 	k.mu.Lock()
 	_ = k.control.Close() // of the last child
-	k.control, k.kill, k.told = ours, child.Kill, nil
+	k.control, k.child, k.kill, k.told = ours, child, child.Kill, nil
 	k.mu.Unlock()
 	go k.listen(ours)
 	return child, nil
@@ -169,6 +222,7 @@ func (s *stall) amend(said cluster.Archive) cluster.Archive {
 		said.AgeS = max(said.AgeS, int64(s.lasts.Seconds()))
 		said.Trouble = cmp.Or(said.Trouble, "backups: nothing has reached the bucket for "+s.lasts.Round(time.Second).String()+
 			". It does not answer, or the process for the backups does not run: see the log")
+		said.Blocked = cmp.Or(said.Blocked, said.Trouble)
 	}
 	return said
 }

@@ -18,6 +18,7 @@ func Scene(v *view.View, server basebackup.Server) backup.Scene {
 		return s
 	}
 	s.Cluster, s.Timeline, s.Before, s.End = v.State.ClusterID, v.Epoch().Timeline, v.State.Lineage(), v.Local.Position.LSN
+	withClaims(&s, v.State)
 	s.Primary = v.Serving()
 	s.Follows = !s.Primary && v.Streaming(v.Self)
 	if p, _ := v.PrimaryStatus(); p != nil && p.Archive != nil {
@@ -34,9 +35,48 @@ func Scene(v *view.View, server basebackup.Server) backup.Scene {
 		c := backup.Candidate{ID: m.Inc, Learner: m.Learner, Streams: v.Streaming(m.Inc)}
 		if st, _ := v.StatusOf(m.Inc); st != nil && st.Archive != nil {
 			c.Backlog, c.Archives, c.Oldest, c.Made, c.Doing = st.Backlog, true, st.Archive.Oldest, st.Archive.Made, st.Archive.Doing
+			c.Failed, c.Volume = st.Archive.Failed, st.Archive.Volume
 			c.Keep = time.Duration(st.Archive.KeepS) * time.Second
 		}
 		s.Standbys = append(s.Standbys, c)
 	}
 	return s
+}
+
+// LastScene is the scene of a node whose agent has stopped. st is the state as that node knows it last; nil: it has none.
+func LastScene(st *cluster.State, self cluster.Incarnation) backup.Scene {
+	s := backup.Scene{Self: self, Stopped: true}
+	if st == nil || st.Phase == cluster.PhaseBlank {
+		return s
+	}
+	e := st.Epoch()
+	s.Cluster, s.Timeline, s.Before, s.Elected = st.ClusterID, e.Timeline, st.Lineage(), e.Primary == self
+	withClaims(&s, st)
+	switch {
+	case e.Promoted:
+	case e.Root || len(s.Before) == 0: // the data of an upgrade have no WAL before their promotion
+		s.Elected = false
+	default: // the new timeline has no commits, and the old one ends where the election says
+		s.Timeline, s.End, s.Before = e.Elected.Timeline, e.Elected.LSN, s.Before[:len(s.Before)-1]
+	}
+	return s
+}
+
+func withClaims(s *backup.Scene, st *cluster.State) {
+	s.Epoch, s.Folder, s.Claiming = st.Epoch().Epoch, st.ArchiveFolder, st.Level >= cluster.LevelClaims
+	for _, c := range st.Claims {
+		s.Claims = append(s.Claims, c.Token)
+	}
+}
+
+// lastAsWriter is the last scene in which a node wrote to the backups, given the one before and the present scene; nil: it is not the last
+// writer.
+func lastAsWriter(before *backup.Scene, now backup.Scene) *backup.Scene {
+	switch {
+	case now.Follows, now.Primary && now.Told.Doubt:
+		return nil
+	case now.Primary && now.Told.Sent != 0:
+		return &now
+	}
+	return before
 }

@@ -32,3 +32,20 @@ func TestScene(t *testing.T) {
 		t.Errorf("an election is open: %+v", got)
 	}
 }
+
+// TestLastScene: a node that is stopped between its election and its promotion archives the old timeline, up to where it was elected.
+func TestLastScene(t *testing.T) {
+	s := &cluster.State{ClusterID: "c", Phase: cluster.PhasePromoting, Epochs: []cluster.EpochRecord{
+		{Epoch: 1, Primary: 1, Timeline: 1, Promoted: true}, {Epoch: 2, Primary: 2, Timeline: 2, Elected: cluster.Position{Timeline: 1, LSN: 0x500}},
+	}}
+	if got := LastScene(s, 2); !got.Elected || got.Timeline != 1 || got.End != 0x500 || len(got.Before) != 0 {
+		t.Errorf("elected: %+v", got)
+	}
+	s.Phase, s.Epochs[1].Promoted = cluster.PhaseElecting, true
+	if got := LastScene(s, 2); !got.Elected || got.Timeline != 2 || got.End != 0 || len(got.Before) != 1 {
+		t.Errorf("promoted, and nobody is elected after it: %+v", got)
+	}
+	if got := LastScene(s, 1); got.Elected || !got.Stopped {
+		t.Errorf("the one before: %+v", got)
+	}
+}

@@ -128,10 +128,25 @@ func (n *node) watchers() []component {
 
 // backups run until Postgres has ended: what it wrote last belongs to them.
 func (n *node) backups() []component {
-	if n.opt.Agent.Witness || n.opt.Config.Backup == "" {
+	if n.opt.Agent.Witness {
 		return nil
 	}
-	return []component{{"backups", steady(n.archive().Run)}}
+	list := []component{{"backup settings", steady(n.tellBackupSettings)}}
+	if n.opt.Config.Backup != "" {
+		list = append(list, component{"backups", steady(n.archive().Run)})
+	}
+	return list
+}
+
+func (n *node) tellBackupSettings(context.Context) {
+	lost, err := archive.SettingLost(&n.opt.Config, n.opt.Postgres.StateDir, n.opt.Postgres.DataDir)
+	if err != nil {
+		n.log.Warn("the volume does not record whether backups are expected", "err", err)
+	}
+	if lost {
+		n.log.Warn("configuration", "reason", "PGQUORUM_BACKUP was set on this node and is missing now: set it again, or set it to off")
+	}
+	n.loop.Post(agent.BackupSettings{Lost: lost, Restore: n.opt.Config.Restore != ""})
 }
 
 // archive is what makes this node's backups.
@@ -140,6 +155,7 @@ func (n *node) archive() *archive.Keeper {
 	return &archive.Keeper{
 		Config: &n.opt.Config, Postgres: &n.opt.Postgres, Major: image, Children: n.opt.Children, Log: n.log,
 		Look: func() backup.Scene { return archive.Scene(apiNode{n}.View(), n.pg.Local()) },
+		Last: func() backup.Scene { return archive.LastScene(n.fsm.State(), n.opt.Agent.Self) },
 		Tell: func(a cluster.Archive) { n.loop.Post(agent.ArchiveSeen{Archive: a}) },
 	}
 }

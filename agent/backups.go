@@ -1,0 +1,131 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// BackupSettings is what a node finds at its start.
+type BackupSettings struct {
+	Lost    bool // this volume has run with PGQUORUM_BACKUP, which is now neither set nor off
+	Restore bool // PGQUORUM_RESTORE is set
+}
+
+func (BackupSettings) event() {}
+
+// backupState is the agent's part in backups and restores (PROTOCOL 19).
+type backupState struct {
+	BackupSettings
+	asked int // how often an operator has asked for a base backup
+
+	takeover *order
+	move     cluster.MoveArchive // what that order proposes
+
+	founded  bool // this node was a member before the cluster had data
+	madeData bool // and has made them
+}
+
+// backupOrdered has the primary order a base backup.
+func (m *Machine) backupOrdered(from cluster.Incarnation, r cluster.Request) {
+	switch {
+	case !m.opt.Archive:
+		m.refuse(from, r, "PGQUORUM_BACKUP is not set on "+string(m.opt.Name))
+	case r.TakeOver && m.st.Level < cluster.LevelClaims:
+		m.refuse(from, r, "some nodes run an older version, which does not know --take-over: update them first")
+	case !m.serves() && m.passedOn(from, r):
+	case !m.serves():
+		m.refuse(from, r, noneServing)
+	case !r.TakeOver && m.archive.Trouble != "": // no reason to refuse: the backup may be the remedy
+		m.beginBackup(from, r, "a base backup begins", ". It may fail, because there is TROUBLE: "+m.archive.Trouble)
+	case !r.TakeOver:
+		m.beginBackup(from, r, "a base backup begins", "")
+	case m.backups.takeover != nil:
+		m.refuse(from, r, "another takeover is under way")
+	case !m.archive.Doubt:
+		m.refuse(from, r, "the primary has found no sign of another cluster in its backups, so there is nothing to take over: leave out --take-over")
+	default:
+		m.backups.takeover = &order{Request: r, from: from, began: m.now}
+		// The id of a boot is random, so a cluster and its copy choose different folders.
+		to := fmt.Sprintf("%08x", uint32(m.opt.Boot.ID+m.applied))
+		m.backups.move = cluster.MoveArchive{Epoch: m.epoch(), From: m.st.ArchiveFolder, To: to}
+	}
+}
+
+func (m *Machine) beginBackup(from cluster.Incarnation, r cluster.Request, what, warning string) {
+	m.backups.asked++
+	s := m.Status() // before the answer: who waits reads the number of the request from it
+	m.send(from, cluster.Envelope{Status: &s})
+	m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: what + ", and nothing is saved yet. To wait until a backup is complete, use pgquorum backup --wait" + warning})
+}
+
+// backupStep proposes what the backups need in the replicated state.
+func (m *Machine) backupStep() {
+	b := &m.backups
+	if m.st.Phase == cluster.PhaseBlank && m.st.Member(m.opt.Self) != nil {
+		b.founded, b.madeData = true, b.madeData || m.taskIs(TaskInit)
+	}
+	if c := m.archive.Claim; c.Token != "" && m.st.Level >= cluster.LevelClaims && c.Epoch == m.epoch() && m.serves() && !m.st.HasClaim(c.Token) {
+		m.propose("claim", cluster.Command{ClaimArchive: &c})
+	}
+	switch o := b.takeover; {
+	case o == nil:
+	case m.st.ArchiveFolder == b.move.To:
+		b.takeover = nil
+		m.tell("the backups go on in a new folder, by an operator's order; the old folder stays as it is")
+		m.beginBackup(o.from, o.Request, "the backups go on in a new folder, and the old one stays as it is. A base backup begins", "")
+	case m.now > o.began+answerWait:
+		b.takeover = nil
+		m.answer(o.from, cluster.Response{ID: o.ID, Msg: "no majority of the nodes has confirmed the takeover; it may still happen: see pgquorum status"})
+	default:
+		m.propose("takeover", cluster.Command{MoveArchive: new(b.move)})
+	}
+}
+
+// tellBackups adds what concerns backups and restores to a status.
+func (m *Machine) tellBackups(s *cluster.Status) {
+	if m.restoreIgnored() {
+		s.Advice = append(s.Advice, "PGQUORUM_RESTORE has no effect on this node, because the cluster already had data. If you expected a restore now, "+
+			"these are the old data: begin again, with new volumes for all nodes. If it was done earlier, take the setting out")
+	}
+	if m.opt.Archive {
+		a := m.archive
+		a.Asked, a.Answers, a.Claim = m.backups.asked, true, cluster.ClaimArchive{}
+		s.Archive, s.BackupsExpected = &a, true
+		return
+	}
+	if why := m.backupsMissing(); why != "" {
+		s.Trouble, s.BackupsExpected = cmp.Or(s.Trouble, why), true
+	}
+}
+
+// backupsMissing is the trouble of a node without PGQUORUM_BACKUP that should have it (PROTOCOL 19.15).
+func (m *Machine) backupsMissing() string {
+	const wayOut = ". Set it and restart this node. To do without backups, set PGQUORUM_BACKUP=off on all nodes"
+	switch {
+	case m.st != nil && m.isPrimary() && slices.ContainsFunc(m.peers, m.makesBackups):
+		return "backups: none are made, because the primary has no PGQUORUM_BACKUP, although other nodes have it" + wayOut
+	case m.backups.Lost:
+		return "backups: PGQUORUM_BACKUP was set on this node and is missing now, so none are made while it is the primary" + wayOut
+	}
+	return ""
+}
+
+func (m *Machine) makesBackups(p *peer) bool {
+	return m.present(p) && p.status.Archive != nil && m.st.Member(p.inc) != nil
+}
+
+// restoreIgnored reports whether the cluster has data that PGQUORUM_RESTORE did not bring, and Options.Advice does not say so already:
+// the founder has adopted old data, or this node has joined with an empty volume.
+func (m *Machine) restoreIgnored() bool {
+	b := &m.backups
+	if !b.Restore || m.st == nil || m.st.Phase == cluster.PhaseBlank || strings.Contains(m.opt.Advice, "PGQUORUM_RESTORE") {
+		return false
+	}
+	return !b.founded || m.st.Founder == m.opt.Self && !b.madeData
+}

@@ -1,0 +1,86 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// TestBackupsMissing: a primary without PGQUORUM_BACKUP among nodes with it is in trouble, and so is any node that has lost it (PROTOCOL 19.15).
+func TestBackupsMissing(t *testing.T) {
+	expect := func(l *lab, want string) {
+		t.Helper()
+		if s := l.m.Status(); !strings.Contains(s.Trouble, want) || (s.Trouble != "") != (want != "") || s.BackupsExpected != (want != "") {
+			t.Errorf("trouble %q, expected %t; want %q", s.Trouble, s.BackupsExpected, want)
+		}
+	}
+	p := serving(t)
+	expect(p, "")
+	p.from(2, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Streaming: true, Known: true, Archive: &cluster.Archive{}}})
+	expect(p, "the primary has no PGQUORUM_BACKUP")
+	l := newLab(t, 2, healthy(), nil)
+	l.step(BackupSettings{Lost: true})
+	expect(l, "was set on this node and is missing now")
+}
+
+// TestRestoreIgnored: the status says so if PGQUORUM_RESTORE is set and the data came another way.
+func TestRestoreIgnored(t *testing.T) {
+	blank := healthy()
+	blank.Phase, blank.Epochs = cluster.PhaseBlank, nil
+	for _, c := range []struct {
+		name  string
+		self  cluster.Incarnation
+		first *cluster.State
+		disk  cluster.DiskKind
+		want  bool
+	}{
+		{"the founder restores", 1, blank, cluster.DiskEmpty, false},
+		{"the founder has adopted data", 1, blank, cluster.DiskPresent, true},
+		{"it copies what the founder restores", 2, blank, cluster.DiskEmpty, false},
+		{"an empty volume joins old data", 2, healthy(), cluster.DiskEmpty, true},
+	} {
+		l := newLab(t, c.self, c.first, nil)
+		l.step(BackupSettings{Restore: true})
+		if l.task(TaskLook) != nil {
+			l.done(TaskLook, Result{Disk: c.disk})
+		}
+		l.step(Applied{Index: 200, State: healthy()})
+		if advice := strings.Join(l.m.Status().Advice, " "); strings.Contains(advice, "PGQUORUM_RESTORE has no effect") != c.want {
+			t.Errorf("%s: %q", c.name, advice)
+		}
+	}
+}
+
+// TestBackupOrdered: the answer says that nothing is saved yet. A takeover needs a doubt, and is answered when it is committed.
+func TestBackupOrdered(t *testing.T) {
+	l := serving(t)
+	l.m.opt.Archive = true
+	answer := func() (r cluster.Response) {
+		for _, a := range l.out {
+			if a, ok := a.(Answer); ok {
+				r = a.Response
+			}
+		}
+		return r
+	}
+	l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpBackup}})
+	if r := answer(); !r.OK || !strings.Contains(r.Msg, "nothing is saved yet") || !strings.Contains(r.Msg, "--wait") {
+		t.Errorf("%+v", r)
+	}
+	takeover := Requested{Request: cluster.Request{ID: 2, Op: cluster.OpBackup, TakeOver: true}}
+	if l.step(takeover); !strings.Contains(answer().Msg, "nothing to take over") {
+		t.Errorf("without a doubt: %+v", answer())
+	}
+	l.step(ArchiveSeen{Archive: cluster.Archive{Doubt: true}})
+	for _, a := range l.step(takeover) {
+		if p, ok := a.(Propose); ok && p.Command.MoveArchive != nil && answer().ID == 0 {
+			l.apply(p.Command)
+		}
+	}
+	if r := answer(); !r.OK || l.st.ArchiveFolder == "" || l.m.Status().Archive.Asked != 2 {
+		t.Errorf("%+v, folder %q", r, l.st.ArchiveFolder)
+	}
+}
