@@ -112,6 +112,9 @@ func backups(v *view.View) *status.Backups {
 	}
 	if a := p.Archive; a != nil {
 		b.BehindS, b.Since, b.Tried, b.TriedS = a.AgeS, clock(a.Since*1000), clock(a.Tried*1000), a.TriedS
+		if a.Answers && a.Asked > 0 {
+			b.Requests = &status.BackupRequests{Asked: a.Asked, Answered: a.Answered, Failure: a.Failure, Blocked: a.Blocked}
+		}
 		if a.Last != nil {
 			b.Last, b.By, b.Bytes = clock(a.Last.At*1000), string(a.Last.Node), a.Last.Bytes
 		}

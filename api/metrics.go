@@ -266,6 +266,19 @@ func backupGauges() []metric {
 			"pgquorum_backup_trial_timestamp_seconds", nil, "When a backup was last restored as a trial, in seconds since 1970; 0: never. On the primary only.",
 			of(func(a *cluster.Archive) int64 { return a.Tried }), kindGauge,
 		},
+		{
+			"pgquorum_backup_trial_overdue", nil, "1 if the last trial restore has failed, or there was none for 9 days. On the primary only.",
+			of(func(a *cluster.Archive) int64 {
+				if a.TrialOverdue {
+					return 1
+				}
+				return 0
+			}), kindGauge,
+		},
+		{
+			"pgquorum_backup_expected", nil, "1 if this node has PGQUORUM_BACKUP, has lost it without its being set to off, or is a primary whose standbys have it.",
+			yesno(func(v *view.View) bool { return v.Local.BackupsExpected }), kindGauge,
+		},
 	}
 }
 

@@ -66,6 +66,18 @@ var alerts = []alert{
 		"The primary takes no writes.", "`pgquorum status` says why: mostly a disk is nearly full.",
 	},
 	{
+		"BackupsStopped", `max by (cluster) (pgquorum_backup_expected) == 1 unless max by (cluster) (pgquorum_backup_behind_seconds) < 300`, "5m", true,
+		"New commits do not reach the backups.", "`pgquorum status` says why. If backups are to be off, set PGQUORUM_BACKUP=off on all nodes.",
+	},
+	{
+		"BaseBackupOld", `time() - max by (cluster) (pgquorum_backup_last_timestamp_seconds) > 36 * 3600`, "1h", false,
+		"There is no base backup of the last 36 hours.", "`pgquorum backup --wait` makes one, or says why it cannot.",
+	},
+	{
+		"TrialRestoreOverdue", `max by (cluster) (pgquorum_backup_trial_overdue) == 1`, "1h", false,
+		"The last trial restore has failed, or there was none for 9 days.", "`pgquorum status` says why. `pgquorum backup --wait` tries again.",
+	},
+	{
 		"Paused", `max by (cluster) (pgquorum_paused) == 1`, "1h", false,
 		"Automatic failover is off.", "`pgquorum resume` switches it on.",
 	},
@@ -125,8 +137,7 @@ import 'dashboard.json' and choose that Prometheus.
 ## All metrics
 
 'pgquorum_gateway_*' is what each [gateway](gateway.md) tells every node to which it is linked. So do not add up the values of
-the nodes: take the highest. Gateways with the same hostname count as one. So on three machines, give each 'db' a hostname of its own, or the loss
-of one raises no alert.
+the nodes: take the highest. Gateways with the same hostname count as one.
 
 | metric | type | labels | meaning |
 |---|---|---|---|

@@ -22,6 +22,9 @@ const orderTimeout = 5 * time.Minute
 
 // Order makes the command for an operation: it gives the order to the node and waits for the outcome.
 func Order(o cluster.Operation) func(context.Context, Call) int {
+	if o.Op == cluster.OpBackup {
+		return func(ctx context.Context, c Call) int { return c.backup(ctx) }
+	}
 	return func(ctx context.Context, c Call) int { return c.order(ctx, o) }
 }
 
@@ -75,24 +78,33 @@ func (c Call) order(ctx context.Context, o cluster.Operation) int {
 	if o.Ends && !r.Undo && !r.Finish {
 		fmt.Fprintln(c.Stderr, "If an upgrade can begin, a standby tries it first. `pgquorum status` shows how far it is.")
 	}
+	text, err := c.give(ctx, r, timeout)
+	if err != nil {
+		return c.fail(err)
+	}
+	fmt.Fprintln(c.Stdout, text)
+	return exitOK
+}
+
+// give sends an order to the node, and returns the outcome in words. timeout is that of ctx.
+func (c Call) give(ctx context.Context, r cluster.Request, timeout time.Duration) (string, error) {
 	var out status.Outcome
 	code, err := c.client().do(ctx, http.MethodPost, status.PathRequest, r, &out)
 	switch {
 	case err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return c.fail(fmt.Errorf("no outcome after %s; the %s may still be carried out: see pgquorum status", timeout, o.Op))
+		return "", fmt.Errorf("no outcome after %s; the %s may still be carried out: see pgquorum status", timeout, r.Op)
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, syscall.ECONNRESET):
-		return c.fail(fmt.Errorf("this node ended before it had the outcome of the %s, which may still be carried out: pgquorum status on another node tells", o.Op))
+		return "", fmt.Errorf("this node ended before it had the outcome of the %s, which may still be carried out: pgquorum status on another node tells", r.Op)
 	case err != nil:
-		return c.fail(err)
+		return "", err
 	case code != http.StatusOK || !out.OK:
-		return c.fail(fmt.Errorf("%s: %s", o.Op, cmp.Or(out.Message, fmt.Sprintf("refused with code %d", code))))
+		return "", fmt.Errorf("%s: %s", r.Op, cmp.Or(out.Message, fmt.Sprintf("refused with code %d", code)))
 	}
-	text := cmp.Or(out.Message, string(o.Op)+" done")
+	text := cmp.Or(out.Message, string(r.Op)+" done")
 	if out.DurationMS >= 10 && !strings.Contains(text, "To do it: ") { // that ends with a command, which is copied
 		text += " (" + seconds(out.DurationMS) + ")"
 	}
-	fmt.Fprintln(c.Stdout, text)
-	return exitOK
+	return text, nil
 }
 
 func seconds(ms int64) string { return fmt.Sprintf("%.2f s", float64(ms)/1000) }

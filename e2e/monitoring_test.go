@@ -316,6 +316,10 @@ const hours = `
   pgquorum_wal_disk_free_bytes{cluster="c"} 1e10 0
   pgquorum_wal_position_bytes{cluster="c"} 1e6 1e9
   pgquorum_replay_position_bytes{cluster="c"} 1e6 1e6
+  pgquorum_backup_expected{cluster="c"} 1 1
+  pgquorum_backup_behind_seconds{cluster="c"} 3 _
+  pgquorum_backup_last_timestamp_seconds{cluster="c"} -86400 -172800
+  pgquorum_backup_trial_overdue{cluster="c"} 0 1
   pgquorum_paused{cluster="c"} 0 1
   pgquorum_writes_refused{cluster="c"} 0 1
   pgquorum_gateway_waiting{cluster="c", gateway="db"} 0 1

@@ -43,6 +43,16 @@ type Backups struct {
 	TriedS  int64  `json:"tried_s,omitempty"` // how long that took
 	Doing   string `json:"doing,omitempty"`   // what is being done now, and by which node
 	Lacking string `json:"lacking,omitempty"` // which nodes have no PGQUORUM_BACKUP, although others do
+
+	Requests *BackupRequests `json:"requests,omitempty"` // absent: nobody has asked this primary for a backup, or its version does not tell
+}
+
+// BackupRequests is how far the primary is with the base backups that operators have asked for. It counts them from its start.
+type BackupRequests struct {
+	Asked    int    `json:"asked"`
+	Answered int    `json:"answered"`          // a backup that began after so many requests has ended
+	Failure  string `json:"failure,omitempty"` // why that one cannot be restored; absent: it can
+	Blocked  string `json:"blocked,omitempty"` // the error that keeps any backup from being completed now
 }
 
 // Durability says which nodes must hold a commit before it is acknowledged.

@@ -99,6 +99,30 @@ groups:
           summary: "The primary takes no writes."
           description: "`pgquorum status` says why: mostly a disk is nearly full."
           runbook: docs/runbook.md#pgquorumwritesrefused
+      - alert: PgquorumBackupsStopped
+        expr: max by (cluster) (pgquorum_backup_expected) == 1 unless max by (cluster) (pgquorum_backup_behind_seconds) < 300
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "New commits do not reach the backups."
+          description: "`pgquorum status` says why. If backups are to be off, set PGQUORUM_BACKUP=off on all nodes."
+          runbook: docs/runbook.md#pgquorumbackupsstopped
+      - alert: PgquorumBaseBackupOld
+        expr: time() - max by (cluster) (pgquorum_backup_last_timestamp_seconds) > 36 * 3600
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "There is no base backup of the last 36 hours."
+          description: "`pgquorum backup --wait` makes one, or says why it cannot."
+          runbook: docs/runbook.md#pgquorumbasebackupold
+      - alert: PgquorumTrialRestoreOverdue
+        expr: max by (cluster) (pgquorum_backup_trial_overdue) == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The last trial restore has failed, or there was none for 9 days."
+          description: "`pgquorum status` says why. `pgquorum backup --wait` tries again."
+          runbook: docs/runbook.md#pgquorumtrialrestoreoverdue
       - alert: PgquorumPaused
         expr: max by (cluster) (pgquorum_paused) == 1
         for: 1h

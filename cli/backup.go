@@ -1,0 +1,124 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"time"
+
+	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+const (
+	backupPoll = 250 * time.Millisecond
+	// backupGrace is how long an obstacle may last before the wait ends: a store may fail once, and a status may be out of date.
+	backupGrace = 15 * time.Second
+)
+
+// backup orders a base backup, and with --wait follows it to its end.
+func (c Call) backup(ctx context.Context) int {
+	r := cluster.Request{Op: cluster.OpBackup}
+	var wait bool
+	var timeout time.Duration
+	var flags *flag.FlagSet
+	_, code, done := c.parse(string(r.Op), 0, func(fs *flag.FlagSet) {
+		flags = fs
+		fs.BoolVar(&wait, "wait", false, "show the progress, and end with 0 only when the backup is complete and can be restored")
+		fs.BoolVar(&r.TakeOver, "take-over", false, "if the backups may be another cluster's: leave them as they are, and go on in a new folder")
+		fs.DurationVar(&timeout, "timeout", orderTimeout, "how long to wait for the outcome; --wait has no limit unless this is given")
+	})
+	if done {
+		return code
+	}
+	limited, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	flags.Visit(func(f *flag.Flag) {
+		if f.Name == "timeout" {
+			ctx = limited
+		}
+	})
+	text, err := c.give(limited, r, timeout)
+	if err == nil && wait {
+		if r.TakeOver {
+			fmt.Fprintln(c.Stderr, "the backups go on in a new folder, and the old one stays as it is")
+		}
+		if text, err = c.awaitBackup(ctx); err != nil && ctx.Err() != nil {
+			err = fmt.Errorf("backup: not complete after %s; it goes on: see pgquorum status", timeout)
+		}
+	}
+	if err != nil {
+		return c.fail(err)
+	}
+	fmt.Fprintln(c.Stdout, text)
+	return exitOK
+}
+
+// awaitBackup follows the backup that has just been ordered.
+func (c Call) awaitBackup(ctx context.Context) (string, error) {
+	node, w, shown := c.client(), backupWait{}, ""
+	for {
+		d, err := node.status(ctx)
+		if err != nil {
+			return "", fmt.Errorf("backup: its outcome is not known (pgquorum backups lists the complete ones): %w", err)
+		}
+		text, complete, err := w.see(d, time.Now())
+		switch {
+		case err != nil:
+			return "", fmt.Errorf("backup: %w", err)
+		case complete:
+			return text, nil
+		case text != shown:
+			shown = text
+			fmt.Fprintln(c.Stderr, text)
+		}
+		select {
+		case <-ctx.Done():
+			return "", ctx.Err()
+		case <-time.After(backupPoll):
+		}
+	}
+}
+
+// backupWait is what --wait remembers between two looks at the status.
+type backupWait struct {
+	epoch   uint64
+	request int       // its number on the primary; zero: not seen yet
+	stuck   time.Time // since when something is in the way
+}
+
+// see takes a status from after the order. text is the progress, or the result if the backup is complete.
+func (w *backupWait) see(d status.Doc, now time.Time) (text string, complete bool, err error) {
+	w.epoch = cmp.Or(w.epoch, d.Epoch)
+	b, obstacle := d.Backups, ""
+	switch {
+	case d.Epoch != w.epoch:
+		return "", false, errors.New("the primary has changed before the backup was complete: run the command again")
+	case b == nil:
+		obstacle = "no primary serves"
+	case b.Requests == nil && w.request == 0:
+		return "", false, errors.New("the primary does not report on this backup: it runs an older version, or has just changed. pgquorum backups lists the complete ones")
+	case b.Requests == nil || b.Requests.Asked < w.request:
+		return "", false, errors.New("the primary has restarted before the backup was complete: run the command again")
+	default:
+		w.request, obstacle = cmp.Or(w.request, b.Requests.Asked), b.Requests.Blocked
+		if b.Requests.Answered >= w.request {
+			if b.Requests.Failure != "" {
+				return "", false, errors.New(b.Requests.Failure)
+			}
+			return fmt.Sprintf("the base backup is complete and can be restored: %s, by %s", cluster.RoughSize(uint64(b.Bytes)), b.By), true, nil
+		}
+	}
+	if obstacle == "" {
+		w.stuck = time.Time{}
+		return cmp.Or(b.Doing, "waiting for the nodes"), false, nil
+	}
+	if w.stuck = cmp.Or(w.stuck, now); now.Sub(w.stuck) >= backupGrace {
+		return "", false, errors.New(obstacle)
+	}
+	return "held up: " + obstacle, false, nil
+}
