@@ -57,8 +57,8 @@ type Scene struct {
 	// Stopped marks the last scene of a node. Timeline and Before are then those of the last promotion, and End is zero unless the next
 	// timeline was to begin there.
 	Stopped bool
-	Elected bool // in the last scene: no other node was elected after this one
-	Wrote *Scene // in the last scene: the last one in which this node was the writer. A hand-over kills the Archiver that knew
+	Elected bool   // in the last scene: no other node was elected after this one
+	Wrote   *Scene // in the last scene: the last one in which this node was the writer. A hand-over kills the Archiver that knew
 }
 
 // Archiver does the work of one node for the backups. It lives in a process of its own, which a fence may kill at any moment: what is

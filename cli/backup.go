@@ -94,7 +94,8 @@ type backupWait struct {
 // see takes a status from after the order. text is the progress, or the result if the backup is complete.
 func (w *backupWait) see(d status.Doc, now time.Time) (text string, complete bool, err error) {
 	w.epoch = cmp.Or(w.epoch, d.Epoch)
-	b, obstacle := d.Backups, ""
+	b := d.Backups
+	var obstacle string
 	switch {
 	case d.Epoch != w.epoch:
 		return "", false, errors.New("the primary has changed before the backup was complete: run the command again")
