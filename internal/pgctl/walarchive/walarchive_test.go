@@ -218,10 +218,8 @@ func TestWhatTheArchiveLacksIsNotGivenUp(t *testing.T) {
 
 func TestStubWaitsForALook(t *testing.T) {
 	f := newFake(t, "pgbackrest archive-push %p")
-	up := false
-	f.takes, f.has = func(string) bool { return up }, func() int { return map[bool]int{true: 0, false: 103}[up] }
-	f.run(serving)
-	up = true
+	code := 103 // the repository is away just for the first look
+	f.takes, f.has = func(string) bool { return true }, func() (was int) { was, code = code, 0; return was }
 	if f.run(serving); !f.complete() || slices.Contains(f.got, "00000002.history") {
 		t.Errorf("%+v, with %s", f.report.Archived, f.got)
 	}
