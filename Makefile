@@ -110,7 +110,7 @@ machines: image ## three simulated machines, with plain Docker and as a Swarm: e
 
 variants: image gateway-image ## container tests for which CI has no time: other numbers of nodes, lost ones, hung and full disks, other images, new secrets
 	@for major in 17 15; do images/product postgres:$$major $(firstword $(subst :, ,$(IMAGE))):$$major $(VERSION) || exit; done
-	PGQ_VARIANTS=1 go test -tags $(TAGS),e2e -count=1 -timeout 60m -run '^Test(Variants|ParadeDB|Families|Members|ReadReplica|LostNodes|Grow|InDoubt|NewSecret|OddImage|ForeignImage|UpgradePage|UpgradeCommand|LostInUpgrade|NewerImage|MovingIn|ConsumersOn17|StuckDisks|FullWALDisk|Crowded|NoLocks|WritesRefused|NoRoomForACopy|BrokenOff|CommitTimeout|LastChanges|CopiedVolumes|LostBackupSetting|OwnFilesInRestore|OwnFilesInUpgrade|TableBack)$$' -v ./e2e
+	PGQ_VARIANTS=1 go test -tags $(TAGS),e2e -count=1 -timeout 60m -run '^Test(Variants|ParadeDB|Families|Members|ReadReplica|LostNodes|Grow|InDoubt|NewSecret|SavedSecretsUpdate|OddImage|ForeignImage|UpgradePage|UpgradeCommand|LostInUpgrade|NewerImage|MovingIn|ConsumersOn17|StuckDisks|FullWALDisk|Crowded|NoLocks|WritesRefused|NoRoomForACopy|BrokenOff|CommitTimeout|LastChanges|CopiedVolumes|LostBackupSetting|OwnFilesInRestore|OwnFilesInUpgrade|TableBack)$$' -v ./e2e
 
 monitoring: image ## a browser, Prometheus and a script watch a cluster while its primary dies
 	PGQ_MONITORING=1 go test -tags $(TAGS),e2e -count=1 -timeout 20m -run '^TestMonitoring$$' -v ./e2e
