@@ -25,7 +25,7 @@ func (u osUser) descend(path string, perm os.FileMode) error {
 	if err != nil {
 		return err
 	}
-	defer root.Close()
+	defer func() { _ = root.Close() }() // nothing is written through it
 	mounted, at := volume.Mounted(root.Name()) && root.Name() != "/", "."
 	for part := range strings.SplitSeq(name, "/") {
 		if mounted {
