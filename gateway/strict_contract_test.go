@@ -34,8 +34,8 @@ type strict struct {
 	code     string         // of the last error
 
 	copy      *request // that waits for its data
-	copyAt    int      // changes, when it was sent
-	copySyncs []int    // the same for each Sync since then
+	copyAt    int      // changes, when it asked for them
+	copySyncs []int    // and when each Sync behind it was sent
 }
 
 func newStrict(c *pgconn.HijackedConn) *strict {
@@ -80,7 +80,7 @@ func (c *strict) await(r request, sentAt int) error {
 	case strings.IndexByte("dcfH", kind) >= 0, c.skipping && kind != 'S':
 		return nil
 	}
-	c.skipping, c.synced, c.copyAt = false, false, sentAt
+	c.skipping, c.synced = false, false
 	return c.answer(r)
 }
 
@@ -129,7 +129,7 @@ func (c *strict) answer(r request) error {
 		case *pgproto3.CommandComplete:
 			c.ran[token] = true
 		case *pgproto3.CopyInResponse:
-			c.copy = &r
+			c.copy, c.copyAt = &r, c.changes
 		case *pgproto3.ErrorResponse:
 			c.skipping, c.code, may.before, may.last = last, m.Code, "", "Z"
 		case *pgproto3.ReadyForQuery:

@@ -123,7 +123,7 @@ func (s *Session) regroup(said, asked byte, dropped int) bool {
 // skipToSync takes an error in the extended protocol. The oldest group now reaches to the next Sync, and nothing more of it is run.
 func (s *Session) skipToSync(asked byte, dropped int) bool {
 	g, last := s.groups[0], min(dropped, len(s.groups)-1)
-	if asked == 'P' && !slices.ContainsFunc(g.made, func(p prepared) bool { return p.place == g.done+1 && p.name != "" }) {
+	if g.failedAt = asked; asked == 'P' && !slices.ContainsFunc(g.made, func(p prepared) bool { return p.place == g.done+1 && p.name != "" }) {
 		g.unnames = true // Postgres drops the old one before it reads the new one
 	}
 	unmade := slices.ContainsFunc(s.groups[:last+1], func(g *group) bool { return g.done < g.asked })

@@ -26,6 +26,8 @@ func TestCount(t *testing.T) {
 		{"what follows the Sync counts", "P - x | Q a | S | Q insert | > E 1 | > Z I", "08007, ZI", false},
 		{"an error in a query discards nothing", "P - a | Q x | Q insert | > 1 | > E 1 | > Z I", "08007, ZI", false},
 		{"nor does one at a Sync", "P - a | B - | E | S | Q insert | > 1 | > 2 | > C | > E 1 | > Z I", "08007, ZI", false},
+		{"a COMMIT that is discarded", "Q begin | > C | > Z T | Q x | > E 1 | > Z E | E | P - commit | B - | E | S | Q insert | > E 1", "ZE, 40001, ZE", false},
+		{"a ROLLBACK that is discarded", "Q begin | > C | > Z T | P - x | P - rollback | B - | E | S | > E 1", "ZE", false},
 		{"a Flush by itself", "Q insert | H", "08007, ZI", false},
 		{"a Sync by itself", "Q insert | S", "08007, ZI, ZI", false},
 		{"the gateway's error discards a query too", "P - a | B - | E | Q b | Q c | S | > 1", "08007, ZI", false},

@@ -71,6 +71,7 @@ type group struct {
 	end      byte       // the type of its last message; zero: that was not sent yet
 	answered bool       // the client has got a part of the answer
 	failed   bool       // an error among it
+	failedAt byte       // the type of the message that got it, if the rest was discarded
 	ran      bool       // a statement has come to its end
 	refused  bool       // it is a COMMIT that the gateway has answered with an error
 	runs     bool       // the client has asked for more than to prepare and describe statements

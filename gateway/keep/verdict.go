@@ -254,7 +254,8 @@ type fate struct {
 // follows must not be committed without the rest.
 func (o fate) told(begun bool, g *group) byte {
 	alone := len(g.effects) == 1 && g.effects[0].kind == commits
-	if o.state == open || begun && !o.certain && !alone {
+	discarded := g.failedAt != 0 && (g.failedAt != 'E' || len(g.effects) > 1) // perhaps also what would have ended the transaction
+	if o.state == open || begun && (discarded || !o.certain && !alone) {
 		return failed
 	}
 	return o.state
@@ -278,6 +279,9 @@ func (s *Session) fates() []fate {
 // judge finds out what became of a group, as far as it alone shows. It is certain only that an open transaction without a COMMIT was
 // rolled back.
 func (g *group) judge(state byte) fate {
+	if state == failed && g.failedAt != 0 && !g.ran { // its COMMIT or ROLLBACK was discarded
+		return fate{true, failed}
+	}
 	ends, begun := plain, state != idle
 	for i, e := range g.effects {
 		if e.undoes && state == failed {
