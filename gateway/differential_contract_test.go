@@ -251,7 +251,7 @@ func (r *trial) compare(batch []request, cut bool) error {
 	case same == len(want) && same == len(got):
 		r.equal()
 		return nil
-	case !r.exposed || r.script || same == len(got) || !isLoss(got[same]):
+	case !r.exposed || r.script || same == len(got) || !isLoss(got[same]) && !lostPortal(want[same:], got[same]):
 		return fmt.Errorf("answer %d differs", same)
 	case err != nil:
 		return err
@@ -263,6 +263,11 @@ func (r *trial) compare(batch []request, cut bool) error {
 // isLoss reports whether an answer tells the client that something is lost: by an error, or because its transaction has failed.
 func isLoss(answer string) bool {
 	return slices.ContainsFunc([]string{"ERROR 40001", "ERROR 08007", "ERROR 57P02", "ERROR 25P02", "ZE"}, func(s string) bool { return strings.HasPrefix(answer, s) })
+}
+
+// lostPortal reports whether a failed transaction refuses a portal for another reason: it has ended with the last server.
+func lostPortal(want []string, got string) bool {
+	return len(want) > 0 && strings.HasPrefix(want[0], "ERROR 25P02") && strings.HasPrefix(got, "ERROR 34000")
 }
 
 // cutOff makes the primary change when the client has read a part of the next answer.
