@@ -199,7 +199,7 @@ func (r *trial) batches() error {
 	}
 	_, _ = r.got.Conn.Write(encodeAll([]request{{FrontendMessage: &pgproto3.Terminate{}}}))
 	if m, _, err := r.got.receive(); !errors.Is(err, io.ErrUnexpectedEOF) {
-		return fmt.Errorf("after all answers the client gets %+v (%v)", m, err)
+		return fmt.Errorf("after all answers the client gets %+v (%v)", m, err) //nolint:errorlint // errFatal would pass for an end by a change
 	}
 	r.finished.Add(1)
 	return nil
