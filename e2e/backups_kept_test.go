@@ -22,7 +22,7 @@ func TestLastWALAtStop(t *testing.T) {
 	w := quietWorld(t, setup{project: "pgq-last-wal", port: 28181, env: s.env()})
 	first := w.primary()
 	asked := time.Now()
-	if res := w.backup(w.other(first), "--wait"); res.Code != 0 || !strings.Contains(res.Stdout, "can be restored") || !strings.Contains(res.Stderr, "B") {
+	if res := w.backup(w.other(first), "--wait"); res.Code != 0 || !strings.Contains(res.Stdout, "can be restored: ") || !strings.Contains(res.Stdout, " MB") {
 		t.Errorf("backup --wait: %+v", res)
 	}
 	if !s.hasBaseSince(w, asked) {
