@@ -18,6 +18,8 @@ const (
 	backupPoll = 250 * time.Millisecond
 	// backupGrace is how long an obstacle may last before the wait ends: a store may fail once, and a status may be out of date.
 	backupGrace = 15 * time.Second
+	// backupQuiet is how long it is not even shown: right after a takeover, the status still asks for one.
+	backupQuiet = 4 * time.Second
 )
 
 // backup orders a base backup, and with --wait follows it to its end.
@@ -120,6 +122,9 @@ func (w *backupWait) see(d status.Doc, now time.Time) (text string, complete boo
 	}
 	if w.stuck = cmp.Or(w.stuck, now); now.Sub(w.stuck) >= backupGrace {
 		return "", false, errors.New(obstacle)
+	}
+	if now.Sub(w.stuck) < backupQuiet {
+		return "waiting for the nodes", false, nil
 	}
 	return "held up: " + obstacle, false, nil
 }

@@ -24,7 +24,7 @@ func TestBackupWait(t *testing.T) {
 		{"an earlier one has ended", []status.Doc{running, running}, "progress: pg2: copying the data: 5 MB"},
 		{"complete", []status.Doc{running, with(status.BackupRequests{Asked: 3, Answered: 2})}, "complete: "},
 		{"failed", []status.Doc{running, with(status.BackupRequests{Asked: 2, Answered: 2, Failure: "disk full"})}, "error: disk full"},
-		{"the bucket fails twice for a moment", []status.Doc{blocked, running, blocked}, "progress: held up: access denied"},
+		{"the bucket fails twice for a moment", []status.Doc{blocked, running, blocked}, "progress: waiting"},
 		{"the bucket fails", []status.Doc{blocked, blocked}, "error: access denied"},
 		{"no primary", []status.Doc{running, {Epoch: 2}, {Epoch: 2}}, "error: no primary"},
 		{"a failover", []status.Doc{running, {Epoch: 3}}, "error: the primary has changed"},
