@@ -79,7 +79,6 @@ A cluster cannot work with the following values. Wherever they were set, a node 
 | 'max_wal_senders', 'max_replication_slots' | below 10 | 14 |
 | 'max_connections' | below 10 | 10 |
 | 'wal_sender_timeout', 'wal_receiver_timeout' | 1 to 499 ms | 5 s |
-| 'wal_receiver_status_interval' | 0 | 1 s |
 | 'pre_auth_delay', 'post_auth_delay', 'db_user_namespace' | on | off |
 | 'ssl_max_protocol_version' | below TLSv1.2 | TLSv1.2 |
 | 'unix_socket_directories' | without an absolute path in front | one is moved there, or pgquorum's private directory is added |

@@ -45,9 +45,6 @@ func Corrections(user map[string]string, socketDir string) (out []Correction) {
 			correct(name, "5s", "replication would break off again and again; a number without a unit is milliseconds")
 		}
 	}
-	if d, ok := guc.Duration(user["wal_receiver_status_interval"], time.Second); ok && d == 0 {
-		correct("wal_receiver_status_interval", "1s", "a standby would not acknowledge commits")
-	}
 	for _, name := range []string{"pre_auth_delay", "post_auth_delay"} {
 		if d, ok := guc.Duration(user[name], time.Second); ok && d > 0 {
 			correct(name, "0", "the logins of pgquorum and of standbys would time out")

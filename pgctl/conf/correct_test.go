@@ -15,8 +15,6 @@ func TestCorrections(t *testing.T) {
 		{"wal_sender_timeout", "0.2 s", "5s"},
 		{"wal_sender_timeout", "0", ""},
 		{"wal_receiver_timeout", "1min", ""},
-		{"wal_receiver_status_interval", "100ms", "1s"}, // Postgres rounds it to 0
-		{"wal_receiver_status_interval", "10", ""},
 		{"pre_auth_delay", "2000ms", "0"},
 		{"post_auth_delay", "0s", ""},
 		{"db_user_namespace", "true", "off"},
