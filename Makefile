@@ -9,7 +9,7 @@ GATEWAY    ?= pgquorum-gateway
 TAGS       := grpcnotrace,nethttpomithttp2
 LDFLAGS    := -s -w -funcalign=8 -X main.version=$(or $(VERSION),$(shell images/version))
 GO_FILES    = $(shell git ls-files -co --exclude-standard '*.go')
-GOLANGCI   := v2.15.0
+VARIANTS    = $(shell grep -hB3 '^\s*onlyVariants' e2e/*_test.go | grep -o '^func Test\w*' | cut -c6- | paste -sd'|')
 SIZE_LIMIT := 32000000
 SEED       ?= 1
 SEEDS      ?= 500
@@ -18,6 +18,8 @@ ROUNDS     ?= 10
 HOURS      ?= 1
 FUZZ_TIME  ?= 30s
 export CGO_ENABLED := 0
+# The build, vet, the linter and the tests then share one set of compiled packages, in any checkout.
+export GOFLAGS += -trimpath
 export PGQUORUM_IMAGE = $(IMAGE)
 export PGQUORUM_GATEWAY_IMAGE = $(GATEWAY)
 STACK      := go run ./e2e/cmd/stack
@@ -110,7 +112,7 @@ machines: image ## three simulated machines, with plain Docker and as a Swarm: e
 
 variants: image gateway-image ## container tests for which CI has no time: other numbers of nodes, lost ones, hung and full disks, other images, new secrets
 	@for major in 17 15; do images/product postgres:$$major $(firstword $(subst :, ,$(IMAGE))):$$major $(VERSION) || exit; done
-	PGQ_VARIANTS=1 go test -tags $(TAGS),e2e -count=1 -timeout 60m -run '^Test(Variants|ParadeDB|Families|Members|ReadReplica|LostNodes|Grow|InDoubt|NewSecret|SavedSecretsUpdate|OddImage|ForeignImage|UpgradePage|UpgradeCommand|LostInUpgrade|NewerImage|MovingIn|ConsumersOn17|StuckDisks|FullWALDisk|Crowded|NoLocks|WritesRefused|NoRoomForACopy|BrokenOff|CommitTimeout|LastChanges|CopiedVolumes|LostBackupSetting|OwnFilesInRestore|OwnFilesInUpgrade|TableBack)$$' -v ./e2e
+	PGQ_VARIANTS=1 go test -tags $(TAGS),e2e -count=1 -timeout 60m -run '^($(VARIANTS))$$' -v ./e2e
 
 monitoring: image ## a browser, Prometheus and a script watch a cluster while its primary dies
 	PGQ_MONITORING=1 go test -tags $(TAGS),e2e -count=1 -timeout 20m -run '^TestMonitoring$$' -v ./e2e
