@@ -75,6 +75,7 @@ func TestWhyElected(t *testing.T) {
 		{CauseSwitchover, HandedOver + "its disk was nearly full", "pg2 handed over: its disk was nearly full"},
 		{CausePgDown, StartedAgain + "the host was rebooted", "pg2 was started again: the host was rebooted"},
 		{CausePgDown, LostLease, "pg2 had lost the majority, or was overloaded"},
+		{CausePgDown, OutOfMemory, "pg2 ran " + OutOfMemory},
 		{CausePgDown, "postgres is down", "Postgres ended on pg2"},
 	} {
 		s := State{History: []Decided{{Epoch: 2, What: "begin_election", Detail: string(c.cause) + ": pg2: " + c.said}}}

@@ -22,7 +22,6 @@ const (
 // What a client is told when its server has ended. Its session goes on after an ERROR, and ends with a FATAL.
 var (
 	rolledBack = errorOf("ERROR", "40001", loss+": repeat it")
-	inDoubt    = errorOf("ERROR", "08007", doubt)
 	overDoubt  = errorOf("FATAL", "08007", doubt)
 )
 
