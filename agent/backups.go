@@ -35,7 +35,7 @@ type backupState struct {
 func (m *Machine) backupOrdered(from cluster.Incarnation, r cluster.Request) {
 	switch {
 	case !m.opt.Archive:
-		m.refuse(from, r, "PGQUORUM_BACKUP is not set on "+string(m.opt.Name))
+		m.refuse(from, r, "PGQUORUM_BACKUP is not set on "+string(m.opt.Name)+", or is off")
 	case r.TakeOver && m.st.Level < cluster.LevelClaims:
 		m.refuse(from, r, "some nodes run an older version, which does not know --take-over: update them first")
 	case !m.serves() && m.passedOn(from, r):

@@ -78,6 +78,8 @@ func parseArgs(args []string, image string, stdout io.Writer) (p project, dir st
 	p.name = strings.ToLower(p.name)
 	switch {
 	case err != nil:
+	case set.NArg() > 0 && hosts != nil:
+		err = fmt.Errorf("unexpected argument %q: separate the hosts by commas, without blanks", set.Arg(0))
 	case set.NArg() > 0:
 		err = fmt.Errorf("unexpected argument %q", set.Arg(0))
 	case !regexp.MustCompile(`^[a-z0-9][a-z0-9_-]*$`).MatchString(p.name):
@@ -106,6 +108,6 @@ func (p project) nextSteps() string {
 		}
 		fmt.Fprintf(&b, "  scp -rp %s %s: && ssh %s 'cd %[1]s && docker compose up -d'\n", h.name, target, h.addr)
 	}
-	fmt.Fprintf(&b, "\nThe password of the user postgres is in %s/postgres_password.\n", secretsDir)
+	fmt.Fprintf(&b, "\nThe password of the user postgres is in %s.\n", p.files()[0].path)
 	return b.String()
 }

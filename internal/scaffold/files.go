@@ -27,6 +27,7 @@ const (
 	secretsDir  = ".secrets"
 )
 
+// secretNames begin with the password, whose path the user is told.
 var secretNames = []string{"postgres_password", "pgquorum_secret", "pgquorum_gateway_key"}
 
 // host is a machine of the cluster.

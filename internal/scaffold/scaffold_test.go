@@ -118,7 +118,7 @@ func TestHosts(t *testing.T) {
 			t.Errorf("the compose file of %s lacks the hosts", n)
 		}
 	}
-	if !strings.Contains(said, "scp -rp b [fd00::2]: && ssh fd00::2 'cd b && docker compose up -d'") {
+	if !strings.Contains(said, "scp -rp b [fd00::2]: && ssh fd00::2 'cd b && docker compose up -d'") || !strings.Contains(said, " a/.secrets/postgres_password.") {
 		t.Errorf("it says\n%s", said)
 	}
 }
