@@ -11,13 +11,13 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// pass lets time go by for a primary whose lease is renewed, whose standby b says s, and whose Postgres lists slots.
+// pass lets time go by for a primary whose lease is renewed, whose standby b says s, and whose Postgres is slow to list slots.
 func (l *lab) pass(d time.Duration, s cluster.Status, slots Result) {
 	s.Role, s.Epoch, s.Eligible, s.Streaming, s.Known = cluster.RoleFollowing, 2, true, true, true
 	for end := l.now + d; l.now < end && l.task(TaskHandover) == nil; l.now += 20 * time.Millisecond {
 		l.from(2, cluster.Envelope{Status: &s})
 		l.facts(2)
-		if l.step(Tick{}); l.m.sideIs(TaskKeepHouse) {
+		if l.step(Tick{}); l.m.sideIs(TaskKeepHouse) && l.now > l.m.houseAt+4*holdWait {
 			l.done(TaskKeepHouse, slots)
 		}
 		for _, a := range slices.Backward(l.all) {
