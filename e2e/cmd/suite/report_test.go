@@ -84,15 +84,15 @@ func TestSaid(t *testing.T) {
 	}
 }
 
-// TestTwoAtATime: no run is left out, and one that fails is counted and shown.
-func TestTwoAtATime(t *testing.T) {
+// TestSideBySide: no run is left out, and one that fails is counted and shown.
+func TestSideBySide(t *testing.T) {
 	var runs []*exec.Cmd
 	for _, end := range []string{"pass", "fail", "pass"} {
 		runs = append(runs, exec.CommandContext(t.Context(), "echo", `{"Action":"`+end+`","Package":"p","Test":"TestIt"}`))
 	}
 	var out strings.Builder
 	r := newReport(&out)
-	if twoAtATime(r, runs); r.counts != (counts{passed: 2, failed: 1}) || len(r.failures) != 1 || !strings.Contains(out.String(), "FAIL p TestIt") {
+	if sideBySide(r, 2, runs); r.counts != (counts{passed: 2, failed: 1}) || len(r.failures) != 1 || !strings.Contains(out.String(), "FAIL p TestIt") {
 		t.Errorf("%s, %q, %q", r.counts, r.failures, out.String())
 	}
 }

@@ -133,26 +133,6 @@ func modelCheck(ctx context.Context, r *report) {
 	goTest(r, exec.CommandContext(ctx, "go", "test", "-json", "-tags", tags, "-count=1", "-timeout", "15m", "./model"))
 }
 
-// failoverTest is the container test of `make test`.
-const failoverTest = "^TestKeptSessions$"
-
-func failover(ctx context.Context, r *report) { e2e(ctx, r, "-run", failoverTest) }
-
-// containers runs the other tests of e2e, or those that PGQ_E2E_RUN names: all, if it is set and empty.
-func containers(ctx context.Context, r *report) {
-	if run, given := os.LookupEnv("PGQ_E2E_RUN"); given {
-		e2e(ctx, r, "-run", run)
-		return
-	}
-	e2e(ctx, r, "-skip", failoverTest)
-}
-
-// e2e runs tests of a cluster one at a time, because they measure times. Those of single containers mostly wait, and run three at a
-// time afterwards.
-func e2e(ctx context.Context, r *report, flag, pattern string) {
-	goTest(r, exec.CommandContext(ctx, "go", "test", "-json", "-tags", tags+",e2e", "-count=1", "-timeout", "45m", "-parallel", "3", flag, pattern, "./e2e"))
-}
-
 func contractOn(majors []string) func(context.Context, *report) {
 	return func(ctx context.Context, r *report) { contract(ctx, r, majors) }
 }
@@ -179,19 +159,22 @@ func contract(ctx context.Context, r *report, majors []string) {
 		}
 		r.passed-- // compiling is no test
 		for _, major := range majors {
-			if list := contractTests(names, major, os.Getenv("PGQ_CONTRACT") == "all"); len(list) > 0 {
+			for list := range slices.Chunk(contractTests(names, major, os.Getenv("PGQ_CONTRACT") == "all"), testsPerContainer) {
 				runs = append(runs, contractCommand(ctx, dir, name, pkg, major, list))
 			}
 		}
 	}
-	twoAtATime(r, runs)
+	sideBySide(r, 3, runs)
 }
 
-// twoAtATime is goTest for commands that mostly wait. What each has to say is added to the report when it has ended.
-func twoAtATime(r *report, runs []*exec.Cmd) {
+// testsPerContainer cuts the large packages up, so that no CPU idles while the last of them runs alone.
+const testsPerContainer = 6
+
+// sideBySide is goTest for n commands at a time that mostly wait. What each has to say is added to the report when it has ended.
+func sideBySide(r *report, n int, runs []*exec.Cmd) {
 	var all sync.WaitGroup
 	var adding sync.Mutex
-	places := make(chan struct{}, 2)
+	places := make(chan struct{}, n)
 	for _, cmd := range runs {
 		places <- struct{}{}
 		all.Go(func() {
@@ -232,7 +215,7 @@ func contractCommand(ctx context.Context, dir, name, pkg, major string, tests []
 		`go tool test2json -t -p "$5"`
 	src, _ := filepath.Abs(pkg) // cannot fail: contract made an absolute path before
 	return exec.CommandContext(ctx, "bash", "-c", line, "contract", dir, name, image+":"+major,
-		"^("+strings.Join(tests, "|")+")$", "contract/"+major+"/"+pkg, src)
+		exactly(tests...), "contract/"+major+"/"+pkg, src)
 }
 
 // contractFiles maps each package that has contract tests to the names of those tests.
