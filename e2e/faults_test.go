@@ -115,7 +115,7 @@ func (w *world) writesOnly(ctx context.Context, primary string) (failed error) {
 		case writes && n != primary:
 			return fmt.Errorf("%s admits writes, but %s is primary", n, primary)
 		case !writes && n == primary:
-			failed = fmt.Errorf("%w: %s (%v)", errNoWrites, n, err)
+			failed = errors.Join(fmt.Errorf("%w: %s", errNoWrites, n), err)
 		}
 	}
 	return failed

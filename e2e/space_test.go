@@ -109,7 +109,7 @@ func (w *world) takesWrites(node string, want bool) {
 		if want && err == nil || !want && refused {
 			return nil
 		}
-		return fmt.Errorf("it was refused: %t (%v)", refused, err)
+		return errors.Join(fmt.Errorf("it was refused: %t", refused), err)
 	}))
 }
 

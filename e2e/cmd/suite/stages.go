@@ -20,6 +20,7 @@ import (
 
 const (
 	tags      = "grpcnotrace,nethttpomithttp2"
+	allTags   = tags + ",e2e,contract,bench"
 	sizeLimit = 32_000_000 // bytes of the stripped binary
 	golangci  = "github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0"
 	binary    = "bin/pgquorum"
@@ -130,7 +131,7 @@ func lint(ctx context.Context, r *report) {
 		r.pass("gofmt")
 	}
 	check(ctx, r, "go vet", "go", "vet", "-tags", tags, "./...")
-	check(ctx, r, "go vet, all tags", "go", "vet", "-tags", tags+",e2e,contract,bench", "./...")
+	check(ctx, r, "go vet, all tags", "go", "vet", "-tags", allTags, "./...")
 	golangciLint(ctx, r)
 	check(ctx, r, "job for Nomad", "go", "-C", "examples/nomad", "test", ".") // a module of its own
 	vulnerabilities(ctx, r)
@@ -139,7 +140,7 @@ func lint(ctx context.Context, r *report) {
 // golangciLint runs the linter.
 func golangciLint(ctx context.Context, r *report) {
 	if tool, ok := goTool(ctx, r, golangci, "version"); ok {
-		check(ctx, r, "golangci-lint", tool, "run", "--allow-parallel-runners", "--build-tags", tags, "--timeout", "10m", "./...")
+		check(ctx, r, "golangci-lint", tool, "run", "--allow-parallel-runners", "--build-tags", allTags, "--timeout", "10m", "./...")
 	}
 }
 
