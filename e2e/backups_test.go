@@ -201,7 +201,7 @@ func (w *world) restored(up func(), notes string) *world {
 		if w.t.Failed() {
 			w.t.Log(other.Logs(context.Background()))
 		}
-		if err := other.Down(context.Background(), true); err != nil {
+		if err := other.Discard(context.Background()); err != nil {
 			w.t.Error(err)
 		}
 	})

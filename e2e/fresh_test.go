@@ -66,7 +66,7 @@ func TestFreshStack(t *testing.T) {
 		if t.Failed() {
 			t.Log(s.Logs(context.Background()))
 		}
-		if err := s.Down(context.Background(), true); err != nil {
+		if err := s.Discard(context.Background()); err != nil {
 			t.Error(err)
 		}
 	})

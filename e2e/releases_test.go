@@ -116,8 +116,7 @@ func releasedWorld(t *testing.T, r release.Release, set setup, secrets string) *
 		if t.Failed() {
 			t.Log(w.Logs(context.Background()))
 		}
-		_, _ = w.Compose(context.Background(), "kill") // faster than a stop; it fails if nothing runs
-		if err := w.Down(context.Background(), true); err != nil {
+		if err := w.Discard(context.Background()); err != nil {
 			t.Error(err)
 		}
 	})

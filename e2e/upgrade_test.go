@@ -24,7 +24,7 @@ func TestUpgradePage(t *testing.T) {
 	next, err := w.Sibling(w.ctx, "postgres18", "pgquorum:18")
 	w.must(err)
 	t.Cleanup(func() {
-		if err := next.Down(context.Background(), true); err != nil {
+		if err := next.Discard(context.Background()); err != nil {
 			t.Error(err)
 		}
 	})

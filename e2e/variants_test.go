@@ -44,7 +44,7 @@ func copyStack(t *testing.T, root, project string, port int, more ...string) *wo
 		if t.Failed() {
 			t.Log(w.Logs(context.Background()))
 		}
-		if err := w.Down(context.Background(), true); err != nil {
+		if err := w.Discard(context.Background()); err != nil {
 			t.Error(err)
 		}
 	})

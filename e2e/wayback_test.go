@@ -61,7 +61,7 @@ func backupPage(w *world) {
 	restored, err := w.Sibling(w.ctx, "restored", w.image)
 	w.must(err)
 	w.t.Cleanup(func() {
-		if err := restored.Down(context.Background(), true); err != nil {
+		if err := restored.Discard(context.Background()); err != nil {
 			w.t.Error(err)
 		}
 	})

@@ -193,7 +193,7 @@ func quietWorld(t *testing.T, set setup) *world {
 		if t.Failed() && !set.mute {
 			t.Log(s.Logs(context.Background()))
 		}
-		if err := s.Down(context.Background(), true); err != nil {
+		if err := s.Discard(context.Background()); err != nil {
 			t.Error(err)
 		}
 	})

@@ -240,6 +240,15 @@ func (s *Stack) Container(ctx context.Context, node string) (docker.Container, e
 	return docker.Container{ID: ids[0], Host: host, Address: address}, nil
 }
 
+// Discard kills the containers and deletes their data. After a test, nobody needs the hand-over and the checkpoints of an orderly stop.
+func (s *Stack) Discard(ctx context.Context) error {
+	if s.opt.Lab != nil {
+		return nil
+	}
+	_, err := s.Compose(ctx, "down", "--remove-orphans", "-t", "0", "-v")
+	return err
+}
+
 // Wipe removes a node's container and volume and proves that the volume is gone. Up makes the node anew, empty.
 func (s *Stack) Wipe(ctx context.Context, node string) error {
 	c, err := s.Container(ctx, node)
