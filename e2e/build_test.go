@@ -55,7 +55,7 @@ func TestImageWithoutCheckout(t *testing.T) {
 			t.Errorf("%s: the extension is not there", how)
 		}
 	}
-	shell(t.TempDir(), `proxy="$(go env GOPROXY)"; [ "$proxy" != https://proxy.golang.org,direct ] || proxy=
+	shell(t.TempDir(), `proxy=; [ -z "$(go env -changed GOPROXY)" ] || proxy="$(go env GOPROXY)"
 		docker build -t "$IMAGE" --build-arg "BASE=$BASE" --build-arg "GO_IMAGE=$GO" ${proxy:+--build-arg "GOPROXY=$proxy"} "$URL"`,
 		"BASE="+bases[0], "GO="+bases[1], "URL="+server.URL+"/pgquorum/.git")
 	runs("built from a git URL")

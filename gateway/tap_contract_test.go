@@ -17,7 +17,7 @@ import (
 )
 
 // tap stands between a gateway and Postgres, and lets a server end after any message of an answer. All connections of the gateway get the
-// same backend, one after the other: starting one would take most of the time.
+// same backend in turn: starting one would take most of the time.
 type tap struct {
 	t       *testing.T
 	serving sync.Mutex // held as long as a connection has the backend
