@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package pgquorum_test
+package repocheck
 
 import (
 	"io/fs"
@@ -38,7 +38,7 @@ func texts(t *testing.T) map[string]string {
 			}
 			return nil
 		}
-		if ext := filepath.Ext(path); ext == ".go" || ext == ".md" || ext == ".txt" && strings.HasPrefix(path, "testdata/") {
+		if ext := filepath.Ext(path); ext == ".go" || ext == ".md" || ext == ".txt" && strings.HasPrefix(path, self+"/") {
 			text, err := os.ReadFile(path)
 			out[filepath.ToSlash(path)] = string(text)
 			return err

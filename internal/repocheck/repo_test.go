@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// The rules of the house that a compiler does not check: docs/architecture.md says why they are as they are.
-package pgquorum_test
+package repocheck
 
 import (
 	"bytes"

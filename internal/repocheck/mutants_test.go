@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-package pgquorum_test
+package repocheck
 
 import (
 	"bufio"
@@ -41,7 +41,7 @@ type sourceMutant struct {
 // part of a line of the file.
 func readMutants(t *testing.T) []sourceMutant {
 	t.Helper()
-	files, err := filepath.Glob("testdata/mutants/*.txt")
+	files, err := filepath.Glob(self + "/testdata/mutants/*.txt")
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no mutants: %v", err)
 	}

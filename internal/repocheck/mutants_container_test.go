@@ -2,7 +2,7 @@
 
 //go:build e2e && bench
 
-package pgquorum_test
+package repocheck
 
 import (
 	"os"
