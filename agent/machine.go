@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pgquorum/pgquorum/agent/story"
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/agent/statuslog"
 )
 
 // Options are what a Machine knows about its node from the start.
@@ -134,7 +134,7 @@ type Machine struct {
 	rule      cluster.RuleID
 	leadRule  cluster.RuleID // of the leader's tables
 	leadWhy   string
-	story     story.Story
+	story     statuslog.Story
 }
 
 // New makes the machine of a node.
@@ -318,7 +318,7 @@ func (m *Machine) tellStory() {
 	if m.raftLeader == 0 || m.isPrimary() && !m.node.serving {
 		waits = cmp.Or(m.View().Lacking(), waits)
 	}
-	m.tell(m.story.Tell(story.Scene{
+	m.tell(m.story.Tell(statuslog.Scene{
 		Now: m.now, Self: m.opt.Self, State: m.st, Current: m.registered(),
 		Serves: m.isPrimary() && m.node.serving, Follows: m.following() && m.pg.Streaming && !m.electing(), Waits: waits,
 	})...)

@@ -18,8 +18,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/entrypoint/archive"
-	"github.com/pgquorum/pgquorum/entrypoint/early"
 	"github.com/pgquorum/pgquorum/entrypoint/node"
+	"github.com/pgquorum/pgquorum/internal/entrypoint/signals"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
@@ -28,7 +28,7 @@ import (
 // runClusterMode runs a cluster member until its container ends. As root it does only what needs root: it reads the settings and
 // secrets, makes the directories and takes the volume's lock. Everything else runs as the image's postgres user.
 func runClusterMode(ctx context.Context, args []string, in invocation) int {
-	signals, uncatch := early.Signals()
+	signals, uncatch := signals.Signals()
 	defer uncatch()
 	hostname, err := os.Hostname()
 	if err != nil {

@@ -26,9 +26,9 @@ import (
 	"github.com/pgquorum/pgquorum/certs"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
-	"github.com/pgquorum/pgquorum/entrypoint/doors"
-	"github.com/pgquorum/pgquorum/entrypoint/early"
 	"github.com/pgquorum/pgquorum/gateway"
+	"github.com/pgquorum/pgquorum/internal/entrypoint/gatewayproc"
+	"github.com/pgquorum/pgquorum/internal/entrypoint/signals"
 )
 
 // gatewayWait is how long a client waits for a server before it gets an error.
@@ -42,7 +42,7 @@ var errNoGateway = errors.New("the container cannot be a gateway")
 
 // gatewayCommand leads clients to the primary until the container is asked to stop. Its container has no Postgres and no volume.
 func gatewayCommand(ctx context.Context, in invocation) int {
-	signals, release := early.Signals()
+	signals, release := signals.Signals()
 	defer release()
 	cfg, warnings, err := config.ParseGateway(in.env, os.ReadFile)
 	if err != nil {
@@ -73,12 +73,12 @@ func gatewayCommand(ctx context.Context, in invocation) int {
 
 // gatewayOfNode is the gateway of a node, which process 1 starts there.
 func gatewayOfNode(ctx context.Context, in invocation) int {
-	signals, release := early.Signals()
+	signals, release := signals.Signals()
 	defer release()
 	lines := &logQueue{out: in.stderr}
 	defer lines.wait(logLastWait)
 	_, err := untilStop(ctx, signals, func(ctx context.Context) error {
-		return doors.Serve(ctx, func(ctx context.Context, o doors.Order, ports map[gateway.Door]net.Listener) error {
+		return gatewayproc.Serve(ctx, func(ctx context.Context, o gatewayproc.Order, ports map[gateway.Door]net.Listener) error {
 			log := newLogger(config.Config{LogLevel: o.LogLevel, LogFormat: o.LogFormat}, lines).With("process", "gateway")
 			g, err := newGateway(o, log)
 			if err != nil {
@@ -94,7 +94,7 @@ func gatewayOfNode(ctx context.Context, in invocation) int {
 	return exitOK
 }
 
-func newGateway(o doors.Order, log *slog.Logger) (*gateway.Gateway, error) {
+func newGateway(o gatewayproc.Order, log *slog.Logger) (*gateway.Gateway, error) {
 	id, err := certs.Key{Clean: o.Key, Verbatim: o.VerbatimKey}.Gateway("gateway")
 	if err != nil {
 		return nil, err
@@ -113,7 +113,7 @@ func runGateway(ctx context.Context, cfg config.Config, log *slog.Logger) error 
 	if err != nil {
 		return err
 	}
-	g, err := newGateway(doors.Order{Nodes: doors.Nodes(cfg.Members), Key: key.Clean, VerbatimKey: key.Verbatim, TLSOnly: cfg.GatewayTLS == config.TLSRequire}, log)
+	g, err := newGateway(gatewayproc.Order{Nodes: gatewayproc.Nodes(cfg.Members), Key: key.Clean, VerbatimKey: key.Verbatim, TLSOnly: cfg.GatewayTLS == config.TLSRequire}, log)
 	if err != nil {
 		return err
 	}

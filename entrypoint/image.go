@@ -18,8 +18,8 @@ import (
 
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/entrypoint/volume"
+	"github.com/pgquorum/pgquorum/internal/pgctl/initdb"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
-	"github.com/pgquorum/pgquorum/pgctl/first"
 	"github.com/pgquorum/pgquorum/pgctl/kit"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
@@ -42,7 +42,7 @@ func findEntrypoint(env []string) (imageEntrypoint, error) {
 		}
 		return imageEntrypoint{path: path, name: filepath.Base(path)}, nil
 	}
-	path, ours := first.Entrypoint(name, env)
+	path, ours := initdb.Entrypoint(name, env)
 	if !ours {
 		return imageEntrypoint{path: path, name: filepath.Base(path), official: true}, nil
 	}
@@ -101,7 +101,7 @@ func entrypointCommand(ctx context.Context, in invocation) int {
 		err = ctx.Err()
 	}
 	if err == nil {
-		in.env = first.Public(env)
+		in.env = initdb.Public(env)
 		return become(args, in)
 	}
 	if bad, ok := errors.AsType[*config.Error](err); ok {
@@ -111,7 +111,7 @@ func entrypointCommand(ctx context.Context, in invocation) int {
 	if ctx.Err() == nil { // otherwise process 1 says that it was asked to stop
 		fmt.Fprintln(in.stderr, "Error:", err)
 	}
-	if failed, ok := errors.AsType[*first.Failed](err); ok {
+	if failed, ok := errors.AsType[*initdb.Failed](err); ok {
 		return failed.Exit.Status()
 	}
 	return exitFailure
@@ -139,7 +139,7 @@ func makeDatabase(ctx context.Context, args, env []string, in invocation) ([]str
 		return nil, err
 	}
 	if exists(filepath.Join(dataDir, "PG_VERSION")) {
-		return env, first.Unfinished(dataDir)
+		return env, initdb.Unfinished(dataDir)
 	}
 	if empty, err := datadir.New(datadir.Options{Path: dataDir}).Empty(); err != nil || !empty {
 		return nil, errors.Join(err, fmt.Errorf("%s has files and no database: if it is a mount point, set PGDATA to a directory below it", dataDir))
@@ -149,10 +149,10 @@ func makeDatabase(ctx context.Context, args, env []string, in invocation) ([]str
 		return nil, err
 	}
 	defer children.Close()
-	if err := first.Run(ctx, first.Options{
+	if err := initdb.Run(ctx, initdb.Options{
 		DataDir: dataDir, BinDir: bin, Env: env, Args: args, User: user.Name, Start: children.Start, Stdout: in.stdout, Stderr: in.stderr,
 	}); err != nil {
-		return nil, errors.Join(err, first.Clear(dataDir))
+		return nil, errors.Join(err, initdb.Clear(dataDir))
 	}
 	fmt.Fprint(in.stdout, "\nPostgreSQL init process complete; ready for start up.\n\n") // many tools wait for this line
 	return env, nil

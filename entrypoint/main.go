@@ -26,9 +26,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/entrypoint/archive"
-	"github.com/pgquorum/pgquorum/entrypoint/doors"
-	"github.com/pgquorum/pgquorum/entrypoint/early"
 	"github.com/pgquorum/pgquorum/entrypoint/watchdog"
+	"github.com/pgquorum/pgquorum/internal/entrypoint/gatewayproc"
+	"github.com/pgquorum/pgquorum/internal/entrypoint/signals"
 	"github.com/pgquorum/pgquorum/internal/pgctl/libpq"
 	"github.com/pgquorum/pgquorum/internal/scaffold"
 )
@@ -92,7 +92,7 @@ func sections() []section {
 		{"For containers and scripts", []command{
 			{name: "init", help: scaffold.Help, run: initCommand},
 			{name: "run", help: "run Postgres (the container's entrypoint); arguments as for the image's own", run: runCommand},
-			{name: strings.Join(doors.Args, " "), run: gatewayOfNode},
+			{name: strings.Join(gatewayproc.Args, " "), run: gatewayOfNode},
 			{name: "gateway", help: "lead clients to the primary, in a container without Postgres", run: gatewayCommand},
 			{name: "health", help: "for health checks: is this node alive (--ready: and in service)", ask: cli.Health},
 			{name: "ca", help: "print the certificate by which clients verify Postgres (sslmode=verify-full)", ask: cli.CA},
@@ -258,7 +258,7 @@ func watchdogCommand(context.Context, invocation) int { return watchdog.Main() }
 
 // archiveCommand makes the backups of a node. Process 1 starts it there, and nobody else needs it.
 func archiveCommand(ctx context.Context, in invocation) int {
-	signals, release := early.Signals()
+	signals, release := signals.Signals()
 	defer release()
 	_, err := untilStop(ctx, signals, func(ctx context.Context) error {
 		return archive.Serve(ctx, in.env, func(level, format string) *slog.Logger {

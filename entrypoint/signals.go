@@ -7,12 +7,12 @@ import (
 	"os"
 	"syscall"
 
-	"github.com/pgquorum/pgquorum/entrypoint/early"
+	"github.com/pgquorum/pgquorum/internal/entrypoint/signals"
 )
 
 // pendingStop returns the signal that asked the container to stop before it had started anything; 0: there was none.
 func pendingStop() syscall.Signal {
-	signals, release := early.Signals()
+	signals, release := signals.Signals()
 	release()
 	for {
 		select {

@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/config"
-	"github.com/pgquorum/pgquorum/entrypoint/early"
+	"github.com/pgquorum/pgquorum/internal/entrypoint/signals"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
@@ -27,7 +27,7 @@ import (
 // process 1. If Postgres were process 1 itself, it would take every orphan that ends with a code above 1 for a crashed
 // backend, and restart the whole database.
 func runSingle(ctx context.Context, args []string, in invocation) int {
-	signals, stop := early.Signals()
+	signals, stop := signals.Signals()
 	defer stop()
 	warn := func(format string, a ...any) { fmt.Fprintf(in.stderr, "pgquorum: "+format+"\n", a...) }
 	warnings, err := config.CheckSingle(in.env)

@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/pgctl/hacleanup"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
-	"github.com/pgquorum/pgquorum/pgctl/leftover"
 )
 
 // halfDone returns an error if the data of a former cluster member must not be used, because a rewind or clone was interrupted.
@@ -31,7 +31,7 @@ func halfDone(pgdata string) error {
 // leaveCluster prepares a member's data directory for a single server.
 func leaveCluster(pgdata string, warn func(string, ...any)) {
 	// Nobody reads from them any more.
-	slots, err := leftover.DropSlots(pgdata, cluster.IsSlotName)
+	slots, err := hacleanup.DropSlots(pgdata, cluster.IsSlotName)
 	switch {
 	case err != nil:
 		warn("warning: the replication slots of the cluster's other members stay, and Postgres keeps all WAL for them: %v", err)

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/gateway/keep"
+	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
 )
 
 // cancel passes a request to cancel on to the server that runs the statement now. One that still waits for a server is not sent.
@@ -83,7 +83,7 @@ func sendCancel(ctx context.Context, to Target, key []byte) error {
 	defer func() { _ = c.Close() }()
 	_ = c.SetDeadline(time.Now().Add(serverLimit))
 	m := binary.BigEndian.AppendUint32(nil, uint32(8+len(key)))
-	m = binary.BigEndian.AppendUint32(m, keep.CancelRequest)
+	m = binary.BigEndian.AppendUint32(m, pgsession.CancelRequest)
 	if _, err = c.Write(append(m, key...)); err == nil {
 		_, _ = c.Read(make([]byte, 1)) // its end
 	}

@@ -22,7 +22,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"github.com/pgquorum/pgquorum/gateway/keep"
+	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
 
@@ -102,7 +102,7 @@ func newBench(t *testing.T, pg *pgtest.Server) *bench {
 	b := &bench{changing: &changing{lab: newKept(t, 3*patience, p.serve, p.serve), epoch: 1}, tap: p, user: filepath.Base(t.Name())}
 	b.addRole(pg, b.user)
 	address := "127.0.0.1:" + strconv.Itoa(pg.Port)
-	b.direct, p.backend = b.connect(address, "direct", ""), &keep.Conn{Conn: b.connect(address, "gateway", "").Conn}
+	b.direct, p.backend = b.connect(address, "direct", ""), &pgsession.Conn{Conn: b.connect(address, "gateway", "").Conn}
 	t.Cleanup(func() {
 		p.idle()
 		_, _ = b.direct.Conn.Close(), p.backend.Close()

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/pgquorum/pgquorum/gateway/keep"
+	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
 )
 
 // hear passes on what a server says, until it ends. Then it judges what that means for the client.
@@ -91,7 +91,7 @@ func (k *kept) lose() (last []byte, stopped bool) {
 	return k.s.Last(), k.stopped
 }
 
-func (k *kept) judge(reset bool) keep.Verdict {
+func (k *kept) judge(reset bool) pgsession.Verdict {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if reset {
@@ -119,7 +119,7 @@ func (k *kept) survive() {
 // onPurpose reports whether a server has ended a session and goes on, as when an administrator ends it or it was idle for too long. last is
 // its last word.
 func (g *Gateway) onPurpose(ctx context.Context, to Target, last []byte) bool {
-	switch (&keep.Refused{Message: last}).Code() {
+	switch (&pgsession.Refused{Message: last}).Code() {
 	case "57P02", "57P03": // it has crashed, or starts
 		return false
 	case "57P01": // it stops, or an administrator has ended this session

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/pgquorum/pgquorum/gateway/keep"
+	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
 )
 
 const (
@@ -26,13 +26,13 @@ const (
 type kept struct {
 	g      *Gateway
 	raw    *net.TCPConn
-	client *keep.Client
+	client *pgsession.Client
 	open   atomic.Bool   // its transaction, or something was not answered yet
 	alone  atomic.Bool   // it has no server until it asks something
 	wake   chan struct{} // has a value when something has changed that the client's next message may wait for
 
 	mu      sync.Mutex
-	s       *keep.Session
+	s       *pgsession.Session
 	server  *backend // nil: none until the client asks something
 	busy    bool     // somebody judges the end of a server, or looks for the next one
 	last    Target   // the last server
@@ -47,20 +47,20 @@ type kept struct {
 // backend is a kept client's connection to a Postgres.
 type backend struct {
 	*session
-	*keep.Server
+	*pgsession.Server
 	to Target
 }
 
 // hold is one client's connection, from its first message to its end.
 func (g *Gateway) hold(ctx context.Context, raw *net.TCPConn, first []byte) {
-	k := &kept{g: g, raw: raw, s: keep.NewSession(), wake: make(chan struct{}, 1)}
+	k := &kept{g: g, raw: raw, s: pgsession.NewSession(), wake: make(chan struct{}, 1)}
 	defer k.survive()
 	logged := context.AfterFunc(ctx, func() { _ = raw.Close() })
 	defer logged()
 	if !k.greet(ctx, first) {
 		return
 	}
-	b, err := k.reach(ctx, greeting, func(c net.Conn) (*keep.Server, error) { return k.client.Admit(ctx, c, g.verifier(ctx)) })
+	b, err := k.reach(ctx, greeting, func(c net.Conn) (*pgsession.Server, error) { return k.client.Admit(ctx, c, g.verifier(ctx)) })
 	if err != nil {
 		k.refuse(err)
 		return
@@ -100,7 +100,7 @@ func (k *kept) greet(ctx context.Context, first []byte) bool {
 		k.g.refuse(k.raw, first, cannotConnect, "the gateway cannot let anybody in now, try again: "+err.Error())
 		return false
 	}
-	if k.client, err = keep.Greet(ctx, k.raw, first, conf); err != nil {
+	if k.client, err = pgsession.Greet(ctx, k.raw, first, conf); err != nil {
 		return false
 	}
 	if k.client.Cancel != nil {
@@ -118,7 +118,7 @@ func hurry(s *session, limit time.Duration) (done func() bool) {
 }
 
 // reach connects to the primary, as for any client, and logs in there, for which it has a limited time.
-func (k *kept) reach(ctx context.Context, limited time.Duration, login func(net.Conn) (*keep.Server, error)) (*backend, error) {
+func (k *kept) reach(ctx context.Context, limited time.Duration, login func(net.Conn) (*pgsession.Server, error)) (*backend, error) {
 	for limit := time.Now().Add(k.g.opt.Wait); ; {
 		s := k.g.enter(k.raw, ToPrimary)
 		if s == nil {
@@ -168,7 +168,7 @@ type unserved string
 func (u unserved) Error() string { return string(u) }
 
 func (k *kept) refuse(err error) {
-	var no *keep.Refused
+	var no *pgsession.Refused
 	if errors.As(err, &no) {
 		k.g.opt.Log.Info("a client was refused", "address", k.raw.RemoteAddr().String(), "reason", no.Error())
 		_, _ = k.client.Write(no.Message)
@@ -295,7 +295,7 @@ func (k *kept) move(ctx context.Context, again []byte) {
 	k.mu.Lock()
 	k.repeats = len(again) > 0
 	k.mu.Unlock()
-	b, err := k.reach(ctx, min(returning, k.g.opt.Wait), func(c net.Conn) (*keep.Server, error) { return k.client.Return(ctx, c) })
+	b, err := k.reach(ctx, min(returning, k.g.opt.Wait), func(c net.Conn) (*pgsession.Server, error) { return k.client.Return(ctx, c) })
 	if err == nil {
 		err = k.restore(b)
 	}

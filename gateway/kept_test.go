@@ -26,7 +26,7 @@ import (
 	"github.com/pgquorum/pgquorum/certs"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
-	"github.com/pgquorum/pgquorum/gateway/keep"
+	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
 	"github.com/pgquorum/pgquorum/lookup"
 	"github.com/pgquorum/pgquorum/pgctl/password"
 )
@@ -66,12 +66,12 @@ func newKept(t *testing.T, wait time.Duration, a, b serve) *lab {
 
 // letIn is Postgres' part of a login with a password.
 func letIn(t *testing.T, c net.Conn, stored string, pair tls.Certificate) *pgproto3.Backend {
-	v, err := keep.ParseVerifier(stored)
+	v, err := pgsession.ParseVerifier(stored)
 	if err != nil {
 		t.Error(err)
 		return nil
 	}
-	b, check := pgproto3.NewBackend(c, c), &keep.Check{Verifier: v}
+	b, check := pgproto3.NewBackend(c, c), &pgsession.Check{Verifier: v}
 	say := func(all ...pgproto3.BackendMessage) {
 		for _, m := range all {
 			b.Send(m)
@@ -82,7 +82,7 @@ func letIn(t *testing.T, c net.Conn, stored string, pair tls.Certificate) *pgpro
 	if _, ok := m.(*pgproto3.SSLRequest); ok {
 		_, _ = c.Write([]byte{'S'})
 		c = tls.Server(c, &tls.Config{Certificates: []tls.Certificate{pair}})
-		b, check.Binding = pgproto3.NewBackend(c, c), keep.Binding(pair.Leaf)
+		b, check.Binding = pgproto3.NewBackend(c, c), pgsession.Binding(pair.Leaf)
 		_, err = b.ReceiveStartupMessage()
 	}
 	if err != nil {
@@ -204,7 +204,7 @@ func answers(b *pgproto3.Backend, _ net.Conn) {
 func TestDefect(t *testing.T) {
 	l := newKept(t, patience, answers, nil)
 	victim := l.login()
-	l.wait(func(k *kept) bool { k.s = new(keep.Session); return true }) // it has no maps, and cannot remember a portal
+	l.wait(func(k *kept) bool { k.s = new(pgsession.Session); return true }) // it has no maps, and cannot remember a portal
 	other := l.login()
 	victim.Frontend.Send(&pgproto3.Parse{Query: "begin"})
 	victim.Frontend.Send(&pgproto3.Bind{})

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/pgquorum/pgquorum/gateway/keep"
+	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
 )
 
 const serverSecret = "as long as one of protocol 3.2 is"
@@ -46,12 +46,12 @@ func TestCancelOverTLS(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	ask(raw, keep.TLSRequest)
+	ask(raw, pgsession.TLSRequest)
 	if _, err := io.ReadFull(raw, make([]byte, 1)); err != nil {
 		t.Fatal(err)
 	}
 	c := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12}) //nolint:gosec // a version that sends nothing else then
-	ask(c, keep.CancelRequest, []byte("a key that nobody has")...)
+	ask(c, pgsession.CancelRequest, []byte("a key that nobody has")...)
 	if last, err := io.ReadAll(raw); err != nil || len(last) == 0 || last[0] != alert {
 		t.Errorf("the connection ends with %x, %v", last, err)
 	}

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/gateway/keep"
+	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
 	"github.com/pgquorum/pgquorum/lookup"
 )
 
@@ -293,15 +293,15 @@ func (g *Gateway) certificate(ctx context.Context) (*tls.Config, error) {
 }
 
 // verifier finds what Postgres stores of a user's password.
-func (g *Gateway) verifier(ctx context.Context) func(string) (keep.Verifier, error) {
-	return func(user string) (keep.Verifier, error) {
-		a, err := g.ask(ctx, user[:min(len(user), keep.NameMax)]) // Postgres cuts a name there too
+func (g *Gateway) verifier(ctx context.Context) func(string) (pgsession.Verifier, error) {
+	return func(user string) (pgsession.Verifier, error) {
+		a, err := g.ask(ctx, user[:min(len(user), pgsession.NameMax)]) // Postgres cuts a name there too
 		if err != nil {
-			return keep.Verifier{}, err
+			return pgsession.Verifier{}, err
 		}
 		if a.Verifier == "" {
-			return keep.Nobody(user, g.secret[:]), nil
+			return pgsession.Nobody(user, g.secret[:]), nil
 		}
-		return keep.ParseVerifier(a.Verifier)
+		return pgsession.ParseVerifier(a.Verifier)
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"github.com/pgquorum/pgquorum/gateway/keep"
+	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
 )
 
 const (
@@ -58,7 +58,7 @@ func (g *Gateway) refuse(client net.Conn, first []byte, code, message string) {
 // secured refuses a client that does not begin with TLS, and returns nil. A request to cancel a statement may come in the clear, as most
 // drivers send it.
 func (g *Gateway) secured(ctx context.Context, client *net.TCPConn, first []byte) []byte {
-	if binary.BigEndian.Uint32(first[4:]) == keep.GSSRequest { // the next one may be for TLS
+	if binary.BigEndian.Uint32(first[4:]) == pgsession.GSSRequest { // the next one may be for TLS
 		if _, err := client.Write([]byte{'N'}); err != nil {
 			return nil
 		}
@@ -66,7 +66,7 @@ func (g *Gateway) secured(ctx context.Context, client *net.TCPConn, first []byte
 			return nil
 		}
 	}
-	if code := binary.BigEndian.Uint32(first[4:]); first[0] == keep.DirectTLS || code == keep.TLSRequest || code == keep.CancelRequest {
+	if code := binary.BigEndian.Uint32(first[4:]); first[0] == pgsession.DirectTLS || code == pgsession.TLSRequest || code == pgsession.CancelRequest {
 		return first
 	}
 	g.opt.Log.Info("a client was refused", "address", client.RemoteAddr().String(), "reason", "it does not use TLS")

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/pgquorum/pgquorum/gateway/keep"
+	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
 )
 
 const (
@@ -134,7 +134,7 @@ func (g *Gateway) serve(ctx context.Context, client *net.TCPConn, d Door) {
 		g.refuse(client, first, noRoom, "the gateway has too many clients")
 		return
 	}
-	s.cancels = binary.BigEndian.Uint32(first[4:]) == keep.CancelRequest
+	s.cancels = binary.BigEndian.Uint32(first[4:]) == pgsession.CancelRequest
 	if why := g.reach(ctx, s, d, until); why != "" {
 		g.leave(s) // before the client is told, who may be slow: others wait for its place
 		s.hangUp()
@@ -164,7 +164,7 @@ func (g *Gateway) hear(ctx context.Context, client *net.TCPConn) []byte {
 		return nil
 	}
 	n := int(binary.BigEndian.Uint32(head))
-	if head[0] == keep.DirectTLS {
+	if head[0] == pgsession.DirectTLS {
 		n = tlsHeader + int(binary.BigEndian.Uint16(head[3:]))
 	}
 	if n < firstMin || n > firstMax {

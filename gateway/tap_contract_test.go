@@ -13,7 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"github.com/pgquorum/pgquorum/gateway/keep"
+	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
 )
 
 // tap stands between a gateway and Postgres, and lets a server end after any message of an answer. All connections of the gateway get the
@@ -21,7 +21,7 @@ import (
 type tap struct {
 	t       *testing.T
 	serving sync.Mutex // held as long as a connection has the backend
-	backend *keep.Conn
+	backend *pgsession.Conn
 
 	mu      sync.Mutex
 	gateway net.Conn // its last connection
@@ -48,7 +48,7 @@ func (p *tap) serve(_ *pgproto3.Backend, gateway net.Conn) {
 	p.mu.Unlock()
 	var answers sync.WaitGroup
 	answers.Go(func() { p.answer(gateway) })
-	for from := (&keep.Conn{Conn: gateway}); ; {
+	for from := (&pgsession.Conn{Conn: gateway}); ; {
 		b, _, err := from.Next()
 		if err != nil {
 			break

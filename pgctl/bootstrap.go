@@ -18,10 +18,10 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/internal/pgctl/hacleanup"
+	"github.com/pgquorum/pgquorum/internal/pgctl/initdb"
 	"github.com/pgquorum/pgquorum/internal/pgctl/libpq"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
-	"github.com/pgquorum/pgquorum/pgctl/first"
-	"github.com/pgquorum/pgquorum/pgctl/leftover"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
@@ -90,7 +90,7 @@ func (p *Postgres) runInit(ctx context.Context) error {
 	args := append([]string{"postgres"}, server...)
 	if path, err := proc.Lookup(p.opt.EnsureInit, env); err == nil {
 		run.name, run.args = path, args
-	} else if path, ours := first.Entrypoint(p.opt.Entrypoint, env); !ours {
+	} else if path, ours := initdb.Entrypoint(p.opt.Entrypoint, env); !ours {
 		run.name, run.path, run.args = "bash", true, append([]string{"-c", sourcedInit, "init", path}, args...)
 	} else {
 		if path != "" {
@@ -106,11 +106,11 @@ func (p *Postgres) runInit(ctx context.Context) error {
 }
 
 func (p *Postgres) ownInit(ctx context.Context, env, args []string, out *initOutput) error {
-	err := first.Run(ctx, first.Options{
+	err := initdb.Run(ctx, initdb.Options{
 		DataDir: p.opt.DataDir, BinDir: p.opt.BinDir, Env: env, Args: args, User: p.opt.OSUser, Start: p.opt.Children.Start,
 		Stdout: &capture{also: p.opt.Stdout, line: out.stdout}, Stderr: &capture{also: p.opt.Stderr, line: out.stderr},
 	})
-	if e, ok := errors.AsType[*first.Failed](err); ok {
+	if e, ok := errors.AsType[*initdb.Failed](err); ok {
 		return fmt.Errorf("%s (%v)", cmp.Or(out.reason(), e.What), e.Exit)
 	}
 	return err
@@ -233,7 +233,7 @@ func (p *Postgres) prepare(ctx context.Context) error {
 	if exists(p.dataFile("standby.signal")) || exists(p.dataFile("recovery.signal")) {
 		return errors.New("it belongs to a standby: promote it, or take the primary's")
 	}
-	did, err := leftover.Clear(p.opt.DataDir)
+	did, err := hacleanup.Clear(p.opt.DataDir)
 	for _, what := range did {
 		p.opt.Log.Warn("data of another cluster", "changed", what)
 	}

@@ -22,11 +22,11 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/pgctl/hacleanup"
 	"github.com/pgquorum/pgquorum/pgctl/collate"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/kit"
-	"github.com/pgquorum/pgquorum/pgctl/leftover"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/pgctl/slots"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
@@ -215,7 +215,7 @@ func (p *Postgres) MissingLibraries(dir string) string {
 	if lib == "" || set["dynamic_library_path"] != "" { // Postgres itself will say it
 		return ""
 	}
-	return leftover.Missing(set["shared_preload_libraries"], func(name string) bool { return exists(filepath.Join(lib, name+".so")) })
+	return hacleanup.Missing(set["shared_preload_libraries"], func(name string) bool { return exists(filepath.Join(lib, name+".so")) })
 }
 
 // Recover continues a rewind or clone that was interrupted; see datadir. Call it at the start, before anything else.

@@ -16,8 +16,8 @@ import (
 
 	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/pgctl/initdb"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
-	"github.com/pgquorum/pgquorum/pgctl/first"
 	"github.com/pgquorum/pgquorum/pgctl/kit"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
@@ -93,7 +93,7 @@ func (p *Postgres) named() []string {
 	if p.opt.OSUser != "" {
 		return p.env
 	}
-	return append(slices.Clone(p.env), first.Named(filepath.Join(p.opt.RunDir, "passwd"), p.replace)...)
+	return append(slices.Clone(p.env), initdb.Named(filepath.Join(p.opt.RunDir, "passwd"), p.replace)...)
 }
 
 func exists(path string) bool {

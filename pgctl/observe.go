@@ -17,11 +17,11 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/pgctl/indexcheck"
+	"github.com/pgquorum/pgquorum/internal/pgctl/logmsg"
+	"github.com/pgquorum/pgquorum/internal/pgctl/xactstatus"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
-	"github.com/pgquorum/pgquorum/pgctl/fate"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
-	"github.com/pgquorum/pgquorum/pgctl/sorted"
-	"github.com/pgquorum/pgquorum/pgctl/translated"
 	"github.com/pgquorum/pgquorum/pgctl/versions"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
@@ -181,8 +181,8 @@ func (p *Postgres) cancelWords(bin string) []string {
 		lc = cmp.Or(lc, proc.Variable(p.env, name))
 	}
 	words := []string{waitCancelled}
-	of := translated.Params{Bin: bin, Major: p.major(), LC: lc, Env: func(name string) string { return proc.Variable(p.env, name) }}
-	if text := translated.Message(of, waitCancelled); text != "" {
+	of := logmsg.Params{Bin: bin, Major: p.major(), LC: lc, Env: func(name string) string { return proc.Variable(p.env, name) }}
+	if text := logmsg.Message(of, waitCancelled); text != "" {
 		words = append(words, text)
 	}
 	return words
@@ -271,7 +271,7 @@ func (p *Postgres) Fate(ctx context.Context, id cluster.TransactionID) (cluster.
 	find := func(t cluster.Timeline, end cluster.LSN, text string) (wal.Found, error) {
 		return wal.Message(p.opt.DataDir, t, end, cluster.MessagePrefix, text)
 	}
-	return fate.Of(ctx, fate.Params{Ask: ask, Find: find, Barrier: barrier}, id)
+	return xactstatus.Of(ctx, xactstatus.Params{Ask: ask, Find: find, Barrier: barrier}, id)
 }
 
 // compareLimit bounds the look at versions. Checking indexes may take much longer.
@@ -279,19 +279,19 @@ const compareLimit = 10 * time.Minute
 
 // Compare compares the data with this node's image, and looks for indexes that standbys do not have. If collations differ, it checks the
 // indexes on texts. It opens a short session for each question, one after the other.
-func (p *Postgres) Compare(ctx context.Context, job sorted.Job, tell func(string)) (versions.Findings, sorted.Result, error) {
+func (p *Postgres) Compare(ctx context.Context, job indexcheck.Job, tell func(string)) (versions.Findings, indexcheck.Result, error) {
 	first, cancel := context.WithTimeout(ctx, compareLimit)
 	defer cancel()
 	found, err := versions.Compare(first, p.askIn)
 	if err != nil {
-		return found, sorted.Result{}, err
+		return found, indexcheck.Result{}, err
 	}
 	p.mu.Lock()
 	if p.applied.commit() != "on" { // in async mode nobody waits
 		found.Lowered = nil
 	}
 	p.mu.Unlock()
-	texts, err := sorted.Check(ctx, sorted.Params{
+	texts, err := indexcheck.Check(ctx, indexcheck.Params{
 		Ask: p.askIn, File: filepath.Join(p.opt.StateDir, "sorted.json"), Role: conf.SQLName(p.opt.ReplUser), Tell: tell, Job: job,
 	}, &found)
 	return found, texts, err

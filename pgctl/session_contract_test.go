@@ -21,7 +21,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/pgctl/sorted"
+	"github.com/pgquorum/pgquorum/internal/pgctl/indexcheck"
 )
 
 // as opens a session of that role in that database.
@@ -100,7 +100,7 @@ func TestContractCheckIndexes(t *testing.T) {
 	w.sql(a, "CREATE TABLE t (x text COLLATE mine PRIMARY KEY); UPDATE pg_collation SET collversion = '1.0' WHERE collname = 'mine'")
 	compare := func(want cluster.Texts, advice int) {
 		t.Helper()
-		_, texts, err := a.Compare(w.ctx, sorted.Job{Epoch: 1}, func(string) {})
+		_, texts, err := a.Compare(w.ctx, indexcheck.Job{Epoch: 1}, func(string) {})
 		if err != nil || texts.Texts != want || len(texts.Advice) != advice {
 			t.Fatalf("%+v, %v", texts, err)
 		}

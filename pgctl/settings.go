@@ -17,9 +17,9 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/pgctl/hacleanup"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/gate"
-	"github.com/pgquorum/pgquorum/pgctl/leftover"
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
@@ -152,7 +152,7 @@ func (p *Postgres) write(s Settings, durably bool) (changed bool, err error) {
 	text, err := conf.Managed(conf.ManagedParams{
 		Version: p.major(), SyncNames: s.SyncNames, SyncK: s.SyncK, SyncCommit: s.commit(), Recovery: s.Recovery,
 		WALInitZero: s.WALInitZero, SlotName: SlotName(p.opt.Incarnation),
-		Awaited: s.Awaited, CopySlots: copies, Feedback: copies || s.Recovery && leftover.Logical(p.opt.DataDir),
+		Awaited: s.Awaited, CopySlots: copies, Feedback: copies || s.Recovery && hacleanup.Logical(p.opt.DataDir),
 		User: p.userSettings(), Limits: limits, Extra: extra, ReadOnly: refuses,
 	})
 	if err != nil {

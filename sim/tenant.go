@@ -9,13 +9,13 @@ import (
 	"strings"
 
 	"github.com/pgquorum/pgquorum/agent"
-	"github.com/pgquorum/pgquorum/gateway/keep"
+	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
 )
 
-// tenant is a client of a gateway whose session stays when the primary changes: the real keep.Session, in a world of simulated servers.
+// tenant is a client of a gateway whose session stays when the primary changes: the real pgsession.Session, in a world of simulated servers.
 type tenant struct {
 	e     *entry
-	s     *keep.Session
+	s     *pgsession.Session
 	g     *guest // its connection to a server; nil: none
 	to    *server
 	todo  []string // what is left of its transaction
@@ -38,7 +38,7 @@ type fates struct {
 }
 
 func (e *entry) rent() {
-	t := &tenant{e: e, s: keep.NewSession()}
+	t := &tenant{e: e, s: pgsession.NewSession()}
 	e.tenants = append(e.tenants, t)
 	t.run()
 }

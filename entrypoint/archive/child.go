@@ -19,7 +19,7 @@ import (
 	"github.com/pgquorum/pgquorum/backup"
 	"github.com/pgquorum/pgquorum/backup/bucket"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/entrypoint/beside"
+	"github.com/pgquorum/pgquorum/internal/entrypoint/subprocess"
 	"github.com/pgquorum/pgquorum/pgctl/kit"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
@@ -37,7 +37,7 @@ const nice = 10
 // Serve is the child: it makes backups until ctx ends, or until process 1 does not need it any more. env is for programs that it starts.
 func Serve(ctx context.Context, env []string, logger func(level, format string) *slog.Logger) error {
 	var o order
-	control, r, err := beside.Open(&o)
+	control, r, err := subprocess.Open(&o)
 	if err != nil {
 		return err
 	}

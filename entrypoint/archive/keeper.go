@@ -20,7 +20,7 @@ import (
 	"github.com/pgquorum/pgquorum/backup"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
-	"github.com/pgquorum/pgquorum/entrypoint/beside"
+	"github.com/pgquorum/pgquorum/internal/entrypoint/subprocess"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
@@ -87,7 +87,7 @@ func (k *Keeper) Run(ctx context.Context) {
 			k.show(last)
 		}
 	}()
-	beside.Keep(keep, k.Log, "backups", k.start, k.endLimit()+endMargin)
+	subprocess.Keep(keep, k.Log, "backups", k.start, k.endLimit()+endMargin)
 	if !last.Elected && last.Wrote == nil {
 		return
 	}
@@ -133,7 +133,7 @@ func (k *Keeper) start() (*proc.Child, error) {
 		return nil, fmt.Errorf("start the backups: %w", err)
 	}
 	cfg, pg := k.Config, k.Postgres
-	ours, theirs, err := beside.Pair(order{
+	ours, theirs, err := subprocess.Pair(order{
 		Setup: backup.Setup{
 			Address: cfg.Backup, Credentials: credentials(cfg), Keep: cfg.BackupKeep, Cluster: cfg.Cluster, Node: string(pg.Node),
 			DataDir: pg.DataDir, TrialDir: filepath.Join(pg.StateDir, "trial"), CopyFile: filepath.Join(pg.StateDir, "backups-refused"), Program: program,
@@ -151,7 +151,7 @@ func (k *Keeper) start() (*proc.Child, error) {
 			env = append(env, kv)
 		}
 	}
-	spec, err := beside.Spec(Args, env, theirs)
+	spec, err := subprocess.Spec(Args, env, theirs)
 	if err != nil {
 		return nil, fmt.Errorf("start the backups: %w", err)
 	}

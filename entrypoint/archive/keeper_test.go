@@ -9,7 +9,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/backup"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/entrypoint/beside"
+	"github.com/pgquorum/pgquorum/internal/entrypoint/subprocess"
 )
 
 // TestStall: process 1 tells of backups that stand still, whatever their own process says.
@@ -51,7 +51,7 @@ func TestStall(t *testing.T) {
 
 // TestChildReadsNothing: a child that hangs does not hold up process 1, and is replaced.
 func TestChildReadsNothing(t *testing.T) {
-	ours, theirs, err := beside.Pair(order{})
+	ours, theirs, err := subprocess.Pair(order{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -20,7 +20,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/entrypoint/archive"
-	"github.com/pgquorum/pgquorum/entrypoint/doors"
+	"github.com/pgquorum/pgquorum/internal/entrypoint/gatewayproc"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/raft"
 )
@@ -96,12 +96,12 @@ func (n *node) servers(ctx context.Context) ([]component, error) {
 // openDoors opens the ports of this node's own gateway.
 func (n *node) openDoors(ctx context.Context) error {
 	cfg := &n.opt.Config
-	ports, err := doors.Listen(ctx, cfg.Listen, cfg.GatewayPort)
+	ports, err := gatewayproc.Listen(ctx, cfg.Listen, cfg.GatewayPort)
 	if err != nil {
 		return err
 	}
-	n.doors, err = doors.New(doors.Options{
-		Order:    doors.Order{Nodes: doors.Nodes(cfg.Members), Key: n.key, VerbatimKey: n.verbatimKey, TLSOnly: cfg.GatewayTLS == config.TLSRequire, LogLevel: cfg.LogLevel, LogFormat: cfg.LogFormat},
+	n.doors, err = gatewayproc.New(gatewayproc.Options{
+		Order:    gatewayproc.Order{Nodes: gatewayproc.Nodes(cfg.Members), Key: n.key, VerbatimKey: n.verbatimKey, TLSOnly: cfg.GatewayTLS == config.TLSRequire, LogLevel: cfg.LogLevel, LogFormat: cfg.LogFormat},
 		Children: n.opt.Children, Log: n.log,
 		Env: slices.DeleteFunc(slices.Clone(n.opt.Postgres.Env), func(kv string) bool { return !strings.HasPrefix(kv, "TZ=") }), // for its log
 	}, ports)

@@ -19,8 +19,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/config"
-	"github.com/pgquorum/pgquorum/entrypoint/doors"
 	"github.com/pgquorum/pgquorum/gateway"
+	"github.com/pgquorum/pgquorum/internal/entrypoint/gatewayproc"
 	"github.com/pgquorum/pgquorum/raft"
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
@@ -300,7 +300,7 @@ func (k *links) nodes() []gateway.Node {
 		all = append(all, config.Peer(p))
 	}
 	slices.SortFunc(all, func(a, b config.Peer) int { return cmp.Compare(a.Name, b.Name) })
-	return doors.Nodes(all)
+	return gatewayproc.Nodes(all)
 }
 
 // mayJoin reports whether a node may ask to join: only for itself, and under a name that is free to it (PROTOCOL 9.12). Every node

@@ -23,10 +23,10 @@ import (
 	"github.com/pgquorum/pgquorum/api/sql"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
-	"github.com/pgquorum/pgquorum/entrypoint/doors"
 	"github.com/pgquorum/pgquorum/entrypoint/watchdog"
 	"github.com/pgquorum/pgquorum/gateway"
 	"github.com/pgquorum/pgquorum/internal/entrypoint/format1"
+	"github.com/pgquorum/pgquorum/internal/entrypoint/gatewayproc"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
@@ -65,9 +65,9 @@ type node struct {
 	tr          atomic.Pointer[transport.Transport]
 	links       *links
 	gateways    *gateway.Host
-	key         []byte       // of the gateways, stretched
-	verbatimKey []byte       // its other spelling, as in certs.Key
-	doors       *doors.Doors // of this node's own gateway; nil: it has none
+	key         []byte             // of the gateways, stretched
+	verbatimKey []byte             // its other spelling, as in certs.Key
+	doors       *gatewayproc.Doors // of this node's own gateway; nil: it has none
 
 	collations collations
 

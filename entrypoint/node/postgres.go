@@ -11,13 +11,13 @@ import (
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/internal/pgctl/indexcheck"
 	"github.com/pgquorum/pgquorum/internal/pgctl/walarchive"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgctl/basebackup"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/discarded"
 	"github.com/pgquorum/pgquorum/pgctl/promote"
-	"github.com/pgquorum/pgquorum/pgctl/sorted"
 	"github.com/pgquorum/pgquorum/pgctl/tablespace"
 	"github.com/pgquorum/pgquorum/pgctl/versions"
 )
@@ -86,7 +86,7 @@ type postgres interface {
 	EndPretenders(ctx context.Context) error
 	RefuseWrites(ctx context.Context, refuse bool) error
 	EndSessions(ctx context.Context, which cluster.Sessions, since time.Duration) (int, error)
-	Compare(ctx context.Context, job sorted.Job, tell func(string)) (versions.Findings, sorted.Result, error)
+	Compare(ctx context.Context, job indexcheck.Job, tell func(string)) (versions.Findings, indexcheck.Result, error)
 	Obstacle(ctx context.Context, members []cluster.Place) (why string, err error)
 	ArchiveKeeper() *walarchive.Keeper
 	Hoard(ctx context.Context) (why string, err error)

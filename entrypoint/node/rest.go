@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/agent"
-	"github.com/pgquorum/pgquorum/entrypoint/beside"
+	"github.com/pgquorum/pgquorum/internal/entrypoint/subprocess"
 )
 
 // beat is the one timer for everything that a node at rest does regularly, so that it wakes up once for all of it. It is a timer
@@ -95,11 +95,11 @@ type pace struct {
 	calm *atomic.Bool
 	due  chan struct{}
 	use  func(processors int) (before int) // runtime.GOMAXPROCS
-	free func()                            // beside.GiveBack
+	free func()                            // subprocess.GiveBack
 }
 
 func newPace() pace {
-	return pace{calm: new(atomic.Bool), due: make(chan struct{}, 1), use: runtime.GOMAXPROCS, free: beside.GiveBack}
+	return pace{calm: new(atomic.Bool), due: make(chan struct{}, 1), use: runtime.GOMAXPROCS, free: subprocess.GiveBack}
 }
 
 func (p pace) set(calm bool) {

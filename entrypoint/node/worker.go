@@ -14,9 +14,9 @@ import (
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/entrypoint/archive"
+	"github.com/pgquorum/pgquorum/internal/pgctl/indexcheck"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgctl/discarded"
-	"github.com/pgquorum/pgquorum/pgctl/sorted"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
@@ -96,7 +96,7 @@ func (s *shell) work(ctx context.Context, t agent.Task, progress func(string)) (
 }
 
 func (s *shell) compare(ctx context.Context, t agent.Task, progress func(string)) (agent.Result, error) {
-	job := sorted.Job{Needed: t.Checks, Rebuild: t.Rebuild}
+	job := indexcheck.Job{Needed: t.Checks, Rebuild: t.Rebuild}
 	if t.Primary {
 		job.Epoch = t.Epoch
 	}

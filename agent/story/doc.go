@@ -1,7 +1,0 @@
-// SPDX-License-Identifier: Apache-2.0
-
-// Package story chooses what a node's log tells an operator: one sentence for each change of roles, and one for whatever keeps
-// a node waiting. Every single step is logged too, at the level debug.
-//
-// Start with Story.Tell.
-package story

@@ -1,0 +1,153 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package statuslog
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// waitsLong is how long a node must have waited for the same before the log says so.
+const waitsLong = 3 * time.Second
+
+// Scene is what a node knows at one moment.
+type Scene struct {
+	Now     time.Duration
+	Self    cluster.Incarnation
+	State   *cluster.State
+	Current bool // the state is the cluster's present one, and not read again from the log after a start
+
+	Serves  bool // this node is the primary and lets clients in
+	Follows bool // this node streams from the primary
+	Waits   string
+}
+
+// Story remembers what was told.
+type Story struct {
+	role role // that was told last
+
+	cause  cluster.Cause // of the last election
+	before cluster.NodeName
+
+	durability cluster.Durability
+	members    []cluster.Incarnation
+	away       map[cluster.NodeName]bool
+
+	waits string
+	since time.Duration
+	told  bool
+}
+
+// role is what a node is in an epoch.
+type role struct {
+	epoch           cluster.Epoch
+	serves, follows bool
+}
+
+// Tell returns the sentences that are new.
+func (s *Story) Tell(v Scene) []string {
+	st := v.State
+	if st.Phase == cluster.PhaseElecting && v.Current {
+		s.cause, s.before = st.Election.Cause, st.NameOf(st.Primary())
+	}
+	if !v.Current {
+		return s.waiting(v)
+	}
+	var out []string
+	if now := (role{st.Epoch().Epoch, v.Serves, v.Follows}); now != s.role && (v.Serves || v.Follows) {
+		out = append(out, s.sentence(v))
+		s.role = now
+	}
+	if v.Serves {
+		out = append(out, s.joined(st)...)
+		if st.Pending == nil && !s.durability.Equal(st.D) {
+			s.durability = st.D
+			out = append(out, holds(st))
+		}
+	}
+	return append(out, s.waiting(v)...)
+}
+
+func (s *Story) sentence(v Scene) string {
+	name, epoch := string(v.State.NameOf(v.Self)), v.State.Epoch().Epoch
+	switch {
+	case v.Follows:
+		return name + " follows " + string(v.State.NameOf(v.State.Primary()))
+	case epoch == 1 || epoch == s.role.epoch || s.cause == "":
+		return name + " is the primary"
+	}
+	return name + " is the new primary: " + v.State.WhyElected(epoch, s.cause, s.before)
+}
+
+// joined tells of members that came or went since the last time.
+func (s *Story) joined(st *cluster.State) []string {
+	if slices.EqualFunc(st.Members, s.members, func(m cluster.Member, i cluster.Incarnation) bool { return m.Inc == i }) {
+		return nil
+	}
+	var now []cluster.Incarnation
+	var out []string
+	for _, m := range st.Members {
+		now = append(now, m.Inc)
+		if s.members != nil && !slices.Contains(s.members, m.Inc) {
+			out = append(out, string(m.Name)+" joins the cluster")
+		}
+	}
+	s.members = now
+	return out
+}
+
+// holds says which nodes have a commit before it returns.
+func holds(st *cluster.State) string {
+	primary := string(st.NameOf(st.Primary()))
+	var others []string
+	for _, i := range st.D.Set {
+		if i != st.Primary() {
+			others = append(others, string(st.NameOf(i)))
+		}
+	}
+	switch {
+	case st.D.Mode == cluster.ModeAsync || st.D.K == 0:
+		return "each commit is on " + primary + " before it returns, and on no other node for certain"
+	case len(others) == st.D.K:
+		return "each commit is on " + primary + " and " + strings.Join(others, " and ") + " before it returns"
+	}
+	return fmt.Sprintf("each commit is on %s and on %d of %s before it returns", primary, st.D.K, strings.Join(others, ", "))
+}
+
+// waiting tells what a node has been waiting for since some time, once.
+func (s *Story) waiting(v Scene) []string {
+	if v.Serves || v.Follows || v.Waits != s.waits {
+		s.waits, s.since, s.told = v.Waits, v.Now, false
+		return nil
+	}
+	if s.told || v.Waits == "" || v.Now < s.since+waitsLong {
+		return nil
+	}
+	s.told, s.role = true, role{} // what comes after it is news
+	return []string{v.Waits}
+}
+
+// Gone tells that the last link to a node ended, and how: "'s container died".
+func (s *Story) Gone(name cluster.NodeName, how string) []string {
+	if name == "" || s.away[name] {
+		return nil
+	}
+	if s.away == nil {
+		s.away = map[cluster.NodeName]bool{}
+	}
+	s.away[name] = true
+	return []string{string(name) + how}
+}
+
+// Back tells that a node is in reach again.
+func (s *Story) Back(name cluster.NodeName) []string {
+	if !s.away[name] {
+		return nil
+	}
+	delete(s.away, name)
+	return []string{string(name) + " is in reach again"}
+}

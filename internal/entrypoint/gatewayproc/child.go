@@ -1,0 +1,62 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gatewayproc
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"time"
+
+	"github.com/pgquorum/pgquorum/gateway"
+	"github.com/pgquorum/pgquorum/internal/entrypoint/subprocess"
+)
+
+// started is the time after which the child no longer needs what only its start has used.
+const started = 5 * time.Second
+
+// Serve is the child: run serves the ports until ctx ends.
+func Serve(ctx context.Context, run func(context.Context, Order, map[gateway.Door]net.Listener) error) error {
+	var o Order
+	control, r, err := subprocess.Open(&o)
+	if err != nil {
+		return err
+	}
+	defer control.Close()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	ports := map[gateway.Door]net.Listener{}
+	for _, d := range []gateway.Door{gateway.ToPrimary, gateway.ToStandby, gateway.Passthrough} {
+		f := os.NewFile(uintptr(subprocess.ControlFD+1+int(d)), "port")
+		ln, err := net.FileListener(f) // a copy
+		if err = errors.Join(err, f.Close()); err != nil {
+			return fmt.Errorf("take over a port: %w", err)
+		}
+		ports[d] = port{ln, ctx}
+	}
+	go func() {
+		_, _ = io.Copy(io.Discard, r) // nothing more comes but the end
+		for _, ln := range ports {
+			_ = ln.Close()
+		}
+	}()
+	defer time.AfterFunc(started, subprocess.GiveBack).Stop()
+	return run(ctx, o, ports)
+}
+
+// port is a listener that can be closed while sessions go on: Accept returns only when they shall end too.
+type port struct {
+	net.Listener
+	ctx context.Context
+}
+
+func (p port) Accept() (net.Conn, error) {
+	c, err := p.Listener.Accept()
+	if errors.Is(err, net.ErrClosed) {
+		<-p.ctx.Done()
+	}
+	return c, err
+}

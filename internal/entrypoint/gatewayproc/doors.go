@@ -1,0 +1,146 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gatewayproc
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"strconv"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/gateway"
+	"github.com/pgquorum/pgquorum/internal/entrypoint/subprocess"
+	"github.com/pgquorum/pgquorum/pgctl/proc"
+)
+
+// Args are the arguments with which our program is such a child.
+var Args = []string{"gateway", "--of-this-node"}
+
+// Order is what process 1 tells the child.
+type Order struct {
+	Nodes               []gateway.Node
+	Key                 []byte // of the gateways, stretched
+	VerbatimKey         []byte // its other spelling, as in certs.Key
+	TLSOnly             bool   // as in gateway.Options
+	LogLevel, LogFormat string
+}
+
+// Nodes are the members as a gateway finds them: also its own node at its network address, never at a loopback one (PROTOCOL 16.7).
+func Nodes(members []config.Peer) []gateway.Node {
+	var out []gateway.Node
+	for _, p := range members {
+		out = append(out, gateway.Node{Name: p.Name, Address: net.JoinHostPort(p.Host, strconv.Itoa(p.Port))})
+	}
+	return out
+}
+
+// Options are what Doors are made of.
+type Options struct {
+	Order    Order
+	Children *proc.Children
+	Env      []string // added to what the child gets
+	Log      *slog.Logger
+}
+
+// Listen opens the ports of a node's gateway, in the order of gateway.Door: port, and the next two.
+func Listen(ctx context.Context, host string, port int) ([]net.Listener, error) {
+	var open []net.Listener
+	for _, p := range []int{port, port + 1, port + 2} {
+		ln, err := (&net.ListenConfig{}).Listen(ctx, "tcp", net.JoinHostPort(host, strconv.Itoa(p)))
+		if err != nil {
+			for _, ln := range open {
+				_ = ln.Close()
+			}
+			return nil, fmt.Errorf("listen for the gateway's clients (PGQUORUM_GATEWAY_PORT): %w", err)
+		}
+		open = append(open, ln)
+	}
+	return open, nil
+}
+
+// Doors are the ports of a node's gateway, with the process that serves them.
+type Doors struct {
+	opt Options
+
+	mu      sync.Mutex
+	ports   []*os.File // nil: nobody is let in any more
+	control *os.File   // our end of the child's socket
+}
+
+// New takes the ports over from their listeners.
+func New(opt Options, ports []net.Listener) (*Doors, error) {
+	d := &Doors{opt: opt}
+	for _, ln := range ports {
+		f, err := detach(ln.(*net.TCPListener))
+		if err != nil {
+			return nil, fmt.Errorf("keep the gateway's port: %w", err)
+		}
+		d.ports = append(d.ports, f)
+	}
+	return d, nil
+}
+
+// detach takes a port out of the runtime's sight. Otherwise process 1 would wake up for every newcomer.
+func detach(ln *net.TCPListener) (*os.File, error) {
+	raw, err := ln.SyscallConn()
+	if err != nil {
+		return nil, err
+	}
+	var fd int
+	var failed error
+	err = raw.Control(func(open uintptr) { fd, failed = unix.FcntlInt(open, unix.F_DUPFD_CLOEXEC, 0) })
+	if err = errors.Join(err, failed, ln.Close()); err != nil {
+		return nil, err
+	}
+	return os.NewFile(uintptr(fd), "port"), unix.SetNonblock(fd, false)
+}
+
+// Close lets nobody in any more, in this process and in the child. Sessions go on.
+func (d *Doors) Close() {
+	if d == nil {
+		return
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, f := range d.ports {
+		_ = f.Close()
+	}
+	d.ports = nil
+	_ = d.control.Close()
+}
+
+// Run keeps the child running until ctx ends.
+func (d *Doors) Run(ctx context.Context) error {
+	defer d.Close()
+	subprocess.Keep(ctx, d.opt.Log, "gateway", d.start, 200*time.Millisecond)
+	return nil
+}
+
+func (d *Doors) start() (*proc.Child, error) {
+	ours, theirs, err := subprocess.Pair(d.opt.Order)
+	if err != nil {
+		return nil, fmt.Errorf("start the gateway: %w", err)
+	}
+	defer theirs.Close()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	_ = d.control.Close() // of the last child
+	d.control = ours
+	if d.ports == nil {
+		_ = ours.Close()
+		return nil, subprocess.ErrOver
+	}
+	spec, err := subprocess.Spec(Args, d.opt.Env, theirs, d.ports...)
+	if err != nil {
+		return nil, fmt.Errorf("start the gateway: %w", err)
+	}
+	return d.opt.Children.Start(spec)
+}

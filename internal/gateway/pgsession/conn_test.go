@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgsession
+
+import (
+	"bytes"
+	"math/rand/v2"
+	"net"
+	"testing"
+)
+
+// TestConn: whatever the pieces in which the bytes arrive, and however long a message is, none is lost or cut.
+func TestConn(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 2))
+	var sent []byte
+	var kinds []byte
+	for i := range 200 {
+		n := rng.IntN(50)
+		if i%20 == 0 {
+			n = bufferSize - 10 + rng.IntN(20)
+		}
+		if i%50 == 0 {
+			n = 3 * bufferSize
+		}
+		kind := byte('a' + i%26)
+		kinds = append(kinds, kind)
+		sent = append(sent, encode(kind, make([]byte, n))...)
+	}
+	near, far := net.Pipe()
+	go func() {
+		for b := sent; len(b) > 0; {
+			n := min(len(b), 1+rng.IntN(bufferSize*2))
+			_, _ = far.Write(b[:n])
+			b = b[n:]
+		}
+		_ = far.Close()
+	}()
+	c := &Conn{Conn: near}
+	var got, heard []byte
+	for {
+		b, part, err := c.Next()
+		if err != nil {
+			break
+		}
+		got = append(got, b...)
+		if !part {
+			each(b, func(m message) { heard = append(heard, m.kind) })
+		}
+	}
+	if !bytes.Equal(got, sent) || !bytes.Equal(heard, kinds) {
+		t.Errorf("%d bytes of %d arrived, and the messages %q", len(got), len(sent), heard)
+	}
+	if c.buffer != nil {
+		t.Error("an idle connection holds a buffer")
+	}
+}

@@ -1,0 +1,77 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package hacleanup
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+
+	"github.com/pgquorum/pgquorum/durable"
+)
+
+// standbySlot matches the names that repmgr and pg_auto_failover give.
+var standbySlot = regexp.MustCompile(`^(repmgr_slot_[0-9]+|pgautofailover_standby_[0-9]+)$`)
+
+// ofStandbys tells the slots of the old cluster's standbys from those that somebody else reads from. With Patroni every physical
+// slot is a standby's, unless its settings list it: it drops all others itself.
+func ofStandbys(data string) (func(name string) bool, error) {
+	var patroni struct {
+		Slots  map[string]any   `json:"slots"`
+		Ignore []map[string]any `json:"ignore_slots"`
+	}
+	text, err := os.ReadFile(filepath.Join(data, "patroni.dynamic.json"))
+	if errors.Is(err, fs.ErrNotExist) {
+		return standbySlot.MatchString, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read what Patroni has left: %w", err)
+	}
+	known := json.Unmarshal(text, &patroni) == nil && len(patroni.Ignore) == 0
+	return func(name string) bool {
+		_, listed := patroni.Slots[name]
+		return standbySlot.MatchString(name) || known && !listed && physical(filepath.Join(data, "pg_replslot", name))
+	}, nil
+}
+
+// physical reads a slot's file: a header of 16 bytes, the name in 64, and the number of the database, which only logical slots have.
+func physical(slot string) bool {
+	text, err := os.ReadFile(filepath.Join(slot, "state"))
+	return err == nil && len(text) >= 84 && string(text[80:84]) == "\x00\x00\x00\x00"
+}
+
+// Logical reports whether data hold a logical slot.
+func Logical(data string) bool {
+	dir := filepath.Join(data, "pg_replslot")
+	entries, _ := os.ReadDir(dir)
+	return slices.ContainsFunc(entries, func(e os.DirEntry) bool { return !physical(filepath.Join(dir, e.Name())) })
+}
+
+// DropSlots deletes replication slots from data on which no server runs. Postgres drops a slot by the same renaming: at its next
+// start it deletes directories whose names end with .tmp.
+func DropSlots(data string, which func(name string) bool) (dropped []string, err error) {
+	dir := filepath.Join(data, "pg_replslot")
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	for _, e := range entries {
+		if !which(e.Name()) {
+			continue
+		}
+		slot := filepath.Join(dir, e.Name())
+		if err := durable.Rename(slot, slot+".tmp"); err != nil {
+			return dropped, err
+		}
+		if err := os.RemoveAll(slot + ".tmp"); err != nil {
+			return dropped, err
+		}
+		dropped = append(dropped, e.Name())
+	}
+	return dropped, err
+}

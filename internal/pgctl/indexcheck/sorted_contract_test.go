@@ -1,0 +1,239 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build contract
+
+package indexcheck_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/pgctl/indexcheck"
+	"github.com/pgquorum/pgquorum/pgctl/pgtest"
+	"github.com/pgquorum/pgquorum/pgctl/versions"
+)
+
+// asker opens a session for each question, with the search path of ours.
+func asker(s *pgtest.Server) versions.Ask {
+	return func(ctx context.Context, db, sql string) ([][]string, error) {
+		if db == "" {
+			db = "postgres"
+		}
+		c, err := pgconn.Connect(ctx, fmt.Sprintf("host=%s port=%d user=postgres dbname=%s sslmode=disable options='-c search_path=pg_catalog'", s.Lab.Dir, s.Port, db))
+		if err != nil {
+			return nil, err
+		}
+		defer c.Close(ctx)
+		rows, err := pgtest.Ask(c)(ctx, sql)
+		if e := (*pgconn.PgError)(nil); errors.As(err, &e) && e.Detail != "" {
+			err = fmt.Errorf("%w: %s", err, e.Detail)
+		}
+		return rows, err
+	}
+}
+
+// check looks at a server as its node would.
+func check(t *testing.T, s *pgtest.Server, job indexcheck.Job) indexcheck.Result {
+	t.Helper()
+	found, err := versions.Compare(t.Context(), asker(s))
+	if err != nil {
+		t.Fatal(err)
+	}
+	r, err := indexcheck.Check(t.Context(), indexcheck.Params{
+		Ask: asker(s), File: filepath.Join(s.Lab.Dir, s.Name+".json"), Role: `"repl"`, Tell: func(text string) { t.Log(s.Name, text) }, Job: job,
+	}, &found)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Logf("%s %+v: %+v", s.Name, job, r)
+	return r
+}
+
+// TestContractSorted plays an update of ICU: the same name of a collation stands for other rules, and another version. The standby finds
+// out, the primary rebuilds, and only then the data record the new version.
+func TestContractSorted(t *testing.T) {
+	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
+		p := l.Init("p", "wal_level=replica\nautovacuum=off\n", "--locale=C.UTF-8", "--encoding=UTF8")
+		p.Start()
+		p.One(`create role repl; create collation mine (provider = icu, locale = 'en'); select 1`)
+		p.One(`create table t (x text collate mine primary key, tags text[] collate mine, c text collate "C");
+			insert into t select chr(97 + i % 26) || i, array['a'], i from generate_series(1, 5000) i;
+			create index "My tags" on t using gin (tags); create index on t (c); create unique index part on t (x) where x < 'b'; select 1`)
+		b := p.Backup("b", fmt.Sprintf("primary_conninfo='host=%s port=%d user=postgres'\n", l.Dir, p.Port))
+		b.Start()
+		look := func(s *pgtest.Server, job indexcheck.Job) indexcheck.Result {
+			t.Helper()
+			if s == b {
+				end := p.One("select pg_current_wal_lsn()")
+				pgtest.Wait(t, "the standby to replay", 30*time.Second, func() bool { return s.One("select pg_last_wal_replay_lsn() >= '"+end+"'") == "t" })
+			}
+			return check(t, s, job)
+		}
+		want := func(r indexcheck.Result, texts cluster.Texts, parts ...string) {
+			t.Helper()
+			text := strings.Join(r.Differs, "; ")
+			for _, part := range parts {
+				if !strings.Contains(text, part) {
+					t.Errorf("%q does not say %q", text, part)
+				}
+			}
+			if r.Texts != texts {
+				t.Fatalf("the texts are %q, not %q", r.Texts, texts)
+			}
+		}
+		locale := "colliculocale"
+		if l.Version >= 17 {
+			locale = "colllocale"
+		}
+		records := func(old bool) {
+			t.Helper()
+			if v := p.One("select collversion from pg_collation where collname = 'mine'"); (v == "1.0") != old {
+				t.Fatalf("the data record version %s", v)
+			}
+		}
+		want(look(b, indexcheck.Job{}), cluster.TextsAlike)
+		p.One(`update pg_collation set collversion = '1.0' where collname = 'mine'; select 1`)
+		want(look(b, indexcheck.Job{}), cluster.TextsUnknown, "use the same image on every node") // until the primary has made the extension
+		p.One(`drop index "My tags"; select 1`)                                                   // nothing can check it
+		want(look(p, indexcheck.Job{Epoch: 1}), cluster.TextsAlike)
+		records(false)
+		p.One(`create index "My tags" on t using gin (tags); select 1`)
+		p.One(`update pg_collation set collversion = '1.0', ` + locale + ` = 'et' where collname = 'mine'; select 1`)
+		want(look(b, indexcheck.Job{}), cluster.TextsOutOfOrder, "public.t_pkey in database postgres (", "run pgquorum reindex")
+
+		want(look(p, indexcheck.Job{Epoch: 2}), cluster.TextsOutOfOrder, "public.t_pkey", `public."My tags"`)
+		besideAnother(t, p, func() { check(t, p, indexcheck.Job{Epoch: 2}) })
+		records(true)                                                           // there is no proof
+		p.One(`insert into t select * from t on conflict do nothing; select 1`) // the order that is not its own hides some keys from it
+		if p.One(`select count(*) > 5000 from t`) != "t" {
+			t.Fatal("no duplicates came in")
+		}
+		want(look(p, indexcheck.Job{Epoch: 2, Rebuild: true}), cluster.TextsOutOfOrder, "is duplicated")
+		p.One(`delete from t a using t b where a.ctid > b.ctid and a.c = b.c; select 1`)
+		want(look(p, indexcheck.Job{Epoch: 2, Rebuild: true}), cluster.TextsAlike)
+		records(false)
+		want(look(b, indexcheck.Job{}), cluster.TextsAlike)
+		cutOff(t, p)
+		want(look(p, indexcheck.Job{Epoch: 3}), cluster.TextsAlike)
+		want(look(p, indexcheck.Job{Epoch: 3}), cluster.TextsAlike)
+		if p.One(`select (select count(*) from pg_extension where extname = 'amcheck') + (select count(*) from pg_index where not indisvalid)`) != "0" {
+			t.Error("the extension is still there, or what a rebuild left")
+		}
+	})
+}
+
+// besideAnother lets an operator rebuild an index while the primary is looked at. An open transaction keeps his rebuild from its end.
+func besideAnother(t *testing.T, p *pgtest.Server, look func()) {
+	t.Helper()
+	writer, operator := p.Conn(), p.Conn()
+	for _, sql := range []string{"begin", "delete from t where x = ''"} {
+		if _, err := writer.Exec(t.Context(), sql).ReadAll(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	rebuilt := make(chan error, 1)
+	go func() {
+		_, err := operator.Exec(context.WithoutCancel(t.Context()), "reindex index concurrently t_c_idx").ReadAll()
+		rebuilt <- err
+	}()
+	pgtest.Wait(t, "the rebuild to begin", 30*time.Second, func() bool {
+		return p.One("select count(*) from pg_class where relname = 't_c_idx_ccnew'") == "1"
+	})
+	looked := make(chan bool)
+	go func() { look(); close(looked) }()
+	pgtest.Wait(t, "the look to end, or to wait for the operator", 30*time.Second, func() bool {
+		select {
+		case <-looked:
+			return true
+		default:
+			return p.One("select count(*) from pg_stat_activity where wait_event_type = 'Lock' and query like 'DROP INDEX%'") == "1"
+		}
+	})
+	if _, err := writer.Exec(t.Context(), "commit").ReadAll(); err != nil {
+		t.Fatal(err)
+	}
+	select {
+	case err := <-rebuilt:
+		if err != nil {
+			t.Errorf("an operator's rebuild was ended by a look: %v", err)
+		}
+	case <-time.After(20 * time.Second):
+		t.Fatal("an operator's rebuild is held up by a look")
+	}
+	<-looked
+}
+
+// besideVacuum holds the lock of a vacuum while the primary is looked at. That look must neither wait, nor be the last one.
+func besideVacuum(t *testing.T, p *pgtest.Server) {
+	t.Helper()
+	vacuum := p.Conn()
+	pgtest.Query(t, vacuum, "begin; lock table t in share update exclusive mode")
+	if r := check(t, p, indexcheck.Job{Epoch: 3}); r.Texts != cluster.TextsInOrder {
+		t.Errorf("while the old index cannot be dropped, the texts are %q", r.Texts)
+	}
+	pgtest.Query(t, vacuum, "commit")
+}
+
+// cutOff leaves the data as a rebuild does that ends when the new index is in use, and the old one not yet dropped. A reader holds it there.
+func cutOff(t *testing.T, p *pgtest.Server) {
+	t.Helper()
+	p.One(`drop index "My tags"; update pg_collation set collversion = '1.0' where collname = 'mine'; select 1`)
+	reader, rebuilder := p.Conn(), p.Conn()
+	pgtest.Query(t, reader, "begin; lock table t in access share mode")
+	ended := make(chan error, 1)
+	pid := rebuilder.PID()
+	go func() {
+		_, err := pgtest.TryQuery(rebuilder, "reindex index concurrently t_pkey")
+		ended <- err
+	}()
+	pgtest.Wait(t, "the new index to be in use", 30*time.Second, func() bool {
+		return p.One("select count(*) from pg_class where relname = 't_pkey_ccold'") == "1"
+	})
+	p.One(fmt.Sprintf("select pg_cancel_backend(%d)", pid))
+	if err := <-ended; err == nil {
+		t.Fatal("the rebuild was not cut off")
+	}
+	pgtest.Query(t, reader, "commit")
+	besideVacuum(t, p)
+}
+
+// TestContractNoVersion plays data from Alpine in another image: they record no version, and are sorted by other rules. That is the default
+// collation, which texts inside of other types follow too.
+func TestContractNoVersion(t *testing.T) {
+	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
+		p := l.Init("p", "autovacuum=off\n", "--locale=C.UTF-8", "--encoding=UTF8", "--locale-provider=icu", "--icu-locale=en")
+		p.Start()
+		locale := "daticulocale"
+		if l.Version >= 17 {
+			locale = "datlocale"
+		}
+		p.One(`create role repl; create table t (x text primary key); insert into t select chr(97 + i % 26) || i from generate_series(1, 5000) i;
+			create extension btree_gist; create table rooms (x text, exclude using gist (x with =)); create type pair as (x text); create index of_row on t ((row(x)::pair));
+			create table j (doc jsonb); create index of_json on j (doc); insert into j select to_jsonb(x) from t;
+			update pg_database set datcollversion = null, ` + locale + ` = 'et' where datname = 'postgres'; select 1`)
+		r := check(t, p, indexcheck.Job{Epoch: 1})
+		for _, index := range []string{"t_pkey", "of_row", "of_json"} {
+			if r.Texts != cluster.TextsOutOfOrder || !strings.Contains(r.Rebuild, index) {
+				t.Fatalf("%s before a rebuild: %+v", index, r)
+			}
+		}
+		check(t, p, indexcheck.Job{Epoch: 1, Rebuild: true})
+		if found, err := versions.Compare(t.Context(), asker(p)); err != nil || len(found.Collations) > 0 {
+			t.Errorf("after a rebuild: %+v, %v", found.Collations, err)
+		}
+		if l.Version >= 16 {
+			p.One(`create index on t (x collate unicode); update pg_collation set collversion = '1.0' where collname = 'unicode'; select 1`)
+			if check(t, p, indexcheck.Job{Epoch: 1}); p.One(`select collversion from pg_collation where collname = 'unicode'`) == "1.0" {
+				t.Error("a collation that is built in was overlooked")
+			}
+		}
+	})
+}

@@ -1,0 +1,284 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package indexcheck
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/pgctl/versions"
+)
+
+func TestVerdict(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	at := func(ago time.Duration) int64 { return now.Add(-ago).Unix() }
+	for _, c := range []struct {
+		name    string
+		v       Verdict
+		version string
+		epoch   cluster.Epoch
+		want    bool
+	}{
+		{"of a standby, today", Verdict{"2.41", 0, at(time.Hour), ""}, "2.41", 0, true},
+		{"of yesterday", Verdict{"2.41", 0, at(25 * time.Hour), ""}, "2.41", 0, false},
+		{"from the future", Verdict{"2.41", 0, at(-time.Hour), ""}, "2.41", 0, false},
+		{"by other rules", Verdict{"2.36", 0, at(time.Hour), ""}, "2.41", 0, false},
+		{"of the time before the promotion", Verdict{"2.41", 0, at(time.Minute), ""}, "2.41", 7, false},
+		{"of an earlier epoch", Verdict{"2.41", 5, at(time.Minute), ""}, "2.41", 7, false},
+		{"of this epoch, however old", Verdict{"2.41", 7, at(99 * time.Hour), ""}, "2.41", 7, true},
+		{"of this epoch by other rules", Verdict{"2.36", 7, at(time.Minute), ""}, "2.41", 7, false},
+		{"of a primary that is a standby now", Verdict{"2.41", 7, at(time.Hour), ""}, "2.41", 0, true},
+	} {
+		if got := c.v.counts(c.version, c.epoch, now); got != c.want {
+			t.Errorf("%s: %t", c.name, got)
+		}
+	}
+}
+
+// A damaged file is told once, and then everything is checked again.
+func TestDamagedVerdicts(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "v")
+	if err := os.WriteFile(file, []byte("{"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := load(file); err == nil {
+		t.Error("a damaged file was read")
+	}
+	if v, err := load(file); err != nil || len(v) > 0 {
+		t.Errorf("%v, %v", v, err)
+	}
+}
+
+// stated is an error with an SQLSTATE.
+type stated struct{ code, text string }
+
+func (s stated) Error() string    { return s.text }
+func (s stated) SQLState() string { return s.code }
+
+// server answers as one would that has these indexes: by name, whether it is in order. The name is the file, too.
+type server struct {
+	indexes map[string]bool
+	schema  string // where the extension is
+	refuses string // statements that begin so fail
+	mark    string
+	invalid string // an index that a rebuild has left
+	locked  bool   // somebody holds its table, as a vacuum does
+	silent  bool   // the database was closed meanwhile
+	closed  bool   // the same, during the checks
+	said    []string
+}
+
+func (s *server) ask(_ context.Context, db, sql string) ([][]string, error) {
+	word, rest, _ := strings.Cut(sql, " ")
+	if s.refuses != "" && strings.HasPrefix(sql, s.refuses) {
+		return nil, stated{"23505", "could not create unique index: Key (x)=(a) is duplicated."}
+	}
+	switch {
+	case strings.Contains(sql, "shobj_description"):
+		return [][]string{{s.mark}}, nil
+	case sql == lookSQL:
+		if s.silent {
+			return nil, nil
+		}
+		rows := [][]string{{"checker", s.schema, "", "", "", "", ""}}
+		for name := range s.indexes {
+			kind, _, _ := strings.Cut(name, "_")
+			rows = append(rows, []string{kind, name, name, name, fmt.Sprint(len(name) << 20), fmt.Sprint(strings.Contains(name, "unique")), "2.41"})
+		}
+		return rows, nil
+	case strings.Contains(sql, "bt_index_check("):
+		_, name, _ := strings.Cut(sql, "(")
+		name, _, _ = strings.Cut(name, ":")
+		s.said = append(s.said, "check "+name)
+		if !s.indexes[name] {
+			return nil, stated{codeCorrupted, "item order invariant violated"}
+		}
+		if s.closed {
+			return nil, nil
+		}
+		return [][]string{{""}}, nil
+	case word == "SELECT" && strings.Contains(sql, "pg_relation_filepath"):
+		return [][]string{{"new file"}}, nil
+	case s.invalid != "" && strings.Contains(sql, "indisvalid"):
+		_, pattern, _ := strings.Cut(sql, "relname ~ '")
+		if pattern, _, _ = strings.Cut(pattern, "'"); regexp.MustCompile(pattern).MatchString(s.invalid) {
+			return [][]string{{s.invalid, fmt.Sprint(s.locked)}}, nil
+		}
+		return nil, nil
+	case word == "SELECT":
+		return nil, nil
+	case word == "COMMENT":
+		if s.mark = mark; strings.HasSuffix(sql, "IS NULL") {
+			s.mark = ""
+		}
+	}
+	s.said = append(s.said, db+": "+word+" "+rest)
+	return nil, nil
+}
+
+func (s *server) check(t *testing.T, file string, job Job, differs bool) Result {
+	t.Helper()
+	found := versions.Findings{Databases: []string{"shop"}, Checkers: []string{"shop"}}
+	if differs {
+		found.Collations, found.Sorted = []versions.Collation{{DB: "shop"}, {DB: "shop", Name: "public.de"}}, []string{"another version"}
+	}
+	s.said = nil
+	r, err := Check(t.Context(), Params{Ask: s.ask, File: file, Role: `"repl"`, Tell: func(string) {}, Job: job}, &found)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+func (s *server) want(t *testing.T, said ...string) {
+	t.Helper()
+	if !slices.Equal(s.said, said) {
+		t.Errorf("it says\n%s\nand not\n%s", strings.Join(s.said, "\n"), strings.Join(said, "\n"))
+	}
+}
+
+// A standby checks each index once a day, the smallest first, and changes nothing in the database.
+func TestStandby(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "v")
+	s := server{indexes: map[string]bool{"btree_larger": true, "btree_a": true, "gin_tags": true}}
+	if r := s.check(t, file, Job{}, true); r.Texts != cluster.TextsUnknown || len(r.Differs) != 1 {
+		t.Errorf("without the extension: %+v", r)
+	}
+	s.want(t)
+	s.schema = "own"
+	if r := s.check(t, file, Job{}, true); r.Texts != cluster.TextsInOrder || r.Differs != nil {
+		t.Errorf("all in order: %+v", r)
+	}
+	s.want(t, "check btree_a", "check btree_larger")
+	s.indexes["btree_z"] = false
+	if r := s.check(t, file, Job{}, true); r.Texts != cluster.TextsOutOfOrder || len(r.Differs) != 1 || !strings.Contains(r.Differs[0], "btree_z") || r.Rebuild != "" {
+		t.Errorf("one out of order: %+v", r)
+	}
+	s.want(t, "check btree_z")
+	s.mark = mark // a primary with other rules has written
+	if r := s.check(t, file, Job{}, false); r.Texts != cluster.TextsOutOfOrder {
+		t.Errorf("the data record its version, but others wrote too: %+v", r)
+	}
+	s.mark, s.silent = "", true
+	if r := s.check(t, file, Job{}, true); r.Texts != cluster.TextsUnknown {
+		t.Errorf("a database that does not answer: %+v", r)
+	}
+}
+
+// A primary marks that it writes by other rules, proves or rebuilds, and records the version only then.
+func TestPrimary(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "v")
+	s := server{indexes: map[string]bool{"btree_a": true, "btree_big_one": false, "btree_unique": false}}
+	r := s.check(t, file, Job{Epoch: 2}, true)
+	if r.Texts != cluster.TextsOutOfOrder || !strings.HasPrefix(r.Rebuild, "btree_big_one in database shop (13 MB), btree_unique") {
+		t.Errorf("%+v", r)
+	}
+	s.want(t, ": COMMENT ON ROLE \"repl\" IS '"+mark+"'", "shop: CREATE EXTENSION amcheck SCHEMA pg_catalog", "check btree_a", "check btree_unique", "check btree_big_one")
+
+	s.schema, s.refuses = "pg_catalog", "REINDEX INDEX CONCURRENTLY btree_unique"
+	if r = s.check(t, file, Job{Epoch: 2, Rebuild: true}, true); r.Texts != cluster.TextsOutOfOrder || !strings.Contains(r.Differs[0], "(x)=(a) is duplicated") {
+		t.Errorf("with duplicates: %+v", r)
+	}
+	s.want(t, "shop: REINDEX INDEX CONCURRENTLY btree_big_one")
+	s.refuses = ""
+	recorded := []string{`: ALTER DATABASE "shop" REFRESH COLLATION VERSION`, "shop: ALTER COLLATION public.de REFRESH VERSION", `: COMMENT ON ROLE "repl" IS NULL`}
+	if r = s.check(t, file, Job{Epoch: 2, Rebuild: true}, true); r.Texts != cluster.TextsAlike {
+		t.Errorf("after the rebuild: %+v", r)
+	}
+	s.want(t, append([]string{"shop: REINDEX INDEX CONCURRENTLY btree_unique", "check btree_big_one", "shop: REINDEX INDEX CONCURRENTLY btree_big_one"}, recorded...)...)
+
+	s.indexes = map[string]bool{"btree_a": true}
+	s.check(t, file, Job{}, true) // as a standby
+	if s.check(t, file, Job{Epoch: 4}, true); !slices.Contains(s.said, "check btree_a") {
+		t.Errorf("what the standby found was taken for a proof: %v", s.said)
+	}
+	s.indexes["gin_tags"] = true
+	if r = s.check(t, file, Job{Epoch: 4}, true); r.Texts != cluster.TextsInOrder || len(r.Advice) != 1 || r.Rebuild == "" || s.mark == "" {
+		t.Errorf("an index that nothing can check: %+v", r)
+	}
+	delete(s.indexes, "gin_tags")
+	s.silent = true
+	if s.check(t, file, Job{Epoch: 4}, true); slices.ContainsFunc(s.said, func(x string) bool { return strings.Contains(x, "REFRESH") }) {
+		t.Errorf("a database that does not answer was taken for one without indexes: %v", s.said)
+	}
+	s.silent, s.closed = false, true
+	if s.check(t, file, Job{Epoch: 5}, true); slices.ContainsFunc(s.said, func(x string) bool { return strings.Contains(x, "REFRESH") }) {
+		t.Errorf("indexes that nobody could check were taken for good: %v", s.said)
+	}
+}
+
+// A rebuild that is cut off at its very end leaves the old index beside a new one that is in order. The primary drops it, and no index of a user's.
+func TestCutOffRebuild(t *testing.T) {
+	for _, c := range []struct {
+		invalid string
+		job     Job
+		dropped bool
+	}{
+		{"btree_a_ccold", Job{Epoch: 2}, true},
+		{"btree_a_ccold1", Job{Epoch: 2, Rebuild: true}, true},
+		{"btree_a_ccold", Job{}, false},
+		{"btree_mine", Job{Epoch: 2}, false},
+	} {
+		s := server{indexes: map[string]bool{"btree_a": true}, schema: "pg_catalog", invalid: c.invalid}
+		s.check(t, filepath.Join(t.TempDir(), "v"), c.job, true)
+		if slices.Contains(s.said, "shop: DROP INDEX CONCURRENTLY IF EXISTS "+c.invalid) != c.dropped {
+			t.Errorf("%+v: it says %q", c, s.said)
+		}
+	}
+}
+
+// A vacuum holds the same lock as a rebuild. No look sweeps after the version is recorded, so that waits. Readers do not, and nothing is checked twice.
+func TestCutOffRebuildBesideVacuum(t *testing.T) {
+	file, job := filepath.Join(t.TempDir(), "v"), Job{Epoch: 2}
+	s := server{indexes: map[string]bool{"btree_a": true}, schema: "pg_catalog", mark: mark, invalid: "btree_a_ccold", locked: true}
+	for _, said := range [][]string{{"check btree_a"}, nil} {
+		if r := s.check(t, file, job, true); r.Texts != cluster.TextsInOrder || r.Differs != nil {
+			t.Errorf("during the vacuum: %+v", r)
+		}
+		s.want(t, said...)
+	}
+	s.locked = false
+	s.check(t, file, job, true)
+	s.want(t, "shop: DROP INDEX CONCURRENTLY IF EXISTS btree_a_ccold",
+		`: ALTER DATABASE "shop" REFRESH COLLATION VERSION`, "shop: ALTER COLLATION public.de REFRESH VERSION", `: COMMENT ON ROLE "repl" IS NULL`)
+}
+
+// An image without versions of collations proves nothing, and says what it wrote.
+func TestWithoutVersions(t *testing.T) {
+	s := server{indexes: map[string]bool{"btree_a": true}}
+	found := versions.Findings{Databases: []string{"shop"}, Collations: []versions.Collation{{DB: "shop", None: true}}, Sorted: []string{"version none"}}
+	p := Params{Ask: s.ask, File: filepath.Join(t.TempDir(), "v"), Role: `"repl"`, Job: Job{Epoch: 2, Needed: true}}
+	if r, err := Check(t.Context(), p, &found); err != nil || r.Texts != cluster.TextsUnknown || len(r.Differs) != 1 {
+		t.Errorf("%+v, %v", r, err)
+	}
+	s.want(t, ": COMMENT ON ROLE \"repl\" IS '"+mark+"'", "shop: CREATE EXTENSION amcheck SCHEMA pg_catalog")
+}
+
+// The extension is there as long as somebody needs it.
+func TestExtension(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "v")
+	s := server{indexes: map[string]bool{"btree_a": true}}
+	s.check(t, file, Job{Epoch: 2, Needed: true}, false)
+	s.want(t, "shop: CREATE EXTENSION amcheck SCHEMA pg_catalog")
+	s.refuses = "CREATE"
+	if r := s.check(t, file, Job{Epoch: 2, Needed: true}, false); len(r.Advice) != 1 || r.Texts != cluster.TextsAlike {
+		t.Errorf("an image without the extension: %+v", r)
+	}
+	s.check(t, file, Job{Epoch: 2}, false)
+	s.want(t, "shop: DROP EXTENSION IF EXISTS amcheck")
+	s.check(t, file, Job{}, false)
+	s.want(t)
+	ask := func(context.Context, string, string) ([][]string, error) { return nil, errors.New("no answer") }
+	if _, err := Check(t.Context(), Params{Ask: ask, File: file}, &versions.Findings{}); err == nil {
+		t.Error("no answer is taken for one")
+	}
+}

@@ -1,0 +1,71 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package indexcheck
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/pgctl/versions"
+)
+
+func (i index) String() string {
+	return fmt.Sprintf("%s in database %s (%s)", i.name, i.db, cluster.RoughSize(uint64(i.size)))
+}
+
+// told is how many indexes are named.
+const told = 5
+
+// list names the largest indexes that are not in order.
+func (c *check) list() string {
+	slices.SortStableFunc(c.wrong, func(a, b index) int { return cmp.Compare(b.size, a.size) })
+	var names []string
+	for _, i := range c.wrong[:min(told, len(c.wrong))] {
+		names = append(names, i.String())
+	}
+	text := strings.Join(names, ", ")
+	if more := len(c.wrong) - told; more > 0 {
+		text += fmt.Sprintf(" and %d more", more)
+	}
+	return text
+}
+
+// advice says why a primary could not make the extension.
+func (c *check) advice() []string {
+	if c.lacks == "" {
+		return nil
+	}
+	return []string{"the indexes on texts cannot be checked, because CREATE EXTENSION " + versions.Checker + " fails in database " + c.lacks +
+		": install the package postgresql-contrib in the image. If the database has the extension already, move it into a schema of a superuser"}
+}
+
+// result says what is known, and what to do.
+func (c *check) result(found *versions.Findings) Result {
+	switch {
+	case len(c.wrong) > 0:
+	case c.failed:
+		return Result{Texts: cluster.TextsUnchecked}
+	case c.blind:
+		return Result{Texts: cluster.TextsUnknown, Differs: found.Sorted, Advice: c.advice()}
+	default:
+		return Result{Texts: cluster.TextsInOrder}
+	}
+	list, failed := c.list(), ""
+	if c.why != "" {
+		failed = ". Last time, one of them could not be rebuilt: " + c.why
+	}
+	if !slices.ContainsFunc(c.wrong, func(i index) bool { return i.btree }) {
+		return Result{Texts: cluster.TextsInOrder, Rebuild: list, Advice: []string{"the collations of this image have another version than those that sorted the data. " +
+			"Nothing can check whether these indexes are still in order: " + list + ". Run pgquorum reindex, which rebuilds them" + failed}}
+	}
+	if c.Epoch == 0 {
+		return Result{Texts: cluster.TextsOutOfOrder, Differs: []string{"the collations of this image sort otherwise than the data are sorted, so readers here may miss rows. " +
+			"When a node with this image is the primary, run pgquorum reindex. It rebuilds " + list}}
+	}
+	text := "the collations of this image sort otherwise than the data are sorted, so searches may miss rows, and unique keys accept duplicates. " +
+		"Run pgquorum reindex. It rebuilds " + list + failed
+	return Result{Texts: cluster.TextsOutOfOrder, Differs: []string{text}, Rebuild: list}
+}

@@ -1,0 +1,312 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package initdb
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/pgctl/datadir"
+	"github.com/pgquorum/pgquorum/pgctl/proc"
+)
+
+// Options is what Run needs. Only User may be empty.
+type Options struct {
+	DataDir string
+	BinDir  string   // where postgres and its tools are
+	Env     []string // with the variables of the official image, and none of ours
+	Args    []string // for postgres
+	User    string   // the name of the user that we run as; empty: his number has none
+	Start   func(proc.Spec) (*proc.Child, error)
+
+	Stdout, Stderr io.Writer
+}
+
+// Failed means that a program ended with an error. What it said is in the output.
+type Failed struct {
+	What string
+	Exit proc.Exit
+}
+
+func (f *Failed) Error() string { return fmt.Sprintf("%s: %v", f.What, f.Exit) }
+
+const (
+	hookDir   = "/docker-entrypoint-initdb.d"
+	readyPoll = 10 * time.Millisecond
+	stopLimit = 10 * time.Second // after a failure
+	mark      = "pgquorum.unfinished"
+)
+
+// Unfinished returns an error if the first start of a data directory was cut off: what the user's scripts did is not whole.
+func Unfinished(dataDir string) error {
+	path := filepath.Join(dataDir, mark)
+	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return fmt.Errorf("the database in %s is not whole: its first start was cut off, perhaps in the middle of a script of %s\n"+
+		"  empty this directory to begin anew; or delete %s to use the database as it is", dataDir, hookDir, path)
+}
+
+// Clear deletes what a first start that has failed has left in a data directory, which was empty before, as initdb does when
+// it fails. So the next start begins anew.
+func Clear(dataDir string) error {
+	dirs := []string{dataDir}
+	if wal, err := filepath.EvalSymlinks(filepath.Join(dataDir, "pg_wal")); err == nil {
+		dirs = []string{wal, dataDir}
+	}
+	for _, dir := range dirs {
+		entries, err := os.ReadDir(dir)
+		for _, e := range entries {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))
+		}
+		if err != nil {
+			return fmt.Errorf("delete what a failed first start has left: %w", err)
+		}
+	}
+	return nil
+}
+
+// Run makes a new database in an empty data directory. Afterwards no server runs. If it fails, it leaves what there is.
+func Run(ctx context.Context, o Options) error {
+	s, err := read(o.Env)
+	if err != nil {
+		return err
+	}
+	hooks, err := findHooks(hookDir) // before initdb: without them the database is not what the user wants
+	if err != nil {
+		return err
+	}
+	if s.method == trust {
+		fmt.Fprint(o.Stderr, trustWarning)
+	}
+	if _, err := proc.Lookup("psql", o.Env); err != nil { // scripts use it
+		o.Env = append(without(o.Env, "PATH"), "PATH="+proc.Variable(o.Env, "PATH")+":"+o.BinDir)
+	}
+	m := maker{Options: o, settings: s}
+	if err := m.initdb(ctx); err != nil {
+		return err
+	}
+	if err := durable.WriteFile(filepath.Join(o.DataDir, mark), nil); err != nil {
+		return err
+	}
+	if err := m.letIn(ctx); err != nil {
+		return err
+	}
+	server, err := m.serve(ctx)
+	if err != nil {
+		return err
+	}
+	err = m.database(ctx)
+	for _, h := range hooks {
+		if err == nil {
+			err = m.hook(ctx, h)
+		}
+	}
+	if err := errors.Join(err, stop(ctx, server)); err != nil {
+		return err
+	}
+	return durable.Remove(filepath.Join(o.DataDir, mark))
+}
+
+type maker struct {
+	Options
+	settings
+	scripts []string // the environment of the user's scripts
+}
+
+// run runs a program to its end.
+func (m *maker) run(ctx context.Context, what string, spec proc.Spec) error {
+	spec.Dir, spec.Setpgid, spec.Stderr = "/", true, m.Stderr
+	if spec.Stdout == nil {
+		spec.Stdout = m.Stdout
+	}
+	child, err := m.Start(spec)
+	if err != nil {
+		return fmt.Errorf("%s: %w", what, err)
+	}
+	exit, err := child.Finish(ctx)
+	switch {
+	case err != nil:
+		return err
+	case !exit.OK():
+		return &Failed{What: what, Exit: exit}
+	}
+	return nil
+}
+
+func (m *maker) bin(name string) string { return filepath.Join(m.BinDir, name) }
+
+// initdb gets the password through a pipe, so that it is in no command line, environment or file.
+func (m *maker) initdb(ctx context.Context) error {
+	spec := proc.Spec{Path: "/bin/sh", Env: Public(m.Env)}
+	from := ""
+	if m.password != "" {
+		r, w, err := os.Pipe()
+		if err != nil {
+			return fmt.Errorf("hand over the password: %w", err)
+		}
+		defer r.Close()
+		go func() {
+			_, _ = w.WriteString(m.password + "\n")
+			_ = w.Close()
+		}()
+		spec.ExtraFiles, from = []*os.File{r}, "/proc/self/fd/3"
+	}
+	if m.User == "" {
+		dir, err := os.MkdirTemp("", "pgquorum-")
+		if err != nil {
+			return fmt.Errorf("name our user: %w", err)
+		}
+		defer func() { _ = os.RemoveAll(dir) }()
+		spec.Env = append(spec.Env, Named(filepath.Join(dir, "passwd"), durable.Replace)...)
+	}
+	spec.Env = append(spec.Env, "PGDATA="+m.DataDir)
+	spec.Args = m.settings.initdb(m.bin("initdb"), from)
+	err := m.run(ctx, "initdb", spec)
+	if errors.Is(err, fs.ErrNotExist) {
+		return errors.New("initdb needs a shell, and this image has no /bin/sh: begin the cluster, or the volume, with an image that has one")
+	}
+	return err
+}
+
+// Named makes a passwd file in which our user has a name, and returns the variables that make programs read it: initdb, and
+// a server without a postmaster, need a name, and with docker run --user 1234 there is none. Some images have the library
+// for that. If it is missing, Postgres reports the error.
+func Named(passwd string, write func(string, []byte) error) []string {
+	line := fmt.Sprintf("postgres:x:%d:%d::/:/bin/false\n", os.Geteuid(), os.Getegid())
+	for _, pattern := range []string{"/usr/lib/*/libnss_wrapper.so", "/usr/lib/libnss_wrapper.so"} {
+		if found, _ := filepath.Glob(pattern); len(found) > 0 && write(passwd, []byte(line)) == nil {
+			return []string{"LD_PRELOAD=" + found[0], "NSS_WRAPPER_PASSWD=" + passwd, "NSS_WRAPPER_GROUP=/dev/null"}
+		}
+	}
+	return nil
+}
+
+// letIn lets clients log in from outside, by the method that the stored passwords allow.
+func (m *maker) letIn(ctx context.Context) error {
+	var encryption bytes.Buffer
+	if m.method == "" {
+		err := m.run(ctx, "postgres -C password_encryption", proc.Spec{
+			Path: m.bin("postgres"), Args: append([]string{"-C", "password_encryption"}, m.Args...), Env: m.server(), Stdout: &encryption,
+		})
+		if err != nil {
+			return err
+		}
+	}
+	f, err := os.OpenFile(filepath.Join(m.DataDir, "pg_hba.conf"), os.O_WRONLY|os.O_APPEND, 0)
+	if err == nil {
+		_, err = f.WriteString(m.clients(strings.TrimSpace(encryption.String())))
+		err = errors.Join(err, f.Close())
+	}
+	if err != nil {
+		return fmt.Errorf("let clients log in: %w", err)
+	}
+	return nil
+}
+
+// server is the environment of a server. One that supervises the container must not hear of this one.
+func (m *maker) server() []string {
+	return append(without(Public(m.Env), "PGDATA", "NOTIFY_SOCKET"), "PGDATA="+m.DataDir)
+}
+
+// serve starts a server that only this container can reach, and waits until it is ready.
+func (m *maker) serve(ctx context.Context) (*proc.Child, error) {
+	port := cmp.Or(proc.Variable(m.Env, "PGPORT"), "5432")
+	log := &beginning{Writer: m.Stdout} // as with pg_ctl: the log of this server is no error output
+	child, err := m.Start(proc.Spec{
+		Path: m.bin("postgres"), Name: "postgres", Args: append(slices.Clone(m.Args), "-c", "listen_addresses=", "-p", port),
+		Env: m.server(), Dir: "/", Setpgid: true, Stdout: log, Stderr: log,
+	})
+	if err != nil {
+		return nil, fmt.Errorf("start a server for the first start: %w", err)
+	}
+	for {
+		if socket, _, ready := datadir.Postmaster(m.DataDir, child.Pid()); ready {
+			m.scripts = m.forScripts(m.Env, m.DataDir, socket, port)
+			return child, nil
+		}
+		select {
+		case <-child.Done():
+			return nil, &Failed{What: "start a server for the first start: " + log.fatal(), Exit: child.Exit()}
+		case <-ctx.Done():
+			return nil, errors.Join(context.Cause(ctx), stop(ctx, child))
+		case <-time.After(readyPoll):
+		}
+	}
+}
+
+// beginning passes the log of a server on, and keeps the first lines, where the reason is if it does not start.
+type beginning struct {
+	io.Writer
+	mu   sync.Mutex
+	kept []byte
+}
+
+func (b *beginning) Write(text []byte) (int, error) {
+	b.mu.Lock()
+	b.kept = append(b.kept, text[:min(len(text), 4096-len(b.kept))]...)
+	b.mu.Unlock()
+	return b.Writer.Write(text)
+}
+
+func (b *beginning) fatal() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	_, reason, _ := strings.Cut(string(b.kept), "FATAL:")
+	reason, _, _ = strings.Cut(reason, "\n")
+	return strings.TrimSpace(reason)
+}
+
+// stop ends the server in good order, also when we are being stopped.
+func stop(ctx context.Context, server *proc.Child) error {
+	if ctx.Err() != nil {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), stopLimit)
+		defer cancel()
+	}
+	if err := server.Signal(syscall.SIGINT); err != nil {
+		return err
+	}
+	exit, err := server.Finish(ctx)
+	switch {
+	case err != nil:
+		return err
+	case !exit.OK():
+		return &Failed{What: "stop the server of the first start", Exit: exit}
+	}
+	return nil
+}
+
+const createDatabase = `SELECT format('CREATE DATABASE %I', :'db') WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_database WHERE datname = :'db') \gexec
+`
+
+// database creates the user's database, unless initdb has made it already.
+func (m *maker) database(ctx context.Context) error {
+	if m.db == "postgres" {
+		return nil
+	}
+	return m.psql(ctx, "create database "+m.db, strings.NewReader(createDatabase), "--dbname", "postgres", "--set", "db="+m.db)
+}
+
+// psql runs statements from a file that args name, or from input.
+func (m *maker) psql(ctx context.Context, what string, input io.Reader, args ...string) error {
+	args = append([]string{"-v", "ON_ERROR_STOP=1", "--no-password", "--no-psqlrc", "--username", m.user}, args...)
+	path := m.bin("psql")
+	if _, err := os.Stat(path); err != nil {
+		path = "psql"
+	}
+	return m.run(ctx, what, proc.Spec{Path: path, Args: args, Env: m.scripts, Stdin: input})
+}

@@ -1,0 +1,46 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package initdb
+
+import (
+	"os"
+	"regexp"
+
+	"github.com/pgquorum/pgquorum/pgctl/proc"
+)
+
+// functions are what other images rely on when they source the official entrypoint. The last one keeps it from starting
+// a server then.
+var functions = []*regexp.Regexp{
+	regexp.MustCompile(`(?m)^\s*(function\s+)?docker_init_database_dir\s*\(\)`),
+	regexp.MustCompile(`(?m)^\s*(function\s+)?docker_process_init_files\s*\(\)`),
+	regexp.MustCompile(`(?m)^\s*(function\s+)?docker_temp_server_start\s*\(\)`),
+	regexp.MustCompile(`(?m)^\s*(function\s+)?_is_sourced\s*\(\)`),
+	regexp.MustCompile(`(?m)^\s*if\s+!\s*_is_sourced\b`),
+}
+
+// official reports whether a script is the official entrypoint, or one made from it. Any other may start a server, or end
+// the shell, when it is sourced.
+func official(script string) bool {
+	for _, f := range functions {
+		if !f.MatchString(script) {
+			return false
+		}
+	}
+	return true
+}
+
+// Entrypoint finds the official entrypoint in an image. found is the path of a script with its name, also if that is a
+// foreign one; ours says that this package has to do its work.
+func Entrypoint(name string, env []string) (found string, ours bool) {
+	for _, name := range []string{name, "/" + name} {
+		path, err := proc.Lookup(name, env)
+		if err != nil {
+			continue
+		}
+		if text, err := os.ReadFile(path); err == nil {
+			return path, !official(string(text))
+		}
+	}
+	return "", true
+}

@@ -1,0 +1,85 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package initdb
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/pgctl/proc"
+)
+
+// settings are what the user says about a new database, in the variables of the official image.
+type settings struct {
+	password, user, db, args, walDir, method string
+}
+
+const trust = "trust"
+
+// errNoPassword has the official image's first sentence: tools look for that.
+var errNoPassword = errors.New("Database is uninitialized and superuser password is not specified.\n" + //nolint:staticcheck // see above
+	"  Set POSTGRES_PASSWORD, or POSTGRES_PASSWORD_FILE to the name of a file with the password.\n" +
+	"  POSTGRES_HOST_AUTH_METHOD=trust lets everybody in without one, which is for tests only")
+
+const trustWarning = `WARNING: POSTGRES_HOST_AUTH_METHOD has been set to "trust": whoever can reach this server's port is its superuser,
+         without a password. Every other container of this machine usually can.
+`
+
+func read(env []string) (settings, error) {
+	s := settings{
+		password: proc.Variable(env, "POSTGRES_PASSWORD"), user: cmp.Or(proc.Variable(env, "POSTGRES_USER"), "postgres"),
+		args: proc.Variable(env, "POSTGRES_INITDB_ARGS"), walDir: proc.Variable(env, "POSTGRES_INITDB_WALDIR"),
+		method: proc.Variable(env, "POSTGRES_HOST_AUTH_METHOD"),
+	}
+	s.db = cmp.Or(proc.Variable(env, "POSTGRES_DB"), s.user)
+	if s.password == "" && s.method != trust {
+		return s, errNoPassword
+	}
+	return s, nil
+}
+
+// initdb is the command line of initdb, for a shell: POSTGRES_INITDB_ARGS is shell text, so that quoted arguments work.
+// passwordFile is empty if there is no password.
+func (s settings) initdb(program, passwordFile string) []string {
+	line := []string{"-c", `exec "$0" "$@" ` + s.args, program, "--username=" + s.user, "--no-instructions"}
+	if passwordFile != "" {
+		line = append(line, "--pwfile="+passwordFile)
+	}
+	if s.walDir != "" {
+		line = append(line, "--waldir="+s.walDir)
+	}
+	return line
+}
+
+// clients is what pg_hba.conf needs so that clients can log in from outside.
+func (s settings) clients(encryption string) string {
+	comment := ""
+	if s.method == trust {
+		comment = "# POSTGRES_HOST_AUTH_METHOD=trust: everybody is let in without a password\n"
+	}
+	return "\n" + comment + "host all all all " + cmp.Or(s.method, encryption) + "\n"
+}
+
+// Public is an environment without the passwords that are for this package only.
+func Public(env []string) []string {
+	return without(env, "POSTGRES_PASSWORD", "POSTGRES_PASSWORD_FILE", "PGPASSWORD")
+}
+
+func without(env []string, names ...string) []string {
+	return slices.DeleteFunc(slices.Clone(env), func(kv string) bool {
+		name, _, _ := strings.Cut(kv, "=")
+		return slices.Contains(names, name)
+	})
+}
+
+// forScripts is the environment of psql and of the user's scripts: as with the official image, but psql finds the server
+// also where it does not listen in the default place.
+func (s settings) forScripts(env []string, dataDir, socket, port string) []string {
+	env = without(env, "PGHOST", "PGHOSTADDR", "PGPORT", "PGUSER", "PGDATABASE", "PGSERVICE", "POSTGRES_USER", "POSTGRES_DB", "PGDATA")
+	if proc.Variable(env, "PGPASSWORD") == "" {
+		env = append(without(env, "PGPASSWORD"), "PGPASSWORD="+s.password)
+	}
+	return append(env, "POSTGRES_USER="+s.user, "POSTGRES_DB="+s.db, "PGDATA="+dataDir, "PGHOST="+socket, "PGPORT="+port)
+}

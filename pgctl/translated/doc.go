@@ -1,4 +1,0 @@
-// SPDX-License-Identifier: Apache-2.0
-
-// Package translated knows what a message of Postgres reads like in the language of its log. Start with Message.
-package translated
