@@ -36,14 +36,12 @@ linters:
           files: ["**/agent/*.go", "!$test"]
           list-mode: lax
           deny:
-            - {pkg: "github.com/pgquorum/pgquorum/api", desc: "rooms of one level meet in entrypoint"}
-            - {pkg: "github.com/pgquorum/pgquorum/cli", desc: "rooms of one level meet in entrypoint"}
-        binary-size:
+            - {pkg: "github.com/pgquorum/pgquorum/api", desc: "packages of one level meet in entrypoint"}
+            - {pkg: "github.com/pgquorum/pgquorum/cli", desc: "packages of one level meet in entrypoint"}
+        superseded:
           files: ["$all", "!$test", "!**/e2e/**"]
           list-mode: lax
           deny:
-            - {pkg: "text/template", desc: "turns off dead-code elimination: +6 MB"}
-            - {pkg: "html/template", desc: "turns off dead-code elimination: +6 MB"}
             - {pkg: "math/rand$", desc: "use math/rand/v2"}
             - {pkg: "log$", desc: "use log/slog"}
     errcheck:

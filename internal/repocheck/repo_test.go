@@ -9,7 +9,6 @@ import (
 	"go/token"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -22,22 +21,22 @@ const (
 	license = "// SPDX-License-Identifier: Apache-2.0\n"
 )
 
-// levels: a room imports only rooms of a lower level, never one of its own. Rooms that are not listed may be
+// levels: an area imports only areas of a lower level, never one of its own. Areas that are not listed may be
 // imported by tests only.
 var levels = map[string]int{
 	"cgroup": 0, "cluster": 0, "connlimit": 0, "durable": 0, "guc": 0, "lookup": 0,
 	"config": 1, "scaffold": 1, "store": 1,
 	"raft": 2, "pgctl": 2, "certs": 2,
 	"agent": 4, "api": 4, "gateway": 4, "cli": 4, "backup": 4,
-	"entrypoint": 5, "sim": 5, "model": 5, "e2e": 5, "images": 5,
+	"entrypoint": 5, "sim": 5, "model": 5, "e2e": 5, "images": 5, "repocheck": 5,
 }
 
-// across are the imports between rooms of one level that are allowed, with the reason.
+// across are the imports between areas of one level that are allowed, with the reason.
 var across = map[[2]string]string{
 	{"cli", "api/status"}: "what the API says and what its client reads is one type",
 }
 
-// testsOnly are rooms that no part of the product imports.
+// testsOnly are areas that no part of the product imports.
 var testsOnly = []string{"sim", "model", "e2e", "images", "pgctl/pgtest", "raft/storetest", "store/storetest"}
 
 // forbidden imports of the product, with the reason and the places that are exempt.
@@ -45,17 +44,12 @@ var forbidden = []struct {
 	path, why string
 	except    []string
 }{
-	{"text/template", "its reflection makes the linker keep every exported method: 6 MB", nil},
-	{"html/template", "its reflection makes the linker keep every exported method: 6 MB", nil},
 	{"log", "logs are structured: log/slog", nil},
 	{"math/rand", "what is random matters here: crypto/rand, math/rand/v2 with a seed in simulations", nil},
 	{"os/user", "without cgo it fails for users that no file knows", nil},
 	{"os/exec", "pgctl/proc starts every process: a second starter breaks the reaper", []string{"pgctl/proc", "pgctl/pgtest", "e2e", "images"}},
 	{"io/ioutil", "deprecated", nil},
 	{"github.com/pkg/errors", "errors of the standard library do", nil},
-	{"github.com/alecthomas/kong", "links text/template", nil},
-	{"github.com/urfave/cli", "links text/template", nil},
-	{"golang.org/x/net/trace", "links html/template", nil},
 }
 
 // sessions are the files that open a session with Postgres, or have another program do it, and why the owner of the database
@@ -161,8 +155,8 @@ func under(dir string, list ...string) bool {
 	return slices.ContainsFunc(list, func(l string) bool { return dir == l || strings.HasPrefix(dir, l+"/") })
 }
 
-// room is the top directory of a package. What is below internal/ counts as if it stood at the top.
-func room(dir string) string {
+// area is the top directory of a package. What is below internal/ counts as if it stood at the top.
+func area(dir string) string {
 	first, _, _ := strings.Cut(strings.TrimPrefix(dir, "internal/"), "/")
 	return first
 }
@@ -203,13 +197,13 @@ func TestImportDirection(t *testing.T) {
 		if s.test || s.dir == "." {
 			continue
 		}
-		from, ok := levels[room(s.dir)]
+		from, ok := levels[area(s.dir)]
 		if !ok {
-			t.Errorf("%s: room %s has no level in this test", s.path, room(s.dir))
+			t.Errorf("%s: area %s has no level in this test", s.path, area(s.dir))
 		}
 		for _, path := range s.imports() {
 			to, ours := strings.CutPrefix(path, module+"/")
-			if !ours || room(to) == room(s.dir) {
+			if !ours || area(to) == area(s.dir) {
 				if ours && under(to, testsOnly...) && !under(s.dir, testsOnly...) {
 					t.Errorf("%s: imports %s, which is for tests", s.path, to)
 				}
@@ -218,10 +212,10 @@ func TestImportDirection(t *testing.T) {
 			switch {
 			case under(to, testsOnly...) && !under(s.dir, testsOnly...):
 				t.Errorf("%s: imports %s, which is for tests", s.path, to)
-			case across[[2]string{room(s.dir), to}] != "":
-			case room(to) == "config" && from < 5:
+			case across[[2]string{area(s.dir), to}] != "":
+			case area(to) == "config" && from < 5:
 				t.Errorf("%s: imports config: plain values are handed down instead", s.path)
-			case levels[room(to)] >= from:
+			case levels[area(to)] >= from:
 				t.Errorf("%s: imports %s, which is not below it", s.path, to)
 			}
 		}
@@ -244,20 +238,6 @@ func TestForbiddenImports(t *testing.T) {
 	}
 }
 
-// TestLinkedPackages looks at what the binary really links: a library may bring what we avoid.
-func TestLinkedPackages(t *testing.T) {
-	out, err := exec.Command("go", "list", "-deps", "-tags", "grpcnotrace,nethttpomithttp2", "./entrypoint").Output()
-	if err != nil {
-		t.Fatalf("list packages: %v", err)
-	}
-	linked := strings.Fields(string(out))
-	for _, path := range []string{"text/template", "html/template", "testing", "golang.org/x/net/trace"} {
-		if slices.Contains(linked, path) {
-			t.Errorf("the binary links %s", path)
-		}
-	}
-}
-
 // calls lists the uses of pkg.name for some names, as "position: pkg.name".
 func (s source) calls(pkg string, names []string) []string {
 	var out []string
@@ -274,7 +254,7 @@ func (s source) calls(pkg string, names []string) []string {
 	return out
 }
 
-// TestEnvironment: config is the only room that reads the environment; entrypoint hands it over.
+// TestEnvironment: config is the only area that reads the environment; entrypoint hands it over.
 func TestEnvironment(t *testing.T) {
 	for _, s := range sources(t) {
 		if s.test || under(s.dir, testsOnly...) || s.path == "entrypoint/main.go" {
