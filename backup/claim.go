@@ -13,91 +13,93 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// An original that is down cannot object to a copy of its volumes. Two signs give the copy away even then (PROTOCOL 19.12): the line has a
-// token that the copy has never committed, or its files are not those on which the cluster wrote backups (volume.go).
+// An original cluster that is down cannot object to a copy of its volumes. Two signs reveal the copy even then
+// (PROTOCOL 19.12): the repository holds a claim token that the copy never committed, or the copy's files are not those
+// on which the cluster wrote backups (volume.go).
 
-// claimFile has the token in a line.
+// claimFile holds the repository's claim token.
 const claimFile = "claim.json"
 
-// claimEvery is for how long an original has to run on for a snapshot of its disks to be told from it.
-const claimEvery = time.Minute
+// claimInterval is how long the original must keep running before a snapshot of its disks can be told from it.
+const claimInterval = time.Minute
 
-// doubtWayOut follows every errOther, which ends with a question mark.
-const doubtWayOut = "This cluster makes no backups now. If it is a copy, give it its own PGQUORUM_BACKUP, or off. " +
+// takeOverHint follows every errForeignWriter, which ends with a question mark.
+const takeOverHint = "This cluster makes no backups now. If it is a copy, give it its own PGQUORUM_BACKUP, or off. " +
 	"If it is the real one, run pgquorum backup --take-over"
 
-// errCopiedVolumes is an errOther, although nobody else need have written yet.
-var errCopiedVolumes error = copiedVolumes{}
+// errCopiedVolumes matches errForeignWriter, although no other cluster need have written yet.
+var errCopiedVolumes error = copiedVolumesError{}
 
-type copiedVolumes struct{}
+type copiedVolumesError struct{}
 
-func (copiedVolumes) Error() string {
+func (copiedVolumesError) Error() string {
 	return "the volumes were copied or moved since the last backup: does the original still exist?"
 }
 
-func (copiedVolumes) Is(target error) bool { return target == errOther }
+func (copiedVolumesError) Is(target error) bool { return target == errForeignWriter }
 
-// doubt fails with errOther if a line may be another cluster's.
-func (a *Archiver) doubt(ctx context.Context, l *Line, at Scene) error {
-	token, err := l.ownClaim(ctx, at)
-	if err != nil || !onCopies(a.volume(), at.Standbys) {
+// checkOwnership returns errForeignWriter if the repository may belong to another cluster.
+func (a *Archiver) checkOwnership(ctx context.Context, repo *Line, state Scene) error {
+	token, err := repo.checkClaim(ctx, state)
+	if err != nil || !onCopiedVolumes(a.volume(), state.Standbys) {
 		return err
 	}
 	if token == "" {
-		if names, err := l.names(ctx); err != nil || len(names) == 0 { // a copy with a prefix of its own has nothing to spoil
+		if names, err := repo.listWAL(ctx); err != nil || len(names) == 0 { // a copy with its own prefix can corrupt nothing
 			return err
 		}
 	}
 	return errCopiedVolumes
 }
 
-// ownClaim is the token in a line; empty: it has none. One that the cluster does not know is an error.
-func (l *Line) ownClaim(ctx context.Context, at Scene) (string, error) {
-	token, err := l.word(ctx, claimFile)
-	if err == nil && token != "" && !slices.Contains(at.Claims, token) {
-		err = fmt.Errorf("%s in %s is not from this cluster's history: %w", l.key(claimFile), l.bucket, errOther)
+// checkClaim returns the repository's token, or "" if it has none. A token unknown to this cluster is an error.
+func (repo *Line) checkClaim(ctx context.Context, state Scene) (string, error) {
+	token, err := repo.readToken(ctx, claimFile)
+	if err == nil && token != "" && !slices.Contains(state.Claims, token) {
+		err = fmt.Errorf("%s in %s is not from this cluster's history: %w", repo.key(claimFile), repo.bucket,
+			errForeignWriter)
 	}
 	return token, err
 }
 
-// claimer is how far a writer is with its next token.
-type claimer struct {
-	reign   reign
-	token   string // proposed, and not yet in the line
+// claimRenewal tracks a writer's progress towards its next token.
+type claimRenewal struct {
+	key     shipperKey
+	token   string // proposed, and not yet in the repository
 	written time.Time
 }
 
-// renewClaim takes the next step towards a new token in the line: have it committed, then write it. A writer that finds another cluster's
-// token there stops writing.
-func (a *Archiver) renewClaim(ctx context.Context, c *claimer, now time.Time) {
-	at, _ := a.look()
-	t := a.writes(at)
-	if t == nil || !at.Claiming {
+// renewClaim takes the next step towards a new token: commit it through raft, then write it to the repository. A writer
+// that finds another cluster's token there stops writing.
+func (a *Archiver) renewClaim(ctx context.Context, c *claimRenewal, now time.Time) {
+	state, _ := a.currentState()
+	probe := a.writerFor(state)
+	if probe == nil || !state.Claiming {
 		return
 	}
-	if c.reign != at.reign() {
-		*c = claimer{reign: at.reign()}
+	if c.key != state.shipperKey() {
+		*c = claimRenewal{key: state.shipperKey()}
 	}
-	committed := slices.Contains(at.Claims, c.token)
-	if !committed && (c.token != "" || now.Sub(c.written) < claimEvery) {
+	committed := slices.Contains(state.Claims, c.token)
+	if !committed && (c.token != "" || now.Sub(c.written) < claimInterval) {
 		return
 	}
-	stored, err := t.line.ownClaim(ctx, at)
+	stored, err := probe.repo.checkClaim(ctx, state)
 	switch {
-	case errors.Is(err, errOther):
+	case errors.Is(err, errForeignWriter):
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		if a.writer.reign == at.reign() {
-			a.writer = writer{}
+		if a.writer.key == state.shipperKey() {
+			a.writer = activeWriter{}
 		}
-	case err != nil: // of a bucket that fails, the shipper tells
+	case err != nil: // the shipper reports bucket errors
 	case !committed:
 		c.token = rand.Text()
-		claim := cluster.Claim{Target: sumOf([]byte(a.Address + " " + t.line.ID)), Token: c.token}
-		a.say(func(out *cluster.Archive, _ *troubles) {
-			out.Claim = cluster.ClaimArchive{Epoch: at.Epoch, Claim: claim, Stored: stored}
+		claim := cluster.Claim{Target: checksum([]byte(a.Address + " " + probe.repo.ID)), Token: c.token}
+		a.updateStatus(func(out *cluster.Archive, _ *problems) {
+			out.Claim = cluster.ClaimArchive{Epoch: state.Epoch, Claim: claim, Stored: stored}
 		})
-	case t.line.writeJSON(ctx, t.line.key(claimFile), c.token, false) == nil:
+	case probe.repo.writeJSON(ctx, probe.repo.key(claimFile), c.token, false) == nil:
 		c.token, c.written = "", now
 	}
 }

@@ -12,28 +12,32 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// DamageError says that a file of WAL is not as Postgres wrote it. Recovery would take that for the end of the WAL (PROTOCOL 19.9).
+// DamageError reports a corrupt WAL segment in the archive. Recovery would take it for the end of the WAL (PROTOCOL
+// 19.9).
 type DamageError struct {
 	Key, Bucket, How string
-	Base             time.Time // the end of the base backup, if that is of no use without the file
+	Base             time.Time // end time of the base backup, if that is unusable without the segment
 }
 
 func (e *DamageError) Error() string {
 	way := "PGQUORUM_RESTORE=partial"
 	if !e.Base.IsZero() {
-		way = "a time in PGQUORUM_RESTORE that lies before this base backup, " + e.Base.UTC().Format(time.RFC3339) + " (pgquorum backups shows whether there is an older one)"
+		way = "a time in PGQUORUM_RESTORE before this base backup, " + e.Base.UTC().Format(time.RFC3339) +
+			" (pgquorum backups shows whether there is an older one)"
 	}
-	return fmt.Sprintf("the object %s in %s is damaged (%s), so the commits behind it cannot be restored: put it back if you have it, "+
-		"or do without them, by %s", e.Key, e.Bucket, e.How, way)
+	return fmt.Sprintf("the object %s in %s is damaged (%s), so the commits after it cannot be restored: "+
+		"put the object back if you have it, "+
+		"or accept their loss with %s", e.Key, e.Bucket, e.How, way)
 }
 
-func (l *Line) damage(key, how string) *DamageError {
-	return &DamageError{Key: key, Bucket: l.bucket.String(), How: how}
+func (repo *Line) newDamageError(key, how string) *DamageError {
+	return &DamageError{Key: key, Bucket: repo.bucket.String(), How: how}
 }
 
-// failedAt is the error of a recovery that damage has ended. A partial one fails only if its base backup needs the file.
-func (p *Point) failedAt(d DamageError) error {
-	if !p.all && p.Time.IsZero() {
+// damageError is the error of a recovery that corruption has ended. A partial recovery fails only if its base backup
+// needs the segment.
+func (p *Point) damageError(d DamageError) error {
+	if !p.toEnd && p.Time.IsZero() {
 		d.Base = p.Base.Ended
 	}
 	return &d
@@ -44,16 +48,17 @@ func asDamage(err error) (d *DamageError) {
 	return d
 }
 
-// readWAL gives a file of WAL or a history to use, which need not read all of it. It tells a damaged object from a bucket that fails.
-func (l *Line) readWAL(object io.Reader, key, sum string, size int64, use func(io.Reader) error) error {
-	from := &watched{Reader: object}
-	z, err := unpack(io.NopCloser(from))
+// readWAL decompresses a segment or history file, passes it to use, and verifies it even if use stops early. It
+// distinguishes a corrupt object from a failing bucket.
+func (repo *Line) readWAL(object io.Reader, key, sum string, size int64, use func(io.Reader) error) error {
+	from := &trackingReader{Reader: object}
+	z, err := decompress(io.NopCloser(from))
 	if err != nil {
 		return err
 	}
 	defer z.Close()
 	crc := crc32.New(castagnoli)
-	text := &watched{Reader: io.TeeReader(z, crc)}
+	text := &trackingReader{Reader: io.TeeReader(z, crc)}
 	if err = use(text); err == nil {
 		_, err = io.Copy(io.Discard, text)
 	}
@@ -61,25 +66,25 @@ func (l *Line) readWAL(object io.Reader, key, sum string, size int64, use func(i
 	case from.err != nil:
 		return from.err
 	case text.err != nil:
-		return l.damage(key, text.err.Error())
+		return repo.newDamageError(key, text.err.Error())
 	case err != nil:
 		return err
 	case size != 0 && text.bytes != size:
-		return l.damage(key, fmt.Sprintf("it has %d bytes of %d", text.bytes, size))
-	case sum != "" && sum != hexSum(crc.Sum32()): // a copy of a bucket may have no sums
-		return l.damage(key, "it does not match its checksum")
+		return repo.newDamageError(key, fmt.Sprintf("it has %d bytes of %d", text.bytes, size))
+	case sum != "" && sum != hexSum(crc.Sum32()): // a copied bucket may have lost the checksums
+		return repo.newDamageError(key, "it does not match its checksum")
 	}
 	return nil
 }
 
-// watched notes how reading went.
-type watched struct {
+// trackingReader records the byte count and the error of a reader.
+type trackingReader struct {
 	io.Reader
 	bytes int64
 	err   error
 }
 
-func (w *watched) Read(b []byte) (int, error) {
+func (w *trackingReader) Read(b []byte) (int, error) {
 	n, err := w.Reader.Read(b)
 	if w.bytes += int64(n); err != nil && !errors.Is(err, io.EOF) {
 		w.err = err
@@ -87,29 +92,30 @@ func (w *watched) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// checkRecords reads the records of a fetched file: it may have been damaged before it was sent. p.Start is where it begins.
+// checkRecords validates the records of a fetched segment, which may have been corrupt before it was archived. p.Start
+// is the segment's start.
 func (f *fetcher) checkRecords(p wal.EndParams, key, name string) error {
-	t, n, _ := f.of.parse(name)
-	fork, left := f.of.left(t, n)
-	if f.of.number(f.from) == n { // recovery does not read what lies before
+	t, n, _ := f.lineage.parseSegment(name)
+	fork, left := f.lineage.switchpointIn(t, n)
+	if f.lineage.segmentNo(f.from) == n { // recovery reads nothing before its starting point
 		p.Start = f.from
 	}
-	at, err := wal.Damage(p, key == f.line.walKey(name) && !left)
+	at, err := wal.Damage(p, key == f.repo.walKey(name) && !left)
 	if err != nil || at == 0 || left && at >= fork {
 		return err
 	}
-	return f.line.damage(key, "there is no valid record at "+at.String())
+	return f.repo.newDamageError(key, "there is no valid record at "+at.String())
 }
 
-// meet notes damage that recovery has come to. Unless all WAL is wanted, Postgres gets what there is: instead says what that is. It may
-// reach its moment before the damage, and fails by itself if it does not.
-func (f *fetcher) meet(err, instead error) error {
+// noteDamage records corruption that recovery has reached. Unless recovery must replay all WAL, it returns instead:
+// Postgres may reach its target before the damage, and fails by itself otherwise.
+func (f *fetcher) noteDamage(err, instead error) error {
 	d := asDamage(err)
 	if d == nil {
 		return err
 	}
 	f.damaged.CompareAndSwap(nil, d)
-	if f.all {
+	if f.toEnd {
 		return err
 	}
 	return instead

@@ -1,14 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package backup keeps an archive from which a cluster can be made again as it was at any moment (PROTOCOL 19).
+// Package backup implements WAL archiving, base backups and point-in-time recovery (PROTOCOL 19).
 //
-// The archive is like one more standby that lags behind. Every node keeps the WAL that it lacks, and whoever is the primary sends
-// that. Nothing is handed over at a failover: what the archive lacks is found by looking at it.
+// The archive is treated like a lagging standby: every node retains the WAL that it lacks, and the current primary
+// uploads it. Nothing is handed over at a failover; the new primary finds its position by listing the bucket.
 //
-//   - Line in line.go: what one cluster has in a bucket, under which keys.
-//   - shipper in ship.go: sends WAL. finish.go sends the last of it at a stop. turn.go, claim.go and volume.go keep a copy of the
-//     cluster from doing that too.
-//   - base.go makes a base backup, check.go reads it back, keep.go says when one is due and what may be deleted.
-//   - restore.go makes a data directory again, and fetch.go gives its recovery the WAL. damage.go checks that.
-//   - Archiver in archiver.go does all this in a process of its own, as process 1 tells it.
+// Start with archiver.go, which runs the loops of the backup child process, and repository.go, the layout of a
+// cluster's objects in a bucket.
+//
+//   - WAL archiving: walarchiving.go is the loop, shipper.go uploads segments, shutdown.go the last ones.
+//   - Base backups: schedule.go decides when and where, basebackup.go takes one (upload.go, verify.go),
+//     restoretest.go tests it, and retention.go deletes what has expired.
+//   - One writer per repository: probe.go, claim.go and volume.go keep a copy of the cluster from writing to it.
+//   - Restore: target.go parses the recovery target, plan.go picks the base backup, restore.go extracts it, fetch.go
+//     serves restore_command, and damage.go detects corrupt WAL.
 package backup

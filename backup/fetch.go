@@ -12,7 +12,6 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -24,42 +23,43 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// fetcher gives a recovering Postgres the WAL of one history. Postgres asks for each file by restore_command, which is our program with
-// the path of a socket: see Fetch.
+// fetcher serves the WAL of one timeline history to a recovering Postgres. Postgres requests each file through
+// restore_command, which runs pgquorum with the path of the fetcher's socket.
 type fetcher struct {
-	line  *Line
-	of    lineage
-	spool string // a directory for what is fetched before it is asked for
-	ahead map[string]*fetched
-	edits map[uint64][]wal.Edit // by the number of the file
-	mu    sync.Mutex
+	repo      *Line
+	lineage   lineage
+	spool     string // directory for prefetched segments
+	downloads map[string]*download
+	edits     map[uint64][]wal.Edit // by segment number
+	mu        sync.Mutex
 
 	from    cluster.LSN                 // where recovery begins
-	all     bool                        // it has to reach the end of the archive
-	next    atomic.Uint64               // the number of the file behind the last one that Postgres has got
-	damaged atomic.Pointer[DamageError] // the first such file that Postgres has asked for
+	toEnd   bool                        // recovery must reach the end of the archive
+	next    atomic.Uint64               // the segment after the last one delivered
+	damaged atomic.Pointer[DamageError] // the first corrupt segment that Postgres requested
 }
 
-func newFetcher(l *Line, of lineage, spool string) *fetcher {
-	return &fetcher{line: l, of: of, spool: spool, ahead: map[string]*fetched{}, edits: map[uint64][]wal.Edit{}}
+func newFetcher(repo *Line, lin lineage, spool string) *fetcher {
+	return &fetcher{repo: repo, lineage: lin, spool: spool, downloads: map[string]*download{},
+		edits: map[uint64][]wal.Edit{}}
 }
 
-// fetched is a file that is being fetched, or was.
-type fetched struct {
+// download is a running or finished download of a segment.
+type download struct {
 	done chan struct{}
-	key  string // of its object
+	key  string // the object it came from
 	err  error
 }
 
 const (
-	aheadFiles = 4
-	fetchTries = 10
+	prefetchSegments = 4
+	fetchAttempts    = 10
 )
 
-// errAbsent means that the archive surely has no such file of this history.
+// errAbsent means that the archive definitely has no such file in this timeline history.
 var errAbsent = errors.New("not in the archive")
 
-// serve answers until ctx ends.
+// serve answers requests until ctx ends.
 func (f *fetcher) serve(ctx context.Context, ln net.Listener) {
 	defer context.AfterFunc(ctx, func() { _ = ln.Close() })()
 	for {
@@ -75,7 +75,7 @@ func (f *fetcher) serve(ctx context.Context, ln net.Listener) {
 				return
 			}
 			answer := "ok"
-			if err := f.give(ctx, name, to); errors.Is(err, errAbsent) {
+			if err := f.deliver(ctx, name, to); errors.Is(err, errAbsent) {
 				answer = "absent"
 			} else if err != nil {
 				answer = "error " + strings.ReplaceAll(err.Error(), "\n", " ")
@@ -85,15 +85,15 @@ func (f *fetcher) serve(ctx context.Context, ln net.Listener) {
 	}
 }
 
-// Exit codes of restore_command. Postgres takes all up to 125 for "there is no such file", and ends its recovery there. So a bucket that
-// does not answer needs a higher one (PROTOCOL 19.9).
+// Exit codes of restore_command. Postgres takes 1 to 125 for "no such file" and ends recovery there, so an unreachable
+// bucket needs a higher code (PROTOCOL 19.9).
 const (
 	FetchOK     = 0
 	FetchAbsent = 1
 	FetchFailed = 200
 )
 
-// Fetch is restore_command: it asks the fetcher behind a socket for a file of WAL.
+// Fetch implements restore_command: it requests a WAL file from the fetcher listening on socket.
 func Fetch(ctx context.Context, socket, name, to string) (code int, err error) {
 	if to, err = filepath.Abs(to); err != nil {
 		return FetchFailed, err
@@ -116,17 +116,18 @@ func Fetch(ctx context.Context, socket, name, to string) (code int, err error) {
 	return FetchFailed, errors.Join(err, errors.New(strings.TrimSpace(answer)))
 }
 
-// give puts a file where Postgres wants it.
-func (f *fetcher) give(ctx context.Context, name, to string) error {
-	if path.Base(name) != name { // SQL can reach this socket during a trial restore: it must not lead to the WAL of other clusters
+// deliver writes the WAL file name to the path that Postgres gave.
+func (f *fetcher) deliver(ctx context.Context, name, to string) error {
+	// SQL can reach this socket during a restore test, and must not get other clusters' WAL.
+	if path.Base(name) != name {
 		return errAbsent
 	}
-	t, n, isFile := f.of.parse(name)
+	t, n, isFile := f.lineage.parseSegment(name)
 	if !isFile {
 		_, err := f.fetch(ctx, name, to)
 		return err
 	}
-	if _, left := f.of.left(t, n); f.of.name(n) != name && !left {
+	if _, left := f.lineage.switchpointIn(t, n); f.lineage.segmentName(n) != name && !left {
 		return errAbsent
 	}
 	got, err := f.await(ctx, name, n)
@@ -134,14 +135,14 @@ func (f *fetcher) give(ctx context.Context, name, to string) error {
 		return err
 	}
 	if got.err != nil {
-		return f.meet(got.err, errAbsent)
+		return f.noteDamage(got.err, errAbsent)
 	}
-	p, err := f.withNext(ctx, name, t, n)
+	p, err := f.scanParams(ctx, name, t, n)
 	if err == nil {
-		err = f.meet(f.checkRecords(p, got.key, name), nil)
+		err = f.noteDamage(f.checkRecords(p, got.key, name), nil)
 	}
 	if err == nil {
-		err = f.keepInside(p, name, n)
+		err = f.relocateTablespaces(p, name, n)
 	}
 	if err == nil {
 		err = durable.Move(filepath.Join(f.spool, name), to)
@@ -152,12 +153,12 @@ func (f *fetcher) give(ctx context.Context, name, to string) error {
 	return err
 }
 
-// await waits until a file is in the spool or cannot be had, and begins to fetch the next ones.
-func (f *fetcher) await(ctx context.Context, name string, n uint64) (*fetched, error) {
-	got := f.start(ctx, name)
-	if f.of.name(n) == name {
-		for i := n + 1; i <= n+aheadFiles; i++ {
-			f.start(ctx, f.of.name(i))
+// await waits until a segment is spooled or has failed, and starts prefetching the following ones.
+func (f *fetcher) await(ctx context.Context, name string, n uint64) (*download, error) {
+	got := f.prefetch(ctx, name)
+	if f.lineage.segmentName(n) == name {
+		for i := n + 1; i <= n+prefetchSegments; i++ {
+			f.prefetch(ctx, f.lineage.segmentName(i))
 		}
 	}
 	select {
@@ -167,33 +168,35 @@ func (f *fetcher) await(ctx context.Context, name string, n uint64) (*fetched, e
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	delete(f.ahead, name) // it may be asked for again
+	delete(f.downloads, name) // it may be asked for again
 	return got, nil
 }
 
-// withNext says how the records of a file are read. It waits for the next file, in which the last one may end.
-func (f *fetcher) withNext(ctx context.Context, name string, t cluster.Timeline, n uint64) (wal.EndParams, error) {
-	p := wal.EndParams{Dir: f.spool, Timeline: t, History: f.of.Before, SegmentSize: uint32(f.of.segment), Start: f.of.start(n)}
-	if f.of.name(n) == name {
-		p.Timeline = f.of.Timeline
-		next := f.start(ctx, f.of.name(n+1))
+// scanParams returns the parameters for reading a segment's records. It waits for the next segment, into which the last
+// record may continue.
+func (f *fetcher) scanParams(ctx context.Context, name string, t cluster.Timeline, n uint64) (wal.EndParams, error) {
+	p := wal.EndParams{Dir: f.spool, Timeline: t, History: f.lineage.Before,
+		SegmentSize: uint32(f.lineage.segmentSize), Start: f.lineage.segmentStart(n)}
+	if f.lineage.segmentName(n) == name {
+		p.Timeline = f.lineage.Timeline
+		next := f.prefetch(ctx, f.lineage.segmentName(n+1))
 		select {
 		case <-next.done:
 		case <-ctx.Done():
 			return p, ctx.Err()
 		}
-		if !settled(next.err) {
+		if !isFinal(next.err) {
 			return p, next.err
 		}
 	}
 	return p, nil
 }
 
-// settled says that another attempt to fetch a file would end the same way.
-func settled(err error) bool { return err == nil || errors.Is(err, errAbsent) || asDamage(err) != nil }
+// isFinal reports whether retrying a download would give the same result.
+func isFinal(err error) bool { return err == nil || errors.Is(err, errAbsent) || asDamage(err) != nil }
 
-// keepInside changes the records of a file that create tablespaces: see wal.Inward.
-func (f *fetcher) keepInside(p wal.EndParams, name string, n uint64) error {
+// relocateTablespaces rewrites a segment's CREATE TABLESPACE records to in-place tablespaces: see wal.Inward.
+func (f *fetcher) relocateTablespaces(p wal.EndParams, name string, n uint64) error {
 	list, err := wal.Inward(p)
 	if err != nil {
 		return err
@@ -201,7 +204,7 @@ func (f *fetcher) keepInside(p wal.EndParams, name string, n uint64) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, e := range list {
-		f.edits[f.of.number(e.At)] = append(f.edits[f.of.number(e.At)], e)
+		f.edits[f.lineage.segmentNo(e.At)] = append(f.edits[f.lineage.segmentNo(e.At)], e)
 	}
 	if len(f.edits[n]) == 0 {
 		return nil
@@ -211,21 +214,21 @@ func (f *fetcher) keepInside(p wal.EndParams, name string, n uint64) error {
 		return err
 	}
 	for _, e := range f.edits[n] {
-		_, writeErr := file.WriteAt(e.Bytes, int64(e.At-f.of.start(n)))
+		_, writeErr := file.WriteAt(e.Bytes, int64(e.At-f.lineage.segmentStart(n)))
 		err = errors.Join(err, writeErr)
 	}
 	return errors.Join(err, file.Close())
 }
 
-// start fetches a file of WAL, if that has not begun.
-func (f *fetcher) start(ctx context.Context, name string) *fetched {
+// prefetch starts downloading a segment, unless that has begun already.
+func (f *fetcher) prefetch(ctx context.Context, name string) *download {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if g := f.ahead[name]; g != nil {
+	if g := f.downloads[name]; g != nil {
 		return g
 	}
-	g := &fetched{done: make(chan struct{})}
-	f.ahead[name] = g
+	g := &download{done: make(chan struct{})}
+	f.downloads[name] = g
 	go func() {
 		defer close(g.done)
 		g.key, g.err = f.fetch(ctx, name, filepath.Join(f.spool, name))
@@ -233,11 +236,11 @@ func (f *fetcher) start(ctx context.Context, name string) *fetched {
 	return g
 }
 
-// fetch writes a file of the archive to path. It tries for a while if the bucket does not answer.
+// fetch downloads a WAL file to the given path, retrying while the bucket fails.
 func (f *fetcher) fetch(ctx context.Context, name, to string) (key string, err error) {
 	for try := 1; ; try++ {
 		key, err := f.fetchOnce(ctx, name, to)
-		if settled(err) || ctx.Err() != nil || try == fetchTries {
+		if isFinal(err) || ctx.Err() != nil || try == fetchAttempts {
 			return key, err
 		}
 		select {
@@ -248,15 +251,16 @@ func (f *fetcher) fetch(ctx context.Context, name, to string) (key string, err e
 }
 
 func (f *fetcher) fetchOnce(ctx context.Context, name, to string) (key string, err error) {
-	key, size := f.line.walKey(name), int64(f.of.segment)
-	r, info, err := f.line.bucket.Get(ctx, key)
+	key, size := f.repo.walKey(name), int64(f.lineage.segmentSize)
+	r, info, err := f.repo.bucket.Get(ctx, key)
 	if strings.HasSuffix(name, ".history") {
 		size = 0
 	} else if errors.Is(err, bucket.ErrNotFound) {
-		key = f.line.partKey(name)
-		if r, info, err = f.line.bucket.Get(ctx, key); errors.Is(err, bucket.ErrNotFound) { // a primary may have replaced the part by the whole file meanwhile
-			key = f.line.walKey(name)
-			r, info, err = f.line.bucket.Get(ctx, key)
+		key = f.repo.partialKey(name)
+		// The primary may just have replaced the partial segment with the complete one.
+		if r, info, err = f.repo.bucket.Get(ctx, key); errors.Is(err, bucket.ErrNotFound) {
+			key = f.repo.walKey(name)
+			r, info, err = f.repo.bucket.Get(ctx, key)
 		}
 	}
 	if errors.Is(err, bucket.ErrNotFound) {
@@ -270,43 +274,22 @@ func (f *fetcher) fetchOnce(ctx context.Context, name, to string) (key string, e
 	if err != nil {
 		return key, err
 	}
-	err = f.line.readWAL(r, key, info.Sum, size, func(r io.Reader) (err error) {
-		_, err = io.Copy(out, f.cut(name, r))
+	err = f.repo.readWAL(r, key, info.Sum, size, func(r io.Reader) (err error) {
+		_, err = io.Copy(out, f.truncateAtFork(name, r))
 		return err
 	})
 	if err = errors.Join(err, out.Close()); err != nil {
-		_ = os.Remove(to) // nobody shall read records there
+		_ = os.Remove(to) // its records must not be read
 	}
 	return key, err
 }
 
-// cut puts zeros in place of what a timeline has behind the point at which the history left it: the last commits of a primary that was
-// dead already, which nobody has acknowledged.
-func (f *fetcher) cut(name string, r io.Reader) io.Reader {
-	t, n, isFile := f.of.parse(name)
-	if at, left := f.of.left(t, n); isFile && left {
-		return f.of.padded(r, n, at)
+// truncateAtFork zeroes a segment from the timeline's switchpoint on. What follows are the unacknowledged commits of a
+// failed primary.
+func (f *fetcher) truncateAtFork(name string, r io.Reader) io.Reader {
+	t, n, isFile := f.lineage.parseSegment(name)
+	if at, left := f.lineage.switchpointIn(t, n); isFile && left {
+		return f.lineage.zeroPadded(r, n, at)
 	}
 	return r
-}
-
-// newest is the history of the newest timeline in a line. Timelines only grow, so it is that of the last primary (PROTOCOL 19.9).
-func (l *Line) newest(ctx context.Context, names []string) (lineage, error) {
-	h := lineage{Timeline: max(1, wal.HighestTimeline(names)), segment: uint64(l.Segment)}
-	name := wal.HistoryName(h.Timeline)
-	if !slices.Contains(names, name) {
-		if h.Timeline > 1 {
-			return h, fmt.Errorf("%s lacks the object %s, without which nothing can be restored: perhaps a rule there deletes objects by their age", l.bucket, l.walKey(name))
-		}
-		return h, nil
-	}
-	r, err := l.get(ctx, l.walKey(name))
-	if err != nil {
-		return h, err
-	}
-	text, err := io.ReadAll(r)
-	if err = errors.Join(err, r.Close()); err == nil {
-		h.Before, err = wal.ParseHistory(h.Timeline, text)
-	}
-	return h, err
 }

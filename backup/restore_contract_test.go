@@ -37,64 +37,64 @@ func TestMain(m *testing.M) {
 		}
 		os.Exit(code)
 	}
-	partEvery, askFor = 100*time.Millisecond, 0
+	partialInterval, probeWait = 100*time.Millisecond, 0
 	os.Exit(m.Run())
 }
 
-// archiving is an Archiver of a lab's server, which is a cluster by itself.
-type archiving struct {
+// labArchiver is an Archiver for a lab server, which is a cluster by itself.
+type labArchiver struct {
 	*Archiver
-	server *pgtest.Server
-	scene  Scene
-	end    func()
+	server       *pgtest.Server
+	clusterState Scene
+	stop         func()
 
 	mu   sync.Mutex
 	last cluster.Archive
 }
 
-func archive(t *testing.T, s *pgtest.Server, b bucket.Bucket, timeline cluster.Timeline, before cluster.History) *archiving {
+func startArchiver(t *testing.T, s *pgtest.Server, b bucket.Bucket, timeline cluster.Timeline, before cluster.History) *labArchiver {
 	t.Helper()
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	a := &archiving{server: s, scene: Scene{
+	a := &labArchiver{server: s, clusterState: Scene{
 		Cluster: "0123456789abcdef", Self: 1, Primary: true, Timeline: timeline, Before: before, Server: basebackup.Server{Dir: s.Lab.Dir, Port: s.Port},
 	}}
 	a.Archiver = &Archiver{
 		Setup:  Setup{Keep: 24 * time.Hour, Cluster: "lab", Node: s.Name, DataDir: s.Data, TrialDir: s.Data + ".trial", Program: self},
-		Bucket: b, Log: slog.New(slog.NewTextHandler(t.Output(), nil)), Run: single(s.Lab),
+		Bucket: b, Log: slog.New(slog.NewTextHandler(t.Output(), nil)), Run: postgresRunner(s.Lab),
 		Tell: func(c cluster.Archive) { a.mu.Lock(); a.last = c; a.mu.Unlock() },
 	}
 	var done sync.WaitGroup
 	done.Go(func() { a.Work(ctx) })
-	a.end = func() { cancel(); done.Wait() }
-	t.Cleanup(a.end)
+	a.stop = func() { cancel(); done.Wait() }
+	t.Cleanup(a.stop)
 	return a
 }
 
-func (a *archiving) told() cluster.Archive {
+func (a *labArchiver) lastStatus() cluster.Archive {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.last
 }
 
 // ship waits until the archive has all that is committed.
-func (a *archiving) ship(t *testing.T) {
+func (a *labArchiver) ship(t *testing.T) {
 	t.Helper()
 	at, err := cluster.ParseLSN(a.server.One("select pg_current_wal_flush_lsn()"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	a.scene.End = at
-	a.See(a.scene)
-	if !pgtest.Poll(40*time.Second, func() bool { return a.told().Sent >= at }) {
-		t.Fatalf("the archive has not got the WAL up to %s: %+v", at, a.told())
+	a.clusterState.End = at
+	a.See(a.clusterState)
+	if !pgtest.Poll(40*time.Second, func() bool { return a.lastStatus().Sent >= at }) {
+		t.Fatalf("the archive has not got the WAL up to %s: %+v", at, a.lastStatus())
 	}
 }
 
-func single(l *pgtest.Lab) func(context.Context, []string, string) (string, error) {
+func postgresRunner(l *pgtest.Lab) func(context.Context, []string, string) (string, error) {
 	return func(ctx context.Context, args []string, input string) (string, error) {
 		c := exec.CommandContext(ctx, filepath.Join(l.Bin, "postgres"), args...)
 		var errs bytes.Buffer
@@ -107,8 +107,8 @@ func single(l *pgtest.Lab) func(context.Context, []string, string) (string, erro
 	}
 }
 
-// restored starts what a moment gives, and returns the rows of table t there.
-func restored(t *testing.T, l *pgtest.Lab, b bucket.Bucket, m Moment) string {
+// mustRestore restores a recovery target and returns the rows of table t.
+func mustRestore(t *testing.T, l *pgtest.Lab, b bucket.Bucket, m Moment) string {
 	t.Helper()
 	rows, err := restore(t, l, b, m)
 	if err != nil {
@@ -117,7 +117,7 @@ func restored(t *testing.T, l *pgtest.Lab, b bucket.Bucket, m Moment) string {
 	return rows
 }
 
-// restore is restored for a recovery that may fail. The error is ours, if there is one, and otherwise that of Postgres.
+// restore is mustRestore for a recovery that may fail. It prefers this package's error to that of Postgres.
 func restore(t *testing.T, l *pgtest.Lab, b bucket.Bucket, m Moment) (string, error) {
 	t.Helper()
 	p, err := Find(t.Context(), b, m)
@@ -129,7 +129,7 @@ func restore(t *testing.T, l *pgtest.Lab, b bucket.Bucket, m Moment) (string, er
 
 func restoreAt(t *testing.T, l *pgtest.Lab, p *Point) (string, error) {
 	t.Helper()
-	a := &Archiver{Setup: Setup{}, Run: single(l)}
+	a := &Archiver{Setup: Setup{}, Run: postgresRunner(l)}
 	a.Program, _ = os.Executable()
 	dir := filepath.Join(l.Dir, fmt.Sprintf("r%d", l.Rand.Uint32()))
 	spaces := func(oid uint32, _ string) (string, error) {
@@ -146,13 +146,13 @@ func restoreAt(t *testing.T, l *pgtest.Lab, p *Point) (string, error) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	out, err := a.ask(t.Context(), dir, p, "postgres", settings, "SELECT 'rows ' || string_agg(what, ' ' ORDER BY n) || ' end' FROM public.t")
+	out, err := a.querySingleUser(t.Context(), dir, p, "postgres", settings, "SELECT 'rows ' || string_agg(what, ' ' ORDER BY n) || ' end' FROM public.t")
 	_, rows, _ := strings.Cut(out, `"rows `)
 	rows, _, _ = strings.Cut(rows, ` end"`)
 	return rows, cmp.Or(done(), err)
 }
 
-func now(s *pgtest.Server) time.Time {
+func serverTime(s *pgtest.Server) time.Time {
 	at, err := time.Parse("2006-01-02 15:04:05.999999-07", s.One("select clock_timestamp()"))
 	if err != nil {
 		s.Lab.T.Fatal(err)
@@ -160,8 +160,8 @@ func now(s *pgtest.Server) time.Time {
 	return at
 }
 
-// TestContractRestore: any moment can be restored, also across a failover, and the tail of a dead primary is never in it. The trial
-// restore works too. A primary that is shut down sends its last changes.
+// TestContractRestore: point-in-time recovery works, also across a failover, and never replays a failed primary's
+// unacknowledged WAL. The restore test passes, and a primary archives its last WAL at shutdown.
 func TestContractRestore(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		b, err := bucket.Open("file://"+t.TempDir(), bucket.Credentials{})
@@ -179,23 +179,23 @@ func TestContractRestore(t *testing.T) {
 		pgtest.Query(t, c, "create tablespace elsewhere location '"+space+"'")
 		pgtest.Query(t, c, "create database "+conf.SQLName("a\n\"name nowhere end\"b"))
 		p.One("create table t (n serial, what text) tablespace elsewhere; insert into t (what) values ('first'); select 1")
-		a := archive(t, p, b, 1, nil)
+		a := startArchiver(t, p, b, 1, nil)
 		a.ship(t)
 		pgtest.Wait(t, "a base backup was made and tried", 2*time.Minute, func() bool {
 			a.ship(t)
-			return a.told().Last != nil && a.told().Tried != 0
+			return a.lastStatus().Last != nil && a.lastStatus().Tried != 0
 		})
-		if x := a.told(); x.Trouble != "" || x.Doing != "" {
+		if x := a.lastStatus(); x.Trouble != "" || x.Doing != "" {
 			t.Fatalf("%+v", x)
 		}
 		p.One("insert into t (what) values ('second'); select pg_switch_wal()")
-		moment := now(p)
+		moment := serverTime(p)
 		p.One("insert into t (what) select 'third' from pg_sleep(0.01); select 1")
 		a.ship(t)
-		if got := restored(t, l, b, Moment{Time: moment}); got != "first second" {
+		if got := mustRestore(t, l, b, Moment{Time: moment}); got != "first second" {
 			t.Errorf("%s: %q", moment, got)
 		}
-		if got := restored(t, l, b, Moment{}); got != "first second third" {
+		if got := mustRestore(t, l, b, Moment{}); got != "first second third" {
 			t.Errorf("latest: %q", got)
 		}
 		before := Moment{Time: moment.Add(-time.Hour)}
@@ -208,8 +208,8 @@ func TestContractRestore(t *testing.T) {
 	})
 }
 
-// TestContractBeforeDropDatabase: a database that was dropped after the moment is there, also if nobody committed anything in between.
-// DROP DATABASE deletes before it commits, and Postgres looks at the time of commits only.
+// TestContractBeforeDropDatabase: a database dropped after the target time is restored, even if nothing was committed
+// in between. DROP DATABASE deletes before it commits, and Postgres checks only commit times.
 func TestContractBeforeDropDatabase(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		b, err := bucket.Open("file://"+t.TempDir(), bucket.Credentials{})
@@ -224,20 +224,20 @@ func TestContractBeforeDropDatabase(t *testing.T) {
 		pgtest.Query(t, c, "create database second")
 		pgtest.Query(t, c, `create view t as select oid as n, datname as what from pg_database where datname in ('first', 'second') and datconnlimit <> -2
 			and (pg_stat_file('base/' || oid || '/PG_VERSION', true)).size > 0 union all select 4294967295::oid, count(*)::name from pg_tables where tablename like 'many%'`)
-		a := archive(t, p, b, 1, nil)
+		a := startArchiver(t, p, b, 1, nil)
 		pgtest.Wait(t, "a base backup was made", 2*time.Minute, func() bool {
 			a.ship(t)
-			return a.told().Last != nil
+			return a.lastStatus().Last != nil
 		})
-		behindBase := now(p)
+		behindBase := serverTime(p)
 		pgtest.Query(t, c, "drop database first")
 		pgtest.Query(t, c, "do $$ begin for i in 1..200 loop execute format('create table many%s ()', i); end loop; end $$") // a commit of several pages
-		behindCommit := now(p)
+		behindCommit := serverTime(p)
 		p.One("select pg_switch_wal()")
 		pgtest.Query(t, c, "drop database second")
 		a.ship(t)
 		for moment, want := range map[time.Time]string{behindBase: "first second 0", behindCommit: "second 200"} {
-			if got := restored(t, l, b, Moment{Time: moment}); got != want {
+			if got := mustRestore(t, l, b, Moment{Time: moment}); got != want {
 				t.Errorf("%s: %q, want %q", moment, got, want)
 			}
 		}
@@ -245,7 +245,7 @@ func TestContractBeforeDropDatabase(t *testing.T) {
 }
 
 // failover promotes a standby that has everything up to here, while the old primary goes on for a while.
-func failover(t *testing.T, l *pgtest.Lab, b bucket.Bucket, a *archiving, moment time.Time) {
+func failover(t *testing.T, l *pgtest.Lab, b bucket.Bucket, a *labArchiver, moment time.Time) {
 	p := a.server
 	q := p.Backup("q", fmt.Sprintf("primary_conninfo='host=%s port=%d user=%s'\n", l.Dir, p.Port, pgtest.User))
 	q.Start()
@@ -257,7 +257,7 @@ func failover(t *testing.T, l *pgtest.Lab, b bucket.Bucket, a *archiving, moment
 	p.One("insert into t (what) values ('lost'); select pg_switch_wal()")
 	p.One("insert into t (what) values ('lost too'); select pg_switch_wal()")
 	a.ship(t)
-	a.end()
+	a.stop()
 	q.One("select pg_promote()")
 	text, err := os.ReadFile(filepath.Join(q.Data, "pg_wal", wal.HistoryName(2)))
 	if err != nil {
@@ -267,75 +267,75 @@ func failover(t *testing.T, l *pgtest.Lab, b bucket.Bucket, a *archiving, moment
 	if err != nil {
 		t.Fatal(err)
 	}
-	line, err := Lines(t.Context(), b)
+	repo, err := Lines(t.Context(), b)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := shipper{line: line[0], dir: filepath.Join(q.Data, "pg_wal"), of: lineage{2, h, 1 << 20}, now: time.Now}
-	if err := s.begin(t.Context(), h[0].Switch); err != nil {
+	s := shipper{repo: repo[0], dir: filepath.Join(q.Data, "pg_wal"), lineage: lineage{2, h, 1 << 20}, now: time.Now}
+	if err := s.initialize(t.Context(), h[0].Switch); err != nil {
 		t.Fatal(err)
 	}
-	if got := restored(t, l, b, Moment{}); got != "first second third" { // all nodes were lost before any WAL of the new timeline was sent
+	if got := mustRestore(t, l, b, Moment{}); got != "first second third" { // all nodes were lost before any WAL of the new timeline was sent
 		t.Errorf("after the failover: %q", got)
 	}
 	q.One("insert into t (what) values ('after'); select 1")
-	next := archive(t, q, b, 2, h)
+	next := startArchiver(t, q, b, 2, h)
 	next.ship(t)
-	next.end()
+	next.stop()
 	q.One("insert into t (what) values ('last'); select 1")
 	q.Kill() // as after the end of its lease
 	next.finish(t)
-	if got := restored(t, l, b, Moment{}); got != "first second third after last" {
+	if got := mustRestore(t, l, b, Moment{}); got != "first second third after last" {
 		t.Errorf("after the primary was killed and stopped: %q", got)
 	}
-	if got := restored(t, l, b, Moment{Time: moment}); got != "first second" {
+	if got := mustRestore(t, l, b, Moment{Time: moment}); got != "first second" {
 		t.Errorf("%s, after the failover: %q", moment, got)
 	}
 	q.Start()
 	q.Stop()
 	unserved := &Archiver{Setup: next.Setup, Bucket: b, Log: next.Log, Tell: next.Tell} // it is stopped before it was seen to serve
-	unserved.See(Scene{Cluster: next.scene.Cluster, Timeline: 2, Before: h, Stopped: true, Elected: true})
+	unserved.See(Scene{Cluster: next.clusterState.Cluster, Timeline: 2, Before: h, Stopped: true, Elected: true})
 	if err := unserved.Finish(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	hasShutdown(t, line[0], lineage{2, h, 1 << 20}, q.Data)
-	if got := restored(t, l, b, Moment{}); got != "first second third after last" {
+	checkShutdownArchived(t, repo[0], lineage{2, h, 1 << 20}, q.Data)
+	if got := mustRestore(t, l, b, Moment{}); got != "first second third after last" {
 		t.Errorf("after the last primary has stopped: %q", got)
 	}
 	q.Start()
-	loseFile(t, l, line[0], archive(t, q, b, 2, h))
+	loseSegment(t, l, repo[0], startArchiver(t, q, b, 2, h))
 }
 
-// hasShutdown checks that the last record of the archive is the shutdown checkpoint of a data directory.
-func hasShutdown(t *testing.T, l *Line, of lineage, data string) {
+// checkShutdownArchived checks that the last record of the archive is the shutdown checkpoint of a data directory.
+func checkShutdownArchived(t *testing.T, repo *Line, lin lineage, data string) {
 	t.Helper()
 	c, err := wal.ReadControl(data)
 	if err != nil || c.State != wal.StateShutDown {
 		t.Fatalf("%s: %v", c.State, err)
 	}
 	dir := t.TempDir()
-	for n := of.number(c.Checkpoint); n <= of.number(c.Checkpoint)+1; n++ { // the record may end in the next file
-		if _, err := newFetcher(l, of, dir).fetchOnce(t.Context(), of.name(n), filepath.Join(dir, of.name(n))); !settled(err) {
+	for n := lin.segmentNo(c.Checkpoint); n <= lin.segmentNo(c.Checkpoint)+1; n++ { // the record may end in the next file
+		if _, err := newFetcher(repo, lin, dir).fetchOnce(t.Context(), lin.segmentName(n), filepath.Join(dir, lin.segmentName(n))); !isFinal(err) {
 			t.Fatal(err)
 		}
 	}
-	end, err := wal.End(wal.EndParams{Dir: dir, Timeline: of.Timeline, History: of.Before, SegmentSize: c.WALSegmentSize, Start: c.Checkpoint, RedoPoint: true})
+	end, err := wal.End(wal.EndParams{Dir: dir, Timeline: lin.Timeline, History: lin.Before, SegmentSize: c.WALSegmentSize, Start: c.Checkpoint, RedoPoint: true})
 	if err != nil || end.LastRecord != c.Checkpoint {
 		t.Errorf("the last record of the archive is at %s, and the shutdown checkpoint at %s: %v", end.LastRecord, c.Checkpoint, err)
 	}
 }
 
 // finish does what a node does last when it is stopped.
-func (a *archiving) finish(t *testing.T) {
+func (a *labArchiver) finish(t *testing.T) {
 	t.Helper()
-	a.See(Scene{Self: a.scene.Self}) // it does not serve any more
+	a.See(Scene{Self: a.clusterState.Self}) // it does not serve any more
 	if err := a.Finish(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// loseFile takes a file out of the middle of the archive. What lies before it can be restored, but only if one asks for that.
-func loseFile(t *testing.T, l *pgtest.Lab, line *Line, a *archiving) {
+// loseSegment deletes a segment from the middle of the archive. What precedes it can be restored, but only on request.
+func loseSegment(t *testing.T, l *pgtest.Lab, repo *Line, a *labArchiver) {
 	const closeFile = "select pg_walfile_name(pg_switch_wal())"
 	a.server.One(closeFile)
 	uncommitted, err := cluster.ParseLSN(a.server.One("insert into t (what) values ('missing'); select pg_current_wal_insert_lsn()"))
@@ -343,42 +343,43 @@ func loseFile(t *testing.T, l *pgtest.Lab, line *Line, a *archiving) {
 		t.Fatal(err)
 	}
 	name := a.server.One(closeFile)
-	key, behind := line.walKey(name), now(a.server)
+	key, behind := repo.walKey(name), serverTime(a.server)
 	a.server.One("insert into t (what) values ('behind'); select 1")
 	a.server.One(closeFile)
 	a.ship(t)
-	a.end() // or it makes another base backup
-	damageFile(t, l, line, name, behind)
-	found, err := Find(t.Context(), line.bucket, Moment{})
-	if err = errors.Join(err, line.bucket.Delete(t.Context(), key)); err != nil {
+	a.stop() // or it makes another base backup
+	corruptSegment(t, l, repo, name, behind)
+	found, err := Find(t.Context(), repo.bucket, Moment{})
+	if err = errors.Join(err, repo.bucket.Delete(t.Context(), key)); err != nil {
 		t.Fatal(err)
 	}
 	if got, err := restoreAt(t, l, found); err == nil || !strings.Contains(err.Error(), key) {
 		t.Errorf("latest, and %s is deleted meanwhile: %q, %v", key, got, err)
 	}
-	if _, err := Find(t.Context(), line.bucket, Moment{}); err == nil || !strings.Contains(err.Error(), key) {
+	if _, err := Find(t.Context(), repo.bucket, Moment{}); err == nil || !strings.Contains(err.Error(), key) {
 		t.Errorf("latest, without %s: %v", key, err)
 	}
-	if got := restored(t, l, line.bucket, Moment{Partial: true}); got != "first second third after last" {
+	if got := mustRestore(t, l, repo.bucket, Moment{Partial: true}); got != "first second third after last" {
 		t.Errorf("partial, without %s: %q", key, got)
 	}
 	text, err := os.ReadFile(filepath.Join(a.server.Data, "pg_wal", name))
 	if err == nil {
 		clear(text[int(uncommitted)%len(text):])
-		err = line.put(t.Context(), line.partKey(name), bytes.NewReader(text), bucket.Options{})
+		err = repo.putCompressed(t.Context(), repo.partialKey(name), bytes.NewReader(text), bucket.Options{})
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, err := restore(t, l, line.bucket, Moment{Time: behind}); err == nil {
+	if got, err := restore(t, l, repo.bucket, Moment{Time: behind}); err == nil {
 		t.Errorf("a moment in the rest of a file of which only a part is there: %q", got)
 	}
 }
 
-// damageFile changes one byte in the first record of a file in the middle of the archive. Postgres takes that for the end of the WAL.
-func damageFile(t *testing.T, l *pgtest.Lab, line *Line, name string, behind time.Time) {
-	key := line.walKey(name)
-	r, err := line.get(t.Context(), key)
+// corruptSegment changes one byte in the first record of an archived segment. Postgres takes that for the end of the
+// WAL.
+func corruptSegment(t *testing.T, l *pgtest.Lab, repo *Line, name string, behind time.Time) {
+	key := repo.walKey(name)
+	r, err := repo.openCompressed(t.Context(), key)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -388,15 +389,15 @@ func damageFile(t *testing.T, l *pgtest.Lab, line *Line, name string, behind tim
 		t.Fatal(err)
 	}
 	text[66]++
-	if err := line.put(t.Context(), key, bytes.NewReader(text), bucket.Options{Sum: sumOf(text)}); err != nil {
+	if err := repo.putCompressed(t.Context(), key, bytes.NewReader(text), bucket.Options{Sum: checksum(text)}); err != nil {
 		t.Fatal(err)
 	}
 	for _, m := range []Moment{{}, {Time: behind}} {
-		if got, err := restore(t, l, line.bucket, m); err == nil || !strings.Contains(err.Error(), key) {
+		if got, err := restore(t, l, repo.bucket, m); err == nil || !strings.Contains(err.Error(), key) {
 			t.Errorf("%+v, with %s damaged: %q, %v", m, key, got, err)
 		}
 	}
-	if got := restored(t, l, line.bucket, Moment{Partial: true}); got != "first second third after last" {
+	if got := mustRestore(t, l, repo.bucket, Moment{Partial: true}); got != "first second third after last" {
 		t.Errorf("partial, with %s damaged: %q", key, got)
 	}
 }

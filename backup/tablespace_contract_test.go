@@ -21,8 +21,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
 
-// TestContractLateTablespace: the WAL behind a base backup creates a tablespace. Replay would go on in the directory that the WAL names:
-// in a trial restore, that is the one of the running server. The name of a database is no option of the server that is tried.
+// TestContractLateTablespace: the WAL after a base backup creates a tablespace. Replay would write to the directory
+// that the WAL names, which in a restore test is the running server's. A database name is never parsed as an option.
 func TestContractLateTablespace(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		b, err := bucket.Open("file://"+t.TempDir(), bucket.Credentials{})
@@ -32,11 +32,11 @@ func TestContractLateTablespace(t *testing.T) {
 		p := l.Init("p", "full_page_writes=on\n", "--wal-segsize=1")
 		p.Start()
 		p.One("create role " + conf.LocalRole + " superuser login replication; select pg_create_physical_replication_slot('" + cluster.ArchiveSlot + "', true)")
-		a := archive(t, p, b, 1, nil)
+		a := startArchiver(t, p, b, 1, nil)
 		a.ship(t)
 		pgtest.Wait(t, "a base backup was made and tried", 2*time.Minute, func() bool {
 			a.ship(t)
-			return a.told().Last != nil && a.told().Tried != 0
+			return a.lastStatus().Last != nil && a.lastStatus().Tried != 0
 		})
 		space := filepath.Join(l.Dir, "late")
 		if err := os.Mkdir(space, 0o700); err != nil {
@@ -50,31 +50,31 @@ func TestContractLateTablespace(t *testing.T) {
 		a.ship(t)
 		p.One("insert into t (what) values ('not archived yet'); select 1")
 		pgtest.Query(t, c, "checkpoint")
-		before := sums(t, space)
+		before := hashFiles(t, space)
 		point, err := Find(t.Context(), b, Moment{})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := a.restoreBeside(t.Context(), point); err != nil {
-			t.Errorf("trial restore: %v", err)
+		if err := a.restoreAndQuery(t.Context(), point); err != nil {
+			t.Errorf("restore test: %v", err)
 		}
 		if _, err := os.Lstat(written); !os.IsNotExist(err) {
 			t.Errorf("the name of a database was an option: %v", err)
 		}
-		if !maps.Equal(sums(t, space), before) {
-			t.Error("the trial restore has written into the tablespace of the running server")
+		if !maps.Equal(hashFiles(t, space), before) {
+			t.Error("the restore test has written into the tablespace of the running server")
 		}
 		p.Stop()
 		if err := os.Rename(space, space+".gone"); err != nil {
 			t.Fatal(err)
 		}
-		if got := restored(t, l, b, Moment{}); got != "first" {
+		if got := mustRestore(t, l, b, Moment{}); got != "first" {
 			t.Errorf("on a machine without that directory: %q", got)
 		}
 	})
 }
 
-func sums(t *testing.T, dir string) map[string][32]byte {
+func hashFiles(t *testing.T, dir string) map[string][32]byte {
 	t.Helper()
 	out := map[string][32]byte{}
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
@@ -91,18 +91,19 @@ func sums(t *testing.T, dir string) map[string][32]byte {
 	return out
 }
 
-// during does something when a base backup has begun.
-type during struct {
-	*taker
+// hookedUploader calls a function when a base backup has begun.
+type hookedUploader struct {
+	*uploader
 	do func()
 }
 
-func (d during) Archive(a basebackup.Archive) (io.WriteCloser, error) {
+func (d hookedUploader) Archive(a basebackup.Archive) (io.WriteCloser, error) {
 	d.do()
-	return d.taker.Archive(a)
+	return d.uploader.Archive(a)
 }
 
-// TestContractTablespaceDuringBackup: replay makes a tablespace inside the data directory before the data are consistent. Postgres ends at that, unless it is allowed.
+// TestContractTablespaceDuringBackup: replay creates an in-place tablespace before consistency is reached. Postgres
+// panics at that unless allow_in_place_tablespaces is on.
 func TestContractTablespaceDuringBackup(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		must := func(err error) {
@@ -116,28 +117,28 @@ func TestContractTablespaceDuringBackup(t *testing.T) {
 		p := l.Init("p", "full_page_writes=on\n", "--wal-segsize=1")
 		p.Start()
 		p.One("create role " + conf.LocalRole + " superuser login replication; select pg_create_physical_replication_slot('" + cluster.ArchiveSlot + "', true)")
-		a := archive(t, p, b, 1, nil)
+		a := startArchiver(t, p, b, 1, nil)
 		pgtest.Wait(t, "a base backup was made and tried", 2*time.Minute, func() bool {
 			a.ship(t)
-			return a.told().Last != nil && a.told().Tried != 0
+			return a.lastStatus().Last != nil && a.lastStatus().Tried != 0
 		})
-		line, err := a.open(t.Context(), a.scene)
+		repo, err := a.openRepository(t.Context(), a.clusterState)
 		must(err)
 		space := filepath.Join(l.Dir, "late")
 		must(os.Mkdir(space, 0o700))
 		base := Base{ID: "during", Node: "p", Began: time.Now().UTC()}
-		to := during{&taker{ctx: t.Context(), line: line, base: &base, progress: func(int64) {}}, func() {
+		to := hookedUploader{&uploader{ctx: t.Context(), repo: repo, base: &base, progress: func(int64) {}}, func() {
 			pgtest.Query(t, p.Conn(), "create tablespace late location '"+space+"'")
 		}}
-		base.Start, base.End, base.Libraries, err = basebackup.Run(t.Context(), a.scene.Server, false, to)
+		base.Start, base.End, base.Libraries, err = basebackup.Run(t.Context(), a.clusterState.Server, false, to)
 		must(err)
 		p.One("create table t (n serial, what text) tablespace late; insert into t (what) values ('first'); select 1")
 		a.ship(t)
-		must(line.finish(t.Context(), &base, a.scene.lineage(line), func(int64) {}))
+		must(repo.commitBaseBackup(t.Context(), &base, a.clusterState.lineage(repo), func(int64) {}))
 		if point, err := Find(t.Context(), b, Moment{}); err != nil || point.Base.ID != base.ID {
 			t.Fatalf("another base backup would be restored: %+v, %v", point, err)
 		}
-		if got := restored(t, l, b, Moment{}); got != "first" {
+		if got := mustRestore(t, l, b, Moment{}); got != "first" {
 			t.Errorf("restored: %q", got)
 		}
 	})

@@ -14,49 +14,53 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
-// birth is when a directory was created. No program that copies files can carry that over. Empty: the file system does not keep it.
-func birth(dir string) string {
+// birthTime returns a directory's creation time, which no copy tool can preserve, or "" if the file system does not
+// record it.
+func birthTime(dir string) string {
 	var st unix.Statx_t
-	if err := unix.Statx(unix.AT_FDCWD, dir, 0, unix.STATX_BTIME, &st); err != nil || st.Mask&unix.STATX_BTIME == 0 || st.Btime.Sec == 0 {
+	if err := unix.Statx(unix.AT_FDCWD, dir, 0, unix.STATX_BTIME, &st); err != nil ||
+		st.Mask&unix.STATX_BTIME == 0 || st.Btime.Sec == 0 {
 		return ""
 	}
 	return fmt.Sprintf("%d.%09d", st.Btime.Sec, st.Btime.Nsec)
 }
 
-// lookAtVolume compares the birth of VolumeFile's directory with the one noted in the file.
-func (a *Archiver) lookAtVolume() {
-	noted, err := os.ReadFile(a.VolumeFile)
-	born := birth(filepath.Dir(a.VolumeFile))
-	if err != nil || born == "" {
+// inspectVolume compares the birth time of VolumeFile's directory with the one recorded in the file.
+func (a *Archiver) inspectVolume() {
+	recorded, err := os.ReadFile(a.VolumeFile)
+	birth := birthTime(filepath.Dir(a.VolumeFile))
+	if err != nil || birth == "" {
 		return
 	}
-	a.say(func(out *cluster.Archive, _ *troubles) {
-		if out.Volume = cluster.VolumeCopied; string(noted) == born {
+	a.updateStatus(func(out *cluster.Archive, _ *problems) {
+		if out.Volume = cluster.VolumeCopied; string(recorded) == birth {
 			out.Volume = cluster.VolumeOriginal
 		}
 	})
 }
 
-// adoptVolume notes this volume as an original once its cluster writes backups. So a single volume can be moved without a takeover.
+// adoptVolume records this volume as an original once its cluster writes backups, so that a single volume can be moved
+// without a takeover.
 func (a *Archiver) adoptVolume() {
-	at, _ := a.look()
-	writing := a.writes(at) != nil || at.Follows && at.Told.Sent != 0 && !at.Told.Doubt
+	state, _ := a.currentState()
+	writing := a.writerFor(state) != nil || state.Follows && state.Told.Sent != 0 && !state.Told.Doubt
 	if !writing || a.VolumeFile == "" || a.volume() == cluster.VolumeOriginal {
 		return
 	}
-	if born := birth(filepath.Dir(a.VolumeFile)); born != "" && durable.WriteFile(a.VolumeFile, []byte(born)) == nil { // else it is tried again
-		a.lookAtVolume()
+	// Otherwise retried.
+	if birth := birthTime(filepath.Dir(a.VolumeFile)); birth != "" && durable.WriteFile(a.VolumeFile, []byte(birth)) == nil {
+		a.inspectVolume()
 	}
 }
 
 func (a *Archiver) volume() cluster.Volume {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.said.Volume
+	return a.status.Volume
 }
 
-// onCopies reports whether a cluster runs on copied volumes, and on no original one.
-func onCopies(own cluster.Volume, others []Candidate) bool {
+// onCopiedVolumes reports whether the cluster runs on copied volumes and on no original one.
+func onCopiedVolumes(own cluster.Volume, others []Candidate) bool {
 	all := []cluster.Volume{own}
 	for _, o := range others {
 		all = append(all, o.Volume)

@@ -8,7 +8,7 @@ import (
 )
 
 func TestParse(t *testing.T) {
-	for address, want := range map[string]place{
+	for address, want := range map[string]location{
 		"file:///backup":                   {dir: "/backup"},
 		"file:///backup/prod/":             {dir: "/backup/prod"},
 		"s3://my-backups":                  {bucket: "my-backups"},
@@ -18,11 +18,11 @@ func TestParse(t *testing.T) {
 		"s3://abc?endpoint=minio:9000":     {bucket: "abc", endpoint: "minio:9000"},
 		"s3://abc?endpoint=[fd00::1]:9000": {bucket: "abc", endpoint: "[fd00::1]:9000"},
 		"s3://abc/p?endpoint=h&tls=off&path=on&list=1&conditional=off": {
-			bucket: "abc", prefix: "p", endpoint: "h", plain: true, style: "on", listV1: true, unconditional: true,
+			bucket: "abc", prefix: "p", endpoint: "h", noTLS: true, pathStyle: "on", listV1: true, unconditional: true,
 		},
-		"s3://abc/p?endpoint=h&tls=on&path=off&list=2&conditional=on": {bucket: "abc", prefix: "p", endpoint: "h", style: "off"},
+		"s3://abc/p?endpoint=h&tls=on&path=off&list=2&conditional=on": {bucket: "abc", prefix: "p", endpoint: "h", pathStyle: "off"},
 	} {
-		if got, err := parse(address); err != nil || got != want {
+		if got, err := parseAddress(address); err != nil || got != want {
 			t.Errorf("%s: %+v, %v", address, got, err)
 		}
 	}
@@ -31,20 +31,20 @@ func TestParse(t *testing.T) {
 // TestParseErrors: each mistake has one error, with what was written, the rule and the way out.
 func TestParseErrors(t *testing.T) {
 	for address, want := range map[string]string{
-		"":                                   `"" is no address of a bucket: write s3://BUCKET/PREFIX?endpoint=HOST or file:///DIRECTORY`,
-		"my-backups":                         `"my-backups" is no address of a bucket: write s3://BUCKET/PREFIX?endpoint=HOST or file:///DIRECTORY`,
-		"/backup":                            `"/backup" is no address of a bucket: a directory is written file:///backup`,
+		"":                                   `"" is not a bucket address: write s3://BUCKET/PREFIX?endpoint=HOST or file:///DIRECTORY`,
+		"my-backups":                         `"my-backups" is not a bucket address: write s3://BUCKET/PREFIX?endpoint=HOST or file:///DIRECTORY`,
+		"/backup":                            `"/backup" is not a bucket address: a directory is written file:///backup`,
 		"file://backup":                      `file://backup: a directory begins with a slash: write file:///backup`,
 		"file:///":                           `file:///: name a directory of its own, as file:///backup`,
-		"gs://b/p":                           `"gs" is no kind of bucket: write s3://BUCKET/PREFIX?endpoint=HOST or file:///DIRECTORY`,
+		"gs://b/p":                           `"gs" is not a supported scheme: write s3://BUCKET/PREFIX?endpoint=HOST or file:///DIRECTORY`,
 		"https://fsn1.example.com/b":         `a bucket's address does not begin with https://: write s3://BUCKET/PREFIX?endpoint=HOST`,
-		"s3://":                              `"" is no name of a bucket: 3 to 63 letters, digits, dots and hyphens, as in s3://my-backups/PREFIX`,
-		"s3://host:9000/b":                   `"host:9000" is no name of a bucket: 3 to 63 letters, digits, dots and hyphens, as in s3://my-backups/PREFIX`,
-		"s3://abc/a//b":                      `prefix of bucket abc: "a//b" is no key of an object: names with slashes between them, none of which begins with a dot`,
+		"s3://":                              `"" is not a valid bucket name: 3 to 63 letters, digits, dots and hyphens, as in s3://my-backups/PREFIX`,
+		"s3://host:9000/b":                   `"host:9000" is not a valid bucket name: 3 to 63 letters, digits, dots and hyphens, as in s3://my-backups/PREFIX`,
+		"s3://abc/a//b":                      `prefix of bucket abc: "a//b" is not a valid object key: names separated by slashes, none of which begins with a dot`,
 		"s3://abc?endpoint=http://h":         `the address of bucket abc has endpoint=http://h: it is HOST or HOST:PORT (without TLS: &tls=off)`,
 		"s3://abc?endpont=h":                 `the address of bucket abc has the option "endpont", which does not exist: there are endpoint, region, tls, path, list, conditional`,
 		"s3://abc?tls=no":                    `the address of bucket abc has tls=no: it is on or off`,
-		"s3://abc?a=%zz":                     `s3://abc: what stands behind the question mark cannot be read: write NAME=VALUE&NAME=VALUE`,
+		"s3://abc?a=%zz":                     `s3://abc: malformed query string: write NAME=VALUE&NAME=VALUE`,
 		"s3://AKIA:hunter2@abc/p":            `the address of the bucket has a user or a password in it: take that out, and set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY`,
 		"s3://AKIA:hunter2/x@abc/p":          `the address of the bucket has a user or a password in it: take that out, and set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY`,
 		"s3://abc/p?endpoint=AKIA:hunter2@h": `the address of the bucket has a user or a password in it: take that out, and set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY`,
@@ -62,7 +62,7 @@ func TestParseErrors(t *testing.T) {
 	}
 }
 
-// TestHalfKey: a store would say that access is denied, whichever half is missing.
+// TestHalfKey: an S3 server would only answer AccessDenied, whichever half is missing.
 func TestHalfKey(t *testing.T) {
 	for _, c := range []Credentials{{KeyID: "AKIA"}, {Secret: "hunter2"}} {
 		if _, err := Open("s3://abc", c); err == nil || !strings.Contains(err.Error(), "only one of them is set") {

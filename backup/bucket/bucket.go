@@ -13,64 +13,65 @@ import (
 	"time"
 )
 
-// Info is what is known of an object without reading it.
+// Info is the metadata of an object.
 type Info struct {
 	Key      string
 	Size     int64
 	Modified time.Time
-	Sum      string // what Put was given; List leaves it out
+	Sum      string // Options.Sum of the Put; not set by List
 }
 
-// Options are what Put may be told about an object.
+// Options control a Put.
 type Options struct {
-	Once bool   // ErrExists if the key is taken
-	Sum  string // a word, kept with the object and given back by Head and Get
-	Size int64  // the exact length if it is known, or 0: a small object then goes in one request
+	Once bool   // fail with ErrExists rather than overwrite
+	Sum  string // an opaque checksum, stored with the object and returned by Head and Get
+	Size int64  // the exact length, or 0 if not known
 }
 
-// Bucket is a place for objects. All its methods may be called at the same time.
+// Bucket is an object store. It is safe for concurrent use.
 type Bucket interface {
-	// Put stores an object under key, whole or not at all: nobody ever reads half of one. r is read once.
+	// Put stores an object atomically: no reader ever sees a part of it. r is read once.
 	Put(ctx context.Context, key string, r io.Reader, o Options) error
 	// Get reads an object, or returns ErrNotFound.
 	Get(ctx context.Context, key string) (io.ReadCloser, Info, error)
-	// Head says what is known of an object, or returns ErrNotFound.
+	// Head returns an object's metadata, or ErrNotFound.
 	Head(ctx context.Context, key string) (Info, error)
-	// List has all objects whose keys begin with prefix, sorted by key.
+	// List returns all objects whose keys begin with prefix, sorted by key.
 	List(ctx context.Context, prefix string) ([]Info, error)
-	// Delete removes objects. One that is not there is no error. ErrForbidden: the store keeps them (an object lock, or no right).
+	// Delete removes objects; a missing one is no error. It returns ErrForbidden for an object lock or a missing
+	// permission.
 	Delete(ctx context.Context, keys ...string) error
-	// String is the address, without secrets.
+	// String returns the address, without secrets.
 	String() string
 }
 
-// These errors are wrapped: ask with errors.Is.
+// These errors are wrapped: use errors.Is.
 var (
 	ErrNotFound  = errors.New("no such object")
 	ErrExists    = errors.New("the object exists already")
 	ErrForbidden = errors.New("not allowed")
 )
 
-// Credentials are a key of the store. Without any, the machine's role is asked for one.
+// Credentials are an S3 access key. If empty, the IAM role of the instance, task or pod is used.
 type Credentials struct{ KeyID, Secret, Token string }
 
-// Open reads an address: s3://BUCKET/PREFIX?endpoint=HOST or file:///DIRECTORY. It connects to nothing.
+// Open parses an address, s3://BUCKET/PREFIX?endpoint=HOST or file:///DIRECTORY. It does not connect.
 func Open(address string, c Credentials) (Bucket, error) {
-	p, err := parse(address)
+	p, err := parseAddress(address)
 	if err != nil {
 		return nil, err
 	}
 	if p.dir != "" {
-		return &dir{top: p.dir}, nil
+		return &dirBucket{root: p.dir}, nil
 	}
-	if (c.KeyID == "") != (c.Secret == "") { // a store would only say that access is denied
+	if (c.KeyID == "") != (c.Secret == "") { // the server would only answer AccessDenied
 		return nil, errors.New("AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY belong together, and only one of them is set")
 	}
 	return newS3(p, c), nil
 }
 
-// Probe writes, reads and deletes a small object, and says which step is refused, in the store's own words. A store that
-// does not let anybody delete returns ErrForbidden: backups work with it.
+// Probe writes, reads, lists and deletes a small object, and returns the server's error for the step that fails. If
+// deleting is not allowed, that is ErrForbidden: backups still work then.
 func Probe(ctx context.Context, b Bucket, key string) error {
 	text := []byte("pgquorum was here to see whether it may write, read and delete\n")
 	if err := b.Put(ctx, key, bytes.NewReader(text), Options{Size: int64(len(text))}); err != nil {
@@ -93,15 +94,16 @@ func Probe(ctx context.Context, b Bucket, key string) error {
 	return b.Delete(ctx, key)
 }
 
-// checkKey refuses keys that only one kind of bucket could keep: both take the same ones.
+// checkKey rejects keys that only one kind of bucket could store, so that both accept the same keys.
 func checkKey(key string) error {
-	if key == "" || path.Clean("/"+key) != "/"+key || strings.HasPrefix(key, ".") || strings.Contains(key, "/.") || strings.ContainsAny(key, "\\\x00\n") {
-		return fmt.Errorf("%q is no key of an object: names with slashes between them, none of which begins with a dot", key)
+	if key == "" || path.Clean("/"+key) != "/"+key || strings.HasPrefix(key, ".") || strings.Contains(key, "/.") ||
+		strings.ContainsAny(key, "\\\x00\n") {
+		return fmt.Errorf("%q is not a valid object key: names separated by slashes, none of which begins with a dot", key)
 	}
 	return nil
 }
 
-// checkPrefix refuses what no key begins with.
+// checkPrefix rejects a prefix that no valid key has.
 func checkPrefix(prefix string) error {
 	if prefix == "" {
 		return nil
@@ -109,10 +111,10 @@ func checkPrefix(prefix string) error {
 	return checkKey(strings.TrimSuffix(prefix, "/"))
 }
 
-// checkSum refuses what would not come back from the header of an S3 object as it was.
+// checkSum rejects a checksum that would not survive a round trip through an S3 metadata header.
 func checkSum(sum string) error {
 	if strings.ContainsFunc(sum, func(r rune) bool { return r <= ' ' || r > '~' }) || len(sum) > 1024 {
-		return fmt.Errorf("%q is no sum of an object: up to 1024 characters of ASCII without spaces", sum)
+		return fmt.Errorf("%q is not a valid checksum: up to 1024 ASCII characters without spaces", sum)
 	}
 	return nil
 }

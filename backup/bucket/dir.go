@@ -16,64 +16,65 @@ import (
 	"syscall"
 )
 
-// dir is a directory, most often a mounted share. Names that begin with a dot are ours: .unfinished has what is being written, and
-// the sum of an object is in a file beside it (see dirwrite.go).
-type dir struct{ top string }
+// dirBucket is a bucket in a directory, usually a network mount. Names that begin with a dot are internal: .unfinished
+// holds files being written, and an object's checksum is in a file beside it (see dirwrite.go).
+type dirBucket struct{ root string }
 
-func (d *dir) String() string { return "file://" + d.top }
+func (d *dirBucket) String() string { return "file://" + d.root }
 
-func (d *dir) path(key string) string { return filepath.Join(d.top, filepath.FromSlash(key)) }
+func (d *dirBucket) path(key string) string { return filepath.Join(d.root, filepath.FromSlash(key)) }
 
-// check looks for the directory itself. Nobody makes it: a share that is not mounted must not look like an empty bucket.
-func (d *dir) check() error {
-	info, err := os.Stat(d.top)
+// checkMounted verifies that the directory exists. It is never created: an unmounted share must not look like an empty
+// bucket.
+func (d *dirBucket) checkMounted() error {
+	info, err := os.Stat(d.root)
 	if errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%s does not exist or is not mounted", d.top)
+		return fmt.Errorf("%s does not exist or is not mounted", d.root)
 	}
 	if err == nil && !info.IsDir() {
-		return fmt.Errorf("%s is no directory", d.top)
+		return fmt.Errorf("%s is not a directory", d.root)
 	}
 	return err
 }
 
-// explain says in an error what was done with which object.
-func (d *dir) explain(verb, key string, err error) error {
+// wrapError adds the operation and the key to an error.
+func (d *dirBucket) wrapError(verb, key string, err error) error {
 	if err == nil {
 		return nil
 	}
 	return fmt.Errorf("%s %s in %s: %w", verb, key, d, err)
 }
 
-func (d *dir) Put(ctx context.Context, key string, r io.Reader, o Options) error {
-	err := cmp.Or(checkKey(key), checkSum(o.Sum), d.check())
+func (d *dirBucket) Put(ctx context.Context, key string, r io.Reader, o Options) error {
+	err := cmp.Or(checkKey(key), checkSum(o.Sum), d.checkMounted())
 	if err == nil {
 		err = d.put(ctx, key, r, o)
 	}
-	return d.explain("write", key, err)
+	return d.wrapError("write", key, err)
 }
 
-func (d *dir) Get(_ context.Context, key string) (io.ReadCloser, Info, error) {
+func (d *dirBucket) Get(_ context.Context, key string) (io.ReadCloser, Info, error) {
 	f, info, err := d.open(key)
 	if err != nil {
-		return nil, Info{}, d.explain("read", key, err)
+		return nil, Info{}, d.wrapError("read", key, err)
 	}
 	return f, info, nil
 }
 
-func (d *dir) Head(_ context.Context, key string) (Info, error) {
+func (d *dirBucket) Head(_ context.Context, key string) (Info, error) {
 	f, info, err := d.open(key)
 	if err == nil {
 		err = f.Close()
 	}
-	return info, d.explain("look for", key, err)
+	return info, d.wrapError("stat", key, err)
 }
 
-func (d *dir) open(key string) (*os.File, Info, error) {
-	if err := cmp.Or(checkKey(key), d.check()); err != nil {
+func (d *dirBucket) open(key string) (*os.File, Info, error) {
+	if err := cmp.Or(checkKey(key), d.checkMounted()); err != nil {
 		return nil, Info{}, err
 	}
 	f, err := os.Open(d.path(key))
-	if absent(err) {
+	if isNotExist(err) {
 		return nil, Info{}, ErrNotFound
 	}
 	if err != nil {
@@ -93,44 +94,45 @@ func (d *dir) open(key string) (*os.File, Info, error) {
 	return f, Info{Key: key, Size: info.Size(), Modified: info.ModTime(), Sum: string(sum)}, nil
 }
 
-func (d *dir) List(ctx context.Context, prefix string) ([]Info, error) {
+func (d *dirBucket) List(ctx context.Context, prefix string) ([]Info, error) {
 	var out []Info
-	from := d.top
+	from := d.root
 	if i := strings.LastIndexByte(prefix, '/'); i > 0 {
 		from = d.path(prefix[:i])
 	}
-	err := cmp.Or(checkPrefix(prefix), d.check())
+	err := cmp.Or(checkPrefix(prefix), d.checkMounted())
 	if err == nil {
 		err = filepath.WalkDir(from, func(path string, entry fs.DirEntry, err error) error {
-			if absent(err) { // deleted since its name was read
+			if isNotExist(err) { // deleted since its name was read
 				return nil
 			}
 			if err = cmp.Or(err, ctx.Err()); err != nil {
 				return err
 			}
-			if path != d.top && strings.HasPrefix(entry.Name(), ".") {
+			if path != d.root && strings.HasPrefix(entry.Name(), ".") {
 				if entry.IsDir() {
 					return fs.SkipDir
 				}
 				return nil
 			}
-			if key := filepath.ToSlash(strings.TrimPrefix(path, d.top+"/")); entry.Type().IsRegular() && strings.HasPrefix(key, prefix) {
-				out, err = listed(out, key, entry)
+			if key := filepath.ToSlash(strings.TrimPrefix(path, d.root+"/")); entry.Type().IsRegular() &&
+				strings.HasPrefix(key, prefix) {
+				out, err = appendEntry(out, key, entry)
 			}
 			return err
 		})
 	}
 	slices.SortFunc(out, func(a, b Info) int { return strings.Compare(a.Key, b.Key) })
 	if err != nil {
-		return nil, d.explain("list", cmp.Or(prefix, "all"), err)
+		return nil, d.wrapError("list", cmp.Or(prefix, "all"), err)
 	}
 	return out, nil
 }
 
-// listed adds a file to a list, unless it was deleted since its name was read.
-func listed(out []Info, key string, entry fs.DirEntry) ([]Info, error) {
+// appendEntry appends a file to a listing, unless it was deleted since its name was read.
+func appendEntry(out []Info, key string, entry fs.DirEntry) ([]Info, error) {
 	info, err := entry.Info()
-	if absent(err) {
+	if isNotExist(err) {
 		return out, nil
 	}
 	if err != nil {
@@ -139,27 +141,27 @@ func listed(out []Info, key string, entry fs.DirEntry) ([]Info, error) {
 	return append(out, Info{Key: key, Size: info.Size(), Modified: info.ModTime()}), nil
 }
 
-func (d *dir) Delete(ctx context.Context, keys ...string) error {
-	if err := d.check(); err != nil {
-		return d.explain("delete", strings.Join(keys[:min(1, len(keys))], ""), err)
+func (d *dirBucket) Delete(ctx context.Context, keys ...string) error {
+	if err := d.checkMounted(); err != nil {
+		return d.wrapError("delete", strings.Join(keys[:min(1, len(keys))], ""), err)
 	}
 	touched := make(map[string]bool)
 	for _, key := range keys {
 		err := cmp.Or(checkKey(key), ctx.Err())
 		if err == nil {
-			err = remove(d.path(key))
+			err = removeObject(d.path(key))
 		}
 		if errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) {
 			err = fmt.Errorf("%w: %w", ErrForbidden, err)
 		}
 		if err != nil {
-			return d.explain("delete", key, err)
+			return d.wrapError("delete", key, err)
 		}
 		touched[filepath.Dir(d.path(key))] = true
 	}
 	for path := range touched {
-		if err := d.tidy(path); err != nil {
-			return d.explain("delete", "the empty directory "+path, err)
+		if err := d.pruneEmptyDirs(path); err != nil {
+			return d.wrapError("delete", "the empty directory "+path, err)
 		}
 	}
 	return nil

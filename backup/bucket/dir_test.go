@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// files are all files and directories below a directory, also the hidden ones.
-func files(t *testing.T, top string) string {
+// listTree are all files and directories below a directory, also the hidden ones.
+func listTree(t *testing.T, top string) string {
 	t.Helper()
 	var out []string
 	err := filepath.WalkDir(top, func(path string, _ fs.DirEntry, err error) error {
@@ -43,25 +43,25 @@ func TestDirectoryIsNotMounted(t *testing.T) {
 	}
 }
 
-// TestCrash: what a crash leaves is never seen, and goes when nobody can be writing it any more.
+// TestCrash: files left by a crash are never listed, and are removed once no writer can still own them.
 func TestCrash(t *testing.T) {
 	top := t.TempDir()
 	b := open(t, "file://"+top, Credentials{})
-	if err := os.MkdirAll(filepath.Join(top, unfinished), 0o700); err != nil {
+	if err := os.MkdirAll(filepath.Join(top, tempDir), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	long := time.Now().Add(-abandoned - time.Hour)
+	long := time.Now().Add(-abandonedAfter - time.Hour)
 	for name, modified := range map[string]time.Time{"1": long, "2": time.Now()} {
-		path := filepath.Join(top, unfinished, name)
+		path := filepath.Join(top, tempDir, name)
 		if err := errors.Join(os.WriteFile(path, []byte("half"), 0o600), os.Chtimes(path, long, modified)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if got := keys(t, b, ""); got != "" {
+	if got := listKeys(t, b, ""); got != "" {
 		t.Errorf("objects: %s", got)
 	}
 	put(t, b, "wal/a", "x", Options{})
-	if got := files(t, top); got != ".unfinished .unfinished/2 wal wal/a" {
+	if got := listTree(t, top); got != ".unfinished .unfinished/2 wal wal/a" {
 		t.Errorf("files: %s", got)
 	}
 	// A crash between the sum and the object.
@@ -76,7 +76,7 @@ func TestCrash(t *testing.T) {
 	if err := b.Delete(t.Context(), "wal/a", "wal/b"); err != nil {
 		t.Fatal(err)
 	}
-	if got := files(t, top); got != ".unfinished .unfinished/2" {
+	if got := listTree(t, top); got != ".unfinished .unfinished/2" {
 		t.Errorf("files at the end: %s", got)
 	}
 }
@@ -87,13 +87,13 @@ func TestSumsAreNotLeft(t *testing.T) {
 	for range 3 {
 		put(t, b, "part/a", "x", Options{Sum: "1"})
 	}
-	if got := strings.Count(files(t, top), ".sum"); got != 1 {
-		t.Errorf("one object has %d sums: %s", got, files(t, top))
+	if got := strings.Count(listTree(t, top), ".sum"); got != 1 {
+		t.Errorf("one object has %d sums: %s", got, listTree(t, top))
 	}
 	if err := b.Delete(t.Context(), "part/a"); err != nil {
 		t.Fatal(err)
 	}
-	if got := files(t, top); got != unfinished {
+	if got := listTree(t, top); got != tempDir {
 		t.Errorf("left: %s", got)
 	}
 }
@@ -117,7 +117,7 @@ func TestNoHardLinks(t *testing.T) {
 		if text, info := read(t, b, "b"); text != "first" || info.Sum != "1" {
 			t.Errorf("%v: there is %q with the sum %s", no, text, info.Sum)
 		}
-		if got := files(t, top); strings.Count(got, ".sum") != 2 {
+		if got := listTree(t, top); strings.Count(got, ".sum") != 2 {
 			t.Errorf("%v: the sum of a refused object is left: %s", no, got)
 		}
 	}

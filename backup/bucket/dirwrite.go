@@ -16,33 +16,34 @@ import (
 	"time"
 )
 
-// What a file system must do for us: replace a file at once by a rename, be honest about fsync, and keep a file's time. Shares
-// (NFS, CIFS) do. Where hard links are missing, two writers of one new key at the same instant may both hear that they made it.
+// The file system must rename atomically, honour fsync and preserve modification times, as NFS and CIFS do. Without
+// hard links, two concurrent writers of one new key may both succeed.
 
 const (
-	unfinished = ".unfinished"
-	abandoned  = 24 * time.Hour // nobody is writing a file any more that was not touched for so long
+	tempDir        = ".unfinished"
+	abandonedAfter = 24 * time.Hour // a file untouched for so long has no writer any more
 )
 
-func (d *dir) put(ctx context.Context, key string, r io.Reader, o Options) error {
+func (d *dirBucket) put(ctx context.Context, key string, r io.Reader, o Options) error {
 	target := d.path(key)
 	old, err := os.Lstat(target)
 	if err == nil && o.Once {
 		return ErrExists
 	}
-	temp, err := d.write(ctx, r, o.Size)
+	temp, err := d.writeTemp(ctx, r, o.Size)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = os.Remove(temp) }() // a rename has taken it away already
+	defer func() { _ = os.Remove(temp) }() // gone already after a rename
 	info, err := os.Lstat(temp)
 	if err != nil {
 		return err
 	}
-	if err := makeDirs(d.top, filepath.Dir(target)); err != nil {
+	if err := makeDirs(d.root, filepath.Dir(target)); err != nil {
 		return err
 	}
-	// The sum comes first, and the object's time is in its name. So an object has its own sum or none, whatever crashes or races.
+	// The checksum file comes first, and its name holds the object's mtime. So an object has its own checksum or none,
+	// despite crashes and races.
 	sum := sumFile(target, info)
 	if o.Sum != "" {
 		if err := writeSynced(sum, strings.NewReader(o.Sum)); err != nil {
@@ -59,23 +60,23 @@ func (d *dir) put(ctx context.Context, key string, r io.Reader, o Options) error
 	return syncDir(filepath.Dir(target))
 }
 
-// sumFile is where the sum of an object is kept.
+// sumFile returns the path of an object's checksum file.
 func sumFile(path string, info fs.FileInfo) string {
 	return filepath.Join(filepath.Dir(path), fmt.Sprintf(".%s.%x.sum", filepath.Base(path), info.ModTime().UnixMicro()))
 }
 
-// write makes a whole file that nobody sees yet.
-func (d *dir) write(ctx context.Context, r io.Reader, size int64) (string, error) {
-	room := filepath.Join(d.top, unfinished)
-	if err := os.Mkdir(room, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+// writeTemp writes a complete temporary file and returns its path.
+func (d *dirBucket) writeTemp(ctx context.Context, r io.Reader, size int64) (string, error) {
+	temp := filepath.Join(d.root, tempDir)
+	if err := os.Mkdir(temp, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return "", err
 	}
-	f, err := os.CreateTemp(room, "")
+	f, err := os.CreateTemp(temp, "")
 	if err != nil {
 		return "", err
 	}
-	sweep(room, f)
-	n, err := io.Copy(f, reader{ctx, r})
+	removeAbandoned(temp, f)
+	n, err := io.Copy(f, contextReader{ctx, r})
 	if err == nil && size > 0 && n != size {
 		err = wrongSize(n, size)
 	}
@@ -84,7 +85,7 @@ func (d *dir) write(ctx context.Context, r io.Reader, size int64) (string, error
 	}
 	err = errors.Join(err, f.Close())
 	if err == nil {
-		// Some servers set a file's time only after it was closed, unless somebody has set it.
+		// Some file servers update mtime after the close, unless it was set explicitly.
 		now := time.Now().Truncate(time.Microsecond)
 		err = os.Chtimes(f.Name(), now, now)
 	}
@@ -94,20 +95,22 @@ func (d *dir) write(ctx context.Context, r io.Reader, size int64) (string, error
 	return f.Name(), nil
 }
 
-// sweep removes what crashes have left. It compares with the time of a new file: the share's clock is not ours.
-func sweep(room string, newest *os.File) {
+// removeAbandoned removes temporary files left by crashes. It compares with the mtime of a new file, because the file
+// server has its own clock.
+func removeAbandoned(temp string, newest *os.File) {
 	now, err := newest.Stat()
-	entries, _ := os.ReadDir(room)
+	entries, _ := os.ReadDir(temp)
 	for _, entry := range entries {
-		if info, infoErr := entry.Info(); err == nil && infoErr == nil && now.ModTime().Sub(info.ModTime()) > abandoned {
-			_ = os.Remove(filepath.Join(room, entry.Name()))
+		if info, infoErr := entry.Info(); err == nil && infoErr == nil &&
+			now.ModTime().Sub(info.ModTime()) > abandonedAfter {
+			_ = os.Remove(filepath.Join(temp, entry.Name()))
 		}
 	}
 }
 
-var link = os.Link // tests take it away, as some shares do
+var link = os.Link // tests replace it, to imitate shares without hard links
 
-// publish gives a whole file its name.
+// publish gives a complete temporary file its final name.
 func publish(temp, target string, once bool) error {
 	if !once {
 		return os.Rename(temp, target)
@@ -128,10 +131,10 @@ func publish(temp, target string, once bool) error {
 	return os.Rename(temp, target)
 }
 
-// remove removes an object and its sum.
-func remove(path string) error {
+// removeObject removes an object and its checksum file.
+func removeObject(path string) error {
 	info, err := os.Lstat(path)
-	if absent(err) || err == nil && info.IsDir() {
+	if isNotExist(err) || err == nil && info.IsDir() {
 		return nil
 	}
 	if err == nil {
@@ -143,12 +146,12 @@ func remove(path string) error {
 	return err
 }
 
-// tidy removes a directory if no object is left in it, and those above it likewise. If somebody writes into it at that moment, he
-// gets an error and tries again.
-func (d *dir) tidy(path string) error {
-	for ; path != d.top; path = filepath.Dir(path) {
+// pruneEmptyDirs removes a directory that holds no objects, and likewise its parents. A concurrent writer gets an error
+// and retries.
+func (d *dirBucket) pruneEmptyDirs(path string) error {
+	for ; path != d.root; path = filepath.Dir(path) {
 		entries, err := os.ReadDir(path)
-		if absent(err) {
+		if isNotExist(err) {
 			continue
 		}
 		if err != nil {
@@ -157,8 +160,8 @@ func (d *dir) tidy(path string) error {
 		if slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return !strings.HasPrefix(e.Name(), ".") }) {
 			break
 		}
-		for _, entry := range entries { // sums of objects that a crash prevented
-			if info, err := entry.Info(); err == nil && time.Since(info.ModTime()) > abandoned {
+		for _, entry := range entries { // checksum files orphaned by a crash
+			if info, err := entry.Info(); err == nil && time.Since(info.ModTime()) > abandonedAfter {
 				_ = os.Remove(filepath.Join(path, entry.Name()))
 			}
 		}
@@ -169,7 +172,7 @@ func (d *dir) tidy(path string) error {
 	return syncDir(path)
 }
 
-// makeDirs makes the directories of an object durable, below the top, which must exist.
+// makeDirs durably creates the directories between top, which must exist, and path.
 func makeDirs(top, path string) error {
 	if path == top {
 		return nil
@@ -198,7 +201,8 @@ func writeSynced(path string, r io.Reader) error {
 	return errors.Join(err, f.Close())
 }
 
-// syncDir makes the names in a directory durable. Shares that cannot do that say so, and do it by themselves.
+// syncDir fsyncs a directory. Unlike durable.SyncDir it accepts shares that do not support that: they persist names by
+// themselves.
 func syncDir(path string) error {
 	f, err := os.Open(path)
 	if err != nil {
@@ -211,17 +215,17 @@ func syncDir(path string) error {
 	return errors.Join(err, f.Close())
 }
 
-func absent(err error) bool {
+func isNotExist(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
 }
 
-// reader ends when its context does.
-type reader struct {
+// contextReader fails once its context has ended.
+type contextReader struct {
 	ctx context.Context
 	r   io.Reader
 }
 
-func (r reader) Read(p []byte) (int, error) {
+func (r contextReader) Read(p []byte) (int, error) {
 	if err := context.Cause(r.ctx); err != nil {
 		return 0, err
 	}

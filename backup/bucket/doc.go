@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package bucket keeps objects in an S3 bucket or in a directory.
+// Package bucket stores objects in an S3 bucket or in a directory.
 //
-// Start at Bucket in bucket.go: it is all that the rest of the product knows of either. address.go reads the address, dir.go is
-// the directory. An object is there whole or not at all, and each key is below the prefix that the address names.
+// Start with the Bucket interface in bucket.go. address.go parses addresses; dir*.go and s3*.go are the two
+// implementations. Writes are atomic, and every key is relative to the prefix in the address.
 package bucket

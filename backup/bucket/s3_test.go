@@ -17,6 +17,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -31,8 +32,8 @@ const (
 	testPart = 1 << 18
 )
 
-// store starts a store that checks signatures, and opens its bucket.
-func store(t *testing.T, options string) (*s3store, *s3.Server) {
+// newTestStore starts an S3 server that checks signatures, and opens its bucket.
+func newTestStore(t *testing.T, options string) (*s3Bucket, *s3.Server) {
 	t.Helper()
 	server, err := s3.New(s3.Options{Bucket: "backups", KeyID: "AKIA", Secret: secret, Region: "fsn1"})
 	if err != nil {
@@ -41,23 +42,41 @@ func store(t *testing.T, options string) (*s3store, *s3.Server) {
 	listener := httptest.NewServer(server)
 	t.Cleanup(listener.Close)
 	b := open(t, "s3://backups/some/prefix?tls=off&endpoint="+listener.Listener.Addr().String()+"&"+options, Credentials{KeyID: "AKIA", Secret: secret})
-	opened := b.(*s3store)
-	opened.part = testPart
+	opened := b.(*s3Bucket)
+	opened.minPartSize = testPart
 	return opened, server
 }
 
-func fail(t *testing.T, server *s3.Server, fault string, times int) {
+func injectFault(t *testing.T, server *s3.Server, fault string, times int) {
 	t.Helper()
 	if err := server.Fault(fault, times); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// quick makes the pauses between tries short.
-func quick(t *testing.T) {
-	old := pauses
-	pauses = slices.Repeat([]time.Duration{time.Millisecond}, len(old))
-	t.Cleanup(func() { pauses = old })
+// shortenRetries makes the delays between retries negligible.
+func shortenRetries(t *testing.T) {
+	old := retryDelays
+	retryDelays = slices.Repeat([]time.Duration{time.Millisecond}, len(old))
+	t.Cleanup(func() { retryDelays = old })
+}
+
+// refusingAddress returns a local address that refuses connections: its socket is bound, but does not listen.
+func refusingAddress(t *testing.T) string {
+	t.Helper()
+	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = syscall.Close(fd) })
+	if err := syscall.Bind(fd, &syscall.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}}); err != nil {
+		t.Fatal(err)
+	}
+	bound, err := syscall.Getsockname(fd)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return fmt.Sprintf("127.0.0.1:%d", bound.(*syscall.SockaddrInet4).Port)
 }
 
 func content(size int) []byte {
@@ -68,14 +87,14 @@ func content(size int) []byte {
 	return out
 }
 
-// TestLarge: an object of several parts, with everything that may happen to one.
+// TestLarge: multipart uploads and long downloads survive every transient fault.
 func TestLarge(t *testing.T) {
-	quick(t)
+	shortenRetries(t)
 	for fault, times := range map[string]int{"": 0, "slow-down": 2, "cut-write": 2, "lose-answer": 1, "cut-read": 1} {
 		for _, size := range []int{testPart, testPart + 1, 2*testPart + 5} {
-			b, server := store(t, "region=fsn1")
+			b, server := newTestStore(t, "region=fsn1")
 			if fault != "" {
-				fail(t, server, fault, times)
+				injectFault(t, server, fault, times)
 			}
 			want := content(size)
 			if err := b.Put(t.Context(), "a", bytes.NewReader(want), Options{Once: true, Sum: "1", Size: int64(size)}); err != nil {
@@ -89,14 +108,14 @@ func TestLarge(t *testing.T) {
 	}
 }
 
-// TestLostAnswer: an object was made, and nobody heard of it. The next try meets it, and knows that it is ours.
+// TestLostAnswer: a write succeeds and its response is lost. The retry finds the object and recognises it as its own.
 func TestLostAnswer(t *testing.T) {
-	quick(t)
-	b, server := store(t, "region=fsn1")
+	shortenRetries(t)
+	b, server := newTestStore(t, "region=fsn1")
 	for _, size := range []int{1, testPart + 1} {
 		for _, once := range []bool{true, false} {
 			key := fmt.Sprint(size, once)
-			fail(t, server, "lose-answer", 1)
+			injectFault(t, server, "lose-answer", 1)
 			if err := b.Put(t.Context(), key, bytes.NewReader(content(size)), Options{Once: once}); err != nil {
 				t.Error(err)
 			}
@@ -108,19 +127,19 @@ func TestLostAnswer(t *testing.T) {
 }
 
 func TestPatient(t *testing.T) {
-	quick(t)
+	shortenRetries(t)
 	for i, ctx := range []context.Context{t.Context(), Patient(t.Context())} {
-		b, server := store(t, "region=fsn1")
-		fail(t, server, "slow-down", 20)
+		b, server := newTestStore(t, "region=fsn1")
+		injectFault(t, server, "slow-down", 20)
 		if err := b.Put(ctx, "a", bytes.NewReader(content(100)), Options{}); (err == nil) != (i == 1) {
 			t.Errorf("patient: %t, and it ends with %v", i == 1, err)
 		}
 	}
 }
 
-// TestFaults: what a store or a network does to a write, what is said about it, and what is there afterwards: nothing.
+// TestFaults: a write that keeps failing names the cause and leaves no object.
 func TestFaults(t *testing.T) {
-	quick(t)
+	shortenRetries(t)
 	for fault, want := range map[string]string{
 		"away":      "connection reset by peer",
 		"cut-write": "",
@@ -129,8 +148,8 @@ func TestFaults(t *testing.T) {
 		"clock":     "RequestTimeTooSkewed on PutObject: The difference between the request time and the current time is too large (this machine's clock is 17 min behind)",
 	} {
 		for _, size := range []int{100, testPart + 100} {
-			b, server := store(t, "region=fsn1")
-			fail(t, server, fault, -1)
+			b, server := newTestStore(t, "region=fsn1")
+			injectFault(t, server, fault, -1)
 			err := b.Put(t.Context(), "a", bytes.NewReader(content(size)), Options{})
 			if size > testPart {
 				want = strings.ReplaceAll(want, "PutObject", "")
@@ -138,11 +157,11 @@ func TestFaults(t *testing.T) {
 			if err == nil || !strings.HasPrefix(err.Error(), "write a in s3://backups/some/prefix: ") || size < testPart && !strings.Contains(err.Error(), want) {
 				t.Errorf("%s, %d bytes: %v", fault, size, err)
 			}
-			fail(t, server, fault, 0)
+			injectFault(t, server, fault, 0)
 			if aborted := slices.Contains(server.Requests(), "DELETE /backups/some/prefix/a"); aborted != (fault == "cut-write" && size > testPart) {
 				t.Errorf("%s, %d bytes: the upload was aborted: %t", fault, size, aborted)
 			}
-			if got := keys(t, b, ""); got != "" {
+			if got := listKeys(t, b, ""); got != "" {
 				t.Errorf("%s, %d bytes: there is now %s", fault, size, got)
 			}
 		}
@@ -150,26 +169,26 @@ func TestFaults(t *testing.T) {
 }
 
 func TestObjectsAreKept(t *testing.T) {
-	b, server := store(t, "region=fsn1")
+	b, server := newTestStore(t, "region=fsn1")
 	put(t, b, "a", "x", Options{})
-	fail(t, server, "keep", -1)
+	injectFault(t, server, "keep", -1)
 	if err := b.Delete(t.Context(), "a"); !errors.Is(err, ErrForbidden) || !strings.Contains(err.Error(), "AccessDenied on DeleteObject") {
 		t.Error(err)
 	}
 	if err := Probe(t.Context(), b, "probe"); !errors.Is(err, ErrForbidden) {
 		t.Error(err)
 	}
-	fail(t, server, "keep", 0)
-	fail(t, server, "read-only", -1)
+	injectFault(t, server, "keep", 0)
+	injectFault(t, server, "read-only", -1)
 	if err := Probe(t.Context(), b, "probe"); err == nil || errors.Is(err, ErrForbidden) || !strings.Contains(err.Error(), "AccessDenied on PutObject") {
 		t.Error(err)
 	}
 }
 
-// TestConditionsAreIgnored: a store that does not know If-None-Match still overwrites nothing.
+// TestConditionsAreIgnored: nothing is overwritten even if the server ignores If-None-Match.
 func TestConditionsAreIgnored(t *testing.T) {
-	b, server := store(t, "region=fsn1")
-	fail(t, server, "ignore-conditions", -1)
+	b, server := newTestStore(t, "region=fsn1")
+	injectFault(t, server, "ignore-conditions", -1)
 	put(t, b, "a", "first", Options{Once: true})
 	if err := b.Put(t.Context(), "a", strings.NewReader("second"), Options{Once: true}); !errors.Is(err, ErrExists) {
 		t.Error(err)
@@ -179,44 +198,44 @@ func TestConditionsAreIgnored(t *testing.T) {
 	}
 }
 
-// TestSilence: a store that holds a connection and does nothing is given up, a slow one is not.
+// TestSilence: a connection on which the server stalls times out.
 func TestSilence(t *testing.T) {
-	quick(t)
-	b, server := store(t, "region=fsn1")
+	shortenRetries(t)
+	b, server := newTestStore(t, "region=fsn1")
 	transport := b.client.Transport.(*http.Transport)
-	if c, err := transport.DialContext(t.Context(), "tcp", b.at.endpoint); err != nil || c.(conn).patience != patience {
+	if c, err := transport.DialContext(t.Context(), "tcp", b.loc.endpoint); err != nil || c.(stallConn).timeout != stallTimeout {
 		t.Errorf("connections are not watched: %v, %v", c, err)
 	}
-	transport.DialContext = dial(200 * time.Millisecond)
-	fail(t, server, "hang-write", -1)
+	transport.DialContext = stallDialer(200 * time.Millisecond)
+	injectFault(t, server, "hang-write", -1)
 	begin := time.Now()
 	err := b.Put(t.Context(), "a", bytes.NewReader(content(testPart-1)), Options{})
 	if err == nil || !strings.Contains(err.Error(), "nothing came from or went to") || time.Since(begin) > 20*time.Second {
 		t.Errorf("after %s: %v", time.Since(begin), err)
 	}
-	fail(t, server, "hang-write", 0)
-	transport.DialContext = dial(patience)
+	injectFault(t, server, "hang-write", 0)
+	transport.DialContext = stallDialer(stallTimeout)
 	transport.CloseIdleConnections()
-	if got := keys(t, b, ""); got != "" {
+	if got := listKeys(t, b, ""); got != "" {
 		t.Errorf("there is now %s", got)
 	}
 }
 
-// TestSlowIsNotSilent: whatever moves on a connection gives all of it new time.
+// TestSlowIsNotSilent: progress in either direction extends both deadlines.
 func TestSlowIsNotSilent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, server := net.Pipe()
 		defer server.Close()
-		c := conn{client, patience}
+		c := stallConn{client, stallTimeout}
 		answer := make(chan error)
 		go func() { _, err := c.Read(make([]byte, 1)); answer <- err }()
 		go func() { // reads 64 kB now and then, and answers at the end
 			for range 12 {
-				time.Sleep(patience / 2)
+				time.Sleep(stallTimeout / 2)
 				_, _ = io.ReadFull(server, make([]byte, 64<<10))
 			}
 			for range 6 {
-				time.Sleep(patience / 2)
+				time.Sleep(stallTimeout / 2)
 				_, _ = server.Write([]byte("x"))
 			}
 		}()
@@ -235,11 +254,12 @@ func TestSlowIsNotSilent(t *testing.T) {
 	})
 }
 
-// TestRefusals: what an operator reads who made a mistake. The secret is never in it.
+// TestRefusals: the errors for common misconfigurations. None contains the secret.
 func TestRefusals(t *testing.T) {
-	quick(t)
-	good, _ := store(t, "region=fsn1")
-	host := good.at.endpoint
+	shortenRetries(t)
+	good, _ := newTestStore(t, "region=fsn1")
+	host := good.loc.endpoint
+	closed := refusingAddress(t)
 	plain := httptest.NewServer(nil)
 	defer plain.Close()
 	private := httptest.NewTLSServer(nil)
@@ -253,10 +273,17 @@ func TestRefusals(t *testing.T) {
 		{"s3://backups?endpoint=" + host, "AKIA", secret, host + " has no TLS: write &tls=off in the address"},
 		{"s3://backups?tls=off&endpoint=" + plain.Listener.Addr().String(), "AKIA", secret, "404 Not Found on GetObject (is endpoint=" + plain.Listener.Addr().String() + " the address of an S3 store?)"},
 		{"s3://backups?endpoint=" + private.Listener.Addr().String(), "AKIA", secret, "mount its certificate, and name the file in SSL_CERT_FILE"},
-		{"s3://backups?tls=off&endpoint=127.0.0.1:1", "AKIA", secret, "dial tcp 127.0.0.1:1: connect: connection refused"},
+		{"s3://backups?tls=off&endpoint=" + closed, "AKIA", secret, "dial tcp " + closed + ": connect: connection refused"},
 		{"s3://backups?tls=off&endpoint=store.invalid", "AKIA", secret, "no such host"},
 	} {
 		b := open(t, c.address, Credentials{KeyID: c.key, Secret: c.secret})
+		if strings.HasSuffix(c.address, ".invalid") { // no real resolver or proxy is asked
+			transport := b.(*s3Bucket).client.Transport.(*http.Transport)
+			transport.Proxy = nil
+			transport.DialContext = func(context.Context, string, string) (net.Conn, error) {
+				return nil, &net.DNSError{Err: "no such host", Name: "store.invalid", IsNotFound: true}
+			}
+		}
 		_, _, err := b.Get(t.Context(), "a")
 		if err == nil || errors.Is(err, ErrNotFound) || !strings.Contains(err.Error(), c.want) || strings.Contains(err.Error()+b.String(), secret) {
 			t.Errorf("%s:\n got %v\nwant %s", c.address, err, c.want)
@@ -268,10 +295,10 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// TestManyObjects: a list has several pages.
+// TestManyObjects: a listing spans several pages.
 func TestManyObjects(t *testing.T) {
 	for _, version := range []string{"1", "2"} {
-		b, _ := store(t, "region=fsn1&list="+version)
+		b, _ := newTestStore(t, "region=fsn1&list="+version)
 		const many = 1001
 		for i := range many {
 			put(t, b, "wal/"+strings.Repeat("0", i%3)+time.Duration(i).String(), "", Options{})
@@ -283,7 +310,7 @@ func TestManyObjects(t *testing.T) {
 	}
 }
 
-// TestRole: without a key, the machine's role has one for a while.
+// TestRole: without an access key, temporary credentials come from the IAM role.
 func TestRole(t *testing.T) {
 	server, err := s3.New(s3.Options{Bucket: "backups", KeyID: "ASIA", Secret: secret})
 	if err != nil {
@@ -302,15 +329,15 @@ func TestRole(t *testing.T) {
 	if err := Probe(t.Context(), b, "probe"); err != nil || asked != 1 {
 		t.Errorf("%v; the role was asked %d times", err, asked)
 	}
-	quick(t)
-	t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://127.0.0.1:1")
+	shortenRetries(t)
+	t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://"+refusingAddress(t))
 	b = open(t, "s3://backups?tls=off&endpoint="+listener.Listener.Addr().String(), Credentials{})
 	if err := Probe(t.Context(), b, "probe"); err == nil || !strings.Contains(err.Error(), "AWS_ACCESS_KEY_ID is not set, and this machine has no role") {
 		t.Error(err)
 	}
 }
 
-// TestSweep: uploads that a crash has left are aborted, and no other ones.
+// TestSweep: multipart uploads left by a crash are aborted, and no others.
 func TestSweep(t *testing.T) {
 	var aborted []string
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -326,21 +353,21 @@ func TestSweep(t *testing.T) {
 		io.WriteString(w, "</ListMultipartUploadsResult>")
 	}))
 	defer server.Close()
-	b := open(t, "s3://backups/p?tls=off&endpoint="+server.Listener.Addr().String(), Credentials{KeyID: "AKIA", Secret: secret}).(*s3store)
-	b.sweep(t.Context())
-	b.sweep(t.Context())
+	b := open(t, "s3://backups/p?tls=off&endpoint="+server.Listener.Addr().String(), Credentials{KeyID: "AKIA", Secret: secret}).(*s3Bucket)
+	b.abortAbandonedUploads(t.Context())
+	b.abortAbandonedUploads(t.Context())
 	if got := strings.Join(aborted, ", "); got != "/backups/p/old 0" {
 		t.Errorf("aborted: %s", got)
 	}
 }
 
-// TestRoots: the official images of Postgres have a certificate for tests and no public authority.
+// TestRoots: the official Postgres images have a test certificate and no public CA.
 func TestRoots(t *testing.T) {
 	private := httptest.NewTLSServer(nil)
 	defer private.Close()
 	machine := x509.NewCertPool()
 	machine.AddCert(private.Certificate())
-	all := roots(machine)
+	all := rootCAs(machine)
 	if all == nil || all.Equal(machine) {
 		t.Fatal("no public authority is trusted")
 	}
@@ -355,14 +382,14 @@ func TestRoots(t *testing.T) {
 		machine.AddCert(certificate)
 		break
 	}
-	if roots(machine) != nil {
+	if rootCAs(machine) != nil {
 		t.Error("the choice of the machine does not count")
 	}
 }
 
 func TestParts(t *testing.T) {
-	for size, want := range map[int64]int64{0: partSize, 1 << 30: partSize, partSize * partCount: partSize, partSize*partCount + 1: partSize + 1, 1 << 40: 109951163} {
-		if got := partFor(size, partSize); got != want || got*partCount < size {
+	for size, want := range map[int64]int64{0: partSize, 1 << 30: partSize, partSize * maxParts: partSize, partSize*maxParts + 1: partSize + 1, 1 << 40: 109951163} {
+		if got := partSizeFor(size, partSize); got != want || got*maxParts < size {
 			t.Errorf("%d: %d, want %d", size, got, want)
 		}
 	}
@@ -377,14 +404,14 @@ func TestAddresses(t *testing.T) {
 		"s3://abc/p?endpoint=minio:9000&tls=off":          "http://minio:9000/abc/p/a%20b",
 		"s3://abc/p?endpoint=store.example.com&path=off":  "https://abc.store.example.com/p/a%20b",
 	} {
-		p, err := parse(address)
+		p, err := parseAddress(address)
 		b := newS3(p, Credentials{})
-		if got := p.url(p.firstRegion(), b.path("a b")); err != nil || got != want {
+		if got := p.url(p.initialRegion(), b.objectName("a b")); err != nil || got != want {
 			t.Errorf("%s: %s, %v", address, got, err)
 		}
 	}
-	if p, _ := parse("s3://abc?endpoint=s3.us-west-004.backblazeb2.com"); p.firstRegion() != "us-west-004" {
-		t.Error(p.firstRegion())
+	if p, _ := parseAddress("s3://abc?endpoint=s3.us-west-004.backblazeb2.com"); p.initialRegion() != "us-west-004" {
+		t.Error(p.initialRegion())
 	}
 }
 

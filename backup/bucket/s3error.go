@@ -15,8 +15,8 @@ import (
 	"time"
 )
 
-// fault is the no of a store.
-type fault struct {
+// responseError is the no of a store.
+type responseError struct {
 	XMLName xml.Name `xml:"Error"`
 	Code    string
 	Message string
@@ -27,7 +27,7 @@ type fault struct {
 	advice string
 }
 
-func (f *fault) Error() string {
+func (f *responseError) Error() string {
 	text := f.Code + " on " + f.call
 	if f.Message != "" {
 		text += ": " + strings.TrimSuffix(strings.Join(strings.Fields(f.Message), " "), ".")
@@ -38,13 +38,13 @@ func (f *fault) Error() string {
 	return text
 }
 
-// refusal reads an answer that is no success.
-func (s *s3store) refusal(c call, answer *http.Response) error {
+// readError reads an answer that is no success.
+func (s *s3Bucket) readError(c call, answer *http.Response) error {
 	text, _ := io.ReadAll(io.LimitReader(answer.Body, 64<<10))
 	_ = answer.Body.Close()
-	f := &fault{}
+	f := &responseError{}
 	if xml.Unmarshal(text, f) != nil || f.Code == "" { // HEAD, or no store
-		f = &fault{Code: strings.ReplaceAll(answer.Status, "\n", " ")}
+		f = &responseError{Code: strings.ReplaceAll(answer.Status, "\n", " ")}
 	}
 	f.call, f.status = c.name, answer.StatusCode
 	f.Message = f.Message[:min(len(f.Message), 500)]
@@ -56,8 +56,8 @@ func (s *s3store) refusal(c call, answer *http.Response) error {
 }
 
 // advise says what an operator can do about it.
-func (s *s3store) advise(f *fault, date string) string {
-	host := s.at.host("")
+func (s *s3Bucket) advise(f *responseError, date string) string {
+	host := s.loc.host("")
 	switch f.Code {
 	case "InvalidAccessKeyId":
 		return host + " does not know this AWS_ACCESS_KEY_ID"
@@ -68,7 +68,7 @@ func (s *s3store) advise(f *fault, date string) string {
 	case "AccessDenied", "403 Forbidden":
 		return "the key needs the rights to get, put, list and delete objects"
 	case "NoSuchBucket":
-		return fmt.Sprintf("make bucket %s on %s first", s.at.bucket, host)
+		return fmt.Sprintf("make bucket %s on %s first", s.loc.bucket, host)
 	case "RequestTimeTooSkewed":
 		there, err := http.ParseTime(date)
 		if err != nil {
@@ -80,7 +80,7 @@ func (s *s3store) advise(f *fault, date string) string {
 		}
 		return fmt.Sprintf("this machine's clock is %.0f min %s", ahead.Minutes(), word)
 	}
-	if f.Region != "" && s.at.region != "" && f.Region != s.at.region {
+	if f.Region != "" && s.loc.region != "" && f.Region != s.loc.region {
 		return "write region=" + f.Region + " in the address"
 	}
 	if f.status/100 == 3 || f.status == http.StatusNotFound && f.Code != "NoSuchKey" && f.Code != "NoSuchUpload" {
@@ -89,26 +89,26 @@ func (s *s3store) advise(f *fault, date string) string {
 	return ""
 }
 
-// network says what is wrong with a connection, without the whole address of the request.
-func (s *s3store) network(err error) error {
+// explainNetworkError says what is wrong with a connection, without the whole address of the request.
+func (s *s3Bucket) explainNetworkError(err error) error {
 	var u *url.Error
 	if errors.As(err, &u) {
 		err = u.Err
 	}
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return fmt.Errorf("nothing came from or went to %s for %s: %w", s.at.host(""), patience, err)
+		return fmt.Errorf("nothing came from or went to %s for %s: %w", s.loc.host(""), stallTimeout, err)
 	case strings.Contains(err.Error(), "x509: certificate signed by unknown authority"):
-		return fmt.Errorf("the authority of the certificate of %s is unknown here: mount its certificate, and name the file in SSL_CERT_FILE: %w", s.at.host(""), err)
+		return fmt.Errorf("the authority of the certificate of %s is unknown here: mount its certificate, and name the file in SSL_CERT_FILE: %w", s.loc.host(""), err)
 	case strings.Contains(err.Error(), "server gave HTTP response to HTTPS client"):
-		return fmt.Errorf("%s has no TLS: write &tls=off in the address: %w", s.at.host(""), err)
+		return fmt.Errorf("%s has no TLS: write &tls=off in the address: %w", s.loc.host(""), err)
 	}
 	return err
 }
 
-// again says whether the same request may succeed in a moment.
-func again(err error) bool {
-	var f *fault
+// isRetryable says whether the same request may succeed in a moment.
+func isRetryable(err error) bool {
+	var f *responseError
 	if errors.As(err, &f) {
 		return f.status >= 500 && f.status != http.StatusNotImplemented || f.status == http.StatusTooManyRequests || f.status == http.StatusRequestTimeout ||
 			f.Code == "RequestTimeout" || f.Code == "IncompleteBody" || f.Code == "ConditionalRequestConflict" || f.Code == "OperationAborted"

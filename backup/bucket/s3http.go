@@ -27,43 +27,47 @@ import (
 	"github.com/minio/minio-go/v7/pkg/signer"
 )
 
-// patience is how long nothing may move on a connection. A slow one that moves goes on for ever.
-const patience = 30 * time.Second
+// stallTimeout is how long nothing may move on a connection. A slow one that moves goes on for ever.
+const stallTimeout = 30 * time.Second
 
-// pauses are between the tries of one request. Whoever calls us tries again later, but he has to begin the object anew.
-var pauses = []time.Duration{200 * time.Millisecond, time.Second, 5 * time.Second}
+// retryDelays are between the tries of one request. Whoever calls us tries again later, but he has to begin the object
+// anew.
+var retryDelays = []time.Duration{200 * time.Millisecond, time.Second, 5 * time.Second}
 
-type patientKey struct{}
+type longRetryKey struct{}
 
-// Patient makes requests go on for at least three minutes while the store fails. That is for work of hours, which would have to begin anew.
-func Patient(ctx context.Context) context.Context { return context.WithValue(ctx, patientKey{}, true) }
-
-func pausesOf(ctx context.Context) []time.Duration {
-	if ctx.Value(patientKey{}) == nil {
-		return pauses
-	}
-	return slices.Concat(pauses, slices.Repeat(pauses[len(pauses)-1:], 35))
+// Patient makes requests go on for at least three minutes while the store fails. That is for work of hours, which would
+// have to begin anew.
+func Patient(ctx context.Context) context.Context {
+	return context.WithValue(ctx, longRetryKey{}, true)
 }
 
-func newS3(at place, c Credentials) *s3store {
+func retryDelaysFor(ctx context.Context) []time.Duration {
+	if ctx.Value(longRetryKey{}) == nil {
+		return retryDelays
+	}
+	return slices.Concat(retryDelays, slices.Repeat(retryDelays[len(retryDelays)-1:], 35))
+}
+
+func newS3(at location, c Credentials) *s3Bucket {
 	keys := credentials.NewStaticV4(c.KeyID, c.Secret, c.Token)
 	if c.KeyID == "" {
 		keys = credentials.New(&credentials.IAM{Client: &http.Client{Timeout: 2 * time.Second}})
 	}
 	transport := &http.Transport{
-		Proxy: http.ProxyFromEnvironment, DialContext: dial(patience), TLSHandshakeTimeout: patience, ExpectContinueTimeout: time.Second,
+		Proxy: http.ProxyFromEnvironment, DialContext: stallDialer(stallTimeout), TLSHandshakeTimeout: stallTimeout, ExpectContinueTimeout: time.Second,
 		IdleConnTimeout: time.Minute, DisableCompression: true,
 	}
-	if system, err := x509.SystemCertPool(); err == nil && !at.plain {
-		transport.TLSClientConfig = &tls.Config{RootCAs: roots(system)}
+	if system, err := x509.SystemCertPool(); err == nil && !at.noTLS {
+		transport.TLSClientConfig = &tls.Config{RootCAs: rootCAs(system)}
 	}
 	stay := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse } // a signature is good for one address
-	return &s3store{at: at, keys: keys, part: partSize, region: at.firstRegion(), client: &http.Client{Transport: transport, CheckRedirect: stay}}
+	return &s3Bucket{loc: at, creds: keys, minPartSize: partSize, region: at.initialRegion(), client: &http.Client{Transport: transport, CheckRedirect: stay}}
 }
 
-// firstRegion is the region that is tried first. Most stores have it in their name, as s3.REGION.example.com, and do not care if it
-// is wrong; the others say the right one.
-func (p place) firstRegion() string {
+// initialRegion is the region that is tried first. Most stores have it in their name, as s3.REGION.example.com, and do
+// not care if it is wrong; the others say the right one.
+func (p location) initialRegion() string {
 	labels := strings.Split(p.endpoint, ".")
 	if p.region == "" && len(labels) > 3 && labels[0] == "s3" {
 		return labels[1]
@@ -75,7 +79,7 @@ func (p place) firstRegion() string {
 }
 
 // host is the store. Amazon has one in each region.
-func (p place) host(region string) string {
+func (p location) host(region string) string {
 	if p.endpoint != "" {
 		return p.endpoint
 	}
@@ -85,13 +89,14 @@ func (p place) host(region string) string {
 	return "s3." + region + ".amazonaws.com"
 }
 
-// url is the address of an object. Amazon wants the bucket in the host's name, where no certificate has a name with a dot for it.
-func (p place) url(region, path string) string {
+// url is the address of an object. Amazon wants the bucket in the host's name, where no certificate has a name with a
+// dot for it.
+func (p location) url(region, path string) string {
 	scheme, host := "https://", p.host(region)
-	if p.plain {
+	if p.noTLS {
 		scheme = "http://"
 	}
-	if p.style == "off" || p.style == "" && strings.HasSuffix(host, ".amazonaws.com") && !strings.Contains(p.bucket, ".") {
+	if p.pathStyle == "off" || p.pathStyle == "" && strings.HasSuffix(host, ".amazonaws.com") && !strings.Contains(p.bucket, ".") {
 		return scheme + p.bucket + "." + host + "/" + s3utils.EncodePath(path)
 	}
 	return scheme + host + "/" + strings.TrimSuffix(p.bucket+"/"+s3utils.EncodePath(path), "/")
@@ -108,32 +113,33 @@ type call struct {
 }
 
 // ask sends a request whose answer is an XML document, or nothing of interest if out is nil.
-func (s *s3store) ask(ctx context.Context, c call, out any) error {
+func (s *s3Bucket) ask(ctx context.Context, c call, out any) error {
 	answer, err := s.do(ctx, c)
 	if err != nil {
 		return err
 	}
 	text, err := io.ReadAll(io.LimitReader(answer.Body, 16<<20))
 	if err = errors.Join(err, answer.Body.Close()); err != nil {
-		return s.network(err)
+		return s.explainNetworkError(err)
 	}
 	if out == nil {
 		return nil
 	}
 	if err := xml.Unmarshal(text, out); err != nil {
 		// A store that works for long begins to answer before it knows whether it will succeed.
-		f := &fault{call: c.name, status: http.StatusInternalServerError}
+		f := &responseError{call: c.name, status: http.StatusInternalServerError}
 		if xml.Unmarshal(text, f) == nil && f.Code != "" {
 			return f
 		}
-		return fmt.Errorf("%s: %s does not answer as an S3 store does: is it the right endpoint? (%w)", c.name, s.at.host(""), err)
+		return fmt.Errorf("%s: %s does not answer as an S3 store does: is it the right endpoint? (%w)", c.name, s.loc.host(""), err)
 	}
 	return nil
 }
 
-// do sends a request until the store has answered it: again in the right region, and a few times more if the store was only busy.
-func (s *s3store) do(ctx context.Context, c call) (*http.Response, error) {
-	pauses := pausesOf(ctx)
+// do sends a request until the store has answered it: again in the right region, and a few times more if the store was
+// only busy.
+func (s *s3Bucket) do(ctx context.Context, c call) (*http.Response, error) {
+	pauses := retryDelaysFor(ctx)
 	for try := 0; ; try++ {
 		s.mu.Lock()
 		region := s.region
@@ -143,9 +149,9 @@ func (s *s3store) do(ctx context.Context, c call) (*http.Response, error) {
 			return answer, err
 		}
 		pause := pauses[try]
-		if s.moves(err, region) {
+		if s.followRegion(err, region) {
 			pause = 0
-		} else if !again(err) {
+		} else if !isRetryable(err) {
 			return nil, err
 		}
 		select {
@@ -156,10 +162,10 @@ func (s *s3store) do(ctx context.Context, c call) (*http.Response, error) {
 	}
 }
 
-// moves takes the region that the store has named, unless the operator has named one.
-func (s *s3store) moves(err error, region string) bool {
-	var f *fault
-	if !errors.As(err, &f) || f.Region == "" || f.Region == region || s.at.region != "" {
+// followRegion takes the region that the store has named, unless the operator has named one.
+func (s *s3Bucket) followRegion(err error, region string) bool {
+	var f *responseError
+	if !errors.As(err, &f) || f.Region == "" || f.Region == region || s.loc.region != "" {
 		return false
 	}
 	s.mu.Lock()
@@ -169,16 +175,16 @@ func (s *s3store) moves(err error, region string) bool {
 }
 
 // send sends a request once.
-func (s *s3store) send(ctx context.Context, c call, region string) (*http.Response, error) {
-	keys, err := s.keys.GetWithContext(&credentials.CredContext{Context: ctx})
+func (s *s3Bucket) send(ctx context.Context, c call, region string) (*http.Response, error) {
+	keys, err := s.creds.GetWithContext(&credentials.CredContext{Context: ctx})
 	if err != nil {
 		return nil, fmt.Errorf("AWS_ACCESS_KEY_ID is not set, and this machine has no role: %w", err)
 	}
 	path := ""
 	if c.key != "" {
-		path = s.path(c.key)
+		path = s.objectName(c.key)
 	}
-	request, err := http.NewRequestWithContext(ctx, c.method, s.at.url(region, path), bytes.NewReader(c.body))
+	request, err := http.NewRequestWithContext(ctx, c.method, s.loc.url(region, path), bytes.NewReader(c.body))
 	if err != nil {
 		return nil, err
 	}
@@ -199,43 +205,44 @@ func (s *s3store) send(ctx context.Context, c call, region string) (*http.Respon
 	}
 	answer, err := s.client.Do(request)
 	if err != nil {
-		return nil, s.network(err)
+		return nil, s.explainNetworkError(err)
 	}
 	if answer.StatusCode/100 == 2 {
 		return answer, nil
 	}
-	return nil, s.refusal(c, answer)
+	return nil, s.readError(c, answer)
 }
 
-// dial makes connections that fail when nothing has moved for a while. What the kernel has taken counts as moved.
-func dial(patience time.Duration) func(context.Context, string, string) (net.Conn, error) {
+// stallDialer makes connections that fail when nothing has moved for a while. What the kernel has taken counts as
+// moved.
+func stallDialer(patience time.Duration) func(context.Context, string, string) (net.Conn, error) {
 	dialer := net.Dialer{Timeout: patience / 3}
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		c, err := dialer.DialContext(ctx, network, address)
 		if err != nil {
 			return nil, err
 		}
-		return conn{c, patience}, nil
+		return stallConn{c, patience}, nil
 	}
 }
 
-type conn struct {
+type stallConn struct {
 	net.Conn
-	patience time.Duration
+	timeout time.Duration
 }
 
-func (c conn) Read(p []byte) (int, error) {
-	if err := c.SetReadDeadline(time.Now().Add(c.patience)); err != nil {
+func (c stallConn) Read(p []byte) (int, error) {
+	if err := c.SetReadDeadline(time.Now().Add(c.timeout)); err != nil {
 		return 0, err
 	}
 	return c.Conn.Read(p)
 }
 
 // Write also gives a Read time that waits for the answer.
-func (c conn) Write(p []byte) (int, error) {
+func (c stallConn) Write(p []byte) (int, error) {
 	written := 0
 	for len(p) > 0 {
-		if err := c.SetDeadline(time.Now().Add(c.patience)); err != nil {
+		if err := c.SetDeadline(time.Now().Add(c.timeout)); err != nil {
 			return written, err
 		}
 		n, err := c.Conn.Write(p[:min(len(p), 64<<10)])
@@ -245,5 +252,5 @@ func (c conn) Write(p []byte) (int, error) {
 		}
 		p = p[n:]
 	}
-	return written, c.SetReadDeadline(time.Now().Add(c.patience))
+	return written, c.SetReadDeadline(time.Now().Add(c.timeout))
 }

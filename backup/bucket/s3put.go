@@ -20,16 +20,16 @@ const (
 	sumHeader    = "X-Amz-Meta-Sum"
 	writerHeader = "X-Amz-Meta-Writer" // a random word: whose object is there, if the answer to a write was lost
 
-	partSize  = 8 << 20 // the memory that a Put takes; S3 wants at least 5 MB
-	partCount = 10_000  // S3 takes no more
+	partSize = 8 << 20 // the memory that a Put takes; S3 wants at least 5 MB
+	maxParts = 10_000  // S3 takes no more
 )
 
-// partFor is the size of the parts of an object: some stores want all but the last to be equal.
-func partFor(size, least int64) int64 {
-	return max(least, (size+partCount-1)/partCount)
+// partSizeFor is the size of the parts of an object: some stores want all but the last to be equal.
+func partSizeFor(size, least int64) int64 {
+	return max(least, (size+maxParts-1)/maxParts)
 }
 
-func (s *s3store) Put(ctx context.Context, key string, r io.Reader, o Options) error {
+func (s *s3Bucket) Put(ctx context.Context, key string, r io.Reader, o Options) error {
 	err := checkKey(key)
 	if err == nil {
 		err = checkSum(o.Sum)
@@ -37,20 +37,20 @@ func (s *s3store) Put(ctx context.Context, key string, r io.Reader, o Options) e
 	if err == nil {
 		err = s.put(ctx, key, r, o)
 	}
-	return s.explain("write", key, err)
+	return s.wrapError("write", key, err)
 }
 
-func (s *s3store) put(ctx context.Context, key string, r io.Reader, o Options) error {
+func (s *s3Bucket) put(ctx context.Context, key string, r io.Reader, o Options) error {
 	// Some stores refuse If-None-Match, and some ignore it: so somebody looks first in any case.
-	if err := s.taken(ctx, key, o.Once); err != nil {
+	if err := s.checkAbsent(ctx, key, o.Once); err != nil {
 		return err
 	}
-	buffer, _ := s.parts.Get().([]byte)
-	if size := partFor(o.Size, s.part); int64(len(buffer)) != size {
+	buffer, _ := s.buffers.Get().([]byte)
+	if size := partSizeFor(o.Size, s.minPartSize); int64(len(buffer)) != size {
 		buffer = make([]byte, size)
 	}
-	defer s.parts.Put(buffer) //nolint:staticcheck // a slice's header costs nothing beside 8 MB
-	in := &source{r: bufio.NewReader(reader{ctx, r}), size: o.Size}
+	defer s.buffers.Put(buffer) //nolint:staticcheck // a slice's header costs nothing beside 8 MB
+	in := &partReader{r: bufio.NewReader(contextReader{ctx, r}), size: o.Size}
 	part, last, err := in.next(buffer)
 	if err != nil {
 		return err
@@ -60,13 +60,13 @@ func (s *s3store) put(ctx context.Context, key string, r io.Reader, o Options) e
 		w.header.Set(sumHeader, o.Sum)
 	}
 	if last {
-		return s.finish(ctx, w, call{name: "PutObject", method: http.MethodPut, key: key, header: w.header.Clone(), body: part}, nil)
+		return s.commit(ctx, w, call{name: "PutObject", method: http.MethodPut, key: key, header: w.header.Clone(), body: part}, nil)
 	}
-	return s.multipart(ctx, w, in, buffer)
+	return s.putMultipart(ctx, w, in, buffer)
 }
 
-// taken returns ErrExists if somebody has the key already.
-func (s *s3store) taken(ctx context.Context, key string, once bool) error {
+// checkAbsent returns ErrExists if somebody has the key already.
+func (s *s3Bucket) checkAbsent(ctx context.Context, key string, once bool) error {
 	if !once {
 		return nil
 	}
@@ -80,14 +80,14 @@ func (s *s3store) taken(ctx context.Context, key string, once bool) error {
 	return err
 }
 
-// source cuts a stream into parts, and counts.
-type source struct {
+// partReader cuts a stream into parts, and counts.
+type partReader struct {
 	r       *bufio.Reader
 	size, n int64
 }
 
 // next fills the buffer, and says whether that was the end.
-func (s *source) next(buffer []byte) ([]byte, bool, error) {
+func (s *partReader) next(buffer []byte) ([]byte, bool, error) {
 	n, err := io.ReadFull(s.r, buffer)
 	s.n += int64(n)
 	if err == nil {
@@ -113,22 +113,22 @@ type write struct {
 	header http.Header
 }
 
-// finish sends the request with which an object comes into being.
-func (s *s3store) finish(ctx context.Context, w write, c call, out any) error {
-	conditional := w.once && !s.at.unconditional && !s.ignored.Load()
+// commit sends the request with which an object comes into being.
+func (s *s3Bucket) commit(ctx context.Context, w write, c call, out any) error {
+	conditional := w.once && !s.loc.unconditional && !s.noConditionals.Load()
 	if conditional {
 		c.header.Set("If-None-Match", "*")
 	}
 	err := s.ask(ctx, c, out)
-	var f *fault
+	var f *responseError
 	if !errors.As(err, &f) {
 		return err
 	}
 	switch {
 	case conditional && f.status == http.StatusNotImplemented:
-		s.ignored.Store(true)
+		s.noConditionals.Store(true)
 		c.header.Del("If-None-Match")
-		return s.finish(ctx, w, c, out)
+		return s.commit(ctx, w, c, out)
 	case f.status == http.StatusPreconditionFailed || f.status == http.StatusNotModified:
 		err = ErrExists
 	case f.Code == "NoSuchUpload":
@@ -156,9 +156,9 @@ type madePart struct {
 	ETag       string
 }
 
-// multipart sends an object that does not fit into the buffer, whose first part is there.
-func (s *s3store) multipart(ctx context.Context, w write, in *source, buffer []byte) (err error) {
-	s.sweep(ctx)
+// putMultipart sends an object that does not fit into the buffer, whose first part is there.
+func (s *s3Bucket) putMultipart(ctx context.Context, w write, in *partReader, buffer []byte) (err error) {
+	s.abortAbandonedUploads(ctx)
 	var upload struct {
 		XMLName  xml.Name `xml:"InitiateMultipartUploadResult"`
 		UploadID string   `xml:"UploadId"`
@@ -169,14 +169,14 @@ func (s *s3store) multipart(ctx context.Context, w write, in *source, buffer []b
 	}
 	defer func() {
 		if err != nil {
-			s.abort(ctx, w.key, upload.UploadID)
+			s.abortUpload(ctx, w.key, upload.UploadID)
 		}
 	}()
 	var made done
 	for part, last := buffer, false; ; {
 		number := len(made.Parts) + 1
-		if number > partCount {
-			return fmt.Errorf("the object is larger than %d GB: Put must be told its size", int64(len(buffer))*partCount>>30)
+		if number > maxParts {
+			return fmt.Errorf("the object is larger than %d GB: Put must be told its size", int64(len(buffer))*maxParts>>30)
 		}
 		answer, err := s.do(ctx, call{
 			name: "UploadPart", method: http.MethodPut, key: w.key, body: part,
@@ -194,7 +194,7 @@ func (s *s3store) multipart(ctx context.Context, w write, in *source, buffer []b
 			return err
 		}
 	}
-	if err := s.taken(ctx, w.key, w.once); err != nil {
+	if err := s.checkAbsent(ctx, w.key, w.once); err != nil {
 		return err
 	}
 	text, err := xml.Marshal(made)
@@ -204,14 +204,14 @@ func (s *s3store) multipart(ctx context.Context, w write, in *source, buffer []b
 	var whole struct {
 		XMLName xml.Name `xml:"CompleteMultipartUploadResult"`
 	}
-	return s.finish(ctx, w, call{
+	return s.commit(ctx, w, call{
 		name: "CompleteMultipartUpload", method: http.MethodPost, key: w.key, query: url.Values{"uploadId": {upload.UploadID}}, header: make(http.Header), body: text,
 	}, &whole)
 }
 
-// abort gives back the room of an upload, also when its context is over.
-func (s *s3store) abort(ctx context.Context, key, upload string) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
+// abortUpload gives back the room of an upload, also when its context is over.
+func (s *s3Bucket) abortUpload(ctx context.Context, key, upload string) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stallTimeout)
 	defer cancel()
 	answer, err := s.do(ctx, call{name: "AbortMultipartUpload", method: http.MethodDelete, key: key, query: url.Values{"uploadId": {upload}}})
 	if err == nil {
@@ -219,13 +219,13 @@ func (s *s3store) abort(ctx context.Context, key, upload string) {
 	}
 }
 
-// sweep aborts what crashes have left, once a day. No list of objects has it, but it is paid for. Some stores sweep by themselves, and
-// do not say what is there.
-func (s *s3store) sweep(ctx context.Context) {
+// abortAbandonedUploads aborts what crashes have left, once a day. No list of objects has it, but it is paid for. Some
+// stores sweep by themselves, and do not say what is there.
+func (s *s3Bucket) abortAbandonedUploads(ctx context.Context) {
 	s.mu.Lock()
-	due := time.Since(s.swept) > abandoned
+	due := time.Since(s.cleanedAt) > abandonedAfter
 	if due {
-		s.swept = time.Now()
+		s.cleanedAt = time.Now()
 	}
 	s.mu.Unlock()
 	if !due {
@@ -239,12 +239,12 @@ func (s *s3store) sweep(ctx context.Context) {
 			Initiated time.Time
 		}
 	}
-	if s.ask(ctx, call{name: "ListMultipartUploads", method: http.MethodGet, query: url.Values{"uploads": {""}, "prefix": {s.path("")}}}, &left) != nil {
+	if s.ask(ctx, call{name: "ListMultipartUploads", method: http.MethodGet, query: url.Values{"uploads": {""}, "prefix": {s.objectName("")}}}, &left) != nil {
 		return
 	}
 	for _, u := range left.Upload {
-		if key, ours := s.below(u.Key); ours && time.Since(u.Initiated) > 2*abandoned {
-			s.abort(ctx, key, u.UploadID)
+		if key, ours := s.keyOf(u.Key); ours && time.Since(u.Initiated) > 2*abandonedAfter {
+			s.abortUpload(ctx, key, u.UploadID)
 		}
 	}
 }

@@ -17,25 +17,25 @@ import (
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 )
 
-// Options are how a store differs from others.
+// Options configure a Server.
 type Options struct {
 	Bucket        string
-	Dir           string // where the objects are; none: in memory
-	KeyID, Secret string // none: everybody may do everything
-	Region        string // another one in a signature is refused; none: all are good
+	Dir           string // directory for the objects; empty: in memory
+	KeyID, Secret string // empty: no authentication
+	Region        string // the region that signatures must name; empty: any
 }
 
-// Server is the store.
+// Server is an S3 server with one bucket.
 type Server struct {
 	Options
 	store http.Handler
 
 	mu     sync.Mutex
-	faults map[string]int // how many more requests each strikes; below zero: all
+	faults map[string]int // how many more requests each affects; negative: all
 	seen   []string
 }
 
-// New makes a store with one bucket, or opens the directory of an earlier one.
+// New creates a server, reusing the objects in Dir if there are any.
 func New(o Options) (*Server, error) {
 	var backend gofakes3.Backend = s3mem.New()
 	if o.Dir != "" {
@@ -53,10 +53,11 @@ func New(o Options) (*Server, error) {
 	if err := backend.CreateBucket(o.Bucket); err != nil && !gofakes3.IsAlreadyExists(err) {
 		return nil, fmt.Errorf("make bucket %s: %w", o.Bucket, err)
 	}
-	return &Server{Options: o, store: gofakes3.New(backend, gofakes3.WithoutVersioning()).Server(), faults: make(map[string]int)}, nil
+	return &Server{Options: o, store: gofakes3.New(backend, gofakes3.WithoutVersioning()).Server(),
+		faults: make(map[string]int)}, nil
 }
 
-// Requests are the operations since the last call, as "PUT /bucket/key".
+// Requests returns the requests since the last call, as "PUT /bucket/key".
 func (s *Server) Requests() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -65,11 +66,10 @@ func (s *Server) Requests() []string {
 	return seen
 }
 
-// Fault makes something go wrong with the next times requests that it can strike; below zero: with all of them, zero: with none
-// any more.
+// Fault injects a fault into the next times matching requests. A negative count means all, and zero clears the fault.
 func (s *Server) Fault(name string, times int) error {
 	if faults[name] == nil {
-		return fmt.Errorf("no fault %q: there are %s", name, strings.Join(names(), ", "))
+		return fmt.Errorf("no fault %q: there are %s", name, strings.Join(faultNames(), ", "))
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -77,8 +77,8 @@ func (s *Server) Fault(name string, times int) error {
 	return nil
 }
 
-// strikes says whether a fault is due, and counts it.
-func (s *Server) strikes(name string) bool {
+// triggers reports whether a fault is active, and counts one use.
+func (s *Server) triggers(name string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	left := s.faults[name]
@@ -97,13 +97,13 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.seen = append(s.seen, r.Method+" "+r.URL.Path)
 	s.mu.Unlock()
 	next := s.store
-	for _, name := range names() {
-		if f := faults[name]; f.on(r) && s.strikes(name) {
-			next = f.with(next)
+	for _, name := range faultNames() {
+		if f := faults[name]; f.matches(r) && s.triggers(name) {
+			next = f.wrap(next)
 		}
 	}
-	if code, text := s.refused(r); code != "" {
-		refuse(w, http.StatusForbidden, code, text, s.Region)
+	if code, text := s.checkSignature(r); code != "" {
+		writeError(w, http.StatusForbidden, code, text, s.Region)
 		return
 	}
 	next.ServeHTTP(w, r)
@@ -124,8 +124,8 @@ func (s *Server) control(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// refuse answers as S3 says no.
-func refuse(w http.ResponseWriter, status int, code, text, region string) {
+// writeError writes an S3 error response.
+func writeError(w http.ResponseWriter, status int, code, text, region string) {
 	w.Header().Set("Content-Type", "application/xml")
 	w.WriteHeader(status)
 	_ = xml.NewEncoder(w).Encode(struct {
@@ -136,7 +136,7 @@ func refuse(w http.ResponseWriter, status int, code, text, region string) {
 	}{Code: code, Message: text, Region: region})
 }
 
-// half reads half of a request's body.
-func half(r *http.Request) {
+// readHalf reads half of a request's body.
+func readHalf(r *http.Request) {
 	_, _ = io.CopyN(io.Discard, r.Body, r.ContentLength/2)
 }

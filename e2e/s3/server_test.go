@@ -40,7 +40,7 @@ func TestDir(t *testing.T) {
 	}
 }
 
-// TestControl: a store goes away and comes back by its control address.
+// TestControl: the control endpoint takes the server down and brings it back.
 func TestControl(t *testing.T) {
 	server, err := New(Options{Bucket: "backups"})
 	if err != nil {
@@ -59,7 +59,7 @@ func TestControl(t *testing.T) {
 			}
 			answer.Body.Close()
 		}
-		// A POST is not tried again by itself.
+		// net/http does not retry a POST.
 		answer, err := http.Post(listener.URL+"/backups/a?uploads", "", nil)
 		if err == nil {
 			answer.Body.Close()

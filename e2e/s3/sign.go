@@ -13,8 +13,8 @@ import (
 	"strings"
 )
 
-// refused checks the signature of a request (AWS4-HMAC-SHA256), from the request as it came over the wire.
-func (s *Server) refused(r *http.Request) (code, text string) {
+// checkSignature verifies a request's AWS4-HMAC-SHA256 signature as received, and returns the S3 error if it is wrong.
+func (s *Server) checkSignature(r *http.Request) (code, text string) {
 	if s.KeyID == "" {
 		return "", ""
 	}
@@ -34,7 +34,8 @@ func (s *Server) refused(r *http.Request) (code, text string) {
 		return "AuthorizationHeaderMalformed", fmt.Sprintf("The authorization header is malformed; the region '%s' is wrong; expecting '%s'", scope[2], s.Region)
 	}
 	canonical := canonicalRequest(r, strings.Split(fields["SignedHeaders"], ";"))
-	signed := strings.Join([]string{"AWS4-HMAC-SHA256", r.Header.Get("X-Amz-Date"), strings.Join(scope[1:], "/"), hash(canonical)}, "\n")
+	signed := strings.Join([]string{"AWS4-HMAC-SHA256", r.Header.Get("X-Amz-Date"), strings.Join(scope[1:], "/"),
+		hash(canonical)}, "\n")
 	key := []byte("AWS4" + s.Secret)
 	for _, part := range append(scope[1:], signed) {
 		mac := hmac.New(sha256.New, key)

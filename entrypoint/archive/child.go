@@ -24,27 +24,28 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
-// endLimit is how long a node that stops may take to archive its last WAL, unless PGQUORUM_STOP_TIMEOUT is longer. A primary that has only
-// just begun may have to ask twice whether it may write.
-const endLimit = 15 * time.Second
+// finalArchiveTimeout is how long a stopping node may take to archive its last WAL, unless PGQUORUM_STOP_TIMEOUT is
+// longer. A newly promoted primary may have to probe twice for another writer.
+const finalArchiveTimeout = 15 * time.Second
 
-// notArchived is the warning of a stop.
+// notArchived is the warning when that fails.
 const notArchived = "the last wal before the stop is not archived: it is on the volumes only, until a primary runs again"
 
-// nice lets Postgres go first.
+// nice gives Postgres priority for the CPU.
 const nice = 10
 
-// Serve is the child: it makes backups until ctx ends, or until process 1 does not need it any more. env is for programs that it starts.
+// Serve is the main function of the child process. It makes backups until ctx ends or PID 1 closes the control socket.
+// env is for the programs that it starts.
 func Serve(ctx context.Context, env []string, logger func(level, format string) *slog.Logger) error {
-	var o order
-	control, r, err := subprocess.Open(&o)
+	var cfg childConfig
+	control, r, err := subprocess.Open(&cfg)
 	if err != nil {
 		return err
 	}
 	defer control.Close()
 	_ = unix.Setpriority(unix.PRIO_PROCESS, 0, nice)
-	log := logger(o.LogLevel, o.LogFormat).With("process", "backups")
-	b, err := bucket.Open(o.Address, o.Credentials)
+	log := logger(cfg.LogLevel, cfg.LogFormat).With("process", "backups")
+	b, err := bucket.Open(cfg.Address, cfg.Credentials)
 	if err != nil {
 		return err
 	}
@@ -55,28 +56,28 @@ func Serve(ctx context.Context, env []string, logger func(level, format string) 
 	defer children.Close()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	var said sync.Mutex
+	var writeMu sync.Mutex
 	a := &backup.Archiver{
-		Setup: o.Setup, Bucket: b, Log: log,
+		Setup: cfg.Setup, Bucket: b, Log: log,
 		Tell: func(s cluster.Archive) {
-			said.Lock()
-			defer said.Unlock()
+			writeMu.Lock()
+			defer writeMu.Unlock()
 			if text, err := json.Marshal(s); err == nil {
-				_, _ = control.Write(append(text, '\n')) // if process 1 has gone, so will this one
+				_, _ = control.Write(append(text, '\n')) // if PID 1 is gone, this process ends too
 			}
 		},
-		Run: server{children, &o, env}.run,
+		Run: postgresRunner{children, &cfg, env}.run,
 	}
-	heard := make(chan struct{})
+	inputDone := make(chan struct{})
 	go func() {
-		defer close(heard)
+		defer close(inputDone)
 		defer cancel()
 		lines := bufio.NewScanner(r)
 		lines.Buffer(nil, 1<<20)
 		for lines.Scan() {
 			var s backup.Scene
 			if err := json.Unmarshal(lines.Bytes(), &s); err != nil {
-				log.Warn("a line of process 1 is not understood", "err", err)
+				log.Warn("malformed message from pid 1", "err", err)
 				return
 			}
 			if a.See(s); s.Stopped {
@@ -85,11 +86,11 @@ func Serve(ctx context.Context, env []string, logger func(level, format string) 
 		}
 	}()
 	a.Work(ctx)
-	select { // the signal may have overtaken the last scene
-	case <-heard:
-	case <-time.After(sceneEvery):
+	select { // the signal may have overtaken the final state
+	case <-inputDone:
+	case <-time.After(stateInterval):
 	}
-	last, done := context.WithTimeout(context.WithoutCancel(ctx), o.EndLimit)
+	last, done := context.WithTimeout(context.WithoutCancel(ctx), cfg.EndLimit)
 	defer done()
 	if err := a.Finish(last); err != nil {
 		log.Warn(notArchived, "err", err)
@@ -97,24 +98,25 @@ func Serve(ctx context.Context, env []string, logger func(level, format string) 
 	return nil
 }
 
-// server is the postgres of this node's data, for a trial restore.
-type server struct {
+// postgresRunner runs the postgres binary that matches this node's data, for restore tests.
+type postgresRunner struct {
 	children *proc.Children
-	o        *order
+	config   *childConfig
 	env      []string
 }
 
-func (s server) run(ctx context.Context, args []string, input string) (string, error) {
-	of, major := kit.Programs{Bin: s.o.BinDir}, kit.DataMajor(s.o.DataDir)
-	if major != s.o.Major {
+func (s postgresRunner) run(ctx context.Context, args []string, input string) (string, error) {
+	programs, major := kit.Programs{Bin: s.config.BinDir}, kit.DataMajor(s.config.DataDir)
+	if major != s.config.Major {
 		var err error
-		if of, err = kit.Find(s.o.StateDir, major); err != nil {
+		if programs, err = kit.Find(s.config.StateDir, major); err != nil {
 			return "", fmt.Errorf("find postgres %d: %w", major, err)
 		}
 	}
 	var out, errs bytes.Buffer
 	c, err := s.children.Start(proc.Spec{
-		Path: filepath.Join(of.Bin, "postgres"), Args: args, Env: of.In(s.env), Dir: "/", Stdin: strings.NewReader(input), Stdout: &out, Stderr: &errs, Setpgid: true,
+		Path: filepath.Join(programs.Bin, "postgres"), Args: args, Env: programs.In(s.env), Dir: "/",
+		Stdin: strings.NewReader(input), Stdout: &out, Stderr: &errs, Setpgid: true,
 	})
 	if err != nil {
 		return "", err

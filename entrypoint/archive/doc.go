@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package archive connects a node with its backups. Package backup makes them, in a process of its own: compressing and sending must not
-// share one with the lease.
+// Package archive connects a node to package backup, which runs in a child process: compression and uploads must not
+// share a process with the lease.
 //
-// Keeper (keeper.go) is process 1's end. It tells the child a Scene (scene.go) whenever the cluster has changed, and passes on what the
-// child says. Serve (child.go) is the child. restore.go begins a cluster with a backup, in process 1, and has what the settings must be.
+// Start with supervisor.go, the side of PID 1. It sends the child the cluster's state (state.go) after every change,
+// relays the child's status, and reports a stalled archive (stall.go). child.go is the child. restore.go bootstraps a
+// cluster from a backup, in PID 1, and config.go checks the settings.
 package archive

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command s3 is an S3 store for tests on containers: see e2e/s3.
+// Command s3 is an S3 server for container tests: see e2e/s3.
 //
 //	s3 -listen :9000 -bucket backups -dir /data -key ID -secret SECRET -region fsn1
 //
-// Without -dir the objects are in memory; without -key nobody needs credentials. curl -X POST HOST:9000/-/away takes the store away,
-// and with ?times=0 it comes back. The other faults work likewise: an unknown one is answered with their names.
+// Without -dir the objects are in memory; without -key no credentials are needed. curl -X POST HOST:9000/-/away takes
+// the server down, and ?times=0 brings it back. The other faults work likewise; an unknown name is answered with the
+// list.
 package main
 
 import (
@@ -21,7 +22,7 @@ import (
 func main() {
 	var o s3.Options
 	listen := flag.String("listen", ":9000", "address to listen on")
-	flag.StringVar(&o.Bucket, "bucket", "backups", "the bucket that there is")
+	flag.StringVar(&o.Bucket, "bucket", "backups", "name of the bucket")
 	flag.StringVar(&o.Dir, "dir", "", "directory for the objects; none: in memory")
 	flag.StringVar(&o.KeyID, "key", "", "AWS_ACCESS_KEY_ID that clients must have; none: anybody may do anything")
 	flag.StringVar(&o.Secret, "secret", "", "AWS_SECRET_ACCESS_KEY that belongs to it")

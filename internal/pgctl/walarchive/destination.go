@@ -5,7 +5,9 @@ package walarchive
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"math"
@@ -15,91 +17,94 @@ import (
 	"strings"
 )
 
-// destination is how to look into an archive. It is zero for a command that is not known.
+// destination describes how to inspect an archive. It is zero for an unrecognised archive_command.
 type destination struct {
-	dir  string // the command copies files there, as they are
-	has  string // or: a shell command that exits with 0 if the archive has %f, and with 1 if not; it may write %p
-	slow bool   // that takes as long as sending the file
+	dir           string // the command copies files there unchanged
+	existsCommand string // or: a shell command that exits with 0 if the archive has %f, and with 1 if not; it may write %p
+	slow          bool   // the check takes as long as archiving the file
 }
 
 var (
-	copyCommand = regexp.MustCompile(`^(?:test ! -[fe] \S+ && |\[ ! -[fe] \S+ \] && )?(?:/usr)?(?:/bin/)?cp(?: -[afp]+)* %p (\S+)(?: && mv (\S+) (\S+))?(?: && sync(?: [^\s;&|]+)*)?$`)
-	guard       = regexp.MustCompile(`^(?:test ! (-[fe] [^\s;&|]*%f[^\s;&|]*)|\[ ! (-[fe] [^\s;&|]*%f[^\s;&|]*) \]) && `)
-	plainPath   = regexp.MustCompile(`^/[\pL\pN_/.@+:,=-]*$`)
-	pgBackRest  = regexp.MustCompile(`^(?:\S*/)?pgbackrest(?: --[^\s;&|<>]+)* archive-push(?: --[^\s;&|<>]+)* "?%p"?(?: --[^\s;&|<>]+)*$`)
+	copyCommand  = regexp.MustCompile(`^(?:test ! -[fe] \S+ && |\[ ! -[fe] \S+ \] && )?(?:/usr)?(?:/bin/)?cp(?: -[afp]+)* %p (\S+)(?: && mv (\S+) (\S+))?(?: && sync(?: [^\s;&|]+)*)?$`)
+	guardCommand = regexp.MustCompile(`^(?:test ! (-[fe] [^\s;&|]*%f[^\s;&|]*)|\[ ! (-[fe] [^\s;&|]*%f[^\s;&|]*) \]) && `)
+	plainPath    = regexp.MustCompile(`^/[\pL\pN_/.@+:,=-]*$`)
+	pgBackRest   = regexp.MustCompile(`^(?:\S*/)?pgbackrest(?: --[^\s;&|<>]+)* archive-push(?: --[^\s;&|<>]+)* "?%p"?(?: --[^\s;&|<>]+)*$`)
 )
 
-// destinationOf recognises pgBackRest, the cp of Postgres' manual with its close relatives, and whatever begins with the same guard.
+// destinationOf recognises pgBackRest, the cp command of the Postgres manual with its variants, and any command that
+// begins with the same test guard.
 func destinationOf(command string) destination {
 	command = strings.Join(strings.Fields(command), " ")
 	if pgBackRest.MatchString(command) {
-		get := strings.NewReplacer(" --archive-async", "", " archive-push", " archive-get", `"%p"`, "%f %p", "%p", "%f %p").Replace(command)
-		return destination{has: get + " --no-archive-async", slow: true}
+		get := strings.NewReplacer(" --archive-async", "", " archive-push", " archive-get", `"%p"`, "%f %p", "%p",
+			"%f %p").Replace(command)
+		return destination{existsCommand: get + " --no-archive-async", slow: true}
 	}
-	if m := copyCommand.FindStringSubmatch(strings.NewReplacer(`"`, "", "'", "").Replace(command)); m != nil && (m[2] == "" || m[2] == m[1]) {
+	if m := copyCommand.FindStringSubmatch(strings.NewReplacer(`"`, "", "'", "").Replace(command)); m != nil &&
+		(m[2] == "" || m[2] == m[1]) {
 		if dir := strings.TrimSuffix(cmp.Or(m[3], m[1]), "/%f"); plainPath.MatchString(dir) {
 			return destination{dir: dir}
 		}
 	}
-	if m := guard.FindStringSubmatch(command); m != nil {
-		return destination{has: "test " + m[1] + m[2]}
+	if m := guardCommand.FindStringSubmatch(command); m != nil {
+		return destination{existsCommand: "test " + m[1] + m[2]}
 	}
 	return destination{}
 }
 
-// found is what an archive has under a name.
-type found uint8
+// lookupResult is what an archive holds under a file name.
+type lookupResult uint8
 
 const (
-	nothing found = iota // or it is not known
-	present              // its content is not known
-	same
-	completed // it had a part, and now has it all
-	different
+	notFound        lookupResult = iota // or not known
+	foundUnverified                     // its content is not known
+	foundIdentical
+	copyCompleted // a partial copy was completed
+	foundDifferent
 )
 
-// reconcile compares a file with its copy in dir, and finishes a copy that was interrupted.
-func reconcile(path, dir string) (found, error) {
+// reconcileCopy compares a file with its copy in dir, and completes an interrupted copy.
+func reconcileCopy(path, dir string) (lookupResult, error) {
 	target := filepath.Join(dir, filepath.Base(path))
 	theirs, err := os.Open(target)
 	if errors.Is(err, fs.ErrNotExist) {
-		_, err = os.Stat(dir) // a share that is away tells nothing
-		return nothing, err
+		_, err = os.Stat(dir) // an unmounted share proves nothing
+		return notFound, err
 	} else if err != nil {
-		return nothing, err
+		return notFound, err
 	}
 	defer theirs.Close()
 	ours, err := os.Open(path)
 	if err != nil {
-		return nothing, err
+		return notFound, err
 	}
 	defer ours.Close()
-	if f, err := compare(theirs, ours); f != completed {
+	if f, err := compareContents(theirs, ours); f != copyCompleted {
 		return f, err
 	}
-	out, err := os.OpenFile(target, os.O_WRONLY, 0) // in place: a cp that still runs writes the same bytes
+	out, err := os.OpenFile(target, os.O_WRONLY, 0) // in place: a cp that is still running writes the same bytes
 	if err != nil {
-		return nothing, err
+		return notFound, err
 	}
 	_, err = io.Copy(out, io.NewSectionReader(ours, 0, math.MaxInt64))
 	if err = errors.Join(err, out.Sync(), out.Close()); err != nil {
-		return nothing, err
+		return notFound, err
 	}
-	return completed, nil
+	return copyCompleted, nil
 }
 
-// compare says completed if writing ours over theirs would add something and lose nothing. A kill leaves a short file, a power cut also
-// zeros.
-func compare(theirs, ours io.Reader) (found, error) {
-	a, b, result := make([]byte, 64<<10), make([]byte, 64<<10), same
+// compareContents returns copyCompleted if writing ours over theirs would add data and lose none. A killed cp leaves a
+// short file, and a power failure may leave zeros.
+func compareContents(theirs, ours io.Reader) (lookupResult, error) {
+	a, b, result := make([]byte, 64<<10), make([]byte, 64<<10), foundIdentical
 	for {
-		n, errA := fill(theirs, a)
-		m, errB := fill(ours, b)
+		n, errA := readChunk(theirs, a)
+		m, errB := readChunk(ours, b)
 		switch err := errors.Join(errA, errB); {
 		case err != nil:
-			return nothing, err
+			return notFound, err
 		case n > m:
-			return different, nil
+			return foundDifferent, nil
 		case m == 0:
 			return result, nil
 		case bytes.Equal(a[:n], b[:m]):
@@ -107,17 +112,45 @@ func compare(theirs, ours io.Reader) (found, error) {
 		}
 		for i, c := range a[:n] {
 			if c != 0 && c != b[i] {
-				return different, nil
+				return foundDifferent, nil
 			}
 		}
-		result = completed
+		result = copyCompleted
 	}
 }
 
-func fill(r io.Reader, b []byte) (int, error) {
+func readChunk(r io.Reader, b []byte) (int, error) {
 	n, err := io.ReadFull(r, b)
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		err = nil
 	}
 	return n, err
+}
+
+func (k *Keeper) lookUp(ctx context.Context, name string, to destination) (lookupResult, error) {
+	if to.dir != "" {
+		return k.compareWithArchive(name, to.dir)
+	}
+	if to.existsCommand == "" {
+		return notFound, nil
+	}
+	scratch := filepath.Join(k.stateDir, "archived.tmp")
+	defer func() { _ = os.Remove(scratch) }()
+	quoted := "'" + strings.ReplaceAll(scratch, "'", `'\''`) + "'"
+	switch code, err := k.server.Shell(ctx, strings.NewReplacer("%%", "%", "%f", name, "%p",
+		quoted).Replace(to.existsCommand)); {
+	case err != nil || code == 1:
+		return notFound, err
+	case code != 0:
+		return notFound, fmt.Errorf("the archive lookup of %s exited with status %d", name, code)
+	}
+	return foundUnverified, nil
+}
+
+func (k *Keeper) compareWithArchive(name, dir string) (lookupResult, error) {
+	f, err := reconcileCopy(k.dir.path(name), dir)
+	if f == copyCompleted {
+		k.log.Warn("completed a partial copy in the archive", "file", name, "path", dir)
+	}
+	return f, err
 }

@@ -16,14 +16,15 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// fetchAgain is how soon the other nodes are asked again after they had nothing.
-const fetchAgain = 5 * time.Second
+// fetchRetryDelay is how long to wait after no standby had a missing segment.
+const fetchRetryDelay = 5 * time.Second
 
-// fetch gets owed segments from the standbys. A primary lacks them if it was cloned or rewound while the archive was behind.
-func (k *Keeper) fetch(ctx context.Context, peers []Peer, have files) error {
+// fetchMissing fetches unarchived segments from the standbys. A primary lacks them if it was cloned or rewound while
+// the archive was behind.
+func (k *Keeper) fetchMissing(ctx context.Context, peers []Peer, have fileStatuses) error {
 	t := k.term
 	for name := range t.fetched {
-		if s, there := have[name]; s == done || !there {
+		if s, there := have[name]; s == statusDone || !there {
 			if err := errors.Join(durable.Remove(k.dir.path(name)), k.dir.unmark(name, ".done")); err != nil {
 				return err
 			}
@@ -33,30 +34,33 @@ func (k *Keeper) fetch(ctx context.Context, peers []Peer, have files) error {
 	if len(t.absent) == 0 || len(t.fetched) > 0 || time.Now().Before(t.fetchAt) {
 		return nil
 	}
-	t.fetchAt = time.Now().Add(fetchAgain)
+	t.fetchAt = time.Now().Add(fetchRetryDelay)
 	wanted := slices.Sorted(maps.Keys(t.absent))
-	var unheard []string
+	var unreachable []string
 	var errs []error
 	for _, p := range peers {
-		// Only a node that has come as far as this timeline is sure to have whole segments of the earlier ones.
-		if p.Host == "" || p.Position.Timeline != t.timeline || p.Position.LSN < t.start(wanted[len(wanted)-1]+1) {
-			unheard = append(unheard, string(p.Name))
+		// Only a node that has reached this timeline is sure to have complete segments of the earlier ones.
+		if p.Host == "" || p.Position.Timeline != t.timeline || p.Position.LSN < t.segmentStart(wanted[len(wanted)-1]+1) {
+			unreachable = append(unreachable, string(p.Name))
 		} else if err := k.fetchFrom(ctx, p, wanted); err != nil {
-			unheard, errs = append(unheard, string(p.Name)), append(errs, fmt.Errorf("fetch wal from %s: %w", p.Name, err))
+			unreachable, errs = append(unreachable, string(p.Name)), append(errs, fmt.Errorf("fetch wal from %s: "+
+				"%w", p.Name, err))
 		}
 		if len(t.fetched) > 0 {
-			t.fetchAt, t.waits, k.acted = time.Time{}, "", time.Now()
+			t.fetchAt, t.waitReason, k.lastActivity = time.Time{}, "", time.Now()
 			return errors.Join(errs...)
 		}
 	}
-	lacks := fmt.Sprintf("the archive may lack the WAL from %s to %s", t.segment(wanted[0]), t.segment(wanted[len(wanted)-1]))
-	if len(unheard) > 0 {
-		t.waits = lacks + ", which only " + strings.Join(unheard, " or ") + " can still have: start that node, or make a new base backup"
+	lacks := fmt.Sprintf("the archive may lack the WAL from %s to %s", t.segmentName(wanted[0]),
+		t.segmentName(wanted[len(wanted)-1]))
+	if len(unreachable) > 0 {
+		t.waitReason = lacks + ", which only " + strings.Join(unreachable, " or ") + " can still have: " +
+			"start that node, or make a new base backup"
 		return errors.Join(errs...)
 	}
-	t.waits = ""
+	t.waitReason = ""
 	clear(t.absent)
-	k.damaged(lacks + ", which no node has any more: make a new base backup")
+	k.reportDamage(lacks + ", which no node has any more: make a new base backup")
 	return nil
 }
 
@@ -68,8 +72,8 @@ func (k *Keeper) fetchFrom(ctx context.Context, p Peer, wanted []uint64) error {
 	}
 	slices.Sort(theirs)
 	for _, n := range wanted {
-		name := t.segment(n)
-		if _, there := slices.BinarySearch(theirs, name); !there || len(t.fetched) >= window {
+		name := t.segmentName(n)
+		if _, there := slices.BinarySearch(theirs, name); !there || len(t.fetched) >= maxInFlight {
 			continue
 		}
 		if err := k.download(ctx, p, n); err != nil {
@@ -82,7 +86,7 @@ func (k *Keeper) fetchFrom(ctx context.Context, p Peer, wanted []uint64) error {
 }
 
 func (k *Keeper) download(ctx context.Context, p Peer, n uint64) error {
-	t, name := k.term, k.term.segment(n)
+	t, name := k.term, k.term.segmentName(n)
 	temp := k.dir.path("xlogtemp.pgquorum") // Postgres removes such a file after a crash
 	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
@@ -92,7 +96,7 @@ func (k *Keeper) download(ctx context.Context, p Peer, n uint64) error {
 	if err := errors.Join(k.server.ReadWAL(ctx, p, name, t.segmentSize, f), f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	if info, err := os.Stat(temp); err != nil || info.Size() != int64(t.segmentSize) || !wal.Begun(temp, t.start(n)) {
+	if info, err := os.Stat(temp); err != nil || info.Size() != int64(t.segmentSize) || !wal.Begun(temp, t.segmentStart(n)) {
 		return errors.Join(fmt.Errorf("%s is not that segment", name), err)
 	}
 	if k.server.Pid() != t.pid { // a rewind or clone may have begun

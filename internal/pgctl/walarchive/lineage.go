@@ -18,7 +18,7 @@ type lineage struct {
 	segmentSize uint32
 }
 
-// newLineage leaves out the stub with which upgraded data begin: the timelines before it belong to another system.
+// newLineage omits the stub with which upgraded data begin: the timelines before it belong to another system.
 func newLineage(t cluster.Timeline, h cluster.History, segmentSize uint32) lineage {
 	for i, e := range slices.Backward(h) {
 		if e.Switch == wal.StubSwitch {
@@ -29,7 +29,7 @@ func newLineage(t cluster.Timeline, h cluster.History, segmentSize uint32) linea
 	return lineage{t, h, segmentSize}
 }
 
-// root is the first timeline. A restore counts up from it at the earliest.
+// root returns the first timeline. A restore probes for history files upwards from it, at the earliest.
 func (l lineage) root() cluster.Timeline {
 	if len(l.ancestors) == 0 {
 		return l.timeline
@@ -37,20 +37,21 @@ func (l lineage) root() cluster.Timeline {
 	return l.ancestors[0].Timeline
 }
 
-func (l lineage) number(at cluster.LSN) uint64 { return uint64(at) / uint64(l.segmentSize) }
-func (l lineage) start(n uint64) cluster.LSN   { return cluster.LSN(n * uint64(l.segmentSize)) }
+func (l lineage) segmentNo(at cluster.LSN) uint64   { return uint64(at) / uint64(l.segmentSize) }
+func (l lineage) segmentStart(n uint64) cluster.LSN { return cluster.LSN(n * uint64(l.segmentSize)) }
 
-// timelineOf is the timeline from which a restore reads segment n. The first segment of a timeline repeats its parent's WAL up to the fork.
+// timelineOf returns the timeline from which a restore reads segment n. A timeline's first segment repeats its parent's
+// WAL up to the fork.
 func (l lineage) timelineOf(n uint64) cluster.Timeline {
-	return wal.TimelineAt(l.timeline, l.ancestors, l.start(n+1))
+	return wal.TimelineAt(l.timeline, l.ancestors, l.segmentStart(n+1))
 }
 
-func (l lineage) segment(n uint64) string {
-	return wal.SegmentName(l.timelineOf(n), l.start(n), l.segmentSize)
+func (l lineage) segmentName(n uint64) string {
+	return wal.SegmentName(l.timelineOf(n), l.segmentStart(n), l.segmentSize)
 }
 
-// superseded reports whether name is a segment of an earlier timeline that no restore reads. Its writer may have archived other content
-// under that name.
+// superseded reports whether name is a segment of an earlier timeline that no restore reads. Its writer may have
+// archived other content under that name.
 func (l lineage) superseded(name string) bool {
 	t, n, ok := wal.ParseSegment(name, l.segmentSize)
 	return ok && t < l.timeline && t != l.timelineOf(n)
@@ -62,55 +63,58 @@ func (l lineage) beginsIn(n uint64) bool {
 		return false
 	}
 	fork := l.ancestors[len(l.ancestors)-1].Switch
-	return l.number(fork) == n && fork != l.start(n)
+	return l.segmentNo(fork) == n && fork != l.segmentStart(n)
 }
 
-// furthest is the most that these reports prove for this lineage. Its Timeline is zero if they prove nothing.
-func (l lineage) furthest(reports ...cluster.Archived) (best cluster.Archived) {
+// furthestProgress returns the most progress that the reports prove for this lineage. Its Timeline is zero if they
+// prove none.
+func (l lineage) furthestProgress(reports ...cluster.Archived) (best cluster.Archived) {
 	for _, r := range reports {
 		if i := slices.IndexFunc(l.ancestors, func(e cluster.HistoryEntry) bool { return e.Timeline == r.Timeline }); i >= 0 {
-			r.Until = min(r.Until, l.start(l.number(l.ancestors[i].Switch)))
+			r.Until = min(r.Until, l.segmentStart(l.segmentNo(l.ancestors[i].Switch)))
 		} else if r.Timeline != l.timeline {
 			continue
 		}
-		best = cluster.Archived{Timeline: l.timeline, Until: max(best.Until, r.Until), Histories: max(best.Histories, r.Histories)}
+		best = cluster.Archived{Timeline: l.timeline, Until: max(best.Until, r.Until),
+			Histories: max(best.Histories, r.Histories)}
 	}
 	return best
 }
 
-// oldest is where the unbroken run of segments begins that ends before segment current.
-func (l lineage) oldest(have files, current uint64) cluster.LSN {
-	for current > 0 && have.has(l.segment(current-1)) {
+// oldestContiguous returns the start of the unbroken run of segments that ends before segment current.
+func (l lineage) oldestContiguous(have fileStatuses, current uint64) cluster.LSN {
+	for current > 0 && have.has(l.segmentName(current-1)) {
 		current--
 	}
-	return l.start(current)
+	return l.segmentStart(current)
 }
 
-// histories names the history files above a number that a restore counts.
-func (l lineage) histories(above cluster.Timeline) (names []string) {
+// historyFiles returns the history files that a restore probes for, above the given timeline.
+func (l lineage) historyFiles(above cluster.Timeline) (names []string) {
 	for t := max(above, l.root()) + 1; t <= l.timeline; t++ {
 		names = append(names, wal.HistoryName(t))
 	}
 	return names
 }
 
-// advance moves a report past everything that is done. absent are the inherited segments that this node never had: any other that is
-// gone was removed by Postgres, and so was done.
-func (l lineage) advance(a cluster.Archived, have files, absent map[uint64]bool, current uint64) cluster.Archived {
-	n := l.number(a.Until)
+// advance moves the progress past everything that is done. absent are the inherited segments that this node never had;
+// any other missing segment was removed by Postgres, and so was done.
+func (l lineage) advance(a cluster.Archived, have fileStatuses, absent map[uint64]bool, current uint64) cluster.Archived {
+	n := l.segmentNo(a.Until)
 	for ; n < current && !absent[n]; n++ {
-		if s, there := have[l.segment(n)]; there && s != done {
+		if s, there := have[l.segmentName(n)]; there && s != statusDone {
 			break
 		}
 	}
-	a.Until = l.start(n)
-	if !slices.ContainsFunc(l.histories(a.Histories), func(name string) bool { return have[name] != done }) {
+	a.Until = l.segmentStart(n)
+	if !slices.ContainsFunc(l.historyFiles(a.Histories), func(name string) bool { return have[name] != statusDone }) {
 		a.Histories = l.timeline
 	}
 	return a
 }
 
-// ancestorHistory is the history file of ancestor t, given that of a descendant: Postgres copies the parent's file and appends an entry.
+// ancestorHistory is the history file of ancestor t, given that of a descendant: Postgres copies the parent's file and
+// appends an entry.
 func ancestorHistory(descendant string, t cluster.Timeline) string {
 	end, at := 0, 0
 	for line := range strings.Lines(descendant) {

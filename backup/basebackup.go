@@ -1,0 +1,200 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// Base is the metadata of a base backup. It is written last, after verification: without it the backup does not count
+// (PROTOCOL 19.5).
+type Base struct {
+	ID       string           `json:"id"`   // start time and node name
+	Node     string           `json:"node"` // the node that took it
+	Began    time.Time        `json:"began"`
+	Ended    time.Time        `json:"ended"`
+	Start    cluster.Position `json:"start"` // recovery needs the WAL from Start to End for consistency
+	End      cluster.Position `json:"end"`
+	Archives []Archive        `json:"archives"`
+	Bytes    int64            `json:"bytes"`  // uncompressed size
+	Stored   int64            `json:"stored"` // size in the bucket
+
+	Libraries string `json:"libraries,omitempty"` // shared_preload_libraries: a restore may need them
+}
+
+// Archive is one tar file of a base backup: the data directory, or one tablespace.
+type Archive struct {
+	Name  string `json:"name"`           // base.tar, 16385.tar
+	Path  string `json:"path,omitempty"` // original location of the tablespace
+	Parts int    `json:"parts"`          // number of objects: Name.000 and so on
+}
+
+const (
+	maxTarObjectSize = 1 << 30 // maximum size of one object of a tar archive
+	manifestFile     = "backup_manifest"
+)
+
+func (repo *Line) tarKey(base, name string, part int) string {
+	return repo.key("base", base, fmt.Sprintf("%s%s.%03d", name, zstdSuffix, part))
+}
+
+func (repo *Line) baseMetadataKey(id string) string { return repo.key("backups", id+".json") }
+
+// Bases returns the repository's base backups, oldest first.
+func (repo *Line) Bases(ctx context.Context) ([]Base, error) {
+	list, err := repo.bucket.List(ctx, repo.key("backups")+"/")
+	if err != nil {
+		return nil, err
+	}
+	var out []Base
+	for _, o := range list {
+		var b Base
+		if err := readJSON(ctx, repo.bucket, o.Key, &b); err != nil {
+			return nil, err
+		}
+		out = append(out, b)
+	}
+	return sortByAge(time.Now(), out), nil
+}
+
+// sortByAge sorts oldest first. Backups that a wrong clock dated in the future come first: otherwise one of them would
+// count as the newest until that date.
+func sortByAge(now time.Time, bases []Base) []Base {
+	slices.SortFunc(bases, func(a, b Base) int { return a.Began.Compare(b.Began) })
+	if i := slices.IndexFunc(bases, func(b Base) bool { return b.isFutureDated(now) }); i > 0 {
+		return slices.Concat(bases[i:], bases[:i])
+	}
+	return bases
+}
+
+func (b Base) isFutureDated(now time.Time) bool { return b.Began.After(now.Add(maxClockSkew)) }
+
+func baseID(node string, at time.Time) string {
+	return at.UTC().Format("20060102T150405Z") + "-" + strings.ToLower(node)
+}
+
+// takeBaseBackup takes and verifies a base backup, runs a restore test if one is due, and applies the retention policy.
+func (a *Archiver) takeBaseBackup(ctx context.Context, state Scene, when time.Time) (err error) {
+	doing := func(text string) { a.updateStatus(func(out *cluster.Archive, _ *problems) { out.Doing = text }) }
+	doing("beginning a base backup")
+	repo, err := a.openRepository(ctx, state)
+	if err != nil {
+		return err
+	}
+	if there, err := repo.exists(ctx, repo.baseMetadataKey(baseID(a.Node, when))); there || err != nil {
+		return err // this process restarted after completing it
+	}
+	if off := time.Since(when); off.Abs() > maxClockSkew { // a wrong date would mislead retention
+		return fmt.Errorf("the base backup was scheduled for %s, but this node's clock shows %s: is a clock wrong, "+
+			"or was an earlier attempt interrupted?", when.UTC().Format(time.RFC3339), time.Now().UTC().Format(time.RFC3339))
+	}
+	defer func() {
+		if err != nil { // repeated attempts would fill the bucket
+			err = errors.Join(err, repo.deleteIncomplete(ctx, baseID(a.Node, when)))
+		}
+	}()
+	var estimate int64
+	if last := state.Told.Last; last != nil {
+		estimate = last.Bytes
+	}
+	b, err := repo.uploadBaseBackup(ctx, a.Node, state.Server, when, progressReporter(doing, "copying the data", estimate))
+	if err != nil {
+		return err
+	}
+	doing("waiting for the WAL of the base backup (" + cluster.RoughSize(uint64(b.Bytes)) + " copied)")
+	if err := a.awaitWAL(ctx, b.End.LSN); err != nil {
+		return err
+	}
+	now, _ := a.currentState()
+	lin := now.lineage(repo)
+	if err := repo.commitBaseBackup(ctx, &b, lin, progressReporter(doing, "verifying the base backup",
+		b.Bytes)); err != nil {
+		return err
+	}
+	a.Log.Info("base backup completed and verified", "id", b.ID, "data", cluster.RoughSize(uint64(b.Bytes)),
+		"stored", cluster.RoughSize(uint64(b.Stored)), "took", b.Ended.Sub(b.Began).Round(time.Second).String())
+	if err := a.testRestoreIfDue(ctx, repo, doing); err != nil {
+		a.Log.Warn("the result of the restore test is not known, so old backups are not deleted", "err", err)
+		return nil
+	}
+	doing("deleting old backups")
+	if err := repo.applyRetention(ctx, lin, longestRetention(a.Keep, now.Standbys)); err != nil {
+		a.Log.Warn("old backups are not deleted", "err", err)
+	}
+	return nil
+}
+
+// progressReporter reports a step immediately, and then its byte count once a second. total is an estimate, or zero.
+func progressReporter(doing func(string), step string, total int64) func(bytes int64) {
+	var reportedAt time.Time
+	report := func(bytes int64) {
+		if time.Since(reportedAt) < time.Second {
+			return
+		}
+		reportedAt = time.Now()
+		text := step + ": " + cluster.RoughSize(uint64(bytes))
+		if total > 0 && total >= bytes {
+			text += " of about " + cluster.RoughSize(uint64(total))
+		}
+		doing(text)
+	}
+	report(0)
+	return report
+}
+
+// awaitWAL waits until all WAL before end is archived.
+func (a *Archiver) awaitWAL(ctx context.Context, end cluster.LSN) error {
+	limit := time.Now().Add(baseWALTimeout)
+	for {
+		state, changed := a.currentState()
+		sent := state.Told.Sent
+		if state.Primary {
+			a.mu.Lock()
+			sent = a.status.Sent
+			a.mu.Unlock()
+			changed = nil
+		}
+		switch {
+		case sent >= end:
+			return nil
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case time.Now().After(limit):
+			return fmt.Errorf("WAL up to %s was not archived within %s", end, baseWALTimeout)
+		}
+		wait(ctx, changed, time.Second)
+	}
+}
+
+// commitBaseBackup verifies a base backup, and only then writes its metadata.
+func (repo *Line) commitBaseBackup(ctx context.Context, b *Base, lin lineage, progress func(bytes int64)) error {
+	if err := repo.verifyBaseBackup(ctx, *b, lin, progress); err != nil {
+		return err
+	}
+	b.Ended = time.Now().UTC()
+	return repo.writeJSON(ctx, repo.baseMetadataKey(b.ID), b, false)
+}
+
+// deleteIncomplete deletes the objects of a base backup that has no metadata.
+func (repo *Line) deleteIncomplete(ctx context.Context, id string) error {
+	// The write may have succeeded despite an error.
+	if counts, err := repo.exists(ctx, repo.baseMetadataKey(id)); counts || err != nil {
+		return err
+	}
+	objects, err := repo.bucket.List(ctx, repo.key("base", id)+"/")
+	if err != nil {
+		return err
+	}
+	var keys []string
+	for _, o := range objects {
+		keys = append(keys, o.Key)
+	}
+	return repo.bucket.Delete(ctx, keys...)
+}

@@ -1,0 +1,69 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/pgctl/basebackup"
+)
+
+// TestFinish: a base backup counts only if every file matches its checksum and its WAL is archived (PROTOCOL 19.5).
+func TestFinish(t *testing.T) {
+	for _, c := range []struct {
+		what, text, listed string
+		wal, want          bool
+	}{
+		{"whole", "18\n", "18\n", true, true},
+		{"one byte is wrong", "17\n", "18\n", true, false},
+		{"a file is too short", "18", "18\n", true, false},
+		{"its WAL is not there", "18\n", "18\n", false, false},
+	} {
+		w := newWALSim(t, 1)
+		w.write(w.nodes[0], 3*tinySegment)
+		for range 4 {
+			if c.wal {
+				w.ship()
+			}
+		}
+		b := uploadSmallBase(t, w.repo, c.text, c.listed)
+		err := w.repo.commitBaseBackup(t.Context(), &b, w.lineage, func(int64) {})
+		counts, errList := w.repo.Bases(t.Context())
+		if (err == nil) != c.want || errList != nil || len(counts) == 1 != c.want {
+			t.Errorf("%s: %v, %d count, %v", c.what, err, len(counts), errList)
+		}
+	}
+}
+
+func TestFailedBackupLeavesNothing(t *testing.T) {
+	a, now := newIdleArchiver(t), time.Now()
+	state := Scene{Cluster: "0123456789abcdef", Server: basebackup.Server{Dir: a.DataDir, Port: 1}}
+	repo, err := a.openRepository(t.Context(), state)
+	if err != nil {
+		t.Fatal(err)
+	}
+	objects := a.Bucket.(*memBucket).objects
+	own, other := repo.baseKey(baseID("pg2", now), "x"), repo.baseKey(baseID("pg22", now), "x")
+	objects[own], objects[other] = []byte("x"), []byte("x")
+	if err := a.takeBaseBackup(t.Context(), state, now); err == nil || objects[own] != nil || objects[other] == nil {
+		t.Errorf("%v: its own file has %q, and that of another backup %q", err, objects[own], objects[other])
+	}
+}
+
+// TestMadeOnce: a restarted process does not overwrite a complete base backup.
+func TestMadeOnce(t *testing.T) {
+	a := newIdleArchiver(t)
+	state := Scene{Cluster: "0123456789abcdef", Server: basebackup.Server{Dir: a.DataDir, Port: 1}}
+	if err := a.takeBaseBackup(t.Context(), state, noon); err == nil {
+		t.Fatal("a backup of a server that is not there")
+	}
+	repo, err := a.openRepository(t.Context(), state)
+	if err == nil {
+		err = repo.writeJSON(t.Context(), repo.baseMetadataKey(baseID("pg2", noon)), Base{}, false)
+	}
+	if err = errors.Join(err, a.takeBaseBackup(t.Context(), state, noon)); err != nil {
+		t.Errorf("it is made again: %v", err)
+	}
+}

@@ -1,0 +1,127 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/backup/bucket"
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// TestDeadTail: a failed primary's WAL after the switchpoint is not restored. The target timeline is given by number,
+// because Postgres probes for the latest only up to the first gap (PROTOCOL 19.9).
+func TestDeadTail(t *testing.T) {
+	w := newWALSim(t, 1)
+	w.write(w.nodes[0], 5*tinySegment)
+	for range 6 {
+		w.ship()
+	}
+	w.lineage.Before, w.lineage.Timeline = cluster.History{{Timeline: 1, Switch: 3*tinySegment + 8}}, 3
+	if err := (&shipper{repo: w.repo, dir: w.nodes[1].dir, lineage: w.lineage, now: time.Now}).initialize(t.Context(), 3*tinySegment+8); err != nil {
+		t.Fatal(err)
+	}
+	names, err := w.repo.listWAL(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	lin, err := w.repo.latestLineage(t.Context(), names)
+	if err != nil || lin.Timeline != 3 || len(lin.Before) != 1 {
+		t.Fatalf("%+v, %v", lin, err)
+	}
+	dir := t.TempDir()
+	settings, done, err := (&Point{Line: w.repo, lineage: lin}).Recovery(t.Context(), dir, "pgquorum")
+	if err != nil || !slices.Contains(settings, "recovery_target_timeline=3") {
+		t.Errorf("%s, %v", settings, err)
+	}
+	defer done()
+	f := newFetcher(w.repo, lin, t.TempDir())
+	for name, want := range map[string]string{
+		"000000010000000000000002": strings.Repeat("\x01", tinySegment),
+		"000000010000000000000003": strings.Repeat("\x01", 8) + strings.Repeat("\x00", tinySegment-8),
+		"000000010000000000000004": "",
+		"000000030000000000000003": "",
+	} {
+		to := filepath.Join(dir, "got")
+		err := f.deliver(t.Context(), name, to)
+		if got, _ := readAndRemove(to); got != want || (err == nil) != (want != "") {
+			t.Errorf("%s: %q, %v", name, got, err)
+		}
+	}
+}
+
+// readAndRemove reads a file, and deletes it.
+func readAndRemove(path string) (string, error) {
+	text, err := os.ReadFile(path)
+	_ = os.Remove(path)
+	return string(text), err
+}
+
+// TestOtherLines: a client of the restore's socket gets no WAL of another cluster in the same bucket.
+func TestOtherLines(t *testing.T) {
+	w := newWALSim(t, 1)
+	if err := w.repo.putCompressed(t.Context(), "other/wal/x"+zstdSuffix, strings.NewReader("secret"), bucket.Options{}); err != nil {
+		t.Fatal(err)
+	}
+	f := newFetcher(w.repo, w.lineage, t.TempDir())
+	if err := f.deliver(t.Context(), "../../other/wal/x", filepath.Join(t.TempDir(), "got")); !errors.Is(err, errAbsent) {
+		t.Errorf("it looked there: %v", err)
+	}
+}
+
+// TestAwayIsNotAbsent: recovery ends at a missing segment, so an unreachable bucket must give a different result
+// (PROTOCOL 19.9).
+func TestAwayIsNotAbsent(t *testing.T) {
+	w := newWALSim(t, 1)
+	w.write(w.nodes[0], 5*tinySegment)
+	for range 6 {
+		w.ship()
+	}
+	f := newFetcher(w.repo, w.lineage, t.TempDir())
+	to := filepath.Join(t.TempDir(), "got")
+	w.bucket.unreachable = true
+	if _, err := f.fetchOnce(t.Context(), w.lineage.segmentName(2), to); err == nil || errors.Is(err, errAbsent) {
+		t.Errorf("the bucket is away: %v", err)
+	}
+	w.bucket.unreachable = false
+	if _, err := f.fetchOnce(t.Context(), w.lineage.segmentName(9), to); !errors.Is(err, errAbsent) {
+		t.Errorf("there is no such file: %v", err)
+	}
+}
+
+// completingBucket completes a segment just after it was first requested.
+type completingBucket struct {
+	*memBucket
+	key   string
+	whole []byte
+}
+
+func (c completingBucket) Get(ctx context.Context, key string) (io.ReadCloser, bucket.Info, error) {
+	defer func() { c.objects[c.key] = c.whole }()
+	return c.memBucket.Get(ctx, key)
+}
+
+// TestCompletedMeanwhile: a restore beside a running cluster does not miss a segment whose partial copy was just
+// deleted.
+func TestCompletedMeanwhile(t *testing.T) {
+	w := newWALSim(t, 1)
+	w.write(w.nodes[0], 5*tinySegment)
+	for range 6 {
+		w.ship()
+	}
+	name := w.lineage.segmentName(2)
+	key := w.repo.walKey(name)
+	w.repo.bucket = completingBucket{w.bucket, key, w.bucket.objects[key]}
+	delete(w.bucket.objects, key)
+	if _, err := newFetcher(w.repo, w.lineage, t.TempDir()).fetchOnce(t.Context(), name, filepath.Join(t.TempDir(), "got")); err != nil {
+		t.Error(err)
+	}
+}

@@ -1,0 +1,114 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
+)
+
+// lineage is a timeline with its history and its WAL segment size.
+type lineage struct {
+	Timeline    cluster.Timeline
+	Before      cluster.History
+	segmentSize uint64
+}
+
+// segmentNo returns the number of the segment that contains an LSN.
+func (h lineage) segmentNo(at cluster.LSN) uint64 { return uint64(at) / h.segmentSize }
+
+func (h lineage) segmentStart(n uint64) cluster.LSN { return cluster.LSN(n * h.segmentSize) }
+
+// filterBases returns the base backups from which recovery can reach this timeline. A failover that lost WAL may have
+// left others on an abandoned branch.
+func (h lineage) filterBases(bases []Base) (out []Base) {
+	for _, b := range bases {
+		if h.contains(b.End) {
+			out = append(out, b)
+		}
+	}
+	return out
+}
+
+func (h lineage) contains(p cluster.Position) bool {
+	return p.Timeline == h.Timeline || slices.ContainsFunc(h.Before,
+		func(e cluster.HistoryEntry) bool { return e.Timeline == p.Timeline && p.LSN <= e.Switch })
+}
+
+// segmentName returns the name under which recovery requests segment n: on the latest timeline that has begun by the
+// segment's end.
+func (h lineage) segmentName(n uint64) string {
+	t := h.Timeline
+	for i := len(h.Before) - 1; i >= 0 && h.segmentNo(h.Before[i].Switch) > n; i-- {
+		t = h.Before[i].Timeline
+	}
+	return wal.SegmentName(t, h.segmentStart(n), uint32(h.segmentSize))
+}
+
+// parseSegment parses a segment name. ok is false for history files.
+func (h lineage) parseSegment(name string) (t cluster.Timeline, n uint64, ok bool) {
+	return wal.ParseSegment(name, uint32(h.segmentSize))
+}
+
+// switchpointIn returns where the history leaves timeline t, if that is within segment n. Recovery requests that
+// segment while the next timeline has no WAL.
+func (h lineage) switchpointIn(t cluster.Timeline, n uint64) (at cluster.LSN, ok bool) {
+	for _, e := range h.Before {
+		if e.Timeline == t && h.segmentNo(e.Switch) == n {
+			return e.Switch, true
+		}
+	}
+	return 0, false
+}
+
+// zeroPadded returns segment n up to end, followed by zeros, which recovery takes for the end of the WAL.
+func (h lineage) zeroPadded(r io.Reader, n uint64, end cluster.LSN) io.Reader {
+	return io.LimitReader(io.MultiReader(io.LimitReader(r, int64(end-h.segmentStart(n))), zeroReader{}),
+		int64(h.segmentSize))
+}
+
+// endOf returns the end of the last segment among names that belongs to this lineage.
+func (h lineage) endOf(names []string) (end cluster.LSN) {
+	for _, n := range names {
+		if _, i, ok := h.parseSegment(n); ok && h.segmentName(i) == n {
+			end = max(end, h.segmentStart(i+1))
+		}
+	}
+	return end
+}
+
+type zeroReader struct{}
+
+func (zeroReader) Read(b []byte) (int, error) {
+	clear(b)
+	return len(b), nil
+}
+
+// latestLineage returns the history of the repository's highest timeline. Timeline IDs only grow, so it is that of the
+// last primary (PROTOCOL 19.9).
+func (repo *Line) latestLineage(ctx context.Context, names []string) (lineage, error) {
+	h := lineage{Timeline: max(1, wal.HighestTimeline(names)), segmentSize: uint64(repo.Segment)}
+	name := wal.HistoryName(h.Timeline)
+	if !slices.Contains(names, name) {
+		if h.Timeline > 1 {
+			return h, fmt.Errorf("%s lacks the object %s, without which nothing can be restored: "+
+				"check the bucket's lifecycle rules", repo.bucket, repo.walKey(name))
+		}
+		return h, nil
+	}
+	r, err := repo.openCompressed(ctx, repo.walKey(name))
+	if err != nil {
+		return h, err
+	}
+	text, err := io.ReadAll(r)
+	if err = errors.Join(err, r.Close()); err == nil {
+		h.Before, err = wal.ParseHistory(h.Timeline, text)
+	}
+	return h, err
+}

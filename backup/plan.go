@@ -1,0 +1,155 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgquorum/pgquorum/backup/bucket"
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// Point is a restore plan: the base backup and the WAL that lead to a recovery target.
+type Point struct {
+	Line    *Line
+	Base    Base
+	Time    time.Time
+	lineage lineage
+	toEnd   bool        // recovery must reach the end of the archive
+	end     cluster.LSN // end of the last archived segment when the plan was made
+}
+
+// Find plans the restore of a recovery target from a bucket. If that is impossible, the error names what can be
+// restored.
+func Find(ctx context.Context, b bucket.Bucket, m Moment) (*Point, error) {
+	lines, err := Lines(ctx, b)
+	if err != nil {
+		return nil, err
+	}
+	var found, empty []*Line
+	var known, without []string
+	for _, repo := range lines {
+		if m.Line == "" { // an empty cluster started by mistake has no base backup yet
+			bases, err := repo.Bases(ctx)
+			if err != nil {
+				return nil, err
+			}
+			if len(bases) == 0 {
+				empty = append(empty, repo)
+				without = append(without, repo.describe())
+				continue
+			}
+		}
+		if m.Line == "" || repo.ID == m.Line {
+			found = append(found, repo)
+		}
+		known = append(known, repo.describe())
+	}
+	switch {
+	case len(lines) == 0:
+		return nil, fmt.Errorf("there is no backup in %s", b)
+	case len(found) == 0 && len(empty) > 0:
+		return nil, fmt.Errorf("%s in %s has no complete base backup", empty[0].ID, b)
+	case len(found) == 0:
+		return nil, fmt.Errorf("%s has no backups of %s, but of %s", b, m.Line, strings.Join(known, ", "))
+	case len(found) == 1 && slices.ContainsFunc(empty, func(repo *Line) bool { return repo.Cluster != found[0].Cluster }):
+		return nil, fmt.Errorf("%s is used by several clusters, and only %s has a complete base backup. "+
+			"If that is yours, write %s@ before the value of PGQUORUM_RESTORE", b, known[0], found[0].ID)
+	case len(found) > 1:
+		for _, text := range without {
+			known = append(known, text+" without a base backup")
+		}
+		return nil, fmt.Errorf("%s has backups of several clusters: %s. Say which, "+
+			"as in PGQUORUM_RESTORE=<id>@<time> or <id>@latest (pgquorum backups shows what each has)", b, strings.Join(known, ", "))
+	}
+	if err := checkNoNewerCluster(ctx, found[0], empty, m); err != nil {
+		return nil, err
+	}
+	return found[0].planRestore(ctx, m)
+}
+
+func (repo *Line) describe() string {
+	return fmt.Sprintf("%s (%s, Postgres %d, since %s)", repo.ID, repo.Cluster, repo.Postgres,
+		repo.Began.Format(time.DateOnly))
+}
+
+// checkNoNewerCluster fails if a repository without a base backup may hold the intended data: it was created or written
+// later than the restorable one, and before the target.
+func checkNoNewerCluster(ctx context.Context, repo *Line, empty []*Line, m Moment) error {
+	if len(empty) == 0 {
+		return nil
+	}
+	last, err := repo.lastWrite(ctx)
+	if err != nil {
+		return err
+	}
+	var newer []string
+	for _, e := range empty {
+		wrote, err := e.lastWrite(ctx)
+		if err != nil {
+			return err
+		}
+		if (e.Began.After(repo.Began) || wrote.After(last)) && (m.Time.IsZero() || e.Began.Before(m.Time)) {
+			newer = append(newer, fmt.Sprintf("%s, last written %s", e.describe(), wrote.UTC().Format(time.RFC3339)))
+		}
+	}
+	if len(newer) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%s has a newer cluster without a complete base backup, which cannot be restored: %s. "+
+		"If its volumes still exist, start it and run pgquorum backup --wait. "+
+		"If it was started by mistake, or to give up its data, restore %s, last written %s: "+
+		"write %s@ before the value of PGQUORUM_RESTORE",
+		repo.bucket, strings.Join(newer, "; "), repo.describe(), last.UTC().Format(time.RFC3339), repo.ID)
+}
+
+// lastWrite returns when WAL was last archived, or else when the repository was created.
+func (repo *Line) lastWrite(ctx context.Context) (time.Time, error) {
+	_, whole, errWhole := repo.listFolder(ctx, "wal")
+	_, part, err := repo.listFolder(ctx, "part")
+	return slices.MaxFunc([]time.Time{repo.Began, whole, part}, time.Time.Compare), errors.Join(errWhole, err)
+}
+
+func (repo *Line) planRestore(ctx context.Context, m Moment) (*Point, error) {
+	s, err := repo.loadInventory(ctx)
+	if err == nil && s.firstMissing() != "" { // a directory listing may miss a new file and yet show the next one
+		s, err = repo.loadInventory(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	at, bases := m.Time, s.bases
+	if len(bases) == 0 {
+		return nil, fmt.Errorf("%s in %s has no complete base backup", repo.ID, repo.bucket)
+	}
+	if name := s.firstMissing(); name != "" && at.IsZero() && !m.Partial {
+		return nil, fmt.Errorf("%s lacks the object %s, so the commits after it cannot be restored: "+
+			"put the object back if you have it, "+
+			"or accept their loss with PGQUORUM_RESTORE=partial", repo.bucket, repo.walKey(name))
+	}
+	i := len(bases) - 1
+	for ; !at.IsZero() && !bases[i].Ended.Before(at); i-- {
+		if i == 0 {
+			return nil, fmt.Errorf("%s is before the first backup in %s: the earliest recovery target is %s",
+				at.Format(time.RFC3339), repo.bucket, nextSecond(bases[0].Ended).Format(time.RFC3339))
+		}
+	}
+	if at.After(s.last.Add(maxClockSkew)) {
+		err = fmt.Errorf("the backups in %s end at %s, before %s: name an earlier time, or set PGQUORUM_RESTORE=latest",
+			repo.bucket, s.last.UTC().Format(time.RFC3339), at.Format(time.RFC3339))
+	}
+	return &Point{Line: repo, Base: bases[i], Time: at, lineage: s.lineage, toEnd: at.IsZero() && !m.Partial,
+		end: s.end()}, err
+}
+
+// maxClockSkew is how far the clocks of a bucket and a node may differ; S3 servers refuse more. Within it, only
+// recovery can tell whether a later commit exists.
+const maxClockSkew = 15 * time.Minute
+
+// nextSecond rounds the earliest target up, so that it can be restored exactly as printed.
+func nextSecond(t time.Time) time.Time { return t.Add(time.Second).Truncate(time.Second) }

@@ -1,0 +1,187 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/pgquorum/pgquorum/backup/bucket"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
+)
+
+// A copy of a cluster's volumes has all its IDs, and looks to the bucket like a failover. But the original is still
+// running. So a new primary probes before it writes: it stores a nonce in question.json, and an active writer objects
+// by echoing it in objection.json (PROTOCOL 19.10).
+
+const probePollInterval = 2 * time.Second
+
+// probeWait is how long a primary waits for an objection. Tests shorten it.
+var probeWait = 3 * probePollInterval
+
+var errObjection = fmt.Errorf("a running primary has objected: %w", errForeignWriter)
+
+// writerProbe is one primary's check for another active writer.
+type writerProbe struct {
+	repo     *Line
+	nonce    string // identifies the probe in an objection; empty: none is pending
+	sentAt   time.Time
+	objected bool // one objection was received
+	began    time.Time
+}
+
+// acquireWriter advances the probe by one step, and reports whether this node may write. Only the second objection
+// counts: the first may be the last act of a fenced primary.
+func (a *Archiver) acquireWriter(ctx context.Context, probe *writerProbe, state Scene, now time.Time) (yes bool, err error) {
+	if a.writerFor(state) != nil {
+		return true, nil
+	}
+	if a.isCopy(state) {
+		return false, errObjection
+	}
+	if probe.repo == nil {
+		if probe.repo, err = a.openRepository(ctx, state); err != nil {
+			return false, err
+		}
+	}
+	if probe.began.IsZero() {
+		probe.began = now
+	}
+	// A cluster whose ownership is in doubt does not probe: that would delay the original's probes.
+	if err := a.checkOwnership(ctx, probe.repo, state); err != nil {
+		// A node with its original volume may still report.
+		if probe.nonce = ""; errors.Is(err, errCopiedVolumes) && now.Sub(probe.began) < probeWait {
+			return false, nil
+		}
+		return false, err
+	}
+	if err := probe.send(ctx, now); err != nil {
+		return false, err
+	}
+	if now.Sub(probe.sentAt) < probeWait {
+		return false, nil
+	}
+	question, errQuestion := probe.repo.readToken(ctx, "question.json")
+	objection, err := probe.repo.readToken(ctx, "objection.json")
+	if err = errors.Join(errQuestion, err); err != nil {
+		return false, err
+	}
+	switch {
+	case objection == probe.nonce && probe.objected:
+		return false, errors.Join(errObjection, a.markCopy(state))
+	case objection == probe.nonce:
+		probe.nonce, probe.objected = "", true
+		return false, nil
+	case question != probe.nonce: // another node is probing too, and goes first
+		if now.Sub(probe.sentAt) >= 2*probeWait {
+			probe.nonce = ""
+		}
+		return false, nil
+	}
+	if err := probe.repo.checkNoLaterTimeline(ctx, state.Timeline); err != nil {
+		probe.nonce = ""
+		return false, err
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.writer = activeWriter{state.shipperKey(), *probe}
+	*probe = writerProbe{}
+	return true, nil
+}
+
+// send writes a new nonce, unless a probe is pending.
+func (probe *writerProbe) send(ctx context.Context, now time.Time) error {
+	if probe.nonce != "" {
+		return nil
+	}
+	nonce := rand.Text()
+	if err := probe.repo.writeJSON(ctx, probe.repo.key("question.json"), nonce, false); err != nil {
+		return err
+	}
+	probe.nonce, probe.sentAt = nonce, now
+	return nil
+}
+
+// checkNoLaterTimeline fails if the repository has a timeline above own.
+func (repo *Line) checkNoLaterTimeline(ctx context.Context, own cluster.Timeline) error {
+	names, err := repo.listWAL(ctx)
+	if top := wal.HighestTimeline(names); err == nil && top > own {
+		err = fmt.Errorf("%s has timeline %d, and this node only %d: %w", repo.bucket, top, own, errForeignWriter)
+	}
+	return err
+}
+
+// activeWriter is the last shipperKey of this process that was allowed to write.
+type activeWriter struct {
+	key shipperKey
+	writerProbe
+}
+
+// writerFor returns the probe that allowed this node to write in the given state, or nil if it may not.
+func (a *Archiver) writerFor(state Scene) *writerProbe {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if w := a.writer; state.Primary && w.key == state.shipperKey() {
+		return &w.writerProbe
+	}
+	return nil
+}
+
+// answerProbe objects to another primary's probe while this node is the writer. last is the nonce answered last.
+func (a *Archiver) answerProbe(ctx context.Context, last *string) {
+	state, _ := a.currentState()
+	probe := a.writerFor(state)
+	if probe == nil {
+		return
+	}
+	nonce, err := probe.repo.readToken(ctx, "question.json") // the shipper reports bucket errors
+	if err == nil && nonce != "" && nonce != probe.nonce && nonce != *last && probe.repo.writeJSON(ctx,
+		probe.repo.key("objection.json"), nonce, false) == nil {
+		*last = nonce
+		a.Log.Warn("another primary wants to write to the same backups, and is refused: was a volume copied?")
+	}
+}
+
+func (repo *Line) readToken(ctx context.Context, name string) (token string, err error) {
+	if err = readJSON(ctx, repo.bucket, repo.key(name), &token); errors.Is(err, bucket.ErrNotFound) {
+		err = nil
+	}
+	return token, err
+}
+
+// destination is the bucket address together with the takeover folder.
+func (a *Archiver) destination(state Scene) string {
+	if state.Folder == "" {
+		return a.Address
+	}
+	return a.Address + " " + state.Folder
+}
+
+// markCopy records on the volume that the destination belongs to another cluster, which may be down at the next probe.
+func (a *Archiver) markCopy(state Scene) error {
+	if a.isCopy(state) {
+		return nil
+	}
+	return durable.WriteFile(a.CopyFile, []byte(a.destination(state)))
+}
+
+func (a *Archiver) isCopy(state Scene) bool {
+	text, err := os.ReadFile(a.CopyFile)
+	return err == nil && string(text) == a.destination(state)
+}
+
+// reportRefusal tells the standbys that the primary was refused. It names the destination, because they may have a new
+// one already.
+func (a *Archiver) reportRefusal(state Scene, err error) {
+	a.updateStatus(func(out *cluster.Archive, _ *problems) {
+		if out.Refused = ""; errors.Is(err, errObjection) {
+			out.Refused = checksum([]byte(a.destination(state)))
+		}
+	})
+}

@@ -1,0 +1,58 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"errors"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// TestCopy: a copy of a running cluster does not write to its repository, and reports that. The next primary of the
+// same cluster does write (PROTOCOL 19.10).
+func TestCopy(t *testing.T) {
+	first, last := newIdleArchiver(t), ""
+	state := Scene{Cluster: "0123456789abcdef", Primary: true, Timeline: 1}
+	node := func() *Archiver {
+		return &Archiver{Setup: Setup{DataDir: first.DataDir, CopyFile: filepath.Join(t.TempDir(), "copy")}, Bucket: first.Bucket, Log: first.Log, Tell: first.Tell}
+	}
+	ask := func(a *Archiver, timeline cluster.Timeline, objections int) (yes bool, err error) {
+		var q writerProbe
+		state := state
+		state.Timeline = timeline
+		for i := 0; i < 10 && !yes && err == nil; i++ {
+			if yes, err = a.acquireWriter(t.Context(), &q, state, noon.Add(time.Duration(i)*probeWait)); i < objections {
+				first.answerProbe(t.Context(), &last)
+			}
+		}
+		return yes, err
+	}
+	first.See(state)
+	if yes, err := ask(first, 1, 0); !yes {
+		t.Fatalf("the first one: %v", err)
+	}
+	for _, timeline := range []cluster.Timeline{1, 2} {
+		copied := node()
+		copied.See(state)
+		yes, err := ask(copied, timeline, 10)
+		if copied.reportProgress(&shipProgress{started: time.Now()}, nil, state, err); yes || !strings.Contains(copied.status.Trouble, "another cluster has written here") {
+			t.Errorf("a copy on timeline %d: %t, %q", timeline, yes, copied.status.Trouble)
+		}
+		if yes, _ := ask(copied, 3, 0); yes {
+			t.Error("it writes while the original is away")
+		}
+	}
+	if yes, err := ask(node(), 2, 1); !yes {
+		t.Errorf("after a failover: %v", err)
+	}
+	if err := first.writer.repo.archiveHistory(t.Context(), lineage{2, cluster.History{{Timeline: 1, Switch: 9}}, tinySegment}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := ask(node(), 1, 0); !errors.Is(err, errForeignWriter) {
+		t.Errorf("a copy from before the failover: %v", err)
+	}
+}

@@ -1,0 +1,196 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/pgquorum/pgquorum/backup/bucket"
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// Facts are the metadata of a repository. They are written once, with its first WAL.
+type Facts struct {
+	ID       string           `json:"id"`      // the key prefix of its objects
+	Cluster  string           `json:"cluster"` // PGQUORUM_CLUSTER
+	System   cluster.SystemID `json:"system,string"`
+	Postgres int              `json:"postgres"` // major version
+	Segment  uint32           `json:"segment"`  // wal_segment_size in bytes
+	Began    time.Time        `json:"began"`
+}
+
+// Line is a repository: the base backups and WAL of one cluster in a bucket. A cluster that was bootstrapped again,
+// force-recovered or restored gets a new one, so that clusters never mix even if they share a bucket (PROTOCOL 19.2).
+type Line struct {
+	Facts
+	bucket bucket.Bucket
+}
+
+// LineID returns the ID, and key prefix, of a cluster's repository.
+func LineID(clusterID string, postgres int) string {
+	return fmt.Sprintf("%.8s-%d", clusterID, postgres)
+}
+
+const (
+	repositoryIndex = "lines/" // one metadata object per repository
+	zstdSuffix      = ".zst"
+)
+
+func (repo *Line) key(parts ...string) string {
+	return path.Join(append([]string{repo.ID}, parts...)...)
+}
+func (repo *Line) walKey(name string) string      { return repo.key("wal", name+zstdSuffix) }
+func (repo *Line) partialKey(name string) string  { return repo.key("part", name+zstdSuffix) }
+func (repo *Line) baseKey(id, file string) string { return repo.key("base", id, file+zstdSuffix) }
+
+// Lines returns all repositories in a bucket, oldest first.
+func Lines(ctx context.Context, b bucket.Bucket) ([]*Line, error) {
+	list, err := b.List(ctx, repositoryIndex)
+	if err != nil {
+		return nil, err
+	}
+	var out []*Line
+	for _, o := range list {
+		repo := &Line{bucket: b}
+		if err := repo.readMetadata(ctx, o.Key); err != nil {
+			return nil, err
+		}
+		out = append(out, repo)
+	}
+	slices.SortFunc(out, func(a, b *Line) int { return a.Began.Compare(b.Began) })
+	return out, nil
+}
+
+// openOrCreateRepository opens the repository that f describes, creating it if necessary.
+func openOrCreateRepository(ctx context.Context, b bucket.Bucket, f Facts) (*Line, error) {
+	repo := &Line{f, b}
+	key := repositoryIndex + f.ID + ".json"
+	err := repo.writeJSON(ctx, key, f, true)
+	if !errors.Is(err, bucket.ErrExists) {
+		return repo, err
+	}
+	if err := repo.readMetadata(ctx, key); err != nil {
+		return nil, err
+	}
+	if repo.System != f.System { // an upgrade was rolled back and repeated: same version, different system
+		f.ID = fmt.Sprintf("%s-%08x", f.ID, uint32(f.System))
+		return openOrCreateRepository(ctx, b, f)
+	}
+	return repo, nil
+}
+
+// readMetadata loads Facts from key.
+func (repo *Line) readMetadata(ctx context.Context, key string) error {
+	err := readJSON(ctx, repo.bucket, key, &repo.Facts)
+	if err == nil && (repo.ID == "" || repo.Segment == 0) {
+		err = corruptMetadata(repo.bucket, key, errors.New("it describes no cluster"))
+	}
+	return err
+}
+
+func readJSON(ctx context.Context, b bucket.Bucket, key string, into any) error {
+	r, _, err := b.Get(ctx, key)
+	if err != nil {
+		return err
+	}
+	text, err := io.ReadAll(r)
+	if err = errors.Join(err, r.Close()); err != nil {
+		return fmt.Errorf("read %s in %s: %w", key, b, err)
+	}
+	if err := json.Unmarshal(text, into); err != nil {
+		return corruptMetadata(b, key, err)
+	}
+	return nil
+}
+
+// corruptMetadata is the error for an unreadable metadata object. None is ever skipped: retention would delete the
+// files of a base backup without metadata, and a restore might pick the wrong cluster.
+func corruptMetadata(b bucket.Bucket, key string, why error) error {
+	return fmt.Errorf("the metadata object %s in %s is damaged (%w): put it back if you have it, "+
+		"or see docs/backups.md#when-something-is-wrong", key, b, why)
+}
+
+// writeJSON stores a metadata object. With once, it returns bucket.ErrExists rather than overwrite.
+func (repo *Line) writeJSON(ctx context.Context, key string, v any, once bool) error {
+	text, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	return repo.bucket.Put(ctx, key, bytes.NewReader(text), bucket.Options{Once: once, Size: int64(len(text))})
+}
+
+// exists reports whether an object exists.
+func (repo *Line) exists(ctx context.Context, key string) (bool, error) {
+	_, err := repo.bucket.Head(ctx, key)
+	if errors.Is(err, bucket.ErrNotFound) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// listWAL returns the names of the complete segments and history files.
+func (repo *Line) listWAL(ctx context.Context) ([]string, error) {
+	names, _, err := repo.listFolder(ctx, "wal")
+	return names, err
+}
+
+// listFolder returns the WAL file names in a folder, and when its last segment was written.
+func (repo *Line) listFolder(ctx context.Context, folder string) (names []string, last time.Time, err error) {
+	list, err := repo.bucket.List(ctx, repo.key(folder)+"/")
+	for _, o := range list {
+		names = append(names, strings.TrimSuffix(path.Base(o.Key), zstdSuffix))
+		if o.Modified.After(last) && !strings.HasSuffix(o.Key, ".history"+zstdSuffix) { // history files hold no commits
+			last = o.Modified
+		}
+	}
+	return names, last, err
+}
+
+// putCompressed compresses and stores an object. An existing object must have the same checksum.
+func (repo *Line) putCompressed(ctx context.Context, key string, r io.Reader, o bucket.Options) error {
+	compressed := compress(r)
+	defer compressed.Close()
+	err := repo.bucket.Put(ctx, key, compressed, o)
+	if !errors.Is(err, bucket.ErrExists) {
+		return err
+	}
+	have, err := repo.bucket.Head(ctx, key)
+	if err == nil && have.Sum == "" { // a copied bucket may have lost the checksums
+		have.Sum, err = repo.objectChecksum(ctx, key)
+	}
+	if err == nil && have.Sum != o.Sum {
+		err = fmt.Errorf("%s in %s: %w", key, repo.bucket, errForeignWriter)
+	}
+	return err
+}
+
+func (repo *Line) objectChecksum(ctx context.Context, key string) (string, error) {
+	r, _, err := repo.bucket.Get(ctx, key)
+	if err != nil {
+		return "", err
+	}
+	defer r.Close()
+	crc := crc32.New(castagnoli)
+	err = repo.readWAL(r, key, "", 0, func(text io.Reader) error {
+		_, err := io.Copy(crc, text)
+		return err
+	})
+	return hexSum(crc.Sum32()), err
+}
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+func checksum(text []byte) string { return hexSum(crc32.Checksum(text, castagnoli)) }
+
+func hexSum(sum uint32) string { return strconv.FormatUint(uint64(sum), 16) }

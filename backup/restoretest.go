@@ -1,0 +1,207 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/pgquorum/pgquorum/backup/bucket"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
+)
+
+// restoreTest is the stored result of the last restore test.
+type restoreTest struct {
+	At    time.Time     `json:"at"`
+	Base  string        `json:"base"`
+	Took  time.Duration `json:"took"`
+	Error string        `json:"error,omitempty"`
+
+	Skipped string `json:"skipped,omitempty"` // why the following test was skipped
+}
+
+// restoreTestOverdue is when a missing test is reported. A test follows the first daily backup after
+// restoreTestInterval.
+const restoreTestOverdue = restoreTestInterval + 2*baseInterval
+
+// overdueProblem describes a repository that has gone too long without a restore test, or returns "" (PROTOCOL 19.15).
+func (t restoreTest) overdueProblem(now, lineBegan time.Time) string {
+	since := cmp.Or(t.At, lineBegan)
+	if now.Sub(since) <= restoreTestOverdue {
+		return ""
+	}
+	text := "no restore test since " + since.Format(time.DateOnly)
+	if t.Skipped == "" {
+		return text + ": run pgquorum backup --wait, which runs one"
+	}
+	return text + ": " + t.Skipped + ". Enlarge the volumes and run pgquorum backup --wait, " +
+		"or test restores elsewhere and set PGQUORUM_BACKUP_TRIAL=no"
+}
+
+func (t restoreTest) failureProblem() string {
+	if t.Error == "" {
+		return ""
+	}
+	// The cause may quote Postgres and name a database. Unauthenticated clients do not see what follows "ERROR:".
+	return "the restore test of " + t.At.Format(time.RFC3339) + " failed: ERROR: " + t.Error
+}
+
+func (repo *Line) restoreTestKey() string { return repo.key("trial.json") }
+
+// lastRestoreTest returns the zero value if there has been none.
+func (repo *Line) lastRestoreTest(ctx context.Context) (t restoreTest, err error) {
+	if err = readJSON(ctx, repo.bucket, repo.restoreTestKey(), &t); errors.Is(err, bucket.ErrNotFound) {
+		err = nil
+	}
+	return t, err
+}
+
+// testRestoreIfDue restores the newest backup, if none was tested for a week and there is enough disk space. An error
+// means that the bucket may not hold the result.
+func (a *Archiver) testRestoreIfDue(ctx context.Context, repo *Line, doing func(string)) error {
+	last, err := repo.lastRestoreTest(ctx)
+	if err != nil || a.NoTrial || last.Error == "" && time.Since(last.At).Abs() < restoreTestInterval {
+		return err
+	}
+	t := restoreTest{At: time.Now().UTC()}
+	p, err := repo.planRestore(ctx, Moment{}) // if this fails, so would a restore
+	if err == nil {
+		t.Base, err = p.Base.ID, a.checkFreeSpace(p.Base.Bytes)
+	}
+	if err == nil {
+		doing("running a restore test of " + cluster.RoughSize(uint64(p.Base.Bytes)))
+		err = a.whileSpaceLasts(ctx, func(ctx context.Context) error { return a.restoreAndQuery(ctx, p) })
+	}
+	if errors.Is(err, errNoSpace) {
+		a.Log.Warn("restore test skipped", "reason", err.Error())
+		last.Skipped = a.Node + " has too little free space for a second copy of the data"
+		if err := repo.writeJSON(ctx, repo.restoreTestKey(), last, false); err != nil { // the previous result is still there
+			a.Log.Warn("could not store the reason for the skipped restore test", "err", err)
+		}
+		return nil
+	}
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	if t.Took = time.Since(t.At); err != nil {
+		t.Error = err.Error()
+	}
+	a.Log.Info("restore test finished", "id", t.Base, "took", t.Took.Round(time.Second).String(), "err", t.Error)
+	return repo.writeJSON(ctx, repo.restoreTestKey(), t, false)
+}
+
+var errNoSpace = errors.New("not enough free disk space for a second copy of the data")
+
+// checkFreeSpace fails unless a fifth of the volume stays free after writing so many bytes.
+func (a *Archiver) checkFreeSpace(bytes int64) error {
+	var vol syscall.Statfs_t
+	if err := syscall.Statfs(filepath.Dir(a.TrialDir), &vol); err != nil {
+		return err
+	}
+	free, size := int64(vol.Bavail)*vol.Frsize, int64(vol.Blocks)*vol.Frsize
+	if free-bytes < size/5 {
+		return errNoSpace
+	}
+	return nil
+}
+
+// whileSpaceLasts cancels work when less than a fifth of the volume is free. How much space WAL replay needs is not
+// known in advance, and others write to the volume too.
+func (a *Archiver) whileSpaceLasts(ctx context.Context, work func(context.Context) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go func() {
+		for ; ctx.Err() == nil; wait(ctx, nil, pollInterval) {
+			if err := a.checkFreeSpace(0); err != nil {
+				cancel(err)
+			}
+		}
+	}()
+	err := work(ctx)
+	if err != nil && ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return err
+}
+
+// restoreAndQuery restores a backup into TrialDir and queries each of its databases.
+func (a *Archiver) restoreAndQuery(ctx context.Context, p *Point) (err error) {
+	dir := a.TrialDir
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return err
+	}
+	spaces := func(oid uint32, _ string) (string, error) {
+		at := filepath.Join(dir, "pgquorum_tablespaces", strconv.FormatUint(uint64(oid), 10))
+		return at, os.MkdirAll(at, 0o700)
+	}
+	if err := p.Unpack(ctx, dir, spaces, func(int64) {}); err != nil {
+		return err
+	}
+	settings, done, err := p.Recovery(ctx, dir, a.Program)
+	if err != nil {
+		return err
+	}
+	out, err := a.querySingleUser(ctx, dir, p, "template1", settings, "SELECT 'name ' || encode(namesend(datname), "+
+		"'hex') || ' end' FROM pg_database WHERE datallowconn AND datconnlimit <> -2")
+	if err = errors.Join(err, done()); err != nil {
+		return err
+	}
+	names := databaseNamePattern().FindAllStringSubmatch(out, -1)
+	if len(names) == 0 {
+		return fmt.Errorf("the restored server lists no databases: %q", out)
+	}
+	for _, name := range names {
+		db, err := hex.DecodeString(name[1])
+		if err == nil {
+			_, err = a.querySingleUser(ctx, dir, p, string(db), nil, "SELECT count(*) FROM pg_class")
+		}
+		if err != nil {
+			return fmt.Errorf("database %q: %w", db, err)
+		}
+	}
+	return nil
+}
+
+var databaseNamePattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`"name ([0-9a-f]+) end"`) })
+
+// querySingleUser runs one query in a single-user server, which listens on no socket and needs little memory.
+func (a *Archiver) querySingleUser(ctx context.Context, dir string, p *Point, db string, settings []string, query string) (string, error) {
+	c, err := wal.ReadControl(dir)
+	if err != nil {
+		return "", err
+	}
+	if err := os.WriteFile(filepath.Join(dir, "postgresql.auto.conf"), nil, 0o600); err != nil {
+		return "", err
+	}
+	args := []string{
+		"--single", "-D", dir, "-c", "config_file=/dev/null", "-c", "shared_buffers=64MB",
+		"-c", "search_path=pg_catalog,pg_temp", "-c", "log_min_messages=warning",
+		"-c", "shared_preload_libraries=" + p.Base.Libraries, "-c", "exit_on_error=on",
+	}
+	for _, s := range c.Room() {
+		args = append(args, "-c", s)
+	}
+	for name, value := range c.Limits {
+		args = append(args, "-c", name+"="+strconv.Itoa(value))
+	}
+	for _, s := range settings {
+		args = append(args, "-c", s)
+	}
+	// A database name may begin with a dash, and -r would write to any file.
+	return a.Run(ctx, append(args, "--", db), query+"\n")
+}
+
+// restoreTestInterval is how often a backup is restored on the data volume as a test.
+const restoreTestInterval = 7 * 24 * time.Hour

@@ -1,0 +1,53 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build contract
+
+package backup
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/pgctl/pgtest"
+)
+
+// TestContractTrialOnAFullDisk: a restore test that leaves less than a fifth of the disk free is stopped and deleted.
+// That does not count against the backup (PROTOCOL 19.6).
+func TestContractTrialOnAFullDisk(t *testing.T) {
+	var vol syscall.Statfs_t
+	if err := syscall.Statfs("/dev/shm", &vol); err == nil && int64(vol.Blocks)*vol.Frsize > 1<<30 {
+		t.Skip("/dev/shm is too large to be filled: run this in a container with --shm-size 256m")
+	}
+	a, repo := runInterruptedRestoreTest(t, func(volume string) error {
+		if err := syscall.Statfs(volume, &vol); err != nil {
+			return err
+		}
+		free, size := int64(vol.Bavail)*vol.Frsize, int64(vol.Blocks)*vol.Frsize
+		return durable.Reserve(t.Context(), filepath.Join(volume, "trial", "replayed"), free-size/6)
+	})
+	if _, err := os.Stat(a.TrialDir); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("the copy stays: %v", err)
+	}
+	var reported restoreTest
+	if err := readJSON(t.Context(), a.Bucket, repo.restoreTestKey(), &reported); err != nil || reported.Skipped == "" || reported != (restoreTest{Skipped: reported.Skipped}) {
+		t.Errorf("it counts as a trial, or the reason is not stored: %+v, %v", reported, err)
+	}
+}
+
+// TestContractLargeSegments: a restore test's server starts on data with large WAL segments, although it ignores their
+// configuration files.
+func TestContractLargeSegments(t *testing.T) {
+	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
+		s := l.Init("p", "", "--wal-segsize=64")
+		a := &Archiver{Run: postgresRunner(l)}
+		if out, err := a.querySingleUser(t.Context(), s.Data, &Point{}, "template1", nil, "SHOW wal_segment_size"); err != nil || !strings.Contains(out, `"64MB"`) {
+			t.Errorf("%q, %v", out, err)
+		}
+	})
+}

@@ -1,0 +1,113 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"context"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/pgctl/pgtest"
+)
+
+// runInterruptedRestoreTest runs a restore test whose replay never ends. Once it has begun, happen changes the volume,
+// which must stop the replay. The volume links into /dev/shm, because the test disk may not have a fifth free.
+func runInterruptedRestoreTest(t *testing.T, happen func(volume string) error) (*Archiver, *Line) {
+	t.Helper()
+	dir, err := os.MkdirTemp("/dev/shm", "pgq")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = os.RemoveAll(dir) })
+	volume := filepath.Join(dir, "volume")
+	if err := os.Symlink(dir, volume); err != nil {
+		t.Fatal(err)
+	}
+	w, control := newWALSim(t, 1), string(pgtest.ControlFile(5))
+	w.write(w.nodes[0], 3*tinySegment)
+	for range 4 {
+		w.ship()
+	}
+	b := uploadBaseWithFile(t, w.repo, "global/pg_control", control, control)
+	if err := w.repo.commitBaseBackup(t.Context(), &b, w.lineage, func(int64) {}); err != nil {
+		t.Fatal(err)
+	}
+	limit, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	replays := false
+	a := &Archiver{Setup: Setup{TrialDir: filepath.Join(volume, "trial")}, Bucket: w.bucket, Log: slog.New(slog.NewTextHandler(t.Output(), nil))}
+	a.Run = func(ctx context.Context, _ []string, _ string) (string, error) {
+		replays = ctx.Err() == nil
+		if err := happen(volume); err != nil {
+			t.Fatal(err)
+		}
+		<-ctx.Done()
+		return "", ctx.Err()
+	}
+	if err := a.testRestoreIfDue(limit, w.repo, func(string) {}); err != nil || !replays || limit.Err() != nil {
+		t.Fatalf("the replay has begun: %t; it went on until the test ended it: %t", replays, limit.Err() != nil)
+	}
+	return a, w.repo
+}
+
+// TestTrialWatchesItsRoom: replay continues only while the volume reports free space (PROTOCOL 19.6). Here statfs
+// fails; TestContractTrialOnAFullDisk fills a volume.
+func TestTrialWatchesItsRoom(t *testing.T) { runInterruptedRestoreTest(t, os.Remove) }
+
+// TestTrialFindsNothing: if no restore could even begin, the restore test has failed.
+func TestTrialFindsNothing(t *testing.T) {
+	a := newIdleArchiver(t)
+	repo, err := a.openRepository(t.Context(), Scene{Cluster: "0123456789abcdef"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := a.testRestoreIfDue(t.Context(), repo, func(string) {}); err != nil {
+		t.Fatal(err)
+	}
+	var got restoreTest
+	if err := readJSON(t.Context(), a.Bucket, repo.restoreTestKey(), &got); err != nil || got.failureProblem() == "" {
+		t.Errorf("%+v, %v", got, err)
+	}
+}
+
+// TestTrialIsDiscreet: port 8008 does not show a restore test's Postgres errors to unauthenticated clients.
+func TestTrialIsDiscreet(t *testing.T) {
+	text := restoreTest{At: noon, Error: `database "payroll": postgres ended with status 1: [7] FATAL: no key`}.failureProblem()
+	if got := status.Quiet(text); !strings.Contains(text, "payroll") || got != "the restore test of 2026-12-24T12:00:00Z failed (its log says more)" {
+		t.Errorf("%q is shown as %q", text, got)
+	}
+}
+
+// TestTrialOverdue: repeatedly skipped restore tests become a problem, with the reason (PROTOCOL 19.15).
+func TestTrialOverdue(t *testing.T) {
+	ago := func(days int) time.Time { return time.Now().Add(-time.Duration(days) * baseInterval) }
+	for _, c := range []struct {
+		name  string
+		began time.Time
+		last  restoreTest
+		off   bool
+		want  string
+	}{
+		{"a young line", ago(8), restoreTest{Skipped: "full"}, false, ""},
+		{"never made", ago(10), restoreTest{Skipped: "full"}, false, ": full. Enlarge"},
+		{"made in time", ago(99), restoreTest{At: ago(8)}, false, ""},
+		{"not any more", ago(99), restoreTest{At: ago(10)}, false, "no restore test since"},
+		{"switched off", ago(99), restoreTest{}, true, ""},
+	} {
+		a, repo, state := newSchedulingPrimary(t, c.began)
+		a.NoTrial = c.off
+		storeBase(t, repo, time.Now().Add(-time.Hour))
+		if err := repo.writeJSON(t.Context(), repo.restoreTestKey(), c.last, false); err != nil {
+			t.Fatal(err)
+		}
+		var ch baseScheduler
+		if a.reportSchedule(&ch, a.schedule(t.Context(), &ch, state)); !strings.Contains(a.published.Trouble, c.want) || a.published.TrialOverdue != (c.want != "") {
+			t.Errorf("%s: %+v", c.name, a.published)
+		}
+	}
+}

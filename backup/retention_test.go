@@ -1,0 +1,89 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/backup/bucket"
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// TestOutdated: a four-day recovery window needs the base backup from before it, and all WAL since.
+func TestOutdated(t *testing.T) {
+	repo := &Line{Facts: Facts{ID: "l", Segment: tinySegment}}
+	lin := lineage{Timeline: 3, Before: cluster.History{{Timeline: 1, Switch: 95*tinySegment + 5}}, segmentSize: tinySegment}
+	var objects []bucket.Info
+	for n := uint64(90); n < 100; n++ {
+		objects = append(objects, bucket.Info{Key: repo.walKey(lin.segmentName(n)), Modified: noon})
+	}
+	for _, k := range []string{"base/9/a.000", "base/5/a.000", "base/2/a.000", "base/under-way/a.000", "wal/00000003.history.zst", "part/00000001000000000000005B.zst"} {
+		objects = append(objects, bucket.Info{Key: "l/" + k, Modified: noon})
+	}
+	objects = append(objects, bucket.Info{Key: "l/base/left-behind/a.000", Modified: noon.Add(-72 * time.Hour)})
+	bases := basesFromDaysAgo(9, 8, 5, 2, 0)
+	want := []string{
+		"l/backups/9.json", "l/backups/8.json",
+		"l/wal/00000001000000000000005A.zst", "l/wal/00000001000000000000005B.zst", "l/wal/00000001000000000000005C.zst",
+		"l/wal/00000001000000000000005D.zst", "l/wal/00000001000000000000005E.zst",
+		"l/base/9/a.000", "l/part/00000001000000000000005B.zst", "l/base/left-behind/a.000",
+	}
+	if got := expiredKeys(noon, 4*24*time.Hour, repo, lin, bases, objects); !slices.Equal(got, want) {
+		t.Errorf("deleted: %s", strings.Join(got, "\n"))
+	}
+	if got := expiredKeys(noon.AddDate(1, 0, 0), 4*24*time.Hour, repo, lin, basesFromDaysAgo(4, 3, 2, 1, -365), objects); slices.Contains(got, "l/backups/4.json") {
+		t.Errorf("a clock that jumps ahead deletes %s", got)
+	}
+	bases[2].End.LSN = 96 * tinySegment // after the switchpoint of a failover
+	if got := expiredKeys(noon, 4*24*time.Hour, repo, lin, bases, objects); slices.Contains(got, "l/backups/8.json") {
+		t.Errorf("the last one is deleted from which any moment can be reached: %s", got)
+	}
+	// The first base backup is on an abandoned branch, and the next starts before it.
+	left, begun := basesFromDaysAgo(1)[0], basesFromDaysAgo(0)[0]
+	begun.Start = cluster.Position{Timeline: 3, LSN: 96 * tinySegment}
+	begun.End = begun.Start
+	if got := expiredKeys(noon, 4*24*time.Hour, repo, lin, []Base{left, begun}, objects); slices.Contains(got, repo.walKey(lin.segmentName(96))) {
+		t.Errorf("WAL is deleted that the newest one needs: %s", got)
+	}
+	if got := expiredKeys(noon, 4*24*time.Hour, repo, lin, nil, objects); got != nil {
+		t.Errorf("without a base backup: %s", got)
+	}
+}
+
+// TestLongestKeep: each node reports its retention period, and the longest applies (PROTOCOL 19.7).
+func TestLongestKeep(t *testing.T) {
+	a := newIdleArchiver(t)
+	a.Keep = 90 * baseInterval
+	a.See(Scene{Follows: true})
+	if got := longestRetention(14*baseInterval, []Candidate{{Keep: time.Duration(a.published.KeepS) * time.Second}, {}}); got != a.Keep {
+		t.Errorf("kept for %s", got)
+	}
+}
+
+// TestFailedTrialKeepsOldBackups: while the newest backup cannot be restored, an old one may be the last good one
+// (PROTOCOL 19.7).
+func TestFailedTrialKeepsOldBackups(t *testing.T) {
+	w := newWALSim(t, 1)
+	for i, id := range []string{"a", "b"} {
+		at := time.Now().Add(time.Duration(i-10) * time.Hour)
+		b := Base{ID: id, Began: at, Ended: at, Start: cluster.Position{Timeline: 1, LSN: tinySegment}, End: cluster.Position{Timeline: 1, LSN: tinySegment + 8}}
+		if err := w.repo.writeJSON(t.Context(), w.repo.baseMetadataKey(id), b, false); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, c := range []struct {
+		last restoreTest
+		want int
+	}{{restoreTest{Error: "it does not start"}, 2}, {restoreTest{}, 1}} {
+		if err := w.repo.writeJSON(t.Context(), w.repo.restoreTestKey(), c.last, false); err != nil {
+			t.Fatal(err)
+		}
+		retentionErr := w.repo.applyRetention(t.Context(), w.lineage, time.Hour)
+		if left, err := w.repo.Bases(t.Context()); err != nil || len(left) != c.want {
+			t.Errorf("after the trial %+v, %d backups are left, want %d (%v, %v)", c.last, len(left), c.want, retentionErr, err)
+		}
+	}
+}

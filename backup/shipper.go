@@ -1,0 +1,264 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"hash/crc32"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/pgquorum/pgquorum/backup/bucket"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
+)
+
+// shipper archives WAL for one shipperKey. It starts by checking what the archive lacks, so nothing has to be handed
+// over at a failover (PROTOCOL 19.3).
+type shipper struct {
+	repo    *Line
+	dir     string // pg_wal
+	lineage lineage
+	now     func() time.Time
+
+	initialized  bool
+	next         uint64    // the first segment that the archive lacks
+	missingSince time.Time // since when this node is known to lack it too
+	missing      lsnRange  // the range that both lack
+	skipped      bool      // WAL was skipped: recovery past the gap needs a new base backup
+
+	sent      cluster.LSN // all WAL before this is archived
+	partialAt time.Time   // when a partial segment was last uploaded
+}
+
+// lsnRange is a range of WAL.
+type lsnRange struct{ From, To cluster.LSN }
+
+// partialInterval bounds the data loss (RPO) if all nodes are lost. Tests shorten it.
+var partialInterval = 10 * time.Second
+
+// missingTimeout is how long the standbys may take to archive a segment that the primary lacks.
+const missingTimeout = 2 * time.Minute
+
+// missingReportDelay is when that wait is reported as a problem.
+const missingReportDelay = 10 * time.Second
+
+// errRecycled means that Postgres recycled a segment while it was being read.
+var errRecycled = errors.New("the WAL segment was recycled")
+
+// errForeignWriter means that another cluster writes to this repository.
+var errForeignWriter = errors.New("another cluster has written here: was a volume copied?")
+
+// step archives the next segment, or its flushed part if it is not complete at end. others are the start LSNs of the
+// standbys' pg_wal, zero where not known. more reports whether to call again immediately.
+func (s *shipper) step(ctx context.Context, end cluster.LSN, others ...cluster.LSN) (more bool, err error) {
+	if !s.initialized {
+		if err := s.initialize(ctx, end); err != nil {
+			return false, err
+		}
+		s.initialized = true
+	}
+	if s.next >= s.lineage.segmentNo(end) {
+		return false, s.archivePartial(ctx, end)
+	}
+	err = s.repo.archiveSegment(ctx, s.dir, s.lineage.segmentName(s.next))
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, errRecycled) {
+		return s.awaitStandbys(ctx, end, others)
+	}
+	if err == nil {
+		s.advance()
+	}
+	return true, err
+}
+
+// advance records that the next segment is archived.
+func (s *shipper) advance() {
+	s.next++
+	s.missingSince, s.missing = time.Time{}, lsnRange{}
+	s.sent = max(s.sent, s.lineage.segmentStart(s.next))
+}
+
+// initialize archives the timeline history file, before any WAL of the timeline. From it a restore learns where the
+// earlier timelines end, and ignores what a failed primary wrote after that. It then finds the first segment that the
+// archive lacks.
+func (s *shipper) initialize(ctx context.Context, end cluster.LSN) error {
+	if err := s.repo.archiveHistory(ctx, s.lineage); err != nil {
+		return err
+	}
+	// Usually the archive is not far behind.
+	oldest := s.lineage.segmentNo(end)
+	for ; oldest > 0; oldest-- {
+		if _, err := os.Stat(filepath.Join(s.dir, s.lineage.segmentName(oldest-1))); err != nil {
+			break
+		}
+		there, err := s.repo.exists(ctx, s.repo.walKey(s.lineage.segmentName(oldest-1)))
+		if err != nil {
+			return err
+		}
+		if there {
+			s.next = oldest
+			s.sent = s.lineage.segmentStart(oldest)
+			return nil
+		}
+	}
+	names, err := s.repo.listWAL(ctx)
+	if err != nil {
+		return err
+	}
+	s.next = oldest // if the archive has no WAL of this lineage
+	for n := oldest; n > 0 && len(names) > 0; n-- {
+		if _, found := slices.BinarySearch(names, s.lineage.segmentName(n-1)); found {
+			s.next = n
+			break
+		}
+	}
+	s.sent = s.lineage.segmentStart(s.next)
+	return nil
+}
+
+// archiveHistory uploads a timeline history file, unless it exists.
+func (repo *Line) archiveHistory(ctx context.Context, lin lineage) error {
+	if len(lin.Before) == 0 {
+		return nil
+	}
+	text := wal.FormatHistory(lin.Before, "pgquorum")
+	return repo.putCompressed(ctx, repo.walKey(wal.HistoryName(lin.Timeline)), bytes.NewReader(text),
+		bucket.Options{Once: true, Sum: checksum(text)})
+}
+
+// awaitStandbys handles a segment that this node lacks, as after a recent clone: it publishes the missing range for the
+// standbys to archive. If none does, it skips to the first segment that any node has, and a new base backup must follow
+// the gap.
+func (s *shipper) awaitStandbys(ctx context.Context, end cluster.LSN, others []cluster.LSN) (more bool, err error) {
+	there, err := s.repo.exists(ctx, s.repo.walKey(s.lineage.segmentName(s.next)))
+	if err != nil {
+		s.missingSince = time.Time{} // no node can reach the bucket, so restart the timeout
+		return false, err
+	}
+	if there {
+		s.advance()
+		return true, nil
+	}
+	have := s.next
+	for ; have < s.lineage.segmentNo(end); have++ {
+		if _, err := os.Stat(filepath.Join(s.dir, s.lineage.segmentName(have))); err == nil {
+			break
+		}
+	}
+	s.missing = lsnRange{s.lineage.segmentStart(s.next), s.lineage.segmentStart(have)}
+	if s.missingSince.IsZero() {
+		s.missingSince = s.now()
+	}
+	mayArrive := have == s.next || slices.ContainsFunc(others,
+		func(at cluster.LSN) bool { return s.lineage.segmentNo(at) <= s.next })
+	if mayArrive && s.now().Sub(s.missingSince) < missingTimeout {
+		return false, nil
+	}
+	for _, at := range others {
+		if n := s.lineage.segmentNo(at); n > s.next {
+			have = min(have, n)
+		}
+	}
+	s.skipped, s.next = true, max(have, s.next+1)-1
+	s.advance()
+	return true, nil
+}
+
+// stallReason names the missing segment that holds up the archive, or returns "".
+func (s *shipper) stallReason() string {
+	if s == nil || s.missingSince.IsZero() || s.now().Sub(s.missingSince) < missingReportDelay {
+		return ""
+	}
+	return "the archive waits for WAL segment " + s.lineage.segmentName(s.next) + ", " +
+		"which the primary does not have: unless a standby archives it, the archive will have a gap"
+}
+
+// shipForPrimary archives, on a standby, the segments that the primary lacks. end is the standby's flush LSN.
+func (s *shipper) shipForPrimary(ctx context.Context, missing lsnRange, end cluster.LSN) (more bool, err error) {
+	s.next = max(s.next, s.lineage.segmentNo(missing.From))
+	if s.next >= s.lineage.segmentNo(min(missing.To, end)) {
+		return false, nil
+	}
+	err = s.repo.archiveSegment(ctx, s.dir, s.lineage.segmentName(s.next))
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, errRecycled) {
+		return false, nil
+	}
+	if err == nil {
+		s.next++
+	}
+	return err == nil, err
+}
+
+// archivePartial uploads the current segment up to end.
+func (s *shipper) archivePartial(ctx context.Context, end cluster.LSN) error {
+	if end <= s.sent || s.now().Sub(s.partialAt) < partialInterval {
+		return nil
+	}
+	name := s.lineage.segmentName(s.next)
+	f, err := os.Open(filepath.Join(s.dir, name))
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if err := s.repo.putCompressed(ctx, s.repo.partialKey(name), s.lineage.zeroPadded(f, s.next, end),
+		bucket.Options{}); err != nil {
+		return err
+	}
+	s.sent, s.partialAt = end, s.now()
+	return nil
+}
+
+// archiveSegment uploads a complete segment and deletes its partial predecessor.
+func (repo *Line) archiveSegment(ctx context.Context, dir, name string) error {
+	path := filepath.Join(dir, name)
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	sum := crc32.New(castagnoli)
+	if _, err := io.Copy(sum, f); err != nil {
+		return err
+	}
+	if _, err := f.Seek(0, io.SeekStart); err != nil {
+		return err
+	}
+	err = repo.putCompressed(ctx, repo.walKey(name), segmentReader{f, path}, bucket.Options{Once: true,
+		Sum: hexSum(sum.Sum32())})
+	if err == nil {
+		err = repo.bucket.Delete(ctx, repo.partialKey(name))
+		if errors.Is(err, bucket.ErrForbidden) {
+			err = nil
+		}
+	}
+	return err
+}
+
+// segmentReader reads a segment, and fails at EOF if Postgres has renamed the file meanwhile: a recycled segment may
+// have been overwritten.
+type segmentReader struct {
+	*os.File
+	path string
+}
+
+func (k segmentReader) Read(b []byte) (int, error) {
+	n, err := k.File.Read(b)
+	if !errors.Is(err, io.EOF) {
+		return n, err
+	}
+	mine, errMine := k.Stat()
+	now, errNow := os.Stat(k.path)
+	if errMine != nil || errNow != nil || !os.SameFile(mine, now) {
+		return n, errRecycled
+	}
+	return n, io.EOF
+}
+
+// WriteTo hides the file's own WriteTo, which would bypass Read.
+func (k segmentReader) WriteTo(w io.Writer) (int64, error) { return io.Copy(w, struct{ io.Reader }{k}) }

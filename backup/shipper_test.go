@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// TestNobodyHasIt: WAL that no node has is skipped immediately. Waiting for a node that may have it is reported as a
+// problem (PROTOCOL 19.3).
+func TestNobodyHasIt(t *testing.T) {
+	for _, c := range []struct {
+		what   string
+		others []cluster.LSN
+		waits  bool
+	}{
+		{"there is no other node", nil, false},
+		{"the others have only later WAL", []cluster.LSN{6 * tinySegment, 5 * tinySegment}, false},
+		{"one has it", []cluster.LSN{6 * tinySegment, 3 * tinySegment}, true},
+		{"one has not answered", []cluster.LSN{6 * tinySegment, 0}, true},
+	} {
+		w := newWALSim(t, 1)
+		p := w.nodes[0]
+		w.write(p, 3*tinySegment)
+		for range 3 {
+			w.ship()
+		}
+		w.write(p, 8*tinySegment)
+		p.slot = 6 * tinySegment
+		w.recycle(p)
+		var reported cluster.Archive
+		a := &Archiver{Log: slog.New(slog.DiscardHandler), Tell: func(now cluster.Archive) { reported = now }}
+		state, r := Scene{Primary: true, End: p.end}, &shipProgress{started: time.Now()}
+		a.See(state)
+		for _, oldest := range c.others {
+			state.Standbys = append(state.Standbys, Candidate{Oldest: oldest})
+		}
+		_, err := a.shipOne(t.Context(), &p.s, state)
+		if a.reportProgress(r, p.s, state, err); err != nil || a.newGap == c.waits || reported.Trouble != "" {
+			t.Errorf("%s: given up: %t, %q, %v", c.what, a.newGap, reported.Trouble, err)
+		}
+		if !c.waits {
+			continue
+		}
+		w.clock = w.clock.Add(missingTimeout / 4)
+		_, err = a.shipOne(t.Context(), &p.s, state)
+		if a.reportProgress(r, p.s, state, err); a.newGap || !strings.Contains(reported.Trouble, w.lineage.segmentName(3)) {
+			t.Errorf("%s, later: given up: %t, %q, %v", c.what, a.newGap, reported.Trouble, err)
+		}
+	}
+}

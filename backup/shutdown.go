@@ -1,0 +1,152 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
+)
+
+// firstResponseTimeout is how long a stopping node waits for the bucket's first response.
+const firstResponseTimeout = 3 * time.Second
+
+// finalWALDuty decides whether a stopping node archives its last WAL, and under which state (PROTOCOL 19.14). last is
+// its final state, and lastPrimary the last one in which it served. The node elected last has the duty, whether or not
+// it has served; the previous writer helps.
+func finalWALDuty(last, lastPrimary Scene, wrote bool) (state Scene, send bool) {
+	switch {
+	case last.Stopped && last.Elected:
+		last.Primary, last.Standbys = true, lastPrimary.Standbys
+		return last, last.Cluster != ""
+	case last.Stopped:
+		send, lastPrimary.Claims = wrote && last.Epoch <= lastPrimary.Epoch+1, last.Claims
+	default:
+		send = lastPrimary.Primary && (last.Cluster == "" || last.Timeline == lastPrimary.Timeline)
+	}
+	lastPrimary.End = 0
+	return lastPrimary, send
+}
+
+// Finish archives the last WAL of a stopping node, whether Postgres was shut down or killed. Call it after the work
+// loops have ended.
+func (a *Archiver) Finish(ctx context.Context) error {
+	a.mu.Lock()
+	last, lastPrimary, pending := a.state, a.lastPrimary, a.pendingProbe
+	a.mu.Unlock()
+	wrote := a.writerFor(lastPrimary) != nil
+	if !wrote && last.Wrote != nil {
+		lastPrimary, wrote = *last.Wrote, true
+	}
+	state, send := finalWALDuty(last, lastPrimary, wrote)
+	if !send {
+		return nil
+	}
+	a.Log.Info("archiving the last wal before shutdown")
+	first, cancel := context.WithTimeout(ctx, firstResponseTimeout)
+	defer cancel()
+	repo, err := a.openRepository(first, state)
+	if err != nil {
+		return fmt.Errorf("reach %s: %w", a.Bucket, err)
+	}
+	if state.End == 0 {
+		end, _, err := wal.EndOfDirectory(a.DataDir)
+		if err != nil {
+			return err
+		}
+		if end.Timeline != state.Timeline { // it already follows the new primary
+			a.Log.Info("the last wal is left to the next primary")
+			return nil
+		}
+		state.End = end.LSN
+	}
+	if wrote && state.shipperKey() == lastPrimary.shipperKey() {
+		_, err = repo.checkClaim(ctx, state) // its lease may have expired long ago
+	} else {
+		probe := writerProbe{repo: repo}
+		if pending.key == state.shipperKey() {
+			probe.nonce, probe.sentAt = pending.nonce, pending.sentAt
+		}
+		err = a.acquireForShutdown(ctx, &probe, state)
+	}
+	if err != nil {
+		return err
+	}
+	if err := a.shipRemaining(ctx, repo, state); err != nil {
+		return err
+	}
+	a.Log.Info("all wal is archived", "timeline", state.Timeline, "lsn", state.End.String())
+	return nil
+}
+
+// acquireForShutdown is acquireWriter for a stopping node. It cannot wait for other probes, and an objection may come
+// from its own successor, so it never marks the volume as a copy.
+func (a *Archiver) acquireForShutdown(ctx context.Context, probe *writerProbe, state Scene) error {
+	if a.isCopy(state) {
+		return errObjection
+	}
+	if err := a.checkOwnership(ctx, probe.repo, state); err != nil {
+		return err
+	}
+	for range 2 {
+		if err := probe.repo.checkNoLaterTimeline(ctx, state.Timeline); err != nil {
+			return err
+		}
+		if err := probe.send(ctx, time.Now()); err != nil {
+			return err
+		}
+		wait(ctx, nil, probeWait-time.Since(probe.sentAt))
+		question, errQuestion := probe.repo.readToken(ctx, "question.json")
+		objection, err := probe.repo.readToken(ctx, "objection.json")
+		if err = errors.Join(errQuestion, err, ctx.Err()); err != nil {
+			return err
+		}
+		if objection != probe.nonce && objection != question {
+			return nil
+		}
+		probe.nonce = ""
+	}
+	return errObjection
+}
+
+// shipRemaining archives all WAL up to state.End.
+func (a *Archiver) shipRemaining(ctx context.Context, repo *Line, state Scene) error {
+	s := &shipper{repo: repo, dir: filepath.Join(a.DataDir, "pg_wal"), lineage: state.lineage(repo), now: time.Now}
+	if err := s.initialize(ctx, state.End); err != nil {
+		return err
+	}
+	s.initialized = true
+	// A killed Postgres may not have flushed its last WAL. After a power failure the volume must not have less than the
+	// archive.
+	for n := s.next; n <= s.lineage.segmentNo(state.End); n++ {
+		if err := syncFile(filepath.Join(s.dir, s.lineage.segmentName(n))); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	const unknownStart = cluster.LSN(0) // never skip a missing segment: another node may archive it after the next start
+	for more := true; more; {
+		var err error
+		if more, err = s.step(ctx, state.End, unknownStart); err != nil {
+			return fmt.Errorf("%s of WAL are left: %w", cluster.RoughSize(uint64(state.End-min(s.sent, state.End))), err)
+		}
+	}
+	if s.sent < state.End {
+		return fmt.Errorf("the archive lacks the WAL file %s, and so does this node", s.lineage.segmentName(s.next))
+	}
+	return nil
+}
+
+func syncFile(path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close())
+}

@@ -1,0 +1,102 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/pgctl/basebackup"
+)
+
+// Scene is the part of the cluster's state that an Archiver needs. PID 1 sends it again after every change.
+type Scene struct {
+	Cluster  string // cluster ID; empty before bootstrap
+	Self     cluster.Incarnation
+	Primary  bool // this node is the serving primary
+	Follows  bool // this node is a streaming standby
+	Timeline cluster.Timeline
+	Before   cluster.History
+	End      cluster.LSN     // this node's flush LSN
+	Told     cluster.Archive // the archive status that the primary reports
+	Standbys []Candidate     // the other data nodes
+	Server   basebackup.Server
+	Asked    int // number of base backups that operators have requested
+
+	Epoch    cluster.Epoch
+	Folder   string   // suffix of the repository ID since a takeover
+	Claiming bool     // every node supports claims
+	Claims   []string // the claim tokens committed through raft
+
+	// Stopped marks the final state, sent at shutdown. Timeline and Before are then those of the last promotion, and
+	// End is zero unless the next timeline was to begin there.
+	Stopped bool
+	Elected bool // at shutdown: no other node was elected after this one
+	// At shutdown: the last state in which this node was the writer; a switchover kills the Archiver that knew it.
+	Wrote *Scene
+}
+
+// Candidate describes another data node, which could take a base backup.
+type Candidate struct {
+	ID       cluster.Incarnation
+	Learner  bool
+	Streams  bool
+	Backlog  uint64        // bytes of WAL that it has not replayed
+	Archives bool          // it has PGQUORUM_BACKUP set
+	Oldest   cluster.LSN   // start of its pg_wal; zero: not known
+	Keep     time.Duration // its retention period
+	Made     int64         // the last job that it has finished
+	Doing    string        // its current activity
+	Failed   string        // why the job Made failed
+	Volume   cluster.Volume
+}
+
+// shipperKey is the cluster, timeline, role and folder that a WAL shipper serves.
+type shipperKey struct {
+	cluster  string
+	timeline cluster.Timeline
+	primary  bool
+	folder   string
+}
+
+func (s Scene) shipperKey() shipperKey { return shipperKey{s.Cluster, s.Timeline, s.Primary, s.Folder} }
+
+func (s Scene) lineage(repo *Line) lineage {
+	return lineage{s.Timeline, s.Before, uint64(repo.Segment)}
+}
+
+// See takes a new cluster state. A standby remembers the primary's archive status, so that after a promotion it can
+// continue from there even while the bucket is unreachable.
+func (a *Archiver) See(s Scene) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if s.Primary && !a.state.Primary {
+		a.caughtUpAt = time.Now().Add(-time.Duration(a.status.AgeS) * time.Second)
+	}
+	if s.Primary && s.shipperKey() != a.lastPrimary.shipperKey() { // its status from an earlier term is stale
+		a.status, a.problems = withBucketStatus(nodeStatus(a.status), a.status), problems{}
+	}
+	if s.Cluster != "" && s.Folder != a.folder { // nothing is known of a new folder
+		a.status, a.folder = nodeStatus(a.status), s.Folder
+	}
+	if a.state = s; s.Primary {
+		a.lastPrimary = s
+	} else if s.Told.Sent != 0 || s.Told.AgeS != 0 {
+		a.status = withBucketStatus(a.status, s.Told)
+	}
+	a.publishLocked()
+	if a.changed != nil {
+		close(a.changed)
+	}
+	a.changed = make(chan struct{})
+}
+
+// currentState returns the cluster state, and a channel that is closed when it changes.
+func (a *Archiver) currentState() (Scene, <-chan struct{}) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.changed == nil {
+		a.changed = make(chan struct{})
+	}
+	return a.state, a.changed
+}

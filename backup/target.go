@@ -1,0 +1,101 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
+)
+
+// Moment is a recovery target: the parsed value of PGQUORUM_RESTORE.
+type Moment struct {
+	Line string    // repository ID; empty: the only one
+	Time time.Time // zero: the end of the archive
+	// Partial replays up to the first missing or corrupt segment, which is otherwise an error.
+	Partial bool
+}
+
+// timeLayouts are the timestamp formats of RFC 3339, Postgres and pgquorum status, with spaces removed.
+var timeLayouts = []string{
+	"2006-01-02T15:04:05Z07:00", "2006-01-02T15:04:05-07", "2006-01-02T15:04:05-0700", "2006-01-02T15:04:05UTC",
+	"2006-01-02T15:04Z07:00", "2006-01-02T15:04-07", "2006-01-02T15:04-0700", "2006-01-02T15:04UTC",
+}
+
+// ParseMoment parses latest, partial or a timestamp, optionally after a repository ID, as in 3f9a2c1b-18@latest.
+func ParseMoment(text string) (m Moment, err error) {
+	if id, rest, ok := strings.Cut(text, "@"); ok {
+		m.Line, text = id, rest
+	}
+	if m.Partial = text == "partial"; m.Partial || text == "latest" {
+		return m, nil
+	}
+	text = strings.ReplaceAll(strings.Replace(text, " ", "T", 1), " ", "")
+	for _, form := range timeLayouts {
+		if m.Time, err = time.Parse(form, text); err == nil {
+			return m, nil
+		}
+	}
+	return m, errors.New("must be latest, partial, or a time with its zone, such as 2026-12-17T05:59:00+01:00")
+}
+
+// targetSettings returns the recovery_target settings for a point-in-time recovery (PROTOCOL 19.9).
+//
+// With recovery_target_time, Postgres replays everything up to the first commit after that time. But DROP DATABASE
+// deletes its files before it commits. So the WAL is scanned first, and recovery stops at the LSN right after the last
+// transaction that had ended by then.
+func (p *Point) targetSettings(ctx context.Context, f *fetcher) ([]string, error) {
+	if p.Time.IsZero() {
+		return nil, nil
+	}
+	stop, err := p.targetLSN(ctx, f)
+	if stop == 0 { // Postgres replays what it can, and fails if it misses the target
+		return []string{"recovery_target_inclusive=on", "recovery_target_time=" +
+			p.Time.Format("2006-01-02 15:04:05.999999-07:00")}, err
+	}
+	return []string{"recovery_target_inclusive=off", "recovery_target_lsn=" + stop.String()}, nil
+}
+
+// targetLSN returns the end of the last transaction before the target time, or of the base backup if that is later. It
+// returns zero if the WAL is corrupt, ends before a later transaction, or has one within the base backup.
+func (p *Point) targetLSN(ctx context.Context, f *fetcher) (cluster.LSN, error) {
+	stop := p.Base.End.LSN
+	for n := p.lineage.segmentNo(p.Base.Start.LSN); ; n++ {
+		name := p.lineage.segmentName(n)
+		got, err := f.await(ctx, name, n)
+		if err != nil {
+			return 0, err
+		}
+		var file wal.EndParams
+		if err = got.err; err == nil {
+			file, err = f.scanParams(ctx, name, p.lineage.Timeline, n)
+		}
+		if err == nil {
+			err = f.checkRecords(file, got.key, name)
+		}
+		if err != nil && isFinal(err) {
+			return 0, nil
+		}
+		var last, later cluster.LSN
+		if err == nil {
+			last, later, err = wal.Until(file, p.Time)
+		}
+		if err == nil {
+			err = os.Remove(filepath.Join(f.spool, name))
+		}
+		switch stop = max(stop, last); {
+		case err != nil || later != 0 && later < stop:
+			return 0, err
+		case later != 0:
+			return stop, nil
+		case got.key != p.Line.walKey(name): // a partial segment: the target may lie in the missing rest
+			return 0, nil
+		}
+	}
+}

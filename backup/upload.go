@@ -1,0 +1,104 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"context"
+	"errors"
+	"io"
+	"sync/atomic"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/pgquorum/pgquorum/backup/bucket"
+	"github.com/pgquorum/pgquorum/pgctl/basebackup"
+)
+
+// uploadBaseBackup runs BASE_BACKUP and streams the result to the bucket.
+func (repo *Line) uploadBaseBackup(ctx context.Context, node string, from basebackup.Server, at time.Time, progress func(bytes int64)) (Base, error) {
+	b := Base{ID: baseID(node, at), Node: node, Began: at.UTC()}
+	t := &uploader{ctx: bucket.Patient(ctx), repo: repo, base: &b, progress: progress}
+	var err error
+	b.Start, b.End, b.Libraries, err = basebackup.Run(ctx, from, false, t)
+	b.Stored = t.stored.Load()
+	return b, err
+}
+
+// uploader stores the output of BASE_BACKUP.
+type uploader struct {
+	ctx      context.Context
+	repo     *Line
+	base     *Base
+	progress func(int64)
+	stored   atomic.Int64
+}
+
+func (t *uploader) Archive(a basebackup.Archive) (io.WriteCloser, error) {
+	t.base.Archives = append(t.base.Archives, Archive{Name: a.Name, Path: a.Path})
+	made := &t.base.Archives[len(t.base.Archives)-1]
+	return t.newFile(func() (string, int64) {
+		made.Parts++
+		return t.repo.tarKey(t.base.ID, made.Name, made.Parts-1), maxTarObjectSize
+	})
+}
+
+func (t *uploader) Manifest() (io.WriteCloser, error) {
+	return t.newFile(func() (string, int64) { return t.repo.baseKey(t.base.ID, manifestFile), 1 << 62 })
+}
+
+func (t *uploader) Progress(bytes int64) {
+	t.base.Bytes = bytes
+	t.progress(bytes)
+}
+
+func (t *uploader) newFile(next func() (key string, limit int64)) (io.WriteCloser, error) {
+	s := &splitWriter{uploader: t, next: next}
+	z, err := newEncoder(s)
+	return &compressedFile{z, s}, err
+}
+
+// compressedFile compresses one file of a base backup into one or more objects.
+type compressedFile struct {
+	*zstd.Encoder
+	to *splitWriter
+}
+
+func (f *compressedFile) Close() error { return errors.Join(f.Encoder.Close(), f.to.close()) }
+
+// splitWriter writes one stream into objects of limited size.
+type splitWriter struct {
+	*uploader
+	next      func() (key string, limit int64)
+	pipe      *io.PipeWriter
+	remaining int64
+	done      chan error
+}
+
+func (s *splitWriter) Write(b []byte) (int, error) {
+	if s.pipe == nil {
+		key, limit := s.next()
+		out, in := io.Pipe()
+		s.pipe, s.remaining, s.done = in, limit, make(chan error, 1)
+		go func() {
+			err := s.repo.bucket.Put(s.ctx, key, out, bucket.Options{})
+			_ = out.CloseWithError(errors.Join(err, io.ErrClosedPipe)) // Write fails from now on
+			s.done <- err
+		}()
+	}
+	n, err := s.pipe.Write(b)
+	s.stored.Add(int64(n))
+	if s.remaining -= int64(n); err == nil && s.remaining <= 0 {
+		err = s.close()
+	}
+	return n, err
+}
+
+func (s *splitWriter) close() error {
+	if s.pipe == nil {
+		return nil
+	}
+	_ = s.pipe.Close()
+	s.pipe = nil
+	return <-s.done
+}

@@ -1,0 +1,216 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"archive/tar"
+	"context"
+	"encoding/binary"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"iter"
+	"path"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/backup/bucket"
+)
+
+// tarVisitor is called for each tar entry. body is the content of a regular file, and nil otherwise.
+type tarVisitor func(a Archive, h *tar.Header, body io.Reader) error
+
+// walkBaseBackup reads a whole base backup and checks each file against the backup manifest. Postgres lists the files
+// there in the order in which it sent them, so both can be streamed.
+func (repo *Line) walkBaseBackup(ctx context.Context, b Base, visit tarVisitor) error {
+	ctx = bucket.Patient(ctx)
+	m, err := repo.openCompressed(ctx, repo.baseKey(b.ID, manifestFile))
+	if err != nil {
+		return err
+	}
+	defer m.Close()
+	next, stop := iter.Pull2(manifestEntries(m))
+	defer stop()
+	for _, a := range b.Archives {
+		if err := repo.walkArchive(ctx, b, a, next, visit); err != nil {
+			return fmt.Errorf("base backup %s, %s: %w", b.ID, a.Name, err)
+		}
+	}
+	if e, err, more := next(); more {
+		return fmt.Errorf("base backup %s: %w", b.ID, errors.Join(err, fmt.Errorf("%s is missing", e.Path)))
+	}
+	return nil
+}
+
+func (repo *Line) walkArchive(ctx context.Context, b Base, a Archive, next func() (manifestEntry, error, bool), visit tarVisitor) error {
+	parts := &multiObjectReader{open: func(n int) (io.ReadCloser, error) {
+		if n == a.Parts {
+			return nil, io.EOF
+		}
+		r, _, err := repo.bucket.Get(ctx, repo.tarKey(b.ID, a.Name, n))
+		return r, err
+	}}
+	r, err := decompress(parts)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	for t := tar.NewReader(r); ; {
+		h, err := t.Next()
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		if h.Typeflag != tar.TypeReg {
+			if err := visit(a, h, nil); err != nil {
+				return err
+			}
+			continue
+		}
+		want, err, _ := next()
+		if err != nil {
+			return err
+		}
+		if err := want.verify(a, h, t, visit); err != nil {
+			return fmt.Errorf("%s: %w", h.Name, err)
+		}
+	}
+}
+
+// manifestEntry is one file in a backup manifest.
+type manifestEntry struct {
+	Path      string `json:"Path"`
+	Encoded   string `json:"Encoded-Path"` // replaces Path if that is not valid UTF-8
+	Size      int64  `json:"Size"`
+	Algorithm string `json:"Checksum-Algorithm"`
+	Checksum  string `json:"Checksum"`
+}
+
+func (f manifestEntry) verify(a Archive, h *tar.Header, body io.Reader, visit tarVisitor) error {
+	name := path.Clean(h.Name)
+	if a.Path != "" {
+		name = path.Join("pg_tblspc", strings.TrimSuffix(a.Name, ".tar"), name)
+	}
+	if f.Path != name || f.Algorithm != "CRC32C" {
+		return fmt.Errorf("the manifest has %q here, with a checksum of %q", f.Path, f.Algorithm)
+	}
+	sum := crc32.New(castagnoli)
+	both := io.TeeReader(body, sum)
+	if err := visit(a, h, both); err != nil {
+		return err
+	}
+	if _, err := io.Copy(io.Discard, both); err != nil {
+		return err
+	}
+	got := hex.EncodeToString(binary.LittleEndian.AppendUint32(nil, sum.Sum32())) // as Postgres writes it
+	if h.Size != f.Size || got != f.Checksum {
+		return fmt.Errorf("%d bytes with the checksum %s, and the manifest has %d and %s", h.Size, got, f.Size, f.Checksum)
+	}
+	return nil
+}
+
+func (f *manifestEntry) decode(d *json.Decoder) error {
+	err := d.Decode(f)
+	if err == nil && f.Encoded != "" {
+		var raw []byte
+		raw, err = hex.DecodeString(f.Encoded)
+		f.Path = string(raw)
+	}
+	return err
+}
+
+// manifestEntries streams the file list of a backup manifest.
+func manifestEntries(r io.Reader) iter.Seq2[manifestEntry, error] {
+	return func(yield func(manifestEntry, error) bool) {
+		d := json.NewDecoder(r)
+		for {
+			t, err := d.Token()
+			if err != nil {
+				yield(manifestEntry{}, fmt.Errorf("read the manifest: %w", err))
+				return
+			}
+			if t == "Files" {
+				break
+			}
+		}
+		_, err := d.Token() // the opening bracket
+		for err == nil && d.More() {
+			var f manifestEntry
+			if err = f.decode(d); err == nil && !yield(f, nil) {
+				return
+			}
+		}
+		if err != nil {
+			yield(manifestEntry{}, fmt.Errorf("read the manifest: %w", err))
+		}
+	}
+}
+
+// multiObjectReader reads a sequence of objects as one stream.
+type multiObjectReader struct {
+	open    func(n int) (io.ReadCloser, error) // io.EOF after the last one
+	n       int
+	current io.ReadCloser
+}
+
+func (p *multiObjectReader) Read(b []byte) (int, error) {
+	for {
+		if p.current == nil {
+			r, err := p.open(p.n)
+			if err != nil {
+				return 0, err
+			}
+			p.current, p.n = r, p.n+1
+		}
+		n, err := p.current.Read(b)
+		if err != io.EOF { // not errors.Is: the error of a broken connection may wrap it
+			return n, err
+		}
+		if err := p.Close(); err != nil || n > 0 {
+			return n, err
+		}
+	}
+}
+
+func (p *multiObjectReader) Close() error {
+	if p.current == nil {
+		return nil
+	}
+	r := p.current
+	p.current = nil
+	return r.Close()
+}
+
+// verifyBaseBackup reads a base backup as a restore would, and checks that its WAL is archived.
+func (repo *Line) verifyBaseBackup(ctx context.Context, b Base, lin lineage, progress func(bytes int64)) error {
+	var done int64
+	if err := repo.walkBaseBackup(ctx, b, func(_ Archive, h *tar.Header, _ io.Reader) error {
+		progress(done)
+		done += h.Size
+		return nil
+	}); err != nil {
+		return err
+	}
+	for n := lin.segmentNo(b.Start.LSN); n <= lin.segmentNo(b.End.LSN-1); n++ {
+		if err := repo.requireSegment(ctx, lin, n); err != nil {
+			return fmt.Errorf("base backup %s: %w", b.ID, err)
+		}
+	}
+	return nil
+}
+
+func (repo *Line) requireSegment(ctx context.Context, lin lineage, n uint64) error {
+	name := lin.segmentName(n)
+	there, err := repo.exists(ctx, repo.walKey(name))
+	if err == nil && !there {
+		there, err = repo.exists(ctx, repo.partialKey(name))
+	}
+	if err == nil && !there {
+		err = fmt.Errorf("its WAL file %s is not in %s", name, repo.bucket)
+	}
+	return err
+}

@@ -1,0 +1,167 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"path/filepath"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
+)
+
+const (
+	minBackoff    = time.Second
+	maxBackoff    = time.Minute
+	pollInterval  = time.Second
+	maxLag        = 10 * time.Minute // archive lag at which a problem is reported
+	maxLagOnError = 30 * time.Second // the same, while the bucket returns errors
+	startupGrace  = 5 * time.Second  // the same, if nothing was archived since startup: probably a misconfiguration
+)
+
+// runShipper archives WAL on the primary. On a standby it archives the segments that the primary lacks.
+func (a *Archiver) runShipper(ctx context.Context) {
+	var s *shipper
+	var key shipperKey
+	var probe writerProbe
+	progress := shipProgress{started: time.Now()}
+	defer func() {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		a.pendingProbe = activeWriter{key, probe}
+	}()
+	for ctx.Err() == nil {
+		state, changed := a.currentState()
+		if !state.Primary && state.Told.Refused == checksum([]byte(a.destination(state))) {
+			_ = a.markCopy(state) // retried with the next state
+		}
+		if state.Cluster == "" || !state.Primary && (!state.Follows || state.Told.LackTo == 0) {
+			s, probe = nil, writerProbe{}
+			wait(ctx, changed, time.Minute)
+			continue
+		}
+		if now := state.shipperKey(); key != now {
+			s, key, probe = nil, now, writerProbe{}
+		}
+		allowed, more, err := true, false, error(nil)
+		if state.Primary {
+			allowed, err = a.acquireWriter(ctx, &probe, state, time.Now())
+			a.reportRefusal(state, err)
+		}
+		if allowed {
+			more, err = a.shipOne(ctx, &s, state)
+		}
+		if state.Primary {
+			a.reportProgress(&progress, s, state, err)
+		}
+		switch {
+		case err != nil:
+			progress.backoff = min(max(2*progress.backoff, minBackoff), maxBackoff)
+			a.backOff(ctx, state, progress.backoff)
+		case !more:
+			progress.backoff = 0
+			wait(ctx, nil, pollInterval)
+		}
+	}
+}
+
+// backOff waits after an error. An operator's request or a new shipperKey ends the wait: the cause may be gone.
+func (a *Archiver) backOff(ctx context.Context, state Scene, limit time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	for ctx.Err() == nil {
+		now, changed := a.currentState()
+		if now.Asked != state.Asked || now.shipperKey() != state.shipperKey() {
+			return
+		}
+		wait(ctx, changed, limit)
+	}
+}
+
+func (a *Archiver) shipOne(ctx context.Context, s **shipper, state Scene) (more bool, err error) {
+	if *s == nil {
+		repo, err := a.openRepository(ctx, state)
+		if err != nil {
+			return false, err
+		}
+		*s = &shipper{repo: repo, dir: filepath.Join(a.DataDir, "pg_wal"), lineage: state.lineage(repo), now: time.Now}
+	}
+	if state.Primary {
+		var others []cluster.LSN
+		for _, o := range state.Standbys {
+			others = append(others, o.Oldest)
+		}
+		return (*s).step(ctx, state.End, others...)
+	}
+	oldest, err := wal.Oldest((*s).dir, (*s).repo.Segment)
+	if err != nil {
+		return false, err
+	}
+	a.updateStatus(func(out *cluster.Archive, _ *problems) { out.Oldest = oldest })
+	return (*s).shipForPrimary(ctx, lsnRange{state.Told.LackFrom, state.Told.LackTo}, state.End)
+}
+
+// shipProgress is what runShipper remembers between rounds, for status reports and backoff.
+type shipProgress struct {
+	started     time.Time
+	end         cluster.LSN
+	succeeded   bool
+	backoff     time.Duration
+	loggedError string // the error that was logged last
+}
+
+var errSlow = errors.New("WAL is generated faster than it can be uploaded")
+
+// reportProgress publishes the archive's position, lag and errors.
+func (a *Archiver) reportProgress(r *shipProgress, s *shipper, state Scene, err error) {
+	now := time.Now()
+	sent := cluster.LSN(0)
+	if s != nil {
+		sent = s.sent
+	}
+	r.succeeded = r.succeeded || err == nil && s != nil
+	a.mu.Lock()
+	if sent != 0 && sent >= min(r.end, state.End) { // caught up with the previous round
+		a.caughtUpAt = now
+	}
+	lag := now.Sub(a.caughtUpAt)
+	a.mu.Unlock()
+	r.end = state.End
+	problem := s.stallReason()
+	if lag > maxLag || err != nil && (lag > maxLagOnError || !r.succeeded && now.Sub(r.started) > startupGrace) {
+		problem = "the archive is " + lag.Round(time.Second).String() + " behind: " + cmp.Or(err, errSlow).Error()
+		if sent != 0 {
+			problem += "; every node keeps " + cluster.RoughSize(uint64(state.End-min(sent, state.End))) + " of WAL for it"
+		}
+	}
+	message := ""
+	if err != nil {
+		message = err.Error()
+	}
+	if errors.Is(err, errForeignWriter) {
+		message += " " + takeOverHint
+		problem = message
+	}
+	if message != r.loggedError {
+		if r.loggedError = message; err != nil {
+			a.Log.Warn("wal archiving failed", "err", message)
+		} else {
+			a.Log.Info("wal archiving resumed")
+		}
+	}
+	if s != nil && s.skipped {
+		a.Log.Warn("the wal archive has a permanent gap that recovery cannot cross: a new base backup starts")
+	}
+	a.updateStatus(func(out *cluster.Archive, t *problems) {
+		t.walArchiving, t.walError, out.Doubt = problem, message, errors.Is(err, errForeignWriter)
+		out.LackFrom, out.LackTo = 0, 0
+		if s != nil && s.initialized {
+			a.newGap, s.skipped = a.newGap || s.skipped, false // together with Sent, up to which refreshCatalog searches for gaps
+			out.Until, out.Sent = s.lineage.segmentStart(s.next), s.sent
+			out.LackFrom, out.LackTo = s.missing.From, s.missing.To
+		}
+	})
+}

@@ -1,0 +1,49 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package archive
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/backup"
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// TestStall: PID 1 reports a stalled archive, whatever the child reports.
+func TestStall(t *testing.T) {
+	busy, standby := backup.Scene{Primary: true, End: 1000}, backup.Scene{Follows: true, End: 1000}
+	for _, c := range []struct {
+		name    string
+		state   backup.Scene
+		reports func(second int) *cluster.Archive // nil: nothing
+		want    string
+	}{
+		{"it never speaks", busy, func(int) *cluster.Archive { return nil }, "nothing has reached the bucket for 3m0s"},
+		{"it begins again and again", busy, func(s int) *cluster.Archive { return &cluster.Archive{Sent: cluster.LSN(s % 2 * 500)} }, "nothing has reached"},
+		{"it knows why", busy, func(int) *cluster.Archive { return &cluster.Archive{Trouble: "access denied"} }, "access denied"},
+		{"it is slow", busy, func(s int) *cluster.Archive { return &cluster.Archive{Sent: cluster.LSN(s / 60)} }, ""},
+		{"nothing is written", busy, func(int) *cluster.Archive { return &cluster.Archive{Sent: 1000} }, ""},
+		{"a standby", standby, func(int) *cluster.Archive { return nil }, ""},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			var reported cluster.Archive
+			k, now := &Keeper{Tell: func(a cluster.Archive) { reported = a }}, time.Unix(1e9, 0)
+			for second := range 181 {
+				if status := c.reports(second); status != nil {
+					k.setStatus(*status)
+				}
+				k.checkStall(c.state, now.Add(time.Duration(second)*time.Second))
+			}
+			if stalled := c.want != ""; !strings.Contains(reported.Trouble, c.want) || stalled != (reported.Trouble != "") || stalled != (reported.AgeS > 170) {
+				t.Errorf("after three minutes it is %d s behind, with the trouble %q; want %q", reported.AgeS, reported.Trouble, c.want)
+			}
+			k.setStatus(cluster.Archive{Sent: 1000})
+			k.checkStall(c.state, now.Add(182*time.Second))
+			if reported != (cluster.Archive{Sent: 1000}) {
+				t.Errorf("all is sent, and it tells %+v", reported)
+			}
+		})
+	}
+}

@@ -1,0 +1,83 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package archive
+
+import (
+	"time"
+
+	"github.com/pgquorum/pgquorum/backup"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/pgctl/basebackup"
+)
+
+// Scene extracts from a node's view the cluster state that the backups need.
+func Scene(v *view.View, server basebackup.Server) backup.Scene {
+	s := backup.Scene{Self: v.Self, Server: server}
+	if v.State == nil || v.State.Phase != cluster.PhasePromoted {
+		return s
+	}
+	s.Cluster, s.Timeline, s.Before, s.End = v.State.ClusterID, v.Epoch().Timeline, v.State.Lineage(), v.Local.Position.LSN
+	setClaims(&s, v.State)
+	s.Primary = v.Serving()
+	s.Follows = !s.Primary && v.Streaming(v.Self)
+	if p, _ := v.PrimaryStatus(); p != nil && p.Archive != nil {
+		s.Told = *p.Archive
+	}
+	if v.Local.Archive != nil {
+		s.Asked = v.Local.Archive.Asked
+	}
+	for i := range v.State.Members {
+		m := &v.State.Members[i]
+		if m.Inc == v.Self || m.Witness {
+			continue
+		}
+		c := backup.Candidate{ID: m.Inc, Learner: m.Learner, Streams: v.Streaming(m.Inc)}
+		if st, _ := v.StatusOf(m.Inc); st != nil && st.Archive != nil {
+			c.Backlog, c.Archives, c.Oldest, c.Made, c.Doing = st.Backlog, true, st.Archive.Oldest, st.Archive.Made, st.Archive.Doing
+			c.Failed, c.Volume = st.Archive.Failed, st.Archive.Volume
+			c.Keep = time.Duration(st.Archive.KeepS) * time.Second
+		}
+		s.Standbys = append(s.Standbys, c)
+	}
+	return s
+}
+
+// LastScene returns the final cluster state of a node whose agent has stopped. st is the last replicated state it
+// knows, or nil.
+func LastScene(st *cluster.State, self cluster.Incarnation) backup.Scene {
+	s := backup.Scene{Self: self, Stopped: true}
+	if st == nil || st.Phase == cluster.PhaseBlank {
+		return s
+	}
+	e := st.Epoch()
+	s.Cluster, s.Timeline, s.Before, s.Elected = st.ClusterID, e.Timeline, st.Lineage(), e.Primary == self
+	setClaims(&s, st)
+	switch {
+	case e.Promoted:
+	case e.Root || len(s.Before) == 0: // upgraded data have no WAL before their promotion
+		s.Elected = false
+	default: // the new timeline has no commits, and the old one ends at the elected position
+		s.Timeline, s.End, s.Before = e.Elected.Timeline, e.Elected.LSN, s.Before[:len(s.Before)-1]
+	}
+	return s
+}
+
+func setClaims(s *backup.Scene, st *cluster.State) {
+	s.Epoch, s.Folder, s.Claiming = st.Epoch().Epoch, st.ArchiveFolder, st.Level >= cluster.LevelClaims
+	for _, c := range st.Claims {
+		s.Claims = append(s.Claims, c.Token)
+	}
+}
+
+// lastAsWriter returns the last state in which this node wrote to the repository, given the previous result and the
+// current state. It returns nil if another node has written since.
+func lastAsWriter(before *backup.Scene, now backup.Scene) *backup.Scene {
+	switch {
+	case now.Follows, now.Primary && now.Told.Doubt:
+		return nil
+	case now.Primary && now.Told.Sent != 0:
+		return &now
+	}
+	return before
+}

@@ -1,0 +1,211 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package archive
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/pgquorum/pgquorum/backup"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/internal/entrypoint/subprocess"
+	"github.com/pgquorum/pgquorum/pgctl"
+	"github.com/pgquorum/pgquorum/pgctl/proc"
+)
+
+// Args are the arguments that make pgquorum run as the backup child.
+var Args = []string{"archive"}
+
+// childConfig is the first line that the child receives. Each later line is a cluster state, and the child sends
+// cluster.Archive lines back.
+type childConfig struct {
+	backup.Setup
+	StateDir, BinDir    string
+	Major               int // of the programs in BinDir
+	LogLevel, LogFormat string
+	EndLimit            time.Duration
+}
+
+// Keeper supervises the backup child process. Look returns the current cluster state.
+type Keeper struct {
+	Config   *config.Config
+	Postgres *pgctl.Options
+	Major    int // of the image's Postgres
+	Children *proc.Children
+	Log      *slog.Logger
+	Look     func() backup.Scene
+	Last     func() backup.Scene   // the final state, after the node has stopped; may be nil
+	Tell     func(cluster.Archive) // receives the child's status, corrected for stalls
+
+	mu      sync.Mutex
+	control *os.File
+	child   *proc.Child
+	kill    func() error // kills the child
+	sent    []byte       // the last state sent; nil: the child has just started
+
+	statusMu sync.Mutex // serialises the calls of Tell
+	status   cluster.Archive
+	stall    stallDetector
+}
+
+const stateInterval = time.Second
+
+// Run returns when ctx has ended, and the child has archived the last WAL or given up.
+func (k *Keeper) Run(ctx context.Context) {
+	keep, end := context.WithCancel(context.WithoutCancel(ctx))
+	var last backup.Scene
+	var deadline time.Time
+	go func() {
+		defer end()
+		tick := time.NewTicker(stateInterval)
+		defer tick.Stop()
+		var wrote *backup.Scene
+		for ctx.Err() == nil {
+			state := k.Look()
+			k.sendState(state)
+			k.checkStall(state, time.Now())
+			wrote = lastAsWriter(wrote, state)
+			select {
+			case <-ctx.Done():
+			case <-tick.C:
+			}
+		}
+		if k.Last != nil {
+			last, deadline = k.Last(), time.Now().Add(k.finalArchiveTimeout()+killMargin)
+			last.Wrote = wrote
+			k.sendState(last)
+		}
+	}()
+	subprocess.Keep(keep, k.Log, "backups", k.startChild, k.finalArchiveTimeout()+killMargin)
+	if !last.Elected && last.Wrote == nil {
+		return
+	}
+	if err := k.archiveFinalWAL(last, deadline); err != nil {
+		k.Log.Warn(notArchived, "err", err)
+	}
+}
+
+// killMargin lets a child log its timeout before it is killed.
+const killMargin = 2 * time.Second
+
+// archiveFinalWAL ensures that a child receives the final state and exits by itself, having logged the result. A
+// switchover or an expired lease kills the child along with Postgres, so a new one may be needed.
+func (k *Keeper) archiveFinalWAL(last backup.Scene, deadline time.Time) error {
+	text, err := json.Marshal(last)
+	if err != nil {
+		return err
+	}
+	for tries := 0; k.child == nil || !k.child.Exit().OK() || !bytes.Equal(k.sent, text); tries++ {
+		if tries == 3 || !time.Now().Before(deadline) {
+			return errors.New("the backup process hangs or keeps exiting")
+		}
+		child, err := k.startChild()
+		if err != nil {
+			return err
+		}
+		k.sendState(last)
+		select {
+		case <-child.Done():
+		case <-time.After(time.Until(deadline)):
+			_ = child.Kill()
+			<-child.Done()
+		}
+	}
+	return nil
+}
+
+func (k *Keeper) finalArchiveTimeout() time.Duration {
+	return max(finalArchiveTimeout, k.Config.StopTimeout)
+}
+
+func (k *Keeper) startChild() (*proc.Child, error) {
+	program, err := os.Executable()
+	if err != nil {
+		return nil, fmt.Errorf("start the backups: %w", err)
+	}
+	cfg, pg := k.Config, k.Postgres
+	ours, theirs, err := subprocess.Pair(childConfig{
+		Setup: backup.Setup{
+			Address: cfg.Backup, Credentials: credentials(cfg), Keep: cfg.BackupKeep, Cluster: cfg.Cluster,
+			Node:    string(pg.Node),
+			DataDir: pg.DataDir, TrialDir: filepath.Join(pg.StateDir, "trial"),
+			CopyFile: filepath.Join(pg.StateDir, "backups-refused"), Program: program,
+			VolumeFile: filepath.Join(pg.StateDir, "backups-volume"), NoTrial: !cfg.BackupTrial,
+		},
+		StateDir: pg.StateDir, BinDir: pg.BinDir, Major: k.Major, LogLevel: cfg.LogLevel, LogFormat: cfg.LogFormat,
+		EndLimit: k.finalArchiveTimeout(),
+	})
+	if err != nil {
+		return nil, fmt.Errorf("start the backups: %w", err)
+	}
+	defer theirs.Close()
+	var env []string
+	for _, kv := range pg.Env {
+		if !strings.HasPrefix(kv, "POSTGRES_PASSWORD") {
+			env = append(env, kv)
+		}
+	}
+	spec, err := subprocess.Spec(Args, env, theirs)
+	if err != nil {
+		return nil, fmt.Errorf("start the backups: %w", err)
+	}
+	child, err := k.Children.Start(spec)
+	if err != nil {
+		_ = ours.Close()
+		return nil, err
+	}
+	k.mu.Lock()
+	_ = k.control.Close() // of the previous child
+	k.control, k.child, k.kill, k.sent = ours, child, child.Kill, nil
+	k.mu.Unlock()
+	go k.relayStatus(ours)
+	return child, nil
+}
+
+// relayStatus forwards the child's status reports.
+func (k *Keeper) relayStatus(control *os.File) {
+	for lines := bufio.NewScanner(control); lines.Scan(); {
+		var status cluster.Archive
+		if err := json.Unmarshal(lines.Bytes(), &status); err == nil {
+			k.setStatus(status)
+		}
+	}
+}
+
+func (k *Keeper) setStatus(status cluster.Archive) {
+	k.statusMu.Lock()
+	defer k.statusMu.Unlock()
+	k.status = status
+	k.Tell(k.stall.amend(status))
+}
+
+// sendState sends the cluster state to the child if it has changed.
+func (k *Keeper) sendState(state backup.Scene) {
+	text, err := json.Marshal(state)
+	if err != nil {
+		return
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.control == nil || bytes.Equal(text, k.sent) {
+		return
+	}
+	_ = k.control.SetWriteDeadline(time.Now().Add(stateInterval))
+	if _, err := k.control.Write(append(text, '\n')); err != nil { // the child is dead or not reading: replace it
+		_, _ = k.kill(), k.control.Close()
+		k.control = nil
+		return
+	}
+	k.sent = text
+}

@@ -1,0 +1,41 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package walarchive
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/durable"
+)
+
+const stateFile = "archived.json"
+
+// Stored returns the archive progress that a node last saved. The zero value, also returned for a corrupt file, makes
+// the node archive all its WAL again.
+func Stored(stateDir string) (a cluster.Archived) {
+	text, err := os.ReadFile(filepath.Join(stateDir, stateFile))
+	if err != nil || json.Unmarshal(text, &a) != nil {
+		return cluster.Archived{}
+	}
+	return a
+}
+
+func (k *Keeper) saveProgress() error {
+	if k.archived == k.stored {
+		return nil
+	}
+	path := filepath.Join(k.stateDir, stateFile)
+	text, err := json.Marshal(k.archived)
+	if k.archived == (cluster.Archived{}) {
+		err = durable.Remove(path)
+	} else if err == nil {
+		err = durable.WriteFile(path, text)
+	}
+	if err == nil {
+		k.stored = k.archived
+	}
+	return err
+}
