@@ -4,7 +4,7 @@ package agent
 
 import "github.com/pgquorum/pgquorum/cluster"
 
-// ArchivedSeen tells how the archive of the user's archive_command is. The machine only publishes it (PROTOCOL 12.13).
+// ArchivedSeen reports the state of the archive of the user's archive_command. The machine only publishes it (PROTOCOL 12.13).
 type ArchivedSeen struct {
 	Archived *cluster.Archived // nil: archive_mode is off
 	Trouble  string

@@ -24,23 +24,23 @@ type backupState struct {
 	BackupSettings
 	asked int // how often an operator has asked for a base backup
 
-	takeover *order
-	move     cluster.MoveArchive // what that order proposes
+	takeover *pendingRequest
+	move     cluster.MoveArchive // what that request proposes
 
 	founded  bool // this node was a member before the cluster had data
 	madeData bool // and has made them
 }
 
-// backupOrdered has the primary order a base backup.
-func (m *Machine) backupOrdered(from cluster.Incarnation, r cluster.Request) {
+// handleBackup has the primary request a base backup.
+func (m *Machine) handleBackup(from cluster.Incarnation, r cluster.Request) {
 	switch {
 	case !m.opt.Archive:
 		m.refuse(from, r, "PGQUORUM_BACKUP is not set on "+string(m.opt.Name)+", or is off")
 	case r.TakeOver && m.st.Level < cluster.LevelClaims:
 		m.refuse(from, r, "some nodes run an older version, which does not know --take-over: update them first")
-	case !m.serves() && m.passedOn(from, r):
+	case !m.serves() && m.forwardToPrimary(from, r):
 	case !m.serves():
-		m.refuse(from, r, noneServing)
+		m.refuse(from, r, msgNoPrimary)
 	case !r.TakeOver && m.archive.Trouble != "": // no reason to refuse: the backup may be the remedy
 		m.beginBackup(from, r, "a base backup begins", ". It may fail, because there is TROUBLE: "+m.archive.Trouble)
 	case !r.TakeOver:
@@ -50,7 +50,7 @@ func (m *Machine) backupOrdered(from cluster.Incarnation, r cluster.Request) {
 	case !m.archive.Doubt:
 		m.refuse(from, r, "the primary has found no sign of another cluster in its backups, so there is nothing to take over: leave out --take-over")
 	default:
-		m.backups.takeover = &order{Request: r, from: from, began: m.now}
+		m.backups.takeover = &pendingRequest{Request: r, from: from, began: m.now}
 		// The id of a boot is random, so a cluster and its copy choose different folders.
 		to := fmt.Sprintf("%08x", uint32(m.opt.Boot.ID+m.applied))
 		m.backups.move = cluster.MoveArchive{Epoch: m.epoch(), From: m.st.ArchiveFolder, To: to}
@@ -77,9 +77,9 @@ func (m *Machine) backupStep() {
 	case o == nil:
 	case m.st.ArchiveFolder == b.move.To:
 		b.takeover = nil
-		m.tell("the backups go on in a new folder, by an operator's order; the old folder stays as it is")
+		m.logInfo("the backups go on in a new folder, by an operator's order; the old folder stays as it is")
 		m.beginBackup(o.from, o.Request, "the backups go on in a new folder, and the old one stays as it is. A base backup begins", "")
-	case m.now > o.began+answerWait:
+	case m.now > o.began+requestTimeout:
 		b.takeover = nil
 		m.answer(o.from, cluster.Response{ID: o.ID, Msg: "no majority of the nodes has confirmed the takeover; it may still happen: see pgquorum status"})
 	default:
@@ -87,8 +87,8 @@ func (m *Machine) backupStep() {
 	}
 }
 
-// tellBackups adds what concerns backups and restores to a status.
-func (m *Machine) tellBackups(s *cluster.Status) {
+// addBackupStatus adds what concerns backups and restores to a status.
+func (m *Machine) addBackupStatus(s *cluster.Status) {
 	if m.restoreIgnored() {
 		s.Advice = append(s.Advice, "PGQUORUM_RESTORE has no effect on this node, because the cluster already had data. If you expected a restore now, "+
 			"these are the old data: begin again, with new volumes for all nodes. If it was done earlier, take the setting out")

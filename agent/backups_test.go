@@ -11,24 +11,24 @@ import (
 
 // TestBackupsMissing: a primary without PGQUORUM_BACKUP among nodes with it is in trouble, and so is any node that has lost it (PROTOCOL 19.15).
 func TestBackupsMissing(t *testing.T) {
-	expect := func(l *lab, want string) {
+	expect := func(l *harness, want string) {
 		t.Helper()
 		if s := l.m.Status(); !strings.Contains(s.Trouble, want) || (s.Trouble != "") != (want != "") || s.BackupsExpected != (want != "") {
 			t.Errorf("trouble %q, expected %t; want %q", s.Trouble, s.BackupsExpected, want)
 		}
 	}
-	p := serving(t)
+	p := newPrimary(t)
 	expect(p, "")
-	p.from(2, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Streaming: true, Known: true, Archive: &cluster.Archive{}}})
+	p.receive(2, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Streaming: true, Known: true, Archive: &cluster.Archive{}}})
 	expect(p, "the primary has no PGQUORUM_BACKUP")
-	l := newLab(t, 2, healthy(), nil)
+	l := newHarness(t, 2, healthyState(), nil)
 	l.step(BackupSettings{Lost: true})
 	expect(l, "was set on this node and is missing now")
 }
 
 // TestRestoreIgnored: the status says so if PGQUORUM_RESTORE is set and the data came another way.
 func TestRestoreIgnored(t *testing.T) {
-	blank := healthy()
+	blank := healthyState()
 	blank.Phase, blank.Epochs = cluster.PhaseBlank, nil
 	for _, c := range []struct {
 		name  string
@@ -40,14 +40,14 @@ func TestRestoreIgnored(t *testing.T) {
 		{"the founder restores", 1, blank, cluster.DiskEmpty, false},
 		{"the founder has adopted data", 1, blank, cluster.DiskPresent, true},
 		{"it copies what the founder restores", 2, blank, cluster.DiskEmpty, false},
-		{"an empty volume joins old data", 2, healthy(), cluster.DiskEmpty, true},
+		{"an empty volume joins old data", 2, healthyState(), cluster.DiskEmpty, true},
 	} {
-		l := newLab(t, c.self, c.first, nil)
+		l := newHarness(t, c.self, c.first, nil)
 		l.step(BackupSettings{Restore: true})
-		if l.task(TaskLook) != nil {
-			l.done(TaskLook, Result{Disk: c.disk})
+		if l.latestTask(TaskLook) != nil {
+			l.finishTask(TaskLook, Result{Disk: c.disk})
 		}
-		l.step(Applied{Index: 200, State: healthy()})
+		l.step(Applied{Index: 200, State: healthyState()})
 		if advice := strings.Join(l.m.Status().Advice, " "); strings.Contains(advice, "PGQUORUM_RESTORE has no effect") != c.want {
 			t.Errorf("%s: %q", c.name, advice)
 		}
@@ -56,7 +56,7 @@ func TestRestoreIgnored(t *testing.T) {
 
 // TestBackupOrdered: the answer says that nothing is saved yet. A takeover needs a doubt, and is answered when it is committed.
 func TestBackupOrdered(t *testing.T) {
-	l := serving(t)
+	l := newPrimary(t)
 	l.m.opt.Archive = true
 	answer := func() (r cluster.Response) {
 		for _, a := range l.out {

@@ -18,36 +18,36 @@ func TestCloneOfAStandby(t *testing.T) {
 	at := cluster.Position{Timeline: 2, LSN: 0x3000000}
 	primary := cluster.Status{Role: cluster.RoleServing, Epoch: 2, Known: true, Position: at, Port: 5432, Serving: true, Checkpoint: true}
 	standby := cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Known: true, Streaming: true, Position: at, Port: 5433}
-	empty := func(s cluster.Status) *lab {
-		st := healthy()
+	empty := func(s cluster.Status) *harness {
+		st := healthyState()
 		st.D.Set = []cluster.Incarnation{1, 3}
-		l := newLab(t, 2, st, nil)
-		l.from(1, cluster.Envelope{Status: &primary})
-		l.from(3, cluster.Envelope{Status: &s})
-		l.done(TaskLook, Result{Disk: cluster.DiskEmpty})
+		l := newHarness(t, 2, st, nil)
+		l.receive(1, cluster.Envelope{Status: &primary})
+		l.receive(3, cluster.Envelope{Status: &s})
+		l.finishTask(TaskLook, Result{Disk: cluster.DiskEmpty})
 		return l
 	}
 	l := empty(standby)
-	c := l.task(TaskClone)
+	c := l.latestTask(TaskClone)
 	if c == nil || c.Host != "c" || c.Port != 5433 {
 		t.Fatalf("rule %s, clone %+v", l.m.rule, c)
 	}
 	l.step(Done{ID: c.ID, Err: errors.New("the standby was promoted during online backup")})
-	l.now += retryMost
-	l.from(1, cluster.Envelope{Status: &primary})
-	l.from(3, cluster.Envelope{Status: &standby})
+	l.now += maxRetryDelay
+	l.receive(1, cluster.Envelope{Status: &primary})
+	l.receive(3, cluster.Envelope{Status: &standby})
 	l.step(Tick{})
-	l.done(TaskLook, Result{Disk: cluster.DiskEmpty})
-	l.now += retryMost
-	l.from(1, cluster.Envelope{Status: &primary})
-	l.from(3, cluster.Envelope{Status: &standby})
-	if again := l.task(TaskClone); again.ID == c.ID || again.Host != "a" {
+	l.finishTask(TaskLook, Result{Disk: cluster.DiskEmpty})
+	l.now += maxRetryDelay
+	l.receive(1, cluster.Envelope{Status: &primary})
+	l.receive(3, cluster.Envelope{Status: &standby})
+	if again := l.latestTask(TaskClone); again.ID == c.ID || again.Host != "a" {
 		t.Fatalf("after a failure: rule %s, %+v", l.m.rule, again)
 	}
 	if s := l.m.Status(); s.Trouble == "" {
 		t.Error("the failure is not told")
 	}
-	l.step(Progress{ID: l.task(TaskClone).ID, Note: "1 of 23 MB"})
+	l.step(Progress{ID: l.latestTask(TaskClone).ID, Note: "1 of 23 MB"})
 	if s := l.m.Status(); s.Trouble != "" {
 		t.Errorf("the copy goes on, and it is called trouble: %s", s.Trouble)
 	}
@@ -66,7 +66,7 @@ func TestCloneOfAStandby(t *testing.T) {
 	} {
 		s := standby
 		change(&s)
-		if c := empty(s).task(TaskClone); c == nil || c.Host != "a" {
+		if c := empty(s).latestTask(TaskClone); c == nil || c.Host != "a" {
 			t.Errorf("a standby that is %s: %+v", what, c)
 		}
 	}
@@ -83,10 +83,10 @@ func TestLargeCopy(t *testing.T) {
 		TaskClone:  {Disk: cluster.DiskEmpty},
 		TaskRewind: {Disk: cluster.DiskPresent, System: 7, DiskTL: 1, HighestTL: 1, Known: true, Position: cluster.Position{Timeline: 1, LSN: 0x2000}},
 	} {
-		l := newLab(t, 2, healthy(), nil)
+		l := newHarness(t, 2, healthyState(), nil)
 		// takesLong ends a task as the loop does: with an error, if its limit comes first.
 		takesLong := func(k TaskKind, r Result) {
-			task := l.task(k)
+			task := l.latestTask(k)
 			if task == nil {
 				t.Fatalf("%s: no task %s; rule %s: %s", kind, k, l.m.rule, l.m.decision.Why)
 			}
@@ -95,16 +95,16 @@ func TestLargeCopy(t *testing.T) {
 				end = Done{ID: task.ID, Err: context.DeadlineExceeded}
 			}
 			l.now += min(long, task.Limit)
-			l.from(1, cluster.Envelope{Status: &primary})
+			l.receive(1, cluster.Envelope{Status: &primary})
 			l.step(Tick{})
-			if l.step(end); l.m.node.failed != "" || l.task(TaskKill) != nil {
-				t.Fatalf("%s: the task %s is cut off: %s", kind, k, l.m.node.failed)
+			if l.step(end); l.m.node.taskFailure != "" || l.latestTask(TaskKill) != nil {
+				t.Fatalf("%s: the task %s is cut off: %s", kind, k, l.m.node.taskFailure)
 			}
 		}
-		l.from(1, cluster.Envelope{Status: &primary})
-		l.done(TaskLook, data)
+		l.receive(1, cluster.Envelope{Status: &primary})
+		l.finishTask(TaskLook, data)
 		takesLong(kind, copied)
-		l.from(1, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 2, Timeline: 2, Port: 5432, App: "b.e2"}})
+		l.receive(1, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 2, Timeline: 2, Port: 5432, App: "b.e2"}})
 		takesLong(TaskRecovery, Result{})
 		if !l.m.pg.Running {
 			t.Errorf("%s: the copy does not run; rule %s: %s", kind, l.m.rule, l.m.decision.Why)
@@ -116,10 +116,10 @@ func TestLargeCopy(t *testing.T) {
 // acknowledged (PROTOCOL 8.4).
 func TestFloorAfterAFailedRewind(t *testing.T) {
 	primary := cluster.Status{Role: cluster.RoleServing, Epoch: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}, Port: 5432, Serving: true, Checkpoint: true}
-	l := newLab(t, 2, healthy(), nil)
-	l.from(1, cluster.Envelope{Status: &primary})
-	l.done(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 1, HighestTL: 1, Known: true, Position: cluster.Position{Timeline: 1, LSN: 0x2000}})
-	rewind := l.task(TaskRewind)
+	l := newHarness(t, 2, healthyState(), nil)
+	l.receive(1, cluster.Envelope{Status: &primary})
+	l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 1, HighestTL: 1, Known: true, Position: cluster.Position{Timeline: 1, LSN: 0x2000}})
+	rewind := l.latestTask(TaskRewind)
 	if rewind == nil || rewind.Floor.LSN == 0 {
 		t.Fatalf("rewind %+v; rule %s: %s", rewind, l.m.rule, l.m.decision.Why)
 	}
@@ -127,10 +127,10 @@ func TestFloorAfterAFailedRewind(t *testing.T) {
 	if l.m.node.floor != rewind.Floor {
 		t.Errorf("the floor on the volume is %s, the one that counts %s", rewind.Floor, l.m.node.floor)
 	}
-	l.now += retryMost
-	l.from(1, cluster.Envelope{Status: &primary})
-	l.done(TaskLook, Result{Disk: cluster.DiskInterrupted})
-	if clone := l.task(TaskClone); clone == nil || clone.Floor.Compare(rewind.Floor) < 0 {
+	l.now += maxRetryDelay
+	l.receive(1, cluster.Envelope{Status: &primary})
+	l.finishTask(TaskLook, Result{Disk: cluster.DiskInterrupted})
+	if clone := l.latestTask(TaskClone); clone == nil || clone.Floor.Compare(rewind.Floor) < 0 {
 		t.Errorf("the floor was %s; clone %+v; rule %s: %s", rewind.Floor, clone, l.m.rule, l.m.decision.Why)
 	}
 }
@@ -139,11 +139,11 @@ func TestFloorAfterAFailedRewind(t *testing.T) {
 // A standby may lack them, although it is as far as the primary was when it last told. So the node clones the primary (PROTOCOL 8.4).
 func TestFloorWithoutData(t *testing.T) {
 	at := cluster.Position{Timeline: 2, LSN: 0x3000}
-	l := newLab(t, 2, healthy(), nil)
-	l.from(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Epoch: 2, Known: true, Position: at, Port: 5432, Serving: true, Checkpoint: true}})
-	l.from(3, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Known: true, Streaming: true, Position: at, Port: 5432}})
-	l.done(TaskLook, Result{Disk: cluster.DiskEmpty})
-	if clone := l.task(TaskClone); clone == nil || clone.Host != "a" || clone.Floor != at {
+	l := newHarness(t, 2, healthyState(), nil)
+	l.receive(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Epoch: 2, Known: true, Position: at, Port: 5432, Serving: true, Checkpoint: true}})
+	l.receive(3, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Known: true, Streaming: true, Position: at, Port: 5432}})
+	l.finishTask(TaskLook, Result{Disk: cluster.DiskEmpty})
+	if clone := l.latestTask(TaskClone); clone == nil || clone.Host != "a" || clone.Floor != at {
 		t.Errorf("clone %+v; rule %s: %s", clone, l.m.rule, l.m.decision.Why)
 	}
 }

@@ -17,7 +17,7 @@ import (
 // TestCompare: a node compares versions once it is well and the epoch has settled. It tells what it found, looks again soon
 // while there are differences, and never looks during an election (PROTOCOL 5.4.e).
 func TestCompare(t *testing.T) {
-	l := following(t)
+	l := newStandby(t)
 	look := func(after time.Duration) bool {
 		l.now += after
 		l.step(Tick{})
@@ -26,32 +26,32 @@ func TestCompare(t *testing.T) {
 	if look(0) {
 		t.Fatal("it looks while the epoch begins")
 	}
-	if !look(differFirst) {
+	if !look(imageCheckDelay) {
 		t.Fatal("it does not look")
 	}
-	l.done(TaskCompare, Result{Differs: []string{"1", "2", "3", "4", "5", "6"}})
-	if s := l.m.Status(); len(s.Differs) != differTold {
+	l.finishTask(TaskCompare, Result{Differs: []string{"1", "2", "3", "4", "5", "6"}})
+	if s := l.m.Status(); len(s.Differs) != maxStatusItems {
 		t.Errorf("the status tells %v", s.Differs)
 	}
-	if look(differAgain/2) || !look(differAgain/2) {
+	if look(imageRecheckInterval/2) || !look(imageRecheckInterval/2) {
 		t.Error("with a difference it looks again after another time")
 	}
-	l.step(Done{ID: l.task(TaskCompare).ID, Err: errors.New("no answer")})
+	l.step(Done{ID: l.latestTask(TaskCompare).ID, Err: errors.New("no answer")})
 	if len(l.m.image.found) != 6 {
 		t.Error("a look that failed took away what was known")
 	}
-	if !look(differAgain) {
+	if !look(imageRecheckInterval) {
 		t.Error("it does not try again")
 	}
-	id := l.task(TaskCompare).ID
+	id := l.latestTask(TaskCompare).ID
 	ended := func() bool { return slices.Contains(l.all, Action(Cancel{ID: id})) }
 	l.step(Observed{PG: Facts{Running: true, WantsWAL: true}})
-	l.now += silence
+	l.now += minSilenceTimeout
 	l.step(Tick{})
 	if l.m.rule != "R580" || ended() {
 		t.Errorf("rule %s; a standby that looks for its upstream, as after each change of the durability set, must not end a look", l.m.rule)
 	}
-	l.elect(cluster.CauseOperator)
+	l.beginElection(cluster.CauseOperator)
 	if !ended() {
 		t.Error("it looks beside an election")
 	}
@@ -68,22 +68,22 @@ func TestCompare(t *testing.T) {
 // TestNotCopied: only the primary tells what standbys do not have. It looks soon after it began to serve, and logs it once.
 func TestNotCopied(t *testing.T) {
 	found := Result{NotCopied: []string{"indexes"}}
-	l := following(t)
-	l.now += differFirst
+	l := newStandby(t)
+	l.now += imageCheckDelay
 	l.step(Tick{})
-	l.done(TaskCompare, found)
+	l.finishTask(TaskCompare, found)
 	if s := l.m.Status(); s.NotCopied != nil {
 		t.Errorf("a standby tells %v", s.NotCopied)
 	}
-	l = serving(t)
+	l = newPrimary(t)
 	l.m.image.next = time.Hour // it has compared as a standby
-	l.m.admitted()
-	for _, after := range []time.Duration{differFirst, differAgain} {
+	l.m.onAdmitted()
+	for _, after := range []time.Duration{imageCheckDelay, imageRecheckInterval} {
 		for end := l.now + after + time.Second; l.now < end; l.now += 100 * time.Millisecond {
-			l.facts(2, 3)
-			l.grants()
+			l.observeSenders(2, 3)
+			l.grantLeases()
 		}
-		l.done(TaskCompare, found)
+		l.finishTask(TaskCompare, found)
 	}
 	logged := 0
 	for _, a := range l.all {
@@ -98,36 +98,36 @@ func TestNotCopied(t *testing.T) {
 
 // TestCompareFailedSlowly: one slow failure on a busy machine does not stay in the status for long.
 func TestCompareFailedSlowly(t *testing.T) {
-	l := following(t)
-	l.now += differFirst
+	l := newStandby(t)
+	l.now += imageCheckDelay
 	l.step(Tick{})
 	l.now += 5 * time.Second
-	l.step(Done{ID: l.task(TaskCompare).ID, Err: errors.New("connection reset")})
-	if next := l.m.image.next - l.now; next > differAgain {
+	l.step(Done{ID: l.latestTask(TaskCompare).ID, Err: errors.New("connection reset")})
+	if next := l.m.image.next - l.now; next > imageRecheckInterval {
 		t.Errorf("again after %s", next)
 	}
 }
 
 // TestCompareManyDatabases: a comparison that took long is not repeated soon.
 func TestCompareManyDatabases(t *testing.T) {
-	l := following(t)
-	l.now += differFirst
+	l := newStandby(t)
+	l.now += imageCheckDelay
 	l.step(Tick{})
 	l.now += 10 * time.Second
-	l.done(TaskCompare, Result{Differs: []string{"x"}})
-	if next := l.m.image.next - l.now; next < differShare*10*time.Second {
+	l.finishTask(TaskCompare, Result{Differs: []string{"x"}})
+	if next := l.m.image.next - l.now; next < imageCheckPauseFactor*10*time.Second {
 		t.Errorf("again after %s", next)
 	}
 }
 
 // TestCompareFails: a node that cannot compare says so, until it can. One quick failure is no news: Postgres may just be starting.
 func TestCompareFails(t *testing.T) {
-	l := following(t)
+	l := newStandby(t)
 	says := func(takes time.Duration, err error) bool {
-		l.now = max(l.now+differFirst, l.m.image.next)
+		l.now = max(l.now+imageCheckDelay, l.m.image.next)
 		l.step(Tick{})
 		l.now += takes
-		l.step(Done{ID: l.task(TaskCompare).ID, Err: err})
+		l.step(Done{ID: l.latestTask(TaskCompare).ID, Err: err})
 		return slices.ContainsFunc(l.m.Status().Advice, func(s string) bool { return strings.HasPrefix(s, "could not compare") && strings.Contains(s, "shop") })
 	}
 	err := errors.New("look into database shop: no answer")

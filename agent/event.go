@@ -108,19 +108,19 @@ type (
 	StopAsked struct{}
 )
 
-// ErrHalfStarted is the error of a task that restarts Postgres, and has not seen it ready: it may run or not.
+// ErrHalfStarted is the error of a task that restarted Postgres and did not see it ready: it may or may not be running.
 var ErrHalfStarted = errors.New("postgres was to be started again, and is not ready in time")
 
-// ErrNeedsWAL is the error of a start in recovery that cannot end without an upstream.
+// ErrNeedsWAL is the error of a standby that cannot reach consistency without WAL from an upstream.
 var ErrNeedsWAL = errors.New("it gets WAL of the primary first")
 
-// ErrSourceAway is the error of a rewind whose source could not be reached: it is tried again, if the data are still whole.
+// ErrSourceAway is the error of a rewind whose source is unreachable. The rewind is retried if the data are still intact.
 var ErrSourceAway = errors.New("it is tried again")
 
 // ErrOldDataKept is the error of a clone that would fit if the old data were deleted.
 var ErrOldDataKept = errors.New("enlarge the volume, or delete them with `pgquorum make-room` on this node (docs/runbook.md, \"No room for a copy\")")
 
-// ErrNoRoom is the error of a clone that would not fit without them either, by the size that was measured last.
+// ErrNoRoom is the error of a clone that would not fit even without the old data, by the last measured size.
 var ErrNoRoom = errors.New("if you have made the database smaller, `pgquorum make-room` on this node tries again: it DELETES the old data if the copy fits then")
 
 func (Tick) event()            {}
@@ -148,7 +148,7 @@ func (WatchdogChanged) event() {}
 func (Requested) event()       {}
 func (StopAsked) event()       {}
 
-// Facts are what is known about the running Postgres.
+// Facts are the result of polling the running Postgres.
 type Facts struct {
 	Running   bool
 	ReadWrite bool
@@ -160,14 +160,14 @@ type Facts struct {
 	Paused    bool // somebody has paused replay
 	Senders   []cluster.Sender
 	Stuck     time.Duration // how long commits have waited without progress
-	Mute      time.Duration // how long it has answered nothing
-	Hung      time.Duration // how long its disk has answered nothing
-	Shut      time.Duration // how long nobody new has got a session, because the postmaster hangs
+	Mute      time.Duration // how long it has not answered a poll
+	Hung      time.Duration // how long its disk has not responded
+	Shut      time.Duration // how long the postmaster has accepted no connection because it hangs
 	Image     int           // major version in the image
 	Data      int           // and of the data
 
-	Cancelled   int    // waits for standbys that clients have cancelled since the last look
-	CancelledBy string // the last one: who; empty: not known
+	Cancelled   int    // waits for synchronous replication that clients cancelled since the last poll
+	CancelledBy string // the client of the last one; empty: unknown
 }
 
 // Action is something that the shell has to do.
@@ -276,8 +276,8 @@ const (
 	TaskMakeNew      TaskKind = "make_new"         // make an empty data directory for an upgrade (20.4)
 )
 
-// inWords is what an operator reads while a task is under way. Those that run beside others are not shown.
-var inWords = map[TaskKind]string{
+// taskDescriptions are shown in the status while a task runs. Background tasks are not shown.
+var taskDescriptions = map[TaskKind]string{
 	TaskKill: "ending Postgres at once", TaskStop: "stopping Postgres", TaskFence: "disconnecting from the last primary",
 	TaskLook: "reading the data directory", TaskInit: "making the new database", TaskPrepare: "preparing the data for the cluster",
 	TaskRecovery: "starting Postgres as a standby", TaskPrimary: "starting Postgres as the primary",
@@ -287,8 +287,8 @@ var inWords = map[TaskKind]string{
 	TaskUpgrade: "upgrading the data", TaskInstall: "putting the upgraded data in place",
 }
 
-// beside reports whether a task of this kind runs beside others.
-func (k TaskKind) beside() bool {
+// isBackground reports whether a task of this kind may run concurrently with others.
+func (k TaskKind) isBackground() bool {
 	switch k {
 	case TaskCheckAttach, TaskWatchFlush, TaskKeepHouse, TaskFirstChkpt, TaskConfirmClone, TaskResume, TaskCloseGate, TaskOpenGate, TaskMakeBallast, TaskMakeRoom, TaskWrites, TaskCompare, TaskFate, TaskRehearse, TaskMakeNew, TaskDropOther, TaskAnalyze:
 		return true
@@ -297,7 +297,7 @@ func (k TaskKind) beside() bool {
 	}
 }
 
-// Settings are those of Postgres that the cluster decides.
+// Settings are the Postgres settings that the cluster decides.
 type Settings struct {
 	Names   []string
 	K       int
@@ -322,31 +322,31 @@ type Task struct {
 	Port      int
 	App       string              // the sync name for this standby
 	Slot      string              // whose WAL sender is ended by a TaskCheckAttach
-	Slots     []string            // TaskHandover: whose WAL senders are kept; TaskKeepHouse: see slotState.ask
+	Slots     []string            // TaskHandover: whose WAL senders are kept; TaskKeepHouse: see slotsToCheck
 	Peer      cluster.Incarnation // TaskCheckAttach: who asks to attach; TaskUpgrade: who has upgraded the data already
 	Claim     cluster.Position    // TaskCheckAttach: where its WAL ends
 	CatchUp   bool                // TaskCheckAttach, TaskOrder: it is for a catch-up
 	Members   []cluster.Place     // for whom WAL is kept (12.4)
 	System    cluster.SystemID
-	Keep      bool // TaskClone, TaskInstall: the data that are replaced stay beside the new ones: they are the way back (20.7)
+	Keep      bool // TaskClone, TaskInstall: keep the replaced data directory for a rollback (20.7)
 	Standby   bool // TaskCloseGate: Postgres keeps the settings of a standby
 	GivenUp   bool // TaskClone: the old data may be deleted first, if the copy does not fit beside them (8.5.a)
 	Lineage   cluster.History
 	Floor     cluster.Position
 	Fork      cluster.LSN   // TaskRewind, TaskClone: where the histories diverge, if that is known. TaskCheckAttach: the elected end
-	WentOn    cluster.Epoch // likewise: the first epoch without what this node has behind it
-	Lossy     bool          // likewise: commits behind it may have been acknowledged
+	WentOn    cluster.Epoch // likewise: the first epoch that lacks this node's WAL after Fork
+	Lossy     bool          // likewise: commits after Fork may have been acknowledged
 	Primary   bool          // TaskKeepHouse, TaskCompare: this is the primary; TaskRecovery: it is promoted next
-	Patience  time.Duration // TaskStop: how long sessions may take to end by themselves
+	Patience  time.Duration // TaskStop: how long a smart shutdown waits for sessions to end
 	Shutdown  time.Duration // TaskStop: how long Postgres may take after that, if it is more than ShutdownLimit
 	LetGo     bool          // TaskPromote, TaskPrimary, TaskOrder: delete the ballast first (12.5)
-	Tight     bool          // TaskOrder, TaskKeepHouse: the disk is below its limit (12.2.b)
-	Checks    bool          // TaskCompare: another node has to check its indexes, for which the primary makes an extension
-	Rebuild   bool          // TaskCompare: an operator wants the indexes that are not in order to be rebuilt
-	Unopened  bool          // TaskWatchFlush: Postgres lets nobody in, so the files are read, once
+	Tight     bool          // TaskOrder, TaskKeepHouse: free space is below the limit (12.2.b)
+	Checks    bool          // TaskCompare: a standby has to check its indexes, so the primary creates amcheck
+	Rebuild   bool          // TaskCompare: an operator has requested a REINDEX of the misordered indexes
+	Unopened  bool          // TaskWatchFlush: Postgres accepts no connections yet, so the WAL files are read, once
 
-	Refuse bool             // TaskWrites: new writes
-	End    cluster.Sessions // TaskWrites
+	Refuse bool             // TaskWrites: make new transactions read-only
+	End    cluster.Sessions // TaskWrites: the sessions to terminate
 	Since  time.Duration    // TaskWrites: for how long writes have been refused
 
 	Request     cluster.Request // TaskFate: it is answered to Peer
@@ -355,12 +355,12 @@ type Task struct {
 
 // Result is what a task has found. Every task that looks at the disk fills in the first fields.
 type Result struct {
-	NoLocks bool // the task has failed because the table of locks is full (PROTOCOL 12.12)
+	NoLocks bool // the task failed because the shared lock table is full (PROTOCOL 12.12)
 
 	Disk       cluster.DiskKind
 	System     cluster.SystemID
 	DiskTL     cluster.Timeline // in the control file
-	Crashed    bool             // that does not say "shut down"
+	Crashed    bool             // the control file shows no clean shutdown
 	HighestTL  cluster.Timeline // in pg_wal
 	Base       cluster.History  // TaskPrepare: the timelines before the founder's
 	History    cluster.History  // of the newest timeline in the data; nil: not read
@@ -375,26 +375,26 @@ type Result struct {
 	NextXID    uint64           // TaskPromote
 	Barrier    cluster.LSN      // TaskSettle
 	Port       int              // of Postgres, if it runs
-	Kept       []cluster.Kept   // TaskKeepHouse
-	Hoard      string           // TaskKeepHouse: why WAL is kept for nobody
-	Barred     string           // TaskKeepHouse: what keeps other nodes from this Postgres
+	Kept       []cluster.Kept   // TaskKeepHouse: WAL retained for absent members
+	Hoard      string           // TaskKeepHouse: the inactive slot or failing archiver that retains WAL
+	Barred     string           // TaskKeepHouse: the setting that blocks replication from this node
 	NoLogin    string           // TaskKeepHouse: why pg_hba.conf rejects every client
 	Slots      []string         // TaskKeepHouse: on the primary, the logical slots that are to survive a failover
 	Ending     []string         // TaskKeepHouse: on the primary, the other logical slots
 	Unready    []string         // TaskKeepHouse: on a standby, the primary's slots that would not survive if it won
 	Decoding   bool             // TaskKeepHouse: wal_level allows logical slots
-	Full       string           // TaskKeepHouse: why no new client gets in
-	Holder     string           // TaskKeepHouse: who has most of them
+	Full       string           // TaskKeepHouse: why connection slots are exhausted
+	Holder     string           // TaskKeepHouse: the client that holds most of them
 	Ended      Exited           // of a task that failed: why Postgres ended meanwhile
 	Differs    []string         // TaskCompare
-	Lacks      bool             // TaskCompare: one of these is that what clients call is not there
-	Texts      cluster.Texts    // TaskCompare
+	Lacks      bool             // TaskCompare: the image lacks something that clients use
+	Texts      cluster.Texts    // TaskCompare: the result of the index check after a collation change
 	Rebuild    string           // TaskCompare: which indexes pgquorum reindex would rebuild; empty: none
 	Altered    []string         // TaskKeepHouse: see cluster.Status
 	Advice     []string         // TaskCompare, TaskKeepHouse: what could be done for the data
-	Weak       int              // TaskCompare: where synchronous_commit is lowered: so many roles, databases and functions
-	NotCopied  []string         // TaskCompare: what standbys do not have
+	Weak       int              // TaskCompare: how many roles, databases and functions lower synchronous_commit
+	NotCopied  []string         // TaskCompare: what is not replicated to standbys
 	Fate       cluster.Fate     // TaskFate
-	Beside     cluster.Upgraded // the complete data directory beside this one; zero: there is none
-	Note       string           // TaskRehearse: how it went
+	Beside     cluster.Upgraded // the alternate data directory, if it is complete; zero: none
+	Note       string           // TaskRehearse: the summary of the dry run
 }

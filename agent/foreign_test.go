@@ -16,8 +16,8 @@ func TestForeignTimeline(t *testing.T) {
 		control, end cluster.Timeline
 		foreign      bool
 	}{{2, 2, false}, {1, 1, false}, {2, 3, true}, {3, 3, true}, {2, 4, false}} {
-		l := newLab(t, 2, healthy(), nil)
-		l.done(TaskLook, Result{
+		l := newHarness(t, 2, healthyState(), nil)
+		l.finishTask(TaskLook, Result{
 			Disk: cluster.DiskPresent, System: 7, DiskTL: c.control, HighestTL: c.end, Known: true, Position: cluster.Position{Timeline: c.end, LSN: 0x3000},
 		})
 		if e := l.m.node.end; (e.quality == endForeign) != c.foreign || e.known() == c.foreign {
@@ -32,7 +32,7 @@ func TestForeignFloor(t *testing.T) {
 	at := func(tl cluster.Timeline, lsn cluster.LSN) cluster.Position {
 		return cluster.Position{Timeline: tl, LSN: lsn}
 	}
-	elected := healthy().Epochs[1].Elected
+	elected := healthyState().Epochs[1].Elected
 	for _, c := range []struct {
 		history cluster.History
 		floor   cluster.Position
@@ -42,8 +42,8 @@ func TestForeignFloor(t *testing.T) {
 		{cluster.History{{Timeline: 1, Switch: 0x2f00}}, elected}, // its WAL after the start of the epoch is void
 		{nil, at(2, 0x3000)},
 	} {
-		l := newLab(t, 2, healthy(), nil)
-		l.done(TaskLook, Result{
+		l := newHarness(t, 2, healthyState(), nil)
+		l.finishTask(TaskLook, Result{
 			Disk: cluster.DiskPresent, System: 7, DiskTL: 3, HighestTL: 3, Known: true, Position: at(3, 0x3000), History: c.history,
 		})
 		if got := l.m.newFloor(); got != c.floor {
@@ -55,38 +55,38 @@ func TestForeignFloor(t *testing.T) {
 // TestPlugBeforeAttach: before others follow an elected node that is not promoted yet, stubs make sure that it can only take
 // the epoch's timeline (PROTOCOL 5.6.b).
 func TestPlugBeforeAttach(t *testing.T) {
-	st := healthy()
+	st := healthyState()
 	st.Phase, st.Epochs[1].Promoted = cluster.PhasePromoting, false
-	l := newLab(t, 1, st, nil)
-	l.done(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 1, HighestTL: 1, Known: true, Position: st.Epochs[1].Elected})
-	l.grants()
-	l.done(TaskRecovery, Result{})
-	if r := l.task(TaskRecovery); r.Parent != 1 || r.Timeline != 2 {
+	l := newHarness(t, 1, st, nil)
+	l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 1, HighestTL: 1, Known: true, Position: st.Epochs[1].Elected})
+	l.grantLeases()
+	l.finishTask(TaskRecovery, Result{})
+	if r := l.latestTask(TaskRecovery); r.Parent != 1 || r.Timeline != 2 {
 		t.Errorf("started without plugging the numbers between its own and the epoch's timeline: %+v", r)
 	}
 	l.step(Observed{PG: Facts{Running: true, Position: st.Epochs[1].Elected}})
-	if l.task(TaskCloseGate) != nil {
-		l.done(TaskCloseGate, Result{})
+	if l.latestTask(TaskCloseGate) != nil {
+		l.finishTask(TaskCloseGate, Result{})
 	}
-	l.from(2, cluster.Envelope{Attach: &cluster.Attach{Epoch: 2, Claim: st.Epochs[1].Elected}})
-	if v := l.task(TaskCheckAttach); v == nil || v.Parent != 1 || v.Timeline != 2 {
+	l.receive(2, cluster.Envelope{Attach: &cluster.Attach{Epoch: 2, Claim: st.Epochs[1].Elected}})
+	if v := l.latestTask(TaskCheckAttach); v == nil || v.Parent != 1 || v.Timeline != 2 {
 		t.Errorf("answered without plugging them: %+v", v)
 	}
 	// It has left recovery already, perhaps because somebody promoted it onto another timeline.
 	granted := func(e cluster.Envelope) bool { return e.AttachOK != nil }
-	l.done(TaskCheckAttach, Result{Flush: st.Epochs[1].Elected.LSN + 100})
+	l.finishTask(TaskCheckAttach, Result{Flush: st.Epochs[1].Elected.LSN + 100})
 	if l.sent(2, granted) != nil {
 		t.Error("allowed to attach to a Postgres that left recovery unseen")
 	}
-	l.from(2, cluster.Envelope{Attach: &cluster.Attach{Epoch: 2, Claim: st.Epochs[1].Elected}})
-	l.done(TaskCheckAttach, Result{})
+	l.receive(2, cluster.Envelope{Attach: &cluster.Attach{Epoch: 2, Claim: st.Epochs[1].Elected}})
+	l.finishTask(TaskCheckAttach, Result{})
 	if l.sent(2, granted) == nil {
 		t.Error("not allowed to attach before the promotion")
 	}
 	// The node sees that Postgres has left recovery without its promotion. It kills it, and nobody attaches until it is gone.
-	l.from(2, cluster.Envelope{Attach: &cluster.Attach{Epoch: 2, Claim: st.Epochs[1].Elected}})
+	l.receive(2, cluster.Envelope{Attach: &cluster.Attach{Epoch: 2, Claim: st.Epochs[1].Elected}})
 	l.step(Observed{PG: Facts{Running: true, ReadWrite: true, Position: cluster.Position{Timeline: 3, LSN: 0x1100}}})
-	l.done(TaskCheckAttach, Result{Flush: st.Epochs[1].Elected.LSN})
+	l.finishTask(TaskCheckAttach, Result{Flush: st.Epochs[1].Elected.LSN})
 	if got := l.sent(2, granted); got != nil {
 		t.Error("allowed to attach to a Postgres that somebody promoted")
 	}
@@ -94,50 +94,50 @@ func TestPlugBeforeAttach(t *testing.T) {
 
 // TestLostWAL: a standby that cannot read its WAL says so. It is cloned, but not at once, and only when the primary may be a source (PROTOCOL 8.9).
 func TestLostWAL(t *testing.T) {
-	l := newLab(t, 2, healthy(), nil)
+	l := newHarness(t, 2, healthyState(), nil)
 	primary := cluster.Status{Role: cluster.RolePromoting, Epoch: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x9000}}
 	look := func(on cluster.Timeline) {
-		l.done(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: on, HighestTL: on})
+		l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: on, HighestTL: on})
 		l.now = l.m.node.retryAt
-		l.from(1, cluster.Envelope{Status: &primary})
+		l.receive(1, cluster.Envelope{Status: &primary})
 	}
-	for range lookTries + 1 {
+	for range walReadAttempts + 1 {
 		look(2)
 	}
-	if s := l.m.Status(); l.task(TaskClone) != nil || !strings.Contains(s.Trouble, "its WAL cannot be read") {
-		t.Fatalf("without a source: %+v, %q", l.task(TaskClone), s.Trouble)
+	if s := l.m.Status(); l.latestTask(TaskClone) != nil || !strings.Contains(s.Trouble, "its WAL cannot be read") {
+		t.Fatalf("without a source: %+v, %q", l.latestTask(TaskClone), s.Trouble)
 	}
-	l.m.node.badLooks, primary.Checkpoint = 0, true
-	for range lookTries {
-		if l.task(TaskClone) != nil {
+	l.m.node.failedWALReads, primary.Checkpoint = 0, true
+	for range walReadAttempts {
+		if l.latestTask(TaskClone) != nil {
 			t.Fatal("it is cloned at once")
 		}
 		look(2)
 	}
-	if c := l.task(TaskClone); c == nil || c.Floor != primary.Position {
+	if c := l.latestTask(TaskClone); c == nil || c.Floor != primary.Position {
 		t.Errorf("the clone: %+v; rule %s", c, l.m.rule)
 	}
 
-	lossy := healthy()
+	lossy := healthyState()
 	lossy.Epochs[1].Lossy = true
-	l = newLab(t, 2, lossy, nil)
-	for range 2 * lookTries {
+	l = newHarness(t, 2, lossy, nil)
+	for range 2 * walReadAttempts {
 		look(1)
 	}
-	if s := l.m.Status(); l.task(TaskClone) != nil || !strings.Contains(s.Trouble, "keep this volume") {
-		t.Errorf("the cluster has given commits up since: %+v, %q", l.task(TaskClone), s.Trouble)
+	if s := l.m.Status(); l.latestTask(TaskClone) != nil || !strings.Contains(s.Trouble, "keep this volume") {
+		t.Errorf("the cluster has given commits up since: %+v, %q", l.latestTask(TaskClone), s.Trouble)
 	}
 }
 
 // TestMakeRoom: the order counts only on a node that waits for it, and for one clone (PROTOCOL 8.5.a).
 func TestMakeRoom(t *testing.T) {
-	l := newLab(t, 2, healthy(), nil)
+	l := newHarness(t, 2, healthyState(), nil)
 	primary := cluster.Status{Role: cluster.RolePromoting, Checkpoint: true, Epoch: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x9000}}
 	clone := func() *Task {
 		l.now = max(l.now, l.m.node.retryAt)
-		l.from(1, cluster.Envelope{Status: &primary})
-		l.done(TaskLook, Result{Disk: cluster.DiskInterrupted})
-		return l.task(TaskClone)
+		l.receive(1, cluster.Envelope{Status: &primary})
+		l.finishTask(TaskLook, Result{Disk: cluster.DiskInterrupted})
+		return l.latestTask(TaskClone)
 	}
 	order := Requested{Request: cluster.Request{ID: 1, Op: cluster.OpMakeRoom}}
 	l.step(order)
@@ -147,7 +147,7 @@ func TestMakeRoom(t *testing.T) {
 	}
 	l.step(Done{ID: first.ID, Err: ErrOldDataKept})
 	l.m.st.Epochs[1].Lossy = true
-	if l.step(order); l.m.node.givenUpUntil != 0 {
+	if l.step(order); l.m.node.mayDeleteUntil != 0 {
 		t.Fatal("commits that the cluster went on without are given up in silence")
 	}
 	order.Request.MayLose = true
@@ -155,7 +155,7 @@ func TestMakeRoom(t *testing.T) {
 	if second := clone(); second == nil || !second.GivenUp {
 		t.Fatalf("after the order: %+v", second)
 	}
-	if l.done(TaskClone, Result{}); l.m.node.givenUpUntil != 0 {
+	if l.finishTask(TaskClone, Result{}); l.m.node.mayDeleteUntil != 0 {
 		t.Error("the order counts for the next data too")
 	}
 }
@@ -163,21 +163,21 @@ func TestMakeRoom(t *testing.T) {
 // TestMakeRoomAhead: data with more WAL than the primary has are not deleted, also if the node learns that after the order (PROTOCOL 8.5.a).
 func TestMakeRoomAhead(t *testing.T) {
 	for _, accepted := range []bool{false, true} {
-		l := newLab(t, 2, healthy(), nil)
-		l.from(1, cluster.Envelope{Status: &cluster.Status{
+		l := newHarness(t, 2, healthyState(), nil)
+		l.receive(1, cluster.Envelope{Status: &cluster.Status{
 			Role: cluster.RolePromoting, Checkpoint: true, Epoch: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x9000},
 		}})
-		l.m.node.crowded = true
+		l.m.node.cloneLacksSpace = true
 		order := Requested{Request: cluster.Request{ID: 1, Op: cluster.OpMakeRoom, MayLose: accepted}}
-		if l.step(order); l.m.node.givenUpUntil == 0 {
+		if l.step(order); l.m.node.mayDeleteUntil == 0 {
 			t.Fatal("the order is refused before the end of WAL is read")
 		}
-		l.done(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0xa000}})
-		if c := l.task(TaskClone); c == nil || c.GivenUp != accepted {
+		l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0xa000}})
+		if c := l.latestTask(TaskClone); c == nil || c.GivenUp != accepted {
 			t.Errorf("loss accepted: %t; the clone: %+v", accepted, c)
 		}
-		l.m.node.givenUpUntil = 0
-		if l.step(order); (l.m.node.givenUpUntil != 0) != accepted {
+		l.m.node.mayDeleteUntil = 0
+		if l.step(order); (l.m.node.mayDeleteUntil != 0) != accepted {
 			t.Errorf("loss accepted: %t; the second order has the wrong outcome", accepted)
 		}
 	}
@@ -190,12 +190,12 @@ func TestLastCopyIsNotRewound(t *testing.T) {
 		mode  cluster.Mode
 		want  TaskKind
 	}{{false, cluster.ModeQuorum, TaskRewind}, {true, cluster.ModeAsync, TaskRewind}, {true, cluster.ModeQuorum, TaskClone}} {
-		st := healthy()
+		st := healthyState()
 		st.Epochs[1].Lossy, st.D.Mode = c.lossy, c.mode
-		l := newLab(t, 2, st, nil)
-		l.from(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Serving: true, Checkpoint: true, Epoch: 2}})
-		l.done(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 1, HighestTL: 1, Known: true, Position: cluster.Position{Timeline: 1, LSN: 0x90000000}})
-		if l.task(c.want) == nil {
+		l := newHarness(t, 2, st, nil)
+		l.receive(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Serving: true, Checkpoint: true, Epoch: 2}})
+		l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 1, HighestTL: 1, Known: true, Position: cluster.Position{Timeline: 1, LSN: 0x90000000}})
+		if l.latestTask(c.want) == nil {
 			t.Errorf("%+v: rule %s", c, l.m.rule)
 		}
 	}
@@ -203,7 +203,7 @@ func TestLastCopyIsNotRewound(t *testing.T) {
 
 // TestShortPromotion: data that have lost a part of the elected position do not count, unless there are no others (PROTOCOL 5.6.h).
 func TestShortPromotion(t *testing.T) {
-	elected := healthy().Epochs[1].Elected
+	elected := healthyState().Epochs[1].Elected
 	short, ahead := cluster.Position{Timeline: 1, LSN: elected.LSN - 8}, cluster.Position{Timeline: 2, LSN: elected.LSN + 100}
 	for what, c := range map[string]struct {
 		self   cluster.Incarnation
@@ -223,7 +223,7 @@ func TestShortPromotion(t *testing.T) {
 		"a standby that is behind":                {self: 2, end: short, counts: true},
 		"the only copy":                           {self: 1, end: ahead, fork: short.LSN, alone: true, counts: true},
 	} {
-		st := healthy()
+		st := healthyState()
 		st.Phase, st.Epochs[1].Promoted = cluster.PhasePromoting, false
 		if c.alone {
 			st.D = cluster.Durability{Mode: st.D.Mode, Set: []cluster.Incarnation{1}}
@@ -235,11 +235,11 @@ func TestShortPromotion(t *testing.T) {
 		if c.later == 2 {
 			st.Epochs = append(st.Epochs, cluster.EpochRecord{Epoch: 3, Primary: 3, Timeline: 4, Elected: elected, Switch: elected.LSN, Promoted: true})
 		}
-		l := newLab(t, c.self, st, nil)
+		l := newHarness(t, c.self, st, nil)
 		if c.later == 1 {
-			l.elect(cluster.CausePgDown)
+			l.beginElection(cluster.CausePgDown)
 		}
-		l.m.takeDisk(r)
+		l.m.recordDataDir(r)
 		if n := l.m.node; (n.end.known() && n.floor.Compare(n.end.pos) <= 0) != c.counts || !c.counts && n.floor != elected {
 			t.Errorf("%s: quality %d, floor %s", what, n.end.quality, n.floor)
 		}

@@ -13,29 +13,29 @@ import (
 // TestNoSessionAtPromotion: nothing is promoted before the gate is closed. A session that survived the promotion could write
 // before admission (PROTOCOL 5.6.a).
 func TestNoSessionAtPromotion(t *testing.T) {
-	l, r := reporting(t, volume(5000, 0))
+	l, r := newReportingStandby(t, spaceWith(5000, 0))
 	other := r
 	other.Inc, other.Boot = 3, bootOf(3)
 	l.apply(cluster.Command{Elect: &cluster.Elect{
 		Epoch: 3, Election: l.st.Election.Index, Candidate: 2, Reports: []cluster.Report{r, other}, Wait: cluster.WaitLease, Rule: "F250",
 	}})
-	l.grants()
-	first := l.task(TaskCloseGate)
-	if first == nil || l.task(TaskPromote) != nil {
-		t.Fatalf("gate %+v, promotion %+v", first, l.task(TaskPromote))
+	l.grantLeases()
+	first := l.latestTask(TaskCloseGate)
+	if first == nil || l.latestTask(TaskPromote) != nil {
+		t.Fatalf("gate %+v, promotion %+v", first, l.latestTask(TaskPromote))
 	}
 	l.step(Done{ID: first.ID, Err: errors.New("the probe got no answer")})
-	l.now += retryMost
+	l.now += maxRetryDelay
 	l.step(Tick{})
-	l.grants()
+	l.grantLeases()
 	l.step(Tick{})
-	if again := l.task(TaskCloseGate); again.ID == first.ID || l.task(TaskPromote) != nil {
-		t.Fatalf("after a failure: gate %+v, promotion %+v", again, l.task(TaskPromote))
+	if again := l.latestTask(TaskCloseGate); again.ID == first.ID || l.latestTask(TaskPromote) != nil {
+		t.Fatalf("after a failure: gate %+v, promotion %+v", again, l.latestTask(TaskPromote))
 	}
-	if l.done(TaskCloseGate, Result{}); l.task(TaskPromote) == nil {
+	if l.finishTask(TaskCloseGate, Result{}); l.latestTask(TaskPromote) == nil {
 		t.Fatalf("no promotion; rule %s: %s", l.m.rule, l.m.decision.Why)
 	}
-	if p := l.task(TaskPromote); len(p.Lineage) == 0 { // WAL of other timelines is moved aside first (5.5.f)
+	if p := l.latestTask(TaskPromote); len(p.Lineage) == 0 { // WAL of other timelines is moved aside first (5.5.f)
 		t.Errorf("%+v", p)
 	}
 }
@@ -43,7 +43,7 @@ func TestNoSessionAtPromotion(t *testing.T) {
 // TestHalfClosedGate: a node was elected, its gate was not seen closed in time, and then another node is elected. As a standby, it has to let
 // readers in again (PROTOCOL 5.6.a).
 func TestHalfClosedGate(t *testing.T) {
-	l, r := reporting(t, volume(5000, 0))
+	l, r := newReportingStandby(t, spaceWith(5000, 0))
 	elect := func(epoch cluster.Epoch, who cluster.Incarnation) {
 		r.Election, r.Promise = l.st.Election.Index, epoch
 		other := r
@@ -53,18 +53,18 @@ func TestHalfClosedGate(t *testing.T) {
 		}})
 	}
 	elect(3, 2)
-	l.grants()
-	l.step(Done{ID: l.task(TaskCloseGate).ID, Err: errors.New("the probe got no answer")})
-	l.elect(cluster.CauseLeaseLapsed)
+	l.grantLeases()
+	l.step(Done{ID: l.latestTask(TaskCloseGate).ID, Err: errors.New("the probe got no answer")})
+	l.beginElection(cluster.CauseLeaseLapsed)
 	elect(4, 3)
-	if l.step(Tick{}); l.task(TaskOpenGate) == nil {
+	if l.step(Tick{}); l.latestTask(TaskOpenGate) == nil {
 		t.Fatalf("the gate stays as it is; rule %s: %s", l.m.rule, l.m.decision.Why)
 	}
 }
 
 // TestAdmissionTellsItsTimings: the record of a change of primary has the durations of its steps (I10).
 func TestAdmissionTellsItsTimings(t *testing.T) {
-	l := serving(t)
+	l := newPrimary(t)
 	for _, a := range l.all {
 		if p, ok := a.(Propose); ok && p.Command.Admitted != nil {
 			var names []string

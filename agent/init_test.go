@@ -14,24 +14,24 @@ import (
 // TestFailedInitIsNotRepeated: a founder whose first initialisation has failed says so, and does not repeat it. A broken script would
 // fail every time, and might leave something outside the database each time.
 func TestFailedInitIsNotRepeated(t *testing.T) {
-	st := healthy()
+	st := healthyState()
 	st.Phase, st.Epochs, st.System = cluster.PhaseBlank, nil, 0
-	l := newLab(t, 1, st, nil)
-	l.done(TaskLook, Result{Disk: cluster.DiskEmpty})
-	first := l.task(TaskInit)
+	l := newHarness(t, 1, st, nil)
+	l.finishTask(TaskLook, Result{Disk: cluster.DiskEmpty})
+	first := l.latestTask(TaskInit)
 	if first == nil {
 		t.Fatalf("nothing is initialised: rule %s", l.m.rule)
 	}
 	l.step(Done{ID: first.ID, Err: errors.New("psql:/docker-entrypoint-initdb.d/1.sql:1: ERROR:  pasword 'hunter2'")})
 	for range 20 {
-		l.now += retryMost
+		l.now += maxRetryDelay
 		l.step(Tick{})
-		if look := l.task(TaskLook); l.m.taskIs(TaskLook) {
+		if look := l.latestTask(TaskLook); l.m.taskIs(TaskLook) {
 			l.step(Done{ID: look.ID, Result: Result{Disk: cluster.DiskInterrupted}})
 		}
 	}
 	s := l.m.Status()
-	if again := l.task(TaskInit); again.ID != first.ID || l.m.rule != "R115" || !strings.Contains(s.Trouble, "start this container again") {
+	if again := l.latestTask(TaskInit); again.ID != first.ID || l.m.rule != "R115" || !strings.Contains(s.Trouble, "start this container again") {
 		t.Errorf("rule %s, trouble %q; first task %d, last %d", l.m.rule, s.Trouble, first.ID, again.ID)
 	}
 	if !strings.HasPrefix(s.Said, "psql:") || strings.Contains(s.Trouble, "hunter2") {
@@ -42,17 +42,17 @@ func TestFailedInitIsNotRepeated(t *testing.T) {
 // TestLongInit: the first data may come from a backup whose restore takes a day. The task has that time, and nothing else ends it.
 func TestLongInit(t *testing.T) {
 	const takes = 24 * time.Hour
-	st := healthy()
+	st := healthyState()
 	st.Phase, st.Epochs, st.System = cluster.PhaseBlank, nil, 0
-	l := newLab(t, 1, st, nil)
-	l.done(TaskLook, Result{Disk: cluster.DiskEmpty})
-	if task := l.task(TaskInit); task == nil || task.Limit <= takes {
+	l := newHarness(t, 1, st, nil)
+	l.finishTask(TaskLook, Result{Disk: cluster.DiskEmpty})
+	if task := l.latestTask(TaskInit); task == nil || task.Limit <= takes {
 		t.Fatalf("the first data may not take %s: %+v", takes, task)
 	}
 	l.now += takes
 	l.step(Tick{})
-	l.done(TaskInit, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 1, HighestTL: 1, Known: true, Position: cluster.Position{Timeline: 1, LSN: 0x3000}})
-	if l.task(TaskPrepare) == nil {
+	l.finishTask(TaskInit, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 1, HighestTL: 1, Known: true, Position: cluster.Position{Timeline: 1, LSN: 0x3000}})
+	if l.latestTask(TaskPrepare) == nil {
 		t.Errorf("the data are not used: rule %s: %s", l.m.rule, l.m.decision.Why)
 	}
 }

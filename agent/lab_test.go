@@ -9,8 +9,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// lab drives one machine step by step. Nodes a, b and c have the incarnations 1, 2 and 3, and boots 1.1, 1.2 and 1.3.
-type lab struct {
+// harness drives one machine step by step. Nodes a, b and c have the incarnations 1, 2 and 3, and boots 1.1, 1.2 and 1.3.
+type harness struct {
 	t   *testing.T
 	m   *Machine
 	now time.Duration
@@ -24,8 +24,8 @@ var program = cluster.Program{Level: cluster.Level, Version: "test"}
 
 func bootOf(i cluster.Incarnation) cluster.Boot { return cluster.Boot{Number: 1, ID: uint64(i)} }
 
-// healthy is the state of a cluster with three voters in Set and k = 1. Its primary is a, in epoch 2.
-func healthy() *cluster.State {
+// healthyState is the state of a cluster with three voters in Set and k = 1. Its primary is a, in epoch 2.
+func healthyState() *cluster.State {
 	set := []cluster.Incarnation{1, 2, 3}
 	s := &cluster.State{
 		Level: cluster.Level, ClusterID: "test", System: 7, Founder: 1, Phase: cluster.PhasePromoted, LeaseMS: 2000, HighestTL: 2,
@@ -43,7 +43,7 @@ func healthy() *cluster.State {
 	return s
 }
 
-func newLab(t *testing.T, self cluster.Incarnation, st *cluster.State, change func(*Options)) *lab {
+func newHarness(t *testing.T, self cluster.Incarnation, st *cluster.State, change func(*Options)) *harness {
 	opt := Options{
 		Self: self, Name: cluster.NodeName('a' + byte(self) - 1), Program: program, Boot: bootOf(self), Priority: 100, Port: 5432,
 		Promise: st.Epoch().Epoch, Watchdog: true, StopTimeout: time.Second, Start: time.Second,
@@ -51,7 +51,7 @@ func newLab(t *testing.T, self cluster.Incarnation, st *cluster.State, change fu
 	if change != nil {
 		change(&opt)
 	}
-	l := &lab{t: t, m: New(opt), now: time.Second, st: st, idx: 100}
+	l := &harness{t: t, m: New(opt), now: time.Second, st: st, idx: 100}
 	l.step(Applied{Index: l.idx, State: st})
 	l.step(RaftChanged{Term: 1, Leader: 1})
 	for _, mb := range st.Members {
@@ -64,7 +64,7 @@ func newLab(t *testing.T, self cluster.Incarnation, st *cluster.State, change fu
 }
 
 // step gives the machine an event, one millisecond after the last one.
-func (l *lab) step(e Event) []Action {
+func (l *harness) step(e Event) []Action {
 	l.now += time.Millisecond
 	l.out = l.m.Step(l.now, e)
 	l.all = append(l.all, l.out...)
@@ -72,7 +72,7 @@ func (l *lab) step(e Event) []Action {
 }
 
 // apply commits a command to the log.
-func (l *lab) apply(c cluster.Command) {
+func (l *harness) apply(c cluster.Command) {
 	l.t.Helper()
 	l.idx++
 	s, ev := cluster.Apply(l.st, l.idx, c)
@@ -83,13 +83,13 @@ func (l *lab) apply(c cluster.Command) {
 	l.step(Applied{Index: l.idx, State: s, Events: ev})
 }
 
-// from delivers a message from a peer.
-func (l *lab) from(i cluster.Incarnation, env cluster.Envelope) []Action {
+// receive delivers a message from a peer.
+func (l *harness) receive(i cluster.Incarnation, env cluster.Envelope) []Action {
 	return l.step(Received{From: i, Boot: bootOf(i), Env: env})
 }
 
-// task is the latest task of a kind; nil: none was started.
-func (l *lab) task(k TaskKind) *Task {
+// latestTask is the latest task of a kind; nil: none was started.
+func (l *harness) latestTask(k TaskKind) *Task {
 	for i := len(l.all) - 1; i >= 0; i-- {
 		if r, ok := l.all[i].(Run); ok && r.Task.Kind == k {
 			return &r.Task
@@ -98,10 +98,10 @@ func (l *lab) task(k TaskKind) *Task {
 	return nil
 }
 
-// done ends the latest task of a kind with a result.
-func (l *lab) done(k TaskKind, r Result) []Action {
+// finishTask ends the latest task of a kind with a result.
+func (l *harness) finishTask(k TaskKind, r Result) []Action {
 	l.t.Helper()
-	t := l.task(k)
+	t := l.latestTask(k)
 	if t == nil {
 		l.t.Fatalf("no task %s was started; rule %s: %s", k, l.m.rule, l.m.decision.Why)
 	}
@@ -109,7 +109,7 @@ func (l *lab) done(k TaskKind, r Result) []Action {
 }
 
 // sent lists the messages to a peer in the last step for which want is true.
-func (l *lab) sent(to cluster.Incarnation, want func(cluster.Envelope) bool) []cluster.Envelope {
+func (l *harness) sent(to cluster.Incarnation, want func(cluster.Envelope) bool) []cluster.Envelope {
 	var got []cluster.Envelope
 	for _, a := range l.out {
 		if s, ok := a.(Send); ok && s.To == to && want(s.Env) {
@@ -119,6 +119,6 @@ func (l *lab) sent(to cluster.Incarnation, want func(cluster.Envelope) bool) []c
 	return got
 }
 
-func (l *lab) elect(c cluster.Cause) {
+func (l *harness) beginElection(c cluster.Cause) {
 	l.apply(cluster.Command{BeginElection: &cluster.BeginElection{Epoch: l.st.Epoch().Epoch + 1, Cause: c, Rule: "F350"}})
 }

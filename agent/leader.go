@@ -10,36 +10,35 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// leadState is what this node remembers as raft's leader. A new leader begins without it,
-// except for attempts, hasServed and seenAt, which every node keeps.
-type leadState struct {
-	gathered
+// leaderState is what this node remembers as the raft leader. A new leader starts without it, except for the fields that becomeLeader carries over.
+type leaderState struct {
+	electionProgress
 	since    time.Duration // when this node became the leader
 	electAt  time.Duration // when it last proposed an Elect
 	down     *cluster.PgDown
 	transfer time.Duration // when it last offered leadership to another node
-	cutAt    time.Duration // since when the primary has been cut off
-	stuckAt  time.Duration // since when it has been of no use
+	cutAt    time.Duration // since when the primary has been partitioned
+	stuckAt  time.Duration // since when it has been unresponsive
 	blockAt  time.Duration // since when a pending change has blocked commits
 	shortAt  time.Duration // since when commits have had too few standbys
 
-	replays  map[cluster.Incarnation]cluster.LSN // how far each node had replayed at the last look
-	replayAt time.Duration                       // when one advanced for which a new primary has to wait
+	replays  map[cluster.Incarnation]cluster.LSN // each node's replay LSN at the last step
+	replayAt time.Duration                       // when a replay that the new primary waits for last advanced
 
 	attempts  int // epochs in a row whose primary never served
 	hasServed bool
-	seenAt    time.Duration // when another node last said that it serves
+	seenAt    time.Duration // when another node last reported that it serves
 }
 
-// gathered is what the leader has collected for the open election. The next election begins without any of it.
-type gathered struct {
+// electionProgress is what the leader has collected for the open election. The next election begins without any of it.
+type electionProgress struct {
 	reports      []timedReport         // sorted by incarnation
 	enoughAt     time.Duration         // since when they are enough
 	taker        cluster.Incarnation   // the node that was told to catch up
 	takerAt      time.Duration         // when it was told
 	donor        cluster.Incarnation   // from which node
 	failedDonors []cluster.Incarnation // their takers got no WAL from them
-	force        bool                  // an operator gives up what nobody has who reports (5.9)
+	force        bool                  // an operator accepts the loss of commits that no reporting node has (5.9)
 	undo         bool                  // an operator undoes the last upgrade (20.8)
 }
 
@@ -48,29 +47,30 @@ type timedReport struct {
 	at time.Duration
 }
 
-func (l *leadState) becomeLeader(now time.Duration) {
-	*l = leadState{since: now, attempts: l.attempts, hasServed: l.hasServed, seenAt: l.seenAt}
+func (l *leaderState) becomeLeader(now time.Duration) {
+	*l = leaderState{since: now, attempts: l.attempts, hasServed: l.hasServed, seenAt: l.seenAt}
 }
 
-func (l *leadState) newEpoch() { l.attempts, l.hasServed, l.down = l.attempts+1, false, nil }
-func (l *leadState) served()   { l.attempts, l.hasServed = 0, true }
+func (l *leaderState) newEpoch() { l.attempts, l.hasServed, l.down = l.attempts+1, false, nil }
 
-// sawServe notes that the primary says that it serves. again: it said so the last time too.
-func (l *leadState) sawServe(now time.Duration, again bool) {
+func (l *leaderState) markServed() { l.attempts, l.hasServed = 0, true }
+
+// recordServing records that the primary reports that it serves. again: its previous status did too.
+func (l *leaderState) recordServing(now time.Duration, again bool) {
 	if l.seenAt = now; !again {
-		l.served()
+		l.markServed()
 	}
 }
 
-// heard notes that the primary has given up. The primary repeats this message, which must not replace the order of an operator.
-func (l *leadState) heard(d *cluster.PgDown) {
+// recordPrimaryDown records that the primary has stepped down. The primary repeats this message, which must not replace an operator's request.
+func (l *leaderState) recordPrimaryDown(d *cluster.PgDown) {
 	if o := l.down; o == nil || o.Epoch != d.Epoch || !o.Cause.ByOperator() || d.Cause.ByOperator() {
 		l.down = d
 	}
 }
 
-// report keeps the last report of each node.
-func (l *leadState) report(now time.Duration, r cluster.Report) {
+// recordReport keeps the last report of each node.
+func (l *leaderState) recordReport(now time.Duration, r cluster.Report) {
 	i, ok := slices.BinarySearchFunc(l.reports, r.Inc, func(t timedReport, i cluster.Incarnation) int { return cmp.Compare(t.Inc, i) })
 	switch {
 	case !ok:
@@ -83,37 +83,37 @@ func (l *leadState) report(now time.Duration, r cluster.Report) {
 	}
 }
 
-// electOnItsWay is how long an Elect may take from its proposal to its commit: longer than a write of raft's log.
-const electOnItsWay = time.Second
+// electCommitWait is how long an Elect may take from its proposal to its commit: longer than a write of raft's log.
+const electCommitWait = time.Second
 
-// reportOf takes a peer's report for the open election.
-func (m *Machine) reportOf(p *peer, r cluster.Report) {
+// onReport takes a peer's report for the open election.
+func (m *Machine) onReport(p *peer, r cluster.Report) {
 	mb := m.st.Member(p.inc)
-	if m.leading() && m.electing() && mb != nil && r.Inc == p.inc && r.Boot == mb.Boot && r.Election == m.st.Election.Index {
-		m.lead.report(m.now, r)
+	if m.isRaftLeader() && m.electing() && mb != nil && r.Inc == p.inc && r.Boot == mb.Boot && r.Election == m.st.Election.Index {
+		m.leader.recordReport(m.now, r)
 	}
 }
 
-// leaderView is what the leader's tables are asked with.
+// leaderView is the input of the raft leader's tables.
 func (m *Machine) leaderView() *cluster.LeaderView {
-	since := func(at time.Duration) time.Duration { return m.now - max(at, m.lead.since) }
+	since := func(at time.Duration) time.Duration { return m.now - max(at, m.leader.since) }
 	v := &cluster.LeaderView{
 		State: m.st, Self: m.opt.Self, PhaseAge: since(m.phaseAt), EpochAge: since(m.epochAt),
-		Backoff: cluster.NextBackoff(m.lead.attempts - 1), Served: m.lead.hasServed, LeaderAge: m.now - m.lead.since,
+		Backoff: cluster.NextBackoff(m.leader.attempts - 1), Served: m.leader.hasServed, LeaderAge: m.now - m.leader.since,
 	}
-	if m.now < m.lead.takerAt+catchUpLimit+time.Second { // after that it is ordered again
-		v.LastTaker = m.lead.taker
+	if m.now < m.leader.takerAt+catchUpTimeout+time.Second { // after that it is ordered again
+		v.LastTaker = m.leader.taker
 	}
-	v.FailedDonors, v.Force, v.Undo = m.lead.failedDonors, m.lead.force, m.lead.undo
-	if m.lead.transfer != 0 {
-		v.TransferAge = m.now - m.lead.transfer
+	v.FailedDonors, v.Force, v.Undo = m.leader.failedDonors, m.leader.force, m.leader.undo
+	if m.leader.transfer != 0 {
+		v.TransferAge = m.now - m.leader.transfer
 	}
-	if d := m.lead.down; d != nil && d.Cause == cluster.CauseUndo && m.st.WayBack == nil {
-		m.lead.down = nil // the upgrade was finished first, and this order would be refused for ever
+	if d := m.leader.down; d != nil && d.Cause == cluster.CauseUndo && m.st.WayBack == nil {
+		m.leader.down = nil // the upgrade was finished first, and this order would be refused for ever
 	} else if d != nil && d.Epoch == m.epoch() {
 		v.Down = d
 	}
-	for _, r := range m.lead.reports {
+	for _, r := range m.leader.reports {
 		v.Reports = append(v.Reports, cluster.TimedReport{Report: r.Report, Age: m.now - r.at})
 	}
 	self := m.Status()
@@ -121,30 +121,30 @@ func (m *Machine) leaderView() *cluster.LeaderView {
 	for _, p := range m.peers {
 		q := cluster.PeerView{
 			Inc: p.inc, Linked: p.linked(), LinkAge: m.now - p.changedAt, Status: p.status,
-			StatusAge: m.now - p.statusAt, Evidence: p.told, Join: p.join,
+			StatusAge: m.now - p.statusAt, Evidence: p.reportedEvidence, Join: p.join,
 		}
 		v.Peers = append(v.Peers, q)
 	}
 	me := cluster.PeerView{Inc: m.opt.Self, Linked: true, LinkAge: m.now - m.opt.Start, Status: &self, Evidence: m.evidence()}
 	i, _ := slices.BinarySearchFunc(v.Peers, m.opt.Self, func(p cluster.PeerView, i cluster.Incarnation) int { return cmp.Compare(p.Inc, i) })
 	v.Peers = slices.Insert(v.Peers, i, me)
-	m.watchReplays(v.Peers)
-	v.Replayed = max(0, v.EpochAge-since(m.lead.replayAt))
-	v.EnoughFor = m.lasts(&m.lead.enoughAt, v.Enough())
-	v.CutFor = m.lasts(&m.lead.cutAt, v.CutOff())
-	v.StuckFor = m.lasts(&m.lead.stuckAt, v.Stuck())
-	v.BlockedFor = m.lasts(&m.lead.blockAt, v.Blocked())
-	v.Degrade, v.ShortFor = m.opt.Degrade, m.lasts(&m.lead.shortAt, m.opt.Degrade != 0 && v.Short())
+	m.trackReplayProgress(v.Peers)
+	v.Replayed = max(0, v.EpochAge-since(m.leader.replayAt))
+	v.EnoughFor = m.heldFor(&m.leader.enoughAt, v.Enough())
+	v.CutFor = m.heldFor(&m.leader.cutAt, v.CutOff())
+	v.StuckFor = m.heldFor(&m.leader.stuckAt, v.Stuck())
+	v.BlockedFor = m.heldFor(&m.leader.blockAt, v.Blocked())
+	v.Degrade, v.ShortFor = m.opt.Degrade, m.heldFor(&m.leader.shortAt, m.opt.Degrade != 0 && v.Short())
 	return v
 }
 
 // outageMS is for how long nobody has served, as far as the leader can tell when it opens an election. It is only for the history.
 func (m *Machine) outageMS(said *cluster.PgDown) (ms int64) {
-	if !m.lead.hasServed { // this node has not seen the primary serve
+	if !m.leader.hasServed { // this node has not seen the primary serve
 		return cluster.SilentUnknown
 	}
 	if p := m.peer(m.st.Primary()); p != nil {
-		ms = (m.now - m.lead.seenAt).Milliseconds()
+		ms = (m.now - m.leader.seenAt).Milliseconds()
 		if p.status != nil && p.status.StuckMS >= cluster.StuckDeadline.Milliseconds() { // it ran, but nobody could commit
 			ms += p.status.StuckMS
 		}
@@ -155,11 +155,11 @@ func (m *Machine) outageMS(said *cluster.PgDown) (ms int64) {
 	return ms
 }
 
-// watchReplays notes the last progress of the replays that a new primary waits for (PROTOCOL 5.1.f). Before its promotion it waits for its own
+// trackReplayProgress notes the last progress of the replays that a new primary waits for (PROTOCOL 5.1.f). Before its promotion it waits for its own
 // replay. Afterwards it waits for standbys that do not stream yet. A standby that is starting cannot say how far it is, so its start counts as
 // progress. The start of a new copy does not, because that may wait for WAL.
-func (m *Machine) watchReplays(peers []cluster.PeerView) {
-	l := &m.lead
+func (m *Machine) trackReplayProgress(peers []cluster.PeerView) {
+	l := &m.leader
 	if l.hasServed {
 		return
 	}
@@ -185,8 +185,8 @@ func (m *Machine) watchReplays(peers []cluster.PeerView) {
 	}
 }
 
-// lasts returns for how long something has been true. It keeps the beginning in since.
-func (m *Machine) lasts(since *time.Duration, so bool) time.Duration {
+// heldFor returns how long a condition has held. It records the beginning in since.
+func (m *Machine) heldFor(since *time.Duration, so bool) time.Duration {
 	switch {
 	case !so:
 		*since = 0
@@ -197,27 +197,27 @@ func (m *Machine) lasts(since *time.Duration, so bool) time.Duration {
 	return m.now - *since
 }
 
-// foretell tells the candidate that its election has been proposed, so that it can close its gate.
-func (m *Machine) foretell(e *cluster.Elect) {
-	if e == nil || !m.due("foretell", proposeEvery) {
+// notifyCandidate tells the candidate that its election has been proposed, so that it can close its gate.
+func (m *Machine) notifyCandidate(e *cluster.Elect) {
+	if e == nil || !m.due("foretell", proposeInterval) {
 		return
 	}
 	p := cluster.Proposed{Elect: *e}
 	if e.Candidate == m.opt.Self {
-		m.electionProposed(p)
+		m.onElectionProposed(p)
 	}
 	m.send(e.Candidate, cluster.Envelope{Proposed: &p})
 }
 
-// decideLeader asks the leader's tables what to do, and does it.
+// decideLeader evaluates the raft leader's tables and carries out their decision.
 func (m *Machine) decideLeader() {
-	if !m.leading() {
+	if !m.isRaftLeader() {
 		m.leadRule = ""
 		return
 	}
 	v := m.leaderView()
 	d := cluster.Failover(v)
-	if d.Rule == "F399" && m.due("membership", statusEvery) {
+	if d.Rule == "F399" && m.due("membership", statusInterval) {
 		if mem := cluster.Decide(cluster.MembershipTable(), v); mem.Rule != "M999" {
 			d = mem
 		}
@@ -234,30 +234,30 @@ func (m *Machine) decideLeader() {
 		}
 		m.propose("lead "+string(d.Rule), *o.Command)
 		if o.Command.Elect != nil {
-			m.lead.electAt = m.now
+			m.leader.electAt = m.now
 		}
-		m.foretell(o.Command.Elect)
+		m.notifyCandidate(o.Command.Elect)
 	case o.Conf != nil:
 		if m.due("conf", time.Second) {
-			m.do(ProposeConf{Change: *o.Conf})
+			m.emit(ProposeConf{Change: *o.Conf})
 		}
 	case o.CatchUp != nil:
-		if m.lead.electAt != 0 && m.now < m.lead.electAt+electOnItsWay { // a catch-up would outdate a report in it (5.2.g)
+		if m.leader.electAt != 0 && m.now < m.leader.electAt+electCommitWait { // a catch-up would outdate a report in it (5.2.g)
 			return
 		}
-		if d := o.CatchUp.Donor; m.lead.taker == o.To && m.lead.donor == d && !slices.Contains(m.lead.failedDonors, d) {
-			m.lead.failedDonors = append(m.lead.failedDonors, d) // it may not have that WAL any more: if the rules allow it, the election goes on without it
+		if d := o.CatchUp.Donor; m.leader.taker == o.To && m.leader.donor == d && !slices.Contains(m.leader.failedDonors, d) {
+			m.leader.failedDonors = append(m.leader.failedDonors, d) // it may not have that WAL any more: if the rules allow it, the election goes on without it
 			return
 		}
-		m.lead.taker, m.lead.takerAt, m.lead.donor = o.To, m.now, o.CatchUp.Donor
+		m.leader.taker, m.leader.takerAt, m.leader.donor = o.To, m.now, o.CatchUp.Donor
 		if o.To == m.opt.Self {
-			m.catchUpAsked(*o.CatchUp)
+			m.onCatchUp(*o.CatchUp)
 		}
 		m.send(o.To, cluster.Envelope{CatchUp: o.CatchUp})
 	case o.Upgrade != nil:
-		m.tellUpgrade(o)
+		m.sendUpgradeOrder(o)
 	case o.Transfer != 0:
-		m.lead.transfer = m.now
-		m.do(Transfer{To: o.Transfer})
+		m.leader.transfer = m.now
+		m.emit(Transfer{To: o.Transfer})
 	}
 }

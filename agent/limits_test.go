@@ -14,12 +14,12 @@ import (
 
 // TestSlowStart: a primary whose Postgres takes long to start in place is given up if another node can serve (PROTOCOL 5.1.b).
 func TestSlowStart(t *testing.T) {
-	l := newLab(t, 1, healthy(), func(o *Options) { o.LastServed = true })
-	l.done(TaskLook, Result{
+	l := newHarness(t, 1, healthyState(), func(o *Options) { o.LastServed = true })
+	l.finishTask(TaskLook, Result{
 		Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000},
 	})
-	l.grants()
-	start := l.task(TaskPrimary)
+	l.grantLeases()
+	start := l.latestTask(TaskPrimary)
 	if start == nil {
 		t.Fatalf("Postgres is not started: rule %s: %s", l.m.rule, l.m.decision.Why)
 	}
@@ -27,38 +27,38 @@ func TestSlowStart(t *testing.T) {
 		for end := l.now + d; l.now < end; {
 			l.now += 200 * time.Millisecond
 			for _, i := range []cluster.Incarnation{2, 3} {
-				l.from(i, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Known: true}})
+				l.receive(i, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Known: true}})
 			}
 			l.step(Tick{})
-			l.grants()
+			l.grantLeases()
 		}
 	}
-	if pass(9 * time.Second); l.task(TaskKill) != nil {
+	if pass(9 * time.Second); l.latestTask(TaskKill) != nil {
 		t.Fatalf("given up too early: %s", l.m.decision.Why)
 	}
-	if pass(2 * time.Second); l.task(TaskKill) == nil {
+	if pass(2 * time.Second); l.latestTask(TaskKill) == nil {
 		t.Fatalf("it goes on starting: rule %s: %s", l.m.rule, l.m.decision.Why)
 	}
 }
 
 // TestLateStop: a primary that is killed at the end of its stop, because its checkpoint takes so long, tells the others before it leaves.
 func TestLateStop(t *testing.T) {
-	l := serving(t)
+	l := newPrimary(t)
 	l.m.opt.StopTimeout = time.Second
-	l.facts(2, 3)
+	l.observeSenders(2, 3)
 	l.step(StopAsked{})
-	if l.task(TaskCheckpoint) == nil {
+	if l.latestTask(TaskCheckpoint) == nil {
 		t.Fatal("no hand-over begins")
 	}
-	l.grants()
+	l.grantLeases()
 	l.now += 1100 * time.Millisecond
 	l.step(Tick{})
 	leaves := func() bool { return slices.ContainsFunc(l.all, func(a Action) bool { _, ok := a.(Exit); return ok }) }
-	if l.done(TaskKill, Result{}); leaves() {
+	if l.finishTask(TaskKill, Result{}); leaves() {
 		t.Fatal("it leaves before it has told anybody")
 	}
 	l.step(PromiseSaved{Epoch: 3})
-	if d := l.m.lead.down; d == nil || !d.Killed { // it is the leader itself, so it sends no message
+	if d := l.m.leader.down; d == nil || !d.Killed { // it is the leader itself, so it sends no message
 		t.Errorf("the others are not told: rule %s: %s", l.m.rule, l.m.decision.Why)
 	}
 	if l.step(Tick{}); !leaves() {
@@ -69,12 +69,12 @@ func TestLateStop(t *testing.T) {
 // TestHalfStarted: if nobody knows whether Postgres runs, it is killed and started again.
 func TestHalfStarted(t *testing.T) {
 	for _, err := range []error{errors.New("the file cannot be written"), fmt.Errorf("%w: it replays", ErrHalfStarted)} {
-		l := newLab(t, 2, healthy(), nil)
-		l.done(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
-		l.done(TaskRecovery, Result{})
-		l.from(1, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 2, Timeline: 2, Port: 5432, App: "b.e2"}})
-		l.step(Done{ID: l.task(TaskOrder).ID, Err: err})
-		if killed := l.task(TaskKill) != nil; killed != errors.Is(err, ErrHalfStarted) {
+		l := newHarness(t, 2, healthyState(), nil)
+		l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
+		l.finishTask(TaskRecovery, Result{})
+		l.receive(1, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 2, Timeline: 2, Port: 5432, App: "b.e2"}})
+		l.step(Done{ID: l.latestTask(TaskOrder).ID, Err: err})
+		if killed := l.latestTask(TaskKill) != nil; killed != errors.Is(err, ErrHalfStarted) {
 			t.Errorf("%v: killed %v", err, killed)
 		}
 	}
@@ -82,42 +82,42 @@ func TestHalfStarted(t *testing.T) {
 
 // TestUnkillable: while a process cannot be killed, the node does nothing else. Its status has to say why.
 func TestUnkillable(t *testing.T) {
-	l := serving(t)
+	l := newPrimary(t)
 	l.step(Exited{Why: "killed by signal 9"})
-	l.step(Done{ID: l.task(TaskKill).ID, Err: errors.New("wait for the end of 1 processes")})
+	l.step(Done{ID: l.latestTask(TaskKill).ID, Err: errors.New("wait for the end of 1 processes")})
 	if got := l.m.Status().Trouble; got != "ending Postgres at once: wait for the end of 1 processes" {
 		t.Errorf("its trouble is %q", got)
 	}
-	if l.done(TaskKill, Result{}); l.m.Status().Trouble != "killed by signal 9" {
+	if l.finishTask(TaskKill, Result{}); l.m.Status().Trouble != "killed by signal 9" {
 		t.Errorf("the process has ended, and its trouble is %q", l.m.Status().Trouble)
 	}
 }
 
 // TestAbsent: a standby whose Postgres ended just as its start was done is not believed to run for ever.
 func TestAbsent(t *testing.T) {
-	l := following(t)
+	l := newStandby(t)
 	l.step(Absent{})
 	l.now += time.Minute
-	if l.step(Tick{}); l.m.pg.Running || l.task(TaskLook) == nil && l.task(TaskRecovery) == nil {
+	if l.step(Tick{}); l.m.pg.Running || l.latestTask(TaskLook) == nil && l.latestTask(TaskRecovery) == nil {
 		t.Errorf("it is not started again: rule %s: %s", l.m.rule, l.m.decision.Why)
 	}
 }
 
 // TestNeedsWAL: a standby that Postgres opens only after it has got more WAL asks the primary first, and starts with it as its upstream.
 func TestNeedsWAL(t *testing.T) {
-	l := newLab(t, 2, healthy(), nil)
+	l := newHarness(t, 2, healthyState(), nil)
 	data := Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}}
-	l.done(TaskLook, data)
-	if first := l.task(TaskRecovery); first == nil || first.Host != "" {
+	l.finishTask(TaskLook, data)
+	if first := l.latestTask(TaskRecovery); first == nil || first.Host != "" {
 		t.Fatalf("the first start is %+v", first)
 	}
-	l.step(Done{ID: l.task(TaskRecovery).ID, Err: fmt.Errorf("%w: 65 subtransactions", ErrNeedsWAL)})
-	l.done(TaskKill, Result{})
+	l.step(Done{ID: l.latestTask(TaskRecovery).ID, Err: fmt.Errorf("%w: 65 subtransactions", ErrNeedsWAL)})
+	l.finishTask(TaskKill, Result{})
 	l.now += time.Minute // after the pause that follows a failure
 	l.step(Tick{})
-	l.done(TaskLook, data)
-	l.from(1, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 2, Timeline: 2, Port: 5432, App: "b.e2"}})
-	if again := l.task(TaskRecovery); again == nil || again.App != "b.e2" {
+	l.finishTask(TaskLook, data)
+	l.receive(1, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 2, Timeline: 2, Port: 5432, App: "b.e2"}})
+	if again := l.latestTask(TaskRecovery); again == nil || again.App != "b.e2" {
 		t.Errorf("the next start is %+v, rule %s: %s", again, l.m.rule, l.m.decision.Why)
 	}
 }
@@ -125,14 +125,14 @@ func TestNeedsWAL(t *testing.T) {
 // TestUnopenedDonor shows a known defect, and is to be turned round when that is mended. A node that may not win has the last WAL, and its
 // Postgres lets nobody in without more (PROTOCOL 5.6.g). It starts again and again, and never hands its WAL over.
 func TestUnopenedDonor(t *testing.T) {
-	l := newLab(t, 2, healthy(), func(o *Options) { o.Priority = 0 })
-	l.elect(cluster.CauseLeaseLapsed)
+	l := newHarness(t, 2, healthyState(), func(o *Options) { o.Priority = 0 })
+	l.beginElection(cluster.CauseLeaseLapsed)
 	l.step(PromiseSaved{Epoch: 3})
 	data := Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}}
 	ask := cluster.Attach{Epoch: 2, Election: l.st.Election.Index, Claim: cluster.Position{Timeline: 2, LSN: 0x2000}}
 	for range 3 {
-		l.done(TaskLook, data)
-		l.from(3, cluster.Envelope{Attach: &ask})
+		l.finishTask(TaskLook, data)
+		l.receive(3, cluster.Envelope{Attach: &ask})
 		if len(l.sent(3, func(e cluster.Envelope) bool { return e.Diverged != nil && e.Diverged.Retry })) != 1 {
 			t.Fatalf("the taker is not put off: %+v", l.out)
 		}
@@ -142,7 +142,7 @@ func TestUnopenedDonor(t *testing.T) {
 			t.Fatalf("the start is %+v; rule %s: %s", start, l.m.rule, l.m.decision.Why)
 		}
 		l.step(Done{ID: start.ID, Err: ErrNeedsWAL})
-		l.done(TaskKill, Result{})
+		l.finishTask(TaskKill, Result{})
 		l.now += time.Minute // after the pause that follows a failure
 		l.step(Tick{})
 	}
@@ -151,8 +151,8 @@ func TestUnopenedDonor(t *testing.T) {
 // TestSourceAway: a rewind that could not begin is tried again, and does not become a copy of all data.
 func TestSourceAway(t *testing.T) {
 	for _, err := range []error{errors.New("the histories have nothing in common"), fmt.Errorf("%w: all connections are taken", ErrSourceAway)} {
-		l := following(t)
-		l.m.run(Task{Kind: TaskRewind, Limit: time.Hour})
+		l := newStandby(t)
+		l.m.runTask(Task{Kind: TaskRewind, Limit: time.Hour})
 		l.step(Done{ID: l.m.task.ID, Err: err})
 		if l.m.node.noRewind == errors.Is(err, ErrSourceAway) {
 			t.Errorf("%v: a clone is made: %v", err, l.m.node.noRewind)

@@ -55,19 +55,19 @@ const eventQueue = 4096
 
 // Loop runs a Machine. One goroutine steps it, and each task has one of its own.
 type Loop struct {
-	opt    LoopOptions
-	m      *Machine
-	events chan Event
-	asks   chan func(*Machine)
-	cancel map[uint64]context.CancelFunc
-	done   chan struct{}
+	opt     LoopOptions
+	m       *Machine
+	events  chan Event
+	queries chan func(*Machine)
+	cancel  map[uint64]context.CancelFunc
+	done    chan struct{}
 }
 
 // NewLoop makes a loop. Run runs it.
 func NewLoop(opt LoopOptions) *Loop {
 	opt.Machine.Start = opt.Clock()
 	return &Loop{
-		opt: opt, m: New(opt.Machine), events: make(chan Event, eventQueue), asks: make(chan func(*Machine)),
+		opt: opt, m: New(opt.Machine), events: make(chan Event, eventQueue), queries: make(chan func(*Machine)),
 		cancel: map[uint64]context.CancelFunc{}, done: make(chan struct{}),
 	}
 }
@@ -85,7 +85,7 @@ func (l *Loop) Post(e Event) {
 func (l *Loop) Ask(ctx context.Context, f func(*Machine)) error {
 	ran := make(chan struct{})
 	select {
-	case l.asks <- func(m *Machine) { f(m); close(ran) }:
+	case l.queries <- func(m *Machine) { f(m); close(ran) }:
 	case <-l.done:
 		return errEnded
 	case <-ctx.Done():
@@ -116,7 +116,7 @@ func (l *Loop) Run(ctx context.Context) int {
 		var asked func(*Machine)
 		select {
 		case e = <-l.events:
-		case asked = <-l.asks:
+		case asked = <-l.queries:
 			if l.opt.Clock() <= at+2*Beat {
 				asked(l.m)
 				continue
@@ -135,7 +135,7 @@ func (l *Loop) Run(ctx context.Context) int {
 			if x, ok := a.(Exit); ok {
 				return x.Code
 			}
-			l.do(ctx, a)
+			l.execute(ctx, a)
 		}
 		if asked != nil {
 			asked(l.m)
@@ -156,7 +156,7 @@ func (l *Loop) Run(ctx context.Context) int {
 	}
 }
 
-func (l *Loop) do(ctx context.Context, a Action) {
+func (l *Loop) execute(ctx context.Context, a Action) {
 	sh := l.opt.Shell
 	switch a := a.(type) {
 	case Send:
@@ -221,7 +221,7 @@ func (l *Loop) log(a Log) {
 	l.opt.Log.LogAttrs(context.Background(), a.Level, a.Msg, attrs...) //nolint:sloglint // a sentence for people has names in it
 }
 
-// Calm reports whether the machine is at rest: it waits for nothing that should happen within milliseconds.
+// Calm reports whether the machine is idle: it waits for nothing that should happen within milliseconds.
 func (m *Machine) Calm() bool {
 	if m.st == nil || m.task != nil || m.electing() || m.st.Phase != cluster.PhasePromoted {
 		return false
@@ -238,11 +238,11 @@ func (m *Machine) View() *view.View {
 	v := &view.View{
 		Name: m.opt.Name, Self: m.opt.Self, Version: m.opt.Program.Version,
 		State: m.st, Applied: m.applied, Term: m.term, Leader: m.raftLeader, Registered: m.st != nil && m.registered(),
-		Removed: m.whyOut(), Apart: m.apart, Shut: m.now < m.node.shutUntil,
+		Removed: m.removalReason(), Apart: m.apart, Shut: m.now < m.node.readersBlockedUntil,
 		HasData: m.node.disk == cluster.DiskPresent || m.node.disk == cluster.DiskUnknown && m.opt.HasData,
 		Local:   m.Status(), Decision: m.decision.Why, Rule: m.rule, Now: m.now,
 	}
-	if m.leading() && m.leadWhy != "" {
+	if m.isRaftLeader() && m.leadWhy != "" {
 		v.Decision, v.Rule = m.leadWhy, m.leadRule
 	}
 	for _, p := range m.peers {
@@ -264,14 +264,14 @@ func (m *Machine) Service() view.Service {
 		s.Epoch = m.st.Election.Epoch
 		return s
 	}
-	serves, ends := m.serves(), m.handover.phase == handoverHold || m.taskIs(TaskStop) && m.now >= m.task.began+m.task.Patience
+	serves, ends := m.serves(), m.switchover.phase == switchoverHold || m.taskIs(TaskStop) && m.now >= m.task.began+m.task.Patience
 	s.Writes, s.Holds = serves && !ends, serves && ends
 	s.KeptFrom = m.st.KeptFrom()
-	s.Reads = m.following() && m.pg.Streaming && m.node.gate == gateOpen && !m.stop.begun && !m.image.texts.MissesRows()
+	s.Reads = m.following() && m.pg.Streaming && m.node.gate == gateOpen && !m.stop.begun && !m.image.indexCheck.MissesRows()
 	return s
 }
 
-// Watching says whether Postgres should be observed, and how often.
+// Watching reports whether Postgres should be polled, and at what interval.
 func (m *Machine) Watching() (bool, time.Duration) {
 	if !m.pg.Running {
 		return false, 0

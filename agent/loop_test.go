@@ -12,21 +12,22 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-// badDisk is a shell whose promises cannot be written.
-type badDisk struct {
+// failingDiskShell is a shell whose promises cannot be written.
+type failingDiskShell struct {
 	Shell
 	fatal []error
 }
 
 var errDisk = errors.New("fsync: input/output error")
 
-func (*badDisk) SavePromise(cluster.Epoch) error { return errDisk }
-func (s *badDisk) Fatal(err error)               { s.fatal = append(s.fatal, err) }
+func (*failingDiskShell) SavePromise(cluster.Epoch) error { return errDisk }
+
+func (s *failingDiskShell) Fatal(err error) { s.fatal = append(s.fatal, err) }
 
 // TestPromiseThatCannotBeWritten: a promise that cannot be written ends PID 1. It is neither tried again nor taken for durable
 // (PROTOCOL 4.9).
 func TestPromiseThatCannotBeWritten(t *testing.T) {
-	sh := &badDisk{}
+	sh := &failingDiskShell{}
 	l := NewLoop(LoopOptions{Machine: Options{Self: 1}, Shell: sh, Clock: func() time.Duration { return time.Second }})
 	l.savePromise(3)
 	if len(sh.fatal) != 1 || !errors.Is(sh.fatal[0], errDisk) {
@@ -42,8 +43,10 @@ func TestPromiseThatCannotBeWritten(t *testing.T) {
 // idleShell accepts what a loop without peers does.
 type idleShell struct{ Shell }
 
-func (idleShell) Calm(bool)              {}
-func (idleShell) Service(view.Service)   {}
+func (idleShell) Calm(bool) {}
+
+func (idleShell) Service(view.Service) {}
+
 func (idleShell) Deadline(time.Duration) {}
 
 // TestAskedOfNow: a node was frozen and is asked at once. It looks at its clock first, so it does not answer with an old state
@@ -67,15 +70,15 @@ func TestAskedOfNow(t *testing.T) {
 	}
 }
 
-// finisher ends each task at once.
-type finisher struct{ idleShell }
+// instantShell ends each task at once.
+type instantShell struct{ idleShell }
 
-func (finisher) Work(context.Context, Task, func(string)) (Result, error) { return Result{}, nil }
+func (instantShell) Work(context.Context, Task, func(string)) (Result, error) { return Result{}, nil }
 
 // TestEndedTasksAreForgotten: a node starts a task each second as long as it lives, so nothing may remain of a task that has
 // ended.
 func TestEndedTasksAreForgotten(t *testing.T) {
-	l := NewLoop(LoopOptions{Machine: Options{Self: 1}, Shell: finisher{}, Clock: func() time.Duration { return time.Second }})
+	l := NewLoop(LoopOptions{Machine: Options{Self: 1}, Shell: instantShell{}, Clock: func() time.Duration { return time.Second }})
 	for id := range uint64(20) {
 		l.start(t.Context(), Task{ID: id, Limit: time.Minute})
 	}

@@ -21,18 +21,18 @@ type Options struct {
 	Boot    cluster.Boot
 	Boots   []cluster.Boot // the last boot of this volume that is known to be registered, and all since, up to Boot
 	Port    int            // of Postgres, by its configuration
-	Trouble string         // what an operator has to mend, known before the start
-	Advice  string         // what he should know, likewise
+	Trouble string         // a problem for the operator to fix, found before the start
+	Advice  string         // advice for the operator, likewise
 
 	// Settings of the node.
 	Witness     bool
 	Learner     bool
 	Priority    int
 	LeaseMS     int64         // the lease that the environment asks for; zero: any will do
-	Degrade     time.Duration // after how long with too few standbys the cluster goes on with fewer; zero: never
-	CommitLimit time.Duration // after how long without progress waits of commits are ended; zero: never
+	Degrade     time.Duration // how long synchronous standbys may be missing before fewer suffice; zero: never
+	CommitLimit time.Duration // how long commits may wait without progress before they are terminated; zero: never
 	StopTimeout time.Duration
-	StopGuard   time.Duration // how long a planned stop may wait until the other nodes are well
+	StopGuard   time.Duration // how long a planned stop may wait for the other nodes to be healthy
 	StopSmart   bool          // a planned stop gives sessions time to end by themselves
 	Rejoin      cluster.Rejoin
 	Archive     bool // this node keeps WAL for the backups
@@ -43,31 +43,31 @@ type Options struct {
 	Floor      cluster.Position
 	HasData    bool          // the data directory is complete
 	LastServed bool          // this node was the primary and served, and the host has not been rebooted since
-	Watchdog   bool          // it runs
+	Watchdog   bool          // the watchdog is running
 	Start      time.Duration // when the machine is made
 }
 
 // Times of the machine.
 const (
-	statusEvery   = 100 * time.Millisecond
-	statusEarly   = 5 * time.Millisecond   // a status may go out so much early: ticks are not exact
-	statusToAll   = 400 * time.Millisecond // at rest, for peers that do not lead
-	proposeEvery  = 300 * time.Millisecond // a proposal is repeated until it has an effect
-	askEvery      = 6 * time.Millisecond   // the first questions to an upstream
-	askMost       = 500 * time.Millisecond // the later ones
-	askLimit      = 400 * time.Millisecond // an answer that takes longer counts as lost
-	houseEvery    = time.Second
-	copyLimit     = 7 * 24 * time.Hour     // for all data to be restored, copied or rewound, or all WAL to be replayed
-	rewindTries   = 20                     // while the source has no connection left, before a copy is made of another node
-	silence       = 300 * time.Millisecond // how long an order may bring no WAL (5.5.c)
-	silenceMost   = 10 * time.Second       // the same after several such orders
-	stuckTold     = 2 * time.Second        // how long Postgres, or its disk, may answer nothing before an operator is told
-	retryFirst    = 200 * time.Millisecond // the wait after a failed task
-	retryMost     = 10 * time.Second       // the same after several
-	spareLimit    = 500 * time.Millisecond // how long a start waits for another node's promotion
-	defaultLease  = 2 * time.Second
-	defaultMargin = 20 * time.Millisecond  // 5.7.d
-	largeMargin   = 150 * time.Millisecond // the same if only PID 1 of the dead node held the link, and not its watchdog too
+	statusInterval      = 100 * time.Millisecond
+	statusSlack         = 5 * time.Millisecond   // a status may go out so much early: ticks are not exact
+	idleStatusInterval  = 400 * time.Millisecond // at rest, for peers that do not lead
+	proposeInterval     = 300 * time.Millisecond // a proposal is repeated until it has an effect
+	minAttachInterval   = 6 * time.Millisecond   // the first questions to an upstream
+	maxAttachInterval   = 500 * time.Millisecond // the later ones
+	attachTimeout       = 400 * time.Millisecond // an answer that takes longer counts as lost
+	maintenanceInterval = time.Second
+	copyTimeout         = 7 * 24 * time.Hour     // for all data to be restored, copied or rewound, or all WAL to be replayed
+	maxRewindAttempts   = 20                     // while the source has no connection left, before a copy is made of another node
+	minSilenceTimeout   = 300 * time.Millisecond // how long an order may bring no WAL (5.5.c)
+	maxSilenceTimeout   = 10 * time.Second       // the same after several such orders
+	unresponsiveAfter   = 2 * time.Second        // how long Postgres, or its disk, may answer nothing before an operator is told
+	minRetryDelay       = 200 * time.Millisecond // the wait after a failed task
+	maxRetryDelay       = 10 * time.Second       // the same after several
+	maxStartDelay       = 500 * time.Millisecond // how long a start waits for another node's promotion
+	defaultLease        = 2 * time.Second
+	defaultMargin       = 20 * time.Millisecond  // 5.7.d
+	largeMargin         = 150 * time.Millisecond // the same if only PID 1 of the dead node held the link, and not its watchdog too
 )
 
 // Machine is one node. Step is its only entrance. It must not be used by several goroutines.
@@ -85,42 +85,42 @@ type Machine struct {
 	phaseAt    time.Duration // when this node learnt of the phase or election
 
 	// Promises and leases (PROTOCOL 4).
-	promise    cluster.Epoch // the durable one
-	promiseNow cluster.Epoch // the one in memory, which stops grants at once
-	grants     cluster.GrantMemory
-	joined     bool // this boot has been registered, so grants remembers every grant from now on
-	lease      primaryLease
-	deadline   time.Duration // what the watchdog was told
-	open       int           // transactions of sessions that gateways keep
-	archive    cluster.Archive
-	walArchive ArchivedSeen
-	altered    []string // see cluster.Status
-	backups    backupState
-	watchdog   bool // it is alive
+	promise          cluster.Epoch // the durable one
+	promiseNow       cluster.Epoch // the one in memory, which stops grants at once
+	grants           cluster.GrantMemory
+	joined           bool // this boot has been registered, so grants remembers every grant from now on
+	lease            primaryLease
+	deadline         time.Duration // what the watchdog was told
+	openTransactions int           // transactions of sessions that gateways keep
+	archive          cluster.Archive
+	walArchive       ArchivedSeen
+	altered          []string // see cluster.Status
+	backups          backupState
+	watchdog         bool // it is alive
 
 	pg          Facts
 	node        nodeState
-	lead        leadState
+	leader      leaderState
 	peers       []*peer // sorted by incarnation
 	space       spaceState
-	writes      writesState
+	readOnly    readOnlyState
 	image       imageState
 	tablespaces TablespacesSeen // the last report
 	slots       slotState
-	handover    handoverState
+	switchover  switchoverState
 	stop        stopState
-	pauses      []*order
-	names       []*order
-	recovery    *order // it waits until this node knows which commits it has
-	passed      []passed
-	upgrades    upgradeState
+	pauses      []*pendingRequest
+	names       []*pendingRequest
+	recovery    *pendingRequest // it waits until this node knows which commits it has
+	passed      []forwardedRequest
+	upgrades    upgradeAttempt
 	rehearsal   cluster.Response // the last one here: the answer may have been lost
-	finishing   *order           // until the data from before an upgrade may go
+	finishing   *pendingRequest  // until the data from before an upgrade may go
 	removed     string           // what the others say, if this volume was a member's that has left
 	apart       map[cluster.NodeName]cluster.Mismatch
 
-	task     *running   // the one that may change Postgres
-	side     []*running // tasks beside it, and cancelled ones that have not ended yet
+	task     *runningTask   // the one that may change Postgres
+	side     []*runningTask // tasks beside it, and cancelled ones that have not ended yet
 	idSeq    uint64
 	note     string // progress of task
 	killSent bool   // task is a TaskKill that has killed everything and waits until it is gone
@@ -129,7 +129,7 @@ type Machine struct {
 	toldAllAt time.Duration            // the last status that went to every peer
 	restful   bool                     // the last status was of a node at rest
 	houseAt   time.Duration            // the last TaskKeepHouse
-	proposed  map[string]time.Duration // when what due repeats was done last
+	lastDone  map[string]time.Duration // when what due repeats was done last
 	decision  cluster.NodeOutcome      // of the node's table, by rule
 	rule      cluster.RuleID
 	leadRule  cluster.RuleID // of the leader's tables
@@ -141,7 +141,7 @@ type Machine struct {
 func New(opt Options) *Machine {
 	m := &Machine{
 		opt: opt, now: opt.Start, promise: opt.Promise, promiseNow: opt.Promise, watchdog: opt.Watchdog,
-		proposed: map[string]time.Duration{}, apart: map[cluster.NodeName]cluster.Mismatch{},
+		lastDone: map[string]time.Duration{}, apart: map[cluster.NodeName]cluster.Mismatch{},
 	}
 	m.node = nodeState{disk: cluster.DiskUnknown, floor: opt.Floor}
 	if opt.State != nil {
@@ -155,7 +155,7 @@ func (m *Machine) Step(now time.Duration, e Event) []Action {
 	m.now = max(m.now, now)
 	m.out = nil
 	m.handle(e)
-	m.settle()
+	m.advance()
 	out := m.out
 	m.out = nil
 	return out
@@ -169,48 +169,48 @@ func (m *Machine) handle(e Event) {
 		m.setState(e.State)
 		m.logEvents(e.Events)
 	case RaftChanged:
-		m.raftChanged(e)
+		m.onRaftChanged(e)
 	case LinkUp:
-		m.linkUp(e)
+		m.onLinkUp(e)
 	case LinkDown:
-		m.linkDown(e)
+		m.onLinkDown(e)
 	case Removed:
 		m.removed = e.Why
 	case Mismatched:
 		m.apart = maps.Clone(m.apart) // a View may have it
 		m.apart[e.Name] = e.Mismatch
 	case Received:
-		m.received(e)
+		m.onReceived(e)
 	case Observed:
-		m.observed(e.PG)
-		m.warnStuck()
+		m.onObserved(e.PG)
+		m.logUnresponsive()
 	case Unanswered:
 		if m.pg.Running {
 			m.pg.Mute = e.For
-			m.warnStuck()
+			m.logUnresponsive()
 		}
 	case Absent:
 		if m.pg.Running && m.task == nil { // its end came before the end of the task that had started it
-			m.exited(Exited{Why: "there is no postgres any more"})
+			m.onExited(Exited{Why: "there is no postgres any more"})
 		}
 	case FlushSeen:
-		m.flushSeen(e.Position)
+		m.sendFlushed(e.Position)
 	case SpaceSeen:
-		m.spaceSeen(e.Space)
+		m.onSpaceSeen(e.Space)
 	case TablespacesSeen:
-		m.tablespacesSeen(e)
+		m.onTablespacesSeen(e)
 	case Exited:
-		m.exited(e)
+		m.onExited(e)
 	case Killed:
 		m.killSent = m.taskIs(TaskKill) && m.task.ID == e.ID
 	case PromiseSaved:
 		m.promise = max(m.promise, e.Epoch)
 	case Done:
-		m.taskDone(e)
+		m.onTaskDone(e)
 	case Progress:
-		m.progressed(e)
+		m.onProgress(e)
 	case Open:
-		m.open = e.Transactions
+		m.openTransactions = e.Transactions
 	case ArchiveSeen:
 		m.archive = e.Archive
 	case ArchivedSeen:
@@ -220,56 +220,56 @@ func (m *Machine) handle(e Event) {
 	case WatchdogChanged:
 		m.watchdog = e.Alive
 		if e.Alive && m.deadline != 0 { // a new watchdog does not know the deadline
-			m.do(Deadline{At: m.deadline})
+			m.emit(Deadline{At: m.deadline})
 		}
 	case Requested:
-		m.request(m.opt.Self, e.Request)
+		m.handleRequest(m.opt.Self, e.Request)
 	case StopAsked:
-		m.stopAsked()
+		m.onStopRequested()
 	}
 }
 
-// settle does what is due after every event. The lease comes first, because nothing else has a deadline.
-func (m *Machine) settle() {
+// advance does what is due after every event. The lease comes first, because nothing else has a deadline.
+func (m *Machine) advance() {
 	if m.st == nil {
 		m.askToJoin()
 		return
 	}
-	m.keepLease()
+	m.maintainLease()
 	m.registerBoot()
 	m.pauseStep()
 	m.recoverStep()
-	m.nameStep()
+	m.membershipStep()
 	m.upgradeStep()
-	m.finishStep()
-	m.decideNode()
+	m.upgradeFinishStep()
+	m.reconcileNode()
 	m.backupStep()
-	m.weighWrites()
-	m.report() // before the leader decides, because its own may be the last one that it needs
+	m.decideReadOnly()
+	m.sendReport() // before the leader decides, because its own may be the last one that it needs
 	m.decideLeader()
-	m.status()
-	m.tellStory()
+	m.sendStatus()
+	m.logStatusChanges()
 }
 
-func (m *Machine) do(a Action) { m.out = append(m.out, a) }
+func (m *Machine) emit(a Action) { m.out = append(m.out, a) }
 
 func (m *Machine) send(to cluster.Incarnation, env cluster.Envelope) {
 	if to != 0 && to != m.opt.Self {
-		m.do(Send{To: to, Env: env})
+		m.emit(Send{To: to, Env: env})
 	}
 }
 
-// due reports whether it is time to do something again, and assumes that it is done then.
+// due rate-limits a repeated action: it reports whether the interval has passed, and if so starts the next one. A new phase resets all intervals.
 func (m *Machine) due(what string, every time.Duration) bool {
-	if at, ok := m.proposed[what]; ok && m.now < at+every {
+	if at, ok := m.lastDone[what]; ok && m.now < at+every {
 		return false
 	}
-	m.proposed[what] = m.now
+	m.lastDone[what] = m.now
 	return true
 }
 
-// again is due for what has to outlast a change of phase: last is when it was done, and zero if it never was.
-func (m *Machine) again(last *time.Duration, every time.Duration) bool {
+// dueSince is like due, for an interval that outlasts a change of phase. last is zero if the action never happened.
+func (m *Machine) dueSince(last *time.Duration, every time.Duration) bool {
 	if *last != 0 && m.now < *last+every {
 		return false
 	}
@@ -278,38 +278,38 @@ func (m *Machine) again(last *time.Duration, every time.Duration) bool {
 }
 
 func (m *Machine) propose(what string, c cluster.Command) {
-	if m.due(what, proposeEvery) {
-		m.do(Propose{Command: c})
+	if m.due(what, proposeInterval) {
+		m.emit(Propose{Command: c})
 	}
 }
 
-// log writes a warning, or a step that only a search for a fault needs.
+// log writes a warning, or a debug line.
 func (m *Machine) log(warn bool, msg string, rule cluster.RuleID, reason string) {
-	m.do(Log{Level: level(warn), Msg: msg, Rule: rule, Reason: reason, Epoch: m.epoch()})
+	m.emit(Log{Level: logLevel(warn), Msg: msg, Rule: rule, Reason: reason, Epoch: m.epoch()})
 }
 
 func (m *Machine) logDecision(warn bool, who string, rule cluster.RuleID, reason string) {
-	m.do(Log{Level: level(warn), Msg: who, Rule: rule, Reason: reason, Epoch: m.epoch(), Decision: true})
+	m.emit(Log{Level: logLevel(warn), Msg: who, Rule: rule, Reason: reason, Epoch: m.epoch(), Decision: true})
 }
 
-func level(warn bool) slog.Level {
+func logLevel(warn bool) slog.Level {
 	if warn {
 		return slog.LevelWarn
 	}
 	return slog.LevelDebug
 }
 
-// tell writes what an operator should read without having asked for it.
-func (m *Machine) tell(sentences ...string) {
+// logInfo writes messages for the operator, at level info.
+func (m *Machine) logInfo(sentences ...string) {
 	for _, s := range sentences {
-		m.do(Log{Level: slog.LevelInfo, Msg: s, Rule: m.rule, Epoch: m.epoch()})
+		m.emit(Log{Level: slog.LevelInfo, Msg: s, Rule: m.rule, Epoch: m.epoch()})
 	}
 }
 
-// tellStory tells an operator what has changed since the last step.
-func (m *Machine) tellStory() {
+// logStatusChanges logs what has changed since the last step.
+func (m *Machine) logStatusChanges() {
 	waits := m.decision.Why
-	if m.leading() && m.electing() {
+	if m.isRaftLeader() && m.electing() {
 		waits = m.leadWhy // the leader knows what the election waits for
 	}
 	if m.task != nil || !m.registered() {
@@ -318,14 +318,13 @@ func (m *Machine) tellStory() {
 	if m.raftLeader == 0 || m.isPrimary() && !m.node.serving {
 		waits = cmp.Or(m.View().Lacking(), waits)
 	}
-	m.tell(m.story.Tell(statuslog.Scene{
+	m.logInfo(m.story.Tell(statuslog.Scene{
 		Now: m.now, Self: m.opt.Self, State: m.st, Current: m.registered(),
 		Serves: m.isPrimary() && m.node.serving, Follows: m.following() && m.pg.Streaming && !m.electing(), Waits: waits,
 	})...)
 }
 
-// logEvents logs what a log entry did. A rejected one is no fault: a proposal is repeated when it takes long, and the second copy is
-// refused.
+// logEvents logs the effects of a raft entry. A rejection is no warning: slow proposals are repeated, and the duplicate is rejected.
 func (m *Machine) logEvents(events []cluster.Event) {
 	for _, e := range events {
 		if e.Kind != "register" || e.Detail != "known boot" {
@@ -341,9 +340,11 @@ func (m *Machine) epoch() cluster.Epoch {
 	return m.st.Epoch().Epoch
 }
 
-func (m *Machine) electing() bool  { return m.st.Phase == cluster.PhaseElecting }
+func (m *Machine) electing() bool { return m.st.Phase == cluster.PhaseElecting }
+
 func (m *Machine) isPrimary() bool { return m.st.Primary() == m.opt.Self && !m.electing() }
-func (m *Machine) leading() bool   { return m.raftLeader == m.opt.Self }
+
+func (m *Machine) isRaftLeader() bool { return m.raftLeader == m.opt.Self }
 
 func (m *Machine) registered() bool {
 	me := m.st.Member(m.opt.Self)
@@ -395,39 +396,39 @@ func newestConfig(s *cluster.State) uint64 { return s.Configs[len(s.Configs)-1].
 func (m *Machine) newPhase() {
 	m.phaseAt = m.now
 	if m.taskIs(TaskUpgrade) { // the election went on without it
-		m.do(Cancel{ID: m.task.ID})
+		m.emit(Cancel{ID: m.task.ID})
 	}
-	m.lead.gathered = gathered{}
+	m.leader.electionProgress = electionProgress{}
 	if m.node.upgraded != nil { // what counts now is decided by the next look at the disk
-		m.node.lookAgain()
+		m.node.requireInspection()
 	}
 	m.node.electionState = electionState{}
 	m.node.upstream.withdraw()
-	clear(m.proposed)
+	clear(m.lastDone)
 }
 
 // newEpoch begins an epoch, and forgets what belonged to the last one.
 func (m *Machine) newEpoch() {
 	m.epochAt = m.now
 	m.node.epochState = epochState{
-		checkpoint: m.epoch() == 1 && m.st.Primary() == m.opt.Self && m.st.Member(m.opt.Self) != nil,
+		hasCheckpoint: m.epoch() == 1 && m.st.Primary() == m.opt.Self && m.st.Member(m.opt.Self) != nil,
 	}
 	m.node.upstream.newEpoch()
 	m.resetLease(0)
-	m.endSide(TaskWatchFlush) // it watches the old timeline
-	m.endSide(TaskRehearse)   // the primary that has asked for it does not wait any more
-	m.grants.Last = m.now     // a lease of the new epoch cannot have lapsed yet
+	m.cancelBackground(TaskWatchFlush) // it watches the old timeline
+	m.cancelBackground(TaskRehearse)   // the primary that has asked for it does not wait any more
+	m.grants.Last = m.now              // a lease of the new epoch cannot have lapsed yet
 	m.grants.Epoch = m.epoch()
-	m.lead.newEpoch()
+	m.leader.newEpoch()
 }
 
-func (m *Machine) raftChanged(e RaftChanged) {
+func (m *Machine) onRaftChanged(e RaftChanged) {
 	if e.Leader == m.opt.Self && m.raftLeader != m.opt.Self {
-		m.lead.becomeLeader(m.now)
+		m.leader.becomeLeader(m.now)
 	}
 	m.term, m.raftLeader = e.Term, e.Leader
 	m.statusAt = 0 // the new leader should hear from us at once
-	delete(m.proposed, "register")
+	delete(m.lastDone, "register")
 }
 
 // role is what this node does for the cluster at present (PROTOCOL 1.11).

@@ -10,21 +10,21 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-func ordersName(c cluster.Command) bool { return c.OrderName != nil }
+func isMemberChange(c cluster.Command) bool { return c.OrderName != nil }
 
-// streams is node self in a healthy cluster whose primary, a, streams to the others.
-func streams(t *testing.T, self cluster.Incarnation, change func(*cluster.State)) *lab {
-	st := healthy()
+// newStreamingNode is node self in a healthy cluster whose primary, a, streams to the others.
+func newStreamingNode(t *testing.T, self cluster.Incarnation, change func(*cluster.State)) *harness {
+	st := healthyState()
 	if change != nil {
 		change(st)
 	}
-	l := newLab(t, self, st, nil)
-	l.hear()
+	l := newHarness(t, self, st, nil)
+	l.receiveStatuses()
 	return l
 }
 
-// hear brings the status of every node that is linked.
-func (l *lab) hear() {
+// receiveStatuses brings the status of every node that is linked.
+func (l *harness) receiveStatuses() {
 	p := cluster.Status{Role: cluster.RoleServing, Epoch: 2, Serving: true, Port: 5432}
 	for _, mb := range l.st.Members[1:] {
 		p.Senders = append(p.Senders, cluster.Sender{App: cluster.SyncName(mb.Name, mb.Inc, 2), State: "streaming"})
@@ -35,13 +35,13 @@ func (l *lab) hear() {
 			if mb.Inc == 1 {
 				s = p
 			}
-			l.from(mb.Inc, cluster.Envelope{Status: &s})
+			l.receive(mb.Inc, cluster.Envelope{Status: &s})
 		}
 	}
 }
 
-// order gives an order, and returns the answer; empty: it is being carried out.
-func (l *lab) order(op cluster.Op, name cluster.NodeName) string {
+// request gives an order, and returns the answer; empty: it is being carried out.
+func (l *harness) request(op cluster.Op, name cluster.NodeName) string {
 	l.all = nil
 	l.step(Requested{Request: cluster.Request{ID: 1, Op: op, Target: name}})
 	for _, a := range l.answers() {
@@ -81,33 +81,33 @@ func TestNamesRefused(t *testing.T) {
 		}, 0, "9 nodes"},
 		{"update", cluster.OpAdd, "x", func(s *cluster.State) { s.Level = cluster.LevelNames - 1 }, 0, "update them first"},
 	} {
-		l := streams(t, 3, c.change)
+		l := newStreamingNode(t, 3, c.change)
 		if c.away != 0 {
 			l.step(LinkDown{Inc: c.away, Boot: bootOf(c.away), Out: true})
 			l.step(LinkDown{Inc: c.away, Boot: bootOf(c.away)})
 		}
-		if got := l.order(c.op, c.target); !strings.Contains(got, c.want) || !strings.HasSuffix(got, "nothing was done") || l.proposed(ordersName) != nil {
-			t.Errorf("%s: %q, want %q; proposed %+v", c.name, got, c.want, l.proposed(ordersName))
+		if got := l.request(c.op, c.target); !strings.Contains(got, c.want) || !strings.HasSuffix(got, "nothing was done") || l.proposed(isMemberChange) != nil {
+			t.Errorf("%s: %q, want %q; proposed %+v", c.name, got, c.want, l.proposed(isMemberChange))
 		}
 	}
 }
 
 // TestRemoveAnswersAtTheEnd: the order is proposed once to each leader, and answered when the node has left.
 func TestRemoveAnswersAtTheEnd(t *testing.T) {
-	l := streams(t, 2, nil)
-	if got := l.order(cluster.OpRemove, "c"); got != "" {
+	l := newStreamingNode(t, 2, nil)
+	if got := l.request(cluster.OpRemove, "c"); got != "" {
 		t.Fatal(got)
 	}
-	c := l.proposed(ordersName)
+	c := l.proposed(isMemberChange)
 	if c == nil || *c.OrderName != (cluster.NameOrder{Name: "c", Out: true}) {
 		t.Fatalf("proposed %+v", c)
 	}
 	l.all = nil
 	l.now += time.Second
-	if l.step(Tick{}); l.proposed(ordersName) != nil {
+	if l.step(Tick{}); l.proposed(isMemberChange) != nil {
 		t.Error("proposed again to the same leader")
 	}
-	if l.step(RaftChanged{Term: 2, Leader: 1}); l.proposed(ordersName) == nil {
+	if l.step(RaftChanged{Term: 2, Leader: 1}); l.proposed(isMemberChange) == nil {
 		t.Error("the next leader never hears of it")
 	}
 	l.apply(*c)
@@ -128,10 +128,10 @@ func TestRemoveAnswersAtTheEnd(t *testing.T) {
 	if a := l.answers(); len(a) != 1 || !a[0].OK || !strings.Contains(a[0].Msg, "pgquorum member add c") {
 		t.Fatalf("answers %+v", a)
 	}
-	if got := l.order(cluster.OpAdd, "c"); got != "" {
+	if got := l.request(cluster.OpAdd, "c"); got != "" {
 		t.Fatal(got)
 	}
-	l.apply(*l.proposed(ordersName))
+	l.apply(*l.proposed(isMemberChange))
 	if a := l.answers(); len(a) != 1 || !a[0].OK || !strings.Contains(a[0].Msg, "PGQUORUM_PEERS=a,b,c") {
 		t.Fatalf("answers %+v", a)
 	}
@@ -139,21 +139,21 @@ func TestRemoveAnswersAtTheEnd(t *testing.T) {
 
 // TestRemoveThatWaits: an operator hears how far the removal is, when something else has come between.
 func TestRemoveThatWaits(t *testing.T) {
-	l := streams(t, 2, nil)
-	l.order(cluster.OpRemove, "c")
-	l.apply(*l.proposed(ordersName))
+	l := newStreamingNode(t, 2, nil)
+	l.request(cluster.OpRemove, "c")
+	l.apply(*l.proposed(isMemberChange))
 	l.step(LinkDown{Inc: 1, Boot: bootOf(1), Out: true})
-	l.now += removeWait
-	l.hear()
+	l.now += removeTimeout
+	l.receiveStatuses()
 	if a := l.answers(); len(a) != 1 || a[0].OK || !strings.Contains(a[0].Msg, "c is not removed yet, and will be: 1 of the 2 nodes") {
 		t.Fatalf("answers %+v", a)
 	}
 
-	l = streams(t, 2, nil)
-	l.order(cluster.OpRemove, "c")
+	l = newStreamingNode(t, 2, nil)
+	l.request(cluster.OpRemove, "c")
 	l.step(RaftChanged{Term: 2})
-	l.now += answerWait
-	l.hear()
+	l.now += requestTimeout
+	l.receiveStatuses()
 	if a := l.answers(); len(a) != 1 || a[0].OK || !strings.Contains(a[0].Msg, "no majority") {
 		t.Fatalf("answers %+v", a)
 	}
@@ -162,11 +162,11 @@ func TestRemoveThatWaits(t *testing.T) {
 // TestRemovedNodeStops: a node that was removed hears of it from the others, whatever its own state says. It stops Postgres, and says how
 // it comes back.
 func TestRemovedNodeStops(t *testing.T) {
-	l := streams(t, 3, nil)
-	l.done(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
-	l.done(TaskRecovery, Result{})
+	l := newStreamingNode(t, 3, nil)
+	l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
+	l.finishTask(TaskRecovery, Result{})
 	l.step(Removed{Why: "removed; pgquorum member add c"})
-	if l.task(TaskStop) == nil {
+	if l.latestTask(TaskStop) == nil {
 		t.Errorf("rule %s: postgres runs on", l.m.rule)
 	}
 	v := l.m.View()
@@ -176,9 +176,9 @@ func TestRemovedNodeStops(t *testing.T) {
 	for _, p := range []cluster.Incarnation{1, 2} {
 		l.step(LinkDown{Inc: p, Boot: bootOf(p), Out: true})
 	}
-	l.done(TaskStop, Result{Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
-	l.now += answerWait
-	if got := l.order(cluster.OpRecover, ""); !strings.HasPrefix(got, v.Removed) {
+	l.finishTask(TaskStop, Result{Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
+	l.now += requestTimeout
+	if got := l.request(cluster.OpRecover, ""); !strings.HasPrefix(got, v.Removed) {
 		t.Errorf("it would go on alone: %q", got)
 	}
 }

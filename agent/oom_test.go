@@ -10,13 +10,13 @@ import (
 // TestHistoryNamesOOMKill: the reason goes from the primary through the log to every node's history and explain.
 func TestHistoryNamesOOMKill(t *testing.T) {
 	for _, oom := range []bool{false, true} {
-		l := serving(t)
+		l := newPrimary(t)
 		l.step(Exited{Why: "postgres ended", OutOfMemory: oom})
-		l.done(TaskKill, Result{})
+		l.finishTask(TaskKill, Result{})
 		l.step(Tick{})
 		l.step(PromiseSaved{Epoch: 3})
 		l.step(Tick{})
-		c := l.proposed(begins)
+		c := l.proposed(isBeginElection)
 		if c == nil {
 			t.Fatalf("no election begins: rule %s: %s", l.m.rule, l.m.decision.Why)
 		}

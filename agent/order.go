@@ -14,35 +14,35 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// request carries out an operator's order. Each row of cluster.Operations has its case.
-func (m *Machine) request(from cluster.Incarnation, r cluster.Request) {
+// handleRequest dispatches an operator's request. Each row of cluster.Operations has its case.
+func (m *Machine) handleRequest(from cluster.Incarnation, r cluster.Request) {
 	switch {
 	case m.st == nil:
 		m.refuse(from, r, "this node has not joined a cluster yet: pgquorum status says why")
 	case r.Op == cluster.OpSwitchover:
-		m.switchoverOrdered(from, r)
+		m.handleSwitchover(from, r)
 	case r.Op == cluster.OpPause, r.Op == cluster.OpResume:
-		m.pauses = append(m.pauses, &order{Request: r, from: from, began: m.now})
+		m.pauses = append(m.pauses, &pendingRequest{Request: r, from: from, began: m.now})
 	case r.Op == cluster.OpAdd, r.Op == cluster.OpRemove:
-		m.nameOrdered(from, r)
+		m.handleMemberChange(from, r)
 	case r.Op == cluster.OpFailover:
-		m.failoverOrdered(from, r)
+		m.handleFailover(from, r)
 	case r.Op == cluster.OpRecover && m.recovery != nil:
 		m.refuse(from, r, "another such order is being looked at")
 	case r.Op == cluster.OpRecover:
-		m.recovery = &order{Request: r, from: from, began: m.now}
+		m.recovery = &pendingRequest{Request: r, from: from, began: m.now}
 	case r.Op == cluster.OpBackup:
-		m.backupOrdered(from, r)
+		m.handleBackup(from, r)
 	case r.Op == cluster.OpReindex:
-		m.reindexOrdered(from, r)
+		m.handleReindex(from, r)
 	case r.Op == cluster.OpMakeRoom:
-		m.roomOrdered(from, r)
+		m.handleMakeRoom(from, r)
 	case r.Op == cluster.OpTransaction:
-		m.fateAsked(from, r)
+		m.handleXactStatus(from, r)
 	case r.Op == cluster.OpUpgrade:
-		m.upgradeOrdered(from, r)
+		m.handleUpgrade(from, r)
 	case r.Op == cluster.OpRehearse:
-		m.rehearseAsked(from, r)
+		m.handleDryRun(from, r)
 	default:
 		m.refuse(from, r, "this node does not know the order "+string(r.Op))
 	}
@@ -52,8 +52,8 @@ func (m *Machine) refuse(from cluster.Incarnation, r cluster.Request, why string
 	m.answer(from, cluster.Response{ID: r.ID, Msg: why + cluster.Undone})
 }
 
-// order is one that is not carried out yet.
-type order struct {
+// pendingRequest is an operator's request that has not been answered yet.
+type pendingRequest struct {
 	cluster.Request
 	from  cluster.Incarnation
 	began time.Duration
@@ -62,10 +62,9 @@ type order struct {
 	system cluster.SystemID // of the upgraded data, if it finishes their upgrade
 }
 
-// pauseStep proposes what was ordered, and answers when it is in the replicated state. It proposes once to each leader: a second copy
-// could arrive after the next order, and undo it.
+// pauseStep proposes pending pause and resume requests, and answers them once they are in the replicated state. It proposes once per raft leader: a duplicate could arrive after the next request, and undo it.
 func (m *Machine) pauseStep() {
-	m.pauses = slices.DeleteFunc(m.pauses, func(o *order) bool {
+	m.pauses = slices.DeleteFunc(m.pauses, func(o *pendingRequest) bool {
 		pause := o.Op == cluster.OpPause
 		switch {
 		case m.st.Paused == pause && m.raftLeader != 0: // a node that is cut off may not know the last order
@@ -75,12 +74,12 @@ func (m *Machine) pauseStep() {
 			}
 			m.answer(o.from, cluster.Response{ID: o.ID, OK: true, Msg: msg})
 			return true
-		case m.now > o.began+answerWait:
+		case m.now > o.began+requestTimeout:
 			m.answer(o.from, cluster.Response{ID: o.ID, Msg: "no majority of the nodes has confirmed it; it may still come to be: see pgquorum status"})
 			return true
 		case m.raftLeader != 0 && o.term != m.term:
 			o.term = m.term
-			m.do(Propose{Command: cluster.Command{Pause: &cluster.Pause{Paused: pause}}})
+			m.emit(Propose{Command: cluster.Command{Pause: &cluster.Pause{Paused: pause}}})
 		}
 		return false
 	})
@@ -88,68 +87,67 @@ func (m *Machine) pauseStep() {
 
 func (m *Machine) answer(to cluster.Incarnation, r cluster.Response) {
 	if to == m.opt.Self {
-		m.do(Answer{Response: r})
+		m.emit(Answer{Response: r})
 		return
 	}
 	m.send(to, cluster.Envelope{Response: &r})
 }
 
-// passed is an order that another node carries out.
-type passed struct {
+// forwardedRequest is a request that this node has forwarded to another one.
+type forwardedRequest struct {
 	id uint64
 	to cluster.Incarnation
 }
 
-func (m *Machine) pass(to cluster.Incarnation, r cluster.Request) {
-	m.passed = append(m.passed, passed{r.ID, to})
+func (m *Machine) forward(to cluster.Incarnation, r cluster.Request) {
+	m.passed = append(m.passed, forwardedRequest{r.ID, to})
 	m.send(to, cluster.Envelope{Request: &r})
 }
 
-// orphaned answers what a node cannot answer any more.
-func (m *Machine) orphaned(p *peer) {
-	m.passed = slices.DeleteFunc(m.passed, func(o passed) bool {
+// failForwarded answers the requests that were forwarded to a peer that has exited.
+func (m *Machine) failForwarded(p *peer) {
+	m.passed = slices.DeleteFunc(m.passed, func(o forwardedRequest) bool {
 		if o.to == p.inc {
-			m.do(Answer{Response: cluster.Response{ID: o.id, Msg: string(p.name) + " has ended before it could answer: see pgquorum status"}})
+			m.emit(Answer{Response: cluster.Response{ID: o.id, Msg: string(p.name) + " has ended before it could answer: see pgquorum status"}})
 		}
 		return o.to == p.inc
 	})
 }
 
-// roomOrdered has this node cloned, and allows that to delete the old data first. It is for a node whose clone has no room, and for one
-// whose Postgres has ended on a full disk (PROTOCOL 8.5.a).
-func (m *Machine) roomOrdered(from cluster.Incarnation, r cluster.Request) {
+// handleMakeRoom has this node cloned, and allows the clone to delete the old data first. It is for a node whose clone does not fit, or whose Postgres exited on a full disk (PROTOCOL 8.5.a).
+func (m *Machine) handleMakeRoom(from cluster.Incarnation, r cluster.Request) {
 	switch name := string(m.opt.Name); {
-	case m.isPrimary() || !m.node.crowded && (m.node.ended == "" || !m.space.Tight()):
+	case m.isPrimary() || !m.node.cloneLacksSpace && (m.node.exitReason == "" || !m.space.Tight()):
 		m.refuse(from, r, name+" does not wait for this: type it on a node for which pgquorum status proposes it")
 	case m.opt.Rejoin.NoClone:
 		m.refuse(from, r, "PGQUORUM_REJOIN does not allow a clone on "+name)
-	case m.keeps():
+	case m.keepsRollbackData():
 		m.refuse(from, r, "the old data of "+name+" are the way back from the last upgrade: pgquorum upgrade --finish gives that up")
-	case !m.present(m.source()):
+	case !m.present(m.rewindSource()):
 		m.refuse(from, r, "there is no primary to copy from")
-	case !r.MayLose && m.mayHaveMore():
+	case !r.MayLose && m.mayBeAheadOfPrimary():
 		m.refuse(from, r, "the old data of "+name+" may have commits that no other node has: copy its volume if you want them (docs/lost-commits.md), and add --may-lose-commits")
 	default:
-		m.node.givenUpUntil, m.node.lossAccepted, m.node.retryAt = m.now+time.Minute, r.MayLose, 0
+		m.node.mayDeleteUntil, m.node.lossAccepted, m.node.retryAt = m.now+time.Minute, r.MayLose, 0
 		if m.taskIs(TaskRecovery) { // its replay may take longer than that to fail again
-			m.kill()
+			m.killPostgres()
 		}
 		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: name + " copies the data anew, and deletes its old data first if it needs their room; pgquorum status says how it goes"})
 	}
 }
 
-// reindexOrdered has the primary rebuild the indexes that are not in order by its collations (PROTOCOL 5.4.j).
-func (m *Machine) reindexOrdered(from cluster.Incarnation, r cluster.Request) {
+// handleReindex has the primary rebuild the indexes that are misordered under its collations (PROTOCOL 5.4.j).
+func (m *Machine) handleReindex(from cluster.Incarnation, r cluster.Request) {
 	other := slices.IndexFunc(m.peers, func(p *peer) bool { return m.present(p) && p.status.Texts == cluster.TextsOutOfOrder })
 	switch d := &m.image; {
-	case !m.serves() && m.passedOn(from, r):
+	case !m.serves() && m.forwardToPrimary(from, r):
 	case !m.serves():
-		m.refuse(from, r, noneServing)
+		m.refuse(from, r, msgNoPrimary)
 	case d.rebuild != "":
-		d.ordered = true
+		d.reindexRequested = true
 		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: "the primary rebuilds " + d.rebuild + ". Clients go on. Unique indexes come first: if meanwhile " +
 			"duplicates came in, pgquorum status names them. It also says how far this is"})
-	case d.texts != cluster.TextsAlike:
+	case d.indexCheck != cluster.TextsAlike:
 		m.refuse(from, r, "it is not known yet which indexes are in order: see pgquorum status")
 	case other >= 0:
 		name := string(m.st.NameOf(m.peers[other].inc))
@@ -161,111 +159,109 @@ func (m *Machine) reindexOrdered(from cluster.Incarnation, r cluster.Request) {
 }
 
 const (
-	fateLimit   = 3 * time.Second
-	noneServing = "there is no primary that serves: ask again"
-	busy        = "another transaction is being looked for: ask again"
+	xactStatusTimeout = 3 * time.Second
+	msgNoPrimary      = "there is no primary that serves: ask again"
+	msgXactLookupBusy = "another transaction is being looked for: ask again"
 )
 
 // serves reports whether this node is the primary for its clients, under a lease that runs.
 func (m *Machine) serves() bool { return m.isPrimary() && m.node.serving && m.leaseValid() }
 
-// fateAsked finds out what has become of a transaction. Only a primary that serves can know. Any other node passes the question on.
-// Strangers may ask (PROTOCOL 17.5).
-func (m *Machine) fateAsked(from cluster.Incarnation, r cluster.Request) {
+// handleXactStatus finds out whether a transaction was committed. Only a serving primary can know; any other node forwards the request. Unauthenticated clients may ask (PROTOCOL 17.5).
+func (m *Machine) handleXactStatus(from cluster.Incarnation, r cluster.Request) {
 	id, err := cluster.ParseTransactionID(r.Transaction)
 	switch {
 	case err != nil:
 		m.answer(from, cluster.Response{ID: r.ID, Msg: err.Error()})
-	case slices.ContainsFunc(m.side, func(r *running) bool { return r.Kind == TaskFate && r.Peer == from }):
-		m.answer(from, cluster.Response{ID: r.ID, Msg: busy})
-	case m.serves() && !m.handover.active():
-		m.run(Task{Kind: TaskFate, Limit: fateLimit, Peer: from, Request: r, Transaction: id})
-	case m.passedOn(from, r):
+	case slices.ContainsFunc(m.side, func(r *runningTask) bool { return r.Kind == TaskFate && r.Peer == from }):
+		m.answer(from, cluster.Response{ID: r.ID, Msg: msgXactLookupBusy})
+	case m.serves() && !m.switchover.active():
+		m.runTask(Task{Kind: TaskFate, Limit: xactStatusTimeout, Peer: from, Request: r, Transaction: id})
+	case m.forwardToPrimary(from, r):
 	default:
-		m.answer(from, cluster.Response{ID: r.ID, Msg: noneServing})
+		m.answer(from, cluster.Response{ID: r.ID, Msg: msgNoPrimary})
 	}
 }
 
-// passedOn sends what was asked on this node to the primary, if that is there. What another node has sent goes no further.
-func (m *Machine) passedOn(from cluster.Incarnation, r cluster.Request) bool {
+// forwardToPrimary forwards a request made on this node to the primary, and reports whether it could. A request is forwarded at most once.
+func (m *Machine) forwardToPrimary(from cluster.Incarnation, r cluster.Request) bool {
 	p := m.peer(m.st.Primary())
 	if from != m.opt.Self || m.electing() || p == nil || !p.linked() {
 		return false
 	}
-	m.pass(p.inc, r)
+	m.forward(p.inc, r)
 	return true
 }
 
-// fateKnown answers. What a primary has read counts only if it serves the same epoch afterwards: the next one may have another history
-// (PROTOCOL 17.4).
-func (m *Machine) fateKnown(t *running, e Done) {
+// onXactStatusDone answers the request. What a primary has read counts only if it still serves the same epoch: the next one may have another history (PROTOCOL 17.4).
+func (m *Machine) onXactStatusDone(t *runningTask, e Done) {
 	f := e.Result.Fate
 	switch {
 	case !m.serves() || t.Epoch != m.epoch():
-		f = cluster.Fate{Why: noneServing}
+		f = cluster.Fate{Why: msgNoPrimary}
 	case e.Err != nil: // what the error says is for the log alone
 		f = cluster.Fate{Why: "the primary could not find out, as its log says: ask again"}
 	}
 	m.answer(t.Peer, cluster.Response{ID: t.Request.ID, OK: f.Known, Msg: f.String()})
 }
 
-// failoverOrdered has raft's leader elect another primary without a hand-over (PROTOCOL 5.9).
-func (m *Machine) failoverOrdered(from cluster.Incarnation, r cluster.Request) {
+// handleFailover has the raft leader elect another primary without a switchover (PROTOCOL 5.9).
+func (m *Machine) handleFailover(from cluster.Incarnation, r cluster.Request) {
 	refuse := func(why string) { m.refuse(from, r, why) }
 	p := m.peer(m.st.Primary())
 	serves := !m.electing() && (m.serves() || p != nil && m.present(p) && p.status.Serving)
 	switch {
-	case !m.leading() && from == m.opt.Self && m.raftLeader != 0:
-		m.pass(m.raftLeader, r)
-	case !m.leading():
+	case !m.isRaftLeader() && from == m.opt.Self && m.raftLeader != 0:
+		m.forward(m.raftLeader, r)
+	case !m.isRaftLeader():
 		refuse(cmp.Or(m.View().Lacking(), "no majority of the nodes is in reach of "+string(m.opt.Name)))
-	case m.handover.request != nil:
+	case m.switchover.request != nil:
 		refuse("a change of the primary is under way")
 	case serves && !m.leaderView().OthersCould():
 		refuse("no other node can take over from " + string(m.st.NameOf(m.st.Primary())) + " now, which serves")
 	case m.electing():
-		m.handover = handoverState{phase: handoverElection, began: m.now, epoch: m.epoch(), request: &r, from: from}
+		m.switchover = switchoverState{phase: switchoverElection, began: m.now, epoch: m.epoch(), request: &r, from: from}
 	default:
-		m.electByOrder(from, r)
+		m.requestElection(from, r)
 	}
 }
 
-// lossWait is how long an election may take before an operator is asked to give commits up.
-const lossWait = time.Second
+// dataLossPromptDelay is how long an election may take before an operator is asked to accept the loss of commits.
+const dataLossPromptDelay = time.Second
 
-// weighLoss is for an operator who waits for an election that cannot end without a loss. It ends so only if he has said that it may.
-func (m *Machine) weighLoss() {
-	h := &m.handover
-	if h.request == nil || h.request.Op != cluster.OpFailover || !m.leading() || !m.electing() || m.now < m.phaseAt+lossWait {
+// decideDataLoss handles a requested failover that cannot end without losing commits. It proceeds only with --may-lose-commits.
+func (m *Machine) decideDataLoss() {
+	h := &m.switchover
+	if h.request == nil || h.request.Op != cluster.OpFailover || !m.isRaftLeader() || !m.electing() || m.now < m.phaseAt+dataLossPromptDelay {
 		return
 	}
 	loss := m.leaderView().Loss()
 	switch {
 	case loss == "":
 	case h.request.MayLose:
-		m.lead.force = true
+		m.leader.force = true
 	default:
-		h.phase = handoverNone
-		m.answerHandover(false, loss+". Are the others lost for ever? "+cluster.BackupsFirst+". Otherwise: pgquorum failover --may-lose-commits. After that, no restore brings these commits back")
+		h.phase = switchoverNone
+		m.answerSwitchover(false, loss+". Are the others lost for ever? "+cluster.BackupsFirst+". Otherwise: pgquorum failover --may-lose-commits. After that, no restore brings these commits back")
 	}
 }
 
-// recoverStep reads the end of WAL, if it is not known, and carries out the order then.
+// recoverStep reads the end of WAL if it is unknown, and then carries out a pending recover request.
 func (m *Machine) recoverStep() {
 	o := m.recovery
 	if o == nil {
 		return
 	}
-	if s := m.Status(); s.Known || m.now > o.began+answerWait {
+	if s := m.Status(); s.Known || m.now > o.began+requestTimeout {
 		m.recovery = nil
-		m.recoverOrdered(o.from, o.Request, &s)
+		m.handleRecover(o.from, o.Request, &s)
 	} else if m.task == nil && !m.pg.Running {
-		m.run(Task{Kind: TaskLook, Limit: 10 * time.Second})
+		m.runTask(Task{Kind: TaskLook, Limit: 10 * time.Second})
 	}
 }
 
-// recoverOrdered begins a new cluster with this node alone (PROTOCOL 9.10). Who does not name the old one is told what would be lost.
-func (m *Machine) recoverOrdered(from cluster.Incarnation, r cluster.Request, me *cluster.Status) {
+// handleRecover starts a new cluster with this node alone (PROTOCOL 9.10). Without the old cluster's id it only reports what would be lost.
+func (m *Machine) handleRecover(from cluster.Incarnation, r cluster.Request, me *cluster.Status) {
 	why := m.whyNotRecover(me)
 	switch {
 	case from != m.opt.Self:
@@ -273,26 +269,26 @@ func (m *Machine) recoverOrdered(from cluster.Incarnation, r cluster.Request, me
 	case why != "":
 		m.refuse(from, r, why)
 	case r.Old == "":
-		text := cluster.BackupsFirst + ". " + m.costOfRecovery(me.Position)
-		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: text + ". " + othersOff + ". Nothing was done yet. To do it: pgquorum recover " + m.st.ClusterID})
+		text := cluster.BackupsFirst + ". " + m.describeRecoveryLoss(me.Position)
+		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: text + ". " + splitBrainWarning + ". Nothing was done yet. To do it: pgquorum recover " + m.st.ClusterID})
 	case r.Old != m.st.ClusterID:
 		m.refuse(from, r, "the id of this cluster is "+m.st.ClusterID+", not "+r.Old)
 	default:
 		id := sha256.Sum256(fmt.Append(nil, m.st.ClusterID, m.opt.Self, m.opt.Boot))
-		m.do(Recover{State: m.st.Recover(m.opt.Self, hex.EncodeToString(id[:16])), Response: cluster.Response{
+		m.emit(Recover{State: m.st.Recover(m.opt.Self, hex.EncodeToString(id[:16])), Response: cluster.Response{
 			ID: r.ID, OK: true, Msg: string(m.opt.Name) + " goes on alone. Its container ends now; if no restart policy starts it again, do so",
 		}})
 	}
 }
 
-// whyNotRecover says what speaks against a new cluster with this node alone; empty: nothing.
+// whyNotRecover returns why this node may not start a new cluster alone, or "".
 func (m *Machine) whyNotRecover(self *cluster.Status) string {
 	name, me := string(m.opt.Name), m.st.Member(m.opt.Self)
 	v := m.View()
 	linked, misplaced := v.Reached(), v.Misplaced()
 	switch {
-	case m.whyOut() != "":
-		return m.whyOut()
+	case m.removalReason() != "":
+		return m.removalReason()
 	case misplaced != "":
 		return misplaced
 	case m.st.HasMajority(linked):
@@ -319,8 +315,8 @@ func (m *Machine) whyNotRecover(self *cluster.Status) string {
 	return ""
 }
 
-// costOfRecovery says what is lost by a recovery.
-func (m *Machine) costOfRecovery(end cluster.Position) string {
+// describeRecoveryLoss describes what a recovery loses.
+func (m *Machine) describeRecoveryLoss(end cluster.Position) string {
 	var others []string
 	for _, mb := range m.st.Members {
 		if mb.Inc != m.opt.Self {
@@ -339,11 +335,11 @@ func (m *Machine) costOfRecovery(end cluster.Position) string {
 	return text + ". Commits that only " + strings.Join(others, " or ") + " had are lost, and their volumes can never be used with it again"
 }
 
-// removeWait is how long an operator waits until a node is removed. The cluster goes on with it afterwards.
-const removeWait = time.Minute
+// removeTimeout is how long an operator waits until a node is removed. The cluster goes on with it afterwards.
+const removeTimeout = time.Minute
 
-// nameOrdered begins to add or to remove a name (PROTOCOL 9.13), unless it is clear already that nothing would come of it.
-func (m *Machine) nameOrdered(from cluster.Incarnation, r cluster.Request) {
+// handleMemberChange begins to add or remove a member (PROTOCOL 9.13), unless that is bound to fail.
+func (m *Machine) handleMemberChange(from cluster.Incarnation, r cluster.Request) {
 	n, mb := r.Target, m.st.MemberNamed(r.Target)
 	why := ""
 	switch {
@@ -366,12 +362,12 @@ func (m *Machine) nameOrdered(from cluster.Incarnation, r cluster.Request) {
 		m.refuse(from, r, why)
 		return
 	}
-	m.names = append(m.names, &order{Request: r, from: from, began: m.now})
+	m.names = append(m.names, &pendingRequest{Request: r, from: from, began: m.now})
 }
 
-// nameStep proposes what was ordered, and answers when it is done. It proposes once to each leader, as pauseStep does.
-func (m *Machine) nameStep() {
-	m.names = slices.DeleteFunc(m.names, func(o *order) bool {
+// membershipStep proposes pending member changes, and answers when they are done. Like pauseStep, it proposes once per raft leader.
+func (m *Machine) membershipStep() {
+	m.names = slices.DeleteFunc(m.names, func(o *pendingRequest) bool {
 		want := cluster.NameOrder{Name: o.Target, Out: o.Op == cluster.OpRemove}
 		known := slices.Contains(m.st.Names, want)
 		mb := m.st.MemberNamed(o.Target)
@@ -384,16 +380,16 @@ func (m *Machine) nameStep() {
 		msg, ok := "", false
 		switch {
 		case known && !want.Out:
-			msg, ok = m.howToJoin(o.Target), true
-		case known && mb == nil && m.st.VotersConfirmed() || want.Out && o.Target == m.opt.Name && m.whyOut() != "":
+			msg, ok = m.joinInstructions(o.Target), true
+		case known && mb == nil && m.st.VotersConfirmed() || want.Out && o.Target == m.opt.Name && m.removalReason() != "":
 			msg, ok = fmt.Sprintf("%s is removed, and its data are left as they are; it may come back only after `pgquorum member add %s`", o.Target, o.Target), true
-		case known && m.now > o.began+removeWait:
+		case known && m.now > o.began+removeTimeout:
 			msg = fmt.Sprintf("%s is not removed yet, and will be: %s", o.Target, cmp.Or(stays(), "see pgquorum status"))
-		case !known && m.now > o.began+answerWait:
+		case !known && m.now > o.began+requestTimeout:
 			msg = cmp.Or(stays(), "no majority of the nodes has confirmed it; it may still come to be: see pgquorum status")
 		case !known && m.raftLeader != 0 && o.term != m.term:
 			o.term = m.term
-			m.do(Propose{Command: cluster.Command{OrderName: &want}})
+			m.emit(Propose{Command: cluster.Command{OrderName: &want}})
 		}
 		if msg != "" {
 			m.answer(o.from, cluster.Response{ID: o.ID, OK: ok, Msg: msg})
@@ -402,8 +398,8 @@ func (m *Machine) nameStep() {
 	})
 }
 
-// howToJoin says what an operator does after he has added a name.
-func (m *Machine) howToJoin(n cluster.NodeName) string {
+// joinInstructions are what an operator has to do after adding a member.
+func (m *Machine) joinInstructions(n cluster.NodeName) string {
 	return fmt.Sprintf("%s may join: start a container with this hostname, an empty volume, the secrets of the others and PGQUORUM_PEERS=%s",
 		n, cluster.JoinNames(m.namesWith(n), ","))
 }
@@ -425,13 +421,13 @@ func (m *Machine) namesWith(n cluster.NodeName) []cluster.NodeName {
 	return slices.Compact(peers)
 }
 
-// whyOut says why the cluster has no place for this node any more; empty: it has, as far as this node knows.
-func (m *Machine) whyOut() string {
+// removalReason returns why this node is no longer a member, or "" if it is one as far as it knows.
+func (m *Machine) removalReason() string {
 	if m.removed != "" || m.st == nil {
 		return m.removed
 	}
 	return m.st.WhyOut(m.opt.Name, m.opt.Self)
 }
 
-// othersOff is what a node cannot see: it may be the one that is cut off.
-const othersOff = "First make sure that the others are off and stay off: if they are only out of reach, two databases would accept writes"
+// splitBrainWarning warns of what a node cannot see: it may itself be the partitioned one.
+const splitBrainWarning = "First make sure that the others are off and stay off: if they are only out of reach, two databases would accept writes"

@@ -21,20 +21,20 @@ func TestRecoverRefuses(t *testing.T) {
 		{"another does not know", "c is there too, and does not say", &cluster.Status{Epoch: 2}},
 		{"another has the same", "", &cluster.Status{Epoch: 2, Known: true, Position: mine}},
 	} {
-		st := healthy()
+		st := healthyState()
 		for i, n := range []cluster.NodeName{"d", "e"} { // two of five are left
 			inc := cluster.Incarnation(i + 4)
 			st.Members = append(st.Members, cluster.Member{Inc: inc, Name: n, Voter: true, Boot: bootOf(inc), Program: program})
 			st.Configs[0].Voters = append(st.Configs[0].Voters, inc)
 		}
-		l := newLab(t, 2, st, nil)
+		l := newHarness(t, 2, st, nil)
 		for _, inc := range []cluster.Incarnation{1, 4, 5} {
 			l.step(LinkDown{Inc: inc, Boot: bootOf(inc), Out: true})
 			l.step(LinkDown{Inc: inc, Boot: bootOf(inc)})
 		}
 		l.step(RaftChanged{Term: 2})
-		l.done(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: mine})
-		l.from(3, cluster.Envelope{Status: c.status})
+		l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: mine})
+		l.receive(3, cluster.Envelope{Status: c.status})
 		l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpRecover, Old: "test"}})
 		var went bool
 		for _, a := range l.all {
@@ -50,16 +50,16 @@ func TestRecoverRefuses(t *testing.T) {
 
 // TestRecoverBesideAReadReplica: that one cannot go on alone, so nobody is sent there. But the operator hears of its commits (PROTOCOL 9.10).
 func TestRecoverBesideAReadReplica(t *testing.T) {
-	st := healthy()
+	st := healthyState()
 	st.Members = append(st.Members, cluster.Member{Inc: 4, Name: "d", Learner: true, Boot: bootOf(4), Program: program})
-	l := newLab(t, 2, st, nil)
+	l := newHarness(t, 2, st, nil)
 	for _, inc := range []cluster.Incarnation{1, 3} {
 		l.step(LinkDown{Inc: inc, Boot: bootOf(inc), Out: true})
 		l.step(LinkDown{Inc: inc, Boot: bootOf(inc)})
 	}
 	l.step(RaftChanged{Term: 2})
-	l.done(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
-	l.from(4, cluster.Envelope{Status: &cluster.Status{Epoch: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3001}}})
+	l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
+	l.receive(4, cluster.Envelope{Status: &cluster.Status{Epoch: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3001}}})
 	l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpRecover}})
 	if got := l.answers()[0]; !got.OK || !strings.Contains(got.Msg, "The read replica d may have newer commits") {
 		t.Errorf("%+v", got)
@@ -73,13 +73,13 @@ func TestRecoverBesideAnotherCluster(t *testing.T) {
 		cluster.OtherCluster: "this volume is from another cluster than those of a and c. Give b its own volume back, or an empty one; nothing was done",
 		cluster.StaleSelf:    "this volume was rolled back or copied: a and c know of a later start of b. Give b an empty volume: it copies the data; nothing was done",
 	} {
-		l := newLab(t, 2, healthy(), nil)
+		l := newHarness(t, 2, healthyState(), nil)
 		for _, inc := range []cluster.Incarnation{1, 3} {
 			l.step(LinkDown{Inc: inc, Boot: bootOf(inc), Out: true})
 			l.step(LinkDown{Inc: inc, Boot: bootOf(inc)})
 		}
 		l.step(RaftChanged{Term: 2})
-		l.done(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
+		l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
 		recover := func(apart cluster.Mismatch) cluster.Response {
 			l.step(Mismatched{Name: "a", Mismatch: apart})
 			l.step(Mismatched{Name: "c", Mismatch: apart})
@@ -98,11 +98,11 @@ func TestRecoverBesideAnotherCluster(t *testing.T) {
 
 // TestRecoverTwice: the second of two orders is answered too.
 func TestRecoverTwice(t *testing.T) {
-	l := newLab(t, 2, healthy(), nil)
+	l := newHarness(t, 2, healthyState(), nil)
 	for id := range uint64(2) {
 		l.step(Requested{Request: cluster.Request{ID: id + 1, Op: cluster.OpRecover}})
 	}
-	l.now += answerWait + time.Second
+	l.now += requestTimeout + time.Second
 	l.step(Tick{})
 	if a := l.answers(); len(a) != 2 {
 		t.Errorf("it answers %+v", a)
@@ -111,10 +111,10 @@ func TestRecoverTwice(t *testing.T) {
 
 // TestRecoverElsewhere: an order from another node ends nobody's cluster.
 func TestRecoverElsewhere(t *testing.T) {
-	l := newLab(t, 2, healthy(), nil)
+	l := newHarness(t, 2, healthyState(), nil)
 	l.step(RaftChanged{Term: 2})
-	l.from(1, cluster.Envelope{Request: &cluster.Request{ID: 1, Op: cluster.OpRecover, Old: "test"}})
-	l.now += answerWait + time.Second
+	l.receive(1, cluster.Envelope{Request: &cluster.Request{ID: 1, Op: cluster.OpRecover, Old: "test"}})
+	l.now += requestTimeout + time.Second
 	l.step(Tick{})
 	if e := l.sent(1, func(e cluster.Envelope) bool { return e.Response != nil && !e.Response.OK }); len(e) != 1 {
 		t.Errorf("it answers %+v", e)

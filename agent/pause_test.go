@@ -10,7 +10,7 @@ import (
 )
 
 // answers lists the answers to operators so far.
-func (l *lab) answers() (list []cluster.Response) {
+func (l *harness) answers() (list []cluster.Response) {
 	for _, a := range l.all {
 		if x, ok := a.(Answer); ok {
 			list = append(list, x.Response)
@@ -20,7 +20,7 @@ func (l *lab) answers() (list []cluster.Response) {
 }
 
 // proposed is the latest proposal that fits.
-func (l *lab) proposed(fits func(cluster.Command) bool) *cluster.Command {
+func (l *harness) proposed(fits func(cluster.Command) bool) *cluster.Command {
 	for i := len(l.all) - 1; i >= 0; i-- {
 		if p, ok := l.all[i].(Propose); ok && fits(p.Command) {
 			return &p.Command
@@ -29,27 +29,28 @@ func (l *lab) proposed(fits func(cluster.Command) bool) *cluster.Command {
 	return nil
 }
 
-func pauses(c cluster.Command) bool { return c.Pause != nil }
-func begins(c cluster.Command) bool { return c.BeginElection != nil }
+func isPause(c cluster.Command) bool { return c.Pause != nil }
+
+func isBeginElection(c cluster.Command) bool { return c.BeginElection != nil }
 
 // TestPauseAndResume: any node takes the order, and answers when the log has it. It proposes the order once to each leader,
 // because a late copy would undo the next order.
 func TestPauseAndResume(t *testing.T) {
-	l := newLab(t, 3, healthy(), nil)
+	l := newHarness(t, 3, healthyState(), nil)
 	for _, on := range []bool{true, false} {
 		op := map[bool]cluster.Op{true: cluster.OpPause, false: cluster.OpResume}[on]
 		l.all = nil
 		l.step(Requested{Request: cluster.Request{ID: 1, Op: op}})
-		c := l.proposed(pauses)
+		c := l.proposed(isPause)
 		if c == nil || c.Pause.Paused != on || len(l.answers()) != 0 {
 			t.Fatalf("%s: proposed %+v, answers %+v", op, c, l.answers())
 		}
 		l.all = nil
 		l.now += time.Second
-		if l.step(Tick{}); l.proposed(pauses) != nil {
+		if l.step(Tick{}); l.proposed(isPause) != nil {
 			t.Errorf("%s: proposed again to the same leader", op)
 		}
-		if l.step(RaftChanged{Term: l.m.term + 1, Leader: 2}); l.proposed(pauses) == nil {
+		if l.step(RaftChanged{Term: l.m.term + 1, Leader: 2}); l.proposed(isPause) == nil {
 			t.Errorf("%s: the next leader never hears of it", op)
 		}
 		l.apply(*c)
@@ -63,18 +64,18 @@ func TestPauseAndResume(t *testing.T) {
 	}
 	l.step(RaftChanged{Term: 9})
 	l.step(Requested{Request: cluster.Request{ID: 3, Op: "pause"}})
-	l.now += answerWait + time.Second
+	l.now += requestTimeout + time.Second
 	l.step(Tick{})
 	if a := l.answers(); a[len(a)-1].ID != 3 || a[len(a)-1].OK {
 		t.Errorf("without a leader: answers %+v", a)
 	}
 }
 
-// paused is node self in a paused cluster that has lost its primary, a.
-func paused(t *testing.T, self, leader cluster.Incarnation) *lab {
-	st := healthy()
+// newPausedNode is node self in a paused cluster that has lost its primary, a.
+func newPausedNode(t *testing.T, self, leader cluster.Incarnation) *harness {
+	st := healthyState()
 	st.Paused = true
-	l := newLab(t, self, st, nil)
+	l := newHarness(t, self, st, nil)
 	l.step(RaftChanged{Term: 2, Leader: leader})
 	l.step(LinkDown{Inc: 1, Out: true})
 	l.step(LinkDown{Inc: 1})
@@ -82,11 +83,11 @@ func paused(t *testing.T, self, leader cluster.Incarnation) *lab {
 		l.now += 100 * time.Millisecond
 		for _, i := range []cluster.Incarnation{2, 3} {
 			if i != self {
-				l.from(i, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFenced, Epoch: 2, Eligible: true, Known: true, GrantAgeMS: 5000}})
+				l.receive(i, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFenced, Epoch: 2, Eligible: true, Known: true, GrantAgeMS: 5000}})
 			}
 		}
 	}
-	if l.proposed(begins) != nil {
+	if l.proposed(isBeginElection) != nil {
 		t.Fatal("a paused cluster elects by itself")
 	}
 	return l
@@ -95,13 +96,13 @@ func paused(t *testing.T, self, leader cluster.Incarnation) *lab {
 // TestSwitchoverWithoutPrimary: in a paused cluster that has lost its primary, an operator can have the next one elected from
 // any node (PROTOCOL 5.1.d).
 func TestSwitchoverWithoutPrimary(t *testing.T) {
-	l := paused(t, 2, 2)
+	l := newPausedNode(t, 2, 2)
 	l.step(Requested{Request: cluster.Request{ID: 7, Op: "switchover", Target: "x"}})
 	if a := l.answers(); len(a) != 1 || a[0].OK {
 		t.Fatalf("to nobody: answers %+v", a)
 	}
 	l.step(Requested{Request: cluster.Request{ID: 8, Op: "switchover", Target: "c"}})
-	c := l.proposed(begins)
+	c := l.proposed(isBeginElection)
 	if c == nil || !c.BeginElection.Cause.ByOperator() || c.BeginElection.Target != 3 {
 		t.Fatalf("proposed %+v; answers %+v", c, l.answers())
 	}
@@ -110,21 +111,21 @@ func TestSwitchoverWithoutPrimary(t *testing.T) {
 		t.Errorf("a second order takes the place of the first, which nobody answers: %+v", a)
 	}
 	// The old primary says that it has given up. That must not replace the order of the operator.
-	l.from(1, cluster.Envelope{PgDown: &cluster.PgDown{Epoch: 2, Cause: cluster.CausePgDown, Why: "postgres is down"}})
+	l.receive(1, cluster.Envelope{PgDown: &cluster.PgDown{Epoch: 2, Cause: cluster.CausePgDown, Why: "postgres is down"}})
 	l.all = nil
 	l.now += time.Second
-	if l.step(Tick{}); l.proposed(begins) == nil {
+	if l.step(Tick{}); l.proposed(isBeginElection) == nil {
 		t.Error("the order is forgotten before the log has it")
 	}
 
-	other := paused(t, 3, 2)
+	other := newPausedNode(t, 3, 2)
 	other.step(Requested{Request: cluster.Request{ID: 9, Op: "switchover"}})
 	if len(other.sent(2, func(e cluster.Envelope) bool { return e.Request != nil })) != 1 {
 		t.Errorf("the leader does not hear of an order given elsewhere: answers %+v", other.answers())
 	}
-	l = paused(t, 2, 2)
-	l.from(3, cluster.Envelope{Request: &cluster.Request{ID: 9, Op: "switchover"}})
-	if l.proposed(begins) == nil {
+	l = newPausedNode(t, 2, 2)
+	l.receive(3, cluster.Envelope{Request: &cluster.Request{ID: 9, Op: "switchover"}})
+	if l.proposed(isBeginElection) == nil {
 		t.Error("the leader does not carry out an order given elsewhere")
 	}
 }
@@ -132,28 +133,28 @@ func TestSwitchoverWithoutPrimary(t *testing.T) {
 // TestPausedPrimaryStartsAgain: while failover is paused nobody else takes over, so a primary whose Postgres has crashed starts
 // it again (PROTOCOL 5.1.b).
 func TestPausedPrimaryStartsAgain(t *testing.T) {
-	l := serving(t)
-	l.facts(2, 3)
+	l := newPrimary(t)
+	l.observeSenders(2, 3)
 	l.apply(cluster.Command{Pause: &cluster.Pause{Paused: true}})
 	l.all = nil
 	l.step(Exited{Why: "signal 9"})
-	l.done(TaskKill, Result{})
-	l.done(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
+	l.finishTask(TaskKill, Result{})
+	l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
 	for range 5 {
 		l.now += 200 * time.Millisecond
 		l.step(Tick{})
-		l.grants()
+		l.grantLeases()
 	}
-	if l.task(TaskPrimary) == nil {
+	if l.latestTask(TaskPrimary) == nil {
 		t.Fatalf("it is not started again: rule %s: %s", l.m.rule, l.m.decision.Why)
 	}
 }
 
 func TestResumeWhileCutOff(t *testing.T) {
-	l := newLab(t, 3, healthy(), nil)
+	l := newHarness(t, 3, healthyState(), nil)
 	l.step(RaftChanged{Term: l.m.term + 1})
 	l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpResume}})
-	l.now += answerWait + time.Second
+	l.now += requestTimeout + time.Second
 	if l.step(Tick{}); len(l.answers()) != 1 || l.answers()[0].OK {
 		t.Errorf("answers %+v", l.answers())
 	}
@@ -161,11 +162,11 @@ func TestResumeWhileCutOff(t *testing.T) {
 
 // TestPausedPrimaryStopsInPlace: while failover is paused, only `pgquorum switchover` changes the primary (PROTOCOL 10.2).
 func TestPausedPrimaryStopsInPlace(t *testing.T) {
-	l := serving(t)
-	l.facts(2, 3)
+	l := newPrimary(t)
+	l.observeSenders(2, 3)
 	l.apply(cluster.Command{Pause: &cluster.Pause{Paused: true}})
 	l.step(StopAsked{})
-	if l.task(TaskCheckpoint) != nil || l.task(TaskStop) == nil {
+	if l.latestTask(TaskCheckpoint) != nil || l.latestTask(TaskStop) == nil {
 		t.Errorf("it hands over: rule %s: %s", l.m.rule, l.m.decision.Why)
 	}
 }

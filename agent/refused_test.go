@@ -17,44 +17,44 @@ func TestRecordThatNoStandbyReplays(t *testing.T) {
 	primary := cluster.Status{Role: cluster.RoleServing, Epoch: 2, Known: true, Position: at, Port: 5432, Serving: true, Checkpoint: true}
 	for _, c := range []struct {
 		name  string
-		ends  func(*lab, Exited)
+		ends  func(*harness, Exited)
 		end   Exited
 		clone bool
 	}{
-		{"refused while it streams", func(l *lab, e Exited) { l.done(TaskRecovery, Result{}); l.step(e) }, Exited{Why: "a record", Refused: true}, true},
-		{"refused while it starts", func(l *lab, e Exited) {
-			l.step(Done{ID: l.task(TaskRecovery).ID, Err: errors.New("start"), Result: Result{Ended: e}})
-			l.done(TaskKill, Result{})
+		{"refused while it streams", func(l *harness, e Exited) { l.finishTask(TaskRecovery, Result{}); l.step(e) }, Exited{Why: "a record", Refused: true}, true},
+		{"refused while it starts", func(l *harness, e Exited) {
+			l.step(Done{ID: l.latestTask(TaskRecovery).ID, Err: errors.New("start"), Result: Result{Ended: e}})
+			l.finishTask(TaskKill, Result{})
 		}, Exited{Why: "a record", Refused: true}, true},
-		{"something is missing", func(l *lab, e Exited) { l.done(TaskRecovery, Result{}); l.step(e) }, Exited{Why: "a record"}, false},
+		{"something is missing", func(l *harness, e Exited) { l.finishTask(TaskRecovery, Result{}); l.step(e) }, Exited{Why: "a record"}, false},
 	} {
-		l := newLab(t, 2, healthy(), nil)
-		l.done(TaskLook, look)
-		looked, started := l.task(TaskLook).ID, l.task(TaskRecovery).ID
+		l := newHarness(t, 2, healthyState(), nil)
+		l.finishTask(TaskLook, look)
+		looked, started := l.latestTask(TaskLook).ID, l.latestTask(TaskRecovery).ID
 		c.ends(l, c.end)
 		again := func() {
-			l.now += retryMost
-			l.from(1, cluster.Envelope{Status: &primary})
+			l.now += maxRetryDelay
+			l.receive(1, cluster.Envelope{Status: &primary})
 		}
 		again()
-		if l.task(TaskClone) != nil || l.task(TaskLook).ID == looked {
+		if l.latestTask(TaskClone) != nil || l.latestTask(TaskLook).ID == looked {
 			t.Fatalf("%s: rule %s before its position is known", c.name, l.m.rule)
 		}
-		l.done(TaskLook, look)
+		l.finishTask(TaskLook, look)
 		again()
-		if clone := l.task(TaskClone); (clone != nil) != c.clone || clone != nil && clone.Floor != at {
+		if clone := l.latestTask(TaskClone); (clone != nil) != c.clone || clone != nil && clone.Floor != at {
 			t.Errorf("%s: rule %s, clone %+v", c.name, l.m.rule, clone)
 		}
 		if s := l.m.Status(); s.Trouble != "a record" {
 			t.Errorf("%s: trouble %q", c.name, s.Trouble)
 		}
 		if !c.clone {
-			if l.task(TaskRecovery).ID == started {
+			if l.latestTask(TaskRecovery).ID == started {
 				t.Errorf("%s: it is not started again", c.name)
 			}
 			continue
 		}
-		l.done(TaskClone, look)
+		l.finishTask(TaskClone, look)
 		if s := l.m.Status(); s.Trouble != "" || l.m.node.refusedRecord {
 			t.Errorf("%s: after the clone: %+v", c.name, s)
 		}

@@ -13,36 +13,48 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-// quietShell only records what the loop asks for.
-type quietShell struct {
+// recordingShell only records what the loop asks for.
+type recordingShell struct {
 	calm chan bool
 	told chan view.Service
 	sent chan cluster.Envelope
 }
 
-func (s quietShell) Send(_ cluster.Incarnation, env cluster.Envelope, _ bool) { s.sent <- env }
-func (s quietShell) Calm(yes bool)                                            { s.calm <- yes }
-func (s quietShell) Service(now view.Service)                                 { s.told <- now }
-func (quietShell) Recover(*cluster.State, cluster.Response)                   {}
-func (quietShell) Propose(cluster.Command)                                    {}
-func (quietShell) ProposeConf(cluster.MemberChange)                           {}
-func (quietShell) Transfer(cluster.Incarnation)                               {}
-func (quietShell) ForgetLeader(bool)                                          {}
-func (quietShell) SavePromise(cluster.Epoch) error                            { return nil }
-func (quietShell) Deadline(time.Duration)                                     {}
-func (quietShell) Answer(cluster.Response)                                    {}
-func (quietShell) Fatal(error)                                                {}
-func (quietShell) Work(ctx context.Context, _ Task, _ func(string)) (Result, error) {
+func (s recordingShell) Send(_ cluster.Incarnation, env cluster.Envelope, _ bool) { s.sent <- env }
+
+func (s recordingShell) Calm(yes bool) { s.calm <- yes }
+
+func (s recordingShell) Service(now view.Service) { s.told <- now }
+
+func (recordingShell) Recover(*cluster.State, cluster.Response) {}
+
+func (recordingShell) Propose(cluster.Command) {}
+
+func (recordingShell) ProposeConf(cluster.MemberChange) {}
+
+func (recordingShell) Transfer(cluster.Incarnation) {}
+
+func (recordingShell) ForgetLeader(bool) {}
+
+func (recordingShell) SavePromise(cluster.Epoch) error { return nil }
+
+func (recordingShell) Deadline(time.Duration) {}
+
+func (recordingShell) Answer(cluster.Response) {}
+
+func (recordingShell) Fatal(error) {}
+
+func (recordingShell) Work(ctx context.Context, _ Task, _ func(string)) (Result, error) {
 	<-ctx.Done()
 	return Result{}, ctx.Err()
 }
 
 // TestLoopAtRest: a loop at rest has no timer of its own, and steps at each beat that it is given. It says when the rest ends.
 func TestLoopAtRest(t *testing.T) {
-	lab := serving(t)
+	lab := newPrimary(t)
 	var now atomic.Int64
 	now.Store(int64(lab.now))
-	sh := quietShell{calm: make(chan bool, 10), told: make(chan view.Service, 10), sent: make(chan cluster.Envelope, 1000)}
+	sh := recordingShell{calm: make(chan bool, 10), told: make(chan view.Service, 10), sent: make(chan cluster.Envelope, 1000)}
 	beat := make(chan struct{})
 	l := NewLoop(LoopOptions{
 		Shell: sh, Beat: beat, Log: slog.New(slog.DiscardHandler), Clock: func() time.Duration { return time.Duration(now.Load()) },
@@ -64,7 +76,7 @@ func TestLoopAtRest(t *testing.T) {
 	for len(sh.sent) > 0 {
 		<-sh.sent
 	}
-	now.Add(int64(statusToAll))
+	now.Add(int64(idleStatusInterval))
 	select {
 	case e := <-sh.sent:
 		t.Fatalf("sent without a beat: %+v", e)
@@ -92,7 +104,7 @@ func TestLoopAtRest(t *testing.T) {
 
 // TestRepeatedProposal: the guard that refuses the second copy of a proposal is no reason to warn anybody.
 func TestRepeatedProposal(t *testing.T) {
-	l := serving(t)
+	l := newPrimary(t)
 	for _, a := range l.step(Applied{Index: 200, State: l.st, Events: []cluster.Event{{Kind: "rejected", Detail: "change_d: another change is pending"}}}) {
 		if x, ok := a.(Log); ok && x.Level > slog.LevelInfo {
 			t.Errorf("%s: %s", x.Msg, x.Reason)

@@ -11,8 +11,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// primaryLease is what the voters have granted this node as the primary. It begins anew with each epoch and each change of the
-// voters.
+// primaryLease is what the voters have granted this node as the primary. It is reset with each epoch and each change of the voters.
 type primaryLease struct {
 	cluster.Lease
 	renewedAt time.Duration
@@ -25,21 +24,21 @@ func (m *Machine) resetLease(before time.Duration) {
 	m.lease.Reset(m.epoch(), newestConfig(m.st))
 }
 
-// keepLease renews the lease of a primary, tells the watchdog the deadline, and kills Postgres when the lease is about to end
+// maintainLease renews the lease of a primary, tells the watchdog the deadline, and kills Postgres when the lease is about to end
 // (PROTOCOL 4).
-func (m *Machine) keepLease() {
-	if m.mayServe() && (m.lease.renewedAt == 0 || m.now >= m.lease.renewedAt+m.renewEvery()) {
-		m.renew()
+func (m *Machine) maintainLease() {
+	if m.mayServe() && (m.lease.renewedAt == 0 || m.now >= m.lease.renewedAt+m.renewInterval()) {
+		m.renewLease()
 	}
 	// The deadline remains through an election and after it, because a planned stop may take longer.
 	if !m.mayWrite() || m.st.Primary() != m.opt.Self && !m.stop.begun {
 		m.setDeadline(0)
 		return
 	}
-	m.arm()
+	m.armWatchdog()
 	if m.now >= m.deadline && !m.taskIs(TaskKill) {
 		m.loseLease("killing postgres")
-		m.kill()
+		m.killPostgres()
 	}
 }
 
@@ -49,25 +48,25 @@ func (m *Machine) loseLease(how string) {
 	m.log(true, "lease lost", "", "no majority of voters renewed it: "+how)
 }
 
-// renewEvery is a fifth of the lease. It is much less until there is a lease, because voters refuse until they have applied the
+// renewInterval is a fifth of the lease. It is much less until there is a lease, because voters refuse until they have applied the
 // Elect.
-func (m *Machine) renewEvery() time.Duration {
+func (m *Machine) renewInterval() time.Duration {
 	every := cluster.RenewEvery(m.st.Lease())
 	switch e := m.lease.Ends(m.st.Voters()); {
 	case e > m.now: // the lease that it has may be a much shorter one, of before a change
-		return min(every, max((e-m.lease.renewedAt)/3, renewLeast))
-	case m.now < m.epochAt+eager:
-		return eagerEvery
+		return min(every, max((e-m.lease.renewedAt)/3, minRenewInterval))
+	case m.now < m.epochAt+eagerRenewWindow:
+		return eagerRenewInterval
 	}
 	return every / 4
 }
 
-const renewLeast = 200 * time.Millisecond
+const minRenewInterval = 200 * time.Millisecond
 
 // A primary asks for its first lease very often, but only for a short time.
 const (
-	eager      = 300 * time.Millisecond
-	eagerEvery = 4 * time.Millisecond
+	eagerRenewWindow   = 300 * time.Millisecond
+	eagerRenewInterval = 4 * time.Millisecond
 )
 
 // mayServe reports whether this node may be the primary of the present epoch, except for the lease.
@@ -75,22 +74,22 @@ func (m *Machine) mayServe() bool {
 	return m.isPrimary() && m.registered() && m.promiseNow <= m.epoch() && m.watchdog && !m.node.gaveUp()
 }
 
-// arm tells the watchdog when the lease ends. This happens before a task starts that makes Postgres read-write, and that task waits
+// armWatchdog tells the watchdog when the lease ends. This happens before a task starts that makes Postgres read-write, and that task waits
 // for the watchdog's answer (PROTOCOL 4.5.c).
-func (m *Machine) arm() { m.setDeadline(m.leaseEnds() - cluster.KillMargin) }
+func (m *Machine) armWatchdog() { m.setDeadline(m.leaseEnds() - cluster.KillMargin) }
 
 func (m *Machine) setDeadline(at time.Duration) {
 	if at != m.deadline {
 		m.deadline = at
-		m.do(Deadline{At: at})
+		m.emit(Deadline{At: at})
 	}
 }
 
-// renew asks every voter for a grant, this node included.
-func (m *Machine) renew() {
+// renewLease asks every voter for a grant, this node included.
+func (m *Machine) renewLease() {
 	m.lease.renewedAt = m.now
 	r := cluster.Renew{Epoch: m.epoch(), T0: int64(m.now), LeaseMS: m.st.LeaseMS, Config: newestConfig(m.st)}
-	if m.grant(m.opt.Self, r) {
+	if m.grantLease(m.opt.Self, r) {
 		m.lease.Granted(m.opt.Self, cluster.Grant(r))
 	}
 	for _, p := range m.peers {
@@ -100,20 +99,20 @@ func (m *Machine) renew() {
 	}
 }
 
-// renewAsked answers a primary that asks for a grant.
-func (m *Machine) renewAsked(p *peer, r cluster.Renew) {
-	if !m.grant(p.inc, r) {
+// onRenew answers a primary that asks for a grant.
+func (m *Machine) onRenew(p *peer, r cluster.Renew) {
+	if !m.grantLease(p.inc, r) {
 		m.send(p.inc, cluster.Envelope{Refuse: &cluster.Refuse{Epoch: r.Epoch, Promise: m.promiseNow}})
 		return
 	}
-	p.saw = nil // it is alive, whatever this node has seen (6.4)
+	p.ownEvidence = nil // it is alive, whatever this node has seen (6.4)
 	g := cluster.Grant(r)
 	m.send(p.inc, cluster.Envelope{Grant: &g})
 }
 
-// grant decides as a voter (PROTOCOL 4.2). It goes by the promise in memory, so that a fence stops grants before the promise is
+// grantLease decides as a voter (PROTOCOL 4.2). It goes by the promise in memory, so that a fence stops grants before the promise is
 // durable.
-func (m *Machine) grant(from cluster.Incarnation, r cluster.Renew) bool {
+func (m *Machine) grantLease(from cluster.Incarnation, r cluster.Renew) bool {
 	if !m.registered() || r.Config != newestConfig(m.st) || !cluster.MayGrant(m.st, m.opt.Self, from, m.promiseNow, r) {
 		return false
 	}
@@ -147,13 +146,12 @@ func (m *Machine) confirmVoters() {
 	}})
 }
 
-const gateLimit = 5 * time.Second
+const gateTimeout = 5 * time.Second
 
-// electionProposed closes the gate while the entry that elects this node is being committed (PROTOCOL 14.1, step 6). If the entry is
-// rejected, the sessions on this standby were ended for nothing.
-func (m *Machine) electionProposed(p cluster.Proposed) {
+// onElectionProposed closes the gate while the entry that elects this node is being committed (PROTOCOL 14.1, step 6). If the entry is rejected, the sessions on this standby were terminated needlessly.
+func (m *Machine) onElectionProposed(p cluster.Proposed) {
 	e := p.Elect
-	if !m.electing() || e.Election != m.st.Election.Index || !m.pg.Running || m.mayWrite() || m.fenced() < m.st.Election.Epoch {
+	if !m.electing() || e.Election != m.st.Election.Index || !m.pg.Running || m.mayWrite() || m.fencedEpoch() < m.st.Election.Epoch {
 		return
 	}
 	next, _ := cluster.Apply(m.st, m.applied+1, cluster.Command{Elect: &e})
@@ -169,55 +167,54 @@ func (m *Machine) closeGate(s Settings) {
 		return
 	}
 	n.gate = gateClosing
-	m.run(Task{Kind: TaskCloseGate, Limit: gateLimit, Settings: s})
+	m.runTask(Task{Kind: TaskCloseGate, Limit: gateTimeout, Settings: s})
 	n.gateTask = m.idSeq
 }
 
-// shutFor is long enough for a failover.
-const shutFor = 30 * time.Second
+// readerBlockTime is long enough for a failover.
+const readerBlockTime = 30 * time.Second
 
-// shutOut ends the sessions of a standby whose table of locks is full, and keeps readers out for a while. Otherwise one of them could
-// keep it from following the next primary (PROTOCOL 12.12).
-func (m *Machine) shutOut() {
+// blockReaders terminates the sessions of a standby whose lock table is full, and rejects readers for a while. Otherwise one of them could keep it from following the next primary (PROTOCOL 12.12).
+func (m *Machine) blockReaders() {
 	n := &m.node
-	if m.st == nil || m.isPrimary() || !m.pg.Running || n.gate != gateOpen && n.gate != gateUnsure {
+	if m.st == nil || m.isPrimary() || !m.pg.Running || n.gate != gateOpen && n.gate != gateUnknown {
 		return
 	}
 	m.log(true, "readers are kept out", "", "this standby is out of shared memory, mostly because a session holds too many locks: all sessions end, and nobody gets in for 30 s")
-	n.gate, n.shutUntil = gateClosing, m.now+shutFor
-	m.run(Task{Kind: TaskCloseGate, Limit: gateLimit, Standby: true})
+	n.gate, n.readersBlockedUntil = gateClosing, m.now+readerBlockTime
+	m.runTask(Task{Kind: TaskCloseGate, Limit: gateTimeout, Standby: true})
 	n.gateTask = m.idSeq
 }
 
-// openGate lets clients of a standby in again, after another node was elected or after shutOut.
+// openGate lets clients of a standby in again, after another node was elected or after blockReaders.
 func (m *Machine) openGate() {
 	n := &m.node
-	if (n.gate == gateClosed || n.gate == gateUnsure) && m.now >= n.shutUntil && !m.electing() && !m.isPrimary() && m.pg.Running && m.due("open gate", statusEvery) {
+	if (n.gate == gateClosed || n.gate == gateUnknown) && m.now >= n.readersBlockedUntil && !m.electing() && !m.isPrimary() && m.pg.Running && m.due("open gate", statusInterval) {
 		n.gate = gateOpening
-		m.run(Task{Kind: TaskOpenGate, Limit: gateLimit})
+		m.runTask(Task{Kind: TaskOpenGate, Limit: gateTimeout})
 		n.gateTask = m.idSeq
 	}
 }
 
-// gateMoved takes the end of a task on the gate. Tasks of an earlier run of Postgres do not count.
-func (m *Machine) gateMoved(t *running, e Done) {
+// onGateDone handles the end of a task on the gate. Tasks of an earlier run of Postgres are ignored.
+func (m *Machine) onGateDone(t *runningTask, e Done) {
 	n := &m.node
 	if t.ID != n.gateTask {
 		return
 	}
 	switch {
 	case e.Err != nil:
-		n.gate = gateUnsure
+		n.gate = gateUnknown
 		if t.Kind == TaskCloseGate {
 			m.backoff()
 		}
 	case t.Kind == TaskCloseGate:
 		n.gate = gateClosed
-		held := n.held
-		n.held = nil
+		held := n.deferredAttaches
+		n.deferredAttaches = nil
 		for _, h := range held {
 			if p := m.peer(h.from); p != nil {
-				m.attachAsked(p, h.Attach)
+				m.onAttach(p, h.Attach)
 			}
 		}
 	default:
@@ -225,27 +222,26 @@ func (m *Machine) gateMoved(t *running, e Done) {
 	}
 }
 
-// hold keeps a standby's question until the gate is closed. A standby that is just connecting has no process title yet, and would
-// be disconnected with the clients.
-func (m *Machine) hold(p *peer, a cluster.Attach) bool {
+// deferAttach defers a standby's attach request until the gate is closed. A WAL sender that is just connecting has no process title yet, and would be terminated with the clients.
+func (m *Machine) deferAttach(p *peer, a cluster.Attach) bool {
 	n := &m.node
 	if !m.isPrimary() || m.st.Phase != cluster.PhasePromoting || m.pg.ReadWrite || n.gate == gateClosed || a.Epoch != m.epoch() {
 		return false
 	}
-	for i := range n.held {
-		if n.held[i].from == p.inc {
-			n.held[i].Attach = a
+	for i := range n.deferredAttaches {
+		if n.deferredAttaches[i].from == p.inc {
+			n.deferredAttaches[i].Attach = a
 			return true
 		}
 	}
-	n.held = append(n.held, heldAttach{p.inc, a})
+	n.deferredAttaches = append(n.deferredAttaches, deferredAttach{p.inc, a})
 	return true
 }
 
 // flushQuorum reports whether k other members of the listed Set have flushed, on this timeline, all that recovery has replayed
 // (5.7.c).
 func (m *Machine) flushQuorum() bool {
-	if !m.isPrimary() || m.node.flush == 0 {
+	if !m.isPrimary() || m.node.admissionLSN == 0 {
 		return false
 	}
 	d, _ := m.st.ListedD()
@@ -255,15 +251,15 @@ func (m *Machine) flushQuorum() bool {
 	n := 0
 	for _, f := range m.node.flushed {
 		if f.inc != m.opt.Self && slices.Contains(d.Set, f.inc) &&
-			f.pos.Timeline == m.st.Epoch().Timeline && f.pos.LSN >= m.node.flush {
+			f.pos.Timeline == m.st.Epoch().Timeline && f.pos.LSN >= m.node.admissionLSN {
 			n++
 		}
 	}
 	return n >= d.K
 }
 
-// flushedBy notes how far a standby has flushed the WAL of this primary.
-func (m *Machine) flushedBy(p *peer, f cluster.Flushed) {
+// onFlushed notes how far a standby has flushed the WAL of this primary.
+func (m *Machine) onFlushed(p *peer, f cluster.Flushed) {
 	if f.Epoch != m.epoch() || !m.isPrimary() {
 		return
 	}
@@ -274,82 +270,81 @@ func (m *Machine) flushedBy(p *peer, f cluster.Flushed) {
 			return
 		}
 	}
-	m.node.flushed = append(m.node.flushed, flushedBy{p.inc, pos})
+	m.node.flushed = append(m.node.flushed, standbyFlush{p.inc, pos})
 }
 
-// flushSeen tells the primary how far this standby has flushed its WAL.
-func (m *Machine) flushSeen(pos cluster.Position) {
+// sendFlushed tells the primary how far this standby has flushed its WAL.
+func (m *Machine) sendFlushed(pos cluster.Position) {
 	if m.following() && !m.isPrimary() && !m.electing() {
-		m.node.seen = pos
+		m.node.sentFlush = pos
 		m.send(m.st.Primary(), cluster.Envelope{Flushed: &cluster.Flushed{Epoch: m.epoch(), Timeline: pos.Timeline, LSN: pos.LSN}})
 	}
 }
 
-// watchUnopened tells a primary that waits for it how far a standby has flushed whose start does not end. A prepared transaction can keep it
-// closed, and only a client of the primary can end that (PROTOCOL 5.6.g).
-func (m *Machine) watchUnopened() {
+// watchFlushDuringStartup reports the flush position of a standby that does not accept connections yet to a primary that waits for it. A prepared transaction can keep the standby closed, and only a client of the primary can end that (PROTOCOL 5.6.g).
+func (m *Machine) watchFlushDuringStartup() {
 	if m.taskIs(TaskRecovery) && m.now > m.task.began+time.Second && m.following() && !m.electing() && !m.otherServes() &&
 		!m.sideIs(TaskWatchFlush) && m.due("watch", time.Second) {
-		m.run(Task{Kind: TaskWatchFlush, Limit: time.Minute, Timeline: m.st.Epoch().Timeline, Unopened: true})
+		m.runTask(Task{Kind: TaskWatchFlush, Limit: time.Minute, Timeline: m.st.Epoch().Timeline, Unopened: true})
 	}
 }
 
 // marginOver reports whether every container whose death was seen has had time to end its last process (5.7.d).
 func (m *Machine) marginOver() bool {
 	for _, p := range m.peers {
-		if p.saw == nil {
+		if p.ownEvidence == nil {
 			continue
 		}
 		margin := defaultMargin
-		if !p.saw.HeldTwice {
+		if !p.ownEvidence.HeldTwice {
 			margin = largeMargin
 		}
-		if m.now < p.sawAt+margin {
+		if m.now < p.evidenceAt+margin {
 			return false
 		}
 	}
 	return true
 }
 
-// stuckWhy says why a Postgres that runs is of no use, if the reason is on this node (PROTOCOL 5.1.e); empty: it is of use.
-func (f *Facts) stuckWhy() string {
+// unresponsiveReason returns why a running Postgres is unresponsive, if the cause is on this node (PROTOCOL 5.1.e), or "".
+func (f *Facts) unresponsiveReason() string {
 	seconds := func(d time.Duration) string { return fmt.Sprintf(" for %d s", int(d.Seconds())) }
 	switch {
-	case f.Mute >= stuckTold:
+	case f.Mute >= unresponsiveAfter:
 		return "postgres runs and has answered nothing" + seconds(f.Mute) + ": `pgquorum doctor` says if the machine is overloaded"
-	case f.Hung >= stuckTold:
+	case f.Hung >= unresponsiveAfter:
 		return "the disk has not answered" + seconds(f.Hung)
-	case f.Shut >= stuckTold:
+	case f.Shut >= unresponsiveAfter:
 		return "nobody new has been let in" + seconds(f.Shut) + ": the first process of postgres was stopped by a signal or a debugger, or hangs"
 	}
 	return ""
 }
 
-// warnStuck logs when Postgres begins to be of no use, and when that ends.
-func (m *Machine) warnStuck() {
-	why := m.pg.stuckWhy()
-	if stuck := why != ""; stuck != m.node.stuck {
-		m.node.stuck = stuck
+// logUnresponsive logs when Postgres becomes unresponsive, and when it recovers.
+func (m *Machine) logUnresponsive() {
+	why := m.pg.unresponsiveReason()
+	if stuck := why != ""; stuck != m.node.loggedUnresponsive {
+		m.node.loggedUnresponsive = stuck
 		m.log(stuck, "postgres is stuck", "", cmp.Or(why, "not any more"))
 	}
 }
 
-// cancelled are commits whose clients have cancelled the wait for other nodes. Each was told that it is committed (PROTOCOL 3.7.a).
-type cancelled struct {
-	n    int
-	by   string        // the last one: who; empty: not known
-	at   time.Duration // and when
-	end  cluster.LSN   // all of them are before this
-	safe bool          // as many nodes have them as a commit needs
+// cancelledCommits are commits whose clients cancelled the wait for synchronous replication. Each was reported as committed (PROTOCOL 3.7.a).
+type cancelledCommits struct {
+	n          int
+	by         string        // the last one: who; empty: not known
+	at         time.Duration // and when
+	end        cluster.LSN   // all of them are before this
+	replicated bool          // enough standbys have flushed them
 }
 
-// cancelledTold is how long operators are told of them when nothing can be lost any more.
-const cancelledTold = time.Hour
+// cancelledAdviceTime is how long the status mentions them after they have been replicated.
+const cancelledAdviceTime = time.Hour
 
-// seen takes what Postgres says about itself. need is how many standbys must have a commit.
-func (c *cancelled) seen(f Facts, need int, now time.Duration) {
+// update takes the result of a poll. need is how many standbys must have a commit.
+func (c *cancelledCommits) update(f Facts, need int, now time.Duration) {
 	if f.Cancelled > 0 {
-		*c = cancelled{n: c.n + f.Cancelled, by: f.CancelledBy, at: now, end: f.Position.LSN}
+		*c = cancelledCommits{n: c.n + f.Cancelled, by: f.CancelledBy, at: now, end: f.Position.LSN}
 	}
 	have := 0
 	for _, s := range f.Senders {
@@ -357,13 +352,13 @@ func (c *cancelled) seen(f Facts, need int, now time.Duration) {
 			have++
 		}
 	}
-	if c.safe = c.safe || have >= need; c.safe && now > c.at+cancelledTold {
-		*c = cancelled{}
+	if c.replicated = c.replicated || have >= need; c.replicated && now > c.at+cancelledAdviceTime {
+		*c = cancelledCommits{}
 	}
 }
 
-// text tells operators of them; empty: there are none.
-func (c *cancelled) text(now time.Duration) string {
+// advice describes them for the status, or returns "" if there are none.
+func (c *cancelledCommits) advice(now time.Duration) string {
 	if c.n == 0 {
 		return ""
 	}
@@ -376,7 +371,7 @@ func (c *cancelled) text(now time.Duration) string {
 	if c.by != "" {
 		text += " (" + c.by + ")"
 	}
-	if c.safe {
+	if c.replicated {
 		return text + ". By now other nodes have these commits"
 	}
 	return text + ". No other node has that commit yet: a failover now would lose it"

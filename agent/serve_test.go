@@ -14,7 +14,7 @@ import (
 // TestRestartedVoterAssumesTheLongestLease: a voter granted under a large L and restarts. The log up to its own Register makes
 // L large and then small again. It reports the large one (PROTOCOL 4.2).
 func TestRestartedVoterAssumesTheLongestLease(t *testing.T) {
-	l := newLab(t, 2, healthy(), func(o *Options) { o.Boot.Number = 2 })
+	l := newHarness(t, 2, healthyState(), func(o *Options) { o.Boot.Number = 2 })
 	l.apply(cluster.Command{SetLease: &cluster.SetLease{LeaseMS: 10000}})
 	l.apply(cluster.Command{SetLease: &cluster.SetLease{LeaseMS: 1500}})
 	l.apply(cluster.Command{Register: &cluster.Register{Inc: 2, Boot: cluster.Boot{Number: 2, ID: 2}, Boots: []cluster.Boot{bootOf(2)}, Program: program}})
@@ -27,9 +27,9 @@ func TestRestartedVoterAssumesTheLongestLease(t *testing.T) {
 // TestVoterRemembersItsOwnGrants: once a voter is registered, it knows what it has granted. If L becomes longer and nobody has
 // asked for a grant since, nobody has to wait for the longer one.
 func TestVoterRemembersItsOwnGrants(t *testing.T) {
-	l := newLab(t, 2, healthy(), nil)
+	l := newHarness(t, 2, healthyState(), nil)
 	l.now += 5 * time.Second
-	l.from(1, cluster.Envelope{Renew: &cluster.Renew{Epoch: 2, T0: 1, LeaseMS: 2000, Config: 1}})
+	l.receive(1, cluster.Envelope{Renew: &cluster.Renew{Epoch: 2, T0: 1, LeaseMS: 2000, Config: 1}})
 	if len(l.sent(1, func(e cluster.Envelope) bool { return e.Grant != nil })) != 1 {
 		t.Fatal("no grant")
 	}
@@ -40,9 +40,9 @@ func TestVoterRemembersItsOwnGrants(t *testing.T) {
 }
 
 // reportAfterFence opens an election and returns the report that b sends to the leader, a.
-func (l *lab) reportAfterFence() cluster.Report {
+func (l *harness) reportAfterFence() cluster.Report {
 	l.t.Helper()
-	l.elect(cluster.CauseLeaseLapsed)
+	l.beginElection(cluster.CauseLeaseLapsed)
 	l.step(PromiseSaved{Epoch: l.st.Election.Epoch})
 	got := l.sent(1, func(e cluster.Envelope) bool { return e.Report != nil })
 	if len(got) != 1 {
@@ -54,7 +54,7 @@ func (l *lab) reportAfterFence() cluster.Report {
 // TestWatchdogIsArmedFirst: the watchdog is told the deadline of the first lease before the task starts that makes Postgres
 // read-write. A watchdog that has restarted is told at once (PROTOCOL 4.5.c).
 func TestWatchdogIsArmedFirst(t *testing.T) {
-	l := serving(t)
+	l := newPrimary(t)
 	at, task := -1, -1
 	for i, a := range l.all {
 		if d, ok := a.(Deadline); ok && d.At != 0 && at < 0 {
@@ -79,7 +79,7 @@ func TestWatchdogIsArmedFirst(t *testing.T) {
 // TestLeaseCountsFromTheRequest: a grant that took long to arrive ends no later than any other: at t0 + L on the clock of the
 // node that asked (PROTOCOL 4.1).
 func TestLeaseCountsFromTheRequest(t *testing.T) {
-	l := serving(t)
+	l := newPrimary(t)
 	l.now += 450 * time.Millisecond
 	l.step(Tick{})
 	asked := l.sent(2, func(e cluster.Envelope) bool { return e.Renew != nil })
@@ -90,17 +90,17 @@ func TestLeaseCountsFromTheRequest(t *testing.T) {
 	l.now += 800 * time.Millisecond
 	for _, i := range []cluster.Incarnation{2, 3} {
 		g := cluster.Grant(r)
-		l.from(i, cluster.Envelope{Grant: &g})
+		l.receive(i, cluster.Envelope{Grant: &g})
 	}
 	ends := time.Duration(r.T0) + 2*time.Second - cluster.KillMargin
 	if l.m.deadline != ends {
 		t.Fatalf("kills at %s, not at %s", l.m.deadline, ends)
 	}
 	l.now = ends - 2*time.Millisecond
-	if l.step(Tick{}); l.task(TaskKill) != nil {
+	if l.step(Tick{}); l.latestTask(TaskKill) != nil {
 		t.Fatal("killed too early")
 	}
-	if l.step(Tick{}); l.task(TaskKill) == nil {
+	if l.step(Tick{}); l.latestTask(TaskKill) == nil {
 		t.Fatal("not killed")
 	}
 }
@@ -113,20 +113,20 @@ func TestEndOfTheLeaseIsNoTrouble(t *testing.T) {
 		early time.Duration // how long before the lease ends
 		want  string
 	}{"by the watchdog": {0, ""}, "by somebody else": {time.Second, killed}} {
-		l := serving(t)
+		l := newPrimary(t)
 		l.now = l.m.deadline - c.early
 		l.step(Exited{Why: killed})
-		l.done(TaskKill, Result{})
+		l.finishTask(TaskKill, Result{})
 		l.step(Tick{})
 		if got := l.m.Status().Trouble; got != c.want {
 			t.Errorf("%s: trouble %q", what, got)
 		}
 	}
-	l := serving(t)
+	l := newPrimary(t)
 	l.now = l.m.deadline
 	l.step(Tick{})
 	l.step(Exited{Why: killed})
-	l.done(TaskKill, Result{})
+	l.finishTask(TaskKill, Result{})
 	l.step(Tick{})
 	if got := l.m.Status().Trouble; got != "" {
 		t.Errorf("by the agent: trouble %q", got)
@@ -136,32 +136,32 @@ func TestEndOfTheLeaseIsNoTrouble(t *testing.T) {
 // TestPauseSuspendsNothing: while failover is paused, a primary without a lease is still killed, a new primary still waits for
 // the quorum's flush, and an operator's election still fences (PROTOCOL 4.8).
 func TestPauseSuspendsNothing(t *testing.T) {
-	l := serving(t)
+	l := newPrimary(t)
 	l.apply(cluster.Command{Pause: &cluster.Pause{Paused: true}})
 	l.now += 2 * time.Second
-	if l.step(Tick{}); l.task(TaskKill) == nil {
+	if l.step(Tick{}); l.latestTask(TaskKill) == nil {
 		t.Error("a paused primary goes on without a lease")
 	}
 
-	st := healthy()
+	st := healthyState()
 	st.Paused = true
-	p := newLab(t, 1, st, func(o *Options) { o.LastServed = true })
-	p.done(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
-	if p.task(TaskPrimary) != nil {
+	p := newHarness(t, 1, st, func(o *Options) { o.LastServed = true })
+	p.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
+	if p.latestTask(TaskPrimary) != nil {
 		t.Error("a paused primary starts without a lease")
 	}
-	p.grants()
-	p.done(TaskPrimary, Result{Flush: 0x3100})
-	if p.task(TaskAdmit) != nil {
+	p.grantLeases()
+	p.finishTask(TaskPrimary, Result{Flush: 0x3100})
+	if p.latestTask(TaskAdmit) != nil {
 		t.Error("a paused primary admits before the flush of others")
 	}
 
-	s := newLab(t, 2, st, nil)
-	s.elect(cluster.CauseOperator)
+	s := newHarness(t, 2, st, nil)
+	s.beginElection(cluster.CauseOperator)
 	if s.m.promiseNow != 3 {
 		t.Error("a paused standby does not promise")
 	}
-	s.from(1, cluster.Envelope{Renew: &cluster.Renew{Epoch: 2, T0: 1, LeaseMS: 2000, Config: 1}})
+	s.receive(1, cluster.Envelope{Renew: &cluster.Renew{Epoch: 2, T0: 1, LeaseMS: 2000, Config: 1}})
 	if s.sent(1, func(e cluster.Envelope) bool { return e.Grant != nil }) != nil {
 		t.Error("and grants")
 	}
@@ -170,18 +170,20 @@ func TestPauseSuspendsNothing(t *testing.T) {
 // TestNoWatchdogNoLease: without a watchdog nobody would kill Postgres if PID 1 hung. So the node asks for no lease, and lets
 // the one that it has end (PROTOCOL 4.5.c).
 func TestNoWatchdogNoLease(t *testing.T) {
-	asks := func(l *lab) bool { return l.sent(2, func(e cluster.Envelope) bool { return e.Renew != nil }) != nil }
-	l := newLab(t, 1, healthy(), func(o *Options) { o.LastServed, o.Watchdog = true, false })
-	l.done(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
+	asks := func(l *harness) bool {
+		return l.sent(2, func(e cluster.Envelope) bool { return e.Renew != nil }) != nil
+	}
+	l := newHarness(t, 1, healthyState(), func(o *Options) { o.LastServed, o.Watchdog = true, false })
+	l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
 	l.now += time.Second
-	if l.step(Tick{}); asks(l) || l.task(TaskPrimary) != nil {
+	if l.step(Tick{}); asks(l) || l.latestTask(TaskPrimary) != nil {
 		t.Fatal("a lease without a watchdog")
 	}
 	if l.step(WatchdogChanged{Alive: true}); !asks(l) {
 		t.Fatal("no lease with one")
 	}
 
-	s := serving(t)
+	s := newPrimary(t)
 	until := s.m.deadline
 	s.step(WatchdogChanged{})
 	s.now += time.Second
@@ -189,7 +191,7 @@ func TestNoWatchdogNoLease(t *testing.T) {
 		t.Error("renewed without a watchdog")
 	}
 	s.now = until
-	if s.step(Tick{}); s.task(TaskKill) == nil {
+	if s.step(Tick{}); s.latestTask(TaskKill) == nil {
 		t.Error("goes on without a watchdog")
 	}
 }
@@ -197,18 +199,18 @@ func TestNoWatchdogNoLease(t *testing.T) {
 // TestLeaseOfTheVotersBefore: the lease that the previous voters granted counts until the newest voters are confirmed. After
 // that, a primary without a lease from the newest ones is killed at once (PROTOCOL 4.6.a).
 func TestLeaseOfTheVotersBefore(t *testing.T) {
-	l := serving(t)
+	l := newPrimary(t)
 	ends := l.m.deadline
 	st := l.m.st.Clone()
 	st.Configs = append(st.Configs, cluster.VoterConfig{Index: 90, Voters: []cluster.Incarnation{1, 2}})
 	l.step(Applied{Index: 90, State: st})
-	if l.step(Tick{}); l.m.deadline != ends || l.task(TaskKill) != nil {
+	if l.step(Tick{}); l.m.deadline != ends || l.latestTask(TaskKill) != nil {
 		t.Fatalf("kills at %s, not at %s", l.m.deadline, ends)
 	}
 	st = st.Clone()
 	st.Configs = st.Configs[1:]
 	l.step(Applied{Index: 91, State: st})
-	if l.task(TaskKill) == nil {
+	if l.latestTask(TaskKill) == nil {
 		t.Fatal("not killed")
 	}
 }
@@ -216,7 +218,7 @@ func TestLeaseOfTheVotersBefore(t *testing.T) {
 // TestServiceEndsWithTheLease: a gateway leads nobody to a primary that was frozen until its lease had ended, nor to one for whose
 // successor an election is open.
 func TestServiceEndsWithTheLease(t *testing.T) {
-	l := serving(t)
+	l := newPrimary(t)
 	if got := l.m.Service(); got != (view.Service{Cluster: "test", Epoch: 2, Writes: true, Port: 5432}) {
 		t.Errorf("a primary: %+v", got)
 	}
@@ -225,13 +227,13 @@ func TestServiceEndsWithTheLease(t *testing.T) {
 	if got := l.m.Service(); got.Writes {
 		t.Errorf("after the lease: %+v", got)
 	}
-	l = serving(t)
-	l.elect(cluster.CauseOperator)
+	l = newPrimary(t)
+	l.beginElection(cluster.CauseOperator)
 	if got := l.m.Service(); got.Writes || got.Epoch != 3 {
 		t.Errorf("during an election: %+v", got)
 	}
-	l = serving(t)
-	l.m.run(Task{Kind: TaskStop, Limit: time.Second}) // all nodes stop, so there is no election
+	l = newPrimary(t)
+	l.m.runTask(Task{Kind: TaskStop, Limit: time.Second}) // all nodes stop, so there is no election
 	if got := l.m.Service(); got.Writes || !got.Holds {
 		t.Errorf("while it stops: %+v", got)
 	}
@@ -239,24 +241,24 @@ func TestServiceEndsWithTheLease(t *testing.T) {
 
 // TestCancelledWaits: an operator is told of commits whose clients did not wait, as lost with the next failover until other nodes have them.
 func TestCancelledWaits(t *testing.T) {
-	var c cancelled
+	var c cancelledCommits
 	sender := func(flush cluster.LSN) []cluster.Sender {
 		return []cluster.Sender{{Flush: flush, Sync: "quorum"}, {Flush: 1 << 20, Sync: "async"}}
 	}
 	says := func(part string) {
 		t.Helper()
-		if text := c.text(time.Minute); !strings.Contains(text, part) || (text == "") != (part == "") {
+		if text := c.advice(time.Minute); !strings.Contains(text, part) || (text == "") != (part == "") {
 			t.Errorf("%q, not %q", text, part)
 		}
 	}
-	c.seen(Facts{Senders: sender(100)}, 1, 0)
+	c.update(Facts{Senders: sender(100)}, 1, 0)
 	says("")
-	c.seen(Facts{Position: cluster.Position{LSN: 200}, Senders: sender(100), Cancelled: 2, CancelledBy: "role etl"}, 1, 50*time.Second)
+	c.update(Facts{Position: cluster.Position{LSN: 200}, Senders: sender(100), Cancelled: 2, CancelledBy: "role etl"}, 1, 50*time.Second)
 	says("2 times a client cancelled its commit while it waited for another node, and was told that it is committed; the last one 10s ago (role etl). No other node")
-	c.seen(Facts{Position: cluster.Position{LSN: 300}, Senders: sender(199)}, 1, 2*cancelledTold)
+	c.update(Facts{Position: cluster.Position{LSN: 300}, Senders: sender(199)}, 1, 2*cancelledAdviceTime)
 	says("a failover now would lose it")
-	c.seen(Facts{Position: cluster.Position{LSN: 300}, Senders: sender(200)}, 1, 51*time.Second)
+	c.update(Facts{Position: cluster.Position{LSN: 300}, Senders: sender(200)}, 1, 51*time.Second)
 	says("By now other nodes have these commits")
-	c.seen(Facts{}, 1, 50*time.Second+cancelledTold+1)
+	c.update(Facts{}, 1, 50*time.Second+cancelledAdviceTime+1)
 	says("")
 }

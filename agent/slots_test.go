@@ -15,12 +15,12 @@ import (
 // slots of members that are away, diverged or in another epoch. A primary advances none, and a member that is being copied is
 // not away (PROTOCOL 12.4).
 func TestPlacesOnStandbys(t *testing.T) {
-	l := newLab(t, 2, healthy(), nil)
-	tell := func(i cluster.Incarnation, s cluster.Status) { l.from(i, cluster.Envelope{Status: &s}) }
+	l := newHarness(t, 2, healthyState(), nil)
+	tell := func(i cluster.Incarnation, s cluster.Status) { l.receive(i, cluster.Envelope{Status: &s}) }
 	check := func(what string, first, third cluster.Place) {
 		t.Helper()
 		first.Inc, third.Inc = 1, 3
-		if got := l.m.places(); !slices.Equal(got, []cluster.Place{first, third}) {
+		if got := l.m.slotTargets(); !slices.Equal(got, []cluster.Place{first, third}) {
 			t.Errorf("%s: %+v", what, got)
 		}
 	}
@@ -43,22 +43,22 @@ func TestPlacesOnStandbys(t *testing.T) {
 	l.now += cluster.StatusFresh
 	l.step(Tick{})
 	check("all are silent", away, away)
-	p := serving(t)
-	p.from(2, cluster.Envelope{Status: &cluster.Status{Epoch: 2, Known: true, Streaming: true, Position: at}})
-	if got := p.m.places(); got[0] != (cluster.Place{Inc: 2, Busy: true}) {
+	p := newPrimary(t)
+	p.receive(2, cluster.Envelope{Status: &cluster.Status{Epoch: 2, Known: true, Streaming: true, Position: at}})
+	if got := p.m.slotTargets(); got[0] != (cluster.Place{Inc: 2, Busy: true}) {
 		t.Errorf("the primary's slots are moved by its WAL senders: %+v", got)
 	}
 }
 
 // TestArchiveSlot: every node keeps the WAL that the backups lack, and gives up what the serving primary says is there (PROTOCOL 19.1).
 func TestArchiveSlot(t *testing.T) {
-	last := func(l *lab) cluster.Place {
-		all := l.m.places()
+	last := func(l *harness) cluster.Place {
+		all := l.m.slotTargets()
 		return all[len(all)-1]
 	}
-	l := newLab(t, 2, healthy(), nil)
+	l := newHarness(t, 2, healthyState(), nil)
 	l.m.opt.Archive = true
-	tell := func(s cluster.Status) { l.from(1, cluster.Envelope{Status: &s}) }
+	tell := func(s cluster.Status) { l.receive(1, cluster.Envelope{Status: &s}) }
 	there := &cluster.Archive{Until: 0x7000}
 	for _, c := range []struct {
 		what string
@@ -75,7 +75,7 @@ func TestArchiveSlot(t *testing.T) {
 			t.Errorf("%s: %+v", c.what, got)
 		}
 	}
-	p := serving(t)
+	p := newPrimary(t)
 	p.m.opt.Archive = true
 	p.step(ArchiveSeen{Archive: *there})
 	if got := last(p); got != (cluster.Place{Archive: true, End: 0x7000}) {
@@ -86,20 +86,20 @@ func TestArchiveSlot(t *testing.T) {
 // TestCopyIsNotAway: until a new copy has streamed, its node says that it is being copied, so that nobody deletes the WAL that
 // it will ask for.
 func TestCopyIsNotAway(t *testing.T) {
-	l := newLab(t, 2, healthy(), nil)
-	l.from(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Epoch: 2, Known: true, Serving: true, Checkpoint: true, Position: cluster.Position{Timeline: 2, LSN: 0x9000}}})
-	l.done(TaskLook, Result{Disk: cluster.DiskEmpty})
+	l := newHarness(t, 2, healthyState(), nil)
+	l.receive(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Epoch: 2, Known: true, Serving: true, Checkpoint: true, Position: cluster.Position{Timeline: 2, LSN: 0x9000}}})
+	l.finishTask(TaskLook, Result{Disk: cluster.DiskEmpty})
 	copying := func(what string, want bool) {
 		t.Helper()
 		if got := l.m.Status().Copying; got != want {
 			t.Errorf("%s: copying is %t", what, got)
 		}
 	}
-	if l.task(TaskClone) == nil {
+	if l.latestTask(TaskClone) == nil {
 		t.Fatalf("no clone: %s", l.m.decision.Why)
 	}
 	copying("the clone runs", true)
-	l.done(TaskClone, Result{DiskTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x9000}})
+	l.finishTask(TaskClone, Result{DiskTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x9000}})
 	l.now += time.Second
 	l.step(Tick{})
 	copying("the copy has not streamed", true)
@@ -111,22 +111,22 @@ func TestCopyIsNotAway(t *testing.T) {
 // TestConsumersWait: the consumers of logical slots wait for one standby, as commits do, and it is one that streams. When it goes, another
 // one is taken at once (PROTOCOL 12.8).
 func TestConsumersWait(t *testing.T) {
-	l := serving(t)
+	l := newPrimary(t)
 	there := func(incs ...cluster.Incarnation) Observed {
 		f := Facts{Running: true, ReadWrite: true}
 		for _, i := range incs {
-			l.from(i, cluster.Envelope{Status: &cluster.Status{Epoch: 2, Known: true, Streaming: true}})
+			l.receive(i, cluster.Envelope{Status: &cluster.Status{Epoch: 2, Known: true, Streaming: true}})
 			f.Senders = append(f.Senders, cluster.Sender{App: cluster.SyncName(l.st.NameOf(i), i, 2), State: "streaming", Flush: 0x4000})
 		}
 		return Observed{PG: f}
 	}
 	house := func(what string, seen Observed, want ...string) {
 		t.Helper()
-		l.done(TaskKeepHouse, Result{})
+		l.finishTask(TaskKeepHouse, Result{})
 		l.all = nil
 		l.step(seen)
 		l.step(Tick{})
-		h := l.task(TaskKeepHouse)
+		h := l.latestTask(TaskKeepHouse)
 		if h == nil {
 			t.Fatalf("%s: nobody tells Postgres", what)
 		}
@@ -134,8 +134,8 @@ func TestConsumersWait(t *testing.T) {
 			t.Errorf("%s: consumers wait for %v, want %v", what, h.Settings.Awaited, want)
 		}
 	}
-	if l.task(TaskKeepHouse) == nil {
-		l.now += houseEvery
+	if l.latestTask(TaskKeepHouse) == nil {
+		l.now += maintenanceInterval
 		l.step(Tick{})
 	}
 	house("both stream", there(2, 3), cluster.SlotName(2))
@@ -143,7 +143,7 @@ func TestConsumersWait(t *testing.T) {
 	house("both have gone", there())
 	again := there(2)
 	again.PG.Senders[0].Flush = 0
-	l.done(TaskKeepHouse, Result{})
+	l.finishTask(TaskKeepHouse, Result{})
 	if l.step(again); !slices.Equal(l.m.settings().Awaited, nil) {
 		t.Error("consumers count on a standby that has confirmed nothing")
 	}
@@ -152,29 +152,29 @@ func TestConsumersWait(t *testing.T) {
 // TestSlotsSurvive follows a logical slot: the primary names it, a standby says that it is not ready, and after the promotion the operator reads
 // what is lost (PROTOCOL 12.7, 12.9).
 func TestSlotsSurvive(t *testing.T) {
-	p := serving(t)
-	p.now += houseEvery
+	p := newPrimary(t)
+	p.now += maintenanceInterval
 	p.step(Tick{})
-	p.done(TaskKeepHouse, Result{Slots: []string{"good", "new"}, Ending: []string{"old"}, Advice: []string{"old ends"}})
+	p.finishTask(TaskKeepHouse, Result{Slots: []string{"good", "new"}, Ending: []string{"old"}, Advice: []string{"old ends"}})
 	said := p.m.Status()
 	if !slices.Equal(said.Slots, []string{"good", "new"}) || !slices.Equal(said.Ending, []string{"old"}) || !slices.Contains(said.Advice, "old ends") || said.Drawbacks() != 0 {
 		t.Fatalf("the primary says %+v", said)
 	}
 
-	l := newLab(t, 2, healthy(), nil)
+	l := newHarness(t, 2, healthyState(), nil)
 	l.m.pg = Facts{Running: true, Streaming: true}
 	said.Serving, said.Epoch = true, 2
-	l.from(1, cluster.Envelope{Status: &said})
-	if got := l.m.askSlots(false); !slices.Equal(got, said.Slots) {
+	l.receive(1, cluster.Envelope{Status: &said})
+	if got := l.m.slotsToCheck(false); !slices.Equal(got, said.Slots) {
 		t.Fatalf("the standby looks for %v", got)
 	}
-	l.m.slotsSeen(false, Result{Unready: []string{"new"}, Advice: []string{"new is not ready"}})
+	l.m.recordSlots(false, Result{Unready: []string{"new"}, Advice: []string{"new is not ready"}})
 	s := l.m.Status()
 	if s.Drawbacks() != 1 || !slices.Contains(s.Advice, "new is not ready") || len(s.Slots) > 0 {
 		t.Errorf("the standby says %+v", s)
 	}
-	p.from(2, cluster.Envelope{Status: &s})
-	if got := p.m.askSlots(true); !slices.Equal(got, []string{"new"}) {
+	p.receive(2, cluster.Envelope{Status: &s})
+	if got := p.m.slotsToCheck(true); !slices.Equal(got, []string{"new"}) {
 		t.Errorf("the primary helps %v to be copied", got)
 	}
 
@@ -187,12 +187,12 @@ func TestSlotsSurvive(t *testing.T) {
 	if got := lost(); !strings.Contains(got, "old, new") {
 		t.Errorf("the operator reads %q", got)
 	}
-	l.m.slotsSeen(true, Result{Slots: []string{"good"}, Ending: []string{"new"}})
+	l.m.recordSlots(true, Result{Slots: []string{"good"}, Ending: []string{"new"}})
 	if got := lost(); !strings.Contains(got, "primary: old.") {
 		t.Errorf("one slot was made again: %q", got)
 	}
-	l.m.now += lostTold + time.Second
-	l.m.slotsSeen(true, Result{Slots: []string{"good"}})
+	l.m.now += lostSlotAdviceTime + time.Second
+	l.m.recordSlots(true, Result{Slots: []string{"good"}})
 	if got := lost(); got != "" {
 		t.Errorf("a day later: %q", got)
 	}

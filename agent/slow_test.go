@@ -15,7 +15,7 @@ import (
 // TestPatienceWithAnUpstream: a standby begins anew if no WAL comes. On a slow machine it has more patience, and a short stream does not end that:
 // a receiver stops once more where the timeline changes (PROTOCOL 5.5.c).
 func TestPatienceWithAnUpstream(t *testing.T) {
-	l := following(t)
+	l := newStandby(t)
 	seen := func(streaming bool) {
 		l.step(Observed{PG: Facts{Running: true, Streaming: streaming, WantsWAL: !streaming}})
 	}
@@ -24,27 +24,27 @@ func TestPatienceWithAnUpstream(t *testing.T) {
 		t.Helper()
 		seen(false)
 		began := l.now
-		for l.m.node.upstream.state == upOrdered && l.now < began+time.Minute {
+		for l.m.node.upstream.state == upSet && l.now < began+time.Minute {
 			l.step(Tick{})
 		}
 		if got := l.now - began; (got - want).Abs() > 20*time.Millisecond {
 			t.Fatalf("it begins anew after %s, not %s", got, want)
 		}
 		l.now += fence
-		l.done(TaskFence, Result{Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}, HighestTL: 2})
-		l.now += askMost
+		l.finishTask(TaskFence, Result{Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}, HighestTL: 2})
+		l.now += maxAttachInterval
 		l.step(Tick{})
-		l.from(1, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 2, Timeline: 2, Port: 5432, App: "b.e2"}})
-		l.done(TaskOrder, Result{})
+		l.receive(1, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 2, Timeline: 2, Port: 5432, App: "b.e2"}})
+		l.finishTask(TaskOrder, Result{})
 	}
-	after(silence, time.Millisecond)
-	after(2*silence, time.Millisecond)
+	after(minSilenceTimeout, time.Millisecond)
+	after(2*minSilenceTimeout, time.Millisecond)
 	seen(true)
-	after(4*silence, time.Millisecond)
+	after(4*minSilenceTimeout, time.Millisecond)
 	seen(true)
-	l.now += silenceMost
+	l.now += maxSilenceTimeout
 	seen(true)
-	after(silence, time.Second)
+	after(minSilenceTimeout, time.Second)
 	after(4*time.Second, time.Millisecond)
 }
 
@@ -56,7 +56,7 @@ func TestStuck(t *testing.T) {
 		"the disk has not answered for 12 s":              {Hung: long},
 		"postgres runs and has answered nothing for 12 s": {Mute: long, Shut: long},
 	} {
-		l := newLab(t, 1, healthy(), nil)
+		l := newHarness(t, 1, healthyState(), nil)
 		l.m.pg.Running = true
 		for range 3 {
 			l.step(Observed{PG: f})
@@ -99,10 +99,10 @@ func TestLongReplay(t *testing.T) {
 		"a standby streams":      {cluster.PhasePromoted, 3, cluster.Status{Eligible: true, Streaming: true}, 1, false},
 		"a standby crashes":      {cluster.PhasePromoted, 3, cluster.Status{Task: string(TaskRecovery)}, 1, false},
 	} {
-		l := following(t)
+		l := newStandby(t)
 		l.m.st.Phase = c.phase
-		l.m.lead.becomeLeader(l.m.now)
-		l.m.lead.hasServed = false
+		l.m.leader.becomeLeader(l.m.now)
+		l.m.leader.hasServed = false
 		var v *cluster.LeaderView
 		for range 20 {
 			l.m.now += time.Second
@@ -120,7 +120,7 @@ func TestLongReplay(t *testing.T) {
 // TestSwitchoverWaitsForReplay: a target that has all WAL, and much of it to replay, would keep the clients waiting (PROTOCOL 10.1.b). The
 // time that it gets begins after the checkpoint.
 func TestSwitchoverWaitsForReplay(t *testing.T) {
-	l := serving(t)
+	l := newPrimary(t)
 	const end = 5 * cluster.SegmentBytes
 	replayed := func(at cluster.LSN) {
 		l.step(Observed{PG: Facts{Running: true, ReadWrite: true, Position: cluster.Position{Timeline: 2, LSN: end}, Senders: []cluster.Sender{
@@ -129,19 +129,19 @@ func TestSwitchoverWaitsForReplay(t *testing.T) {
 	}
 	replayed(cluster.SegmentBytes)
 	l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpSwitchover, Target: "b"}})
-	l.m.handover.began -= 2 * closeWait
-	l.done(TaskCheckpoint, Result{})
-	if l.step(Tick{}); l.m.handover.phase != handoverClose {
-		t.Fatalf("phase %d with a backlog", l.m.handover.phase)
+	l.m.switchover.began -= 2 * targetCatchUpTimeout
+	l.finishTask(TaskCheckpoint, Result{})
+	if l.step(Tick{}); l.m.switchover.phase != switchoverCatchUp {
+		t.Fatalf("phase %d with a backlog", l.m.switchover.phase)
 	}
-	if replayed(end); l.m.handover.phase != handoverHold {
-		t.Fatalf("phase %d without one", l.m.handover.phase)
+	if replayed(end); l.m.switchover.phase != switchoverHold {
+		t.Fatalf("phase %d without one", l.m.switchover.phase)
 	}
 }
 
 // TestNoSwitchoverToAStart: a standby that streams and lets nobody in would have to start again.
 func TestNoSwitchoverToAStart(t *testing.T) {
-	l := serving(t)
+	l := newPrimary(t)
 	p := l.m.peer(2)
 	before, _ := l.m.whyNotTarget(p, l.m.st.Member(2))
 	p.status.Task = string(TaskRecovery)
@@ -152,13 +152,13 @@ func TestNoSwitchoverToAStart(t *testing.T) {
 
 // TestBarredStandby: nobody could follow a node whose Postgres keeps the others out. It is no target (PROTOCOL 12.2.d).
 func TestBarredStandby(t *testing.T) {
-	l := serving(t)
-	l.facts(2, 3)
-	if to, why := l.m.target("b"); to != 2 {
+	l := newPrimary(t)
+	l.observeSenders(2, 3)
+	if to, why := l.m.chooseTarget("b"); to != 2 {
 		t.Fatal(why)
 	}
 	l.m.peer(2).status.Barred = true
-	if to, _ := l.m.target("b"); to != 0 {
+	if to, _ := l.m.chooseTarget("b"); to != 0 {
 		t.Errorf("the target is %d", to)
 	}
 }

@@ -13,8 +13,8 @@ import (
 )
 
 // statuses steps the machine when a status is due. It returns how many were sent, and whether they may wait.
-func (l *lab) statuses() (n int, later bool) {
-	l.now += statusEvery
+func (l *harness) statuses() (n int, later bool) {
+	l.now += statusInterval
 	l.step(Tick{})
 	for _, a := range l.out {
 		if s, ok := a.(Send); ok && s.Env.Status != nil {
@@ -27,10 +27,10 @@ func (l *lab) statuses() (n int, later bool) {
 
 // TestStatusWaitsOnlyAtRest: only a status of a node at rest, without news, may wait for other messages. A failover never waits for one.
 func TestStatusWaitsOnlyAtRest(t *testing.T) {
-	l := newLab(t, 2, healthy(), nil)
+	l := newHarness(t, 2, healthyState(), nil)
 	renewed := func() {
-		l.from(1, cluster.Envelope{Renew: &cluster.Renew{Epoch: 2, LeaseMS: 2000, Config: 1}})
-		l.from(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Epoch: 2, Serving: true}})
+		l.receive(1, cluster.Envelope{Renew: &cluster.Renew{Epoch: 2, LeaseMS: 2000, Config: 1}})
+		l.receive(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Epoch: 2, Serving: true}})
 	}
 	expect := func(what string, want bool) {
 		t.Helper()
@@ -43,7 +43,7 @@ func TestStatusWaitsOnlyAtRest(t *testing.T) {
 	l.m.task, l.m.pg = nil, Facts{Running: true, Streaming: true}
 	l.m.node.disk, l.m.node.system, l.m.node.copy = cluster.DiskPresent, 7, copyConfirmed
 	l.m.node.upstream.agree(cluster.AttachOK{}, "a")
-	l.m.node.upstream.order(2, bootOf(1), l.now)
+	l.m.node.upstream.set(2, bootOf(1), l.now)
 	renewed()
 	expect("the first one at rest", false)
 	heard := map[cluster.Incarnation]int{}
@@ -73,15 +73,15 @@ func TestStatusWaitsOnlyAtRest(t *testing.T) {
 
 // TestPortOfPostgres: the other nodes are told the port of Postgres, which may stand only in its own files.
 func TestPortOfPostgres(t *testing.T) {
-	l := newLab(t, 1, healthy(), func(o *Options) { o.LastServed = true })
-	l.done(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
-	l.grants()
-	l.done(TaskPrimary, Result{Flush: 0x3100, Port: 5433})
+	l := newHarness(t, 1, healthyState(), func(o *Options) { o.LastServed = true })
+	l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
+	l.grantLeases()
+	l.finishTask(TaskPrimary, Result{Flush: 0x3100, Port: 5433})
 	if got := l.m.Status().Port; got != 5433 {
 		t.Errorf("it says port %d", got)
 	}
-	l.from(2, cluster.Envelope{Attach: &cluster.Attach{Epoch: 2, Claim: cluster.Position{Timeline: 2, LSN: 0x3000}}})
-	l.done(TaskCheckAttach, Result{Flush: 0x3100})
+	l.receive(2, cluster.Envelope{Attach: &cluster.Attach{Epoch: 2, Claim: cluster.Position{Timeline: 2, LSN: 0x3000}}})
+	l.finishTask(TaskCheckAttach, Result{Flush: 0x3100})
 	ok := l.sent(2, func(e cluster.Envelope) bool { return e.AttachOK != nil })
 	if len(ok) != 1 || ok[0].AttachOK.Port != 5433 {
 		t.Errorf("a standby is sent to %+v", ok)
@@ -91,7 +91,7 @@ func TestPortOfPostgres(t *testing.T) {
 // TestOneWarningIsEnough: what a node tries again, and what then works, is no reason to warn an operator, and neither is the same
 // refusal again and again.
 func TestOneWarningIsEnough(t *testing.T) {
-	warnings := func(l *lab, msg string) (n int) {
+	warnings := func(l *harness, msg string) (n int) {
 		for _, a := range l.all {
 			if w, ok := a.(Log); ok && w.Msg == msg && w.Level == slog.LevelWarn {
 				n++
@@ -99,26 +99,26 @@ func TestOneWarningIsEnough(t *testing.T) {
 		}
 		return n
 	}
-	l := following(t)
-	l.elect(cluster.CauseSwitchover)
+	l := newStandby(t)
+	l.beginElection(cluster.CauseSwitchover)
 	l.step(PromiseSaved{Epoch: 3})
 	for try := range 2 {
-		l.step(Done{ID: l.task(TaskFence).ID, Err: errors.New("wal receiver has not ended")})
+		l.step(Done{ID: l.latestTask(TaskFence).ID, Err: errors.New("wal receiver has not ended")})
 		if got := warnings(l, "task failed"); got != try {
 			t.Errorf("after %d failures of a fence: %d warnings", try+1, got)
 		}
-		l.now += retryMost
+		l.now += maxRetryDelay
 		l.step(Tick{})
 		if got, want := l.m.Status().Trouble, []string{"", "disconnecting from the last primary: wal receiver has not ended"}[try]; got != want {
 			t.Errorf("after %d failures of a fence: trouble %q, want %q", try+1, got, want)
 		}
 	}
 
-	l = newLab(t, 2, healthy(), nil)
+	l = newHarness(t, 2, healthyState(), nil)
 	for range 3 {
-		l.done(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
-		l.from(1, cluster.Envelope{Diverged: &cluster.Diverged{Epoch: 2, Why: "diverged at 0/2000"}})
-		l.m.node.lookAgain()
+		l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
+		l.receive(1, cluster.Envelope{Diverged: &cluster.Diverged{Epoch: 2, Why: "diverged at 0/2000"}})
+		l.m.node.requireInspection()
 		l.m.task = nil
 		l.step(Tick{})
 	}
@@ -130,7 +130,7 @@ func TestOneWarningIsEnough(t *testing.T) {
 // TestAloneSaysWhatIsNeeded: after a stop of all nodes, the first one that starts can do nothing. Its log says whom it needs, and
 // that the data are there, although it has not looked at them yet.
 func TestAloneSaysWhatIsNeeded(t *testing.T) {
-	l := newLab(t, 2, healthy(), func(o *Options) { o.HasData, o.Boot.Number = true, 2 })
+	l := newHarness(t, 2, healthyState(), func(o *Options) { o.HasData, o.Boot.Number = true, 2 })
 	for _, inc := range []cluster.Incarnation{1, 3} {
 		l.step(LinkDown{Inc: inc, Boot: bootOf(inc), Out: true})
 		l.step(LinkDown{Inc: inc, Boot: bootOf(inc)})
@@ -152,11 +152,11 @@ func TestAloneSaysWhatIsNeeded(t *testing.T) {
 
 // TestTasksInWords: an operator reads what a node does in words, and not the names of tasks.
 func TestTasksInWords(t *testing.T) {
-	l := newLab(t, 2, healthy(), nil)
+	l := newHarness(t, 2, healthyState(), nil)
 	if s := l.m.Status(); s.Task != string(TaskLook) || s.TaskNote != "reading the data directory" {
 		t.Errorf("%q, %q", s.Task, s.TaskNote)
 	}
-	l.step(Progress{ID: l.task(TaskLook).ID, Note: "412 of 900 MB"})
+	l.step(Progress{ID: l.latestTask(TaskLook).ID, Note: "412 of 900 MB"})
 	if s := l.m.Status(); s.TaskNote != "412 of 900 MB" {
 		t.Errorf("the progress is not shown: %q", s.TaskNote)
 	}

@@ -12,41 +12,41 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// serving is the primary a, which serves while b and c stream.
-func serving(t *testing.T) *lab {
+// newPrimary is the primary a, which serves while b and c stream.
+func newPrimary(t *testing.T) *harness {
 	t.Helper()
-	l := newLab(t, 1, healthy(), func(o *Options) { o.LastServed = true })
-	l.done(TaskLook, Result{
+	l := newHarness(t, 1, healthyState(), func(o *Options) { o.LastServed = true })
+	l.finishTask(TaskLook, Result{
 		Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000},
 	})
-	l.grants()
-	l.done(TaskPrimary, Result{Flush: 0x3100})
+	l.grantLeases()
+	l.finishTask(TaskPrimary, Result{Flush: 0x3100})
 	for _, i := range []cluster.Incarnation{2, 3} {
-		l.from(i, cluster.Envelope{Flushed: &cluster.Flushed{Epoch: 2, Timeline: 2, LSN: 0x3100}})
-		l.from(i, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Streaming: true, Known: true}})
+		l.receive(i, cluster.Envelope{Flushed: &cluster.Flushed{Epoch: 2, Timeline: 2, LSN: 0x3100}})
+		l.receive(i, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Streaming: true, Known: true}})
 	}
 	if l.m.Service().Writes {
 		t.Fatal("gateways lead clients to a primary that lets nobody in yet")
 	}
-	l.done(TaskAdmit, Result{})
+	l.finishTask(TaskAdmit, Result{})
 	if !l.m.node.serving {
 		t.Fatalf("not serving: rule %s %s", l.m.rule, l.m.decision.Why)
 	}
 	return l
 }
 
-// grants answers each request for a lease so far.
-func (l *lab) grants() {
+// grantLeases answers each request for a lease so far.
+func (l *harness) grantLeases() {
 	for _, a := range l.all {
 		if s, ok := a.(Send); ok && s.Env.Renew != nil {
 			g := cluster.Grant(*s.Env.Renew)
-			l.from(s.To, cluster.Envelope{Grant: &g})
+			l.receive(s.To, cluster.Envelope{Grant: &g})
 		}
 	}
 }
 
-// facts makes Postgres say that it streams to these nodes.
-func (l *lab) facts(to ...cluster.Incarnation) {
+// observeSenders makes Postgres say that it streams to these nodes.
+func (l *harness) observeSenders(to ...cluster.Incarnation) {
 	f := Facts{Running: true, ReadWrite: true, Position: cluster.Position{Timeline: 2, LSN: 0x3100}}
 	for _, i := range to {
 		f.Senders = append(f.Senders, cluster.Sender{App: cluster.SyncName(l.st.NameOf(i), i, 2), Flush: 0x3100, State: "streaming"})
@@ -54,34 +54,34 @@ func (l *lab) facts(to ...cluster.Incarnation) {
 	l.step(Observed{PG: f})
 }
 
-// held takes the moment before a hand-over in which gateways are told, and Postgres still serves those that it has (PROTOCOL 10.1.c).
-func (l *lab) held() {
+// passClientHold takes the moment before a hand-over in which gateways are told, and Postgres still serves those that it has (PROTOCOL 10.1.c).
+func (l *harness) passClientHold() {
 	l.t.Helper()
-	if l.m.Service().Writes || !l.m.node.serving || l.task(TaskHandover) != nil {
+	if l.m.Service().Writes || !l.m.node.serving || l.latestTask(TaskHandover) != nil {
 		l.t.Fatalf("gateways are not told before the stop: %+v", l.m.Service())
 	}
-	l.now += holdWait
+	l.now += minClientHold
 	l.step(Tick{})
 }
 
 // TestSwitchoverWhileSettling: a change of durability waits for a standby, and a switchover is ordered. The standby may still
 // attach, and the switchover, which cannot begin, is given up.
 func TestSwitchoverWhileSettling(t *testing.T) {
-	l := serving(t)
-	l.facts(2, 3)
+	l := newPrimary(t)
+	l.observeSenders(2, 3)
 	l.apply(cluster.Command{ChangeD: &cluster.ChangeD{Epoch: 2, D: l.st.D.Without(3), Rule: "M210"}})
-	if l.task(TaskSettle) == nil {
+	if l.latestTask(TaskSettle) == nil {
 		t.Fatal("the change is not carried out")
 	}
 	l.step(Requested{Request: cluster.Request{ID: 1, Op: "switchover"}})
-	l.from(2, cluster.Envelope{Attach: &cluster.Attach{Epoch: 2, Claim: cluster.Position{Timeline: 2, LSN: 0x3000}}})
-	if l.task(TaskCheckAttach) == nil {
+	l.receive(2, cluster.Envelope{Attach: &cluster.Attach{Epoch: 2, Claim: cluster.Position{Timeline: 2, LSN: 0x3000}}})
+	if l.latestTask(TaskCheckAttach) == nil {
 		t.Fatal("the standby that the change waits for may not attach")
 	}
 	for range 40 {
 		l.now += 200 * time.Millisecond
 		l.step(Tick{})
-		l.grants()
+		l.grantLeases()
 	}
 	for _, a := range l.all {
 		if x, ok := a.(Answer); ok && !x.Response.OK {
@@ -94,17 +94,17 @@ func TestSwitchoverWhileSettling(t *testing.T) {
 // TestHouseIsKeptWhileSettling: a change of durability may wait for a member that has lost its data. That member can be cloned
 // only after the primary's first checkpoint, so the primary has to make it.
 func TestHouseIsKeptWhileSettling(t *testing.T) {
-	l := serving(t)
+	l := newPrimary(t)
 	l.apply(cluster.Command{ChangeD: &cluster.ChangeD{Epoch: 2, D: l.st.D.Without(3), Rule: "M210"}})
 	if !l.m.taskIs(TaskSettle) {
 		t.Fatal("the change is not carried out")
 	}
-	if l.task(TaskKeepHouse) != nil {
-		l.done(TaskKeepHouse, Result{})
+	if l.latestTask(TaskKeepHouse) != nil {
+		l.finishTask(TaskKeepHouse, Result{})
 	}
-	l.m.node.checkpoint, l.all = false, nil
-	l.now += houseEvery
-	if l.step(Tick{}); l.task(TaskFirstChkpt) == nil || l.task(TaskKeepHouse) == nil {
+	l.m.node.hasCheckpoint, l.all = false, nil
+	l.now += maintenanceInterval
+	if l.step(Tick{}); l.latestTask(TaskFirstChkpt) == nil || l.latestTask(TaskKeepHouse) == nil {
 		t.Fatal("neither checkpoint nor housekeeping before the change is settled")
 	}
 }
@@ -112,19 +112,19 @@ func TestHouseIsKeptWhileSettling(t *testing.T) {
 // TestTakenBackWhileItWasSettled: a change may be taken back before its barrier has arrived. Then the primary carries out that
 // step as well (PROTOCOL 3.3.d).
 func TestTakenBackWhileItWasSettled(t *testing.T) {
-	l := serving(t)
-	l.facts(2, 3)
+	l := newPrimary(t)
+	l.observeSenders(2, 3)
 	l.apply(cluster.Command{ChangeD: &cluster.ChangeD{Epoch: 2, D: l.st.D.Without(3), Rule: "M210"}})
-	l.done(TaskSettle, Result{Barrier: 0x3200})
-	first := l.task(TaskSettle).ID
+	l.finishTask(TaskSettle, Result{Barrier: 0x3200})
+	first := l.latestTask(TaskSettle).ID
 	l.apply(cluster.Command{RevertD: &cluster.RevertD{Epoch: 2, Rule: "M120"}})
 	l.step(Tick{})
-	if l.task(TaskSettle).ID == first {
+	if l.latestTask(TaskSettle).ID == first {
 		t.Fatalf("the taking back is not carried out: rule %s: %s", l.m.rule, l.m.decision.Why)
 	}
-	l.done(TaskSettle, Result{Barrier: 0x3300})
+	l.finishTask(TaskSettle, Result{Barrier: 0x3300})
 	l.now += time.Second
-	l.grants()
+	l.grantLeases()
 	l.step(Tick{})
 	for _, a := range l.all {
 		if p, ok := a.(Propose); ok && p.Command.SettleD != nil && p.Command.SettleD.X.Equal(l.st.D) {
@@ -137,45 +137,45 @@ func TestTakenBackWhileItWasSettled(t *testing.T) {
 // TestLeaseLostInHandover: if Postgres is killed during a hand-over, the primary has to give up. Otherwise it would neither
 // serve nor let others take over, because its lease is granted again.
 func TestLeaseLostInHandover(t *testing.T) {
-	l := serving(t)
-	l.facts(2, 3)
+	l := newPrimary(t)
+	l.observeSenders(2, 3)
 	l.step(Requested{Request: cluster.Request{ID: 1, Op: "switchover", Target: "b"}})
-	l.done(TaskCheckpoint, Result{})
-	l.facts(2, 3)
-	l.held()
-	if l.task(TaskHandover) == nil {
+	l.finishTask(TaskCheckpoint, Result{})
+	l.observeSenders(2, 3)
+	l.passClientHold()
+	if l.latestTask(TaskHandover) == nil {
 		t.Fatal("no hand-over began")
 	}
 	l.now += 5 * time.Second
 	l.step(Tick{})
-	l.done(TaskKill, Result{})
-	l.grants()
+	l.finishTask(TaskKill, Result{})
+	l.grantLeases()
 	l.step(PromiseSaved{Epoch: 3})
 	l.step(Tick{})
-	if d := l.m.lead.down; d == nil || !d.Killed { // it is the leader itself, so it sends no message
-		t.Fatalf("it does not give up: rule %s %s, phase %d", l.m.rule, l.m.decision.Why, l.m.handover.phase)
+	if d := l.m.leader.down; d == nil || !d.Killed { // it is the leader itself, so it sends no message
+		t.Fatalf("it does not give up: rule %s %s, phase %d", l.m.rule, l.m.decision.Why, l.m.switchover.phase)
 	}
 }
 
 // TestOutageOfAHungHandover shows a known defect: the history counts an outage from the election, although clients have waited since the
 // hand-over began. Turn this round when it is mended.
 func TestOutageOfAHungHandover(t *testing.T) {
-	l := serving(t)
-	l.facts(2, 3)
+	l := newPrimary(t)
+	l.observeSenders(2, 3)
 	l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpSwitchover, Target: "b"}})
-	l.done(TaskCheckpoint, Result{})
-	l.facts(2, 3)
-	l.held()
-	if l.task(TaskHandover) == nil || l.m.Service().Writes {
+	l.finishTask(TaskCheckpoint, Result{})
+	l.observeSenders(2, 3)
+	l.passClientHold()
+	if l.latestTask(TaskHandover) == nil || l.m.Service().Writes {
 		t.Fatal("no hand-over began")
 	}
 	l.now += 5 * time.Second
 	l.step(Tick{})
-	l.done(TaskKill, Result{})
-	l.grants()
+	l.finishTask(TaskKill, Result{})
+	l.grantLeases()
 	l.step(PromiseSaved{Epoch: 3})
 	l.step(Tick{})
-	c := l.proposed(begins)
+	c := l.proposed(isBeginElection)
 	if c == nil {
 		t.Fatalf("no election begins: rule %s: %s", l.m.leadRule, l.m.leadWhy)
 	}
@@ -188,13 +188,13 @@ func TestOutageOfAHungHandover(t *testing.T) {
 // TestNobodyAttachesDuringAHandover: only the target gets the shutdown record. The other standbys are disconnected before the
 // stop, and may not attach again (PROTOCOL 10.1.d).
 func TestNobodyAttachesDuringAHandover(t *testing.T) {
-	l := serving(t)
-	l.facts(2, 3)
+	l := newPrimary(t)
+	l.observeSenders(2, 3)
 	l.step(Requested{Request: cluster.Request{ID: 1, Op: "switchover", Target: "b"}})
-	prepare := l.task(TaskCheckpoint)
+	prepare := l.latestTask(TaskCheckpoint)
 	l.all = nil
 	l.step(Done{ID: prepare.ID})
-	l.held()
+	l.passClientHold()
 	var sent []cluster.Incarnation
 	for _, a := range l.all {
 		switch x := a.(type) {
@@ -208,12 +208,12 @@ func TestNobodyAttachesDuringAHandover(t *testing.T) {
 			}
 		}
 	}
-	if l.task(TaskHandover) == nil {
+	if l.latestTask(TaskHandover) == nil {
 		t.Fatal("no hand-over began")
 	}
-	l.from(3, cluster.Envelope{Attach: &cluster.Attach{Epoch: 2, Claim: cluster.Position{Timeline: 2, LSN: 0x3000}}})
+	l.receive(3, cluster.Envelope{Attach: &cluster.Attach{Epoch: 2, Claim: cluster.Position{Timeline: 2, LSN: 0x3000}}})
 	no := l.sent(3, func(e cluster.Envelope) bool { return e.Diverged != nil && e.Diverged.Retry })
-	if l.task(TaskCheckAttach) != nil || len(no) != 1 {
+	if l.latestTask(TaskCheckAttach) != nil || len(no) != 1 {
 		t.Fatalf("let in again during the stop: %+v", no)
 	}
 }
@@ -221,22 +221,22 @@ func TestNobodyAttachesDuringAHandover(t *testing.T) {
 // TestLeaseEndsAStop: a primary that is stopping keeps its deadline when the others begin an election. Otherwise two Postgres
 // could write if the stop takes long (PROTOCOL 4.5, I2).
 func TestLeaseEndsAStop(t *testing.T) {
-	l := serving(t)
+	l := newPrimary(t)
 	for _, i := range []cluster.Incarnation{2, 3} {
-		l.from(i, cluster.Envelope{Leaving: &cluster.Leaving{}})
+		l.receive(i, cluster.Envelope{Leaving: &cluster.Leaving{}})
 	}
 	l.step(StopAsked{})
 	l.step(Tick{})
-	if l.task(TaskStop) == nil {
+	if l.latestTask(TaskStop) == nil {
 		t.Fatalf("no stop in place: rule %s: %s", l.m.rule, l.m.decision.Why)
 	}
-	l.elect(cluster.CauseTimeout)
+	l.beginElection(cluster.CauseTimeout)
 	if l.m.deadline == 0 {
 		t.Error("the election takes the deadline away")
 	}
 	l.now += 3 * time.Second
 	l.step(Tick{})
-	if l.task(TaskKill) == nil {
+	if l.latestTask(TaskKill) == nil {
 		t.Fatal("not killed at the end of its lease")
 	}
 }
@@ -244,31 +244,31 @@ func TestLeaseEndsAStop(t *testing.T) {
 // TestStackThatStops: a standby that stops stays up for a primary that stops too, which needs its grants. A primary that has
 // handed over does not wait if no node is left that could be elected (PROTOCOL 10.3).
 func TestStackThatStops(t *testing.T) {
-	l := following(t)
-	l.from(1, cluster.Envelope{Leaving: &cluster.Leaving{Primary: true}})
+	l := newStandby(t)
+	l.receive(1, cluster.Envelope{Leaving: &cluster.Leaving{Primary: true}})
 	l.step(StopAsked{})
 	l.now += standbyWait
-	if l.step(Tick{}); l.task(TaskStop) != nil {
+	if l.step(Tick{}); l.latestTask(TaskStop) != nil {
 		t.Error("leaves before the primary")
 	}
-	l.now += stackWait - standbyWait
-	if l.step(Tick{}); l.task(TaskStop) == nil {
+	l.now += standbyWaitForPrimary - standbyWait
+	if l.step(Tick{}); l.latestTask(TaskStop) == nil {
 		t.Error("waits longer than a stop of Docker's takes")
 	}
 
-	p := serving(t)
-	p.facts(2, 3)
+	p := newPrimary(t)
+	p.observeSenders(2, 3)
 	p.step(StopAsked{})
-	p.done(TaskCheckpoint, Result{})
-	p.facts(2, 3)
-	p.held()
-	p.done(TaskHandover, Result{Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3100}})
+	p.finishTask(TaskCheckpoint, Result{})
+	p.observeSenders(2, 3)
+	p.passClientHold()
+	p.finishTask(TaskHandover, Result{Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3100}})
 	exits := func() bool { return slices.ContainsFunc(p.all, func(a Action) bool { _, ok := a.(Exit); return ok }) }
 	if p.step(Tick{}); exits() {
 		t.Error("leaves before another is elected")
 	}
 	for _, i := range []cluster.Incarnation{2, 3} {
-		p.from(i, cluster.Envelope{Leaving: &cluster.Leaving{}})
+		p.receive(i, cluster.Envelope{Leaving: &cluster.Leaving{}})
 	}
 	if p.step(Tick{}); !exits() {
 		t.Error("waits for a successor that nobody can be")
@@ -278,7 +278,7 @@ func TestStackThatStops(t *testing.T) {
 // TestGoodbyeAfterPostgres: PID 1 says goodbye and ends only after Postgres has ended, in whichever way that happens (PROTOCOL
 // 6.1).
 func TestGoodbyeAfterPostgres(t *testing.T) {
-	l := following(t)
+	l := newStandby(t)
 	leaves := func() bool {
 		for _, a := range l.all {
 			if _, ok := a.(Exit); ok {
@@ -290,20 +290,20 @@ func TestGoodbyeAfterPostgres(t *testing.T) {
 	l.step(StopAsked{})
 	l.now += standbyWait
 	l.step(Tick{})
-	stop := l.task(TaskStop)
+	stop := l.latestTask(TaskStop)
 	if stop == nil || leaves() {
 		t.Fatalf("stop %+v, leaves: %v", stop, leaves())
 	}
 	l.step(Done{ID: stop.ID, Err: errors.New("postgres does not end")})
 	l.step(Tick{})
-	if l.task(TaskKill) == nil || leaves() {
-		t.Fatalf("kill %+v, leaves: %v", l.task(TaskKill), leaves())
+	if l.latestTask(TaskKill) == nil || leaves() {
+		t.Fatalf("kill %+v, leaves: %v", l.latestTask(TaskKill), leaves())
 	}
-	l.step(Killed{ID: l.task(TaskKill).ID})
+	l.step(Killed{ID: l.latestTask(TaskKill).ID})
 	if leaves() {
 		t.Fatal("leaves while processes may still be there")
 	}
-	if l.done(TaskKill, Result{}); !leaves() {
+	if l.finishTask(TaskKill, Result{}); !leaves() {
 		t.Fatal("stays")
 	}
 }
@@ -311,32 +311,32 @@ func TestGoodbyeAfterPostgres(t *testing.T) {
 // TestElectionEndsAHandover: an election that begins before the hand-over has stopped anything ends the hand-over, and the
 // operator is told.
 func TestElectionEndsAHandover(t *testing.T) {
-	l := serving(t)
-	l.facts(2, 3)
+	l := newPrimary(t)
+	l.observeSenders(2, 3)
 	l.step(Requested{Request: cluster.Request{ID: 1, Op: "switchover", Target: "b"}})
-	l.elect(cluster.CauseLeaseLapsed)
+	l.beginElection(cluster.CauseLeaseLapsed)
 	if a := l.answers(); len(a) != 1 || a[0].ID != 1 || a[0].OK {
-		t.Fatalf("answers %+v, phase %d", a, l.m.handover.phase)
+		t.Fatalf("answers %+v, phase %d", a, l.m.switchover.phase)
 	}
 }
 
 // TestHoldWithoutTarget: new clients wait while the target is close behind, and not while a primary that serves waits for it.
 func TestHoldWithoutTarget(t *testing.T) {
-	l := serving(t)
-	l.facts(2, 3)
+	l := newPrimary(t)
+	l.observeSenders(2, 3)
 	l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpSwitchover, Target: "b"}})
-	l.done(TaskCheckpoint, Result{})
+	l.finishTask(TaskCheckpoint, Result{})
 	l.step(Tick{})
-	if l.m.handover.phase != handoverHold {
-		t.Fatalf("phase %d", l.m.handover.phase)
+	if l.m.switchover.phase != switchoverHold {
+		t.Fatalf("phase %d", l.m.switchover.phase)
 	}
-	l.facts(3)
+	l.observeSenders(3)
 	if !l.m.Service().Writes {
 		t.Error("new clients wait")
 	}
-	l.facts(2, 3)
-	l.held()
-	if l.task(TaskHandover) == nil {
+	l.observeSenders(2, 3)
+	l.passClientHold()
+	if l.latestTask(TaskHandover) == nil {
 		t.Error("no hand-over once the target is back")
 	}
 }
@@ -344,26 +344,26 @@ func TestHoldWithoutTarget(t *testing.T) {
 // TestHoldForTransactions: a planned change waits until the gateways' sessions have ended their transactions, but not for long.
 func TestHoldForTransactions(t *testing.T) {
 	for _, stays := range []bool{false, true} {
-		l := serving(t)
-		l.facts(2, 3)
+		l := newPrimary(t)
+		l.observeSenders(2, 3)
 		l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpSwitchover, Target: "b"}})
-		l.done(TaskCheckpoint, Result{})
+		l.finishTask(TaskCheckpoint, Result{})
 		l.step(Tick{})
 		if s := l.m.Service(); s.Writes || !s.Holds {
 			t.Fatalf("gateways are told %+v", s)
 		}
 		l.step(Open{Transactions: 2})
-		l.now += holdWait
-		if l.step(Tick{}); l.task(TaskHandover) != nil {
+		l.now += minClientHold
+		if l.step(Tick{}); l.latestTask(TaskHandover) != nil {
 			t.Fatal("the transactions are cut off")
 		}
 		if stays {
-			l.now += holdMost
-			l.from(2, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Streaming: true, Known: true}})
+			l.now += maxClientHold
+			l.receive(2, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Streaming: true, Known: true}})
 		} else {
 			l.step(Open{})
 		}
-		if l.task(TaskHandover) == nil {
+		if l.latestTask(TaskHandover) == nil {
 			t.Errorf("no hand-over, although the transactions stay open: %v", stays)
 		}
 	}
@@ -376,9 +376,9 @@ func TestLongShutdown(t *testing.T) {
 		paused  bool
 		want    time.Duration
 	}{{8 * time.Second, true, ShutdownLimit}, {2 * time.Minute, false, ShutdownLimit}, {2 * time.Minute, true, 119 * time.Second}} {
-		l := serving(t)
+		l := newPrimary(t)
 		l.m.opt.StopTimeout, l.m.stop.at, l.m.st.Paused = c.timeout, l.m.now, c.paused
-		if stop := l.m.lastStop(false); max(stop.Shutdown, ShutdownLimit) != c.want || stop.Limit <= c.want {
+		if stop := l.m.shutdownTask(false); max(stop.Shutdown, ShutdownLimit) != c.want || stop.Limit <= c.want {
 			t.Errorf("%+v: Postgres gets %s and the task %s", c, stop.Shutdown, stop.Limit)
 		}
 	}
@@ -386,14 +386,14 @@ func TestLongShutdown(t *testing.T) {
 
 // TestLostLeaseIsNamed: the election after a lost lease says so, and not just that Postgres is down.
 func TestLostLeaseIsNamed(t *testing.T) {
-	l := serving(t)
+	l := newPrimary(t)
 	l.now += 3 * time.Second
 	l.step(Tick{})
 	for _, i := range []cluster.Incarnation{2, 3} {
-		l.from(i, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Known: true}})
+		l.receive(i, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Known: true}})
 	}
-	l.done(TaskKill, Result{})
-	l.grants()
+	l.finishTask(TaskKill, Result{})
+	l.grantLeases()
 	if d := l.m.node.down; d == nil || !strings.Contains(d.Why, "lost its lease") {
 		t.Errorf("it gives up with %+v, by rule %s", d, l.m.rule)
 	}
@@ -401,14 +401,14 @@ func TestLostLeaseIsNamed(t *testing.T) {
 
 // TestLongerLease: a primary asks for the longer lease before the short one has ended.
 func TestLongerLease(t *testing.T) {
-	l := serving(t)
+	l := newPrimary(t)
 	l.apply(cluster.Command{SetLease: &cluster.SetLease{LeaseMS: cluster.LeaseMaxMS}})
 	for range 30 {
 		l.now += 100 * time.Millisecond
 		l.step(Tick{})
-		l.grants()
+		l.grantLeases()
 	}
-	if l.task(TaskKill) != nil {
+	if l.latestTask(TaskKill) != nil {
 		t.Error("it has lost its lease")
 	}
 }

@@ -17,29 +17,29 @@ const (
 	loseSlotsHint = "To give them up, drop them or run pgquorum switchover --may-lose-slots"
 )
 
-// slotsAllow reports whether a switchover may stop Postgres without destroying a logical slot (PROTOCOL 10.1.g). If it may not, the
+// slotsAllowSwitchover reports whether a switchover may stop Postgres without destroying a logical slot (PROTOCOL 10.1.g). If it may not, the
 // switchover waits, or has been refused.
-func (m *Machine) slotsAllow(target *peer) bool {
-	h, s := &m.handover, &m.slots
-	if h.request == nil || h.upgrade || h.request.MayLoseSlots || !s.possible || m.stop.begun {
+func (m *Machine) slotsAllowSwitchover(target *peer) bool {
+	h, s := &m.switchover, &m.slots
+	if h.request == nil || h.upgrade || h.request.MayLoseSlots || !s.logicalDecoding || m.stop.begun {
 		return true
 	}
-	missing := unsynchronized(s.keep, target.status)
+	missing := unsynchronized(s.failover, target.status)
 	switch {
-	case s.listedAt < h.orderedAt && m.now < h.orderedAt+slotListWait:
-	case len(s.ending) > 0:
-		m.refuseHandover("these logical slots exist only on the primary, and would be lost: " + strings.Join(s.ending, ", ") +
+	case s.listedAt < h.requestedAt && m.now < h.requestedAt+slotListWait:
+	case len(s.primaryOnly) > 0:
+		m.refuseSwitchover("these logical slots exist only on the primary, and would be lost: " + strings.Join(s.primaryOnly, ", ") +
 			". pgquorum status says how to keep them. " + loseSlotsHint)
 		return false
 	case len(missing) == 0:
 		return true
-	case m.now > h.orderedAt+slotSyncWait:
-		m.refuseHandover(string(target.name) + " has not synchronized these logical slots yet, and they would be lost: " + strings.Join(missing, ", ") +
+	case m.now > h.requestedAt+slotSyncWait:
+		m.refuseSwitchover(string(target.name) + " has not synchronized these logical slots yet, and they would be lost: " + strings.Join(missing, ", ") +
 			". Let their consumers confirm newer changes, and try again. " + loseSlotsHint)
 		return false
 	}
-	m.keepHouse()
-	h.phase, h.began = handoverClose, m.now // clients need not wait meanwhile, and the other steps keep their time
+	m.startMaintenance()
+	h.phase, h.began = switchoverCatchUp, m.now // clients need not wait meanwhile, and the other steps keep their time
 	return false
 }
 
@@ -53,8 +53,8 @@ func unsynchronized(slots []string, standby *cluster.Status) []string {
 	})
 }
 
-func (m *Machine) refuseHandover(why string) {
-	m.handover.phase = handoverNone
+func (m *Machine) refuseSwitchover(why string) {
+	m.switchover.phase = switchoverNone
 	m.log(true, "switchover refused", "", why)
-	m.answerHandover(false, why+cluster.Undone)
+	m.answerSwitchover(false, why+cluster.Undone)
 }

@@ -11,18 +11,18 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// pass lets time go by for a primary whose lease is renewed, whose standby b says s, and whose Postgres is slow to list slots.
-func (l *lab) pass(d time.Duration, s cluster.Status, slots Result) {
+// advance lets time go by for a primary whose lease is renewed, whose standby b says s, and whose Postgres is slow to list slots.
+func (l *harness) advance(d time.Duration, s cluster.Status, slots Result) {
 	s.Role, s.Epoch, s.Eligible, s.Streaming, s.Known = cluster.RoleFollowing, 2, true, true, true
-	for end := l.now + d; l.now < end && l.task(TaskHandover) == nil; l.now += 20 * time.Millisecond {
-		l.from(2, cluster.Envelope{Status: &s})
-		l.facts(2)
-		if l.step(Tick{}); l.m.sideIs(TaskKeepHouse) && l.now > l.m.houseAt+4*holdWait {
-			l.done(TaskKeepHouse, slots)
+	for end := l.now + d; l.now < end && l.latestTask(TaskHandover) == nil; l.now += 20 * time.Millisecond {
+		l.receive(2, cluster.Envelope{Status: &s})
+		l.observeSenders(2)
+		if l.step(Tick{}); l.m.sideIs(TaskKeepHouse) && l.now > l.m.houseAt+4*minClientHold {
+			l.finishTask(TaskKeepHouse, slots)
 		}
 		for _, a := range slices.Backward(l.all) {
 			if s, ok := a.(Send); ok && s.Env.Renew != nil {
-				l.from(2, cluster.Envelope{Grant: (*cluster.Grant)(s.Env.Renew)})
+				l.receive(2, cluster.Envelope{Grant: (*cluster.Grant)(s.Env.Renew)})
 				break
 			}
 		}
@@ -48,17 +48,17 @@ func TestSwitchoverKeepsSlots(t *testing.T) {
 		"0.1.0 lacks it":           {slots: Result{Slots: cdc}, first: cluster.Status{Unready: cdc}, later: cluster.Status{Unready: cdc}, refusal: "b has not synchronized"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := serving(t)
-			l.pass(houseEvery+houseEvery/2, c.first, Result{Decoding: true})
+			l := newPrimary(t)
+			l.advance(maintenanceInterval+maintenanceInterval/2, c.first, Result{Decoding: true})
 			l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpSwitchover, Target: "b", MayLoseSlots: c.mayLose}})
-			l.done(TaskCheckpoint, Result{})
+			l.finishTask(TaskCheckpoint, Result{})
 			c.slots.Decoding = true
-			l.pass(closeWait+time.Second, c.first, c.slots)
-			if waits := len(c.first.Synced) < len(c.later.Synced); waits && (l.task(TaskHandover) != nil || !l.m.Service().Writes) {
+			l.advance(targetCatchUpTimeout+time.Second, c.first, c.slots)
+			if waits := len(c.first.Synced) < len(c.later.Synced); waits && (l.latestTask(TaskHandover) != nil || !l.m.Service().Writes) {
 				t.Fatal("clients are not served until the slot is synchronized")
 			}
-			l.pass(slotSyncWait, c.later, c.slots)
-			if stopped := l.task(TaskHandover) != nil; stopped != (c.refusal == "") {
+			l.advance(slotSyncWait, c.later, c.slots)
+			if stopped := l.latestTask(TaskHandover) != nil; stopped != (c.refusal == "") {
 				t.Fatalf("Postgres is stopped: %t; answers: %+v", stopped, l.answers())
 			}
 			if c.refusal == "" {
@@ -74,15 +74,15 @@ func TestSwitchoverKeepsSlots(t *testing.T) {
 
 // TestStandbyNamesSyncedSlots: it names only slots that it has looked for.
 func TestStandbyNamesSyncedSlots(t *testing.T) {
-	l := newLab(t, 2, healthy(), nil)
+	l := newHarness(t, 2, healthyState(), nil)
 	if got := l.m.Status().Synced; got == nil || len(got) > 0 {
 		t.Errorf("before it has looked: %#v", got)
 	}
-	l.m.houseKept(&running{Task: Task{Slots: []string{"good", "new"}}}, Done{Result: Result{Unready: []string{"new"}}})
+	l.m.onMaintenanceDone(&runningTask{Task: Task{Slots: []string{"good", "new"}}}, Done{Result: Result{Unready: []string{"new"}}})
 	if got := l.m.Status().Synced; !slices.Equal(got, []string{"good"}) {
 		t.Errorf("it says %v", got)
 	}
-	if l.m.stoppedRunning(); len(l.m.Status().Synced) > 0 {
+	if l.m.resetRunState(); len(l.m.Status().Synced) > 0 {
 		t.Error("it vouches for slots that a rewind or clone may have removed")
 	}
 }

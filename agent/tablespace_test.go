@@ -14,53 +14,53 @@ func TestStandbyWithoutItsTablespace(t *testing.T) {
 	unfit := TablespacesSeen{Trouble: "a uses the same directory", Unfit: true}
 	at := cluster.Position{Timeline: 2, LSN: 0x3000}
 	look := Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: at}
-	l := newLab(t, 2, healthy(), nil)
-	l.done(TaskLook, look)
-	l.done(TaskRecovery, Result{})
+	l := newHarness(t, 2, healthyState(), nil)
+	l.finishTask(TaskLook, look)
+	l.finishTask(TaskRecovery, Result{})
 	l.step(TablespacesSeen{Trouble: "it is lost with the container"})
-	if s := l.m.Status(); l.task(TaskKill) != nil || s.Trouble == "" || !s.Eligible {
+	if s := l.m.Status(); l.latestTask(TaskKill) != nil || s.Trouble == "" || !s.Eligible {
 		t.Fatalf("for a warning: %+v", s)
 	}
 	l.step(unfit)
-	kill := l.task(TaskKill)
+	kill := l.latestTask(TaskKill)
 	if kill == nil {
 		t.Fatal("it goes on")
 	}
 	l.step(Killed{ID: kill.ID})
-	l.done(TaskKill, Result{})
+	l.finishTask(TaskKill, Result{})
 	primary := cluster.Status{Role: cluster.RoleServing, Epoch: 2, Known: true, Position: at, Port: 5432, Serving: true, Checkpoint: true}
-	l.from(1, cluster.Envelope{Status: &primary})
-	if l.task(TaskClone) != nil {
+	l.receive(1, cluster.Envelope{Status: &primary})
+	if l.latestTask(TaskClone) != nil {
 		t.Fatal("it is cloned before its position is known")
 	}
 	if s := l.m.Status(); s.Eligible || s.Trouble != unfit.Trouble {
 		t.Errorf("%+v", s)
 	}
-	l.done(TaskLook, look)
-	l.now += retryMost
-	l.from(1, cluster.Envelope{Status: &primary})
-	c := l.task(TaskClone)
+	l.finishTask(TaskLook, look)
+	l.now += maxRetryDelay
+	l.receive(1, cluster.Envelope{Status: &primary})
+	c := l.latestTask(TaskClone)
 	if c == nil || c.Floor != at {
 		t.Fatalf("rule %s: %s; %+v", l.m.rule, l.m.decision.Why, c)
 	}
-	l.done(TaskClone, look)
+	l.finishTask(TaskClone, look)
 	if s := l.m.Status(); s.Trouble != "" || !s.Eligible {
 		t.Errorf("after the clone: %+v", s)
 	}
 
-	l = newLab(t, 2, healthy(), nil)
-	l.from(1, cluster.Envelope{Status: &primary})
-	l.done(TaskLook, Result{Disk: cluster.DiskInterrupted, Position: at}) // the files of a tablespace are gone, but its WAL is complete
-	if c := l.task(TaskClone); c == nil || c.Floor != at || l.m.Status().Known {
+	l = newHarness(t, 2, healthyState(), nil)
+	l.receive(1, cluster.Envelope{Status: &primary})
+	l.finishTask(TaskLook, Result{Disk: cluster.DiskInterrupted, Position: at}) // the files of a tablespace are gone, but its WAL is complete
+	if c := l.latestTask(TaskClone); c == nil || c.Floor != at || l.m.Status().Known {
 		t.Errorf("without files of a tablespace: rule %s, %+v", l.m.rule, c)
 	}
 
-	l = newLab(t, 2, healthy(), nil)
-	l.done(TaskLook, Result{Disk: cluster.DiskInterrupted, Position: at}) // and there is no node to clone
+	l = newHarness(t, 2, healthyState(), nil)
+	l.finishTask(TaskLook, Result{Disk: cluster.DiskInterrupted, Position: at}) // and there is no node to clone
 	l.step(TablespacesSeen{Trouble: "the files of tablespace 16384 are gone"})
-	looked := l.task(TaskLook)
+	looked := l.latestTask(TaskLook)
 	l.step(TablespacesSeen{})
-	if again := l.task(TaskLook); again == nil || looked != nil && again.ID == looked.ID {
+	if again := l.latestTask(TaskLook); again == nil || looked != nil && again.ID == looked.ID {
 		t.Errorf("its disk is not looked at again when they are back: rule %s", l.m.rule)
 	}
 }
@@ -69,11 +69,11 @@ func TestStandbyWithoutItsTablespace(t *testing.T) {
 // cannot be had (PROTOCOL 9.11).
 func TestOtherClusterWithoutItsTablespace(t *testing.T) {
 	at := cluster.Position{Timeline: 2, LSN: 0x3000}
-	l := newLab(t, 2, healthy(), nil)
+	l := newHarness(t, 2, healthyState(), nil)
 	l.step(TablespacesSeen{Trouble: "it is lost with the container", Unfit: true})
-	l.from(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Epoch: 2, Known: true, Position: at, Port: 5432, Serving: true, Checkpoint: true}})
-	l.done(TaskLook, Result{Disk: cluster.DiskPresent, System: 8, DiskTL: 2, HighestTL: 2, Known: true, Position: at})
-	if c := l.task(TaskClone); c != nil || l.m.rule != "R150" {
+	l.receive(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Epoch: 2, Known: true, Position: at, Port: 5432, Serving: true, Checkpoint: true}})
+	l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 8, DiskTL: 2, HighestTL: 2, Known: true, Position: at})
+	if c := l.latestTask(TaskClone); c != nil || l.m.rule != "R150" {
 		t.Fatalf("rule %s: %s; cloned over by %+v", l.m.rule, l.m.decision.Why, c)
 	}
 }

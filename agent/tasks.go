@@ -13,111 +13,111 @@ import (
 func (m *Machine) taskIs(k TaskKind) bool { return m.task != nil && m.task.Kind == k }
 
 func (m *Machine) sideIs(k TaskKind) bool {
-	return slices.ContainsFunc(m.side, func(r *running) bool { return r.Kind == k })
+	return slices.ContainsFunc(m.side, func(r *runningTask) bool { return r.Kind == k })
 }
 
-// endSide cancels the tasks of a kind that run beside others.
-func (m *Machine) endSide(k TaskKind) {
+// cancelBackground cancels the background tasks of a kind.
+func (m *Machine) cancelBackground(k TaskKind) {
 	for _, r := range m.side {
 		if r.Kind == k {
 			r.canceled = true
-			m.do(Cancel{ID: r.ID})
+			m.emit(Cancel{ID: r.ID})
 		}
 	}
 }
 
-// run starts a task. One that may change Postgres is dropped if another such task is under way: it is decided again later.
-func (m *Machine) run(t Task) {
-	if t.Kind.beside() || m.task == nil {
-		m.start(t)
+// runTask starts a task. A foreground task is dropped if another one is running: it is decided again later.
+func (m *Machine) runTask(t Task) {
+	if t.Kind.isBackground() || m.task == nil {
+		m.startTask(t)
 	}
 }
 
-func (m *Machine) start(t Task) {
+func (m *Machine) startTask(t Task) {
 	m.idSeq++
 	t.ID, t.Epoch = m.idSeq, m.epoch()
-	r := &running{Task: t, began: m.now}
-	if t.Kind.beside() {
+	r := &runningTask{Task: t, began: m.now}
+	if t.Kind.isBackground() {
 		m.side = append(m.side, r)
 	} else {
 		m.task, m.note = r, ""
 	}
-	m.do(Run{Task: t})
+	m.emit(Run{Task: t})
 }
 
-// taskDone takes the end of a task. The result of a task that was cancelled by a kill is ignored.
-func (m *Machine) taskDone(e Done) {
+// onTaskDone handles the end of a task. The result of a task that a kill has cancelled is ignored.
+func (m *Machine) onTaskDone(e Done) {
 	if e.Result.Port != 0 {
 		m.opt.Port = e.Result.Port
 	}
 	if e.Result.NoLocks {
-		m.shutOut()
+		m.blockReaders()
 	}
 	if m.task != nil && m.task.ID == e.ID {
 		t := m.task
 		m.task, m.note = nil, ""
-		m.finished(t, e)
+		m.onForegroundDone(t, e)
 		return
 	}
-	i := slices.IndexFunc(m.side, func(r *running) bool { return r.ID == e.ID })
+	i := slices.IndexFunc(m.side, func(r *runningTask) bool { return r.ID == e.ID })
 	if i < 0 {
 		return
 	}
 	t := m.side[i]
 	m.side = slices.Delete(m.side, i, i+1)
-	if t.Kind.beside() {
-		m.sideDone(t, e)
+	if t.Kind.isBackground() {
+		m.onBackgroundDone(t, e)
 	}
 }
 
-// worthTelling are the tasks that can take long.
-var worthTelling = map[TaskKind]string{
+// longTaskMessages are logged when a task that can take long has succeeded.
+var longTaskMessages = map[TaskKind]string{
 	TaskInit: "the new database is made", TaskClone: "the data are copied", TaskRewind: "the data are rewound", TaskUpgrade: "the data are upgraded",
 }
 
-// succeeded takes note of how long a task took, and tells it.
-func (m *Machine) succeeded(t *running) {
+// recordSuccess resets the retry delay, and records and logs the task's duration.
+func (m *Machine) recordSuccess(t *runningTask) {
 	n := &m.node
 	if t.Kind != TaskLook && t.Kind != TaskKill {
-		n.failures, n.retryAt, n.failed = 0, 0, ""
+		n.failures, n.retryAt, n.taskFailure = 0, 0, ""
 	}
 	n.timings = append(n.timings, cluster.NamedDuration{Name: string(t.Kind), MS: (m.now - t.began).Milliseconds()})
 	if len(n.timings) > 16 {
 		n.timings = n.timings[1:]
 	}
 	m.log(false, "task done", m.rule, string(t.Kind)+" in "+(m.now-t.began).String())
-	if what := worthTelling[t.Kind]; what != "" {
-		m.tell(fmt.Sprintf("%s (%.1f s)", what, (m.now - t.began).Seconds()))
+	if what := longTaskMessages[t.Kind]; what != "" {
+		m.logInfo(fmt.Sprintf("%s (%.1f s)", what, (m.now - t.began).Seconds()))
 	}
 }
 
-// finished takes the result of the task that was allowed to change Postgres.
-func (m *Machine) finished(t *running, e Done) {
+// onForegroundDone passes the result of the foreground task to its job.
+func (m *Machine) onForegroundDone(t *runningTask, e Done) {
 	if m.st == nil {
 		return
 	}
 	if e.Err != nil {
-		m.taskFailed(t, e)
+		m.onForegroundFailed(t, e)
 		return
 	}
-	m.succeeded(t)
+	m.recordSuccess(t)
 	n, r := &m.node, e.Result
 	switch t.Kind {
 	case TaskKill:
 		n.killed = true
-		m.stoppedRunning()
-		n.end.moved()
+		m.resetRunState()
+		n.end.invalidate()
 	case TaskStop:
-		m.stoppedRunning()
-		m.takeDisk(r)
+		m.resetRunState()
+		m.recordDataDir(r)
 	case TaskFence:
 		n.fenceTook = m.now - t.began
-		m.takePosition(r)
+		m.recordWALEnd(r)
 	case TaskLook, TaskInit:
-		m.takeDisk(r)
-		m.countLook()
+		m.recordDataDir(r)
+		m.countWALRead()
 	case TaskPrepare:
-		m.takeDisk(r)
+		m.recordDataDir(r)
 		n.initialized, n.base = r.System != 0, r.Base
 	case TaskRecovery:
 		m.pg = Facts{Running: true}
@@ -126,9 +126,9 @@ func (m *Machine) finished(t *running, e Done) {
 			n.copy = copyRan
 		}
 	case TaskPrimary, TaskPromote:
-		m.becamePrimary(t, r)
+		m.onReadWrite(t, r)
 	case TaskAdmit:
-		m.admitted()
+		m.onAdmitted()
 	case TaskSettle:
 		d, _ := m.st.ListedD()
 		if t.Epoch == m.epoch() && m.st.Pending != nil && slices.Equal(t.Settings.Names, m.settings().Names) {
@@ -137,72 +137,72 @@ func (m *Machine) finished(t *running, e Done) {
 	case TaskOrder:
 		n.upstream.since, n.upstream.silentAt = m.now, 0
 	case TaskClone, TaskRewind:
-		m.stoppedRunning()
-		n.disk, n.system, n.diskTL, n.beside = cluster.DiskPresent, t.System, r.DiskTL, r.Beside
-		n.end, n.misfit = endOf(r), misfit{}
-		n.copy, n.ended, n.seen = copyNew, "", cluster.Position{}
+		m.resetRunState()
+		n.disk, n.system, n.diskTL, n.alternate = cluster.DiskPresent, t.System, r.DiskTL, r.Beside
+		n.end, n.incompatibility = walEndOf(r), incompatibility{}
+		n.copy, n.exitReason, n.sentFlush = copyNew, "", cluster.Position{}
 		m.tablespaces = TablespacesSeen{}
 	case TaskHandover, TaskCheckpoint:
-		m.handoverDone(t, r)
+		m.onSwitchoverTaskDone(t, r)
 	case TaskUpgrade:
-		m.upgradeDone(r.Beside)
+		m.onUpgradeDone(r.Beside)
 	case TaskInstall:
-		n.floor, n.misfit, n.copy = cluster.Position{}, misfit{}, copyStreams
-		m.takeDisk(r)
+		n.floor, n.incompatibility, n.copy = cluster.Position{}, incompatibility{}, copyStreams
+		m.recordDataDir(r)
 	default: // it runs beside others
 	}
 }
 
-// becamePrimary: Postgres runs read-write, with its gate closed.
-func (m *Machine) becamePrimary(t *running, r Result) {
+// onReadWrite records that Postgres runs read-write, with its gate closed.
+func (m *Machine) onReadWrite(t *runningTask, r Result) {
 	n := &m.node
 	m.pg = Facts{Running: true, ReadWrite: true}
-	n.ran, n.led = true, t.Timeline
+	n.ran, n.lastPrimaryTimeline = true, t.Timeline
 	n.upstream.park()
-	n.end.moved()
-	n.flush = r.Flush // n.flushed stays: standbys may have told their positions already
+	n.end.invalidate()
+	n.admissionLSN = r.Flush // n.flushed stays: standbys may have told their positions already
 	n.highestTL = max(n.highestTL, m.st.Epoch().Timeline)
 	if t.Kind == TaskPromote && t.Epoch == m.epoch() {
 		m.slotsPromoted()
 		n.promotedHere, n.promoted = true, r
-		delete(m.proposed, "promoted")
+		delete(m.lastDone, "promoted")
 	}
 	if t.Kind == TaskPrimary {
-		n.checkpoint = true // recovery ended with one on this timeline
+		n.hasCheckpoint = true // recovery ended with one on this timeline
 		n.promotedHere = true
 	}
 	m.houseAt = 0
 }
 
-// admitted: the gate is open.
-func (m *Machine) admitted() {
+// onAdmitted records that the gate is open, and proposes the timings for the history.
+func (m *Machine) onAdmitted() {
 	m.node.serving = true
 	m.image.next = 0 // a new primary says what its standbys do not have
 	m.statusAt = 0
-	m.lead.served()
-	m.do(Propose{Command: cluster.Command{Admitted: &cluster.Admitted{
+	m.leader.markServed()
+	m.emit(Propose{Command: cluster.Command{Admitted: &cluster.Admitted{
 		Epoch: m.epoch(), From: m.opt.Self,
 		Timings: slices.Clone(m.node.timings),
 	}}})
 }
 
-// takeDisk takes what was found in the data directory.
-func (m *Machine) takeDisk(r Result) {
+// recordDataDir records the result of an inspection of the data directory.
+func (m *Machine) recordDataDir(r Result) {
 	n := &m.node
 	if r.Disk != "" {
-		n.disk, n.system, n.diskTL, n.beside = r.Disk, r.System, r.DiskTL, r.Beside
+		n.disk, n.system, n.diskTL, n.alternate = r.Disk, r.System, r.DiskTL, r.Beside
 	}
 	if r.Disk == cluster.DiskInterrupted && r.Position.Timeline != 0 { // its WAL is complete: a clone must have all of it again
-		n.floor, r.Position = m.raised(r.Position), cluster.Position{}
+		n.floor, r.Position = m.raisedFloor(r.Position), cluster.Position{}
 	}
-	m.takePosition(r)
+	m.recordWALEnd(r)
 }
 
-// takePosition takes the end of WAL that was read while nothing could move it.
-func (m *Machine) takePosition(r Result) {
+// recordWALEnd records the end of WAL, which was read while nothing could move it.
+func (m *Machine) recordWALEnd(r Result) {
 	n := &m.node
 	n.highestTL = max(n.highestTL, r.HighestTL)
-	n.end = endOf(r)
+	n.end = walEndOf(r)
 	if r.Claim { // a rewound directory on which Postgres has not run, also if process 1 has started again since
 		n.copy = copyNew
 	}
@@ -214,16 +214,15 @@ func (m *Machine) takePosition(r Result) {
 	m.pg.Backlog = r.Backlog
 	if !m.st.Assigned(n.end.pos.Timeline) || !m.st.Assigned(n.diskTL) {
 		n.end.quality = endForeign
-		n.floor = m.raised(m.ownEnd(r))
+		n.floor = m.raisedFloor(m.endBeforeForeignTimeline(r))
 		m.log(true, "foreign timeline", "", fmt.Sprintf("the data are at %s, control file on timeline %d, which no election assigned: somebody promoted this Postgres by hand",
 			n.end.pos, n.diskTL))
 	}
 	m.checkPromotion(r)
-	delete(m.proposed, "report of position")
+	delete(m.lastDone, "report of position")
 }
 
-// checkPromotion keeps the position from counting if a promotion has lost WAL that the elected node had reported (PROTOCOL 5.6.h). Where there is no
-// other copy, this one is the best.
+// checkPromotion discounts the position if a promotion lost WAL that the elected node had reported (PROTOCOL 5.6.h), unless there is no other copy.
 func (m *Machine) checkPromotion(r Result) {
 	n := &m.node
 	if len(m.st.D.Set) < 2 {
@@ -234,144 +233,144 @@ func (m *Machine) checkPromotion(r Result) {
 			break
 		}
 		if e.Primary == m.opt.Self && n.end.known() && n.end.pos.Compare(e.Elected) < 0 {
-			n.floor = m.raised(e.Elected)
+			n.floor = m.raisedFloor(e.Elected)
 		}
 	}
 	if elected, early := m.st.BeganEarly(max(r.DiskTL, r.Position.Timeline), r.History); early {
-		n.end.quality, n.floor = endForeign, m.raised(elected)
+		n.end.quality, n.floor = endForeign, m.raisedFloor(elected)
 		m.log(true, "wal is missing", "", fmt.Sprintf("a promotion could not read the WAL up to %s: these data do not count any more; check the disk of the node that was promoted", elected))
 	}
 }
 
-// taskFailed decides what follows from the failure of a task that was allowed to change Postgres.
-func (m *Machine) taskFailed(t *running, e Done) {
+// onForegroundFailed decides what follows from the failure of the foreground task.
+func (m *Machine) onForegroundFailed(t *runningTask, e Done) {
 	n := &m.node
 	// The end of a WAL receiver can take longer than a fence waits. The next fence finds that it has ended.
 	slow := t.Kind == TaskFence && n.failures == 0
 	m.log(!slow, "task failed", m.rule, string(t.Kind)+": "+e.Err.Error())
 	m.note = ""
 	if !slow {
-		n.failed = inWords[t.Kind] + ": " + e.Err.Error()
+		n.taskFailure = taskDescriptions[t.Kind] + ": " + e.Err.Error()
 	}
 	if e.Result.Ended.Why != "" {
-		n.endedBy(e.Result.Ended)
+		n.recordExit(e.Result.Ended)
 	}
 	m.backoff()
 	switch t.Kind {
 	case TaskInit:
-		n.initFailed, n.failed, n.retryAt = e.Err.Error(), "", 0 // it is not run again, and rule R115 says why
-		n.lookAgain()
+		n.initFailed, n.taskFailure, n.retryAt = e.Err.Error(), "", 0 // it is not run again, and rule R115 says why
+		n.requireInspection()
 	case TaskKill: // nothing else may happen before it has worked
-		n.trouble = n.failed
-		m.start(Task{Kind: TaskKill, Limit: t.Limit})
+		n.trouble = n.taskFailure
+		m.startTask(Task{Kind: TaskKill, Limit: t.Limit})
 	case TaskPromote, TaskPrimary:
 		if t.Epoch == m.epoch() {
 			m.promiseTo(m.epoch() + 1)
 			n.promoteTried = true
-			m.decision.Why = n.failed
-			n.down = &cluster.PgDown{Epoch: t.Epoch, Why: n.failed, Cause: cluster.CausePgDown}
+			m.decision.Why = n.taskFailure
+			n.down = &cluster.PgDown{Epoch: t.Epoch, Why: n.taskFailure, Cause: cluster.CausePgDown}
 		}
 		m.pg.Running, m.pg.ReadWrite = true, true // processes may be left
-		m.kill()
+		m.killPostgres()
 	case TaskRecovery:
 		if errors.Is(e.Err, ErrNeedsWAL) {
 			n.copy = copyNew // as such a one, it gets its upstream before it starts
 		}
 		m.pg.Running = true // processes may be left
-		m.kill()
+		m.killPostgres()
 	case TaskFence: // it is tried again
 		n.fenceTook = m.now - t.began
-		n.end.moved()
+		n.end.invalidate()
 	case TaskOrder:
 		n.upstream.fail()
-		n.end.moved()
+		n.end.invalidate()
 		if errors.Is(e.Err, ErrHalfStarted) {
 			m.pg.Running = true
-			m.kill()
+			m.killPostgres()
 		}
 	case TaskRewind:
-		if t.Epoch == m.epoch() && (!errors.Is(e.Err, ErrSourceAway) || n.failures > rewindTries) {
+		if t.Epoch == m.epoch() && (!errors.Is(e.Err, ErrSourceAway) || n.failures > maxRewindAttempts) {
 			n.noRewind = !m.opt.Rejoin.NoClone // without a clone, all that is left is to try again
 		}
-		n.lookAgain()
+		n.requireInspection()
 	case TaskClone, TaskPrepare, TaskLook:
 		n.cloneFailed = t.Kind == TaskClone && !n.cloneFailed
-		n.notCloned, n.crowded = t.Kind == TaskClone, errors.Is(e.Err, ErrOldDataKept) || errors.Is(e.Err, ErrNoRoom)
-		n.lookAgain()
+		n.notCloned, n.cloneLacksSpace = t.Kind == TaskClone, errors.Is(e.Err, ErrOldDataKept) || errors.Is(e.Err, ErrNoRoom)
+		n.requireInspection()
 	case TaskHandover, TaskCheckpoint:
-		m.handoverFailed(e.Err)
+		m.onSwitchoverTaskFailed(e.Err)
 	case TaskStop:
-		m.kill()
+		m.killPostgres()
 	case TaskUpgrade:
-		n.notUpgraded, n.lastUpgrade = e.Err.Error(), e.Err.Error()
-		n.lookAgain()
+		n.notUpgraded, n.upgradeError = e.Err.Error(), e.Err.Error()
+		n.requireInspection()
 		m.pg.Running = true // it may not have been stopped yet
-		m.kill()
+		m.killPostgres()
 	case TaskInstall:
-		n.lookAgain()
+		n.requireInspection()
 	case TaskAdmit, TaskSettle:
 	default: // it runs beside others
 	}
 }
 
-// sideDone takes the end of a task that ran beside others.
-func (m *Machine) sideDone(t *running, e Done) {
+// onBackgroundDone passes the result of a background task to its job.
+func (m *Machine) onBackgroundDone(t *runningTask, e Done) {
 	if e.Err != nil && !t.canceled && t.Kind != TaskWatchFlush {
 		m.log(t.Kind != TaskCompare, "task failed", "", string(t.Kind)+": "+e.Err.Error()) // Postgres may just be starting: it compares again
 	}
 	switch t.Kind {
 	case TaskCheckAttach:
-		m.attachChecked(t, e)
+		m.onAttachChecked(t, e)
 	case TaskFirstChkpt:
-		m.node.checkpoint = e.Err == nil && t.Epoch == m.epoch()
+		m.node.hasCheckpoint = e.Err == nil && t.Epoch == m.epoch()
 		m.statusAt = 0
 	case TaskConfirmClone:
 		if e.Err == nil && !m.node.copying() {
 			m.node.copy = copyConfirmed
 		}
 	case TaskKeepHouse:
-		m.houseKept(t, e)
+		m.onMaintenanceDone(t, e)
 	case TaskCloseGate, TaskOpenGate:
-		m.gateMoved(t, e)
+		m.onGateDone(t, e)
 	case TaskCompare:
-		m.looked(t, e.Err)
-		m.compared(t, e)
+		m.recordImageCheckError(t, e.Err)
+		m.onImageChecked(t, e)
 	case TaskFate:
-		m.fateKnown(t, e)
+		m.onXactStatusDone(t, e)
 	case TaskWrites:
-		m.writesDone(t, e)
+		m.onTaskDone2(t, e)
 	case TaskRehearse:
-		m.rehearsed(t, e)
+		m.onDryRunDone(t, e)
 	case TaskDropOther:
 		if e.Err == nil {
-			m.node.beside = cluster.Upgraded{}
+			m.node.alternate = cluster.Upgraded{}
 		}
 	case TaskMakeNew:
-		m.newMade(e)
+		m.onUpgradeTargetReady(e)
 	default:
 	}
 }
 
-// houseKept takes what a round of housekeeping has found, and logs the trouble that is new.
-func (m *Machine) houseKept(t *running, e Done) {
+// onMaintenanceDone records what a round of maintenance found, and logs new problems.
+func (m *Machine) onMaintenanceDone(t *runningTask, e Done) {
 	r, n := &e.Result, &m.node
 	if r.NoLocks && t.Primary {
 		r.Full, r.Holder = "nobody can log in: Postgres is out of shared memory", "mostly one session holds too many locks, and the log of Postgres has its statement. "+
 			"End that application, or type `pgquorum failover`"
 	}
-	if r.Hoard != "" && n.hoard == "" {
+	if r.Hoard != "" && n.retentionReason == "" {
 		m.log(true, "wal is kept", "", r.Hoard)
 	}
-	if r.Full != "" && n.full == "" {
+	if r.Full != "" && n.connExhaustion == "" {
 		m.log(true, "no new client gets in", "", r.Full+"; "+r.Holder)
 	}
-	if r.Barred != "" && r.Barred != n.barred {
+	if r.Barred != "" && r.Barred != n.replicationBlocker {
 		m.log(true, "this node is not fit to be the primary", "", r.Barred)
 	}
-	n.kept, n.hoard, n.full, n.holder, n.barred = r.Kept, r.Hoard, r.Full, r.Holder, r.Barred
+	n.retainedWAL, n.retentionReason, n.connExhaustion, n.connHolder, n.replicationBlocker = r.Kept, r.Hoard, r.Full, r.Holder, r.Barred
 	if e.Err == nil {
 		m.altered, n.noLogin = r.Altered, r.NoLogin
-		m.slotsSeen(t.Primary, e.Result)
+		m.recordSlots(t.Primary, e.Result)
 		m.slots.synced = slices.DeleteFunc(slices.Clone(t.Slots), func(name string) bool { return t.Primary || slices.Contains(r.Unready, name) })
 	}
 	m.slots.listedAt = t.began

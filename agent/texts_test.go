@@ -13,8 +13,8 @@ import (
 // TestTexts: while a standby checks its indexes, and when one is not in order, readers are sent elsewhere, and it is less liked as a
 // primary (PROTOCOL 5.4.g).
 func TestTexts(t *testing.T) {
-	l := following(t)
-	l.now += differFirst
+	l := newStandby(t)
+	l.now += imageCheckDelay
 	l.step(Tick{})
 	want := func(texts cluster.Texts, reads bool, differs int) {
 		t.Helper()
@@ -23,44 +23,44 @@ func TestTexts(t *testing.T) {
 		}
 	}
 	want(cluster.TextsAlike, true, 0)
-	l.step(Progress{ID: l.task(TaskCompare).ID, Note: "checks a"})
+	l.step(Progress{ID: l.latestTask(TaskCompare).ID, Note: "checks a"})
 	want(cluster.TextsUnchecked, false, 1)
 	if s := l.m.Status(); len(s.Advice) != 1 || s.TaskNote != "" {
 		t.Errorf("it tells %q, and of its task %q", s.Advice, s.TaskNote)
 	}
-	l.now += differAgain / 2 // checking takes long, but looking did not: it may soon look again
-	l.done(TaskCompare, Result{Texts: cluster.TextsInOrder})
+	l.now += imageRecheckInterval / 2 // checking takes long, but looking did not: it may soon look again
+	l.finishTask(TaskCompare, Result{Texts: cluster.TextsInOrder})
 	want(cluster.TextsInOrder, true, 0)
-	l.m.image.ordered = true                                                                                               // when it was the primary
-	l.from(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Epoch: 2, Serving: true, Checks: true}}) // it does not wait for its turn
+	l.m.image.reindexRequested = true                                                                                         // when it was the primary
+	l.receive(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Epoch: 2, Serving: true, Checks: true}}) // it does not wait for its turn
 	l.step(Tick{})
-	if l.task(TaskCompare).Rebuild {
+	if l.latestTask(TaskCompare).Rebuild {
 		t.Error("a standby is to rebuild indexes")
 	}
-	l.step(Progress{ID: l.task(TaskCompare).ID, Note: "checks a again"})
+	l.step(Progress{ID: l.latestTask(TaskCompare).ID, Note: "checks a again"})
 	want(cluster.TextsInOrder, true, 0)
-	l.done(TaskCompare, Result{Texts: cluster.TextsOutOfOrder, Differs: []string{"a is not in order"}})
+	l.finishTask(TaskCompare, Result{Texts: cluster.TextsOutOfOrder, Differs: []string{"a is not in order"}})
 	want(cluster.TextsOutOfOrder, false, 1)
-	l.now += differAgain
+	l.now += imageRecheckInterval
 	l.step(Tick{})
-	l.step(Progress{ID: l.task(TaskCompare).ID, Note: "checks a"})
-	l.now += differAgain
-	l.done(TaskCompare, Result{Texts: cluster.TextsUnchecked})
-	if next := l.m.image.next - l.now; next < differShare*differAgain {
+	l.step(Progress{ID: l.latestTask(TaskCompare).ID, Note: "checks a"})
+	l.now += imageRecheckInterval
+	l.finishTask(TaskCompare, Result{Texts: cluster.TextsUnchecked})
+	if next := l.m.image.next - l.now; next < imageCheckPauseFactor*imageRecheckInterval {
 		t.Errorf("a check that held replay up is repeated after %s", next)
 	}
 }
 
 // TestReindex: the primary rebuilds what is not in order for its own image, and says why it does not.
 func TestReindex(t *testing.T) {
-	l := serving(t)
+	l := newPrimary(t)
 	tick := func() *Task {
 		t.Helper()
-		for end := l.now + differFirst + time.Second; l.now < end; l.now += 100 * time.Millisecond {
-			l.facts(2, 3)
-			l.grants()
+		for end := l.now + imageCheckDelay + time.Second; l.now < end; l.now += 100 * time.Millisecond {
+			l.observeSenders(2, 3)
+			l.grantLeases()
 		}
-		return l.task(TaskCompare)
+		return l.latestTask(TaskCompare)
 	}
 	order := func(ok bool, part string) {
 		t.Helper()
@@ -72,18 +72,18 @@ func TestReindex(t *testing.T) {
 		t.Errorf("no answer with %q", part)
 	}
 	tell := func(texts cluster.Texts) {
-		l.from(2, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Streaming: true, Known: true, Texts: texts}})
+		l.receive(2, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Streaming: true, Known: true, Texts: texts}})
 	}
 	if k := tick(); k.Checks || !k.Primary || k.Rebuild {
 		t.Errorf("%+v", k)
 	}
-	l.done(TaskCompare, Result{})
+	l.finishTask(TaskCompare, Result{})
 	order(true, "all indexes are in order")
 	tell(cluster.TextsOutOfOrder)
 	if !tick().Checks || l.m.Status().Checks {
 		t.Error("the primary does not make the extension that a standby needs, or tells of it before")
 	}
-	l.done(TaskCompare, Result{})
+	l.finishTask(TaskCompare, Result{})
 	if !l.m.Status().Checks {
 		t.Error("the primary does not tell that standbys can check their indexes")
 	}
@@ -91,16 +91,16 @@ func TestReindex(t *testing.T) {
 	order(false, "run pgquorum switchover b first")
 	tell(cluster.TextsAlike)
 	tick()
-	l.done(TaskCompare, Result{Texts: cluster.TextsUnchecked})
+	l.finishTask(TaskCompare, Result{Texts: cluster.TextsUnchecked})
 	order(false, "not known yet")
 	l.m.image.next = 0
 	tick()
-	l.done(TaskCompare, Result{Texts: cluster.TextsOutOfOrder, Rebuild: "the index a"})
+	l.finishTask(TaskCompare, Result{Texts: cluster.TextsOutOfOrder, Rebuild: "the index a"})
 	order(true, "rebuilds the index a")
 	if !tick().Rebuild {
 		t.Error("it does not rebuild")
 	}
-	l.done(TaskCompare, Result{})
+	l.finishTask(TaskCompare, Result{})
 	l.m.image.next = 0
 	if tick().Rebuild {
 		t.Error("it rebuilds again")
@@ -109,14 +109,14 @@ func TestReindex(t *testing.T) {
 
 // TestLacks: nobody hands over to a node whose image lacks what clients use, unless the primary's lacks it too (PROTOCOL 5.4.f).
 func TestLacks(t *testing.T) {
-	l := serving(t)
-	l.facts(2, 3)
-	l.from(2, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Streaming: true, Known: true, Lacks: true}})
-	if _, why := l.m.target("b"); !strings.Contains(why, "its image lacks") {
+	l := newPrimary(t)
+	l.observeSenders(2, 3)
+	l.receive(2, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Streaming: true, Known: true, Lacks: true}})
+	if _, why := l.m.chooseTarget("b"); !strings.Contains(why, "its image lacks") {
 		t.Errorf("it may take over: %q", why)
 	}
 	l.m.image.lacks = true
-	if _, why := l.m.target("b"); strings.Contains(why, "its image lacks") {
+	if _, why := l.m.chooseTarget("b"); strings.Contains(why, "its image lacks") {
 		t.Error(why)
 	}
 }

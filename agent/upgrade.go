@@ -11,56 +11,56 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// upgradeState is the part of an upgrade before the hand-over, at the primary (PROTOCOL 20.4).
-type upgradeState struct {
-	order *order
-	phase upgradePhase
-	by    cluster.Incarnation // who rehearses
-	boot  cluster.Boot        // in this boot
-	away  time.Duration       // since when there is no link to it
-	tried bool                // the rehearsal went well
+// upgradeAttempt is the part of an upgrade before the hand-over, at the primary (PROTOCOL 20.4).
+type upgradeAttempt struct {
+	request       *pendingRequest
+	phase         upgradePhase
+	dryRunNode    cluster.Incarnation // the standby that does the dry run
+	boot          cluster.Boot        // in this boot
+	unlinkedSince time.Duration       // since when there is no link to it
+	dryRunPassed  bool                // the dry run has succeeded
 
-	failed string // why the last one did, before anything had changed
+	failed string // why the last attempt failed, before anything had changed
 }
 
-// rehearseLimit: a rehearsal reads all data once, while clients go on.
-const rehearseLimit = 24 * time.Hour
+// dryRunTimeout: a rehearsal reads all data once, while clients go on.
+const dryRunTimeout = 24 * time.Hour
 
-// rehearserAway is how long the node that rehearses may have no link.
-const rehearserAway = 30 * time.Second
+// dryRunUnlinkedLimit is how long the node that does the dry run may have no link.
+const dryRunUnlinkedLimit = 30 * time.Second
 
 type upgradePhase uint8
 
 const (
 	upgradeNone       upgradePhase = iota
-	upgradeMaking                  // the new, empty data directory is made
-	upgradeRehearsing              // a standby tries it on a copy
+	upgradeInitTarget              // the new, empty data directory is made
+	upgradeDryRun                  // a standby tries it on a copy
 )
 
-// upgradeOrdered carries out `pgquorum upgrade` and its ways to end.
-func (m *Machine) upgradeOrdered(from cluster.Incarnation, r cluster.Request) {
+// handleUpgrade dispatches `pgquorum upgrade` and its flags --finish and --undo.
+func (m *Machine) handleUpgrade(from cluster.Incarnation, r cluster.Request) {
 	switch {
 	case m.st.Level < cluster.LevelUpgrade:
 		m.refuse(from, r, "some nodes run an older version, which does not know this order: update them first")
 	case r.Finish:
-		m.finishOrdered(from, r)
+		m.handleUpgradeFinish(from, r)
 	case r.Undo:
-		m.undoOrdered(from, r)
+		m.handleUpgradeUndo(from, r)
 	case m.serves():
-		m.upgrade(from, r)
-	case m.passedOn(from, r):
+		m.beginUpgrade(from, r)
+	case m.forwardToPrimary(from, r):
 	default:
-		m.refuse(from, r, noneServing)
+		m.refuse(from, r, msgNoPrimary)
 	}
 }
 
-// upgrade begins while everybody serves.
-func (m *Machine) upgrade(from cluster.Incarnation, r cluster.Request) {
-	by, why := m.target("")
+// beginUpgrade prepares an upgrade while the cluster keeps serving.
+func (m *Machine) beginUpgrade(from cluster.Incarnation, r cluster.Request) {
+	by, why := m.chooseTarget("")
 	switch {
 	case m.upgrades.phase != upgradeNone:
 		why = "an upgrade is under way" + cluster.Undone
-	case m.handover.phase != handoverNone && m.handover.epoch == m.epoch():
+	case m.switchover.phase != switchoverNone && m.switchover.epoch == m.epoch():
 		why = "a change of the primary is under way" + cluster.Undone
 	case by != 0:
 		why = m.whyNotUpgrade()
@@ -69,91 +69,91 @@ func (m *Machine) upgrade(from cluster.Incarnation, r cluster.Request) {
 		m.answer(from, cluster.Response{ID: r.ID, Msg: why})
 		return
 	}
-	m.upgrades = upgradeState{order: &order{Request: r, from: from, began: m.now}, phase: upgradeMaking, by: by, boot: m.peer(by).boot}
-	m.run(Task{Kind: TaskMakeNew, Limit: cluster.UpgradeLimit})
+	m.upgrades = upgradeAttempt{request: &pendingRequest{Request: r, from: from, began: m.now}, phase: upgradeInitTarget, dryRunNode: by, boot: m.peer(by).boot}
+	m.runTask(Task{Kind: TaskMakeNew, Limit: cluster.UpgradeLimit})
 }
 
-// newMade: there is a new, empty data directory. A standby rehearses the upgrade.
-func (m *Machine) newMade(e Done) {
+// onUpgradeTargetReady continues once the new, empty data directory exists: with a dry run on a standby, or after that with the upgrade.
+func (m *Machine) onUpgradeTargetReady(e Done) {
 	u := &m.upgrades
 	switch {
-	case u.phase != upgradeMaking:
+	case u.phase != upgradeInitTarget:
 	case e.Err != nil:
 		m.upgradeFailed(e.Err.Error())
-	case u.tried:
-		m.handUpgrade()
+	case u.dryRunPassed:
+		m.stopForUpgrade()
 	default:
-		u.phase = upgradeRehearsing
-		m.tell(fmt.Sprintf("%s rehearses the upgrade on a copy of its data; everything goes on meanwhile", m.st.NameOf(u.by)))
-		m.send(u.by, cluster.Envelope{Request: &cluster.Request{ID: u.order.ID, Op: cluster.OpRehearse}})
+		u.phase = upgradeDryRun
+		m.logInfo(fmt.Sprintf("%s rehearses the upgrade on a copy of its data; everything goes on meanwhile", m.st.NameOf(u.dryRunNode)))
+		m.send(u.dryRunNode, cluster.Envelope{Request: &cluster.Request{ID: u.request.ID, Op: cluster.OpRehearse}})
 	}
 }
 
-// tellUpgrade gives the leader's order.
-func (m *Machine) tellUpgrade(o cluster.LeaderOutcome) {
+// sendUpgradeOrder sends the raft leader's instruction to upgrade.
+func (m *Machine) sendUpgradeOrder(o cluster.LeaderOutcome) {
 	switch {
-	case !m.due("upgrade", proposeEvery):
+	case !m.due("upgrade", proposeInterval):
 	case o.To == m.opt.Self:
-		m.upgradeTold(*o.Upgrade)
+		m.onUpgradeOrder(*o.Upgrade)
 	default:
 		m.send(o.To, cluster.Envelope{Upgrade: o.Upgrade})
 	}
 }
 
-// upgradeTold takes the leader's order to upgrade the data, or to take them over (PROTOCOL 20.5).
-func (m *Machine) upgradeTold(o cluster.UpgradeOrder) {
-	if m.electing() && o.Election == m.st.Election.Index && m.fenced() >= m.st.Election.Epoch && m.node.upgrade == nil {
+// onUpgradeOrder handles the raft leader's instruction to upgrade the data, or to receive them from another node (PROTOCOL 20.5).
+func (m *Machine) onUpgradeOrder(o cluster.UpgradeOrder) {
+	if m.electing() && o.Election == m.st.Election.Index && m.fencedEpoch() >= m.st.Election.Epoch && m.node.upgrade == nil {
 		m.node.upgrade = &o
 	}
 }
 
-// install puts the data in place that lie beside ours.
-func (m *Machine) install() {
+// installAlternate swaps the alternate data directory in.
+func (m *Machine) installAlternate() {
 	if m.pg.Running {
-		m.run(Task{Kind: TaskStop, Limit: 30 * time.Second})
+		m.runTask(Task{Kind: TaskStop, Limit: 30 * time.Second})
 		return
 	}
-	m.run(Task{Kind: TaskInstall, Limit: time.Hour, System: m.st.System, Keep: m.keeps()})
+	m.runTask(Task{Kind: TaskInstall, Limit: time.Hour, System: m.st.System, Keep: m.keepsRollbackData()})
 }
 
-// upgradeDone: there are upgraded data beside the old ones. Those have not moved.
-func (m *Machine) upgradeDone(beside cluster.Upgraded) {
+// onUpgradeDone records the upgraded data as the alternate data directory. The old data have not changed.
+func (m *Machine) onUpgradeDone(beside cluster.Upgraded) {
 	n := &m.node
 	end := n.end
-	m.stoppedRunning()
-	n.end, n.upgraded, n.beside = end, &beside, beside
-	delete(m.proposed, "report of position")
+	m.resetRunState()
+	n.end, n.upgraded, n.alternate = end, &beside, beside
+	delete(m.lastDone, "report of position")
 }
 
-// keeps reports whether this node's data are the way back, and have to stay.
-func (m *Machine) keeps() bool {
+// keepsRollbackData reports whether this node's data directory is the rollback copy of the last upgrade, and has to stay.
+func (m *Machine) keepsRollbackData() bool {
 	return m.st.Keeps(m.opt.Self) && m.node.system == m.st.WayBack.System
 }
 
-// hasWayBack reports whether this node has all data from before the last upgrade.
-func (m *Machine) hasWayBack() bool {
+// hasRollbackData reports whether this node has all data from before the last upgrade.
+func (m *Machine) hasRollbackData() bool {
 	n, b := &m.node, m.st.WayBack
-	return b != nil && (n.beside.System == b.System && n.beside.End == b.End || n.system == b.System && n.end.known() && n.end.pos == b.End)
+	return b != nil && (n.alternate.System == b.System && n.alternate.End == b.End || n.system == b.System && n.end.known() && n.end.pos == b.End)
 }
 
-// dropOther deletes the data beside those in use, once they are neither the way back nor what an election may still choose.
-func (m *Machine) dropOther() {
-	b := m.node.beside
-	if b.System != 0 && b.System != m.st.System && !m.hasWayBack() && m.st.Phase == cluster.PhasePromoted && m.registered() &&
-		!m.sideIs(TaskDropOther) && m.due("drop", houseEvery) {
-		m.run(Task{Kind: TaskDropOther, Limit: time.Hour})
+// dropAlternate deletes the alternate data directory, once neither a rollback nor an election can need it.
+func (m *Machine) dropAlternate() {
+	b := m.node.alternate
+	if b.System != 0 && b.System != m.st.System && !m.hasRollbackData() && m.st.Phase == cluster.PhasePromoted && m.registered() &&
+		!m.sideIs(TaskDropOther) && m.due("drop", maintenanceInterval) {
+		m.runTask(Task{Kind: TaskDropOther, Limit: time.Hour})
 	}
 }
 
-// analyze has the primary make statistics after an upgrade. Without them, queries would be slow.
-func (m *Machine) analyze() {
+// analyzeAfterUpgrade has the primary run ANALYZE after an upgrade. Without statistics, queries would be slow.
+func (m *Machine) analyzeAfterUpgrade() {
 	if e := m.st.Epoch(); e.Root && !e.Lossy && m.serves() && m.node.analyzed != e.Epoch {
 		m.node.analyzed = e.Epoch
-		m.run(Task{Kind: TaskAnalyze, Limit: 24 * time.Hour})
+		m.runTask(Task{Kind: TaskAnalyze, Limit: 24 * time.Hour})
 	}
 }
 
-// whyNotUpgrade says why the data cannot be upgraded now; empty: they can.
+// whyNotUpgrade returns why the data cannot be upgraded now, or "".
 func (m *Machine) whyNotUpgrade() string {
 	if b := m.st.WayBack; b != nil {
 		return string(m.st.NameOf(b.Keeper)) + " still keeps the data from before the last upgrade: run `pgquorum upgrade --finish` first" + cluster.Undone
@@ -165,7 +165,7 @@ func (m *Machine) whyNotUpgrade() string {
 	if image <= data {
 		return fmt.Sprintf("the data are of Postgres %d, and so is the image of %s: start every node with the image of the version that you want, one after the other%s", data, m.opt.Name, cluster.Undone)
 	}
-	if m.image.texts.MissesRows() { // the new data would record the collations of this image, and nothing would tell of these indexes any more
+	if m.image.indexCheck.MissesRows() { // the new data would record the collations of this image, and nothing would tell of these indexes any more
 		return "some indexes on texts may not be in order with this image: do what pgquorum status says first" + cluster.Undone
 	}
 	for i := range m.st.Members {
@@ -183,9 +183,9 @@ func (m *Machine) whyNotUpgrade() string {
 	return ""
 }
 
-// rehearseAsked tries the upgrade on a copy of this node's data.
-func (m *Machine) rehearseAsked(from cluster.Incarnation, r cluster.Request) {
-	same := func(t *running) bool { return t.Kind == TaskRehearse && t.Request.ID == r.ID }
+// handleDryRun tries the upgrade on a copy of this node's data.
+func (m *Machine) handleDryRun(from cluster.Incarnation, r cluster.Request) {
+	same := func(t *runningTask) bool { return t.Kind == TaskRehearse && t.Request.ID == r.ID }
 	switch { // the link was away for a moment, and with it perhaps the answer
 	case slices.ContainsFunc(m.side, same):
 		return
@@ -194,15 +194,15 @@ func (m *Machine) rehearseAsked(from cluster.Incarnation, r cluster.Request) {
 		return
 	}
 	if m.sideIs(TaskRehearse) || !m.pg.Running {
-		m.endSide(TaskRehearse) // nobody waits for it any more
+		m.cancelBackground(TaskRehearse) // nobody waits for it any more
 		m.refuse(from, r, "this node is busy"+cluster.Undone)
 		return
 	}
-	m.run(Task{Kind: TaskRehearse, Limit: rehearseLimit, Peer: from, Request: r})
+	m.runTask(Task{Kind: TaskRehearse, Limit: dryRunTimeout, Peer: from, Request: r})
 }
 
-// rehearsed answers the primary.
-func (m *Machine) rehearsed(t *running, e Done) {
+// onDryRunDone answers the primary.
+func (m *Machine) onDryRunDone(t *runningTask, e Done) {
 	a := cluster.Response{ID: t.Request.ID, OK: e.Err == nil, Msg: e.Result.Note}
 	if e.Err != nil {
 		a.Msg = e.Err.Error()
@@ -211,13 +211,12 @@ func (m *Machine) rehearsed(t *running, e Done) {
 	m.answer(t.Peer, a)
 }
 
-// answered takes the answer of another node. That to the rehearsal is for this node, and others are for an operator. If it went well, it is
-// asked once more whether the data can be upgraded: hours may have passed.
-func (m *Machine) answered(from cluster.Incarnation, a cluster.Response) {
-	m.passed = slices.DeleteFunc(m.passed, func(o passed) bool { return o.id == a.ID && o.to == from })
+// onResponse handles a peer's response. That to a dry run is for this node; the others are for an operator. After a successful dry run the preconditions of the upgrade are checked again, because hours may have passed.
+func (m *Machine) onResponse(from cluster.Incarnation, a cluster.Response) {
+	m.passed = slices.DeleteFunc(m.passed, func(o forwardedRequest) bool { return o.id == a.ID && o.to == from })
 	u := m.upgrades
-	if u.phase != upgradeRehearsing || u.by != from || u.order.ID != a.ID {
-		m.do(Answer{Response: a})
+	if u.phase != upgradeDryRun || u.dryRunNode != from || u.request.ID != a.ID {
+		m.emit(Answer{Response: a})
 		return
 	}
 	why := m.whyNotUpgrade()
@@ -227,33 +226,33 @@ func (m *Machine) answered(from cluster.Incarnation, a cluster.Response) {
 	case why != "":
 		m.upgradeFailed(why)
 	default:
-		m.tell("the rehearsal went well: " + a.Msg)
-		m.upgrades.phase, m.upgrades.tried = upgradeMaking, true
-		m.run(Task{Kind: TaskMakeNew, Limit: cluster.UpgradeLimit})
+		m.logInfo("the rehearsal went well: " + a.Msg)
+		m.upgrades.phase, m.upgrades.dryRunPassed = upgradeInitTarget, true
+		m.runTask(Task{Kind: TaskMakeNew, Limit: cluster.UpgradeLimit})
 	}
 }
 
-// handUpgrade has the primary stop, and give its epoch up. The upgrade takes place in the election.
-func (m *Machine) handUpgrade() {
-	t, why := m.target("")
+// stopForUpgrade has the primary stop, and give its epoch up. The upgrade takes place in the election.
+func (m *Machine) stopForUpgrade() {
+	t, why := m.chooseTarget("")
 	if t == 0 {
 		m.upgradeFailed(why)
 		return
 	}
-	o := m.upgrades.order
-	m.upgrades = upgradeState{}
-	m.beginHandover(t, forUpgrade)
-	m.handover.request, m.handover.from = &o.Request, o.from
+	o := m.upgrades.request
+	m.upgrades = upgradeAttempt{}
+	m.beginSwitchover(t, upgradeStopReason)
+	m.switchover.request, m.switchover.from = &o.Request, o.from
 }
 
-// upgrading says how far an upgrade is that was ordered here.
-func (m *Machine) upgrading() string {
+// upgradeProgress describes the progress of an upgrade that was requested here.
+func (m *Machine) upgradeProgress() string {
 	switch {
-	case m.upgrades.phase == upgradeMaking: // before and after the rehearsal
+	case m.upgrades.phase == upgradeInitTarget: // before and after the rehearsal
 		return "a new data directory is made"
-	case m.upgrades.phase == upgradeRehearsing:
-		return string(m.st.NameOf(m.upgrades.by)) + " tries it on a copy of its data"
-	case m.handover.upgrade && m.handover.active():
+	case m.upgrades.phase == upgradeDryRun:
+		return string(m.st.NameOf(m.upgrades.dryRunNode)) + " tries it on a copy of its data"
+	case m.switchover.upgrade && m.switchover.active():
 		return "the database stops for it now"
 	}
 	return ""
@@ -261,10 +260,10 @@ func (m *Machine) upgrading() string {
 
 // upgradeFailed ends an upgrade before anything has changed.
 func (m *Machine) upgradeFailed(why string) {
-	o := m.upgrades.order
-	m.upgrades = upgradeState{failed: why}
+	o := m.upgrades.request
+	m.upgrades = upgradeAttempt{failed: why}
 	m.log(true, "upgrade failed", "", why)
-	m.run(Task{Kind: TaskDropOther, Limit: time.Hour}) // the new, empty data directory
+	m.runTask(Task{Kind: TaskDropOther, Limit: time.Hour}) // the new, empty data directory
 	m.refuse(o.from, o.Request, why)
 }
 
@@ -274,26 +273,26 @@ func (m *Machine) upgradeStep() {
 	if u.phase == upgradeNone {
 		return
 	}
-	p, back := m.peer(u.by), u.away != 0
-	away := m.lasts(&u.away, p == nil || !p.linked())
-	if u.phase == upgradeRehearsing && back && u.away == 0 {
-		m.send(u.by, cluster.Envelope{Request: &cluster.Request{ID: u.order.ID, Op: cluster.OpRehearse}})
+	p, back := m.peer(u.dryRunNode), u.unlinkedSince != 0
+	away := m.heldFor(&u.unlinkedSince, p == nil || !p.linked())
+	if u.phase == upgradeDryRun && back && u.unlinkedSince == 0 {
+		m.send(u.dryRunNode, cluster.Envelope{Request: &cluster.Request{ID: u.request.ID, Op: cluster.OpRehearse}})
 	}
 	switch {
 	case !m.serves():
 		m.upgradeFailed("the primary has changed")
-	case u.phase == upgradeRehearsing && (away > rehearserAway || p != nil && p.linked() && p.boot != u.boot):
-		m.upgradeFailed(string(m.st.NameOf(u.by)) + ", which rehearsed, has gone")
-	case m.now > u.order.began+cluster.UpgradeLimit+rehearseLimit:
+	case u.phase == upgradeDryRun && (away > dryRunUnlinkedLimit || p != nil && p.linked() && p.boot != u.boot):
+		m.upgradeFailed(string(m.st.NameOf(u.dryRunNode)) + ", which rehearsed, has gone")
+	case m.now > u.request.began+cluster.UpgradeLimit+dryRunTimeout:
 		m.upgradeFailed("it takes too long")
 	}
 }
 
-// upgradeAnswer says to an operator what has become of his upgrade. The data tell, and not the last epoch: more than one may have begun.
+// upgradeAnswer tells the operator the outcome of the upgrade. It goes by the data and not by the last epoch: more than one may have begun.
 func (m *Machine) upgradeAnswer() (ok bool, msg string) {
 	name := string(m.st.NameOf(m.st.Primary()))
-	if m.st.System == m.handover.system {
-		return false, "the data are as they were, and " + name + " serves: " + cmp.Or(m.node.lastUpgrade, "the upgrade was cut off or undone, as the logs say")
+	if m.st.System == m.switchover.system {
+		return false, "the data are as they were, and " + name + " serves: " + cmp.Or(m.node.upgradeError, "the upgrade was cut off or undone, as the logs say")
 	}
 	if b := m.st.WayBack; b != nil {
 		return true, fmt.Sprintf("the data are of Postgres %d now. %s keeps those from before: `pgquorum upgrade --undo` goes back to them, `pgquorum upgrade --finish` lets them go",
@@ -302,28 +301,28 @@ func (m *Machine) upgradeAnswer() (ok bool, msg string) {
 	return true, "the data are upgraded"
 }
 
-// undoAnswer says whether the data from before the upgrade are in force again. Their keeper may also win with the new ones.
+// undoAnswer reports whether the data from before the upgrade are in force again. Their keeper may also win with the new data.
 func (m *Machine) undoAnswer() (ok bool, msg string) {
 	msg = string(m.st.NameOf(m.st.Primary())) + " is the primary now"
-	if m.st.System == m.handover.system {
+	if m.st.System == m.switchover.system {
 		return false, "the upgrade is not undone, and " + msg + ": see pgquorum explain"
 	}
 	return true, msg
 }
 
-// finishOrdered proposes to let the old data go, and answers when that is in the replicated state.
-func (m *Machine) finishOrdered(from cluster.Incarnation, r cluster.Request) {
+// handleUpgradeFinish accepts a request to delete the rollback copy. upgradeFinishStep proposes and answers it.
+func (m *Machine) handleUpgradeFinish(from cluster.Incarnation, r cluster.Request) {
 	switch {
 	case m.st.WayBack == nil:
 		m.refuse(from, r, "no node keeps data from before an upgrade")
 	case m.finishing != nil:
 		m.refuse(from, r, "that is under way")
 	default:
-		m.finishing = &order{Request: r, from: from, began: m.now, system: m.st.System}
+		m.finishing = &pendingRequest{Request: r, from: from, began: m.now, system: m.st.System}
 	}
 }
 
-func (m *Machine) finishStep() {
+func (m *Machine) upgradeFinishStep() {
 	o := m.finishing
 	switch {
 	case o == nil:
@@ -333,7 +332,7 @@ func (m *Machine) finishStep() {
 	case m.st.WayBack == nil:
 		m.finishing = nil
 		m.answer(o.from, cluster.Response{ID: o.ID, OK: true, Msg: "the data from before the upgrade go as soon as their node has copied the new ones"})
-	case m.now > o.began+answerWait:
+	case m.now > o.began+requestTimeout:
 		m.finishing = nil
 		m.answer(o.from, cluster.Response{ID: o.ID, Msg: "no majority of the nodes has confirmed it; it may still come to be: see pgquorum status"})
 	default:
@@ -341,29 +340,29 @@ func (m *Machine) finishStep() {
 	}
 }
 
-// undoOrdered has raft's leader go back to the data from before the upgrade.
-func (m *Machine) undoOrdered(from cluster.Incarnation, r cluster.Request) {
+// handleUpgradeUndo has raft's leader go back to the data from before the upgrade.
+func (m *Machine) handleUpgradeUndo(from cluster.Incarnation, r cluster.Request) {
 	b := m.st.WayBack
 	switch {
 	case b == nil:
 		m.refuse(from, r, "no node keeps data from before an upgrade")
-	case !m.leading() && from == m.opt.Self && m.raftLeader != 0:
-		m.pass(m.raftLeader, r)
-	case !m.leading():
+	case !m.isRaftLeader() && from == m.opt.Self && m.raftLeader != 0:
+		m.forward(m.raftLeader, r)
+	case !m.isRaftLeader():
 		m.refuse(from, r, cmp.Or(m.View().Lacking(), "no majority of the nodes is in reach of "+string(m.opt.Name)))
 	case !r.MayLose:
-		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: m.costOfUndo() + ". Nothing was done yet. To do it: pgquorum upgrade --undo --may-lose-commits"})
+		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: m.describeUndoLoss() + ". Nothing was done yet. To do it: pgquorum upgrade --undo --may-lose-commits"})
 	case b.Keeper != m.opt.Self && !m.present(m.peer(b.Keeper)):
 		m.refuse(from, r, string(m.st.NameOf(b.Keeper))+", which has the old data, is not in reach")
 	default:
-		m.handover = handoverState{phase: handoverElection, target: b.Keeper, began: m.now, epoch: m.epoch(), system: m.st.System, request: &r, from: from}
-		m.lead.undo = m.electing() // perhaps nobody else can win
-		m.lead.down = &cluster.PgDown{Epoch: m.epoch(), Why: "an operator undoes the upgrade", Cause: cluster.CauseUndo, Target: b.Keeper}
+		m.switchover = switchoverState{phase: switchoverElection, target: b.Keeper, began: m.now, epoch: m.epoch(), system: m.st.System, request: &r, from: from}
+		m.leader.undo = m.electing() // perhaps nobody else can win
+		m.leader.down = &cluster.PgDown{Epoch: m.epoch(), Why: "an operator undoes the upgrade", Cause: cluster.CauseUndo, Target: b.Keeper}
 	}
 }
 
-// costOfUndo says what is lost if the upgrade is undone.
-func (m *Machine) costOfUndo() string {
+// describeUndoLoss describes what a rollback of the upgrade loses.
+func (m *Machine) describeUndoLoss() string {
 	b := m.st.WayBack
 	text := "everything is lost that was written since the upgrade"
 	if b.At != 0 {

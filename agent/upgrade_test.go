@@ -16,37 +16,37 @@ import (
 func TestLongRehearsal(t *testing.T) {
 	const takes = 2 * time.Hour
 	ask := cluster.Request{ID: 1, Op: cluster.OpRehearse}
-	standby := following(t)
-	standby.from(1, cluster.Envelope{Request: &ask})
-	if task := standby.task(TaskRehearse); task == nil || task.Limit <= takes {
+	standby := newStandby(t)
+	standby.receive(1, cluster.Envelope{Request: &ask})
+	if task := standby.latestTask(TaskRehearse); task == nil || task.Limit <= takes {
 		t.Errorf("the standby does not rehearse for %s: %+v", takes, task)
 	}
 
-	l := serving(t)
-	l.facts(2, 3)
+	l := newPrimary(t)
+	l.observeSenders(2, 3)
 	facts := l.m.pg
 	facts.Image, facts.Data = 18, 17
 	second := func() {
 		l.all = nil // else all old requests for a lease would be answered again
 		l.now += time.Second
 		l.step(Tick{})
-		l.grants()
+		l.grantLeases()
 		l.step(Observed{PG: facts})
 		for _, i := range []cluster.Incarnation{2, 3} {
-			l.from(i, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Streaming: true, Known: true, Image: 18}})
+			l.receive(i, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Streaming: true, Known: true, Image: 18}})
 		}
 	}
 	second()
 	l.step(Requested{Request: cluster.Request{ID: ask.ID, Op: cluster.OpUpgrade}})
-	l.done(TaskMakeNew, Result{})
+	l.finishTask(TaskMakeNew, Result{})
 	for began := l.now; l.now < began+takes; second() {
-		if l.m.upgrading() == "" {
+		if l.m.upgradeProgress() == "" {
 			t.Fatalf("the primary has given up after %s: %s", l.now-began, l.m.upgrades.failed)
 		}
 	}
-	l.from(l.m.upgrades.by, cluster.Envelope{Response: &cluster.Response{ID: ask.ID, OK: true}})
-	l.done(TaskMakeNew, Result{})
-	if !l.m.handover.upgrade {
+	l.receive(l.m.upgrades.dryRunNode, cluster.Envelope{Response: &cluster.Response{ID: ask.ID, OK: true}})
+	l.finishTask(TaskMakeNew, Result{})
+	if !l.m.switchover.upgrade {
 		t.Errorf("the upgrade does not go on: %s", l.m.upgrades.failed)
 	}
 }
@@ -54,13 +54,13 @@ func TestLongRehearsal(t *testing.T) {
 // TestUpgradeNeedsAllStandbys: a standby that does not follow could neither take over nor keep the old data.
 func TestUpgradeNeedsAllStandbys(t *testing.T) {
 	for _, streams := range []bool{true, false} {
-		l := serving(t)
-		l.facts(2, 3)
+		l := newPrimary(t)
+		l.observeSenders(2, 3)
 		facts := l.m.pg
 		facts.Image, facts.Data = 18, 17
 		l.step(Observed{PG: facts})
 		for _, i := range []cluster.Incarnation{2, 3} {
-			l.from(i, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Streaming: streams || i == 2, Known: true, Image: 18}})
+			l.receive(i, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Streaming: streams || i == 2, Known: true, Image: 18}})
 		}
 		if why := l.m.whyNotUpgrade(); strings.Contains(why, "c does not follow") == streams {
 			t.Errorf("c streams: %t; the upgrade is refused with %q", streams, why)
@@ -70,8 +70,8 @@ func TestUpgradeNeedsAllStandbys(t *testing.T) {
 
 // TestNoUpgradeOutOfOrder: the new data would record the collations of the image, and nothing would tell of the indexes any more.
 func TestNoUpgradeOutOfOrder(t *testing.T) {
-	l := serving(t)
-	l.m.pg.Image, l.m.pg.Data, l.m.image.texts = 18, 17, cluster.TextsOutOfOrder
+	l := newPrimary(t)
+	l.m.pg.Image, l.m.pg.Data, l.m.image.indexCheck = 18, 17, cluster.TextsOutOfOrder
 	if why := l.m.whyNotUpgrade(); !strings.Contains(why, "indexes") {
 		t.Errorf("the upgrade is refused with %q", why)
 	}
@@ -99,7 +99,7 @@ func TestUpgradeAnswers(t *testing.T) {
 		"finished":                        {finish, nil, 0, upgraded, true},
 		"undone before it could be ended": {finish, []cluster.EpochRecord{back}, 3, old, false},
 	} {
-		l := serving(t)
+		l := newPrimary(t)
 		change := func(f func(*cluster.State)) {
 			s := *l.st
 			f(&s)
@@ -109,9 +109,9 @@ func TestUpgradeAnswers(t *testing.T) {
 		r := c.order
 		r.ID, r.Op = 9, cluster.OpUpgrade
 		if c.order == up {
-			l.m.node.lastUpgrade = "an earlier failure"
-			l.m.beginHandover(2, forUpgrade)
-			l.m.handover.phase, l.m.handover.request, l.m.handover.from = handoverElection, &r, 1
+			l.m.node.upgradeError = "an earlier failure"
+			l.m.beginSwitchover(2, upgradeStopReason)
+			l.m.switchover.phase, l.m.switchover.request, l.m.switchover.from = switchoverElection, &r, 1
 		} else {
 			l.m.node.system = upgraded
 			change(func(s *cluster.State) {
@@ -127,7 +127,7 @@ func TestUpgradeAnswers(t *testing.T) {
 			}
 		})
 		if c.primary != 0 {
-			l.from(c.primary, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Serving: true, Epoch: l.m.epoch()}})
+			l.receive(c.primary, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Serving: true, Epoch: l.m.epoch()}})
 		}
 		l.step(Tick{})
 		var got []cluster.Response
@@ -144,14 +144,14 @@ func TestUpgradeAnswers(t *testing.T) {
 
 // TestUndoComesTooLate: an undoing that the finish has overtaken does not stand in the way of the next failover.
 func TestUndoComesTooLate(t *testing.T) {
-	st := healthy()
+	st := healthyState()
 	st.System, st.WayBack = 8, &cluster.WayBack{Keeper: 3, System: 7, Next: 8, Major: 18}
-	l := newLab(t, 2, st, nil)
+	l := newHarness(t, 2, st, nil)
 	l.step(RaftChanged{Term: 2, Leader: 2})
-	l.from(3, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2}})
+	l.receive(3, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2}})
 	l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpUpgrade, Undo: true, MayLose: true}})
 	l.apply(cluster.Command{FinishUpgrade: &cluster.FinishUpgrade{System: 8}})
-	l.from(1, cluster.Envelope{PgDown: &cluster.PgDown{Epoch: 2, Cause: cluster.CausePgDown, Killed: true}})
+	l.receive(1, cluster.Envelope{PgDown: &cluster.PgDown{Epoch: 2, Cause: cluster.CausePgDown, Killed: true}})
 	if l.m.leadRule != "F330" {
 		t.Errorf("the leader decides by %s", l.m.leadRule)
 	}

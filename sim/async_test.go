@@ -71,7 +71,7 @@ func TestAsyncOldEnd(t *testing.T) {
 		t.Fatal("the standby has taken over")
 	}
 	primary.start()
-	if writesGoOn(t, w); w.serving() != primary {
+	if checkWritesResume(t, w); w.serving() != primary {
 		t.Error("the old primary is back with its data, and the standby has taken over")
 	}
 }
@@ -96,12 +96,12 @@ func TestAsyncPrimaryLeaves(t *testing.T) {
 		w.net.cutPG[p.idx][i], w.net.cutPG[i][p.idx] = true, true
 	}
 	w.mustRun(t, 300*time.Millisecond)
-	p.life.now(byAgent, func() { p.life.post(agent.StopAsked{}) })
+	p.life.runOrDefer(byAgent, func() { p.life.post(agent.StopAsked{}) })
 	if ok, err := w.Until(30*time.Second, func() bool { return p.life == nil }); err != nil || !ok {
 		t.Fatalf("the primary has not ended: %v", err)
 	}
 	w.net.heal()
-	writesGoOn(t, w)
+	checkWritesResume(t, w)
 }
 
 // TestAsyncBackToTheFirst: the first primary has never heard another one. It has not been restarted, so it counts among those who remember.
@@ -117,7 +117,7 @@ func TestAsyncBackToTheFirst(t *testing.T) {
 	w.mustRun(t, time.Second)
 	w.serving().kill()
 	w.net.heal()
-	writesGoOn(t, w)
+	checkWritesResume(t, w)
 }
 
 func cutOff(w *World, idx int) {

@@ -29,7 +29,7 @@ func TestCatchUpOnce(t *testing.T) {
 	var trace bytes.Buffer
 	w := newWorld(t, Options{Seed: 41, Data: 3, Clients: 3, Out: &trace})
 	ahead := w.nodes[2]
-	ahead.never = true
+	ahead.zeroPriority = true
 	w.startAll()
 	healthy(t, w, 30*time.Second)
 	primary := w.serving()
@@ -74,7 +74,7 @@ func catchUpFromStopped(t *testing.T, seed uint64) (ordered bool) {
 	t.Helper()
 	var trace bytes.Buffer
 	w := newWorld(t, Options{Seed: seed, Data: 3, Clients: 3, Out: &trace})
-	w.nodes[0].never = true
+	w.nodes[0].zeroPriority = true
 	w.startAll()
 	healthy(t, w, 30*time.Second)
 	primary := w.serving()
@@ -89,7 +89,7 @@ func catchUpFromStopped(t *testing.T, seed uint64) (ordered bool) {
 	}
 	w.net.heal()
 	at := w.now
-	primary.life.pgGone("crashed")
+	primary.life.terminatePostgres("crashed")
 	primary.life.post(agent.Exited{Why: "crashed"})
 	asked := func() bool { return strings.Contains(trace.String(), "giving up the epoch") }
 	if ok, err := w.Until(time.Second, asked); err != nil || !ok {

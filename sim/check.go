@@ -19,13 +19,13 @@ type checker struct {
 	err    error
 	states map[uint64]uint64 // index -> hash of the state: every node applies the same
 
-	acks   []uint64 // acknowledged transactions, in order
-	tried  int
-	newest *cluster.State  // the furthest state that anybody applied
-	index  uint64          // of newest
-	canon  map[uint64]bool // transactions in the WAL that the newest election chose
-	saw    map[uint64]bool // elections checked
-	root   rec             // the first record of the last primary that was admitted
+	acks         []uint64 // acknowledged transactions, in order
+	tried        int
+	newest       *cluster.State  // the furthest state that anybody applied
+	index        uint64          // of newest
+	electedXacts map[uint64]bool // transactions in the WAL that the newest election chose
+	checked      map[uint64]bool // elections checked
+	root         walRecord       // the first record of the last primary that was admitted
 
 	off      bool                   // check nothing: this run is about Postgres alone
 	forged   map[cluster.Epoch]bool // epochs in which a stranger has reset the primary's links (6.7)
@@ -33,11 +33,11 @@ type checker struct {
 
 	admissions int
 	lastAck    time.Duration
-	unsafe     []unsafeAck
+	asyncAcks  []asyncAck
 }
 
-// unsafeAck is a commit that was acknowledged in async mode.
-type unsafeAck struct {
+// asyncAck is a commit that was acknowledged in async mode.
+type asyncAck struct {
 	at    time.Duration
 	epoch cluster.Epoch
 	lsn   cluster.LSN
@@ -68,7 +68,7 @@ func (v *Violation) Error() string { return v.Rule + ": " + v.Text }
 
 func newChecker(w *World) *checker {
 	return &checker{
-		w: w, states: map[uint64]uint64{}, saw: map[uint64]bool{}, forged: map[cluster.Epoch]bool{},
+		w: w, states: map[uint64]uint64{}, checked: map[uint64]bool{}, forged: map[cluster.Epoch]bool{},
 		reported: map[cluster.Incarnation]reported{},
 	}
 }
@@ -80,10 +80,10 @@ func (c *checker) fail(rule, format string, args ...any) {
 	}
 }
 
-func (c *checker) safe() bool { return c.w.opt.Mode == cluster.ModeQuorum }
+func (c *checker) isSynchronous() bool { return c.w.opt.Mode == cluster.ModeQuorum }
 
 // applied checks that every node has the same state at the same index, and that epochs and timelines only grow (I3).
-func (c *checker) applied(l *life, index uint64, s *cluster.State) {
+func (c *checker) applied(l *container, index uint64, s *cluster.State) {
 	h := fnv.New64a()
 	_, _ = h.Write(s.Encode())
 	if was, ok := c.states[index]; ok && was != h.Sum64() {
@@ -94,12 +94,12 @@ func (c *checker) applied(l *life, index uint64, s *cluster.State) {
 		return
 	}
 	if old := c.newest; old != nil {
-		c.grows(old, s)
+		c.checkMonotonic(old, s)
 	}
 	c.newest, c.index = s, index
 }
 
-func (c *checker) grows(old, s *cluster.State) {
+func (c *checker) checkMonotonic(old, s *cluster.State) {
 	if s.Epoch().Epoch < old.Epoch().Epoch || s.HighestTL < old.HighestTL {
 		c.fail("I3", "epoch %d after %d, timeline %d after %d", s.Epoch().Epoch, old.Epoch().Epoch, s.HighestTL, old.HighestTL)
 	}
@@ -118,8 +118,8 @@ func (c *checker) grows(old, s *cluster.State) {
 	}
 }
 
-// founded checks that no second cluster is formed while data of the first may exist (I7).
-func (c *checker) founded(l *life, id string) {
+// checkFormation checks that no second cluster is formed while data of the first may exist (I7).
+func (c *checker) checkFormation(l *container, id string) {
 	for _, n := range c.w.nodes {
 		if o := n.vol.genesis; o != nil && o.ClusterID != id {
 			c.fail("I7", "%s becomes part of cluster %s, and the volume of %s is of %s", l.n.name, id, n.name, o.ClusterID)
@@ -139,26 +139,26 @@ func (c *checker) founded(l *life, id string) {
 func (c *checker) recovered() {
 	c.newest, c.index = nil, 0
 	clear(c.states)
-	clear(c.saw)
+	clear(c.checked)
 }
 
 // command checks each accepted command once.
-func (c *checker) command(l *life, index uint64, old, s *cluster.State, cmd cluster.Command) {
-	if c.saw[index] {
+func (c *checker) command(l *container, index uint64, old, s *cluster.State, cmd cluster.Command) {
+	if c.checked[index] {
 		return
 	}
-	c.saw[index] = true
+	c.checked[index] = true
 	if cmd.BeginElection == nil && cmd.Elect == nil && cmd.ChangeD == nil && cmd.SettleD == nil && cmd.RevertD == nil {
 		return
 	}
 	c.w.note("log", "%d %s", index, cmd.Encode())
 	if cmd.Elect != nil {
-		c.elected(l, old, s, *cmd.Elect)
+		c.checkElection(l, old, s, *cmd.Elect)
 	}
 }
 
-// elected checks an election (I4), by other means than the guards of Apply, and that no acknowledged commit is lost by it (I1).
-func (c *checker) elected(l *life, old, s *cluster.State, e cluster.Elect) {
+// checkElection checks an election (I4), by other means than the guards of Apply, and that no acknowledged commit is lost by it (I1).
+func (c *checker) checkElection(l *container, old, s *cluster.State, e cluster.Elect) {
 	known := map[cluster.Incarnation]bool{}
 	var who []cluster.Incarnation
 	var best cluster.Position
@@ -193,15 +193,15 @@ func (c *checker) elected(l *life, old, s *cluster.State, e cluster.Elect) {
 			c.fail("I4", "epoch %d elected by %d of %d voters", e.Epoch, votes, len(cfg.Voters))
 		}
 	}
-	c.covered(old, e, known)
-	c.bounded(old, e, best)
-	c.leaseOver(old, e)
-	c.explained(s, e)
-	c.choose(s, e)
+	c.checkCoverage(old, e, known)
+	c.checkAsyncLoss(old, e, best)
+	c.checkLeaseExpired(old, e)
+	c.checkHistory(s, e)
+	c.checkWinnerWAL(s, e)
 }
 
-// covered checks that the reports cover every durability set that can have acknowledged a commit (3.2.a).
-func (c *checker) covered(old *cluster.State, e cluster.Elect, known map[cluster.Incarnation]bool) {
+// checkCoverage checks that the reports cover every durability set that can have acknowledged a commit (3.2.a).
+func (c *checker) checkCoverage(old *cluster.State, e cluster.Elect, known map[cluster.Incarnation]bool) {
 	for _, d := range []*cluster.Durability{&old.D, old.Pending} {
 		if d == nil || d.Mode == cluster.ModeAsync || known[old.Primary()] || e.Forced {
 			continue
@@ -218,25 +218,25 @@ func (c *checker) covered(old *cluster.State, e cluster.Elect, known map[cluster
 	}
 }
 
-// unheardFor is how long a primary may acknowledge commits of which no majority hears: a lease, and the age of a status.
-const unheardFor = 3 * time.Second
+// asyncLossWindow is how long a primary may acknowledge commits of which no majority hears: a lease, and the age of a status.
+const asyncLossWindow = 3 * time.Second
 
-// bounded checks that async mode loses no more than its limit and the commits of the last moments (3.5.b), unless the old primary's data are gone.
-func (c *checker) bounded(old *cluster.State, e cluster.Elect, best cluster.Position) {
+// checkAsyncLoss checks that async mode loses no more than its limit and the commits of the last moments (3.5.b), unless the old primary's data are gone.
+func (c *checker) checkAsyncLoss(old *cluster.State, e cluster.Elect, best cluster.Position) {
 	p := old.Member(old.Primary())
 	if e.Forced || p == nil || p.Quarantined || c.w.volume(p.Inc) == nil {
 		return
 	}
-	for _, a := range c.unsafe {
-		if a.at < c.lastAck-unheardFor && a.epoch == old.Epoch().Epoch && a.lsn > best.LSN+cluster.LSN(c.w.opt.MaxLag) {
+	for _, a := range c.asyncAcks {
+		if a.at < c.lastAck-asyncLossWindow && a.epoch == old.Epoch().Epoch && a.lsn > best.LSN+cluster.LSN(c.w.opt.MaxLag) {
 			c.fail("3.5.b", "epoch %d is elected at %s, and %s had acknowledged %s, %s before its last commit", e.Epoch, best, p.Name, a.lsn, c.lastAck-a.at)
 			return
 		}
 	}
 }
 
-// explained checks that the history gives the cause, the rules and the positions of a change of primary (I10).
-func (c *checker) explained(s *cluster.State, e cluster.Elect) {
+// checkHistory checks that the history gives the cause, the rules and the positions of a change of primary (I10).
+func (c *checker) checkHistory(s *cluster.State, e cluster.Elect) {
 	what := map[string]bool{}
 	for _, d := range s.History {
 		if d.Epoch == e.Epoch && d.Rule != "" && d.Detail != "" {
@@ -248,15 +248,15 @@ func (c *checker) explained(s *cluster.State, e cluster.Elect) {
 	}
 }
 
-// leaseOver checks that the old primary's lease has ended, or its processes have (I2). A Postgres that somebody promoted by hand has
+// checkLeaseExpired checks that the old primary's lease has ended, or its processes have (I2). A Postgres that somebody promoted by hand has
 // no lease, and runs until its PID 1 notices (PROTOCOL 15.e).
-func (c *checker) leaseOver(old *cluster.State, e cluster.Elect) {
+func (c *checker) checkLeaseExpired(old *cluster.State, e cluster.Elect) {
 	for _, n := range c.w.nodes {
 		l := n.life
-		if c.forged[old.Epoch().Epoch] || n.vol.inc != old.Primary() || l == nil || l.pg == nil || !l.pg.rw || l.pg.orphaned || l.pg.unasked {
+		if c.forged[old.Epoch().Epoch] || n.vol.inc != old.Primary() || l == nil || l.pg == nil || !l.pg.rw || l.pg.orphaned || l.pg.promotedExternally {
 			continue
 		}
-		left := l.deadline + cluster.KillMargin - l.local()
+		left := l.deadline + cluster.KillMargin - l.localTime()
 		if left > 0 {
 			c.fail("I2", "epoch %d elected (%s) while the lease of %s runs for %s more", e.Epoch, e.Wait, n.name, left)
 		} else if !l.frozen && !l.justThawed() {
@@ -265,15 +265,15 @@ func (c *checker) leaseOver(old *cluster.State, e cluster.Elect) {
 	}
 }
 
-// choose checks that the WAL of the winner has every acknowledged transaction.
-func (c *checker) choose(s *cluster.State, e cluster.Elect) {
+// checkWinnerWAL checks that the WAL of the winner has every acknowledged transaction.
+func (c *checker) checkWinnerWAL(s *cluster.State, e cluster.Elect) {
 	v := c.w.volume(e.Candidate)
 	if v == nil {
 		return
 	}
 	pg := v.pg
-	if v.beside != nil && v.beside.system == s.System { // it puts them in place now
-		pg = v.beside
+	if v.alternate != nil && v.alternate.system == s.System { // it puts them in place now
+		pg = v.alternate
 	}
 	elected := s.Epoch().Elected
 	canon, root := map[uint64]bool{}, c.root.uid == 0
@@ -286,23 +286,23 @@ func (c *checker) choose(s *cluster.State, e cluster.Elect) {
 			canon[r.id] = true
 		}
 	}
-	if s.Epoch().Lossy && c.safe() {
+	if s.Epoch().Lossy && c.isSynchronous() {
 		if !c.w.mayLose {
 			c.fail("I1", "epoch %d gives commits up, and no operator wanted that", e.Epoch)
 		}
 		c.acks = slices.DeleteFunc(c.acks, func(id uint64) bool { return !canon[id] })
-	} else if c.safe() && !root { // a transaction that this primary had called lost could be there again
+	} else if c.isSynchronous() && !root { // a transaction that this primary had called lost could be there again
 		c.fail("17.4", "epoch %d has another history than the last primary that served", e.Epoch)
 	}
 	if got := pg.end(); got.Compare(elected) < 0 {
 		c.fail("I13", "%s was elected at %s and ends at %s", c.w.nameOf(e.Candidate), elected, got)
 	}
-	c.canon = canon
-	c.has(canon, fmt.Sprintf("election of epoch %d: the WAL of %s", e.Epoch, c.w.nameOf(e.Candidate)))
+	c.electedXacts = canon
+	c.checkHasAcked(canon, fmt.Sprintf("election of epoch %d: the WAL of %s", e.Epoch, c.w.nameOf(e.Candidate)))
 }
 
-func (c *checker) has(ids map[uint64]bool, who string) {
-	if !c.safe() {
+func (c *checker) checkHasAcked(ids map[uint64]bool, who string) {
+	if !c.isSynchronous() {
 		return
 	}
 	for _, id := range c.acks {
@@ -322,7 +322,7 @@ func (w *World) volume(inc cluster.Incarnation) *volume {
 	return nil
 }
 
-func idsOf(d *pgDisk) map[uint64]bool {
+func idsOf(d *dataDir) map[uint64]bool {
 	ids := map[uint64]bool{}
 	for _, r := range d.recs {
 		if r.id != 0 {
@@ -336,27 +336,27 @@ func idsOf(d *pgDisk) map[uint64]bool {
 func (c *checker) acked(p *postgres, t *commit) {
 	c.acks = append(c.acks, t.id)
 	c.lastAck = c.w.now
-	if !c.safe() {
-		c.unsafe = append(c.unsafe, unsafeAck{c.w.now, p.epoch, t.lsn})
+	if !c.isSynchronous() {
+		c.asyncAcks = append(c.asyncAcks, asyncAck{c.w.now, p.epoch, t.lsn})
 	}
-	if !c.safe() || c.newest == nil || p.epoch >= c.newest.Epoch().Epoch {
+	if !c.isSynchronous() || c.newest == nil || p.epoch >= c.newest.Epoch().Epoch {
 		return
 	}
-	if !c.canon[t.id] {
+	if !c.electedXacts[t.id] {
 		c.fail("I1", "%s acknowledges transaction %d as primary of epoch %d, and epoch %d does not have it",
 			p.l.n.name, t.id, p.epoch, c.newest.Epoch().Epoch)
 	}
 }
 
 // readWrite is called when a Postgres begins to run read-write.
-func (c *checker) readWrite(l *life, t agent.Task) {
+func (c *checker) readWrite(l *container, t agent.Task) {
 	if got := l.pg.timeline(); got != t.Timeline {
 		c.fail("I3", "%s runs read-write on timeline %d in epoch %d, whose timeline is %d", l.n.name, got, t.Epoch, t.Timeline)
 	}
 	if c.newest == nil || t.Epoch < c.newest.Epoch().Epoch {
 		return // another epoch has begun while it started: it cannot acknowledge anything
 	}
-	c.has(idsOf(l.pg.d), fmt.Sprintf("epoch %d: the WAL of %s", t.Epoch, l.n.name))
+	c.checkHasAcked(idsOf(l.pg.d), fmt.Sprintf("epoch %d: the WAL of %s", t.Epoch, l.n.name))
 }
 
 // admitted checks a primary that lets clients in (I1, I2).
@@ -368,9 +368,9 @@ func (c *checker) admitted(p *postgres) {
 	if p.l.fsm.State().NeedsCopy {
 		c.fail("9.4", "%s admits clients of a new cluster before a second node holds commits", p.l.n.name)
 	}
-	c.has(idsOf(p.d), fmt.Sprintf("epoch %d: admitting %s", p.epoch, p.l.n.name))
+	c.checkHasAcked(idsOf(p.d), fmt.Sprintf("epoch %d: admitting %s", p.epoch, p.l.n.name))
 	c.root = p.began
-	c.inherited(p)
+	c.checkRecoveredWALReplicated(p)
 	for _, n := range c.w.nodes {
 		if o := n.life; o != nil && o != p.l && !c.forged[o.pgEpoch()] && o.pg != nil && o.pg.gate && !o.frozen && !o.justThawed() {
 			c.fail("I2", "%s is admitted in epoch %d while %s serves epoch %d", p.l.n.name, p.epoch, n.name, o.pg.epoch)
@@ -378,23 +378,23 @@ func (c *checker) admitted(p *postgres) {
 	}
 }
 
-// inherited checks that enough other nodes have on disk what clients will read on the primary (I5). While a change is pending, it is
+// checkRecoveredWALReplicated checks that enough other nodes have on disk what clients will read on the primary (I5). While a change is pending, it is
 // enough for one of the two durabilities, because an election needs coverage under both (3.3.a).
-func (c *checker) inherited(p *postgres) {
+func (c *checker) checkRecoveredWALReplicated(p *postgres) {
 	s := p.l.fsm.State()
-	if why := c.held(p, s.D); why != "" && (s.Pending == nil || c.held(p, *s.Pending) != "") {
+	if why := c.missingReplicas(p, s.D); why != "" && (s.Pending == nil || c.missingReplicas(p, *s.Pending) != "") {
 		c.fail("I5", "%s", why)
 	}
 }
 
-func (c *checker) held(p *postgres, d cluster.Durability) string {
-	if !c.safe() || d.K == 0 {
+func (c *checker) missingReplicas(p *postgres, d cluster.Durability) string {
+	if !c.isSynchronous() || d.K == 0 {
 		return ""
 	}
 	n := 0
 	for _, o := range c.w.nodes {
 		v := o.vol
-		if o != p.l.n && slices.Contains(d.Set, v.inc) && slices.ContainsFunc(v.pg.recs[:v.pg.flushed], func(r rec) bool { return r.uid == p.began.uid }) {
+		if o != p.l.n && slices.Contains(d.Set, v.inc) && slices.ContainsFunc(v.pg.recs[:v.pg.flushed], func(r walRecord) bool { return r.uid == p.began.uid }) {
 			n++
 		}
 	}
@@ -404,7 +404,7 @@ func (c *checker) held(p *postgres, d cluster.Durability) string {
 	return ""
 }
 
-func (l *life) pgEpoch() cluster.Epoch {
+func (l *container) pgEpoch() cluster.Epoch {
 	if l.pg == nil {
 		return 0
 	}
@@ -412,7 +412,7 @@ func (l *life) pgEpoch() cluster.Epoch {
 }
 
 // restarted checks a primary that starts read-write again in its own epoch (5.8).
-func (c *checker) restarted(l *life, served bool) {
+func (c *checker) restarted(l *container, served bool) {
 	if !served && l.fsm.State() != nil && len(l.fsm.State().D.Set) > 1 {
 		c.fail("5.8", "%s starts read-write after a reboot of its host", l.n.name)
 	}
@@ -425,8 +425,8 @@ func (c *checker) attached(s *stream) {
 	}
 }
 
-// ordered checks the same when the order is given, whatever the standby's name.
-func (c *checker) ordered(l *life, f upstreamFile) {
+// checkUpstreamSet checks the same when the order is given, whatever the standby's name.
+func (c *checker) checkUpstreamSet(l *container, f upstreamFile) {
 	o := c.w.nodeNamed(f.host)
 	if o == nil || o.life == nil || l.pg == nil || o.life.pg == nil || l.pg.rw { // a read-write Postgres does not read the file
 		return
@@ -446,14 +446,14 @@ func (c *checker) ackUsed(s *stream, lsn cluster.LSN) {
 }
 
 // promise checks that a node's promise only grows (I13).
-func (c *checker) promise(l *life, e cluster.Epoch) {
+func (c *checker) promise(l *container, e cluster.Epoch) {
 	if e < l.vol.promise {
 		c.fail("I13", "%s promises %d after %d", l.n.name, e, l.vol.promise)
 	}
 }
 
 // sent checks messages: a report must rest on a promise that is durable (I13).
-func (c *checker) sent(l *life, env cluster.Envelope) {
+func (c *checker) sent(l *container, env cluster.Envelope) {
 	r := env.Report
 	if s := c.newest; s != nil && (r != nil || env.Grant != nil) {
 		if m := s.Member(env.From); m != nil && m.Quarantined {
@@ -469,7 +469,7 @@ func (c *checker) sent(l *life, env cluster.Envelope) {
 	if r.Promise > l.vol.promise {
 		c.fail("I13", "%s reports promise %d, durable is %d", l.n.name, r.Promise, l.vol.promise)
 	}
-	upgraded := !r.Eligible && r.Upgraded != nil && l.vol.beside != nil // it holds them in their new form
+	upgraded := !r.Eligible && r.Upgraded != nil && l.vol.alternate != nil // it holds them in their new form
 	if r.Known && !upgraded && l.vol.pg.end().Compare(r.Position) < 0 {
 		c.fail("I13", "%s reports %s and holds %s", l.n.name, r.Position, l.vol.pg.end())
 	}
@@ -479,4 +479,4 @@ func (c *checker) sent(l *life, env cluster.Envelope) {
 }
 
 // stepped is called after each step of a machine.
-func (c *checker) stepped(*life) {}
+func (c *checker) stepped(*container) {}

@@ -43,7 +43,7 @@ func (d *disk) free() uint64 {
 	return diskFree
 }
 
-func (d *disk) crowd(left uint64, t time.Duration) { d.left, d.tight = left, d.w.now+t }
+func (d *disk) limitFreeSpace(left uint64, t time.Duration) { d.left, d.tight = left, d.w.now+t }
 
 func (d *disk) makeBallast() error {
 	if d.broken() || d.free() < cluster.BallastSize {
@@ -54,7 +54,7 @@ func (d *disk) makeBallast() error {
 	return nil
 }
 
-func (d *disk) letGo() {
+func (d *disk) releaseBallast() {
 	if d.ballast {
 		d.ballast = false
 		d.left += cluster.BallastSize
@@ -73,14 +73,14 @@ func (v *volume) space() cluster.Space {
 }
 
 // watchSpace imitates what tells the machine about the device.
-func (l *life) watchSpace() {
+func (l *container) watchSpace() {
 	s := l.vol.space()
 	l.post(agent.SpaceSeen{Space: s})
 	l.after(byAgent, s.LookAgain(), l.watchSpace)
 }
 
-// writes has Postgres refuse new writes, or take them again (PROTOCOL 12.11).
-func (j *job) writes() {
+// setReadOnly has Postgres refuse new writes, or take them again (PROTOCOL 12.11).
+func (j *job) setReadOnly() {
 	if j.l.pg == nil {
 		j.finish(agent.Result{}, errNotRunning)
 		return
@@ -91,10 +91,13 @@ func (j *job) writes() {
 
 var errDisk = errors.New("no space left on device, or an error of it")
 
-func (d *disk) broken() bool         { return d.w.now < d.fail }
-func (d *disk) heal()                { d.slow, d.hung, d.fail, d.tight = 0, 0, 0, 0 }
-func (v *volume) broken() bool       { return v.disk.broken() }
-func (d *disk) full(t time.Duration) { d.fail = max(d.fail, d.w.now+t) }
+func (d *disk) broken() bool { return d.w.now < d.fail }
+
+func (d *disk) heal() { d.slow, d.hung, d.fail, d.tight = 0, 0, 0, 0 }
+
+func (v *volume) broken() bool { return v.disk.broken() }
+
+func (d *disk) failWrites(t time.Duration) { d.fail = max(d.fail, d.w.now+t) }
 
 // fsync takes from a to b microseconds, more on a slow disk.
 func (d *disk) fsync(a, b int64) time.Duration {
@@ -106,7 +109,7 @@ func (d *disk) fsync(a, b int64) time.Duration {
 }
 
 // fsync calls fn when everything written before is durable. On a hung disk that is soon after the disk works again.
-func (l *life) fsync(c class, a, b int64, fn func()) {
+func (l *container) fsync(c processClass, a, b int64, fn func()) {
 	d := &l.vol.disk
 	if left := d.hung - d.w.now; left > 0 {
 		l.after(c, min(left, 100*time.Millisecond), func() { l.fsync(c, a, b, fn) })
@@ -116,7 +119,7 @@ func (l *life) fsync(c class, a, b int64, fn func()) {
 }
 
 // diskFailed ends PID 1, because a failed fsync is never tried again (PROTOCOL 4.9). Then the container starts again.
-func (l *life) diskFailed(what string) {
+func (l *container) diskFailed(what string) {
 	l.trace("%s: %v: PID 1 ends", what, errDisk)
 	l.end(false)
 	l.w.after(time.Second, l.n.start)
@@ -127,12 +130,12 @@ type simStore struct {
 	*raft.MemStore
 	disk    *disk
 	durable *raftpb.HardState
-	last    save
+	last    pendingWrite
 	synced  bool // the last write had to be on disk
 }
 
-// save is the newest write of the log, until it is on disk.
-type save struct {
+// pendingWrite is the newest write of the log, until it is on disk.
+type pendingWrite struct {
 	ents  []*raftpb.Entry
 	over  []*raftpb.Entry   // what the write replaced
 	state *raftpb.HardState // what was synced before
@@ -155,7 +158,7 @@ func (s *simStore) Save(hs *raftpb.HardState, ents []*raftpb.Entry, snap *raftpb
 	if err != nil {
 		return err
 	}
-	s.last = save{ents: ents, state: s.durable, wrote: wrote, snap: !etcdraft.IsEmptySnap(snap)}
+	s.last = pendingWrite{ents: ents, state: s.durable, wrote: wrote, snap: !etcdraft.IsEmptySnap(snap)}
 	if len(ents) > 0 {
 		if high, err := s.LastIndex(); err == nil && ents[0].GetIndex() <= high {
 			s.last.over, _ = s.Entries(ents[0].GetIndex(), high+1, 1<<30)
@@ -175,7 +178,7 @@ func (s *simStore) CreateSnapshot(index uint64, conf *raftpb.ConfState, data []b
 	if err := s.MemStore.CreateSnapshot(index, conf, data, keep); err != nil {
 		return err
 	}
-	s.last = save{}
+	s.last = pendingWrite{}
 	var err error
 	s.durable, _, err = s.InitialState()
 	return err
@@ -194,7 +197,7 @@ func (s *simStore) crash(saving bool) error {
 			return err
 		}
 	}
-	s.last = save{}
+	s.last = pendingWrite{}
 	commit := max(hs.GetCommit(), snap.GetMetadata().GetIndex())
 	term, vote := hs.GetTerm(), hs.GetVote()
 	s.durable = &raftpb.HardState{Term: &term, Vote: &vote, Commit: &commit}
@@ -252,12 +255,12 @@ func (s *simStore) copyOf() (*simStore, error) {
 }
 
 // stateChanged shows a new state to the checkers and to the machine.
-func (l *life) stateChanged(c fsm.Change) error {
+func (l *container) stateChanged(c fsm.Change) error {
 	if c.Command != nil && c.State != c.Old {
 		l.w.check.command(l, c.Index, c.Old, c.State, *c.Command)
 	}
 	s := c.State
-	if l.program.Level < next {
+	if l.program.Level < nextLevel {
 		s.Recovery = 0 // a field that it does not know
 	}
 	if me := s.Member(l.vol.inc); me != nil && me.Boot == l.boot {
@@ -266,29 +269,29 @@ func (l *life) stateChanged(c fsm.Change) error {
 	l.vol.alone = s.HasMajority([]cluster.Incarnation{l.vol.inc})
 	l.w.check.applied(l, c.Index, s)
 	if m := l.w.opt.Mutant; m != MutantNone {
-		s = m.seen(s, l.vol.inc)
+		s = m.visibleState(s, l.vol.inc)
 	}
 	l.events = append(l.events, agent.Applied{Index: c.Index, State: s, Events: c.Events})
 	return nil
 }
 
-// next is the level of the version after this one. That version has a new command, which counts up a new field of the state. The
+// nextLevel is the level of the version after this one. That version has a new command, which counts up a new field of the state. The
 // field is State.Recovery here, which nothing else sets.
-const next = cluster.Level + 1
+const nextLevel = cluster.Level + 1
 
 var countUp = []byte(`{"count_up":{}}`)
 
-// propose is a careless node of the next version: it proposes its new command without asking whether that is in force.
-func (l *life) propose() {
+// proposeNextLevel is a careless node of the next version: it proposes its new command without asking whether that is in force.
+func (l *container) proposeNextLevel() {
 	_ = l.core.Propose(countUp)
 	l.pumpRaft()
-	l.after(byAgent, l.w.between(200*time.Millisecond, 2*time.Second), l.propose)
+	l.after(byAgent, l.w.between(200*time.Millisecond, 2*time.Second), l.proposeNextLevel)
 }
 
 // apply is cluster.Apply of the program of this life.
-func (l *life) apply(s *cluster.State, index uint64, c cluster.Command) (*cluster.State, []cluster.Event) {
-	if l.program.Level == next && c == (cluster.Command{}) { // what this version reads of countUp
-		if s.Level < next && l.w.opt.Mutant != MutantLevel {
+func (l *container) apply(s *cluster.State, index uint64, c cluster.Command) (*cluster.State, []cluster.Event) {
+	if l.program.Level == nextLevel && c == (cluster.Command{}) { // what this version reads of countUp
+		if s.Level < nextLevel && l.w.opt.Mutant != MutantLevel {
 			return s, []cluster.Event{{Kind: "rejected", Detail: "not in force"}}
 		}
 		s = s.Clone()

@@ -10,13 +10,13 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/pgtest/facts"
 )
 
-// lie is a way in which a simulated Postgres is wrong.
-type lie string
+// defect is a way in which a simulated Postgres is wrong.
+type defect string
 
 // controls has for each fact a Postgres for which it is not true.
 var controls = []struct {
 	fact string
-	lie  lie
+	lie  defect
 }{
 	{"diverged receiver counts", "refuses who has diverged"},
 	{"conninfo does not end a receiver", "a reload ends the receiver"},
@@ -83,13 +83,13 @@ func factNamed(t *testing.T, name string) facts.Fact {
 	return facts.Fact{}
 }
 
-// liar is a server that does one thing wrong.
-type liar struct{ *simServer }
+// defectiveServer is a server that does one thing wrong.
+type defectiveServer struct{ *simServer }
 
-func (p liar) is(l lie) bool { return p.s.lie == l }
+func (p defectiveServer) is(l defect) bool { return p.s.lie == l }
 
 // Backup implements facts.Server.
-func (p liar) Backup(name, slot string, list ...string) facts.Server {
+func (p defectiveServer) Backup(name, slot string, list ...string) facts.Server {
 	if p.is("slots of their own") {
 		slot = name
 	}
@@ -97,7 +97,7 @@ func (p liar) Backup(name, slot string, list ...string) facts.Server {
 }
 
 // Order implements facts.Server.
-func (p liar) Order(up facts.Server, app string) {
+func (p defectiveServer) Order(up facts.Server, app string) {
 	switch {
 	case p.is("refuses who has diverged") && app == "diverged", p.is("no receiver comes back") && p.Parked():
 		return
@@ -111,10 +111,10 @@ func (p liar) Order(up facts.Server, app string) {
 }
 
 // Parked reports whether it had an upstream and has none now.
-func (p liar) Parked() bool { return p.l.pg != nil && p.l.up.host == "" }
+func (p defectiveServer) Parked() bool { return p.l.pg != nil && p.l.upstreamConf.host == "" }
 
 // ClearConninfo implements facts.Server.
-func (p liar) ClearConninfo() {
+func (p defectiveServer) ClearConninfo() {
 	p.simServer.ClearConninfo()
 	if p.is("a reload ends the receiver") {
 		p.EndReceiver()
@@ -122,7 +122,7 @@ func (p liar) ClearConninfo() {
 }
 
 // Promote implements facts.Server.
-func (p liar) Promote() {
+func (p defectiveServer) Promote() {
 	d := p.n.vol.pg
 	switch p.s.lie {
 	case "numbers of its own":
@@ -139,29 +139,29 @@ func (p liar) Promote() {
 	}
 	p.simServer.Promote()
 	if p.is("a promotion disarms") {
-		p.pg().armed = false
+		p.pg().syncRepActive = false
 	}
 }
 
 // AddStubs implements facts.Server.
-func (p liar) AddStubs(t cluster.Timeline) {
+func (p defectiveServer) AddStubs(t cluster.Timeline) {
 	if !p.is("stubs are ignored") {
 		p.simServer.AddStubs(t)
 	}
 }
 
 // RemoveStubs implements facts.Server.
-func (p liar) RemoveStubs() {
+func (p defectiveServer) RemoveStubs() {
 	if !p.is("gaps are passed over") {
 		p.simServer.RemoveStubs()
 	}
 }
 
 // Rewind implements facts.Server.
-func (p liar) Rewind(from facts.Server) bool {
+func (p defectiveServer) Rewind(from facts.Server) bool {
 	switch p.s.lie {
 	case "always rewinds":
-		p.n.vol.pg.becomes(nodeOf(from).vol.pg)
+		p.n.vol.pg.copyFrom(nodeOf(from).vol.pg)
 		return true
 	case "never rewinds":
 		return false
@@ -170,18 +170,18 @@ func (p liar) Rewind(from facts.Server) bool {
 }
 
 // List implements facts.Server.
-func (p liar) List(names ...string) {
+func (p defectiveServer) List(names ...string) {
 	if p.is("the list never changes") {
 		return
 	}
 	p.simServer.List(names...)
 	if p.is("armed at once") {
-		p.pg().armed = true
+		p.pg().syncRepActive = true
 	}
 }
 
 // Has implements facts.Server.
-func (p liar) Has(x facts.Tx) bool {
+func (p defectiveServer) Has(x facts.Tx) bool {
 	if p.is("shows what waits") {
 		return idsOf(p.n.vol.pg)[x.(*simTx).id]
 	}
@@ -189,7 +189,7 @@ func (p liar) Has(x facts.Tx) bool {
 }
 
 // forget removes the commits that still wait for standbys from the files.
-func (p liar) forget() {
+func (p defectiveServer) forget() {
 	if w := p.pg().waiting; len(w) > 0 {
 		d := p.n.vol.pg
 		d.recs = d.recs[:w[0].n-1]
@@ -198,7 +198,7 @@ func (p liar) forget() {
 }
 
 // Kill implements facts.Server.
-func (p liar) Kill() {
+func (p defectiveServer) Kill() {
 	if p.is("a crash forgets what waits") {
 		p.forget()
 	}
@@ -206,12 +206,12 @@ func (p liar) Kill() {
 }
 
 // Stop implements facts.Server.
-func (p liar) Stop() {
+func (p defectiveServer) Stop() {
 	switch p.s.lie {
 	case "a stop forgets what waits":
 		p.forget()
 	case "waits for no standby":
-		p.pg().lastRecord()
+		p.pg().beginFastShutdown()
 		p.simServer.Kill()
 		return
 	}
@@ -219,7 +219,7 @@ func (p liar) Stop() {
 }
 
 // KillPostmaster implements facts.Server.
-func (p liar) KillPostmaster() {
+func (p defectiveServer) KillPostmaster() {
 	if p.is("sessions end with it") {
 		p.simServer.Kill()
 		return
@@ -228,14 +228,14 @@ func (p liar) KillPostmaster() {
 }
 
 // PauseReplay implements facts.Server.
-func (p liar) PauseReplay() {
+func (p defectiveServer) PauseReplay() {
 	if !p.is("a pause is ignored") {
 		p.simServer.PauseReplay()
 	}
 }
 
 // EndReceiver implements facts.Server.
-func (p liar) EndReceiver() {
+func (p defectiveServer) EndReceiver() {
 	p.simServer.EndReceiver()
 	d := p.n.vol.pg
 	switch p.s.lie {
@@ -248,7 +248,7 @@ func (p liar) EndReceiver() {
 }
 
 // Received implements facts.Server.
-func (p liar) Received() cluster.Position {
+func (p defectiveServer) Received() cluster.Position {
 	if p.is("shows what is on disk") {
 		return p.Position()
 	}
@@ -256,7 +256,7 @@ func (p liar) Received() cluster.Position {
 }
 
 // Switch implements facts.Server.
-func (p liar) Switch() {
+func (p defectiveServer) Switch() {
 	if p.is("a switch record is short") {
 		r := p.pg().write(p.pg().timeline(), 0)
 		p.s.must("it is flushed", func() bool { return p.Position().LSN >= r.end })

@@ -36,7 +36,7 @@ type simFacts struct {
 	w    *World
 	used int // nodes
 	ids  uint64
-	lie  lie // a wrong Postgres: facts_control_test.go
+	lie  defect // a wrong Postgres: facts_control_test.go
 }
 
 func factsWorld(t *testing.T, seed uint64) *simFacts {
@@ -95,7 +95,7 @@ func (s *simFacts) must(what string, ok func() bool) {
 func (s *simFacts) server(name string, list []string) *simServer {
 	n := s.w.nodes[s.used]
 	s.used++
-	n.life = &life{w: s.w, n: n, vol: n.vol, jobs: map[uint64]*job{}, memory: newMemory(), draining: true}
+	n.life = &container{w: s.w, n: n, vol: n.vol, jobs: map[uint64]*job{}, mutantState: newMutantState(), draining: true}
 	n.life.note("is %s", name)
 	return &simServer{s: s, n: n, l: n.life, list: list}
 }
@@ -111,7 +111,7 @@ func (s *simFacts) Primary(name string, list ...string) facts.Server {
 // shown is a server as the facts see it.
 func (s *simFacts) shown(p *simServer) facts.Server {
 	if s.lie != "" {
-		return liar{p}
+		return defectiveServer{p}
 	}
 	return p
 }
@@ -119,7 +119,7 @@ func (s *simFacts) shown(p *simServer) facts.Server {
 type simServer struct {
 	s    *simFacts
 	n    *node
-	l    *life
+	l    *container
 	list []string
 	up   upstreamFile
 }
@@ -129,7 +129,7 @@ func (p *simServer) do(t agent.Task) agent.Result {
 	p.s.t.Helper()
 	t.ID, t.Limit = p.s.w.nextUID(), time.Minute
 	p.l.events = nil
-	p.l.run(t)
+	p.l.runTask(t)
 	var done *agent.Done
 	p.s.must(string(t.Kind), func() bool {
 		for _, e := range p.l.events {
@@ -174,28 +174,28 @@ func (p *simServer) Start() { p.do(agent.Task{Kind: agent.TaskPrimary, Settings:
 
 // StartStandby implements facts.Server.
 func (p *simServer) StartStandby() {
-	p.n.vol.pg.bare = true
+	p.n.vol.pg.noStubs = true
 	p.do(agent.Task{Kind: agent.TaskRecovery})
-	p.pg().tell(p.settings())
-	p.l.up = p.up
+	p.pg().applySettings(p.settings())
+	p.l.upstreamConf = p.up
 }
 
 // Stop implements facts.Server.
 func (p *simServer) Stop() {
-	last := p.pg().lastRecord()
+	last := p.pg().beginFastShutdown()
 	p.s.must("the standbys have the last record", func() bool { return p.pg().drained(last) })
-	p.l.pgGone("stopped")
-	p.look()
+	p.l.terminatePostgres("stopped")
+	p.inspectDataDir()
 }
 
 // Kill implements facts.Server.
 func (p *simServer) Kill() {
-	p.l.pgGone("killed")
-	p.look()
+	p.l.terminatePostgres("killed")
+	p.inspectDataDir()
 }
 
-// look reads the files of a Postgres that has ended. They are fsynced before.
-func (p *simServer) look() { p.do(agent.Task{Kind: agent.TaskLook}) }
+// inspectDataDir reads the files of a Postgres that has ended. They are fsynced before.
+func (p *simServer) inspectDataDir() { p.do(agent.Task{Kind: agent.TaskLook}) }
 
 // KillPostmaster implements facts.Server.
 func (p *simServer) KillPostmaster() { p.pg().orphan() }
@@ -203,7 +203,7 @@ func (p *simServer) KillPostmaster() { p.pg().orphan() }
 // Order implements facts.Server.
 func (p *simServer) Order(up facts.Server, app string) {
 	p.up = upstreamFile{host: string(nodeOf(up).name), app: app}
-	p.l.up = p.up
+	p.l.upstreamConf = p.up
 }
 
 func nodeOf(s facts.Server) *node { return s.(interface{ node() *node }).node() }
@@ -223,7 +223,7 @@ func (p *simServer) Sent(up facts.Server) bool {
 }
 
 // Park implements facts.Server.
-func (p *simServer) Park() { p.up, p.l.up = upstreamFile{}, upstreamFile{} }
+func (p *simServer) Park() { p.up, p.l.upstreamConf = upstreamFile{}, upstreamFile{} }
 
 // ClearConninfo implements facts.Server. The startup process acts on it only when it reads the setting.
 func (p *simServer) ClearConninfo() {
@@ -233,7 +233,7 @@ func (p *simServer) ClearConninfo() {
 	look = func() {
 		switch {
 		case pg.dead || pg.recv == nil:
-		case pg.rereads():
+		case pg.rereadsConninfo():
 			pg.recv.close()
 		default:
 			p.l.after(byPostgres, time.Millisecond, look)
@@ -276,7 +276,7 @@ func (p *simServer) EndReader() { p.pg().unblock() }
 // List implements facts.Server.
 func (p *simServer) List(names ...string) {
 	p.list = names
-	p.pg().tell(p.settings())
+	p.pg().applySettings(p.settings())
 }
 
 // HoldCheckpointer implements facts.Server.
@@ -295,7 +295,7 @@ func (p *simServer) AddStubs(t cluster.Timeline) { p.n.vol.pg.stubsBelow = t }
 func (p *simServer) RemoveStubs() { p.n.vol.pg.stubsBelow = 0 }
 
 // Promote implements facts.Server.
-func (p *simServer) Promote() { p.pg().promoteUnasked() }
+func (p *simServer) Promote() { p.pg().promoteExternally() }
 
 // Rewind implements facts.Server: pg_rewind itself, without what the product looks at before.
 func (p *simServer) Rewind(from facts.Server) bool {
@@ -306,7 +306,7 @@ func (p *simServer) Rewind(from facts.Server) bool {
 	if d.nothingToRewind(source) {
 		return false
 	}
-	d.becomes(source)
+	d.copyFrom(source)
 	return true
 }
 
@@ -359,7 +359,8 @@ type simTx struct {
 	acked, failed bool
 }
 
-func (x *simTx) Acked() bool  { return x.acked }
+func (x *simTx) Acked() bool { return x.acked }
+
 func (x *simTx) Failed() bool { return x.failed }
 
 func (p *simServer) begin(x *simTx, then func()) {

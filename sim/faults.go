@@ -9,20 +9,20 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-type kindOfFault struct {
+type faultKind struct {
 	name string
 	do   func(*nemesis, *node)
 }
 
-// kindsOfFaults lists everything that can go wrong.
-var kindsOfFaults = []kindOfFault{
+// faultKinds lists everything that can go wrong.
+var faultKinds = []faultKind{
 	{name: "kill", do: (*nemesis).kill},
 	{name: "kill and restart at once", do: (*nemesis).bounce},
 	{name: "kill postgres", do: (*nemesis).killPostgres},
 	{name: "freeze", do: (*nemesis).freeze},
-	{name: "stop pid 1", do: (*nemesis).stall},
-	{name: "hang postgres", do: (*nemesis).hang},
-	{name: "stop postmaster", do: (*nemesis).shut},
+	{name: "stop pid 1", do: (*nemesis).stopPID1},
+	{name: "hang postgres", do: (*nemesis).hangPostgres},
+	{name: "stop postmaster", do: (*nemesis).stopPostmaster},
 	{name: "isolate", do: (*nemesis).isolate},
 	{name: "split", do: (*nemesis).split},
 	{name: "slow link", do: (*nemesis).slowLink},
@@ -31,8 +31,8 @@ var kindsOfFaults = []kindOfFault{
 	{name: "cut links only", do: (*nemesis).cutLinks},
 	{name: "cut replication", do: (*nemesis).cutReplication},
 	{name: "close a link", do: (*nemesis).closeLink},
-	{name: "forge resets", do: (*nemesis).forge},
-	{name: "stop", do: (*nemesis).planned},
+	{name: "forge resets", do: (*nemesis).forgeResets},
+	{name: "stop", do: (*nemesis).gracefulStop},
 	{name: "stop all", do: (*nemesis).stopAll},
 	{name: "kill all", do: (*nemesis).killAll},
 	{name: "reboot", do: (*nemesis).reboot},
@@ -49,13 +49,13 @@ var kindsOfFaults = []kindOfFault{
 	{name: "block replay", do: (*nemesis).blockReplay},
 	{name: "remove wal", do: (*nemesis).removeWAL},
 	{name: "unasked promotion", do: (*nemesis).promote},
-	{name: "update", do: (*nemesis).update},
+	{name: "update", do: (*nemesis).rollingUpdate},
 	{name: "remove", do: (*nemesis).remove},
 }
 
 func (m *nemesis) kill(n *node) {
 	n.kill()
-	m.later(n.start)
+	m.undoLater(n.start)
 }
 
 func (m *nemesis) bounce(n *node) {
@@ -67,7 +67,7 @@ func (m *nemesis) bounce(n *node) {
 func (m *nemesis) reboot(n *node) {
 	n.kill()
 	n.vol.served = false
-	m.later(n.start)
+	m.undoLater(n.start)
 }
 
 func (m *nemesis) killPostgres(n *node) {
@@ -91,12 +91,12 @@ func (p *postgres) orphan() {
 
 func (m *nemesis) freeze(n *node) {
 	n.freeze()
-	m.later(n.thaw)
+	m.undoLater(n.thaw)
 }
 
-func (m *nemesis) stall(n *node) {
-	n.hold(byAgent, "PID 1")
-	m.later(n.thaw)
+func (m *nemesis) stopPID1(n *node) {
+	n.stopProcess(byAgent, "PID 1")
+	m.undoLater(n.thaw)
 }
 
 func (m *nemesis) isolate(n *node) {
@@ -112,7 +112,7 @@ func (m *nemesis) cut(i, j int, links, pg bool) {
 	t := m.w.net
 	t.cut[i][j] = t.cut[i][j] || links
 	t.cutPG[i][j] = t.cutPG[i][j] || pg
-	m.later(func() { t.cut[i][j], t.cutPG[i][j] = t.cut[i][j] && !links, t.cutPG[i][j] && !pg })
+	m.undoLater(func() { t.cut[i][j], t.cutPG[i][j] = t.cut[i][j] && !links, t.cutPG[i][j] && !pg })
 }
 
 // split divides the nodes into two groups that do not reach each other.
@@ -134,7 +134,7 @@ func (m *nemesis) split(*node) {
 func (m *nemesis) slowLink(n *node) {
 	t, i, j := m.w.net, n.idx, m.other(n).idx
 	t.delay[i][j] = m.between(50*time.Millisecond, 900*time.Millisecond)
-	m.later(func() { t.delay[i][j] = 0 })
+	m.undoLater(func() { t.delay[i][j] = 0 })
 }
 
 func (m *nemesis) other(n *node) *node {
@@ -188,9 +188,9 @@ func (m *nemesis) closeLink(n *node) {
 	}
 }
 
-// forge resets every link of a node that is alive. PROTOCOL 6.7 assumes that nobody does this. It may cause stale reads, but must
+// forgeResets resets every link of a node that is alive. PROTOCOL 6.7 assumes that nobody does this. It may cause stale reads, but must
 // never cost an acknowledged commit.
-func (m *nemesis) forge(n *node) {
+func (m *nemesis) forgeResets(n *node) {
 	l := n.life
 	if l == nil {
 		return
@@ -217,41 +217,41 @@ func (m *nemesis) forge(n *node) {
 	}
 }
 
-// planned is docker stop: SIGTERM, and SIGKILL after ten seconds.
-func (m *nemesis) planned(n *node) {
+// gracefulStop is docker stop: SIGTERM, and SIGKILL after ten seconds.
+func (m *nemesis) gracefulStop(n *node) {
 	l := n.life
 	if l == nil {
 		return
 	}
-	l.now(byAgent, func() { l.post(agent.StopAsked{}) })
+	l.runOrDefer(byAgent, func() { l.post(agent.StopAsked{}) })
 	m.w.after(10*time.Second, func() {
 		if !l.dead {
 			l.note("did not stop in ten seconds")
 			l.end(false)
 		}
 	})
-	m.w.after(10*time.Second+m.soon(), n.start)
+	m.w.after(10*time.Second+m.randomDelay(), n.start)
 }
 
-// update restarts one node after the other with the image of the next version. Sometimes one goes back to the old image.
-func (m *nemesis) update(*node) {
+// rollingUpdate restarts one node after the other with the image of the next version. Sometimes one goes back to the old image.
+func (m *nemesis) rollingUpdate(*node) {
 	at := time.Duration(0)
 	for _, i := range m.rng.Perm(len(m.w.nodes)) {
 		n := m.w.nodes[i]
-		m.w.after(at, func() { m.exchange(n, next) })
+		m.w.after(at, func() { m.replaceImage(n, nextLevel) })
 		if at += m.between(2*time.Second, 10*time.Second); m.chance(0.3) {
-			m.w.after(at, func() { m.exchange(n, cluster.Level) })
+			m.w.after(at, func() { m.replaceImage(n, cluster.Level) })
 		}
 	}
 }
 
-// exchange stops a container and starts it again at once, from another image.
-func (m *nemesis) exchange(n *node, level int) {
+// replaceImage stops a container and starts it again at once, from another image.
+func (m *nemesis) replaceImage(n *node, level int) {
 	if m.stop {
 		return
 	}
 	n.program.Level = level
-	m.planned(n)
+	m.gracefulStop(n)
 	old := n.life
 	var ended func()
 	ended = func() {
@@ -266,14 +266,14 @@ func (m *nemesis) exchange(n *node, level int) {
 
 func (m *nemesis) stopAll(*node) {
 	for _, n := range m.w.nodes {
-		m.planned(n)
+		m.gracefulStop(n)
 	}
 }
 
 func (m *nemesis) killAll(*node) {
 	for _, n := range m.w.nodes {
 		m.w.after(m.between(0, 100*time.Millisecond), n.kill)
-		m.w.after(time.Second+m.soon(), n.start)
+		m.w.after(time.Second+m.randomDelay(), n.start)
 	}
 }
 
@@ -286,12 +286,12 @@ func (m *nemesis) switchover(n *node) {
 	if m.chance(0.5) {
 		r.Target = m.other(n).name
 	}
-	l.now(byAgent, func() { l.post(agent.Requested{Request: r}) })
+	l.runOrDefer(byAgent, func() { l.post(agent.Requested{Request: r}) })
 }
 
-func (m *nemesis) order(n *node, c cluster.Command) {
+func (m *nemesis) propose(n *node, c cluster.Command) {
 	if l := n.life; l != nil && l.core != nil {
-		l.now(byAgent, func() {
+		l.runOrDefer(byAgent, func() {
 			_ = l.core.Propose(c.Encode())
 			l.pumpSoon()
 		})
@@ -299,26 +299,26 @@ func (m *nemesis) order(n *node, c cluster.Command) {
 }
 
 func (m *nemesis) pause(n *node, on bool) {
-	m.order(n, cluster.Command{Pause: &cluster.Pause{Paused: on}})
+	m.propose(n, cluster.Command{Pause: &cluster.Pause{Paused: on}})
 }
 
 func (m *nemesis) setLease(n *node) {
-	m.order(n, cluster.Command{SetLease: &cluster.SetLease{LeaseMS: cluster.LeaseMinMS + m.rng.Int64N(4000)}})
+	m.propose(n, cluster.Command{SetLease: &cluster.SetLease{LeaseMS: cluster.LeaseMinMS + m.rng.Int64N(4000)}})
 }
 
 // wipe empties a volume, one at a time and only while the cluster is whole: no protocol survives the loss of two. Before there are
 // data, any volume but the founder's may be emptied.
 func (m *nemesis) wipe(n *node) {
-	if m.w.opt.Data == 1 && !n.witness || m.w.Healthy() != "" && (m.wiped > 0 || !m.w.unborn(n)) {
+	if m.w.opt.Data == 1 && !n.witness || m.w.Healthy() != "" && (m.wiped > 0 || !m.w.isUninitialized(n)) {
 		return
 	}
 	m.wiped++
 	n.wipe()
-	m.later(n.start)
+	m.undoLater(n.start)
 }
 
-// unborn reports whether there are no data anywhere, and no genesis, written or being written, that depends on this node.
-func (w *World) unborn(n *node) bool {
+// isUninitialized reports whether there are no data anywhere, and no genesis, written or being written, that depends on this node.
+func (w *World) isUninitialized(n *node) bool {
 	held := 0
 	for _, o := range w.nodes {
 		if l := o.life; o != n && (l == nil || l.forming == nil || l.forming.f == nil || l.forming.f.Holds(n.vol.inc)) {
@@ -342,18 +342,18 @@ func (m *nemesis) rollBack(n *node) {
 		return
 	}
 	n.kill()
-	if !m.tells(n) {
+	if !m.rollbackDetectable(n) {
 		n.start()
 		return
 	}
 	n.vol, n.old = n.old, nil
 	n.w.note(string(n.name), "volume rolled back to the end of boot %d", n.vol.boots[len(n.vol.boots)-1].Number)
-	m.later(n.start)
+	m.undoLater(n.start)
 }
 
-// tells reports whether the cluster can notice it: every majority that the old volume could vote in has a node that knows of a later
+// rollbackDetectable reports whether the cluster can notice it: every majority that the old volume could vote in has a node that knows of a later
 // boot.
-func (m *nemesis) tells(n *node) bool {
+func (m *nemesis) rollbackDetectable(n *node) bool {
 	s := m.w.check.newest
 	var unaware []cluster.Incarnation
 	for _, o := range m.w.nodes {
@@ -371,14 +371,14 @@ func knowsLater(s *cluster.State, n *node) bool {
 
 // remove is an operator who removes a node, and has it back later, with an empty volume if it was removed by then.
 func (m *nemesis) remove(n *node) {
-	m.ask(m.other(n), cluster.Request{Op: cluster.OpRemove, Target: n.name})
-	m.later(func() { m.addAgain(n) })
+	m.request(m.other(n), cluster.Request{Op: cluster.OpRemove, Target: n.name})
+	m.undoLater(func() { m.addAgain(n) })
 }
 
-func (m *nemesis) ask(n *node, r cluster.Request) {
+func (m *nemesis) request(n *node, r cluster.Request) {
 	if l := n.life; l != nil {
 		r.ID = m.w.nextUID()
-		l.now(byAgent, func() { l.post(agent.Requested{Request: r}) })
+		l.runOrDefer(byAgent, func() { l.post(agent.Requested{Request: r}) })
 	}
 }
 
@@ -392,7 +392,7 @@ func (m *nemesis) addAgain(n *node) {
 		n.wipe()
 	}
 	for _, o := range m.w.nodes {
-		m.order(o, cluster.Command{OrderName: &cluster.NameOrder{Name: n.name}})
+		m.propose(o, cluster.Command{OrderName: &cluster.NameOrder{Name: n.name}})
 	}
 	n.start()
 }
@@ -400,24 +400,24 @@ func (m *nemesis) addAgain(n *node) {
 func (m *nemesis) slowDisk(n *node) {
 	d := &n.vol.disk
 	d.slow = 2 + 100*m.rng.Float64()*m.rng.Float64()
-	m.later(func() { d.slow = 0 })
+	m.undoLater(func() { d.slow = 0 })
 }
 
 // busy has everything take longer on all nodes, as when they share a machine with others.
 func (m *nemesis) busy(*node) {
 	m.w.busy = 2 + 60*m.rng.Float64()*m.rng.Float64()
-	m.later(func() { m.w.busy = 0 })
+	m.undoLater(func() { m.w.busy = 0 })
 }
 
 func (m *nemesis) hungDisk(n *node) {
-	n.vol.disk.hung = max(n.vol.disk.hung, m.w.now+m.soon()+m.soon())
+	n.vol.disk.hung = max(n.vol.disk.hung, m.w.now+m.randomDelay()+m.randomDelay())
 }
 
-func (m *nemesis) fullDisk(n *node) { n.vol.disk.full(m.soon()) }
+func (m *nemesis) fullDisk(n *node) { n.vol.disk.failWrites(m.randomDelay()) }
 
 // tightDisk leaves enough room for PID 1, and more or less of it for Postgres.
 func (m *nemesis) tightDisk(n *node) {
-	n.vol.disk.crowd(uint64(m.rng.IntN(200))<<20, m.soon()+m.soon())
+	n.vol.disk.limitFreeSpace(uint64(m.rng.IntN(200))<<20, m.randomDelay()+m.randomDelay())
 }
 
 // blockReplay stops replay, by a pause or by a reader.
@@ -439,7 +439,7 @@ func (m *nemesis) removeWAL(n *node) {
 }
 
 // oldest returns the position at which the kept WAL begins.
-func (d *pgDisk) oldest() cluster.LSN {
+func (d *dataDir) oldest() cluster.LSN {
 	if d.removed == 0 || d.removed > len(d.recs) {
 		return 0
 	}
@@ -448,13 +448,13 @@ func (d *pgDisk) oldest() cluster.LSN {
 
 // promote is a pg_promote() that somebody calls. As a wipe, it takes a copy away, so it happens only if the others cover.
 func (m *nemesis) promote(n *node) {
-	if l := n.life; l != nil && l.pg != nil && !l.held[byPostgres] && m.w.coveredWithout(n) {
+	if l := n.life; l != nil && l.pg != nil && !l.stopped[byPostgres] && m.w.coveredWithout(n) {
 		p := l.pg
-		l.now(byPostgres, func() { // now, while the others cover, and not when a reader ends
+		l.runOrDefer(byPostgres, func() { // now, while the others cover, and not when a reader ends
 			if !p.dead {
 				p.unblock()
 			}
-			p.promoteUnasked()
+			p.promoteExternally()
 		})
 	}
 }

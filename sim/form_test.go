@@ -64,7 +64,7 @@ func TestFormationOfTwo(t *testing.T) {
 		t.Fatalf("%v\n%s", err, w.Story())
 	}
 	w.net.heal()
-	if ok, err := w.Until(healIn, func() bool { return w.Healthy() == "" }); !ok || err != nil {
+	if ok, err := w.Until(recoveryTimeout, func() bool { return w.Healthy() == "" }); !ok || err != nil {
 		t.Fatalf("%v %s\n%s", err, w.Healthy(), w.Story())
 	}
 }

@@ -13,23 +13,23 @@ import (
 	"github.com/pgquorum/pgquorum/raft"
 )
 
-// grower is an operator who adds and removes nodes.
-type grower struct {
+// memberOperator is an operator who adds and removes nodes.
+type memberOperator struct {
 	*World
 	t       *testing.T
 	answers map[uint64]cluster.Response
 }
 
-func newGrower(t *testing.T, opt Options) *grower {
+func newMemberOperator(t *testing.T, opt Options) *memberOperator {
 	t.Helper()
-	g := &grower{World: newWorld(t, opt), t: t, answers: map[uint64]cluster.Response{}}
+	g := &memberOperator{World: newWorld(t, opt), t: t, answers: map[uint64]cluster.Response{}}
 	g.watch = func(_ cluster.NodeName, a agent.Action) {
 		if a, ok := a.(agent.Answer); ok {
 			g.answers[a.Response.ID] = a.Response
 		}
 	}
 	for _, n := range g.nodes {
-		if !n.out {
+		if !n.nonMember {
 			g.after(g.between(0, 500*time.Millisecond), n.start)
 		}
 	}
@@ -37,10 +37,10 @@ func newGrower(t *testing.T, opt Options) *grower {
 	return g
 }
 
-func (g *grower) healthy() { g.t.Helper(); healthy(g.t, g.World, 60*time.Second) }
+func (g *memberOperator) healthy() { g.t.Helper(); healthy(g.t, g.World, 60*time.Second) }
 
 // ask gives an order on a node, and returns the answer.
-func (g *grower) ask(on *node, op cluster.Op, name cluster.NodeName) cluster.Response {
+func (g *memberOperator) ask(on *node, op cluster.Op, name cluster.NodeName) cluster.Response {
 	g.t.Helper()
 	r := cluster.Request{ID: g.nextUID(), Op: op, Target: name}
 	on.life.post(agent.Requested{Request: r})
@@ -52,7 +52,7 @@ func (g *grower) ask(on *node, op cluster.Op, name cluster.NodeName) cluster.Res
 	return g.answers[r.ID]
 }
 
-func (g *grower) must(r cluster.Response) cluster.Response {
+func (g *memberOperator) must(r cluster.Response) cluster.Response {
 	g.t.Helper()
 	if !r.OK {
 		g.t.Fatalf("seed %d: %s\n%s", g.opt.Seed, r.Msg, g.Tail())
@@ -61,23 +61,23 @@ func (g *grower) must(r cluster.Response) cluster.Response {
 }
 
 // anyBut is a member that runs, but not n.
-func (g *grower) anyBut(n *node) *node {
-	i := slices.IndexFunc(g.nodes, func(o *node) bool { return o != n && !o.out && o.life != nil })
+func (g *memberOperator) anyBut(n *node) *node {
+	i := slices.IndexFunc(g.nodes, func(o *node) bool { return o != n && !o.nonMember && o.life != nil })
 	return g.nodes[i]
 }
 
-func (g *grower) add(n *node) {
+func (g *memberOperator) add(n *node) {
 	g.t.Helper()
 	if r := g.must(g.ask(g.anyBut(n), cluster.OpAdd, n.name)); !strings.Contains(r.Msg, "PGQUORUM_PEERS=") || !strings.Contains(r.Msg, string(n.name)) {
 		g.t.Errorf("after an add: %s", r.Msg)
 	}
-	n.out = false
+	n.nonMember = false
 	n.start()
 	g.healthy()
 }
 
 // remove takes a node out: one that runs or, in some seeds, one that is dead. If it is the primary, that hands over first.
-func (g *grower) remove(n *node) {
+func (g *memberOperator) remove(n *node) {
 	g.t.Helper()
 	if r := g.ask(g.anyBut(n), cluster.OpRemove, n.name); !r.OK {
 		if g.serving() != n || !strings.Contains(r.Msg, "pgquorum switchover") {
@@ -90,7 +90,7 @@ func (g *grower) remove(n *node) {
 		}
 		g.must(g.ask(g.anyBut(n), cluster.OpRemove, n.name))
 	}
-	n.out = true
+	n.nonMember = true
 	g.healthy()
 }
 
@@ -98,7 +98,7 @@ func (g *grower) remove(n *node) {
 // PGQUORUM_PEERS says, until they are added again.
 func TestGrow(t *testing.T) {
 	for seed := range uint64(6) {
-		g := newGrower(t, Options{Seed: seed + 1, Data: 5, Later: 4, Clients: 3})
+		g := newMemberOperator(t, Options{Seed: seed + 1, Data: 5, Later: 4, Clients: 3})
 		stranger := g.nodes[4]
 		stranger.start() // under a name that nobody has added
 		g.mustRun(t, 5*time.Second)
@@ -146,7 +146,7 @@ func TestGrow(t *testing.T) {
 // primary, which dies then. They may not go before the others have these commits too.
 func TestMutantSmaller(t *testing.T) {
 	run := func(seed uint64, m Mutant) error {
-		g := newGrower(t, Options{Seed: seed, Data: 5, Clients: 8, Mutant: m})
+		g := newMemberOperator(t, Options{Seed: seed, Data: 5, Clients: 8, Mutant: m})
 		p := g.serving()
 		var others []*node
 		for _, n := range g.nodes {
@@ -192,7 +192,7 @@ func TestRemovalIsInterrupted(t *testing.T) {
 	for seed := range uint64(40) {
 		opt := shapes[seed%4]
 		opt.Seed, opt.Clients = seed+1, 3
-		g := newGrower(t, opt)
+		g := newMemberOperator(t, opt)
 		n := g.nodes[len(g.nodes)-1]
 		if g.serving() == n {
 			g.must(g.ask(n, cluster.OpSwitchover, ""))
@@ -226,7 +226,7 @@ func TestRemovalIsInterrupted(t *testing.T) {
 		if g.serving() == n {
 			g.must(g.ask(n, cluster.OpSwitchover, ""))
 		}
-		n.out = true
+		n.nonMember = true
 		g.healthy()
 	}
 }

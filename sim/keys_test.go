@@ -16,25 +16,25 @@ import (
 	"github.com/pgquorum/pgquorum/store"
 )
 
-// keepers are clients of the store, each on any node at a time. What they do and are told is a history, which is checked afterwards.
-type keepers struct {
+// storeClients are clients of the store, each on any node at a time. What they do and are told is a history, which is checked afterwards.
+type storeClients struct {
 	w     *World
 	id    uint64
-	open  map[uint64]*asked
-	all   []*asked
+	open  map[uint64]*storeRequest
+	all   []*storeRequest
 	until time.Duration // they stop then
 	gone  int           // keys that have expired
 	early []string      // and those of them that did so too early
 	build string        // how this build is broken; empty: it is not
 }
 
-// asked is one request. Key stands beside the command, because a read is a command without one.
-type asked struct {
+// storeRequest is one request. Key stands beside the command, because a read is a command without one.
+type storeRequest struct {
 	cluster.StoreCommand
 	key   string
 	read  bool
 	at    time.Duration
-	on    *life
+	on    *container
 	done  func()
 	known bool          // it was carried out, whether its client has heard of it or not
 	ended time.Duration // when the first node had done so
@@ -42,8 +42,8 @@ type asked struct {
 	err   string
 }
 
-func keepKeys(w *World, build string) *keepers {
-	k := &keepers{w: w, open: map[uint64]*asked{}, until: time.Hour, build: build}
+func startStoreClients(w *World, build string) *storeClients {
+	k := &storeClients{w: w, open: map[uint64]*storeRequest{}, until: time.Hour, build: build}
 	w.stored = k.stored
 	for range 4 {
 		w.after(w.between(0, time.Second), k.next)
@@ -55,7 +55,7 @@ func keepKeys(w *World, build string) *keepers {
 }
 
 // next sends a request, and the one after it when there is an outcome. Without one it gives up.
-func (k *keepers) next() {
+func (k *storeClients) next() {
 	w, gave := k.w, false
 	if w.now > k.until {
 		return
@@ -66,7 +66,7 @@ func (k *keepers) next() {
 			w.after(w.between(10*time.Millisecond, 300*time.Millisecond), k.next)
 		}
 	}
-	a := &asked{key: fmt.Sprint("key", w.rng.IntN(3)), done: again}
+	a := &storeRequest{key: fmt.Sprint("key", w.rng.IntN(3)), done: again}
 	k.id++
 	a.ID = k.id
 	l := w.nodes[w.rng.IntN(len(w.nodes))].life
@@ -94,7 +94,7 @@ func (k *keepers) next() {
 	}
 }
 
-func (k *keepers) ask(l *life, a *asked) {
+func (k *storeClients) ask(l *container, a *storeRequest) {
 	a.at, a.on = k.w.now, l
 	l.after(byAgent, k.w.us(50, 500), func() {
 		if l.core == nil {
@@ -116,7 +116,7 @@ func (k *keepers) ask(l *life, a *asked) {
 }
 
 // stored hears from every node what a command did there.
-func (k *keepers) stored(l *life, c cluster.StoreCommand, e store.Entry, err error) {
+func (k *storeClients) stored(l *container, c cluster.StoreCommand, e store.Entry, err error) {
 	a := k.open[c.ID]
 	if a == nil || a.read && l != a.on {
 		return
@@ -134,7 +134,7 @@ func (k *keepers) stored(l *life, c cluster.StoreCommand, e store.Entry, err err
 }
 
 // expire is Desk.Run of a node.
-func (k *keepers) expire(n *node, last *life, x *store.Expiry) {
+func (k *storeClients) expire(n *node, last *container, x *store.Expiry) {
 	l := n.life
 	if l != last {
 		x = &store.Expiry{}
@@ -143,7 +143,7 @@ func (k *keepers) expire(n *node, last *life, x *store.Expiry) {
 	if l == nil || l.core == nil || l.silent() {
 		return
 	}
-	due, _ := x.Due(&l.fsm.Store, l.local())
+	due, _ := x.Due(&l.fsm.Store, l.localTime())
 	for _, c := range due {
 		if l.core.Role().Self != raft.Leader {
 			continue
@@ -155,12 +155,12 @@ func (k *keepers) expire(n *node, last *life, x *store.Expiry) {
 		}
 		k.id++
 		c.ID = k.id
-		k.ask(l, &asked{StoreCommand: c, key: c.Key, done: func() { k.gone++ }})
+		k.ask(l, &storeRequest{StoreCommand: c, key: c.Key, done: func() { k.gone++ }})
 	}
 }
 
-// kept is a key as the model knows it.
-type kept struct {
+// modelKey is a key as the model knows it.
+type modelKey struct {
 	value         string
 	version, last uint64
 }
@@ -170,7 +170,7 @@ var keyModel = porcupine.Model{
 	Partition: func(all []porcupine.Operation) [][]porcupine.Operation {
 		keys := map[string][]porcupine.Operation{}
 		for _, o := range all {
-			key := o.Input.(*asked).key
+			key := o.Input.(*storeRequest).key
 			keys[key] = append(keys[key], o)
 		}
 		var out [][]porcupine.Operation
@@ -179,9 +179,9 @@ var keyModel = porcupine.Model{
 		}
 		return out
 	},
-	Init: func() any { return kept{} },
+	Init: func() any { return modelKey{} },
 	Step: func(state, input, _ any) (bool, any) {
-		s, a := state.(kept), input.(*asked)
+		s, a := state.(modelKey), input.(*storeRequest)
 		refused := a.err == store.VersionError(s.version).Error() && a.entry.Version == s.version && a.entry.Value == s.value
 		switch {
 		case a.read && s.version == 0:
@@ -193,15 +193,15 @@ var keyModel = porcupine.Model{
 		case a.err != "<nil>":
 			return false, s
 		case a.Delete:
-			return a.entry.Version == s.version, kept{last: s.last}
+			return a.entry.Version == s.version, modelKey{last: s.last}
 		}
 		v := a.entry.Version
-		return v > s.last, kept{value: a.Value, version: v, last: v}
+		return v > s.last, modelKey{value: a.Value, version: v, last: v}
 	},
 }
 
 // history is what was carried out. A change that no node has carried out in the end had no effect.
-func (k *keepers) history() []porcupine.Operation {
+func (k *storeClients) history() []porcupine.Operation {
 	var all []porcupine.Operation
 	for _, a := range k.all {
 		if a.known {
@@ -211,7 +211,7 @@ func (k *keepers) history() []porcupine.Operation {
 	return all
 }
 
-func keepSeed(t *testing.T, seed uint64, build string) (k *keepers, ops int, result porcupine.CheckResult) {
+func runStoreSeed(t *testing.T, seed uint64, build string) (k *storeClients, ops int, result porcupine.CheckResult) {
 	t.Helper()
 	t.Run(fmt.Sprint(seed), func(t *testing.T) {
 		cryptotest.SetGlobalRandom(t, seed)
@@ -219,8 +219,8 @@ func keepSeed(t *testing.T, seed uint64, build string) (k *keepers, ops int, res
 		plan := Draw(opt)
 		plan.Early = false
 		w := New(opt)
-		k = keepKeys(w, build)
-		if err := w.survive(plan); err != nil {
+		k = startStoreClients(w, build)
+		if err := w.runRecovering(plan); err != nil {
 			t.Fatalf("%v\n%s", err, w.Tail())
 		}
 		k.until = w.now
@@ -245,7 +245,7 @@ func keepSeed(t *testing.T, seed uint64, build string) (k *keepers, ops int, res
 func TestKeys(t *testing.T) {
 	ops, gone := 0, 0
 	for seed := uint64(1); seed <= 24; seed++ {
-		k, n, result := keepSeed(t, seed, "")
+		k, n, result := runStoreSeed(t, seed, "")
 		if result != porcupine.Ok {
 			t.Errorf("seed %d: the history of %d requests is %s", seed, n, result)
 		}
@@ -262,7 +262,7 @@ func TestKeysChecker(t *testing.T) {
 	for _, build := range []string{"stale read", "applied twice"} {
 		found := uint64(0)
 		for seed := uint64(1); seed <= 8 && found == 0; seed++ {
-			if _, _, result := keepSeed(t, seed, build); result == porcupine.Illegal {
+			if _, _, result := runStoreSeed(t, seed, build); result == porcupine.Illegal {
 				found = seed
 			}
 		}

@@ -51,7 +51,7 @@ func TestMutantShorter(t *testing.T) {
 		n := &nemesis{w: w, rng: w.rng}
 		lease := func(ms int64) {
 			for _, o := range w.nodes {
-				n.order(o, cluster.Command{SetLease: &cluster.SetLease{LeaseMS: ms}})
+				n.propose(o, cluster.Command{SetLease: &cluster.SetLease{LeaseMS: ms}})
 			}
 		}
 		lease(10000)

@@ -29,7 +29,7 @@ type network struct {
 
 // conn is a link, dialled by from. Frames go both ways in reality; here each node sends on the one it dialled.
 type conn struct {
-	from, to *life
+	from, to *container
 	held     []frame // sent while cut: TCP repeats them after the cut
 	last     time.Duration
 	since    time.Duration // since when it is silent; zero: it is not
@@ -44,8 +44,8 @@ type frame struct {
 
 const wireEach = 16
 
-// delayMost bounds how long a frame is on its way. A busy machine multiplies delays, but a real link would be closed and dialled again.
-const delayMost = 10 * time.Second
+// maxDelay bounds how long a frame is on its way. A busy machine multiplies delays, but a real link would be closed and dialled again.
+const maxDelay = 10 * time.Second
 
 func newNetwork(w *World, n int) *network {
 	t := &network{w: w}
@@ -70,11 +70,11 @@ func (t *network) started(n *node) {
 	}
 }
 
-func (t *network) dial(l *life, o *node) {
+func (t *network) dial(l *container, o *node) {
 	defer func() { l.after(byAgent, t.w.between(dialEvery/2, dialEvery), func() { t.dial(l, o) }) }()
 	i, j := l.n.idx, o.idx
 	if c := t.conns[i][j]; c != nil {
-		if c.from.outOf(c.to) != "" || c.to.outOf(c.from) != "" {
+		if c.from.removalReasonAt(c.to) != "" || c.to.removalReasonAt(c.from) != "" {
 			t.close(c, nil)
 			return
 		}
@@ -82,10 +82,10 @@ func (t *network) dial(l *life, o *node) {
 		return
 	}
 	p := o.life
-	if p == nil || p.silent() || t.anyCut(i, j) || l.heard(p) || p.heard(l) || !p.welcome(l) || !l.welcome(p) || p.outOf(l) != "" {
+	if p == nil || p.silent() || t.anyCut(i, j) || l.exitIfOutdatedBy(p) || p.exitIfOutdatedBy(l) || !p.acceptsLinkFrom(l) || !l.acceptsLinkFrom(p) || p.removalReasonAt(l) != "" {
 		return
 	}
-	if why := l.outOf(p); why != "" {
+	if why := l.removalReasonAt(p); why != "" {
 		if l.m != nil && p.fsm.State().WasRemoved(l.vol.inc) {
 			l.post(agent.Removed{Why: why})
 		}
@@ -106,21 +106,21 @@ func (t *network) dial(l *life, o *node) {
 	})
 }
 
-// heard reports whether the other's Hello says that this program is too old for the cluster (PROTOCOL 2.5.c).
-func (l *life) heard(o *life) bool {
-	return o.fsm.State() != nil && l.outdated(l.program.Meets(o.fsm.State().Needs()))
+// exitIfOutdatedBy exits the container if the peer's Hello shows that this program is too old for the cluster (PROTOCOL 2.5.c).
+func (l *container) exitIfOutdatedBy(o *container) bool {
+	return o.fsm.State() != nil && l.exitIfOutdated(l.program.Meets(o.fsm.State().Needs()))
 }
 
-// outOf says why another node has no place for this one any more (PROTOCOL 9.13).
-func (l *life) outOf(o *life) string {
+// removalReasonAt returns why the peer no longer counts this node as a member, or "" (PROTOCOL 9.13).
+func (l *container) removalReasonAt(o *container) string {
 	if s := o.fsm.State(); s != nil {
 		return s.WhyOut(l.n.name, l.vol.inc)
 	}
 	return ""
 }
 
-// welcome refuses links of nodes that have restarted since, and of volumes that were rolled back (PROTOCOL 1.13).
-func (l *life) welcome(o *life) bool {
+// acceptsLinkFrom refuses links of nodes that have restarted since, and of volumes that were rolled back (PROTOCOL 1.13).
+func (l *container) acceptsLinkFrom(o *container) bool {
 	return l.w.opt.Mutant == MutantOldBoot || l.fsm.MayLink(o.vol.inc, o.boots)
 }
 
@@ -158,15 +158,15 @@ func (t *network) close(c *conn, ev *cluster.Evidence) {
 	if t.conns[i][j] == c {
 		t.conns[i][j] = nil
 	}
-	c.from.post2(agent.LinkDown{Inc: c.to.vol.inc, Boot: c.to.boot, Out: true, Evidence: ev})
-	c.to.post2(agent.LinkDown{Inc: c.from.vol.inc, Boot: c.from.boot})
+	c.from.postIfRunning(agent.LinkDown{Inc: c.to.vol.inc, Boot: c.to.boot, Out: true, Evidence: ev})
+	c.to.postIfRunning(agent.LinkDown{Inc: c.from.vol.inc, Boot: c.from.boot})
 }
 
-// post2 posts to a life that may be dead or frozen.
-func (l *life) post2(e agent.Event) { l.now(byAgent, func() { l.post(e) }) }
+// postIfRunning posts to a life that may be dead or frozen.
+func (l *container) postIfRunning(e agent.Event) { l.runOrDefer(byAgent, func() { l.post(e) }) }
 
 // ended closes the links of a life that ended: with a goodbye, or as a death that peers can prove.
-func (t *network) ended(l *life, planned bool) {
+func (t *network) ended(l *container, planned bool) {
 	for _, o := range t.w.nodes {
 		if o == l.n {
 			continue
@@ -196,7 +196,7 @@ func (t *network) ended(l *life, planned bool) {
 }
 
 // send hands a frame to the link that from dialled; without one it is dropped.
-func (t *network) send(from *life, to cluster.Incarnation, f frame) {
+func (t *network) send(from *container, to cluster.Incarnation, f frame) {
 	for j, c := range t.conns[from.n.idx] {
 		if c != nil && c.to.vol.inc == to {
 			t.sendNode(from, t.w.nodes[j], f)
@@ -206,7 +206,7 @@ func (t *network) send(from *life, to cluster.Incarnation, f frame) {
 }
 
 // sendNode is send to whoever has a name.
-func (t *network) sendNode(from *life, to *node, f frame) {
+func (t *network) sendNode(from *container, to *node, f frame) {
 	i, j := from.n.idx, to.idx
 	c := t.conns[i][j]
 	if c == nil || c.closed || c.from != from {
@@ -235,9 +235,9 @@ func (t *network) deliver(c *conn, f frame, extra time.Duration) {
 	if t.w.faults && t.w.chance(0.002) {
 		d += t.w.us(1000, 300000)
 	}
-	at := max(t.w.now+min(d, delayMost), c.last+time.Microsecond)
+	at := max(t.w.now+min(d, maxDelay), c.last+time.Microsecond)
 	c.last = at
-	t.w.at(at, func() { c.to.now(byAgent, func() { c.receive(t, f) }) })
+	t.w.at(at, func() { c.to.runOrDefer(byAgent, func() { c.receive(t, f) }) })
 }
 
 func (c *conn) receive(t *network, f frame) {

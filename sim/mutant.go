@@ -92,79 +92,81 @@ func Mutants() []Mutant {
 // mutantSpec says how a mutant is run.
 type mutantSpec struct {
 	name     Mutant
-	most     int      // seeds within which it must be caught
+	maxSeeds int      // seeds within which it must be caught
 	with     []string // faults that happen in each run
 	liveness bool     // it breaks liveness only
 	draft    bool     // it is not always caught yet, which is no failure
 	opt      func(*Options)
 }
 
-func five(o *Options)    { o.Data, o.Witnesses = 5, 0 }
-func async(o *Options)   { o.Mode = "async" }
-func growing(o *Options) { o.Early, o.Founded = true, true }
+func fiveDataNodes(o *Options) { o.Data, o.Witnesses = 5, 0 }
+
+func asyncMode(o *Options) { o.Mode = "async" }
+
+func faultsDuringGrowth(o *Options) { o.Early, o.Founded = true, true }
 
 var mutants = []mutantSpec{
-	{name: MutantCoverage, most: 40},
-	{name: MutantUnknown, most: 100, with: []string{"kill all"}},
-	{name: MutantReport, most: 200, with: []string{"forge resets"}},
-	{name: MutantEarly, most: 200, with: []string{"forge resets"}},
-	{name: MutantConninfo, most: 200, with: []string{"forge resets", "block replay"}},
-	{name: MutantPark, most: 200, with: []string{"forge resets"}},
-	{name: MutantUntitled, most: 400, draft: true, with: []string{"forge resets", "cut replication"}},
-	{name: MutantFiles, most: 100, with: []string{"kill postgres"}},
-	{name: MutantPromise, most: 80},
-	{name: MutantView, most: 100, draft: true, with: []string{"kill"}},
-	{name: MutantStale, most: 100, with: []string{"kill"}},
-	{name: MutantGuards, most: 100},
-	{name: MutantOutside, most: 200, draft: true, with: []string{"wipe", "kill"}, opt: growing},
-	{name: MutantTwo, most: 400},
-	{name: MutantLevel, most: 40, with: []string{"update"}},
-	{name: MutantVoid, most: 400, with: []string{"kill", "isolate", "forge resets"}},
-	{name: MutantAttach, most: 80},
-	{name: MutantTimeline, most: 100, with: []string{"kill"}},
-	{name: MutantCutOff, most: 200, draft: true, with: []string{"kill", "kill and restart at once"}},
-	{name: MutantFlushed, most: 80},
-	{name: MutantFlushedTL, most: 200, draft: true, with: []string{"kill"}},
-	{name: MutantGap, most: 200, with: []string{"kill all", "kill"}, liveness: true},
-	{name: MutantReader, most: 100, with: []string{"block replay", "kill"}, liveness: true},
-	{name: MutantReboot, most: 100, with: []string{"reboot"}},
-	{name: MutantAlone, most: 100, with: []string{"isolate"}},
-	{name: MutantClock, most: 80},
-	{name: MutantNoWait, most: 400, with: []string{"hung disk", "cut replication", "cut one way"}},
-	{name: MutantLeader, most: 1000, with: []string{"split"}, opt: five},
-	{name: MutantReceipt, most: 200, with: []string{"slow link", "isolate"}},
-	{name: MutantForgets, most: 1000, with: []string{"kill", "kill and restart at once", "cut one way"}},
-	{name: MutantGrants, most: 200, with: []string{"hung disk", "cut one way"}},
-	{name: MutantNoKill, most: 80},
-	{name: MutantPostm, most: 100},
-	{name: MutantWatchdog, most: 100, with: []string{"stop pid 1"}},
-	{name: MutantFsync, most: 200, with: []string{"full disk", "kill"}},
-	{name: MutantEvidence, most: 80},
-	{name: MutantOwnClose, most: 200, with: []string{"close a link"}},
-	{name: MutantAsync, most: 200, with: []string{"forge resets"}, opt: async},
-	{name: MutantGoodbye, most: 40, with: []string{"stop"}},
-	{name: MutantBarrier, most: 200, with: []string{"kill", "cut replication"}, opt: growing},
-	{name: MutantReplaces, most: 400, draft: true, with: []string{"kill", "cut replication"}, opt: growing},
-	{name: MutantEmpty, most: 100, with: []string{"kill", "cut replication"}},
-	{name: MutantArmed, most: 400, with: []string{"kill", "cut replication"}, opt: growing},
-	{name: MutantName, most: 400, draft: true, with: []string{"cut links only", "switchover"}, opt: five},
-	{name: MutantSameInc, most: 100, draft: true, with: []string{"wipe"}}, // since raft notices that its log lacks what was confirmed, this does no harm
-	{name: MutantOldBoot, most: 200, with: []string{"roll back"}},
-	{name: MutantMarker, most: 200, with: []string{"forge resets", "kill", "kill and restart at once"}},
-	{name: MutantRewind, most: 300, with: []string{"forge resets", "isolate"}},
+	{name: MutantCoverage, maxSeeds: 40},
+	{name: MutantUnknown, maxSeeds: 100, with: []string{"kill all"}},
+	{name: MutantReport, maxSeeds: 200, with: []string{"forge resets"}},
+	{name: MutantEarly, maxSeeds: 200, with: []string{"forge resets"}},
+	{name: MutantConninfo, maxSeeds: 200, with: []string{"forge resets", "block replay"}},
+	{name: MutantPark, maxSeeds: 200, with: []string{"forge resets"}},
+	{name: MutantUntitled, maxSeeds: 400, draft: true, with: []string{"forge resets", "cut replication"}},
+	{name: MutantFiles, maxSeeds: 100, with: []string{"kill postgres"}},
+	{name: MutantPromise, maxSeeds: 80},
+	{name: MutantView, maxSeeds: 100, draft: true, with: []string{"kill"}},
+	{name: MutantStale, maxSeeds: 100, with: []string{"kill"}},
+	{name: MutantGuards, maxSeeds: 100},
+	{name: MutantOutside, maxSeeds: 200, draft: true, with: []string{"wipe", "kill"}, opt: faultsDuringGrowth},
+	{name: MutantTwo, maxSeeds: 400},
+	{name: MutantLevel, maxSeeds: 40, with: []string{"update"}},
+	{name: MutantVoid, maxSeeds: 400, with: []string{"kill", "isolate", "forge resets"}},
+	{name: MutantAttach, maxSeeds: 80},
+	{name: MutantTimeline, maxSeeds: 100, with: []string{"kill"}},
+	{name: MutantCutOff, maxSeeds: 200, draft: true, with: []string{"kill", "kill and restart at once"}},
+	{name: MutantFlushed, maxSeeds: 80},
+	{name: MutantFlushedTL, maxSeeds: 200, draft: true, with: []string{"kill"}},
+	{name: MutantGap, maxSeeds: 200, with: []string{"kill all", "kill"}, liveness: true},
+	{name: MutantReader, maxSeeds: 100, with: []string{"block replay", "kill"}, liveness: true},
+	{name: MutantReboot, maxSeeds: 100, with: []string{"reboot"}},
+	{name: MutantAlone, maxSeeds: 100, with: []string{"isolate"}},
+	{name: MutantClock, maxSeeds: 80},
+	{name: MutantNoWait, maxSeeds: 400, with: []string{"hung disk", "cut replication", "cut one way"}},
+	{name: MutantLeader, maxSeeds: 1000, with: []string{"split"}, opt: fiveDataNodes},
+	{name: MutantReceipt, maxSeeds: 200, with: []string{"slow link", "isolate"}},
+	{name: MutantForgets, maxSeeds: 1000, with: []string{"kill", "kill and restart at once", "cut one way"}},
+	{name: MutantGrants, maxSeeds: 200, with: []string{"hung disk", "cut one way"}},
+	{name: MutantNoKill, maxSeeds: 80},
+	{name: MutantPostm, maxSeeds: 100},
+	{name: MutantWatchdog, maxSeeds: 100, with: []string{"stop pid 1"}},
+	{name: MutantFsync, maxSeeds: 200, with: []string{"full disk", "kill"}},
+	{name: MutantEvidence, maxSeeds: 80},
+	{name: MutantOwnClose, maxSeeds: 200, with: []string{"close a link"}},
+	{name: MutantAsync, maxSeeds: 200, with: []string{"forge resets"}, opt: asyncMode},
+	{name: MutantGoodbye, maxSeeds: 40, with: []string{"stop"}},
+	{name: MutantBarrier, maxSeeds: 200, with: []string{"kill", "cut replication"}, opt: faultsDuringGrowth},
+	{name: MutantReplaces, maxSeeds: 400, draft: true, with: []string{"kill", "cut replication"}, opt: faultsDuringGrowth},
+	{name: MutantEmpty, maxSeeds: 100, with: []string{"kill", "cut replication"}},
+	{name: MutantArmed, maxSeeds: 400, with: []string{"kill", "cut replication"}, opt: faultsDuringGrowth},
+	{name: MutantName, maxSeeds: 400, draft: true, with: []string{"cut links only", "switchover"}, opt: fiveDataNodes},
+	{name: MutantSameInc, maxSeeds: 100, draft: true, with: []string{"wipe"}}, // since raft notices that its log lacks what was confirmed, this does no harm
+	{name: MutantOldBoot, maxSeeds: 200, with: []string{"roll back"}},
+	{name: MutantMarker, maxSeeds: 200, with: []string{"forge resets", "kill", "kill and restart at once"}},
+	{name: MutantRewind, maxSeeds: 300, with: []string{"forge resets", "isolate"}},
 }
 
 // This file has the mutants that change the input or the output of the real code. The other mutants are single lines in the
 // simulated Postgres, disk and network.
 
-// memory is what mutants remember in a life.
-type memory struct {
+// mutantState is what mutants remember in a life.
+type mutantState struct {
 	renews  map[cluster.Incarnation]cluster.Renew
 	granted bool
 }
 
-func newMemory() memory {
-	return memory{renews: map[cluster.Incarnation]cluster.Renew{}}
+func newMutantState() mutantState {
+	return mutantState{renews: map[cluster.Incarnation]cluster.Renew{}}
 }
 
 // silence is how long a link may be silent. With MutantEvidence that is shorter, because the end of such a link counts.
@@ -176,7 +178,7 @@ func (m Mutant) silence() time.Duration {
 }
 
 // position changes what a node knows of its end of WAL.
-func (m Mutant) position(l *life, r *agent.Result) {
+func (m Mutant) position(l *container, r *agent.Result) {
 	s := l.fsm.State()
 	if s == nil || !r.Known {
 		return
@@ -195,8 +197,8 @@ func (m Mutant) position(l *life, r *agent.Result) {
 	}
 }
 
-// seen changes the state that a machine is shown.
-func (m Mutant) seen(s *cluster.State, self cluster.Incarnation) *cluster.State {
+// visibleState changes the state that a machine is shown.
+func (m Mutant) visibleState(s *cluster.State, self cluster.Incarnation) *cluster.State {
 	if s.Phase == cluster.PhaseElecting {
 		return m.electing(s)
 	}
@@ -307,7 +309,7 @@ func (m Mutant) applied(old, s *cluster.State, c cluster.Command) *cluster.State
 }
 
 // event changes what a machine is told.
-func (m Mutant) event(l *life, e agent.Event) agent.Event {
+func (m Mutant) event(l *container, e agent.Event) agent.Event {
 	switch x := e.(type) {
 	case agent.Received:
 		m.received(l, &x)
@@ -322,14 +324,14 @@ func (m Mutant) event(l *life, e agent.Event) agent.Event {
 	return e
 }
 
-func (m Mutant) stateApplied(l *life, s *cluster.State) {
+func (m Mutant) stateApplied(l *container, s *cluster.State) {
 	switch m {
 	case MutantStale:
 		if s.Phase != cluster.PhaseElecting || l.core.Role().Self != raft.Leader {
 			return
 		}
 		for _, n := range l.w.nodes {
-			if r := n.last; r != nil && n.life != nil && n.life != l && s.Member(r.Inc) != nil {
+			if r := n.lastReport; r != nil && n.life != nil && n.life != l && s.Member(r.Inc) != nil {
 				c := *r
 				c.Boot, c.Election, c.Promise = s.Member(r.Inc).Boot, s.Election.Index, s.Election.Epoch
 				l.post(agent.Received{From: r.Inc, Boot: n.life.boot, Env: cluster.Envelope{Report: &c}})
@@ -339,11 +341,11 @@ func (m Mutant) stateApplied(l *life, s *cluster.State) {
 	}
 }
 
-func (m Mutant) received(l *life, x *agent.Received) {
+func (m Mutant) received(l *container, x *agent.Received) {
 	env := &x.Env
 	switch {
 	case env.Renew != nil:
-		l.memory.renews[x.From] = *env.Renew
+		l.mutantState.renews[x.From] = *env.Renew
 		if m == MutantNoWait {
 			r := *env.Renew
 			r.LeaseMS = 0
@@ -351,7 +353,7 @@ func (m Mutant) received(l *life, x *agent.Received) {
 		}
 	case env.Grant != nil && m == MutantReceipt:
 		g := *env.Grant
-		g.T0 = int64(l.local())
+		g.T0 = int64(l.localTime())
 		env.Grant = &g
 	case env.Grant != nil && m == MutantLeader && l.fsm.State() != nil && x.From == cluster.Incarnation(l.core.Role().Leader):
 		m.allGrant(l, *env.Grant, x.From)
@@ -368,7 +370,7 @@ func (m Mutant) received(l *life, x *agent.Received) {
 	}
 }
 
-func (m Mutant) allGrant(l *life, g cluster.Grant, but cluster.Incarnation) {
+func (m Mutant) allGrant(l *container, g cluster.Grant, but cluster.Incarnation) {
 	for _, n := range l.w.nodes {
 		if n.life != nil && n.life != l && n.vol.inc != but {
 			l.post(agent.Received{From: n.vol.inc, Boot: n.life.boot, Env: cluster.Envelope{Grant: &g}})
@@ -379,7 +381,7 @@ func (m Mutant) allGrant(l *life, g cluster.Grant, but cluster.Incarnation) {
 var epochOfName = regexp.MustCompile(`\.e[0-9]+$`)
 
 // action changes what a machine wants done.
-func (m Mutant) action(l *life, a agent.Action) agent.Action {
+func (m Mutant) action(l *container, a agent.Action) agent.Action {
 	switch x := a.(type) {
 	case agent.Send:
 		m.send(l, &x)
@@ -404,7 +406,7 @@ func (m Mutant) action(l *life, a agent.Action) agent.Action {
 	return a
 }
 
-func (m Mutant) send(l *life, x *agent.Send) {
+func (m Mutant) send(l *container, x *agent.Send) {
 	env := &x.Env
 	switch {
 	case env.Renew != nil && m == MutantAlone:
@@ -412,21 +414,21 @@ func (m Mutant) send(l *life, x *agent.Send) {
 	case env.Renew != nil && m == MutantLeader && l.core.Role().Self == raft.Leader:
 		m.allGrant(l, cluster.Grant(*env.Renew), 0)
 	case env.Grant != nil:
-		l.memory.granted = true
+		l.mutantState.granted = true
 		if m == MutantNoWait {
-			g := cluster.Grant(l.memory.renews[x.To])
+			g := cluster.Grant(l.mutantState.renews[x.To])
 			env.Grant = &g
 		}
 	case env.Refuse != nil && m == MutantGrants:
-		g := cluster.Grant(l.memory.renews[x.To])
+		g := cluster.Grant(l.mutantState.renews[x.To])
 		env.Refuse, env.Grant = nil, &g
-	case env.Status != nil && m == MutantForgets && !l.memory.granted:
+	case env.Status != nil && m == MutantForgets && !l.mutantState.granted:
 		s := *env.Status
 		s.GrantAgeMS = -1
 		env.Status = &s
 	case env.Report != nil:
 		r := *env.Report
-		if l.n.last = env.Report; m == MutantForgets && !l.memory.granted {
+		if l.n.lastReport = env.Report; m == MutantForgets && !l.mutantState.granted {
 			r.GrantLeaseMS = 0
 		}
 		if m == MutantShorter {

@@ -22,12 +22,12 @@ func TestMutants(t *testing.T) {
 		t.Logf("part %d of %d; make mutants runs all", part+1, samples)
 	}
 	for i, m := range mutants {
-		if !*flagMutants && (i%samples != part || m.most > 100 || m.draft) {
+		if !*flagMutants && (i%samples != part || m.maxSeeds > 100 || m.draft) {
 			continue
 		}
 		t.Run(strings.ReplaceAll(string(m.name), " ", "_"), func(t *testing.T) {
 			began := time.Now()
-			for seed := uint64(1); seed <= uint64(m.most); seed++ {
+			for seed := uint64(1); seed <= uint64(m.maxSeeds); seed++ {
 				opt := seedOptions(seed)
 				opt.Mutant, opt.With = m.name, m.with
 				if m.opt != nil {
@@ -40,10 +40,10 @@ func TestMutants(t *testing.T) {
 				}
 			}
 			if m.draft {
-				t.Logf("%s: a draft, not caught in %d seeds", m.name, m.most)
+				t.Logf("%s: a draft, not caught in %d seeds", m.name, m.maxSeeds)
 				return
 			}
-			t.Errorf("%s: not caught in %d seeds", m.name, m.most)
+			t.Errorf("%s: not caught in %d seeds", m.name, m.maxSeeds)
 		})
 	}
 }

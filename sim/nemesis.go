@@ -56,7 +56,7 @@ func Draw(opt Options) Plan {
 	every := m.between(200*time.Millisecond, 8*time.Second)
 	share := []float64{0.1, 0.3, 0.5}[m.rng.IntN(3)]
 	var kinds []string
-	for _, k := range kindsOfFaults {
+	for _, k := range faultKinds {
 		if slices.Contains(opt.With, k.name) || m.chance(share) && !slices.Contains(opt.Without, k.name) {
 			kinds = append(kinds, k.name)
 		}
@@ -88,11 +88,11 @@ func (m *nemesis) between(a, b time.Duration) time.Duration {
 
 func (m *nemesis) begin(p Plan) {
 	for _, f := range p.Faults {
-		m.w.after(f.At, func() { m.strike(f) })
+		m.w.after(f.At, func() { m.inject(f) })
 	}
 }
 
-func (m *nemesis) strike(f Fault) {
+func (m *nemesis) inject(f Fault) {
 	if m.stop {
 		return
 	}
@@ -101,7 +101,7 @@ func (m *nemesis) strike(f Fault) {
 		n = p
 	}
 	m.rng = rand.New(rand.NewPCG(f.Seed, 1))
-	for _, k := range kindsOfFaults {
+	for _, k := range faultKinds {
 		if k.name == f.Kind {
 			m.w.note("nemesis", "%s %s", f.Kind, n.name)
 			k.do(m, n)
@@ -109,16 +109,16 @@ func (m *nemesis) strike(f Fault) {
 	}
 }
 
-func (m *nemesis) soon() time.Duration {
+func (m *nemesis) randomDelay() time.Duration {
 	if m.chance(0.5) {
 		return m.between(20*time.Millisecond, time.Second)
 	}
 	return m.between(time.Second, 10*time.Second)
 }
 
-// later undoes a fault, unless everything has been healed meanwhile.
-func (m *nemesis) later(fn func()) {
-	m.w.after(m.soon(), func() {
+// undoLater undoes a fault, unless everything has been healed meanwhile.
+func (m *nemesis) undoLater(fn func()) {
+	m.w.after(m.randomDelay(), func() {
 		if !m.stop {
 			fn()
 		}
@@ -131,7 +131,7 @@ func (m *nemesis) heal() {
 	m.w.faults, m.w.busy = false, 0
 	m.w.note("nemesis", "heals everything")
 	m.w.net.heal()
-	if e := m.w.entry; e != nil {
+	if e := m.w.gateway; e != nil {
 		e.heal()
 	}
 	for _, n := range m.w.nodes {
@@ -139,26 +139,26 @@ func (m *nemesis) heal() {
 		n.thaw()
 	}
 	m.finishUpdate()
-	m.revive()
+	m.restartAndRepair()
 }
 
 // finishUpdate completes an update that has begun.
 func (m *nemesis) finishUpdate() {
-	updated := func(n *node) bool { return n.program.Level == next }
+	updated := func(n *node) bool { return n.program.Level == nextLevel }
 	if !slices.ContainsFunc(m.w.nodes, updated) {
 		return
 	}
 	for _, n := range m.w.nodes {
-		n.program.Level = next
+		n.program.Level = nextLevel
 		if n.life != nil && n.life.program != n.program {
 			n.kill()
 		}
 	}
 }
 
-// revive stands for the restart policy of the containers, and for the operator. He empties a volume that the cluster refuses, and all of
+// restartAndRepair stands for the restart policy of the containers, and for the operator. He empties a volume that the cluster refuses, and all of
 // them if the log says that the cluster never began (rule F100), and ends a pause of failover.
-func (m *nemesis) revive() {
+func (m *nemesis) restartAndRepair() {
 	s := m.w.check.newest
 	if slices.ContainsFunc(m.w.nodes, func(n *node) bool { return n.life != nil && n.life.m != nil && n.life.m.View().Rule == "F100" }) {
 		for _, n := range m.w.nodes {
@@ -180,7 +180,7 @@ func (m *nemesis) revive() {
 			m.pause(n, false)
 		}
 	}
-	m.w.after(500*time.Millisecond, m.revive)
+	m.w.after(500*time.Millisecond, m.restartAndRepair)
 }
 
 // Outcome is the result of a run.
@@ -202,15 +202,15 @@ func RunPlan(opt Options, p Plan) (*World, Outcome) {
 	if opt.Mutant == "" && opt.Seed%3 == 0 {
 		w.nodes[opt.Seed/3%uint64(len(w.nodes))].differs = []string{"another image"}
 	}
-	err := w.survive(p)
+	err := w.runRecovering(p)
 	if err != nil {
 		w.note("CHECK", "%v", err)
 	}
 	return w, Outcome{Virtual: w.now, Hash: w.hash, Acked: len(w.check.acks), Admissions: w.check.admissions, Err: err}
 }
 
-// survive calls live, and turns a panic of the code under test into a violation.
-func (w *World) survive(p Plan) (err error) {
+// runRecovering calls runPlan, and turns a panic of the code under test into a violation.
+func (w *World) runRecovering(p Plan) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
 			err = &Violation{"panic", fmt.Sprint(r)}
@@ -219,22 +219,22 @@ func (w *World) survive(p Plan) (err error) {
 			}
 		}
 	}()
-	return w.live(p)
+	return w.runPlan(p)
 }
 
-const healIn = 60 * time.Second
+const recoveryTimeout = 60 * time.Second
 
-func (w *World) live(p Plan) error {
+func (w *World) runPlan(p Plan) error {
 	for _, n := range w.nodes {
 		w.after(w.between(0, 500*time.Millisecond), n.start)
 	}
 	w.faults = p.Noise
 	if !p.Early { // in most runs all nodes have joined before the first fault
-		if err := w.wellIn(healIn); err != nil {
+		if err := w.awaitHealthy(recoveryTimeout); err != nil {
 			return err
 		}
 	} else if w.opt.Founded {
-		if _, err := w.Until(healIn, func() bool { s := w.check.newest; return s != nil && s.Phase == cluster.PhasePromoted }); err != nil {
+		if _, err := w.Until(recoveryTimeout, func() bool { s := w.check.newest; return s != nil && s.Phase == cluster.PhasePromoted }); err != nil {
 			return err
 		}
 	}
@@ -247,17 +247,17 @@ func (w *World) live(p Plan) error {
 	if err := w.Run(11 * time.Second); err != nil { // every node that was asked to stop has stopped by then
 		return err
 	}
-	return w.wellIn(healIn)
+	return w.awaitHealthy(recoveryTimeout)
 }
 
-// wellIn checks that within d the cluster is healthy and serves clients, and stays so for a while.
-func (w *World) wellIn(d time.Duration) error {
+// awaitHealthy checks that within d the cluster is healthy and serves clients, and stays so for a while.
+func (w *World) awaitHealthy(d time.Duration) error {
 	ok, err := w.Until(d, func() bool { return w.Healthy() == "" })
 	if err != nil {
 		return err
 	}
 	if !ok {
-		w.describe()
+		w.traceNodeStates()
 		return &Violation{"liveness", "after " + d.String() + ": " + w.Healthy()}
 	}
 	at := w.now
@@ -267,7 +267,7 @@ func (w *World) wellIn(d time.Duration) error {
 	if w.check.lastAck <= at {
 		return &Violation{"liveness", "healthy, but nothing is acknowledged"}
 	}
-	if w.entry != nil && w.entry.quiet && w.entry.acked <= at {
+	if w.gateway != nil && w.gateway.quiet && w.gateway.acked <= at {
 		return &Violation{"liveness", "healthy, but nothing is acknowledged through the gateway"}
 	}
 	if why := w.Healthy(); why != "" {
@@ -276,8 +276,8 @@ func (w *World) wellIn(d time.Duration) error {
 	return nil
 }
 
-// describe writes the state of every node to the trace.
-func (w *World) describe() {
+// traceNodeStates writes the state of every node to the trace.
+func (w *World) traceNodeStates() {
 	if s := w.check.newest; s != nil {
 		if text, err := json.Marshal(s); err == nil {
 			w.note("state", "at the end: %s", text)
@@ -336,25 +336,25 @@ func Shrink(p Plan, rule string, most int, run func(Plan) error) (Plan, int) {
 	return p, tried
 }
 
-func (m *nemesis) hang(n *node) {
-	n.hold(byPostgres, "postgres")
-	m.later(n.thaw)
+func (m *nemesis) hangPostgres(n *node) {
+	n.stopProcess(byPostgres, "postgres")
+	m.undoLater(n.thaw)
 }
 
-// shut stops the postmaster alone.
-func (m *nemesis) shut(n *node) {
+// stopPostmaster stops the postmaster alone.
+func (m *nemesis) stopPostmaster(n *node) {
 	if l := n.life; l != nil && l.pg != nil && !l.frozen {
-		l.shut()
-		m.later(n.thaw)
+		l.stopPostmaster()
+		m.undoLater(n.thaw)
 	}
 }
 
-func (l *life) shut() {
+func (l *container) stopPostmaster() {
 	l.note("postmaster stopped, sessions go on")
-	l.pg.shut = l.w.now
+	l.pg.postmasterStoppedAt = l.w.now
 }
 
-// Healthy says what is still wrong with the cluster; empty: nothing.
+// Healthy returns what is still wrong with the cluster, or "".
 func (w *World) Healthy() string {
 	s := w.check.newest
 	if s == nil {
@@ -370,7 +370,7 @@ func (w *World) Healthy() string {
 	for _, n := range w.nodes {
 		l := n.life
 		switch {
-		case n.out:
+		case n.nonMember:
 			if l != nil && l.pg != nil {
 				return string(n.name) + " is no member, and runs postgres"
 			}

@@ -25,37 +25,37 @@ const (
 
 // node is a place for containers: it has a name, a volume, and a life while a container runs.
 type node struct {
-	w       *World
-	idx     int
-	name    cluster.NodeName
-	witness bool
-	learner bool
-	vol     *volume
-	old     *volume // what its volume was at the end of an earlier boot
-	life    *life
-	last    *cluster.Report // its last report, for a mutant
-	base    time.Duration   // its clock: base + rate * virtual time
-	rate    float64
-	never   bool               // it may never be primary: its priority is 0
-	differs []string           // how its image differs from the one that made the data
-	program cluster.Program    // of the image from which its next container starts
-	peers   []cluster.NodeName // PGQUORUM_PEERS
-	out     bool               // it is not to be a member now
+	w            *World
+	idx          int
+	name         cluster.NodeName
+	witness      bool
+	learner      bool
+	vol          *volume
+	old          *volume // what its volume was at the end of an earlier boot
+	life         *container
+	lastReport   *cluster.Report // its last report, for a mutant
+	base         time.Duration   // its clock: base + rate * virtual time
+	rate         float64
+	zeroPriority bool               // it may never be primary: its priority is 0
+	differs      []string           // how its image differs from the one that made the data
+	program      cluster.Program    // of the image from which its next container starts
+	peers        []cluster.NodeName // PGQUORUM_PEERS
+	nonMember    bool               // it is not to be a member now
 }
 
 // volume is what survives a container.
 type volume struct {
-	inc     cluster.Incarnation
-	boots   []cluster.Boot // PROTOCOL 1.13
-	promise cluster.Epoch
-	floor   cluster.Position
-	served  bool
-	genesis *cluster.GenesisCopy // nil: it belongs to no cluster yet
-	store   *simStore            // of raft's log; nil: there is none yet
-	pg      *pgDisk
-	beside  *pgDisk // another complete data directory (PROTOCOL 20.7); nil: there is none
-	disk    disk
-	alone   bool // by the last state that it applied, it is a majority by itself
+	inc       cluster.Incarnation
+	boots     []cluster.Boot // PROTOCOL 1.13
+	promise   cluster.Epoch
+	floor     cluster.Position
+	served    bool
+	genesis   *cluster.GenesisCopy // nil: it belongs to no cluster yet
+	store     *simStore            // of raft's log; nil: there is none yet
+	pg        *dataDir
+	alternate *dataDir // another complete data directory (PROTOCOL 20.7); nil: there is none
+	disk      disk
+	alone     bool // by the last state that it applied, it is a majority by itself
 }
 
 func newNode(w *World, i int) *node {
@@ -73,11 +73,11 @@ func newNode(w *World, i int) *node {
 
 func (n *node) newVolume() *volume {
 	inc := cluster.Incarnation(n.w.rng.Uint64()>>1 + 1)
-	return &volume{inc: inc, pg: &pgDisk{kind: cluster.DiskEmpty}, disk: disk{w: n.w}}
+	return &volume{inc: inc, pg: &dataDir{kind: cluster.DiskEmpty}, disk: disk{w: n.w}}
 }
 
-// life is one run of a container: PID 1, its machine, its raft, its Postgres.
-type life struct {
+// container is one run of a container: PID 1, its machine, its raft node and its Postgres.
+type container struct {
 	w       *World
 	n       *node
 	vol     *volume
@@ -89,69 +89,70 @@ type life struct {
 	fsm     fsm.FSM
 	dead    bool
 	frozen  bool          // all processes are stopped
-	held    [3]bool       // the processes of one class are stopped
+	stopped [3]bool       // the processes of one class are stopped
 	thawed  time.Duration // when it was thawed last, and everything that was due had run
 
-	forming  *forming // until there is a machine
-	events   []agent.Event
-	draining bool
-	deferred [3][]func()
-	saving   bool          // a write of raft's log is under way
-	ticked   bool          // raft has a tick that waits for the end of it
-	tickAt   time.Duration // when the machine gets a tick if nothing happens before; zero: at the next beat
-	ticking  bool          // a timer for that runs
-	jobs     map[uint64]*job
-	deadline time.Duration // watchdog, local clock
-	armed    uint64
+	forming     *forming // until there is a machine
+	events      []agent.Event
+	draining    bool
+	deferred    [3][]func()
+	saving      bool          // a write of raft's log is under way
+	ticked      bool          // raft has a tick that waits for the end of it
+	tickAt      time.Duration // when the machine gets a tick if nothing happens before; zero: at the next beat
+	ticking     bool          // a timer for that runs
+	jobs        map[uint64]*job
+	deadline    time.Duration // watchdog, local clock
+	watchdogGen uint64
 
-	up     upstreamFile
-	pg     *postgres
-	pgGen  uint64
-	told   view.Service // what the gateway was told last
-	memory memory
+	upstreamConf upstreamFile
+	pg           *postgres
+	pgGen        uint64
+	lastService  view.Service // what the gateway was told last
+	mutantState  mutantState
 }
 
-// class says which process of a container does something.
-type class int
+// processClass identifies the process of a container that does something.
+type processClass int
 
 const (
-	byAgent class = iota
+	byAgent processClass = iota
 	byPostgres
 	byWatchdog
 )
 
 // justThawed: its PID 1 has not had the time yet to end what it may not do any more (PROTOCOL 15.c).
-func (l *life) justThawed() bool {
+func (l *container) justThawed() bool {
 	return l.n.w.now <= l.thawed+time.Duration(max(l.n.w.busy, 1)*float64(20*time.Millisecond))
 }
 
 // after does something in the container later, unless the container has ended. If it is frozen, that waits until it is thawed.
-func (l *life) after(c class, d time.Duration, fn func()) {
+func (l *container) after(c processClass, d time.Duration, fn func()) {
 	w := l.w
 	w.seq++
-	w.q.push(timed{at: w.now + max(d, 0), seq: w.seq, life: l, class: c, fn: fn})
+	w.q.push(scheduled{at: w.now + max(d, 0), seq: w.seq, life: l, class: c, fn: fn})
 }
 
-func (l *life) now(c class, fn func()) {
+func (l *container) runOrDefer(c processClass, fn func()) {
 	switch {
 	case l.dead:
-	case l.frozen || l.held[c]:
+	case l.frozen || l.stopped[c]:
 		l.deferred[c] = append(l.deferred[c], fn)
 	default:
 		fn()
 	}
 }
 
-func (l *life) local() time.Duration {
+func (l *container) localTime() time.Duration {
 	return l.n.base + time.Duration(float64(l.w.now)*l.n.rate)
 }
 
-func (l *life) untilLocal(t time.Duration) time.Duration {
-	return time.Duration(float64(t-l.local())/l.n.rate) + time.Microsecond
+func (l *container) untilLocal(t time.Duration) time.Duration {
+	return time.Duration(float64(t-l.localTime())/l.n.rate) + time.Microsecond
 }
 
-func (l *life) trace(format string, args ...any) { l.w.trace(string(l.n.name), format, args...) }
-func (l *life) note(format string, args ...any)  { l.w.note(string(l.n.name), format, args...) }
+func (l *container) trace(format string, args ...any) { l.w.trace(string(l.n.name), format, args...) }
+
+func (l *container) note(format string, args ...any) { l.w.note(string(l.n.name), format, args...) }
 
 // start starts a container.
 func (n *node) start() {
@@ -167,7 +168,7 @@ func (n *node) start() {
 		n.old = v.copyOf()
 	}
 	v.boots = cluster.NextBoots(v.boots, n.w.rng.Uint64()>>1+1)
-	l := &life{w: n.w, n: n, vol: v, boot: v.boots[len(v.boots)-1], boots: v.boots, program: n.program, jobs: map[uint64]*job{}, memory: newMemory()}
+	l := &container{w: n.w, n: n, vol: v, boot: v.boots[len(v.boots)-1], boots: v.boots, program: n.program, jobs: map[uint64]*job{}, mutantState: newMutantState()}
 	l.fsm.Program, l.fsm.Changed, l.fsm.Command, l.fsm.Log = l.program, l.stateChanged, l.apply, n.w.log
 	if n.w.stored != nil {
 		l.fsm.Stored = func(c cluster.StoreCommand, e store.Entry, err error) { n.w.stored(l, c, e, err) }
@@ -179,12 +180,12 @@ func (n *node) start() {
 		l.form()
 		return
 	}
-	l.serve()
+	l.startAgent()
 }
 
-// outdated ends a container whose program is too old for the cluster (PROTOCOL 2.5.c). An operator then starts it with the newer
+// exitIfOutdated ends a container whose program is too old for the cluster (PROTOCOL 2.5.c). An operator then starts it with the newer
 // image.
-func (l *life) outdated(err error) bool {
+func (l *container) exitIfOutdated(err error) bool {
 	var e *cluster.OutdatedError
 	if !errors.As(err, &e) {
 		return false
@@ -194,24 +195,24 @@ func (l *life) outdated(err error) bool {
 	}
 	l.note("ends: its program knows level %d, level %d is needed", e.Runs.Level, e.Needs.Level)
 	l.end(false)
-	l.n.program.Level = next
+	l.n.program.Level = nextLevel
 	l.w.after(l.w.between(time.Second, 5*time.Second), l.n.start)
 	return true
 }
 
 func (n *node) priority() int {
-	if n.never {
+	if n.zeroPriority {
 		return 0
 	}
 	return 100
 }
 
-// serve starts the machine and raft in a container whose volume belongs to a cluster.
-func (l *life) serve() {
+// startAgent starts the machine and raft in a container whose volume belongs to a cluster.
+func (l *container) startAgent() {
 	n, v := l.n, l.vol
 	l.m = agent.New(agent.Options{
 		Self: v.inc, Name: n.name, Program: l.program, Boot: l.boot, Boots: l.boots, Witness: n.witness, Learner: n.learner, Priority: n.priority(), Port: pgPort, Degrade: n.w.opt.Degrade,
-		Promise: v.promise, Floor: v.floor, LastServed: v.served || n.w.opt.Mutant == MutantReboot, Watchdog: true, LeaseMS: n.w.leaseMS, StopTimeout: 8 * time.Second, Start: l.local(),
+		Promise: v.promise, Floor: v.floor, LastServed: v.served || n.w.opt.Mutant == MutantReboot, Watchdog: true, LeaseMS: n.w.leaseMS, StopTimeout: 8 * time.Second, Start: l.localTime(),
 	})
 	if err := l.fsm.ReadLog(v.store); err != nil {
 		n.w.check.fail("raft", "%s: %v", n.name, err)
@@ -221,7 +222,7 @@ func (l *life) serve() {
 		ID: uint64(v.inc), Store: v.store, FSM: &l.fsm, Logger: n.w.log,
 		ElectionTicks: electionTicks, HeartbeatTicks: 1, SnapshotEvery: 200, KeepEntries: 100, SendEarly: l.sendRaft,
 	})
-	if l.outdated(err) {
+	if l.exitIfOutdated(err) {
 		return
 	}
 	if err != nil {
@@ -229,8 +230,8 @@ func (l *life) serve() {
 		return
 	}
 	l.core = core
-	if l.program.Level == next {
-		l.after(byAgent, n.w.between(0, time.Second), l.propose)
+	if l.program.Level == nextLevel {
+		l.after(byAgent, n.w.between(0, time.Second), l.proposeNextLevel)
 	}
 	if len(l.events) > 0 {
 		l.draining = true
@@ -245,14 +246,14 @@ func (l *life) serve() {
 }
 
 // end ends a container. planned: on purpose.
-func (l *life) end(planned bool) {
+func (l *container) end(planned bool) {
 	if l.dead {
 		return
 	}
 	if planned && l.pg != nil {
 		l.w.check.fail("6.1", "%s exits on purpose while its postgres runs", l.n.name)
 	}
-	l.pgGone("container ended")
+	l.terminatePostgres("container ended")
 	l.dead = true
 	l.n.life = nil
 	l.note("container ends (planned %v)", planned)
@@ -262,14 +263,14 @@ func (l *life) end(planned bool) {
 		}
 	}
 	if l.vol.pg.working {
-		l.vol.pg.interrupted(l.w)
+		l.vol.pg.interrupt(l.w)
 	}
 	l.w.net.ended(l, planned)
 }
 
 // recover makes this volume the first one of a new cluster (PROTOCOL 9.10).
-func (l *life) recover(s *cluster.State) {
-	l.write("recovery", func() {
+func (l *container) recover(s *cluster.State) {
+	l.writeDurably("recovery", func() {
 		l.vol.genesis, l.vol.store = &cluster.GenesisCopy{ClusterID: s.ClusterID, State: s.Encode()}, nil
 		l.vol.floor = cluster.Position{}
 		l.end(false)
@@ -305,40 +306,40 @@ func (n *node) freeze() {
 func (n *node) thaw() {
 	l := n.life
 	if l != nil && l.pg != nil {
-		l.pg.shut = 0
+		l.pg.postmasterStoppedAt = 0
 	}
-	if l == nil || !l.frozen && l.held == [3]bool{} {
+	if l == nil || !l.frozen && l.stopped == [3]bool{} {
 		return
 	}
 	l.note("thawed")
-	l.frozen, l.held, l.thawed = false, [3]bool{}, n.w.now
+	l.frozen, l.stopped, l.thawed = false, [3]bool{}, n.w.now
 	for c := range l.deferred {
 		todo := l.deferred[c]
 		l.deferred[c] = nil
 		d := n.w.us(0, 4000)
 		for _, fn := range todo {
 			d += n.w.us(0, 5)
-			l.after(class(c), d, fn)
+			l.after(processClass(c), d, fn)
 		}
 		l.thawed = max(l.thawed, n.w.now+d)
 	}
 }
 
-// hold stops one class of a container's processes.
-func (n *node) hold(c class, what string) {
-	if l := n.life; l != nil && !l.frozen && !l.held[c] {
-		l.held[c] = true
+// stopProcess stops one class of a container's processes.
+func (n *node) stopProcess(c processClass, what string) {
+	if l := n.life; l != nil && !l.frozen && !l.stopped[c] {
+		l.stopped[c] = true
 		l.note("%s stopped", what)
 	}
 }
 
 // silent reports whether PID 1 answers nobody.
-func (l *life) silent() bool { return l.frozen || l.held[byAgent] }
+func (l *container) silent() bool { return l.frozen || l.stopped[byAgent] }
 
 // post hands an event to the machine.
-func (l *life) post(e agent.Event) {
+func (l *container) post(e agent.Event) {
 	if l.forming != nil {
-		l.early(e)
+		l.handleWhileForming(e)
 		return
 	}
 	l.events = append(l.events, e)
@@ -348,7 +349,7 @@ func (l *life) post(e agent.Event) {
 	}
 }
 
-func (l *life) drain() {
+func (l *container) drain() {
 	l.draining = false
 	for len(l.events) > 0 && !l.dead {
 		e := l.events[0]
@@ -357,32 +358,32 @@ func (l *life) drain() {
 	}
 }
 
-func (l *life) step(e agent.Event) {
+func (l *container) step(e agent.Event) {
 	m := l.w.opt.Mutant
 	if m != MutantNone {
 		if e = m.event(l, e); l.dead {
 			return
 		}
 	}
-	for _, a := range l.m.Step(l.local(), e) {
+	for _, a := range l.m.Step(l.localTime(), e) {
 		if m != MutantNone {
 			a = m.action(l, a)
 		}
-		l.do(a)
+		l.execute(a)
 		if l.dead {
 			return
 		}
 	}
-	if e := l.w.entry; e != nil && l.told != l.m.Service() {
-		l.told = l.m.Service()
-		e.told(l)
+	if e := l.w.gateway; e != nil && l.lastService != l.m.Service() {
+		l.lastService = l.m.Service()
+		e.onServiceChanged(l)
 	}
 	l.awaitTick()
 	l.w.check.stepped(l)
 }
 
 // awaitTick is the timer of the agent's loop: it runs unless the machine is calm, and each event resets it.
-func (l *life) awaitTick() {
+func (l *container) awaitTick() {
 	if l.tickAt = 0; l.m.Calm() {
 		return
 	}
@@ -392,7 +393,7 @@ func (l *life) awaitTick() {
 	}
 }
 
-func (l *life) startTick() {
+func (l *container) startTick() {
 	l.ticking = true
 	l.after(byAgent, l.tickAt-l.w.now, func() {
 		l.ticking = false
@@ -407,7 +408,7 @@ func (l *life) startTick() {
 }
 
 // beat does what a container does regularly, at rest too.
-func (l *life) beat() {
+func (l *container) beat() {
 	l.after(byAgent, agent.Beat, l.beat)
 	if !l.saving || !l.ticked { // while raft's loop waits for the disk, only one tick waits for it
 		l.core.Tick()
@@ -420,13 +421,13 @@ func (l *life) beat() {
 
 // pumpRaft carries out what raft has ready. Messages and applied entries take effect when raft's write is on disk. Until then
 // raft does nothing else, and a crash may leave a part of the write.
-func (l *life) pumpRaft() {
+func (l *container) pumpRaft() {
 	if l.core == nil || l.saving || !l.core.HasReady() {
 		return
 	}
 	from := len(l.events)
 	out, ok, err := l.core.Ready()
-	if l.outdated(err) {
+	if l.exitIfOutdated(err) {
 		return
 	}
 	if err != nil {
@@ -444,7 +445,7 @@ func (l *life) pumpRaft() {
 	news := slices.Clone(l.events[from:])
 	l.events = l.events[:from]
 	l.saving = true
-	l.written(func() {
+	l.afterLogWrite(func() {
 		l.saving, l.ticked = false, false
 		l.sendRaft(out.Messages)
 		for _, e := range news {
@@ -458,8 +459,8 @@ func (l *life) pumpRaft() {
 	})
 }
 
-// written calls fn when raft's last write is on disk. If there was nothing to write, that is at once.
-func (l *life) written(fn func()) {
+// afterLogWrite calls fn when raft's last write is on disk. If there was nothing to write, that is at once.
+func (l *container) afterLogWrite(fn func()) {
 	if l.vol.store.synced {
 		l.fsync(byAgent, 200, 3000, fn)
 		return
@@ -467,7 +468,7 @@ func (l *life) written(fn func()) {
 	l.after(byAgent, l.w.us(10, 50), fn)
 }
 
-func (l *life) sendRaft(ms []*raftpb.Message) {
+func (l *container) sendRaft(ms []*raftpb.Message) {
 	for _, m := range ms {
 		if b, err := raft.Encode(l.clusterID(), m); err == nil {
 			l.w.net.send(l, cluster.Incarnation(m.GetTo()), frame{raft: b})
@@ -476,7 +477,7 @@ func (l *life) sendRaft(ms []*raftpb.Message) {
 }
 
 // clusterID is empty until the volume belongs to a cluster.
-func (l *life) clusterID() string {
+func (l *container) clusterID() string {
 	if g := l.vol.genesis; g != nil {
 		return g.ClusterID
 	}

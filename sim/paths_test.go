@@ -53,7 +53,7 @@ func failures() []path {
 			w.after(time.Second, p.start)
 		}},
 		{"crash of postgres", 3, 0, 1, 600 * time.Millisecond, func(_ *World, p *node) {
-			p.life.pgGone("crashed")
+			p.life.terminatePostgres("crashed")
 			p.life.post(agent.Exited{Why: "crashed"})
 		}},
 		// A client waits up to 3 s for an answer, which may be most of the gap.

@@ -44,7 +44,7 @@ func TestCatchUp(t *testing.T) {
 	for seed := uint64(1); seed <= 8; seed++ {
 		w := newWorld(t, Options{Seed: seed, Data: 3, Clients: 4})
 		never := w.nodes[2]
-		never.never = true
+		never.zeroPriority = true
 		w.startAll()
 		healthy(t, w, 30*time.Second)
 		if err := w.Run(3 * time.Second); err != nil {
@@ -104,7 +104,7 @@ func TestOtherVersions(t *testing.T) {
 		}
 		serves(same, p)
 		w.net.heal()
-		p.never = true
+		p.zeroPriority = true
 		p.start()
 		healthy(t, w, 30*time.Second)
 		serves(odd, same)

@@ -13,20 +13,20 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// rec is a record of write-ahead log. If two histories have the same uid at the same place, they are equal up to there.
-type rec struct {
+// walRecord is a record of write-ahead log. If two histories have the same uid at the same place, they are equal up to there.
+type walRecord struct {
 	tl  cluster.Timeline
 	end cluster.LSN
 	uid uint64
 	id  uint64 // of a client's transaction; zero: another record
 }
 
-// pgDisk is a data directory.
-type pgDisk struct {
+// dataDir is a data directory.
+type dataDir struct {
 	kind       cluster.DiskKind
 	system     cluster.SystemID
 	major      int
-	recs       []rec
+	recs       []walRecord
 	flushed    int // how many are on disk
 	controlTL  cluster.Timeline
 	highest    cluster.Timeline
@@ -36,22 +36,22 @@ type pgDisk struct {
 	viewTL     cluster.Timeline // what pg_stat_wal_receiver last said (S0.8)
 	removed    int              // WAL before this record was removed
 	stubsBelow cluster.Timeline // all timelines below this one have a history file, or a stub in its place
-	bare       bool             // a start does not make these stubs
+	noStubs    bool             // a start does not make these stubs
 }
 
-func (d *pgDisk) interrupted(w *World) {
+func (d *dataDir) interrupt(w *World) {
 	if w.opt.Mutant == MutantMarker { // some files are new, some are old, and nobody notices
 		d.recs = d.recs[:w.rng.IntN(len(d.recs)+1)]
 		d.flushed, d.working = len(d.recs), false
 		return
 	}
-	*d = pgDisk{kind: cluster.DiskInterrupted}
+	*d = dataDir{kind: cluster.DiskInterrupted}
 }
 
 // end is the position of the last record on disk.
-func (d *pgDisk) end() cluster.Position { return d.posAt(d.flushed) }
+func (d *dataDir) end() cluster.Position { return d.posAt(d.flushed) }
 
-func (d *pgDisk) posAt(n int) cluster.Position {
+func (d *dataDir) posAt(n int) cluster.Position {
 	if n == 0 {
 		return cluster.Position{}
 	}
@@ -60,7 +60,7 @@ func (d *pgDisk) posAt(n int) cluster.Position {
 }
 
 // history is what the history file of the newest timeline says.
-func (d *pgDisk) history() cluster.History {
+func (d *dataDir) history() cluster.History {
 	var h cluster.History
 	for i := 1; i < len(d.recs); i++ {
 		if was := d.recs[i-1]; was.tl != d.recs[i].tl {
@@ -70,9 +70,9 @@ func (d *pgDisk) history() cluster.History {
 	return h
 }
 
-// reach is how far recovery gets: from the timeline in the control file it tries one number after the other, and stops at the first
+// recoveryLimit is how far recovery gets: from the timeline in the control file it tries one number after the other, and stops at the first
 // that has no history file.
-func (d *pgDisk) reach() int {
+func (d *dataDir) recoveryLimit() int {
 	tl := d.controlTL
 	for i, r := range d.recs {
 		if r.tl > tl+1 && r.tl > d.stubsBelow {
@@ -84,7 +84,7 @@ func (d *pgDisk) reach() int {
 }
 
 // crash loses what was not flushed, or a part of it.
-func (d *pgDisk) crash(w *World) {
+func (d *dataDir) crash(w *World) {
 	if n := len(d.recs) - d.flushed; n > 0 {
 		d.recs = d.recs[:d.flushed+w.rng.IntN(n+1)]
 		d.flushed = len(d.recs)
@@ -100,8 +100,8 @@ type upstreamFile struct {
 // postgres is a running postmaster and its children.
 type postgres struct {
 	w    *World
-	l    *life
-	d    *pgDisk
+	l    *container
+	d    *dataDir
 	rw   bool
 	gate bool // open
 	dead bool
@@ -109,31 +109,31 @@ type postgres struct {
 	// refuses: clients' transactions are read-only
 	refuses bool
 	// orphaned: the postmaster is dead, its backends live on (PROTOCOL 4.5.b)
-	orphaned bool
-	mute     time.Duration // how long it has not answered the observer
-	shut     time.Duration // since when its postmaster has been stopped: nobody new gets a session or a stream; zero: it is not
+	orphaned            bool
+	unresponsiveFor     time.Duration // how long it has not answered the observer
+	postmasterStoppedAt time.Duration // since when its postmaster has been stopped: nobody new gets a session or a stream; zero: it is not
 
-	names    []string
-	k        int
-	async    bool
-	armed    bool // the flag that makes commits wait: set by the checkpointer (S0.5)
-	senders  []*stream
-	recv     *stream
-	child    *stream // a child of the postmaster that will be the WAL receiver: it has no title yet (PROTOCOL 5.2.b)
-	replayed int     // records
-	reach    int     // records up to the end that recovery knows of
-	unread   int     // the record that a promotion cannot read, and takes for the end of WAL; zero: none
-	paused   bool    // replay is paused (S0.2): it asks for no WAL, not even when it has replayed everything
-	reader   bool    // a query keeps replay from going on (S0.11)
-	asked    bool    // pg_promote() was called, and waits for that query
-	unasked  bool    // somebody promoted it by hand
-	busy     bool    // its checkpointer is in a long checkpoint
-	rounds   int     // checkpoints since the list of synchronous standbys was read
-	waiting  []*commit
-	flushing bool
-	epoch    cluster.Epoch // as which it was promoted or started; for the checkers
-	progress time.Duration
-	began    rec // the first record that it wrote itself: R of PROTOCOL 5.7.c
+	names              []string
+	k                  int
+	async              bool
+	syncRepActive      bool // the flag that makes commits wait: set by the checkpointer (S0.5)
+	senders            []*stream
+	recv               *stream
+	child              *stream // a child of the postmaster that will be the WAL receiver: it has no title yet (PROTOCOL 5.2.b)
+	replayed           int     // records
+	recoveryLimit      int     // records up to the end that recovery knows of
+	unread             int     // the record that a promotion cannot read, and takes for the end of WAL; zero: none
+	paused             bool    // replay is paused (S0.2): it asks for no WAL, not even when it has replayed everything
+	reader             bool    // a query keeps replay from going on (S0.11)
+	promoteRequested   bool    // pg_promote() was called, and waits for that query
+	promotedExternally bool    // somebody promoted it by hand
+	busy               bool    // its checkpointer is in a long checkpoint
+	rounds             int     // checkpoints since the list of synchronous standbys was read
+	waiting            []*commit
+	flushing           bool
+	epoch              cluster.Epoch // as which it was promoted or started; for the checkers
+	progress           time.Duration
+	began              walRecord // the first record that it wrote itself: R of PROTOCOL 5.7.c
 }
 
 // commit is a transaction that waits for standbys.
@@ -145,10 +145,10 @@ type commit struct {
 	done func(acked bool)
 }
 
-func (l *life) pgStart(rw bool) *postgres {
-	p := &postgres{w: l.w, l: l, d: l.vol.pg, rw: rw, progress: l.w.now, armed: !rw} // a standby lists a name that is nobody's
-	p.reach = p.d.reach()
-	p.replayed = min(len(p.d.recs), p.reach)
+func (l *container) pgStart(rw bool) *postgres {
+	p := &postgres{w: l.w, l: l, d: l.vol.pg, rw: rw, progress: l.w.now, syncRepActive: !rw} // a standby lists a name that is nobody's
+	p.recoveryLimit = p.d.recoveryLimit()
+	p.replayed = min(len(p.d.recs), p.recoveryLimit)
 	p.d.crashed = true
 	p.d.viewTL = 0 // it was in shared memory
 	l.pg = p
@@ -159,8 +159,8 @@ func (l *life) pgStart(rw bool) *postgres {
 	return p
 }
 
-// pgGone ends every process of Postgres at once.
-func (l *life) pgGone(why string) {
+// terminatePostgres ends every process of Postgres at once.
+func (l *container) terminatePostgres(why string) {
 	p := l.pg
 	if p == nil {
 		return
@@ -183,21 +183,21 @@ func (l *life) pgGone(why string) {
 }
 
 // write appends a record, which is flushed soon.
-func (p *postgres) write(tl cluster.Timeline, id uint64) rec {
+func (p *postgres) write(tl cluster.Timeline, id uint64) walRecord {
 	var end cluster.LSN = 0x1000000
 	if n := len(p.d.recs); n > 0 {
 		end = p.d.recs[n-1].end
 	}
-	return p.add(rec{tl: tl, end: end + cluster.LSN(100+p.w.rng.IntN(4000)), uid: p.w.nextUID(), id: id})
+	return p.add(walRecord{tl: tl, end: end + cluster.LSN(100+p.w.rng.IntN(4000)), uid: p.w.nextUID(), id: id})
 }
 
 // switchWAL is pg_switch_wal(): its record counts to the end of the segment (E55).
-func (p *postgres) switchWAL() rec {
-	r := rec{tl: p.timeline(), end: p.d.posAt(len(p.d.recs)).LSN&^(walSegment-1) + walSegment, uid: p.w.nextUID()}
+func (p *postgres) switchWAL() walRecord {
+	r := walRecord{tl: p.timeline(), end: p.d.posAt(len(p.d.recs)).LSN&^(walSegment-1) + walSegment, uid: p.w.nextUID()}
 	return p.add(r)
 }
 
-func (p *postgres) add(r rec) rec {
+func (p *postgres) add(r walRecord) walRecord {
 	p.d.recs = append(p.d.recs, r)
 	p.flush()
 	return r
@@ -206,7 +206,7 @@ func (p *postgres) add(r rec) rec {
 // replay applies what is flushed, unless something blocks it.
 func (p *postgres) replay() {
 	if !p.paused && !p.reader || p.rw {
-		p.replayed = min(p.d.flushed, p.reach)
+		p.replayed = min(p.d.flushed, p.recoveryLimit)
 	}
 }
 
@@ -214,19 +214,19 @@ func (p *postgres) replay() {
 func (p *postgres) unblock() {
 	p.paused, p.reader = false, false
 	p.replay()
-	if p.asked {
-		p.promoteUnasked()
+	if p.promoteRequested {
+		p.promoteExternally()
 	}
 }
 
 // pgExits ends Postgres unasked.
-func (l *life) pgExits(why string) {
-	l.pgGone(why)
-	l.tellExit(l.w.us(100, 3000), why)
+func (l *container) pgExits(why string) {
+	l.terminatePostgres(why)
+	l.notifyExit(l.w.us(100, 3000), why)
 }
 
-// tellExit tells the machine that Postgres has ended, unless the next one runs already.
-func (l *life) tellExit(d time.Duration, why string) {
+// notifyExit tells the machine that Postgres has ended, unless the next one runs already.
+func (l *container) notifyExit(d time.Duration, why string) {
 	gen := l.pgGen
 	l.after(byAgent, d, func() {
 		if gen == l.pgGen {
@@ -277,7 +277,7 @@ func (p *postgres) commit(id uint64, done func(acked bool)) bool {
 		return false
 	}
 	r := p.write(p.timeline(), id)
-	p.waiting = append(p.waiting, &commit{id: id, lsn: r.end, n: len(p.d.recs), free: !p.armed || p.async, done: done})
+	p.waiting = append(p.waiting, &commit{id: id, lsn: r.end, n: len(p.d.recs), free: !p.syncRepActive || p.async, done: done})
 	return true
 }
 
@@ -315,7 +315,7 @@ func (p *postgres) acks(lsn cluster.LSN) int {
 func (p *postgres) checkpoint() {
 	p.d.controlTL = p.write(p.timeline(), 0).tl
 	p.rounds++
-	p.armed = p.k > 0 && (p.armed || p.rounds > 1)
+	p.syncRepActive = p.k > 0 && (p.syncRepActive || p.rounds > 1)
 }
 
 // maybeCheckpoint begins the checkpoint that Postgres makes by itself after a promotion.
@@ -331,9 +331,9 @@ func (p *postgres) maybeCheckpoint() {
 	})
 }
 
-// lastRecord begins a fast shutdown.
-func (p *postgres) lastRecord() cluster.LSN {
-	p.endSessions()
+// beginFastShutdown begins a fast shutdown.
+func (p *postgres) beginFastShutdown() cluster.LSN {
+	p.terminateSessions()
 	p.stop = true
 	if !p.rw {
 		return 0
@@ -348,8 +348,8 @@ func (p *postgres) drained(last cluster.LSN) bool {
 	return !slices.ContainsFunc(p.senders, func(s *stream) bool { return s.acked < last })
 }
 
-// endSessions ends the clients' sessions, as closing the gate does.
-func (p *postgres) endSessions() {
+// terminateSessions ends the clients' sessions, as closing the gate does.
+func (p *postgres) terminateSessions() {
 	p.gate = false
 	p.waiting = slices.DeleteFunc(p.waiting, func(c *commit) bool {
 		if c.id != 0 {
@@ -374,7 +374,7 @@ func (p *postgres) promote(tl cluster.Timeline, elected cluster.Position, e clus
 		p.recv.close()
 	}
 	p.d.flushed = len(p.d.recs)
-	if end := p.d.posAt(min(len(p.d.recs), p.reach)); end != elected {
+	if end := p.d.posAt(min(len(p.d.recs), p.recoveryLimit)); end != elected {
 		return agent.Result{}, fmt.Errorf("switched at %s, elected at %s", end, elected)
 	}
 	if p.unread > 0 {
@@ -392,20 +392,20 @@ func (p *postgres) promote(tl cluster.Timeline, elected cluster.Position, e clus
 	return agent.Result{Switch: elected.LSN, NextXID: 1000, Flush: r.end}, nil
 }
 
-// promoteUnasked is a pg_promote() that somebody called. Postgres itself chooses the next free timeline. A paused replay goes on for
+// promoteExternally is a pg_promote() that somebody called. Postgres itself chooses the next free timeline. A paused replay goes on for
 // this, but one that waits for a query does not (S0.11).
-func (p *postgres) promoteUnasked() {
+func (p *postgres) promoteExternally() {
 	if p.rw || p.dead {
 		return
 	}
 	p.paused = false
-	if p.asked = p.reader; p.asked {
+	if p.promoteRequested = p.reader; p.promoteRequested {
 		return
 	}
 	end := p.d.posAt(len(p.d.recs))
 	tl := max(end.Timeline+1, p.d.stubsBelow)
 	p.l.note("promoted by somebody, unasked, onto timeline %d", tl)
-	p.unasked = true
+	p.promotedExternally = true
 	p.replay()
 	_, _ = p.promote(tl, end, p.epoch)
 	p.maybeCheckpoint()
@@ -413,7 +413,7 @@ func (p *postgres) promoteUnasked() {
 
 // facts returns what the observer sees.
 func (p *postgres) facts() agent.Facts {
-	f := agent.Facts{Running: true, Shut: p.shutFor(), Image: newMajor, Data: p.d.major, ReadWrite: p.rw, Replay: p.d.posAt(p.replayed).LSN, Position: p.d.end()}
+	f := agent.Facts{Running: true, Shut: p.postmasterStoppedFor(), Image: newMajor, Data: p.d.major, ReadWrite: p.rw, Replay: p.d.posAt(p.replayed).LSN, Position: p.d.end()}
 	f.Backlog = uint64(f.Position.LSN - f.Replay)
 	if !p.rw {
 		f.Streaming = p.recv != nil
@@ -429,29 +429,29 @@ func (p *postgres) facts() agent.Facts {
 	return f
 }
 
-func (p *postgres) shutFor() time.Duration {
-	if p.shut == 0 {
+func (p *postgres) postmasterStoppedFor() time.Duration {
+	if p.postmasterStoppedAt == 0 {
 		return 0
 	}
-	return p.w.now - p.shut
+	return p.w.now - p.postmasterStoppedAt
 }
 
 // observe imitates the observer of the real node.
-func (l *life) observe() {
+func (l *container) observe() {
 	on, every := l.m.Watching()
-	if on && l.pg != nil && l.held[byPostgres] { // the observer gives up after a second
+	if on && l.pg != nil && l.stopped[byPostgres] { // the observer gives up after a second
 		p := l.pg
 		l.after(byAgent, time.Second, func() {
-			if l.pg == p && l.held[byPostgres] {
-				p.mute += time.Second
-				l.post(agent.Unanswered{For: p.mute})
+			if l.pg == p && l.stopped[byPostgres] {
+				p.unresponsiveFor += time.Second
+				l.post(agent.Unanswered{For: p.unresponsiveFor})
 			}
 			l.observe()
 		})
 		return
 	}
 	if on && l.pg != nil {
-		l.pg.mute = 0
+		l.pg.unresponsiveFor = 0
 		f := l.pg.facts()
 		l.after(byAgent, l.w.us(200, 3000), func() { l.post(agent.Observed{PG: f}) })
 	}
@@ -461,27 +461,27 @@ func (l *life) observe() {
 	l.after(byAgent, every, l.observe)
 }
 
-// extend moves the watchdog's deadline.
-func (l *life) extend(at time.Duration) {
+// setWatchdogDeadline moves the watchdog's deadline.
+func (l *container) setWatchdogDeadline(at time.Duration) {
 	l.deadline = at
-	l.armed++
-	gen := l.armed
+	l.watchdogGen++
+	gen := l.watchdogGen
 	if at == 0 {
 		return
 	}
-	l.after(byWatchdog, max(0, l.untilLocal(at)), func() { l.bark(gen) })
+	l.after(byWatchdog, max(0, l.untilLocal(at)), func() { l.fireWatchdog(gen) })
 }
 
-func (l *life) bark(gen uint64) {
-	if gen != l.armed || l.deadline == 0 || l.w.opt.Mutant == MutantNoKill || l.w.opt.Mutant == MutantWatchdog {
+func (l *container) fireWatchdog(gen uint64) {
+	if gen != l.watchdogGen || l.deadline == 0 || l.w.opt.Mutant == MutantNoKill || l.w.opt.Mutant == MutantWatchdog {
 		return
 	}
-	if l.local() < l.deadline {
-		l.after(byWatchdog, l.untilLocal(l.deadline), func() { l.bark(gen) })
+	if l.localTime() < l.deadline {
+		l.after(byWatchdog, l.untilLocal(l.deadline), func() { l.fireWatchdog(gen) })
 		return
 	}
 	if l.pg != nil {
-		l.pgGone("watchdog")
-		l.tellExit(l.w.us(1000, 40000), "killed by the watchdog")
+		l.terminatePostgres("watchdog")
+		l.notifyExit(l.w.us(1000, 40000), "killed by the watchdog")
 	}
 }

@@ -56,7 +56,7 @@ func (s *scenarioWorld) Stop(_ context.Context, nodes ...string) error {
 		return err
 	}
 	for _, l := range ls {
-		l.post2(agent.StopAsked{})
+		l.postIfRunning(agent.StopAsked{})
 	}
 	err = s.within(10*time.Second, func() string {
 		for _, l := range ls {
@@ -110,13 +110,13 @@ func (s *scenarioWorld) Freeze(_ context.Context, part, name string) error {
 	case part == "container":
 		l.n.freeze()
 	case part == "init":
-		l.n.hold(byAgent, "PID 1")
+		l.n.stopProcess(byAgent, "PID 1")
 	case l.pg == nil:
 		return fmt.Errorf("%s runs no postgres", name)
 	case part == "postmaster":
-		l.shut()
+		l.stopPostmaster()
 	default:
-		l.n.hold(byPostgres, "postgres")
+		l.n.stopProcess(byPostgres, "postgres")
 	}
 	return nil
 }
@@ -267,7 +267,7 @@ func (s *scenarioWorld) Promote(_ context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	p.promoteUnasked()
+	p.promoteExternally()
 	if !p.rw {
 		return fmt.Errorf("%s was not promoted", name)
 	}
@@ -286,7 +286,7 @@ func (s *scenarioWorld) Switchover(ctx context.Context, to string) error {
 	}
 	order := func() {
 		s.answer = ""
-		p.life.post2(agent.Requested{Request: cluster.Request{ID: s.nextUID(), Op: "switchover", Target: cluster.NodeName(to)}})
+		p.life.postIfRunning(agent.Requested{Request: cluster.Request{ID: s.nextUID(), Op: "switchover", Target: cluster.NodeName(to)}})
 	}
 	order()
 	return s.until(func() string {

@@ -12,8 +12,8 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/scenario"
 )
 
-// strike is a step that waits for its moment.
-type strike struct {
+// pendingStrike is a step that waits for its moment.
+type pendingStrike struct {
 	moment string
 	do     func() error
 }
@@ -25,14 +25,14 @@ const (
 
 // At implements scenario.Faults.
 func (s *scenarioWorld) At(ctx context.Context, moment string, do func(context.Context) error) error {
-	s.strikes = append(s.strikes, strike{moment, func() error { return do(ctx) }})
+	s.strikes = append(s.strikes, pendingStrike{moment, func() error { return do(ctx) }})
 	return nil
 }
 
 // strike takes the steps whose moment has come. One that cannot be taken any more, because its node is down, is missed.
 func (s *scenarioWorld) strike() error {
 	for {
-		i := slices.IndexFunc(s.strikes, func(x strike) bool { return s.is(x.moment) })
+		i := slices.IndexFunc(s.strikes, func(x pendingStrike) bool { return s.is(x.moment) })
 		if i < 0 {
 			return nil
 		}

@@ -20,8 +20,8 @@ import (
 const (
 	scenarioDir = "../e2e/scenarios"
 	controlDir  = "../e2e/scenarios/controls"
-	// catchIn is the number of runs within which a mutant has to make a scenario fail.
-	catchIn = 60
+	// maxCatchRuns is the number of runs within which a mutant has to make a scenario fail.
+	maxCatchRuns = 60
 )
 
 func loadScenarios(t *testing.T, dir string) []*scenario.Scenario {
@@ -78,7 +78,7 @@ func playScenario(t *testing.T, s *scenario.Scenario, seed uint64, m Mutant) (w 
 	}()
 	w.leaseMS = lease.Milliseconds()
 	for _, n := range w.nodes {
-		n.never = never[string(n.name)]
+		n.zeroPriority = never[string(n.name)]
 	}
 	w.startAll()
 	sw := newScenarioWorld(w, s.Noise)
@@ -161,14 +161,14 @@ func TestScenariosCatch(t *testing.T) {
 				if m == MutantNone || !knownMutant(m) {
 					t.Fatalf("%s: catches %s: there is no such mutant: sim/mutant.go lists them", s.File, name)
 				}
-				for seed := start; seed < start+catchIn; seed++ {
+				for seed := start; seed < start+maxCatchRuns; seed++ {
 					if _, err := playScenario(t, s, seed, m); err != nil {
 						line, _, _ := strings.Cut(err.Error(), "\n")
 						t.Logf("caught in run %d: %s", seed-start+1, line)
 						return
 					}
 				}
-				t.Errorf("%s does not catch %q in %d runs from seed %d", s.File, name, catchIn, start)
+				t.Errorf("%s does not catch %q in %d runs from seed %d", s.File, name, maxCatchRuns, start)
 			})
 		}
 	}

@@ -27,12 +27,12 @@ type scenarioWorld struct {
 	answer string // what the last refused order was told
 	saved  map[string]*volume
 
-	strikes []strike
+	strikes []pendingStrike
 	missed  []string
 }
 
 const (
-	waitLimit = healIn
+	waitLimit = recoveryTimeout
 	slice     = time.Millisecond
 )
 
@@ -85,7 +85,7 @@ func (s *scenarioWorld) within(limit time.Duration, missing func() string) error
 			return nil
 		}
 		if s.now >= end {
-			s.describe()
+			s.traceNodeStates()
 			return fmt.Errorf("after %s: %s", limit, why)
 		}
 		if err := s.run(slice); err != nil {
@@ -94,7 +94,7 @@ func (s *scenarioWorld) within(limit time.Duration, missing func() string) error
 	}
 }
 
-func (s *scenarioWorld) up(name string) (*life, error) {
+func (s *scenarioWorld) up(name string) (*container, error) {
 	if l := s.nodeNamed(name).life; l != nil {
 		return l, nil
 	}
@@ -102,8 +102,8 @@ func (s *scenarioWorld) up(name string) (*life, error) {
 }
 
 // these returns the containers that run on some nodes; without names, on all.
-func (s *scenarioWorld) these(names []string) ([]*life, error) {
-	var ls []*life
+func (s *scenarioWorld) these(names []string) ([]*container, error) {
+	var ls []*container
 	for _, name := range names {
 		l, err := s.up(name)
 		if err != nil {
@@ -194,8 +194,8 @@ func (s *scenarioWorld) Outage(context.Context) (time.Duration, bool, error) {
 	return max(s.gap, s.now-s.last), true, nil
 }
 
-// known is how long a cluster has to be healthy until its leader knows it.
-const known = 300 * time.Millisecond
+// leaderAwareDelay is how long a cluster has to be healthy until its leader knows it.
+const leaderAwareDelay = 300 * time.Millisecond
 
 // Redundant implements scenario.Waits.
 func (s *scenarioWorld) Redundant(context.Context) error {
@@ -205,7 +205,7 @@ func (s *scenarioWorld) Redundant(context.Context) error {
 		switch {
 		case why != "":
 			since = s.now
-		case s.now < since+known:
+		case s.now < since+leaderAwareDelay:
 			return "not heard of yet"
 		}
 		return why
@@ -271,7 +271,7 @@ func (s *scenarioWorld) Ahead(_ context.Context, node string, bytes uint64) erro
 }
 
 // shared returns the end of the WAL that two directories have in common.
-func (d *pgDisk) shared(o *pgDisk) cluster.LSN {
+func (d *dataDir) shared(o *dataDir) cluster.LSN {
 	for i := min(d.flushed, len(o.recs)); i > 0; i-- {
 		if d.recs[i-1].uid == o.recs[i-1].uid {
 			return d.recs[i-1].end
@@ -392,10 +392,10 @@ func (s *scenarioWorld) Pass(_ context.Context, d time.Duration) error { return 
 
 // Strike implements scenario.Faults.
 func (s *scenarioWorld) Strike(_ context.Context, kind, node string, primary bool, seed uint64) error {
-	if !slices.ContainsFunc(kindsOfFaults, func(k kindOfFault) bool { return k.name == kind }) {
+	if !slices.ContainsFunc(faultKinds, func(k faultKind) bool { return k.name == kind }) {
 		return errors.New("there is no such kind of fault: sim/faults.go lists them")
 	}
-	s.m.strike(Fault{Kind: kind, Node: s.nodeNamed(node).idx, Primary: primary, Seed: seed})
+	s.m.inject(Fault{Kind: kind, Node: s.nodeNamed(node).idx, Primary: primary, Seed: seed})
 	return nil
 }
 

@@ -9,8 +9,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// crowded is a cluster whose disks are all full, and whose primary is killed.
-func crowded(t *testing.T, change func(*node)) (w *World, primary *node) {
+// newFullDiskWorld is a cluster whose disks are all full, and whose primary is killed.
+func newFullDiskWorld(t *testing.T, change func(*node)) (w *World, primary *node) {
 	t.Helper()
 	w = newWorld(t, Options{Seed: 7, Data: 3, Clients: 3})
 	w.startAll()
@@ -28,7 +28,7 @@ func crowded(t *testing.T, change func(*node)) (w *World, primary *node) {
 	}
 	primary = w.serving()
 	for _, n := range w.nodes {
-		n.vol.disk.crowd(0, time.Hour)
+		n.vol.disk.limitFreeSpace(0, time.Hour)
 		change(n)
 	}
 	if err := w.Run(2 * time.Second); err != nil { // until every node knows of the full disks
@@ -41,7 +41,7 @@ func crowded(t *testing.T, change func(*node)) (w *World, primary *node) {
 // TestPromotionOnAFullDisk: with its ballast a node whose disk is full takes over, and with its own another one follows, so that clients are let
 // in. They may only read until there is room, and then the ballast is made again (PROTOCOL 5.6.a, 12.5, 12.11).
 func TestPromotionOnAFullDisk(t *testing.T) {
-	w, old := crowded(t, func(*node) {})
+	w, old := newFullDiskWorld(t, func(*node) {})
 	ok, err := w.Until(3*time.Second, func() bool { n := w.serving(); return n != nil && n.life.pg.refuses })
 	if err != nil || !ok {
 		t.Fatalf("no failover: %v\n%s", err, w.Tail())
@@ -65,7 +65,7 @@ func TestPromotionOnAFullDisk(t *testing.T) {
 
 // TestNobodyHasRoom: without a ballast nobody on a full disk is elected, and the first that has room is (PROTOCOL 5.4.d).
 func TestNobodyHasRoom(t *testing.T) {
-	w, old := crowded(t, func(n *node) {
+	w, old := newFullDiskWorld(t, func(n *node) {
 		n.vol.disk.ballast = false // as if its volume were too small for one
 	})
 	was := w.check.newest.Epoch().Epoch

@@ -20,7 +20,8 @@ type storeDisk struct {
 }
 
 func (d storeDisk) Open() (raft.LogStore, error) { return d.simStore, nil }
-func (d storeDisk) Crash(saving bool) error      { return d.crashed(d.simStore, saving) }
+
+func (d storeDisk) Crash(saving bool) error { return d.crashed(d.simStore, saving) }
 
 // TestStore: what raft/storetest says of every log store is true of the simulated one: its unsynced commit index may be
 // lost at a crash, and the write under way torn.
@@ -46,7 +47,7 @@ func TestStoreControl(t *testing.T) {
 				return err
 			}
 			if high, _ := s.LastIndex(); high > snap.GetMetadata().GetIndex() {
-				s.last = save{state: s.durable}
+				s.last = pendingWrite{state: s.durable}
 				if s.last.ents, err = s.Entries(high, high+1, 1<<30); err == nil {
 					_, err = s.tear(snap, 0)
 				}

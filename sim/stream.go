@@ -36,8 +36,8 @@ func (p *postgres) receiverLoop() {
 		return
 	}
 	p.l.after(byPostgres, p.w.us(5000, 15000), p.receiverLoop)
-	if p.recv == nil && p.child == nil && p.l.up.host != "" && p.asksForWAL() {
-		c := &stream{w: p.w, down: p, app: p.l.up.app, host: p.l.up.host} // what the file says when it is born
+	if p.recv == nil && p.child == nil && p.l.upstreamConf.host != "" && p.asksForWAL() {
+		c := &stream{w: p.w, down: p, app: p.l.upstreamConf.app, host: p.l.upstreamConf.host} // what the file says when it is born
 		p.child = c
 		p.l.after(byPostgres, p.w.us(100, 4000), func() {
 			if p.child == c {
@@ -52,9 +52,9 @@ func (p *postgres) receiverLoop() {
 func (p *postgres) asksForWAL() bool { return !p.paused && p.replayed == len(p.d.recs) }
 
 // upstream is the Postgres at the other end of a name, if packets get there.
-func (l *life) upstream(host string) *postgres {
+func (l *container) upstream(host string) *postgres {
 	o := l.w.nodeNamed(host)
-	if o == nil || o.life == nil || o.life.pg == nil || o.life.frozen || o.life.held[byPostgres] ||
+	if o == nil || o.life == nil || o.life.pg == nil || o.life.frozen || o.life.stopped[byPostgres] ||
 		l.w.net.cutPG[o.idx][l.n.idx] || l.w.net.cutPG[l.n.idx][o.idx] {
 		return nil
 	}
@@ -64,13 +64,13 @@ func (l *life) upstream(host string) *postgres {
 func (p *postgres) connect(s *stream) {
 	u := p.l.upstream(s.host)
 	s.slot = cluster.SlotName(p.l.vol.inc)
-	if p.dead || p.rw || p.recv != nil || u == nil || u == p || u.stop || u.shut != 0 || p.shut != 0 || slices.ContainsFunc(u.senders, func(o *stream) bool { return o.slot == s.slot }) {
+	if p.dead || p.rw || p.recv != nil || u == nil || u == p || u.stop || u.postmasterStoppedAt != 0 || p.postmasterStoppedAt != 0 || slices.ContainsFunc(u.senders, func(o *stream) bool { return o.slot == s.slot }) {
 		return
 	}
 	s.up = u
 	mine, theirs := p.d.recs, u.d.recs[:u.d.flushed]
 	if n := len(mine); n > len(theirs) || n > 0 && mine[n-1].uid != theirs[n-1].uid {
-		if u.d.system != p.d.system || !u.d.serves(p.d.end()) {
+		if u.d.system != p.d.system || !u.d.acceptsReceiverAt(p.d.end()) {
 			return
 		}
 		s.diverged = true
@@ -79,7 +79,7 @@ func (p *postgres) connect(s *stream) {
 	if len(mine) < u.d.removed {
 		return // refused: the requested WAL segment has already been removed
 	}
-	p.learns(u.timeline())
+	p.fetchHistoryFiles(u.timeline())
 	p.recv = s
 	u.senders = append(u.senders, s)
 	p.l.note("streams from %s as %s at %s", s.host, s.app, p.d.end())
@@ -98,17 +98,17 @@ func (p *postgres) connect(s *stream) {
 	s.watch()
 }
 
-// learns copies the history files that a WAL receiver fetches: all up to its upstream's timeline, stubs too.
-func (p *postgres) learns(tl cluster.Timeline) {
+// fetchHistoryFiles copies the history files that a WAL receiver fetches: all up to its upstream's timeline, stubs too.
+func (p *postgres) fetchHistoryFiles(tl cluster.Timeline) {
 	p.d.stubsBelow = max(p.d.stubsBelow, tl+1)
-	p.reach = math.MaxInt
+	p.recoveryLimit = math.MaxInt
 	p.replay()
 }
 
-// serves reports whether a WAL sender accepts a receiver with that position. The sender checks only whether the start of the
+// acceptsReceiverAt reports whether a WAL sender accepts a receiver with that position. The sender checks only whether the start of the
 // receiver's segment is in its own history. So it also accepts a receiver that has diverged within that segment, ahead of the
 // sender or behind (S0.1).
-func (d *pgDisk) serves(p cluster.Position) bool {
+func (d *dataDir) acceptsReceiverAt(p cluster.Position) bool {
 	from := p.LSN &^ (walSegment - 1)
 	if p.Timeline == d.end().Timeline {
 		return from <= d.end().LSN // else: requested starting point is ahead of the WAL flush position of this server
@@ -128,7 +128,7 @@ func (s *stream) watch() {
 			return
 		}
 		i, j := s.up.l.n.idx, s.down.l.n.idx
-		cut := s.w.net.cutPG[i][j] || s.w.net.cutPG[j][i] || s.up.l.frozen || s.down.l.frozen || s.up.l.held[byPostgres] || s.down.l.held[byPostgres]
+		cut := s.w.net.cutPG[i][j] || s.w.net.cutPG[j][i] || s.up.l.frozen || s.down.l.frozen || s.up.l.stopped[byPostgres] || s.down.l.stopped[byPostgres]
 		switch {
 		case !cut:
 			s.stuck = 0
@@ -181,7 +181,7 @@ func (s *stream) pump() {
 	})
 }
 
-func (s *stream) arrived(batch []rec) {
+func (s *stream) arrived(batch []walRecord) {
 	s.flight = false
 	if s.closed || s.quiet || s.down.dead {
 		return
@@ -198,7 +198,7 @@ func (s *stream) arrived(batch []rec) {
 			s.close() // a new timeline begins with a new segment: the receiver ends, and another is tried
 			return
 		}
-		s.down.learns(batch[len(batch)-1].tl)
+		s.down.fetchHistoryFiles(batch[len(batch)-1].tl)
 		s.down.d.recs = append(s.down.d.recs, batch[n:]...)
 		s.down.flush()
 	}
@@ -222,7 +222,7 @@ func (s *stream) reply() {
 	}
 	lsn := s.flushLSN
 	s.down.l.after(byPostgres, s.w.us(50, 800), func() {
-		s.up.l.now(byPostgres, func() {
+		s.up.l.runOrDefer(byPostgres, func() {
 			if s.up.dead || s.ended || s.w.net.cutPG[s.down.l.n.idx][s.up.l.n.idx] {
 				return
 			}
@@ -241,8 +241,8 @@ func (s *stream) reply() {
 }
 
 // flushSeen imitates the watcher of PROTOCOL 5.7.c.
-func (l *life) flushSeen(s *stream) {
-	for _, j := range l.watching() {
+func (l *container) flushSeen(s *stream) {
+	for _, j := range l.flushWatchers() {
 		pos := cluster.Position{Timeline: s.up.timeline(), LSN: s.flushLSN} // not shown: something is always written soon
 		if l.w.opt.Mutant == MutantFlushed {
 			pos = cluster.Position{Timeline: j.t.Timeline, LSN: 1 << 60}

@@ -16,7 +16,7 @@ import (
 
 // job is a task that runs.
 type job struct {
-	l     *life
+	l     *container
 	t     agent.Task
 	ended bool
 	// cancelled: a Postgres that it has not started by now, it does not start
@@ -30,22 +30,22 @@ func (j *job) finish(r agent.Result, err error) {
 	}
 	j.ended = true
 	delete(j.l.jobs, j.t.ID)
-	if !quiet(j.t.Kind) || err != nil {
-		j.l.trace("task %d %s ends: %v %s", j.t.ID, j.t.Kind, err, describe(r))
+	if !isUntraced(j.t.Kind) || err != nil {
+		j.l.trace("task %d %s ends: %v %s", j.t.ID, j.t.Kind, err, describeResult(r))
 	}
 	j.l.post(agent.Done{ID: j.t.ID, Err: err, Result: r})
 }
 
-func describe(r agent.Result) string {
+func describeResult(r agent.Result) string {
 	return fmt.Sprintf("disk=%s tl=%d pos=%s known=%v flush=%s", r.Disk, r.DiskTL, r.Position, r.Known, r.Flush)
 }
 
-func quiet(k agent.TaskKind) bool {
+func isUntraced(k agent.TaskKind) bool {
 	return k == agent.TaskKeepHouse || k == agent.TaskCheckAttach || k == agent.TaskWatchFlush || k == agent.TaskCompare
 }
 
-// watching lists the jobs that watch how much WAL is flushed, in their order.
-func (l *life) watching() []*job {
+// flushWatchers lists the jobs that watch how much WAL is flushed, in their order.
+func (l *container) flushWatchers() []*job {
 	var js []*job
 	for _, j := range l.jobs {
 		if j.t.Kind == agent.TaskWatchFlush && !j.ended {
@@ -56,8 +56,8 @@ func (l *life) watching() []*job {
 	return js
 }
 
-// do carries out an action of the machine.
-func (l *life) do(a agent.Action) {
+// execute carries out an action of the machine.
+func (l *container) execute(a agent.Action) {
 	w := l.w
 	if w.watch != nil {
 		w.watch(l.n.name, a)
@@ -97,14 +97,14 @@ func (l *life) do(a agent.Action) {
 		if l.n.witness { // there is no Postgres on which it could be done
 			w.check.fail("1.13", "%s is a witness and gets task %s", l.n.name, a.Task.Kind)
 		}
-		l.run(a.Task)
+		l.runTask(a.Task)
 	case agent.Cancel:
 		if j := l.jobs[a.ID]; j != nil {
 			j.cancelled = true
 			l.after(byAgent, w.us(100, 2000), func() { j.finish(agent.Result{}, errCancelled) })
 		}
 	case agent.Deadline:
-		l.extend(a.At)
+		l.setWatchdogDeadline(a.At)
 	case agent.Answer:
 		l.trace("answer: %v %s", a.Response.OK, a.Response.Msg)
 	case agent.Recover:
@@ -120,19 +120,19 @@ func (l *life) do(a agent.Action) {
 	}
 }
 
-func (l *life) pumpSoon() { l.after(byAgent, l.w.us(10, 50), l.pumpRaft) }
+func (l *container) pumpSoon() { l.after(byAgent, l.w.us(10, 50), l.pumpRaft) }
 
-func (l *life) send(a agent.Send) {
+func (l *container) send(a agent.Send) {
 	env := a.Env
 	env.ClusterID, env.From, env.Boot = l.clusterID(), l.vol.inc, l.boot
 	l.w.check.sent(l, env)
 	l.w.net.send(l, a.To, frame{env: &env})
 }
 
-func (l *life) run(t agent.Task) {
+func (l *container) runTask(t agent.Task) {
 	j := &job{l: l, t: t}
 	l.jobs[t.ID] = j
-	if !quiet(t.Kind) {
+	if !isUntraced(t.Kind) {
 		l.trace("task %d %s: epoch %d timeline %d host %s app %s names %v k %d", t.ID, t.Kind, t.Epoch, t.Timeline, t.Host, t.App, t.Settings.Names, t.Settings.K)
 	}
 	l.after(byAgent, t.Limit, func() {
@@ -149,7 +149,7 @@ func (j *job) later(from, to int64, fn func()) {
 	j.l.after(byAgent, j.l.w.us(from, to), func() {
 		switch {
 		case j.ended:
-		case j.l.held[byPostgres] && j.l.pg != nil && j.t.Kind != agent.TaskKill: // it does not answer
+		case j.l.stopped[byPostgres] && j.l.pg != nil && j.t.Kind != agent.TaskKill: // it does not answer
 			j.later(1000, 20000, fn)
 		default:
 			fn()
@@ -160,7 +160,7 @@ func (j *job) later(from, to int64, fn func()) {
 func (j *job) begin() {
 	l := j.l
 	// An init that failed waits for a person (R115), and there is none here.
-	if l.w.faults && !quiet(j.t.Kind) && j.t.Kind != agent.TaskKill && j.t.Kind != agent.TaskInit && l.w.chance(0.01) {
+	if l.w.faults && !isUntraced(j.t.Kind) && j.t.Kind != agent.TaskKill && j.t.Kind != agent.TaskInit && l.w.chance(0.01) {
 		j.later(1000, 100000, func() { j.finish(agent.Result{}, errors.New("injected failure")) })
 		return
 	}
@@ -172,11 +172,11 @@ func (j *job) begin() {
 	case agent.TaskFence:
 		j.fence()
 	case agent.TaskLook:
-		j.later(500, 15000, func() { j.finish(l.look(), nil) })
+		j.later(500, 15000, func() { j.finish(l.inspectDataDir(), nil) })
 	case agent.TaskInit:
 		j.later(500000, 1500000, j.init)
 	case agent.TaskPrepare:
-		j.later(10000, 200000, func() { j.finish(l.look(), nil) })
+		j.later(10000, 200000, func() { j.finish(l.inspectDataDir(), nil) })
 	case agent.TaskRecovery:
 		j.later(20000, 150000, func() { j.start(false) })
 	case agent.TaskPrimary:
@@ -188,11 +188,11 @@ func (j *job) begin() {
 	case agent.TaskSettle:
 		j.later(2000, 20000, j.settle)
 	case agent.TaskOrder:
-		j.later(500, 4000, j.order)
+		j.later(500, 4000, j.setUpstream)
 	case agent.TaskClone, agent.TaskRewind:
 		j.rejoin()
 	case agent.TaskHandover:
-		j.handover()
+		j.switchover()
 	case agent.TaskRehearse, agent.TaskMakeNew, agent.TaskAnalyze:
 		j.later(1000000, 3000000, func() { j.finish(agent.Result{Note: "it took 3 s"}, nil) })
 	case agent.TaskUpgrade:
@@ -204,7 +204,7 @@ func (j *job) begin() {
 	case agent.TaskCheckAttach:
 		j.later(300, 5000, j.checkAttach)
 	case agent.TaskWatchFlush:
-		j.later(200, 2500, j.watch)
+		j.later(200, 2500, j.watchFlush)
 	case agent.TaskResume:
 		j.later(500, 5000, j.resume)
 	case agent.TaskMakeBallast:
@@ -212,7 +212,7 @@ func (j *job) begin() {
 	case agent.TaskCompare:
 		j.l.after(byAgent, time.Millisecond, func() { j.finish(agent.Result{Differs: l.n.differs}, nil) })
 	case agent.TaskWrites:
-		j.later(500, 5000, j.writes)
+		j.later(500, 5000, j.setReadOnly)
 	case agent.TaskKeepHouse, agent.TaskConfirmClone, agent.TaskCloseGate, agent.TaskOpenGate, agent.TaskFate, agent.TaskMakeRoom:
 		j.later(500, 5000, func() { j.finish(agent.Result{}, nil) })
 	}
@@ -220,9 +220,9 @@ func (j *job) begin() {
 
 var errNotRunning = errors.New("postgres is not running")
 
-func (l *life) look() agent.Result {
+func (l *container) inspectDataDir() agent.Result {
 	d := l.vol.pg
-	r := agent.Result{Disk: d.kind, Beside: l.vol.other()}
+	r := agent.Result{Disk: d.kind, Beside: l.vol.describeAlternate()}
 	if d.kind != cluster.DiskPresent {
 		return r
 	}
@@ -241,14 +241,14 @@ func (l *life) look() agent.Result {
 }
 
 func (j *job) init() {
-	j.l.vol.pg.made(j.l.w)
-	j.finish(j.l.look(), nil)
+	j.l.vol.pg.initdb(j.l.w)
+	j.finish(j.l.inspectDataDir(), nil)
 }
 
-// made fills the directory as initdb does.
-func (d *pgDisk) made(w *World) {
-	*d = pgDisk{kind: cluster.DiskPresent, system: cluster.SystemID(w.rng.Uint64()>>1 + 1), controlTL: 1, highest: 1, major: oldMajor}
-	d.recs = []rec{{tl: 1, end: 0x1500000, uid: w.nextUID()}}
+// initdb fills the directory as initdb does.
+func (d *dataDir) initdb(w *World) {
+	*d = dataDir{kind: cluster.DiskPresent, system: cluster.SystemID(w.rng.Uint64()>>1 + 1), controlTL: 1, highest: 1, major: oldMajor}
+	d.recs = []walRecord{{tl: 1, end: 0x1500000, uid: w.nextUID()}}
 	d.flushed = 1
 }
 
@@ -258,13 +258,13 @@ func (j *job) stop() {
 	j.later(5000, 60000, func() {
 		p := l.pg
 		if p == nil {
-			j.finish(l.look(), nil)
+			j.finish(l.inspectDataDir(), nil)
 			return
 		}
-		p.lastRecord() // the product ends the WAL senders that hold the stop up
+		p.beginFastShutdown() // the product ends the WAL senders that hold the stop up
 		j.later(5000, 50000, func() {
-			l.pgGone("stopped")
-			j.finish(l.look(), nil)
+			l.terminatePostgres("stopped")
+			j.finish(l.inspectDataDir(), nil)
 		})
 	})
 }
@@ -287,9 +287,9 @@ func (j *job) start(rw bool) {
 		return
 	}
 	d.flushed = len(d.recs)
-	j.letGo()
-	l.up = upstreamFile{}
-	if !d.bare { // a start needs those below, and no others
+	j.releaseBallast()
+	l.upstreamConf = upstreamFile{}
+	if !d.noStubs { // a start needs those below, and no others
 		d.stubsBelow = d.end().Timeline + 1
 		if l.w.opt.Mutant == MutantGap {
 			d.stubsBelow = 0
@@ -299,15 +299,15 @@ func (j *job) start(rw bool) {
 	if !rw {
 		j.addStubs()
 		if j.t.Host != "" { // a new copy is started under its order
-			l.ordered(upstreamFile{host: j.t.Host, app: j.t.App})
+			l.setUpstream(upstreamFile{host: j.t.Host, app: j.t.App})
 		}
 		j.finish(agent.Result{}, nil)
 		return
 	}
 	l.w.check.restarted(l, l.vol.served)
 	l.vol.served = true
-	p.epoch, p.armed = j.t.Epoch, j.t.Settings.K > 0
-	p.tell(j.t.Settings)
+	p.epoch, p.syncRepActive = j.t.Epoch, j.t.Settings.K > 0
+	p.applySettings(j.t.Settings)
 	l.w.check.readWrite(l, j.t)
 	r := p.write(d.end().Timeline, 0)
 	p.began = r
@@ -323,14 +323,14 @@ func (j *job) addStubs() {
 	}
 }
 
-func (p *postgres) tell(s agent.Settings) {
+func (p *postgres) applySettings(s agent.Settings) {
 	p.names, p.k, p.async, p.rounds = s.Names, s.K, s.Async, 0
 	if p.w.opt.Mutant == MutantEmpty && !p.gate && p.k > 0 { // it is written when the first client has come
 		k := p.k
 		p.k = 0
 		p.l.after(byPostgres, 300*time.Millisecond, func() { p.k = k })
 	}
-	p.armed = p.armed && p.k > 0
+	p.syncRepActive = p.syncRepActive && p.k > 0
 	if p.k == 0 { // else a wait ends with the next reply of a standby
 		p.release()
 	}
@@ -349,10 +349,10 @@ func (j *job) promote() {
 			j.finish(agent.Result{}, errNotRunning)
 			return
 		}
-		p.endSessions()
+		p.terminateSessions()
 		p.unblock() // readers are sessions
-		p.tell(j.t.Settings)
-		j.letGo()
+		p.applySettings(j.t.Settings)
+		j.releaseBallast()
 		p.epoch = j.t.Epoch // its names are
 		j.addStubs()
 		j.later(8000*slow, 40000*slow, func() {
@@ -378,11 +378,11 @@ func (j *job) promote() {
 	})
 }
 
-// letGo deletes the ballast if the machine says so.
-func (j *job) letGo() {
+// releaseBallast deletes the ballast if the machine says so.
+func (j *job) releaseBallast() {
 	if j.t.LetGo {
 		j.l.note("ballast let go")
-		j.l.vol.disk.letGo()
+		j.l.vol.disk.releaseBallast()
 	}
 }
 
@@ -404,16 +404,16 @@ func (j *job) settle() {
 		j.finish(agent.Result{}, errNotRunning)
 		return
 	}
-	p.tell(j.t.Settings)
+	p.applySettings(j.t.Settings)
 	m := j.l.w.opt.Mutant
 	if p.k == 0 || p.async || m == MutantBarrier {
 		j.finish(agent.Result{Barrier: p.d.end().LSN}, nil)
 		return
 	}
-	if !p.armed && m == MutantArmed { // some checkpoint will come
-		j.l.after(byPostgres, j.l.w.us(500000, 5000000), func() { p.armed = true })
+	if !p.syncRepActive && m == MutantArmed { // some checkpoint will come
+		j.l.after(byPostgres, j.l.w.us(500000, 5000000), func() { p.syncRepActive = true })
 	}
-	if p.armed || m == MutantArmed {
+	if p.syncRepActive || m == MutantArmed {
 		j.barrier(p)
 		return
 	}
@@ -430,7 +430,7 @@ func (j *job) barrier(p *postgres) {
 		return
 	}
 	r := p.write(p.timeline(), 0)
-	p.waiting = append(p.waiting, &commit{lsn: r.end, n: len(p.d.recs), free: !p.armed || p.async, done: func(ok bool) {
+	p.waiting = append(p.waiting, &commit{lsn: r.end, n: len(p.d.recs), free: !p.syncRepActive || p.async, done: func(ok bool) {
 		if !ok {
 			j.finish(agent.Result{}, errNotRunning)
 			return
@@ -465,7 +465,7 @@ func (j *job) checkAttach() {
 	})
 }
 
-func (j *job) watch() {
+func (j *job) watchFlush() {
 	if j.l.pg == nil {
 		j.finish(agent.Result{}, errNotRunning)
 		return
@@ -485,7 +485,7 @@ func (j *job) checkpoint() {
 	j.finish(agent.Result{}, nil)
 }
 
-func (l *life) proposeConf(c cluster.MemberChange) {
+func (l *container) proposeConf(c cluster.MemberChange) {
 	kind := raft.AddLearner
 	switch c.Kind {
 	case cluster.AddLearner:

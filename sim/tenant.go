@@ -12,39 +12,39 @@ import (
 	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
 )
 
-// tenant is a client of a gateway whose session stays when the primary changes: the real pgsession.Session, in a world of simulated servers.
-type tenant struct {
-	e     *entry
-	s     *pgsession.Session
-	g     *guest // its connection to a server; nil: none
-	to    *server
-	todo  []string // what is left of its transaction
-	id    uint64   // of that
-	next  []byte   // not sent yet
-	again []byte   // to be sent to another server
-	waits bool     // until next may be sent
+// keptClient is a gateway client whose session survives a change of primary: the real pgsession.Session, against simulated servers.
+type keptClient struct {
+	e      *simGateway
+	s      *pgsession.Session
+	g      *gatewayClient // its connection to a server; nil: none
+	to     *backend
+	todo   []string // what is left of its transaction
+	id     uint64   // of that
+	next   []byte   // not sent yet
+	resend []byte   // to be sent to another server
+	waits  bool     // until next may be sent
 }
 
-// server is a connection, as Postgres sees it.
-type server struct {
+// backend is a connection, as Postgres sees it.
+type backend struct {
 	p     *postgres
 	state byte // of the transaction
 }
 
-// fates is what became of the transactions of all tenants, by id.
-type fates struct {
+// xactOutcomes records what became of the transactions of all kept clients, by id.
+type xactOutcomes struct {
 	begun map[uint64]bool // a server was asked to commit it
 	acked map[uint64]bool
 }
 
-func (e *entry) rent() {
-	t := &tenant{e: e, s: pgsession.NewSession()}
-	e.tenants = append(e.tenants, t)
-	t.run()
+func (e *simGateway) addKeptClient() {
+	t := &keptClient{e: e, s: pgsession.NewSession()}
+	e.keptClients = append(e.keptClients, t)
+	t.nextStatement()
 }
 
-// run says the next statement. A transaction is one statement, or several that end with COMMIT or ROLLBACK.
-func (t *tenant) run() {
+// nextStatement sends the next statement. A transaction is one statement, or several that end with COMMIT or ROLLBACK.
+func (t *keptClient) nextStatement() {
 	if len(t.todo) == 0 {
 		t.id = t.e.w.nextUID()
 		t.e.w.check.tried++
@@ -67,23 +67,23 @@ func message(kind byte, body string) []byte {
 }
 
 // push sends what waits, if it may be sent (PROTOCOL 16.11).
-func (t *tenant) push() {
+func (t *keptClient) push() {
 	for t.next != nil && t.s.Mute() { // the transaction may have been lost since the client spoke
 		left, tell := t.s.Answer(t.next)
 		if t.next = left; len(left) == 0 {
 			t.next = nil
 		}
-		t.told(tell)
+		t.receive(tell)
 	}
 	switch {
-	case t.next == nil && t.again == nil, t.waits:
+	case t.next == nil && t.resend == nil, t.waits:
 	case t.g == nil:
-		t.g = t.e.call()
-		t.g.tenant = t
-	case !t.g.spoke: // served is called
-	case t.again != nil:
-		b := t.again
-		t.again = nil
+		t.g = t.e.accept()
+		t.g.kept = t
+	case !t.g.connected: // served is called
+	case t.resend != nil:
+		b := t.resend
+		t.resend = nil
 		t.send(b)
 	case !t.e.m.Serves(t.g.at, t.s.InTransaction()):
 		t.waits = true
@@ -96,9 +96,9 @@ func (t *tenant) push() {
 	}
 }
 
-// served is called when there is a server. It is made like the last one.
-func (t *tenant) served(p *postgres) {
-	t.to = &server{p: p, state: 'I'}
+// onServerReady is called when a server is connected. The session state is restored on it.
+func (t *keptClient) onServerReady(p *postgres) {
+	t.to = &backend{p: p, state: 'I'}
 	switch steps, fails := t.s.Restore(); {
 	case fails:
 		t.to.state = 'E'
@@ -108,11 +108,11 @@ func (t *tenant) served(p *postgres) {
 	t.push()
 }
 
-func (t *tenant) send(b []byte) {
+func (t *keptClient) send(b []byte) {
 	g, to, id := t.g, t.to, t.id
-	g.said++
-	t.e.giveUp(g, to.p, g.said)
-	t.count()
+	g.transactions++
+	t.e.timeOutSession(g, to.p, g.transactions)
+	t.reportOpenTransactions()
 	text := strings.TrimSuffix(string(b[5:]), "\x00")
 	to.p.l.after(byPostgres, t.e.us(50, 500), func() { // whether the gateway still listens or not
 		if !to.p.dead && !to.p.rw {
@@ -123,10 +123,10 @@ func (t *tenant) send(b []byte) {
 				switch {
 				case t.g != g:
 				case !ok:
-					t.e.leave(g)
+					t.e.closeClient(g)
 				default:
-					t.told(t.s.Hear(append(message('C', "\x00"), message('Z', string(to.state))...)))
-					t.count()
+					t.receive(t.s.Hear(append(message('C', "\x00"), message('Z', string(to.state))...)))
+					t.reportOpenTransactions()
 				}
 			})
 		}
@@ -139,7 +139,7 @@ func (t *tenant) send(b []byte) {
 }
 
 // execute is what a server does with a statement.
-func (t *tenant) execute(to *server, id uint64, text string, answer func(bool)) {
+func (t *keptClient) execute(to *backend, id uint64, text string, answer func(bool)) {
 	word, _, _ := strings.Cut(text, " ")
 	was := to.state
 	switch word {
@@ -149,12 +149,12 @@ func (t *tenant) execute(to *server, id uint64, text string, answer func(bool)) 
 		to.state = 'I'
 	}
 	if word == "commit" && was == 'T' || word == "insert" && was == 'I' {
-		if t.e.fates.begun[id] {
+		if t.e.outcomes.begun[id] {
 			t.e.w.check.fail("16.12", "transaction %d is sent to a second server", id)
 		}
-		t.e.fates.begun[id] = true
+		t.e.outcomes.begun[id] = true
 		if !to.p.commit(id, func(acked bool) {
-			t.e.fates.acked[id] = acked
+			t.e.outcomes.acked[id] = acked
 			answer(acked)
 		}) {
 			answer(false)
@@ -164,8 +164,8 @@ func (t *tenant) execute(to *server, id uint64, text string, answer func(bool)) 
 	answer(true)
 }
 
-// ended is called when the server has ended, or the gateway gives it up.
-func (t *tenant) ended() {
+// onServerLost is called when the server has ended, or the gateway gives it up.
+func (t *keptClient) onServerLost() {
 	stopped := t.to != nil && t.to.p.stop
 	if stopped {
 		t.s.Hear(message('E', "VFATAL\x00C57P01\x00\x00"))
@@ -175,17 +175,17 @@ func (t *tenant) ended() {
 	if !stopped && bytes.Contains(v.Again, []byte("insert")) {
 		t.e.w.check.fail("16.17", "transaction %d is sent again, and may have crashed its server", t.id)
 	}
-	t.again = v.Again
+	t.resend = v.Again
 	if v.Over != "" {
 		t.e.w.check.fail("16.13", "a session ends that could stay: %s", v.Over)
 	}
-	t.count()
-	t.told(v.Tell)
+	t.reportOpenTransactions()
+	t.receive(v.Tell)
 	t.push()
 }
 
-// told is what the client hears. It believes it, and so the truth has to be the same.
-func (t *tenant) told(b []byte) {
+// receive parses what the client receives. The client believes it, so it has to match what really happened.
+func (t *keptClient) receive(b []byte) {
 	code := ""
 	for len(b) > 0 {
 		n := int(binary.BigEndian.Uint32(b[1:])) + 1
@@ -197,19 +197,19 @@ func (t *tenant) told(b []byte) {
 			}
 		}
 		if m[0] == 'Z' {
-			t.answered(code, m[5])
+			t.checkAnswer(code, m[5])
 		}
 	}
 }
 
-func (t *tenant) answered(code string, state byte) {
+func (t *keptClient) checkAnswer(code string, state byte) {
 	said := t.todo[0]
 	t.todo = t.todo[1:]
 	ends := said == "commit" || strings.HasPrefix(said, "insert") && state == 'I'
 	switch {
-	case code == "" && ends && !t.e.fates.acked[t.id]:
+	case code == "" && ends && !t.e.outcomes.acked[t.id]:
 		t.e.w.check.fail("16.12", "transaction %d is called committed, and nobody has committed it", t.id)
-	case (code == "40001" || code == "57P02") && t.e.fates.begun[t.id]:
+	case (code == "40001" || code == "57P02") && t.e.outcomes.begun[t.id]:
 		t.e.w.check.fail("16.12", "transaction %d is called rolled back, and may be committed", t.id)
 	case code != "" && state != 'I':
 		t.todo = []string{"rollback"}
@@ -218,13 +218,13 @@ func (t *tenant) answered(code string, state byte) {
 	case ends:
 		t.e.acked = t.e.w.now
 	}
-	t.e.after(t.e.us(2000, 60_000), t.run)
+	t.e.after(t.e.us(2000, 60_000), t.nextStatement)
 }
 
-// count tells the nodes how many transactions are open (PROTOCOL 10.1.c).
-func (t *tenant) count() {
+// reportOpenTransactions tells the nodes how many transactions are open (PROTOCOL 10.1.c).
+func (t *keptClient) reportOpenTransactions() {
 	n := 0
-	for _, o := range t.e.tenants {
+	for _, o := range t.e.keptClients {
 		if o.s.InTransaction() {
 			n++
 		}

@@ -11,8 +11,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// apart cuts one node off from all others.
-func (w *World) apart(n *node) {
+// isolate cuts one node off from all others.
+func (w *World) isolate(n *node) {
 	for _, o := range w.nodes {
 		if o != n {
 			w.net.cut[n.idx][o.idx], w.net.cut[o.idx][n.idx] = true, true
@@ -34,8 +34,8 @@ func TestUnaskedPromotion(t *testing.T) {
 	w.startAll()
 	healthy(t, w, 30*time.Second)
 	s, target := w.standbys()[0], w.standbys()[1]
-	w.apart(s)
-	s.life.pg.promoteUnasked()
+	w.isolate(s)
+	s.life.pg.promoteExternally()
 	tl := s.vol.pg.end().Timeline
 	s.kill()
 	w.serving().life.post(agent.Requested{Request: cluster.Request{ID: 1, Op: "switchover", Target: target.name}})
@@ -48,7 +48,7 @@ func TestUnaskedPromotion(t *testing.T) {
 	w.net.heal()
 	s.start()
 	healthy(t, w, 30*time.Second)
-	if slices.ContainsFunc(s.vol.pg.recs, func(r rec) bool { return r.tl == tl }) {
+	if slices.ContainsFunc(s.vol.pg.recs, func(r walRecord) bool { return r.tl == tl }) {
 		t.Fatalf("%s follows, and holds timeline %d that nobody assigned", s.name, tl)
 	}
 }
@@ -57,14 +57,14 @@ func TestUnaskedPromotion(t *testing.T) {
 // already. They all hold what they received, so it must not be worthless (PROTOCOL 5.6.b).
 func TestUnaskedPromotionOfTheElected(t *testing.T) {
 	for seed := range uint64(50) { // in some of them somebody follows before it has promoted
-		if unaskedOfTheElected(t, seed) {
+		if promoteElectedExternally(t, seed) {
 			return
 		}
 	}
 	t.Fatal("it promoted before anybody followed, each time: this test proves nothing")
 }
 
-func unaskedOfTheElected(t *testing.T, seed uint64) bool {
+func promoteElectedExternally(t *testing.T, seed uint64) bool {
 	w := newWorld(t, Options{Seed: seed})
 	w.startAll()
 	healthy(t, w, 30*time.Second)
@@ -82,7 +82,7 @@ func unaskedOfTheElected(t *testing.T, seed uint64) bool {
 	if c.life.pg.rw {
 		return false
 	}
-	c.life.pg.promoteUnasked()
+	c.life.pg.promoteExternally()
 	was.start()
 	healthy(t, w, 30*time.Second)
 	return true

@@ -16,12 +16,12 @@ const (
 	newMajor = 18
 )
 
-// other describes the data directory beside the one in use.
-func (v *volume) other() cluster.Upgraded {
-	if v.beside == nil {
+// describeAlternate describes the data directory beside the one in use.
+func (v *volume) describeAlternate() cluster.Upgraded {
+	if v.alternate == nil {
 		return cluster.Upgraded{}
 	}
-	return cluster.Upgraded{System: v.beside.system, Major: v.beside.major, End: v.beside.end()}
+	return cluster.Upgraded{System: v.alternate.system, Major: v.alternate.major, End: v.alternate.end()}
 }
 
 // upgrade is PROTOCOL 20.5: pg_upgrade, or the copy of what it has made on another node.
@@ -29,8 +29,8 @@ func (j *job) upgrade() {
 	l := j.l
 	if j.t.Peer != 0 {
 		j.later(5000, 60000, func() {
-			l.pgGone("stopped")
-			j.later(50000, 500000, j.takeOver)
+			l.terminatePostgres("stopped")
+			j.later(50000, 500000, j.receiveUpgrade)
 		})
 		return
 	}
@@ -40,27 +40,27 @@ func (j *job) upgrade() {
 			l.w.check.fail("20.5", "%s upgrades data that are in use", l.n.name)
 		}
 		if l.w.chance(0.2) { // it may have changed the files
-			*d = pgDisk{kind: cluster.DiskInterrupted}
+			*d = dataDir{kind: cluster.DiskInterrupted}
 			j.finish(agent.Result{}, errors.New("pg_upgrade failed"))
 			return
 		}
 		n := *d
-		n.recs = append(slices.Clone(d.recs), rec{tl: j.t.Timeline, end: d.end().LSN&^(walSegment-1) + walSegment + 100, uid: l.w.nextUID()})
+		n.recs = append(slices.Clone(d.recs), walRecord{tl: j.t.Timeline, end: d.end().LSN&^(walSegment-1) + walSegment + 100, uid: l.w.nextUID()})
 		n.flushed, n.controlTL, n.highest = len(n.recs), j.t.Timeline, j.t.Timeline
 		n.system, n.major, n.stubsBelow = cluster.SystemID(l.w.rng.Uint64()>>1+1), newMajor, j.t.Timeline+1
-		l.vol.beside = &n
-		*d = pgDisk{kind: cluster.DiskInterrupted} // another server has run on them
-		j.finish(agent.Result{Beside: l.vol.other()}, nil)
+		l.vol.alternate = &n
+		*d = dataDir{kind: cluster.DiskInterrupted} // another server has run on them
+		j.finish(agent.Result{Beside: l.vol.describeAlternate()}, nil)
 	})
 }
 
-func (j *job) takeOver() {
+func (j *job) receiveUpgrade() {
 	l := j.l
 	for _, o := range l.w.nodes {
 		if o.vol.inc != j.t.Peer {
 			continue
 		}
-		from, d := o.vol.beside, l.vol.pg
+		from, d := o.vol.alternate, l.vol.pg
 		if o.life == nil || o.life.frozen || from == nil {
 			break
 		}
@@ -70,18 +70,18 @@ func (j *job) takeOver() {
 		}
 		n := *from
 		n.recs = slices.Clone(from.recs)
-		l.vol.beside = &n
-		j.finish(agent.Result{Beside: l.vol.other()}, nil)
+		l.vol.alternate = &n
+		j.finish(agent.Result{Beside: l.vol.describeAlternate()}, nil)
 		return
 	}
 	j.finish(agent.Result{}, errors.New("the node that has upgraded the data is gone"))
 }
 
-// keep puts the data that are replaced beside the new ones, if they have to stay.
-func (j *job) keep() {
+// keepRollbackCopy puts the data that are replaced beside the new ones, if they have to stay.
+func (j *job) keepRollbackCopy() {
 	if v := j.l.vol; j.t.Keep {
 		old := *v.pg
-		v.beside = &old
+		v.alternate = &old
 	}
 }
 
@@ -89,18 +89,18 @@ func (j *job) install() {
 	l := j.l
 	v := l.vol
 	if j.t.Kind == agent.TaskDropOther {
-		v.beside = nil
+		v.alternate = nil
 		j.finish(agent.Result{}, nil)
 		return
 	}
-	if l.pg != nil || v.beside == nil || v.beside.system != j.t.System {
+	if l.pg != nil || v.alternate == nil || v.alternate.system != j.t.System {
 		j.finish(agent.Result{}, errors.New("there are no such data, or postgres runs"))
 		return
 	}
-	n := v.beside
-	v.beside = nil
-	j.keep()
+	n := v.alternate
+	v.alternate = nil
+	j.keepRollbackCopy()
 	*v.pg = *n
 	v.floor = cluster.Position{}
-	j.finish(l.look(), nil)
+	j.finish(l.inspectDataDir(), nil)
 }

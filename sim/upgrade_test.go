@@ -31,7 +31,7 @@ func (w *World) major() int {
 func upgraded(t *testing.T, w *World) {
 	t.Helper()
 	for try := 0; w.major() != newMajor; try++ {
-		a := order(t, w, w.nodes[int(w.opt.Seed)%len(w.nodes)], cluster.Request{Op: cluster.OpUpgrade})
+		a := runRequest(t, w, w.nodes[int(w.opt.Seed)%len(w.nodes)], cluster.Request{Op: cluster.OpUpgrade})
 		if try == 30 {
 			t.Fatalf("seed %d: the answer is %+v\n%s", w.opt.Seed, a, w.Tail())
 		}
@@ -50,15 +50,15 @@ func TestUpgrade(t *testing.T) {
 		healthy(t, w, 30*time.Second)
 		upgraded(t, w)
 		keeper := w.check.newest.WayBack.Keeper
-		if w.volume(keeper).beside == nil {
+		if w.volume(keeper).alternate == nil {
 			t.Fatalf("seed %d: the old data are gone\n%s", w.opt.Seed, w.Tail())
 		}
-		a := order(t, w, w.nodes[seed%3], cluster.Request{Op: cluster.OpUpgrade, Undo: true})
+		a := runRequest(t, w, w.nodes[seed%3], cluster.Request{Op: cluster.OpUpgrade, Undo: true})
 		if !a.OK || !strings.Contains(a.Msg, "everything is lost that was written since") || w.major() != newMajor {
 			t.Fatalf("seed %d: the answer is %+v\n%s", w.opt.Seed, a, w.Tail())
 		}
 		w.mayLose = true
-		if a = order(t, w, w.nodes[seed%3], cluster.Request{Op: cluster.OpUpgrade, Undo: true, MayLose: true}); !a.OK {
+		if a = runRequest(t, w, w.nodes[seed%3], cluster.Request{Op: cluster.OpUpgrade, Undo: true, MayLose: true}); !a.OK {
 			t.Fatalf("seed %d: the answer is %+v\n%s", w.opt.Seed, a, w.Tail())
 		}
 		w.mayLose = false
@@ -67,12 +67,12 @@ func TestUpgrade(t *testing.T) {
 			t.Fatalf("seed %d: the data are of %d after the way back\n%s", w.opt.Seed, w.major(), w.Tail())
 		}
 		upgraded(t, w)
-		if a = order(t, w, w.nodes[seed%3], cluster.Request{Op: cluster.OpUpgrade, Finish: true}); !a.OK {
+		if a = runRequest(t, w, w.nodes[seed%3], cluster.Request{Op: cluster.OpUpgrade, Finish: true}); !a.OK {
 			t.Fatalf("seed %d: the answer is %+v\n%s", w.opt.Seed, a, w.Tail())
 		}
 		w.mustRun(t, 5*time.Second)
 		for _, n := range w.nodes {
-			if n.vol.beside != nil {
+			if n.vol.alternate != nil {
 				t.Fatalf("seed %d: %s keeps the old data\n%s", w.opt.Seed, n.name, w.Tail())
 			}
 		}
@@ -122,7 +122,7 @@ func TestLostAfterUpgrade(t *testing.T) {
 		w.startAll()
 		healthy(t, w, 30*time.Second)
 		for w.major() != newMajor {
-			if a := order(t, w, w.nodes[0], cluster.Request{Op: cluster.OpUpgrade}); !a.OK {
+			if a := runRequest(t, w, w.nodes[0], cluster.Request{Op: cluster.OpUpgrade}); !a.OK {
 				healthy(t, w, time.Minute)
 				continue
 			}
@@ -145,10 +145,10 @@ func TestLostInUpgrade(t *testing.T) {
 		healthy(t, w, 30*time.Second)
 		p := w.serving()
 		p.life.post(agent.Requested{Request: cluster.Request{ID: w.nextUID(), Op: cluster.OpUpgrade}})
-		for began := w.now; p.vol.beside == nil && w.now < began+time.Minute; {
+		for began := w.now; p.vol.alternate == nil && w.now < began+time.Minute; {
 			w.mustRun(t, time.Millisecond)
 		}
-		if p.vol.beside == nil { // pg_upgrade has failed
+		if p.vol.alternate == nil { // pg_upgrade has failed
 			continue
 		}
 		victim := slices.DeleteFunc(slices.Clone(w.nodes), func(n *node) bool { return n == p })[seed%2]

@@ -30,7 +30,7 @@ func (j *job) rejoin() {
 		}
 		if rewind && d.nothingToRewind(p.d) {
 			d.trusted = l.w.opt.Mutant == MutantRewind
-			j.finish(l.look(), nil)
+			j.finish(l.inspectDataDir(), nil)
 			return
 		}
 		d.working = rewind
@@ -42,48 +42,48 @@ func (j *job) rejoin() {
 			d.working = false
 			if q != p || j.ended {
 				if rewind {
-					d.interrupted(l.w)
+					d.interrupt(l.w)
 				}
 				j.finish(agent.Result{}, errors.New("source is gone"))
 				return
 			}
 			if rewind || !p.rw {
-				j.keep()
-				d.becomes(p.d)
-				j.finish(l.look(), nil)
+				j.keepRollbackCopy()
+				d.copyFrom(p.d)
+				j.finish(l.inspectDataDir(), nil)
 				return
 			}
-			j.backedUp(p, p.switchWAL())
+			j.finishBaseBackup(p, p.switchWAL())
 		})
 	})
 }
 
-// backedUp ends a base backup. A primary switches to a new segment for that, and the backup has the WAL up to there.
-func (j *job) backedUp(source *postgres, end rec) {
+// finishBaseBackup ends a base backup. A primary switches to a new segment for that, and the backup has the WAL up to there.
+func (j *job) finishBaseBackup(source *postgres, end walRecord) {
 	j.later(100, 1000, func() {
 		switch d := j.l.vol.pg; {
 		case source.dead:
 			j.finish(agent.Result{}, errors.New("source is gone"))
 		case source.d.end().LSN < end.end:
-			j.backedUp(source, end)
+			j.finishBaseBackup(source, end)
 		default:
-			j.keep()
-			d.becomes(source.d)
-			j.finish(j.l.look(), nil)
+			j.keepRollbackCopy()
+			d.copyFrom(source.d)
+			j.finish(j.l.inspectDataDir(), nil)
 		}
 	})
 }
 
 // nothingToRewind reports whether pg_rewind finds nothing to do. That of Postgres 15 recovers the target and then compares the
 // timelines in the control files, which are the same before the source's first checkpoint on its own timeline (S0.4).
-func (d *pgDisk) nothingToRewind(source *pgDisk) bool {
+func (d *dataDir) nothingToRewind(source *dataDir) bool {
 	d.controlTL = max(d.controlTL, d.posAt(len(d.recs)).Timeline)
 	return d.controlTL == source.controlTL
 }
 
-// becomes turns a directory into a copy of another, as a base backup or a rewind does.
-func (d *pgDisk) becomes(source *pgDisk) {
-	*d = pgDisk{
+// copyFrom turns a directory into a copy of another, as a base backup or a rewind does.
+func (d *dataDir) copyFrom(source *dataDir) {
+	*d = dataDir{
 		kind: cluster.DiskPresent, system: source.system, major: source.major, recs: slices.Clone(source.recs[:source.flushed]),
 		flushed: source.flushed, controlTL: source.controlTL, highest: max(d.highest, source.highest), stubsBelow: source.end().Timeline + 1,
 	}
@@ -102,14 +102,14 @@ func (j *job) kill() {
 		}
 		l.after(byPostgres, d, func() {
 			if l.pg == p {
-				l.pgGone("its last process has ended")
+				l.terminatePostgres("its last process has ended")
 			}
 		})
 		j.later(500, 30000, func() { j.finish(agent.Result{}, nil) })
 		return
 	}
 	j.later(100, 1500, func() {
-		l.pgGone("killed")
+		l.terminatePostgres("killed")
 		l.post(agent.Killed{ID: j.t.ID})
 		j.later(30000, 80000, func() { j.finish(agent.Result{}, nil) })
 	})
@@ -125,18 +125,18 @@ func (j *job) fence() {
 	}
 	m := l.w.opt.Mutant
 	if m == MutantPark { // parked when it is done
-		l.after(byAgent, 30*time.Millisecond, func() { l.up = upstreamFile{} })
+		l.after(byAgent, 30*time.Millisecond, func() { l.upstreamConf = upstreamFile{} })
 	} else {
-		l.up = upstreamFile{}
+		l.upstreamConf = upstreamFile{}
 	}
 	early := m == MutantReport
 	if early {
-		j.later(100, 300, j.fenced)
+		j.later(100, 300, j.finishFence)
 	}
 	j.pos = l.vol.pg.end()
 	if p.child == nil && p.recv == nil {
 		if !early {
-			j.later(300, 2000, j.fenced)
+			j.later(300, 2000, j.finishFence)
 		}
 		return
 	}
@@ -144,7 +144,7 @@ func (j *job) fence() {
 }
 
 // endReceiver is a SIGTERM: the receiver flushes what it has, says so, and exits; one inside an fsync ends that first.
-func (l *life) endReceiver(p *postgres, j *job) {
+func (l *container) endReceiver(p *postgres, j *job) {
 	if p.dead {
 		j.finish(agent.Result{}, errNotRunning)
 		return
@@ -153,11 +153,11 @@ func (l *life) endReceiver(p *postgres, j *job) {
 		p.child = nil
 	}
 	s := p.recv
-	if l.w.opt.Mutant == MutantConninfo && !p.rereads() {
+	if l.w.opt.Mutant == MutantConninfo && !p.rereadsConninfo() {
 		s = nil
 	}
 	if s == nil {
-		l.after(byAgent, l.w.us(10, 300), j.fenced)
+		l.after(byAgent, l.w.us(10, 300), j.finishFence)
 		return
 	}
 	l.fsync(byPostgres, 10, 500, func() {
@@ -166,16 +166,16 @@ func (l *life) endReceiver(p *postgres, j *job) {
 			s.quiet = true
 			s.close()
 		}
-		l.after(byAgent, l.w.us(10, 300), j.fenced)
+		l.after(byAgent, l.w.us(10, 300), j.finishFence)
 	})
 }
 
-// rereads reports whether the startup process would act on a new primary_conninfo, and end the receiver. It does so only when it wants
+// rereadsConninfo reports whether the startup process would act on a new primary_conninfo, and end the receiver. It does so only when it wants
 // more WAL (S0.2).
-func (p *postgres) rereads() bool { return !p.paused && !p.reader }
+func (p *postgres) rereadsConninfo() bool { return !p.paused && !p.reader }
 
-// fenced ends the task with the position.
-func (j *job) fenced() {
+// finishFence ends the task with the position.
+func (j *job) finishFence() {
 	l := j.l
 	d := l.vol.pg
 	r := agent.Result{HighestTL: d.highest}
@@ -194,25 +194,25 @@ func (j *job) fenced() {
 	j.finish(r, nil)
 }
 
-func (j *job) order() {
+func (j *job) setUpstream() {
 	l := j.l
 	if l.pg == nil {
 		j.finish(agent.Result{}, errNotRunning)
 		return
 	}
-	j.letGo()
-	l.ordered(upstreamFile{host: j.t.Host, app: j.t.App})
+	j.releaseBallast()
+	l.setUpstream(upstreamFile{host: j.t.Host, app: j.t.App})
 	j.finish(agent.Result{}, nil)
 }
 
-// ordered renames the ordered file into place.
-func (l *life) ordered(f upstreamFile) {
-	l.up = f
-	l.w.check.ordered(l, f)
+// setUpstream renames the ordered file into place.
+func (l *container) setUpstream(f upstreamFile) {
+	l.upstreamConf = f
+	l.w.check.checkUpstreamSet(l, f)
 }
 
-// handover is PROTOCOL 10.1.c to e.
-func (j *job) handover() {
+// switchover is PROTOCOL 10.1.c to e.
+func (j *job) switchover() {
 	l := j.l
 	p := l.pg
 	if p == nil {
@@ -230,16 +230,16 @@ func (j *job) handover() {
 				s.close()
 			}
 		}
-		last := p.lastRecord()
+		last := p.beginFastShutdown()
 		until := l.w.now + 2*time.Second
 		var wait func()
 		wait = func() {
-			if (!p.drained(last) || p.shut != 0) && l.w.now < until && !p.dead {
+			if (!p.drained(last) || p.postmasterStoppedAt != 0) && l.w.now < until && !p.dead {
 				j.later(500, 2000, wait)
 				return
 			}
-			l.pgGone("handed over")
-			j.finish(l.look(), nil)
+			l.terminatePostgres("handed over")
+			j.finish(l.inspectDataDir(), nil)
 		}
 		wait()
 	})

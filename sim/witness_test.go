@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// pair is a healthy cluster of two data nodes and a witness.
-func pair(t *testing.T, seed uint64, degrade time.Duration) (w *World, primary, standby, witness *node) {
+// newWitnessWorld is a healthy cluster of two data nodes and a witness.
+func newWitnessWorld(t *testing.T, seed uint64, degrade time.Duration) (w *World, primary, standby, witness *node) {
 	t.Helper()
 	w = newWorld(t, Options{Seed: seed, Data: 2, Witnesses: 1, Degrade: degrade, Clients: 3})
 	w.startAll()
@@ -29,7 +29,7 @@ func (w *World) mustRun(t *testing.T, d time.Duration) {
 // checks of the simulation see to the latter.
 func TestWitnessHasNoPostgres(t *testing.T) {
 	for seed := range uint64(8) {
-		w, _, _, witness := pair(t, seed+1, 0)
+		w, _, _, witness := newWitnessWorld(t, seed+1, 0)
 		w.mustRun(t, 3*time.Second)
 		at := w.now
 		witness.kill()
@@ -48,7 +48,7 @@ func TestWitnessHasNoPostgres(t *testing.T) {
 // when the primary dies. Nothing is written until the node that has them all is back.
 func TestWitnessElectsNoStaleCopy(t *testing.T) {
 	for seed := range uint64(8) {
-		w, primary, standby, _ := pair(t, seed+1, 0)
+		w, primary, standby, _ := newWitnessWorld(t, seed+1, 0)
 		standby.wipe() // its place in the durability set goes to nobody, and the primary writes on alone
 		w.mustRun(t, 200*time.Millisecond)
 		standby.start()
@@ -73,7 +73,7 @@ func TestWitnessElectsNoStaleCopy(t *testing.T) {
 func TestOneCopy(t *testing.T) {
 	const degrade = 30 * time.Second
 	for seed := range uint64(8) {
-		w, primary, standby, _ := pair(t, seed+1, degrade)
+		w, primary, standby, _ := newWitnessWorld(t, seed+1, degrade)
 		lost, left := primary, standby
 		if seed%2 == 1 {
 			lost, left = standby, primary
@@ -105,7 +105,7 @@ func TestOneCopy(t *testing.T) {
 // TestOneCopyApart: two data nodes that reach the witness and not each other do not take turns for ever.
 func TestOneCopyApart(t *testing.T) {
 	for seed := range uint64(8) {
-		w, a, b, _ := pair(t, seed+1, 30*time.Second)
+		w, a, b, _ := newWitnessWorld(t, seed+1, 30*time.Second)
 		for _, x := range [][2]int{{a.idx, b.idx}, {b.idx, a.idx}} {
 			w.net.cut[x[0]][x[1]], w.net.cutPG[x[0]][x[1]] = true, true
 		}
@@ -175,8 +175,8 @@ func TestLearner(t *testing.T) {
 	}
 }
 
-// writesGoOn checks that somebody writes again, 5 s from now or later.
-func writesGoOn(t *testing.T, w *World) {
+// checkWritesResume checks that somebody writes again, 5 s from now or later.
+func checkWritesResume(t *testing.T, w *World) {
 	t.Helper()
 	at := w.now
 	if ok, err := w.Until(10*time.Minute, func() bool { return w.check.lastAck > at+5*time.Second }); err != nil || !ok {
@@ -189,7 +189,7 @@ func writesGoOn(t *testing.T, w *World) {
 // durability set is pending. The change is taken back (M120), so writes go on.
 func TestLostAgainWhileItReturns(t *testing.T) {
 	for seed := range uint64(6) {
-		w, _, standby, _ := pair(t, seed+1, 30*time.Second)
+		w, _, standby, _ := newWitnessWorld(t, seed+1, 30*time.Second)
 		w.mustRun(t, time.Second)
 		standby.kill()
 		if ok, err := w.Until(60*time.Second, func() bool { d := w.check.newest; return len(d.D.Set) == 1 && d.Pending == nil }); err != nil || !ok {
@@ -200,13 +200,13 @@ func TestLostAgainWhileItReturns(t *testing.T) {
 			t.Fatalf("seed %d: does not return %v", seed+1, err)
 		}
 		standby.kill()
-		writesGoOn(t, w)
+		checkWritesResume(t, w)
 	}
 }
 
 // TestSickWhileItReturns: its process 1 lives, but it streams no more.
 func TestSickWhileItReturns(t *testing.T) {
-	w, primary, standby, _ := pair(t, 1, 30*time.Second)
+	w, primary, standby, _ := newWitnessWorld(t, 1, 30*time.Second)
 	standby.kill()
 	if ok, err := w.Until(90*time.Second, func() bool { d := w.check.newest; return len(d.D.Set) == 1 && d.Pending == nil }); err != nil || !ok {
 		t.Fatalf("no degradation %v", err)
@@ -241,7 +241,7 @@ func TestAsyncAfterRestarts(t *testing.T) {
 	}
 	old := primary.vol.inc
 	primary.start()
-	if writesGoOn(t, w); w.check.newest.Epoch().Primary != old {
+	if checkWritesResume(t, w); w.check.newest.Epoch().Primary != old {
 		t.Error("the old primary is back with its data, and the standby has taken over")
 	}
 }
@@ -277,7 +277,7 @@ func TestLostWhileItJoins(t *testing.T) {
 				n.kill()
 			}
 		}
-		writesGoOn(t, w)
+		checkWritesResume(t, w)
 	}
 }
 

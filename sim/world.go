@@ -53,19 +53,19 @@ type World struct {
 	check *checker
 	log   *slog.Logger
 
-	lines   []string // the last of the trace
-	story   []string // the important lines of the trace
-	hash    uint64
-	uid     uint64
-	clients []*client
-	entry   *entry // nil: there is no gateway
-	formed  cluster.Formed
-	leaseMS int64                                // the lease that nodes ask for at their start; zero: any
-	mayLose bool                                 // an operator has accepted the loss of commits
-	busy    float64                              // how many times as long everything takes on the nodes; zero: as usual
-	faults  bool                                 // messages may be delayed for a long time
-	watch   func(cluster.NodeName, agent.Action) // is shown what machines want done, if set
-	stored  func(*life, cluster.StoreCommand, store.Entry, error)
+	lines     []string // the last of the trace
+	summary   []string // the important lines of the trace
+	hash      uint64
+	uid       uint64
+	clients   []*client
+	gateway   *simGateway // nil: there is no gateway
+	formation cluster.Formed
+	leaseMS   int64                                // the lease that nodes ask for at their start; zero: any
+	mayLose   bool                                 // an operator has accepted the loss of commits
+	busy      float64                              // how many times as long everything takes on the nodes; zero: as usual
+	faults    bool                                 // messages may be delayed for a long time
+	watch     func(cluster.NodeName, agent.Action) // is shown what machines want done, if set
+	stored    func(*container, cluster.StoreCommand, store.Entry, error)
 }
 
 const keepLines = 220
@@ -88,25 +88,25 @@ func New(opt Options) *World {
 	for i := range n {
 		w.nodes = append(w.nodes, newNode(w, i))
 	}
-	w.formed = cluster.Formed{Cluster: "sim", LeaseMS: 2000, Mode: opt.Mode, MaxLag: opt.MaxLag}
+	w.formation = cluster.Formed{Cluster: "sim", LeaseMS: 2000, Mode: opt.Mode, MaxLag: opt.MaxLag}
 	for i, n := range w.nodes {
-		if n.out = i >= len(w.nodes)-opt.Later; !n.out {
-			w.formed.Peers = append(w.formed.Peers, n.name)
+		if n.nonMember = i >= len(w.nodes)-opt.Later; !n.nonMember {
+			w.formation.Peers = append(w.formation.Peers, n.name)
 		}
 	}
 	for _, n := range w.nodes {
-		if n.peers = w.formed.Peers; n.out {
+		if n.peers = w.formation.Peers; n.nonMember {
 			n.peers = append(slices.Clone(n.peers), n.name)
 		}
 	}
 	if opt.Adopted {
-		w.nodes[0].vol.pg.made(w)
+		w.nodes[0].vol.pg.initdb(w)
 	}
 	for i := range opt.Clients {
 		w.clients = append(w.clients, newClient(w, i))
 	}
 	if opt.Guests > 0 {
-		w.entry = newEntry(w)
+		w.gateway = newSimGateway(w)
 	}
 	return w
 }
@@ -124,7 +124,7 @@ func (w *World) serving() *node {
 // size is how many nodes there should be: members, and of these voters, those of the durability set, and those with data.
 func (w *World) size() (members, voters, set, copies int) {
 	for _, n := range w.nodes {
-		if n.out {
+		if n.nonMember {
 			continue
 		}
 		members++
@@ -143,7 +143,7 @@ func (w *World) size() (members, voters, set, copies int) {
 
 func (w *World) at(t time.Duration, fn func()) {
 	w.seq++
-	w.q.push(timed{at: max(t, w.now), seq: w.seq, fn: fn})
+	w.q.push(scheduled{at: max(t, w.now), seq: w.seq, fn: fn})
 }
 
 func (w *World) after(d time.Duration, fn func()) { w.at(w.now+d, fn) }
@@ -156,7 +156,7 @@ func (w *World) Run(d time.Duration) error {
 		w.now = e.at
 		w.mix(uint64(e.at))
 		if e.life != nil {
-			e.life.now(e.class, e.fn)
+			e.life.runOrDefer(e.class, e.fn)
 		} else {
 			e.fn()
 		}
@@ -189,11 +189,11 @@ func (w *World) Hash() uint64 { return w.hash }
 
 // note writes to the trace and to the story.
 func (w *World) note(who, format string, args ...any) {
-	w.story = append(w.story, w.trace(who, format, args...))
+	w.summary = append(w.summary, w.trace(who, format, args...))
 }
 
 // Story is what happened, in short.
-func (w *World) Story() string { return strings.Join(w.story, "\n") }
+func (w *World) Story() string { return strings.Join(w.summary, "\n") }
 
 func (w *World) trace(who, format string, args ...any) string {
 	l := fmt.Sprintf("%12.6f %-7s ", w.now.Seconds(), who) + fmt.Sprintf(format, args...)
@@ -242,21 +242,21 @@ func (w *World) nextUID() uint64 {
 	return w.uid
 }
 
-// timed is a function and its time. It belongs to a container, if life is set.
-type timed struct {
+// scheduled is a function and its time. It belongs to a container, if life is set.
+type scheduled struct {
 	at    time.Duration
 	seq   uint64
-	life  *life
-	class class
+	life  *container
+	class processClass
 	fn    func()
 }
 
-func (a *timed) before(b *timed) bool { return a.at < b.at || a.at == b.at && a.seq < b.seq }
+func (a *scheduled) before(b *scheduled) bool { return a.at < b.at || a.at == b.at && a.seq < b.seq }
 
 // queue is a heap in which each element has four children. It is written out here because it takes a quarter of a run's time.
-type queue []timed
+type queue []scheduled
 
-func (q *queue) push(e timed) {
+func (q *queue) push(e scheduled) {
 	*q = append(*q, e)
 	h := *q
 	i := len(h) - 1
@@ -271,11 +271,11 @@ func (q *queue) push(e timed) {
 	h[i] = e
 }
 
-func (q *queue) pop() timed {
+func (q *queue) pop() scheduled {
 	h := *q
 	top, n := h[0], len(h)-1
 	e := h[n]
-	h[n] = timed{}
+	h[n] = scheduled{}
 	h = h[:n]
 	*q = h
 	if n == 0 {
@@ -326,7 +326,7 @@ func (c *client) next() {
 	}
 	var open []*postgres
 	for _, n := range c.w.nodes {
-		if n.life != nil && n.life.pg != nil && n.life.pg.gate && n.life.pg.rw && (n.life.pg.shut == 0 || c.i%2 == 0) { // the others come anew each time
+		if n.life != nil && n.life.pg != nil && n.life.pg.gate && n.life.pg.rw && (n.life.pg.postmasterStoppedAt == 0 || c.i%2 == 0) { // the others come anew each time
 			open = append(open, n.life.pg)
 		}
 	}
@@ -363,26 +363,26 @@ type forming struct {
 const formEvery = 50 * time.Millisecond
 
 // form begins the life of a volume without raft state.
-func (l *life) form() {
+func (l *container) form() {
 	v := l.vol
 	l.forming = &forming{}
 	if v.genesis != nil { // the last start ended between writing this and raft's state
-		l.found()
+		l.createRaftState()
 		return
 	}
-	o := cluster.Offer{Name: l.n.name, Inc: v.inc, Witness: l.n.witness, Learner: l.n.learner, Priority: l.n.priority(), Settings: l.w.formed, Program: l.program}
+	o := cluster.Offer{Name: l.n.name, Inc: v.inc, Witness: l.n.witness, Learner: l.n.learner, Priority: l.n.priority(), Settings: l.w.formation, Program: l.program}
 	o.Settings.Peers = l.n.peers
 	if v.pg.kind == cluster.DiskPresent {
 		o.HasData, o.System = true, v.pg.system
 	}
-	l.write("offer", func() {
-		l.forming.f = form.New(o, l.local(), 0)
+	l.writeDurably("offer", func() {
+		l.forming.f = form.New(o, l.localTime(), 0)
 		l.offer()
 	})
 }
 
-// write is a file made durable.
-func (l *life) write(what string, then func()) {
+// writeDurably is a file made durable.
+func (l *container) writeDurably(what string, then func()) {
 	l.fsync(byAgent, 200, 3000, func() {
 		if l.vol.broken() {
 			l.diskFailed(what)
@@ -393,7 +393,7 @@ func (l *life) write(what string, then func()) {
 }
 
 // offer is the loop of a node that forms a cluster.
-func (l *life) offer() {
+func (l *container) offer() {
 	f := l.forming
 	if f == nil || f.saving {
 		return
@@ -402,19 +402,19 @@ func (l *life) offer() {
 	for _, up := range f.up {
 		linked = append(linked, up.Name)
 	}
-	if env, to, due := f.f.Offer(l.local(), linked...); due {
+	if env, to, due := f.f.Offer(l.localTime(), linked...); due {
 		for _, name := range to {
 			if o := l.w.nodeNamed(string(name)); o != nil {
 				l.w.net.sendNode(l, o, frame{env: &env})
 			}
 		}
 	}
-	l.formed()
+	l.checkFormed()
 	l.after(byAgent, formEvery, l.offer)
 }
 
-// formed asks whether there is a cluster by now.
-func (l *life) formed() {
+// checkFormed asks whether there is a cluster by now.
+func (l *container) checkFormed() {
 	f := l.forming
 	r := f.f.Result()
 	if r == nil || f.saving {
@@ -422,31 +422,31 @@ func (l *life) formed() {
 	}
 	f.saving = true
 	g := r.Genesis()
-	l.write("genesis", func() {
+	l.writeDurably("genesis", func() {
 		l.vol.genesis = &g
 		l.note("belongs to cluster %.8s from now on, as a founding member: %v", g.ClusterID, len(g.State) > 0)
-		l.w.check.founded(l, g.ClusterID)
-		l.found()
+		l.w.check.checkFormation(l, g.ClusterID)
+		l.createRaftState()
 	})
 }
 
-// found makes the raft state that goes with the genesis.
-func (l *life) found() {
-	l.write("raft state", func() {
-		if err := l.vol.found(l.n.learner); err != nil {
+// createRaftState makes the raft state that goes with the genesis.
+func (l *container) createRaftState() {
+	l.writeDurably("raft state", func() {
+		if err := l.vol.createRaftLog(l.n.learner); err != nil {
 			l.w.check.fail("raft", "%s: %v", l.n.name, err)
 			return
 		}
 		f := l.forming
 		l.forming = nil
-		l.serve()
+		l.startAgent()
 		for _, up := range f.up {
 			l.post(up)
 		}
 	})
 }
 
-func (v *volume) found(learner bool) error {
+func (v *volume) createRaftLog(learner bool) error {
 	var voters []uint64
 	g := *v.genesis
 	if learner {
@@ -469,8 +469,8 @@ func (v *volume) found(learner bool) error {
 	return nil
 }
 
-// early takes an event of the time before there is a machine.
-func (l *life) early(e agent.Event) {
+// handleWhileForming takes an event of the time before there is a machine.
+func (l *container) handleWhileForming(e agent.Event) {
 	f := l.forming
 	switch e := e.(type) {
 	case agent.LinkUp:
@@ -490,7 +490,7 @@ func (l *life) early(e agent.Event) {
 }
 
 // answerOffer tells a node that would form a cluster that there is one already.
-func (l *life) answerOffer(o cluster.Offer) {
+func (l *container) answerOffer(o cluster.Offer) {
 	g := l.vol.genesis
 	env := cluster.Envelope{ClusterID: g.ClusterID, From: l.vol.inc, Boot: l.boot, Genesis: g.For(o.Inc)}
 	if n := l.w.nodeNamed(string(o.Name)); n != nil {

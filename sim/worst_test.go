@@ -11,8 +11,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// order gives an operator's order on a node, and returns the answer.
-func order(t *testing.T, w *World, n *node, r cluster.Request) cluster.Response {
+// runRequest gives an operator's order on a node, and returns the answer.
+func runRequest(t *testing.T, w *World, n *node, r cluster.Request) cluster.Response {
 	t.Helper()
 	r.ID = w.nextUID()
 	var got *cluster.Response
@@ -39,14 +39,14 @@ func order(t *testing.T, w *World, n *node, r cluster.Request) cluster.Response 
 // (PROTOCOL 5.9).
 func TestFailoverMayLose(t *testing.T) {
 	for seed := range uint64(8) {
-		w, lost, left, witness := pair(t, seed+1, 30*time.Second)
+		w, lost, left, witness := newWitnessWorld(t, seed+1, 30*time.Second)
 		left.kill()
 		w.mustRun(t, 40*time.Second)
 		lost.kill()
 		left.start()
 		w.mustRun(t, 5*time.Second)
 
-		a := order(t, w, witness, cluster.Request{Op: cluster.OpFailover})
+		a := runRequest(t, w, witness, cluster.Request{Op: cluster.OpFailover})
 		if a.OK || !strings.Contains(a.Msg, string(lost.name)+" may hold acknowledged commits") || !strings.Contains(a.Msg, "--may-lose-commits") {
 			t.Fatalf("seed %d: the answer is %+v", w.opt.Seed, a)
 		}
@@ -59,7 +59,7 @@ func TestFailoverMayLose(t *testing.T) {
 			t.Fatalf("seed %d: it serves although nobody may lose commits\n%s", w.opt.Seed, w.Tail())
 		}
 		w.mayLose = true
-		if a := order(t, w, left, cluster.Request{Op: cluster.OpFailover, MayLose: true}); !a.OK {
+		if a := runRequest(t, w, left, cluster.Request{Op: cluster.OpFailover, MayLose: true}); !a.OK {
 			t.Fatalf("seed %d: the answer is %+v\n%s", w.opt.Seed, a, w.Tail())
 		}
 		w.mustRun(t, 2*time.Second)
@@ -87,14 +87,14 @@ func TestFailoverLosesNothing(t *testing.T) {
 		w.startAll()
 		healthy(t, w, 30*time.Second)
 		old := w.serving()
-		if a := order(t, w, w.nodes[seed%3], cluster.Request{Op: cluster.OpFailover, MayLose: seed%2 == 0}); !a.OK || w.serving() == old {
+		if a := runRequest(t, w, w.nodes[seed%3], cluster.Request{Op: cluster.OpFailover, MayLose: seed%2 == 0}); !a.OK || w.serving() == old {
 			t.Fatalf("seed %d: the answer is %+v\n%s", w.opt.Seed, a, w.Tail())
 		}
 		healthy(t, w, 30*time.Second)
 
 		w.nodes[(w.serving().idx+1)%3].kill() // without the primary there would be no majority any more
 		w.mustRun(t, time.Second)
-		if a := order(t, w, w.serving(), cluster.Request{Op: cluster.OpFailover, MayLose: true}); a.OK {
+		if a := runRequest(t, w, w.serving(), cluster.Request{Op: cluster.OpFailover, MayLose: true}); a.OK {
 			t.Fatalf("seed %d: a primary is given up that nobody can replace: %+v", w.opt.Seed, a)
 		}
 	}
@@ -113,7 +113,7 @@ func TestRecover(t *testing.T) {
 		healthy(t, w, 30*time.Second)
 		survivor := w.nodes[seed%3]
 		id := w.check.newest.ClusterID
-		if a := order(t, w, survivor, cluster.Request{Op: cluster.OpRecover, Old: id}); a.OK || !strings.Contains(a.Msg, "majority") {
+		if a := runRequest(t, w, survivor, cluster.Request{Op: cluster.OpRecover, Old: id}); a.OK || !strings.Contains(a.Msg, "majority") {
 			t.Fatalf("seed %d: a cluster that works: %+v", w.opt.Seed, a)
 		}
 		for _, n := range w.nodes {
@@ -124,12 +124,12 @@ func TestRecover(t *testing.T) {
 		w.mustRun(t, 5*time.Second)
 		at := w.now
 		for _, old := range []string{"", "another"} {
-			if a := order(t, w, survivor, cluster.Request{Op: cluster.OpRecover, Old: old}); a.OK != (old == "") || !strings.Contains(a.Msg, id) {
+			if a := runRequest(t, w, survivor, cluster.Request{Op: cluster.OpRecover, Old: old}); a.OK != (old == "") || !strings.Contains(a.Msg, id) {
 				t.Fatalf("seed %d: without the cluster's id: %+v", w.opt.Seed, a)
 			}
 		}
 		w.mayLose = true
-		if a := order(t, w, survivor, cluster.Request{Op: cluster.OpRecover, Old: id}); !a.OK {
+		if a := runRequest(t, w, survivor, cluster.Request{Op: cluster.OpRecover, Old: id}); !a.OK {
 			t.Fatalf("seed %d: the answer is %+v\n%s", w.opt.Seed, a, w.Tail())
 		}
 		if ok, err := w.Until(20*time.Second, func() bool { return w.check.lastAck > at }); err != nil || !ok || w.serving() != survivor {

@@ -14,18 +14,18 @@ import (
 // sent. Each offer lists the offers that its sender holds, and a cluster is formed only when all nodes hold the same ones.
 // Otherwise two nodes could form two clusters with a third node that was emptied in between (decision 0008).
 type Former struct {
-	own    cluster.Offer
-	peers  []heardOffer // the newest offer of each incarnation
-	sent   time.Duration
-	said   []cluster.Incarnation // the offers that the last message listed
-	began  time.Duration
-	now    time.Duration
-	until  time.Duration // zero: it never gives up
-	result *Formation
-	bad    string // why an existing genesis could not be used
+	own          cluster.Offer
+	peers        []peerOffer // the newest offer of each incarnation
+	sent         time.Duration
+	sentSeen     []cluster.Incarnation // the offers that the last message listed
+	began        time.Duration
+	now          time.Duration
+	until        time.Duration // zero: it never gives up
+	result       *Formation
+	genesisError string // why an existing genesis could not be used
 }
 
-type heardOffer struct {
+type peerOffer struct {
 	offer cluster.Offer
 	seen  []cluster.Incarnation // the offers that its sender holds
 	at    time.Duration
@@ -48,12 +48,12 @@ func (f *Formation) Genesis() cluster.GenesisCopy {
 }
 
 const (
-	offerEvery = 300 * time.Millisecond
-	// offerLife is how long an offer counts after it was last repeated: only nodes that are present form a cluster.
-	offerLife = 10 * offerEvery
-	// aloneWait is how long a node that lists nobody else waits for others. The members of a cluster that has grown dial this node
+	offerInterval = 300 * time.Millisecond
+	// offerTTL is how long an offer counts after it was last repeated: only nodes that are present form a cluster.
+	offerTTL = 10 * offerInterval
+	// singleNodeWait is how long a node that lists nobody else waits for others. The members of a cluster that has grown dial this node
 	// within that time, if it is one of them and has lost its volume (I7).
-	aloneWait = 3 * time.Second
+	singleNodeWait = 3 * time.Second
 )
 
 // New begins with this node's durable offer. The Former gives up after limit, unless that is zero.
@@ -79,20 +79,22 @@ func (f *Former) Why(unreached map[cluster.NodeName]string) string {
 	var waiting *cluster.WaitingError
 	_, err := cluster.Genesis(f.offers())
 	switch {
-	case f.bad != "":
-		return f.bad
+	case f.genesisError != "":
+		return f.genesisError
 	case errors.As(err, &waiting):
 		return waiting.Because(unreached)
 	case err != nil:
 		return err.Error()
-	case f.alone():
+	case f.waitingForUnlisted():
 		return "form a cluster: waiting for a moment, in case that others have one with this node"
 	}
-	return f.disagree()
+	return f.disagreement()
 }
 
-// alone reports whether this node lists nobody else, and has not waited for long enough yet.
-func (f *Former) alone() bool { return len(f.own.Settings.Peers) == 1 && f.now < f.began+aloneWait }
+// waitingForUnlisted reports whether this node lists nobody else, and has not waited for long enough yet.
+func (f *Former) waitingForUnlisted() bool {
+	return len(f.own.Settings.Peers) == 1 && f.now < f.began+singleNodeWait
+}
 
 // seen lists the nodes whose offers this node holds, itself among them.
 func (f *Former) seen() []cluster.Incarnation {
@@ -107,8 +109,8 @@ func (f *Former) seen() []cluster.Incarnation {
 // Holds reports whether this node holds the offer of another.
 func (f *Former) Holds(inc cluster.Incarnation) bool { return slices.Contains(f.seen(), inc) }
 
-// disagree says which node holds other offers than this one. It is empty when all hold the same.
-func (f *Former) disagree() string {
+// disagreement says which node holds other offers than this one. It is empty when all hold the same.
+func (f *Former) disagreement() string {
 	seen := f.seen()
 	for _, p := range f.peers {
 		if slices.Equal(p.seen, seen) {
@@ -133,12 +135,12 @@ func (f *Former) disagree() string {
 // this one has to hear which peers this one lists, and a member of a cluster answers. due says whether it is time to send it again.
 func (f *Former) Offer(now time.Duration, linked ...cluster.NodeName) (e cluster.Envelope, to []cluster.NodeName, due bool) {
 	f.now = now
-	f.peers = slices.DeleteFunc(f.peers, func(p heardOffer) bool { return now > p.at+offerLife })
+	f.peers = slices.DeleteFunc(f.peers, func(p peerOffer) bool { return now > p.at+offerTTL })
 	seen := f.seen()
-	if f.sent != 0 && now < f.sent+offerEvery && slices.Equal(seen, f.said) {
+	if f.sent != 0 && now < f.sent+offerInterval && slices.Equal(seen, f.sentSeen) {
 		return e, nil, false
 	}
-	f.sent, f.said = max(now, 1), seen
+	f.sent, f.sentSeen = max(now, 1), seen
 	to = slices.Concat(f.own.Settings.Peers, linked)
 	for _, p := range f.peers {
 		to = append(to, p.offer.Name)
@@ -159,20 +161,20 @@ func (f *Former) Received(e cluster.Envelope) {
 		f.Gone(e.Offer.Inc)
 		o := *e.Offer
 		o.Seen = nil // it is not part of the genesis
-		f.peers = append(f.peers, heardOffer{o, e.Offer.Seen, f.now})
+		f.peers = append(f.peers, peerOffer{o, e.Offer.Seen, f.now})
 	case e.Genesis != nil:
-		f.existing(*e.Genesis)
+		f.adoptGenesis(*e.Genesis)
 	}
 }
 
-func (f *Former) existing(g cluster.GenesisCopy) {
+func (f *Former) adoptGenesis(g cluster.GenesisCopy) {
 	if len(g.State) == 0 {
 		f.result = &Formation{ClusterID: g.ClusterID, System: g.System}
 		return
 	}
 	s, err := cluster.DecodeState(g.State)
 	if err != nil || s.Member(f.own.Inc) == nil {
-		f.bad = "a peer sent a genesis that this node cannot use"
+		f.genesisError = "a peer sent a genesis that this node cannot use"
 		return
 	}
 	f.result = &Formation{ClusterID: s.ClusterID, State: s}
@@ -180,7 +182,7 @@ func (f *Former) existing(g cluster.GenesisCopy) {
 
 // Gone forgets a peer's offer when its link ends: a peer must be present when the cluster is formed.
 func (f *Former) Gone(inc cluster.Incarnation) {
-	f.peers = slices.DeleteFunc(f.peers, func(p heardOffer) bool { return p.offer.Inc == inc })
+	f.peers = slices.DeleteFunc(f.peers, func(p peerOffer) bool { return p.offer.Inc == inc })
 }
 
 func (f *Former) offers() []cluster.Offer {
@@ -197,7 +199,7 @@ func (f *Former) Result() *Formation {
 		return f.result
 	}
 	s, err := cluster.Genesis(f.offers())
-	if err != nil || f.disagree() != "" || f.alone() {
+	if err != nil || f.disagreement() != "" || f.waitingForUnlisted() {
 		return nil
 	}
 	f.result = &Formation{ClusterID: s.ClusterID, State: s}

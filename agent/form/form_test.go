@@ -58,7 +58,7 @@ func TestFormerWaitsForEachPeer(t *testing.T) {
 func TestAlone(t *testing.T) {
 	f := former("pg1")
 	says(t, f, "form a cluster: waiting for a moment, in case that others have one with this node")
-	if _, to, due := f.Offer(time.Second+offerEvery, "pg3", "pg2"); !due || !slices.Equal(to, []cluster.NodeName{"pg2", "pg3"}) {
+	if _, to, due := f.Offer(time.Second+offerInterval, "pg3", "pg2"); !due || !slices.Equal(to, []cluster.NodeName{"pg2", "pg3"}) {
 		t.Errorf("it tells %v, due %v", to, due)
 	}
 	f.Received(cluster.Envelope{Genesis: &cluster.GenesisCopy{ClusterID: "theirs"}})
@@ -66,7 +66,7 @@ func TestAlone(t *testing.T) {
 		t.Errorf("it joins %+v", r)
 	}
 	f = former("pg1")
-	f.Offer(time.Second + aloneWait)
+	f.Offer(time.Second + singleNodeWait)
 	if r := f.Result(); r == nil || r.State == nil {
 		t.Error("it never founds a cluster of its own: " + f.Why(nil))
 	}
@@ -109,7 +109,7 @@ func TestFormerTellsWhomItHears(t *testing.T) {
 func TestFormerForgetsStaleOffers(t *testing.T) {
 	f := former("pg1", "pg2")
 	f.Received(offer("pg2", 2, "pg1", "pg2"))
-	f.Offer(time.Second + offerLife + 1)
+	f.Offer(time.Second + offerTTL + 1)
 	says(t, f, "form a cluster: waiting for pg2")
 }
 
@@ -127,7 +127,7 @@ func TestFormerSeesTwins(t *testing.T) {
 func TestFormerAnswersWhoeverOffers(t *testing.T) {
 	f := former("pg1", "pg2")
 	f.Received(offer("pg9", 9, "pg1", "pg9"))
-	_, to, due := f.Offer(time.Second + offerEvery)
+	_, to, due := f.Offer(time.Second + offerInterval)
 	if !due || !slices.Equal(to, []cluster.NodeName{"pg2", "pg9"}) {
 		t.Fatalf("offer to %v, due %v", to, due)
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// waitsLong is how long a node must have waited for the same before the log says so.
-const waitsLong = 3 * time.Second
+// waitLogDelay is how long a node must have waited for the same before the log says so.
+const waitLogDelay = 3 * time.Second
 
 // Scene is what a node knows at one moment.
 type Scene struct {
@@ -30,16 +30,16 @@ type Scene struct {
 type Story struct {
 	role role // that was told last
 
-	cause  cluster.Cause // of the last election
-	before cluster.NodeName
+	cause           cluster.Cause // of the last election
+	previousPrimary cluster.NodeName
 
-	durability cluster.Durability
-	members    []cluster.Incarnation
-	away       map[cluster.NodeName]bool
+	durability  cluster.Durability
+	members     []cluster.Incarnation
+	unreachable map[cluster.NodeName]bool
 
-	waits string
-	since time.Duration
-	told  bool
+	waitReason string
+	since      time.Duration
+	waitLogged bool
 }
 
 // role is what a node is in an epoch.
@@ -52,27 +52,27 @@ type role struct {
 func (s *Story) Tell(v Scene) []string {
 	st := v.State
 	if st.Phase == cluster.PhaseElecting && v.Current {
-		s.cause, s.before = st.Election.Cause, st.NameOf(st.Primary())
+		s.cause, s.previousPrimary = st.Election.Cause, st.NameOf(st.Primary())
 	}
 	if !v.Current {
-		return s.waiting(v)
+		return s.waitMessages(v)
 	}
 	var out []string
 	if now := (role{st.Epoch().Epoch, v.Serves, v.Follows}); now != s.role && (v.Serves || v.Follows) {
-		out = append(out, s.sentence(v))
+		out = append(out, s.roleMessage(v))
 		s.role = now
 	}
 	if v.Serves {
-		out = append(out, s.joined(st)...)
+		out = append(out, s.joinMessages(st)...)
 		if st.Pending == nil && !s.durability.Equal(st.D) {
 			s.durability = st.D
-			out = append(out, holds(st))
+			out = append(out, durabilityMessage(st))
 		}
 	}
-	return append(out, s.waiting(v)...)
+	return append(out, s.waitMessages(v)...)
 }
 
-func (s *Story) sentence(v Scene) string {
+func (s *Story) roleMessage(v Scene) string {
 	name, epoch := string(v.State.NameOf(v.Self)), v.State.Epoch().Epoch
 	switch {
 	case v.Follows:
@@ -80,11 +80,11 @@ func (s *Story) sentence(v Scene) string {
 	case epoch == 1 || epoch == s.role.epoch || s.cause == "":
 		return name + " is the primary"
 	}
-	return name + " is the new primary: " + v.State.WhyElected(epoch, s.cause, s.before)
+	return name + " is the new primary: " + v.State.WhyElected(epoch, s.cause, s.previousPrimary)
 }
 
-// joined tells of members that came or went since the last time.
-func (s *Story) joined(st *cluster.State) []string {
+// joinMessages tells of members that came or went since the last time.
+func (s *Story) joinMessages(st *cluster.State) []string {
 	if slices.EqualFunc(st.Members, s.members, func(m cluster.Member, i cluster.Incarnation) bool { return m.Inc == i }) {
 		return nil
 	}
@@ -100,8 +100,8 @@ func (s *Story) joined(st *cluster.State) []string {
 	return out
 }
 
-// holds says which nodes have a commit before it returns.
-func holds(st *cluster.State) string {
+// durabilityMessage says which nodes have a commit before it returns.
+func durabilityMessage(st *cluster.State) string {
 	primary := string(st.NameOf(st.Primary()))
 	var others []string
 	for _, i := range st.D.Set {
@@ -118,36 +118,36 @@ func holds(st *cluster.State) string {
 	return fmt.Sprintf("each commit is on %s and on %d of %s before it returns", primary, st.D.K, strings.Join(others, ", "))
 }
 
-// waiting tells what a node has been waiting for since some time, once.
-func (s *Story) waiting(v Scene) []string {
-	if v.Serves || v.Follows || v.Waits != s.waits {
-		s.waits, s.since, s.told = v.Waits, v.Now, false
+// waitMessages tells what a node has been waiting for since some time, once.
+func (s *Story) waitMessages(v Scene) []string {
+	if v.Serves || v.Follows || v.Waits != s.waitReason {
+		s.waitReason, s.since, s.waitLogged = v.Waits, v.Now, false
 		return nil
 	}
-	if s.told || v.Waits == "" || v.Now < s.since+waitsLong {
+	if s.waitLogged || v.Waits == "" || v.Now < s.since+waitLogDelay {
 		return nil
 	}
-	s.told, s.role = true, role{} // what comes after it is news
+	s.waitLogged, s.role = true, role{} // what comes after it is news
 	return []string{v.Waits}
 }
 
 // Gone tells that the last link to a node ended, and how: "'s container died".
 func (s *Story) Gone(name cluster.NodeName, how string) []string {
-	if name == "" || s.away[name] {
+	if name == "" || s.unreachable[name] {
 		return nil
 	}
-	if s.away == nil {
-		s.away = map[cluster.NodeName]bool{}
+	if s.unreachable == nil {
+		s.unreachable = map[cluster.NodeName]bool{}
 	}
-	s.away[name] = true
+	s.unreachable[name] = true
 	return []string{string(name) + how}
 }
 
 // Back tells that a node is in reach again.
 func (s *Story) Back(name cluster.NodeName) []string {
-	if !s.away[name] {
+	if !s.unreachable[name] {
 		return nil
 	}
-	delete(s.away, name)
+	delete(s.unreachable, name)
 	return []string{string(name) + " is in reach again"}
 }
