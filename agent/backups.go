@@ -19,6 +19,14 @@ type BackupSettings struct {
 
 func (BackupSettings) event() {}
 
+// ArchivedSeen reports the state of the archive of the user's archive_command. The machine only publishes it (PROTOCOL 12.13).
+type ArchivedSeen struct {
+	Archived *cluster.Archived // nil: archive_mode is off
+	Trouble  string
+}
+
+func (ArchivedSeen) event() {}
+
 // backupState is the agent's part in backups and restores (PROTOCOL 19).
 type backupState struct {
 	BackupSettings
@@ -29,6 +37,9 @@ type backupState struct {
 
 	founded  bool // this node was a member before the cluster had data
 	madeData bool // and has made them
+
+	archive    cluster.Archive // the last report of the backup process
+	walArchive ArchivedSeen    // the last report on the user's archive_command
 }
 
 // handleBackup has the primary request a base backup.
@@ -41,13 +52,13 @@ func (m *Machine) handleBackup(from cluster.Incarnation, r cluster.Request) {
 	case !m.serves() && m.forwardToPrimary(from, r):
 	case !m.serves():
 		m.refuse(from, r, msgNoPrimary)
-	case !r.TakeOver && m.archive.Trouble != "": // no reason to refuse: the backup may be the remedy
-		m.beginBackup(from, r, "a base backup begins", ". It may fail, because there is TROUBLE: "+m.archive.Trouble)
+	case !r.TakeOver && m.backups.archive.Trouble != "": // no reason to refuse: the backup may be the remedy
+		m.beginBackup(from, r, "a base backup begins", ". It may fail, because there is TROUBLE: "+m.backups.archive.Trouble)
 	case !r.TakeOver:
 		m.beginBackup(from, r, "a base backup begins", "")
 	case m.backups.takeover != nil:
 		m.refuse(from, r, "another takeover is under way")
-	case !m.archive.Doubt:
+	case !m.backups.archive.Doubt:
 		m.refuse(from, r, "the primary has found no sign of another cluster in its backups, so there is nothing to take over: leave out --take-over")
 	default:
 		m.backups.takeover = &pendingRequest{Request: r, from: from, began: m.now}
@@ -68,9 +79,9 @@ func (m *Machine) beginBackup(from cluster.Incarnation, r cluster.Request, what,
 func (m *Machine) backupStep() {
 	b := &m.backups
 	if m.st.Phase == cluster.PhaseBlank && m.st.Member(m.opt.Self) != nil {
-		b.founded, b.madeData = true, b.madeData || m.taskIs(TaskInit)
+		b.founded, b.madeData = true, b.madeData || m.tasks.inForeground(TaskInit)
 	}
-	if c := m.archive.Claim; c.Token != "" && m.st.Level >= cluster.LevelClaims && c.Epoch == m.epoch() && m.serves() && !m.st.HasClaim(c.Token) {
+	if c := m.backups.archive.Claim; c.Token != "" && m.st.Level >= cluster.LevelClaims && c.Epoch == m.epoch() && m.serves() && !m.st.HasClaim(c.Token) {
 		m.propose("claim", cluster.Command{ClaimArchive: &c})
 	}
 	switch o := b.takeover; {
@@ -94,7 +105,7 @@ func (m *Machine) addBackupStatus(s *cluster.Status) {
 			"these are the old data: begin again, with new volumes for all nodes. If it was done earlier, take the setting out")
 	}
 	if m.opt.Archive {
-		a := m.archive
+		a := m.backups.archive
 		a.Asked, a.Answers, a.Claim = m.backups.asked, true, cluster.ClaimArchive{}
 		s.Archive, s.BackupsExpected = &a, true
 		return
@@ -128,4 +139,15 @@ func (m *Machine) restoreIgnored() bool {
 		return false
 	}
 	return !b.founded || m.st.Founder == m.opt.Self && !b.madeData
+}
+
+// archivedUpTo is the LSN before which the backups have all WAL, or zero if unknown. The primary knows it (PROTOCOL 19.1).
+func (m *Machine) archivedUpTo() cluster.LSN {
+	if m.isPrimary() {
+		return m.backups.archive.Until
+	}
+	if p := m.peers.get(m.st.Primary()); m.present(p) && p.status.Archive != nil && p.status.Serving && p.status.Epoch == m.epoch() {
+		return p.status.Archive.Until
+	}
+	return 0
 }

@@ -4,7 +4,6 @@ package agent
 
 import (
 	"errors"
-	"slices"
 	"testing"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -33,7 +32,7 @@ func TestNoSessionAtPromotion(t *testing.T) {
 		t.Fatalf("after a failure: gate %+v, promotion %+v", again, l.latestTask(TaskPromote))
 	}
 	if l.finishTask(TaskCloseGate, Result{}); l.latestTask(TaskPromote) == nil {
-		t.Fatalf("no promotion; rule %s: %s", l.m.rule, l.m.decision.Why)
+		t.Fatalf("no promotion; rule %s: %s", l.m.decision.rule, l.m.decision.Why)
 	}
 	if p := l.latestTask(TaskPromote); len(p.Lineage) == 0 { // WAL of other timelines is moved aside first (5.5.f)
 		t.Errorf("%+v", p)
@@ -58,24 +57,24 @@ func TestHalfClosedGate(t *testing.T) {
 	l.beginElection(cluster.CauseLeaseLapsed)
 	elect(4, 3)
 	if l.step(Tick{}); l.latestTask(TaskOpenGate) == nil {
-		t.Fatalf("the gate stays as it is; rule %s: %s", l.m.rule, l.m.decision.Why)
+		t.Fatalf("the gate stays as it is; rule %s: %s", l.m.decision.rule, l.m.decision.Why)
 	}
 }
 
-// TestAdmissionTellsItsTimings: the record of a change of primary has the durations of its steps (I10).
-func TestAdmissionTellsItsTimings(t *testing.T) {
-	l := newPrimary(t)
-	for _, a := range l.all {
-		if p, ok := a.(Propose); ok && p.Command.Admitted != nil {
-			var names []string
-			for _, d := range p.Command.Admitted.Timings {
-				names = append(names, d.Name)
-			}
-			if p.Command.Admitted.From != 1 || !slices.Contains(names, string(TaskPrimary)) || !slices.Contains(names, string(TaskAdmit)) {
-				t.Fatalf("%+v", p.Command.Admitted)
-			}
-			return
-		}
+// TestReadersAreShutOut: a standby whose locks are used up closes its gate, and opens it only later (PROTOCOL 12.12).
+func TestReadersAreShutOut(t *testing.T) {
+	l := newHarness(t, 2, healthyState(), nil)
+	l.m.pg.Running = true
+	l.m.onTaskDone(Done{Result: Result{NoLocks: true}})
+	if !l.m.tasks.inBackground(TaskCloseGate) || !l.m.View().Shut {
+		t.Fatal("the gate stays open")
 	}
-	t.Fatal("the admission is not recorded")
+	l.m.node.gate = gateClosed
+	if l.m.openGate(); l.m.tasks.inBackground(TaskOpenGate) {
+		t.Fatal("it opens at once")
+	}
+	l.m.now += readerBlockTime
+	if l.m.openGate(); !l.m.tasks.inBackground(TaskOpenGate) || l.m.View().Shut {
+		t.Error("it stays closed")
+	}
 }

@@ -20,19 +20,19 @@ func TestFailedInitIsNotRepeated(t *testing.T) {
 	l.finishTask(TaskLook, Result{Disk: cluster.DiskEmpty})
 	first := l.latestTask(TaskInit)
 	if first == nil {
-		t.Fatalf("nothing is initialised: rule %s", l.m.rule)
+		t.Fatalf("nothing is initialised: rule %s", l.m.decision.rule)
 	}
 	l.step(Done{ID: first.ID, Err: errors.New("psql:/docker-entrypoint-initdb.d/1.sql:1: ERROR:  pasword 'hunter2'")})
 	for range 20 {
 		l.now += maxRetryDelay
 		l.step(Tick{})
-		if look := l.latestTask(TaskLook); l.m.taskIs(TaskLook) {
+		if look := l.latestTask(TaskLook); l.m.tasks.inForeground(TaskLook) {
 			l.step(Done{ID: look.ID, Result: Result{Disk: cluster.DiskInterrupted}})
 		}
 	}
 	s := l.m.Status()
-	if again := l.latestTask(TaskInit); again.ID != first.ID || l.m.rule != "R115" || !strings.Contains(s.Trouble, "start this container again") {
-		t.Errorf("rule %s, trouble %q; first task %d, last %d", l.m.rule, s.Trouble, first.ID, again.ID)
+	if again := l.latestTask(TaskInit); again.ID != first.ID || l.m.decision.rule != "R115" || !strings.Contains(s.Trouble, "start this container again") {
+		t.Errorf("rule %s, trouble %q; first task %d, last %d", l.m.decision.rule, s.Trouble, first.ID, again.ID)
 	}
 	if !strings.HasPrefix(s.Said, "psql:") || strings.Contains(s.Trouble, "hunter2") {
 		t.Errorf("said %q, trouble %q", s.Said, s.Trouble)
@@ -53,6 +53,6 @@ func TestLongInit(t *testing.T) {
 	l.step(Tick{})
 	l.finishTask(TaskInit, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 1, HighestTL: 1, Known: true, Position: cluster.Position{Timeline: 1, LSN: 0x3000}})
 	if l.latestTask(TaskPrepare) == nil {
-		t.Errorf("the data are not used: rule %s: %s", l.m.rule, l.m.decision.Why)
+		t.Errorf("the data are not used: rule %s: %s", l.m.decision.rule, l.m.decision.Why)
 	}
 }

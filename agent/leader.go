@@ -28,6 +28,9 @@ type leaderState struct {
 	attempts  int // epochs in a row whose primary never served
 	hasServed bool
 	seenAt    time.Duration // when another node last reported that it serves
+
+	rule cluster.RuleID // the last decision of the raft leader's tables
+	why  string
 }
 
 // electionProgress is what the leader has collected for the open election. The next election begins without any of it.
@@ -48,7 +51,7 @@ type timedReport struct {
 }
 
 func (l *leaderState) becomeLeader(now time.Duration) {
-	*l = leaderState{since: now, attempts: l.attempts, hasServed: l.hasServed, seenAt: l.seenAt}
+	*l = leaderState{since: now, attempts: l.attempts, hasServed: l.hasServed, seenAt: l.seenAt, rule: l.rule, why: l.why}
 }
 
 func (l *leaderState) newEpoch() { l.attempts, l.hasServed, l.down = l.attempts+1, false, nil }
@@ -91,6 +94,59 @@ func (m *Machine) onReport(p *peer, r cluster.Report) {
 	mb := m.st.Member(p.inc)
 	if m.isRaftLeader() && m.electing() && mb != nil && r.Inc == p.inc && r.Boot == mb.Boot && r.Election == m.st.Election.Index {
 		m.leader.recordReport(m.now, r)
+	}
+}
+
+// decideLeader evaluates the raft leader's tables and carries out their decision.
+func (m *Machine) decideLeader() {
+	if !m.isRaftLeader() {
+		m.leader.rule = ""
+		return
+	}
+	v := m.leaderView()
+	d := cluster.Failover(v)
+	if d.Rule == "F399" && m.due("membership", statusInterval) {
+		if mem := cluster.Decide(cluster.MembershipTable(), v); mem.Rule != "M999" {
+			d = mem
+		}
+	}
+	if d.Rule != m.leader.rule && d.Outcome.Why != "" {
+		m.logDecision(d.Outcome.Trouble, "leader", d.Rule, d.Outcome.Why)
+	}
+	m.leader.rule, m.leader.why = d.Rule, d.Outcome.Why
+	o := d.Outcome
+	switch {
+	case o.Command != nil:
+		if b := o.Command.BeginElection; b != nil {
+			b.Silent = m.outageMS(v.Down)
+		}
+		m.propose("lead "+string(d.Rule), *o.Command)
+		if o.Command.Elect != nil {
+			m.leader.electAt = m.now
+		}
+		m.notifyCandidate(o.Command.Elect)
+	case o.Conf != nil:
+		if m.due("conf", time.Second) {
+			m.emit(ProposeConf{Change: *o.Conf})
+		}
+	case o.CatchUp != nil:
+		if m.leader.electAt != 0 && m.now < m.leader.electAt+electCommitWait { // a catch-up would outdate a report in it (5.2.g)
+			return
+		}
+		if d := o.CatchUp.Donor; m.leader.taker == o.To && m.leader.donor == d && !slices.Contains(m.leader.failedDonors, d) {
+			m.leader.failedDonors = append(m.leader.failedDonors, d) // it may not have that WAL any more: if the rules allow it, the election goes on without it
+			return
+		}
+		m.leader.taker, m.leader.takerAt, m.leader.donor = o.To, m.now, o.CatchUp.Donor
+		if o.To == m.opt.Self {
+			m.onCatchUp(*o.CatchUp)
+		}
+		m.send(o.To, cluster.Envelope{CatchUp: o.CatchUp})
+	case o.Upgrade != nil:
+		m.sendUpgradeOrder(o)
+	case o.Transfer != 0:
+		m.leader.transfer = m.now
+		m.emit(Transfer{To: o.Transfer})
 	}
 }
 
@@ -143,7 +199,7 @@ func (m *Machine) outageMS(said *cluster.PgDown) (ms int64) {
 	if !m.leader.hasServed { // this node has not seen the primary serve
 		return cluster.SilentUnknown
 	}
-	if p := m.peer(m.st.Primary()); p != nil {
+	if p := m.peers.get(m.st.Primary()); p != nil {
 		ms = (m.now - m.leader.seenAt).Milliseconds()
 		if p.status != nil && p.status.StuckMS >= cluster.StuckDeadline.Milliseconds() { // it ran, but nobody could commit
 			ms += p.status.StuckMS
@@ -185,18 +241,6 @@ func (m *Machine) trackReplayProgress(peers []cluster.PeerView) {
 	}
 }
 
-// heldFor returns how long a condition has held. It records the beginning in since.
-func (m *Machine) heldFor(since *time.Duration, so bool) time.Duration {
-	switch {
-	case !so:
-		*since = 0
-		return 0
-	case *since == 0:
-		*since = m.now
-	}
-	return m.now - *since
-}
-
 // notifyCandidate tells the candidate that its election has been proposed, so that it can close its gate.
 func (m *Machine) notifyCandidate(e *cluster.Elect) {
 	if e == nil || !m.due("foretell", proposeInterval) {
@@ -207,57 +251,4 @@ func (m *Machine) notifyCandidate(e *cluster.Elect) {
 		m.onElectionProposed(p)
 	}
 	m.send(e.Candidate, cluster.Envelope{Proposed: &p})
-}
-
-// decideLeader evaluates the raft leader's tables and carries out their decision.
-func (m *Machine) decideLeader() {
-	if !m.isRaftLeader() {
-		m.leadRule = ""
-		return
-	}
-	v := m.leaderView()
-	d := cluster.Failover(v)
-	if d.Rule == "F399" && m.due("membership", statusInterval) {
-		if mem := cluster.Decide(cluster.MembershipTable(), v); mem.Rule != "M999" {
-			d = mem
-		}
-	}
-	if d.Rule != m.leadRule && d.Outcome.Why != "" {
-		m.logDecision(d.Outcome.Trouble, "leader", d.Rule, d.Outcome.Why)
-	}
-	m.leadRule, m.leadWhy = d.Rule, d.Outcome.Why
-	o := d.Outcome
-	switch {
-	case o.Command != nil:
-		if b := o.Command.BeginElection; b != nil {
-			b.Silent = m.outageMS(v.Down)
-		}
-		m.propose("lead "+string(d.Rule), *o.Command)
-		if o.Command.Elect != nil {
-			m.leader.electAt = m.now
-		}
-		m.notifyCandidate(o.Command.Elect)
-	case o.Conf != nil:
-		if m.due("conf", time.Second) {
-			m.emit(ProposeConf{Change: *o.Conf})
-		}
-	case o.CatchUp != nil:
-		if m.leader.electAt != 0 && m.now < m.leader.electAt+electCommitWait { // a catch-up would outdate a report in it (5.2.g)
-			return
-		}
-		if d := o.CatchUp.Donor; m.leader.taker == o.To && m.leader.donor == d && !slices.Contains(m.leader.failedDonors, d) {
-			m.leader.failedDonors = append(m.leader.failedDonors, d) // it may not have that WAL any more: if the rules allow it, the election goes on without it
-			return
-		}
-		m.leader.taker, m.leader.takerAt, m.leader.donor = o.To, m.now, o.CatchUp.Donor
-		if o.To == m.opt.Self {
-			m.onCatchUp(*o.CatchUp)
-		}
-		m.send(o.To, cluster.Envelope{CatchUp: o.CatchUp})
-	case o.Upgrade != nil:
-		m.sendUpgradeOrder(o)
-	case o.Transfer != 0:
-		m.leader.transfer = m.now
-		m.emit(Transfer{To: o.Transfer})
-	}
 }

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"strings"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -219,65 +218,4 @@ func (l *Loop) log(a Log) {
 		attrs = append(attrs, slog.String("reason", a.Reason))
 	}
 	l.opt.Log.LogAttrs(context.Background(), a.Level, a.Msg, attrs...) //nolint:sloglint // a sentence for people has names in it
-}
-
-// Calm reports whether the machine is idle: it waits for nothing that should happen within milliseconds.
-func (m *Machine) Calm() bool {
-	if m.st == nil || m.task != nil || m.electing() || m.st.Phase != cluster.PhasePromoted {
-		return false
-	}
-	if m.isPrimary() {
-		return m.node.serving && m.st.Pending == nil
-	}
-	p := m.peer(m.st.Primary())
-	return m.following() && m.pg.Streaming && p != nil && p.linked() && p.status != nil && p.status.Serving
-}
-
-// View is what this node publishes.
-func (m *Machine) View() *view.View {
-	v := &view.View{
-		Name: m.opt.Name, Self: m.opt.Self, Version: m.opt.Program.Version,
-		State: m.st, Applied: m.applied, Term: m.term, Leader: m.raftLeader, Registered: m.st != nil && m.registered(),
-		Removed: m.removalReason(), Apart: m.apart, Shut: m.now < m.node.readersBlockedUntil,
-		HasData: m.node.disk == cluster.DiskPresent || m.node.disk == cluster.DiskUnknown && m.opt.HasData,
-		Local:   m.Status(), Decision: m.decision.Why, Rule: m.rule, Now: m.now,
-	}
-	if m.isRaftLeader() && m.leadWhy != "" {
-		v.Decision, v.Rule = m.leadWhy, m.leadRule
-	}
-	for _, p := range m.peers {
-		v.Peers = append(v.Peers, view.Peer{
-			Name: p.name, Inc: p.inc, Linked: p.linked(), LinkAge: m.now - p.changedAt,
-			Status: p.status, StatusAge: m.now - p.statusAt,
-		})
-	}
-	return v
-}
-
-// Service is what this node does for clients now.
-func (m *Machine) Service() view.Service {
-	if m.st == nil {
-		return view.Service{}
-	}
-	s := view.Service{Cluster: m.st.ClusterID, Former: strings.Join(m.st.Former, " "), Epoch: m.epoch(), Port: m.opt.Port}
-	if m.electing() {
-		s.Epoch = m.st.Election.Epoch
-		return s
-	}
-	serves, ends := m.serves(), m.switchover.phase == switchoverHold || m.taskIs(TaskStop) && m.now >= m.task.began+m.task.Patience
-	s.Writes, s.Holds = serves && !ends, serves && ends
-	s.KeptFrom = m.st.KeptFrom()
-	s.Reads = m.following() && m.pg.Streaming && m.node.gate == gateOpen && !m.stop.begun && !m.image.indexCheck.MissesRows()
-	return s
-}
-
-// Watching reports whether Postgres should be polled, and at what interval.
-func (m *Machine) Watching() (bool, time.Duration) {
-	if !m.pg.Running {
-		return false, 0
-	}
-	if m.Calm() {
-		return true, 200 * time.Millisecond
-	}
-	return true, 50 * time.Millisecond
 }

@@ -9,26 +9,6 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// answers lists the answers to operators so far.
-func (l *harness) answers() (list []cluster.Response) {
-	for _, a := range l.all {
-		if x, ok := a.(Answer); ok {
-			list = append(list, x.Response)
-		}
-	}
-	return list
-}
-
-// proposed is the latest proposal that fits.
-func (l *harness) proposed(fits func(cluster.Command) bool) *cluster.Command {
-	for i := len(l.all) - 1; i >= 0; i-- {
-		if p, ok := l.all[i].(Propose); ok && fits(p.Command) {
-			return &p.Command
-		}
-	}
-	return nil
-}
-
 func isPause(c cluster.Command) bool { return c.Pause != nil }
 
 func isBeginElection(c cluster.Command) bool { return c.BeginElection != nil }
@@ -146,7 +126,7 @@ func TestPausedPrimaryStartsAgain(t *testing.T) {
 		l.grantLeases()
 	}
 	if l.latestTask(TaskPrimary) == nil {
-		t.Fatalf("it is not started again: rule %s: %s", l.m.rule, l.m.decision.Why)
+		t.Fatalf("it is not started again: rule %s: %s", l.m.decision.rule, l.m.decision.Why)
 	}
 }
 
@@ -167,6 +147,6 @@ func TestPausedPrimaryStopsInPlace(t *testing.T) {
 	l.apply(cluster.Command{Pause: &cluster.Pause{Paused: true}})
 	l.step(StopAsked{})
 	if l.latestTask(TaskCheckpoint) != nil || l.latestTask(TaskStop) == nil {
-		t.Errorf("it hands over: rule %s: %s", l.m.rule, l.m.decision.Why)
+		t.Errorf("it hands over: rule %s: %s", l.m.decision.rule, l.m.decision.Why)
 	}
 }

@@ -178,7 +178,7 @@ func TestSlotsSurvive(t *testing.T) {
 		t.Errorf("the primary helps %v to be copied", got)
 	}
 
-	l.m.slotsPromoted()
+	l.m.slots.recordPromotion(l.m.now)
 	l.m.node.serving = true
 	lost := func() string { return strings.Join(l.m.Status().Advice, "") }
 	if got := l.m.Status(); !slices.Equal(got.Slots, []string{"good"}) || len(got.Unready) > 0 {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -40,7 +41,7 @@ func TestStatusWaitsOnlyAtRest(t *testing.T) {
 	}
 	renewed()
 	expect("not following yet", false)
-	l.m.task, l.m.pg = nil, Facts{Running: true, Streaming: true}
+	l.m.tasks.foreground, l.m.pg = nil, Facts{Running: true, Streaming: true}
 	l.m.node.disk, l.m.node.system, l.m.node.copy = cluster.DiskPresent, 7, copyConfirmed
 	l.m.node.upstream.agree(cluster.AttachOK{}, "a")
 	l.m.node.upstream.set(2, bootOf(1), l.now)
@@ -119,7 +120,7 @@ func TestOneWarningIsEnough(t *testing.T) {
 		l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
 		l.receive(1, cluster.Envelope{Diverged: &cluster.Diverged{Epoch: 2, Why: "diverged at 0/2000"}})
 		l.m.node.requireInspection()
-		l.m.task = nil
+		l.m.tasks.foreground = nil
 		l.step(Tick{})
 	}
 	if got := warnings(l, "diverged"); got != 1 {
@@ -146,7 +147,7 @@ func TestAloneSaysWhatIsNeeded(t *testing.T) {
 		}
 	}
 	if want := "2 of 3 nodes are needed; start a or c, or mend the network. The data of b are here. Ask the others for their status: they may serve. Are they lost for ever? If you have backups, look at them first (pgquorum backups): a restore may bring back more. Otherwise: pgquorum recover"; !slices.Equal(told, []string{want}) {
-		t.Errorf("told %q, want %q once; rule %s", told, want, l.m.rule)
+		t.Errorf("told %q, want %q once; rule %s", told, want, l.m.decision.rule)
 	}
 }
 
@@ -159,5 +160,29 @@ func TestTasksInWords(t *testing.T) {
 	l.step(Progress{ID: l.latestTask(TaskLook).ID, Note: "412 of 900 MB"})
 	if s := l.m.Status(); s.TaskNote != "412 of 900 MB" {
 		t.Errorf("the progress is not shown: %q", s.TaskNote)
+	}
+}
+
+// TestRepeatedProposal: the guard that refuses the second copy of a proposal is no reason to warn anybody.
+func TestRepeatedProposal(t *testing.T) {
+	l := newPrimary(t)
+	for _, a := range l.step(Applied{Index: 200, State: l.st, Events: []cluster.Event{{Kind: "rejected", Detail: "change_d: another change is pending"}}}) {
+		if x, ok := a.(Log); ok && x.Level > slog.LevelInfo {
+			t.Errorf("%s: %s", x.Msg, x.Reason)
+		}
+	}
+}
+
+func TestBacklogIsTold(t *testing.T) {
+	l := newHarness(t, 3, healthyState(), nil)
+	for backlog, want := range map[uint64]bool{1 << 20: false, 1 << 30: true} {
+		l.m.pg = Facts{Running: true, Backlog: backlog}
+		if advice := l.m.Status().Advice; strings.Contains(strings.Join(advice, ""), "not replayed") != want {
+			t.Errorf("%d bytes: %q", backlog, advice)
+		}
+	}
+	l.m.pg = Facts{Running: true, Paused: true}
+	if advice := l.m.Status().Advice; !strings.Contains(strings.Join(advice, ""), "paused") {
+		t.Errorf("paused: %q", advice)
 	}
 }

@@ -3,9 +3,7 @@
 package agent
 
 import (
-	"cmp"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -24,6 +22,9 @@ const (
 	standbyWait           = 200 * time.Millisecond // how long a standby that stops stays up for the others (10.3)
 	standbyWaitForPrimary = 3 * time.Second        // the same if the primary stops as well (10.3)
 )
+
+// ShutdownLimit is how long Postgres may take to shut down, unless a planned stop has more time left. Then it is killed.
+const ShutdownLimit = 8 * time.Second
 
 // onStopRequested begins a planned stop. A second signal skips the wait and the hand-over.
 func (m *Machine) onStopRequested() {
@@ -47,7 +48,7 @@ func (m *Machine) beginStop() {
 	for _, p := range m.peers {
 		m.send(p.inc, cluster.Envelope{Leaving: &cluster.Leaving{Primary: primary}})
 	}
-	m.statusAt = 0
+	m.status.expedite()
 	if m.isRaftLeader() {
 		for _, p := range m.peers {
 			if p.linked() && !p.leaving && m.st.IsVoter(p.inc) {
@@ -71,14 +72,14 @@ func (m *Machine) stopStep() bool {
 	}
 	late := m.stop.forced || m.now > m.stop.at+m.opt.StopTimeout
 	switch {
-	case m.taskIs(TaskStop) && m.task.Patience > 0 && late:
-		m.task.Patience = 0
-		m.emit(Cancel{ID: m.task.ID}) // this ends the patience, and the task goes on with a fast stop
+	case m.tasks.inForeground(TaskStop) && m.tasks.foreground.Patience > 0 && late:
+		m.tasks.foreground.Patience = 0
+		m.emit(Cancel{ID: m.tasks.foreground.ID}) // this ends the patience, and the task goes on with a fast stop
 		return true
 	case m.shutdownCutShort():
 		m.killPostgres()
 		return true
-	case m.taskIs(TaskStop) || m.taskIs(TaskKill):
+	case m.tasks.inForeground(TaskStop) || m.tasks.inForeground(TaskKill):
 		return true
 	case late:
 	case h.active():
@@ -90,11 +91,11 @@ func (m *Machine) stopStep() bool {
 	case !m.isPrimary() && m.now < m.stop.at+m.standbyLinger():
 		return false
 	}
-	if m.task != nil && !late {
+	if m.tasks.foreground != nil && !late {
 		return true
 	}
 	if m.pg.Running {
-		if late && (m.task != nil || m.switchover.active()) {
+		if late && (m.tasks.foreground != nil || m.switchover.active()) {
 			if m.switchover.active() {
 				m.failoverFromSwitchover("it had to stop before it had handed over")
 			}
@@ -113,11 +114,8 @@ func (m *Machine) stopStep() bool {
 
 // shutdownCutShort reports whether a second signal ends a shutdown that had more time than usual.
 func (m *Machine) shutdownCutShort() bool {
-	return m.taskIs(TaskStop) && m.task.Shutdown > 0 && m.stop.forced && m.now > m.task.began+ShutdownLimit
+	return m.tasks.inForeground(TaskStop) && m.tasks.foreground.Shutdown > 0 && m.stop.forced && m.now > m.tasks.foreground.began+ShutdownLimit
 }
-
-// ShutdownLimit is how long Postgres may take to shut down, unless a planned stop has more time left. Then it is killed.
-const ShutdownLimit = 8 * time.Second
 
 // shutdownTask is the task that stops Postgres at the end of a planned stop (PROTOCOL 10.3.a). It may take the time that is left, except for the last second.
 // With PGQUORUM_STOP_MODE=smart that time is for the sessions, to end by themselves.
@@ -155,98 +153,4 @@ func (m *Machine) exit(code int) {
 		m.stop.exited = true
 		m.emit(Exit{Code: code})
 	}
-}
-
-// stopGuardState is the wait before a planned stop (PGQUORUM_STOP_GUARD). If an orchestrator stops all containers at once, it turns that into a rolling stop. Until the wait is over the node works as before, and may even become the primary.
-type stopGuardState struct {
-	on      bool
-	since   time.Duration
-	waiting string // what it waits for, as logged last
-}
-
-// stopGuardMinWait is how long a node waits before it believes that the others are healthy. They may have been told to stop at the same moment, which their next status will show.
-const stopGuardMinWait = 5 * statusInterval
-
-// stopPeer is a data node, as seen by a node that has to stop.
-type stopPeer struct {
-	name    cluster.NodeName
-	present bool // it is linked and sends its status
-	leaving bool
-	healthy bool // it serves, or it streams and is in the durability set
-	guarded bool // it waits to stop, too
-	primary bool
-}
-
-// stopsBefore is the order in which waiting nodes stop: standbys first, so that the primary changes only once, and then by name.
-func stopsBefore(a, b stopPeer) bool {
-	if a.primary != b.primary {
-		return b.primary
-	}
-	return a.name < b.name
-}
-
-// stopBlockers says what a planned stop of self has to wait for. It is empty if self may stop.
-func stopBlockers(self stopPeer, others []stopPeer) string {
-	var why []string
-	for _, o := range others {
-		switch {
-		case !o.present:
-			why = append(why, string(o.name)+" is not in reach")
-		case o.leaving:
-			why = append(why, string(o.name)+" is stopping")
-		case !o.healthy:
-			why = append(why, string(o.name)+" is not in sync")
-		case o.guarded && stopsBefore(o, self):
-			why = append(why, string(o.name)+" is to stop first")
-		}
-	}
-	return strings.Join(why, ", ")
-}
-
-// stopGuardStep begins the wait, or reports that it is over.
-func (m *Machine) stopGuardStep() bool {
-	g := &m.stop.guard
-	self, others := m.stopPeers()
-	if !g.on {
-		if m.opt.StopGuard == 0 || len(others) == 0 {
-			return true
-		}
-		g.on, g.since = true, m.now
-		m.statusAt = 0
-		return false
-	}
-	waits := stopBlockers(self, others)
-	switch {
-	case m.now > g.since+m.opt.StopGuard:
-		m.log(waits != "", "planned stop waits no longer", "", cmp.Or(waits, "the other nodes are well"))
-	case m.now < g.since+stopGuardMinWait:
-		return false
-	case waits != "":
-		if waits != g.waiting {
-			g.waiting = waits
-			m.logInfo("the planned stop waits: " + waits)
-		}
-		return false
-	}
-	g.on = false
-	return true
-}
-
-// stopPeers are this node and the other data nodes.
-func (m *Machine) stopPeers() (self stopPeer, others []stopPeer) {
-	self = stopPeer{name: m.opt.Name, primary: m.isPrimary()}
-	for i := range m.st.Members {
-		mb := &m.st.Members[i]
-		if mb.Witness || mb.Learner || mb.Inc == m.opt.Self {
-			continue
-		}
-		o := stopPeer{name: mb.Name, primary: mb.Inc == m.st.Primary() && !m.electing()}
-		if p := m.peer(mb.Inc); m.present(p) {
-			s := p.status
-			o.present, o.leaving, o.guarded = true, p.leaving || s.Leaving, s.Guarded
-			o.healthy = s.Serving || s.Role == cluster.RoleFollowing && s.Streaming && slices.Contains(m.st.D.Set, mb.Inc)
-		}
-		others = append(others, o)
-	}
-	return self, others
 }

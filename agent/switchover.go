@@ -9,6 +9,12 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
+const (
+	targetCatchUpTimeout = 5 * time.Second // PROTOCOL 10.1.b
+	minClientHold        = Beat            // how long before the shutdown gateways queue new clients (10.1.c)
+	maxClientHold        = time.Second     // the same, while sessions that they keep are in a transaction
+)
+
 // switchoverState is a planned change of primary (PROTOCOL 10.1).
 type switchoverState struct {
 	phase   switchoverPhase
@@ -36,13 +42,6 @@ const (
 	switchoverElection                   // the leader was asked for an election
 )
 
-const (
-	targetCatchUpTimeout = 5 * time.Second  // how long a target may take to catch up (10.1.b)
-	minClientHold        = Beat             // how long before the stop gateways are told (10.1.c)
-	maxClientHold        = time.Second      // the same, while sessions that they keep are in a transaction
-	requestTimeout       = 15 * time.Second // how long an operator waits for an answer
-)
-
 // active reports whether a switchover has begun and Postgres has not stopped yet.
 func (h *switchoverState) active() bool {
 	return h.phase != switchoverNone && h.phase != switchoverElection
@@ -51,7 +50,7 @@ func (h *switchoverState) active() bool {
 // handleSwitchover begins a switchover on the primary. Any other node forwards the request to the primary or, if no primary could switch over, to the raft leader.
 func (m *Machine) handleSwitchover(from cluster.Incarnation, r cluster.Request) {
 	refuse := func(why string) { m.refuse(from, r, why) }
-	p := m.peer(m.st.Primary())
+	p := m.peers.get(m.st.Primary())
 	there := !m.electing() && p != nil && p.linked()
 	serves := there && m.present(p) && p.status.Serving
 	switch {
@@ -90,38 +89,12 @@ func (m *Machine) switchoverOnPrimary(from cluster.Incarnation, r cluster.Reques
 		m.beginSwitchover(target, "an operator ordered it")
 		m.switchover.request, m.switchover.from, m.switchover.requestedAt = &r, from, m.now
 		if m.slots.logicalDecoding {
-			m.houseAt = m.now - maintenanceInterval // list the slots now: one may be new
+			m.maintenance.startedAt = m.now - maintenanceInterval // list the slots now: one may be new
 			m.startMaintenance()
 		}
 		return
 	}
 	m.answer(from, cluster.Response{ID: r.ID, Msg: why})
-}
-
-// requestElection has the leader elect another primary. That is for a paused cluster whose primary does not serve: only an operator may
-// begin such an election (PROTOCOL 5.1.d).
-func (m *Machine) requestElection(from cluster.Incarnation, r cluster.Request) {
-	var target cluster.Incarnation
-	if r.Target != "" {
-		mb := m.st.MemberNamed(r.Target)
-		why := ""
-		switch {
-		case mb == nil:
-			why = "not a member of this cluster"
-		case !m.st.InSets(mb.Inc):
-			why = "not in the durability set"
-		case mb.Inc != m.opt.Self && (m.peer(mb.Inc) == nil || !m.peer(mb.Inc).linked()):
-			why = "not in reach"
-		default:
-			target = mb.Inc
-		}
-		if why != "" {
-			m.answer(from, cluster.Response{ID: r.ID, Msg: string(r.Target) + " cannot take over: " + why + cluster.Undone})
-			return
-		}
-	}
-	m.switchover = switchoverState{phase: switchoverElection, target: target, began: m.now, epoch: m.epoch(), request: &r, from: from}
-	m.leader.down = &cluster.PgDown{Epoch: m.epoch(), Why: "an operator ordered an election", Cause: cluster.CauseOperator, Target: target}
 }
 
 // chooseTarget chooses the next primary. If name is not empty, it can only be that node.
@@ -140,7 +113,7 @@ func (m *Machine) chooseTarget(name cluster.NodeName) (cluster.Incarnation, stri
 			}
 			continue
 		}
-		if best == nil || cmp.Or(cmp.Compare(best.status.Drawbacks(), p.status.Drawbacks()), m.compareStandbys(has, bestHas)) > 0 {
+		if best == nil || cmp.Or(cmp.Compare(best.status.Drawbacks(), p.status.Drawbacks()), m.pg.compareStandbys(has, bestHas)) > 0 {
 			best, bestHas = p, has
 		}
 	}
@@ -156,9 +129,9 @@ func (m *Machine) chooseTarget(name cluster.NodeName) (cluster.Incarnation, stri
 }
 
 // compareStandbys compares two standbys. If both have almost all WAL, it goes by their replay; otherwise by what they have.
-func (m *Machine) compareStandbys(a, b cluster.Sender) int {
+func (f *Facts) compareStandbys(a, b cluster.Sender) int {
 	flush := cmp.Compare(a.Flush, b.Flush)
-	if min(a.Flush, b.Flush)+cluster.SegmentBytes <= m.pg.Position.LSN {
+	if min(a.Flush, b.Flush)+cluster.SegmentBytes <= f.Position.LSN {
 		return flush
 	}
 	return cmp.Or(cmp.Compare(a.Replay, b.Replay), flush)
@@ -222,14 +195,14 @@ func (m *Machine) beginSwitchover(target cluster.Incarnation, why string) {
 // switchoverStep takes the next step of a hand-over. An election that was opened meanwhile ends it.
 func (m *Machine) switchoverStep() {
 	h := &m.switchover
-	if !m.isPrimary() || h.epoch != m.epoch() || m.promise > m.epoch() {
+	if !m.isPrimary() || h.epoch != m.epoch() || m.promise.durable > m.epoch() {
 		h.phase = switchoverNone
 		m.answerSwitchover(false, "an election began before the switchover; see pgquorum status")
 		return
 	}
-	if m.task != nil {
-		if h.phase == switchoverCheckpoint && !m.taskIs(TaskCheckpoint) && m.now > h.began+targetCatchUpTimeout {
-			m.abortSwitchover("the primary is busy: " + string(m.task.Kind))
+	if m.tasks.foreground != nil {
+		if h.phase == switchoverCheckpoint && !m.tasks.inForeground(TaskCheckpoint) && m.now > h.began+targetCatchUpTimeout {
+			m.abortSwitchover("the primary is busy: " + string(m.tasks.foreground.Kind))
 		}
 		return
 	}
@@ -238,7 +211,7 @@ func (m *Machine) switchoverStep() {
 		m.runTask(Task{Kind: TaskCheckpoint, Limit: time.Minute})
 	case switchoverCatchUp, switchoverHold:
 		mb := m.st.Member(h.target)
-		q := m.peer(h.target)
+		q := m.peers.get(h.target)
 		if mb == nil || q == nil {
 			m.abortSwitchover("the target is gone")
 			return

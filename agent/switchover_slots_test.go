@@ -17,7 +17,7 @@ func (l *harness) advance(d time.Duration, s cluster.Status, slots Result) {
 	for end := l.now + d; l.now < end && l.latestTask(TaskHandover) == nil; l.now += 20 * time.Millisecond {
 		l.receive(2, cluster.Envelope{Status: &s})
 		l.observeSenders(2)
-		if l.step(Tick{}); l.m.sideIs(TaskKeepHouse) && l.now > l.m.houseAt+4*minClientHold {
+		if l.step(Tick{}); l.m.tasks.inBackground(TaskKeepHouse) && l.now > l.m.maintenance.startedAt+4*minClientHold {
 			l.finishTask(TaskKeepHouse, slots)
 		}
 		for _, a := range slices.Backward(l.all) {

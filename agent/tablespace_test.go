@@ -41,7 +41,7 @@ func TestStandbyWithoutItsTablespace(t *testing.T) {
 	l.receive(1, cluster.Envelope{Status: &primary})
 	c := l.latestTask(TaskClone)
 	if c == nil || c.Floor != at {
-		t.Fatalf("rule %s: %s; %+v", l.m.rule, l.m.decision.Why, c)
+		t.Fatalf("rule %s: %s; %+v", l.m.decision.rule, l.m.decision.Why, c)
 	}
 	l.finishTask(TaskClone, look)
 	if s := l.m.Status(); s.Trouble != "" || !s.Eligible {
@@ -52,7 +52,7 @@ func TestStandbyWithoutItsTablespace(t *testing.T) {
 	l.receive(1, cluster.Envelope{Status: &primary})
 	l.finishTask(TaskLook, Result{Disk: cluster.DiskInterrupted, Position: at}) // the files of a tablespace are gone, but its WAL is complete
 	if c := l.latestTask(TaskClone); c == nil || c.Floor != at || l.m.Status().Known {
-		t.Errorf("without files of a tablespace: rule %s, %+v", l.m.rule, c)
+		t.Errorf("without files of a tablespace: rule %s, %+v", l.m.decision.rule, c)
 	}
 
 	l = newHarness(t, 2, healthyState(), nil)
@@ -61,7 +61,7 @@ func TestStandbyWithoutItsTablespace(t *testing.T) {
 	looked := l.latestTask(TaskLook)
 	l.step(TablespacesSeen{})
 	if again := l.latestTask(TaskLook); again == nil || looked != nil && again.ID == looked.ID {
-		t.Errorf("its disk is not looked at again when they are back: rule %s", l.m.rule)
+		t.Errorf("its disk is not looked at again when they are back: rule %s", l.m.decision.rule)
 	}
 }
 
@@ -73,7 +73,7 @@ func TestOtherClusterWithoutItsTablespace(t *testing.T) {
 	l.step(TablespacesSeen{Trouble: "it is lost with the container", Unfit: true})
 	l.receive(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Epoch: 2, Known: true, Position: at, Port: 5432, Serving: true, Checkpoint: true}})
 	l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 8, DiskTL: 2, HighestTL: 2, Known: true, Position: at})
-	if c := l.latestTask(TaskClone); c != nil || l.m.rule != "R150" {
-		t.Fatalf("rule %s: %s; cloned over by %+v", l.m.rule, l.m.decision.Why, c)
+	if c := l.latestTask(TaskClone); c != nil || l.m.decision.rule != "R150" {
+		t.Fatalf("rule %s: %s; cloned over by %+v", l.m.decision.rule, l.m.decision.Why, c)
 	}
 }

@@ -41,13 +41,13 @@ func TestLongRehearsal(t *testing.T) {
 	l.finishTask(TaskMakeNew, Result{})
 	for began := l.now; l.now < began+takes; second() {
 		if l.m.upgradeProgress() == "" {
-			t.Fatalf("the primary has given up after %s: %s", l.now-began, l.m.upgrades.failed)
+			t.Fatalf("the primary has given up after %s: %s", l.now-began, l.m.upgrade.attempt.failed)
 		}
 	}
-	l.receive(l.m.upgrades.dryRunNode, cluster.Envelope{Response: &cluster.Response{ID: ask.ID, OK: true}})
+	l.receive(l.m.upgrade.attempt.dryRunNode, cluster.Envelope{Response: &cluster.Response{ID: ask.ID, OK: true}})
 	l.finishTask(TaskMakeNew, Result{})
 	if !l.m.switchover.upgrade {
-		t.Errorf("the upgrade does not go on: %s", l.m.upgrades.failed)
+		t.Errorf("the upgrade does not go on: %s", l.m.upgrade.attempt.failed)
 	}
 }
 
@@ -152,7 +152,7 @@ func TestUndoComesTooLate(t *testing.T) {
 	l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpUpgrade, Undo: true, MayLose: true}})
 	l.apply(cluster.Command{FinishUpgrade: &cluster.FinishUpgrade{System: 8}})
 	l.receive(1, cluster.Envelope{PgDown: &cluster.PgDown{Epoch: 2, Cause: cluster.CausePgDown, Killed: true}})
-	if l.m.leadRule != "F330" {
-		t.Errorf("the leader decides by %s", l.m.leadRule)
+	if l.m.leader.rule != "F330" {
+		t.Errorf("the leader decides by %s", l.m.leader.rule)
 	}
 }

@@ -313,15 +313,6 @@ func (c *checker) checkHasAcked(ids map[uint64]bool, who string) {
 	}
 }
 
-func (w *World) volume(inc cluster.Incarnation) *volume {
-	for _, n := range w.nodes {
-		if n.vol.inc == inc {
-			return n.vol
-		}
-	}
-	return nil
-}
-
 func idsOf(d *dataDir) map[uint64]bool {
 	ids := map[uint64]bool{}
 	for _, r := range d.recs {

@@ -477,20 +477,20 @@ func (w *World) coveredWithout(n *node) bool {
 	return s.CoveredInFull(who)
 }
 
-// copyOf makes a copy of a volume, as a hypervisor does.
-func (v *volume) copyOf() *volume {
-	c := *v
-	d := *v.pg
-	d.recs = d.recs[:len(d.recs):len(d.recs)]
-	c.pg = &d
-	if v.store == nil {
-		return nil
+func (m *nemesis) hangPostgres(n *node) {
+	n.stopProcess(byPostgres, "postgres")
+	m.undoLater(n.thaw)
+}
+
+// stopPostmaster stops the postmaster alone.
+func (m *nemesis) stopPostmaster(n *node) {
+	if l := n.life; l != nil && l.pg != nil && !l.frozen {
+		l.stopPostmaster()
+		m.undoLater(n.thaw)
 	}
-	st, err := v.store.copyOf()
-	if err != nil {
-		return nil
-	}
-	st.disk = &c.disk
-	c.store = st
-	return &c
+}
+
+func (l *container) stopPostmaster() {
+	l.note("postmaster stopped, sessions go on")
+	l.pg.postmasterStoppedAt = l.w.now
 }

@@ -259,12 +259,3 @@ func (l *container) flushSeen(s *stream) {
 		}
 	}
 }
-
-func (w *World) nodeNamed(name string) *node {
-	for _, n := range w.nodes {
-		if string(n.name) == name {
-			return n
-		}
-	}
-	return nil
-}

@@ -5,13 +5,11 @@ package sim
 import (
 	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 	"time"
 
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/raft"
 )
 
 // job is a task that runs.
@@ -54,79 +52,6 @@ func (l *container) flushWatchers() []*job {
 	}
 	slices.SortFunc(js, func(a, b *job) int { return int(a.t.ID) - int(b.t.ID) })
 	return js
-}
-
-// execute carries out an action of the machine.
-func (l *container) execute(a agent.Action) {
-	w := l.w
-	if w.watch != nil {
-		w.watch(l.n.name, a)
-	}
-	switch a := a.(type) {
-	case agent.Send:
-		l.send(a)
-	case agent.Propose:
-		_ = l.core.Propose(a.Command.Encode())
-		l.pumpSoon()
-	case agent.ProposeConf:
-		l.proposeConf(a.Change)
-	case agent.Transfer:
-		l.trace("raft: transfer to %s", w.nameOf(a.To))
-		l.core.TransferLeader(uint64(a.To))
-		l.pumpSoon()
-	case agent.ForgetLeader:
-		_ = l.core.ForgetLeader()
-		if a.Campaign {
-			_ = l.core.Campaign()
-		}
-		l.pumpSoon()
-	case agent.SavePromise:
-		w.check.promise(l, a.Epoch)
-		l.fsync(byAgent, 200, 3000, func() {
-			lost := l.vol.broken()
-			if lost && w.opt.Mutant != MutantFsync {
-				l.diskFailed("promise")
-				return
-			}
-			if !lost && w.opt.Mutant != MutantPromise {
-				l.vol.promise = max(l.vol.promise, a.Epoch)
-			}
-			l.post(agent.PromiseSaved(a))
-		})
-	case agent.Run:
-		if l.n.witness { // there is no Postgres on which it could be done
-			w.check.fail("1.13", "%s is a witness and gets task %s", l.n.name, a.Task.Kind)
-		}
-		l.runTask(a.Task)
-	case agent.Cancel:
-		if j := l.jobs[a.ID]; j != nil {
-			j.cancelled = true
-			l.after(byAgent, w.us(100, 2000), func() { j.finish(agent.Result{}, errCancelled) })
-		}
-	case agent.Deadline:
-		l.setWatchdogDeadline(a.At)
-	case agent.Answer:
-		l.trace("answer: %v %s", a.Response.OK, a.Response.Msg)
-	case agent.Recover:
-		l.recover(a.State)
-	case agent.Exit:
-		l.end(true)
-	case agent.Log:
-		if a.Decision || a.Level == slog.LevelWarn {
-			l.note("%s %s %s [epoch %d]", a.Msg, a.Rule, a.Reason, a.Epoch)
-		} else {
-			l.trace("%s %s %s [epoch %d]", a.Msg, a.Rule, a.Reason, a.Epoch)
-		}
-	}
-}
-
-func (l *container) pumpSoon() { l.after(byAgent, l.w.us(10, 50), l.pumpRaft) }
-
-func (l *container) send(a agent.Send) {
-	env := a.Env
-	env.ClusterID, env.From, env.Boot = l.clusterID(), l.vol.inc, l.boot
-	l.w.check.sent(l, env)
-	l.w.net.send(l, a.To, frame{env: &env})
 }
 
 func (l *container) runTask(t agent.Task) {
@@ -483,17 +408,4 @@ func (j *job) checkpoint() {
 	}
 	p.checkpoint()
 	j.finish(agent.Result{}, nil)
-}
-
-func (l *container) proposeConf(c cluster.MemberChange) {
-	kind := raft.AddLearner
-	switch c.Kind {
-	case cluster.AddLearner:
-	case cluster.AddVoter:
-		kind = raft.AddVoter
-	case cluster.Remove:
-		kind = raft.Remove
-	}
-	_ = l.core.ProposeConf(raft.ConfChange{Type: kind, ID: uint64(c.Member.Inc), Context: c.Encode()})
-	l.pumpSoon()
 }

@@ -1,0 +1,72 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"log/slog"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// Action is something that the shell has to do.
+type Action interface{ action() }
+
+// The actions.
+type (
+	// Send sends an envelope to a peer. The shell fills in the sender.
+	Send struct {
+		To    cluster.Incarnation
+		Env   cluster.Envelope
+		Later bool // it may wait a tick, to leave together with other messages
+	}
+	// Propose proposes a command to raft.
+	Propose struct{ Command cluster.Command }
+	// ProposeConf proposes a membership change.
+	ProposeConf struct{ Change cluster.MemberChange }
+	// Transfer hands raft's leadership over.
+	Transfer struct{ To cluster.Incarnation }
+	// ForgetLeader tells raft that its leader is dead. Campaign: this node also stands for raft's election at once.
+	ForgetLeader struct{ Campaign bool }
+	// SavePromise makes a promise durable. PromiseSaved follows, or the end of PID 1 if it fails (PROTOCOL 4.9).
+	SavePromise struct{ Epoch cluster.Epoch }
+	// Run starts a task. Done follows.
+	Run struct{ Task Task }
+	// Cancel ends a task early. Its Done still follows.
+	Cancel struct{ ID uint64 }
+	// Deadline is when the watchdog kills Postgres, unless it is told a later time before. Zero disarms it.
+	Deadline struct{ At time.Duration }
+	// Answer answers a request that an operator gave on this node.
+	Answer struct{ Response cluster.Response }
+	// Recover ends PID 1. Its next start begins a new cluster with this state.
+	Recover struct {
+		State    *cluster.State
+		Response cluster.Response // once the state is on disk
+	}
+	// Exit ends PID 1 on purpose, after it has told the peers.
+	Exit struct{ Code int }
+	// Log writes a line to the log.
+	Log struct {
+		Level  slog.Level
+		Msg    string
+		Rule   cluster.RuleID
+		Reason string
+		Epoch  cluster.Epoch
+
+		Decision bool // one of the rule tables has made a new decision
+	}
+)
+
+func (Send) action()         {}
+func (Propose) action()      {}
+func (ProposeConf) action()  {}
+func (Transfer) action()     {}
+func (ForgetLeader) action() {}
+func (SavePromise) action()  {}
+func (Run) action()          {}
+func (Cancel) action()       {}
+func (Deadline) action()     {}
+func (Answer) action()       {}
+func (Recover) action()      {}
+func (Exit) action()         {}
+func (Log) action()          {}

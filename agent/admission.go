@@ -1,0 +1,117 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"slices"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// How long admission waits after the death of a container was seen (PROTOCOL 5.7.d).
+const (
+	defaultMargin = 20 * time.Millisecond
+	largeMargin   = 150 * time.Millisecond // if only its PID 1 held the link, and not its watchdog too
+)
+
+// admissionState is what decides when a new primary lets clients in (PROTOCOL 5.7).
+type admissionState struct {
+	admissionLSN cluster.LSN // what the quorum must have flushed first: R of PROTOCOL 5.7.c
+	flushed      []standbyFlush
+	serving      bool             // clients are admitted
+	sentFlush    cluster.Position // on a standby: the flush position last sent to the primary
+}
+
+// recordFlush records how far a standby has flushed.
+func (a *admissionState) recordFlush(inc cluster.Incarnation, pos cluster.Position) {
+	for i := range a.flushed {
+		if a.flushed[i].inc == inc {
+			a.flushed[i].pos = pos
+			return
+		}
+	}
+	a.flushed = append(a.flushed, standbyFlush{inc, pos})
+}
+
+// onFlushed is how far another node has flushed the epoch's timeline.
+type standbyFlush struct {
+	inc cluster.Incarnation
+	pos cluster.Position
+}
+
+// serves reports whether this node is the primary for its clients, under a lease that runs.
+func (m *Machine) serves() bool { return m.isPrimary() && m.node.serving && m.leaseValid() }
+
+// flushQuorum reports whether k other members of the listed Set have flushed, on this timeline, all that recovery has replayed
+// (5.7.c).
+func (m *Machine) flushQuorum() bool {
+	if !m.isPrimary() || m.node.admissionLSN == 0 {
+		return false
+	}
+	d, _ := m.st.ListedD()
+	if d.Mode == cluster.ModeAsync {
+		return true
+	}
+	n := 0
+	for _, f := range m.node.flushed {
+		if f.inc != m.opt.Self && slices.Contains(d.Set, f.inc) &&
+			f.pos.Timeline == m.st.Epoch().Timeline && f.pos.LSN >= m.node.admissionLSN {
+			n++
+		}
+	}
+	return n >= d.K
+}
+
+// marginOver reports whether every container whose death was seen has had time to end its last process (5.7.d).
+func (s peerSet) marginOver(now time.Duration) bool {
+	for _, p := range s {
+		if p.ownEvidence == nil {
+			continue
+		}
+		margin := defaultMargin
+		if !p.ownEvidence.HeldTwice {
+			margin = largeMargin
+		}
+		if now < p.evidenceAt+margin {
+			return false
+		}
+	}
+	return true
+}
+
+// onAdmitted records that the gate is open, and proposes the timings for the history.
+func (m *Machine) onAdmitted() {
+	m.node.serving = true
+	m.image.next = 0 // a new primary says what its standbys do not have
+	m.status.expedite()
+	m.leader.markServed()
+	m.emit(Propose{Command: cluster.Command{Admitted: &cluster.Admitted{
+		Epoch: m.epoch(), From: m.opt.Self,
+		Timings: slices.Clone(m.node.timings),
+	}}})
+}
+
+// onFlushed notes how far a standby has flushed the WAL of this primary.
+func (m *Machine) onFlushed(p *peer, f cluster.Flushed) {
+	if f.Epoch != m.epoch() || !m.isPrimary() {
+		return
+	}
+	m.node.recordFlush(p.inc, cluster.Position{Timeline: f.Timeline, LSN: f.LSN})
+}
+
+// sendFlushed tells the primary how far this standby has flushed its WAL.
+func (m *Machine) sendFlushed(pos cluster.Position) {
+	if m.following() && !m.isPrimary() && !m.electing() {
+		m.node.sentFlush = pos
+		m.send(m.st.Primary(), cluster.Envelope{Flushed: &cluster.Flushed{Epoch: m.epoch(), Timeline: pos.Timeline, LSN: pos.LSN}})
+	}
+}
+
+// watchFlushDuringStartup reports the flush position of a standby that does not accept connections yet to a primary that waits for it. A prepared transaction can keep the standby closed, and only a client of the primary can end that (PROTOCOL 5.6.g).
+func (m *Machine) watchFlushDuringStartup() {
+	if m.tasks.inForeground(TaskRecovery) && m.now > m.tasks.foreground.began+time.Second && m.following() && !m.electing() && !m.otherServes() &&
+		!m.tasks.inBackground(TaskWatchFlush) && m.due("watch", time.Second) {
+		m.runTask(Task{Kind: TaskWatchFlush, Limit: time.Minute, Timeline: m.st.Epoch().Timeline, Unopened: true})
+	}
+}

@@ -1,0 +1,77 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// handleFailover has the raft leader elect another primary without a switchover (PROTOCOL 5.9).
+func (m *Machine) handleFailover(from cluster.Incarnation, r cluster.Request) {
+	refuse := func(why string) { m.refuse(from, r, why) }
+	p := m.peers.get(m.st.Primary())
+	serves := !m.electing() && (m.serves() || p != nil && m.present(p) && p.status.Serving)
+	switch {
+	case !m.isRaftLeader() && from == m.opt.Self && m.raftLeader != 0:
+		m.forward(m.raftLeader, r)
+	case !m.isRaftLeader():
+		refuse(cmp.Or(m.View().Lacking(), "no majority of the nodes is in reach of "+string(m.opt.Name)))
+	case m.switchover.request != nil:
+		refuse("a change of the primary is under way")
+	case serves && !m.leaderView().OthersCould():
+		refuse("no other node can take over from " + string(m.st.NameOf(m.st.Primary())) + " now, which serves")
+	case m.electing():
+		m.switchover = switchoverState{phase: switchoverElection, began: m.now, epoch: m.epoch(), request: &r, from: from}
+	default:
+		m.requestElection(from, r)
+	}
+}
+
+// requestElection has the leader elect another primary. That is for a paused cluster whose primary does not serve: only an operator may
+// begin such an election (PROTOCOL 5.1.d).
+func (m *Machine) requestElection(from cluster.Incarnation, r cluster.Request) {
+	var target cluster.Incarnation
+	if r.Target != "" {
+		mb := m.st.MemberNamed(r.Target)
+		why := ""
+		switch {
+		case mb == nil:
+			why = "not a member of this cluster"
+		case !m.st.InSets(mb.Inc):
+			why = "not in the durability set"
+		case mb.Inc != m.opt.Self && (m.peers.get(mb.Inc) == nil || !m.peers.get(mb.Inc).linked()):
+			why = "not in reach"
+		default:
+			target = mb.Inc
+		}
+		if why != "" {
+			m.answer(from, cluster.Response{ID: r.ID, Msg: string(r.Target) + " cannot take over: " + why + cluster.Undone})
+			return
+		}
+	}
+	m.switchover = switchoverState{phase: switchoverElection, target: target, began: m.now, epoch: m.epoch(), request: &r, from: from}
+	m.leader.down = &cluster.PgDown{Epoch: m.epoch(), Why: "an operator ordered an election", Cause: cluster.CauseOperator, Target: target}
+}
+
+// dataLossPromptDelay is how long an election may take before an operator is asked to accept the loss of commits.
+const dataLossPromptDelay = time.Second
+
+// decideDataLoss handles a requested failover that cannot end without losing commits. It proceeds only with --may-lose-commits.
+func (m *Machine) decideDataLoss() {
+	h := &m.switchover
+	if h.request == nil || h.request.Op != cluster.OpFailover || !m.isRaftLeader() || !m.electing() || m.now < m.phaseAt+dataLossPromptDelay {
+		return
+	}
+	loss := m.leaderView().Loss()
+	switch {
+	case loss == "":
+	case h.request.MayLose:
+		m.leader.force = true
+	default:
+		h.phase = switchoverNone
+		m.answerSwitchover(false, loss+". Are the others lost for ever? "+cluster.BackupsFirst+". Otherwise: pgquorum failover --may-lose-commits. After that, no restore brings these commits back")
+	}
+}

@@ -1,0 +1,21 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"errors"
+	"testing"
+)
+
+// TestUnkillable: while a process cannot be killed, the node does nothing else. Its status has to say why.
+func TestUnkillable(t *testing.T) {
+	l := newPrimary(t)
+	l.step(Exited{Why: "killed by signal 9"})
+	l.step(Done{ID: l.latestTask(TaskKill).ID, Err: errors.New("wait for the end of 1 processes")})
+	if got := l.m.Status().Trouble; got != "ending Postgres at once: wait for the end of 1 processes" {
+		t.Errorf("its trouble is %q", got)
+	}
+	if l.finishTask(TaskKill, Result{}); l.m.Status().Trouble != "killed by signal 9" {
+		t.Errorf("the process has ended, and its trouble is %q", l.m.Status().Trouble)
+	}
+}

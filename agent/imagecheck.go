@@ -1,0 +1,172 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// imageState is how this image differs from the one that created the data, for example in collation versions.
+type imageState struct {
+	found              []string
+	lacks              bool // the image lacks something that clients use
+	indexCheck         cluster.Texts
+	rebuild            string        // which indexes pgquorum reindex would rebuild; empty: none
+	reindexRequested   bool          // an operator has requested that
+	updates            []string      // advice for updating the data
+	weakCommitSettings int           // how many roles, databases and functions lower synchronous_commit
+	notReplicated      []string      // what standbys of this primary do not have
+	checks             bool          // the result of indexCheckPending at the last image check
+	amcheckCreated     bool          // this primary has created the extension with which standbys check their indexes
+	progress           string        // which index is being checked or rebuilt
+	failed             bool          // the last image check failed
+	failure            string        // why the check keeps failing; empty after a success or a single quick failure
+	took               time.Duration // how long the image check ran before it reached the first index
+	next               time.Duration // when to compare again
+}
+
+const (
+	imageCheckDelay       = 2 * time.Second // after an epoch has begun
+	imageCheckInterval    = 5 * time.Minute
+	imageRecheckInterval  = 15 * time.Second // while there are differences, or after a failure
+	imageCheckPauseFactor = 100              // a comparison may take a hundredth of the time: with many databases it is slow
+	imageRetryPauseFactor = 10               // and a tenth while it fails: a node that was slow at its start is not blind for long
+	imageCheckTimeout     = 24 * time.Hour   // checking and rebuilding large indexes takes hours
+	maxStatusItems        = 5                // how many differences a status carries
+)
+
+// differences lists the differences for the status.
+func (d *imageState) differences() []string {
+	told := slices.Clone(d.found[:min(maxStatusItems, len(d.found))])
+	if d.indexCheck == cluster.TextsUnchecked {
+		told = append(told, "the collations of this image have another version than those that sorted the data: its indexes on texts are being checked")
+	}
+	return told
+}
+
+func (d *imageState) advice(primary bool) (told []string) {
+	if primary {
+		told = slices.Clone(d.updates[:min(maxStatusItems, len(d.updates))])
+	}
+	if d.progress != "" {
+		told = append(told, d.progress)
+	}
+	if d.failure != "" {
+		told = append(told, fmt.Sprintf("%s, and tries again: %.500s", cluster.NotCompared, d.failure))
+	}
+	return told
+}
+
+// startImageCheck compares the image with the data, and looks for what is not replicated, once this node is healthy and idle (PROTOCOL 5.4.e).
+func (m *Machine) startImageCheck() {
+	d, up := &m.image, m.node.serving || m.following() && m.pg.Streaming
+	checks := m.indexCheckPending()
+	due := m.now >= d.next || d.reindexRequested || checks != d.checks
+	if up && due && m.tasks.foreground == nil && !m.switchover.active() && !m.tasks.inBackground(TaskCompare) && m.now >= m.epochAt+imageCheckDelay {
+		m.runTask(Task{Kind: TaskCompare, Limit: imageCheckTimeout, Primary: m.node.serving, Checks: checks, Rebuild: d.reindexRequested && m.node.serving})
+		d.checks, d.reindexRequested = checks, false
+	}
+}
+
+// indexCheckPending reports, on a primary, whether a standby has to check its indexes, and on a standby, whether the primary has created amcheck for that. A change makes an image check due.
+func (m *Machine) indexCheckPending() bool {
+	if m.node.serving {
+		return slices.ContainsFunc(m.peers, func(p *peer) bool { return p.status != nil && p.status.Texts != cluster.TextsAlike })
+	}
+	p := m.peers.get(m.st.Primary())
+	return p != nil && p.status != nil && p.status.Checks
+}
+
+// recordImageCheckError records whether an image check completed. A single quick failure is not reported: Postgres may be starting, or busy.
+func (m *Machine) recordImageCheckError(t *runningTask, err error) {
+	d := &m.image
+	switch {
+	case err == nil:
+		d.failed, d.failure = false, ""
+	case t.canceled:
+	case !d.failed && m.now < t.began+imageRecheckInterval:
+		d.failed = true
+	default:
+		if d.failure == "" {
+			m.log(true, cluster.NotCompared, "", err.Error())
+		}
+		d.failed, d.failure = true, err.Error()
+	}
+}
+
+// onImageChecked records the differences, and schedules the next check.
+func (m *Machine) onImageChecked(t *runningTask, e Done) {
+	d, took := &m.image, m.now-t.began
+	if d.progress != "" && e.Result.Texts != cluster.TextsUnchecked { // else a check has failed: mostly replay ended it, after it had waited
+		took = d.took
+	}
+	d.progress = ""
+	if e.Err == nil {
+		m.logIndexCheck(e.Result.Texts)
+		d.amcheckCreated = t.Primary && t.Checks
+		d.lacks, d.indexCheck, d.rebuild, d.updates = e.Result.Lacks, e.Result.Texts, e.Result.Rebuild, e.Result.Advice
+		d.weakCommitSettings = e.Result.Weak
+		take := func(known *[]string, found []string, msg, none string) {
+			if now := strings.Join(found, "; "); now != strings.Join(*known, "; ") {
+				m.log(now != "", msg, "", cmp.Or(now, none))
+			}
+			*known = found
+		}
+		take(&d.found, e.Result.Differs, "this image compared with the data", "all versions are the same")
+		if m.node.serving {
+			take(&d.notReplicated, e.Result.NotCopied, "standbys do not have everything", "now they do")
+		} else {
+			d.notReplicated = nil
+		}
+	}
+	every := imageCheckInterval
+	if e.Err != nil || len(d.found)+len(d.notReplicated) > 0 || d.indexCheck != cluster.TextsAlike {
+		every = imageRecheckInterval
+	}
+	pause := imageCheckPauseFactor * took
+	if e.Err != nil && d.failure == "" { // nobody is told yet
+		pause = 0
+	} else if e.Err != nil {
+		pause = imageRetryPauseFactor * took
+	}
+	d.next = m.now + max(every, pause)
+}
+
+// logIndexCheck logs that a change of collation version has left the indexes in order.
+func (m *Machine) logIndexCheck(now cluster.Texts) {
+	switch before := m.image.indexCheck; {
+	case now == before:
+	case now == cluster.TextsInOrder:
+		m.log(false, "indexes checked", "", "the collations have another version in this image, and all indexes on texts are in order")
+	case now == cluster.TextsAlike && before != cluster.TextsUnknown:
+		m.log(false, "indexes checked", "", "all indexes on texts are in order, and the data record the collations of this image")
+	}
+}
+
+// handleReindex has the primary rebuild the indexes that are misordered under its collations (PROTOCOL 5.4.j).
+func (m *Machine) handleReindex(from cluster.Incarnation, r cluster.Request) {
+	other := slices.IndexFunc(m.peers, func(p *peer) bool { return m.present(p) && p.status.Texts == cluster.TextsOutOfOrder })
+	switch d := &m.image; {
+	case !m.serves() && m.forwardToPrimary(from, r):
+	case !m.serves():
+		m.refuse(from, r, msgNoPrimary)
+	case d.rebuild != "":
+		d.reindexRequested = true
+		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: "the primary rebuilds " + d.rebuild + ". Clients go on. Unique indexes come first: if meanwhile " +
+			"duplicates came in, pgquorum status names them. It also says how far this is"})
+	case d.indexCheck != cluster.TextsAlike:
+		m.refuse(from, r, "it is not known yet which indexes are in order: see pgquorum status")
+	case other >= 0:
+		name := string(m.st.NameOf(m.peers[other].inc))
+		m.refuse(from, r, "the indexes are in order for the image of this primary, and not for that of "+name+
+			". If all nodes are to have that one, run pgquorum switchover "+name+" first")
+	default:
+		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: "all indexes are in order"})
+	}
+}

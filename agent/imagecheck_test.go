@@ -1,0 +1,251 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// TestCompare: a node compares versions once it is well and the epoch has settled. It tells what it found, looks again soon
+// while there are differences, and never looks during an election (PROTOCOL 5.4.e).
+func TestCompare(t *testing.T) {
+	l := newStandby(t)
+	look := func(after time.Duration) bool {
+		l.now += after
+		l.step(Tick{})
+		return l.m.tasks.inBackground(TaskCompare)
+	}
+	if look(0) {
+		t.Fatal("it looks while the epoch begins")
+	}
+	if !look(imageCheckDelay) {
+		t.Fatal("it does not look")
+	}
+	l.finishTask(TaskCompare, Result{Differs: []string{"1", "2", "3", "4", "5", "6"}})
+	if s := l.m.Status(); len(s.Differs) != maxStatusItems {
+		t.Errorf("the status tells %v", s.Differs)
+	}
+	if look(imageRecheckInterval/2) || !look(imageRecheckInterval/2) {
+		t.Error("with a difference it looks again after another time")
+	}
+	l.step(Done{ID: l.latestTask(TaskCompare).ID, Err: errors.New("no answer")})
+	if len(l.m.image.found) != 6 {
+		t.Error("a look that failed took away what was known")
+	}
+	if !look(imageRecheckInterval) {
+		t.Error("it does not try again")
+	}
+	id := l.latestTask(TaskCompare).ID
+	ended := func() bool { return slices.Contains(l.all, Action(Cancel{ID: id})) }
+	l.step(Observed{PG: Facts{Running: true, WantsWAL: true}})
+	l.now += minSilenceTimeout
+	l.step(Tick{})
+	if l.m.decision.rule != "R580" || ended() {
+		t.Errorf("rule %s; a standby that looks for its upstream, as after each change of the durability set, must not end a look", l.m.decision.rule)
+	}
+	l.beginElection(cluster.CauseOperator)
+	if !ended() {
+		t.Error("it looks beside an election")
+	}
+	for _, a := range l.step(Done{ID: id, Err: context.Canceled}) {
+		if w, ok := a.(Log); ok && w.Level == slog.LevelWarn {
+			t.Errorf("a look that this node ended itself is no failure: %s %s", w.Msg, w.Reason)
+		}
+	}
+	if look(time.Hour) {
+		t.Error("it begins to look in an election")
+	}
+}
+
+// TestNotCopied: only the primary tells what standbys do not have. It looks soon after it began to serve, and logs it once.
+func TestNotCopied(t *testing.T) {
+	found := Result{NotCopied: []string{"indexes"}}
+	l := newStandby(t)
+	l.now += imageCheckDelay
+	l.step(Tick{})
+	l.finishTask(TaskCompare, found)
+	if s := l.m.Status(); s.NotCopied != nil {
+		t.Errorf("a standby tells %v", s.NotCopied)
+	}
+	l = newPrimary(t)
+	l.m.image.next = time.Hour // it has compared as a standby
+	l.m.onAdmitted()
+	for _, after := range []time.Duration{imageCheckDelay, imageRecheckInterval} {
+		for end := l.now + after + time.Second; l.now < end; l.now += 100 * time.Millisecond {
+			l.observeSenders(2, 3)
+			l.grantLeases()
+		}
+		l.finishTask(TaskCompare, found)
+	}
+	logged := 0
+	for _, a := range l.all {
+		if w, ok := a.(Log); ok && w.Reason == "indexes" && w.Level == slog.LevelWarn {
+			logged++
+		}
+	}
+	if s := l.m.Status(); !slices.Equal(s.NotCopied, found.NotCopied) || logged != 1 {
+		t.Errorf("the primary tells %v, and logs it %d times", s.NotCopied, logged)
+	}
+}
+
+// TestCompareFailedSlowly: one slow failure on a busy machine does not stay in the status for long.
+func TestCompareFailedSlowly(t *testing.T) {
+	l := newStandby(t)
+	l.now += imageCheckDelay
+	l.step(Tick{})
+	l.now += 5 * time.Second
+	l.step(Done{ID: l.latestTask(TaskCompare).ID, Err: errors.New("connection reset")})
+	if next := l.m.image.next - l.now; next > imageRecheckInterval {
+		t.Errorf("again after %s", next)
+	}
+}
+
+// TestCompareManyDatabases: a comparison that took long is not repeated soon.
+func TestCompareManyDatabases(t *testing.T) {
+	l := newStandby(t)
+	l.now += imageCheckDelay
+	l.step(Tick{})
+	l.now += 10 * time.Second
+	l.finishTask(TaskCompare, Result{Differs: []string{"x"}})
+	if next := l.m.image.next - l.now; next < imageCheckPauseFactor*10*time.Second {
+		t.Errorf("again after %s", next)
+	}
+}
+
+// TestCompareFails: a node that cannot compare says so, until it can. One quick failure is no news: Postgres may just be starting.
+func TestCompareFails(t *testing.T) {
+	l := newStandby(t)
+	says := func(takes time.Duration, err error) bool {
+		l.now = max(l.now+imageCheckDelay, l.m.image.next)
+		l.step(Tick{})
+		l.now += takes
+		l.step(Done{ID: l.latestTask(TaskCompare).ID, Err: err})
+		return slices.ContainsFunc(l.m.Status().Advice, func(s string) bool { return strings.HasPrefix(s, "could not compare") && strings.Contains(s, "shop") })
+	}
+	err := errors.New("look into database shop: no answer")
+	if got := []bool{says(5*time.Second, err), says(0, err), says(0, nil), says(time.Minute, err)}; !slices.Equal(got, []bool{false, true, false, true}) {
+		t.Errorf("after a failure, another one, a success and a slow failure it says that it could not look: %v", got)
+	}
+	if s := l.m.Status(); s.Drawbacks() != 0 {
+		t.Errorf("what is not known counts in an election: %v", s.Differs)
+	}
+}
+
+// TestTexts: while a standby checks its indexes, and when one is not in order, readers are sent elsewhere, and it is less liked as a
+// primary (PROTOCOL 5.4.g).
+func TestTexts(t *testing.T) {
+	l := newStandby(t)
+	l.now += imageCheckDelay
+	l.step(Tick{})
+	want := func(texts cluster.Texts, reads bool, differs int) {
+		t.Helper()
+		if s := l.m.Status(); s.Texts != texts || l.m.Service().Reads != reads || len(s.Differs) != differs {
+			t.Errorf("texts %q, differs %q, reads %t", s.Texts, s.Differs, l.m.Service().Reads)
+		}
+	}
+	want(cluster.TextsAlike, true, 0)
+	l.step(Progress{ID: l.latestTask(TaskCompare).ID, Note: "checks a"})
+	want(cluster.TextsUnchecked, false, 1)
+	if s := l.m.Status(); len(s.Advice) != 1 || s.TaskNote != "" {
+		t.Errorf("it tells %q, and of its task %q", s.Advice, s.TaskNote)
+	}
+	l.now += imageRecheckInterval / 2 // checking takes long, but looking did not: it may soon look again
+	l.finishTask(TaskCompare, Result{Texts: cluster.TextsInOrder})
+	want(cluster.TextsInOrder, true, 0)
+	l.m.image.reindexRequested = true                                                                                         // when it was the primary
+	l.receive(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Epoch: 2, Serving: true, Checks: true}}) // it does not wait for its turn
+	l.step(Tick{})
+	if l.latestTask(TaskCompare).Rebuild {
+		t.Error("a standby is to rebuild indexes")
+	}
+	l.step(Progress{ID: l.latestTask(TaskCompare).ID, Note: "checks a again"})
+	want(cluster.TextsInOrder, true, 0)
+	l.finishTask(TaskCompare, Result{Texts: cluster.TextsOutOfOrder, Differs: []string{"a is not in order"}})
+	want(cluster.TextsOutOfOrder, false, 1)
+	l.now += imageRecheckInterval
+	l.step(Tick{})
+	l.step(Progress{ID: l.latestTask(TaskCompare).ID, Note: "checks a"})
+	l.now += imageRecheckInterval
+	l.finishTask(TaskCompare, Result{Texts: cluster.TextsUnchecked})
+	if next := l.m.image.next - l.now; next < imageCheckPauseFactor*imageRecheckInterval {
+		t.Errorf("a check that held replay up is repeated after %s", next)
+	}
+}
+
+// TestReindex: the primary rebuilds what is not in order for its own image, and says why it does not.
+func TestReindex(t *testing.T) {
+	l := newPrimary(t)
+	tick := func() *Task {
+		t.Helper()
+		for end := l.now + imageCheckDelay + time.Second; l.now < end; l.now += 100 * time.Millisecond {
+			l.observeSenders(2, 3)
+			l.grantLeases()
+		}
+		return l.latestTask(TaskCompare)
+	}
+	order := func(ok bool, part string) {
+		t.Helper()
+		for _, a := range l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpReindex}}) {
+			if r, is := a.(Answer); is && r.Response.OK == ok && strings.Contains(r.Response.Msg, part) {
+				return
+			}
+		}
+		t.Errorf("no answer with %q", part)
+	}
+	tell := func(texts cluster.Texts) {
+		l.receive(2, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Streaming: true, Known: true, Texts: texts}})
+	}
+	if k := tick(); k.Checks || !k.Primary || k.Rebuild {
+		t.Errorf("%+v", k)
+	}
+	l.finishTask(TaskCompare, Result{})
+	order(true, "all indexes are in order")
+	tell(cluster.TextsOutOfOrder)
+	if !tick().Checks || l.m.Status().Checks {
+		t.Error("the primary does not make the extension that a standby needs, or tells of it before")
+	}
+	l.finishTask(TaskCompare, Result{})
+	if !l.m.Status().Checks {
+		t.Error("the primary does not tell that standbys can check their indexes")
+	}
+	tell(cluster.TextsOutOfOrder)
+	order(false, "run pgquorum switchover b first")
+	tell(cluster.TextsAlike)
+	tick()
+	l.finishTask(TaskCompare, Result{Texts: cluster.TextsUnchecked})
+	order(false, "not known yet")
+	l.m.image.next = 0
+	tick()
+	l.finishTask(TaskCompare, Result{Texts: cluster.TextsOutOfOrder, Rebuild: "the index a"})
+	order(true, "rebuilds the index a")
+	if !tick().Rebuild {
+		t.Error("it does not rebuild")
+	}
+	l.finishTask(TaskCompare, Result{})
+	l.m.image.next = 0
+	if tick().Rebuild {
+		t.Error("it rebuilds again")
+	}
+}
+
+// TestLacks: nobody hands over to a node whose image lacks what clients use, unless the primary's lacks it too (PROTOCOL 5.4.f).
+func TestLacks(t *testing.T) {
+	l := newPrimary(t)
+	l.observeSenders(2, 3)
+	l.receive(2, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Streaming: true, Known: true, Lacks: true}})
+	if _, why := l.m.chooseTarget("b"); !strings.Contains(why, "its image lacks") {
+		t.Errorf("it may take over: %q", why)
+	}
+	l.m.image.lacks = true
+	if _, why := l.m.chooseTarget("b"); strings.Contains(why, "its image lacks") {
+		t.Error(why)
+	}
+}

@@ -1,0 +1,89 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// TestOutageWithoutAMajority: the outage in the history begins when the primary lost its lease, and not when a majority was back.
+func TestOutageWithoutAMajority(t *testing.T) {
+	const away = 25 * time.Second
+	l := newPrimary(t)
+	l.now += 3 * time.Second
+	l.step(Tick{})
+	l.finishTask(TaskKill, Result{})
+	l.now += away
+	l.step(RaftChanged{Term: 3, Leader: 1})
+	for range 3 {
+		for _, i := range []cluster.Incarnation{2, 3} {
+			l.receive(i, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Known: true}})
+		}
+		l.grantLeases()
+		l.step(PromiseSaved{Epoch: 3})
+		l.now += 100 * time.Millisecond
+	}
+	c := l.proposed(func(c cluster.Command) bool { return c.BeginElection != nil })
+	if c == nil || c.BeginElection.Silent < away.Milliseconds() || c.BeginElection.Silent == cluster.SilentUnknown {
+		t.Errorf("proposed %+v, by rule %s", c, l.m.decision.rule)
+	}
+}
+
+// TestOutageOfAHungPostgres: the time in which the primary was heard, and nobody could commit, belongs to the outage.
+func TestOutageOfAHungPostgres(t *testing.T) {
+	l := newHarness(t, 2, healthyState(), nil)
+	stuck := cluster.StuckDeadline.Milliseconds()
+	l.m.leader.hasServed = false // as after a start
+	if got := l.m.outageMS(nil); got != cluster.SilentUnknown {
+		t.Errorf("a node that has not seen the primary serve knows of an outage of %d ms", got)
+	}
+	l.receive(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RolePromoting, Epoch: 2}})
+	l.receive(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Serving: true, Epoch: 2, StuckMS: stuck}})
+	if got := l.m.outageMS(nil); got != stuck {
+		t.Errorf("the outage is %d ms", got)
+	}
+	l.now += 30 * time.Second // it was away, and no majority was left. It is heard again, but does not serve
+	l.receive(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleDown, Epoch: 2}})
+	if got := l.m.outageMS(nil); got < 30_000 || got == cluster.SilentUnknown {
+		t.Errorf("after its return the outage is %d ms", got)
+	}
+}
+
+// TestLongReplay: a new primary has time for as long as a replay advances for which it waits, and 10 s more (PROTOCOL 5.1.f).
+func TestLongReplay(t *testing.T) {
+	for name, c := range map[string]struct {
+		phase  cluster.Phase
+		node   cluster.Incarnation
+		status cluster.Status
+		step   cluster.LSN
+		waits  bool
+	}{
+		"its own":                {cluster.PhasePromoting, 1, cluster.Status{}, 1, true},
+		"its own stands still":   {cluster.PhasePromoting, 1, cluster.Status{}, 0, false},
+		"another one, too early": {cluster.PhasePromoting, 3, cluster.Status{Eligible: true}, 1, false},
+		"a standby":              {cluster.PhasePromoted, 3, cluster.Status{Eligible: true}, 1, true},
+		"a standby starts":       {cluster.PhasePromoted, 3, cluster.Status{Eligible: true, Task: string(TaskRecovery)}, 0, true},
+		"a new copy starts":      {cluster.PhasePromoted, 3, cluster.Status{Eligible: true, Copying: true, Task: string(TaskRecovery)}, 0, false},
+		"a standby streams":      {cluster.PhasePromoted, 3, cluster.Status{Eligible: true, Streaming: true}, 1, false},
+		"a standby crashes":      {cluster.PhasePromoted, 3, cluster.Status{Task: string(TaskRecovery)}, 1, false},
+	} {
+		l := newStandby(t)
+		l.m.st.Phase = c.phase
+		l.m.leader.becomeLeader(l.m.now)
+		l.m.leader.hasServed = false
+		var v *cluster.LeaderView
+		for range 20 {
+			l.m.now += time.Second
+			c.status.ReplayLSN += c.step
+			p := l.m.peers.get(c.node)
+			p.status, p.statusAt = &c.status, l.m.now
+			v = l.m.leaderView()
+		}
+		if idle := v.EpochAge - v.Replayed; (idle == 0) != c.waits || !c.waits && v.Replayed != 0 {
+			t.Errorf("%s: of %s, the last %s count", name, v.EpochAge, idle)
+		}
+	}
+}

@@ -1,0 +1,99 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"slices"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+const maintenanceInterval = time.Second
+
+// maintenanceState belongs to the periodic task that maintains slots, roles and settings.
+type maintenanceState struct {
+	startedAt time.Duration // of the last round; zero: the next one is due
+	altered   []string      // see cluster.Status
+}
+
+// diagnosis is what the last round of maintenance found in the running Postgres.
+type diagnosis struct {
+	retainedWAL     []cluster.Kept // for absent members
+	retentionReason string         // the inactive slot or failing archiver that retains WAL
+	connExhaustion  string         // why connection slots are exhausted
+	connHolder      string         // the client that holds most of them
+}
+
+// startBackgroundTasks starts the background tasks that are due.
+func (m *Machine) startBackgroundTasks() {
+	n := &m.node
+	if !m.pg.Running {
+		return
+	}
+	m.startMaintenance()
+	if m.isPrimary() && m.pg.ReadWrite && !n.hasCheckpoint && !m.tasks.inBackground(TaskFirstChkpt) &&
+		(n.serving || m.now > m.phaseAt+minRetryDelay) && m.st.Phase == cluster.PhasePromoted {
+		m.runTask(Task{Kind: TaskFirstChkpt, Limit: 10 * time.Minute})
+	}
+	m.openGate()
+	m.dropAlternate()
+	m.analyzeAfterUpgrade()
+	m.makeBallast()
+	m.reclaimWAL()
+	m.startImageCheck()
+	if m.following() && !m.isPrimary() && !m.tasks.inBackground(TaskWatchFlush) && !m.otherServes() && m.due("watch", statusInterval) {
+		m.runTask(Task{Kind: TaskWatchFlush, Limit: 10 * time.Second, Timeline: m.st.Epoch().Timeline})
+	}
+	if n.sentFlush.LSN != 0 && m.tasks.inBackground(TaskWatchFlush) && m.due("flushed", statusInterval) {
+		m.sendFlushed(n.sentFlush) // the message may have been lost, and there may be nothing new to tell
+	}
+	// Postgres starts no WAL receiver while replay is paused or waits for a query (PROTOCOL 5.5.g).
+	if m.following() && !m.isPrimary() && !m.pg.Streaming && !m.pg.WantsWAL && m.st.Member(m.opt.Self) != nil &&
+		!m.tasks.inBackground(TaskResume) && m.due("resume", 2*statusInterval) {
+		m.runTask(Task{Kind: TaskResume, Limit: 5 * time.Second})
+	}
+	if m.pg.Streaming && m.following() && n.copy != copyConfirmed && !m.tasks.inBackground(TaskConfirmClone) && m.due("confirm", maintenanceInterval) {
+		m.runTask(Task{Kind: TaskConfirmClone, Limit: time.Hour})
+	}
+}
+
+// startMaintenance starts the task that maintains slots, roles and settings, if it is due.
+func (m *Machine) startMaintenance() {
+	if m.now >= m.maintenance.startedAt+maintenanceInterval && !m.tasks.inBackground(TaskKeepHouse) && (m.pg.ReadWrite || m.following()) {
+		m.maintenance.startedAt = m.now
+		primary := m.pg.ReadWrite && m.isPrimary()
+		s := m.settings()
+		s.FastWAL = primary && !m.node.serving && !m.space.Tight()
+		m.slots.awaited = s.Awaited
+		m.runTask(Task{
+			Kind: TaskKeepHouse, Limit: 10 * time.Second, Members: m.slotTargets(), Primary: primary, Slots: m.slotsToCheck(primary),
+			Timeline: m.st.Epoch().Timeline, Tight: m.space.Tight(), Settings: s,
+		})
+	}
+}
+
+// onMaintenanceDone records what a round of maintenance found, and logs new problems.
+func (m *Machine) onMaintenanceDone(t *runningTask, e Done) {
+	r, n := &e.Result, &m.node
+	if r.NoLocks && t.Primary {
+		r.Full, r.Holder = "nobody can log in: Postgres is out of shared memory", "mostly one session holds too many locks, and the log of Postgres has its statement. "+
+			"End that application, or type `pgquorum failover`"
+	}
+	if r.Hoard != "" && n.retentionReason == "" {
+		m.log(true, "wal is kept", "", r.Hoard)
+	}
+	if r.Full != "" && n.connExhaustion == "" {
+		m.log(true, "no new client gets in", "", r.Full+"; "+r.Holder)
+	}
+	if r.Barred != "" && r.Barred != n.replicationBlocker {
+		m.log(true, "this node is not fit to be the primary", "", r.Barred)
+	}
+	n.retainedWAL, n.retentionReason, n.connExhaustion, n.connHolder, n.replicationBlocker = r.Kept, r.Hoard, r.Full, r.Holder, r.Barred
+	if e.Err == nil {
+		m.maintenance.altered, n.noLogin = r.Altered, r.NoLogin
+		m.recordSlots(t.Primary, e.Result)
+		m.slots.synced = slices.DeleteFunc(slices.Clone(t.Slots), func(name string) bool { return t.Primary || slices.Contains(r.Unready, name) })
+	}
+	m.slots.listedAt = t.began
+}

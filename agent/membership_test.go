@@ -1,0 +1,146 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+func isMemberChange(c cluster.Command) bool { return c.OrderName != nil }
+
+// TestNamesRefused: an operator hears at once why a node cannot be added or removed, and what to do first (PROTOCOL 9.13).
+func TestNamesRefused(t *testing.T) {
+	for _, c := range []struct {
+		name   string
+		op     cluster.Op
+		target cluster.NodeName
+		change func(*cluster.State)
+		away   cluster.Incarnation
+		want   string
+	}{
+		{"primary", cluster.OpRemove, "a", nil, 0, "pgquorum switchover"},
+		{"only copy", cluster.OpRemove, "a", func(s *cluster.State) {
+			s.D = cluster.Durability{Set: []cluster.Incarnation{1}, Mode: cluster.ModeQuorum}
+		}, 0, "only copy"},
+		{"no majority without it", cluster.OpRemove, "c", nil, 2, "1 of the 2 nodes that vote without it are in reach, and 2 are needed"},
+		{"unknown", cluster.OpRemove, "x", nil, 0, "not a member"},
+		{"removed already", cluster.OpRemove, "x", func(s *cluster.State) { s.Names = []cluster.NameOrder{{Name: "x", Out: true}} }, 0, "not a member"},
+		{"member already", cluster.OpAdd, "b", nil, 0, "a member already"},
+		{"no name", cluster.OpAdd, "B.local", nil, 0, "lower-case"},
+		{"full", cluster.OpAdd, "x", func(s *cluster.State) {
+			for i := range cluster.MostNodes - 3 {
+				s.Members = append(s.Members, cluster.Member{Inc: cluster.Incarnation(10 + i), Name: cluster.NodeName('m' + byte(i)), Program: program})
+			}
+		}, 0, "9 nodes"},
+		{"full when those have joined that were added", cluster.OpAdd, "x", func(s *cluster.State) {
+			for i := range cluster.MostNodes - 3 {
+				s.Names = append(s.Names, cluster.NameOrder{Name: cluster.NodeName('m' + byte(i))})
+			}
+		}, 0, "9 nodes"},
+		{"update", cluster.OpAdd, "x", func(s *cluster.State) { s.Level = cluster.LevelNames - 1 }, 0, "update them first"},
+	} {
+		l := newStreamingNode(t, 3, c.change)
+		if c.away != 0 {
+			l.step(LinkDown{Inc: c.away, Boot: bootOf(c.away), Out: true})
+			l.step(LinkDown{Inc: c.away, Boot: bootOf(c.away)})
+		}
+		if got := l.request(c.op, c.target); !strings.Contains(got, c.want) || !strings.HasSuffix(got, "nothing was done") || l.proposed(isMemberChange) != nil {
+			t.Errorf("%s: %q, want %q; proposed %+v", c.name, got, c.want, l.proposed(isMemberChange))
+		}
+	}
+}
+
+// TestRemoveAnswersAtTheEnd: the order is proposed once to each leader, and answered when the node has left.
+func TestRemoveAnswersAtTheEnd(t *testing.T) {
+	l := newStreamingNode(t, 2, nil)
+	if got := l.request(cluster.OpRemove, "c"); got != "" {
+		t.Fatal(got)
+	}
+	c := l.proposed(isMemberChange)
+	if c == nil || *c.OrderName != (cluster.NameOrder{Name: "c", Out: true}) {
+		t.Fatalf("proposed %+v", c)
+	}
+	l.all = nil
+	l.now += time.Second
+	if l.step(Tick{}); l.proposed(isMemberChange) != nil {
+		t.Error("proposed again to the same leader")
+	}
+	if l.step(RaftChanged{Term: 2, Leader: 1}); l.proposed(isMemberChange) == nil {
+		t.Error("the next leader never hears of it")
+	}
+	l.apply(*c)
+	if a := l.answers(); len(a) != 0 {
+		t.Fatalf("answered before it is gone: %+v", a)
+	}
+	d := l.st.D.Without(3)
+	l.apply(cluster.Command{ChangeD: &cluster.ChangeD{Epoch: 2, D: d}})
+	l.apply(cluster.Command{SettleD: &cluster.SettleD{Epoch: 2, From: 1, X: d}})
+	st, _, ok := cluster.ApplyConf(l.st, 200, cluster.MemberChange{Kind: cluster.Remove, Member: *l.st.Member(3), Epoch: 2})
+	if l.st, l.idx = st, 200; !ok {
+		t.Fatal("refused")
+	}
+	if l.step(Applied{Index: 200, State: st}); len(l.answers()) != 0 {
+		t.Fatalf("answered before the voters are confirmed: %+v", l.answers())
+	}
+	l.apply(cluster.Command{ConfirmVoters: &cluster.ConfirmVoters{Epoch: 2, From: 1, Config: 200}})
+	if a := l.answers(); len(a) != 1 || !a[0].OK || !strings.Contains(a[0].Msg, "pgquorum member add c") {
+		t.Fatalf("answers %+v", a)
+	}
+	if got := l.request(cluster.OpAdd, "c"); got != "" {
+		t.Fatal(got)
+	}
+	l.apply(*l.proposed(isMemberChange))
+	if a := l.answers(); len(a) != 1 || !a[0].OK || !strings.Contains(a[0].Msg, "PGQUORUM_PEERS=a,b,c") {
+		t.Fatalf("answers %+v", a)
+	}
+}
+
+// TestRemoveThatWaits: an operator hears how far the removal is, when something else has come between.
+func TestRemoveThatWaits(t *testing.T) {
+	l := newStreamingNode(t, 2, nil)
+	l.request(cluster.OpRemove, "c")
+	l.apply(*l.proposed(isMemberChange))
+	l.step(LinkDown{Inc: 1, Boot: bootOf(1), Out: true})
+	l.now += removeTimeout
+	l.receiveStatuses()
+	if a := l.answers(); len(a) != 1 || a[0].OK || !strings.Contains(a[0].Msg, "c is not removed yet, and will be: 1 of the 2 nodes") {
+		t.Fatalf("answers %+v", a)
+	}
+
+	l = newStreamingNode(t, 2, nil)
+	l.request(cluster.OpRemove, "c")
+	l.step(RaftChanged{Term: 2})
+	l.now += requestTimeout
+	l.receiveStatuses()
+	if a := l.answers(); len(a) != 1 || a[0].OK || !strings.Contains(a[0].Msg, "no majority") {
+		t.Fatalf("answers %+v", a)
+	}
+}
+
+// TestRemovedNodeStops: a node that was removed hears of it from the others, whatever its own state says. It stops Postgres, and says how
+// it comes back.
+func TestRemovedNodeStops(t *testing.T) {
+	l := newStreamingNode(t, 3, nil)
+	l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
+	l.finishTask(TaskRecovery, Result{})
+	l.step(Removed{Why: "removed; pgquorum member add c"})
+	if l.latestTask(TaskStop) == nil {
+		t.Errorf("rule %s: postgres runs on", l.m.decision.rule)
+	}
+	v := l.m.View()
+	if l.m.Status().Trouble != "removed; pgquorum member add c" || v.Removed == "" || v.Lacking() != "" {
+		t.Errorf("it says %q, %q, %q", l.m.Status().Trouble, v.Removed, v.Lacking())
+	}
+	for _, p := range []cluster.Incarnation{1, 2} {
+		l.step(LinkDown{Inc: p, Boot: bootOf(p), Out: true})
+	}
+	l.finishTask(TaskStop, Result{Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
+	l.now += requestTimeout
+	if got := l.request(cluster.OpRecover, ""); !strings.HasPrefix(got, v.Removed) {
+		t.Errorf("it would go on alone: %q", got)
+	}
+}

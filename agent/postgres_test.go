@@ -1,0 +1,102 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"errors"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// TestEndIsTheTrouble: a standby names the reason why its Postgres ended, whatever fails after that, until it streams again.
+func TestEndIsTheTrouble(t *testing.T) {
+	l := newHarness(t, 2, healthyState(), nil)
+	l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x2000}})
+	l.finishTask(TaskRecovery, Result{})
+	l.step(Exited{Why: "postgres ended: a record"})
+	l.now += time.Minute
+	l.step(Tick{})
+	l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x2000}})
+	fail := func(r Result) {
+		l.now += time.Minute
+		l.step(Tick{})
+		l.step(Done{ID: l.latestTask(TaskRecovery).ID, Err: errors.New("ensure slots: conn closed"), Result: r})
+		l.finishTask(TaskKill, Result{})
+		l.now += time.Minute
+		l.step(Tick{})
+	}
+	fail(Result{})
+	if got := l.m.Status().Trouble; got != "postgres ended: a record" {
+		t.Errorf("trouble: %q", got)
+	}
+	l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x2000}})
+	fail(Result{Ended: Exited{Why: "postgres ended: another record"}})
+	if got := l.m.Status().Trouble; got != "postgres ended: another record" {
+		t.Errorf("trouble: %q", got)
+	}
+	l.m.pg.Running = true
+	l.step(Observed{PG: Facts{Running: true, Streaming: true}})
+	l.step(Tick{})
+	if l.m.node.exitReason != "" {
+		t.Errorf("it streams: %q", l.m.node.exitReason)
+	}
+}
+
+// TestTimelineStays: a standby that has lost its primary does not seem to go back to the timeline of its last checkpoint.
+func TestTimelineStays(t *testing.T) {
+	l := newHarness(t, 2, healthyState(), nil)
+	l.m.pg.Running = true
+	for _, told := range []cluster.Timeline{2, 1} {
+		if l.m.onObserved(Facts{Position: cluster.Position{Timeline: told, LSN: 0x9000}}); l.m.pg.Position.Timeline != 2 {
+			t.Errorf("Postgres says %d, and the node %s", told, l.m.pg.Position)
+		}
+	}
+}
+
+// TestAbsent: a standby whose Postgres ended just as its start was done is not believed to run for ever.
+func TestAbsent(t *testing.T) {
+	l := newStandby(t)
+	l.step(Absent{})
+	l.now += time.Minute
+	if l.step(Tick{}); l.m.pg.Running || l.latestTask(TaskLook) == nil && l.latestTask(TaskRecovery) == nil {
+		t.Errorf("it is not started again: rule %s: %s", l.m.decision.rule, l.m.decision.Why)
+	}
+}
+
+// TestStuck: a primary that runs and is of no use says why, to the others for their election and once in the log (PROTOCOL 5.1.e).
+func TestStuck(t *testing.T) {
+	const long = 12 * time.Second
+	for why, f := range map[string]Facts{
+		"nobody new has been let in for 12 s":             {Shut: long},
+		"the disk has not answered for 12 s":              {Hung: long},
+		"postgres runs and has answered nothing for 12 s": {Mute: long, Shut: long},
+	} {
+		l := newHarness(t, 1, healthyState(), nil)
+		l.m.pg.Running = true
+		for range 3 {
+			l.step(Observed{PG: f})
+		}
+		s := l.m.Status()
+		if !strings.HasPrefix(s.StuckWhy, why) || s.Trouble != s.StuckWhy || max(s.StuckMS, s.ShutMS) != long.Milliseconds() || (s.StuckMS == 0) != (f.Mute+f.Hung == 0) {
+			t.Errorf("%s: %d ms stuck, %d ms shut, %q, %q", why, s.StuckMS, s.ShutMS, s.StuckWhy, s.Trouble)
+		}
+		l.step(Observed{})
+		if s := l.m.Status(); s.StuckWhy+s.Trouble != "" {
+			t.Errorf("%s: it is over, and it says %q, %q", why, s.StuckWhy, s.Trouble)
+		}
+		var said []slog.Level
+		for _, a := range l.all {
+			if w, ok := a.(Log); ok && w.Msg == "postgres is stuck" {
+				said = append(said, w.Level)
+			}
+		}
+		if !slices.Equal(said, []slog.Level{slog.LevelWarn, slog.LevelDebug}) {
+			t.Errorf("%s: the log said it at the levels %v", why, said)
+		}
+	}
+}

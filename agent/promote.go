@@ -1,0 +1,83 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// promotionState is how far the elected node is in becoming the primary.
+type promotionState struct {
+	promoteTried  bool // the promotion has begun
+	promotedHere  bool // the promotion is done, or Postgres was started on the epoch's timeline
+	promoted      Result
+	hasCheckpoint bool // on the epoch's timeline, so that other nodes can be rewound to this one
+}
+
+// promote closes the gate and, once it is closed, promotes Postgres (PROTOCOL 5.6).
+func (m *Machine) promote() {
+	n := &m.node
+	if n.gate != gateClosed {
+		m.closeGate(m.settings())
+		return
+	}
+	n.promoteTried = true
+	e := m.st.Epoch()
+	m.armWatchdog()
+	m.runTask(Task{ // Postgres replays all its WAL first. The leader ends a promotion that does not advance (PROTOCOL 5.1.f).
+		Kind: TaskPromote, Limit: copyTimeout, Timeline: e.Timeline, Parent: e.Elected.Timeline, Lineage: m.st.Lineage(),
+		Elected: e.Elected, Settings: m.settings(), Members: m.slotTargets(), LetGo: m.releaseBallast(),
+	})
+}
+
+// startPrimary starts Postgres read-write in this node's own epoch, with its gate closed (PROTOCOL 5.8).
+func (m *Machine) startPrimary() {
+	n := &m.node
+	n.flushed, n.leaseLost = nil, 0
+	m.armWatchdog()
+	e := m.st.Epoch()
+	m.runTask(Task{Kind: TaskPrimary, Limit: time.Hour, Timeline: e.Timeline, Settings: m.settings(), Members: m.slotTargets(), LetGo: m.releaseBallast()})
+}
+
+// onElectionProposed closes the gate while the entry that elects this node is being committed (PROTOCOL 14.1, step 6). If the entry is rejected, the sessions on this standby were terminated needlessly.
+func (m *Machine) onElectionProposed(p cluster.Proposed) {
+	e := p.Elect
+	if !m.electing() || e.Election != m.st.Election.Index || !m.pg.Running || m.mayWrite() || m.fencedEpoch() < m.st.Election.Epoch {
+		return
+	}
+	next, _ := cluster.Apply(m.st, m.applied+1, cluster.Command{Elect: &e})
+	if next.Phase == cluster.PhasePromoting && next.Primary() == m.opt.Self {
+		m.closeGate(m.settingsIn(next, false))
+	}
+}
+
+// addStubs makes a task add stubs, so that whoever promotes Postgres, it can only take the epoch's timeline. This happens before any
+// other node follows it (PROTOCOL 5.6.b).
+func (m *Machine) addStubs(t *Task) {
+	if e := m.st.Epoch(); e.Elected.Timeline != 0 {
+		t.Timeline, t.Parent = e.Timeline, e.Elected.Timeline
+	}
+}
+
+// onReadWrite records that Postgres runs read-write, with its gate closed.
+func (m *Machine) onReadWrite(t *runningTask, r Result) {
+	n := &m.node
+	m.pg = Facts{Running: true, ReadWrite: true}
+	n.ran, n.lastPrimaryTimeline = true, t.Timeline
+	n.upstream.park()
+	n.end.invalidate()
+	n.admissionLSN = r.Flush // n.flushed stays: standbys may have told their positions already
+	n.highestTL = max(n.highestTL, m.st.Epoch().Timeline)
+	if t.Kind == TaskPromote && t.Epoch == m.epoch() {
+		m.slots.recordPromotion(m.now)
+		n.promotedHere, n.promoted = true, r
+		delete(m.lastDone, "promoted")
+	}
+	if t.Kind == TaskPrimary {
+		n.hasCheckpoint = true // recovery ended with one on this timeline
+		n.promotedHere = true
+	}
+	m.maintenance.startedAt = 0
+}

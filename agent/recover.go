@@ -1,0 +1,105 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// recoverStep reads the end of WAL if it is unknown, and then carries out a pending recover request.
+func (m *Machine) recoverStep() {
+	o := m.requests.recovery
+	if o == nil {
+		return
+	}
+	if s := m.Status(); s.Known || m.now > o.began+requestTimeout {
+		m.requests.recovery = nil
+		m.handleRecover(o.from, o.Request, &s)
+	} else if m.tasks.foreground == nil && !m.pg.Running {
+		m.runTask(Task{Kind: TaskLook, Limit: 10 * time.Second})
+	}
+}
+
+// handleRecover starts a new cluster with this node alone (PROTOCOL 9.10). Without the old cluster's id it only reports what would be lost.
+func (m *Machine) handleRecover(from cluster.Incarnation, r cluster.Request, me *cluster.Status) {
+	why := m.whyNotRecover(me)
+	switch {
+	case from != m.opt.Self:
+		m.refuse(from, r, "give this order on the node that is to go on")
+	case why != "":
+		m.refuse(from, r, why)
+	case r.Old == "":
+		text := cluster.BackupsFirst + ". " + m.describeRecoveryLoss(me.Position)
+		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: text + ". " + splitBrainWarning + ". Nothing was done yet. To do it: pgquorum recover " + m.st.ClusterID})
+	case r.Old != m.st.ClusterID:
+		m.refuse(from, r, "the id of this cluster is "+m.st.ClusterID+", not "+r.Old)
+	default:
+		id := sha256.Sum256(fmt.Append(nil, m.st.ClusterID, m.opt.Self, m.opt.Boot))
+		m.emit(Recover{State: m.st.Recover(m.opt.Self, hex.EncodeToString(id[:16])), Response: cluster.Response{
+			ID: r.ID, OK: true, Msg: string(m.opt.Name) + " goes on alone. Its container ends now; if no restart policy starts it again, do so",
+		}})
+	}
+}
+
+// whyNotRecover returns why this node may not start a new cluster alone, or "".
+func (m *Machine) whyNotRecover(self *cluster.Status) string {
+	name, me := string(m.opt.Name), m.st.Member(m.opt.Self)
+	v := m.View()
+	linked, misplaced := v.Reached(), v.Misplaced()
+	switch {
+	case m.removalReason() != "":
+		return m.removalReason()
+	case misplaced != "":
+		return misplaced
+	case m.st.HasMajority(linked):
+		return "a majority of the nodes is there: see pgquorum status, and pgquorum failover"
+	case m.st.Phase == cluster.PhaseBlank:
+		return "this cluster has no data yet"
+	case me == nil || me.Quarantined:
+		return name + " is not a member of the cluster any more"
+	case !self.Eligible:
+		return name + " cannot be the primary: " + self.WhyNot
+	case !self.Known:
+		return name + " does not know yet which commits it has: if that lasts, restart its container"
+	}
+	for _, p := range m.peers {
+		mb := m.st.Member(p.inc)
+		switch {
+		case mb == nil || mb.Witness || mb.Learner || !p.linked(): // these cannot go on alone
+		case !m.present(p) || !p.status.Known:
+			return string(mb.Name) + " is there too, and does not say which commits it has"
+		case p.status.Position.Compare(self.Position) > 0:
+			return string(mb.Name) + " is there too, and has newer commits: give the order there"
+		}
+	}
+	return ""
+}
+
+// describeRecoveryLoss describes what a recovery loses.
+func (m *Machine) describeRecoveryLoss(end cluster.Position) string {
+	var others []string
+	for _, mb := range m.st.Members {
+		if mb.Inc != m.opt.Self {
+			others = append(others, string(mb.Name))
+		}
+	}
+	text := fmt.Sprintf("%s would go on alone, as a new cluster, with the commits that it has, up to %s", m.opt.Name, end.LSN)
+	if n := cluster.Lost([]cluster.Report{{PrimaryEnd: m.node.primaryEnd}}, end); n > 0 {
+		text += fmt.Sprintf(", which is at least %s of WAL less than the last primary had", cluster.RoughSize(n))
+	}
+	for _, p := range m.peers {
+		if mb := m.st.Member(p.inc); mb != nil && mb.Learner && m.present(p) && (!p.status.Known || p.status.Position.Compare(end) > 0) {
+			text += ". The read replica " + string(mb.Name) + " may have newer commits, and cannot go on alone: save its data first"
+		}
+	}
+	return text + ". Commits that only " + strings.Join(others, " or ") + " had are lost, and their volumes can never be used with it again"
+}
+
+// splitBrainWarning warns of what a node cannot see: it may itself be the partitioned one.
+const splitBrainWarning = "First make sure that the others are off and stay off: if they are only out of reach, two databases would accept writes"

@@ -1,0 +1,189 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"slices"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+const (
+	copyTimeout       = 7 * 24 * time.Hour // for all data to be restored, cloned or rewound, or all WAL to be replayed
+	maxRewindAttempts = 20                 // while the source has no free connection; then another node is cloned
+)
+
+// incompatibility is why a standby's data cannot follow the primary. A rewind or clone resets it.
+type incompatibility struct {
+	diverged bool // the primary refused our position
+	walGone  bool // the primary does not keep the WAL that this node needs next
+	// refusedRecord: Postgres ends at a record that no standby can replay (PROTOCOL 8.6).
+	refusedRecord   bool
+	noRewind        bool          // a rewind has failed
+	cloneFailed     bool          // the last clone has failed, so the next one takes another source
+	notCloned       bool          // a clone has failed
+	cloneLacksSpace bool          // it failed for lack of disk space (PROTOCOL 8.5.a)
+	lossAccepted    bool          // the operator accepts that the old data may hold commits that no other node has
+	mayDeleteUntil  time.Duration // a clone that begins before this time may delete the old data first
+	failedWALReads  int           // consecutive failures to read the end of WAL
+}
+
+// copyState is what has become of the last rewind or clone.
+type copyState uint8
+
+const (
+	copyStreams   copyState = iota // it streams, or there was none: the directory that it has replaced may still be there
+	copyNew                        // it has not run yet
+	copyRan                        // it has run, and has not streamed yet
+	copyConfirmed                  // the directory that it has replaced was deleted
+)
+
+// rejoin rewinds or clones the data directory, so that it can follow the primary (PROTOCOL 8).
+func (m *Machine) rejoin(a cluster.NodeAct) {
+	n := &m.node
+	p := m.rewindSource()
+	if a == cluster.ActClone {
+		p = m.cloneSource()
+	}
+	if p == nil {
+		return
+	}
+	if m.pg.Running {
+		m.runTask(Task{Kind: TaskStop, Limit: 30 * time.Second})
+		return
+	}
+	ep := m.st.Epoch()
+	t := Task{
+		Kind: TaskClone, Limit: copyTimeout, Host: p.host, Port: p.status.Port, System: m.st.System,
+		Timeline: ep.Timeline, Lineage: m.st.Lineage(), Floor: m.newFloor(), Keep: a == cluster.ActClone && m.keepsRollbackData(),
+		GivenUp: m.now < n.mayDeleteUntil && !m.keepsRollbackData() && m.present(m.rewindSource()) && (n.lossAccepted || !m.mayBeAheadOfPrimary()),
+	}
+	if a == cluster.ActRewind {
+		t.Kind = TaskRewind
+	}
+	if n.end.known() && !m.outdated() {
+		if _, t.Fork = m.st.FitsState(n.end.pos, 0); t.Fork != 0 { // what lies behind it is set aside for people
+			t.WentOn, t.Lossy = m.st.WentOn(n.end.pos)
+		}
+	}
+	n.floor = t.Floor // also if the task fails: what it leaves may not show where the WAL has ended
+	n.end.invalidate()
+	if a == cluster.ActClone {
+		m.logInfo("copying the data of " + string(m.st.NameOf(p.inc)))
+	}
+	m.runTask(t)
+}
+
+// rewindSource is the primary, if this node can be rewound to it. For that it must have made a checkpoint on its timeline (8.3.c).
+func (m *Machine) rewindSource() *peer {
+	if m.st.Phase != cluster.PhasePromoted || m.isPrimary() {
+		return nil
+	}
+	p := m.peers.get(m.st.Primary())
+	if p == nil || !p.linked() || p.status == nil || !p.status.Checkpoint || p.status.Epoch != m.epoch() ||
+		p.status.Role != cluster.RoleServing && p.status.Role != cluster.RolePromoting {
+		return nil
+	}
+	return p
+}
+
+// cloneSource is the node to clone. A standby that follows the primary closely is better than the primary itself, which has to
+// serve clients. If the last clone has failed, it is the primary (PROTOCOL 8.5, 1.11).
+func (m *Machine) cloneSource() *peer {
+	primary := m.peers.get(m.st.Primary())
+	if m.st.Phase != cluster.PhasePromoted || m.isPrimary() || primary == nil || primary.status == nil {
+		return nil
+	}
+	if m.st.InSets(m.opt.Self) && !m.node.knowsEnd() {
+		return m.rewindSource() // only the primary is sure to have all that this node has acknowledged (PROTOCOL 8.4)
+	}
+	if m.now < m.node.mayDeleteUntil {
+		return m.rewindSource() // a copy of a standby begins at an older checkpoint, and would replay what has filled the disk (PROTOCOL 8.5.a)
+	}
+	for _, p := range m.peers {
+		s := p.status
+		if m.node.cloneFailed || p == primary || m.st.Member(p.inc) == nil || !m.present(p) || p.leaving ||
+			s.Role != cluster.RoleFollowing || s.Epoch != m.epoch() || !s.Streaming ||
+			!s.Known || s.Position.LSN+cluster.SegmentBytes < primary.status.Position.LSN || s.Backlog > cluster.SegmentBytes {
+			continue
+		}
+		return p
+	}
+	return m.rewindSource()
+}
+
+// newFloor is the floor for the copy that replaces the present data: this incarnation may have acknowledged all WAL that it has
+// on the current lineage (PROTOCOL 8.4).
+func (m *Machine) newFloor() cluster.Position {
+	n := &m.node
+	switch {
+	case m.node.knowsEnd():
+		return m.raisedFloor(n.end.pos)
+	case m.walUnreadable() || m.st.InSets(m.opt.Self): // it had no more than the primary
+		return m.raisedFloor(n.primaryEnd)
+	}
+	return n.floor
+}
+
+// raisedFloor is the floor of a node that had all WAL up to end.
+func (m *Machine) raisedFloor(end cluster.Position) cluster.Position {
+	if fit, fork := m.st.FitsState(end, 0); fit == cluster.FitDiverged {
+		end.LSN = min(end.LSN, fork)
+		end.Timeline = m.st.TimelineAt(end.LSN, end.Timeline)
+	}
+	if floor := m.node.floor; end.Compare(floor) < 0 {
+		return floor
+	}
+	return end
+}
+
+// endBeforeForeignTimeline is where the WAL of this node leaves the cluster's timelines for a foreign one. It may have acknowledged what comes
+// before. Without a history, all of its WAL counts.
+func (m *Machine) endBeforeForeignTimeline(r Result) cluster.Position {
+	for _, h := range slices.Backward(r.History) {
+		if m.st.Assigned(h.Timeline) {
+			return cluster.Position{Timeline: h.Timeline, LSN: h.Switch}
+		}
+	}
+	return r.Position
+}
+
+// commitsMayBeLost reports whether acknowledged commits may have been given up since these data last ran.
+func (m *Machine) commitsMayBeLost() bool {
+	return slices.ContainsFunc(m.st.Epochs, func(e cluster.EpochRecord) bool { return e.Lossy && e.Timeline > m.node.diskTL })
+}
+
+// mayBeAheadOfPrimary reports whether these data may have acknowledged commits that the primary lacks. One reason is a primary that has lost the
+// end of its WAL in a crash: it learns of that only from a standby that runs (PROTOCOL 8.5.a).
+func (m *Machine) mayBeAheadOfPrimary() bool {
+	p := m.rewindSource()
+	return p == nil || m.commitsMayBeLost() || m.node.end.quality == endForeign || m.newFloor().Compare(p.status.Position) > 0
+}
+
+// walLost reports whether the WAL is unreadable for good, so that only a clone helps. The primary has all that was acknowledged (PROTOCOL 8.9).
+func (m *Machine) walLost() bool {
+	return m.walUnreadable() && m.node.failedWALReads >= walReadAttempts && m.rewindSource() != nil && !m.commitsMayBeLost()
+}
+
+// handleMakeRoom has this node cloned, and allows the clone to delete the old data first. It is for a node whose clone does not fit, or whose Postgres exited on a full disk (PROTOCOL 8.5.a).
+func (m *Machine) handleMakeRoom(from cluster.Incarnation, r cluster.Request) {
+	switch name := string(m.opt.Name); {
+	case m.isPrimary() || !m.node.cloneLacksSpace && (m.node.exitReason == "" || !m.space.Tight()):
+		m.refuse(from, r, name+" does not wait for this: type it on a node for which pgquorum status proposes it")
+	case m.opt.Rejoin.NoClone:
+		m.refuse(from, r, "PGQUORUM_REJOIN does not allow a clone on "+name)
+	case m.keepsRollbackData():
+		m.refuse(from, r, "the old data of "+name+" are the way back from the last upgrade: pgquorum upgrade --finish gives that up")
+	case !m.present(m.rewindSource()):
+		m.refuse(from, r, "there is no primary to copy from")
+	case !r.MayLose && m.mayBeAheadOfPrimary():
+		m.refuse(from, r, "the old data of "+name+" may have commits that no other node has: copy its volume if you want them (docs/lost-commits.md), and add --may-lose-commits")
+	default:
+		m.node.mayDeleteUntil, m.node.lossAccepted, m.node.retryAt = m.now+time.Minute, r.MayLose, 0
+		if m.tasks.inForeground(TaskRecovery) { // its replay may take longer than that to fail again
+			m.killPostgres()
+		}
+		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: name + " copies the data anew, and deletes its old data first if it needs their room; pgquorum status says how it goes"})
+	}
+}

@@ -1,0 +1,130 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"slices"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// requestTimeout is how long an operator waits for an answer.
+const requestTimeout = 15 * time.Second
+
+const msgNoPrimary = "no primary is serving: try again"
+
+// requestState is the operators' requests that wait for an answer, unless their job keeps them in its own state.
+type requestState struct {
+	forwarded []forwardedRequest
+	pauses    []*pendingRequest
+	recovery  *pendingRequest // waits until this node knows its end of WAL
+}
+
+// pendingRequest is an operator's request that has not been answered yet.
+type pendingRequest struct {
+	cluster.Request
+	from  cluster.Incarnation
+	began time.Duration
+	term  uint64 // of the leader to which it was last proposed
+
+	system cluster.SystemID // of the upgraded data, if it finishes their upgrade
+}
+
+// forwardedRequest is a request that this node has forwarded to another one.
+type forwardedRequest struct {
+	id uint64
+	to cluster.Incarnation
+}
+
+// handleRequest dispatches an operator's request. Each row of cluster.Operations has its case.
+func (m *Machine) handleRequest(from cluster.Incarnation, r cluster.Request) {
+	switch {
+	case m.st == nil:
+		m.refuse(from, r, "this node has not joined a cluster yet: pgquorum status says why")
+	case r.Op == cluster.OpSwitchover:
+		m.handleSwitchover(from, r)
+	case r.Op == cluster.OpPause, r.Op == cluster.OpResume:
+		m.requests.pauses = append(m.requests.pauses, &pendingRequest{Request: r, from: from, began: m.now})
+	case r.Op == cluster.OpAdd, r.Op == cluster.OpRemove:
+		m.handleMemberChange(from, r)
+	case r.Op == cluster.OpFailover:
+		m.handleFailover(from, r)
+	case r.Op == cluster.OpRecover && m.requests.recovery != nil:
+		m.refuse(from, r, "another such order is being looked at")
+	case r.Op == cluster.OpRecover:
+		m.requests.recovery = &pendingRequest{Request: r, from: from, began: m.now}
+	case r.Op == cluster.OpBackup:
+		m.handleBackup(from, r)
+	case r.Op == cluster.OpReindex:
+		m.handleReindex(from, r)
+	case r.Op == cluster.OpMakeRoom:
+		m.handleMakeRoom(from, r)
+	case r.Op == cluster.OpTransaction:
+		m.handleXactStatus(from, r)
+	case r.Op == cluster.OpUpgrade:
+		m.handleUpgrade(from, r)
+	case r.Op == cluster.OpRehearse:
+		m.handleDryRun(from, r)
+	default:
+		m.refuse(from, r, "this node does not know the order "+string(r.Op))
+	}
+}
+
+func (m *Machine) answer(to cluster.Incarnation, r cluster.Response) {
+	if to == m.opt.Self {
+		m.emit(Answer{Response: r})
+		return
+	}
+	m.send(to, cluster.Envelope{Response: &r})
+}
+
+func (m *Machine) refuse(from cluster.Incarnation, r cluster.Request, why string) {
+	m.answer(from, cluster.Response{ID: r.ID, Msg: why + cluster.Undone})
+}
+
+func (m *Machine) forward(to cluster.Incarnation, r cluster.Request) {
+	m.requests.forwarded = append(m.requests.forwarded, forwardedRequest{r.ID, to})
+	m.send(to, cluster.Envelope{Request: &r})
+}
+
+// forwardToPrimary forwards a request made on this node to the primary, and reports whether it could. A request is forwarded at most once.
+func (m *Machine) forwardToPrimary(from cluster.Incarnation, r cluster.Request) bool {
+	p := m.peers.get(m.st.Primary())
+	if from != m.opt.Self || m.electing() || p == nil || !p.linked() {
+		return false
+	}
+	m.forward(p.inc, r)
+	return true
+}
+
+// failForwarded answers the requests that were forwarded to a peer that has exited.
+func (m *Machine) failForwarded(p *peer) {
+	m.requests.forwarded = slices.DeleteFunc(m.requests.forwarded, func(o forwardedRequest) bool {
+		if o.to == p.inc {
+			m.emit(Answer{Response: cluster.Response{ID: o.id, Msg: string(p.name) + " has ended before it could answer: see pgquorum status"}})
+		}
+		return o.to == p.inc
+	})
+}
+
+// onResponse handles a peer's response. That to a dry run is for this node; the others are for an operator. After a successful dry run the preconditions of the upgrade are checked again, because hours may have passed.
+func (m *Machine) onResponse(from cluster.Incarnation, a cluster.Response) {
+	m.requests.forwarded = slices.DeleteFunc(m.requests.forwarded, func(o forwardedRequest) bool { return o.id == a.ID && o.to == from })
+	u := m.upgrade.attempt
+	if u.phase != upgradeDryRun || u.dryRunNode != from || u.request.ID != a.ID {
+		m.emit(Answer{Response: a})
+		return
+	}
+	why := m.whyNotUpgrade()
+	switch {
+	case !a.OK:
+		m.upgradeFailed("the rehearsal on " + string(m.st.NameOf(from)) + " failed: " + a.Msg)
+	case why != "":
+		m.upgradeFailed(why)
+	default:
+		m.logInfo("the rehearsal went well: " + a.Msg)
+		m.upgrade.attempt.phase, m.upgrade.attempt.dryRunPassed = upgradeInitTarget, true
+		m.runTask(Task{Kind: TaskMakeNew, Limit: cluster.UpgradeLimit})
+	}
+}

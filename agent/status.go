@@ -1,0 +1,240 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/view"
+)
+
+const (
+	statusInterval     = 100 * time.Millisecond
+	statusSlack        = 5 * time.Millisecond   // a status may go out this much early: ticks are not exact
+	idleStatusInterval = 400 * time.Millisecond // while idle, to peers other than the raft leader
+)
+
+// statusState is when this node last sent its status.
+type statusState struct {
+	sentAt      time.Duration // zero: the next one goes out at once
+	broadcastAt time.Duration // the last one that went to every peer
+	wasIdle     bool          // the node was idle at the last one
+}
+
+// expedite has the next status go out in this step.
+func (s *statusState) expedite() { s.sentAt = 0 }
+
+// problems are the failures that the status reports.
+type problems struct {
+	trouble            string // the one that an operator reads first
+	taskFailure        string // the last failed task, until one succeeds
+	initFailed         string // why the first initialisation failed
+	exitReason         string // why Postgres last exited unexpectedly, until it serves or streams again
+	oomKilled          bool   // that was the OOM killer
+	upgradeError       string // why the last upgrade on this node failed
+	replicationBlocker string // what keeps other nodes from connecting; an election needs it after Postgres has exited
+	noLogin            string // why pg_hba.conf rejects every client
+}
+
+// sendStatus sends this node's status to its peers, every 100 ms and at once after an important change. While the node is idle a status may wait to be batched with other messages, and only the raft leader gets each one: the others get enough to satisfy StatusFresh.
+func (m *Machine) sendStatus() {
+	news := m.status.sentAt == 0
+	if !news && m.now < m.status.sentAt+statusInterval-statusSlack {
+		return
+	}
+	m.status.sentAt = m.now
+	calm := m.Calm() && !m.st.Async() && m.now < m.voter.grants.Last+cluster.RenewEvery(m.st.Lease())*3/2
+	rest := calm && m.status.wasIdle && !news
+	all := !rest || m.raftLeader == 0 || m.now >= m.status.broadcastAt+idleStatusInterval-statusSlack
+	if all {
+		m.status.broadcastAt = m.now
+	}
+	m.status.wasIdle = calm
+	s := m.Status()
+	for _, p := range m.peers {
+		if p.out && (all || p.inc == m.raftLeader) {
+			m.emit(Send{To: p.inc, Env: cluster.Envelope{Status: &s}, Later: rest})
+		}
+	}
+	if m.st.Member(m.opt.Self) == nil && m.removalReason() == "" {
+		m.askToJoin()
+	}
+}
+
+// Status is what this node reports to its peers.
+func (m *Machine) Status() cluster.Status {
+	s := cluster.Status{
+		Role: m.role(), Epoch: m.epoch(), Promise: m.promise.durable, Position: m.node.end.pos, Known: m.node.end.known(),
+		Streaming: m.pg.Streaming, GrantAgeMS: -1, Backlog: m.pg.Backlog, ReplayLSN: m.pg.Replay,
+		Serving: m.node.serving, Checkpoint: m.node.hasCheckpoint, Task: m.currentActivity(), TaskNote: m.taskProgress(),
+		Trouble: cmp.Or(m.node.trouble, m.opt.Trouble), Said: m.node.initFailed, Leaving: m.stop.begun, RaftMatch: m.applied, Port: m.opt.Port,
+		LeaseMS: m.opt.LeaseMS, DiskFree: m.space.Free, Ballast: m.space.Ballast, Room: m.space.pressure, Kept: m.node.retainedWAL,
+		Image: m.pg.Image, Data: m.pg.Data,
+		Copying: m.node.copying() || m.tasks.inForeground(TaskClone) || m.tasks.inForeground(TaskRewind),
+	}
+	if m.pg.Running && !m.node.end.known() && m.node.end.quality != endForeign {
+		s.Position, s.Known = m.pg.Position, m.node.floor.Compare(m.pg.Position) <= 0
+	}
+	s.StuckWhy = m.pg.unresponsiveReason()
+	s.Trouble = cmp.Or(s.Trouble, s.StuckWhy)
+	if m.tablespaces.Unfit || s.Trouble == "" && m.tablespaces.Trouble != "" {
+		s.Trouble = m.tablespaces.Trouble
+	}
+	s.Trouble = cmp.Or(s.Trouble, m.node.connExhaustion, m.node.replicationBlocker, m.node.retentionReason, m.backups.archive.Trouble)
+	s.Archived, s.Trouble = m.backups.walArchive.Archived, cmp.Or(s.Trouble, m.backups.walArchive.Trouble)
+	if m.space.pressure != cluster.RoomEnough {
+		s.DiskLeft = m.space.Left()
+	}
+	s.Known = s.Known && !m.otherSystem()
+	s.Eligible, s.WhyNot = m.eligible()
+	s.Differs, s.Lacks, s.Texts, s.Advice = m.image.differences(), m.image.lacks, m.image.indexCheck, m.image.advice(m.node.serving)
+	if m.opt.Advice != "" {
+		s.Advice = append([]string{m.opt.Advice}, s.Advice...)
+	}
+	m.addBackupStatus(&s)
+	m.addReplayAdvice(&s)
+	s.Altered, s.Barred = m.maintenance.altered, m.node.replicationBlocker != ""
+	s.NoLogin = m.node.noLogin
+	m.addSlotStatus(&s)
+	if m.st == nil {
+		return s
+	}
+	if s.Eligible && m.node.exitReason != "" && !m.electing() { // it may end again, so nothing but an election may choose it
+		s.Eligible, s.WhyNot = false, "its postgres ended, and has not streamed since"
+	}
+	s.OtherSystem, s.Guarded = m.otherSystem() && !m.outdated(), m.stop.guard.on
+	s.GrantAgeMS = (m.now - m.voter.grants.Last).Milliseconds()
+	s.Evidence = m.evidence()
+	if m.isPrimary() {
+		if m.node.connHolder != "" {
+			s.Advice = append(s.Advice, m.node.connHolder)
+		}
+		if why := m.upgrade.attempt.failed; why != "" {
+			s.Advice = append(s.Advice, fmt.Sprintf("the last `pgquorum upgrade` failed, and the data are as they were: %.1000s", why))
+		}
+		s.Checks, s.Upgrading, s.Weak = m.image.amcheckCreated, m.upgradeProgress(), m.image.weakCommitSettings
+		if text := m.node.cancelled.advice(m.now); text != "" {
+			s.Advice = append(s.Advice, text)
+		}
+		s.Senders, s.NotCopied = m.pg.Senders, m.image.notReplicated[:min(maxStatusItems, len(m.image.notReplicated))]
+		s.LeaseLeftMS = max(0, m.leaseEnds()-m.now).Milliseconds()
+		s.StuckMS, s.ShutMS, s.Refuses = m.commitsStalledFor().Milliseconds(), m.pg.Shut.Milliseconds(), m.readOnly.why
+		if m.pg.ReadWrite {
+			s.Position, s.Known = m.pg.Position, true
+		}
+	}
+	return s
+}
+
+// role is what this node does for the cluster at present (PROTOCOL 1.11).
+func (m *Machine) role() cluster.Role {
+	switch {
+	case m.st == nil || !m.pg.Running && !m.isPrimary():
+		return cluster.RoleDown
+	case m.isPrimary() && m.node.serving:
+		return cluster.RoleServing
+	case m.isPrimary() && m.promise.durable <= m.epoch() && m.pg.Running:
+		return cluster.RolePromoting
+	case !m.pg.Running:
+		return cluster.RoleDown
+	case m.following() && !m.electing():
+		return cluster.RoleFollowing
+	}
+	return cluster.RoleFenced
+}
+
+func (m *Machine) currentActivity() string {
+	if m.tasks.foreground != nil {
+		return string(m.tasks.foreground.Kind)
+	}
+	return m.decision.Why
+}
+
+// taskProgress describes what the foreground task does, or how far it has come.
+func (m *Machine) taskProgress() string {
+	if m.tasks.foreground == nil {
+		return ""
+	}
+	text := cmp.Or(m.tasks.note, taskDescriptions[m.tasks.foreground.Kind])
+	if m.tasks.inForeground(TaskClone) && m.node.end.quality == endForeign && !m.st.Assigned(max(m.node.diskTL, m.node.end.pos.Timeline)) {
+		text += "; somebody had promoted its Postgres by hand, which only pgquorum may do"
+	}
+	return text
+}
+
+// backlogAdviceBytes is the replay lag above which the status advises the operator. The alert PgquorumReplayBehind has the same limit.
+const backlogAdviceBytes = 256e6
+
+func (m *Machine) addReplayAdvice(s *cluster.Status) {
+	if m.pg.Running && m.pg.Paused {
+		s.Advice = append(s.Advice, "its replay is paused, so its readers see old data: SELECT pg_wal_replay_resume()")
+	}
+	if m.pg.Running && m.pg.Backlog > backlogAdviceBytes {
+		s.Advice = append(s.Advice, cluster.RoughSize(m.pg.Backlog)+" of WAL are not replayed yet: its readers see old data, and a failover to it takes longer")
+	}
+}
+
+// Calm reports whether the machine is idle: it waits for nothing that should happen within milliseconds.
+func (m *Machine) Calm() bool {
+	if m.st == nil || m.tasks.foreground != nil || m.electing() || m.st.Phase != cluster.PhasePromoted {
+		return false
+	}
+	if m.isPrimary() {
+		return m.node.serving && m.st.Pending == nil
+	}
+	p := m.peers.get(m.st.Primary())
+	return m.following() && m.pg.Streaming && p != nil && p.linked() && p.status != nil && p.status.Serving
+}
+
+// View is what this node publishes.
+func (m *Machine) View() *view.View {
+	v := &view.View{
+		Name: m.opt.Name, Self: m.opt.Self, Version: m.opt.Program.Version,
+		State: m.st, Applied: m.applied, Term: m.term, Leader: m.raftLeader, Registered: m.st != nil && m.registered(),
+		Removed: m.removalReason(), Apart: m.membership.mismatches, Shut: m.now < m.node.readersBlockedUntil,
+		HasData: m.node.disk == cluster.DiskPresent || m.node.disk == cluster.DiskUnknown && m.opt.HasData,
+		Local:   m.Status(), Decision: m.decision.Why, Rule: m.decision.rule, Now: m.now,
+	}
+	if m.isRaftLeader() && m.leader.why != "" {
+		v.Decision, v.Rule = m.leader.why, m.leader.rule
+	}
+	for _, p := range m.peers {
+		v.Peers = append(v.Peers, view.Peer{
+			Name: p.name, Inc: p.inc, Linked: p.linked(), LinkAge: m.now - p.changedAt,
+			Status: p.status, StatusAge: m.now - p.statusAt,
+		})
+	}
+	return v
+}
+
+// Service is what this node does for clients now.
+func (m *Machine) Service() view.Service {
+	if m.st == nil {
+		return view.Service{}
+	}
+	s := view.Service{Cluster: m.st.ClusterID, Former: strings.Join(m.st.Former, " "), Epoch: m.epoch(), Port: m.opt.Port}
+	if m.electing() {
+		s.Epoch = m.st.Election.Epoch
+		return s
+	}
+	serves, ends := m.serves(), m.switchover.phase == switchoverHold || m.tasks.inForeground(TaskStop) && m.now >= m.tasks.foreground.began+m.tasks.foreground.Patience
+	s.Writes, s.Holds = serves && !ends, serves && ends
+	s.KeptFrom = m.st.KeptFrom()
+	s.Reads = m.following() && m.pg.Streaming && m.node.gate == gateOpen && !m.stop.begun && !m.image.indexCheck.MissesRows()
+	return s
+}
+
+// Watching reports whether Postgres should be polled, and at what interval.
+func (m *Machine) Watching() (bool, time.Duration) {
+	if !m.pg.Running {
+		return false, 0
+	}
+	if m.Calm() {
+		return true, 200 * time.Millisecond
+	}
+	return true, 50 * time.Millisecond
+}

@@ -1,0 +1,64 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// stepDownState is how far a primary is in giving up its epoch.
+type stepDownState struct {
+	leaseLost time.Duration   // when Postgres was killed because the lease expired; zero: it was not, or has restarted
+	killed    bool            // a kill of Postgres has returned
+	down      *cluster.PgDown // why this primary steps down; Killed: it has done so
+	downAt    time.Duration   // when that was last sent to the raft leader
+}
+
+// gaveUp reports whether this primary has stepped down, as opposed to only having a reason to.
+func (s *stepDownState) gaveUp() bool { return s.down != nil && s.down.Killed }
+
+// stepDownReason says why this primary gives up, for the history.
+func (m *Machine) stepDownReason() string {
+	switch {
+	case m.node.oomKilled && m.node.exitReason != "":
+		return cluster.OutOfMemory
+	case m.node.leaseLost != 0:
+		return cluster.LostLease
+	case !m.node.ran:
+		return cluster.StartedAgain + m.decision.Why
+	}
+	return m.decision.Why
+}
+
+// stepDown ends the epoch of this primary. It promises, kills Postgres, and then reports to the raft leader (5.1.b).
+func (m *Machine) stepDown() {
+	n := &m.node
+	m.promiseTo(m.epoch() + 1)
+	if m.mayWrite() || m.pg.Running && !n.killed {
+		m.killPostgres()
+		return
+	}
+	if m.promise.durable <= m.epoch() {
+		return // the promise is not durable yet
+	}
+	n.killed, n.down.Killed, n.downAt = true, true, 0
+	m.log(n.down.Cause != cluster.CauseSwitchover, "giving up the epoch", m.decision.rule, n.down.Why)
+	m.reportPrimaryDown()
+}
+
+// reportPrimaryDown reports to the raft leader that this primary has stepped down, and repeats that until the election is open.
+func (m *Machine) reportPrimaryDown() {
+	n := &m.node
+	if n.gaveUp() && !m.electing() && m.dueSince(&n.downAt, statusInterval) {
+		down := *n.down
+		if n.leaseLost != 0 {
+			down.ForMS = (m.now - n.leaseLost).Milliseconds()
+		}
+		if m.isRaftLeader() {
+			m.leader.recordPrimaryDown(&down)
+		}
+		m.send(m.raftLeader, cluster.Envelope{PgDown: &down})
+	}
+}

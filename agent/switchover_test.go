@@ -1,0 +1,239 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// TestSwitchoverWaitsForReplay: a target that has all WAL, and much of it to replay, would keep the clients waiting (PROTOCOL 10.1.b). The
+// time that it gets begins after the checkpoint.
+func TestSwitchoverWaitsForReplay(t *testing.T) {
+	l := newPrimary(t)
+	const end = 5 * cluster.SegmentBytes
+	replayed := func(at cluster.LSN) {
+		l.step(Observed{PG: Facts{Running: true, ReadWrite: true, Position: cluster.Position{Timeline: 2, LSN: end}, Senders: []cluster.Sender{
+			{App: cluster.SyncName("b", 2, 2), Flush: end, Replay: at, State: "streaming"},
+		}}})
+	}
+	replayed(cluster.SegmentBytes)
+	l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpSwitchover, Target: "b"}})
+	l.m.switchover.began -= 2 * targetCatchUpTimeout
+	l.finishTask(TaskCheckpoint, Result{})
+	if l.step(Tick{}); l.m.switchover.phase != switchoverCatchUp {
+		t.Fatalf("phase %d with a backlog", l.m.switchover.phase)
+	}
+	if replayed(end); l.m.switchover.phase != switchoverHold {
+		t.Fatalf("phase %d without one", l.m.switchover.phase)
+	}
+}
+
+// TestNoSwitchoverToAStart: a standby that streams and lets nobody in would have to start again.
+func TestNoSwitchoverToAStart(t *testing.T) {
+	l := newPrimary(t)
+	p := l.m.peers.get(2)
+	before, _ := l.m.whyNotTarget(p, l.m.st.Member(2))
+	p.status.Task = string(TaskRecovery)
+	if why, _ := l.m.whyNotTarget(p, l.m.st.Member(2)); why == before || why == "" {
+		t.Errorf("%q, and before its start %q", why, before)
+	}
+}
+
+// TestBarredStandby: nobody could follow a node whose Postgres keeps the others out. It is no target (PROTOCOL 12.2.d).
+func TestBarredStandby(t *testing.T) {
+	l := newPrimary(t)
+	l.observeSenders(2, 3)
+	if to, why := l.m.chooseTarget("b"); to != 2 {
+		t.Fatal(why)
+	}
+	l.m.peers.get(2).status.Barred = true
+	if to, _ := l.m.chooseTarget("b"); to != 0 {
+		t.Errorf("the target is %d", to)
+	}
+}
+
+// passClientHold takes the moment before a hand-over in which gateways are told, and Postgres still serves those that it has (PROTOCOL 10.1.c).
+func (l *harness) passClientHold() {
+	l.t.Helper()
+	if l.m.Service().Writes || !l.m.node.serving || l.latestTask(TaskHandover) != nil {
+		l.t.Fatalf("gateways are not told before the stop: %+v", l.m.Service())
+	}
+	l.now += minClientHold
+	l.step(Tick{})
+}
+
+// TestSwitchoverWhileSettling: a change of durability waits for a standby, and a switchover is ordered. The standby may still
+// attach, and the switchover, which cannot begin, is given up.
+func TestSwitchoverWhileSettling(t *testing.T) {
+	l := newPrimary(t)
+	l.observeSenders(2, 3)
+	l.apply(cluster.Command{ChangeD: &cluster.ChangeD{Epoch: 2, D: l.st.D.Without(3), Rule: "M210"}})
+	if l.latestTask(TaskSettle) == nil {
+		t.Fatal("the change is not carried out")
+	}
+	l.step(Requested{Request: cluster.Request{ID: 1, Op: "switchover"}})
+	l.receive(2, cluster.Envelope{Attach: &cluster.Attach{Epoch: 2, Claim: cluster.Position{Timeline: 2, LSN: 0x3000}}})
+	if l.latestTask(TaskCheckAttach) == nil {
+		t.Fatal("the standby that the change waits for may not attach")
+	}
+	for range 40 {
+		l.now += 200 * time.Millisecond
+		l.step(Tick{})
+		l.grantLeases()
+	}
+	for _, a := range l.all {
+		if x, ok := a.(Answer); ok && !x.Response.OK {
+			return
+		}
+	}
+	t.Fatal("the switchover neither begins nor ends")
+}
+
+// TestLeaseLostInHandover: if Postgres is killed during a hand-over, the primary has to give up. Otherwise it would neither
+// serve nor let others take over, because its lease is granted again.
+func TestLeaseLostInHandover(t *testing.T) {
+	l := newPrimary(t)
+	l.observeSenders(2, 3)
+	l.step(Requested{Request: cluster.Request{ID: 1, Op: "switchover", Target: "b"}})
+	l.finishTask(TaskCheckpoint, Result{})
+	l.observeSenders(2, 3)
+	l.passClientHold()
+	if l.latestTask(TaskHandover) == nil {
+		t.Fatal("no hand-over began")
+	}
+	l.now += 5 * time.Second
+	l.step(Tick{})
+	l.finishTask(TaskKill, Result{})
+	l.grantLeases()
+	l.step(PromiseSaved{Epoch: 3})
+	l.step(Tick{})
+	if d := l.m.leader.down; d == nil || !d.Killed { // it is the leader itself, so it sends no message
+		t.Fatalf("it does not give up: rule %s %s, phase %d", l.m.decision.rule, l.m.decision.Why, l.m.switchover.phase)
+	}
+}
+
+// TestOutageOfAHungHandover shows a known defect: the history counts an outage from the election, although clients have waited since the
+// hand-over began. Turn this round when it is mended.
+func TestOutageOfAHungHandover(t *testing.T) {
+	l := newPrimary(t)
+	l.observeSenders(2, 3)
+	l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpSwitchover, Target: "b"}})
+	l.finishTask(TaskCheckpoint, Result{})
+	l.observeSenders(2, 3)
+	l.passClientHold()
+	if l.latestTask(TaskHandover) == nil || l.m.Service().Writes {
+		t.Fatal("no hand-over began")
+	}
+	l.now += 5 * time.Second
+	l.step(Tick{})
+	l.finishTask(TaskKill, Result{})
+	l.grantLeases()
+	l.step(PromiseSaved{Epoch: 3})
+	l.step(Tick{})
+	c := l.proposed(isBeginElection)
+	if c == nil {
+		t.Fatalf("no election begins: rule %s: %s", l.m.leader.rule, l.m.leader.why)
+	}
+	c.At = l.now.Milliseconds()
+	if l.apply(*c); c.At-l.st.Election.Down > 100 { // its lease has ended just before
+		t.Errorf("the outage counts from %d ms before the election", c.At-l.st.Election.Down)
+	}
+}
+
+// TestNobodyAttachesDuringAHandover: only the target gets the shutdown record. The other standbys are disconnected before the
+// stop, and may not attach again (PROTOCOL 10.1.d).
+func TestNobodyAttachesDuringAHandover(t *testing.T) {
+	l := newPrimary(t)
+	l.observeSenders(2, 3)
+	l.step(Requested{Request: cluster.Request{ID: 1, Op: "switchover", Target: "b"}})
+	prepare := l.latestTask(TaskCheckpoint)
+	l.all = nil
+	l.step(Done{ID: prepare.ID})
+	l.passClientHold()
+	var sent []cluster.Incarnation
+	for _, a := range l.all {
+		switch x := a.(type) {
+		case Send:
+			if x.Env.Detach != nil {
+				sent = append(sent, x.To)
+			}
+		case Run:
+			if x.Task.Kind == TaskHandover && (len(sent) != 1 || sent[0] != 3 || !slices.Equal(x.Task.Slots, []string{cluster.SlotName(2)})) {
+				t.Fatalf("the stop begins, sent away: %v, kept: %s", sent, x.Task.Slots)
+			}
+		}
+	}
+	if l.latestTask(TaskHandover) == nil {
+		t.Fatal("no hand-over began")
+	}
+	l.receive(3, cluster.Envelope{Attach: &cluster.Attach{Epoch: 2, Claim: cluster.Position{Timeline: 2, LSN: 0x3000}}})
+	no := l.sent(3, func(e cluster.Envelope) bool { return e.Diverged != nil && e.Diverged.Retry })
+	if l.latestTask(TaskCheckAttach) != nil || len(no) != 1 {
+		t.Fatalf("let in again during the stop: %+v", no)
+	}
+}
+
+// TestElectionEndsAHandover: an election that begins before the hand-over has stopped anything ends the hand-over, and the
+// operator is told.
+func TestElectionEndsAHandover(t *testing.T) {
+	l := newPrimary(t)
+	l.observeSenders(2, 3)
+	l.step(Requested{Request: cluster.Request{ID: 1, Op: "switchover", Target: "b"}})
+	l.beginElection(cluster.CauseLeaseLapsed)
+	if a := l.answers(); len(a) != 1 || a[0].ID != 1 || a[0].OK {
+		t.Fatalf("answers %+v, phase %d", a, l.m.switchover.phase)
+	}
+}
+
+// TestHoldWithoutTarget: new clients wait while the target is close behind, and not while a primary that serves waits for it.
+func TestHoldWithoutTarget(t *testing.T) {
+	l := newPrimary(t)
+	l.observeSenders(2, 3)
+	l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpSwitchover, Target: "b"}})
+	l.finishTask(TaskCheckpoint, Result{})
+	l.step(Tick{})
+	if l.m.switchover.phase != switchoverHold {
+		t.Fatalf("phase %d", l.m.switchover.phase)
+	}
+	l.observeSenders(3)
+	if !l.m.Service().Writes {
+		t.Error("new clients wait")
+	}
+	l.observeSenders(2, 3)
+	l.passClientHold()
+	if l.latestTask(TaskHandover) == nil {
+		t.Error("no hand-over once the target is back")
+	}
+}
+
+// TestHoldForTransactions: a planned change waits until the gateways' sessions have ended their transactions, but not for long.
+func TestHoldForTransactions(t *testing.T) {
+	for _, stays := range []bool{false, true} {
+		l := newPrimary(t)
+		l.observeSenders(2, 3)
+		l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpSwitchover, Target: "b"}})
+		l.finishTask(TaskCheckpoint, Result{})
+		l.step(Tick{})
+		if s := l.m.Service(); s.Writes || !s.Holds {
+			t.Fatalf("gateways are told %+v", s)
+		}
+		l.step(Open{Transactions: 2})
+		l.now += minClientHold
+		if l.step(Tick{}); l.latestTask(TaskHandover) != nil {
+			t.Fatal("the transactions are cut off")
+		}
+		if stays {
+			l.now += maxClientHold
+			l.receive(2, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Streaming: true, Known: true}})
+		} else {
+			l.step(Open{})
+		}
+		if l.latestTask(TaskHandover) == nil {
+			t.Errorf("no hand-over, although the transactions stay open: %v", stays)
+		}
+	}
+}

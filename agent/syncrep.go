@@ -1,0 +1,76 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// syncRepState is the primary's state of synchronous replication.
+type syncRepState struct {
+	settled   *cluster.SettleD // a change of durability that Postgres has carried out, and raft has not committed yet
+	cancelled cancelledCommits
+}
+
+// settings are those that the primary's Postgres needs in this epoch (PROTOCOL 3.3.b).
+func (m *Machine) settings() Settings { return m.settingsIn(m.st, m.node.serving) }
+
+func (m *Machine) settingsIn(st *cluster.State, serving bool) Settings {
+	d, _ := st.ListedD()
+	s := Settings{K: d.K, Async: d.Mode == cluster.ModeAsync, FastWAL: !serving && st.Phase == cluster.PhasePromoting && !m.space.Tight()}
+	if d.K > 0 {
+		s.Names, s.Awaited = st.SyncNames(d), m.awaitedSlots(st, d)
+	}
+	return s
+}
+
+// cancelledCommits are commits whose clients cancelled the wait for synchronous replication. Each was reported as committed (PROTOCOL 3.7.a).
+type cancelledCommits struct {
+	n          int
+	by         string        // the last one: who; empty: not known
+	at         time.Duration // and when
+	end        cluster.LSN   // all of them are before this
+	replicated bool          // enough standbys have flushed them
+}
+
+// cancelledAdviceTime is how long the status mentions them after they have been replicated.
+const cancelledAdviceTime = time.Hour
+
+// update takes the result of a poll. need is how many standbys must have a commit.
+func (c *cancelledCommits) update(f Facts, need int, now time.Duration) {
+	if f.Cancelled > 0 {
+		*c = cancelledCommits{n: c.n + f.Cancelled, by: f.CancelledBy, at: now, end: f.Position.LSN}
+	}
+	have := 0
+	for _, s := range f.Senders {
+		if (s.Sync == "quorum" || s.Sync == "sync") && s.Flush >= c.end {
+			have++
+		}
+	}
+	if c.replicated = c.replicated || have >= need; c.replicated && now > c.at+cancelledAdviceTime {
+		*c = cancelledCommits{}
+	}
+}
+
+// advice describes them for the status, or returns "" if there are none.
+func (c *cancelledCommits) advice(now time.Duration) string {
+	if c.n == 0 {
+		return ""
+	}
+	times := fmt.Sprintf("%d times", c.n)
+	if c.n == 1 {
+		times = "1 time"
+	}
+	text := fmt.Sprintf("%s a client cancelled its commit while it waited for another node, and was told that it is committed; the last one %s ago",
+		times, (now - c.at).Round(time.Second))
+	if c.by != "" {
+		text += " (" + c.by + ")"
+	}
+	if c.replicated {
+		return text + ". By now other nodes have these commits"
+	}
+	return text + ". No other node has that commit yet: a failover now would lose it"
+}

@@ -1,0 +1,119 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// keepsRollbackData reports whether this node's data directory is the rollback copy of the last upgrade, and has to stay.
+func (m *Machine) keepsRollbackData() bool {
+	return m.st.Keeps(m.opt.Self) && m.node.system == m.st.WayBack.System
+}
+
+// hasRollbackData reports whether this node has all data from before the last upgrade.
+func (m *Machine) hasRollbackData() bool {
+	n, b := &m.node, m.st.WayBack
+	return b != nil && (n.alternate.System == b.System && n.alternate.End == b.End || n.system == b.System && n.end.known() && n.end.pos == b.End)
+}
+
+// dropAlternate deletes the alternate data directory, once neither a rollback nor an election can need it.
+func (m *Machine) dropAlternate() {
+	b := m.node.alternate
+	if b.System != 0 && b.System != m.st.System && !m.hasRollbackData() && m.st.Phase == cluster.PhasePromoted && m.registered() &&
+		!m.tasks.inBackground(TaskDropOther) && m.due("drop", maintenanceInterval) {
+		m.runTask(Task{Kind: TaskDropOther, Limit: time.Hour})
+	}
+}
+
+// handleUpgradeFinish accepts a request to delete the rollback copy. upgradeFinishStep proposes and answers it.
+func (m *Machine) handleUpgradeFinish(from cluster.Incarnation, r cluster.Request) {
+	switch {
+	case m.st.WayBack == nil:
+		m.refuse(from, r, "no node keeps data from before an upgrade")
+	case m.upgrade.finishing != nil:
+		m.refuse(from, r, "that is under way")
+	default:
+		m.upgrade.finishing = &pendingRequest{Request: r, from: from, began: m.now, system: m.st.System}
+	}
+}
+
+func (m *Machine) upgradeFinishStep() {
+	o := m.upgrade.finishing
+	switch {
+	case o == nil:
+	case m.st.System != o.system:
+		m.upgrade.finishing = nil
+		m.answer(o.from, cluster.Response{ID: o.ID, Msg: "the upgrade was undone meanwhile: see pgquorum status"})
+	case m.st.WayBack == nil:
+		m.upgrade.finishing = nil
+		m.answer(o.from, cluster.Response{ID: o.ID, OK: true, Msg: "the data from before the upgrade go as soon as their node has copied the new ones"})
+	case m.now > o.began+requestTimeout:
+		m.upgrade.finishing = nil
+		m.answer(o.from, cluster.Response{ID: o.ID, Msg: "no majority of the nodes has confirmed it; it may still come to be: see pgquorum status"})
+	default:
+		m.propose("finish", cluster.Command{FinishUpgrade: &cluster.FinishUpgrade{System: m.st.WayBack.Next}})
+	}
+}
+
+// handleUpgradeUndo has raft's leader go back to the data from before the upgrade.
+func (m *Machine) handleUpgradeUndo(from cluster.Incarnation, r cluster.Request) {
+	b := m.st.WayBack
+	switch {
+	case b == nil:
+		m.refuse(from, r, "no node keeps data from before an upgrade")
+	case !m.isRaftLeader() && from == m.opt.Self && m.raftLeader != 0:
+		m.forward(m.raftLeader, r)
+	case !m.isRaftLeader():
+		m.refuse(from, r, cmp.Or(m.View().Lacking(), "no majority of the nodes is in reach of "+string(m.opt.Name)))
+	case !r.MayLose:
+		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: m.describeUndoLoss() + ". Nothing was done yet. To do it: pgquorum upgrade --undo --may-lose-commits"})
+	case b.Keeper != m.opt.Self && !m.present(m.peers.get(b.Keeper)):
+		m.refuse(from, r, string(m.st.NameOf(b.Keeper))+", which has the old data, is not in reach")
+	default:
+		m.switchover = switchoverState{phase: switchoverElection, target: b.Keeper, began: m.now, epoch: m.epoch(), system: m.st.System, request: &r, from: from}
+		m.leader.undo = m.electing() // perhaps nobody else can win
+		m.leader.down = &cluster.PgDown{Epoch: m.epoch(), Why: "an operator undoes the upgrade", Cause: cluster.CauseUndo, Target: b.Keeper}
+	}
+}
+
+// undoAnswer reports whether the data from before the upgrade are in force again. Their keeper may also win with the new data.
+func (m *Machine) undoAnswer() (ok bool, msg string) {
+	msg = string(m.st.NameOf(m.st.Primary())) + " is the primary now"
+	if m.st.System == m.switchover.system {
+		return false, "the upgrade is not undone, and " + msg + ": see pgquorum explain"
+	}
+	return true, msg
+}
+
+// describeUndoLoss describes what a rollback of the upgrade loses.
+func (m *Machine) describeUndoLoss() string {
+	b := m.st.WayBack
+	text := "everything is lost that was written since the upgrade"
+	if b.At != 0 {
+		text += " at " + time.UnixMilli(b.At).UTC().Format("2006-01-02 15:04:05 UTC")
+	}
+	end := m.node.primaryEnd
+	if s := m.Status(); s.Position.Compare(end) > 0 {
+		end = s.Position
+	}
+	if i := lastRoot(m.st.Epochs); i >= 0 && end.LSN > m.st.Epochs[i].Elected.LSN {
+		text += fmt.Sprintf(", up to %s of changes", cluster.RoughSize(uint64(end.LSN-m.st.Epochs[i].Elected.LSN)))
+	}
+	return text + fmt.Sprintf(". %s goes on with the data that it has kept, and until the others have copied them, nobody else has them", m.st.NameOf(b.Keeper))
+}
+
+// lastRoot finds the epoch with which the present data began; -1: it is too long ago.
+func lastRoot(epochs []cluster.EpochRecord) int {
+	for i, e := range slices.Backward(epochs) {
+		if e.Root {
+			return i
+		}
+	}
+	return -1
+}

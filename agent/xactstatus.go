@@ -1,0 +1,43 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package agent
+
+import (
+	"slices"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+const (
+	xactStatusTimeout = 3 * time.Second
+	msgXactLookupBusy = "another transaction is being looked up: try again"
+)
+
+// handleXactStatus finds out whether a transaction was committed. Only a serving primary can know; any other node forwards the request. Unauthenticated clients may ask (PROTOCOL 17.5).
+func (m *Machine) handleXactStatus(from cluster.Incarnation, r cluster.Request) {
+	id, err := cluster.ParseTransactionID(r.Transaction)
+	switch {
+	case err != nil:
+		m.answer(from, cluster.Response{ID: r.ID, Msg: err.Error()})
+	case slices.ContainsFunc(m.tasks.background, func(r *runningTask) bool { return r.Kind == TaskFate && r.Peer == from }):
+		m.answer(from, cluster.Response{ID: r.ID, Msg: msgXactLookupBusy})
+	case m.serves() && !m.switchover.active():
+		m.runTask(Task{Kind: TaskFate, Limit: xactStatusTimeout, Peer: from, Request: r, Transaction: id})
+	case m.forwardToPrimary(from, r):
+	default:
+		m.answer(from, cluster.Response{ID: r.ID, Msg: msgNoPrimary})
+	}
+}
+
+// onXactStatusDone answers the request. What a primary has read counts only if it still serves the same epoch: the next one may have another history (PROTOCOL 17.4).
+func (m *Machine) onXactStatusDone(t *runningTask, e Done) {
+	f := e.Result.Fate
+	switch {
+	case !m.serves() || t.Epoch != m.epoch():
+		f = cluster.Fate{Why: msgNoPrimary}
+	case e.Err != nil: // what the error says is for the log alone
+		f = cluster.Fate{Why: "the primary could not find out, as its log says: ask again"}
+	}
+	m.answer(t.Peer, cluster.Response{ID: t.Request.ID, OK: f.Known, Msg: f.String()})
+}
