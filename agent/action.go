@@ -24,7 +24,7 @@ type (
 	Propose struct{ Command cluster.Command }
 	// ProposeConf proposes a membership change.
 	ProposeConf struct{ Change cluster.MemberChange }
-	// Transfer hands raft's leadership over.
+	// Transfer transfers the raft leadership.
 	Transfer struct{ To cluster.Incarnation }
 	// ForgetLeader tells raft that its leader is dead. Campaign: this node also stands for raft's election at once.
 	ForgetLeader struct{ Campaign bool }
@@ -34,16 +34,16 @@ type (
 	Run struct{ Task Task }
 	// Cancel ends a task early. Its Done still follows.
 	Cancel struct{ ID uint64 }
-	// Deadline is when the watchdog kills Postgres, unless it is told a later time before. Zero disarms it.
+	// Deadline is when the watchdog kills Postgres, unless it gets a later deadline first. Zero disarms it.
 	Deadline struct{ At time.Duration }
-	// Answer answers a request that an operator gave on this node.
+	// Answer answers an operator's request that was made on this node.
 	Answer struct{ Response cluster.Response }
 	// Recover ends PID 1. Its next start begins a new cluster with this state.
 	Recover struct {
 		State    *cluster.State
 		Response cluster.Response // once the state is on disk
 	}
-	// Exit ends PID 1 on purpose, after it has told the peers.
+	// Exit ends PID 1 on purpose, after it has said goodbye to the peers.
 	Exit struct{ Code int }
 	// Log writes a line to the log.
 	Log struct {

@@ -43,8 +43,8 @@ type standbyFlush struct {
 // serves reports whether this node is the primary for its clients, under a lease that runs.
 func (m *Machine) serves() bool { return m.isPrimary() && m.node.serving && m.leaseValid() }
 
-// flushQuorum reports whether k other members of the listed Set have flushed, on this timeline, all that recovery has replayed
-// (5.7.c).
+// flushQuorum reports whether k other members of the listed Set have flushed, on this timeline, all that recovery has
+// replayed (5.7.c).
 func (m *Machine) flushQuorum() bool {
 	if !m.isPrimary() || m.node.admissionLSN == 0 {
 		return false
@@ -83,7 +83,7 @@ func (s peerSet) marginOver(now time.Duration) bool {
 // onAdmitted records that the gate is open, and proposes the timings for the history.
 func (m *Machine) onAdmitted() {
 	m.node.serving = true
-	m.image.next = 0 // a new primary says what its standbys do not have
+	m.image.next = 0 // a new primary reports what its standbys do not have
 	m.status.expedite()
 	m.leader.markServed()
 	m.emit(Propose{Command: cluster.Command{Admitted: &cluster.Admitted{
@@ -92,7 +92,7 @@ func (m *Machine) onAdmitted() {
 	}}})
 }
 
-// onFlushed notes how far a standby has flushed the WAL of this primary.
+// onFlushed records how far a standby has flushed the WAL of this primary.
 func (m *Machine) onFlushed(p *peer, f cluster.Flushed) {
 	if f.Epoch != m.epoch() || !m.isPrimary() {
 		return
@@ -100,7 +100,7 @@ func (m *Machine) onFlushed(p *peer, f cluster.Flushed) {
 	m.node.recordFlush(p.inc, cluster.Position{Timeline: f.Timeline, LSN: f.LSN})
 }
 
-// sendFlushed tells the primary how far this standby has flushed its WAL.
+// sendFlushed reports to the primary how far this standby has flushed its WAL.
 func (m *Machine) sendFlushed(pos cluster.Position) {
 	if m.following() && !m.isPrimary() && !m.electing() {
 		m.node.sentFlush = pos
@@ -108,7 +108,9 @@ func (m *Machine) sendFlushed(pos cluster.Position) {
 	}
 }
 
-// watchFlushDuringStartup reports the flush position of a standby that does not accept connections yet to a primary that waits for it. A prepared transaction can keep the standby closed, and only a client of the primary can end that (PROTOCOL 5.6.g).
+// watchFlushDuringStartup reports the flush position of a standby that does not accept connections yet to a primary
+// that waits for it. A prepared transaction can keep the standby closed, and only a client of the primary can end that
+// (PROTOCOL 5.6.g).
 func (m *Machine) watchFlushDuringStartup() {
 	if m.tasks.inForeground(TaskRecovery) && m.now > m.tasks.foreground.began+time.Second && m.following() && !m.electing() && !m.otherServes() &&
 		!m.tasks.inBackground(TaskWatchFlush) && m.due("watch", time.Second) {

@@ -9,8 +9,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestFlushIsOfTheEpoch: a standby tells what it has flushed only to the primary that its upstream file names, and there it
-// counts only on the epoch's timeline (PROTOCOL 5.7.c).
+// TestFlushIsOfTheEpoch: a standby tells what it has flushed only to the primary that its upstream file names, and
+// there it counts only on the epoch's timeline (PROTOCOL 5.7.c).
 func TestFlushIsOfTheEpoch(t *testing.T) {
 	told := func(l *harness) bool {
 		l.step(FlushSeen{Position: cluster.Position{Timeline: 2, LSN: 0x3200}})

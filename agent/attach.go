@@ -14,8 +14,8 @@ const (
 	attachTimeout     = 400 * time.Millisecond // a later answer counts as lost
 )
 
-// mayAttach reports whether the end of WAL is known well enough to ask an upstream for what follows. A new copy that has not run
-// yet may also ask with a claimed one.
+// mayAttach reports whether the end of WAL is known well enough to ask an upstream for what follows. A new clone that
+// has not run yet may also ask with a claimed one.
 func (m *Machine) mayAttach() bool {
 	n := &m.node
 	return n.end.known() || n.end.quality == endClaimed && n.copy == copyNew && !m.pg.Running
@@ -30,7 +30,7 @@ func (m *Machine) requestAttach() {
 	}
 	u := &n.upstream
 	every := min(minAttachInterval<<min(max(0, u.attachAttempts-20), 10), maxAttachInterval)
-	if u.state == upRequested { // a second question would end the stream that the first one allowed: see TaskCheckAttach
+	if u.state == upRequested { // a second request would end the stream that the first one allowed: see TaskCheckAttach
 		every = attachTimeout
 	}
 	if p == nil || !p.linked() || !m.mayAttach() || u.requestedAt != 0 && m.now < u.requestedAt+every {
@@ -45,7 +45,8 @@ func (m *Machine) requestAttach() {
 	m.send(p.inc, cluster.Envelope{Attach: &a})
 }
 
-// onAttach is the upstream's side of requestAttach. It refuses at once if it can. Otherwise a task reads the end of WAL first.
+// onAttach is the upstream's side of requestAttach. It refuses at once if it can. Otherwise a task reads the end of WAL
+// first.
 func (m *Machine) onAttach(p *peer, a cluster.Attach) {
 	mb := m.st.Member(p.inc)
 	refuse := func(why string) {
@@ -103,7 +104,7 @@ func (m *Machine) onAttachChecked(t *runningTask, e Done) {
 		return
 	case m.pg.ReadWrite:
 		fit, fork = cluster.CheckAttach(m.st.Lineage(), ep.Timeline, e.Result.Flush, claim)
-	case e.Result.Flush != 0: // it has just left recovery, by our promotion or by somebody else's: the next look shows which
+	case e.Result.Flush != 0: // it has just left recovery, by our promotion or by somebody else's: the next poll shows which
 		return
 	default:
 		fit, fork = cluster.CheckAttach(m.st.Lineage(), ep.Timeline, ep.Elected.LSN, claim)

@@ -9,8 +9,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestNameOfTheEpoch: a standby that attaches is told the name that the primary lists in this epoch. An answer from an older
-// epoch brings no order (PROTOCOL 3.1.b, 3.1.c).
+// TestNameOfTheEpoch: a standby that attaches is told the name that the primary lists in this epoch. An answer from an
+// older epoch sets no upstream (PROTOCOL 3.1.b, 3.1.c).
 func TestNameOfTheEpoch(t *testing.T) {
 	l := newPrimary(t)
 	l.receive(2, cluster.Envelope{Attach: &cluster.Attach{Epoch: 2, Claim: cluster.Position{Timeline: 2, LSN: 0x3000}}})
@@ -46,8 +46,8 @@ func TestNameOfTheEpoch(t *testing.T) {
 	}
 }
 
-// TestAttachToTheElected: until the elected node is promoted, its history ends at the elected position. A node with more WAL
-// has diverged (PROTOCOL 5.5.c).
+// TestAttachToTheElected: until the elected node is promoted, its history ends at the elected position. A node with
+// more WAL has diverged (PROTOCOL 5.5.c).
 func TestAttachToTheElected(t *testing.T) {
 	st := healthyState()
 	st.Phase, st.Epochs[1].Promoted = cluster.PhasePromoting, false
@@ -71,9 +71,9 @@ func TestAttachToTheElected(t *testing.T) {
 	}
 }
 
-// TestStandbyAhead: a standby with more WAL than the primary shows that the primary has lost some. A member of the durability
-// set may be elected in its place. Any other standby has diverged, because the primary will write other bytes there (PROTOCOL
-// 5.5.d, 11.1).
+// TestStandbyAhead: a standby with more WAL than the primary shows that the primary has lost some. A member of the
+// durability set may be elected in its place. Any other standby has diverged, because the primary will write other
+// bytes there (PROTOCOL 5.5.d, 11.1).
 func TestStandbyAhead(t *testing.T) {
 	ask := func(l *harness) (refused []cluster.Envelope) {
 		l.receive(2, cluster.Envelope{Attach: &cluster.Attach{Epoch: 2, Claim: cluster.Position{Timeline: 2, LSN: 0x3200}}})
@@ -95,8 +95,8 @@ func TestStandbyAhead(t *testing.T) {
 	}
 }
 
-// TestStandbyTooFarBack: a primary that was cloned has no history of older timelines, even where its first segment has their WAL. A standby
-// on such a timeline could never stream from it, and is told to clone (PROTOCOL 5.5.c).
+// TestStandbyTooFarBack: a primary that was cloned has no history of older timelines, even where its first segment has
+// their WAL. A standby on such a timeline could never stream from it, and is told to clone (PROTOCOL 5.5.c).
 func TestStandbyTooFarBack(t *testing.T) {
 	for oldest, gone := range map[cluster.Position]bool{{Timeline: 1, LSN: 0x100}: false, {Timeline: 2, LSN: 0x100}: true, {Timeline: 1, LSN: 0x101}: true} {
 		l := newPrimary(t)
@@ -120,8 +120,8 @@ func TestHalfRecordIsNotSentOn(t *testing.T) {
 	}
 }
 
-// TestPlugBeforeAttach: before others follow an elected node that is not promoted yet, stubs make sure that it can only take
-// the epoch's timeline (PROTOCOL 5.6.b).
+// TestPlugBeforeAttach: before others follow an elected node that is not promoted yet, stubs make sure that it can only
+// take the epoch's timeline (PROTOCOL 5.6.b).
 func TestPlugBeforeAttach(t *testing.T) {
 	st := healthyState()
 	st.Phase, st.Epochs[1].Promoted = cluster.PhasePromoting, false
@@ -151,7 +151,8 @@ func TestPlugBeforeAttach(t *testing.T) {
 	if l.sent(2, granted) == nil {
 		t.Error("not allowed to attach before the promotion")
 	}
-	// The node sees that Postgres has left recovery without its promotion. It kills it, and nobody attaches until it is gone.
+	// The node sees that Postgres has left recovery without its promotion. It kills it, and nobody attaches until it is
+	// gone.
 	l.receive(2, cluster.Envelope{Attach: &cluster.Attach{Epoch: 2, Claim: st.Epochs[1].Elected}})
 	l.step(Observed{PG: Facts{Running: true, ReadWrite: true, Position: cluster.Position{Timeline: 3, LSN: 0x1100}}})
 	l.finishTask(TaskCheckAttach, Result{Flush: st.Epochs[1].Elected.LSN})

@@ -19,7 +19,8 @@ type BackupSettings struct {
 
 func (BackupSettings) event() {}
 
-// ArchivedSeen reports the state of the archive of the user's archive_command. The machine only publishes it (PROTOCOL 12.13).
+// ArchivedSeen reports the state of the archive of the user's archive_command. The machine only publishes it
+// (PROTOCOL 12.13).
 type ArchivedSeen struct {
 	Archived *cluster.Archived // nil: archive_mode is off
 	Trouble  string
@@ -88,7 +89,7 @@ func (m *Machine) backupStep() {
 	case o == nil:
 	case m.st.ArchiveFolder == b.move.To:
 		b.takeover = nil
-		m.logInfo("the backups go on in a new folder, by an operator's order; the old folder stays as it is")
+		m.logInfo("the backups go on in a new folder, at an operator's request; the old folder stays as it is")
 		m.beginBackup(o.from, o.Request, "the backups go on in a new folder, and the old one stays as it is. A base backup begins", "")
 	case m.now > o.began+requestTimeout:
 		b.takeover = nil
@@ -131,8 +132,8 @@ func (m *Machine) makesBackups(p *peer) bool {
 	return m.present(p) && p.status.Archive != nil && m.st.Member(p.inc) != nil
 }
 
-// restoreIgnored reports whether the cluster has data that PGQUORUM_RESTORE did not bring, and Options.Advice does not say so already:
-// the founder has adopted old data, or this node has joined with an empty volume.
+// restoreIgnored reports whether the cluster has data that PGQUORUM_RESTORE did not bring, and Options.Advice does not
+// say so already: the founder has adopted old data, or this node has joined with an empty volume.
 func (m *Machine) restoreIgnored() bool {
 	b := &m.backups
 	if !b.Restore || m.st == nil || m.st.Phase == cluster.PhaseBlank || strings.Contains(m.opt.Advice, "PGQUORUM_RESTORE") {
@@ -141,7 +142,8 @@ func (m *Machine) restoreIgnored() bool {
 	return !b.founded || m.st.Founder == m.opt.Self && !b.madeData
 }
 
-// archivedUpTo is the LSN before which the backups have all WAL, or zero if unknown. The primary knows it (PROTOCOL 19.1).
+// archivedUpTo is the LSN before which the backups have all WAL, or zero if unknown. The primary knows it
+// (PROTOCOL 19.1).
 func (m *Machine) archivedUpTo() cluster.LSN {
 	if m.isPrimary() {
 		return m.backups.archive.Until

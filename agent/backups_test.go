@@ -9,7 +9,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestBackupsMissing: a primary without PGQUORUM_BACKUP among nodes with it is in trouble, and so is any node that has lost it (PROTOCOL 19.15).
+// TestBackupsMissing: a primary without PGQUORUM_BACKUP among nodes with it is in trouble, and so is any node that has
+// lost it (PROTOCOL 19.15).
 func TestBackupsMissing(t *testing.T) {
 	expect := func(l *harness, want string) {
 		t.Helper()
@@ -26,7 +27,7 @@ func TestBackupsMissing(t *testing.T) {
 	expect(l, "was set on this node and is missing now")
 }
 
-// TestRestoreIgnored: the status says so if PGQUORUM_RESTORE is set and the data came another way.
+// TestRestoreIgnored: the status reports that if PGQUORUM_RESTORE is set and the data came another way.
 func TestRestoreIgnored(t *testing.T) {
 	blank := healthyState()
 	blank.Phase, blank.Epochs = cluster.PhaseBlank, nil
@@ -54,7 +55,8 @@ func TestRestoreIgnored(t *testing.T) {
 	}
 }
 
-// TestBackupOrdered: the answer says that nothing is saved yet. A takeover needs a doubt, and is answered when it is committed.
+// TestBackupOrdered: the answer reports that nothing is saved yet. A takeover needs a doubt, and is answered when it is
+// committed.
 func TestBackupOrdered(t *testing.T) {
 	l := newPrimary(t)
 	l.m.opt.Archive = true

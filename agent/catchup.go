@@ -32,8 +32,8 @@ func (m *Machine) onCatchUp(c cluster.CatchUp) {
 // catchingUp reports whether this node streams from a donor in the open election.
 func (m *Machine) catchingUp() bool { return m.node.catchUp != nil && m.node.catching && m.electing() }
 
-// startCatchUp begins to stream from the donor. Both nodes are fenced, and no primary lists the name that is used, so nothing is
-// acknowledged by it (PROTOCOL 5.4.c).
+// startCatchUp begins to stream from the donor. Both nodes are fenced, and no primary lists the name that is used, so
+// nothing is acknowledged by it (PROTOCOL 5.4.c).
 func (m *Machine) startCatchUp() {
 	n := &m.node
 	ok := n.upstream.ok
@@ -51,7 +51,8 @@ func (m *Machine) startCatchUp() {
 	m.runTask(t)
 }
 
-// finishCatchUp ends a catch-up when this node has the donor's last WAL, or after some time. The fence reads the new position.
+// finishCatchUp ends a catch-up when this node has the donor's last WAL, or after some time. The fence reads the new
+// position.
 func (m *Machine) finishCatchUp() {
 	n := &m.node
 	if n.catchUp == nil || n.upstream.attached() == 0 || !m.electing() || m.tasks.inForeground(TaskOrder) || m.tasks.foreground != nil {

@@ -10,8 +10,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestUnopenedDonor shows a known defect, and is to be turned round when that is mended. A node that may not win has the last WAL, and its
-// Postgres lets nobody in without more (PROTOCOL 5.6.g). It starts again and again, and never hands its WAL over.
+// TestUnopenedDonor shows a known defect, and is to be inverted when that is fixed. A node that may not win has the
+// last WAL, and its Postgres lets nobody in without more (PROTOCOL 5.6.g). It starts again and again, and never hands
+// its WAL over.
 func TestUnopenedDonor(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), func(o *Options) { o.Priority = 0 })
 	l.beginElection(cluster.CauseLeaseLapsed)
@@ -24,7 +25,8 @@ func TestUnopenedDonor(t *testing.T) {
 		if len(l.sent(3, func(e cluster.Envelope) bool { return e.Diverged != nil && e.Diverged.Retry })) != 1 {
 			t.Fatalf("the taker is not put off: %+v", l.out)
 		}
-		// Only a start with an upstream, or for a promotion, gets past such a transaction: see pgctl.TestContractManySubtransactions.
+		// Only a start with an upstream, or for a promotion, gets past such a transaction: see
+		// pgctl.TestContractManySubtransactions.
 		start := l.m.tasks.foreground
 		if !l.m.tasks.inForeground(TaskRecovery) || start.Host != "" || start.Primary {
 			t.Fatalf("the start is %+v; rule %s: %s", start, l.m.decision.rule, l.m.decision.Why)
@@ -36,8 +38,8 @@ func TestUnopenedDonor(t *testing.T) {
 	}
 }
 
-// TestNoCatchUpBehindAnElect: while an Elect may still be committed, no node is sent to catch up: its new report would differ
-// from the one in the Elect (PROTOCOL 5.2.g).
+// TestNoCatchUpBehindAnElect: while an Elect may still be committed, no node is sent to catch up: its new report would
+// differ from the one in the Elect (PROTOCOL 5.2.g).
 func TestNoCatchUpBehindAnElect(t *testing.T) {
 	l := newStandby(t)
 	l.step(RaftChanged{Term: 2, Leader: 2})
@@ -73,8 +75,8 @@ func TestNoCatchUpBehindAnElect(t *testing.T) {
 	}
 }
 
-// TestDonorThatHasNothing: a taker that gets no WAL from its donor is not sent there for ever, because the donor may have lost
-// it. If the others hold all acknowledged commits, one of them is elected (decision 0012).
+// TestDonorThatHasNothing: a taker that gets no WAL from its donor is not sent there for ever, because the donor may
+// have lost it. If the others hold all acknowledged commits, one of them is elected (PROTOCOL 5.4.a).
 func TestDonorThatHasNothing(t *testing.T) {
 	l := newStandby(t)
 	l.st = l.st.Clone()

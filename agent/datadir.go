@@ -46,7 +46,7 @@ type endQuality uint8
 
 const (
 	endUnknown    endQuality = iota // it has not been read, or may have moved since
-	endClaimed                      // the data are not consistent yet: pos is good enough to attach a new copy, but not for an election
+	endClaimed                      // the data are not consistent yet: pos is good enough to attach a new clone, but not for an election
 	endKnown                        // pos is where it ends
 	endUnreadable                   // the files do not show it: it is read again once Postgres has run
 	endForeign                      // the data are on a timeline that no election assigned, or that began too early
@@ -96,7 +96,7 @@ func (m *Machine) recordWALEnd(r Result) {
 	n := &m.node
 	n.highestTL = max(n.highestTL, r.HighestTL)
 	n.end = walEndOf(r)
-	if r.Claim { // a rewound directory on which Postgres has not run, also if process 1 has started again since
+	if r.Claim { // a rewound directory on which Postgres has not run, also if PID 1 has started again since
 		n.copy = copyNew
 	}
 	if r.DiskTL != 0 {
@@ -115,13 +115,14 @@ func (m *Machine) recordWALEnd(r Result) {
 	delete(m.lastDone, "report of position")
 }
 
-// checkPromotion discounts the position if a promotion lost WAL that the elected node had reported (PROTOCOL 5.6.h), unless there is no other copy.
+// checkPromotion discounts the position if a promotion lost WAL that the elected node had reported (PROTOCOL 5.6.h),
+// unless there is no other copy.
 func (m *Machine) checkPromotion(r Result) {
 	n := &m.node
 	if len(m.st.D.Set) < 2 {
 		return
 	}
-	for _, e := range slices.Backward(m.st.Epochs) { // mostly the next election has begun when the node looks
+	for _, e := range slices.Backward(m.st.Epochs) { // mostly the next election has begun when the node reads its WAL
 		if e.Root {
 			break
 		}
@@ -135,7 +136,8 @@ func (m *Machine) checkPromotion(r Result) {
 	}
 }
 
-// usableDiskKind classifies the data directory for the node table. With an unavailable tablespace it counts as incomplete, but only after its position has been read: that is the floor of the clone (PROTOCOL 8.4).
+// usableDiskKind classifies the data directory for the node table. With an unavailable tablespace it counts as
+// incomplete, but only after its position has been read: that is the floor of the clone (PROTOCOL 8.4).
 func (m *Machine) usableDiskKind() cluster.DiskKind {
 	n := &m.node
 	read := n.end.quality != endUnknown && n.end.quality != endForeign
@@ -145,7 +147,8 @@ func (m *Machine) usableDiskKind() cluster.DiskKind {
 	return n.disk
 }
 
-// onTablespacesSeen kills the Postgres of a standby that writes into another node's files. It never kills a primary (PROTOCOL 8.7).
+// onTablespacesSeen kills the Postgres of a standby that writes into another node's files. It never kills a primary
+// (PROTOCOL 8.7).
 func (m *Machine) onTablespacesSeen(e TablespacesSeen) {
 	if e.Trouble != "" && e.Trouble != m.tablespaces.Trouble {
 		m.log(true, "tablespace", "", e.Trouble)
@@ -176,7 +179,7 @@ func (m *Machine) countWALRead() {
 		return
 	}
 	n.failedWALReads++
-	n.taskFailure = "its WAL cannot be read. When there is a primary, the data are copied anew"
+	n.taskFailure = "its WAL cannot be read. When there is a primary, this node is cloned again"
 	if m.commitsMayBeLost() {
 		n.taskFailure = "its WAL cannot be read, and its tables may have commits that the cluster went on without: keep this volume, and give the node an empty one"
 	}

@@ -8,8 +8,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestForeignTimeline: data on a timeline that no election assigned do not count, and are cloned over. This is also so if
-// somebody promoted Postgres while PID 1 was down (PROTOCOL 5.5.h).
+// TestForeignTimeline: data on a timeline that no election assigned do not count, and are cloned over. This is also so
+// if somebody promoted Postgres while PID 1 was down (PROTOCOL 5.5.h).
 func TestForeignTimeline(t *testing.T) {
 	for _, c := range []struct {
 		control, end cluster.Timeline
@@ -25,8 +25,8 @@ func TestForeignTimeline(t *testing.T) {
 	}
 }
 
-// TestForeignFloor: a node may have acknowledged all WAL that it had before somebody promoted it. Its clone does not count
-// until it has that WAL again (PROTOCOL 8.4).
+// TestForeignFloor: a node may have acknowledged all WAL that it had before somebody promoted it. Its clone does not
+// count until it has that WAL again (PROTOCOL 8.4).
 func TestForeignFloor(t *testing.T) {
 	at := func(tl cluster.Timeline, lsn cluster.LSN) cluster.Position {
 		return cluster.Position{Timeline: tl, LSN: lsn}
@@ -51,7 +51,8 @@ func TestForeignFloor(t *testing.T) {
 	}
 }
 
-// TestShortPromotion: data that have lost a part of the elected position do not count, unless there are no others (PROTOCOL 5.6.h).
+// TestShortPromotion: data that have lost a part of the elected position do not count, unless there are no others
+// (PROTOCOL 5.6.h).
 func TestShortPromotion(t *testing.T) {
 	elected := healthyState().Epochs[1].Elected
 	short, ahead := cluster.Position{Timeline: 1, LSN: elected.LSN - 8}, cluster.Position{Timeline: 2, LSN: elected.LSN + 100}

@@ -1,26 +1,64 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package agent is one node's step machine and the loop that runs it.
+// Package agent is the state machine of one node, and the loop that runs it.
 //
-// A Machine takes one event and a time, and returns actions: messages, proposals to raft, and tasks for Postgres. It never
-// blocks, reads a clock, draws a random number or starts a goroutine. So the same code runs in the container and in the simulator.
-// The rule tables of package cluster decide what to do. The machine keeps the facts that they need, and turns their decisions
-// into actions.
+// A Machine takes one event and a time, and returns actions: messages, proposals to raft, and tasks for Postgres. It
+// never blocks, reads a clock, draws a random number or starts a goroutine, so the same code runs in the container and
+// in the simulator. The rule tables of package cluster decide what to do. The machine keeps the facts that they need,
+// and turns their decisions into actions.
 //
-// Only one task that changes Postgres is under way at a time, and a kill cancels it. Every task can be repeated, has a deadline, and
-// ends with one Done event. Nothing in memory has to survive a crash: each step begins with what is observed.
+// Only one task that changes Postgres, the foreground task, runs at a time, and a kill cancels it. Every task can be
+// repeated, has a deadline, and ends with one Done event. Nothing in memory has to survive a crash: each step starts
+// from what is observed.
 //
-// Begin with event.go, which has the events, actions and tasks. Then read:
+// Start with event.go, action.go and task.go, which define the interface, and then machine.go. loop.go runs a Machine
+// in the real process. Methods named on... handle an event, a message or a task's result; those named handle... an
+// operator's request.
 //
-//   - state.go: what the machine remembers, and for how long
-//   - machine.go: how an event is taken, and what a new epoch changes
-//   - node.go: what this node does with its own Postgres
-//   - attach.go: which node follows which
-//   - serve.go: when a primary may serve, and when clients are let in
-//   - leader.go: what raft's leader decides
-//   - order.go: what operators order
-//   - switchover.go: how a primary hands over
-//   - stop.go: planned stops
+// Each file has one job, and defines the state of that job. Any file may read any state. Most writes are in the file
+// that defines it; the main exceptions are the resets in machine.go and postgres.go, and the results of tasks in
+// scheduler.go.
 //
-// Below this package, form forms the cluster before there is a machine, and story chooses what the log tells an operator.
+//	File                   Job                                          State
+//	machine.go             Step, and what a new phase or epoch resets   Machine
+//	state.go               the parts of Machine.node, by lifetime       nodeState
+//	scheduler.go           starts tasks, routes their results           taskState, retryState
+//	reconcile.go           runs the node table                          nodeDecision
+//	leader.go              runs the raft leader's tables                leaderState
+//	peers.go               links, messages, evidence of death           peerSet
+//	status.go              what the node publishes                      statusState, problems
+//	log.go                 log lines                                    statuslog.Story
+//
+//	lease.go               renews and grants leases, arms the watchdog  primaryLease, voterState, watchdogState
+//	fence.go               promises, fencing, killing Postgres          promiseState
+//	stepdown.go            a primary gives up its epoch                 stepDownState
+//	election.go            eligibility, the report to the raft leader
+//	catchup.go             a candidate fetches missing WAL              catchUpState
+//	promote.go             promotion                                    promotionState
+//	gate.go                blocks and unblocks clients                  gateControl
+//	admission.go           when a new primary lets clients in           admissionState
+//	syncrep.go             synchronous replication                      syncRepState
+//
+//	postgres.go            polls and exits of Postgres                  postgresHistory
+//	datadir.go             the data directory and its end of WAL        dataDirState
+//	attach.go              may a standby follow this upstream?          upstream
+//	upstream.go            sets and watches a standby's upstream        upstream
+//	rejoin.go              rewind and clone                             incompatibility
+//	maintenance.go         periodic background tasks                    maintenanceState, diagnosis
+//	slots.go               physical and logical replication slots       slotState
+//	space.go               free disk space, the ballast                 spaceState
+//	readonly.go            refuses writes: full disk, missing standbys  readOnlyState
+//	imagecheck.go          collation and extension versions             imageState
+//	backups.go             backups and the WAL archive                  backupState
+//
+//	request.go             dispatches and forwards operators' requests  requestState
+//	pause.go, recover.go   pause, resume, recover                       requestState
+//	xactstatus.go          was a transaction committed?
+//	membership.go          registers, joins, adds and removes members   membershipState
+//	switchover*.go         planned change of primary                    switchoverState
+//	failover.go            failover on request                          switchoverState
+//	stop.go, stopguard.go  planned stop                                 stopState, stopGuardState
+//	upgrade*.go            major upgrade and its rollback               upgradeState, electionUpgrade
+//
+// Package form bootstraps the cluster before there is a Machine, and package statuslog words the changes of role.
 package agent

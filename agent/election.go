@@ -81,8 +81,8 @@ func (m *Machine) nobodyMayWin() bool {
 	return !self && !slices.ContainsFunc(m.peers, func(p *peer) bool { return m.present(p) && p.status.Eligible && m.st.InSets(p.inc) })
 }
 
-// couldFailover reports whether the other nodes that are linked could elect a primary: with this node's vote they have a
-// majority, and they have coverage without its data (PROTOCOL 5.1.b).
+// couldFailover reports whether the other nodes that are linked could elect a primary: with this node's vote they have
+// a majority, and they have coverage without its data (PROTOCOL 5.1.b).
 func (m *Machine) couldFailover() bool {
 	voters := []cluster.Incarnation{m.opt.Self}
 	var data []cluster.Incarnation

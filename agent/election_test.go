@@ -10,8 +10,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestNothingMovesAfterTheReport: after its report, a node's WAL changes only by a catch-up that this election has ordered,
-// until an Elect is applied (PROTOCOL 5.2.g).
+// TestNothingMovesAfterTheReport: after its report, a node's WAL changes only by a catch-up that this election has
+// ordered, until an Elect is applied (PROTOCOL 5.2.g).
 func TestNothingMovesAfterTheReport(t *testing.T) {
 	l := newStandby(t)
 	l.beginElection(cluster.CauseLeaseLapsed)
@@ -68,8 +68,8 @@ func TestReportAfterThePromise(t *testing.T) {
 	}
 }
 
-// TestKilledPromotionHasNoPosition: a promotion that is killed may have written WAL, so the position from before it does not
-// count. The files are read again first (PROTOCOL 5.2.f).
+// TestKilledPromotionHasNoPosition: a promotion that is killed may have written WAL, so the position from before it
+// does not count. The files are read again first (PROTOCOL 5.2.f).
 func TestKilledPromotionHasNoPosition(t *testing.T) {
 	l, _ := newPromotingStandby(t, SpaceSeen{})
 	l.now += 3 * time.Second // the lease ends meanwhile
@@ -87,8 +87,8 @@ func TestKilledPromotionHasNoPosition(t *testing.T) {
 	}
 }
 
-// TestForeignDataStillVotes: a node with data of another cluster still promises and reports, so that it counts for a majority.
-// Its position is unknown, and it cannot win (PROTOCOL 5.2, 5.2.f, 9.11).
+// TestForeignDataStillVotes: a node with data of another cluster still promises and reports, so that it counts for a
+// majority. Its position is unknown, and it cannot win (PROTOCOL 5.2, 5.2.f, 9.11).
 func TestForeignDataStillVotes(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), func(o *Options) { o.Promise = 3 })
 	l.finishTask(TaskLook, Result{
@@ -107,7 +107,8 @@ func TestForeignDataStillVotes(t *testing.T) {
 	}
 }
 
-// TestWrittenOutside: data on which a server ran outside the cluster are neither elected nor copied over (PROTOCOL 9.11).
+// TestWrittenOutside: data on which a server ran outside the cluster are neither elected nor copied over
+// (PROTOCOL 9.11).
 func TestWrittenOutside(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), func(o *Options) { o.Promise = 3 })
 	l.finishTask(TaskLook, Result{Disk: cluster.DiskOutside})
@@ -121,7 +122,8 @@ func TestWrittenOutside(t *testing.T) {
 	}
 }
 
-// TestOwnReportCountsAtOnce: the leader's own report may be the last one that it needs. It elects in the same step.
+// TestOwnReportCountsAtOnce: the raft leader's own report may be the last one that it needs. It elects in the same
+// step.
 func TestOwnReportCountsAtOnce(t *testing.T) {
 	l := newStandby(t)
 	l.step(RaftChanged{Term: 2, Leader: 2})

@@ -8,7 +8,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// Event is something that has happened. Step gets the time beside it.
+// Event is something that has happened. Step gets the time separately.
 type Event interface{ event() }
 
 // The events.
@@ -56,15 +56,15 @@ type (
 		Boot cluster.Boot
 		Env  cluster.Envelope
 	}
-	// Observed is what Postgres says about itself, several times a second while it runs.
+	// Observed is the result of a poll of Postgres, several times a second while it runs.
 	Observed struct{ PG Facts }
-	// Unanswered: Postgres accepts questions and has not answered any for that long.
+	// Unanswered: Postgres accepts connections, and has not answered a poll for this long.
 	Unanswered struct{ For time.Duration }
-	// Absent: there has been no Postgres for a while.
+	// Absent: no Postgres process has existed for a while.
 	Absent struct{}
 	// FlushSeen is how far this standby has flushed its WAL. It comes from a TaskWatchFlush.
 	FlushSeen struct{ Position cluster.Position }
-	// Exited: Postgres has ended by itself.
+	// Exited: Postgres has exited unexpectedly.
 	Exited struct {
 		Why     string
 		Refused bool // no standby with this image can replay the next record: only a copy helps, which begins behind it (PROTOCOL 8.6)
@@ -73,13 +73,14 @@ type (
 	}
 	// SpaceSeen is the free space for WAL.
 	SpaceSeen struct{ Space cluster.Space }
-	// TablespacesSeen is what is wrong with the directories of tablespaces. Unfit: this node must not run as a standby with them
-	// (PROTOCOL 8.7).
+	// TablespacesSeen is what is wrong with the directories of tablespaces. Unfit: this node must not run as a standby
+	// with them (PROTOCOL 8.7).
 	TablespacesSeen struct {
 		Trouble string
 		Unfit   bool
 	}
-	// Killed: a TaskKill has killed every process of Postgres. They do nothing any more, but may take a while to be gone.
+	// Killed: a TaskKill has killed every process of Postgres. They do nothing any more, but may take a while to be
+	// gone.
 	Killed struct{ ID uint64 }
 	// PromiseSaved: a promise is durable.
 	PromiseSaved struct{ Epoch cluster.Epoch }
@@ -89,20 +90,20 @@ type (
 		Err    error
 		Result Result
 	}
-	// Progress is how far a task is, for operators.
+	// Progress reports how far a task is, for the status.
 	Progress struct {
 		ID   uint64
 		Note string
 	}
-	// Open: so many sessions that gateways keep are in a transaction. A planned change waits for them for a moment.
+	// Open is how many sessions that gateways keep are in a transaction. A switchover waits briefly for them.
 	Open struct{ Transactions int }
-	// ArchiveSeen: the backups have come further on this node.
+	// ArchiveSeen reports the progress of WAL archiving and base backups on this node.
 	ArchiveSeen struct{ Archive cluster.Archive }
 	// WatchdogChanged: the watchdog has died, or a new one has started.
 	WatchdogChanged struct{ Alive bool }
-	// Requested is an operator's order given on this node.
+	// Requested is an operator's request that was made on this node.
 	Requested struct{ Request cluster.Request }
-	// StopAsked: SIGTERM or SIGINT. A second one skips the hand-over.
+	// StopAsked: SIGTERM or SIGINT. A second one skips the switchover.
 	StopAsked struct{}
 )
 

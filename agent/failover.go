@@ -30,8 +30,8 @@ func (m *Machine) handleFailover(from cluster.Incarnation, r cluster.Request) {
 	}
 }
 
-// requestElection has the leader elect another primary. That is for a paused cluster whose primary does not serve: only an operator may
-// begin such an election (PROTOCOL 5.1.d).
+// requestElection has the raft leader elect another primary. That is for a paused cluster whose primary does not serve:
+// only an operator may begin such an election (PROTOCOL 5.1.d).
 func (m *Machine) requestElection(from cluster.Incarnation, r cluster.Request) {
 	var target cluster.Incarnation
 	if r.Target != "" {
@@ -59,7 +59,8 @@ func (m *Machine) requestElection(from cluster.Incarnation, r cluster.Request) {
 // dataLossPromptDelay is how long an election may take before an operator is asked to accept the loss of commits.
 const dataLossPromptDelay = time.Second
 
-// decideDataLoss handles a requested failover that cannot end without losing commits. It proceeds only with --may-lose-commits.
+// decideDataLoss handles a requested failover that cannot end without losing commits. It proceeds only with
+// --may-lose-commits.
 func (m *Machine) decideDataLoss() {
 	h := &m.switchover
 	if h.request == nil || h.request.Op != cluster.OpFailover || !m.isRaftLeader() || !m.electing() || m.now < m.phaseAt+dataLossPromptDelay {

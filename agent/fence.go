@@ -14,9 +14,9 @@ type promiseState struct {
 	inMemory cluster.Epoch // stops this node's grants at once
 }
 
-// fencedEpoch is the epoch for which this node is fenced: it helps no older one (PROTOCOL 1.9, 1.11). That is its durable promise,
-// provided that nothing here can write, and that the upstream file is parked or ordered for a catch-up. In a catch-up the node
-// streams under a name that no primary lists, so it acknowledges nothing.
+// fencedEpoch is the epoch for which this node is fenced: it helps no older one (PROTOCOL 1.9, 1.11). That is its
+// durable promise, provided that nothing here can write, and that the upstream file is parked or set for a catch-up. In
+// a catch-up the node streams under a name that no primary lists, so it acknowledges nothing.
 func (m *Machine) fencedEpoch() cluster.Epoch {
 	if m.node.upstream.attached() != 0 && !m.catchingUp() || m.mayWrite() || m.killing() {
 		return 0
@@ -24,7 +24,8 @@ func (m *Machine) fencedEpoch() cluster.Epoch {
 	return m.promise.durable
 }
 
-// fence stops granting leases, makes the promise durable, and then ends everything that could acknowledge commits or write.
+// fence stops granting leases, makes the promise durable, and then ends everything that could acknowledge commits or
+// write.
 func (m *Machine) fence() {
 	target := m.epoch()
 	if m.electing() {
@@ -72,8 +73,9 @@ func (m *Machine) killPostgres() {
 	m.startTask(Task{Kind: TaskKill, Limit: 10 * time.Second})
 }
 
-// killing reports whether processes of Postgres may still be running. On the primary, this ends when the kill has returned: a
-// killed process writes and acknowledges nothing, but its files must not be read before it is gone (PROTOCOL 4.5.b).
+// killing reports whether processes of Postgres may still be running. On the primary, this ends when the kill has
+// returned: a killed process writes and acknowledges nothing, but its files must not be read before it is gone
+// (PROTOCOL 4.5.b).
 func (m *Machine) killing() bool {
 	return m.tasks.inForeground(TaskKill) && (!m.tasks.killSent || m.st.Primary() != m.opt.Self)
 }

@@ -12,7 +12,7 @@ func TestUnkillable(t *testing.T) {
 	l := newPrimary(t)
 	l.step(Exited{Why: "killed by signal 9"})
 	l.step(Done{ID: l.latestTask(TaskKill).ID, Err: errors.New("wait for the end of 1 processes")})
-	if got := l.m.Status().Trouble; got != "ending Postgres at once: wait for the end of 1 processes" {
+	if got := l.m.Status().Trouble; got != "killing Postgres: wait for the end of 1 processes" {
 		t.Errorf("its trouble is %q", got)
 	}
 	if l.finishTask(TaskKill, Result{}); l.m.Status().Trouble != "killed by signal 9" {

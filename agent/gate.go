@@ -42,13 +42,14 @@ func (m *Machine) closeGate(s Settings) {
 // readerBlockTime is long enough for a failover.
 const readerBlockTime = 30 * time.Second
 
-// blockReaders terminates the sessions of a standby whose lock table is full, and rejects readers for a while. Otherwise one of them could keep it from following the next primary (PROTOCOL 12.12).
+// blockReaders terminates the sessions of a standby whose lock table is full, and rejects readers for a while.
+// Otherwise one of them could keep it from following the next primary (PROTOCOL 12.12).
 func (m *Machine) blockReaders() {
 	n := &m.node
 	if m.st == nil || m.isPrimary() || !m.pg.Running || n.gate != gateOpen && n.gate != gateUnknown {
 		return
 	}
-	m.log(true, "readers are kept out", "", "this standby is out of shared memory, mostly because a session holds too many locks: all sessions end, and nobody gets in for 30 s")
+	m.log(true, "read-only clients are rejected", "", "this standby is out of shared memory, mostly because a session holds too many locks: all sessions are terminated, and connections are rejected for 30 s")
 	n.gate, n.readersBlockedUntil = gateClosing, m.now+readerBlockTime
 	m.runTask(Task{Kind: TaskCloseGate, Limit: gateTimeout, Standby: true})
 	n.gateTask = m.tasks.lastID
@@ -96,7 +97,8 @@ type deferredAttach struct {
 	cluster.Attach
 }
 
-// deferAttach defers a standby's attach request until the gate is closed. A WAL sender that is just connecting has no process title yet, and would be terminated with the clients.
+// deferAttach defers a standby's attach request until the gate is closed. A WAL sender that is just connecting has no
+// process title yet, and would be terminated with the clients.
 func (m *Machine) deferAttach(p *peer, a cluster.Attach) bool {
 	n := &m.node
 	if !m.isPrimary() || m.st.Phase != cluster.PhasePromoting || m.pg.ReadWrite || n.gate == gateClosed || a.Epoch != m.epoch() {

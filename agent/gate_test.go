@@ -9,8 +9,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestNoSessionAtPromotion: nothing is promoted before the gate is closed. A session that survived the promotion could write
-// before admission (PROTOCOL 5.6.a).
+// TestNoSessionAtPromotion: nothing is promoted before the gate is closed. A session that survived the promotion could
+// write before admission (PROTOCOL 5.6.a).
 func TestNoSessionAtPromotion(t *testing.T) {
 	l, r := newReportingStandby(t, spaceWith(5000, 0))
 	other := r
@@ -39,8 +39,8 @@ func TestNoSessionAtPromotion(t *testing.T) {
 	}
 }
 
-// TestHalfClosedGate: a node was elected, its gate was not seen closed in time, and then another node is elected. As a standby, it has to let
-// readers in again (PROTOCOL 5.6.a).
+// TestHalfClosedGate: a node was elected, its gate was not seen closed in time, and then another node is elected. As a
+// standby, it has to let readers in again (PROTOCOL 5.6.a).
 func TestHalfClosedGate(t *testing.T) {
 	l, r := newReportingStandby(t, spaceWith(5000, 0))
 	elect := func(epoch cluster.Epoch, who cluster.Incarnation) {

@@ -10,7 +10,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// harness drives one machine step by step. Nodes a, b and c have the incarnations 1, 2 and 3, and boots 1.1, 1.2 and 1.3.
+// harness drives one machine step by step. Nodes a, b and c have the incarnations 1, 2 and 3, and boots 1.1, 1.2 and
+// 1.3.
 type harness struct {
 	t   *testing.T
 	m   *Machine
@@ -174,7 +175,7 @@ func (l *harness) receiveStatuses() {
 	}
 }
 
-// request gives an order, and returns the answer; empty: it is being carried out.
+// request makes a request, and returns the answer; empty: it is being carried out.
 func (l *harness) request(op cluster.Op, name cluster.NodeName) string {
 	l.all = nil
 	l.step(Requested{Request: cluster.Request{ID: 1, Op: op, Target: name}})

@@ -35,17 +35,17 @@ const (
 	imageCheckDelay       = 2 * time.Second // after an epoch has begun
 	imageCheckInterval    = 5 * time.Minute
 	imageRecheckInterval  = 15 * time.Second // while there are differences, or after a failure
-	imageCheckPauseFactor = 100              // a comparison may take a hundredth of the time: with many databases it is slow
+	imageCheckPauseFactor = 100              // a check may take a hundredth of the time: with many databases it is slow
 	imageRetryPauseFactor = 10               // and a tenth while it fails: a node that was slow at its start is not blind for long
 	imageCheckTimeout     = 24 * time.Hour   // checking and rebuilding large indexes takes hours
-	maxStatusItems        = 5                // how many differences a status carries
+	maxStatusItems        = 5                // how many items of a list a status carries
 )
 
 // differences lists the differences for the status.
 func (d *imageState) differences() []string {
 	told := slices.Clone(d.found[:min(maxStatusItems, len(d.found))])
 	if d.indexCheck == cluster.TextsUnchecked {
-		told = append(told, "the collations of this image have another version than those that sorted the data: its indexes on texts are being checked")
+		told = append(told, "the collation versions of this image differ from those recorded in the data: its indexes on collatable columns are being checked")
 	}
 	return told
 }
@@ -63,7 +63,8 @@ func (d *imageState) advice(primary bool) (told []string) {
 	return told
 }
 
-// startImageCheck compares the image with the data, and looks for what is not replicated, once this node is healthy and idle (PROTOCOL 5.4.e).
+// startImageCheck compares the image with the data, and looks for what is not replicated, once this node is healthy and
+// idle (PROTOCOL 5.4.e).
 func (m *Machine) startImageCheck() {
 	d, up := &m.image, m.node.serving || m.following() && m.pg.Streaming
 	checks := m.indexCheckPending()
@@ -74,7 +75,8 @@ func (m *Machine) startImageCheck() {
 	}
 }
 
-// indexCheckPending reports, on a primary, whether a standby has to check its indexes, and on a standby, whether the primary has created amcheck for that. A change makes an image check due.
+// indexCheckPending reports, on a primary, whether a standby has to check its indexes, and on a standby, whether the
+// primary has created amcheck for that. A change makes an image check due.
 func (m *Machine) indexCheckPending() bool {
 	if m.node.serving {
 		return slices.ContainsFunc(m.peers, func(p *peer) bool { return p.status != nil && p.status.Texts != cluster.TextsAlike })
@@ -83,7 +85,8 @@ func (m *Machine) indexCheckPending() bool {
 	return p != nil && p.status != nil && p.status.Checks
 }
 
-// recordImageCheckError records whether an image check completed. A single quick failure is not reported: Postgres may be starting, or busy.
+// recordImageCheckError records whether an image check completed. A single quick failure is not reported: Postgres may
+// be starting, or busy.
 func (m *Machine) recordImageCheckError(t *runningTask, err error) {
 	d := &m.image
 	switch {
@@ -120,7 +123,7 @@ func (m *Machine) onImageChecked(t *runningTask, e Done) {
 		}
 		take(&d.found, e.Result.Differs, "this image compared with the data", "all versions are the same")
 		if m.node.serving {
-			take(&d.notReplicated, e.Result.NotCopied, "standbys do not have everything", "now they do")
+			take(&d.notReplicated, e.Result.NotCopied, "some objects are not replicated", "everything is replicated now")
 		} else {
 			d.notReplicated = nil
 		}
@@ -130,7 +133,7 @@ func (m *Machine) onImageChecked(t *runningTask, e Done) {
 		every = imageRecheckInterval
 	}
 	pause := imageCheckPauseFactor * took
-	if e.Err != nil && d.failure == "" { // nobody is told yet
+	if e.Err != nil && d.failure == "" { // the failure is not reported yet
 		pause = 0
 	} else if e.Err != nil {
 		pause = imageRetryPauseFactor * took
@@ -143,9 +146,9 @@ func (m *Machine) logIndexCheck(now cluster.Texts) {
 	switch before := m.image.indexCheck; {
 	case now == before:
 	case now == cluster.TextsInOrder:
-		m.log(false, "indexes checked", "", "the collations have another version in this image, and all indexes on texts are in order")
+		m.log(false, "indexes checked", "", "the collations have another version in this image, and all indexes on collatable columns are in order")
 	case now == cluster.TextsAlike && before != cluster.TextsUnknown:
-		m.log(false, "indexes checked", "", "all indexes on texts are in order, and the data record the collations of this image")
+		m.log(false, "indexes checked", "", "all indexes on collatable columns are in order, and the data record the collations of this image")
 	}
 }
 

@@ -14,8 +14,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestCompare: a node compares versions once it is well and the epoch has settled. It tells what it found, looks again soon
-// while there are differences, and never looks during an election (PROTOCOL 5.4.e).
+// TestCompare: a node compares versions once it is healthy and the epoch has settled. It reports what it found, checks
+// again soon while there are differences, and never checks during an election (PROTOCOL 5.4.e).
 func TestCompare(t *testing.T) {
 	l := newStandby(t)
 	look := func(after time.Duration) bool {
@@ -65,7 +65,8 @@ func TestCompare(t *testing.T) {
 	}
 }
 
-// TestNotCopied: only the primary tells what standbys do not have. It looks soon after it began to serve, and logs it once.
+// TestNotCopied: only the primary reports what is not replicated. It checks soon after it began to serve, and logs it
+// once.
 func TestNotCopied(t *testing.T) {
 	found := Result{NotCopied: []string{"indexes"}}
 	l := newStandby(t)
@@ -120,7 +121,8 @@ func TestCompareManyDatabases(t *testing.T) {
 	}
 }
 
-// TestCompareFails: a node that cannot compare says so, until it can. One quick failure is no news: Postgres may just be starting.
+// TestCompareFails: a node that cannot compare reports that, until it can. One quick failure is no news: Postgres may
+// just be starting.
 func TestCompareFails(t *testing.T) {
 	l := newStandby(t)
 	says := func(takes time.Duration, err error) bool {
@@ -139,8 +141,8 @@ func TestCompareFails(t *testing.T) {
 	}
 }
 
-// TestTexts: while a standby checks its indexes, and when one is not in order, readers are sent elsewhere, and it is less liked as a
-// primary (PROTOCOL 5.4.g).
+// TestTexts: while a standby checks its indexes, and when one is not in order, readers are sent elsewhere, and it ranks
+// lower as a candidate (PROTOCOL 5.4.g).
 func TestTexts(t *testing.T) {
 	l := newStandby(t)
 	l.now += imageCheckDelay
@@ -157,7 +159,7 @@ func TestTexts(t *testing.T) {
 	if s := l.m.Status(); len(s.Advice) != 1 || s.TaskNote != "" {
 		t.Errorf("it tells %q, and of its task %q", s.Advice, s.TaskNote)
 	}
-	l.now += imageRecheckInterval / 2 // checking takes long, but looking did not: it may soon look again
+	l.now += imageRecheckInterval / 2 // the index check takes long, but the comparison did not: it may soon be repeated
 	l.finishTask(TaskCompare, Result{Texts: cluster.TextsInOrder})
 	want(cluster.TextsInOrder, true, 0)
 	l.m.image.reindexRequested = true                                                                                         // when it was the primary
@@ -180,7 +182,7 @@ func TestTexts(t *testing.T) {
 	}
 }
 
-// TestReindex: the primary rebuilds what is not in order for its own image, and says why it does not.
+// TestReindex: the primary rebuilds what is not in order for its own image, and reports why it does not.
 func TestReindex(t *testing.T) {
 	l := newPrimary(t)
 	tick := func() *Task {
@@ -236,7 +238,8 @@ func TestReindex(t *testing.T) {
 	}
 }
 
-// TestLacks: nobody hands over to a node whose image lacks what clients use, unless the primary's lacks it too (PROTOCOL 5.4.f).
+// TestLacks: nobody switches over to a node whose image lacks what clients use, unless the primary's lacks it too
+// (PROTOCOL 5.4.f).
 func TestLacks(t *testing.T) {
 	l := newPrimary(t)
 	l.observeSenders(2, 3)

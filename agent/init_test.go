@@ -11,8 +11,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestFailedInitIsNotRepeated: a founder whose first initialisation has failed says so, and does not repeat it. A broken script would
-// fail every time, and might leave something outside the database each time.
+// TestFailedInitIsNotRepeated: a founder whose first initialisation has failed reports that, and does not repeat it. A
+// broken script would fail every time, and might leave something outside the database each time.
 func TestFailedInitIsNotRepeated(t *testing.T) {
 	st := healthyState()
 	st.Phase, st.Epochs, st.System = cluster.PhaseBlank, nil, 0
@@ -39,7 +39,8 @@ func TestFailedInitIsNotRepeated(t *testing.T) {
 	}
 }
 
-// TestLongInit: the first data may come from a backup whose restore takes a day. The task has that time, and nothing else ends it.
+// TestLongInit: the first data may come from a backup whose restore takes a day. The task has that time, and nothing
+// else ends it.
 func TestLongInit(t *testing.T) {
 	const takes = 24 * time.Hour
 	st := healthyState()

@@ -10,10 +10,11 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// leaderState is what this node remembers as the raft leader. A new leader starts without it, except for the fields that becomeLeader carries over.
+// leaderState is what this node remembers as the raft leader. A new leader starts without it, except for the fields
+// that becomeLeader carries over.
 type leaderState struct {
 	electionProgress
-	since    time.Duration // when this node became the leader
+	since    time.Duration // when this node became the raft leader
 	electAt  time.Duration // when it last proposed an Elect
 	down     *cluster.PgDown
 	transfer time.Duration // when it last offered leadership to another node
@@ -33,7 +34,8 @@ type leaderState struct {
 	why  string
 }
 
-// electionProgress is what the leader has collected for the open election. The next election begins without any of it.
+// electionProgress is what the raft leader has collected for the open election. The next election begins without any of
+// it.
 type electionProgress struct {
 	reports      []timedReport         // sorted by incarnation
 	enoughAt     time.Duration         // since when they are enough
@@ -65,7 +67,8 @@ func (l *leaderState) recordServing(now time.Duration, again bool) {
 	}
 }
 
-// recordPrimaryDown records that the primary has stepped down. The primary repeats this message, which must not replace an operator's request.
+// recordPrimaryDown records that the primary has stepped down. The primary repeats this message, which must not replace
+// an operator's request.
 func (l *leaderState) recordPrimaryDown(d *cluster.PgDown) {
 	if o := l.down; o == nil || o.Epoch != d.Epoch || !o.Cause.ByOperator() || d.Cause.ByOperator() {
 		l.down = d
@@ -89,7 +92,7 @@ func (l *leaderState) recordReport(now time.Duration, r cluster.Report) {
 // electCommitWait is how long an Elect may take from its proposal to its commit: longer than a write of raft's log.
 const electCommitWait = time.Second
 
-// onReport takes a peer's report for the open election.
+// onReport records a peer's report for the open election.
 func (m *Machine) onReport(p *peer, r cluster.Report) {
 	mb := m.st.Member(p.inc)
 	if m.isRaftLeader() && m.electing() && mb != nil && r.Inc == p.inc && r.Boot == mb.Boot && r.Election == m.st.Election.Index {
@@ -157,7 +160,7 @@ func (m *Machine) leaderView() *cluster.LeaderView {
 		State: m.st, Self: m.opt.Self, PhaseAge: since(m.phaseAt), EpochAge: since(m.epochAt),
 		Backoff: cluster.NextBackoff(m.leader.attempts - 1), Served: m.leader.hasServed, LeaderAge: m.now - m.leader.since,
 	}
-	if m.now < m.leader.takerAt+catchUpTimeout+time.Second { // after that it is ordered again
+	if m.now < m.leader.takerAt+catchUpTimeout+time.Second { // after that the catch-up is requested again
 		v.LastTaker = m.leader.taker
 	}
 	v.FailedDonors, v.Force, v.Undo = m.leader.failedDonors, m.leader.force, m.leader.undo
@@ -165,7 +168,7 @@ func (m *Machine) leaderView() *cluster.LeaderView {
 		v.TransferAge = m.now - m.leader.transfer
 	}
 	if d := m.leader.down; d != nil && d.Cause == cluster.CauseUndo && m.st.WayBack == nil {
-		m.leader.down = nil // the upgrade was finished first, and this order would be refused for ever
+		m.leader.down = nil // the upgrade was finished first, and this request would be refused for ever
 	} else if d != nil && d.Epoch == m.epoch() {
 		v.Down = d
 	}
@@ -194,7 +197,8 @@ func (m *Machine) leaderView() *cluster.LeaderView {
 	return v
 }
 
-// outageMS is for how long nobody has served, as far as the leader can tell when it opens an election. It is only for the history.
+// outageMS is for how long nobody has served, as far as the raft leader can tell when it opens an election. It is only
+// for the history.
 func (m *Machine) outageMS(said *cluster.PgDown) (ms int64) {
 	if !m.leader.hasServed { // this node has not seen the primary serve
 		return cluster.SilentUnknown
@@ -211,9 +215,10 @@ func (m *Machine) outageMS(said *cluster.PgDown) (ms int64) {
 	return ms
 }
 
-// trackReplayProgress notes the last progress of the replays that a new primary waits for (PROTOCOL 5.1.f). Before its promotion it waits for its own
-// replay. Afterwards it waits for standbys that do not stream yet. A standby that is starting cannot say how far it is, so its start counts as
-// progress. The start of a new copy does not, because that may wait for WAL.
+// trackReplayProgress records the last progress of the replays that a new primary waits for (PROTOCOL 5.1.f). Before
+// its promotion it waits for its own replay. Afterwards it waits for standbys that do not stream yet. A standby that is
+// starting cannot say how far it is, so its start counts as progress. The start of a new clone does not, because that
+// may wait for WAL.
 func (m *Machine) trackReplayProgress(peers []cluster.PeerView) {
 	l := &m.leader
 	if l.hasServed {

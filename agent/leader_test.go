@@ -9,7 +9,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestOutageWithoutAMajority: the outage in the history begins when the primary lost its lease, and not when a majority was back.
+// TestOutageWithoutAMajority: the outage in the history begins when the primary lost its lease, and not when a majority
+// was back.
 func TestOutageWithoutAMajority(t *testing.T) {
 	const away = 25 * time.Second
 	l := newPrimary(t)
@@ -52,7 +53,8 @@ func TestOutageOfAHungPostgres(t *testing.T) {
 	}
 }
 
-// TestLongReplay: a new primary has time for as long as a replay advances for which it waits, and 10 s more (PROTOCOL 5.1.f).
+// TestLongReplay: a new primary has time for as long as a replay advances for which it waits, and 10 s more
+// (PROTOCOL 5.1.f).
 func TestLongReplay(t *testing.T) {
 	for name, c := range map[string]struct {
 		phase  cluster.Phase

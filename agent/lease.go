@@ -24,7 +24,8 @@ type watchdogState struct {
 	deadline time.Duration // the last one sent to it; zero: disarmed
 }
 
-// primaryLease is what the voters have granted this node as the primary. It is reset with each epoch and each change of the voters.
+// primaryLease is what the voters have granted this node as the primary. It is reset with each epoch and each change of
+// the voters.
 type primaryLease struct {
 	cluster.Lease
 	renewedAt time.Duration
@@ -45,8 +46,8 @@ func (m *Machine) resetLease(before time.Duration) {
 	m.lease.Reset(m.epoch(), newestConfig(m.st))
 }
 
-// maintainLease renews the lease of a primary, tells the watchdog the deadline, and kills Postgres when the lease is about to end
-// (PROTOCOL 4).
+// maintainLease renews the lease of a primary, tells the watchdog the deadline, and kills Postgres when the lease is
+// about to end (PROTOCOL 4).
 func (m *Machine) maintainLease() {
 	if m.mayServe() && (m.lease.renewedAt == 0 || m.now >= m.lease.renewedAt+m.renewInterval()) {
 		m.renewLease()
@@ -63,14 +64,14 @@ func (m *Machine) maintainLease() {
 	}
 }
 
-// loseLease notes why Postgres is killed: the election that follows should name the cause.
+// loseLease records why Postgres is killed: the election that follows should name the cause.
 func (m *Machine) loseLease(how string) {
 	m.node.leaseLost = cmp.Or(m.node.leaseLost, m.now)
 	m.log(true, "lease lost", "", "no majority of voters renewed it: "+how)
 }
 
-// renewInterval is a fifth of the lease. It is much less until there is a lease, because voters refuse until they have applied the
-// Elect.
+// renewInterval is a fifth of the lease. It is much less until there is a lease, because voters refuse until they have
+// applied the Elect.
 func (m *Machine) renewInterval() time.Duration {
 	every := cluster.RenewEvery(m.st.Lease())
 	switch e := m.lease.Ends(m.st.Voters()); {
@@ -101,8 +102,8 @@ func (m *Machine) renewLease() {
 	}
 }
 
-// leaseEnds is when this node's lease ends. Until the newest voters are confirmed, a lease of the previous ones counts too, because
-// an election needs a majority of both.
+// leaseEnds is when this node's lease ends. Until the newest voters are confirmed, a lease of the previous ones counts
+// too, because an election needs a majority of both.
 func (m *Machine) leaseEnds() time.Duration {
 	e := m.lease.Ends(m.st.Voters())
 	if !m.st.VotersConfirmed() {
@@ -127,8 +128,8 @@ func (m *Machine) confirmVoters() {
 	}})
 }
 
-// armWatchdog tells the watchdog when the lease ends. This happens before a task starts that makes Postgres read-write, and that task waits
-// for the watchdog's answer (PROTOCOL 4.5.c).
+// armWatchdog tells the watchdog when the lease ends. This happens before a task starts that makes Postgres read-write,
+// and that task waits for the watchdog's answer (PROTOCOL 4.5.c).
 func (m *Machine) armWatchdog() { m.setDeadline(m.leaseEnds() - cluster.KillMargin) }
 
 func (m *Machine) setDeadline(at time.Duration) {
@@ -149,8 +150,8 @@ func (m *Machine) onRenew(p *peer, r cluster.Renew) {
 	m.send(p.inc, cluster.Envelope{Grant: &g})
 }
 
-// grantLease decides as a voter (PROTOCOL 4.2). It goes by the promise in memory, so that a fence stops grants before the promise is
-// durable.
+// grantLease decides as a voter (PROTOCOL 4.2). It goes by the promise in memory, so that a fence stops grants before
+// the promise is durable.
 func (m *Machine) grantLease(from cluster.Incarnation, r cluster.Renew) bool {
 	if !m.registered() || r.Config != newestConfig(m.st) || !cluster.MayGrant(m.st, m.opt.Self, from, m.promise.inMemory, r) {
 		return false

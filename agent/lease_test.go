@@ -10,8 +10,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-// TestRestartedVoterAssumesTheLongestLease: a voter granted under a large L and restarts. The log up to its own Register makes
-// L large and then small again. It reports the large one (PROTOCOL 4.2).
+// TestRestartedVoterAssumesTheLongestLease: a voter granted under a large L and restarts. The log up to its own
+// Register makes L large and then small again. It reports the large one (PROTOCOL 4.2).
 func TestRestartedVoterAssumesTheLongestLease(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), func(o *Options) { o.Boot.Number = 2 })
 	l.apply(cluster.Command{SetLease: &cluster.SetLease{LeaseMS: 10000}})
@@ -23,8 +23,8 @@ func TestRestartedVoterAssumesTheLongestLease(t *testing.T) {
 	}
 }
 
-// TestVoterRemembersItsOwnGrants: once a voter is registered, it knows what it has granted. If L becomes longer and nobody has
-// asked for a grant since, nobody has to wait for the longer one.
+// TestVoterRemembersItsOwnGrants: once a voter is registered, it knows what it has granted. If L becomes longer and
+// nobody has asked for a grant since, nobody has to wait for the longer one.
 func TestVoterRemembersItsOwnGrants(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	l.now += 5 * time.Second
@@ -38,7 +38,7 @@ func TestVoterRemembersItsOwnGrants(t *testing.T) {
 	}
 }
 
-// reportAfterFence opens an election and returns the report that b sends to the leader, a.
+// reportAfterFence opens an election and returns the report that b sends to the raft leader, a.
 func (l *harness) reportAfterFence() cluster.Report {
 	l.t.Helper()
 	l.beginElection(cluster.CauseLeaseLapsed)
@@ -50,8 +50,8 @@ func (l *harness) reportAfterFence() cluster.Report {
 	return *got[0].Report
 }
 
-// TestWatchdogIsArmedFirst: the watchdog is told the deadline of the first lease before the task starts that makes Postgres
-// read-write. A watchdog that has restarted is told at once (PROTOCOL 4.5.c).
+// TestWatchdogIsArmedFirst: the watchdog is told the deadline of the first lease before the task starts that makes
+// Postgres read-write. A watchdog that has restarted is told at once (PROTOCOL 4.5.c).
 func TestWatchdogIsArmedFirst(t *testing.T) {
 	l := newPrimary(t)
 	at, task := -1, -1
@@ -75,8 +75,8 @@ func TestWatchdogIsArmedFirst(t *testing.T) {
 	t.Fatal("a new watchdog holds no deadline")
 }
 
-// TestLeaseCountsFromTheRequest: a grant that took long to arrive ends no later than any other: at t0 + L on the clock of the
-// node that asked (PROTOCOL 4.1).
+// TestLeaseCountsFromTheRequest: a grant that took long to arrive ends no later than any other: at t0 + L on the clock
+// of the node that asked (PROTOCOL 4.1).
 func TestLeaseCountsFromTheRequest(t *testing.T) {
 	l := newPrimary(t)
 	l.now += 450 * time.Millisecond
@@ -104,7 +104,7 @@ func TestLeaseCountsFromTheRequest(t *testing.T) {
 	}
 }
 
-// TestEndOfTheLeaseIsNoTrouble: who reads the status of a primary that was killed for want of a majority need not look for a fault in
+// TestEndOfTheLeaseIsNoTrouble: the status of a primary that was killed for lack of a majority reports no fault in
 // Postgres.
 func TestEndOfTheLeaseIsNoTrouble(t *testing.T) {
 	const killed = "postgres ended (killed by signal 9)"
@@ -132,8 +132,8 @@ func TestEndOfTheLeaseIsNoTrouble(t *testing.T) {
 	}
 }
 
-// TestPauseSuspendsNothing: while failover is paused, a primary without a lease is still killed, a new primary still waits for
-// the quorum's flush, and an operator's election still fences (PROTOCOL 4.8).
+// TestPauseSuspendsNothing: while failover is paused, a primary without a lease is still killed, a new primary still
+// waits for the quorum's flush, and an operator's election still fences (PROTOCOL 4.8).
 func TestPauseSuspendsNothing(t *testing.T) {
 	l := newPrimary(t)
 	l.apply(cluster.Command{Pause: &cluster.Pause{Paused: true}})
@@ -166,8 +166,8 @@ func TestPauseSuspendsNothing(t *testing.T) {
 	}
 }
 
-// TestNoWatchdogNoLease: without a watchdog nobody would kill Postgres if PID 1 hung. So the node asks for no lease, and lets
-// the one that it has end (PROTOCOL 4.5.c).
+// TestNoWatchdogNoLease: without a watchdog nobody would kill Postgres if PID 1 hung. So the node asks for no lease,
+// and lets the one that it has end (PROTOCOL 4.5.c).
 func TestNoWatchdogNoLease(t *testing.T) {
 	asks := func(l *harness) bool {
 		return l.sent(2, func(e cluster.Envelope) bool { return e.Renew != nil }) != nil
@@ -195,8 +195,8 @@ func TestNoWatchdogNoLease(t *testing.T) {
 	}
 }
 
-// TestLeaseOfTheVotersBefore: the lease that the previous voters granted counts until the newest voters are confirmed. After
-// that, a primary without a lease from the newest ones is killed at once (PROTOCOL 4.6.a).
+// TestLeaseOfTheVotersBefore: the lease that the previous voters granted counts until the newest voters are confirmed.
+// After that, a primary without a lease from the newest ones is killed at once (PROTOCOL 4.6.a).
 func TestLeaseOfTheVotersBefore(t *testing.T) {
 	l := newPrimary(t)
 	ends := l.m.watchdog.deadline
@@ -214,8 +214,8 @@ func TestLeaseOfTheVotersBefore(t *testing.T) {
 	}
 }
 
-// TestServiceEndsWithTheLease: a gateway leads nobody to a primary that was frozen until its lease had ended, nor to one for whose
-// successor an election is open.
+// TestServiceEndsWithTheLease: a gateway leads nobody to a primary that was frozen until its lease had ended, nor to
+// one for whose successor an election is open.
 func TestServiceEndsWithTheLease(t *testing.T) {
 	l := newPrimary(t)
 	if got := l.m.Service(); got != (view.Service{Cluster: "test", Epoch: 2, Writes: true, Port: 5432}) {

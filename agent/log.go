@@ -37,7 +37,7 @@ func (m *Machine) logInfo(sentences ...string) {
 func (m *Machine) logStatusChanges() {
 	waits := m.decision.Why
 	if m.isRaftLeader() && m.electing() {
-		waits = m.leader.why // the leader knows what the election waits for
+		waits = m.leader.why // the raft leader knows what the election waits for
 	}
 	if m.tasks.foreground != nil || !m.registered() {
 		waits = "" // the node is at work, or has only just started
@@ -51,7 +51,8 @@ func (m *Machine) logStatusChanges() {
 	})...)
 }
 
-// logEvents logs the effects of a raft entry. A rejection is no warning: slow proposals are repeated, and the duplicate is rejected.
+// logEvents logs the effects of a raft entry. A rejection is no warning: slow proposals are repeated, and the duplicate
+// is rejected.
 func (m *Machine) logEvents(events []cluster.Event) {
 	for _, e := range events {
 		if e.Kind != "register" || e.Detail != "known boot" {

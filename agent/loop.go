@@ -26,9 +26,9 @@ type Shell interface {
 	Answer(r cluster.Response)
 	// Recover makes a state durable with which the next start begins a new cluster, answers, and ends PID 1.
 	Recover(s *cluster.State, r cluster.Response)
-	// Calm is told when the machine comes to rest, and when it is not at rest any more.
+	// Calm is called when the machine becomes idle or busy.
 	Calm(yes bool)
-	// Service is told when what this node does for clients changes.
+	// Service is called when what this node does for clients changes.
 	Service(now view.Service)
 	// Fatal is called when PID 1 must end at once (PROTOCOL 4.9).
 	Fatal(err error)
@@ -41,7 +41,7 @@ type LoopOptions struct {
 	Clock   func() time.Duration // CLOCK_BOOTTIME
 	Beat    <-chan struct{}      // a value each Beat
 	Log     *slog.Logger
-	Decided func(cluster.RuleID) // told of each new decision; nil: nobody counts
+	Decided func(cluster.RuleID) // called for each new decision; may be nil
 }
 
 // A machine is stepped at least at each Beat, and unless it is calm also when nothing has happened for a BusyTick.
@@ -79,8 +79,8 @@ func (l *Loop) Post(e Event) {
 	}
 }
 
-// Ask runs f on the loop's goroutine, between two steps. f must only read. What it reads is as of now, even if this process was
-// frozen until now.
+// Ask runs f on the loop's goroutine, between two steps. f must only read. What it reads is as of now, even if this
+// process was frozen until now.
 func (l *Loop) Ask(ctx context.Context, f func(*Machine)) error {
 	ran := make(chan struct{})
 	select {
@@ -98,7 +98,7 @@ func (l *Loop) Ask(ctx context.Context, f func(*Machine)) error {
 	}
 }
 
-var errEnded = errors.New("the agent has ended")
+var errEnded = errors.New("the agent has stopped")
 
 // Run steps the machine until it exits on purpose, and returns the exit code.
 func (l *Loop) Run(ctx context.Context) int {

@@ -26,8 +26,8 @@ func (*failingDiskShell) SavePromise(cluster.Epoch) error { return errDisk }
 
 func (s *failingDiskShell) Fatal(err error) { s.fatal = append(s.fatal, err) }
 
-// TestPromiseThatCannotBeWritten: a promise that cannot be written ends PID 1. It is neither tried again nor taken for durable
-// (PROTOCOL 4.9).
+// TestPromiseThatCannotBeWritten: a promise that cannot be written ends PID 1. It is neither tried again nor taken for
+// durable (PROTOCOL 4.9).
 func TestPromiseThatCannotBeWritten(t *testing.T) {
 	sh := &failingDiskShell{}
 	l := NewLoop(LoopOptions{Machine: Options{Self: 1}, Shell: sh, Clock: func() time.Duration { return time.Second }})
@@ -51,8 +51,8 @@ func (idleShell) Service(view.Service) {}
 
 func (idleShell) Deadline(time.Duration) {}
 
-// TestAskedOfNow: a node was frozen and is asked at once. It looks at its clock first, so it does not answer with an old state
-// as if it were the present one.
+// TestAskedOfNow: a node was frozen and is asked at once. It reads its clock first, so it does not answer with an old
+// state as if it were the present one.
 func TestAskedOfNow(t *testing.T) {
 	thawed := false
 	l := NewLoop(LoopOptions{Machine: Options{Self: 1}, Shell: idleShell{}, Clock: func() time.Duration {
@@ -77,8 +77,8 @@ type instantShell struct{ idleShell }
 
 func (instantShell) Work(context.Context, Task, func(string)) (Result, error) { return Result{}, nil }
 
-// TestEndedTasksAreForgotten: a node starts a task each second as long as it lives, so nothing may remain of a task that has
-// ended.
+// TestEndedTasksAreForgotten: a node starts a task each second as long as it lives, so nothing may remain of a task
+// that has ended.
 func TestEndedTasksAreForgotten(t *testing.T) {
 	l := NewLoop(LoopOptions{Machine: Options{Self: 1}, Shell: instantShell{}, Clock: func() time.Duration { return time.Second }})
 	for id := range uint64(20) {
@@ -132,7 +132,8 @@ func (recordingShell) Work(ctx context.Context, _ Task, _ func(string)) (Result,
 	return Result{}, ctx.Err()
 }
 
-// TestLoopAtRest: a loop at rest has no timer of its own, and steps at each beat that it is given. It says when the rest ends.
+// TestLoopAtRest: an idle loop has no timer of its own, and steps at each beat that it is given. It reports when it
+// becomes busy.
 func TestLoopAtRest(t *testing.T) {
 	lab := newPrimary(t)
 	var now atomic.Int64

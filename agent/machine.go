@@ -200,7 +200,7 @@ func (m *Machine) advance() {
 	m.reconcileNode()
 	m.backupStep()
 	m.decideReadOnly()
-	m.sendReport() // before the leader decides, because its own may be the last one that it needs
+	m.sendReport() // before the raft leader decides, because its own may be the last one that it needs
 	m.decideLeader()
 	m.sendStatus()
 	m.logStatusChanges()
@@ -248,7 +248,7 @@ func (m *Machine) newPhase() {
 		m.emit(Cancel{ID: m.tasks.foreground.ID})
 	}
 	m.leader.electionProgress = electionProgress{}
-	if m.node.upgraded != nil { // what counts now is decided by the next look at the disk
+	if m.node.upgraded != nil { // what counts now is decided by the next inspection of the data directory
 		m.node.requireInspection()
 	}
 	m.node.electionState = electionState{}
@@ -306,7 +306,8 @@ func (m *Machine) propose(what string, c cluster.Command) {
 	}
 }
 
-// due rate-limits a repeated action: it reports whether the interval has passed, and if so starts the next one. A new phase resets all intervals.
+// due rate-limits a repeated action: it reports whether the interval has passed, and if so starts the next one. A new
+// phase resets all intervals.
 func (m *Machine) due(what string, every time.Duration) bool {
 	if at, ok := m.lastDone[what]; ok && m.now < at+every {
 		return false

@@ -78,13 +78,13 @@ func (m *Machine) onMaintenanceDone(t *runningTask, e Done) {
 	r, n := &e.Result, &m.node
 	if r.NoLocks && t.Primary {
 		r.Full, r.Holder = "nobody can log in: Postgres is out of shared memory", "mostly one session holds too many locks, and the log of Postgres has its statement. "+
-			"End that application, or type `pgquorum failover`"
+			"Stop that application, or run `pgquorum failover`"
 	}
 	if r.Hoard != "" && n.retentionReason == "" {
-		m.log(true, "wal is kept", "", r.Hoard)
+		m.log(true, "wal is retained", "", r.Hoard)
 	}
 	if r.Full != "" && n.connExhaustion == "" {
-		m.log(true, "no new client gets in", "", r.Full+"; "+r.Holder)
+		m.log(true, "connection slots are exhausted", "", r.Full+"; "+r.Holder)
 	}
 	if r.Barred != "" && r.Barred != n.replicationBlocker {
 		m.log(true, "this node is not fit to be the primary", "", r.Barred)

@@ -35,7 +35,8 @@ func (m *Machine) registerBoot() {
 	}
 }
 
-// askToJoin asks to be added to the cluster. A node that is not a member does so, even if it has no state yet (PROTOCOL 9.5).
+// askToJoin asks to be added to the cluster. A node that is not a member does so, even if it has no state yet
+// (PROTOCOL 9.5).
 func (m *Machine) askToJoin() {
 	if !m.due("join", statusInterval) {
 		return
@@ -63,7 +64,7 @@ func (m *Machine) handleMemberChange(from cluster.Incarnation, r cluster.Request
 	case !n.Valid():
 		why = fmt.Sprintf("%q is no name of a node: it %s", n, cluster.NameText)
 	case m.st.Level < cluster.LevelNames:
-		why = "some nodes run an older version, which does not know this order: update them first"
+		why = "some nodes run an older version, which does not support this command: update them first"
 	case r.Op == cluster.OpAdd && mb != nil && !m.st.Dismissed(n):
 		why = string(n) + " is a member already; to replace it, start a container with its name and an empty volume"
 	case r.Op == cluster.OpAdd && len(m.namesWith(n)) > cluster.MostNodes:
@@ -82,7 +83,8 @@ func (m *Machine) handleMemberChange(from cluster.Incarnation, r cluster.Request
 	m.membership.requests = append(m.membership.requests, &pendingRequest{Request: r, from: from, began: m.now})
 }
 
-// membershipStep proposes pending member changes, and answers when they are done. Like pauseStep, it proposes once per raft leader.
+// membershipStep proposes pending member changes, and answers when they are done. Like pauseStep, it proposes once per
+// raft leader.
 func (m *Machine) membershipStep() {
 	m.membership.requests = slices.DeleteFunc(m.membership.requests, func(o *pendingRequest) bool {
 		want := cluster.NameOrder{Name: o.Target, Out: o.Op == cluster.OpRemove}
@@ -103,7 +105,7 @@ func (m *Machine) membershipStep() {
 		case known && m.now > o.began+removeTimeout:
 			msg = fmt.Sprintf("%s is not removed yet, and will be: %s", o.Target, cmp.Or(stays(), "see pgquorum status"))
 		case !known && m.now > o.began+requestTimeout:
-			msg = cmp.Or(stays(), "no majority of the nodes has confirmed it; it may still come to be: see pgquorum status")
+			msg = cmp.Or(stays(), "no majority of the nodes has confirmed it; it may still take effect: see pgquorum status")
 		case !known && m.raftLeader != 0 && o.term != m.term:
 			o.term = m.term
 			m.emit(Propose{Command: cluster.Command{OrderName: &want}})

@@ -12,7 +12,8 @@ import (
 
 func isMemberChange(c cluster.Command) bool { return c.OrderName != nil }
 
-// TestNamesRefused: an operator hears at once why a node cannot be added or removed, and what to do first (PROTOCOL 9.13).
+// TestNamesRefused: an operator hears at once why a node cannot be added or removed, and what to do first
+// (PROTOCOL 9.13).
 func TestNamesRefused(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -54,7 +55,7 @@ func TestNamesRefused(t *testing.T) {
 	}
 }
 
-// TestRemoveAnswersAtTheEnd: the order is proposed once to each leader, and answered when the node has left.
+// TestRemoveAnswersAtTheEnd: the request is proposed once to each leader, and answered when the node has left.
 func TestRemoveAnswersAtTheEnd(t *testing.T) {
 	l := newStreamingNode(t, 2, nil)
 	if got := l.request(cluster.OpRemove, "c"); got != "" {
@@ -121,8 +122,8 @@ func TestRemoveThatWaits(t *testing.T) {
 	}
 }
 
-// TestRemovedNodeStops: a node that was removed hears of it from the others, whatever its own state says. It stops Postgres, and says how
-// it comes back.
+// TestRemovedNodeStops: a node that was removed hears of it from the others, whatever its own state says. It stops
+// Postgres, and reports how it comes back.
 func TestRemovedNodeStops(t *testing.T) {
 	l := newStreamingNode(t, 3, nil)
 	l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})

@@ -8,12 +8,13 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// pauseStep proposes pending pause and resume requests, and answers them once they are in the replicated state. It proposes once per raft leader: a duplicate could arrive after the next request, and undo it.
+// pauseStep proposes pending pause and resume requests, and answers them once they are in the replicated state. It
+// proposes once per raft leader: a duplicate could arrive after the next request, and undo it.
 func (m *Machine) pauseStep() {
 	m.requests.pauses = slices.DeleteFunc(m.requests.pauses, func(o *pendingRequest) bool {
 		pause := o.Op == cluster.OpPause
 		switch {
-		case m.st.Paused == pause && m.raftLeader != 0: // a node that is cut off may not know the last order
+		case m.st.Paused == pause && m.raftLeader != 0: // a node that is partitioned may not know the last request
 			msg := "automatic failover is on"
 			if pause {
 				msg = "automatic failover is off until pgquorum resume"
@@ -21,7 +22,7 @@ func (m *Machine) pauseStep() {
 			m.answer(o.from, cluster.Response{ID: o.ID, OK: true, Msg: msg})
 			return true
 		case m.now > o.began+requestTimeout:
-			m.answer(o.from, cluster.Response{ID: o.ID, Msg: "no majority of the nodes has confirmed it; it may still come to be: see pgquorum status"})
+			m.answer(o.from, cluster.Response{ID: o.ID, Msg: "no majority of the nodes has confirmed it; it may still take effect: see pgquorum status"})
 			return true
 		case m.raftLeader != 0 && o.term != m.term:
 			o.term = m.term

@@ -13,8 +13,8 @@ func isPause(c cluster.Command) bool { return c.Pause != nil }
 
 func isBeginElection(c cluster.Command) bool { return c.BeginElection != nil }
 
-// TestPauseAndResume: any node takes the order, and answers when the log has it. It proposes the order once to each leader,
-// because a late copy would undo the next order.
+// TestPauseAndResume: any node takes the request, and answers when the log has it. It proposes the request once to each
+// leader, because a late copy would undo the next request.
 func TestPauseAndResume(t *testing.T) {
 	l := newHarness(t, 3, healthyState(), nil)
 	for _, on := range []bool{true, false} {
@@ -73,8 +73,8 @@ func newPausedNode(t *testing.T, self, leader cluster.Incarnation) *harness {
 	return l
 }
 
-// TestSwitchoverWithoutPrimary: in a paused cluster that has lost its primary, an operator can have the next one elected from
-// any node (PROTOCOL 5.1.d).
+// TestSwitchoverWithoutPrimary: in a paused cluster that has lost its primary, an operator can have the next one
+// elected from any node (PROTOCOL 5.1.d).
 func TestSwitchoverWithoutPrimary(t *testing.T) {
 	l := newPausedNode(t, 2, 2)
 	l.step(Requested{Request: cluster.Request{ID: 7, Op: "switchover", Target: "x"}})
@@ -90,7 +90,7 @@ func TestSwitchoverWithoutPrimary(t *testing.T) {
 	if a := l.answers(); a[len(a)-1].ID != 10 || a[len(a)-1].OK {
 		t.Errorf("a second order takes the place of the first, which nobody answers: %+v", a)
 	}
-	// The old primary says that it has given up. That must not replace the order of the operator.
+	// The old primary reports that it has stepped down. That must not replace the operator's request.
 	l.receive(1, cluster.Envelope{PgDown: &cluster.PgDown{Epoch: 2, Cause: cluster.CausePgDown, Why: "postgres is down"}})
 	l.all = nil
 	l.now += time.Second
@@ -110,8 +110,8 @@ func TestSwitchoverWithoutPrimary(t *testing.T) {
 	}
 }
 
-// TestPausedPrimaryStartsAgain: while failover is paused nobody else takes over, so a primary whose Postgres has crashed starts
-// it again (PROTOCOL 5.1.b).
+// TestPausedPrimaryStartsAgain: while failover is paused nobody else takes over, so a primary whose Postgres has
+// crashed starts it again (PROTOCOL 5.1.b).
 func TestPausedPrimaryStartsAgain(t *testing.T) {
 	l := newPrimary(t)
 	l.observeSenders(2, 3)
@@ -140,7 +140,8 @@ func TestResumeWhileCutOff(t *testing.T) {
 	}
 }
 
-// TestPausedPrimaryStopsInPlace: while failover is paused, only `pgquorum switchover` changes the primary (PROTOCOL 10.2).
+// TestPausedPrimaryStopsInPlace: while failover is paused, only `pgquorum switchover` changes the primary
+// (PROTOCOL 10.2).
 func TestPausedPrimaryStopsInPlace(t *testing.T) {
 	l := newPrimary(t)
 	l.observeSenders(2, 3)

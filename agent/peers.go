@@ -164,8 +164,8 @@ func (m *Machine) onReceived(e Received) {
 		return // it comes from another boot than the link
 	}
 	if !p.in && p.boot == e.Boot {
-		// It comes on a link that the peer dialled. After a silence, the end of the old link may be reported after the beginning of
-		// the new one. Without this line the peer would count as unlinked for ever.
+		// It comes on a link that the peer dialled. After a silence, the end of the old link may be reported after the
+		// beginning of the new one. Without this line the peer would count as unlinked for ever.
 		p.in = true
 		if p.linked() {
 			p.changedAt = m.now

@@ -11,7 +11,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// unresponsiveAfter is how long Postgres, or its disk, may not respond before the status says so.
+// unresponsiveAfter is how long Postgres, or its disk, may not respond before the status reports that.
 const unresponsiveAfter = 2 * time.Second
 
 // postgresHistory is what this node remembers across runs of Postgres.
@@ -96,12 +96,14 @@ func (m *Machine) resetRunState() {
 	m.image.next = 0
 }
 
-// slowStart reports whether the primary's Postgres has been starting for so long that another node should take over, if one can (PROTOCOL 5.1.b).
+// slowStart reports whether the primary's Postgres has been starting for so long that another node should take over, if
+// one can (PROTOCOL 5.1.b).
 func (m *Machine) slowStart() bool {
 	return m.tasks.inForeground(TaskPrimary) && m.now > m.tasks.foreground.began+cluster.StuckDeadline
 }
 
-// unresponsiveReason returns why a running Postgres is unresponsive, if the cause is on this node (PROTOCOL 5.1.e), or "".
+// unresponsiveReason returns why a running Postgres is unresponsive, if the cause is on this node (PROTOCOL 5.1.e), or
+// "".
 func (f *Facts) unresponsiveReason() string {
 	seconds := func(d time.Duration) string { return fmt.Sprintf(" for %d s", int(d.Seconds())) }
 	switch {

@@ -13,7 +13,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestEndIsTheTrouble: a standby names the reason why its Postgres ended, whatever fails after that, until it streams again.
+// TestEndIsTheTrouble: a standby names the reason why its Postgres ended, whatever fails after that, until it streams
+// again.
 func TestEndIsTheTrouble(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x2000}})
@@ -47,7 +48,8 @@ func TestEndIsTheTrouble(t *testing.T) {
 	}
 }
 
-// TestTimelineStays: a standby that has lost its primary does not seem to go back to the timeline of its last checkpoint.
+// TestTimelineStays: a standby that has lost its primary does not seem to go back to the timeline of its last
+// checkpoint.
 func TestTimelineStays(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	l.m.pg.Running = true
@@ -68,11 +70,12 @@ func TestAbsent(t *testing.T) {
 	}
 }
 
-// TestStuck: a primary that runs and is of no use says why, to the others for their election and once in the log (PROTOCOL 5.1.e).
+// TestStuck: a primary that runs and is unresponsive reports why, to the others for their election and once in the log
+// (PROTOCOL 5.1.e).
 func TestStuck(t *testing.T) {
 	const long = 12 * time.Second
 	for why, f := range map[string]Facts{
-		"nobody new has been let in for 12 s":             {Shut: long},
+		"nobody new has been let in for 12 s":    {Shut: long},
 		"the disk has not answered for 12 s":              {Hung: long},
 		"postgres runs and has answered nothing for 12 s": {Mute: long, Shut: long},
 	} {

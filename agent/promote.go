@@ -26,7 +26,8 @@ func (m *Machine) promote() {
 	n.promoteTried = true
 	e := m.st.Epoch()
 	m.armWatchdog()
-	m.runTask(Task{ // Postgres replays all its WAL first. The leader ends a promotion that does not advance (PROTOCOL 5.1.f).
+	// Postgres replays all its WAL first. The raft leader ends a promotion that does not advance (PROTOCOL 5.1.f).
+	m.runTask(Task{
 		Kind: TaskPromote, Limit: copyTimeout, Timeline: e.Timeline, Parent: e.Elected.Timeline, Lineage: m.st.Lineage(),
 		Elected: e.Elected, Settings: m.settings(), Members: m.slotTargets(), LetGo: m.releaseBallast(),
 	})
@@ -41,7 +42,8 @@ func (m *Machine) startPrimary() {
 	m.runTask(Task{Kind: TaskPrimary, Limit: time.Hour, Timeline: e.Timeline, Settings: m.settings(), Members: m.slotTargets(), LetGo: m.releaseBallast()})
 }
 
-// onElectionProposed closes the gate while the entry that elects this node is being committed (PROTOCOL 14.1, step 6). If the entry is rejected, the sessions on this standby were terminated needlessly.
+// onElectionProposed closes the gate while the entry that elects this node is being committed (PROTOCOL 14.1, step 6).
+// If the entry is rejected, the sessions on this standby were terminated needlessly.
 func (m *Machine) onElectionProposed(p cluster.Proposed) {
 	e := p.Elect
 	if !m.electing() || e.Election != m.st.Election.Index || !m.pg.Running || m.mayWrite() || m.fencedEpoch() < m.st.Election.Epoch {
@@ -53,8 +55,8 @@ func (m *Machine) onElectionProposed(p cluster.Proposed) {
 	}
 }
 
-// addStubs makes a task add stubs, so that whoever promotes Postgres, it can only take the epoch's timeline. This happens before any
-// other node follows it (PROTOCOL 5.6.b).
+// addStubs makes a task add stubs, so that whoever promotes Postgres, it can only take the epoch's timeline. This
+// happens before any other node follows it (PROTOCOL 5.6.b).
 func (m *Machine) addStubs(t *Task) {
 	if e := m.st.Epoch(); e.Elected.Timeline != 0 {
 		t.Timeline, t.Parent = e.Timeline, e.Elected.Timeline

@@ -38,7 +38,7 @@ func (m *Machine) decideReadOnly() {
 	w := &m.readOnly
 	if !m.isPrimary() || !m.node.serving {
 		if *w != (readOnlyState{}) {
-			m.cancelBackground(TaskWrites) // it told a Postgres that has ended
+			m.cancelBackground(TaskWrites) // it was for a Postgres that has ended
 			*w = readOnlyState{}
 		}
 		return
@@ -54,7 +54,7 @@ func (m *Machine) decideReadOnly() {
 	case w.betterNodeSince == 0:
 		w.betterNodeSince = m.now
 	}
-	heard := w.betterNodeSince != 0 && m.now > w.betterNodeSince+cluster.StatusFresh // the others may be on the same disk, and not have told yet
+	heard := w.betterNodeSince != 0 && m.now > w.betterNodeSince+cluster.StatusFresh // the others may be on the same disk, and not have reported yet
 	if heard && m.tasks.foreground == nil && !m.stop.begun && m.switchover.phase == switchoverNone && m.dueSince(&m.space.switchedOverAt, spaceSwitchoverInterval) {
 		m.logDecision(true, "writes", d.Rule, o.Why)
 		m.beginSwitchover(o.HandTo, "its disk was nearly full")
@@ -63,7 +63,7 @@ func (m *Machine) decideReadOnly() {
 	case o.Refuse && w.why == "":
 		m.logDecision(true, "new writes are refused", d.Rule, o.Why)
 	case !o.Refuse && w.why != "":
-		m.logInfo("new writes are taken again")
+		m.logInfo("new writes are accepted again")
 	}
 	if o.Lonely && !w.lacksStandbys {
 		w.stuck = m.now - m.pg.Stuck

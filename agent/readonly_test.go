@@ -11,7 +11,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// finishReadOnlyTask ends the task that tells Postgres about new writes, and says what that was.
+// finishReadOnlyTask ends the task that tells Postgres about new writes, and reports what that was.
 func (l *harness) finishReadOnlyTask() *Task {
 	l.t.Helper()
 	l.all = nil
@@ -24,7 +24,8 @@ func (l *harness) finishReadOnlyTask() *Task {
 	return t
 }
 
-// TestRefuseWrites: a primary whose disk is nearly full takes no new writes until there is clearly more room. It says so (PROTOCOL 12.11).
+// TestRefuseWrites: a primary whose disk is nearly full takes no new writes until there is clearly more free space. It
+// reports that (PROTOCOL 12.11).
 func TestRefuseWrites(t *testing.T) {
 	l := newPrimary(t)
 	l.observeSenders(2, 3)
@@ -33,7 +34,7 @@ func TestRefuseWrites(t *testing.T) {
 	}
 	for _, c := range []struct {
 		free   uint64
-		told   bool // anew
+		told   bool // again
 		refuse bool
 		end    cluster.Sessions
 	}{
@@ -58,7 +59,8 @@ func TestRefuseWrites(t *testing.T) {
 	}
 }
 
-// TestFillingFast: long transactions end at once if the rest of a disk would be gone in a moment, and only then (PROTOCOL 12.11.d).
+// TestFillingFast: long transactions end at once if the rest of a disk would be gone in a moment, and only then
+// (PROTOCOL 12.11.d).
 func TestFillingFast(t *testing.T) {
 	for _, c := range []struct {
 		before, free uint64
@@ -76,7 +78,8 @@ func TestFillingFast(t *testing.T) {
 	}
 }
 
-// TestHandOverForRoom: a primary with little room hands over to a standby with clearly more, and tries that once in a while (PROTOCOL 12.11.b).
+// TestHandOverForRoom: a primary with little free space switches over to a standby with clearly more, and tries that
+// once in a while (PROTOCOL 12.11.b).
 func TestHandOverForRoom(t *testing.T) {
 	l := newPrimary(t)
 	l.observeSenders(2, 3)
@@ -108,8 +111,9 @@ func TestHandOverForRoom(t *testing.T) {
 	}
 }
 
-// TestCommitLimit: sessions that have waited for standbys for PGQUORUM_COMMIT_TIMEOUT are ended, and new writes refused until enough
-// standbys stream. That nobody waits any more is no progress, so that another node may still take over (PROTOCOL 3.6).
+// TestCommitLimit: sessions that have waited for standbys for PGQUORUM_COMMIT_TIMEOUT are ended, and new writes refused
+// until enough standbys stream. That nobody waits any more is no progress, so that another node may still take over
+// (PROTOCOL 3.6).
 func TestCommitLimit(t *testing.T) {
 	l := newPrimary(t)
 	l.m.opt.CommitLimit = 5 * time.Second

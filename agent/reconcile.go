@@ -131,13 +131,13 @@ func (m *Machine) applyNodeAction(a cluster.NodeAct) {
 		m.runTask(Task{Kind: TaskAdmit, Limit: 5 * time.Second, Settings: m.settings()})
 	case cluster.ActSettle:
 		x := m.settings()
-		m.logInfo("the list of standbys that confirm commits changes, so they connect anew: the lines of Postgres about terminated connections are normal")
+		m.logInfo("the list of standbys that confirm commits changes, so they reconnect: the lines of Postgres about terminated connections are normal")
 		m.runTask(Task{
 			Kind: TaskSettle, Limit: time.Hour, Settings: x, FromZero: m.st.D.K == 0,
 			FromAsync: !x.Async && m.st.Async(), // true as well when a change to async is taken back
 		})
 	case cluster.ActGiveUp:
-		if n.down == nil { // a hand-over may have left a reason that names its target
+		if n.down == nil { // a switchover may have left a reason that names its target
 			n.down = &cluster.PgDown{Epoch: m.epoch(), Why: m.stepDownReason(), Cause: cluster.CausePgDown}
 		}
 		m.advancePrimaryChange()
@@ -175,7 +175,8 @@ func (m *Machine) repeatProposals() {
 	m.reportPrimaryDown()
 }
 
-// promotionCanSpareSelf reports whether the promotion in progress can do without this node: enough other standbys are linked to acknowledge commits.
+// promotionCanSpareSelf reports whether the promotion in progress can do without this node: enough other standbys are
+// linked to acknowledge commits.
 func (m *Machine) promotionCanSpareSelf() bool {
 	if m.electing() || m.isPrimary() || m.st.Primary() == 0 || m.now > m.epochAt+maxStartDelay {
 		return false

@@ -26,12 +26,13 @@ func (m *Machine) recoverStep() {
 	}
 }
 
-// handleRecover starts a new cluster with this node alone (PROTOCOL 9.10). Without the old cluster's id it only reports what would be lost.
+// handleRecover starts a new cluster with this node alone (PROTOCOL 9.10). Without the old cluster's id it only reports
+// what would be lost.
 func (m *Machine) handleRecover(from cluster.Incarnation, r cluster.Request, me *cluster.Status) {
 	why := m.whyNotRecover(me)
 	switch {
 	case from != m.opt.Self:
-		m.refuse(from, r, "give this order on the node that is to go on")
+		m.refuse(from, r, "run this command on the node that is to continue alone")
 	case why != "":
 		m.refuse(from, r, why)
 	case r.Old == "":
@@ -75,7 +76,7 @@ func (m *Machine) whyNotRecover(self *cluster.Status) string {
 		case !m.present(p) || !p.status.Known:
 			return string(mb.Name) + " is there too, and does not say which commits it has"
 		case p.status.Position.Compare(self.Position) > 0:
-			return string(mb.Name) + " is there too, and has newer commits: give the order there"
+			return string(mb.Name) + " is there too, and has newer commits: run the command there"
 		}
 	}
 	return ""

@@ -10,7 +10,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestRecoverRefuses: a node goes on alone only if nobody whom it reaches has more, or does not say what it has (PROTOCOL 9.10).
+// TestRecoverRefuses: a node goes on alone only if nobody whom it reaches has more, or does not say what it has
+// (PROTOCOL 9.10).
 func TestRecoverRefuses(t *testing.T) {
 	mine := cluster.Position{Timeline: 2, LSN: 0x3000}
 	for _, c := range []struct {
@@ -48,7 +49,8 @@ func TestRecoverRefuses(t *testing.T) {
 	}
 }
 
-// TestRecoverBesideAReadReplica: that one cannot go on alone, so nobody is sent there. But the operator hears of its commits (PROTOCOL 9.10).
+// TestRecoverBesideAReadReplica: that one cannot go on alone, so nobody is sent there. But the operator hears of its
+// commits (PROTOCOL 9.10).
 func TestRecoverBesideAReadReplica(t *testing.T) {
 	st := healthyState()
 	st.Members = append(st.Members, cluster.Member{Inc: 4, Name: "d", Learner: true, Boot: bootOf(4), Program: program})
@@ -66,8 +68,8 @@ func TestRecoverBesideAReadReplica(t *testing.T) {
 	}
 }
 
-// TestRecoverBesideAnotherCluster: a node with a volume from elsewhere, or an old one, does not go on alone while the others answer. Once they
-// are gone, it may (PROTOCOL 9.10).
+// TestRecoverBesideAnotherCluster: a node with a volume from elsewhere, or an old one, does not go on alone while the
+// others answer. Once they are gone, it may (PROTOCOL 9.10).
 func TestRecoverBesideAnotherCluster(t *testing.T) {
 	for m, want := range map[cluster.Mismatch]string{
 		cluster.OtherCluster: "this volume is from another cluster than those of a and c. Give b its own volume back, or an empty one; nothing was done",
@@ -96,7 +98,7 @@ func TestRecoverBesideAnotherCluster(t *testing.T) {
 	}
 }
 
-// TestRecoverTwice: the second of two orders is answered too.
+// TestRecoverTwice: the second of two requests is answered too.
 func TestRecoverTwice(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	for id := range uint64(2) {
@@ -109,7 +111,7 @@ func TestRecoverTwice(t *testing.T) {
 	}
 }
 
-// TestRecoverElsewhere: an order from another node ends nobody's cluster.
+// TestRecoverElsewhere: a request from another node ends nobody's cluster.
 func TestRecoverElsewhere(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	l.step(RaftChanged{Term: 2})

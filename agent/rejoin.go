@@ -75,7 +75,8 @@ func (m *Machine) rejoin(a cluster.NodeAct) {
 	m.runTask(t)
 }
 
-// rewindSource is the primary, if this node can be rewound to it. For that it must have made a checkpoint on its timeline (8.3.c).
+// rewindSource is the primary, if this node can be rewound to it. For that it must have made a checkpoint on its
+// timeline (8.3.c).
 func (m *Machine) rewindSource() *peer {
 	if m.st.Phase != cluster.PhasePromoted || m.isPrimary() {
 		return nil
@@ -88,8 +89,8 @@ func (m *Machine) rewindSource() *peer {
 	return p
 }
 
-// cloneSource is the node to clone. A standby that follows the primary closely is better than the primary itself, which has to
-// serve clients. If the last clone has failed, it is the primary (PROTOCOL 8.5, 1.11).
+// cloneSource is the node to clone. A standby that follows the primary closely is better than the primary itself, which
+// has to serve clients. If the last clone has failed, it is the primary (PROTOCOL 8.5, 1.11).
 func (m *Machine) cloneSource() *peer {
 	primary := m.peers.get(m.st.Primary())
 	if m.st.Phase != cluster.PhasePromoted || m.isPrimary() || primary == nil || primary.status == nil {
@@ -113,8 +114,8 @@ func (m *Machine) cloneSource() *peer {
 	return m.rewindSource()
 }
 
-// newFloor is the floor for the copy that replaces the present data: this incarnation may have acknowledged all WAL that it has
-// on the current lineage (PROTOCOL 8.4).
+// newFloor is the floor for the copy that replaces the present data: this incarnation may have acknowledged all WAL
+// that it has on the current lineage (PROTOCOL 8.4).
 func (m *Machine) newFloor() cluster.Position {
 	n := &m.node
 	switch {
@@ -138,8 +139,8 @@ func (m *Machine) raisedFloor(end cluster.Position) cluster.Position {
 	return end
 }
 
-// endBeforeForeignTimeline is where the WAL of this node leaves the cluster's timelines for a foreign one. It may have acknowledged what comes
-// before. Without a history, all of its WAL counts.
+// endBeforeForeignTimeline is where the WAL of this node leaves the cluster's timelines for a foreign one. It may have
+// acknowledged what comes before. Without a history, all of its WAL counts.
 func (m *Machine) endBeforeForeignTimeline(r Result) cluster.Position {
 	for _, h := range slices.Backward(r.History) {
 		if m.st.Assigned(h.Timeline) {
@@ -154,27 +155,30 @@ func (m *Machine) commitsMayBeLost() bool {
 	return slices.ContainsFunc(m.st.Epochs, func(e cluster.EpochRecord) bool { return e.Lossy && e.Timeline > m.node.diskTL })
 }
 
-// mayBeAheadOfPrimary reports whether these data may have acknowledged commits that the primary lacks. One reason is a primary that has lost the
-// end of its WAL in a crash: it learns of that only from a standby that runs (PROTOCOL 8.5.a).
+// mayBeAheadOfPrimary reports whether these data may have acknowledged commits that the primary lacks. One reason is a
+// primary that has lost the end of its WAL in a crash: it learns of that only from a standby that runs
+// (PROTOCOL 8.5.a).
 func (m *Machine) mayBeAheadOfPrimary() bool {
 	p := m.rewindSource()
 	return p == nil || m.commitsMayBeLost() || m.node.end.quality == endForeign || m.newFloor().Compare(p.status.Position) > 0
 }
 
-// walLost reports whether the WAL is unreadable for good, so that only a clone helps. The primary has all that was acknowledged (PROTOCOL 8.9).
+// walLost reports whether the WAL is unreadable for good, so that only a clone helps. The primary has all that was
+// acknowledged (PROTOCOL 8.9).
 func (m *Machine) walLost() bool {
 	return m.walUnreadable() && m.node.failedWALReads >= walReadAttempts && m.rewindSource() != nil && !m.commitsMayBeLost()
 }
 
-// handleMakeRoom has this node cloned, and allows the clone to delete the old data first. It is for a node whose clone does not fit, or whose Postgres exited on a full disk (PROTOCOL 8.5.a).
+// handleMakeRoom has this node cloned, and allows the clone to delete the old data first. It is for a node whose clone
+// does not fit, or whose Postgres exited on a full disk (PROTOCOL 8.5.a).
 func (m *Machine) handleMakeRoom(from cluster.Incarnation, r cluster.Request) {
 	switch name := string(m.opt.Name); {
 	case m.isPrimary() || !m.node.cloneLacksSpace && (m.node.exitReason == "" || !m.space.Tight()):
-		m.refuse(from, r, name+" does not wait for this: type it on a node for which pgquorum status proposes it")
+		m.refuse(from, r, name+" is not waiting for disk space: run this on a node for which pgquorum status proposes it")
 	case m.opt.Rejoin.NoClone:
 		m.refuse(from, r, "PGQUORUM_REJOIN does not allow a clone on "+name)
 	case m.keepsRollbackData():
-		m.refuse(from, r, "the old data of "+name+" are the way back from the last upgrade: pgquorum upgrade --finish gives that up")
+		m.refuse(from, r, "the old data of "+name+" are the rollback copy of the last upgrade: pgquorum upgrade --finish gives that up")
 	case !m.present(m.rewindSource()):
 		m.refuse(from, r, "there is no primary to copy from")
 	case !r.MayLose && m.mayBeAheadOfPrimary():
@@ -184,6 +188,6 @@ func (m *Machine) handleMakeRoom(from cluster.Incarnation, r cluster.Request) {
 		if m.tasks.inForeground(TaskRecovery) { // its replay may take longer than that to fail again
 			m.killPostgres()
 		}
-		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: name + " copies the data anew, and deletes its old data first if it needs their room; pgquorum status says how it goes"})
+		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: name + " clones the primary again, and deletes its old data first if it needs the disk space; pgquorum status says how it goes"})
 	}
 }

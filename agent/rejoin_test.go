@@ -13,8 +13,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestCloneOfAStandby: a new node clones a standby that follows closely, even before the primary has made its checkpoint.
-// After a failure it clones the primary (PROTOCOL 8.5, 1.11).
+// TestCloneOfAStandby: a new node clones a standby that follows closely, even before the primary has made its
+// checkpoint. After a failure it clones the primary (PROTOCOL 8.5, 1.11).
 func TestCloneOfAStandby(t *testing.T) {
 	at := cluster.Position{Timeline: 2, LSN: 0x3000000}
 	primary := cluster.Status{Role: cluster.RoleServing, Epoch: 2, Known: true, Position: at, Port: 5432, Serving: true, Checkpoint: true}
@@ -73,8 +73,8 @@ func TestCloneOfAStandby(t *testing.T) {
 	}
 }
 
-// TestLargeCopy: to clone or rewind a large database can take days, and so can the replay until the copy is consistent. What is cut off
-// begins again, and would never end.
+// TestLargeCopy: to clone or rewind a large database can take days, and so can the replay until the copy is consistent.
+// What is cut off begins again, and would never end.
 func TestLargeCopy(t *testing.T) {
 	const long = 3 * 24 * time.Hour
 	at := cluster.Position{Timeline: 2, LSN: 0x3000}
@@ -113,8 +113,8 @@ func TestLargeCopy(t *testing.T) {
 	}
 }
 
-// TestFloorAfterAFailedRewind: what is left of a rewind that failed shows no end of WAL. The clone still has to reach what the node may have
-// acknowledged (PROTOCOL 8.4).
+// TestFloorAfterAFailedRewind: what is left of a rewind that failed shows no end of WAL. The clone still has to reach
+// what the node may have acknowledged (PROTOCOL 8.4).
 func TestFloorAfterAFailedRewind(t *testing.T) {
 	primary := cluster.Status{Role: cluster.RoleServing, Epoch: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}, Port: 5432, Serving: true, Checkpoint: true}
 	l := newHarness(t, 2, healthyState(), nil)
@@ -136,8 +136,9 @@ func TestFloorAfterAFailedRewind(t *testing.T) {
 	}
 }
 
-// TestFloorWithoutData: somebody has emptied the data directory of a node that may have acknowledged commits, and left the rest of its volume.
-// A standby may lack them, although it is as far as the primary was when it last told. So the node clones the primary (PROTOCOL 8.4).
+// TestFloorWithoutData: somebody has emptied the data directory of a node that may have acknowledged commits, and left
+// the rest of its volume. A standby may lack them, although it is as far as the primary was when it last told. So the
+// node clones the primary (PROTOCOL 8.4).
 func TestFloorWithoutData(t *testing.T) {
 	at := cluster.Position{Timeline: 2, LSN: 0x3000}
 	l := newHarness(t, 2, healthyState(), nil)
@@ -149,8 +150,8 @@ func TestFloorWithoutData(t *testing.T) {
 	}
 }
 
-// TestRecordThatNoStandbyReplays: a standby that ends at such a record is cloned once its position is known, which is the floor of
-// the clone. One that lacks something is started again (PROTOCOL 8.6).
+// TestRecordThatNoStandbyReplays: a standby that ends at such a record is cloned once its position is known, which is
+// the floor of the clone. One that lacks something is started again (PROTOCOL 8.6).
 func TestRecordThatNoStandbyReplays(t *testing.T) {
 	at := cluster.Position{Timeline: 2, LSN: 0x3000}
 	look := Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: at}
@@ -201,7 +202,7 @@ func TestRecordThatNoStandbyReplays(t *testing.T) {
 	}
 }
 
-// TestOldCopyStaysUntilTheNewStreams: the old data directory is deleted only when the new copy streams (PROTOCOL 8.5).
+// TestOldCopyStaysUntilTheNewStreams: the old data directory is deleted only when the new clone streams (PROTOCOL 8.5).
 func TestOldCopyStaysUntilTheNewStreams(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	at := cluster.Position{Timeline: 2, LSN: 0x3000}
@@ -222,7 +223,8 @@ func TestOldCopyStaysUntilTheNewStreams(t *testing.T) {
 	}
 }
 
-// TestLostWAL: a standby that cannot read its WAL says so. It is cloned, but not at once, and only when the primary may be a source (PROTOCOL 8.9).
+// TestLostWAL: a standby that cannot read its WAL reports that. It is cloned, but not at once, and only when the
+// primary may be a source (PROTOCOL 8.9).
 func TestLostWAL(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	primary := cluster.Status{Role: cluster.RolePromoting, Epoch: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x9000}}
@@ -259,7 +261,7 @@ func TestLostWAL(t *testing.T) {
 	}
 }
 
-// TestMakeRoom: the order counts only on a node that waits for it, and for one clone (PROTOCOL 8.5.a).
+// TestMakeRoom: the request counts only on a node that waits for it, and for one clone (PROTOCOL 8.5.a).
 func TestMakeRoom(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	primary := cluster.Status{Role: cluster.RolePromoting, Checkpoint: true, Epoch: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x9000}}
@@ -290,7 +292,8 @@ func TestMakeRoom(t *testing.T) {
 	}
 }
 
-// TestMakeRoomAhead: data with more WAL than the primary has are not deleted, also if the node learns that after the order (PROTOCOL 8.5.a).
+// TestMakeRoomAhead: data with more WAL than the primary has are not deleted, also if the node learns that after the
+// request (PROTOCOL 8.5.a).
 func TestMakeRoomAhead(t *testing.T) {
 	for _, accepted := range []bool{false, true} {
 		l := newHarness(t, 2, healthyState(), nil)
@@ -313,7 +316,8 @@ func TestMakeRoomAhead(t *testing.T) {
 	}
 }
 
-// TestLastCopyIsNotRewound: data with commits that an operator has given up are cloned over, and so they are kept (PROTOCOL 5.9.c).
+// TestLastCopyIsNotRewound: data with commits that an operator has given up are cloned over, and so they are kept
+// (PROTOCOL 5.9.c).
 func TestLastCopyIsNotRewound(t *testing.T) {
 	for _, c := range []struct {
 		lossy bool

@@ -26,7 +26,7 @@ type pendingRequest struct {
 	cluster.Request
 	from  cluster.Incarnation
 	began time.Duration
-	term  uint64 // of the leader to which it was last proposed
+	term  uint64 // of the raft leader to which it was last proposed
 
 	system cluster.SystemID // of the upgraded data, if it finishes their upgrade
 }
@@ -51,7 +51,7 @@ func (m *Machine) handleRequest(from cluster.Incarnation, r cluster.Request) {
 	case r.Op == cluster.OpFailover:
 		m.handleFailover(from, r)
 	case r.Op == cluster.OpRecover && m.requests.recovery != nil:
-		m.refuse(from, r, "another such order is being looked at")
+		m.refuse(from, r, "another recover command is in progress")
 	case r.Op == cluster.OpRecover:
 		m.requests.recovery = &pendingRequest{Request: r, from: from, began: m.now}
 	case r.Op == cluster.OpBackup:
@@ -88,7 +88,8 @@ func (m *Machine) forward(to cluster.Incarnation, r cluster.Request) {
 	m.send(to, cluster.Envelope{Request: &r})
 }
 
-// forwardToPrimary forwards a request made on this node to the primary, and reports whether it could. A request is forwarded at most once.
+// forwardToPrimary forwards a request made on this node to the primary, and reports whether it could. A request is
+// forwarded at most once.
 func (m *Machine) forwardToPrimary(from cluster.Incarnation, r cluster.Request) bool {
 	p := m.peers.get(m.st.Primary())
 	if from != m.opt.Self || m.electing() || p == nil || !p.linked() {
@@ -108,7 +109,8 @@ func (m *Machine) failForwarded(p *peer) {
 	})
 }
 
-// onResponse handles a peer's response. That to a dry run is for this node; the others are for an operator. After a successful dry run the preconditions of the upgrade are checked again, because hours may have passed.
+// onResponse handles a peer's response. That to a dry run is for this node; the others are for an operator. After a
+// successful dry run the preconditions of the upgrade are checked again, because hours may have passed.
 func (m *Machine) onResponse(from cluster.Incarnation, a cluster.Response) {
 	m.requests.forwarded = slices.DeleteFunc(m.requests.forwarded, func(o forwardedRequest) bool { return o.id == a.ID && o.to == from })
 	u := m.upgrade.attempt
@@ -119,11 +121,11 @@ func (m *Machine) onResponse(from cluster.Incarnation, a cluster.Response) {
 	why := m.whyNotUpgrade()
 	switch {
 	case !a.OK:
-		m.upgradeFailed("the rehearsal on " + string(m.st.NameOf(from)) + " failed: " + a.Msg)
+		m.upgradeFailed("the dry run on " + string(m.st.NameOf(from)) + " failed: " + a.Msg)
 	case why != "":
 		m.upgradeFailed(why)
 	default:
-		m.logInfo("the rehearsal went well: " + a.Msg)
+		m.logInfo("the dry run succeeded: " + a.Msg)
 		m.upgrade.attempt.phase, m.upgrade.attempt.dryRunPassed = upgradeInitTarget, true
 		m.runTask(Task{Kind: TaskMakeNew, Limit: cluster.UpgradeLimit})
 	}

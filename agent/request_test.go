@@ -9,7 +9,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestOrphanedOrder: a node that was to carry an order out dies. Whoever gave it is told at once.
+// TestOrphanedOrder: a node that was to carry out a request dies. The request is answered at once.
 func TestOrphanedOrder(t *testing.T) {
 	l := newStandby(t)
 	l.step(Requested{Request: xactStatusRequest(7)})

@@ -84,7 +84,8 @@ func (m *Machine) cancelBackground(k TaskKind) {
 	}
 }
 
-// onProgress records a task's progress. Once an image check has begun to check indexes, their order counts as unverified.
+// onProgress records a task's progress. Once an image check has begun to check indexes, their order counts as
+// unverified.
 func (m *Machine) onProgress(e Progress) {
 	i := slices.IndexFunc(m.tasks.background, func(r *runningTask) bool { return r.ID == e.ID && r.Kind == TaskCompare })
 	if i < 0 {
@@ -208,7 +209,7 @@ func (m *Machine) onForegroundDone(t *runningTask, e Done) {
 	case TaskInstall:
 		n.floor, n.incompatibility, n.copy = cluster.Position{}, incompatibility{}, copyStreams
 		m.recordDataDir(r)
-	default: // it runs beside others
+	default: // a background task
 	}
 }
 
@@ -228,7 +229,7 @@ func (m *Machine) onForegroundFailed(t *runningTask, e Done) {
 	m.node.backoff(m.now)
 	switch t.Kind {
 	case TaskInit:
-		n.initFailed, n.taskFailure, n.retryAt = e.Err.Error(), "", 0 // it is not run again, and rule R115 says why
+		n.initFailed, n.taskFailure, n.retryAt = e.Err.Error(), "", 0 // it is not run again, and rule R115 reports why
 		n.requireInspection()
 	case TaskKill: // nothing else may happen before it has worked
 		n.trouble = n.taskFailure
@@ -279,7 +280,7 @@ func (m *Machine) onForegroundFailed(t *runningTask, e Done) {
 	case TaskInstall:
 		n.requireInspection()
 	case TaskAdmit, TaskSettle:
-	default: // it runs beside others
+	default: // a background task
 	}
 }
 

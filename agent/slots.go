@@ -13,7 +13,7 @@ import (
 
 // slotState is what this node knows of logical slots (PROTOCOL 12.7 to 12.10).
 type slotState struct {
-	// Of the primary: of this node, or of the last one that has told.
+	// Of the primary: of this node, or of the last one that has reported.
 	failover, primaryOnly []string
 
 	unready    []string // as a standby: the failover slots that would not survive its promotion
@@ -31,9 +31,10 @@ type slotState struct {
 // lostSlotAdviceTime is how long the status mentions lost slots. Perhaps nobody needs them.
 const lostSlotAdviceTime = 24 * time.Hour
 
-// slotTargets lists the other data nodes. This node keeps WAL for each of them, so that it has what they need after a failover
-// (PROTOCOL 12.4). On a standby, End is the position of the primary and of each member that follows the present epoch. The others
-// have none, because they may have to give up their WAL. On the primary, End is empty: the WAL senders advance the slots.
+// slotTargets lists the other data nodes. This node keeps WAL for each of them, so that it has what they need after a
+// failover (PROTOCOL 12.4). On a standby, End is the position of the primary and of each member that follows the
+// present epoch. The others have none, because they may have to give up their WAL. On the primary, End is empty: the
+// WAL senders advance the slots.
 func (m *Machine) slotTargets() []cluster.Place {
 	var list []cluster.Place
 	for _, mb := range m.st.Members {
@@ -70,7 +71,8 @@ func (m *Machine) awaitedSlots(st *cluster.State, d cluster.Durability) []string
 	return cluster.Awaited(d.K, streaming, m.slots.awaited)
 }
 
-// slotsToCheck are the logical slots that a TaskKeepHouse has to check: on a standby the primary's failover slots, and on the primary those that some standby lacks. A node that cannot be elected needs none.
+// slotsToCheck are the logical slots that a TaskKeepHouse has to check: on a standby the primary's failover slots, and
+// on the primary those that some standby lacks. A node that cannot be elected needs none.
 func (m *Machine) slotsToCheck(primary bool) (names []string) {
 	if !primary {
 		if p := m.peers.get(m.st.Primary()); m.present(p) && p.status.Serving && p.status.Epoch == m.epoch() {
@@ -102,11 +104,11 @@ func (m *Machine) recordSlots(primary bool, r Result) {
 	})
 	if len(s.lost) > 0 && !s.loggedLost {
 		s.loggedLost = true
-		m.log(true, "logical slots lost", "", strings.Join(s.lost, ", ")+": their consumers have to begin anew")
+		m.log(true, "logical slots lost", "", strings.Join(s.lost, ", ")+": their consumers have to resynchronize")
 	}
 }
 
-// recordPromotion notes which logical slots of the last primary this one does not have.
+// recordPromotion records which logical slots of the last primary this one does not have.
 func (s *slotState) recordPromotion(now time.Duration) {
 	s.lost, s.lostAt = append(slices.Clone(s.primaryOnly), s.unready...), now
 	s.failover = slices.DeleteFunc(slices.Clone(s.failover), func(name string) bool { return slices.Contains(s.unready, name) })
@@ -123,7 +125,7 @@ func (m *Machine) addSlotStatus(status *cluster.Status) {
 	}
 	status.Slots, status.Ending = s.failover, s.primaryOnly
 	if len(s.lost) > 0 {
-		status.Advice = append(status.Advice, fmt.Sprintf("logical slots that did not survive the last change of primary: %s. Their consumers have to begin anew (docs/logical.md)",
+		status.Advice = append(status.Advice, fmt.Sprintf("logical slots that did not survive the last change of primary: %s. Their consumers have to resynchronize (docs/logical.md)",
 			strings.Join(s.lost, ", ")))
 	}
 }

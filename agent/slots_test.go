@@ -11,9 +11,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestPlacesOnStandbys: a standby advances its slots for the primary and for the members that follow the epoch. It keeps the
-// slots of members that are away, diverged or in another epoch. A primary advances none, and a member that is being copied is
-// not away (PROTOCOL 12.4).
+// TestPlacesOnStandbys: a standby advances its slots for the primary and for the members that follow the epoch. It
+// keeps the slots of members that are away, diverged or in another epoch. A primary advances none, and a member that is
+// being copied is not away (PROTOCOL 12.4).
 func TestPlacesOnStandbys(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	tell := func(i cluster.Incarnation, s cluster.Status) { l.receive(i, cluster.Envelope{Status: &s}) }
@@ -50,7 +50,8 @@ func TestPlacesOnStandbys(t *testing.T) {
 	}
 }
 
-// TestArchiveSlot: every node keeps the WAL that the backups lack, and gives up what the serving primary says is there (PROTOCOL 19.1).
+// TestArchiveSlot: every node keeps the WAL that the backups lack, and gives up what the serving primary says is there
+// (PROTOCOL 19.1).
 func TestArchiveSlot(t *testing.T) {
 	last := func(l *harness) cluster.Place {
 		all := l.m.slotTargets()
@@ -83,8 +84,8 @@ func TestArchiveSlot(t *testing.T) {
 	}
 }
 
-// TestCopyIsNotAway: until a new copy has streamed, its node says that it is being copied, so that nobody deletes the WAL that
-// it will ask for.
+// TestCopyIsNotAway: until a new clone has streamed, its node reports that it is being copied, so that nobody deletes
+// the WAL that it will ask for.
 func TestCopyIsNotAway(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	l.receive(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Epoch: 2, Known: true, Serving: true, Checkpoint: true, Position: cluster.Position{Timeline: 2, LSN: 0x9000}}})
@@ -108,8 +109,8 @@ func TestCopyIsNotAway(t *testing.T) {
 	copying("it streams", false)
 }
 
-// TestConsumersWait: the consumers of logical slots wait for one standby, as commits do, and it is one that streams. When it goes, another
-// one is taken at once (PROTOCOL 12.8).
+// TestConsumersWait: the consumers of logical slots wait for one standby, as commits do, and it is one that streams.
+// When it goes, another one is taken at once (PROTOCOL 12.8).
 func TestConsumersWait(t *testing.T) {
 	l := newPrimary(t)
 	there := func(incs ...cluster.Incarnation) Observed {
@@ -149,8 +150,8 @@ func TestConsumersWait(t *testing.T) {
 	}
 }
 
-// TestSlotsSurvive follows a logical slot: the primary names it, a standby says that it is not ready, and after the promotion the operator reads
-// what is lost (PROTOCOL 12.7, 12.9).
+// TestSlotsSurvive follows a logical slot: the primary names it, a standby reports that it is not ready, and after the
+// promotion the operator reads what is lost (PROTOCOL 12.7, 12.9).
 func TestSlotsSurvive(t *testing.T) {
 	p := newPrimary(t)
 	p.now += maintenanceInterval

@@ -20,7 +20,7 @@ const (
 type spaceState struct {
 	cluster.Space
 	loggedNoBallast bool // why this node never has a ballast
-	loggedShortage  bool // that the disk is tight
+	loggedShortage  bool // that the disk space is low
 	pressure        cluster.Room
 	ballastTriedAt  time.Duration // when a ballast was last begun
 	switchedOverAt  time.Duration // when this node last switched over to one with more free space
@@ -51,14 +51,14 @@ func (m *Machine) onSpaceSeen(seen cluster.Space) {
 	switch {
 	case s.Tight() && !s.loggedShortage:
 		s.loggedShortage = true
-		why := s.shortage() + ": free some, or give the volume more"
+		why := s.shortage() + ": free some space, or enlarge the volume"
 		if s.Ballast == 0 {
 			why += "; this node cannot become the primary"
 		}
-		m.log(true, "disk is tight", "", why)
+		m.log(true, "disk space is low", "", why)
 	case s.Roomy() && s.loggedShortage:
 		s.loggedShortage = false
-		m.logInfo(fmt.Sprintf("the disk has room again: %d MB free for WAL", s.Free>>20))
+		m.logInfo(fmt.Sprintf("the disk has enough free space again: %d MB free for WAL", s.Free>>20))
 	}
 }
 
@@ -79,14 +79,16 @@ func (m *Machine) reclaimWAL() {
 	}
 }
 
-// releaseBallast reports whether a promotion or a read-write start has to delete the ballast first. It also cancels the creation of one, which would slow the disk down.
+// releaseBallast reports whether a promotion or a read-write start has to delete the ballast first. It also cancels the
+// creation of one, which would slow the disk down.
 func (m *Machine) releaseBallast() bool {
 	m.cancelBackground(TaskMakeBallast)
 	return m.space.LetGo()
 }
 
-// releaseBallastToFollow reports whether this standby has to delete its ballast before it follows a new timeline. Without room for the first
-// segment it acknowledges nothing, and the new primary may wait for it before it admits clients (PROTOCOL 5.7.c).
+// releaseBallastToFollow reports whether this standby has to delete its ballast before it follows a new timeline.
+// Without disk space for the first segment it acknowledges nothing, and the new primary may wait for it before it
+// admits clients (PROTOCOL 5.7.c).
 func (m *Machine) releaseBallastToFollow(t cluster.Timeline) bool {
 	return m.space.LetGoToFollow() && m.node.end.pos.Timeline < t && m.st.InSets(m.opt.Self)
 }

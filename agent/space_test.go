@@ -52,8 +52,8 @@ func newPromotingStandby(t *testing.T, seen SpaceSeen) (*harness, *Task) {
 	return l, p
 }
 
-// TestPromotionOnATightDisk: with a ballast, a node with a full disk is eligible. It deletes the ballast before it promotes,
-// and fills new segments with zeros. With enough room it does neither (PROTOCOL 5.2.c, 5.6.a, 12.2.b).
+// TestPromotionOnATightDisk: with a ballast, a node with a full disk is eligible. It deletes the ballast before it
+// promotes, and fills new segments with zeros. With enough free space it does neither (PROTOCOL 5.2.c, 5.6.a, 12.2.b).
 func TestPromotionOnATightDisk(t *testing.T) {
 	if _, r := newReportingStandby(t, spaceWith(50, 0)); r.Eligible || !strings.Contains(r.WhyNot, "50 MB free") {
 		t.Errorf("without room and ballast: %+v", r)
@@ -85,7 +85,7 @@ func TestRestartOnATightDisk(t *testing.T) {
 	}
 }
 
-// TestOrderOnATightDisk: on a tight disk, a standby fills new segments with zeros (PROTOCOL 12.2.b).
+// TestOrderOnATightDisk: on a nearly full disk, a standby fills new segments with zeros (PROTOCOL 12.2.b).
 func TestOrderOnATightDisk(t *testing.T) {
 	for free, tight := range map[uint64]bool{50: true, 500: false} {
 		l := newHarness(t, 2, healthyState(), nil)
@@ -107,8 +107,8 @@ func TestOrderOnATightDisk(t *testing.T) {
 	}
 }
 
-// TestFollowOnAFullDisk: a member of the durability set that has no room for the first segment of a new timeline deletes its
-// ballast. No other node does (PROTOCOL 12.5).
+// TestFollowOnAFullDisk: a member of the durability set that has no disk space for the first segment of a new timeline
+// deletes its ballast. No other node does (PROTOCOL 12.5).
 func TestFollowOnAFullDisk(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -135,8 +135,8 @@ func TestFollowOnAFullDisk(t *testing.T) {
 	}
 }
 
-// TestMakeBallast: a node makes its ballast once, when it is well and has nothing else to do, and again when there is room
-// after it was deleted.
+// TestMakeBallast: a node makes its ballast once, when it is healthy and has nothing else to do, and again when there
+// is disk space after it was deleted.
 func TestMakeBallast(t *testing.T) {
 	l := newPrimary(t)
 	l.step(spaceWith(300, 0))
@@ -154,7 +154,7 @@ func TestMakeBallast(t *testing.T) {
 	if b := l.latestTask(TaskMakeBallast); b.ID != first.ID {
 		t.Fatalf("made again: %+v", b)
 	}
-	l.step(spaceWith(4900, 0)) // the ballast was deleted, and there is room again
+	l.step(spaceWith(4900, 0)) // the ballast was deleted, and there is disk space again
 	if b := l.latestTask(TaskMakeBallast); b.ID != first.ID {
 		t.Fatalf("made again too soon: %+v", b)
 	}
@@ -209,8 +209,8 @@ func TestSpaceIsSaid(t *testing.T) {
 	said("nothing known yet", SpaceSeen{}, "")
 	said("a small volume", small, "no ballast")
 	said("again", small, "")
-	said("tight", spaceWith(95, 0), "disk is tight")
+	said("tight", spaceWith(95, 0), "disk space is low")
 	said("at the limit", spaceWith(97, 0), "")
 	said("tight again", spaceWith(90, 0), "")
-	said("room", spaceWith(192, 0), "the disk has room again")
+	said("room", spaceWith(192, 0), "the disk has enough free space again")
 }

@@ -40,7 +40,9 @@ type problems struct {
 	noLogin            string // why pg_hba.conf rejects every client
 }
 
-// sendStatus sends this node's status to its peers, every 100 ms and at once after an important change. While the node is idle a status may wait to be batched with other messages, and only the raft leader gets each one: the others get enough to satisfy StatusFresh.
+// sendStatus sends this node's status to its peers, every 100 ms and at once after an important change. While the node
+// is idle a status may wait to be batched with other messages, and only the raft leader gets each one: the others get
+// enough to satisfy StatusFresh.
 func (m *Machine) sendStatus() {
 	news := m.status.sentAt == 0
 	if !news && m.now < m.status.sentAt+statusInterval-statusSlack {
@@ -166,7 +168,8 @@ func (m *Machine) taskProgress() string {
 	return text
 }
 
-// backlogAdviceBytes is the replay lag above which the status advises the operator. The alert PgquorumReplayBehind has the same limit.
+// backlogAdviceBytes is the replay lag above which the status advises the operator. The alert PgquorumReplayBehind has
+// the same limit.
 const backlogAdviceBytes = 256e6
 
 func (m *Machine) addReplayAdvice(s *cluster.Status) {

@@ -26,7 +26,8 @@ func (l *harness) statuses() (n int, later bool) {
 	return n, later
 }
 
-// TestStatusWaitsOnlyAtRest: only a status of a node at rest, without news, may wait for other messages. A failover never waits for one.
+// TestStatusWaitsOnlyAtRest: only a status of a node idle, without news, may wait for other messages. A failover never
+// waits for one.
 func TestStatusWaitsOnlyAtRest(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	renewed := func() {
@@ -68,7 +69,7 @@ func TestStatusWaitsOnlyAtRest(t *testing.T) {
 			t.Fatalf("what is new waits: %+v", s)
 		}
 	}
-	l.now += time.Second // nobody renews the lease, and the leader looks at the age of the last grant (PROTOCOL 5.1.a)
+	l.now += time.Second // nobody renews the lease, and the raft leader checks the age of the last grant (PROTOCOL 5.1.a)
 	expect("a lease that is not renewed", false)
 }
 
@@ -89,8 +90,8 @@ func TestPortOfPostgres(t *testing.T) {
 	}
 }
 
-// TestOneWarningIsEnough: what a node tries again, and what then works, is no reason to warn an operator, and neither is the same
-// refusal again and again.
+// TestOneWarningIsEnough: what a node tries again, and what then works, is no reason to warn an operator, and neither
+// is the same refusal again and again.
 func TestOneWarningIsEnough(t *testing.T) {
 	warnings := func(l *harness, msg string) (n int) {
 		for _, a := range l.all {
@@ -128,8 +129,8 @@ func TestOneWarningIsEnough(t *testing.T) {
 	}
 }
 
-// TestAloneSaysWhatIsNeeded: after a stop of all nodes, the first one that starts can do nothing. Its log says whom it needs, and
-// that the data are there, although it has not looked at them yet.
+// TestAloneSaysWhatIsNeeded: after a stop of all nodes, the first one that starts can do nothing. Its log names the
+// nodes it needs, and reports that the data are there, although it has not inspected them yet.
 func TestAloneSaysWhatIsNeeded(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), func(o *Options) { o.HasData, o.Boot.Number = true, 2 })
 	for _, inc := range []cluster.Incarnation{1, 3} {

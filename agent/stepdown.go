@@ -19,7 +19,7 @@ type stepDownState struct {
 // gaveUp reports whether this primary has stepped down, as opposed to only having a reason to.
 func (s *stepDownState) gaveUp() bool { return s.down != nil && s.down.Killed }
 
-// stepDownReason says why this primary gives up, for the history.
+// stepDownReason reports why this primary gives up, for the history.
 func (m *Machine) stepDownReason() string {
 	switch {
 	case m.node.oomKilled && m.node.exitReason != "":
@@ -44,11 +44,12 @@ func (m *Machine) stepDown() {
 		return // the promise is not durable yet
 	}
 	n.killed, n.down.Killed, n.downAt = true, true, 0
-	m.log(n.down.Cause != cluster.CauseSwitchover, "giving up the epoch", m.decision.rule, n.down.Why)
+	m.log(n.down.Cause != cluster.CauseSwitchover, "stepping down as primary", m.decision.rule, n.down.Why)
 	m.reportPrimaryDown()
 }
 
-// reportPrimaryDown reports to the raft leader that this primary has stepped down, and repeats that until the election is open.
+// reportPrimaryDown reports to the raft leader that this primary has stepped down, and repeats that until the election
+// is open.
 func (m *Machine) reportPrimaryDown() {
 	n := &m.node
 	if n.gaveUp() && !m.electing() && m.dueSince(&n.downAt, statusInterval) {

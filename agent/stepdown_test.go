@@ -10,9 +10,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestCrashIsToldAfterTheKill: a primary whose Postgres has ended tells the leader, and reports for the election, as soon as
-// its kill has returned and its promise is durable. It does not wait until every process is gone: only its files need that
-// (PROTOCOL 5.2.a).
+// TestCrashIsToldAfterTheKill: a primary whose Postgres has ended tells the raft leader, and reports for the election,
+// as soon as its kill has returned and its promise is durable. It does not wait until every process is gone: only its
+// files need that (PROTOCOL 5.2.a).
 func TestCrashIsToldAfterTheKill(t *testing.T) {
 	l := newPrimary(t)
 	l.step(RaftChanged{Term: 2, Leader: 2})
@@ -47,7 +47,8 @@ func TestCrashIsToldAfterTheKill(t *testing.T) {
 	}
 }
 
-// TestSlowStart: a primary whose Postgres takes long to start in place is given up if another node can serve (PROTOCOL 5.1.b).
+// TestSlowStart: a primary whose Postgres takes long to start in place is given up if another node can serve
+// (PROTOCOL 5.1.b).
 func TestSlowStart(t *testing.T) {
 	l := newHarness(t, 1, healthyState(), func(o *Options) { o.LastServed = true })
 	l.finishTask(TaskLook, Result{
@@ -96,7 +97,7 @@ func TestHistoryNamesOOMKill(t *testing.T) {
 	}
 }
 
-// TestLostLeaseIsNamed: the election after a lost lease says so, and not just that Postgres is down.
+// TestLostLeaseIsNamed: the election after a lost lease reports that, and not just that Postgres is down.
 func TestLostLeaseIsNamed(t *testing.T) {
 	l := newPrimary(t)
 	l.now += 3 * time.Second

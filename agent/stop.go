@@ -23,10 +23,11 @@ const (
 	standbyWaitForPrimary = 3 * time.Second        // the same if the primary stops as well (10.3)
 )
 
-// ShutdownLimit is how long Postgres may take to shut down, unless a planned stop has more time left. Then it is killed.
+// ShutdownLimit is how long Postgres may take to shut down, unless a planned stop has more time left. Then it is
+// killed.
 const ShutdownLimit = 8 * time.Second
 
-// onStopRequested begins a planned stop. A second signal skips the wait and the hand-over.
+// onStopRequested begins a planned stop. A second signal skips the wait and the switchover.
 func (m *Machine) onStopRequested() {
 	if m.st == nil {
 		m.exit(0)
@@ -74,7 +75,7 @@ func (m *Machine) stopStep() bool {
 	switch {
 	case m.tasks.inForeground(TaskStop) && m.tasks.foreground.Patience > 0 && late:
 		m.tasks.foreground.Patience = 0
-		m.emit(Cancel{ID: m.tasks.foreground.ID}) // this ends the patience, and the task goes on with a fast stop
+		m.emit(Cancel{ID: m.tasks.foreground.ID}) // this ends the smart shutdown, and the task goes on with a fast one
 		return true
 	case m.shutdownCutShort():
 		m.killPostgres()
@@ -117,8 +118,9 @@ func (m *Machine) shutdownCutShort() bool {
 	return m.tasks.inForeground(TaskStop) && m.tasks.foreground.Shutdown > 0 && m.stop.forced && m.now > m.tasks.foreground.began+ShutdownLimit
 }
 
-// shutdownTask is the task that stops Postgres at the end of a planned stop (PROTOCOL 10.3.a). It may take the time that is left, except for the last second.
-// With PGQUORUM_STOP_MODE=smart that time is for the sessions, to end by themselves.
+// shutdownTask is the task that stops Postgres at the end of a planned stop (PROTOCOL 10.3.a). It may take the time
+// that is left, except for the last second. With PGQUORUM_STOP_MODE=smart that time is for the sessions, to end by
+// themselves.
 func (m *Machine) shutdownTask(late bool) Task {
 	t := Task{Kind: TaskStop, Limit: ShutdownLimit + 2*time.Second}
 	switch left := m.stop.at + m.opt.StopTimeout - m.now - time.Second; {

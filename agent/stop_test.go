@@ -11,8 +11,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestLeaseEndsAStop: a primary that is stopping keeps its deadline when the others begin an election. Otherwise two Postgres
-// could write if the stop takes long (PROTOCOL 4.5, I2).
+// TestLeaseEndsAStop: a primary that is stopping keeps its deadline when the others begin an election. Otherwise two
+// Postgres could write if the stop takes long (PROTOCOL 4.5, I2).
 func TestLeaseEndsAStop(t *testing.T) {
 	l := newPrimary(t)
 	for _, i := range []cluster.Incarnation{2, 3} {
@@ -34,8 +34,8 @@ func TestLeaseEndsAStop(t *testing.T) {
 	}
 }
 
-// TestStackThatStops: a standby that stops stays up for a primary that stops too, which needs its grants. A primary that has
-// handed over does not wait if no node is left that could be elected (PROTOCOL 10.3).
+// TestStackThatStops: a standby that stops stays up for a primary that stops too, which needs its grants. A primary
+// that has switched over does not wait if no node is left that could be elected (PROTOCOL 10.3).
 func TestStackThatStops(t *testing.T) {
 	l := newStandby(t)
 	l.receive(1, cluster.Envelope{Leaving: &cluster.Leaving{Primary: true}})
@@ -68,8 +68,8 @@ func TestStackThatStops(t *testing.T) {
 	}
 }
 
-// TestGoodbyeAfterPostgres: PID 1 says goodbye and ends only after Postgres has ended, in whichever way that happens (PROTOCOL
-// 6.1).
+// TestGoodbyeAfterPostgres: PID 1 says goodbye and ends only after Postgres has ended, in whichever way that happens
+// (PROTOCOL 6.1).
 func TestGoodbyeAfterPostgres(t *testing.T) {
 	l := newStandby(t)
 	leaves := func() bool {
@@ -101,7 +101,8 @@ func TestGoodbyeAfterPostgres(t *testing.T) {
 	}
 }
 
-// TestLongShutdown: a large Postgres needs long for its last checkpoint. It gets the time that PGQUORUM_STOP_TIMEOUT leaves, unless others wait to take over.
+// TestLongShutdown: a large Postgres needs long for its last checkpoint. It gets the time that PGQUORUM_STOP_TIMEOUT
+// leaves, unless others wait to take over.
 func TestLongShutdown(t *testing.T) {
 	for _, c := range []struct {
 		timeout time.Duration
@@ -116,7 +117,8 @@ func TestLongShutdown(t *testing.T) {
 	}
 }
 
-// TestLateStop: a primary that is killed at the end of its stop, because its checkpoint takes so long, tells the others before it leaves.
+// TestLateStop: a primary that is killed at the end of its stop, because its checkpoint takes so long, tells the others
+// before it leaves.
 func TestLateStop(t *testing.T) {
 	l := newPrimary(t)
 	l.m.opt.StopTimeout = time.Second
@@ -133,7 +135,7 @@ func TestLateStop(t *testing.T) {
 		t.Fatal("it leaves before it has told anybody")
 	}
 	l.step(PromiseSaved{Epoch: 3})
-	if d := l.m.leader.down; d == nil || !d.Killed { // it is the leader itself, so it sends no message
+	if d := l.m.leader.down; d == nil || !d.Killed { // it is the raft leader itself, so it sends no message
 		t.Errorf("the others are not told: rule %s: %s", l.m.decision.rule, l.m.decision.Why)
 	}
 	if l.step(Tick{}); !leaves() {

@@ -11,14 +11,17 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// stopGuardState is the wait before a planned stop (PGQUORUM_STOP_GUARD). If an orchestrator stops all containers at once, it turns that into a rolling stop. Until the wait is over the node works as before, and may even become the primary.
+// stopGuardState is the wait before a planned stop (PGQUORUM_STOP_GUARD). If an orchestrator stops all containers at
+// once, it turns that into a rolling stop. Until the wait is over the node works as before, and may even become the
+// primary.
 type stopGuardState struct {
 	on      bool
 	since   time.Duration
 	waiting string // what it waits for, as logged last
 }
 
-// stopGuardMinWait is how long a node waits before it believes that the others are healthy. They may have been told to stop at the same moment, which their next status will show.
+// stopGuardMinWait is how long a node waits before it believes that the others are healthy. They may have been told to
+// stop at the same moment, which their next status will show.
 const stopGuardMinWait = 5 * statusInterval
 
 // stopPeer is a data node, as seen by a node that has to stop.
@@ -31,7 +34,8 @@ type stopPeer struct {
 	primary bool
 }
 
-// stopsBefore is the order in which waiting nodes stop: standbys first, so that the primary changes only once, and then by name.
+// stopsBefore is the order in which waiting nodes stop: standbys first, so that the primary changes only once, and then
+// by name.
 func stopsBefore(a, b stopPeer) bool {
 	if a.primary != b.primary {
 		return b.primary
@@ -39,7 +43,7 @@ func stopsBefore(a, b stopPeer) bool {
 	return a.name < b.name
 }
 
-// stopBlockers says what a planned stop of self has to wait for. It is empty if self may stop.
+// stopBlockers reports what a planned stop of self has to wait for. It is empty if self may stop.
 func stopBlockers(self stopPeer, others []stopPeer) string {
 	var why []string
 	for _, o := range others {

@@ -39,7 +39,7 @@ const (
 	switchoverCatchUp                    // waiting until the target has almost all WAL
 	switchoverHold                       // gateways let new clients wait; those that it let through a moment ago log in
 	switchoverStopping                   // Postgres stops here
-	switchoverElection                   // the leader was asked for an election
+	switchoverElection                   // the raft leader was asked for an election
 )
 
 // active reports whether a switchover has begun and Postgres has not stopped yet.
@@ -47,7 +47,8 @@ func (h *switchoverState) active() bool {
 	return h.phase != switchoverNone && h.phase != switchoverElection
 }
 
-// handleSwitchover begins a switchover on the primary. Any other node forwards the request to the primary or, if no primary could switch over, to the raft leader.
+// handleSwitchover begins a switchover on the primary. Any other node forwards the request to the primary or, if no
+// primary could switch over, to the raft leader.
 func (m *Machine) handleSwitchover(from cluster.Incarnation, r cluster.Request) {
 	refuse := func(why string) { m.refuse(from, r, why) }
 	p := m.peers.get(m.st.Primary())
@@ -57,7 +58,7 @@ func (m *Machine) handleSwitchover(from cluster.Incarnation, r cluster.Request) 
 	case m.isPrimary() && (m.node.serving || !m.st.Paused):
 		m.switchoverOnPrimary(from, r)
 	case serves && from != m.opt.Self:
-		refuse("there is a primary, " + string(p.name) + ", which the node that was asked does not hear: give the order there")
+		refuse("there is a primary, " + string(p.name) + ", which the node that was asked does not hear: run the command there")
 	case from == m.opt.Self && (serves || there && !m.st.Paused):
 		m.forward(p.inc, r)
 	case m.electing():
@@ -128,7 +129,8 @@ func (m *Machine) chooseTarget(name cluster.NodeName) (cluster.Incarnation, stri
 	return 0, "no standby can take over" + cluster.Undone
 }
 
-// compareStandbys compares two standbys. If both have almost all WAL, it goes by their replay; otherwise by what they have.
+// compareStandbys compares two standbys. If both have almost all WAL, it goes by their replay; otherwise by what they
+// have.
 func (f *Facts) compareStandbys(a, b cluster.Sender) int {
 	flush := cmp.Compare(a.Flush, b.Flush)
 	if min(a.Flush, b.Flush)+cluster.SegmentBytes <= f.Position.LSN {
@@ -186,13 +188,13 @@ func (m *Machine) beginSwitchover(target cluster.Incarnation, why string) {
 		m.switchover.system, m.node.upgradeError = m.st.System, ""
 		m.logInfo("stopping for the upgrade")
 	} else {
-		m.logInfo("handing over to " + string(m.st.NameOf(target)) + ": " + why)
+		m.logInfo("switching over to " + string(m.st.NameOf(target)) + ": " + why)
 	}
 	m.cancelBackground(TaskCompare) // it may be rebuilding an index, which takes long to end by itself
 	m.runTask(Task{Kind: TaskCheckpoint, Limit: time.Minute})
 }
 
-// switchoverStep takes the next step of a hand-over. An election that was opened meanwhile ends it.
+// switchoverStep takes the next step of a switchover. An election that was opened meanwhile ends it.
 func (m *Machine) switchoverStep() {
 	h := &m.switchover
 	if !m.isPrimary() || h.epoch != m.epoch() || m.promise.durable > m.epoch() {
@@ -236,7 +238,8 @@ func (m *Machine) switchoverStep() {
 	}
 }
 
-// targetCaughtUp reports whether the target is near enough for the shutdown (PROTOCOL 10.1.b). Clients wait while it replays the rest, so a switchover that an operator requested, and can request again, also waits for its replay.
+// targetCaughtUp reports whether the target is near enough for the shutdown (PROTOCOL 10.1.b). Clients wait while it
+// replays the rest, so a switchover that an operator requested, and can request again, also waits for its replay.
 func (m *Machine) targetCaughtUp(has cluster.Sender) bool {
 	at := has.Flush
 	if m.switchover.request != nil {
@@ -262,7 +265,7 @@ func (m *Machine) stopForTarget() {
 	m.runTask(Task{Kind: TaskHandover, Limit: 6 * time.Second, Slots: slots})
 }
 
-// onSwitchoverTaskDone takes the end of a step that was a task.
+// onSwitchoverTaskDone handles the successful end of a task of the switchover.
 func (m *Machine) onSwitchoverTaskDone(t *runningTask, r Result) {
 	switch t.Kind {
 	case TaskCheckpoint:
@@ -282,14 +285,14 @@ func (m *Machine) onSwitchoverTaskDone(t *runningTask, r Result) {
 	}
 }
 
-// abortSwitchover ends a hand-over before anything was stopped.
+// abortSwitchover ends a switchover before anything was stopped.
 func (m *Machine) abortSwitchover(why string) {
 	m.switchover.phase = switchoverNone
 	m.log(true, "switchover failed", "", why)
 	m.answerSwitchover(false, why+"; the primary goes on")
 }
 
-// onSwitchoverTaskFailed takes the failure of a task of the hand-over.
+// onSwitchoverTaskFailed handles the failure of a task of the switchover.
 func (m *Machine) onSwitchoverTaskFailed(err error) {
 	if m.switchover.phase == switchoverStopping {
 		m.pg.Running, m.pg.ReadWrite = true, true
@@ -300,7 +303,8 @@ func (m *Machine) onSwitchoverTaskFailed(err error) {
 	m.abortSwitchover(err.Error())
 }
 
-// failoverFromSwitchover ends a switchover whose shutdown was interrupted. This node cannot remain the primary, so the others have to elect one.
+// failoverFromSwitchover ends a switchover whose shutdown was interrupted. This node cannot remain the primary, so the
+// others have to elect one.
 func (m *Machine) failoverFromSwitchover(why string) {
 	m.switchover.phase = switchoverElection
 	m.node.down = &cluster.PgDown{Epoch: m.switchover.epoch, Why: why, Cause: cluster.CauseSwitchover, Target: m.switchover.target}

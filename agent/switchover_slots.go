@@ -17,8 +17,8 @@ const (
 	loseSlotsHint = "To give them up, drop them or run pgquorum switchover --may-lose-slots"
 )
 
-// slotsAllowSwitchover reports whether a switchover may stop Postgres without destroying a logical slot (PROTOCOL 10.1.g). If it may not, the
-// switchover waits, or has been refused.
+// slotsAllowSwitchover reports whether a switchover may stop Postgres without destroying a logical slot
+// (PROTOCOL 10.1.g). If it may not, the switchover waits, or has been refused.
 func (m *Machine) slotsAllowSwitchover(target *peer) bool {
 	h, s := &m.switchover, &m.slots
 	if h.request == nil || h.upgrade || h.request.MayLoseSlots || !s.logicalDecoding || m.stop.begun {

@@ -11,7 +11,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// advance lets time go by for a primary whose lease is renewed, whose standby b says s, and whose Postgres is slow to list slots.
+// advance lets time go by for a primary whose lease is renewed, whose standby b reports s, and whose Postgres is slow
+// to list slots.
 func (l *harness) advance(d time.Duration, s cluster.Status, slots Result) {
 	s.Role, s.Epoch, s.Eligible, s.Streaming, s.Known = cluster.RoleFollowing, 2, true, true, true
 	for end := l.now + d; l.now < end && l.latestTask(TaskHandover) == nil; l.now += 20 * time.Millisecond {
@@ -29,7 +30,8 @@ func (l *harness) advance(d time.Duration, s cluster.Status, slots Result) {
 	}
 }
 
-// TestSwitchoverKeepsSlots: each slot is created just before the order, so neither node knows it yet (PROTOCOL 10.1.g).
+// TestSwitchoverKeepsSlots: each slot is created just before the request, so neither node knows it yet
+// (PROTOCOL 10.1.g).
 func TestSwitchoverKeepsSlots(t *testing.T) {
 	none, cdc := []string{}, []string{"cdc"}
 	for name, c := range map[string]struct {
@@ -72,7 +74,7 @@ func TestSwitchoverKeepsSlots(t *testing.T) {
 	}
 }
 
-// TestStandbyNamesSyncedSlots: it names only slots that it has looked for.
+// TestStandbyNamesSyncedSlots: it names only slots that it has checked.
 func TestStandbyNamesSyncedSlots(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	if got := l.m.Status().Synced; got == nil || len(got) > 0 {

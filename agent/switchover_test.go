@@ -10,8 +10,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestSwitchoverWaitsForReplay: a target that has all WAL, and much of it to replay, would keep the clients waiting (PROTOCOL 10.1.b). The
-// time that it gets begins after the checkpoint.
+// TestSwitchoverWaitsForReplay: a target that has all WAL, and much of it to replay, would keep the clients waiting
+// (PROTOCOL 10.1.b). The time that it gets begins after the checkpoint.
 func TestSwitchoverWaitsForReplay(t *testing.T) {
 	l := newPrimary(t)
 	const end = 5 * cluster.SegmentBytes
@@ -56,7 +56,8 @@ func TestBarredStandby(t *testing.T) {
 	}
 }
 
-// passClientHold takes the moment before a hand-over in which gateways are told, and Postgres still serves those that it has (PROTOCOL 10.1.c).
+// passClientHold takes the moment before a switchover in which gateways are told, and Postgres still serves those that
+// it has (PROTOCOL 10.1.c).
 func (l *harness) passClientHold() {
 	l.t.Helper()
 	if l.m.Service().Writes || !l.m.node.serving || l.latestTask(TaskHandover) != nil {
@@ -66,8 +67,8 @@ func (l *harness) passClientHold() {
 	l.step(Tick{})
 }
 
-// TestSwitchoverWhileSettling: a change of durability waits for a standby, and a switchover is ordered. The standby may still
-// attach, and the switchover, which cannot begin, is given up.
+// TestSwitchoverWhileSettling: a change of durability waits for a standby, and a switchover is requested. The standby
+// may still attach, and the switchover, which cannot begin, is given up.
 func TestSwitchoverWhileSettling(t *testing.T) {
 	l := newPrimary(t)
 	l.observeSenders(2, 3)
@@ -93,8 +94,8 @@ func TestSwitchoverWhileSettling(t *testing.T) {
 	t.Fatal("the switchover neither begins nor ends")
 }
 
-// TestLeaseLostInHandover: if Postgres is killed during a hand-over, the primary has to give up. Otherwise it would neither
-// serve nor let others take over, because its lease is granted again.
+// TestLeaseLostInHandover: if Postgres is killed during a switchover, the primary has to give up. Otherwise it would
+// neither serve nor let others take over, because its lease is granted again.
 func TestLeaseLostInHandover(t *testing.T) {
 	l := newPrimary(t)
 	l.observeSenders(2, 3)
@@ -111,13 +112,13 @@ func TestLeaseLostInHandover(t *testing.T) {
 	l.grantLeases()
 	l.step(PromiseSaved{Epoch: 3})
 	l.step(Tick{})
-	if d := l.m.leader.down; d == nil || !d.Killed { // it is the leader itself, so it sends no message
+	if d := l.m.leader.down; d == nil || !d.Killed { // it is the raft leader itself, so it sends no message
 		t.Fatalf("it does not give up: rule %s %s, phase %d", l.m.decision.rule, l.m.decision.Why, l.m.switchover.phase)
 	}
 }
 
-// TestOutageOfAHungHandover shows a known defect: the history counts an outage from the election, although clients have waited since the
-// hand-over began. Turn this round when it is mended.
+// TestOutageOfAHungHandover shows a known defect: the history counts an outage from the election, although clients have
+// waited since the switchover began. Invert this test when it is fixed.
 func TestOutageOfAHungHandover(t *testing.T) {
 	l := newPrimary(t)
 	l.observeSenders(2, 3)
@@ -144,8 +145,8 @@ func TestOutageOfAHungHandover(t *testing.T) {
 	}
 }
 
-// TestNobodyAttachesDuringAHandover: only the target gets the shutdown record. The other standbys are disconnected before the
-// stop, and may not attach again (PROTOCOL 10.1.d).
+// TestNobodyAttachesDuringAHandover: only the target gets the shutdown record. The other standbys are disconnected
+// before the stop, and may not attach again (PROTOCOL 10.1.d).
 func TestNobodyAttachesDuringAHandover(t *testing.T) {
 	l := newPrimary(t)
 	l.observeSenders(2, 3)
@@ -177,8 +178,8 @@ func TestNobodyAttachesDuringAHandover(t *testing.T) {
 	}
 }
 
-// TestElectionEndsAHandover: an election that begins before the hand-over has stopped anything ends the hand-over, and the
-// operator is told.
+// TestElectionEndsAHandover: an election that begins before the switchover has stopped anything ends the switchover,
+// and the operator is told.
 func TestElectionEndsAHandover(t *testing.T) {
 	l := newPrimary(t)
 	l.observeSenders(2, 3)
@@ -189,7 +190,8 @@ func TestElectionEndsAHandover(t *testing.T) {
 	}
 }
 
-// TestHoldWithoutTarget: new clients wait while the target is close behind, and not while a primary that serves waits for it.
+// TestHoldWithoutTarget: new clients wait while the target is close behind, and not while a primary that serves waits
+// for it.
 func TestHoldWithoutTarget(t *testing.T) {
 	l := newPrimary(t)
 	l.observeSenders(2, 3)
@@ -210,7 +212,8 @@ func TestHoldWithoutTarget(t *testing.T) {
 	}
 }
 
-// TestHoldForTransactions: a planned change waits until the gateways' sessions have ended their transactions, but not for long.
+// TestHoldForTransactions: a planned change waits until the gateways' sessions have ended their transactions, but not
+// for long.
 func TestHoldForTransactions(t *testing.T) {
 	for _, stays := range []bool{false, true} {
 		l := newPrimary(t)

@@ -27,7 +27,8 @@ func (m *Machine) settingsIn(st *cluster.State, serving bool) Settings {
 	return s
 }
 
-// cancelledCommits are commits whose clients cancelled the wait for synchronous replication. Each was reported as committed (PROTOCOL 3.7.a).
+// cancelledCommits are commits whose clients cancelled the wait for synchronous replication. Each was reported as
+// committed (PROTOCOL 3.7.a).
 type cancelledCommits struct {
 	n          int
 	by         string        // the last one: who; empty: not known

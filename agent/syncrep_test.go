@@ -10,8 +10,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestSettleKnowsWhereItComesFrom: a change from k = 0 or from async mode waits for more than the barrier (PROTOCOL 3.3.e,
-// 3.3.f).
+// TestSettleKnowsWhereItComesFrom: a change from k = 0 or from async mode waits for more than the barrier
+// (PROTOCOL 3.3.e, 3.3.f).
 func TestSettleKnowsWhereItComesFrom(t *testing.T) {
 	l := newPrimary(t)
 	d := l.st.D
@@ -44,7 +44,8 @@ func TestSettleFromNobody(t *testing.T) {
 	}
 }
 
-// TestCancelledWaits: an operator is told of commits whose clients did not wait, as lost with the next failover until other nodes have them.
+// TestCancelledWaits: an operator is told of commits whose clients did not wait, as lost with the next failover until
+// other nodes have them.
 func TestCancelledWaits(t *testing.T) {
 	var c cancelledCommits
 	sender := func(flush cluster.LSN) []cluster.Sender {
@@ -68,8 +69,8 @@ func TestCancelledWaits(t *testing.T) {
 	says("")
 }
 
-// TestHouseIsKeptWhileSettling: a change of durability may wait for a member that has lost its data. That member can be cloned
-// only after the primary's first checkpoint, so the primary has to make it.
+// TestHouseIsKeptWhileSettling: a change of durability may wait for a member that has lost its data. That member can be
+// cloned only after the primary's first checkpoint, so the primary has to make it.
 func TestHouseIsKeptWhileSettling(t *testing.T) {
 	l := newPrimary(t)
 	l.apply(cluster.Command{ChangeD: &cluster.ChangeD{Epoch: 2, D: l.st.D.Without(3), Rule: "M210"}})
@@ -86,8 +87,8 @@ func TestHouseIsKeptWhileSettling(t *testing.T) {
 	}
 }
 
-// TestTakenBackWhileItWasSettled: a change may be taken back before its barrier has arrived. Then the primary carries out that
-// step as well (PROTOCOL 3.3.d).
+// TestTakenBackWhileItWasSettled: a change may be taken back before its barrier has arrived. Then the primary carries
+// out that step as well (PROTOCOL 3.3.d).
 func TestTakenBackWhileItWasSettled(t *testing.T) {
 	l := newPrimary(t)
 	l.observeSenders(2, 3)

@@ -8,8 +8,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestStandbyWithoutItsTablespace: a standby that runs on another node's files is killed. It is cloned once its position is
-// known, which is the floor of the clone. A primary goes on (PROTOCOL 8.7, 8.4).
+// TestStandbyWithoutItsTablespace: a standby that runs on another node's files is killed. It is cloned once its
+// position is known, which is the floor of the clone. A primary goes on (PROTOCOL 8.7, 8.4).
 func TestStandbyWithoutItsTablespace(t *testing.T) {
 	unfit := TablespacesSeen{Trouble: "a uses the same directory", Unfit: true}
 	at := cluster.Position{Timeline: 2, LSN: 0x3000}
@@ -65,8 +65,8 @@ func TestStandbyWithoutItsTablespace(t *testing.T) {
 	}
 }
 
-// TestOtherClusterWithoutItsTablespace: data of another Postgres cluster are never touched, even if one of their tablespaces
-// cannot be had (PROTOCOL 9.11).
+// TestOtherClusterWithoutItsTablespace: data of another Postgres cluster are never touched, even if one of their
+// tablespaces cannot be had (PROTOCOL 9.11).
 func TestOtherClusterWithoutItsTablespace(t *testing.T) {
 	at := cluster.Position{Timeline: 2, LSN: 0x3000}
 	l := newHarness(t, 2, healthyState(), nil)

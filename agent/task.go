@@ -12,14 +12,14 @@ import (
 // TaskKind is what a task does.
 type TaskKind string
 
-// The tasks. Those of the second group run beside others, and change nothing that another task depends on. Package cluster names
-// those that operators see as the state of a node.
+// The tasks. Those of the second group run in the background, and change nothing that another task depends on. Package
+// cluster names those that operators see as the state of a node.
 const (
 	TaskKill       TaskKind = "kill"                             // kill Postgres, and wait until no process is left (PROTOCOL 4.5.b)
 	TaskStop       TaskKind = "stop"                             // stop Postgres cleanly
 	TaskFence      TaskKind = "fence"                            // park the upstream file, end the WAL receivers, read the end of WAL (5.2.b)
 	TaskLook       TaskKind = "look"                             // look at the data directory and, if Postgres is down, read the end of WAL
-	TaskInit                = TaskKind(cluster.TaskInit)         // make the founder's data
+	TaskInit                = TaskKind(cluster.TaskInit)         // initialise the founder's data directory
 	TaskPrepare             = TaskKind(cluster.TaskPrepare)      // prepare the founder's data for the cluster
 	TaskRecovery            = TaskKind(cluster.TaskStartStandby) // start Postgres in recovery
 	TaskPrimary             = TaskKind(cluster.TaskStartPrimary) // start Postgres read-write with its gate closed
@@ -27,8 +27,8 @@ const (
 	TaskAdmit      TaskKind = "admit"                            // open the gate
 	TaskSettle     TaskKind = "settle"                           // carry out a change of durability
 	TaskOrder      TaskKind = "order"                            // point the upstream file at an upstream
-	TaskClone               = TaskKind(cluster.TaskClone)        // copy all data anew
-	TaskRewind              = TaskKind(cluster.TaskRewind)       // take the data back to where they diverged
+	TaskClone               = TaskKind(cluster.TaskClone)        // replace the data with a base backup
+	TaskRewind              = TaskKind(cluster.TaskRewind)       // run pg_rewind
 	TaskHandover   TaskKind = "handover"                         // stop the primary so that its successor gets all WAL (10.1.c to e)
 	TaskCheckpoint TaskKind = "checkpoint"                       // so that the stop of a hand-over is short (10.1.a)
 	TaskUpgrade    TaskKind = "upgrade"                          // upgrade the data, or take over what another node has made of them (20.5)
@@ -55,12 +55,12 @@ const (
 
 // taskDescriptions are shown in the status while a task runs. Background tasks are not shown.
 var taskDescriptions = map[TaskKind]string{
-	TaskKill: "ending Postgres at once", TaskStop: "stopping Postgres", TaskFence: "disconnecting from the last primary",
+	TaskKill: "killing Postgres", TaskStop: "stopping Postgres", TaskFence: "disconnecting from the last primary",
 	TaskLook: "reading the data directory", TaskInit: "making the new database", TaskPrepare: "preparing the data for the cluster",
 	TaskRecovery: "starting Postgres as a standby", TaskPrimary: "starting Postgres as the primary",
-	TaskPromote: "promoting Postgres", TaskAdmit: "letting clients in", TaskSettle: "changing which nodes hold each commit",
+	TaskPromote: "promoting Postgres", TaskAdmit: "letting clients in", TaskSettle: "changing the synchronous standbys",
 	TaskOrder: "connecting to the primary", TaskClone: "copying the data", TaskRewind: "rewinding the data",
-	TaskHandover: "handing over to another node", TaskCheckpoint: "writing a checkpoint before the hand-over",
+	TaskHandover: "switching over to another node", TaskCheckpoint: "writing a checkpoint before the switchover",
 	TaskUpgrade: "upgrading the data", TaskInstall: "putting the upgraded data in place",
 }
 
@@ -130,7 +130,7 @@ type Task struct {
 	Transaction cluster.TransactionID
 }
 
-// Result is what a task has found. Every task that looks at the disk fills in the first fields.
+// Result is what a task has found. Every task that inspects the data directory fills in the first fields.
 type Result struct {
 	NoLocks bool // the task failed because the shared lock table is full (PROTOCOL 12.12)
 
@@ -180,9 +180,10 @@ type Result struct {
 var ErrHalfStarted = errors.New("postgres was to be started again, and is not ready in time")
 
 // ErrNeedsWAL is the error of a standby that cannot reach consistency without WAL from an upstream.
-var ErrNeedsWAL = errors.New("it gets WAL of the primary first")
+var ErrNeedsWAL = errors.New("it needs WAL from the primary first")
 
-// ErrSourceAway is the error of a rewind whose source is unreachable. The rewind is retried if the data are still intact.
+// ErrSourceAway is the error of a rewind whose source is unreachable. The rewind is retried if the data are still
+// intact.
 var ErrSourceAway = errors.New("it is tried again")
 
 // ErrOldDataKept is the error of a clone that would fit if the old data were deleted.

@@ -25,7 +25,7 @@ type electionUpgrade struct {
 	notUpgraded string                // or why it failed
 }
 
-// upgradeAttempt is the part of an upgrade before the hand-over, at the primary (PROTOCOL 20.4).
+// upgradeAttempt is the part of an upgrade before the switchover, at the primary (PROTOCOL 20.4).
 type upgradeAttempt struct {
 	request       *pendingRequest
 	phase         upgradePhase
@@ -45,7 +45,7 @@ const (
 	upgradeDryRun                  // a standby tries it on a copy
 )
 
-// dryRunTimeout: a rehearsal reads all data once, while clients go on.
+// dryRunTimeout: a dry run reads all data once, while clients go on.
 const dryRunTimeout = 24 * time.Hour
 
 // dryRunUnlinkedLimit is how long the node that does the dry run may have no link.
@@ -55,7 +55,7 @@ const dryRunUnlinkedLimit = 30 * time.Second
 func (m *Machine) handleUpgrade(from cluster.Incarnation, r cluster.Request) {
 	switch {
 	case m.st.Level < cluster.LevelUpgrade:
-		m.refuse(from, r, "some nodes run an older version, which does not know this order: update them first")
+		m.refuse(from, r, "some nodes run an older version, which does not support this command: update them first")
 	case r.Finish:
 		m.handleUpgradeFinish(from, r)
 	case r.Undo:
@@ -99,8 +99,8 @@ func (m *Machine) whyNotUpgrade() string {
 	if image <= data {
 		return fmt.Sprintf("the data are of Postgres %d, and so is the image of %s: start every node with the image of the version that you want, one after the other%s", data, m.opt.Name, cluster.Undone)
 	}
-	if m.image.indexCheck.MissesRows() { // the new data would record the collations of this image, and nothing would tell of these indexes any more
-		return "some indexes on texts may not be in order with this image: do what pgquorum status says first" + cluster.Undone
+	if m.image.indexCheck.MissesRows() { // the new data would record the collations of this image, and nothing would report these indexes any more
+		return "some indexes on collatable columns may not be in order with this image: do what pgquorum status says first" + cluster.Undone
 	}
 	for i := range m.st.Members {
 		mb := &m.st.Members[i]
@@ -117,7 +117,8 @@ func (m *Machine) whyNotUpgrade() string {
 	return ""
 }
 
-// onUpgradeTargetReady continues once the new, empty data directory exists: with a dry run on a standby, or after that with the upgrade.
+// onUpgradeTargetReady continues once the new, empty data directory exists: with a dry run on a standby, or after that
+// with the upgrade.
 func (m *Machine) onUpgradeTargetReady(e Done) {
 	u := &m.upgrade.attempt
 	switch {
@@ -128,7 +129,7 @@ func (m *Machine) onUpgradeTargetReady(e Done) {
 		m.stopForUpgrade()
 	default:
 		u.phase = upgradeDryRun
-		m.logInfo(fmt.Sprintf("%s rehearses the upgrade on a copy of its data; everything goes on meanwhile", m.st.NameOf(u.dryRunNode)))
+		m.logInfo(fmt.Sprintf("%s does a dry run of the upgrade on a copy of its data; the cluster keeps serving", m.st.NameOf(u.dryRunNode)))
 		m.send(u.dryRunNode, cluster.Envelope{Request: &cluster.Request{ID: u.request.ID, Op: cluster.OpRehearse}})
 	}
 }
@@ -161,7 +162,7 @@ func (m *Machine) onDryRunDone(t *runningTask, e Done) {
 	m.answer(t.Peer, a)
 }
 
-// stopForUpgrade has the primary stop, and give its epoch up. The upgrade takes place in the election.
+// stopForUpgrade has the primary stop, and step down. The upgrade takes place in the election.
 func (m *Machine) stopForUpgrade() {
 	t, why := m.chooseTarget("")
 	if t == 0 {
@@ -174,7 +175,7 @@ func (m *Machine) stopForUpgrade() {
 	m.switchover.request, m.switchover.from = &o.Request, o.from
 }
 
-// upgradeStep ends an upgrade whose rehearsal cannot end.
+// upgradeStep ends an upgrade whose dry run cannot end.
 func (m *Machine) upgradeStep() {
 	u := &m.upgrade.attempt
 	if u.phase == upgradeNone {
@@ -189,7 +190,7 @@ func (m *Machine) upgradeStep() {
 	case !m.serves():
 		m.upgradeFailed("the primary has changed")
 	case u.phase == upgradeDryRun && (away > dryRunUnlinkedLimit || p != nil && p.linked() && p.boot != u.boot):
-		m.upgradeFailed(string(m.st.NameOf(u.dryRunNode)) + ", which rehearsed, has gone")
+		m.upgradeFailed(string(m.st.NameOf(u.dryRunNode)) + ", which was doing the dry run, is gone")
 	case m.now > u.request.began+cluster.UpgradeLimit+dryRunTimeout:
 		m.upgradeFailed("it takes too long")
 	}
@@ -207,10 +208,10 @@ func (m *Machine) upgradeFailed(why string) {
 // upgradeProgress describes the progress of an upgrade that was requested here.
 func (m *Machine) upgradeProgress() string {
 	switch {
-	case m.upgrade.attempt.phase == upgradeInitTarget: // before and after the rehearsal
+	case m.upgrade.attempt.phase == upgradeInitTarget: // before and after the dry run
 		return "a new data directory is made"
 	case m.upgrade.attempt.phase == upgradeDryRun:
-		return string(m.st.NameOf(m.upgrade.attempt.dryRunNode)) + " tries it on a copy of its data"
+		return string(m.st.NameOf(m.upgrade.attempt.dryRunNode)) + " does a dry run on a copy of its data"
 	case m.switchover.upgrade && m.switchover.active():
 		return "the database stops for it now"
 	}
@@ -228,7 +229,8 @@ func (m *Machine) sendUpgradeOrder(o cluster.LeaderOutcome) {
 	}
 }
 
-// onUpgradeOrder handles the raft leader's instruction to upgrade the data, or to receive them from another node (PROTOCOL 20.5).
+// onUpgradeOrder handles the raft leader's instruction to upgrade the data, or to receive them from another node
+// (PROTOCOL 20.5).
 func (m *Machine) onUpgradeOrder(o cluster.UpgradeOrder) {
 	if m.electing() && o.Election == m.st.Election.Index && m.fencedEpoch() >= m.st.Election.Epoch && m.node.upgrade == nil {
 		m.node.upgrade = &o
@@ -261,7 +263,8 @@ func (m *Machine) analyzeAfterUpgrade() {
 	}
 }
 
-// upgradeAnswer tells the operator the outcome of the upgrade. It goes by the data and not by the last epoch: more than one may have begun.
+// upgradeAnswer tells the operator the outcome of the upgrade. It goes by the data and not by the last epoch: more than
+// one may have begun.
 func (m *Machine) upgradeAnswer() (ok bool, msg string) {
 	name := string(m.st.NameOf(m.st.Primary()))
 	if m.st.System == m.switchover.system {

@@ -11,7 +11,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// keepsRollbackData reports whether this node's data directory is the rollback copy of the last upgrade, and has to stay.
+// keepsRollbackData reports whether this node's data directory is the rollback copy of the last upgrade, and has to
+// stay.
 func (m *Machine) keepsRollbackData() bool {
 	return m.st.Keeps(m.opt.Self) && m.node.system == m.st.WayBack.System
 }
@@ -55,13 +56,13 @@ func (m *Machine) upgradeFinishStep() {
 		m.answer(o.from, cluster.Response{ID: o.ID, OK: true, Msg: "the data from before the upgrade go as soon as their node has copied the new ones"})
 	case m.now > o.began+requestTimeout:
 		m.upgrade.finishing = nil
-		m.answer(o.from, cluster.Response{ID: o.ID, Msg: "no majority of the nodes has confirmed it; it may still come to be: see pgquorum status"})
+		m.answer(o.from, cluster.Response{ID: o.ID, Msg: "no majority of the nodes has confirmed it; it may still take effect: see pgquorum status"})
 	default:
 		m.propose("finish", cluster.Command{FinishUpgrade: &cluster.FinishUpgrade{System: m.st.WayBack.Next}})
 	}
 }
 
-// handleUpgradeUndo has raft's leader go back to the data from before the upgrade.
+// handleUpgradeUndo has the raft leader go back to the data from before the upgrade.
 func (m *Machine) handleUpgradeUndo(from cluster.Incarnation, r cluster.Request) {
 	b := m.st.WayBack
 	switch {
@@ -82,7 +83,8 @@ func (m *Machine) handleUpgradeUndo(from cluster.Incarnation, r cluster.Request)
 	}
 }
 
-// undoAnswer reports whether the data from before the upgrade are in force again. Their keeper may also win with the new data.
+// undoAnswer reports whether the data from before the upgrade are in force again. Their keeper may also win with the
+// new data.
 func (m *Machine) undoAnswer() (ok bool, msg string) {
 	msg = string(m.st.NameOf(m.st.Primary())) + " is the primary now"
 	if m.st.System == m.switchover.system {

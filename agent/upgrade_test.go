@@ -11,8 +11,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestLongRehearsal: a rehearsal reads all data, which takes hours for a large database. The standby gets that time, and the primary
-// goes on with the upgrade afterwards (PROTOCOL 20.4).
+// TestLongRehearsal: a dry run reads all data, which takes hours for a large database. The standby gets that time, and
+// the primary goes on with the upgrade afterwards (PROTOCOL 20.4).
 func TestLongRehearsal(t *testing.T) {
 	const takes = 2 * time.Hour
 	ask := cluster.Request{ID: 1, Op: cluster.OpRehearse}
@@ -68,7 +68,8 @@ func TestUpgradeNeedsAllStandbys(t *testing.T) {
 	}
 }
 
-// TestNoUpgradeOutOfOrder: the new data would record the collations of the image, and nothing would tell of the indexes any more.
+// TestNoUpgradeOutOfOrder: the new data would record the collations of the image, and nothing would tell of the indexes
+// any more.
 func TestNoUpgradeOutOfOrder(t *testing.T) {
 	l := newPrimary(t)
 	l.m.pg.Image, l.m.pg.Data, l.m.image.indexCheck = 18, 17, cluster.TextsOutOfOrder
@@ -77,7 +78,8 @@ func TestNoUpgradeOutOfOrder(t *testing.T) {
 	}
 }
 
-// TestUpgradeAnswers: the answer goes by the data that are in force when a primary serves again, however many epochs that took.
+// TestUpgradeAnswers: the answer goes by the data that are in force when a primary serves again, however many epochs
+// that took.
 func TestUpgradeAnswers(t *testing.T) {
 	const old, upgraded = 7, 8
 	up, undo, finish := cluster.Request{}, cluster.Request{Undo: true, MayLose: true}, cluster.Request{Finish: true}

@@ -26,7 +26,7 @@ type upstream struct {
 	ok   cluster.AttachOK
 	host string
 
-	// Once the order was given.
+	// Once the upstream file names it.
 	epoch          cluster.Epoch // in which the upstream was set
 	boot           cluster.Boot  // of the upstream's PID 1
 	since          time.Duration
@@ -38,10 +38,10 @@ type upstreamState uint8
 
 const (
 	upParked    upstreamState = iota // the upstream file names nobody
-	upRequested                      // parked, and a question is on its way
+	upRequested                      // parked, and an attach request is on its way
 	upAgreed                         // parked, and the upstream lets us follow from our present end of WAL
 	upSet                            // the upstream file names it, or is about to
-	upBroken                         // as ordered, but it brings no WAL, or its PID 1 is another one now
+	upBroken                         // set, but it brings no WAL, or its PID 1 is another one now
 )
 
 // attached is the epoch in which the upstream file was set, or zero if it is parked.
@@ -52,7 +52,8 @@ func (u *upstream) attached() cluster.Epoch {
 	return 0
 }
 
-// park drops the upstream, and an agreement on an end of WAL that is no longer current. A pending attach request may still be answered.
+// park drops the upstream, and an agreement on an end of WAL that is no longer current. A pending attach request may
+// still be answered.
 func (u *upstream) park() {
 	u.attachAttempts = 0
 	if u.state != upRequested {
@@ -113,8 +114,8 @@ func (m *Machine) followPrimary() {
 	})
 }
 
-// startStandby starts Postgres as a standby. It follows nobody yet, unless it is a new copy and the primary has agreed: a copy
-// may need WAL from the primary before it is consistent.
+// startStandby starts Postgres as a standby. It follows nobody yet, unless it is a new clone and the primary has
+// agreed: a copy may need WAL from the primary before it is consistent.
 func (m *Machine) startStandby() {
 	n := &m.node
 	t := Task{Kind: TaskRecovery, Limit: time.Hour, Members: m.slotTargets()}
@@ -139,21 +140,22 @@ func (m *Machine) startStandby() {
 	m.runTask(t)
 }
 
-// recordUpstream notes that the upstream file names p, or is about to. From now on the end of WAL moves.
+// recordUpstream records that the upstream file names p, or is about to. From now on the end of WAL moves.
 func (m *Machine) recordUpstream(p *peer) {
 	m.node.end.invalidate()
 	m.node.upstream.set(m.epoch(), p.boot, m.now)
 	delete(m.lastDone, "watch")
 }
 
-// checkUpstream gives up the upstream if the primary's address has changed, because another node may have taken the old one. It also does so if replay has waited for WAL for some time and nothing has streamed (PROTOCOL 5.5.c).
+// checkUpstream gives up the upstream if the primary's address has changed, because another node may have taken the old
+// one. It also does so if replay has waited for WAL for some time and nothing has streamed (PROTOCOL 5.5.c).
 func (m *Machine) checkUpstream() {
 	n := &m.node
 	u := &n.upstream
 	p := m.peers.get(m.st.Primary())
 	elsewhere := m.following() && u.state == upSet && p != nil && p.linked() && p.host != u.host
 	if m.tasks.inForeground(TaskRecovery) && u.attached() != 0 && (elsewhere || u.state == upBroken || !m.following()) {
-		m.killPostgres() // the start of a new copy may wait for WAL of that upstream
+		m.killPostgres() // the start of a new clone may wait for WAL of that upstream
 		return
 	}
 	if u.attached() == 0 || !m.pg.Running || m.tasks.inForeground(TaskOrder) || n.catchUp != nil && m.electing() {
@@ -180,7 +182,7 @@ func (m *Machine) checkUpstream() {
 	if u.silentAt == 0 {
 		u.silentAt = m.now
 	}
-	patience := max(minSilenceTimeout, 2*n.fenceTook) // to begin anew costs a fence
+	patience := max(minSilenceTimeout, 2*n.fenceTook) // to begin again costs a fence
 	if m.now >= u.silentAt+min(patience<<min(u.silentAttempts, 10), maxSilenceTimeout) && u.state == upSet && p != nil && p.linked() {
 		u.fail()
 		u.silentAttempts++
@@ -198,7 +200,8 @@ func (m *Machine) onDetach(p *peer, d cluster.Detach) {
 	}
 }
 
-// onUpstreamRestarted gives up the upstream when its PID 1 has restarted: the new boot has not agreed to the attach (PROTOCOL 5.5.c).
+// onUpstreamRestarted gives up the upstream when its PID 1 has restarted: the new boot has not agreed to the attach
+// (PROTOCOL 5.5.c).
 func (m *Machine) onUpstreamRestarted(p *peer, b cluster.Boot) {
 	if m.st != nil && m.following() && m.st.Primary() == p.inc && m.node.upstream.boot != b {
 		m.node.upstream.fail()

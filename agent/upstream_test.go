@@ -11,8 +11,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestUpstreamMoves: a standby whose primary has another address follows it there. Its Postgres may have found another node at the old one,
-// and stream from that (PROTOCOL 5.5.c).
+// TestUpstreamMoves: a standby whose primary has another address follows it there. Its Postgres may have found another
+// node at the old one, and stream from that (PROTOCOL 5.5.c).
 func TestUpstreamMoves(t *testing.T) {
 	l := newStandby(t)
 	l.all = nil
@@ -30,7 +30,8 @@ func TestUpstreamMoves(t *testing.T) {
 	}
 }
 
-// TestNewCopyLosesItsUpstream: the start of a new copy waits for WAL. It is given up when the primary has moved, or has let go (PROTOCOL 5.5.c).
+// TestNewCopyLosesItsUpstream: the start of a new clone waits for WAL. It is given up when the primary has moved, or
+// has let go (PROTOCOL 5.5.c).
 func TestNewCopyLosesItsUpstream(t *testing.T) {
 	for name, change := range map[string]func(*harness){
 		"moved":    func(l *harness) { l.step(LinkUp{Inc: 1, Name: "a", Boot: bootOf(1), Out: true, Host: "elsewhere"}) },
@@ -49,8 +50,8 @@ func TestNewCopyLosesItsUpstream(t *testing.T) {
 	}
 }
 
-// TestOrderAfterAFailedOne: an order fails because Postgres has ended. After the restart one new order is given, and it stays
-// in force.
+// TestOrderAfterAFailedOne: setting the upstream fails because Postgres has exited. After the restart it is set once
+// more, and stays in force.
 func TestOrderAfterAFailedOne(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	at := cluster.Position{Timeline: 2, LSN: 0x3000}
@@ -89,7 +90,8 @@ func TestHalfStarted(t *testing.T) {
 	}
 }
 
-// TestNeedsWAL: a standby that Postgres opens only after it has got more WAL asks the primary first, and starts with it as its upstream.
+// TestNeedsWAL: a standby that Postgres opens only after it has got more WAL asks the primary first, and starts with it
+// as its upstream.
 func TestNeedsWAL(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	data := Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}}
@@ -108,8 +110,8 @@ func TestNeedsWAL(t *testing.T) {
 	}
 }
 
-// TestResumeOutsideSet: if somebody has paused its replay, a node streams again all the same when it has to come back into the
-// durability set or become a voter (PROTOCOL 5.5.g).
+// TestResumeOutsideSet: if somebody has paused its replay, a node streams again all the same when it has to come back
+// into the durability set or become a voter (PROTOCOL 5.5.g).
 func TestResumeOutsideSet(t *testing.T) {
 	for _, voter := range []bool{true, false} {
 		st := healthyState()
@@ -133,14 +135,14 @@ func TestResumeOutsideSet(t *testing.T) {
 	}
 }
 
-// TestPatienceWithAnUpstream: a standby begins anew if no WAL comes. On a slow machine it has more patience, and a short stream does not end that:
-// a receiver stops once more where the timeline changes (PROTOCOL 5.5.c).
+// TestPatienceWithAnUpstream: a standby begins again if no WAL comes. On a slow machine it has more patience, and a
+// short stream does not end that: a receiver stops once more where the timeline changes (PROTOCOL 5.5.c).
 func TestPatienceWithAnUpstream(t *testing.T) {
 	l := newStandby(t)
 	seen := func(streaming bool) {
 		l.step(Observed{PG: Facts{Running: true, Streaming: streaming, WantsWAL: !streaming}})
 	}
-	// after waits for WAL in vain, and follows the primary anew. The fence for that takes some time.
+	// after waits for WAL in vain, and follows the primary again. The fence for that takes some time.
 	after := func(want, fence time.Duration) {
 		t.Helper()
 		seen(false)

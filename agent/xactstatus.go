@@ -14,7 +14,8 @@ const (
 	msgXactLookupBusy = "another transaction is being looked up: try again"
 )
 
-// handleXactStatus finds out whether a transaction was committed. Only a serving primary can know; any other node forwards the request. Unauthenticated clients may ask (PROTOCOL 17.5).
+// handleXactStatus finds out whether a transaction was committed. Only a serving primary can know; any other node
+// forwards the request. Unauthenticated clients may ask (PROTOCOL 17.5).
 func (m *Machine) handleXactStatus(from cluster.Incarnation, r cluster.Request) {
 	id, err := cluster.ParseTransactionID(r.Transaction)
 	switch {
@@ -30,13 +31,14 @@ func (m *Machine) handleXactStatus(from cluster.Incarnation, r cluster.Request) 
 	}
 }
 
-// onXactStatusDone answers the request. What a primary has read counts only if it still serves the same epoch: the next one may have another history (PROTOCOL 17.4).
+// onXactStatusDone answers the request. What a primary has read counts only if it still serves the same epoch: the next
+// one may have another history (PROTOCOL 17.4).
 func (m *Machine) onXactStatusDone(t *runningTask, e Done) {
 	f := e.Result.Fate
 	switch {
 	case !m.serves() || t.Epoch != m.epoch():
 		f = cluster.Fate{Why: msgNoPrimary}
-	case e.Err != nil: // what the error says is for the log alone
+	case e.Err != nil: // the error itself goes only to the log
 		f = cluster.Fate{Why: "the primary could not find out, as its log says: ask again"}
 	}
 	m.answer(t.Peer, cluster.Response{ID: t.Request.ID, OK: f.Known, Msg: f.String()})

@@ -10,13 +10,13 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// xactStatusRequest asks for the fate of a transaction.
+// xactStatusRequest asks for the status of a transaction.
 func xactStatusRequest(id uint64) cluster.Request {
 	return cluster.Request{ID: id, Op: cluster.OpTransaction, Transaction: "0/1517210-725-ab5d9044-1bdf-4202-896f-75e68e777938"}
 }
 
-// TestFateAtPrimary: what a primary has read counts only if it serves afterwards. Otherwise the next one may have another history
-// (PROTOCOL 17.4).
+// TestFateAtPrimary: what a primary has read counts only if it serves afterwards. Otherwise the next one may have
+// another history (PROTOCOL 17.4).
 func TestFateAtPrimary(t *testing.T) {
 	committed := Result{Fate: cluster.Fate{Known: true, Committed: true}}
 	for name, c := range map[string]struct {
@@ -47,7 +47,7 @@ func TestFateAtPrimary(t *testing.T) {
 	}
 }
 
-// TestFateElsewhere: any other node passes the question on, once, and says at once when there is nobody to ask.
+// TestFateElsewhere: any other node forwards the request, once, and answers at once when there is nobody to ask.
 func TestFateElsewhere(t *testing.T) {
 	l := newStandby(t)
 	asks := func(e cluster.Envelope) bool { return e.Request != nil }
@@ -67,7 +67,8 @@ func TestFateElsewhere(t *testing.T) {
 	}
 }
 
-// TestFateFlood: however many ask, the primary looks for one transaction at a time for each node, and for none while it hands over.
+// TestFateFlood: however many ask, the primary looks up one transaction at a time for each node, and for none while it
+// switches over.
 func TestFateFlood(t *testing.T) {
 	l := newPrimary(t)
 	count := func() (n int) {

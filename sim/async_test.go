@@ -48,7 +48,8 @@ func TestAsyncLimit(t *testing.T) {
 	}
 }
 
-// cutOffThenKill lets the primary and a witness go on for a minute without the standby. Then the primary dies, and the network heals.
+// cutOffThenKill lets the primary and a witness go on for a minute without the standby. Then the primary dies, and the
+// network heals.
 func cutOffThenKill(t *testing.T, w *World) (primary *node) {
 	t.Helper()
 	w.startAll()
@@ -61,7 +62,8 @@ func cutOffThenKill(t *testing.T, w *World) (primary *node) {
 	return primary
 }
 
-// TestAsyncOldEnd: the standby knows only an old end of the primary, and the witness has forgotten the true one in a restart (PROTOCOL 3.5.b).
+// TestAsyncOldEnd: the standby knows only an old end of the primary, and the witness has forgotten the true one in a
+// restart (PROTOCOL 3.5.b).
 func TestAsyncOldEnd(t *testing.T) {
 	w := newWorld(t, Options{Seed: 1, Data: 2, Witnesses: 1, Clients: 3, Mode: cluster.ModeAsync})
 	primary := cutOffThenKill(t, w)
@@ -104,7 +106,8 @@ func TestAsyncPrimaryLeaves(t *testing.T) {
 	checkWritesResume(t, w)
 }
 
-// TestAsyncBackToTheFirst: the first primary has never heard another one. It has not been restarted, so it counts among those who remember.
+// TestAsyncBackToTheFirst: the first primary has never heard another one. It has not been restarted, so it counts among
+// those who remember.
 func TestAsyncBackToTheFirst(t *testing.T) {
 	w := newWorld(t, Options{Seed: 2, Data: 3, Clients: 3, Mode: cluster.ModeAsync})
 	w.startAll()

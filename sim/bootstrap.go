@@ -12,8 +12,8 @@ import (
 	"github.com/pgquorum/pgquorum/raft"
 )
 
-// forming is the state of a container whose volume has no raft state: it forms a cluster with every listed peer, or finds one that
-// exists (PROTOCOL 9.2, 9.5).
+// forming is the state of a container whose volume has no raft state: it forms a cluster with every listed peer, or
+// finds one that exists (PROTOCOL 9.2, 9.5).
 type forming struct {
 	f      *form.Former
 	up     []agent.LinkUp
@@ -22,7 +22,7 @@ type forming struct {
 
 const formEvery = 50 * time.Millisecond
 
-// form begins the life of a volume without raft state.
+// form starts a container on a volume without raft state.
 func (l *container) form() {
 	v := l.vol
 	l.forming = &forming{}

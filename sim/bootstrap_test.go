@@ -11,8 +11,8 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/seed"
 )
 
-// TestFormation: during the formation nodes are frozen, cut off and killed, and one volume is emptied. In every case one cluster is
-// formed, and every volume belongs to it (PROTOCOL 9.2, I7).
+// TestFormation: during the formation nodes are frozen, cut off and killed, and one volume is emptied. In every case
+// one cluster is formed, and every volume belongs to it (PROTOCOL 9.2, I7).
 func TestFormation(t *testing.T) {
 	kinds := []string{"wipe", "freeze", "isolate", "cut both ways", "cut one way", "kill and restart at once", "slow link", "hung disk"}
 	start := *flagStart
@@ -39,8 +39,8 @@ func TestFormation(t *testing.T) {
 }
 
 // TestFormationOfTwo: a node has not heard one of the others and so does not take part when they form the cluster. That
-// one is emptied, and the other is out of reach: what it offered before is no offer any more. A second cluster, of the node
-// and the empty one, must not come to be (PROTOCOL 9.2, I7).
+// one is emptied, and the other is unreachable: what it offered before is no offer any more. A second cluster, of the
+// node and the empty one, must not come to be (PROTOCOL 9.2, I7).
 func TestFormationOfTwo(t *testing.T) {
 	cryptotest.SetGlobalRandom(t, 1)
 	w := New(Options{Seed: 1, Data: 3, Clients: 1})

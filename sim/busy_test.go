@@ -17,9 +17,10 @@ func busyWorld(t *testing.T, seed uint64, times float64) *World {
 	return w
 }
 
-// TestBusyMachine: where everything takes sixty times as long, a failover takes some seconds. Nobody gives up a new primary that is still on
-// its way, or a standby that is still connecting, only to begin anew and be as slow again (PROTOCOL 5.1.f, 5.5.c). In one run of 200 the latencies
-// that chance draws are so long that the promotion alone takes 10 s. Then it is given up, as it should be.
+// TestBusyMachine: where everything takes sixty times as long, a failover takes some seconds. Nobody gives up a new
+// primary that is still on its way, or a standby that is still connecting, only to begin again and be as slow again
+// (PROTOCOL 5.1.f, 5.5.c). In one run of 200 the latencies that chance draws are so long that the promotion alone takes
+// 10 s. Then it is given up, as it should be.
 func TestBusyMachine(t *testing.T) {
 	const runs, unlucky = 40, 2
 	late := 0
@@ -39,7 +40,8 @@ func TestBusyMachine(t *testing.T) {
 	}
 }
 
-// TestOverload: on machines that are slower still, nobody serves. Nothing is lost, and the cluster comes back by itself when the load is gone.
+// TestOverload: on machines that are slower still, nobody serves. Nothing is lost, and the cluster comes back by itself
+// when the load is gone.
 func TestOverload(t *testing.T) {
 	const runs = 10
 	unserved := 0

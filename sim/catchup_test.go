@@ -12,7 +12,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// unlisted counts the orders with a name that is in no list of synchronous standbys.
+// unlisted counts the upstream settings with an application_name that is in no list of synchronous standbys.
 func unlisted(trace string, n *node) int {
 	count := 0
 	for line := range strings.SplitSeq(trace, "\n") {
@@ -24,7 +24,7 @@ func unlisted(trace string, n *node) int {
 }
 
 // TestCatchUpOnce: the best position is on a standby that must not win; the other one, which lags behind, takes its WAL
-// first, under one order (PROTOCOL 5.4.c).
+// first, with one upstream setting (PROTOCOL 5.4.c).
 func TestCatchUpOnce(t *testing.T) {
 	var trace bytes.Buffer
 	w := newWorld(t, Options{Seed: 41, Data: 3, Clients: 3, Out: &trace})
@@ -59,8 +59,8 @@ func TestCatchUpOnce(t *testing.T) {
 }
 
 // TestCatchUpFromStopped: the best position is on the old primary, whose Postgres crashed and which must not win. It
-// starts Postgres again, in recovery, so that others can take its WAL. With the other member's report its position would
-// not count (docs/decisions/0006), so that one is killed before: whether it is in time is a matter of the seed.
+// starts Postgres again, in recovery, so that others can take its WAL. With the other member's report its position
+// would not count (PROTOCOL 5.4.a), so that one is killed before: whether it is in time is a matter of the seed.
 func TestCatchUpFromStopped(t *testing.T) {
 	for seed := uint64(42); seed < 92; seed++ {
 		if catchUpFromStopped(t, seed) {
@@ -91,7 +91,7 @@ func catchUpFromStopped(t *testing.T, seed uint64) (ordered bool) {
 	at := w.now
 	primary.life.terminatePostgres("crashed")
 	primary.life.post(agent.Exited{Why: "crashed"})
-	asked := func() bool { return strings.Contains(trace.String(), "giving up the epoch") }
+	asked := func() bool { return strings.Contains(trace.String(), "stepping down as primary") }
 	if ok, err := w.Until(time.Second, asked); err != nil || !ok {
 		t.Fatalf("the epoch is not given up: %v", err)
 	}

@@ -28,7 +28,7 @@ type checker struct {
 	root         walRecord       // the first record of the last primary that was admitted
 
 	off      bool                   // check nothing: this run is about Postgres alone
-	forged   map[cluster.Epoch]bool // epochs in which a stranger has reset the primary's links (6.7)
+	forged   map[cluster.Epoch]bool // epochs in which an attacker has reset the primary's links (6.7)
 	reported map[cluster.Incarnation]reported
 
 	admissions int
@@ -157,7 +157,8 @@ func (c *checker) command(l *container, index uint64, old, s *cluster.State, cmd
 	}
 }
 
-// checkElection checks an election (I4), by other means than the guards of Apply, and that no acknowledged commit is lost by it (I1).
+// checkElection checks an election (I4), by other means than the guards of Apply, and that no acknowledged commit is
+// lost by it (I1).
 func (c *checker) checkElection(l *container, old, s *cluster.State, e cluster.Elect) {
 	known := map[cluster.Incarnation]bool{}
 	var who []cluster.Incarnation
@@ -171,8 +172,8 @@ func (c *checker) checkElection(l *container, old, s *cluster.State, e cluster.E
 		if r.Known {
 			known[r.Inc] = true
 		}
-		// A node may have more WAL than it reported, if somebody has promoted it by hand since then, or if it has caught up while
-		// this command was on its way. A catch-up takes it no further than the best position.
+		// A node may have more WAL than it reported, if somebody has promoted it by hand since then, or if it has
+		// caught up while this command was on its way. A catch-up takes it no further than the best position.
 		v := c.w.volume(r.Inc)
 		if r.Known && v != nil && old.Assigned(v.pg.end().Timeline) && v.pg.end().Compare(r.Position) > 0 && v.pg.end().Compare(best) > 0 && c.reported[r.Inc] != (reported{e.Epoch, r.Position}) {
 			c.fail("I4", "epoch %d elected by a report of %s that it did not make: %s", e.Epoch, c.w.nameOf(r.Inc), r.Position)
@@ -218,10 +219,12 @@ func (c *checker) checkCoverage(old *cluster.State, e cluster.Elect, known map[c
 	}
 }
 
-// asyncLossWindow is how long a primary may acknowledge commits of which no majority hears: a lease, and the age of a status.
+// asyncLossWindow is how long a primary may acknowledge commits of which no majority hears: a lease, and the age of a
+// status.
 const asyncLossWindow = 3 * time.Second
 
-// checkAsyncLoss checks that async mode loses no more than its limit and the commits of the last moments (3.5.b), unless the old primary's data are gone.
+// checkAsyncLoss checks that async mode loses no more than its limit and the commits of the last moments (3.5.b),
+// unless the old primary's data are gone.
 func (c *checker) checkAsyncLoss(old *cluster.State, e cluster.Elect, best cluster.Position) {
 	p := old.Member(old.Primary())
 	if e.Forced || p == nil || p.Quarantined || c.w.volume(p.Inc) == nil {
@@ -248,8 +251,8 @@ func (c *checker) checkHistory(s *cluster.State, e cluster.Elect) {
 	}
 }
 
-// checkLeaseExpired checks that the old primary's lease has ended, or its processes have (I2). A Postgres that somebody promoted by hand has
-// no lease, and runs until its PID 1 notices (PROTOCOL 15.e).
+// checkLeaseExpired checks that the old primary's lease has ended, or its processes have (I2). A Postgres that somebody
+// promoted by hand has no lease, and runs until its PID 1 notices (PROTOCOL 15.e).
 func (c *checker) checkLeaseExpired(old *cluster.State, e cluster.Elect) {
 	for _, n := range c.w.nodes {
 		l := n.life
@@ -369,8 +372,9 @@ func (c *checker) admitted(p *postgres) {
 	}
 }
 
-// checkRecoveredWALReplicated checks that enough other nodes have on disk what clients will read on the primary (I5). While a change is pending, it is
-// enough for one of the two durabilities, because an election needs coverage under both (3.3.a).
+// checkRecoveredWALReplicated checks that enough other nodes have on disk what clients will read on the primary (I5).
+// While a change is pending, it is enough for one of the two durabilities, because an election needs coverage under
+// both (3.3.a).
 func (c *checker) checkRecoveredWALReplicated(p *postgres) {
 	s := p.l.fsm.State()
 	if why := c.missingReplicas(p, s.D); why != "" && (s.Pending == nil || c.missingReplicas(p, *s.Pending) != "") {
@@ -416,7 +420,7 @@ func (c *checker) attached(s *stream) {
 	}
 }
 
-// checkUpstreamSet checks the same when the order is given, whatever the standby's name.
+// checkUpstreamSet checks the same when the upstream file is set, whatever the standby's name.
 func (c *checker) checkUpstreamSet(l *container, f upstreamFile) {
 	o := c.w.nodeNamed(f.host)
 	if o == nil || o.life == nil || l.pg == nil || o.life.pg == nil || l.pg.rw { // a read-write Postgres does not read the file
@@ -428,7 +432,8 @@ func (c *checker) checkUpstreamSet(l *container, f upstreamFile) {
 	}
 }
 
-// ackUsed checks that a node which has reported acknowledges nothing beyond its report to a primary of an older epoch (I11).
+// ackUsed checks that a node which has reported acknowledges nothing beyond its report to a primary of an older epoch
+// (I11).
 func (c *checker) ackUsed(s *stream, lsn cluster.LSN) {
 	r, ok := c.reported[s.down.l.vol.inc]
 	if ok && s.up.rw && s.up.epoch < r.epoch && lsn > s.acked && lsn > r.pos.LSN && slices.Contains(s.up.names, s.app) {

@@ -63,7 +63,8 @@ func (l *container) justThawed() bool {
 	return l.n.w.now <= l.thawed+time.Duration(max(l.n.w.busy, 1)*float64(20*time.Millisecond))
 }
 
-// after does something in the container later, unless the container has ended. If it is frozen, that waits until it is thawed.
+// after does something in the container later, unless the container has ended. If it is frozen, that waits until it is
+// thawed.
 func (l *container) after(c processClass, d time.Duration, fn func()) {
 	w := l.w
 	w.seq++
@@ -92,8 +93,8 @@ func (l *container) trace(format string, args ...any) { l.w.trace(string(l.n.nam
 
 func (l *container) note(format string, args ...any) { l.w.note(string(l.n.name), format, args...) }
 
-// exitIfOutdated ends a container whose program is too old for the cluster (PROTOCOL 2.5.c). An operator then starts it with the newer
-// image.
+// exitIfOutdated ends a container whose program is too old for the cluster (PROTOCOL 2.5.c). An operator then starts it
+// with the newer image.
 func (l *container) exitIfOutdated(err error) bool {
 	var e *cluster.OutdatedError
 	if !errors.As(err, &e) {
@@ -197,7 +198,7 @@ func (l *container) post(e agent.Event) {
 	}
 }
 
-// postIfRunning posts to a life that may be dead or frozen.
+// postIfRunning posts to a container that may be dead or frozen.
 func (l *container) postIfRunning(e agent.Event) { l.runOrDefer(byAgent, func() { l.post(e) }) }
 
 func (l *container) drain() {
@@ -258,7 +259,7 @@ func (l *container) startTick() {
 	})
 }
 
-// beat does what a container does regularly, at rest too.
+// beat does what a container does regularly, idle too.
 func (l *container) beat() {
 	l.after(byAgent, agent.Beat, l.beat)
 	if !l.saving || !l.ticked { // while raft's loop waits for the disk, only one tick waits for it

@@ -11,7 +11,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// runRequest gives an operator's order on a node, and returns the answer.
+// runRequest gives an operator's request on a node, and returns the answer.
 func runRequest(t *testing.T, w *World, n *node, r cluster.Request) cluster.Response {
 	t.Helper()
 	r.ID = w.nextUID()
@@ -34,9 +34,9 @@ func runRequest(t *testing.T, w *World, n *node, r cluster.Request) cluster.Resp
 	return *got
 }
 
-// TestFailoverMayLose: a pair has gone on with one copy, and that copy is lost. The other one serves only when an operator gives up what it
-// lacks. The lost copy takes no part when it comes back, because it has the last commits, and joins again with an empty volume
-// (PROTOCOL 5.9).
+// TestFailoverMayLose: a pair has gone on with one copy, and that copy is lost. The other one serves only when an
+// operator gives up what it lacks. The lost copy takes no part when it comes back, because it has the last commits, and
+// joins again with an empty volume (PROTOCOL 5.9).
 func TestFailoverMayLose(t *testing.T) {
 	for seed := range uint64(8) {
 		w, lost, left, witness := newWitnessWorld(t, seed+1, 30*time.Second)
@@ -100,8 +100,8 @@ func TestFailoverLosesNothing(t *testing.T) {
 	}
 }
 
-// TestRecover: two of three volumes are lost. The survivor goes on alone when an operator wants that, with everything that it has, and the
-// others join again (PROTOCOL 9.10).
+// TestRecover: two of three volumes are lost. The survivor goes on alone when an operator wants that, with everything
+// that it has, and the others join again (PROTOCOL 9.10).
 func TestRecover(t *testing.T) {
 	for seed := range uint64(11) {
 		opt := Options{Seed: seed + 1, Data: 3, Clients: 3}

@@ -17,8 +17,8 @@ type disk struct {
 	hung time.Duration // until when no fsync ends
 	fail time.Duration // until when every write fails
 
-	tight   time.Duration // until when other files leave little room
-	left    uint64        // how much room they leave
+	tight   time.Duration // until when other files leave little free space
+	left    uint64        // how much disk space they leave
 	ballast bool          // PROTOCOL 5.6.a
 }
 

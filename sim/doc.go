@@ -1,28 +1,27 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package sim runs whole clusters in one goroutine on virtual time: the real agent.Machine, the real raft.Core and
-// the real cluster.Apply, over a simulated clock, network, disk and Postgres. A run is decided by its seed alone, so
-// every failure replays. Tests only.
+// Package sim runs whole clusters in one goroutine on virtual time: the real agent.Machine, raft.Core and
+// cluster.Apply, over a simulated clock, network, disk and Postgres. The seed alone decides a run, so every failure
+// replays. Tests only.
 //
-// The files:
+// Start with run.go, which runs one seed, and world.go. The other files:
 //
-//   - world.go: World is a queue of functions, each with its time. It also has the clients, who write.
-//   - node.go: a container. Its volume outlives it. form.go: a container without raft state, which forms a cluster.
-//   - disk.go: the device under a volume, and the log that raft keeps there.
-//   - link.go: the network between the PID 1s, and which end of a link is evidence of death.
-//   - postgres.go: a model of Postgres, whose write-ahead log is a list of records with unique ids. stream.go: its
-//     replication. tasks.go: what the agent's tasks do with it; upstream.go: the tasks that change whom it follows.
-//   - gateway.go: a gateway with clients of its own, in some worlds.
-//   - faults.go: the faults. nemesis.go: draws a plan of faults from the seed, carries it out, and shortens a plan that
-//     fails.
-//   - check.go: checks at every event whether an invariant of PROTOCOL 13 is broken.
-//   - mutant.go: the broken builds that the checkers must catch. They change what the real code is told, and what it says.
+//   - queue.go, client.go: the event queue, and the clients that write.
+//   - node.go, container.go: a node with its volume, and one run of its container. bootstrap.go: a container without
+//     raft state. raft.go, watchdog.go: its raft loop and its watchdog.
+//   - disk.go, logstore.go: the device under a volume, and raft's log on it.
+//   - network.go: the links between the PID 1s, and which end of a link is evidence of death.
+//   - postgres.go, stream.go: a model of Postgres, whose WAL is a list of records with unique ids, and of streaming
+//     replication. tasks.go, upstream.go, upgrade.go: what the agent's tasks do to it.
+//   - gateway.go, keptsession.go: a gateway with clients of its own, in some worlds.
+//   - faults.go: the kinds of fault. plan.go draws a plan of them from the seed, and shrinks one that fails.
+//     nemesis.go carries it out.
+//   - check.go: checks the invariants of PROTOCOL 13 at every event.
+//   - mutant.go: broken builds that the checks must catch.
 //
-// scenario_test.go plays e2e/scenarios here: written faults instead of drawn ones.
+// scenario_test.go plays the written faults of e2e/scenarios. facts_test.go checks the simulated Postgres against
+// pgctl/pgtest/facts, and logstore_test.go the simulated log against raft/storetest.
 //
-// facts_test.go holds the simulated Postgres against what pgctl/pgtest/facts says of the real one, store_test.go the
-// simulated disk's log against raft/storetest.
-//
-// What is not here: libpq, files of a data directory, the sessions behind the gate. Where the model knowingly
-// differs from the real Postgres, docs/testing.md says so.
+// Not simulated: libpq, the files of a data directory, the sessions behind the gate. docs/testing.md lists where the
+// model knowingly differs from Postgres.
 package sim

@@ -11,8 +11,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// outage breaks something in a healthy cluster. It returns how long it took until a write was acknowledged again: by a later epoch, or
-// by the same one if epochs is 0.
+// outage breaks something in a healthy cluster. It returns how long it took until a write was acknowledged again: by a
+// later epoch, or by the same one if epochs is 0.
 func outage(t *testing.T, w *World, epochs cluster.Epoch, fn func(primary *node)) time.Duration {
 	t.Helper()
 	healthy(t, w, 30*time.Second)
@@ -36,7 +36,7 @@ func outage(t *testing.T, w *World, epochs cluster.Epoch, fn func(primary *node)
 	return worst
 }
 
-// path is one kind of event in a cluster's life.
+// path is one kind of event that a cluster goes through.
 type path struct {
 	name    string
 	data    int
@@ -109,7 +109,7 @@ func losses() []path {
 			p.wipe()
 			w.after(time.Second, p.start)
 		}},
-		{"restart of the whole stack", 3, 0, 1, 6 * time.Second, func(w *World, _ *node) { // after a crash there is an election (decision 0027)
+		{"restart of the whole stack", 3, 0, 1, 6 * time.Second, func(w *World, _ *node) { // after a crash there is an election (PROTOCOL 5.8)
 			for _, n := range w.nodes {
 				n.kill()
 				w.after(w.between(time.Second, 1500*time.Millisecond), n.start)
@@ -126,8 +126,8 @@ func losses() []path {
 	}
 }
 
-// TestPaths checks for planned and unplanned events how long a gap between acknowledged writes they may cause at most. Afterwards
-// every node must rejoin.
+// TestPaths checks for planned and unplanned events how long a gap between acknowledged writes they may cause at most.
+// Afterwards every node must rejoin.
 func TestPaths(t *testing.T) {
 	for _, p := range slices.Concat(failures(), plans(), losses()) {
 		t.Run(p.name, func(t *testing.T) {

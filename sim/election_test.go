@@ -9,8 +9,8 @@ import (
 	"github.com/pgquorum/pgquorum/agent"
 )
 
-// A whole stack that is told to stop ends in order: the primary while it has its lease, and before those who can renew
-// it lose their patience (PROTOCOL 10.3).
+// A whole stack that is told to stop ends in order: the primary while it has its lease, and before the voters that can
+// renew it stop waiting (PROTOCOL 10.3).
 func TestWholeStackStops(t *testing.T) {
 	for seed := uint64(1); seed <= 8; seed++ {
 		w := newWorld(t, Options{Seed: seed, Data: 3, Clients: 4})
@@ -69,8 +69,8 @@ func TestCatchUp(t *testing.T) {
 	}
 }
 
-// TestOtherVersions: a standby whose image is not what the data were made with does not win while another one may, though it
-// is ahead; when it is the only one, it does (PROTOCOL 5.4.e).
+// TestOtherVersions: a standby whose image is not what the data were made with does not win while another one may,
+// though it is ahead; when it is the only one, it does (PROTOCOL 5.4.e).
 func TestOtherVersions(t *testing.T) {
 	for seed := uint64(1); seed <= 8; seed++ {
 		w := newWorld(t, Options{Seed: seed, Data: 3, Clients: 4})

@@ -26,9 +26,9 @@ func (w *World) standbys() []*node {
 	return slices.DeleteFunc(slices.Clone(w.nodes), func(n *node) bool { return n == w.serving() || n.witness })
 }
 
-// TestUnaskedPromotion: somebody calls pg_promote() on a standby that is cut off, which is told neither of that nor of the
-// epoch that follows elsewhere. The numbers of the two timelines differ, so that the node's WAL tells what it is, also
-// to a PID 1 that was not there when it happened (PROTOCOL 5.5.h).
+// TestUnaskedPromotion: somebody calls pg_promote() on a standby that is partitioned, which is told neither of that nor
+// of the epoch that follows elsewhere. The numbers of the two timelines differ, so that the node's WAL tells what it
+// is, also to a PID 1 that was not there when it happened (PROTOCOL 5.5.h).
 func TestUnaskedPromotion(t *testing.T) {
 	w := newWorld(t, Options{Seed: 31})
 	w.startAll()
@@ -88,8 +88,8 @@ func promoteElectedExternally(t *testing.T, seed uint64) bool {
 	return true
 }
 
-// TestShortPromotion: the elected node cannot read its last records while it is promoted, and begins its timeline before them. Only the dead
-// primary has these commits too, so nobody may win until it is back (PROTOCOL 5.6.h).
+// TestShortPromotion: the elected node cannot read its last records while it is promoted, and begins its timeline
+// before them. Only the dead primary has these commits too, so nobody may win until it is back (PROTOCOL 5.6.h).
 func TestShortPromotion(t *testing.T) {
 	w := newWorld(t, Options{Seed: 5})
 	w.startAll()

@@ -48,7 +48,8 @@ var controls = []struct {
 	{"clean stop leaves nothing behind", "waits for no standby"},
 }
 
-// TestFactsControl checks that each fact fails for a Postgres that is wrong. A fact that always holds would prove nothing.
+// TestFactsControl checks that each fact fails for a Postgres that is wrong. A fact that always holds would prove
+// nothing.
 func TestFactsControl(t *testing.T) {
 	told := map[string]bool{}
 	for _, c := range controls {

@@ -14,7 +14,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/pgtest/facts"
 )
 
-// TestFacts checks that the simulated Postgres does what pgctl/pgtest/facts says of the real one, with other latencies each time.
+// TestFacts checks that the simulated Postgres does what pgctl/pgtest/facts says of the real one, with other latencies
+// each time.
 func TestFacts(t *testing.T) {
 	first := seed.First()
 	t.Logf("seeds from %d", first)
@@ -45,7 +46,8 @@ func factsWorld(t *testing.T, seed uint64) *simFacts {
 	return &simFacts{t: t, w: w}
 }
 
-// Version implements facts.World. The model is that of the oldest version: where versions differ, that one is the worst.
+// Version implements facts.World. The model is that of the oldest version: where versions differ, that one is the
+// worst.
 func (s *simFacts) Version() int { return 15 }
 
 const (
@@ -297,7 +299,7 @@ func (p *simServer) RemoveStubs() { p.n.vol.pg.stubsBelow = 0 }
 // Promote implements facts.Server.
 func (p *simServer) Promote() { p.pg().promoteExternally() }
 
-// Rewind implements facts.Server: pg_rewind itself, without what the product looks at before.
+// Rewind implements facts.Server: pg_rewind itself, without the product's prior checks.
 func (p *simServer) Rewind(from facts.Server) bool {
 	d, source := p.n.vol.pg, nodeOf(from).vol.pg
 	if p.l.pg != nil {

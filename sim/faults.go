@@ -188,8 +188,8 @@ func (m *nemesis) closeLink(n *node) {
 	}
 }
 
-// forgeResets resets every link of a node that is alive. PROTOCOL 6.7 assumes that nobody does this. It may cause stale reads, but must
-// never cost an acknowledged commit.
+// forgeResets resets every link of a node that is alive. PROTOCOL 6.7 assumes that nobody does this. It may cause stale
+// reads, but must never cost an acknowledged commit.
 func (m *nemesis) forgeResets(n *node) {
 	l := n.life
 	if l == nil {
@@ -233,7 +233,8 @@ func (m *nemesis) gracefulStop(n *node) {
 	m.w.after(10*time.Second+m.randomDelay(), n.start)
 }
 
-// rollingUpdate restarts one node after the other with the image of the next version. Sometimes one goes back to the old image.
+// rollingUpdate restarts one node after the other with the image of the next version. Sometimes one goes back to the
+// old image.
 func (m *nemesis) rollingUpdate(*node) {
 	at := time.Duration(0)
 	for _, i := range m.rng.Perm(len(m.w.nodes)) {
@@ -306,8 +307,8 @@ func (m *nemesis) setLease(n *node) {
 	m.propose(n, cluster.Command{SetLease: &cluster.SetLease{LeaseMS: cluster.LeaseMinMS + m.rng.Int64N(4000)}})
 }
 
-// wipe empties a volume, one at a time and only while the cluster is whole: no protocol survives the loss of two. Before there are
-// data, any volume but the founder's may be emptied.
+// wipe empties a volume, one at a time and only while the cluster is whole: no protocol survives the loss of two.
+// Before there are data, any volume but the founder's may be emptied.
 func (m *nemesis) wipe(n *node) {
 	if m.w.opt.Data == 1 && !n.witness || m.w.Healthy() != "" && (m.wiped > 0 || !m.w.isUninitialized(n)) {
 		return
@@ -317,7 +318,8 @@ func (m *nemesis) wipe(n *node) {
 	m.undoLater(n.start)
 }
 
-// isUninitialized reports whether there are no data anywhere, and no genesis, written or being written, that depends on this node.
+// isUninitialized reports whether there are no data anywhere, and no genesis, written or being written, that depends on
+// this node.
 func (w *World) isUninitialized(n *node) bool {
 	held := 0
 	for _, o := range w.nodes {
@@ -336,7 +338,8 @@ func (w *World) isUninitialized(n *node) bool {
 	return held < len(w.nodes)-1
 }
 
-// rollBack replaces a volume by a copy of itself from the end of an earlier boot, if the cluster can notice that (PROTOCOL 1.13).
+// rollBack replaces a volume by a copy of itself from the end of an earlier boot, if the cluster can notice that
+// (PROTOCOL 1.13).
 func (m *nemesis) rollBack(n *node) {
 	if m.w.Healthy() != "" || len(m.w.nodes) == 1 || n.old == nil || n.old.inc != n.vol.inc {
 		return
@@ -351,8 +354,8 @@ func (m *nemesis) rollBack(n *node) {
 	m.undoLater(n.start)
 }
 
-// rollbackDetectable reports whether the cluster can notice it: every majority that the old volume could vote in has a node that knows of a later
-// boot.
+// rollbackDetectable reports whether the cluster can notice it: every majority that the old volume could vote in has a
+// node that knows of a later boot.
 func (m *nemesis) rollbackDetectable(n *node) bool {
 	s := m.w.check.newest
 	var unaware []cluster.Incarnation
@@ -415,7 +418,7 @@ func (m *nemesis) hungDisk(n *node) {
 
 func (m *nemesis) fullDisk(n *node) { n.vol.disk.failWrites(m.randomDelay()) }
 
-// tightDisk leaves enough room for PID 1, and more or less of it for Postgres.
+// tightDisk leaves enough free space for PID 1, and more or less of it for Postgres.
 func (m *nemesis) tightDisk(n *node) {
 	n.vol.disk.limitFreeSpace(uint64(m.rng.IntN(200))<<20, m.randomDelay()+m.randomDelay())
 }
@@ -446,7 +449,8 @@ func (d *dataDir) oldest() cluster.LSN {
 	return d.recs[d.removed-1].end
 }
 
-// promote is a pg_promote() that somebody calls. As a wipe, it takes a copy away, so it happens only if the others cover.
+// promote is a pg_promote() that somebody calls. As a wipe, it takes a copy away, so it happens only if the others
+// cover.
 func (m *nemesis) promote(n *node) {
 	if l := n.life; l != nil && l.pg != nil && !l.stopped[byPostgres] && m.w.coveredWithout(n) {
 		p := l.pg

@@ -21,7 +21,8 @@ const (
 	gatewayLogin   = 100 * time.Millisecond
 )
 
-// simGateway is a gateway: the real gateway.Machine outside the nodes, and clients that know no other address. It has a random source of its own, so that it does not change the runs of worlds without a gateway.
+// simGateway is a gateway: the real gateway.Machine outside the nodes, and clients that know no other address. It has a
+// random source of its own, so that it does not change the runs of worlds without a gateway.
 type simGateway struct {
 	w       *World
 	rng     *rand.Rand
@@ -34,11 +35,11 @@ type simGateway struct {
 	newest  cluster.Epoch
 	clients map[gateway.ClientID]*gatewayClient
 	last    gateway.ClientID
-	acked   time.Duration // when a guest last heard of a commit
+	acked   time.Duration // when a client last heard of a commit
 
 	keptClients []*keptClient
 	outcomes    xactOutcomes
-	open        int // transactions of tenants
+	open        int // transactions of kept clients
 }
 
 // gatewayLink is the link to one run of a node's container.
@@ -56,12 +57,12 @@ type gatewayClient struct {
 	id           gateway.ClientID
 	servers      map[int]*postgres // the servers to which it was connected, by try
 	try          int
-	epoch        cluster.Epoch // that the node of the last one had told
+	epoch        cluster.Epoch // that the last server's node had reported
 	connected    bool
 	transactions int // how many it has sent
 
 	kept *keptClient    // the kept client that owns this connection; nil: a client that disconnects with its server
-	at   gateway.Target // of a tenant's
+	at   gateway.Target // of a kept client
 }
 
 func newSimGateway(w *World) *simGateway {
@@ -154,7 +155,8 @@ func (e *simGateway) heartbeat(i int, k *gatewayLink) {
 	})
 }
 
-// onServiceChanged is called when a node does something else for clients. That is the worst moment to freeze, so it often happens then.
+// onServiceChanged is called when a node does something else for clients. That is the worst moment to freeze, so it
+// often happens then.
 func (e *simGateway) onServiceChanged(l *container) {
 	if !e.quiet && e.w.now > e.frozen && e.rng.IntN(4) == 0 {
 		e.freeze(e.us(50_000, 1_400_000))

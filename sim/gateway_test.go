@@ -4,8 +4,8 @@ package sim
 
 import "testing"
 
-// TestGateway: whatever happens to the nodes, the network and the gateway itself, no client of a gateway speaks to a standby, and no
-// session outlives its epoch (PROTOCOL 16.4, 16.5). Other seeds are played by TestSeeds.
+// TestGateway: whatever happens to the nodes, the network and the gateway itself, no client of a gateway speaks to a
+// standby, and no session outlives its epoch (PROTOCOL 16.4, 16.5). Other seeds are played by TestSeeds.
 func TestGateway(t *testing.T) {
 	for seed := uint64(1); seed <= 60; seed++ {
 		opt := Options{Seed: seed, Data: 3, Clients: 1, Guests: 4, Tenants: 4, With: []string{"freeze", "kill and restart at once", "switchover", "cut both ways"}}

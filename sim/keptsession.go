@@ -12,7 +12,8 @@ import (
 	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
 )
 
-// keptClient is a gateway client whose session survives a change of primary: the real pgsession.Session, against simulated servers.
+// keptClient is a gateway client whose session survives a change of primary: the real pgsession.Session, against
+// simulated servers.
 type keptClient struct {
 	e      *simGateway
 	s      *pgsession.Session

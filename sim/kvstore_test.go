@@ -16,7 +16,8 @@ import (
 	"github.com/pgquorum/pgquorum/store"
 )
 
-// storeClients are clients of the store, each on any node at a time. What they do and are told is a history, which is checked afterwards.
+// storeClients are clients of the store, each on any node at a time. What they do and are told is a history, which is
+// checked afterwards.
 type storeClients struct {
 	w     *World
 	id    uint64
@@ -133,7 +134,7 @@ func (k *storeClients) stored(l *container, c cluster.StoreCommand, e store.Entr
 	}
 }
 
-// expire is Desk.Run of a node.
+// expire imitates the expiry loop of the store on a node.
 func (k *storeClients) expire(n *node, last *container, x *store.Expiry) {
 	l := n.life
 	if l != last {
@@ -165,7 +166,7 @@ type modelKey struct {
 	version, last uint64
 }
 
-// keyModel says what one key does when requests come one after the other.
+// keyModel reports what one key does when requests come one after the other.
 var keyModel = porcupine.Model{
 	Partition: func(all []porcupine.Operation) [][]porcupine.Operation {
 		keys := map[string][]porcupine.Operation{}
@@ -241,7 +242,8 @@ func runStoreSeed(t *testing.T, seed uint64, build string) (k *storeClients, ops
 	return k, len(h), porcupine.CheckOperationsTimeout(keyModel, h, time.Minute)
 }
 
-// TestKeys: whatever happens to the nodes and the network, the store is linearizable, and no key expires early (PROTOCOL 18.3, 18.4).
+// TestKeys: whatever happens to the nodes and the network, the store is linearizable, and no key expires early
+// (PROTOCOL 18.3, 18.4).
 func TestKeys(t *testing.T) {
 	ops, gone := 0, 0
 	for seed := uint64(1); seed <= 24; seed++ {

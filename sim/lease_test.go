@@ -41,8 +41,8 @@ func TestLeaseChanges(t *testing.T) {
 	}
 }
 
-// TestMutantShorter plays a case that chance hardly hits. The primary is cut off, and the others make the lease shorter. What they have
-// granted before still counts.
+// TestMutantShorter plays a case that chance hardly hits. The primary is partitioned, and the others make the lease
+// shorter. What they have granted before still counts.
 func TestMutantShorter(t *testing.T) {
 	run := func(seed uint64, m Mutant) error {
 		w := newWorld(t, Options{Seed: seed, Data: 3, Clients: 3, Mutant: m})

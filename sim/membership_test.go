@@ -39,7 +39,7 @@ func newMemberOperator(t *testing.T, opt Options) *memberOperator {
 
 func (g *memberOperator) healthy() { g.t.Helper(); healthy(g.t, g.World, 60*time.Second) }
 
-// ask gives an order on a node, and returns the answer.
+// ask makes a request on a node, and returns the answer.
 func (g *memberOperator) ask(on *node, op cluster.Op, name cluster.NodeName) cluster.Response {
 	g.t.Helper()
 	r := cluster.Request{ID: g.nextUID(), Op: op, Target: name}
@@ -76,7 +76,8 @@ func (g *memberOperator) add(n *node) {
 	g.healthy()
 }
 
-// remove takes a node out: one that runs or, in some seeds, one that is dead. If it is the primary, that hands over first.
+// remove takes a node out: one that runs or, in some seeds, one that is dead. If it is the primary, that switches over
+// first.
 func (g *memberOperator) remove(n *node) {
 	g.t.Helper()
 	if r := g.ask(g.anyBut(n), cluster.OpRemove, n.name); !r.OK {
@@ -94,8 +95,8 @@ func (g *memberOperator) remove(n *node) {
 	g.healthy()
 }
 
-// TestGrow: an operator makes five nodes of one, and three of five, while clients write. The removed ones stay out, whatever
-// PGQUORUM_PEERS says, until they are added again.
+// TestGrow: an operator makes five nodes of one, and three of five, while clients write. The removed ones stay out,
+// whatever PGQUORUM_PEERS says, until they are added again.
 func TestGrow(t *testing.T) {
 	for seed := range uint64(6) {
 		g := newMemberOperator(t, Options{Seed: seed + 1, Data: 5, Later: 4, Clients: 3})
@@ -142,8 +143,8 @@ func TestGrow(t *testing.T) {
 	}
 }
 
-// TestMutantSmaller plays a case that chance does not hit. Of five nodes, two are removed that alone have the last commits beside the
-// primary, which dies then. They may not go before the others have these commits too.
+// TestMutantSmaller plays a case that chance does not hit. Of five nodes, two are removed that alone have the last
+// commits beside the primary, which dies then. They may not go before the others have these commits too.
 func TestMutantSmaller(t *testing.T) {
 	run := func(seed uint64, m Mutant) error {
 		g := newMemberOperator(t, Options{Seed: seed, Data: 5, Clients: 8, Mutant: m})
@@ -185,8 +186,8 @@ func TestMutantSmaller(t *testing.T) {
 	}
 }
 
-// TestRemovalIsInterrupted: whatever happens while a node leaves, it is out in the end, be it a standby, a witness or a read replica. Only
-// if it has become the primary, an operator has to hand over.
+// TestRemovalIsInterrupted: whatever happens while a node leaves, it is out in the end, be it a standby, a witness or a
+// read replica. Only if it has become the primary, an operator has to switch over.
 func TestRemovalIsInterrupted(t *testing.T) {
 	shapes := []Options{{Data: 5}, {Data: 4}, {Data: 2, Witnesses: 1}, {Data: 3, Learners: 1}}
 	for seed := range uint64(40) {

@@ -89,7 +89,7 @@ func Mutants() []Mutant {
 	return all
 }
 
-// mutantSpec says how a mutant is run.
+// mutantSpec reports how a mutant is run.
 type mutantSpec struct {
 	name     Mutant
 	maxSeeds int      // seeds within which it must be caught
@@ -156,10 +156,10 @@ var mutants = []mutantSpec{
 	{name: MutantRewind, maxSeeds: 300, with: []string{"forge resets", "isolate"}},
 }
 
-// This file has the mutants that change the input or the output of the real code. The other mutants are single lines in the
-// simulated Postgres, disk and network.
+// This file has the mutants that change the input or the output of the real code. The other mutants are single lines in
+// the simulated Postgres, disk and network.
 
-// mutantState is what mutants remember in a life.
+// mutantState is what mutants remember while a container runs.
 type mutantState struct {
 	renews  map[cluster.Incarnation]cluster.Renew
 	granted bool

@@ -11,11 +11,12 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/seed"
 )
 
-// samples is the number of parts into which the mutants that are caught quickly are divided. Each run tries one part, by the clock.
+// samples is the number of parts into which the mutants that are caught quickly are divided. Each run tries one part,
+// by the clock.
 const samples = 5
 
-// TestMutants checks the checkers: each mutant must be caught within some seeds, and by an invariant of safety. That the cluster does
-// not recover is not enough.
+// TestMutants checks the checkers: each mutant must be caught within some seeds, and by an invariant of safety. That
+// the cluster does not recover is not enough.
 func TestMutants(t *testing.T) {
 	part := int(seed.First() % samples)
 	if !*flagMutants {
@@ -48,8 +49,8 @@ func TestMutants(t *testing.T) {
 	}
 }
 
-// TestMutantLSN plays a case that chance does not hit. The old primary comes back with WAL that nobody else has, and with more of it
-// than the next epoch has acknowledged. Then all nodes are killed, and the old WAL must not win.
+// TestMutantLSN plays a case that chance does not hit. The old primary comes back with WAL that nobody else has, and
+// with more of it than the next epoch has acknowledged. Then all nodes are killed, and the old WAL must not win.
 func TestMutantLSN(t *testing.T) {
 	run := func(seed uint64, m Mutant) error {
 		w := newWorld(t, Options{Seed: seed, Data: 3, Clients: 12, Mutant: m})

@@ -92,8 +92,9 @@ func (m *nemesis) finishUpdate() {
 	}
 }
 
-// restartAndRepair stands for the restart policy of the containers, and for the operator. He empties a volume that the cluster refuses, and all of
-// them if the log says that the cluster never began (rule F100), and ends a pause of failover.
+// restartAndRepair stands for the restart policy of the containers, and for the operator. It empties a volume that the
+// cluster refuses, and all of them if the log reports that the cluster never began (rule F100), and ends a pause of
+// failover.
 func (m *nemesis) restartAndRepair() {
 	s := m.w.check.newest
 	if slices.ContainsFunc(m.w.nodes, func(n *node) bool { return n.life != nil && n.life.m != nil && n.life.m.View().Rule == "F100" }) {

@@ -44,7 +44,8 @@ type frame struct {
 
 const wireEach = 16
 
-// maxDelay bounds how long a frame is on its way. A busy machine multiplies delays, but a real link would be closed and dialled again.
+// maxDelay bounds how long a frame is on its way. A busy machine multiplies delays, but a real link would be closed and
+// dialled again.
 const maxDelay = 10 * time.Second
 
 func newNetwork(w *World, n int) *network {
@@ -106,7 +107,8 @@ func (t *network) dial(l *container, o *node) {
 	})
 }
 
-// exitIfOutdatedBy exits the container if the peer's Hello shows that this program is too old for the cluster (PROTOCOL 2.5.c).
+// exitIfOutdatedBy exits the container if the peer's Hello shows that this program is too old for the cluster
+// (PROTOCOL 2.5.c).
 func (l *container) exitIfOutdatedBy(o *container) bool {
 	return o.fsm.State() != nil && l.exitIfOutdated(l.program.Meets(o.fsm.State().Needs()))
 }
@@ -119,7 +121,8 @@ func (l *container) removalReasonAt(o *container) string {
 	return ""
 }
 
-// acceptsLinkFrom refuses links of nodes that have restarted since, and of volumes that were rolled back (PROTOCOL 1.13).
+// acceptsLinkFrom refuses links of nodes that have restarted since, and of volumes that were rolled back
+// (PROTOCOL 1.13).
 func (l *container) acceptsLinkFrom(o *container) bool {
 	return l.w.opt.Mutant == MutantOldBoot || l.fsm.MayLink(o.vol.inc, o.boots)
 }
@@ -162,7 +165,7 @@ func (t *network) close(c *conn, ev *cluster.Evidence) {
 	c.to.postIfRunning(agent.LinkDown{Inc: c.from.vol.inc, Boot: c.from.boot})
 }
 
-// ended closes the links of a life that ended: with a goodbye, or as a death that peers can prove.
+// ended closes the links of a container that ended: with a goodbye, or as a death that peers can prove.
 func (t *network) ended(l *container, planned bool) {
 	for _, o := range t.w.nodes {
 		if o == l.n {

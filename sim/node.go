@@ -15,7 +15,7 @@ const (
 	pgPort        = 5432
 )
 
-// node is a place for containers: it has a name, a volume, and a life while a container runs.
+// node has a name, a volume and, while it runs, a container.
 type node struct {
 	w            *World
 	idx          int

@@ -13,7 +13,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// walRecord is a record of write-ahead log. If two histories have the same uid at the same place, they are equal up to there.
+// walRecord is a record of write-ahead log. If two histories have the same uid at the same place, they are equal up to
+// there.
 type walRecord struct {
 	tl  cluster.Timeline
 	end cluster.LSN
@@ -32,7 +33,7 @@ type dataDir struct {
 	highest    cluster.Timeline
 	crashed    bool             // a server has run that has not shut down
 	working    bool             // a rewind or an init is changing the directory
-	trusted    bool             // a mutant takes a rewind for good that did nothing
+	trusted    bool             // a mutant trusts a rewind that did nothing
 	viewTL     cluster.Timeline // what pg_stat_wal_receiver last said (S0.8)
 	removed    int              // WAL before this record was removed
 	stubsBelow cluster.Timeline // all timelines below this one have a history file, or a stub in its place
@@ -70,8 +71,8 @@ func (d *dataDir) history() cluster.History {
 	return h
 }
 
-// recoveryLimit is how far recovery gets: from the timeline in the control file it tries one number after the other, and stops at the first
-// that has no history file.
+// recoveryLimit is how far recovery gets: from the timeline in the control file it tries one number after the other,
+// and stops at the first that has no history file.
 func (d *dataDir) recoveryLimit() int {
 	tl := d.controlTL
 	for i, r := range d.recs {
@@ -111,7 +112,7 @@ type postgres struct {
 	// orphaned: the postmaster is dead, its backends live on (PROTOCOL 4.5.b)
 	orphaned            bool
 	unresponsiveFor     time.Duration // how long it has not answered the observer
-	postmasterStoppedAt time.Duration // since when its postmaster has been stopped: nobody new gets a session or a stream; zero: it is not
+	postmasterStoppedAt time.Duration // since when its postmaster has been stopped: no new session or WAL sender starts; zero: it is not
 
 	names              []string
 	k                  int
@@ -299,7 +300,8 @@ func (p *postgres) release() {
 	}
 }
 
-// acks counts acknowledgements as Postgres does: by application_name, and by LSN without looking at the timeline (S0.1).
+// acks counts acknowledgements as Postgres does: by application_name, and by LSN without looking at the timeline
+// (S0.1).
 func (p *postgres) acks(lsn cluster.LSN) int {
 	n := 0
 	for _, s := range p.senders {
@@ -310,8 +312,8 @@ func (p *postgres) acks(lsn cluster.LSN) int {
 	return n
 }
 
-// checkpoint is a requested checkpoint. Commits begin to wait for a new list of standbys when the checkpointer has seen it, which is
-// certain only after two checkpoints (S0.5).
+// checkpoint is a requested checkpoint. Commits begin to wait for a new list of standbys when the checkpointer has seen
+// it, which is certain only after two checkpoints (S0.5).
 func (p *postgres) checkpoint() {
 	p.d.controlTL = p.write(p.timeline(), 0).tl
 	p.rounds++
@@ -392,8 +394,8 @@ func (p *postgres) promote(tl cluster.Timeline, elected cluster.Position, e clus
 	return agent.Result{Switch: elected.LSN, NextXID: 1000, Flush: r.end}, nil
 }
 
-// promoteExternally is a pg_promote() that somebody called. Postgres itself chooses the next free timeline. A paused replay goes on for
-// this, but one that waits for a query does not (S0.11).
+// promoteExternally is a pg_promote() that somebody called. Postgres itself chooses the next free timeline. A paused
+// replay goes on for this, but one that waits for a query does not (S0.11).
 func (p *postgres) promoteExternally() {
 	if p.rw || p.dead {
 		return

@@ -4,7 +4,7 @@ package sim
 
 import "time"
 
-// scheduled is a function and its time. It belongs to a container, if life is set.
+// scheduled is a function and its time. It belongs to a container, if one is set.
 type scheduled struct {
 	at    time.Duration
 	seq   uint64
@@ -15,7 +15,8 @@ type scheduled struct {
 
 func (a *scheduled) before(b *scheduled) bool { return a.at < b.at || a.at == b.at && a.seq < b.seq }
 
-// queue is a heap in which each element has four children. It is written out here because it takes a quarter of a run's time.
+// queue is a heap in which each element has four children. It is written out here because it takes a quarter of a run's
+// time.
 type queue []scheduled
 
 func (q *queue) push(e scheduled) {

@@ -15,8 +15,8 @@ import (
 	"github.com/pgquorum/pgquorum/raft/fsm"
 )
 
-// pumpRaft carries out what raft has ready. Messages and applied entries take effect when raft's write is on disk. Until then
-// raft does nothing else, and a crash may leave a part of the write.
+// pumpRaft carries out what raft has ready. Messages and applied entries take effect when raft's write is on disk.
+// Until then raft does nothing else, and a crash may leave a part of the write.
 func (l *container) pumpRaft() {
 	if l.core == nil || l.saving || !l.core.HasReady() {
 		return
@@ -108,20 +108,21 @@ func (l *container) stateChanged(c fsm.Change) error {
 	return nil
 }
 
-// nextLevel is the level of the version after this one. That version has a new command, which counts up a new field of the state. The
-// field is State.Recovery here, which nothing else sets.
+// nextLevel is the level of the version after this one. That version has a new command, which counts up a new field of
+// the state. The field is State.Recovery here, which nothing else sets.
 const nextLevel = cluster.Level + 1
 
 var countUp = []byte(`{"count_up":{}}`)
 
-// proposeNextLevel is a careless node of the next version: it proposes its new command without asking whether that is in force.
+// proposeNextLevel is a careless node of the next version: it proposes its new command without asking whether that is
+// in force.
 func (l *container) proposeNextLevel() {
 	_ = l.core.Propose(countUp)
 	l.pumpRaft()
 	l.after(byAgent, l.w.between(200*time.Millisecond, 2*time.Second), l.proposeNextLevel)
 }
 
-// apply is cluster.Apply of the program of this life.
+// apply is cluster.Apply of the program of this container.
 func (l *container) apply(s *cluster.State, index uint64, c cluster.Command) (*cluster.State, []cluster.Event) {
 	if l.program.Level == nextLevel && c == (cluster.Command{}) { // what this version reads of countUp
 		if s.Level < nextLevel && l.w.opt.Mutant != MutantLevel {

@@ -20,8 +20,8 @@ type Outcome struct {
 	Err        error
 }
 
-// RunSeed runs a seed: the cluster forms, faults happen, everything is healed. It fails if an invariant is broken, or if the
-// cluster does not recover.
+// RunSeed runs a seed: the cluster forms, faults happen, everything is healed. It fails if an invariant is broken, or
+// if the cluster does not recover.
 func RunSeed(opt Options) (*World, Outcome) { return RunPlan(opt, Draw(opt)) }
 
 // RunPlan is RunSeed with another plan.

@@ -294,7 +294,7 @@ func (s *scenarioWorld) Switchover(ctx context.Context, to string) error {
 		switch {
 		case err != nil:
 			return err.Error()
-		case strings.HasSuffix(s.answer, ": not streaming"+cluster.Undone): // after a freeze, the primary looks again only when its last look has ended
+		case strings.HasSuffix(s.answer, ": not streaming"+cluster.Undone): // after a freeze, the primary polls again only when its last poll has ended
 			order()
 			return "refused for the moment"
 		case s.answer != "":

@@ -97,8 +97,8 @@ func firstSeed() uint64 {
 	return seed.First()
 }
 
-// TestScenarios plays e2e/scenarios: defects that were found once, and events of every cluster's life. A scenario has no seed, because
-// it has to hold with any.
+// TestScenarios plays e2e/scenarios: defects that were found once, and events that every cluster goes through. A
+// scenario has no seed, because it has to hold with any.
 func TestScenarios(t *testing.T) {
 	start := firstSeed()
 	for _, s := range loadScenarios(t, scenarioDir) {

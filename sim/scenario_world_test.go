@@ -16,15 +16,15 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// scenarioWorld plays scenarios in the simulation (scenario.World). Its faults are those of the nemesis, but each lasts until another
-// step ends it. Time passes only in steps that wait.
+// scenarioWorld plays scenarios in the simulation (scenario.World). Its faults are those of the nemesis, but each lasts
+// until another step ends it. Time passes only in steps that wait.
 type scenarioWorld struct {
 	*World
 	m      *nemesis
 	last   time.Duration // the newest acknowledgement seen
 	gap    time.Duration // the longest time between two since the mark
 	rules  map[string]int
-	answer string // what the last refused order was told
+	answer string // the answer to the last refused request
 	saved  map[string]*volume
 
 	strikes []pendingStrike
@@ -301,7 +301,8 @@ func (s *scenarioWorld) Rewinding(_ context.Context, node string) error {
 	})
 }
 
-// Refused implements scenario.Waits. It has to stay so for a second: before it is heard of, every boot is not registered.
+// Refused implements scenario.Waits. It has to stay so for a second: before it is heard of, every boot is not
+// registered.
 func (s *scenarioWorld) Refused(_ context.Context, node string) error {
 	n := s.nodeNamed(node)
 	since := s.now

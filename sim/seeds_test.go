@@ -129,7 +129,8 @@ func TestHash(t *testing.T) {
 
 const hashes = 16
 
-// TestDeterminism checks that a seed gives the same run again, also in another process. Otherwise a failing seed would be worth nothing.
+// TestDeterminism checks that a seed gives the same run again, also in another process. Otherwise a failing seed would
+// be worth nothing.
 func TestDeterminism(t *testing.T) {
 	exe, err := os.Executable()
 	if err != nil {

@@ -38,8 +38,9 @@ func newFullDiskWorld(t *testing.T, change func(*node)) (w *World, primary *node
 	return w, primary
 }
 
-// TestPromotionOnAFullDisk: with its ballast a node whose disk is full takes over, and with its own another one follows, so that clients are let
-// in. They may only read until there is room, and then the ballast is made again (PROTOCOL 5.6.a, 12.5, 12.11).
+// TestPromotionOnAFullDisk: with its ballast a node whose disk is full takes over, and with its own another one
+// follows, so that clients are let in. They may only read until there is disk space, and then the ballast is made again
+// (PROTOCOL 5.6.a, 12.5, 12.11).
 func TestPromotionOnAFullDisk(t *testing.T) {
 	w, old := newFullDiskWorld(t, func(*node) {})
 	ok, err := w.Until(3*time.Second, func() bool { n := w.serving(); return n != nil && n.life.pg.refuses })
@@ -63,7 +64,8 @@ func TestPromotionOnAFullDisk(t *testing.T) {
 	}
 }
 
-// TestNobodyHasRoom: without a ballast nobody on a full disk is elected, and the first that has room is (PROTOCOL 5.4.d).
+// TestNobodyHasRoom: without a ballast nobody on a full disk is elected, and the first that has disk space is
+// (PROTOCOL 5.4.d).
 func TestNobodyHasRoom(t *testing.T) {
 	w, old := newFullDiskWorld(t, func(n *node) {
 		n.vol.disk.ballast = false // as if its volume were too small for one
@@ -83,7 +85,7 @@ func TestNobodyHasRoom(t *testing.T) {
 	if err != nil || !ok {
 		t.Fatalf("%s has room, and is not promoted: %v\n%s", next.name, err, w.Tail())
 	}
-	w.nodes[(old.idx+2)%3].vol.disk.heal() // without room for the new timeline it acknowledges nothing
+	w.nodes[(old.idx+2)%3].vol.disk.heal() // without disk space for the new timeline it acknowledges nothing
 	at := w.now
 	if ok, err := w.Until(10*time.Second, func() bool { return w.check.lastAck > at+time.Millisecond }); err != nil || !ok {
 		t.Fatalf("no write: %v\n%s", err, w.Tail())

@@ -30,14 +30,15 @@ type stream struct {
 	ended    bool          // the sender was ended by its own side: nothing counts any more
 }
 
-// receiverLoop is the startup process: while it wants WAL, and the upstream file names a host, it asks for a WAL receiver.
+// receiverLoop is the startup process: while it wants WAL, and the upstream file names a host, it asks for a WAL
+// receiver.
 func (p *postgres) receiverLoop() {
 	if p.dead || p.rw {
 		return
 	}
 	p.l.after(byPostgres, p.w.us(5000, 15000), p.receiverLoop)
 	if p.recv == nil && p.child == nil && p.l.upstreamConf.host != "" && p.asksForWAL() {
-		c := &stream{w: p.w, down: p, app: p.l.upstreamConf.app, host: p.l.upstreamConf.host} // what the file says when it is born
+		c := &stream{w: p.w, down: p, app: p.l.upstreamConf.app, host: p.l.upstreamConf.host} // what the file names when the process is forked
 		p.child = c
 		p.l.after(byPostgres, p.w.us(100, 4000), func() {
 			if p.child == c {
@@ -48,7 +49,8 @@ func (p *postgres) receiverLoop() {
 	}
 }
 
-// asksForWAL reports whether replay wants more WAL. While it is paused it does not, even if it has replayed everything (E55).
+// asksForWAL reports whether replay wants more WAL. While it is paused it does not, even if it has replayed everything
+// (E55).
 func (p *postgres) asksForWAL() bool { return !p.paused && p.replayed == len(p.d.recs) }
 
 // upstream is the Postgres at the other end of a name, if packets get there.
@@ -105,9 +107,9 @@ func (p *postgres) fetchHistoryFiles(tl cluster.Timeline) {
 	p.replay()
 }
 
-// acceptsReceiverAt reports whether a WAL sender accepts a receiver with that position. The sender checks only whether the start of the
-// receiver's segment is in its own history. So it also accepts a receiver that has diverged within that segment, ahead of the
-// sender or behind (S0.1).
+// acceptsReceiverAt reports whether a WAL sender accepts a receiver with that position. The sender checks only whether
+// the start of the receiver's segment is in its own history. So it also accepts a receiver that has diverged within
+// that segment, ahead of the sender or behind (S0.1).
 func (d *dataDir) acceptsReceiverAt(p cluster.Position) bool {
 	from := p.LSN &^ (walSegment - 1)
 	if p.Timeline == d.end().Timeline {

@@ -223,7 +223,7 @@ func (j *job) start(rw bool) {
 	p := l.pgStart(rw)
 	if !rw {
 		j.addStubs()
-		if j.t.Host != "" { // a new copy is started under its order
+		if j.t.Host != "" { // a new clone is started with its upstream set
 			l.setUpstream(upstreamFile{host: j.t.Host, app: j.t.App})
 		}
 		j.finish(agent.Result{}, nil)
@@ -241,7 +241,8 @@ func (j *job) start(rw bool) {
 	j.finish(agent.Result{Flush: r.end}, nil)
 }
 
-// addStubs has the effect of the stub history files: this Postgres can leave recovery only onto the epoch's timeline (PROTOCOL 5.6.b).
+// addStubs has the effect of the stub history files: this Postgres can leave recovery only onto the epoch's timeline
+// (PROTOCOL 5.6.b).
 func (j *job) addStubs() {
 	if j.t.Parent != 0 {
 		j.l.vol.pg.stubsBelow = j.t.Timeline
@@ -303,7 +304,7 @@ func (j *job) promote() {
 	})
 }
 
-// releaseBallast deletes the ballast if the machine says so.
+// releaseBallast deletes the ballast if the machine reports that.
 func (j *job) releaseBallast() {
 	if j.t.LetGo {
 		j.l.note("ballast let go")

@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// TestUpdates: nodes are restarted one by one with the next version, and some with the old one again, among the other faults of a
-// seed. Nodes that have applied the same entry have the same state (I15), no registered node becomes too old, and in the end the
-// new rules are in force. MutantLevel shows that this test can fail.
+// TestUpdates: nodes are restarted one by one with the next version, and some with the old one again, among the other
+// faults of a seed. Nodes that have applied the same entry have the same state (I15), no registered node becomes too
+// old, and in the end the new rules are in force. MutantLevel shows that this test can fail.
 func TestUpdates(t *testing.T) {
 	counted, refused := 0, 0
 	for seed := uint64(1); seed <= 16; seed++ {

@@ -10,7 +10,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// Major versions of Postgres. All images have the new one, and nothing changes before somebody orders an upgrade.
+// Major versions of Postgres. All images have the new one, and nothing changes before somebody requests an upgrade.
 const (
 	oldMajor = 17
 	newMajor = 18

@@ -79,8 +79,8 @@ func TestUpgrade(t *testing.T) {
 	}
 }
 
-// TestUpgradeCutOff: a node dies or freezes at any moment of an upgrade, and comes back later. Whichever version the data have then, every
-// node has the same, and no acknowledged commit is lost.
+// TestUpgradeCutOff: a node dies or freezes at any moment of an upgrade, and comes back later. Whichever version the
+// data have then, every node has the same, and no acknowledged commit is lost.
 func TestUpgradeCutOff(t *testing.T) {
 	ends := map[int]int{}
 	for seed := range uint64(60) {
@@ -115,7 +115,8 @@ func TestUpgradeCutOff(t *testing.T) {
 	}
 }
 
-// TestLostAfterUpgrade: the new primary is lost for ever when the third node has just copied the new data. The two others serve.
+// TestLostAfterUpgrade: the new primary is lost for ever when the third node has just copied the new data. The two
+// others serve.
 func TestLostAfterUpgrade(t *testing.T) {
 	for seed := range uint64(8) {
 		w := newWorld(t, Options{Seed: seed + 1, Data: 3, Clients: 3})
@@ -137,7 +138,8 @@ func TestLostAfterUpgrade(t *testing.T) {
 	}
 }
 
-// TestLostInUpgrade: a standby is lost for ever while the old data of the primary are spoilt already. The two others serve.
+// TestLostInUpgrade: a standby is lost for ever while the old data of the primary are spoilt already. The two others
+// serve.
 func TestLostInUpgrade(t *testing.T) {
 	for seed := range uint64(16) {
 		w := newWorld(t, Options{Seed: seed + 1, Data: 3, Clients: 3})

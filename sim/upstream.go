@@ -58,7 +58,8 @@ func (j *job) rejoin() {
 	})
 }
 
-// finishBaseBackup ends a base backup. A primary switches to a new segment for that, and the backup has the WAL up to there.
+// finishBaseBackup ends a base backup. A primary switches to a new segment for that, and the backup has the WAL up to
+// there.
 func (j *job) finishBaseBackup(source *postgres, end walRecord) {
 	j.later(100, 1000, func() {
 		switch d := j.l.vol.pg; {
@@ -74,8 +75,9 @@ func (j *job) finishBaseBackup(source *postgres, end walRecord) {
 	})
 }
 
-// nothingToRewind reports whether pg_rewind finds nothing to do. That of Postgres 15 recovers the target and then compares the
-// timelines in the control files, which are the same before the source's first checkpoint on its own timeline (S0.4).
+// nothingToRewind reports whether pg_rewind finds nothing to do. That of Postgres 15 recovers the target and then
+// compares the timelines in the control files, which are the same before the source's first checkpoint on its own
+// timeline (S0.4).
 func (d *dataDir) nothingToRewind(source *dataDir) bool {
 	d.controlTL = max(d.controlTL, d.posAt(len(d.recs)).Timeline)
 	return d.controlTL == source.controlTL
@@ -143,7 +145,8 @@ func (j *job) fence() {
 	l.after(byAgent, l.w.us(300, 6000), func() { l.endReceiver(p, j) })
 }
 
-// endReceiver is a SIGTERM: the receiver flushes what it has, says so, and exits; one inside an fsync ends that first.
+// endReceiver is a SIGTERM: the receiver flushes what it has, reports that, and exits; one inside an fsync ends that
+// first.
 func (l *container) endReceiver(p *postgres, j *job) {
 	if p.dead {
 		j.finish(agent.Result{}, errNotRunning)
@@ -170,8 +173,8 @@ func (l *container) endReceiver(p *postgres, j *job) {
 	})
 }
 
-// rereadsConninfo reports whether the startup process would act on a new primary_conninfo, and end the receiver. It does so only when it wants
-// more WAL (S0.2).
+// rereadsConninfo reports whether the startup process would act on a new primary_conninfo, and end the receiver. It
+// does so only when it wants more WAL (S0.2).
 func (p *postgres) rereadsConninfo() bool { return !p.paused && !p.reader }
 
 // finishFence ends the task with the position.
@@ -205,7 +208,7 @@ func (j *job) setUpstream() {
 	j.finish(agent.Result{}, nil)
 }
 
-// setUpstream renames the ordered file into place.
+// setUpstream renames the new upstream file into place.
 func (l *container) setUpstream(f upstreamFile) {
 	l.upstreamConf = f
 	l.w.check.checkUpstreamSet(l, f)

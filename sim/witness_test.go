@@ -25,8 +25,8 @@ func (w *World) mustRun(t *testing.T, d time.Duration) {
 	}
 }
 
-// TestWitnessHasNoPostgres: nobody notices the loss of a witness, also if it leads raft, and it gets no task that needs Postgres. The
-// checks of the simulation see to the latter.
+// TestWitnessHasNoPostgres: nobody notices the loss of a witness, also if it leads raft, and it gets no task that needs
+// Postgres. The checks of the simulation see to the latter.
 func TestWitnessHasNoPostgres(t *testing.T) {
 	for seed := range uint64(8) {
 		w, _, _, witness := newWitnessWorld(t, seed+1, 0)
@@ -44,8 +44,8 @@ func TestWitnessHasNoPostgres(t *testing.T) {
 	}
 }
 
-// TestWitnessElectsNoStaleCopy: a standby that was away while commits were acknowledged without it does not win with the witness's vote
-// when the primary dies. Nothing is written until the node that has them all is back.
+// TestWitnessElectsNoStaleCopy: a standby that was away while commits were acknowledged without it does not win with
+// the witness's vote when the primary dies. Nothing is written until the node that has them all is back.
 func TestWitnessElectsNoStaleCopy(t *testing.T) {
 	for seed := range uint64(8) {
 		w, primary, standby, _ := newWitnessWorld(t, seed+1, 0)
@@ -68,8 +68,8 @@ func TestWitnessElectsNoStaleCopy(t *testing.T) {
 	}
 }
 
-// TestOneCopy: with PGQUORUM_DEGRADE a pair goes on writing after the loss of either, and not before its time. The copy that was away
-// does not win until it has everything again.
+// TestOneCopy: with PGQUORUM_DEGRADE a pair goes on writing after the loss of either, and not before its time. The copy
+// that was away does not win until it has everything again.
 func TestOneCopy(t *testing.T) {
 	const degrade = 30 * time.Second
 	for seed := range uint64(8) {
@@ -120,7 +120,8 @@ func TestOneCopyApart(t *testing.T) {
 	}
 }
 
-// TestNodeChangesItsRole: with an empty volume a data node of three comes back as a witness, and the other way round, while clients write.
+// TestNodeChangesItsRole: with an empty volume a data node of three comes back as a witness, and the other way round,
+// while clients write.
 func TestNodeChangesItsRole(t *testing.T) {
 	for seed := range uint64(4) {
 		w := newWorld(t, Options{Seed: seed + 1, Data: 3, Clients: 3})
@@ -144,8 +145,8 @@ func TestNodeChangesItsRole(t *testing.T) {
 	}
 }
 
-// TestLearner: a read replica follows every primary, and nothing depends on it: it has no vote, no commit waits for it, and with the
-// other standby gone it is no help to a failover.
+// TestLearner: a read replica follows every primary, and nothing depends on it: it has no vote, no commit waits for it,
+// and with the other standby gone it is no help to a failover.
 func TestLearner(t *testing.T) {
 	for seed := range uint64(8) {
 		w := newWorld(t, Options{Seed: seed + 1, Data: 3, Learners: 1, Clients: 3})
@@ -185,8 +186,8 @@ func checkWritesResume(t *testing.T, w *World) {
 	}
 }
 
-// TestLostAgainWhileItReturns: a pair writes with one copy. The other node comes back, and is lost again just when its return to the
-// durability set is pending. The change is taken back (M120), so writes go on.
+// TestLostAgainWhileItReturns: a pair writes with one copy. The other node comes back, and is lost again just when its
+// return to the durability set is pending. The change is taken back (M120), so writes go on.
 func TestLostAgainWhileItReturns(t *testing.T) {
 	for seed := range uint64(6) {
 		w, _, standby, _ := newWitnessWorld(t, seed+1, 30*time.Second)
@@ -204,7 +205,7 @@ func TestLostAgainWhileItReturns(t *testing.T) {
 	}
 }
 
-// TestSickWhileItReturns: its process 1 lives, but it streams no more.
+// TestSickWhileItReturns: its PID 1 lives, but it streams no more.
 func TestSickWhileItReturns(t *testing.T) {
 	w, primary, standby, _ := newWitnessWorld(t, 1, 30*time.Second)
 	standby.kill()
@@ -246,7 +247,8 @@ func TestAsyncAfterRestarts(t *testing.T) {
 	}
 }
 
-// TestAsyncWithoutTheOldData: nobody knows the loss, and the old primary is back with an empty volume. It can never tell.
+// TestAsyncWithoutTheOldData: nobody knows the loss, and the old primary is back with an empty volume. It can never
+// tell.
 func TestAsyncWithoutTheOldData(t *testing.T) {
 	w := newWorld(t, Options{Seed: 1, Data: 3, Mode: "async", Clients: 3})
 	w.startAll()
@@ -260,8 +262,8 @@ func TestAsyncWithoutTheOldData(t *testing.T) {
 	healthy(t, w, time.Minute)
 }
 
-// TestLostWhileItJoins: three data nodes begin with data that one of them has brought. The second copy is lost while it joins; the third
-// node lives. No setting is needed for that.
+// TestLostWhileItJoins: three data nodes begin with data that one of them has brought. The second copy is lost while it
+// joins; the third node lives. No setting is needed for that.
 func TestLostWhileItJoins(t *testing.T) {
 	for seed := range uint64(6) {
 		w := newWorld(t, Options{Seed: seed + 1, Data: 3, Adopted: true, Clients: 3})
@@ -281,7 +283,8 @@ func TestLostWhileItJoins(t *testing.T) {
 	}
 }
 
-// TestLearnerDelaysNothing: a read replica that is a moment ahead of both standbys when the primary dies, and that they do not reach.
+// TestLearnerDelaysNothing: a read replica that is a moment ahead of both standbys when the primary dies, and that they
+// do not reach.
 func TestLearnerDelaysNothing(t *testing.T) {
 	for seed := range uint64(6) {
 		w := newWorld(t, Options{Seed: seed + 1, Data: 3, Learners: 1, Clients: 8})

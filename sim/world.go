@@ -109,7 +109,7 @@ func New(opt Options) *World {
 	return w
 }
 
-// Primary is the node that the newest state names, if it serves.
+// serving returns a node whose Postgres admits clients, or nil.
 func (w *World) serving() *node {
 	for _, n := range w.nodes {
 		if n.life != nil && n.life.pg != nil && n.life.pg.gate && !n.life.frozen {
@@ -119,7 +119,8 @@ func (w *World) serving() *node {
 	return nil
 }
 
-// size is how many nodes there should be: members, and of these voters, those of the durability set, and those with data.
+// size is how many nodes there should be: members, and of these voters, those of the durability set, and those with
+// data.
 func (w *World) size() (members, voters, set, copies int) {
 	for _, n := range w.nodes {
 		if n.nonMember {
@@ -185,12 +186,12 @@ func (w *World) mix(v uint64) {
 // Hash sums up everything that happened: two runs of a seed have the same.
 func (w *World) Hash() uint64 { return w.hash }
 
-// note writes to the trace and to the story.
+// note writes to the trace and to the summary.
 func (w *World) note(who, format string, args ...any) {
 	w.summary = append(w.summary, w.trace(who, format, args...))
 }
 
-// Story is what happened, in short.
+// Story is the important lines of the trace.
 func (w *World) Story() string { return strings.Join(w.summary, "\n") }
 
 func (w *World) trace(who, format string, args ...any) string {

@@ -10,9 +10,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// Former exchanges offers with the other nodes until they can form a cluster. Its own offer must be durable before it is
-// sent. Each offer lists the offers that its sender holds, and a cluster is formed only when all nodes hold the same ones.
-// Otherwise two nodes could form two clusters with a third node that was emptied in between (decision 0008).
+// Former exchanges offers with the other nodes until they can form a cluster. Its own offer must be durable before it
+// is sent. Each offer lists the offers that its sender holds, and a cluster is formed only when all nodes hold the same
+// ones. Otherwise two nodes could form two clusters with a third node that was emptied in between (PROTOCOL 9.2, I7).
 type Former struct {
 	own          cluster.Offer
 	peers        []peerOffer // the newest offer of each incarnation
@@ -51,8 +51,8 @@ const (
 	offerInterval = 300 * time.Millisecond
 	// offerTTL is how long an offer counts after it was last repeated: only nodes that are present form a cluster.
 	offerTTL = 10 * offerInterval
-	// singleNodeWait is how long a node that lists nobody else waits for others. The members of a cluster that has grown dial this node
-	// within that time, if it is one of them and has lost its volume (I7).
+	// singleNodeWait is how long a node that lists nobody else waits for others. The members of a cluster that has
+	// grown dial this node within that time, if it is one of them and has lost its volume (I7).
 	singleNodeWait = 3 * time.Second
 )
 
@@ -68,13 +68,13 @@ func New(own cluster.Offer, now, limit time.Duration) *Former {
 // Change replaces the offer of a node that did not take part so far. The new offer must be durable.
 func (f *Former) Change(own cluster.Offer) { f.own, f.sent = own, 0 }
 
-// GaveUp reports that the limit has passed and no cluster was formed. The program may then end as if it had crashed: the
-// offer is on disk, and if others did form a cluster with it, the next start finds that cluster.
+// GaveUp reports that the limit has passed and no cluster was formed. The program may then end as if it had crashed:
+// the offer is on disk, and if others did form a cluster with it, the next start finds that cluster.
 func (f *Former) GaveUp(now time.Duration) bool {
 	return f.until != 0 && now >= f.until && f.Result() == nil
 }
 
-// Why says what the formation waits for. unreached says why a peer cannot be reached, where that is known.
+// Why reports what the formation waits for. unreached reports why a peer cannot be reached, where that is known.
 func (f *Former) Why(unreached map[cluster.NodeName]string) string {
 	var waiting *cluster.WaitingError
 	_, err := cluster.Genesis(f.offers())
@@ -109,7 +109,7 @@ func (f *Former) seen() []cluster.Incarnation {
 // Holds reports whether this node holds the offer of another.
 func (f *Former) Holds(inc cluster.Incarnation) bool { return slices.Contains(f.seen(), inc) }
 
-// disagreement says which node holds other offers than this one. It is empty when all hold the same.
+// disagreement reports which node holds other offers than this one. It is empty when all hold the same.
 func (f *Former) disagreement() string {
 	seen := f.seen()
 	for _, p := range f.peers {
@@ -131,8 +131,9 @@ func (f *Former) disagreement() string {
 	return ""
 }
 
-// Offer is the message for every listed peer, for every other node that made an offer, and for those that are linked: a node that lists
-// this one has to hear which peers this one lists, and a member of a cluster answers. due says whether it is time to send it again.
+// Offer is the message for every listed peer, for every other node that made an offer, and for those that are linked: a
+// node that lists this one has to hear which peers this one lists, and a member of a cluster answers. due reports
+// whether it is time to send it again.
 func (f *Former) Offer(now time.Duration, linked ...cluster.NodeName) (e cluster.Envelope, to []cluster.NodeName, due bool) {
 	f.now = now
 	f.peers = slices.DeleteFunc(f.peers, func(p peerOffer) bool { return now > p.at+offerTTL })
@@ -193,7 +194,8 @@ func (f *Former) offers() []cluster.Offer {
 	return all
 }
 
-// Result is the formation, or nil until it can be made. Every listed peer has to be present and to hold the same offers.
+// Result is the formation, or nil until it can be made. Every listed peer has to be present and to hold the same
+// offers.
 func (f *Former) Result() *Formation {
 	if f.result != nil {
 		return f.result

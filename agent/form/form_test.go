@@ -53,8 +53,8 @@ func TestFormerWaitsForEachPeer(t *testing.T) {
 	}
 }
 
-// TestAlone: a node that lists only itself may be a member of a cluster that has grown, and have lost its volume. So it waits for a
-// moment, and tells everybody who links to it of its offer (I7).
+// TestAlone: a node that lists only itself may be a member of a cluster that has grown, and have lost its volume. So it
+// waits for a moment, and tells everybody who links to it of its offer (I7).
 func TestAlone(t *testing.T) {
 	f := former("pg1")
 	says(t, f, "form a cluster: waiting for a moment, in case that others have one with this node")
@@ -72,8 +72,9 @@ func TestAlone(t *testing.T) {
 	}
 }
 
-// TestFormerWaitsUntilAllAgree: a cluster is formed only when all nodes hold the same offers. A peer may have formed one without this
-// node, or with another one in the place of a node that was emptied, and this node may not have heard of it yet (I7).
+// TestFormerWaitsUntilAllAgree: a cluster is formed only when all nodes hold the same offers. A peer may have formed
+// one without this node, or with another one in the place of a node that was emptied, and this node may not have heard
+// of it yet (I7).
 func TestFormerWaitsUntilAllAgree(t *testing.T) {
 	peers := []cluster.NodeName{"pg1", "pg2", "pg3"}
 	f := former(peers...)
@@ -95,7 +96,8 @@ func TestFormerWaitsUntilAllAgree(t *testing.T) {
 	}
 }
 
-// TestFormerTellsWhomItHears: a node says at once which offers it holds, so that the formation takes no longer than it has to.
+// TestFormerTellsWhomItHears: a node announces at once which offers it holds, so that the formation takes no longer
+// than it has to.
 func TestFormerTellsWhomItHears(t *testing.T) {
 	f := former("pg1", "pg2")
 	f.Received(offer("pg2", 2, "pg1", "pg2"))
@@ -122,8 +124,8 @@ func TestFormerSeesTwins(t *testing.T) {
 	says(t, f, "form a cluster: waiting for pg3 (it sleeps)")
 }
 
-// TestFormerAnswersWhoeverOffers: a node that sends an offer is told which peers this node lists, even if it is not one of them.
-// Otherwise it would wait without knowing why.
+// TestFormerAnswersWhoeverOffers: a node that sends an offer is told which peers this node lists, even if it is not one
+// of them. Otherwise it would wait without knowing why.
 func TestFormerAnswersWhoeverOffers(t *testing.T) {
 	f := former("pg1", "pg2")
 	f.Received(offer("pg9", 9, "pg1", "pg9"))

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package statuslog chooses what a node's log tells an operator: one sentence for each change of roles, and one for whatever keeps
-// a node waiting. Every single step is logged too, at the level debug.
+// Package statuslog chooses what a node logs at level info: one line for each change of role, and one for whatever
+// keeps the node waiting. The single steps are logged by the agent, at level debug.
 //
-// Start with Story.Tell.
+// Start with [Story.Tell].
 package statuslog

@@ -11,7 +11,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// waitLogDelay is how long a node must have waited for the same before the log says so.
+// waitLogDelay is how long a node must have waited for the same before the log reports that.
 const waitLogDelay = 3 * time.Second
 
 // Scene is what a node knows at one moment.
@@ -26,9 +26,9 @@ type Scene struct {
 	Waits   string
 }
 
-// Story remembers what was told.
+// Story remembers what was logged.
 type Story struct {
-	role role // that was told last
+	role role // as logged last
 
 	cause           cluster.Cause // of the last election
 	previousPrimary cluster.NodeName
@@ -48,7 +48,7 @@ type role struct {
 	serves, follows bool
 }
 
-// Tell returns the sentences that are new.
+// Tell returns the messages for what has changed.
 func (s *Story) Tell(v Scene) []string {
 	st := v.State
 	if st.Phase == cluster.PhaseElecting && v.Current {
@@ -83,7 +83,7 @@ func (s *Story) roleMessage(v Scene) string {
 	return name + " is the new primary: " + v.State.WhyElected(epoch, s.cause, s.previousPrimary)
 }
 
-// joinMessages tells of members that came or went since the last time.
+// joinMessages reports members that have joined since the last time.
 func (s *Story) joinMessages(st *cluster.State) []string {
 	if slices.EqualFunc(st.Members, s.members, func(m cluster.Member, i cluster.Incarnation) bool { return m.Inc == i }) {
 		return nil
@@ -100,7 +100,7 @@ func (s *Story) joinMessages(st *cluster.State) []string {
 	return out
 }
 
-// durabilityMessage says which nodes have a commit before it returns.
+// durabilityMessage reports which nodes have a commit before it returns.
 func durabilityMessage(st *cluster.State) string {
 	primary := string(st.NameOf(st.Primary()))
 	var others []string
@@ -118,7 +118,7 @@ func durabilityMessage(st *cluster.State) string {
 	return fmt.Sprintf("each commit is on %s and on %d of %s before it returns", primary, st.D.K, strings.Join(others, ", "))
 }
 
-// waitMessages tells what a node has been waiting for since some time, once.
+// waitMessages reports what a node has been waiting for, after waitLogDelay and only, once.
 func (s *Story) waitMessages(v Scene) []string {
 	if v.Serves || v.Follows || v.Waits != s.waitReason {
 		s.waitReason, s.since, s.waitLogged = v.Waits, v.Now, false
@@ -131,7 +131,7 @@ func (s *Story) waitMessages(v Scene) []string {
 	return []string{v.Waits}
 }
 
-// Gone tells that the last link to a node ended, and how: "'s container died".
+// Gone reports that the last link to a node ended, and how: "'s container died".
 func (s *Story) Gone(name cluster.NodeName, how string) []string {
 	if name == "" || s.unreachable[name] {
 		return nil
@@ -143,7 +143,7 @@ func (s *Story) Gone(name cluster.NodeName, how string) []string {
 	return []string{string(name) + how}
 }
 
-// Back tells that a node is in reach again.
+// Back reports that a node is reachable again.
 func (s *Story) Back(name cluster.NodeName) []string {
 	if !s.unreachable[name] {
 		return nil

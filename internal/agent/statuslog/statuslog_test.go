@@ -22,7 +22,7 @@ func state(epoch cluster.Epoch, primary cluster.Incarnation) *cluster.State {
 	return s
 }
 
-// TestFailover: the node that takes over says so once, with the reason; the others say whom they follow.
+// TestFailover: the node that takes over reports that once, with the reason; the others say whom they follow.
 func TestFailover(t *testing.T) {
 	var s statuslog.Story
 	expect := func(v statuslog.Scene, want ...string) {
@@ -33,7 +33,7 @@ func TestFailover(t *testing.T) {
 		}
 	}
 	expect(statuslog.Scene{State: state(1, 1), Follows: true}, "pg2 follows pg1")
-	expect(statuslog.Scene{State: state(1, 1)}) // its upstream is ordered anew
+	expect(statuslog.Scene{State: state(1, 1)}) // its upstream is set again
 	expect(statuslog.Scene{State: state(1, 1), Follows: true})
 	open := state(1, 1)
 	open.Phase, open.Election = cluster.PhaseElecting, cluster.Election{Epoch: 2, Cause: cluster.CauseEvidence}
