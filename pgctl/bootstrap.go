@@ -3,12 +3,10 @@
 package pgctl
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"regexp"
@@ -17,7 +15,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/internal/pgctl/hacleanup"
 	"github.com/pgquorum/pgquorum/internal/pgctl/initdb"
 	"github.com/pgquorum/pgquorum/internal/pgctl/libpq"
@@ -26,30 +23,16 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// Init creates a new data directory with the scripts of the image if it has the official ones, so that everything happens
-// that a derived image does at its first start. Only the founder of a cluster calls it. If it fails, its processes are ended, but its
-// files stay until the next Init, for people who look for the reason.
+// Init creates a new data directory, with the image's scripts if it has the official ones, so that a derived image does
+// everything it does at a first start. Only the initial primary calls it. On failure its processes are killed, but its
+// files stay for diagnosis until the next Init.
 func (p *Postgres) Init(ctx context.Context) error {
-	p.work.Lock()
-	defer p.work.Unlock()
+	p.lifecycleMu.Lock()
+	defer p.lifecycleMu.Unlock()
 	if err := p.init(ctx); err != nil {
 		return fmt.Errorf("initialise data directory: %w", err)
 	}
 	return nil
-}
-
-// killedLimit is how long killed processes may take to end.
-const killedLimit = 10 * time.Second
-
-// endFailed ends what the scripts of a failed initialisation have left running, such as a server that they had started for
-// themselves. The initialisation may have failed because this node is being stopped, but that must not interrupt this.
-func (p *Postgres) endFailed(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), killedLimit)
-	defer cancel()
-	if err := errors.Join(p.opt.Children.KillAll(), p.opt.Children.Gone(ctx)); err != nil {
-		return err
-	}
-	return p.dir.FailInit()
 }
 
 func (p *Postgres) init(ctx context.Context) error {
@@ -70,8 +53,22 @@ func (p *Postgres) init(ctx context.Context) error {
 	return p.dir.EndInit(c.SystemID)
 }
 
-// runInit makes the database: by the script of the image for that, else by the functions of its entrypoint if that is the
-// official one, else by our own code.
+// killedLimit is how long killed processes may take to end.
+const killedLimit = 10 * time.Second
+
+// endFailed kills what the scripts of a failed initialisation left running, such as their temporary server. It ignores
+// the cancellation of ctx, which may be what made them fail.
+func (p *Postgres) endFailed(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), killedLimit)
+	defer cancel()
+	if err := errors.Join(p.opt.Children.KillAll(), p.opt.Children.Gone(ctx)); err != nil {
+		return err
+	}
+	return p.dir.FailInit()
+}
+
+// runInit creates the database with the image's script for that, else with the functions of its entrypoint if that is
+// the official one, else with our own code.
 func (p *Postgres) runInit(ctx context.Context) error {
 	var env []string
 	for _, kv := range libpq.ForSocket(p.opt.Env) {
@@ -116,6 +113,45 @@ func (p *Postgres) ownInit(ctx context.Context, env, args []string, out *initOut
 	return err
 }
 
+// sourcedInit does the same as docker-ensure-initdb.sh, for images without that script. The path of the entrypoint is
+// an argument and not $0, because some entrypoints check $0 to find out whether they were called directly.
+const sourcedInit = `set -Eeo pipefail; entrypoint="$1"; shift; source "$entrypoint"
+docker_setup_env
+docker_create_db_directories
+[ -z "$DATABASE_ALREADY_EXISTS" ] || exit 0
+docker_verify_minimum_env
+ls /docker-entrypoint-initdb.d/ > /dev/null
+docker_init_database_dir
+pg_setup_hba_conf "$@"
+export PGPASSWORD="${PGPASSWORD:-$POSTGRES_PASSWORD}"
+docker_temp_server_start "$@"
+docker_setup_db
+docker_process_init_files /docker-entrypoint-initdb.d/*
+docker_temp_server_stop`
+
+// smallSegments are the initdb options for new clusters. A promotion copies a whole WAL segment, and a standby streams
+// the new timeline from the start of its segment. With --wal-segsize alone, initdb would also lower the WAL size
+// limits, and so the time between checkpoints.
+const smallSegments = "--wal-segsize=4 -c max_wal_size=1GB -c min_wal_size=80MB "
+
+// initArgs are the arguments for initdb: our defaults, unless the user overrides them, and then the user's.
+func (p *Postgres) initArgs() string {
+	args := ""
+	for _, kv := range p.opt.Env {
+		if v, ok := strings.CutPrefix(kv, "POSTGRES_INITDB_ARGS="); ok {
+			args = v
+		}
+	}
+	ours := ""
+	if p.image >= 16 && !strings.Contains(args, "--wal-") { // initdb of 15 knows no -c
+		ours = smallSegments
+	}
+	if !strings.Contains(args, "data-checksums") && !slices.Contains(strings.Fields(args), "-k") {
+		ours += "--data-checksums "
+	}
+	return strings.TrimSpace(ours + args)
+}
+
 // initOutput reads the output of the image's scripts to find out why they failed. The official ones print hints of
 // initdb before or after the error.
 type initOutput struct {
@@ -124,21 +160,6 @@ type initOutput struct {
 	lines  []string // of stderr
 	from   int      // the first line since that script was started
 }
-
-const (
-	initLinesMax = 100
-	reasonLines  = 3
-)
-
-var (
-	scriptLine = sync.OnceValue(func() *regexp.Regexp {
-		return regexp.MustCompile(`: (?:running|sourcing) (/docker-entrypoint-initdb\.d/\S+)`)
-	})
-	noiseLine = sync.OnceValue(func() *regexp.Regexp {
-		return regexp.MustCompile(`^[\s^]*$|^initdb: (warning|hint): |^psql:\S+ (NOTICE|WARNING): `)
-	})
-	errorLine = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?i)\b(error|fatal)\b`) })
-)
 
 func (o *initOutput) stdout(line string) {
 	if m := scriptLine().FindStringSubmatch(line); m != nil {
@@ -178,51 +199,28 @@ func (o *initOutput) reason() string {
 	return text
 }
 
-// sourcedInit does the same as docker-ensure-initdb.sh, for images without that script. The path of the entrypoint is
-// an argument and not $0, because some entrypoints check $0 to find out whether they were called directly.
-const sourcedInit = `set -Eeo pipefail; entrypoint="$1"; shift; source "$entrypoint"
-docker_setup_env
-docker_create_db_directories
-[ -z "$DATABASE_ALREADY_EXISTS" ] || exit 0
-docker_verify_minimum_env
-ls /docker-entrypoint-initdb.d/ > /dev/null
-docker_init_database_dir
-pg_setup_hba_conf "$@"
-export PGPASSWORD="${PGPASSWORD:-$POSTGRES_PASSWORD}"
-docker_temp_server_start "$@"
-docker_setup_db
-docker_process_init_files /docker-entrypoint-initdb.d/*
-docker_temp_server_stop`
+const (
+	initLinesMax = 100
+	reasonLines  = 3
+)
 
-// smallSegments are for new clusters. A promotion copies a whole segment of WAL, and a standby takes the new timeline from the start of
-// its segment. With small segments alone initdb would also make the limits smaller, and with them the time between checkpoints.
-const smallSegments = "--wal-segsize=4 -c max_wal_size=1GB -c min_wal_size=80MB "
-
-// initArgs are the arguments for initdb: ours, unless the user says otherwise, and then his.
-func (p *Postgres) initArgs() string {
-	args := ""
-	for _, kv := range p.opt.Env {
-		if v, ok := strings.CutPrefix(kv, "POSTGRES_INITDB_ARGS="); ok {
-			args = v
-		}
-	}
-	ours := ""
-	if p.image >= 16 && !strings.Contains(args, "--wal-") { // initdb of 15 knows no -c
-		ours = smallSegments
-	}
-	if !strings.Contains(args, "data-checksums") && !slices.Contains(strings.Fields(args), "-k") {
-		ours += "--data-checksums "
-	}
-	return strings.TrimSpace(ours + args)
-}
+var (
+	scriptLine = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`: (?:running|sourcing) (/docker-entrypoint-initdb\.d/\S+)`)
+	})
+	noiseLine = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^[\s^]*$|^initdb: (warning|hint): |^psql:\S+ (NOTICE|WARNING): `)
+	})
+	errorLine = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?i)\b(error|fatal)\b`) })
+)
 
 const preparedToken = "pgquorum_prepared"
 
-// Prepare creates our local role in a data directory, which is new or was taken over, and clears it of what another cluster has left
-// there. Postgres must be down. If it was not shut down properly, it recovers on the way.
+// Prepare creates our local role in a new or adopted data directory, and removes what another cluster manager has left
+// there. Postgres must be down. Crash recovery runs first if it is needed.
 func (p *Postgres) Prepare(ctx context.Context) error {
-	p.work.Lock()
-	defer p.work.Unlock()
+	p.lifecycleMu.Lock()
+	defer p.lifecycleMu.Unlock()
 	if err := p.prepare(ctx); err != nil {
 		return fmt.Errorf("prepare data directory: %w", err)
 	}
@@ -253,10 +251,11 @@ func (p *Postgres) prepare(ctx context.Context) error {
 	return nil
 }
 
-// localRole are the statements that create our local role. It always has a password. Where the OS user has a name,
-// that is not needed, but on another node or after the next start he may have none (docker run --user 1234).
+// localRole creates our local role. It always has a password: peer authentication needs an OS user name, and on another
+// node or after a restart there may be none (docker run --user 1234).
 //
-// Old data may have a role with one of our names that no superuser has made. Its members and its functions would get our rights, so it is renamed.
+// Adopted data may have a role with one of our names that no superuser created. Its members and functions would get our
+// privileges, so it is renamed.
 func (p *Postgres) localRole() string {
 	role := conf.LocalRole
 	return "DO $$ DECLARE r name; BEGIN FOR r IN SELECT rolname FROM pg_roles WHERE NOT rolsuper AND (rolname = '" + role + "' OR rolname = " +
@@ -266,86 +265,4 @@ func (p *Postgres) localRole() string {
 		"ALTER ROLE " + role + localAttributes + conf.SQLText(verifier(p.creds().Local)) + "\n" +
 		"ALTER ROLE " + role + " RESET ALL\n" +
 		"SELECT '" + preparedToken + "_' || count(*) FROM pg_catalog.pg_roles WHERE rolname = '" + role + "' AND rolsuper AND rolcanlogin\n"
-}
-
-// single runs statements, one per line, in single-user mode. Postgres recovers from a crash first. All WAL is kept,
-// because a rewind may need segments that the checkpoint would recycle (E11). The settings, as name=value, count before all others.
-func (p *Postgres) single(ctx context.Context, input string, settings ...string) (string, error) {
-	return p.singleAnywhere(ctx, input, settings...)
-}
-
-func (p *Postgres) singleIn(ctx context.Context, db, input string, settings ...string) (string, error) {
-	if p.Running() {
-		return "", errors.New("run a single-user server: postgres is running")
-	}
-	if err := p.alone(); err != nil {
-		return "", err
-	}
-	if err := durable.Remove(p.dataFile("postmaster.pid")); err != nil {
-		return "", err
-	}
-	if _, err := p.stripAutoFile(); err != nil {
-		return "", err
-	}
-	if err := p.writeAll(StartSpec{Settings: Nobody(), GateClosed: true, KeepWAL: true}); err != nil {
-		return "", err
-	}
-	args := append([]string{"--single"}, p.args.Keep...)
-	args = append(args, p.fileArgs()...)
-	// Nobody would ever acknowledge, and the program to load may need a postmaster.
-	args = append(args, "-c", "synchronous_commit=local", "-c", "wal_keep_size="+keepAllWAL, "-c", "log_min_messages=warning", "-c", "logging_collector=off",
-		"-c", "log_destination=stderr", "-c", "log_statement=none", "-c", "log_min_error_statement=panic",
-		"-c", "exit_on_error=on")
-	for _, s := range settings {
-		args = append(args, "-c", s)
-	}
-	args = append(args, "--", db) // a name may begin with a minus: -r would write into any file
-	if input != "" {
-		input = firstInSingle + input
-	}
-	return p.tool(ctx, toolSpec{name: "postgres", args: args, env: p.named(), input: input})
-}
-
-// firstInSingle sets what our statements rely on, whatever the configuration says.
-const firstInSingle = "SET search_path = pg_catalog, pg_temp\nSET ROLE NONE\nSET default_transaction_read_only = off\nSET synchronous_commit = local\n"
-
-// capture keeps the end of what a program writes.
-type capture struct {
-	max  int
-	also io.Writer
-	line func(string)
-
-	mu   sync.Mutex
-	kept []byte
-	part []byte
-}
-
-func (c *capture) Write(b []byte) (int, error) {
-	if c.also != nil {
-		_, _ = c.also.Write(b) // a full console must not end the program
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.kept = append(c.kept, b...)
-	if over := len(c.kept) - c.max; over > 0 {
-		c.kept = append(c.kept[:0], c.kept[over:]...)
-	}
-	if c.line == nil {
-		return len(b), nil
-	}
-	c.part = append(c.part, b...)
-	for {
-		i := bytes.IndexAny(c.part, "\r\n")
-		if i < 0 {
-			return len(b), nil
-		}
-		c.line(string(c.part[:i]))
-		c.part = c.part[i+1:]
-	}
-}
-
-func (c *capture) String() string {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return string(c.kept)
 }

@@ -13,17 +13,14 @@ import (
 	"strconv"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
-	"github.com/pgquorum/pgquorum/pgctl/basebackup"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/discarded"
 	"github.com/pgquorum/pgquorum/pgctl/kit"
-	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/pgctl/tablespace"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
@@ -34,21 +31,24 @@ var ErrNoSpace = errors.New("no space for a clone")
 // ErrOldDataKept means that the clone would fit if the old data directory were deleted (PROTOCOL 8.5.a).
 var ErrOldDataKept = errors.New("this node's old data are in the way")
 
-// How much must stay free beside a clone: when it begins, for the WAL that arrives meanwhile too; and at all times, for the node itself.
+// Free space to leave beside a clone: when it begins, including the WAL that arrives meanwhile; and at all times, for
+// the node itself.
 const (
 	cloneReserve = 256 << 20
 	cloneLeast   = 64 << 20
 )
 
-// lack is the room that the last clone needed and did not have. Each attempt makes the source write a checkpoint, so the next one waits
-// until there is that much, or until the source may have become smaller.
+// lack is the disk space that the last clone needed and did not have. Each attempt forces a checkpoint on the source,
+// so the next one waits until that much is free, or until the source may have shrunk.
 type lack struct {
 	bytes int64
 	at    time.Time
 	dirs  []string // where it was to go
 }
 
-// needed is the room for the next attempt, after a copy of so many bytes has not fitted into what was free.
+const lackKept = 10 * time.Minute
+
+// needed is the free space that the next attempt needs, after a clone of data bytes did not fit into free.
 func needed(data, free int64) int64 {
 	if data+cloneReserve > free {
 		return data + cloneReserve
@@ -56,17 +56,14 @@ func needed(data, free int64) int64 {
 	return free + cloneReserve // the WAL that came meanwhile has taken the rest
 }
 
-const lackKept = 10 * time.Minute
-
-// recoverLimit bounds the recovery of data that a clone replaces. It only helps to say what is in them.
+// recoverLimit bounds crash recovery of the data that a clone replaces. It only serves to report what is discarded.
 const recoverLimit = 30 * time.Second
 
-// Clone copies the data directory of the source, and replaces our database once the copy is complete. The old directory is
-// kept until ConfirmStreaming. The connections of the copy have a name that is in no list of standbys (PROTOCOL
-// 3.1.d).
+// Clone takes a base backup of the source, and replaces our data directory once it is complete. The old directory is
+// kept until ConfirmStreaming. The backup's application_name is in no list of synchronous standbys (PROTOCOL 3.1.d).
 func (p *Postgres) Clone(ctx context.Context, src Source, id cluster.SystemID, progress func(done, total int64)) error {
-	p.work.Lock()
-	defer p.work.Unlock()
+	p.lifecycleMu.Lock()
+	defer p.lifecycleMu.Unlock()
 	defer p.dir.MakeSpare()
 	if err := p.dir.DropSpare(); err != nil {
 		return err
@@ -139,9 +136,7 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 	if err != nil {
 		return errors.Join(err, p.dir.DropClone(plan))
 	}
-	p.mu.Lock()
-	p.created = nil // they belonged to the WAL of the old directory
-	p.mu.Unlock()
+	p.pending.set(nil) // they belonged to the WAL of the old directory
 	if src.Keep {
 		was, err := p.replaced(true)
 		if err != nil {
@@ -156,8 +151,16 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 	return p.dir.Swap(plan)
 }
 
-// endLack returns an error if the room that the last clone lacked is still missing. But if an operator has given the old data up, and the clone fits
-// without them, it deletes them (PROTOCOL 8.5.a).
+// ConfirmStreaming records that the current data directory streams. If a clone put it there, the replaced ones may be
+// deleted.
+func (p *Postgres) ConfirmStreaming() error {
+	p.lifecycleMu.Lock()
+	defer p.lifecycleMu.Unlock()
+	return p.dir.ConfirmStreaming()
+}
+
+// endLack returns an error if the space that the last clone lacked is still missing. If an operator has given up the
+// old data and the clone fits without them, it deletes them instead (PROTOCOL 8.5.a).
 func (p *Postgres) endLack(plan *datadir.Plan, givenUp bool, freeIn func([]string) (int64, error)) error {
 	if time.Since(p.lacked.at) >= lackKept {
 		return nil
@@ -185,39 +188,8 @@ func (p *Postgres) endLack(plan *datadir.Plan, givenUp bool, freeIn func([]strin
 	return p.dir.Discard(*plan)
 }
 
-var progressLine = regexp.MustCompile(`^\s*(\d+)/(\d+) kB`)
-
-// onProgress reads the lines of pg_basebackup, and tells f how many bytes are copied.
-func onProgress(f func(done, total int64)) func(line string) {
-	return func(line string) {
-		if m := progressLine.FindStringSubmatch(line); m != nil {
-			done, _ := strconv.ParseInt(m[1], 10, 64)
-			total, _ := strconv.ParseInt(m[2], 10, 64)
-			f(done*1024, total*1024)
-		}
-	}
-}
-
-// askSource runs a statement on the source.
-func (p *Postgres) askSource(ctx context.Context, db string, env []string, sql string) (string, error) {
-	return p.tool(ctx, toolSpec{name: "psql", env: env, args: []string{
-		"--no-psqlrc", "--no-password", "--quiet", "--tuples-only", "--no-align", "--dbname=service=" + sourceService + " dbname=" + db, "--command=" + sql,
-	}})
-}
-
-// askEither is askSource in a database that every source has.
-func (p *Postgres) askEither(ctx context.Context, env []string, sql string) (string, error) {
-	out, err := p.askSource(ctx, mainDB, env, sql)
-	if err != nil && ctx.Err() == nil { // the source may have no database postgres
-		if other, e := p.askSource(ctx, templateDB, env, sql); e == nil {
-			out, err = other, nil
-		}
-	}
-	return out, err
-}
-
-// matchSource makes sure that this node can run a copy of the source: if its data are of an older version than this image, the kit
-// comes from there too (PROTOCOL 20.2).
+// matchSource ensures that this node can run a clone of the source: if that has an older major version than this image,
+// it fetches the kit from there too (PROTOCOL 20.2).
 func (p *Postgres) matchSource(ctx context.Context, env []string) error {
 	out, err := p.askEither(ctx, env, "SHOW server_version_num")
 	if err != nil {
@@ -248,25 +220,9 @@ func (p *Postgres) matchSource(ctx context.Context, env []string) error {
 	return err
 }
 
-// sourceTablespaces lists the tablespaces of the source that are outside its data directory.
-func (p *Postgres) sourceTablespaces(ctx context.Context, env []string) ([]tablespace.Link, error) {
-	out, err := p.askEither(ctx, env, "SELECT oid, pg_catalog.pg_tablespace_location(oid) FROM pg_catalog.pg_tablespace")
-	if err != nil {
-		return nil, fmt.Errorf("ask for tablespaces: %w", err)
-	}
-	var links []tablespace.Link
-	for line := range strings.Lines(out) {
-		number, path, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "|")
-		if oid, err := strconv.ParseUint(number, 10, 32); err == nil && filepath.IsAbs(path) {
-			links = append(links, tablespace.Link{OID: uint32(oid), Path: path})
-		}
-	}
-	return links, nil
-}
-
-// placeTablespaces creates a new directory for each tablespace of the source, and returns the arguments that tell
-// pg_basebackup about them. The path on the source cannot be used: here it may hold other files, or the source itself
-// may use it (PROTOCOL 8.7).
+// placeTablespaces creates a new directory for each tablespace of the source, and returns the --tablespace-mapping
+// arguments. The source's path cannot be used: here it may hold other files, or be the very directory that the source
+// uses (PROTOCOL 8.7).
 func (p *Postgres) placeTablespaces(ctx context.Context, env []string, plan *datadir.Plan) (args []string, err error) {
 	links, err := p.sourceTablespaces(ctx, env)
 	if err != nil {
@@ -282,23 +238,6 @@ func (p *Postgres) placeTablespaces(ctx context.Context, env []string, plan *dat
 		args = append(args, "--tablespace-mapping="+escape.Replace(l.Path)+"="+escape.Replace(dir))
 	}
 	return args, p.dir.SetPlan(*plan)
-}
-
-// measure is the size of a copy of the source; zero: it is not known. It writes nothing here, so it works on a full disk.
-func (p *Postgres) measure(ctx context.Context, env []string) int64 {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	var size atomic.Int64
-	_, _ = p.tool(ctx, toolSpec{
-		name: "pg_basebackup", env: env, args: []string{
-			"--target=blackhole", "--dbname=service=" + sourceService, "--wal-method=none", "--checkpoint=fast", "--progress", "--no-password", "--no-manifest",
-		},
-		stderr: onProgress(func(_, total int64) {
-			size.Store(total)
-			cancel()
-		}),
-	})
-	return size.Load()
 }
 
 func (p *Postgres) backup(ctx context.Context, env []string, id cluster.SystemID, plan datadir.Plan, mapping []string, progress func(done, total int64)) error {
@@ -350,7 +289,38 @@ func (p *Postgres) backup(ctx context.Context, env []string, id cluster.SystemID
 	return p.finishCopy(dir, id)
 }
 
-// finishCopy makes a standby of a complete copy.
+// measure returns the size of a base backup of the source, or 0 if it is unknown. It writes nothing here, so it works
+// on a full disk.
+func (p *Postgres) measure(ctx context.Context, env []string) int64 {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var size atomic.Int64
+	_, _ = p.tool(ctx, toolSpec{
+		name: "pg_basebackup", env: env, args: []string{
+			"--target=blackhole", "--dbname=service=" + sourceService, "--wal-method=none", "--checkpoint=fast", "--progress", "--no-password", "--no-manifest",
+		},
+		stderr: onProgress(func(_, total int64) {
+			size.Store(total)
+			cancel()
+		}),
+	})
+	return size.Load()
+}
+
+var progressLine = regexp.MustCompile(`^\s*(\d+)/(\d+) kB`)
+
+// onProgress parses the progress reports of pg_basebackup and passes them to f, in bytes.
+func onProgress(f func(done, total int64)) func(line string) {
+	return func(line string) {
+		if m := progressLine.FindStringSubmatch(line); m != nil {
+			done, _ := strconv.ParseInt(m[1], 10, 64)
+			total, _ := strconv.ParseInt(m[2], 10, 64)
+			f(done*1024, total*1024)
+		}
+	}
+}
+
+// finishCopy turns a complete base backup into a standby.
 func (p *Postgres) finishCopy(dir string, id cluster.SystemID) error {
 	c, err := wal.ReadControl(dir)
 	if err != nil {
@@ -364,110 +334,5 @@ func (p *Postgres) finishCopy(dir string, id cluster.SystemID) error {
 			return err
 		}
 	}
-	return p.save(filepath.Join(dir, "standby.signal"), nil)
-}
-
-// freeIn is the free space of the volumes that hold some directories. How much of a copy goes into which volume is not known before, so only
-// the sum counts.
-func freeIn(dirs []string) (free int64, err error) {
-	seen := map[uint64]bool{}
-	for _, dir := range dirs {
-		var st syscall.Statfs_t
-		info, err := os.Stat(dir)
-		if err = errors.Join(err, syscall.Statfs(dir, &st)); err != nil {
-			return 0, fmt.Errorf("ask for free space: %w", err)
-		}
-		if dev := info.Sys().(*syscall.Stat_t).Dev; !seen[dev] {
-			seen[dev] = true
-			free += int64(st.Bavail) * st.Bsize
-		}
-	}
-	return free, nil
-}
-
-// Fill puts the files of a backup into a directory without a database; see datadir.Unpack. place makes the directory of a tablespace that was at source. It returns the
-// settings with which recovery gets the WAL, and what ends that.
-type Fill func(ctx context.Context, dir string, place func(oid uint32, source string) (string, error)) (settings []string, done func() error, err error)
-
-// Restore makes the data directory of a new cluster from a backup, and recovers it up to the end that the settings name. What a failed
-// attempt has left is deleted: it is only a copy.
-func (p *Postgres) Restore(ctx context.Context, fill Fill) error {
-	p.work.Lock()
-	defer p.work.Unlock()
-	if err := p.dir.BeginRestore(); err != nil {
-		return fmt.Errorf("restore a backup: %w", err)
-	}
-	settings, done, err := fill(ctx, p.opt.DataDir, func(oid uint32, source string) (string, error) {
-		dir, err := p.spaces.Place(oid, source)
-		if err != nil {
-			return "", err
-		}
-		link := p.dataFile("pg_tblspc/" + strconv.FormatUint(uint64(oid), 10)) // DropRestore goes by it
-		return dir, errors.Join(os.MkdirAll(filepath.Dir(link), 0o700), os.Symlink(dir, link))
-	})
-	var said string
-	if err == nil {
-		if err = p.moveWAL(); err == nil {
-			said, err = p.single(ctx, stopSubscriptions, settings...)
-		}
-		err = errors.Join(err, done())
-	}
-	var c wal.Control
-	if err == nil {
-		c, err = wal.ReadControl(p.opt.DataDir)
-	}
-	if err == nil && c.State != wal.StateShutDown {
-		err = fmt.Errorf("its recovery left the server %s", c.State)
-	}
-	if err == nil {
-		err = p.spaces.MoveOut()
-	}
-	if err != nil {
-		return fmt.Errorf("restore a backup: %w", errors.Join(err, p.dir.DropRestore()))
-	}
-	if strings.Contains(said, `subname = "`) {
-		p.opt.Log.Warn("the subscriptions of the restored data are switched off: ALTER SUBSCRIPTION ... ENABLE switches one on (docs/backups.md)")
-	}
-	return p.dir.EndInit(c.SystemID)
-}
-
-// stopSubscriptions keeps a restored copy from taking the changes that are meant for the original.
-const stopSubscriptions = "UPDATE pg_subscription SET subenabled = false WHERE subenabled RETURNING subname\n"
-
-// moveWAL puts pg_wal where the user wants it, as initdb does.
-func (p *Postgres) moveWAL() error {
-	to := proc.Variable(p.opt.Env, "POSTGRES_INITDB_WALDIR")
-	if to == "" {
-		return nil
-	}
-	from := p.dataFile("pg_wal")
-	if entries, err := os.ReadDir(to); err == nil && len(entries) > 0 {
-		return fmt.Errorf("%s (POSTGRES_INITDB_WALDIR) is not empty: it has %s", to, entries[0].Name())
-	}
-	for _, dir := range []string{"archive_status", "summaries"} {
-		if exists(filepath.Join(from, dir)) {
-			if err := os.MkdirAll(filepath.Join(to, dir), 0o700); err != nil {
-				return err
-			}
-		}
-	}
-	if err := os.RemoveAll(from); err != nil {
-		return err
-	}
-	return errors.Join(os.Symlink(strings.TrimSuffix(to, "/"), from), durable.SyncDir(p.opt.DataDir))
-}
-
-// Local is how a program beside us reaches this Postgres; empty: it does not run, or has only begun to start.
-func (p *Postgres) Local() basebackup.Server {
-	p.mu.Lock()
-	s := p.server
-	p.mu.Unlock()
-	if s == nil {
-		return basebackup.Server{}
-	}
-	dir, port, err := s.address()
-	if err != nil {
-		return basebackup.Server{}
-	}
-	return basebackup.Server{Dir: dir, Port: port, Password: string(p.creds().Local)}
+	return p.writer.save(filepath.Join(dir, "standby.signal"), nil)
 }

@@ -3,7 +3,6 @@
 package pgctl
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,16 +17,11 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/guc"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/kit"
-	"github.com/pgquorum/pgquorum/pgctl/major"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
-	"github.com/pgquorum/pgquorum/pgctl/procfs"
 	"github.com/pgquorum/pgquorum/pgctl/tablespace"
-	"github.com/pgquorum/pgquorum/pgctl/upstream"
-	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
 // Secret is a string that is never printed.
@@ -54,8 +48,7 @@ type Children interface {
 	Gone(ctx context.Context) error
 }
 
-// Credentials are the certificate that Postgres shows, and the passwords of our roles. All nodes have the same,
-// except for Cert and Key.
+// Credentials are the server certificate and the passwords of our roles. Only Cert and Key differ between nodes.
 type Credentials struct {
 	Replication Secret
 	Local       Secret // for our local role, where peer authentication fails because our OS user has no name (docker run --user 1234)
@@ -94,65 +87,45 @@ type Options struct {
 	Stdout, Stderr io.Writer // of Postgres; default: ours
 }
 
-// Postgres is the database server of this node. Its methods may be called from any goroutine. Those that change files
-// or the process (Init, Prepare, Start, Stop, Rewind, Clone, Recover) wait for one another.
+// Postgres manages the database server of this node. Its methods may be called from any goroutine. Those that change the
+// data directory or the process (Init, Prepare, Start, Stop, Rewind, Clone, Recover) are serialized.
+//
+// The mutable state is in parts, each declared with its mutex in the file of its job. The methods of Postgres coordinate
+// them. Locks are taken in this order:
+//
+//	lifecycleMu, promoter.mu, gate.switchMu, managed.writeMu, writer.mu, supervisor.mu, sessions.mu
+//
+// slotLock.mu, trust.mu and homes.surveyMu are held across SQL statements, and come before writer.mu. Every other mutex
+// is a leaf: no lock of this package is taken while it is held.
 type Postgres struct {
-	opt     Options
-	dir     *datadir.Dir
-	args    conf.Args
-	env     []string // of the postmaster
-	image   int      // major version of the image's postgres
-	exits   chan Exit
-	file    *upstream.File
-	parking *upstream.Parking
-	spaces  *tablespace.Keeper
-	trust   trust
-	rules   userRules
-
-	work     sync.Mutex // held by methods that must not run at the same time
-	gate     sync.Mutex // held while the gate is being opened or closed
-	setting  sync.Mutex // held while the managed file is written, or pg_hba.conf unless the gate is being opened or closed
-	files    sync.Mutex // held while a file is written
-	making   sync.Mutex // held while a replication slot is made or dropped
-	plugging sync.Mutex // held while stub history files are written, and during a promotion
+	// Set by New.
+	opt       Options
+	dir       *datadir.Dir
+	spaces    *tablespace.Keeper
+	args      conf.Args
+	env       []string      // of the postmaster
+	image     int           // major version of the image's postgres
+	rowsLimit time.Duration // time limit for exporting discarded rows; tests raise it
 
 	credentials atomic.Pointer[Credentials] // nil: not set yet
+	lifecycleMu sync.Mutex                  // serializes changes of the data directory and of the process
 
-	shut, hungWAL, hungTables procfs.Hang // see Status
-
-	kills      atomic.Uint64 // counts calls of Kill, so that a Start that began earlier starts nothing after it
-	mu         sync.Mutex
-	kits       map[int]kit.Programs // those that were tried, by major version
-	server     *server              // nil: not running
-	upgrade    *major.Upgrade       // what MakeNew has prepared
-	shutdown   string               // the last checkpoint of the data that Upgrade has upgraded
-	applied    Settings             // as in the managed file
-	copies     bool                 // this standby copies the primary's logical slots
-	refuses    bool                 // new writes, likewise
-	started    map[string]string    // the user's settings at the last start
-	extra      []guc.Setting
-	limits     map[string]int // of the data, at the last start in recovery
-	raised     []guc.Setting  // those of which the user sets less
-	closed     bool           // whether the gate is closed, as last written
-	admitted   []string       // the addresses from which the replication role may come, as last written
-	unproved   bool           // it was closed while no probe got an answer
-	closing    *procfs.Ending // the sessions of before it was closed; nil: it is open, or was closed from the start
-	checked    bool           // a new session has shown the settings that were applied last
-	kept       [keptCount]*session
-	homes      homes
-	evictions  atomic.Uint64 // changes when sessions of ours are ended: see evicted
-	renewed    atomic.Int64  // the second in which renew has tried last
-	connecting chan struct{} // held while connecting to template1
-	lookingUp  chan struct{} // held while a password is looked up for a gateway
-	autoSeen   fileStamp
-	undoing    atomic.Bool      // an override may be gone from its file, and still be in force
-	created    []wal.Tablespace // tablespaces that the next start creates when it replays the WAL; see Position
-	unfenced   time.Time        // since when fences wait for a WAL receiver to end; zero: they do not
-
-	lacked lack // under work
-
-	killAfter time.Duration // default killAfter
-	rowsLimit time.Duration // default rowsLimit
+	supervisor supervisor         // server.go
+	sessions   sessionPool        // sessionpool.go
+	homes      homes              // sessiondb.go
+	managed    managedConfig      // settings.go
+	gate       gateKeeper         // gate.go
+	rules      userRules          // hba.go
+	trust      trust              // trust.go
+	fencer     fencer             // fence.go
+	promoter   promoter           // promote.go
+	slotLock   slotLock           // slots.go
+	hangs      hangDetector       // status.go
+	kits       kitCache           // programs.go
+	writer     fileWriter         // files.go
+	pending    pendingTablespaces // tablespaces.go
+	upgrade    upgradeState       // upgrade.go
+	lacked     lack               // clone.go; guarded by lifecycleMu
 }
 
 // New checks the options and returns a Postgres that is not running.
@@ -170,8 +143,10 @@ func New(opt Options) (*Postgres, error) {
 	}
 	setDefaults(&opt)
 	p := &Postgres{
-		opt: opt, args: args, kits: map[int]kit.Programs{}, exits: make(chan Exit, 16), killAfter: killAfter, rowsLimit: rowsLimit,
-		connecting: make(chan struct{}, 1), lookingUp: make(chan struct{}, 1),
+		opt: opt, args: args, rowsLimit: rowsLimit,
+		supervisor: supervisor{exits: make(chan Exit, 16)},
+		sessions:   sessionPool{connecting: make(chan struct{}, 1), lookingUp: make(chan struct{}, 1)},
+		fencer:     fencer{killAfter: killAfter},
 	}
 	if args.DataDir != "" && args.ConfigFile == "" {
 		// As in the images of Supabase: -D names the directory of the configuration, which says where the data are.
@@ -182,7 +157,7 @@ func New(opt Options) (*Postgres, error) {
 	if p.image, err = p.version(kit.Programs{Bin: opt.BinDir}); err != nil {
 		return nil, err
 	}
-	p.loadHomes()
+	p.homes.load(p.homesFile())
 	p.env = serverEnv(opt.Env, p.serviceFile())
 	for _, dir := range []string{opt.StateDir, p.confDir(), opt.RunDir} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -193,16 +168,6 @@ func New(opt Options) (*Postgres, error) {
 		return nil, fmt.Errorf("make postgres: %w", err)
 	}
 	return p, nil
-}
-
-// SetCredentials must be called before anything that starts Postgres or connects to it.
-func (p *Postgres) SetCredentials(c Credentials) { p.credentials.Store(&c) }
-
-func (p *Postgres) creds() Credentials {
-	if c := p.credentials.Load(); c != nil {
-		return *c
-	}
-	return Credentials{}
 }
 
 func setDefaults(o *Options) {
@@ -229,69 +194,15 @@ func setDefaults(o *Options) {
 	}
 }
 
-func (p *Postgres) confDir() string              { return filepath.Join(p.opt.StateDir, "pg") }
-func (p *Postgres) confFile(name string) string  { return filepath.Join(p.confDir(), name) }
-func (p *Postgres) stateFile(name string) string { return filepath.Join(p.opt.StateDir, name) }
-func (p *Postgres) dataFile(name string) string  { return filepath.Join(p.opt.DataDir, name) }
-func (p *Postgres) serviceFile() string          { return p.confFile("service.conf") }
+// SetCredentials must be called before anything that starts Postgres or connects to it.
+func (p *Postgres) SetCredentials(c Credentials) { p.credentials.Store(&c) }
 
-// SlotName is the physical slot that the member with this incarnation uses on its upstream.
-func SlotName(i cluster.Incarnation) string { return cluster.SlotName(i) }
-
-// userFile is the path of one of the user's configuration files.
-func (p *Postgres) userFile(name string) string { return p.userFileBy(name, p.userSettings) }
-
-// userFileBy is userFile for a caller that has read the settings already.
-func (p *Postgres) userFileBy(name string, user func() map[string]string) string {
-	switch name {
-	case "postgresql.conf":
-		if p.args.ConfigFile != "" {
-			return p.args.ConfigFile
-		}
-	case "pg_hba.conf":
-		if f := user()["hba_file"]; f != "" {
-			return f
-		}
-	case "pg_ident.conf":
-		if p.args.IdentFile != "" {
-			return p.args.IdentFile
-		}
-		if f := user()["ident_file"]; f != "" {
-			return f
-		}
+func (p *Postgres) creds() Credentials {
+	if c := p.credentials.Load(); c != nil {
+		return *c
 	}
-	return p.dataFile(name)
+	return Credentials{}
 }
 
-// userSettings are the settings of the user's files, ALTER SYSTEM and the command line. A file that cannot be read is
-// left out: Postgres reports it at its start.
-func (p *Postgres) userSettings() map[string]string { return p.settingsIn(p.opt.DataDir) }
-
-// settingsIn are those that a server on this data directory would have.
-func (p *Postgres) settingsIn(dir string) map[string]string {
-	out, err := conf.Load(conf.Disk{}, cmp.Or(p.args.ConfigFile, filepath.Join(dir, "postgresql.conf")))
-	if err != nil {
-		out = map[string]string{}
-	}
-	if auto, err := conf.Load(conf.Disk{}, filepath.Join(dir, "postgresql.auto.conf")); err == nil {
-		for k, v := range auto {
-			out[k] = v
-		}
-	}
-	for _, s := range p.args.Settings {
-		out[s.Name] = s.Value
-	}
-	return out
-}
-
-// serverEnv is the environment of the postmaster. libpq inside the WAL receiver obeys environment variables (PROTOCOL
-// 1.8), and every superuser can read those of a backend, so many are left out.
-func serverEnv(env []string, serviceFile string) []string {
-	var out []string
-	for _, kv := range env {
-		if !strings.HasPrefix(kv, "POSTGRES_PASSWORD") && !strings.HasPrefix(kv, "PGQUORUM_") {
-			out = append(out, kv)
-		}
-	}
-	return upstream.Env(out, serviceFile)
-}
+// Close closes what New has opened. Postgres must have ended.
+func (p *Postgres) Close() error { return p.fencer.parking.Close() }

@@ -6,32 +6,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
-	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/discarded"
 	"github.com/pgquorum/pgquorum/pgctl/tablespace"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
-
-// Source is the node to copy from.
-type Source struct {
-	Host string // a name, for messages and TLS; may be an address
-	Addr string // its IP address
-	Port int
-	Keep bool // the data that a clone replaces stay beside it (PROTOCOL 20.7)
-
-	GivenUp bool // a clone may delete the old data first, if it does not fit beside them (PROTOCOL 8.5.a)
-
-	Fork discarded.Fork // what this node has behind it is set aside for people
-}
 
 // Expect is what the data directory must be after a rewind.
 type Expect struct {
@@ -39,17 +24,12 @@ type Expect struct {
 	Timeline cluster.Timeline // the source's
 }
 
-// nudgeLimit limits a question to the source that is not necessary.
-const nudgeLimit = 5 * time.Second
-
-const sourceService = "pgquorum_source"
-
-// Rewind removes what this node wrote after the histories parted (PROTOCOL 8.3). The source must be a primary that
-// has completed a checkpoint on its timeline; otherwise pg_rewind finds nothing to do. After an error,
-// ask Disk: if it says Interrupted, only a clone can help.
+// Rewind removes what this node wrote after the timelines diverged (PROTOCOL 8.3). The source must be a primary that
+// has completed a checkpoint on its timeline; otherwise pg_rewind finds nothing to do. After an error, call Disk: if it
+// reports Interrupted, only a clone helps.
 func (p *Postgres) Rewind(ctx context.Context, src Source, want Expect) error {
-	p.work.Lock()
-	defer p.work.Unlock()
+	p.lifecycleMu.Lock()
+	defer p.lifecycleMu.Unlock()
 	if err := p.rewind(ctx, src, want); err != nil {
 		return fmt.Errorf("rewind from %s: %w", src.Host, err)
 	}
@@ -121,181 +101,26 @@ func (p *Postgres) rewind(ctx context.Context, src Source, want Expect) error {
 	return p.verifyRewind(want, said)
 }
 
-// ErrSourceAway means that a rewind did not reach its source.
-var ErrSourceAway = errors.New("the source cannot be reached")
-
-// unreached is in what libpq says of a server that lets nobody in, or none that is there.
-const unreached = "connection to server"
-
-var lostConnection = regexp.MustCompile(`could not receive data from server|server closed the connection|terminating connection|SSL (SYSCALL error|error|connection has been closed)`)
-
-// brokeOff reports whether libpq says that it had a connection, and has lost it.
-func brokeOff(said string) bool {
-	return !strings.Contains(said, unreached) && lostConnection.MatchString(said)
-}
-
-func away(err error, said string) error {
-	if said += err.Error(); strings.Contains(said, unreached) || brokeOff(said) {
-		return fmt.Errorf("%w: %w", ErrSourceAway, err)
+// mayReplace checks that the data directory has this system identifier, and that no server runs on it.
+func (p *Postgres) mayReplace(id cluster.SystemID) error {
+	if p.Running() {
+		return errors.New("postgres is running")
 	}
-	return err
-}
-
-// recoverOld ends what a crash has left in the data that are to be replaced. It ends with a checkpoint on their own timeline. While there is a
-// server, it also says which databases there are: see nameDiscarded.
-func (p *Postgres) recoverOld(ctx context.Context) error { return p.recoverPast(ctx, 0) }
-
-// recoverPast also recovers a standby that was shut down before its replay had passed a fork. pg_rewind does not see WAL that was only received.
-func (p *Postgres) recoverPast(ctx context.Context, fork cluster.LSN) error {
-	discarded.ForgetDatabases(p.opt.StateDir)
-	c, err := wal.ReadControl(p.opt.DataDir)
-	if err != nil || recovered(c, fork) {
+	plan, err := p.dir.Plan()
+	if err != nil {
 		return err
 	}
-	// Single-user mode does not work with a standby.signal.
-	if err := durable.Remove(p.dataFile("standby.signal"), p.dataFile("recovery.signal")); err != nil {
-		return err
+	if plan.Garbage {
+		return fmt.Errorf("the directory holds an interrupted %s", plan.Kind)
 	}
-	if _, err := p.single(ctx, discarded.Databases(p.opt.StateDir), "exit_on_error=off"); err != nil {
-		return fmt.Errorf("recover before it: %w", err)
+	if plan.Step == datadir.StepSwapped {
+		return errors.New("the last clone has not streamed yet: clone again instead")
 	}
-	return nil
-}
-
-func recovered(c wal.Control, fork cluster.LSN) bool {
-	return c.State == wal.StateShutDown || c.State == wal.StateShutDownInRecovery && (fork == 0 || c.MinRecoveryPoint > fork)
-}
-
-// recoverySpoils reports whether recoverPast would write into the WAL of a standby. Its primary may have written something else at that place, and
-// may be elected again. So such data must never follow or win, unless a rewind has taken that WAL away (PROTOCOL 8.3.a).
-func (p *Postgres) recoverySpoils(fork cluster.LSN) bool {
 	c, err := wal.ReadControl(p.opt.DataDir)
-	return err == nil && !recovered(c, fork) && (c.State == wal.StateShutDownInRecovery || c.State == wal.StateInArchiveRecovery)
-}
-
-// How long it may take to find out what is discarded. Until then, this node is missing.
-const (
-	countLimit = 2 * time.Second
-	rowsLimit  = 2 * time.Second  // after that, no other table is begun
-	namesLimit = 10 * time.Second // then the server that reads names and rows is killed
-)
-
-// setAside saves what this node has behind a fork, for people who want to see what was lost, or to have it back (PROTOCOL 8.8). Nothing
-// depends on it, so it returns no error. Only recovered data tell names and rows.
-func (p *Postgres) setAside(ctx context.Context, fork discarded.Fork) {
-	c, err := wal.ReadControl(p.opt.DataDir)
-	if err != nil || fork.LSN == 0 {
-		return
-	}
-	s := discarded.Summary{At: time.Now().UnixMilli(), Epoch: fork.Epoch, Acked: fork.Acked, Dir: p.dir.DivergedAt(c, fork.LSN)}
-	if s.Saved() { // by an earlier attempt
-		return
-	}
-	if s.Left, err = p.dir.SaveDiverged(c, fork.LSN); err != nil {
-		p.opt.Log.Warn("what is discarded here cannot be kept", "err", err)
-		return
-	}
-	if end := max(c.Checkpoint, c.MinRecoveryPoint); end > fork.LSN {
-		s.Bytes = int64(end - fork.LSN)
-	}
-	count := discarded.NewCount(fork.LSN)
-	err = p.countDiscarded(ctx, c, count, &s)
-	if err = errors.Join(err, p.nameDiscarded(ctx, c, count, &s)); err != nil {
-		s.Why = err.Error()
-	}
-	if err := s.Save(); err != nil {
-		p.opt.Log.Warn("what is discarded here is not described", "err", err)
-	}
-	told := "no client that waited for the standbys should have been told that they are committed"
-	if s.Acked {
-		told = "clients may have been told that they are committed"
-	}
-	p.opt.Log.Warn("transactions are discarded, because the cluster went on without them: see pgquorum discarded", "count", s.Transactions, "meaning", told, "path", s.Dir)
-}
-
-// countDiscarded counts what the WAL holds that was set aside.
-func (p *Postgres) countDiscarded(ctx context.Context, c wal.Control, count *discarded.Count, s *discarded.Summary) error {
-	ctx, cancel := context.WithTimeout(ctx, countLimit)
-	defer cancel()
-	_, err := p.tool(ctx, toolSpec{name: "pg_waldump", env: append([]string{"LC_ALL=C", "TZ=UTC"}, p.env...), stdout: count.Line, args: []string{
-		"--path=" + s.Dir, fmt.Sprintf("--timeline=%d", c.Timeline()), "--start=" + count.Start(c.WALSegmentSize).String(),
-	}})
-	late := ctx.Err() != nil
-	s.More = late || s.Left > 0
-	count.Sum(s)
-	if _, ended := errors.AsType[*toolError](err); ended && count.Lines > 0 || late { // it ends with an error wherever WAL ends
-		return nil
+	if err == nil && c.SystemID != id {
+		err = fmt.Errorf("the directory is of system %d, not %d", c.SystemID, id)
 	}
 	return err
-}
-
-// roomForRows must be free before rows are set aside: the rejoin needs it more.
-const roomForRows = 1 << 30
-
-// nameDiscarded has the old data say which tables these were, and what is in their rows. Only a server that need not end the recovery
-// of a standby first can do that.
-func (p *Postgres) nameDiscarded(ctx context.Context, c wal.Control, count *discarded.Count, s *discarded.Summary) (err error) {
-	databases := count.Databases()
-	if len(databases) == 0 {
-		return nil
-	}
-	if space, err := p.Space(); err == nil && space.Known && space.Free < roomForRows {
-		return errors.New("the disk had too little room for the rows")
-	}
-	until := time.Now().Add(p.rowsLimit)
-	ctx, cancel := context.WithTimeout(ctx, namesLimit)
-	defer cancel()
-	names, unknown := discarded.DatabaseNames(p.opt.StateDir)
-	if unknown != nil && c.State == wal.StateShutDown {
-		if _, err = p.single(ctx, discarded.Databases(p.opt.StateDir)); err == nil {
-			names, err = discarded.DatabaseNames(p.opt.StateDir)
-		}
-	}
-	for _, db := range databases {
-		name := names[db]
-		if name != "" && time.Now().After(until) {
-			name = ""
-		}
-		if name != "" {
-			_, e := p.singleIn(ctx, name, count.Script(db, s.Dir, until), "exit_on_error=off")
-			err = errors.Join(err, e)
-		}
-		err = errors.Join(err, count.Names(db, name, s.Dir, s))
-	}
-	return err
-}
-
-// Discarded is what rewinds and clones have taken away here, as far as it is kept, the newest first.
-func (p *Postgres) Discarded() []discarded.Summary { return discarded.Load(p.dir.Diverged()) }
-
-// touched reports whether a pg_rewind that failed may have changed files. Before it does, it says from where it rewinds, and fetches the
-// list of files. Another version may word that otherwise, so every message counts that is not known to come earlier or to be an error.
-func touched(said string) bool {
-	if strings.Contains(said, "could not fetch file list") {
-		return false
-	}
-	for line := range strings.Lines(said) {
-		_, text, ours := strings.Cut(line, "pg_rewind: ")
-		if ours && !slices.ContainsFunc(harmless, func(start string) bool { return strings.HasPrefix(text, start) }) {
-			return true
-		}
-	}
-	return false
-}
-
-// harmless are the beginnings of those messages of pg_rewind that do not announce a change.
-var harmless = []string{"servers diverged at ", "source and target cluster are on the same timeline", "error: ", "detail: ", "hint: ", "warning: "}
-
-func (p *Postgres) runRewind(ctx context.Context, target, db string, env []string) (said string, err error) {
-	var b strings.Builder
-	_, err = p.tool(ctx, toolSpec{name: "pg_rewind", env: env, stderr: func(l string) { b.WriteString(l + "\n") }, args: []string{
-		"--target-pgdata=" + target, "--no-ensure-shutdown",
-		"--source-server=service=" + sourceService + " dbname=" + db,
-	}})
-	if err == nil {
-		p.nudge(ctx, db, env)
-	}
-	return b.String(), err
 }
 
 // mayRewindTablespaces refuses a rewind if the source has a tablespace that this node does not have. pg_rewind would
@@ -320,6 +145,96 @@ func (p *Postgres) mayRewindTablespaces(ctx context.Context, env []string) error
 	return nil
 }
 
+// recoverOld runs crash recovery on the data that are to be replaced, which ends with a checkpoint on their own
+// timeline. It also records their databases for exportDiscardedRows.
+func (p *Postgres) recoverOld(ctx context.Context) error { return p.recoverPast(ctx, 0) }
+
+// recoverPast is recoverCrash that also recovers a standby which was shut down before its replay passed the fork.
+// pg_rewind does not see WAL that was only received.
+func (p *Postgres) recoverPast(ctx context.Context, fork cluster.LSN) error {
+	discarded.ForgetDatabases(p.opt.StateDir)
+	c, err := wal.ReadControl(p.opt.DataDir)
+	if err != nil || recovered(c, fork) {
+		return err
+	}
+	// Single-user mode does not work with a standby.signal.
+	if err := durable.Remove(p.dataFile("standby.signal"), p.dataFile("recovery.signal")); err != nil {
+		return err
+	}
+	if _, err := p.single(ctx, discarded.Databases(p.opt.StateDir), "exit_on_error=off"); err != nil {
+		return fmt.Errorf("recover before it: %w", err)
+	}
+	return nil
+}
+
+func recovered(c wal.Control, fork cluster.LSN) bool {
+	return c.State == wal.StateShutDown || c.State == wal.StateShutDownInRecovery && (fork == 0 || c.MinRecoveryPoint > fork)
+}
+
+// recoverySpoils reports whether recoverPast would write into the WAL of a standby. Its primary may have written
+// something else at that LSN, and may be elected again. Such data must never follow or win until a rewind has removed
+// that WAL (PROTOCOL 8.3.a).
+func (p *Postgres) recoverySpoils(fork cluster.LSN) bool {
+	c, err := wal.ReadControl(p.opt.DataDir)
+	return err == nil && !recovered(c, fork) && (c.State == wal.StateShutDownInRecovery || c.State == wal.StateInArchiveRecovery)
+}
+
+// grantsWait is how long a rewind waits for its privileges on the source, which grants them within seconds in a
+// recreated database postgres.
+const grantsWait = 15 * time.Second
+
+// awaitGrants waits until pg_rewind has its privileges in a database of the source, because a failed rewind costs a
+// clone. If they do not come, or the source does not respond, pg_rewind is left to report that.
+func (p *Postgres) awaitGrants(ctx context.Context, env []string) {
+	ctx, cancel := context.WithTimeout(ctx, grantsWait)
+	defer cancel()
+	_ = poll(ctx, 250*time.Millisecond, func() (done bool, err error) {
+		answered := false
+		for _, db := range []string{mainDB, templateDB} {
+			out, err := p.askSource(ctx, db, env, "SELECT bool_and(has_function_privilege(f, 'EXECUTE')) FROM "+rewindFunctions)
+			if err == nil && strings.TrimSpace(out) == "t" {
+				return true, nil
+			}
+			answered = answered || err == nil
+		}
+		return !answered, nil
+	})
+}
+
+func (p *Postgres) runRewind(ctx context.Context, target, db string, env []string) (said string, err error) {
+	var b strings.Builder
+	_, err = p.tool(ctx, toolSpec{name: "pg_rewind", env: env, stderr: func(l string) { b.WriteString(l + "\n") }, args: []string{
+		"--target-pgdata=" + target, "--no-ensure-shutdown",
+		"--source-server=service=" + sourceService + " dbname=" + db,
+	}})
+	if err == nil {
+		p.nudge(ctx, db, env)
+	}
+	return b.String(), err
+}
+
+// touched reports whether a failed pg_rewind may have changed files. Before it does, it prints where it rewinds from
+// and fetches the file list. Another version may word that differently, so every message counts that is not known to
+// come earlier or to be an error.
+func touched(said string) bool {
+	if strings.Contains(said, "could not fetch file list") {
+		return false
+	}
+	for line := range strings.Lines(said) {
+		_, text, ours := strings.Cut(line, "pg_rewind: ")
+		if ours && !slices.ContainsFunc(harmless, func(start string) bool { return strings.HasPrefix(text, start) }) {
+			return true
+		}
+	}
+	return false
+}
+
+// harmless are the beginnings of those messages of pg_rewind that do not announce a change.
+var harmless = []string{"servers diverged at ", "source and target cluster are on the same timeline", "error: ", "detail: ", "hint: ", "warning: "}
+
+// nudgeLimit bounds forceWALRecord, which is only an optimisation.
+const nudgeLimit = 5 * time.Second
+
 // nudge makes the source write a WAL record. After a rewind the data are consistent only once replay has passed the
 // point where the next record of the source was to begin. An idle source may write none for 15 s.
 func (p *Postgres) nudge(ctx context.Context, db string, env []string) {
@@ -328,28 +243,6 @@ func (p *Postgres) nudge(ctx context.Context, db string, env []string) {
 	if _, err := p.askSource(ctx, db, env, "SELECT pg_logical_emit_message(false, 'pgquorum', 'rewound')"); err != nil {
 		p.opt.Log.Info("the rewound copy waits for the source's next record", "reason", err.Error())
 	}
-}
-
-// mayReplace checks that the data directory belongs to the system with this id, and that no server runs on it.
-func (p *Postgres) mayReplace(id cluster.SystemID) error {
-	if p.Running() {
-		return errors.New("postgres is running")
-	}
-	plan, err := p.dir.Plan()
-	if err != nil {
-		return err
-	}
-	if plan.Garbage {
-		return fmt.Errorf("the directory holds an interrupted %s", plan.Kind)
-	}
-	if plan.Step == datadir.StepSwapped {
-		return errors.New("the last clone has not streamed yet: clone again instead")
-	}
-	c, err := wal.ReadControl(p.opt.DataDir)
-	if err == nil && c.SystemID != id {
-		err = fmt.Errorf("the directory is of system %d, not %d", c.SystemID, id)
-	}
-	return err
 }
 
 func (p *Postgres) verifyRewind(want Expect, said string) error {
@@ -371,51 +264,8 @@ func (p *Postgres) verifyRewind(want Expect, said string) error {
 		return err
 	}
 	// pg_rewind deletes files that the source does not have, such as this one.
-	if err := p.save(p.dataFile("standby.signal"), nil); err != nil {
+	if err := p.writer.save(p.dataFile("standby.signal"), nil); err != nil {
 		return err
 	}
 	return p.dir.SetPlan(datadir.Plan{})
-}
-
-// sourceEnv writes a service file for a program that connects to the source, and returns the environment that names
-// it. A password on the command line could be read by everybody.
-func (p *Postgres) sourceEnv(src Source, app string) ([]string, error) {
-	mode, binding := "require", "require"
-	if !p.opt.ReplTLS {
-		mode, binding = "prefer", "prefer"
-	}
-	addr := src.Addr
-	if addr == "" {
-		addr = src.Host
-	}
-	text, err := conf.ServiceGroup(sourceService, p.confFile("none"), [][2]string{
-		{"host", src.Host},
-		{"hostaddr", addr},
-		{"port", strconv.Itoa(src.Port)},
-		{"user", p.opt.ReplUser},
-		{"password", string(p.creds().Replication)},
-		{"application_name", app},
-		{"options", conf.PeerOptions},
-		{"sslmode", mode},
-		{"channel_binding", binding},
-		{"connect_timeout", "5"},
-		// A machine without power closes no connection. The program would wait for its answer for hours (PROTOCOL 8.3.f).
-		{"keepalives_idle", "10"},
-		{"keepalives_interval", "5"},
-		{"keepalives_count", "4"},
-		{"tcp_user_timeout", "30000"},
-	})
-	if err == nil {
-		err = p.save(p.confFile("source.conf"), []byte(text))
-	}
-	if err != nil {
-		return nil, fmt.Errorf("write service file: %w", err)
-	}
-	var env []string
-	for _, kv := range p.env {
-		if !strings.HasPrefix(kv, "PGSERVICEFILE=") && !strings.HasPrefix(kv, "LC_") && !strings.HasPrefix(kv, "LANG") {
-			env = append(env, kv)
-		}
-	}
-	return append(env, "PGSERVICEFILE="+p.confFile("source.conf"), "LC_ALL=C"), nil
 }

@@ -237,7 +237,7 @@ func noDatabasePostgres(w *world, a *node) {
 
 	// Without any session, nobody tells us of another database.
 	a.homes.surveying.Lock()
-	closeKept(a.kept)
+	closeKept(a.sessions.kept)
 	a.homes.known = nil
 	a.homes.surveying.Unlock()
 	w.exec(user, "BEGIN; ALTER DATABASE template1 RENAME TO held") // holds the lock that keeps sessions out of it
@@ -283,7 +283,7 @@ func TestContractMembersAreAdmitted(t *testing.T) {
 	linked = []netip.Addr{netip.MustParseAddr("127.0.0.2")}
 	w.must(n.AdmitMembers())
 	from("a link", "127.0.0.2", asked)
-	w.must(n.CloseGateFor(w.ctx, n.applied))
+	w.must(n.CloseGateFor(w.ctx, n.managed.snapshot().applied))
 	from("the gate is closed", "127.0.0.2", asked)
 	linked = append(linked, netip.MustParseAddr("127.0.0.3"))
 	w.must(n.AdmitMembers())

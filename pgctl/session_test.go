@@ -66,7 +66,7 @@ func TestSessionClosedWhileItAsks(t *testing.T) {
 func TestSessionCutShort(t *testing.T) {
 	s, theirs := talk(t)
 	p := &Postgres{}
-	p.kept[forActing] = s
+	p.sessions.kept[forActing] = s
 	ctx, cancel := context.WithCancel(t.Context())
 	first, second := make(chan error, 1), make(chan error, 1)
 	go func() {
@@ -99,7 +99,7 @@ func TestSessionCutShort(t *testing.T) {
 func TestReceivedIsTimelineAndFlush(t *testing.T) {
 	s, theirs := talk(t)
 	p := &Postgres{}
-	p.kept[forActing] = s
+	p.sessions.kept[forActing] = s
 	asked := make(chan string, 1)
 	go func() {
 		server := pgproto3.NewBackend(theirs, theirs)
@@ -167,10 +167,11 @@ func played(t *testing.T, answer func(sql string) []pgproto3.BackendMessage, atL
 			go serve(c)
 		}
 	}()
-	p := &Postgres{lookingUp: make(chan struct{}, 1), opt: Options{DataDir: dir}, server: &server{dir: dir, port: 5432, tail: &tail{}}}
+	p := &Postgres{opt: Options{DataDir: dir}, sessions: sessionPool{lookingUp: make(chan struct{}, 1)}}
+	p.supervisor.server = &server{dir: dir, port: 5432, tail: &tail{}}
 	t.Cleanup(func() {
 		_ = ln.Close()
-		closeKept(p.kept)
+		closeKept(p.sessions.kept)
 	})
 	return p
 }

@@ -6,20 +6,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
-	"path/filepath"
 	"reflect"
 	"slices"
-	"strings"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
-	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/durable"
 	"github.com/pgquorum/pgquorum/guc"
 	"github.com/pgquorum/pgquorum/internal/pgctl/hacleanup"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
-	"github.com/pgquorum/pgquorum/pgctl/gate"
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
@@ -37,11 +34,6 @@ type Settings struct {
 	WALInitZero *bool
 }
 
-// Nobody returns the settings of a node that is not the primary. Its commits wait for a standby that does not exist.
-func Nobody() Settings {
-	return Settings{SyncNames: []string{conf.NobodyName}, SyncK: 1, SyncCommit: "on", Recovery: true}
-}
-
 func (s Settings) names() (string, error) { return conf.SyncNames(s.SyncNames, s.SyncK) }
 
 func (s Settings) commit() string {
@@ -49,6 +41,106 @@ func (s Settings) commit() string {
 		return "on"
 	}
 	return s.SyncCommit
+}
+
+// Nobody returns the settings of a node that is not the primary. Its commits wait for a standby that does not exist.
+func Nobody() Settings {
+	return Settings{SyncNames: []string{conf.NobodyName}, SyncK: 1, SyncCommit: "on", Recovery: true}
+}
+
+// managedConfig tracks managed.conf, the file of the settings that pgquorum controls.
+type managedConfig struct {
+	// writeMu is held while managed.conf is written, and while pg_hba.conf is written without opening or closing the gate.
+	writeMu sync.Mutex
+	undoing atomic.Bool // an ALTER SYSTEM override may be gone from its file, and still be in effect
+
+	mu    sync.Mutex
+	state managedState
+}
+
+// connInfo is the value of primary_conninfo in the managed file.
+func (m *managedConfig) connInfo() string {
+	if slices.Contains(m.snapshot().extra, syncInTemplate) {
+		return syncInTemplate.Value
+	}
+	return conf.ConnInfo
+}
+
+func (m *managedConfig) snapshot() managedState {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.state
+}
+
+// update changes the state under the lock, and returns what it was before.
+func (m *managedConfig) update(change func(*managedState)) (before managedState) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	before = m.state
+	change(&m.state)
+	return before
+}
+
+// resetForStart records what a new server starts with.
+func (m *managedConfig) resetForStart(user map[string]string, limits map[string]int, extra, raised []guc.Setting) {
+	m.update(func(s *managedState) {
+		s.userAtStart, s.limits, s.extra, s.raised = user, limits, extra, raised
+		s.verified, s.syncSlots, s.readOnly = false, false, false
+	})
+}
+
+// setApplied records what was written. If the file has changed, it must be verified again.
+func (m *managedConfig) setApplied(applied Settings, changed bool) {
+	m.update(func(s *managedState) { s.applied, s.verified = applied, s.verified && !changed })
+}
+
+// markVerified records that a new session has shown these settings, unless others were applied meanwhile.
+func (m *managedConfig) markVerified(shown Settings) {
+	m.update(func(s *managedState) { s.verified = s.verified || reflect.DeepEqual(s.applied, shown) })
+}
+
+// restoreVerified undoes the effect of setApplied after a write that changed no setting that is verified.
+func (m *managedConfig) restoreVerified(before managedState) {
+	m.update(func(s *managedState) { s.verified = before.verified })
+}
+
+func (m *managedConfig) setAutoConfSeen(seen fileStamp) {
+	m.update(func(s *managedState) { s.autoConfSeen = seen })
+}
+
+func (m *managedConfig) setReadOnly(on bool) (changed bool) {
+	return m.update(func(s *managedState) { s.readOnly = on }).readOnly != on
+}
+
+// setSlotSync turns slot synchronization on or off. inTemplate: the slot sync worker must connect to template1.
+func (m *managedConfig) setSlotSync(on, inTemplate bool) (before managedState, changed bool) {
+	before = m.update(func(s *managedState) {
+		extra := s.extra
+		if on { // only then, because a change restarts the WAL receiver
+			extra = withSyncDatabase(extra, inTemplate)
+		}
+		changed = s.syncSlots != on || !slices.Equal(s.extra, extra)
+		s.syncSlots, s.extra = on, extra
+	})
+	return before, changed
+}
+
+// restoreSlotSync undoes setSlotSync after a failed write.
+func (m *managedConfig) restoreSlotSync(before managedState) {
+	m.update(func(s *managedState) { s.syncSlots, s.extra = before.syncSlots, before.extra })
+}
+
+// managedState is what managed.conf is generated from. Its maps and slices are replaced, never modified.
+type managedState struct {
+	applied      Settings          // as in the file
+	verified     bool              // a new session has shown applied
+	syncSlots    bool              // this standby synchronizes the primary's logical slots
+	readOnly     bool              // default_transaction_read_only is forced on
+	extra        []guc.Setting     // further lines
+	userAtStart  map[string]string // the user's settings at the last start
+	limits       map[string]int    // max_connections and the like from pg_control, at the last start in recovery
+	raised       []guc.Setting     // command-line overrides: corrections, and limits that the user sets too low
+	autoConfSeen fileStamp         // postgresql.auto.conf, when it last had no override
 }
 
 // keepAllWAL is the largest possible wal_keep_size, in MB.
@@ -68,10 +160,8 @@ func (p *Postgres) writeAll(spec StartSpec) error {
 	user := p.userSettings()
 	corrected := p.correct(user)
 	raised := slices.Concat(corrected, conf.Raised(user, limits))
-	p.mu.Lock()
-	p.extra, p.limits, p.raised, p.closed, p.closing, p.checked, p.copies, p.refuses = extra, limits, raised, spec.GateClosed, nil, false, false, false
-	p.started = user
-	p.mu.Unlock()
+	p.managed.resetForStart(user, limits, extra, raised)
+	p.gate.reset(spec.GateClosed)
 	if err := p.writeTLS(user); err != nil {
 		return err
 	}
@@ -82,7 +172,7 @@ func (p *Postgres) writeAll(spec StartSpec) error {
 		Cert: p.certFile("server.crt"), Key: p.certFile("server.key"), CertInData: exists(p.dataFile("server.crt")),
 		CommandLine: slices.Concat(p.locations(user), p.args.Settings, raised), Environment: upstream.Settings(p.opt.Env),
 	})
-	if _, err := writeChanged(p.confFile("postgresql.conf"), []byte(main), p.save); err != nil {
+	if _, err := writeChanged(p.confFile("postgresql.conf"), []byte(main), p.writer.save); err != nil {
 		return err
 	}
 	if _, err := p.writeManaged(spec.Settings, true); err != nil {
@@ -92,122 +182,49 @@ func (p *Postgres) writeAll(spec StartSpec) error {
 	return err
 }
 
-// userConf is the user's postgresql.conf; empty when there is none. If the user named one outside the data directory,
-// it is returned even when it is missing, so that Postgres refuses to start and says why.
-func (p *Postgres) userConf() string {
-	if f := p.userFile("postgresql.conf"); exists(f) || filepath.Dir(f) != filepath.Clean(p.opt.DataDir) {
-		return f
-	}
-	return ""
-}
-
-func (p *Postgres) certFile(name string) string {
-	if len(p.creds().Cert) == 0 {
-		return ""
-	}
-	return p.confFile(name)
-}
-
-// writeTLS writes our certificate, and refuses TLS settings with which replication could not work.
-func (p *Postgres) writeTLS(user map[string]string) error {
-	if p.opt.ReplTLS {
-		if v, set := user["ssl"]; set && !guc.On(v) {
-			return fmt.Errorf("write settings: ssl is %s, but replication uses TLS: set PGQUORUM_REPLICATION_TLS=off", v)
-		}
-		if file := user["ssl_cert_file"]; file != "" {
-			if err := checkCertificate(p.inData(file)); err != nil {
-				return err
-			}
-		}
-	}
-	c := p.creds()
-	for name, data := range map[string][]byte{"server.crt": c.Cert, "server.key": c.Key, "root.crt": c.Root} {
-		if len(data) == 0 {
-			continue
-		}
-		if _, err := writeChanged(p.confFile(name), data, p.save); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (p *Postgres) inData(file string) string {
-	if strings.HasPrefix(file, "/") {
-		return file
-	}
-	return p.dataFile(file)
-}
-
 func (p *Postgres) writeManaged(s Settings, durably bool) (changed bool, err error) {
-	p.setting.Lock()
-	defer p.setting.Unlock()
+	p.managed.writeMu.Lock()
+	defer p.managed.writeMu.Unlock()
 	return p.write(s, durably)
 }
 
+// write generates managed.conf. The caller holds managed.writeMu.
 func (p *Postgres) write(s Settings, durably bool) (changed bool, err error) {
-	p.mu.Lock()
-	extra, limits, copies, refuses := p.extra, p.limits, p.copies && s.Recovery, p.refuses
-	p.mu.Unlock()
+	st := p.managed.snapshot()
+	syncSlots := st.syncSlots && s.Recovery
 	text, err := conf.Managed(conf.ManagedParams{
 		Version: p.major(), SyncNames: s.SyncNames, SyncK: s.SyncK, SyncCommit: s.commit(), Recovery: s.Recovery,
 		WALInitZero: s.WALInitZero, SlotName: SlotName(p.opt.Incarnation),
-		Awaited: s.Awaited, CopySlots: copies, Feedback: copies || s.Recovery && hacleanup.Logical(p.opt.DataDir),
-		User: p.userSettings(), Limits: limits, Extra: extra, ReadOnly: refuses,
+		Awaited: s.Awaited, CopySlots: syncSlots, Feedback: syncSlots || s.Recovery && hacleanup.Logical(p.opt.DataDir),
+		User: p.userSettings(), Limits: st.limits, Extra: st.extra, ReadOnly: st.readOnly,
 	})
 	if err != nil {
 		return false, err
 	}
-	write := p.replace
+	write := durable.Replace
 	if durably {
-		write = p.save
+		write = p.writer.save
 	}
 	if changed, err = writeChanged(p.confFile("managed.conf"), []byte(text), write); err != nil {
 		return false, err
 	}
-	p.mu.Lock()
-	p.applied, p.checked = s, p.checked && !changed
-	p.mu.Unlock()
+	p.managed.setApplied(s, changed)
 	return changed, nil
 }
 
-// HBAText is the content of pg_hba.conf: our lines, then either a closed gate or a copy of the user's file. Opening
-// or closing the gate does not change from where standbys may come.
-func (p *Postgres) HBAText(closed bool) []byte {
-	p.mu.Lock()
-	from := p.admitted
-	p.mu.Unlock()
-	return p.hbaText(closed, from, p.userSettings)
+// remakeManaged writes the last applied settings again. They depend on the user's settings, which may have changed.
+func (p *Postgres) remakeManaged() error {
+	p.managed.writeMu.Lock()
+	defer p.managed.writeMu.Unlock()
+	if p.supervisor.current() == nil {
+		return nil
+	}
+	_, err := p.write(p.managed.snapshot().applied, true)
+	return err
 }
 
-func (p *Postgres) hbaText(closed bool, from []string, user func() map[string]string) []byte {
-	file := p.userFileBy("pg_hba.conf", user)
-	text := p.rules.read(file, p.goodRules())
-	return []byte(conf.HBA(conf.HBAParams{
-		ReplUser: p.opt.ReplUser, ReplTLS: p.opt.ReplTLS, LocalPassword: p.opt.OSUser == "", From: from,
-		Closed: closed, Probe: gate.ProbeLine, User: string(text), UserFile: file, HostNetwork: hostNetwork(),
-	}))
-}
-
-// stripAutoFile removes managed settings from postgresql.auto.conf. Postgres must be down.
-func (p *Postgres) stripAutoFile() ([]guc.Setting, error) {
-	path := p.dataFile("postgresql.auto.conf")
-	text, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil // data taken over from elsewhere may have none
-	}
-	if err != nil {
-		return nil, fmt.Errorf("read postgresql.auto.conf: %w", err)
-	}
-	out, removed := conf.StripManaged(string(text))
-	if len(removed) == 0 {
-		return nil, nil
-	}
-	return removed, p.save(path, []byte(out))
-}
-
-// Apply writes the managed settings durably and makes a running Postgres read them. Sessions may still use the old
-// values when it returns: see Settle and CheckSettings.
+// Apply writes the managed settings durably and reloads a running Postgres. Sessions may still use the old values when
+// it returns: see Settle and CheckSettings.
 func (p *Postgres) Apply(ctx context.Context, s Settings) error {
 	if _, err := p.writeManaged(s, true); err != nil {
 		return fmt.Errorf("apply settings: %w", err)
@@ -215,14 +232,13 @@ func (p *Postgres) Apply(ctx context.Context, s Settings) error {
 	return p.reload()
 }
 
-// QuickWAL sets whether Postgres creates WAL segments without filling them with zeros (PROTOCOL 12.2.b). Turning it
-// on takes effect at the next reload, turning it off at once.
+// QuickWAL sets whether Postgres creates WAL segments without zero-filling them (PROTOCOL 12.2.b). Turning it on takes
+// effect at the next reload, turning it off at once.
 func (p *Postgres) QuickWAL(on bool) error {
-	p.setting.Lock()
-	defer p.setting.Unlock()
-	p.mu.Lock()
-	s, checked := p.applied, p.checked
-	p.mu.Unlock()
+	p.managed.writeMu.Lock()
+	defer p.managed.writeMu.Unlock()
+	before := p.managed.snapshot()
+	s := before.applied
 	if on == (s.WALInitZero != nil) {
 		return nil
 	}
@@ -233,16 +249,14 @@ func (p *Postgres) QuickWAL(on bool) error {
 	if _, err := p.write(s, false); err != nil {
 		return fmt.Errorf("set wal_init_zero: %w", err)
 	}
-	p.mu.Lock()
-	p.checked = checked
-	p.mu.Unlock()
+	p.managed.restoreVerified(before)
 	if on {
 		return nil
 	}
 	return p.reload()
 }
 
-// Reload writes the generated files again, because the user's files may have changed, and makes Postgres read them.
+// Reload regenerates our files, because the user's may have changed, and reloads Postgres.
 func (p *Postgres) Reload() error {
 	p.rules.again()
 	if err := p.remakeManaged(); err != nil {
@@ -254,72 +268,18 @@ func (p *Postgres) Reload() error {
 	return p.reload()
 }
 
-// remakeManaged writes the managed settings again as they were applied last. They depend on the user's settings,
-// which may have changed.
-func (p *Postgres) remakeManaged() error {
-	p.setting.Lock()
-	defer p.setting.Unlock()
-	p.mu.Lock()
-	s, running := p.applied, p.server != nil
-	p.mu.Unlock()
-	if !running {
-		return nil
-	}
-	_, err := p.write(s, true)
-	return err
-}
-
 func (p *Postgres) reload() error {
-	p.mu.Lock()
-	s := p.server
-	p.mu.Unlock()
+	s := p.supervisor.current()
 	if s == nil {
 		return nil
 	}
 	return s.child.Signal(syscall.SIGHUP)
 }
 
-// UndoOverrides removes managed settings that somebody has changed by ALTER SYSTEM, and returns them.
-func (p *Postgres) UndoOverrides(ctx context.Context) ([]guc.Setting, error) {
-	path := p.dataFile("postgresql.auto.conf")
-	seen := stamp(path)
-	p.mu.Lock()
-	same := seen == p.autoSeen
-	p.mu.Unlock()
-	if same {
-		return nil, nil
-	}
-	text, err := os.ReadFile(path)
-	if err != nil && !os.IsNotExist(err) {
-		return nil, fmt.Errorf("undo overrides: %w", err)
-	}
-	_, found := conf.StripManaged(string(text))
-	if len(found) == 0 {
-		p.mu.Lock()
-		p.autoSeen = seen
-		p.mu.Unlock()
-		if p.undoing.Swap(false) {
-			return nil, p.reload()
-		}
-		return nil, nil
-	}
-	// Postgres itself removes them: it holds the lock that keeps a simultaneous ALTER SYSTEM from losing this change.
-	for _, s := range found {
-		if _, err := p.run(ctx, "undo", "ALTER SYSTEM RESET "+s.Name); err != nil {
-			p.undoing.Store(true)
-			return found, fmt.Errorf("undo override of %s: %w", s.Name, err)
-		}
-	}
-	return found, p.reload()
-}
-
-// CheckSettings returns an error unless a new session shows the managed settings that were applied last (PROTOCOL
-// 5.7.e). It does not ask again once that was seen.
+// CheckSettings returns an error unless a new session shows the last applied settings (PROTOCOL 5.7.e). Success is
+// cached.
 func (p *Postgres) CheckSettings(ctx context.Context) error {
-	p.mu.Lock()
-	checked := p.checked
-	p.mu.Unlock()
-	if checked {
+	if p.managed.snapshot().verified {
 		return nil
 	}
 	_, err := p.checkSettings(ctx)
@@ -345,11 +305,9 @@ func (p *Postgres) awaitSettings(ctx context.Context) (loaded string, err error)
 	return loaded, err
 }
 
-// checkSettings opens a new session and compares its settings. It returns the time at which Postgres had loaded them.
+// checkSettings compares the settings of a new session with the applied ones. It returns pg_conf_load_time.
 func (p *Postgres) checkSettings(ctx context.Context) (loaded string, err error) {
-	p.mu.Lock()
-	want := p.applied
-	p.mu.Unlock()
+	want := p.managed.snapshot().applied
 	names, err := want.names()
 	if err != nil {
 		return "", err
@@ -373,107 +331,15 @@ func (p *Postgres) checkSettings(ctx context.Context) (loaded string, err error)
 		{"fsync", "on"},
 		{"full_page_writes", "on"},
 		{"restart_after_crash", "off"},
-		{"primary_conninfo", p.connInfo()},
+		{"primary_conninfo", p.managed.connInfo()},
 	} {
 		if got := out[0][0][i]; got != w.value {
 			return "", fmt.Errorf("check settings: %s is %q, not %q: %w", w.name, got, w.value, errUnsettled)
 		}
 	}
-	p.mu.Lock()
-	same := reflect.DeepEqual(p.applied, want)
-	p.checked = p.checked || same
-	p.mu.Unlock()
+	p.managed.markVerified(want)
 	return out[0][0][6], nil
 }
 
 // errUnsettled means that a new session does not show a setting yet.
 var errUnsettled = errors.New("not in force")
-
-// SettleSpec describes a change of the quorum.
-type SettleSpec struct {
-	FromZero  bool // commits waited for no standby before (PROTOCOL 3.3.e)
-	FromAsync bool // sessions may still run with synchronous_commit=local (PROTOCOL 3.3.f)
-	NoBarrier bool // commits wait for no standby from now on, or the mode is async
-}
-
-// maxBarriers limits how many barriers may wait at once. Each is a session that waits and is never cancelled.
-const maxBarriers = 3
-
-// Settle returns once every later commit waits for the standbys in the settings that were applied last, and a barrier
-// written after that was acknowledged by them (PROTOCOL 3.3.a (2) and (3)). It may be called again after an error.
-func (p *Postgres) Settle(ctx context.Context, spec SettleSpec) (cluster.LSN, error) {
-	loaded, err := p.awaitSettings(ctx)
-	if err != nil {
-		return 0, fmt.Errorf("settle: %w", err)
-	}
-	s, err := p.connect(ctx, "settle", nil)
-	if err != nil {
-		return 0, fmt.Errorf("settle: %w", err)
-	}
-	defer s.close()
-	if err := endOldSenders(ctx, s, loaded); err != nil {
-		return 0, fmt.Errorf("settle: %w", err)
-	}
-	if spec.FromZero {
-		if _, err := s.query(ctx, "CHECKPOINT; CHECKPOINT"); err != nil {
-			return 0, fmt.Errorf("settle: %w", err)
-		}
-	}
-	if spec.FromAsync {
-		if err := awaitStatements(ctx, s, loaded); err != nil {
-			return 0, fmt.Errorf("settle: wait for running statements: %w", err)
-		}
-	}
-	commit := "on"
-	if spec.NoBarrier {
-		commit = "local"
-	}
-	return p.barrier(ctx, "barrier", commit)
-}
-
-// endOldSenders ends every WAL sender that is older than the reload, because each keeps its own copy of the list of
-// standbys. Those of a base backup use a name that is in no list, and may stay.
-func endOldSenders(ctx context.Context, s *session, loaded string) error {
-	return poll(ctx, 2*time.Millisecond, func() (bool, error) {
-		out, err := s.query(ctx, `SELECT pg_terminate_backend(pid) FROM pg_stat_replication
-			WHERE backend_start < '`+loaded+`'::timestamptz AND state <> 'backup'
-			AND NOT (application_name = 'pg_basebackup' AND sync_priority = 0)`)
-		return err == nil && len(out[0]) == 0, err
-	})
-}
-
-func awaitStatements(ctx context.Context, s *session, loaded string) error {
-	return poll(ctx, 20*time.Millisecond, func() (bool, error) {
-		out, err := s.query(ctx, `SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend'
-			AND state IN ('active', 'fastpath function call') AND query_start < '`+loaded+`'::timestamptz
-			AND pid <> pg_backend_pid() AND usename <> '`+conf.LocalRole+`'`)
-		return err == nil && out[0][0][0] == "0", err
-	})
-}
-
-// barrier writes a WAL record that a commit waits for. It uses a transactional logical message: that takes a
-// transaction id and writes WAL. A transaction id alone would not wait. Those of another name have a limit of their own.
-func (p *Postgres) barrier(ctx context.Context, name, commit string) (cluster.LSN, error) {
-	out, err := p.ask(ctx, forLooking, "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pgquorum_"+name+"' AND usename = '"+conf.LocalRole+"'")
-	if err != nil {
-		return 0, fmt.Errorf("write barrier: %w", err)
-	}
-	if n := out[0][0][0]; len(n) > 1 || n > fmt.Sprint(maxBarriers) {
-		return 0, fmt.Errorf("write barrier: %s earlier ones still wait for standbys", n)
-	}
-	b, err := p.connect(ctx, name, map[string]string{"synchronous_commit": commit, "client_min_messages": "warning"})
-	if err != nil {
-		return 0, fmt.Errorf("write barrier: %w", err)
-	}
-	defer b.close()
-	out, err = b.query(ctx, "SELECT pg_logical_emit_message(true, '"+cluster.MessagePrefix+"', 'barrier')")
-	if err != nil {
-		return 0, fmt.Errorf("write barrier: %w", err)
-	}
-	// When the wait is cancelled, Postgres reports success with a warning: the message is in our WAL, but no standby
-	// has acknowledged it.
-	if w := b.warning.Load(); w != nil {
-		return 0, fmt.Errorf("write barrier: %s", *w)
-	}
-	return cluster.ParseLSN(out[0][0][0])
-}

@@ -4,44 +4,56 @@ package pgctl
 
 import (
 	"context"
+	"sync"
 
 	"github.com/pgquorum/pgquorum/pgctl/tablespace"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
+// pendingTablespaces are the tablespaces that the next start creates when it replays the WAL; see Position.
+type pendingTablespaces struct {
+	mu   sync.Mutex
+	list []wal.Tablespace
+}
+
+func (t *pendingTablespaces) get() []wal.Tablespace {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.list
+}
+
+func (t *pendingTablespaces) set(list []wal.Tablespace) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.list = list
+}
+
 // fitTablespaces creates the directories that replay will need. On a standby no other node may use them.
 func (p *Postgres) fitTablespaces(standby bool) error {
-	return p.spaces.Fit(p.createdTablespaces(), standby)
+	return p.spaces.Fit(p.pending.get(), standby)
 }
 
-func (p *Postgres) createdTablespaces() []wal.Tablespace {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.created
-}
-
-// WatchTablespaces looks after the directories of tablespaces until ctx ends, and calls tell with what it finds
-// (PROTOCOL 8.7).
+// WatchTablespaces monitors the tablespace directories until ctx ends, and calls tell with each result (PROTOCOL 8.7).
 func (p *Postgres) WatchTablespaces(ctx context.Context, tell func(tablespace.Seen, error)) {
 	p.spaces.Watch(ctx, func() {
 		if p.Running() {
 			tell(p.spaces.Look())
 			return
 		}
-		if !p.work.TryLock() { // the data directory is being replaced
+		if !p.lifecycleMu.TryLock() { // the data directory is being replaced
 			return
 		}
-		defer p.work.Unlock()
+		defer p.lifecycleMu.Unlock()
 		if err := p.fitTablespaces(exists(p.dataFile("standby.signal"))); err != nil {
 			tell(tablespace.Seen{Trouble: err.Error(), Unfit: true}, nil)
 			return
 		}
-		gone, err := p.spaces.Missing(p.createdTablespaces)
+		gone, err := p.spaces.Missing(p.pending.get)
 		tell(tablespace.Seen{Trouble: gone}, err)
 	})
 }
 
-// missingTablespace names a tablespace whose files are gone; empty: none.
+// missingTablespace names a tablespace whose files are gone, or returns "".
 func (p *Postgres) missingTablespace() (string, error) {
 	return p.spaces.Missing(func() []wal.Tablespace {
 		end, _, _ := wal.EndOfDirectory(p.opt.DataDir) // after an error, use what was read before it

@@ -81,10 +81,10 @@ func TestAwaitReplay(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &Postgres{server: &server{child: postmaster, tail: &tail{out: io.Discard}}}
+	p := &Postgres{supervisor: supervisor{server: &server{child: postmaster, tail: &tail{out: io.Discard}}}}
 	replayed := []string{"0/1000", "0/2000", "0/3000"}
 	var looks atomic.Int32
-	p.kept[forLooking] = answering(t, func(string) []row {
+	p.sessions.kept[forLooking] = answering(t, func(string) []row {
 		i := int(looks.Add(1)) - 1
 		if i >= len(replayed) {
 			return nil
@@ -105,7 +105,7 @@ func TestSubscriptionStopsUpgrade(t *testing.T) {
 		want         string
 	}{{"15", row{"orders"}, refused}, {"16", row{"orders"}, refused}, {"16", nil, goesOn}, {"17", row{"orders"}, goesOn}} {
 		p := withData(t, c.version)
-		p.kept[forActing] = answering(t, func(sql string) []row {
+		p.sessions.kept[forActing] = answering(t, func(sql string) []row {
 			switch {
 			case strings.Contains(sql, "pg_replication_slots"):
 				return []row{nil}
@@ -152,7 +152,7 @@ func TestUpgradeCutOff(t *testing.T) {
 func TestUpgradeAfterAKill(t *testing.T) {
 	for state, want := range map[wal.DBState]string{wal.StateInProduction: "did not shut down in time", wal.StateShutDown: "a transaction is prepared"} {
 		p := withData(t, "17")
-		p.upgrade = &major.Upgrade{Old: p.opt.DataDir}
+		p.upgrade.prepared = &major.Upgrade{Old: p.opt.DataDir}
 		if err := errors.Join(os.Mkdir(p.dataFile("global"), 0o700), os.WriteFile(p.dataFile("global/pg_control"), pgtest.ControlFile(uint32(state)), 0o600),
 			os.Mkdir(p.dataFile("pg_twophase"), 0o700), os.WriteFile(p.dataFile("pg_twophase/000002E9"), nil, 0o600)); err != nil {
 			t.Fatal(err)

@@ -19,12 +19,13 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
-// ArchiveKeeper returns what keeps the archive of the user's archive_command complete (PROTOCOL 12.13). A node has one.
+// ArchiveKeeper returns the Keeper that fills gaps in the archive of the user's archive_command (PROTOCOL 12.13). A
+// node has one.
 func (p *Postgres) ArchiveKeeper() *walarchive.Keeper {
 	return walarchive.New(archiveServer{p}, p.opt.DataDir, p.opt.StateDir, p.opt.Log)
 }
 
-// withUnarchived adds the slot that keeps what that archive lacks.
+// withUnarchived adds the slot that retains WAL which is not archived yet.
 func (p *Postgres) withUnarchived(members []cluster.Place) []cluster.Place {
 	a := walarchive.Stored(p.opt.StateDir)
 	if a.Timeline == 0 {
@@ -32,9 +33,6 @@ func (p *Postgres) withUnarchived(members []cluster.Place) []cluster.Place {
 	}
 	return append(slices.Clone(members), cluster.Place{Archive: true, Command: true, End: a.Until})
 }
-
-// archiveServer is a walarchive.Server.
-type archiveServer struct{ *Postgres }
 
 const (
 	archiveAskLimit = 5 * time.Second
@@ -48,6 +46,9 @@ const archiveSQL = `SELECT current_setting('archive_mode'),
 	(SELECT max(pid) FROM pg_stat_activity WHERE backend_type = 'archiver'),
 	last_archived_wal, (extract(epoch FROM last_archived_time) * 1e6)::bigint, last_failed_wal, (extract(epoch FROM last_failed_time) * 1e6)::bigint
 	FROM pg_stat_archiver, pg_is_in_recovery() standby`
+
+// archiveServer is a walarchive.Server.
+type archiveServer struct{ *Postgres }
 
 func (s archiveServer) State(ctx context.Context) (walarchive.State, error) {
 	ctx, cancel := context.WithTimeout(ctx, archiveAskLimit)
@@ -107,7 +108,7 @@ func (s archiveServer) ReadWAL(ctx context.Context, from walarchive.Peer, name s
 	return nil
 }
 
-// askPeer uses the rights that pg_rewind has.
+// askPeer runs a statement on a peer, with the privileges of pg_rewind.
 func (s archiveServer) askPeer(ctx context.Context, from walarchive.Peer, sql string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, archiveRunLimit)
 	defer cancel()

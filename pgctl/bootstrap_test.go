@@ -84,3 +84,46 @@ func TestInitArgs(t *testing.T) {
 		}
 	}
 }
+
+// What a user is told of a failed init is the error, not what initdb says each time.
+func TestInitOutput(t *testing.T) {
+	const running, script = "/usr/local/bin/docker-ensure-initdb.sh: running ", "/docker-entrypoint-initdb.d/10_app"
+	hints := []string{`initdb: warning: enabling "trust" authentication`, "initdb: hint: You can change this by editing pg_hba.conf", ""}
+	for _, tt := range []struct {
+		name, script string
+		said         []string
+		want         string
+	}{
+		{"statement", script + ".sql", []string{"psql:" + script + ".sql:2: NOTICE:  fine", "psql:" + script + ".sql:7: ERROR:  no such option", "LINE 7: create", "       ^"},
+			"psql:" + script + ".sql:7: ERROR:  no such option; LINE 7: create"},
+		{"shell", script + ".sh", []string{"cp: cannot stat '/seed': No such file or directory"}, script + ".sh: cp: cannot stat '/seed': No such file or directory"},
+		{"silent script", script + ".sh", nil, script + ".sh"},
+		{"before any script", "", []string{"Error: no password is given.", "  Set it.", "", "  Or do not.", "  Good luck."}, "Error: no password is given.; Set it.; Or do not."},
+	} {
+		var o initOutput
+		for _, line := range hints {
+			o.stderr(line)
+		}
+		o.stdout("running bootstrap script ... ok")
+		if tt.script != "" {
+			o.stdout(running + tt.script)
+		}
+		for _, line := range tt.said {
+			o.stderr(line)
+		}
+		if got := o.reason(); got != tt.want {
+			t.Errorf("%s: %q, want %q", tt.name, got, tt.want)
+		}
+	}
+}
+
+// TestLocalRoleHasAPassword: a cluster that was made by a user with a name may go on under one without (--user 1234), for whom
+// Postgres knows no peer.
+func TestLocalRoleHasAPassword(t *testing.T) {
+	p := &Postgres{opt: Options{OSUser: "postgres"}}
+	p.SetCredentials(Credentials{Local: "local"})
+	_, rest, _ := strings.Cut(p.localRole(), " PASSWORD '")
+	if stored, _, _ := strings.Cut(rest, "'"); !verifies(stored, "local") {
+		t.Errorf("our role cannot log in by password:\n%s", p.localRole())
+	}
+}

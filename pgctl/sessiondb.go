@@ -17,6 +17,12 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
+// Our sessions use database postgres if they can, else template1, else a user database.
+const (
+	mainDB     = home.Main
+	templateDB = home.Template
+)
+
 const (
 	// surveyEvery is how often we look for claims while our sessions are in database postgres and nobody has made one.
 	surveyEvery = 500 * time.Millisecond
@@ -26,7 +32,8 @@ const (
 	goneAfter = 3 * time.Second
 )
 
-// homes is what is known about the databases in which our sessions can be. Package home decides.
+// homes tracks which databases our sessions can use. They must leave one that is claimed, that is, about to be dropped,
+// renamed, moved or copied (PROTOCOL 12.6). Package home decides.
 type homes struct {
 	mu       sync.Mutex
 	known    []string      // where logins go, the best first
@@ -42,7 +49,7 @@ type homes struct {
 	saved     []string     // what the file holds
 }
 
-// choices are the databases that a login tries. The channel is closed when it should begin again.
+// choices returns the databases that a login tries, in order. The channel is closed when it should start over.
 func (h *homes) choices() ([]string, <-chan struct{}) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -52,7 +59,7 @@ func (h *homes) choices() ([]string, <-chan struct{}) {
 	return home.Choices(h.known), h.moved
 }
 
-// passOver has logins try a database last, until the next survey. err is why the last one failed.
+// passOver makes logins try a database last, until the next survey. err is why the last login failed.
 func (h *homes) passOver(db string, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -81,21 +88,21 @@ func (h *homes) isAway() bool {
 	return h.away
 }
 
-// mayWait reports whether our logins may have to wait for a claim, because there is no other database to go to.
+// mayWait reports whether our logins may be blocked by a claim, because there is no other database to use.
 func (h *homes) mayWait() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.absent || h.shutOut
 }
 
-// mainGone reports whether database postgres is gone or closed, and not just being made again.
+// mainGone reports whether database postgres is gone or closed, and not just being recreated.
 func (h *homes) mainGone() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.absent && time.Since(h.mainSeen) > goneAfter
 }
 
-// advice says what the cluster lacks while neither postgres nor template1 is there.
+// advice explains what the cluster cannot do while neither postgres nor template1 exists.
 func (h *homes) advice() []string {
 	gone := h.mainGone()
 	h.mu.Lock()
@@ -107,15 +114,16 @@ func (h *homes) advice() []string {
 		"CREATE DATABASE postgres TEMPLATE template0"}
 }
 
-// homesFile names some databases of the users. If postgres and template1 are both gone, a start has no other way to find one.
-func (p *Postgres) homesFile() string { return p.stateFile("databases") }
-
-func (p *Postgres) loadHomes() {
-	if text, _ := os.ReadFile(p.homesFile()); len(text) > 0 {
-		p.homes.saved = strings.Split(string(text), "\x00")
-		p.homes.known = append([]string{mainDB, templateDB}, p.homes.saved...)
+// load reads the names that the last run has saved.
+func (h *homes) load(path string) {
+	if text, _ := os.ReadFile(path); len(text) > 0 {
+		h.saved = strings.Split(string(text), "\x00")
+		h.known = append([]string{mainDB, templateDB}, h.saved...)
 	}
 }
+
+// homesFile lists some user databases. If postgres and template1 are both gone, a start has no other way to find one.
+func (p *Postgres) homesFile() string { return p.stateFile("databases") }
 
 func (p *Postgres) saveHomes(s home.Survey) error {
 	names := home.Users(s.Names())
@@ -123,19 +131,19 @@ func (p *Postgres) saveHomes(s home.Survey) error {
 		return nil
 	}
 	p.homes.saved = names // on a full disk, do not try again and again
-	return p.save(p.homesFile(), []byte(strings.Join(names, "\x00")))
+	return p.writer.save(p.homesFile(), []byte(strings.Join(names, "\x00")))
 }
 
-// tendSessions begins a survey if one is due. It does not wait: a slow login must not make Postgres look mute.
+// tendSessions starts a survey of the databases if one is due. It does not wait: a slow login must not make Postgres
+// seem unresponsive.
 func (p *Postgres) tendSessions(ctx context.Context) {
 	h := &p.homes
 	if !h.surveying.TryLock() {
 		return
 	}
-	p.mu.Lock()
-	srv, kept := p.server, p.kept
-	up := srv != nil && srv.started && !srv.asked && kept[forLooking] != nil && !kept[forLooking].ended.Load()
-	p.mu.Unlock()
+	srv, started, stopRequested := p.supervisor.state()
+	kept := p.sessions.snapshot()
+	up := started && !stopRequested && kept[forLooking] != nil && !kept[forLooking].ended.Load()
 	if !up || time.Now().Before(h.next) && len(h.claims) == 0 && !h.isAway() {
 		h.surveying.Unlock()
 		return
@@ -151,7 +159,7 @@ func (p *Postgres) tendSessions(ctx context.Context) {
 	}()
 }
 
-// giveWay moves the kept sessions to the best database, and ends all sessions of the cluster in a database that somebody claims.
+// giveWay moves the pooled sessions to the best database, and terminates the cluster's sessions in claimed databases.
 func (p *Postgres) giveWay(ctx context.Context, srv *server, kept [keptCount]*session) error {
 	out, err := kept[forLooking].query(ctx, home.SQL)
 	if err != nil {
@@ -183,11 +191,11 @@ func (p *Postgres) giveWay(ctx context.Context, srv *server, kept [keptCount]*se
 	return errors.Join(barred, moved, ended, p.saveHomes(s))
 }
 
-// classAuthorization begins the SQLSTATEs of a login that is refused for its role or password.
+// classAuthorization is the SQLSTATE class of a login that is refused for its role or password.
 const classAuthorization = "28"
 
-// moveKept opens each kept session in the best database before it closes the old one. It also opens those again that were ended, as replay of
-// a DROP DATABASE does it: later there may be no connection left.
+// moveKept opens each pooled session in the best database before it closes the old one. It also reopens those that were
+// terminated, as by replay of DROP DATABASE: later there may be no connection slot left.
 func (p *Postgres) moveKept(ctx context.Context, srv *server, s home.Survey, kept [keptCount]*session) error {
 	best, ok := s.Best()
 	if !ok {
@@ -211,25 +219,19 @@ func (p *Postgres) moveKept(ctx context.Context, srv *server, s home.Survey, kep
 	return nil
 }
 
-// replaceKept keeps made, which may be nil, in place of old. If old is not kept any more, or the server is stopping, it closes made.
+// replaceKept pools made, which may be nil, in place of old. If old is no longer pooled, or the server is stopping, it
+// closes made.
 func (p *Postgres) replaceKept(srv *server, as keptAs, old, made *session) (replaced bool) {
-	p.mu.Lock()
 	unused := made
-	if replaced = p.server == srv && !srv.asked && p.kept[as] == old; replaced {
-		p.kept[as], unused = made, nil
-		if old != nil && old.users == 0 { // otherwise leave closes it
-			unused = old
-		}
-	}
-	p.mu.Unlock()
+	p.supervisor.whileServing(srv, func() { replaced, unused = p.sessions.compareAndSwap(as, old, made) })
 	if unused != nil {
 		unused.close()
 	}
 	return replaced
 }
 
-// endInTheWay ends the cluster's other sessions in claimed databases: ours that have a task there, and those of other nodes, which are
-// pg_rewind and the slot sync workers. A person who has logged in as our local role stays.
+// endInTheWay terminates the cluster's other sessions in claimed databases: our own that run a task there, and those of
+// other nodes (pg_rewind and slot sync workers). A person who is logged in as our local role is spared.
 func (p *Postgres) endInTheWay(ctx context.Context, claims []home.Claim) error {
 	if len(claims) == 0 {
 		return nil
@@ -238,29 +240,21 @@ func (p *Postgres) endInTheWay(ctx context.Context, claims []home.Claim) error {
 	for _, c := range claims {
 		databases, spared = append(databases, strconv.FormatUint(number(c.Database), 10)), append(spared, strconv.FormatUint(number(c.Pid), 10))
 	}
-	p.mu.Lock()
-	for _, k := range p.kept {
+	for _, k := range p.sessions.snapshot() {
 		if k != nil {
 			spared = append(spared, k.pid())
 		}
 	}
-	p.mu.Unlock()
-	p.evictions.Add(1)
+	p.sessions.evictions.Add(1)
 	out, err := p.ask(ctx, forLooking, `SELECT application_name, pg_terminate_backend(pid) FROM pg_stat_get_activity(NULL), pg_get_userbyid(usesysid) role
 		WHERE datid IN (`+strings.Join(databases, ", ")+`) AND pid NOT IN (`+strings.Join(spared, ", ")+`)
 		AND (role = `+conf.SQLText(p.opt.ReplUser)+` OR role = '`+conf.LocalRole+`' AND (starts_with(application_name, 'pgquorum_') OR application_name = 'vacuumdb'))`)
 	if err != nil {
 		return fmt.Errorf("end our sessions in a claimed database: %w", err)
 	}
-	p.evictions.Add(1)
+	p.sessions.evictions.Add(1)
 	for _, r := range out[0] {
 		p.opt.Log.Info("a session of the cluster is ended: its database is being dropped, renamed, moved or copied", "application_name", r[0])
 	}
 	return nil
-}
-
-// evicted reports whether a statement failed because its session had to leave its database. before is p.evictions from before the statement.
-func (p *Postgres) evicted(err error, before uint64) bool {
-	code := sqlState(err)
-	return code == codeDropped || code == codeTerminated && p.evictions.Load() != before
 }

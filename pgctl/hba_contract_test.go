@@ -85,7 +85,7 @@ func TestContractMistakenRules(t *testing.T) {
 		}
 		_ = c.Close(w.ctx)
 	}
-	w.must(n.CloseGateFor(w.ctx, n.applied))
+	w.must(n.CloseGateFor(w.ctx, n.managed.snapshot().applied))
 	ctx, cancel := context.WithTimeout(w.ctx, 10*time.Second)
 	defer cancel()
 	if err := n.OpenGate(ctx); err != nil {
@@ -95,10 +95,10 @@ func TestContractMistakenRules(t *testing.T) {
 	_, err := n.Stop(w.ctx, StopSpec{Timeout: 10 * time.Second})
 	w.must(err)
 	n.rules.bad = nil // process 1 starts again too
-	if err := n.Start(w.ctx, StartSpec{Settings: n.applied}); err == nil {
+	if err := n.Start(w.ctx, StartSpec{Settings: n.managed.snapshot().applied}); err == nil {
 		t.Fatal("a mistake does not keep postgres from its start")
 	}
-	w.must(n.Start(w.ctx, StartSpec{Settings: n.applied}))
+	w.must(n.Start(w.ctx, StartSpec{Settings: n.managed.snapshot().applied}))
 	visit("behind a start")
 	if why, err := n.CheckRules(w.ctx); err != nil || why == "" {
 		t.Errorf("it says %q, %v", why, err)

@@ -375,8 +375,8 @@ func TestContractUsurped(t *testing.T) {
 // checkStuckReceiver: a WAL receiver that does not end is killed after a while, and Postgres ends with it; until then nobody
 // knows this node's position (5.2.b).
 func checkStuckReceiver(w *world, a, b *node) {
-	b.killAfter = time.Second
-	defer func() { b.killAfter = killAfter }()
+	b.fencer.killAfter = time.Second
+	defer func() { b.fencer.killAfter = killAfter }()
 	receivers, err := procfs.OfKind(b.Pid(), procfs.KindReceiver)
 	w.must(err)
 	if len(receivers) != 1 {
@@ -391,7 +391,7 @@ func checkStuckReceiver(w *world, a, b *node) {
 		_, _ = b.Fence(w.ctx)
 		return !b.Running()
 	})
-	if took := time.Since(begun); took < b.killAfter {
+	if took := time.Since(begun); took < b.fencer.killAfter {
 		w.t.Errorf("killed after %s", took)
 	}
 	<-b.Exits()

@@ -325,11 +325,11 @@ func TestContractSlotSyncGivesWay(t *testing.T) {
 func TestContractUnreachable(t *testing.T) {
 	w := newWorld(t)
 	a := w.founder("a", 0xa)
-	closeKept(a.kept)
+	closeKept(a.sessions.kept)
 	w.must(os.Remove(filepath.Join(a.Local().Dir, fmt.Sprintf(".s.PGSQL.%d", a.port))))
 	ctx, cancel := context.WithTimeout(w.ctx, 20*time.Second)
 	defer cancel()
-	if err := a.awaitReady(ctx, a.server, false); !errors.Is(err, os.ErrNotExist) || ctx.Err() != nil {
+	if err := a.awaitReady(ctx, a.supervisor.server, false); !errors.Is(err, os.ErrNotExist) || ctx.Err() != nil {
 		t.Errorf("without a socket: %v; %v", err, ctx.Err())
 	}
 }

@@ -1,0 +1,58 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"context"
+	"path/filepath"
+	"time"
+
+	"github.com/pgquorum/pgquorum/internal/pgctl/hacleanup"
+	"github.com/pgquorum/pgquorum/internal/pgctl/indexcheck"
+	"github.com/pgquorum/pgquorum/pgctl/collate"
+	"github.com/pgquorum/pgquorum/pgctl/conf"
+	"github.com/pgquorum/pgquorum/pgctl/kit"
+	"github.com/pgquorum/pgquorum/pgctl/versions"
+)
+
+// Collations names the databases of a stopped data directory whose collation versions differ from this image's, or
+// returns "".
+func (p *Postgres) Collations(ctx context.Context, dir string) (string, error) {
+	return collate.Differ(dir, p.stateFile("compare"), func(args []string, input string) (string, error) {
+		return p.tool(ctx, toolSpec{name: "postgres", args: args, env: p.named(), input: input})
+	})
+}
+
+// MissingLibraries names the shared_preload_libraries of a data directory that this image lacks, or returns "".
+func (p *Postgres) MissingLibraries(dir string) string {
+	_, programs, err := p.program("postgres")
+	if err != nil {
+		return ""
+	}
+	lib, set := kit.LibDir(programs.Bin), p.settingsIn(dir)
+	if lib == "" || set["dynamic_library_path"] != "" { // Postgres itself will say it
+		return ""
+	}
+	return hacleanup.Missing(set["shared_preload_libraries"], func(name string) bool { return exists(filepath.Join(lib, name+".so")) })
+}
+
+// compareLimit bounds the comparison of versions. Checking indexes may take much longer.
+const compareLimit = 10 * time.Minute
+
+// Compare compares the extension and collation versions of the data with this image, and finds indexes that standbys do
+// not have. If collations differ, it checks the indexes on collatable columns. It opens one short session per query.
+func (p *Postgres) Compare(ctx context.Context, job indexcheck.Job, tell func(string)) (versions.Findings, indexcheck.Result, error) {
+	first, cancel := context.WithTimeout(ctx, compareLimit)
+	defer cancel()
+	found, err := versions.Compare(first, p.askIn)
+	if err != nil {
+		return found, indexcheck.Result{}, err
+	}
+	if p.managed.snapshot().applied.commit() != "on" { // in async mode no commit waits
+		found.Lowered = nil
+	}
+	texts, err := indexcheck.Check(ctx, indexcheck.Params{
+		Ask: p.askIn, File: filepath.Join(p.opt.StateDir, "sorted.json"), Role: conf.SQLName(p.opt.ReplUser), Tell: tell, Job: job,
+	}, &found)
+	return found, texts, err
+}

@@ -1,0 +1,114 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"strconv"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/pgctl/datadir"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
+)
+
+// DiskKind classifies a data directory.
+type DiskKind int
+
+func (k DiskKind) String() string {
+	return [...]string{"empty", "present", "interrupted", "foreign", "incomplete"}[k]
+}
+
+// The kinds of data directory.
+const (
+	Empty       DiskKind = iota
+	Present              // a data directory that may be started
+	Interrupted          // left by an init, rewind or clone that did not end; it must not be started
+	Foreign              // files, but no data directory of this version of Postgres; see Disk.Why
+	Incomplete           // a data directory that lacks the files of a tablespace
+)
+
+// Disk describes the data directory while Postgres is down.
+type Disk struct {
+	Kind    DiskKind
+	Why     string       // for Foreign, Interrupted and Incomplete
+	Plan    datadir.Plan // also while a clone waits for ConfirmStreaming
+	Version int          // major version of the data
+	Control wal.Control
+	Standby bool             // standby.signal is there
+	Outside bool             // a server that we did not start has run on the data last, and could write
+	Highest cluster.Timeline // highest timeline seen in pg_wal and pg_control
+}
+
+// Disk inspects the data directory and changes nothing.
+func (p *Postgres) Disk(_ context.Context) (Disk, error) {
+	plan, err := p.dir.Plan()
+	if err != nil {
+		return Disk{}, err
+	}
+	d := Disk{Plan: plan}
+	if plan.Garbage {
+		d.Kind, d.Why = Interrupted, "a "+string(plan.Kind)+" did not end"
+		return d, nil
+	}
+	empty, err := p.dir.Vacant()
+	if err != nil || empty {
+		return d, err
+	}
+	if unfinished, err := p.dir.InitUnfinished(); err != nil {
+		return d, err
+	} else if unfinished {
+		d.Kind, d.Why = Interrupted, "the first initialisation did not end"
+		return d, nil
+	}
+	text, err := os.ReadFile(p.dataFile("PG_VERSION"))
+	if errors.Is(err, fs.ErrNotExist) {
+		d.Kind, d.Why = Foreign, "there are files, but no PG_VERSION"
+		return d, nil
+	} else if err != nil {
+		return d, fmt.Errorf("read data directory: %w", err)
+	}
+	d.Version, _ = strconv.Atoi(strings.TrimSpace(string(text)))
+	if _, err := p.programsFor(d.Version); err != nil {
+		d.Kind, d.Why = Foreign, err.Error()
+		return d, nil //nolint:nilerr // what lacks is told in Why
+	}
+	if d.Control, err = wal.ReadControl(p.opt.DataDir); err != nil {
+		if errors.Is(err, fs.ErrNotExist) { // left by a pg_basebackup that was interrupted
+			d.Kind, d.Why = Foreign, "there is no global/pg_control"
+			return d, nil
+		}
+		return d, err
+	}
+	d.Kind, d.Standby = Present, exists(p.dataFile("standby.signal"))
+	if d.Highest, err = p.dir.HighestTimeline(); err != nil {
+		return d, err
+	}
+	if d.Outside, err = p.ranOutside(); err != nil {
+		return d, err
+	}
+	d.Outside = d.Outside && !d.Standby || exists(p.dataFile(usurpedNote))
+	if d.Why, err = p.missingTablespace(); d.Why != "" {
+		d.Kind = Incomplete
+	}
+	return d, err
+}
+
+// Recover resumes an interrupted rewind or clone; see datadir. Call it at startup, before anything else.
+func (p *Postgres) Recover(_ context.Context) error {
+	p.lifecycleMu.Lock()
+	defer p.lifecycleMu.Unlock()
+	if err := p.dir.Recover(); err != nil {
+		return err
+	}
+	// What an upgrade that was cut off has left shares its files with the old data, which could not be let go.
+	o, err := p.dir.Other()
+	if err != nil || o.Path == p.newDir() {
+		return err
+	}
+	return errors.Join(os.RemoveAll(p.newDir()), p.dropRehearsal())
+}

@@ -1,0 +1,108 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/pgquorum/pgquorum/pgctl/discarded"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
+)
+
+// Time limits for describing what is discarded. The node is unavailable meanwhile.
+const (
+	countLimit = 2 * time.Second
+	rowsLimit  = 2 * time.Second  // after that, no other table is begun
+	namesLimit = 10 * time.Second // then the server that reads names and rows is killed
+)
+
+// roomForRows must be free before rows are exported: the rejoin needs the space more.
+const roomForRows = 1 << 30
+
+// Discarded lists the retained reports of what rewinds and clones have discarded here, newest first.
+func (p *Postgres) Discarded() []discarded.Summary { return discarded.Load(p.dir.Diverged()) }
+
+// setAside saves what this node wrote after a fork, so that an operator can inspect or recover it (PROTOCOL 8.8).
+// Nothing depends on it, so it returns no error. Table names and rows are available only from recovered data.
+func (p *Postgres) setAside(ctx context.Context, fork discarded.Fork) {
+	c, err := wal.ReadControl(p.opt.DataDir)
+	if err != nil || fork.LSN == 0 {
+		return
+	}
+	s := discarded.Summary{At: time.Now().UnixMilli(), Epoch: fork.Epoch, Acked: fork.Acked, Dir: p.dir.DivergedAt(c, fork.LSN)}
+	if s.Saved() { // by an earlier attempt
+		return
+	}
+	if s.Left, err = p.dir.SaveDiverged(c, fork.LSN); err != nil {
+		p.opt.Log.Warn("what is discarded here cannot be kept", "err", err)
+		return
+	}
+	if end := max(c.Checkpoint, c.MinRecoveryPoint); end > fork.LSN {
+		s.Bytes = int64(end - fork.LSN)
+	}
+	count := discarded.NewCount(fork.LSN)
+	err = p.countDiscarded(ctx, c, count, &s)
+	if err = errors.Join(err, p.nameDiscarded(ctx, c, count, &s)); err != nil {
+		s.Why = err.Error()
+	}
+	if err := s.Save(); err != nil {
+		p.opt.Log.Warn("what is discarded here is not described", "err", err)
+	}
+	told := "no client that waited for the standbys should have been told that they are committed"
+	if s.Acked {
+		told = "clients may have been told that they are committed"
+	}
+	p.opt.Log.Warn("transactions are discarded, because the cluster went on without them: see pgquorum discarded", "count", s.Transactions, "meaning", told, "path", s.Dir)
+}
+
+// countDiscarded counts the transactions in the saved WAL.
+func (p *Postgres) countDiscarded(ctx context.Context, c wal.Control, count *discarded.Count, s *discarded.Summary) error {
+	ctx, cancel := context.WithTimeout(ctx, countLimit)
+	defer cancel()
+	_, err := p.tool(ctx, toolSpec{name: "pg_waldump", env: append([]string{"LC_ALL=C", "TZ=UTC"}, p.env...), stdout: count.Line, args: []string{
+		"--path=" + s.Dir, fmt.Sprintf("--timeline=%d", c.Timeline()), "--start=" + count.Start(c.WALSegmentSize).String(),
+	}})
+	late := ctx.Err() != nil
+	s.More = late || s.Left > 0
+	count.Sum(s)
+	if _, ended := errors.AsType[*toolError](err); ended && count.Lines > 0 || late { // it ends with an error wherever WAL ends
+		return nil
+	}
+	return err
+}
+
+// nameDiscarded reads the names and rows of the affected tables from the old data. That works only if the server need
+// not first end a standby's recovery.
+func (p *Postgres) nameDiscarded(ctx context.Context, c wal.Control, count *discarded.Count, s *discarded.Summary) (err error) {
+	databases := count.Databases()
+	if len(databases) == 0 {
+		return nil
+	}
+	if space, err := p.Space(); err == nil && space.Known && space.Free < roomForRows {
+		return errors.New("the disk had too little room for the rows")
+	}
+	until := time.Now().Add(p.rowsLimit)
+	ctx, cancel := context.WithTimeout(ctx, namesLimit)
+	defer cancel()
+	names, unknown := discarded.DatabaseNames(p.opt.StateDir)
+	if unknown != nil && c.State == wal.StateShutDown {
+		if _, err = p.single(ctx, discarded.Databases(p.opt.StateDir)); err == nil {
+			names, err = discarded.DatabaseNames(p.opt.StateDir)
+		}
+	}
+	for _, db := range databases {
+		name := names[db]
+		if name != "" && time.Now().After(until) {
+			name = ""
+		}
+		if name != "" {
+			_, e := p.singleIn(ctx, name, count.Script(db, s.Dir, until), "exit_on_error=off")
+			err = errors.Join(err, e)
+		}
+		err = errors.Join(err, count.Names(db, name, s.Dir, s))
+	}
+	return err
+}

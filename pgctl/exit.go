@@ -1,0 +1,83 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/cgroup"
+	"github.com/pgquorum/pgquorum/pgctl/proc"
+	"github.com/pgquorum/pgquorum/pgctl/versions"
+)
+
+// Exit describes an unexpected exit of Postgres.
+type Exit struct {
+	Status proc.Exit
+	Tail   []string // the last lines it wrote to stderr
+
+	MayRefuse   bool // it had loaded the extension that does so: see ReplicasRefused
+	OutOfMemory bool // the kernel's OOM killer ended one of its processes
+}
+
+func (e Exit) Error() string {
+	text, said := fmt.Sprintf("postgres ended (%v)", e.Status), lastSaid(e.Tail)
+	if e.OutOfMemory {
+		return text + ": " + cluster.OutOfMemory + "; raise the container's memory limit, or lower work_mem, shared_buffers or max_connections"
+	}
+	if _, record, found := strings.Cut(said, redoAt); found { // "0/3033A78 for Tablespace/CREATE: ..."
+		_, manager, _ := strings.Cut(record, " for ")
+		manager, _, _ = strings.Cut(manager, "/")
+		if strings.Contains(said, "No space left on device") {
+			said += "; a DROP on the primary does not reach this node: enlarge its volume, or, if the data are small enough now, have it copy them anew with `pgquorum make-room` there (docs/runbook.md)"
+		}
+		return "postgres cannot replay a record of " + manager + ": " + said
+	}
+	if e.Status.Signal != 0 && !strings.HasPrefix(said, "FATAL:") && !strings.HasPrefix(said, "PANIC:") {
+		return text // a killed server does not say why, and its last line may quote a client's statement, which must not become public
+	}
+	return text + ": " + said
+}
+
+// killedForMemory reports whether the OOM killer ended Postgres, given that it struck in the container while Postgres
+// ran. Its victim may have been another process, so any other cause in the log takes precedence. A log that goes to a
+// file shows none.
+func (e Exit) killedForMemory() bool {
+	if e.Status.Signal != 0 {
+		return e.Status.Signal == syscall.SIGKILL
+	}
+	for _, line := range slices.Backward(e.Tail) {
+		if m := childSignal.FindStringSubmatch(line); m != nil {
+			return m[1] == "9"
+		}
+	}
+	return !e.Status.OK()
+}
+
+// ReplicasRefused reports that an extension refuses to replay a record on any standby (PROTOCOL 8.6). The message alone
+// is no proof: any client can get it into the log.
+func (e Exit) ReplicasRefused() bool {
+	return e.MayRefuse && slices.ContainsFunc(e.Tail, func(l string) bool { return strings.Contains(l, versions.Refusal) })
+}
+
+// oomKills is zero where the kernel does not count them.
+func oomKills() int {
+	n, _ := cgroup.OOMKills(cgroup.Dir)
+	return n
+}
+
+var childSignal = regexp.MustCompile(`LOG:  .* was terminated by signal (\d+)`)
+
+// Exits delivers each unexpected exit of Postgres.
+func (p *Postgres) Exits() <-chan Exit { return p.supervisor.exits }
+
+// exit describes how the server exited. Call it only after the exit.
+func (s *server) exit() Exit {
+	e := Exit{Status: s.child.Exit(), Tail: s.tail.lines(), MayRefuse: versions.MayRefuse(s.preload)}
+	e.OutOfMemory = oomKills() > s.oomKills && e.killedForMemory()
+	return e
+}

@@ -1,0 +1,129 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"syscall"
+
+	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/pgctl/conf"
+	"github.com/pgquorum/pgquorum/pgctl/slots"
+	"github.com/pgquorum/pgquorum/pgctl/upstream"
+)
+
+// Consumers is the input of KeepLogical.
+type Consumers struct {
+	Primary bool
+	Slots   []string // on a standby: the primary's logical slots that are to survive a failover; on a primary: those that some standby lacks
+	Names   []string // on a primary: the standbys that commits wait for, and
+	Awaited []string // the slots of those that logical consumers wait for
+}
+
+// Logical is the state of the logical slots.
+type Logical struct {
+	Keep, End []string // on a primary: the slots that are to survive, and the others
+	Unready   []string // on a standby: those that would not survive if it won
+	Advice    []string
+	Decoding  bool // wal_level allows logical slots
+}
+
+// KeepLogical maintains the users' logical slots, so that their consumers continue after a failover (PROTOCOL 12.7 to
+// 12.10).
+func (p *Postgres) KeepLogical(ctx context.Context, c Consumers) (Logical, error) {
+	found, err := p.keepLogical(ctx, c)
+	if err != nil {
+		return Logical{}, fmt.Errorf("keep logical slots: %w", err)
+	}
+	return found, nil
+}
+
+func (p *Postgres) keepLogical(ctx context.Context, c Consumers) (out Logical, err error) {
+	rows, err := p.ask(ctx, forLooking, slots.LogicalSQL+"; SHOW wal_level")
+	if err != nil {
+		return out, err
+	}
+	out.Decoding = rows[1][0][0] == "logical"
+	var have []slots.Logical
+	for _, r := range rows[0] {
+		have = append(have, slots.ReadLogical(r))
+	}
+	if c.Primary {
+		if err := p.setLogical(c, false); err != nil {
+			return out, err
+		}
+		out.Keep, out.End, out.Advice = slots.OnPrimary(have, p.major())
+		out.Advice = append(out.Advice, p.homes.advice()...)
+		if slices.ContainsFunc(have, func(s slots.Logical) bool { return s.Active && slices.Contains(c.Slots, s.Name) }) {
+			// A copy begins where no transaction is open. This record is such a place, and Postgres writes one only every 15 s.
+			_, err = p.ask(ctx, forLooking, "SELECT pg_log_standby_snapshot()")
+		}
+		if err == nil && p.major() >= slots.FirstWithFailover {
+			err = p.forgetRows(ctx, rowsKept)
+		}
+		return out, err
+	}
+	for _, name := range slots.Left(c.Slots, have, p.major()) {
+		if _, err := p.ask(ctx, forLooking, "SELECT pg_drop_replication_slot("+conf.SQLText(name)+")"); err != nil {
+			return out, err
+		}
+		p.opt.Log.Info("a logical slot was dropped, which this node had as the primary", "slot", name)
+	}
+	out.Unready, out.Advice = slots.Unready(c.Slots, have)
+	// Only now: a slot of the same name would end the slot sync worker, and Postgres starts the next one 10 s later.
+	// Nobody but that worker can drop a copy, so it goes on until the last one is gone.
+	copies := p.major() >= slots.FirstWithFailover && (len(c.Slots) > 0 || slices.ContainsFunc(have, func(s slots.Logical) bool { return s.Copy }))
+	if err = p.setLogical(c, copies); err == nil && copies {
+		err = p.wakeSlotSync(ctx)
+	}
+	return out, errors.Join(err, p.forgetRows(ctx, 0))
+}
+
+// setLogical updates the managed settings for logical slots.
+func (p *Postgres) setLogical(c Consumers, copies bool) error {
+	p.managed.writeMu.Lock()
+	defer p.managed.writeMu.Unlock()
+	before, switched := p.managed.setSlotSync(copies, p.homes.mainGone())
+	s := before.applied
+	if c.Primary && slices.Equal(s.SyncNames, c.Names) { // if the list has changed meanwhile, the Awaited that came with it stays
+		s.Awaited = c.Awaited
+	}
+	if !switched && slices.Equal(s.Awaited, before.applied.Awaited) {
+		return nil
+	}
+	changed, err := p.write(s, true)
+	p.managed.restoreVerified(before)
+	if err != nil {
+		p.managed.restoreSlotSync(before)
+	}
+	if err != nil || !changed {
+		return err
+	}
+	return p.reload()
+}
+
+// wakeSlotSync makes the slot sync worker poll now. By itself it sleeps for up to 30 s, and the consumer receives again
+// whatever was not synchronized when the primary dies. If no worker runs, a new connection prompts the postmaster to
+// start one.
+func (p *Postgres) wakeSlotSync(ctx context.Context) error {
+	found, err := upstream.SignalSlotSync(p.Pid(), syscall.SIGHUP)
+	if err == nil && !found {
+		_, err = p.run(ctx, "wake", "SELECT")
+	}
+	return err
+}
+
+// syncInTemplate sends the slot sync worker to template1. Postgres takes its database from primary_conninfo alone, not from the service file.
+var syncInTemplate = guc.Setting{Name: "primary_conninfo", Value: conf.TemplateConnInfo}
+
+// withSyncDatabase returns the extra managed settings with or without syncInTemplate.
+func withSyncDatabase(extra []guc.Setting, template bool) []guc.Setting {
+	extra = slices.DeleteFunc(slices.Clone(extra), func(s guc.Setting) bool { return s == syncInTemplate })
+	if template {
+		extra = append(extra, syncInTemplate)
+	}
+	return extra
+}

@@ -1,0 +1,67 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/pgctl/conf"
+	"github.com/pgquorum/pgquorum/pgctl/password"
+	"github.com/pgquorum/pgquorum/pgctl/proc"
+)
+
+// verifier is the form in which Postgres stores a password of ours.
+func verifier(secret Secret) string { return password.Verifier(string(secret), scramIterations) }
+
+// verifies reports whether Postgres has stored this password in the form that we use.
+func verifies(stored string, secret Secret) bool {
+	return strings.HasPrefix(stored, fmt.Sprintf("SCRAM-SHA-256$%d:", scramIterations)) && password.Matches(stored, "", string(secret))
+}
+
+// OtherPassword compares the superuser in the database with POSTGRES_USER and POSTGRES_PASSWORD. It returns the
+// difference and the remedy, or "" if there is none or that cannot be known. It reads the stored password and does not
+// try to log in.
+func (p *Postgres) OtherPassword(ctx context.Context) (string, error) {
+	given, user := password.Given(proc.Variable(p.opt.Env, "POSTGRES_PASSWORD")), p.opt.Superuser
+	if given == "" {
+		return "", nil
+	}
+	out, err := p.ask(ctx, forLooking, "SELECT coalesce(rolpassword, '') FROM pg_authid WHERE rolname = "+conf.SQLText(user))
+	switch {
+	case err != nil:
+		return "", fmt.Errorf("compare the password: %w", err)
+	case len(out[0]) == 0:
+		return fmt.Sprintf("the database has no user %s (POSTGRES_USER): name the one that it was made with, or CREATE ROLE %s", user, conf.SQLName(user)), nil
+	case !password.Matches(out[0][0][0], user, given):
+		return fmt.Sprintf("POSTGRES_PASSWORD is not the password of user %s: set the old one again, or take the new one over with ALTER ROLE %s PASSWORD '...'",
+			user, conf.SQLName(user)), nil
+	}
+	return "", nil
+}
+
+// Verifier returns the SCRAM verifier of a role that may log in. It returns "" if there is none, and for the cluster's
+// roles.
+//
+// Lookups run one at a time, and ctx only bounds the wait for the turn. Cancelling a running query would end the
+// session; on a slow server each client would then cause another login of ours, and these would keep the server slow.
+func (p *Postgres) Verifier(ctx context.Context, user string) (string, error) {
+	select {
+	case p.sessions.lookingUp <- struct{}{}:
+		defer func() { <-p.sessions.lookingUp }()
+	case <-ctx.Done():
+		return "", fmt.Errorf("wait to look up the password of a user: %w", ctx.Err())
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), connectTimeout)
+	defer cancel()
+	out, err := p.ask(ctx, forLogins, "SELECT rolpassword FROM pg_authid WHERE rolcanlogin AND rolpassword LIKE 'SCRAM-SHA-256$%' AND rolname = "+conf.SQLText(user)+
+		" AND rolname NOT IN ("+conf.SQLText(p.opt.ReplUser)+", "+conf.SQLText(conf.LocalRole)+")")
+	if err != nil {
+		return "", fmt.Errorf("look up the password of a user: %w", err)
+	}
+	if len(out[0]) == 0 {
+		return "", nil
+	}
+	return out[0][0][0], nil
+}

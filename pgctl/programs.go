@@ -1,0 +1,89 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"path/filepath"
+	"sync"
+
+	"github.com/pgquorum/pgquorum/pgctl/kit"
+)
+
+// kitCache remembers the kits that have been seen to run in this image.
+type kitCache struct {
+	mu      sync.Mutex
+	byMajor map[int]kit.Programs
+}
+
+func (c *kitCache) get(major int) (kit.Programs, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	programs, ok := c.byMajor[major]
+	return programs, ok
+}
+
+func (c *kitCache) put(major int, programs kit.Programs) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.byMajor == nil {
+		c.byMajor = map[int]kit.Programs{}
+	}
+	c.byMajor[major] = programs
+}
+
+// dataMajor is the major version of the data; 0: there are none.
+func (p *Postgres) dataMajor() int { return kit.DataMajor(p.opt.DataDir) }
+
+// major is the version of the server that runs on the data, or will. It can change while we run: an upgrade replaces
+// the data.
+func (p *Postgres) major() int { return cmp.Or(p.dataMajor(), p.image) }
+
+// Majors are the major versions of the Postgres in the image and of the data.
+func (p *Postgres) Majors() (image, data int) { return p.image, p.dataMajor() }
+
+// programsFor returns the programs for data of a major version: the image's own, or those that an older image has left on the
+// volume (PROTOCOL 20.2).
+func (p *Postgres) programsFor(major int) (kit.Programs, error) {
+	if major == p.image || major == 0 {
+		return kit.Programs{Bin: p.opt.BinDir}, nil
+	}
+	found, ok := p.kits.get(major)
+	if ok {
+		return found, nil
+	}
+	if major > p.image {
+		return found, fmt.Errorf("the data are of Postgres %d, this image has %d, which cannot read them: start the image of %d again", major, p.image, major)
+	}
+	found, err := kit.Find(p.opt.StateDir, major)
+	if err == nil {
+		_, err = p.version(found) // another C library, or another processor
+	}
+	if err != nil {
+		return found, fmt.Errorf("the data are of Postgres %d, this image has %d, and cannot run %d: start the image of %d for some minutes, which leaves its programs on the volume (%w)",
+			major, p.image, major, major, err)
+	}
+	p.kits.put(major, found)
+	return found, nil
+}
+
+// program returns the path of a Postgres program, and the installation that it belongs to. Only some programs must
+// match the version of the data.
+func (p *Postgres) program(name string) (path string, of kit.Programs, err error) {
+	of = kit.Programs{Bin: p.opt.BinDir}
+	if kit.Has(name) {
+		of, err = p.programsFor(p.dataMajor())
+	}
+	return filepath.Join(of.Bin, name), of, err
+}
+
+// version runs postgres --version and returns the major version.
+func (p *Postgres) version(of kit.Programs) (int, error) {
+	out, err := p.tool(context.Background(), toolSpec{name: filepath.Join(of.Bin, "postgres"), args: []string{"--version"}, env: of.In(p.env)})
+	if err != nil {
+		return 0, err
+	}
+	return kit.Major(out)
+}

@@ -1,0 +1,59 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"syscall"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/pgctl/promote"
+	"github.com/pgquorum/pgquorum/pgctl/upstream"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
+)
+
+// promoter keeps the stub history files from changing during a promotion, which picks its timeline by them.
+type promoter struct {
+	mu sync.Mutex // held while stubs are written, and during a promotion
+}
+
+// AddStubs writes stub history files for the timeline numbers between own and next, so that a promotion of this Postgres
+// can only take next (PROTOCOL 5.6.b).
+func (p *Postgres) AddStubs(own, next cluster.Timeline) error {
+	p.promoter.mu.Lock()
+	defer p.promoter.mu.Unlock()
+	if err := wal.WriteStubs(p.dataFile("pg_wal"), own, next); err != nil {
+		return fmt.Errorf("add stubs for the timelines between %d and %d: %w", own, next, err)
+	}
+	return nil
+}
+
+// Promote promotes this Postgres to timeline t. It returns once Postgres writes there, after checking that the old
+// timeline ends at the elected position (PROTOCOL 5.6.b and c). After an error the caller must kill Postgres.
+func (p *Postgres) Promote(ctx context.Context, t cluster.Timeline, elected cluster.Position) (promote.Result, error) {
+	pid := p.Pid()
+	if pid == 0 {
+		return promote.Result{}, fmt.Errorf("promote: %w", ErrNotRunning)
+	}
+	p.promoter.mu.Lock()
+	defer p.promoter.mu.Unlock()
+	unproved := p.gate.snapshot().unproved
+	if before, _ := p.managed.setSlotSync(false, false); before.syncSlots {
+		// The promotion waits for its end, and older minor versions cannot end it while it waits for an answer of the parked upstream.
+		// The settings for the promotion keep Postgres from starting another one.
+		if _, err := upstream.SignalSlotSync(pid, syscall.SIGTERM); err != nil {
+			return promote.Result{}, fmt.Errorf("promote: %w", err)
+		}
+	}
+	res, err := promote.Promote(ctx, promote.Params{
+		PGDATA: p.opt.DataDir, PostmasterPID: pid, Timeline: t, Elected: elected, Ask: p.asker(), Unopened: unproved || p.isUnopened(),
+	})
+	if err == nil && unproved { // the locks of replay are gone now (PROTOCOL 1.10.b)
+		p.gate.switchMu.Lock()
+		defer p.gate.switchMu.Unlock()
+		err = p.closeGate(ctx)
+	}
+	return res, err
+}

@@ -1,0 +1,52 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/pgctl/conf"
+)
+
+// RefuseWrites turns default_transaction_read_only on or off for the transactions that begin from now on
+// (PROTOCOL 12.11).
+func (p *Postgres) RefuseWrites(ctx context.Context, refuse bool) error {
+	if !p.managed.setReadOnly(refuse) {
+		return nil
+	}
+	var err error
+	if said := p.userSettings()[guc.ReadOnly]; refuse && said != "" && !guc.On(said) { // by ALTER SYSTEM, which would win
+		_, err = p.run(ctx, "writes", "ALTER SYSTEM RESET "+guc.ReadOnly)
+	}
+	if err == nil {
+		err = p.remakeManaged()
+	}
+	if err != nil {
+		p.managed.setReadOnly(!refuse)
+		return fmt.Errorf("refuse writes: %w", err)
+	}
+	return p.reload()
+}
+
+// EndSessions terminates client sessions and returns how many. Those that wait for synchronous replication are never
+// merely cancelled: Postgres would report success (PROTOCOL 3.6.b). Of the writers, it terminates those whose
+// transaction or statement is older than since (PROTOCOL 12.11.d): a procedure that commits as it goes never becomes
+// read-only.
+func (p *Postgres) EndSessions(ctx context.Context, which cluster.Sessions, since time.Duration) (int, error) {
+	where := "wait_event = 'SyncRep'"
+	if which == cluster.SessionsWriting {
+		where = fmt.Sprintf(`state = 'active' AND wait_event IS DISTINCT FROM 'SyncRep'
+			AND (backend_xid IS NOT NULL OR pid IN (SELECT pid FROM pg_stat_progress_create_index))
+			AND least(xact_start, query_start) < clock_timestamp() - interval '%d ms'`, since.Milliseconds())
+	}
+	out, err := p.ask(ctx, forLooking, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_type = 'client backend' AND usename <> '"+
+		conf.LocalRole+"' AND "+where)
+	if err != nil {
+		return 0, fmt.Errorf("end sessions: %w", err)
+	}
+	return len(out[0]), nil
+}

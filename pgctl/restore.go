@@ -1,0 +1,90 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/pgctl/proc"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
+)
+
+// Fill unpacks a base backup into a directory without a database; see datadir.Unpack. place creates the directory for a
+// tablespace that was at source. It returns the settings with which recovery fetches WAL, and a function to call after
+// recovery.
+type Fill func(ctx context.Context, dir string, place func(oid uint32, source string) (string, error)) (settings []string, done func() error, err error)
+
+// Restore creates the data directory of a new cluster from a base backup, and recovers it to the target in the
+// settings. What a failed attempt leaves is deleted: it is only a copy.
+func (p *Postgres) Restore(ctx context.Context, fill Fill) error {
+	p.lifecycleMu.Lock()
+	defer p.lifecycleMu.Unlock()
+	if err := p.dir.BeginRestore(); err != nil {
+		return fmt.Errorf("restore a backup: %w", err)
+	}
+	settings, done, err := fill(ctx, p.opt.DataDir, func(oid uint32, source string) (string, error) {
+		dir, err := p.spaces.Place(oid, source)
+		if err != nil {
+			return "", err
+		}
+		link := p.dataFile("pg_tblspc/" + strconv.FormatUint(uint64(oid), 10)) // DropRestore goes by it
+		return dir, errors.Join(os.MkdirAll(filepath.Dir(link), 0o700), os.Symlink(dir, link))
+	})
+	var said string
+	if err == nil {
+		if err = p.moveWAL(); err == nil {
+			said, err = p.single(ctx, stopSubscriptions, settings...)
+		}
+		err = errors.Join(err, done())
+	}
+	var c wal.Control
+	if err == nil {
+		c, err = wal.ReadControl(p.opt.DataDir)
+	}
+	if err == nil && c.State != wal.StateShutDown {
+		err = fmt.Errorf("its recovery left the server %s", c.State)
+	}
+	if err == nil {
+		err = p.spaces.MoveOut()
+	}
+	if err != nil {
+		return fmt.Errorf("restore a backup: %w", errors.Join(err, p.dir.DropRestore()))
+	}
+	if strings.Contains(said, `subname = "`) {
+		p.opt.Log.Warn("the subscriptions of the restored data are switched off: ALTER SUBSCRIPTION ... ENABLE switches one on (docs/backups.md)")
+	}
+	return p.dir.EndInit(c.SystemID)
+}
+
+// stopSubscriptions keeps a restored copy from taking the changes that are meant for the original.
+const stopSubscriptions = "UPDATE pg_subscription SET subenabled = false WHERE subenabled RETURNING subname\n"
+
+// moveWAL puts pg_wal where the user wants it, as initdb does.
+func (p *Postgres) moveWAL() error {
+	to := proc.Variable(p.opt.Env, "POSTGRES_INITDB_WALDIR")
+	if to == "" {
+		return nil
+	}
+	from := p.dataFile("pg_wal")
+	if entries, err := os.ReadDir(to); err == nil && len(entries) > 0 {
+		return fmt.Errorf("%s (POSTGRES_INITDB_WALDIR) is not empty: it has %s", to, entries[0].Name())
+	}
+	for _, dir := range []string{"archive_status", "summaries"} {
+		if exists(filepath.Join(from, dir)) {
+			if err := os.MkdirAll(filepath.Join(to, dir), 0o700); err != nil {
+				return err
+			}
+		}
+	}
+	if err := os.RemoveAll(from); err != nil {
+		return err
+	}
+	return errors.Join(os.Symlink(strings.TrimSuffix(to, "/"), from), durable.SyncDir(p.opt.DataDir))
+}

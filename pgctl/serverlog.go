@@ -1,0 +1,178 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"bytes"
+	"cmp"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/pgquorum/pgquorum/internal/pgctl/logmsg"
+	"github.com/pgquorum/pgquorum/pgctl/proc"
+)
+
+// Limits of the retained end of the server log.
+const (
+	tailLines    = 20
+	tailLineSize = 2048
+)
+
+// tail passes Postgres' stderr through and retains its last lines. It also counts cancelled waits for synchronous
+// replication, which only the log reports (PROTOCOL 3.7.a).
+type tail struct {
+	out     io.Writer
+	cancels []string // the words that say so
+
+	mu          sync.Mutex
+	kept        []string
+	part        []byte
+	cancelled   int
+	cancelledBy string // the process of the last one, if the log tells it
+}
+
+// takeCancelled returns and resets the count of cancelled waits, with the PID of the last one.
+func (t *tail) takeCancelled() (n int, pid string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	n, pid = t.cancelled, t.cancelledBy
+	t.cancelled, t.cancelledBy = 0, ""
+	return n, pid
+}
+
+func (t *tail) Write(b []byte) (int, error) {
+	_, _ = t.out.Write(b) // after an error nobody would read the pipe any more, and Postgres would hang
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for rest := b; len(rest) > 0; {
+		line, after, whole := bytes.Cut(rest, []byte{'\n'})
+		if room := tailLineSize - len(t.part); room > 0 {
+			t.part = append(t.part, line[:min(room, len(line))]...)
+		}
+		rest = after
+		if !whole {
+			break
+		}
+		text := string(t.part)
+		if !refusal(text) {
+			t.kept = append(t.kept, text)
+		}
+		for _, words := range t.cancels {
+			if before, found := strings.CutSuffix(text, words); found && strings.Index(before, ":  ") == len(before)-3 { // and no text of a client's
+				t.cancelled++
+				t.cancelledBy = ""
+				if m := processID.FindStringSubmatch(before); m != nil {
+					t.cancelledBy = m[1]
+				}
+			}
+		}
+		t.part = t.part[:0]
+		if len(t.kept) > tailLines {
+			t.kept = t.kept[1:]
+		}
+	}
+	return len(b), nil
+}
+
+func (t *tail) lines() []string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return append([]string{}, t.kept...)
+}
+
+// processID matches the PID in the default log_line_prefix.
+var processID = regexp.MustCompile(`\[(\d+)`)
+
+// refusal reports whether a line only rejects a connection. Hundreds of these may follow the line that explains an
+// exit, and unauthenticated clients choose the names in them.
+func refusal(line string) bool {
+	return strings.Contains(line, "FATAL:  ") && refused.MatchString(line)
+}
+
+var refused = regexp.MustCompile(`FATAL:  (the database system is |\w+ authentication failed for user |canceling authentication |no pg_hba\.conf entry |` +
+	`pg_hba\.conf rejects |(role|database) ".*" (does not exist|is not )|sorry, too many clients|remaining connection slots )`)
+
+// waitCancelled is logged when a client cancels a commit that waits for synchronous replication.
+const waitCancelled = "canceling wait for synchronous replication due to user request"
+
+// cancelWords returns waitCancelled in English and in the language of the server log.
+func (p *Postgres) cancelWords(bin string) []string {
+	lc := p.userSettings()["lc_messages"]
+	for _, name := range []string{"LC_ALL", "LC_MESSAGES", "LANG"} {
+		lc = cmp.Or(lc, proc.Variable(p.env, name))
+	}
+	words := []string{waitCancelled}
+	of := logmsg.Params{Bin: bin, Major: p.major(), LC: lc, Env: func(name string) string { return proc.Variable(p.env, name) }}
+	if text := logmsg.Message(of, waitCancelled); text != "" {
+		words = append(words, text)
+	}
+	return words
+}
+
+// cancelledWaits returns how many synchronous replication waits were cancelled since the last call, and the PID of the
+// last one.
+func (p *Postgres) cancelledWaits() (n int, pid string) {
+	s := p.supervisor.current()
+	if s == nil {
+		return 0, ""
+	}
+	return s.tail.takeCancelled()
+}
+
+// lastSaid picks the line that most likely explains an exit: the last FATAL or PANIC, with the WAL record that was
+// being replayed. Lines that only terminate a session or a WAL receiver count if there is nothing else.
+func lastSaid(lines []string) string {
+	if len(lines) == 0 {
+		return "no output"
+	}
+	said := lines[len(lines)-1]
+	for i, l := range slices.Backward(lines) {
+		at := max(strings.Index(l, "FATAL:"), strings.Index(l, "PANIC:"))
+		if at < 0 {
+			continue
+		}
+		if record := redo(lines[i+1:]); record != "" {
+			return l[at:] + redoAt + record + ")"
+		}
+		if i > 0 && strings.HasSuffix(l, " contains errors") { // of the file that includes the user's, which the line before names
+			if _, cause, found := strings.Cut(lines[i-1], "LOG:  "); found {
+				return "FATAL:  " + cause
+			}
+		}
+		if !strings.Contains(l, "FATAL:  terminating ") {
+			return l[at:] + detail(l, lines[i+1:])
+		}
+		said = l[at:]
+	}
+	return said
+}
+
+// detail returns the DETAIL that the same process logged next, or "".
+func detail(said string, after []string) string {
+	if len(after) == 0 {
+		return ""
+	}
+	of, next := processID.FindStringSubmatch(said), processID.FindStringSubmatch(after[0])
+	if _, text, found := strings.Cut(after[0], "DETAIL:  "); found && of != nil && next != nil && of[1] == next[1] {
+		return " (" + strings.TrimSuffix(text, ".") + ")"
+	}
+	return ""
+}
+
+const redoAt = " (replaying the WAL record at "
+
+// redo finds the WAL record that was being replayed in the lines that follow an error.
+func redo(lines []string) string {
+	for _, l := range lines {
+		if _, record, found := strings.Cut(l, "CONTEXT:  WAL redo at "); found {
+			return record
+		}
+		if !strings.Contains(l, "DETAIL:") && !strings.Contains(l, "HINT:") && !strings.HasPrefix(l, "\t") {
+			return ""
+		}
+	}
+	return ""
+}

@@ -1,0 +1,72 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/durable"
+)
+
+// singlePrompt is what a single-user server prints, in any language, once it has entered its database.
+const singlePrompt = "backend> "
+
+// firstInSingle sets what our statements rely on, whatever the configuration says.
+const firstInSingle = "SET search_path = pg_catalog, pg_temp\nSET ROLE NONE\nSET default_transaction_read_only = off\nSET synchronous_commit = local\n"
+
+// single runs statements, one per line, in single-user mode, in the first database that exists, starting with template1
+// (PROTOCOL 12.6). Crash recovery runs first. All WAL is kept, because a rewind may need segments that the checkpoint
+// would recycle (E11). settings, as name=value, override all others.
+func (p *Postgres) single(ctx context.Context, input string, settings ...string) (string, error) {
+	choices, _ := p.homes.choices()
+	var first error
+	for _, db := range slices.Insert(slices.DeleteFunc(choices, func(db string) bool { return db == templateDB }), 0, templateDB) {
+		out, err := p.singleIn(ctx, db, input, settings...)
+		if err == nil || strings.Contains(out, singlePrompt) {
+			return out, err
+		}
+		if first == nil {
+			first = err
+		}
+		// Any other failure would only come again, perhaps after a long recovery.
+		if e, ok := errors.AsType[*toolError](err); !ok || !strings.Contains(e.said, db) {
+			return out, err
+		}
+	}
+	return "", first
+}
+
+func (p *Postgres) singleIn(ctx context.Context, db, input string, settings ...string) (string, error) {
+	if p.Running() {
+		return "", errors.New("run a single-user server: postgres is running")
+	}
+	if err := p.alone(); err != nil {
+		return "", err
+	}
+	if err := durable.Remove(p.dataFile("postmaster.pid")); err != nil {
+		return "", err
+	}
+	if _, err := p.stripAutoFile(); err != nil {
+		return "", err
+	}
+	if err := p.writeAll(StartSpec{Settings: Nobody(), GateClosed: true, KeepWAL: true}); err != nil {
+		return "", err
+	}
+	args := append([]string{"--single"}, p.args.Keep...)
+	args = append(args, p.fileArgs()...)
+	// Nobody would ever acknowledge, and the program to load may need a postmaster.
+	args = append(args, "-c", "synchronous_commit=local", "-c", "wal_keep_size="+keepAllWAL, "-c", "log_min_messages=warning", "-c", "logging_collector=off",
+		"-c", "log_destination=stderr", "-c", "log_statement=none", "-c", "log_min_error_statement=panic",
+		"-c", "exit_on_error=on")
+	for _, s := range settings {
+		args = append(args, "-c", s)
+	}
+	args = append(args, "--", db) // a name may begin with a minus: -r would write into any file
+	if input != "" {
+		input = firstInSingle + input
+	}
+	return p.tool(ctx, toolSpec{name: "postgres", args: args, env: p.named(), input: input})
+}

@@ -1,0 +1,109 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/pgctl/basebackup"
+	"github.com/pgquorum/pgquorum/pgctl/conf"
+	"github.com/pgquorum/pgquorum/pgctl/slots"
+)
+
+// SlotName is the physical slot that the member with this incarnation uses on its upstream.
+func SlotName(i cluster.Incarnation) string { return cluster.SlotName(i) }
+
+// slotLock serializes the creation and removal of replication slots.
+type slotLock struct{ mu sync.Mutex }
+
+// codeSlotInUse is the SQLSTATE for a slot that has become active.
+const codeSlotInUse = "55006"
+
+// makeSlot creates a slot unless it exists. Hold slotLock.mu while it runs: the check and the creation are not atomic.
+func makeSlot(name string) string {
+	return "SELECT pg_create_physical_replication_slot(" + conf.SQLText(name) + `, true)
+		WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = ` + conf.SQLText(name) + ")"
+}
+
+// EnsureSlots creates, advances and drops physical slots, so that WAL is retained for the other members
+// (PROTOCOL 12.4). Package slots decides what is needed. It returns how much WAL is retained for absent members.
+func (p *Postgres) EnsureSlots(ctx context.Context, members []cluster.Place) ([]cluster.Kept, error) {
+	kept, err := p.ensureSlots(ctx, p.withUnarchived(members))
+	if err != nil {
+		return nil, fmt.Errorf("ensure slots: %w", err)
+	}
+	return kept, nil
+}
+
+func (p *Postgres) ensureSlots(ctx context.Context, members []cluster.Place) ([]cluster.Kept, error) {
+	s, err := p.keep(ctx, forLooking)
+	if err != nil {
+		return nil, err
+	}
+	defer p.sessions.release(forLooking, s)
+	out, err := s.query(ctx, `SELECT slot_name, active, restart_lsn, wal_status = 'lost'
+		FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary;
+		SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END`)
+	if err != nil {
+		return nil, err
+	}
+	space, err := p.Space()
+	if err != nil {
+		p.opt.Log.Debug("disk space is not known", "err", err) // then no slot is dropped for keeping too much
+	}
+	var have []slots.Slot
+	for _, r := range out[0] {
+		have = append(have, slots.Slot{Name: r[0], Active: r[1] == "t", Restart: lsn(r[2]), Lost: r[3] == "t"})
+	}
+	steps, kept := slots.Plan(have, members, lsn(out[1][0][0]), space)
+	for _, x := range steps {
+		sql := map[slots.Act]string{
+			slots.Make: makeSlot(x.Slot), slots.Drop: "SELECT pg_drop_replication_slot(" + conf.SQLText(x.Slot) + ")",
+			slots.Advance: fmt.Sprintf("SELECT pg_replication_slot_advance(%s, '%s')", conf.SQLText(x.Slot), x.To),
+		}[x.Act]
+		// 55006: the slot became active, so its member moves it itself. 55000: there is nothing to advance to. 53400: there is no place for
+		// another slot. That must not end the start of this node: EndSender refuses the member that has none.
+		p.slotLock.mu.Lock()
+		_, err := s.query(ctx, sql)
+		p.slotLock.mu.Unlock()
+		if err != nil && !slices.Contains([]string{"55006", "55000", "22023", "53400"}, sqlState(err)) {
+			return nil, err
+		}
+		if k := x.Kept; k != nil && err == nil {
+			p.opt.Log.Warn("wal is not kept for a member any more: it took too much of the disk", "slot", x.Slot,
+				"kept_mb", k.Bytes>>20, "most_mb", k.Most>>20, "free_mb", space.Free>>20)
+		}
+	}
+	return kept, nil
+}
+
+// rowsKept is how long an absent standby may hold back VACUUM on the primary.
+const rowsKept = 10 * time.Minute
+
+// forgetRows clears the xmin of the slots of members that have been absent for away, so that VACUUM can remove dead
+// rows. When such a member returns, it synchronizes the affected logical slots again. A standby holds back rows for
+// nobody: an xmin from its time as primary would reach the new primary by hot standby feedback, forever
+// (PROTOCOL 12.4).
+func (p *Postgres) forgetRows(ctx context.Context, away time.Duration) error {
+	out, err := p.ask(ctx, forLooking, fmt.Sprintf(`SELECT slot_name, CASE WHEN r THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END
+		FROM pg_replication_slots s, pg_is_in_recovery() r WHERE slot_type = 'physical' AND NOT active AND coalesce(s.xmin, catalog_xmin) IS NOT NULL
+		AND (r OR (to_jsonb(s)->>'inactive_since')::timestamptz < now() - interval '%d ms')`, away.Milliseconds()))
+	if err != nil {
+		return err
+	}
+	for _, r := range out[0] {
+		if !cluster.IsSlotName(r[0]) {
+			continue
+		}
+		if err := basebackup.ForgetRows(ctx, p.Local(), r[0], lsn(r[1])); err != nil && sqlState(err) != codeSlotInUse {
+			return err
+		}
+		p.opt.Log.Info("dead rows are not kept any more for a member that does not stream from here", "slot", r[0])
+	}
+	return nil
+}

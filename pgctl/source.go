@@ -1,0 +1,129 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/pgctl/conf"
+	"github.com/pgquorum/pgquorum/pgctl/discarded"
+	"github.com/pgquorum/pgquorum/pgctl/tablespace"
+)
+
+// Source is the node from which a clone or rewind copies.
+type Source struct {
+	Host string // a name, for messages and TLS; may be an address
+	Addr string // its IP address
+	Port int
+	Keep bool // the data that a clone replaces stay beside it (PROTOCOL 20.7)
+
+	GivenUp bool // a clone may delete the old data first, if it does not fit beside them (PROTOCOL 8.5.a)
+
+	Fork discarded.Fork // what this node has behind it is set aside for people
+}
+
+const sourceService = "pgquorum_source"
+
+// sourceEnv writes a service file for a program that connects to the source, and returns the environment that names
+// it. A password on the command line could be read by everybody.
+func (p *Postgres) sourceEnv(src Source, app string) ([]string, error) {
+	mode, binding := "require", "require"
+	if !p.opt.ReplTLS {
+		mode, binding = "prefer", "prefer"
+	}
+	addr := src.Addr
+	if addr == "" {
+		addr = src.Host
+	}
+	text, err := conf.ServiceGroup(sourceService, p.confFile("none"), [][2]string{
+		{"host", src.Host},
+		{"hostaddr", addr},
+		{"port", strconv.Itoa(src.Port)},
+		{"user", p.opt.ReplUser},
+		{"password", string(p.creds().Replication)},
+		{"application_name", app},
+		{"options", conf.PeerOptions},
+		{"sslmode", mode},
+		{"channel_binding", binding},
+		{"connect_timeout", "5"},
+		// A machine without power closes no connection. The program would wait for its answer for hours (PROTOCOL 8.3.f).
+		{"keepalives_idle", "10"},
+		{"keepalives_interval", "5"},
+		{"keepalives_count", "4"},
+		{"tcp_user_timeout", "30000"},
+	})
+	if err == nil {
+		err = p.writer.save(p.confFile("source.conf"), []byte(text))
+	}
+	if err != nil {
+		return nil, fmt.Errorf("write service file: %w", err)
+	}
+	var env []string
+	for _, kv := range p.env {
+		if !strings.HasPrefix(kv, "PGSERVICEFILE=") && !strings.HasPrefix(kv, "LC_") && !strings.HasPrefix(kv, "LANG") {
+			env = append(env, kv)
+		}
+	}
+	return append(env, "PGSERVICEFILE="+p.confFile("source.conf"), "LC_ALL=C"), nil
+}
+
+// askSource runs a statement on the source.
+func (p *Postgres) askSource(ctx context.Context, db string, env []string, sql string) (string, error) {
+	return p.tool(ctx, toolSpec{name: "psql", env: env, args: []string{
+		"--no-psqlrc", "--no-password", "--quiet", "--tuples-only", "--no-align", "--dbname=service=" + sourceService + " dbname=" + db, "--command=" + sql,
+	}})
+}
+
+// askEither is querySource in database postgres, or else in template1.
+func (p *Postgres) askEither(ctx context.Context, env []string, sql string) (string, error) {
+	out, err := p.askSource(ctx, mainDB, env, sql)
+	if err != nil && ctx.Err() == nil { // the source may have no database postgres
+		if other, e := p.askSource(ctx, templateDB, env, sql); e == nil {
+			out, err = other, nil
+		}
+	}
+	return out, err
+}
+
+// sourceTablespaces lists the tablespaces of the source that are outside its data directory.
+func (p *Postgres) sourceTablespaces(ctx context.Context, env []string) ([]tablespace.Link, error) {
+	out, err := p.askEither(ctx, env, "SELECT oid, pg_catalog.pg_tablespace_location(oid) FROM pg_catalog.pg_tablespace")
+	if err != nil {
+		return nil, fmt.Errorf("ask for tablespaces: %w", err)
+	}
+	var links []tablespace.Link
+	for line := range strings.Lines(out) {
+		number, path, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "|")
+		if oid, err := strconv.ParseUint(number, 10, 32); err == nil && filepath.IsAbs(path) {
+			links = append(links, tablespace.Link{OID: uint32(oid), Path: path})
+		}
+	}
+	return links, nil
+}
+
+// ErrSourceAway means that a rewind did not reach its source.
+var ErrSourceAway = errors.New("the source cannot be reached")
+
+// unreached is part of libpq's message for any failed connection attempt.
+const unreached = "connection to server"
+
+var lostConnection = regexp.MustCompile(`could not receive data from server|server closed the connection|terminating connection|SSL (SYSCALL error|error|connection has been closed)`)
+
+// brokeOff reports whether libpq's output shows that an established connection was lost.
+func brokeOff(said string) bool {
+	return !strings.Contains(said, unreached) && lostConnection.MatchString(said)
+}
+
+// away wraps err in ErrSourceAway if it or the output shows a connection failure.
+func away(err error, said string) error {
+	if said += err.Error(); strings.Contains(said, unreached) || brokeOff(said) {
+		return fmt.Errorf("%w: %w", ErrSourceAway, err)
+	}
+	return err
+}

@@ -1,0 +1,275 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/pgctl/kit"
+	"github.com/pgquorum/pgquorum/pgctl/proc"
+	"github.com/pgquorum/pgquorum/pgctl/procfs"
+	"github.com/pgquorum/pgquorum/pgctl/upstream"
+)
+
+// StartSpec says how Postgres is to be started.
+type StartSpec struct {
+	Recovery   bool     // with standby.signal
+	Settings   Settings // of the managed file
+	GateClosed bool     // only our roles may connect
+	KeepWAL    bool     // recycle no WAL, because a rewind needs it
+	Elected    bool     // it is promoted next, even if Postgres lets nobody in before that
+	// Timeline and History say which WAL this node may hold (PROTOCOL 5.5.f). Zero: not known.
+	Timeline cluster.Timeline
+	History  cluster.History
+}
+
+// Start writes all configuration files and starts Postgres. It returns once our role can connect; in recovery, that is
+// when a consistent state is reached. If the error wraps an Exit, Postgres has exited, and Exits does not report that
+// again. After any other error it may still be starting: the caller stops or kills it.
+//
+// A Start whose context is cancelled before a Kill begins starts nothing after that Kill. Otherwise a fence could not
+// promise that no process is left.
+func (p *Postgres) Start(ctx context.Context, spec StartSpec) error {
+	kills := p.supervisor.kills.Load() // read before the context is checked: whoever kills cancels the context first
+	p.lifecycleMu.Lock()
+	defer p.lifecycleMu.Unlock()
+	if err := p.leftover(ctx); err != nil {
+		return fmt.Errorf("start postgres: %w", err)
+	}
+	if p.Running() {
+		return errors.New("start postgres: it runs already")
+	}
+	if plan, err := p.dir.Plan(); err != nil || plan.Garbage {
+		return errors.Join(err, fmt.Errorf("start postgres: %s holds an interrupted %s", p.opt.DataDir, plan.Kind))
+	}
+	if err := p.alone(); err != nil {
+		return fmt.Errorf("start postgres: %w", err)
+	}
+	if err := p.prepareStart(spec); err != nil {
+		return fmt.Errorf("start postgres: %w", err)
+	}
+	if p.supervisor.kills.Load() != kills {
+		return fmt.Errorf("start postgres: %w", proc.ErrKilled)
+	}
+	if err := ctx.Err(); err != nil {
+		return fmt.Errorf("start postgres: %w", err)
+	}
+	s := &server{watched: make(chan struct{}), dataDir: p.opt.DataDir, tail: &tail{out: p.opt.Stderr}, oomKills: oomKills()}
+	child, err := p.postmaster(s)
+	if err != nil {
+		return fmt.Errorf("start postgres: %w", err)
+	}
+	s.child = child
+	late := p.supervisor.register(s, kills)
+	go p.watch(s)
+	if late { // Kill ran before this server was registered
+		return fmt.Errorf("start postgres: %w", errors.Join(proc.ErrKilled, child.Kill()))
+	}
+	if err := p.awaitReady(ctx, s, spec.Elected); err != nil {
+		if x, ended := errors.AsType[Exit](err); ended {
+			p.rules.suspect(p.userFileBy("pg_hba.conf", p.userSettings), p.badRules(), x.Tail)
+			<-s.watched // so that Running is false when the caller gets this error
+		}
+		return fmt.Errorf("start postgres: %w", err)
+	}
+	if !p.supervisor.markStarted(s) {
+		return fmt.Errorf("start postgres: %w", s.exit())
+	}
+	return nil
+}
+
+func (p *Postgres) prepareStart(spec StartSpec) error {
+	// No other postmaster can use this directory, because we hold the lock of the volume. The process id in an old
+	// file may belong to any process by now.
+	stale := []string{p.dataFile("postmaster.pid"), p.dataFile("recovery.signal"), p.dataFile("promote"), p.dataFile(usurpedNote), p.dataFile(startNote)}
+	if !spec.Recovery {
+		stale = append(stale, p.dataFile("standby.signal"))
+	}
+	// The lock file of a socket holds a process id too. It stays in the container's own file system. When the
+	// container starts again, Postgres could take another process with that id for a running server.
+	stale = append(stale, p.socketFiles()...)
+	if err := durable.Remove(stale...); err != nil {
+		return err
+	}
+	if spec.Recovery && !exists(p.dataFile("standby.signal")) {
+		if err := p.writer.save(p.dataFile("standby.signal"), nil); err != nil {
+			return err
+		}
+	}
+	if err := kit.Show(p.opt.StateDir, p.opt.DataDir); err != nil {
+		p.opt.Log.Info("a new node with a newer image cannot get the programs of this one", "reason", err.Error())
+	}
+	if _, err := p.stripAutoFile(); err != nil {
+		return err
+	}
+	if err := p.writeAll(spec); err != nil {
+		return err
+	}
+	if err := p.Park(); err != nil {
+		return err
+	}
+	if spec.Timeline != 0 {
+		if _, err := p.MoveForeign(spec.Timeline, spec.History); err != nil {
+			return err
+		}
+		if _, err := p.CutHalfRecord(spec.Timeline, spec.History); err != nil {
+			return err
+		}
+	}
+	return errors.Join(p.fitTablespaces(spec.Recovery), p.dir.SetStubs())
+}
+
+func (p *Postgres) postmaster(s *server) (*proc.Child, error) {
+	path, of, err := p.program("postgres")
+	if err != nil {
+		return nil, err
+	}
+	s.tail.cancels = p.cancelWords(of.Bin)
+	args, user := p.Args(), p.userSettings()
+	if s.preload, s.name = user["shared_preload_libraries"], procfs.PlainName(user["cluster_name"]); s.name != user["cluster_name"] {
+		args = append(args, "-c", "cluster_name="+s.name)
+	}
+	spec := proc.Spec{
+		Path: path, Args: append(args, p.fileArgs()...), Env: of.In(p.env), Dir: "/",
+		Stdout: p.opt.Stdout, Stderr: s.tail, Setpgid: true,
+	}
+	if of.Bin == p.opt.BinDir { // by a name without a path Postgres looks for its files beside the one in PATH
+		spec.Name = "postgres"
+	}
+	return p.opt.Children.Start(spec)
+}
+
+// Args returns the user's server arguments, followed by the limits that the data require (PROTOCOL 12.3).
+func (p *Postgres) Args() []string {
+	args := slices.Clone(p.args.Keep)
+	for _, r := range p.managed.snapshot().raised {
+		args = append(args, "-c", r.Name+"="+r.Value)
+	}
+	return args
+}
+
+// fileArgs are the locations of our files. They are the only settings of ours on the command line, because they never
+// change.
+func (p *Postgres) fileArgs() []string {
+	return []string{
+		"-D", p.opt.DataDir, "-c", "config_file=" + p.confFile("postgresql.conf"),
+		"-c", "hba_file=" + p.confFile("pg_hba.conf"), "-c", "ident_file=" + p.confFile("pg_ident.conf"),
+	}
+}
+
+// serverEnv is the environment of the postmaster. libpq in the WAL receiver obeys environment variables (PROTOCOL 1.8),
+// and any superuser can read those of a backend, so many are left out.
+func serverEnv(env []string, serviceFile string) []string {
+	var out []string
+	for _, kv := range env {
+		if !strings.HasPrefix(kv, "POSTGRES_PASSWORD") && !strings.HasPrefix(kv, "PGQUORUM_") {
+			out = append(out, kv)
+		}
+	}
+	return upstream.Env(out, serviceFile)
+}
+
+func (p *Postgres) awaitReady(ctx context.Context, s *server, elected bool) error {
+	wait := starved{next: time.Now().Add(time.Second)}
+	var failing time.Time // since when logins fail without an answer from Postgres
+	warn := sync.OnceFunc(func() { p.opt.Log.Warn("postgres is ready, but our login waits, perhaps for a lock") })
+	return poll(ctx, startPoll, func() (bool, error) {
+		select {
+		case <-s.child.Done():
+			return false, s.exit()
+		default:
+		}
+		if !s.ready() {
+			if !wait.yet(s.child.Pid(), p.Parked()) {
+				return false, nil
+			}
+			return s.letsNobodyIn(elected)
+		}
+		login, cancel := context.WithTimeout(ctx, connectTimeout)
+		defer cancel()
+		k, err := p.keep(login, forActing) // opened now, because later there may be no time
+		if err == nil {
+			p.sessions.release(forActing, k)
+			return true, nil
+		}
+		if ctx.Err() != nil {
+			return false, err
+		}
+		if login.Err() != nil && (elected || wait.yet(s.child.Pid(), p.Parked())) { // yet: the second time, so in template1 too: see connect
+			return s.letsNobodyIn(elected)
+		}
+		switch code := sqlState(err); {
+		case code == "57P03" || code == codeFull || code == codeDropped: // 57P03: Postgres is still starting
+			failing = time.Time{}
+		case code != "": // it will not go away by waiting
+			return false, err
+		case login.Err() != nil || errors.Is(err, errLoginsWait):
+			warn()
+		case failing.IsZero(): // Postgres may be ending, and its exit says more
+			failing = time.Now()
+		case time.Since(failing) > unreachableLimit:
+			return false, err
+		}
+		return false, nil
+	})
+}
+
+// ErrNeedsWAL means that a standby has replayed all its WAL and cannot accept connections without more: it is not
+// consistent yet, or an open transaction has more than 64 subtransactions or locks a catalog that every login needs.
+var ErrNeedsWAL = errors.New("postgres lets nobody in before the WAL goes on, or before a transaction that was open on the primary has ended")
+
+// starved detects a starting standby that waits for WAL in vain: it has no upstream, or the upstream refuses one WAL
+// receiver after another.
+type starved struct {
+	next, since time.Time
+	receiver    int // the last one that was seen
+	refused     int // how many before it were seen only once
+}
+
+func (w *starved) yet(postmaster int, parked bool) bool {
+	const most, every = 5 * time.Second, 500 * time.Millisecond // a look at all processes takes some time
+	now := time.Now()
+	if now.Before(w.next) {
+		return false
+	}
+	w.next = now.Add(every)
+	receivers, err := procfs.OfKind(postmaster, procfs.KindReceiver)
+	if err != nil || len(receivers) == 0 {
+		w.since = time.Time{}
+		return false
+	}
+	if !parked {
+		if w.refused++; receivers[0].PID == w.receiver {
+			w.refused = 0
+		}
+		w.since, w.receiver = time.Time{}, receivers[0].PID
+		return w.refused >= int(most/every)
+	}
+	if w.since.IsZero() {
+		w.since = now
+	}
+	return now.Sub(w.since) >= most
+}
+
+// letsNobodyIn ends the start of a standby that accepts connections only after more WAL or a promotion.
+func (s *server) letsNobodyIn(elected bool) (done bool, err error) {
+	if !elected {
+		return false, ErrNeedsWAL
+	}
+	s.unopened.Store(true)
+	return true, nil
+}
+
+// isUnopened reports whether this server was elected, and accepts no connections before its promotion.
+func (p *Postgres) isUnopened() bool {
+	s := p.supervisor.current()
+	return s != nil && s.unopened.Load() && !s.ready()
+}

@@ -1,0 +1,210 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/pgctl/procfs"
+)
+
+// Status is what a running Postgres reports about itself.
+type Status struct {
+	InRecovery bool
+	// Timeline is, on a primary, the timeline that it writes. In recovery it is the newest timeline of the last
+	// restart point and of the point where the data become consistent. Replay may already be on a newer one.
+	Timeline cluster.Timeline
+	Flush    cluster.LSN // on a primary: pg_current_wal_flush_lsn
+	Replay   cluster.LSN
+	Receive  cluster.LSN // pg_last_wal_receive_lsn: it has no timeline, see Receiver
+	Receiver Receiver
+	Paused   bool // replay is paused
+	Starved  bool // replay waits for WAL to come
+
+	Backlog     uint64 // bytes received and not replayed
+	Senders     []Sender
+	SyncWaiting int // sessions whose commit waits for standbys
+
+	Shut        time.Duration // how long the postmaster has hung: sessions go on, and nobody new gets one
+	Hung        time.Duration // how long the disk has hung; if only tables hang and WAL is written, tablesMore less
+	Cancelled   int           // waits of that kind that were cancelled since the last look, as the log of the server says
+	CancelledBy string        // the last one: who is in the session; empty: not known
+}
+
+// WantsWAL reports whether a standby has replayed all its WAL and needs a WAL receiver. While replay is paused it
+// requests none, even if nothing is left to replay (PROTOCOL 5.5.g). The LSNs alone do not show it: if a stream ended
+// in the middle of a record, Replay stays behind Receive.
+func (s Status) WantsWAL() bool {
+	return s.InRecovery && !s.Paused && (s.Starved || s.Replay >= s.Receive)
+}
+
+// Receiver is the row of pg_stat_wal_receiver, which proves what this standby has flushed (PROTOCOL 5.7.c). It is
+// zero when there is no WAL receiver.
+type Receiver struct {
+	State    string
+	Timeline cluster.Timeline
+	Flushed  cluster.LSN
+}
+
+// Sender is a row of pg_stat_replication. Safety must never depend on it (PROTOCOL 5.7.c).
+type Sender struct {
+	Pid                   int
+	App, State, SyncState string
+	Addr, User            string
+	Flush, Replay         cluster.LSN
+}
+
+// Pretends reports whether this WAL sender acknowledges commits like a member, but does not use the replication role
+// (PROTOCOL 3.1.f).
+func (s Sender) Pretends(role string) bool { return s.SyncState != "async" && s.User != role }
+
+// observeSQL reads no view that joins pg_authid. A lock on that, as by VACUUM FULL, would make Postgres seem
+// unresponsive.
+const observeSQL = `SELECT r, CASE WHEN r THEN
+		(SELECT greatest(c.timeline_id, v.min_recovery_end_timeline)
+			FROM pg_control_checkpoint() c, pg_control_recovery() v)
+		ELSE ('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::int END,
+	CASE WHEN NOT r THEN pg_current_wal_flush_lsn() END, pg_last_wal_replay_lsn(), pg_last_wal_receive_lsn(),
+	sync, r AND pause > 0, wal, concat_ws(' ', tables, array_to_string(pg_blocking_pids(extends), ' ')), starved > 0, hidden > 0
+	FROM (SELECT CASE WHEN pg_is_in_recovery() THEN true ELSE false END AS r) x,
+		(SELECT count(*) FILTER (WHERE wait_event = 'SyncRep') AS sync, count(*) FILTER (WHERE wait_event = 'RecoveryPause') AS pause,
+			count(*) FILTER (WHERE wait_event IN ('RecoveryWalStream', 'RecoveryRetrieveRetryInterval')) AS starved,
+			string_agg(pid::text, ' ') FILTER (WHERE wait_event_type = 'IO' AND lower(wait_event) IN ('walwrite', 'walsync', 'walinitwrite', 'walinitsync')) AS wal,
+			string_agg(pid::text, ' ') FILTER (WHERE wait_event_type = 'IO' AND ` + tableWait + `) AS tables,
+			min(pid) FILTER (WHERE wait_event_type = 'Lock' AND wait_event = 'extend') AS extends,
+			count(*) FILTER (WHERE backend_type IS NULL AND query = '<insufficient privilege>') AS hidden
+			FROM pg_stat_get_activity(NULL)) y;
+` + receiverSQL + `;
+SELECT pid, application_name, s.state, sync_state, client_addr, pg_get_userbyid(usesysid), flush_lsn, replay_lsn
+	FROM pg_stat_get_wal_senders() s JOIN pg_stat_get_activity(NULL) USING (pid)`
+
+// tableWait matches processes that wait for I/O on tables. The checkpointer and the background writer block nobody. The
+// case of the event names differs between versions. Creating a file reports no wait event, so the query also finds the
+// holder of a relation extension lock.
+const tableWait = `backend_type NOT IN ('checkpointer', 'background writer') AND
+	lower(wait_event) IN ('datafileread', 'datafilewrite', 'datafileextend', 'slruread', 'slruwrite', 'slrusync')`
+
+// tablesMore is how much longer I/O on tables may hang than I/O on WAL: other sessions can still work meanwhile.
+const tablesMore = 20 * time.Second
+
+const receiverSQL = "SELECT status, received_tli, flushed_lsn FROM pg_stat_wal_receiver"
+
+// hangDetector times processes that make no progress from one Observe to the next.
+type hangDetector struct{ postmaster, wal, tables procfs.Hang }
+
+// measure returns Status.Shut and Status.Hung, given the processes that wait for I/O on WAL and on tables.
+func (h *hangDetector) measure(postmaster int, walEnd cluster.LSN, walWaiters, tableWaiters []int) (shut, hung time.Duration) {
+	shut = h.postmaster.Look(0, postmaster)
+	return shut, max(h.wal.Look(uint64(walEnd), walWaiters...), h.tables.Look(0, tableWaiters...)-tablesMore)
+}
+
+// Observe reads the status of a running Postgres in one round trip. It uses a pooled session, so it works when Postgres
+// accepts no more connections. Call it several times a second: it also moves our sessions out of claimed databases
+// (sessiondb.go).
+func (p *Postgres) Observe(ctx context.Context) (Status, error) {
+	p.supervisor.hurryUnasked()
+	cancelled, pid := p.cancelledWaits() // first: what was cancelled is before the end of WAL that is read now
+	out, err := p.ask(ctx, forLooking, observeSQL)
+	p.tendSessions(ctx)
+	if err != nil && ctx.Err() != nil && p.homes.mayWait() && p.answers(context.WithoutCancel(ctx)) {
+		err = ErrTemplateBusy
+	}
+	if sqlState(err) == codeFull {
+		err = ErrFull
+	}
+	if err != nil {
+		return Status{}, fmt.Errorf("observe postgres: %w", err)
+	}
+	if len(out) != 3 || len(out[0]) != 1 {
+		return Status{}, fmt.Errorf("observe postgres: %d results", len(out))
+	}
+	if out[0][0][10] == "t" { // a superuser sees all sessions
+		p.renew(ctx)
+	}
+	s := readStatus(out)
+	s.Shut, s.Hung = p.hangs.measure(p.Pid(), max(s.Flush, s.Receive), pids(out[0][0][7]), pids(out[0][0][8]))
+	if s.Cancelled = cancelled; cancelled > 0 {
+		s.CancelledBy = p.sessionOf(ctx, pid)
+	}
+	if s.Paused {
+		if err := p.endOutgrown(ctx); err != nil {
+			p.opt.Log.Debug("cannot see why replay is paused", "err", err)
+		}
+	}
+	return s, nil
+}
+
+func readStatus(out [][]row) Status {
+	f := out[0][0]
+	s := Status{
+		InRecovery: f[0] == "t", Timeline: timeline(f[1]), Flush: lsn(f[2]), Replay: lsn(f[3]), Receive: lsn(f[4]),
+		SyncWaiting: int(number(f[5])), Paused: f[6] == "t", Starved: f[9] == "t",
+	}
+	if s.InRecovery && s.Receive > s.Replay {
+		s.Backlog = uint64(s.Receive - s.Replay)
+	}
+	for _, r := range out[1] {
+		s.Receiver = readReceiver(r)
+	}
+	for _, r := range out[2] {
+		s.Senders = append(s.Senders, Sender{
+			Pid: int(number(r[0])), App: r[1], State: r[2], SyncState: r[3], Addr: r[4], User: r[5], Flush: lsn(r[6]), Replay: lsn(r[7]),
+		})
+	}
+	return s
+}
+
+func readReceiver(r row) Receiver {
+	return Receiver{State: r[0], Timeline: timeline(r[1]), Flushed: lsn(r[2])}
+}
+
+// pids parses the first PIDs of a list. A sample is enough: on a hung disk, all waiters hang.
+func pids(list string) (out []int) {
+	for _, f := range strings.Fields(list) {
+		if out = append(out, int(number(f))); len(out) == 16 {
+			break
+		}
+	}
+	return out
+}
+
+// answers reports whether Postgres answers a connection attempt, up to the point where it needs the database.
+func (p *Postgres) answers(ctx context.Context) bool {
+	g, _, err := p.gateOf()
+	return err == nil && g.Answers(ctx)
+}
+
+// Received reads only the row that admission depends on (PROTOCOL 5.7.c), because it is called every 2 ms. Its timeline
+// and LSN are consistent with each other.
+func (p *Postgres) Received(ctx context.Context) (Receiver, error) {
+	out, err := p.ask(ctx, forActing, receiverSQL)
+	if err != nil {
+		return Receiver{}, fmt.Errorf("observe wal receiver: %w", err)
+	}
+	if len(out[0]) == 0 {
+		return Receiver{}, nil
+	}
+	return readReceiver(out[0][0]), nil
+}
+
+// sessionOf describes the client of a backend. It returns "" if the session has ended or pid is unknown.
+func (p *Postgres) sessionOf(ctx context.Context, pid string) string {
+	if pid == "" {
+		return ""
+	}
+	out, err := p.ask(ctx, forLooking, "SELECT usename, datname, application_name, coalesce(host(client_addr), 'this node') FROM pg_stat_activity WHERE pid = "+pid)
+	if err != nil || len(out[0]) == 0 {
+		return ""
+	}
+	r := out[0][0]
+	who := fmt.Sprintf("role %s in database %s, from %s", r[0], r[1], r[3])
+	if r[2] != "" {
+		who += " with " + strconv.Quote(r[2])
+	}
+	return who
+}

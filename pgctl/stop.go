@@ -1,0 +1,243 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/pgctl/datadir"
+	"github.com/pgquorum/pgquorum/pgctl/procfs"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
+)
+
+// StopSpec says how Postgres is to be stopped.
+type StopSpec struct {
+	KeepSlots []string      // the slots whose WAL senders still send the shutdown record; see Stop
+	Patience  time.Duration // how long sessions may take to end by themselves
+	Timeout   time.Duration // after this every process is killed; default 2 s
+}
+
+// Stopped is the result of a stop.
+type Stopped struct {
+	Clean       bool             // the control file says "shut down", and nothing was killed
+	ShutdownEnd cluster.LSN      // end of the shutdown record, when clean and on a primary
+	Timeline    cluster.Timeline // of that record
+}
+
+// Stop performs a fast shutdown. If that times out, every process is killed and Clean is false.
+//
+// With KeepSlots, Stop returns as soon as pg_control reports "shut down" and the WAL senders of those slots have
+// exited, which they do once their standbys have the shutdown checkpoint. No commit can follow that record, because all
+// sessions end before it. The postmaster may still be exiting then, and counts as running until it is gone.
+func (p *Postgres) Stop(ctx context.Context, spec StopSpec) (Stopped, error) {
+	p.lifecycleMu.Lock()
+	defer p.lifecycleMu.Unlock()
+	if spec.Timeout == 0 {
+		spec.Timeout = 2 * time.Second
+	}
+	s := p.supervisor.requestStop()
+	if s == nil {
+		return p.stoppedState(true)
+	}
+	if spec.Patience > 0 {
+		if err := p.await(ctx, s, spec.Patience); err != nil {
+			return Stopped{}, fmt.Errorf("stop postgres: %w", err)
+		}
+		ctx = context.WithoutCancel(ctx)
+	}
+	var keep []int
+	for _, slot := range spec.KeepSlots {
+		keep = append(keep, p.senderOf(ctx, slot))
+	}
+	if err := s.child.Signal(syscall.SIGINT); err != nil {
+		return Stopped{}, fmt.Errorf("stop postgres: %w", err)
+	}
+	limit, cancel := context.WithTimeout(ctx, spec.Timeout)
+	defer cancel()
+	processes := procfs.NewReader()
+	var looked time.Time
+	err := poll(limit, stopPoll, func() (bool, error) {
+		select {
+		case <-s.child.Ended():
+			return true, nil
+		default:
+		}
+		if len(keep) > 0 && p.handedOver(keep) {
+			return true, nil
+		}
+		if time.Since(looked) < sendersPoll {
+			return false, nil
+		}
+		// A standby that does not answer would delay the stop by wal_sender_timeout.
+		err := endSenders(processes, s.child.Pid(), keep)
+		looked = time.Now()
+		return false, err
+	})
+	if err != nil {
+		if kerr := p.Kill(); kerr != nil {
+			return Stopped{}, fmt.Errorf("stop postgres: %w", kerr)
+		}
+		if gerr := p.Gone(ctx); gerr != nil {
+			return Stopped{}, fmt.Errorf("stop postgres: %w", gerr)
+		}
+		return p.stoppedState(false)
+	}
+	return p.stoppedState(true)
+}
+
+// await begins a smart shutdown and waits a limited time for the clients to disconnect. Our own sessions are closed
+// first, because Postgres would wait for them too.
+func (p *Postgres) await(ctx context.Context, s *server, patience time.Duration) error {
+	if err := s.child.Signal(syscall.SIGTERM); err != nil {
+		return err
+	}
+	kept := p.sessions.takeAll()
+	closeKept(kept)
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	select {
+	case <-s.child.Done():
+	case <-ctx.Done():
+	}
+	return nil
+}
+
+// handedOver reports whether the shutdown checkpoint is written and the given WAL senders have exited.
+func (p *Postgres) handedOver(senders []int) bool {
+	c, err := wal.ReadControl(p.opt.DataDir)
+	if err != nil || c.State != wal.StateShutDown {
+		return false
+	}
+	return !slices.ContainsFunc(senders, func(pid int) bool { return pid != 0 && syscall.Kill(pid, 0) != syscall.ESRCH })
+}
+
+// endSenders terminates the postmaster's WAL senders, except those in keep. It finds them by process title, because no
+// session can be opened during a shutdown.
+func endSenders(r *procfs.Reader, postmaster int, keep []int) error {
+	children, err := r.Children(postmaster)
+	if err != nil {
+		return fmt.Errorf("end wal senders: %w", err)
+	}
+	for _, c := range children {
+		if !slices.Contains(keep, c.PID) && !c.Dead() && procfs.Classify(c.Title) == procfs.KindSender {
+			_ = r.Signal(c, syscall.SIGTERM)
+		}
+	}
+	return nil
+}
+
+// leftover waits for an earlier server that was told to stop and is still shutting down.
+func (p *Postgres) leftover(ctx context.Context) error {
+	s, _, stopRequested := p.supervisor.state()
+	if !stopRequested {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, leftoverWait)
+	defer cancel()
+	select {
+	case <-s.watched:
+		return nil
+	case <-ctx.Done():
+		return errors.Join(fmt.Errorf("the server that was stopped before has not ended: %w", ctx.Err()), p.Kill())
+	}
+}
+
+// stoppedState reads from pg_control how the last server stopped.
+func (p *Postgres) stoppedState(asked bool) (Stopped, error) {
+	c, err := wal.ReadControl(p.opt.DataDir)
+	if err != nil {
+		return Stopped{}, fmt.Errorf("look at a stopped server: %w", err)
+	}
+	s := Stopped{Clean: asked && (c.State == wal.StateShutDown || c.State == wal.StateShutDownInRecovery)}
+	if s.Clean && c.State == wal.StateShutDown {
+		if s.ShutdownEnd, err = p.recordEnd(c, c.Checkpoint); err != nil {
+			return s, fmt.Errorf("look at a stopped server: %w", err)
+		}
+		s.Timeline = c.CheckpointTimeline
+	}
+	return s, nil
+}
+
+// recordEnd is the end of the WAL record at lsn: its aligned length plus the headers of the pages that it crosses.
+func (p *Postgres) recordEnd(c wal.Control, lsn cluster.LSN) (cluster.LSN, error) {
+	f, err := os.Open(filepath.Join(p.dir.WALDir(), wal.SegmentName(c.CheckpointTimeline, lsn, c.WALSegmentSize)))
+	if err != nil {
+		return 0, err
+	}
+	defer f.Close()
+	var b [4]byte
+	if _, err := f.ReadAt(b[:], int64(uint64(lsn)%uint64(c.WALSegmentSize))); err != nil {
+		return 0, err
+	}
+	const short, long, align = 24, 40, 8 // sizes of the page headers
+	page := uint64(c.WALBlockSize)
+	at, left := uint64(lsn), (uint64(binary.LittleEndian.Uint32(b[:]))+align-1)&^(align-1)
+	for left > page-at%page {
+		left -= page - at%page
+		at += page - at%page
+		if at%uint64(c.WALSegmentSize) == 0 {
+			at += long
+		} else {
+			at += short
+		}
+	}
+	return cluster.LSN(at + left), nil
+}
+
+// unaskedLimit bounds a shutdown that somebody else has requested. While it lasts, no client can connect and no
+// failover begins.
+const unaskedLimit = 3 * time.Second
+
+// hurryUnasked turns a shutdown that somebody else has requested into a fast one, then into an immediate one. A smart
+// shutdown would wait forever for our own sessions, and a fast one may for a logical WAL sender (PROTOCOL 5.1.b).
+func (v *supervisor) hurryUnasked() {
+	s, started, _ := v.state()
+	if !started || !datadir.Stopping(s.dataDir, s.child.Pid()) {
+		return
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if s.stopping.IsZero() {
+		s.stopping = time.Now()
+	}
+	signal := syscall.SIGINT
+	if time.Since(s.stopping) > unaskedLimit {
+		signal = syscall.SIGQUIT
+	}
+	if !s.asked {
+		_ = s.child.Signal(signal) // it may have ended meanwhile
+	}
+}
+
+// Kill kills every Postgres process. It does not wait for them to exit: see Gone.
+func (p *Postgres) Kill() error {
+	p.supervisor.kills.Add(1)
+	p.supervisor.requestStop()
+	return p.opt.Children.KillAll()
+}
+
+// Gone returns when no process of Postgres is left.
+func (p *Postgres) Gone(ctx context.Context) error {
+	s := p.supervisor.current()
+	if err := p.opt.Children.Gone(ctx); err != nil {
+		return err
+	}
+	if s == nil {
+		return nil
+	}
+	if _, err := s.child.Wait(ctx); err != nil {
+		return err
+	}
+	return poll(ctx, time.Millisecond, func() (bool, error) { // until watch has noticed it too
+		return p.supervisor.current() != s, nil
+	})
+}

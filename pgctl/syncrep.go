@@ -1,0 +1,121 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/pgctl/xactstatus"
+	"github.com/pgquorum/pgquorum/pgctl/conf"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
+)
+
+// SettleSpec describes a change of synchronous_standby_names.
+type SettleSpec struct {
+	FromZero  bool // commits waited for no standby before (PROTOCOL 3.3.e)
+	FromAsync bool // sessions may still run with synchronous_commit=local (PROTOCOL 3.3.f)
+	NoBarrier bool // commits wait for no standby from now on, or the mode is async
+}
+
+// Settle returns once every later commit waits for the standbys of the last applied settings, and these have
+// acknowledged a barrier written after that (PROTOCOL 3.3.a (2) and (3)). It may be retried after an error.
+func (p *Postgres) Settle(ctx context.Context, spec SettleSpec) (cluster.LSN, error) {
+	loaded, err := p.awaitSettings(ctx)
+	if err != nil {
+		return 0, fmt.Errorf("settle: %w", err)
+	}
+	s, err := p.connect(ctx, "settle", nil)
+	if err != nil {
+		return 0, fmt.Errorf("settle: %w", err)
+	}
+	defer s.close()
+	if err := endOldSenders(ctx, s, loaded); err != nil {
+		return 0, fmt.Errorf("settle: %w", err)
+	}
+	if spec.FromZero {
+		if _, err := s.query(ctx, "CHECKPOINT; CHECKPOINT"); err != nil {
+			return 0, fmt.Errorf("settle: %w", err)
+		}
+	}
+	if spec.FromAsync {
+		if err := awaitStatements(ctx, s, loaded); err != nil {
+			return 0, fmt.Errorf("settle: wait for running statements: %w", err)
+		}
+	}
+	commit := "on"
+	if spec.NoBarrier {
+		commit = "local"
+	}
+	return p.barrier(ctx, "barrier", commit)
+}
+
+// endOldSenders terminates every WAL sender that is older than the reload, because each has its own copy of
+// synchronous_standby_names. Those of a base backup have a name that is in no list, and may stay.
+func endOldSenders(ctx context.Context, s *session, loaded string) error {
+	return poll(ctx, 2*time.Millisecond, func() (bool, error) {
+		out, err := s.query(ctx, `SELECT pg_terminate_backend(pid) FROM pg_stat_replication
+			WHERE backend_start < '`+loaded+`'::timestamptz AND state <> 'backup'
+			AND NOT (application_name = 'pg_basebackup' AND sync_priority = 0)`)
+		return err == nil && len(out[0]) == 0, err
+	})
+}
+
+func awaitStatements(ctx context.Context, s *session, loaded string) error {
+	return poll(ctx, 20*time.Millisecond, func() (bool, error) {
+		out, err := s.query(ctx, `SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend'
+			AND state IN ('active', 'fastpath function call') AND query_start < '`+loaded+`'::timestamptz
+			AND pid <> pg_backend_pid() AND usename <> '`+conf.LocalRole+`'`)
+		return err == nil && out[0][0][0] == "0", err
+	})
+}
+
+// maxBarriers limits how many barriers may wait at once. Each is a session that waits and is never cancelled.
+const maxBarriers = 3
+
+// barrier commits a transaction that waits for the synchronous standbys. It emits a transactional logical message,
+// which takes a transaction ID and writes WAL; an ID alone would not wait. maxBarriers applies to each name.
+func (p *Postgres) barrier(ctx context.Context, name, commit string) (cluster.LSN, error) {
+	out, err := p.ask(ctx, forLooking, "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pgquorum_"+name+"' AND usename = '"+conf.LocalRole+"'")
+	if err != nil {
+		return 0, fmt.Errorf("write barrier: %w", err)
+	}
+	if n := out[0][0][0]; len(n) > 1 || n > fmt.Sprint(maxBarriers) {
+		return 0, fmt.Errorf("write barrier: %s earlier ones still wait for standbys", n)
+	}
+	b, err := p.connect(ctx, name, map[string]string{"synchronous_commit": commit, "client_min_messages": "warning"})
+	if err != nil {
+		return 0, fmt.Errorf("write barrier: %w", err)
+	}
+	defer b.close()
+	out, err = b.query(ctx, "SELECT pg_logical_emit_message(true, '"+cluster.MessagePrefix+"', 'barrier')")
+	if err != nil {
+		return 0, fmt.Errorf("write barrier: %w", err)
+	}
+	// When the wait is cancelled, Postgres reports success with a warning: the message is in our WAL, but no standby
+	// has acknowledged it.
+	if w := b.warning.Load(); w != nil {
+		return 0, fmt.Errorf("write barrier: %s", *w)
+	}
+	return cluster.ParseLSN(out[0][0][0])
+}
+
+// Fate reports whether a transaction was committed (PROTOCOL 17). The answer is valid only if this primary still serves
+// afterwards.
+func (p *Postgres) Fate(ctx context.Context, id cluster.TransactionID) (cluster.Fate, error) {
+	ask := func(ctx context.Context, sql string) ([][]string, error) {
+		out, err := p.ask(ctx, forLooking, sql)
+		return last(out), err
+	}
+	barrier := func(ctx context.Context) error {
+		commit := p.managed.snapshot().applied.commit()
+		_, err := p.barrier(ctx, "fate", commit)
+		return err
+	}
+	find := func(t cluster.Timeline, end cluster.LSN, text string) (wal.Found, error) {
+		return wal.Message(p.opt.DataDir, t, end, cluster.MessagePrefix, text)
+	}
+	return xactstatus.Of(ctx, xactstatus.Params{Ask: ask, Find: find, Barrier: barrier}, id)
+}

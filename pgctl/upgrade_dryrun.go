@@ -1,0 +1,192 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgctl
+
+import (
+	"archive/tar"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/pgctl/basebackup"
+	"github.com/pgquorum/pgquorum/pgctl/major"
+)
+
+// Rehearse upgrades a copy of the running server's data, and reports how long that took. Large tables are empty in the
+// copy: pg_upgrade does not read them.
+func (p *Postgres) Rehearse(ctx context.Context) (note string, err error) {
+	copied, upgraded := p.rehearsal()
+	defer func() { err = errors.Join(err, p.dropRehearsal()) }()
+	user, err := p.superuser(ctx)
+	if err != nil {
+		return "", err
+	}
+	if err := p.copyCatalogs(ctx, copied); err != nil {
+		return "", fmt.Errorf("copy the catalogs: %w", err)
+	}
+	u, err := p.upgrader(copied, upgraded, user)
+	if err != nil {
+		return "", err
+	}
+	if err := u.Make(ctx); err != nil {
+		return "", err
+	}
+	if err := u.Recover(ctx); err != nil {
+		return "", fmt.Errorf("start the copy: %w", err)
+	}
+	began := time.Now()
+	if err := u.Link(ctx, 1); err != nil {
+		return "", err
+	}
+	took := time.Since(began)
+	if took > cluster.UpgradeLimit/2 {
+		return "", fmt.Errorf("pg_upgrade took %s on a copy, and the real one would be cut off after %s: try at a quieter time, or see docs/dump.md", took.Round(time.Second), cluster.UpgradeLimit)
+	}
+	if err := major.Settle(copied, upgraded); err != nil {
+		return "", err
+	}
+	args := append(slices.Clone(p.args.Keep), "-c", "config_file="+cmp.Or(p.args.ConfigFile, p.dataFile("postgresql.conf")), "-c", "logging_collector=off")
+	if err := u.Touch(ctx, args); err != nil {
+		return "", fmt.Errorf("postgres %d does not start with your settings: %w", p.image, err)
+	}
+	return fmt.Sprintf("pg_upgrade took %.1f s on a copy", took.Seconds()), nil
+}
+
+func (p *Postgres) rehearsal() (copied, upgraded string) {
+	return p.opt.DataDir + ".rehearsal", p.opt.DataDir + ".rehearsed"
+}
+
+func (p *Postgres) dropRehearsal() error {
+	copied, upgraded := p.rehearsal()
+	return errors.Join(os.RemoveAll(copied), os.RemoveAll(upgraded), os.RemoveAll(p.stateFile("upgrade")))
+}
+
+// copyCatalogs copies the running server's data without the content of large tables.
+func (p *Postgres) copyCatalogs(ctx context.Context, dir string) error {
+	whole := map[string]bool{}
+	out, err := p.ask(ctx, forActing, "SELECT datname, oid FROM pg_database WHERE datallowconn AND datconnlimit <> -2")
+	if err != nil {
+		return err
+	}
+	for _, db := range out[0] {
+		s, err := p.connectTo(ctx, db[0], "rehearsal")
+		if err != nil {
+			return err
+		}
+		// 2613 and 2683 are large objects and their index. Catalogs may have any number after a VACUUM FULL. Some extensions look into their tables while they are created again.
+		files, err := s.query(ctx, `SELECT pg_relation_filenode(c.oid) FROM pg_class c WHERE pg_relation_filenode(c.oid) IS NOT NULL AND c.oid NOT IN (2613, 2683) AND (c.oid < 16384
+			OR EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e'))`)
+		s.close()
+		if err != nil {
+			return err
+		}
+		for _, f := range files[0] {
+			whole[filepath.Join("base", db[1], f[0])] = true
+		}
+	}
+	if err := errors.Join(os.RemoveAll(dir), os.MkdirAll(dir, 0o700)); err != nil {
+		return err
+	}
+	_, _, _, err = basebackup.Run(ctx, p.Local(), true, &sieve{dir: dir, whole: whole})
+	return err
+}
+
+const largeTable = 1 << 20
+
+// sieve unpacks a base backup, and leaves large tables empty.
+type sieve struct {
+	dir   string
+	whole map[string]bool // files of relations that are copied with their content
+}
+
+func (s *sieve) Progress(int64)                    {}
+func (s *sieve) Manifest() (io.WriteCloser, error) { return nothing{}, nil }
+
+func (s *sieve) Archive(a basebackup.Archive) (io.WriteCloser, error) {
+	if a.Path != "" {
+		return nil, errors.New("there are tablespaces")
+	}
+	r, w := io.Pipe()
+	ended := make(chan error, 1)
+	go func() {
+		err := s.unpack(tar.NewReader(r))
+		if err == nil {
+			_, err = io.Copy(io.Discard, r) // what follows the last entry
+		}
+		_ = r.CloseWithError(err)
+		ended <- err
+	}()
+	return unpacking{w, ended}, nil
+}
+
+func (s *sieve) unpack(t *tar.Reader) error {
+	for {
+		h, err := t.Next()
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		path := filepath.Join(s.dir, h.Name)
+		switch {
+		case !filepath.IsLocal(h.Name):
+			return fmt.Errorf("%s leads out of the directory", h.Name)
+		case h.Typeflag == tar.TypeDir:
+			err = os.MkdirAll(path, 0o700)
+		case h.Typeflag == tar.TypeReg && h.Name != "standby.signal":
+			err = s.write(t, h, path)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+func (s *sieve) write(t io.Reader, h *tar.Header, path string) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return err
+	}
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	if h.Size <= largeTable || !strings.HasPrefix(h.Name, "base/") || s.whole[relation(h.Name)] {
+		_, err = io.Copy(f, t)
+	} else {
+		err = f.Truncate(h.Size) // a hole takes no room. In a shorter file, replay would write all blocks before the one that it needs
+	}
+	return errors.Join(err, f.Close())
+}
+
+type nothing struct{}
+
+func (nothing) Write(b []byte) (int, error) { return len(b), nil }
+func (nothing) Close() error                { return nil }
+
+// unpacking is a writer whose Close waits until the archive is extracted.
+type unpacking struct {
+	*io.PipeWriter
+	ended chan error
+}
+
+func (u unpacking) Close() error { return errors.Join(u.PipeWriter.Close(), <-u.ended) }
+
+// relation is the path of the first file of a relation: base/5/16385 for base/5/16385.2 and base/5/16385_vm.
+func relation(path string) string {
+	dir, name := filepath.Split(path)
+	end := strings.IndexFunc(name, func(r rune) bool { return r < '0' || r > '9' })
+	if _, err := strconv.Atoi(name); err != nil && end > 0 {
+		name = name[:end]
+	}
+	return filepath.Join(dir, name)
+}
