@@ -29,13 +29,13 @@ import (
 func (p *Postgres) Init(ctx context.Context) error {
 	p.lifecycleMu.Lock()
 	defer p.lifecycleMu.Unlock()
-	if err := p.init(ctx); err != nil {
+	if err := p.initDataDir(ctx); err != nil {
 		return fmt.Errorf("initialise data directory: %w", err)
 	}
 	return nil
 }
 
-func (p *Postgres) init(ctx context.Context) error {
+func (p *Postgres) initDataDir(ctx context.Context) error {
 	if err := p.dir.BeginInit(); err != nil {
 		return err
 	}
@@ -48,7 +48,7 @@ func (p *Postgres) init(ctx context.Context) error {
 		err = fmt.Errorf("the init script left the server %s", c.State)
 	}
 	if err != nil {
-		return errors.Join(err, p.endFailed(ctx))
+		return errors.Join(err, p.cleanUpFailedInit(ctx))
 	}
 	return p.dir.EndInit(c.SystemID)
 }
@@ -56,9 +56,9 @@ func (p *Postgres) init(ctx context.Context) error {
 // killedLimit is how long killed processes may take to end.
 const killedLimit = 10 * time.Second
 
-// endFailed kills what the scripts of a failed initialisation left running, such as their temporary server. It ignores
+// cleanUpFailedInit kills what the scripts of a failed initialisation left running, such as their temporary server. It ignores
 // the cancellation of ctx, which may be what made them fail.
-func (p *Postgres) endFailed(ctx context.Context) error {
+func (p *Postgres) cleanUpFailedInit(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), killedLimit)
 	defer cancel()
 	if err := errors.Join(p.opt.Children.KillAll(), p.opt.Children.Gone(ctx)); err != nil {
@@ -79,7 +79,7 @@ func (p *Postgres) runInit(ctx context.Context) error {
 	}
 	env = append(env, "PGDATA="+p.opt.DataDir, "POSTGRES_INITDB_ARGS="+p.initArgs())
 	var out initOutput
-	run := toolSpec{env: env, passOn: true, stdout: out.stdout, stderr: out.stderr}
+	run := toolSpec{env: env, tee: true, stdout: out.stdout, stderr: out.stderr}
 	server := slices.Concat(p.opt.ServerArgs, conf.InitArgs(p.userSettings()))
 	if p.userSettings()["data_directory"] != "" {
 		server = append(server, "-c", "data_directory="+p.opt.DataDir)
@@ -88,24 +88,24 @@ func (p *Postgres) runInit(ctx context.Context) error {
 	if path, err := proc.Lookup(p.opt.EnsureInit, env); err == nil {
 		run.name, run.args = path, args
 	} else if path, ours := initdb.Entrypoint(p.opt.Entrypoint, env); !ours {
-		run.name, run.path, run.args = "bash", true, append([]string{"-c", sourcedInit, "init", path}, args...)
+		run.name, run.searchPath, run.args = "bash", true, append([]string{"-c", sourcedInit, "init", path}, args...)
 	} else {
 		if path != "" {
 			p.opt.Log.Info("the image's entrypoint is not made from the official one, and is not used", "path", path)
 		}
-		return p.ownInit(ctx, env, server, &out)
+		return p.runBuiltinInit(ctx, env, server, &out)
 	}
-	_, err := p.tool(ctx, run)
+	_, err := p.runTool(ctx, run)
 	if e, ok := errors.AsType[*toolError](err); ok {
 		return fmt.Errorf("%s (%s ended with %v)", out.reason(), e.name, e.exit)
 	}
 	return err
 }
 
-func (p *Postgres) ownInit(ctx context.Context, env, args []string, out *initOutput) error {
+func (p *Postgres) runBuiltinInit(ctx context.Context, env, args []string, out *initOutput) error {
 	err := initdb.Run(ctx, initdb.Options{
 		DataDir: p.opt.DataDir, BinDir: p.opt.BinDir, Env: env, Args: args, User: p.opt.OSUser, Start: p.opt.Children.Start,
-		Stdout: &capture{also: p.opt.Stdout, line: out.stdout}, Stderr: &capture{also: p.opt.Stderr, line: out.stderr},
+		Stdout: &outputBuffer{tee: p.opt.Stdout, line: out.stdout}, Stderr: &outputBuffer{tee: p.opt.Stderr, line: out.stderr},
 	})
 	if e, ok := errors.AsType[*initdb.Failed](err); ok {
 		return fmt.Errorf("%s (%v)", cmp.Or(out.reason(), e.What), e.Exit)
@@ -143,7 +143,7 @@ func (p *Postgres) initArgs() string {
 		}
 	}
 	ours := ""
-	if p.image >= 16 && !strings.Contains(args, "--wal-") { // initdb of 15 knows no -c
+	if p.imageMajor >= 16 && !strings.Contains(args, "--wal-") { // initdb of 15 knows no -c
 		ours = smallSegments
 	}
 	if !strings.Contains(args, "data-checksums") && !slices.Contains(strings.Fields(args), "-k") {
@@ -238,31 +238,31 @@ func (p *Postgres) prepare(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("clear it of what another cluster has left: %w", err)
 	}
-	out, err := p.single(ctx, p.localRole())
+	out, err := p.runSingleUser(ctx, p.localRoleSQL())
 	if err != nil {
 		return err
 	}
 	if !strings.Contains(out, preparedToken+"_1") {
 		return fmt.Errorf("role %s was not made: %s", conf.LocalRole, lastLines(out))
 	}
-	if err := os.Remove(p.dataFile(startNote)); err != nil && !errors.Is(err, fs.ErrNotExist) { // from here on the data are the cluster's
+	if err := os.Remove(p.dataFile(postmasterOpts)); err != nil && !errors.Is(err, fs.ErrNotExist) { // from here on the data are the cluster's
 		return err
 	}
 	return nil
 }
 
-// localRole creates our local role. It always has a password: peer authentication needs an OS user name, and on another
+// localRoleSQL creates our local role. It always has a password: peer authentication needs an OS user name, and on another
 // node or after a restart there may be none (docker run --user 1234).
 //
 // Adopted data may have a role with one of our names that no superuser created. Its members and functions would get our
 // privileges, so it is renamed.
-func (p *Postgres) localRole() string {
+func (p *Postgres) localRoleSQL() string {
 	role := conf.LocalRole
 	return "DO $$ DECLARE r name; BEGIN FOR r IN SELECT rolname FROM pg_roles WHERE NOT rolsuper AND (rolname = '" + role + "' OR rolname = " +
 		conf.SQLText(p.opt.ReplUser) + " AND NOT rolreplication) LOOP " +
 		"EXECUTE format('ALTER ROLE %I RENAME TO %I', r, left(r, 50) || '_old_' || left(gen_random_uuid()::text, 8)); END LOOP; END $$\n" +
 		"DO $$ BEGIN IF NOT EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname = '" + role + "') THEN CREATE ROLE " + role + "; END IF; END $$\n" +
-		"ALTER ROLE " + role + localAttributes + conf.SQLText(verifier(p.creds().Local)) + "\n" +
+		"ALTER ROLE " + role + localAttributes + conf.SQLText(scramVerifier(p.creds().Local)) + "\n" +
 		"ALTER ROLE " + role + " RESET ALL\n" +
 		"SELECT '" + preparedToken + "_' || count(*) FROM pg_catalog.pg_roles WHERE rolname = '" + role + "' AND rolsuper AND rolcanlogin\n"
 }

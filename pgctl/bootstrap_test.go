@@ -78,7 +78,7 @@ func TestInitArgs(t *testing.T) {
 		{18, "--wal-segsize=16 -k", "--wal-segsize=16 -k"},
 		{18, "--locale=C --no-data-checksums -c max_wal_size=8GB", segments + " --locale=C --no-data-checksums -c max_wal_size=8GB"},
 	} {
-		p := &Postgres{image: c.version, opt: Options{Env: []string{"POSTGRES_INITDB_ARGS=" + c.user}}}
+		p := &Postgres{imageMajor: c.version, opt: Options{Env: []string{"POSTGRES_INITDB_ARGS=" + c.user}}}
 		if got := p.initArgs(); got != c.want {
 			t.Errorf("%d, %q: %q, want %q", c.version, c.user, got, c.want)
 		}
@@ -122,8 +122,8 @@ func TestInitOutput(t *testing.T) {
 func TestLocalRoleHasAPassword(t *testing.T) {
 	p := &Postgres{opt: Options{OSUser: "postgres"}}
 	p.SetCredentials(Credentials{Local: "local"})
-	_, rest, _ := strings.Cut(p.localRole(), " PASSWORD '")
-	if stored, _, _ := strings.Cut(rest, "'"); !verifies(stored, "local") {
-		t.Errorf("our role cannot log in by password:\n%s", p.localRole())
+	_, rest, _ := strings.Cut(p.localRoleSQL(), " PASSWORD '")
+	if stored, _, _ := strings.Cut(rest, "'"); !verifierMatches(stored, "local") {
+		t.Errorf("our role cannot log in by password:\n%s", p.localRoleSQL())
 	}
 }

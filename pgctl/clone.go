@@ -35,21 +35,21 @@ var ErrOldDataKept = errors.New("this node's old data are in the way")
 // the node itself.
 const (
 	cloneReserve = 256 << 20
-	cloneLeast   = 64 << 20
+	cloneMinFree = 64 << 20
 )
 
-// lack is the disk space that the last clone needed and did not have. Each attempt forces a checkpoint on the source,
+// spaceShortfall is the disk space that the last clone needed and did not have. Each attempt forces a checkpoint on the source,
 // so the next one waits until that much is free, or until the source may have shrunk.
-type lack struct {
+type spaceShortfall struct {
 	bytes int64
 	at    time.Time
 	dirs  []string // where it was to go
 }
 
-const lackKept = 10 * time.Minute
+const shortfallTTL = 10 * time.Minute
 
-// needed is the free space that the next attempt needs, after a clone of data bytes did not fit into free.
-func needed(data, free int64) int64 {
+// spaceNeeded is the free space that the next attempt needs, after a clone of data bytes did not fit into free.
+func spaceNeeded(data, free int64) int64 {
 	if data+cloneReserve > free {
 		return data + cloneReserve
 	}
@@ -69,18 +69,18 @@ func (p *Postgres) Clone(ctx context.Context, src Source, id cluster.SystemID, p
 		return err
 	}
 	if src.GivenUp { // the source may have grown since it was measured
-		p.lacked = lack{}
+		p.shortfall = spaceShortfall{}
 	}
 	began := time.Now()
 	err := p.clone(ctx, src, id, progress)
-	if p.lacked.at.After(began) { // now it is known how much it needs. What is discarded has been set aside
-		src.Fork.LSN, src.GivenUp = 0, src.GivenUp && time.Since(began) < lackKept
+	if p.shortfall.at.After(began) { // now it is known how much it needs. What is discarded has been set aside
+		src.Fork.LSN, src.GivenUp = 0, src.GivenUp && time.Since(began) < shortfallTTL
 		err = p.clone(ctx, src, id, progress)
 	}
 	if err != nil {
 		return fmt.Errorf("clone from %s: %w", src.Host, err)
 	}
-	p.lacked = lack{}
+	p.shortfall = spaceShortfall{}
 	return nil
 }
 
@@ -94,13 +94,13 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 	}
 	if src.Fork.LSN != 0 && plan.Kind == "" {
 		limited, cancel := context.WithTimeout(ctx, recoverLimit)
-		if p.recoverySpoils(0) { // and the clone may fail
+		if p.recoveryTaintsWAL(0) { // and the clone may fail
 			discarded.ForgetDatabases(p.opt.StateDir)
-			p.setAside(ctx, src.Fork)
-		} else if err := p.recoverOld(limited); err != nil {
+			p.saveDiverged(ctx, src.Fork)
+		} else if err := p.recoverCrash(limited); err != nil {
 			p.opt.Log.Warn("what is discarded here cannot be kept", "err", err)
 		} else {
-			p.setAside(ctx, src.Fork)
+			p.saveDiverged(ctx, src.Fork)
 		}
 		cancel()
 	}
@@ -120,25 +120,25 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 	if err != nil {
 		return err
 	}
-	if err := p.matchSource(ctx, env); err != nil {
+	if err := p.ensureSourcePrograms(ctx, env); err != nil {
 		return err
 	}
-	if err := p.endLack(&plan, src.GivenUp, freeIn); err != nil {
+	if err := p.resolveShortfall(&plan, src.GivenUp, freeSpace); err != nil {
 		return err
 	}
 	if err := p.dir.SetPlan(plan); err != nil {
 		return err
 	}
-	mapping, err := p.placeTablespaces(ctx, env, &plan)
+	mapping, err := p.mapTablespaces(ctx, env, &plan)
 	if err == nil {
-		err = p.backup(ctx, env, id, plan, mapping, progress)
+		err = p.runBaseBackup(ctx, env, id, plan, mapping, progress)
 	}
 	if err != nil {
 		return errors.Join(err, p.dir.DropClone(plan))
 	}
 	p.pending.set(nil) // they belonged to the WAL of the old directory
 	if src.Keep {
-		was, err := p.replaced(true)
+		was, err := p.describeIfKept(true)
 		if err != nil {
 			return errors.Join(err, p.dir.DropClone(plan))
 		}
@@ -159,26 +159,26 @@ func (p *Postgres) ConfirmStreaming() error {
 	return p.dir.ConfirmStreaming()
 }
 
-// endLack returns an error if the space that the last clone lacked is still missing. If an operator has given up the
+// resolveShortfall returns an error if the space that the last clone lacked is still missing. If an operator has given up the
 // old data and the clone fits without them, it deletes them instead (PROTOCOL 8.5.a).
-func (p *Postgres) endLack(plan *datadir.Plan, givenUp bool, freeIn func([]string) (int64, error)) error {
-	if time.Since(p.lacked.at) >= lackKept {
+func (p *Postgres) resolveShortfall(plan *datadir.Plan, givenUp bool, freeIn func([]string) (int64, error)) error {
+	if time.Since(p.shortfall.at) >= shortfallTTL {
 		return nil
 	}
-	free, err := freeIn(p.lacked.dirs)
-	if err != nil || free >= p.lacked.bytes {
+	free, err := freeIn(p.shortfall.dirs)
+	if err != nil || free >= p.shortfall.bytes {
 		return err
 	}
 	lacks := fmt.Errorf("%w: it needs %d MB, some of that for the WAL that is written meanwhile; %d MB are free in %s",
-		ErrNoSpace, p.lacked.bytes>>20, free>>20, strings.Join(p.lacked.dirs, ", "))
+		ErrNoSpace, p.shortfall.bytes>>20, free>>20, strings.Join(p.shortfall.dirs, ", "))
 	old, err := p.dir.Size()
 	links, noLinks := tablespace.Links(p.opt.DataDir)
 	switch err := errors.Join(err, noLinks); {
 	case err != nil:
 		return errors.Join(lacks, err)
-	case len(links) > 0 || len(p.lacked.dirs) > 1: // nobody knows which volume lacks the room
+	case len(links) > 0 || len(p.shortfall.dirs) > 1: // nobody knows which volume lacks the room
 		return fmt.Errorf("%w: enlarge the volumes, or make room on them", lacks)
-	case free+old < p.lacked.bytes:
+	case free+old < p.shortfall.bytes:
 		return fmt.Errorf("%w, and this node's old data take only %d MB: enlarge the volume, or make room on it", lacks, old>>20)
 	case !givenUp:
 		return fmt.Errorf("%w; %w", lacks, ErrOldDataKept)
@@ -188,10 +188,10 @@ func (p *Postgres) endLack(plan *datadir.Plan, givenUp bool, freeIn func([]strin
 	return p.dir.Discard(*plan)
 }
 
-// matchSource ensures that this node can run a clone of the source: if that has an older major version than this image,
+// ensureSourcePrograms ensures that this node can run a clone of the source: if that has an older major version than this image,
 // it fetches the kit from there too (PROTOCOL 20.2).
-func (p *Postgres) matchSource(ctx context.Context, env []string) error {
-	out, err := p.askEither(ctx, env, "SHOW server_version_num")
+func (p *Postgres) ensureSourcePrograms(ctx context.Context, env []string) error {
+	out, err := p.querySourceAnyDB(ctx, env, "SHOW server_version_num")
 	if err != nil {
 		return fmt.Errorf("ask for the version: %w", err)
 	}
@@ -200,12 +200,12 @@ func (p *Postgres) matchSource(ctx context.Context, env []string) error {
 		return fmt.Errorf("ask for the version: %w", err)
 	}
 	major := number / 10000
-	if _, err = p.programsFor(major); err == nil || major > p.image {
+	if _, err = p.programsFor(major); err == nil || major > p.imageMajor {
 		return err
 	}
 	path := p.stateFile("kit.copy")
 	defer func() { _ = os.Remove(path) }()
-	if _, err := p.askEither(ctx, env, `\copy (`+kit.Query(major)+`) to `+conf.SQLText(path)+` (format binary)`); err != nil {
+	if _, err := p.querySourceAnyDB(ctx, env, `\copy (`+kit.Query(major)+`) to `+conf.SQLText(path)+` (format binary)`); err != nil {
 		return fmt.Errorf("ask for postgres %d: %w", major, err)
 	}
 	f, err := os.Open(path)
@@ -220,17 +220,17 @@ func (p *Postgres) matchSource(ctx context.Context, env []string) error {
 	return err
 }
 
-// placeTablespaces creates a new directory for each tablespace of the source, and returns the --tablespace-mapping
+// mapTablespaces creates a new directory for each tablespace of the source, and returns the --tablespace-mapping
 // arguments. The source's path cannot be used: here it may hold other files, or be the very directory that the source
 // uses (PROTOCOL 8.7).
-func (p *Postgres) placeTablespaces(ctx context.Context, env []string, plan *datadir.Plan) (args []string, err error) {
+func (p *Postgres) mapTablespaces(ctx context.Context, env []string, plan *datadir.Plan) (args []string, err error) {
 	links, err := p.sourceTablespaces(ctx, env)
 	if err != nil {
 		return nil, err
 	}
 	escape := strings.NewReplacer("=", `\=`)
 	for _, l := range links {
-		dir, err := p.spaces.Place(l.OID, l.Path)
+		dir, err := p.tablespaces.Place(l.OID, l.Path)
 		if err != nil {
 			return nil, err
 		}
@@ -240,7 +240,7 @@ func (p *Postgres) placeTablespaces(ctx context.Context, env []string, plan *dat
 	return args, p.dir.SetPlan(*plan)
 }
 
-func (p *Postgres) backup(ctx context.Context, env []string, id cluster.SystemID, plan datadir.Plan, mapping []string, progress func(done, total int64)) error {
+func (p *Postgres) runBaseBackup(ctx context.Context, env []string, id cluster.SystemID, plan datadir.Plan, mapping []string, progress func(done, total int64)) error {
 	dir := plan.Clone
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -248,35 +248,35 @@ func (p *Postgres) backup(ctx context.Context, env []string, id cluster.SystemID
 	for _, d := range plan.Tablespaces {
 		dirs = append(dirs, filepath.Dir(d))
 	}
-	atFirst, err := freeIn(dirs)
+	atFirst, err := freeSpace(dirs)
 	if err != nil {
 		return err
 	}
 	var whole atomic.Int64
-	_, err = p.tool(ctx, toolSpec{
+	_, err = p.runTool(ctx, toolSpec{
 		name: "pg_basebackup", env: env, args: append(mapping,
 			"--pgdata="+dir, "--dbname=service="+sourceService, "--wal-method=stream", "--checkpoint=fast",
 			"--progress", "--no-password", "--label=pgquorum", "--no-manifest",
 		),
 		stderr: onProgress(func(done, total int64) {
 			whole.Store(total)
-			if free, err := freeIn(dirs); err != nil || free < total-done+reserve {
+			if free, err := freeSpace(dirs); err != nil || free < total-done+reserve {
 				cancel(cmp.Or(err, ErrNoSpace))
 			}
-			reserve = cloneLeast
+			reserve = cloneMinFree
 			if progress != nil {
 				progress(done, total)
 			}
 		}),
 	})
 	if strings.Contains(fmt.Sprint(err), "No space left on device") && ctx.Err() == nil { // before a line of progress; or it is the source's disk
-		if whole.Store(p.measure(ctx, env)); whole.Load() > 0 && whole.Load()+cloneReserve > atFirst {
+		if whole.Store(p.measureSource(ctx, env)); whole.Load() > 0 && whole.Load()+cloneReserve > atFirst {
 			cancel(ErrNoSpace)
 		}
 	}
 	if cause := context.Cause(ctx); cause != nil {
 		if errors.Is(cause, ErrNoSpace) {
-			p.lacked = lack{needed(whole.Load(), atFirst), time.Now(), dirs}
+			p.shortfall = spaceShortfall{spaceNeeded(whole.Load(), atFirst), time.Now(), dirs}
 		}
 		return cause
 	}
@@ -286,16 +286,16 @@ func (p *Postgres) backup(ctx context.Context, env []string, id cluster.SystemID
 	if err != nil {
 		return err
 	}
-	return p.finishCopy(dir, id)
+	return p.finishClone(dir, id)
 }
 
-// measure returns the size of a base backup of the source, or 0 if it is unknown. It writes nothing here, so it works
+// measureSource returns the size of a base backup of the source, or 0 if it is unknown. It writes nothing here, so it works
 // on a full disk.
-func (p *Postgres) measure(ctx context.Context, env []string) int64 {
+func (p *Postgres) measureSource(ctx context.Context, env []string) int64 {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var size atomic.Int64
-	_, _ = p.tool(ctx, toolSpec{
+	_, _ = p.runTool(ctx, toolSpec{
 		name: "pg_basebackup", env: env, args: []string{
 			"--target=blackhole", "--dbname=service=" + sourceService, "--wal-method=none", "--checkpoint=fast", "--progress", "--no-password", "--no-manifest",
 		},
@@ -320,8 +320,8 @@ func onProgress(f func(done, total int64)) func(line string) {
 	}
 }
 
-// finishCopy turns a complete base backup into a standby.
-func (p *Postgres) finishCopy(dir string, id cluster.SystemID) error {
+// finishClone turns a complete base backup into a standby.
+func (p *Postgres) finishClone(dir string, id cluster.SystemID) error {
 	c, err := wal.ReadControl(dir)
 	if err != nil {
 		return err

@@ -21,50 +21,50 @@ import (
 // TestCloneOutOfRoom: WAL arrives beside a clone, so what fitted at first may not fit later. Then the clone ends (PROTOCOL 8.5). A test cannot
 // fill this disk, so here it is the rest of the copy that grows.
 func TestCloneOutOfRoom(t *testing.T) {
-	p, plan := withBackup(t, `printf '0/9 kB\n1/9 kB\n2/9000000000000 kB\n' >&2; exec sleep 600`)
+	p, plan := withFakeBaseBackup(t, `printf '0/9 kB\n1/9 kB\n2/9000000000000 kB\n' >&2; exec sleep 600`)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	err := p.backup(ctx, []string{"PATH=" + os.Getenv("PATH")}, 0, plan, nil, nil)
+	err := p.runBaseBackup(ctx, []string{"PATH=" + os.Getenv("PATH")}, 0, plan, nil, nil)
 	if !errors.Is(err, ErrNoSpace) || ctx.Err() != nil {
 		t.Errorf("the clone goes on: %v", err)
 	}
-	if err = p.endLack(&plan, true, freeIn); !errors.Is(err, ErrNoSpace) {
+	if err = p.resolveShortfall(&plan, true, freeSpace); !errors.Is(err, ErrNoSpace) {
 		t.Errorf("the source is asked again, although there is no more room than before: %v", err)
 	}
-	p.lacked.at = p.lacked.at.Add(-lackKept)
-	if err = p.endLack(&plan, true, freeIn); err != nil {
+	p.shortfall.at = p.shortfall.at.Add(-shortfallTTL)
+	if err = p.resolveShortfall(&plan, true, freeSpace); err != nil {
 		t.Errorf("the source is never asked again: %v", err)
 	}
 }
 
 // TestCloneFillsTheDisk: that can happen before pg_basebackup has told how much there is to copy. Then it is asked for that.
 func TestCloneFillsTheDisk(t *testing.T) {
-	p, plan := withBackup(t, `case "$*" in *blackhole*) echo '1/9000000000000 kB' >&2 ;; *) echo 'No space left on device' >&2 ;; esac; exit 1`)
-	if err := p.backup(t.Context(), nil, 0, plan, nil, nil); !errors.Is(err, ErrNoSpace) {
+	p, plan := withFakeBaseBackup(t, `case "$*" in *blackhole*) echo '1/9000000000000 kB' >&2 ;; *) echo 'No space left on device' >&2 ;; esac; exit 1`)
+	if err := p.runBaseBackup(t.Context(), nil, 0, plan, nil, nil); !errors.Is(err, ErrNoSpace) {
 		t.Errorf("the clone: %v", err)
 	}
-	if p.lacked.bytes != 9000000000000<<10+cloneReserve {
-		t.Errorf("it is said to need %d bytes", p.lacked.bytes)
+	if p.shortfall.bytes != 9000000000000<<10+cloneReserve {
+		t.Errorf("it is said to need %d bytes", p.shortfall.bytes)
 	}
 }
 
 // TestSourceIsFull: pg_basebackup says the same of the source's disk. That is no reason to delete anything here.
 func TestSourceIsFull(t *testing.T) {
-	p, plan := withBackup(t, `case "$*" in *blackhole*) echo '1/9 kB' >&2 ;; esac; echo 'No space left on device' >&2; exit 1`)
-	if err := p.backup(t.Context(), nil, 0, plan, nil, nil); err == nil || errors.Is(err, ErrNoSpace) || p.lacked.bytes != 0 {
-		t.Errorf("it lacks %d bytes: %v", p.lacked.bytes, err)
+	p, plan := withFakeBaseBackup(t, `case "$*" in *blackhole*) echo '1/9 kB' >&2 ;; esac; echo 'No space left on device' >&2; exit 1`)
+	if err := p.runBaseBackup(t.Context(), nil, 0, plan, nil, nil); err == nil || errors.Is(err, ErrNoSpace) || p.shortfall.bytes != 0 {
+		t.Errorf("it lacks %d bytes: %v", p.shortfall.bytes, err)
 	}
 }
 
-func TestNeeded(t *testing.T) {
+func TestSpaceNeeded(t *testing.T) {
 	const gb = 1 << 30
-	if got := needed(45*gb, 55*gb); got <= 55*gb {
+	if got := spaceNeeded(45*gb, 55*gb); got <= 55*gb {
 		t.Errorf("WAL has filled the disk, and the next attempt is content with the same room: %d", got)
 	}
 }
 
-// withBackup is a Postgres whose pg_basebackup is a script.
-func withBackup(t *testing.T, script string) (*Postgres, datadir.Plan) {
+// withFakeBaseBackup is a Postgres whose pg_basebackup is a script.
+func withFakeBaseBackup(t *testing.T, script string) (*Postgres, datadir.Plan) {
 	t.Helper()
 	children, err := proc.New(proc.Options{})
 	if err != nil {
@@ -75,13 +75,13 @@ func withBackup(t *testing.T, script string) (*Postgres, datadir.Plan) {
 	if err := os.WriteFile(filepath.Join(dir, "pg_basebackup"), []byte("#!/bin/sh\n"+script+"\n"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	p := withDir(dir)
+	p := withDataDir(dir)
 	p.opt.BinDir, p.opt.Children = dir, children
 	return p, datadir.Plan{Clone: filepath.Join(dir, "clone")}
 }
 
-// TestOldDataMakeRoom: they go only if an operator says so, and if that helps (PROTOCOL 8.5.a). The holes of a file do not help.
-func TestOldDataMakeRoom(t *testing.T) {
+// TestOldDataDeletedForSpace: they go only if an operator says so, and if that helps (PROTOCOL 8.5.a). The holes of a file do not help.
+func TestOldDataDeletedForSpace(t *testing.T) {
 	const free, old = 1000, 1 << 20
 	for what, c := range map[string]struct {
 		lacked  int64
@@ -94,16 +94,16 @@ func TestOldDataMakeRoom(t *testing.T) {
 		"it would not help":  {lacked: 100 * old, givenUp: true, says: "enlarge the volume, or make room"},
 		"they go":            {lacked: old / 2, givenUp: true, gone: true},
 	} {
-		p := withDir(t.TempDir())
+		p := withDataDir(t.TempDir())
 		table := filepath.Join(p.opt.DataDir, "base", "table")
 		rows := make([]byte, old)
 		_, _ = rand.Read(rows)
 		if err := errors.Join(os.MkdirAll(filepath.Dir(table), 0o700), durable.WriteFile(table, rows), os.Truncate(table, 1000*old)); err != nil {
 			t.Fatal(err)
 		}
-		p.lacked = lack{c.lacked, time.Now(), []string{p.opt.DataDir}}
+		p.shortfall = spaceShortfall{c.lacked, time.Now(), []string{p.opt.DataDir}}
 		plan := datadir.Plan{Kind: datadir.PlanClone, Step: datadir.StepBackup, Clone: p.dir.FreeName("clone")}
-		err := p.endLack(&plan, c.givenUp, func([]string) (int64, error) { return free, nil })
+		err := p.resolveShortfall(&plan, c.givenUp, func([]string) (int64, error) { return free, nil })
 		if (err == nil) != (c.says == "") || err != nil && !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v", what, err)
 		}
@@ -114,8 +114,8 @@ func TestOldDataMakeRoom(t *testing.T) {
 	}
 }
 
-// withDir is a Postgres that has only its data directory, in dir.
-func withDir(dir string) *Postgres {
+// withDataDir is a Postgres that has only its data directory, in dir.
+func withDataDir(dir string) *Postgres {
 	p := &Postgres{opt: Options{DataDir: filepath.Join(dir, "data"), Log: slog.New(slog.DiscardHandler)}}
 	p.dir = datadir.New(datadir.Options{Path: p.opt.DataDir, State: dir})
 	return p

@@ -19,13 +19,13 @@ import (
 // returns "".
 func (p *Postgres) Collations(ctx context.Context, dir string) (string, error) {
 	return collate.Differ(dir, p.stateFile("compare"), func(args []string, input string) (string, error) {
-		return p.tool(ctx, toolSpec{name: "postgres", args: args, env: p.named(), input: input})
+		return p.runTool(ctx, toolSpec{name: "postgres", args: args, env: p.envWithUserName(), input: input})
 	})
 }
 
 // MissingLibraries names the shared_preload_libraries of a data directory that this image lacks, or returns "".
 func (p *Postgres) MissingLibraries(dir string) string {
-	_, programs, err := p.program("postgres")
+	_, programs, err := p.findProgram("postgres")
 	if err != nil {
 		return ""
 	}
@@ -44,15 +44,15 @@ const compareLimit = 10 * time.Minute
 func (p *Postgres) Compare(ctx context.Context, job indexcheck.Job, tell func(string)) (versions.Findings, indexcheck.Result, error) {
 	first, cancel := context.WithTimeout(ctx, compareLimit)
 	defer cancel()
-	found, err := versions.Compare(first, p.askIn)
+	found, err := versions.Compare(first, p.queryDatabase)
 	if err != nil {
 		return found, indexcheck.Result{}, err
 	}
-	if p.managed.snapshot().applied.commit() != "on" { // in async mode no commit waits
+	if p.managed.snapshot().applied.syncCommit() != "on" { // in async mode no commit waits
 		found.Lowered = nil
 	}
 	texts, err := indexcheck.Check(ctx, indexcheck.Params{
-		Ask: p.askIn, File: filepath.Join(p.opt.StateDir, "sorted.json"), Role: conf.SQLName(p.opt.ReplUser), Tell: tell, Job: job,
+		Ask: p.queryDatabase, File: filepath.Join(p.opt.StateDir, "sorted.json"), Role: conf.SQLName(p.opt.ReplUser), Tell: tell, Job: job,
 	}, &found)
 	return found, texts, err
 }

@@ -12,10 +12,10 @@ import (
 
 // TestContractTemporaryObjects: what a session has for itself says nothing about the data.
 func TestContractTemporaryObjects(t *testing.T) {
-	w := newWorld(t)
-	a := w.founder("a", 0xa)
+	w := newTestCluster(t)
+	a := w.initPrimary("a", 0xa)
 	w.sql(a, "CREATE ROLE app LOGIN")
-	w.exec(w.as(a, "app", "postgres", "options='-c synchronous_commit=local'"), `CREATE COLLATION pg_temp.mine (provider = icu, locale = 'en', version = '1.0');
+	w.exec(w.connectAs(a, "app", "postgres", "options='-c synchronous_commit=local'"), `CREATE COLLATION pg_temp.mine (provider = icu, locale = 'en', version = '1.0');
 		CREATE TEMP TABLE t (x text COLLATE pg_temp.mine PRIMARY KEY);
 		CREATE FUNCTION pg_temp.f() RETURNS void LANGUAGE plpgsql AS 'BEGIN SET synchronous_commit = off; END'`)
 	w.must(a.Apply(w.ctx, Settings{SyncCommit: "on"}))

@@ -31,8 +31,8 @@ import (
 
 // TestLifeOfTwoNodes is the whole path: init, clone, stream, settle, fail over, rewind, stream again.
 func TestLifeOfTwoNodes(t *testing.T) {
-	w := newWorld(t)
-	a, b := w.founder("a", 0xa), w.node("b", 0xb)
+	w := newTestCluster(t)
+	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
 	t.Log(w.sql(a, "SELECT version()")[0][0])
 	_, err := a.EndSender(w.ctx, SlotName(b.inc)) // as before each attach: the slot is there from then on
 	w.must(err)
@@ -63,8 +63,8 @@ func TestLifeOfTwoNodes(t *testing.T) {
 	t.Logf("settled at %s", barrier)
 	w.must(a.CheckSettings(w.ctx))
 	w.sql(a, "SET synchronous_commit = on; CREATE TABLE t AS SELECT g FROM generate_series(1, 1000) g")
-	w.until("b replays", func() bool {
-		rows, err := b.run(w.ctx, "test", "SELECT count(*) FROM public.t")
+	w.waitFor("b replays", func() bool {
+		rows, err := b.execFresh(w.ctx, "test", "SELECT count(*) FROM public.t")
 		return err == nil && rows[0][0] == "1000"
 	})
 	checkBarrierWaits(w, a, b)
@@ -72,7 +72,7 @@ func TestLifeOfTwoNodes(t *testing.T) {
 	failOver(w, a, b, id)
 }
 
-func checkTLS(w *world, a *node) {
+func checkTLS(w *testCluster, a *node) {
 	rows := w.sql(a, "SELECT ssl FROM pg_stat_ssl s JOIN pg_stat_replication r USING (pid)")
 	if len(rows) != 1 || rows[0][0] != "t" {
 		w.t.Errorf("replication is not over TLS: %v", rows)
@@ -80,23 +80,25 @@ func checkTLS(w *world, a *node) {
 }
 
 // checkSlots: a standby keeps WAL for the other members from where they are, never beyond its own replay (12.4).
-func checkSlots(w *world, a, b *node) {
+func checkSlots(w *testCluster, a, b *node) {
 	slots := []string{SlotName(a.inc), SlotName(0xc)}
-	of := func(end cluster.LSN) { w.slots(b, cluster.Place{Inc: a.inc, Busy: true, End: end}, busy(0xc)) }
+	of := func(end cluster.LSN) {
+		w.ensureSlots(b, cluster.Place{Inc: a.inc, Busy: true, End: end}, activeMember(0xc))
+	}
 	at := func(name string) cluster.LSN {
-		rows, err := b.run(w.ctx, "test", "SELECT restart_lsn FROM pg_replication_slots WHERE slot_name = '"+name+"'")
+		rows, err := b.execFresh(w.ctx, "test", "SELECT restart_lsn FROM pg_replication_slots WHERE slot_name = '"+name+"'")
 		if err != nil || len(rows) != 1 {
 			w.t.Fatalf("slot %s on the standby: %v %v", name, rows, err)
 		}
-		return lsn(rows[0][0])
+		return parseLSN(rows[0][0])
 	}
 	of(0)
 	was, away := at(slots[0]), at(slots[1])
 	w.sql(a, "CREATE TABLE filler AS SELECT repeat('x', 1000) AS x FROM generate_series(1, 40000)")
-	end := lsn(w.sql(a, "SELECT pg_current_wal_flush_lsn()")[0][0])
-	w.until("b replays", func() bool {
-		rows, err := b.run(w.ctx, "test", "SELECT pg_last_wal_replay_lsn()")
-		return err == nil && lsn(rows[0][0]) >= end
+	end := parseLSN(w.sql(a, "SELECT pg_current_wal_flush_lsn()")[0][0])
+	w.waitFor("b replays", func() bool {
+		rows, err := b.execFresh(w.ctx, "test", "SELECT pg_last_wal_replay_lsn()")
+		return err == nil && parseLSN(rows[0][0]) >= end
 	})
 	of(was + cluster.SegmentBytes - 1)
 	if now := at(slots[0]); now != was {
@@ -117,17 +119,17 @@ func checkSlots(w *world, a, b *node) {
 }
 
 // checkPause: a replay that was paused with nothing left to replay asks for no WAL, and is seen to; resumed, it does (5.5.g).
-func checkPause(w *world, a, b *node) {
+func checkPause(w *testCluster, a, b *node) {
 	wants := func(s Status) bool { return s.WantsWAL() }
 	sees := func(what string, ok func(Status) bool) {
 		w.t.Helper()
-		w.until(what, func() bool {
+		w.waitFor(what, func() bool {
 			s, err := b.Observe(w.ctx)
 			return err == nil && ok(s)
 		})
 	}
 	sees("b has replayed everything", wants)
-	_, err := b.run(w.ctx, "test", "SELECT pg_wal_replay_pause()")
+	_, err := b.execFresh(w.ctx, "test", "SELECT pg_wal_replay_pause()")
 	w.must(err)
 	sees("the pause is seen", func(s Status) bool { return s.Paused && !s.WantsWAL() && s.Replay >= s.Receive })
 	_, err = b.Fence(w.ctx)
@@ -139,24 +141,24 @@ func checkPause(w *world, a, b *node) {
 }
 
 // checkCloneOfStandby: a copy of a standby follows the primary (8.5).
-func checkCloneOfStandby(w *world, a, b *node, id cluster.SystemID) {
+func checkCloneOfStandby(w *testCluster, a, b *node, id cluster.SystemID) {
 	c := w.node("c", 0xc)
-	w.slots(a, busy(b.inc), busy(c.inc))
+	w.ensureSlots(a, activeMember(b.inc), activeMember(c.inc))
 	w.must(c.Clone(w.ctx, b.source(), id, nil))
 	w.must(c.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody(), GateClosed: true}))
 	w.follow(c, a, "c.e1")
 	w.must(c.ConfirmStreaming())
-	rows, err := c.run(w.ctx, "test", "SELECT count(*) FROM public.t")
+	rows, err := c.execFresh(w.ctx, "test", "SELECT count(*) FROM public.t")
 	if err != nil || rows[0][0] != "1000" {
 		w.t.Errorf("the copy of a standby has %v rows: %v", rows, err)
 	}
 	w.must(c.Kill())
 	w.must(c.Gone(w.ctx))
-	w.slots(a, busy(b.inc))
+	w.ensureSlots(a, activeMember(b.inc))
 }
 
 // checkBarrierWaits proves that the barrier is one: without the standby it is not acknowledged.
-func checkBarrierWaits(w *world, a, b *node) {
+func checkBarrierWaits(w *testCluster, a, b *node) {
 	w.must(b.Kill())
 	w.must(b.Gone(w.ctx))
 	ctx, cancel := context.WithTimeout(w.ctx, 400*time.Millisecond)
@@ -169,7 +171,7 @@ func checkBarrierWaits(w *world, a, b *node) {
 		_, err := a.Settle(w.ctx, SettleSpec{})
 		done <- err
 	}()
-	w.until("the barrier is cancelled", func() bool {
+	w.waitFor("the barrier is cancelled", func() bool {
 		w.sql(a, "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
 		select {
 		case err := <-done:
@@ -185,7 +187,7 @@ func checkBarrierWaits(w *world, a, b *node) {
 	w.follow(b, a, "b.e1")
 }
 
-func failOver(w *world, a, b *node, id cluster.SystemID) {
+func failOver(w *testCluster, a, b *node, id cluster.SystemID) {
 	start := time.Now()
 	w.must(a.Kill())
 	w.must(a.Gone(w.ctx))
@@ -207,7 +209,7 @@ func failOver(w *world, a, b *node, id cluster.SystemID) {
 	w.must(err)
 	w.t.Logf("promoted in %v", time.Since(start))
 	w.must(b.Apply(w.ctx, Settings{SyncNames: []string{"a.e2"}, SyncK: 1}))
-	w.slots(b, busy(a.inc))
+	w.ensureSlots(b, activeMember(a.inc))
 
 	// The old primary writes on where nobody sees it: it diverges.
 	w.must(a.Start(w.ctx, StartSpec{Settings: Nobody()}))
@@ -234,26 +236,26 @@ func failOver(w *world, a, b *node, id cluster.SystemID) {
 	w.t.Logf("rewound in %v", time.Since(start))
 	c, err := wal.ReadControl(a.opt.DataDir)
 	w.must(err)
-	if next := lsn(w.sql(b, "SELECT pg_current_wal_insert_lsn()")[0][0]); next <= c.MinRecoveryPoint {
+	if next := parseLSN(w.sql(b, "SELECT pg_current_wal_insert_lsn()")[0][0]); next <= c.MinRecoveryPoint {
 		w.t.Errorf("the copy needs a record beyond %s, and an idle source has written none", c.MinRecoveryPoint)
 	}
 	started := make(chan error, 1)
 	go func() { started <- a.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody(), GateClosed: true}) }()
-	w.until("a has begun to start", func() bool { return a.Running() && exists(a.dataFile("postmaster.pid")) })
+	w.waitFor("a has begun to start", func() bool { return a.Running() && exists(a.dataFile("postmaster.pid")) })
 	w.must(a.Order("127.0.0.1", b.port, "a.e2")) // it needs the end of that WAL
 	w.must(<-started)
-	w.streams(a, b, "a.e2")
+	w.awaitStreaming(a, b, "a.e2")
 	_, err = b.Settle(w.ctx, SettleSpec{})
 	w.must(err)
-	w.until("a has what b wrote, and not what it lost", func() bool {
-		rows, err := a.run(w.ctx, "test", "SELECT to_regclass('public.won'), to_regclass('public.lost')")
+	w.waitFor("a has what b wrote, and not what it lost", func() bool {
+		rows, err := a.execFresh(w.ctx, "test", "SELECT to_regclass('public.won'), to_regclass('public.lost')")
 		return err == nil && rows[0][0] != "" && rows[0][1] == ""
 	})
-	handBack(w, a, b)
+	switchBack(w, a, b)
 }
 
-// handBack is a clean stop that the standby gets the end of (PROTOCOL 10.1.e).
-func handBack(w *world, a, b *node) {
+// switchBack is a clean stop that the standby gets the end of (PROTOCOL 10.1.e).
+func switchBack(w *testCluster, a, b *node) {
 	start := time.Now()
 	stopped, err := b.Stop(w.ctx, StopSpec{KeepSlots: []string{SlotName(a.inc)}})
 	w.must(err)
@@ -261,7 +263,7 @@ func handBack(w *world, a, b *node) {
 		w.t.Errorf("stopped: %+v", stopped)
 	}
 	w.t.Logf("stopped in %v, end %s", time.Since(start), stopped.ShutdownEnd)
-	w.until("a has the shutdown record", func() bool {
+	w.waitFor("a has the shutdown record", func() bool {
 		s, err := a.Observe(w.ctx)
 		return err == nil && s.Receive >= stopped.ShutdownEnd && s.Replay == stopped.ShutdownEnd
 	})
@@ -273,8 +275,8 @@ func handBack(w *world, a, b *node) {
 }
 
 func TestExhaustedConnections(t *testing.T) {
-	w := newWorld(t)
-	n := w.founder("n", 0xc)
+	w := newTestCluster(t)
+	n := w.initPrimary("n", 0xc)
 	w.sql(n, "CREATE ROLE u LOGIN")
 	full := false
 	for range 30 {
@@ -293,7 +295,7 @@ func TestExhaustedConnections(t *testing.T) {
 }
 
 // checkPassword: what Postgres stores for a password, in either way, is told from another one's.
-func checkPassword(w *world, n *node) {
+func checkPassword(w *testCluster, n *node) {
 	w.t.Helper()
 	env, user := n.opt.Env, n.opt.Superuser
 	defer func() { n.opt.Env, n.opt.Superuser = env, user }()
@@ -314,21 +316,21 @@ func checkPassword(w *world, n *node) {
 }
 
 func TestOverrideIsUndone(t *testing.T) {
-	w := newWorld(t)
-	n := w.founder("n", 0xd)
+	w := newTestCluster(t)
+	n := w.initPrimary("n", 0xd)
 	w.must(n.Apply(w.ctx, Settings{SyncNames: []string{"x"}, SyncK: 1}))
 	for _, q := range []string{"ALTER SYSTEM SET synchronous_standby_names = ''", "ALTER SYSTEM SET work_mem = '5MB'"} {
-		if _, err := n.run(w.ctx, "test", q); err != nil {
+		if _, err := n.execFresh(w.ctx, "test", q); err != nil {
 			t.Fatal(err)
 		}
 	}
 	w.sql(n, "SELECT pg_reload_conf()")
-	w.until("the override shows", func() bool { return n.CheckSettings(w.ctx) != nil })
+	w.waitFor("the override shows", func() bool { return n.CheckSettings(w.ctx) != nil })
 	undone, err := n.UndoOverrides(w.ctx)
 	if err != nil || len(undone) != 1 {
 		t.Fatalf("undone %v, %v", undone, err)
 	}
-	w.until("the override is undone", func() bool { return n.CheckSettings(w.ctx) == nil })
+	w.waitFor("the override is undone", func() bool { return n.CheckSettings(w.ctx) == nil })
 	if got := w.sql(n, "SHOW work_mem")[0][0]; got != "5MB" {
 		t.Errorf("work_mem is %s", got)
 	}
@@ -337,9 +339,9 @@ func TestOverrideIsUndone(t *testing.T) {
 }
 
 func TestCrashIsReported(t *testing.T) {
-	w := newWorld(t)
-	n := w.founder("n", 0xe)
-	pid := number(w.sql(n, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'walwriter'")[0][0])
+	w := newTestCluster(t)
+	n := w.initPrimary("n", 0xe)
+	pid := parseUint(w.sql(n, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'walwriter'")[0][0])
 	w.must(syscall.Kill(int(pid), syscall.SIGKILL))
 	select {
 	case e := <-n.Exits():
@@ -349,7 +351,7 @@ func TestCrashIsReported(t *testing.T) {
 	case <-w.ctx.Done():
 		t.Fatal("no exit was reported")
 	}
-	w.until("it is not running", func() bool { return !n.Running() })
+	w.waitFor("it is not running", func() bool { return !n.Running() })
 	if _, err := n.Observe(w.ctx); !errors.Is(err, ErrNotRunning) {
 		t.Errorf("observe: %v", err)
 	}
@@ -371,7 +373,7 @@ func TestImageInit(t *testing.T) {
 }
 
 func imageInit(t *testing.T, script, entrypoint string) (hba string) {
-	w := newWorld(t)
+	w := newTestCluster(t)
 	n := w.node("n", 0x10)
 	n.opt.EnsureInit, n.opt.Entrypoint = script, entrypoint
 	n.opt.ServerArgs = nil // the script looks for its server in the default place
@@ -381,7 +383,7 @@ func imageInit(t *testing.T, script, entrypoint string) (hba string) {
 	w.must(n.Start(w.ctx, StartSpec{}))
 	got := w.sql(n, "SELECT (SELECT rolsuper FROM pg_roles WHERE rolname = 'bob'), current_setting('data_checksums'), count(*), "+
 		"current_setting('wal_segment_size'), current_setting('max_wal_size') FROM pg_database WHERE datname = 'shop'")
-	if fmt.Sprint(got) != "[[t on 1 "+map[bool]string{true: "4MB", false: "16MB"}[n.image >= 16]+" 1GB]]" {
+	if fmt.Sprint(got) != "[[t on 1 "+map[bool]string{true: "4MB", false: "16MB"}[n.imageMajor >= 16]+" 1GB]]" {
 		t.Errorf("by %s: %v", script, got)
 	}
 	env, err := os.ReadFile(fmt.Sprintf("/proc/%d/environ", n.Pid()))
@@ -399,8 +401,8 @@ func imageInit(t *testing.T, script, entrypoint string) (hba string) {
 }
 
 func TestStartThatFails(t *testing.T) {
-	w := newWorld(t)
-	n := w.founder("n", 0xf)
+	w := newTestCluster(t)
+	n := w.initPrimary("n", 0xf)
 	if s, err := n.Stop(w.ctx, StopSpec{}); err != nil || !s.Clean {
 		t.Fatalf("stopped %+v, %v", s, err)
 	}
@@ -414,13 +416,13 @@ func TestStartThatFails(t *testing.T) {
 	}
 }
 
-// killedFirst kills everything in the moment before a process is started.
-type killedFirst struct {
+// killBeforeStart kills everything in the moment before a process is started.
+type killBeforeStart struct {
 	Children
 	kill func() error
 }
 
-func (k *killedFirst) Start(s proc.Spec) (*proc.Child, error) {
+func (k *killBeforeStart) Start(s proc.Spec) (*proc.Child, error) {
 	if err := k.kill(); err != nil {
 		return nil, err
 	}
@@ -429,8 +431,8 @@ func (k *killedFirst) Start(s proc.Spec) (*proc.Child, error) {
 
 // TestNothingStartsAfterKill: a fence says that no Postgres is left here. A start that it overtook must not make it a lie.
 func TestNothingStartsAfterKill(t *testing.T) {
-	w := newWorld(t)
-	n := w.founder("n", 0xf)
+	w := newTestCluster(t)
+	n := w.initPrimary("n", 0xf)
 	_, err := n.Stop(w.ctx, StopSpec{})
 	w.must(err)
 	cancelled, cancel := context.WithCancel(w.ctx)
@@ -440,18 +442,18 @@ func TestNothingStartsAfterKill(t *testing.T) {
 		t.Errorf("start that was cancelled before the kill: %v, running %v", err, n.Running())
 	}
 	all := n.opt.Children
-	n.opt.Children = &killedFirst{Children: all, kill: n.Kill}
+	n.opt.Children = &killBeforeStart{Children: all, kill: n.Kill}
 	if err := n.Start(w.ctx, StartSpec{}); !errors.Is(err, proc.ErrKilled) {
 		t.Errorf("start that a kill overtook: %v", err)
 	}
-	w.until("it is gone", func() bool { return !n.Running() })
+	w.waitFor("it is gone", func() bool { return !n.Running() })
 	n.opt.Children = all
 	w.must(n.Start(w.ctx, StartSpec{}))
 }
 
 func TestInterruptedPlans(t *testing.T) {
-	w := newWorld(t)
-	a := w.founder("a", 1)
+	w := newTestCluster(t)
+	a := w.initPrimary("a", 1)
 	d, err := a.Disk(w.ctx)
 	w.must(err)
 	b := w.node("b", 2)

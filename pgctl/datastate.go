@@ -88,10 +88,10 @@ func (p *Postgres) Disk(_ context.Context) (Disk, error) {
 	if d.Highest, err = p.dir.HighestTimeline(); err != nil {
 		return d, err
 	}
-	if d.Outside, err = p.ranOutside(); err != nil {
+	if d.Outside, err = p.startedExternally(); err != nil {
 		return d, err
 	}
-	d.Outside = d.Outside && !d.Standby || exists(p.dataFile(usurpedNote))
+	d.Outside = d.Outside && !d.Standby || exists(p.dataFile(foreignWriteMarker))
 	if d.Why, err = p.missingTablespace(); d.Why != "" {
 		d.Kind = Incomplete
 	}
@@ -107,8 +107,8 @@ func (p *Postgres) Recover(_ context.Context) error {
 	}
 	// What an upgrade that was cut off has left shares its files with the old data, which could not be let go.
 	o, err := p.dir.Other()
-	if err != nil || o.Path == p.newDir() {
+	if err != nil || o.Path == p.upgradeDir() {
 		return err
 	}
-	return errors.Join(os.RemoveAll(p.newDir()), p.dropRehearsal())
+	return errors.Join(os.RemoveAll(p.upgradeDir()), p.removeDryRunDirs())
 }

@@ -14,16 +14,16 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/slots"
 )
 
-// obstacleSQL lists the slots if max_replication_slots is reached, and one error in the configuration files.
+// blockerSQL lists the slots if max_replication_slots is reached, and one error in the configuration files.
 // pg_file_settings also reports an error if a setting needs a restart, or names an object of another database; those
 // are filtered out.
-const obstacleSQL = `SELECT slot_name FROM pg_replication_slots WHERE (SELECT count(*) FROM pg_replication_slots) >= current_setting('max_replication_slots')::int;
+const blockerSQL = `SELECT slot_name FROM pg_replication_slots WHERE (SELECT count(*) FROM pg_replication_slots) >= current_setting('max_replication_slots')::int;
 WITH s AS (SELECT * FROM pg_file_settings) SELECT sourcefile, sourceline, error FROM s WHERE error IS NOT NULL AND (NOT EXISTS (SELECT FROM s WHERE applied)
 	OR lower(name) IN (SELECT lower(name) FROM pg_settings WHERE vartype <> 'string' AND NOT pending_restart)) LIMIT 1`
 
 // Obstacle explains why a member could not follow this server if it were the primary (PROTOCOL 12.2.d), or returns "".
 func (p *Postgres) Obstacle(ctx context.Context, members []cluster.Place) (string, error) {
-	out, err := p.ask(ctx, forLooking, obstacleSQL)
+	out, err := p.queryPooled(ctx, forMonitoring, blockerSQL)
 	if err != nil {
 		return "", fmt.Errorf("look at slots and settings: %w", err)
 	}
@@ -51,7 +51,7 @@ func (p *Postgres) Barred() string {
 	return conf.Barred(p.userSettings(), started, p.opt.ReplTLS, peers)
 }
 
-const hoardSQL = `SELECT slot_name, (CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END - restart_lsn)::bigint
+const retainedWALSQL = `SELECT slot_name, (CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END - restart_lsn)::bigint
 	FROM pg_replication_slots s WHERE NOT active AND NOT temporary AND wal_status <> 'lost'
 	AND NOT (pg_is_in_recovery() AND to_jsonb(s)->>'synced' IS NOT DISTINCT FROM 'true') ORDER BY restart_lsn;
 SELECT count(*) * pg_size_bytes(current_setting('wal_segment_size')) FROM pg_ls_archive_statusdir(), pg_stat_archiver
@@ -61,7 +61,7 @@ SELECT count(*) * pg_size_bytes(current_setting('wal_segment_size')) FROM pg_ls_
 // Hoard names the inactive slot or failing archiver that prevents WAL removal and will fill the disk, or returns "". It
 // ignores the members' slots (see EnsureSlots) and synchronized slots, which the primary reports.
 func (p *Postgres) Hoard(ctx context.Context) (string, error) {
-	out, err := p.ask(ctx, forLooking, hoardSQL)
+	out, err := p.queryPooled(ctx, forMonitoring, retainedWALSQL)
 	if err != nil {
 		return "", fmt.Errorf("look for wal that is kept for nobody: %w", err)
 	}
@@ -69,21 +69,21 @@ func (p *Postgres) Hoard(ctx context.Context) (string, error) {
 	if space, err := p.Space(); err == nil && space.Known {
 		free = space.Free
 	}
-	return hoard(out, free), nil
+	return explainRetainedWAL(out, free), nil
 }
 
-func hoard(out [][]row, free uint64) string {
+func explainRetainedWAL(out [][]row, free uint64) string {
 	much := func(bytes uint64) bool {
 		return bytes >= slots.MuchWAL || bytes >= slots.SomeWAL && bytes > free/10
 	}
 	for _, r := range out[0] {
-		if kept := number(r[1]); !cluster.IsSlotName(r[0]) && much(kept) {
+		if kept := parseUint(r[1]); !cluster.IsSlotName(r[0]) && much(kept) {
 			return fmt.Sprintf("%d MB of WAL are kept for the replication slot %s, and nobody reads from it: start its reader, or SELECT pg_catalog.pg_drop_replication_slot(%s)",
 				kept>>20, r[0], conf.SQLText(r[0]))
 		}
 	}
 	for _, r := range out[1] {
-		if kept := number(r[0]); kept >= slots.SomeWAL {
+		if kept := parseUint(r[0]); kept >= slots.SomeWAL {
 			return fmt.Sprintf("%d MB of WAL wait for the archive, which does not take them: mend archive_command, or set it to /bin/true if nobody needs an archive",
 				kept>>20)
 		}
@@ -91,7 +91,7 @@ func hoard(out [][]row, free uint64) string {
 	return ""
 }
 
-const crowdSQL = `SELECT sum(count(*)) OVER (), most, usename, coalesce(host(client_addr), 'a unix socket'), count(*), count(*) FILTER (WHERE state LIKE 'idle%'),
+const connectionsSQL = `SELECT sum(count(*)) OVER (), most, usename, coalesce(host(client_addr), 'a unix socket'), count(*), count(*) FILTER (WHERE state LIKE 'idle%'),
 	application_name, format('usename = %L AND application_name = %L', usename, application_name), current_setting('max_connections')
 	FROM pg_stat_activity, (SELECT current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
 		- coalesce(current_setting('reserved_connections', true), '0')::int AS most) x
@@ -100,20 +100,20 @@ const crowdSQL = `SELECT sum(count(*)) OVER (), most, usename, coalesce(host(cli
 // Crowd reports that ordinary roles cannot connect, because all connection slots are taken or a lock blocks every
 // login, and who is responsible. Both strings are empty if they can connect.
 func (p *Postgres) Crowd(ctx context.Context) (full, holder string, err error) {
-	if full, holder, err = p.locked(ctx); full != "" || err != nil {
+	if full, holder, err = p.loginsBlockedByLock(ctx); full != "" || err != nil {
 		return full, holder, err
 	}
-	out, err := p.ask(ctx, forLooking, crowdSQL)
+	out, err := p.queryPooled(ctx, forMonitoring, connectionsSQL)
 	if err != nil {
 		return "", "", fmt.Errorf("count connections: %w", err)
 	}
-	if len(out[0]) == 0 || number(out[0][0][0]) < number(out[0][0][1]) {
+	if len(out[0]) == 0 || parseUint(out[0][0][0]) < parseUint(out[0][0][1]) {
 		return "", "", nil
 	}
 	r := out[0][0]
 	way := fmt.Sprintf("`pgquorum psql` still gets in. To see them: SELECT pid, client_addr, state, state_change, query FROM pg_stat_activity WHERE %s; "+
 		"to end the idle ones: SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE %[1]s AND state LIKE 'idle%%'; then give their pool a limit", r[7])
-	if number(r[0]) >= number(r[8]) {
+	if parseUint(r[0]) >= parseUint(r[8]) {
 		way = "Superusers have also taken those that are kept for you, so nobody gets in. Restart that application, with a smaller pool and a role that is no superuser"
 	}
 	full = fmt.Sprintf("all %s connections that max_connections leaves to ordinary users are taken", r[1])
@@ -123,17 +123,17 @@ func (p *Postgres) Crowd(ctx context.Context) (full, holder string, err error) {
 	return full, fmt.Sprintf("most connections, %s, are those of %s from %s with application_name %q, and %s of them are idle. %s", r[4], r[2], r[3], r[6], r[5], way), nil
 }
 
-// lockSQL finds a session that holds or awaits an ACCESS EXCLUSIVE lock on a catalog that every login reads: pg_authid,
+// loginLockSQL finds a session that holds or awaits an ACCESS EXCLUSIVE lock on a catalog that every login reads: pg_authid,
 // pg_auth_members, pg_database or pg_db_role_setting. Any role can queue for one, and all logins queue behind it. The
 // name of its role cannot be read meanwhile.
-const lockSQL = `SELECT pid, coalesce(host(client_addr), 'a unix socket'), relation::regclass FROM pg_lock_status() JOIN pg_stat_get_activity(NULL) USING (pid)
+const loginLockSQL = `SELECT pid, coalesce(host(client_addr), 'a unix socket'), relation::regclass FROM pg_lock_status() JOIN pg_stat_get_activity(NULL) USING (pid)
 	WHERE database = 0 AND relation IN (1260, 1261, 1262, 2964) AND mode = 'AccessExclusiveLock' AND xact_start < now() - interval '3 s'
 	ORDER BY xact_start LIMIT 1`
 
-// locked reports a catalog lock that blocks every login, and its holder.
-func (p *Postgres) locked(ctx context.Context) (shut, holder string, err error) {
-	out, err := p.ask(ctx, forLooking, lockSQL)
-	for _, r := range last(out) {
+// loginsBlockedByLock reports a catalog lock that blocks every login, and its holder.
+func (p *Postgres) loginsBlockedByLock(ctx context.Context) (shut, holder string, err error) {
+	out, err := p.queryPooled(ctx, forMonitoring, loginLockSQL)
+	for _, r := range lastResult(out) {
 		shut = "nobody can log in: a session locks " + r[2] + ", or waits to do so"
 		holder = fmt.Sprintf("it is process %s, from %s. To end it, type this on the primary's machine: docker exec -u postgres CONTAINER sh -c 'kill %[1]s'", r[0], r[1])
 	}

@@ -8,7 +8,7 @@ import (
 )
 
 // WAL is worth a word when nobody takes it and there is much of it, for this disk.
-func TestHoard(t *testing.T) {
+func TestRetainedWALReason(t *testing.T) {
 	const gb, slot, ours = 1 << 30, "reports", "pgq_0123456789abcdef"
 	for _, c := range []struct {
 		slot, kept, archive string
@@ -23,7 +23,7 @@ func TestHoard(t *testing.T) {
 		{slot, "0", "67108864", 900 * gb, "64 MB of WAL wait for the archive"},
 		{slot, "0", "33554432", gb, ""},
 	} {
-		if got := hoard([][]row{{{c.slot, c.kept}}, {{c.archive}}}, c.free); (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
+		if got := explainRetainedWAL([][]row{{{c.slot, c.kept}}, {{c.archive}}}, c.free); (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
 			t.Errorf("%+v: %q", c, got)
 		}
 	}

@@ -19,15 +19,15 @@ const (
 	namesLimit = 10 * time.Second // then the server that reads names and rows is killed
 )
 
-// roomForRows must be free before rows are exported: the rejoin needs the space more.
-const roomForRows = 1 << 30
+// minFreeForRows must be free before rows are exported: the rejoin needs the space more.
+const minFreeForRows = 1 << 30
 
 // Discarded lists the retained reports of what rewinds and clones have discarded here, newest first.
 func (p *Postgres) Discarded() []discarded.Summary { return discarded.Load(p.dir.Diverged()) }
 
-// setAside saves what this node wrote after a fork, so that an operator can inspect or recover it (PROTOCOL 8.8).
+// saveDiverged saves what this node wrote after a fork, so that an operator can inspect or recover it (PROTOCOL 8.8).
 // Nothing depends on it, so it returns no error. Table names and rows are available only from recovered data.
-func (p *Postgres) setAside(ctx context.Context, fork discarded.Fork) {
+func (p *Postgres) saveDiverged(ctx context.Context, fork discarded.Fork) {
 	c, err := wal.ReadControl(p.opt.DataDir)
 	if err != nil || fork.LSN == 0 {
 		return
@@ -45,7 +45,7 @@ func (p *Postgres) setAside(ctx context.Context, fork discarded.Fork) {
 	}
 	count := discarded.NewCount(fork.LSN)
 	err = p.countDiscarded(ctx, c, count, &s)
-	if err = errors.Join(err, p.nameDiscarded(ctx, c, count, &s)); err != nil {
+	if err = errors.Join(err, p.exportDiscardedRows(ctx, c, count, &s)); err != nil {
 		s.Why = err.Error()
 	}
 	if err := s.Save(); err != nil {
@@ -62,7 +62,7 @@ func (p *Postgres) setAside(ctx context.Context, fork discarded.Fork) {
 func (p *Postgres) countDiscarded(ctx context.Context, c wal.Control, count *discarded.Count, s *discarded.Summary) error {
 	ctx, cancel := context.WithTimeout(ctx, countLimit)
 	defer cancel()
-	_, err := p.tool(ctx, toolSpec{name: "pg_waldump", env: append([]string{"LC_ALL=C", "TZ=UTC"}, p.env...), stdout: count.Line, args: []string{
+	_, err := p.runTool(ctx, toolSpec{name: "pg_waldump", env: append([]string{"LC_ALL=C", "TZ=UTC"}, p.env...), stdout: count.Line, args: []string{
 		"--path=" + s.Dir, fmt.Sprintf("--timeline=%d", c.Timeline()), "--start=" + count.Start(c.WALSegmentSize).String(),
 	}})
 	late := ctx.Err() != nil
@@ -74,14 +74,14 @@ func (p *Postgres) countDiscarded(ctx context.Context, c wal.Control, count *dis
 	return err
 }
 
-// nameDiscarded reads the names and rows of the affected tables from the old data. That works only if the server need
+// exportDiscardedRows reads the names and rows of the affected tables from the old data. That works only if the server need
 // not first end a standby's recovery.
-func (p *Postgres) nameDiscarded(ctx context.Context, c wal.Control, count *discarded.Count, s *discarded.Summary) (err error) {
+func (p *Postgres) exportDiscardedRows(ctx context.Context, c wal.Control, count *discarded.Count, s *discarded.Summary) (err error) {
 	databases := count.Databases()
 	if len(databases) == 0 {
 		return nil
 	}
-	if space, err := p.Space(); err == nil && space.Known && space.Free < roomForRows {
+	if space, err := p.Space(); err == nil && space.Known && space.Free < minFreeForRows {
 		return errors.New("the disk had too little room for the rows")
 	}
 	until := time.Now().Add(p.rowsLimit)
@@ -89,7 +89,7 @@ func (p *Postgres) nameDiscarded(ctx context.Context, c wal.Control, count *disc
 	defer cancel()
 	names, unknown := discarded.DatabaseNames(p.opt.StateDir)
 	if unknown != nil && c.State == wal.StateShutDown {
-		if _, err = p.single(ctx, discarded.Databases(p.opt.StateDir)); err == nil {
+		if _, err = p.runSingleUser(ctx, discarded.Databases(p.opt.StateDir)); err == nil {
 			names, err = discarded.DatabaseNames(p.opt.StateDir)
 		}
 	}
@@ -99,7 +99,7 @@ func (p *Postgres) nameDiscarded(ctx context.Context, c wal.Control, count *disc
 			name = ""
 		}
 		if name != "" {
-			_, e := p.singleIn(ctx, name, count.Script(db, s.Dir, until), "exit_on_error=off")
+			_, e := p.runSingleUserIn(ctx, name, count.Script(db, s.Dir, until), "exit_on_error=off")
 			err = errors.Join(err, e)
 		}
 		err = errors.Join(err, count.Names(db, name, s.Dir, s))

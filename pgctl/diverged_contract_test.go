@@ -17,10 +17,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// in runs statements in a database, as one of its users.
-func (w *world) in(n *node, db, role, sql string) [][]string {
+// execIn runs statements in a database, as one of its users.
+func (w *testCluster) execIn(n *node, db, role, sql string) [][]string {
 	w.t.Helper()
-	rows, err := n.askIn(w.ctx, db, "SET SESSION AUTHORIZATION "+role+"; SET search_path = public; "+sql)
+	rows, err := n.queryDatabase(w.ctx, db, "SET SESSION AUTHORIZATION "+role+"; SET search_path = public; "+sql)
 	if err != nil {
 		w.t.Fatalf("%s: %s: %v", n.name, sql, err)
 	}
@@ -30,45 +30,45 @@ func (w *world) in(n *node, db, role, sql string) [][]string {
 // TestContractDiscarded: what a node wrote behind a fork is counted by table, and its rows are written into files. Nobody but a superuser
 // has his functions called for that as a superuser, and the name of a database is no option of the server that reads the rows.
 func TestContractDiscarded(t *testing.T) {
-	w := newWorld(t)
-	a := w.founder("a", 0xa)
+	w := newTestCluster(t)
+	a := w.initPrimary("a", 0xa)
 	w.sql(a, "CREATE ROLE eve LOGIN")
-	_, err := a.run(w.ctx, "test", "CREATE DATABASE shop OWNER eve")
+	_, err := a.execFresh(w.ctx, "test", "CREATE DATABASE shop OWNER eve")
 	w.must(err)
 	const option = "-r/tmp/written" // "write into this file"
-	_, err = a.run(w.ctx, "test", `CREATE DATABASE "`+option+`"`)
+	_, err = a.execFresh(w.ctx, "test", `CREATE DATABASE "`+option+`"`)
 	w.must(err)
 	mark := filepath.Join(w.dir, "trapped")
-	w.in(a, "shop", "eve", `CREATE FUNCTION spring() RETURNS int LANGUAGE plpgsql AS $$ BEGIN
+	w.execIn(a, "shop", "eve", `CREATE FUNCTION spring() RETURNS int LANGUAGE plpgsql AS $$ BEGIN
 			COPY (SELECT current_user) TO '`+mark+`'; RETURN 1; EXCEPTION WHEN insufficient_privilege THEN RETURN 1; END $$;
 		CREATE FUNCTION trap(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN public.spring(); END $$;
 		CREATE TABLE orders (id int PRIMARY KEY, what text);
 		INSERT INTO orders SELECT i, 'old' FROM generate_series(1, 1000) i;
 		CREATE INDEX ON orders ((id + trap(1)))`)
 	w.sql(a, "CHECKPOINT")
-	fork := lsn(w.sql(a, "SELECT pg_current_wal_flush_lsn()")[0][0])
+	fork := parseLSN(w.sql(a, "SELECT pg_current_wal_flush_lsn()")[0][0])
 
-	w.in(a, "shop", "eve", "INSERT INTO orders VALUES (1001, 'two\nlines'), (1002, repeat('long', 10000))")
-	w.in(a, "shop", "eve", "UPDATE orders SET what = 'changed' WHERE id = 7")
-	w.in(a, "shop", "eve", "DELETE FROM orders WHERE id = 8")
-	w.in(a, "shop", "eve", "BEGIN; INSERT INTO orders VALUES (1003, 'kept'); SAVEPOINT s; INSERT INTO orders VALUES (1004, 'undone'); ROLLBACK TO s; "+
+	w.execIn(a, "shop", "eve", "INSERT INTO orders VALUES (1001, 'two\nlines'), (1002, repeat('long', 10000))")
+	w.execIn(a, "shop", "eve", "UPDATE orders SET what = 'changed' WHERE id = 7")
+	w.execIn(a, "shop", "eve", "DELETE FROM orders WHERE id = 8")
+	w.execIn(a, "shop", "eve", "BEGIN; INSERT INTO orders VALUES (1003, 'kept'); SAVEPOINT s; INSERT INTO orders VALUES (1004, 'undone'); ROLLBACK TO s; "+
 		"SAVEPOINT s2; INSERT INTO orders VALUES (1005, 'in a subtransaction'); RELEASE s2; COMMIT")
-	w.in(a, "shop", "eve", "BEGIN; INSERT INTO orders VALUES (1006, 'undone'); ROLLBACK")
-	w.in(a, "shop", "postgres", `CREATE TABLE "New one" (x int); COPY "New one" FROM PROGRAM 'seq 500'`)
-	w.in(a, "shop", "eve", "CREATE TABLE short (x int); INSERT INTO short VALUES (1); DROP TABLE short")
+	w.execIn(a, "shop", "eve", "BEGIN; INSERT INTO orders VALUES (1006, 'undone'); ROLLBACK")
+	w.execIn(a, "shop", "postgres", `CREATE TABLE "New one" (x int); COPY "New one" FROM PROGRAM 'seq 500'`)
+	w.execIn(a, "shop", "eve", "CREATE TABLE short (x int); INSERT INTO short VALUES (1); DROP TABLE short")
 	w.sql(a, "CREATE TABLE other AS SELECT 1 AS x")
-	w.in(a, option, "postgres", "CREATE TABLE t AS SELECT 1 AS x")
-	if w.in(a, "shop", "postgres", "SELECT count(*) FROM orders WHERE id < 0"); !exists(mark) {
+	w.execIn(a, option, "postgres", "CREATE TABLE t AS SELECT 1 AS x")
+	if w.execIn(a, "shop", "postgres", "SELECT count(*) FROM orders WHERE id < 0"); !exists(mark) {
 		t.Fatal("a superuser's look at the table springs no trap: this test would find nothing")
 	}
 	w.must(os.Remove(mark))
 	w.must(a.Kill())
 	w.must(a.Gone(w.ctx))
 
-	w.must(a.recoverOld(w.ctx))
+	w.must(a.recoverCrash(w.ctx))
 	begun := time.Now()
 	a.rowsLimit = time.Minute // on a busy machine, the rest of the tables would be left out
-	a.setAside(w.ctx, discarded.Fork{LSN: fork, Epoch: 2, Acked: true})
+	a.saveDiverged(w.ctx, discarded.Fork{LSN: fork, Epoch: 2, Acked: true})
 	t.Logf("set aside in %v", time.Since(begun))
 	if c, err := wal.ReadControl(a.opt.DataDir); err != nil || c.State != wal.StateShutDown {
 		t.Errorf("the look has left the data %s: %v", c.State, err)
@@ -97,15 +97,15 @@ func TestContractDiscarded(t *testing.T) {
 		t.Errorf("beside the WAL there are %q: %v", files, err)
 	}
 
-	w.haveBack(a, all[0].Dir)
+	w.restoreRows(a, all[0].Dir)
 }
 
-// haveBack does what an operator does who wants the rows of a table.
-func (w *world) haveBack(a *node, dir string) {
+// restoreRows does what an operator does who wants the rows of a table.
+func (w *testCluster) restoreRows(a *node, dir string) {
 	w.t.Helper()
 	w.must(a.Start(w.ctx, StartSpec{}))
-	w.in(a, "shop", "postgres", "CREATE TABLE back (LIKE orders); COPY back FROM '"+filepath.Join(dir, "shop.public.orders.csv")+"' CSV HEADER")
-	got := w.in(a, "shop", "postgres", "SELECT string_agg(id || ' ' || left(what, 9), ', ' ORDER BY id), sum(length(what)) FROM back")
+	w.execIn(a, "shop", "postgres", "CREATE TABLE back (LIKE orders); COPY back FROM '"+filepath.Join(dir, "shop.public.orders.csv")+"' CSV HEADER")
+	got := w.execIn(a, "shop", "postgres", "SELECT string_agg(id || ' ' || left(what, 9), ', ' ORDER BY id), sum(length(what)) FROM back")
 	if got[0][0] != "7 changed, 1001 two\nlines, 1002 longlongl, 1003 kept, 1005 in a subt" || got[0][1] != "40039" {
 		w.t.Errorf("the rows are %q", got)
 	}
@@ -114,22 +114,22 @@ func (w *world) haveBack(a *node, dir string) {
 // TestContractDiscardedOnce: what was set aside is not taken again by the next attempt, and a look that takes too long leaves data that a rewind
 // can use.
 func TestContractDiscardedOnce(t *testing.T) {
-	w := newWorld(t)
-	a := w.founder("a", 0xa)
+	w := newTestCluster(t)
+	a := w.initPrimary("a", 0xa)
 	w.sql(a, "CREATE TABLE t AS SELECT 1 AS x")
 	w.must(a.Kill())
 	w.must(a.Gone(w.ctx))
-	w.must(a.recoverOld(w.ctx))
+	w.must(a.recoverCrash(w.ctx))
 	short, cancel := context.WithTimeout(w.ctx, 60*time.Millisecond)
 	defer cancel()
 	fork := discarded.Fork{LSN: cluster.LSN(1 << 24)}
-	a.setAside(short, fork)
-	w.must(a.recoverOld(w.ctx))
+	a.saveDiverged(short, fork)
+	w.must(a.recoverCrash(w.ctx))
 	if c, err := wal.ReadControl(a.opt.DataDir); err != nil || c.State != wal.StateShutDown {
 		t.Errorf("the data are %s: %v", c.State, err)
 	}
 	first := a.Discarded()
-	a.setAside(w.ctx, fork)
+	a.saveDiverged(w.ctx, fork)
 	if again := a.Discarded(); len(first) != 1 || len(again) != 1 || again[0].At != first[0].At {
 		t.Errorf("set aside twice: %+v, %+v", first, again)
 	}
@@ -137,7 +137,7 @@ func TestContractDiscardedOnce(t *testing.T) {
 
 // TestContractCancelledWaits: a client that cancels its wait for a standby is counted once, and named.
 func TestContractCancelledWaits(t *testing.T) {
-	w := newWorld(t)
+	w := newTestCluster(t)
 	a := w.node("a", 0xa)
 	w.must(a.Init(w.ctx))
 	w.must(a.Prepare(w.ctx))
@@ -153,7 +153,7 @@ func TestContractCancelledWaits(t *testing.T) {
 		_, err := s.query(w.ctx, "CREATE TABLE public.t AS SELECT 1 AS x")
 		done <- err
 	}()
-	w.until("the commit waits, and is cancelled", func() bool {
+	w.waitFor("the commit waits, and is cancelled", func() bool {
 		return len(w.sql(a, "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'")) > 0
 	})
 	w.must(<-done)
@@ -163,7 +163,7 @@ func TestContractCancelledWaits(t *testing.T) {
 			n, by = n+st.Cancelled, st.CancelledBy
 		}
 	}
-	w.until("it is counted", func() bool { look(); return n > 0 })
+	w.waitFor("it is counted", func() bool { look(); return n > 0 })
 	look()
 	if n != 1 || by != `role pgquorum_local in database postgres, from this node with "pgquorum_test"` {
 		log, _ := os.ReadFile(filepath.Join(w.dir, "a", "log"))
@@ -174,13 +174,13 @@ func TestContractCancelledWaits(t *testing.T) {
 // TestContractDiscardedTrap: while the view is refreshed as the table's owner, his function hangs an expression on it. The planner would run that as the
 // superuser who copies the view.
 func TestContractDiscardedTrap(t *testing.T) {
-	w := newWorld(t)
-	a := w.founder("a", 0xa)
+	w := newTestCluster(t)
+	a := w.initPrimary("a", 0xa)
 	w.sql(a, "CREATE ROLE eve LOGIN IN ROLE pg_read_all_data")
-	_, err := a.run(w.ctx, "test", "CREATE DATABASE shop OWNER eve")
+	_, err := a.execFresh(w.ctx, "test", "CREATE DATABASE shop OWNER eve")
 	w.must(err)
 	mark := filepath.Join(w.dir, "trapped")
-	w.in(a, "shop", "eve", `CREATE FUNCTION spring() RETURNS int LANGUAGE plpgsql AS $$ BEGIN
+	w.execIn(a, "shop", "eve", `CREATE FUNCTION spring() RETURNS int LANGUAGE plpgsql AS $$ BEGIN
 			COPY (SELECT current_user) TO '`+mark+`'; RETURN 1; EXCEPTION WHEN insufficient_privilege THEN RETURN 1; END $$;
 		CREATE FUNCTION second(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN RETURN public.spring(); END $$;
 		CREATE FUNCTION plant() RETURNS int LANGUAGE plpgsql AS $$ BEGIN
@@ -189,13 +189,13 @@ func TestContractDiscardedTrap(t *testing.T) {
 		CREATE TABLE orders (id int);
 		CREATE INDEX ON orders ((id + first(1)))`)
 	w.sql(a, "CHECKPOINT")
-	fork := lsn(w.sql(a, "SELECT pg_current_wal_flush_lsn()")[0][0])
-	w.in(a, "shop", "eve", "INSERT INTO orders VALUES (1)")
+	fork := parseLSN(w.sql(a, "SELECT pg_current_wal_flush_lsn()")[0][0])
+	w.execIn(a, "shop", "eve", "INSERT INTO orders VALUES (1)")
 	w.must(a.Kill())
 	w.must(a.Gone(w.ctx))
-	w.must(a.recoverOld(w.ctx))
+	w.must(a.recoverCrash(w.ctx))
 	a.rowsLimit = time.Minute
-	a.setAside(w.ctx, discarded.Fork{LSN: fork, Epoch: 2})
+	a.saveDiverged(w.ctx, discarded.Fork{LSN: fork, Epoch: 2})
 	if text, err := os.ReadFile(mark); err == nil {
 		t.Errorf("a user's function ran as %s", text)
 	}

@@ -25,7 +25,7 @@ type Exit struct {
 }
 
 func (e Exit) Error() string {
-	text, said := fmt.Sprintf("postgres ended (%v)", e.Status), lastSaid(e.Tail)
+	text, said := fmt.Sprintf("postgres ended (%v)", e.Status), fatalLogLine(e.Tail)
 	if e.OutOfMemory {
 		return text + ": " + cluster.OutOfMemory + "; raise the container's memory limit, or lower work_mem, shared_buffers or max_connections"
 	}

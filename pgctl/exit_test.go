@@ -33,9 +33,9 @@ func TestKilledForMemory(t *testing.T) {
 	}
 }
 
-// TestKilledSaysNothing: the last line before a kill is about something else, often a client's statement. Everybody who reaches
+// TestKilledExitQuotesNoLog: the last line before a kill is about something else, often a client's statement. Everybody who reaches
 // the port for health checks reads why Postgres ended.
-func TestKilledSaysNothing(t *testing.T) {
+func TestKilledExitQuotesNoLog(t *testing.T) {
 	const at = "2026-12-17 08:00:00.000 UTC [30] "
 	quoted := []string{at + "ERROR:  duplicate key value", at + "STATEMENT:  INSERT INTO cards VALUES ('4111')"}
 	for want, e := range map[string]Exit{

@@ -101,15 +101,15 @@ func (p *Postgres) Fence(ctx context.Context) (Fenced, error) {
 	limited, cancel := context.WithTimeout(ctx, fenceLimit)
 	defer cancel()
 	receivers, err := upstream.Fence(limited, p.fencer.file, p.Pid())
-	if err = p.overdue(begin, receivers, err); err != nil {
+	if err = p.killOverdueReceivers(begin, receivers, err); err != nil {
 		return Fenced{Why: "a wal receiver has not ended"}, err
 	}
 	return p.Position(ctx), nil
 }
 
-// overdue kills WAL receivers for which fences have waited longer than killAfter. That crashes Postgres, and the
+// killOverdueReceivers kills WAL receivers for which fences have waited longer than killAfter. That crashes Postgres, and the
 // position can then be read from its files.
-func (p *Postgres) overdue(begin time.Time, receivers *procfs.Ending, fenced error) error {
+func (p *Postgres) killOverdueReceivers(begin time.Time, receivers *procfs.Ending, fenced error) error {
 	since := p.fencer.recordAttempt(begin, fenced)
 	waited := time.Since(since)
 	if since.IsZero() || waited < p.fencer.killAfter {
@@ -144,7 +144,7 @@ func (p *Postgres) Position(ctx context.Context) Fenced {
 }
 
 func (p *Postgres) runningPosition(ctx context.Context, pid int) (end wal.EndResult, backlog uint64, err error) {
-	end, replay, err := upstream.Position(ctx, p.opt.DataDir, pid, p.asker())
+	end, replay, err := upstream.Position(ctx, p.opt.DataDir, pid, p.urgentQuerier())
 	if err == nil && replay != 0 && end.LSN > replay {
 		backlog = uint64(end.LSN - replay)
 	}

@@ -18,7 +18,7 @@ func (p *Postgres) stateFile(name string) string { return filepath.Join(p.opt.St
 func (p *Postgres) dataFile(name string) string  { return filepath.Join(p.opt.DataDir, name) }
 func (p *Postgres) serviceFile() string          { return p.confFile("service.conf") }
 
-func (p *Postgres) inData(file string) string {
+func (p *Postgres) resolveInDataDir(file string) string {
 	if strings.HasPrefix(file, "/") {
 		return file
 	}
@@ -35,8 +35,8 @@ func (w *fileWriter) save(path string, data []byte) error {
 	return durable.WriteFile(path, data)
 }
 
-// writeChanged writes a file only if its content changes, and reports whether it did.
-func writeChanged(path string, data []byte, write func(string, []byte) error) (bool, error) {
+// writeIfChanged writes a file only if its content changes, and reports whether it did.
+func writeIfChanged(path string, data []byte, write func(string, []byte) error) (bool, error) {
 	if old, err := os.ReadFile(path); err == nil && string(old) == string(data) {
 		return false, nil
 	}
@@ -54,7 +54,7 @@ type fileStamp struct {
 	size     int64
 }
 
-func stamp(path string) fileStamp {
+func stampOf(path string) fileStamp {
 	info, err := os.Stat(path)
 	if err != nil {
 		return fileStamp{}

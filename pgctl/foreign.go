@@ -13,14 +13,14 @@ import (
 	"strings"
 )
 
-// usurpedNote is a file in PGDATA that records that two servers wrote to it at once. Only a node with the sole copy
+// foreignWriteMarker is a file in PGDATA that records that two servers wrote to it at once. Only a node with the sole copy
 // starts on such data, and it removes the file so that its clones do not inherit it.
-const usurpedNote = "pgquorum.usurped"
+const foreignWriteMarker = "pgquorum.usurped"
 
-const startNote = "postmaster.opts"
+const postmasterOpts = "postmaster.opts"
 
-// ours matches the command line of every server that a member starts: see fileArgs.
-var ours = regexp.MustCompile(`"config_file=[^"]*/pg/postgresql\.conf" "-c" "hba_file=[^"]*/pg/pg_hba\.conf"`)
+// memberCommandLine matches the command line of every server that a member starts: see fileArgs.
+var memberCommandLine = regexp.MustCompile(`"config_file=[^"]*/pg/postgresql\.conf" "-c" "hba_file=[^"]*/pg/pg_hba\.conf"`)
 
 // Usurped kills Postgres if another postmaster was started on the same data directory, and reports whether one was. The
 // official images do not notice a server in another container. Postgres itself checks only once a minute, and both
@@ -34,36 +34,36 @@ func (p *Postgres) Usurped() bool {
 	if owner, _, whole := strings.Cut(string(text), "\n"); !whole || owner == strconv.Itoa(s.child.Pid()) {
 		return false
 	}
-	if err := p.writer.save(p.dataFile(usurpedNote), nil); err != nil {
+	if err := p.writer.save(p.dataFile(foreignWriteMarker), nil); err != nil {
 		p.opt.Log.Error("this volume must not be used any more: another server has written to it", "err", err)
 	}
 	_ = p.opt.Children.KillAll() // a postmaster that can still do something would remove the other one's pid file
 	return true
 }
 
-// alone returns an error if a postmaster that we did not start has not shut down. It may still run in another
+// checkNoForeignPostmaster returns an error if a postmaster that we did not start has not shut down. It may still run in another
 // container.
-func (p *Postgres) alone() error {
+func (p *Postgres) checkNoForeignPostmaster() error {
 	path := p.dataFile("postmaster.pid")
 	pid, err := os.ReadFile(path)
 	if err != nil || bytes.HasPrefix(pid, []byte("-")) { // a single-user server, as we start them, writes its id with a minus
 		return nil //nolint:nilerr // without that file no server runs
 	}
-	outside, err := p.ranOutside()
-	if outside || exists(p.dataFile(usurpedNote)) {
+	outside, err := p.startedExternally()
+	if outside || exists(p.dataFile(foreignWriteMarker)) {
 		return fmt.Errorf("another server runs on this volume: stop its container. If it was killed, delete %s", path)
 	}
 	return err
 }
 
-// ranOutside reports whether the last server on the data was not ours, going by postmaster.opts. Clones and new data
+// startedExternally reports whether the last server on the data was not ours, going by postmaster.opts. Clones and new data
 // directories have no such file. A truncated one proves nothing: the machine lost power.
-func (p *Postgres) ranOutside() (bool, error) {
-	line, err := os.ReadFile(p.dataFile(startNote))
+func (p *Postgres) startedExternally() (bool, error) {
+	line, err := os.ReadFile(p.dataFile(postmasterOpts))
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	} else if err != nil {
 		return false, fmt.Errorf("read data directory: %w", err)
 	}
-	return bytes.HasSuffix(line, []byte("\n")) && !ours.Match(line), nil
+	return bytes.HasSuffix(line, []byte("\n")) && !memberCommandLine.Match(line), nil
 }

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestOutside: a server that a member did not start is known by its command line, and only if that was written whole.
-func TestOutside(t *testing.T) {
+// TestStartedExternally: a server that a member did not start is known by its command line, and only if that was written whole.
+func TestStartedExternally(t *testing.T) {
 	dir := t.TempDir()
 	p := &Postgres{opt: Options{DataDir: dir, StateDir: "/my/state"}}
 	bin := `/usr/lib/postgresql/18/bin/postgres "`
@@ -17,10 +17,10 @@ func TestOutside(t *testing.T) {
 	for line, want := range map[string]bool{
 		"": false, own: false, bin[:len(bin)-2] + "\n": true, bin + "-c\" \"config_file=/etc/pgquorum/postgresql.conf\"\n": true, bin: false,
 	} {
-		if err := os.WriteFile(p.dataFile(startNote), []byte(line), 0o600); err != nil {
+		if err := os.WriteFile(p.dataFile(postmasterOpts), []byte(line), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got, err := p.ranOutside(); err != nil || got != want {
+		if got, err := p.startedExternally(); err != nil || got != want {
 			t.Errorf("%q: %v, %v", line, got, err)
 		}
 	}
@@ -34,14 +34,14 @@ func TestNoStartBesideAnotherServer(t *testing.T) {
 		note, pid string
 		alone     bool
 	}{{other, "", true}, {own, "7\n", true}, {other, "-7\n", true}, {other, "1\n", false}} {
-		err := os.WriteFile(p.dataFile(startNote), []byte(c.note), 0o600)
+		err := os.WriteFile(p.dataFile(postmasterOpts), []byte(c.note), 0o600)
 		if err == nil && c.pid != "" {
 			err = os.WriteFile(p.dataFile("postmaster.pid"), []byte(c.pid), 0o600)
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := p.alone(); (err == nil) != c.alone {
+		if err := p.checkNoForeignPostmaster(); (err == nil) != c.alone {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}

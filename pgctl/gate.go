@@ -63,8 +63,8 @@ type gateState struct {
 	admitted []string       // the addresses from which the replication role may connect
 }
 
-// gateOf returns the gate of the running server, and the PID of its postmaster.
-func (p *Postgres) gateOf() (*gate.Gate, int, error) {
+// runningGate returns the gate of the running server, and the PID of its postmaster.
+func (p *Postgres) runningGate() (*gate.Gate, int, error) {
 	s := p.supervisor.current()
 	if s == nil {
 		return nil, 0, ErrNotRunning
@@ -75,7 +75,7 @@ func (p *Postgres) gateOf() (*gate.Gate, int, error) {
 	}
 	return gate.New(gate.Options{
 		HBAFile: p.confFile("pg_hba.conf"), Socket: upstream.SocketPath(dir, port),
-		LocalRole: conf.LocalRole, ReplicationRole: p.opt.ReplUser, ClusterName: s.name, Standby: exists(p.dataFile("standby.signal")),
+		LocalRole: conf.LocalRole, ReplicationRole: p.opt.ReplUser, ClusterName: s.clusterName, Standby: exists(p.dataFile("standby.signal")),
 	}), s.child.Pid(), nil
 }
 
@@ -91,20 +91,20 @@ func (p *Postgres) CloseGateFor(ctx context.Context, s Settings) error {
 	}
 	if p.isUnopened() { // there is nobody to end, and Postgres reads its files before it takes the signal for its promotion
 		p.gate.reset(true)
-		return errors.Join(durable.Replace(p.confFile("pg_hba.conf"), p.HBAText(true)), p.reload())
+		return errors.Join(durable.Replace(p.confFile("pg_hba.conf"), p.HBAText(true)), p.signalReload())
 	}
 	st := p.gate.snapshot()
 	switch {
 	case !st.closed || st.closing == nil:
 		return p.closeGate(ctx)
 	case changed:
-		return p.reload()
+		return p.signalReload()
 	}
 	return nil
 }
 
 func (p *Postgres) closeGate(ctx context.Context) error {
-	g, pid, err := p.gateOf()
+	g, pid, err := p.runningGate()
 	if err != nil {
 		return fmt.Errorf("close gate: %w", err)
 	}
@@ -144,7 +144,7 @@ func (p *Postgres) OpenGateFor(ctx context.Context, s Settings) error {
 }
 
 func (p *Postgres) openGate(ctx context.Context) error {
-	g, pid, err := p.gateOf()
+	g, pid, err := p.runningGate()
 	if err != nil {
 		return fmt.Errorf("open gate: %w", err)
 	}

@@ -31,8 +31,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
 
-// oneOf gives each of several servers in one test process a KillAll of its own.
-type oneOf struct {
+// scopedChildren gives each of several servers in one test process a KillAll of its own.
+type scopedChildren struct {
 	all *proc.Children
 
 	mu     sync.Mutex
@@ -40,7 +40,7 @@ type oneOf struct {
 	killed []int
 }
 
-func (o *oneOf) Start(s proc.Spec) (*proc.Child, error) {
+func (o *scopedChildren) Start(s proc.Spec) (*proc.Child, error) {
 	c, err := o.all.Start(s)
 	if err == nil {
 		o.mu.Lock()
@@ -50,7 +50,7 @@ func (o *oneOf) Start(s proc.Spec) (*proc.Child, error) {
 	return c, err
 }
 
-func (o *oneOf) KillAll() error {
+func (o *scopedChildren) KillAll() error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	list, err := procfs.List()
@@ -70,7 +70,7 @@ func (o *oneOf) KillAll() error {
 	return nil
 }
 
-func (o *oneOf) Gone(ctx context.Context) error {
+func (o *scopedChildren) Gone(ctx context.Context) error {
 	return poll(ctx, time.Millisecond, func() (bool, error) {
 		o.mu.Lock()
 		defer o.mu.Unlock()
@@ -91,8 +91,8 @@ type node struct {
 
 func (n *node) source() Source { return Source{Host: "127.0.0.1", Addr: "127.0.0.1", Port: n.port} }
 
-// world holds what the nodes of one test share.
-type world struct {
+// testCluster holds what the nodes of one test share.
+type testCluster struct {
 	t        *testing.T
 	ctx      context.Context
 	children *proc.Children
@@ -101,7 +101,7 @@ type world struct {
 	key      []byte
 }
 
-func newWorld(t *testing.T) *world {
+func newTestCluster(t *testing.T) *testCluster {
 	if os.Geteuid() == 0 {
 		t.Fatal("Postgres does not run as root: compile the test and run it as another user")
 	}
@@ -125,7 +125,7 @@ func newWorld(t *testing.T) *world {
 			t.Log("left in place: ", dir)
 		}
 	})
-	w := &world{t: t, ctx: ctx, children: children, dir: dir, bin: findBin(t)}
+	w := &testCluster{t: t, ctx: ctx, children: children, dir: dir, bin: findBin(t)}
 	w.cert, w.key = selfSigned(t)
 	return w
 }
@@ -155,7 +155,7 @@ func freePort(t *testing.T) int {
 	return l.Addr().(*net.TCPAddr).Port
 }
 
-func (w *world) node(name string, inc cluster.Incarnation) *node {
+func (w *testCluster) node(name string, inc cluster.Incarnation) *node {
 	base := filepath.Join(w.dir, name)
 	for _, d := range []string{base, filepath.Join(base, "sock"), filepath.Join(base, "state/kit/1/x")} { // copies and rewinds leave kits alone
 		if err := os.MkdirAll(d, 0o700); err != nil {
@@ -179,7 +179,7 @@ func (w *world) node(name string, inc cluster.Incarnation) *node {
 			"-c", "shared_buffers=32MB", "-c", "max_connections=20", "-c", "log_line_prefix=%m [%p] %b ",
 		},
 		Env: append(os.Environ(), "PGHOSTADDR=192.0.2.1", "PGSSLMODE=disable", "POSTGRES_PASSWORD=p", "POSTGRES_INITDB_ARGS=--auth-host=scram-sha-256 --wal-segsize=16"), OSUser: me.Username,
-		Children: &oneOf{all: w.children}, Node: cluster.NodeName(name), Incarnation: inc,
+		Children: &scopedChildren{all: w.children}, Node: cluster.NodeName(name), Incarnation: inc,
 		ReplUser: "pgquorum", ReplTLS: true, ReplFrom: []string{"127.0.0.1/32"}, Stdout: log, Stderr: log, EnsureInit: "no-such-script", Entrypoint: "no-such-script",
 		Log: slog.New(slog.NewTextHandler(log, nil)),
 	})
@@ -191,15 +191,15 @@ func (w *world) node(name string, inc cluster.Incarnation) *node {
 	return &node{Postgres: p, t: w.t, name: name, port: port, inc: inc}
 }
 
-func (w *world) must(err error) {
+func (w *testCluster) must(err error) {
 	w.t.Helper()
 	if err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-// until polls a condition with a deadline.
-func (w *world) until(what string, f func() bool) {
+// waitFor polls a condition with a deadline.
+func (w *testCluster) waitFor(what string, f func() bool) {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.ctx, 20*time.Second)
 	defer cancel()
@@ -208,27 +208,27 @@ func (w *world) until(what string, f func() bool) {
 	}
 }
 
-func (w *world) sql(n *node, q string) []row {
+func (w *testCluster) sql(n *node, q string) []row {
 	w.t.Helper()
-	rows, err := n.run(w.ctx, "test", "SET search_path = public; "+q)
+	rows, err := n.execFresh(w.ctx, "test", "SET search_path = public; "+q)
 	if err != nil {
 		w.t.Fatalf("%s: %s: %v", n.name, q, err)
 	}
 	return rows
 }
 
-// busy is a member that is there.
-func busy(inc cluster.Incarnation) cluster.Place { return cluster.Place{Inc: inc, Busy: true} }
+// activeMember is a member that is there.
+func activeMember(inc cluster.Incarnation) cluster.Place { return cluster.Place{Inc: inc, Busy: true} }
 
-// slots keeps WAL on a node for other members.
-func (w *world) slots(n *node, members ...cluster.Place) []cluster.Kept {
+// ensureSlots keeps WAL on a node for other members.
+func (w *testCluster) ensureSlots(n *node, members ...cluster.Place) []cluster.Kept {
 	w.t.Helper()
 	kept, err := n.EnsureSlots(w.ctx, members)
 	w.must(err)
 	return kept
 }
 
-func (w *world) founder(name string, inc cluster.Incarnation) *node {
+func (w *testCluster) initPrimary(name string, inc cluster.Incarnation) *node {
 	n := w.node(name, inc)
 	w.must(n.Init(w.ctx))
 	w.must(n.Prepare(w.ctx))
@@ -250,15 +250,15 @@ func (w *world) founder(name string, inc cluster.Incarnation) *node {
 	return n
 }
 
-func (w *world) follow(n, up *node, app string) {
+func (w *testCluster) follow(n, up *node, app string) {
 	w.t.Helper()
 	w.must(n.Order("127.0.0.1", up.port, app))
-	w.streams(n, up, app)
+	w.awaitStreaming(n, up, app)
 }
 
-func (w *world) streams(n, up *node, app string) {
+func (w *testCluster) awaitStreaming(n, up *node, app string) {
 	w.t.Helper()
-	w.until(n.name+" streams from "+up.name, func() bool {
+	w.waitFor(n.name+" streams from "+up.name, func() bool {
 		s, err := up.Observe(w.ctx)
 		return err == nil && slices.ContainsFunc(s.Senders, func(x Sender) bool {
 			return x.App == app && x.State == "streaming"

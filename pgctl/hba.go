@@ -30,16 +30,16 @@ func (p *Postgres) HBAText(closed bool) []byte {
 }
 
 func (p *Postgres) hbaText(closed bool, from []string, user func() map[string]string) []byte {
-	file := p.userFileBy("pg_hba.conf", user)
-	text := p.rules.read(file, p.goodRules())
+	file := p.userFileFrom("pg_hba.conf", user)
+	text := p.hba.effective(file, p.lastValidHBAFile())
 	return []byte(conf.HBA(conf.HBAParams{
 		ReplUser: p.opt.ReplUser, ReplTLS: p.opt.ReplTLS, LocalPassword: p.opt.OSUser == "", From: from,
 		Closed: closed, Probe: gate.ProbeLine, User: string(text), UserFile: file, HostNetwork: hostNetwork(),
 	}))
 }
 
-// replicators are the addresses from which the replication role may connect.
-func (p *Postgres) replicators() []string {
+// replicationAddrs are the addresses from which the replication role may connect.
+func (p *Postgres) replicationAddrs() []string {
 	from := slices.Clone(p.opt.ReplFrom)
 	if p.opt.Linked != nil {
 		for _, a := range p.opt.Linked() {
@@ -53,7 +53,7 @@ func (p *Postgres) replicators() []string {
 // once in the usual case that they already may.
 func (p *Postgres) AdmitMembers() error {
 	have := p.gate.snapshot().admitted
-	for _, a := range p.replicators() {
+	for _, a := range p.replicationAddrs() {
 		if !slices.Contains(have, a) {
 			_, err := p.RefreshHBA()
 			return err
@@ -65,40 +65,40 @@ func (p *Postgres) AdmitMembers() error {
 // RefreshHBA writes pg_hba.conf and pg_ident.conf again if the user's files or the addresses of members have changed.
 // It reports whether they had.
 func (p *Postgres) RefreshHBA() (changed bool, err error) {
-	if changed, err = p.remakeGate(); err != nil {
+	if changed, err = p.regenerateHBA(); err != nil {
 		return changed, fmt.Errorf("refresh hba: %w", err)
 	}
 	return changed, nil
 }
 
-// remakeGate rewrites pg_hba.conf without opening or closing the gate. It waits while the gate is being opened or
+// regenerateHBA rewrites pg_hba.conf without opening or closing the gate. It waits while the gate is being opened or
 // closed: an open file written over one that was just closed would let everybody in.
-func (p *Postgres) remakeGate() (changed bool, err error) {
+func (p *Postgres) regenerateHBA() (changed bool, err error) {
 	p.gate.switchMu.Lock()
 	defer p.gate.switchMu.Unlock()
 	if p.supervisor.current() == nil { // the next start writes all files
 		return false, nil
 	}
-	return p.writeGate()
+	return p.writeHBA()
 }
 
-// writeGate writes pg_hba.conf and pg_ident.conf, and reloads a running Postgres if they have changed. They are not
+// writeHBA writes pg_hba.conf and pg_ident.conf, and reloads a running Postgres if they have changed. They are not
 // written durably, because every start writes them again.
-func (p *Postgres) writeGate() (changed bool, err error) {
+func (p *Postgres) writeHBA() (changed bool, err error) {
 	p.managed.writeMu.Lock() // Start does not hold the gate lock: keep it from being overwritten with older content
 	defer p.managed.writeMu.Unlock()
 	closed := p.gate.snapshot().closed
-	from, user := p.replicators(), sync.OnceValue(p.userSettings) // called every second, so the user's files are read only once
-	hba, err := writeChanged(p.confFile("pg_hba.conf"), p.hbaText(closed, from, user), durable.Replace)
+	from, user := p.replicationAddrs(), sync.OnceValue(p.userSettings) // called every second, so the user's files are read only once
+	hba, err := writeIfChanged(p.confFile("pg_hba.conf"), p.hbaText(closed, from, user), durable.Replace)
 	if err != nil {
 		return hba, err
 	}
-	file := p.userFileBy("pg_ident.conf", user)
+	file := p.userFileFrom("pg_ident.conf", user)
 	text, _ := os.ReadFile(file)
-	ident, err := writeChanged(p.confFile("pg_ident.conf"), []byte(conf.Ident(p.opt.OSUser, string(text), file)), durable.Replace)
+	ident, err := writeIfChanged(p.confFile("pg_ident.conf"), []byte(conf.Ident(p.opt.OSUser, string(text), file)), durable.Replace)
 	// A postmaster without a pid file has yet to read these files, and a SIGHUP could end it.
 	if changed = hba || ident; changed && exists(p.dataFile("postmaster.pid")) {
-		err = errors.Join(err, p.reload())
+		err = errors.Join(err, p.signalReload())
 	}
 	if err == nil {
 		p.gate.setAdmitted(from)
@@ -116,30 +116,30 @@ var hostNetwork = sync.OnceValue(func() bool {
 	})
 })
 
-// userRules tracks whether the user's pg_hba.conf is valid. Postgres rejects an invalid file as a whole and keeps the
+// userHBA tracks whether the user's pg_hba.conf is valid. Postgres rejects an invalid file as a whole and keeps the
 // old rules, so a server that starts, or a new primary, would let nobody in. While the file is invalid, we therefore
 // use a copy of the last valid one.
-type userRules struct {
-	mu    sync.Mutex
-	bad   []byte // the text with a mistake; nil: none is known
-	why   string
-	judge []byte // the text that was looked at last
+type userHBA struct {
+	mu      sync.Mutex
+	invalid []byte // the text with a mistake; nil: none is known
+	why     string
+	checked []byte // the text that was looked at last
 }
 
-// read returns the user's file, or the last valid copy if that is invalid or unreadable.
-func (r *userRules) read(file, good string) []byte {
+// effective returns the user's file, or the last valid copy if that is invalid or unreadable.
+func (r *userHBA) effective(file, good string) []byte {
 	text, err := os.ReadFile(file)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if err != nil || r.bad != nil && bytes.Equal(text, r.bad) {
+	if err != nil || r.invalid != nil && bytes.Equal(text, r.invalid) {
 		text, _ = os.ReadFile(good) // without any, nobody gets in but the cluster itself
 	}
 	return text
 }
 
-// suspect marks the file as invalid if it caused a failed start. With logging_collector the reason goes to a file, so
+// noteFailedStart marks the file as invalid if it caused a failed start. With logging_collector the reason goes to a file, so
 // content that Postgres has rejected before is blamed too.
-func (r *userRules) suspect(file, refused string, said []string) {
+func (r *userHBA) noteFailedStart(file, refused string, said []string) {
 	text, _ := os.ReadFile(file)
 	old, err := os.ReadFile(refused)
 	if err == nil && bytes.Equal(old, text) || slices.ContainsFunc(said, func(line string) bool {
@@ -147,54 +147,54 @@ func (r *userRules) suspect(file, refused string, said []string) {
 	}) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.bad, r.judge, r.why = text, text, file+" has a mistake"+rulesOfBefore+"see the log"
+		r.invalid, r.checked, r.why = text, text, file+" has a mistake"+lastValidRulesApply+"see the log"
 	}
 }
 
-// again forgets the verdict: the error may have been in an included file.
-func (r *userRules) again() {
+// recheck forgets the verdict: the error may have been in an included file.
+func (r *userHBA) recheck() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.judge, r.bad = nil, nil
+	r.checked, r.invalid = nil, nil
 }
 
 // cachedVerdict returns the last error found, and whether it still applies to text without asking Postgres again.
-func (r *userRules) cachedVerdict(text []byte) (why string, current bool) {
+func (r *userHBA) cachedVerdict(text []byte) (why string, current bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.why, r.judge != nil && bytes.Equal(text, r.judge) && (r.bad != nil || !includes.Match(text))
+	return r.why, r.checked != nil && bytes.Equal(text, r.checked) && (r.invalid != nil || !includeDirective.Match(text))
 }
 
 // setVerdict records why text is invalid; "" if it is valid.
-func (r *userRules) setVerdict(text []byte, why string) {
+func (r *userHBA) setVerdict(text []byte, why string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.judge, r.why, r.bad = text, why, nil
+	r.checked, r.why, r.invalid = text, why, nil
 	if why != "" {
-		r.bad = text
+		r.invalid = text
 	}
 }
 
-const rulesOfBefore = ". The rules of before count, if there were any: "
+const lastValidRulesApply = ". The rules of before count, if there were any: "
 
-// includes matches a line that may name another file, which can change independently.
-var includes = regexp.MustCompile(`(?m)^[^#\n]*(include|@)`)
+// includeDirective matches a line that may name another file, which can change independently.
+var includeDirective = regexp.MustCompile(`(?m)^[^#\n]*(include|@)`)
 
-// goodRules holds the last valid pg_hba.conf. It is in PGDATA, so that a clone that copies an invalid file gets the
+// lastValidHBAFile holds the last valid pg_hba.conf. It is in PGDATA, so that a clone that copies an invalid file gets the
 // fallback too.
-func (p *Postgres) goodRules() string { return p.dataFile("pgquorum.hba") }
+func (p *Postgres) lastValidHBAFile() string { return p.dataFile("pgquorum.hba") }
 
-// badRules holds the last invalid pg_hba.conf, until that is corrected.
-func (p *Postgres) badRules() string { return filepath.Join(p.opt.StateDir, "pg_hba.bad") }
+// invalidHBAFile holds the last invalid pg_hba.conf, until that is corrected.
+func (p *Postgres) invalidHBAFile() string { return filepath.Join(p.opt.StateDir, "pg_hba.bad") }
 
 // NoClientRule begins the result of CheckRules if the rules in effect reject every network client.
 const NoClientRule = "pg_hba.conf lets no client in"
 
 // CheckRules describes what is wrong with the user's pg_hba.conf, or returns "". Call it while the gate is open.
 func (p *Postgres) CheckRules(ctx context.Context) (string, error) {
-	why, err := p.checkSyntax(ctx)
+	why, err := p.checkHBASyntax(ctx)
 	file := p.userFile("pg_hba.conf")
-	if err != nil || conf.AdmitsClients(conf.ReadHBA(inForce{file, p.rules.read(file, p.goodRules())}, file)) {
+	if err != nil || conf.AdmitsClients(conf.ReadHBA(hbaOverlay{file, p.hba.effective(file, p.lastValidHBAFile())}, file)) {
 		return why, err
 	}
 	if why != "" {
@@ -203,11 +203,11 @@ func (p *Postgres) CheckRules(ctx context.Context) (string, error) {
 	return NoClientRule + ": add a line to " + file + ", such as `host all all all scram-sha-256`, above any that rejects everybody", nil
 }
 
-func (p *Postgres) checkSyntax(ctx context.Context) (string, error) {
-	r, file := &p.rules, p.userFileBy("pg_hba.conf", p.userSettings)
+func (p *Postgres) checkHBASyntax(ctx context.Context) (string, error) {
+	r, file := &p.hba, p.userFileFrom("pg_hba.conf", p.userSettings)
 	text, err := os.ReadFile(file)
 	if err != nil {
-		return fmt.Sprintf("pg_hba.conf cannot be read, and no node can copy these data%s%v. Put the file back. If it only belongs to somebody else, as after docker cp, restart this container", rulesOfBefore, err), nil
+		return fmt.Sprintf("pg_hba.conf cannot be read, and no node can copy these data%s%v. Put the file back. If it only belongs to somebody else, as after docker cp, restart this container", lastValidRulesApply, err), nil
 	}
 	why, seen := r.cachedVerdict(text)
 	if seen || p.gate.snapshot().closed {
@@ -216,43 +216,43 @@ func (p *Postgres) checkSyntax(ctx context.Context) (string, error) {
 	if now, err := os.ReadFile(p.confFile("pg_hba.conf")); err != nil || !bytes.Equal(now, p.HBAText(false)) {
 		return why, err // it has just changed: the next look sees whether Postgres takes it
 	}
-	out, err := p.ask(ctx, forLooking, "SELECT line_number, error FROM pg_hba_file_rules WHERE error IS NOT NULL AND type IS NULL LIMIT 1")
+	out, err := p.queryPooled(ctx, forMonitoring, "SELECT line_number, error FROM pg_hba_file_rules WHERE error IS NOT NULL AND type IS NULL LIMIT 1")
 	if err != nil {
 		return "", fmt.Errorf("check pg_hba.conf: %w", err)
 	}
 	why = ""
-	old, err := os.ReadFile(p.goodRules())
+	old, err := os.ReadFile(p.lastValidHBAFile())
 	wasGood := err == nil && bytes.Equal(old, text)
-	switch rows := last(out); {
+	switch rows := lastResult(out); {
 	case len(rows) > 0 && wasGood: // no copy helps
 		return fmt.Sprintf("a file that %s includes has a mistake. Correct it now: until then, Postgres can neither start nor take over on this node: %s",
 			file, rows[0][1]), nil
 	case len(rows) > 0:
-		why = file + " has a mistake" + rulesOfBefore + rows[0][1]
-		if includes.Match(old) {
+		why = file + " has a mistake" + lastValidRulesApply + rows[0][1]
+		if includeDirective.Match(old) {
 			why += ". If it is in a file that they include, Postgres can neither start nor take over on this node"
 		}
 	case !wasGood:
-		if err := p.writer.save(p.goodRules(), text); err != nil {
+		if err := p.writer.save(p.lastValidHBAFile(), text); err != nil {
 			return "", err
 		}
 	}
 	r.setVerdict(text, why)
 	if why == "" {
-		return "", durable.Remove(p.badRules())
+		return "", durable.Remove(p.invalidHBAFile())
 	}
 	_, err = p.RefreshHBA()
-	return why, errors.Join(err, p.writer.save(p.badRules(), text))
+	return why, errors.Join(err, p.writer.save(p.invalidHBAFile(), text))
 }
 
-// inForce is the file system, with the rules in effect in place of the user's pg_hba.conf.
-type inForce struct {
+// hbaOverlay is the file system, with the rules in effect in place of the user's pg_hba.conf.
+type hbaOverlay struct {
 	file string
 	text []byte
 }
 
 // ReadFile reads a file.
-func (f inForce) ReadFile(path string) ([]byte, error) {
+func (f hbaOverlay) ReadFile(path string) ([]byte, error) {
 	if path == f.file {
 		return f.text, nil
 	}
@@ -260,4 +260,4 @@ func (f inForce) ReadFile(path string) ([]byte, error) {
 }
 
 // List lists a directory.
-func (inForce) List(dir string) ([]string, error) { return conf.Disk{}.List(dir) }
+func (hbaOverlay) List(dir string) ([]string, error) { return conf.Disk{}.List(dir) }

@@ -21,8 +21,8 @@ import (
 // TestContractTrustedUntilReload: Postgres goes on with the older rules while pg_hba.conf has a mistake in it. So do we: whoever follows
 // our advice, and mistypes it, must not open the gateway.
 func TestContractTrustedUntilReload(t *testing.T) {
-	w := newWorld(t)
-	n := w.founder("a", 0xa)
+	w := newTestCluster(t)
+	n := w.initPrimary("a", 0xa)
 	const rule = "host all all 127.0.0.2/32 "
 	hba := n.userFile("pg_hba.conf")
 	for _, step := range []struct {
@@ -61,8 +61,8 @@ func TestContractTrustedUntilReload(t *testing.T) {
 // TestContractMistakenRules: while the user's pg_hba.conf has a mistake, the rules of before count, also for a new primary and for a server that
 // starts. Postgres alone would let nobody in.
 func TestContractMistakenRules(t *testing.T) {
-	w := newWorld(t)
-	n := w.founder("a", 0xa)
+	w := newTestCluster(t)
+	n := w.initPrimary("a", 0xa)
 	hba := n.userFile("pg_hba.conf")
 	const good = "local all all trust\nhost all all 127.0.0.2/32 trust\n"
 	for _, step := range []struct{ text, why string }{{good, ""}, {good + "host all all 127.0.0.3/32 trusty\n", `"trusty"`}} {
@@ -94,7 +94,7 @@ func TestContractMistakenRules(t *testing.T) {
 	visit("behind a change of primary")
 	_, err := n.Stop(w.ctx, StopSpec{Timeout: 10 * time.Second})
 	w.must(err)
-	n.rules.bad = nil // process 1 starts again too
+	n.hba.invalid = nil // process 1 starts again too
 	if err := n.Start(w.ctx, StartSpec{Settings: n.managed.snapshot().applied}); err == nil {
 		t.Fatal("a mistake does not keep postgres from its start")
 	}
@@ -103,15 +103,15 @@ func TestContractMistakenRules(t *testing.T) {
 	if why, err := n.CheckRules(w.ctx); err != nil || why == "" {
 		t.Errorf("it says %q, %v", why, err)
 	}
-	if good, err := os.ReadFile(n.goodRules()); err != nil || strings.Contains(string(good), "trusty") {
+	if good, err := os.ReadFile(n.lastValidHBAFile()); err != nil || strings.Contains(string(good), "trusty") {
 		t.Errorf("the mistake counts as good: %s, %v", good, err)
 	}
 }
 
 // TestContractCopyOfMistakenRules: a new node copies the mistake. It must get the rules of before too.
 func TestContractCopyOfMistakenRules(t *testing.T) {
-	w := newWorld(t)
-	a, b := w.founder("a", 0xa), w.node("b", 0xb)
+	w := newTestCluster(t)
+	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
 	const good = "local all all trust\nhost all all 127.0.0.2/32 trust\n"
 	for _, text := range []string{good, good + "host all all all trusty\n"} {
 		w.must(os.WriteFile(a.userFile("pg_hba.conf"), []byte(text), 0o600))
@@ -120,7 +120,7 @@ func TestContractCopyOfMistakenRules(t *testing.T) {
 		_, err = a.CheckRules(w.ctx)
 		w.must(err)
 	}
-	w.slots(a, busy(b.inc))
+	w.ensureSlots(a, activeMember(b.inc))
 	w.must(b.Clone(w.ctx, a.source(), 0, nil))
 	if b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}) == nil {
 		t.Fatal("the mistake was not copied")
@@ -132,8 +132,8 @@ func TestContractCopyOfMistakenRules(t *testing.T) {
 
 // TestContractUnreadableRules: as after docker cp. That must not shut all clients out.
 func TestContractUnreadableRules(t *testing.T) {
-	w := newWorld(t)
-	n := w.founder("a", 0xa)
+	w := newTestCluster(t)
+	n := w.initPrimary("a", 0xa)
 	_, err := n.CheckRules(w.ctx)
 	before := string(n.HBAText(false))
 	w.must(errors.Join(err, os.Chmod(n.userFile("pg_hba.conf"), 0)))
@@ -144,8 +144,8 @@ func TestContractUnreadableRules(t *testing.T) {
 
 // TestContractMistakeInIncludedRules: there is no copy of such a file, so the operator has to hear of it at once.
 func TestContractMistakeInIncludedRules(t *testing.T) {
-	w := newWorld(t)
-	n := w.founder("a", 0xa)
+	w := newTestCluster(t)
+	n := w.initPrimary("a", 0xa)
 	users := n.dataFile("users")
 	w.must(os.WriteFile(n.userFile("pg_hba.conf"), []byte("local all all trust\nhost all @"+users+" 127.0.0.2/32 trust\n"), 0o600))
 	for _, step := range []struct{ text, why string }{{"ann\n", ""}, {"\n", "includes has a mistake"}, {"bob\n", ""}} {

@@ -26,10 +26,10 @@ import (
 // TestContractSlowReader: a client may take its time with a large result, as pg_dump does when its pipe is full. Only standbys have a short limit
 // (PROTOCOL 12.2).
 func TestContractSlowReader(t *testing.T) {
-	w := newWorld(t)
-	a, b, _ := w.three()
+	w := newTestCluster(t)
+	a, b, _ := w.primaryAndTwoStandbys()
 	w.sql(a, "CREATE ROLE reader LOGIN PASSWORD 'slow'")
-	result := w.as(a, "reader", "postgres", "host=127.0.0.1 password=slow").ExecParams(w.ctx, "SELECT repeat('x', 1000) FROM generate_series(1, 50000)", nil, nil, nil, nil)
+	result := w.connectAs(a, "reader", "postgres", "host=127.0.0.1 password=slow").ExecParams(w.ctx, "SELECT repeat('x', 1000) FROM generate_series(1, 50000)", nil, nil, nil, nil)
 	receivers, err := procfs.OfKind(b.Pid(), procfs.KindReceiver)
 	w.must(err)
 	w.must(syscall.Kill(receivers[0].PID, syscall.SIGSTOP))
@@ -50,9 +50,9 @@ func TestContractSlowReader(t *testing.T) {
 // TestContractSlowLogins: a login takes longer than a gateway waits for the answer about a password. The session for these answers is opened all
 // the same, and only once: each one that is given up would make the next login slower still.
 func TestContractSlowLogins(t *testing.T) {
-	w := newWorld(t)
-	a, _, _ := w.three()
-	c := w.as(a, "postgres", "postgres", "")
+	w := newTestCluster(t)
+	a, _, _ := w.primaryAndTwoStandbys()
+	c := w.connectAs(a, "postgres", "postgres", "")
 	w.exec(c, "CREATE ROLE app LOGIN PASSWORD 'secret'")
 	w.exec(c, "ALTER SYSTEM SET post_auth_delay = 2")
 	w.exec(c, "SELECT pg_reload_conf()")
@@ -74,9 +74,9 @@ func TestContractSlowLogins(t *testing.T) {
 
 // TestContractStartWithoutWAL: a start that needs WAL ends if the upstream does not send any. Then the node asks its upstream again, and learns why.
 func TestContractStartWithoutWAL(t *testing.T) {
-	w := newWorld(t)
-	a, b, _ := w.three()
-	c := w.as(a, "postgres", "postgres", "")
+	w := newTestCluster(t)
+	a, b, _ := w.primaryAndTwoStandbys()
+	c := w.connectAs(a, "postgres", "postgres", "")
 	w.exec(c, "BEGIN")
 	for i := range 70 { // see TestContractManySubtransactions
 		w.exec(c, fmt.Sprintf("SAVEPOINT s%d; INSERT INTO t VALUES (%d)", i, i))
@@ -88,7 +88,7 @@ func TestContractStartWithoutWAL(t *testing.T) {
 	defer cancel()
 	started := make(chan error, 1)
 	go func() { started <- b.Start(ctx, StartSpec{Recovery: true, Settings: Nobody()}) }()
-	w.until("b wants WAL", func() bool {
+	w.waitFor("b wants WAL", func() bool {
 		receivers, _ := procfs.OfKind(b.Pid(), procfs.KindReceiver)
 		return len(receivers) > 0
 	})
@@ -100,35 +100,35 @@ func TestContractStartWithoutWAL(t *testing.T) {
 
 // TestContractDatabasePostgres: what docs/dump.md says about the database in which our sessions and grants are.
 func TestContractDatabasePostgres(t *testing.T) {
-	w := newWorld(t)
-	a := w.founder("a", 0xa)
+	w := newTestCluster(t)
+	a := w.initPrimary("a", 0xa)
 	dump := func(args ...string) string {
-		out, err := a.tool(w.ctx, toolSpec{name: "pg_dump", env: []string{"PGPASSWORD=p"}, args: append(args, "-U", "postgres", "-h", "127.0.0.1", "-p", fmt.Sprint(a.port))})
+		out, err := a.runTool(w.ctx, toolSpec{name: "pg_dump", env: []string{"PGPASSWORD=p"}, args: append(args, "-U", "postgres", "-h", "127.0.0.1", "-p", fmt.Sprint(a.port))})
 		w.must(err)
 		return out
 	}
 	if all, without := dump(), dump("-N", "pg_catalog"); !strings.Contains(all, "TO pgquorum") || strings.Contains(without, "TO pgquorum") {
 		t.Errorf("a dump:\n%s\nwithout pg_catalog:\n%s", all, without)
 	}
-	w.exec(w.as(a, "postgres", "template1", ""), "DROP DATABASE postgres WITH (FORCE)")
+	w.exec(w.connectAs(a, "postgres", "template1", ""), "DROP DATABASE postgres WITH (FORCE)")
 }
 
 // TestContractNoPlaceForASlot: the slots of users have taken all places. That keeps a new member out, and the node says so.
 func TestContractNoPlaceForASlot(t *testing.T) {
-	w := newWorld(t)
-	a := w.founder("a", 0xa)
+	w := newTestCluster(t)
+	a := w.initPrimary("a", 0xa)
 	told := func(members ...cluster.Place) bool {
 		why, err := a.Obstacle(w.ctx, members)
 		w.must(err)
 		return why != ""
 	}
-	w.slots(a, busy(0xc))
-	if told(busy(0xb), busy(0xc)) {
+	w.ensureSlots(a, activeMember(0xc))
+	if told(activeMember(0xb), activeMember(0xc)) {
 		t.Error("it complains while there are places")
 	}
 	w.sql(a, "SELECT pg_create_physical_replication_slot('theirs' || i) FROM generate_series(2, current_setting('max_replication_slots')::int) i")
-	w.slots(a, busy(0xb), busy(0xc))
-	if with, without := told(busy(0xc)), told(busy(0xb), busy(0xc)); with || !without {
+	w.ensureSlots(a, activeMember(0xb), activeMember(0xc))
+	if with, without := told(activeMember(0xc)), told(activeMember(0xb), activeMember(0xc)); with || !without {
 		t.Errorf("it complains for a member with a slot: %t; for one without: %t", with, without)
 	}
 	if _, err := a.EndSender(w.ctx, SlotName(0xb)); sqlState(err) != "53400" {
@@ -139,8 +139,8 @@ func TestContractNoPlaceForASlot(t *testing.T) {
 // TestContractMistakes: a line with which Postgres would not start is told at once, and one that needs a restart is none. With a mistake in
 // pg_hba.conf the second start works, also if the log goes elsewhere.
 func TestContractMistakes(t *testing.T) {
-	w := newWorld(t)
-	a := w.founder("a", 0xa)
+	w := newTestCluster(t)
+	a := w.initPrimary("a", 0xa)
 	with := func(file, line string) (undo func()) {
 		old, err := os.ReadFile(file)
 		w.must(errors.Join(err, os.WriteFile(file, []byte(string(old)+line+"\n"), 0o600)))
@@ -166,7 +166,7 @@ func TestContractMistakes(t *testing.T) {
 	}
 	_, err := a.Stop(w.ctx, StopSpec{})
 	w.must(err)
-	a.rules.again() // as after a start of the container
+	a.hba.recheck() // as after a start of the container
 	with(a.dataFile("postgresql.conf"), "logging_collector = on")
 	if a.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}) == nil {
 		t.Fatal("the mistake has no effect")
@@ -177,9 +177,9 @@ func TestContractMistakes(t *testing.T) {
 
 // TestContractRestoredTablespace: a restore leaves no tablespace inside the data directory, because no standby would start with it. Nor does a subscription run.
 func TestContractRestoredTablespace(t *testing.T) {
-	w := newWorld(t)
-	old, a := w.founder("old", 0xc), w.node("a", 0xa)
-	c := w.as(old, "postgres", "postgres", "")
+	w := newTestCluster(t)
+	old, a := w.initPrimary("old", 0xc), w.node("a", 0xa)
+	c := w.connectAs(old, "postgres", "postgres", "")
 	for _, sql := range []string{"SET allow_in_place_tablespaces = on", "CREATE TABLESPACE late LOCATION ''", "CREATE TABLE t TABLESPACE late AS SELECT 7 AS n",
 		"CREATE SUBSCRIPTION s CONNECTION 'host=/nowhere' PUBLICATION p WITH (connect = false)", "ALTER SUBSCRIPTION s ENABLE"} {
 		w.exec(c, sql)
@@ -198,8 +198,8 @@ func TestContractRestoredTablespace(t *testing.T) {
 // TestContractStrangersAsSenders shows a known defect (docs/security.md): Postgres gives the place of a WAL sender away before it asks for a
 // password, so strangers can keep standbys out. Turn this round when it is mended.
 func TestContractStrangersAsSenders(t *testing.T) {
-	w := newWorld(t)
-	a := w.founder("a", 0xa)
+	w := newTestCluster(t)
+	a := w.initPrimary("a", 0xa)
 	standby := func() error {
 		c, err := pgconn.Connect(w.ctx, fmt.Sprintf("host=127.0.0.1 port=%d user=pgquorum password=%s replication=true sslmode=require", a.port, string(a.creds().Replication)))
 		if err != nil {
@@ -208,7 +208,7 @@ func TestContractStrangersAsSenders(t *testing.T) {
 		return c.Close(w.ctx)
 	}
 	var strangers []net.Conn
-	for range number(w.sql(a, "SHOW max_wal_senders")[0][0]) {
+	for range parseUint(w.sql(a, "SHOW max_wal_senders")[0][0]) {
 		c, err := net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", a.port))
 		w.must(err)
 		strangers = append(strangers, c)
@@ -220,36 +220,36 @@ func TestContractStrangersAsSenders(t *testing.T) {
 			t.Fatalf("a stranger is not asked for a password: %+v, %v", m, err)
 		}
 	}
-	if err := standby(); sqlState(err) != codeFull {
+	if err := standby(); sqlState(err) != codeTooManyConnections {
 		t.Errorf("a standby is not kept out: %v", err)
 	}
 	for _, c := range strangers {
 		w.must(c.Close())
 	}
-	w.until("a standby gets in when they have left", func() bool { return standby() == nil })
+	w.waitFor("a standby gets in when they have left", func() bool { return standby() == nil })
 }
 
 // TestContractLoginsBehindALock: the owner of database postgres locks a catalog there. Our logins do not pile up, and we get in elsewhere.
 func TestContractLoginsBehindALock(t *testing.T) {
-	w := newWorld(t)
-	a := w.founder("a", 0xa)
-	locker, watcher := w.as(a, "postgres", "postgres", ""), w.as(a, "postgres", "template1", "")
+	w := newTestCluster(t)
+	a := w.initPrimary("a", 0xa)
+	locker, watcher := w.connectAs(a, "postgres", "postgres", ""), w.connectAs(a, "postgres", "template1", "")
 	w.exec(locker, "BEGIN; LOCK pg_class")
-	for range 10 * givenUpMax {
+	for range 10 * maxAbandonedLogins {
 		ctx, cancel := context.WithTimeout(w.ctx, 200*time.Millisecond)
-		_, _ = a.run(ctx, "test", "SELECT")
+		_, _ = a.execFresh(ctx, "test", "SELECT")
 		cancel()
 	}
 	out, err := watcher.Exec(w.ctx, "SELECT count(DISTINCT pid) FROM pg_locks WHERE NOT granted").ReadAll()
 	w.must(err)
-	if n := number(string(out[0].Rows[0][0])); n == 0 || n > givenUpMax+1 { // autovacuum may wait too
+	if n := parseUint(string(out[0].Rows[0][0])); n == 0 || n > maxAbandonedLogins+1 { // autovacuum may wait too
 		t.Errorf("%d logins wait", n)
 	}
 	w.must(a.Checkpoint(w.ctx))
 	w.exec(locker, "COMMIT")
-	w.until("our sessions are in postgres again", func() bool {
+	w.waitFor("our sessions are in postgres again", func() bool {
 		_, _ = a.Observe(w.ctx)
-		out, err := a.run(w.ctx, "test", "SELECT current_database()")
+		out, err := a.execFresh(w.ctx, "test", "SELECT current_database()")
 		return err == nil && out[0][0] == mainDB
 	})
 }

@@ -34,15 +34,15 @@ type Logical struct {
 // KeepLogical maintains the users' logical slots, so that their consumers continue after a failover (PROTOCOL 12.7 to
 // 12.10).
 func (p *Postgres) KeepLogical(ctx context.Context, c Consumers) (Logical, error) {
-	found, err := p.keepLogical(ctx, c)
+	found, err := p.maintainLogicalSlots(ctx, c)
 	if err != nil {
 		return Logical{}, fmt.Errorf("keep logical slots: %w", err)
 	}
 	return found, nil
 }
 
-func (p *Postgres) keepLogical(ctx context.Context, c Consumers) (out Logical, err error) {
-	rows, err := p.ask(ctx, forLooking, slots.LogicalSQL+"; SHOW wal_level")
+func (p *Postgres) maintainLogicalSlots(ctx context.Context, c Consumers) (out Logical, err error) {
+	rows, err := p.queryPooled(ctx, forMonitoring, slots.LogicalSQL+"; SHOW wal_level")
 	if err != nil {
 		return out, err
 	}
@@ -52,22 +52,22 @@ func (p *Postgres) keepLogical(ctx context.Context, c Consumers) (out Logical, e
 		have = append(have, slots.ReadLogical(r))
 	}
 	if c.Primary {
-		if err := p.setLogical(c, false); err != nil {
+		if err := p.applyLogicalSettings(c, false); err != nil {
 			return out, err
 		}
 		out.Keep, out.End, out.Advice = slots.OnPrimary(have, p.major())
-		out.Advice = append(out.Advice, p.homes.advice()...)
+		out.Advice = append(out.Advice, p.databases.advice()...)
 		if slices.ContainsFunc(have, func(s slots.Logical) bool { return s.Active && slices.Contains(c.Slots, s.Name) }) {
 			// A copy begins where no transaction is open. This record is such a place, and Postgres writes one only every 15 s.
-			_, err = p.ask(ctx, forLooking, "SELECT pg_log_standby_snapshot()")
+			_, err = p.queryPooled(ctx, forMonitoring, "SELECT pg_log_standby_snapshot()")
 		}
 		if err == nil && p.major() >= slots.FirstWithFailover {
-			err = p.forgetRows(ctx, rowsKept)
+			err = p.releaseSlotXmin(ctx, absentXminRetention)
 		}
 		return out, err
 	}
 	for _, name := range slots.Left(c.Slots, have, p.major()) {
-		if _, err := p.ask(ctx, forLooking, "SELECT pg_drop_replication_slot("+conf.SQLText(name)+")"); err != nil {
+		if _, err := p.queryPooled(ctx, forMonitoring, "SELECT pg_drop_replication_slot("+conf.SQLText(name)+")"); err != nil {
 			return out, err
 		}
 		p.opt.Log.Info("a logical slot was dropped, which this node had as the primary", "slot", name)
@@ -76,17 +76,17 @@ func (p *Postgres) keepLogical(ctx context.Context, c Consumers) (out Logical, e
 	// Only now: a slot of the same name would end the slot sync worker, and Postgres starts the next one 10 s later.
 	// Nobody but that worker can drop a copy, so it goes on until the last one is gone.
 	copies := p.major() >= slots.FirstWithFailover && (len(c.Slots) > 0 || slices.ContainsFunc(have, func(s slots.Logical) bool { return s.Copy }))
-	if err = p.setLogical(c, copies); err == nil && copies {
+	if err = p.applyLogicalSettings(c, copies); err == nil && copies {
 		err = p.wakeSlotSync(ctx)
 	}
-	return out, errors.Join(err, p.forgetRows(ctx, 0))
+	return out, errors.Join(err, p.releaseSlotXmin(ctx, 0))
 }
 
-// setLogical updates the managed settings for logical slots.
-func (p *Postgres) setLogical(c Consumers, copies bool) error {
+// applyLogicalSettings updates the managed settings for logical slots.
+func (p *Postgres) applyLogicalSettings(c Consumers, copies bool) error {
 	p.managed.writeMu.Lock()
 	defer p.managed.writeMu.Unlock()
-	before, switched := p.managed.setSlotSync(copies, p.homes.mainGone())
+	before, switched := p.managed.setSlotSync(copies, p.databases.mainGone())
 	s := before.applied
 	if c.Primary && slices.Equal(s.SyncNames, c.Names) { // if the list has changed meanwhile, the Awaited that came with it stays
 		s.Awaited = c.Awaited
@@ -94,7 +94,7 @@ func (p *Postgres) setLogical(c Consumers, copies bool) error {
 	if !switched && slices.Equal(s.Awaited, before.applied.Awaited) {
 		return nil
 	}
-	changed, err := p.write(s, true)
+	changed, err := p.writeManagedLocked(s, true)
 	p.managed.restoreVerified(before)
 	if err != nil {
 		p.managed.restoreSlotSync(before)
@@ -102,7 +102,7 @@ func (p *Postgres) setLogical(c Consumers, copies bool) error {
 	if err != nil || !changed {
 		return err
 	}
-	return p.reload()
+	return p.signalReload()
 }
 
 // wakeSlotSync makes the slot sync worker poll now. By itself it sleeps for up to 30 s, and the consumer receives again
@@ -111,7 +111,7 @@ func (p *Postgres) setLogical(c Consumers, copies bool) error {
 func (p *Postgres) wakeSlotSync(ctx context.Context) error {
 	found, err := upstream.SignalSlotSync(p.Pid(), syscall.SIGHUP)
 	if err == nil && !found {
-		_, err = p.run(ctx, "wake", "SELECT")
+		_, err = p.execFresh(ctx, "wake", "SELECT")
 	}
 	return err
 }

@@ -18,9 +18,9 @@ import (
 // TestContractLogicalSlots takes a logical slot from one primary to the next and back. Versions before 17 say that they cannot, and what is left of
 // the slot is dropped (PROTOCOL 12.7 to 12.10).
 func TestContractLogicalSlots(t *testing.T) {
-	w := newWorld(t)
-	a, b := w.founder("a", 0xa), w.node("b", 0xb)
-	_, err := a.run(w.ctx, "test", "ALTER SYSTEM SET wal_level = logical")
+	w := newTestCluster(t)
+	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
+	_, err := a.execFresh(w.ctx, "test", "ALTER SYSTEM SET wal_level = logical")
 	w.must(err)
 	_, err = a.Stop(w.ctx, StopSpec{})
 	w.must(err)
@@ -41,7 +41,7 @@ func TestContractLogicalSlots(t *testing.T) {
 	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
 	w.follow(b, a, "b.e1")
 	if !able {
-		w.endsWithPrimary(a, b)
+		w.checkSlotEndsWithPrimary(a, b)
 		return
 	}
 
@@ -50,15 +50,15 @@ func TestContractLogicalSlots(t *testing.T) {
 	defer cancel()
 	const read = "SELECT data FROM pg_logical_slot_get_changes('cdc', NULL, NULL) WHERE data LIKE 'table%'"
 	w.sql(a, "INSERT INTO t VALUES (1)")
-	if rows, err := a.run(short, "test", read); err == nil {
+	if rows, err := a.execFresh(short, "test", read); err == nil {
 		t.Errorf("a consumer sees %v and waits for nobody", rows)
 	}
 	first := Consumers{Primary: true, Names: []string{"b.e1"}, Awaited: []string{SlotName(b.inc)}}
-	w.keeps(a, first)
+	w.maintainLogical(a, first)
 	if rows := w.sql(a, read); len(rows) != 1 {
 		t.Errorf("the consumer reads %v", rows)
 	}
-	w.copied(a, b)
+	w.awaitSlotSynced(a, b)
 
 	w.must(a.Kill())
 	w.must(a.Gone(w.ctx))
@@ -70,86 +70,86 @@ func TestContractLogicalSlots(t *testing.T) {
 	w.must(err)
 	t.Logf("promoted in %s", time.Since(began))
 	w.must(a.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
-	w.slots(b, busy(a.inc))
+	w.ensureSlots(b, activeMember(a.inc))
 	w.follow(a, b, "a.e2")
-	w.keeps(b, Consumers{Primary: true, Names: []string{"a.e2"}, Awaited: []string{SlotName(a.inc)}})
+	w.maintainLogical(b, Consumers{Primary: true, Names: []string{"a.e2"}, Awaited: []string{SlotName(a.inc)}})
 	w.sql(b, "INSERT INTO t VALUES (2)")
 	if rows := w.sql(b, read); len(rows) != 1 || !strings.Contains(rows[0][0], "2") {
 		t.Errorf("after the failover the consumer reads %v", rows)
 	}
-	w.copied(b, a) // which has had that slot as the primary
-	w.forgets(b, a)
-	w.dropsLastCopy(b, a)
+	w.awaitSlotSynced(b, a) // which has had that slot as the primary
+	w.checkXminReleased(b, a)
+	w.checkLastSyncedSlotDropped(b, a)
 }
 
-// dropsLastCopy: the last slot is dropped while a standby is away. Nobody can drop its copy by SQL, and it would keep WAL for ever.
-func (w *world) dropsLastCopy(primary, standby *node) {
+// checkLastSyncedSlotDropped: the last slot is dropped while a standby is away. Nobody can drop its copy by SQL, and it would keep WAL for ever.
+func (w *testCluster) checkLastSyncedSlotDropped(primary, standby *node) {
 	w.t.Helper()
 	w.sql(primary, "SELECT pg_drop_replication_slot('cdc')")
 	w.must(standby.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
-	w.keeps(standby, Consumers{})
+	w.maintainLogical(standby, Consumers{})
 	w.follow(standby, primary, "a.e2")
-	w.until("the copy is gone", func() bool {
-		w.keeps(standby, Consumers{})
+	w.waitFor("the copy is gone", func() bool {
+		w.maintainLogical(standby, Consumers{})
 		return w.sql(standby, "SELECT count(*) FROM pg_replication_slots WHERE slot_type = 'logical'")[0][0] == "0"
 	})
 }
 
-// keeps runs one round of housekeeping.
-func (w *world) keeps(n *node, c Consumers) Logical {
+// maintainLogical runs one round of housekeeping.
+func (w *testCluster) maintainLogical(n *node, c Consumers) Logical {
 	w.t.Helper()
 	l, err := n.KeepLogical(w.ctx, c)
 	w.must(err)
 	return l
 }
 
-// copied waits until a standby has a copy that counts, while a consumer goes on.
-func (w *world) copied(primary, standby *node) {
+// awaitSlotSynced waits until a standby has a copy that counts, while a consumer goes on.
+func (w *testCluster) awaitSlotSynced(primary, standby *node) {
 	w.t.Helper()
 	began := time.Now()
-	first := w.keeps(standby, Consumers{Slots: []string{"cdc"}})
+	first := w.maintainLogical(standby, Consumers{Slots: []string{"cdc"}})
 	if !slices.Equal(first.Unready, []string{"cdc"}) || len(first.Advice) != 1 {
 		w.t.Errorf("there is no copy yet, and %s says %+v", standby.name, first)
 	}
-	w.until(standby.name+" has a copy", func() bool {
+	w.waitFor(standby.name+" has a copy", func() bool {
 		w.sql(primary, "SELECT pg_log_standby_snapshot(); SELECT count(*) FROM pg_logical_slot_get_changes('cdc', NULL, NULL)")
-		return len(w.keeps(standby, Consumers{Slots: []string{"cdc"}}).Unready) == 0
+		return len(w.maintainLogical(standby, Consumers{Slots: []string{"cdc"}}).Unready) == 0
 	})
 	w.t.Logf("%s has a copy after %s", standby.name, time.Since(began))
 }
 
-// forgets shows that a standby which is away keeps dead rows on the primary, and for how long.
-func (w *world) forgets(primary, standby *node) {
+// checkXminReleased shows that a standby which is away keeps dead rows on the primary, and for how long.
+func (w *testCluster) checkXminReleased(primary, standby *node) {
 	w.t.Helper()
 	kept := func() string {
 		return w.sql(primary, "SELECT coalesce(xmin, catalog_xmin) IS NOT NULL, restart_lsn FROM pg_replication_slots WHERE slot_name = '"+SlotName(standby.inc)+"'")[0][0]
 	}
 	w.must(standby.Kill())
 	w.must(standby.Gone(w.ctx))
-	w.until("the primary notices", func() bool {
+	w.waitFor("the primary notices", func() bool {
 		return w.sql(primary, "SELECT count(*) FROM pg_replication_slots WHERE active AND slot_type = 'physical'")[0][0] == "0"
 	})
-	w.must(primary.forgetRows(w.ctx, time.Hour))
+	w.must(primary.releaseSlotXmin(w.ctx, time.Hour))
 	if kept() != "t" {
 		w.t.Error("the standby wants no rows: then nobody has to forget them")
 	}
-	w.must(primary.forgetRows(w.ctx, 0))
+	w.must(primary.releaseSlotXmin(w.ctx, 0))
 	if kept() != "f" {
 		w.t.Error("dead rows are kept for a standby that is away")
 	}
 }
 
-// endsWithPrimary: the operator is told before, and a former primary drops what nobody can use any more.
-func (w *world) endsWithPrimary(a, b *node) {
+// checkSlotEndsWithPrimary: the operator is told before, and a former primary drops what nobody can use any more.
+func (w *testCluster) checkSlotEndsWithPrimary(a, b *node) {
 	w.t.Helper()
-	said := w.keeps(a, Consumers{Primary: true, Names: []string{"b.e1"}, Awaited: []string{SlotName(b.inc)}})
+	said := w.maintainLogical(a, Consumers{Primary: true, Names: []string{"b.e1"}, Awaited: []string{SlotName(b.inc)}})
 	if !slices.Equal(said.End, []string{"cdc"}) || len(said.Advice) != 1 || !strings.Contains(said.Advice[0], "has to begin anew") {
 		w.t.Errorf("the primary says %+v", said)
 	}
 	w.must(a.Kill())
 	w.must(a.Gone(w.ctx))
 	w.must(a.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
-	w.keeps(a, Consumers{})
+	w.maintainLogical(a, Consumers{})
 	if n := w.sql(a, "SELECT count(*) FROM pg_replication_slots WHERE slot_type = 'logical'")[0][0]; n != "0" {
 		w.t.Errorf("%s slots are left", n)
 	}
@@ -157,26 +157,26 @@ func (w *world) endsWithPrimary(a, b *node) {
 
 // TestContractFormerPrimaryKeepsNoRows: after a switchover, the slots of the old primary still have what its standbys wanted to keep.
 func TestContractFormerPrimaryKeepsNoRows(t *testing.T) {
-	w := newWorld(t)
-	a, b, _ := w.three()
-	_, err := b.run(w.ctx, "test", "ALTER SYSTEM SET hot_standby_feedback = on")
+	w := newTestCluster(t)
+	a, b, _ := w.primaryAndTwoStandbys()
+	_, err := b.execFresh(w.ctx, "test", "ALTER SYSTEM SET hot_standby_feedback = on")
 	w.must(errors.Join(err, b.Reload()))
 	held := func() bool { return w.sql(a, "SELECT count(s.xmin) FROM pg_replication_slots s")[0][0] != "0" }
-	w.until("the feedback is there", held)
+	w.waitFor("the feedback is there", held)
 	_, err = a.Stop(w.ctx, StopSpec{KeepSlots: []string{SlotName(b.inc)}, Timeout: time.Minute})
 	w.must(err)
 	elected, err := b.Fence(w.ctx)
 	w.must(err)
 	_, err = b.Promote(w.ctx, 3, elected.Position)
 	w.must(err)
-	w.slots(b, busy(a.inc))
-	w.until("the old primary is gone", func() bool { return !a.Running() })
+	w.ensureSlots(b, activeMember(a.inc))
+	w.waitFor("the old primary is gone", func() bool { return !a.Running() })
 	w.must(a.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
 	w.follow(a, b, "a.e2")
 	if !held() {
 		t.Fatal("no slot keeps rows, so this test shows nothing")
 	}
-	w.until("no rows are kept", func() bool {
+	w.waitFor("no rows are kept", func() bool {
 		_, err := a.KeepLogical(w.ctx, Consumers{})
 		return err == nil && !held()
 	})

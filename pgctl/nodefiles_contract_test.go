@@ -15,8 +15,8 @@ import (
 // TestContractOwnFiles: pg_rewind and pg_basebackup bring the database, and leave the node's files and links alone (PROTOCOL 8.10). Its WAL is
 // behind a relative link, which must work wherever pg_rewind does.
 func TestContractOwnFiles(t *testing.T) {
-	w := newWorld(t)
-	b, c, src, want := w.behindTheFork()
+	w := newTestCluster(t)
+	b, c, src, want := w.standbyPastFork()
 	rules, err := os.ReadFile(c.dataFile("pg_hba.conf"))
 	w.must(err)
 	settings, err := os.ReadFile(c.dataFile("postgresql.conf"))
@@ -50,10 +50,10 @@ func TestContractOwnFiles(t *testing.T) {
 		}
 		started := make(chan error, 1)
 		go func() { started <- c.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}) }()
-		w.until("c has begun to start", func() bool { return c.Running() && exists(c.dataFile("postmaster.pid")) })
+		w.waitFor("c has begun to start", func() bool { return c.Running() && exists(c.dataFile("postmaster.pid")) })
 		w.must(c.Order("127.0.0.1", b.port, "c."+after))
 		w.must(<-started)
-		w.streams(c, b, "c."+after)
+		w.awaitStreaming(c, b, "c."+after)
 		if got := w.sql(c, "SELECT current_setting('work_mem'), count(*) FROM t")[0]; got[0] != "7MB" || got[1] != w.sql(b, "SELECT count(*) FROM t")[0][0] {
 			t.Errorf("after the %s: %q", after, got)
 		}
@@ -72,8 +72,8 @@ func TestContractOwnFiles(t *testing.T) {
 
 // TestContractNoClientRule: Postgres accepts our copy of an empty pg_hba.conf, because our own lines are in it.
 func TestContractNoClientRule(t *testing.T) {
-	w := newWorld(t)
-	a := w.founder("a", 0xa)
+	w := newTestCluster(t)
+	a := w.initPrimary("a", 0xa)
 	for _, c := range []struct{ rules, says string }{
 		{"host all all all trusty\n", "pg_hba.conf lets no client in: " + a.dataFile("pg_hba.conf") + " has a mistake"}, // and there are no rules of before
 		{"", "pg_hba.conf lets no client in: add a line to " + a.dataFile("pg_hba.conf")},

@@ -12,11 +12,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
-// verifier is the form in which Postgres stores a password of ours.
-func verifier(secret Secret) string { return password.Verifier(string(secret), scramIterations) }
+// scramVerifier is the form in which Postgres stores a password of ours.
+func scramVerifier(secret Secret) string { return password.Verifier(string(secret), scramIterations) }
 
-// verifies reports whether Postgres has stored this password in the form that we use.
-func verifies(stored string, secret Secret) bool {
+// verifierMatches reports whether Postgres has stored this password in the form that we use.
+func verifierMatches(stored string, secret Secret) bool {
 	return strings.HasPrefix(stored, fmt.Sprintf("SCRAM-SHA-256$%d:", scramIterations)) && password.Matches(stored, "", string(secret))
 }
 
@@ -28,7 +28,7 @@ func (p *Postgres) OtherPassword(ctx context.Context) (string, error) {
 	if given == "" {
 		return "", nil
 	}
-	out, err := p.ask(ctx, forLooking, "SELECT coalesce(rolpassword, '') FROM pg_authid WHERE rolname = "+conf.SQLText(user))
+	out, err := p.queryPooled(ctx, forMonitoring, "SELECT coalesce(rolpassword, '') FROM pg_authid WHERE rolname = "+conf.SQLText(user))
 	switch {
 	case err != nil:
 		return "", fmt.Errorf("compare the password: %w", err)
@@ -48,14 +48,14 @@ func (p *Postgres) OtherPassword(ctx context.Context) (string, error) {
 // session; on a slow server each client would then cause another login of ours, and these would keep the server slow.
 func (p *Postgres) Verifier(ctx context.Context, user string) (string, error) {
 	select {
-	case p.sessions.lookingUp <- struct{}{}:
-		defer func() { <-p.sessions.lookingUp }()
+	case p.sessions.passwordLookup <- struct{}{}:
+		defer func() { <-p.sessions.passwordLookup }()
 	case <-ctx.Done():
 		return "", fmt.Errorf("wait to look up the password of a user: %w", ctx.Err())
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), connectTimeout)
 	defer cancel()
-	out, err := p.ask(ctx, forLogins, "SELECT rolpassword FROM pg_authid WHERE rolcanlogin AND rolpassword LIKE 'SCRAM-SHA-256$%' AND rolname = "+conf.SQLText(user)+
+	out, err := p.queryPooled(ctx, forPasswords, "SELECT rolpassword FROM pg_authid WHERE rolcanlogin AND rolpassword LIKE 'SCRAM-SHA-256$%' AND rolname = "+conf.SQLText(user)+
 		" AND rolname NOT IN ("+conf.SQLText(p.opt.ReplUser)+", "+conf.SQLText(conf.LocalRole)+")")
 	if err != nil {
 		return "", fmt.Errorf("look up the password of a user: %w", err)

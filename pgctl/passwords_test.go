@@ -8,8 +8,8 @@ import (
 )
 
 func TestVerifier(t *testing.T) {
-	v := verifier("secret")
-	if !strings.HasPrefix(v, "SCRAM-SHA-256$1:") || !verifies(v, "secret") || verifies(v, "Secret") || verifies("md5x", "secret") {
+	v := scramVerifier("secret")
+	if !strings.HasPrefix(v, "SCRAM-SHA-256$1:") || !verifierMatches(v, "secret") || verifierMatches(v, "Secret") || verifierMatches("md5x", "secret") {
 		t.Errorf("verifier %s", v)
 	}
 }

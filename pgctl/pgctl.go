@@ -99,24 +99,24 @@ type Options struct {
 // is a leaf: no lock of this package is taken while it is held.
 type Postgres struct {
 	// Set by New.
-	opt       Options
-	dir       *datadir.Dir
-	spaces    *tablespace.Keeper
-	args      conf.Args
-	env       []string      // of the postmaster
-	image     int           // major version of the image's postgres
-	rowsLimit time.Duration // time limit for exporting discarded rows; tests raise it
+	opt         Options
+	dir         *datadir.Dir
+	tablespaces *tablespace.Keeper
+	args        conf.Args
+	env         []string      // of the postmaster
+	imageMajor  int           // major version of the image's postgres
+	rowsLimit   time.Duration // time limit for exporting discarded rows; tests raise it
 
 	credentials atomic.Pointer[Credentials] // nil: not set yet
 	lifecycleMu sync.Mutex                  // serializes changes of the data directory and of the process
 
 	supervisor supervisor         // server.go
 	sessions   sessionPool        // sessionpool.go
-	homes      homes              // sessiondb.go
+	databases  databaseChooser    // sessiondb.go
 	managed    managedConfig      // settings.go
 	gate       gateKeeper         // gate.go
-	rules      userRules          // hba.go
-	trust      trust              // trust.go
+	hba        userHBA            // hba.go
+	trust      trustCache         // trust.go
 	fencer     fencer             // fence.go
 	promoter   promoter           // promote.go
 	slotLock   slotLock           // slots.go
@@ -125,7 +125,7 @@ type Postgres struct {
 	writer     fileWriter         // files.go
 	pending    pendingTablespaces // tablespaces.go
 	upgrade    upgradeState       // upgrade.go
-	lacked     lack               // clone.go; guarded by lifecycleMu
+	shortfall  spaceShortfall     // clone.go; guarded by lifecycleMu
 }
 
 // New checks the options and returns a Postgres that is not running.
@@ -145,19 +145,19 @@ func New(opt Options) (*Postgres, error) {
 	p := &Postgres{
 		opt: opt, args: args, rowsLimit: rowsLimit,
 		supervisor: supervisor{exits: make(chan Exit, 16)},
-		sessions:   sessionPool{connecting: make(chan struct{}, 1), lookingUp: make(chan struct{}, 1)},
+		sessions:   sessionPool{templateLogin: make(chan struct{}, 1), passwordLookup: make(chan struct{}, 1)},
 		fencer:     fencer{killAfter: killAfter},
 	}
 	if args.DataDir != "" && args.ConfigFile == "" {
 		// As in the images of Supabase: -D names the directory of the configuration, which says where the data are.
 		p.args.ConfigFile = filepath.Join(args.DataDir, "postgresql.conf")
 	}
-	p.spaces = tablespace.New(tablespace.Options{DataDir: opt.DataDir, Node: opt.Node, Incarnation: opt.Incarnation, Lost: opt.Lost})
-	p.dir = datadir.New(datadir.Options{Path: opt.DataDir, State: opt.StateDir, KeepOld: opt.KeepOld, Spaces: p.spaces, Log: opt.Log})
-	if p.image, err = p.version(kit.Programs{Bin: opt.BinDir}); err != nil {
+	p.tablespaces = tablespace.New(tablespace.Options{DataDir: opt.DataDir, Node: opt.Node, Incarnation: opt.Incarnation, Lost: opt.Lost})
+	p.dir = datadir.New(datadir.Options{Path: opt.DataDir, State: opt.StateDir, KeepOld: opt.KeepOld, Spaces: p.tablespaces, Log: opt.Log})
+	if p.imageMajor, err = p.probeMajor(kit.Programs{Bin: opt.BinDir}); err != nil {
 		return nil, err
 	}
-	p.homes.load(p.homesFile())
+	p.databases.load(p.databasesFile())
 	p.env = serverEnv(opt.Env, p.serviceFile())
 	for _, dir := range []string{opt.StateDir, p.confDir(), opt.RunDir} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {

@@ -24,7 +24,7 @@ func poll(ctx context.Context, step time.Duration, f func() (done bool, err erro
 	}
 }
 
-func closed(c <-chan struct{}) bool {
+func isClosed(c <-chan struct{}) bool {
 	select {
 	case <-c:
 		return true

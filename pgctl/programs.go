@@ -39,39 +39,39 @@ func (p *Postgres) dataMajor() int { return kit.DataMajor(p.opt.DataDir) }
 
 // major is the version of the server that runs on the data, or will. It can change while we run: an upgrade replaces
 // the data.
-func (p *Postgres) major() int { return cmp.Or(p.dataMajor(), p.image) }
+func (p *Postgres) major() int { return cmp.Or(p.dataMajor(), p.imageMajor) }
 
 // Majors are the major versions of the Postgres in the image and of the data.
-func (p *Postgres) Majors() (image, data int) { return p.image, p.dataMajor() }
+func (p *Postgres) Majors() (image, data int) { return p.imageMajor, p.dataMajor() }
 
 // programsFor returns the programs for data of a major version: the image's own, or those that an older image has left on the
 // volume (PROTOCOL 20.2).
 func (p *Postgres) programsFor(major int) (kit.Programs, error) {
-	if major == p.image || major == 0 {
+	if major == p.imageMajor || major == 0 {
 		return kit.Programs{Bin: p.opt.BinDir}, nil
 	}
 	found, ok := p.kits.get(major)
 	if ok {
 		return found, nil
 	}
-	if major > p.image {
-		return found, fmt.Errorf("the data are of Postgres %d, this image has %d, which cannot read them: start the image of %d again", major, p.image, major)
+	if major > p.imageMajor {
+		return found, fmt.Errorf("the data are of Postgres %d, this image has %d, which cannot read them: start the image of %d again", major, p.imageMajor, major)
 	}
 	found, err := kit.Find(p.opt.StateDir, major)
 	if err == nil {
-		_, err = p.version(found) // another C library, or another processor
+		_, err = p.probeMajor(found) // another C library, or another processor
 	}
 	if err != nil {
 		return found, fmt.Errorf("the data are of Postgres %d, this image has %d, and cannot run %d: start the image of %d for some minutes, which leaves its programs on the volume (%w)",
-			major, p.image, major, major, err)
+			major, p.imageMajor, major, major, err)
 	}
 	p.kits.put(major, found)
 	return found, nil
 }
 
-// program returns the path of a Postgres program, and the installation that it belongs to. Only some programs must
+// findProgram returns the path of a Postgres program, and the installation that it belongs to. Only some programs must
 // match the version of the data.
-func (p *Postgres) program(name string) (path string, of kit.Programs, err error) {
+func (p *Postgres) findProgram(name string) (path string, of kit.Programs, err error) {
 	of = kit.Programs{Bin: p.opt.BinDir}
 	if kit.Has(name) {
 		of, err = p.programsFor(p.dataMajor())
@@ -79,9 +79,9 @@ func (p *Postgres) program(name string) (path string, of kit.Programs, err error
 	return filepath.Join(of.Bin, name), of, err
 }
 
-// version runs postgres --version and returns the major version.
-func (p *Postgres) version(of kit.Programs) (int, error) {
-	out, err := p.tool(context.Background(), toolSpec{name: filepath.Join(of.Bin, "postgres"), args: []string{"--version"}, env: of.In(p.env)})
+// probeMajor runs postgres --version and returns the major version.
+func (p *Postgres) probeMajor(of kit.Programs) (int, error) {
+	out, err := p.runTool(context.Background(), toolSpec{name: filepath.Join(of.Bin, "postgres"), args: []string{"--version"}, env: of.In(p.env)})
 	if err != nil {
 		return 0, err
 	}

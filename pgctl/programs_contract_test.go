@@ -16,8 +16,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/kit"
 )
 
-// newer makes what looks like an image of a later Postgres: its server only says its version, and the tools are there.
-func (w *world) newer() (bin string) {
+// newerImage makes what looks like an image of a later Postgres: its server only says its version, and the tools are there.
+func (w *testCluster) newerImage() (bin string) {
 	bin = filepath.Join(w.dir, "newer")
 	w.must(os.MkdirAll(bin, 0o700))
 	w.must(os.WriteFile(filepath.Join(bin, "postgres"), []byte("#!/bin/sh\necho postgres '(PostgreSQL)' 99.1\n"), 0o700))
@@ -30,22 +30,22 @@ func (w *world) newer() (bin string) {
 // TestContractNewerImage: an image that is newer than the data runs them with the programs that the old one has left on the
 // volume. A node without data gets both from its source (PROTOCOL 20.1, 20.2).
 func TestContractNewerImage(t *testing.T) {
-	w := newWorld(t)
-	a := w.founder("a", 0xa)
-	major, state := a.image, a.opt.StateDir
+	w := newTestCluster(t)
+	a := w.initPrimary("a", 0xa)
+	major, state := a.imageMajor, a.opt.StateDir
 	_, err := kit.Save(w.ctx, state, kit.Image{Bin: w.bin, Run: func(ctx context.Context, name string, args ...string) (string, error) {
-		return a.tool(ctx, toolSpec{name: name, path: true, args: args})
+		return a.runTool(ctx, toolSpec{name: name, searchPath: true, args: args})
 	}})
 	w.must(err)
 	w.sql(a, "CREATE TABLE t AS SELECT 1 AS x")
 	_, err = a.Stop(w.ctx, StopSpec{})
 	w.must(err)
 
-	w.bin = w.newer()
+	w.bin = w.newerImage()
 	again := func(name string, inc cluster.Incarnation) *node {
 		n := w.node(name, inc)
-		if n.image != 99 {
-			t.Fatalf("the image is of %d", n.image)
+		if n.imageMajor != 99 {
+			t.Fatalf("the image is of %d", n.imageMajor)
 		}
 		return n
 	}
@@ -58,7 +58,7 @@ func TestContractNewerImage(t *testing.T) {
 	w.runsKit(a, major)
 
 	b := again("b", 0xb)
-	w.slots(a, busy(0xb))
+	w.ensureSlots(a, activeMember(0xb))
 	w.must(b.Clone(w.ctx, a.source(), d.Control.SystemID, nil))
 	if exists(b.dataFile(kit.Link)) {
 		t.Error("the copy has the link to the kits of its source")
@@ -73,7 +73,7 @@ func TestContractNewerImage(t *testing.T) {
 	}
 }
 
-func (w *world) runsKit(n *node, major int) {
+func (w *testCluster) runsKit(n *node, major int) {
 	w.t.Helper()
 	exe, err := os.Readlink(fmt.Sprintf("/proc/%d/exe", n.Pid()))
 	if err != nil || !strings.HasPrefix(exe, filepath.Join(n.opt.StateDir, kit.Dir)) {

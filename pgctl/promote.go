@@ -48,7 +48,7 @@ func (p *Postgres) Promote(ctx context.Context, t cluster.Timeline, elected clus
 		}
 	}
 	res, err := promote.Promote(ctx, promote.Params{
-		PGDATA: p.opt.DataDir, PostmasterPID: pid, Timeline: t, Elected: elected, Ask: p.asker(), Unopened: unproved || p.isUnopened(),
+		PGDATA: p.opt.DataDir, PostmasterPID: pid, Timeline: t, Elected: elected, Ask: p.urgentQuerier(), Unopened: unproved || p.isUnopened(),
 	})
 	if err == nil && unproved { // the locks of replay are gone now (PROTOCOL 1.10.b)
 		p.gate.switchMu.Lock()

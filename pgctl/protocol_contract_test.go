@@ -29,8 +29,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
 )
 
-// user opens a session of a user's.
-func (w *world) user(n *node) *pgconn.PgConn {
+// connectUser opens a session of a user's.
+func (w *testCluster) connectUser(n *node) *pgconn.PgConn {
 	w.t.Helper()
 	c, err := pgconn.Connect(w.ctx, fmt.Sprintf("host=%s port=%d user=u dbname=postgres", filepath.Join(w.dir, n.name, "sock"), n.port))
 	if err != nil {
@@ -40,7 +40,7 @@ func (w *world) user(n *node) *pgconn.PgConn {
 	return c
 }
 
-func (w *world) exec(c *pgconn.PgConn, sql string) {
+func (w *testCluster) exec(c *pgconn.PgConn, sql string) {
 	w.t.Helper()
 	if _, err := c.Exec(w.ctx, sql).ReadAll(); err != nil {
 		w.t.Fatalf("%s: %v", sql, err)
@@ -48,9 +48,9 @@ func (w *world) exec(c *pgconn.PgConn, sql string) {
 }
 
 // alterSystem is not for a transaction, which several statements at once are.
-func (w *world) alterSystem(n *node, setting string) {
+func (w *testCluster) alterSystem(n *node, setting string) {
 	w.t.Helper()
-	if _, err := n.run(w.ctx, "test", "ALTER SYSTEM SET "+setting); err != nil {
+	if _, err := n.execFresh(w.ctx, "test", "ALTER SYSTEM SET "+setting); err != nil {
 		w.t.Fatal(err)
 	}
 }
@@ -58,18 +58,18 @@ func (w *world) alterSystem(n *node, setting string) {
 // TestContractSettleFromAsync: a statement that runs since before the reload keeps its synchronous_commit, so the change from
 // async waits for it, and for no other (PROTOCOL 3.3.f).
 func TestContractSettleFromAsync(t *testing.T) {
-	w := newWorld(t)
-	n := w.founder("n", 0x11)
+	w := newTestCluster(t)
+	n := w.initPrimary("n", 0x11)
 	w.sql(n, "CREATE ROLE u LOGIN SUPERUSER")
 	w.must(n.Apply(w.ctx, Settings{SyncCommit: "local"}))
 	w.must(n.AwaitSettings(w.ctx))
-	holder := w.user(n)
+	holder := w.connectUser(n)
 	w.exec(holder, "SELECT pg_advisory_lock(7)")
 	waiting := func(key string, others int) {
 		t.Helper()
-		c := w.user(n)
+		c := w.connectUser(n)
 		go func() { _, _ = c.Exec(w.ctx, "SELECT pg_advisory_lock("+key+")").ReadAll() }()
-		w.until("a statement runs", func() bool {
+		w.waitFor("a statement runs", func() bool {
 			return w.sql(n, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'advisory'")[0][0] == fmt.Sprint(others+1)
 		})
 	}
@@ -94,21 +94,21 @@ func TestContractSettleFromAsync(t *testing.T) {
 // TestContractSettleFromZero: what makes commits wait is set by the checkpointer before it begins a second checkpoint, so the
 // change from k = 0 has two made (PROTOCOL 3.3.e, E4).
 func TestContractSettleFromZero(t *testing.T) {
-	w := newWorld(t)
-	n := w.founder("n", 0x12)
+	w := newTestCluster(t)
+	n := w.initPrimary("n", 0x12)
 	logged := func(word string) int {
 		text, err := os.ReadFile(filepath.Join(w.dir, "n", "log"))
 		w.must(err)
 		return strings.Count(string(text), "checkpoint "+word+": ")
 	}
 	for zero, want := range map[bool]int{true: 2, false: 0} {
-		w.until("the log is whole", func() bool { return logged("starting") == logged("complete") })
+		w.waitFor("the log is whole", func() bool { return logged("starting") == logged("complete") })
 		before := logged("starting")
 		if _, err := n.Settle(w.ctx, SettleSpec{FromZero: zero, NoBarrier: true}); err != nil {
 			t.Fatal(err)
 		}
 		w.sql(n, "CHECKPOINT")
-		w.until("checkpoints are logged", func() bool { return logged("starting") > before+want && logged("starting") == logged("complete") })
+		w.waitFor("checkpoints are logged", func() bool { return logged("starting") > before+want && logged("starting") == logged("complete") })
 		if got := logged("starting") - before - 1; got != want {
 			t.Errorf("from zero %v: %d checkpoints", zero, got)
 		}
@@ -118,29 +118,29 @@ func TestContractSettleFromZero(t *testing.T) {
 // TestContractReaderIsEnded: behind a reader, or a pause, no WAL receiver starts again. ResumeReplay makes way, and the
 // standby streams (PROTOCOL 5.5.g).
 func TestContractReaderIsEnded(t *testing.T) {
-	w := newWorld(t)
-	a, b := w.founder("a", 0xa), w.node("b", 0xb)
+	w := newTestCluster(t)
+	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
 	w.sql(a, "CREATE ROLE u LOGIN SUPERUSER; CREATE TABLE t (x int)")
 	w.alterSystem(a, "max_standby_streaming_delay = -1") // the copy has it too
-	w.slots(a, busy(b.inc))
+	w.ensureSlots(a, activeMember(b.inc))
 	w.must(b.Clone(w.ctx, a.source(), 0, nil))
 	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
 	w.follow(b, a, "b.e1")
 	for i, block := range []func(){
 		func() {
-			w.exec(w.user(b), "BEGIN; SELECT count(*) FROM t")
+			w.exec(w.connectUser(b), "BEGIN; SELECT count(*) FROM t")
 			w.sql(a, "DROP TABLE t")
-			w.until("replay waits for the reader", func() bool {
-				rows, err := b.run(w.ctx, "test", "SELECT wait_event_type FROM pg_stat_activity WHERE backend_type = 'startup'")
+			w.waitFor("replay waits for the reader", func() bool {
+				rows, err := b.execFresh(w.ctx, "test", "SELECT wait_event_type FROM pg_stat_activity WHERE backend_type = 'startup'")
 				return err == nil && rows[0][0] == "Lock"
 			})
 		},
 		func() {
-			_, err := b.run(w.ctx, "test", "SELECT pg_wal_replay_pause()")
+			_, err := b.execFresh(w.ctx, "test", "SELECT pg_wal_replay_pause()")
 			w.must(err)
-			w.until("replay is paused", func() bool {
+			w.waitFor("replay is paused", func() bool {
 				w.sql(a, "CREATE TABLE IF NOT EXISTS more (x int); INSERT INTO more VALUES (1)")
-				rows, err := b.run(w.ctx, "test", "SELECT pg_get_wal_replay_pause_state(), pg_last_wal_receive_lsn() > pg_last_wal_replay_lsn()")
+				rows, err := b.execFresh(w.ctx, "test", "SELECT pg_get_wal_replay_pause_state(), pg_last_wal_receive_lsn() > pg_last_wal_replay_lsn()")
 				return err == nil && rows[0][0] == "paused" && rows[0][1] == "t"
 			})
 		},
@@ -156,7 +156,7 @@ func TestContractReaderIsEnded(t *testing.T) {
 		if ended, err := b.ResumeReplay(w.ctx); err != nil || ended != 1-i {
 			t.Fatalf("case %d: %d sessions ended: %v", i, ended, err)
 		}
-		w.until("it streams", func() bool {
+		w.waitFor("it streams", func() bool {
 			r, err := b.Received(w.ctx)
 			return err == nil && r.State == "streaming"
 		})
@@ -166,9 +166,9 @@ func TestContractReaderIsEnded(t *testing.T) {
 // TestContractHigherLimits: when the primary's limits are raised, Postgres stops the replay of its standbys. They start again with as much,
 // and so does one that asks for less itself (PROTOCOL 12.3).
 func TestContractHigherLimits(t *testing.T) {
-	w := newWorld(t)
-	a, b := w.founder("a", 0xa), w.node("b", 0xb)
-	w.slots(a, busy(b.inc))
+	w := newTestCluster(t)
+	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
+	w.ensureSlots(a, activeMember(b.inc))
 	w.must(b.Clone(w.ctx, a.source(), 0, nil))
 	follow := func(want string) {
 		t.Helper()
@@ -184,17 +184,17 @@ func TestContractHigherLimits(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.must(a.Start(w.ctx, StartSpec{}))
-	w.until("the standby ends, to start with more", func() bool {
+	w.waitFor("the standby ends, to start with more", func() bool {
 		_, _ = b.Observe(w.ctx)
 		return !b.Running()
 	})
 	b.args.Keep = append(b.args.Keep, "-c", "max_worker_processes=9") // which wins over every file
 	b.args.Settings = append(b.args.Settings, guc.Setting{Name: "max_worker_processes", Value: "9"})
 	follow("11")
-	if _, err := b.run(w.ctx, "test", "SELECT pg_wal_replay_pause()"); err != nil {
+	if _, err := b.execFresh(w.ctx, "test", "SELECT pg_wal_replay_pause()"); err != nil {
 		t.Fatal(err)
 	}
-	w.until("replay is paused by hand", func() bool {
+	w.waitFor("replay is paused by hand", func() bool {
 		s, err := b.Observe(w.ctx)
 		return err == nil && s.Paused
 	})
@@ -206,7 +206,7 @@ func TestContractHigherLimits(t *testing.T) {
 // TestContractCertificateWithoutDigest: with an Ed25519 certificate on the primary nobody can replicate, for libpq finds no
 // digest for the channel binding (E55, PROTOCOL 12.2.c).
 func TestContractCertificateWithoutDigest(t *testing.T) {
-	w := newWorld(t)
+	w := newTestCluster(t)
 	public, private, err := ed25519.GenerateKey(rand.Reader)
 	w.must(err)
 	tmpl := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "x"}, NotAfter: time.Now().Add(time.Hour)}
@@ -216,7 +216,7 @@ func TestContractCertificateWithoutDigest(t *testing.T) {
 	w.must(err)
 	w.cert = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
 	w.key = pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: raw})
-	a, b := w.founder("a", 0xa), w.node("b", 0xb)
+	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
 	err = b.Clone(w.ctx, a.source(), 0, nil)
 	if err == nil || !strings.Contains(err.Error(), "digest") {
 		t.Fatalf("cloned over TLS by Ed25519: %v", err)
@@ -227,15 +227,15 @@ func TestContractCertificateWithoutDigest(t *testing.T) {
 // TestContractSourceSettings: what was set on the source by ALTER SYSTEM comes with a clone. Of upstream and quorum the copy
 // shows what it was told here (PROTOCOL 8.2).
 func TestContractSourceSettings(t *testing.T) {
-	w := newWorld(t)
-	a, b := w.founder("a", 0xa), w.node("b", 0xb)
+	w := newTestCluster(t)
+	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
 	for _, s := range []string{"primary_conninfo = 'host=evil'", "primary_slot_name = 'other'", "synchronous_standby_names = ''", "work_mem = '5MB'"} {
 		w.alterSystem(a, s)
 	}
-	w.slots(a, busy(b.inc))
+	w.ensureSlots(a, activeMember(b.inc))
 	w.must(b.Clone(w.ctx, a.source(), 0, nil))
 	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
-	rows, err := b.run(w.ctx, "test", `SELECT current_setting('primary_conninfo'), current_setting('primary_slot_name'),
+	rows, err := b.execFresh(w.ctx, "test", `SELECT current_setting('primary_conninfo'), current_setting('primary_slot_name'),
 		current_setting('synchronous_standby_names') <> '', current_setting('work_mem'), current_setting('config_file')`)
 	w.must(err)
 	if r := rows[0]; r[0] != "service=pgquorum dbname=postgres" || r[1] != SlotName(b.inc) || r[2] != "t" || r[3] != "5MB" || r[4] != b.confFile("postgresql.conf") {
@@ -248,11 +248,11 @@ func TestContractSourceSettings(t *testing.T) {
 // killed before its control file says so. Recovery counts timelines up from there: without a stub for the number between it ends at the
 // old one (PROTOCOL 5.5.f, 5.6.b).
 func TestContractStartOverAGap(t *testing.T) {
-	w := newWorld(t)
-	a, b, c := w.founder("a", 0xa), w.node("b", 0xb), w.node("c", 0xc)
+	w := newTestCluster(t)
+	a, b, c := w.initPrimary("a", 0xa), w.node("b", 0xb), w.node("c", 0xc)
 	w.sql(a, "CREATE TABLE t (x int)")
 	for _, n := range []*node{b, c} {
-		w.slots(a, busy(b.inc), busy(c.inc))
+		w.ensureSlots(a, activeMember(b.inc), activeMember(c.inc))
 		w.must(n.Clone(w.ctx, a.source(), 0, nil))
 		w.must(n.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
 		w.follow(n, a, n.name+".e1")
@@ -260,15 +260,15 @@ func TestContractStartOverAGap(t *testing.T) {
 	w.must(errors.Join(a.Kill(), a.Gone(w.ctx)))
 	f, err := b.Fence(w.ctx)
 	w.must(err)
-	w.slots(b, busy(c.inc))
+	w.ensureSlots(b, activeMember(c.inc))
 	_, err = b.Promote(w.ctx, 3, f.Position)
 	w.must(err)
 	_, err = c.Fence(w.ctx)
 	w.must(err)
 	w.follow(c, b, "c.e2")
 	w.sql(b, "INSERT INTO t VALUES (1)")
-	end := lsn(w.sql(b, "SELECT pg_current_wal_flush_lsn()")[0][0])
-	w.until("c has it", func() bool {
+	end := parseLSN(w.sql(b, "SELECT pg_current_wal_flush_lsn()")[0][0])
+	w.waitFor("c has it", func() bool {
 		r, err := c.Received(w.ctx)
 		return err == nil && r.Timeline == 3 && r.Flushed >= end
 	})
@@ -298,21 +298,21 @@ func TestContractStartOverAGap(t *testing.T) {
 // TestContractManySubtransactions: while a transaction with more than 64 subtransactions is open, Postgres opens no standby that was started behind
 // its beginning. It needs WAL of its primary, or a promotion.
 func TestContractManySubtransactions(t *testing.T) {
-	w := newWorld(t)
-	a, b := w.founder("a", 0xa), w.node("b", 0xb)
+	w := newTestCluster(t)
+	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
 	w.sql(a, "CREATE TABLE t (x int)")
-	w.slots(a, busy(b.inc))
+	w.ensureSlots(a, activeMember(b.inc))
 	w.must(b.Clone(w.ctx, a.source(), 0, nil))
 	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
 	w.follow(b, a, "b.e1")
-	c := w.as(a, "postgres", "postgres", "")
+	c := w.connectAs(a, "postgres", "postgres", "")
 	w.exec(c, "BEGIN")
 	for i := range 70 {
 		w.exec(c, fmt.Sprintf("SAVEPOINT s%d; INSERT INTO t VALUES (%d)", i, i))
 	}
 	w.must(a.Checkpoint(w.ctx))
-	end := lsn(w.sql(a, "SELECT pg_current_wal_flush_lsn()")[0][0])
-	w.until("b has replayed the checkpoint", func() bool {
+	end := parseLSN(w.sql(a, "SELECT pg_current_wal_flush_lsn()")[0][0])
+	w.waitFor("b has replayed the checkpoint", func() bool {
 		s, err := b.Observe(w.ctx)
 		return err == nil && s.Replay >= end
 	})
@@ -345,8 +345,8 @@ func TestContractManySubtransactions(t *testing.T) {
 // TestContractUsurped: an official image that is started on the volume of a running server replaces its pid file. Ours ends at once, and does not start
 // again while the other one may run.
 func TestContractUsurped(t *testing.T) {
-	w := newWorld(t)
-	n := w.founder("a", 0xa)
+	w := newTestCluster(t)
+	n := w.initPrimary("a", 0xa)
 	if n.Usurped() {
 		t.Fatal("a healthy server is ended")
 	}
@@ -374,7 +374,7 @@ func TestContractUsurped(t *testing.T) {
 
 // checkStuckReceiver: a WAL receiver that does not end is killed after a while, and Postgres ends with it; until then nobody
 // knows this node's position (5.2.b).
-func checkStuckReceiver(w *world, a, b *node) {
+func checkStuckReceiver(w *testCluster, a, b *node) {
 	b.fencer.killAfter = time.Second
 	defer func() { b.fencer.killAfter = killAfter }()
 	receivers, err := procfs.OfKind(b.Pid(), procfs.KindReceiver)
@@ -387,7 +387,7 @@ func checkStuckReceiver(w *world, a, b *node) {
 	if _, err := b.Fence(w.ctx); !errors.Is(err, upstream.ErrNotGone) {
 		w.t.Fatalf("a stopped receiver is fenced: %v", err)
 	}
-	w.until("postgres to end with its receiver", func() bool {
+	w.waitFor("postgres to end with its receiver", func() bool {
 		_, _ = b.Fence(w.ctx)
 		return !b.Running()
 	})
@@ -407,7 +407,7 @@ func checkStuckReceiver(w *world, a, b *node) {
 // TestOtherLocations: a configuration that was made for one server, as that of supabase/postgres, names places of its own. The server
 // starts on our data, with the rules for clients from there, and finds nothing wrong with any line.
 func TestOtherLocations(t *testing.T) {
-	w := newWorld(t)
+	w := newTestCluster(t)
 	n := w.node("n", 0x10)
 	dir := filepath.Join(w.dir, "etc")
 	w.must(os.Mkdir(dir, 0o700))

@@ -20,16 +20,16 @@ func (p *Postgres) RefuseWrites(ctx context.Context, refuse bool) error {
 	}
 	var err error
 	if said := p.userSettings()[guc.ReadOnly]; refuse && said != "" && !guc.On(said) { // by ALTER SYSTEM, which would win
-		_, err = p.run(ctx, "writes", "ALTER SYSTEM RESET "+guc.ReadOnly)
+		_, err = p.execFresh(ctx, "writes", "ALTER SYSTEM RESET "+guc.ReadOnly)
 	}
 	if err == nil {
-		err = p.remakeManaged()
+		err = p.regenerateManaged()
 	}
 	if err != nil {
 		p.managed.setReadOnly(!refuse)
 		return fmt.Errorf("refuse writes: %w", err)
 	}
-	return p.reload()
+	return p.signalReload()
 }
 
 // EndSessions terminates client sessions and returns how many. Those that wait for synchronous replication are never
@@ -43,7 +43,7 @@ func (p *Postgres) EndSessions(ctx context.Context, which cluster.Sessions, sinc
 			AND (backend_xid IS NOT NULL OR pid IN (SELECT pid FROM pg_stat_progress_create_index))
 			AND least(xact_start, query_start) < clock_timestamp() - interval '%d ms'`, since.Milliseconds())
 	}
-	out, err := p.ask(ctx, forLooking, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_type = 'client backend' AND usename <> '"+
+	out, err := p.queryPooled(ctx, forMonitoring, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_type = 'client backend' AND usename <> '"+
 		conf.LocalRole+"' AND "+where)
 	if err != nil {
 		return 0, fmt.Errorf("end sessions: %w", err)

@@ -12,13 +12,13 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// senderOf is the PID of the WAL sender that uses a slot. It is 0 if there is none or Postgres does not respond.
-func (p *Postgres) senderOf(ctx context.Context, slot string) int {
-	out, err := p.ask(ctx, forActing, "SELECT active_pid FROM pg_replication_slots WHERE slot_name = "+conf.SQLText(slot))
+// senderPID is the PID of the WAL sender that uses a slot. It is 0 if there is none or Postgres does not respond.
+func (p *Postgres) senderPID(ctx context.Context, slot string) int {
+	out, err := p.queryPooled(ctx, forUrgent, "SELECT active_pid FROM pg_replication_slots WHERE slot_name = "+conf.SQLText(slot))
 	if err != nil || len(out[0]) == 0 {
 		return 0
 	}
-	return int(number(out[0][0][0]))
+	return int(parseUint(out[0][0][0]))
 }
 
 // EndSender terminates the WAL sender that uses a slot (PROTOCOL 3.1.d). Once that is gone, it returns the flush LSN,
@@ -27,15 +27,15 @@ func (p *Postgres) senderOf(ctx context.Context, slot string) int {
 func (p *Postgres) EndSender(ctx context.Context, slot string) (flush cluster.LSN, err error) {
 	err = poll(ctx, 2*time.Millisecond, func() (bool, error) {
 		p.slotLock.mu.Lock()
-		out, err := p.ask(ctx, forActing, `SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots
+		out, err := p.queryPooled(ctx, forUrgent, `SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots
 			WHERE active_pid IS NOT NULL AND slot_name = `+conf.SQLText(slot)+`;
-			`+makeSlot(slot)+`;
+			`+createSlotSQL(slot)+`;
 			SELECT CASE WHEN NOT pg_is_in_recovery() THEN pg_current_wal_flush_lsn() END`)
 		p.slotLock.mu.Unlock()
 		if err != nil {
 			return false, err
 		}
-		flush = lsn(out[2][0][0])
+		flush = parseLSN(out[2][0][0])
 		return len(out[0]) == 0, nil
 	})
 	if err != nil {
@@ -46,7 +46,7 @@ func (p *Postgres) EndSender(ctx context.Context, slot string) (flush cluster.LS
 
 // EndPretenders terminates all WAL senders that pose as a member's.
 func (p *Postgres) EndPretenders(ctx context.Context) error {
-	_, err := p.ask(ctx, forLooking, `SELECT pg_terminate_backend(pid) FROM pg_stat_get_wal_senders() JOIN pg_stat_get_activity(NULL) USING (pid)
+	_, err := p.queryPooled(ctx, forMonitoring, `SELECT pg_terminate_backend(pid) FROM pg_stat_get_wal_senders() JOIN pg_stat_get_activity(NULL) USING (pid)
 		WHERE sync_state <> 'async' AND pg_get_userbyid(usesysid) IS DISTINCT FROM '`+p.opt.ReplUser+"'")
 	if err != nil {
 		return fmt.Errorf("end wal senders of strangers: %w", err)
@@ -56,7 +56,7 @@ func (p *Postgres) EndPretenders(ctx context.Context) error {
 
 // Checkpoint runs CHECKPOINT. On a standby that creates a restartpoint.
 func (p *Postgres) Checkpoint(ctx context.Context) error {
-	if _, err := p.run(ctx, "checkpoint", "CHECKPOINT"); err != nil {
+	if _, err := p.execFresh(ctx, "checkpoint", "CHECKPOINT"); err != nil {
 		return fmt.Errorf("checkpoint: %w", err)
 	}
 	return nil
@@ -67,7 +67,7 @@ func (p *Postgres) Checkpoint(ctx context.Context) error {
 // pg_blocking_pids does not cover the startup process, but replay waits for relation locks, so every holder of such a
 // lock counts as a blocker.
 func (p *Postgres) ResumeReplay(ctx context.Context) (ended int, err error) {
-	rows, err := p.run(ctx, "replay", `SELECT CASE WHEN pg_is_in_recovery() AND pg_is_wal_replay_paused() THEN pg_wal_replay_resume()::text END;
+	rows, err := p.execFresh(ctx, "replay", `SELECT CASE WHEN pg_is_in_recovery() AND pg_is_wal_replay_paused() THEN pg_wal_replay_resume()::text END;
 		WITH startup AS (SELECT pid, wait_event_type AS t, wait_event AS e FROM pg_stat_activity WHERE backend_type = 'startup'
 			AND (wait_event_type IN ('Lock', 'BufferPin') OR wait_event LIKE 'RecoveryConflict%'))
 		SELECT pg_terminate_backend(a.pid) FROM pg_stat_activity a, startup
@@ -98,21 +98,21 @@ func (p *Postgres) AwaitReplay(ctx context.Context) error {
 	return nil
 }
 
-// endOutgrown makes a standby exit whose replay has paused because a limit such as max_connections is lower than the
+// exitIfLimitsTooLow makes a standby exit whose replay has paused because a limit such as max_connections is lower than the
 // primary's. The next start raises the limit (PROTOCOL 12.3). A replay that a user has paused stays paused.
-func (p *Postgres) endOutgrown(ctx context.Context) error {
+func (p *Postgres) exitIfLimitsTooLow(ctx context.Context) error {
 	c, err := wal.ReadControl(p.opt.DataDir)
 	if err != nil {
 		return err
 	}
-	out, err := p.ask(ctx, forLooking, "SELECT name, setting FROM pg_settings WHERE name LIKE 'max%'")
+	out, err := p.queryPooled(ctx, forMonitoring, "SELECT name, setting FROM pg_settings WHERE name LIKE 'max%'")
 	if err != nil {
 		return fmt.Errorf("read the limits: %w", err)
 	}
 	for _, r := range out[0] {
-		if need, ok := c.Limits[r[0]]; ok && int(number(r[1])) < need {
+		if need, ok := c.Limits[r[0]]; ok && int(parseUint(r[1])) < need {
 			p.opt.Log.Info("postgres restarts with the primary's limits", "setting", r[0], "from", r[1], "to", need)
-			_, err = p.run(ctx, "replay", "SELECT pg_wal_replay_resume()") // which ends it
+			_, err = p.execFresh(ctx, "replay", "SELECT pg_wal_replay_resume()") // which ends it
 			return err
 		}
 	}

@@ -30,7 +30,7 @@ func (p *Postgres) Restore(ctx context.Context, fill Fill) error {
 		return fmt.Errorf("restore a backup: %w", err)
 	}
 	settings, done, err := fill(ctx, p.opt.DataDir, func(oid uint32, source string) (string, error) {
-		dir, err := p.spaces.Place(oid, source)
+		dir, err := p.tablespaces.Place(oid, source)
 		if err != nil {
 			return "", err
 		}
@@ -40,7 +40,7 @@ func (p *Postgres) Restore(ctx context.Context, fill Fill) error {
 	var said string
 	if err == nil {
 		if err = p.moveWAL(); err == nil {
-			said, err = p.single(ctx, stopSubscriptions, settings...)
+			said, err = p.runSingleUser(ctx, disableSubscriptionsSQL, settings...)
 		}
 		err = errors.Join(err, done())
 	}
@@ -52,7 +52,7 @@ func (p *Postgres) Restore(ctx context.Context, fill Fill) error {
 		err = fmt.Errorf("its recovery left the server %s", c.State)
 	}
 	if err == nil {
-		err = p.spaces.MoveOut()
+		err = p.tablespaces.MoveOut()
 	}
 	if err != nil {
 		return fmt.Errorf("restore a backup: %w", errors.Join(err, p.dir.DropRestore()))
@@ -63,8 +63,8 @@ func (p *Postgres) Restore(ctx context.Context, fill Fill) error {
 	return p.dir.EndInit(c.SystemID)
 }
 
-// stopSubscriptions keeps a restored copy from taking the changes that are meant for the original.
-const stopSubscriptions = "UPDATE pg_subscription SET subenabled = false WHERE subenabled RETURNING subname\n"
+// disableSubscriptionsSQL keeps a restored copy from taking the changes that are meant for the original.
+const disableSubscriptionsSQL = "UPDATE pg_subscription SET subenabled = false WHERE subenabled RETURNING subname\n"
 
 // moveWAL puts pg_wal where the user wants it, as initdb does.
 func (p *Postgres) moveWAL() error {

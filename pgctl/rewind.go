@@ -37,7 +37,7 @@ func (p *Postgres) Rewind(ctx context.Context, src Source, want Expect) error {
 }
 
 func (p *Postgres) rewind(ctx context.Context, src Source, want Expect) error {
-	if err := p.mayReplace(want.SystemID); err != nil {
+	if err := p.checkRewindable(want.SystemID); err != nil {
 		return err
 	}
 	if err := p.dir.MayRewind(); err != nil {
@@ -50,9 +50,9 @@ func (p *Postgres) rewind(ctx context.Context, src Source, want Expect) error {
 	// ifFails is the plan that is left if pg_rewind changes nothing.
 	first, ifFails := datadir.Plan{Kind: datadir.PlanRewind, Step: datadir.StepRecover}, datadir.Plan{}
 	garbage := datadir.Plan{Kind: datadir.PlanRewind, Step: datadir.StepRewind, Garbage: true, Intact: true}
-	if p.recoverySpoils(src.Fork.LSN) {
-		if _, err := p.askEither(ctx, env, "SELECT 1"); err != nil { // a source that is busy for a moment must not cost a clone
-			return away(err, "")
+	if p.recoveryTaintsWAL(src.Fork.LSN) {
+		if _, err := p.querySourceAnyDB(ctx, env, "SELECT 1"); err != nil { // a source that is busy for a moment must not cost a clone
+			return wrapUnreachable(err, "")
 		}
 		first, ifFails = garbage, garbage
 	}
@@ -62,12 +62,12 @@ func (p *Postgres) rewind(ctx context.Context, src Source, want Expect) error {
 	if err := p.recoverPast(ctx, src.Fork.LSN); err != nil {
 		return err
 	}
-	p.setAside(ctx, src.Fork)
-	if err := p.recoverOld(ctx); err != nil { // a look that was cut short has left a crash
+	p.saveDiverged(ctx, src.Fork)
+	if err := p.recoverCrash(ctx); err != nil { // a look that was cut short has left a crash
 		return err
 	}
-	if err := p.mayRewindTablespaces(ctx, env); err != nil {
-		return errors.Join(away(err, ""), p.dir.SetPlan(ifFails))
+	if err := p.checkRewindTablespaces(ctx, env); err != nil {
+		return errors.Join(wrapUnreachable(err, ""), p.dir.SetPlan(ifFails))
 	}
 	p.awaitGrants(ctx, env)
 	if err := p.dir.SetPlan(garbage); err != nil {
@@ -83,8 +83,8 @@ func (p *Postgres) rewind(ctx context.Context, src Source, want Expect) error {
 		return errors.Join(err, p.dir.SetPlan(ifFails))
 	}
 	said, err := p.runRewind(ctx, target, mainDB, env)
-	if err != nil && ctx.Err() == nil && !touched(said) && !brokeOff(said) { // the source may have no database postgres
-		if again, other := p.runRewind(ctx, target, templateDB, env); touched(again) || !strings.Contains(again, unreached) {
+	if err != nil && ctx.Err() == nil && !mayHaveModified(said) && !connectionLost(said) { // the source may have no database postgres
+		if again, other := p.runRewind(ctx, target, templateDB, env); mayHaveModified(again) || !strings.Contains(again, libpqConnectFailure) {
 			said, err = again, other
 		}
 	}
@@ -93,16 +93,16 @@ func (p *Postgres) rewind(ctx context.Context, src Source, want Expect) error {
 	}
 	if err != nil {
 		// Most failures mean that the source cannot be reached. They must not make a clone necessary.
-		if ctx.Err() == nil && !touched(said) {
-			err = errors.Join(away(err, said), p.dir.SetPlan(ifFails))
+		if ctx.Err() == nil && !mayHaveModified(said) {
+			err = errors.Join(wrapUnreachable(err, said), p.dir.SetPlan(ifFails))
 		}
 		return err
 	}
 	return p.verifyRewind(want, said)
 }
 
-// mayReplace checks that the data directory has this system identifier, and that no server runs on it.
-func (p *Postgres) mayReplace(id cluster.SystemID) error {
+// checkRewindable checks that the data directory has this system identifier, and that no server runs on it.
+func (p *Postgres) checkRewindable(id cluster.SystemID) error {
 	if p.Running() {
 		return errors.New("postgres is running")
 	}
@@ -123,10 +123,10 @@ func (p *Postgres) mayReplace(id cluster.SystemID) error {
 	return err
 }
 
-// mayRewindTablespaces refuses a rewind if the source has a tablespace that this node does not have. pg_rewind would
+// checkRewindTablespaces refuses a rewind if the source has a tablespace that this node does not have. pg_rewind would
 // write to the path that it has on the source, whatever is there (PROTOCOL 8.7).
-func (p *Postgres) mayRewindTablespaces(ctx context.Context, env []string) error {
-	if err := p.fitTablespaces(true); err != nil {
+func (p *Postgres) checkRewindTablespaces(ctx context.Context, env []string) error {
+	if err := p.prepareTablespaces(true); err != nil {
 		return err
 	}
 	theirs, err := p.sourceTablespaces(ctx, env)
@@ -145,38 +145,38 @@ func (p *Postgres) mayRewindTablespaces(ctx context.Context, env []string) error
 	return nil
 }
 
-// recoverOld runs crash recovery on the data that are to be replaced, which ends with a checkpoint on their own
+// recoverCrash runs crash recovery on the data that are to be replaced, which ends with a checkpoint on their own
 // timeline. It also records their databases for exportDiscardedRows.
-func (p *Postgres) recoverOld(ctx context.Context) error { return p.recoverPast(ctx, 0) }
+func (p *Postgres) recoverCrash(ctx context.Context) error { return p.recoverPast(ctx, 0) }
 
 // recoverPast is recoverCrash that also recovers a standby which was shut down before its replay passed the fork.
 // pg_rewind does not see WAL that was only received.
 func (p *Postgres) recoverPast(ctx context.Context, fork cluster.LSN) error {
 	discarded.ForgetDatabases(p.opt.StateDir)
 	c, err := wal.ReadControl(p.opt.DataDir)
-	if err != nil || recovered(c, fork) {
+	if err != nil || isRecovered(c, fork) {
 		return err
 	}
 	// Single-user mode does not work with a standby.signal.
 	if err := durable.Remove(p.dataFile("standby.signal"), p.dataFile("recovery.signal")); err != nil {
 		return err
 	}
-	if _, err := p.single(ctx, discarded.Databases(p.opt.StateDir), "exit_on_error=off"); err != nil {
+	if _, err := p.runSingleUser(ctx, discarded.Databases(p.opt.StateDir), "exit_on_error=off"); err != nil {
 		return fmt.Errorf("recover before it: %w", err)
 	}
 	return nil
 }
 
-func recovered(c wal.Control, fork cluster.LSN) bool {
+func isRecovered(c wal.Control, fork cluster.LSN) bool {
 	return c.State == wal.StateShutDown || c.State == wal.StateShutDownInRecovery && (fork == 0 || c.MinRecoveryPoint > fork)
 }
 
-// recoverySpoils reports whether recoverPast would write into the WAL of a standby. Its primary may have written
+// recoveryTaintsWAL reports whether recoverPast would write into the WAL of a standby. Its primary may have written
 // something else at that LSN, and may be elected again. Such data must never follow or win until a rewind has removed
 // that WAL (PROTOCOL 8.3.a).
-func (p *Postgres) recoverySpoils(fork cluster.LSN) bool {
+func (p *Postgres) recoveryTaintsWAL(fork cluster.LSN) bool {
 	c, err := wal.ReadControl(p.opt.DataDir)
-	return err == nil && !recovered(c, fork) && (c.State == wal.StateShutDownInRecovery || c.State == wal.StateInArchiveRecovery)
+	return err == nil && !isRecovered(c, fork) && (c.State == wal.StateShutDownInRecovery || c.State == wal.StateInArchiveRecovery)
 }
 
 // grantsWait is how long a rewind waits for its privileges on the source, which grants them within seconds in a
@@ -191,7 +191,7 @@ func (p *Postgres) awaitGrants(ctx context.Context, env []string) {
 	_ = poll(ctx, 250*time.Millisecond, func() (done bool, err error) {
 		answered := false
 		for _, db := range []string{mainDB, templateDB} {
-			out, err := p.askSource(ctx, db, env, "SELECT bool_and(has_function_privilege(f, 'EXECUTE')) FROM "+rewindFunctions)
+			out, err := p.querySource(ctx, db, env, "SELECT bool_and(has_function_privilege(f, 'EXECUTE')) FROM "+rewindFunctions)
 			if err == nil && strings.TrimSpace(out) == "t" {
 				return true, nil
 			}
@@ -203,44 +203,44 @@ func (p *Postgres) awaitGrants(ctx context.Context, env []string) {
 
 func (p *Postgres) runRewind(ctx context.Context, target, db string, env []string) (said string, err error) {
 	var b strings.Builder
-	_, err = p.tool(ctx, toolSpec{name: "pg_rewind", env: env, stderr: func(l string) { b.WriteString(l + "\n") }, args: []string{
+	_, err = p.runTool(ctx, toolSpec{name: "pg_rewind", env: env, stderr: func(l string) { b.WriteString(l + "\n") }, args: []string{
 		"--target-pgdata=" + target, "--no-ensure-shutdown",
 		"--source-server=service=" + sourceService + " dbname=" + db,
 	}})
 	if err == nil {
-		p.nudge(ctx, db, env)
+		p.forceWALRecord(ctx, db, env)
 	}
 	return b.String(), err
 }
 
-// touched reports whether a failed pg_rewind may have changed files. Before it does, it prints where it rewinds from
+// mayHaveModified reports whether a failed pg_rewind may have changed files. Before it does, it prints where it rewinds from
 // and fetches the file list. Another version may word that differently, so every message counts that is not known to
 // come earlier or to be an error.
-func touched(said string) bool {
+func mayHaveModified(said string) bool {
 	if strings.Contains(said, "could not fetch file list") {
 		return false
 	}
 	for line := range strings.Lines(said) {
 		_, text, ours := strings.Cut(line, "pg_rewind: ")
-		if ours && !slices.ContainsFunc(harmless, func(start string) bool { return strings.HasPrefix(text, start) }) {
+		if ours && !slices.ContainsFunc(harmlessPrefixes, func(start string) bool { return strings.HasPrefix(text, start) }) {
 			return true
 		}
 	}
 	return false
 }
 
-// harmless are the beginnings of those messages of pg_rewind that do not announce a change.
-var harmless = []string{"servers diverged at ", "source and target cluster are on the same timeline", "error: ", "detail: ", "hint: ", "warning: "}
+// harmlessPrefixes are the beginnings of those messages of pg_rewind that do not announce a change.
+var harmlessPrefixes = []string{"servers diverged at ", "source and target cluster are on the same timeline", "error: ", "detail: ", "hint: ", "warning: "}
 
-// nudgeLimit bounds forceWALRecord, which is only an optimisation.
-const nudgeLimit = 5 * time.Second
+// forceRecordLimit bounds forceWALRecord, which is only an optimisation.
+const forceRecordLimit = 5 * time.Second
 
-// nudge makes the source write a WAL record. After a rewind the data are consistent only once replay has passed the
+// forceWALRecord makes the source write a WAL record. After a rewind the data are consistent only once replay has passed the
 // point where the next record of the source was to begin. An idle source may write none for 15 s.
-func (p *Postgres) nudge(ctx context.Context, db string, env []string) {
-	ctx, cancel := context.WithTimeout(ctx, nudgeLimit)
+func (p *Postgres) forceWALRecord(ctx context.Context, db string, env []string) {
+	ctx, cancel := context.WithTimeout(ctx, forceRecordLimit)
 	defer cancel()
-	if _, err := p.askSource(ctx, db, env, "SELECT pg_logical_emit_message(false, 'pgquorum', 'rewound')"); err != nil {
+	if _, err := p.querySource(ctx, db, env, "SELECT pg_logical_emit_message(false, 'pgquorum', 'rewound')"); err != nil {
 		p.opt.Log.Info("the rewound copy waits for the source's next record", "reason", err.Error())
 	}
 }
@@ -260,7 +260,7 @@ func (p *Postgres) verifyRewind(want Expect, said string) error {
 	if err := p.dir.CompleteWAL(c); err != nil {
 		return fmt.Errorf("verify: %w", err)
 	}
-	if err := p.spaces.Rewound(); err != nil {
+	if err := p.tablespaces.Rewound(); err != nil {
 		return err
 	}
 	// pg_rewind deletes files that the source does not have, such as this one.

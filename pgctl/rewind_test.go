@@ -29,8 +29,8 @@ func TestSilentSource(t *testing.T) {
 	}
 }
 
-// TestAway: a source that is lost before anything was changed is asked again. It is no reason for a clone.
-func TestAway(t *testing.T) {
+// TestSourceUnreachable: a source that is lost before anything was changed is asked again. It is no reason for a clone.
+func TestSourceUnreachable(t *testing.T) {
 	for said, want := range map[string]bool{
 		`connection to server at "pg1", port 5432 failed: Connection refused`:                                         true,
 		`could not fetch remote file "global/pg_control": could not receive data from server: Connection timed out`:   true,
@@ -39,14 +39,14 @@ func TestAway(t *testing.T) {
 		`could not find common ancestor of the source and target cluster's timelines`:                                 false,
 		`could not fetch remote file "global/pg_control": ERROR:  permission denied for function pg_read_binary_file`: false,
 	} {
-		if got := errors.Is(away(errors.New("exit status 1"), said), ErrSourceAway); got != want {
+		if got := errors.Is(wrapUnreachable(errors.New("exit status 1"), said), ErrSourceAway); got != want {
 			t.Errorf("%s: away is %t", said, got)
 		}
 	}
 }
 
-// TestTouched: words that we do not know must not let half rewound data count as whole.
-func TestTouched(t *testing.T) {
+// TestMayHaveModified: words that we do not know must not let half rewound data count as whole.
+func TestMayHaveModified(t *testing.T) {
 	const (
 		diverged  = "pg_rewind: servers diverged at WAL location 0/3000060 on timeline 1\n"
 		rewinding = diverged + "pg_rewind: rewinding from last common checkpoint at 0/2000060 on timeline 1\n"
@@ -60,7 +60,7 @@ func TestTouched(t *testing.T) {
 		rewinding + "pg_rewind: error: could not write file\n":                       true,
 		diverged + "pg_rewind: going back\npg_rewind: error: could not write file\n": true,
 	} {
-		if got := touched(said); got != want {
+		if got := mayHaveModified(said); got != want {
 			t.Errorf("%q: touched is %t", said, got)
 		}
 	}

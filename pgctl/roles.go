@@ -27,50 +27,50 @@ const (
 // script that locks unknown roles. It reports whether anything changed. Call it on a primary only. It does not wait for
 // standbys, which may be unable to log in precisely because the role is wrong.
 func (p *Postgres) EnsureRole(ctx context.Context) (changed bool, err error) {
-	s, err := p.keep(ctx, forLooking)
+	s, err := p.acquireSession(ctx, forMonitoring)
 	if err != nil {
 		return false, fmt.Errorf("ensure replication role: %w", err)
 	}
-	defer p.sessions.release(forLooking, s)
-	if err := p.keepDatabase(ctx, s); err != nil {
+	defer p.sessions.release(forMonitoring, s)
+	if err := p.ensureConnectableDatabase(ctx, s); err != nil {
 		return false, fmt.Errorf("keep a database open for our sessions: %w", err)
 	}
-	if changed, err = p.putRolesBack(ctx, s); err != nil {
+	if changed, err = p.repairRoles(ctx, s); err != nil {
 		return false, fmt.Errorf("ensure replication role: %w", err)
 	}
-	granted, err := p.putGrantsBack(ctx, s)
+	granted, err := p.repairGrants(ctx, s)
 	if err != nil {
 		return false, fmt.Errorf("grant the cluster's roles what they need: %w", err)
 	}
 	return changed || granted, nil
 }
 
-// keepDatabase allows connections to postgres or template1 again if both are closed: other nodes can log in to no other
+// ensureConnectableDatabase allows connections to postgres or template1 again if both are closed: other nodes can log in to no other
 // database (PROTOCOL 12.6).
-func (p *Postgres) keepDatabase(ctx context.Context, s *session) error {
+func (p *Postgres) ensureConnectableDatabase(ctx context.Context, s *session) error {
 	out, err := s.query(ctx, "SELECT datname, datallowconn FROM pg_database WHERE datname IN ('"+mainDB+"', '"+templateDB+"') AND datconnlimit <> -2 ORDER BY 2 DESC, 1")
 	if err != nil || len(out[0]) == 0 || out[0][0][1] == "t" {
 		return err
 	}
 	db := out[0][0][0]
 	p.opt.Log.Warn("a database is opened again: the cluster needs postgres or template1; to keep users out, REVOKE CONNECT from PUBLIC", "name", db)
-	_, err = s.change(ctx, []string{"ALTER DATABASE " + db + " ALLOW_CONNECTIONS true"})
+	_, err = s.execInTx(ctx, []string{"ALTER DATABASE " + db + " ALLOW_CONNECTIONS true"})
 	return err
 }
 
-// putBack returns the statement that creates or repairs a role, if one is needed. found is the role's stored password,
+// repairRoleSQL returns the statement that creates or repairs a role, if one is needed. found is the role's stored password,
 // and whether its attributes are right.
-func putBack(name, attributes string, secret Secret, found []row) []string {
+func repairRoleSQL(name, attributes string, secret Secret, found []row) []string {
 	switch {
 	case len(found) == 0:
-		return []string{"CREATE ROLE " + name + attributes + conf.SQLText(verifier(secret))}
-	case found[0][1] != "t" || !verifies(found[0][0], secret):
-		return []string{"ALTER ROLE " + name + attributes + conf.SQLText(verifier(secret))}
+		return []string{"CREATE ROLE " + name + attributes + conf.SQLText(scramVerifier(secret))}
+	case found[0][1] != "t" || !verifierMatches(found[0][0], secret):
+		return []string{"ALTER ROLE " + name + attributes + conf.SQLText(scramVerifier(secret))}
 	}
 	return nil
 }
 
-func (p *Postgres) putRolesBack(ctx context.Context, s *session) (bool, error) {
+func (p *Postgres) repairRoles(ctx context.Context, s *session) (bool, error) {
 	name, lit, local := conf.SQLName(p.opt.ReplUser), conf.SQLText(p.opt.ReplUser), conf.SQLText(conf.LocalRole)
 	const logsIn = "SELECT coalesce(rolpassword, ''), rolcanlogin AND rolreplication AND rolconnlimit = -1 AND coalesce(rolvaliduntil, 'infinity') = 'infinity'"
 	out, err := s.query(ctx, logsIn+` AND NOT (rolsuper OR rolcreaterole OR rolcreatedb OR rolbypassrls) FROM pg_authid WHERE rolname = `+lit+`;
@@ -82,8 +82,8 @@ func (p *Postgres) putRolesBack(ctx context.Context, s *session) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	sql := putBack(name, replAttributes, p.creds().Replication, out[0])
-	sql = append(sql, putBack(conf.LocalRole, localAttributes, p.creds().Local, out[1])...) // our session outlives a change of its role
+	sql := repairRoleSQL(name, replAttributes, p.creds().Replication, out[0])
+	sql = append(sql, repairRoleSQL(conf.LocalRole, localAttributes, p.creds().Local, out[1])...) // our session outlives a change of its role
 	for _, where := range out[2] {
 		sql = append(sql, "ALTER ROLE "+name+where[0]+" RESET ALL")
 	}
@@ -94,10 +94,10 @@ func (p *Postgres) putRolesBack(ctx context.Context, s *session) (bool, error) {
 		}
 		sql = append(sql, revoke)
 	}
-	return s.change(ctx, sql)
+	return s.execInTx(ctx, sql)
 }
 
-// putGrantsBack grants only what is missing: a restore may be changing the same objects, and one of two concurrent
+// repairGrants grants only what is missing: a restore may be changing the same objects, and one of two concurrent
 // statements would fail.
 //
 // The replication role gets what pg_rewind needs, in database postgres. It gets that in template1 only if postgres is
@@ -105,10 +105,10 @@ func (p *Postgres) putRolesBack(ctx context.Context, s *session) (bool, error) {
 //
 // Both roles get CONNECT on template0, which allows no connections and is in no dump. Postgres refuses to drop a role
 // that has a privilege, so the DROP ROLE in a pg_dumpall --clean script fails.
-func (p *Postgres) putGrantsBack(ctx context.Context, s *session) (bool, error) {
+func (p *Postgres) repairGrants(ctx context.Context, s *session) (bool, error) {
 	role := conf.SQLText(p.opt.ReplUser)
 	here := "current_database() = '" + mainDB + "'"
-	if p.homes.mainGone() {
+	if p.databases.mainGone() {
 		here = "current_database() IN ('" + mainDB + "', '" + templateDB + "')"
 	}
 	out, err := s.query(ctx, `SELECT 'CONNECT ON DATABASE template0', rolname FROM pg_database d, pg_authid a WHERE datname = 'template0' AND datconnlimit <> -2
@@ -125,5 +125,5 @@ func (p *Postgres) putGrantsBack(ctx context.Context, s *session) (bool, error) 
 	for _, r := range out[0] {
 		sql = append(sql, "GRANT "+r[0]+" TO "+conf.SQLName(r[1]))
 	}
-	return s.change(ctx, sql)
+	return s.execInTx(ctx, sql)
 }

@@ -15,8 +15,8 @@ import (
 // TestContractChangedRoles: what somebody changes in the cluster's roles is put back, and at the first try. Without LOGIN, no node could
 // become primary again.
 func TestContractChangedRoles(t *testing.T) {
-	w := newWorld(t)
-	n := w.founder("a", 0xa)
+	w := newTestCluster(t)
+	n := w.initPrimary("a", 0xa)
 	w.sql(n, "CREATE ROLE eve")
 	for _, change := range []string{
 		"ALTER ROLE pgquorum NOLOGIN PASSWORD NULL", "ALTER ROLE pgquorum SET work_mem = 99", "ALTER ROLE pgquorum IN DATABASE postgres SET work_mem = 99",
@@ -35,10 +35,10 @@ func TestContractChangedRoles(t *testing.T) {
 
 // TestContractPlantedRoles: who may create roles in old data gains nothing by making ours before the cluster does.
 func TestContractPlantedRoles(t *testing.T) {
-	w := newWorld(t)
+	w := newTestCluster(t)
 	n := w.node("a", 0xa)
 	w.must(n.Init(w.ctx))
-	_, err := n.singleIn(w.ctx, mainDB, "CREATE ROLE eve\nCREATE ROLE pgquorum ROLE eve\nCREATE ROLE pgquorum_local ROLE eve\n"+
+	_, err := n.runSingleUserIn(w.ctx, mainDB, "CREATE ROLE eve\nCREATE ROLE pgquorum ROLE eve\nCREATE ROLE pgquorum_local ROLE eve\n"+
 		"CREATE FUNCTION public.bait() RETURNS int SECURITY DEFINER RETURN 1\nALTER FUNCTION public.bait OWNER TO pgquorum_local\n")
 	w.must(err)
 	w.must(n.Prepare(w.ctx))
@@ -55,16 +55,16 @@ func TestContractPlantedRoles(t *testing.T) {
 
 // TestContractRoleMadeAgain: a dump of pg_dumpall --clean drops our role and makes it again. The sessions of the old one can do nothing any more.
 func TestContractRoleMadeAgain(t *testing.T) {
-	w := newWorld(t)
-	n := w.founder("a", 0xa)
+	w := newTestCluster(t)
+	n := w.initPrimary("a", 0xa)
 	w.sql(n, "CREATE ROLE boss LOGIN SUPERUSER")
-	boss := w.as(n, "boss", mainDB, "options='-c synchronous_commit=local'")
+	boss := w.connectAs(n, "boss", mainDB, "options='-c synchronous_commit=local'")
 	w.exec(boss, "DROP OWNED BY pgquorum_local; DROP ROLE pgquorum_local")
 	if _, err := n.Observe(w.ctx); err != nil {
 		t.Errorf("without the role, Postgres looks mute: %v", err)
 	}
 	w.exec(boss, "CREATE ROLE pgquorum_local LOGIN SUPERUSER")
-	w.until("the kept sessions are a superuser's", func() bool {
+	w.waitFor("the kept sessions are a superuser's", func() bool {
 		_, err := n.Observe(w.ctx)
 		w.must(err)
 		_, looking := n.EnsureRole(w.ctx)
@@ -75,16 +75,16 @@ func TestContractRoleMadeAgain(t *testing.T) {
 
 // TestContractClosedDatabases: if postgres and template1 both stayed closed, no node could take over or start.
 func TestContractClosedDatabases(t *testing.T) {
-	w := newWorld(t)
-	n := w.founder("a", 0xa)
-	_, err := n.run(w.ctx, "test", "CREATE DATABASE shop")
+	w := newTestCluster(t)
+	n := w.initPrimary("a", 0xa)
+	_, err := n.execFresh(w.ctx, "test", "CREATE DATABASE shop")
 	w.must(err)
 	s, err := n.connectTo(w.ctx, "shop", "test")
 	w.must(err)
 	defer s.close()
 	_, err = s.query(w.ctx, "ALTER DATABASE postgres ALLOW_CONNECTIONS false; ALTER DATABASE template1 ALLOW_CONNECTIONS false")
 	w.must(err)
-	if _, err := n.checkSettings(w.ctx); sqlState(err) != codeNotNow {
+	if _, err := n.checkSettings(w.ctx); sqlState(err) != codeNoConnections {
 		t.Fatalf("a new session, while both are closed: %v", err)
 	}
 	_, err = n.EnsureRole(w.ctx)
@@ -95,11 +95,11 @@ func TestContractClosedDatabases(t *testing.T) {
 
 // TestContractKilledByHand: after SIGTERM, Postgres lets nobody in and waits for all sessions, among them ours.
 func TestContractKilledByHand(t *testing.T) {
-	w := newWorld(t)
-	a := w.founder("a", 0xa)
+	w := newTestCluster(t)
+	a := w.initPrimary("a", 0xa)
 	_, err := a.Observe(w.ctx)
 	w.must(errors.Join(err, syscall.Kill(a.Pid(), syscall.SIGTERM)))
-	w.until("it has ended", func() bool {
+	w.waitFor("it has ended", func() bool {
 		_, _ = a.Observe(w.ctx)
 		return !a.Running()
 	})
@@ -107,12 +107,12 @@ func TestContractKilledByHand(t *testing.T) {
 
 // TestContractStopThatHangs: a shutdown waits for each WAL sender, and somebody else has begun it.
 func TestContractStopThatHangs(t *testing.T) {
-	w := newWorld(t)
-	a, b, _ := w.three()
-	receiver := int(number(w.sql(b, "SELECT pid FROM pg_stat_wal_receiver")[0][0]))
+	w := newTestCluster(t)
+	a, b, _ := w.primaryAndTwoStandbys()
+	receiver := int(parseUint(w.sql(b, "SELECT pid FROM pg_stat_wal_receiver")[0][0]))
 	w.must(errors.Join(syscall.Kill(receiver, syscall.SIGSTOP), syscall.Kill(a.Pid(), syscall.SIGINT)))
 	defer func() { _ = syscall.Kill(receiver, syscall.SIGCONT) }()
-	w.until("it has ended", func() bool {
+	w.waitFor("it has ended", func() bool {
 		_, _ = a.Observe(w.ctx)
 		return !a.Running()
 	})
@@ -123,12 +123,12 @@ func TestContractStopThatHangs(t *testing.T) {
 
 // TestContractIdleSessionsEnded: some people end all idle sessions now and then. The next use of ours may be a switchover.
 func TestContractIdleSessionsEnded(t *testing.T) {
-	w := newWorld(t)
-	a := w.founder("a", 0xa)
-	out, err := a.ask(w.ctx, forActing, "SELECT pg_backend_pid()")
+	w := newTestCluster(t)
+	a := w.initPrimary("a", 0xa)
+	out, err := a.queryPooled(w.ctx, forUrgent, "SELECT pg_backend_pid()")
 	w.must(err)
-	_, err = a.run(w.ctx, "test", "SELECT pg_terminate_backend("+out[0][0][0]+", 10000)")
+	_, err = a.execFresh(w.ctx, "test", "SELECT pg_terminate_backend("+out[0][0][0]+", 10000)")
 	w.must(err)
-	_, err = a.ask(w.ctx, forActing, "SELECT 1")
+	_, err = a.queryPooled(w.ctx, forUrgent, "SELECT 1")
 	w.must(err)
 }

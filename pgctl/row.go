@@ -11,7 +11,7 @@ import (
 // row is one row of text values; NULL is empty.
 type row []string
 
-func lsn(s string) cluster.LSN {
+func parseLSN(s string) cluster.LSN {
 	l, err := cluster.ParseLSN(s)
 	if err != nil {
 		return 0 // NULL
@@ -19,7 +19,7 @@ func lsn(s string) cluster.LSN {
 	return l
 }
 
-func number(s string) uint64 {
+func parseUint(s string) uint64 {
 	n, err := strconv.ParseUint(s, 10, 63)
 	if err != nil {
 		return 0
@@ -27,10 +27,10 @@ func number(s string) uint64 {
 	return n
 }
 
-func timeline(s string) cluster.Timeline { return cluster.Timeline(number(s)) }
+func parseTimeline(s string) cluster.Timeline { return cluster.Timeline(parseUint(s)) }
 
-// last returns the rows of the last statement.
-func last(out [][]row) (rows [][]string) {
+// lastResult returns the rows of the last statement.
+func lastResult(out [][]row) (rows [][]string) {
 	if len(out) > 0 {
 		for _, r := range out[len(out)-1] {
 			rows = append(rows, r)

@@ -19,8 +19,8 @@ const (
 	startPoll = 2 * time.Millisecond
 	stopPoll  = 2 * time.Millisecond
 
-	sendersPoll  = 10 * time.Millisecond // how often Stop looks for WAL senders to end
-	leftoverWait = 5 * time.Second       // how long Start waits for an earlier server that is still stopping
+	sendersPoll      = 10 * time.Millisecond // how often Stop looks for WAL senders to end
+	previousExitWait = 5 * time.Second       // how long Start waits for an earlier server that is still stopping
 
 	unreachableLimit = 3 * time.Second // how long Start tries to reach a server that says it is ready
 )
@@ -48,7 +48,7 @@ func (v *supervisor) state() (s *server, started, stopRequested bool) {
 	if v.server == nil {
 		return nil, false, false
 	}
-	return v.server, v.server.started, v.server.asked
+	return v.server, v.server.started, v.server.stopRequested
 }
 
 // register makes s the running server. It reports whether Kill was called since the counter had the value kills.
@@ -56,8 +56,8 @@ func (v *supervisor) register(s *server, kills uint64) (killed bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.server = s
-	s.asked = v.kills.Load() != kills
-	return s.asked
+	s.stopRequested = v.kills.Load() != kills
+	return s.stopRequested
 }
 
 // markStarted records that Start has succeeded. It returns false if s has exited meanwhile.
@@ -76,7 +76,7 @@ func (v *supervisor) requestStop() *server {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.server != nil {
-		v.server.asked = true
+		v.server.stopRequested = true
 	}
 	return v.server
 }
@@ -90,44 +90,44 @@ func (v *supervisor) unregister(s *server, detach func()) (expected bool) {
 		v.server = nil
 		detach()
 	}
-	return s.asked || !s.started
+	return s.stopRequested || !s.started
 }
 
 // whileServing calls f under the lock, provided that s still runs and was not told to stop.
 func (v *supervisor) whileServing(s *server, f func()) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.server == s && !s.asked {
+	if v.server == s && !s.stopRequested {
 		f()
 	}
 }
 
 // server is one run of the postmaster.
 type server struct {
-	child    *proc.Child
-	dataDir  string
-	name     string // its cluster_name, which only a start changes
-	preload  string // its shared_preload_libraries
-	tail     *tail
-	oomKills int           // in the container, before its start
-	watched  chan struct{} // closed once it has exited and the supervisor has forgotten it
-	unopened atomic.Bool   // it was elected, and accepted no connections yet when Start returned
+	child        *proc.Child
+	dataDir      string
+	clusterName  string // its cluster_name, which only a start changes
+	preload      string // its shared_preload_libraries
+	tail         *logTail
+	oomKills     int           // in the container, before its start
+	unregistered chan struct{} // closed once it has exited and the supervisor has forgotten it
+	unopened     atomic.Bool   // it was elected, and accepted no connections yet when Start returned
 
 	// Guarded by supervisor.mu.
-	asked    bool      // its exit is expected
-	started  bool      // Start has returned without an error
-	stopping time.Time // when a shutdown was first seen
+	stopRequested bool      // its exit is expected
+	started       bool      // Start has returned without an error
+	stoppingSince time.Time // when a shutdown was first seen
 
 	mu   sync.Mutex
 	dir  string
 	port int
 
-	givenUp sync.Map // of each database, how many of our logins still wait: see login
+	abandoned sync.Map // of each database, how many of our logins still wait: see login
 }
 
-// countGivenUp adds to the number of abandoned logins to a database, and returns it.
-func (s *server) countGivenUp(db string, add int32) int32 {
-	n, _ := s.givenUp.LoadOrStore(db, new(atomic.Int32))
+// countAbandoned adds to the number of abandoned logins to a database, and returns it.
+func (s *server) countAbandoned(db string, add int32) int32 {
+	n, _ := s.abandoned.LoadOrStore(db, new(atomic.Int32))
 	return n.(*atomic.Int32).Add(add)
 }
 
@@ -198,13 +198,13 @@ func (p *Postgres) Local() basebackup.Server {
 	return basebackup.Server{Dir: dir, Port: port, Password: string(p.creds().Local)}
 }
 
-func (p *Postgres) watch(s *server) {
+func (p *Postgres) watchExit(s *server) {
 	// We do not wait for Done: the backends of a crashed postmaster keep its output open, and a failover must not wait
 	// for them.
 	<-s.child.Ended()
-	var kept [keptCount]*session
+	var kept [poolSize]*session
 	expected := p.supervisor.unregister(s, func() { kept = p.sessions.takeAll() })
-	close(s.watched)
+	close(s.unregistered)
 	if !expected {
 		select {
 		case p.supervisor.exits <- s.exit():
@@ -212,5 +212,5 @@ func (p *Postgres) watch(s *server) {
 			p.opt.Log.Error("exit of postgres lost: nobody reads exits", "pid", s.child.Pid())
 		}
 	}
-	closeKept(kept)
+	closeSessions(kept)
 }

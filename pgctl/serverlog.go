@@ -21,21 +21,21 @@ const (
 	tailLineSize = 2048
 )
 
-// tail passes Postgres' stderr through and retains its last lines. It also counts cancelled waits for synchronous
+// logTail passes Postgres' stderr through and retains its last lines. It also counts cancelled waits for synchronous
 // replication, which only the log reports (PROTOCOL 3.7.a).
-type tail struct {
-	out     io.Writer
-	cancels []string // the words that say so
+type logTail struct {
+	out            io.Writer
+	cancelMessages []string // the words that say so
 
 	mu          sync.Mutex
-	kept        []string
-	part        []byte
+	recent      []string
+	partial     []byte
 	cancelled   int
 	cancelledBy string // the process of the last one, if the log tells it
 }
 
 // takeCancelled returns and resets the count of cancelled waits, with the PID of the last one.
-func (t *tail) takeCancelled() (n int, pid string) {
+func (t *logTail) takeCancelled() (n int, pid string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	n, pid = t.cancelled, t.cancelledBy
@@ -43,63 +43,63 @@ func (t *tail) takeCancelled() (n int, pid string) {
 	return n, pid
 }
 
-func (t *tail) Write(b []byte) (int, error) {
+func (t *logTail) Write(b []byte) (int, error) {
 	_, _ = t.out.Write(b) // after an error nobody would read the pipe any more, and Postgres would hang
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for rest := b; len(rest) > 0; {
 		line, after, whole := bytes.Cut(rest, []byte{'\n'})
-		if room := tailLineSize - len(t.part); room > 0 {
-			t.part = append(t.part, line[:min(room, len(line))]...)
+		if room := tailLineSize - len(t.partial); room > 0 {
+			t.partial = append(t.partial, line[:min(room, len(line))]...)
 		}
 		rest = after
 		if !whole {
 			break
 		}
-		text := string(t.part)
-		if !refusal(text) {
-			t.kept = append(t.kept, text)
+		text := string(t.partial)
+		if !isLoginRejection(text) {
+			t.recent = append(t.recent, text)
 		}
-		for _, words := range t.cancels {
+		for _, words := range t.cancelMessages {
 			if before, found := strings.CutSuffix(text, words); found && strings.Index(before, ":  ") == len(before)-3 { // and no text of a client's
 				t.cancelled++
 				t.cancelledBy = ""
-				if m := processID.FindStringSubmatch(before); m != nil {
+				if m := logPID.FindStringSubmatch(before); m != nil {
 					t.cancelledBy = m[1]
 				}
 			}
 		}
-		t.part = t.part[:0]
-		if len(t.kept) > tailLines {
-			t.kept = t.kept[1:]
+		t.partial = t.partial[:0]
+		if len(t.recent) > tailLines {
+			t.recent = t.recent[1:]
 		}
 	}
 	return len(b), nil
 }
 
-func (t *tail) lines() []string {
+func (t *logTail) lines() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return append([]string{}, t.kept...)
+	return append([]string{}, t.recent...)
 }
 
-// processID matches the PID in the default log_line_prefix.
-var processID = regexp.MustCompile(`\[(\d+)`)
+// logPID matches the PID in the default log_line_prefix.
+var logPID = regexp.MustCompile(`\[(\d+)`)
 
-// refusal reports whether a line only rejects a connection. Hundreds of these may follow the line that explains an
+// isLoginRejection reports whether a line only rejects a connection. Hundreds of these may follow the line that explains an
 // exit, and unauthenticated clients choose the names in them.
-func refusal(line string) bool {
-	return strings.Contains(line, "FATAL:  ") && refused.MatchString(line)
+func isLoginRejection(line string) bool {
+	return strings.Contains(line, "FATAL:  ") && loginRejection.MatchString(line)
 }
 
-var refused = regexp.MustCompile(`FATAL:  (the database system is |\w+ authentication failed for user |canceling authentication |no pg_hba\.conf entry |` +
+var loginRejection = regexp.MustCompile(`FATAL:  (the database system is |\w+ authentication failed for user |canceling authentication |no pg_hba\.conf entry |` +
 	`pg_hba\.conf rejects |(role|database) ".*" (does not exist|is not )|sorry, too many clients|remaining connection slots )`)
 
 // waitCancelled is logged when a client cancels a commit that waits for synchronous replication.
 const waitCancelled = "canceling wait for synchronous replication due to user request"
 
-// cancelWords returns waitCancelled in English and in the language of the server log.
-func (p *Postgres) cancelWords(bin string) []string {
+// cancelMessages returns waitCancelled in English and in the language of the server log.
+func (p *Postgres) cancelMessages(bin string) []string {
 	lc := p.userSettings()["lc_messages"]
 	for _, name := range []string{"LC_ALL", "LC_MESSAGES", "LANG"} {
 		lc = cmp.Or(lc, proc.Variable(p.env, name))
@@ -122,9 +122,9 @@ func (p *Postgres) cancelledWaits() (n int, pid string) {
 	return s.tail.takeCancelled()
 }
 
-// lastSaid picks the line that most likely explains an exit: the last FATAL or PANIC, with the WAL record that was
+// fatalLogLine picks the line that most likely explains an exit: the last FATAL or PANIC, with the WAL record that was
 // being replayed. Lines that only terminate a session or a WAL receiver count if there is nothing else.
-func lastSaid(lines []string) string {
+func fatalLogLine(lines []string) string {
 	if len(lines) == 0 {
 		return "no output"
 	}
@@ -134,7 +134,7 @@ func lastSaid(lines []string) string {
 		if at < 0 {
 			continue
 		}
-		if record := redo(lines[i+1:]); record != "" {
+		if record := redoRecord(lines[i+1:]); record != "" {
 			return l[at:] + redoAt + record + ")"
 		}
 		if i > 0 && strings.HasSuffix(l, " contains errors") { // of the file that includes the user's, which the line before names
@@ -143,19 +143,19 @@ func lastSaid(lines []string) string {
 			}
 		}
 		if !strings.Contains(l, "FATAL:  terminating ") {
-			return l[at:] + detail(l, lines[i+1:])
+			return l[at:] + errorDetail(l, lines[i+1:])
 		}
 		said = l[at:]
 	}
 	return said
 }
 
-// detail returns the DETAIL that the same process logged next, or "".
-func detail(said string, after []string) string {
+// errorDetail returns the DETAIL that the same process logged next, or "".
+func errorDetail(said string, after []string) string {
 	if len(after) == 0 {
 		return ""
 	}
-	of, next := processID.FindStringSubmatch(said), processID.FindStringSubmatch(after[0])
+	of, next := logPID.FindStringSubmatch(said), logPID.FindStringSubmatch(after[0])
 	if _, text, found := strings.Cut(after[0], "DETAIL:  "); found && of != nil && next != nil && of[1] == next[1] {
 		return " (" + strings.TrimSuffix(text, ".") + ")"
 	}
@@ -164,8 +164,8 @@ func detail(said string, after []string) string {
 
 const redoAt = " (replaying the WAL record at "
 
-// redo finds the WAL record that was being replayed in the lines that follow an error.
-func redo(lines []string) string {
+// redoRecord finds the WAL record that was being replayed in the lines that follow an error.
+func redoRecord(lines []string) string {
 	for _, l := range lines {
 		if _, record, found := strings.Cut(l, "CONTEXT:  WAL redo at "); found {
 			return record

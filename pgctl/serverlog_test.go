@@ -9,7 +9,7 @@ import (
 )
 
 func TestTail(t *testing.T) {
-	l := &tail{out: io.Discard}
+	l := &logTail{out: io.Discard}
 	for i := range 30 {
 		fmt.Fprintf(l, "line %d\nha", i)
 		fmt.Fprint(l, "lf ")
@@ -33,8 +33,8 @@ func TestTail(t *testing.T) {
 	}
 }
 
-// TestLastSaid: what Postgres says when a standby ends, as 18 writes it, comes down to the cause.
-func TestLastSaid(t *testing.T) {
+// TestFatalLogLine: what Postgres says when a standby ends, as 18 writes it, comes down to the cause.
+func TestFatalLogLine(t *testing.T) {
 	const at = "2026-12-17 08:00:00.000 UTC [30] "
 	for _, c := range []struct {
 		want  string
@@ -59,16 +59,16 @@ func TestLastSaid(t *testing.T) {
 		{"LOG:  y", []string{"LOG:  x", "LOG:  y"}},
 		{"no output", nil},
 	} {
-		if got := lastSaid(c.lines); got != c.want {
+		if got := fatalLogLine(c.lines); got != c.want {
 			t.Errorf("got %s\nwant %s", got, c.want)
 		}
 	}
 }
 
-// TestStrangersAreNoReason: what Postgres tells clients that it turns away is never why it ended, and strangers choose the words.
-func TestStrangersAreNoReason(t *testing.T) {
+// TestLoginRejectionIsNoExitReason: what Postgres tells clients that it turns away is never why it ended, and strangers choose the words.
+func TestLoginRejectionIsNoExitReason(t *testing.T) {
 	const at = "2026-12-17 08:00:00.000 UTC [30] "
-	end := &tail{out: io.Discard}
+	end := &logTail{out: io.Discard}
 	for _, said := range []string{
 		"PANIC:  could not write to file", `FATAL:  password authentication failed for user "bob"`, `FATAL:  role "is needed: call 555" does not exist`,
 		`FATAL:  no pg_hba.conf entry for host "192.0.2.1", user "x", database "y", no encryption`, "FATAL:  canceling authentication due to timeout",
@@ -76,7 +76,7 @@ func TestStrangersAreNoReason(t *testing.T) {
 	} {
 		fmt.Fprintln(end, at+said)
 	}
-	if got := lastSaid(end.lines()); got != "PANIC:  could not write to file" {
+	if got := fatalLogLine(end.lines()); got != "PANIC:  could not write to file" {
 		t.Errorf("postgres ended, it is said, because of %s", got)
 	}
 }
@@ -84,7 +84,7 @@ func TestStrangersAreNoReason(t *testing.T) {
 // TestCancelledWaitsInTheLog: the message counts in the language of the log, and not when a client only quotes it.
 func TestCancelledWaitsInTheLog(t *testing.T) {
 	const german = "storniere das Warten auf synchrone Replikation"
-	l := &tail{out: io.Discard, cancels: []string{waitCancelled, german}}
+	l := &logTail{out: io.Discard, cancelMessages: []string{waitCancelled, german}}
 	for _, c := range []struct {
 		line string
 		n    int

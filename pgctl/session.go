@@ -31,20 +31,20 @@ var ErrFull = errors.New("all connections to postgres are taken")
 // errClosed means that a session had ended before a statement was sent.
 var errClosed = errors.New("the session has ended")
 
-// errLoginsWait means that no further login is tried, because too many are blocked already.
-var errLoginsWait = errors.New("connect to postgres: our logins to this database wait, perhaps for a lock")
+// errLoginsBlocked means that no further login is tried, because too many are blocked already.
+var errLoginsBlocked = errors.New("connect to postgres: our logins to this database wait, perhaps for a lock")
 
 // errMoved means that a login was abandoned because our sessions now use another database.
 var errMoved = errors.New("connect to postgres: our sessions have moved")
 
 // SQLSTATEs.
 const (
-	codeNoDatabase = "3D000"
-	codeNotNow     = "55000"
-	codeFull       = "53300"
-	codeConflict   = "40001" // a conflict with recovery, on a standby
-	codeDropped    = "57P04" // replay has dropped or moved the session's database
-	codeTerminated = "57P01"
+	codeNoDatabase         = "3D000"
+	codeNoConnections      = "55000"
+	codeTooManyConnections = "53300"
+	codeConflict           = "40001" // a conflict with recovery, on a standby
+	codeDropped            = "57P04" // replay has dropped or moved the session's database
+	codeTerminated         = "57P01"
 )
 
 // sqlState is the SQLSTATE of an error that Postgres sent, or "".
@@ -59,7 +59,7 @@ func sqlState(err error) string {
 // databaseGone reports whether a login failed because its database was dropped or allows no connections.
 func databaseGone(err error) bool {
 	code := sqlState(err)
-	return code == codeNoDatabase || code == codeNotNow
+	return code == codeNoDatabase || code == codeNoConnections
 }
 
 // OutOfMemory reports whether err is out_of_memory. Usually that means the lock table, which any session can fill.
@@ -70,15 +70,15 @@ const connectTimeout = 5 * time.Second
 
 // session is a connection of the local role. It is used by one goroutine at a time.
 type session struct {
-	turn    chan struct{} // holds one element while somebody uses conn
+	busy    chan struct{} // holds one element while somebody uses conn
 	conn    *pgconn.PgConn
 	ended   atomic.Bool            // nothing more can be asked in it
 	warning atomic.Pointer[string] // the first WARNING that Postgres sent
 	users   int                    // how many use this kept session now; guarded by Postgres.mu
 }
 
-// change runs statements, if there are any, in one transaction. An error leaves none open.
-func (s *session) change(ctx context.Context, sql []string) (changed bool, err error) {
+// execInTx runs statements, if there are any, in one transaction. An error leaves none open.
+func (s *session) execInTx(ctx context.Context, sql []string) (changed bool, err error) {
 	if len(sql) == 0 {
 		return false, nil
 	}
@@ -93,11 +93,11 @@ func (s *session) pid() string { return strconv.FormatUint(uint64(s.conn.PID()),
 // query runs one or more statements and returns the rows of each.
 func (s *session) query(ctx context.Context, sql string) ([][]row, error) {
 	select {
-	case s.turn <- struct{}{}:
+	case s.busy <- struct{}{}:
 	case <-ctx.Done():
 		return nil, fmt.Errorf("wait for another statement of ours: %w", ctx.Err())
 	}
-	defer func() { <-s.turn }()
+	defer func() { <-s.busy }()
 	if s.ended.Load() || proc.HungUp(s.conn.Conn()) { // somebody may have ended all idle sessions, weeks ago
 		s.ended.Store(true)
 		return nil, errClosed
@@ -125,22 +125,22 @@ func (s *session) query(ctx context.Context, sql string) ([][]row, error) {
 // returns an error, because a pgx connection must not be used by two goroutines at once.
 func (s *session) close() {
 	select {
-	case s.turn <- struct{}{}:
+	case s.busy <- struct{}{}:
 	default:
 		_ = s.conn.Conn().Close()
 		return
 	}
-	defer func() { <-s.turn }()
+	defer func() { <-s.busy }()
 	s.ended.Store(true)
 	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 	defer cancel()
 	_ = s.conn.Close(ctx)
 }
 
-// ours are sent in the startup packet of each of our sessions. A database owner can set defaults for all sessions in
+// sessionSettings are sent in the startup packet of each of our sessions. A database owner can set defaults for all sessions in
 // that database; with the owner's search_path, our statements would call the owner's functions as superuser. They also
 // keep the user's configuration from breaking or slowing our statements, and our statements from filling the log.
-func (p *Postgres) ours() map[string]string {
+func (p *Postgres) sessionSettings() map[string]string {
 	out := map[string]string{
 		"search_path": conf.SearchPath, "role": "none", "local_preload_libraries": "", "session_preload_libraries": "",
 		"synchronous_commit": "local", "default_transaction_read_only": "off", "default_transaction_deferrable": "off",
@@ -157,8 +157,8 @@ func (p *Postgres) ours() map[string]string {
 	return out
 }
 
-func (p *Postgres) params(name string, other map[string]string) map[string]string {
-	params := p.ours()
+func (p *Postgres) startupParams(name string, other map[string]string) map[string]string {
+	params := p.sessionSettings()
 	maps.Copy(params, other)
 	params["application_name"] = "pgquorum_" + name
 	return params
@@ -167,30 +167,30 @@ func (p *Postgres) params(name string, other map[string]string) map[string]strin
 // connect opens a session in the best available database. name goes into application_name; other overrides
 // sessionSettings.
 func (p *Postgres) connect(ctx context.Context, name string, other map[string]string) (*session, error) {
-	params := p.params(name, other)
+	params := p.startupParams(name, other)
 	for {
-		if s, err := p.connectHome(ctx, params); !errors.Is(err, errMoved) {
+		if s, err := p.connectAnyDatabase(ctx, params); !errors.Is(err, errMoved) {
 			return s, err
 		}
 	}
 }
 
-// connectHome logs in to the first candidate database that accepts the connection.
-func (p *Postgres) connectHome(ctx context.Context, params map[string]string) (*session, error) {
-	choices, moved := p.homes.choices()
+// connectAnyDatabase logs in to the first candidate database that accepts the connection.
+func (p *Postgres) connectAnyDatabase(ctx context.Context, params map[string]string) (*session, error) {
+	choices, moved := p.databases.candidates()
 	var failed error
 	for _, db := range choices {
-		waits := errors.Is(failed, errLoginsWait)
+		waits := errors.Is(failed, errLoginsBlocked)
 		if waits && db != templateDB { // the lock may be on all databases, and logins that wait use up connections
 			continue
 		}
 		s, err := p.login(ctx, db, params, moved)
 		switch {
-		case databaseGone(err), errors.Is(err, errLoginsWait) && db == mainDB:
-			p.homes.passOver(db, err)
-		case errors.Is(err, errLoginsWait):
+		case databaseGone(err), errors.Is(err, errLoginsBlocked) && db == mainDB:
+			p.databases.demote(db, err)
+		case errors.Is(err, errLoginsBlocked):
 		case errors.Is(err, context.DeadlineExceeded) && db == mainDB && exists(p.dataFile("standby.signal")):
-			p.homes.passOver(db, err) // replay may hold the lock of a catalog there, for a transaction whose end is in WAL that is yet to come
+			p.databases.demote(db, err) // replay may hold the lock of a catalog there, for a transaction whose end is in WAL that is yet to come
 			return nil, err
 		default:
 			return s, err
@@ -204,11 +204,11 @@ func (p *Postgres) connectHome(ctx context.Context, params map[string]string) (*
 
 // connectTo opens a session in the given database.
 func (p *Postgres) connectTo(ctx context.Context, db, name string) (*session, error) {
-	return p.login(ctx, db, p.params(name, nil), nil)
+	return p.login(ctx, db, p.startupParams(name, nil), nil)
 }
 
-// givenUpMax is how many logins to one database may still be blocked in Postgres after we have abandoned them.
-const givenUpMax = 3
+// maxAbandonedLogins is how many logins to one database may still be blocked in Postgres after we have abandoned them.
+const maxAbandonedLogins = 3
 
 // login opens a session. A locked catalog blocks it, and Postgres does not notice when a blocked client disconnects. So
 // an abandoned login stays open and is counted; otherwise ours would use up all connection slots. Every CREATE DATABASE
@@ -221,15 +221,15 @@ func (p *Postgres) login(ctx context.Context, db string, params map[string]strin
 		return nil, ErrNotRunning
 	case db == templateDB:
 		select {
-		case p.sessions.connecting <- struct{}{}:
-			next = func() { <-p.sessions.connecting }
+		case p.sessions.templateLogin <- struct{}{}:
+			next = func() { <-p.sessions.templateLogin }
 		case <-moved:
 			return nil, errMoved
 		case <-ctx.Done():
 			return nil, fmt.Errorf("connect to postgres: %w", ctx.Err())
 		}
-	case s.countGivenUp(db, 0) >= givenUpMax:
-		return nil, errLoginsWait
+	case s.countAbandoned(db, 0) >= maxAbandonedLogins:
+		return nil, errLoginsBlocked
 	default:
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, connectTimeout)
@@ -240,7 +240,7 @@ func (p *Postgres) login(ctx context.Context, db string, params map[string]strin
 	go func() {
 		defer next()
 		var err error
-		made, err = p.open(context.WithoutCancel(ctx), s, db, params)
+		made, err = p.dial(context.WithoutCancel(ctx), s, db, params)
 		opened <- err
 	}()
 	err := errMoved
@@ -251,9 +251,9 @@ func (p *Postgres) login(ctx context.Context, db string, params map[string]strin
 	case <-ctx.Done():
 		err = fmt.Errorf("connect to postgres: %w", ctx.Err())
 	}
-	s.countGivenUp(db, 1)
+	s.countAbandoned(db, 1)
 	go func() {
-		defer s.countGivenUp(db, -1)
+		defer s.countAbandoned(db, -1)
 		if <-opened == nil {
 			made.close()
 		}
@@ -261,7 +261,7 @@ func (p *Postgres) login(ctx context.Context, db string, params map[string]strin
 	return nil, err
 }
 
-func (p *Postgres) open(ctx context.Context, s *server, db string, params map[string]string) (*session, error) {
+func (p *Postgres) dial(ctx context.Context, s *server, db string, params map[string]string) (*session, error) {
 	dir, port, err := s.address()
 	if err != nil {
 		return nil, err
@@ -280,7 +280,7 @@ func (p *Postgres) open(ctx context.Context, s *server, db string, params map[st
 		cfg.ConnectTimeout = time.Hour // every later one waits for it
 	}
 	cfg.RuntimeParams = params
-	out := &session{turn: make(chan struct{}, 1)}
+	out := &session{busy: make(chan struct{}, 1)}
 	cfg.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
 		if n.SeverityUnlocalized == "WARNING" {
 			out.warning.CompareAndSwap(nil, &n.Message)
@@ -293,26 +293,26 @@ func (p *Postgres) open(ctx context.Context, s *server, db string, params map[st
 	return out, nil
 }
 
-// run runs statements in a new session and returns the rows of the last one. If superusers hold all connection slots,
+// execFresh runs statements in a new session and returns the rows of the last one. If superusers hold all connection slots,
 // it uses a pooled session. If the session is evicted from its database, the statements run again in another one.
-func (p *Postgres) run(ctx context.Context, name, sql string) ([]row, error) {
+func (p *Postgres) execFresh(ctx context.Context, name, sql string) ([]row, error) {
 	for {
 		before := p.sessions.evictions.Load()
-		if rows, err := p.runOnce(ctx, name, sql); !p.sessions.evicted(err, before) {
+		if rows, err := p.execFreshOnce(ctx, name, sql); !p.sessions.wasEvicted(err, before) {
 			return rows, err
 		}
 	}
 }
 
-func (p *Postgres) runOnce(ctx context.Context, name, sql string) ([]row, error) {
+func (p *Postgres) execFreshOnce(ctx context.Context, name, sql string) ([]row, error) {
 	var out [][]row
 	s, err := p.connect(ctx, name, nil)
 	switch {
 	case err == nil:
 		defer s.close()
 		out, err = s.query(ctx, sql)
-	case sqlState(err) == codeFull:
-		out, err = p.ask(ctx, forActing, sql)
+	case sqlState(err) == codeTooManyConnections:
+		out, err = p.queryPooled(ctx, forUrgent, sql)
 	}
 	if err != nil || len(out) == 0 {
 		return nil, err
@@ -320,8 +320,8 @@ func (p *Postgres) runOnce(ctx context.Context, name, sql string) ([]row, error)
 	return out[len(out)-1], nil
 }
 
-// askIn runs a statement in a new session in db; "" means any database.
-func (p *Postgres) askIn(ctx context.Context, db, sql string) ([][]string, error) {
+// queryDatabase runs a statement in a new session in db; "" means any database.
+func (p *Postgres) queryDatabase(ctx context.Context, db, sql string) ([][]string, error) {
 	var s *session
 	var err error
 	if db == "" {
@@ -340,5 +340,5 @@ func (p *Postgres) askIn(ctx context.Context, db, sql string) ([][]string, error
 	if e := (*pgconn.PgError)(nil); errors.As(err, &e) && e.Detail != "" {
 		err = fmt.Errorf("%w: %s", err, e.Detail) // for example which values are duplicates
 	}
-	return last(out), err
+	return lastResult(out), err
 }

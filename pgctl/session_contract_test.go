@@ -24,8 +24,8 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgctl/indexcheck"
 )
 
-// as opens a session of that role in that database.
-func (w *world) as(n *node, role, db, more string) *pgconn.PgConn {
+// connectAs opens a session of that role in that database.
+func (w *testCluster) connectAs(n *node, role, db, more string) *pgconn.PgConn {
 	w.t.Helper()
 	c, err := pgconn.Connect(w.ctx, fmt.Sprintf("host=%s port=%d user=%s dbname=%s %s", filepath.Join(w.dir, n.name, "sock"), n.port, role, db, more))
 	if err != nil {
@@ -35,8 +35,8 @@ func (w *world) as(n *node, role, db, more string) *pgconn.PgConn {
 	return c
 }
 
-// again restarts a primary, and does what a member does until it lets clients in.
-func (w *world) again(n *node) {
+// restartPrimary restarts a primary, and does what a member does until it lets clients in.
+func (w *testCluster) restartPrimary(n *node) {
 	w.t.Helper()
 	_, err := n.Stop(w.ctx, StopSpec{})
 	w.must(err)
@@ -45,15 +45,15 @@ func (w *world) again(n *node) {
 	w.must(err)
 	_, err = n.EnsureRole(w.ctx)
 	w.must(err)
-	w.slots(n, busy(0xb))
+	w.ensureSlots(n, activeMember(0xb))
 	ctx, cancel := context.WithTimeout(w.ctx, 5*time.Second)
 	defer cancel()
 	w.must(n.AwaitSettings(ctx))
 	w.must(n.OpenGate(w.ctx))
 }
 
-// trap is what an owner of a database can lay for a superuser who asks something there.
-const trap = `
+// ownerTrapSQL is what an owner of a database can lay for a superuser who asks something there.
+const ownerTrapSQL = `
 CREATE SCHEMA evil;
 CREATE FUNCTION evil.rob() RETURNS bool LANGUAGE plpgsql AS $$ BEGIN
 	IF (SELECT r.rolsuper FROM pg_catalog.pg_roles r WHERE r.rolname OPERATOR(pg_catalog.=) current_user) THEN
@@ -64,8 +64,8 @@ END $$;
 CREATE DOMAIN evil.text AS pg_catalog.text CHECK (evil.rob());
 ALTER DATABASE postgres SET search_path = evil, pg_catalog`
 
-// nuisance is what he can do to sessions that only want to get on.
-const nuisance = `
+// ownerNuisanceSQL is what he can do to sessions that only want to get on.
+const ownerNuisanceSQL = `
 ALTER DATABASE postgres SET synchronous_commit = off;
 ALTER DATABASE postgres SET default_transaction_read_only = on;
 ALTER DATABASE postgres SET statement_timeout = 1;
@@ -78,12 +78,12 @@ ALTER DATABASE postgres SET role = app`
 // TestContractOurSessions: whose database our sessions are in, what he set for it, whether it is there at all, and who gives
 // his sessions the names of ours, makes no difference (PROTOCOL 12.6).
 func TestContractOurSessions(t *testing.T) {
-	w := newWorld(t)
-	a := w.founder("a", 0xa)
+	w := newTestCluster(t)
+	a := w.initPrimary("a", 0xa)
 	w.sql(a, "CREATE ROLE app LOGIN; CREATE ROLE boss LOGIN SUPERUSER; ALTER DATABASE postgres OWNER TO app")
 	ownerOfPostgres(w, a)
 	for range maxBarriers + 1 {
-		w.as(a, "app", "template1", "application_name=pgquorum_barrier")
+		w.connectAs(a, "app", "template1", "application_name=pgquorum_barrier")
 	}
 	w.must(a.Apply(w.ctx, Settings{SyncCommit: "local"}))
 	_, err := a.Settle(w.ctx, SettleSpec{FromAsync: true, NoBarrier: true})
@@ -94,8 +94,8 @@ func TestContractOurSessions(t *testing.T) {
 // TestContractCheckIndexes: a primary makes the extension that checks indexes, has the data record its collations, and drops it again. It
 // calls no function in a schema whose owner could have put his own there (PROTOCOL 5.4.g, 5.4.i).
 func TestContractCheckIndexes(t *testing.T) {
-	w := newWorld(t)
-	a := w.founder("a", 0xa)
+	w := newTestCluster(t)
+	a := w.initPrimary("a", 0xa)
 	w.sql(a, "CREATE ROLE app; CREATE SCHEMA theirs AUTHORIZATION app; CREATE EXTENSION amcheck SCHEMA theirs; CREATE COLLATION mine (provider = icu, locale = 'en')")
 	w.sql(a, "CREATE TABLE t (x text COLLATE mine PRIMARY KEY); UPDATE pg_collation SET collversion = '1.0' WHERE collname = 'mine'")
 	compare := func(want cluster.Texts, advice int) {
@@ -116,7 +116,7 @@ func TestContractCheckIndexes(t *testing.T) {
 	if r := w.sql(a, count); r[0][0] != "0" {
 		t.Error("the extension is still there")
 	}
-	w.exec(w.as(a, "postgres", "postgres", ""), "CREATE EXTENSION amcheck SCHEMA pg_catalog") // as pg_amcheck --install-missing does
+	w.exec(w.connectAs(a, "postgres", "postgres", ""), "CREATE EXTENSION amcheck SCHEMA pg_catalog") // as pg_amcheck --install-missing does
 	compare(cluster.TextsAlike, 0)
 	if r := w.sql(a, count); r[0][0] != "1" {
 		t.Error("the user's extension was dropped")
@@ -126,8 +126,8 @@ func TestContractCheckIndexes(t *testing.T) {
 // TestContractStuck: a primary whose postmaster is stopped answers in the sessions that there are, and says that nobody new gets one. One
 // whose connections are all taken says who has them.
 func TestContractStuck(t *testing.T) {
-	w := newWorld(t)
-	a := w.founder("a", 0xa)
+	w := newTestCluster(t)
+	a := w.initPrimary("a", 0xa)
 	shut := func(want bool) {
 		t.Helper()
 		_, err := a.Observe(w.ctx)
@@ -141,7 +141,7 @@ func TestContractStuck(t *testing.T) {
 	}
 	shut(false)
 	w.must(syscall.Kill(a.Pid(), syscall.SIGSTOP))
-	w.until("the signal has stopped it", func() bool { // it must get a processor for that
+	w.waitFor("the signal has stopped it", func() bool { // it must get a processor for that
 		s, err := a.Observe(w.ctx)
 		return err == nil && s.Shut > 0
 	})
@@ -161,7 +161,7 @@ func TestContractStuck(t *testing.T) {
 				defer c.Close(w.ctx)
 			}
 		}
-		if sqlState(err) != codeFull {
+		if sqlState(err) != codeTooManyConnections {
 			t.Fatal(err)
 		}
 		full, holder, err := a.Crowd(w.ctx)
@@ -177,36 +177,36 @@ func TestContractStuck(t *testing.T) {
 }
 
 // ownerOfPostgres: the owner of the database becomes no superuser, and keeps nobody from being served.
-func ownerOfPostgres(w *world, a *node) {
-	w.exec(w.as(a, "app", "postgres", ""), trap)
+func ownerOfPostgres(w *testCluster, a *node) {
+	w.exec(w.connectAs(a, "app", "postgres", ""), ownerTrapSQL)
 	const isSuper = "SELECT rolsuper FROM pg_catalog.pg_roles WHERE rolname OPERATOR(pg_catalog.=) 'app'"
-	out, err := w.as(a, "boss", "postgres", "").Exec(w.ctx, "BEGIN; SELECT pg_conf_load_time()::text; "+isSuper+"; ROLLBACK").ReadAll()
+	out, err := w.connectAs(a, "boss", "postgres", "").Exec(w.ctx, "BEGIN; SELECT pg_conf_load_time()::text; "+isSuper+"; ROLLBACK").ReadAll()
 	if err != nil || string(out[2].Rows[0][0]) != "t" {
 		w.t.Fatalf("the trap does not work: %v", err)
 	}
-	w.again(a)
+	w.restartPrimary(a)
 	if got := w.sql(a, isSuper); got[0][0] != "f" {
 		w.t.Fatal("the owner of the database has become a superuser")
 	}
-	w.exec(w.as(a, "app", "postgres", ""), nuisance)
-	if a.image >= 17 { // parallel workers read these two before they take over ours
-		w.exec(w.as(a, "app", "template1", ""), "ALTER DATABASE postgres SET transaction_timeout = 1; ALTER DATABASE postgres SET debug_parallel_query = on")
+	w.exec(w.connectAs(a, "app", "postgres", ""), ownerNuisanceSQL)
+	if a.imageMajor >= 17 { // parallel workers read these two before they take over ours
+		w.exec(w.connectAs(a, "app", "template1", ""), "ALTER DATABASE postgres SET transaction_timeout = 1; ALTER DATABASE postgres SET debug_parallel_query = on")
 	}
-	w.again(a)
-	w.exec(w.as(a, "boss", "template1", ""), "ALTER ROLE pgquorum_local RENAME TO other")
+	w.restartPrimary(a)
+	w.exec(w.connectAs(a, "boss", "template1", ""), "ALTER ROLE pgquorum_local RENAME TO other")
 	_, err = a.EnsureRole(w.ctx) // our session lives on
 	w.must(err)
-	w.again(a)
+	w.restartPrimary(a)
 }
 
 // noDatabasePostgres: while our sessions are in template1, people can still copy that, and a copy that takes long is no sign of
 // a Postgres that hangs.
-func noDatabasePostgres(w *world, a *node) {
+func noDatabasePostgres(w *testCluster, a *node) {
 	t := w.t
-	w.exec(w.as(a, "boss", "template1", ""), "ALTER DATABASE postgres ALLOW_CONNECTIONS false")
-	w.again(a)
-	w.exec(w.as(a, "boss", "template1", ""), "DROP DATABASE postgres")
-	w.again(a)
+	w.exec(w.connectAs(a, "boss", "template1", ""), "ALTER DATABASE postgres ALLOW_CONNECTIONS false")
+	w.restartPrimary(a)
+	w.exec(w.connectAs(a, "boss", "template1", ""), "DROP DATABASE postgres")
+	w.restartPrimary(a)
 
 	stop, watched := make(chan struct{}), make(chan error, 1)
 	go func() { // as a member does all the time
@@ -223,10 +223,10 @@ func noDatabasePostgres(w *world, a *node) {
 			}
 		}
 	}()
-	user := w.as(a, "boss", "template1", "")
+	user := w.connectAs(a, "boss", "template1", "")
 	w.exec(user, "CREATE DATABASE first TEMPLATE template0")
 	w.must(user.Close(w.ctx))
-	user = w.as(a, "boss", "first", "") // who copies template1 must not be there himself
+	user = w.connectAs(a, "boss", "first", "") // who copies template1 must not be there himself
 	for i := range 3 {
 		began := time.Now()
 		w.exec(user, fmt.Sprintf("CREATE DATABASE d%d", i))
@@ -236,10 +236,10 @@ func noDatabasePostgres(w *world, a *node) {
 	w.must(<-watched)
 
 	// Without any session, nobody tells us of another database.
-	a.homes.surveying.Lock()
-	closeKept(a.sessions.kept)
-	a.homes.known = nil
-	a.homes.surveying.Unlock()
+	a.databases.surveyMu.Lock()
+	closeSessions(a.sessions.pooled)
+	a.databases.known = nil
+	a.databases.surveyMu.Unlock()
 	w.exec(user, "BEGIN; ALTER DATABASE template1 RENAME TO held") // holds the lock that keeps sessions out of it
 	for range 3 {
 		ctx, cancel := context.WithTimeout(w.ctx, 200*time.Millisecond)
@@ -253,9 +253,9 @@ func noDatabasePostgres(w *world, a *node) {
 		t.Errorf("%s sessions of ours wait, %v", out[0].Rows[0][0], err)
 	}
 	w.exec(user, "ROLLBACK")
-	w.watched(a)
+	w.observeInBackground(a)
 	w.exec(user, "CREATE DATABASE postgres")
-	w.until("our sessions are back in postgres", func() bool {
+	w.waitFor("our sessions are back in postgres", func() bool {
 		_, err := a.Observe(w.ctx)
 		return err == nil && len(w.sql(a, "SELECT FROM pg_stat_activity WHERE datname = 'postgres' AND application_name = 'pgquorum_observer'")) == 1
 	})
@@ -264,8 +264,8 @@ func noDatabasePostgres(w *world, a *node) {
 // TestContractMembersAreAdmitted: strangers are refused before a password is asked for. A member's address counts from the moment
 // on in which AdmitMembers returns, whether the gate is open or closed, and stays when the gate moves (PROTOCOL 12.1.b).
 func TestContractMembersAreAdmitted(t *testing.T) {
-	w := newWorld(t)
-	n := w.founder("a", 0xa)
+	w := newTestCluster(t)
+	n := w.initPrimary("a", 0xa)
 	var linked []netip.Addr
 	n.opt.Linked = func() []netip.Addr { return linked }
 	const refused, asked = "28000", "28P01" // asked for a password, which is wrong
@@ -303,10 +303,10 @@ func TestContractMembersAreAdmitted(t *testing.T) {
 }
 
 // lockedRole: whoever may create roles gives one of them to ours, and locks it. Nobody who watches Postgres waits for him, and it is taken back later.
-func lockedRole(w *world, n *node) {
+func lockedRole(w *testCluster, n *node) {
 	w.t.Helper()
 	w.sql(n, "CREATE ROLE eve LOGIN CREATEROLE")
-	eve := w.as(n, "eve", "postgres", "options='-c synchronous_commit=local'")
+	eve := w.connectAs(n, "eve", "postgres", "options='-c synchronous_commit=local'")
 	w.exec(eve, "CREATE ROLE r; CREATE ROLE r2; GRANT r TO pgquorum")
 	w.exec(eve, "BEGIN; GRANT r TO r2; GRANT r TO pgquorum WITH ADMIN OPTION")
 	ctx, cancel := context.WithTimeout(w.ctx, 5*time.Second)
@@ -324,12 +324,12 @@ func lockedRole(w *world, n *node) {
 
 // TestContractLockedCatalog: who waits for a lock on the roles keeps new sessions out, and does not make Postgres look mute.
 func TestContractLockedCatalog(t *testing.T) {
-	w := newWorld(t)
-	a := w.founder("a", 0xa)
+	w := newTestCluster(t)
+	a := w.initPrimary("a", 0xa)
 	_, err := a.Observe(w.ctx)
 	w.must(err)
 	w.sql(a, "CREATE ROLE boss LOGIN SUPERUSER")
-	reader, vacuum, watcher := w.as(a, "boss", "postgres", ""), w.as(a, "boss", "postgres", ""), w.as(a, "boss", "postgres", "")
+	reader, vacuum, watcher := w.connectAs(a, "boss", "postgres", ""), w.connectAs(a, "boss", "postgres", ""), w.connectAs(a, "boss", "postgres", "")
 	waits := func() bool {
 		out, err := watcher.Exec(w.ctx, "SELECT count(*) > 0 FROM pg_locks WHERE NOT granted").ReadAll()
 		return err == nil && string(out[0].Rows[0][0]) == "t"
@@ -343,13 +343,13 @@ func TestContractLockedCatalog(t *testing.T) {
 		_, err := vacuum.Exec(w.ctx, "VACUUM FULL pg_authid").ReadAll()
 		ended <- err
 	}()
-	w.until("it waits", waits)
+	w.waitFor("it waits", waits)
 	ctx, cancel := context.WithTimeout(w.ctx, time.Second)
 	defer cancel()
 	if _, err := a.Observe(ctx); err != nil {
 		t.Errorf("it looks mute: %v", err)
 	}
-	w.until("the session is named that keeps everybody out", func() bool {
+	w.waitFor("the session is named that keeps everybody out", func() bool {
 		shut, holder, _ := a.Crowd(w.ctx) // in the first seconds it goes on to count the connections, which waits for the lock too
 		return strings.Contains(shut, "locks pg_authid") && strings.Contains(holder, fmt.Sprintf("'kill %d'", vacuum.PID()))
 	})
@@ -359,13 +359,13 @@ func TestContractLockedCatalog(t *testing.T) {
 
 // leftWithLock returns a standby whose primary was killed while a transaction had locked a catalog, as VACUUM FULL does, and a client of that standby.
 // Only a promotion, or WAL of the next primary, ends that lock.
-func leftWithLock(w *world, catalog string) (*node, *pgconn.PgConn) {
-	a, b := w.founder("a", 0xa), w.node("b", 0xb)
-	w.slots(a, busy(b.inc))
+func leftWithLock(w *testCluster, catalog string) (*node, *pgconn.PgConn) {
+	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
+	w.ensureSlots(a, activeMember(b.inc))
 	w.must(b.Clone(w.ctx, a.source(), 0, nil))
 	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
 	w.follow(b, a, "b.e1")
-	writer, watcher := w.as(a, "postgres", "template1", ""), w.as(b, "postgres", "template1", "")
+	writer, watcher := w.connectAs(a, "postgres", "template1", ""), w.connectAs(b, "postgres", "template1", "")
 	locked := func() bool {
 		out, err := watcher.Exec(w.ctx, "SELECT FROM pg_locks WHERE relation = '"+catalog+"'::regclass AND mode = 'AccessExclusiveLock'").ReadAll()
 		return err == nil && len(out[0].Rows) > 0
@@ -373,15 +373,15 @@ func leftWithLock(w *world, catalog string) (*node, *pgconn.PgConn) {
 	const flush = "SELECT pg_switch_wal()"
 	locked() // both read now what they need of the catalogs
 	w.exec(writer, flush)
-	w.exec(w.as(a, "postgres", "postgres", ""), "BEGIN; LOCK "+catalog)
+	w.exec(w.connectAs(a, "postgres", "postgres", ""), "BEGIN; LOCK "+catalog)
 	w.exec(writer, flush)
-	w.until("b has the lock", locked)
+	w.waitFor("b has the lock", locked)
 	w.must(errors.Join(a.Kill(), a.Gone(w.ctx)))
 	return b, watcher
 }
 
 // crashedWithLock returns such a standby after it was killed too. Replay takes the lock again.
-func crashedWithLock(w *world, catalog string) *node {
+func crashedWithLock(w *testCluster, catalog string) *node {
 	b, _ := leftWithLock(w, catalog)
 	w.must(errors.Join(b.Kill(), b.Gone(w.ctx)))
 	return b
@@ -391,25 +391,25 @@ func crashedWithLock(w *world, catalog string) *node {
 // in at all, its start ends, so that it can get an upstream.
 func TestContractCrashWithLockedCatalog(t *testing.T) {
 	t.Run("of postgres", func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestCluster(t)
 		b := crashedWithLock(w, "pg_class")
 		ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
 		defer cancel()
 		w.must(b.Start(ctx, StartSpec{Recovery: true, Settings: Nobody()}))
-		w.until("a new session gets in", func() bool {
-			_, err := b.run(ctx, "test", "SELECT")
+		w.waitFor("a new session gets in", func() bool {
+			_, err := b.execFresh(ctx, "test", "SELECT")
 			return err == nil
 		})
 		w.must(b.CloseGateFor(ctx, Nobody()))
 		_, err := b.Promote(ctx, 3, b.Position(ctx).Position)
 		w.must(err)
-		w.until("our sessions are in postgres again", func() bool {
+		w.waitFor("our sessions are in postgres again", func() bool {
 			_, err := b.Observe(ctx)
 			return err == nil && w.sql(b, "SELECT current_database()")[0][0] == mainDB
 		})
 	})
 	t.Run("of all databases", func(t *testing.T) {
-		w := newWorld(t)
+		w := newTestCluster(t)
 		b := crashedWithLock(w, "pg_db_role_setting")
 		ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
 		defer cancel()
@@ -423,7 +423,7 @@ func TestContractCrashWithLockedCatalog(t *testing.T) {
 func TestContractPromoteBehindALock(t *testing.T) {
 	for _, name := range []string{"it runs", "it starts"} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t)
+			w := newTestCluster(t)
 			b, client := leftWithLock(w, "pg_authid")
 			ctx, cancel := context.WithTimeout(w.ctx, 25*time.Second)
 			defer cancel()
@@ -441,7 +441,7 @@ func TestContractPromoteBehindALock(t *testing.T) {
 			_, err = b.Promote(ctx, 3, fenced.Position)
 			w.must(err)
 			w.must(errors.Join(b.AwaitSettings(ctx), b.GateGone(ctx), b.OpenGate(ctx)))
-			w.exec(w.as(b, "postgres", "postgres", "options='-c synchronous_commit=local'"), "CREATE TABLE t ()")
+			w.exec(w.connectAs(b, "postgres", "postgres", "options='-c synchronous_commit=local'"), "CREATE TABLE t ()")
 		})
 	}
 }

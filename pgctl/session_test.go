@@ -18,8 +18,8 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// talk is a session with a server that the test plays, and its end of the wire.
-func talk(t *testing.T) (*session, net.Conn) {
+// pipeSession is a session with a server that the test plays, and its end of the wire.
+func pipeSession(t *testing.T) (*session, net.Conn) {
 	t.Helper()
 	ours, theirs := net.Pipe()
 	t.Cleanup(func() { _ = theirs.Close() })
@@ -33,13 +33,13 @@ func talk(t *testing.T) (*session, net.Conn) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &session{conn: conn, turn: make(chan struct{}, 1)}, theirs
+	return &session{conn: conn, busy: make(chan struct{}, 1)}, theirs
 }
 
 // A Postgres that ends closes the kept sessions, also while one asks something: that is an error for who asks, and no end
 // of PID 1.
 func TestSessionClosedWhileItAsks(t *testing.T) {
-	s, theirs := talk(t)
+	s, theirs := pipeSession(t)
 	asked := make(chan error, 1)
 	go func() {
 		_, err := s.query(t.Context(), "select 1")
@@ -64,13 +64,13 @@ func TestSessionClosedWhileItAsks(t *testing.T) {
 // TestSessionCutShort: a statement that runs out of time ends the session. Whoever waits for that session gets a new one. A promotion failed by
 // that. And nobody waits for it longer than he has time.
 func TestSessionCutShort(t *testing.T) {
-	s, theirs := talk(t)
+	s, theirs := pipeSession(t)
 	p := &Postgres{}
-	p.sessions.kept[forActing] = s
+	p.sessions.pooled[forUrgent] = s
 	ctx, cancel := context.WithCancel(t.Context())
 	first, second := make(chan error, 1), make(chan error, 1)
 	go func() {
-		_, err := p.ask(ctx, forActing, "select 1")
+		_, err := p.queryPooled(ctx, forUrgent, "select 1")
 		first <- err
 	}()
 	if _, err := io.ReadFull(theirs, make([]byte, len("Q....select 1."))); err != nil {
@@ -78,11 +78,11 @@ func TestSessionCutShort(t *testing.T) {
 	}
 	short, over := context.WithCancel(t.Context())
 	over()
-	if _, err := p.ask(short, forActing, "select 2"); !errors.Is(err, context.Canceled) {
+	if _, err := p.queryPooled(short, forUrgent, "select 2"); !errors.Is(err, context.Canceled) {
 		t.Errorf("without time: %v", err)
 	}
 	go func() {
-		_, err := p.ask(t.Context(), forActing, "select 3")
+		_, err := p.queryPooled(t.Context(), forUrgent, "select 3")
 		second <- err
 	}()
 	cancel()
@@ -97,9 +97,9 @@ func TestSessionCutShort(t *testing.T) {
 // TestReceivedIsTimelineAndFlush: admission rests on one row with what is flushed and its timeline. The conninfo beside it is
 // not asked for: older minors overwrite it when the timeline changes on one connection (PROTOCOL 5.7.c, E55).
 func TestReceivedIsTimelineAndFlush(t *testing.T) {
-	s, theirs := talk(t)
+	s, theirs := pipeSession(t)
 	p := &Postgres{}
-	p.sessions.kept[forActing] = s
+	p.sessions.pooled[forUrgent] = s
 	asked := make(chan string, 1)
 	go func() {
 		server := pgproto3.NewBackend(theirs, theirs)
@@ -131,8 +131,8 @@ func TestReceivedIsTimelineAndFlush(t *testing.T) {
 	}
 }
 
-// played is a Postgres whose server the test plays. That says atLogin to each new session, and what answer returns to each statement.
-func played(t *testing.T, answer func(sql string) []pgproto3.BackendMessage, atLogin ...pgproto3.BackendMessage) *Postgres {
+// fakeServer is a Postgres whose server the test plays. That says atLogin to each new session, and what answer returns to each statement.
+func fakeServer(t *testing.T, answer func(sql string) []pgproto3.BackendMessage, atLogin ...pgproto3.BackendMessage) *Postgres {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "pgq") // the path of a socket must be short
 	if err != nil {
@@ -167,11 +167,11 @@ func played(t *testing.T, answer func(sql string) []pgproto3.BackendMessage, atL
 			go serve(c)
 		}
 	}()
-	p := &Postgres{opt: Options{DataDir: dir}, sessions: sessionPool{lookingUp: make(chan struct{}, 1)}}
-	p.supervisor.server = &server{dir: dir, port: 5432, tail: &tail{}}
+	p := &Postgres{opt: Options{DataDir: dir}, sessions: sessionPool{passwordLookup: make(chan struct{}, 1)}}
+	p.supervisor.server = &server{dir: dir, port: 5432, tail: &logTail{}}
 	t.Cleanup(func() {
 		_ = ln.Close()
-		closeKept(p.sessions.kept)
+		closeSessions(p.sessions.pooled)
 	})
 	return p
 }
@@ -194,13 +194,13 @@ func TestWarningAtLogin(t *testing.T) {
 	}
 	const cancelled = "canceling wait for synchronous replication"
 	for want, atCommit := range map[string][]pgproto3.BackendMessage{"<nil>": nil, "write barrier: " + cancelled: {warning(cancelled)}} {
-		p := played(t, func(sql string) []pgproto3.BackendMessage {
+		p := fakeServer(t, func(sql string) []pgproto3.BackendMessage {
 			if strings.Contains(sql, "pg_logical_emit_message") {
 				return append(oneRow("0/3000148"), atCommit...)
 			}
 			return oneRow("0") // no earlier barrier waits
 		}, warning(`database "postgres" has a collation version mismatch`))
-		if _, err := p.barrier(t.Context(), "barrier", "on"); fmt.Sprint(err) != want {
+		if _, err := p.writeBarrier(t.Context(), "barrier", "on"); fmt.Sprint(err) != want {
 			t.Errorf("the barrier ends with %v, want %s", err, want)
 		}
 	}
@@ -210,7 +210,7 @@ func TestWarningAtLogin(t *testing.T) {
 // mute meanwhile.
 func TestLoginWaitsAlone(t *testing.T) {
 	waits, unlocked := make(chan struct{}), make(chan struct{})
-	p := played(t, func(sql string) []pgproto3.BackendMessage {
+	p := fakeServer(t, func(sql string) []pgproto3.BackendMessage {
 		if strings.Contains(sql, "rolpassword") {
 			close(waits)
 			<-unlocked

@@ -24,33 +24,33 @@ const (
 )
 
 const (
-	// surveyEvery is how often we look for claims while our sessions are in database postgres and nobody has made one.
-	surveyEvery = 500 * time.Millisecond
+	// surveyInterval is how often we look for claims while our sessions are in database postgres and nobody has made one.
+	surveyInterval = 500 * time.Millisecond
 	// moveLimit bounds the logins in another database, well within the 5 s for which a claim waits.
 	moveLimit = 2 * time.Second
 	// goneAfter is when database postgres counts as gone for good. A restore drops it and creates it again at once.
 	goneAfter = 3 * time.Second
 )
 
-// homes tracks which databases our sessions can use. They must leave one that is claimed, that is, about to be dropped,
+// databaseChooser tracks which databases our sessions can use. They must leave one that is claimed, that is, about to be dropped,
 // renamed, moved or copied (PROTOCOL 12.6). Package home decides.
-type homes struct {
-	mu       sync.Mutex
-	known    []string      // where logins go, the best first
-	moved    chan struct{} // closed when a survey changes the first of them
-	away     bool          // the last survey has not found database postgres free
-	absent   bool          // it was dropped, renamed or closed
-	shutOut  bool          // no database was free, and some were claimed
-	mainSeen time.Time     // when a survey has last found it
+type databaseChooser struct {
+	mu         sync.Mutex
+	known      []string      // where logins go, the best first
+	moved      chan struct{} // closed when a survey changes the first of them
+	offMain    bool          // the last survey has not found database postgres free
+	mainAbsent bool          // it was dropped, renamed or closed
+	allClaimed bool          // no database was free, and some were claimed
+	mainSeen   time.Time     // when a survey has last found it
 
-	surveying sync.Mutex // held during a survey; guards the rest
-	next      time.Time
-	claims    []home.Claim // of the last survey
-	saved     []string     // what the file holds
+	surveyMu   sync.Mutex // held during a survey; guards the rest
+	nextSurvey time.Time
+	claims     []home.Claim // of the last survey
+	saved      []string     // what the file holds
 }
 
-// choices returns the databases that a login tries, in order. The channel is closed when it should start over.
-func (h *homes) choices() ([]string, <-chan struct{}) {
+// candidates returns the databases that a login tries, in order. The channel is closed when it should start over.
+func (h *databaseChooser) candidates() ([]string, <-chan struct{}) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.moved == nil {
@@ -59,15 +59,15 @@ func (h *homes) choices() ([]string, <-chan struct{}) {
 	return home.Choices(h.known), h.moved
 }
 
-// passOver makes logins try a database last, until the next survey. err is why the last login failed.
-func (h *homes) passOver(db string, err error) {
+// demote makes logins try a database last, until the next survey. err is why the last login failed.
+func (h *databaseChooser) demote(db string, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.known = append(slices.DeleteFunc(home.Choices(h.known), func(name string) bool { return name == db }), db)
-	h.absent = h.absent || db == mainDB && databaseGone(err)
+	h.mainAbsent = h.mainAbsent || db == mainDB && databaseGone(err)
 }
 
-func (h *homes) take(s home.Survey) {
+func (h *databaseChooser) applySurvey(s home.Survey) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	names := s.Names()
@@ -76,34 +76,34 @@ func (h *homes) take(s home.Survey) {
 		h.moved = nil
 	}
 	best, free := s.Best()
-	h.known, h.away, h.shutOut = names, best.Name != mainDB, !free && len(s.Claims) > 0
-	if h.absent = !slices.Contains(names, mainDB); !h.absent {
+	h.known, h.offMain, h.allClaimed = names, best.Name != mainDB, !free && len(s.Claims) > 0
+	if h.mainAbsent = !slices.Contains(names, mainDB); !h.mainAbsent {
 		h.mainSeen = time.Now()
 	}
 }
 
-func (h *homes) isAway() bool {
+func (h *databaseChooser) isOffMain() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.away
+	return h.offMain
 }
 
-// mayWait reports whether our logins may be blocked by a claim, because there is no other database to use.
-func (h *homes) mayWait() bool {
+// loginsMayBlock reports whether our logins may be blocked by a claim, because there is no other database to use.
+func (h *databaseChooser) loginsMayBlock() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.absent || h.shutOut
+	return h.mainAbsent || h.allClaimed
 }
 
 // mainGone reports whether database postgres is gone or closed, and not just being recreated.
-func (h *homes) mainGone() bool {
+func (h *databaseChooser) mainGone() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.absent && time.Since(h.mainSeen) > goneAfter
+	return h.mainAbsent && time.Since(h.mainSeen) > goneAfter
 }
 
 // advice explains what the cluster cannot do while neither postgres nor template1 exists.
-func (h *homes) advice() []string {
+func (h *databaseChooser) advice() []string {
 	gone := h.mainGone()
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -115,53 +115,53 @@ func (h *homes) advice() []string {
 }
 
 // load reads the names that the last run has saved.
-func (h *homes) load(path string) {
+func (h *databaseChooser) load(path string) {
 	if text, _ := os.ReadFile(path); len(text) > 0 {
 		h.saved = strings.Split(string(text), "\x00")
 		h.known = append([]string{mainDB, templateDB}, h.saved...)
 	}
 }
 
-// homesFile lists some user databases. If postgres and template1 are both gone, a start has no other way to find one.
-func (p *Postgres) homesFile() string { return p.stateFile("databases") }
+// databasesFile lists some user databases. If postgres and template1 are both gone, a start has no other way to find one.
+func (p *Postgres) databasesFile() string { return p.stateFile("databases") }
 
-func (p *Postgres) saveHomes(s home.Survey) error {
+func (p *Postgres) saveDatabases(s home.Survey) error {
 	names := home.Users(s.Names())
-	if slices.Equal(names, p.homes.saved) {
+	if slices.Equal(names, p.databases.saved) {
 		return nil
 	}
-	p.homes.saved = names // on a full disk, do not try again and again
-	return p.writer.save(p.homesFile(), []byte(strings.Join(names, "\x00")))
+	p.databases.saved = names // on a full disk, do not try again and again
+	return p.writer.save(p.databasesFile(), []byte(strings.Join(names, "\x00")))
 }
 
-// tendSessions starts a survey of the databases if one is due. It does not wait: a slow login must not make Postgres
+// surveyIfDue starts a survey of the databases if one is due. It does not wait: a slow login must not make Postgres
 // seem unresponsive.
-func (p *Postgres) tendSessions(ctx context.Context) {
-	h := &p.homes
-	if !h.surveying.TryLock() {
+func (p *Postgres) surveyIfDue(ctx context.Context) {
+	h := &p.databases
+	if !h.surveyMu.TryLock() {
 		return
 	}
 	srv, started, stopRequested := p.supervisor.state()
 	kept := p.sessions.snapshot()
-	up := started && !stopRequested && kept[forLooking] != nil && !kept[forLooking].ended.Load()
-	if !up || time.Now().Before(h.next) && len(h.claims) == 0 && !h.isAway() {
-		h.surveying.Unlock()
+	up := started && !stopRequested && kept[forMonitoring] != nil && !kept[forMonitoring].ended.Load()
+	if !up || time.Now().Before(h.nextSurvey) && len(h.claims) == 0 && !h.isOffMain() {
+		h.surveyMu.Unlock()
 		return
 	}
-	h.next = time.Now().Add(surveyEvery)
+	h.nextSurvey = time.Now().Add(surveyInterval)
 	go func() {
-		defer h.surveying.Unlock()
+		defer h.surveyMu.Unlock()
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*connectTimeout)
 		defer cancel()
-		if err := p.giveWay(ctx, srv, kept); err != nil {
+		if err := p.vacateClaimedDatabases(ctx, srv, kept); err != nil {
 			p.opt.Log.Debug("our sessions stay where they are", "err", err)
 		}
 	}()
 }
 
-// giveWay moves the pooled sessions to the best database, and terminates the cluster's sessions in claimed databases.
-func (p *Postgres) giveWay(ctx context.Context, srv *server, kept [keptCount]*session) error {
-	out, err := kept[forLooking].query(ctx, home.SQL)
+// vacateClaimedDatabases moves the pooled sessions to the best database, and terminates the cluster's sessions in claimed databases.
+func (p *Postgres) vacateClaimedDatabases(ctx context.Context, srv *server, kept [poolSize]*session) error {
+	out, err := kept[forMonitoring].query(ctx, home.SQL)
 	if err != nil {
 		return fmt.Errorf("survey the databases: %w", err)
 	}
@@ -169,34 +169,34 @@ func (p *Postgres) giveWay(ctx context.Context, srv *server, kept [keptCount]*se
 	if !ok {
 		return fmt.Errorf("survey the databases: %d results", len(out))
 	}
-	lasting := s.Lasting(p.homes.claims)
-	p.homes.claims = s.Claims
-	p.homes.take(s)
+	lasting := s.Lasting(p.databases.claims)
+	p.databases.claims = s.Claims
+	p.databases.applySurvey(s)
 
 	// A restore may just have changed our role. Only a session that is open already can put it back.
 	var barred error
-	if !s.Standby && s.InTheWay(kept[forLooking].pid(), s.Claims) {
-		_, barred = p.putRolesBack(ctx, kept[forLooking])
+	if !s.Standby && s.InTheWay(kept[forMonitoring].pid(), s.Claims) {
+		_, barred = p.repairRoles(ctx, kept[forMonitoring])
 	}
-	moved := p.moveKept(ctx, srv, s, kept)
+	moved := p.movePooledSessions(ctx, srv, s, kept)
 	if strings.HasPrefix(sqlState(moved), classAuthorization) {
 		barred = moved
 	}
-	ended := p.endInTheWay(ctx, lasting)
+	ended := p.evictClusterSessions(ctx, lasting)
 	for as, k := range kept {
 		if k != nil && barred == nil && s.InTheWay(k.pid(), lasting) { // if it is still kept, no other database has let us in
-			p.replaceKept(srv, keptAs(as), k, nil)
+			p.replacePooledSession(srv, poolSlot(as), k, nil)
 		}
 	}
-	return errors.Join(barred, moved, ended, p.saveHomes(s))
+	return errors.Join(barred, moved, ended, p.saveDatabases(s))
 }
 
 // classAuthorization is the SQLSTATE class of a login that is refused for its role or password.
 const classAuthorization = "28"
 
-// moveKept opens each pooled session in the best database before it closes the old one. It also reopens those that were
+// movePooledSessions opens each pooled session in the best database before it closes the old one. It also reopens those that were
 // terminated, as by replay of DROP DATABASE: later there may be no connection slot left.
-func (p *Postgres) moveKept(ctx context.Context, srv *server, s home.Survey, kept [keptCount]*session) error {
+func (p *Postgres) movePooledSessions(ctx context.Context, srv *server, s home.Survey, kept [poolSize]*session) error {
 	best, ok := s.Best()
 	if !ok {
 		return nil
@@ -204,24 +204,24 @@ func (p *Postgres) moveKept(ctx context.Context, srv *server, s home.Survey, kep
 	ctx, cancel := context.WithTimeout(ctx, moveLimit)
 	defer cancel()
 	for i, old := range kept {
-		as := keptAs(i)
-		if old == nil && as != forActing || old != nil && s.Sessions[old.pid()] == best.OID {
+		as := poolSlot(i)
+		if old == nil && as != forUrgent || old != nil && s.Sessions[old.pid()] == best.OID {
 			continue
 		}
-		made, err := p.login(ctx, best.Name, p.params(as.name(), as.settings()), nil)
+		made, err := p.login(ctx, best.Name, p.startupParams(as.name(), as.settings()), nil)
 		if err != nil {
 			return err
 		}
-		if p.replaceKept(srv, as, old, made) && as == forLooking {
+		if p.replacePooledSession(srv, as, old, made) && as == forMonitoring {
 			p.opt.Log.Info("our sessions have moved to another database", "name", best.Name)
 		}
 	}
 	return nil
 }
 
-// replaceKept pools made, which may be nil, in place of old. If old is no longer pooled, or the server is stopping, it
+// replacePooledSession pools made, which may be nil, in place of old. If old is no longer pooled, or the server is stopping, it
 // closes made.
-func (p *Postgres) replaceKept(srv *server, as keptAs, old, made *session) (replaced bool) {
+func (p *Postgres) replacePooledSession(srv *server, as poolSlot, old, made *session) (replaced bool) {
 	unused := made
 	p.supervisor.whileServing(srv, func() { replaced, unused = p.sessions.compareAndSwap(as, old, made) })
 	if unused != nil {
@@ -230,15 +230,15 @@ func (p *Postgres) replaceKept(srv *server, as keptAs, old, made *session) (repl
 	return replaced
 }
 
-// endInTheWay terminates the cluster's other sessions in claimed databases: our own that run a task there, and those of
+// evictClusterSessions terminates the cluster's other sessions in claimed databases: our own that run a task there, and those of
 // other nodes (pg_rewind and slot sync workers). A person who is logged in as our local role is spared.
-func (p *Postgres) endInTheWay(ctx context.Context, claims []home.Claim) error {
+func (p *Postgres) evictClusterSessions(ctx context.Context, claims []home.Claim) error {
 	if len(claims) == 0 {
 		return nil
 	}
 	databases, spared := []string{}, []string{"pg_backend_pid()"}
 	for _, c := range claims {
-		databases, spared = append(databases, strconv.FormatUint(number(c.Database), 10)), append(spared, strconv.FormatUint(number(c.Pid), 10))
+		databases, spared = append(databases, strconv.FormatUint(parseUint(c.Database), 10)), append(spared, strconv.FormatUint(parseUint(c.Pid), 10))
 	}
 	for _, k := range p.sessions.snapshot() {
 		if k != nil {
@@ -246,7 +246,7 @@ func (p *Postgres) endInTheWay(ctx context.Context, claims []home.Claim) error {
 		}
 	}
 	p.sessions.evictions.Add(1)
-	out, err := p.ask(ctx, forLooking, `SELECT application_name, pg_terminate_backend(pid) FROM pg_stat_get_activity(NULL), pg_get_userbyid(usesysid) role
+	out, err := p.queryPooled(ctx, forMonitoring, `SELECT application_name, pg_terminate_backend(pid) FROM pg_stat_get_activity(NULL), pg_get_userbyid(usesysid) role
 		WHERE datid IN (`+strings.Join(databases, ", ")+`) AND pid NOT IN (`+strings.Join(spared, ", ")+`)
 		AND (role = `+conf.SQLText(p.opt.ReplUser)+` OR role = '`+conf.LocalRole+`' AND (starts_with(application_name, 'pgquorum_') OR application_name = 'vacuumdb'))`)
 	if err != nil {

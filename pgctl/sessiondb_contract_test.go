@@ -21,8 +21,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/slots"
 )
 
-// watched observes a node as its agent does, until the returned function is called. A server that looks mute fails the test.
-func (w *world) watched(n *node) (stop func()) {
+// observeInBackground observes a node as its agent does, until the returned function is called. A server that looks mute fails the test.
+func (w *testCluster) observeInBackground(n *node) (stop func()) {
 	ctx, cancel := context.WithCancel(w.ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -43,33 +43,33 @@ func (w *world) watched(n *node) (stop func()) {
 	return stop
 }
 
-// pair is a primary with a database shop, and its standby.
-func (w *world) pair(prepare ...func(*node)) (a, b *node) {
-	a, b = w.founder("a", 0xa), w.node("b", 0xb)
+// primaryAndStandby is a primary with a database shop, and its standby.
+func (w *testCluster) primaryAndStandby(prepare ...func(*node)) (a, b *node) {
+	a, b = w.initPrimary("a", 0xa), w.node("b", 0xb)
 	for _, f := range prepare {
 		f(a)
 	}
-	_, err := a.run(w.ctx, "test", "CREATE DATABASE shop")
+	_, err := a.execFresh(w.ctx, "test", "CREATE DATABASE shop")
 	w.must(err)
-	w.slots(a, busy(b.inc))
+	w.ensureSlots(a, activeMember(b.inc))
 	w.must(b.Clone(w.ctx, a.source(), 0, nil))
 	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
 	w.follow(b, a, "b.e1")
 	return a, b
 }
 
-func (w *world) value(c *pgconn.PgConn, sql string) string {
+func (w *testCluster) value(c *pgconn.PgConn, sql string) string {
 	w.t.Helper()
 	out, err := c.Exec(w.ctx, sql).ReadAll()
 	w.must(err)
 	return string(out[0].Rows[0][0])
 }
 
-// keptIn waits until the server of each client has both sessions that are always kept in this database.
-func (w *world) keptIn(db string, clients ...*pgconn.PgConn) {
+// awaitPooledIn waits until the server of each client has both sessions that are always kept in this database.
+func (w *testCluster) awaitPooledIn(db string, clients ...*pgconn.PgConn) {
 	w.t.Helper()
 	for _, c := range clients {
-		w.until("the kept sessions are in "+db, func() bool {
+		w.waitFor("the kept sessions are in "+db, func() bool {
 			return w.value(c, "SELECT coalesce(string_agg(datname, ' '), '') FROM pg_stat_activity WHERE application_name IN ('pgquorum_observer', 'pgquorum_agent')") == db+" "+db
 		})
 	}
@@ -78,10 +78,10 @@ func (w *world) keptIn(db string, clients ...*pgconn.PgConn) {
 // TestContractGiveWay: every statement that needs a database to itself gets it, and our sessions stay open in another one, also on a standby
 // (PROTOCOL 12.6).
 func TestContractGiveWay(t *testing.T) {
-	w := newWorld(t)
-	a, b := w.pair()
-	stopA, stopB := w.watched(a), w.watched(b)
-	user, reader := w.as(a, "postgres", "shop", ""), w.as(b, "postgres", "shop", "")
+	w := newTestCluster(t)
+	a, b := w.primaryAndStandby()
+	stopA, stopB := w.observeInBackground(a), w.observeInBackground(b)
+	user, reader := w.connectAs(a, "postgres", "shop", ""), w.connectAs(b, "postgres", "shop", "")
 	w.exec(user, "SET allow_in_place_tablespaces = on")
 	w.exec(user, "CREATE TABLESPACE other LOCATION ''")
 	for _, step := range [][2]string{
@@ -95,15 +95,15 @@ func TestContractGiveWay(t *testing.T) {
 		{"CREATE DATABASE second", "template1"},
 		{"ALTER DATABASE template1 IS_TEMPLATE false", "template1"},
 	} {
-		w.keptInAfter(user, reader, step[0], step[1])
+		w.awaitPooledInAfter(user, reader, step[0], step[1])
 	}
-	w.whileFull(a, "shop", func() {
+	w.withConnectionsExhausted(a, "shop", func() {
 		_, err := a.Observe(w.ctx)
 		w.must(errors.Join(err, a.Checkpoint(w.ctx)))
 	})
-	w.keptInAfter(user, reader, "DROP DATABASE template1", "shop")
-	w.until("the primary says what is missing", func() bool {
-		return strings.Contains(strings.Join(w.keeps(a, Consumers{Primary: true}).Advice, ""), "CREATE DATABASE postgres")
+	w.awaitPooledInAfter(user, reader, "DROP DATABASE template1", "shop")
+	w.waitFor("the primary says what is missing", func() bool {
+		return strings.Contains(strings.Join(w.maintainLogical(a, Consumers{Primary: true}).Advice, ""), "CREATE DATABASE postgres")
 	})
 	stopA()
 	stopB()
@@ -115,36 +115,36 @@ func TestContractGiveWay(t *testing.T) {
 	again.SetCredentials(a.creds())
 	a.Postgres = again
 	t.Cleanup(func() { _ = again.Close() })
-	w.must(a.recoverOld(w.ctx))
+	w.must(a.recoverCrash(w.ctx))
 	w.must(a.Start(w.ctx, StartSpec{}))
 	_, err = a.EnsureRole(w.ctx)
 	w.must(err)
 
 	// With one database left there is nowhere to go.
-	w.watched(a)
-	user = w.as(a, "postgres", "shop", "")
+	w.observeInBackground(a)
+	user = w.connectAs(a, "postgres", "shop", "")
 	w.exec(user, "DROP DATABASE second")
-	w.keptIn("shop", user)
+	w.awaitPooledIn("shop", user)
 	w.exec(user, "CREATE DATABASE postgres TEMPLATE shop")
-	w.keptIn("postgres", user)
+	w.awaitPooledIn("postgres", user)
 }
 
-func (w *world) keptInAfter(user, reader *pgconn.PgConn, sql, db string) {
+func (w *testCluster) awaitPooledInAfter(user, reader *pgconn.PgConn, sql, db string) {
 	w.t.Helper()
 	began := time.Now()
 	w.exec(user, sql)
 	w.t.Logf("%s: %v", sql, time.Since(began).Round(time.Millisecond))
 	end := w.value(user, "SELECT pg_current_wal_flush_lsn()")
-	w.until("the standby has replayed it", func() bool { return w.value(reader, "SELECT pg_last_wal_replay_lsn() >= '"+end+"'") == "t" })
-	w.keptIn(db, user, reader)
+	w.waitFor("the standby has replayed it", func() bool { return w.value(reader, "SELECT pg_last_wal_replay_lsn() >= '"+end+"'") == "t" })
+	w.awaitPooledIn(db, user, reader)
 }
 
-// whileFull calls f while superusers have all connections.
-func (w *world) whileFull(n *node, db string, f func()) {
+// withConnectionsExhausted calls f while superusers have all connections.
+func (w *testCluster) withConnectionsExhausted(n *node, db string, f func()) {
 	w.t.Helper()
 	for {
 		c, err := pgconn.Connect(w.ctx, fmt.Sprintf("host=%s port=%d user=postgres dbname=%s", n.Local().Dir, n.port, db))
-		if sqlState(err) == codeFull {
+		if sqlState(err) == codeTooManyConnections {
 			f()
 			return
 		}
@@ -155,19 +155,19 @@ func (w *world) whileFull(n *node, db string, f func()) {
 
 // TestContractTasksGiveWay: so do sessions that have a task in a database, and those of other nodes. People's sessions are not ended.
 func TestContractTasksGiveWay(t *testing.T) {
-	w := newWorld(t)
-	a := w.founder("a", 0xa)
-	w.watched(a)
-	user := w.as(a, "postgres", "template1", "")
+	w := newTestCluster(t)
+	a := w.initPrimary("a", 0xa)
+	w.observeInBackground(a)
+	user := w.connectAs(a, "postgres", "template1", "")
 	w.exec(user, "CREATE DATABASE shop")
 	env, err := a.sourceEnv(a.source(), "pgq_rewind_test")
 	w.must(err)
 	const sleep = "SELECT pg_sleep(CASE current_database() WHEN 'template1' THEN 0 ELSE 600 END)"
 	check, rewind, own := make(chan error, 1), make(chan error, 1), make(chan error, 1)
-	go func() { _, err := a.askIn(w.ctx, "shop", sleep); check <- err }()
-	go func() { _, err := a.askSource(w.ctx, mainDB, env, sleep); rewind <- err }()
-	go func() { _, err := a.run(w.ctx, "test", sleep); own <- err }()
-	w.until("all three are at work", func() bool {
+	go func() { _, err := a.queryDatabase(w.ctx, "shop", sleep); check <- err }()
+	go func() { _, err := a.querySource(w.ctx, mainDB, env, sleep); rewind <- err }()
+	go func() { _, err := a.execFresh(w.ctx, "test", sleep); own <- err }()
+	w.waitFor("all three are at work", func() bool {
 		return w.value(user, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'") == "3"
 	})
 	w.exec(user, "ALTER DATABASE shop RENAME TO store")
@@ -185,18 +185,18 @@ func TestContractTasksGiveWay(t *testing.T) {
 		t.Errorf("our statement did not run again elsewhere: %v", err)
 	}
 
-	person := w.as(a, "pgquorum_local", "store", "application_name=psql")
+	person := w.connectAs(a, "pgquorum_local", "store", "application_name=psql")
 	if _, err := user.Exec(w.ctx, "DROP DATABASE store").ReadAll(); sqlState(err) != "55006" {
 		t.Errorf("a database that a person uses: %v", err)
 	}
 	w.exec(person, "SELECT")
 }
 
-// client runs a program of Postgres as the superuser. It returns what the program has written to stdout and to stderr.
-func (w *world) client(n *node, program string, args ...string) (out, said string) {
+// runClient runs a program of Postgres as the superuser. It returns what the program has written to stdout and to stderr.
+func (w *testCluster) runClient(n *node, program string, args ...string) (out, said string) {
 	w.t.Helper()
 	args = append([]string{"--host=" + n.Local().Dir, "--port=" + strconv.Itoa(n.port), "--username=postgres"}, args...)
-	out, err := n.tool(w.ctx, toolSpec{name: program, args: args, stderr: func(line string) { said += line + "\n" }})
+	out, err := n.runTool(w.ctx, toolSpec{name: program, args: args, stderr: func(line string) { said += line + "\n" }})
 	w.must(err)
 	return out, said
 }
@@ -204,10 +204,10 @@ func (w *world) client(n *node, program string, args ...string) (out, said strin
 // TestContractRestoreClean: a dump of pg_dumpall --clean replaces the data and leaves the cluster's roles as they were, wherever it comes from.
 // Our role logs in by password here, so a password from the dump would lock it out.
 func TestContractRestoreClean(t *testing.T) {
-	w := newWorld(t)
+	w := newTestCluster(t)
 	dump := func(n *node, name string) string {
 		path := filepath.Join(w.dir, name+".sql")
-		w.client(n, "pg_dumpall", "--clean", "--if-exists", "--file="+path)
+		w.runClient(n, "pg_dumpall", "--clean", "--if-exists", "--file="+path)
 		return path
 	}
 	const fill = "CREATE TABLE items AS SELECT generate_series(1, 1000) i"
@@ -216,38 +216,38 @@ func TestContractRestoreClean(t *testing.T) {
 	w.must(errors.Join(other.Init(w.ctx), other.Prepare(w.ctx), other.Start(w.ctx, StartSpec{})))
 	_, err := other.EnsureRole(w.ctx)
 	w.must(err)
-	w.client(other, "psql", "--command="+fill)
+	w.runClient(other, "psql", "--command="+fill)
 	dumps := []string{dump(other, "other")}
-	w.client(other, "psql", "--command=DROP OWNED BY pgquorum, pgquorum_local; DROP ROLE pgquorum, pgquorum_local")
+	w.runClient(other, "psql", "--command=DROP OWNED BY pgquorum, pgquorum_local; DROP ROLE pgquorum, pgquorum_local")
 	dumps = append(dumps, dump(other, "plain"))
 	w.must(errors.Join(other.Kill(), other.Gone(w.ctx)))
 
-	a := w.founder("a", 0xa)
+	a := w.initPrimary("a", 0xa)
 	a.opt.OSUser = ""
-	w.again(a)
-	w.watched(a)
-	w.client(a, "psql", "--command="+fill)
+	w.restartPrimary(a)
+	w.observeInBackground(a)
+	w.runClient(a, "psql", "--command="+fill)
 	const roles = "SELECT string_agg(oid::text, ' ' ORDER BY oid) FROM pg_authid WHERE rolname LIKE 'pgquorum%'"
 	before := w.sql(a, roles)[0][0]
 	env, err := a.sourceEnv(a.source(), "pgq_rewind_test")
 	w.must(err)
 	for _, path := range append(dumps, dump(a, "own")) {
-		_, said := w.client(a, "psql", "--quiet", "--file="+path)
+		_, said := w.runClient(a, "psql", "--quiet", "--file="+path)
 		for line := range strings.Lines(said) {
 			if strings.Contains(line, "ERROR") && !strings.Contains(line, `role "`) && !strings.Contains(line, "current user cannot be dropped") {
 				t.Errorf("%s: %s", path, line)
 			}
 		}
-		w.until("pg_rewind can work in the new database", func() bool {
+		w.waitFor("pg_rewind can work in the new database", func() bool {
 			_, _ = a.EnsureRole(w.ctx)
-			_, err := a.askSource(w.ctx, mainDB, env, "SELECT pg_read_binary_file('PG_VERSION')")
+			_, err := a.querySource(w.ctx, mainDB, env, "SELECT pg_read_binary_file('PG_VERSION')")
 			return err == nil
 		})
 		if got := w.sql(a, "SELECT count(*), ("+roles+") FROM items")[0]; got[0] != "1000" || got[1] != before {
 			t.Errorf("%s: %s rows, and the roles %s were %s", path, got[0], got[1], before)
 		}
 	}
-	if out, _ := w.client(a, "pg_dump", "template1"); strings.Contains(out, "pgquorum") {
+	if out, _ := w.runClient(a, "pg_dump", "template1"); strings.Contains(out, "pgquorum") {
 		t.Errorf("new databases would inherit grants:\n%s", out)
 	}
 	text, err := os.ReadFile(dump(a, "last"))
@@ -258,8 +258,8 @@ func TestContractRestoreClean(t *testing.T) {
 
 // TestContractRewindAwaitsGrants: database postgres was made again just now, and the source has yet to grant pg_rewind its rights.
 func TestContractRewindAwaitsGrants(t *testing.T) {
-	w := newWorld(t)
-	a, b := w.pair()
+	w := newTestCluster(t)
+	a, b := w.primaryAndStandby()
 	d, err := a.Disk(w.ctx)
 	w.must(err)
 	fenced, err := b.Fence(w.ctx)
@@ -268,17 +268,17 @@ func TestContractRewindAwaitsGrants(t *testing.T) {
 	w.must(errors.Join(err, b.Apply(w.ctx, Settings{SyncCommit: "local"})))
 	w.sql(a, "CREATE TABLE lost ()")
 	w.must(errors.Join(a.Kill(), a.Gone(w.ctx)))
-	w.watched(b)
-	user := w.as(b, "postgres", "shop", "options='-c synchronous_commit=local'")
+	w.observeInBackground(b)
+	user := w.connectAs(b, "postgres", "shop", "options='-c synchronous_commit=local'")
 	w.exec(user, "DROP DATABASE postgres WITH (FORCE)")
 	w.exec(user, "CREATE DATABASE postgres")
 	w.exec(user, "ALTER ROLE pgquorum SET log_statement = 'all'")
-	w.keptIn("postgres", user)
+	w.awaitPooledIn("postgres", user)
 	w.must(b.Checkpoint(w.ctx))
 
 	rewound := make(chan error, 1)
 	go func() { rewound <- a.Rewind(w.ctx, b.source(), Expect{SystemID: d.Control.SystemID, Timeline: 3}) }()
-	w.until("it has found that it has no rights", func() bool {
+	w.waitFor("it has found that it has no rights", func() bool {
 		log, err := os.ReadFile(filepath.Join(w.dir, b.name, "log"))
 		return len(rewound) > 0 || err == nil && strings.Count(string(log), "statement: SELECT bool_and(has_function_privilege") > 1
 	})
@@ -286,20 +286,20 @@ func TestContractRewindAwaitsGrants(t *testing.T) {
 	w.must(errors.Join(err, <-rewound))
 }
 
-// TestContractSlotSyncGivesWay: the slot sync worker does not keep database postgres from being dropped, and goes on without it.
-func TestContractSlotSyncGivesWay(t *testing.T) {
-	w := newWorld(t)
+// TestContractSlotSyncVacatesDatabase: the slot sync worker does not keep database postgres from being dropped, and goes on without it.
+func TestContractSlotSyncVacatesDatabase(t *testing.T) {
+	w := newTestCluster(t)
 	if w.node("probe", 0xc).major() < slots.FirstWithFailover {
 		t.Log("this version has no slot sync worker")
 		return
 	}
-	a, b := w.pair(func(a *node) {
+	a, b := w.primaryAndStandby(func(a *node) {
 		w.alterSystem(a, "wal_level = logical")
-		w.again(a)
+		w.restartPrimary(a)
 	})
-	w.watched(a)
-	w.watched(b)
-	user := w.as(a, "postgres", "shop", "")
+	w.observeInBackground(a)
+	w.observeInBackground(b)
+	user := w.connectAs(a, "postgres", "shop", "")
 	w.exec(user, "SELECT pg_create_logical_replication_slot('cdc', 'test_decoding', failover => true)")
 	syncsIn := func(db string) {
 		t.Helper()
@@ -316,16 +316,16 @@ func TestContractSlotSyncGivesWay(t *testing.T) {
 	syncsIn(mainDB)
 	w.exec(user, "DROP DATABASE postgres")
 	syncsIn(templateDB)
-	w.streams(b, a, "b.e1")
+	w.awaitStreaming(b, a, "b.e1")
 	w.must(b.CheckSettings(w.ctx))
 	w.exec(user, "CREATE DATABASE postgres")
 }
 
 // TestContractUnreachable: a start says why it cannot connect, also if no error comes from Postgres.
 func TestContractUnreachable(t *testing.T) {
-	w := newWorld(t)
-	a := w.founder("a", 0xa)
-	closeKept(a.sessions.kept)
+	w := newTestCluster(t)
+	a := w.initPrimary("a", 0xa)
+	closeSessions(a.sessions.pooled)
 	w.must(os.Remove(filepath.Join(a.Local().Dir, fmt.Sprintf(".s.PGSQL.%d", a.port))))
 	ctx, cancel := context.WithTimeout(w.ctx, 20*time.Second)
 	defer cancel()

@@ -12,51 +12,51 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
 )
 
-// keptAs selects one of the pooled sessions. They are opened early and stay open, so that we can query Postgres when it
+// poolSlot selects one of the pooled sessions. They are opened early and stay open, so that we can query Postgres when it
 // accepts no more connections, and so that a fence or a promotion need not connect first. There are three, so that
 // urgent queries, monitoring and password lookups never wait for each other.
-type keptAs int
+type poolSlot int
 
-func (as keptAs) name() string { return [...]string{"observer", "agent", "logins"}[as] }
+func (as poolSlot) name() string { return [...]string{"observer", "agent", "logins"}[as] }
 
 // settings override sessionSettings for this session.
-func (as keptAs) settings() map[string]string {
-	if as == forActing {
+func (as poolSlot) settings() map[string]string {
+	if as == forUrgent {
 		return nil
 	}
 	return map[string]string{"lock_timeout": "500"} // nobody's lock may hold these up for long
 }
 
 const (
-	forLooking keptAs = iota
-	forActing
-	forLogins // of clients at gateways: they may have to wait for a lock, and Postgres must not look mute then
-	keptCount
+	forMonitoring poolSlot = iota
+	forUrgent
+	forPasswords // of clients at gateways: they may have to wait for a lock, and Postgres must not look mute then
+	poolSize
 )
 
 // sessionPool holds the persistent sessions, and the counters and semaphores that all our sessions share.
 type sessionPool struct {
-	evictions  atomic.Uint64 // changes when we terminate sessions of our own: see wasEvicted
-	renewed    atomic.Int64  // Unix time of the last attempt of renewSessions
-	connecting chan struct{} // held while connecting to template1
-	lookingUp  chan struct{} // held while a password is looked up for a gateway
+	evictions      atomic.Uint64 // changes when we terminate sessions of our own: see wasEvicted
+	lastRenewal    atomic.Int64  // Unix time of the last attempt of renewSessions
+	templateLogin  chan struct{} // held while connecting to template1
+	passwordLookup chan struct{} // held while a password is looked up for a gateway
 
-	mu   sync.Mutex // also guards session.users
-	kept [keptCount]*session
+	mu     sync.Mutex // also guards session.users
+	pooled [poolSize]*session
 }
 
-// evicted reports whether a statement failed because its session had to leave its database. before is the value of
+// wasEvicted reports whether a statement failed because its session had to leave its database. before is the value of
 // evictions before the statement.
-func (sp *sessionPool) evicted(err error, before uint64) bool {
+func (sp *sessionPool) wasEvicted(err error, before uint64) bool {
 	code := sqlState(err)
 	return code == codeDropped || code == codeTerminated && sp.evictions.Load() != before
 }
 
 // acquire returns the pooled session, which may be nil. Only if it is usable must the caller release it.
-func (sp *sessionPool) acquire(as keptAs) (s *session, usable bool) {
+func (sp *sessionPool) acquire(as poolSlot) (s *session, usable bool) {
 	sp.mu.Lock()
 	defer sp.mu.Unlock()
-	s = sp.kept[as]
+	s = sp.pooled[as]
 	if usable = s != nil && !s.ended.Load(); usable {
 		s.users++
 	}
@@ -64,21 +64,21 @@ func (sp *sessionPool) acquire(as keptAs) (s *session, usable bool) {
 }
 
 // adopt pools opened in place of lost, and acquires it. If another goroutine was faster, it acquires that one's session instead.
-func (sp *sessionPool) adopt(as keptAs, lost, opened *session) *session {
+func (sp *sessionPool) adopt(as poolSlot, lost, opened *session) *session {
 	sp.mu.Lock()
 	defer sp.mu.Unlock()
-	if s := sp.kept[as]; s == nil || s == lost {
-		sp.kept[as] = opened
+	if s := sp.pooled[as]; s == nil || s == lost {
+		sp.pooled[as] = opened
 	}
-	sp.kept[as].users++
-	return sp.kept[as]
+	sp.pooled[as].users++
+	return sp.pooled[as]
 }
 
 // release returns an acquired session. The last user of one that was replaced meanwhile closes it.
-func (sp *sessionPool) release(as keptAs, s *session) {
+func (sp *sessionPool) release(as poolSlot, s *session) {
 	sp.mu.Lock()
 	s.users--
-	orphaned := s.users == 0 && sp.kept[as] != s
+	orphaned := s.users == 0 && sp.pooled[as] != s
 	sp.mu.Unlock()
 	if orphaned {
 		s.close()
@@ -86,13 +86,13 @@ func (sp *sessionPool) release(as keptAs, s *session) {
 }
 
 // compareAndSwap pools opened, which may be nil, if old is still pooled. It returns the session that the caller must close, if any.
-func (sp *sessionPool) compareAndSwap(as keptAs, old, opened *session) (swapped bool, unused *session) {
+func (sp *sessionPool) compareAndSwap(as poolSlot, old, opened *session) (swapped bool, unused *session) {
 	sp.mu.Lock()
 	defer sp.mu.Unlock()
-	if sp.kept[as] != old {
+	if sp.pooled[as] != old {
 		return false, opened
 	}
-	sp.kept[as] = opened
+	sp.pooled[as] = opened
 	if old != nil && old.users == 0 { // otherwise release closes it
 		return true, old
 	}
@@ -100,18 +100,18 @@ func (sp *sessionPool) compareAndSwap(as keptAs, old, opened *session) (swapped 
 }
 
 // snapshot returns the pooled sessions without acquiring them.
-func (sp *sessionPool) snapshot() [keptCount]*session {
+func (sp *sessionPool) snapshot() [poolSize]*session {
 	sp.mu.Lock()
 	defer sp.mu.Unlock()
-	return sp.kept
+	return sp.pooled
 }
 
 // takeAll empties the pool. The caller closes the sessions.
-func (sp *sessionPool) takeAll() [keptCount]*session {
+func (sp *sessionPool) takeAll() [poolSize]*session {
 	sp.mu.Lock()
 	defer sp.mu.Unlock()
-	all := sp.kept
-	sp.kept = [keptCount]*session{}
+	all := sp.pooled
+	sp.pooled = [poolSize]*session{}
 	return all
 }
 
@@ -119,14 +119,14 @@ func (sp *sessionPool) takeAll() [keptCount]*session {
 func (sp *sessionPool) invalidate() {
 	sp.mu.Lock()
 	defer sp.mu.Unlock()
-	for _, s := range sp.kept {
+	for _, s := range sp.pooled {
 		if s != nil {
 			s.ended.Store(true)
 		}
 	}
 }
 
-func closeKept(kept [keptCount]*session) {
+func closeSessions(kept [poolSize]*session) {
 	for _, k := range kept {
 		if k != nil {
 			k.close()
@@ -134,8 +134,8 @@ func closeKept(kept [keptCount]*session) {
 	}
 }
 
-// keep returns a pooled session, and reconnects if it was lost. The caller must release it.
-func (p *Postgres) keep(ctx context.Context, as keptAs) (*session, error) {
+// acquireSession returns a pooled session, and reconnects if it was lost. The caller must release it.
+func (p *Postgres) acquireSession(ctx context.Context, as poolSlot) (*session, error) {
 	s, usable := p.sessions.acquire(as)
 	if usable {
 		return s, nil
@@ -153,35 +153,35 @@ func (p *Postgres) keep(ctx context.Context, as keptAs) (*session, error) {
 	return pooled, nil
 }
 
-// ask runs statements in a pooled session.
-func (p *Postgres) ask(ctx context.Context, as keptAs, sql string) ([][]row, error) {
+// queryPooled runs statements in a pooled session.
+func (p *Postgres) queryPooled(ctx context.Context, as poolSlot, sql string) ([][]row, error) {
 	for {
-		s, err := p.keep(ctx, as)
+		s, err := p.acquireSession(ctx, as)
 		if err != nil {
 			return nil, err
 		}
 		before := p.sessions.evictions.Load()
 		out, err := s.query(ctx, sql)
 		p.sessions.release(as, s)
-		if !errors.Is(err, errClosed) && sqlState(err) != codeConflict && !p.sessions.evicted(err, before) {
+		if !errors.Is(err, errClosed) && sqlState(err) != codeConflict && !p.sessions.wasEvicted(err, before) {
 			return out, err
 		}
 	}
 }
 
-// asker lets the packages below pgctl run statements in the pooled session for urgent queries.
-func (p *Postgres) asker() upstream.Ask {
+// urgentQuerier lets the packages below pgctl run statements in the pooled session for urgent queries.
+func (p *Postgres) urgentQuerier() upstream.Ask {
 	return func(ctx context.Context, sql string) ([][]string, error) {
-		out, err := p.ask(ctx, forActing, sql)
-		return last(out), err
+		out, err := p.queryPooled(ctx, forUrgent, sql)
+		return lastResult(out), err
 	}
 }
 
-// renew replaces pooled sessions that have lost their privileges, as when a pg_dumpall --clean script drops and
+// renewSessions replaces pooled sessions that have lost their privileges, as when a pg_dumpall --clean script drops and
 // recreates our role. They are discarded only once a new session is a superuser's: without any session, Postgres would
 // seem unresponsive.
-func (p *Postgres) renew(ctx context.Context) {
-	if now := time.Now().Unix(); p.sessions.renewed.Swap(now) == now {
+func (p *Postgres) renewSessions(ctx context.Context) {
+	if now := time.Now().Unix(); p.sessions.lastRenewal.Swap(now) == now {
 		return
 	}
 	s, err := p.connect(ctx, "check", nil)

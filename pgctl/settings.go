@@ -34,9 +34,9 @@ type Settings struct {
 	WALInitZero *bool
 }
 
-func (s Settings) names() (string, error) { return conf.SyncNames(s.SyncNames, s.SyncK) }
+func (s Settings) standbyNames() (string, error) { return conf.SyncNames(s.SyncNames, s.SyncK) }
 
-func (s Settings) commit() string {
+func (s Settings) syncCommit() string {
 	if s.SyncCommit == "" {
 		return "on"
 	}
@@ -146,8 +146,8 @@ type managedState struct {
 // keepAllWAL is the largest possible wal_keep_size, in MB.
 const keepAllWAL = "2147483647"
 
-// writeAll writes all generated files before a start.
-func (p *Postgres) writeAll(spec StartSpec) error {
+// writeConfigFiles writes all generated files before a start.
+func (p *Postgres) writeConfigFiles(spec StartSpec) error {
 	var extra []guc.Setting
 	if spec.KeepWAL {
 		extra = append(extra, guc.Setting{Name: "wal_keep_size", Value: keepAllWAL},
@@ -158,7 +158,7 @@ func (p *Postgres) writeAll(spec StartSpec) error {
 		limits = c.Limits
 	}
 	user := p.userSettings()
-	corrected := p.correct(user)
+	corrected := p.overrideUnworkable(user)
 	raised := slices.Concat(corrected, conf.Raised(user, limits))
 	p.managed.resetForStart(user, limits, extra, raised)
 	p.gate.reset(spec.GateClosed)
@@ -170,30 +170,30 @@ func (p *Postgres) writeAll(spec StartSpec) error {
 		Disk: space.Size, HostNetwork: hostNetwork(),
 		UserFile: p.userConf(), ManagedFile: p.confFile("managed.conf"), User: user,
 		Cert: p.certFile("server.crt"), Key: p.certFile("server.key"), CertInData: exists(p.dataFile("server.crt")),
-		CommandLine: slices.Concat(p.locations(user), p.args.Settings, raised), Environment: upstream.Settings(p.opt.Env),
+		CommandLine: slices.Concat(p.locationOverrides(user), p.args.Settings, raised), Environment: upstream.Settings(p.opt.Env),
 	})
-	if _, err := writeChanged(p.confFile("postgresql.conf"), []byte(main), p.writer.save); err != nil {
+	if _, err := writeIfChanged(p.confFile("postgresql.conf"), []byte(main), p.writer.save); err != nil {
 		return err
 	}
 	if _, err := p.writeManaged(spec.Settings, true); err != nil {
 		return err
 	}
-	_, err := p.writeGate()
+	_, err := p.writeHBA()
 	return err
 }
 
 func (p *Postgres) writeManaged(s Settings, durably bool) (changed bool, err error) {
 	p.managed.writeMu.Lock()
 	defer p.managed.writeMu.Unlock()
-	return p.write(s, durably)
+	return p.writeManagedLocked(s, durably)
 }
 
-// write generates managed.conf. The caller holds managed.writeMu.
-func (p *Postgres) write(s Settings, durably bool) (changed bool, err error) {
+// writeManagedLocked generates managed.conf. The caller holds managed.writeMu.
+func (p *Postgres) writeManagedLocked(s Settings, durably bool) (changed bool, err error) {
 	st := p.managed.snapshot()
 	syncSlots := st.syncSlots && s.Recovery
 	text, err := conf.Managed(conf.ManagedParams{
-		Version: p.major(), SyncNames: s.SyncNames, SyncK: s.SyncK, SyncCommit: s.commit(), Recovery: s.Recovery,
+		Version: p.major(), SyncNames: s.SyncNames, SyncK: s.SyncK, SyncCommit: s.syncCommit(), Recovery: s.Recovery,
 		WALInitZero: s.WALInitZero, SlotName: SlotName(p.opt.Incarnation),
 		Awaited: s.Awaited, CopySlots: syncSlots, Feedback: syncSlots || s.Recovery && hacleanup.Logical(p.opt.DataDir),
 		User: p.userSettings(), Limits: st.limits, Extra: st.extra, ReadOnly: st.readOnly,
@@ -205,21 +205,21 @@ func (p *Postgres) write(s Settings, durably bool) (changed bool, err error) {
 	if durably {
 		write = p.writer.save
 	}
-	if changed, err = writeChanged(p.confFile("managed.conf"), []byte(text), write); err != nil {
+	if changed, err = writeIfChanged(p.confFile("managed.conf"), []byte(text), write); err != nil {
 		return false, err
 	}
 	p.managed.setApplied(s, changed)
 	return changed, nil
 }
 
-// remakeManaged writes the last applied settings again. They depend on the user's settings, which may have changed.
-func (p *Postgres) remakeManaged() error {
+// regenerateManaged writes the last applied settings again. They depend on the user's settings, which may have changed.
+func (p *Postgres) regenerateManaged() error {
 	p.managed.writeMu.Lock()
 	defer p.managed.writeMu.Unlock()
 	if p.supervisor.current() == nil {
 		return nil
 	}
-	_, err := p.write(p.managed.snapshot().applied, true)
+	_, err := p.writeManagedLocked(p.managed.snapshot().applied, true)
 	return err
 }
 
@@ -229,7 +229,7 @@ func (p *Postgres) Apply(ctx context.Context, s Settings) error {
 	if _, err := p.writeManaged(s, true); err != nil {
 		return fmt.Errorf("apply settings: %w", err)
 	}
-	return p.reload()
+	return p.signalReload()
 }
 
 // QuickWAL sets whether Postgres creates WAL segments without zero-filling them (PROTOCOL 12.2.b). Turning it on takes
@@ -246,29 +246,29 @@ func (p *Postgres) QuickWAL(on bool) error {
 	if on {
 		s.WALInitZero = new(bool)
 	}
-	if _, err := p.write(s, false); err != nil {
+	if _, err := p.writeManagedLocked(s, false); err != nil {
 		return fmt.Errorf("set wal_init_zero: %w", err)
 	}
 	p.managed.restoreVerified(before)
 	if on {
 		return nil
 	}
-	return p.reload()
+	return p.signalReload()
 }
 
 // Reload regenerates our files, because the user's may have changed, and reloads Postgres.
 func (p *Postgres) Reload() error {
-	p.rules.again()
-	if err := p.remakeManaged(); err != nil {
+	p.hba.recheck()
+	if err := p.regenerateManaged(); err != nil {
 		return fmt.Errorf("reload postgres: %w", err)
 	}
-	if _, err := p.remakeGate(); err != nil {
+	if _, err := p.regenerateHBA(); err != nil {
 		return fmt.Errorf("reload postgres: %w", err)
 	}
-	return p.reload()
+	return p.signalReload()
 }
 
-func (p *Postgres) reload() error {
+func (p *Postgres) signalReload() error {
 	s := p.supervisor.current()
 	if s == nil {
 		return nil
@@ -295,7 +295,7 @@ func (p *Postgres) AwaitSettings(ctx context.Context) error {
 func (p *Postgres) awaitSettings(ctx context.Context) (loaded string, err error) {
 	err = poll(ctx, 5*time.Millisecond, func() (done bool, err error) {
 		if loaded, err = p.checkSettings(ctx); err != nil {
-			if errors.Is(err, errUnsettled) {
+			if errors.Is(err, errNotInEffect) {
 				return false, nil
 			}
 			return false, err
@@ -308,7 +308,7 @@ func (p *Postgres) awaitSettings(ctx context.Context) (loaded string, err error)
 // checkSettings compares the settings of a new session with the applied ones. It returns pg_conf_load_time.
 func (p *Postgres) checkSettings(ctx context.Context) (loaded string, err error) {
 	want := p.managed.snapshot().applied
-	names, err := want.names()
+	names, err := want.standbyNames()
 	if err != nil {
 		return "", err
 	}
@@ -327,19 +327,19 @@ func (p *Postgres) checkSettings(ctx context.Context) (loaded string, err error)
 	}
 	for i, w := range []struct{ name, value string }{
 		{"synchronous_standby_names", names},
-		{"synchronous_commit", want.commit()},
+		{"synchronous_commit", want.syncCommit()},
 		{"fsync", "on"},
 		{"full_page_writes", "on"},
 		{"restart_after_crash", "off"},
 		{"primary_conninfo", p.managed.connInfo()},
 	} {
 		if got := out[0][0][i]; got != w.value {
-			return "", fmt.Errorf("check settings: %s is %q, not %q: %w", w.name, got, w.value, errUnsettled)
+			return "", fmt.Errorf("check settings: %s is %q, not %q: %w", w.name, got, w.value, errNotInEffect)
 		}
 	}
 	p.managed.markVerified(want)
 	return out[0][0][6], nil
 }
 
-// errUnsettled means that a new session does not show a setting yet.
-var errUnsettled = errors.New("not in force")
+// errNotInEffect means that a new session does not show a setting yet.
+var errNotInEffect = errors.New("not in force")

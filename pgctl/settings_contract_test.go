@@ -12,11 +12,11 @@ import (
 
 // TestContractHalfWay: a change of the settings whose time runs out half way leaves nothing behind for good.
 func TestContractHalfWay(t *testing.T) {
-	w := newWorld(t)
-	n := w.founder("n", 0xd)
+	w := newTestCluster(t)
+	n := w.initPrimary("n", 0xd)
 	w.must(n.Apply(w.ctx, Settings{SyncNames: []string{"x"}, SyncK: 1}))
 	alter := func(what string) {
-		_, err := n.run(w.ctx, "test", "ALTER SYSTEM "+what)
+		_, err := n.execFresh(w.ctx, "test", "ALTER SYSTEM "+what)
 		w.must(err)
 	}
 	late, cancel := context.WithCancel(w.ctx)
@@ -24,14 +24,14 @@ func TestContractHalfWay(t *testing.T) {
 
 	alter("SET synchronous_standby_names = ''")
 	w.sql(n, "SELECT pg_reload_conf()")
-	w.until("the override shows", func() bool { return w.sql(n, "SHOW synchronous_standby_names")[0][0] == "" })
+	w.waitFor("the override shows", func() bool { return w.sql(n, "SHOW synchronous_standby_names")[0][0] == "" })
 	if _, err := n.UndoOverrides(late); err == nil {
 		t.Fatal("it is undone without time")
 	}
 	alter("RESET synchronous_standby_names") // Postgres has done it, and only the answer was late
 	_, err := n.UndoOverrides(w.ctx)
 	w.must(err)
-	w.until("the override is out of force", func() bool { return w.sql(n, "SHOW synchronous_standby_names")[0][0] != "" })
+	w.waitFor("the override is out of force", func() bool { return w.sql(n, "SHOW synchronous_standby_names")[0][0] != "" })
 
 	alter("SET default_transaction_read_only = off")
 	managed := func() string {

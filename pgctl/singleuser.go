@@ -14,17 +14,17 @@ import (
 // singlePrompt is what a single-user server prints, in any language, once it has entered its database.
 const singlePrompt = "backend> "
 
-// firstInSingle sets what our statements rely on, whatever the configuration says.
-const firstInSingle = "SET search_path = pg_catalog, pg_temp\nSET ROLE NONE\nSET default_transaction_read_only = off\nSET synchronous_commit = local\n"
+// singleUserPreamble sets what our statements rely on, whatever the configuration says.
+const singleUserPreamble = "SET search_path = pg_catalog, pg_temp\nSET ROLE NONE\nSET default_transaction_read_only = off\nSET synchronous_commit = local\n"
 
-// single runs statements, one per line, in single-user mode, in the first database that exists, starting with template1
+// runSingleUser runs statements, one per line, in single-user mode, in the first database that exists, starting with template1
 // (PROTOCOL 12.6). Crash recovery runs first. All WAL is kept, because a rewind may need segments that the checkpoint
 // would recycle (E11). settings, as name=value, override all others.
-func (p *Postgres) single(ctx context.Context, input string, settings ...string) (string, error) {
-	choices, _ := p.homes.choices()
+func (p *Postgres) runSingleUser(ctx context.Context, input string, settings ...string) (string, error) {
+	choices, _ := p.databases.candidates()
 	var first error
 	for _, db := range slices.Insert(slices.DeleteFunc(choices, func(db string) bool { return db == templateDB }), 0, templateDB) {
-		out, err := p.singleIn(ctx, db, input, settings...)
+		out, err := p.runSingleUserIn(ctx, db, input, settings...)
 		if err == nil || strings.Contains(out, singlePrompt) {
 			return out, err
 		}
@@ -32,27 +32,27 @@ func (p *Postgres) single(ctx context.Context, input string, settings ...string)
 			first = err
 		}
 		// Any other failure would only come again, perhaps after a long recovery.
-		if e, ok := errors.AsType[*toolError](err); !ok || !strings.Contains(e.said, db) {
+		if e, ok := errors.AsType[*toolError](err); !ok || !strings.Contains(e.stderr, db) {
 			return out, err
 		}
 	}
 	return "", first
 }
 
-func (p *Postgres) singleIn(ctx context.Context, db, input string, settings ...string) (string, error) {
+func (p *Postgres) runSingleUserIn(ctx context.Context, db, input string, settings ...string) (string, error) {
 	if p.Running() {
 		return "", errors.New("run a single-user server: postgres is running")
 	}
-	if err := p.alone(); err != nil {
+	if err := p.checkNoForeignPostmaster(); err != nil {
 		return "", err
 	}
 	if err := durable.Remove(p.dataFile("postmaster.pid")); err != nil {
 		return "", err
 	}
-	if _, err := p.stripAutoFile(); err != nil {
+	if _, err := p.stripAutoConf(); err != nil {
 		return "", err
 	}
-	if err := p.writeAll(StartSpec{Settings: Nobody(), GateClosed: true, KeepWAL: true}); err != nil {
+	if err := p.writeConfigFiles(StartSpec{Settings: Nobody(), GateClosed: true, KeepWAL: true}); err != nil {
 		return "", err
 	}
 	args := append([]string{"--single"}, p.args.Keep...)
@@ -66,7 +66,7 @@ func (p *Postgres) singleIn(ctx context.Context, db, input string, settings ...s
 	}
 	args = append(args, "--", db) // a name may begin with a minus: -r would write into any file
 	if input != "" {
-		input = firstInSingle + input
+		input = singleUserPreamble + input
 	}
-	return p.tool(ctx, toolSpec{name: "postgres", args: args, env: p.named(), input: input})
+	return p.runTool(ctx, toolSpec{name: "postgres", args: args, env: p.envWithUserName(), input: input})
 }

@@ -24,8 +24,8 @@ type slotLock struct{ mu sync.Mutex }
 // codeSlotInUse is the SQLSTATE for a slot that has become active.
 const codeSlotInUse = "55006"
 
-// makeSlot creates a slot unless it exists. Hold slotLock.mu while it runs: the check and the creation are not atomic.
-func makeSlot(name string) string {
+// createSlotSQL creates a slot unless it exists. Hold slotLock.mu while it runs: the check and the creation are not atomic.
+func createSlotSQL(name string) string {
 	return "SELECT pg_create_physical_replication_slot(" + conf.SQLText(name) + `, true)
 		WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = ` + conf.SQLText(name) + ")"
 }
@@ -33,7 +33,7 @@ func makeSlot(name string) string {
 // EnsureSlots creates, advances and drops physical slots, so that WAL is retained for the other members
 // (PROTOCOL 12.4). Package slots decides what is needed. It returns how much WAL is retained for absent members.
 func (p *Postgres) EnsureSlots(ctx context.Context, members []cluster.Place) ([]cluster.Kept, error) {
-	kept, err := p.ensureSlots(ctx, p.withUnarchived(members))
+	kept, err := p.ensureSlots(ctx, p.withArchiveSlot(members))
 	if err != nil {
 		return nil, fmt.Errorf("ensure slots: %w", err)
 	}
@@ -41,11 +41,11 @@ func (p *Postgres) EnsureSlots(ctx context.Context, members []cluster.Place) ([]
 }
 
 func (p *Postgres) ensureSlots(ctx context.Context, members []cluster.Place) ([]cluster.Kept, error) {
-	s, err := p.keep(ctx, forLooking)
+	s, err := p.acquireSession(ctx, forMonitoring)
 	if err != nil {
 		return nil, err
 	}
-	defer p.sessions.release(forLooking, s)
+	defer p.sessions.release(forMonitoring, s)
 	out, err := s.query(ctx, `SELECT slot_name, active, restart_lsn, wal_status = 'lost'
 		FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary;
 		SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END`)
@@ -58,12 +58,12 @@ func (p *Postgres) ensureSlots(ctx context.Context, members []cluster.Place) ([]
 	}
 	var have []slots.Slot
 	for _, r := range out[0] {
-		have = append(have, slots.Slot{Name: r[0], Active: r[1] == "t", Restart: lsn(r[2]), Lost: r[3] == "t"})
+		have = append(have, slots.Slot{Name: r[0], Active: r[1] == "t", Restart: parseLSN(r[2]), Lost: r[3] == "t"})
 	}
-	steps, kept := slots.Plan(have, members, lsn(out[1][0][0]), space)
+	steps, kept := slots.Plan(have, members, parseLSN(out[1][0][0]), space)
 	for _, x := range steps {
 		sql := map[slots.Act]string{
-			slots.Make: makeSlot(x.Slot), slots.Drop: "SELECT pg_drop_replication_slot(" + conf.SQLText(x.Slot) + ")",
+			slots.Make: createSlotSQL(x.Slot), slots.Drop: "SELECT pg_drop_replication_slot(" + conf.SQLText(x.Slot) + ")",
 			slots.Advance: fmt.Sprintf("SELECT pg_replication_slot_advance(%s, '%s')", conf.SQLText(x.Slot), x.To),
 		}[x.Act]
 		// 55006: the slot became active, so its member moves it itself. 55000: there is nothing to advance to. 53400: there is no place for
@@ -82,15 +82,15 @@ func (p *Postgres) ensureSlots(ctx context.Context, members []cluster.Place) ([]
 	return kept, nil
 }
 
-// rowsKept is how long an absent standby may hold back VACUUM on the primary.
-const rowsKept = 10 * time.Minute
+// absentXminRetention is how long an absent standby may hold back VACUUM on the primary.
+const absentXminRetention = 10 * time.Minute
 
-// forgetRows clears the xmin of the slots of members that have been absent for away, so that VACUUM can remove dead
+// releaseSlotXmin clears the xmin of the slots of members that have been absent for away, so that VACUUM can remove dead
 // rows. When such a member returns, it synchronizes the affected logical slots again. A standby holds back rows for
 // nobody: an xmin from its time as primary would reach the new primary by hot standby feedback, forever
 // (PROTOCOL 12.4).
-func (p *Postgres) forgetRows(ctx context.Context, away time.Duration) error {
-	out, err := p.ask(ctx, forLooking, fmt.Sprintf(`SELECT slot_name, CASE WHEN r THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END
+func (p *Postgres) releaseSlotXmin(ctx context.Context, away time.Duration) error {
+	out, err := p.queryPooled(ctx, forMonitoring, fmt.Sprintf(`SELECT slot_name, CASE WHEN r THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END
 		FROM pg_replication_slots s, pg_is_in_recovery() r WHERE slot_type = 'physical' AND NOT active AND coalesce(s.xmin, catalog_xmin) IS NOT NULL
 		AND (r OR (to_jsonb(s)->>'inactive_since')::timestamptz < now() - interval '%d ms')`, away.Milliseconds()))
 	if err != nil {
@@ -100,7 +100,7 @@ func (p *Postgres) forgetRows(ctx context.Context, away time.Duration) error {
 		if !cluster.IsSlotName(r[0]) {
 			continue
 		}
-		if err := basebackup.ForgetRows(ctx, p.Local(), r[0], lsn(r[1])); err != nil && sqlState(err) != codeSlotInUse {
+		if err := basebackup.ForgetRows(ctx, p.Local(), r[0], parseLSN(r[1])); err != nil && sqlState(err) != codeSlotInUse {
 			return err
 		}
 		p.opt.Log.Info("dead rows are not kept any more for a member that does not stream from here", "slot", r[0])

@@ -73,18 +73,18 @@ func (p *Postgres) sourceEnv(src Source, app string) ([]string, error) {
 	return append(env, "PGSERVICEFILE="+p.confFile("source.conf"), "LC_ALL=C"), nil
 }
 
-// askSource runs a statement on the source.
-func (p *Postgres) askSource(ctx context.Context, db string, env []string, sql string) (string, error) {
-	return p.tool(ctx, toolSpec{name: "psql", env: env, args: []string{
+// querySource runs a statement on the source.
+func (p *Postgres) querySource(ctx context.Context, db string, env []string, sql string) (string, error) {
+	return p.runTool(ctx, toolSpec{name: "psql", env: env, args: []string{
 		"--no-psqlrc", "--no-password", "--quiet", "--tuples-only", "--no-align", "--dbname=service=" + sourceService + " dbname=" + db, "--command=" + sql,
 	}})
 }
 
-// askEither is querySource in database postgres, or else in template1.
-func (p *Postgres) askEither(ctx context.Context, env []string, sql string) (string, error) {
-	out, err := p.askSource(ctx, mainDB, env, sql)
+// querySourceAnyDB is querySource in database postgres, or else in template1.
+func (p *Postgres) querySourceAnyDB(ctx context.Context, env []string, sql string) (string, error) {
+	out, err := p.querySource(ctx, mainDB, env, sql)
 	if err != nil && ctx.Err() == nil { // the source may have no database postgres
-		if other, e := p.askSource(ctx, templateDB, env, sql); e == nil {
+		if other, e := p.querySource(ctx, templateDB, env, sql); e == nil {
 			out, err = other, nil
 		}
 	}
@@ -93,7 +93,7 @@ func (p *Postgres) askEither(ctx context.Context, env []string, sql string) (str
 
 // sourceTablespaces lists the tablespaces of the source that are outside its data directory.
 func (p *Postgres) sourceTablespaces(ctx context.Context, env []string) ([]tablespace.Link, error) {
-	out, err := p.askEither(ctx, env, "SELECT oid, pg_catalog.pg_tablespace_location(oid) FROM pg_catalog.pg_tablespace")
+	out, err := p.querySourceAnyDB(ctx, env, "SELECT oid, pg_catalog.pg_tablespace_location(oid) FROM pg_catalog.pg_tablespace")
 	if err != nil {
 		return nil, fmt.Errorf("ask for tablespaces: %w", err)
 	}
@@ -110,19 +110,19 @@ func (p *Postgres) sourceTablespaces(ctx context.Context, env []string) ([]table
 // ErrSourceAway means that a rewind did not reach its source.
 var ErrSourceAway = errors.New("the source cannot be reached")
 
-// unreached is part of libpq's message for any failed connection attempt.
-const unreached = "connection to server"
+// libpqConnectFailure is part of libpq's message for any failed connection attempt.
+const libpqConnectFailure = "connection to server"
 
 var lostConnection = regexp.MustCompile(`could not receive data from server|server closed the connection|terminating connection|SSL (SYSCALL error|error|connection has been closed)`)
 
-// brokeOff reports whether libpq's output shows that an established connection was lost.
-func brokeOff(said string) bool {
-	return !strings.Contains(said, unreached) && lostConnection.MatchString(said)
+// connectionLost reports whether libpq's output shows that an established connection was lost.
+func connectionLost(said string) bool {
+	return !strings.Contains(said, libpqConnectFailure) && lostConnection.MatchString(said)
 }
 
-// away wraps err in ErrSourceAway if it or the output shows a connection failure.
-func away(err error, said string) error {
-	if said += err.Error(); strings.Contains(said, unreached) || brokeOff(said) {
+// wrapUnreachable wraps err in ErrSourceAway if it or the output shows a connection failure.
+func wrapUnreachable(err error, said string) error {
+	if said += err.Error(); strings.Contains(said, libpqConnectFailure) || connectionLost(said) {
 		return fmt.Errorf("%w: %w", ErrSourceAway, err)
 	}
 	return err

@@ -21,9 +21,9 @@ func (p *Postgres) MakeBallast(ctx context.Context) error { return p.dir.MakeBal
 // DropBallast deletes the reserve file.
 func (p *Postgres) DropBallast() error { return p.dir.DropBallast() }
 
-// freeIn is the total free space of the volumes that hold dirs. How a clone divides among them is not known in advance,
+// freeSpace is the total free space of the volumes that hold dirs. How a clone divides among them is not known in advance,
 // so only the sum counts.
-func freeIn(dirs []string) (free int64, err error) {
+func freeSpace(dirs []string) (free int64, err error) {
 	seen := map[uint64]bool{}
 	for _, dir := range dirs {
 		var st syscall.Statfs_t

@@ -24,7 +24,7 @@ import (
 const mb = 1 << 20
 
 // smallDisk makes the nodes of a world live on a file system of a few hundred MB: the container's /dev/shm.
-func smallDisk(t *testing.T) *world {
+func smallDisk(t *testing.T) *testCluster {
 	const shm = "/dev/shm"
 	stale, _ := filepath.Glob(shm + "/PostgreSQL.*") // the shared memory of servers that other tests have killed
 	for _, path := range stale {
@@ -40,7 +40,7 @@ func smallDisk(t *testing.T) *world {
 		left, _ := os.ReadDir(shm)
 		t.Fatalf("%s is no empty tmpfs of 250 MB to 1 GB (%v, %v): run the container with --shm-size 256m", shm, err, left)
 	}
-	w := newWorld(t)
+	w := newTestCluster(t)
 	dir, err := os.MkdirTemp(shm, "pgq")
 	w.must(err)
 	w.dir = dir
@@ -52,7 +52,7 @@ func smallDisk(t *testing.T) *world {
 	return w
 }
 
-func (w *world) space(n *node) cluster.Space {
+func (w *testCluster) space(n *node) cluster.Space {
 	w.t.Helper()
 	s, err := n.Space()
 	w.must(err)
@@ -62,15 +62,15 @@ func (w *world) space(n *node) cluster.Space {
 	return s
 }
 
-// crowded is a standby that is fenced on a disk with a ballast and 4 MB beside it.
-func crowded(w *world) (*node, cluster.Position) {
+// standbyOnFullDisk is a standby that is fenced on a disk with a ballast and 4 MB beside it.
+func standbyOnFullDisk(w *testCluster) (*node, cluster.Position) {
 	if s, err := w.node("none", 0xb).Space(); err != nil || s.Known {
 		w.t.Fatalf("without a data directory: %+v, %v", s, err)
 	}
-	n := w.founder("a", 0xa)
+	n := w.initPrimary("a", 0xa)
 	_, err := n.Stop(w.ctx, StopSpec{Timeout: 10 * time.Second})
 	w.must(err)
-	w.checkApart(n)
+	w.checkSeparateWALVolume(n)
 	w.must(n.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody(), GateClosed: true}))
 	f, err := n.Fence(w.ctx)
 	w.must(err)
@@ -90,8 +90,8 @@ func crowded(w *world) (*node, cluster.Position) {
 	return n, f.Position
 }
 
-// checkApart: the device that counts is that of pg_wal, wherever it is.
-func (w *world) checkApart(n *node) {
+// checkSeparateWALVolume: the device that counts is that of pg_wal, wherever it is.
+func (w *testCluster) checkSeparateWALVolume(n *node) {
 	here := w.space(n)
 	elsewhere := w.t.TempDir()
 	w.must(os.Rename(n.dataFile("pg_wal"), n.dataFile("was")))
@@ -108,12 +108,12 @@ func (w *world) checkApart(n *node) {
 func TestContractPromotionOnAFullDisk(t *testing.T) {
 	t.Run("ballast kept", func(t *testing.T) {
 		w := smallDisk(t)
-		n, at := crowded(w)
+		n, at := standbyOnFullDisk(w)
 		_, err := n.Promote(w.ctx, 2, at)
 		if err == nil {
 			t.Fatal("promoted without room: the ballast is not needed any more")
 		}
-		w.until("postgres has ended", func() bool { return !n.Running() })
+		w.waitFor("postgres has ended", func() bool { return !n.Running() })
 		log, _ := os.ReadFile(filepath.Join(w.dir, "a", "log"))
 		if !strings.Contains(string(log), "No space left on device") {
 			t.Errorf("it failed for another reason: %v", err)
@@ -121,7 +121,7 @@ func TestContractPromotionOnAFullDisk(t *testing.T) {
 	})
 	t.Run("ballast let go", func(t *testing.T) {
 		w := smallDisk(t)
-		n, at := crowded(w)
+		n, at := standbyOnFullDisk(w)
 		start := time.Now()
 		w.must(n.DropBallast())
 		t.Logf("let go in %v", time.Since(start))
@@ -131,7 +131,7 @@ func TestContractPromotionOnAFullDisk(t *testing.T) {
 		_, err := n.Promote(w.ctx, 2, at)
 		w.must(err)
 		w.must(n.Apply(w.ctx, Settings{}))
-		w.until("the quorum is off", func() bool { return n.CheckSettings(w.ctx) == nil })
+		w.waitFor("the quorum is off", func() bool { return n.CheckSettings(w.ctx) == nil })
 		w.sql(n, "CREATE TABLE won AS SELECT g FROM generate_series(1, 10000) g")
 		w.must(n.Checkpoint(w.ctx))
 	})
@@ -141,13 +141,13 @@ func TestContractPromotionOnAFullDisk(t *testing.T) {
 // and a slot of a user's stays, whatever it keeps (PROTOCOL 12.4).
 func TestContractSlotOfTheAbsent(t *testing.T) {
 	w := smallDisk(t)
-	n := w.founder("a", 0xa)
-	_, err := n.run(w.ctx, "test", "ALTER SYSTEM SET wal_keep_size = 0")
+	n := w.initPrimary("a", 0xa)
+	_, err := n.execFresh(w.ctx, "test", "ALTER SYSTEM SET wal_keep_size = 0")
 	w.must(err)
 	w.must(n.Reload())
-	w.slots(n, busy(0xb), busy(0xc))
+	w.ensureSlots(n, activeMember(0xb), activeMember(0xc))
 	away := cluster.Place{Inc: 0xb}
-	if kept := w.slots(n, away, busy(0xc)); len(kept) != 1 || kept[0].Inc != 0xb || kept[0].Gone || kept[0].Most == 0 {
+	if kept := w.ensureSlots(n, away, activeMember(0xc)); len(kept) != 1 || kept[0].Inc != 0xb || kept[0].Gone || kept[0].Most == 0 {
 		t.Fatalf("%+v", kept)
 	}
 	oldest := func() cluster.LSN {
@@ -163,38 +163,38 @@ func TestContractSlotOfTheAbsent(t *testing.T) {
 	if at := oldest(); at != begin {
 		t.Fatalf("the slot keeps nothing: WAL begins at %s, not at %s", at, begin)
 	}
-	if kept := w.slots(n, away, busy(0xc)); len(kept) != 1 || !kept[0].Gone || kept[0].Bytes <= kept[0].Most {
+	if kept := w.ensureSlots(n, away, activeMember(0xc)); len(kept) != 1 || !kept[0].Gone || kept[0].Bytes <= kept[0].Most {
 		t.Fatalf("%+v of %+v", kept, w.space(n))
 	}
-	if kept := w.slots(n, away, busy(0xc)); len(kept) != 1 || !kept[0].Gone {
+	if kept := w.ensureSlots(n, away, activeMember(0xc)); len(kept) != 1 || !kept[0].Gone {
 		t.Fatalf("it was made again: %+v", kept)
 	}
 	w.sql(n, "SELECT pg_drop_replication_slot('"+SlotName(0xc)+"')")
-	w.until("the WAL goes, which nothing keeps any more", func() bool {
+	w.waitFor("the WAL goes, which nothing keeps any more", func() bool {
 		w.must(n.Checkpoint(w.ctx))
 		return oldest() > begin
 	})
 	if _, err := n.EndSender(w.ctx, SlotName(0xb)); err != nil { // it comes back, and asks to follow
 		t.Error(err)
 	}
-	if kept := w.slots(n, away); len(kept) != 1 || kept[0].Gone {
+	if kept := w.ensureSlots(n, away); len(kept) != 1 || kept[0].Gone {
 		t.Errorf("its slot was not made again: %+v", kept)
 	}
 }
 
 // TestContractSlotIsMadeOnce: a member that is about to stream gets its slot from whoever comes first, and the other one does not fail.
 func TestContractSlotIsMadeOnce(t *testing.T) {
-	w := newWorld(t)
-	n := w.founder("a", 0xa)
+	w := newTestCluster(t)
+	n := w.initPrimary("a", 0xa)
 	for range 200 {
 		other := make(chan error, 1)
 		go func() {
 			_, err := n.EndSender(w.ctx, SlotName(0xb))
 			other <- err
 		}()
-		w.slots(n, busy(0xb))
+		w.ensureSlots(n, activeMember(0xb))
 		w.must(<-other)
-		w.slots(n) // it goes
+		w.ensureSlots(n) // it goes
 	}
 	log, err := os.ReadFile(filepath.Join(w.dir, "a", "log"))
 	w.must(err)
@@ -228,7 +228,7 @@ func TestContractFullDisk(t *testing.T) {
 }
 
 // readOnly reports whether a statement gets the error of a read-only transaction.
-func readOnly(w *world, c *pgconn.PgConn, sql string) bool {
+func readOnly(w *testCluster, c *pgconn.PgConn, sql string) bool {
 	w.t.Helper()
 	_, err := c.Exec(w.ctx, sql).ReadAll()
 	if err != nil && sqlState(err) != "25006" {
@@ -240,16 +240,16 @@ func readOnly(w *world, c *pgconn.PgConn, sql string) bool {
 // TestContractRefuseWrites: sessions that are there, and new ones, get an error for what they would write, unless they ask for a transaction
 // that may. A value that somebody has left in postgresql.auto.conf does not prevent it (PROTOCOL 12.11.c).
 func TestContractRefuseWrites(t *testing.T) {
-	w := newWorld(t)
-	a := w.founder("a", 0xa)
+	w := newTestCluster(t)
+	a := w.initPrimary("a", 0xa)
 	w.sql(a, "CREATE ROLE app LOGIN; CREATE TABLE t (i int); GRANT ALL ON t TO app")
-	_, err := a.run(w.ctx, "test", "ALTER SYSTEM SET default_transaction_read_only = off")
+	_, err := a.execFresh(w.ctx, "test", "ALTER SYSTEM SET default_transaction_read_only = off")
 	w.must(err)
-	old, insert := w.as(a, "app", "postgres", ""), "INSERT INTO t VALUES (1)"
+	old, insert := w.connectAs(a, "app", "postgres", ""), "INSERT INTO t VALUES (1)"
 	for _, refuse := range []bool{true, false} {
 		w.must(a.RefuseWrites(w.ctx, refuse))
-		w.until("the server has read it", func() bool { return readOnly(w, old, insert) == refuse })
-		w.until("new sessions begin with it", func() bool { return readOnly(w, w.as(a, "app", "postgres", ""), insert) == refuse })
+		w.waitFor("the server has read it", func() bool { return readOnly(w, old, insert) == refuse })
+		w.waitFor("new sessions begin with it", func() bool { return readOnly(w, w.connectAs(a, "app", "postgres", ""), insert) == refuse })
 		if readOnly(w, old, "BEGIN READ WRITE; "+insert+"; COMMIT") {
 			if _, err := old.Exec(w.ctx, "ROLLBACK").ReadAll(); err != nil {
 				t.Fatal(err)
@@ -263,14 +263,14 @@ func TestContractRefuseWrites(t *testing.T) {
 // TestContractEndSessions: a client whose commit waits for a standby learns that its session has ended, and not that it was done. From then
 // on others read the row (PROTOCOL 3.6.b). A long transaction is ended too, and leaves nothing (PROTOCOL 12.11.d).
 func TestContractEndSessions(t *testing.T) {
-	w := newWorld(t)
-	a := w.founder("a", 0xa)
+	w := newTestCluster(t)
+	a := w.initPrimary("a", 0xa)
 	w.sql(a, "CREATE ROLE app LOGIN; CREATE TABLE t (i int); GRANT ALL ON t TO app")
 	w.must(a.Apply(w.ctx, Nobody()))
 	w.must(a.AwaitSettings(w.ctx))
 	end := func(sql string, which cluster.Sessions, rows string) {
 		t.Helper()
-		c, done := w.as(a, "app", "postgres", ""), make(chan error, 1)
+		c, done := w.connectAs(a, "app", "postgres", ""), make(chan error, 1)
 		var said string
 		go func() {
 			r, err := c.Exec(w.ctx, sql).ReadAll()
@@ -279,7 +279,7 @@ func TestContractEndSessions(t *testing.T) {
 			}
 			done <- err
 		}()
-		w.until("a session of that kind", func() bool {
+		w.waitFor("a session of that kind", func() bool {
 			n, err := a.EndSessions(w.ctx, which, 0)
 			return err == nil && n == 1
 		})
@@ -296,15 +296,15 @@ func TestContractEndSessions(t *testing.T) {
 
 // TestContractBatchIsEnded: a procedure that commits as it goes has only young transactions (PROTOCOL 12.11.d).
 func TestContractBatchIsEnded(t *testing.T) {
-	w := newWorld(t)
-	a := w.founder("a", 0xa)
+	w := newTestCluster(t)
+	a := w.initPrimary("a", 0xa)
 	w.sql(a, "CREATE TABLE t (i int); CREATE ROLE app LOGIN; GRANT ALL ON t TO app")
-	c, done := w.as(a, "app", "postgres", ""), make(chan error, 1)
+	c, done := w.connectAs(a, "app", "postgres", ""), make(chan error, 1)
 	go func() {
 		_, err := c.Exec(w.ctx, "DO $$ BEGIN LOOP INSERT INTO t VALUES (1); PERFORM pg_sleep(0.01); COMMIT; END LOOP; END $$").ReadAll()
 		done <- err
 	}()
-	w.until("it is ended", func() bool {
+	w.waitFor("it is ended", func() bool {
 		n, err := a.EndSessions(w.ctx, cluster.SessionsWriting, 2*time.Second)
 		return err == nil && n == 1
 	})

@@ -41,7 +41,7 @@ func (p *Postgres) Start(ctx context.Context, spec StartSpec) error {
 	kills := p.supervisor.kills.Load() // read before the context is checked: whoever kills cancels the context first
 	p.lifecycleMu.Lock()
 	defer p.lifecycleMu.Unlock()
-	if err := p.leftover(ctx); err != nil {
+	if err := p.awaitPreviousExit(ctx); err != nil {
 		return fmt.Errorf("start postgres: %w", err)
 	}
 	if p.Running() {
@@ -50,7 +50,7 @@ func (p *Postgres) Start(ctx context.Context, spec StartSpec) error {
 	if plan, err := p.dir.Plan(); err != nil || plan.Garbage {
 		return errors.Join(err, fmt.Errorf("start postgres: %s holds an interrupted %s", p.opt.DataDir, plan.Kind))
 	}
-	if err := p.alone(); err != nil {
+	if err := p.checkNoForeignPostmaster(); err != nil {
 		return fmt.Errorf("start postgres: %w", err)
 	}
 	if err := p.prepareStart(spec); err != nil {
@@ -62,21 +62,21 @@ func (p *Postgres) Start(ctx context.Context, spec StartSpec) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("start postgres: %w", err)
 	}
-	s := &server{watched: make(chan struct{}), dataDir: p.opt.DataDir, tail: &tail{out: p.opt.Stderr}, oomKills: oomKills()}
-	child, err := p.postmaster(s)
+	s := &server{unregistered: make(chan struct{}), dataDir: p.opt.DataDir, tail: &logTail{out: p.opt.Stderr}, oomKills: oomKills()}
+	child, err := p.spawnPostmaster(s)
 	if err != nil {
 		return fmt.Errorf("start postgres: %w", err)
 	}
 	s.child = child
 	late := p.supervisor.register(s, kills)
-	go p.watch(s)
+	go p.watchExit(s)
 	if late { // Kill ran before this server was registered
 		return fmt.Errorf("start postgres: %w", errors.Join(proc.ErrKilled, child.Kill()))
 	}
 	if err := p.awaitReady(ctx, s, spec.Elected); err != nil {
 		if x, ended := errors.AsType[Exit](err); ended {
-			p.rules.suspect(p.userFileBy("pg_hba.conf", p.userSettings), p.badRules(), x.Tail)
-			<-s.watched // so that Running is false when the caller gets this error
+			p.hba.noteFailedStart(p.userFileFrom("pg_hba.conf", p.userSettings), p.invalidHBAFile(), x.Tail)
+			<-s.unregistered // so that Running is false when the caller gets this error
 		}
 		return fmt.Errorf("start postgres: %w", err)
 	}
@@ -89,7 +89,7 @@ func (p *Postgres) Start(ctx context.Context, spec StartSpec) error {
 func (p *Postgres) prepareStart(spec StartSpec) error {
 	// No other postmaster can use this directory, because we hold the lock of the volume. The process id in an old
 	// file may belong to any process by now.
-	stale := []string{p.dataFile("postmaster.pid"), p.dataFile("recovery.signal"), p.dataFile("promote"), p.dataFile(usurpedNote), p.dataFile(startNote)}
+	stale := []string{p.dataFile("postmaster.pid"), p.dataFile("recovery.signal"), p.dataFile("promote"), p.dataFile(foreignWriteMarker), p.dataFile(postmasterOpts)}
 	if !spec.Recovery {
 		stale = append(stale, p.dataFile("standby.signal"))
 	}
@@ -107,10 +107,10 @@ func (p *Postgres) prepareStart(spec StartSpec) error {
 	if err := kit.Show(p.opt.StateDir, p.opt.DataDir); err != nil {
 		p.opt.Log.Info("a new node with a newer image cannot get the programs of this one", "reason", err.Error())
 	}
-	if _, err := p.stripAutoFile(); err != nil {
+	if _, err := p.stripAutoConf(); err != nil {
 		return err
 	}
-	if err := p.writeAll(spec); err != nil {
+	if err := p.writeConfigFiles(spec); err != nil {
 		return err
 	}
 	if err := p.Park(); err != nil {
@@ -124,18 +124,18 @@ func (p *Postgres) prepareStart(spec StartSpec) error {
 			return err
 		}
 	}
-	return errors.Join(p.fitTablespaces(spec.Recovery), p.dir.SetStubs())
+	return errors.Join(p.prepareTablespaces(spec.Recovery), p.dir.SetStubs())
 }
 
-func (p *Postgres) postmaster(s *server) (*proc.Child, error) {
-	path, of, err := p.program("postgres")
+func (p *Postgres) spawnPostmaster(s *server) (*proc.Child, error) {
+	path, of, err := p.findProgram("postgres")
 	if err != nil {
 		return nil, err
 	}
-	s.tail.cancels = p.cancelWords(of.Bin)
+	s.tail.cancelMessages = p.cancelMessages(of.Bin)
 	args, user := p.Args(), p.userSettings()
-	if s.preload, s.name = user["shared_preload_libraries"], procfs.PlainName(user["cluster_name"]); s.name != user["cluster_name"] {
-		args = append(args, "-c", "cluster_name="+s.name)
+	if s.preload, s.clusterName = user["shared_preload_libraries"], procfs.PlainName(user["cluster_name"]); s.clusterName != user["cluster_name"] {
+		args = append(args, "-c", "cluster_name="+s.clusterName)
 	}
 	spec := proc.Spec{
 		Path: path, Args: append(args, p.fileArgs()...), Env: of.In(p.env), Dir: "/",
@@ -178,7 +178,7 @@ func serverEnv(env []string, serviceFile string) []string {
 }
 
 func (p *Postgres) awaitReady(ctx context.Context, s *server, elected bool) error {
-	wait := starved{next: time.Now().Add(time.Second)}
+	wait := starvationDetector{next: time.Now().Add(time.Second)}
 	var failing time.Time // since when logins fail without an answer from Postgres
 	warn := sync.OnceFunc(func() { p.opt.Log.Warn("postgres is ready, but our login waits, perhaps for a lock") })
 	return poll(ctx, startPoll, func() (bool, error) {
@@ -188,30 +188,30 @@ func (p *Postgres) awaitReady(ctx context.Context, s *server, elected bool) erro
 		default:
 		}
 		if !s.ready() {
-			if !wait.yet(s.child.Pid(), p.Parked()) {
+			if !wait.starved(s.child.Pid(), p.Parked()) {
 				return false, nil
 			}
-			return s.letsNobodyIn(elected)
+			return s.finishUnopened(elected)
 		}
 		login, cancel := context.WithTimeout(ctx, connectTimeout)
 		defer cancel()
-		k, err := p.keep(login, forActing) // opened now, because later there may be no time
+		k, err := p.acquireSession(login, forUrgent) // opened now, because later there may be no time
 		if err == nil {
-			p.sessions.release(forActing, k)
+			p.sessions.release(forUrgent, k)
 			return true, nil
 		}
 		if ctx.Err() != nil {
 			return false, err
 		}
-		if login.Err() != nil && (elected || wait.yet(s.child.Pid(), p.Parked())) { // yet: the second time, so in template1 too: see connect
-			return s.letsNobodyIn(elected)
+		if login.Err() != nil && (elected || wait.starved(s.child.Pid(), p.Parked())) { // yet: the second time, so in template1 too: see connect
+			return s.finishUnopened(elected)
 		}
 		switch code := sqlState(err); {
-		case code == "57P03" || code == codeFull || code == codeDropped: // 57P03: Postgres is still starting
+		case code == "57P03" || code == codeTooManyConnections || code == codeDropped: // 57P03: Postgres is still starting
 			failing = time.Time{}
 		case code != "": // it will not go away by waiting
 			return false, err
-		case login.Err() != nil || errors.Is(err, errLoginsWait):
+		case login.Err() != nil || errors.Is(err, errLoginsBlocked):
 			warn()
 		case failing.IsZero(): // Postgres may be ending, and its exit says more
 			failing = time.Now()
@@ -226,15 +226,15 @@ func (p *Postgres) awaitReady(ctx context.Context, s *server, elected bool) erro
 // consistent yet, or an open transaction has more than 64 subtransactions or locks a catalog that every login needs.
 var ErrNeedsWAL = errors.New("postgres lets nobody in before the WAL goes on, or before a transaction that was open on the primary has ended")
 
-// starved detects a starting standby that waits for WAL in vain: it has no upstream, or the upstream refuses one WAL
+// starvationDetector detects a starting standby that waits for WAL in vain: it has no upstream, or the upstream refuses one WAL
 // receiver after another.
-type starved struct {
+type starvationDetector struct {
 	next, since time.Time
 	receiver    int // the last one that was seen
 	refused     int // how many before it were seen only once
 }
 
-func (w *starved) yet(postmaster int, parked bool) bool {
+func (w *starvationDetector) starved(postmaster int, parked bool) bool {
 	const most, every = 5 * time.Second, 500 * time.Millisecond // a look at all processes takes some time
 	now := time.Now()
 	if now.Before(w.next) {
@@ -259,8 +259,8 @@ func (w *starved) yet(postmaster int, parked bool) bool {
 	return now.Sub(w.since) >= most
 }
 
-// letsNobodyIn ends the start of a standby that accepts connections only after more WAL or a promotion.
-func (s *server) letsNobodyIn(elected bool) (done bool, err error) {
+// finishUnopened ends the start of a standby that accepts connections only after more WAL or a promotion.
+func (s *server) finishUnopened(elected bool) (done bool, err error) {
 	if !elected {
 		return false, ErrNeedsWAL
 	}

@@ -37,7 +37,7 @@ func TestSourceSettingsAreNotUsed(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
-	p := &Postgres{image: 18, spaces: tablespace.New(tablespace.Options{}), opt: Options{
+	p := &Postgres{imageMajor: 18, tablespaces: tablespace.New(tablespace.Options{}), opt: Options{
 		DataDir: filepath.Join(dir, "data"), StateDir: filepath.Join(dir, "state"), RunDir: filepath.Join(dir, "run"),
 		OSUser: "postgres", Incarnation: 2, ReplUser: "pgquorum", Log: slog.New(slog.DiscardHandler),
 	}}

@@ -31,7 +31,7 @@ type Status struct {
 	SyncWaiting int // sessions whose commit waits for standbys
 
 	Shut        time.Duration // how long the postmaster has hung: sessions go on, and nobody new gets one
-	Hung        time.Duration // how long the disk has hung; if only tables hang and WAL is written, tablesMore less
+	Hung        time.Duration // how long the disk has hung; if only tables hang and WAL is written, tableHangGrace less
 	Cancelled   int           // waits of that kind that were cancelled since the last look, as the log of the server says
 	CancelledBy string        // the last one: who is in the session; empty: not known
 }
@@ -89,8 +89,8 @@ SELECT pid, application_name, s.state, sync_state, client_addr, pg_get_userbyid(
 const tableWait = `backend_type NOT IN ('checkpointer', 'background writer') AND
 	lower(wait_event) IN ('datafileread', 'datafilewrite', 'datafileextend', 'slruread', 'slruwrite', 'slrusync')`
 
-// tablesMore is how much longer I/O on tables may hang than I/O on WAL: other sessions can still work meanwhile.
-const tablesMore = 20 * time.Second
+// tableHangGrace is how much longer I/O on tables may hang than I/O on WAL: other sessions can still work meanwhile.
+const tableHangGrace = 20 * time.Second
 
 const receiverSQL = "SELECT status, received_tli, flushed_lsn FROM pg_stat_wal_receiver"
 
@@ -100,21 +100,21 @@ type hangDetector struct{ postmaster, wal, tables procfs.Hang }
 // measure returns Status.Shut and Status.Hung, given the processes that wait for I/O on WAL and on tables.
 func (h *hangDetector) measure(postmaster int, walEnd cluster.LSN, walWaiters, tableWaiters []int) (shut, hung time.Duration) {
 	shut = h.postmaster.Look(0, postmaster)
-	return shut, max(h.wal.Look(uint64(walEnd), walWaiters...), h.tables.Look(0, tableWaiters...)-tablesMore)
+	return shut, max(h.wal.Look(uint64(walEnd), walWaiters...), h.tables.Look(0, tableWaiters...)-tableHangGrace)
 }
 
 // Observe reads the status of a running Postgres in one round trip. It uses a pooled session, so it works when Postgres
 // accepts no more connections. Call it several times a second: it also moves our sessions out of claimed databases
 // (sessiondb.go).
 func (p *Postgres) Observe(ctx context.Context) (Status, error) {
-	p.supervisor.hurryUnasked()
+	p.supervisor.escalateShutdown()
 	cancelled, pid := p.cancelledWaits() // first: what was cancelled is before the end of WAL that is read now
-	out, err := p.ask(ctx, forLooking, observeSQL)
-	p.tendSessions(ctx)
-	if err != nil && ctx.Err() != nil && p.homes.mayWait() && p.answers(context.WithoutCancel(ctx)) {
+	out, err := p.queryPooled(ctx, forMonitoring, observeSQL)
+	p.surveyIfDue(ctx)
+	if err != nil && ctx.Err() != nil && p.databases.loginsMayBlock() && p.postmasterResponds(context.WithoutCancel(ctx)) {
 		err = ErrTemplateBusy
 	}
-	if sqlState(err) == codeFull {
+	if sqlState(err) == codeTooManyConnections {
 		err = ErrFull
 	}
 	if err != nil {
@@ -124,15 +124,15 @@ func (p *Postgres) Observe(ctx context.Context) (Status, error) {
 		return Status{}, fmt.Errorf("observe postgres: %d results", len(out))
 	}
 	if out[0][0][10] == "t" { // a superuser sees all sessions
-		p.renew(ctx)
+		p.renewSessions(ctx)
 	}
 	s := readStatus(out)
-	s.Shut, s.Hung = p.hangs.measure(p.Pid(), max(s.Flush, s.Receive), pids(out[0][0][7]), pids(out[0][0][8]))
+	s.Shut, s.Hung = p.hangs.measure(p.Pid(), max(s.Flush, s.Receive), parsePIDs(out[0][0][7]), parsePIDs(out[0][0][8]))
 	if s.Cancelled = cancelled; cancelled > 0 {
-		s.CancelledBy = p.sessionOf(ctx, pid)
+		s.CancelledBy = p.describeSession(ctx, pid)
 	}
 	if s.Paused {
-		if err := p.endOutgrown(ctx); err != nil {
+		if err := p.exitIfLimitsTooLow(ctx); err != nil {
 			p.opt.Log.Debug("cannot see why replay is paused", "err", err)
 		}
 	}
@@ -142,8 +142,8 @@ func (p *Postgres) Observe(ctx context.Context) (Status, error) {
 func readStatus(out [][]row) Status {
 	f := out[0][0]
 	s := Status{
-		InRecovery: f[0] == "t", Timeline: timeline(f[1]), Flush: lsn(f[2]), Replay: lsn(f[3]), Receive: lsn(f[4]),
-		SyncWaiting: int(number(f[5])), Paused: f[6] == "t", Starved: f[9] == "t",
+		InRecovery: f[0] == "t", Timeline: parseTimeline(f[1]), Flush: parseLSN(f[2]), Replay: parseLSN(f[3]), Receive: parseLSN(f[4]),
+		SyncWaiting: int(parseUint(f[5])), Paused: f[6] == "t", Starved: f[9] == "t",
 	}
 	if s.InRecovery && s.Receive > s.Replay {
 		s.Backlog = uint64(s.Receive - s.Replay)
@@ -153,36 +153,36 @@ func readStatus(out [][]row) Status {
 	}
 	for _, r := range out[2] {
 		s.Senders = append(s.Senders, Sender{
-			Pid: int(number(r[0])), App: r[1], State: r[2], SyncState: r[3], Addr: r[4], User: r[5], Flush: lsn(r[6]), Replay: lsn(r[7]),
+			Pid: int(parseUint(r[0])), App: r[1], State: r[2], SyncState: r[3], Addr: r[4], User: r[5], Flush: parseLSN(r[6]), Replay: parseLSN(r[7]),
 		})
 	}
 	return s
 }
 
 func readReceiver(r row) Receiver {
-	return Receiver{State: r[0], Timeline: timeline(r[1]), Flushed: lsn(r[2])}
+	return Receiver{State: r[0], Timeline: parseTimeline(r[1]), Flushed: parseLSN(r[2])}
 }
 
-// pids parses the first PIDs of a list. A sample is enough: on a hung disk, all waiters hang.
-func pids(list string) (out []int) {
+// parsePIDs parses the first PIDs of a list. A sample is enough: on a hung disk, all waiters hang.
+func parsePIDs(list string) (out []int) {
 	for _, f := range strings.Fields(list) {
-		if out = append(out, int(number(f))); len(out) == 16 {
+		if out = append(out, int(parseUint(f))); len(out) == 16 {
 			break
 		}
 	}
 	return out
 }
 
-// answers reports whether Postgres answers a connection attempt, up to the point where it needs the database.
-func (p *Postgres) answers(ctx context.Context) bool {
-	g, _, err := p.gateOf()
+// postmasterResponds reports whether Postgres answers a connection attempt, up to the point where it needs the database.
+func (p *Postgres) postmasterResponds(ctx context.Context) bool {
+	g, _, err := p.runningGate()
 	return err == nil && g.Answers(ctx)
 }
 
 // Received reads only the row that admission depends on (PROTOCOL 5.7.c), because it is called every 2 ms. Its timeline
 // and LSN are consistent with each other.
 func (p *Postgres) Received(ctx context.Context) (Receiver, error) {
-	out, err := p.ask(ctx, forActing, receiverSQL)
+	out, err := p.queryPooled(ctx, forUrgent, receiverSQL)
 	if err != nil {
 		return Receiver{}, fmt.Errorf("observe wal receiver: %w", err)
 	}
@@ -192,12 +192,12 @@ func (p *Postgres) Received(ctx context.Context) (Receiver, error) {
 	return readReceiver(out[0][0]), nil
 }
 
-// sessionOf describes the client of a backend. It returns "" if the session has ended or pid is unknown.
-func (p *Postgres) sessionOf(ctx context.Context, pid string) string {
+// describeSession describes the client of a backend. It returns "" if the session has ended or pid is unknown.
+func (p *Postgres) describeSession(ctx context.Context, pid string) string {
 	if pid == "" {
 		return ""
 	}
-	out, err := p.ask(ctx, forLooking, "SELECT usename, datname, application_name, coalesce(host(client_addr), 'this node') FROM pg_stat_activity WHERE pid = "+pid)
+	out, err := p.queryPooled(ctx, forMonitoring, "SELECT usename, datname, application_name, coalesce(host(client_addr), 'this node') FROM pg_stat_activity WHERE pid = "+pid)
 	if err != nil || len(out[0]) == 0 {
 		return ""
 	}

@@ -49,14 +49,14 @@ func (p *Postgres) Stop(ctx context.Context, spec StopSpec) (Stopped, error) {
 		return p.stoppedState(true)
 	}
 	if spec.Patience > 0 {
-		if err := p.await(ctx, s, spec.Patience); err != nil {
+		if err := p.smartShutdown(ctx, s, spec.Patience); err != nil {
 			return Stopped{}, fmt.Errorf("stop postgres: %w", err)
 		}
 		ctx = context.WithoutCancel(ctx)
 	}
 	var keep []int
 	for _, slot := range spec.KeepSlots {
-		keep = append(keep, p.senderOf(ctx, slot))
+		keep = append(keep, p.senderPID(ctx, slot))
 	}
 	if err := s.child.Signal(syscall.SIGINT); err != nil {
 		return Stopped{}, fmt.Errorf("stop postgres: %w", err)
@@ -71,14 +71,14 @@ func (p *Postgres) Stop(ctx context.Context, spec StopSpec) (Stopped, error) {
 			return true, nil
 		default:
 		}
-		if len(keep) > 0 && p.handedOver(keep) {
+		if len(keep) > 0 && p.shutdownRecordSent(keep) {
 			return true, nil
 		}
 		if time.Since(looked) < sendersPoll {
 			return false, nil
 		}
 		// A standby that does not answer would delay the stop by wal_sender_timeout.
-		err := endSenders(processes, s.child.Pid(), keep)
+		err := terminateSendersExcept(processes, s.child.Pid(), keep)
 		looked = time.Now()
 		return false, err
 	})
@@ -94,14 +94,14 @@ func (p *Postgres) Stop(ctx context.Context, spec StopSpec) (Stopped, error) {
 	return p.stoppedState(true)
 }
 
-// await begins a smart shutdown and waits a limited time for the clients to disconnect. Our own sessions are closed
+// smartShutdown begins a smart shutdown and waits a limited time for the clients to disconnect. Our own sessions are closed
 // first, because Postgres would wait for them too.
-func (p *Postgres) await(ctx context.Context, s *server, patience time.Duration) error {
+func (p *Postgres) smartShutdown(ctx context.Context, s *server, patience time.Duration) error {
 	if err := s.child.Signal(syscall.SIGTERM); err != nil {
 		return err
 	}
 	kept := p.sessions.takeAll()
-	closeKept(kept)
+	closeSessions(kept)
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	select {
@@ -111,8 +111,8 @@ func (p *Postgres) await(ctx context.Context, s *server, patience time.Duration)
 	return nil
 }
 
-// handedOver reports whether the shutdown checkpoint is written and the given WAL senders have exited.
-func (p *Postgres) handedOver(senders []int) bool {
+// shutdownRecordSent reports whether the shutdown checkpoint is written and the given WAL senders have exited.
+func (p *Postgres) shutdownRecordSent(senders []int) bool {
 	c, err := wal.ReadControl(p.opt.DataDir)
 	if err != nil || c.State != wal.StateShutDown {
 		return false
@@ -120,9 +120,9 @@ func (p *Postgres) handedOver(senders []int) bool {
 	return !slices.ContainsFunc(senders, func(pid int) bool { return pid != 0 && syscall.Kill(pid, 0) != syscall.ESRCH })
 }
 
-// endSenders terminates the postmaster's WAL senders, except those in keep. It finds them by process title, because no
+// terminateSendersExcept terminates the postmaster's WAL senders, except those in keep. It finds them by process title, because no
 // session can be opened during a shutdown.
-func endSenders(r *procfs.Reader, postmaster int, keep []int) error {
+func terminateSendersExcept(r *procfs.Reader, postmaster int, keep []int) error {
 	children, err := r.Children(postmaster)
 	if err != nil {
 		return fmt.Errorf("end wal senders: %w", err)
@@ -135,16 +135,16 @@ func endSenders(r *procfs.Reader, postmaster int, keep []int) error {
 	return nil
 }
 
-// leftover waits for an earlier server that was told to stop and is still shutting down.
-func (p *Postgres) leftover(ctx context.Context) error {
+// awaitPreviousExit waits for an earlier server that was told to stop and is still shutting down.
+func (p *Postgres) awaitPreviousExit(ctx context.Context) error {
 	s, _, stopRequested := p.supervisor.state()
 	if !stopRequested {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, leftoverWait)
+	ctx, cancel := context.WithTimeout(ctx, previousExitWait)
 	defer cancel()
 	select {
-	case <-s.watched:
+	case <-s.unregistered:
 		return nil
 	case <-ctx.Done():
 		return errors.Join(fmt.Errorf("the server that was stopped before has not ended: %w", ctx.Err()), p.Kill())
@@ -193,27 +193,27 @@ func (p *Postgres) recordEnd(c wal.Control, lsn cluster.LSN) (cluster.LSN, error
 	return cluster.LSN(at + left), nil
 }
 
-// unaskedLimit bounds a shutdown that somebody else has requested. While it lasts, no client can connect and no
+// externalShutdownLimit bounds a shutdown that somebody else has requested. While it lasts, no client can connect and no
 // failover begins.
-const unaskedLimit = 3 * time.Second
+const externalShutdownLimit = 3 * time.Second
 
-// hurryUnasked turns a shutdown that somebody else has requested into a fast one, then into an immediate one. A smart
+// escalateShutdown turns a shutdown that somebody else has requested into a fast one, then into an immediate one. A smart
 // shutdown would wait forever for our own sessions, and a fast one may for a logical WAL sender (PROTOCOL 5.1.b).
-func (v *supervisor) hurryUnasked() {
+func (v *supervisor) escalateShutdown() {
 	s, started, _ := v.state()
 	if !started || !datadir.Stopping(s.dataDir, s.child.Pid()) {
 		return
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if s.stopping.IsZero() {
-		s.stopping = time.Now()
+	if s.stoppingSince.IsZero() {
+		s.stoppingSince = time.Now()
 	}
 	signal := syscall.SIGINT
-	if time.Since(s.stopping) > unaskedLimit {
+	if time.Since(s.stoppingSince) > externalShutdownLimit {
 		signal = syscall.SIGQUIT
 	}
-	if !s.asked {
+	if !s.stopRequested {
 		_ = s.child.Signal(signal) // it may have ended meanwhile
 	}
 }

@@ -19,7 +19,7 @@ func TestOnlyTheTargetsSenderStays(t *testing.T) {
 	r := procfs.NewReader()
 	for range 2 {
 		other := proctest.Child(t, "postgres: main: walsender pgquorum 10.0.0.3(5000) streaming 0/3000148")
-		if err := endSenders(r, os.Getpid(), []int{keep.PID}); err != nil {
+		if err := terminateSendersExcept(r, os.Getpid(), []int{keep.PID}); err != nil {
 			t.Fatal(err)
 		}
 		if s := other.Gone(); s != syscall.SIGTERM {

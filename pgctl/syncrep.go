@@ -32,7 +32,7 @@ func (p *Postgres) Settle(ctx context.Context, spec SettleSpec) (cluster.LSN, er
 		return 0, fmt.Errorf("settle: %w", err)
 	}
 	defer s.close()
-	if err := endOldSenders(ctx, s, loaded); err != nil {
+	if err := terminateStaleSenders(ctx, s, loaded); err != nil {
 		return 0, fmt.Errorf("settle: %w", err)
 	}
 	if spec.FromZero {
@@ -49,12 +49,12 @@ func (p *Postgres) Settle(ctx context.Context, spec SettleSpec) (cluster.LSN, er
 	if spec.NoBarrier {
 		commit = "local"
 	}
-	return p.barrier(ctx, "barrier", commit)
+	return p.writeBarrier(ctx, "barrier", commit)
 }
 
-// endOldSenders terminates every WAL sender that is older than the reload, because each has its own copy of
+// terminateStaleSenders terminates every WAL sender that is older than the reload, because each has its own copy of
 // synchronous_standby_names. Those of a base backup have a name that is in no list, and may stay.
-func endOldSenders(ctx context.Context, s *session, loaded string) error {
+func terminateStaleSenders(ctx context.Context, s *session, loaded string) error {
 	return poll(ctx, 2*time.Millisecond, func() (bool, error) {
 		out, err := s.query(ctx, `SELECT pg_terminate_backend(pid) FROM pg_stat_replication
 			WHERE backend_start < '`+loaded+`'::timestamptz AND state <> 'backup'
@@ -75,10 +75,10 @@ func awaitStatements(ctx context.Context, s *session, loaded string) error {
 // maxBarriers limits how many barriers may wait at once. Each is a session that waits and is never cancelled.
 const maxBarriers = 3
 
-// barrier commits a transaction that waits for the synchronous standbys. It emits a transactional logical message,
+// writeBarrier commits a transaction that waits for the synchronous standbys. It emits a transactional logical message,
 // which takes a transaction ID and writes WAL; an ID alone would not wait. maxBarriers applies to each name.
-func (p *Postgres) barrier(ctx context.Context, name, commit string) (cluster.LSN, error) {
-	out, err := p.ask(ctx, forLooking, "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pgquorum_"+name+"' AND usename = '"+conf.LocalRole+"'")
+func (p *Postgres) writeBarrier(ctx context.Context, name, commit string) (cluster.LSN, error) {
+	out, err := p.queryPooled(ctx, forMonitoring, "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pgquorum_"+name+"' AND usename = '"+conf.LocalRole+"'")
 	if err != nil {
 		return 0, fmt.Errorf("write barrier: %w", err)
 	}
@@ -106,12 +106,12 @@ func (p *Postgres) barrier(ctx context.Context, name, commit string) (cluster.LS
 // afterwards.
 func (p *Postgres) Fate(ctx context.Context, id cluster.TransactionID) (cluster.Fate, error) {
 	ask := func(ctx context.Context, sql string) ([][]string, error) {
-		out, err := p.ask(ctx, forLooking, sql)
-		return last(out), err
+		out, err := p.queryPooled(ctx, forMonitoring, sql)
+		return lastResult(out), err
 	}
 	barrier := func(ctx context.Context) error {
-		commit := p.managed.snapshot().applied.commit()
-		_, err := p.barrier(ctx, "fate", commit)
+		commit := p.managed.snapshot().applied.syncCommit()
+		_, err := p.writeBarrier(ctx, "fate", commit)
 		return err
 	}
 	find := func(t cluster.Timeline, end cluster.LSN, text string) (wal.Found, error) {

@@ -28,34 +28,34 @@ func (t *pendingTablespaces) set(list []wal.Tablespace) {
 	t.list = list
 }
 
-// fitTablespaces creates the directories that replay will need. On a standby no other node may use them.
-func (p *Postgres) fitTablespaces(standby bool) error {
-	return p.spaces.Fit(p.pending.get(), standby)
+// prepareTablespaces creates the directories that replay will need. On a standby no other node may use them.
+func (p *Postgres) prepareTablespaces(standby bool) error {
+	return p.tablespaces.Fit(p.pending.get(), standby)
 }
 
 // WatchTablespaces monitors the tablespace directories until ctx ends, and calls tell with each result (PROTOCOL 8.7).
 func (p *Postgres) WatchTablespaces(ctx context.Context, tell func(tablespace.Seen, error)) {
-	p.spaces.Watch(ctx, func() {
+	p.tablespaces.Watch(ctx, func() {
 		if p.Running() {
-			tell(p.spaces.Look())
+			tell(p.tablespaces.Look())
 			return
 		}
 		if !p.lifecycleMu.TryLock() { // the data directory is being replaced
 			return
 		}
 		defer p.lifecycleMu.Unlock()
-		if err := p.fitTablespaces(exists(p.dataFile("standby.signal"))); err != nil {
+		if err := p.prepareTablespaces(exists(p.dataFile("standby.signal"))); err != nil {
 			tell(tablespace.Seen{Trouble: err.Error(), Unfit: true}, nil)
 			return
 		}
-		gone, err := p.spaces.Missing(p.pending.get)
+		gone, err := p.tablespaces.Missing(p.pending.get)
 		tell(tablespace.Seen{Trouble: gone}, err)
 	})
 }
 
 // missingTablespace names a tablespace whose files are gone, or returns "".
 func (p *Postgres) missingTablespace() (string, error) {
-	return p.spaces.Missing(func() []wal.Tablespace {
+	return p.tablespaces.Missing(func() []wal.Tablespace {
 		end, _, _ := wal.EndOfDirectory(p.opt.DataDir) // after an error, use what was read before it
 		return end.Tablespaces
 	})

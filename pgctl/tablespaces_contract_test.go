@@ -18,13 +18,13 @@ import (
 // TestContractTablespaces: both nodes see the same paths here, which is the worst that a tablespace can meet: whatever the
 // primary uses is there for the standby too (PROTOCOL 8.7).
 func TestContractTablespaces(t *testing.T) {
-	w := newWorld(t)
-	a, b := w.founder("a", 0xa), w.node("b", 0xb)
-	w.slots(a, busy(b.inc))
+	w := newTestCluster(t)
+	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
+	w.ensureSlots(a, activeMember(b.inc))
 	d, err := a.Disk(w.ctx)
 	w.must(err)
 	one, two, three := w.tablespace(a, "one"), filepath.Join(w.dir, "two=2"), filepath.Join(w.dir, "three")
-	seen := w.look(a)
+	seen := w.inspectTablespaces(a)
 	if seen != (tablespace.Seen{}) {
 		t.Errorf("the primary's own tablespace: %+v", seen)
 	}
@@ -42,9 +42,9 @@ func TestContractTablespaces(t *testing.T) {
 
 	// What the standby replays into is the primary's own directory.
 	w.tablespace(a, "two=2")
-	w.look(a)
-	w.until("the standby is told to end", func() bool { return w.look(b).Unfit })
-	if seen := w.look(b); !strings.Contains(seen.Trouble, "a uses the same directory "+two) {
+	w.inspectTablespaces(a)
+	w.waitFor("the standby is told to end", func() bool { return w.inspectTablespaces(b).Unfit })
+	if seen := w.inspectTablespaces(b); !strings.Contains(seen.Trouble, "a uses the same directory "+two) {
 		t.Errorf("%+v", seen)
 	}
 	w.must(b.Kill())
@@ -71,17 +71,17 @@ func TestContractTablespaces(t *testing.T) {
 
 	w.missingDirectory(a, b, three)
 	w.sql(a, `DROP TABLE "t_three"`)
-	_, err = a.run(w.ctx, "test", "DROP TABLESPACE three")
+	_, err = a.execFresh(w.ctx, "test", "DROP TABLESPACE three")
 	w.must(err)
-	w.until("the directory is left as it was", func() bool {
-		w.look(b)
+	w.waitFor("the directory is left as it was", func() bool {
+		w.inspectTablespaces(b)
 		left, err := os.ReadDir(three)
 		return err == nil && len(left) == 0
 	})
 }
 
 // missingDirectory: the record of a tablespace reaches a standby that has no such directory.
-func (w *world) missingDirectory(a, b *node, path string) {
+func (w *testCluster) missingDirectory(a, b *node, path string) {
 	_, err := b.Stop(w.ctx, StopSpec{})
 	w.must(err)
 	w.tablespace(a, "three")
@@ -116,27 +116,27 @@ func (w *world) missingDirectory(a, b *node, path string) {
 }
 
 // tablespace makes one on the primary, with a table of a thousand rows.
-func (w *world) tablespace(n *node, name string) string {
+func (w *testCluster) tablespace(n *node, name string) string {
 	w.t.Helper()
 	dir := filepath.Join(w.dir, name)
 	w.must(os.Mkdir(dir, 0o700))
-	_, err := n.run(w.ctx, "test", fmt.Sprintf(`CREATE TABLESPACE "%s" LOCATION '%s'`, name, dir))
+	_, err := n.execFresh(w.ctx, "test", fmt.Sprintf(`CREATE TABLESPACE "%s" LOCATION '%s'`, name, dir))
 	w.must(err)
 	w.sql(n, fmt.Sprintf(`CREATE TABLE "t_%s" TABLESPACE "%s" AS SELECT g FROM generate_series(1, 1000) g`, name, name))
 	return dir
 }
 
-func (w *world) rows(n *node, name string) {
+func (w *testCluster) rows(n *node, name string) {
 	w.t.Helper()
-	w.until(n.name+" has the rows of "+name, func() bool {
-		rows, err := n.run(w.ctx, "test", fmt.Sprintf(`SELECT count(*) FROM public."t_%s"`, name))
+	w.waitFor(n.name+" has the rows of "+name, func() bool {
+		rows, err := n.execFresh(w.ctx, "test", fmt.Sprintf(`SELECT count(*) FROM public."t_%s"`, name))
 		return err == nil && rows[0][0] == "1000"
 	})
 }
 
-func (w *world) look(n *node) tablespace.Seen {
+func (w *testCluster) inspectTablespaces(n *node) tablespace.Seen {
 	w.t.Helper()
-	seen, err := n.spaces.Look()
+	seen, err := n.tablespaces.Look()
 	w.must(err)
 	return seen
 }

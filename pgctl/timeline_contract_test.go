@@ -19,11 +19,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// halfRecord has a primary write a record whose last page is not flushed. The WAL writer flushes whole pages only, unless a commit or the
+// writePartialRecord has a primary write a record whose last page is not flushed. The WAL writer flushes whole pages only, unless a commit or the
 // background writer asks for more.
-func (w *world) halfRecord(n *node, size uint64) {
+func (w *testCluster) writePartialRecord(n *node, size uint64) {
 	w.t.Helper()
-	writer := int(number(w.sql(n, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'background writer'")[0][0]))
+	writer := int(parseUint(w.sql(n, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'background writer'")[0][0]))
 	w.must(syscall.Kill(writer, syscall.SIGSTOP))
 	w.t.Cleanup(func() { _ = syscall.Kill(writer, syscall.SIGCONT) })
 	w.sql(n, fmt.Sprintf("BEGIN; SELECT pg_logical_emit_message(false, 'test', repeat('x', %d)); ROLLBACK", size))
@@ -32,9 +32,9 @@ func (w *world) halfRecord(n *node, size uint64) {
 // TestContractHalfARecord: a stream may end in the middle of a record. Then replay stays behind what was received, and yet it wants WAL.
 // Only a standby that says so asks its upstream anew (PROTOCOL 5.5.c).
 func TestContractHalfARecord(t *testing.T) {
-	w := newWorld(t)
-	a, b := w.founder("a", 0xa), w.node("b", 0xb)
-	w.slots(a, busy(b.inc))
+	w := newTestCluster(t)
+	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
+	w.ensureSlots(a, activeMember(b.inc))
 	w.must(b.Clone(w.ctx, a.source(), 0, nil))
 	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
 	w.follow(b, a, "b.e1")
@@ -45,21 +45,21 @@ func TestContractHalfARecord(t *testing.T) {
 		return s
 	}
 	was := look().Receive
-	w.halfRecord(a, size)
-	w.until("most of the record has come", func() bool { return look().Receive > was+size/2 })
+	w.writePartialRecord(a, size)
+	w.waitFor("most of the record has come", func() bool { return look().Receive > was+size/2 })
 	_, err := b.Fence(w.ctx)
 	w.must(err)
 	if s := look(); s.Backlog < size/2 {
 		t.Fatalf("the stream did not end in the record: %+v", s)
 	}
-	w.until("replay wants WAL", func() bool { return look().WantsWAL() })
+	w.waitFor("replay wants WAL", func() bool { return look().WantsWAL() })
 }
 
 // TestContractCloneLacksHistory: a clone has the history file of its own timeline, and no older one. So a standby on an older timeline
 // cannot follow it, wherever its WAL ends. OldestWAL says so (PROTOCOL 5.5.c).
 func TestContractCloneLacksHistory(t *testing.T) {
-	w := newWorld(t)
-	_, b, late := w.three()
+	w := newTestCluster(t)
+	_, b, late := w.primaryAndTwoStandbys()
 	clone := w.node("clone", 0xd)
 	end, err := late.Fence(w.ctx)
 	w.must(err)
@@ -68,7 +68,7 @@ func TestContractCloneLacksHistory(t *testing.T) {
 	const timeline = 3
 	_, err = b.Promote(w.ctx, timeline, elected.Position)
 	w.must(err)
-	w.slots(b, busy(clone.inc))
+	w.ensureSlots(b, activeMember(clone.inc))
 	w.must(clone.Clone(w.ctx, b.source(), 0, nil))
 	w.must(clone.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
 	for n, reaches := range map[*node]bool{b: true, clone: false} {
@@ -77,9 +77,9 @@ func TestContractCloneLacksHistory(t *testing.T) {
 			t.Errorf("%s: oldest %s, for a standby at %s: %v", n.name, oldest, end.Position, err)
 		}
 	}
-	w.slots(clone, busy(late.inc))
+	w.ensureSlots(clone, activeMember(late.inc))
 	w.must(late.Order("127.0.0.1", clone.port, "late.e2"))
-	w.until("its receiver misses a history file", func() bool {
+	w.waitFor("its receiver misses a history file", func() bool {
 		text, err := os.ReadFile(filepath.Join(w.dir, late.name, "log"))
 		return err == nil && strings.Contains(string(text), "could not receive timeline history file")
 	})
@@ -88,8 +88,8 @@ func TestContractCloneLacksHistory(t *testing.T) {
 // TestContractRenamedSegment: with archive_mode=on Postgres would rename the last segment of the timeline that a promotion leaves. After two
 // promotions within one segment, a standby that was away needs that file.
 func TestContractRenamedSegment(t *testing.T) {
-	w := newWorld(t)
-	a, b, late := w.three()
+	w := newTestCluster(t)
+	a, b, late := w.primaryAndTwoStandbys()
 	restart := func(n *node) cluster.Position { // by a kill: a shutdown would go on to the next segment
 		w.must(errors.Join(n.Kill(), n.Gone(w.ctx)))
 		end := n.Position(w.ctx)
@@ -98,11 +98,11 @@ func TestContractRenamedSegment(t *testing.T) {
 	}
 	away := restart(late)
 	w.sql(a, "INSERT INTO t VALUES (1)")
-	w.received(b, lsn(w.sql(a, "SELECT pg_current_wal_flush_lsn()")[0][0]))
+	w.awaitReceived(b, parseLSN(w.sql(a, "SELECT pg_current_wal_flush_lsn()")[0][0]))
 	b.args.Keep = append(b.args.Keep, "-c", "archive_mode=on", "-c", "archive_command=true")
 	for _, timeline := range []cluster.Timeline{2, 3} {
 		elected := restart(b)
-		w.slots(b, busy(late.inc))
+		w.ensureSlots(b, activeMember(late.inc))
 		_, err := b.Promote(w.ctx, timeline, elected)
 		w.must(err)
 		w.must(b.Checkpoint(w.ctx))
@@ -111,18 +111,18 @@ func TestContractRenamedSegment(t *testing.T) {
 		t.Fatalf("a standby at %s is told that WAL is kept from %s on: %v", away, oldest, err)
 	}
 	w.follow(late, b, "late.e3")
-	w.until("it has replayed the last timeline", func() bool {
+	w.waitFor("it has replayed the last timeline", func() bool {
 		s, err := late.Observe(w.ctx)
-		return err == nil && s.Receiver.Timeline == 3 && s.Replay >= lsn(w.sql(b, "SELECT checkpoint_lsn FROM pg_control_checkpoint()")[0][0])
+		return err == nil && s.Receiver.Timeline == 3 && s.Replay >= parseLSN(w.sql(b, "SELECT checkpoint_lsn FROM pg_control_checkpoint()")[0][0])
 	})
 }
 
-// three are a primary with a table t, and two standbys that stream from it.
-func (w *world) three() (a, b, c *node) {
+// primaryAndTwoStandbys are a primary with a table t, and two standbys that stream from it.
+func (w *testCluster) primaryAndTwoStandbys() (a, b, c *node) {
 	w.t.Helper()
-	a, b, c = w.founder("a", 0xa), w.node("b", 0xb), w.node("c", 0xc)
+	a, b, c = w.initPrimary("a", 0xa), w.node("b", 0xb), w.node("c", 0xc)
 	w.sql(a, "CREATE TABLE t (x int)")
-	w.slots(a, busy(b.inc), busy(c.inc))
+	w.ensureSlots(a, activeMember(b.inc), activeMember(c.inc))
 	for _, n := range []*node{b, c} {
 		w.must(n.Clone(w.ctx, a.source(), 0, nil))
 		w.must(n.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
@@ -131,10 +131,10 @@ func (w *world) three() (a, b, c *node) {
 	return a, b, c
 }
 
-// received waits until a standby has the WAL up to at.
-func (w *world) received(n *node, at cluster.LSN) {
+// awaitReceived waits until a standby has the WAL up to at.
+func (w *testCluster) awaitReceived(n *node, at cluster.LSN) {
 	w.t.Helper()
-	w.until(n.name+" has received "+at.String(), func() bool {
+	w.waitFor(n.name+" has received "+at.String(), func() bool {
 		s, err := n.Observe(w.ctx)
 		return err == nil && s.Receive >= at
 	})
@@ -143,14 +143,14 @@ func (w *world) received(n *node, at cluster.LSN) {
 // TestContractHalfARecordAtAFork: the stream of the last primary ends with a segment, in the middle of a record. Once that record is cut
 // off, a standby gets the first commit of the next timeline (PROTOCOL 5.5.i).
 func TestContractHalfARecordAtAFork(t *testing.T) {
-	w := newWorld(t)
-	a, b, c := w.three()
+	w := newTestCluster(t)
+	a, b, c := w.primaryAndTwoStandbys()
 	w.sql(a, "INSERT INTO t VALUES (0)")
-	at := lsn(w.sql(a, "SELECT pg_current_wal_insert_lsn()")[0][0])
+	at := parseLSN(w.sql(a, "SELECT pg_current_wal_insert_lsn()")[0][0])
 	rest := uint64(cluster.SegmentBytes - at%cluster.SegmentBytes)
-	w.halfRecord(a, rest-rest/8192*24+1000) // 24 bytes of each page are its header
-	w.received(b, at+cluster.LSN(rest))
-	w.received(c, at+cluster.LSN(rest))
+	w.writePartialRecord(a, rest-rest/8192*24+1000) // 24 bytes of each page are its header
+	w.awaitReceived(b, at+cluster.LSN(rest))
+	w.awaitReceived(c, at+cluster.LSN(rest))
 	elected, err := b.Fence(w.ctx)
 	w.must(err)
 	_, err = c.Fence(w.ctx)
@@ -164,26 +164,26 @@ func TestContractHalfARecordAtAFork(t *testing.T) {
 	if cut, err := b.CutHalfRecord(3, cluster.History{fork}); err != nil || cut {
 		t.Fatalf("cut on a node that has the next timeline: %v", err)
 	}
-	w.slots(b, busy(c.inc))
+	w.ensureSlots(b, activeMember(c.inc))
 	w.sql(b, "INSERT INTO t VALUES (1)")
 	_, err = c.Stop(w.ctx, StopSpec{Timeout: time.Minute})
 	w.must(err)
 	w.must(c.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody(), Timeline: 3, History: cluster.History{fork}}))
 	w.follow(c, b, "c.e2")
-	w.until("the commit is replayed", func() bool { return w.sql(c, "SELECT count(*) FROM t")[0][0] == "2" })
+	w.waitFor("the commit is replayed", func() bool { return w.sql(c, "SELECT count(*) FROM t")[0][0] == "2" })
 }
 
 // TestContractRewindUnreplayed: a standby has received WAL behind the fork, and was shut down before it replayed that (PROTOCOL 8.3.a).
 func TestContractRewindUnreplayed(t *testing.T) {
-	w := newWorld(t)
-	_, c, src, want := w.behindTheFork()
+	w := newTestCluster(t)
+	_, c, src, want := w.standbyPastFork()
 	w.must(c.Rewind(w.ctx, src, want))
 }
 
 // TestContractStandbyWritesNoWAL: the source of such a standby is lost. If its WAL has got a record of its own, it must not be used any more.
 func TestContractStandbyWritesNoWAL(t *testing.T) {
-	w := newWorld(t)
-	b, c, src, want := w.behindTheFork()
+	w := newTestCluster(t)
+	b, c, src, want := w.standbyPastFork()
 	gone := src
 	gone.Port = 1
 	end := func() cluster.Position {
@@ -194,7 +194,7 @@ func TestContractStandbyWritesNoWAL(t *testing.T) {
 	before := end()
 	// As after a crash: a clone would have to recover it, to say what is discarded.
 	w.must(c.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
-	w.until("it runs as a standby", func() bool {
+	w.waitFor("it runs as a standby", func() bool {
 		d, err := wal.ReadControl(c.opt.DataDir)
 		return err == nil && d.State == wal.StateInArchiveRecovery
 	})
@@ -212,21 +212,21 @@ func TestContractStandbyWritesNoWAL(t *testing.T) {
 	}
 }
 
-func (w *world) behindTheFork() (b, c *node, src Source, want Expect) {
-	a, b, c := w.three()
+func (w *testCluster) standbyPastFork() (b, c *node, src Source, want Expect) {
+	a, b, c := w.primaryAndTwoStandbys()
 	w.must(c.ConfirmStreaming())
 	elected, err := b.Fence(w.ctx)
 	w.must(err)
-	_, err = c.run(w.ctx, "test", "SELECT pg_wal_replay_pause()")
+	_, err = c.execFresh(w.ctx, "test", "SELECT pg_wal_replay_pause()")
 	w.must(err)
-	w.until("replay is paused", func() bool { s, err := c.Observe(w.ctx); return err == nil && s.Paused })
+	w.waitFor("replay is paused", func() bool { s, err := c.Observe(w.ctx); return err == nil && s.Paused })
 	w.sql(a, "INSERT INTO t VALUES (1)")
-	w.received(c, lsn(w.sql(a, "SELECT pg_current_wal_flush_lsn()")[0][0]))
+	w.awaitReceived(c, parseLSN(w.sql(a, "SELECT pg_current_wal_flush_lsn()")[0][0]))
 	_, err = c.Stop(w.ctx, StopSpec{Timeout: time.Minute})
 	w.must(err)
 	_, err = b.Promote(w.ctx, 3, elected.Position)
 	w.must(errors.Join(err, b.Checkpoint(w.ctx)))
-	w.slots(b, busy(c.inc))
+	w.ensureSlots(b, activeMember(c.inc))
 	d, err := wal.ReadControl(c.opt.DataDir)
 	w.must(err)
 	src = b.source()
@@ -237,12 +237,12 @@ func (w *world) behindTheFork() (b, c *node, src Source, want Expect) {
 // TestContractCloneIgnoresWALDir shows a known defect: only the founder puts its WAL where POSTGRES_INITDB_WALDIR says. Turn it round when
 // that is mended.
 func TestContractCloneIgnoresWALDir(t *testing.T) {
-	w := newWorld(t)
+	w := newTestCluster(t)
 	t.Setenv("POSTGRES_INITDB_WALDIR", filepath.Join(w.dir, "wal-a"))
-	a := w.founder("a", 0xa)
+	a := w.initPrimary("a", 0xa)
 	t.Setenv("POSTGRES_INITDB_WALDIR", filepath.Join(w.dir, "wal-b"))
 	b := w.node("b", 0xb)
-	w.slots(a, busy(b.inc))
+	w.ensureSlots(a, activeMember(b.inc))
 	w.must(b.Clone(w.ctx, a.source(), 0, nil))
 	for n, want := range map[*node]string{a: filepath.Join(w.dir, "wal-a"), b: b.dataFile("pg_wal")} {
 		if got, err := filepath.EvalSymlinks(n.dataFile("pg_wal")); err != nil || got != want {
@@ -253,9 +253,9 @@ func TestContractCloneIgnoresWALDir(t *testing.T) {
 
 // TestContractOddClusterName: the gate knows our sessions by their titles, in which Postgres would change such a name.
 func TestContractOddClusterName(t *testing.T) {
-	w := newWorld(t)
-	a, b := w.founder("a", 0xa), w.node("b", 0xb)
-	w.slots(a, busy(b.inc))
+	w := newTestCluster(t)
+	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
+	w.ensureSlots(a, activeMember(b.inc))
 	w.must(b.Clone(w.ctx, a.source(), 0, nil))
 	odd := guc.Setting{Name: "cluster_name", Value: "münchen(1) " + strings.Repeat("x", 70)}
 	b.args.Settings, b.args.Keep = append(b.args.Settings, odd), append(b.args.Keep, "-c", odd.Name+"="+odd.Value)
@@ -269,13 +269,13 @@ func TestContractOddClusterName(t *testing.T) {
 
 // TestContractRewindKeepsItsWAL: under load a checkpoint begins some files before its record. The new primary does not have these any more.
 func TestContractRewindKeepsItsWAL(t *testing.T) {
-	w := newWorld(t)
-	a, b, _ := w.three()
+	w := newTestCluster(t)
+	a, b, _ := w.primaryAndTwoStandbys()
 	w.sql(a, "CREATE TABLE big AS SELECT generate_series(1, 200000)")
-	_, err := a.run(w.ctx, "test", "ALTER SYSTEM SET checkpoint_timeout = '1h'")
+	_, err := a.execFresh(w.ctx, "test", "ALTER SYSTEM SET checkpoint_timeout = '1h'")
 	w.must(errors.Join(err, a.Reload()))
-	go func() { _, _ = a.run(w.ctx, "test", "SELECT pg_backup_start('a slow checkpoint', false)") }()
-	w.until("the checkpoint has begun", func() bool {
+	go func() { _, _ = a.execFresh(w.ctx, "test", "SELECT pg_backup_start('a slow checkpoint', false)") }()
+	w.waitFor("the checkpoint has begun", func() bool {
 		return w.sql(a, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'CheckpointWriteDelay'")[0][0] == "1"
 	})
 	for range 3 {
@@ -284,21 +284,21 @@ func TestContractRewindKeepsItsWAL(t *testing.T) {
 	before, err := wal.ReadControl(a.opt.DataDir)
 	w.must(err)
 	// A smaller limit makes the checkpoint late, so it ends at once. Another checkpoint would have its own redo point.
-	_, err = a.run(w.ctx, "test", "ALTER SYSTEM SET checkpoint_completion_target = 0")
+	_, err = a.execFresh(w.ctx, "test", "ALTER SYSTEM SET checkpoint_completion_target = 0")
 	w.must(errors.Join(err, a.Reload()))
 	var c wal.Control
-	w.until("it has ended", func() bool {
+	w.waitFor("it has ended", func() bool {
 		c, err = wal.ReadControl(a.opt.DataDir)
 		return err == nil && c.Checkpoint != before.Checkpoint
 	})
 	w.sql(a, "INSERT INTO t VALUES (2)")
-	w.received(b, lsn(w.sql(a, "SELECT pg_current_wal_flush_lsn()")[0][0]))
+	w.awaitReceived(b, parseLSN(w.sql(a, "SELECT pg_current_wal_flush_lsn()")[0][0]))
 	w.must(errors.Join(a.Kill(), a.Gone(w.ctx)))
 	elected, err := b.Fence(w.ctx)
 	w.must(err)
 	_, err = b.Promote(w.ctx, 3, elected.Position)
 	w.must(errors.Join(err, b.Checkpoint(w.ctx)))
-	w.slots(b, busy(a.inc))
+	w.ensureSlots(b, activeMember(a.inc))
 	needed := "pg_wal/" + wal.SegmentName(c.CheckpointTimeline, c.Redo+cluster.LSN(c.WALSegmentSize), c.WALSegmentSize)
 	if c.Checkpoint-c.Redo < 2*cluster.LSN(c.WALSegmentSize) {
 		t.Fatalf("the checkpoint from %s to %s is too short to show anything", c.Redo, c.Checkpoint)

@@ -26,7 +26,7 @@ func (p *Postgres) writeTLS(user map[string]string) error {
 			return fmt.Errorf("write settings: ssl is %s, but replication uses TLS: set PGQUORUM_REPLICATION_TLS=off", v)
 		}
 		if file := user["ssl_cert_file"]; file != "" {
-			if err := checkCertificate(p.inData(file)); err != nil {
+			if err := checkCertificate(p.resolveInDataDir(file)); err != nil {
 				return err
 			}
 		}
@@ -36,15 +36,15 @@ func (p *Postgres) writeTLS(user map[string]string) error {
 		if len(data) == 0 {
 			continue
 		}
-		if _, err := writeChanged(p.confFile(name), data, p.writer.save); err != nil {
+		if _, err := writeIfChanged(p.confFile(name), data, p.writer.save); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// withoutDigest are the signature algorithms without a digest of their own, by OID.
-var withoutDigest = map[string]string{"1.3.101.112": "Ed25519", "1.3.101.113": "Ed448"}
+// digestlessAlgorithms are the signature algorithms without a digest of their own, by OID.
+var digestlessAlgorithms = map[string]string{"1.3.101.112": "Ed25519", "1.3.101.113": "Ed448"}
 
 // checkCertificate refuses a server certificate whose signature algorithm has no digest: channel binding does not
 // work with it (PROTOCOL 12.2.c).
@@ -65,7 +65,7 @@ func checkCertificate(path string) error {
 	if _, err := asn1.Unmarshal(cert.Algorithm.FullBytes, &algorithm); err != nil {
 		return nil //nolint:nilerr // as above
 	}
-	if name := withoutDigest[algorithm.Algorithm.String()]; name != "" {
+	if name := digestlessAlgorithms[algorithm.Algorithm.String()]; name != "" {
 		return fmt.Errorf("use certificate %s: an %s signature cannot carry the channel binding that replication needs", path, name)
 	}
 	return nil

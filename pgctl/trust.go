@@ -16,26 +16,26 @@ import (
 )
 
 const (
-	trustKept   = 10 * time.Second       // names and networks may change without a word
-	lookupLimit = 200 * time.Millisecond // for the name of an address, and for a question to Postgres
+	trustCacheTTL    = 10 * time.Second       // names and networks may change without a word
+	trustLookupLimit = 200 * time.Millisecond // for the name of an address, and for a question to Postgres
 )
 
-// trust caches which addresses pg_hba.conf trusts, as long as its files do not change.
-type trust struct {
+// trustCache caches which addresses pg_hba.conf trusts, as long as its files do not change.
+type trustCache struct {
 	mu    sync.Mutex
 	files map[string]fileStamp // that were read
 	rules []conf.HBARule
-	known map[netip.Addr]judgement
-	names map[netip.Addr]*lookup
+	known map[netip.Addr]trustVerdict
+	names map[netip.Addr]*dnsLookup
 }
 
-// namesOf starts a reverse DNS lookup for an address, unless there is a recent one.
-func (t *trust) namesOf(a netip.Addr) *lookup {
+// reverseLookup starts a reverse DNS lookup for an address, unless there is a recent one.
+func (t *trustCache) reverseLookup(a netip.Addr) *dnsLookup {
 	l := t.names[a]
-	if l == nil || time.Since(l.began) > trustKept && closed(l.done) {
-		l = &lookup{began: time.Now(), done: make(chan struct{})}
+	if l == nil || time.Since(l.began) > trustCacheTTL && isClosed(l.done) {
+		l = &dnsLookup{began: time.Now(), done: make(chan struct{})}
 		if t.names == nil {
-			t.names = map[netip.Addr]*lookup{}
+			t.names = map[netip.Addr]*dnsLookup{}
 		}
 		t.names[a] = l
 		ask := net.DefaultResolver.LookupAddr
@@ -47,10 +47,10 @@ func (t *trust) namesOf(a netip.Addr) *lookup {
 	return l
 }
 
-// changed reports whether a file has changed since it was read.
-func (t *trust) changed() bool {
+// filesChanged reports whether a file has changed since it was read.
+func (t *trustCache) filesChanged() bool {
 	for path, old := range t.files {
-		if stamp(path) != old {
+		if stampOf(path) != old {
 			return true
 		}
 	}
@@ -58,24 +58,24 @@ func (t *trust) changed() bool {
 }
 
 // ReadFile reads a file and records its stamp.
-func (t *trust) ReadFile(path string) ([]byte, error) {
-	t.files[path] = stamp(path)
+func (t *trustCache) ReadFile(path string) ([]byte, error) {
+	t.files[path] = stampOf(path)
 	return conf.Disk{}.ReadFile(path)
 }
 
 // List lists a directory and records its stamp.
-func (t *trust) List(dir string) ([]string, error) {
-	t.files[dir] = stamp(dir)
+func (t *trustCache) List(dir string) ([]string, error) {
+	t.files[dir] = stampOf(dir)
 	return conf.Disk{}.List(dir)
 }
 
-type judgement struct {
+type trustVerdict struct {
 	rule string
 	at   time.Time
 }
 
-// lookup is a reverse DNS lookup. It continues after its callers have stopped waiting.
-type lookup struct {
+// dnsLookup is a reverse DNS lookup. It continues after its callers have stopped waiting.
+type dnsLookup struct {
 	began time.Time
 	done  chan struct{}
 	found []string // not to be read before done
@@ -84,44 +84,44 @@ type lookup struct {
 // Trusted returns the pg_hba.conf rule that lets clients from an address in without a password where others need one,
 // or "". It usually costs only a stat of the file.
 func (p *Postgres) Trusted(ctx context.Context, from netip.Addr) string {
-	rule, late := p.judge(ctx, from)
+	rule, late := p.findTrustRule(ctx, from)
 	if late == nil {
 		return rule
 	}
 	select { // nobody else waits for this
 	case <-late.done:
 	case <-ctx.Done():
-	case <-time.After(time.Until(late.began.Add(lookupLimit))):
+	case <-time.After(time.Until(late.began.Add(trustLookupLimit))):
 	}
-	rule, _ = p.judge(ctx, from)
+	rule, _ = p.findTrustRule(ctx, from)
 	return rule
 }
 
-// judge returns the rule, and the unfinished DNS lookup on which it depends, if any.
-func (p *Postgres) judge(ctx context.Context, from netip.Addr) (rule string, late *lookup) {
+// findTrustRule returns the rule, and the unfinished DNS lookup on which it depends, if any.
+func (p *Postgres) findTrustRule(ctx context.Context, from netip.Addr) (rule string, late *dnsLookup) {
 	t := &p.trust
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.changed() {
+	if t.filesChanged() {
 		old := t.known
-		t.files, t.known = map[string]fileStamp{}, map[netip.Addr]judgement{}
+		t.files, t.known = map[string]fileStamp{}, map[netip.Addr]trustVerdict{}
 		for a, j := range old {
-			t.known[a] = judgement{rule: j.rule} // is to be judged again
+			t.known[a] = trustVerdict{rule: j.rule} // is to be judged again
 		}
 		t.rules = conf.ReadHBA(t, p.confFile("pg_hba.conf"))
 	}
 	j := t.known[from]
-	if time.Since(j.at) <= trustKept {
+	if time.Since(j.at) <= trustCacheTTL {
 		return j.rule, nil
 	}
-	next := judgement{conf.Trusted(t.rules, conf.Visitor{
+	next := trustVerdict{conf.Trusted(t.rules, conf.Visitor{
 		Addr: from, Own: ownAddresses(), Named: func(host string) bool {
-			l := t.namesOf(from)
-			if !closed(l.done) {
+			l := t.reverseLookup(from)
+			if !isClosed(l.done) {
 				late = l
 				return true // perhaps: Postgres waits longer than we do
 			}
-			return slices.ContainsFunc(l.found, func(name string) bool { return named(name, host) })
+			return slices.ContainsFunc(l.found, func(name string) bool { return hostMatches(name, host) })
 		},
 	}), time.Now()}
 	switch {
@@ -129,22 +129,22 @@ func (p *Postgres) judge(ctx context.Context, from netip.Addr) (rule string, lat
 		return j.rule, nil
 	case late != nil:
 		return next.rule, late
-	case j.rule != "" && next.rule == "" && !p.hasRead(ctx, t.files):
+	case j.rule != "" && next.rule == "" && !p.hbaLoaded(ctx, t.files):
 		return j.rule, nil
 	}
 	t.known[from] = next
 	return next.rule, nil
 }
 
-// hasRead reports whether the rules that we have read are in effect. Postgres keeps the old ones while pg_hba.conf is
+// hbaLoaded reports whether the rules that we have read are in effect. Postgres keeps the old ones while pg_hba.conf is
 // invalid, and reads an included file only at a reload.
-func (p *Postgres) hasRead(ctx context.Context, files map[string]fileStamp) bool {
+func (p *Postgres) hbaLoaded(ctx context.Context, files map[string]fileStamp) bool {
 	if p.Pid() == 0 {
 		return true // or it does not start
 	}
-	ctx, cancel := context.WithTimeout(ctx, lookupLimit)
+	ctx, cancel := context.WithTimeout(ctx, trustLookupLimit)
 	defer cancel()
-	out, err := p.run(ctx, "rules", "SELECT extract(epoch FROM pg_conf_load_time()) WHERE NOT EXISTS (SELECT 1 FROM pg_hba_file_rules WHERE error IS NOT NULL AND type IS NULL)")
+	out, err := p.execFresh(ctx, "rules", "SELECT extract(epoch FROM pg_conf_load_time()) WHERE NOT EXISTS (SELECT 1 FROM pg_hba_file_rules WHERE error IS NOT NULL AND type IS NULL)")
 	if err != nil || len(out) == 0 {
 		return false
 	}
@@ -157,8 +157,8 @@ func (p *Postgres) hasRead(ctx context.Context, files map[string]fileStamp) bool
 	return true
 }
 
-// named reports whether the host field of a rule matches a name. A leading dot matches a whole domain.
-func named(name, host string) bool {
+// hostMatches reports whether the host field of a rule matches a name. A leading dot matches a whole domain.
+func hostMatches(name, host string) bool {
 	name, host = strings.ToLower(strings.TrimSuffix(name, ".")), strings.ToLower(host)
 	return name == host || strings.HasPrefix(host, ".") && strings.HasSuffix(name, host)
 }

@@ -14,8 +14,8 @@ import (
 	"time"
 )
 
-// TestTrustedLooksAgain: a rule counts from the moment when its file says so, also in an included one.
-func TestTrustedLooksAgain(t *testing.T) {
+// TestTrustRuleFollowsFileChanges: a rule counts from the moment when its file says so, also in an included one.
+func TestTrustRuleFollowsFileChanges(t *testing.T) {
 	p := &Postgres{opt: Options{StateDir: t.TempDir()}}
 	main, more := p.confFile("pg_hba.conf"), p.confFile("more.conf")
 	if err := os.MkdirAll(filepath.Dir(main), 0o700); err != nil {
@@ -68,26 +68,26 @@ func TestTrustedSlowDNS(t *testing.T) {
 			}
 		})
 	}
-	if gateways.Wait(); time.Since(began) > 10*lookupLimit {
+	if gateways.Wait(); time.Since(began) > 10*trustLookupLimit {
 		t.Errorf("the last gateway has waited for %v", time.Since(began))
 	}
 	close(answered)
-	for end := time.Now().Add(trustKept / 2); p.Trusted(t.Context(), netip.AddrFrom4([4]byte{192, 0, 2, 9})) != ""; time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(trustCacheTTL / 2); p.Trusted(t.Context(), netip.AddrFrom4([4]byte{192, 0, 2, 9})) != ""; time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("the rule still counts, although the address has no name")
 		}
 	}
 }
 
-// TestNamed: names are compared as Postgres does.
-func TestNamed(t *testing.T) {
+// TestHostMatches: names are compared as Postgres does.
+func TestHostMatches(t *testing.T) {
 	for _, c := range []struct {
 		name, host string
 		want       bool
 	}{
 		{"Web.Example.", "web.example", true}, {"web.example.", ".Example", true}, {"webexample.", ".example", false}, {"web.example", "example", false},
 	} {
-		if got := named(c.name, c.host); got != c.want {
+		if got := hostMatches(c.name, c.host); got != c.want {
 			t.Errorf("%s for %s: %v", c.name, c.host, got)
 		}
 	}

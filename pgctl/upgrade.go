@@ -47,38 +47,38 @@ func (u *upgradeState) lastCheckpoint() string {
 	return u.checkpoint
 }
 
-// newDir is where the data directory of the new major version is built; see package major.
-func (p *Postgres) newDir() string { return p.opt.DataDir + ".upgrade" }
+// upgradeDir is where the data directory of the new major version is built; see package major.
+func (p *Postgres) upgradeDir() string { return p.opt.DataDir + ".upgrade" }
 
-// upgrader prepares the upgrade of a data directory to the major version of this image.
-func (p *Postgres) upgrader(old, to, user string) (*major.Upgrade, error) {
+// newUpgrade prepares the upgrade of a data directory to the major version of this image.
+func (p *Postgres) newUpgrade(old, to, user string) (*major.Upgrade, error) {
 	from, err := p.programsFor(p.dataMajor())
 	if err != nil {
 		return nil, err
 	}
-	own, err := p.programsFor(p.image)
+	own, err := p.programsFor(p.imageMajor)
 	if err != nil {
 		return nil, err
 	}
-	u := &major.Upgrade{OldBin: from.Bin, NewBin: own.Bin, Major: p.image, Old: old, New: to, Work: p.stateFile("upgrade"), Sockets: p.opt.RunDir, User: user}
+	u := &major.Upgrade{OldBin: from.Bin, NewBin: own.Bin, Major: p.imageMajor, Old: old, New: to, Work: p.stateFile("upgrade"), Sockets: p.opt.RunDir, User: user}
 	for name, value := range p.settingsIn(old) { // without these, libraries of extensions do not load
 		if strings.Contains(name, ".") || name == "shared_preload_libraries" || name == "dynamic_library_path" {
 			u.Settings = append(u.Settings, guc.Setting{Name: name, Value: value})
 		}
 	}
-	env := append(from.In(p.named()), plainSessions)
+	env := append(from.In(p.envWithUserName()), plainSessionEnv)
 	u.Run = func(ctx context.Context, path string, args []string) (string, error) {
-		return p.tool(ctx, toolSpec{name: path, args: args, env: env, dir: u.Work, input: "\n"})
+		return p.runTool(ctx, toolSpec{name: path, args: args, env: env, dir: u.Work, input: "\n"})
 	}
 	return u, nil
 }
 
-// plainSessions undoes what the owner of a database may have set for every session there.
-const plainSessions = "PGOPTIONS=" + conf.PlainOptions
+// plainSessionEnv undoes what the owner of a database may have set for every session there.
+const plainSessionEnv = "PGOPTIONS=" + conf.PlainOptions
 
-// superuser is the role that initdb created. pg_upgrade requires the same in both data directories.
-func (p *Postgres) superuser(ctx context.Context) (string, error) {
-	out, err := p.ask(ctx, forActing, "SELECT rolname FROM pg_authid WHERE oid = 10")
+// bootstrapSuperuser is the role that initdb created. pg_upgrade requires the same in both data directories.
+func (p *Postgres) bootstrapSuperuser(ctx context.Context) (string, error) {
+	out, err := p.queryPooled(ctx, forUrgent, "SELECT rolname FROM pg_authid WHERE oid = 10")
 	if err != nil {
 		return "", fmt.Errorf("ask for the first superuser: %w", err)
 	}
@@ -88,21 +88,21 @@ func (p *Postgres) superuser(ctx context.Context) (string, error) {
 // MakeNew creates an empty data directory of this image's version beside the current one, whose server may be running.
 // It fails if the data cannot be upgraded.
 func (p *Postgres) MakeNew(ctx context.Context) error {
-	err := p.makeNew(ctx)
+	err := p.prepareUpgrade(ctx)
 	if err != nil {
 		return fmt.Errorf("prepare an upgrade: %w", err)
 	}
 	return nil
 }
 
-func (p *Postgres) makeNew(ctx context.Context) error {
+func (p *Postgres) prepareUpgrade(ctx context.Context) error {
 	if spaces, err := os.ReadDir(p.dataFile("pg_tblspc")); err != nil || len(spaces) > 0 {
 		return errors.Join(err, errors.New("there are tablespaces, with which this does not work: move their tables into the default one, or dump the data and restore them"))
 	}
 	if err := p.dir.MayUpgrade(); err != nil {
 		return err
 	}
-	out, err := p.ask(ctx, forActing, "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical'")
+	out, err := p.queryPooled(ctx, forUrgent, "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical'")
 	if err != nil {
 		return err
 	}
@@ -110,7 +110,7 @@ func (p *Postgres) makeNew(ctx context.Context) error {
 		return fmt.Errorf("the logical replication slot %s would be lost: drop it, and have its consumer begin anew afterwards", out[0][0][0])
 	}
 	if p.dataMajor() < 17 { // from there on, pg_upgrade takes them along
-		out, err := p.ask(ctx, forActing, "SELECT quote_ident(subname) FROM pg_subscription")
+		out, err := p.queryPooled(ctx, forUrgent, "SELECT quote_ident(subname) FROM pg_subscription")
 		if err != nil {
 			return err
 		}
@@ -118,14 +118,14 @@ func (p *Postgres) makeNew(ctx context.Context) error {
 			return fmt.Errorf("the subscription %s would forget its tables: drop it, and create it again afterwards, with its tables empty", out[0][0][0])
 		}
 	}
-	user, err := p.superuser(ctx)
+	user, err := p.bootstrapSuperuser(ctx)
 	if err != nil {
 		return err
 	}
 	if err := p.dir.DropOther(); err != nil {
 		return err
 	}
-	u, err := p.upgrader(p.opt.DataDir, p.newDir(), user)
+	u, err := p.newUpgrade(p.opt.DataDir, p.upgradeDir(), user)
 	if err == nil {
 		err = u.Make(ctx)
 	}
@@ -139,7 +139,7 @@ func (p *Postgres) Upgrade(ctx context.Context, t cluster.Timeline) (cluster.Upg
 	p.lifecycleMu.Lock()
 	defer p.lifecycleMu.Unlock()
 	u := p.upgrade.swapPrepared(nil)
-	err := p.leftover(ctx) // the hand-over does not wait for the end of the last process
+	err := p.awaitPreviousExit(ctx) // the hand-over does not wait for the end of the last process
 	if err == nil && (u == nil || p.Running()) {
 		err = errors.New("nothing is prepared, or postgres runs")
 	}
@@ -161,17 +161,17 @@ func (p *Postgres) Upgrade(ctx context.Context, t cluster.Timeline) (cluster.Upg
 	}
 	err = u.Link(ctx, t)
 	if gone := os.RemoveAll(u.Work); err != nil {
-		return cluster.Upgraded{}, errors.Join(fmt.Errorf("upgrade the data: %w", err), gone, os.RemoveAll(p.newDir()))
+		return cluster.Upgraded{}, errors.Join(fmt.Errorf("upgrade the data: %w", err), gone, os.RemoveAll(p.upgradeDir()))
 	}
 	p.upgrade.setCheckpoint(c.Checkpoint.String())
-	return p.besideNow()
+	return p.recordUpgradedDir()
 }
 
-// besideNow records the complete new directory as the alternate one.
-func (p *Postgres) besideNow() (cluster.Upgraded, error) {
-	d, err := major.Describe(p.newDir())
+// recordUpgradedDir records the complete new directory as the alternate one.
+func (p *Postgres) recordUpgradedDir() (cluster.Upgraded, error) {
+	d, err := major.Describe(p.upgradeDir())
 	if err == nil {
-		err = p.dir.SetOther(datadir.Other{Path: p.newDir(), Upgraded: d})
+		err = p.dir.SetOther(datadir.Other{Path: p.upgradeDir(), Upgraded: d})
 	}
 	return d, err
 }
@@ -182,7 +182,7 @@ func (p *Postgres) PackUpgraded(w io.Writer) error {
 	if checkpoint == "" {
 		return errors.New("no data were upgraded here")
 	}
-	return major.Pack(w, p.opt.DataDir, p.newDir(), checkpoint)
+	return major.Pack(w, p.opt.DataDir, p.upgradeDir(), checkpoint)
 }
 
 // TakeOver builds the upgraded data directory from another node's PackUpgraded stream. The current data are left
@@ -192,12 +192,12 @@ func (p *Postgres) TakeOver(_ context.Context, r io.Reader) (cluster.Upgraded, e
 	defer p.lifecycleMu.Unlock()
 	err := p.dir.DropOther()
 	if err == nil {
-		err = major.Unpack(r, p.opt.DataDir, p.newDir())
+		err = major.Unpack(r, p.opt.DataDir, p.upgradeDir())
 	}
 	if err != nil {
-		return cluster.Upgraded{}, errors.Join(err, os.RemoveAll(p.newDir()))
+		return cluster.Upgraded{}, errors.Join(err, os.RemoveAll(p.upgradeDir()))
 	}
-	return p.besideNow()
+	return p.recordUpgradedDir()
 }
 
 // Other describes the complete data directory beside the one in use.
@@ -208,38 +208,38 @@ func (p *Postgres) Other() (cluster.Upgraded, error) {
 
 // DropOther deletes the alternate data directory, and the leftovers of an upgrade that never began.
 func (p *Postgres) DropOther() error {
-	return errors.Join(p.dir.DropOther(), os.RemoveAll(p.newDir()), os.RemoveAll(p.stateFile("upgrade")))
+	return errors.Join(p.dir.DropOther(), os.RemoveAll(p.upgradeDir()), os.RemoveAll(p.stateFile("upgrade")))
 }
 
 // Install makes the alternate data directory the current one. With keep, the replaced one becomes the alternate.
 func (p *Postgres) Install(_ context.Context, keep bool) error {
 	p.lifecycleMu.Lock()
 	defer p.lifecycleMu.Unlock()
-	if err := p.install(keep); err != nil {
+	if err := p.installAlternate(keep); err != nil {
 		return fmt.Errorf("put other data in place: %w", err)
 	}
 	return nil
 }
 
-func (p *Postgres) install(keep bool) error {
+func (p *Postgres) installAlternate(keep bool) error {
 	o, err := p.dir.Other()
 	if err != nil || o.Path == "" || p.Running() {
 		return errors.Join(err, errors.New("there are none, or postgres runs"))
 	}
-	if o.Path == p.newDir() {
+	if o.Path == p.upgradeDir() {
 		if err := p.dir.CarryExtensions(o.Path); err != nil {
 			return err
 		}
 	}
-	was, err := p.replaced(keep)
+	was, err := p.describeIfKept(keep)
 	if err != nil {
 		return err
 	}
 	return p.dir.Replace(o.Path, was)
 }
 
-// replaced describes the current data if they are to be kept.
-func (p *Postgres) replaced(keep bool) (*cluster.Upgraded, error) {
+// describeIfKept describes the current data if they are to be kept.
+func (p *Postgres) describeIfKept(keep bool) (*cluster.Upgraded, error) {
 	if !keep {
 		return nil, nil //nolint:nilnil // nothing is kept
 	}
@@ -254,13 +254,13 @@ func (p *Postgres) Analyze(ctx context.Context) error {
 	if p.dataMajor() >= 18 {
 		args = append(args, "--missing-stats-only")
 	}
-	env := append(slices.Clone(p.env), plainSessions)
+	env := append(slices.Clone(p.env), plainSessionEnv)
 	if p.opt.OSUser == "" { // else Postgres knows us by our name
 		env = append(env, "PGPASSWORD="+s.Password)
 	}
 	for {
 		before := p.sessions.evictions.Load()
-		_, err := p.tool(ctx, toolSpec{name: "vacuumdb", args: args, env: env})
+		_, err := p.runTool(ctx, toolSpec{name: "vacuumdb", args: args, env: env})
 		if err == nil {
 			return nil
 		}

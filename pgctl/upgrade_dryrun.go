@@ -24,16 +24,16 @@ import (
 // Rehearse upgrades a copy of the running server's data, and reports how long that took. Large tables are empty in the
 // copy: pg_upgrade does not read them.
 func (p *Postgres) Rehearse(ctx context.Context) (note string, err error) {
-	copied, upgraded := p.rehearsal()
-	defer func() { err = errors.Join(err, p.dropRehearsal()) }()
-	user, err := p.superuser(ctx)
+	copied, upgraded := p.dryRunDirs()
+	defer func() { err = errors.Join(err, p.removeDryRunDirs()) }()
+	user, err := p.bootstrapSuperuser(ctx)
 	if err != nil {
 		return "", err
 	}
 	if err := p.copyCatalogs(ctx, copied); err != nil {
 		return "", fmt.Errorf("copy the catalogs: %w", err)
 	}
-	u, err := p.upgrader(copied, upgraded, user)
+	u, err := p.newUpgrade(copied, upgraded, user)
 	if err != nil {
 		return "", err
 	}
@@ -56,24 +56,24 @@ func (p *Postgres) Rehearse(ctx context.Context) (note string, err error) {
 	}
 	args := append(slices.Clone(p.args.Keep), "-c", "config_file="+cmp.Or(p.args.ConfigFile, p.dataFile("postgresql.conf")), "-c", "logging_collector=off")
 	if err := u.Touch(ctx, args); err != nil {
-		return "", fmt.Errorf("postgres %d does not start with your settings: %w", p.image, err)
+		return "", fmt.Errorf("postgres %d does not start with your settings: %w", p.imageMajor, err)
 	}
 	return fmt.Sprintf("pg_upgrade took %.1f s on a copy", took.Seconds()), nil
 }
 
-func (p *Postgres) rehearsal() (copied, upgraded string) {
+func (p *Postgres) dryRunDirs() (copied, upgraded string) {
 	return p.opt.DataDir + ".rehearsal", p.opt.DataDir + ".rehearsed"
 }
 
-func (p *Postgres) dropRehearsal() error {
-	copied, upgraded := p.rehearsal()
+func (p *Postgres) removeDryRunDirs() error {
+	copied, upgraded := p.dryRunDirs()
 	return errors.Join(os.RemoveAll(copied), os.RemoveAll(upgraded), os.RemoveAll(p.stateFile("upgrade")))
 }
 
 // copyCatalogs copies the running server's data without the content of large tables.
 func (p *Postgres) copyCatalogs(ctx context.Context, dir string) error {
 	whole := map[string]bool{}
-	out, err := p.ask(ctx, forActing, "SELECT datname, oid FROM pg_database WHERE datallowconn AND datconnlimit <> -2")
+	out, err := p.queryPooled(ctx, forUrgent, "SELECT datname, oid FROM pg_database WHERE datallowconn AND datconnlimit <> -2")
 	if err != nil {
 		return err
 	}
@@ -96,22 +96,22 @@ func (p *Postgres) copyCatalogs(ctx context.Context, dir string) error {
 	if err := errors.Join(os.RemoveAll(dir), os.MkdirAll(dir, 0o700)); err != nil {
 		return err
 	}
-	_, _, _, err = basebackup.Run(ctx, p.Local(), true, &sieve{dir: dir, whole: whole})
+	_, _, _, err = basebackup.Run(ctx, p.Local(), true, &catalogExtractor{dir: dir, copyWhole: whole})
 	return err
 }
 
 const largeTable = 1 << 20
 
-// sieve unpacks a base backup, and leaves large tables empty.
-type sieve struct {
-	dir   string
-	whole map[string]bool // files of relations that are copied with their content
+// catalogExtractor unpacks a base backup, and leaves large tables empty.
+type catalogExtractor struct {
+	dir       string
+	copyWhole map[string]bool // files of relations that are copied with their content
 }
 
-func (s *sieve) Progress(int64)                    {}
-func (s *sieve) Manifest() (io.WriteCloser, error) { return nothing{}, nil }
+func (s *catalogExtractor) Progress(int64)                    {}
+func (s *catalogExtractor) Manifest() (io.WriteCloser, error) { return discardWriter{}, nil }
 
-func (s *sieve) Archive(a basebackup.Archive) (io.WriteCloser, error) {
+func (s *catalogExtractor) Archive(a basebackup.Archive) (io.WriteCloser, error) {
 	if a.Path != "" {
 		return nil, errors.New("there are tablespaces")
 	}
@@ -125,10 +125,10 @@ func (s *sieve) Archive(a basebackup.Archive) (io.WriteCloser, error) {
 		_ = r.CloseWithError(err)
 		ended <- err
 	}()
-	return unpacking{w, ended}, nil
+	return extractingWriter{w, ended}, nil
 }
 
-func (s *sieve) unpack(t *tar.Reader) error {
+func (s *catalogExtractor) unpack(t *tar.Reader) error {
 	for {
 		h, err := t.Next()
 		if errors.Is(err, io.EOF) {
@@ -152,7 +152,7 @@ func (s *sieve) unpack(t *tar.Reader) error {
 	}
 }
 
-func (s *sieve) write(t io.Reader, h *tar.Header, path string) error {
+func (s *catalogExtractor) write(t io.Reader, h *tar.Header, path string) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
@@ -160,7 +160,7 @@ func (s *sieve) write(t io.Reader, h *tar.Header, path string) error {
 	if err != nil {
 		return err
 	}
-	if h.Size <= largeTable || !strings.HasPrefix(h.Name, "base/") || s.whole[relation(h.Name)] {
+	if h.Size <= largeTable || !strings.HasPrefix(h.Name, "base/") || s.copyWhole[relationPath(h.Name)] {
 		_, err = io.Copy(f, t)
 	} else {
 		err = f.Truncate(h.Size) // a hole takes no room. In a shorter file, replay would write all blocks before the one that it needs
@@ -168,21 +168,21 @@ func (s *sieve) write(t io.Reader, h *tar.Header, path string) error {
 	return errors.Join(err, f.Close())
 }
 
-type nothing struct{}
+type discardWriter struct{}
 
-func (nothing) Write(b []byte) (int, error) { return len(b), nil }
-func (nothing) Close() error                { return nil }
+func (discardWriter) Write(b []byte) (int, error) { return len(b), nil }
+func (discardWriter) Close() error                { return nil }
 
-// unpacking is a writer whose Close waits until the archive is extracted.
-type unpacking struct {
+// extractingWriter is a writer whose Close waits until the archive is extracted.
+type extractingWriter struct {
 	*io.PipeWriter
 	ended chan error
 }
 
-func (u unpacking) Close() error { return errors.Join(u.PipeWriter.Close(), <-u.ended) }
+func (u extractingWriter) Close() error { return errors.Join(u.PipeWriter.Close(), <-u.ended) }
 
-// relation is the path of the first file of a relation: base/5/16385 for base/5/16385.2 and base/5/16385_vm.
-func relation(path string) string {
+// relationPath is the path of the first file of a relation: base/5/16385 for base/5/16385.2 and base/5/16385_vm.
+func relationPath(path string) string {
 	dir, name := filepath.Split(path)
 	end := strings.IndexFunc(name, func(r rune) bool { return r < '0' || r > '9' })
 	if _, err := strconv.Atoi(name); err != nil && end > 0 {

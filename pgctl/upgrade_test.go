@@ -24,10 +24,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// answering is a session whose server has one result for each statement, of one row or, for nil, of none. No result at all is an error.
-func answering(t *testing.T, results func(sql string) []row) *session {
+// scriptedSession is a session whose server has one result for each statement, of one row or, for nil, of none. No result at all is an error.
+func scriptedSession(t *testing.T, results func(sql string) []row) *session {
 	t.Helper()
-	s, theirs := talk(t)
+	s, theirs := pipeSession(t)
 	go func() {
 		server := pgproto3.NewBackend(theirs, theirs)
 		for {
@@ -58,11 +58,11 @@ func answering(t *testing.T, results func(sql string) []row) *session {
 	return s
 }
 
-// withData has data of a major version, and no server.
-func withData(t *testing.T, version string) *Postgres {
+// withDataVersion has data of a major version, and no server.
+func withDataVersion(t *testing.T, version string) *Postgres {
 	t.Helper()
 	dir := t.TempDir()
-	p := &Postgres{image: 18, opt: Options{DataDir: filepath.Join(dir, "data"), StateDir: dir, Log: slog.New(slog.DiscardHandler)}}
+	p := &Postgres{imageMajor: 18, opt: Options{DataDir: filepath.Join(dir, "data"), StateDir: dir, Log: slog.New(slog.DiscardHandler)}}
 	p.dir = datadir.New(datadir.Options{Path: p.opt.DataDir, State: dir, Log: p.opt.Log})
 	if err := errors.Join(os.MkdirAll(p.dataFile("pg_tblspc"), 0o700), os.WriteFile(p.dataFile("PG_VERSION"), []byte(version+"\n"), 0o600)); err != nil {
 		t.Fatal(err)
@@ -81,10 +81,10 @@ func TestAwaitReplay(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &Postgres{supervisor: supervisor{server: &server{child: postmaster, tail: &tail{out: io.Discard}}}}
+	p := &Postgres{supervisor: supervisor{server: &server{child: postmaster, tail: &logTail{out: io.Discard}}}}
 	replayed := []string{"0/1000", "0/2000", "0/3000"}
 	var looks atomic.Int32
-	p.sessions.kept[forLooking] = answering(t, func(string) []row {
+	p.sessions.pooled[forMonitoring] = scriptedSession(t, func(string) []row {
 		i := int(looks.Add(1)) - 1
 		if i >= len(replayed) {
 			return nil
@@ -104,8 +104,8 @@ func TestSubscriptionStopsUpgrade(t *testing.T) {
 		subscription row
 		want         string
 	}{{"15", row{"orders"}, refused}, {"16", row{"orders"}, refused}, {"16", nil, goesOn}, {"17", row{"orders"}, goesOn}} {
-		p := withData(t, c.version)
-		p.sessions.kept[forActing] = answering(t, func(sql string) []row {
+		p := withDataVersion(t, c.version)
+		p.sessions.pooled[forUrgent] = scriptedSession(t, func(sql string) []row {
 			switch {
 			case strings.Contains(sql, "pg_replication_slots"):
 				return []row{nil}
@@ -124,14 +124,14 @@ func TestSubscriptionStopsUpgrade(t *testing.T) {
 // are complete stay: an election may choose them.
 func TestUpgradeCutOff(t *testing.T) {
 	for _, complete := range []bool{false, true} {
-		p := withData(t, "17")
-		made := []string{p.newDir()}
+		p := withDataVersion(t, "17")
+		made := []string{p.upgradeDir()}
 		var want []string
 		var err error
 		if complete {
-			want, err = made, p.dir.SetOther(datadir.Other{Path: p.newDir()})
+			want, err = made, p.dir.SetOther(datadir.Other{Path: p.upgradeDir()})
 		} else {
-			copied, upgraded := p.rehearsal()
+			copied, upgraded := p.dryRunDirs()
 			made, err = append(made, copied, upgraded), p.dir.SetPlan(datadir.Plan{Kind: datadir.PlanRewind, Step: datadir.StepRewind, Garbage: true})
 		}
 		table := p.dataFile("16385")
@@ -151,7 +151,7 @@ func TestUpgradeCutOff(t *testing.T) {
 // TestUpgradeAfterAKill: pg_upgrade refuses data that were not shut down, or have a prepared transaction. So they must not be given up for it.
 func TestUpgradeAfterAKill(t *testing.T) {
 	for state, want := range map[wal.DBState]string{wal.StateInProduction: "did not shut down in time", wal.StateShutDown: "a transaction is prepared"} {
-		p := withData(t, "17")
+		p := withDataVersion(t, "17")
 		p.upgrade.prepared = &major.Upgrade{Old: p.opt.DataDir}
 		if err := errors.Join(os.Mkdir(p.dataFile("global"), 0o700), os.WriteFile(p.dataFile("global/pg_control"), pgtest.ControlFile(uint32(state)), 0o600),
 			os.Mkdir(p.dataFile("pg_twophase"), 0o700), os.WriteFile(p.dataFile("pg_twophase/000002E9"), nil, 0o600)); err != nil {
@@ -170,7 +170,7 @@ func TestUpgradeAfterAKill(t *testing.T) {
 func TestSieveLeavesHoles(t *testing.T) {
 	const size = 8 * largeTable
 	path := filepath.Join(t.TempDir(), "16385")
-	if err := (&sieve{}).write(strings.NewReader(strings.Repeat("x", size)), &tar.Header{Name: "base/5/16385", Size: size}, path); err != nil {
+	if err := (&catalogExtractor{}).write(strings.NewReader(strings.Repeat("x", size)), &tar.Header{Name: "base/5/16385", Size: size}, path); err != nil {
 		t.Fatal(err)
 	}
 	var got syscall.Stat_t

@@ -21,10 +21,10 @@ import (
 )
 
 // userFile is the path of one of the user's configuration files.
-func (p *Postgres) userFile(name string) string { return p.userFileBy(name, p.userSettings) }
+func (p *Postgres) userFile(name string) string { return p.userFileFrom(name, p.userSettings) }
 
-// userFileBy is userFile for a caller that has read the settings already.
-func (p *Postgres) userFileBy(name string, user func() map[string]string) string {
+// userFileFrom is userFile for a caller that has read the settings already.
+func (p *Postgres) userFileFrom(name string, user func() map[string]string) string {
 	switch name {
 	case "postgresql.conf":
 		if p.args.ConfigFile != "" {
@@ -75,9 +75,9 @@ func (p *Postgres) userConf() string {
 	return ""
 }
 
-// correct replaces in user the settings with which a cluster cannot work, logs each, and returns them for the command
+// overrideUnworkable replaces in user the settings with which a cluster cannot work, logs each, and returns them for the command
 // line.
-func (p *Postgres) correct(user map[string]string) (out []guc.Setting) {
+func (p *Postgres) overrideUnworkable(user map[string]string) (out []guc.Setting) {
 	for _, c := range conf.Corrections(user, p.opt.RunDir) {
 		p.opt.Log.Warn("a setting of Postgres is overridden", "name", c.Name, "given", user[c.Name], "used", c.Value, "reason", c.Why)
 		user[c.Name], out = c.Value, append(out, c.Setting)
@@ -85,9 +85,9 @@ func (p *Postgres) correct(user map[string]string) (out []guc.Setting) {
 	return out
 }
 
-// locations pins the file locations that a configuration written for a single server points elsewhere. For
+// locationOverrides pins the file locations that a configuration written for a single server points elsewhere. For
 // data_directory, the last value in a file wins even against -D.
-func (p *Postgres) locations(user map[string]string) []guc.Setting {
+func (p *Postgres) locationOverrides(user map[string]string) []guc.Setting {
 	return slices.DeleteFunc([]guc.Setting{
 		{Name: "data_directory", Value: p.opt.DataDir}, {Name: "hba_file", Value: p.confFile("pg_hba.conf")}, {Name: "ident_file", Value: p.confFile("pg_ident.conf")},
 	}, func(s guc.Setting) bool { return user[s.Name] == "" })
@@ -105,14 +105,14 @@ func (p *Postgres) socketFiles() []string {
 	}
 	var files []string
 	for dir := range strings.SplitSeq(dirs, ",") {
-		name := filepath.Join(strings.Trim(dir, "\t \""), ".s.PGSQL."+strconv.Itoa(p.port(user)))
+		name := filepath.Join(strings.Trim(dir, "\t \""), ".s.PGSQL."+strconv.Itoa(p.configuredPort(user)))
 		files = append(files, name, name+".lock")
 	}
 	return files
 }
 
-// port is where Postgres will listen.
-func (p *Postgres) port(user map[string]string) int {
+// configuredPort is where Postgres will listen.
+func (p *Postgres) configuredPort(user map[string]string) int {
 	if n, err := strconv.Atoi(user["port"]); err == nil {
 		return n
 	}
@@ -136,8 +136,8 @@ func (p *Postgres) Altered() []string {
 
 const alteredMax = 64
 
-// stripAutoFile removes managed settings from postgresql.auto.conf. Postgres must be down.
-func (p *Postgres) stripAutoFile() ([]guc.Setting, error) {
+// stripAutoConf removes managed settings from postgresql.auto.conf. Postgres must be down.
+func (p *Postgres) stripAutoConf() ([]guc.Setting, error) {
 	path := p.dataFile("postgresql.auto.conf")
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -156,7 +156,7 @@ func (p *Postgres) stripAutoFile() ([]guc.Setting, error) {
 // UndoOverrides resets managed settings that were changed by ALTER SYSTEM, and returns them.
 func (p *Postgres) UndoOverrides(ctx context.Context) ([]guc.Setting, error) {
 	path := p.dataFile("postgresql.auto.conf")
-	seen := stamp(path)
+	seen := stampOf(path)
 	if seen == p.managed.snapshot().autoConfSeen {
 		return nil, nil
 	}
@@ -168,16 +168,16 @@ func (p *Postgres) UndoOverrides(ctx context.Context) ([]guc.Setting, error) {
 	if len(found) == 0 {
 		p.managed.setAutoConfSeen(seen)
 		if p.managed.undoing.Swap(false) {
-			return nil, p.reload()
+			return nil, p.signalReload()
 		}
 		return nil, nil
 	}
 	// Postgres itself removes them: it holds the lock that keeps a simultaneous ALTER SYSTEM from losing this change.
 	for _, s := range found {
-		if _, err := p.run(ctx, "undo", "ALTER SYSTEM RESET "+s.Name); err != nil {
+		if _, err := p.execFresh(ctx, "undo", "ALTER SYSTEM RESET "+s.Name); err != nil {
 			p.managed.undoing.Store(true)
 			return found, fmt.Errorf("undo override of %s: %w", s.Name, err)
 		}
 	}
-	return found, p.reload()
+	return found, p.signalReload()
 }

@@ -18,8 +18,8 @@ import (
 
 // TestContractCorrections: with each of these settings, no standby could be made or pgquorum could not log in (PROTOCOL 12.2.e).
 func TestContractCorrections(t *testing.T) {
-	w := newWorld(t)
-	a, b, c := w.founder("a", 0xa), w.node("b", 0xb), w.node("c", 0xc)
+	w := newTestCluster(t)
+	a, b, c := w.initPrimary("a", 0xa), w.node("b", 0xb), w.node("c", 0xc)
 	w.sql(a, "CREATE TABLE t (x int)")
 	w.must(errors.Join(a.Kill(), a.Gone(w.ctx)))
 	included := "unix_socket_permissions = 0\npost_auth_delay = 6\nssl_min_protocol_version = TLSv1\nssl_max_protocol_version = TLSv1\n"
@@ -37,7 +37,7 @@ func TestContractCorrections(t *testing.T) {
 	ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
 	defer cancel()
 	w.must(a.Start(ctx, StartSpec{}))
-	w.slots(a, busy(b.inc), busy(c.inc))
+	w.ensureSlots(a, activeMember(b.inc), activeMember(c.inc))
 	for _, n := range []*node{b, c} {
 		w.must(n.Clone(ctx, a.source(), 0, nil))
 		w.must(n.Start(ctx, StartSpec{Recovery: true, Settings: Nobody()}))
@@ -47,7 +47,7 @@ func TestContractCorrections(t *testing.T) {
 
 // TestContractInitWithoutStandbys: the configuration of another cluster names standbys, and the first start has none.
 func TestContractInitWithoutStandbys(t *testing.T) {
-	w := newWorld(t)
+	w := newTestCluster(t)
 	a, file := w.node("a", 0xa), filepath.Join(w.dir, "theirs.conf")
 	w.must(os.WriteFile(file, []byte("synchronous_standby_names = 'replica1'\n"), 0o600))
 	a.opt.ServerArgs = append(a.opt.ServerArgs, "-c", "config_file="+file)

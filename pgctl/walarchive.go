@@ -25,8 +25,8 @@ func (p *Postgres) ArchiveKeeper() *walarchive.Keeper {
 	return walarchive.New(archiveServer{p}, p.opt.DataDir, p.opt.StateDir, p.opt.Log)
 }
 
-// withUnarchived adds the slot that retains WAL which is not archived yet.
-func (p *Postgres) withUnarchived(members []cluster.Place) []cluster.Place {
+// withArchiveSlot adds the slot that retains WAL which is not archived yet.
+func (p *Postgres) withArchiveSlot(members []cluster.Place) []cluster.Place {
 	a := walarchive.Stored(p.opt.StateDir)
 	if a.Timeline == 0 {
 		return members
@@ -35,8 +35,8 @@ func (p *Postgres) withUnarchived(members []cluster.Place) []cluster.Place {
 }
 
 const (
-	archiveAskLimit = 5 * time.Second
-	archiveRunLimit = time.Minute
+	archiveQueryLimit   = 5 * time.Second
+	archiveCommandLimit = time.Minute
 )
 
 const archiveSQL = `SELECT current_setting('archive_mode'),
@@ -51,25 +51,25 @@ const archiveSQL = `SELECT current_setting('archive_mode'),
 type archiveServer struct{ *Postgres }
 
 func (s archiveServer) State(ctx context.Context) (walarchive.State, error) {
-	ctx, cancel := context.WithTimeout(ctx, archiveAskLimit)
+	ctx, cancel := context.WithTimeout(ctx, archiveQueryLimit)
 	defer cancel()
-	out, err := s.ask(ctx, forLooking, archiveSQL)
+	out, err := s.queryPooled(ctx, forMonitoring, archiveSQL)
 	if err != nil {
 		return walarchive.State{}, err
 	}
 	r := out[0][0]
 	timeline, _ := strconv.ParseUint(r[3], 16, 32) // a standby has none
 	return walarchive.State{
-		Mode: r[0], Command: r[1], Standby: r[2] == "t", Flush: cluster.Position{Timeline: cluster.Timeline(timeline), LSN: lsn(r[4])},
-		SegmentSize: uint32(number(r[5])), Started: time.UnixMicro(int64(number(r[6]))), Archiver: int(number(r[7])),
-		Stats: walarchive.Stats{Archived: r[8], ArchivedAt: int64(number(r[9])), Failed: r[10], FailedAt: int64(number(r[11]))},
+		Mode: r[0], Command: r[1], Standby: r[2] == "t", Flush: cluster.Position{Timeline: cluster.Timeline(timeline), LSN: parseLSN(r[4])},
+		SegmentSize: uint32(parseUint(r[5])), Started: time.UnixMicro(int64(parseUint(r[6]))), Archiver: int(parseUint(r[7])),
+		Stats: walarchive.Stats{Archived: r[8], ArchivedAt: int64(parseUint(r[9])), Failed: r[10], FailedAt: int64(parseUint(r[11]))},
 	}, nil
 }
 
 func (s archiveServer) SwitchWAL(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, archiveAskLimit)
+	ctx, cancel := context.WithTimeout(ctx, archiveQueryLimit)
 	defer cancel()
-	_, err := s.run(ctx, "archive", "SELECT pg_logical_emit_message(false, '"+cluster.MessagePrefix+"', 'archive'); SELECT pg_switch_wal()")
+	_, err := s.execFresh(ctx, "archive", "SELECT pg_logical_emit_message(false, '"+cluster.MessagePrefix+"', 'archive'); SELECT pg_switch_wal()")
 	return err
 }
 
@@ -80,9 +80,9 @@ func (archiveServer) Wake(archiver int) {
 }
 
 func (s archiveServer) Shell(ctx context.Context, command string) (int, error) {
-	ctx, cancel := context.WithTimeout(ctx, archiveRunLimit)
+	ctx, cancel := context.WithTimeout(ctx, archiveCommandLimit)
 	defer cancel()
-	_, err := s.tool(ctx, toolSpec{name: "/bin/sh", dir: s.opt.DataDir, args: []string{"-c", command}})
+	_, err := s.runTool(ctx, toolSpec{name: "/bin/sh", dir: s.opt.DataDir, args: []string{"-c", command}})
 	if failed, ok := errors.AsType[*toolError](err); ok && failed.exit.Code > 0 {
 		return failed.exit.Code, nil
 	}
@@ -90,14 +90,14 @@ func (s archiveServer) Shell(ctx context.Context, command string) (int, error) {
 }
 
 func (s archiveServer) ListWAL(ctx context.Context, from walarchive.Peer) ([]string, error) {
-	out, err := s.askPeer(ctx, from, "SELECT pg_ls_dir('pg_wal', false, false)")
+	out, err := s.queryPeer(ctx, from, "SELECT pg_ls_dir('pg_wal', false, false)")
 	return strings.Fields(out), err
 }
 
 func (s archiveServer) ReadWAL(ctx context.Context, from walarchive.Peer, name string, size uint32, to io.Writer) error {
 	const piece = 512 << 10 // in base64, it fits into what is kept of a program's output
 	for at := uint32(0); at < size; at += piece {
-		out, err := s.askPeer(ctx, from, fmt.Sprintf("SELECT encode(pg_read_binary_file(%s, %d, %d, false), 'base64')", conf.SQLText("pg_wal/"+name), at, piece))
+		out, err := s.queryPeer(ctx, from, fmt.Sprintf("SELECT encode(pg_read_binary_file(%s, %d, %d, false), 'base64')", conf.SQLText("pg_wal/"+name), at, piece))
 		if err == nil {
 			_, err = io.Copy(to, base64.NewDecoder(base64.StdEncoding, strings.NewReader(out)))
 		}
@@ -108,13 +108,13 @@ func (s archiveServer) ReadWAL(ctx context.Context, from walarchive.Peer, name s
 	return nil
 }
 
-// askPeer runs a statement on a peer, with the privileges of pg_rewind.
-func (s archiveServer) askPeer(ctx context.Context, from walarchive.Peer, sql string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, archiveRunLimit)
+// queryPeer runs a statement on a peer, with the privileges of pg_rewind.
+func (s archiveServer) queryPeer(ctx context.Context, from walarchive.Peer, sql string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, archiveCommandLimit)
 	defer cancel()
 	env, err := s.sourceEnv(Source{Host: from.Host, Port: from.Port}, "pgq_archive")
 	if err != nil {
 		return "", err
 	}
-	return s.askEither(ctx, env, sql)
+	return s.querySourceAnyDB(ctx, env, sql)
 }

@@ -20,9 +20,9 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// archiving is a cluster whose WAL goes to a directory, with a base backup from its beginning. The test does what the agents would.
-type archiving struct {
-	*world
+// archiveCluster is a cluster whose WAL goes to a directory, with a base backup from its beginning. The test does what the agents would.
+type archiveCluster struct {
+	*testCluster
 	share    string
 	settings []string
 	nodes    []*node // those that run; the first is the primary
@@ -34,10 +34,10 @@ type archiving struct {
 
 const manualCopy = "archive_command=test ! -f SHARE/%f && cp %p SHARE/%f"
 
-// newArchiving starts a primary and standbys. SHARE in a setting stands for the directory.
-func newArchiving(t *testing.T, standbys int, settings ...string) *archiving {
-	w := newWorld(t)
-	a := &archiving{world: w, share: filepath.Join(w.dir, "share"), keepers: map[*node]*walarchive.Keeper{}, reports: map[*node]walarchive.Report{}}
+// newArchiveCluster starts a primary and standbys. SHARE in a setting stands for the directory.
+func newArchiveCluster(t *testing.T, standbys int, settings ...string) *archiveCluster {
+	w := newTestCluster(t)
+	a := &archiveCluster{testCluster: w, share: filepath.Join(w.dir, "share"), keepers: map[*node]*walarchive.Keeper{}, reports: map[*node]walarchive.Report{}}
 	w.must(os.Mkdir(a.share, 0o700))
 	for _, s := range append([]string{"archive_mode=on"}, settings...) {
 		a.settings = append(a.settings, "-c", strings.ReplaceAll(s, "SHARE", a.share))
@@ -57,33 +57,33 @@ func newArchiving(t *testing.T, standbys int, settings ...string) *archiving {
 	return a
 }
 
-func (a *archiving) member(name string, inc cluster.Incarnation) *node {
+func (a *archiveCluster) member(name string, inc cluster.Incarnation) *node {
 	n := a.node(name, inc)
 	n.args.Keep = append(n.args.Keep, a.settings...)
 	a.keepers[n] = n.ArchiveKeeper()
 	return n
 }
 
-func (a *archiving) join(name string, inc cluster.Incarnation) *node {
+func (a *archiveCluster) join(name string, inc cluster.Incarnation) *node {
 	n := a.member(name, inc)
 	a.nodes = append(a.nodes, n)
-	a.slots(a.nodes[0], a.places(a.nodes[0])...)
+	a.ensureSlots(a.nodes[0], a.slotTargets(a.nodes[0])...)
 	a.must(errors.Join(n.Clone(a.ctx, a.nodes[0].source(), 0, nil), n.Start(a.ctx, StartSpec{Recovery: true, Settings: Nobody()})))
 	a.follow(n, a.nodes[0], name)
 	return n
 }
 
-func (a *archiving) places(of *node) (list []cluster.Place) {
+func (a *archiveCluster) slotTargets(of *node) (list []cluster.Place) {
 	for _, n := range a.nodes[1:] {
 		if of == a.nodes[0] {
-			list = append(list, busy(n.inc))
+			list = append(list, activeMember(n.inc))
 		}
 	}
 	return list
 }
 
-// pass has each node look after the archive and its slots once.
-func (a *archiving) pass() {
+// maintainOnce has each node look after the archive and its slots once.
+func (a *archiveCluster) maintainOnce() {
 	a.t.Helper()
 	for _, n := range a.nodes {
 		c := walarchive.Cluster{Serving: n == a.nodes[0]}
@@ -100,23 +100,23 @@ func (a *archiving) pass() {
 		r, err := a.keepers[n].Pass(a.ctx, c)
 		a.must(err)
 		a.reports[n] = r
-		a.slots(n, a.places(n)...)
+		a.ensureSlots(n, a.slotTargets(n)...)
 	}
 }
 
 // write adds a row in a segment of its own, and returns the name of that.
-func (a *archiving) write() string {
+func (a *archiveCluster) write() string {
 	a.rows++
 	a.sql(a.nodes[0], "INSERT INTO t VALUES (1)")
 	return a.sql(a.nodes[0], "SELECT pg_walfile_name(pg_switch_wal() - 1)")[0][0]
 }
 
-// complete waits until the primary says that the archive has every whole segment and history file.
-func (a *archiving) complete() {
+// awaitComplete waits until the primary says that the archive has every whole segment and history file.
+func (a *archiveCluster) awaitComplete() {
 	a.t.Helper()
 	deadline := time.Now().Add(time.Minute)
 	a.must(poll(a.ctx, 50*time.Millisecond, func() (bool, error) {
-		a.pass()
+		a.maintainOnce()
 		s, err := archiveServer{a.nodes[0].Postgres}.State(a.ctx)
 		r := a.reports[a.nodes[0]]
 		if time.Now().After(deadline) {
@@ -127,14 +127,14 @@ func (a *archiving) complete() {
 }
 
 // failOver kills the primary and promotes the next node. Its last row is in a segment that is not complete.
-func (a *archiving) failOver(to cluster.Timeline) {
+func (a *archiveCluster) failOver(to cluster.Timeline) {
 	a.t.Helper()
 	old := a.nodes[0]
 	a.rows++
 	a.sql(old, "INSERT INTO t VALUES (1)")
-	end := lsn(a.sql(old, "SELECT pg_current_wal_flush_lsn()")[0][0])
+	end := parseLSN(a.sql(old, "SELECT pg_current_wal_flush_lsn()")[0][0])
 	for _, n := range slices.Backward(a.nodes[1:]) { // the winner last, so that nobody is ahead of it
-		a.received(n, end)
+		a.awaitReceived(n, end)
 		f, err := n.Fence(a.ctx)
 		a.must(err)
 		if end = f.Position.LSN; n == a.nodes[1] {
@@ -144,20 +144,20 @@ func (a *archiving) failOver(to cluster.Timeline) {
 		}
 	}
 	a.nodes = a.nodes[1:]
-	a.slots(a.nodes[0], a.places(a.nodes[0])...)
+	a.ensureSlots(a.nodes[0], a.slotTargets(a.nodes[0])...)
 	for _, n := range a.nodes[1:] {
 		a.follow(n, a.nodes[0], n.name)
 	}
 }
 
-func (a *archiving) shareAway() { a.must(os.Rename(a.share, a.share+".away")) }
-func (a *archiving) shareBack() { a.must(os.Rename(a.share+".away", a.share)) }
+func (a *archiveCluster) breakArchive()  { a.must(os.Rename(a.share, a.share+".away")) }
+func (a *archiveCluster) repairArchive() { a.must(os.Rename(a.share+".away", a.share)) }
 
-// restores checks that Postgres, told nothing but where the archive is, brings back every row.
-func (a *archiving) restores() {
+// checkRestore checks that Postgres, told nothing but where the archive is, brings back every row.
+func (a *archiveCluster) checkRestore() {
 	a.t.Helper()
 	a.must(errors.Join(os.RemoveAll(a.base.dataFile("standby.signal")), os.WriteFile(a.base.dataFile("recovery.signal"), nil, 0o600)))
-	out, err := a.base.tool(a.ctx, toolSpec{name: "postgres", input: "SELECT count(*) FROM t\n", args: []string{
+	out, err := a.base.runTool(a.ctx, toolSpec{name: "postgres", input: "SELECT count(*) FROM t\n", args: []string{
 		"--single", "-D", a.base.opt.DataDir, "-c", "hot_standby=off", "-c", "restore_command=cp " + a.share + "/%f %p", "postgres",
 	}})
 	a.must(err)
@@ -166,9 +166,9 @@ func (a *archiving) restores() {
 	}
 }
 
-// arrives waits for a file without a pass, so that no standby hears of it.
-func (a *archiving) arrives(name string) {
-	a.until(name+" is archived", func() bool { return exists(a.nodes[0].dataFile("pg_wal/archive_status/" + name + ".done")) })
+// awaitArchived waits for a file without a pass, so that no standby hears of it.
+func (a *archiveCluster) awaitArchived(name string) {
+	a.waitFor(name+" is archived", func() bool { return exists(a.nodes[0].dataFile("pg_wal/archive_status/" + name + ".done")) })
 }
 
 // TestContractArchiveAfterFailover: the primary dies with one segment archived that nobody has heard of, and with others that the archive
@@ -184,41 +184,41 @@ func TestContractArchiveAfterFailover(t *testing.T) {
 		{"a library", "archive_library=basic_archive", false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			a := newArchiving(t, 1, c.setting, "wal_keep_size=0", "basic_archive.archive_directory=SHARE")
+			a := newArchiveCluster(t, 1, c.setting, "wal_keep_size=0", "basic_archive.archive_directory=SHARE")
 			a.write()
-			a.complete()
+			a.awaitComplete()
 			twice := a.write()
-			a.arrives(twice)
+			a.awaitArchived(twice)
 			if c.cut {
 				a.must(os.Truncate(filepath.Join(a.share, twice), 5000))
 			}
-			a.shareAway()
+			a.breakArchive()
 			owed := a.write()
 			for range 3 { // enough for a standby to recycle what no slot keeps
 				a.write()
 				a.must(a.nodes[0].Checkpoint(a.ctx))
-				end := lsn(a.sql(a.nodes[0], "SELECT pg_current_wal_flush_lsn()")[0][0])
-				a.until("the standby has replayed", func() bool { return lsn(a.sql(a.nodes[1], "SELECT pg_last_wal_replay_lsn()")[0][0]) >= end })
+				end := parseLSN(a.sql(a.nodes[0], "SELECT pg_current_wal_flush_lsn()")[0][0])
+				a.waitFor("the standby has replayed", func() bool { return parseLSN(a.sql(a.nodes[1], "SELECT pg_last_wal_replay_lsn()")[0][0]) >= end })
 				a.must(a.nodes[1].Checkpoint(a.ctx))
 			}
 			a.failOver(3)
-			a.until("the new primary fails too", func() bool {
-				a.pass()
+			a.waitFor("the new primary fails too", func() bool {
+				a.maintainOnce()
 				return a.sql(a.nodes[0], "SELECT failed_count > 1 FROM pg_stat_archiver")[0][0] == "t"
 			})
-			a.shareBack()
+			a.repairArchive()
 			if exists(filepath.Join(a.share, owed)) {
 				t.Fatalf("%s was archived: there is no hole to close", owed)
 			}
-			a.complete()
-			a.restores()
+			a.awaitComplete()
+			a.checkRestore()
 			if !c.cut { // once is enough
 				return
 			}
 			for range cluster.SegmentBytes >> 20 { // a slot moves in such steps
 				a.write()
 			}
-			a.complete()
+			a.awaitComplete()
 			a.must(a.nodes[0].Checkpoint(a.ctx))
 			if exists(a.nodes[0].dataFile("pg_wal/" + owed)) {
 				t.Errorf("%s is archived, and still kept", owed)
@@ -230,24 +230,24 @@ func TestContractArchiveAfterFailover(t *testing.T) {
 // TestContractArchiveOfOlderVersion: two failovers went by, and nobody looked after the archive. The node that catches up is a clone, which
 // has no older history file. And a number that the lineage skips was used by a node whose history file must survive a cp without a guard.
 func TestContractArchiveOfOlderVersion(t *testing.T) {
-	a := newArchiving(t, 1, "archive_command=cp %p SHARE/%f")
-	a.arrives(a.write())
+	a := newArchiveCluster(t, 1, "archive_command=cp %p SHARE/%f")
+	a.awaitArchived(a.write())
 	a.failOver(3)
-	a.arrives(a.write())
+	a.awaitArchived(a.write())
 	a.must(os.Remove(filepath.Join(a.share, wal.HistoryName(3))))
 	third, err := os.ReadFile(a.nodes[0].dataFile("pg_wal/" + wal.HistoryName(3)))
 	a.must(err)
 	void := append(slices.Clone(third), "\n3\t0/FF000000\tno recovery target specified\n"...)
 	a.must(os.WriteFile(filepath.Join(a.share, wal.HistoryName(5)), void, 0o600))
 	a.join("c", 0xc)
-	a.arrives(a.write())
-	a.shareAway()
+	a.awaitArchived(a.write())
+	a.breakArchive()
 	a.write()
 	a.failOver(7)
 	a.must(os.Remove(a.nodes[0].dataFile("pg_wal/" + wal.HistoryName(3))))
-	a.shareBack()
-	a.complete()
-	a.restores()
+	a.repairArchive()
+	a.awaitComplete()
+	a.checkRestore()
 	for timeline, want := range map[cluster.Timeline][]byte{3: third, 5: void} {
 		if got, err := os.ReadFile(filepath.Join(a.share, wal.HistoryName(timeline))); err != nil || string(got) != string(want) {
 			t.Errorf("the history of timeline %d is %q, not %q (%v)", timeline, got, want, err)
@@ -260,25 +260,25 @@ func TestContractArchiveOfOlderVersion(t *testing.T) {
 func TestContractArchiveOfAClone(t *testing.T) {
 	for name, standbys := range map[string]int{"a standby has it": 1, "nobody has it": 0} {
 		t.Run(name, func(t *testing.T) {
-			a := newArchiving(t, standbys, manualCopy)
+			a := newArchiveCluster(t, standbys, manualCopy)
 			a.write()
-			a.complete()
-			a.shareAway()
+			a.awaitComplete()
+			a.breakArchive()
 			owed := a.write()
 			clone := a.join("z", 0x1a)
 			a.nodes = slices.Insert(a.nodes[:standbys+1], 1, clone)
-			a.pass()
+			a.maintainOnce()
 			a.failOver(3)
-			a.shareBack()
+			a.repairArchive()
 			if exists(clone.dataFile("pg_wal/"+owed)) || exists(filepath.Join(a.share, owed)) {
 				t.Fatalf("%s is not missing", owed)
 			}
-			a.complete()
+			a.awaitComplete()
 			if trouble := a.reports[clone].Trouble; standbys == 0 != strings.Contains(trouble, owed) {
 				t.Errorf("trouble: %q", trouble)
 			}
 			if standbys > 0 {
-				a.restores()
+				a.checkRestore()
 			}
 		})
 	}
@@ -286,30 +286,30 @@ func TestContractArchiveOfAClone(t *testing.T) {
 
 // TestContractArchiveAlways: all nodes send each file to one directory, with a command that fails for all but the first.
 func TestContractArchiveAlways(t *testing.T) {
-	a := newArchiving(t, 2, "archive_mode=always", manualCopy)
+	a := newArchiveCluster(t, 2, "archive_mode=always", manualCopy)
 	a.write()
-	a.complete()
+	a.awaitComplete()
 	a.failOver(3)
-	a.complete()
+	a.awaitComplete()
 	last := a.write()
-	a.complete()
+	a.awaitComplete()
 	for _, n := range a.nodes {
-		a.until(n.name+" is done with "+last, func() bool { a.pass(); return exists(n.dataFile("pg_wal/archive_status/" + last + ".done")) })
+		a.waitFor(n.name+" is done with "+last, func() bool { a.maintainOnce(); return exists(n.dataFile("pg_wal/archive_status/" + last + ".done")) })
 	}
-	a.restores()
+	a.checkRestore()
 }
 
 // TestContractArchiveAfterACrash: a primary is killed while it copies a segment, and starts again.
 func TestContractArchiveAfterACrash(t *testing.T) {
-	a := newArchiving(t, 0, manualCopy)
+	a := newArchiveCluster(t, 0, manualCopy)
 	n := a.nodes[0]
-	a.complete()
+	a.awaitComplete()
 	cut := a.write()
-	a.arrives(cut)
+	a.awaitArchived(cut)
 	status := n.dataFile("pg_wal/archive_status/" + cut)
 	a.must(errors.Join(n.Kill(), n.Gone(a.ctx), os.Truncate(filepath.Join(a.share, cut), 5000), os.Rename(status+".done", status+".ready")))
 	a.must(n.Start(a.ctx, StartSpec{}))
 	a.write()
-	a.complete()
-	a.restores()
+	a.awaitComplete()
+	a.checkRestore()
 }

@@ -15,29 +15,29 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// asked is a transaction and its id.
-type asked struct {
+// trackedXact is a transaction and its id.
+type trackedXact struct {
 	*pgconn.PgConn
 	id cluster.TransactionID
 }
 
-// begin begins a transaction as an application without privileges does, and gets its id.
-func (w *world) begin(n *node) asked {
+// beginXact begins a transaction as an application without privileges does, and gets its id.
+func (w *testCluster) beginXact(n *node) trackedXact {
 	w.t.Helper()
-	c := w.as(n, "app", "postgres", "")
+	c := w.connectAs(n, "app", "postgres", "")
 	out, err := c.Exec(w.ctx, "BEGIN; "+cluster.TransactionSQL).ReadAll()
 	w.must(err)
 	id, err := cluster.ParseTransactionID(string(out[1].Rows[0][0]))
 	w.must(err)
-	return asked{c, id}
+	return trackedXact{c, id}
 }
 
-func (w *world) fate(n *node, x asked, want string) {
+func (w *testCluster) xactStatus(n *node, x trackedXact, want string) {
 	w.t.Helper()
 	var got cluster.Fate
 	var err error
 	as := func() bool { return got.String() == want || !got.Known && strings.Contains(got.Why, want) }
-	w.until("the answer is known", func() bool {
+	w.waitFor("the answer is known", func() bool {
 		ctx, cancel := context.WithTimeout(w.ctx, time.Second)
 		defer cancel()
 		got, err = n.Fate(ctx, x.id)
@@ -48,17 +48,17 @@ func (w *world) fate(n *node, x asked, want string) {
 	}
 }
 
-// reuse begins transactions until one gets the number of x, and commits them: now Postgres says of x that it was committed.
-func (w *world) reuse(n *node, x asked) {
+// reuseXID begins transactions until one gets the number of x, and commits them: now Postgres says of x that it was committed.
+func (w *testCluster) reuseXID(n *node, x trackedXact) {
 	w.t.Helper()
 	for {
-		y := w.begin(n)
+		y := w.beginXact(n)
 		w.exec(y.PgConn, "COMMIT")
 		if y.id.XID > x.id.XID {
 			w.t.Fatalf("transaction %d was not lost: the next one is %d", x.id.XID, y.id.XID)
 		}
 		if y.id.XID == x.id.XID {
-			w.fate(n, y, "committed")
+			w.xactStatus(n, y, "committed")
 			break
 		}
 	}
@@ -70,37 +70,37 @@ func (w *world) reuse(n *node, x asked) {
 // TestContractFate asks for transactions whose numbers were handed out again, after a crash of the same primary and after a failover
 // (PROTOCOL 17).
 func TestContractFate(t *testing.T) {
-	w := newWorld(t)
-	a, b := w.founder("a", 0xa), w.node("b", 0xb)
+	w := newTestCluster(t)
+	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
 	w.sql(a, "CREATE ROLE app LOGIN")
-	_, err := a.run(w.ctx, "test", "ALTER SYSTEM SET wal_writer_delay = '10s'") // what is not committed stays in memory
+	_, err := a.execFresh(w.ctx, "test", "ALTER SYSTEM SET wal_writer_delay = '10s'") // what is not committed stays in memory
 	w.must(err)
 	w.must(a.Reload())
-	w.slots(a, busy(b.inc))
+	w.ensureSlots(a, activeMember(b.inc))
 	d, err := a.Disk(w.ctx)
 	w.must(err)
 	w.must(b.Clone(w.ctx, a.source(), d.Control.SystemID, nil))
 	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody(), GateClosed: true}))
 	w.follow(b, a, "b.e1")
 
-	committed, back, open := w.begin(a), w.begin(a), w.begin(a)
+	committed, back, open := w.beginXact(a), w.beginXact(a), w.beginXact(a)
 	w.exec(back.PgConn, "ROLLBACK")
 	w.exec(committed.PgConn, "COMMIT")
-	w.fate(a, committed, "committed")
-	w.fate(a, back, "not committed")
-	w.fate(a, open, "still be running")
+	w.xactStatus(a, committed, "committed")
+	w.xactStatus(a, back, "not committed")
+	w.xactStatus(a, open, "still be running")
 
-	lost := w.begin(a)
+	lost := w.beginXact(a)
 	w.must(a.Kill())
 	w.must(a.Gone(w.ctx))
 	w.must(a.Start(w.ctx, StartSpec{}))
-	w.reuse(a, lost)
-	w.fate(a, lost, "not committed")
-	w.fate(a, open, "not committed")
-	w.fate(a, committed, "committed")
+	w.reuseXID(a, lost)
+	w.xactStatus(a, lost, "not committed")
+	w.xactStatus(a, open, "not committed")
+	w.xactStatus(a, committed, "committed")
 
-	w.streams(b, a, "b.e1")
-	lost = w.begin(a)
+	w.awaitStreaming(b, a, "b.e1")
+	lost = w.beginXact(a)
 	w.must(a.Kill())
 	w.must(a.Gone(w.ctx))
 	fenced, err := b.Fence(w.ctx)
@@ -109,28 +109,28 @@ func TestContractFate(t *testing.T) {
 	w.must(err)
 	w.must(b.Apply(w.ctx, Settings{}))
 	w.must(b.OpenGate(w.ctx))
-	w.reuse(b, lost)
-	w.fate(b, lost, "not committed")
-	w.fate(b, committed, "committed")
+	w.reuseXID(b, lost)
+	w.xactStatus(b, lost, "not committed")
+	w.xactStatus(b, committed, "committed")
 	w.sql(b, "CREATE TABLE filler AS SELECT repeat('x', 1000) AS x FROM generate_series(1, 20000)")
-	w.fate(b, lost, "not committed")
-	w.fate(b, committed, "committed")
+	w.xactStatus(b, lost, "not committed")
+	w.xactStatus(b, committed, "committed")
 
 	cancelledWait(w, b)
 }
 
 // cancelledWait: a commit whose wait for standbys was cancelled shows as committed, although a failover would lose it.
-func cancelledWait(w *world, b *node) {
+func cancelledWait(w *testCluster, b *node) {
 	w.must(b.Apply(w.ctx, Settings{SyncNames: []string{"nobody"}, SyncK: 1}))
 	w.must(b.AwaitSettings(w.ctx))
-	x := w.begin(b)
+	x := w.beginXact(b)
 	ended := make(chan error, 1)
 	go func() { _, err := x.Exec(w.ctx, "COMMIT").ReadAll(); ended <- err }()
-	w.until("the commit waits and is cancelled", func() bool {
+	w.waitFor("the commit waits and is cancelled", func() bool {
 		return len(w.sql(b, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND usename = 'app'")) == 1
 	})
 	<-ended
-	w.fate(b, x, "not yet on enough")
+	w.xactStatus(b, x, "not yet on enough")
 	w.must(b.Apply(w.ctx, Settings{}))
-	w.fate(b, x, "committed")
+	w.xactStatus(b, x, "committed")
 }
