@@ -56,8 +56,8 @@ func (p *Postgres) initDataDir(ctx context.Context) error {
 // killedLimit is how long killed processes may take to end.
 const killedLimit = 10 * time.Second
 
-// cleanUpFailedInit kills what the scripts of a failed initialisation left running, such as their temporary server. It ignores
-// the cancellation of ctx, which may be what made them fail.
+// cleanUpFailedInit kills what the scripts of a failed initialisation left running, such as their temporary server. It
+// ignores the cancellation of ctx, which may be what made them fail.
 func (p *Postgres) cleanUpFailedInit(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), killedLimit)
 	defer cancel()
@@ -143,7 +143,7 @@ func (p *Postgres) initArgs() string {
 		}
 	}
 	ours := ""
-	if p.imageMajor >= 16 && !strings.Contains(args, "--wal-") { // initdb of 15 knows no -c
+	if p.imageMajor >= 16 && !strings.Contains(args, "--wal-") { // initdb has -c since 16
 		ours = smallSegments
 	}
 	if !strings.Contains(args, "data-checksums") && !slices.Contains(strings.Fields(args), "-k") {
@@ -236,7 +236,7 @@ func (p *Postgres) prepare(ctx context.Context) error {
 		p.opt.Log.Warn("data of another cluster", "changed", what)
 	}
 	if err != nil {
-		return fmt.Errorf("clear it of what another cluster has left: %w", err)
+		return fmt.Errorf("remove the leftovers of another cluster manager: %w", err)
 	}
 	out, err := p.runSingleUser(ctx, p.localRoleSQL())
 	if err != nil {
@@ -245,14 +245,14 @@ func (p *Postgres) prepare(ctx context.Context) error {
 	if !strings.Contains(out, preparedToken+"_1") {
 		return fmt.Errorf("role %s was not made: %s", conf.LocalRole, lastLines(out))
 	}
-	if err := os.Remove(p.dataFile(postmasterOpts)); err != nil && !errors.Is(err, fs.ErrNotExist) { // from here on the data are the cluster's
+	if err := os.Remove(p.dataFile(postmasterOpts)); err != nil && !errors.Is(err, fs.ErrNotExist) { // from here on the data belong to this cluster
 		return err
 	}
 	return nil
 }
 
-// localRoleSQL creates our local role. It always has a password: peer authentication needs an OS user name, and on another
-// node or after a restart there may be none (docker run --user 1234).
+// localRoleSQL creates our local role. It always has a password: peer authentication needs an OS user name, and on
+// another node or after a restart there may be none (docker run --user 1234).
 //
 // Adopted data may have a role with one of our names that no superuser created. Its members and functions would get our
 // privileges, so it is renamed.

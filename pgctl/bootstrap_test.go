@@ -16,8 +16,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// What a failed init made is deleted by the next one. If a server has run on it since, as the official image starts one on
-// whatever has a PG_VERSION, it is somebody's database and stays. After an init that was killed nobody can tell.
+// What a failed init made is deleted by the next one. If a server has run on it since, as the official image starts one
+// on whatever has a PG_VERSION, it is somebody's database and stays. After an init that was killed nobody can tell.
 func TestFailedInitThatServed(t *testing.T) {
 	children, err := proc.New(proc.Options{})
 	if err != nil {
@@ -66,7 +66,8 @@ func TestFailedInitThatServed(t *testing.T) {
 	}
 }
 
-// New clusters have small segments and checksums, unless the user says otherwise. What he says comes last, and so wins.
+// New clusters have small segments and checksums, unless the user says otherwise. The user's arguments come last, and
+// so win.
 func TestInitArgs(t *testing.T) {
 	const segments = "--wal-segsize=4 -c max_wal_size=1GB -c min_wal_size=80MB"
 	for _, c := range []struct {
@@ -117,8 +118,8 @@ func TestInitOutput(t *testing.T) {
 	}
 }
 
-// TestLocalRoleHasAPassword: a cluster that was made by a user with a name may go on under one without (--user 1234), for whom
-// Postgres knows no peer.
+// TestLocalRoleHasAPassword: a cluster that was made by a user with a name may go on under one without (--user 1234),
+// for whom Postgres knows no peer.
 func TestLocalRoleHasAPassword(t *testing.T) {
 	p := &Postgres{opt: Options{OSUser: "postgres"}}
 	p.SetCredentials(Credentials{Local: "local"})

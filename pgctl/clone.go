@@ -38,12 +38,12 @@ const (
 	cloneMinFree = 64 << 20
 )
 
-// spaceShortfall is the disk space that the last clone needed and did not have. Each attempt forces a checkpoint on the source,
-// so the next one waits until that much is free, or until the source may have shrunk.
+// spaceShortfall is the disk space that the last clone needed and did not have. Each attempt forces a checkpoint on the
+// source, so the next one waits until that much is free, or until the source may have shrunk.
 type spaceShortfall struct {
 	bytes int64
 	at    time.Time
-	dirs  []string // where it was to go
+	dirs  []string // the target directories
 }
 
 const shortfallTTL = 10 * time.Minute
@@ -73,7 +73,7 @@ func (p *Postgres) Clone(ctx context.Context, src Source, id cluster.SystemID, p
 	}
 	began := time.Now()
 	err := p.clone(ctx, src, id, progress)
-	if p.shortfall.at.After(began) { // now it is known how much it needs. What is discarded has been set aside
+	if p.shortfall.at.After(began) { // the size is known now, and the diverged WAL is saved
 		src.Fork.LSN, src.GivenUp = 0, src.GivenUp && time.Since(began) < shortfallTTL
 		err = p.clone(ctx, src, id, progress)
 	}
@@ -104,7 +104,7 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 		}
 		cancel()
 	}
-	// Old directories that would go once this clone streams are removed now, to make room for it.
+	// Old directories that would go once this clone streams are removed now, to free space for it.
 	if err := p.dir.MakeRoom(); err != nil {
 		return err
 	}
@@ -159,8 +159,8 @@ func (p *Postgres) ConfirmStreaming() error {
 	return p.dir.ConfirmStreaming()
 }
 
-// resolveShortfall returns an error if the space that the last clone lacked is still missing. If an operator has given up the
-// old data and the clone fits without them, it deletes them instead (PROTOCOL 8.5.a).
+// resolveShortfall returns an error if the space that the last clone lacked is still missing. If an operator has given
+// up the old data and the clone fits without them, it deletes them instead (PROTOCOL 8.5.a).
 func (p *Postgres) resolveShortfall(plan *datadir.Plan, givenUp bool, freeIn func([]string) (int64, error)) error {
 	if time.Since(p.shortfall.at) >= shortfallTTL {
 		return nil
@@ -176,10 +176,10 @@ func (p *Postgres) resolveShortfall(plan *datadir.Plan, givenUp bool, freeIn fun
 	switch err := errors.Join(err, noLinks); {
 	case err != nil:
 		return errors.Join(lacks, err)
-	case len(links) > 0 || len(p.shortfall.dirs) > 1: // nobody knows which volume lacks the room
-		return fmt.Errorf("%w: enlarge the volumes, or make room on them", lacks)
+	case len(links) > 0 || len(p.shortfall.dirs) > 1: // it is unknown which volume is short of space
+		return fmt.Errorf("%w: enlarge the volumes, or free space on them", lacks)
 	case free+old < p.shortfall.bytes:
-		return fmt.Errorf("%w, and this node's old data take only %d MB: enlarge the volume, or make room on it", lacks, old>>20)
+		return fmt.Errorf("%w, and this node's old data take only %d MB: enlarge the volume, or free space on it", lacks, old>>20)
 	case !givenUp:
 		return fmt.Errorf("%w; %w", lacks, ErrOldDataKept)
 	}
@@ -188,8 +188,8 @@ func (p *Postgres) resolveShortfall(plan *datadir.Plan, givenUp bool, freeIn fun
 	return p.dir.Discard(*plan)
 }
 
-// ensureSourcePrograms ensures that this node can run a clone of the source: if that has an older major version than this image,
-// it fetches the kit from there too (PROTOCOL 20.2).
+// ensureSourcePrograms ensures that this node can run a clone of the source: if that has an older major version than
+// this image, it fetches the kit from there too (PROTOCOL 20.2).
 func (p *Postgres) ensureSourcePrograms(ctx context.Context, env []string) error {
 	out, err := p.querySourceAnyDB(ctx, env, "SHOW server_version_num")
 	if err != nil {
@@ -269,7 +269,7 @@ func (p *Postgres) runBaseBackup(ctx context.Context, env []string, id cluster.S
 			}
 		}),
 	})
-	if strings.Contains(fmt.Sprint(err), "No space left on device") && ctx.Err() == nil { // before a line of progress; or it is the source's disk
+	if strings.Contains(fmt.Sprint(err), "No space left on device") && ctx.Err() == nil { // before any progress report, or on the source
 		if whole.Store(p.measureSource(ctx, env)); whole.Load() > 0 && whole.Load()+cloneReserve > atFirst {
 			cancel(ErrNoSpace)
 		}
@@ -281,7 +281,7 @@ func (p *Postgres) runBaseBackup(ctx context.Context, env []string, id cluster.S
 		return cause
 	}
 	if strings.Contains(fmt.Sprint(err), "checksum") {
-		return fmt.Errorf("the data of the node that is copied are damaged, and its log names the file (docs/runbook.md): %w", err)
+		return fmt.Errorf("the data of the source node are corrupt, and its log names the file (docs/runbook.md): %w", err)
 	}
 	if err != nil {
 		return err
@@ -289,8 +289,8 @@ func (p *Postgres) runBaseBackup(ctx context.Context, env []string, id cluster.S
 	return p.finishClone(dir, id)
 }
 
-// measureSource returns the size of a base backup of the source, or 0 if it is unknown. It writes nothing here, so it works
-// on a full disk.
+// measureSource returns the size of a base backup of the source, or 0 if it is unknown. It writes nothing here, so it
+// works on a full disk.
 func (p *Postgres) measureSource(ctx context.Context, env []string) int64 {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

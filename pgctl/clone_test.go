@@ -18,8 +18,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
-// TestCloneOutOfRoom: WAL arrives beside a clone, so what fitted at first may not fit later. Then the clone ends (PROTOCOL 8.5). A test cannot
-// fill this disk, so here it is the rest of the copy that grows.
+// TestCloneOutOfRoom: WAL arrives beside a clone, so what fitted at first may not fit later. Then the clone ends
+// (PROTOCOL 8.5). A test cannot fill this disk, so here it is the rest of the copy that grows.
 func TestCloneOutOfRoom(t *testing.T) {
 	p, plan := withFakeBaseBackup(t, `printf '0/9 kB\n1/9 kB\n2/9000000000000 kB\n' >&2; exec sleep 600`)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
@@ -37,7 +37,8 @@ func TestCloneOutOfRoom(t *testing.T) {
 	}
 }
 
-// TestCloneFillsTheDisk: that can happen before pg_basebackup has told how much there is to copy. Then it is asked for that.
+// TestCloneFillsTheDisk: that can happen before pg_basebackup has told how much there is to copy. Then it is asked for
+// that.
 func TestCloneFillsTheDisk(t *testing.T) {
 	p, plan := withFakeBaseBackup(t, `case "$*" in *blackhole*) echo '1/9000000000000 kB' >&2 ;; *) echo 'No space left on device' >&2 ;; esac; exit 1`)
 	if err := p.runBaseBackup(t.Context(), nil, 0, plan, nil, nil); !errors.Is(err, ErrNoSpace) {
@@ -80,7 +81,8 @@ func withFakeBaseBackup(t *testing.T, script string) (*Postgres, datadir.Plan) {
 	return p, datadir.Plan{Clone: filepath.Join(dir, "clone")}
 }
 
-// TestOldDataDeletedForSpace: they go only if an operator says so, and if that helps (PROTOCOL 8.5.a). The holes of a file do not help.
+// TestOldDataDeletedForSpace: they go only if an operator says so, and if that helps (PROTOCOL 8.5.a). The holes of a
+// file do not help.
 func TestOldDataDeletedForSpace(t *testing.T) {
 	const free, old = 1000, 1 << 20
 	for what, c := range map[string]struct {
@@ -91,7 +93,7 @@ func TestOldDataDeletedForSpace(t *testing.T) {
 	}{
 		"there is room":      {lacked: free, givenUp: true},
 		"nobody has said so": {lacked: old / 2, says: "in the way"},
-		"it would not help":  {lacked: 100 * old, givenUp: true, says: "enlarge the volume, or make room"},
+		"it would not help":  {lacked: 100 * old, givenUp: true, says: "enlarge the volume, or free space"},
 		"they go":            {lacked: old / 2, givenUp: true, gone: true},
 	} {
 		p := withDataDir(t.TempDir())

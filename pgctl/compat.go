@@ -30,7 +30,7 @@ func (p *Postgres) MissingLibraries(dir string) string {
 		return ""
 	}
 	lib, set := kit.LibDir(programs.Bin), p.settingsIn(dir)
-	if lib == "" || set["dynamic_library_path"] != "" { // Postgres itself will say it
+	if lib == "" || set["dynamic_library_path"] != "" { // Postgres itself will report it
 		return ""
 	}
 	return hacleanup.Missing(set["shared_preload_libraries"], func(name string) bool { return exists(filepath.Join(lib, name+".so")) })

@@ -118,7 +118,8 @@ func checkSlots(w *testCluster, a, b *node) {
 	w.sql(a, "DROP TABLE filler")
 }
 
-// checkPause: a replay that was paused with nothing left to replay asks for no WAL, and is seen to; resumed, it does (5.5.g).
+// checkPause: a replay that was paused with nothing left to replay asks for no WAL, and is seen to; resumed, it does
+// (5.5.g).
 func checkPause(w *testCluster, a, b *node) {
 	wants := func(s Status) bool { return s.WantsWAL() }
 	sees := func(what string, ok func(Status) bool) {
@@ -429,7 +430,8 @@ func (k *killBeforeStart) Start(s proc.Spec) (*proc.Child, error) {
 	return k.Children.Start(s)
 }
 
-// TestNothingStartsAfterKill: a fence says that no Postgres is left here. A start that it overtook must not make it a lie.
+// TestNothingStartsAfterKill: a fence promises that no Postgres is left here. A start that it overtook must not break
+// that promise.
 func TestNothingStartsAfterKill(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.initPrimary("n", 0xf)

@@ -27,7 +27,7 @@ func (k DiskKind) String() string {
 const (
 	Empty       DiskKind = iota
 	Present              // a data directory that may be started
-	Interrupted          // left by an init, rewind or clone that did not end; it must not be started
+	Interrupted          // left by an interrupted init, rewind or clone; it must not be started
 	Foreign              // files, but no data directory of this version of Postgres; see Disk.Why
 	Incomplete           // a data directory that lacks the files of a tablespace
 )
@@ -75,7 +75,7 @@ func (p *Postgres) Disk(_ context.Context) (Disk, error) {
 	d.Version, _ = strconv.Atoi(strings.TrimSpace(string(text)))
 	if _, err := p.programsFor(d.Version); err != nil {
 		d.Kind, d.Why = Foreign, err.Error()
-		return d, nil //nolint:nilerr // what lacks is told in Why
+		return d, nil //nolint:nilerr // reported in Why
 	}
 	if d.Control, err = wal.ReadControl(p.opt.DataDir); err != nil {
 		if errors.Is(err, fs.ErrNotExist) { // left by a pg_basebackup that was interrupted
@@ -105,7 +105,7 @@ func (p *Postgres) Recover(_ context.Context) error {
 	if err := p.dir.Recover(); err != nil {
 		return err
 	}
-	// What an upgrade that was cut off has left shares its files with the old data, which could not be let go.
+	// An interrupted upgrade leaves hard links to the old data, whose space could otherwise never be freed.
 	o, err := p.dir.Other()
 	if err != nil || o.Path == p.upgradeDir() {
 		return err

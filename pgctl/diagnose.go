@@ -25,11 +25,11 @@ WITH s AS (SELECT * FROM pg_file_settings) SELECT sourcefile, sourceline, error 
 func (p *Postgres) Obstacle(ctx context.Context, members []cluster.Place) (string, error) {
 	out, err := p.queryPooled(ctx, forMonitoring, blockerSQL)
 	if err != nil {
-		return "", fmt.Errorf("look at slots and settings: %w", err)
+		return "", fmt.Errorf("check slots and settings: %w", err)
 	}
 	if mistakes := out[1]; len(mistakes) > 0 {
 		r := mistakes[0]
-		return fmt.Sprintf("there is a mistake in line %s of %s: %s. Correct it now: until then, Postgres cannot start again on this node, and may be unable to take over",
+		return fmt.Sprintf("there is an error in line %s of %s: %s. Correct it now: until then, Postgres cannot start again on this node, and may be unable to take over",
 			r[1], r[0], r[2]), nil
 	}
 	for _, m := range members {
@@ -63,7 +63,7 @@ SELECT count(*) * pg_size_bytes(current_setting('wal_segment_size')) FROM pg_ls_
 func (p *Postgres) Hoard(ctx context.Context) (string, error) {
 	out, err := p.queryPooled(ctx, forMonitoring, retainedWALSQL)
 	if err != nil {
-		return "", fmt.Errorf("look for wal that is kept for nobody: %w", err)
+		return "", fmt.Errorf("check for retained wal: %w", err)
 	}
 	free := uint64(math.MaxUint64)
 	if space, err := p.Space(); err == nil && space.Known {
@@ -84,7 +84,7 @@ func explainRetainedWAL(out [][]row, free uint64) string {
 	}
 	for _, r := range out[1] {
 		if kept := parseUint(r[0]); kept >= slots.SomeWAL {
-			return fmt.Sprintf("%d MB of WAL wait for the archive, which does not take them: mend archive_command, or set it to /bin/true if nobody needs an archive",
+			return fmt.Sprintf("%d MB of WAL wait for the archive, which does not take them: fix archive_command, or set it to /bin/true if nobody needs an archive",
 				kept>>20)
 		}
 	}
@@ -112,9 +112,9 @@ func (p *Postgres) Crowd(ctx context.Context) (full, holder string, err error) {
 	}
 	r := out[0][0]
 	way := fmt.Sprintf("`pgquorum psql` still gets in. To see them: SELECT pid, client_addr, state, state_change, query FROM pg_stat_activity WHERE %s; "+
-		"to end the idle ones: SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE %[1]s AND state LIKE 'idle%%'; then give their pool a limit", r[7])
+		"to terminate the idle ones: SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE %[1]s AND state LIKE 'idle%%'; then give their pool a limit", r[7])
 	if parseUint(r[0]) >= parseUint(r[8]) {
-		way = "Superusers have also taken those that are kept for you, so nobody gets in. Restart that application, with a smaller pool and a role that is no superuser"
+		way = "Superusers have also taken the reserved connections, so nobody gets in. Restart that application, with a smaller pool and a role that is no superuser"
 	}
 	full = fmt.Sprintf("all %s connections that max_connections leaves to ordinary users are taken", r[1])
 	if r[2] == "" {
@@ -123,9 +123,9 @@ func (p *Postgres) Crowd(ctx context.Context) (full, holder string, err error) {
 	return full, fmt.Sprintf("most connections, %s, are those of %s from %s with application_name %q, and %s of them are idle. %s", r[4], r[2], r[3], r[6], r[5], way), nil
 }
 
-// loginLockSQL finds a session that holds or awaits an ACCESS EXCLUSIVE lock on a catalog that every login reads: pg_authid,
-// pg_auth_members, pg_database or pg_db_role_setting. Any role can queue for one, and all logins queue behind it. The
-// name of its role cannot be read meanwhile.
+// loginLockSQL finds a session that holds or awaits an ACCESS EXCLUSIVE lock on a catalog that every login reads:
+// pg_authid, pg_auth_members, pg_database or pg_db_role_setting. Any role can queue for one, and all logins queue
+// behind it. The name of its role cannot be read meanwhile.
 const loginLockSQL = `SELECT pid, coalesce(host(client_addr), 'a unix socket'), relation::regclass FROM pg_lock_status() JOIN pg_stat_get_activity(NULL) USING (pid)
 	WHERE database = 0 AND relation IN (1260, 1261, 1262, 2964) AND mode = 'AccessExclusiveLock' AND xact_start < now() - interval '3 s'
 	ORDER BY xact_start LIMIT 1`
@@ -135,7 +135,7 @@ func (p *Postgres) loginsBlockedByLock(ctx context.Context) (shut, holder string
 	out, err := p.queryPooled(ctx, forMonitoring, loginLockSQL)
 	for _, r := range lastResult(out) {
 		shut = "nobody can log in: a session locks " + r[2] + ", or waits to do so"
-		holder = fmt.Sprintf("it is process %s, from %s. To end it, type this on the primary's machine: docker exec -u postgres CONTAINER sh -c 'kill %[1]s'", r[0], r[1])
+		holder = fmt.Sprintf("it is process %s, from %s. To terminate it, run this on the primary's host: docker exec -u postgres CONTAINER sh -c 'kill %[1]s'", r[0], r[1])
 	}
 	return shut, holder, err
 }

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// WAL is worth a word when nobody takes it and there is much of it, for this disk.
+// Retained WAL is reported when nothing consumes it and it is large for this disk.
 func TestRetainedWALReason(t *testing.T) {
 	const gb, slot, ours = 1 << 30, "reports", "pgq_0123456789abcdef"
 	for _, c := range []struct {

@@ -15,7 +15,7 @@ import (
 // Time limits for describing what is discarded. The node is unavailable meanwhile.
 const (
 	countLimit = 2 * time.Second
-	rowsLimit  = 2 * time.Second  // after that, no other table is begun
+	rowsLimit  = 2 * time.Second  // after that, no further table is exported
 	namesLimit = 10 * time.Second // then the server that reads names and rows is killed
 )
 
@@ -68,14 +68,14 @@ func (p *Postgres) countDiscarded(ctx context.Context, c wal.Control, count *dis
 	late := ctx.Err() != nil
 	s.More = late || s.Left > 0
 	count.Sum(s)
-	if _, ended := errors.AsType[*toolError](err); ended && count.Lines > 0 || late { // it ends with an error wherever WAL ends
+	if _, ended := errors.AsType[*toolError](err); ended && count.Lines > 0 || late { // pg_waldump always fails at the end of WAL
 		return nil
 	}
 	return err
 }
 
-// exportDiscardedRows reads the names and rows of the affected tables from the old data. That works only if the server need
-// not first end a standby's recovery.
+// exportDiscardedRows reads the names and rows of the affected tables from the old data. That works only if the server
+// need not first end a standby's recovery.
 func (p *Postgres) exportDiscardedRows(ctx context.Context, c wal.Control, count *discarded.Count, s *discarded.Summary) (err error) {
 	databases := count.Databases()
 	if len(databases) == 0 {

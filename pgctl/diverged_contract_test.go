@@ -27,8 +27,9 @@ func (w *testCluster) execIn(n *node, db, role, sql string) [][]string {
 	return rows
 }
 
-// TestContractDiscarded: what a node wrote behind a fork is counted by table, and its rows are written into files. Nobody but a superuser
-// has his functions called for that as a superuser, and the name of a database is no option of the server that reads the rows.
+// TestContractDiscarded: what a node wrote behind a fork is counted by table, and its rows are written into files. Only
+// a superuser's functions run as superuser for that, and the name of a database is no option of the server that reads
+// the rows.
 func TestContractDiscarded(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
@@ -111,8 +112,8 @@ func (w *testCluster) restoreRows(a *node, dir string) {
 	}
 }
 
-// TestContractDiscardedOnce: what was set aside is not taken again by the next attempt, and a look that takes too long leaves data that a rewind
-// can use.
+// TestContractDiscardedOnce: what was saved is not saved again by the next attempt, and an export that times out leaves
+// data that a rewind can use.
 func TestContractDiscardedOnce(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
@@ -171,8 +172,8 @@ func TestContractCancelledWaits(t *testing.T) {
 	}
 }
 
-// TestContractDiscardedTrap: while the view is refreshed as the table's owner, his function hangs an expression on it. The planner would run that as the
-// superuser who copies the view.
+// TestContractDiscardedTrap: while the view is refreshed as the table's owner, the owner's function attaches an
+// expression to it. The planner would run that as the superuser who copies the view.
 func TestContractDiscardedTrap(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)

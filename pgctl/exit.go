@@ -20,7 +20,7 @@ type Exit struct {
 	Status proc.Exit
 	Tail   []string // the last lines it wrote to stderr
 
-	MayRefuse   bool // it had loaded the extension that does so: see ReplicasRefused
+	MayRefuse   bool // it had preloaded an extension that may refuse replay: see ReplicasRefused
 	OutOfMemory bool // the kernel's OOM killer ended one of its processes
 }
 
@@ -33,12 +33,12 @@ func (e Exit) Error() string {
 		_, manager, _ := strings.Cut(record, " for ")
 		manager, _, _ = strings.Cut(manager, "/")
 		if strings.Contains(said, "No space left on device") {
-			said += "; a DROP on the primary does not reach this node: enlarge its volume, or, if the data are small enough now, have it copy them anew with `pgquorum make-room` there (docs/runbook.md)"
+			said += "; a DROP on the primary does not reach this node: enlarge its volume, or, if the data are small enough now, re-clone it with `pgquorum make-room` there (docs/runbook.md)"
 		}
 		return "postgres cannot replay a record of " + manager + ": " + said
 	}
 	if e.Status.Signal != 0 && !strings.HasPrefix(said, "FATAL:") && !strings.HasPrefix(said, "PANIC:") {
-		return text // a killed server does not say why, and its last line may quote a client's statement, which must not become public
+		return text // a killed server logs no reason, and its last line may quote a client's statement, which must not become public
 	}
 	return text + ": " + said
 }

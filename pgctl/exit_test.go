@@ -33,8 +33,8 @@ func TestKilledForMemory(t *testing.T) {
 	}
 }
 
-// TestKilledExitQuotesNoLog: the last line before a kill is about something else, often a client's statement. Everybody who reaches
-// the port for health checks reads why Postgres ended.
+// TestKilledExitQuotesNoLog: the last line before a kill is about something else, often a client's statement. Everybody
+// who reaches the port for health checks reads why Postgres ended.
 func TestKilledExitQuotesNoLog(t *testing.T) {
 	const at = "2026-12-17 08:00:00.000 UTC [30] "
 	quoted := []string{at + "ERROR:  duplicate key value", at + "STATEMENT:  INSERT INTO cards VALUES ('4111')"}

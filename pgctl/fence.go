@@ -21,7 +21,7 @@ import (
 // Fenced is the result of a fence: how far this node's WAL reaches.
 type Fenced struct {
 	Position cluster.Position // valid when Known
-	Known    bool             // false: a WAL receiver has not ended, or the WAL could not be read (PROTOCOL 5.2.f)
+	Known    bool             // false: a WAL receiver has not exited, or the WAL could not be read (PROTOCOL 5.2.f)
 	Claim    bool             // Position is where the WAL ends, but the data are not consistent: see wal.ErrInconsistent
 	Why      string           // when not Known
 	Highest  cluster.Timeline // the highest timeline in any file; 0 when it could not be read
@@ -31,7 +31,7 @@ type Fenced struct {
 const (
 	// fenceLimit is how long a fence waits for the WAL receivers; then the node's position is unknown (PROTOCOL 5.2.b).
 	fenceLimit = 500 * time.Millisecond
-	// killAfter is when WAL receivers that do not end are killed.
+	// killAfter is when WAL receivers that do not exit are killed.
 	killAfter = 5 * time.Second
 )
 
@@ -45,7 +45,8 @@ type fencer struct {
 	waitingSince time.Time // since when fences wait for a WAL receiver to exit; zero: they do not
 }
 
-// recordAttempt notes the result of a fence that began at begin. It returns since when fences have been waiting, or zero.
+// recordAttempt notes the result of a fence that began at begin. It returns since when fences have been waiting, or
+// zero.
 func (f *fencer) recordAttempt(begin time.Time, result error) time.Time {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -88,7 +89,7 @@ func (p *Postgres) Parked() bool { return p.fencer.file.Parked() }
 func (p *Postgres) Order(addr string, port int, app string) error {
 	o := upstream.Order{Addr: addr, Port: port, AppName: app, Password: string(p.creds().Replication)}
 	o.Options = conf.PeerOptions                                // the slot sync worker logs in to database postgres
-	if _, set := p.userSettings()["wal_sender_timeout"]; !set { // for standbys alone: clones and logical consumers may be slow to answer
+	if _, set := p.userSettings()["wal_sender_timeout"]; !set { // for standbys only: clones and logical consumers may be slow to answer
 		o.Options += " -c wal_sender_timeout=5s"
 	}
 	return upstream.Give(p.fencer.file, p.Pid(), o)
@@ -107,15 +108,15 @@ func (p *Postgres) Fence(ctx context.Context) (Fenced, error) {
 	return p.Position(ctx), nil
 }
 
-// killOverdueReceivers kills WAL receivers for which fences have waited longer than killAfter. That crashes Postgres, and the
-// position can then be read from its files.
+// killOverdueReceivers kills WAL receivers for which fences have waited longer than killAfter. That crashes Postgres,
+// and the position can then be read from its files.
 func (p *Postgres) killOverdueReceivers(begin time.Time, receivers *procfs.Ending, fenced error) error {
 	since := p.fencer.recordAttempt(begin, fenced)
 	waited := time.Since(since)
 	if since.IsZero() || waited < p.fencer.killAfter {
 		return fenced
 	}
-	p.opt.Log.Warn("wal receiver does not end: it is killed, which ends postgres, if it is one", "reason", fenced.Error())
+	p.opt.Log.Warn("killing a wal receiver that does not exit, which crashes postgres", "reason", fenced.Error())
 	return errors.Join(fenced, receivers.Kill(waited > 4*p.fencer.killAfter))
 }
 

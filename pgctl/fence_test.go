@@ -16,8 +16,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
 )
 
-// TestSilentClientIsNotKilled: to kill a child of the postmaster ends Postgres. One without a title is most likely a client that has said
-// nothing yet, so fences wait much longer for it than for a WAL receiver (PROTOCOL 5.2.b).
+// TestSilentClientIsNotKilled: to kill a child of the postmaster ends Postgres. One without a title is most likely a
+// client that has said nothing yet, so fences wait much longer for it than for a WAL receiver (PROTOCOL 5.2.b).
 func TestSilentClientIsNotKilled(t *testing.T) {
 	file, err := upstream.NewFile(upstream.FileOptions{Path: filepath.Join(t.TempDir(), "service.conf"), ParkingDir: "/parked", User: "pgquorum"})
 	if err != nil {

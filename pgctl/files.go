@@ -25,7 +25,8 @@ func (p *Postgres) resolveInDataDir(file string) string {
 	return p.dataFile(file)
 }
 
-// fileWriter serializes durable writes, which use a fixed temporary name: an override may be undone while a start writes the same file.
+// fileWriter serializes durable writes, which use a fixed temporary name: an override may be undone while a start
+// writes the same file.
 type fileWriter struct{ mu sync.Mutex }
 
 // save replaces a file atomically and durably.

@@ -13,8 +13,8 @@ import (
 	"strings"
 )
 
-// foreignWriteMarker is a file in PGDATA that records that two servers wrote to it at once. Only a node with the sole copy
-// starts on such data, and it removes the file so that its clones do not inherit it.
+// foreignWriteMarker is a file in PGDATA that records that two servers wrote to it at once. Only a node with the sole
+// copy starts on such data, and it removes the file so that its clones do not inherit it.
 const foreignWriteMarker = "pgquorum.usurped"
 
 const postmasterOpts = "postmaster.opts"
@@ -37,16 +37,16 @@ func (p *Postgres) Usurped() bool {
 	if err := p.writer.save(p.dataFile(foreignWriteMarker), nil); err != nil {
 		p.opt.Log.Error("this volume must not be used any more: another server has written to it", "err", err)
 	}
-	_ = p.opt.Children.KillAll() // a postmaster that can still do something would remove the other one's pid file
+	_ = p.opt.Children.KillAll() // on any orderly exit, our postmaster would remove the other's PID file
 	return true
 }
 
-// checkNoForeignPostmaster returns an error if a postmaster that we did not start has not shut down. It may still run in another
-// container.
+// checkNoForeignPostmaster returns an error if a postmaster that we did not start has not shut down. It may still run
+// in another container.
 func (p *Postgres) checkNoForeignPostmaster() error {
 	path := p.dataFile("postmaster.pid")
 	pid, err := os.ReadFile(path)
-	if err != nil || bytes.HasPrefix(pid, []byte("-")) { // a single-user server, as we start them, writes its id with a minus
+	if err != nil || bytes.HasPrefix(pid, []byte("-")) { // a single-user server, as we start them, writes a negative PID
 		return nil //nolint:nilerr // without that file no server runs
 	}
 	outside, err := p.startedExternally()
@@ -56,8 +56,8 @@ func (p *Postgres) checkNoForeignPostmaster() error {
 	return err
 }
 
-// startedExternally reports whether the last server on the data was not ours, going by postmaster.opts. Clones and new data
-// directories have no such file. A truncated one proves nothing: the machine lost power.
+// startedExternally reports whether the last server on the data was not ours, going by postmaster.opts. Clones and new
+// data directories have no such file. A truncated one proves nothing: the machine lost power.
 func (p *Postgres) startedExternally() (bool, error) {
 	line, err := os.ReadFile(p.dataFile(postmasterOpts))
 	if errors.Is(err, fs.ErrNotExist) {

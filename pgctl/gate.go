@@ -89,7 +89,7 @@ func (p *Postgres) CloseGateFor(ctx context.Context, s Settings) error {
 	if err != nil {
 		return fmt.Errorf("close gate: %w", err)
 	}
-	if p.isUnopened() { // there is nobody to end, and Postgres reads its files before it takes the signal for its promotion
+	if p.isUnopened() { // no session exists, and Postgres reloads before it handles the promote signal
 		p.gate.reset(true)
 		return errors.Join(durable.Replace(p.confFile("pg_hba.conf"), p.HBAText(true)), p.signalReload())
 	}

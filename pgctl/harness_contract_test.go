@@ -217,7 +217,7 @@ func (w *testCluster) sql(n *node, q string) []row {
 	return rows
 }
 
-// activeMember is a member that is there.
+// activeMember is a member that is streaming.
 func activeMember(inc cluster.Incarnation) cluster.Place { return cluster.Place{Inc: inc, Busy: true} }
 
 // ensureSlots keeps WAL on a node for other members.

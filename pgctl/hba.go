@@ -96,7 +96,7 @@ func (p *Postgres) writeHBA() (changed bool, err error) {
 	file := p.userFileFrom("pg_ident.conf", user)
 	text, _ := os.ReadFile(file)
 	ident, err := writeIfChanged(p.confFile("pg_ident.conf"), []byte(conf.Ident(p.opt.OSUser, string(text), file)), durable.Replace)
-	// A postmaster without a pid file has yet to read these files, and a SIGHUP could end it.
+	// A postmaster without a PID file has yet to read these files, and a SIGHUP could kill it.
 	if changed = hba || ident; changed && exists(p.dataFile("postmaster.pid")) {
 		err = errors.Join(err, p.signalReload())
 	}
@@ -121,9 +121,9 @@ var hostNetwork = sync.OnceValue(func() bool {
 // use a copy of the last valid one.
 type userHBA struct {
 	mu      sync.Mutex
-	invalid []byte // the text with a mistake; nil: none is known
+	invalid []byte // the invalid content; nil: none is known
 	why     string
-	checked []byte // the text that was looked at last
+	checked []byte // the content that was checked last
 }
 
 // effective returns the user's file, or the last valid copy if that is invalid or unreadable.
@@ -137,8 +137,8 @@ func (r *userHBA) effective(file, good string) []byte {
 	return text
 }
 
-// noteFailedStart marks the file as invalid if it caused a failed start. With logging_collector the reason goes to a file, so
-// content that Postgres has rejected before is blamed too.
+// noteFailedStart marks the file as invalid if it caused a failed start. With logging_collector the reason goes to a
+// file, so content that Postgres has rejected before is blamed too.
 func (r *userHBA) noteFailedStart(file, refused string, said []string) {
 	text, _ := os.ReadFile(file)
 	old, err := os.ReadFile(refused)
@@ -175,13 +175,13 @@ func (r *userHBA) setVerdict(text []byte, why string) {
 	}
 }
 
-const lastValidRulesApply = ". The rules of before count, if there were any: "
+const lastValidRulesApply = ". The last valid rules apply, if there were any: "
 
 // includeDirective matches a line that may name another file, which can change independently.
 var includeDirective = regexp.MustCompile(`(?m)^[^#\n]*(include|@)`)
 
-// lastValidHBAFile holds the last valid pg_hba.conf. It is in PGDATA, so that a clone that copies an invalid file gets the
-// fallback too.
+// lastValidHBAFile holds the last valid pg_hba.conf. It is in PGDATA, so that a clone that copies an invalid file gets
+// the fallback too.
 func (p *Postgres) lastValidHBAFile() string { return p.dataFile("pgquorum.hba") }
 
 // invalidHBAFile holds the last invalid pg_hba.conf, until that is corrected.
@@ -214,7 +214,7 @@ func (p *Postgres) checkHBASyntax(ctx context.Context) (string, error) {
 		return why, nil
 	}
 	if now, err := os.ReadFile(p.confFile("pg_hba.conf")); err != nil || !bytes.Equal(now, p.HBAText(false)) {
-		return why, err // it has just changed: the next look sees whether Postgres takes it
+		return why, err // it has just changed: the next check sees whether Postgres accepts it
 	}
 	out, err := p.queryPooled(ctx, forMonitoring, "SELECT line_number, error FROM pg_hba_file_rules WHERE error IS NOT NULL AND type IS NULL LIMIT 1")
 	if err != nil {
@@ -224,7 +224,7 @@ func (p *Postgres) checkHBASyntax(ctx context.Context) (string, error) {
 	old, err := os.ReadFile(p.lastValidHBAFile())
 	wasGood := err == nil && bytes.Equal(old, text)
 	switch rows := lastResult(out); {
-	case len(rows) > 0 && wasGood: // no copy helps
+	case len(rows) > 0 && wasGood: // the fallback copy would not help
 		return fmt.Sprintf("a file that %s includes has a mistake. Correct it now: until then, Postgres can neither start nor take over on this node: %s",
 			file, rows[0][1]), nil
 	case len(rows) > 0:

@@ -18,8 +18,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// TestContractTrustedUntilReload: Postgres goes on with the older rules while pg_hba.conf has a mistake in it. So do we: whoever follows
-// our advice, and mistypes it, must not open the gateway.
+// TestContractTrustedUntilReload: Postgres goes on with the older rules while pg_hba.conf is invalid. So do we: whoever
+// follows our advice, and mistypes it, must not open the gateway.
 func TestContractTrustedUntilReload(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.initPrimary("a", 0xa)
@@ -58,8 +58,8 @@ func TestContractTrustedUntilReload(t *testing.T) {
 	}
 }
 
-// TestContractMistakenRules: while the user's pg_hba.conf has a mistake, the rules of before count, also for a new primary and for a server that
-// starts. Postgres alone would let nobody in.
+// TestContractMistakenRules: while the user's pg_hba.conf is invalid, the last valid rules apply, also for a new
+// primary and for a server that starts. Postgres alone would let nobody in.
 func TestContractMistakenRules(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.initPrimary("a", 0xa)
@@ -94,7 +94,7 @@ func TestContractMistakenRules(t *testing.T) {
 	visit("behind a change of primary")
 	_, err := n.Stop(w.ctx, StopSpec{Timeout: 10 * time.Second})
 	w.must(err)
-	n.hba.invalid = nil // process 1 starts again too
+	n.hba.invalid = nil // PID 1 restarts too
 	if err := n.Start(w.ctx, StartSpec{Settings: n.managed.snapshot().applied}); err == nil {
 		t.Fatal("a mistake does not keep postgres from its start")
 	}
@@ -108,7 +108,7 @@ func TestContractMistakenRules(t *testing.T) {
 	}
 }
 
-// TestContractCopyOfMistakenRules: a new node copies the mistake. It must get the rules of before too.
+// TestContractCopyOfMistakenRules: a new node copies the invalid file. It must get the last valid rules too.
 func TestContractCopyOfMistakenRules(t *testing.T) {
 	w := newTestCluster(t)
 	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)

@@ -23,8 +23,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
 
-// TestContractSlowReader: a client may take its time with a large result, as pg_dump does when its pipe is full. Only standbys have a short limit
-// (PROTOCOL 12.2).
+// TestContractSlowReader: a client may take its time with a large result, as pg_dump does when its pipe is full. Only
+// standbys have a short limit (PROTOCOL 12.2).
 func TestContractSlowReader(t *testing.T) {
 	w := newTestCluster(t)
 	a, b, _ := w.primaryAndTwoStandbys()
@@ -47,8 +47,9 @@ func TestContractSlowReader(t *testing.T) {
 	}
 }
 
-// TestContractSlowLogins: a login takes longer than a gateway waits for the answer about a password. The session for these answers is opened all
-// the same, and only once: each one that is given up would make the next login slower still.
+// TestContractSlowLogins: a login takes longer than a gateway waits for the answer about a password. The session for
+// these answers is opened all the same, and only once: each one that is given up would make the next login slower
+// still.
 func TestContractSlowLogins(t *testing.T) {
 	w := newTestCluster(t)
 	a, _, _ := w.primaryAndTwoStandbys()
@@ -72,7 +73,8 @@ func TestContractSlowLogins(t *testing.T) {
 	}
 }
 
-// TestContractStartWithoutWAL: a start that needs WAL ends if the upstream does not send any. Then the node asks its upstream again, and learns why.
+// TestContractStartWithoutWAL: a start that needs WAL ends if the upstream does not send any. Then the node asks its
+// upstream again, and learns why.
 func TestContractStartWithoutWAL(t *testing.T) {
 	w := newTestCluster(t)
 	a, b, _ := w.primaryAndTwoStandbys()
@@ -113,7 +115,8 @@ func TestContractDatabasePostgres(t *testing.T) {
 	w.exec(w.connectAs(a, "postgres", "template1", ""), "DROP DATABASE postgres WITH (FORCE)")
 }
 
-// TestContractNoPlaceForASlot: the slots of users have taken all places. That keeps a new member out, and the node says so.
+// TestContractNoPlaceForASlot: users' slots have exhausted max_replication_slots. That keeps a new member out, and the
+// node reports it.
 func TestContractNoPlaceForASlot(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
@@ -136,8 +139,8 @@ func TestContractNoPlaceForASlot(t *testing.T) {
 	}
 }
 
-// TestContractMistakes: a line with which Postgres would not start is told at once, and one that needs a restart is none. With a mistake in
-// pg_hba.conf the second start works, also if the log goes elsewhere.
+// TestContractMistakes: a line with which Postgres would not start is reported at once, and one that only needs a
+// restart is not. With an error in pg_hba.conf the second start works, also if the log goes elsewhere.
 func TestContractMistakes(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
@@ -175,7 +178,8 @@ func TestContractMistakes(t *testing.T) {
 	w.must(a.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
 }
 
-// TestContractRestoredTablespace: a restore leaves no tablespace inside the data directory, because no standby would start with it. Nor does a subscription run.
+// TestContractRestoredTablespace: a restore leaves no tablespace inside the data directory, because no standby would
+// start with it. Nor does a subscription run.
 func TestContractRestoredTablespace(t *testing.T) {
 	w := newTestCluster(t)
 	old, a := w.initPrimary("old", 0xc), w.node("a", 0xa)
@@ -195,8 +199,8 @@ func TestContractRestoredTablespace(t *testing.T) {
 	}
 }
 
-// TestContractStrangersAsSenders shows a known defect (docs/security.md): Postgres gives the place of a WAL sender away before it asks for a
-// password, so strangers can keep standbys out. Turn this round when it is mended.
+// TestContractStrangersAsSenders shows a known defect (docs/security.md): Postgres assigns a WAL sender slot before it
+// asks for a password, so unauthenticated clients can keep standbys out. Invert this when it is fixed.
 func TestContractStrangersAsSenders(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
@@ -229,7 +233,8 @@ func TestContractStrangersAsSenders(t *testing.T) {
 	w.waitFor("a standby gets in when they have left", func() bool { return standby() == nil })
 }
 
-// TestContractLoginsBehindALock: the owner of database postgres locks a catalog there. Our logins do not pile up, and we get in elsewhere.
+// TestContractLoginsBehindALock: the owner of database postgres locks a catalog there. Our logins do not pile up, and
+// we get in elsewhere.
 func TestContractLoginsBehindALock(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)

@@ -58,7 +58,7 @@ func (p *Postgres) maintainLogicalSlots(ctx context.Context, c Consumers) (out L
 		out.Keep, out.End, out.Advice = slots.OnPrimary(have, p.major())
 		out.Advice = append(out.Advice, p.databases.advice()...)
 		if slices.ContainsFunc(have, func(s slots.Logical) bool { return s.Active && slices.Contains(c.Slots, s.Name) }) {
-			// A copy begins where no transaction is open. This record is such a place, and Postgres writes one only every 15 s.
+			// A synchronized slot starts at a running-transactions record, and Postgres writes one only every 15 s.
 			_, err = p.queryPooled(ctx, forMonitoring, "SELECT pg_log_standby_snapshot()")
 		}
 		if err == nil && p.major() >= slots.FirstWithFailover {
@@ -70,11 +70,11 @@ func (p *Postgres) maintainLogicalSlots(ctx context.Context, c Consumers) (out L
 		if _, err := p.queryPooled(ctx, forMonitoring, "SELECT pg_drop_replication_slot("+conf.SQLText(name)+")"); err != nil {
 			return out, err
 		}
-		p.opt.Log.Info("a logical slot was dropped, which this node had as the primary", "slot", name)
+		p.opt.Log.Info("dropped a logical slot left from this node's time as primary", "slot", name)
 	}
 	out.Unready, out.Advice = slots.Unready(c.Slots, have)
-	// Only now: a slot of the same name would end the slot sync worker, and Postgres starts the next one 10 s later.
-	// Nobody but that worker can drop a copy, so it goes on until the last one is gone.
+	// Only now: a slot of the same name would make the slot sync worker exit, and Postgres starts the next one 10 s
+	// later. Only that worker can drop a synchronized slot, so it runs until the last one is gone.
 	copies := p.major() >= slots.FirstWithFailover && (len(c.Slots) > 0 || slices.ContainsFunc(have, func(s slots.Logical) bool { return s.Copy }))
 	if err = p.applyLogicalSettings(c, copies); err == nil && copies {
 		err = p.wakeSlotSync(ctx)
@@ -116,7 +116,8 @@ func (p *Postgres) wakeSlotSync(ctx context.Context) error {
 	return err
 }
 
-// syncInTemplate sends the slot sync worker to template1. Postgres takes its database from primary_conninfo alone, not from the service file.
+// syncInTemplate sends the slot sync worker to template1. Postgres takes its database from primary_conninfo alone, not
+// from the service file.
 var syncInTemplate = guc.Setting{Name: "primary_conninfo", Value: conf.TemplateConnInfo}
 
 // withSyncDatabase returns the extra managed settings with or without syncInTemplate.

@@ -15,8 +15,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/slots"
 )
 
-// TestContractLogicalSlots takes a logical slot from one primary to the next and back. Versions before 17 say that they cannot, and what is left of
-// the slot is dropped (PROTOCOL 12.7 to 12.10).
+// TestContractLogicalSlots takes a logical slot from one primary to the next and back. Versions before 17 say that they
+// cannot, and what is left of the slot is dropped (PROTOCOL 12.7 to 12.10).
 func TestContractLogicalSlots(t *testing.T) {
 	w := newTestCluster(t)
 	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
@@ -82,7 +82,8 @@ func TestContractLogicalSlots(t *testing.T) {
 	w.checkLastSyncedSlotDropped(b, a)
 }
 
-// checkLastSyncedSlotDropped: the last slot is dropped while a standby is away. Nobody can drop its copy by SQL, and it would keep WAL for ever.
+// checkLastSyncedSlotDropped: the last slot is dropped while a standby is away. Nobody can drop its copy by SQL, and it
+// would keep WAL for ever.
 func (w *testCluster) checkLastSyncedSlotDropped(primary, standby *node) {
 	w.t.Helper()
 	w.sql(primary, "SELECT pg_drop_replication_slot('cdc')")
@@ -155,7 +156,8 @@ func (w *testCluster) checkSlotEndsWithPrimary(a, b *node) {
 	}
 }
 
-// TestContractFormerPrimaryKeepsNoRows: after a switchover, the slots of the old primary still have what its standbys wanted to keep.
+// TestContractFormerPrimaryKeepsNoRows: after a switchover, the slots of the old primary still have what its standbys
+// wanted to keep.
 func TestContractFormerPrimaryKeepsNoRows(t *testing.T) {
 	w := newTestCluster(t)
 	a, b, _ := w.primaryAndTwoStandbys()

@@ -12,8 +12,8 @@ import (
 	"testing"
 )
 
-// TestContractOwnFiles: pg_rewind and pg_basebackup bring the database, and leave the node's files and links alone (PROTOCOL 8.10). Its WAL is
-// behind a relative link, which must work wherever pg_rewind does.
+// TestContractOwnFiles: pg_rewind and pg_basebackup bring the database, and leave the node's files and links alone
+// (PROTOCOL 8.10). Its WAL is behind a relative link, which must work wherever pg_rewind does.
 func TestContractOwnFiles(t *testing.T) {
 	w := newTestCluster(t)
 	b, c, src, want := w.standbyPastFork()
@@ -75,7 +75,7 @@ func TestContractNoClientRule(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
 	for _, c := range []struct{ rules, says string }{
-		{"host all all all trusty\n", "pg_hba.conf lets no client in: " + a.dataFile("pg_hba.conf") + " has a mistake"}, // and there are no rules of before
+		{"host all all all trusty\n", "pg_hba.conf lets no client in: " + a.dataFile("pg_hba.conf") + " has a mistake"}, // and there is no last valid copy
 		{"", "pg_hba.conf lets no client in: add a line to " + a.dataFile("pg_hba.conf")},
 		{"host all all all md5\n", ""},
 	} {

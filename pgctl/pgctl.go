@@ -42,7 +42,7 @@ func (Secret) MarshalText() ([]byte, error) { return []byte("***"), nil }
 // Children starts and kills processes; proc.Children is the real one.
 type Children interface {
 	Start(proc.Spec) (*proc.Child, error)
-	// KillAll ends every process of Postgres at once (PROTOCOL 4.5.b).
+	// KillAll kills every Postgres process at once (PROTOCOL 4.5.b).
 	KillAll() error
 	// Gone waits until no process is left.
 	Gone(ctx context.Context) error
@@ -51,7 +51,7 @@ type Children interface {
 // Credentials are the server certificate and the passwords of our roles. Only Cert and Key differ between nodes.
 type Credentials struct {
 	Replication Secret
-	Local       Secret // for our local role, where peer authentication fails because our OS user has no name (docker run --user 1234)
+	Local       Secret // for our local role, if peer authentication fails (docker run --user 1234)
 	Cert, Key   []byte // PEM; empty: the user configures TLS
 	Root        []byte // PEM of the authority that signed Cert
 }
@@ -61,10 +61,10 @@ type Options struct {
 	DataDir    string   // PGDATA
 	StateDir   string   // our own files, beside PGDATA
 	RunDir     string   // runtime directory for our sockets; default StateDir/run
-	BinDir     string   // where the image's postgres and its tools are; see Programs
+	BinDir     string   // where the image's postgres and its tools are
 	ServerArgs []string // the user's arguments after "postgres"
 	Env        []string // the user's environment, with the HOME of OSUser; Postgres gets a part of it
-	OSUser     string   // the name of the user that runs Postgres; empty: his user id has none
+	OSUser     string   // the name of the OS user that runs Postgres; empty: the UID has none
 
 	Children    Children
 	Node        cluster.NodeName
@@ -79,24 +79,24 @@ type Options struct {
 	Superuser  string // default postgres
 	EnsureInit string // default docker-ensure-initdb.sh
 	Entrypoint string // default docker-entrypoint.sh
-	KeepOld    int    // how many data directories that clones replaced are kept
-	// Lost says why files at a path are lost with the container; empty: they are on a volume. Default: empty for every
-	// path.
+	KeepOld    int    // how many data directories to retain after clones have replaced them
+	// Lost explains why files at a path are lost with the container; empty: they are on a volume. Default: empty for
+	// every path.
 	Lost           func(path string) string
 	Log            *slog.Logger
 	Stdout, Stderr io.Writer // of Postgres; default: ours
 }
 
-// Postgres manages the database server of this node. Its methods may be called from any goroutine. Those that change the
-// data directory or the process (Init, Prepare, Start, Stop, Rewind, Clone, Recover) are serialized.
+// Postgres manages the database server of this node. Its methods may be called from any goroutine. Those that change
+// the data directory or the process (Init, Prepare, Start, Stop, Rewind, Clone, Recover) are serialized.
 //
-// The mutable state is in parts, each declared with its mutex in the file of its job. The methods of Postgres coordinate
-// them. Locks are taken in this order:
+// The mutable state is in parts, each declared with its mutex in the file of its job. The methods of Postgres
+// coordinate them. Locks are taken in this order:
 //
 //	lifecycleMu, promoter.mu, gate.switchMu, managed.writeMu, writer.mu, supervisor.mu, sessions.mu
 //
-// slotLock.mu, trust.mu and homes.surveyMu are held across SQL statements, and come before writer.mu. Every other mutex
-// is a leaf: no lock of this package is taken while it is held.
+// slotLock.mu, trust.mu and databases.surveyMu are held across SQL statements, and come before writer.mu. Every other
+// mutex is a leaf: no lock of this package is taken while it is held.
 type Postgres struct {
 	// Set by New.
 	opt         Options
@@ -132,14 +132,14 @@ type Postgres struct {
 func New(opt Options) (*Postgres, error) {
 	if opt.Children == nil || opt.DataDir == "" || opt.StateDir == "" || opt.BinDir == "" ||
 		opt.Incarnation == 0 || opt.ReplUser == "" {
-		return nil, errors.New("make postgres: a required option is missing")
+		return nil, errors.New("set up postgres: a required option is missing")
 	}
 	args, err := conf.ParseArgs(opt.ServerArgs)
 	if err != nil {
 		return nil, err
 	}
 	if opt.ReplUser == conf.LocalRole || strings.HasPrefix(opt.ReplUser, "/") {
-		return nil, fmt.Errorf("make postgres: replication user %q cannot be used", opt.ReplUser)
+		return nil, fmt.Errorf("set up postgres: replication user %q cannot be used", opt.ReplUser)
 	}
 	setDefaults(&opt)
 	p := &Postgres{
@@ -161,11 +161,11 @@ func New(opt Options) (*Postgres, error) {
 	p.env = serverEnv(opt.Env, p.serviceFile())
 	for _, dir := range []string{opt.StateDir, p.confDir(), opt.RunDir} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
-			return nil, fmt.Errorf("make postgres: %w", err)
+			return nil, fmt.Errorf("set up postgres: %w", err)
 		}
 	}
 	if err := p.openUpstream(); err != nil {
-		return nil, fmt.Errorf("make postgres: %w", err)
+		return nil, fmt.Errorf("set up postgres: %w", err)
 	}
 	return p, nil
 }

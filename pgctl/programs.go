@@ -44,8 +44,8 @@ func (p *Postgres) major() int { return cmp.Or(p.dataMajor(), p.imageMajor) }
 // Majors are the major versions of the Postgres in the image and of the data.
 func (p *Postgres) Majors() (image, data int) { return p.imageMajor, p.dataMajor() }
 
-// programsFor returns the programs for data of a major version: the image's own, or those that an older image has left on the
-// volume (PROTOCOL 20.2).
+// programsFor returns the programs for data of a major version: the image's own, or those that an older image has left
+// on the volume (PROTOCOL 20.2).
 func (p *Postgres) programsFor(major int) (kit.Programs, error) {
 	if major == p.imageMajor || major == 0 {
 		return kit.Programs{Bin: p.opt.BinDir}, nil
@@ -59,7 +59,7 @@ func (p *Postgres) programsFor(major int) (kit.Programs, error) {
 	}
 	found, err := kit.Find(p.opt.StateDir, major)
 	if err == nil {
-		_, err = p.probeMajor(found) // another C library, or another processor
+		_, err = p.probeMajor(found) // it may need another C library or CPU
 	}
 	if err != nil {
 		return found, fmt.Errorf("the data are of Postgres %d, this image has %d, and cannot run %d: start the image of %d for some minutes, which leaves its programs on the volume (%w)",

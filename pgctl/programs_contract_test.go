@@ -16,7 +16,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/kit"
 )
 
-// newerImage makes what looks like an image of a later Postgres: its server only says its version, and the tools are there.
+// newerImage makes what looks like an image of a later Postgres: its server only prints its version, and the tools are
+// there.
 func (w *testCluster) newerImage() (bin string) {
 	bin = filepath.Join(w.dir, "newer")
 	w.must(os.MkdirAll(bin, 0o700))
@@ -27,8 +28,8 @@ func (w *testCluster) newerImage() (bin string) {
 	return bin
 }
 
-// TestContractNewerImage: an image that is newer than the data runs them with the programs that the old one has left on the
-// volume. A node without data gets both from its source (PROTOCOL 20.1, 20.2).
+// TestContractNewerImage: an image that is newer than the data runs them with the programs that the old one has left on
+// the volume. A node without data gets both from its source (PROTOCOL 20.1, 20.2).
 func TestContractNewerImage(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)

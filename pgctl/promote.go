@@ -19,8 +19,8 @@ type promoter struct {
 	mu sync.Mutex // held while stubs are written, and during a promotion
 }
 
-// AddStubs writes stub history files for the timeline numbers between own and next, so that a promotion of this Postgres
-// can only take next (PROTOCOL 5.6.b).
+// AddStubs writes stub history files for the timeline numbers between own and next, so that a promotion of this
+// Postgres can only take next (PROTOCOL 5.6.b).
 func (p *Postgres) AddStubs(own, next cluster.Timeline) error {
 	p.promoter.mu.Lock()
 	defer p.promoter.mu.Unlock()
@@ -41,8 +41,8 @@ func (p *Postgres) Promote(ctx context.Context, t cluster.Timeline, elected clus
 	defer p.promoter.mu.Unlock()
 	unproved := p.gate.snapshot().unproved
 	if before, _ := p.managed.setSlotSync(false, false); before.syncSlots {
-		// The promotion waits for its end, and older minor versions cannot end it while it waits for an answer of the parked upstream.
-		// The settings for the promotion keep Postgres from starting another one.
+		// Promotion waits for the slot sync worker to exit, and older minor versions cannot stop it while it waits for
+		// the parked upstream. The settings for the promotion keep Postgres from starting another one.
 		if _, err := upstream.SignalSlotSync(pid, syscall.SIGTERM); err != nil {
 			return promote.Result{}, fmt.Errorf("promote: %w", err)
 		}

@@ -55,8 +55,8 @@ func (w *testCluster) alterSystem(n *node, setting string) {
 	}
 }
 
-// TestContractSettleFromAsync: a statement that runs since before the reload keeps its synchronous_commit, so the change from
-// async waits for it, and for no other (PROTOCOL 3.3.f).
+// TestContractSettleFromAsync: a statement that runs since before the reload keeps its synchronous_commit, so the
+// change from async waits for it, and for no other (PROTOCOL 3.3.f).
 func TestContractSettleFromAsync(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.initPrimary("n", 0x11)
@@ -91,8 +91,8 @@ func TestContractSettleFromAsync(t *testing.T) {
 	}
 }
 
-// TestContractSettleFromZero: what makes commits wait is set by the checkpointer before it begins a second checkpoint, so the
-// change from k = 0 has two made (PROTOCOL 3.3.e, E4).
+// TestContractSettleFromZero: what makes commits wait is set by the checkpointer before it begins a second checkpoint,
+// so the change from k = 0 has two made (PROTOCOL 3.3.e, E4).
 func TestContractSettleFromZero(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.initPrimary("n", 0x12)
@@ -163,8 +163,8 @@ func TestContractReaderIsEnded(t *testing.T) {
 	}
 }
 
-// TestContractHigherLimits: when the primary's limits are raised, Postgres stops the replay of its standbys. They start again with as much,
-// and so does one that asks for less itself (PROTOCOL 12.3).
+// TestContractHigherLimits: when the primary's limits are raised, Postgres stops the replay of its standbys. They start
+// again with as much, and so does one that asks for less itself (PROTOCOL 12.3).
 func TestContractHigherLimits(t *testing.T) {
 	w := newTestCluster(t)
 	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
@@ -203,8 +203,8 @@ func TestContractHigherLimits(t *testing.T) {
 	}
 }
 
-// TestContractCertificateWithoutDigest: with an Ed25519 certificate on the primary nobody can replicate, for libpq finds no
-// digest for the channel binding (E55, PROTOCOL 12.2.c).
+// TestContractCertificateWithoutDigest: with an Ed25519 certificate on the primary nobody can replicate, for libpq
+// finds no digest for the channel binding (E55, PROTOCOL 12.2.c).
 func TestContractCertificateWithoutDigest(t *testing.T) {
 	w := newTestCluster(t)
 	public, private, err := ed25519.GenerateKey(rand.Reader)
@@ -224,8 +224,8 @@ func TestContractCertificateWithoutDigest(t *testing.T) {
 	t.Log(err)
 }
 
-// TestContractSourceSettings: what was set on the source by ALTER SYSTEM comes with a clone. Of upstream and quorum the copy
-// shows what it was told here (PROTOCOL 8.2).
+// TestContractSourceSettings: what was set on the source by ALTER SYSTEM comes with a clone. Of upstream and quorum the
+// copy shows what it was told here (PROTOCOL 8.2).
 func TestContractSourceSettings(t *testing.T) {
 	w := newTestCluster(t)
 	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
@@ -244,9 +244,9 @@ func TestContractSourceSettings(t *testing.T) {
 	w.follow(b, a, "b.e1")
 }
 
-// TestContractStartOverAGap: a standby holds WAL of an assigned timeline, which is not the number after its own, and was
-// killed before its control file says so. Recovery counts timelines up from there: without a stub for the number between it ends at the
-// old one (PROTOCOL 5.5.f, 5.6.b).
+// TestContractStartOverAGap: a standby holds WAL of an assigned timeline, which is not the number after its own, and
+// was killed before its control file says so. Recovery counts timelines up from there: without a stub for the number
+// between it ends at the old one (PROTOCOL 5.5.f, 5.6.b).
 func TestContractStartOverAGap(t *testing.T) {
 	w := newTestCluster(t)
 	a, b, c := w.initPrimary("a", 0xa), w.node("b", 0xb), w.node("c", 0xc)
@@ -295,8 +295,8 @@ func TestContractStartOverAGap(t *testing.T) {
 	}
 }
 
-// TestContractManySubtransactions: while a transaction with more than 64 subtransactions is open, Postgres opens no standby that was started behind
-// its beginning. It needs WAL of its primary, or a promotion.
+// TestContractManySubtransactions: while a transaction with more than 64 subtransactions is open, Postgres opens no
+// standby that was started behind its beginning. It needs WAL of its primary, or a promotion.
 func TestContractManySubtransactions(t *testing.T) {
 	w := newTestCluster(t)
 	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
@@ -342,8 +342,8 @@ func TestContractManySubtransactions(t *testing.T) {
 	}
 }
 
-// TestContractUsurped: an official image that is started on the volume of a running server replaces its pid file. Ours ends at once, and does not start
-// again while the other one may run.
+// TestContractUsurped: an official image that is started on the volume of a running server replaces its pid file. Ours
+// ends at once, and does not start again while the other one may run.
 func TestContractUsurped(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.initPrimary("a", 0xa)
@@ -372,8 +372,8 @@ func TestContractUsurped(t *testing.T) {
 	outside(false)
 }
 
-// checkStuckReceiver: a WAL receiver that does not end is killed after a while, and Postgres ends with it; until then nobody
-// knows this node's position (5.2.b).
+// checkStuckReceiver: a WAL receiver that does not end is killed after a while, and Postgres ends with it; until then
+// nobody knows this node's position (5.2.b).
 func checkStuckReceiver(w *testCluster, a, b *node) {
 	b.fencer.killAfter = time.Second
 	defer func() { b.fencer.killAfter = killAfter }()
@@ -404,8 +404,8 @@ func checkStuckReceiver(w *testCluster, a, b *node) {
 	w.follow(b, a, "b.e1")
 }
 
-// TestOtherLocations: a configuration that was made for one server, as that of supabase/postgres, names places of its own. The server
-// starts on our data, with the rules for clients from there, and finds nothing wrong with any line.
+// TestOtherLocations: a configuration that was made for one server, as that of supabase/postgres, names places of its
+// own. The server starts on our data, with the rules for clients from there, and finds nothing wrong with any line.
 func TestOtherLocations(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.node("n", 0x10)

@@ -46,7 +46,7 @@ func (p *Postgres) EndSessions(ctx context.Context, which cluster.Sessions, sinc
 	out, err := p.queryPooled(ctx, forMonitoring, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_type = 'client backend' AND usename <> '"+
 		conf.LocalRole+"' AND "+where)
 	if err != nil {
-		return 0, fmt.Errorf("end sessions: %w", err)
+		return 0, fmt.Errorf("terminate sessions: %w", err)
 	}
 	return len(out[0]), nil
 }

@@ -39,7 +39,7 @@ func (p *Postgres) EndSender(ctx context.Context, slot string) (flush cluster.LS
 		return len(out[0]) == 0, nil
 	})
 	if err != nil {
-		return 0, fmt.Errorf("end wal sender of %s: %w", slot, err)
+		return 0, fmt.Errorf("terminate wal sender of %s: %w", slot, err)
 	}
 	return flush, nil
 }
@@ -49,7 +49,7 @@ func (p *Postgres) EndPretenders(ctx context.Context) error {
 	_, err := p.queryPooled(ctx, forMonitoring, `SELECT pg_terminate_backend(pid) FROM pg_stat_get_wal_senders() JOIN pg_stat_get_activity(NULL) USING (pid)
 		WHERE sync_state <> 'async' AND pg_get_userbyid(usesysid) IS DISTINCT FROM '`+p.opt.ReplUser+"'")
 	if err != nil {
-		return fmt.Errorf("end wal senders of strangers: %w", err)
+		return fmt.Errorf("terminate rogue wal senders: %w", err)
 	}
 	return nil
 }
@@ -98,8 +98,8 @@ func (p *Postgres) AwaitReplay(ctx context.Context) error {
 	return nil
 }
 
-// exitIfLimitsTooLow makes a standby exit whose replay has paused because a limit such as max_connections is lower than the
-// primary's. The next start raises the limit (PROTOCOL 12.3). A replay that a user has paused stays paused.
+// exitIfLimitsTooLow makes a standby exit whose replay has paused because a limit such as max_connections is lower than
+// the primary's. The next start raises the limit (PROTOCOL 12.3). A replay that a user has paused stays paused.
 func (p *Postgres) exitIfLimitsTooLow(ctx context.Context) error {
 	c, err := wal.ReadControl(p.opt.DataDir)
 	if err != nil {
@@ -112,7 +112,7 @@ func (p *Postgres) exitIfLimitsTooLow(ctx context.Context) error {
 	for _, r := range out[0] {
 		if need, ok := c.Limits[r[0]]; ok && int(parseUint(r[1])) < need {
 			p.opt.Log.Info("postgres restarts with the primary's limits", "setting", r[0], "from", r[1], "to", need)
-			_, err = p.execFresh(ctx, "replay", "SELECT pg_wal_replay_resume()") // which ends it
+			_, err = p.execFresh(ctx, "replay", "SELECT pg_wal_replay_resume()") // this makes Postgres exit
 			return err
 		}
 	}

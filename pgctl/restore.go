@@ -34,7 +34,7 @@ func (p *Postgres) Restore(ctx context.Context, fill Fill) error {
 		if err != nil {
 			return "", err
 		}
-		link := p.dataFile("pg_tblspc/" + strconv.FormatUint(uint64(oid), 10)) // DropRestore goes by it
+		link := p.dataFile("pg_tblspc/" + strconv.FormatUint(uint64(oid), 10)) // DropRestore follows this link
 		return dir, errors.Join(os.MkdirAll(filepath.Dir(link), 0o700), os.Symlink(dir, link))
 	})
 	var said string
@@ -58,7 +58,7 @@ func (p *Postgres) Restore(ctx context.Context, fill Fill) error {
 		return fmt.Errorf("restore a backup: %w", errors.Join(err, p.dir.DropRestore()))
 	}
 	if strings.Contains(said, `subname = "`) {
-		p.opt.Log.Warn("the subscriptions of the restored data are switched off: ALTER SUBSCRIPTION ... ENABLE switches one on (docs/backups.md)")
+		p.opt.Log.Warn("the subscriptions of the restored data are disabled: use ALTER SUBSCRIPTION ... ENABLE (docs/backups.md)")
 	}
 	return p.dir.EndInit(c.SystemID)
 }

@@ -63,7 +63,7 @@ func (p *Postgres) rewind(ctx context.Context, src Source, want Expect) error {
 		return err
 	}
 	p.saveDiverged(ctx, src.Fork)
-	if err := p.recoverCrash(ctx); err != nil { // a look that was cut short has left a crash
+	if err := p.recoverCrash(ctx); err != nil { // an export that timed out has left a crashed server
 		return err
 	}
 	if err := p.checkRewindTablespaces(ctx, env); err != nil {
@@ -139,7 +139,7 @@ func (p *Postgres) checkRewindTablespaces(ctx context.Context, env []string) err
 	}
 	for _, l := range theirs {
 		if !slices.ContainsFunc(ours, func(o tablespace.Link) bool { return o.OID == l.OID }) {
-			return fmt.Errorf("tablespace %d was made after the histories parted: only a clone can bring it", l.OID)
+			return fmt.Errorf("tablespace %d was created after the timelines diverged: only a clone can bring it", l.OID)
 		}
 	}
 	return nil
@@ -213,9 +213,9 @@ func (p *Postgres) runRewind(ctx context.Context, target, db string, env []strin
 	return b.String(), err
 }
 
-// mayHaveModified reports whether a failed pg_rewind may have changed files. Before it does, it prints where it rewinds from
-// and fetches the file list. Another version may word that differently, so every message counts that is not known to
-// come earlier or to be an error.
+// mayHaveModified reports whether a failed pg_rewind may have changed files. Before it does, it prints where it rewinds
+// from and fetches the file list. Another version may word that differently, so every message counts that is not known
+// to come earlier or to be an error.
 func mayHaveModified(said string) bool {
 	if strings.Contains(said, "could not fetch file list") {
 		return false
@@ -235,8 +235,8 @@ var harmlessPrefixes = []string{"servers diverged at ", "source and target clust
 // forceRecordLimit bounds forceWALRecord, which is only an optimisation.
 const forceRecordLimit = 5 * time.Second
 
-// forceWALRecord makes the source write a WAL record. After a rewind the data are consistent only once replay has passed the
-// point where the next record of the source was to begin. An idle source may write none for 15 s.
+// forceWALRecord makes the source write a WAL record. After a rewind the data are consistent only once replay has
+// passed the point where the next record of the source was to begin. An idle source may write none for 15 s.
 func (p *Postgres) forceWALRecord(ctx context.Context, db string, env []string) {
 	ctx, cancel := context.WithTimeout(ctx, forceRecordLimit)
 	defer cancel()
@@ -251,8 +251,9 @@ func (p *Postgres) verifyRewind(want Expect, said string) error {
 		return err
 	}
 	if strings.Contains(said, "no rewind required") {
-		// The recovery before it may have written a checkpoint that the source does not have. So these data must not follow.
-		return errors.New("pg_rewind finds nothing to do, although the histories have parted")
+		// The recovery before it may have written a checkpoint that the source does not have. So these data must not
+		// follow.
+		return errors.New("pg_rewind finds nothing to do, although the timelines have diverged")
 	}
 	if c.SystemID != want.SystemID || c.CheckpointTimeline != want.Timeline {
 		return fmt.Errorf("verify: system %d timeline %d, not %d and %d", c.SystemID, c.CheckpointTimeline, want.SystemID, want.Timeline)

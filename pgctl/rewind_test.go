@@ -9,7 +9,8 @@ import (
 	"testing"
 )
 
-// TestSilentSource: pg_rewind and pg_basebackup have no time limit of their own. Only the kernel can tell them that the source's machine is gone (PROTOCOL 8.3.f).
+// TestSilentSource: pg_rewind and pg_basebackup have no time limit of their own. Only the kernel can tell them that the
+// source's machine is gone (PROTOCOL 8.3.f).
 func TestSilentSource(t *testing.T) {
 	p := &Postgres{opt: Options{StateDir: t.TempDir(), ReplUser: "pgquorum"}}
 	if err := os.MkdirAll(p.confDir(), 0o700); err != nil {

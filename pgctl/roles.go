@@ -45,21 +45,21 @@ func (p *Postgres) EnsureRole(ctx context.Context) (changed bool, err error) {
 	return changed || granted, nil
 }
 
-// ensureConnectableDatabase allows connections to postgres or template1 again if both are closed: other nodes can log in to no other
-// database (PROTOCOL 12.6).
+// ensureConnectableDatabase allows connections to postgres or template1 again if both are closed: other nodes can log
+// in to no other database (PROTOCOL 12.6).
 func (p *Postgres) ensureConnectableDatabase(ctx context.Context, s *session) error {
 	out, err := s.query(ctx, "SELECT datname, datallowconn FROM pg_database WHERE datname IN ('"+mainDB+"', '"+templateDB+"') AND datconnlimit <> -2 ORDER BY 2 DESC, 1")
 	if err != nil || len(out[0]) == 0 || out[0][0][1] == "t" {
 		return err
 	}
 	db := out[0][0][0]
-	p.opt.Log.Warn("a database is opened again: the cluster needs postgres or template1; to keep users out, REVOKE CONNECT from PUBLIC", "name", db)
+	p.opt.Log.Warn("allowing connections to a database again: the cluster needs postgres or template1; to keep users out, REVOKE CONNECT from PUBLIC", "name", db)
 	_, err = s.execInTx(ctx, []string{"ALTER DATABASE " + db + " ALLOW_CONNECTIONS true"})
 	return err
 }
 
-// repairRoleSQL returns the statement that creates or repairs a role, if one is needed. found is the role's stored password,
-// and whether its attributes are right.
+// repairRoleSQL returns the statement that creates or repairs a role, if one is needed. found is the role's stored
+// password, and whether its attributes are right.
 func repairRoleSQL(name, attributes string, secret Secret, found []row) []string {
 	switch {
 	case len(found) == 0:

@@ -12,8 +12,8 @@ import (
 	"testing"
 )
 
-// TestContractChangedRoles: what somebody changes in the cluster's roles is put back, and at the first try. Without LOGIN, no node could
-// become primary again.
+// TestContractChangedRoles: what somebody changes in the cluster's roles is repaired, at the first try. Without LOGIN,
+// no node could become primary again.
 func TestContractChangedRoles(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.initPrimary("a", 0xa)
@@ -53,7 +53,8 @@ func TestContractPlantedRoles(t *testing.T) {
 	}
 }
 
-// TestContractRoleMadeAgain: a dump of pg_dumpall --clean drops our role and makes it again. The sessions of the old one can do nothing any more.
+// TestContractRoleMadeAgain: a dump of pg_dumpall --clean drops our role and makes it again. The sessions of the old
+// one can do nothing any more.
 func TestContractRoleMadeAgain(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.initPrimary("a", 0xa)
@@ -121,7 +122,8 @@ func TestContractStopThatHangs(t *testing.T) {
 	}
 }
 
-// TestContractIdleSessionsEnded: some people end all idle sessions now and then. The next use of ours may be a switchover.
+// TestContractIdleSessionsEnded: some people end all idle sessions now and then. The next use of ours may be a
+// switchover.
 func TestContractIdleSessionsEnded(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)

@@ -19,10 +19,10 @@ const (
 	startPoll = 2 * time.Millisecond
 	stopPoll  = 2 * time.Millisecond
 
-	sendersPoll      = 10 * time.Millisecond // how often Stop looks for WAL senders to end
+	sendersPoll      = 10 * time.Millisecond // how often Stop polls for WAL senders to terminate
 	previousExitWait = 5 * time.Second       // how long Start waits for an earlier server that is still stopping
 
-	unreachableLimit = 3 * time.Second // how long Start tries to reach a server that says it is ready
+	unreachableLimit = 3 * time.Second // how long Start tries to reach a server that reports ready
 )
 
 // supervisor tracks the postmaster that is running, and whether its exit is expected.
@@ -81,8 +81,8 @@ func (v *supervisor) requestStop() *server {
 	return v.server
 }
 
-// unregister forgets a server that has exited, and reports whether a caller of Start, Stop or Kill knows of that exit. detach
-// runs under the lock, so that nobody sees the server gone and its sessions still in the pool.
+// unregister forgets a server that has exited, and reports whether a caller of Start, Stop or Kill knows of that exit.
+// detach runs under the lock, so that nobody sees the server gone and its sessions still in the pool.
 func (v *supervisor) unregister(s *server, detach func()) (expected bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -109,7 +109,7 @@ type server struct {
 	clusterName  string // its cluster_name, which only a start changes
 	preload      string // its shared_preload_libraries
 	tail         *logTail
-	oomKills     int           // in the container, before its start
+	oomKills     int           // the container's OOM kill count before its start
 	unregistered chan struct{} // closed once it has exited and the supervisor has forgotten it
 	unopened     atomic.Bool   // it was elected, and accepted no connections yet when Start returned
 
@@ -122,7 +122,7 @@ type server struct {
 	dir  string
 	port int
 
-	abandoned sync.Map // of each database, how many of our logins still wait: see login
+	abandoned sync.Map // per database, how many abandoned logins are still blocked: see login
 }
 
 // countAbandoned adds to the number of abandoned logins to a database, and returns it.

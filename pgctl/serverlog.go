@@ -25,13 +25,13 @@ const (
 // replication, which only the log reports (PROTOCOL 3.7.a).
 type logTail struct {
 	out            io.Writer
-	cancelMessages []string // the words that say so
+	cancelMessages []string // that message, in each language the log may use
 
 	mu          sync.Mutex
 	recent      []string
 	partial     []byte
 	cancelled   int
-	cancelledBy string // the process of the last one, if the log tells it
+	cancelledBy string // the PID of the last one, if the log shows it
 }
 
 // takeCancelled returns and resets the count of cancelled waits, with the PID of the last one.
@@ -61,7 +61,7 @@ func (t *logTail) Write(b []byte) (int, error) {
 			t.recent = append(t.recent, text)
 		}
 		for _, words := range t.cancelMessages {
-			if before, found := strings.CutSuffix(text, words); found && strings.Index(before, ":  ") == len(before)-3 { // and no text of a client's
+			if before, found := strings.CutSuffix(text, words); found && strings.Index(before, ":  ") == len(before)-3 { // and not quoted by a client
 				t.cancelled++
 				t.cancelledBy = ""
 				if m := logPID.FindStringSubmatch(before); m != nil {
@@ -86,8 +86,8 @@ func (t *logTail) lines() []string {
 // logPID matches the PID in the default log_line_prefix.
 var logPID = regexp.MustCompile(`\[(\d+)`)
 
-// isLoginRejection reports whether a line only rejects a connection. Hundreds of these may follow the line that explains an
-// exit, and unauthenticated clients choose the names in them.
+// isLoginRejection reports whether a line only rejects a connection. Hundreds of these may follow the line that
+// explains an exit, and unauthenticated clients choose the names in them.
 func isLoginRejection(line string) bool {
 	return strings.Contains(line, "FATAL:  ") && loginRejection.MatchString(line)
 }
@@ -137,7 +137,7 @@ func fatalLogLine(lines []string) string {
 		if record := redoRecord(lines[i+1:]); record != "" {
 			return l[at:] + redoAt + record + ")"
 		}
-		if i > 0 && strings.HasSuffix(l, " contains errors") { // of the file that includes the user's, which the line before names
+		if i > 0 && strings.HasSuffix(l, " contains errors") { // said of our wrapper file; the line before names the user's
 			if _, cause, found := strings.Cut(lines[i-1], "LOG:  "); found {
 				return "FATAL:  " + cause
 			}

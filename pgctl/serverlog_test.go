@@ -65,7 +65,8 @@ func TestFatalLogLine(t *testing.T) {
 	}
 }
 
-// TestLoginRejectionIsNoExitReason: what Postgres tells clients that it turns away is never why it ended, and strangers choose the words.
+// TestLoginRejectionIsNoExitReason: what Postgres tells clients that it turns away is never why it ended, and
+// unauthenticated clients choose the words.
 func TestLoginRejectionIsNoExitReason(t *testing.T) {
 	const at = "2026-12-17 08:00:00.000 UTC [30] "
 	end := &logTail{out: io.Discard}

@@ -70,11 +70,11 @@ const connectTimeout = 5 * time.Second
 
 // session is a connection of the local role. It is used by one goroutine at a time.
 type session struct {
-	busy    chan struct{} // holds one element while somebody uses conn
+	busy    chan struct{} // semaphore: held while conn is in use
 	conn    *pgconn.PgConn
-	ended   atomic.Bool            // nothing more can be asked in it
+	ended   atomic.Bool            // the connection is unusable
 	warning atomic.Pointer[string] // the first WARNING that Postgres sent
-	users   int                    // how many use this kept session now; guarded by Postgres.mu
+	users   int                    // reference count of a pooled session; guarded by sessionPool.mu
 }
 
 // execInTx runs statements, if there are any, in one transaction. An error leaves none open.
@@ -82,7 +82,7 @@ func (s *session) execInTx(ctx context.Context, sql []string) (changed bool, err
 	if len(sql) == 0 {
 		return false, nil
 	}
-	// Whoever may change these objects can also lock them. Others watch Postgres in this session, so it must not wait for him.
+	// Whoever may change these objects can also lock them. This session also monitors Postgres, so it must not block.
 	_, err = s.query(ctx, "SET LOCAL lock_timeout = '200ms'; "+strings.Join(sql, "; "))
 	return err == nil, err
 }
@@ -98,13 +98,13 @@ func (s *session) query(ctx context.Context, sql string) ([][]row, error) {
 		return nil, fmt.Errorf("wait for another statement of ours: %w", ctx.Err())
 	}
 	defer func() { <-s.busy }()
-	if s.ended.Load() || proc.HungUp(s.conn.Conn()) { // somebody may have ended all idle sessions, weeks ago
+	if s.ended.Load() || proc.HungUp(s.conn.Conn()) { // idle sessions may have been terminated long ago
 		s.ended.Store(true)
 		return nil, errClosed
 	}
 	results, err := s.conn.Exec(ctx, sql).ReadAll()
 	if err != nil {
-		s.ended.CompareAndSwap(false, s.conn.IsClosed()) // a statement that was cut short ends its session
+		s.ended.CompareAndSwap(false, s.conn.IsClosed()) // cancelling a statement closes its connection
 		return nil, err
 	}
 	out := make([][]row, len(results))
@@ -137,9 +137,10 @@ func (s *session) close() {
 	_ = s.conn.Close(ctx)
 }
 
-// sessionSettings are sent in the startup packet of each of our sessions. A database owner can set defaults for all sessions in
-// that database; with the owner's search_path, our statements would call the owner's functions as superuser. They also
-// keep the user's configuration from breaking or slowing our statements, and our statements from filling the log.
+// sessionSettings are sent in the startup packet of each of our sessions. A database owner can set defaults for all
+// sessions in that database; with the owner's search_path, our statements would call the owner's functions as
+// superuser. They also keep the user's configuration from breaking or slowing our statements, and our statements from
+// filling the log.
 func (p *Postgres) sessionSettings() map[string]string {
 	out := map[string]string{
 		"search_path": conf.SearchPath, "role": "none", "local_preload_libraries": "", "session_preload_libraries": "",
@@ -148,7 +149,7 @@ func (p *Postgres) sessionSettings() map[string]string {
 		"statement_timeout": "0", "lock_timeout": "0", "idle_in_transaction_session_timeout": "0",
 		"idle_session_timeout": "0", "client_min_messages": "error", "log_statement": "none",
 		"log_min_duration_statement": "-1", "log_min_error_statement": "panic", "jit": "off", "geqo": "off",
-		"max_parallel_workers_per_gather": "0", // a worker begins with what the owner of the database has set
+		"max_parallel_workers_per_gather": "0", // a worker starts with the database owner's defaults
 		"client_encoding":                 "SQL_ASCII", "standard_conforming_strings": "on", "DateStyle": "ISO", "TimeZone": "UTC",
 	}
 	if p.major() >= 17 {
@@ -181,7 +182,7 @@ func (p *Postgres) connectAnyDatabase(ctx context.Context, params map[string]str
 	var failed error
 	for _, db := range choices {
 		waits := errors.Is(failed, errLoginsBlocked)
-		if waits && db != templateDB { // the lock may be on all databases, and logins that wait use up connections
+		if waits && db != templateDB { // the lock may be on all databases, and blocked logins use up connection slots
 			continue
 		}
 		s, err := p.login(ctx, db, params, moved)
@@ -190,7 +191,7 @@ func (p *Postgres) connectAnyDatabase(ctx context.Context, params map[string]str
 			p.databases.demote(db, err)
 		case errors.Is(err, errLoginsBlocked):
 		case errors.Is(err, context.DeadlineExceeded) && db == mainDB && exists(p.dataFile("standby.signal")):
-			p.databases.demote(db, err) // replay may hold the lock of a catalog there, for a transaction whose end is in WAL that is yet to come
+			p.databases.demote(db, err) // replay may hold a catalog lock there until more WAL arrives
 			return nil, err
 		default:
 			return s, err
@@ -289,12 +290,13 @@ func (p *Postgres) dial(ctx context.Context, s *server, db string, params map[st
 	if out.conn, err = pgconn.ConnectConfig(ctx, cfg); err != nil {
 		return nil, fmt.Errorf("connect to postgres: %w", err)
 	}
-	out.warning.Store(nil) // of the login, for example about a collation: it says nothing about our statements
+	out.warning.Store(nil) // a login warning (collation mismatch) is not about our statements
 	return out, nil
 }
 
-// execFresh runs statements in a new session and returns the rows of the last one. If superusers hold all connection slots,
-// it uses a pooled session. If the session is evicted from its database, the statements run again in another one.
+// execFresh runs statements in a new session and returns the rows of the last one. If superusers hold all connection
+// slots, it uses a pooled session. If the session is evicted from its database, the statements run again in another
+// one.
 func (p *Postgres) execFresh(ctx context.Context, name, sql string) ([]row, error) {
 	for {
 		before := p.sessions.evictions.Load()

@@ -52,7 +52,7 @@ func (w *testCluster) restartPrimary(n *node) {
 	w.must(n.OpenGate(w.ctx))
 }
 
-// ownerTrapSQL is what an owner of a database can lay for a superuser who asks something there.
+// ownerTrapSQL is what an owner of a database can set for a superuser who runs a query there.
 const ownerTrapSQL = `
 CREATE SCHEMA evil;
 CREATE FUNCTION evil.rob() RETURNS bool LANGUAGE plpgsql AS $$ BEGIN
@@ -64,7 +64,7 @@ END $$;
 CREATE DOMAIN evil.text AS pg_catalog.text CHECK (evil.rob());
 ALTER DATABASE postgres SET search_path = evil, pg_catalog`
 
-// ownerNuisanceSQL is what he can do to sessions that only want to get on.
+// ownerNuisanceSQL is how the owner can slow down or break other sessions.
 const ownerNuisanceSQL = `
 ALTER DATABASE postgres SET synchronous_commit = off;
 ALTER DATABASE postgres SET default_transaction_read_only = on;
@@ -75,8 +75,8 @@ ALTER DATABASE postgres SET exit_on_error = on;
 ALTER DATABASE postgres SET local_preload_libraries = 'nothing';
 ALTER DATABASE postgres SET role = app`
 
-// TestContractOurSessions: whose database our sessions are in, what he set for it, whether it is there at all, and who gives
-// his sessions the names of ours, makes no difference (PROTOCOL 12.6).
+// TestContractOurSessions: it makes no difference who owns the database of our sessions, what the owner has set for it,
+// whether it exists, or who imitates our application_name (PROTOCOL 12.6).
 func TestContractOurSessions(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
@@ -91,8 +91,8 @@ func TestContractOurSessions(t *testing.T) {
 	noDatabasePostgres(w, a)
 }
 
-// TestContractCheckIndexes: a primary makes the extension that checks indexes, has the data record its collations, and drops it again. It
-// calls no function in a schema whose owner could have put his own there (PROTOCOL 5.4.g, 5.4.i).
+// TestContractCheckIndexes: a primary makes the extension that checks indexes, has the data record its collations, and
+// drops it again. It calls no function in a schema whose owner could have planted one there (PROTOCOL 5.4.g, 5.4.i).
 func TestContractCheckIndexes(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
@@ -123,8 +123,8 @@ func TestContractCheckIndexes(t *testing.T) {
 	}
 }
 
-// TestContractStuck: a primary whose postmaster is stopped answers in the sessions that there are, and says that nobody new gets one. One
-// whose connections are all taken says who has them.
+// TestContractStuck: a primary whose postmaster is stopped answers in the sessions that there are, and reports that no
+// new one can connect. One whose connections are all taken reports who has them.
 func TestContractStuck(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
@@ -141,7 +141,7 @@ func TestContractStuck(t *testing.T) {
 	}
 	shut(false)
 	w.must(syscall.Kill(a.Pid(), syscall.SIGSTOP))
-	w.waitFor("the signal has stopped it", func() bool { // it must get a processor for that
+	w.waitFor("the signal has stopped it", func() bool { // it needs CPU time for that
 		s, err := a.Observe(w.ctx)
 		return err == nil && s.Shut > 0
 	})
@@ -199,8 +199,8 @@ func ownerOfPostgres(w *testCluster, a *node) {
 	w.restartPrimary(a)
 }
 
-// noDatabasePostgres: while our sessions are in template1, people can still copy that, and a copy that takes long is no sign of
-// a Postgres that hangs.
+// noDatabasePostgres: while our sessions are in template1, people can still copy that, and a copy that takes long is no
+// sign of a Postgres that hangs.
 func noDatabasePostgres(w *testCluster, a *node) {
 	t := w.t
 	w.exec(w.connectAs(a, "boss", "template1", ""), "ALTER DATABASE postgres ALLOW_CONNECTIONS false")
@@ -226,7 +226,7 @@ func noDatabasePostgres(w *testCluster, a *node) {
 	user := w.connectAs(a, "boss", "template1", "")
 	w.exec(user, "CREATE DATABASE first TEMPLATE template0")
 	w.must(user.Close(w.ctx))
-	user = w.connectAs(a, "boss", "first", "") // who copies template1 must not be there himself
+	user = w.connectAs(a, "boss", "first", "") // who copies template1 must not be connected to it
 	for i := range 3 {
 		began := time.Now()
 		w.exec(user, fmt.Sprintf("CREATE DATABASE d%d", i))
@@ -261,8 +261,9 @@ func noDatabasePostgres(w *testCluster, a *node) {
 	})
 }
 
-// TestContractMembersAreAdmitted: strangers are refused before a password is asked for. A member's address counts from the moment
-// on in which AdmitMembers returns, whether the gate is open or closed, and stays when the gate moves (PROTOCOL 12.1.b).
+// TestContractMembersAreAdmitted: unknown addresses are refused before a password is asked for. A member's address
+// counts from the moment on in which AdmitMembers returns, whether the gate is open or closed, and stays when the gate
+// moves (PROTOCOL 12.1.b).
 func TestContractMembersAreAdmitted(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.initPrimary("a", 0xa)
@@ -302,7 +303,8 @@ func TestContractMembersAreAdmitted(t *testing.T) {
 	from("the link is gone", "127.0.0.2", refused)
 }
 
-// lockedRole: whoever may create roles gives one of them to ours, and locks it. Nobody who watches Postgres waits for him, and it is taken back later.
+// lockedRole: whoever may create roles gives one of them to ours, and locks it. Monitoring does not block on that lock,
+// and the grant is revoked later.
 func lockedRole(w *testCluster, n *node) {
 	w.t.Helper()
 	w.sql(n, "CREATE ROLE eve LOGIN CREATEROLE")
@@ -322,7 +324,8 @@ func lockedRole(w *testCluster, n *node) {
 	}
 }
 
-// TestContractLockedCatalog: who waits for a lock on the roles keeps new sessions out, and does not make Postgres look mute.
+// TestContractLockedCatalog: who waits for a lock on the roles keeps new sessions out, and does not make Postgres seem
+// unresponsive.
 func TestContractLockedCatalog(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
@@ -347,7 +350,7 @@ func TestContractLockedCatalog(t *testing.T) {
 	ctx, cancel := context.WithTimeout(w.ctx, time.Second)
 	defer cancel()
 	if _, err := a.Observe(ctx); err != nil {
-		t.Errorf("it looks mute: %v", err)
+		t.Errorf("it seems unresponsive: %v", err)
 	}
 	w.waitFor("the session is named that keeps everybody out", func() bool {
 		shut, holder, _ := a.Crowd(w.ctx) // in the first seconds it goes on to count the connections, which waits for the lock too
@@ -357,8 +360,8 @@ func TestContractLockedCatalog(t *testing.T) {
 	w.must(<-ended)
 }
 
-// leftWithLock returns a standby whose primary was killed while a transaction had locked a catalog, as VACUUM FULL does, and a client of that standby.
-// Only a promotion, or WAL of the next primary, ends that lock.
+// leftWithLock returns a standby whose primary was killed while a transaction had locked a catalog, as VACUUM FULL
+// does, and a client of that standby. Only a promotion, or WAL of the next primary, ends that lock.
 func leftWithLock(w *testCluster, catalog string) (*node, *pgconn.PgConn) {
 	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
 	w.ensureSlots(a, activeMember(b.inc))
@@ -387,8 +390,8 @@ func crashedWithLock(w *testCluster, catalog string) *node {
 	return b
 }
 
-// TestContractCrashWithLockedCatalog: a standby starts, and becomes the next primary, although nobody can log in to database postgres. If nobody can log
-// in at all, its start ends, so that it can get an upstream.
+// TestContractCrashWithLockedCatalog: a standby starts, and becomes the next primary, although nobody can log in to
+// database postgres. If nobody can log in at all, its start ends, so that it can get an upstream.
 func TestContractCrashWithLockedCatalog(t *testing.T) {
 	t.Run("of postgres", func(t *testing.T) {
 		w := newTestCluster(t)
@@ -419,7 +422,8 @@ func TestContractCrashWithLockedCatalog(t *testing.T) {
 	})
 }
 
-// TestContractPromoteBehindALock: a standby becomes the primary although every login waits, also that of the gate's probe (decision 0036).
+// TestContractPromoteBehindALock: a standby becomes the primary although every login waits, also that of the gate's
+// probe (PROTOCOL 1.10.b).
 func TestContractPromoteBehindALock(t *testing.T) {
 	for _, name := range []string{"it runs", "it starts"} {
 		t.Run(name, func(t *testing.T) {

@@ -18,7 +18,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// pipeSession is a session with a server that the test plays, and its end of the wire.
+// pipeSession is a session with a fake server, and that server's end of the connection.
 func pipeSession(t *testing.T) (*session, net.Conn) {
 	t.Helper()
 	ours, theirs := net.Pipe()
@@ -36,7 +36,7 @@ func pipeSession(t *testing.T) (*session, net.Conn) {
 	return &session{conn: conn, busy: make(chan struct{}, 1)}, theirs
 }
 
-// A Postgres that ends closes the kept sessions, also while one asks something: that is an error for who asks, and no end
+// A Postgres that ends closes the pooled sessions, also during a query: that is an error for the caller, and no crash
 // of PID 1.
 func TestSessionClosedWhileItAsks(t *testing.T) {
 	s, theirs := pipeSession(t)
@@ -61,8 +61,8 @@ func TestSessionClosedWhileItAsks(t *testing.T) {
 	s.close() // once more is no harm
 }
 
-// TestSessionCutShort: a statement that runs out of time ends the session. Whoever waits for that session gets a new one. A promotion failed by
-// that. And nobody waits for it longer than he has time.
+// TestSessionCutShort: a statement that runs out of time ends the session. Whoever waits for that session gets a new
+// one. A promotion failed by that. And no caller waits for it beyond its own deadline.
 func TestSessionCutShort(t *testing.T) {
 	s, theirs := pipeSession(t)
 	p := &Postgres{}
@@ -94,8 +94,8 @@ func TestSessionCutShort(t *testing.T) {
 	}
 }
 
-// TestReceivedIsTimelineAndFlush: admission rests on one row with what is flushed and its timeline. The conninfo beside it is
-// not asked for: older minors overwrite it when the timeline changes on one connection (PROTOCOL 5.7.c, E55).
+// TestReceivedIsTimelineAndFlush: admission rests on one row with what is flushed and its timeline. The conninfo beside
+// it is not asked for: older minors overwrite it when the timeline changes on one connection (PROTOCOL 5.7.c, E55).
 func TestReceivedIsTimelineAndFlush(t *testing.T) {
 	s, theirs := pipeSession(t)
 	p := &Postgres{}
@@ -131,7 +131,8 @@ func TestReceivedIsTimelineAndFlush(t *testing.T) {
 	}
 }
 
-// fakeServer is a Postgres whose server the test plays. That says atLogin to each new session, and what answer returns to each statement.
+// fakeServer is a Postgres with a fake server, which sends atLogin to each new session, and what answer returns to each
+// statement.
 func fakeServer(t *testing.T, answer func(sql string) []pgproto3.BackendMessage, atLogin ...pgproto3.BackendMessage) *Postgres {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "pgq") // the path of a socket must be short
@@ -186,8 +187,8 @@ func oneRow(values ...string) []pgproto3.BackendMessage {
 	return []pgproto3.BackendMessage{fields, data, &pgproto3.CommandComplete{CommandTag: []byte("SELECT 1")}}
 }
 
-// TestWarningAtLogin: a barrier fails by a warning about its commit. Postgres warns at each login too, if the database's collation has another
-// version. That must not count: nobody would ever be let in.
+// TestWarningAtLogin: a barrier fails by a warning about its commit. Postgres warns at each login too, if the
+// database's collation has another version. That must not count: nobody would ever be let in.
 func TestWarningAtLogin(t *testing.T) {
 	warning := func(text string) pgproto3.BackendMessage {
 		return &pgproto3.NoticeResponse{Severity: "WARNING", SeverityUnlocalized: "WARNING", Message: text}
@@ -206,8 +207,8 @@ func TestWarningAtLogin(t *testing.T) {
 	}
 }
 
-// TestLoginWaitsAlone: the password of a client at a gateway is looked up in pg_authid, which somebody may have locked. Postgres must not look
-// mute meanwhile.
+// TestLoginWaitsAlone: the password of a client at a gateway is looked up in pg_authid, which somebody may have locked.
+// Postgres must not seem unresponsive meanwhile.
 func TestLoginWaitsAlone(t *testing.T) {
 	waits, unlocked := make(chan struct{}), make(chan struct{})
 	p := fakeServer(t, func(sql string) []pgproto3.BackendMessage {
@@ -231,7 +232,7 @@ func TestLoginWaitsAlone(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	if _, err := p.Observe(ctx); sqlState(err) != "XX000" {
-		t.Errorf("it looks mute: %v", err)
+		t.Errorf("it seems unresponsive: %v", err)
 	}
 	close(unlocked)
 	if err := <-found; err != nil {

@@ -24,7 +24,8 @@ const (
 )
 
 const (
-	// surveyInterval is how often we look for claims while our sessions are in database postgres and nobody has made one.
+	// surveyInterval is how often we poll for claims while our sessions are in database postgres and nobody has made
+	// one.
 	surveyInterval = 500 * time.Millisecond
 	// moveLimit bounds the logins in another database, well within the 5 s for which a claim waits.
 	moveLimit = 2 * time.Second
@@ -32,8 +33,8 @@ const (
 	goneAfter = 3 * time.Second
 )
 
-// databaseChooser tracks which databases our sessions can use. They must leave one that is claimed, that is, about to be dropped,
-// renamed, moved or copied (PROTOCOL 12.6). Package home decides.
+// databaseChooser tracks which databases our sessions can use. They must leave one that is claimed, that is, about to
+// be dropped, renamed, moved or copied (PROTOCOL 12.6). Package home decides.
 type databaseChooser struct {
 	mu         sync.Mutex
 	known      []string      // where logins go, the best first
@@ -122,7 +123,8 @@ func (h *databaseChooser) load(path string) {
 	}
 }
 
-// databasesFile lists some user databases. If postgres and template1 are both gone, a start has no other way to find one.
+// databasesFile lists some user databases. If postgres and template1 are both gone, a start has no other way to find
+// one.
 func (p *Postgres) databasesFile() string { return p.stateFile("databases") }
 
 func (p *Postgres) saveDatabases(s home.Survey) error {
@@ -159,7 +161,8 @@ func (p *Postgres) surveyIfDue(ctx context.Context) {
 	}()
 }
 
-// vacateClaimedDatabases moves the pooled sessions to the best database, and terminates the cluster's sessions in claimed databases.
+// vacateClaimedDatabases moves the pooled sessions to the best database, and terminates the cluster's sessions in
+// claimed databases.
 func (p *Postgres) vacateClaimedDatabases(ctx context.Context, srv *server, kept [poolSize]*session) error {
 	out, err := kept[forMonitoring].query(ctx, home.SQL)
 	if err != nil {
@@ -184,7 +187,7 @@ func (p *Postgres) vacateClaimedDatabases(ctx context.Context, srv *server, kept
 	}
 	ended := p.evictClusterSessions(ctx, lasting)
 	for as, k := range kept {
-		if k != nil && barred == nil && s.InTheWay(k.pid(), lasting) { // if it is still kept, no other database has let us in
+		if k != nil && barred == nil && s.InTheWay(k.pid(), lasting) { // if it is still pooled, no other database accepted us
 			p.replacePooledSession(srv, poolSlot(as), k, nil)
 		}
 	}
@@ -194,8 +197,8 @@ func (p *Postgres) vacateClaimedDatabases(ctx context.Context, srv *server, kept
 // classAuthorization is the SQLSTATE class of a login that is refused for its role or password.
 const classAuthorization = "28"
 
-// movePooledSessions opens each pooled session in the best database before it closes the old one. It also reopens those that were
-// terminated, as by replay of DROP DATABASE: later there may be no connection slot left.
+// movePooledSessions opens each pooled session in the best database before it closes the old one. It also reopens those
+// that were terminated, as by replay of DROP DATABASE: later there may be no connection slot left.
 func (p *Postgres) movePooledSessions(ctx context.Context, srv *server, s home.Survey, kept [poolSize]*session) error {
 	best, ok := s.Best()
 	if !ok {
@@ -219,8 +222,8 @@ func (p *Postgres) movePooledSessions(ctx context.Context, srv *server, s home.S
 	return nil
 }
 
-// replacePooledSession pools made, which may be nil, in place of old. If old is no longer pooled, or the server is stopping, it
-// closes made.
+// replacePooledSession pools made, which may be nil, in place of old. If old is no longer pooled, or the server is
+// stopping, it closes made.
 func (p *Postgres) replacePooledSession(srv *server, as poolSlot, old, made *session) (replaced bool) {
 	unused := made
 	p.supervisor.whileServing(srv, func() { replaced, unused = p.sessions.compareAndSwap(as, old, made) })
@@ -230,8 +233,8 @@ func (p *Postgres) replacePooledSession(srv *server, as poolSlot, old, made *ses
 	return replaced
 }
 
-// evictClusterSessions terminates the cluster's other sessions in claimed databases: our own that run a task there, and those of
-// other nodes (pg_rewind and slot sync workers). A person who is logged in as our local role is spared.
+// evictClusterSessions terminates the cluster's other sessions in claimed databases: our own that run a task there, and
+// those of other nodes (pg_rewind and slot sync workers). A person who is logged in as our local role is spared.
 func (p *Postgres) evictClusterSessions(ctx context.Context, claims []home.Claim) error {
 	if len(claims) == 0 {
 		return nil
@@ -250,11 +253,11 @@ func (p *Postgres) evictClusterSessions(ctx context.Context, claims []home.Claim
 		WHERE datid IN (`+strings.Join(databases, ", ")+`) AND pid NOT IN (`+strings.Join(spared, ", ")+`)
 		AND (role = `+conf.SQLText(p.opt.ReplUser)+` OR role = '`+conf.LocalRole+`' AND (starts_with(application_name, 'pgquorum_') OR application_name = 'vacuumdb'))`)
 	if err != nil {
-		return fmt.Errorf("end our sessions in a claimed database: %w", err)
+		return fmt.Errorf("terminate our sessions in a claimed database: %w", err)
 	}
 	p.sessions.evictions.Add(1)
 	for _, r := range out[0] {
-		p.opt.Log.Info("a session of the cluster is ended: its database is being dropped, renamed, moved or copied", "application_name", r[0])
+		p.opt.Log.Info("terminated a session of the cluster: its database is being dropped, renamed, moved or copied", "application_name", r[0])
 	}
 	return nil
 }

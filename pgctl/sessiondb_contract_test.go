@@ -21,7 +21,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/slots"
 )
 
-// observeInBackground observes a node as its agent does, until the returned function is called. A server that looks mute fails the test.
+// observeInBackground observes a node as its agent does, until the returned function is called. A server that seems
+// unresponsive fails the test.
 func (w *testCluster) observeInBackground(n *node) (stop func()) {
 	ctx, cancel := context.WithCancel(w.ctx)
 	var wg sync.WaitGroup
@@ -65,7 +66,7 @@ func (w *testCluster) value(c *pgconn.PgConn, sql string) string {
 	return string(out[0].Rows[0][0])
 }
 
-// awaitPooledIn waits until the server of each client has both sessions that are always kept in this database.
+// awaitPooledIn waits until the server of each client has both sessions that are always pooled in this database.
 func (w *testCluster) awaitPooledIn(db string, clients ...*pgconn.PgConn) {
 	w.t.Helper()
 	for _, c := range clients {
@@ -75,8 +76,8 @@ func (w *testCluster) awaitPooledIn(db string, clients ...*pgconn.PgConn) {
 	}
 }
 
-// TestContractGiveWay: every statement that needs a database to itself gets it, and our sessions stay open in another one, also on a standby
-// (PROTOCOL 12.6).
+// TestContractGiveWay: every statement that needs a database to itself gets it, and our sessions stay open in another
+// one, also on a standby (PROTOCOL 12.6).
 func TestContractGiveWay(t *testing.T) {
 	w := newTestCluster(t)
 	a, b := w.primaryAndStandby()
@@ -153,7 +154,8 @@ func (w *testCluster) withConnectionsExhausted(n *node, db string, f func()) {
 	}
 }
 
-// TestContractTasksGiveWay: so do sessions that have a task in a database, and those of other nodes. People's sessions are not ended.
+// TestContractTasksGiveWay: so do sessions that have a task in a database, and those of other nodes. People's sessions
+// are not ended.
 func TestContractTasksGiveWay(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
@@ -192,7 +194,8 @@ func TestContractTasksGiveWay(t *testing.T) {
 	w.exec(person, "SELECT")
 }
 
-// runClient runs a program of Postgres as the superuser. It returns what the program has written to stdout and to stderr.
+// runClient runs a program of Postgres as the superuser. It returns what the program has written to stdout and to
+// stderr.
 func (w *testCluster) runClient(n *node, program string, args ...string) (out, said string) {
 	w.t.Helper()
 	args = append([]string{"--host=" + n.Local().Dir, "--port=" + strconv.Itoa(n.port), "--username=postgres"}, args...)
@@ -201,8 +204,8 @@ func (w *testCluster) runClient(n *node, program string, args ...string) (out, s
 	return out, said
 }
 
-// TestContractRestoreClean: a dump of pg_dumpall --clean replaces the data and leaves the cluster's roles as they were, wherever it comes from.
-// Our role logs in by password here, so a password from the dump would lock it out.
+// TestContractRestoreClean: a dump of pg_dumpall --clean replaces the data and leaves the cluster's roles as they were,
+// wherever it comes from. Our role logs in by password here, so a password from the dump would lock it out.
 func TestContractRestoreClean(t *testing.T) {
 	w := newTestCluster(t)
 	dump := func(n *node, name string) string {
@@ -256,7 +259,8 @@ func TestContractRestoreClean(t *testing.T) {
 	}
 }
 
-// TestContractRewindAwaitsGrants: database postgres was made again just now, and the source has yet to grant pg_rewind its rights.
+// TestContractRewindAwaitsGrants: database postgres was made again just now, and the source has yet to grant pg_rewind
+// its rights.
 func TestContractRewindAwaitsGrants(t *testing.T) {
 	w := newTestCluster(t)
 	a, b := w.primaryAndStandby()
@@ -286,7 +290,8 @@ func TestContractRewindAwaitsGrants(t *testing.T) {
 	w.must(errors.Join(err, <-rewound))
 }
 
-// TestContractSlotSyncVacatesDatabase: the slot sync worker does not keep database postgres from being dropped, and goes on without it.
+// TestContractSlotSyncVacatesDatabase: the slot sync worker does not keep database postgres from being dropped, and
+// goes on without it.
 func TestContractSlotSyncVacatesDatabase(t *testing.T) {
 	w := newTestCluster(t)
 	if w.node("probe", 0xc).major() < slots.FirstWithFailover {
@@ -321,7 +326,7 @@ func TestContractSlotSyncVacatesDatabase(t *testing.T) {
 	w.exec(user, "CREATE DATABASE postgres")
 }
 
-// TestContractUnreachable: a start says why it cannot connect, also if no error comes from Postgres.
+// TestContractUnreachable: a start reports why it cannot connect, also if no error comes from Postgres.
 func TestContractUnreachable(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)

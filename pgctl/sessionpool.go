@@ -12,8 +12,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
 )
 
-// poolSlot selects one of the pooled sessions. They are opened early and stay open, so that we can query Postgres when it
-// accepts no more connections, and so that a fence or a promotion need not connect first. There are three, so that
+// poolSlot selects one of the pooled sessions. They are opened early and stay open, so that we can query Postgres when
+// it accepts no more connections, and so that a fence or a promotion need not connect first. There are three, so that
 // urgent queries, monitoring and password lookups never wait for each other.
 type poolSlot int
 
@@ -24,13 +24,13 @@ func (as poolSlot) settings() map[string]string {
 	if as == forUrgent {
 		return nil
 	}
-	return map[string]string{"lock_timeout": "500"} // nobody's lock may hold these up for long
+	return map[string]string{"lock_timeout": "500"} // no lock may block these for long
 }
 
 const (
 	forMonitoring poolSlot = iota
 	forUrgent
-	forPasswords // of clients at gateways: they may have to wait for a lock, and Postgres must not look mute then
+	forPasswords // for gateway clients: a lookup may block on a lock, which must not hold up monitoring
 	poolSize
 )
 
@@ -63,7 +63,8 @@ func (sp *sessionPool) acquire(as poolSlot) (s *session, usable bool) {
 	return s, usable
 }
 
-// adopt pools opened in place of lost, and acquires it. If another goroutine was faster, it acquires that one's session instead.
+// adopt pools opened in place of lost, and acquires it. If another goroutine was faster, it acquires that one's session
+// instead.
 func (sp *sessionPool) adopt(as poolSlot, lost, opened *session) *session {
 	sp.mu.Lock()
 	defer sp.mu.Unlock()
@@ -85,7 +86,8 @@ func (sp *sessionPool) release(as poolSlot, s *session) {
 	}
 }
 
-// compareAndSwap pools opened, which may be nil, if old is still pooled. It returns the session that the caller must close, if any.
+// compareAndSwap pools opened, which may be nil, if old is still pooled. It returns the session that the caller must
+// close, if any.
 func (sp *sessionPool) compareAndSwap(as poolSlot, old, opened *session) (swapped bool, unused *session) {
 	sp.mu.Lock()
 	defer sp.mu.Unlock()
@@ -187,11 +189,11 @@ func (p *Postgres) renewSessions(ctx context.Context) {
 	s, err := p.connect(ctx, "check", nil)
 	if err == nil {
 		defer s.close()
-	} else if sqlState(err) == "" { // Postgres has not answered: the next look tries again
+	} else if sqlState(err) == "" { // Postgres has not answered: the next Observe tries again
 		return
 	}
 	if err != nil || s.conn.ParameterStatus("is_superuser") != "on" {
-		p.opt.Log.Error("role pgquorum_local is gone or no superuser, so no node could take over: on the primary, type ALTER ROLE (or CREATE ROLE) pgquorum_local LOGIN SUPERUSER")
+		p.opt.Log.Error("role pgquorum_local is gone or no superuser, so no node could take over: on the primary, run ALTER ROLE (or CREATE ROLE) pgquorum_local LOGIN SUPERUSER")
 		return
 	}
 	p.sessions.invalidate()

@@ -50,7 +50,8 @@ func Nobody() Settings {
 
 // managedConfig tracks managed.conf, the file of the settings that pgquorum controls.
 type managedConfig struct {
-	// writeMu is held while managed.conf is written, and while pg_hba.conf is written without opening or closing the gate.
+	// writeMu is held while managed.conf is written, and while pg_hba.conf is written without opening or closing the
+	// gate.
 	writeMu sync.Mutex
 	undoing atomic.Bool // an ALTER SYSTEM override may be gone from its file, and still be in effect
 

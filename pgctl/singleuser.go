@@ -17,9 +17,9 @@ const singlePrompt = "backend> "
 // singleUserPreamble sets what our statements rely on, whatever the configuration says.
 const singleUserPreamble = "SET search_path = pg_catalog, pg_temp\nSET ROLE NONE\nSET default_transaction_read_only = off\nSET synchronous_commit = local\n"
 
-// runSingleUser runs statements, one per line, in single-user mode, in the first database that exists, starting with template1
-// (PROTOCOL 12.6). Crash recovery runs first. All WAL is kept, because a rewind may need segments that the checkpoint
-// would recycle (E11). settings, as name=value, override all others.
+// runSingleUser runs statements, one per line, in single-user mode, in the first database that exists, starting with
+// template1 (PROTOCOL 12.6). Crash recovery runs first. All WAL is kept, because a rewind may need segments that the
+// checkpoint would recycle (E11). settings, as name=value, override all others.
 func (p *Postgres) runSingleUser(ctx context.Context, input string, settings ...string) (string, error) {
 	choices, _ := p.databases.candidates()
 	var first error
@@ -57,7 +57,7 @@ func (p *Postgres) runSingleUserIn(ctx context.Context, db, input string, settin
 	}
 	args := append([]string{"--single"}, p.args.Keep...)
 	args = append(args, p.fileArgs()...)
-	// Nobody would ever acknowledge, and the program to load may need a postmaster.
+	// No standby would ever acknowledge a commit, and the logging collector needs a postmaster.
 	args = append(args, "-c", "synchronous_commit=local", "-c", "wal_keep_size="+keepAllWAL, "-c", "log_min_messages=warning", "-c", "logging_collector=off",
 		"-c", "log_destination=stderr", "-c", "log_statement=none", "-c", "log_min_error_statement=panic",
 		"-c", "exit_on_error=on")

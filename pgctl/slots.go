@@ -24,7 +24,8 @@ type slotLock struct{ mu sync.Mutex }
 // codeSlotInUse is the SQLSTATE for a slot that has become active.
 const codeSlotInUse = "55006"
 
-// createSlotSQL creates a slot unless it exists. Hold slotLock.mu while it runs: the check and the creation are not atomic.
+// createSlotSQL creates a slot unless it exists. Hold slotLock.mu while it runs: the check and the creation are not
+// atomic.
 func createSlotSQL(name string) string {
 	return "SELECT pg_create_physical_replication_slot(" + conf.SQLText(name) + `, true)
 		WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = ` + conf.SQLText(name) + ")"
@@ -66,8 +67,9 @@ func (p *Postgres) ensureSlots(ctx context.Context, members []cluster.Place) ([]
 			slots.Make: createSlotSQL(x.Slot), slots.Drop: "SELECT pg_drop_replication_slot(" + conf.SQLText(x.Slot) + ")",
 			slots.Advance: fmt.Sprintf("SELECT pg_replication_slot_advance(%s, '%s')", conf.SQLText(x.Slot), x.To),
 		}[x.Act]
-		// 55006: the slot became active, so its member moves it itself. 55000: there is nothing to advance to. 53400: there is no place for
-		// another slot. That must not end the start of this node: EndSender refuses the member that has none.
+		// 55006: the slot became active, so its member advances it. 55000: there is nothing to advance to. 53400:
+		// max_replication_slots is reached. That must not fail the start of this node: EndSender refuses the member
+		// that has none.
 		p.slotLock.mu.Lock()
 		_, err := s.query(ctx, sql)
 		p.slotLock.mu.Unlock()
@@ -85,9 +87,9 @@ func (p *Postgres) ensureSlots(ctx context.Context, members []cluster.Place) ([]
 // absentXminRetention is how long an absent standby may hold back VACUUM on the primary.
 const absentXminRetention = 10 * time.Minute
 
-// releaseSlotXmin clears the xmin of the slots of members that have been absent for away, so that VACUUM can remove dead
-// rows. When such a member returns, it synchronizes the affected logical slots again. A standby holds back rows for
-// nobody: an xmin from its time as primary would reach the new primary by hot standby feedback, forever
+// releaseSlotXmin clears the xmin of the slots of members that have been absent for away, so that VACUUM can remove
+// dead rows. When such a member returns, it synchronizes the affected logical slots again. A standby holds back rows
+// for nobody: an xmin from its time as primary would reach the new primary by hot standby feedback, forever
 // (PROTOCOL 12.4).
 func (p *Postgres) releaseSlotXmin(ctx context.Context, away time.Duration) error {
 	out, err := p.queryPooled(ctx, forMonitoring, fmt.Sprintf(`SELECT slot_name, CASE WHEN r THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END
@@ -103,7 +105,7 @@ func (p *Postgres) releaseSlotXmin(ctx context.Context, away time.Duration) erro
 		if err := basebackup.ForgetRows(ctx, p.Local(), r[0], parseLSN(r[1])); err != nil && sqlState(err) != codeSlotInUse {
 			return err
 		}
-		p.opt.Log.Info("dead rows are not kept any more for a member that does not stream from here", "slot", r[0])
+		p.opt.Log.Info("released the slot xmin of a member that does not stream from here", "slot", r[0])
 	}
 	return nil
 }

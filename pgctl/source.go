@@ -25,7 +25,7 @@ type Source struct {
 
 	GivenUp bool // a clone may delete the old data first, if it does not fit beside them (PROTOCOL 8.5.a)
 
-	Fork discarded.Fork // what this node has behind it is set aside for people
+	Fork discarded.Fork // what this node wrote after it is saved for the operator
 }
 
 const sourceService = "pgquorum_source"
@@ -52,7 +52,8 @@ func (p *Postgres) sourceEnv(src Source, app string) ([]string, error) {
 		{"sslmode", mode},
 		{"channel_binding", binding},
 		{"connect_timeout", "5"},
-		// A machine without power closes no connection. The program would wait for its answer for hours (PROTOCOL 8.3.f).
+		// A machine without power closes no connection. The program would wait for its answer for hours
+		// (PROTOCOL 8.3.f).
 		{"keepalives_idle", "10"},
 		{"keepalives_interval", "5"},
 		{"keepalives_count", "4"},

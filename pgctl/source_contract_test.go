@@ -6,8 +6,8 @@ package pgctl
 
 import "testing"
 
-// TestContractOwnerAndSource: what the owner of database postgres has set does not reach the sessions of pg_rewind and psql, which log in
-// in the same way (PROTOCOL 12.6).
+// TestContractOwnerAndSource: what the owner of database postgres has set does not reach the sessions of pg_rewind and
+// psql, which log in in the same way (PROTOCOL 12.6).
 func TestContractOwnerAndSource(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)

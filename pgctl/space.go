@@ -21,8 +21,8 @@ func (p *Postgres) MakeBallast(ctx context.Context) error { return p.dir.MakeBal
 // DropBallast deletes the reserve file.
 func (p *Postgres) DropBallast() error { return p.dir.DropBallast() }
 
-// freeSpace is the total free space of the volumes that hold dirs. How a clone divides among them is not known in advance,
-// so only the sum counts.
+// freeSpace is the total free space of the volumes that hold dirs. How a clone divides among them is not known in
+// advance, so only the sum counts.
 func freeSpace(dirs []string) (free int64, err error) {
 	seen := map[uint64]bool{}
 	for _, dir := range dirs {

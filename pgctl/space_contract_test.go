@@ -103,8 +103,8 @@ func (w *testCluster) checkSeparateWALVolume(n *node) {
 	w.must(os.Rename(n.dataFile("was"), n.dataFile("pg_wal")))
 }
 
-// TestContractPromotionOnAFullDisk: without room for a segment a promotion ends Postgres (E15); a ballast that is let go
-// before it makes the room (PROTOCOL 5.6.a).
+// TestContractPromotionOnAFullDisk: without space for a segment a promotion crashes Postgres (E15); deleting the
+// ballast first frees that space (PROTOCOL 5.6.a).
 func TestContractPromotionOnAFullDisk(t *testing.T) {
 	t.Run("ballast kept", func(t *testing.T) {
 		w := smallDisk(t)
@@ -137,8 +137,8 @@ func TestContractPromotionOnAFullDisk(t *testing.T) {
 	})
 }
 
-// TestContractSlotOfTheAbsent: a member that is away keeps its place until that takes a fifth of the disk. Then the WAL goes,
-// and a slot of a user's stays, whatever it keeps (PROTOCOL 12.4).
+// TestContractSlotOfTheAbsent: a member that is away keeps its slot until that takes a fifth of the disk. Then the WAL
+// goes, and a slot of a user's stays, whatever it keeps (PROTOCOL 12.4).
 func TestContractSlotOfTheAbsent(t *testing.T) {
 	w := smallDisk(t)
 	n := w.initPrimary("a", 0xa)
@@ -182,7 +182,8 @@ func TestContractSlotOfTheAbsent(t *testing.T) {
 	}
 }
 
-// TestContractSlotIsMadeOnce: a member that is about to stream gets its slot from whoever comes first, and the other one does not fail.
+// TestContractSlotIsMadeOnce: a member that is about to stream gets its slot from whoever comes first, and the other
+// one does not fail.
 func TestContractSlotIsMadeOnce(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.initPrimary("a", 0xa)
@@ -203,7 +204,8 @@ func TestContractSlotIsMadeOnce(t *testing.T) {
 	}
 }
 
-// TestContractFullDisk: a file that Rewrite has written before can be written on a disk without any room, and a new one cannot (PROTOCOL 12.11.f).
+// TestContractFullDisk: a file that Rewrite has written before can be written on a disk without any free space, and a
+// new one cannot (PROTOCOL 12.11.f).
 func TestContractFullDisk(t *testing.T) {
 	w := smallDisk(t)
 	path := filepath.Join(w.dir, "promise")
@@ -237,8 +239,9 @@ func readOnly(w *testCluster, c *pgconn.PgConn, sql string) bool {
 	return err != nil
 }
 
-// TestContractRefuseWrites: sessions that are there, and new ones, get an error for what they would write, unless they ask for a transaction
-// that may. A value that somebody has left in postgresql.auto.conf does not prevent it (PROTOCOL 12.11.c).
+// TestContractRefuseWrites: sessions that are there, and new ones, get an error for what they would write, unless they
+// ask for a transaction that may. A value that somebody has left in postgresql.auto.conf does not prevent it
+// (PROTOCOL 12.11.c).
 func TestContractRefuseWrites(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
@@ -260,8 +263,9 @@ func TestContractRefuseWrites(t *testing.T) {
 	}
 }
 
-// TestContractEndSessions: a client whose commit waits for a standby learns that its session has ended, and not that it was done. From then
-// on others read the row (PROTOCOL 3.6.b). A long transaction is ended too, and leaves nothing (PROTOCOL 12.11.d).
+// TestContractEndSessions: a client whose commit waits for a standby learns that its session has ended, and not that it
+// was done. From then on others read the row (PROTOCOL 3.6.b). A long transaction is ended too, and leaves nothing
+// (PROTOCOL 12.11.d).
 func TestContractEndSessions(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)

@@ -25,8 +25,8 @@ type StartSpec struct {
 	Settings   Settings // of the managed file
 	GateClosed bool     // only our roles may connect
 	KeepWAL    bool     // recycle no WAL, because a rewind needs it
-	Elected    bool     // it is promoted next, even if Postgres lets nobody in before that
-	// Timeline and History say which WAL this node may hold (PROTOCOL 5.5.f). Zero: not known.
+	Elected    bool     // it is promoted next, even if it accepts no connections before that
+	// Timeline and History define which WAL this node may hold (PROTOCOL 5.5.f). Zero: not known.
 	Timeline cluster.Timeline
 	History  cluster.History
 }
@@ -45,7 +45,7 @@ func (p *Postgres) Start(ctx context.Context, spec StartSpec) error {
 		return fmt.Errorf("start postgres: %w", err)
 	}
 	if p.Running() {
-		return errors.New("start postgres: it runs already")
+		return errors.New("start postgres: it is already running")
 	}
 	if plan, err := p.dir.Plan(); err != nil || plan.Garbage {
 		return errors.Join(err, fmt.Errorf("start postgres: %s holds an interrupted %s", p.opt.DataDir, plan.Kind))
@@ -87,14 +87,14 @@ func (p *Postgres) Start(ctx context.Context, spec StartSpec) error {
 }
 
 func (p *Postgres) prepareStart(spec StartSpec) error {
-	// No other postmaster can use this directory, because we hold the lock of the volume. The process id in an old
+	// No other postmaster can use this directory, because we hold the lock of the volume. The PID in an old
 	// file may belong to any process by now.
 	stale := []string{p.dataFile("postmaster.pid"), p.dataFile("recovery.signal"), p.dataFile("promote"), p.dataFile(foreignWriteMarker), p.dataFile(postmasterOpts)}
 	if !spec.Recovery {
 		stale = append(stale, p.dataFile("standby.signal"))
 	}
-	// The lock file of a socket holds a process id too. It stays in the container's own file system. When the
-	// container starts again, Postgres could take another process with that id for a running server.
+	// The lock file of a socket holds a PID too. It stays in the container's own file system. When the
+	// container starts again, Postgres could take another process with that PID for a running server.
 	stale = append(stale, p.socketFiles()...)
 	if err := durable.Remove(stale...); err != nil {
 		return err
@@ -141,7 +141,7 @@ func (p *Postgres) spawnPostmaster(s *server) (*proc.Child, error) {
 		Path: path, Args: append(args, p.fileArgs()...), Env: of.In(p.env), Dir: "/",
 		Stdout: p.opt.Stdout, Stderr: s.tail, Setpgid: true,
 	}
-	if of.Bin == p.opt.BinDir { // by a name without a path Postgres looks for its files beside the one in PATH
+	if of.Bin == p.opt.BinDir { // with a bare name, Postgres locates its files through PATH
 		spec.Name = "postgres"
 	}
 	return p.opt.Children.Start(spec)
@@ -203,7 +203,7 @@ func (p *Postgres) awaitReady(ctx context.Context, s *server, elected bool) erro
 		if ctx.Err() != nil {
 			return false, err
 		}
-		if login.Err() != nil && (elected || wait.starved(s.child.Pid(), p.Parked())) { // yet: the second time, so in template1 too: see connect
+		if login.Err() != nil && (elected || wait.starved(s.child.Pid(), p.Parked())) { // starved takes two attempts, so template1 was tried too
 			return s.finishUnopened(elected)
 		}
 		switch code := sqlState(err); {
@@ -213,7 +213,7 @@ func (p *Postgres) awaitReady(ctx context.Context, s *server, elected bool) erro
 			return false, err
 		case login.Err() != nil || errors.Is(err, errLoginsBlocked):
 			warn()
-		case failing.IsZero(): // Postgres may be ending, and its exit says more
+		case failing.IsZero(): // Postgres may be exiting, and its exit explains more
 			failing = time.Now()
 		case time.Since(failing) > unreachableLimit:
 			return false, err
@@ -226,8 +226,8 @@ func (p *Postgres) awaitReady(ctx context.Context, s *server, elected bool) erro
 // consistent yet, or an open transaction has more than 64 subtransactions or locks a catalog that every login needs.
 var ErrNeedsWAL = errors.New("postgres lets nobody in before the WAL goes on, or before a transaction that was open on the primary has ended")
 
-// starvationDetector detects a starting standby that waits for WAL in vain: it has no upstream, or the upstream refuses one WAL
-// receiver after another.
+// starvationDetector detects a starting standby that waits for WAL in vain: it has no upstream, or the upstream refuses
+// one WAL receiver after another.
 type starvationDetector struct {
 	next, since time.Time
 	receiver    int // the last one that was seen
@@ -235,7 +235,7 @@ type starvationDetector struct {
 }
 
 func (w *starvationDetector) starved(postmaster int, parked bool) bool {
-	const most, every = 5 * time.Second, 500 * time.Millisecond // a look at all processes takes some time
+	const most, every = 5 * time.Second, 500 * time.Millisecond // scanning /proc is slow
 	now := time.Now()
 	if now.Before(w.next) {
 		return false

@@ -29,8 +29,9 @@ func TestServerEnv(t *testing.T) {
 	}
 }
 
-// TestSourceSettingsAreNotUsed: a clone or rewind copies the source's settings file. What it says of upstream and quorum is
-// taken out before the start, and the server reads our files, which lie outside the data (PROTOCOL 8.2, 12.1).
+// TestSourceSettingsAreNotUsed: a clone or rewind copies the source's settings file. What it says of upstream and
+// quorum is taken out before the start, and the server reads our files, which lie outside the data (PROTOCOL 8.2,
+// 12.1).
 func TestSourceSettingsAreNotUsed(t *testing.T) {
 	dir, err := os.MkdirTemp("", "pgq") // a socket's path must be short
 	if err != nil {

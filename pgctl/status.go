@@ -17,7 +17,7 @@ import (
 type Status struct {
 	InRecovery bool
 	// Timeline is, on a primary, the timeline that it writes. In recovery it is the newest timeline of the last
-	// restart point and of the point where the data become consistent. Replay may already be on a newer one.
+	// restartpoint and of the minimum recovery point. Replay may already be on a newer one.
 	Timeline cluster.Timeline
 	Flush    cluster.LSN // on a primary: pg_current_wal_flush_lsn
 	Replay   cluster.LSN
@@ -30,10 +30,10 @@ type Status struct {
 	Senders     []Sender
 	SyncWaiting int // sessions whose commit waits for standbys
 
-	Shut        time.Duration // how long the postmaster has hung: sessions go on, and nobody new gets one
+	Shut        time.Duration // how long the postmaster has hung: sessions continue, but no new one can connect
 	Hung        time.Duration // how long the disk has hung; if only tables hang and WAL is written, tableHangGrace less
-	Cancelled   int           // waits of that kind that were cancelled since the last look, as the log of the server says
-	CancelledBy string        // the last one: who is in the session; empty: not known
+	Cancelled   int           // synchronous replication waits cancelled since the last Observe, from the server log
+	CancelledBy string        // the client of the last one; empty: not known
 }
 
 // WantsWAL reports whether a standby has replayed all its WAL and needs a WAL receiver. While replay is paused it
@@ -173,7 +173,8 @@ func parsePIDs(list string) (out []int) {
 	return out
 }
 
-// postmasterResponds reports whether Postgres answers a connection attempt, up to the point where it needs the database.
+// postmasterResponds reports whether Postgres answers a connection attempt, up to the point where it needs the
+// database.
 func (p *Postgres) postmasterResponds(ctx context.Context) bool {
 	g, _, err := p.runningGate()
 	return err == nil && g.Answers(ctx)

@@ -22,13 +22,13 @@ import (
 // StopSpec says how Postgres is to be stopped.
 type StopSpec struct {
 	KeepSlots []string      // the slots whose WAL senders still send the shutdown record; see Stop
-	Patience  time.Duration // how long sessions may take to end by themselves
+	Patience  time.Duration // duration of a smart shutdown before the fast one
 	Timeout   time.Duration // after this every process is killed; default 2 s
 }
 
 // Stopped is the result of a stop.
 type Stopped struct {
-	Clean       bool             // the control file says "shut down", and nothing was killed
+	Clean       bool             // pg_control reports "shut down", and nothing was killed
 	ShutdownEnd cluster.LSN      // end of the shutdown record, when clean and on a primary
 	Timeline    cluster.Timeline // of that record
 }
@@ -94,8 +94,8 @@ func (p *Postgres) Stop(ctx context.Context, spec StopSpec) (Stopped, error) {
 	return p.stoppedState(true)
 }
 
-// smartShutdown begins a smart shutdown and waits a limited time for the clients to disconnect. Our own sessions are closed
-// first, because Postgres would wait for them too.
+// smartShutdown begins a smart shutdown and waits a limited time for the clients to disconnect. Our own sessions are
+// closed first, because Postgres would wait for them too.
 func (p *Postgres) smartShutdown(ctx context.Context, s *server, patience time.Duration) error {
 	if err := s.child.Signal(syscall.SIGTERM); err != nil {
 		return err
@@ -120,12 +120,12 @@ func (p *Postgres) shutdownRecordSent(senders []int) bool {
 	return !slices.ContainsFunc(senders, func(pid int) bool { return pid != 0 && syscall.Kill(pid, 0) != syscall.ESRCH })
 }
 
-// terminateSendersExcept terminates the postmaster's WAL senders, except those in keep. It finds them by process title, because no
-// session can be opened during a shutdown.
+// terminateSendersExcept terminates the postmaster's WAL senders, except those in keep. It finds them by process title,
+// because no session can be opened during a shutdown.
 func terminateSendersExcept(r *procfs.Reader, postmaster int, keep []int) error {
 	children, err := r.Children(postmaster)
 	if err != nil {
-		return fmt.Errorf("end wal senders: %w", err)
+		return fmt.Errorf("terminate wal senders: %w", err)
 	}
 	for _, c := range children {
 		if !slices.Contains(keep, c.PID) && !c.Dead() && procfs.Classify(c.Title) == procfs.KindSender {
@@ -147,7 +147,7 @@ func (p *Postgres) awaitPreviousExit(ctx context.Context) error {
 	case <-s.unregistered:
 		return nil
 	case <-ctx.Done():
-		return errors.Join(fmt.Errorf("the server that was stopped before has not ended: %w", ctx.Err()), p.Kill())
+		return errors.Join(fmt.Errorf("the previous postmaster has not exited: %w", ctx.Err()), p.Kill())
 	}
 }
 
@@ -155,12 +155,12 @@ func (p *Postgres) awaitPreviousExit(ctx context.Context) error {
 func (p *Postgres) stoppedState(asked bool) (Stopped, error) {
 	c, err := wal.ReadControl(p.opt.DataDir)
 	if err != nil {
-		return Stopped{}, fmt.Errorf("look at a stopped server: %w", err)
+		return Stopped{}, fmt.Errorf("read the state of the stopped server: %w", err)
 	}
 	s := Stopped{Clean: asked && (c.State == wal.StateShutDown || c.State == wal.StateShutDownInRecovery)}
 	if s.Clean && c.State == wal.StateShutDown {
 		if s.ShutdownEnd, err = p.recordEnd(c, c.Checkpoint); err != nil {
-			return s, fmt.Errorf("look at a stopped server: %w", err)
+			return s, fmt.Errorf("read the state of the stopped server: %w", err)
 		}
 		s.Timeline = c.CheckpointTimeline
 	}
@@ -193,12 +193,12 @@ func (p *Postgres) recordEnd(c wal.Control, lsn cluster.LSN) (cluster.LSN, error
 	return cluster.LSN(at + left), nil
 }
 
-// externalShutdownLimit bounds a shutdown that somebody else has requested. While it lasts, no client can connect and no
-// failover begins.
+// externalShutdownLimit bounds a shutdown that somebody else has requested. While it lasts, no client can connect and
+// no failover begins.
 const externalShutdownLimit = 3 * time.Second
 
-// escalateShutdown turns a shutdown that somebody else has requested into a fast one, then into an immediate one. A smart
-// shutdown would wait forever for our own sessions, and a fast one may for a logical WAL sender (PROTOCOL 5.1.b).
+// escalateShutdown turns a shutdown that somebody else has requested into a fast one, then into an immediate one. A
+// smart shutdown would wait forever for our own sessions, and a fast one may for a logical WAL sender (PROTOCOL 5.1.b).
 func (v *supervisor) escalateShutdown() {
 	s, started, _ := v.state()
 	if !started || !datadir.Stopping(s.dataDir, s.child.Pid()) {
@@ -214,7 +214,7 @@ func (v *supervisor) escalateShutdown() {
 		signal = syscall.SIGQUIT
 	}
 	if !s.stopRequested {
-		_ = s.child.Signal(signal) // it may have ended meanwhile
+		_ = s.child.Signal(signal) // it may have exited meanwhile
 	}
 }
 
@@ -237,7 +237,7 @@ func (p *Postgres) Gone(ctx context.Context) error {
 	if _, err := s.child.Wait(ctx); err != nil {
 		return err
 	}
-	return poll(ctx, time.Millisecond, func() (bool, error) { // until watch has noticed it too
+	return poll(ctx, time.Millisecond, func() (bool, error) { // until watchExit has noticed it too
 		return p.supervisor.current() != s, nil
 	})
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
 
-// TestOnlyTheTargetsSenderStays: during a stop that hands over, a WAL sender that comes back is ended again, however often
-// (PROTOCOL 10.1.e).
+// TestOnlyTheTargetsSenderStays: during the shutdown of a switchover, a WAL sender that comes back is terminated again,
+// however often (PROTOCOL 10.1.e).
 func TestOnlyTheTargetsSenderStays(t *testing.T) {
 	keep := proctest.Child(t, "postgres: main: walsender pgquorum 10.0.0.2(5000) streaming 0/3000148")
 	session := proctest.Child(t, "postgres: main: app db 10.0.0.9(5000) idle")

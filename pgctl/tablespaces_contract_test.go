@@ -15,8 +15,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/tablespace"
 )
 
-// TestContractTablespaces: both nodes see the same paths here, which is the worst that a tablespace can meet: whatever the
-// primary uses is there for the standby too (PROTOCOL 8.7).
+// TestContractTablespaces: both nodes see the same paths here, which is the worst that a tablespace can meet: whatever
+// the primary uses is there for the standby too (PROTOCOL 8.7).
 func TestContractTablespaces(t *testing.T) {
 	w := newTestCluster(t)
 	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)

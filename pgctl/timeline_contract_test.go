@@ -19,8 +19,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// writePartialRecord has a primary write a record whose last page is not flushed. The WAL writer flushes whole pages only, unless a commit or the
-// background writer asks for more.
+// writePartialRecord has a primary write a record whose last page is not flushed. The WAL writer flushes whole pages
+// only, unless a commit or the background writer asks for more.
 func (w *testCluster) writePartialRecord(n *node, size uint64) {
 	w.t.Helper()
 	writer := int(parseUint(w.sql(n, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'background writer'")[0][0]))
@@ -29,8 +29,8 @@ func (w *testCluster) writePartialRecord(n *node, size uint64) {
 	w.sql(n, fmt.Sprintf("BEGIN; SELECT pg_logical_emit_message(false, 'test', repeat('x', %d)); ROLLBACK", size))
 }
 
-// TestContractHalfARecord: a stream may end in the middle of a record. Then replay stays behind what was received, and yet it wants WAL.
-// Only a standby that says so asks its upstream anew (PROTOCOL 5.5.c).
+// TestContractHalfARecord: a stream may end in the middle of a record. Then replay stays behind what was received, and
+// yet it wants WAL. Only a standby that reports this attaches to its upstream again (PROTOCOL 5.5.c).
 func TestContractHalfARecord(t *testing.T) {
 	w := newTestCluster(t)
 	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
@@ -55,8 +55,8 @@ func TestContractHalfARecord(t *testing.T) {
 	w.waitFor("replay wants WAL", func() bool { return look().WantsWAL() })
 }
 
-// TestContractCloneLacksHistory: a clone has the history file of its own timeline, and no older one. So a standby on an older timeline
-// cannot follow it, wherever its WAL ends. OldestWAL says so (PROTOCOL 5.5.c).
+// TestContractCloneLacksHistory: a clone has the history file of its own timeline, and no older one. So a standby on an
+// older timeline cannot follow it, wherever its WAL ends. OldestWAL says so (PROTOCOL 5.5.c).
 func TestContractCloneLacksHistory(t *testing.T) {
 	w := newTestCluster(t)
 	_, b, late := w.primaryAndTwoStandbys()
@@ -85,8 +85,8 @@ func TestContractCloneLacksHistory(t *testing.T) {
 	})
 }
 
-// TestContractRenamedSegment: with archive_mode=on Postgres would rename the last segment of the timeline that a promotion leaves. After two
-// promotions within one segment, a standby that was away needs that file.
+// TestContractRenamedSegment: with archive_mode=on Postgres would rename the last segment of the timeline that a
+// promotion leaves. After two promotions within one segment, a standby that was away needs that file.
 func TestContractRenamedSegment(t *testing.T) {
 	w := newTestCluster(t)
 	a, b, late := w.primaryAndTwoStandbys()
@@ -117,7 +117,7 @@ func TestContractRenamedSegment(t *testing.T) {
 	})
 }
 
-// primaryAndTwoStandbys are a primary with a table t, and two standbys that stream from it.
+// primaryAndTwoStandbys starts a primary with a table t, and two standbys that stream from it.
 func (w *testCluster) primaryAndTwoStandbys() (a, b, c *node) {
 	w.t.Helper()
 	a, b, c = w.initPrimary("a", 0xa), w.node("b", 0xb), w.node("c", 0xc)
@@ -140,8 +140,8 @@ func (w *testCluster) awaitReceived(n *node, at cluster.LSN) {
 	})
 }
 
-// TestContractHalfARecordAtAFork: the stream of the last primary ends with a segment, in the middle of a record. Once that record is cut
-// off, a standby gets the first commit of the next timeline (PROTOCOL 5.5.i).
+// TestContractHalfARecordAtAFork: the stream of the last primary ends with a segment, in the middle of a record. Once
+// that record is cut off, a standby gets the first commit of the next timeline (PROTOCOL 5.5.i).
 func TestContractHalfARecordAtAFork(t *testing.T) {
 	w := newTestCluster(t)
 	a, b, c := w.primaryAndTwoStandbys()
@@ -173,14 +173,16 @@ func TestContractHalfARecordAtAFork(t *testing.T) {
 	w.waitFor("the commit is replayed", func() bool { return w.sql(c, "SELECT count(*) FROM t")[0][0] == "2" })
 }
 
-// TestContractRewindUnreplayed: a standby has received WAL behind the fork, and was shut down before it replayed that (PROTOCOL 8.3.a).
+// TestContractRewindUnreplayed: a standby has received WAL behind the fork, and was shut down before it replayed that
+// (PROTOCOL 8.3.a).
 func TestContractRewindUnreplayed(t *testing.T) {
 	w := newTestCluster(t)
 	_, c, src, want := w.standbyPastFork()
 	w.must(c.Rewind(w.ctx, src, want))
 }
 
-// TestContractStandbyWritesNoWAL: the source of such a standby is lost. If its WAL has got a record of its own, it must not be used any more.
+// TestContractStandbyWritesNoWAL: the source of such a standby is lost. If its WAL has got a record of its own, it must
+// not be used any more.
 func TestContractStandbyWritesNoWAL(t *testing.T) {
 	w := newTestCluster(t)
 	b, c, src, want := w.standbyPastFork()
@@ -234,8 +236,8 @@ func (w *testCluster) standbyPastFork() (b, c *node, src Source, want Expect) {
 	return b, c, src, Expect{SystemID: d.SystemID, Timeline: 3}
 }
 
-// TestContractCloneIgnoresWALDir shows a known defect: only the founder puts its WAL where POSTGRES_INITDB_WALDIR says. Turn it round when
-// that is mended.
+// TestContractCloneIgnoresWALDir shows a known defect: only the initial primary puts its WAL where
+// POSTGRES_INITDB_WALDIR says. Invert it when that is fixed.
 func TestContractCloneIgnoresWALDir(t *testing.T) {
 	w := newTestCluster(t)
 	t.Setenv("POSTGRES_INITDB_WALDIR", filepath.Join(w.dir, "wal-a"))
@@ -267,7 +269,8 @@ func TestContractOddClusterName(t *testing.T) {
 	w.must(err)
 }
 
-// TestContractRewindKeepsItsWAL: under load a checkpoint begins some files before its record. The new primary does not have these any more.
+// TestContractRewindKeepsItsWAL: under load a checkpoint begins some files before its record. The new primary does not
+// have these any more.
 func TestContractRewindKeepsItsWAL(t *testing.T) {
 	w := newTestCluster(t)
 	a, b, _ := w.primaryAndTwoStandbys()

@@ -51,7 +51,7 @@ var digestlessAlgorithms = map[string]string{"1.3.101.112": "Ed25519", "1.3.101.
 func checkCertificate(path string) error {
 	text, err := os.ReadFile(path)
 	if err != nil {
-		return nil //nolint:nilerr // Postgres says it better when it starts
+		return nil //nolint:nilerr // Postgres reports it better when it starts
 	}
 	block, _ := pem.Decode(text)
 	if block == nil {

@@ -17,7 +17,8 @@ import (
 	"testing"
 )
 
-// TestCertificateWithoutDigest: its signature has no digest of its own, so that channel binding cannot work (PROTOCOL 12.2.c).
+// TestCertificateWithoutDigest: its signature has no digest of its own, so that channel binding cannot work
+// (PROTOCOL 12.2.c).
 func TestCertificateWithoutDigest(t *testing.T) {
 	tmpl := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "x"}}
 	public, private, err := ed25519.GenerateKey(rand.Reader)

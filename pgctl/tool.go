@@ -20,15 +20,15 @@ import (
 
 // toolSpec describes a run of a short-lived program.
 type toolSpec struct {
-	name       string // of Postgres' programs, unless it has a slash or path is set
+	name       string // of Postgres' programs, unless it has a slash or searchPath is set
 	searchPath bool   // looked up in PATH
-	dir        string // in which it runs; empty: /
+	dir        string // working directory; empty: /
 	args       []string
 	env        []string // nil: the server's
 	input      string
 	stdout     func(line string) // each line, as it comes
 	stderr     func(line string) // each line or \r-ended progress report, as it comes
-	tee        bool              // show its output as Postgres' own
+	tee        bool              // also copy its output to Postgres' stdout and stderr
 }
 
 // runTool runs a program and returns its stdout, unless t.stdout consumes it. The error carries the end of its stderr.
@@ -45,7 +45,7 @@ func (p *Postgres) runTool(ctx context.Context, t toolSpec) (string, error) {
 		path, t.env = program, of.In(t.env)
 	}
 	out, errs := &outputBuffer{max: 1 << 20}, &outputBuffer{max: 1 << 14, line: t.stderr}
-	if t.stdout != nil { // who takes the lines needs nothing else
+	if t.stdout != nil { // the callback consumes the output
 		out = &outputBuffer{line: t.stdout}
 	}
 	spec := proc.Spec{Path: path, Args: t.args, Env: t.env, Dir: cmp.Or(t.dir, "/"), Stdout: out, Stderr: errs, Setpgid: true}

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	trustCacheTTL    = 10 * time.Second       // names and networks may change without a word
-	trustLookupLimit = 200 * time.Millisecond // for the name of an address, and for a question to Postgres
+	trustCacheTTL    = 10 * time.Second       // names and networks may change without notice
+	trustLookupLimit = 200 * time.Millisecond // for a reverse DNS lookup, and for a query
 )
 
 // trustCache caches which addresses pg_hba.conf trusts, as long as its files do not change.
@@ -106,7 +106,7 @@ func (p *Postgres) findTrustRule(ctx context.Context, from netip.Addr) (rule str
 		old := t.known
 		t.files, t.known = map[string]fileStamp{}, map[netip.Addr]trustVerdict{}
 		for a, j := range old {
-			t.known[a] = trustVerdict{rule: j.rule} // is to be judged again
+			t.known[a] = trustVerdict{rule: j.rule} // must be evaluated again
 		}
 		t.rules = conf.ReadHBA(t, p.confFile("pg_hba.conf"))
 	}
@@ -119,13 +119,13 @@ func (p *Postgres) findTrustRule(ctx context.Context, from netip.Addr) (rule str
 			l := t.reverseLookup(from)
 			if !isClosed(l.done) {
 				late = l
-				return true // perhaps: Postgres waits longer than we do
+				return true // it may match: Postgres waits longer than we do
 			}
 			return slices.ContainsFunc(l.found, func(name string) bool { return hostMatches(name, host) })
 		},
 	}), time.Now()}
 	switch {
-	case late != nil && !j.at.IsZero(): // by the names that it had
+	case late != nil && !j.at.IsZero(): // keep the verdict from the previous lookup
 		return j.rule, nil
 	case late != nil:
 		return next.rule, late

@@ -38,8 +38,8 @@ func TestTrustRuleFollowsFileChanges(t *testing.T) {
 	}
 }
 
-// TestTrustedSlowDNS: Postgres waits for the name of an address for longer than we do, so a rule for names may hold. It holds nobody up for
-// longer than the DNS does, and the gateways do not wait for one another.
+// TestTrustedSlowDNS: Postgres waits for the name of an address for longer than we do, so a rule for names may hold. It
+// holds nobody up for longer than the DNS does, and the gateways do not wait for one another.
 func TestTrustedSlowDNS(t *testing.T) {
 	usual := net.DefaultResolver
 	t.Cleanup(func() { net.DefaultResolver = usual })

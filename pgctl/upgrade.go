@@ -107,7 +107,7 @@ func (p *Postgres) prepareUpgrade(ctx context.Context) error {
 		return err
 	}
 	if len(out[0]) > 0 {
-		return fmt.Errorf("the logical replication slot %s would be lost: drop it, and have its consumer begin anew afterwards", out[0][0][0])
+		return fmt.Errorf("the logical replication slot %s would be lost: drop it, and resynchronize its consumer afterwards", out[0][0][0])
 	}
 	if p.dataMajor() < 17 { // from there on, pg_upgrade takes them along
 		out, err := p.queryPooled(ctx, forUrgent, "SELECT quote_ident(subname) FROM pg_subscription")
@@ -139,7 +139,7 @@ func (p *Postgres) Upgrade(ctx context.Context, t cluster.Timeline) (cluster.Upg
 	p.lifecycleMu.Lock()
 	defer p.lifecycleMu.Unlock()
 	u := p.upgrade.swapPrepared(nil)
-	err := p.awaitPreviousExit(ctx) // the hand-over does not wait for the end of the last process
+	err := p.awaitPreviousExit(ctx) // a switchover does not wait for the last process to exit
 	if err == nil && (u == nil || p.Running()) {
 		err = errors.New("nothing is prepared, or postgres runs")
 	}
@@ -216,7 +216,7 @@ func (p *Postgres) Install(_ context.Context, keep bool) error {
 	p.lifecycleMu.Lock()
 	defer p.lifecycleMu.Unlock()
 	if err := p.installAlternate(keep); err != nil {
-		return fmt.Errorf("put other data in place: %w", err)
+		return fmt.Errorf("install the alternate data directory: %w", err)
 	}
 	return nil
 }
@@ -224,7 +224,7 @@ func (p *Postgres) Install(_ context.Context, keep bool) error {
 func (p *Postgres) installAlternate(keep bool) error {
 	o, err := p.dir.Other()
 	if err != nil || o.Path == "" || p.Running() {
-		return errors.Join(err, errors.New("there are none, or postgres runs"))
+		return errors.Join(err, errors.New("it does not exist, or postgres is running"))
 	}
 	if o.Path == p.upgradeDir() {
 		if err := p.dir.CarryExtensions(o.Path); err != nil {
@@ -255,7 +255,7 @@ func (p *Postgres) Analyze(ctx context.Context) error {
 		args = append(args, "--missing-stats-only")
 	}
 	env := append(slices.Clone(p.env), plainSessionEnv)
-	if p.opt.OSUser == "" { // else Postgres knows us by our name
+	if p.opt.OSUser == "" { // otherwise peer authentication works
 		env = append(env, "PGPASSWORD="+s.Password)
 	}
 	for {
@@ -264,7 +264,7 @@ func (p *Postgres) Analyze(ctx context.Context) error {
 		if err == nil {
 			return nil
 		}
-		if ctx.Err() != nil || p.sessions.evictions.Load() == before { // otherwise it had to give way, and nobody would start it again
+		if ctx.Err() != nil || p.sessions.evictions.Load() == before { // otherwise it was evicted, and must be run again
 			return fmt.Errorf("make statistics: %w", err)
 		}
 	}

@@ -82,7 +82,8 @@ func (p *Postgres) copyCatalogs(ctx context.Context, dir string) error {
 		if err != nil {
 			return err
 		}
-		// 2613 and 2683 are large objects and their index. Catalogs may have any number after a VACUUM FULL. Some extensions look into their tables while they are created again.
+		// 2613 and 2683 are large objects and their index. Catalogs may have any filenode after a VACUUM FULL. Some
+		// extensions read their tables while they are recreated.
 		files, err := s.query(ctx, `SELECT pg_relation_filenode(c.oid) FROM pg_class c WHERE pg_relation_filenode(c.oid) IS NOT NULL AND c.oid NOT IN (2613, 2683) AND (c.oid < 16384
 			OR EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e'))`)
 		s.close()
@@ -163,7 +164,7 @@ func (s *catalogExtractor) write(t io.Reader, h *tar.Header, path string) error 
 	if h.Size <= largeTable || !strings.HasPrefix(h.Name, "base/") || s.copyWhole[relationPath(h.Name)] {
 		_, err = io.Copy(f, t)
 	} else {
-		err = f.Truncate(h.Size) // a hole takes no room. In a shorter file, replay would write all blocks before the one that it needs
+		err = f.Truncate(h.Size) // a sparse file takes no space. In a shorter file, replay would write all blocks before the one that it needs
 	}
 	return errors.Join(err, f.Close())
 }

@@ -24,7 +24,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// scriptedSession is a session whose server has one result for each statement, of one row or, for nil, of none. No result at all is an error.
+// scriptedSession is a session whose server has one result for each statement, of one row or, for nil, of none. No
+// result at all is an error.
 func scriptedSession(t *testing.T, results func(sql string) []row) *session {
 	t.Helper()
 	s, theirs := pipeSession(t)
@@ -70,7 +71,8 @@ func withDataVersion(t *testing.T, version string) *Postgres {
 	return p
 }
 
-// TestAwaitReplay: a standby waits until it has replayed what it has received. Unlike a primary, it names no flushed position.
+// TestAwaitReplay: a standby waits until it has replayed what it has received. Unlike a primary, it names no flushed
+// position.
 func TestAwaitReplay(t *testing.T) {
 	children, err := proc.New(proc.Options{})
 	if err != nil {
@@ -96,7 +98,8 @@ func TestAwaitReplay(t *testing.T) {
 	}
 }
 
-// TestSubscriptionStopsUpgrade: pg_upgrade takes subscriptions along only from data of 17 on. With older ones, the operator is told what to do.
+// TestSubscriptionStopsUpgrade: pg_upgrade takes subscriptions along only from data of 17 on. With older ones, the
+// operator is told what to do.
 func TestSubscriptionStopsUpgrade(t *testing.T) {
 	const refused, goesOn = "the subscription orders would forget its tables: drop it", "ask for the first superuser"
 	for _, c := range []struct {
@@ -120,8 +123,8 @@ func TestSubscriptionStopsUpgrade(t *testing.T) {
 	}
 }
 
-// TestUpgradeCutOff: the next start deletes what pg_upgrade had linked when its node died, and the copies of a rehearsal. Upgraded data that
-// are complete stay: an election may choose them.
+// TestUpgradeCutOff: the next start deletes what pg_upgrade had linked when its node died, and the copies of a dry run.
+// Upgraded data that are complete stay: an election may choose them.
 func TestUpgradeCutOff(t *testing.T) {
 	for _, complete := range []bool{false, true} {
 		p := withDataVersion(t, "17")
@@ -148,7 +151,8 @@ func TestUpgradeCutOff(t *testing.T) {
 	}
 }
 
-// TestUpgradeAfterAKill: pg_upgrade refuses data that were not shut down, or have a prepared transaction. So they must not be given up for it.
+// TestUpgradeAfterAKill: pg_upgrade refuses data that were not shut down, or have a prepared transaction. So they must
+// not be given up for it.
 func TestUpgradeAfterAKill(t *testing.T) {
 	for state, want := range map[wal.DBState]string{wal.StateInProduction: "did not shut down in time", wal.StateShutDown: "a transaction is prepared"} {
 		p := withDataVersion(t, "17")
@@ -166,7 +170,7 @@ func TestUpgradeAfterAKill(t *testing.T) {
 	}
 }
 
-// TestSieveLeavesHoles: a large table has its length in the copy, and takes no room.
+// TestSieveLeavesHoles: a large table has its length in the copy, and takes no disk space.
 func TestSieveLeavesHoles(t *testing.T) {
 	const size = 8 * largeTable
 	path := filepath.Join(t.TempDir(), "16385")

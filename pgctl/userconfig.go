@@ -75,8 +75,8 @@ func (p *Postgres) userConf() string {
 	return ""
 }
 
-// overrideUnworkable replaces in user the settings with which a cluster cannot work, logs each, and returns them for the command
-// line.
+// overrideUnworkable replaces in user the settings with which a cluster cannot work, logs each, and returns them for
+// the command line.
 func (p *Postgres) overrideUnworkable(user map[string]string) (out []guc.Setting) {
 	for _, c := range conf.Corrections(user, p.opt.RunDir) {
 		p.opt.Log.Warn("a setting of Postgres is overridden", "name", c.Name, "given", user[c.Name], "used", c.Value, "reason", c.Why)
@@ -141,7 +141,7 @@ func (p *Postgres) stripAutoConf() ([]guc.Setting, error) {
 	path := p.dataFile("postgresql.auto.conf")
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil // data taken over from elsewhere may have none
+		return nil, nil // adopted data may have none
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read postgresql.auto.conf: %w", err)

@@ -16,7 +16,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
-// TestContractCorrections: with each of these settings, no standby could be made or pgquorum could not log in (PROTOCOL 12.2.e).
+// TestContractCorrections: with each of these settings, no standby could be made or pgquorum could not log in
+// (PROTOCOL 12.2.e).
 func TestContractCorrections(t *testing.T) {
 	w := newTestCluster(t)
 	a, b, c := w.initPrimary("a", 0xa), w.node("b", 0xb), w.node("c", 0xc)

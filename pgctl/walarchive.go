@@ -75,7 +75,7 @@ func (s archiveServer) SwitchWAL(ctx context.Context) error {
 
 func (archiveServer) Wake(archiver int) {
 	if archiver > 0 {
-		_ = syscall.Kill(archiver, syscall.SIGUSR1) // one that has ended is replaced, and the new one looks at once
+		_ = syscall.Kill(archiver, syscall.SIGUSR1) // one that has exited is replaced, and the new one scans at once
 	}
 }
 

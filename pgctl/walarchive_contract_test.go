@@ -20,7 +20,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// archiveCluster is a cluster whose WAL goes to a directory, with a base backup from its beginning. The test does what the agents would.
+// archiveCluster is a cluster whose WAL goes to a directory, with a base backup from its beginning. The test does what
+// the agents would.
 type archiveCluster struct {
 	*testCluster
 	share    string
@@ -82,7 +83,7 @@ func (a *archiveCluster) slotTargets(of *node) (list []cluster.Place) {
 	return list
 }
 
-// maintainOnce has each node look after the archive and its slots once.
+// maintainOnce has each node maintain the archive and its slots once.
 func (a *archiveCluster) maintainOnce() {
 	a.t.Helper()
 	for _, n := range a.nodes {
@@ -171,8 +172,8 @@ func (a *archiveCluster) awaitArchived(name string) {
 	a.waitFor(name+" is archived", func() bool { return exists(a.nodes[0].dataFile("pg_wal/archive_status/" + name + ".done")) })
 }
 
-// TestContractArchiveAfterFailover: the primary dies with one segment archived that nobody has heard of, and with others that the archive
-// lacks. The archive is still away when the next one begins.
+// TestContractArchiveAfterFailover: the primary dies with one segment archived that nobody has heard of, and with
+// others that the archive lacks. The archive is still away when the next one begins.
 func TestContractArchiveAfterFailover(t *testing.T) {
 	for _, c := range []struct {
 		name, setting string
@@ -227,8 +228,9 @@ func TestContractArchiveAfterFailover(t *testing.T) {
 	}
 }
 
-// TestContractArchiveOfOlderVersion: two failovers went by, and nobody looked after the archive. The node that catches up is a clone, which
-// has no older history file. And a number that the lineage skips was used by a node whose history file must survive a cp without a guard.
+// TestContractArchiveOfOlderVersion: two failovers went by, and nobody maintained the archive. The node that catches up
+// is a clone, which has no older history file. And a number that the lineage skips was used by a node whose history
+// file must survive a cp without a guard.
 func TestContractArchiveOfOlderVersion(t *testing.T) {
 	a := newArchiveCluster(t, 1, "archive_command=cp %p SHARE/%f")
 	a.awaitArchived(a.write())
@@ -255,8 +257,8 @@ func TestContractArchiveOfOlderVersion(t *testing.T) {
 	}
 }
 
-// TestContractArchiveOfAClone: a node is cloned while the archive is away, and then elected. What it lacks comes from a standby, and if
-// there is none, it says so.
+// TestContractArchiveOfAClone: a node is cloned while the archive is away, and then elected. What it lacks comes from a
+// standby, and if there is none, it says so.
 func TestContractArchiveOfAClone(t *testing.T) {
 	for name, standbys := range map[string]int{"a standby has it": 1, "nobody has it": 0} {
 		t.Run(name, func(t *testing.T) {
@@ -284,7 +286,8 @@ func TestContractArchiveOfAClone(t *testing.T) {
 	}
 }
 
-// TestContractArchiveAlways: all nodes send each file to one directory, with a command that fails for all but the first.
+// TestContractArchiveAlways: all nodes send each file to one directory, with a command that fails for all but the
+// first.
 func TestContractArchiveAlways(t *testing.T) {
 	a := newArchiveCluster(t, 2, "archive_mode=always", manualCopy)
 	a.write()

@@ -48,7 +48,7 @@ func (w *testCluster) xactStatus(n *node, x trackedXact, want string) {
 	}
 }
 
-// reuseXID begins transactions until one gets the number of x, and commits them: now Postgres says of x that it was committed.
+// reuseXID begins transactions until one gets the ID of x, and commits them: now Postgres reports x as committed.
 func (w *testCluster) reuseXID(n *node, x trackedXact) {
 	w.t.Helper()
 	for {
@@ -67,7 +67,7 @@ func (w *testCluster) reuseXID(n *node, x trackedXact) {
 	}
 }
 
-// TestContractFate asks for transactions whose numbers were handed out again, after a crash of the same primary and after a failover
+// TestContractFate asks for transactions whose IDs were reused, after a crash of the same primary and after a failover
 // (PROTOCOL 17).
 func TestContractFate(t *testing.T) {
 	w := newTestCluster(t)
