@@ -65,4 +65,4 @@ linters:
       - {path: '^(e2e|pgctl/pgtest|images)/', linters: [errcheck, noctx]}
 issues: {max-issues-per-linter: 0, max-same-issues: 0}
 formatters:
-  enable: [goimports]
+  enable: [gofmt, goimports]

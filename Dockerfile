@@ -11,18 +11,17 @@ ARG GO_IMAGE=golang:1.26-bookworm
 FROM ${GO_IMAGE} AS build
 ARG GOPROXY
 WORKDIR /src
-# The modules alone first: they change seldom, and are kept in their own layer.
+# Dependencies first, in a layer of their own.
 COPY go.mod go.sum ./
 COPY images/deps ./images/deps
-RUN CGO_ENABLED=0 GOFLAGS=-buildvcs=false go build -trimpath -tags grpcnotrace,nethttpomithttp2 -ldflags "-s -w" -o /dev/null ./images/deps
+COPY images/compile ./images/
+RUN sh images/compile /dev/null ./images/deps
 COPY . .
 ARG VERSION
-# Functions at every 8 bytes, not 32: the binary is 0.24 MB smaller.
-RUN CGO_ENABLED=0 GOFLAGS=-buildvcs=false go build -trimpath -tags grpcnotrace,nethttpomithttp2 \
-        -ldflags "-s -w -funcalign=8 -X main.version=${VERSION:-$(sh images/version)}" -o /out/pgquorum ./entrypoint
+RUN sh images/compile /out/pgquorum
 RUN mkdir -p /out/volume/postgresql
 
-# A gateway needs nothing but the program, and neither does a witness. Their user needs no name: it is nobody's number on most systems.
+# A gateway needs nothing but the program, and neither does a witness. UID 65534 is nobody on most systems.
 FROM scratch AS gateway
 COPY --from=build /out/pgquorum /usr/local/bin/pgquorum
 # A new volume for a witness takes its owner from here.
@@ -35,7 +34,7 @@ CMD ["pgquorum", "gateway"]
 # What is built without --target comes last.
 FROM ${BASE}
 COPY --from=build /out/pgquorum /usr/local/bin/pgquorum
-# Process 1 needs root for a moment, to read secrets and to give the volume to Postgres, which never runs as root.
+# PID 1 needs root for a moment, to read secrets and to give the volume to Postgres, which never runs as root.
 USER root
 # For those who want functions in SQL: CREATE EXTENSION pgquorum.
 RUN ["pgquorum", "extension"]
@@ -45,8 +44,8 @@ VOLUME /var/lib/postgresql
 EXPOSE 5432 7432 8008
 # SIGINT is a fast, clean shutdown; a SIGTERM to an official image waits for clients for ever.
 STOPSIGNAL SIGINT
-# A check of the base image would call a node that waits for its peers unhealthy, and some orchestrators end it then. For
-# one of your own: pgquorum health.
+# The base image's health check would fail while a node waits for its peers, and some orchestrators would then kill it.
+# Use `pgquorum health` in your own.
 HEALTHCHECK NONE
 ENTRYPOINT ["pgquorum", "run"]
 CMD ["postgres"]

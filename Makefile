@@ -1,16 +1,12 @@
-# The verbs. Each installs what it needs and does not have.
+# Each target installs what it needs.
 SHELL      := /bin/bash
-MODULE     := github.com/pgquorum/pgquorum
 VERSION    ?=
 PG         ?= 18
 BASE       ?= postgres:$(PG)
 IMAGE      ?= pgquorum:$(PG)
 GATEWAY    ?= pgquorum-gateway
-TAGS       := grpcnotrace,nethttpomithttp2
-LDFLAGS    := -s -w -funcalign=8 -X main.version=$(or $(VERSION),$(shell images/version))
 GO_FILES    = $(shell git ls-files -co --exclude-standard '*.go')
 VARIANTS    = $(shell grep -hB3 '^\s*onlyVariants' e2e/*_test.go | grep -o '^func Test\w*' | cut -c6- | paste -sd'|')
-SIZE_LIMIT := 32000000
 SEED       ?= 1
 SEEDS      ?= 500
 START      ?= 1
@@ -18,7 +14,7 @@ ROUNDS     ?= 10
 HOURS      ?= 1
 FUZZ_TIME  ?= 30s
 export CGO_ENABLED := 0
-# The build, vet, the linter and the tests then share one set of compiled packages, in any checkout.
+# vet, the linter and the tests then share one set of compiled packages, in any checkout.
 export GOFLAGS += -trimpath
 export PGQUORUM_IMAGE = $(IMAGE)
 export PGQUORUM_GATEWAY_IMAGE = $(GATEWAY)
@@ -35,7 +31,7 @@ needs:
 	@images/prepare go docker compose
 
 build: ## the binary, in bin/
-	go build -trimpath -tags $(TAGS) -ldflags "$(LDFLAGS)" -o bin/pgquorum ./entrypoint
+	VERSION='$(VERSION)' images/compile bin/pgquorum
 
 images: ## the base images, from the registry, or stand-ins made of Debian packages
 	@images/build >/dev/null
@@ -51,7 +47,7 @@ release: needs ## both images to be published: of a commit, on the registry's ba
 	@PGQ_RELEASE=1 images/product $(BASE) $(IMAGE) $(VERSION)
 	@PGQ_RELEASE=1 images/product $(BASE) $(GATEWAY) '$(VERSION)' gateway
 
-up: image ## build, start three nodes, wait until they replicate, print the address to connect to
+up: image ## build, start three nodes, wait until they replicate, print the connection string
 	@$(STACK) up
 
 down: ## stop the three nodes; the data stays
@@ -60,10 +56,10 @@ down: ## stop the three nodes; the data stays
 destroy: ## stop the three nodes and delete their data
 	@$(STACK) destroy
 
-status: ## what the cluster says of itself
+status: ## the cluster's status
 	@$(STACK) status
 
-logs: ## what the nodes printed
+logs: ## the nodes' logs
 	@$(STACK) logs
 
 kill-primary: ## kill the primary under two running clients; print the outage and the lost rows of each
@@ -71,116 +67,116 @@ kill-primary: ## kill the primary under two running clients; print the outage an
 
 test: ## lint, unit tests, a slice of the simulation, contract tests on the newest Postgres, one failover on containers
 	@images/prepare go
-	@go run ./e2e/cmd/suite quick
+	@.ci/suite lint unit seeds image size contract failover
 
-test-slow: ## the rest of CI: simulation, model check, mutants, older Postgres, all container tests
+test-slow: ## the rest of CI: govulncheck, simulation, model check, mutants, older Postgres, all container tests
 	@images/prepare go
-	@go run ./e2e/cmd/suite slow
+	@.ci/suite vulnerabilities simulation model mutants images contract-old containers
 
 unit: ## tests that need nothing but Go
-	@go run ./e2e/cmd/suite unit
+	@.ci/suite unit
 
-lint: ## gofmt, vet, golangci-lint, govulncheck
-	@go run ./e2e/cmd/suite lint
+lint: ## go vet, golangci-lint, govulncheck
+	@.ci/suite lint vulnerabilities
 
 sim: ## the simulation, SEEDS=500
-	@PGQ_SIM_SEEDS=$(SEEDS) go run ./e2e/cmd/suite simulation
+	@PGQ_SIM_SEEDS=$(SEEDS) .ci/suite simulation
 
-sim-seed: ## one seed of the simulation again, with its history, made shorter if it fails: SEED=
-	go test -tags $(TAGS) -count=1 -v ./sim -run 'TestSeed$$' -args -seed $(SEED)
+sim-seed: ## one seed of the simulation again, with its history, minimised if it fails: SEED=
+	go test -count=1 -v ./sim -run 'TestSeed$$' -args -seed $(SEED)
 
 sim-soak: ## the simulation on SEEDS=500 seeds from START=1, in slices as long as you like
-	go test -tags $(TAGS) -count=1 -timeout 0 -v ./sim -run 'TestSeeds$$' -args -seeds $(SEEDS) -start $(START)
+	go test -count=1 -timeout 0 -v ./sim -run 'TestSeeds$$' -args -seeds $(SEEDS) -start $(START)
 
-model: ## the model check: every state of small clusters within its bounds, and its mutants with their stories
-	go test -tags $(TAGS) -count=1 -timeout 30m -v ./model
+model: ## the model check: every state of small clusters within its bounds, and its mutants with their counterexamples
+	go test -count=1 -timeout 30m -v ./model
 
 model-large: ## the same with larger bounds: half an hour, 6 GB of memory
-	go test -tags $(TAGS) -count=1 -timeout 0 -v ./model -run TestWorlds -args -large
+	go test -count=1 -timeout 0 -v ./model -run TestWorlds -args -large
 
 contract: ## the tests against real Postgres 15, 17 and 18; CI runs only a part of them on 17
-	@PGQ_CONTRACT=all go run ./e2e/cmd/suite images contract contract-old
+	@PGQ_CONTRACT=all .ci/suite images contract contract-old
 
 e2e: ## the tests on containers; one of them: RUN=TestName
-	@PGQ_E2E_RUN='$(RUN)' go run ./e2e/cmd/suite images containers
+	@PGQ_E2E_RUN='$(RUN)' .ci/suite images containers
 
 scenarios: image ## every file of e2e/scenarios on containers; some of them: SCENARIO=part of a name
-	PGQ_SCENARIOS='$(or $(SCENARIO),all)' go test -tags $(TAGS),e2e -count=1 -timeout 60m -run '^TestScenarios$$' -v ./e2e
+	PGQ_SCENARIOS='$(or $(SCENARIO),all)' go test -tags e2e -count=1 -timeout 60m -run '^TestScenarios$$' -v ./e2e
 
 machines: image ## three simulated machines, with plain Docker and as a Swarm: every fault with its outage. As root, on Linux
-	PGQ_MACHINES=all go test -tags $(TAGS),e2e,bench -count=1 -timeout 30m -run '^Test(Machines|Swarm)$$' -v ./e2e
+	PGQ_MACHINES=all go test -tags e2e,bench -count=1 -timeout 30m -run '^Test(Machines|Swarm)$$' -v ./e2e
 
 variants: image gateway-image ## container tests for which CI has no time: other numbers of nodes, lost ones, hung and full disks, other images, new secrets
 	@for major in 17 15; do images/product postgres:$$major $(firstword $(subst :, ,$(IMAGE))):$$major $(VERSION) || exit; done
-	PGQ_VARIANTS=1 go test -tags $(TAGS),e2e -count=1 -timeout 60m -run '^($(VARIANTS))$$' -v ./e2e
+	PGQ_VARIANTS=1 go test -tags e2e -count=1 -timeout 60m -run '^($(VARIANTS))$$' -v ./e2e
 
 monitoring: image ## a browser, Prometheus and a script watch a cluster while its primary dies
-	PGQ_MONITORING=1 go test -tags $(TAGS),e2e -count=1 -timeout 20m -run '^TestMonitoring$$' -v ./e2e
+	PGQ_MONITORING=1 go test -tags e2e -count=1 -timeout 20m -run '^TestMonitoring$$' -v ./e2e
 
 official: ## a single server on ours and on the image it was made from, started in several ways: BASE=postgres:18, or 18, 17 and 15
 	@images/prepare go docker
 	PGQ_OFFICIAL='$(if $(filter file,$(origin BASE)),postgres:18 postgres:17 postgres:15,$(BASE))' \
-		go test -tags $(TAGS),e2e -count=1 -timeout 90m -parallel 4 -run '^TestOfficial$$' -v ./e2e
+		go test -tags e2e -count=1 -timeout 90m -parallel 4 -run '^TestOfficial$$' -v ./e2e
 
 other-backups: image ## pgBackRest beside a cluster, as docs/other-backups.md says: it restores everything after a failover
-	PGQ_OTHER_BACKUPS=1 go test -tags $(TAGS),e2e -count=1 -timeout 20m -run '^TestOtherBackups$$' -v ./e2e
+	PGQ_OTHER_BACKUPS=1 go test -tags e2e -count=1 -timeout 20m -run '^TestOtherBackups$$' -v ./e2e
 
 regress: image ## the tests of Postgres itself and of two drivers, without and through a gateway; one of them: SUITE=pgx, or postgres, isolation, libpq, node
-	go test -tags $(TAGS),e2e,bench -count=1 -timeout 90m -run '^TestRegress$$/$(SUITE)' -v ./e2e
+	go test -tags e2e,bench -count=1 -timeout 90m -run '^TestRegress$$/$(SUITE)' -v ./e2e
 
-chaos: image ## clusters under attack and under watch for HOURS=1; again as the output says: SEED= and ROUND=; or one of e2e/scenarios: SCENARIO=name
+chaos: image ## random faults under all checkers for HOURS=1; repeat a run with SEED= and ROUND=; or one of e2e/scenarios: SCENARIO=name
 	PGQ_CHAOS_HOURS=$(HOURS) PGQ_CHAOS_ROUND=$(ROUND) PGQ_SEED=$(if $(filter file,$(origin SEED)),,$(SEED)) PGQ_SCENARIOS='$(SCENARIO)' \
-		go test -tags $(TAGS),e2e,bench -count=1 -timeout 0 -run '^TestChaos$$' -v ./e2e
+		go test -tags e2e,bench -count=1 -timeout 0 -run '^TestChaos$$' -v ./e2e
 
 power-cuts: ROUNDS := 50
 power-cuts: image ## all nodes lose their power at once, and what was not synced, ROUNDS=50 times, under load and in failovers. As root, on Linux
-	PGQ_POWER_CUTS=$(ROUNDS) go test -tags $(TAGS),e2e -count=1 -timeout 0 -run '^TestPowerCuts$$' -v ./e2e
+	PGQ_POWER_CUTS=$(ROUNDS) go test -tags e2e -count=1 -timeout 0 -run '^TestPowerCuts$$' -v ./e2e
 
-soak-sessions: image ## ROUNDS=200 changes of the primary, of all kinds, under clients of a gateway; every answer is checked
-	PGQ_BENCH_ROUNDS=$(if $(filter file,$(origin ROUNDS)),200,$(ROUNDS)) go test -tags $(TAGS),e2e,bench -count=1 -timeout 0 -run '^TestSoakSessions$$' -v ./e2e
+soak-sessions: image ## ROUNDS=200 failovers and switchovers under clients of a gateway; every answer is checked
+	PGQ_BENCH_ROUNDS=$(if $(filter file,$(origin ROUNDS)),200,$(ROUNDS)) go test -tags e2e,bench -count=1 -timeout 0 -run '^TestSoakSessions$$' -v ./e2e
 
 bench: ROUNDS := 3
 bench: gateway-image ## beside Patroni and pg_auto_failover: writes docs/benchmarks.md, ROUNDS=3. Parts are only printed: SYSTEM=Patroni, FAULT=frozen
-	PGQ_BENCH_ROUNDS=$(ROUNDS) PGQ_BENCH_SYSTEM='$(SYSTEM)' PGQ_BENCH_FAULT='$(FAULT)' go test -tags 'e2e bench' -count=1 -timeout 0 -run '^TestBenchPeers$$' -v ./e2e
+	PGQ_BENCH_ROUNDS=$(ROUNDS) PGQ_BENCH_SYSTEM='$(SYSTEM)' PGQ_BENCH_FAULT='$(FAULT)' go test -tags e2e,bench -count=1 -timeout 0 -run '^TestBenchPeers$$' -v ./e2e
 
-bench-failover: image ## the outages of every fault, or of FAULT='killed, stays down', in ROUNDS=10; p99 from 100 on. With no processor left: LOAD=writers, or logins
-	PGQ_BENCH_ROUNDS=$(ROUNDS) PGQ_BENCH_LOAD=$(LOAD) PGQ_BENCH_FAULT='$(FAULT)' go test -tags 'e2e bench' -count=1 -timeout 0 -run TestBenchFailover -v ./e2e
+bench-failover: image ## the outages of every fault, or of FAULT='killed, stays down', in ROUNDS=10; p99 from 100 on. Under CPU saturation: LOAD=writers, or logins
+	PGQ_BENCH_ROUNDS=$(ROUNDS) PGQ_BENCH_LOAD=$(LOAD) PGQ_BENCH_FAULT='$(FAULT)' go test -tags e2e,bench -count=1 -timeout 0 -run TestBenchFailover -v ./e2e
 
 bench-throughput: image ## quorum commits a second beside plain Postgres with the same settings, ROUNDS=10 of 5 s for each of 6 cases
-	PGQ_BENCH_ROUNDS=$(ROUNDS) go test -tags 'e2e bench' -count=1 -timeout 60m -run TestBenchThroughput -v ./e2e
+	PGQ_BENCH_ROUNDS=$(ROUNDS) go test -tags e2e,bench -count=1 -timeout 60m -run TestBenchThroughput -v ./e2e
 
 bench-store: ROUNDS := 5
 bench-store: image ## puts and gets a second of `pgquorum store`, and what a flood of puts does to leases and failovers, ROUNDS=5
-	PGQ_BENCH_ROUNDS=$(ROUNDS) go test -tags 'e2e bench' -count=1 -timeout 60m -run '^TestBenchStore$$' -v ./e2e
+	PGQ_BENCH_ROUNDS=$(ROUNDS) go test -tags e2e,bench -count=1 -timeout 60m -run '^TestBenchStore$$' -v ./e2e
 
 bench-backup: image ## time and memory of a backup and a restore of a small database and one of SIZE=10 GB, and what commits pay, ROUNDS=10
-	PGQ_BENCH_GB='$(SIZE)' PGQ_BENCH_ROUNDS=$(ROUNDS) go test -tags 'e2e bench' -count=1 -timeout 0 -run '^TestBenchBackup$$' -v ./e2e
+	PGQ_BENCH_GB='$(SIZE)' PGQ_BENCH_ROUNDS=$(ROUNDS) go test -tags e2e,bench -count=1 -timeout 0 -run '^TestBenchBackup$$' -v ./e2e
 
 bench-gateway: ROUNDS := 4
 bench-gateway: image ## what clients feel through a gateway, and what it costs, ROUNDS=4; parts of it: PART=pools, see docs/testing.md
-	PGQ_BENCH_ROUNDS=$(ROUNDS) PGQ_BENCH_PART='$(PART)' go test -tags 'e2e bench' -count=1 -timeout 60m -run '^TestBenchGateway$$' -v ./e2e
+	PGQ_BENCH_ROUNDS=$(ROUNDS) PGQ_BENCH_PART='$(PART)' go test -tags e2e,bench -count=1 -timeout 60m -run '^TestBenchGateway$$' -v ./e2e
 
 size: ## the binary's size against its limit
-	@PGQ_SIZE_LIMIT=$(SIZE_LIMIT) go run ./e2e/cmd/suite size
+	@.ci/suite image size
 
 rss: image ## memory of an idle node's processes against its limits
-	go test -tags 'e2e bench' -count=1 -timeout 20m -run '^TestIdle$$' -v ./e2e
+	go test -tags e2e,bench -count=1 -timeout 20m -run '^TestIdle$$' -v ./e2e
 
 fuzz: ## every fuzz target for FUZZ_TIME=30s
 	@set -e; for dir in $$(grep -l '^func Fuzz' $(filter %_test.go,$(GO_FILES)) /dev/null | xargs -rn1 dirname | sort -u); do \
 		for f in $$(grep -ho '^func Fuzz[A-Za-z0-9_]*' $$dir/*_test.go | cut -c6-); do \
-			go test -tags $(TAGS) -run '^$$' -fuzz "^$$f$$" -fuzztime $(FUZZ_TIME) ./$$dir; done; done
+			go test -run '^$$' -fuzz "^$$f$$" -fuzztime $(FUZZ_TIME) ./$$dir; done; done
 
-mutants: ## every broken build of code, model and simulator: its tests must find it
-	go test -tags $(TAGS) -count=1 -timeout 60m -v -run '^TestMutants$$' . -args -mutants all
-	go test -tags $(TAGS) -count=1 -timeout 60m -v -run '^TestMutants' ./model
-	go test -tags $(TAGS) -count=1 -timeout 0 -v -run '^TestMutant' ./sim -args -mutants
+mutants: ## every mutant of code, model and simulator: its tests must fail
+	go test -count=1 -timeout 60m -v -run '^TestMutants$$' ./internal/repocheck -args -mutants all
+	go test -count=1 -timeout 60m -v -run '^TestMutants' ./model
+	go test -count=1 -timeout 0 -v -run '^TestMutant' ./sim -args -mutants
 
-mutants-containers: image ## broken builds as images: their scenarios on containers must fail on them
-	go test -tags $(TAGS),e2e,bench -count=1 -timeout 0 -v -run '^TestContainerMutants$$' . -args -mutants all
+mutants-containers: image ## mutants as images: their scenarios on containers must fail on them
+	go test -tags e2e,bench -count=1 -timeout 0 -v -run '^TestContainerMutants$$' ./internal/repocheck -args -mutants all
 
 fmt: ## format
 	gofmt -w $(GO_FILES)
 
-clean: ## what the build made here; images and volumes stay
+clean: ## remove what the build made here; images and volumes stay
 	rm -rf bin .cache

@@ -59,7 +59,7 @@ func (m *sourceMutant) play(t *testing.T) string {
 	case strings.HasPrefix(m.scenario, "Test"):
 		test, name = m.scenario, m.scenario
 	}
-	cmd := exec.Command("go", "test", "-tags", "grpcnotrace,nethttpomithttp2,e2e,bench", "-count=1", "-timeout", "20m", "-run", "^"+test+"$", "-v", "./e2e")
+	cmd := exec.Command("go", "test", "-tags", "e2e,bench", "-count=1", "-timeout", "20m", "-run", "^"+test+"$", "-v", "./e2e")
 	cmd.Env = append(os.Environ(), "PGQUORUM_IMAGE="+brokenImage, "PGQ_SCENARIOS="+m.scenario, "PGQ_POWER_CUTS=5", "PGQ_CHAOS_HOURS=0.04", seed.Variable+"="+m.seed)
 	out, err := cmd.CombinedOutput()
 	if err == nil || !slices.Contains(failures(out), name) {
@@ -92,7 +92,7 @@ func (m *sourceMutant) image(t *testing.T) {
 
 func (m *sourceMutant) build(t *testing.T, dir, program string) ([]byte, error) {
 	t.Helper()
-	cmd := exec.Command("go", "build", "-overlay", m.overlay(t, dir), "-trimpath", "-tags", "grpcnotrace,nethttpomithttp2", "-ldflags", "-s -w", "-o", program, "./entrypoint")
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
+	cmd := exec.Command("images/compile", program)
+	cmd.Env = append(os.Environ(), "GOFLAGS=-overlay="+m.overlay(t, dir))
 	return cmd.CombinedOutput()
 }

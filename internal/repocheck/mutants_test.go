@@ -171,7 +171,7 @@ func (m *sourceMutant) run(t *testing.T) []string {
 	if m.tests[0] == "?" {
 		pattern = "."
 	}
-	args := []string{"test", "-overlay", overlay, "-tags", "grpcnotrace,nethttpomithttp2", "-count=1", "-vet=off", "-run", pattern, "./" + m.pkg}
+	args := []string{"test", "-overlay", overlay, "-count=1", "-vet=off", "-run", pattern, "./" + m.pkg}
 	if m.pkg == "cluster" { // what is found need not be small, nor kept
 		args = append(args, "-rapid.nofailfile", "-rapid.shrinktime=0s", "-rapid.seed=1", "-rapid.checks=3000")
 	}
