@@ -18,7 +18,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
-// Server is how to reach the Postgres of this node.
+// Server is how to connect to this node's Postgres.
 type Server struct {
 	Dir      string // of its unix socket
 	Port     int
@@ -31,21 +31,22 @@ type Archive struct {
 	Path string // of the tablespace
 }
 
-// Taker takes what Postgres sends, one file after the other: the archives, and then the manifest, which has a checksum of each file in
-// them in the same sequence.
+// Taker receives the files of a base backup in sequence: the archives, then the backup manifest, which lists their
+// files in the same order.
 type Taker interface {
 	Archive(a Archive) (io.WriteCloser, error)
 	Manifest() (io.WriteCloser, error)
 	Progress(bytes int64)
 }
 
-// Run makes a backup, with the WAL that it needs if that is wanted. It returns the piece of WAL without which the copy is of no use, and the shared_preload_libraries of the server.
+// Run takes a base backup, optionally with its WAL. It returns the WAL range that recovery needs to reach consistency,
+// and the server's shared_preload_libraries.
 func Run(ctx context.Context, s Server, withWAL bool, to Taker) (start, end cluster.Position, libraries string, err error) {
 	conn, err := connect(ctx, s)
 	if err != nil {
 		return start, end, "", fmt.Errorf("connect for a base backup: %w", err)
 	}
-	defer func() { _ = conn.Conn().Close() }() // if it has not ended, this ends it
+	defer func() { _ = conn.Conn().Close() }() // also aborts an unfinished backup
 	shown, err := conn.Exec(ctx, "SHOW shared_preload_libraries").ReadAll()
 	if err != nil {
 		return start, end, "", fmt.Errorf("ask for the libraries: %w", err)
@@ -59,7 +60,7 @@ func Run(ctx context.Context, s Server, withWAL bool, to Taker) (start, end clus
 }
 
 func connect(ctx context.Context, s Server) (*pgconn.PgConn, error) {
-	// pgx would also obey the variables of libpq: main has unset them. Such a session is in no database.
+	// main has unset libpq's variables, which pgx would obey. A physical replication connection has no database.
 	cfg, err := pgconn.ParseConfig(fmt.Sprintf("host='%s' port=%d user=%s sslmode=disable passfile=/dev/null", s.Dir, s.Port, conf.LocalRole))
 	if err != nil {
 		return nil, err
@@ -91,7 +92,8 @@ func run(ctx context.Context, conn *pgconn.PgConn, withWAL bool, to Taker) (star
 	}
 }
 
-// reading is how far the answer has come: a row with the start, rows with the tablespaces, the copy, and a row with the end.
+// reading tracks the response to BASE_BACKUP: a row with the start LSN, the tablespace rows, the COPY stream, and a row
+// with the end LSN.
 type reading struct {
 	to      Taker
 	results int
@@ -106,7 +108,7 @@ func (r *reading) message(m pgproto3.BackendMessage) (done bool, err error) {
 	case *pgproto3.RowDescription:
 		r.results++
 	case *pgproto3.DataRow:
-		if r.results == 2 { // the tablespaces, of which the copy tells too
+		if r.results == 2 { // the tablespaces, which the COPY stream names too
 			return false, nil
 		}
 		p, err := position(m.Values)
@@ -137,7 +139,7 @@ func position(row [][]byte) (p cluster.Position, err error) {
 	return p, err
 }
 
-// data takes one message of the copy. Its first byte says what it is.
+// data handles one CopyData message, whose first byte is its type.
 func (r *reading) data(b []byte) error {
 	if len(b) == 0 {
 		return errors.New("an empty message")

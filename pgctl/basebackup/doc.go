@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package basebackup asks a running Postgres for a copy of all its data, and passes it on as it comes. Nothing is written here, so a
-// node needs no room for it.
+// Package basebackup is a client of the replication protocol's BASE_BACKUP command. It streams the backup to its caller
+// and writes nothing, so it needs no disk space. feedback.go releases the xmin of a slot over the same protocol.
 package basebackup

@@ -12,11 +12,13 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// feedbackSize is that of a standby's feedback: a letter, a time, and two transaction ids with their epochs.
+// feedbackSize is the size of a hot standby feedback message: type, timestamp, and xmin and catalog_xmin with their
+// epochs.
 const feedbackSize = 1 + 8 + 4*4
 
-// ForgetRows speaks for a standby that is away, and says that it needs no dead rows any more. Postgres has no function for that. The
-// standby's slot goes on keeping WAL. end is where the WAL ends.
+// ForgetRows clears the xmin of an absent standby's slot, so that vacuum can remove dead rows. Postgres has no function
+// for that, so it sends empty hot standby feedback on the standby's behalf. The slot still retains WAL. end is the end
+// of WAL.
 func ForgetRows(ctx context.Context, s Server, slot string, end cluster.LSN) error {
 	conn, err := connect(ctx, s)
 	if err != nil {
@@ -35,7 +37,7 @@ func ForgetRows(ctx context.Context, s Server, slot string, end cluster.LSN) err
 		switch m.(type) {
 		case *pgproto3.CopyBothResponse:
 			conn.Frontend().Send(&pgproto3.CopyData{Data: append([]byte{'h'}, make([]byte, feedbackSize-1)...)})
-			conn.Frontend().Send(&pgproto3.CopyDone{}) // the answer to this comes when Postgres has taken the other
+			conn.Frontend().Send(&pgproto3.CopyDone{}) // answered only after the feedback is processed
 			err = conn.Frontend().Flush()
 		case *pgproto3.ReadyForQuery:
 			return nil

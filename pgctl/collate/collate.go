@@ -14,11 +14,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// Run runs the image's postgres with arguments and input, and returns what it prints.
+// Run runs the image's postgres with arguments and standard input, and returns its output.
 type Run func(args []string, input string) (string, error)
 
-// template0 is the database that is copied and opened. Every cluster has it, it is always small, and it has had this
-// number since 15.
+// template0 is the database that is copied and opened. It always exists, is small, and has had OID 4 since Postgres 15.
 const template0 = "base/4"
 
 const (
@@ -29,8 +28,8 @@ const (
 		"UNION ALL SELECT '" + begin + end + "'\n"
 )
 
-// Differ names the databases of a stopped data directory that were sorted by another version of the rules; empty:
-// none. work is a directory for the copy; it is removed afterwards.
+// Differ describes the databases of a stopped data directory whose recorded collation version differs from this
+// image's, or returns "". work is a scratch directory, removed afterwards.
 func Differ(data, work string, run Run) (differ string, err error) {
 	if err := os.RemoveAll(work); err != nil {
 		return "", fmt.Errorf("compare collations: %w", err)
@@ -68,7 +67,7 @@ func Differ(data, work string, run Run) (differ string, err error) {
 	return strings.Join(found, "; "), nil
 }
 
-// copyFor copies the files that a server needs to answer one question about all databases.
+// copyFor copies the files that a single-user server needs to read pg_database.
 func copyFor(data, work string) error {
 	for _, dir := range []string{
 		"base", "pg_commit_ts", "pg_dynshmem", "pg_logical/mappings", "pg_logical/snapshots", "pg_notify", "pg_replslot", "pg_serial", "pg_snapshots",
@@ -87,7 +86,7 @@ func copyFor(data, work string) error {
 	if err != nil {
 		return err
 	}
-	segment := wal.SegmentName(c.CheckpointTimeline, c.Checkpoint, c.WALSegmentSize) // that of the last record
+	segment := wal.SegmentName(c.CheckpointTimeline, c.Checkpoint, c.WALSegmentSize) // holds the shutdown checkpoint
 	for _, file := range []string{"PG_VERSION", filepath.Join("pg_wal", segment)} {
 		text, err := os.ReadFile(filepath.Join(data, file))
 		if err == nil {

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package collate compares the collation versions that a stopped data directory records with those of this image.
-// Indexes on text are sorted by the system's library. If another library sorts differently, such indexes are damaged,
-// and Postgres itself only warns (PROTOCOL 9.3).
+// Package collate compares the collation versions recorded in a stopped data directory with those of this image. If the
+// collation library sorts differently, indexes on text columns are corrupt, and Postgres only warns (PROTOCOL 9.3).
 //
-// Only a server can compare them. It runs on a copy of the few files that it needs, so that the data stay unchanged,
-// and nothing breaks if somebody starts a server on them at the same time.
+// The comparison needs a server. It runs in single-user mode on a copy of a few files, so the data directory stays
+// unchanged and may be started concurrently.
 package collate

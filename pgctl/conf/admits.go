@@ -4,7 +4,8 @@ package conf
 
 import "slices"
 
-// AdmitsClients reports whether some client may log in to some database over the network. When in doubt, one may.
+// AdmitsClients reports whether the rules let any client connect to any database over TCP. When in doubt it returns
+// true.
 func AdmitsClients(rules []HBARule) bool {
 	for i, r := range rules {
 		forDatabase := slices.ContainsFunc(r.databases, func(w word) bool { return w.sense != replication })
@@ -20,7 +21,7 @@ func AdmitsClients(rules []HBARule) bool {
 	return false
 }
 
-// rejectsAll reports whether earlier rules reject every connection of a kind that a rule is about.
+// rejectsAll reports whether earlier rules reject every connection of this kind that r matches.
 func rejectsAll(earlier []HBARule, kind encryption, r HBARule) bool {
 	all := word{"all", everything}
 	var v4, v6 bool

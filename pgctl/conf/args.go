@@ -8,7 +8,7 @@ import (
 	"github.com/pgquorum/pgquorum/guc"
 )
 
-// Args is what the user's arguments after "postgres" say.
+// Args is the parsed server command line: the user's arguments after "postgres".
 type Args struct {
 	Keep     []string      // the arguments to pass on
 	Settings []guc.Setting // the settings that they make, in order
@@ -16,8 +16,8 @@ type Args struct {
 	DataDir, ConfigFile, IdentFile string
 }
 
-// ParseArgs reads the arguments of the server and refuses what a member of a cluster cannot be started with. A managed
-// setting that is allowed repeats what the managed file says, and is left out.
+// ParseArgs parses the server's arguments, and rejects those that a cluster member cannot run with. An allowed managed
+// setting only repeats the managed file, and is dropped.
 func ParseArgs(args []string) (Args, error) {
 	var out Args
 	for _, o := range guc.Options(args) {
@@ -31,7 +31,7 @@ func ParseArgs(args []string) (Args, error) {
 			out.IdentFile = o.Value
 		case o.Name == "data_directory":
 			out.DataDir = o.Value
-		case o.Name == guc.ReadOnly: // off, as by default. On the command line it would keep writes from being refused (PROTOCOL 12.11)
+		case o.Name == guc.ReadOnly: // off, the default; on the command line it would override read-only mode (PROTOCOL 12.11)
 		case !guc.IsManaged(o.Name):
 			out.Keep = append(out.Keep, o.Words()...)
 			if o.Name != "" {

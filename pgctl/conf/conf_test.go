@@ -185,7 +185,8 @@ func TestRenderGolden(t *testing.T) {
 	}
 }
 
-// TestLogicalSlots: with wal_level=logical, consumers never wait for nobody while commits wait for somebody. Other servers have none of it.
+// TestLogicalSlots: with wal_level=logical, consumers wait for a standby whenever commits do. Other servers get none of
+// these settings.
 func TestLogicalSlots(t *testing.T) {
 	p := ManagedParams{Version: 17, SyncNames: []string{"b"}, SyncK: 1, SyncCommit: "on", User: map[string]string{"wal_level": "LOGICAL"}}
 	managed := func(change func(*ManagedParams)) string {
@@ -284,7 +285,8 @@ func TestSmallVolume(t *testing.T) {
 	}
 }
 
-// TestPromotionDoesNotSleep: the settings of a promotion are those of a primary, and yet Postgres must look for WAL as often as a standby (PROTOCOL 12.2).
+// TestPromotionDoesNotSleep: a promotion has a primary's settings, but Postgres must still poll for WAL as often as a
+// standby (PROTOCOL 12.2).
 func TestPromotionDoesNotSleep(t *testing.T) {
 	for promoting, zero := range map[bool]*bool{true: new(bool), false: nil} {
 		text, err := Managed(ManagedParams{Version: 18, SyncCommit: "on", SlotName: "s", WALInitZero: zero})

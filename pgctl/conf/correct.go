@@ -13,21 +13,23 @@ import (
 	"github.com/pgquorum/pgquorum/guc"
 )
 
-// Correction replaces a value of the user's with which a cluster cannot work (PROTOCOL 12.2.e). It belongs at the end of the
-// command line, which wins over every other place.
+// Correction overrides a user's setting with which a cluster cannot work (PROTOCOL 12.2.e). It goes at the end of the
+// command line, which has the highest precedence.
 type Correction struct {
 	guc.Setting
 	Why string
 }
 
 const (
-	// fewest is the default of Postgres for WAL senders and slots, and enough connections for our own sessions and a repair.
+	// fewest is Postgres' default for WAL senders and slots, and enough connections for our sessions and a repair.
 	fewest = 10
-	// shortestTimeout is what a busy standby or primary may take to answer. Less mostly is a number of seconds without its unit.
+	// shortestTimeout is how long a busy standby or primary may take to reply. A lower value is usually seconds without
+	// the unit.
 	shortestTimeout = 500 * time.Millisecond
 )
 
-// Corrections are those that the user's settings need. socketDir is for a server that would have no socket that we can use.
+// Corrections returns the overrides that the user's settings need. socketDir is the fallback for a server that would
+// have no usable unix socket.
 func Corrections(user map[string]string, socketDir string) (out []Correction) {
 	correct := func(name, value, why string) {
 		out = append(out, Correction{guc.Setting{Name: name, Value: value}, why})
@@ -80,7 +82,8 @@ func socketFirst(list, otherwise string) string {
 	return strings.Join(append([]string{otherwise}, dirs...), ",")
 }
 
-// InitArgs are further arguments for the temporary server of a first start, which reads the user's files and not ours.
+// InitArgs returns extra arguments for the temporary server of the first initialisation, which reads the user's files
+// and not ours.
 func InitArgs(user map[string]string) []string {
 	args := []string{"-c", "synchronous_standby_names="} // it has no standby, so a commit would wait for ever
 	for _, c := range Corrections(user, DefaultSocketDir) {

@@ -20,18 +20,18 @@ type HBAParams struct {
 	ReplTLS  bool
 	// LocalPassword: the local role uses a password instead of peer authentication, because the OS user has no name.
 	LocalPassword bool
-	// From are the addresses (CIDR, or a word of pg_hba.conf) from which the replication role may connect. All others
-	// are refused before a password is asked for. Postgres reserves a WAL sender before it asks, so strangers who stay
-	// silent could otherwise use them all up.
+	// From are the addresses (CIDR, or a pg_hba.conf keyword) from which the replication role may connect. All others
+	// are rejected before authentication. Postgres takes a WAL sender slot before it asks for a password, so idle
+	// unauthenticated clients could otherwise exhaust max_wal_senders.
 	From []string
-	// HostNetwork: everybody on the machine can come from a loopback address.
+	// HostNetwork: any process on the host can connect from a loopback address.
 	HostNetwork bool
 	// Closed: every role except ours is rejected (PROTOCOL 1.10).
 	Closed bool
-	// Probe is a line by which the gate can tell an open file from a closed one. It stands before the user's lines.
+	// Probe is a rule by which the gate tells an open file from a closed one. It precedes the user's rules.
 	Probe string
-	// User is the text of the user's file, for an open gate. UserFile is its path, to which file names in it are
-	// relative.
+	// User is the content of the user's file, for an open gate. UserFile is its path, against which relative file names
+	// are resolved.
 	User, UserFile string
 }
 
@@ -69,8 +69,8 @@ func HBA(p HBAParams) string {
 	return b.String()
 }
 
-// withoutLoopback leaves out the lines that let every role in from a loopback address without a password, as those of initdb do
-// (PROTOCOL 12.1.c).
+// withoutLoopback comments out the rules that trust every role on a loopback address, such as those of initdb (PROTOCOL
+// 12.1.c).
 func withoutLoopback(text string) string {
 	var b strings.Builder
 	for line := range strings.Lines(text) {
@@ -84,8 +84,7 @@ func withoutLoopback(text string) string {
 	return b.String()
 }
 
-// HBAQuote quotes a name for pg_hba.conf and pg_ident.conf, where quotes also take away the meaning of words
-// such as all.
+// HBAQuote quotes a name for pg_hba.conf and pg_ident.conf. A quoted keyword, such as "all", is an ordinary name.
 func HBAQuote(s string) string { return `"` + strings.ReplaceAll(s, `"`, `""`) + `"` }
 
 // Ident renders pg_ident.conf: our map, then a copy of the user's.

@@ -13,13 +13,13 @@ import (
 	"strings"
 )
 
-// HBARule is a rule of pg_hba.conf for connections over the network.
+// HBARule is a host record of pg_hba.conf.
 type HBARule struct {
-	text             string // as it stands in the file, without comments
+	text             string // as in the file, without comments
 	kinds            encryption
 	databases, users []word
 	all              bool         // for all addresses
-	net              netip.Prefix // for these
+	net              netip.Prefix // for this network
 	host             string       // samehost, samenet or a host name
 	method           string
 }
@@ -27,7 +27,7 @@ type HBARule struct {
 // String is the rule as it stands in the file.
 func (r HBARule) String() string { return r.text }
 
-// encryption is how a connection is encrypted; a rule may be for several kinds.
+// encryption is a bit set of connection encryption kinds.
 type encryption int
 
 const (
@@ -36,19 +36,19 @@ const (
 	gss
 )
 
-// connections are the first words of rules.
+// connections maps the connection types of pg_hba.conf to the kinds that they match.
 var connections = map[string]encryption{
 	"host": plain | tls | gss, "hostssl": tls, "hostnossl": plain | gss, "hostgssenc": gss, "hostnogssenc": plain | tls,
 }
 
-// token is a part of a line. Quotes take away the meaning of words such as all.
+// token is a list element of a line. A quoted keyword is an ordinary name.
 type token struct {
 	text   string
 	quoted bool
 }
 
-// ReadHBA reads the rules of a pg_hba.conf in their order, with those of the files that it includes. It leaves out what it cannot
-// read: Postgres does not accept such a file, and reports it.
+// ReadHBA parses the host records of a pg_hba.conf and its includes, in order. It skips invalid lines: Postgres rejects
+// such a file and reports them itself.
 func ReadHBA(src Source, path string) []HBARule {
 	var out []HBARule
 	for _, line := range readLines(&bounded{src, maxFiles}, path, 0) {
@@ -59,7 +59,7 @@ func ReadHBA(src Source, path string) []HBARule {
 	return out
 }
 
-// maxFiles is how many files are read at most: files that include each other would never end.
+// maxFiles bounds the files read, in case includes form a cycle.
 const maxFiles = 1000
 
 type bounded struct {
@@ -67,7 +67,7 @@ type bounded struct {
 	left int
 }
 
-// ReadFile reads a file unless there were too many.
+// ReadFile reads a file unless the limit is reached.
 func (b *bounded) ReadFile(path string) ([]byte, error) {
 	if b.left--; b.left < 0 {
 		return nil, fmt.Errorf("read %s: too many files", path)
@@ -114,7 +114,7 @@ func readLines(src Source, path string, depth int) []fields {
 	return out
 }
 
-// split splits a line. An element @file of a list stands for everything in that file.
+// split tokenises a line, expanding each @file element to the tokens of that file.
 func split(line string, read func(file string) []fields) fields {
 	var out fields
 	for {
@@ -142,7 +142,7 @@ func split(line string, read func(file string) []fields) fields {
 	}
 }
 
-// next takes a token off a line. more: a comma follows, and the list goes on.
+// next consumes one token. more is true if a comma continues the list.
 func next(line string) (t token, more bool, rest string, ok bool) {
 	line = strings.TrimLeft(line, " \t\r,")
 	var b strings.Builder
@@ -167,7 +167,7 @@ func next(line string) (t token, more bool, rest string, ok bool) {
 	return token{b.String(), t.quoted}, false, "", b.Len() > 0 || seen
 }
 
-// rule reads a line: connection, databases, users, address, perhaps a mask, method.
+// rule parses a record: connection type, databases, users, address, optional mask, method.
 func rule(f fields) (r HBARule, ok bool) {
 	if len(f) < 5 || connections[f[0][0].text] == 0 {
 		return r, false
@@ -183,7 +183,7 @@ func rule(f fields) (r HBARule, ok bool) {
 	text, size, short := strings.Cut(at.text, "/")
 	if ip, ok := address(text); ok {
 		bits, err := strconv.Atoi(size)
-		if !short { // the mask is a part of its own
+		if !short { // the mask is a separate field
 			mask, ok := address(method.text)
 			if !ok || len(f) < 6 {
 				return r, false
@@ -206,7 +206,7 @@ func rule(f fields) (r HBARule, ok bool) {
 	return r, true
 }
 
-// address reads an address as Postgres does, for which 10.1 is 10.0.0.1.
+// address parses an IP address as Postgres does, for which 10.1 is 10.0.0.1.
 func address(text string) (netip.Addr, bool) {
 	if ip, err := netip.ParseAddr(text); err == nil {
 		return ip, true
@@ -226,7 +226,7 @@ func address(text string) (netip.Addr, bool) {
 	return netip.AddrFrom4([4]byte(binary.BigEndian.AppendUint32(nil, uint32(sum)))), true
 }
 
-// show writes a line as a person would.
+// show renders a tokenised line.
 func show(f fields) string {
 	var parts []string
 	for _, list := range f {

@@ -39,8 +39,8 @@ func (Disk) List(dir string) ([]string, error) {
 	return out, nil
 }
 
-// Load reads a configuration file with everything it includes and returns the last value of each setting.
-// What cannot be read is left out: Postgres reports it in its own words when it starts.
+// Load reads a configuration file with its includes, and returns the last value of each setting. It skips lines with
+// syntax errors: Postgres reports them at startup.
 func Load(src Source, path string) (map[string]string, error) {
 	out := map[string]string{}
 	if err := load(src, path, out, 0); err != nil {

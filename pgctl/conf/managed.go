@@ -17,9 +17,9 @@ import (
 // name, so if such a node took writes, it could not acknowledge them (PROTOCOL 3.1.e).
 const NobodyName = "pgquorum_nobody"
 
-// limits are settings that the user chooses, and that may be too low for a cluster. They are never removed from a file; the managed file
+// limits are user settings that may be too low for a cluster. They are never removed from a file; the managed file
 // overrides a value that is too low.
-var limits = map[string]struct{ preset, least int }{ // preset: the value if nobody sets it
+var limits = map[string]struct{ preset, least int }{ // preset: Postgres' default
 	"max_connections":           {100, 0},
 	"max_worker_processes":      {8, 0},
 	"max_wal_senders":           {10, leastSenders},
@@ -28,12 +28,12 @@ var limits = map[string]struct{ preset, least int }{ // preset: the value if nob
 	"max_locks_per_transaction": {64, 0},
 }
 
-// leastSenders is enough for the eight standbys of the largest cluster, and for clones and backups. A primary with a higher number stops the
-// replay of standbys whose version is from before PROTOCOL 12.3: keep it.
+// leastSenders is enough for the eight standbys of the largest cluster, plus clones and backups. Do not raise it: a
+// higher value on the primary pauses replay on standbys whose release predates PROTOCOL 12.3.
 const leastSenders = 14
 
-// Raised are the limits of which the user sets less than the data need in recovery (PROTOCOL 12.3). They belong on the command line: the
-// user's own command line and ALTER SYSTEM win over the managed file.
+// Raised returns the limits that the user has set below what recovery needs (PROTOCOL 12.3). They go on the command
+// line, because the user's command line and ALTER SYSTEM override the managed file.
 func Raised(user map[string]string, need map[string]int) (out []guc.Setting) {
 	for _, n := range slices.Sorted(maps.Keys(need)) {
 		if v, ok := guc.Int(user[n]); ok && v < need[n] {
@@ -43,8 +43,9 @@ func Raised(user map[string]string, need map[string]int) (out []guc.Setting) {
 	return out
 }
 
-// Barred says which of the user's settings keeps the other nodes from this Postgres, now or after its next start, and the way out; empty: none
-// does (PROTOCOL 12.2.d). started are the settings that the server has started with. peers are the addresses of the other nodes.
+// Barred describes a user setting that keeps the other nodes from connecting, now or after the next restart, with the
+// remedy; it returns "" if there is none (PROTOCOL 12.2.d). started are the running server's settings, and peers the
+// other nodes' addresses.
 func Barred(user, started map[string]string, replTLS bool, peers []netip.Addr) string {
 	const harm, wayOut = "keeps the other nodes from this Postgres", "Remove it from postgresql.conf or the command line, or by ALTER SYSTEM RESET"
 	if v, set := user["ssl"]; set && replTLS && !guc.On(v) {
@@ -74,8 +75,8 @@ func onlyLoopback(settings map[string]string) bool {
 	return set
 }
 
-// SyncNames renders synchronous_standby_names. Without names, and with k = 0, it is empty, and commits wait for
-// nobody (PROTOCOL 3.1.e). Anything else must be a real quorum.
+// SyncNames renders synchronous_standby_names. No names and k = 0 give the empty string, that is, asynchronous
+// replication (PROTOCOL 3.1.e). Anything else must be a valid quorum.
 func SyncNames(names []string, k int) (string, error) {
 	if k == 0 && len(names) == 0 {
 		return "", nil

@@ -140,7 +140,7 @@ func isLetter(c byte) bool {
 
 func isDigit(c byte) bool { return c >= '0' && c <= '9' }
 
-// Edit gives each setting in the text of a configuration file to f, with its line, and puts there what f returns.
+// Edit replaces each line of a configuration file that holds a setting by the result of f.
 func Edit(text string, f func(s guc.Setting, line string) string) string {
 	lines := strings.SplitAfter(text, "\n")
 	for i, line := range lines {
@@ -164,10 +164,10 @@ func StripManaged(text string) (out string, removed []guc.Setting) {
 	return out, removed
 }
 
-// SQLName quotes a name for SQL.
+// SQLName quotes an SQL identifier.
 func SQLName(s string) string { return `"` + strings.ReplaceAll(s, `"`, `""`) + `"` }
 
-// SQLText quotes a text for SQL.
+// SQLText quotes an SQL string literal.
 func SQLText(s string) string {
 	if strings.Contains(s, `\`) {
 		return "E'" + strings.ReplaceAll(strings.ReplaceAll(s, `\`, `\\`), "'", "''") + "'"

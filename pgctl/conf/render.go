@@ -25,8 +25,8 @@ type MainParams struct {
 	User        map[string]string // what the user's files, command line and ALTER SYSTEM set
 	// Environment are settings that the server would have read from environment variables, which it does not get.
 	Environment map[string]string
-	// CommandLine are the settings of the server's arguments. They win anyway. They are repeated at the end of the
-	// file, because Postgres would otherwise complain at every reload that the file says something else.
+	// CommandLine are the settings in the server's arguments. They take precedence anyway, but are repeated at the end
+	// of the file: otherwise Postgres would log a conflict at every reload.
 	CommandLine []guc.Setting
 }
 
@@ -39,18 +39,19 @@ func Main(p MainParams) string {
 		{"listen_addresses", "*"},
 		{"wal_receiver_status_interval", "1s"},
 		{"wal_keep_size", walKept(p.Disk)},
-		{"authentication_timeout", "5s"}, // a client that connects and stays silent uses up a connection for this long
-		// A client whose machine is gone keeps its locks for so long. But this also ends one that pauses in the middle of a large result.
+		{"authentication_timeout", "5s"}, // an idle unauthenticated client holds a connection slot this long
+		// A client on a dead host keeps its locks this long. It also disconnects a client that pauses in a large
+		// result.
 		{"tcp_user_timeout", "2min"},
-		// Network equipment forgets idle connections; a Docker Swarm address does so after 15 minutes.
-		// And a client that has given up while its network was away keeps its locks until the next probe.
+		// Middleboxes drop idle connections; a Docker Swarm VIP does after 15 minutes. Also, a client that gave up
+		// during a partition keeps its locks until the next probe.
 		{"tcp_keepalives_idle", "10"},
 		{"tcp_keepalives_interval", "10"},
 		{"tcp_keepalives_count", "6"},
 	} {
 		b.WriteString(Line(s[0], s[1]))
 	}
-	if n, err := strconv.Atoi(p.User["max_connections"]); err != nil || n >= 20 { // two are ours all the time, a third one while clients log in at gateways
+	if n, err := strconv.Atoi(p.User["max_connections"]); err != nil || n >= 20 { // we always use two, and a third during gateway logins
 		b.WriteString(Line("superuser_reserved_connections", "5"))
 	}
 	if p.HostNetwork { // otherwise pg_cron logs in at localhost without a password
@@ -78,7 +79,7 @@ func Main(p MainParams) string {
 	return b.String()
 }
 
-// walKept is how much WAL is kept beside what replication slots need. A small volume has no room for that.
+// walKept is the default wal_keep_size, reduced on a small volume.
 func walKept(disk uint64) string {
 	const most = 512
 	if mb := disk >> 24; disk != 0 && mb < most { // a sixteenth
@@ -87,8 +88,8 @@ func walKept(disk uint64) string {
 	return strconv.Itoa(most) + "MB"
 }
 
-// walMost is the max_wal_size for a small volume, a tenth of it; empty: the preset 1 GB. Postgres keeps that much for later WAL, and gives
-// nothing of it back while new writes are refused (PROTOCOL 12.11).
+// walMost is max_wal_size for a small volume, a tenth of its size, or "" for the default of 1 GB. Postgres recycles
+// that much WAL, and frees none of it in read-only mode (PROTOCOL 12.11).
 func walMost(disk uint64) string {
 	const least = 80 // five segments of the usual size
 	if mb := disk / 10 >> 20; disk != 0 && mb < 1024 {
@@ -120,17 +121,17 @@ type ManagedParams struct {
 	Recovery    bool   // Postgres runs or starts in recovery
 	WALInitZero *bool  // nil: the user's value counts (PROTOCOL 12.2.b)
 	SlotName    string
-	Awaited     []string // the slots of the standbys that logical consumers wait for; empty: they wait for more standbys (PROTOCOL 12.8)
-	CopySlots   bool     // copy the primary's logical slots (PROTOCOL 12.7)
-	Feedback    bool     // have the primary keep what the logical slots here need
+	Awaited     []string // synchronized_standby_slots; empty: logical consumers wait for a standby (PROTOCOL 12.8)
+	CopySlots   bool     // sync_replication_slots (PROTOCOL 12.7)
+	Feedback    bool     // hot_standby_feedback, which the logical slots here need
 	User        map[string]string
-	Limits      map[string]int // the data's own: in recovery Postgres needs at least as much (PROTOCOL 12.3)
+	Limits      map[string]int // from pg_control: the minimum for recovery (PROTOCOL 12.3)
 	Extra       []guc.Setting  // further managed settings, such as a large wal_keep_size during recovery
 	ReadOnly    bool           // new writes are refused (PROTOCOL 12.11)
 }
 
-// SyncCommitSaid is a setting of ours that repeats synchronous_commit. The owner of a database can override
-// synchronous_commit for the sessions there, but not this one, so it shows what the file says.
+// SyncCommitSaid is a custom setting that mirrors synchronous_commit. A database owner can override synchronous_commit
+// but not this one, so it shows the value in the file.
 const SyncCommitSaid = "pgquorum.synchronous_commit"
 
 // Managed renders the managed file.
@@ -194,8 +195,8 @@ func conditional(p ManagedParams) (lines [][2]string) {
 		lines = append(lines, [2]string{guc.ReadOnly, "on"})
 	}
 	if quick := p.WALInitZero != nil && !*p.WALInitZero; p.Recovery || quick {
-		// A promotion that meets replay at work sleeps this long once more. It also sets the pace of logical replication, so on a primary the
-		// user's value counts.
+		// A promotion that arrives during replay sleeps this long once more. The setting also paces logical
+		// replication, so the user's value applies on a primary.
 		lines = append(lines, [2]string{"wal_retrieve_retry_interval", "10ms"})
 	}
 	if p.Recovery && p.User["wal_receiver_timeout"] == "" { // on a primary it would end subscriptions whose publisher works through a large transaction
@@ -214,10 +215,11 @@ func conditional(p ManagedParams) (lines [][2]string) {
 	return lines
 }
 
-// logical are the settings by which logical slots survive a failover. Without wal_level=logical there are no such slots.
+// logical returns the settings that make logical slots survive a failover. They matter only with wal_level=logical.
 func logical(p ManagedParams) [][2]string {
 	awaited, copies := strings.Join(p.Awaited, ","), "off"
-	// Who is neither the primary nor elected has no consumers. Before 17.7 and 18.1, parallel queries fail if a slot in the list does not exist.
+	// A node that is neither primary nor candidate has no consumers. Before 17.7 and 18.1, parallel queries fail if a
+	// listed slot does not exist.
 	if standby := slices.Equal(p.SyncNames, []string{NobodyName}); awaited == "" && p.SyncK > 0 && !standby {
 		awaited = NobodyName // a slot that does not exist: Postgres waits for it
 	}

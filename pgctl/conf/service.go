@@ -7,19 +7,20 @@ import (
 	"strings"
 )
 
-// ConnInfo is the value of primary_conninfo. It does not change with the upstream, which is in the group Service of a file of
-// ours. TemplateConnInfo takes its place while a standby copies logical slots and database postgres is gone.
+// ConnInfo is the value of primary_conninfo. It is the same for every upstream, which the section Service of our
+// service file names. TemplateConnInfo replaces it while a standby synchronises logical slots and database postgres
+// does not exist.
 const (
 	Service          = "pgquorum"
 	ConnInfo         = "service=" + Service + " dbname=postgres"
 	TemplateConnInfo = "service=" + Service + " dbname=template1"
 )
 
-// SearchPath is that of all our sessions. Temporary objects come first unless they are named.
+// SearchPath is the search_path of all our sessions. Unless it is listed, pg_temp is searched first.
 const SearchPath = "pg_catalog,pg_temp"
 
-// PlainOptions undo, for the programs of Postgres, what the owner of a database may have set for every session there (PROTOCOL 12.6).
-// Every version knows them, and any role may set them.
+// PlainOptions reset, for Postgres' client programs, what a database owner may have set with ALTER DATABASE (PROTOCOL
+// 12.6). Every version knows these settings, and any role may set them.
 const PlainOptions = "-c search_path=" + SearchPath + " -c role=none -c local_preload_libraries= -c statement_timeout=0 -c lock_timeout=0" +
 	" -c idle_in_transaction_session_timeout=0 -c idle_session_timeout=0 -c default_transaction_read_only=off -c exit_on_error=off -c geqo=off"
 
@@ -29,7 +30,7 @@ const PeerOptions = PlainOptions + " -c client_encoding=SQL_ASCII -c max_paralle
 // maxLine is how much libpq 15 reads of one line of a service file.
 const maxLine = 1000
 
-// ServiceGroup writes a group of a libpq service file. It also sets the options that would otherwise come from the
+// ServiceGroup renders a section of a libpq service file. It also pins the options that would otherwise come from the
 // environment or the home directory; none is the path of a file that does not exist.
 func ServiceGroup(name, none string, options [][2]string) (string, error) {
 	text := "[" + name + "]\n"

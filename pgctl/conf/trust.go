@@ -8,20 +8,20 @@ import (
 	"strings"
 )
 
-// Visitor is somebody who connects to Postgres over the network.
+// Visitor is the origin of a TCP connection to Postgres.
 type Visitor struct {
 	Addr  netip.Addr
-	Own   []netip.Prefix         // the addresses of Postgres' machine, with their networks
-	Named func(host string) bool // whether Addr has this name in the DNS, or one that ends with it if it begins with a dot
+	Own   []netip.Prefix         // the addresses of the server's host, with their networks
+	Named func(host string) bool // whether Addr has this DNS name, or this suffix if it begins with a dot
 }
 
-// Trusted finds the rule by which a visitor gets in without a password where not everybody does; empty: there is none. Who leads
-// others to Postgres from such an address lets them in too (PROTOCOL 16.9).
+// Trusted returns a trust rule that admits this client but not every address, or "" if there is none. A proxy at such
+// an address would extend the trust to all of its own clients (PROTOCOL 16.9).
 //
-// It is about somebody's access to some database: roles and databases are told apart only by the words of the rules. When in doubt
-// there is such a rule.
+// Any role and database counts, and they are compared only by how the rules spell them. When in doubt, it reports the
+// rule.
 func Trusted(rules []HBARule, v Visitor) string {
-	var databases, users []word // for which others may need a password, although the word all lets them in without
+	var databases, users []word // those that need a password elsewhere, although "all" may trust them here
 	for _, r := range rules {
 		if r.method != "trust" {
 			databases, users = append(databases, r.databases...), append(users, r.users...)
@@ -45,14 +45,14 @@ func Trusted(rules []HBARule, v Visitor) string {
 	return ""
 }
 
-// access is what a client asks for.
+// access is a connection request.
 type access struct {
 	database, user word
 	kind           encryption
 }
 
-// first returns the number of the rule that decides about a visitor. Rules that may or may not hold for him keep nobody out, such
-// as one for a host name, which depends on the DNS.
+// first returns the index of the rule that decides a request. A rule that only may match, such as one with a host name,
+// does not count as keeping the client out.
 func first(rules []HBARule, v Visitor, a access) int {
 	return slices.IndexFunc(rules, func(r HBARule) bool {
 		return r.about(a) == yes && (r.method == "trust" || !r.byName()) && r.near(v)
@@ -61,7 +61,7 @@ func first(rules []HBARule, v Visitor, a access) int {
 
 func (r HBARule) byName() bool { return r.host != "" && r.host != "samehost" && r.host != "samenet" }
 
-// open reports whether everybody gets in without a password: by a rule for all addresses, and no earlier rule keeps somebody out.
+// open reports whether a trust rule for all addresses applies, with no earlier rule that might restrict it.
 func open(rules []HBARule, family netip.Addr, a access) bool {
 	for _, r := range rules {
 		switch about := r.about(a); {
@@ -79,7 +79,7 @@ func (r HBARule) everybody(family netip.Addr) bool {
 	return r.all || r.net.IsValid() && r.net.Bits() == 0 && r.net.Addr().Is4() == family.Is4()
 }
 
-// near reports whether a rule is for a visitor's address.
+// near reports whether a rule matches the client's address.
 func (r HBARule) near(v Visitor) bool {
 	switch {
 	case r.all:
@@ -94,7 +94,7 @@ func (r HBARule) near(v Visitor) bool {
 	return r.net.Contains(v.Addr)
 }
 
-// certainty is whether a rule is about an access. It is not certain for groups of roles, patterns and the like.
+// certainty is whether a rule matches a request. Group membership, regular expressions and the like give maybe.
 type certainty int
 
 const (
@@ -110,7 +110,7 @@ func (r HBARule) about(a access) certainty {
 	return min(covers(r.databases, a.database), covers(r.users, a.user))
 }
 
-// covers reports whether a list has a word's meaning in it. The word all stands for somebody whom no other word is about.
+// covers reports whether a list matches w. As w, "all" stands for a name that no other entry matches.
 func covers(list []word, w word) certainty {
 	found := no
 	for _, x := range list {
@@ -124,13 +124,13 @@ func covers(list []word, w word) certainty {
 	return found
 }
 
-// sense is what kind of word stands in a column for databases or users.
+// sense classifies an entry of the database or user column.
 type sense int
 
 const (
 	name        sense = iota
 	everything        // all
-	replication       // no database: all does not include it
+	replication       // not a database: "all" does not match it
 	vague             // sameuser, samerole, +group, /pattern
 )
 
@@ -139,7 +139,7 @@ type word struct {
 	sense sense
 }
 
-// databaseWord and userWord say what a token means in its column.
+// databaseWord and parseUser interpret a token of their column.
 func databaseWord(t token) word {
 	w := userWord(token{t.text, t.quoted || strings.HasPrefix(t.text, "+")})
 	if !t.quoted {

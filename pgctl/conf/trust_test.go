@@ -87,7 +87,7 @@ func TestTrusted(t *testing.T) {
 	}
 }
 
-// FuzzTrusted: the way out that we name always works, and who lets everybody in has nothing to mend.
+// FuzzTrusted: the remedy that we suggest always works, and a file that trusts every address needs none.
 func FuzzTrusted(f *testing.F) {
 	f.Add("host all @x samenet trust\ninclude hba.conf\nhost \"a,b\"\"c\" /^x 1.2.3.4 255.0.0.0 trust")
 	f.Add("hostssl replication,all +a .example trust\\\n # x")

@@ -27,15 +27,15 @@ type Options struct {
 	Log     *slog.Logger
 }
 
-// Dir is a data directory. Its methods may be called from any goroutine, except those that begin, continue or end an
-// initialisation, a rewind or a clone: they must not run at the same time.
+// Dir is a data directory. It is safe for concurrent use, except that the methods that begin, continue or end an
+// initialisation, a rewind or a clone must not overlap.
 type Dir struct {
 	opt     Options
 	ballast sync.Mutex // held while the ballast file is created or deleted
 	*system            // a pointer, so that a Dir stays comparable
 }
 
-// system is what tests replace.
+// system holds the system calls that tests replace.
 type system struct {
 	mounts func(dir string) ([]string, error)
 	rename func(from, to string) error
@@ -52,7 +52,7 @@ func (d *Dir) file(name string) string { return filepath.Join(d.opt.Path, name) 
 // stateFile is the path of a file of ours.
 func (d *Dir) stateFile(name string) string { return filepath.Join(d.opt.State, name) }
 
-// WALDir is where pg_wal really is: initdb may have put it on another volume.
+// WALDir resolves pg_wal, which may be a symbolic link to another volume.
 func (d *Dir) WALDir() string {
 	dir := d.file("pg_wal")
 	if real, err := filepath.EvalSymlinks(dir); err == nil {
@@ -74,8 +74,8 @@ func (d *Dir) FreeName(kind string) string {
 // Empty reports whether the data directory is missing or empty.
 func (d *Dir) Empty() (bool, error) { return isEmpty(d.opt.Path) }
 
-// Vacant reports whether the data directory has nothing but what a user has mounted or linked into it. WAL on a volume of its own may have
-// outlived its data.
+// Vacant reports whether the data directory contains only the user's mounts and links. A separate WAL volume may have
+// outlived its data, and does not count.
 func (d *Dir) Vacant() (bool, error) {
 	if _, err := os.Lstat(d.file(versionFile)); err == nil {
 		return false, nil
@@ -93,7 +93,8 @@ func (d *Dir) Vacant() (bool, error) {
 
 func (d *Dir) ownLink(name string) bool { return isOwn(name) && isLink(d.file(name)) }
 
-// Size is the room that the database takes on the data directory's volume. On a file system that compresses, that is less than its files have.
+// Size is the disk space that the database occupies on the data directory's volume. With compression that is less than
+// the sum of the file sizes.
 func (d *Dir) Size() (bytes int64, err error) {
 	m, err := d.mover()
 	if err != nil {

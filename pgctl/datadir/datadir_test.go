@@ -19,7 +19,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// clone is what a clone leaves that streams: the old directory aside, and a plan that says so.
+// cloned leaves the state after a clone's swap: the old directory aside, and a plan that records it.
 func cloned(t *testing.T, d *Dir, name string, empty bool, older ...string) {
 	t.Helper()
 	old := d.opt.Path + "." + name
@@ -75,7 +75,7 @@ func TestReplacedDirectoriesAreKept(t *testing.T) {
 		if got := beside(t, d); !slices.Equal(got, want) {
 			t.Errorf("keep %d: %v, want %v", keep, got, want)
 		}
-		// The next clone needs the room of those that would go with it.
+		// The next clone needs the disk space of those that it would displace.
 		if err := d.MakeRoom(); err != nil {
 			t.Fatal(err)
 		}
@@ -95,8 +95,8 @@ func TestOriginalIsKept(t *testing.T) {
 	}
 }
 
-// TestOldDirectoryStays: a clone that is swapped in takes the place of the old directory, which stays aside until the clone
-// streams, whatever is said before (PROTOCOL 8.5).
+// TestOldDirectoryStays: the replaced directory stays aside until the clone streams, even if ConfirmStreaming is called
+// too early (PROTOCOL 8.5).
 func TestOldDirectoryStays(t *testing.T) {
 	dir := t.TempDir()
 	d := New(Options{Path: filepath.Join(dir, "data"), State: dir, Log: slog.New(slog.DiscardHandler)})
@@ -140,7 +140,7 @@ func TestOldDirectoryStays(t *testing.T) {
 	}
 }
 
-// A swap that was cut off between its two renames is ended. Meanwhile the start has made a data directory, where there was none.
+// A swap interrupted between its two renames is completed, although startup has recreated the data directory.
 func TestSwapCutOff(t *testing.T) {
 	d, plan := cutOff(t, Plan{})
 	if !exists(d.file("global/pg_control")) || !exists(plan.Old+"/PG_VERSION") {
@@ -148,7 +148,7 @@ func TestSwapCutOff(t *testing.T) {
 	}
 }
 
-// TestWayBackCutOff: data from before an upgrade are still known as such if the program died while they were replaced.
+// TestWayBackCutOff: the rollback copy of an upgrade is still recorded as such after a crash during the swap.
 func TestWayBackCutOff(t *testing.T) {
 	d, plan := cutOff(t, Plan{Apart: true, Was: &cluster.Upgraded{}})
 	o, err := d.Other()
@@ -161,7 +161,7 @@ func TestWayBackCutOff(t *testing.T) {
 	}
 }
 
-// TestFullDiskAtStart: what is known already is not written again, because there may be no room.
+// TestFullDiskAtStart: an unchanged plan is not rewritten, because the disk may be full.
 func TestFullDiskAtStart(t *testing.T) {
 	dir := t.TempDir()
 	d := New(Options{Path: filepath.Join(dir, "data"), State: dir, Log: slog.New(slog.DiscardHandler)})
@@ -214,7 +214,7 @@ func writeSegment(t *testing.T, d *Dir, start cluster.LSN, size uint32) {
 	}
 }
 
-// What rewinds took away is kept for people, and not for ever: a volume would fill up with it.
+// Diverged WAL is saved for operators, but bounded, or it would fill the volume.
 func TestSavedWALIsBounded(t *testing.T) {
 	dir := t.TempDir()
 	d := New(Options{Path: filepath.Join(dir, "data"), State: dir, Log: slog.New(slog.DiscardHandler)})
@@ -254,7 +254,7 @@ func TestSavedWALIsCountedInBytes(t *testing.T) {
 	for i := range maxSaved/segment + more {
 		writeSegment(t, d, cluster.LSN(1+i)*segment, segment)
 	}
-	later := wal.SegmentName(1, 100*segment, segment) // an old file that is kept ready for it
+	later := wal.SegmentName(1, 100*segment, segment) // a recycled segment
 	if err := os.Link(d.file("pg_wal/"+wal.SegmentName(1, segment, segment)), d.file("pg_wal/"+later)); err != nil {
 		t.Fatal(err)
 	}
@@ -266,7 +266,7 @@ func TestSavedWALIsCountedInBytes(t *testing.T) {
 	}
 }
 
-// A copy that cannot be looked at is not one that is in its place already: half a rewind would count as whole.
+// An unreadable clone must not pass for one already swapped in: a partly rewound directory would count as complete.
 func TestSwapThatCannotLook(t *testing.T) {
 	dir := t.TempDir()
 	d := New(Options{Path: filepath.Join(dir, "data"), State: dir, Log: slog.New(slog.DiscardHandler)})

@@ -17,7 +17,7 @@ const (
 
 	// rewindDir is pg_rewind's target. It is inside the data directory, which may be a volume of its own.
 	rewindDir = "pgquorum.rewind"
-	// stageDir takes a base backup that must not be unpacked among the node's own files.
+	// stageDir stages a base backup that must not be unpacked among the node's own files.
 	stageDir = "pgquorum.unpack"
 )
 
@@ -29,7 +29,7 @@ var dataEntries = []string{
 	"pgquorum.usurped", "pgquorum.unfinished", "pgquorum_restore", rewindDir, stageDir,
 }
 
-// extensionEntries hold tables, indexes or their keys, and must be of the same moment as the rest.
+// extensionEntries hold tables, indexes or their keys, and must be consistent with the rest of the database.
 var extensionEntries = []string{"pg_tde", "pg_vectors", "orioledb_data", "orioledb_undo"}
 
 func isData(name string) bool {
@@ -38,7 +38,7 @@ func isData(name string) bool {
 
 func isOwn(name string) bool { return !isData(name) }
 
-// configFiles are own files that a server needs. The last one is the last pg_hba.conf without a mistake.
+// configFiles are the node's own files that a server needs. pgquorum.hba is the last valid pg_hba.conf.
 var configFiles = []string{"postgresql.conf", autoFile, "pg_hba.conf", "pg_ident.conf", "pgquorum.hba"}
 
 func isConfig(name string) bool { return slices.Contains(configFiles, name) }

@@ -15,7 +15,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/tablespace"
 )
 
-// initFile says whether the first initialisation has ended.
+// initFile records whether the first initialisation has finished.
 const initFile = "initdone"
 
 type initMark struct {
@@ -25,7 +25,7 @@ type initMark struct {
 	SystemID cluster.SystemID `json:"system_id,omitempty"`
 
 	Own     []string `json:"own,omitempty"`     // the node's files from before a restore
-	Dropped bool     `json:"dropped,omitempty"` // the restore has left nothing
+	Dropped bool     `json:"dropped,omitempty"` // the restore's files are deleted
 }
 
 const (
@@ -33,14 +33,14 @@ const (
 	initDone  = "done"
 )
 
-// InitUnfinished reports that the first initialisation has begun and has not ended.
+// InitUnfinished reports whether the first initialisation has begun but not finished.
 func (d *Dir) InitUnfinished() (bool, error) {
 	var m initMark
 	err := readJSON(d.stateFile(initFile), &m)
 	return m.State == initBegun, err
 }
 
-// BeginInit makes an empty data directory for the first initialisation, and notes that it has begun.
+// BeginInit creates an empty data directory for the first initialisation, and records that it has begun.
 func (d *Dir) BeginInit() error { return d.begin(initMark{State: initBegun}) }
 
 // BeginRestore does the same for a backup that is to be restored.
@@ -83,7 +83,7 @@ func (d *Dir) begin(next initMark) error {
 	return writeJSON(d.stateFile(initFile), next)
 }
 
-// made says which entries an unfinished initialisation or restore has made.
+// made returns a predicate for the entries that an unfinished initialisation or restore has created.
 func (d *Dir) made(mark initMark) func(name string) bool {
 	return func(name string) bool {
 		return isData(name) || !mark.Dropped && !slices.Contains(mark.Own, name) && !d.ownLink(name)
@@ -129,7 +129,7 @@ func (d *Dir) DropRestore() error {
 	return writeJSON(d.stateFile(initFile), mark)
 }
 
-// copyOnly reports whether a directory has only the files of a backup: no server has come to the end of the recovery there.
+// copyOnly reports whether the directory holds an unrecovered base backup: no server has finished recovery in it.
 func (d *Dir) copyOnly() bool {
 	if _, err := os.Lstat(d.file("recovery.signal")); err == nil {
 		return true
@@ -138,19 +138,19 @@ func (d *Dir) copyOnly() bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// FailInit notes what a failed initialisation has left. No process of it may be running any more.
+// FailInit records the state after a failed initialisation. None of its processes may still be running.
 func (d *Dir) FailInit() error {
 	return writeJSON(d.stateFile(initFile), initMark{State: initBegun, Left: d.controlSum()})
 }
 
-// EndInit notes that the initialisation has ended.
+// EndInit records that the initialisation has finished.
 func (d *Dir) EndInit(id cluster.SystemID) error {
 	return writeJSON(d.stateFile(initFile), initMark{State: initDone, SystemID: id})
 }
 
-// clearUnfinished removes what an unfinished initialisation has left. If that has failed, its files are deleted, unless a
-// server has run on them since: the official image serves any directory with a PG_VERSION, so that may be somebody's
-// database. If the initialisation was killed, nobody can know, and the directory is moved aside.
+// clearUnfinished removes the remains of an unfinished initialisation. After a failure they are deleted, unless a
+// server has run on them since: the official image serves any directory with a PG_VERSION, so they may hold user data.
+// After a kill that cannot be known, and they are moved aside.
 func (d *Dir) clearUnfinished(mark initMark) error {
 	sum := d.controlSum()
 	switch {

@@ -46,7 +46,7 @@ func (m *mover) storage(name string) bool {
 	return holdsData(name) && err == nil && info.IsDir() && !errors.Is(unix.Access(m.path(name), unix.W_OK), unix.EROFS)
 }
 
-// list names the wanted entries of a directory, global first. A missing directory has none.
+// list returns the wanted entries of a directory, global first. A missing directory has none.
 func list(dir string, want func(name string) bool) (names []string, err error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -64,7 +64,7 @@ func list(dir string, want func(name string) bool) (names []string, err error) {
 	return names, err
 }
 
-// each calls f for the largest parts of the named entries of dir that are clear of the data directory's mounts.
+// each calls f for the largest subtrees of the named entries of dir that contain no mount of the data directory.
 func (m *mover) each(dir string, names []string, f func(name string) error) error {
 	for _, name := range names {
 		var err error
@@ -89,7 +89,7 @@ func (m *mover) each(dir string, names []string, f func(name string) error) erro
 	return nil
 }
 
-// parts lists what each finds in the wanted entries of the data directory.
+// parts lists what walkMovable visits in the wanted entries of the data directory.
 func (m *mover) parts(want func(name string) bool) (found []string, err error) {
 	names, err := list(m.root, want)
 	if err != nil {
@@ -135,11 +135,11 @@ func (m *mover) remove(want func(name string) bool) error {
 	return errors.Join(err, m.sync())
 }
 
-// A conflict says which of two files of the same name counts: true for the one that comes.
+// A conflictFunc decides between two files of the same name: true replaces the existing one.
 type conflict func(name string, comes, stays fs.FileInfo) bool
 
-// add moves the entries of another directory that are no data into the data directory, where that has none of their names. With a
-// conflict, it also goes into the directories that both have, and may replace files. It never passes a mount or a symbolic link.
+// add moves the non-database entries of another directory into the data directory, where their names are free. With a
+// conflictFunc it also merges directories, and may replace files. It never crosses a mount or a symbolic link.
 func (m *mover) add(from string, replaces conflict) error {
 	names, err := list(from, isOwn)
 	for _, name := range names {
@@ -173,7 +173,7 @@ func (m *mover) addOne(from, name string, replaces conflict) error {
 		return err
 	case m.mountBelow(name) || !replaces(name, comes, stays):
 		return nil
-	case comes.IsDir() || stays.IsDir(): // rename replaces neither by the other kind
+	case comes.IsDir() || stays.IsDir(): // rename cannot replace a file by a directory, or the reverse
 		if err := os.RemoveAll(target); err != nil {
 			return err
 		}
@@ -181,7 +181,7 @@ func (m *mover) addOne(from, name string, replaces conflict) error {
 	return m.move(source, target)
 }
 
-// move is a rename that also fills a directory which exists, and copies into or out of a mount.
+// move is a rename that also merges into an existing directory, and copies across mounts.
 func (m *mover) move(from, to string) error {
 	if err := m.mkdir(filepath.Dir(to)); err != nil {
 		return err
@@ -226,7 +226,8 @@ func copyLink(from, to string) error {
 	return os.Symlink(target, to)
 }
 
-// mkdir makes a directory and its parents durably, with the data directory's mode: that tells Postgres' programs whether the group may read.
+// mkdir creates a directory and its parents durably, with the data directory's mode, from which Postgres' programs
+// infer group access.
 func (m *mover) mkdir(dir string) error {
 	if _, err := os.Lstat(dir); !errors.Is(err, fs.ErrNotExist) {
 		return err

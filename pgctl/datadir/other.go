@@ -12,17 +12,17 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
-// otherFile says which complete data directory lies beside the one in use (PROTOCOL 20.7): upgraded data, until an epoch begins with them,
-// or those from before an upgrade.
+// otherFile records the complete data directory that lies beside the one in use (PROTOCOL 20.7): the upgraded one until
+// an epoch begins on it, or the one kept for a rollback.
 const otherFile = "other.json"
 
-// Other is that data directory.
+// Other is a complete data directory beside the one in use.
 type Other struct {
 	Path string `json:"path"`
 	cluster.Upgraded
 }
 
-// Other reads which one it is. Without a Path there is none.
+// Other returns the alternate data directory. Its Path is empty if there is none.
 func (d *Dir) Other() (o Other, err error) {
 	if err := readJSON(d.stateFile(otherFile), &o); err != nil || o.Path == "" {
 		return Other{}, err
@@ -33,10 +33,10 @@ func (d *Dir) Other() (o Other, err error) {
 	return o, nil
 }
 
-// SetOther remembers a complete data directory. What is known of another one is forgotten, and the caller has deleted it.
+// SetOther records the alternate data directory. The caller has deleted the previous one.
 func (d *Dir) SetOther(o Other) error { return writeJSON(d.stateFile(otherFile), o) }
 
-// DropOther deletes that data directory.
+// DropOther deletes the alternate data directory.
 func (d *Dir) DropOther() error {
 	o, err := d.Other()
 	if err != nil {
@@ -48,7 +48,8 @@ func (d *Dir) DropOther() error {
 	return durable.Remove(d.stateFile(otherFile))
 }
 
-// destroy deletes a data directory. First goes what makes it usable: it may share files with the one in use.
+// destroy deletes a data directory. pg_control goes first, so that no server starts on it: it may share hard links with
+// the one in use.
 func (d *Dir) destroy(path string) error {
 	if path == "" || path == d.opt.Path {
 		return nil
@@ -62,8 +63,8 @@ func (d *Dir) destroy(path string) error {
 	return nil
 }
 
-// Replace puts another complete directory in the place of the one in use. keep describes the latter if it has to stay as the other one;
-// nil: it is deleted.
+// Replace swaps in another complete data directory. If keep is set, it describes the current one, which becomes the
+// alternate; otherwise the current one is deleted.
 func (d *Dir) Replace(with string, keep *cluster.Upgraded) error {
 	return d.SwapFor(Plan{Kind: PlanClone, Clone: with, Intact: true}, keep)
 }
@@ -71,14 +72,14 @@ func (d *Dir) Replace(with string, keep *cluster.Upgraded) error {
 // SwapFor puts the complete copy of a plan in the place of the directory in use, as Replace does.
 func (d *Dir) SwapFor(plan Plan, keep *cluster.Upgraded) error {
 	plan.Step, plan.Apart, plan.Was = StepSwap, true, keep
-	plan.Old = d.FreeName("way-back")       // not "old": people are told that they may delete those
-	if err := d.SetPlan(plan); err != nil { // from here on, a restart goes on with it
+	plan.Old = d.FreeName("way-back")       // not "old": operators are told that they may delete those
+	if err := d.SetPlan(plan); err != nil { // from here on, a restart resumes the swap
 		return err
 	}
 	return d.swapApart(plan)
 }
 
-// swapApart may have been cut off anywhere before.
+// swapApart swaps, and records or deletes the replaced directory. It resumes after an interruption at any point.
 func (d *Dir) swapApart(plan Plan) error {
 	err := durable.Remove(d.stateFile(otherFile))
 	if plan.Was != nil {

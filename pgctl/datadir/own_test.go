@@ -170,7 +170,7 @@ func (v *volume) killed(n int, work func()) (died bool) {
 	return false
 }
 
-// atEachKill repeats a story with a kill at the first rename, at the second, and so on, until there is none left to die at.
+// atEachKill repeats a scenario with a kill at the first rename, the second, and so on, until it runs to the end.
 func atEachKill(t *testing.T, story func(t *testing.T, n int) (died bool)) {
 	t.Helper()
 	n := 0
@@ -359,7 +359,8 @@ func TestDiscardKeepsOwnFiles(t *testing.T) {
 	}
 }
 
-// TestUpgradeKeepsOwnFiles: on the way back the configuration of the older version counts again. Its Postgres may not know a newer setting.
+// TestUpgradeKeepsOwnFiles: a rollback restores the older version's configuration. Its Postgres may not know a newer
+// setting.
 func TestUpgradeKeepsOwnFiles(t *testing.T) {
 	atEachKill(t, func(t *testing.T, n int) bool {
 		older := database("old").with(files{"PG_VERSION": "17\n"})

@@ -22,17 +22,17 @@ const (
 	PlanClone  PlanKind = "clone"
 )
 
-// Step is how far a plan has come. It is on disk before the step begins.
+// Step is the progress of a plan. It is durable before the step begins.
 type Step string
 
 // The steps.
 const (
-	StepRecover Step = "recover"  // rewind: the directory is still whole
+	StepRecover Step = "recover"  // rewind: the directory is still intact
 	StepRewind  Step = "rewind"   // pg_rewind is running: the directory is garbage until it is done
 	StepBackup  Step = "backup"   // clone: the copy is being made, beside the data directory
 	StepSwap    Step = "swap"     // the copy is complete
 	StepMoveOut Step = "move-out" // the database goes into the old directory
-	StepMoveIn  Step = "move-in"  // the copy's takes its place
+	StepMoveIn  Step = "move-in"  // the clone's database takes its place
 	StepSwapped Step = "swapped"  // the old directory stays until the copy streams
 )
 
@@ -44,22 +44,25 @@ type Plan struct {
 	Garbage bool   `json:"garbage,omitempty"`
 	Clone   string `json:"clone,omitempty"` // the copy being made
 	Old     string `json:"old,omitempty"`   // where the old directory goes
-	// Older are directories that were replaced by clones which never streamed.
+	// Older are directories replaced by earlier clones that never streamed.
 	Older []string `json:"older,omitempty"`
 	// Tablespaces are the directories of the copy's tablespaces, which are outside it.
 	Tablespaces []string `json:"tablespaces,omitempty"`
 
-	// Apart: the old directory is no copy that went bad. It becomes the other one, which Was describes; without that it is deleted at once.
+	// Apart: the old directory is healthy. It becomes the alternate, which Was describes; without Was it is deleted at
+	// once.
 	Apart bool              `json:"apart,omitempty"`
 	Was   *cluster.Upgraded `json:"was,omitempty"`
 
-	// Intact: the node's own files are in the data directory, and whole. Release 0.1.0 let pg_rewind write them, and moved them to Old.
+	// Intact: the node's own files are in the data directory, undamaged. Release 0.1.0 let pg_rewind overwrite them,
+	// and moved them to Old.
 	Intact bool `json:"intact,omitempty"`
-	// Fill: they are new or damaged, so the copy supplies what is missing or empty in their directories too.
+	// Fill: the node's own files are new or damaged, so the clone also supplies missing and empty files in their
+	// directories.
 	Fill bool `json:"fill,omitempty"`
 	// Config: the configuration files come with the copy. Those in place are for a newer major version.
 	Config bool `json:"config,omitempty"`
-	// Discard: the database is being deleted, to make space for the copy.
+	// Discard: the database is being deleted to free disk space for the clone.
 	Discard bool `json:"discard,omitempty"`
 }
 
@@ -82,8 +85,8 @@ func (d *Dir) SetPlan(plan Plan) error {
 	return writeJSON(d.stateFile(PlanFile), plan)
 }
 
-// Recover continues with what the last run of this program has left. It completes a swap, removes half a clone or ballast
-// file, and marks a directory whose rewind did not end as garbage. Call it at the start, before anything else.
+// Recover resumes the journalled plan after a restart. It completes a swap, removes a partial clone or ballast file,
+// and marks the directory as garbage after an interrupted rewind. Call it first at startup.
 func (d *Dir) Recover() error {
 	plan, err := d.Plan()
 	if err == nil && plan.Garbage {
@@ -130,8 +133,8 @@ func (d *Dir) recover(plan Plan) error {
 	return fmt.Errorf("unknown step %q", plan.Step)
 }
 
-// FinishSwap completes a swap that has failed half way, and returns the plan after that. No other plan may take its place: the
-// database is in two directories.
+// FinishSwap completes a swap that failed midway, and returns the resulting plan. No other plan may replace that one,
+// because the database is split across two directories.
 func (d *Dir) FinishSwap() (Plan, error) {
 	plan, err := d.Plan()
 	if err != nil || plan.Step != StepMoveOut && plan.Step != StepMoveIn {
@@ -143,7 +146,7 @@ func (d *Dir) FinishSwap() (Plan, error) {
 	return d.Plan()
 }
 
-// DropClone removes half a clone. The data directory in place does not change, and the plan says again what it is.
+// DropClone removes a partial clone. The data directory is unchanged, and the plan describes it again.
 func (d *Dir) DropClone(plan Plan) error {
 	if plan.Discard {
 		m, err := d.mover()
@@ -168,8 +171,8 @@ func (d *Dir) DropClone(plan Plan) error {
 	return d.SetPlan(Plan{})
 }
 
-// Discard deletes a database without tablespaces, to make room for the clone of plan. After a crash, Recover deletes the rest. The plan must
-// call it garbage.
+// Discard deletes a database without tablespaces, to free disk space for the plan's clone. After a crash, Recover
+// deletes the rest. The plan must have Garbage set.
 func (d *Dir) Discard(plan Plan) error {
 	plan.Discard = true
 	if err := d.SetPlan(plan); err != nil {
@@ -178,12 +181,12 @@ func (d *Dir) Discard(plan Plan) error {
 	return d.DropClone(plan)
 }
 
-// keptFile lists the replaced data directories that are kept for people, the newest first. Only directories in this list or in
-// the plan are ever removed: one that somebody has moved aside by hand is his.
+// keptFile lists the replaced data directories that are kept for operators, newest first. Only directories in this list
+// or in the plan are ever removed, never one that an operator has moved aside.
 const keptFile = "kept.json"
 
-// ConfirmStreaming says that the new data directory streams. So there is a good copy, and of the old directories only those
-// that are to be kept have to stay.
+// ConfirmStreaming records that the new data directory streams. A good copy now exists, so the replaced directories
+// beyond KeepOld are deleted.
 func (d *Dir) ConfirmStreaming() error {
 	plan, err := d.Plan()
 	if err != nil || plan.Step != StepSwapped {
@@ -193,7 +196,7 @@ func (d *Dir) ConfirmStreaming() error {
 		return d.swapApart(plan)
 	}
 	n := d.opt.KeepOld
-	if n > 0 && len(plan.Older) > 0 { // the first is the original, and the last may have been a primary: either may have rows of its own
+	if n > 0 && len(plan.Older) > 0 { // the first is the original, the last may have been a primary: either may have unique rows
 		n++
 	}
 	if err := d.keep(append([]string{plan.Old}, plan.Older...), n); err != nil {
@@ -202,7 +205,7 @@ func (d *Dir) ConfirmStreaming() error {
 	return d.SetPlan(Plan{})
 }
 
-// MakeRoom removes the old directories now that would go once the next clone streams.
+// MakeRoom removes now the replaced directories that would be deleted once the next clone streams.
 func (d *Dir) MakeRoom() error { return d.keep(nil, max(0, d.opt.KeepOld-1)) }
 
 // keep adds directories to those that are kept, and removes all but the newest n of them.

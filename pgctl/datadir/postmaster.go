@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// Postmaster reads in postmaster.pid whether the server with this process id accepts connections, and where its socket is.
+// Postmaster reads from postmaster.pid whether the server with this PID accepts connections, and where its socket is.
 // That is cheaper than connecting.
 func Postmaster(dataDir string, pid int) (socketDir string, port int, ready bool) {
 	l, state := pidFile(dataDir, pid)
@@ -20,13 +20,13 @@ func Postmaster(dataDir string, pid int) (socketDir string, port int, ready bool
 	return l[4], port, true
 }
 
-// Stopping reports whether the server with this process id has begun to shut down.
+// Stopping reports whether the server with this PID has begun to shut down.
 func Stopping(dataDir string, pid int) bool {
 	_, state := pidFile(dataDir, pid)
 	return state == "stopping"
 }
 
-// pidFile reads postmaster.pid. The state is empty if the file is not whole, or of another server.
+// pidFile reads postmaster.pid. The state is empty if the file is incomplete or belongs to another server.
 func pidFile(dataDir string, pid int) (lines []string, state string) {
 	text, _ := os.ReadFile(filepath.Join(dataDir, "postmaster.pid"))
 	lines = strings.Split(string(text), "\n")

@@ -16,13 +16,15 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// Rewound data replay the WAL from the redo point of the last checkpoint before the fork. pg_rewind deletes the files that its source does
-// not have any more, also those between that point and the record of the checkpoint. So they get a second name before (PROTOCOL 8.3.d).
+// A rewound server replays from the redo point of the last checkpoint before the fork. pg_rewind deletes the segments
+// that its source no longer has, including those between that point and the checkpoint record. So they are hard-linked
+// beforehand (PROTOCOL 8.3.d).
 
 // heldDir is in the state directory, because pg_rewind would delete it from the data.
 const heldDir = "held-wal"
 
-// HoldWAL gives every file of WAL a second name, until DropHeldWAL. If that is impossible, as for WAL on another volume, CompleteWAL tells.
+// HoldWAL hard-links every WAL file until DropHeldWAL. Where that fails, as for WAL on another volume, RestoreHeldWAL
+// reports any resulting gap.
 func (d *Dir) HoldWAL() {
 	held := d.stateFile(heldDir)
 	entries, err := os.ReadDir(d.WALDir())
@@ -30,17 +32,17 @@ func (d *Dir) HoldWAL() {
 		return
 	}
 	for _, e := range entries {
-		_ = os.Link(filepath.Join(d.WALDir(), e.Name()), filepath.Join(held, e.Name())) // a directory needs none
+		_ = os.Link(filepath.Join(d.WALDir(), e.Name()), filepath.Join(held, e.Name())) // fails for directories, which need no link
 	}
 }
 
-// DropHeldWAL removes those names.
+// DropHeldWAL removes the links of HoldWAL.
 func (d *Dir) DropHeldWAL() error { return os.RemoveAll(d.stateFile(heldDir)) }
 
 var labelPlaces = regexp.MustCompile(`START WAL LOCATION: (\S+).*\nCHECKPOINT LOCATION: (\S+)`)
 
-// CompleteWAL puts back what a rewind has deleted and replay needs. It returns an error if a file is missing all the same: the source lacks
-// it too, so these data would never start.
+// CompleteWAL puts back the segments that pg_rewind deleted and replay needs. It fails if one is still missing: the
+// source lacks it too, so the server could never start.
 func (d *Dir) CompleteWAL(c wal.Control) error {
 	label, err := os.ReadFile(d.file("backup_label"))
 	places := labelPlaces.FindStringSubmatch(string(label))
@@ -65,7 +67,8 @@ func (d *Dir) CompleteWAL(c wal.Control) error {
 	return d.wholeFrom(first, c)
 }
 
-// wholeFrom returns an error if the WAL has a gap behind the segment with this number. What is behind the last file comes by streaming.
+// wholeFrom returns an error if the WAL has a gap from this segment number on. WAL after the last file arrives by
+// streaming.
 func (d *Dir) wholeFrom(first uint64, c wal.Control) error {
 	history, err := wal.ReadHistory(d.WALDir(), c.CheckpointTimeline)
 	if err != nil {
@@ -75,7 +78,8 @@ func (d *Dir) wholeFrom(first uint64, c wal.Control) error {
 	for at := cluster.LSN(first) * size; at <= c.MinRecoveryPoint; at += size {
 		name := wal.SegmentName(wal.TimelineAt(c.CheckpointTimeline, history, at+size), at, c.WALSegmentSize)
 		info, err := os.Stat(filepath.Join(d.WALDir(), name))
-		// pg_rewind empties a file before it copies it, and with it the held one. The source may remove its own just then.
+		// pg_rewind truncates a file before copying it, and with it our hard link. The source may remove its own
+		// meanwhile.
 		if whole := err == nil && info.Size() == int64(size); !whole {
 			gap = cmp.Or(gap, name)
 		} else if gap != "" {

@@ -18,7 +18,7 @@ import (
 // ballastFile is the reserve that a promotion on a full disk deletes (PROTOCOL 5.6.a).
 func (d *Dir) ballastFile() string { return d.stateFile("ballast") }
 
-// Space says how much room the WAL has. Without a data directory nothing is known.
+// Space reports the size and free space of the WAL's file system. Without a data directory it returns the zero value.
 func (d *Dir) Space() (cluster.Space, error) {
 	s, err := d.space()
 	if errors.Is(err, fs.ErrNotExist) {
@@ -64,7 +64,7 @@ func (d *Dir) space() (s cluster.Space, err error) {
 	return s, nil
 }
 
-// device is the size of the one that holds a path, and what is free there.
+// device returns the size and free space of the file system that holds path.
 func device(path string) (size, free uint64, err error) {
 	var vol syscall.Statfs_t
 	err = syscall.Statfs(path, &vol)
@@ -87,18 +87,19 @@ func (d *Dir) DropBallast() error {
 	return durable.Remove(d.ballastFile(), durable.Unfinished(d.ballastFile()))
 }
 
-// A clone deletes the spare file, to have room for its first small files on a full disk. The ballast is mostly gone by then (PROTOCOL 8.5.a).
+// A clone deletes the spare file, so that it can write its first small files on a full disk. The ballast is usually
+// gone by then (PROTOCOL 8.5.a).
 const (
 	spareFile = "spare"
 	spareSize = 256 << 10
 )
 
-// MakeSpare makes that file, if it is missing and there is room.
+// MakeSpare creates the spare file if it is missing and fits.
 func (d *Dir) MakeSpare() {
 	if _, err := os.Lstat(d.stateFile(spareFile)); err != nil {
 		_ = durable.Reserve(context.Background(), d.stateFile(spareFile), spareSize)
 	}
 }
 
-// DropSpare deletes it.
+// DropSpare deletes the spare file.
 func (d *Dir) DropSpare() error { return durable.Remove(d.stateFile(spareFile)) }

@@ -16,7 +16,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// Swap moves the database out of the data directory, and that of a complete clone into it. It goes on where it was interrupted.
+// Swap moves the database out of the data directory, and that of a complete clone into it. It resumes after an
+// interruption.
 func (d *Dir) Swap(plan Plan) error {
 	m, err := d.mover()
 	if err == nil {
@@ -90,7 +91,8 @@ func majorOf(dir string) int {
 	return major
 }
 
-// moveOut makes the old directory. PG_VERSION stays until the copy's takes its place: by it, a start finds the data directory and the programs for it.
+// moveOut moves the database to the old directory. PG_VERSION stays until the clone's replaces it: startup finds the
+// data directory and its binaries by it.
 func (d *Dir) moveOut(m *mover, plan Plan) error {
 	var mark initMark
 	if err := errors.Join(readJSON(d.stateFile(initFile), &mark), m.mkdir(plan.Old)); err != nil {
@@ -114,11 +116,12 @@ func (d *Dir) moveOut(m *mover, plan Plan) error {
 	})
 }
 
-// sharedMax is more than a file of settings or a key has. A second name for a log or a dump would keep its space from being freed.
+// sharedMax exceeds any configuration or key file. A hard link to a log or a dump would keep its space from being
+// freed.
 const sharedMax = 1 << 20
 
-// share gives a replaced data directory what a server needs to start there: copies of the configuration files, and second names for the
-// node's other small files.
+// share gives a replaced data directory what a server needs to start there: copies of the configuration files, and hard
+// links to the node's other small files.
 func (m *mover) share(old string) error {
 	own, err := m.parts(func(name string) bool { return isOwn(name) && !isConfig(name) })
 	for _, name := range own {
@@ -133,7 +136,7 @@ func (m *mover) share(old string) error {
 	return err
 }
 
-// link gives the files of an entry, up to a size, second names in another directory.
+// link hard-links the files of an entry into another directory, skipping those larger than size.
 func (m *mover) link(name, dir string, size int64) error {
 	return filepath.Walk(m.path(name), func(path string, info fs.FileInfo, err error) error {
 		if err != nil {
@@ -176,13 +179,14 @@ func moveIn(m *mover, plan Plan) error {
 	return errors.Join(os.RemoveAll(plan.Clone), durable.SyncDir(filepath.Dir(plan.Clone)))
 }
 
-// fillsEmpty replaces a file that has no content. pg_rewind empties all files before it fetches any.
+// fillsEmpty replaces empty files. pg_rewind truncates all files before it fetches any.
 func fillsEmpty(_ string, comes, stays fs.FileInfo) bool {
 	return comes.Mode().IsRegular() && stays.Mode().IsRegular() && stays.Size() == 0
 }
 
-// reclaim takes the node's own files back from the directory with which release 0.1.0 has moved them away. They replace the source's.
-// Configuration files that are in place stay, unless the node had a link there: it may have run with them, and they may have been edited since.
+// reclaim moves the node's own files back from the old directory, where release 0.1.0 left them, replacing the
+// source's. Configuration files in place stay unless the node had a link there: the server may have run with them, and
+// they may have been edited since.
 func (d *Dir) reclaim(plan Plan) error {
 	original := plan.Old
 	if len(plan.Older) > 0 {
@@ -206,7 +210,7 @@ func (d *Dir) reclaim(plan Plan) error {
 	return errors.Join(err, m.each(m.root, names, func(name string) error { return m.link(name, original, sharedMax) }), m.sync())
 }
 
-// CarryExtensions gives upgraded data what extensions keep beside Postgres' own entries. pg_upgrade knows nothing of it.
+// CarryExtensions links the extensions' own directories into an upgraded data directory. pg_upgrade ignores them.
 func (d *Dir) CarryExtensions(upgraded string) error {
 	m, err := d.mover()
 	if err != nil {
@@ -219,7 +223,8 @@ func (d *Dir) CarryExtensions(upgraded string) error {
 	return errors.Join(err, m.sync())
 }
 
-// MayUpgrade returns an error if a mount keeps pg_upgrade from working here. It would fail only after the data were given up.
+// MayUpgrade returns an error if a mount would break pg_upgrade, which would otherwise fail only after the point of no
+// return.
 func (d *Dir) MayUpgrade() error {
 	m, err := d.mover()
 	for _, name := range m.mounts {
@@ -233,7 +238,7 @@ func (d *Dir) MayUpgrade() error {
 	return err
 }
 
-// unhideAutoFile undoes what an interrupted upgrade has done to the settings of ALTER SYSTEM.
+// unhideAutoFile restores postgresql.auto.conf after an interrupted upgrade.
 func (d *Dir) unhideAutoFile() error {
 	if !exists(d.file(hiddenAutoFile)) || exists(d.file(autoFile)) {
 		return nil

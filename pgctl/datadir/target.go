@@ -11,9 +11,10 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
-// pg_rewind makes all of its target like the source, and writes into files in place. So its target is a directory that has only the database.
+// pg_rewind makes its whole target match the source, and writes files in place. So its target is a directory that
+// contains only the database.
 
-// MayRewind returns an error if pg_rewind would reach a mount all the same. It changes nothing.
+// MayRewind returns an error if pg_rewind would still reach a mount. It changes nothing.
 func (d *Dir) MayRewind() error {
 	m, err := d.mover()
 	if err != nil || !m.walStays() {
@@ -28,18 +29,18 @@ func (d *Dir) MayRewind() error {
 	return err
 }
 
-// walStays reports whether the WAL is elsewhere. Then the target has a link to it, which pg_rewind follows.
+// walStays reports whether pg_wal is a mount or a link. The target then gets a link to it, which pg_rewind follows.
 func (m *mover) walStays() bool { return m.mounted(walDir) || isLink(m.path(walDir)) }
 
-// BeginRewind moves the database into the target for pg_rewind, and returns its path. The plan must call the data garbage until
-// EndRewind has succeeded, which has to be called after an error too.
+// BeginRewind moves the database into pg_rewind's target directory, and returns its path. The plan must have Garbage
+// set until EndRewind succeeds. Call EndRewind after an error too.
 func (d *Dir) BeginRewind() (string, error) {
 	target := d.file(rewindDir)
 	m, err := d.mover()
 	if err == nil {
 		err = m.mkdir(target)
 	}
-	if err == nil { // the original says which pg_rewind to run
+	if err == nil { // the original stays: it selects the pg_rewind to run
 		err = durable.Copy(d.file(versionFile), filepath.Join(target, versionFile))
 	}
 	if err == nil && m.walStays() {
@@ -56,7 +57,7 @@ func (d *Dir) BeginRewind() (string, error) {
 	return target, nil
 }
 
-// EndRewind moves the database back. If pg_rewind was done, the node also gets those files of the source that it does not have.
+// EndRewind moves the database back. If pg_rewind succeeded, the node also gets the source's other files that it lacks.
 func (d *Dir) EndRewind(done bool) error {
 	target := d.file(rewindDir)
 	if !exists(target) {
@@ -84,7 +85,8 @@ func (d *Dir) EndRewind(done bool) error {
 	return nil
 }
 
-// Unpack has a function write a base backup, and gives its files to a data directory that has no database. The node's own files stay as they are.
+// Unpack has write extract a base backup, and moves its files into a data directory that has no database. The node's
+// own files are unchanged.
 func Unpack(pgdata string, write func(dir string) error) error {
 	return New(Options{Path: pgdata}).unpack(write)
 }

@@ -34,8 +34,8 @@ func (d *Dir) OldestWAL() (cluster.Position, error) {
 	return cluster.Position{Timeline: wal.OldestTimeline(d.file("pg_wal"), c.Timeline()), LSN: at}, err
 }
 
-// SyncWAL makes the WAL durable that a killed server may have left in the page cache. A position must only count bytes that
-// are on disk.
+// SyncWAL fsyncs the WAL that a killed server may have left in the page cache. A position must count only durable
+// bytes.
 func (d *Dir) SyncWAL() error {
 	dir := d.WALDir()
 	entries, err := os.ReadDir(dir)
@@ -67,7 +67,8 @@ func (d *Dir) MoveForeign(t cluster.Timeline, h cluster.History) (int, error) {
 	return len(moved), err
 }
 
-// HalfRecord reports whether this node has half a record behind a fork that it would send to its standbys; see wal.HalfRecord.
+// HalfRecord reports whether this node has a partial record after a fork that it would send to its standbys; see
+// wal.HasPartialRecord.
 func (d *Dir) HalfRecord(fork cluster.HistoryEntry) (bool, error) {
 	c, err := wal.ReadControl(d.opt.Path)
 	if err != nil {
@@ -76,7 +77,8 @@ func (d *Dir) HalfRecord(fork cluster.HistoryEntry) (bool, error) {
 	return wal.HalfRecord(d.file("pg_wal"), fork, c.WALSegmentSize)
 }
 
-// CutHalfRecord cuts such a record off, before this node follows timeline t (PROTOCOL 5.5.i). A running server must then be restarted.
+// CutHalfRecord erases such a record before this node follows timeline t (PROTOCOL 5.5.i). A running server must then
+// be restarted.
 func (d *Dir) CutHalfRecord(t cluster.Timeline, h cluster.History) (bool, error) {
 	c, err := wal.ReadControl(d.opt.Path)
 	if err != nil {
@@ -103,26 +105,26 @@ func (d *Dir) SetStubs() error {
 	return wal.SetStubs(dir, c.Timeline(), newest)
 }
 
-// How much WAL is kept that rewinds have removed.
+// Limits on the diverged WAL that is saved.
 const (
 	maxSaved   = 256 << 20 // bytes of one rewind
 	maxRewinds = 5
 )
 
-// Diverged is where the WAL is kept that rewinds and clones have taken away.
+// Diverged is the directory of the WAL that rewinds and clones have discarded.
 func (d *Dir) Diverged() string { return d.stateFile("diverged") }
 
-// DivergedAt is where the WAL is kept that this node has behind a fork.
+// DivergedAt is the directory for this node's WAL after a fork.
 func (d *Dir) DivergedAt(c wal.Control, fork cluster.LSN) string {
 	return filepath.Join(d.Diverged(), fmt.Sprintf("%d-%X", c.Timeline(), uint64(fork)))
 }
 
-// SaveDiverged copies the segments there that a rewind or clone is about to remove, for people who want to see what was lost. It returns
-// how many were too much.
+// SaveDiverged copies the segments that a rewind or clone is about to remove, so that operators can inspect what was
+// lost. It returns how many exceeded the limit.
 func (d *Dir) SaveDiverged(c wal.Control, fork cluster.LSN) (left int, err error) {
 	dir := d.DivergedAt(c, fork)
 	defer func() {
-		if err != nil { // half of it would only take space
+		if err != nil { // a partial copy would only take space
 			err = errors.Join(fmt.Errorf("save diverged wal: %w", err), os.RemoveAll(dir))
 		}
 	}()
@@ -142,7 +144,7 @@ func (d *Dir) SaveDiverged(c wal.Control, fork cluster.LSN) (left int, err error
 		return 0, err
 	}
 	kept := save[:min(len(save), max(1, maxSaved/int(c.WALSegmentSize)))]
-	if s, err := d.Space(); err == nil && s.Known && s.Free < 2*size*uint64(len(kept)) { // the node needs the room more
+	if s, err := d.Space(); err == nil && s.Known && s.Free < 2*size*uint64(len(kept)) { // the node needs the space more
 		return 0, fmt.Errorf("it takes %d MB, and only %d MB are free", size*uint64(len(kept))>>20, s.Free>>20)
 	}
 	if err := dropSaved(filepath.Dir(dir), dir); err != nil {
@@ -156,7 +158,7 @@ func (d *Dir) SaveDiverged(c wal.Control, fork cluster.LSN) (left int, err error
 	return len(save) - len(kept), nil
 }
 
-// dropSaved removes the oldest directories in all, so that maxRewinds are left together with now.
+// dropSaved removes the oldest directories in all, leaving maxRewinds including now.
 func dropSaved(all, now string) error {
 	entries, err := os.ReadDir(all)
 	if err != nil {

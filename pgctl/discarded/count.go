@@ -12,17 +12,17 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// Bounds of what is remembered: a rewind must not take the memory of the server.
+// Memory limits: a rewind must not starve the server.
 const (
 	maxTables = 20    // that a summary names
-	maxBlocks = 2000  // of each table, in which rows are looked for
-	maxIDs    = 10000 // transactions whose rows are looked for
+	maxBlocks = 2000  // per table, searched for rows
+	maxIDs    = 10000 // transactions whose rows are searched for
 )
 
-// relation is a file of a database, as the WAL names it.
+// relation is a relation file as WAL identifies it: tablespace, database and relfilenode.
 type relation struct{ space, db, node uint32 }
 
-// changes are those of one table.
+// changes counts the row changes of one table.
 type changes struct {
 	inserted, updated, deleted int
 	blocks                     map[uint32]bool
@@ -30,7 +30,7 @@ type changes struct {
 
 func (c *changes) sum() int { return c.inserted + c.updated + c.deleted }
 
-// Count adds up what the transactions did that committed behind a fork.
+// Count adds up the changes of the transactions that committed after a fork.
 type Count struct {
 	Lines int // that were read
 
@@ -47,7 +47,7 @@ func NewCount(fork cluster.LSN) *Count {
 	return &Count{fork: fork, open: map[uint32]map[relation]*changes{}, tables: map[relation]*changes{}}
 }
 
-// Start is where pg_waldump has to begin: a transaction that committed behind the fork may have begun before it.
+// Start is where pg_waldump must begin: a transaction that committed after the fork may have started before it.
 func (c *Count) Start(segment uint32) cluster.LSN { return c.fork - c.fork%cluster.LSN(segment) }
 
 // Line takes a line of pg_waldump, such as
@@ -73,7 +73,7 @@ func (c *Count) Line(line string) {
 		return
 	}
 	switch what {
-	case "COMMIT_PREPARED": // it begins with the transaction that it commits
+	case "COMMIT_PREPARED": // desc begins with the XID that it commits
 		before, after, _ := strings.Cut(desc, ": ")
 		if n, ok := number(before); ok {
 			id, desc = n, after
@@ -88,7 +88,7 @@ func (c *Count) Line(line string) {
 	}
 }
 
-// heap takes a change of a table. Locks and the like are none.
+// heap counts a heap record. Row locks and the like are ignored.
 func (c *Count) heap(id uint32, what, desc string) {
 	where := strings.Split(between(desc, "blkref #0: rel ", " "), "/")
 	block, ok := number(between(desc+" ", " blk ", " "))
@@ -138,8 +138,8 @@ func (c *changes) block(b uint32) {
 	}
 }
 
-// commit takes the end of a transaction and of its subtransactions. Those that have changed nothing do not count: the cluster's own are
-// among them.
+// commit counts a transaction with its subtransactions. Those without row changes, such as the cluster's own, are
+// ignored.
 func (c *Count) commit(lsn cluster.LSN, desc string, ids []uint32) {
 	changed := false
 	for _, id := range ids {
@@ -161,7 +161,7 @@ func (c *Count) commit(lsn cluster.LSN, desc string, ids []uint32) {
 	}
 }
 
-// Databases are those with changes, the ones with most first.
+// Databases returns the OIDs of the changed databases, most changes first.
 func (c *Count) Databases() []uint32 {
 	sums := map[uint32]int{}
 	for r, n := range c.tables {
@@ -172,7 +172,7 @@ func (c *Count) Databases() []uint32 {
 	return slices.SortedFunc(maps.Keys(sums), func(a, b uint32) int { return cmp.Or(sums[b]-sums[a], int(a)-int(b)) })
 }
 
-// between is the text between two others, without blanks around it. Without the second one it is all that follows.
+// between returns the trimmed substring between from and to, or up to the end if to is missing.
 func between(text, from, to string) string {
 	_, text, found := strings.Cut(text, from)
 	if !found {

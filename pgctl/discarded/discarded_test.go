@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// wal is what pg_waldump of 17 prints, and in some lines that of 15.
+// dump is the output of pg_waldump 17, with some lines from 15.
 const dump = `rmgr: XLOG        len (rec/tot):     49/  8241, tx:          0, lsn: 0/01000028, prev 0/00FFFFB8, desc: FPI_FOR_HINT , blkref #0: rel 1663/5/2608 blk 4 FPW
 rmgr: Heap        len (rec/tot):     59/    59, tx:        740, lsn: 0/01000100, prev 0/01000028, desc: INSERT off: 5, flags: 0x00, blkref #0: rel 1663/5/16390 blk 7
 rmgr: Transaction len (rec/tot):     34/    34, tx:        740, lsn: 0/01000180, prev 0/01000100, desc: COMMIT 2026-12-23 17:05:11.000001 UTC
@@ -30,7 +30,8 @@ rmgr: Heap        len (rec/tot):     54/    54, tx:        745, lsn: 0/01002400,
 rmgr: LogicalMessage len (rec/tot):  59/    59, tx:        746, lsn: 0/01002500, prev 0/01002400, desc: MESSAGE transactional, prefix "pgquorum"; payload (7 bytes): 62 61 72
 rmgr: Transaction len (rec/tot):     34/    34, tx:        746, lsn: 0/01002600, prev 0/01002500, desc: COMMIT 2026-12-23 17:05:14.000001 UTC`
 
-// TestCount: only what committed behind the fork counts, with its subtransactions, and whatever version of Postgres has printed it.
+// TestCount: only transactions that committed after the fork count, with their subtransactions, in any version's
+// format.
 func TestCount(t *testing.T) {
 	c := NewCount(0x1000190)
 	if from := c.Start(1 << 20); from != 0x1000000 {

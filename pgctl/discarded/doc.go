@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package discarded says what a node had written that the cluster goes on without, when a rewind or clone takes it away: which
-// transactions, which tables, and the rows (PROTOCOL 8.8).
+// Package discarded reports the commits that a node loses in a rewind or clone: which transactions, which tables, and
+// the rows (PROTOCOL 8.8).
 //
-// Start with Summary, which is what people read. Count makes most of it from the output of pg_waldump. Only the old data know the names
-// of the tables, and still have the rows. So a single-user server writes both into files, with the statements that Script returns.
+// Start with Summary, which operators read. Counter derives most of it from pg_waldump's output. Only the old data
+// directory still has the table names and the rows, so a single-user server exports both with the statements of Script.
 package discarded

@@ -22,21 +22,21 @@ const (
 	namesFile     = "names.json"
 )
 
-// inJSON writes one value in JSON into a file, as it is: its text has none of the characters that are named here.
+// inJSON makes COPY write one JSON value verbatim: JSON contains neither of these control characters.
 const inJSON = ` WITH (FORMAT csv, DELIMITER E'\x02', QUOTE E'\x01')`
 
-// Databases has a server write the names of all databases into dir.
+// Databases returns the statement that writes the names of all databases into dir.
 func Databases(dir string) string {
 	return "COPY (SELECT json_object_agg(oid, datname) FROM pg_database) TO " + conf.SQLText(filepath.Join(dir, databasesFile)) + inJSON + "\n"
 }
 
-// DatabaseNames reads them.
+// DatabaseNames reads and deletes the file of DatabaseNamesSQL.
 func DatabaseNames(dir string) (names map[uint32]string, err error) {
 	err = take(filepath.Join(dir, databasesFile), &names)
 	return names, err
 }
 
-// ForgetDatabases deletes what nobody has read.
+// ForgetDatabases deletes that file, in case it was not read.
 func ForgetDatabases(dir string) { _ = os.Remove(filepath.Join(dir, databasesFile)) }
 
 // take reads a file in JSON, and deletes it.
@@ -64,11 +64,12 @@ func (c *Count) tablesOf(db uint32) (all []relation) {
 	return all
 }
 
-// Script has a single-user server on a database write the names of its tables into dir, and the rows that the transactions left. Each
-// statement is one line. Nothing of it stays in the data.
+// Script returns statements, one per line, with which a single-user server exports a database's table names and
+// discarded rows into dir. They leave the database unchanged.
 //
-// The planner may call functions of whoever owns the table, for example those in an index. So the rows are read as it refreshes a
-// materialized view: as the owner, and with no way back to the superuser. Tables whose turn comes after until are left out.
+// The planner may call functions of the table's owner, for example in an index expression. So the rows are read by
+// REFRESH MATERIALIZED VIEW, which runs as the owner in a security-restricted operation. Tables not reached by until
+// are skipped.
 func (c *Count) Script(db uint32, dir string, until time.Time) string {
 	var values, ids []string
 	tables := c.tablesOf(db)
@@ -100,10 +101,11 @@ func (c *Count) Script(db uint32, dir string, until time.Time) string {
 	return b.String()
 }
 
-// viewSQL makes the view of a table's rows. They are looked for only in the blocks that the WAL names, at every place where a row can
-// begin. System tables and those that hold long values of others are left out.
+// viewSQL creates the materialized view of a table's rows. It probes every possible ctid of the blocks that the WAL
+// names. System catalogs and TOAST tables are skipped.
 //
-// The owner's functions can replace the view, or hang an index or statistics on it. The superuser's COPY would run what is in these, so it fails then.
+// The owner's functions could replace the view, or add an index or statistics to it, whose expressions the superuser's
+// COPY would run. The statement fails in that case.
 var viewSQL = strings.Join(strings.Fields(`DO LANGUAGE plpgsql $pgquorum$ DECLARE t pg_class; v oid; BEGIN
 	SELECT * INTO STRICT t FROM pg_class WHERE oid = pg_filenode_relation(%d, %d) AND oid >= 16384 AND relkind = 'r'
 		AND clock_timestamp() < to_timestamp(%[5]d);
@@ -121,14 +123,15 @@ var viewSQL = strings.Join(strings.Fields(`DO LANGUAGE plpgsql $pgquorum$ DECLAR
 
 func (r relation) file() string { return fmt.Sprintf("%d-%d.csv", r.space, r.node) }
 
-// named is a table as a database knows it.
+// named is a table's entry in pg_class.
 type named struct {
 	Space, Node uint32
 	Name, Kind  string
 	System      bool
 }
 
-// Names takes what a script has written about a database into dir. Without the name of the database, there was none.
+// Names adds a database's tables to a summary, from the files that Script wrote into dir. database is empty if no
+// script ran.
 func (c *Count) Names(db uint32, database, dir string, into *Summary) (err error) {
 	var list []named
 	if database != "" {
@@ -144,7 +147,7 @@ func (c *Count) Names(db uint32, database, dir string, into *Summary) (err error
 		switch {
 		case n.System || r.node < 16384:
 			into.Schema = true
-		case n.Kind == "t": // long values of another table
+		case n.Kind == "t": // TOAST
 		case len(into.Tables) == maxTables:
 			into.Others++
 		default:
@@ -156,7 +159,7 @@ func (c *Count) Names(db uint32, database, dir string, into *Summary) (err error
 	return err
 }
 
-// keepRows gives the file with a table's rows a name for people. Without rows, or if it is not whole, the file is deleted.
+// keepRows names a table's CSV file after the table. It deletes an empty or incomplete file.
 func keepRows(dir string, r relation, name string) string {
 	path := filepath.Join(dir, r.file())
 	count, err := os.ReadFile(path + ".rows")
@@ -172,7 +175,7 @@ func keepRows(dir string, r relation, name string) string {
 	return name
 }
 
-// forFile keeps out of a file's name what a shell would run: the table's owner has chosen it, and an operator pastes it.
+// forFile keeps shell metacharacters out of a file name: the table's owner chose it, and an operator pastes it.
 func forFile(r rune) rune {
 	switch {
 	case r == '"':
@@ -183,7 +186,7 @@ func forFile(r rune) rune {
 	return '_'
 }
 
-// Sum is what was counted, without names.
+// Sum fills in the totals, which need no table names.
 func (c *Count) Sum(into *Summary) {
 	into.Transactions, into.First, into.Last = c.transactions, c.first, c.last
 	for r := range c.tables {

@@ -15,22 +15,22 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
-// Fork is where the history of a node and that of the cluster part.
+// Fork is where a node's history diverges from the cluster's.
 type Fork struct {
 	LSN   cluster.LSN   // 0: not known, and nothing is kept
-	Epoch cluster.Epoch // the first one that goes on without what the node has behind it
-	Acked bool          // commits behind it may have been acknowledged
+	Epoch cluster.Epoch // the first epoch without the node's WAL after LSN
+	Acked bool          // commits after LSN may have been acknowledged
 }
 
-// Summary is what lies behind a fork.
+// Summary describes the WAL after a fork.
 type Summary struct {
-	At    int64         `json:"at"`              // when it was set aside, in ms since 1970
+	At    int64         `json:"at"`              // when it was saved, in Unix milliseconds
 	Epoch cluster.Epoch `json:"epoch,omitempty"` // see Fork
 	Acked bool          `json:"acked,omitempty"`
 	Dir   string        `json:"dir"`            // with the WAL, and the rows
 	Bytes int64         `json:"bytes"`          // of WAL from the fork on
-	Left  int           `json:"left,omitempty"` // segments of WAL that were too much to keep
-	Why   string        `json:"why,omitempty"`  // why it is not known what the WAL holds
+	Left  int           `json:"left,omitempty"` // WAL segments over the limit, not saved
+	Why   string        `json:"why,omitempty"`  // why the WAL could not be analysed
 
 	Transactions int     `json:"transactions"`
 	More         bool    `json:"more,omitempty"`  // there are more than were counted
@@ -38,7 +38,7 @@ type Summary struct {
 	Last         string  `json:"last,omitempty"`
 	Tables       []Table `json:"tables,omitempty"` // those with most changes first
 	Others       int     `json:"others,omitempty"` // tables that are not in the list
-	Schema       bool    `json:"schema,omitempty"` // they changed the catalogue: tables, columns, roles
+	Schema       bool    `json:"schema,omitempty"` // they changed system catalogs
 }
 
 // Table is what the transactions did to a table.

@@ -81,7 +81,7 @@ func limit() (context.Context, context.CancelFunc) {
 type closing struct {
 	*procfs.Ending
 	begin  time.Time
-	doomed time.Duration // until every session had its signal
+	doomed time.Duration // until every session was signalled
 }
 
 // wait returns how long it took until no session was left.
@@ -288,7 +288,7 @@ func countKind(d *door, k procfs.Kind) int {
 	return n
 }
 
-// A gate that ends titled sessions only lets slow starters through: the checker must see that.
+// A gate that terminates only titled sessions lets slow clients through: the checker must detect that.
 func TestContractGateControl(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		const slow = 300 // ms: longer than a busy machine needs to close a gate

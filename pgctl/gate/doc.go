@@ -1,18 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package gate closes and opens a Postgres to its users (PROTOCOL 1.10). The gate is a pg_hba.conf that rejects every
-// role but ours; the package swaps the file, proves that the postmaster has taken it, and ends the sessions of before.
+// Package gate closes and opens Postgres to clients (PROTOCOL 1.10). The gate is a pg_hba.conf that rejects every role
+// but ours. The package swaps the file, proves that the postmaster has loaded it, and terminates the earlier sessions.
 //
-// The order is the whole point:
+// Correctness depends on the order:
 //
-//  1. the closed file renamed in, SIGHUP;
-//  2. a probe connection refused: a backend forked from then on has the new rules, so every older one is in the list
-//     taken next. On a standby whose logins all wait for a lock, less has to do until the promotion: see Gate.Unproved;
-//  3. SIGTERM to every session in that list, children without a title included.
+//  1. Rename the closed file into place, and send SIGHUP.
+//  2. Wait until a probe connection is rejected. Backends forked from then on have the new rules, so the next
+//     process listing contains all older ones. Where logins to a standby block on a lock, see Gate.Unproved.
+//  3. Send SIGTERM to every session in that listing, including children without a process title.
 //
-// After Close every session is doomed: none begins another statement. That they are gone is a fact of its own: Ending.Gone.
+// After Close no session begins another statement. Terminator.WaitExited waits until they have also exited.
 //
-// Left alone: auxiliary processes, our sessions and WAL senders, parallel workers (their leader ends them), and
-// background workers of extensions and of logical replication. The latter are no clients of pg_hba.conf, and
-// their own connections are refused like anybody's; but a worker that is connected to a database from inside goes on.
+// Not terminated: auxiliary processes, our sessions and WAL senders, parallel workers (they exit with their leader),
+// and background workers of extensions and logical replication. Those bypass pg_hba.conf: any client connections that
+// they open are rejected, but the workers keep running.
 package gate

@@ -16,9 +16,9 @@ import (
 
 const (
 	probeEvery = 200 * time.Microsecond
-	// A probe that is given up has to begin anew. On a machine without a moment to spare, a short limit would never see an answer.
+	// A probe that times out starts over. Under CPU saturation a short timeout would never see an answer.
 	probeLimit  = 5 * time.Second
-	answerLimit = time.Second // for who only wants to know whether there is an answer
+	answerLimit = time.Second // for callers that only test responsiveness
 )
 
 // Options says which Postgres the gate is in front of.
@@ -27,7 +27,7 @@ type Options struct {
 	Socket          string // path of a unix socket of this Postgres, for the probe
 	LocalRole       string // our sessions, over the unix socket
 	ReplicationRole string // our WAL senders
-	ClusterName     string // the effective cluster_name, which stands in every title
+	ClusterName     string // the effective cluster_name, part of every process title
 	Standby         bool   // replay may hold a lock that keeps every probe waiting until the promotion
 }
 
@@ -37,8 +37,8 @@ type Gate struct {
 	unproved bool
 }
 
-// Unproved reports that Close got no answer to its probe. The postmaster has read the closed file, but nothing shows that it took the rules.
-// Close the gate again after the promotion (PROTOCOL 1.10.b).
+// Unproved reports that Close's probe got no answer. The postmaster has read the closed file, but nothing shows that it
+// accepted the rules. Close the gate again after the promotion (PROTOCOL 1.10.b).
 func (g *Gate) Unproved() bool { return g.unproved }
 
 // New returns a gate; it changes nothing yet.
@@ -55,12 +55,12 @@ func (g *Gate) Swap(postmaster int, content []byte) error {
 	return nil
 }
 
-// Close closes the gate. When it returns without error, every session of before has had its SIGTERM: none begins another
-// statement. They may still be on their way out: Ending.Gone waits for that.
+// Close closes the gate. On success every earlier session has been sent SIGTERM and begins no further statement.
+// Terminator.WaitExited waits until they have exited.
 func (g *Gate) Close(ctx context.Context, postmaster int, closed []byte) (*procfs.Ending, error) {
 	sessions := procfs.NewEnding(postmaster, g.ends)
 	defer sessions.Close()
-	// The reload wakes every session and leaves little time for looking, so most of it is done before.
+	// The reload wakes every backend and leaves us little CPU, so most of /proc is read beforehand.
 	if err := sessions.Look(); err != nil {
 		return nil, fmt.Errorf("close gate: %w", err)
 	}
@@ -81,7 +81,7 @@ func (g *Gate) Close(ctx context.Context, postmaster int, closed []byte) (*procf
 	open := false // a probe was not refused
 	closes := func(a answer) (bool, error) {
 		if a.refusal.Code == codeFull || a.refusal.Code == codeNoLocks {
-			return false, end() // nothing can be proven before there is room
+			return false, end() // nothing can be proved until a connection slot or lock is free
 		}
 		open = !a.rejectedByHBA()
 		return !open, nil
@@ -103,7 +103,7 @@ func (g *Gate) Close(ctx context.Context, postmaster int, closed []byte) (*procf
 	return sessions, nil
 }
 
-// Open opens the gate and waits until a user's role would be asked who it is.
+// Open opens the gate, and waits until a client would be asked to authenticate.
 func (g *Gate) Open(ctx context.Context, postmaster int, open []byte) error {
 	if err := g.Swap(postmaster, open); err != nil {
 		return err
@@ -114,7 +114,7 @@ func (g *Gate) Open(ctx context.Context, postmaster int, open []byte) error {
 	return nil
 }
 
-// Answers says whether the server answers who wants in, whatever it says.
+// Answers reports whether the server answers a startup packet, even with an error.
 func (g *Gate) Answers(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, answerLimit)
 	defer cancel()
@@ -144,7 +144,7 @@ func (g *Gate) until(ctx context.Context, want func(answer) (bool, error)) error
 	}
 }
 
-// ends says whether the gate ends a child with this title.
+// ends reports whether closing the gate terminates the child with this process title.
 func (g *Gate) ends(title string) bool {
 	switch procfs.Classify(title) {
 	case procfs.KindClient:

@@ -51,7 +51,7 @@ func TestRejectedByHBA(t *testing.T) {
 	}
 }
 
-// TestSlowAnswer: on a machine without a moment to spare, every answer is late. It counts all the same.
+// TestSlowAnswer: under CPU saturation every answer is late, and must still count.
 func TestSlowAnswer(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "s")
 	l, err := net.Listen("unix", socket)

@@ -14,9 +14,9 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// answer is what a server said to a start-up packet.
+// answer is the server's first response to a startup packet.
 type answer struct {
-	kind    byte                   // 'R' asked for a password or let in, 'E' refused
+	kind    byte                   // 'R': an authentication request; 'E': an error
 	refusal pgproto3.ErrorResponse // why it refused
 }
 
@@ -29,9 +29,9 @@ const (
 )
 
 const (
-	codeRejected   = "28000" // a line of pg_hba.conf rejects it, or none lets it in
-	codeFull       = "53300" // no slot is free: said before pg_hba.conf is looked at
-	codeNoLocks    = "53200" // the table of locks is full: that may come first, too
+	codeRejected   = "28000" // rejected by a pg_hba.conf rule, or matched by none
+	codeFull       = "53300" // too_many_connections: raised before pg_hba.conf is checked
+	codeNoLocks    = "53200" // out_of_memory, for a full lock table: may also come first
 	maxProbeAnswer = 64 << 10
 )
 
@@ -41,8 +41,8 @@ func (a answer) rejectedByHBA() bool {
 	return a.refusal.Code == codeRejected && strings.Contains(a.refusal.Message, "pg_hba.conf")
 }
 
-// probe connects as a user's role would, up to the point where the server has looked into pg_hba.conf, and hangs up. It
-// reads the answer by itself: a pgproto3.Frontend would allocate 9 kB each time.
+// probe sends a startup packet, reads the server's pg_hba.conf decision, and disconnects. It parses the response
+// itself, because a pgproto3.Frontend would allocate 9 kB each time.
 func (g *Gate) probe(ctx context.Context) (a answer, err error) {
 	ctx, cancel := context.WithTimeout(ctx, probeLimit)
 	defer cancel()
@@ -81,8 +81,8 @@ func (g *Gate) probe(ctx context.Context) (a answer, err error) {
 	return a, err
 }
 
-// reloaded returns when the postmaster has dealt with a SIGHUP that was sent before. It looks at its signals between any two connections that
-// it accepts. So it is asked twice for TLS, which it answers without any catalog.
+// reloaded returns once the postmaster has handled an earlier SIGHUP. It handles signals between any two accepted
+// connections, so two SSLRequests suffice, and they need no catalog access.
 func (g *Gate) reloaded(ctx context.Context) error {
 	for range 2 {
 		if err := g.greet(ctx); err != nil {

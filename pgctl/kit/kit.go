@@ -26,13 +26,13 @@ const Dir = "kit"
 // Programs are postgres and its tools, all of one major version.
 type Programs struct {
 	Bin string   // their directory
-	Env []string // what they need in their environment besides
+	Env []string // additional environment variables
 }
 
-// librariesVar names the directories in which the loader looks first.
+// librariesVar is the dynamic loader's search path.
 const librariesVar = "LD_LIBRARY_PATH="
 
-// In returns an environment in which these programs run.
+// In returns env with what these programs need.
 func (p Programs) In(env []string) []string {
 	if len(p.Env) == 0 {
 		return env
@@ -55,11 +55,11 @@ func DataMajor(dir string) int {
 	return n
 }
 
-// contents is a file in each kit. Paths are those in the image that the kit is from. In the kit they are below its root: Postgres finds
-// its files by their places relative to one another.
+// contents describes a kit. Paths are those of the source image, and the kit reproduces them below its root, because
+// Postgres locates its files relative to its binary.
 type contents struct {
 	Bin       string   `json:"bin"`
-	Libraries []string `json:"libraries"` // that the loader of that image has found outside Postgres' own directory
+	Libraries []string `json:"libraries"` // shared libraries from outside Postgres' own directory
 }
 
 const contentsFile = "kit.json"
@@ -67,11 +67,11 @@ const contentsFile = "kit.json"
 // ErrNone means that there is no kit of this version.
 var ErrNone = errors.New("no image has left it here")
 
-// lent is the directory with links to those libraries of the kit that the present image lacks. It has no others: what
-// Postgres starts, such as archive_command, is of the present image.
+// lent is the directory of links to those libraries of the kit that the running image lacks. It holds no others,
+// because programs that Postgres starts, such as archive_command, belong to the running image.
 const lent = "lent"
 
-// Find returns the programs of a major version that an image has left in the state directory.
+// Find returns the programs of the kit for a major version.
 func Find(state string, major int) (Programs, error) {
 	all, err := filepath.Glob(filepath.Join(state, Dir, strconv.Itoa(major), "*", contentsFile))
 	if err != nil || len(all) == 0 {
@@ -92,7 +92,8 @@ func Find(state string, major int) (Programs, error) {
 	return Programs{Bin: filepath.Join(root, c.Bin), Env: []string{librariesVar + filepath.Join(root, lent)}}, nil
 }
 
-// lend links what this image lacks. Programs may run from the kit, so what is right stays as it is.
+// lend links the libraries that this image lacks. Programs may be running from the kit, so correct links are not
+// touched.
 func lend(root string, libraries []string) error {
 	if err := os.MkdirAll(filepath.Join(root, lent), 0o700); err != nil {
 		return err
@@ -115,8 +116,8 @@ func lend(root string, libraries []string) error {
 	return nil
 }
 
-// write makes a kit: fill writes its files below a new root. Only a complete one gets its name, and then replaces those of
-// the same version. The name counts when fill has returned.
+// write creates a kit: fill writes its files below a temporary root. The complete kit is renamed into place, and
+// replaces the others of its major version. *name is read after fill returns.
 func write(ctx context.Context, state string, major int, name *string, fill func(root string) error) error {
 	kits := filepath.Join(state, Dir)
 	if err := durable.Mkdir(kits, 0o700); err != nil {
@@ -144,7 +145,7 @@ func write(ctx context.Context, state string, major int, name *string, fill func
 	}
 	if err == nil {
 		err = durable.Rename(root, filepath.Join(of, *name))
-		if errors.Is(err, fs.ErrExist) { // the process that had the lock before has written the same
+		if errors.Is(err, fs.ErrExist) { // the previous lock holder wrote the same kit
 			return nil
 		}
 	}
@@ -174,8 +175,7 @@ func await(ctx context.Context, dir *os.File) error {
 	}
 }
 
-// settle makes all files durable. After the first one, most of the others are on the disk already. For half of the time the disk is
-// Postgres'.
+// settle fsyncs all files. It sleeps as long as each fsync took, which leaves Postgres half of the disk's time.
 func settle(ctx context.Context, root string) error {
 	return filepath.WalkDir(root, func(path string, _ os.DirEntry, err error) error {
 		begin := time.Now()

@@ -143,7 +143,7 @@ func TestReplace(t *testing.T) {
 	}
 }
 
-// TestSaveTwice: another process has written the same kit since this one has looked for it.
+// TestSaveTwice: another process wrote the same kit after this one checked for it.
 func TestSaveTwice(t *testing.T) {
 	state := t.TempDir()
 	first, _ := image(t)

@@ -15,11 +15,11 @@ import (
 	"strings"
 )
 
-// Link is where other nodes read our kits. The replication role reads nothing outside the data directory, and neither
-// pg_basebackup nor pg_rewind takes along what is in this directory of it.
+// Link is the path at which other nodes read our kits. The replication role can read only inside the data directory,
+// and both pg_basebackup and pg_rewind exclude pg_stat_tmp.
 const Link = "pg_stat_tmp/pgquorum_kit"
 
-// Show makes the link in a data directory.
+// Show creates Link in a data directory.
 func Show(state, data string) error {
 	link, to := filepath.Join(data, Link), filepath.Join(state, Dir)
 	if at, _ := os.Readlink(link); at == to {
@@ -29,7 +29,7 @@ func Show(state, data string) error {
 	return os.Symlink(to, link)
 }
 
-// Query reads the kit of a major version on another node, with its functions for pg_rewind.
+// Query returns SQL that reads another node's kit, using only the functions granted for pg_rewind.
 func Query(major int) string {
 	return "WITH RECURSIVE f(path, dir) AS (SELECT '" + Link + "/" + strconv.Itoa(major) + "', true" +
 		" UNION ALL SELECT f.path || '/' || n, s.isdir FROM f, pg_ls_dir(f.path, true, false) n, pg_stat_file(f.path || '/' || n, true) s" +
@@ -44,7 +44,7 @@ func Receive(ctx context.Context, state string, major int, from io.Reader) error
 	if _, err := r.Discard(header); err != nil {
 		return fmt.Errorf("receive a kit: %w", err)
 	}
-	if columns, err := r.Peek(2); err != nil || columns[0] == 0xff { // the end, at once
+	if columns, err := r.Peek(2); err != nil || columns[0] == 0xff { // the trailer: no rows
 		return errors.Join(err, ErrNone)
 	}
 	err := write(ctx, state, major, &name, func(root string) error {
@@ -75,7 +75,7 @@ func Receive(ctx context.Context, state string, major int, from io.Reader) error
 	return nil
 }
 
-// value reads one value of a row.
+// value returns a reader of the next field of a binary COPY row.
 func value(r io.Reader) io.Reader {
 	var size int32
 	if err := binary.Read(r, binary.BigEndian, &size); err != nil || size < 0 {

@@ -22,16 +22,16 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
-// tools are the programs that have to be of the data's version. All others, such as psql, work with older servers.
+// tools are the programs that must match the data's major version. Others, such as psql, work with older servers.
 var tools = []string{"postgres", "initdb", "pg_checksums", "pg_controldata", "pg_ctl", "pg_resetwal", "pg_rewind", "pg_waldump"}
 
 // Has reports whether a kit has this program.
 func Has(program string) bool { return slices.Contains(tools, program) }
 
-// left is what a kit does without. Without llvmjit Postgres compiles no queries, and takes no 130 MB of LLVM along.
+// left matches the files that a kit omits. Without llvmjit there is no JIT, and no need for 130 MB of LLVM.
 var left = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`/(bitcode|pgxs|man|doc)$|/llvmjit[^/]*$`) })
 
-// roomFor is how many times its size a kit needs as free space.
+// roomFor is the free space that saving a kit requires, as a multiple of its size.
 const roomFor = 5
 
 // Image is a Postgres that is to be saved.
@@ -43,7 +43,7 @@ type Image struct {
 	major int
 }
 
-// file is one that goes into the kit.
+// file is a file to be copied into the kit.
 type file struct {
 	path string // in the image
 	size int64
@@ -75,7 +75,7 @@ func Save(ctx context.Context, state string, i Image) (saved bool, err error) {
 	return true, nil
 }
 
-// Major reads the major version in what postgres --version has printed.
+// Major parses the major version from the output of postgres --version.
 func Major(said string) (int, error) {
 	if found := version().FindStringSubmatch(said); found != nil {
 		return strconv.Atoi(found[1])
@@ -85,7 +85,7 @@ func Major(said string) (int, error) {
 
 var version = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(` (\d+)`) })
 
-// files lists what belongs to Postgres, and makes a name of it that another image does not have.
+// files lists the installation's files, and derives a name for the kit from their paths, sizes and times.
 func (i Image) files() (out []file, name string, err error) {
 	lib := LibDir(i.Bin)
 	share := first(i.Bin, "postgres.bki", "../share", "../share/postgresql", "../share/pgsql", "../../../../share/postgresql/"+strconv.Itoa(i.major))
@@ -123,7 +123,7 @@ func (i Image) files() (out []file, name string, err error) {
 	return out, strconv.FormatUint(id.Sum64(), 16), err
 }
 
-// first returns the first of some directories beside bin that has a file.
+// first returns the first of dirs, relative to bin, that contains the named file.
 func first(bin, name string, dirs ...string) string {
 	for _, d := range dirs {
 		if found, _ := filepath.Glob(filepath.Join(bin, d, name)); len(found) > 0 {
@@ -133,20 +133,20 @@ func first(bin, name string, dirs ...string) string {
 	return ""
 }
 
-// LibDir returns where extensions have their libraries; empty: not where images have them.
+// LibDir returns pkglibdir, or "" if it is in none of the usual locations.
 func LibDir(bin string) string {
 	return first(bin, "plpgsql.so", "../lib", "../lib/postgresql", "../lib*/pgsql")
 }
 
 var (
 	loaded = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`=> (/\S+) \(0x`) })
-	// system are libraries that belong to the loader, and so to the image that runs.
+	// system matches the loader and libc, which must come from the running image.
 	system = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`^(ld-|lib(c|m|mvec|dl|rt|pthread|resolv|util|anl|nsl)\.so)`)
 	})
 )
 
-// libraries asks the loader what the programs and libraries of Postgres need besides.
+// libraries asks ldd for the shared libraries that Postgres' programs and modules depend on.
 func (i Image) libraries(ctx context.Context, files []file) ([]string, error) {
 	var objects []string
 	for _, f := range files {
@@ -154,7 +154,7 @@ func (i Image) libraries(ctx context.Context, files []file) ([]string, error) {
 			objects = append(objects, f.path)
 		}
 	}
-	out, err := i.Run(ctx, "ldd", objects...) // which fails if one of them needs nothing
+	out, err := i.Run(ctx, "ldd", objects...) // fails if one of them is static
 	var found []string
 	for _, m := range loaded().FindAllStringSubmatch(out, -1) {
 		if !system().MatchString(filepath.Base(m[1])) && filepath.Dir(m[1]) != LibDir(i.Bin) {
@@ -208,7 +208,7 @@ func copyFile(from, to string) error {
 	return create(to, in)
 }
 
-// create writes a file of a kit. All may be executed, because a loader may ask for it.
+// create writes a file of a kit. All are executable, because some loaders require that of libraries.
 func create(path string, from io.Reader) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err

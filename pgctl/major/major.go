@@ -24,16 +24,16 @@ type Upgrade struct {
 	OldBin, NewBin string // directories of the programs
 	Major          int    // of those in NewBin
 	Old, New       string // data directories; New is made
-	Work           string // a private directory for settings and logs, which is made anew
+	Work           string // a private directory for settings and logs; InitNew recreates it
 	Sockets        string // a directory with a short path
 	User           string // the superuser that initdb made
 	Settings       []guc.Setting
 
-	// Run runs a program in Work to its end, and returns what it wrote. An error has the last words of the program.
+	// Run runs a program in Work, and returns its output. An error includes the last lines.
 	Run func(ctx context.Context, path string, args []string) (string, error)
 }
 
-// Make makes the new directory, without any data yet. It must have the properties of the old one that are for ever.
+// Make runs initdb for the new directory, with the old one's WAL segment size and checksum setting.
 func (u *Upgrade) Make(ctx context.Context) error {
 	if err := errors.Join(os.RemoveAll(u.New), os.RemoveAll(u.Work), os.MkdirAll(u.Work, 0o700)); err != nil {
 		return err
@@ -59,14 +59,14 @@ func (u *Upgrade) Make(ctx context.Context) error {
 	return nil
 }
 
-// Link fills the new directory. Both share the files of tables and indexes from now on: of the two, only one may ever be used. The new
-// data begin on timeline t.
+// Link runs pg_upgrade --link. The directories then share their relation files, so only one of them may ever be used.
+// The new one begins on timeline t.
 func (u *Upgrade) Link(ctx context.Context, t cluster.Timeline) error {
 	return u.isolated(func() error { return u.link(ctx, t) })
 }
 
-// isolated does some work without what ALTER SYSTEM has set in the old data. That would override our settings: it could start workers that
-// write, or send the WAL of a rehearsal to the real archive.
+// isolated runs work with the old postgresql.auto.conf moved aside. It would override our settings, and could start
+// workers that write, or send a dry run's WAL to the real archive.
 func (u *Upgrade) isolated(work func() error) error {
 	file, aside := filepath.Join(u.Old, "postgresql.auto.conf"), filepath.Join(u.Old, "pgquorum_auto.conf")
 	switch err := os.Rename(file, aside); {
@@ -111,7 +111,7 @@ func (u *Upgrade) link(ctx context.Context, t cluster.Timeline) error {
 	if err := u.Touch(ctx, nil); err != nil {
 		return err
 	}
-	for _, name := range []string{"pg_upgrade_output.d", "postmaster.opts"} { // the second one tells of another kind of server than ours
+	for _, name := range []string{"pg_upgrade_output.d", "postmaster.opts"} { // postmaster.opts describes the temporary server
 		if err := os.RemoveAll(filepath.Join(u.New, name)); err != nil {
 			return err
 		}
@@ -119,18 +119,18 @@ func (u *Upgrade) link(ctx context.Context, t cluster.Timeline) error {
 	return durable.SyncVolume(u.New)
 }
 
-// Touch starts and stops the new server. Without that, the control file says wal_level=minimal, which standbys refuse. Without arguments,
-// it has the settings of the upgrade.
+// Touch starts and stops the new server. Until then pg_control has wal_level=minimal, which standbys refuse. With nil
+// args it uses the upgrade's settings.
 func (u *Upgrade) Touch(ctx context.Context, args []string) error {
 	if args == nil {
 		args = []string{"-c", "config_file=" + u.file("server.conf")}
 	}
-	args = append(append([]string{"--single"}, args...), "-D", u.New, "-c", "data_directory="+u.New, "template1") // a file of settings would win against -D
+	args = append(append([]string{"--single"}, args...), "-D", u.New, "-c", "data_directory="+u.New, "template1") // a configuration file would override -D
 	_, err := u.Run(ctx, filepath.Join(u.NewBin, "postgres"), args)
 	return err
 }
 
-// Recover makes a base backup what Link needs: the data of a server that was shut down. Tables may lack their content.
+// Recover recovers a base backup to the cleanly shut down state that Link needs. Relation files may lack their content.
 func (u *Upgrade) Recover(ctx context.Context) error {
 	c, err := wal.ReadControl(u.Old)
 	if err == nil {
@@ -139,7 +139,7 @@ func (u *Upgrade) Recover(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	workers := "max_worker_processes=" + strconv.Itoa(c.Limits["max_worker_processes"]) // recovery wants as many as there were
+	workers := "max_worker_processes=" + strconv.Itoa(c.Limits["max_worker_processes"]) // recovery needs at least the primary's value
 	return u.isolated(func() error {
 		_, err := u.Run(ctx, filepath.Join(u.OldBin, "postgres"), []string{
 			"--single", "-c", "config_file=" + u.file("server.conf"), "-c", "restore_command=false", "-c", "hot_standby=off",
@@ -152,8 +152,8 @@ func (u *Upgrade) Recover(ctx context.Context) error {
 
 func (u *Upgrade) file(name string) string { return filepath.Join(u.Work, name) }
 
-// configure writes the settings of all servers that are started for the upgrade. Nothing but pg_upgrade may change anything: the second
-// node gets the files of the tables from its own old data.
+// configure writes the settings of the upgrade's temporary servers. Only pg_upgrade may change anything, because the
+// second node reuses its own relation files.
 func (u *Upgrade) configure(c wal.Control) error {
 	set := []guc.Setting{
 		{Name: "hba_file", Value: u.file("hba")}, {Name: "ident_file", Value: u.file("ident")}, {Name: "listen_addresses"}, {Name: "wal_level", Value: "replica"},
@@ -162,7 +162,7 @@ func (u *Upgrade) configure(c wal.Control) error {
 	}
 	if old, err := version(u.Old); err != nil {
 		return err
-	} else if old >= 17 { // a trigger on logins might write
+	} else if old >= 17 { // a login event trigger might write
 		set = append(set, guc.Setting{Name: "event_triggers", Value: "off"})
 	}
 	for name, n := range c.Limits { // standbys compare them with their own
@@ -180,7 +180,7 @@ func (u *Upgrade) configure(c wal.Control) error {
 		os.WriteFile(u.file("hba"), []byte("local all all trust\n"), 0o600), os.WriteFile(u.file("ident"), nil, 0o600))
 }
 
-// reason finds in the logs of pg_upgrade what went wrong: lists of what it refuses, and errors of the servers.
+// reason extracts the cause of a failure from pg_upgrade's logs: its lists of unsupported objects, and server errors.
 func (u *Upgrade) reason() string {
 	var lists, errs []string
 	_ = filepath.WalkDir(filepath.Join(u.New, "pg_upgrade_output.d"), func(path string, d os.DirEntry, err error) error {
@@ -211,7 +211,7 @@ func (u *Upgrade) reason() string {
 	return ": " + said
 }
 
-// Describe says what a data directory is that was shut down; its end of WAL is the end of the shutdown record.
+// Describe returns the version, system identifier and end of WAL of a cleanly shut down data directory.
 func Describe(dir string) (d cluster.Upgraded, err error) {
 	end, c, err := wal.EndOfDirectory(dir)
 	if err != nil {

@@ -73,14 +73,15 @@ func TestContractUpgrade(t *testing.T) {
 			t.Errorf("after the upgrade: %q", got)
 		}
 
-		// A known defect: the new data record the image's version of ICU, so nobody checks the index. Turn this round when it is mended.
+		// A known defect: the new directory records the image's ICU version, so the index is not checked. Invert this
+		// when it is fixed.
 		if found := otherRules(t, s); len(found) != 0 {
 			t.Errorf("the upgrade no longer forgets by which rules an index was sorted: %+v", found)
 		}
 	})
 }
 
-// otherRules are the collations in database postgres for whose sake a node would check indexes.
+// otherRules returns the collations of database postgres that would trigger an index check.
 func otherRules(t *testing.T, s *pgtest.Server) []versions.Collation {
 	t.Helper()
 	c := s.Conn()

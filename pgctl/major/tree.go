@@ -17,11 +17,12 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// checkpointFile is the first in a packed tree: where the last checkpoint of the old data is.
+// checkpointFile is the first entry of the tar stream. It holds the LSN of the old directory's last checkpoint.
 const checkpointFile = "pgquorum.checkpoint"
 
-// Pack writes a new data directory for a node that has the same old data. Files that it shares with the old directory are only named:
-// pg_upgrade does not change the files of tables and indexes, and keeps their paths. checkpoint is that of the old data's shutdown.
+// Pack writes an upgraded data directory as a tar stream, for a node that has the same old data. Files hard-linked to
+// the old directory are sent by name only: pg_upgrade keeps the content and paths of relation files. checkpoint is the
+// old directory's shutdown checkpoint.
 func Pack(w io.Writer, old, dir, checkpoint string) error {
 	t := tar.NewWriter(w)
 	err := t.WriteHeader(&tar.Header{Name: checkpointFile, Mode: 0o600, Size: int64(len(checkpoint))})
@@ -73,8 +74,8 @@ func pack(t *tar.Writer, old, path, name string) error {
 	return errors.Join(err, f.Close())
 }
 
-// Unpack makes the new data directory of another node here, out of what it sends and the old data of this node. No server may run on
-// these. They must end with the same record, and have been written to the files up to there.
+// Unpack rebuilds another node's upgraded data directory from its stream and this node's old directory. That must be
+// stopped, with a restartpoint at the same shutdown checkpoint.
 func Unpack(r io.Reader, old, dir string) error {
 	if err := errors.Join(os.RemoveAll(dir), os.MkdirAll(dir, 0o700)); err != nil {
 		return err
@@ -119,7 +120,7 @@ func Unpack(r io.Reader, old, dir string) error {
 			return err
 		}
 	}
-	// A standby has no unlogged tables, and makes both maps of a table when it needs them.
+	// A standby has no content for unlogged tables, and recreates free space and visibility maps on demand.
 	missing = slices.DeleteFunc(missing, func(name string) bool {
 		whole, _, _ := strings.Cut(filepath.Base(name), ".")
 		main, fork, _ := strings.Cut(whole, "_")
@@ -149,14 +150,15 @@ func unpack(t *tar.Reader, h *tar.Header, old, dir string) error {
 	return fmt.Errorf("%s is neither a file nor a directory", h.Name)
 }
 
-// notUsers are the files in a data directory that belong to one server, or to one life of it. So do ours, which begin with pgquorum_.
+// notUsers are the entries of a data directory that belong to Postgres. Those that begin with pgquorum_ are ours; the
+// rest are the user's.
 var notUsers = []string{
 	"PG_VERSION", "base", "global", "pg_commit_ts", "pg_dynshmem", "pg_logical", "pg_multixact", "pg_notify", "pg_replslot", "pg_serial", "pg_snapshots",
 	"pg_stat", "pg_stat_tmp", "pg_subtrans", "pg_tblspc", "pg_twophase", "pg_upgrade_output.d", "pg_wal", "pg_xact", "postmaster.pid", "postmaster.opts",
 	"backup_label", "backup_label.old", "backup_manifest", "standby.signal", "recovery.signal", "promote", "current_logfiles", "tablespace_map", "tablespace_map.old",
 }
 
-// Settle gives the new data directory the user's own files: his settings, and whatever else he keeps there.
+// Settle hard-links the user's own files, such as the configuration, into the new data directory.
 func Settle(old, dir string) error {
 	entries, err := os.ReadDir(old)
 	if err != nil {
@@ -178,7 +180,7 @@ func Settle(old, dir string) error {
 	return nil
 }
 
-// link makes a tree with the same files. Settings are replaced and never written in place, so nobody shares a change.
+// link hard-links a tree. Configuration files are replaced, never written in place, so later changes are not shared.
 func link(from, to string) error {
 	return filepath.WalkDir(from, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {

@@ -44,7 +44,7 @@ func verifier(password string, salt []byte, iterations int) string {
 	return fmt.Sprintf("%s%d:%s$%s:%s", scram, iterations, b64(salt), b64(stored[:]), b64(mac("Server Key")))
 }
 
-// Matches reports whether what Postgres has stored for a user is this password.
+// Matches reports whether a role's stored verifier or hash is that of this password.
 func Matches(stored, user, password string) bool {
 	if strings.HasPrefix(stored, "md5") {
 		sum := md5.Sum([]byte(password + user)) //nolint:gosec // as above
@@ -60,8 +60,8 @@ func Matches(stored, user, password string) bool {
 
 func same(a, b string) bool { return subtle.ConstantTimeCompare([]byte(a), []byte(b)) == 1 }
 
-// Given is the password that the base image reads from POSTGRES_PASSWORD: initdb reads one line of it. Empty: there
-// is none, or it cannot be compared, because Postgres normalises characters that are not ASCII.
+// Given returns the password that initdb takes from POSTGRES_PASSWORD: its first line. It returns "" for a non-ASCII
+// password, which cannot be compared because Postgres applies SASLprep.
 func Given(value string) string {
 	line, _, _ := strings.Cut(value, "\n")
 	line = strings.TrimRight(line, "\r")

@@ -103,7 +103,7 @@ func (l *Lab) Run(program string, args ...string) string {
 	return string(out)
 }
 
-// given has the ports that FreePort has returned: a server that is down for a while keeps its own.
+// given holds the ports that FreePort has returned, so that a stopped server keeps its own.
 var given sync.Map
 
 // FreePort finds a free TCP port on loopback that nobody in this process was given before.

@@ -56,8 +56,8 @@ func (l *Lab) server(name string) *Server {
 	return &Server{Lab: l, Name: name, Data: filepath.Join(l.Dir, name), Port: FreePort(l.T)}
 }
 
-// Init makes a server by initdb with these further settings and arguments of initdb. The first plain one of a lab is a copy
-// of a directory that initdb made once for all labs of the process: that takes a tenth of the time.
+// Init creates a server with these extra settings and initdb arguments. A lab's first server without arguments is
+// copied from a cached initdb result, which takes a tenth of the time.
 func (l *Lab) Init(name, conf string, args ...string) *Server {
 	l.T.Helper()
 	s := l.server(name)
@@ -76,7 +76,7 @@ func (l *Lab) initdb(dir string, args ...string) {
 	l.Run("initdb", append([]string{"-D", dir, "-A", "trust", "-U", User, "-N"}, args...)...)
 }
 
-// made has the directory that initdb made, for each version.
+// made holds the cached initdb result of each version.
 var made = struct {
 	sync.Mutex
 	dir map[int]string
@@ -265,7 +265,7 @@ func TryQuery(c *pgconn.PgConn, sql string) ([]string, error) {
 	return out, nil
 }
 
-// Ask is TryQuery as the packages under test want it: columns by themselves.
+// Ask adapts a connection to the query function that the packages under test take.
 func Ask(c *pgconn.PgConn) func(context.Context, string) ([][]string, error) {
 	return func(ctx context.Context, sql string) ([][]string, error) {
 		results, err := c.Exec(ctx, sql).ReadAll()

@@ -13,9 +13,9 @@ import (
 
 // Exit is how a process ended.
 type Exit struct {
-	Code   int            // when it left by itself
+	Code   int            // if it exited normally
 	Signal syscall.Signal // when a signal ended it, otherwise 0
-	Err    error          // when it is not known how it ended
+	Err    error          // if the status is unknown
 }
 
 func newExit(state *os.ProcessState, err error) Exit {
@@ -29,7 +29,7 @@ func newExit(state *os.ProcessState, err error) Exit {
 	return Exit{Code: status.ExitStatus()}
 }
 
-// OK says that the process left by itself with code 0.
+// OK reports whether the process exited with code 0.
 func (e Exit) OK() bool { return e == Exit{} }
 
 // Status is the exit code that a shell would report: 128+n for signal n.
@@ -84,7 +84,7 @@ func (c *Child) Exit() Exit {
 	}
 }
 
-// Wait waits until the process has ended. It returns an error when ctx ends first; the process goes on then.
+// Wait waits for the process. If ctx ends first it returns an error, and the process keeps running.
 func (c *Child) Wait(ctx context.Context) (Exit, error) {
 	select {
 	case <-c.done:

@@ -32,8 +32,8 @@ var ErrClosed = errors.New("proc: closed")
 
 // The times of this package.
 const (
-	defaultTick = 10 * time.Second       // several SIGCHLD may arrive as one, so we also look regularly
-	outputDelay = 500 * time.Millisecond // how long processes that a dead child has left may keep its output pipe open
+	defaultTick = 10 * time.Second       // SIGCHLDs may coalesce, so the reaper also polls
+	outputDelay = 500 * time.Millisecond // how long a dead child's descendants may keep its output pipe open
 	gonePoll    = 2 * time.Millisecond
 )
 
@@ -56,20 +56,20 @@ type Spec struct {
 	Setpgid    bool                // a process group of its own
 	Foreground bool                // with Setpgid: the new group becomes the terminal's foreground group; Stdin must be the terminal
 
-	// KeepAfterUs: the kernel does not kill the child when we die. Otherwise it does (PR_SET_PDEATHSIG), unless the
-	// child changes its user.
+	// KeepAfterUs: the child outlives this process. Otherwise PR_SET_PDEATHSIG kills it, unless it changes its user.
 	KeepAfterUs bool
 
-	// Aside: Gone does not wait for this child. KillAll may kill it all the same, and it may be started again while
-	// Gone still waits for others.
+	// Aside: WaitAllExited ignores this child. KillAll may still kill it, and it may be restarted while WaitAllExited
+	// waits for others.
 	Aside bool
 }
 
 // Options for New.
 type Options struct {
 	Logger *slog.Logger  // default: silent
-	Tick   time.Duration // how often to look for orphans, default 10 s
-	// NoOrphans: another process reaps them. For a program that becomes Postgres, which takes an orphan's exit for a crash.
+	Tick   time.Duration // how often to poll for orphans, default 10 s
+	// NoOrphans: another process reaps them. For a program that execs Postgres, which takes an orphan's exit for a
+	// backend crash.
 	NoOrphans bool
 }
 
@@ -82,18 +82,18 @@ type Children struct {
 	reaped  atomic.Uint64
 
 	spawn chan func()   // runs on a thread that never ends
-	poke  chan struct{} // look for orphans now
+	poke  chan struct{} // reap orphans now
 	stop  chan struct{}
 	done  chan struct{}
 	once  sync.Once
 
-	mu     sync.Mutex // {fork, register} and {find strangers, wait for them} exclude each other
+	mu     sync.Mutex // {fork, register} and {find orphans, reap them} exclude each other
 	own    map[int]*Child
 	aside  map[int]bool // of own
 	closed bool
 }
 
-// New makes this process the reaper of its orphans, and starts to look for them.
+// New makes this process a subreaper, and starts reaping orphans.
 func New(opt Options) (*Children, error) {
 	if opt.Logger == nil {
 		opt.Logger = slog.New(slog.DiscardHandler)
@@ -148,7 +148,7 @@ func (c *Children) onSpawner(f func()) {
 	<-done
 }
 
-// Run runs a program to its end. The error of one that failed says how it ended.
+// Run runs a program and waits for it. An unsuccessful exit is an error.
 func (c *Children) Run(ctx context.Context, spec Spec) error {
 	child, err := c.Start(spec)
 	if err != nil {
@@ -225,8 +225,8 @@ func (c *Children) fork(path, name string, spec Spec, pipes *pipes) (child *Chil
 	return child, nil
 }
 
-// wait delivers the exit of one child. It first waits without reaping. So nobody can send a signal to the process id
-// between the moment when it is reaped, and may belong to another process, and the moment when we know that.
+// wait delivers a child's exit status. It first waits with WNOWAIT and then reaps under the child's lock, so that no
+// signal can go to a PID that has been reaped and perhaps reused.
 func (c *Children) wait(child *Child, pipes *pipes) {
 	for {
 		err := unix.Waitid(unix.P_PID, child.pid, nil, unix.WEXITED|unix.WNOWAIT, nil)
@@ -243,7 +243,7 @@ func (c *Children) wait(child *Child, pipes *pipes) {
 	delete(c.own, child.pid)
 	delete(c.aside, child.pid)
 	c.mu.Unlock()
-	c.look() // an orphan with the same process id may have died meanwhile
+	c.look() // an orphan with the same PID may have died meanwhile
 
 	child.exit = newExit(state, err)
 	close(child.ended)
@@ -253,7 +253,7 @@ func (c *Children) wait(child *Child, pipes *pipes) {
 	close(child.done)
 }
 
-// Look makes the reaper look for orphans now.
+// look makes the reaper scan for orphans now.
 func (c *Children) look() {
 	select {
 	case c.poke <- struct{}{}:
@@ -284,8 +284,8 @@ func (c *Children) reaper() {
 
 // reapStrangers reaps zombies that are our children but were not started by us.
 func (c *Children) reapStrangers() error {
-	// First a cheap question: is there any zombie that we could reap? It may be one of our own children, which is
-	// reaped elsewhere, so the answer only saves work.
+	// A cheap test first: is there any zombie child? It may be a registered one, which is reaped elsewhere, so the test
+	// only saves the scan.
 	var info unix.Siginfo
 	err := unix.Waitid(unix.P_ALL, 0, &info, unix.WEXITED|unix.WNOWAIT|unix.WNOHANG, nil)
 	if errors.Is(err, syscall.ECHILD) || (err == nil && info.Signo == 0) {
@@ -330,7 +330,7 @@ func Lookup(file string, env []string) (string, error) {
 	}
 	for _, dir := range filepath.SplitList(Variable(env, "PATH")) {
 		if dir == "" {
-			continue // the current directory is no place for programs
+			continue // never search the current directory
 		}
 		full := filepath.Join(dir, file)
 		if info, err := os.Stat(full); err == nil && !info.IsDir() && info.Mode()&0o111 != 0 {
@@ -340,7 +340,7 @@ func Lookup(file string, env []string) (string, error) {
 	return "", fmt.Errorf("find %s in PATH: %w", file, exec.ErrNotFound)
 }
 
-// Variable is the value of an environment variable; if it is there twice, the last one. Empty: it is not there.
+// Variable returns the last value of a variable in env, or "".
 func Variable(env []string, name string) (value string) {
 	for _, kv := range env {
 		if k, v, _ := strings.Cut(kv, "="); k == name {

@@ -16,14 +16,13 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
 
-// initialPidNamespace is how the kernel names the PID namespace of the machine itself; the number is fixed
-// (PROC_PID_INIT_INO).
+// initialPidNamespace is the fixed name of the host's PID namespace (PROC_PID_INIT_INO).
 const initialPidNamespace = "pid:[4026531836]"
 
 // Scope says which processes KillAll may kill.
 type Scope struct {
-	// Own: this program is process 1 of a PID namespace that is not the machine's, and /proc shows that namespace.
-	// Only then is everything else in it ours to kill.
+	// Own: this program is PID 1 of a PID namespace other than the host's, and /proc shows that namespace. Only then
+	// may it kill everything else there.
 	Own bool
 	Why string // when not Own
 }
@@ -39,8 +38,8 @@ func FindScope() Scope {
 	return Scope{Own: true}
 }
 
-// OwnNamespace says why this process cannot be sure to live in a PID namespace that is not the machine's and that
-// /proc shows; nil when it is sure.
+// OwnNamespace returns nil if this process is certainly in a PID namespace other than the host's, and /proc shows that
+// namespace.
 func OwnNamespace() error {
 	link, err := os.Readlink("/proc/self/ns/pid")
 	if err != nil {
@@ -70,11 +69,11 @@ func OwnNamespace() error {
 // Scope says how far KillAll reaches.
 func (c *Children) Scope() Scope { return c.scope }
 
-// KillAll kills every other process that we may kill. As process 1 of our own PID namespace that is one kill(-1,
-// SIGKILL), after which no process there runs user code again. Anywhere else it finds our descendants and kills them
-// one by one until none is alive. A Start at the same time fails with ErrKilled.
+// KillAll kills every other process in scope. As PID 1 of our own namespace that is one kill(-1, SIGKILL), after which
+// no process there runs user code again. Otherwise it kills our descendants one by one until none is alive. A
+// concurrent Start fails with ErrKilled.
 //
-// It takes no lock and starts nothing, because a fence must not wait.
+// It takes no lock and starts nothing, because a fence must not block.
 func (c *Children) KillAll() error {
 	c.gen.Add(1)
 	if c.scope.Own {
@@ -107,12 +106,11 @@ func Signal(to int, sig syscall.Signal) error {
 	return errors.Join(syscall.Kill(to, sig), syscall.Setresuid(own, -1, -1))
 }
 
-// killRounds limits how often KillDescendants looks again. Each round kills all that it finds, so a second one is
-// needed only for processes that were forked during the first.
+// killRounds limits the scans of KillDescendants. Each kills all that it finds, so another is needed only for processes
+// forked meanwhile.
 const killRounds = 1000
 
-// KillNamespace is kill(-1, SIGKILL). The kernel spares the caller and process 1. Call it only in a PID namespace
-// that is ours.
+// KillNamespace is kill(-1, SIGKILL). The kernel spares the caller and PID 1. Call it only in our own PID namespace.
 func KillNamespace() error {
 	if err := syscall.Kill(-1, syscall.SIGKILL); err != nil && err != syscall.ESRCH {
 		return fmt.Errorf("kill every process of the container: %w", err)
@@ -145,9 +143,8 @@ func KillDescendants(root int) error {
 	return fmt.Errorf("kill descendants of %d: some still live after %d rounds", root, killRounds)
 }
 
-// Gone waits until no process is left that KillAll would kill, except children that were started with Aside.
-// Processes that only wait to be reaped count as gone. Processes of other users, such as an operator's shell, do not
-// count.
+// Gone waits until no process is left that KillAll would kill, except children started with Aside. Zombies and other
+// users' processes, such as an operator's shell, do not count.
 func (c *Children) Gone(ctx context.Context) error {
 	self := os.Getpid()
 	for {

@@ -121,7 +121,7 @@ func (p *pipes) drain(limit time.Duration) {
 	<-done
 }
 
-// HungUp reports whether the process at the other end of a unix socket has closed it. It reads nothing, and does not wait.
+// HungUp reports whether the peer has closed a unix socket. It neither reads nor blocks.
 func HungUp(c any) (closed bool) {
 	socket, ok := c.(syscall.Conn)
 	if !ok {

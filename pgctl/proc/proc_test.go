@@ -159,7 +159,7 @@ func TestOutput(t *testing.T) {
 	_ = syscall.Kill(-child.Pid(), syscall.SIGKILL)
 }
 
-// TestKillAllOneByOne covers a supervisor that is not process 1: orphans in sessions of their own, forking on.
+// TestKillAllOneByOne covers a supervisor that is not PID 1, with orphans that keep forking in their own sessions.
 func TestKillAllOneByOne(t *testing.T) {
 	c := newChildren(t)
 	if c.Scope().Own {
@@ -211,7 +211,7 @@ func TestGoneNamesWhoIsLeft(t *testing.T) {
 	if err := c.Gone(ctx); err == nil || !strings.Contains(err.Error(), strconv.Itoa(child.Pid())) {
 		t.Errorf("got %v", err)
 	}
-	// One that is started aside while Gone waits, as a watchdog is after each kill, holds it up no longer.
+	// A child started with Aside during the wait, as the watchdog is after each kill, does not prolong it.
 	aside, err := c.Start(Spec{Path: "sleep", Args: []string{"3600"}, Env: os.Environ(), Aside: true})
 	if err != nil {
 		t.Fatal(err)
@@ -227,7 +227,7 @@ func TestGoneNamesWhoIsLeft(t *testing.T) {
 	<-aside.Done()
 }
 
-// TestKillAllNamespace runs this binary as process 1 of a namespace of its own.
+// TestKillAllNamespace runs this binary as PID 1 of its own namespace.
 func TestKillAllNamespace(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("needs root to make a pid namespace")
@@ -289,8 +289,8 @@ func namespaceMain() int {
 	return 0
 }
 
-// TestDeathOfParent: the net that kills a child when its supervisor dies holds, and does not fire early when a
-// thread of the supervisor ends.
+// TestDeathOfParent: PR_SET_PDEATHSIG kills a child when its supervisor dies, but not when one of the supervisor's
+// threads exits.
 func TestDeathOfParent(t *testing.T) {
 	c := newChildren(t)
 	rd, wr, err := os.Pipe()

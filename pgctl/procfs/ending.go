@@ -14,21 +14,21 @@ import (
 
 const (
 	pollEvery = 500 * time.Microsecond
-	// A backend that is stuck in sending its last words to a full socket needs another SIGTERM.
+	// A backend blocked on sending its FATAL message to a full socket needs another SIGTERM.
 	signalEvery = 20 * time.Millisecond
-	// A fresh child has a title within microseconds. One that has none after this gets its SIGTERM too; at once, it
-	// might hit a process that Postgres cannot do without, before that says what it is.
+	// A new child sets its title within microseconds. One that has none after this is terminated too; an immediate
+	// SIGTERM might hit an essential auxiliary process.
 	untitledGrace = 2 * time.Millisecond
 )
 
-// ErrNoPostmaster means that the postmaster died meanwhile: its children have other parents now and cannot be told.
-// Only killing every process of this Postgres ends them then.
+// ErrNoPostmaster means that the postmaster has died, so its children were reparented and cannot be identified. Only
+// killing every process of this Postgres stops them.
 var ErrNoPostmaster = errors.New("postmaster is gone")
 
-// Ending ends children of a postmaster by SIGTERM, which is never followed by SIGKILL: that would end Postgres. It ends
-// those that are wanted by their titles, and those without a title, which may be anything.
+// Ending terminates children of a postmaster with SIGTERM: those selected by title, and untitled ones, which may be
+// anything. It never escalates to SIGKILL by itself, because that would crash Postgres.
 type Ending struct {
-	Ended    int // how many had their SIGTERM
+	Ended    int // how many were sent SIGTERM
 	Untitled int // how many of these had no title
 
 	wanted func(title string) bool
@@ -36,7 +36,7 @@ type Ending struct {
 	left   []target
 }
 
-// target is a child that has not ended, and is wanted, or not known to be unwanted.
+// target is a living child that is selected, or not yet known to be exempt.
 type target struct {
 	Process
 	wanted bool
@@ -44,15 +44,15 @@ type target struct {
 	signal time.Time // the last SIGTERM; zero: none yet
 }
 
-// NewEnding returns an Ending that has looked at nobody yet. Close it.
+// NewEnding returns a Terminator for the children whose titles wanted selects. The caller must close it.
 func NewEnding(postmaster int, wanted func(title string) bool) *Ending {
 	return &Ending{wanted: wanted, seen: &snapshot{reader: NewReader(), parent: postmaster, known: map[int]member{}}}
 }
 
-// Close lets go of what Look and Add have opened. Only Gone and Kill may be called afterwards.
+// Close releases the pidfds. Only WaitExited and Kill may be called afterwards.
 func (e *Ending) Close() { e.seen.close() }
 
-// Look reads who is there, and decides nothing. It makes the next Add faster.
+// Look reads /proc ahead of time, to make the next Add faster.
 func (e *Ending) Look() error {
 	_, err := e.seen.children()
 	return err
@@ -70,7 +70,7 @@ func (e *Ending) Add() error {
 	if err != nil {
 		return err
 	}
-	// Children of a dead postmaster have another parent: only one that still lives after the listing makes it whole.
+	// A dead postmaster's children are reparented, so the listing is complete only if it is still alive afterwards.
 	if pm, ok := e.seen.reader.Stat(e.seen.parent); !ok || pm.Dead() {
 		return ErrNoPostmaster
 	}
@@ -89,17 +89,17 @@ func (e *Ending) has(p Process) bool {
 	return slices.ContainsFunc(e.left, func(t target) bool { return t.PID == p.PID && t.Start == p.Start })
 }
 
-// Signalled returns when every child to be ended has had its SIGTERM.
+// Signalled returns when every target has been sent SIGTERM.
 func (e *Ending) Signalled(ctx context.Context) error {
 	return e.until(ctx, func(t target) bool { return !t.signal.IsZero() })
 }
 
-// Gone returns when every child to be ended has ended.
+// Gone returns when every target has exited.
 func (e *Ending) Gone(ctx context.Context) error {
 	return e.until(ctx, func(target) bool { return false })
 }
 
-// until goes on until everybody left is as wanted.
+// until polls until every remaining target satisfies fine.
 func (e *Ending) until(ctx context.Context, fine func(target) bool) error {
 	for {
 		if err := e.step(); err != nil {
@@ -117,8 +117,8 @@ func (e *Ending) until(ctx context.Context, fine func(target) bool) error {
 	}
 }
 
-// step looks at every child left, and then signals those that are due in one sweep: dying processes take the processor
-// away from who looks for the rest.
+// step checks every remaining target first and signals them afterwards, because exiting processes would take the CPU
+// from the scan.
 func (e *Ending) step() error {
 	now, r := time.Now(), e.seen.reader
 	var due []Process
@@ -131,10 +131,10 @@ func (e *Ending) step() error {
 		if !t.wanted {
 			certain := r.Certain(&t.Process)
 			if t.wanted = e.wanted(t.Title); certain && !t.wanted {
-				continue // it has said what it is
+				continue // its title is final, and exempts it
 			}
 		}
-		// One with a part of a title is only waited for: it may be a process that Postgres cannot do without.
+		// A child with a partial title is only waited for: it may be an essential auxiliary process.
 		untitled := !t.wanted && Classify(t.Title) == KindUntitled && now.Sub(t.added) >= untitledGrace
 		if (t.wanted || untitled) && now.Sub(t.signal) >= signalEvery {
 			if first {
@@ -152,8 +152,8 @@ func (e *Ending) step() error {
 	return e.seen.signal(due, unix.SIGTERM)
 }
 
-// Kill sends SIGKILL to what is left. Postgres ends by it. Without a title, a process is most likely a client that has not said anything
-// yet, and all of these end by themselves after authentication_timeout: they are killed only if the caller has waited for longer.
+// Kill sends SIGKILL to the remaining targets, which crashes Postgres. An untitled process is most likely a client that
+// has sent no startup packet, and exits after authentication_timeout. Set untitled only after waiting longer than that.
 func (e *Ending) Kill(untitled bool) error {
 	for _, t := range e.left {
 		if !untitled && Classify(t.Title) == KindUntitled {

@@ -7,9 +7,8 @@ import (
 	"time"
 )
 
-// Hang measures for how long a process has hung. One hangs if it was stopped by a signal or a debugger, or if it waits in the kernel for a
-// device, and has not run since. A process that is only slow, or that others leave no processor, does not hang: it runs now and then, or
-// is ready to.
+// Hang measures how long a process has hung: stopped by a signal or debugger, or in uninterruptible sleep, without any
+// CPU time since. A slow or CPU-starved process does not hang, because it runs occasionally or is runnable.
 type Hang struct {
 	mu       sync.Mutex
 	reader   *Reader
@@ -19,8 +18,8 @@ type Hang struct {
 	since    time.Time
 }
 
-// Look looks at processes any of which may hang, and returns for how long one of them has. One that it has found is followed until it runs, or
-// until progress is not what it was: who has not run waits for what he waited for.
+// Look returns how long one of pids has hung. It tracks the first hung process until that runs or progress changes: a
+// process that has not run is still in the same wait.
 func (h *Hang) Look(progress uint64, pids ...int) time.Duration {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -43,8 +42,8 @@ func (h *Hang) Look(progress uint64, pids ...int) time.Duration {
 	return 0
 }
 
-// hangs reports whether a process may hang, and for how long it has run until now. Where the kernel does not tell that, who waits for a device
-// may be only slow.
+// hangs reports whether a process may be hung, and its CPU time. Without schedstat, uninterruptible sleep cannot be
+// told from slow I/O and does not count.
 func (h *Hang) hangs(pid int) (ran uint64, hangs bool) {
 	p, ok := h.reader.Stat(pid)
 	ran = h.reader.ran(pid)

@@ -11,8 +11,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
 
-// TestHang: a stopped process hangs, from the first look on. One that waits, works or is gone does not, and neither does one while there is
-// progress.
+// TestHang: a stopped process hangs from the first poll on. A sleeping, running or dead one does not, nor does any
+// while there is progress.
 func TestHang(t *testing.T) {
 	f, idle := proctest.Child(t, "postgres"), proctest.Child(t, "postgres: idle")
 	var h procfs.Hang

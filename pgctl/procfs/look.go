@@ -4,16 +4,16 @@ package procfs
 
 import "bytes"
 
-// settled is how long, in ns on a processor, a process must have shown one title before it is taken for all of it.
-// Writing a title takes about a microsecond.
+// settled is the CPU time, in ns, after which an unchanged title counts as complete. Writing one takes about a
+// microsecond.
 const settled = 1_000_000
 
-// Certain reads the title of p again and says whether it can be relied on.
+// Certain rereads the title of p, and reports whether it can be relied on.
 //
-// Postgres writes a title piece by piece. A child that lost its processor meanwhile shows a part, such as
-// "postgres: walre", for as long as it waits for its next turn: a session or a WAL receiver that looks like none. A
-// title with a peer is complete, because the peer is its end. Any other counts once it has stayed the same while the
-// process slept, or over a millisecond of its own running, where the kernel tells that. A child without a title is never certain.
+// Postgres writes a title in pieces. A child that is preempted meanwhile shows a prefix, such as "postgres: walre",
+// until it is scheduled again, so a session or WAL receiver looks like neither. A title with a client address is
+// complete, because that comes last. Any other counts once it has stayed the same while the process slept, or over a
+// millisecond of CPU time where the kernel reports that. An untitled child is never settled.
 func (r *Reader) Certain(p *Process) bool {
 	before := r.Title(p.PID)
 	now, _ := r.Stat(p.PID)
@@ -30,13 +30,13 @@ func (r *Reader) Certain(p *Process) bool {
 	return now.State == 'S' || p.ran == 0 || r.ran(p.PID) >= p.ran+settled
 }
 
-// Complete says whether a title holds all that it will ever say about what its process is.
+// Complete reports whether a title already identifies its process for good.
 func Complete(title string) bool {
 	k := Classify(title)
 	return k == KindClient || k == KindSender
 }
 
-// ran is the time in ns that the first thread of a process has been on a processor; 0 where the kernel does not say.
+// ran returns the CPU time of a process's main thread in ns, or 0 without schedstat.
 func (r *Reader) ran(pid int) uint64 {
 	b, _ := r.read(pid, "schedstat")
 	word, _, _ := bytes.Cut(b, []byte(" "))

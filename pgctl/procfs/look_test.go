@@ -31,7 +31,7 @@ func child(t *testing.T, r *procfs.Reader, f *proctest.Fake) procfs.Process {
 	return procfs.Process{}
 }
 
-// until looks at a child until what it is is certain.
+// until polls a child until its title is settled.
 func until(t *testing.T, r *procfs.Reader, p *procfs.Process) procfs.Kind {
 	t.Helper()
 	for deadline := time.Now().Add(20 * time.Second); !r.Certain(p); time.Sleep(100 * time.Microsecond) {
@@ -42,7 +42,7 @@ func until(t *testing.T, r *procfs.Reader, p *procfs.Process) procfs.Kind {
 	return procfs.Classify(p.Title)
 }
 
-// Part of a title is never taken for the whole, however often it is looked at: its process has not run since.
+// A partial title never settles, however often it is read, while its process does not run.
 func TestCertainPart(t *testing.T) {
 	r := procfs.NewReader()
 	for _, c := range []struct {
@@ -70,7 +70,7 @@ func TestCertainPart(t *testing.T) {
 	}
 }
 
-// A process that never sleeps is certain once it has run for a while under one title.
+// A process that never sleeps settles once it has run for a while under one title.
 func TestCertainBusy(t *testing.T) {
 	r := procfs.NewReader()
 	f := proctest.Child(t, "postgres: startup recovering 000000010000000000000003")

@@ -20,18 +20,18 @@ type Process struct {
 	Parent  int
 	State   byte   // R, S, D, T, Z, X …
 	Threads int    // live threads, the leader included
-	Start   uint64 // in ticks of 10 ms since boot; with PID it names a process for good
+	Start   uint64 // in ticks of 10 ms since boot; with PID it identifies a process
 	Title   string // only where titles were asked for
 	comm    [15]byte
-	ran     uint64 // see Certain
+	ran     uint64 // CPU time when Title was first seen; see TitleSettled
 }
 
 // Comm is the name of the program, cut to 15 bytes: the one thing about a process of another user that needs no
 // capability to be read.
 func (p Process) Comm() string { return string(bytes.TrimRight(p.comm[:], "\x00")) }
 
-// Dead says that nothing of the process runs any more; it only waits to be reaped. A leader can be a zombie while its
-// other threads still exit, hence the number of threads.
+// Dead reports whether the process only waits to be reaped. A thread group leader can be a zombie while its other
+// threads still exit, hence the thread count.
 func (p Process) Dead() bool {
 	return p.State == 'X' || p.State == 'x' || p.State == 'Z' && p.Threads <= 1
 }
@@ -126,8 +126,8 @@ func number(b []byte) (int, bool) {
 	return n, true
 }
 
-// read returns what one read of /proc/pid/file gives; nothing when the process is gone. Any other error is one: who
-// cannot be looked at must not pass for gone.
+// read reads /proc/pid/file once, and returns nothing if the process is gone. Other errors are returned: an unreadable
+// process must not pass for a dead one.
 func (r *Reader) read(pid int, file string) ([]byte, error) {
 	r.path = append(r.path[:0], "/proc/"...)
 	r.path = strconv.AppendInt(r.path, int64(pid), 10)
@@ -150,7 +150,7 @@ func (r *Reader) read(pid int, file string) ([]byte, error) {
 	}
 }
 
-// unless is the error, unless it says that the process is gone.
+// unless wraps err, or returns nil if it means that the process is gone.
 func (r *Reader) unless(err error) error {
 	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ESRCH) {
 		return nil
@@ -219,7 +219,7 @@ func (r *Reader) name(p *Process) {
 	p.Title, p.ran = r.Title(p.PID), r.ran(p.PID)
 }
 
-// Title reads the title of a process, as ps shows its first word; empty for a process that has left its memory.
+// Title returns the process title, argv[0]. It is empty once the process has released its memory.
 func (r *Reader) Title(pid int) string {
 	b, _ := r.read(pid, "cmdline")
 	if i := bytes.IndexByte(b, 0); i >= 0 {
@@ -228,7 +228,7 @@ func (r *Reader) Title(pid int) string {
 	return string(bytes.TrimRight(b, " "))
 }
 
-// Same says whether the process p is still there, as the same process, and not dead.
+// Same reports whether p is still alive, and its PID has not been reused.
 func (r *Reader) Same(p Process) bool {
 	q, ok := r.Stat(p.PID)
 	return ok && q.Start == p.Start && !q.Dead()

@@ -9,12 +9,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxHeld bounds the open descriptors of a snapshot; children beyond it are signalled by pid, after another look.
+// maxHeld bounds a snapshot's pidfds. Further children are signalled by PID, after checking it again.
 const maxHeld = 2048
 
-// snapshot knows who was there a moment ago, so that children reads only newcomers. When many processes are about
-// to be ended, most of the looking can be done before the moment that counts, and before they take the processor
-// away. It is for one short operation: it relies on no pid being used twice meanwhile.
+// snapshot caches the processes already seen, so that children reads only new ones. Most of the scan can then happen
+// before the critical moment, and before exiting processes take the CPU. It is for one short operation, as it assumes
+// that no PID is reused meanwhile.
 type snapshot struct {
 	reader *Reader
 	parent int
@@ -28,9 +28,8 @@ type member struct {
 	fd    int // pidfd; -1: none
 }
 
-// children returns the children of the parent. One that lives during the whole call is never left out; one that the
-// snapshot knew may have ended. Its title is that of when it was first seen, when it may have had only a part of it: see
-// Reader.Certain.
+// children returns the parent's children. It never omits one that lives throughout the call, but may include one that
+// has exited. Titles are as first seen, and may be partial: see Reader.TitleSettled.
 func (s *snapshot) children() ([]Process, error) {
 	if err := s.reader.list(); err != nil {
 		return nil, err
@@ -88,7 +87,7 @@ func (s *snapshot) signal(list []Process, sig unix.Signal) error {
 	return failed
 }
 
-// close lets go of the processes.
+// close releases the pidfds.
 func (s *snapshot) close() {
 	for _, m := range s.known {
 		if m.fd >= 0 {

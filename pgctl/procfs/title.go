@@ -29,8 +29,8 @@ const (
 	KindWorker
 )
 
-// auxiliary lists titles of Postgres' own processes with the first words that may follow. Sessions end in a host
-// (see hasHost), so none of these can be a session of a role with such a name.
+// auxiliary lists the titles of Postgres' own processes, with what may follow. A session's title has a client address
+// (see hasHost), so no role name can imitate them.
 var auxiliary = []struct {
 	name string
 	next []string // nil: nothing may follow; "*": anything
@@ -132,7 +132,7 @@ func hasHost(s string) bool {
 	return false
 }
 
-// isSender needs no certainty: a role named walsender only makes its own session look like one.
+// isSender may err: a role named walsender only makes its own session look like one.
 func isSender(rest string) bool {
 	return strings.HasPrefix(rest, "walsender ") || strings.Contains(rest, ": walsender ")
 }
@@ -161,8 +161,8 @@ func SenderOf(title, role, clusterName string) bool {
 	return hasHost(words[2]) || len(words) > 3 && hasHost(words[3])
 }
 
-// PlainName makes a cluster_name that Postgres puts into titles as it is, and that looks like no host there. Postgres itself would cut a
-// long one, and replace what is not ASCII, in a way that depends on its version.
+// PlainName returns a cluster_name that Postgres puts into titles unchanged, and that does not look like a client
+// address. Postgres would truncate it and replace non-ASCII characters in a version-dependent way.
 func PlainName(name string) string {
 	name = strings.Map(func(r rune) rune {
 		if r < ' ' || r > '~' || r == '(' || r == '[' {

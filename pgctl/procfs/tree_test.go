@@ -54,7 +54,7 @@ func TestTree(t *testing.T) {
 	}
 }
 
-// A process that cannot be looked at, for want of descriptors say, must not pass for gone: a fence rests on it.
+// An unreadable process, for lack of descriptors say, must not pass for dead: the fence depends on it.
 func TestUnreadableIsNoEnd(t *testing.T) {
 	r := NewReader()
 	if _, err := r.read(os.Getpid(), "mem/x"); err == nil { // ENOTDIR

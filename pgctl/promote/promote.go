@@ -47,8 +47,8 @@ type Params struct {
 	PostmasterPID int
 	Timeline      cluster.Timeline // T, which the election assigned
 	Elected       cluster.Position // where the node's WAL must end
-	Ask           upstream.Ask     // uses a session that was opened before the promotion; such sessions survive it
-	Unopened      bool             // there is no such session, because Postgres lets nobody in before the promotion
+	Ask           upstream.Ask     // uses a session opened before the promotion, which survives it
+	Unopened      bool             // there is no such session, because logins block until the promotion
 }
 
 // Result describes the new timeline.
@@ -74,7 +74,7 @@ func Promote(ctx context.Context, p Params) (Result, error) {
 	if err := wal.WriteStubs(dir, p.Elected.Timeline, p.Timeline); err != nil {
 		return res, fmt.Errorf("promote to timeline %d: %w", p.Timeline, err)
 	}
-	_ = walarchive.KeepName(p.PGDATA, p.Elected) // no reason to stay without a primary
+	_ = walarchive.KeepName(p.PGDATA, p.Elected) // a failure must not block the promotion
 	if err := os.WriteFile(filepath.Join(p.PGDATA, "promote"), nil, 0o600); err != nil {
 		return res, fmt.Errorf("write promotion signal: %w", err)
 	}
@@ -92,7 +92,7 @@ func Promote(ctx context.Context, p Params) (Result, error) {
 
 func waitReadWrite(ctx context.Context, ask upstream.Ask, unopened bool) error {
 	every := pollEvery
-	if unopened { // each question is a new connection
+	if unopened { // each poll is a new connection
 		every = 20 * time.Millisecond
 	}
 	tick := time.NewTicker(every)

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package slots decides which physical slots a node keeps. Each slot keeps the WAL that another member needs
-// (PROTOCOL 12.4). Start with Plan. The package does no I/O: pgctl reads the slots from Postgres and carries out what
-// Plan returns.
+// Package slots holds the policy for replication slots. slots.go plans the physical slots that retain WAL for other
+// members (PROTOCOL 12.4); start with Plan. logical.go judges whether logical slots survive a failover (12.9, 12.10).
+// The package runs no SQL: pgctl reads the slots and carries out the plan.
 package slots

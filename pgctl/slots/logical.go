@@ -15,14 +15,14 @@ import (
 type Logical struct {
 	Name, Database string
 	Active         bool // a consumer is connected
-	Subscription   bool // and it is another Postgres
+	Subscription   bool // and it is a Postgres subscription
 	Temporary      bool
-	Failover       bool   // it is to survive a failover
-	Copy           bool   // it was copied from a primary: from this one's last one, or, on a standby, from the present one
-	Lost           string // why its consumer cannot go on; empty: it can
+	Failover       bool   // a failover slot
+	Copy           bool   // synced from a primary: the present one on a standby, the previous one on a primary
+	Lost           string // the invalidation reason; empty if the slot is valid
 }
 
-// LogicalSQL lists the logical slots of any version of Postgres, for ReadLogical.
+// LogicalSQL lists the logical slots on any version of Postgres, for ParseLogical.
 const LogicalSQL = `SELECT s.slot_name, s.database, s.active, coalesce(s.plugin = 'pgoutput' AND r.application_name = s.slot_name, false), s.temporary,
 	coalesce(j->>'failover', 'f'), coalesce(j->>'synced', 'f'), coalesce(j->>'invalidation_reason', CASE WHEN s.wal_status = 'lost' THEN 'wal_removed' END)
 	FROM pg_replication_slots s CROSS JOIN to_jsonb(s) j LEFT JOIN pg_stat_replication r ON r.pid = s.active_pid
@@ -34,17 +34,17 @@ func ReadLogical(r []string) Logical {
 	return Logical{Name: r[0], Database: r[1], Active: yes(2), Subscription: yes(3), Temporary: yes(4), Failover: yes(5), Copy: yes(6), Lost: r[7]}
 }
 
-// FirstWithFailover is the first version of Postgres that can copy logical slots to standbys.
+// FirstWithFailover is the first version of Postgres with failover slots.
 const FirstWithFailover = 17
 
 // firstOnStandbys is the first version in which users can have logical slots on a standby.
 const firstOnStandbys = 16
 
-// ofTableSync matches the slots with which a subscription copies a table. They are gone when the table is there.
+// ofTableSync matches a subscription's table synchronisation slots, which last only for the initial copy.
 var ofTableSync = regexp.MustCompile(`^pg_[0-9]+_sync_[0-9]+_[0-9]+$`)
 
-// OnPrimary sorts the logical slots of a primary: those that are to survive a failover, and those that end with the next change of
-// primary. advice says what to do about the latter, and about slots that are lost (PROTOCOL 12.10).
+// OnPrimary divides a primary's logical slots into failover slots (keep) and those that the next change of primary
+// loses (end). advice gives the remedy for the latter, and for invalidated slots (PROTOCOL 12.10).
 func OnPrimary(have []Logical, version int) (keep, end, advice []string) {
 	for _, s := range have {
 		switch {
@@ -61,7 +61,7 @@ func OnPrimary(have []Logical, version int) (keep, end, advice []string) {
 	return keep, end, advice
 }
 
-// wayOut says how a slot is made to survive.
+// wayOut explains how to turn a slot into a failover slot.
 func (s Logical) wayOut(version int) string {
 	switch {
 	case version < FirstWithFailover:
@@ -73,8 +73,8 @@ func (s Logical) wayOut(version int) string {
 	return fmt.Sprintf(`stop the consumer, run pgquorum psql "%s" -c 'ALTER_REPLICATION_SLOT %s (FAILOVER true)', and start it again`, connectTo(s.Database), s.Name)
 }
 
-// connectTo names a database for a command that is pasted into a shell. Whoever may create databases chooses the name, so all but
-// letters and digits are written as in a URI.
+// connectTo returns a replication connection string that is safe to paste into a shell. Any role with CREATEDB can
+// choose the name, so it is percent-encoded.
 func connectTo(db string) string {
 	name := ""
 	for _, c := range []byte(db) {
@@ -90,7 +90,7 @@ func connectTo(db string) string {
 	return "postgresql:///" + name + "?replication=database"
 }
 
-// Unready are those of the primary's slots that would not survive if this standby became the primary, and why (PROTOCOL 12.9).
+// Unready returns the primary's slots that would not survive this standby's promotion, and why (PROTOCOL 12.9).
 func Unready(wanted []string, have []Logical) (names, why []string) {
 	for _, name := range wanted {
 		i := slices.IndexFunc(have, func(s Logical) bool { return s.Name == name })
@@ -107,8 +107,9 @@ func Unready(wanted []string, have []Logical) (names, why []string) {
 	return names, why
 }
 
-// Left are the logical slots of a standby that it had as a primary. With their names there, Postgres copies no slot. Those of versions
-// before 16 are of no use on a standby, and later they would miss what the catalogs have lost meanwhile.
+// Left returns the logical slots that a standby has left over from its time as primary. Postgres does not sync a slot
+// whose name is taken. Before version 16 they are unusable on a standby, and would later lack catalog rows removed
+// meanwhile.
 func Left(wanted []string, have []Logical, version int) (names []string) {
 	for _, s := range have {
 		if !s.Active && !s.Copy && (s.Failover || slices.Contains(wanted, s.Name) || version < firstOnStandbys) {

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// TestOnPrimary: each logical slot is one that survives, one that ends, or lost, and who reads the advice knows what to do.
+// TestOnPrimary: each logical slot survives a failover, does not, or is invalidated, and the advice gives the remedy.
 func TestOnPrimary(t *testing.T) {
 	for _, c := range []struct {
 		what      string
@@ -36,7 +36,7 @@ func TestOnPrimary(t *testing.T) {
 	}
 }
 
-// TestUnready: a copy counts when Postgres has made it permanent, and while it is valid.
+// TestUnready: a synced slot counts once it is persistent, and while it is valid.
 func TestUnready(t *testing.T) {
 	for what, c := range map[string]struct {
 		have []Logical

@@ -8,21 +8,21 @@ import "github.com/pgquorum/pgquorum/cluster"
 type Slot struct {
 	Name    string
 	Active  bool        // a WAL sender uses it
-	Lost    bool        // Postgres has removed the WAL that this slot was to keep
-	Restart cluster.LSN // the start of the WAL that it keeps
+	Lost    bool        // invalidated: its WAL has been removed
+	Restart cluster.LSN // restart_lsn
 }
 
 // Act is what Plan wants done to a slot.
 type Act string
 
-// The acts.
+// The actions.
 const (
 	Make    Act = "make"
 	Drop    Act = "drop"
 	Advance Act = "advance"
 )
 
-// Step is one act.
+// Step is one action on one slot.
 type Step struct {
 	Act  Act
 	Slot string
@@ -33,19 +33,20 @@ type Step struct {
 // stepBytes is how far a slot may be behind before it is advanced. WAL is only removed in whole segments, so less is seldom worth it.
 const stepBytes = cluster.SegmentBytes
 
-// SomeWAL is what may wait for a reader for a while without a word. MuchWAL is too much on every disk.
+// SomeWAL is how much WAL may be retained for a consumer for a while without a warning. RetainedWALHigh is too much on
+// any disk.
 const (
 	SomeWAL = 64 << 20
 	MuchWAL = 1 << 30
 )
 
-// Plan returns what to do with the slots that exist. end is the end of the WAL. kept describes the members that are
-// away. A slot is created only for a member that streams or is being copied. A member that returns gets its slot when
+// Plan returns the steps for the existing slots, given the end of WAL. kept describes the WAL retained for absent
+// members. A slot is created only for a member that streams or is being cloned; a returning member gets its slot when
 // it asks to follow.
 func Plan(have []Slot, members []cluster.Place, end cluster.LSN, space cluster.Space) (steps []Step, kept []cluster.Kept) {
 	known := map[string]bool{}
 	for _, m := range members {
-		always := m.Busy || m.Archive // no member that is away
+		always := m.Busy || m.Archive // not an absent member
 		name := m.Slot()
 		known[name] = true
 		s := find(have, name)
@@ -69,7 +70,7 @@ func Plan(have []Slot, members []cluster.Place, end cluster.LSN, space cluster.S
 		}
 		k.Most = space.MostKept(k.Bytes, m.Busy)
 		switch {
-		case space.Known && k.Bytes > max(k.Most, 2*space.Segment): // less than two segments would make no room
+		case space.Known && k.Bytes > max(k.Most, 2*space.Segment): // less than two segments would free nothing
 			steps = append(steps, Step{Act: Drop, Slot: name, Kept: &k})
 			k.Gone = true
 		case m.End >= s.Restart+stepBytes:

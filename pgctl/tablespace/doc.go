@@ -1,15 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package tablespace looks after the directories of tablespaces outside the data directory (PROTOCOL 8.7).
+// Package tablespace manages the directories of tablespaces outside the data directory (PROTOCOL 8.7).
 //
-// Postgres keeps a tablespace in the directory that CREATE TABLESPACE named, and expects it at the same path on every
-// node. It checks too little before it replays such a record. If the directory is missing, the server ends. If
-// another node uses it, or old files are in it, Postgres writes there all the same. Keeper does what Postgres does
-// not:
+// Postgres expects a tablespace at the path given to CREATE TABLESPACE, on every node, and checks little when it
+// replays that record. If the directory is missing, the server exits. If another node uses it, or it holds old files,
+// Postgres writes there anyway. Manager fills the gap:
 //
-//   - Fit runs before a standby starts. It creates the directories that replay will need, if a volume keeps them.
-//   - Look runs while a node runs. It claims each directory with a small file and reads the claims of others.
-//   - Place and Remove give the tablespaces of a clone new directories, and delete them together with the clone.
+//   - PrepareReplay (replay.go) creates the directories that a standby will need, if they are on a volume.
+//   - Inspect (owner.go) claims each directory with an owner file, and detects the claims of other nodes.
+//   - CreateCloneDir and Remove (clone.go) give a clone's tablespaces new directories, and delete them with it.
 //
 // The package never deletes or changes files that this node's own Postgres did not write.
 package tablespace

@@ -34,8 +34,8 @@ func (k *Keeper) owner(l Link, d data) owner {
 	return owner{Node: k.opt.Node, Incarnation: k.opt.Incarnation, System: d.system, Tablespace: l.OID}
 }
 
-// ours reports whether this node has claimed a directory for a tablespace that it has there. Replay may link a second one to it: that
-// was dropped, and the present one made in its place.
+// ours reports whether this node has claimed a directory for one of its tablespaces. Replay may also link a dropped
+// tablespace that had the same location.
 func (k *Keeper) ours(o owner, path string, d data, links []Link) bool {
 	return slices.ContainsFunc(links, func(l Link) bool { return l.Path == path && o == k.owner(l, d) })
 }
@@ -65,17 +65,17 @@ func shared(l Link, o owner) error {
 	return fmt.Errorf("tablespace %d: %s uses the same directory %s: mount a volume of its own there on each node", l.OID, o.Node, l.Path)
 }
 
-// Seen is what Look found.
+// Seen is the result of Inspect.
 type Seen struct {
-	Trouble string // what an operator has to do something about
-	Unfit   bool   // this standby must end at once, because it writes into another node's files
+	Trouble string // a problem that needs an operator
+	Unfit   bool   // this standby must stop at once, because it writes into another node's files
 }
 
 // primaryFirst is how long a standby waits for the primary to claim a new directory.
 const primaryFirst = 3 * time.Second
 
-// Look claims each tablespace directory for this node. Where two nodes use the same one, the primary keeps it and the standby
-// must end.
+// Look claims each tablespace directory for this node. If two nodes share one, the primary keeps it and the standby
+// must stop.
 func (k *Keeper) Look() (Seen, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -116,7 +116,7 @@ func (k *Keeper) Look() (Seen, error) {
 		}
 		troubles = append(troubles, err.Error())
 		if _, ok := errors.AsType[unfit](err); ok {
-			delete(k.known, l) // so that it is reported again until the standby has ended
+			delete(k.known, l) // so that it is reported again until the standby has stopped
 			seen.Unfit = true
 		}
 	}
@@ -127,7 +127,7 @@ func (k *Keeper) Look() (Seen, error) {
 // errWait means that the primary may be about to claim the directory.
 var errWait = errors.New("nobody has claimed it yet")
 
-// unfit is a reason why a standby must not go on.
+// unfit is a reason why a standby must stop.
 type unfit struct{ error }
 
 func (k *Keeper) look(l Link, d data, links []Link, standby, fresh bool) error {
@@ -179,8 +179,8 @@ func (k *Keeper) Rewound() error {
 	return err
 }
 
-// dropped removes what we had put into the directory of a tablespace that was dropped. If its files are there, it was not: replay makes the link of
-// an older CREATE TABLESPACE again.
+// dropped removes our files from the directory of a dropped tablespace. If its version directory still exists, it was
+// not dropped: replay is recreating the link of an earlier CREATE TABLESPACE.
 func (k *Keeper) dropped(l Link, d data) {
 	if _, err := os.Lstat(filepath.Join(l.Path, d.version)); err == nil {
 		return
@@ -193,14 +193,14 @@ func (k *Keeper) dropped(l Link, d data) {
 	}
 }
 
-// How long it may take to notice a change that the kernel does not report: the claim of another node.
+// Polling intervals for what inotify does not report: another node's claim.
 const (
 	lookEvery = time.Second
 	lookSoon  = 10 * time.Millisecond
 )
 
-// Watch calls look at once, then every second and each time Postgres creates or drops a tablespace. The kernel
-// reports that, because a standby has to end before it writes into files of another node.
+// Watch calls inspect at once, then every second and whenever Postgres creates or drops a tablespace. It uses inotify,
+// because a standby must stop before it writes into another node's files.
 func (k *Keeper) Watch(ctx context.Context, look func()) {
 	var events *os.File
 	fd, err := syscall.InotifyInit1(syscall.IN_NONBLOCK | syscall.IN_CLOEXEC)

@@ -26,21 +26,21 @@ type Options struct {
 	DataDir     string
 	Node        cluster.NodeName
 	Incarnation cluster.Incarnation
-	// Lost says why files at a path are lost with the container; empty: a volume keeps them. Nil: a volume always
-	// does.
+	// Lost explains why files at a path would be lost with the container, or returns "" if they are on a volume. Nil
+	// means that every path is on a volume.
 	Lost func(path string) string
 }
 
-// Keeper looks after the tablespaces of one node. Its methods may be called from any goroutine.
+// Keeper manages the tablespaces of one node. It is safe for concurrent use.
 type Keeper struct {
 	opt Options
 
 	mu    sync.Mutex
-	known map[Link]bool // as Look saw them last; nil: it has not run yet
+	known map[Link]bool // as of the last Inspect; nil before the first
 	soon  bool          // a standby waits until the primary has claimed a directory
 }
 
-// New returns the keeper of a node.
+// New returns the Manager of a node.
 func New(o Options) *Keeper {
 	if o.Lost == nil {
 		o.Lost = func(string) string { return "" }
@@ -87,10 +87,10 @@ func set(links []Link) map[Link]bool {
 	return out
 }
 
-// data is what a data directory says about the directories of its tablespaces.
+// data identifies a data directory's files within a tablespace.
 type data struct {
 	system  cluster.SystemID
-	version string // the directory in each tablespace that is this version's
+	version string // the version directory, PG_<major>_<catalog version>
 }
 
 func readData(pgdata string) (d data, err error) {
@@ -137,8 +137,8 @@ func missing(l Link, d data) string {
 		filepath.Join(l.Path, d.version), l.Path)
 }
 
-// Fit creates the directories that Postgres will need when it replays its WAL, or says why one cannot be used.
-// Otherwise Postgres would end there at each start or, on a standby, write into files of another node.
+// Fit creates the directories that WAL replay will need, or explains why one is unusable. Otherwise Postgres would exit
+// at that record on every start or, on a standby, write into another node's files.
 func (k *Keeper) Fit(created []wal.Tablespace, standby bool) error {
 	links, err := Links(k.opt.DataDir)
 	if err != nil {
@@ -205,8 +205,8 @@ func (k *Keeper) vacant(l Link, d data, links []Link) error {
 	return leftovers(l, d, since)
 }
 
-// make creates a missing directory if a volume keeps it. If it were lost with the container, a part of the database
-// would be lost too.
+// make creates a missing directory, but only on a volume: otherwise part of the database would be lost with the
+// container.
 func (k *Keeper) make(l Link) error {
 	if why := k.opt.Lost(l.Path); why != "" {
 		return fmt.Errorf("tablespace %d needs the directory %s, which is not there, and that place %s: mount a volume at %s",
@@ -231,8 +231,8 @@ func (k *Keeper) linkedAt(l Link) time.Time {
 // clockSkew is how much the clock of a file server may be behind ours.
 const clockSkew = 5 * time.Second
 
-// leftovers refuses a directory with files that are older than since, or with any file if since is zero. Postgres
-// would take them for its own, because each cluster numbers its databases and tables from the same start.
+// leftovers rejects a directory with files older than since, or with any file if since is zero. Postgres would take
+// them for its own, because every cluster assigns OIDs from the same start.
 func leftovers(l Link, d data, since time.Time) error {
 	dir := filepath.Join(l.Path, d.version)
 	entries, err := os.ReadDir(dir)
@@ -249,13 +249,12 @@ func leftovers(l Link, d data, since time.Time) error {
 	return nil
 }
 
-// copyName matches the directories that Place creates: the base, the tablespace and a number.
+// copyName matches the directories of CreateCloneDir: a base, the tablespace OID and a counter.
 var copyName = regexp.MustCompile(`^(.+)\.tablespace-\d+-\d+$`)
 
-// Place creates an empty directory for a clone's copy of a tablespace. It is in the directory where this node has the
-// tablespace, or would have it, if a volume keeps that; otherwise beside the data directory. Existing files are not
-// touched. It is never in a directory that another node uses: if that node were rewound, pg_rewind would delete files
-// that its source does not have.
+// Place creates an empty directory for a clone's copy of a tablespace: inside this node's location for the tablespace
+// if that is on a volume, otherwise beside the data directory. Existing files are not touched. It never uses another
+// node's directory, where a pg_rewind of that node would delete it.
 func (k *Keeper) Place(oid uint32, source string) (string, error) {
 	links, err := Links(k.opt.DataDir)
 	if err != nil {
@@ -283,8 +282,8 @@ func (k *Keeper) Place(oid uint32, source string) (string, error) {
 	return makeNew(k.opt.DataDir, oid)
 }
 
-// MoveOut moves the tablespaces that lie inside the data directory beside it. A restore makes such ones, and Postgres does not start a
-// standby with them. No server may be running.
+// MoveOut moves in-place tablespaces to directories beside the data directory. A restore creates them, and Postgres
+// does not start a standby with them. The server must be stopped.
 func (k *Keeper) MoveOut() error {
 	dir := filepath.Join(k.opt.DataDir, "pg_tblspc")
 	entries, err := os.ReadDir(dir)
@@ -328,8 +327,8 @@ func makeNew(base string, oid uint32) (string, error) {
 	}
 }
 
-// Remove deletes the tablespaces of a replaced data directory that is about to be deleted: those that Place has
-// created, and those that are known to be this node's. Others stay.
+// Remove deletes the tablespaces of a replaced data directory that is about to be deleted: those from CreateCloneDir,
+// and those that this node has claimed. Others stay.
 func (k *Keeper) Remove(pgdata string) error {
 	links, err := Links(pgdata)
 	if err != nil || len(links) == 0 {
@@ -364,7 +363,7 @@ func (k *Keeper) Remove(pgdata string) error {
 	return nil
 }
 
-// RemoveCopies deletes the tablespaces that Place has created for a data directory which is only a copy.
+// RemoveCopies deletes the directories that CreateCloneDir made for a data directory that is only a copy.
 func RemoveCopies(pgdata string) error {
 	links, err := Links(pgdata)
 	for _, l := range links {

@@ -126,7 +126,7 @@ func TestTwoNodesInOneDirectory(t *testing.T) {
 	if o, err := readOwner(shared); err != nil || o != (owner{}) || !standby.soon {
 		t.Errorf("the standby does not wait for the primary's word: %+v, %v", o, err)
 	}
-	// The primary says nothing for long, and the standby does. The primary's word counts all the same.
+	// The standby claims the directory before the primary does. The primary's claim still wins.
 	l.must(owner{Node: "pg2", Incarnation: 2, System: 7, Tablespace: 16384}.write(Link{Path: shared}))
 	if s := l.look(standby); s.Unfit || standby.soon {
 		t.Errorf("%+v", s)
@@ -139,7 +139,7 @@ func TestTwoNodesInOneDirectory(t *testing.T) {
 	}
 	l.says(l.look(primary).Trouble, "")
 	l.says(text(standby.Fit(nil, true)), "pg1 uses the same directory")
-	// Of its own directories a rewound standby has the source's word, until it takes its own back.
+	// After a rewind the standby has the source's owner files, until it claims its directories again.
 	own := l.path("own")
 	rewound := l.node("pg3", 3, nil)
 	l.replay(rewound, 16384, own)
@@ -194,7 +194,7 @@ func TestOldFilesAreNotTaken(t *testing.T) {
 	l.must(os.Remove(filepath.Join(k.opt.DataDir, "pg_tblspc/16383")))
 
 	l.look(k)
-	l.must(os.Remove(filepath.Join(k.opt.DataDir, "pg_tblspc/16385"))) // a restarted standby makes the link again, and is looked at in between
+	l.must(os.Remove(filepath.Join(k.opt.DataDir, "pg_tblspc/16385"))) // a restarted standby recreates the link, and is inspected in between
 	l.look(k)
 	l.replay(k, 16385, fresh)
 	l.must(os.Chtimes(filepath.Join(fresh, version, "5"), at, at))

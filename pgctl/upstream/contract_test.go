@@ -124,7 +124,7 @@ func (a *pair) beyond(pos cluster.LSN, watch time.Duration) string {
 	return ""
 }
 
-// next takes the new epoch's names and order, as a later election of the same primary would.
+// next sets the new epoch's names and upstream, as a re-election of the same primary would.
 func (a *pair) next() {
 	a.t.Helper()
 	a.epoch++

@@ -1,16 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package upstream controls from where a node receives WAL, and can stop it: the upstream file and the fence
-// (PROTOCOL 1.8, 5.2.b, 5.2.d).
+// Package upstream controls where a node streams WAL from, and fences it (PROTOCOL 1.8, 5.2.b, 5.2.d).
 //
-// primary_conninfo always has the same value: it names a service of libpq. libpq reads its service file at every
-// connection attempt. So renaming one file is enough to give a node another upstream, whatever state Postgres is in.
-// File writes and renames that file. Parking is the socket that it names while the node has no upstream.
+// primary_conninfo is constant: it names a libpq service, and libpq reads the service file at every connection attempt.
+// So renaming one file changes the upstream, whatever state Postgres is in. File (service.go) writes that file. Parking
+// is the socket that it names while the node has no upstream.
 //
-// Fence parks the file and ends every WAL receiver that may have read the old one. When it returns without error, the
-// node cannot acknowledge anything to the old upstream any more. Only then does reading the position make sense:
-// Position reads the WAL from the point that replay has reached.
+// Fence parks the file and terminates every WAL receiver that may have read the old one. After that the node can
+// acknowledge nothing to the old upstream, and only then is Position meaningful.
 //
-// The fence does not need the startup process. It works while replay is paused, delayed or blocked by a reader.
-// Changing primary_conninfo does not.
+// Unlike a change of primary_conninfo, the fence does not need the startup process. It works while replay is paused,
+// delayed or blocked by a recovery conflict.
 package upstream

@@ -12,14 +12,13 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
 
-// ErrNotGone means that an earlier WAL receiver, or a process that may be one, has not ended. It may still
-// acknowledge commits, and the position is unknown.
+// ErrNotGone means that an earlier WAL receiver, or a process that may be one, has not exited. It may still acknowledge
+// commits, and the position is unknown.
 var ErrNotGone = errors.New("wal receiver has not ended")
 
-// Fence parks the file and ends every WAL receiver that was started before. When it returns without error, this node
-// can acknowledge nothing to its old upstream any more, whatever state replay is in. It waits until ctx ends, and
-// then returns ErrNotGone; the returned Ending can go on. The postmaster is 0 when no Postgres runs, and then parking
-// is enough.
+// Fence parks the file and terminates every WAL receiver started before. On success this node can acknowledge nothing
+// more to its old upstream, whatever state replay is in. If ctx ends first it returns ErrReceiverAlive, and the
+// returned Terminator can keep waiting. postmaster is 0 if Postgres is not running; parking is then enough.
 func Fence(ctx context.Context, file *File, postmaster int) (*procfs.Ending, error) {
 	receivers := procfs.NewEnding(postmaster, receives)
 	if err := file.Park(); err != nil {
@@ -29,7 +28,7 @@ func Fence(ctx context.Context, file *File, postmaster int) (*procfs.Ending, err
 		return receivers, nil
 	}
 	defer receivers.Close()
-	// A receiver that is started from now on reads the parked file, so one listing finds all that must be ended.
+	// A receiver started from now on reads the parked file, so one listing finds all that must be terminated.
 	if err := receivers.Add(); err != nil {
 		return receivers, fmt.Errorf("fence: %w", err)
 	}
@@ -46,9 +45,9 @@ func receives(title string) bool {
 }
 
 // Give points a parked node at an upstream. It renames the new file into place, closes the parked connections, and
-// sends SIGHUP to the postmaster, so that the startup process tries at once. It also ends the slot sync worker, which
-// would otherwise stay connected to the old upstream. The caller has made the checks of 5.5.c and its promise is
-// durable. The postmaster is 0 when no Postgres runs.
+// sends SIGHUP, so that the startup process retries at once. It also terminates the slot sync worker, which would stay
+// connected to the old upstream. The caller has made the checks of 5.5.c, and its promise is durable. postmaster is 0
+// if Postgres is not running.
 func Give(file *File, postmaster int, o Order) error {
 	if err := file.order(o); err != nil {
 		return err

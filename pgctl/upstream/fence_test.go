@@ -79,8 +79,8 @@ func TestFenceUntitled(t *testing.T) {
 	}
 }
 
-// A receiver that ends before the file is parked is replaced by one that reads the old order. So a fence that cannot park
-// ends nobody.
+// A receiver terminated before the file is parked is replaced by one that reads the old upstream. So a fence that
+// cannot park terminates nothing.
 func TestFenceParksFirst(t *testing.T) {
 	receiver := proctest.Child(t, "postgres: walreceiver streaming 0/3000148")
 	f, o := testFile(t)
@@ -96,8 +96,8 @@ func TestFenceParksFirst(t *testing.T) {
 	receiver.Rename("postgres: walreceiver streaming 0/3000200")
 }
 
-// The slot sync worker of 17 and 18 uses the file too, and would stay with the old upstream (E55): a fence ends it, and so
-// does an order.
+// The slot sync worker of 17 and 18 uses the file too, and would stay on the old upstream (E55): both a fence and a new
+// upstream terminate it.
 func TestSlotSyncEnds(t *testing.T) {
 	f, _ := testFile(t)
 	worker := proctest.Child(t, "postgres: main: slotsync worker ")
@@ -108,7 +108,7 @@ func TestSlotSyncEnds(t *testing.T) {
 		t.Errorf("after the fence: ended by %v", s)
 	}
 	again := proctest.Child(t, "postgres: main: slotsync worker ")
-	signal.Ignore(syscall.SIGHUP) // the order wakes its postmaster, which this process plays
+	signal.Ignore(syscall.SIGHUP) // setting the upstream signals the postmaster, which this process plays
 	defer signal.Reset(syscall.SIGHUP)
 	if err := Give(f, os.Getpid(), Order{Addr: "10.0.0.1", Port: 5432, AppName: "pg2.00.e2"}); err != nil {
 		t.Fatal(err)

@@ -43,8 +43,8 @@ func libpq(text, service string) (options []string, found bool, err string) {
 	return options, found, ""
 }
 
-// FuzzUpstreamFile: whatever stands in the user's own service file, libpq finds exactly our group, and the user's other
-// groups as they were; and no value that an order carries can say more than its own option.
+// FuzzUpstreamFile: whatever the user's service file contains, libpq finds exactly our section and the user's others
+// unchanged, and no value can inject another option.
 func FuzzUpstreamFile(f *testing.F) {
 	f.Add("junk=before\n[other]\nhost=a\n\n[pgquorum]\nhost=evil\n[third]\nport=1\n", "pg1", "secret", "pg1.00.e1")
 	f.Add("  [other]\r\n# x\nhost=b", "pg1", "a b=c", "x")

@@ -119,7 +119,7 @@ func (p *Parking) Release() {
 	}
 }
 
-// Close ends the socket and all that wait.
+// Close closes the socket and all parked connections.
 func (p *Parking) Close() error {
 	err := p.l.Close()
 	<-p.done

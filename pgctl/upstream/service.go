@@ -19,9 +19,9 @@ import (
 // because the WAL receivers of the old upstream must have ended before there is a new one.
 var ErrNotParked = errors.New("upstream file is not parked")
 
-// Order names an upstream.
+// Order describes an upstream to connect to.
 type Order struct {
-	Addr     string // IP address: looking a name up could block the WAL receiver
+	Addr     string // an IP address: a DNS lookup could block the WAL receiver
 	Port     int
 	AppName  string // the name in synchronous_standby_names (3.1.b), or one that is in no list
 	Password string
@@ -112,8 +112,8 @@ func (f *File) order(o Order) error {
 		{"sslmode", ssl},
 		{"channel_binding", binding},
 		{"connect_timeout", "5"},
-		{"tcp_user_timeout", "5000"}, // for data that nobody acknowledges
-		{"keepalives_idle", "5"},     // for an answer that never comes: wal_receiver_timeout counts only while WAL streams
+		{"tcp_user_timeout", "5000"}, // for unacknowledged TCP data
+		{"keepalives_idle", "5"},     // for a missing reply: wal_receiver_timeout applies only while streaming
 		{"keepalives_interval", "1"},
 		{"options", o.Options},
 	})

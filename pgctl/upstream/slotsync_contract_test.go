@@ -14,8 +14,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
 
-// TestContractSlotSync: the slot sync worker of 17 and later reads the upstream file too, and stays connected although the
-// file is parked and read again. A fence ends it, and an order makes it go where the file says (E55).
+// TestContractSlotSync: the slot sync worker of 17 and later reads the upstream file too, but stays connected after
+// parking and a reload. A fence terminates it, and a new upstream redirects it (E55).
 func TestContractSlotSync(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		a := newPair(t, l, "wal_level=logical\n")

@@ -10,15 +10,15 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
-// Lowered are those whose commits do not wait until another node has them on disk, because they lower synchronous_commit (PROTOCOL 3.7.b).
-// Some do so on purpose.
+// Lowered lists where synchronous_commit is lowered, so that commits do not wait for a standby's flush (PROTOCOL
+// 3.7.b). That may be intended.
 type Lowered []Lower
 
-// Lower is a role, a database, both together, a function, or a subscription.
+// Lower is an override by a role, a database, a role in a database, a function or a subscription.
 type Lower struct {
-	Who   string // for people
+	Who   string // a description for operators
 	Value string // of synchronous_commit
-	Cure  string // a statement that ends it
+	Cure  string // a statement that removes the override
 }
 
 // loweredSQL lists the settings of roles and databases.
@@ -26,21 +26,21 @@ const loweredSQL = `SELECT coalesce(rolname, ''), coalesce(datname, ''), lower(s
 	FROM pg_db_role_setting LEFT JOIN pg_roles r ON r.oid = setrole LEFT JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) c
 	WHERE c ~ '^synchronous_commit=' AND lower(substr(c, 20)) NOT IN ` + waiting + ` ORDER BY 1, 2`
 
-// waiting are the values with which a commit waits.
+// waiting are the values with which a commit waits for a standby's flush.
 const waiting = `('on', 'remote_apply', 'true', 'yes', '1')`
 
 // subscribedSQL lists the subscriptions of a database that lower it. That is their default, and a publisher sends nothing twice.
 const subscribedSQL = `SELECT 'subscription', subname, subsynccommit, '' FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
 	WHERE datname = current_database() AND lower(subsynccommit) NOT IN ` + waiting
 
-// loweringSQL lists the functions of users whose text lowers it for their caller. The SET clause of a function does not: it ends with the
-// function, and the commit comes later.
+// loweringSQL lists the user functions whose body lowers it for their caller. A function's SET clause does not count:
+// it is undone before the commit.
 const loweringSQL = `SELECT 'lowers', left(p.oid::regprocedure::text, 200), '', '' FROM pg_proc p JOIN pg_language l ON l.oid = prolang
 	WHERE p.oid >= 16384 AND NOT pg_is_other_temp_schema(pronamespace) AND lanname NOT IN ('internal', 'c') AND prosrc ~*
 		'(set\s+((local|session)\s+)?synchronous_commit\s*(=|to)|set_config\s*\(\s*''synchronous_commit''\s*,)\s*''?(off|local|remote_write|false|no|0)'
 	AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_proc'::regclass AND objid = p.oid AND deptype = 'e')`
 
-// settings takes the rows of loweredSQL.
+// settings adds the rows of roleSettingsSQL.
 func (l *Lowered) settings(rows [][]string) {
 	for _, r := range rows {
 		role, db := r[0], r[1]
@@ -67,10 +67,10 @@ func subscription(db, name, value string) Lower {
 	}
 }
 
-// named is how many of them are named.
+// named is how many overrides a message names.
 const named = 5
 
-// Advice is a sentence for operators; nothing: there are none.
+// Advice returns a message for operators, or nil if there are no overrides.
 func (l Lowered) Advice() []string {
 	if len(l) == 0 {
 		return nil

@@ -17,11 +17,10 @@ import (
 	"strings"
 )
 
-// notCopied are the extensions with indexes that standbys do not have, or cannot replay. All other indexes are as good on a standby as
-// on the primary, those of Postgres itself too.
+// notCopied are the extensions whose indexes standbys lack or cannot replay. All other indexes replicate normally.
 var notCopied = []struct {
 	extension  string
-	future     bool // it is about indexes that are not there yet
+	future     bool // the problem concerns indexes not yet created
 	when       func(u use) bool
 	text, cure string
 }{
@@ -50,7 +49,7 @@ var notCopied = []struct {
 	},
 }
 
-// The versions of pg_search that end no standby. Their indexes are of no use there.
+// The versions of pg_search that do not stop a standby, although their indexes are unusable there.
 var (
 	before24 = regexp.MustCompile(`^0\.(\d|1\d|2[0-3])(\.|$)`)
 	from27   = regexp.MustCompile(`^(0\.(2[7-9]|[3-9]\d)|[1-9])`)
@@ -59,13 +58,13 @@ var (
 // use is how a database uses an extension.
 type use struct {
 	version string
-	indexes int    // that it has made
+	indexes int    // that use its access methods
 	first   string // the oldest of them
 	logs    bool   // a setting has PGroonga write its indexes into the WAL
-	refuses bool   // the library of pg_search ends standbys
+	refuses bool   // the library of pg_search stops standbys
 }
 
-// standbys looks for indexes of a database that standbys do not have.
+// standbys finds a database's indexes and tables that standbys lack.
 func (c *comparison) standbys(db string, used [][]string) {
 	uses, logs := map[string]use{}, false
 	for _, u := range used {
@@ -101,8 +100,8 @@ func (c *comparison) standbys(db string, used [][]string) {
 	}
 }
 
-// Refusal is what ParadeDB's pg_search says when it ends a standby: at the record of each new bm25 index, in the Community edition
-// from 0.24 to 0.26. Only a library that may do so has the text in it, whatever its version is.
+// Refusal is the error with which ParadeDB's pg_search stops a standby: at the WAL record of each new bm25 index, in
+// the Community edition from 0.24 to 0.26. Only a library that may do so contains the string, whatever its version.
 const Refusal = "replicas are not supported on community"
 
 const librarySQL = `SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR'`
@@ -110,7 +109,7 @@ const librarySQL = `SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR'`
 // refusing names the extension whose library is searched.
 const refusing = "pg_search"
 
-// refuses reports whether the library of this image ends standbys.
+// refuses reports whether this image's pg_search stops standbys.
 func refuses(ctx context.Context, ask Ask) (bool, error) {
 	dir, err := ask(ctx, "", librarySQL)
 	if err == nil && len(dir) != 1 {
@@ -130,10 +129,10 @@ func refuses(ctx context.Context, ask Ask) (bool, error) {
 	return contains(f, []byte(Refusal))
 }
 
-// contains looks for a text in a file of any size.
+// contains searches a stream of any size for a byte string.
 func contains(r io.Reader, text []byte) (bool, error) {
 	buf := make([]byte, 1<<20)
-	kept := 0 // the end of the last part: the text may begin there
+	kept := 0 // the tail of the previous chunk, where a match may begin
 	for {
 		n, err := io.ReadFull(r, buf[kept:])
 		have := buf[:kept+n]
@@ -150,5 +149,5 @@ func contains(r io.Reader, text []byte) (bool, error) {
 	}
 }
 
-// MayRefuse reports whether a server with these shared_preload_libraries has the extension whose words are Refusal.
+// MayRefuse reports whether shared_preload_libraries includes pg_search, the source of ParadeDBRefusal.
 func MayRefuse(preload string) bool { return slices.Contains(libraries(preload), refusing) }

@@ -17,21 +17,22 @@ import (
 // If the database accepts no more connections it returns nothing.
 type Ask func(ctx context.Context, db, sql string) ([][]string, error)
 
-// Users choose the versions of their collations, and every node tells the others about them. template0 has none, and needs none.
+// Users choose their collations' version strings, which are sent to other nodes, hence the truncation. template0
+// normally records no version.
 const databasesSQL = `SELECT datname, coalesce(left(datcollversion, 100), ''), coalesce(pg_database_collation_actual_version(oid), '')
 	FROM pg_database WHERE datallowconn AND datconnlimit <> -2 AND (datname <> 'template0' OR datcollversion IS NOT NULL) ORDER BY oid`
 
-// byBytes matches the locales of the C library that have no version in any image. If a user gives one of them a version, that must not look
-// like an image without versions, in which nothing is checked.
+// byBytes matches the libc locales that are unversioned in every image. If a user gives one a version, that must not
+// look like an image without collation versions, in which nothing is checked.
 const byBytes = `'^(c|posix|c[.].*)$'`
 
 // extensionsSQL lists the extensions of this image: each version that it can install, and its default version.
 const extensionsSQL = `SELECT v.name, v.version, coalesce(e.default_version, '')
 	FROM pg_available_extension_versions() v JOIN pg_available_extensions() e ON e.name = v.name`
 
-// usedSQL lists what a database uses: its extensions, those that this image can update, the collations that something in it is sorted
-// by, the indexes of each extension that brings an access method, and the settings with which PGroonga writes its own into the WAL.
-// It also counts the tables that are not logged. pg_depend does not know who uses a collation that is built in, such as unicode.
+// usedSQL lists what a database uses: its extensions, those that this image can update, the collations in use, the
+// indexes of each extension with an access method, PGroonga's WAL settings, and unlogged tables. pg_depend has no
+// entries for pinned collations, such as unicode.
 const usedSQL = `SELECT 'extension', extname, extversion, (pg_get_userbyid(extowner) = current_user)::text FROM pg_extension
 	UNION ALL SELECT 'update', extname, extversion, default_version
 		FROM pg_extension JOIN pg_available_extensions() a ON name = extname AND default_version <> extversion, pg_extension_update_paths(extname)
@@ -65,30 +66,30 @@ func libraries(setting string) []string {
 	return names
 }
 
-// Findings are what was found. The sentences are for an operator. Each says what to do.
+// Findings is the result of Compare. Its messages are for operators, and each gives a remedy.
 type Findings struct {
-	Differs   []string // how this image differs from the one that the data were made with, except for collations
-	Lacks     bool     // one of these is that what clients call is not there
+	Differs   []string // mismatches between this image and the data, except collations
+	Lacks     bool     // one of them is a missing extension or library
 	Updates   []string // extensions that are newer in this image than in the data
 	NotCopied []string // what standbys do not have, or cannot replay
-	Unlogged  []string // tables that a change of the primary empties. That may be wanted
-	Lowered   Lowered  // who does not wait for other nodes
+	Unlogged  []string // unlogged tables, which a change of primary empties; may be intended
+	Lowered   Lowered  // overrides of synchronous_commit
 
-	Databases  []string    // those that can be asked
-	Collations []Collation // those whose version is not that of the data
-	Sorted     []string    // the same in sentences, for when nothing is known of the indexes
-	Checkers   []string    // databases in which package sorted has made the extension amcheck
+	Databases  []string    // those that allow connections
+	Collations []Collation // those with a version mismatch
+	Sorted     []string    // the same as messages, for when the indexes are unverified
+	Checkers   []string    // databases in which package indexcheck has created amcheck
 }
 
-// Collation is one that has sorted texts in another version than this image has.
+// Collation is a collation whose recorded version differs from this image's.
 type Collation struct {
 	DB   string
 	Name string // as it is written in SQL; empty: the default of this database
-	None bool   // this image knows no versions of collations
-	Bare bool   // the data record none: they come from such an image
+	None bool   // this image reports no version
+	Bare bool   // no version is recorded: the data come from such an image
 }
 
-// Record is the statement that has the data record this image's version.
+// Record returns the statement that records this image's version.
 func (c Collation) Record() string {
 	switch {
 	case c.Name != "":
@@ -99,10 +100,10 @@ func (c Collation) Record() string {
 	return "ALTER DATABASE " + conf.SQLName(c.DB) + " REFRESH COLLATION VERSION"
 }
 
-// Checker is the extension that checks indexes. It comes and goes, and no client uses it.
+// Checker is the extension that verifies indexes. pgquorum creates and drops it as needed.
 const Checker = "amcheck"
 
-// finding is one of them, with the places that it is true of.
+// finding is one message, with the places that it applies to.
 type finding struct {
 	text, cure, first string
 	places            int
@@ -116,8 +117,8 @@ func (f finding) String() string {
 	return strings.ToValidUTF8(fmt.Sprintf("%s (%s): %s", f.text, where, f.cure), "?")
 }
 
-// findings has each only once however many databases have it. Otherwise nodes with the same image could differ, because one of them may
-// not know a new database yet.
+// findings holds each message once, however many databases it applies to. Otherwise nodes with the same image could
+// disagree, because one has not yet replayed a CREATE DATABASE.
 type findings []finding
 
 func (all *findings) add(text, cure, where string, places int) {
@@ -143,7 +144,7 @@ type comparison struct {
 	installs           map[string]string // name of an extension to the version that this image installs
 	has                map[[2]string]bool
 	loaded             []string // at the start of this server
-	refuses            bool     // the library of pg_search ends standbys
+	refuses            bool     // the library of pg_search stops standbys
 	differs, notCopied findings
 	updates, sorts     findings
 	unlogged           findings
@@ -152,8 +153,8 @@ type comparison struct {
 
 func (c *comparison) add(db, text, cure string) { c.differs.add(text, cure, "database "+db, 1) }
 
-// sorted compares the version of a collation that the data record with that of this image. Alpine has no versions, and neither has the
-// collation C. The default of a database has no name.
+// sorted compares a collation's recorded version with this image's. Alpine and the C collation have no versions. name
+// is empty for a database's default.
 func (c *comparison) sorted(db, name, data, here string) {
 	if data == here {
 		return
@@ -167,7 +168,7 @@ func (c *comparison) sorted(db, name, data, here string) {
 		sameImage+", then REINDEX and "+x.Record(), "database "+db, 1)
 }
 
-// extension compares one that a database uses. ours: our role has made it. newer: this image can update it.
+// extension compares an installed extension. ours: our role created it. newer: this image can update it.
 func (c *comparison) extension(db, name, version string, ours, newer bool) {
 	if name == Checker {
 		if ours {
@@ -199,7 +200,7 @@ func orNone(version string) string {
 	return version
 }
 
-// Compare compares the data with this image, and looks for indexes that standbys do not have.
+// Compare compares the catalogs with this image, and finds indexes that standbys lack.
 func Compare(ctx context.Context, ask Ask) (Findings, error) {
 	databases, err := ask(ctx, "", databasesSQL)
 	if err != nil {

@@ -114,7 +114,8 @@ func TestContractCompare(t *testing.T) {
 	})
 }
 
-// brief wants so many findings about collations, and short ones. Users choose the versions, and a message that is too long reaches no other node.
+// brief expects this many collation findings, and short ones. Users choose the versions, and an oversized message
+// reaches no other node.
 func brief(t *testing.T, ask versions.Ask, want int) {
 	t.Helper()
 	all, err := versions.Compare(t.Context(), ask)

@@ -90,7 +90,7 @@ func TestCompare(t *testing.T) {
 	}
 }
 
-// TestRefusal: the library itself shows whether it ends standbys, wherever the text is in it.
+// TestRefusal: the string in pg_search's library is found at any offset.
 func TestRefusal(t *testing.T) {
 	const size = 1 << 20 // of the parts in which it is read
 	for _, c := range []struct {
@@ -157,7 +157,7 @@ func TestNotCopied(t *testing.T) {
 	}
 }
 
-// TestLowered: who does not wait for other nodes is named, with a way back, and only a few of many.
+// TestLowered: overrides of synchronous_commit are named with a remedy, and only the first few.
 func TestLowered(t *testing.T) {
 	var l Lowered
 	if l.Advice() != nil {

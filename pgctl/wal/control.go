@@ -56,13 +56,14 @@ type Control struct {
 	WALBlockSize   uint32
 	WALSegmentSize uint32
 
-	Limits map[string]int // the settings of which a standby needs at least as much as its primary has
+	Limits map[string]int // the parameters that a hot standby needs at least as high as its primary
 }
 
 // Timeline is the newest timeline that the control file names.
 func (c Control) Timeline() cluster.Timeline { return max(c.CheckpointTimeline, c.MinRecoveryTimeline) }
 
-// Room are settings for a server on these data that does not read their configuration: with large segments it would not start without them.
+// Room returns min_wal_size and max_wal_size for a server that does not read the data directory's configuration. With
+// large segments it would not start on the defaults.
 func (c Control) Room() []string {
 	two := 2 * int(c.WALSegmentSize>>20)
 	return []string{fmt.Sprintf("min_wal_size=%dMB", max(80, two)), fmt.Sprintf("max_wal_size=%dMB", max(1024, two))}

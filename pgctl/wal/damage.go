@@ -10,9 +10,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// Damage finds the place at which recovery would take a file for ended, although the WAL goes on; zero: there is none. p.Start is the
-// beginning of the file, or that of a record in it. whole says that Postgres has filled the file. Then its last record may end in the next
-// file, which has to be in p.Dir if there is one.
+// Damage returns the LSN at which recovery would stop in a segment although valid WAL follows, or zero. p.Start is the
+// start of the segment, or of a record in it. whole means that Postgres has filled the segment; its last record may
+// then continue in the next one, which must be in p.Dir if it exists.
 func Damage(p EndParams, whole bool) (cluster.LSN, error) {
 	size := cluster.LSN(p.SegmentSize)
 	r := reader{dir: p.Dir, chain: newChain(p.Timeline, p.History), segmentSize: uint64(size), keep: rmgrTablespace}
@@ -28,7 +28,7 @@ func Damage(p EndParams, whole bool) (cluster.LSN, error) {
 	if !errors.Is(err, errEnd) {
 		return 0, wrapDamage(at, err)
 	}
-	if rest := at - (end - size); rest > longHeader && rest < longHeader+recordHeader { // perhaps that of a switch, behind which the file is empty
+	if rest := at - (end - size); rest > longHeader && rest < longHeader+recordHeader { // perhaps the tail of a switch record, after which the segment is empty
 		whole = false
 	}
 	if r.asked == end-size && at == r.asked || whole && r.asked < end { // no file is sent before its first page is written
@@ -50,7 +50,8 @@ func wrapDamage(at cluster.LSN, err error) error {
 	return fmt.Errorf("look for damage in the wal at %s: %w", at, err)
 }
 
-// behindRest skips what a file has of a record from the file before. It goes page by page: a crash may have torn that record.
+// behindRest skips the continuation of a record from the previous segment. It goes page by page, because a crash may
+// have torn that record.
 func (r *reader) behindRest(at, end cluster.LSN, limit int) (cluster.LSN, error) {
 	for ; at%pageSize == 0 && at < end; at += pageSize {
 		page, header, err := r.page(at, limit)
@@ -64,9 +65,9 @@ func (r *reader) behindRest(at, end cluster.LSN, limit int) (cluster.LSN, error)
 	return at, nil
 }
 
-// goesOn reports whether a valid record begins between from and to, and links to one at from or later.
+// goesOn reports whether a valid record begins between from and to, with an xl_prev at or after from.
 func (r *reader) goesOn(from, to cluster.LSN, limit int) (bool, error) {
-	const link = 8 // where a record has that
+	const link = 8 // the offset of xl_prev
 	for at := from + alignment; at < to; at += alignment {
 		page, _, err := r.page(at-at%pageSize, limit)
 		if errors.Is(err, errEnd) {

@@ -9,7 +9,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestDamage: damage is found in the file in which its record begins, and no end that WAL can have is taken for damage.
+// TestDamage: corruption is found in the segment in which its record begins, and no valid end of WAL is taken for it.
 func TestDamage(t *testing.T) {
 	const file = 1 << 20
 	for _, c := range []struct {

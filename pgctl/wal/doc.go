@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package wal reads what a data directory says about its write-ahead log, without a server.
+// Package wal reads pg_control and pg_wal without a server.
 //
 //   - ReadControl parses global/pg_control.
-//   - ReadHistory, WriteStubs, SetStubs and MoveForeignAside look after timeline history files (PROTOCOL 5.5.f, 5.6.b).
-//   - End walks record headers and checksums to the last complete record on disk: a node's position (1.5, 5.2.d).
+//   - ReadHistory, WriteStubs, SetStubs and MoveForeignAside manage timeline history files (PROTOCOL 5.5.f, 5.6.b).
+//   - End checks record headers and CRCs up to the last complete record: a node's position (1.5, 5.2.d).
 //
-// A position is a claim about bytes that are held. It is therefore made from the bytes alone: no view, no status
-// message, no received_tli.
+// A position asserts which WAL is on disk. So it is derived from the files alone, never from a statistics view, a
+// status message or received_tli. Start with end.go; reader.go has the physical format.
 package wal

@@ -157,7 +157,7 @@ func (w *walker) follows(rec record) (bool, error) {
 	return false, nil
 }
 
-// place maps a page boundary and the first byte after the page's header to one value.
+// place maps a page boundary and the first byte after the page header to the same LSN.
 func (w *walker) place(lsn cluster.LSN) cluster.LSN {
 	if lsn%pageSize != 0 {
 		return lsn

@@ -58,8 +58,8 @@ func SegmentName(t cluster.Timeline, lsn cluster.LSN, segmentSize uint32) string
 	return fmt.Sprintf("%08X%08X%08X", uint32(t), uint32(n/per), uint32(n%per))
 }
 
-// Begun reports whether the segment that begins at start has WAL of its own. Postgres keeps files ready for later segments: they are empty, or
-// still hold the WAL of an earlier one.
+// Begun reports whether the segment that begins at start holds its own WAL. A preallocated segment is empty, and a
+// recycled one holds older WAL.
 func Begun(path string, start cluster.LSN) bool {
 	f, err := os.Open(path)
 	if err != nil {
@@ -189,8 +189,8 @@ func isForeign(dir, name string, f walFile, own cluster.Timeline, h cluster.Hist
 	return !reaches, err
 }
 
-// reachKey identifies a segment as it was when it was read. Each timeline leaves such a segment, and every order to
-// follow an upstream, which delays a failover, looks at all of them. After fifty failovers that took 0.3 s.
+// reachKey identifies a fork's segment as it was when read. Each timeline leaves one, and every change of upstream
+// checks them all, which delays a failover: uncached, by 0.3 s after fifty timelines.
 type reachKey struct {
 	dir, name string
 	fork      cluster.LSN
@@ -198,7 +198,7 @@ type reachKey struct {
 	modified  time.Time
 }
 
-// reachMost bounds what is remembered.
+// reachMost bounds the cache.
 const reachMost = 4096
 
 type reachMemory struct {

@@ -13,10 +13,11 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// HalfRecord reports whether a record begins at a fork, on the timeline that ends there, and fills the rest of its segment without ending in it.
+// HalfRecord reports whether an incomplete record begins at a fork, on the old timeline, and fills the rest of its
+// segment.
 //
-// A standby that has read such a record waits for the next segment, and asks the new timeline for that one. So it never gets the segment of the fork,
-// and yet it acknowledges the commits in it (PROTOCOL 5.5.i).
+// A standby that has read such a record waits for the next segment, and requests it from the new timeline. So it never
+// receives the fork's segment, yet acknowledges the commits in it (PROTOCOL 5.5.i).
 func HalfRecord(dir string, fork cluster.HistoryEntry, segmentSize uint32) (bool, error) {
 	f, at, err := openHalf(dir, fork, segmentSize, os.O_RDONLY)
 	if f != nil {
@@ -25,9 +26,9 @@ func HalfRecord(dir string, fork cluster.HistoryEntry, segmentSize uint32) (bool
 	return at != 0, err
 }
 
-// CutHalfRecord overwrites such a record with zeros, so that Postgres takes the fork for the end of its WAL. All of it must go, because an
-// upstream may send its first pages again. It is left alone if the next timeline's segment has come. A server that runs may have read the
-// record already, and must be restarted.
+// CutHalfRecord overwrites such a record with zeros, so that Postgres takes the fork for the end of WAL. All of it must
+// go, because an upstream may resend its first pages. It is left alone if the next timeline's segment has arrived. A
+// running server may have read the record already, and must be restarted.
 func CutHalfRecord(dir string, own cluster.Timeline, h cluster.History, segmentSize uint32) (cut bool, err error) {
 	c := newChain(own, h)
 	for i, next := range c.timelines[1:] {
@@ -51,7 +52,8 @@ func CutHalfRecord(dir string, own cluster.Timeline, h cluster.History, segmentS
 	return false, nil
 }
 
-// openHalf returns the segment of such a record, and where its length is. Without one, the file is nil.
+// openHalf opens the segment of such a record, and returns the offset of its length field. The file is nil if there is
+// no such record.
 func openHalf(dir string, fork cluster.HistoryEntry, segmentSize uint32, flag int) (*os.File, int64, error) {
 	f, err := os.OpenFile(filepath.Join(dir, SegmentName(fork.Timeline, fork.Switch, segmentSize)), flag, 0)
 	if errors.Is(err, os.ErrNotExist) {

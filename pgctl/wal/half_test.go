@@ -10,7 +10,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestHalfRecord: only a record that has filled its segment is cut off, wherever it begins, and the records before it stay.
+// TestHalfRecord: only a record that fills its segment is zeroed, wherever it begins, and the records before it stay.
 func TestHalfRecord(t *testing.T) {
 	const seg, usable = 1 << 20, 1<<20 - longHeader - 127*shortHeader
 	for name, c := range map[string]struct {

@@ -170,7 +170,8 @@ func StripStubs(dir string, above cluster.Timeline) (int, error) {
 	return removed, durable.SyncDir(dir)
 }
 
-// writeSynced writes a whole file under a temporary name, syncs and renames it.
+// writeSynced writes and fsyncs a temporary file, and renames it. Unlike durable.WriteFile it does not fsync the
+// directory: WriteStubs does that once, because a promotion waits for it.
 func writeSynced(path string, b []byte) error {
 	tmp := path + ".pgq"
 	f, err := os.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)

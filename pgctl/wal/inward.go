@@ -9,15 +9,15 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// Edit says what has to stand somewhere in the WAL.
+// Edit is a patch to the WAL.
 type Edit struct {
 	At    cluster.LSN
 	Bytes []byte
 }
 
-// Inward finds the records that begin in the file at p.Start and create a tablespace. With the edits, replay makes it inside the data
-// directory, and keeps a link that is there already. Otherwise replay goes on in the directory that the record names, which may belong to
-// a running server. A record may end in the next file, so that has to be in p.Dir too.
+// Inward returns patches for the CREATE TABLESPACE records that begin in the segment at p.Start. Patched, replay
+// creates an in-place tablespace, or keeps an existing link. Unpatched, it would write to the recorded location, which
+// may belong to a running server. A record may continue in the next segment, which must be in p.Dir too.
 func Inward(p EndParams) (out []Edit, err error) {
 	err = eachRecord(p, rmgrTablespace, func(r *reader, rec record) bool {
 		out = append(out, r.inward(rec)...)
@@ -26,7 +26,7 @@ func Inward(p EndParams) (out []Edit, err error) {
 	return out, err
 }
 
-// inward takes the path out of the record that was just read.
+// inward returns the patches that empty the path in the record just read, and fix its CRC.
 func (r *reader) inward(rec record) []Edit {
 	t, ok := createdTablespace(r.head[16], r.kept)
 	if !ok || t.Path == "" {
@@ -42,7 +42,7 @@ func (r *reader) inward(rec record) []Edit {
 	}
 }
 
-// byteOf is where the n-th byte of a record stands: the headers of pages may lie between.
+// byteOf returns the LSN of a record's n-th byte, skipping page headers.
 func byteOf(start cluster.LSN, n int, segmentSize cluster.LSN) cluster.LSN {
 	for {
 		room := pageSize - int(start%pageSize)

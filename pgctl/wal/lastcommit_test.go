@@ -10,7 +10,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestLastCommit: it is found segments before the end of the WAL, and neither an abort nor a commit behind the end counts.
+// TestLastCommit: it is found segments before the end of WAL, and neither an abort nor a commit after the limit counts.
 func TestLastCommit(t *testing.T) {
 	noon := time.Date(2026, 12, 28, 12, 0, 0, 0, time.UTC)
 	l := newLog(t)

@@ -10,25 +10,25 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// Found is what stands at a place in the WAL.
+// Found is the result of FindMessage.
 type Found uint8
 
-// What Message can find.
+// The results.
 const (
 	FoundNothing Found = iota // this WAL is not kept any more
 	FoundMessage              // the message
 	FoundOther                // other records: the message is not in this history
 )
 
-// maxBack is how far before the end of a message the record may begin that covers this place. Only records with many full pages
-// are longer.
+// maxBack bounds the search for the start of the record that covers an LSN. Only records with many full-page images are
+// longer.
 const maxBack = 1 << 20
 
-// Message looks for the logical message that ends at a position, with this prefix and text, in the WAL of a primary that runs on
+// Message checks for a logical message with this prefix and content that ends at end, in the WAL of a primary on
 // timeline t.
 //
-// The position must not be beyond the flushed end. After that, the files may still hold records that a crash took out of the history:
-// complete, and with correct checksums.
+// end must not exceed the flush LSN. Beyond that, the files may still hold complete records with valid CRCs that a
+// crash removed from the history.
 func Message(pgdata string, t cluster.Timeline, end cluster.LSN, prefix, text string) (Found, error) {
 	c, err := ReadControl(pgdata)
 	if err != nil {
@@ -51,7 +51,7 @@ func message(p EndParams, end cluster.LSN, content string) (Found, error) {
 		if rec, err = r.read(at, prev, len(r.chain.timelines)-1); err != nil {
 			break
 		}
-		if rec.next > r.chain.end(r.fileIdx) { // the file is of an older timeline, which went on without this history
+		if rec.next > r.chain.end(r.fileIdx) { // the segment is of an older timeline, past the fork
 			return FoundNothing, nil
 		}
 		if rec.next >= end {
@@ -68,14 +68,14 @@ func message(p EndParams, end cluster.LSN, content string) (Found, error) {
 	return FoundNothing, err
 }
 
-// boundaryBefore is a place before end at which a record begins: the first one in its page.
+// boundaryBefore returns a record boundary before end: the first one of its page.
 func (r *reader) boundaryBefore(end cluster.LSN) (cluster.LSN, error) {
 	if end == 0 {
 		return 0, errEnd
 	}
 	for page := (end - 1) &^ (pageSize - 1); end-page <= maxBack; page -= pageSize {
 		first, err := r.firstBoundary(page, len(r.chain.timelines)-1)
-		if errors.Is(err, errEnd) && uint64(page)%r.segmentSize != 0 { // behind a switch, the rest of the file is empty
+		if errors.Is(err, errEnd) && uint64(page)%r.segmentSize != 0 { // after a switch record the segment is empty
 			end = page
 			continue
 		}

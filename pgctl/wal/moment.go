@@ -24,9 +24,9 @@ const (
 // postgresEpoch is the year 2000, from which Postgres counts microseconds.
 const postgresEpoch = 946_684_800_000_000
 
-// Until reads the records that begin in the file at p.Start, up to the first transaction that ended after a moment. later is where that
-// record begins, and last is the end of the transaction before it. Each is zero if this file has none. A record may end in the next
-// file, so that has to be in p.Dir too.
+// Until reads the records that begin in the segment at p.Start, up to the first commit or abort after moment, as
+// recovery_target_time would. later is the start of that record, and last the end of the previous commit or abort; each
+// is zero if the segment has none. A record may continue in the next segment, which must be in p.Dir too.
 func Until(p EndParams, moment time.Time) (last, later cluster.LSN, err error) {
 	err = eachRecord(p, rmgrTransaction, func(r *reader, rec record) bool {
 		at, ends := endedAt(r.head[16], r.kept)
@@ -41,7 +41,8 @@ func Until(p EndParams, moment time.Time) (last, later cluster.LSN, err error) {
 	return last, later, err
 }
 
-// endedAt reads the body of a record of the transaction manager. False: it ends no transaction.
+// endedAt returns the timestamp of a commit or abort record, and false for other records of the transaction resource
+// manager.
 func endedAt(info byte, body []byte) (time.Time, bool) {
 	switch data := mainData(body); info & infoKindOfEnd {
 	case infoCommit, infoAbort, infoCommitPrepared, infoAbortPrepared:
@@ -52,7 +53,8 @@ func endedAt(info byte, body []byte) (time.Time, bool) {
 	return time.Time{}, false
 }
 
-// eachRecord visits the records of one kind that begin in the file at p.Start, for as long as visit wants more.
+// eachRecord visits the records of one resource manager that begin in the segment at p.Start, until visit returns
+// false.
 func eachRecord(p EndParams, kind byte, visit func(*reader, record) (more bool)) error {
 	size := cluster.LSN(p.SegmentSize)
 	r := reader{dir: p.Dir, chain: newChain(p.Timeline, p.History), segmentSize: uint64(size), keep: kind}

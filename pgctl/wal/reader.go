@@ -54,7 +54,7 @@ type reader struct {
 	segmentSize uint64
 	system      cluster.SystemID
 	exact       bool // only the limit's own segments
-	keep        byte // the kind of records whose bytes are kept
+	keep        byte // the resource manager whose record bodies are kept
 
 	asked   cluster.LSN // the page that was asked for last
 	file    *os.File
@@ -64,7 +64,7 @@ type reader struct {
 	at      int64  // offset of window in file
 	window  []byte
 	head    [recordHeader]byte // of the record being read
-	kept    []byte             // its other bytes, if it is of the kind to keep; of a long one, only the first
+	kept    []byte             // its body, if it belongs to keepRmgr; only the start of a long one
 	buf     [windowSize]byte
 }
 
@@ -221,7 +221,7 @@ restart:
 	return r.complete(rec, crc)
 }
 
-// complete checks a record that was read whole, and says what its header says.
+// complete verifies the CRC of a fully read record, and decodes its header.
 func (r *reader) complete(rec record, crc uint32) (record, error) {
 	head := &r.head
 	if crc32.Update(crc, castagnoli, head[:recordHeaderCRC]) != binary.LittleEndian.Uint32(head[recordHeaderCRC:]) {
@@ -247,8 +247,8 @@ func take(head *[recordHeader]byte, got int, part []byte, crc uint32) uint32 {
 	return crc32.Update(crc, castagnoli, part)
 }
 
-// plausible checks the link to the record before. Only that link tells a new record from an old one in a recycled
-// segment, which is complete and has a correct checksum.
+// plausible checks xl_prev. Only that tells a new record from an old one in a recycled segment, which is complete and
+// has a valid CRC.
 func plausible(head *[recordHeader]byte, start, prev cluster.LSN) bool {
 	link := cluster.LSN(binary.LittleEndian.Uint64(head[8:]))
 	if prev != 0 {

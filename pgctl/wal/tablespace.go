@@ -22,7 +22,7 @@ const (
 	blockTopXID          = 252 // four bytes
 )
 
-// createdTablespace reads the body of a record of the tablespace manager. False: it is no creation.
+// createdTablespace decodes a record of the tablespace resource manager, and returns false unless it is a CREATE.
 func createdTablespace(info byte, body []byte) (t Tablespace, ok bool) {
 	data := mainData(body)
 	if info&infoMask != infoCreateTablespace || len(data) < 4 {

@@ -108,7 +108,7 @@ func TestMoveForeignAside(t *testing.T) {
 	}
 }
 
-// log builds segments for unit tests: records of given sizes from the begin of a segment on.
+// logBuilder builds segments for unit tests: records of given sizes, from the start of a segment.
 type logBuilder struct {
 	dir  string
 	seg  cluster.LSN

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package hacleanup takes out of data what the cluster that they come from has left there, and what would stop their new server, fill
-// its disk or keep everybody out (PROTOCOL 9.3.e). Start with Clear.
+// Package hacleanup removes from an adopted data directory what its previous HA manager left behind and what would keep
+// the server from starting, fill its disk or lock clients out (PROTOCOL 9.3.e). Start with Clear in clear.go.
 //
-// It knows the traces of Patroni, pg_auto_failover and repmgr. Nothing is lost: a setting that is taken out stays in its file as a
-// comment, and Clear says what it did.
+// It recognises Patroni, pg_auto_failover and repmgr. Nothing is lost: a removed setting stays in its file as a
+// comment, and Clear reports every change.
 package hacleanup

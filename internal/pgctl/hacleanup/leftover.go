@@ -17,7 +17,8 @@ import (
 
 const hbaFile, mainFile = "pg_hba.conf", "postgresql.conf"
 
-// missing are the files without which no image starts Postgres on data. Those of Bitnami and of Debian keep them elsewhere.
+// missing holds the configuration files that Postgres needs in the data directory. The Bitnami and Debian layouts keep
+// them elsewhere.
 var missing = map[string]string{
 	mainFile: "# Made by pgquorum, because these data had none. Settings may be added.\nlisten_addresses = '*'\n",
 	hbaFile: "# Made by pgquorum, because these data had none. Rules may be added.\n" +
@@ -25,8 +26,8 @@ var missing = map[string]string{
 		"local all all trust\nhost all all all md5\n",
 }
 
-// Clear makes the data of another cluster's primary fit for a new one, while no server runs on them. It returns what it did, in
-// sentences. After a crash it may be called again.
+// Clear prepares the data directory of another cluster's primary for a new cluster, and describes each change. The
+// server must be stopped. It is idempotent, so it can be repeated after a crash.
 func Clear(data string) (did []string, err error) {
 	for name, text := range missing {
 		path := filepath.Join(data, name)
@@ -63,7 +64,7 @@ func Clear(data string) (did []string, err error) {
 		if out == string(text) {
 			continue
 		}
-		if _, err := os.Readlink(path); err == nil || slices.Contains(mounted, filepath.Base(path)) { // others may use that file too
+		if _, err := os.Readlink(path); err == nil || slices.Contains(mounted, filepath.Base(path)) { // the file may be shared
 			did = append(did, filepath.Base(path)+" is a mount or a link, and stays as it is. Change it yourself: "+strings.Join(changes, "; "))
 			continue
 		}
@@ -87,7 +88,8 @@ func Clear(data string) (did []string, err error) {
 
 const taken = "# Taken out by pgquorum: "
 
-// rules takes those out of a pg_hba.conf that pg_auto_failover has made for its own nodes and its monitor. Many need no password.
+// rules comments out the pg_hba.conf rules that pg_auto_failover generated for its nodes and its monitor. Many of them
+// use trust authentication.
 func rules(text, _ string, _ func(string) bool) (string, []string) {
 	var changes []string
 	lines := strings.SplitAfter(text, "\n")

@@ -35,7 +35,7 @@ func read(t *testing.T, path ...string) string {
 	return string(text)
 }
 
-// cleared clears data twice: the second time there is nothing left to do.
+// cleared runs Clear twice, and checks that the second run changes nothing.
 func cleared(t *testing.T, data string) (did string) {
 	t.Helper()
 	first, err := Clear(data)
@@ -134,7 +134,7 @@ func TestNoSettings(t *testing.T) {
 	}
 }
 
-// What an image has made for itself stays as it is, to the byte.
+// The configuration of an ordinary image stays byte for byte.
 func TestOrdinary(t *testing.T) {
 	files := map[string]string{
 		"postgresql.conf": "listen_addresses = 'localhost'\nport = 5433\nssl = on\nssl_cert_file = 'server.crt'\nsynchronous_standby_names = ''\r\n" +

@@ -15,11 +15,11 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
-// standbySlot matches the names that repmgr and pg_auto_failover give.
+// standbySlot matches the slot names of repmgr and pg_auto_failover.
 var standbySlot = regexp.MustCompile(`^(repmgr_slot_[0-9]+|pgautofailover_standby_[0-9]+)$`)
 
-// ofStandbys tells the slots of the old cluster's standbys from those that somebody else reads from. With Patroni every physical
-// slot is a standby's, unless its settings list it: it drops all others itself.
+// ofStandbys returns a predicate for the slots of the old cluster's standbys. Under Patroni that is every physical slot
+// that its configuration does not list, because Patroni drops all others itself.
 func ofStandbys(data string) (func(name string) bool, error) {
 	var patroni struct {
 		Slots  map[string]any   `json:"slots"`
@@ -39,21 +39,22 @@ func ofStandbys(data string) (func(name string) bool, error) {
 	}, nil
 }
 
-// physical reads a slot's file: a header of 16 bytes, the name in 64, and the number of the database, which only logical slots have.
+// physical reads a slot's state file: a 16-byte header, a 64-byte name, then the database OID, which is zero for a
+// physical slot.
 func physical(slot string) bool {
 	text, err := os.ReadFile(filepath.Join(slot, "state"))
 	return err == nil && len(text) >= 84 && string(text[80:84]) == "\x00\x00\x00\x00"
 }
 
-// Logical reports whether data hold a logical slot.
+// Logical reports whether a data directory has a logical replication slot.
 func Logical(data string) bool {
 	dir := filepath.Join(data, "pg_replslot")
 	entries, _ := os.ReadDir(dir)
 	return slices.ContainsFunc(entries, func(e os.DirEntry) bool { return !physical(filepath.Join(dir, e.Name())) })
 }
 
-// DropSlots deletes replication slots from data on which no server runs. Postgres drops a slot by the same renaming: at its next
-// start it deletes directories whose names end with .tmp.
+// DropSlots deletes replication slots from the data directory of a stopped server. Like Postgres, it first renames the
+// slot to *.tmp; Postgres deletes such directories at startup.
 func DropSlots(data string, which func(name string) bool) (dropped []string, err error) {
 	dir := filepath.Join(data, "pg_replslot")
 	entries, err := os.ReadDir(dir)

@@ -7,15 +7,16 @@ import (
 	"slices"
 )
 
-// The databases that initdb makes and that allow connections. Users may drop, rename or close both.
+// The databases created by initdb that allow connections. Users may drop or rename both, or disallow connections.
 const (
 	Main     = "postgres"
 	Template = "template1"
 )
 
-// SQL has the results that Read takes. Its lock_timeout is short because others wait for the session in which it runs.
+// SQL produces the result sets that ParseSurvey takes. Its lock_timeout is short because the session is shared.
 //
-// Of the users' databases, the oldest few are enough. A space in the name would hide our session in the titles of processes.
+// The oldest few user databases are enough. A name with a space would make our session unrecognisable by its process
+// title.
 const SQL = `SET LOCAL lock_timeout = '50ms';
 SELECT oid, datname, datallowconn AND datconnlimit <> -2 FROM pg_database
 	WHERE datname IN ('` + Main + `', '` + Template + `') OR datallowconn AND datconnlimit <> -2 AND datname <> 'template0' AND strpos(datname, ' ') = 0
@@ -26,39 +27,39 @@ SELECT DISTINCT coalesce(objid, database), CASE WHEN locktype = 'object' THEN vi
 SELECT pid, datid FROM pg_stat_get_activity(NULL) WHERE starts_with(application_name, 'pgquorum_');
 SELECT pg_is_in_recovery()`
 
-// State says whether our sessions can be in a database. Lower is better.
+// State is how usable a database is for our sessions. Lower is better.
 type State int
 
 // The states of a database.
 const (
 	Free    State = iota
-	Locked        // a catalog in it is locked, as by VACUUM FULL: logins may wait
-	Claimed       // a statement needs it to itself: logins wait
-	Closed        // it allows no connections, or is half dropped
+	Locked        // a catalog is locked, as by VACUUM FULL: logins may block
+	Claimed       // a statement needs exclusive access: logins block
+	Closed        // it disallows connections, or is invalid after an interrupted DROP
 )
 
-// Database is one in which our sessions might be.
+// Database is a candidate for our sessions.
 type Database struct {
 	OID, Name string
 	State     State
 }
 
-// Claim is the lock of a statement that needs a database to itself.
+// Claim is the lock of a statement that needs exclusive access to a database.
 type Claim struct {
 	Database    string // its OID
 	Transaction string
 	Pid         string // empty: a prepared transaction
 }
 
-// Survey is one look at a server.
+// Survey is a snapshot of a server's databases, their locks and our sessions.
 type Survey struct {
 	Databases []Database        // the best first
 	Claims    []Claim           // on any database
-	Sessions  map[string]string // from the process ids of our sessions to the OIDs of their databases
+	Sessions  map[string]string // backend PID of each session of ours to its database OID
 	Standby   bool
 }
 
-// Read takes the results of SQL.
+// Read parses the result sets of SQL.
 func Read[Row ~[]string](results [][]Row) (s Survey, ok bool) {
 	if len(results) != 5 || len(results[4]) != 1 {
 		return s, false
@@ -74,7 +75,7 @@ func Read[Row ~[]string](results [][]Row) (s Survey, ok bool) {
 	}
 	for _, r := range results[1] {
 		d := Database{OID: r[0], Name: r[1], State: states[r[0]]}
-		if r[2] != "t" && d.State != Claimed { // a DROP DATABASE closes it long before it has ended
+		if r[2] != "t" && d.State != Claimed { // DROP DATABASE marks it invalid long before it finishes
 			d.State = Closed
 		}
 		s.Databases = append(s.Databases, d)
@@ -88,7 +89,7 @@ func Read[Row ~[]string](results [][]Row) (s Survey, ok bool) {
 	return s, true
 }
 
-// Best is where our sessions belong; false: no database lets them in at once.
+// Best returns the database that our sessions should use; false if a login would block or fail in all of them.
 func (s Survey) Best() (Database, bool) {
 	if len(s.Databases) == 0 || s.Databases[0].State != Free {
 		return Database{}, false
@@ -106,18 +107,18 @@ func (s Survey) Names() (names []string) {
 	return names
 }
 
-// Lasting are the claims that an earlier survey has seen too. Only these are worth ending a session for: Postgres locks a database before it
-// checks privileges, so any role can make a claim that lasts for an instant.
+// Lasting returns the claims that an earlier survey saw too. Only these justify terminating a session: Postgres locks a
+// database before it checks privileges, so any role can hold a claim for an instant.
 func (s Survey) Lasting(earlier []Claim) []Claim {
 	return slices.DeleteFunc(slices.Clone(s.Claims), func(c Claim) bool { return !slices.Contains(earlier, c) })
 }
 
-// InTheWay reports whether the session with this process id is in a database that one of the claims is for.
+// InTheWay reports whether the backend with this PID is connected to a claimed database.
 func (s Survey) InTheWay(pid string, claims []Claim) bool {
 	return slices.ContainsFunc(claims, func(c Claim) bool { return c.Database == s.Sessions[pid] })
 }
 
-// Choices are the databases that a login tries, in that order: the known ones, then those of initdb, which may be back.
+// Choices returns the databases to try at login: the known ones, then those of initdb, which may have been recreated.
 func Choices(known []string) []string {
 	out := slices.Clone(known)
 	for _, name := range []string{Main, Template} {
@@ -128,7 +129,7 @@ func Choices(known []string) []string {
 	return out
 }
 
-// Users are the users' databases among these, by name.
+// Users returns the names other than postgres and template1, sorted.
 func Users(names []string) []string {
 	return slices.DeleteFunc(slices.Sorted(slices.Values(names)), func(name string) bool { return name == Main || name == Template })
 }

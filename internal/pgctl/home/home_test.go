@@ -40,7 +40,7 @@ func TestBest(t *testing.T) {
 	}
 }
 
-// A role without privileges that tries DROP DATABASE again and again makes a new claim each time. That ends nobody's session.
+// An unprivileged role that retries DROP DATABASE makes a new claim each time, which terminates no session.
 func TestLasting(t *testing.T) {
 	first, again := survey(t, "t", []string{"5", "3/9", "40"}), survey(t, "t", []string{"5", "3/10", "40"})
 	if lasting := again.Lasting(first.Claims); again.InTheWay("77", lasting) {

@@ -1,5 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package indexcheck finds out whether the indexes on texts are in order by the collations of this image, when these have another
-// version than the data record (PROTOCOL 5.4.g to 5.4.j). Start with Check. Verdict.counts says how long an answer holds.
+// Package indexcheck verifies with amcheck that indexes on collatable columns are still correctly ordered when the
+// image's collation versions differ from those recorded in the catalog (PROTOCOL 5.4.g to 5.4.j).
+//
+// Start with Check in check.go. verdict.go caches the result for each index, reindex.go rebuilds indexes, and report.go
+// words the outcome for operators.
 package indexcheck

@@ -20,20 +20,20 @@ import (
 // Params is what Check needs.
 type Params struct {
 	Ask  versions.Ask
-	File string       // where the verdicts are kept
-	Role string       // a role of the cluster, quoted. Its comment is the mark of 5.4.i: every database sees it, and standbys have it too
-	Tell func(string) // what is being done, for operators
+	File string       // the verdict cache
+	Role string       // a role of the cluster, quoted; its comment is the marker of 5.4.i, visible in all databases
+	Tell func(string) // reports progress to operators
 	Job
 }
 
-// Job is what the agent knows.
+// Job is the agent's input to a check.
 type Job struct {
-	Epoch   cluster.Epoch // in which this node is the primary; zero: it is a standby
-	Needed  bool          // another node has to check its indexes, for which the primary makes the extension
-	Rebuild bool          // an operator wants what is not in order to be rebuilt
+	Epoch   cluster.Epoch // in which this node is the primary; zero on a standby
+	Needed  bool          // another node must check its indexes, so the primary creates amcheck
+	Rebuild bool          // an operator has requested pgquorum reindex
 }
 
-// Result is what is known of the indexes. The sentences are for an operator.
+// Result is the state of the indexes. Its strings are messages for operators.
 type Result struct {
 	Texts   cluster.Texts
 	Differs []string
@@ -41,16 +41,18 @@ type Result struct {
 	Rebuild string // what pgquorum reindex would rebuild; empty: nothing
 }
 
-// mark is the comment that a primary leaves when it begins to write by other rules than the data record.
+// mark is the role comment that a primary sets before it writes under collation versions other than the recorded ones.
+// It is stored in the catalog, so it must not change.
 const mark = "texts were written by several versions of the collations"
 
-// lookSQL says where the extension is, and lists the indexes whose order depends on a collation that has versions. The first row is
-// always there: no answer at all must not be taken for a database without indexes. Only a schema of a superuser counts: the owner of
-// any other one could have us call his own function. Of the indexes that are no btrees, those that keep texts in their order are
-// listed: nothing can check them.
+// lookSQL returns the schema of amcheck, then the indexes whose order depends on a versioned collation. The first row
+// is always present, so that an empty result cannot pass for a database without indexes. Only a schema owned by a
+// superuser counts: any other owner could make us call its own function. Non-btree indexes are listed if they store
+// strings in collation order, although amcheck cannot verify them.
 //
-// A key may have texts inside, and name no collation: jsonb, a row, a range, a type of an extension. Btrees on such keys are all listed.
-// Collation 100 is the default of the database, whose version Postgres 15 tells in another way.
+// A key can contain strings without naming a collation: jsonb, a composite, a range, an extension's type. All btrees on
+// such keys are listed. OID 100 is the database's default collation, whose version Postgres 15 reports through another
+// function.
 const lookSQL = `SELECT 'checker', coalesce((SELECT quote_ident(nspname) FROM pg_extension JOIN pg_namespace n ON n.oid = extnamespace
 		JOIN pg_authid r ON r.oid = CASE nspowner WHEN 'pg_database_owner'::regrole THEN datdba ELSE nspowner END
 		WHERE extname = '` + versions.Checker + `' AND rolsuper), ''), '', '', '', '', '' FROM pg_database WHERE datname = current_database()
@@ -63,27 +65,27 @@ const lookSQL = `SELECT 'checker', coalesce((SELECT quote_ident(nspname) FROM pg
 			FROM pg_opclass o JOIN pg_type t ON t.oid = coalesce(nullif(opckeytype, 0), opcintype) WHERE o.oid = ANY (indclass::oid[])) k
 		WHERE indisvalid AND (amname = 'btree' AND (v IS NOT NULL OR inside) OR amname IN ('gin', 'gist', 'brin') AND v IS NOT NULL AND texts)`
 
-// index is one whose order depends on a collation.
+// index is an index whose order depends on a collation.
 type index struct {
 	db, oid, name, file, versions string
 	size                          int64
 	unique, btree                 bool
 }
 
-// check is one look at all databases.
+// check is one pass over all databases.
 type check struct {
 	Params
 	old, now verdicts
-	wrong    []index // not in order, or nobody can say
-	why      string  // the last reason that is not just the order
-	blind    bool    // a database does not answer, or has no extension
-	lacks    string  // a database in which this primary could not make the extension
-	failed   bool    // a check came to no end
-	unswept  bool    // what a rebuild has left could not be dropped yet
+	wrong    []index // out of order, or unverifiable
+	why      string  // the last error of a rebuild
+	blind    bool    // a database returned no rows, or lacks amcheck
+	lacks    string  // a database in which CREATE EXTENSION failed on this primary
+	failed   bool    // a verification did not complete
+	unswept  bool    // an invalid index left by a rebuild could not be dropped yet
 	saved    time.Time
 }
 
-// Check finds out whether the indexes are in order by the collations of this image. found is how these differ from the data's.
+// Check verifies the indexes under this image's collations. found is how those differ from the recorded versions.
 func Check(ctx context.Context, p Params, found *versions.Findings) (Result, error) {
 	rows, err := p.Ask(ctx, "", "SELECT coalesce(shobj_description("+conf.SQLText(p.Role)+"::regrole, 'pg_authid'), '')")
 	if err != nil {
@@ -106,7 +108,7 @@ func Check(ctx context.Context, p Params, found *versions.Findings) (Result, err
 			return Result{}, fmt.Errorf("mark other collations: %w", err)
 		}
 	}
-	if slices.ContainsFunc(found.Collations, func(x versions.Collation) bool { return x.None }) { // without versions, nothing can be proved here
+	if slices.ContainsFunc(found.Collations, func(x versions.Collation) bool { return x.None }) { // unversioned: nothing can be proved
 		if p.Epoch != 0 && p.Needed {
 			err = c.provide(ctx, found.Databases)
 		}
@@ -123,7 +125,7 @@ func Check(ctx context.Context, p Params, found *versions.Findings) (Result, err
 	if err := c.keep(false); err != nil {
 		return Result{}, err
 	}
-	if p.Epoch != 0 && c.proved() && !c.unswept { // once the version is recorded, no look sweeps
+	if p.Epoch != 0 && c.proved() && !c.unswept { // nothing cleans up after the version is recorded
 		return Result{}, c.refresh(ctx, found.Collations)
 	}
 	return c.result(found), nil
@@ -132,7 +134,7 @@ func Check(ctx context.Context, p Params, found *versions.Findings) (Result, err
 // proved reports whether every index is known to be in order.
 func (c *check) proved() bool { return len(c.wrong) == 0 && !c.blind && !c.failed }
 
-// keep saves the verdicts; some: those that were not looked at now are kept too.
+// keep writes the verdict cache. After a partial pass it keeps the old verdicts of the indexes not visited.
 func (c *check) keep(some bool) error {
 	if some {
 		for file, v := range c.old {
@@ -145,7 +147,8 @@ func (c *check) keep(some bool) error {
 	return c.now.save(c.File)
 }
 
-// look asks a database. Without an answer it was closed or dropped meanwhile.
+// look lists the indexes of a database, and on a primary creates amcheck there if needed. answered is false if the
+// database was dropped or closed to connections meanwhile.
 func (c *check) look(ctx context.Context, db string) (list []index, schema string, answered bool, err error) {
 	rows, err := c.Ask(ctx, db, lookSQL)
 	if err != nil {
@@ -160,7 +163,7 @@ func (c *check) look(ctx context.Context, db string) (list []index, schema strin
 		list = append(list, index{db: db, oid: r[1], name: r[2], file: r[3], size: size, unique: r[5] == "true", btree: r[0] == "btree", versions: r[6]})
 	}
 	if c.Epoch != 0 && len(list) > 0 && schema == "" {
-		schema = "pg_catalog" // nobody but a superuser can put anything there
+		schema = "pg_catalog" // only a superuser can create objects there
 		if _, err := c.Ask(ctx, db, "CREATE EXTENSION "+versions.Checker+" SCHEMA pg_catalog"); ctx.Err() != nil {
 			return nil, "", false, err
 		} else if err != nil { // this image may not have it
@@ -170,7 +173,7 @@ func (c *check) look(ctx context.Context, db string) (list []index, schema strin
 	return list, schema, answered, nil
 }
 
-// provide makes the extension where there is something to check: a standby cannot.
+// provide creates the extension wherever there are indexes to check, on behalf of the standbys.
 func (c *check) provide(ctx context.Context, databases []string) error {
 	for _, db := range databases {
 		if _, _, _, err := c.look(ctx, db); err != nil {
@@ -217,7 +220,7 @@ func b2i(b bool) int {
 	return 0
 }
 
-// index finds the verdict on one index, and rebuilds it if that is wanted.
+// index determines the verdict on one index, and rebuilds the index if requested.
 func (c *check) index(ctx context.Context, schema string, i index) error {
 	v, known := c.old[i.file]
 	if !known || !v.counts(i.versions, c.Epoch, time.Now()) {
@@ -239,7 +242,7 @@ func (c *check) index(ctx context.Context, schema string, i index) error {
 		if err := c.rebuild(ctx, &i, &v); err != nil {
 			return err
 		}
-	} else if c.Epoch != 0 { // a rebuild may have been cut off when this index was complete
+	} else if c.Epoch != 0 { // a rebuild may have been interrupted after the swap
 		if err := c.sweep(ctx, i); err != nil {
 			return err
 		}
@@ -260,7 +263,7 @@ func (c *check) index(ctx context.Context, schema string, i index) error {
 const (
 	outOfOrder       = "out of order"
 	noBtree          = "nothing can check an index of this kind"
-	codeCorrupted    = "XX002" // what the extension says of an index that is not in order
+	codeCorrupted    = "XX002" // index_corrupted, which amcheck raises for an index that is out of order
 	codeNotSupported = "0A000"
 )
 
@@ -272,7 +275,7 @@ func stateOf(err error) string {
 	return ""
 }
 
-// verify has the extension read an index. It is gentle: after each index it rests as long as that took.
+// verify runs bt_index_check on an index. To limit the load, it then sleeps for as long as the check took.
 func (c *check) verify(ctx context.Context, schema string, i index, v *Verdict) (done bool, err error) {
 	c.Tell("checks whether " + i.String() + " is in order")
 	began := time.Now()
@@ -282,11 +285,11 @@ func (c *check) verify(ctx context.Context, schema string, i index, v *Verdict) 
 		return false, fmt.Errorf("check index %s: %w", i, ctx.Err())
 	case stateOf(err) == codeCorrupted:
 		v.Why = outOfOrder
-	case err != nil: // it was dropped, or replay has ended the check
+	case err != nil: // the index was dropped, or a recovery conflict cancelled the query
 		left, err := c.Ask(ctx, i.db, "SELECT count(*) FROM pg_class WHERE oid = "+i.oid)
 		c.failed = c.failed || err != nil || len(left) == 0 || left[0][0] != "0"
 		return false, err
-	case len(answer) == 0: // somebody has closed the database
+	case len(answer) == 0: // the database no longer allows connections
 		c.failed = true
 		return false, nil
 	}
@@ -297,21 +300,21 @@ func (c *check) verify(ctx context.Context, schema string, i index, v *Verdict) 
 	return true, nil
 }
 
-// rebuild rebuilds an index while clients use its table. What it makes is in order: this primary has sorted it.
+// rebuild rebuilds an index concurrently. The new index needs no verification, because this primary sorted it.
 func (c *check) rebuild(ctx context.Context, i *index, v *Verdict) error {
 	c.Tell("rebuilds " + i.String())
 	if err := c.sweep(ctx, *i); err != nil {
 		return err
 	}
 	_, err := c.Ask(ctx, i.db, "REINDEX INDEX CONCURRENTLY "+i.name)
-	if stateOf(err) == codeNotSupported { // that of an exclusion constraint: clients of its table have to wait
+	if stateOf(err) == codeNotSupported { // an exclusion constraint's index: its table has to be locked
 		_, err = c.Ask(ctx, i.db, "SET lock_timeout = '2s'; REINDEX INDEX "+i.name)
 	}
 	if ctx.Err() != nil {
 		return fmt.Errorf("rebuild index %s: %w", i, ctx.Err())
 	}
 	if err != nil {
-		v.Why = fmt.Sprintf("%.1000s", err) // of a unique index, this names the duplicates; its owner can make it as long as he likes
+		v.Why = fmt.Sprintf("%.1000s", err) // names the duplicates of a unique index; their owner controls the length
 		return c.sweep(ctx, *i)
 	}
 	rows, err := c.Ask(ctx, i.db, "SELECT pg_relation_filepath("+conf.SQLText(i.name)+"::regclass)")
@@ -322,8 +325,9 @@ func (c *check) rebuild(ctx context.Context, i *index, v *Verdict) error {
 	return nil
 }
 
-// sweep drops what a rebuild that failed has left. A rebuild that still runs, ours or an operator's, holds a lock on the table, and would be
-// ended by the DROP. A vacuum holds the same lock, and the DROP would wait for it. Both are left to a later look.
+// sweep drops the invalid _ccnew and _ccold indexes of a failed REINDEX CONCURRENTLY. It leaves them to a later pass
+// while the table is locked: the DROP would abort a running rebuild, ours or an operator's, and would wait for a
+// vacuum.
 func (c *check) sweep(ctx context.Context, i index) error {
 	left, err := c.Ask(ctx, i.db, `SELECT c.oid::regclass, EXISTS (SELECT FROM pg_locks WHERE locktype = 'relation' AND relation = i.indrelid
 			AND mode = 'ShareUpdateExclusiveLock' AND database = (SELECT oid FROM pg_database WHERE datname = current_database()))::text
@@ -339,7 +343,7 @@ func (c *check) sweep(ctx context.Context, i index) error {
 	return err
 }
 
-// refresh has the data record the versions of this image, and takes the mark away.
+// refresh records this image's collation versions in the catalog, and removes the marker.
 func (c *check) refresh(ctx context.Context, collations []versions.Collation) error {
 	for _, x := range collations {
 		db := ""

@@ -21,7 +21,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/versions"
 )
 
-// asker opens a session for each question, with the search path of ours.
+// asker opens a session for each query, with our search_path.
 func asker(s *pgtest.Server) versions.Ask {
 	return func(ctx context.Context, db, sql string) ([][]string, error) {
 		if db == "" {
@@ -40,7 +40,7 @@ func asker(s *pgtest.Server) versions.Ask {
 	}
 }
 
-// check looks at a server as its node would.
+// check checks a server as its node would.
 func check(t *testing.T, s *pgtest.Server, job indexcheck.Job) indexcheck.Result {
 	t.Helper()
 	found, err := versions.Compare(t.Context(), asker(s))
@@ -57,8 +57,8 @@ func check(t *testing.T, s *pgtest.Server, job indexcheck.Job) indexcheck.Result
 	return r
 }
 
-// TestContractSorted plays an update of ICU: the same name of a collation stands for other rules, and another version. The standby finds
-// out, the primary rebuilds, and only then the data record the new version.
+// TestContractSorted simulates an ICU update: a collation keeps its name but changes its order and version. The standby
+// detects it, the primary rebuilds, and only then is the new version recorded.
 func TestContractSorted(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		p := l.Init("p", "wal_level=replica\nautovacuum=off\n", "--locale=C.UTF-8", "--encoding=UTF8")
@@ -112,7 +112,7 @@ func TestContractSorted(t *testing.T) {
 		want(look(p, indexcheck.Job{Epoch: 2}), cluster.TextsOutOfOrder, "public.t_pkey", `public."My tags"`)
 		besideAnother(t, p, func() { check(t, p, indexcheck.Job{Epoch: 2}) })
 		records(true)                                                           // there is no proof
-		p.One(`insert into t select * from t on conflict do nothing; select 1`) // the order that is not its own hides some keys from it
+		p.One(`insert into t select * from t on conflict do nothing; select 1`) // the misordered index misses some conflicts
 		if p.One(`select count(*) > 5000 from t`) != "t" {
 			t.Fatal("no duplicates came in")
 		}
@@ -130,7 +130,7 @@ func TestContractSorted(t *testing.T) {
 	})
 }
 
-// besideAnother lets an operator rebuild an index while the primary is looked at. An open transaction keeps his rebuild from its end.
+// besideAnother runs a check while an operator's REINDEX CONCURRENTLY waits for an open transaction.
 func besideAnother(t *testing.T, p *pgtest.Server, look func()) {
 	t.Helper()
 	writer, operator := p.Conn(), p.Conn()
@@ -171,7 +171,7 @@ func besideAnother(t *testing.T, p *pgtest.Server, look func()) {
 	<-looked
 }
 
-// besideVacuum holds the lock of a vacuum while the primary is looked at. That look must neither wait, nor be the last one.
+// besideVacuum runs a check while the table has a vacuum's lock. The check must neither block nor record the version.
 func besideVacuum(t *testing.T, p *pgtest.Server) {
 	t.Helper()
 	vacuum := p.Conn()
@@ -182,7 +182,7 @@ func besideVacuum(t *testing.T, p *pgtest.Server) {
 	pgtest.Query(t, vacuum, "commit")
 }
 
-// cutOff leaves the data as a rebuild does that ends when the new index is in use, and the old one not yet dropped. A reader holds it there.
+// cutOff cancels a REINDEX CONCURRENTLY after the swap, while a reader delays the drop of the old index.
 func cutOff(t *testing.T, p *pgtest.Server) {
 	t.Helper()
 	p.One(`drop index "My tags"; update pg_collation set collversion = '1.0' where collname = 'mine'; select 1`)
@@ -205,8 +205,8 @@ func cutOff(t *testing.T, p *pgtest.Server) {
 	besideVacuum(t, p)
 }
 
-// TestContractNoVersion plays data from Alpine in another image: they record no version, and are sorted by other rules. That is the default
-// collation, which texts inside of other types follow too.
+// TestContractNoVersion simulates data from Alpine in another image: no recorded version, and another sort order. It
+// affects the default collation, and so strings inside other types too.
 func TestContractNoVersion(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		p := l.Init("p", "autovacuum=off\n", "--locale=C.UTF-8", "--encoding=UTF8", "--locale-provider=icu", "--icu-locale=en")

@@ -44,7 +44,7 @@ func TestVerdict(t *testing.T) {
 	}
 }
 
-// A damaged file is told once, and then everything is checked again.
+// A corrupt cache is reported once, and then everything is checked again.
 func TestDamagedVerdicts(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "v")
 	if err := os.WriteFile(file, []byte("{"), 0o600); err != nil {
@@ -64,7 +64,7 @@ type stated struct{ code, text string }
 func (s stated) Error() string    { return s.text }
 func (s stated) SQLState() string { return s.code }
 
-// server answers as one would that has these indexes: by name, whether it is in order. The name is the file, too.
+// server is a fake server. indexes maps each name, which is also the file path, to whether the index is in order.
 type server struct {
 	indexes map[string]bool
 	schema  string // where the extension is
@@ -174,7 +174,7 @@ func TestStandby(t *testing.T) {
 	}
 }
 
-// A primary marks that it writes by other rules, proves or rebuilds, and records the version only then.
+// A primary sets the marker, verifies or rebuilds, and only then records the version.
 func TestPrimary(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "v")
 	s := server{indexes: map[string]bool{"btree_a": true, "btree_big_one": false, "btree_unique": false}}
@@ -216,7 +216,7 @@ func TestPrimary(t *testing.T) {
 	}
 }
 
-// A rebuild that is cut off at its very end leaves the old index beside a new one that is in order. The primary drops it, and no index of a user's.
+// A rebuild interrupted after the swap leaves the old index behind. The primary drops it, but no user's invalid index.
 func TestCutOffRebuild(t *testing.T) {
 	for _, c := range []struct {
 		invalid string
@@ -236,7 +236,8 @@ func TestCutOffRebuild(t *testing.T) {
 	}
 }
 
-// A vacuum holds the same lock as a rebuild. No look sweeps after the version is recorded, so that waits. Readers do not, and nothing is checked twice.
+// A vacuum holds the same lock as a rebuild. Nothing cleans up after the version is recorded, so recording waits.
+// Readers do not, and no index is checked twice.
 func TestCutOffRebuildBesideVacuum(t *testing.T) {
 	file, job := filepath.Join(t.TempDir(), "v"), Job{Epoch: 2}
 	s := server{indexes: map[string]bool{"btree_a": true}, schema: "pg_catalog", mark: mark, invalid: "btree_a_ccold", locked: true}
@@ -252,7 +253,7 @@ func TestCutOffRebuildBesideVacuum(t *testing.T) {
 		`: ALTER DATABASE "shop" REFRESH COLLATION VERSION`, "shop: ALTER COLLATION public.de REFRESH VERSION", `: COMMENT ON ROLE "repl" IS NULL`)
 }
 
-// An image without versions of collations proves nothing, and says what it wrote.
+// An image without collation versions proves nothing, and sets the marker.
 func TestWithoutVersions(t *testing.T) {
 	s := server{indexes: map[string]bool{"btree_a": true}}
 	found := versions.Findings{Databases: []string{"shop"}, Collations: []versions.Collation{{DB: "shop", None: true}}, Sorted: []string{"version none"}}

@@ -16,7 +16,7 @@ func (i index) String() string {
 	return fmt.Sprintf("%s in database %s (%s)", i.name, i.db, cluster.RoughSize(uint64(i.size)))
 }
 
-// told is how many indexes are named.
+// told is how many indexes a message names.
 const told = 5
 
 // list names the largest indexes that are not in order.
@@ -33,7 +33,7 @@ func (c *check) list() string {
 	return text
 }
 
-// advice says why a primary could not make the extension.
+// advice explains why the primary could not create amcheck.
 func (c *check) advice() []string {
 	if c.lacks == "" {
 		return nil
@@ -42,7 +42,7 @@ func (c *check) advice() []string {
 		": install the package postgresql-contrib in the image. If the database has the extension already, move it into a schema of a superuser"}
 }
 
-// result says what is known, and what to do.
+// result summarises the pass, with the remedy.
 func (c *check) result(found *versions.Findings) Result {
 	switch {
 	case len(c.wrong) > 0:

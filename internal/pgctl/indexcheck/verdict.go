@@ -14,20 +14,20 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
-// Verdict is what a check of an index has found.
+// Verdict is the outcome of checking one index.
 type Verdict struct {
-	Version string        `json:"version"`         // of the collations by which it was checked
-	Epoch   cluster.Epoch `json:"epoch,omitempty"` // in which this node was the primary; zero: it was a standby
-	At      int64         `json:"at"`              // in seconds since 1970
-	Why     string        `json:"why,omitempty"`   // it is not in order; empty: it is
+	Version string        `json:"version"`         // of the collations at the time of the check
+	Epoch   cluster.Epoch `json:"epoch,omitempty"` // in which this node was the primary; zero on a standby
+	At      int64         `json:"at"`              // Unix time
+	Why     string        `json:"why,omitempty"`   // the fault; empty if the index is in order
 }
 
-// day is how long a standby believes a verdict.
+// day is how long a standby relies on a verdict.
 const day = 24 * time.Hour
 
-// counts reports whether a verdict still says something (PROTOCOL 5.4.h). A check says nothing about entries that come later. On a
-// standby they come from a primary that may sort otherwise, so the verdict is no more than a good guess, for a day. A primary
-// believes only what it has found in its own epoch: since then, nobody else makes entries.
+// counts reports whether a verdict still applies (PROTOCOL 5.4.h). A check does not cover later index entries. On a
+// standby these come from a primary that may sort differently, so the verdict is only a good guess, for a day. A
+// primary accepts only verdicts of its own epoch, in which no other node writes.
 func (v Verdict) counts(version string, epoch cluster.Epoch, now time.Time) bool {
 	if v.Version != version {
 		return false
@@ -39,8 +39,8 @@ func (v Verdict) counts(version string, epoch cluster.Epoch, now time.Time) bool
 	return age >= 0 && age < day
 }
 
-// verdicts has the last one for each file of an index. The name of the file has the number of the database, and is new after each
-// REINDEX.
+// verdicts maps the file path of an index to its last verdict. The path contains the database OID, and changes with
+// each REINDEX.
 type verdicts map[string]Verdict
 
 func load(path string) (verdicts, error) {

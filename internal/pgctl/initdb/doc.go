@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package initdb makes a new database as the official image's scripts do, for images that do not have them: initdb with
-// the password, a line in pg_hba.conf for clients, a database, and the files of /docker-entrypoint-initdb.d. docs/images.md
-// says what differs.
+// Package initdb initialises a new database cluster as the official image's entrypoint does, for images that lack that
+// script: initdb with the password, a pg_hba.conf rule for clients, CREATE DATABASE, and the init scripts in
+// /docker-entrypoint-initdb.d. docs/images.md lists the differences.
 //
-// Start with Run. script.go tells the official scripts from foreign ones, and hooks.go runs the user's files.
+// Start with Run in initdb.go. entrypoint.go recognises the official entrypoint, tempserver.go runs the temporary
+// server, and initscripts.go the user's scripts.
 package initdb

@@ -29,13 +29,13 @@ type Options struct {
 	BinDir  string   // where postgres and its tools are
 	Env     []string // with the variables of the official image, and none of ours
 	Args    []string // for postgres
-	User    string   // the name of the user that we run as; empty: his number has none
+	User    string   // our OS user name; empty if the UID has no passwd entry
 	Start   func(proc.Spec) (*proc.Child, error)
 
 	Stdout, Stderr io.Writer
 }
 
-// Failed means that a program ended with an error. What it said is in the output.
+// Failed means that a program exited with an error. Its messages went to Stdout and Stderr.
 type Failed struct {
 	What string
 	Exit proc.Exit
@@ -50,7 +50,8 @@ const (
 	mark      = "pgquorum.unfinished"
 )
 
-// Unfinished returns an error if the first start of a data directory was cut off: what the user's scripts did is not whole.
+// Unfinished returns an error if the initialisation of a data directory was interrupted, so that the init scripts may
+// have run only in part.
 func Unfinished(dataDir string) error {
 	path := filepath.Join(dataDir, mark)
 	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
@@ -60,8 +61,7 @@ func Unfinished(dataDir string) error {
 		"  empty this directory to begin anew; or delete %s to use the database as it is", dataDir, hookDir, path)
 }
 
-// Clear deletes what a first start that has failed has left in a data directory, which was empty before, as initdb does when
-// it fails. So the next start begins anew.
+// Clear empties a data directory after a failed initialisation, as initdb does, so that the next start can retry.
 func Clear(dataDir string) error {
 	dirs := []string{dataDir}
 	if wal, err := filepath.EvalSymlinks(filepath.Join(dataDir, "pg_wal")); err == nil {
@@ -79,13 +79,13 @@ func Clear(dataDir string) error {
 	return nil
 }
 
-// Run makes a new database in an empty data directory. Afterwards no server runs. If it fails, it leaves what there is.
+// Run initialises an empty data directory, and leaves the server stopped. It does not clean up after a failure.
 func Run(ctx context.Context, o Options) error {
 	s, err := read(o.Env)
 	if err != nil {
 		return err
 	}
-	hooks, err := findHooks(hookDir) // before initdb: without them the database is not what the user wants
+	hooks, err := findHooks(hookDir) // before initdb, so that an unreadable directory fails early
 	if err != nil {
 		return err
 	}
@@ -121,13 +121,14 @@ func Run(ctx context.Context, o Options) error {
 	return durable.Remove(filepath.Join(o.DataDir, mark))
 }
 
+// maker holds the state of one initialisation.
 type maker struct {
 	Options
 	settings
 	scripts []string // the environment of the user's scripts
 }
 
-// run runs a program to its end.
+// run runs a program and waits for it.
 func (m *maker) run(ctx context.Context, what string, spec proc.Spec) error {
 	spec.Dir, spec.Setpgid, spec.Stderr = "/", true, m.Stderr
 	if spec.Stdout == nil {
@@ -149,7 +150,7 @@ func (m *maker) run(ctx context.Context, what string, spec proc.Spec) error {
 
 func (m *maker) bin(name string) string { return filepath.Join(m.BinDir, name) }
 
-// initdb gets the password through a pipe, so that it is in no command line, environment or file.
+// initdb passes the password through a pipe, so that it appears in no command line, environment or file.
 func (m *maker) initdb(ctx context.Context) error {
 	spec := proc.Spec{Path: "/bin/sh", Env: Public(m.Env)}
 	from := ""
@@ -182,9 +183,9 @@ func (m *maker) initdb(ctx context.Context) error {
 	return err
 }
 
-// Named makes a passwd file in which our user has a name, and returns the variables that make programs read it: initdb, and
-// a server without a postmaster, need a name, and with docker run --user 1234 there is none. Some images have the library
-// for that. If it is missing, Postgres reports the error.
+// Named writes a passwd file with an entry for our UID, and returns the variables that make nss_wrapper use it. initdb
+// and single-user mode need a user name, and docker run --user 1234 provides none. If the image lacks nss_wrapper,
+// Postgres reports the error.
 func Named(passwd string, write func(string, []byte) error) []string {
 	line := fmt.Sprintf("postgres:x:%d:%d::/:/bin/false\n", os.Geteuid(), os.Getegid())
 	for _, pattern := range []string{"/usr/lib/*/libnss_wrapper.so", "/usr/lib/libnss_wrapper.so"} {
@@ -195,7 +196,7 @@ func Named(passwd string, write func(string, []byte) error) []string {
 	return nil
 }
 
-// letIn lets clients log in from outside, by the method that the stored passwords allow.
+// letIn appends the pg_hba.conf rule for remote clients, with the method that matches password_encryption.
 func (m *maker) letIn(ctx context.Context) error {
 	var encryption bytes.Buffer
 	if m.method == "" {
@@ -217,15 +218,16 @@ func (m *maker) letIn(ctx context.Context) error {
 	return nil
 }
 
-// server is the environment of a server. One that supervises the container must not hear of this one.
+// server is the temporary server's environment. NOTIFY_SOCKET is removed, so that a service manager does not take this
+// server for the real one.
 func (m *maker) server() []string {
 	return append(without(Public(m.Env), "PGDATA", "NOTIFY_SOCKET"), "PGDATA="+m.DataDir)
 }
 
-// serve starts a server that only this container can reach, and waits until it is ready.
+// serve starts a server without TCP listeners, and waits until it accepts connections.
 func (m *maker) serve(ctx context.Context) (*proc.Child, error) {
 	port := cmp.Or(proc.Variable(m.Env, "PGPORT"), "5432")
-	log := &beginning{Writer: m.Stdout} // as with pg_ctl: the log of this server is no error output
+	log := &beginning{Writer: m.Stdout} // as with pg_ctl, the server log goes to stdout
 	child, err := m.Start(proc.Spec{
 		Path: m.bin("postgres"), Name: "postgres", Args: append(slices.Clone(m.Args), "-c", "listen_addresses=", "-p", port),
 		Env: m.server(), Dir: "/", Setpgid: true, Stdout: log, Stderr: log,
@@ -248,7 +250,7 @@ func (m *maker) serve(ctx context.Context) (*proc.Child, error) {
 	}
 }
 
-// beginning passes the log of a server on, and keeps the first lines, where the reason is if it does not start.
+// beginning forwards a server's log and keeps its first 4 kB, which explain a failed start.
 type beginning struct {
 	io.Writer
 	mu   sync.Mutex
@@ -270,7 +272,7 @@ func (b *beginning) fatal() string {
 	return strings.TrimSpace(reason)
 }
 
-// stop ends the server in good order, also when we are being stopped.
+// stop performs a fast shutdown, even if ctx is already cancelled.
 func stop(ctx context.Context, server *proc.Child) error {
 	if ctx.Err() != nil {
 		var cancel context.CancelFunc
@@ -293,7 +295,7 @@ func stop(ctx context.Context, server *proc.Child) error {
 const createDatabase = `SELECT format('CREATE DATABASE %I', :'db') WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_database WHERE datname = :'db') \gexec
 `
 
-// database creates the user's database, unless initdb has made it already.
+// database creates POSTGRES_DB, unless it exists.
 func (m *maker) database(ctx context.Context) error {
 	if m.db == "postgres" {
 		return nil

@@ -27,7 +27,7 @@ func write(t *testing.T, path, text string, mode os.FileMode) {
 	}
 }
 
-// TestEntrypoint: only a script that is made to be sourced is one for us. Others may end the shell that sources them, or start a server.
+// TestEntrypoint: only a script made to be sourced counts as official. Others may exit the shell or start a server.
 func TestEntrypoint(t *testing.T) {
 	const name = "docker-entrypoint.sh"
 	official, err := os.ReadFile("../../../images/base/" + name)
@@ -129,7 +129,7 @@ func TestFindHooks(t *testing.T) {
 	}
 }
 
-// TestUnpack: a file that was cut off is an error, although psql has seen nothing but the end of its input.
+// TestUnpack: a truncated file is an error, although psql only sees EOF.
 func TestUnpack(t *testing.T) {
 	text := strings.Repeat("select 1; -- and what makes this longer\n", 5000)
 	for h, pack := range map[how]func(io.Writer) (io.WriteCloser, error){

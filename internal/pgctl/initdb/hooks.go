@@ -21,11 +21,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
-// hook is one file of the user for the first start.
+// hook is a file in /docker-entrypoint-initdb.d.
 type hook struct {
 	path   string
 	how    how
-	direct bool // a script that names its own interpreter, and may be run
+	direct bool // an executable script with a #! line
 }
 
 type how int
@@ -39,7 +39,7 @@ const (
 	zstandard
 )
 
-// howTo tells by a file's name what to do with it.
+// howTo classifies a file by its suffix.
 func howTo(name string) how {
 	for _, k := range []struct {
 		suffix string
@@ -52,7 +52,7 @@ func howTo(name string) how {
 	return ignored
 }
 
-// findHooks lists the user's files in the order of their names. No directory is no error: many images have none.
+// findHooks lists the init scripts in name order. Many images lack the directory, which is not an error.
 func findHooks(dir string) ([]hook, error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -63,7 +63,7 @@ func findHooks(dir string) ([]hook, error) {
 	}
 	var all []hook
 	for _, e := range entries {
-		if strings.HasPrefix(e.Name(), ".") { // a shell's * leaves them out too; a volume of Kubernetes has some
+		if strings.HasPrefix(e.Name(), ".") { // a shell's * skips them too, and Kubernetes volumes have some
 			continue
 		}
 		h := hook{path: filepath.Join(dir, e.Name()), how: howTo(e.Name())}
@@ -84,7 +84,7 @@ func findHooks(dir string) ([]hook, error) {
 	return all, nil
 }
 
-// interpreted reports whether a script names its interpreter.
+// interpreted reports whether a file begins with #!.
 func interpreted(path string) (bool, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -99,7 +99,7 @@ func interpreted(path string) (bool, error) {
 	return bytes.Equal(head[:], []byte("#!")), err
 }
 
-// hook runs one file of the user. Its errors name it.
+// hook runs one init script. Its errors name the file.
 func (m *maker) hook(ctx context.Context, h hook) error {
 	if h.how == ignored {
 		fmt.Fprintf(m.Stdout, "pgquorum: ignoring %s\n", h.path)
@@ -125,13 +125,13 @@ func (m *maker) hook(ctx context.Context, h hook) error {
 	defer f.Close()
 	text := &unpacked{file: f, how: h.how}
 	err = m.psql(ctx, h.path, text, "--dbname", m.db)
-	if broken := text.broken(); broken != nil { // psql saw nothing but an early end
+	if broken := text.broken(); broken != nil { // psql only saw an early EOF
 		return fmt.Errorf("%s: %w", h.path, broken)
 	}
 	return err
 }
 
-// unpacked is the text of a compressed file. It keeps the error that ended it.
+// unpacked reads a compressed file, and remembers the first error.
 type unpacked struct {
 	file io.Reader
 	how  how

@@ -9,8 +9,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
-// functions are what other images rely on when they source the official entrypoint. The last one keeps it from starting
-// a server then.
+// functions match what derived images rely on when they source the official entrypoint. The last one keeps it from
+// starting a server when sourced.
 var functions = []*regexp.Regexp{
 	regexp.MustCompile(`(?m)^\s*(function\s+)?docker_init_database_dir\s*\(\)`),
 	regexp.MustCompile(`(?m)^\s*(function\s+)?docker_process_init_files\s*\(\)`),
@@ -19,8 +19,8 @@ var functions = []*regexp.Regexp{
 	regexp.MustCompile(`(?m)^\s*if\s+!\s*_is_sourced\b`),
 }
 
-// official reports whether a script is the official entrypoint, or one made from it. Any other may start a server, or end
-// the shell, when it is sourced.
+// official reports whether a script is the official entrypoint or derived from it. Sourcing any other script may start
+// a server or exit the shell.
 func official(script string) bool {
 	for _, f := range functions {
 		if !f.MatchString(script) {
@@ -30,8 +30,8 @@ func official(script string) bool {
 	return true
 }
 
-// Entrypoint finds the official entrypoint in an image. found is the path of a script with its name, also if that is a
-// foreign one; ours says that this package has to do its work.
+// Entrypoint searches the image for the official entrypoint. found is the path of any script of that name; ours is true
+// if there is no official one, so that this package must do the initialisation.
 func Entrypoint(name string, env []string) (found string, ours bool) {
 	for _, name := range []string{name, "/" + name} {
 		path, err := proc.Lookup(name, env)

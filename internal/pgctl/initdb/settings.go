@@ -11,14 +11,14 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
-// settings are what the user says about a new database, in the variables of the official image.
+// settings are the POSTGRES_* variables of the official image.
 type settings struct {
 	password, user, db, args, walDir, method string
 }
 
 const trust = "trust"
 
-// errNoPassword has the official image's first sentence: tools look for that.
+// errNoPassword begins with the official image's sentence, because tools match on it.
 var errNoPassword = errors.New("Database is uninitialized and superuser password is not specified.\n" + //nolint:staticcheck // see above
 	"  Set POSTGRES_PASSWORD, or POSTGRES_PASSWORD_FILE to the name of a file with the password.\n" +
 	"  POSTGRES_HOST_AUTH_METHOD=trust lets everybody in without one, which is for tests only")
@@ -40,8 +40,8 @@ func read(env []string) (settings, error) {
 	return s, nil
 }
 
-// initdb is the command line of initdb, for a shell: POSTGRES_INITDB_ARGS is shell text, so that quoted arguments work.
-// passwordFile is empty if there is no password.
+// initdb returns the arguments of a shell that runs initdb: POSTGRES_INITDB_ARGS is shell syntax and may contain
+// quotes. passwordFile is empty if there is no password.
 func (s settings) initdb(program, passwordFile string) []string {
 	line := []string{"-c", `exec "$0" "$@" ` + s.args, program, "--username=" + s.user, "--no-instructions"}
 	if passwordFile != "" {
@@ -53,7 +53,7 @@ func (s settings) initdb(program, passwordFile string) []string {
 	return line
 }
 
-// clients is what pg_hba.conf needs so that clients can log in from outside.
+// clients returns the pg_hba.conf rule for remote clients.
 func (s settings) clients(encryption string) string {
 	comment := ""
 	if s.method == trust {
@@ -62,7 +62,7 @@ func (s settings) clients(encryption string) string {
 	return "\n" + comment + "host all all all " + cmp.Or(s.method, encryption) + "\n"
 }
 
-// Public is an environment without the passwords that are for this package only.
+// Public returns env without the variables that carry the superuser's password.
 func Public(env []string) []string {
 	return without(env, "POSTGRES_PASSWORD", "POSTGRES_PASSWORD_FILE", "PGPASSWORD")
 }
@@ -74,8 +74,8 @@ func without(env []string, names ...string) []string {
 	})
 }
 
-// forScripts is the environment of psql and of the user's scripts: as with the official image, but psql finds the server
-// also where it does not listen in the default place.
+// forScripts is the environment of psql and the init scripts: that of the official image, plus PGHOST and PGPORT, in
+// case the socket is not in the default location.
 func (s settings) forScripts(env []string, dataDir, socket, port string) []string {
 	env = without(env, "PGHOST", "PGHOSTADDR", "PGPORT", "PGUSER", "PGDATABASE", "PGSERVICE", "POSTGRES_USER", "POSTGRES_DB", "PGDATA")
 	if proc.Variable(env, "PGPASSWORD") == "" {

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// Unset takes the variables out of this process's own environment, of which env is a copy. Programs that we start get theirs from the copy.
-// pgx reads them by itself at every connection, and no connection string cancels PGSERVICE.
+// Unset removes libpq's variables from this process's environment, of which env is a copy; child processes get theirs
+// from the copy. pgx reads the variables at every connect, and no connection string overrides PGSERVICE.
 func Unset(env []string) {
 	for _, kv := range env {
 		if name, _, _ := strings.Cut(kv, "="); strings.HasPrefix(name, "PG") && !strings.Contains(name, "_") || name == "PGCONNECT_TIMEOUT" {
@@ -18,7 +18,7 @@ func Unset(env []string) {
 	}
 }
 
-// demands are the variables by which libpq refuses a server or is sent to another one whatever the host is.
+// demands make libpq reject a server, or connect to another one, regardless of PGHOST.
 var demands = []string{
 	"PGCHANNELBINDING", "PGGSSENCMODE", "PGMAXPROTOCOLVERSION", "PGMINPROTOCOLVERSION", "PGREQUIREAUTH", "PGREQUIREPEER", "PGREQUIRESSL", "PGSERVICE",
 	"PGTARGETSESSIONATTRS",

@@ -11,7 +11,7 @@ import (
 	"strings"
 )
 
-// Params say which translation a server uses.
+// Params select the translation that a server uses.
 type Params struct {
 	Bin   string                   // the directory of its programs
 	Major int                      // its version
@@ -19,7 +19,7 @@ type Params struct {
 	Env   func(name string) string // its environment
 }
 
-// Message is a message of the server in its language; empty: there is no translation, so it is in English.
+// Message returns the translation of a server message, or "" if the server logs it in English.
 func Message(p Params, message string) string {
 	for _, locale := range append(strings.Split(p.Env("LANGUAGE"), ":"), p.LC) {
 		locale, _, _ = strings.Cut(locale, ".")
@@ -39,11 +39,11 @@ func Message(p Params, message string) string {
 	return ""
 }
 
-// magic begins a catalogue of messages, as GNU gettext makes them: then come two tables of lengths and offsets, of the messages in
-// their order, and of their translations.
+// magic begins a GNU gettext .mo file. The header points to two tables of lengths and offsets: the sorted messages, and
+// their translations.
 const magic = 0x950412de
 
-// find looks a message up in a catalogue.
+// find searches a .mo file for a message.
 func find(path, message string) string {
 	b, err := os.ReadFile(path)
 	if err != nil || len(b) < 20 || binary.LittleEndian.Uint32(b) != magic {

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// catalogue writes one of sorted messages, each followed by its translation.
+// catalogue writes a .mo file from sorted messages, each followed by its translation.
 func catalogue(t *testing.T, path string, texts ...string) {
 	t.Helper()
 	n := len(texts) / 2

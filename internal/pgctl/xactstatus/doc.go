@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package xactstatus finds out whether a transaction was committed, although the primary has changed since (PROTOCOL 17).
+// Package xactstatus determines whether a transaction committed, even across a failover (PROTOCOL 17).
 //
-// Postgres hands out a transaction's number again if the WAL that tells of it is lost. So the number alone says nothing. The message
-// that the transaction has written shows whether it is still part of the history. If it is, its number is its own.
+// Postgres reuses a transaction ID if the WAL that mentions it is lost, so pg_xact_status alone is not enough. The
+// logical message that the transaction wrote shows whether it is still part of the timeline history. If so, the ID is
+// its own.
 package xactstatus

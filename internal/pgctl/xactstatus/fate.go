@@ -13,16 +13,16 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// Params are what an answer needs.
+// Params give access to the primary.
 type Params struct {
 	Ask upstream.Ask
-	// Find looks for a message in the WAL of the timeline on which Postgres runs.
+	// Find searches the WAL of the server's current timeline for a logical message.
 	Find func(t cluster.Timeline, end cluster.LSN, text string) (wal.Found, error)
-	// Barrier returns when as many nodes hold what was written before as a commit waits for.
+	// Barrier returns once all earlier WAL has reached as many standbys as a synchronous commit waits for.
 	Barrier func(context.Context) error
 }
 
-// The reasons why nobody knows. Strangers may read them.
+// Why the outcome is unknown. Unauthenticated clients may see these strings.
 const (
 	running = "the transaction may still be running: ask again"
 	gone    = "the WAL of that time is not kept any more: the answer has to be asked for earlier"
@@ -32,7 +32,8 @@ const (
 
 func known(committed bool) cluster.Fate { return cluster.Fate{Known: true, Committed: committed} }
 
-// Of says what has become of a transaction. Postgres must be the primary. The answer counts only if it serves its clients afterwards.
+// Of returns the outcome of a transaction. Postgres must be the primary, and the answer is valid only if it still
+// serves clients afterwards.
 func Of(ctx context.Context, p Params, id cluster.TransactionID) (cluster.Fate, error) {
 	found, why, err := p.find(ctx, id)
 	switch {
@@ -49,7 +50,7 @@ func Of(ctx context.Context, p Params, id cluster.TransactionID) (cluster.Fate, 
 	}
 	switch row[0] {
 	case "committed":
-		// A session that was ended or cancelled while its commit waited for standbys shows as committed too.
+		// A commit whose wait for synchronous replication was cancelled or terminated shows as committed too.
 		if err := p.Barrier(ctx); err != nil {
 			return cluster.Fate{Why: alone}, nil //nolint:nilerr // the reason is the answer
 		}
@@ -62,7 +63,7 @@ func Of(ctx context.Context, p Params, id cluster.TransactionID) (cluster.Fate, 
 	return cluster.Fate{Why: running}, nil
 }
 
-// find looks for the transaction's message. If nothing is found, it says why.
+// find searches for the transaction's logical message. why explains wal.FoundNothing.
 func (p Params) find(ctx context.Context, id cluster.TransactionID) (found wal.Found, why string, err error) {
 	row, err := p.row(ctx, "select left(pg_walfile_name(pg_current_wal_insert_lsn()), 8), pg_current_wal_flush_lsn(), pg_current_wal_insert_lsn()", 3)
 	if err != nil {
@@ -76,7 +77,7 @@ func (p Params) find(ctx context.Context, id cluster.TransactionID) (found wal.F
 	}
 	switch {
 	case id.End > written:
-		return wal.FoundOther, "", nil // the history has not come that far yet, so this was another one
+		return wal.FoundOther, "", nil // beyond the insert LSN, so it belongs to another history
 	case id.End > flushed:
 		return wal.FoundNothing, running, nil
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// tx is a transaction of the model. It knows what has really become of it.
+// tx is a modelled transaction, with its true outcome.
 type tx struct {
 	id              cluster.TransactionID
 	open, committed bool
@@ -28,8 +28,8 @@ type record struct {
 	commit bool
 }
 
-// server is a model of a primary and of all that took over from it: what each of them lost is gone from the log, and the numbers of
-// transactions that no record tells of are handed out again.
+// server models a primary and its successors: a failover truncates the WAL, and transaction IDs without a surviving
+// record are reused.
 type server struct {
 	log     []record // the present history
 	flushed int      // records of it that are in the files
@@ -120,8 +120,8 @@ func (s *server) params() Params {
 	}
 }
 
-// TestFate plays transactions, crashes and changes of the primary, and asks for each transaction that there ever was. Each answer must
-// be true. The status of its number alone is not, which shows that the model has what makes the question hard.
+// TestFate runs random transactions, crashes and failovers, and requires a true answer for every transaction.
+// pg_xact_status alone gives wrong answers, which shows that the model covers the hard case.
 func TestFate(t *testing.T) {
 	naive, answers := 0, map[string]int{}
 	for seed := range uint64(100) {
@@ -164,7 +164,7 @@ func TestFate(t *testing.T) {
 	t.Logf("the number alone was wrong %d times; answers: %v", naive, answers)
 }
 
-// TestUnknown are the cases in which nobody knows.
+// TestUnknown covers the cases in which the outcome is unknown.
 func TestUnknown(t *testing.T) {
 	s := &server{next: 700}
 	s.begin()

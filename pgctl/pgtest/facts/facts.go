@@ -49,7 +49,7 @@ func divergedCounts(s *stage) {
 	}
 	s.promote(next)
 	next.List("diverged")
-	next.Checkpoint() // until it waits at all: see listArmedLate
+	next.Checkpoint() // until commits wait at all: see listArmedLate
 	next.Checkpoint()
 	old.Kill()
 	tx := next.Commit()
@@ -60,7 +60,8 @@ func divergedCounts(s *stage) {
 	s.must(old.Has(lost) && !old.Has(tx), "it has not diverged: the lost commit is there %t, the new one %t", old.Has(lost), old.Has(tx))
 }
 
-// conninfoEndsNothing: the setting is looked at when replay wants more WAL, so it is no fence (1.8, 5.2.b).
+// conninfoEndsNothing: primary_conninfo is read only when replay needs more WAL, so changing it is no fence (1.8,
+// 5.2.b).
 func conninfoEndsNothing(s *stage) {
 	p := s.Primary("p", "b")
 	b := s.follow(p, "b")
@@ -88,7 +89,7 @@ func timelinesCollide(s *stage) {
 	s.must(!b.Rewind(a), "pg_rewind tells two timelines 2 apart")
 }
 
-// siblings are two standbys that hold the same, and whose upstream is gone.
+// siblings returns two standbys with the same WAL, whose upstream is dead.
 func (s *stage) siblings() (a, b Server) {
 	p := s.Primary("p")
 	a, b = s.follow(p, "a"), s.follow(p, "b")
@@ -99,7 +100,7 @@ func (s *stage) siblings() (a, b Server) {
 	return a, b
 }
 
-// stubsReserve: history files of the numbers below make a promotion take a number that was assigned (5.6.b).
+// stubsReserve: stub history files for the lower numbers make a promotion take the assigned timeline (5.6.b).
 func stubsReserve(s *stage) {
 	a, b := s.siblings()
 	a.AddStubs(3)
@@ -158,7 +159,7 @@ func rewindNeedsCheckpoint(s *stage) {
 	s.must(!p.Has(lost), "what was lost is still there after the rewind")
 }
 
-// listArmedLate: whether a commit waits at all is a flag of the checkpointer's (3.1.e, 3.3.e).
+// listArmedLate: commits wait only once the checkpointer has seen a non-empty synchronous_standby_names (3.1.e, 3.3.e).
 func listArmedLate(s *stage) {
 	p := s.Primary("p")
 	p.HoldCheckpointer()
@@ -170,7 +171,7 @@ func listArmedLate(s *stage) {
 	s.waits(p.Commit(), "a commit after the checkpoints")
 }
 
-// listArmedBefore: a list that a standby shows before its promotion holds its first commit (3.1.e).
+// listArmedBefore: synchronous_standby_names set before a promotion applies to the first commit (3.1.e).
 func listArmedBefore(s *stage) {
 	p := s.Primary("p")
 	b := s.follow(p, "b", "nobody")
@@ -180,8 +181,8 @@ func listArmedBefore(s *stage) {
 	s.waits(b.Commit(), "the first commit after the promotion")
 }
 
-// waitingIsInvisible: a crash makes a waiting commit visible and nobody was told, so a primary serves only what the
-// quorum has (5.7.c).
+// waitingIsInvisible: a crash makes a waiting, unacknowledged commit visible, so a primary serves only what the quorum
+// has (5.7.c).
 func waitingIsInvisible(s *stage) {
 	p := s.Primary("p", "nobody")
 	tx := p.Commit()
@@ -219,8 +220,8 @@ func waitEndsWithStandby(s *stage) {
 	s.must(p.Has(tx), "an acknowledged commit is not visible")
 }
 
-// waitEndsWithList: a list that the standbys of now satisfy ends the wait of commits from before it (3.3), at the next
-// reply of a standby: until then a changed list alone ends nothing.
+// waitEndsWithList: a change of synchronous_standby_names that the current standbys satisfy releases earlier commits
+// (3.3), but only at a standby's next reply.
 func waitEndsWithList(s *stage) {
 	p := s.Primary("p", "nobody")
 	s.follow(p, "b")

@@ -4,7 +4,7 @@ package facts
 
 import "github.com/pgquorum/pgquorum/cluster"
 
-// listedNameCounts: whoever bears a listed name acknowledges, so names are secret (3.1.b).
+// listedNameCounts: any client with a listed application_name acknowledges, so the names are secret (3.1.b).
 func listedNameCounts(s *stage) {
 	p := s.Primary("p", "member")
 	b := s.follow(p, "other")
@@ -27,8 +27,8 @@ func slotAdmitsOne(s *stage) {
 	s.streams(p, "twin")
 }
 
-// receivedJumps: a receiver that has asked for a timeline shows it, at the start of the segment, before any byte of it has
-// come. So a position rests on bytes (5.2.d), and a flush on the pair of timeline and LSN (5.7.c).
+// receivedJumps: a receiver that has requested a timeline reports it, at the segment's start, before any WAL of it
+// arrives. So a position is read from the files (5.2.d), and a flush is a pair of timeline and LSN (5.7.c).
 func receivedJumps(s *stage) {
 	p := s.Primary("p")
 	b, next := s.follow(p, "b"), s.follow(p, "next")
@@ -78,8 +78,8 @@ func sessionsOutlive(s *stage) {
 	p.Kill()
 }
 
-// readerBlocks: replay that waits for a reader holds up the promotion; the reader's end helps, a reload does not
-// (5.5.g, 5.6.a).
+// readerBlocks: replay that waits on a recovery conflict blocks the promotion. Terminating the query helps, a reload
+// does not (5.5.g, 5.6.a).
 func readerBlocks(s *stage) {
 	p := s.Primary("p")
 	b := s.follow(p, "b")

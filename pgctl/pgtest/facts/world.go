@@ -8,42 +8,42 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// World is where statements are tried.
+// World is where statements are tested.
 type World interface {
 	// Version is the major of its Postgres.
 	Version() int
-	// Primary makes a server, with a list of synchronous standbys (ANY 1) or none, and starts it.
+	// Primary creates and starts a server. list is its synchronous_standby_names (ANY 1), and may be empty.
 	Primary(name string, list ...string) Server
-	// Until waits until ok holds, and fails with what was waited for when it does not in good time.
+	// Until waits for ok, and returns false on a timeout.
 	Until(ok func() bool) bool
-	// Stays watches for some time that ok holds.
+	// Stays reports whether ok keeps holding for a while.
 	Stays(ok func() bool) bool
 }
 
 // Server is a Postgres: its data directory, and its processes while they run.
 type Server interface {
-	// Backup copies a server that runs. The copy is to be a standby of the given slot and list; it does not run yet.
+	// Backup takes a base backup of a running server. The copy is a stopped standby with this slot and list.
 	Backup(name, slot string, list ...string) Server
 
 	Start()          // read-write
-	StartStandby()   // in recovery, with the upstream that was ordered
+	StartStandby()   // in recovery, with the upstream set by Order
 	Stop()           // a fast shutdown; it returns when everything has ended
 	Kill()           // every process at once
 	KillPostmaster() // it alone
 
-	Order(up Server, app string)       // where the next WAL receiver connects, and its application_name
-	OrderSilent(up Server, app string) // Order, and from there no WAL of a second timeline comes
-	Park()                             // the next WAL receiver finds nobody
+	Order(up Server, app string)       // sets the next WAL receiver's upstream and application_name
+	OrderSilent(up Server, app string) // Order, but no WAL of a second timeline arrives
+	Park()                             // the next WAL receiver has no upstream
 	ClearConninfo()                    // primary_conninfo = '' and a reload
 	EndReceiver()                      // SIGTERM to the WAL receiver; it returns when that has ended
 
 	PauseReplay()
 	ResumeReplay()
-	BlockReplay(up Server) // a reader, and WAL of its upstream that must wait for it
+	BlockReplay(up Server) // a query, and WAL from the upstream that conflicts with it
 	ImpatientReplay()      // max_standby_streaming_delay = 0 and a reload
 	EndReader()
 
-	List(names ...string) // another list and a reload; it returns when sessions show it
+	List(names ...string) // sets synchronous_standby_names; returns when sessions see it
 	HoldCheckpointer()    // it is in a long checkpoint
 	FreeCheckpointer()
 	Checkpoint() // CHECKPOINT
@@ -54,7 +54,7 @@ type Server interface {
 	Rewind(from Server) bool     // whether pg_rewind found something to do; the server is stopped
 
 	Commit() Tx
-	Work() Tx // commits one after the other for some time, in one session, which ends when it is acknowledged
+	Work() Tx // one session that commits repeatedly for a while
 	Switch()  // pg_switch_wal
 	Has(Tx) bool
 
@@ -79,7 +79,7 @@ type Fact struct {
 	state   func(*stage)
 }
 
-// Try tries a fact in a world.
+// Try tests a fact in a world.
 func (f Fact) Try(w World) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -94,12 +94,12 @@ func (f Fact) Try(w World) (err error) {
 	return nil
 }
 
-// falsified is how a statement that does not hold ends.
+// falsified is the panic value of a statement that does not hold.
 type falsified struct{ text string }
 
 func (e falsified) Error() string { return e.text }
 
-// stage has what most statements begin with.
+// stage adds assertions and common steps to a World.
 type stage struct{ World }
 
 func (s *stage) fail(format string, args ...any) {
@@ -166,7 +166,7 @@ func (s *stage) waits(tx Tx, what string) {
 	s.stays(what+" waits", func() bool { return !tx.Acked() && !tx.Failed() })
 }
 
-// write commits something that waits for nobody.
+// write commits, and waits for the acknowledgement.
 func (s *stage) write(p Server) Tx {
 	tx := p.Commit()
 	s.acked(tx, "a commit")

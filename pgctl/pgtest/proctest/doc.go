@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package proctest makes children of a test that look like children of a postmaster: they have any title, change it
-// when told, and can be held in the middle of a change.
+// Package proctest starts child processes of a test that imitate a postmaster's children: they show any process title,
+// change it on request, and can be suspended in the middle of a change.
 //
-// A test calls Child, and its TestMain begins with Main. Nothing of the product uses this package.
+// A test calls Child, and its TestMain begins with Main. The product does not import this package.
 package proctest

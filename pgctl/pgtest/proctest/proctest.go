@@ -30,7 +30,7 @@ type Fake struct {
 	out *bufio.Scanner
 }
 
-// Child starts a child with this title. It sleeps until it is told something, and ends with the test.
+// Child starts a child with this title. It sleeps until it gets a command, and is killed when the test ends.
 func Child(t testing.TB, title string) *Fake {
 	t.Helper()
 	cmd := exec.Command(os.Args[0])
@@ -71,14 +71,14 @@ func (f *Fake) answer() {
 	}
 }
 
-// Rename gives the child another title and comes back when it has it.
+// Rename changes the child's title, and waits for the change.
 func (f *Fake) Rename(title string) {
 	f.t.Helper()
 	f.tell(title)
 	f.answer()
 }
 
-// Hold stops the child as one that lost its processor; told meanwhile, it does nothing before Continue.
+// Hold stops the child with SIGSTOP, as if it had lost the CPU. Commands wait until Continue.
 func (f *Fake) Hold() {
 	f.t.Helper()
 	if err := syscall.Kill(f.PID, syscall.SIGSTOP); err != nil {
@@ -105,7 +105,7 @@ func (f *Fake) ContinueAs(title string) {
 	f.Rename(title)
 }
 
-// Burn makes the child run without a pause.
+// Burn makes the child spin on the CPU.
 func (f *Fake) Burn() {
 	f.t.Helper()
 	f.tell("burn")
@@ -130,12 +130,12 @@ func (f *Fake) Gone() syscall.Signal {
 	return s.Signal()
 }
 
-// Main is the child's life; in the test itself it does nothing. It begins every TestMain that uses Child.
+// Main runs the fake child, and returns at once in the test process. Call it first in TestMain.
 func Main() {
 	if os.Getenv(variable) == "" {
 		return
 	}
-	// What /proc says of a process is said of its first thread, so the child lives there.
+	// /proc describes a process by its main thread, so the child stays on it.
 	runtime.LockOSThread()
 	if syscall.Gettid() != os.Getpid() {
 		fmt.Fprintln(os.Stderr, "not on the first thread, begin anew:", syscall.Exec("/proc/self/exe", os.Args, os.Environ()))
