@@ -52,7 +52,7 @@ func Run(ctx context.Context, s Server, withWAL bool, to Taker) (start, end clus
 		return start, end, "", fmt.Errorf("ask for the libraries: %w", err)
 	}
 	libraries = string(shown[0].Rows[0][0])
-	start, end, err = run(ctx, conn, withWAL, to)
+	start, end, err = streamBackup(ctx, conn, withWAL, to)
 	if err != nil {
 		err = fmt.Errorf("make a base backup: %w", err)
 	}
@@ -71,19 +71,19 @@ func connect(ctx context.Context, s Server) (*pgconn.PgConn, error) {
 	return pgconn.ConnectConfig(ctx, cfg)
 }
 
-func run(ctx context.Context, conn *pgconn.PgConn, withWAL bool, to Taker) (start, end cluster.Position, err error) {
+func streamBackup(ctx context.Context, conn *pgconn.PgConn, withWAL bool, to Taker) (start, end cluster.Position, err error) {
 	conn.Frontend().SendQuery(&pgproto3.Query{String: fmt.Sprintf(
 		"BASE_BACKUP (LABEL 'pgquorum', CHECKPOINT 'fast', WAIT false, MANIFEST 'yes', TABLESPACE_MAP true, PROGRESS true, WAL %t)", withWAL)})
 	if err := conn.Frontend().Flush(); err != nil {
 		return start, end, err
 	}
-	r := reading{to: to}
+	r := responseReader{to: to}
 	for {
 		m, err := conn.ReceiveMessage(ctx)
 		if err == nil {
 			var done bool
-			if done, err = r.message(m); done {
-				return r.at[0], r.at[1], nil
+			if done, err = r.handleMessage(m); done {
+				return r.positions[0], r.positions[1], nil
 			}
 		}
 		if err != nil {
@@ -92,16 +92,16 @@ func run(ctx context.Context, conn *pgconn.PgConn, withWAL bool, to Taker) (star
 	}
 }
 
-// reading tracks the response to BASE_BACKUP: a row with the start LSN, the tablespace rows, the COPY stream, and a row
+// responseReader tracks the response to BASE_BACKUP: a row with the start LSN, the tablespace rows, the COPY stream, and a row
 // with the end LSN.
-type reading struct {
-	to      Taker
-	results int
-	at      []cluster.Position
-	file    io.WriteCloser
+type responseReader struct {
+	to        Taker
+	results   int
+	positions []cluster.Position
+	file      io.WriteCloser
 }
 
-func (r *reading) message(m pgproto3.BackendMessage) (done bool, err error) {
+func (r *responseReader) handleMessage(m pgproto3.BackendMessage) (done bool, err error) {
 	switch m := m.(type) {
 	case *pgproto3.ErrorResponse:
 		return false, pgconn.ErrorResponseToPgError(m)
@@ -111,15 +111,15 @@ func (r *reading) message(m pgproto3.BackendMessage) (done bool, err error) {
 		if r.results == 2 { // the tablespaces, which the COPY stream names too
 			return false, nil
 		}
-		p, err := position(m.Values)
-		r.at = append(r.at, p)
+		p, err := parsePosition(m.Values)
+		r.positions = append(r.positions, p)
 		return false, err
 	case *pgproto3.CopyData:
-		return false, r.data(m.Data)
+		return false, r.handleCopyData(m.Data)
 	case *pgproto3.CopyDone:
 		return false, r.close()
 	case *pgproto3.ReadyForQuery:
-		if len(r.at) != 2 {
+		if len(r.positions) != 2 {
 			return false, errors.New("postgres did not say where it begins and ends")
 		}
 		return true, nil
@@ -127,7 +127,7 @@ func (r *reading) message(m pgproto3.BackendMessage) (done bool, err error) {
 	return false, nil
 }
 
-func position(row [][]byte) (p cluster.Position, err error) {
+func parsePosition(row [][]byte) (p cluster.Position, err error) {
 	if len(row) < 2 {
 		return p, errors.New("postgres did not say where it begins or ends")
 	}
@@ -139,8 +139,8 @@ func position(row [][]byte) (p cluster.Position, err error) {
 	return p, err
 }
 
-// data handles one CopyData message, whose first byte is its type.
-func (r *reading) data(b []byte) error {
+// handleCopyData handles one CopyData message, whose first byte is its type.
+func (r *responseReader) handleCopyData(b []byte) error {
 	if len(b) == 0 {
 		return errors.New("an empty message")
 	}
@@ -179,7 +179,7 @@ func (r *reading) data(b []byte) error {
 	return nil
 }
 
-func (r *reading) close() error {
+func (r *responseReader) close() error {
 	if r.file == nil {
 		return nil
 	}

@@ -35,7 +35,7 @@ func Differ(data, work string, run Run) (differ string, err error) {
 		return "", fmt.Errorf("compare collations: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(work)) }()
-	if err := copyFor(data, work); err != nil {
+	if err := copyCatalog(data, work); err != nil {
 		return "", fmt.Errorf("compare collations: copy the catalog: %w", err)
 	}
 	c, err := wal.ReadControl(data)
@@ -67,8 +67,8 @@ func Differ(data, work string, run Run) (differ string, err error) {
 	return strings.Join(found, "; "), nil
 }
 
-// copyFor copies the files that a single-user server needs to read pg_database.
-func copyFor(data, work string) error {
+// copyCatalog copies the files that a single-user server needs to read pg_database.
+func copyCatalog(data, work string) error {
 	for _, dir := range []string{
 		"base", "pg_commit_ts", "pg_dynshmem", "pg_logical/mappings", "pg_logical/snapshots", "pg_notify", "pg_replslot", "pg_serial", "pg_snapshots",
 		"pg_stat", "pg_stat_tmp", "pg_subtrans", "pg_tblspc", "pg_twophase", "pg_wal/archive_status", "pg_wal/summaries",

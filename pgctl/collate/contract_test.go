@@ -31,12 +31,12 @@ func TestContractDiffer(t *testing.T) {
 		}
 		differ := func(want string) {
 			t.Helper()
-			before := stamps(t, s.Data)
+			before := modTimes(t, s.Data)
 			got, err := collate.Differ(s.Data, filepath.Join(l.Dir, "work"), run)
 			if err != nil || !strings.Contains(got, want) || (got == "") != (want == "") {
 				t.Fatalf("%q, want %q, %v", got, want, err)
 			}
-			if stamps(t, s.Data) != before {
+			if modTimes(t, s.Data) != before {
 				t.Fatal("the data were touched")
 			}
 		}
@@ -48,7 +48,7 @@ func TestContractDiffer(t *testing.T) {
 	})
 }
 
-func stamps(t *testing.T, dir string) string {
+func modTimes(t *testing.T, dir string) string {
 	t.Helper()
 	var b strings.Builder
 	err := filepath.Walk(dir, func(path string, info os.FileInfo, err error) error {

@@ -8,7 +8,7 @@ import "slices"
 // true.
 func AdmitsClients(rules []HBARule) bool {
 	for i, r := range rules {
-		forDatabase := slices.ContainsFunc(r.databases, func(w word) bool { return w.sense != replication })
+		forDatabase := slices.ContainsFunc(r.databases, func(w hbaEntry) bool { return w.kind != entryReplication })
 		if r.method == "reject" || !forDatabase {
 			continue
 		}
@@ -23,11 +23,11 @@ func AdmitsClients(rules []HBARule) bool {
 
 // rejectsAll reports whether earlier rules reject every connection of this kind that r matches.
 func rejectsAll(earlier []HBARule, kind encryption, r HBARule) bool {
-	all := word{"all", everything}
+	all := hbaEntry{"all", entryAll}
 	var v4, v6 bool
 	for _, e := range earlier {
 		switch {
-		case e.method != "reject" || e.about(access{all, all, kind}) != yes:
+		case e.method != "reject" || e.matchesAccess(access{all, all, kind}) != yes:
 		case e.all:
 			return true
 		case e.net.IsValid() && r.net.IsValid() && e.net.Bits() <= r.net.Bits() && e.net.Contains(r.net.Addr()):

@@ -21,8 +21,8 @@ type Correction struct {
 }
 
 const (
-	// fewest is Postgres' default for WAL senders and slots, and enough connections for our sessions and a repair.
-	fewest = 10
+	// minConnections is Postgres' default for WAL senders and slots, and enough connections for our sessions and a repair.
+	minConnections = 10
 	// shortestTimeout is how long a busy standby or primary may take to reply. A lower value is usually seconds without
 	// the unit.
 	shortestTimeout = 500 * time.Millisecond
@@ -35,12 +35,12 @@ func Corrections(user map[string]string, socketDir string) (out []Correction) {
 		out = append(out, Correction{guc.Setting{Name: name, Value: value}, why})
 	}
 	for _, name := range []string{"max_wal_senders", "max_replication_slots"} {
-		if n, ok := guc.Int(user[name]); ok && n < fewest {
-			correct(name, strconv.Itoa(leastSenders), "standbys, clones and backups need more")
+		if n, ok := guc.Int(user[name]); ok && n < minConnections {
+			correct(name, strconv.Itoa(minWALSenders), "standbys, clones and backups need more")
 		}
 	}
-	if n, ok := guc.Int(user["max_connections"]); ok && n < fewest {
-		correct("max_connections", strconv.Itoa(fewest), "a failover and a repair need several connections")
+	if n, ok := guc.Int(user["max_connections"]); ok && n < minConnections {
+		correct("max_connections", strconv.Itoa(minConnections), "a failover and a repair need several connections")
 	}
 	for _, name := range []string{"wal_sender_timeout", "wal_receiver_timeout"} {
 		if d, ok := guc.Duration(user[name], time.Millisecond); ok && d > 0 && d < shortestTimeout {

@@ -10,12 +10,12 @@ import (
 // Columns are those of Postgres' view pg_hba_file_rules.
 func (r HBARule) Columns() string {
 	kind := ""
-	for name, kinds := range connections {
+	for name, kinds := range connectionTypes {
 		if kinds == r.kinds {
 			kind = name
 		}
 	}
-	list := func(words []word) string {
+	list := func(words []hbaEntry) string {
 		var out []string
 		for _, w := range words {
 			out = append(out, w.text)

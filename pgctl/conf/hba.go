@@ -74,9 +74,9 @@ func HBA(p HBAParams) string {
 func withoutLoopback(text string) string {
 	var b strings.Builder
 	for line := range strings.Lines(text) {
-		r, ok := rule(split(strings.TrimSuffix(line, "\n"), func(string) []fields { return nil }))
+		r, ok := parseRule(tokenize(strings.TrimSuffix(line, "\n"), func(string) []fields { return nil }))
 		loopback := r.net.Addr().IsLoopback() || strings.EqualFold(r.host, "localhost")
-		if ok && r.method == "trust" && loopback && slices.Contains(r.users, word{"all", everything}) {
+		if ok && r.method == "trust" && loopback && slices.Contains(r.users, hbaEntry{"all", entryAll}) {
 			b.WriteString("# left out: ")
 		}
 		b.WriteString(line)
@@ -113,7 +113,7 @@ func absoluteNames(text, dir string) string {
 		}
 		if len(f) >= 2 && (f[0] == "include" || f[0] == "include_if_exists" || f[0] == "include_dir") {
 			_, rest, _ := strings.Cut(line, f[0])
-			if name, _, _, _ := next(rest); !filepath.IsAbs(name.text) {
+			if name, _, _, _ := nextToken(rest); !filepath.IsAbs(name.text) {
 				lines[i] = f[0] + " " + HBAQuote(filepath.Join(dir, name.text))
 			}
 			continue

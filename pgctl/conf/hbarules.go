@@ -17,7 +17,7 @@ import (
 type HBARule struct {
 	text             string // as in the file, without comments
 	kinds            encryption
-	databases, users []word
+	databases, users []hbaEntry
 	all              bool         // for all addresses
 	net              netip.Prefix // for this network
 	host             string       // samehost, samenet or a host name
@@ -36,8 +36,8 @@ const (
 	gss
 )
 
-// connections maps the connection types of pg_hba.conf to the kinds that they match.
-var connections = map[string]encryption{
+// connectionTypes maps the connection types of pg_hba.conf to the kinds that they match.
+var connectionTypes = map[string]encryption{
 	"host": plain | tls | gss, "hostssl": tls, "hostnossl": plain | gss, "hostgssenc": gss, "hostnogssenc": plain | tls,
 }
 
@@ -51,8 +51,8 @@ type token struct {
 // such a file and reports them itself.
 func ReadHBA(src Source, path string) []HBARule {
 	var out []HBARule
-	for _, line := range readLines(&bounded{src, maxFiles}, path, 0) {
-		if r, ok := rule(line); ok {
+	for _, line := range readLines(&limitedSource{src, maxFiles}, path, 0) {
+		if r, ok := parseRule(line); ok {
 			out = append(out, r)
 		}
 	}
@@ -62,13 +62,13 @@ func ReadHBA(src Source, path string) []HBARule {
 // maxFiles bounds the files read, in case includes form a cycle.
 const maxFiles = 1000
 
-type bounded struct {
+type limitedSource struct {
 	Source
 	left int
 }
 
 // ReadFile reads a file unless the limit is reached.
-func (b *bounded) ReadFile(path string) ([]byte, error) {
+func (b *limitedSource) ReadFile(path string) ([]byte, error) {
 	if b.left--; b.left < 0 {
 		return nil, fmt.Errorf("read %s: too many files", path)
 	}
@@ -93,7 +93,7 @@ func readLines(src Source, path string, depth int) []fields {
 	}
 	joined := strings.ReplaceAll(strings.ReplaceAll(string(text), "\r\n", "\n"), "\\\n", "")
 	for line := range strings.SplitSeq(joined, "\n") {
-		f := split(line, func(file string) []fields { return readLines(src, beside(file), depth+1) })
+		f := tokenize(line, func(file string) []fields { return readLines(src, beside(file), depth+1) })
 		switch {
 		case len(f) == 0:
 		case len(f) > 1 && (f[0][0].text == "include" || f[0][0].text == "include_if_exists"):
@@ -114,15 +114,15 @@ func readLines(src Source, path string, depth int) []fields {
 	return out
 }
 
-// split tokenises a line, expanding each @file element to the tokens of that file.
-func split(line string, read func(file string) []fields) fields {
+// tokenize tokenises a line, expanding each @file element to the tokens of that file.
+func tokenize(line string, read func(file string) []fields) fields {
 	var out fields
 	for {
 		var list []token
 		for more := true; more; {
 			var t token
 			var ok bool
-			if t, more, line, ok = next(line); !ok {
+			if t, more, line, ok = nextToken(line); !ok {
 				break
 			}
 			if file, found := strings.CutPrefix(t.text, "@"); found && !t.quoted && file != "" {
@@ -142,8 +142,8 @@ func split(line string, read func(file string) []fields) fields {
 	}
 }
 
-// next consumes one token. more is true if a comma continues the list.
-func next(line string) (t token, more bool, rest string, ok bool) {
+// nextToken consumes one token. more is true if a comma continues the list.
+func nextToken(line string) (t token, more bool, rest string, ok bool) {
 	line = strings.TrimLeft(line, " \t\r,")
 	var b strings.Builder
 	in, twice, seen := false, false, false // inside quotes; the last character was the first quote of a doubled one
@@ -167,24 +167,24 @@ func next(line string) (t token, more bool, rest string, ok bool) {
 	return token{b.String(), t.quoted}, false, "", b.Len() > 0 || seen
 }
 
-// rule parses a record: connection type, databases, users, address, optional mask, method.
-func rule(f fields) (r HBARule, ok bool) {
-	if len(f) < 5 || connections[f[0][0].text] == 0 {
+// parseRule parses a record: connection type, databases, users, address, optional mask, method.
+func parseRule(f fields) (r HBARule, ok bool) {
+	if len(f) < 5 || connectionTypes[f[0][0].text] == 0 {
 		return r, false
 	}
-	r.kinds = connections[f[0][0].text]
+	r.kinds = connectionTypes[f[0][0].text]
 	for _, t := range f[1] {
-		r.databases = append(r.databases, databaseWord(t))
+		r.databases = append(r.databases, parseDatabase(t))
 	}
 	for _, t := range f[2] {
-		r.users = append(r.users, userWord(t))
+		r.users = append(r.users, parseUser(t))
 	}
 	at, method := f[3][0], f[4][0]
 	text, size, short := strings.Cut(at.text, "/")
-	if ip, ok := address(text); ok {
+	if ip, ok := parseAddress(text); ok {
 		bits, err := strconv.Atoi(size)
 		if !short { // the mask is a separate field
-			mask, ok := address(method.text)
+			mask, ok := parseAddress(method.text)
 			if !ok || len(f) < 6 {
 				return r, false
 			}
@@ -202,12 +202,12 @@ func rule(f fields) (r HBARule, ok bool) {
 	} else {
 		r.host = at.text
 	}
-	r.method, r.text = method.text, show(f)
+	r.method, r.text = method.text, formatFields(f)
 	return r, true
 }
 
-// address parses an IP address as Postgres does, for which 10.1 is 10.0.0.1.
-func address(text string) (netip.Addr, bool) {
+// parseAddress parses an IP address as Postgres does, for which 10.1 is 10.0.0.1.
+func parseAddress(text string) (netip.Addr, bool) {
 	if ip, err := netip.ParseAddr(text); err == nil {
 		return ip, true
 	}
@@ -226,8 +226,8 @@ func address(text string) (netip.Addr, bool) {
 	return netip.AddrFrom4([4]byte(binary.BigEndian.AppendUint32(nil, uint32(sum)))), true
 }
 
-// show renders a tokenised line.
-func show(f fields) string {
+// formatFields renders a tokenised line.
+func formatFields(f fields) string {
 	var parts []string
 	for _, list := range f {
 		var words []string

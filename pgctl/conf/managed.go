@@ -22,15 +22,15 @@ const NobodyName = "pgquorum_nobody"
 var limits = map[string]struct{ preset, least int }{ // preset: Postgres' default
 	"max_connections":           {100, 0},
 	"max_worker_processes":      {8, 0},
-	"max_wal_senders":           {10, leastSenders},
-	"max_replication_slots":     {10, leastSenders},
+	"max_wal_senders":           {10, minWALSenders},
+	"max_replication_slots":     {10, minWALSenders},
 	"max_prepared_transactions": {0, 0},
 	"max_locks_per_transaction": {64, 0},
 }
 
-// leastSenders is enough for the eight standbys of the largest cluster, plus clones and backups. Do not raise it: a
+// minWALSenders is enough for the eight standbys of the largest cluster, plus clones and backups. Do not raise it: a
 // higher value on the primary pauses replay on standbys whose release predates PROTOCOL 12.3.
-const leastSenders = 14
+const minWALSenders = 14
 
 // Raised returns the limits that the user has set below what recovery needs (PROTOCOL 12.3). They go on the command
 // line, because the user's command line and ALTER SYSTEM override the managed file.

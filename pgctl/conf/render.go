@@ -38,7 +38,7 @@ func Main(p MainParams) string {
 	for _, s := range [][2]string{
 		{"listen_addresses", "*"},
 		{"wal_receiver_status_interval", "1s"},
-		{"wal_keep_size", walKept(p.Disk)},
+		{"wal_keep_size", walKeepSize(p.Disk)},
 		{"authentication_timeout", "5s"}, // an idle unauthenticated client holds a connection slot this long
 		// A client on a dead host keeps its locks this long. It also disconnects a client that pauses in a large
 		// result.
@@ -64,7 +64,7 @@ func Main(p MainParams) string {
 	if p.UserFile != "" {
 		b.WriteString("\n# Yours.\ninclude " + Quote(p.UserFile) + "\n")
 	}
-	if most := walMost(p.Disk); most != "" && (p.User["max_wal_size"] == "" || p.User["max_wal_size"] == "1GB") { // initdb writes 1GB into the user's file
+	if most := maxWALSize(p.Disk); most != "" && (p.User["max_wal_size"] == "" || p.User["max_wal_size"] == "1GB") { // initdb writes 1GB into the user's file
 		b.WriteString("\n# The volume is small. Any value but 1GB wins over this one.\n" + Line("max_wal_size", most))
 	}
 	b.WriteString("\n# What failover depends on.\ninclude " + Quote(p.ManagedFile) + "\n")
@@ -79,8 +79,8 @@ func Main(p MainParams) string {
 	return b.String()
 }
 
-// walKept is the default wal_keep_size, reduced on a small volume.
-func walKept(disk uint64) string {
+// walKeepSize is the default wal_keep_size, reduced on a small volume.
+func walKeepSize(disk uint64) string {
 	const most = 512
 	if mb := disk >> 24; disk != 0 && mb < most { // a sixteenth
 		return strconv.FormatUint(mb, 10) + "MB"
@@ -88,9 +88,9 @@ func walKept(disk uint64) string {
 	return strconv.Itoa(most) + "MB"
 }
 
-// walMost is max_wal_size for a small volume, a tenth of its size, or "" for the default of 1 GB. Postgres recycles
+// maxWALSize is max_wal_size for a small volume, a tenth of its size, or "" for the default of 1 GB. Postgres recycles
 // that much WAL, and frees none of it in read-only mode (PROTOCOL 12.11).
-func walMost(disk uint64) string {
+func maxWALSize(disk uint64) string {
 	const least = 80 // five segments of the usual size
 	if mb := disk / 10 >> 20; disk != 0 && mb < 1024 {
 		return strconv.FormatUint(max(mb, least), 10) + "MB"
@@ -166,7 +166,7 @@ func Managed(p ManagedParams) (string, error) {
 		{"primary_conninfo", ConnInfo},
 		{"primary_slot_name", p.SlotName},
 	}
-	for _, l := range append(lines, conditional(p)...) {
+	for _, l := range append(lines, conditionalSettings(p)...) {
 		b.WriteString(Line(l[0], l[1]))
 	}
 	for _, s := range p.Extra {
@@ -175,7 +175,7 @@ func Managed(p ManagedParams) (string, error) {
 	return b.String(), nil
 }
 
-func conditional(p ManagedParams) (lines [][2]string) {
+func conditionalSettings(p ManagedParams) (lines [][2]string) {
 	if p.Version > 0 && p.Version < 16 {
 		lines = append(lines, [2]string{"promote_trigger_file", ""})
 	}
@@ -203,7 +203,7 @@ func conditional(p ManagedParams) (lines [][2]string) {
 		lines = append(lines, [2]string{"wal_receiver_timeout", "5s"})
 	}
 	if p.Version >= 17 && strings.EqualFold(p.User["wal_level"], "logical") {
-		lines = append(lines, logical(p)...)
+		lines = append(lines, logicalSlotSettings(p)...)
 	}
 	if p.WALInitZero != nil {
 		v := "off"
@@ -215,8 +215,8 @@ func conditional(p ManagedParams) (lines [][2]string) {
 	return lines
 }
 
-// logical returns the settings that make logical slots survive a failover. They matter only with wal_level=logical.
-func logical(p ManagedParams) [][2]string {
+// logicalSlotSettings returns the settings that make logical slots survive a failover. They matter only with wal_level=logical.
+func logicalSlotSettings(p ManagedParams) [][2]string {
 	awaited, copies := strings.Join(p.Awaited, ","), "off"
 	// A node that is neither primary nor candidate has no consumers. Before 17.7 and 18.1, parallel queries fail if a
 	// listed slot does not exist.

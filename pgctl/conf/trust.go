@@ -21,21 +21,21 @@ type Visitor struct {
 // Any role and database counts, and they are compared only by how the rules spell them. When in doubt, it reports the
 // rule.
 func Trusted(rules []HBARule, v Visitor) string {
-	var databases, users []word // those that need a password elsewhere, although "all" may trust them here
+	var databases, users []hbaEntry // those that need a password elsewhere, although "all" may trust them here
 	for _, r := range rules {
 		if r.method != "trust" {
 			databases, users = append(databases, r.databases...), append(users, r.users...)
 		}
 	}
 	for i, r := range rules {
-		if r.method != "trust" || !r.near(v) {
+		if r.method != "trust" || !r.matchesAddress(v) {
 			continue
 		}
 		for _, db := range slices.Concat(r.databases, databases) {
 			for _, user := range slices.Concat(r.users, users) {
 				for _, kind := range []encryption{plain, tls, gss} {
 					a := access{db, user, kind}
-					if r.kinds&kind != 0 && first(rules, v, a) == i && !open(rules, v.Addr, a) {
+					if r.kinds&kind != 0 && firstMatch(rules, v, a) == i && !trustsAll(rules, v.Addr, a) {
 						return r.text
 					}
 				}
@@ -47,40 +47,40 @@ func Trusted(rules []HBARule, v Visitor) string {
 
 // access is a connection request.
 type access struct {
-	database, user word
+	database, user hbaEntry
 	kind           encryption
 }
 
-// first returns the index of the rule that decides a request. A rule that only may match, such as one with a host name,
+// firstMatch returns the index of the rule that decides a request. A rule that only may match, such as one with a host name,
 // does not count as keeping the client out.
-func first(rules []HBARule, v Visitor, a access) int {
+func firstMatch(rules []HBARule, v Visitor, a access) int {
 	return slices.IndexFunc(rules, func(r HBARule) bool {
-		return r.about(a) == yes && (r.method == "trust" || !r.byName()) && r.near(v)
+		return r.matchesAccess(a) == yes && (r.method == "trust" || !r.byName()) && r.matchesAddress(v)
 	})
 }
 
 func (r HBARule) byName() bool { return r.host != "" && r.host != "samehost" && r.host != "samenet" }
 
-// open reports whether a trust rule for all addresses applies, with no earlier rule that might restrict it.
-func open(rules []HBARule, family netip.Addr, a access) bool {
+// trustsAll reports whether a trust rule for all addresses applies, with no earlier rule that might restrict it.
+func trustsAll(rules []HBARule, family netip.Addr, a access) bool {
 	for _, r := range rules {
-		switch about := r.about(a); {
+		switch about := r.matchesAccess(a); {
 		case about != no && r.method != "trust":
 			return false
-		case about == yes && r.everybody(family):
+		case about == yes && r.matchesAllAddresses(family):
 			return true
 		}
 	}
 	return false
 }
 
-// everybody reports whether a rule is for all addresses of a family.
-func (r HBARule) everybody(family netip.Addr) bool {
+// matchesAllAddresses reports whether a rule is for all addresses of a family.
+func (r HBARule) matchesAllAddresses(family netip.Addr) bool {
 	return r.all || r.net.IsValid() && r.net.Bits() == 0 && r.net.Addr().Is4() == family.Is4()
 }
 
-// near reports whether a rule matches the client's address.
-func (r HBARule) near(v Visitor) bool {
+// matchesAddress reports whether a rule matches the client's address.
+func (r HBARule) matchesAddress(v Visitor) bool {
 	switch {
 	case r.all:
 		return true
@@ -94,16 +94,16 @@ func (r HBARule) near(v Visitor) bool {
 	return r.net.Contains(v.Addr)
 }
 
-// certainty is whether a rule matches a request. Group membership, regular expressions and the like give maybe.
-type certainty int
+// match is whether a rule matches a request. Group membership, regular expressions and the like give maybe.
+type match int
 
 const (
-	no certainty = iota
+	no match = iota
 	maybe
 	yes
 )
 
-func (r HBARule) about(a access) certainty {
+func (r HBARule) matchesAccess(a access) match {
 	if r.kinds&a.kind == 0 {
 		return no
 	}
@@ -111,55 +111,55 @@ func (r HBARule) about(a access) certainty {
 }
 
 // covers reports whether a list matches w. As w, "all" stands for a name that no other entry matches.
-func covers(list []word, w word) certainty {
+func covers(list []hbaEntry, w hbaEntry) match {
 	found := no
 	for _, x := range list {
 		switch {
-		case x == w, x.sense == everything && w.sense != replication:
+		case x == w, x.kind == entryAll && w.kind != entryReplication:
 			return yes
-		case x.sense == vague && (w.sense == name || w.sense == vague):
+		case x.kind == entryDynamic && (w.kind == entryName || w.kind == entryDynamic):
 			found = maybe
 		}
 	}
 	return found
 }
 
-// sense classifies an entry of the database or user column.
-type sense int
+// entryKind classifies an entry of the database or user column.
+type entryKind int
 
 const (
-	name        sense = iota
-	everything        // all
-	replication       // not a database: "all" does not match it
-	vague             // sameuser, samerole, +group, /pattern
+	entryName        entryKind = iota
+	entryAll                   // all
+	entryReplication           // not a database: "all" does not match it
+	entryDynamic               // sameuser, samerole, +group, /pattern
 )
 
-type word struct {
-	text  string
-	sense sense
+type hbaEntry struct {
+	text string
+	kind entryKind
 }
 
-// databaseWord and parseUser interpret a token of their column.
-func databaseWord(t token) word {
-	w := userWord(token{t.text, t.quoted || strings.HasPrefix(t.text, "+")})
+// parseDatabase and parseUser interpret a token of their column.
+func parseDatabase(t token) hbaEntry {
+	w := parseUser(token{t.text, t.quoted || strings.HasPrefix(t.text, "+")})
 	if !t.quoted {
 		switch t.text {
 		case "replication":
-			w.sense = replication
+			w.kind = entryReplication
 		case "sameuser", "samerole", "samegroup":
-			w.sense = vague
+			w.kind = entryDynamic
 		}
 	}
 	return w
 }
 
-func userWord(t token) word {
-	w := word{text: t.text}
+func parseUser(t token) hbaEntry {
+	w := hbaEntry{text: t.text}
 	switch {
 	case t.text == "all" && !t.quoted:
-		w.sense = everything
+		w.kind = entryAll
 	case strings.HasPrefix(t.text, "/"), strings.HasPrefix(t.text, "+") && !t.quoted:
-		w.sense = vague
+		w.kind = entryDynamic
 	}
 	return w
 }

@@ -30,20 +30,20 @@ type Options struct {
 // Dir is a data directory. It is safe for concurrent use, except that the methods that begin, continue or end an
 // initialisation, a rewind or a clone must not overlap.
 type Dir struct {
-	opt     Options
-	ballast sync.Mutex // held while the ballast file is created or deleted
-	*system            // a pointer, so that a Dir stays comparable
+	opt       Options
+	ballast   sync.Mutex // held while the ballast file is created or deleted
+	*syscalls            // a pointer, so that a Dir stays comparable
 }
 
-// system holds the system calls that tests replace.
-type system struct {
+// syscalls holds the system calls that tests replace.
+type syscalls struct {
 	mounts func(dir string) ([]string, error)
 	rename func(from, to string) error
 }
 
 // New returns a data directory. It reads and changes nothing.
 func New(o Options) *Dir {
-	return &Dir{opt: o, system: &system{mounts: mounts.Below, rename: os.Rename}}
+	return &Dir{opt: o, syscalls: &syscalls{mounts: mounts.Below, rename: os.Rename}}
 }
 
 // file is the path of a file in the data directory.
@@ -84,7 +84,7 @@ func (d *Dir) Vacant() (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	found, err := m.parts(func(name string) bool { return !d.ownLink(name) && (name != walDir || !m.mounted(name)) })
+	found, err := m.movable(func(name string) bool { return !d.ownLink(name) && (name != walDir || !m.mounted(name)) })
 	if err != nil {
 		return false, fmt.Errorf("look at %s: %w", d.opt.Path, err)
 	}

@@ -44,7 +44,7 @@ func cloned(t *testing.T, d *Dir, name string, empty bool, older ...string) {
 	}
 }
 
-func beside(t *testing.T, d *Dir) []string {
+func siblingDirs(t *testing.T, d *Dir) []string {
 	t.Helper()
 	found, err := filepath.Glob(d.opt.Path + ".*")
 	if err != nil {
@@ -72,14 +72,14 @@ func TestReplacedDirectoriesAreKept(t *testing.T) {
 		cloned(t, d, "old-2", false)
 		cloned(t, d, "old-4", true) // a wiped volume: nothing to keep
 		cloned(t, d, "old-1", false)
-		if got := beside(t, d); !slices.Equal(got, want) {
+		if got := siblingDirs(t, d); !slices.Equal(got, want) {
 			t.Errorf("keep %d: %v, want %v", keep, got, want)
 		}
 		// The next clone needs the disk space of those that it would displace.
 		if err := d.MakeRoom(); err != nil {
 			t.Fatal(err)
 		}
-		if got := beside(t, d); keep > 0 && keep < 9 && len(got) != len(want)-1 {
+		if got := siblingDirs(t, d); keep > 0 && keep < 9 && len(got) != len(want)-1 {
 			t.Errorf("keep %d: before the next clone there are %v", keep, got)
 		}
 	}
@@ -90,7 +90,7 @@ func TestOriginalIsKept(t *testing.T) {
 	dir := t.TempDir()
 	d := New(Options{Path: filepath.Join(dir, "data"), State: dir, KeepOld: 1, Log: slog.New(slog.DiscardHandler)})
 	cloned(t, d, "old-3", false, d.opt.Path+".old-1", d.opt.Path+".old-2")
-	if got := beside(t, d); !slices.Equal(got, []string{"data.old-1", "data.old-3"}) {
+	if got := siblingDirs(t, d); !slices.Equal(got, []string{"data.old-1", "data.old-3"}) {
 		t.Errorf("kept: %v", got)
 	}
 }
@@ -142,7 +142,7 @@ func TestOldDirectoryStays(t *testing.T) {
 
 // A swap interrupted between its two renames is completed, although startup has recreated the data directory.
 func TestSwapCutOff(t *testing.T) {
-	d, plan := cutOff(t, Plan{})
+	d, plan := recoverMidSwap(t, Plan{})
 	if !exists(d.file("global/pg_control")) || !exists(plan.Old+"/PG_VERSION") {
 		t.Error("the copy is not in place, or what it replaced is gone")
 	}
@@ -150,12 +150,12 @@ func TestSwapCutOff(t *testing.T) {
 
 // TestWayBackCutOff: the rollback copy of an upgrade is still recorded as such after a crash during the swap.
 func TestWayBackCutOff(t *testing.T) {
-	d, plan := cutOff(t, Plan{Apart: true, Was: &cluster.Upgraded{}})
+	d, plan := recoverMidSwap(t, Plan{Apart: true, Was: &cluster.Upgraded{}})
 	o, err := d.Other()
 	if left, e := d.Plan(); err != nil || e != nil || o.Path != plan.Old || left.Kind != "" {
 		t.Errorf("the other directory is %+v (%v), and the plan %+v (%v)", o, err, left, e)
 	}
-	d, plan = cutOff(t, Plan{Apart: true})
+	d, plan = recoverMidSwap(t, Plan{Apart: true})
 	if o, err := d.Other(); err != nil || o.Path != "" || exists(plan.Old) {
 		t.Errorf("data are left that were to be deleted: %+v, %v", o, err)
 	}
@@ -177,8 +177,8 @@ func TestFullDiskAtStart(t *testing.T) {
 	}
 }
 
-// cutOff starts again after the first of the two renames of a swap.
-func cutOff(t *testing.T, plan Plan) (*Dir, Plan) {
+// recoverMidSwap starts again after the first of the two renames of a swap.
+func recoverMidSwap(t *testing.T, plan Plan) (*Dir, Plan) {
 	t.Helper()
 	dir := t.TempDir()
 	d := New(Options{Path: filepath.Join(dir, "data"), State: dir, Log: slog.New(slog.DiscardHandler)})

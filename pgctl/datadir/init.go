@@ -20,7 +20,7 @@ const initFile = "initdone"
 
 type initMark struct {
 	State    string           `json:"state"`
-	Left     string           `json:"left,omitempty"` // controlSum after an initialisation that has failed
+	Left     string           `json:"left,omitempty"` // controlChecksum after an initialisation that has failed
 	Restore  bool             `json:"restore,omitempty"`
 	SystemID cluster.SystemID `json:"system_id,omitempty"`
 
@@ -41,12 +41,12 @@ func (d *Dir) InitUnfinished() (bool, error) {
 }
 
 // BeginInit creates an empty data directory for the first initialisation, and records that it has begun.
-func (d *Dir) BeginInit() error { return d.begin(initMark{State: initBegun}) }
+func (d *Dir) BeginInit() error { return d.beginInit(initMark{State: initBegun}) }
 
 // BeginRestore does the same for a backup that is to be restored.
-func (d *Dir) BeginRestore() error { return d.begin(initMark{State: initBegun, Restore: true}) }
+func (d *Dir) BeginRestore() error { return d.beginInit(initMark{State: initBegun, Restore: true}) }
 
-func (d *Dir) begin(next initMark) error {
+func (d *Dir) beginInit(next initMark) error {
 	var mark initMark
 	if err := readJSON(d.stateFile(initFile), &mark); err != nil {
 		return err
@@ -70,7 +70,7 @@ func (d *Dir) begin(next initMark) error {
 	if err := os.MkdirAll(d.opt.Path, 0o700); err != nil {
 		return err
 	}
-	if next.Own, err = list(d.opt.Path, func(name string) bool { return !next.Restore || isOwn(name) }); err != nil {
+	if next.Own, err = listEntries(d.opt.Path, func(name string) bool { return !next.Restore || isOwn(name) }); err != nil {
 		return err
 	}
 	if !next.Restore && len(next.Own) > 0 {
@@ -83,8 +83,8 @@ func (d *Dir) begin(next initMark) error {
 	return writeJSON(d.stateFile(initFile), next)
 }
 
-// made returns a predicate for the entries that an unfinished initialisation or restore has created.
-func (d *Dir) made(mark initMark) func(name string) bool {
+// createdBy returns a predicate for the entries that an unfinished initialisation or restore has created.
+func (d *Dir) createdBy(mark initMark) func(name string) bool {
 	return func(name string) bool {
 		return isData(name) || !mark.Dropped && !slices.Contains(mark.Own, name) && !d.ownLink(name)
 	}
@@ -96,16 +96,16 @@ func (d *Dir) setAside(want func(name string) bool) error {
 	if err != nil {
 		return err
 	}
-	if found, err := m.parts(want); err != nil || len(found) == 0 {
+	if found, err := m.movable(want); err != nil || len(found) == 0 {
 		return err
 	}
 	aside := d.FreeName("unfinished")
 	d.opt.Log.Warn("unfinished data directory moved aside", "path", aside)
-	return m.out(aside, want)
+	return m.moveOut(aside, want)
 }
 
-// drop deletes what an unfinished initialisation or restore has made.
-func (d *Dir) drop(mark initMark) error {
+// removeUnfinished deletes what an unfinished initialisation or restore has made.
+func (d *Dir) removeUnfinished(mark initMark) error {
 	m, err := d.mover()
 	if err != nil {
 		return err
@@ -113,7 +113,7 @@ func (d *Dir) drop(mark initMark) error {
 	if isLink(d.file(walDir)) { // initdb needs that directory to be empty too
 		err = clearDir(d.WALDir())
 	}
-	return errors.Join(err, m.remove(d.made(mark)))
+	return errors.Join(err, m.remove(d.createdBy(mark)))
 }
 
 // DropRestore deletes what an unfinished restore has left.
@@ -122,25 +122,25 @@ func (d *Dir) DropRestore() error {
 	if err := readJSON(d.stateFile(initFile), &mark); err != nil {
 		return err
 	}
-	if err := errors.Join(tablespace.RemoveCopies(d.opt.Path), d.drop(mark), os.MkdirAll(d.opt.Path, 0o700)); err != nil {
+	if err := errors.Join(tablespace.RemoveCopies(d.opt.Path), d.removeUnfinished(mark), os.MkdirAll(d.opt.Path, 0o700)); err != nil {
 		return err
 	}
 	mark.Dropped = true
 	return writeJSON(d.stateFile(initFile), mark)
 }
 
-// copyOnly reports whether the directory holds an unrecovered base backup: no server has finished recovery in it.
-func (d *Dir) copyOnly() bool {
+// isUnrecoveredBackup reports whether the directory holds an unrecovered base backup: no server has finished recovery in it.
+func (d *Dir) isUnrecoveredBackup() bool {
 	if _, err := os.Lstat(d.file("recovery.signal")); err == nil {
 		return true
 	}
-	_, err := os.Lstat(d.file("global/pg_control")) // a backup has it last
+	_, err := os.Lstat(d.file("global/pg_control")) // the last file of a backup
 	return errors.Is(err, fs.ErrNotExist)
 }
 
 // FailInit records the state after a failed initialisation. None of its processes may still be running.
 func (d *Dir) FailInit() error {
-	return writeJSON(d.stateFile(initFile), initMark{State: initBegun, Left: d.controlSum()})
+	return writeJSON(d.stateFile(initFile), initMark{State: initBegun, Left: d.controlChecksum()})
 }
 
 // EndInit records that the initialisation has finished.
@@ -152,22 +152,22 @@ func (d *Dir) EndInit(id cluster.SystemID) error {
 // server has run on them since: the official image serves any directory with a PG_VERSION, so they may hold user data.
 // After a kill that cannot be known, and they are moved aside.
 func (d *Dir) clearUnfinished(mark initMark) error {
-	sum := d.controlSum()
+	sum := d.controlChecksum()
 	switch {
-	case mark.Restore && d.copyOnly():
+	case mark.Restore && d.isUnrecoveredBackup():
 		return d.DropRestore()
 	case mark.Left == "" || sum == "":
-		return d.setAside(d.made(mark))
+		return d.setAside(d.createdBy(mark))
 	case sum != mark.Left:
 		return fmt.Errorf("a server has run on what a failed initialisation left in %s: dump these data with a single server if you need them, "+
 			"then move them away", d.opt.Path)
 	}
 	d.opt.Log.Info("data directory of an init that did not end is deleted", "path", d.opt.Path)
-	return d.drop(mark)
+	return d.removeUnfinished(mark)
 }
 
-// controlSum is a checksum of pg_control, which each start of a server changes; empty: not known.
-func (d *Dir) controlSum() string {
+// controlChecksum is a checksum of pg_control, which each start of a server changes; empty: not known.
+func (d *Dir) controlChecksum() string {
 	text, err := os.ReadFile(d.file("global/pg_control"))
 	if err != nil {
 		return ""

@@ -40,14 +40,14 @@ func (m *mover) mountBelow(name string) bool {
 	return slices.ContainsFunc(m.mounts, func(mount string) bool { return strings.HasPrefix(mount, name+"/") })
 }
 
-// storage reports whether a mount is a writable directory in which Postgres keeps data. Its content is replaced like any data.
-func (m *mover) storage(name string) bool {
+// isStorageMount reports whether a mount is a writable directory in which Postgres keeps data. Its content is replaced like any data.
+func (m *mover) isStorageMount(name string) bool {
 	info, err := os.Stat(m.path(name))
 	return holdsData(name) && err == nil && info.IsDir() && !errors.Is(unix.Access(m.path(name), unix.W_OK), unix.EROFS)
 }
 
-// list returns the wanted entries of a directory, global first. A missing directory has none.
-func list(dir string, want func(name string) bool) (names []string, err error) {
+// listEntries returns the wanted entries of a directory, global first. A missing directory has none.
+func listEntries(dir string, want func(name string) bool) (names []string, err error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -64,20 +64,20 @@ func list(dir string, want func(name string) bool) (names []string, err error) {
 	return names, err
 }
 
-// each calls f for the largest subtrees of the named entries of dir that contain no mount of the data directory.
-func (m *mover) each(dir string, names []string, f func(name string) error) error {
+// walkMovable calls f for the largest subtrees of the named entries of dir that contain no mount of the data directory.
+func (m *mover) walkMovable(dir string, names []string, f func(name string) error) error {
 	for _, name := range names {
 		var err error
 		switch mounted := m.mounted(name); {
-		case mounted && !m.storage(name):
+		case mounted && !m.isStorageMount(name):
 		case mounted || m.mountBelow(name):
 			var inside []string
-			inside, err = list(filepath.Join(dir, name), func(name string) bool { return name != "lost+found" })
+			inside, err = listEntries(filepath.Join(dir, name), func(name string) bool { return name != "lost+found" })
 			for i := range inside {
 				inside[i] = filepath.Join(name, inside[i])
 			}
 			if err == nil {
-				err = m.each(dir, inside, f)
+				err = m.walkMovable(dir, inside, f)
 			}
 		default:
 			err = f(name)
@@ -89,22 +89,22 @@ func (m *mover) each(dir string, names []string, f func(name string) error) erro
 	return nil
 }
 
-// parts lists what walkMovable visits in the wanted entries of the data directory.
-func (m *mover) parts(want func(name string) bool) (found []string, err error) {
-	names, err := list(m.root, want)
+// movable lists what walkMovable visits in the wanted entries of the data directory.
+func (m *mover) movable(want func(name string) bool) (found []string, err error) {
+	names, err := listEntries(m.root, want)
 	if err != nil {
 		return nil, err
 	}
-	err = m.each(m.root, names, func(name string) error {
+	err = m.walkMovable(m.root, names, func(name string) error {
 		found = append(found, name)
 		return nil
 	})
 	return found, err
 }
 
-// out moves the wanted entries of the data directory to another one.
-func (m *mover) out(to string, want func(name string) bool) error {
-	names, err := m.parts(want)
+// moveOut moves the wanted entries of the data directory to another one.
+func (m *mover) moveOut(to string, want func(name string) bool) error {
+	names, err := m.movable(want)
 	for _, name := range names {
 		if err == nil {
 			err = m.move(m.path(name), filepath.Join(to, name))
@@ -113,19 +113,19 @@ func (m *mover) out(to string, want func(name string) bool) error {
 	return errors.Join(err, m.sync())
 }
 
-// in moves the database of another directory into the data directory, global last.
-func (m *mover) in(from string) error {
-	names, err := list(from, isData)
+// moveIn moves the database of another directory into the data directory, global last.
+func (m *mover) moveIn(from string) error {
+	names, err := listEntries(from, isData)
 	if err != nil {
 		return err
 	}
 	slices.Reverse(names)
-	return errors.Join(m.each(from, names, func(name string) error { return m.move(filepath.Join(from, name), m.path(name)) }), m.sync())
+	return errors.Join(m.walkMovable(from, names, func(name string) error { return m.move(filepath.Join(from, name), m.path(name)) }), m.sync())
 }
 
 // remove deletes the wanted entries of the data directory.
 func (m *mover) remove(want func(name string) bool) error {
-	names, err := m.parts(want)
+	names, err := m.movable(want)
 	for _, name := range names {
 		if err == nil {
 			err = os.RemoveAll(m.path(name))
@@ -136,21 +136,21 @@ func (m *mover) remove(want func(name string) bool) error {
 }
 
 // A conflictFunc decides between two files of the same name: true replaces the existing one.
-type conflict func(name string, comes, stays fs.FileInfo) bool
+type conflictFunc func(name string, comes, stays fs.FileInfo) bool
 
-// add moves the non-database entries of another directory into the data directory, where their names are free. With a
+// mergeOwnFiles moves the non-database entries of another directory into the data directory, where their names are free. With a
 // conflictFunc it also merges directories, and may replace files. It never crosses a mount or a symbolic link.
-func (m *mover) add(from string, replaces conflict) error {
-	names, err := list(from, isOwn)
+func (m *mover) mergeOwnFiles(from string, replaces conflictFunc) error {
+	names, err := listEntries(from, isOwn)
 	for _, name := range names {
 		if err == nil {
-			err = m.addOne(from, name, replaces)
+			err = m.mergeEntry(from, name, replaces)
 		}
 	}
 	return errors.Join(err, m.sync())
 }
 
-func (m *mover) addOne(from, name string, replaces conflict) error {
+func (m *mover) mergeEntry(from, name string, replaces conflictFunc) error {
 	source, target := filepath.Join(from, name), m.path(name)
 	stays, err := os.Lstat(target)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -167,7 +167,7 @@ func (m *mover) addOne(from, name string, replaces conflict) error {
 		entries, err := os.ReadDir(source)
 		for _, e := range entries {
 			if err == nil {
-				err = m.addOne(from, filepath.Join(name, e.Name()), replaces)
+				err = m.mergeEntry(from, filepath.Join(name, e.Name()), replaces)
 			}
 		}
 		return err

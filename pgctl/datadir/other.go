@@ -12,9 +12,9 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
-// otherFile records the complete data directory that lies beside the one in use (PROTOCOL 20.7): the upgraded one until
+// alternateFile records the complete data directory that lies beside the one in use (PROTOCOL 20.7): the upgraded one until
 // an epoch begins on it, or the one kept for a rollback.
-const otherFile = "other.json"
+const alternateFile = "other.json"
 
 // Other is a complete data directory beside the one in use.
 type Other struct {
@@ -24,7 +24,7 @@ type Other struct {
 
 // Other returns the alternate data directory. Its Path is empty if there is none.
 func (d *Dir) Other() (o Other, err error) {
-	if err := readJSON(d.stateFile(otherFile), &o); err != nil || o.Path == "" {
+	if err := readJSON(d.stateFile(alternateFile), &o); err != nil || o.Path == "" {
 		return Other{}, err
 	}
 	if empty, err := isEmpty(o.Path); err != nil || empty {
@@ -34,7 +34,7 @@ func (d *Dir) Other() (o Other, err error) {
 }
 
 // SetOther records the alternate data directory. The caller has deleted the previous one.
-func (d *Dir) SetOther(o Other) error { return writeJSON(d.stateFile(otherFile), o) }
+func (d *Dir) SetOther(o Other) error { return writeJSON(d.stateFile(alternateFile), o) }
 
 // DropOther deletes the alternate data directory.
 func (d *Dir) DropOther() error {
@@ -45,7 +45,7 @@ func (d *Dir) DropOther() error {
 	if err := d.destroy(o.Path); err != nil {
 		return err
 	}
-	return durable.Remove(d.stateFile(otherFile))
+	return durable.Remove(d.stateFile(alternateFile))
 }
 
 // destroy deletes a data directory. pg_control goes first, so that no server starts on it: it may share hard links with
@@ -76,12 +76,12 @@ func (d *Dir) SwapFor(plan Plan, keep *cluster.Upgraded) error {
 	if err := d.SetPlan(plan); err != nil { // from here on, a restart resumes the swap
 		return err
 	}
-	return d.swapApart(plan)
+	return d.swapAlternate(plan)
 }
 
-// swapApart swaps, and records or deletes the replaced directory. It resumes after an interruption at any point.
-func (d *Dir) swapApart(plan Plan) error {
-	err := durable.Remove(d.stateFile(otherFile))
+// swapAlternate swaps, and records or deletes the replaced directory. It resumes after an interruption at any point.
+func (d *Dir) swapAlternate(plan Plan) error {
+	err := durable.Remove(d.stateFile(alternateFile))
 	if plan.Was != nil {
 		err = d.SetOther(Other{Path: plan.Old, Upgraded: *plan.Was})
 	}

@@ -68,8 +68,8 @@ func read(t *testing.T, dir string) files {
 	return got
 }
 
-// in fails unless a directory has exactly these files.
-func (f files) in(t *testing.T, dir string) {
+// assertIn fails unless a directory has exactly these files.
+func (f files) assertIn(t *testing.T, dir string) {
 	t.Helper()
 	got := read(t, dir)
 	for name := range f.with(got) {
@@ -119,7 +119,7 @@ func newVolume(t *testing.T, has files, mounts ...string) *volume {
 	v := &volume{New(Options{Path: filepath.Join(top, "data"), State: top, Log: slog.New(slog.DiscardHandler)}), t, -1}
 	has.write(t, v.opt.Path)
 	files{"elsewhere/crt": "linked"}.write(t, top)
-	t.Cleanup(func() { files{"crt": "linked"}.in(t, filepath.Join(top, "elsewhere")) })
+	t.Cleanup(func() { files{"crt": "linked"}.assertIn(t, filepath.Join(top, "elsewhere")) })
 	v.mounts = func(dir string) (below []string, _ error) {
 		for _, m := range mounts {
 			if name, ok := strings.CutPrefix(v.file(m), dir+"/"); ok {
@@ -202,12 +202,12 @@ func TestCloneKeepsOwnFiles(t *testing.T) {
 		}
 		v.must(v.Recover())
 		want := database("new").with(mounted, plain, onlyTheirs)
-		want.in(t, v.opt.Path)
-		database("old").with(plain, files{"pg_hba.conf": "the host's"}).in(t, plan.Old) // a server can start there
+		want.assertIn(t, v.opt.Path)
+		database("old").with(plain, files{"pg_hba.conf": "the host's"}).assertIn(t, plan.Old) // a server can start there
 		v.must(os.Remove(filepath.Join(plan.Old, "pg_tblspc/7")))
 		v.must(v.ConfirmStreaming())
-		want.in(t, v.opt.Path)
-		if left := beside(t, v.Dir); len(left) > 0 {
+		want.assertIn(t, v.opt.Path)
+		if left := siblingDirs(t, v.Dir); len(left) > 0 {
 			t.Errorf("left: %q", left)
 		}
 		return died
@@ -224,7 +224,7 @@ func TestRewindKeepsOwnFiles(t *testing.T) {
 			v.must(err)
 			sees := database("old").with(files{"pg_wal": "-> " + v.file("pg_wal")})
 			maps.DeleteFunc(sees, func(name, _ string) bool { return strings.HasPrefix(name, "pg_wal/") })
-			sees.in(t, target)
+			sees.assertIn(t, target)
 			written := files{"global/1260": "new", "backup_label": "new", "pg_wal/new": "new"}
 			sources.with(written).write(t, target)
 			want = want.with(written)
@@ -234,7 +234,7 @@ func TestRewindKeepsOwnFiles(t *testing.T) {
 		if !died || exists(v.file("extra.conf")) {
 			want = want.with(onlyTheirs)
 		}
-		want.in(t, v.opt.Path)
+		want.assertIn(t, v.opt.Path)
 		return died
 	})
 }
@@ -293,7 +293,7 @@ func TestRewindOfFirstRelease(t *testing.T) {
 	plan := v.swapPlan(database("new").with(files{"pg_hba.conf": "theirs", "postgresql.conf": "theirs", "tls/key": "theirs", "server.key": "theirs"}))
 	plan.Garbage = true
 	v.must(v.Swap(plan))
-	database("new").with(hba, files{"postgresql.conf": "theirs", "tls/key": "theirs", "server.key": "mine"}).in(t, v.opt.Path)
+	database("new").with(hba, files{"postgresql.conf": "theirs", "tls/key": "theirs", "server.key": "mine"}).assertIn(t, v.opt.Path)
 }
 
 // TestNewVolumeWithMounts: Docker has made the directories that lead to the mounts. They must not hide the source's files.
@@ -309,8 +309,8 @@ func TestNewVolumeWithMounts(t *testing.T) {
 	}
 	v := fresh()
 	v.must(v.Swap(v.swapPlan(database("new").with(theirs))))
-	database("new").with(theirs, own).in(t, v.opt.Path)
-	if left := beside(t, v.Dir); len(left) > 0 {
+	database("new").with(theirs, own).assertIn(t, v.opt.Path)
+	if left := siblingDirs(t, v.Dir); len(left) > 0 {
 		t.Errorf("left: %q", left)
 	}
 
@@ -318,7 +318,7 @@ func TestNewVolumeWithMounts(t *testing.T) {
 	if err := v.BeginInit(); err == nil || !strings.Contains(err.Error(), "add it afterwards") {
 		t.Errorf("initdb: %v", err)
 	}
-	own.in(t, v.opt.Path)
+	own.assertIn(t, v.opt.Path)
 }
 
 func TestRestoreKeepsOwnFiles(t *testing.T) {
@@ -332,28 +332,28 @@ func TestRestoreKeepsOwnFiles(t *testing.T) {
 		want := backup.with(own)
 		delete(want, "audit/2.log")
 		delete(want, "conf.d/crt")
-		want.in(t, v.opt.Path)
+		want.assertIn(t, v.opt.Path)
 	}
 	restore()
 	restore() // after a kill
 	v.must(v.DropRestore())
-	own.in(t, v.opt.Path)
+	own.assertIn(t, v.opt.Path)
 	key := files{"server.key": "put there before the next attempt"}
 	key.write(t, v.opt.Path)
 	own = own.with(key)
 	restore()
 	v.must(v.DropRestore())
-	own.in(t, v.opt.Path)
+	own.assertIn(t, v.opt.Path)
 }
 
 func TestDiscardKeepsOwnFiles(t *testing.T) {
 	v := newVolume(t, database("old").with(mounted, plain), itsMounts...)
 	v.must(v.Discard(Plan{Kind: PlanClone, Step: StepBackup, Garbage: true, Intact: true, Clone: v.FreeName("clone")}))
-	mounted.with(plain, files{"PG_VERSION": "18\n"}).in(t, v.opt.Path)
+	mounted.with(plain, files{"PG_VERSION": "18\n"}).assertIn(t, v.opt.Path)
 	plan := v.swapPlan(database("new").with(sources))
 	plan.Garbage, plan.Intact = true, true
 	v.must(v.Swap(plan))
-	database("new").with(mounted, plain, onlyTheirs).in(t, v.opt.Path)
+	database("new").with(mounted, plain, onlyTheirs).assertIn(t, v.opt.Path)
 	if exists(plan.Old) {
 		t.Error("a directory without data is kept")
 	}
@@ -371,7 +371,7 @@ func TestUpgradeKeepsOwnFiles(t *testing.T) {
 		v.must(v.CarryExtensions(v.opt.Path + ".upgrade"))
 		up := v.killed(n, func() { v.must(v.Replace(v.opt.Path+".upgrade", &cluster.Upgraded{Major: 17})) })
 		v.must(v.Recover())
-		database("new").with(mounted, plain, files{"pg_tde/keys": "old"}).in(t, v.opt.Path)
+		database("new").with(mounted, plain, files{"pg_tde/keys": "old"}).assertIn(t, v.opt.Path)
 
 		later := files{"server.key": "renewed"}
 		later.with(files{"postgresql.conf": "io_method = sync"}).write(t, v.opt.Path)
@@ -379,7 +379,7 @@ func TestUpgradeKeepsOwnFiles(t *testing.T) {
 		v.must(err)
 		down := v.killed(n, func() { v.must(v.Replace(back.Path, nil)) })
 		v.must(v.Recover())
-		older.with(mounted, plain, later).in(t, v.opt.Path)
+		older.with(mounted, plain, later).assertIn(t, v.opt.Path)
 		return up || down
 	})
 }
@@ -389,7 +389,7 @@ func TestUpgradeKilledWithHiddenSettings(t *testing.T) {
 	v := newVolume(t, files{"pgquorum_auto.conf": "mine"})
 	v.must(v.SetPlan(Plan{Kind: PlanRewind, Step: StepRewind, Garbage: true}))
 	v.must(v.Recover())
-	files{"postgresql.auto.conf": "mine"}.in(t, v.opt.Path)
+	files{"postgresql.auto.conf": "mine"}.assertIn(t, v.opt.Path)
 }
 
 func TestMountsThatStopAnUpgrade(t *testing.T) {

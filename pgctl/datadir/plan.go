@@ -99,7 +99,7 @@ func (d *Dir) Recover() error {
 		plan, err = d.Plan()
 	}
 	if err == nil && plan.Step == StepSwapped && !plan.Intact { // ConfirmStreaming would delete the node's files
-		if plan.Intact, err = true, d.reclaim(plan); err == nil {
+		if plan.Intact, err = true, d.reclaimOwnFiles(plan); err == nil {
 			err = d.SetPlan(plan)
 		}
 	}
@@ -112,7 +112,7 @@ func (d *Dir) Recover() error {
 
 func (d *Dir) recover(plan Plan) error {
 	if plan.Apart {
-		return d.swapApart(plan)
+		return d.swapAlternate(plan)
 	}
 	switch plan.Step {
 	case StepRecover:
@@ -193,23 +193,23 @@ func (d *Dir) ConfirmStreaming() error {
 		return err
 	}
 	if plan.Apart {
-		return d.swapApart(plan)
+		return d.swapAlternate(plan)
 	}
 	n := d.opt.KeepOld
 	if n > 0 && len(plan.Older) > 0 { // the first is the original, the last may have been a primary: either may have unique rows
 		n++
 	}
-	if err := d.keep(append([]string{plan.Old}, plan.Older...), n); err != nil {
+	if err := d.retainReplaced(append([]string{plan.Old}, plan.Older...), n); err != nil {
 		return err
 	}
 	return d.SetPlan(Plan{})
 }
 
 // MakeRoom removes now the replaced directories that would be deleted once the next clone streams.
-func (d *Dir) MakeRoom() error { return d.keep(nil, max(0, d.opt.KeepOld-1)) }
+func (d *Dir) MakeRoom() error { return d.retainReplaced(nil, max(0, d.opt.KeepOld-1)) }
 
-// keep adds directories to those that are kept, and removes all but the newest n of them.
-func (d *Dir) keep(newest []string, n int) error {
+// retainReplaced adds directories to those that are kept, and removes all but the newest n of them.
+func (d *Dir) retainReplaced(newest []string, n int) error {
 	var kept, stay []string
 	if err := readJSON(d.stateFile(keptFile), &kept); err != nil {
 		return err

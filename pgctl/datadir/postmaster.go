@@ -12,7 +12,7 @@ import (
 // Postmaster reads from postmaster.pid whether the server with this PID accepts connections, and where its socket is.
 // That is cheaper than connecting.
 func Postmaster(dataDir string, pid int) (socketDir string, port int, ready bool) {
-	l, state := pidFile(dataDir, pid)
+	l, state := readPIDFile(dataDir, pid)
 	if state != "ready" && state != "standby" {
 		return "", 0, false
 	}
@@ -22,12 +22,12 @@ func Postmaster(dataDir string, pid int) (socketDir string, port int, ready bool
 
 // Stopping reports whether the server with this PID has begun to shut down.
 func Stopping(dataDir string, pid int) bool {
-	_, state := pidFile(dataDir, pid)
+	_, state := readPIDFile(dataDir, pid)
 	return state == "stopping"
 }
 
-// pidFile reads postmaster.pid. The state is empty if the file is incomplete or belongs to another server.
-func pidFile(dataDir string, pid int) (lines []string, state string) {
+// readPIDFile reads postmaster.pid. The state is empty if the file is incomplete or belongs to another server.
+func readPIDFile(dataDir string, pid int) (lines []string, state string) {
 	text, _ := os.ReadFile(filepath.Join(dataDir, "postmaster.pid"))
 	lines = strings.Split(string(text), "\n")
 	if len(lines) < 8 || strings.TrimSpace(lines[0]) != strconv.Itoa(pid) {

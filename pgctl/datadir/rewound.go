@@ -39,13 +39,13 @@ func (d *Dir) HoldWAL() {
 // DropHeldWAL removes the links of HoldWAL.
 func (d *Dir) DropHeldWAL() error { return os.RemoveAll(d.stateFile(heldDir)) }
 
-var labelPlaces = regexp.MustCompile(`START WAL LOCATION: (\S+).*\nCHECKPOINT LOCATION: (\S+)`)
+var labelLocations = regexp.MustCompile(`START WAL LOCATION: (\S+).*\nCHECKPOINT LOCATION: (\S+)`)
 
 // CompleteWAL puts back the segments that pg_rewind deleted and replay needs. It fails if one is still missing: the
 // source lacks it too, so the server could never start.
 func (d *Dir) CompleteWAL(c wal.Control) error {
 	label, err := os.ReadFile(d.file("backup_label"))
-	places := labelPlaces.FindStringSubmatch(string(label))
+	places := labelLocations.FindStringSubmatch(string(label))
 	if places == nil {
 		return errors.Join(errors.New("backup_label does not say where replay begins"), err)
 	}
@@ -64,12 +64,12 @@ func (d *Dir) CompleteWAL(c wal.Control) error {
 	if err := errors.Join(err1, err2, durable.SyncDir(d.WALDir())); err != nil {
 		return err
 	}
-	return d.wholeFrom(first, c)
+	return d.checkContiguous(first, c)
 }
 
-// wholeFrom returns an error if the WAL has a gap from this segment number on. WAL after the last file arrives by
+// checkContiguous returns an error if the WAL has a gap from this segment number on. WAL after the last file arrives by
 // streaming.
-func (d *Dir) wholeFrom(first uint64, c wal.Control) error {
+func (d *Dir) checkContiguous(first uint64, c wal.Control) error {
 	history, err := wal.ReadHistory(d.WALDir(), c.CheckpointTimeline)
 	if err != nil {
 		return err

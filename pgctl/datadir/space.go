@@ -36,7 +36,7 @@ func (d *Dir) space() (s cluster.Space, err error) {
 		return s, err
 	}
 	s = cluster.Space{Known: true, Segment: uint64(c.WALSegmentSize)}
-	if s.Size, s.Free, err = device(d.WALDir()); err != nil {
+	if s.Size, s.Free, err = diskUsage(d.WALDir()); err != nil {
 		return s, err
 	}
 	of, err := os.Stat(d.WALDir())
@@ -48,7 +48,7 @@ func (d *Dir) space() (s cluster.Space, err error) {
 		return s, err
 	}
 	if s.Apart = of.Sys().(*syscall.Stat_t).Dev != ours.Sys().(*syscall.Stat_t).Dev; s.Apart {
-		if s.DataSize, s.DataFree, err = device(d.opt.Path); err != nil {
+		if s.DataSize, s.DataFree, err = diskUsage(d.opt.Path); err != nil {
 			return s, err
 		}
 	}
@@ -64,8 +64,8 @@ func (d *Dir) space() (s cluster.Space, err error) {
 	return s, nil
 }
 
-// device returns the size and free space of the file system that holds path.
-func device(path string) (size, free uint64, err error) {
+// diskUsage returns the size and free space of the file system that holds path.
+func diskUsage(path string) (size, free uint64, err error) {
 	var vol syscall.Statfs_t
 	err = syscall.Statfs(path, &vol)
 	block := uint64(max(vol.Frsize, 1))

@@ -35,7 +35,7 @@ func (d *Dir) Swap(plan Plan) error {
 		err = moveIn(m, plan)
 	}
 	if err == nil && !plan.Intact {
-		err = d.reclaim(plan)
+		err = d.reclaimOwnFiles(plan)
 	}
 	if err != nil {
 		return fmt.Errorf("put the copy in place: %w", err)
@@ -70,9 +70,9 @@ func (d *Dir) beginSwap(m *mover, plan Plan) (Plan, error) {
 	plan.Config = majorOf(plan.Clone) < majorOf(was)
 	plan.Fill = unfinished || plan.Garbage && !plan.Intact || !exists(filepath.Join(was, versionFile))
 	if !plan.Intact {
-		err = d.reclaim(plan)
+		err = d.reclaimOwnFiles(plan)
 	}
-	data, e := m.parts(isData)
+	data, e := m.movable(isData)
 	if err = errors.Join(err, e); err != nil {
 		return plan, err
 	}
@@ -100,9 +100,9 @@ func (d *Dir) moveOut(m *mover, plan Plan) error {
 	}
 	goes := isData
 	if mark.State == initBegun {
-		goes = d.made(mark)
+		goes = d.createdBy(mark)
 	}
-	if err := m.share(plan.Old); err != nil { // the database matters more
+	if err := m.shareOwnFiles(plan.Old); err != nil { // the database matters more
 		d.opt.Log.Warn("the replaced data directory lacks some of this node's files", "path", plan.Old, "err", err)
 	}
 	if exists(d.file(versionFile)) {
@@ -111,21 +111,21 @@ func (d *Dir) moveOut(m *mover, plan Plan) error {
 		}
 	}
 	m.changed[plan.Old] = true
-	return m.out(plan.Old, func(name string) bool {
+	return m.moveOut(plan.Old, func(name string) bool {
 		return goes(name) && name != versionFile || plan.Config && isConfig(name) && !isLink(d.file(name))
 	})
 }
 
-// sharedMax exceeds any configuration or key file. A hard link to a log or a dump would keep its space from being
+// maxSharedSize exceeds any configuration or key file. A hard link to a log or a dump would keep its space from being
 // freed.
-const sharedMax = 1 << 20
+const maxSharedSize = 1 << 20
 
-// share gives a replaced data directory what a server needs to start there: copies of the configuration files, and hard
+// shareOwnFiles gives a replaced data directory what a server needs to start there: copies of the configuration files, and hard
 // links to the node's other small files.
-func (m *mover) share(old string) error {
-	own, err := m.parts(func(name string) bool { return isOwn(name) && !isConfig(name) })
+func (m *mover) shareOwnFiles(old string) error {
+	own, err := m.movable(func(name string) bool { return isOwn(name) && !isConfig(name) })
 	for _, name := range own {
-		err = errors.Join(err, m.link(name, old, sharedMax))
+		err = errors.Join(err, m.hardLinkTree(name, old, maxSharedSize))
 	}
 	for _, name := range configFiles {
 		if _, missing := os.Stat(m.path(name)); missing == nil {
@@ -136,8 +136,8 @@ func (m *mover) share(old string) error {
 	return err
 }
 
-// link hard-links the files of an entry into another directory, skipping those larger than size.
-func (m *mover) link(name, dir string, size int64) error {
+// hardLinkTree hard-links the files of an entry into another directory, skipping those larger than size.
+func (m *mover) hardLinkTree(name, dir string, size int64) error {
 	return filepath.Walk(m.path(name), func(path string, info fs.FileInfo, err error) error {
 		if err != nil {
 			return err
@@ -166,28 +166,28 @@ func moveIn(m *mover, plan Plan) error {
 	} else if err != nil {
 		return err
 	}
-	var replaces conflict
+	var replaces conflictFunc
 	if plan.Fill {
-		replaces = fillsEmpty
+		replaces = replaceIfEmpty
 	}
-	if err := m.add(plan.Clone, replaces); err != nil {
+	if err := m.mergeOwnFiles(plan.Clone, replaces); err != nil {
 		return err
 	}
-	if err := errors.Join(os.Chmod(m.root, info.Mode().Perm()), m.in(plan.Clone)); err != nil {
+	if err := errors.Join(os.Chmod(m.root, info.Mode().Perm()), m.moveIn(plan.Clone)); err != nil {
 		return err
 	}
 	return errors.Join(os.RemoveAll(plan.Clone), durable.SyncDir(filepath.Dir(plan.Clone)))
 }
 
-// fillsEmpty replaces empty files. pg_rewind truncates all files before it fetches any.
-func fillsEmpty(_ string, comes, stays fs.FileInfo) bool {
+// replaceIfEmpty replaces empty files. pg_rewind truncates all files before it fetches any.
+func replaceIfEmpty(_ string, comes, stays fs.FileInfo) bool {
 	return comes.Mode().IsRegular() && stays.Mode().IsRegular() && stays.Size() == 0
 }
 
-// reclaim moves the node's own files back from the old directory, where release 0.1.0 left them, replacing the
+// reclaimOwnFiles moves the node's own files back from the old directory, where release 0.1.0 left them, replacing the
 // source's. Configuration files in place stay unless the node had a link there: the server may have run with them, and
 // they may have been edited since.
-func (d *Dir) reclaim(plan Plan) error {
+func (d *Dir) reclaimOwnFiles(plan Plan) error {
 	original := plan.Old
 	if len(plan.Older) > 0 {
 		original = plan.Older[0]
@@ -199,15 +199,15 @@ func (d *Dir) reclaim(plan Plan) error {
 	if err != nil {
 		return err
 	}
-	err = m.add(original, func(name string, comes, _ fs.FileInfo) bool {
+	err = m.mergeOwnFiles(original, func(name string, comes, _ fs.FileInfo) bool {
 		// An empty file or directory may be what was under a mount, or what a rewind has left.
 		return comes.Mode()&fs.ModeSymlink != 0 || !isConfig(name) && comes.Mode().IsRegular() && comes.Size() > 0
 	})
 	if err != nil || !exists(filepath.Join(original, versionFile)) {
 		return err
 	}
-	names, err := list(d.opt.Path, func(name string) bool { return isOwn(name) && !exists(filepath.Join(original, name)) })
-	return errors.Join(err, m.each(m.root, names, func(name string) error { return m.link(name, original, sharedMax) }), m.sync())
+	names, err := listEntries(d.opt.Path, func(name string) bool { return isOwn(name) && !exists(filepath.Join(original, name)) })
+	return errors.Join(err, m.walkMovable(m.root, names, func(name string) error { return m.hardLinkTree(name, original, maxSharedSize) }), m.sync())
 }
 
 // CarryExtensions links the extensions' own directories into an upgraded data directory. pg_upgrade ignores them.
@@ -216,9 +216,9 @@ func (d *Dir) CarryExtensions(upgraded string) error {
 	if err != nil {
 		return err
 	}
-	names, err := m.parts(func(name string) bool { return slices.Contains(extensionEntries, name) })
+	names, err := m.movable(func(name string) bool { return slices.Contains(extensionEntries, name) })
 	for _, name := range names {
-		err = errors.Join(err, os.RemoveAll(filepath.Join(upgraded, name)), m.link(name, upgraded, 1<<62))
+		err = errors.Join(err, os.RemoveAll(filepath.Join(upgraded, name)), m.hardLinkTree(name, upgraded, 1<<62))
 	}
 	return errors.Join(err, m.sync())
 }

@@ -17,7 +17,7 @@ import (
 // MayRewind returns an error if pg_rewind would still reach a mount. It changes nothing.
 func (d *Dir) MayRewind() error {
 	m, err := d.mover()
-	if err != nil || !m.walStays() {
+	if err != nil || !m.walIsExternal() {
 		return err
 	}
 	inside, err := d.mounts(d.WALDir())
@@ -29,8 +29,8 @@ func (d *Dir) MayRewind() error {
 	return err
 }
 
-// walStays reports whether pg_wal is a mount or a link. The target then gets a link to it, which pg_rewind follows.
-func (m *mover) walStays() bool { return m.mounted(walDir) || isLink(m.path(walDir)) }
+// walIsExternal reports whether pg_wal is a mount or a link. The target then gets a link to it, which pg_rewind follows.
+func (m *mover) walIsExternal() bool { return m.mounted(walDir) || isLink(m.path(walDir)) }
 
 // BeginRewind moves the database into pg_rewind's target directory, and returns its path. The plan must have Garbage
 // set until EndRewind succeeds. Call EndRewind after an error too.
@@ -43,12 +43,12 @@ func (d *Dir) BeginRewind() (string, error) {
 	if err == nil { // the original stays: it selects the pg_rewind to run
 		err = durable.Copy(d.file(versionFile), filepath.Join(target, versionFile))
 	}
-	if err == nil && m.walStays() {
+	if err == nil && m.walIsExternal() {
 		err = os.Symlink(d.file(walDir), filepath.Join(target, walDir))
 	}
 	if err == nil {
-		err = m.out(target, func(name string) bool {
-			return isData(name) && name != rewindDir && name != versionFile && (name != walDir || !m.walStays())
+		err = m.moveOut(target, func(name string) bool {
+			return isData(name) && name != rewindDir && name != versionFile && (name != walDir || !m.walIsExternal())
 		})
 	}
 	if err != nil {
@@ -71,10 +71,10 @@ func (d *Dir) EndRewind(done bool) error {
 		err = durable.Remove(link)
 	}
 	if err == nil && done {
-		err = m.add(target, nil)
+		err = m.mergeOwnFiles(target, nil)
 	}
 	if err == nil {
-		err = m.in(target)
+		err = m.moveIn(target)
 	}
 	if err == nil {
 		err = errors.Join(os.RemoveAll(target), durable.SyncDir(d.opt.Path))
@@ -108,13 +108,13 @@ func (d *Dir) unpack(write func(dir string) error) error {
 	if err != nil {
 		return err
 	}
-	if err := m.add(stage, keepsAll); err != nil {
+	if err := m.mergeOwnFiles(stage, neverReplace); err != nil {
 		return err
 	}
-	if err := m.in(stage); err != nil {
+	if err := m.moveIn(stage); err != nil {
 		return err
 	}
 	return os.RemoveAll(stage)
 }
 
-func keepsAll(string, os.FileInfo, os.FileInfo) bool { return false }
+func neverReplace(string, os.FileInfo, os.FileInfo) bool { return false }

@@ -147,7 +147,7 @@ func (d *Dir) SaveDiverged(c wal.Control, fork cluster.LSN) (left int, err error
 	if s, err := d.Space(); err == nil && s.Known && s.Free < 2*size*uint64(len(kept)) { // the node needs the space more
 		return 0, fmt.Errorf("it takes %d MB, and only %d MB are free", size*uint64(len(kept))>>20, s.Free>>20)
 	}
-	if err := dropSaved(filepath.Dir(dir), dir); err != nil {
+	if err := pruneDiverged(filepath.Dir(dir), dir); err != nil {
 		return 0, err
 	}
 	for _, n := range kept {
@@ -158,8 +158,8 @@ func (d *Dir) SaveDiverged(c wal.Control, fork cluster.LSN) (left int, err error
 	return len(save) - len(kept), nil
 }
 
-// dropSaved removes the oldest directories in all, leaving maxRewinds including now.
-func dropSaved(all, now string) error {
+// pruneDiverged removes the oldest directories in all, leaving maxRewinds including now.
+func pruneDiverged(all, now string) error {
 	entries, err := os.ReadDir(all)
 	if err != nil {
 		return err

@@ -61,7 +61,7 @@ func (c *Count) Line(line string) {
 	if !heap && !strings.HasPrefix(line, "rmgr: Transaction") {
 		return
 	}
-	id, ok := number(between(rest, ", tx: ", ","))
+	id, ok := parseUint32(between(rest, ", tx: ", ","))
 	lsn, err := cluster.ParseLSN(between(rest, ", lsn: ", ","))
 	_, desc, found := strings.Cut(rest, ", desc: ")
 	if !ok || err != nil || !found {
@@ -69,42 +69,42 @@ func (c *Count) Line(line string) {
 	}
 	what, desc, _ := strings.Cut(desc, " ")
 	if heap {
-		c.heap(id, strings.TrimSuffix(what, "+INIT"), desc)
+		c.addHeapRecord(id, strings.TrimSuffix(what, "+INIT"), desc)
 		return
 	}
 	switch what {
 	case "COMMIT_PREPARED": // desc begins with the XID that it commits
 		before, after, _ := strings.Cut(desc, ": ")
-		if n, ok := number(before); ok {
+		if n, ok := parseUint32(before); ok {
 			id, desc = n, after
 		}
 		fallthrough
 	case "COMMIT":
-		c.commit(lsn, desc, append(numbers(between(desc, "subxacts: ", ";")), id))
+		c.addCommit(lsn, desc, append(parseUint32s(between(desc, "subxacts: ", ";")), id))
 	case "ABORT":
-		for _, id := range append(numbers(between(desc, "subxacts: ", ";")), id) {
+		for _, id := range append(parseUint32s(between(desc, "subxacts: ", ";")), id) {
 			delete(c.open, id)
 		}
 	}
 }
 
-// heap counts a heap record. Row locks and the like are ignored.
-func (c *Count) heap(id uint32, what, desc string) {
+// addHeapRecord counts a heap record. Row locks and the like are ignored.
+func (c *Count) addHeapRecord(id uint32, what, desc string) {
 	where := strings.Split(between(desc, "blkref #0: rel ", " "), "/")
-	block, ok := number(between(desc+" ", " blk ", " "))
+	block, ok := parseUint32(between(desc+" ", " blk ", " "))
 	if id == 0 || len(where) != 3 || !ok {
 		return
 	}
 	var r relation
 	for i, to := range []*uint32{&r.space, &r.db, &r.node} {
-		*to, _ = number(where[i])
+		*to, _ = parseUint32(where[i])
 	}
 	var n changes
 	switch what {
 	case "INSERT":
 		n.inserted = 1
 	case "MULTI_INSERT": // "ntuples: 3, flags: ..." or "3 tuples flags ..."
-		rows, _ := number(between(strings.TrimPrefix(desc, "ntuples: ")+" ", "", " "))
+		rows, _ := parseUint32(between(strings.TrimPrefix(desc, "ntuples: ")+" ", "", " "))
 		n.inserted = int(rows)
 	case "UPDATE", "HOT_UPDATE":
 		n.updated = 1
@@ -116,11 +116,11 @@ func (c *Count) heap(id uint32, what, desc string) {
 	if c.open[id] == nil {
 		c.open[id] = map[relation]*changes{}
 	}
-	add(c.open[id], r, &n)
-	c.open[id][r].block(block)
+	addChanges(c.open[id], r, &n)
+	c.open[id][r].addBlock(block)
 }
 
-func add(to map[relation]*changes, r relation, n *changes) {
+func addChanges(to map[relation]*changes, r relation, n *changes) {
 	t := to[r]
 	if t == nil {
 		t = &changes{blocks: map[uint32]bool{}}
@@ -128,25 +128,25 @@ func add(to map[relation]*changes, r relation, n *changes) {
 	}
 	t.inserted, t.updated, t.deleted = t.inserted+n.inserted, t.updated+n.updated, t.deleted+n.deleted
 	for b := range n.blocks {
-		t.block(b)
+		t.addBlock(b)
 	}
 }
 
-func (c *changes) block(b uint32) {
+func (c *changes) addBlock(b uint32) {
 	if len(c.blocks) < maxBlocks {
 		c.blocks[b] = true
 	}
 }
 
-// commit counts a transaction with its subtransactions. Those without row changes, such as the cluster's own, are
+// addCommit counts a transaction with its subtransactions. Those without row changes, such as the cluster's own, are
 // ignored.
-func (c *Count) commit(lsn cluster.LSN, desc string, ids []uint32) {
+func (c *Count) addCommit(lsn cluster.LSN, desc string, ids []uint32) {
 	changed := false
 	for _, id := range ids {
 		if done := c.open[id]; done != nil && lsn >= c.fork {
 			changed = true
 			for r, n := range done {
-				add(c.tables, r, n)
+				addChanges(c.tables, r, n)
 			}
 			if len(c.ids) < maxIDs {
 				c.ids = append(c.ids, id)
@@ -182,14 +182,14 @@ func between(text, from, to string) string {
 	return strings.TrimSpace(text)
 }
 
-func number(text string) (uint32, bool) {
+func parseUint32(text string) (uint32, bool) {
 	n, err := strconv.ParseUint(strings.TrimRight(text, ","), 10, 32)
 	return uint32(n), err == nil
 }
 
-func numbers(text string) (all []uint32) {
+func parseUint32s(text string) (all []uint32) {
 	for _, f := range strings.Fields(text) {
-		if n, ok := number(f); ok {
+		if n, ok := parseUint32(f); ok {
 			all = append(all, n)
 		}
 	}

@@ -100,7 +100,7 @@ func TestNames(t *testing.T) {
 
 // TestFileNames: an operator pastes the name of a file into a shell.
 func TestFileNames(t *testing.T) {
-	if got := strings.Map(forFile, "shop.public.\"Bücher_2 $(id);`id`\n/\""); got != "shop.public.Bücher_2___id___id___" {
+	if got := strings.Map(safeFileRune, "shop.public.\"Bücher_2 $(id);`id`\n/\""); got != "shop.public.Bücher_2___id___id___" {
 		t.Error(got)
 	}
 }

@@ -22,25 +22,25 @@ const (
 	namesFile     = "names.json"
 )
 
-// inJSON makes COPY write one JSON value verbatim: JSON contains neither of these control characters.
-const inJSON = ` WITH (FORMAT csv, DELIMITER E'\x02', QUOTE E'\x01')`
+// copyAsJSON makes COPY write one JSON value verbatim: JSON contains neither of these control characters.
+const copyAsJSON = ` WITH (FORMAT csv, DELIMITER E'\x02', QUOTE E'\x01')`
 
 // Databases returns the statement that writes the names of all databases into dir.
 func Databases(dir string) string {
-	return "COPY (SELECT json_object_agg(oid, datname) FROM pg_database) TO " + conf.SQLText(filepath.Join(dir, databasesFile)) + inJSON + "\n"
+	return "COPY (SELECT json_object_agg(oid, datname) FROM pg_database) TO " + conf.SQLText(filepath.Join(dir, databasesFile)) + copyAsJSON + "\n"
 }
 
 // DatabaseNames reads and deletes the file of DatabaseNamesSQL.
 func DatabaseNames(dir string) (names map[uint32]string, err error) {
-	err = take(filepath.Join(dir, databasesFile), &names)
+	err = consumeJSON(filepath.Join(dir, databasesFile), &names)
 	return names, err
 }
 
 // ForgetDatabases deletes that file, in case it was not read.
 func ForgetDatabases(dir string) { _ = os.Remove(filepath.Join(dir, databasesFile)) }
 
-// take reads a file in JSON, and deletes it.
-func take(path string, into any) error {
+// consumeJSON reads a file in JSON, and deletes it.
+func consumeJSON(path string, into any) error {
 	text, err := os.ReadFile(path)
 	if err == nil {
 		err = json.Unmarshal(text, into)
@@ -83,7 +83,7 @@ func (c *Count) Script(db uint32, dir string, until time.Time) string {
 	b.WriteString("SET statement_timeout = '1s'\n")
 	fmt.Fprintf(&b, "COPY (SELECT json_agg(json_build_object('space', s::bigint, 'node', n::bigint, 'name', c.oid::regclass::text, 'kind', relkind, 'system', c.oid < 16384)) "+
 		"FROM (VALUES %s) v(s, n) JOIN pg_class c ON c.oid = pg_filenode_relation(s, n)) TO %s%s\n",
-		strings.Join(values, ","), conf.SQLText(filepath.Join(dir, namesFile)), inJSON)
+		strings.Join(values, ","), conf.SQLText(filepath.Join(dir, namesFile)), copyAsJSON)
 	for _, r := range tables[:min(len(tables), 2*maxTables)] {
 		t := c.tables[r]
 		if t.inserted+t.updated == 0 {
@@ -123,8 +123,8 @@ var viewSQL = strings.Join(strings.Fields(`DO LANGUAGE plpgsql $pgquorum$ DECLAR
 
 func (r relation) file() string { return fmt.Sprintf("%d-%d.csv", r.space, r.node) }
 
-// named is a table's entry in pg_class.
-type named struct {
+// catalogEntry is a table's entry in pg_class.
+type catalogEntry struct {
 	Space, Node uint32
 	Name, Kind  string
 	System      bool
@@ -133,17 +133,17 @@ type named struct {
 // Names adds a database's tables to a summary, from the files that Script wrote into dir. database is empty if no
 // script ran.
 func (c *Count) Names(db uint32, database, dir string, into *Summary) (err error) {
-	var list []named
+	var list []catalogEntry
 	if database != "" {
-		err = take(filepath.Join(dir, namesFile), &list)
+		err = consumeJSON(filepath.Join(dir, namesFile), &list)
 	}
-	known := map[relation]named{}
+	known := map[relation]catalogEntry{}
 	for _, n := range list {
 		known[relation{n.Space, db, n.Node}] = n
 	}
 	for _, r := range c.tablesOf(db) {
 		t, n := c.tables[r], known[relation{r.space, db, r.node}]
-		rows := keepRows(dir, r, database+"."+n.Name)
+		rows := renameRowFile(dir, r, database+"."+n.Name)
 		switch {
 		case n.System || r.node < 16384:
 			into.Schema = true
@@ -159,8 +159,8 @@ func (c *Count) Names(db uint32, database, dir string, into *Summary) (err error
 	return err
 }
 
-// keepRows names a table's CSV file after the table. It deletes an empty or incomplete file.
-func keepRows(dir string, r relation, name string) string {
+// renameRowFile names a table's CSV file after the table. It deletes an empty or incomplete file.
+func renameRowFile(dir string, r relation, name string) string {
 	path := filepath.Join(dir, r.file())
 	count, err := os.ReadFile(path + ".rows")
 	_ = os.Remove(path + ".rows")
@@ -168,15 +168,15 @@ func keepRows(dir string, r relation, name string) string {
 		_ = os.Remove(path)
 		return ""
 	}
-	name = strings.Map(forFile, name) + ".csv"
+	name = strings.Map(safeFileRune, name) + ".csv"
 	if _, err := os.Lstat(filepath.Join(dir, name)); err == nil || os.Rename(path, filepath.Join(dir, name)) != nil {
 		return r.file()
 	}
 	return name
 }
 
-// forFile keeps shell metacharacters out of a file name: the table's owner chose it, and an operator pastes it.
-func forFile(r rune) rune {
+// safeFileRune keeps shell metacharacters out of a file name: the table's owner chose it, and an operator pastes it.
+func safeFileRune(r rune) rune {
 	switch {
 	case r == '"':
 		return -1

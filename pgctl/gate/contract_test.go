@@ -34,24 +34,24 @@ const (
 	openTCP = ours + gate.ProbeLine + "host all all 127.0.0.1/32 trust\n"
 )
 
-// door is a hot standby behind a gate.
-type door struct {
-	t      *testing.T
-	l      *pgtest.Lab
-	p, s   *pgtest.Server
-	g      *gate.Gate
-	kept   *pgconn.PgConn
-	file   string
-	closed atomic.Bool
-	turn   atomic.Int64 // changes at every closing and opening
-	wrong  atomic.Int64 // queries answered in a closed gate
-	fine   atomic.Int64
-	end    atomic.Bool
-	wg     sync.WaitGroup
+// gatedServer is a hot standby behind a gate.
+type gatedServer struct {
+	t          *testing.T
+	l          *pgtest.Lab
+	p, s       *pgtest.Server
+	g          *gate.Gate
+	kept       *pgconn.PgConn
+	file       string
+	closed     atomic.Bool
+	generation atomic.Int64 // changes at every closing and opening
+	wrong      atomic.Int64 // queries answered in a closed gate
+	fine       atomic.Int64
+	end        atomic.Bool
+	wg         sync.WaitGroup
 }
 
-func newDoor(t *testing.T, l *pgtest.Lab, conf string) *door {
-	d := &door{t: t, l: l, file: filepath.Join(l.Dir, "hba", "pg_hba.conf")}
+func newGatedServer(t *testing.T, l *pgtest.Lab, conf string) *gatedServer {
+	d := &gatedServer{t: t, l: l, file: filepath.Join(l.Dir, "hba", "pg_hba.conf")}
 	d.p = l.Init("p", "max_connections=150\nmax_wal_size=2GB\ncluster_name='the: cluster'\n")
 	d.p.Append("pg_hba.conf", "host replication all 127.0.0.1/32 trust\n")
 	d.p.Start()
@@ -69,7 +69,7 @@ func newDoor(t *testing.T, l *pgtest.Lab, conf string) *door {
 	return d
 }
 
-func (d *door) socket() string {
+func (d *gatedServer) socket() string {
 	return filepath.Join(d.l.Dir, fmt.Sprintf(".s.PGSQL.%d", d.s.Port))
 }
 
@@ -80,8 +80,8 @@ func limit() (context.Context, context.CancelFunc) {
 // closing is a gate that was closed, with how long that took.
 type closing struct {
 	*procfs.Ending
-	begin  time.Time
-	doomed time.Duration // until every session was signalled
+	begin     time.Time
+	signalled time.Duration // until every session was signalled
 }
 
 // wait returns how long it took until no session was left.
@@ -95,7 +95,7 @@ func (c closing) wait(t *testing.T) time.Duration {
 	return time.Since(c.begin)
 }
 
-func (d *door) close() closing {
+func (d *gatedServer) close() closing {
 	d.t.Helper()
 	begin := time.Now()
 	ctx, cancel := limit()
@@ -104,15 +104,15 @@ func (d *door) close() closing {
 	if err != nil {
 		d.t.Fatal(err)
 	}
-	d.turn.Add(1)
+	d.generation.Add(1)
 	d.closed.Store(true)
-	return closing{Ending: c, begin: begin, doomed: time.Since(begin)}
+	return closing{Ending: c, begin: begin, signalled: time.Since(begin)}
 }
 
-func (d *door) open() {
+func (d *gatedServer) open() {
 	d.t.Helper()
 	d.closed.Store(false)
-	d.turn.Add(1)
+	d.generation.Add(1)
 	ctx, cancel := limit()
 	defer cancel()
 	if err := d.g.Open(ctx, d.s.PID, []byte(open)); err != nil {
@@ -129,7 +129,7 @@ type client struct {
 	silent         bool
 }
 
-func (d *door) run(k client, seed uint64) {
+func (d *gatedServer) run(k client, seed uint64) {
 	defer d.wg.Done()
 	r := rand.New(rand.NewPCG(seed, seed))
 	for !d.end.Load() {
@@ -154,10 +154,10 @@ func (d *door) run(k client, seed uint64) {
 	}
 }
 
-func (d *door) query(c net.Conn, k client) {
+func (d *gatedServer) query(c net.Conn, k client) {
 	in := bufio.NewReader(c)
 	for i := 0; i < k.queries && !d.end.Load(); i++ {
-		turn, shut := d.turn.Load(), d.closed.Load()
+		turn, shut := d.generation.Load(), d.closed.Load()
 		if _, err := c.Write(message('Q', "select 1\x00")); err != nil {
 			return
 		}
@@ -173,7 +173,7 @@ func (d *door) query(c net.Conn, k client) {
 			}
 		}
 		d.fine.Add(1)
-		if answered && shut && d.closed.Load() && turn == d.turn.Load() {
+		if answered && shut && d.closed.Load() && turn == d.generation.Load() {
 			d.wrong.Add(1)
 		}
 		if k.queries > 100 {
@@ -233,7 +233,7 @@ func read(r io.Reader) (byte, []byte, error) {
 // TestContractGate is E54's stress with the product's own code: no query is answered in a closed gate.
 func TestContractGate(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
-		d := newDoor(t, l, "")
+		d := newGatedServer(t, l, "")
 		kinds := []client{
 			{user: "app", queries: 2},
 			{user: "app", beforeStart: 60, queries: 40},
@@ -256,7 +256,7 @@ func TestContractGate(t *testing.T) {
 			time.Sleep(time.Duration(15+l.Rand.IntN(15)) * time.Millisecond)
 			c := d.close()
 			gone.Add(c.wait(t))
-			doomed.Add(c.doomed)
+			doomed.Add(c.signalled)
 			sessions += c.Ended
 			untitled += c.Untitled
 			time.Sleep(time.Duration(25+l.Rand.IntN(25)) * time.Millisecond)
@@ -278,7 +278,7 @@ func TestContractGate(t *testing.T) {
 	})
 }
 
-func countKind(d *door, k procfs.Kind) int {
+func countKind(d *gatedServer, k procfs.Kind) int {
 	n := 0
 	for _, p := range d.s.Children() {
 		if procfs.Classify(p.Title) == k {
@@ -292,7 +292,7 @@ func countKind(d *door, k procfs.Kind) int {
 func TestContractGateControl(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		const slow = 300 // ms: longer than a busy machine needs to close a gate
-		d := newDoor(t, l, "")
+		d := newGatedServer(t, l, "")
 		for range 8 {
 			d.wg.Add(1)
 			go d.run(client{user: "pwuser", beforePassword: slow, queries: 40}, l.Rand.Uint64())
@@ -311,7 +311,7 @@ func TestContractGateControl(t *testing.T) {
 			if err := d.g.Swap(d.s.PID, []byte(closed)); err != nil {
 				t.Fatal(err)
 			}
-			d.turn.Add(1)
+			d.generation.Add(1)
 			d.closed.Store(true)
 			time.Sleep(100 * time.Millisecond)
 			d.open()
@@ -326,7 +326,7 @@ func TestContractGateControl(t *testing.T) {
 // A server without a free slot refuses the probe before it looks at pg_hba.conf; the gate must close all the same.
 func TestContractGateFull(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
-		d := newDoor(t, l, "superuser_reserved_connections=3\n")
+		d := newGatedServer(t, l, "superuser_reserved_connections=3\n")
 		var held []*pgconn.PgConn
 		for {
 			c, err := d.s.Dial("app")
@@ -337,7 +337,7 @@ func TestContractGateFull(t *testing.T) {
 		}
 		c := d.close()
 		gone := c.wait(t)
-		t.Logf("%d sessions held every slot: doomed %s, gone %s", len(held), c.doomed, gone)
+		t.Logf("%d sessions held every slot: doomed %s, gone %s", len(held), c.signalled, gone)
 		for _, h := range held {
 			h.Conn().Close()
 		}
@@ -353,7 +353,7 @@ func TestContractGateFull(t *testing.T) {
 // Times with quiet sessions, as in E54.
 func TestContractGateTimes(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
-		d := newDoor(t, l, "")
+		d := newGatedServer(t, l, "")
 		for _, n := range []int{0, 10, 100} {
 			var doomed, gone, opened pgtest.Stats
 			for range max(3, pgtest.Rounds(10)/5) {
@@ -362,7 +362,7 @@ func TestContractGateTimes(t *testing.T) {
 				}
 				c := d.close()
 				gone.Add(c.wait(t))
-				doomed.Add(c.doomed)
+				doomed.Add(c.signalled)
 				if c.Ended < n || c.Ended > n+2 { // the probe's own backend may still be there
 					t.Errorf("%d sessions ended, want %d", c.Ended, n)
 				}

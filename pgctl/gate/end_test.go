@@ -19,11 +19,11 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// end ends the sessions among the children of this process.
-func end(t *testing.T, limit time.Duration) (*procfs.Ending, error) {
+// terminateSessions ends the sessions among the children of this process.
+func terminateSessions(t *testing.T, limit time.Duration) (*procfs.Ending, error) {
 	t.Helper()
 	g := New(Options{LocalRole: "pgquorum_local", ReplicationRole: "pgquorum", ClusterName: "main"})
-	sessions := procfs.NewEnding(os.Getpid(), g.ends)
+	sessions := procfs.NewEnding(os.Getpid(), g.shouldTerminate)
 	defer sessions.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
@@ -37,7 +37,7 @@ func TestEnd(t *testing.T) {
 	worker := proctest.Child(t, "postgres: main: pg_cron launcher")
 	startup := proctest.Child(t, "postgres: main: startup recovering 000000010000000000000003")
 	startup.Burn()
-	c, err := end(t, 20*time.Second)
+	c, err := terminateSessions(t, 20*time.Second)
 	if err != nil || c.Ended != 2 || c.Untitled != 1 {
 		t.Fatalf("%d sessions, %d untitled: %v", c.Ended, c.Untitled, err)
 	}
@@ -57,11 +57,11 @@ func TestEnd(t *testing.T) {
 func TestEndPart(t *testing.T) {
 	f := proctest.Child(t, "postgres: main: walreceiver")
 	f.Hold()
-	if _, err := end(t, 50*time.Millisecond); !errors.Is(err, context.DeadlineExceeded) {
+	if _, err := terminateSessions(t, 50*time.Millisecond); !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("the gate is closed beside a process that may be a session: %v", err)
 	}
 	f.ContinueAs("postgres: main: walreceiver db 10.0.0.1(5000) idle")
-	if _, err := end(t, 20*time.Second); err != nil {
+	if _, err := terminateSessions(t, 20*time.Second); err != nil {
 		t.Fatal(err)
 	}
 	if s := f.Gone(); s != syscall.SIGTERM {

@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	probeEvery = 200 * time.Microsecond
+	probeInterval = 200 * time.Microsecond
 	// A probe that times out starts over. Under CPU saturation a short timeout would never see an answer.
-	probeLimit  = 5 * time.Second
-	answerLimit = time.Second // for callers that only test responsiveness
+	probeTimeout    = 5 * time.Second
+	responseTimeout = time.Second // for callers that only test responsiveness
 )
 
 // Options says which Postgres the gate is in front of.
@@ -58,7 +58,7 @@ func (g *Gate) Swap(postmaster int, content []byte) error {
 // Close closes the gate. On success every earlier session has been sent SIGTERM and begins no further statement.
 // Terminator.WaitExited waits until they have exited.
 func (g *Gate) Close(ctx context.Context, postmaster int, closed []byte) (*procfs.Ending, error) {
-	sessions := procfs.NewEnding(postmaster, g.ends)
+	sessions := procfs.NewEnding(postmaster, g.shouldTerminate)
 	defer sessions.Close()
 	// The reload wakes every backend and leaves us little CPU, so most of /proc is read beforehand.
 	if err := sessions.Look(); err != nil {
@@ -75,24 +75,24 @@ func (g *Gate) Close(ctx context.Context, postmaster int, closed []byte) (*procf
 	}
 	probing, cancel := ctx, func() {}
 	if g.opt.Standby {
-		probing, cancel = context.WithTimeout(ctx, answerLimit)
+		probing, cancel = context.WithTimeout(ctx, responseTimeout)
 	}
 	defer cancel()
 	open := false // a probe was not refused
-	closes := func(a answer) (bool, error) {
-		if a.refusal.Code == codeFull || a.refusal.Code == codeNoLocks {
+	closes := func(a probeResponse) (bool, error) {
+		if a.refusal.Code == codeTooManyConnections || a.refusal.Code == codeOutOfMemory {
 			return false, end() // nothing can be proved until a connection slot or lock is free
 		}
 		open = !a.rejectedByHBA()
 		return !open, nil
 	}
-	err := g.until(probing, closes)
+	err := g.probeUntil(probing, closes)
 	switch {
 	case !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil:
 	case open:
-		err = g.until(ctx, closes)
+		err = g.probeUntil(ctx, closes)
 	default: // Postgres looks the role up in pg_authid before it looks at its rules
-		g.unproved, err = true, g.reloaded(ctx)
+		g.unproved, err = true, g.waitReloaded(ctx)
 	}
 	if err == nil {
 		err = end() // every session that comes later has the closed rules
@@ -108,7 +108,7 @@ func (g *Gate) Open(ctx context.Context, postmaster int, open []byte) error {
 	if err := g.Swap(postmaster, open); err != nil {
 		return err
 	}
-	if err := g.until(ctx, func(a answer) (bool, error) { return a.kind == 'R', nil }); err != nil {
+	if err := g.probeUntil(ctx, func(a probeResponse) (bool, error) { return a.kind == 'R', nil }); err != nil {
 		return fmt.Errorf("open gate: %w", err)
 	}
 	return nil
@@ -116,14 +116,14 @@ func (g *Gate) Open(ctx context.Context, postmaster int, open []byte) error {
 
 // Answers reports whether the server answers a startup packet, even with an error.
 func (g *Gate) Answers(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, answerLimit)
+	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
 	_, err := g.probe(ctx)
 	return err == nil
 }
 
-// until probes until the answer is as wanted.
-func (g *Gate) until(ctx context.Context, want func(answer) (bool, error)) error {
+// probeUntil probes until the answer is as wanted.
+func (g *Gate) probeUntil(ctx context.Context, want func(probeResponse) (bool, error)) error {
 	var last error
 	for {
 		a, err := g.probe(ctx)
@@ -139,13 +139,13 @@ func (g *Gate) until(ctx context.Context, want func(answer) (bool, error)) error
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("%w; %w", last, ctx.Err())
-		case <-time.After(probeEvery):
+		case <-time.After(probeInterval):
 		}
 	}
 }
 
-// ends reports whether closing the gate terminates the child with this process title.
-func (g *Gate) ends(title string) bool {
+// shouldTerminate reports whether closing the gate terminates the child with this process title.
+func (g *Gate) shouldTerminate(title string) bool {
 	switch procfs.Classify(title) {
 	case procfs.KindClient:
 		return !procfs.SessionOf(title, g.opt.LocalRole, g.opt.ClusterName)

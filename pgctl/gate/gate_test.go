@@ -29,7 +29,7 @@ func TestEnds(t *testing.T) {
 		"postgres: autovacuum worker db":                             false,
 		"postgres: slotsync worker":                                  false,
 	} {
-		if got := g.ends(title); got != want {
+		if got := g.shouldTerminate(title); got != want {
 			t.Errorf("ends(%q) = %v", title, got)
 		}
 	}
@@ -45,7 +45,7 @@ func TestRejectedByHBA(t *testing.T) {
 		{"57P03", "the database system is starting up", false},
 		{"", "", false},
 	} {
-		if got := (answer{refusal: pgproto3.ErrorResponse{Code: c.code, Message: c.message}}).rejectedByHBA(); got != c.want {
+		if got := (probeResponse{refusal: pgproto3.ErrorResponse{Code: c.code, Message: c.message}}).rejectedByHBA(); got != c.want {
 			t.Errorf("%s %q: %t", c.code, c.message, got)
 		}
 	}
@@ -66,12 +66,12 @@ func TestSlowAnswer(t *testing.T) {
 				return
 			}
 			t.Cleanup(func() { _ = c.Close() })
-			time.AfterFunc(answerLimit+200*time.Millisecond, func() { _, _ = c.Write([]byte{'R', 0, 0, 0, 4}) })
+			time.AfterFunc(responseTimeout+200*time.Millisecond, func() { _, _ = c.Write([]byte{'R', 0, 0, 0, 4}) })
 		}
 	}()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	if err := New(Options{Socket: socket}).until(ctx, func(a answer) (bool, error) { return a.kind == 'R', nil }); err != nil {
+	if err := New(Options{Socket: socket}).probeUntil(ctx, func(a probeResponse) (bool, error) { return a.kind == 'R', nil }); err != nil {
 		t.Error(err)
 	}
 }

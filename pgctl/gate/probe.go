@@ -14,8 +14,8 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// answer is the server's first response to a startup packet.
-type answer struct {
+// probeResponse is the server's first response to a startup packet.
+type probeResponse struct {
 	kind    byte                   // 'R': an authentication request; 'E': an error
 	refusal pgproto3.ErrorResponse // why it refused
 }
@@ -29,22 +29,22 @@ const (
 )
 
 const (
-	codeRejected   = "28000" // rejected by a pg_hba.conf rule, or matched by none
-	codeFull       = "53300" // too_many_connections: raised before pg_hba.conf is checked
-	codeNoLocks    = "53200" // out_of_memory, for a full lock table: may also come first
-	maxProbeAnswer = 64 << 10
+	codeRejected           = "28000" // rejected by a pg_hba.conf rule, or matched by none
+	codeTooManyConnections = "53300" // too_many_connections: raised before pg_hba.conf is checked
+	codeOutOfMemory        = "53200" // out_of_memory, for a full lock table: may also come first
+	maxProbeAnswer         = 64 << 10
 )
 
 // rejectedByHBA says whether this is the refusal of our closed file. A missing role or a wrong password has other
 // codes or comes after the file let the connection through.
-func (a answer) rejectedByHBA() bool {
+func (a probeResponse) rejectedByHBA() bool {
 	return a.refusal.Code == codeRejected && strings.Contains(a.refusal.Message, "pg_hba.conf")
 }
 
 // probe sends a startup packet, reads the server's pg_hba.conf decision, and disconnects. It parses the response
 // itself, because a pgproto3.Frontend would allocate 9 kB each time.
-func (g *Gate) probe(ctx context.Context) (a answer, err error) {
-	ctx, cancel := context.WithTimeout(ctx, probeLimit)
+func (g *Gate) probe(ctx context.Context) (a probeResponse, err error) {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	hello := pgproto3.StartupMessage{
 		ProtocolVersion: pgproto3.ProtocolVersion30, Parameters: map[string]string{"user": ProbeRole, "database": "postgres"},
@@ -81,18 +81,18 @@ func (g *Gate) probe(ctx context.Context) (a answer, err error) {
 	return a, err
 }
 
-// reloaded returns once the postmaster has handled an earlier SIGHUP. It handles signals between any two accepted
+// waitReloaded returns once the postmaster has handled an earlier SIGHUP. It handles signals between any two accepted
 // connections, so two SSLRequests suffice, and they need no catalog access.
-func (g *Gate) reloaded(ctx context.Context) error {
+func (g *Gate) waitReloaded(ctx context.Context) error {
 	for range 2 {
-		if err := g.greet(ctx); err != nil {
+		if err := g.sendSSLRequest(ctx); err != nil {
 			return fmt.Errorf("probe gate without a login: %w", err)
 		}
 	}
 	return nil
 }
 
-func (g *Gate) greet(ctx context.Context) error {
+func (g *Gate) sendSSLRequest(ctx context.Context) error {
 	packet, err := new(pgproto3.SSLRequest).Encode(nil)
 	if err != nil {
 		return err

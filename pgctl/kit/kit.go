@@ -55,29 +55,29 @@ func DataMajor(dir string) int {
 	return n
 }
 
-// contents describes a kit. Paths are those of the source image, and the kit reproduces them below its root, because
+// manifest describes a kit. Paths are those of the source image, and the kit reproduces them below its root, because
 // Postgres locates its files relative to its binary.
-type contents struct {
+type manifest struct {
 	Bin       string   `json:"bin"`
 	Libraries []string `json:"libraries"` // shared libraries from outside Postgres' own directory
 }
 
-const contentsFile = "kit.json"
+const manifestFile = "kit.json"
 
 // ErrNone means that there is no kit of this version.
 var ErrNone = errors.New("no image has left it here")
 
-// lent is the directory of links to those libraries of the kit that the running image lacks. It holds no others,
+// fallbackLibDir is the directory of links to those libraries of the kit that the running image lacks. It holds no others,
 // because programs that Postgres starts, such as archive_command, belong to the running image.
-const lent = "lent"
+const fallbackLibDir = "lent"
 
 // Find returns the programs of the kit for a major version.
 func Find(state string, major int) (Programs, error) {
-	all, err := filepath.Glob(filepath.Join(state, Dir, strconv.Itoa(major), "*", contentsFile))
+	all, err := filepath.Glob(filepath.Join(state, Dir, strconv.Itoa(major), "*", manifestFile))
 	if err != nil || len(all) == 0 {
 		return Programs{}, errors.Join(err, ErrNone)
 	}
-	var c contents
+	var c manifest
 	text, err := os.ReadFile(all[0])
 	if err == nil {
 		err = json.Unmarshal(text, &c)
@@ -86,20 +86,20 @@ func Find(state string, major int) (Programs, error) {
 		return Programs{}, fmt.Errorf("read the kit: %w", err)
 	}
 	root := filepath.Dir(all[0])
-	if err := lend(root, c.Libraries); err != nil {
+	if err := linkMissingLibraries(root, c.Libraries); err != nil {
 		return Programs{}, fmt.Errorf("lend libraries of the kit: %w", err)
 	}
-	return Programs{Bin: filepath.Join(root, c.Bin), Env: []string{librariesVar + filepath.Join(root, lent)}}, nil
+	return Programs{Bin: filepath.Join(root, c.Bin), Env: []string{librariesVar + filepath.Join(root, fallbackLibDir)}}, nil
 }
 
-// lend links the libraries that this image lacks. Programs may be running from the kit, so correct links are not
+// linkMissingLibraries links the libraries that this image lacks. Programs may be running from the kit, so correct links are not
 // touched.
-func lend(root string, libraries []string) error {
-	if err := os.MkdirAll(filepath.Join(root, lent), 0o700); err != nil {
+func linkMissingLibraries(root string, libraries []string) error {
+	if err := os.MkdirAll(filepath.Join(root, fallbackLibDir), 0o700); err != nil {
 		return err
 	}
 	for _, path := range libraries {
-		link := filepath.Join(root, lent, filepath.Base(path))
+		link := filepath.Join(root, fallbackLibDir, filepath.Base(path))
 		_, lacks := os.Stat(path)
 		_, linked := os.Lstat(link)
 		var err error
@@ -116,9 +116,9 @@ func lend(root string, libraries []string) error {
 	return nil
 }
 
-// write creates a kit: fill writes its files below a temporary root. The complete kit is renamed into place, and
+// writeKit creates a kit: fill writes its files below a temporary root. The complete kit is renamed into place, and
 // replaces the others of its major version. *name is read after fill returns.
-func write(ctx context.Context, state string, major int, name *string, fill func(root string) error) error {
+func writeKit(ctx context.Context, state string, major int, name *string, fill func(root string) error) error {
 	kits := filepath.Join(state, Dir)
 	if err := durable.Mkdir(kits, 0o700); err != nil {
 		return err
@@ -128,7 +128,7 @@ func write(ctx context.Context, state string, major int, name *string, fill func
 		return err
 	}
 	defer lock.Close()
-	if err := await(ctx, lock); err != nil {
+	if err := lockDir(ctx, lock); err != nil {
 		return err
 	}
 	root, of := filepath.Join(kits, "new"), filepath.Join(kits, strconv.Itoa(major))
@@ -138,7 +138,7 @@ func write(ctx context.Context, state string, major int, name *string, fill func
 		err = fill(root)
 	}
 	if err == nil {
-		err = settle(ctx, root)
+		err = syncTree(ctx, root)
 	}
 	if err == nil {
 		err = durable.Mkdir(of, 0o700)
@@ -161,8 +161,8 @@ func write(ctx context.Context, state string, major int, name *string, fill func
 	return err
 }
 
-// await locks a directory. The node and `pgquorum kit` may both be about to write there.
-func await(ctx context.Context, dir *os.File) error {
+// lockDir locks a directory. The node and `pgquorum kit` may both be about to write there.
+func lockDir(ctx context.Context, dir *os.File) error {
 	for {
 		if err := unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB); !errors.Is(err, unix.EWOULDBLOCK) {
 			return err
@@ -175,8 +175,8 @@ func await(ctx context.Context, dir *os.File) error {
 	}
 }
 
-// settle fsyncs all files. It sleeps as long as each fsync took, which leaves Postgres half of the disk's time.
-func settle(ctx context.Context, root string) error {
+// syncTree fsyncs all files. It sleeps as long as each fsync took, which leaves Postgres half of the disk's time.
+func syncTree(ctx context.Context, root string) error {
 	return filepath.WalkDir(root, func(path string, _ os.DirEntry, err error) error {
 		begin := time.Now()
 		if err == nil {

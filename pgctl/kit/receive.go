@@ -33,7 +33,7 @@ func Show(state, data string) error {
 func Query(major int) string {
 	return "WITH RECURSIVE f(path, dir) AS (SELECT '" + Link + "/" + strconv.Itoa(major) + "', true" +
 		" UNION ALL SELECT f.path || '/' || n, s.isdir FROM f, pg_ls_dir(f.path, true, false) n, pg_stat_file(f.path || '/' || n, true) s" +
-		" WHERE f.dir AND n <> '" + lent + "') SELECT path, pg_read_binary_file(path) FROM f WHERE NOT dir"
+		" WHERE f.dir AND n <> '" + fallbackLibDir + "') SELECT path, pg_read_binary_file(path) FROM f WHERE NOT dir"
 }
 
 // Receive writes a kit from the result of Query, in the binary format of COPY.
@@ -47,13 +47,13 @@ func Receive(ctx context.Context, state string, major int, from io.Reader) error
 	if columns, err := r.Peek(2); err != nil || columns[0] == 0xff { // the trailer: no rows
 		return errors.Join(err, ErrNone)
 	}
-	err := write(ctx, state, major, &name, func(root string) error {
+	err := writeKit(ctx, state, major, &name, func(root string) error {
 		for ctx.Err() == nil {
 			var columns int16
 			if err := binary.Read(r, binary.BigEndian, &columns); err != nil || columns < 0 {
 				return err
 			}
-			path, err := io.ReadAll(value(r))
+			path, err := io.ReadAll(copyField(r))
 			if err != nil {
 				return err
 			}
@@ -63,7 +63,7 @@ func Receive(ctx context.Context, state string, major int, from io.Reader) error
 				return fmt.Errorf("it has a file %q", path)
 			}
 			name = of
-			if err := create(filepath.Join(root, file), value(r)); err != nil {
+			if err := createFile(filepath.Join(root, file), copyField(r)); err != nil {
 				return err
 			}
 		}
@@ -75,8 +75,8 @@ func Receive(ctx context.Context, state string, major int, from io.Reader) error
 	return nil
 }
 
-// value returns a reader of the next field of a binary COPY row.
-func value(r io.Reader) io.Reader {
+// copyField returns a reader of the next field of a binary COPY row.
+func copyField(r io.Reader) io.Reader {
 	var size int32
 	if err := binary.Read(r, binary.BigEndian, &size); err != nil || size < 0 {
 		return io.LimitReader(r, 0)

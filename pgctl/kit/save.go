@@ -28,11 +28,11 @@ var tools = []string{"postgres", "initdb", "pg_checksums", "pg_controldata", "pg
 // Has reports whether a kit has this program.
 func Has(program string) bool { return slices.Contains(tools, program) }
 
-// left matches the files that a kit omits. Without llvmjit there is no JIT, and no need for 130 MB of LLVM.
-var left = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`/(bitcode|pgxs|man|doc)$|/llvmjit[^/]*$`) })
+// excluded matches the files that a kit omits. Without llvmjit there is no JIT, and no need for 130 MB of LLVM.
+var excluded = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`/(bitcode|pgxs|man|doc)$|/llvmjit[^/]*$`) })
 
-// roomFor is the free space that saving a kit requires, as a multiple of its size.
-const roomFor = 5
+// freeSpaceFactor is the free space that saving a kit requires, as a multiple of its size.
+const freeSpaceFactor = 5
 
 // Image is a Postgres that is to be saved.
 type Image struct {
@@ -67,7 +67,7 @@ func Save(ctx context.Context, state string, i Image) (saved bool, err error) {
 	}
 	libraries, err := i.libraries(ctx, files)
 	if err == nil {
-		err = write(ctx, state, i.major, &name, func(root string) error { return i.copy(ctx, root, files, libraries) })
+		err = writeKit(ctx, state, i.major, &name, func(root string) error { return i.copy(ctx, root, files, libraries) })
 	}
 	if err != nil {
 		return false, fmt.Errorf("save postgres %d for newer images: %w", i.major, err)
@@ -77,18 +77,18 @@ func Save(ctx context.Context, state string, i Image) (saved bool, err error) {
 
 // Major parses the major version from the output of postgres --version.
 func Major(said string) (int, error) {
-	if found := version().FindStringSubmatch(said); found != nil {
+	if found := versionPattern().FindStringSubmatch(said); found != nil {
 		return strconv.Atoi(found[1])
 	}
 	return 0, fmt.Errorf("postgres --version says %q", said)
 }
 
-var version = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(` (\d+)`) })
+var versionPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(` (\d+)`) })
 
 // files lists the installation's files, and derives a name for the kit from their paths, sizes and times.
 func (i Image) files() (out []file, name string, err error) {
 	lib := LibDir(i.Bin)
-	share := first(i.Bin, "postgres.bki", "../share", "../share/postgresql", "../share/pgsql", "../../../../share/postgresql/"+strconv.Itoa(i.major))
+	share := findDir(i.Bin, "postgres.bki", "../share", "../share/postgresql", "../share/pgsql", "../../../../share/postgresql/"+strconv.Itoa(i.major))
 	if lib == "" || share == "" {
 		return nil, "", fmt.Errorf("the libraries or the shared files that belong to %s are not where images have them", i.Bin)
 	}
@@ -112,9 +112,9 @@ func (i Image) files() (out []file, name string, err error) {
 			switch {
 			case err != nil:
 				return err
-			case d.IsDir() && left().MatchString(path):
+			case d.IsDir() && excluded().MatchString(path):
 				return fs.SkipDir
-			case d.IsDir() || left().MatchString(path):
+			case d.IsDir() || excluded().MatchString(path):
 				return nil
 			}
 			return add(path)
@@ -123,8 +123,8 @@ func (i Image) files() (out []file, name string, err error) {
 	return out, strconv.FormatUint(id.Sum64(), 16), err
 }
 
-// first returns the first of dirs, relative to bin, that contains the named file.
-func first(bin, name string, dirs ...string) string {
+// findDir returns the first of dirs, relative to bin, that contains the named file.
+func findDir(bin, name string, dirs ...string) string {
 	for _, d := range dirs {
 		if found, _ := filepath.Glob(filepath.Join(bin, d, name)); len(found) > 0 {
 			return filepath.Dir(found[0])
@@ -135,13 +135,13 @@ func first(bin, name string, dirs ...string) string {
 
 // LibDir returns pkglibdir, or "" if it is in none of the usual locations.
 func LibDir(bin string) string {
-	return first(bin, "plpgsql.so", "../lib", "../lib/postgresql", "../lib*/pgsql")
+	return findDir(bin, "plpgsql.so", "../lib", "../lib/postgresql", "../lib*/pgsql")
 }
 
 var (
-	loaded = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`=> (/\S+) \(0x`) })
-	// system matches the loader and libc, which must come from the running image.
-	system = sync.OnceValue(func() *regexp.Regexp {
+	lddLine = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`=> (/\S+) \(0x`) })
+	// systemLibrary matches the loader and libc, which must come from the running image.
+	systemLibrary = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`^(ld-|lib(c|m|mvec|dl|rt|pthread|resolv|util|anl|nsl)\.so)`)
 	})
 )
@@ -156,8 +156,8 @@ func (i Image) libraries(ctx context.Context, files []file) ([]string, error) {
 	}
 	out, err := i.Run(ctx, "ldd", objects...) // fails if one of them is static
 	var found []string
-	for _, m := range loaded().FindAllStringSubmatch(out, -1) {
-		if !system().MatchString(filepath.Base(m[1])) && filepath.Dir(m[1]) != LibDir(i.Bin) {
+	for _, m := range lddLine().FindAllStringSubmatch(out, -1) {
+		if !systemLibrary().MatchString(filepath.Base(m[1])) && filepath.Dir(m[1]) != LibDir(i.Bin) {
 			found = append(found, m[1])
 		}
 	}
@@ -184,19 +184,19 @@ func (i Image) copy(ctx context.Context, root string, files []file, libraries []
 	if err := syscall.Statfs(filepath.Dir(root), &st); err != nil {
 		return fmt.Errorf("ask for free space: %w", err)
 	}
-	if free := int64(st.Bavail) * st.Bsize; free < roomFor*size {
-		return fmt.Errorf("its %d MB are copied only where %d MB are free, and the volume has %d", size>>20, roomFor*size>>20, free>>20)
+	if free := int64(st.Bavail) * st.Bsize; free < freeSpaceFactor*size {
+		return fmt.Errorf("its %d MB are copied only where %d MB are free, and the volume has %d", size>>20, freeSpaceFactor*size>>20, free>>20)
 	}
 	for _, f := range files {
 		if err := errors.Join(ctx.Err(), copyFile(f.path, filepath.Join(root, f.path))); err != nil {
 			return err
 		}
 	}
-	text, err := json.Marshal(contents{Bin: i.Bin, Libraries: libraries})
+	text, err := json.Marshal(manifest{Bin: i.Bin, Libraries: libraries})
 	if err != nil {
 		return err
 	}
-	return durable.WriteFile(filepath.Join(root, contentsFile), text)
+	return durable.WriteFile(filepath.Join(root, manifestFile), text)
 }
 
 func copyFile(from, to string) error {
@@ -205,11 +205,11 @@ func copyFile(from, to string) error {
 		return err
 	}
 	defer in.Close()
-	return create(to, in)
+	return createFile(to, in)
 }
 
-// create writes a file of a kit. All are executable, because some loaders require that of libraries.
-func create(path string, from io.Reader) error {
+// createFile writes a file of a kit. All are executable, because some loaders require that of libraries.
+func createFile(path string, from io.Reader) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}

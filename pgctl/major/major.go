@@ -62,12 +62,12 @@ func (u *Upgrade) Make(ctx context.Context) error {
 // Link runs pg_upgrade --link. The directories then share their relation files, so only one of them may ever be used.
 // The new one begins on timeline t.
 func (u *Upgrade) Link(ctx context.Context, t cluster.Timeline) error {
-	return u.isolated(func() error { return u.link(ctx, t) })
+	return u.withoutAutoConf(func() error { return u.link(ctx, t) })
 }
 
-// isolated runs work with the old postgresql.auto.conf moved aside. It would override our settings, and could start
+// withoutAutoConf runs work with the old postgresql.auto.conf moved aside. It would override our settings, and could start
 // workers that write, or send a dry run's WAL to the real archive.
-func (u *Upgrade) isolated(work func() error) error {
+func (u *Upgrade) withoutAutoConf(work func() error) error {
 	file, aside := filepath.Join(u.Old, "postgresql.auto.conf"), filepath.Join(u.Old, "pgquorum_auto.conf")
 	switch err := os.Rename(file, aside); {
 	case errors.Is(err, os.ErrNotExist):
@@ -95,7 +95,7 @@ func (u *Upgrade) link(ctx context.Context, t cluster.Timeline) error {
 		"--old-datadir=" + u.Old, "--new-datadir=" + u.New, "--old-options=" + options, "--new-options=" + options,
 	})
 	if err != nil {
-		return fmt.Errorf("%w%s", err, u.reason())
+		return fmt.Errorf("%w%s", err, u.failureReason())
 	}
 	if c, err = wal.ReadControl(u.New); err != nil {
 		return err
@@ -140,7 +140,7 @@ func (u *Upgrade) Recover(ctx context.Context) error {
 		return err
 	}
 	workers := "max_worker_processes=" + strconv.Itoa(c.Limits["max_worker_processes"]) // recovery needs at least the primary's value
-	return u.isolated(func() error {
+	return u.withoutAutoConf(func() error {
 		_, err := u.Run(ctx, filepath.Join(u.OldBin, "postgres"), []string{
 			"--single", "-c", "config_file=" + u.file("server.conf"), "-c", "restore_command=false", "-c", "hot_standby=off",
 			"-c", "ignore_invalid_pages=on", "-c", workers,
@@ -160,7 +160,7 @@ func (u *Upgrade) configure(c wal.Control) error {
 		{Name: "autovacuum", Value: "off"}, {Name: "max_worker_processes", Value: "0"}, {Name: "synchronous_standby_names"},
 		{Name: "logging_collector", Value: "off"}, {Name: "log_destination", Value: "stderr"},
 	}
-	if old, err := version(u.Old); err != nil {
+	if old, err := readMajor(u.Old); err != nil {
 		return err
 	} else if old >= 17 { // a login event trigger might write
 		set = append(set, guc.Setting{Name: "event_triggers", Value: "off"})
@@ -180,8 +180,8 @@ func (u *Upgrade) configure(c wal.Control) error {
 		os.WriteFile(u.file("hba"), []byte("local all all trust\n"), 0o600), os.WriteFile(u.file("ident"), nil, 0o600))
 }
 
-// reason extracts the cause of a failure from pg_upgrade's logs: its lists of unsupported objects, and server errors.
-func (u *Upgrade) reason() string {
+// failureReason extracts the cause of a failure from pg_upgrade's logs: its lists of unsupported objects, and server errors.
+func (u *Upgrade) failureReason() string {
 	var lists, errs []string
 	_ = filepath.WalkDir(filepath.Join(u.New, "pg_upgrade_output.d"), func(path string, d os.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
@@ -218,11 +218,11 @@ func Describe(dir string) (d cluster.Upgraded, err error) {
 		return d, err
 	}
 	d.System, d.End = c.SystemID, end.Position
-	d.Major, err = version(dir)
+	d.Major, err = readMajor(dir)
 	return d, err
 }
 
-func version(dir string) (int, error) {
+func readMajor(dir string) (int, error) {
 	text, err := os.ReadFile(filepath.Join(dir, "PG_VERSION"))
 	if err != nil {
 		return 0, err

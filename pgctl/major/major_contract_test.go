@@ -27,7 +27,7 @@ func TestContractUpgrade(t *testing.T) {
 		s.Start()
 		s.One(`create table t (x text collate "de-x-icu" primary key); insert into t values ('kept');
 			update pg_collation set collversion = '1.0' where collname = 'de-x-icu'; select 1`)
-		if found := otherRules(t, s); len(found) != 1 {
+		if found := mismatchedCollations(t, s); len(found) != 1 {
 			t.Fatalf("sorted by other rules before the upgrade: %+v", found)
 		}
 		if l.Version >= 17 {
@@ -75,14 +75,14 @@ func TestContractUpgrade(t *testing.T) {
 
 		// A known defect: the new directory records the image's ICU version, so the index is not checked. Invert this
 		// when it is fixed.
-		if found := otherRules(t, s); len(found) != 0 {
+		if found := mismatchedCollations(t, s); len(found) != 0 {
 			t.Errorf("the upgrade no longer forgets by which rules an index was sorted: %+v", found)
 		}
 	})
 }
 
-// otherRules returns the collations of database postgres that would trigger an index check.
-func otherRules(t *testing.T, s *pgtest.Server) []versions.Collation {
+// mismatchedCollations returns the collations of database postgres that would trigger an index check.
+func mismatchedCollations(t *testing.T, s *pgtest.Server) []versions.Collation {
 	t.Helper()
 	c := s.Conn()
 	defer c.Close(t.Context())

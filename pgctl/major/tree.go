@@ -38,7 +38,7 @@ func Pack(w io.Writer, old, dir, checkpoint string) error {
 			if err != nil {
 				return err
 			}
-			return pack(t, old, path, name)
+			return packEntry(t, old, path, name)
 		})
 	}
 	if err == nil {
@@ -50,7 +50,7 @@ func Pack(w io.Writer, old, dir, checkpoint string) error {
 	return nil
 }
 
-func pack(t *tar.Writer, old, path, name string) error {
+func packEntry(t *tar.Writer, old, path, name string) error {
 	info, err := os.Lstat(path)
 	if err != nil {
 		return err
@@ -112,7 +112,7 @@ func Unpack(r io.Reader, old, dir string) error {
 		if main, ok := strings.CutSuffix(h.Name, "_init"); ok {
 			unlogged[main] = true
 		}
-		err = unpack(t, h, old, dir)
+		err = unpackEntry(t, h, old, dir)
 		if errors.Is(err, fs.ErrNotExist) && h.Typeflag == tar.TypeLink {
 			missing, err = append(missing, h.Name), nil
 		}
@@ -132,7 +132,7 @@ func Unpack(r io.Reader, old, dir string) error {
 	return durable.SyncVolume(dir)
 }
 
-func unpack(t *tar.Reader, h *tar.Header, old, dir string) error {
+func unpackEntry(t *tar.Reader, h *tar.Header, old, dir string) error {
 	path := filepath.Join(dir, h.Name)
 	switch h.Typeflag {
 	case tar.TypeDir:
@@ -150,9 +150,9 @@ func unpack(t *tar.Reader, h *tar.Header, old, dir string) error {
 	return fmt.Errorf("%s is neither a file nor a directory", h.Name)
 }
 
-// notUsers are the entries of a data directory that belong to Postgres. Those that begin with pgquorum_ are ours; the
+// serverEntries are the entries of a data directory that belong to Postgres. Those that begin with pgquorum_ are ours; the
 // rest are the user's.
-var notUsers = []string{
+var serverEntries = []string{
 	"PG_VERSION", "base", "global", "pg_commit_ts", "pg_dynshmem", "pg_logical", "pg_multixact", "pg_notify", "pg_replslot", "pg_serial", "pg_snapshots",
 	"pg_stat", "pg_stat_tmp", "pg_subtrans", "pg_tblspc", "pg_twophase", "pg_upgrade_output.d", "pg_wal", "pg_xact", "postmaster.pid", "postmaster.opts",
 	"backup_label", "backup_label.old", "backup_manifest", "standby.signal", "recovery.signal", "promote", "current_logfiles", "tablespace_map", "tablespace_map.old",
@@ -166,22 +166,22 @@ func Settle(old, dir string) error {
 	}
 	for _, e := range entries {
 		name := e.Name()
-		if slices.Contains(notUsers, name) || strings.HasPrefix(name, "pgquorum_") {
+		if slices.Contains(serverEntries, name) || strings.HasPrefix(name, "pgquorum_") {
 			continue
 		}
 		to := filepath.Join(dir, name)
 		if err := os.RemoveAll(to); err != nil {
 			return err
 		}
-		if err := link(filepath.Join(old, name), to); err != nil {
+		if err := hardLinkTree(filepath.Join(old, name), to); err != nil {
 			return fmt.Errorf("keep %s: %w", name, err)
 		}
 	}
 	return nil
 }
 
-// link hard-links a tree. Configuration files are replaced, never written in place, so later changes are not shared.
-func link(from, to string) error {
+// hardLinkTree hard-links a tree. Configuration files are replaced, never written in place, so later changes are not shared.
+func hardLinkTree(from, to string) error {
 	return filepath.WalkDir(from, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err

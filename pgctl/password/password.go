@@ -48,17 +48,19 @@ func verifier(password string, salt []byte, iterations int) string {
 func Matches(stored, user, password string) bool {
 	if strings.HasPrefix(stored, "md5") {
 		sum := md5.Sum([]byte(password + user)) //nolint:gosec // as above
-		return same(stored, "md5"+hex.EncodeToString(sum[:]))
+		return constantTimeEqual(stored, "md5"+hex.EncodeToString(sum[:]))
 	}
 	rest, ok := strings.CutPrefix(stored, scram)
 	count, rest, _ := strings.Cut(rest, ":")
 	b64, _, _ := strings.Cut(rest, "$")
 	iterations, errN := strconv.Atoi(count)
 	salt, errS := base64.StdEncoding.DecodeString(b64)
-	return ok && errN == nil && errS == nil && iterations > 0 && iterations <= maxIterations && same(stored, verifier(password, salt, iterations))
+	return ok && errN == nil && errS == nil && iterations > 0 && iterations <= maxIterations && constantTimeEqual(stored, verifier(password, salt, iterations))
 }
 
-func same(a, b string) bool { return subtle.ConstantTimeCompare([]byte(a), []byte(b)) == 1 }
+func constantTimeEqual(a, b string) bool {
+	return subtle.ConstantTimeCompare([]byte(a), []byte(b)) == 1
+}
 
 // Given returns the password that initdb takes from POSTGRES_PASSWORD: its first line. It returns "" for a non-ASCII
 // password, which cannot be compared because Postgres applies SASLprep.

@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-const oldest = 15
+const oldestMajor = 15
 
 // Lab is a directory with servers of one Postgres version.
 type Lab struct {
@@ -52,7 +52,7 @@ func Versions() []int {
 	for _, d := range dirs {
 		name := filepath.Base(filepath.Dir(filepath.Dir(d)))
 		v, err := strconv.Atoi(name)
-		if err == nil && v >= oldest && (want[0] == "" || slices.Contains(want, name)) {
+		if err == nil && v >= oldestMajor && (want[0] == "" || slices.Contains(want, name)) {
 			out = append(out, v)
 		}
 	}
@@ -103,8 +103,8 @@ func (l *Lab) Run(program string, args ...string) string {
 	return string(out)
 }
 
-// given holds the ports that FreePort has returned, so that a stopped server keeps its own.
-var given sync.Map
+// usedPorts holds the ports that FreePort has returned, so that a stopped server keeps its own.
+var usedPorts sync.Map
 
 // FreePort finds a free TCP port on loopback that nobody in this process was given before.
 func FreePort(t testing.TB) int {
@@ -116,7 +116,7 @@ func FreePort(t testing.TB) int {
 		}
 		port := l.Addr().(*net.TCPAddr).Port
 		l.Close()
-		if _, before := given.LoadOrStore(port, true); !before {
+		if _, before := usedPorts.LoadOrStore(port, true); !before {
 			return port
 		}
 	}

@@ -33,8 +33,8 @@ type Server struct {
 	done chan struct{}
 }
 
-// base is what every server of a lab runs with.
-const base = `
+// baseSettings is what every server of a lab runs with.
+const baseSettings = `
 listen_addresses='127.0.0.1'
 unix_socket_directories='%s'
 port=%d
@@ -67,7 +67,7 @@ func (l *Lab) Init(name, conf string, args ...string) *Server {
 	} else {
 		l.initdb(s.Data, args...)
 	}
-	s.Append("postgresql.conf", fmt.Sprintf(base, l.Dir, s.Port)+conf)
+	s.Append("postgresql.conf", fmt.Sprintf(baseSettings, l.Dir, s.Port)+conf)
 	return s
 }
 
@@ -76,21 +76,21 @@ func (l *Lab) initdb(dir string, args ...string) {
 	l.Run("initdb", append([]string{"-D", dir, "-A", "trust", "-U", User, "-N"}, args...)...)
 }
 
-// made holds the cached initdb result of each version.
-var made = struct {
+// initdbCache holds the cached initdb result of each version.
+var initdbCache = struct {
 	sync.Mutex
 	dir map[int]string
 }{dir: map[int]string{}}
 
 func (l *Lab) copyInit(to string) {
 	l.T.Helper()
-	made.Lock()
-	defer made.Unlock()
-	from := made.dir[l.Version]
+	initdbCache.Lock()
+	defer initdbCache.Unlock()
+	from := initdbCache.dir[l.Version]
 	if from == "" {
 		from = fmt.Sprintf("/tmp/pgq-initdb-%d-%d", l.Version, os.Getpid())
 		l.initdb(from)
-		made.dir[l.Version] = from
+		initdbCache.dir[l.Version] = from
 	}
 	if out, err := exec.Command("cp", "-a", from, to).CombinedOutput(); err != nil {
 		l.T.Fatalf("copy %s: %v\n%s", from, err, out)

@@ -32,9 +32,9 @@ var ErrClosed = errors.New("proc: closed")
 
 // The times of this package.
 const (
-	defaultTick = 10 * time.Second       // SIGCHLDs may coalesce, so the reaper also polls
-	outputDelay = 500 * time.Millisecond // how long a dead child's descendants may keep its output pipe open
-	gonePoll    = 2 * time.Millisecond
+	defaultTick      = 10 * time.Second       // SIGCHLDs may coalesce, so the reaper also polls
+	outputDelay      = 500 * time.Millisecond // how long a dead child's descendants may keep its output pipe open
+	exitPollInterval = 2 * time.Millisecond
 )
 
 // Spec says what to start. Only Path is required.
@@ -82,7 +82,7 @@ type Children struct {
 	reaped  atomic.Uint64
 
 	spawn chan func()   // runs on a thread that never ends
-	poke  chan struct{} // reap orphans now
+	wake  chan struct{} // reap orphans now
 	stop  chan struct{}
 	done  chan struct{}
 	once  sync.Once
@@ -113,7 +113,7 @@ func New(opt Options) (*Children, error) {
 	}
 	c := &Children{
 		opt: opt, scope: FindScope(),
-		spawn: make(chan func()), poke: make(chan struct{}, 1),
+		spawn: make(chan func()), wake: make(chan struct{}, 1),
 		stop: make(chan struct{}), done: make(chan struct{}),
 		own: make(map[int]*Child), aside: map[int]bool{},
 	}
@@ -173,7 +173,7 @@ func (c *Children) Start(spec Spec) (*Child, error) {
 		return nil, fmt.Errorf("start %s: %w", name, err)
 	}
 	child, err := c.fork(path, name, spec, pipes)
-	pipes.closeTheirs()
+	pipes.closeChildEnds()
 	if err != nil {
 		pipes.abort()
 		return nil, fmt.Errorf("start %s: %w", name, err)
@@ -189,7 +189,7 @@ func (c *Children) fork(path, name string, spec Spec, pipes *pipes) (child *Chil
 		argv[0] = spec.Name
 	}
 	attr := &os.ProcAttr{
-		Dir: spec.Dir, Env: spec.Env, Files: append(pipes.theirs[:], spec.ExtraFiles...),
+		Dir: spec.Dir, Env: spec.Env, Files: append(pipes.childFiles[:], spec.ExtraFiles...),
 		Sys: &syscall.SysProcAttr{
 			Credential: spec.Credential, Setsid: spec.Setsid, Setpgid: spec.Setpgid, Foreground: spec.Foreground,
 		},
@@ -243,7 +243,7 @@ func (c *Children) wait(child *Child, pipes *pipes) {
 	delete(c.own, child.pid)
 	delete(c.aside, child.pid)
 	c.mu.Unlock()
-	c.look() // an orphan with the same PID may have died meanwhile
+	c.wakeReaper() // an orphan with the same PID may have died meanwhile
 
 	child.exit = newExit(state, err)
 	close(child.ended)
@@ -253,10 +253,10 @@ func (c *Children) wait(child *Child, pipes *pipes) {
 	close(child.done)
 }
 
-// look makes the reaper scan for orphans now.
-func (c *Children) look() {
+// wakeReaper makes the reaper scan for orphans now.
+func (c *Children) wakeReaper() {
 	select {
-	case c.poke <- struct{}{}:
+	case c.wake <- struct{}{}:
 	default:
 	}
 }
@@ -269,12 +269,12 @@ func (c *Children) reaper() {
 	tick := time.NewTicker(c.opt.Tick)
 	defer tick.Stop()
 	for {
-		if err := c.reapStrangers(); err != nil {
+		if err := c.reapOrphans(); err != nil {
 			c.opt.Logger.Warn("reap orphans", "err", err)
 		}
 		select {
 		case <-chld:
-		case <-c.poke:
+		case <-c.wake:
 		case <-tick.C:
 		case <-c.stop:
 			return
@@ -282,8 +282,8 @@ func (c *Children) reaper() {
 	}
 }
 
-// reapStrangers reaps zombies that are our children but were not started by us.
-func (c *Children) reapStrangers() error {
+// reapOrphans reaps zombies that are our children but were not started by us.
+func (c *Children) reapOrphans() error {
 	// A cheap test first: is there any zombie child? It may be a registered one, which is reaped elsewhere, so the test
 	// only saves the scan.
 	var info unix.Siginfo

@@ -82,8 +82,8 @@ func (c *Children) KillAll() error {
 	return KillDescendants(os.Getpid())
 }
 
-// realUser is held while our real user id is changed.
-var realUser sync.Mutex
+// realUIDMu is held while our real user id is changed.
+var realUIDMu sync.Mutex
 
 // Signal is kill(2), for a process or a group. It also works when root lacks CAP_KILL: a process may be signalled by
 // one with the same real user, so we take that user id for a moment. Our rights do not change, because they depend on
@@ -97,8 +97,8 @@ func Signal(to int, sig syscall.Signal) error {
 	if err != nil {
 		return syscall.ESRCH
 	}
-	realUser.Lock()
-	defer realUser.Unlock()
+	realUIDMu.Lock()
+	defer realUIDMu.Unlock()
 	own := os.Getuid()
 	if err := syscall.Setresuid(int(info.Sys().(*syscall.Stat_t).Uid), -1, -1); err != nil {
 		return fmt.Errorf("take on the user of process %d: %w", to, err)
@@ -167,7 +167,7 @@ func (c *Children) Gone(ctx context.Context) error {
 		case <-ctx.Done():
 			return fmt.Errorf("wait for the end of %d processes, first %s (pid %d): %w",
 				len(left), left[0].Comm(), left[0].PID, ctx.Err())
-		case <-time.After(gonePoll):
+		case <-time.After(exitPollInterval):
 		}
 	}
 }

@@ -15,32 +15,32 @@ import (
 // pipes connects the standard input and outputs of a child. Files are given to it as they are; for anything else a
 // goroutine copies the data.
 type pipes struct {
-	theirs [3]*os.File
-	close  []*os.File // our copies of their ends
-	ours   []*os.File
-	copies []func()
-	wg     sync.WaitGroup
+	childFiles [3]*os.File
+	childEnds  []*os.File // our copies of their ends
+	parentEnds []*os.File
+	copies     []func()
+	wg         sync.WaitGroup
 }
 
 func openPipes(spec Spec) (p *pipes, err error) {
 	p = &pipes{}
 	defer func() {
 		if err != nil {
-			p.closeTheirs()
+			p.closeChildEnds()
 			p.abort()
 		}
 	}()
-	if p.theirs[0], err = p.input(spec.Stdin); err != nil {
+	if p.childFiles[0], err = p.input(spec.Stdin); err != nil {
 		return p, err
 	}
-	if p.theirs[1], err = p.output(spec.Stdout); err != nil {
+	if p.childFiles[1], err = p.output(spec.Stdout); err != nil {
 		return p, err
 	}
 	if spec.Stderr != nil && spec.Stderr == spec.Stdout {
-		p.theirs[2] = p.theirs[1]
+		p.childFiles[2] = p.childFiles[1]
 		return p, nil
 	}
-	p.theirs[2], err = p.output(spec.Stderr)
+	p.childFiles[2], err = p.output(spec.Stderr)
 	return p, err
 }
 
@@ -55,7 +55,7 @@ func (p *pipes) input(r io.Reader) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.close, p.ours = append(p.close, rd), append(p.ours, wr)
+	p.childEnds, p.parentEnds = append(p.childEnds, rd), append(p.parentEnds, wr)
 	// Nobody waits for this goroutine: a reader that never ends must not delay the exit of a child that no longer
 	// reads.
 	p.copies = append(p.copies, func() {
@@ -75,7 +75,7 @@ func (p *pipes) output(w io.Writer) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.close, p.ours = append(p.close, wr), append(p.ours, rd)
+	p.childEnds, p.parentEnds = append(p.childEnds, wr), append(p.parentEnds, rd)
 	p.copies = append(p.copies, func() {
 		p.wg.Go(func() { _, _ = io.Copy(w, rd) })
 	})
@@ -85,13 +85,13 @@ func (p *pipes) output(w io.Writer) (*os.File, error) {
 func (p *pipes) null(flag int) (*os.File, error) {
 	f, err := os.OpenFile(os.DevNull, flag, 0)
 	if err == nil {
-		p.close = append(p.close, f)
+		p.childEnds = append(p.childEnds, f)
 	}
 	return f, err
 }
 
-func (p *pipes) closeTheirs() {
-	for _, f := range p.close {
+func (p *pipes) closeChildEnds() {
+	for _, f := range p.childEnds {
 		_ = f.Close()
 	}
 }
@@ -103,7 +103,7 @@ func (p *pipes) run() {
 }
 
 func (p *pipes) abort() {
-	for _, f := range p.ours {
+	for _, f := range p.parentEnds {
 		_ = f.Close()
 	}
 }

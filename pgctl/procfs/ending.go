@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	pollEvery = 500 * time.Microsecond
+	pollInterval = 500 * time.Microsecond
 	// A backend blocked on sending its FATAL message to a full socket needs another SIGTERM.
-	signalEvery = 20 * time.Millisecond
+	resignalInterval = 20 * time.Millisecond
 	// A new child sets its title within microseconds. One that has none after this is terminated too; an immediate
 	// SIGTERM might hit an essential auxiliary process.
 	untitledGrace = 2 * time.Millisecond
@@ -31,9 +31,9 @@ type Ending struct {
 	Ended    int // how many were sent SIGTERM
 	Untitled int // how many of these had no title
 
-	wanted func(title string) bool
-	seen   *snapshot
-	left   []target
+	wanted   func(title string) bool
+	snapshot *snapshot
+	targets  []target
 }
 
 // target is a living child that is selected, or not yet known to be exempt.
@@ -46,15 +46,15 @@ type target struct {
 
 // NewEnding returns a Terminator for the children whose titles wanted selects. The caller must close it.
 func NewEnding(postmaster int, wanted func(title string) bool) *Ending {
-	return &Ending{wanted: wanted, seen: &snapshot{reader: NewReader(), parent: postmaster, known: map[int]member{}}}
+	return &Ending{wanted: wanted, snapshot: &snapshot{reader: NewReader(), parent: postmaster, known: map[int]snapshotEntry{}}}
 }
 
 // Close releases the pidfds. Only WaitExited and Kill may be called afterwards.
-func (e *Ending) Close() { e.seen.close() }
+func (e *Ending) Close() { e.snapshot.close() }
 
 // Look reads /proc ahead of time, to make the next Add faster.
 func (e *Ending) Look() error {
-	_, err := e.seen.children()
+	_, err := e.snapshot.children()
 	return err
 }
 
@@ -66,53 +66,53 @@ func (e *Ending) Add() error {
 	if err != nil {
 		return err
 	}
-	children, err := e.seen.children()
+	children, err := e.snapshot.children()
 	if err != nil {
 		return err
 	}
 	// A dead postmaster's children are reparented, so the listing is complete only if it is still alive afterwards.
-	if pm, ok := e.seen.reader.Stat(e.seen.parent); !ok || pm.Dead() {
+	if pm, ok := e.snapshot.reader.Stat(e.snapshot.parent); !ok || pm.Dead() {
 		return ErrNoPostmaster
 	}
 	for _, c := range children {
-		certain := Complete(c.Title) || e.seen.reader.Certain(&c)
+		certain := Complete(c.Title) || e.snapshot.reader.Certain(&c)
 		wanted := e.wanted(c.Title)
 		if certain && !wanted || c.Dead() || c.Start > begin || e.has(c) {
 			continue
 		}
-		e.left = append(e.left, target{Process: c, wanted: wanted, added: now})
+		e.targets = append(e.targets, target{Process: c, wanted: wanted, added: now})
 	}
 	return nil
 }
 
 func (e *Ending) has(p Process) bool {
-	return slices.ContainsFunc(e.left, func(t target) bool { return t.PID == p.PID && t.Start == p.Start })
+	return slices.ContainsFunc(e.targets, func(t target) bool { return t.PID == p.PID && t.Start == p.Start })
 }
 
 // Signalled returns when every target has been sent SIGTERM.
 func (e *Ending) Signalled(ctx context.Context) error {
-	return e.until(ctx, func(t target) bool { return !t.signal.IsZero() })
+	return e.waitUntil(ctx, func(t target) bool { return !t.signal.IsZero() })
 }
 
 // Gone returns when every target has exited.
 func (e *Ending) Gone(ctx context.Context) error {
-	return e.until(ctx, func(target) bool { return false })
+	return e.waitUntil(ctx, func(target) bool { return false })
 }
 
-// until polls until every remaining target satisfies fine.
-func (e *Ending) until(ctx context.Context, fine func(target) bool) error {
+// waitUntil polls until every remaining target satisfies fine.
+func (e *Ending) waitUntil(ctx context.Context, fine func(target) bool) error {
 	for {
 		if err := e.step(); err != nil {
 			return err
 		}
-		i := slices.IndexFunc(e.left, func(t target) bool { return !fine(t) })
+		i := slices.IndexFunc(e.targets, func(t target) bool { return !fine(t) })
 		if i < 0 {
 			return nil
 		}
 		select {
-		case <-time.After(pollEvery):
+		case <-time.After(pollInterval):
 		case <-ctx.Done():
-			return fmt.Errorf("process %d %q: %w", e.left[i].PID, e.left[i].Title, ctx.Err())
+			return fmt.Errorf("process %d %q: %w", e.targets[i].PID, e.targets[i].Title, ctx.Err())
 		}
 	}
 }
@@ -120,10 +120,10 @@ func (e *Ending) until(ctx context.Context, fine func(target) bool) error {
 // step checks every remaining target first and signals them afterwards, because exiting processes would take the CPU
 // from the scan.
 func (e *Ending) step() error {
-	now, r := time.Now(), e.seen.reader
+	now, r := time.Now(), e.snapshot.reader
 	var due []Process
-	left := e.left[:0]
-	for _, t := range e.left {
+	left := e.targets[:0]
+	for _, t := range e.targets {
 		first := t.signal.IsZero()
 		if (!first || !t.wanted) && !r.Same(t.Process) {
 			continue
@@ -136,7 +136,7 @@ func (e *Ending) step() error {
 		}
 		// A child with a partial title is only waited for: it may be an essential auxiliary process.
 		untitled := !t.wanted && Classify(t.Title) == KindUntitled && now.Sub(t.added) >= untitledGrace
-		if (t.wanted || untitled) && now.Sub(t.signal) >= signalEvery {
+		if (t.wanted || untitled) && now.Sub(t.signal) >= resignalInterval {
 			if first {
 				e.Ended++
 			}
@@ -148,18 +148,18 @@ func (e *Ending) step() error {
 		}
 		left = append(left, t)
 	}
-	e.left = left
-	return e.seen.signal(due, unix.SIGTERM)
+	e.targets = left
+	return e.snapshot.signal(due, unix.SIGTERM)
 }
 
 // Kill sends SIGKILL to the remaining targets, which crashes Postgres. An untitled process is most likely a client that
 // has sent no startup packet, and exits after authentication_timeout. Set untitled only after waiting longer than that.
 func (e *Ending) Kill(untitled bool) error {
-	for _, t := range e.left {
+	for _, t := range e.targets {
 		if !untitled && Classify(t.Title) == KindUntitled {
 			continue
 		}
-		if err := e.seen.reader.Signal(t.Process, unix.SIGKILL); err != nil {
+		if err := e.snapshot.reader.Signal(t.Process, unix.SIGKILL); err != nil {
 			return err
 		}
 	}

@@ -13,7 +13,7 @@ type Hang struct {
 	mu       sync.Mutex
 	reader   *Reader
 	pid      int
-	ran      uint64
+	cpuTime  uint64
 	progress uint64
 	since    time.Time
 }
@@ -28,24 +28,24 @@ func (h *Hang) Look(progress uint64, pids ...int) time.Duration {
 	}
 	now := time.Now()
 	if h.pid != 0 && progress == h.progress {
-		if ran, hangs := h.hangs(h.pid); hangs && ran == h.ran {
+		if ran, hangs := h.isBlocked(h.pid); hangs && ran == h.cpuTime {
 			return now.Sub(h.since)
 		}
 	}
 	h.pid = 0
 	for _, pid := range pids {
-		if ran, hangs := h.hangs(pid); hangs {
-			h.pid, h.ran, h.progress, h.since = pid, ran, progress, now
+		if ran, hangs := h.isBlocked(pid); hangs {
+			h.pid, h.cpuTime, h.progress, h.since = pid, ran, progress, now
 			break
 		}
 	}
 	return 0
 }
 
-// hangs reports whether a process may be hung, and its CPU time. Without schedstat, uninterruptible sleep cannot be
+// isBlocked reports whether a process may be hung, and its CPU time. Without schedstat, uninterruptible sleep cannot be
 // told from slow I/O and does not count.
-func (h *Hang) hangs(pid int) (ran uint64, hangs bool) {
+func (h *Hang) isBlocked(pid int) (ran uint64, hangs bool) {
 	p, ok := h.reader.Stat(pid)
-	ran = h.reader.ran(pid)
+	ran = h.reader.cpuTime(pid)
 	return ran, ok && (p.State == 'T' || p.State == 't' || p.State == 'D' && ran != 0)
 }

@@ -4,9 +4,9 @@ package procfs
 
 import "bytes"
 
-// settled is the CPU time, in ns, after which an unchanged title counts as complete. Writing one takes about a
+// titleSettleTime is the CPU time, in ns, after which an unchanged title counts as complete. Writing one takes about a
 // microsecond.
-const settled = 1_000_000
+const titleSettleTime = 1_000_000
 
 // Certain rereads the title of p, and reports whether it can be relied on.
 //
@@ -18,8 +18,8 @@ func (r *Reader) Certain(p *Process) bool {
 	before := r.Title(p.PID)
 	now, _ := r.Stat(p.PID)
 	title := r.Title(p.PID)
-	if title != p.Title || p.ran == 0 {
-		p.Title, p.ran = title, r.ran(p.PID)
+	if title != p.Title || p.cpuTime == 0 {
+		p.Title, p.cpuTime = title, r.cpuTime(p.PID)
 	}
 	switch {
 	case Complete(title):
@@ -27,7 +27,7 @@ func (r *Reader) Certain(p *Process) bool {
 	case before != title || Classify(title) == KindUntitled:
 		return false
 	}
-	return now.State == 'S' || p.ran == 0 || r.ran(p.PID) >= p.ran+settled
+	return now.State == 'S' || p.cpuTime == 0 || r.cpuTime(p.PID) >= p.cpuTime+titleSettleTime
 }
 
 // Complete reports whether a title already identifies its process for good.
@@ -36,8 +36,8 @@ func Complete(title string) bool {
 	return k == KindClient || k == KindSender
 }
 
-// ran returns the CPU time of a process's main thread in ns, or 0 without schedstat.
-func (r *Reader) ran(pid int) uint64 {
+// cpuTime returns the CPU time of a process's main thread in ns, or 0 without schedstat.
+func (r *Reader) cpuTime(pid int) uint64 {
 	b, _ := r.read(pid, "schedstat")
 	word, _, _ := bytes.Cut(b, []byte(" "))
 	var n uint64

@@ -23,7 +23,7 @@ type Process struct {
 	Start   uint64 // in ticks of 10 ms since boot; with PID it identifies a process
 	Title   string // only where titles were asked for
 	comm    [15]byte
-	ran     uint64 // CPU time when Title was first seen; see TitleSettled
+	cpuTime uint64 // CPU time when Title was first seen; see TitleSettled
 }
 
 // Comm is the name of the program, cut to 15 bytes: the one thing about a process of another user that needs no
@@ -70,7 +70,7 @@ func (r *Reader) Children(parent int) (children []Process, err error) {
 		if p.PID == 0 || p.Parent != parent {
 			continue
 		}
-		r.name(&p)
+		r.readTitle(&p)
 		children = append(children, p)
 	}
 	return children, nil
@@ -104,7 +104,7 @@ func (r *Reader) list() error {
 			if i := bytes.IndexByte(name, 0); i >= 0 {
 				name = name[:i]
 			}
-			if pid, ok := number(name); ok {
+			if pid, ok := parseDecimal(name); ok {
 				r.pids = append(r.pids, pid)
 			}
 			b = b[size:]
@@ -112,7 +112,7 @@ func (r *Reader) list() error {
 	}
 }
 
-func number(b []byte) (int, bool) {
+func parseDecimal(b []byte) (int, bool) {
 	if len(b) == 0 || len(b) > 9 {
 		return 0, false
 	}
@@ -135,7 +135,7 @@ func (r *Reader) read(pid int, file string) ([]byte, error) {
 	r.path = append(r.path, file...)
 	fd, err := unix.Open(string(r.path), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return nil, r.unless(err)
+		return nil, r.ignoreGone(err)
 	}
 	defer func() { _ = unix.Close(fd) }()
 	for {
@@ -143,15 +143,15 @@ func (r *Reader) read(pid int, file string) ([]byte, error) {
 		switch {
 		case errors.Is(err, unix.EINTR):
 		case err != nil:
-			return nil, r.unless(err)
+			return nil, r.ignoreGone(err)
 		default:
 			return r.buf[:n], nil
 		}
 	}
 }
 
-// unless wraps err, or returns nil if it means that the process is gone.
-func (r *Reader) unless(err error) error {
+// ignoreGone wraps err, or returns nil if it means that the process is gone.
+func (r *Reader) ignoreGone(err error) error {
 	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ESRCH) {
 		return nil
 	}
@@ -170,21 +170,21 @@ func (r *Reader) stat(pid int) (Process, error) {
 	if err != nil || len(b) == 0 {
 		return Process{}, err
 	}
-	p, ok := parse(b)
+	p, ok := parseStat(b)
 	if !ok || p.PID != pid {
 		return Process{}, fmt.Errorf("read process %d: its status is %q", pid, b)
 	}
 	return p, nil
 }
 
-// parse takes a line of /proc/PID/stat apart. The command name stands in parentheses and may hold anything, so fields
+// parseStat takes a line of /proc/PID/stat apart. The command name stands in parentheses and may hold anything, so fields
 // are counted from the last one.
-func parse(b []byte) (Process, bool) {
+func parseStat(b []byte) (Process, bool) {
 	open, end := bytes.IndexByte(b, '('), bytes.LastIndexByte(b, ')')
 	if open < 2 || end < open || len(b) < end+4 {
 		return Process{}, false
 	}
-	pid, ok := number(b[:open-1])
+	pid, ok := parseDecimal(b[:open-1])
 	if !ok {
 		return Process{}, false
 	}
@@ -198,9 +198,9 @@ func parse(b []byte) (Process, bool) {
 		}
 		switch field {
 		case 4:
-			p.Parent, ok = number(rest[:j])
+			p.Parent, ok = parseDecimal(rest[:j])
 		case 20:
-			p.Threads, ok = number(rest[:j])
+			p.Threads, ok = parseDecimal(rest[:j])
 		case 22:
 			for _, c := range rest[:j] {
 				p.Start = p.Start*10 + uint64(c-'0')
@@ -214,9 +214,9 @@ func parse(b []byte) (Process, bool) {
 	}
 }
 
-// name reads the title of a process that was just found.
-func (r *Reader) name(p *Process) {
-	p.Title, p.ran = r.Title(p.PID), r.ran(p.PID)
+// readTitle reads the title of a process that was just found.
+func (r *Reader) readTitle(p *Process) {
+	p.Title, p.cpuTime = r.Title(p.PID), r.cpuTime(p.PID)
 }
 
 // Title returns the process title, argv[0]. It is empty once the process has released its memory.

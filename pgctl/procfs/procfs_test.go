@@ -106,7 +106,7 @@ func TestChildren(t *testing.T) {
 	if child.Start < before || child.Start > after {
 		t.Errorf("start %d not in %d..%d", child.Start, before, after)
 	}
-	snap := &snapshot{reader: r, parent: os.Getpid(), known: map[int]member{}}
+	snap := &snapshot{reader: r, parent: os.Getpid(), known: map[int]snapshotEntry{}}
 	defer snap.close()
 	if list, err := snap.children(); err != nil || !slices.ContainsFunc(list, func(p Process) bool { return p.PID == child.PID && p.Title == "sleep" }) {
 		t.Error(list, err)

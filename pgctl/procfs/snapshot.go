@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxHeld bounds a snapshot's pidfds. Further children are signalled by PID, after checking it again.
-const maxHeld = 2048
+// maxPidfds bounds a snapshot's pidfds. Further children are signalled by PID, after checking it again.
+const maxPidfds = 2048
 
 // snapshot caches the processes already seen, so that children reads only new ones. Most of the scan can then happen
 // before the critical moment, and before exiting processes take the CPU. It is for one short operation, as it assumes
@@ -18,11 +18,11 @@ const maxHeld = 2048
 type snapshot struct {
 	reader *Reader
 	parent int
-	known  map[int]member
-	held   int
+	known  map[int]snapshotEntry
+	pidfds int
 }
 
-type member struct {
+type snapshotEntry struct {
 	Process
 	child bool
 	fd    int // pidfd; -1: none
@@ -55,19 +55,19 @@ func (s *snapshot) children() ([]Process, error) {
 }
 
 // read reads one process; the zero one when it is gone.
-func (s *snapshot) read(pid int) (member, error) {
+func (s *snapshot) read(pid int) (snapshotEntry, error) {
 	p, err := s.reader.stat(pid)
-	m := member{Process: p, child: p.Parent == s.parent, fd: -1}
+	m := snapshotEntry{Process: p, child: p.Parent == s.parent, fd: -1}
 	if err != nil || !m.child {
 		return m, err
 	}
-	if s.held < maxHeld {
+	if s.pidfds < maxPidfds {
 		if fd, err := unix.PidfdOpen(pid, 0); err == nil {
 			m.fd = fd
-			s.held++
+			s.pidfds++
 		}
 	}
-	s.reader.name(&m.Process)
+	s.reader.readTitle(&m.Process)
 	return m, nil
 }
 

@@ -11,7 +11,7 @@ import (
 const statLine = "42 (a) R (b) Z 7 40 40 0 -1 4 0 0 0 0 0 0 0 0 20 0 3 0 12345 0 0\n"
 
 func TestParse(t *testing.T) {
-	p, ok := parse([]byte(statLine))
+	p, ok := parseStat([]byte(statLine))
 	if !ok || p.PID != 42 || p.Parent != 7 || p.State != 'Z' || p.Threads != 3 || p.Start != 12345 || p.Comm() != "a) R (b" {
 		t.Errorf("got %+v, %v", p, ok)
 	}
@@ -22,7 +22,7 @@ func TestParse(t *testing.T) {
 		t.Error("a zombie alone is dead")
 	}
 	for _, bad := range []string{"", "1", "1 (x)", "1 (x) S", "(x) S 1 1 1", "x (x) S 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1"} {
-		if _, ok := parse([]byte(bad)); ok {
+		if _, ok := parseStat([]byte(bad)); ok {
 			t.Errorf("%q was understood", bad)
 		}
 	}
@@ -30,7 +30,7 @@ func TestParse(t *testing.T) {
 
 func FuzzParse(f *testing.F) {
 	f.Add([]byte(statLine))
-	f.Fuzz(func(_ *testing.T, b []byte) { parse(b) })
+	f.Fuzz(func(_ *testing.T, b []byte) { parseStat(b) })
 }
 
 func TestTree(t *testing.T) {

@@ -20,7 +20,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-const pollEvery = time.Millisecond
+const pollInterval = time.Millisecond
 
 // ErrTimelineTaken means that pg_wal already has a history file of the wanted timeline. Nothing has been changed.
 var ErrTimelineTaken = errors.New("timeline has a history file already")
@@ -91,7 +91,7 @@ func Promote(ctx context.Context, p Params) (Result, error) {
 }
 
 func waitReadWrite(ctx context.Context, ask upstream.Ask, unopened bool) error {
-	every := pollEvery
+	every := pollInterval
 	if unopened { // each poll is a new connection
 		every = 20 * time.Millisecond
 	}

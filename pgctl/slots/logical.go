@@ -40,29 +40,29 @@ const FirstWithFailover = 17
 // firstOnStandbys is the first version in which users can have logical slots on a standby.
 const firstOnStandbys = 16
 
-// ofTableSync matches a subscription's table synchronisation slots, which last only for the initial copy.
-var ofTableSync = regexp.MustCompile(`^pg_[0-9]+_sync_[0-9]+_[0-9]+$`)
+// tableSyncSlot matches a subscription's table synchronisation slots, which last only for the initial copy.
+var tableSyncSlot = regexp.MustCompile(`^pg_[0-9]+_sync_[0-9]+_[0-9]+$`)
 
 // OnPrimary divides a primary's logical slots into failover slots (keep) and those that the next change of primary
 // loses (end). advice gives the remedy for the latter, and for invalidated slots (PROTOCOL 12.10).
 func OnPrimary(have []Logical, version int) (keep, end, advice []string) {
 	for _, s := range have {
 		switch {
-		case s.Temporary || ofTableSync.MatchString(s.Name):
+		case s.Temporary || tableSyncSlot.MatchString(s.Name):
 		case s.Lost != "":
 			advice = append(advice, fmt.Sprintf("the logical slot %s is lost (%s): drop it, and have its consumer begin anew", s.Name, s.Lost))
 		case s.Failover:
 			keep = append(keep, s.Name)
 		default:
 			end = append(end, s.Name)
-			advice = append(advice, fmt.Sprintf("the logical slot %s ends with the next change of primary, and its consumer has to begin anew: %s", s.Name, s.wayOut(version)))
+			advice = append(advice, fmt.Sprintf("the logical slot %s ends with the next change of primary, and its consumer has to begin anew: %s", s.Name, s.remedy(version)))
 		}
 	}
 	return keep, end, advice
 }
 
-// wayOut explains how to turn a slot into a failover slot.
-func (s Logical) wayOut(version int) string {
+// remedy explains how to turn a slot into a failover slot.
+func (s Logical) remedy(version int) string {
 	switch {
 	case version < FirstWithFailover:
 		return fmt.Sprintf("Postgres %d cannot take it along, %d can (docs/logical.md)", version, FirstWithFailover)
@@ -70,12 +70,12 @@ func (s Logical) wayOut(version int) string {
 		name := conf.SQLName(s.Name)
 		return fmt.Sprintf("run ALTER SUBSCRIPTION %s DISABLE; ALTER SUBSCRIPTION %s SET (failover = true); ALTER SUBSCRIPTION %s ENABLE where the subscription is", name, name, name)
 	}
-	return fmt.Sprintf(`stop the consumer, run pgquorum psql "%s" -c 'ALTER_REPLICATION_SLOT %s (FAILOVER true)', and start it again`, connectTo(s.Database), s.Name)
+	return fmt.Sprintf(`stop the consumer, run pgquorum psql "%s" -c 'ALTER_REPLICATION_SLOT %s (FAILOVER true)', and start it again`, replicationConnString(s.Database), s.Name)
 }
 
-// connectTo returns a replication connection string that is safe to paste into a shell. Any role with CREATEDB can
+// replicationConnString returns a replication connection string that is safe to paste into a shell. Any role with CREATEDB can
 // choose the name, so it is percent-encoded.
-func connectTo(db string) string {
+func replicationConnString(db string) string {
 	name := ""
 	for _, c := range []byte(db) {
 		if c == '_' || '0' <= c && c <= '9' || 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' {

@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 )
 
-// databaseAt is where a slot's state file has the OID of its database, after a header of 16 bytes and the name. A physical slot has zero.
-const databaseAt = 16 + 64
+// databaseOffset is where a slot's state file has the OID of its database, after a header of 16 bytes and the name. A physical slot has zero.
+const databaseOffset = 16 + 64
 
 // LogicalOnDisk lists the logical slots of a data directory, whether Postgres runs or not.
 func LogicalOnDisk(pgdata string) (names []string) {
@@ -17,7 +17,7 @@ func LogicalOnDisk(pgdata string) (names []string) {
 	entries, _ := os.ReadDir(dir) // no data, no slots
 	for _, e := range entries {
 		state, err := os.ReadFile(filepath.Join(dir, e.Name(), "state"))
-		if err == nil && len(state) >= databaseAt+4 && binary.NativeEndian.Uint32(state[databaseAt:]) != 0 {
+		if err == nil && len(state) >= databaseOffset+4 && binary.NativeEndian.Uint32(state[databaseOffset:]) != 0 {
 			names = append(names, e.Name())
 		}
 	}

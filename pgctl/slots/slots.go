@@ -49,7 +49,7 @@ func Plan(have []Slot, members []cluster.Place, end cluster.LSN, space cluster.S
 		always := m.Busy || m.Archive // not an absent member
 		name := m.Slot()
 		known[name] = true
-		s := find(have, name)
+		s := findSlot(have, name)
 		if s != nil && s.Active {
 			continue
 		}
@@ -88,7 +88,7 @@ func Plan(have []Slot, members []cluster.Place, end cluster.LSN, space cluster.S
 	return steps, kept
 }
 
-func find(have []Slot, name string) *Slot {
+func findSlot(have []Slot, name string) *Slot {
 	for i := range have {
 		if have[i].Name == name {
 			return &have[i]

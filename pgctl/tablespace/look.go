@@ -30,19 +30,19 @@ type owner struct {
 
 func ownerFile(path string) string { return filepath.Join(path, "pgquorum.owner") }
 
-func (k *Keeper) owner(l Link, d data) owner {
+func (k *Keeper) owner(l Link, d dataDirInfo) owner {
 	return owner{Node: k.opt.Node, Incarnation: k.opt.Incarnation, System: d.system, Tablespace: l.OID}
 }
 
-// ours reports whether this node has claimed a directory for one of its tablespaces. Replay may also link a dropped
+// ownedByUs reports whether this node has claimed a directory for one of its tablespaces. Replay may also link a dropped
 // tablespace that had the same location.
-func (k *Keeper) ours(o owner, path string, d data, links []Link) bool {
+func (k *Keeper) ownedByUs(o owner, path string, d dataDirInfo, links []Link) bool {
 	return slices.ContainsFunc(links, func(l Link) bool { return l.Path == path && o == k.owner(l, d) })
 }
 
-// others reports whether another node of the same cluster uses the directory. A node whose volume was wiped has a new
+// ownedByPeer reports whether another node of the same cluster uses the directory. A node whose volume was wiped has a new
 // incarnation and the same name.
-func (k *Keeper) others(o owner, d data) bool {
+func (k *Keeper) ownedByPeer(o owner, d dataDirInfo) bool {
 	return o.System == d.system && o.Incarnation != k.opt.Incarnation && o.Node != k.opt.Node && o != owner{}
 }
 
@@ -61,7 +61,7 @@ func readOwner(path string) (o owner, err error) {
 	return o, nil
 }
 
-func shared(l Link, o owner) error {
+func sharedDirError(l Link, o owner) error {
 	return fmt.Errorf("tablespace %d: %s uses the same directory %s: mount a volume of its own there on each node", l.OID, o.Node, l.Path)
 }
 
@@ -71,8 +71,8 @@ type Seen struct {
 	Unfit   bool   // this standby must stop at once, because it writes into another node's files
 }
 
-// primaryFirst is how long a standby waits for the primary to claim a new directory.
-const primaryFirst = 3 * time.Second
+// primaryClaimGrace is how long a standby waits for the primary to claim a new directory.
+const primaryClaimGrace = 3 * time.Second
 
 // Look claims each tablespace directory for this node. If two nodes share one, the primary keeps it and the standby
 // must stop.
@@ -84,17 +84,17 @@ func (k *Keeper) Look() (Seen, error) {
 		return Seen{}, err
 	}
 	before := k.known
-	k.known, k.soon = set(links), false
+	k.known, k.claimPending = linkSet(links), false
 	if len(links)+len(before) == 0 {
 		return Seen{}, nil
 	}
-	d, err := readData(k.opt.DataDir)
+	d, err := readDataDirInfo(k.opt.DataDir)
 	if err != nil {
 		return Seen{}, err
 	}
 	for l := range before {
 		if !k.known[l] {
-			k.dropped(l, d)
+			k.cleanDropped(l, d)
 		}
 	}
 	_, err = os.Lstat(filepath.Join(k.opt.DataDir, "standby.signal"))
@@ -103,10 +103,10 @@ func (k *Keeper) Look() (Seen, error) {
 	var troubles []string
 	for _, l := range links {
 		fresh := before != nil && !before[l]
-		err := k.look(l, d, links, standby, fresh)
-		if errors.Is(err, errWait) {
+		err := k.inspectLink(l, d, links, standby, fresh)
+		if errors.Is(err, errClaimPending) {
 			delete(k.known, l)
-			k.soon, err = true, nil
+			k.claimPending, err = true, nil
 		}
 		if err == nil {
 			if why := k.opt.Lost(l.Path); why != "" {
@@ -115,7 +115,7 @@ func (k *Keeper) Look() (Seen, error) {
 			continue
 		}
 		troubles = append(troubles, err.Error())
-		if _, ok := errors.AsType[unfit](err); ok {
+		if _, ok := errors.AsType[mustStopError](err); ok {
 			delete(k.known, l) // so that it is reported again until the standby has stopped
 			seen.Unfit = true
 		}
@@ -124,34 +124,34 @@ func (k *Keeper) Look() (Seen, error) {
 	return seen, nil
 }
 
-// errWait means that the primary may be about to claim the directory.
-var errWait = errors.New("nobody has claimed it yet")
+// errClaimPending means that the primary may be about to claim the directory.
+var errClaimPending = errors.New("nobody has claimed it yet")
 
-// unfit is a reason why a standby must stop.
-type unfit struct{ error }
+// mustStopError is a reason why a standby must stop.
+type mustStopError struct{ error }
 
-func (k *Keeper) look(l Link, d data, links []Link, standby, fresh bool) error {
+func (k *Keeper) inspectLink(l Link, d dataDirInfo, links []Link, standby, fresh bool) error {
 	if _, err := os.Stat(filepath.Join(l.Path, d.version)); errors.Is(err, fs.ErrNotExist) {
-		return errors.New(missing(l, d))
+		return errors.New(missingMessage(l, d))
 	}
-	if copyName.MatchString(l.Path) {
+	if cloneDirName.MatchString(l.Path) {
 		return nil // no other node can use it
 	}
 	o, err := readOwner(l.Path)
-	if err != nil || k.ours(o, l.Path, d, links) {
+	if err != nil || k.ownedByUs(o, l.Path, d, links) {
 		return err
 	}
 	var trouble error
-	if k.others(o, d) {
-		trouble = shared(l, o)
+	if k.ownedByPeer(o, d) {
+		trouble = sharedDirError(l, o)
 	} else if standby && fresh {
-		trouble = leftovers(l, d, k.linkedAt(l))
+		trouble = checkNoStaleFiles(l, d, k.linkedAt(l))
 	}
 	switch {
 	case trouble != nil && standby:
-		return unfit{trouble}
-	case standby && fresh && time.Since(k.linkedAt(l)) < primaryFirst:
-		return errWait
+		return mustStopError{trouble}
+	case standby && fresh && time.Since(k.linkedAt(l)) < primaryClaimGrace:
+		return errClaimPending
 	}
 	return errors.Join(trouble, k.owner(l, d).write(l))
 }
@@ -170,33 +170,33 @@ func (k *Keeper) Rewound() error {
 	if err != nil || len(links) == 0 {
 		return err
 	}
-	d, err := readData(k.opt.DataDir)
+	d, err := readDataDirInfo(k.opt.DataDir)
 	for _, l := range links {
-		if err == nil && !copyName.MatchString(l.Path) {
+		if err == nil && !cloneDirName.MatchString(l.Path) {
 			err = k.owner(l, d).write(l)
 		}
 	}
 	return err
 }
 
-// dropped removes our files from the directory of a dropped tablespace. If its version directory still exists, it was
+// cleanDropped removes our files from the directory of a dropped tablespace. If its version directory still exists, it was
 // not dropped: replay is recreating the link of an earlier CREATE TABLESPACE.
-func (k *Keeper) dropped(l Link, d data) {
+func (k *Keeper) cleanDropped(l Link, d dataDirInfo) {
 	if _, err := os.Lstat(filepath.Join(l.Path, d.version)); err == nil {
 		return
 	}
 	if o, err := readOwner(l.Path); err == nil && o == k.owner(l, d) {
 		_ = durable.Remove(ownerFile(l.Path))
 	}
-	if copyName.MatchString(l.Path) {
+	if cloneDirName.MatchString(l.Path) {
 		_ = os.Remove(l.Path) // only when it is empty
 	}
 }
 
 // Polling intervals for what inotify does not report: another node's claim.
 const (
-	lookEvery = time.Second
-	lookSoon  = 10 * time.Millisecond
+	inspectInterval   = time.Second
+	claimPollInterval = 10 * time.Millisecond
 )
 
 // Watch calls inspect at once, then every second and whenever Postgres creates or drops a tablespace. It uses inotify,
@@ -215,9 +215,9 @@ func (k *Keeper) Watch(ctx context.Context, look func()) {
 		}
 		look()
 		k.mu.Lock()
-		wait := lookEvery
-		if k.soon {
-			wait = lookSoon
+		wait := inspectInterval
+		if k.claimPending {
+			wait = claimPollInterval
 		}
 		k.mu.Unlock()
 		if err == nil && events.SetReadDeadline(time.Now().Add(wait)) == nil {

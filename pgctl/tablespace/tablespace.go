@@ -35,9 +35,9 @@ type Options struct {
 type Keeper struct {
 	opt Options
 
-	mu    sync.Mutex
-	known map[Link]bool // as of the last Inspect; nil before the first
-	soon  bool          // a standby waits until the primary has claimed a directory
+	mu           sync.Mutex
+	known        map[Link]bool // as of the last Inspect; nil before the first
+	claimPending bool          // a standby waits until the primary has claimed a directory
 }
 
 // New returns the Manager of a node.
@@ -79,7 +79,7 @@ func Links(pgdata string) ([]Link, error) {
 	return out, nil
 }
 
-func set(links []Link) map[Link]bool {
+func linkSet(links []Link) map[Link]bool {
 	out := map[Link]bool{}
 	for _, l := range links {
 		out[l] = true
@@ -87,13 +87,13 @@ func set(links []Link) map[Link]bool {
 	return out
 }
 
-// data identifies a data directory's files within a tablespace.
-type data struct {
+// dataDirInfo identifies a data directory's files within a tablespace.
+type dataDirInfo struct {
 	system  cluster.SystemID
 	version string // the version directory, PG_<major>_<catalog version>
 }
 
-func readData(pgdata string) (d data, err error) {
+func readDataDirInfo(pgdata string) (d dataDirInfo, err error) {
 	c, err := wal.ReadControl(pgdata)
 	if err != nil {
 		return d, err
@@ -102,7 +102,7 @@ func readData(pgdata string) (d data, err error) {
 	if err != nil {
 		return d, fmt.Errorf("read version: %w", err)
 	}
-	return data{system: c.SystemID, version: fmt.Sprintf("PG_%s_%d", strings.TrimSpace(string(major)), c.CatalogVersion)}, nil
+	return dataDirInfo{system: c.SystemID, version: fmt.Sprintf("PG_%s_%d", strings.TrimSpace(string(major)), c.CatalogVersion)}, nil
 }
 
 // Missing names a tablespace whose files are gone, because a volume is not mounted or because the directory was lost
@@ -112,7 +112,7 @@ func (k *Keeper) Missing(created func() []wal.Tablespace) (string, error) {
 	if err != nil || len(links) == 0 {
 		return "", err
 	}
-	d, err := readData(k.opt.DataDir)
+	d, err := readDataDirInfo(k.opt.DataDir)
 	if err != nil {
 		return "", err
 	}
@@ -127,12 +127,12 @@ func (k *Keeper) Missing(created func() []wal.Tablespace) (string, error) {
 		if slices.ContainsFunc(created(), func(t wal.Tablespace) bool { return t.OID == l.OID }) {
 			continue
 		}
-		return missing(l, d), nil
+		return missingMessage(l, d), nil
 	}
 	return "", nil
 }
 
-func missing(l Link, d data) string {
+func missingMessage(l Link, d dataDirInfo) string {
 	return fmt.Sprintf("the files of tablespace %d are gone: there is no %s; mount the volume that holds them at %s", l.OID,
 		filepath.Join(l.Path, d.version), l.Path)
 }
@@ -146,24 +146,24 @@ func (k *Keeper) Fit(created []wal.Tablespace, standby bool) error {
 	}
 	k.mu.Lock()
 	if k.known == nil { // what comes later is new
-		k.known = set(links)
+		k.known = linkSet(links)
 	}
 	k.mu.Unlock()
 	if len(links)+len(created) == 0 {
 		return nil
 	}
-	d, err := readData(k.opt.DataDir)
+	d, err := readDataDirInfo(k.opt.DataDir)
 	if err != nil {
 		return err
 	}
 	for _, l := range links {
-		if copyName.MatchString(l.Path) { // nobody else can have it
+		if cloneDirName.MatchString(l.Path) { // nobody else can have it
 			continue
 		}
 		if o, err := readOwner(l.Path); err != nil {
 			return err
-		} else if standby && k.others(o, d) {
-			return shared(l, o)
+		} else if standby && k.ownedByPeer(o, d) {
+			return sharedDirError(l, o)
 		}
 	}
 	for _, t := range created {
@@ -173,41 +173,41 @@ func (k *Keeper) Fit(created []wal.Tablespace, standby bool) error {
 		}
 		err := os.Chmod(l.Path, 0o700) // replay does the same, and Postgres ends if it fails
 		if errors.Is(err, fs.ErrNotExist) {
-			err = k.make(l)
+			err = k.createDir(l)
 		} else if err != nil {
 			err = fmt.Errorf("tablespace %d needs the directory %s: give it to the user that runs Postgres: %w", l.OID, l.Path, err)
 		}
 		if err != nil {
 			return err
 		}
-		if err := k.vacant(l, d, links); standby && err != nil {
+		if err := k.checkVacant(l, d, links); standby && err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// vacant refuses a directory with files that this data directory has not put there.
-func (k *Keeper) vacant(l Link, d data, links []Link) error {
+// checkVacant refuses a directory with files that this data directory has not put there.
+func (k *Keeper) checkVacant(l Link, d dataDirInfo, links []Link) error {
 	o, err := readOwner(l.Path)
 	switch {
 	case err != nil:
 		return err
-	case k.others(o, d):
-		return shared(l, o)
-	case k.ours(o, l.Path, d, links):
+	case k.ownedByPeer(o, d):
+		return sharedDirError(l, o)
+	case k.ownedByUs(o, l.Path, d, links):
 		return nil
 	}
 	since := time.Time{} // this data directory does not use it yet, so any file there belongs to somebody else
 	if slices.Contains(links, l) {
 		since = k.linkedAt(l)
 	}
-	return leftovers(l, d, since)
+	return checkNoStaleFiles(l, d, since)
 }
 
-// make creates a missing directory, but only on a volume: otherwise part of the database would be lost with the
+// createDir creates a missing directory, but only on a volume: otherwise part of the database would be lost with the
 // container.
-func (k *Keeper) make(l Link) error {
+func (k *Keeper) createDir(l Link) error {
 	if why := k.opt.Lost(l.Path); why != "" {
 		return fmt.Errorf("tablespace %d needs the directory %s, which is not there, and that place %s: mount a volume at %s",
 			l.OID, l.Path, why, l.Path)
@@ -231,9 +231,9 @@ func (k *Keeper) linkedAt(l Link) time.Time {
 // clockSkew is how much the clock of a file server may be behind ours.
 const clockSkew = 5 * time.Second
 
-// leftovers rejects a directory with files older than since, or with any file if since is zero. Postgres would take
+// checkNoStaleFiles rejects a directory with files older than since, or with any file if since is zero. Postgres would take
 // them for its own, because every cluster assigns OIDs from the same start.
-func leftovers(l Link, d data, since time.Time) error {
+func checkNoStaleFiles(l Link, d dataDirInfo, since time.Time) error {
 	dir := filepath.Join(l.Path, d.version)
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -249,8 +249,8 @@ func leftovers(l Link, d data, since time.Time) error {
 	return nil
 }
 
-// copyName matches the directories of CreateCloneDir: a base, the tablespace OID and a counter.
-var copyName = regexp.MustCompile(`^(.+)\.tablespace-\d+-\d+$`)
+// cloneDirName matches the directories of CreateCloneDir: a base, the tablespace OID and a counter.
+var cloneDirName = regexp.MustCompile(`^(.+)\.tablespace-\d+-\d+$`)
 
 // Place creates an empty directory for a clone's copy of a tablespace: inside this node's location for the tablespace
 // if that is on a volume, otherwise beside the data directory. Existing files are not touched. It never uses another
@@ -267,7 +267,7 @@ func (k *Keeper) Place(oid uint32, source string) (string, error) {
 		}
 	}
 	base := filepath.Join(home, "pgquorum")
-	if m := copyName.FindStringSubmatch(home); m != nil {
+	if m := cloneDirName.FindStringSubmatch(home); m != nil {
 		base = m[1]
 	}
 	o, err := readOwner(filepath.Dir(base))
@@ -275,11 +275,11 @@ func (k *Keeper) Place(oid uint32, source string) (string, error) {
 		return "", err
 	}
 	if k.opt.Lost(base) == "" && (o == owner{} || o.Node == k.opt.Node || o.Incarnation == k.opt.Incarnation) {
-		if dir, err := makeNew(base, oid); err == nil {
+		if dir, err := mkdirUnique(base, oid); err == nil {
 			return dir, nil
 		}
 	}
-	return makeNew(k.opt.DataDir, oid)
+	return mkdirUnique(k.opt.DataDir, oid)
 }
 
 // MoveOut moves in-place tablespaces to directories beside the data directory. A restore creates them, and Postgres
@@ -296,7 +296,7 @@ func (k *Keeper) MoveOut() error {
 			continue
 		}
 		from := filepath.Join(dir, e.Name())
-		to, err := makeNew(k.opt.DataDir, uint32(oid))
+		to, err := mkdirUnique(k.opt.DataDir, uint32(oid))
 		if err != nil {
 			return err
 		}
@@ -312,8 +312,8 @@ func (k *Keeper) MoveOut() error {
 	return nil
 }
 
-// makeNew creates a directory that did not exist before, even if another node does the same in a shared place.
-func makeNew(base string, oid uint32) (string, error) {
+// mkdirUnique creates a directory that did not exist before, even if another node does the same in a shared place.
+func mkdirUnique(base string, oid uint32) (string, error) {
 	for n := 1; ; n++ {
 		dir := fmt.Sprintf("%s.tablespace-%d-%d", base, oid, n)
 		err := os.Mkdir(dir, 0o700)
@@ -338,7 +338,7 @@ func (k *Keeper) Remove(pgdata string) error {
 	if err != nil {
 		return err
 	}
-	d, err := readData(pgdata)
+	d, err := readDataDirInfo(pgdata)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -347,7 +347,7 @@ func (k *Keeper) Remove(pgdata string) error {
 			continue
 		}
 		switch o, err := readOwner(l.Path); {
-		case copyName.MatchString(l.Path):
+		case cloneDirName.MatchString(l.Path):
 			err = os.RemoveAll(l.Path)
 			if err != nil {
 				return fmt.Errorf("remove tablespace %d of a replaced data directory: %w", l.OID, err)
@@ -367,7 +367,7 @@ func (k *Keeper) Remove(pgdata string) error {
 func RemoveCopies(pgdata string) error {
 	links, err := Links(pgdata)
 	for _, l := range links {
-		if copyName.MatchString(l.Path) {
+		if cloneDirName.MatchString(l.Path) {
 			err = errors.Join(err, os.RemoveAll(l.Path))
 		}
 	}

@@ -69,14 +69,14 @@ func (l lab) replay(k *Keeper, oid uint32, path string) {
 	l.must(os.Symlink(path, link))
 }
 
-func (l lab) look(k *Keeper) Seen {
+func (l lab) inspect(k *Keeper) Seen {
 	l.Helper()
 	s, err := k.Look()
 	l.must(err)
 	return s
 }
 
-func (l lab) says(got, want string) {
+func (l lab) wantMessage(got, want string) {
 	l.Helper()
 	if want == "" && got != "" || !strings.Contains(got, want) {
 		l.Errorf("says %q, want %q", got, want)
@@ -103,12 +103,12 @@ func TestMissingDirectoryIsMadeOnAVolume(t *testing.T) {
 	if info, err := os.Stat(kept); err != nil || info.Mode().Perm() != 0o700 {
 		t.Errorf("not made: %v %v", info, err)
 	}
-	l.says(text(k.Fit([]wal.Tablespace{{OID: 16384, Path: layer}}, true)), "which is not there, and that place is on no volume: mount a volume at "+layer)
+	l.wantMessage(text(k.Fit([]wal.Tablespace{{OID: 16384, Path: layer}}, true)), "which is not there, and that place is on no volume: mount a volume at "+layer)
 	if _, err := os.Stat(layer); err == nil {
 		t.Error("made where it is lost")
 	}
 	l.replay(k, 16386, layer) // somebody made it by hand
-	l.says(l.look(k).Trouble, "tablespace 16386 in "+layer+" is on no volume")
+	l.wantMessage(l.inspect(k).Trouble, "tablespace 16386 in "+layer+" is on no volume")
 }
 
 func TestTwoNodesInOneDirectory(t *testing.T) {
@@ -116,29 +116,29 @@ func TestTwoNodesInOneDirectory(t *testing.T) {
 	primary, standby := l.node("pg1", 1, nil), l.node("pg2", 2, nil)
 	l.must(os.Remove(filepath.Join(primary.opt.DataDir, "standby.signal")))
 	shared := l.path("shared")
-	l.look(primary)
-	l.look(standby)
+	l.inspect(primary)
+	l.inspect(standby)
 	l.replay(primary, 16384, shared)
 	l.replay(standby, 16384, shared)
-	if s := l.look(standby); s.Unfit {
+	if s := l.inspect(standby); s.Unfit {
 		t.Errorf("%+v", s)
 	}
-	if o, err := readOwner(shared); err != nil || o != (owner{}) || !standby.soon {
+	if o, err := readOwner(shared); err != nil || o != (owner{}) || !standby.claimPending {
 		t.Errorf("the standby does not wait for the primary's word: %+v, %v", o, err)
 	}
 	// The standby claims the directory before the primary does. The primary's claim still wins.
 	l.must(owner{Node: "pg2", Incarnation: 2, System: 7, Tablespace: 16384}.write(Link{Path: shared}))
-	if s := l.look(standby); s.Unfit || standby.soon {
+	if s := l.inspect(standby); s.Unfit || standby.claimPending {
 		t.Errorf("%+v", s)
 	}
-	if s := l.look(primary); s.Unfit || !strings.Contains(s.Trouble, "pg2 uses the same directory") {
+	if s := l.inspect(primary); s.Unfit || !strings.Contains(s.Trouble, "pg2 uses the same directory") {
 		t.Errorf("the primary: %+v", s)
 	}
-	if s := l.look(standby); !s.Unfit || !strings.Contains(s.Trouble, "pg1 uses the same directory") {
+	if s := l.inspect(standby); !s.Unfit || !strings.Contains(s.Trouble, "pg1 uses the same directory") {
 		t.Errorf("the standby: %+v", s)
 	}
-	l.says(l.look(primary).Trouble, "")
-	l.says(text(standby.Fit(nil, true)), "pg1 uses the same directory")
+	l.wantMessage(l.inspect(primary).Trouble, "")
+	l.wantMessage(text(standby.Fit(nil, true)), "pg1 uses the same directory")
 	// After a rewind the standby has the source's owner files, until it claims its directories again.
 	own := l.path("own")
 	rewound := l.node("pg3", 3, nil)
@@ -151,7 +151,7 @@ func TestTwoNodesInOneDirectory(t *testing.T) {
 	}
 	l.must(rewound.Rewound())
 	l.must(rewound.Fit(nil, true))
-	l.says(l.look(rewound).Trouble, "")
+	l.wantMessage(l.inspect(rewound).Trouble, "")
 	l.must(os.Rename(standby.opt.DataDir, standby.opt.DataDir+".old-1"))
 	l.must(standby.Remove(standby.opt.DataDir + ".old-1"))
 	if _, err := os.Stat(filepath.Join(shared, version)); err != nil {
@@ -168,37 +168,37 @@ func TestOldFilesAreNotTaken(t *testing.T) {
 	at := time.Now().Add(-time.Hour)
 	l.must(os.Chtimes(old, at, at))
 	create := []wal.Tablespace{{OID: 16384, Path: dir}}
-	l.says(text(k.Fit(create, true)), "files of another database in it: move "+filepath.Join(dir, version)+" away")
+	l.wantMessage(text(k.Fit(create, true)), "files of another database in it: move "+filepath.Join(dir, version)+" away")
 	l.must(k.Fit(create, false)) // a primary's own log
-	l.look(k)
+	l.inspect(k)
 	l.replay(k, 16384, dir)
 	for range 2 {
-		if s := l.look(k); !s.Unfit {
+		if s := l.inspect(k); !s.Unfit {
 			t.Errorf("a standby that has just replayed into it goes on: %+v", s)
 		}
 	}
-	l.says(text(k.Fit(create, true)), "files of another database")
+	l.wantMessage(text(k.Fit(create, true)), "files of another database")
 
 	fresh := l.path("fresh")
 	l.replay(k, 16385, fresh)
 	l.write(filepath.Join(fresh, version, "5", "16500"), "new")
 	l.must(os.Remove(filepath.Join(k.opt.DataDir, "pg_tblspc/16384")))
-	l.says(l.look(k).Trouble, "")
+	l.wantMessage(l.inspect(k).Trouble, "")
 	l.must(k.Rewound())
 	l.must(os.Chtimes(filepath.Join(fresh, version, "5"), at, at))
 	l.must(k.Fit([]wal.Tablespace{{OID: 16385, Path: fresh}}, true)) // its own of before
 	l.must(k.Fit([]wal.Tablespace{{OID: 16383, Path: fresh}}, true)) // one that was dropped had the same place
 	l.replay(k, 16383, fresh)
-	l.says(l.look(k).Trouble, "")
+	l.wantMessage(l.inspect(k).Trouble, "")
 	l.must(k.Fit([]wal.Tablespace{{OID: 16383, Path: fresh}, {OID: 16385, Path: fresh}}, true))
 	l.must(os.Remove(filepath.Join(k.opt.DataDir, "pg_tblspc/16383")))
 
-	l.look(k)
+	l.inspect(k)
 	l.must(os.Remove(filepath.Join(k.opt.DataDir, "pg_tblspc/16385"))) // a restarted standby recreates the link, and is inspected in between
-	l.look(k)
+	l.inspect(k)
 	l.replay(k, 16385, fresh)
 	l.must(os.Chtimes(filepath.Join(fresh, version, "5"), at, at))
-	l.says(l.look(k).Trouble, "")
+	l.wantMessage(l.inspect(k).Trouble, "")
 }
 
 func TestMissingFiles(t *testing.T) {
@@ -209,14 +209,14 @@ func TestMissingFiles(t *testing.T) {
 	none := func() []wal.Tablespace { return nil }
 	gone, err := k.Missing(none)
 	l.must(err)
-	l.says(gone, "")
+	l.wantMessage(gone, "")
 	l.must(os.Remove(filepath.Join(dir, version))) // an empty volume in place of the right one
 	gone, err = k.Missing(none)
 	l.must(err)
-	l.says(gone, "the files of tablespace 16384 are gone")
+	l.wantMessage(gone, "the files of tablespace 16384 are gone")
 	gone, err = k.Missing(func() []wal.Tablespace { return []wal.Tablespace{{OID: 16384, Path: dir}} })
 	l.must(err)
-	l.says(gone, "")
+	l.wantMessage(gone, "")
 }
 
 func TestPlaceAndRemove(t *testing.T) {
@@ -229,7 +229,7 @@ func TestPlaceAndRemove(t *testing.T) {
 	})
 	home := l.path("ts")
 	l.replay(k, 16384, home)
-	l.look(k)
+	l.inspect(k)
 	place := func(oid uint32, source, want string) string {
 		t.Helper()
 		got, err := k.Place(oid, source)
@@ -267,7 +267,7 @@ func TestPlaceAndRemove(t *testing.T) {
 	l.must(os.RemoveAll(filepath.Join(k.opt.DataDir, "pg_tblspc/16384")))
 	l.must(os.Remove(filepath.Join(one, version)))
 	k.known = map[Link]bool{{16384, one}: true}
-	l.look(k)
+	l.inspect(k)
 	if _, err := os.Stat(one); err == nil {
 		t.Error("the empty directory of a dropped tablespace stays")
 	}

@@ -56,14 +56,14 @@ func newPair(t *testing.T, l *pgtest.Lab, settings string) *pair {
 	a.s.Env = upstream.Env([]string{"PATH=/usr/bin:/bin", "HOME=" + l.Dir, "LC_ALL=C", "PGHOSTADDR=192.0.2.1", "PGTARGETSESSIONATTRS=primary"}, path)
 	a.s.Start()
 	a.sc = a.s.Conn()
-	a.order()
+	a.setUpstream()
 	a.streaming()
 	return a
 }
 
 func (a *pair) name() string { return fmt.Sprintf("s_e%d", a.epoch) }
 
-func (a *pair) order() {
+func (a *pair) setUpstream() {
 	a.t.Helper()
 	o := upstream.Order{Addr: "127.0.0.1", Port: a.p.Port, AppName: a.name()}
 	if err := upstream.Give(a.file, a.s.PID, o); err != nil {
@@ -130,7 +130,7 @@ func (a *pair) next() {
 	a.epoch++
 	pgtest.Query(a.t, a.pc, fmt.Sprintf("alter system set synchronous_standby_names='ANY 1 (%s)'", a.name()))
 	pgtest.Query(a.t, a.pc, "select pg_reload_conf()")
-	a.order()
+	a.setUpstream()
 }
 
 func (a *pair) position() cluster.LSN {

@@ -20,7 +20,7 @@ var ErrNotGone = errors.New("wal receiver has not ended")
 // more to its old upstream, whatever state replay is in. If ctx ends first it returns ErrReceiverAlive, and the
 // returned Terminator can keep waiting. postmaster is 0 if Postgres is not running; parking is then enough.
 func Fence(ctx context.Context, file *File, postmaster int) (*procfs.Ending, error) {
-	receivers := procfs.NewEnding(postmaster, receives)
+	receivers := procfs.NewEnding(postmaster, connectsUpstream)
 	if err := file.Park(); err != nil {
 		return receivers, fmt.Errorf("fence: %w", err)
 	}
@@ -38,8 +38,8 @@ func Fence(ctx context.Context, file *File, postmaster int) (*procfs.Ending, err
 	return receivers, nil
 }
 
-// receives says whether a child with this title connects to the upstream.
-func receives(title string) bool {
+// connectsUpstream says whether a child with this title connects to the upstream.
+func connectsUpstream(title string) bool {
 	k := procfs.Classify(title)
 	return k == procfs.KindReceiver || k == procfs.KindSlotSync
 }
@@ -49,7 +49,7 @@ func receives(title string) bool {
 // connected to the old upstream. The caller has made the checks of 5.5.c, and its promise is durable. postmaster is 0
 // if Postgres is not running.
 func Give(file *File, postmaster int, o Order) error {
-	if err := file.order(o); err != nil {
+	if err := file.setTarget(o); err != nil {
 		return err
 	}
 	if postmaster == 0 {

@@ -84,7 +84,7 @@ func TestFenceUntitled(t *testing.T) {
 func TestFenceParksFirst(t *testing.T) {
 	receiver := proctest.Child(t, "postgres: walreceiver streaming 0/3000148")
 	f, o := testFile(t)
-	if err := f.order(Order{Addr: "10.0.0.1", Port: 5432, AppName: "pg2.00.e1"}); err != nil {
+	if err := f.setTarget(Order{Addr: "10.0.0.1", Port: 5432, AppName: "pg2.00.e1"}); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.RemoveAll(filepath.Dir(o.Path)); err != nil {

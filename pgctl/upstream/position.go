@@ -19,8 +19,8 @@ import (
 // Ask runs a statement with the local Postgres and returns its rows; NULL is "".
 type Ask func(ctx context.Context, sql string) ([][]string, error)
 
-// queryLimit limits a query while a fence waits for its result.
-const queryLimit = 200 * time.Millisecond
+// queryTimeout limits a query while a fence waits for its result.
+const queryTimeout = 200 * time.Millisecond
 
 // Position reads the position of a running standby after its fence: the end of the last complete WAL record on disk
 // (5.2.d). It depends on the bytes in the files alone, never on received_tli. The replay position only says where to
@@ -29,9 +29,9 @@ const queryLimit = 200 * time.Millisecond
 //
 // replay is the point that replay had reached before; zero when it is not known.
 func Position(ctx context.Context, pgdata string, postmaster int, ask Ask) (end wal.EndResult, replay cluster.LSN, err error) {
-	replay, opened, err := replayed(ctx, postmaster, ask)
+	replay, opened, err := replayPosition(ctx, postmaster, ask)
 	if err == nil && replay != 0 {
-		end, err = walk(pgdata, replay, opened)
+		end, err = endFromReplay(pgdata, replay, opened)
 	} else {
 		end, _, err = wal.EndOfDirectory(pgdata)
 	}
@@ -41,8 +41,8 @@ func Position(ctx context.Context, pgdata string, postmaster int, ask Ask) (end 
 	return end, replay, nil
 }
 
-// walk reads the WAL from the point that replay has reached, on the timeline of the file that replay has open.
-func walk(pgdata string, replay cluster.LSN, opened cluster.Timeline) (wal.EndResult, error) {
+// endFromReplay reads the WAL from the point that replay has reached, on the timeline of the file that replay has open.
+func endFromReplay(pgdata string, replay cluster.LSN, opened cluster.Timeline) (wal.EndResult, error) {
 	c, err := wal.ReadControl(pgdata)
 	if err != nil {
 		return wal.EndResult{}, err
@@ -79,14 +79,14 @@ func walk(pgdata string, replay cluster.LSN, opened cluster.Timeline) (wal.EndRe
 	return res, err
 }
 
-// replayed returns the point that replay has reached, and the timeline of the file that the startup process has open.
-func replayed(ctx context.Context, postmaster int, ask Ask) (cluster.LSN, cluster.Timeline, error) {
+// replayPosition returns the point that replay has reached, and the timeline of the file that the startup process has open.
+func replayPosition(ctx context.Context, postmaster int, ask Ask) (cluster.LSN, cluster.Timeline, error) {
 	if ask == nil {
 		return 0, 0, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, queryLimit)
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	row, err := first(ctx, ask, "select pg_last_wal_replay_lsn()")
+	row, err := firstRow(ctx, ask, "select pg_last_wal_replay_lsn()")
 	if err != nil || len(row) == 0 || row[0] == "" {
 		return 0, 0, err
 	}
@@ -108,8 +108,8 @@ func replayed(ctx context.Context, postmaster int, ask Ask) (cluster.LSN, cluste
 	return lsn, 0, nil
 }
 
-// first returns the first row; nil when there is none.
-func first(ctx context.Context, ask Ask, sql string) ([]string, error) {
+// firstRow returns the first row; nil when there is none.
+func firstRow(ctx context.Context, ask Ask, sql string) ([]string, error) {
 	rows, err := ask(ctx, sql)
 	if err != nil || len(rows) == 0 {
 		return nil, err

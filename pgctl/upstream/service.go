@@ -88,8 +88,8 @@ func (f *File) Parked() bool {
 	return f.parked
 }
 
-// order renames a file with an upstream into place.
-func (f *File) order(o Order) error {
+// setTarget renames a file with an upstream into place.
+func (f *File) setTarget(o Order) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if !f.parked {
@@ -133,7 +133,7 @@ func (f *File) write(group [][2]string) error {
 	if err != nil {
 		return fmt.Errorf("write upstream file: %w", err)
 	}
-	if others, err := f.others(); err == nil {
+	if others, err := f.userSections(); err == nil {
 		f.last = &others
 	} else if f.last == nil { // at the start. Later it must not stop a fence
 		return err
@@ -145,8 +145,8 @@ func (f *File) write(group [][2]string) error {
 	return nil
 }
 
-// others are all other groups of the user's service file.
-func (f *File) others() (string, error) {
+// userSections are all other groups of the user's service file.
+func (f *File) userSections() (string, error) {
 	if f.opt.UserFile == "" {
 		return "", nil
 	}

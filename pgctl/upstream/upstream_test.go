@@ -64,11 +64,11 @@ func TestParkedAndOrdered(t *testing.T) {
 		{Addr: "10.0.0.1", Port: 1, AppName: "a", Password: " x"},
 		{Addr: "10.0.0.1", Port: 1, AppName: strings.Repeat("a", 2000)},
 	} {
-		if err := f.order(bad); err == nil || read() != parked || !f.Parked() {
+		if err := f.setTarget(bad); err == nil || read() != parked || !f.Parked() {
 			t.Errorf("order %+v: %v", bad, err)
 		}
 	}
-	if err := f.order(good); err != nil {
+	if err := f.setTarget(good); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"hostaddr=10.0.0.1\n", "password=p=w #d\n", "application_name=pg2.00.e1\n", "sslmode=require\nchannel_binding=require\n", "[other]"} {
@@ -76,7 +76,7 @@ func TestParkedAndOrdered(t *testing.T) {
 			t.Errorf("ordered file lacks %q:\n%s", want, read())
 		}
 	}
-	if err := f.order(good); !errors.Is(err, ErrNotParked) {
+	if err := f.setTarget(good); !errors.Is(err, ErrNotParked) {
 		t.Error("ordered twice without parking", err)
 	}
 	if err := f.Park(); err != nil || read() != parked {
@@ -88,7 +88,7 @@ func TestParkedAndOrdered(t *testing.T) {
 // vanished, and it does so in time only if the file asks for that.
 func TestSilentUpstream(t *testing.T) {
 	f, o := testFile(t)
-	if err := f.order(Order{Addr: "10.0.0.1", Port: 5432, AppName: "pg2.00.e1"}); err != nil {
+	if err := f.setTarget(Order{Addr: "10.0.0.1", Port: 5432, AppName: "pg2.00.e1"}); err != nil {
 		t.Fatal(err)
 	}
 	text, err := os.ReadFile(o.Path)

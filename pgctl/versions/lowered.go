@@ -21,27 +21,27 @@ type Lower struct {
 	Cure  string // a statement that removes the override
 }
 
-// loweredSQL lists the settings of roles and databases.
-const loweredSQL = `SELECT coalesce(rolname, ''), coalesce(datname, ''), lower(substr(c, 20))
+// roleSettingsSQL lists the settings of roles and databases.
+const roleSettingsSQL = `SELECT coalesce(rolname, ''), coalesce(datname, ''), lower(substr(c, 20))
 	FROM pg_db_role_setting LEFT JOIN pg_roles r ON r.oid = setrole LEFT JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) c
-	WHERE c ~ '^synchronous_commit=' AND lower(substr(c, 20)) NOT IN ` + waiting + ` ORDER BY 1, 2`
+	WHERE c ~ '^synchronous_commit=' AND lower(substr(c, 20)) NOT IN ` + flushValues + ` ORDER BY 1, 2`
 
-// waiting are the values with which a commit waits for a standby's flush.
-const waiting = `('on', 'remote_apply', 'true', 'yes', '1')`
+// flushValues are the values with which a commit waits for a standby's flush.
+const flushValues = `('on', 'remote_apply', 'true', 'yes', '1')`
 
 // subscribedSQL lists the subscriptions of a database that lower it. That is their default, and a publisher sends nothing twice.
 const subscribedSQL = `SELECT 'subscription', subname, subsynccommit, '' FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
-	WHERE datname = current_database() AND lower(subsynccommit) NOT IN ` + waiting
+	WHERE datname = current_database() AND lower(subsynccommit) NOT IN ` + flushValues
 
-// loweringSQL lists the user functions whose body lowers it for their caller. A function's SET clause does not count:
+// functionSettingsSQL lists the user functions whose body lowers it for their caller. A function's SET clause does not count:
 // it is undone before the commit.
-const loweringSQL = `SELECT 'lowers', left(p.oid::regprocedure::text, 200), '', '' FROM pg_proc p JOIN pg_language l ON l.oid = prolang
+const functionSettingsSQL = `SELECT 'lowers', left(p.oid::regprocedure::text, 200), '', '' FROM pg_proc p JOIN pg_language l ON l.oid = prolang
 	WHERE p.oid >= 16384 AND NOT pg_is_other_temp_schema(pronamespace) AND lanname NOT IN ('internal', 'c') AND prosrc ~*
 		'(set\s+((local|session)\s+)?synchronous_commit\s*(=|to)|set_config\s*\(\s*''synchronous_commit''\s*,)\s*''?(off|local|remote_write|false|no|0)'
 	AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_proc'::regclass AND objid = p.oid AND deptype = 'e')`
 
-// settings adds the rows of roleSettingsSQL.
-func (l *Lowered) settings(rows [][]string) {
+// addRoleSettings adds the rows of roleSettingsSQL.
+func (l *Lowered) addRoleSettings(rows [][]string) {
 	for _, r := range rows {
 		role, db := r[0], r[1]
 		x := Lower{Value: r[2], Who: "everybody"}
@@ -67,8 +67,8 @@ func subscription(db, name, value string) Lower {
 	}
 }
 
-// named is how many overrides a message names.
-const named = 5
+// maxListed is how many overrides a message names.
+const maxListed = 5
 
 // Advice returns a message for operators, or nil if there are no overrides.
 func (l Lowered) Advice() []string {
@@ -76,13 +76,13 @@ func (l Lowered) Advice() []string {
 		return nil
 	}
 	var who []string
-	for _, x := range l[:min(named, len(l))] {
+	for _, x := range l[:min(maxListed, len(l))] {
 		if x.Value != "" {
 			x.Who += " (" + x.Value + ")"
 		}
 		who = append(who, x.Who)
 	}
-	if more := len(l) - named; more > 0 {
+	if more := len(l) - maxListed; more > 0 {
 		who = append(who, fmt.Sprintf("%d more", more))
 	}
 	text := "synchronous_commit is lowered for " + strings.Join(who, ", ") + ": a failover may lose their last commits, although they were told that these are done"

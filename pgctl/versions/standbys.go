@@ -17,33 +17,33 @@ import (
 	"strings"
 )
 
-// notCopied are the extensions whose indexes standbys lack or cannot replay. All other indexes replicate normally.
-var notCopied = []struct {
+// unreplicatedIndexes are the extensions whose indexes standbys lack or cannot replay. All other indexes replicate normally.
+var unreplicatedIndexes = []struct {
 	extension  string
 	future     bool // the problem concerns indexes not yet created
-	when       func(u use) bool
+	when       func(u extensionUse) bool
 	text, cure string
 }{
 	{
-		"pg_search", true, func(u use) bool { return u.refuses && !from27.MatchString(u.version) },
+		"pg_search", true, func(u extensionUse) bool { return u.stopsStandbys && !from27.MatchString(u.version) },
 		"each new bm25 index ends the standbys, because this is ParadeDB Community",
 		"they copy all data anew then, and commits wait meanwhile; examples/paradedb says what you can do",
 	},
 	{
-		"pg_search", false, func(u use) bool {
-			return !u.refuses && before24.MatchString(u.version) || from27.MatchString(u.version)
+		"pg_search", false, func(u extensionUse) bool {
+			return !u.stopsStandbys && before24.MatchString(u.version) || from27.MatchString(u.version)
 		},
 		"no standby has the bm25 indexes, unless this is ParadeDB Enterprise",
 		"run REINDEX on them after each failover",
 	},
 	{
-		"pgroonga", false, func(u use) bool { return !u.logs },
+		"pgroonga", false, func(u extensionUse) bool { return !u.walLogged },
 		"no standby has the indexes of PGroonga, because it does not write them into the WAL",
 		"start every node with pgroonga_wal_resource_manager in shared_preload_libraries and with -c pgroonga.enable_wal_resource_manager=on, " +
 			"then run REINDEX on them",
 	},
 	{
-		"vectors", false, func(use) bool { return true },
+		"vectors", false, func(extensionUse) bool { return true },
 		"no standby has the indexes of pgvecto.rs",
 		"run REINDEX on them after each failover, or replace them by indexes of VectorChord or pgvector, which are copied",
 	},
@@ -55,18 +55,18 @@ var (
 	from27   = regexp.MustCompile(`^(0\.(2[7-9]|[3-9]\d)|[1-9])`)
 )
 
-// use is how a database uses an extension.
-type use struct {
-	version string
-	indexes int    // that use its access methods
-	first   string // the oldest of them
-	logs    bool   // a setting has PGroonga write its indexes into the WAL
-	refuses bool   // the library of pg_search stops standbys
+// extensionUse is how a database uses an extension.
+type extensionUse struct {
+	version       string
+	indexes       int    // that use its access methods
+	first         string // the oldest of them
+	walLogged     bool   // a setting has PGroonga write its indexes into the WAL
+	stopsStandbys bool   // the library of pg_search stops standbys
 }
 
-// standbys finds a database's indexes and tables that standbys lack.
-func (c *comparison) standbys(db string, used [][]string) {
-	uses, logs := map[string]use{}, false
+// findUnreplicated finds a database's indexes and tables that standbys lack.
+func (c *comparison) findUnreplicated(db string, used [][]string) {
+	uses, logs := map[string]extensionUse{}, false
 	for _, u := range used {
 		e := uses[u[1]]
 		switch u[0] {
@@ -87,9 +87,9 @@ func (c *comparison) standbys(db string, used [][]string) {
 		}
 		uses[u[1]] = e
 	}
-	for _, n := range notCopied {
+	for _, n := range unreplicatedIndexes {
 		u, there := uses[n.extension]
-		u.logs, u.refuses = logs, c.refuses
+		u.walLogged, u.stopsStandbys = logs, c.stopsStandbys
 		switch {
 		case !there || !n.when(u):
 		case n.future:
@@ -106,11 +106,11 @@ const Refusal = "replicas are not supported on community"
 
 const librarySQL = `SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR'`
 
-// refusing names the extension whose library is searched.
-const refusing = "pg_search"
+// pgSearch names the extension whose library is searched.
+const pgSearch = "pg_search"
 
-// refuses reports whether this image's pg_search stops standbys.
-func refuses(ctx context.Context, ask Ask) (bool, error) {
+// pgSearchStopsStandbys reports whether this image's pg_search stops standbys.
+func pgSearchStopsStandbys(ctx context.Context, ask Ask) (bool, error) {
 	dir, err := ask(ctx, "", librarySQL)
 	if err == nil && len(dir) != 1 {
 		err = errors.New("no answer")
@@ -118,7 +118,7 @@ func refuses(ctx context.Context, ask Ask) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("find it: %w", err)
 	}
-	f, err := os.Open(filepath.Join(dir[0][0], refusing+".so"))
+	f, err := os.Open(filepath.Join(dir[0][0], pgSearch+".so"))
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil // what is not there ends nobody
 	}
@@ -150,4 +150,4 @@ func contains(r io.Reader, text []byte) (bool, error) {
 }
 
 // MayRefuse reports whether shared_preload_libraries includes pg_search, the source of ParadeDBRefusal.
-func MayRefuse(preload string) bool { return slices.Contains(libraries(preload), refusing) }
+func MayRefuse(preload string) bool { return slices.Contains(libraries(preload), pgSearch) }

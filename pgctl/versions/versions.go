@@ -22,9 +22,9 @@ type Ask func(ctx context.Context, db, sql string) ([][]string, error)
 const databasesSQL = `SELECT datname, coalesce(left(datcollversion, 100), ''), coalesce(pg_database_collation_actual_version(oid), '')
 	FROM pg_database WHERE datallowconn AND datconnlimit <> -2 AND (datname <> 'template0' OR datcollversion IS NOT NULL) ORDER BY oid`
 
-// byBytes matches the libc locales that are unversioned in every image. If a user gives one a version, that must not
+// unversionedLocales matches the libc locales that are unversioned in every image. If a user gives one a version, that must not
 // look like an image without collation versions, in which nothing is checked.
-const byBytes = `'^(c|posix|c[.].*)$'`
+const unversionedLocales = `'^(c|posix|c[.].*)$'`
 
 // extensionsSQL lists the extensions of this image: each version that it can install, and its default version.
 const extensionsSQL = `SELECT v.name, v.version, coalesce(e.default_version, '')
@@ -39,7 +39,7 @@ const usedSQL = `SELECT 'extension', extname, extversion, (pg_get_userbyid(extow
 		WHERE source = extversion AND target = default_version AND path IS NOT NULL
 	UNION ALL SELECT 'collation', oid::regcollation::text, left(collversion, 100), coalesce(pg_collation_actual_version(oid), '') FROM (
 		SELECT oid, collname, collversion FROM pg_collation c WHERE collversion IS NOT NULL AND NOT pg_is_other_temp_schema(collnamespace)
-		AND NOT (collprovider = 'c' AND collcollate ~* ` + byBytes + `)
+		AND NOT (collprovider = 'c' AND collcollate ~* ` + unversionedLocales + `)
 		AND (EXISTS (SELECT FROM pg_depend WHERE refclassid = 'pg_collation'::regclass AND refobjid = c.oid)
 			OR oid < 10000 AND oid IN (SELECT unnest(indcollation::oid[]) FROM pg_index)) OFFSET 0) used
 	UNION ALL SELECT 'indexes', e.extname, count(*)::text, min(c.oid)::regclass::text FROM pg_extension e
@@ -49,7 +49,7 @@ const usedSQL = `SELECT 'extension', extname, extversion, (pg_get_userbyid(extow
 	UNION ALL ` + subscribedSQL + `
 	UNION ALL SELECT 'setting', name, current_setting(name, true), ''
 		FROM unnest(ARRAY['pgroonga.enable_wal', 'pgroonga.enable_wal_resource_manager']) name
-	UNION ALL ` + loweringSQL
+	UNION ALL ` + functionSettingsSQL
 
 const preloadSQL = `SELECT current_setting('shared_preload_libraries')`
 
@@ -105,8 +105,8 @@ const Checker = "amcheck"
 
 // finding is one message, with the places that it applies to.
 type finding struct {
-	text, cure, first string
-	places            int
+	text, remedy, first string
+	places              int
 }
 
 func (f finding) String() string {
@@ -114,7 +114,7 @@ func (f finding) String() string {
 	if f.places > 1 {
 		where += fmt.Sprintf(" and %d more", f.places-1)
 	}
-	return strings.ToValidUTF8(fmt.Sprintf("%s (%s): %s", f.text, where, f.cure), "?")
+	return strings.ToValidUTF8(fmt.Sprintf("%s (%s): %s", f.text, where, f.remedy), "?")
 }
 
 // findings holds each message once, however many databases it applies to. Otherwise nodes with the same image could
@@ -125,12 +125,12 @@ func (all *findings) add(text, cure, where string, places int) {
 	i := slices.IndexFunc(*all, func(f finding) bool { return f.text == text })
 	if i < 0 {
 		i = len(*all)
-		*all = append(*all, finding{text: text, cure: cure, first: where})
+		*all = append(*all, finding{text: text, remedy: cure, first: where})
 	}
 	(*all)[i].places += places
 }
 
-func (all findings) sentences() []string {
+func (all findings) messages() []string {
 	out := make([]string, len(all))
 	for i, f := range all {
 		out[i] = f.String()
@@ -141,21 +141,21 @@ func (all findings) sentences() []string {
 const sameImage = "use the same image on every node"
 
 type comparison struct {
-	installs           map[string]string // name of an extension to the version that this image installs
-	has                map[[2]string]bool
-	loaded             []string // at the start of this server
-	refuses            bool     // the library of pg_search stops standbys
-	differs, notCopied findings
-	updates, sorts     findings
-	unlogged           findings
-	found              Findings
+	installs            map[string]string // name of an extension to the version that this image installs
+	has                 map[[2]string]bool
+	loaded              []string // at the start of this server
+	stopsStandbys       bool     // the library of pg_search stops standbys
+	differs, notCopied  findings
+	updates, collations findings
+	unlogged            findings
+	found               Findings
 }
 
 func (c *comparison) add(db, text, cure string) { c.differs.add(text, cure, "database "+db, 1) }
 
-// sorted compares a collation's recorded version with this image's. Alpine and the C collation have no versions. name
+// compareCollation compares a collation's recorded version with this image's. Alpine and the C collation have no versions. name
 // is empty for a database's default.
-func (c *comparison) sorted(db, name, data, here string) {
+func (c *comparison) compareCollation(db, name, data, here string) {
 	if data == here {
 		return
 	}
@@ -164,12 +164,12 @@ func (c *comparison) sorted(db, name, data, here string) {
 		what = "collation " + name
 	}
 	c.found.Collations = append(c.found.Collations, x)
-	c.sorts.add(fmt.Sprintf("%s has version %s in this image, and the data were sorted by %s", what, orNone(here), orNone(data)),
+	c.collations.add(fmt.Sprintf("%s has version %s in this image, and the data were sorted by %s", what, orNone(here), orNone(data)),
 		sameImage+", then REINDEX and "+x.Record(), "database "+db, 1)
 }
 
-// extension compares an installed extension. ours: our role created it. newer: this image can update it.
-func (c *comparison) extension(db, name, version string, ours, newer bool) {
+// compareExtension compares an installed extension. ours: our role created it. newer: this image can update it.
+func (c *comparison) compareExtension(db, name, version string, ours, newer bool) {
 	if name == Checker {
 		if ours {
 			c.found.Checkers = append(c.found.Checkers, db)
@@ -217,7 +217,7 @@ func Compare(ctx context.Context, ask Ask) (Findings, error) {
 	if err != nil {
 		return Findings{}, fmt.Errorf("read shared_preload_libraries: %w", err)
 	}
-	lowered, err := ask(ctx, "", loweredSQL)
+	lowered, err := ask(ctx, "", roleSettingsSQL)
 	if err != nil {
 		return Findings{}, fmt.Errorf("look for settings of synchronous_commit: %w", err)
 	}
@@ -225,30 +225,30 @@ func Compare(ctx context.Context, ask Ask) (Findings, error) {
 	for _, e := range extensions {
 		c.has[[2]string{e[0], e[1]}], c.installs[e[0]] = true, e[2]
 	}
-	c.found.Lowered.settings(lowered)
-	if c.installs[refusing] != "" {
-		if c.refuses, err = refuses(ctx, ask); err != nil {
-			return Findings{}, fmt.Errorf("look into the library of %s: %w", refusing, err)
+	c.found.Lowered.addRoleSettings(lowered)
+	if c.installs[pgSearch] != "" {
+		if c.stopsStandbys, err = pgSearchStopsStandbys(ctx, ask); err != nil {
+			return Findings{}, fmt.Errorf("look into the library of %s: %w", pgSearch, err)
 		}
 	}
 	for _, d := range databases {
 		db := d[0]
 		c.found.Databases = append(c.found.Databases, db)
-		c.sorted(db, "", d[1], d[2])
+		c.compareCollation(db, "", d[1], d[2])
 		used, err := ask(ctx, db, usedSQL)
 		if err != nil {
 			return Findings{}, fmt.Errorf("look into database %s: %w", db, err)
 		}
-		c.standbys(db, used)
-		c.uses(db, used)
+		c.findUnreplicated(db, used)
+		c.compareDatabase(db, used)
 	}
-	c.found.Differs, c.found.NotCopied = c.differs.sentences(), c.notCopied.sentences()
-	c.found.Updates, c.found.Sorted, c.found.Unlogged = c.updates.sentences(), c.sorts.sentences(), c.unlogged.sentences()
+	c.found.Differs, c.found.NotCopied = c.differs.messages(), c.notCopied.messages()
+	c.found.Updates, c.found.Sorted, c.found.Unlogged = c.updates.messages(), c.collations.messages(), c.unlogged.messages()
 	return c.found, nil
 }
 
-// uses compares what a database uses with this image.
-func (c *comparison) uses(db string, used [][]string) {
+// compareDatabase compares what a database uses with this image.
+func (c *comparison) compareDatabase(db string, used [][]string) {
 	newer := map[string]bool{}
 	for _, u := range used {
 		if u[0] == "update" && u[1] != Checker {
@@ -260,9 +260,9 @@ func (c *comparison) uses(db string, used [][]string) {
 	for _, u := range used {
 		switch u[0] {
 		case "extension":
-			c.extension(db, u[1], u[2], u[3] == "true", newer[u[1]])
+			c.compareExtension(db, u[1], u[2], u[3] == "true", newer[u[1]])
 		case "collation":
-			c.sorted(db, u[1], u[2], u[3])
+			c.compareCollation(db, u[1], u[2], u[3])
 		case "subscription":
 			c.found.Lowered = append(c.found.Lowered, subscription(db, u[1], u[2]))
 		case "lowers":

@@ -95,7 +95,7 @@ func TestContractCompare(t *testing.T) {
 		p.One(`update pg_collation set collversion = '1.0' where collname = 'mine'; select 1`)
 		compare("collation mine has version ")
 		p.One(`create collation long (provider = icu, locale = 'de', version = '` + strings.Repeat("9", 2<<20) + `'); alter table t add y text collate long; select 1`)
-		brief(t, ask, 2)
+		wantShortFindings(t, ask, 2)
 		p.One(`drop table t; select 1`) // nothing is sorted by it any more
 		compare()
 		p.One(`create extension pg_stat_statements; select 1`)
@@ -110,13 +110,13 @@ func TestContractCompare(t *testing.T) {
 		p.One(`update pg_extension set extname = 'gone'; update pg_database set datcollversion = '1.0'; select 1`)
 		compare("the collation of databases has version ", "extension gone is not in this image")
 		p.One(`update pg_database set datcollversion = repeat('9', 100000); select 1`) // so much fits into its row
-		brief(t, ask, 1)
+		wantShortFindings(t, ask, 1)
 	})
 }
 
-// brief expects this many collation findings, and short ones. Users choose the versions, and an oversized message
+// wantShortFindings expects this many collation findings, and short ones. Users choose the versions, and an oversized message
 // reaches no other node.
-func brief(t *testing.T, ask versions.Ask, want int) {
+func wantShortFindings(t *testing.T, ask versions.Ask, want int) {
 	t.Helper()
 	all, err := versions.Compare(t.Context(), ask)
 	if size := len(strings.Join(all.Sorted, "")); err != nil || len(all.Sorted) != want || size > 2000 {

@@ -164,7 +164,7 @@ func TestLowered(t *testing.T) {
 		t.Error("advice for nobody")
 	}
 	l = Lowered{{Who: "function f() in database shop"}}
-	l.settings([][]string{{"etl", "", "off"}, {"etl", "shop", "local"}, {"", "logs", "off"}, {"", "", "remote_write"}, {"last", "", "off"}})
+	l.addRoleSettings([][]string{{"etl", "", "off"}, {"etl", "shop", "local"}, {"", "logs", "off"}, {"", "", "remote_write"}, {"last", "", "off"}})
 	want := "synchronous_commit is lowered for function f() in database shop, role etl (off), role etl in database shop (local), database logs (off), " +
 		"everybody (remote_write), 1 more: a failover may lose their last commits, although they were told that these are done. " +
 		`If that is not on purpose: ALTER ROLE "etl" RESET synchronous_commit`

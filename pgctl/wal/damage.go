@@ -15,10 +15,10 @@ import (
 // then continue in the next one, which must be in p.Dir if it exists.
 func Damage(p EndParams, whole bool) (cluster.LSN, error) {
 	size := cluster.LSN(p.SegmentSize)
-	r := reader{dir: p.Dir, chain: newChain(p.Timeline, p.History), segmentSize: uint64(size), keep: rmgrTablespace}
+	r := reader{dir: p.Dir, chain: newChain(p.Timeline, p.History), segmentSize: uint64(size), keepRmgr: rmgrTablespace}
 	defer r.close()
 	newest, end := len(r.chain.timelines)-1, p.Start-p.Start%size+size
-	at, err := r.behindRest(p.Start, end, newest)
+	at, err := r.skipContinuation(p.Start, end, newest)
 	for prev := cluster.LSN(0); err == nil && at < end; {
 		var rec record
 		if rec, err = r.read(at, prev, newest); err == nil {
@@ -26,33 +26,33 @@ func Damage(p EndParams, whole bool) (cluster.LSN, error) {
 		}
 	}
 	if !errors.Is(err, errEnd) {
-		return 0, wrapDamage(at, err)
+		return 0, wrapScanError(at, err)
 	}
 	if rest := at - (end - size); rest > longHeader && rest < longHeader+recordHeader { // perhaps the tail of a switch record, after which the segment is empty
 		whole = false
 	}
-	if r.asked == end-size && at == r.asked || whole && r.asked < end { // no file is sent before its first page is written
+	if r.lastPage == end-size && at == r.lastPage || whole && r.lastPage < end { // no file is sent before its first page is written
 		return at, nil
 	}
 	if whole {
 		end += size
 	}
-	if more, err := r.goesOn(at, end, newest); !more {
-		return 0, wrapDamage(at, err)
+	if more, err := r.validRecordFollows(at, end, newest); !more {
+		return 0, wrapScanError(at, err)
 	}
 	return at, nil
 }
 
-func wrapDamage(at cluster.LSN, err error) error {
+func wrapScanError(at cluster.LSN, err error) error {
 	if err == nil {
 		return nil
 	}
 	return fmt.Errorf("look for damage in the wal at %s: %w", at, err)
 }
 
-// behindRest skips the continuation of a record from the previous segment. It goes page by page, because a crash may
+// skipContinuation skips the continuation of a record from the previous segment. It goes page by page, because a crash may
 // have torn that record.
-func (r *reader) behindRest(at, end cluster.LSN, limit int) (cluster.LSN, error) {
+func (r *reader) skipContinuation(at, end cluster.LSN, limit int) (cluster.LSN, error) {
 	for ; at%pageSize == 0 && at < end; at += pageSize {
 		page, header, err := r.page(at, limit)
 		if err != nil || binary.LittleEndian.Uint16(page[2:])&flagContRecord == 0 {
@@ -65,8 +65,8 @@ func (r *reader) behindRest(at, end cluster.LSN, limit int) (cluster.LSN, error)
 	return at, nil
 }
 
-// goesOn reports whether a valid record begins between from and to, with an xl_prev at or after from.
-func (r *reader) goesOn(from, to cluster.LSN, limit int) (bool, error) {
+// validRecordFollows reports whether a valid record begins between from and to, with an xl_prev at or after from.
+func (r *reader) validRecordFollows(from, to cluster.LSN, limit int) (bool, error) {
 	const link = 8 // the offset of xl_prev
 	for at := from + alignment; at < to; at += alignment {
 		page, _, err := r.page(at-at%pageSize, limit)

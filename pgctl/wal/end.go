@@ -48,7 +48,7 @@ func End(p EndParams) (EndResult, error) {
 		return EndResult{}, fmt.Errorf("walk wal: segment size %d", p.SegmentSize)
 	}
 	w := walker{p: p, r: reader{
-		dir: p.Dir, chain: newChain(p.Timeline, p.History), segmentSize: uint64(p.SegmentSize), system: p.SystemID, keep: rmgrTablespace,
+		dir: p.Dir, chain: newChain(p.Timeline, p.History), segmentSize: uint64(p.SegmentSize), system: p.SystemID, keepRmgr: rmgrTablespace,
 	}}
 	defer w.r.close()
 	c := w.r.chain
@@ -96,8 +96,8 @@ func (w *walker) run() (EndResult, error) {
 		res.LastRecord = rec.start
 		res.LSN = rec.next
 		res.Timeline = w.r.chain.timelines[rec.timeline]
-		if rec.space {
-			if t, ok := createdTablespace(w.r.head[16], w.r.kept); ok {
+		if rec.tablespace {
+			if t, ok := createdTablespace(w.r.head[16], w.r.body); ok {
 				res.Tablespaces = append(res.Tablespaces, t)
 			}
 		}
@@ -129,7 +129,7 @@ func (w *walker) follows(rec record) (bool, error) {
 	for limit := len(w.r.chain.timelines) - 1; limit >= 0; limit-- {
 		before, err := w.r.read(rec.prev, 0, limit)
 		if err == nil {
-			if w.place(before.next) == w.place(w.p.Start) {
+			if w.normalize(before.next) == w.normalize(w.p.Start) {
 				return true, nil
 			}
 			continue
@@ -145,7 +145,7 @@ func (w *walker) follows(rec record) (bool, error) {
 		return false, nil
 	}
 	first, err := w.r.firstBoundary(segment, len(w.r.chain.timelines)-1)
-	if errors.Is(err, errEnd) || err == nil && w.place(first) != w.place(w.p.Start) {
+	if errors.Is(err, errEnd) || err == nil && w.normalize(first) != w.normalize(w.p.Start) {
 		return false, nil
 	}
 	if err != nil {
@@ -157,8 +157,8 @@ func (w *walker) follows(rec record) (bool, error) {
 	return false, nil
 }
 
-// place maps a page boundary and the first byte after the page header to the same LSN.
-func (w *walker) place(lsn cluster.LSN) cluster.LSN {
+// normalize maps a page boundary and the first byte after the page header to the same LSN.
+func (w *walker) normalize(lsn cluster.LSN) cluster.LSN {
 	if lsn%pageSize != 0 {
 		return lsn
 	}

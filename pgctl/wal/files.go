@@ -178,46 +178,46 @@ func isForeign(dir, name string, f walFile, own cluster.Timeline, h cluster.Hist
 	if err != nil {
 		return false, fmt.Errorf("look at segment: %w", err)
 	}
-	key := reachKey{dir, name, fork, info.Size(), info.ModTime()}
-	if reached.has(key) {
+	key := forkSegmentKey{dir, name, fork, info.Size(), info.ModTime()}
+	if completeForkSegments.has(key) {
 		return false, nil
 	}
 	reaches, err := reachesFork(dir, c, i, segmentSize)
 	if reaches {
-		reached.add(key)
+		completeForkSegments.add(key)
 	}
 	return !reaches, err
 }
 
-// reachKey identifies a fork's segment as it was when read. Each timeline leaves one, and every change of upstream
+// forkSegmentKey identifies a fork's segment as it was when read. Each timeline leaves one, and every change of upstream
 // checks them all, which delays a failover: uncached, by 0.3 s after fifty timelines.
-type reachKey struct {
+type forkSegmentKey struct {
 	dir, name string
 	fork      cluster.LSN
 	size      int64
 	modified  time.Time
 }
 
-// reachMost bounds the cache.
-const reachMost = 4096
+// forkCacheSize bounds the cache.
+const forkCacheSize = 4096
 
-type reachMemory struct {
+type forkSegmentCache struct {
 	mu   sync.Mutex
-	seen map[reachKey]bool
+	seen map[forkSegmentKey]bool
 }
 
-var reached = reachMemory{seen: map[reachKey]bool{}}
+var completeForkSegments = forkSegmentCache{seen: map[forkSegmentKey]bool{}}
 
-func (m *reachMemory) has(k reachKey) bool {
+func (m *forkSegmentCache) has(k forkSegmentKey) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.seen[k]
 }
 
-func (m *reachMemory) add(k reachKey) {
+func (m *forkSegmentCache) add(k forkSegmentKey) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if len(m.seen) >= reachMost {
+	if len(m.seen) >= forkCacheSize {
 		clear(m.seen)
 	}
 	m.seen[k] = true
@@ -232,7 +232,7 @@ func reachesFork(dir string, c chain, i int, segmentSize uint32) (bool, error) {
 	defer r.close()
 	r.exact = true
 	lsn := fork - fork%cluster.LSN(segmentSize)
-	first, err := r.behindRest(lsn, fork, i)
+	first, err := r.skipContinuation(lsn, fork, i)
 	if errors.Is(err, errEnd) {
 		return false, nil
 	}

@@ -19,7 +19,7 @@ import (
 // A standby that has read such a record waits for the next segment, and requests it from the new timeline. So it never
 // receives the fork's segment, yet acknowledges the commits in it (PROTOCOL 5.5.i).
 func HalfRecord(dir string, fork cluster.HistoryEntry, segmentSize uint32) (bool, error) {
-	f, at, err := openHalf(dir, fork, segmentSize, os.O_RDONLY)
+	f, at, err := openPartialRecord(dir, fork, segmentSize, os.O_RDONLY)
 	if f != nil {
 		_ = f.Close()
 	}
@@ -36,7 +36,7 @@ func CutHalfRecord(dir string, own cluster.Timeline, h cluster.History, segmentS
 		if _, err := os.Lstat(filepath.Join(dir, SegmentName(next, fork.Switch, segmentSize))); err == nil {
 			continue
 		}
-		f, at, err := openHalf(dir, fork, segmentSize, os.O_RDWR)
+		f, at, err := openPartialRecord(dir, fork, segmentSize, os.O_RDWR)
 		if err != nil {
 			return false, err
 		}
@@ -52,9 +52,9 @@ func CutHalfRecord(dir string, own cluster.Timeline, h cluster.History, segmentS
 	return false, nil
 }
 
-// openHalf opens the segment of such a record, and returns the offset of its length field. The file is nil if there is
+// openPartialRecord opens the segment of such a record, and returns the offset of its length field. The file is nil if there is
 // no such record.
-func openHalf(dir string, fork cluster.HistoryEntry, segmentSize uint32, flag int) (*os.File, int64, error) {
+func openPartialRecord(dir string, fork cluster.HistoryEntry, segmentSize uint32, flag int) (*os.File, int64, error) {
 	f, err := os.OpenFile(filepath.Join(dir, SegmentName(fork.Timeline, fork.Switch, segmentSize)), flag, 0)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, 0, nil

@@ -116,7 +116,7 @@ func WriteStubs(dir string, own, next cluster.Timeline) error {
 		if _, err := os.Lstat(path); err == nil {
 			continue
 		}
-		if err := writeSynced(path, content); err != nil {
+		if err := writeAndRename(path, content); err != nil {
 			return fmt.Errorf("write stub of timeline %d: %w", t, err)
 		}
 		wrote = true
@@ -170,9 +170,9 @@ func StripStubs(dir string, above cluster.Timeline) (int, error) {
 	return removed, durable.SyncDir(dir)
 }
 
-// writeSynced writes and fsyncs a temporary file, and renames it. Unlike durable.WriteFile it does not fsync the
+// writeAndRename writes and fsyncs a temporary file, and renames it. Unlike durable.WriteFile it does not fsync the
 // directory: WriteStubs does that once, because a promotion waits for it.
-func writeSynced(path string, b []byte) error {
+func writeAndRename(path string, b []byte) error {
 	tmp := path + ".pgq"
 	f, err := os.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {

@@ -20,30 +20,30 @@ type Edit struct {
 // may belong to a running server. A record may continue in the next segment, which must be in p.Dir too.
 func Inward(p EndParams) (out []Edit, err error) {
 	err = eachRecord(p, rmgrTablespace, func(r *reader, rec record) bool {
-		out = append(out, r.inward(rec)...)
+		out = append(out, r.inPlaceEdits(rec)...)
 		return true
 	})
 	return out, err
 }
 
-// inward returns the patches that empty the path in the record just read, and fix its CRC.
-func (r *reader) inward(rec record) []Edit {
-	t, ok := createdTablespace(r.head[16], r.kept)
+// inPlaceEdits returns the patches that empty the path in the record just read, and fix its CRC.
+func (r *reader) inPlaceEdits(rec record) []Edit {
+	t, ok := createdTablespace(r.head[16], r.body)
 	if !ok || t.Path == "" {
 		return nil
 	}
-	path := len(r.kept) - len(t.Path) - 1 // a zero ends it, and the record
-	r.kept[path] = 0
-	crc := crc32.Update(crc32.Update(0, castagnoli, r.kept), castagnoli, r.head[:recordHeaderCRC])
+	path := len(r.body) - len(t.Path) - 1 // a zero ends it, and the record
+	r.body[path] = 0
+	crc := crc32.Update(crc32.Update(0, castagnoli, r.body), castagnoli, r.head[:recordHeaderCRC])
 	size := cluster.LSN(r.segmentSize)
 	return []Edit{
-		{byteOf(rec.start, recordHeader+path, size), []byte{0}},
-		{byteOf(rec.start, recordHeaderCRC, size), binary.LittleEndian.AppendUint32(nil, crc)}, // aligned, so on one page
+		{recordByteLSN(rec.start, recordHeader+path, size), []byte{0}},
+		{recordByteLSN(rec.start, recordHeaderCRC, size), binary.LittleEndian.AppendUint32(nil, crc)}, // aligned, so on one page
 	}
 }
 
-// byteOf returns the LSN of a record's n-th byte, skipping page headers.
-func byteOf(start cluster.LSN, n int, segmentSize cluster.LSN) cluster.LSN {
+// recordByteLSN returns the LSN of a record's n-th byte, skipping page headers.
+func recordByteLSN(start cluster.LSN, n int, segmentSize cluster.LSN) cluster.LSN {
 	for {
 		room := pageSize - int(start%pageSize)
 		if n < room {

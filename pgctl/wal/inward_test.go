@@ -46,7 +46,7 @@ func TestInward(t *testing.T) {
 			t.Fatalf("%d: %d edits, %+v, %v", i, edits, got, err)
 		}
 	}
-	if got := byteOf(pageSize-8, 8+pageSize-shortHeader, 1<<20); got != 2*pageSize+shortHeader {
+	if got := recordByteLSN(pageSize-8, 8+pageSize-shortHeader, 1<<20); got != 2*pageSize+shortHeader {
 		t.Errorf("a byte two pages further is at %s", got)
 	}
 }

@@ -23,8 +23,8 @@ func LastCommit(ctx context.Context, p EndParams) (last time.Time, err error) {
 		}
 		p.Start = end - size
 		err = eachRecord(p, rmgrTransaction, func(r *reader, rec record) bool {
-			kind := r.head[16] & infoKindOfEnd
-			if at, ok := endedAt(r.head[16], r.kept); ok && rec.next <= p.Limit && (kind == infoCommit || kind == infoCommitPrepared) {
+			kind := r.head[16] & infoXactOpMask
+			if at, ok := xactEndTime(r.head[16], r.body); ok && rec.next <= p.Limit && (kind == infoCommit || kind == infoCommitPrepared) {
 				last = at
 			}
 			return rec.next < p.Limit

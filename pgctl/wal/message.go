@@ -20,9 +20,9 @@ const (
 	FoundOther                // other records: the message is not in this history
 )
 
-// maxBack bounds the search for the start of the record that covers an LSN. Only records with many full-page images are
+// maxLookback bounds the search for the start of the record that covers an LSN. Only records with many full-page images are
 // longer.
-const maxBack = 1 << 20
+const maxLookback = 1 << 20
 
 // Message checks for a logical message with this prefix and content that ends at end, in the WAL of a primary on
 // timeline t.
@@ -39,11 +39,11 @@ func Message(pgdata string, t cluster.Timeline, end cluster.LSN, prefix, text st
 	if err != nil {
 		return FoundNothing, err
 	}
-	return message(EndParams{Dir: dir, Timeline: t, History: h, SegmentSize: c.WALSegmentSize, SystemID: c.SystemID}, end, prefix+"\x00"+text)
+	return findMessage(EndParams{Dir: dir, Timeline: t, History: h, SegmentSize: c.WALSegmentSize, SystemID: c.SystemID}, end, prefix+"\x00"+text)
 }
 
-func message(p EndParams, end cluster.LSN, content string) (Found, error) {
-	r := reader{dir: p.Dir, chain: newChain(p.Timeline, p.History), segmentSize: uint64(p.SegmentSize), system: p.SystemID, keep: rmgrMessage}
+func findMessage(p EndParams, end cluster.LSN, content string) (Found, error) {
+	r := reader{dir: p.Dir, chain: newChain(p.Timeline, p.History), segmentSize: uint64(p.SegmentSize), system: p.SystemID, keepRmgr: rmgrMessage}
 	defer r.close()
 	at, err := r.boundaryBefore(end)
 	for prev := cluster.LSN(0); err == nil; {
@@ -55,7 +55,7 @@ func message(p EndParams, end cluster.LSN, content string) (Found, error) {
 			return FoundNothing, nil
 		}
 		if rec.next >= end {
-			if rec.next == end && r.head[17] == rmgrMessage && len(r.kept) < maxKept && bytes.HasSuffix(r.kept, []byte(content)) {
+			if rec.next == end && r.head[17] == rmgrMessage && len(r.body) < maxBody && bytes.HasSuffix(r.body, []byte(content)) {
 				return FoundMessage, nil
 			}
 			return FoundOther, nil
@@ -73,7 +73,7 @@ func (r *reader) boundaryBefore(end cluster.LSN) (cluster.LSN, error) {
 	if end == 0 {
 		return 0, errEnd
 	}
-	for page := (end - 1) &^ (pageSize - 1); end-page <= maxBack; page -= pageSize {
+	for page := (end - 1) &^ (pageSize - 1); end-page <= maxLookback; page -= pageSize {
 		first, err := r.firstBoundary(page, len(r.chain.timelines)-1)
 		if errors.Is(err, errEnd) && uint64(page)%r.segmentSize != 0 { // after a switch record the segment is empty
 			end = page

@@ -11,8 +11,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// say writes a logical message.
-func (l *logBuilder) say(text string) cluster.LSN {
+// logMessage writes a logical message.
+func (l *logBuilder) logMessage(text string) cluster.LSN {
 	return l.put(rmgrMessage, 0, []byte("head of the message\x00"+text))
 }
 
@@ -23,7 +23,7 @@ func TestMessage(t *testing.T) {
 	var all []cluster.LSN
 	for i := 0; len(l.buf) < 5<<19; i++ {
 		text := fmt.Sprint("message ", i)
-		end := l.say(text)
+		end := l.logMessage(text)
 		ends[end] = text
 		all = append(all, end, l.record(recordHeader+i*i%70001, 0x10))
 	}
@@ -37,18 +37,18 @@ func TestMessage(t *testing.T) {
 		if is {
 			want = FoundMessage
 		}
-		if got, err := message(l.params(0), end, "\x00"+text); got != want || err != nil {
+		if got, err := findMessage(l.params(0), end, "\x00"+text); got != want || err != nil {
 			t.Fatalf("record %d at %s: %d, want %d (%v)", i, end, got, want, err)
 		}
-		if got, err := message(l.params(0), end, "\x00another"); got != FoundOther || err != nil {
+		if got, err := findMessage(l.params(0), end, "\x00another"); got != FoundOther || err != nil {
 			t.Fatalf("another text at %s: %d (%v)", end, got, err)
 		}
-		if got, err := message(l.params(0), end-8, "\x00"+text); got != FoundOther || err != nil {
+		if got, err := findMessage(l.params(0), end-8, "\x00"+text); got != FoundOther || err != nil {
 			t.Fatalf("8 bytes before %s: %d (%v)", end, got, err)
 		}
 	}
 	for _, end := range []cluster.LSN{0, 8, l.base - 8, l.at() + 8, l.base + 64<<20} {
-		if got, err := message(l.params(0), end, "\x00message 1"); got != FoundNothing || err != nil {
+		if got, err := findMessage(l.params(0), end, "\x00message 1"); got != FoundNothing || err != nil {
 			t.Errorf("at %s, where no WAL is: %d (%v)", end, got, err)
 		}
 	}
@@ -57,10 +57,10 @@ func TestMessage(t *testing.T) {
 // TestMessageBehindASwitch: where a lost primary wrote the message, the next one has left its file empty.
 func TestMessageBehindASwitch(t *testing.T) {
 	l := newLog(t)
-	l.say("kept")
+	l.logMessage("kept")
 	at := l.record(recordHeader, infoSwitch)
 	l.write(t)
-	if got, err := message(l.params(0), at+5*pageSize, "\x00lost"); got != FoundOther || err != nil {
+	if got, err := findMessage(l.params(0), at+5*pageSize, "\x00lost"); got != FoundOther || err != nil {
 		t.Error(got, err)
 	}
 }
@@ -69,13 +69,13 @@ func TestMessageBehindASwitch(t *testing.T) {
 // longer than that of the next timeline, for example because it could not be archived.
 func TestMessageOfLostTimeline(t *testing.T) {
 	l := newLog(t)
-	kept := l.say("kept")
-	lost := l.say("lost")
+	kept := l.logMessage("kept")
+	lost := l.logMessage("lost")
 	l.write(t)
 	p := l.params(0)
 	p.Timeline, p.History = 3, cluster.History{{Timeline: 1, Switch: kept}}
 	for end, want := range map[cluster.LSN]Found{kept: FoundMessage, lost: FoundNothing} {
-		if got, err := message(p, end, "\x00"+map[bool]string{true: "kept", false: "lost"}[end == kept]); got != want || err != nil {
+		if got, err := findMessage(p, end, "\x00"+map[bool]string{true: "kept", false: "lost"}[end == kept]); got != want || err != nil {
 			t.Errorf("without the new timeline's file, at %s: %d, want %d (%v)", end, got, want, err)
 		}
 	}
@@ -83,14 +83,14 @@ func TestMessageOfLostTimeline(t *testing.T) {
 	l.record(500, 0x90)
 	l.write(t)
 	for end, want := range map[cluster.LSN]Found{kept: FoundMessage, lost: FoundOther} {
-		if got, err := message(p, end, "\x00"+map[bool]string{true: "kept", false: "lost"}[end == kept]); got != want || err != nil {
+		if got, err := findMessage(p, end, "\x00"+map[bool]string{true: "kept", false: "lost"}[end == kept]); got != want || err != nil {
 			t.Errorf("at %s: %d, want %d (%v)", end, got, want, err)
 		}
 	}
 	if err := os.RemoveAll(filepath.Join(l.dir, SegmentName(1, l.base, uint32(l.seg)))); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := message(p, kept, "\x00kept"); got != FoundMessage || err != nil {
+	if got, err := findMessage(p, kept, "\x00kept"); got != FoundMessage || err != nil {
 		t.Errorf("the new timeline's file begins with a copy of the old one: %d (%v)", got, err)
 	}
 }

@@ -14,7 +14,7 @@ import (
 // The records that end a transaction: commits and aborts, also of prepared ones. Their data begin with the time.
 const (
 	rmgrTransaction    = 1
-	infoKindOfEnd      = 0x70
+	infoXactOpMask     = 0x70
 	infoCommit         = 0x00
 	infoAbort          = 0x20
 	infoCommitPrepared = 0x30
@@ -29,7 +29,7 @@ const postgresEpoch = 946_684_800_000_000
 // is zero if the segment has none. A record may continue in the next segment, which must be in p.Dir too.
 func Until(p EndParams, moment time.Time) (last, later cluster.LSN, err error) {
 	err = eachRecord(p, rmgrTransaction, func(r *reader, rec record) bool {
-		at, ends := endedAt(r.head[16], r.kept)
+		at, ends := xactEndTime(r.head[16], r.body)
 		switch {
 		case ends && at.After(moment):
 			later = rec.start
@@ -41,10 +41,10 @@ func Until(p EndParams, moment time.Time) (last, later cluster.LSN, err error) {
 	return last, later, err
 }
 
-// endedAt returns the timestamp of a commit or abort record, and false for other records of the transaction resource
+// xactEndTime returns the timestamp of a commit or abort record, and false for other records of the transaction resource
 // manager.
-func endedAt(info byte, body []byte) (time.Time, bool) {
-	switch data := mainData(body); info & infoKindOfEnd {
+func xactEndTime(info byte, body []byte) (time.Time, bool) {
+	switch data := mainData(body); info & infoXactOpMask {
 	case infoCommit, infoAbort, infoCommitPrepared, infoAbortPrepared:
 		if len(data) >= 8 {
 			return time.UnixMicro(postgresEpoch + int64(binary.LittleEndian.Uint64(data))), true //nolint:gosec // Postgres wrote a signed number
@@ -57,11 +57,11 @@ func endedAt(info byte, body []byte) (time.Time, bool) {
 // false.
 func eachRecord(p EndParams, kind byte, visit func(*reader, record) (more bool)) error {
 	size := cluster.LSN(p.SegmentSize)
-	r := reader{dir: p.Dir, chain: newChain(p.Timeline, p.History), segmentSize: uint64(size), keep: kind}
+	r := reader{dir: p.Dir, chain: newChain(p.Timeline, p.History), segmentSize: uint64(size), keepRmgr: kind}
 	defer r.close()
 	newest := len(r.chain.timelines) - 1
 	var rec record
-	at, err := r.behindRest(p.Start, p.Start+size, newest)
+	at, err := r.skipContinuation(p.Start, p.Start+size, newest)
 	for ; err == nil && at < p.Start+size; at = rec.next {
 		if rec, err = r.read(at, rec.start, newest); err == nil && r.head[17] == kind && !visit(&r, rec) {
 			break

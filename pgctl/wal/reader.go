@@ -22,7 +22,7 @@ const (
 	longHeader      = 40
 	recordHeader    = 24
 	maxRecord       = 1 << 30
-	maxKept         = 4096 // a path, a short message, or the beginning of a commit
+	maxBody         = 4096 // a path, a short message, or the beginning of a commit
 	windowSize      = 16 * pageSize
 	flagContRecord  = 0x0001
 	flagLongHeader  = 0x0002
@@ -54,18 +54,18 @@ type reader struct {
 	segmentSize uint64
 	system      cluster.SystemID
 	exact       bool // only the limit's own segments
-	keep        byte // the resource manager whose record bodies are kept
+	keepRmgr    byte // the resource manager whose record bodies are kept
 
-	asked   cluster.LSN // the page that was asked for last
-	file    *os.File
-	fileIdx int    // timeline of file
-	segment uint64 // number of file
-	limit   int    // the limit file was opened under
-	at      int64  // offset of window in file
-	window  []byte
-	head    [recordHeader]byte // of the record being read
-	kept    []byte             // its body, if it belongs to keepRmgr; only the start of a long one
-	buf     [windowSize]byte
+	lastPage cluster.LSN // the page that was asked for last
+	file     *os.File
+	fileIdx  int    // timeline of file
+	segment  uint64 // number of file
+	limit    int    // the limit file was opened under
+	at       int64  // offset of window in file
+	window   []byte
+	head     [recordHeader]byte // of the record being read
+	body     []byte             // its body, if it belongs to keepRmgr; only the start of a long one
+	buf      [windowSize]byte
 }
 
 func (r *reader) close() {
@@ -102,7 +102,7 @@ func (r *reader) open(segment uint64, limit int) error {
 
 // page returns the page at lsn, checked, and the size of its header.
 func (r *reader) page(lsn cluster.LSN, limit int) ([]byte, int, error) {
-	r.asked = lsn
+	r.lastPage = lsn
 	segment := uint64(lsn) / r.segmentSize
 	if err := r.open(segment, limit); err != nil {
 		return nil, 0, err
@@ -156,11 +156,11 @@ func (r *reader) checkPage(b []byte, lsn cluster.LSN) (int, bool) {
 
 // record is what the walk needs to know about one record.
 type record struct {
-	start    cluster.LSN
-	next     cluster.LSN // where Postgres counts its end, and the next one starts
-	prev     cluster.LSN
-	timeline int  // index in the chain
-	space    bool // it creates or drops a tablespace
+	start      cluster.LSN
+	next       cluster.LSN // where Postgres counts its end, and the next one starts
+	prev       cluster.LSN
+	timeline   int  // index in the chain
+	tablespace bool // it creates or drops a tablespace
 }
 
 // read reads the record at lsn with segments of timelines up to limit. prev is the start of the record before, 0
@@ -187,17 +187,17 @@ restart:
 	}
 	head := &r.head
 	got, crc := 0, uint32(0)
-	r.kept = r.kept[:0]
+	r.body = r.body[:0]
 	for {
 		part := page[off:min(pageSize, off+total-got)]
-		crc = take(head, got, part, crc)
+		crc = consumePart(head, got, part, crc)
 		before := got
 		got += len(part)
-		if before < recordHeader && got >= recordHeader && !plausible(head, rec.start, prev) {
+		if before < recordHeader && got >= recordHeader && !validPrevLink(head, rec.start, prev) {
 			return record{}, errEnd
 		}
-		if got >= recordHeader && head[17] == r.keep && len(r.kept) < maxKept {
-			r.kept = append(r.kept, part[max(0, recordHeader-before):]...)
+		if got >= recordHeader && head[17] == r.keepRmgr && len(r.body) < maxBody {
+			r.body = append(r.body, part[max(0, recordHeader-before):]...)
 		}
 		if got == total {
 			rec.next = pageAt + cluster.LSN(off+len(part))
@@ -234,12 +234,12 @@ func (r *reader) complete(rec record, crc uint32) (record, error) {
 		rec.next = (rec.next + size - 1) / size * size
 	}
 	rec.timeline = r.chain.at(rec.next, r.fileIdx+1)
-	rec.space = head[17] == rmgrTablespace
+	rec.tablespace = head[17] == rmgrTablespace
 	return rec, nil
 }
 
-// take adds one part of a record: its first 24 bytes are the header, the rest is what the checksum begins with.
-func take(head *[recordHeader]byte, got int, part []byte, crc uint32) uint32 {
+// consumePart adds one part of a record: its first 24 bytes are the header, the rest is what the checksum begins with.
+func consumePart(head *[recordHeader]byte, got int, part []byte, crc uint32) uint32 {
 	if got < recordHeader {
 		n := copy(head[got:], part)
 		part = part[n:]
@@ -247,9 +247,9 @@ func take(head *[recordHeader]byte, got int, part []byte, crc uint32) uint32 {
 	return crc32.Update(crc, castagnoli, part)
 }
 
-// plausible checks xl_prev. Only that tells a new record from an old one in a recycled segment, which is complete and
+// validPrevLink checks xl_prev. Only that tells a new record from an old one in a recycled segment, which is complete and
 // has a valid CRC.
-func plausible(head *[recordHeader]byte, start, prev cluster.LSN) bool {
+func validPrevLink(head *[recordHeader]byte, start, prev cluster.LSN) bool {
 	link := cluster.LSN(binary.LittleEndian.Uint64(head[8:]))
 	if prev != 0 {
 		return link == prev
@@ -266,11 +266,11 @@ func (r *reader) firstBoundary(lsn cluster.LSN, limit int) (cluster.LSN, error) 
 	if binary.LittleEndian.Uint16(page[2:])&flagContRecord == 0 {
 		return lsn + cluster.LSN(header), nil
 	}
-	return skipRest(lsn, cluster.LSN(header), cluster.LSN(binary.LittleEndian.Uint32(page[16:])), cluster.LSN(r.segmentSize)), nil
+	return continuationEnd(lsn, cluster.LSN(header), cluster.LSN(binary.LittleEndian.Uint32(page[16:])), cluster.LSN(r.segmentSize)), nil
 }
 
-// skipRest is where the rest of a record that began in the segment before ends.
-func skipRest(lsn, header, rest, segmentSize cluster.LSN) cluster.LSN {
+// continuationEnd is where the rest of a record that began in the segment before ends.
+func continuationEnd(lsn, header, rest, segmentSize cluster.LSN) cluster.LSN {
 	for {
 		room := pageSize - header
 		if rest <= room {

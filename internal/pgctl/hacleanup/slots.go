@@ -18,9 +18,9 @@ import (
 // standbySlot matches the slot names of repmgr and pg_auto_failover.
 var standbySlot = regexp.MustCompile(`^(repmgr_slot_[0-9]+|pgautofailover_standby_[0-9]+)$`)
 
-// ofStandbys returns a predicate for the slots of the old cluster's standbys. Under Patroni that is every physical slot
+// standbySlotFilter returns a predicate for the slots of the old cluster's standbys. Under Patroni that is every physical slot
 // that its configuration does not list, because Patroni drops all others itself.
-func ofStandbys(data string) (func(name string) bool, error) {
+func standbySlotFilter(data string) (func(name string) bool, error) {
 	var patroni struct {
 		Slots  map[string]any   `json:"slots"`
 		Ignore []map[string]any `json:"ignore_slots"`
@@ -35,13 +35,13 @@ func ofStandbys(data string) (func(name string) bool, error) {
 	known := json.Unmarshal(text, &patroni) == nil && len(patroni.Ignore) == 0
 	return func(name string) bool {
 		_, listed := patroni.Slots[name]
-		return standbySlot.MatchString(name) || known && !listed && physical(filepath.Join(data, "pg_replslot", name))
+		return standbySlot.MatchString(name) || known && !listed && isPhysicalSlot(filepath.Join(data, "pg_replslot", name))
 	}, nil
 }
 
-// physical reads a slot's state file: a 16-byte header, a 64-byte name, then the database OID, which is zero for a
+// isPhysicalSlot reads a slot's state file: a 16-byte header, a 64-byte name, then the database OID, which is zero for a
 // physical slot.
-func physical(slot string) bool {
+func isPhysicalSlot(slot string) bool {
 	text, err := os.ReadFile(filepath.Join(slot, "state"))
 	return err == nil && len(text) >= 84 && string(text[80:84]) == "\x00\x00\x00\x00"
 }
@@ -50,7 +50,7 @@ func physical(slot string) bool {
 func Logical(data string) bool {
 	dir := filepath.Join(data, "pg_replslot")
 	entries, _ := os.ReadDir(dir)
-	return slices.ContainsFunc(entries, func(e os.DirEntry) bool { return !physical(filepath.Join(dir, e.Name())) })
+	return slices.ContainsFunc(entries, func(e os.DirEntry) bool { return !isPhysicalSlot(filepath.Join(dir, e.Name())) })
 }
 
 // DropSlots deletes replication slots from the data directory of a stopped server. Like Postgres, it first renames the

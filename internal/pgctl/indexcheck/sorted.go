@@ -41,11 +41,11 @@ type Result struct {
 	Rebuild string // what pgquorum reindex would rebuild; empty: nothing
 }
 
-// mark is the role comment that a primary sets before it writes under collation versions other than the recorded ones.
+// mixedMarker is the role comment that a primary sets before it writes under collation versions other than the recorded ones.
 // It is stored in the catalog, so it must not change.
-const mark = "texts were written by several versions of the collations"
+const mixedMarker = "texts were written by several versions of the collations"
 
-// lookSQL returns the schema of amcheck, then the indexes whose order depends on a versioned collation. The first row
+// listIndexesSQL returns the schema of amcheck, then the indexes whose order depends on a versioned collation. The first row
 // is always present, so that an empty result cannot pass for a database without indexes. Only a schema owned by a
 // superuser counts: any other owner could make us call its own function. Non-btree indexes are listed if they store
 // strings in collation order, although amcheck cannot verify them.
@@ -53,7 +53,7 @@ const mark = "texts were written by several versions of the collations"
 // A key can contain strings without naming a collation: jsonb, a composite, a range, an extension's type. All btrees on
 // such keys are listed. OID 100 is the database's default collation, whose version Postgres 15 reports through another
 // function.
-const lookSQL = `SELECT 'checker', coalesce((SELECT quote_ident(nspname) FROM pg_extension JOIN pg_namespace n ON n.oid = extnamespace
+const listIndexesSQL = `SELECT 'checker', coalesce((SELECT quote_ident(nspname) FROM pg_extension JOIN pg_namespace n ON n.oid = extnamespace
 		JOIN pg_authid r ON r.oid = CASE nspowner WHEN 'pg_database_owner'::regrole THEN datdba ELSE nspowner END
 		WHERE extname = '` + versions.Checker + `' AND rolsuper), ''), '', '', '', '', '' FROM pg_database WHERE datname = current_database()
 	UNION ALL SELECT amname, c.oid::text, c.oid::regclass::text, pg_relation_filepath(c.oid), pg_relation_size(c.oid)::text, indisunique::text, concat(v, ' ', dv)
@@ -75,14 +75,14 @@ type index struct {
 // check is one pass over all databases.
 type check struct {
 	Params
-	old, now verdicts
-	wrong    []index // out of order, or unverifiable
-	why      string  // the last error of a rebuild
-	blind    bool    // a database returned no rows, or lacks amcheck
-	lacks    string  // a database in which CREATE EXTENSION failed on this primary
-	failed   bool    // a verification did not complete
-	unswept  bool    // an invalid index left by a rebuild could not be dropped yet
-	saved    time.Time
+	cached, current verdicts
+	suspect         []index // out of order, or unverifiable
+	rebuildErr      string  // the last error of a rebuild
+	unverifiable    bool    // a database returned no rows, or lacks amcheck
+	amcheckFailedIn string  // a database in which CREATE EXTENSION failed on this primary
+	failed          bool    // a verification did not complete
+	invalidLeft     bool    // an invalid index left by a rebuild could not be dropped yet
+	saved           time.Time
 }
 
 // Check verifies the indexes under this image's collations. found is how those differ from the recorded versions.
@@ -91,66 +91,66 @@ func Check(ctx context.Context, p Params, found *versions.Findings) (Result, err
 	if err != nil {
 		return Result{}, fmt.Errorf("look for the mark of other collations: %w", err)
 	}
-	mixed := len(rows) > 0 && rows[0][0] == mark
-	c := check{Params: p, now: verdicts{}, saved: time.Now()}
+	mixed := len(rows) > 0 && rows[0][0] == mixedMarker
+	c := check{Params: p, current: verdicts{}, saved: time.Now()}
 	switch primary := p.Epoch != 0; {
 	case len(found.Collations) > 0 || mixed:
 	case primary && p.Needed:
-		err := c.provide(ctx, found.Databases)
+		err := c.createAmcheck(ctx, found.Databases)
 		return Result{Advice: c.advice()}, err
 	case primary:
-		return Result{}, errors.Join(c.withdraw(ctx, found.Checkers), durable.Remove(p.File))
+		return Result{}, errors.Join(c.dropAmcheck(ctx, found.Checkers), durable.Remove(p.File))
 	default:
 		return Result{}, durable.Remove(p.File)
 	}
 	if p.Epoch != 0 && !mixed {
-		if _, err := p.Ask(ctx, "", "COMMENT ON ROLE "+p.Role+" IS "+conf.SQLText(mark)); err != nil {
+		if _, err := p.Ask(ctx, "", "COMMENT ON ROLE "+p.Role+" IS "+conf.SQLText(mixedMarker)); err != nil {
 			return Result{}, fmt.Errorf("mark other collations: %w", err)
 		}
 	}
 	if slices.ContainsFunc(found.Collations, func(x versions.Collation) bool { return x.None }) { // unversioned: nothing can be proved
 		if p.Epoch != 0 && p.Needed {
-			err = c.provide(ctx, found.Databases)
+			err = c.createAmcheck(ctx, found.Databases)
 		}
 		return Result{Texts: cluster.TextsUnknown, Differs: found.Sorted, Advice: c.advice()}, err
 	}
-	if c.old, err = load(p.File); err != nil {
+	if c.cached, err = loadVerdicts(p.File); err != nil {
 		return Result{}, err
 	}
 	for _, db := range found.Databases {
-		if err := c.database(ctx, db); err != nil {
-			return Result{}, errors.Join(err, c.keep(true))
+		if err := c.checkDatabase(ctx, db); err != nil {
+			return Result{}, errors.Join(err, c.saveVerdicts(true))
 		}
 	}
-	if err := c.keep(false); err != nil {
+	if err := c.saveVerdicts(false); err != nil {
 		return Result{}, err
 	}
-	if p.Epoch != 0 && c.proved() && !c.unswept { // nothing cleans up after the version is recorded
-		return Result{}, c.refresh(ctx, found.Collations)
+	if p.Epoch != 0 && c.proved() && !c.invalidLeft { // nothing cleans up after the version is recorded
+		return Result{}, c.refreshVersions(ctx, found.Collations)
 	}
 	return c.result(found), nil
 }
 
 // proved reports whether every index is known to be in order.
-func (c *check) proved() bool { return len(c.wrong) == 0 && !c.blind && !c.failed }
+func (c *check) proved() bool { return len(c.suspect) == 0 && !c.unverifiable && !c.failed }
 
-// keep writes the verdict cache. After a partial pass it keeps the old verdicts of the indexes not visited.
-func (c *check) keep(some bool) error {
+// saveVerdicts writes the verdict cache. After a partial pass it keeps the old verdicts of the indexes not visited.
+func (c *check) saveVerdicts(some bool) error {
 	if some {
-		for file, v := range c.old {
-			if _, known := c.now[file]; !known {
-				c.now[file] = v
+		for file, v := range c.cached {
+			if _, known := c.current[file]; !known {
+				c.current[file] = v
 			}
 		}
 	}
 	c.saved = time.Now()
-	return c.now.save(c.File)
+	return c.current.save(c.File)
 }
 
-// look lists the indexes of a database, and on a primary creates amcheck there if needed. answered is false if the
+// listIndexes lists the indexes of a database, and on a primary creates amcheck there if needed. answered is false if the
 // database was dropped or closed to connections meanwhile.
-func (c *check) look(ctx context.Context, db string) (list []index, schema string, answered bool, err error) {
-	rows, err := c.Ask(ctx, db, lookSQL)
+func (c *check) listIndexes(ctx context.Context, db string) (list []index, schema string, answered bool, err error) {
+	rows, err := c.Ask(ctx, db, listIndexesSQL)
 	if err != nil {
 		return nil, "", false, fmt.Errorf("list the indexes of database %s: %w", db, err)
 	}
@@ -167,23 +167,23 @@ func (c *check) look(ctx context.Context, db string) (list []index, schema strin
 		if _, err := c.Ask(ctx, db, "CREATE EXTENSION "+versions.Checker+" SCHEMA pg_catalog"); ctx.Err() != nil {
 			return nil, "", false, err
 		} else if err != nil { // this image may not have it
-			schema, c.lacks = "", db
+			schema, c.amcheckFailedIn = "", db
 		}
 	}
 	return list, schema, answered, nil
 }
 
-// provide creates the extension wherever there are indexes to check, on behalf of the standbys.
-func (c *check) provide(ctx context.Context, databases []string) error {
+// createAmcheck creates the extension wherever there are indexes to check, on behalf of the standbys.
+func (c *check) createAmcheck(ctx context.Context, databases []string) error {
 	for _, db := range databases {
-		if _, _, _, err := c.look(ctx, db); err != nil {
+		if _, _, _, err := c.listIndexes(ctx, db); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (c *check) withdraw(ctx context.Context, databases []string) error {
+func (c *check) dropAmcheck(ctx context.Context, databases []string) error {
 	for _, db := range databases {
 		if _, err := c.Ask(ctx, db, "DROP EXTENSION IF EXISTS "+versions.Checker); err != nil {
 			return fmt.Errorf("drop %s in database %s: %w", versions.Checker, db, err)
@@ -192,12 +192,12 @@ func (c *check) withdraw(ctx context.Context, databases []string) error {
 	return nil
 }
 
-func (c *check) database(ctx context.Context, db string) error {
-	list, schema, answered, err := c.look(ctx, db)
+func (c *check) checkDatabase(ctx context.Context, db string) error {
+	list, schema, answered, err := c.listIndexes(ctx, db)
 	if err != nil {
 		return err
 	}
-	c.blind = c.blind || !answered
+	c.unverifiable = c.unverifiable || !answered
 	slices.SortFunc(list, func(a, b index) int { return cmp.Compare(a.size, b.size) })
 	if c.Rebuild {
 		slices.SortStableFunc(list, func(a, b index) int { return cmp.Compare(b2i(b.unique), b2i(a.unique)) })
@@ -206,7 +206,7 @@ func (c *check) database(ctx context.Context, db string) error {
 		if !i.btree && c.Epoch == 0 {
 			continue // a standby could neither check nor rebuild it
 		}
-		if err := c.index(ctx, schema, i); err != nil {
+		if err := c.checkIndex(ctx, schema, i); err != nil {
 			return err
 		}
 	}
@@ -220,16 +220,16 @@ func b2i(b bool) int {
 	return 0
 }
 
-// index determines the verdict on one index, and rebuilds the index if requested.
-func (c *check) index(ctx context.Context, schema string, i index) error {
-	v, known := c.old[i.file]
-	if !known || !v.counts(i.versions, c.Epoch, time.Now()) {
+// checkIndex determines the verdict on one index, and rebuilds the index if requested.
+func (c *check) checkIndex(ctx context.Context, schema string, i index) error {
+	v, known := c.cached[i.file]
+	if !known || !v.applies(i.versions, c.Epoch, time.Now()) {
 		v = Verdict{Version: i.versions, Epoch: c.Epoch, At: time.Now().Unix()}
 		switch {
 		case !i.btree:
 			v.Why = noBtree
 		case schema == "":
-			c.blind = true
+			c.unverifiable = true
 			return nil
 		default:
 			done, err := c.verify(ctx, schema, i, &v)
@@ -243,19 +243,19 @@ func (c *check) index(ctx context.Context, schema string, i index) error {
 			return err
 		}
 	} else if c.Epoch != 0 { // a rebuild may have been interrupted after the swap
-		if err := c.sweep(ctx, i); err != nil {
+		if err := c.dropInvalidIndexes(ctx, i); err != nil {
 			return err
 		}
 	}
-	c.now[i.file] = v
+	c.current[i.file] = v
 	if v.Why != "" {
-		c.wrong = append(c.wrong, i)
+		c.suspect = append(c.suspect, i)
 		if v.Why != outOfOrder && v.Why != noBtree {
-			c.why = v.Why
+			c.rebuildErr = v.Why
 		}
 	}
 	if time.Since(c.saved) > time.Minute {
-		return c.keep(true)
+		return c.saveVerdicts(true)
 	}
 	return nil
 }
@@ -267,7 +267,7 @@ const (
 	codeNotSupported = "0A000"
 )
 
-func stateOf(err error) string {
+func sqlState(err error) string {
 	var said interface{ SQLState() string }
 	if errors.As(err, &said) {
 		return said.SQLState()
@@ -283,7 +283,7 @@ func (c *check) verify(ctx context.Context, schema string, i index, v *Verdict) 
 	switch {
 	case ctx.Err() != nil:
 		return false, fmt.Errorf("check index %s: %w", i, ctx.Err())
-	case stateOf(err) == codeCorrupted:
+	case sqlState(err) == codeCorrupted:
 		v.Why = outOfOrder
 	case err != nil: // the index was dropped, or a recovery conflict cancelled the query
 		left, err := c.Ask(ctx, i.db, "SELECT count(*) FROM pg_class WHERE oid = "+i.oid)
@@ -303,11 +303,11 @@ func (c *check) verify(ctx context.Context, schema string, i index, v *Verdict) 
 // rebuild rebuilds an index concurrently. The new index needs no verification, because this primary sorted it.
 func (c *check) rebuild(ctx context.Context, i *index, v *Verdict) error {
 	c.Tell("rebuilds " + i.String())
-	if err := c.sweep(ctx, *i); err != nil {
+	if err := c.dropInvalidIndexes(ctx, *i); err != nil {
 		return err
 	}
 	_, err := c.Ask(ctx, i.db, "REINDEX INDEX CONCURRENTLY "+i.name)
-	if stateOf(err) == codeNotSupported { // an exclusion constraint's index: its table has to be locked
+	if sqlState(err) == codeNotSupported { // an exclusion constraint's index: its table has to be locked
 		_, err = c.Ask(ctx, i.db, "SET lock_timeout = '2s'; REINDEX INDEX "+i.name)
 	}
 	if ctx.Err() != nil {
@@ -315,7 +315,7 @@ func (c *check) rebuild(ctx context.Context, i *index, v *Verdict) error {
 	}
 	if err != nil {
 		v.Why = fmt.Sprintf("%.1000s", err) // names the duplicates of a unique index; their owner controls the length
-		return c.sweep(ctx, *i)
+		return c.dropInvalidIndexes(ctx, *i)
 	}
 	rows, err := c.Ask(ctx, i.db, "SELECT pg_relation_filepath("+conf.SQLText(i.name)+"::regclass)")
 	if err != nil || len(rows) == 0 {
@@ -325,17 +325,17 @@ func (c *check) rebuild(ctx context.Context, i *index, v *Verdict) error {
 	return nil
 }
 
-// sweep drops the invalid _ccnew and _ccold indexes of a failed REINDEX CONCURRENTLY. It leaves them to a later pass
+// dropInvalidIndexes drops the invalid _ccnew and _ccold indexes of a failed REINDEX CONCURRENTLY. It leaves them to a later pass
 // while the table is locked: the DROP would abort a running rebuild, ours or an operator's, and would wait for a
 // vacuum.
-func (c *check) sweep(ctx context.Context, i index) error {
+func (c *check) dropInvalidIndexes(ctx context.Context, i index) error {
 	left, err := c.Ask(ctx, i.db, `SELECT c.oid::regclass, EXISTS (SELECT FROM pg_locks WHERE locktype = 'relation' AND relation = i.indrelid
 			AND mode = 'ShareUpdateExclusiveLock' AND database = (SELECT oid FROM pg_database WHERE datname = current_database()))::text
 		FROM pg_index i JOIN pg_index o USING (indrelid) JOIN pg_class c ON c.oid = o.indexrelid
 		WHERE i.indexrelid = `+i.oid+` AND NOT o.indisvalid AND relname ~ '_cc(new|old)\d*$'`)
 	for _, r := range left {
 		if locked := r[1] == "true"; locked {
-			c.unswept = true
+			c.invalidLeft = true
 		} else if err == nil {
 			_, err = c.Ask(ctx, i.db, "DROP INDEX CONCURRENTLY IF EXISTS "+r[0])
 		}
@@ -343,8 +343,8 @@ func (c *check) sweep(ctx context.Context, i index) error {
 	return err
 }
 
-// refresh records this image's collation versions in the catalog, and removes the marker.
-func (c *check) refresh(ctx context.Context, collations []versions.Collation) error {
+// refreshVersions records this image's collation versions in the catalog, and removes the marker.
+func (c *check) refreshVersions(ctx context.Context, collations []versions.Collation) error {
 	for _, x := range collations {
 		db := ""
 		if x.Name != "" {

@@ -21,8 +21,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/versions"
 )
 
-// asker opens a session for each query, with our search_path.
-func asker(s *pgtest.Server) versions.Ask {
+// queryFunc opens a session for each query, with our search_path.
+func queryFunc(s *pgtest.Server) versions.Ask {
 	return func(ctx context.Context, db, sql string) ([][]string, error) {
 		if db == "" {
 			db = "postgres"
@@ -43,12 +43,12 @@ func asker(s *pgtest.Server) versions.Ask {
 // check checks a server as its node would.
 func check(t *testing.T, s *pgtest.Server, job indexcheck.Job) indexcheck.Result {
 	t.Helper()
-	found, err := versions.Compare(t.Context(), asker(s))
+	found, err := versions.Compare(t.Context(), queryFunc(s))
 	if err != nil {
 		t.Fatal(err)
 	}
 	r, err := indexcheck.Check(t.Context(), indexcheck.Params{
-		Ask: asker(s), File: filepath.Join(s.Lab.Dir, s.Name+".json"), Role: `"repl"`, Tell: func(text string) { t.Log(s.Name, text) }, Job: job,
+		Ask: queryFunc(s), File: filepath.Join(s.Lab.Dir, s.Name+".json"), Role: `"repl"`, Tell: func(text string) { t.Log(s.Name, text) }, Job: job,
 	}, &found)
 	if err != nil {
 		t.Fatal(err)
@@ -110,7 +110,7 @@ func TestContractSorted(t *testing.T) {
 		want(look(b, indexcheck.Job{}), cluster.TextsOutOfOrder, "public.t_pkey in database postgres (", "run pgquorum reindex")
 
 		want(look(p, indexcheck.Job{Epoch: 2}), cluster.TextsOutOfOrder, "public.t_pkey", `public."My tags"`)
-		besideAnother(t, p, func() { check(t, p, indexcheck.Job{Epoch: 2}) })
+		checkDuringReindex(t, p, func() { check(t, p, indexcheck.Job{Epoch: 2}) })
 		records(true)                                                           // there is no proof
 		p.One(`insert into t select * from t on conflict do nothing; select 1`) // the misordered index misses some conflicts
 		if p.One(`select count(*) > 5000 from t`) != "t" {
@@ -121,7 +121,7 @@ func TestContractSorted(t *testing.T) {
 		want(look(p, indexcheck.Job{Epoch: 2, Rebuild: true}), cluster.TextsAlike)
 		records(false)
 		want(look(b, indexcheck.Job{}), cluster.TextsAlike)
-		cutOff(t, p)
+		interruptReindex(t, p)
 		want(look(p, indexcheck.Job{Epoch: 3}), cluster.TextsAlike)
 		want(look(p, indexcheck.Job{Epoch: 3}), cluster.TextsAlike)
 		if p.One(`select (select count(*) from pg_extension where extname = 'amcheck') + (select count(*) from pg_index where not indisvalid)`) != "0" {
@@ -130,8 +130,8 @@ func TestContractSorted(t *testing.T) {
 	})
 }
 
-// besideAnother runs a check while an operator's REINDEX CONCURRENTLY waits for an open transaction.
-func besideAnother(t *testing.T, p *pgtest.Server, look func()) {
+// checkDuringReindex runs a check while an operator's REINDEX CONCURRENTLY waits for an open transaction.
+func checkDuringReindex(t *testing.T, p *pgtest.Server, look func()) {
 	t.Helper()
 	writer, operator := p.Conn(), p.Conn()
 	for _, sql := range []string{"begin", "delete from t where x = ''"} {
@@ -171,8 +171,8 @@ func besideAnother(t *testing.T, p *pgtest.Server, look func()) {
 	<-looked
 }
 
-// besideVacuum runs a check while the table has a vacuum's lock. The check must neither block nor record the version.
-func besideVacuum(t *testing.T, p *pgtest.Server) {
+// checkDuringVacuum runs a check while the table has a vacuum's lock. The check must neither block nor record the version.
+func checkDuringVacuum(t *testing.T, p *pgtest.Server) {
 	t.Helper()
 	vacuum := p.Conn()
 	pgtest.Query(t, vacuum, "begin; lock table t in share update exclusive mode")
@@ -182,8 +182,8 @@ func besideVacuum(t *testing.T, p *pgtest.Server) {
 	pgtest.Query(t, vacuum, "commit")
 }
 
-// cutOff cancels a REINDEX CONCURRENTLY after the swap, while a reader delays the drop of the old index.
-func cutOff(t *testing.T, p *pgtest.Server) {
+// interruptReindex cancels a REINDEX CONCURRENTLY after the swap, while a reader delays the drop of the old index.
+func interruptReindex(t *testing.T, p *pgtest.Server) {
 	t.Helper()
 	p.One(`drop index "My tags"; update pg_collation set collversion = '1.0' where collname = 'mine'; select 1`)
 	reader, rebuilder := p.Conn(), p.Conn()
@@ -202,7 +202,7 @@ func cutOff(t *testing.T, p *pgtest.Server) {
 		t.Fatal("the rebuild was not cut off")
 	}
 	pgtest.Query(t, reader, "commit")
-	besideVacuum(t, p)
+	checkDuringVacuum(t, p)
 }
 
 // TestContractNoVersion simulates data from Alpine in another image: no recorded version, and another sort order. It
@@ -226,7 +226,7 @@ func TestContractNoVersion(t *testing.T) {
 			}
 		}
 		check(t, p, indexcheck.Job{Epoch: 1, Rebuild: true})
-		if found, err := versions.Compare(t.Context(), asker(p)); err != nil || len(found.Collations) > 0 {
+		if found, err := versions.Compare(t.Context(), queryFunc(p)); err != nil || len(found.Collations) > 0 {
 			t.Errorf("after a rebuild: %+v, %v", found.Collations, err)
 		}
 		if l.Version >= 16 {

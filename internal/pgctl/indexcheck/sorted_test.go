@@ -38,7 +38,7 @@ func TestVerdict(t *testing.T) {
 		{"of this epoch by other rules", Verdict{"2.36", 7, at(time.Minute), ""}, "2.41", 7, false},
 		{"of a primary that is a standby now", Verdict{"2.41", 7, at(time.Hour), ""}, "2.41", 0, true},
 	} {
-		if got := c.v.counts(c.version, c.epoch, now); got != c.want {
+		if got := c.v.applies(c.version, c.epoch, now); got != c.want {
 			t.Errorf("%s: %t", c.name, got)
 		}
 	}
@@ -50,42 +50,42 @@ func TestDamagedVerdicts(t *testing.T) {
 	if err := os.WriteFile(file, []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := load(file); err == nil {
+	if _, err := loadVerdicts(file); err == nil {
 		t.Error("a damaged file was read")
 	}
-	if v, err := load(file); err != nil || len(v) > 0 {
+	if v, err := loadVerdicts(file); err != nil || len(v) > 0 {
 		t.Errorf("%v, %v", v, err)
 	}
 }
 
-// stated is an error with an SQLSTATE.
-type stated struct{ code, text string }
+// sqlError is an error with an SQLSTATE.
+type sqlError struct{ code, text string }
 
-func (s stated) Error() string    { return s.text }
-func (s stated) SQLState() string { return s.code }
+func (s sqlError) Error() string    { return s.text }
+func (s sqlError) SQLState() string { return s.code }
 
 // server is a fake server. indexes maps each name, which is also the file path, to whether the index is in order.
 type server struct {
-	indexes map[string]bool
-	schema  string // where the extension is
-	refuses string // statements that begin so fail
-	mark    string
-	invalid string // an index that a rebuild has left
-	locked  bool   // somebody holds its table, as a vacuum does
-	silent  bool   // the database was closed meanwhile
-	closed  bool   // the same, during the checks
-	said    []string
+	indexes    map[string]bool
+	schema     string // where the extension is
+	failPrefix string // statements that begin so fail
+	mark       string
+	invalid    string // an index that a rebuild has left
+	locked     bool   // somebody holds its table, as a vacuum does
+	silent     bool   // the database was closed meanwhile
+	closed     bool   // the same, during the checks
+	statements []string
 }
 
 func (s *server) ask(_ context.Context, db, sql string) ([][]string, error) {
 	word, rest, _ := strings.Cut(sql, " ")
-	if s.refuses != "" && strings.HasPrefix(sql, s.refuses) {
-		return nil, stated{"23505", "could not create unique index: Key (x)=(a) is duplicated."}
+	if s.failPrefix != "" && strings.HasPrefix(sql, s.failPrefix) {
+		return nil, sqlError{"23505", "could not create unique index: Key (x)=(a) is duplicated."}
 	}
 	switch {
 	case strings.Contains(sql, "shobj_description"):
 		return [][]string{{s.mark}}, nil
-	case sql == lookSQL:
+	case sql == listIndexesSQL:
 		if s.silent {
 			return nil, nil
 		}
@@ -98,9 +98,9 @@ func (s *server) ask(_ context.Context, db, sql string) ([][]string, error) {
 	case strings.Contains(sql, "bt_index_check("):
 		_, name, _ := strings.Cut(sql, "(")
 		name, _, _ = strings.Cut(name, ":")
-		s.said = append(s.said, "check "+name)
+		s.statements = append(s.statements, "check "+name)
 		if !s.indexes[name] {
-			return nil, stated{codeCorrupted, "item order invariant violated"}
+			return nil, sqlError{codeCorrupted, "item order invariant violated"}
 		}
 		if s.closed {
 			return nil, nil
@@ -117,11 +117,11 @@ func (s *server) ask(_ context.Context, db, sql string) ([][]string, error) {
 	case word == "SELECT":
 		return nil, nil
 	case word == "COMMENT":
-		if s.mark = mark; strings.HasSuffix(sql, "IS NULL") {
+		if s.mark = mixedMarker; strings.HasSuffix(sql, "IS NULL") {
 			s.mark = ""
 		}
 	}
-	s.said = append(s.said, db+": "+word+" "+rest)
+	s.statements = append(s.statements, db+": "+word+" "+rest)
 	return nil, nil
 }
 
@@ -131,7 +131,7 @@ func (s *server) check(t *testing.T, file string, job Job, differs bool) Result 
 	if differs {
 		found.Collations, found.Sorted = []versions.Collation{{DB: "shop"}, {DB: "shop", Name: "public.de"}}, []string{"another version"}
 	}
-	s.said = nil
+	s.statements = nil
 	r, err := Check(t.Context(), Params{Ask: s.ask, File: file, Role: `"repl"`, Tell: func(string) {}, Job: job}, &found)
 	if err != nil {
 		t.Fatal(err)
@@ -141,8 +141,8 @@ func (s *server) check(t *testing.T, file string, job Job, differs bool) Result 
 
 func (s *server) want(t *testing.T, said ...string) {
 	t.Helper()
-	if !slices.Equal(s.said, said) {
-		t.Errorf("it says\n%s\nand not\n%s", strings.Join(s.said, "\n"), strings.Join(said, "\n"))
+	if !slices.Equal(s.statements, said) {
+		t.Errorf("it says\n%s\nand not\n%s", strings.Join(s.statements, "\n"), strings.Join(said, "\n"))
 	}
 }
 
@@ -164,7 +164,7 @@ func TestStandby(t *testing.T) {
 		t.Errorf("one out of order: %+v", r)
 	}
 	s.want(t, "check btree_z")
-	s.mark = mark // a primary with other rules has written
+	s.mark = mixedMarker // a primary with other rules has written
 	if r := s.check(t, file, Job{}, false); r.Texts != cluster.TextsOutOfOrder {
 		t.Errorf("the data record its version, but others wrote too: %+v", r)
 	}
@@ -182,14 +182,14 @@ func TestPrimary(t *testing.T) {
 	if r.Texts != cluster.TextsOutOfOrder || !strings.HasPrefix(r.Rebuild, "btree_big_one in database shop (13 MB), btree_unique") {
 		t.Errorf("%+v", r)
 	}
-	s.want(t, ": COMMENT ON ROLE \"repl\" IS '"+mark+"'", "shop: CREATE EXTENSION amcheck SCHEMA pg_catalog", "check btree_a", "check btree_unique", "check btree_big_one")
+	s.want(t, ": COMMENT ON ROLE \"repl\" IS '"+mixedMarker+"'", "shop: CREATE EXTENSION amcheck SCHEMA pg_catalog", "check btree_a", "check btree_unique", "check btree_big_one")
 
-	s.schema, s.refuses = "pg_catalog", "REINDEX INDEX CONCURRENTLY btree_unique"
+	s.schema, s.failPrefix = "pg_catalog", "REINDEX INDEX CONCURRENTLY btree_unique"
 	if r = s.check(t, file, Job{Epoch: 2, Rebuild: true}, true); r.Texts != cluster.TextsOutOfOrder || !strings.Contains(r.Differs[0], "(x)=(a) is duplicated") {
 		t.Errorf("with duplicates: %+v", r)
 	}
 	s.want(t, "shop: REINDEX INDEX CONCURRENTLY btree_big_one")
-	s.refuses = ""
+	s.failPrefix = ""
 	recorded := []string{`: ALTER DATABASE "shop" REFRESH COLLATION VERSION`, "shop: ALTER COLLATION public.de REFRESH VERSION", `: COMMENT ON ROLE "repl" IS NULL`}
 	if r = s.check(t, file, Job{Epoch: 2, Rebuild: true}, true); r.Texts != cluster.TextsAlike {
 		t.Errorf("after the rebuild: %+v", r)
@@ -198,8 +198,8 @@ func TestPrimary(t *testing.T) {
 
 	s.indexes = map[string]bool{"btree_a": true}
 	s.check(t, file, Job{}, true) // as a standby
-	if s.check(t, file, Job{Epoch: 4}, true); !slices.Contains(s.said, "check btree_a") {
-		t.Errorf("what the standby found was taken for a proof: %v", s.said)
+	if s.check(t, file, Job{Epoch: 4}, true); !slices.Contains(s.statements, "check btree_a") {
+		t.Errorf("what the standby found was taken for a proof: %v", s.statements)
 	}
 	s.indexes["gin_tags"] = true
 	if r = s.check(t, file, Job{Epoch: 4}, true); r.Texts != cluster.TextsInOrder || len(r.Advice) != 1 || r.Rebuild == "" || s.mark == "" {
@@ -207,12 +207,12 @@ func TestPrimary(t *testing.T) {
 	}
 	delete(s.indexes, "gin_tags")
 	s.silent = true
-	if s.check(t, file, Job{Epoch: 4}, true); slices.ContainsFunc(s.said, func(x string) bool { return strings.Contains(x, "REFRESH") }) {
-		t.Errorf("a database that does not answer was taken for one without indexes: %v", s.said)
+	if s.check(t, file, Job{Epoch: 4}, true); slices.ContainsFunc(s.statements, func(x string) bool { return strings.Contains(x, "REFRESH") }) {
+		t.Errorf("a database that does not answer was taken for one without indexes: %v", s.statements)
 	}
 	s.silent, s.closed = false, true
-	if s.check(t, file, Job{Epoch: 5}, true); slices.ContainsFunc(s.said, func(x string) bool { return strings.Contains(x, "REFRESH") }) {
-		t.Errorf("indexes that nobody could check were taken for good: %v", s.said)
+	if s.check(t, file, Job{Epoch: 5}, true); slices.ContainsFunc(s.statements, func(x string) bool { return strings.Contains(x, "REFRESH") }) {
+		t.Errorf("indexes that nobody could check were taken for good: %v", s.statements)
 	}
 }
 
@@ -230,8 +230,8 @@ func TestCutOffRebuild(t *testing.T) {
 	} {
 		s := server{indexes: map[string]bool{"btree_a": true}, schema: "pg_catalog", invalid: c.invalid}
 		s.check(t, filepath.Join(t.TempDir(), "v"), c.job, true)
-		if slices.Contains(s.said, "shop: DROP INDEX CONCURRENTLY IF EXISTS "+c.invalid) != c.dropped {
-			t.Errorf("%+v: it says %q", c, s.said)
+		if slices.Contains(s.statements, "shop: DROP INDEX CONCURRENTLY IF EXISTS "+c.invalid) != c.dropped {
+			t.Errorf("%+v: it says %q", c, s.statements)
 		}
 	}
 }
@@ -240,7 +240,7 @@ func TestCutOffRebuild(t *testing.T) {
 // Readers do not, and no index is checked twice.
 func TestCutOffRebuildBesideVacuum(t *testing.T) {
 	file, job := filepath.Join(t.TempDir(), "v"), Job{Epoch: 2}
-	s := server{indexes: map[string]bool{"btree_a": true}, schema: "pg_catalog", mark: mark, invalid: "btree_a_ccold", locked: true}
+	s := server{indexes: map[string]bool{"btree_a": true}, schema: "pg_catalog", mark: mixedMarker, invalid: "btree_a_ccold", locked: true}
 	for _, said := range [][]string{{"check btree_a"}, nil} {
 		if r := s.check(t, file, job, true); r.Texts != cluster.TextsInOrder || r.Differs != nil {
 			t.Errorf("during the vacuum: %+v", r)
@@ -261,7 +261,7 @@ func TestWithoutVersions(t *testing.T) {
 	if r, err := Check(t.Context(), p, &found); err != nil || r.Texts != cluster.TextsUnknown || len(r.Differs) != 1 {
 		t.Errorf("%+v, %v", r, err)
 	}
-	s.want(t, ": COMMENT ON ROLE \"repl\" IS '"+mark+"'", "shop: CREATE EXTENSION amcheck SCHEMA pg_catalog")
+	s.want(t, ": COMMENT ON ROLE \"repl\" IS '"+mixedMarker+"'", "shop: CREATE EXTENSION amcheck SCHEMA pg_catalog")
 }
 
 // The extension is there as long as somebody needs it.
@@ -270,7 +270,7 @@ func TestExtension(t *testing.T) {
 	s := server{indexes: map[string]bool{"btree_a": true}}
 	s.check(t, file, Job{Epoch: 2, Needed: true}, false)
 	s.want(t, "shop: CREATE EXTENSION amcheck SCHEMA pg_catalog")
-	s.refuses = "CREATE"
+	s.failPrefix = "CREATE"
 	if r := s.check(t, file, Job{Epoch: 2, Needed: true}, false); len(r.Advice) != 1 || r.Texts != cluster.TextsAlike {
 		t.Errorf("an image without the extension: %+v", r)
 	}

@@ -16,18 +16,18 @@ func (i index) String() string {
 	return fmt.Sprintf("%s in database %s (%s)", i.name, i.db, cluster.RoughSize(uint64(i.size)))
 }
 
-// told is how many indexes a message names.
-const told = 5
+// maxListed is how many indexes a message names.
+const maxListed = 5
 
-// list names the largest indexes that are not in order.
-func (c *check) list() string {
-	slices.SortStableFunc(c.wrong, func(a, b index) int { return cmp.Compare(b.size, a.size) })
+// describeSuspects names the largest indexes that are not in order.
+func (c *check) describeSuspects() string {
+	slices.SortStableFunc(c.suspect, func(a, b index) int { return cmp.Compare(b.size, a.size) })
 	var names []string
-	for _, i := range c.wrong[:min(told, len(c.wrong))] {
+	for _, i := range c.suspect[:min(maxListed, len(c.suspect))] {
 		names = append(names, i.String())
 	}
 	text := strings.Join(names, ", ")
-	if more := len(c.wrong) - told; more > 0 {
+	if more := len(c.suspect) - maxListed; more > 0 {
 		text += fmt.Sprintf(" and %d more", more)
 	}
 	return text
@@ -35,29 +35,29 @@ func (c *check) list() string {
 
 // advice explains why the primary could not create amcheck.
 func (c *check) advice() []string {
-	if c.lacks == "" {
+	if c.amcheckFailedIn == "" {
 		return nil
 	}
-	return []string{"the indexes on texts cannot be checked, because CREATE EXTENSION " + versions.Checker + " fails in database " + c.lacks +
+	return []string{"the indexes on texts cannot be checked, because CREATE EXTENSION " + versions.Checker + " fails in database " + c.amcheckFailedIn +
 		": install the package postgresql-contrib in the image. If the database has the extension already, move it into a schema of a superuser"}
 }
 
 // result summarises the pass, with the remedy.
 func (c *check) result(found *versions.Findings) Result {
 	switch {
-	case len(c.wrong) > 0:
+	case len(c.suspect) > 0:
 	case c.failed:
 		return Result{Texts: cluster.TextsUnchecked}
-	case c.blind:
+	case c.unverifiable:
 		return Result{Texts: cluster.TextsUnknown, Differs: found.Sorted, Advice: c.advice()}
 	default:
 		return Result{Texts: cluster.TextsInOrder}
 	}
-	list, failed := c.list(), ""
-	if c.why != "" {
-		failed = ". Last time, one of them could not be rebuilt: " + c.why
+	list, failed := c.describeSuspects(), ""
+	if c.rebuildErr != "" {
+		failed = ". Last time, one of them could not be rebuilt: " + c.rebuildErr
 	}
-	if !slices.ContainsFunc(c.wrong, func(i index) bool { return i.btree }) {
+	if !slices.ContainsFunc(c.suspect, func(i index) bool { return i.btree }) {
 		return Result{Texts: cluster.TextsInOrder, Rebuild: list, Advice: []string{"the collations of this image have another version than those that sorted the data. " +
 			"Nothing can check whether these indexes are still in order: " + list + ". Run pgquorum reindex, which rebuilds them" + failed}}
 	}

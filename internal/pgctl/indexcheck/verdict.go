@@ -22,13 +22,13 @@ type Verdict struct {
 	Why     string        `json:"why,omitempty"`   // the fault; empty if the index is in order
 }
 
-// day is how long a standby relies on a verdict.
-const day = 24 * time.Hour
+// standbyVerdictTTL is how long a standby relies on a verdict.
+const standbyVerdictTTL = 24 * time.Hour
 
-// counts reports whether a verdict still applies (PROTOCOL 5.4.h). A check does not cover later index entries. On a
+// applies reports whether a verdict still applies (PROTOCOL 5.4.h). A check does not cover later index entries. On a
 // standby these come from a primary that may sort differently, so the verdict is only a good guess, for a day. A
 // primary accepts only verdicts of its own epoch, in which no other node writes.
-func (v Verdict) counts(version string, epoch cluster.Epoch, now time.Time) bool {
+func (v Verdict) applies(version string, epoch cluster.Epoch, now time.Time) bool {
 	if v.Version != version {
 		return false
 	}
@@ -36,14 +36,14 @@ func (v Verdict) counts(version string, epoch cluster.Epoch, now time.Time) bool
 		return v.Epoch == epoch
 	}
 	age := now.Sub(time.Unix(v.At, 0))
-	return age >= 0 && age < day
+	return age >= 0 && age < standbyVerdictTTL
 }
 
 // verdicts maps the file path of an index to its last verdict. The path contains the database OID, and changes with
 // each REINDEX.
 type verdicts map[string]Verdict
 
-func load(path string) (verdicts, error) {
+func loadVerdicts(path string) (verdicts, error) {
 	v := verdicts{}
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {

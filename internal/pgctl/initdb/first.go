@@ -44,21 +44,21 @@ type Failed struct {
 func (f *Failed) Error() string { return fmt.Sprintf("%s: %v", f.What, f.Exit) }
 
 const (
-	hookDir   = "/docker-entrypoint-initdb.d"
-	readyPoll = 10 * time.Millisecond
-	stopLimit = 10 * time.Second // after a failure
-	mark      = "pgquorum.unfinished"
+	initScriptDir  = "/docker-entrypoint-initdb.d"
+	readyPoll      = 10 * time.Millisecond
+	stopLimit      = 10 * time.Second // after a failure
+	unfinishedFile = "pgquorum.unfinished"
 )
 
 // Unfinished returns an error if the initialisation of a data directory was interrupted, so that the init scripts may
 // have run only in part.
 func Unfinished(dataDir string) error {
-	path := filepath.Join(dataDir, mark)
+	path := filepath.Join(dataDir, unfinishedFile)
 	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	return fmt.Errorf("the database in %s is not whole: its first start was cut off, perhaps in the middle of a script of %s\n"+
-		"  empty this directory to begin anew; or delete %s to use the database as it is", dataDir, hookDir, path)
+		"  empty this directory to begin anew; or delete %s to use the database as it is", dataDir, initScriptDir, path)
 }
 
 // Clear empties a data directory after a failed initialisation, as initdb does, so that the next start can retry.
@@ -81,11 +81,11 @@ func Clear(dataDir string) error {
 
 // Run initialises an empty data directory, and leaves the server stopped. It does not clean up after a failure.
 func Run(ctx context.Context, o Options) error {
-	s, err := read(o.Env)
+	s, err := readSettings(o.Env)
 	if err != nil {
 		return err
 	}
-	hooks, err := findHooks(hookDir) // before initdb, so that an unreadable directory fails early
+	hooks, err := findInitScripts(initScriptDir) // before initdb, so that an unreadable directory fails early
 	if err != nil {
 		return err
 	}
@@ -95,41 +95,41 @@ func Run(ctx context.Context, o Options) error {
 	if _, err := proc.Lookup("psql", o.Env); err != nil { // scripts use it
 		o.Env = append(without(o.Env, "PATH"), "PATH="+proc.Variable(o.Env, "PATH")+":"+o.BinDir)
 	}
-	m := maker{Options: o, settings: s}
+	m := initializer{Options: o, settings: s}
 	if err := m.initdb(ctx); err != nil {
 		return err
 	}
-	if err := durable.WriteFile(filepath.Join(o.DataDir, mark), nil); err != nil {
+	if err := durable.WriteFile(filepath.Join(o.DataDir, unfinishedFile), nil); err != nil {
 		return err
 	}
-	if err := m.letIn(ctx); err != nil {
+	if err := m.allowRemoteClients(ctx); err != nil {
 		return err
 	}
-	server, err := m.serve(ctx)
+	server, err := m.startTempServer(ctx)
 	if err != nil {
 		return err
 	}
-	err = m.database(ctx)
+	err = m.createDatabase(ctx)
 	for _, h := range hooks {
 		if err == nil {
-			err = m.hook(ctx, h)
+			err = m.runInitScript(ctx, h)
 		}
 	}
-	if err := errors.Join(err, stop(ctx, server)); err != nil {
+	if err := errors.Join(err, stopTempServer(ctx, server)); err != nil {
 		return err
 	}
-	return durable.Remove(filepath.Join(o.DataDir, mark))
+	return durable.Remove(filepath.Join(o.DataDir, unfinishedFile))
 }
 
-// maker holds the state of one initialisation.
-type maker struct {
+// initializer holds the state of one initialisation.
+type initializer struct {
 	Options
 	settings
-	scripts []string // the environment of the user's scripts
+	scriptEnv []string // the environment of the user's scripts
 }
 
 // run runs a program and waits for it.
-func (m *maker) run(ctx context.Context, what string, spec proc.Spec) error {
+func (m *initializer) run(ctx context.Context, what string, spec proc.Spec) error {
 	spec.Dir, spec.Setpgid, spec.Stderr = "/", true, m.Stderr
 	if spec.Stdout == nil {
 		spec.Stdout = m.Stdout
@@ -148,10 +148,10 @@ func (m *maker) run(ctx context.Context, what string, spec proc.Spec) error {
 	return nil
 }
 
-func (m *maker) bin(name string) string { return filepath.Join(m.BinDir, name) }
+func (m *initializer) bin(name string) string { return filepath.Join(m.BinDir, name) }
 
 // initdb passes the password through a pipe, so that it appears in no command line, environment or file.
-func (m *maker) initdb(ctx context.Context) error {
+func (m *initializer) initdb(ctx context.Context) error {
 	spec := proc.Spec{Path: "/bin/sh", Env: Public(m.Env)}
 	from := ""
 	if m.password != "" {
@@ -175,7 +175,7 @@ func (m *maker) initdb(ctx context.Context) error {
 		spec.Env = append(spec.Env, Named(filepath.Join(dir, "passwd"), durable.Replace)...)
 	}
 	spec.Env = append(spec.Env, "PGDATA="+m.DataDir)
-	spec.Args = m.settings.initdb(m.bin("initdb"), from)
+	spec.Args = m.settings.initdbArgs(m.bin("initdb"), from)
 	err := m.run(ctx, "initdb", spec)
 	if errors.Is(err, fs.ErrNotExist) {
 		return errors.New("initdb needs a shell, and this image has no /bin/sh: begin the cluster, or the volume, with an image that has one")
@@ -196,12 +196,12 @@ func Named(passwd string, write func(string, []byte) error) []string {
 	return nil
 }
 
-// letIn appends the pg_hba.conf rule for remote clients, with the method that matches password_encryption.
-func (m *maker) letIn(ctx context.Context) error {
+// allowRemoteClients appends the pg_hba.conf rule for remote clients, with the method that matches password_encryption.
+func (m *initializer) allowRemoteClients(ctx context.Context) error {
 	var encryption bytes.Buffer
 	if m.method == "" {
 		err := m.run(ctx, "postgres -C password_encryption", proc.Spec{
-			Path: m.bin("postgres"), Args: append([]string{"-C", "password_encryption"}, m.Args...), Env: m.server(), Stdout: &encryption,
+			Path: m.bin("postgres"), Args: append([]string{"-C", "password_encryption"}, m.Args...), Env: m.serverEnv(), Stdout: &encryption,
 		})
 		if err != nil {
 			return err
@@ -209,7 +209,7 @@ func (m *maker) letIn(ctx context.Context) error {
 	}
 	f, err := os.OpenFile(filepath.Join(m.DataDir, "pg_hba.conf"), os.O_WRONLY|os.O_APPEND, 0)
 	if err == nil {
-		_, err = f.WriteString(m.clients(strings.TrimSpace(encryption.String())))
+		_, err = f.WriteString(m.hbaRule(strings.TrimSpace(encryption.String())))
 		err = errors.Join(err, f.Close())
 	}
 	if err != nil {
@@ -218,53 +218,53 @@ func (m *maker) letIn(ctx context.Context) error {
 	return nil
 }
 
-// server is the temporary server's environment. NOTIFY_SOCKET is removed, so that a service manager does not take this
+// serverEnv is the temporary server's environment. NOTIFY_SOCKET is removed, so that a service manager does not take this
 // server for the real one.
-func (m *maker) server() []string {
+func (m *initializer) serverEnv() []string {
 	return append(without(Public(m.Env), "PGDATA", "NOTIFY_SOCKET"), "PGDATA="+m.DataDir)
 }
 
-// serve starts a server without TCP listeners, and waits until it accepts connections.
-func (m *maker) serve(ctx context.Context) (*proc.Child, error) {
+// startTempServer starts a server without TCP listeners, and waits until it accepts connections.
+func (m *initializer) startTempServer(ctx context.Context) (*proc.Child, error) {
 	port := cmp.Or(proc.Variable(m.Env, "PGPORT"), "5432")
-	log := &beginning{Writer: m.Stdout} // as with pg_ctl, the server log goes to stdout
+	log := &startupLog{Writer: m.Stdout} // as with pg_ctl, the server log goes to stdout
 	child, err := m.Start(proc.Spec{
 		Path: m.bin("postgres"), Name: "postgres", Args: append(slices.Clone(m.Args), "-c", "listen_addresses=", "-p", port),
-		Env: m.server(), Dir: "/", Setpgid: true, Stdout: log, Stderr: log,
+		Env: m.serverEnv(), Dir: "/", Setpgid: true, Stdout: log, Stderr: log,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("start a server for the first start: %w", err)
 	}
 	for {
 		if socket, _, ready := datadir.Postmaster(m.DataDir, child.Pid()); ready {
-			m.scripts = m.forScripts(m.Env, m.DataDir, socket, port)
+			m.scriptEnv = m.envForScripts(m.Env, m.DataDir, socket, port)
 			return child, nil
 		}
 		select {
 		case <-child.Done():
-			return nil, &Failed{What: "start a server for the first start: " + log.fatal(), Exit: child.Exit()}
+			return nil, &Failed{What: "start a server for the first start: " + log.fatalMessage(), Exit: child.Exit()}
 		case <-ctx.Done():
-			return nil, errors.Join(context.Cause(ctx), stop(ctx, child))
+			return nil, errors.Join(context.Cause(ctx), stopTempServer(ctx, child))
 		case <-time.After(readyPoll):
 		}
 	}
 }
 
-// beginning forwards a server's log and keeps its first 4 kB, which explain a failed start.
-type beginning struct {
+// startupLog forwards a server's log and keeps its first 4 kB, which explain a failed start.
+type startupLog struct {
 	io.Writer
 	mu   sync.Mutex
 	kept []byte
 }
 
-func (b *beginning) Write(text []byte) (int, error) {
+func (b *startupLog) Write(text []byte) (int, error) {
 	b.mu.Lock()
 	b.kept = append(b.kept, text[:min(len(text), 4096-len(b.kept))]...)
 	b.mu.Unlock()
 	return b.Writer.Write(text)
 }
 
-func (b *beginning) fatal() string {
+func (b *startupLog) fatalMessage() string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	_, reason, _ := strings.Cut(string(b.kept), "FATAL:")
@@ -272,8 +272,8 @@ func (b *beginning) fatal() string {
 	return strings.TrimSpace(reason)
 }
 
-// stop performs a fast shutdown, even if ctx is already cancelled.
-func stop(ctx context.Context, server *proc.Child) error {
+// stopTempServer performs a fast shutdown, even if ctx is already cancelled.
+func stopTempServer(ctx context.Context, server *proc.Child) error {
 	if ctx.Err() != nil {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), stopLimit)
@@ -292,23 +292,23 @@ func stop(ctx context.Context, server *proc.Child) error {
 	return nil
 }
 
-const createDatabase = `SELECT format('CREATE DATABASE %I', :'db') WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_database WHERE datname = :'db') \gexec
+const createDatabaseSQL = `SELECT format('CREATE DATABASE %I', :'db') WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_database WHERE datname = :'db') \gexec
 `
 
-// database creates POSTGRES_DB, unless it exists.
-func (m *maker) database(ctx context.Context) error {
+// createDatabase creates POSTGRES_DB, unless it exists.
+func (m *initializer) createDatabase(ctx context.Context) error {
 	if m.db == "postgres" {
 		return nil
 	}
-	return m.psql(ctx, "create database "+m.db, strings.NewReader(createDatabase), "--dbname", "postgres", "--set", "db="+m.db)
+	return m.psql(ctx, "create database "+m.db, strings.NewReader(createDatabaseSQL), "--dbname", "postgres", "--set", "db="+m.db)
 }
 
 // psql runs statements from a file that args name, or from input.
-func (m *maker) psql(ctx context.Context, what string, input io.Reader, args ...string) error {
+func (m *initializer) psql(ctx context.Context, what string, input io.Reader, args ...string) error {
 	args = append([]string{"-v", "ON_ERROR_STOP=1", "--no-password", "--no-psqlrc", "--username", m.user}, args...)
 	path := m.bin("psql")
 	if _, err := os.Stat(path); err != nil {
 		path = "psql"
 	}
-	return m.run(ctx, what, proc.Spec{Path: path, Args: args, Env: m.scripts, Stdin: input})
+	return m.run(ctx, what, proc.Spec{Path: path, Args: args, Env: m.scriptEnv, Stdin: input})
 }

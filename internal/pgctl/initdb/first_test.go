@@ -68,7 +68,7 @@ func TestSettings(t *testing.T) {
 		{"POSTGRES_HOST_AUTH_METHOD=trust", settings{user: "postgres", db: "postgres", method: "trust"}, nil},
 		{"POSTGRES_PASSWORD= POSTGRES_HOST_AUTH_METHOD=md5", settings{user: "postgres", db: "postgres", method: "md5"}, errNoPassword},
 	} {
-		if got, err := read(strings.Fields(c.env)); got != c.want || !errors.Is(err, c.err) {
+		if got, err := readSettings(strings.Fields(c.env)); got != c.want || !errors.Is(err, c.err) {
 			t.Errorf("%s: %+v, %v", c.env, got, err)
 		}
 	}
@@ -77,7 +77,7 @@ func TestSettings(t *testing.T) {
 // TestPasswordStaysPrivate: it is in no command line, and only the user's scripts have it in their environment.
 func TestPasswordStaysPrivate(t *testing.T) {
 	s := settings{password: "hunter2", user: "bob", db: "shop", args: "--locale='C'", walDir: "/wal"}
-	line := s.initdb("/bin/initdb", "/proc/self/fd/3")
+	line := s.initdbArgs("/bin/initdb", "/proc/self/fd/3")
 	want := []string{"-c", `exec "$0" "$@" --locale='C'`, "/bin/initdb", "--username=bob", "--no-instructions", "--pwfile=/proc/self/fd/3", "--waldir=/wal"}
 	if !slices.Equal(line, want) {
 		t.Errorf("initdb: %q", line)
@@ -86,7 +86,7 @@ func TestPasswordStaysPrivate(t *testing.T) {
 	if got := Public(env); !slices.Equal(got, []string{"PGHOST=elsewhere", "LANG=C"}) {
 		t.Errorf("a server has %q", got)
 	}
-	got := s.forScripts(env[:1], "/data", "/sockets", "5433")
+	got := s.envForScripts(env[:1], "/data", "/sockets", "5433")
 	want = []string{"POSTGRES_PASSWORD=hunter2", "PGPASSWORD=hunter2", "POSTGRES_USER=bob", "POSTGRES_DB=shop", "PGDATA=/data", "PGHOST=/sockets", "PGPORT=5433"}
 	if !slices.Equal(got, want) {
 		t.Errorf("scripts have %q", got)
@@ -95,7 +95,7 @@ func TestPasswordStaysPrivate(t *testing.T) {
 
 func TestClients(t *testing.T) {
 	for method, want := range map[string]string{"": "scram-sha-256", "md5": "md5", "trust": "trust"} {
-		if got := (settings{method: method}).clients("scram-sha-256"); !strings.HasSuffix(got, "\nhost all all all "+want+"\n") {
+		if got := (settings{method: method}).hbaRule("scram-sha-256"); !strings.HasSuffix(got, "\nhost all all all "+want+"\n") {
 			t.Errorf("%s: %q", method, got)
 		}
 	}
@@ -112,11 +112,11 @@ func TestFindHooks(t *testing.T) {
 	} {
 		write(t, filepath.Join(dir, name), c.text, c.mode)
 	}
-	got, err := findHooks(dir)
-	var want []hook
-	for _, h := range []hook{
-		{"10.sql", statements, false}, {"2.sql.zst", zstandard, false}, {"20.sql.gz", gzipped, false}, {"30.sql.xz", xzipped, false},
-		{"40.txt", ignored, false}, {"50.sh", script, true}, {"51.sh", script, false}, {"52.sh", script, false}, {"53.sh", script, false}, {"60.sql", ignored, false},
+	got, err := findInitScripts(dir)
+	var want []initScript
+	for _, h := range []initScript{
+		{"10.sql", kindSQL, false}, {"2.sql.zst", kindZstd, false}, {"20.sql.gz", kindGzip, false}, {"30.sql.xz", kindXZ, false},
+		{"40.txt", kindIgnored, false}, {"50.sh", kindShell, true}, {"51.sh", kindShell, false}, {"52.sh", kindShell, false}, {"53.sh", kindShell, false}, {"60.sql", kindIgnored, false},
 	} {
 		h.path = filepath.Join(dir, h.path)
 		want = append(want, h)
@@ -124,7 +124,7 @@ func TestFindHooks(t *testing.T) {
 	if err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %+v, %v", got, err)
 	}
-	if got, err := findHooks(filepath.Join(dir, "none")); got != nil || err != nil {
+	if got, err := findInitScripts(filepath.Join(dir, "none")); got != nil || err != nil {
 		t.Errorf("without the directory: %+v, %v", got, err)
 	}
 }
@@ -132,10 +132,10 @@ func TestFindHooks(t *testing.T) {
 // TestUnpack: a truncated file is an error, although psql only sees EOF.
 func TestUnpack(t *testing.T) {
 	text := strings.Repeat("select 1; -- and what makes this longer\n", 5000)
-	for h, pack := range map[how]func(io.Writer) (io.WriteCloser, error){
-		gzipped:   func(w io.Writer) (io.WriteCloser, error) { return gzip.NewWriter(w), nil },
-		xzipped:   func(w io.Writer) (io.WriteCloser, error) { return xz.NewWriter(w) },
-		zstandard: func(w io.Writer) (io.WriteCloser, error) { return zstd.NewWriter(w) },
+	for h, pack := range map[scriptKind]func(io.Writer) (io.WriteCloser, error){
+		kindGzip: func(w io.Writer) (io.WriteCloser, error) { return gzip.NewWriter(w), nil },
+		kindXZ:   func(w io.Writer) (io.WriteCloser, error) { return xz.NewWriter(w) },
+		kindZstd: func(w io.Writer) (io.WriteCloser, error) { return zstd.NewWriter(w) },
 	} {
 		var packed bytes.Buffer
 		w, err := pack(&packed)
@@ -145,13 +145,13 @@ func TestUnpack(t *testing.T) {
 		if err != nil || w.Close() != nil {
 			t.Fatal(err)
 		}
-		whole := &unpacked{file: bytes.NewReader(packed.Bytes()), how: h}
-		if got, err := io.ReadAll(whole); err != nil || string(got) != text || whole.broken() != nil {
-			t.Errorf("%d: %d bytes, %v, %v", h, len(got), err, whole.broken())
+		whole := &decompressor{file: bytes.NewReader(packed.Bytes()), kind: h}
+		if got, err := io.ReadAll(whole); err != nil || string(got) != text || whole.readErr() != nil {
+			t.Errorf("%d: %d bytes, %v, %v", h, len(got), err, whole.readErr())
 		}
 		for _, size := range []int{3, packed.Len() / 2} {
-			cut := &unpacked{file: bytes.NewReader(packed.Bytes()[:size]), how: h}
-			if _, err := io.ReadAll(cut); err == nil || cut.broken() == nil {
+			cut := &decompressor{file: bytes.NewReader(packed.Bytes()[:size]), kind: h}
+			if _, err := io.ReadAll(cut); err == nil || cut.readErr() == nil {
 				t.Errorf("%d: %d bytes of %d are no error", h, size, packed.Len())
 			}
 		}
@@ -165,7 +165,7 @@ func TestUnfinished(t *testing.T) {
 	}
 	logs := t.TempDir()
 	write(t, filepath.Join(logs, "000000010000000000000001"), "", 0o600)
-	write(t, filepath.Join(dir, mark), "", 0o600)
+	write(t, filepath.Join(dir, unfinishedFile), "", 0o600)
 	if err := os.Symlink(logs, filepath.Join(dir, "pg_wal")); err != nil {
 		t.Fatal(err)
 	}

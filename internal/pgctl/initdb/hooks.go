@@ -21,39 +21,39 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
-// hook is a file in /docker-entrypoint-initdb.d.
-type hook struct {
-	path   string
-	how    how
-	direct bool // an executable script with a #! line
+// initScript is a file in /docker-entrypoint-initdb.d.
+type initScript struct {
+	path       string
+	kind       scriptKind
+	executable bool // an executable script with a #! line
 }
 
-type how int
+type scriptKind int
 
 const (
-	ignored how = iota
-	script
-	statements
-	gzipped
-	xzipped
-	zstandard
+	kindIgnored scriptKind = iota
+	kindShell
+	kindSQL
+	kindGzip
+	kindXZ
+	kindZstd
 )
 
-// howTo classifies a file by its suffix.
-func howTo(name string) how {
+// kindOf classifies a file by its suffix.
+func kindOf(name string) scriptKind {
 	for _, k := range []struct {
 		suffix string
-		how    how
-	}{{".sh", script}, {".sql", statements}, {".sql.gz", gzipped}, {".sql.xz", xzipped}, {".sql.zst", zstandard}} {
+		how    scriptKind
+	}{{".sh", kindShell}, {".sql", kindSQL}, {".sql.gz", kindGzip}, {".sql.xz", kindXZ}, {".sql.zst", kindZstd}} {
 		if strings.HasSuffix(name, k.suffix) {
 			return k.how
 		}
 	}
-	return ignored
+	return kindIgnored
 }
 
-// findHooks lists the init scripts in name order. Many images lack the directory, which is not an error.
-func findHooks(dir string) ([]hook, error) {
+// findInitScripts lists the init scripts in name order. Many images lack the directory, which is not an error.
+func findInitScripts(dir string) ([]initScript, error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -61,20 +61,20 @@ func findHooks(dir string) ([]hook, error) {
 	if err != nil {
 		return nil, fmt.Errorf("find the scripts for the first start: %w", err)
 	}
-	var all []hook
+	var all []initScript
 	for _, e := range entries {
 		if strings.HasPrefix(e.Name(), ".") { // a shell's * skips them too, and Kubernetes volumes have some
 			continue
 		}
-		h := hook{path: filepath.Join(dir, e.Name()), how: howTo(e.Name())}
+		h := initScript{path: filepath.Join(dir, e.Name()), kind: kindOf(e.Name())}
 		info, err := os.Stat(h.path)
 		switch {
 		case err != nil:
 			return nil, fmt.Errorf("find the scripts for the first start: %w", err)
 		case info.IsDir():
-			h.how = ignored
-		case h.how == script && info.Mode()&0o111 != 0:
-			h.direct, err = interpreted(h.path)
+			h.kind = kindIgnored
+		case h.kind == kindShell && info.Mode()&0o111 != 0:
+			h.executable, err = hasShebang(h.path)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("find the scripts for the first start: %w", err)
@@ -84,8 +84,8 @@ func findHooks(dir string) ([]hook, error) {
 	return all, nil
 }
 
-// interpreted reports whether a file begins with #!.
-func interpreted(path string) (bool, error) {
+// hasShebang reports whether a file begins with #!.
+func hasShebang(path string) (bool, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return false, err
@@ -99,23 +99,23 @@ func interpreted(path string) (bool, error) {
 	return bytes.Equal(head[:], []byte("#!")), err
 }
 
-// hook runs one init script. Its errors name the file.
-func (m *maker) hook(ctx context.Context, h hook) error {
-	if h.how == ignored {
+// runInitScript runs one init script. Its errors name the file.
+func (m *initializer) runInitScript(ctx context.Context, h initScript) error {
+	if h.kind == kindIgnored {
 		fmt.Fprintf(m.Stdout, "pgquorum: ignoring %s\n", h.path)
 		return nil
 	}
 	fmt.Fprintf(m.Stdout, "pgquorum: running %s\n", h.path)
 	switch {
-	case h.direct:
-		return m.run(ctx, h.path, proc.Spec{Path: h.path, Env: m.scripts})
-	case h.how == script:
+	case h.executable:
+		return m.run(ctx, h.path, proc.Spec{Path: h.path, Env: m.scriptEnv})
+	case h.kind == kindShell:
 		shell := "/bin/sh"
-		if path, err := proc.Lookup("bash", m.scripts); err == nil { // the official image has it, so scripts expect it
+		if path, err := proc.Lookup("bash", m.scriptEnv); err == nil { // the official image has it, so scripts expect it
 			shell = path
 		}
-		return m.run(ctx, h.path, proc.Spec{Path: shell, Args: []string{h.path}, Env: m.scripts})
-	case h.how == statements:
+		return m.run(ctx, h.path, proc.Spec{Path: shell, Args: []string{h.path}, Env: m.scriptEnv})
+	case h.kind == kindSQL:
 		return m.psql(ctx, h.path, nil, "--dbname", m.db, "-f", h.path)
 	}
 	f, err := os.Open(h.path)
@@ -123,29 +123,29 @@ func (m *maker) hook(ctx context.Context, h hook) error {
 		return fmt.Errorf("read a script for the first start: %w", err)
 	}
 	defer f.Close()
-	text := &unpacked{file: f, how: h.how}
+	text := &decompressor{file: f, kind: h.kind}
 	err = m.psql(ctx, h.path, text, "--dbname", m.db)
-	if broken := text.broken(); broken != nil { // psql only saw an early EOF
+	if broken := text.readErr(); broken != nil { // psql only saw an early EOF
 		return fmt.Errorf("%s: %w", h.path, broken)
 	}
 	return err
 }
 
-// unpacked reads a compressed file, and remembers the first error.
-type unpacked struct {
+// decompressor reads a compressed file, and remembers the first error.
+type decompressor struct {
 	file io.Reader
-	how  how
+	kind scriptKind
 
 	mu  sync.Mutex
 	r   io.Reader
 	err error
 }
 
-func (u *unpacked) Read(b []byte) (int, error) {
+func (u *decompressor) Read(b []byte) (int, error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.r == nil && u.err == nil {
-		u.r, u.err = unpack(u.file, u.how)
+		u.r, u.err = decompress(u.file, u.kind)
 	}
 	if u.err != nil {
 		return 0, u.err
@@ -155,7 +155,7 @@ func (u *unpacked) Read(b []byte) (int, error) {
 	return n, err
 }
 
-func (u *unpacked) broken() error {
+func (u *decompressor) readErr() error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if errors.Is(u.err, io.EOF) {
@@ -164,11 +164,11 @@ func (u *unpacked) broken() error {
 	return u.err
 }
 
-func unpack(r io.Reader, h how) (io.Reader, error) {
+func decompress(r io.Reader, h scriptKind) (io.Reader, error) {
 	switch h {
-	case gzipped:
+	case kindGzip:
 		return gzip.NewReader(r)
-	case xzipped:
+	case kindXZ:
 		return xz.NewReader(r)
 	default:
 		return zstd.NewReader(r, zstd.WithDecoderConcurrency(1))

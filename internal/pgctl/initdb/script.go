@@ -9,9 +9,9 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
-// functions match what derived images rely on when they source the official entrypoint. The last one keeps it from
+// officialPatterns match what derived images rely on when they source the official entrypoint. The last one keeps it from
 // starting a server when sourced.
-var functions = []*regexp.Regexp{
+var officialPatterns = []*regexp.Regexp{
 	regexp.MustCompile(`(?m)^\s*(function\s+)?docker_init_database_dir\s*\(\)`),
 	regexp.MustCompile(`(?m)^\s*(function\s+)?docker_process_init_files\s*\(\)`),
 	regexp.MustCompile(`(?m)^\s*(function\s+)?docker_temp_server_start\s*\(\)`),
@@ -19,10 +19,10 @@ var functions = []*regexp.Regexp{
 	regexp.MustCompile(`(?m)^\s*if\s+!\s*_is_sourced\b`),
 }
 
-// official reports whether a script is the official entrypoint or derived from it. Sourcing any other script may start
+// isOfficial reports whether a script is the official entrypoint or derived from it. Sourcing any other script may start
 // a server or exit the shell.
-func official(script string) bool {
-	for _, f := range functions {
+func isOfficial(script string) bool {
+	for _, f := range officialPatterns {
 		if !f.MatchString(script) {
 			return false
 		}
@@ -39,7 +39,7 @@ func Entrypoint(name string, env []string) (found string, ours bool) {
 			continue
 		}
 		if text, err := os.ReadFile(path); err == nil {
-			return path, !official(string(text))
+			return path, !isOfficial(string(text))
 		}
 	}
 	return "", true

@@ -27,7 +27,7 @@ const trustWarning = `WARNING: POSTGRES_HOST_AUTH_METHOD has been set to "trust"
          without a password. Every other container of this machine usually can.
 `
 
-func read(env []string) (settings, error) {
+func readSettings(env []string) (settings, error) {
 	s := settings{
 		password: proc.Variable(env, "POSTGRES_PASSWORD"), user: cmp.Or(proc.Variable(env, "POSTGRES_USER"), "postgres"),
 		args: proc.Variable(env, "POSTGRES_INITDB_ARGS"), walDir: proc.Variable(env, "POSTGRES_INITDB_WALDIR"),
@@ -40,9 +40,9 @@ func read(env []string) (settings, error) {
 	return s, nil
 }
 
-// initdb returns the arguments of a shell that runs initdb: POSTGRES_INITDB_ARGS is shell syntax and may contain
+// initdbArgs returns the arguments of a shell that runs initdb: POSTGRES_INITDB_ARGS is shell syntax and may contain
 // quotes. passwordFile is empty if there is no password.
-func (s settings) initdb(program, passwordFile string) []string {
+func (s settings) initdbArgs(program, passwordFile string) []string {
 	line := []string{"-c", `exec "$0" "$@" ` + s.args, program, "--username=" + s.user, "--no-instructions"}
 	if passwordFile != "" {
 		line = append(line, "--pwfile="+passwordFile)
@@ -53,8 +53,8 @@ func (s settings) initdb(program, passwordFile string) []string {
 	return line
 }
 
-// clients returns the pg_hba.conf rule for remote clients.
-func (s settings) clients(encryption string) string {
+// hbaRule returns the pg_hba.conf rule for remote clients.
+func (s settings) hbaRule(encryption string) string {
 	comment := ""
 	if s.method == trust {
 		comment = "# POSTGRES_HOST_AUTH_METHOD=trust: everybody is let in without a password\n"
@@ -74,9 +74,9 @@ func without(env []string, names ...string) []string {
 	})
 }
 
-// forScripts is the environment of psql and the init scripts: that of the official image, plus PGHOST and PGPORT, in
+// envForScripts is the environment of psql and the init scripts: that of the official image, plus PGHOST and PGPORT, in
 // case the socket is not in the default location.
-func (s settings) forScripts(env []string, dataDir, socket, port string) []string {
+func (s settings) envForScripts(env []string, dataDir, socket, port string) []string {
 	env = without(env, "PGHOST", "PGHOSTADDR", "PGPORT", "PGUSER", "PGDATABASE", "PGSERVICE", "POSTGRES_USER", "POSTGRES_DB", "PGDATA")
 	if proc.Variable(env, "PGPASSWORD") == "" {
 		env = append(without(env, "PGPASSWORD"), "PGPASSWORD="+s.password)

@@ -18,8 +18,8 @@ func Unset(env []string) {
 	}
 }
 
-// demands make libpq reject a server, or connect to another one, regardless of PGHOST.
-var demands = []string{
+// restrictiveVars make libpq reject a server, or connect to another one, regardless of PGHOST.
+var restrictiveVars = []string{
 	"PGCHANNELBINDING", "PGGSSENCMODE", "PGMAXPROTOCOLVERSION", "PGMINPROTOCOLVERSION", "PGREQUIREAUTH", "PGREQUIREPEER", "PGREQUIRESSL", "PGSERVICE",
 	"PGTARGETSESSIONATTRS",
 }
@@ -37,6 +37,6 @@ func ForSocket(env []string) []string {
 		case "PGSSLMODE": // drivers have modes of their own, such as no-verify
 			return !slices.Contains([]string{"disable", "allow", "prefer", "require", "verify-ca", "verify-full"}, value)
 		}
-		return slices.Contains(demands, name)
+		return slices.Contains(restrictiveVars, name)
 	})
 }

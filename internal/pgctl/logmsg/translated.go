@@ -30,7 +30,7 @@ func Message(p Params, message string) string {
 		for _, dir := range []string{filepath.Join(p.Bin, "../share/locale"), "/usr/share/locale"} {
 			for _, l := range []string{locale, language} {
 				file := filepath.Join(dir, l, "LC_MESSAGES", fmt.Sprintf("postgres-%d.mo", p.Major))
-				if text := find(file, message); text != "" {
+				if text := lookupCatalog(file, message); text != "" {
 					return text
 				}
 			}
@@ -39,14 +39,14 @@ func Message(p Params, message string) string {
 	return ""
 }
 
-// magic begins a GNU gettext .mo file. The header points to two tables of lengths and offsets: the sorted messages, and
+// moMagic begins a GNU gettext .mo file. The header points to two tables of lengths and offsets: the sorted messages, and
 // their translations.
-const magic = 0x950412de
+const moMagic = 0x950412de
 
-// find searches a .mo file for a message.
-func find(path, message string) string {
+// lookupCatalog searches a .mo file for a message.
+func lookupCatalog(path, message string) string {
 	b, err := os.ReadFile(path)
-	if err != nil || len(b) < 20 || binary.LittleEndian.Uint32(b) != magic {
+	if err != nil || len(b) < 20 || binary.LittleEndian.Uint32(b) != moMagic {
 		return ""
 	}
 	word := func(at int) int {

@@ -9,12 +9,12 @@ import (
 	"testing"
 )
 
-// catalogue writes a .mo file from sorted messages, each followed by its translation.
-func catalogue(t *testing.T, path string, texts ...string) {
+// writeCatalog writes a .mo file from sorted messages, each followed by its translation.
+func writeCatalog(t *testing.T, path string, texts ...string) {
 	t.Helper()
 	n := len(texts) / 2
 	le := binary.LittleEndian
-	head := le.AppendUint32(nil, magic)
+	head := le.AppendUint32(nil, moMagic)
 	for _, x := range []int{0, n, 28, 28 + 8*n, 0, 0} {
 		head = le.AppendUint32(head, uint32(x))
 	}
@@ -37,8 +37,8 @@ func catalogue(t *testing.T, path string, texts ...string) {
 
 func TestMessage(t *testing.T) {
 	dir := t.TempDir()
-	catalogue(t, filepath.Join(dir, "share/locale/xx/LC_MESSAGES/postgres-18.mo"), "bad", "schlecht", "good", "gut", "ugly", "hässlich")
-	catalogue(t, filepath.Join(dir, "share/locale/yy_ZZ/LC_MESSAGES/postgres-18.mo"), "good", "bon")
+	writeCatalog(t, filepath.Join(dir, "share/locale/xx/LC_MESSAGES/postgres-18.mo"), "bad", "schlecht", "good", "gut", "ugly", "hässlich")
+	writeCatalog(t, filepath.Join(dir, "share/locale/yy_ZZ/LC_MESSAGES/postgres-18.mo"), "good", "bon")
 	if err := os.WriteFile(filepath.Join(dir, "share/locale/xx/LC_MESSAGES/postgres-17.mo"), []byte("\xde\x12\x04\x95 cut short......"), 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -24,10 +24,10 @@ type Params struct {
 
 // Why the outcome is unknown. Unauthenticated clients may see these strings.
 const (
-	running = "the transaction may still be running: ask again"
-	gone    = "the WAL of that time is not kept any more: the answer has to be asked for earlier"
-	old     = "Postgres has forgotten transactions of that time"
-	alone   = "it is committed on the primary, but not yet on enough other nodes: ask again"
+	reasonInProgress    = "the transaction may still be running: ask again"
+	reasonWALRemoved    = "the WAL of that time is not kept any more: the answer has to be asked for earlier"
+	reasonTooOld        = "Postgres has forgotten transactions of that time"
+	reasonNotReplicated = "it is committed on the primary, but not yet on enough other nodes: ask again"
 )
 
 func known(committed bool) cluster.Fate { return cluster.Fate{Known: true, Committed: committed} }
@@ -35,7 +35,7 @@ func known(committed bool) cluster.Fate { return cluster.Fate{Known: true, Commi
 // Of returns the outcome of a transaction. Postgres must be the primary, and the answer is valid only if it still
 // serves clients afterwards.
 func Of(ctx context.Context, p Params, id cluster.TransactionID) (cluster.Fate, error) {
-	found, why, err := p.find(ctx, id)
+	found, why, err := p.findMessage(ctx, id)
 	switch {
 	case err != nil:
 		return cluster.Fate{}, fmt.Errorf("look for a transaction: %w", err)
@@ -44,7 +44,7 @@ func Of(ctx context.Context, p Params, id cluster.TransactionID) (cluster.Fate, 
 	case found != wal.FoundMessage:
 		return cluster.Fate{Why: why}, nil
 	}
-	row, err := p.row(ctx, "select pg_xact_status('"+strconv.FormatUint(id.XID, 10)+"')", 1)
+	row, err := p.queryRow(ctx, "select pg_xact_status('"+strconv.FormatUint(id.XID, 10)+"')", 1)
 	if err != nil {
 		return cluster.Fate{}, fmt.Errorf("ask for the status of a transaction: %w", err)
 	}
@@ -52,20 +52,20 @@ func Of(ctx context.Context, p Params, id cluster.TransactionID) (cluster.Fate, 
 	case "committed":
 		// A commit whose wait for synchronous replication was cancelled or terminated shows as committed too.
 		if err := p.Barrier(ctx); err != nil {
-			return cluster.Fate{Why: alone}, nil //nolint:nilerr // the reason is the answer
+			return cluster.Fate{Why: reasonNotReplicated}, nil //nolint:nilerr // the reason is the answer
 		}
 		return known(true), nil
 	case "aborted":
 		return known(false), nil
 	case "":
-		return cluster.Fate{Why: old}, nil
+		return cluster.Fate{Why: reasonTooOld}, nil
 	}
-	return cluster.Fate{Why: running}, nil
+	return cluster.Fate{Why: reasonInProgress}, nil
 }
 
-// find searches for the transaction's logical message. why explains wal.FoundNothing.
-func (p Params) find(ctx context.Context, id cluster.TransactionID) (found wal.Found, why string, err error) {
-	row, err := p.row(ctx, "select left(pg_walfile_name(pg_current_wal_insert_lsn()), 8), pg_current_wal_flush_lsn(), pg_current_wal_insert_lsn()", 3)
+// findMessage searches for the transaction's logical message. why explains wal.FoundNothing.
+func (p Params) findMessage(ctx context.Context, id cluster.TransactionID) (found wal.Found, why string, err error) {
+	row, err := p.queryRow(ctx, "select left(pg_walfile_name(pg_current_wal_insert_lsn()), 8), pg_current_wal_flush_lsn(), pg_current_wal_insert_lsn()", 3)
 	if err != nil {
 		return 0, "", err
 	}
@@ -79,13 +79,13 @@ func (p Params) find(ctx context.Context, id cluster.TransactionID) (found wal.F
 	case id.End > written:
 		return wal.FoundOther, "", nil // beyond the insert LSN, so it belongs to another history
 	case id.End > flushed:
-		return wal.FoundNothing, running, nil
+		return wal.FoundNothing, reasonInProgress, nil
 	}
 	found, err = p.Find(cluster.Timeline(t), id.End, id.Text)
-	return found, gone, err
+	return found, reasonWALRemoved, err
 }
 
-func (p Params) row(ctx context.Context, sql string, columns int) ([]string, error) {
+func (p Params) queryRow(ctx context.Context, sql string, columns int) ([]string, error) {
 	rows, err := p.Ask(ctx, sql)
 	if err != nil {
 		return nil, err

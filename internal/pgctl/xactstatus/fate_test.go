@@ -158,7 +158,7 @@ func TestFate(t *testing.T) {
 			}
 		}
 	}
-	if naive == 0 || answers["committed"] == 0 || answers["not committed"] == 0 || answers[running] == 0 {
+	if naive == 0 || answers["committed"] == 0 || answers["not committed"] == 0 || answers[reasonInProgress] == 0 {
 		t.Errorf("the number alone was wrong %d times; answers: %v", naive, answers)
 	}
 	t.Logf("the number alone was wrong %d times; answers: %v", naive, answers)
@@ -183,17 +183,17 @@ func TestUnknown(t *testing.T) {
 		t.Fatal(got)
 	}
 	s.stuck = true
-	if got := ask(s.params()); got != alone {
+	if got := ask(s.params()); got != reasonNotReplicated {
 		t.Errorf("a commit that no other node has: %s", got)
 	}
 	p := s.params()
 	p.Find = func(cluster.Timeline, cluster.LSN, string) (wal.Found, error) { return wal.FoundNothing, nil }
-	if got := ask(p); got != gone {
+	if got := ask(p); got != reasonWALRemoved {
 		t.Errorf("without its WAL: %s", got)
 	}
 	p = s.params()
 	whole := p.Ask
-	for status, want := range map[string]string{"": old, "in progress": running} {
+	for status, want := range map[string]string{"": reasonTooOld, "in progress": reasonInProgress} {
 		p.Ask = func(ctx context.Context, sql string) ([][]string, error) {
 			if strings.Contains(sql, "pg_xact_status") {
 				return [][]string{{status}}, nil

@@ -16,10 +16,10 @@ import (
 	"unsafe"
 )
 
-const variable = "PGQUORUM_PROCTEST"
+const childEnvVar = "PGQUORUM_PROCTEST"
 
-// goneLimit is far more than a signal takes on a busy machine.
-const goneLimit = 10 * time.Second
+// exitTimeout is far more than a signal takes on a busy machine.
+const exitTimeout = 10 * time.Second
 
 // Fake is a child with a title.
 type Fake struct {
@@ -35,7 +35,7 @@ func Child(t testing.TB, title string) *Fake {
 	t.Helper()
 	cmd := exec.Command(os.Args[0])
 	cmd.Args = []string{fmt.Sprintf("%-200s", title)}
-	cmd.Env = append(os.Environ(), variable+"=1")
+	cmd.Env = append(os.Environ(), childEnvVar+"=1")
 	cmd.Stderr = os.Stderr
 	in, err := cmd.StdinPipe()
 	if err != nil {
@@ -53,18 +53,18 @@ func Child(t testing.TB, title string) *Fake {
 		_ = cmd.Process.Kill()
 		f.Gone()
 	})
-	f.answer()
+	f.awaitReply()
 	return f
 }
 
-func (f *Fake) tell(line string) {
+func (f *Fake) send(line string) {
 	f.t.Helper()
 	if _, err := io.WriteString(f.in, line+"\n"); err != nil {
 		f.t.Fatal(err)
 	}
 }
 
-func (f *Fake) answer() {
+func (f *Fake) awaitReply() {
 	f.t.Helper()
 	if !f.out.Scan() {
 		f.t.Fatalf("fake process %d ended", f.PID)
@@ -74,8 +74,8 @@ func (f *Fake) answer() {
 // Rename changes the child's title, and waits for the change.
 func (f *Fake) Rename(title string) {
 	f.t.Helper()
-	f.tell(title)
-	f.answer()
+	f.send(title)
+	f.awaitReply()
 }
 
 // Hold stops the child with SIGSTOP, as if it had lost the CPU. Commands wait until Continue.
@@ -108,8 +108,8 @@ func (f *Fake) ContinueAs(title string) {
 // Burn makes the child spin on the CPU.
 func (f *Fake) Burn() {
 	f.t.Helper()
-	f.tell("burn")
-	f.answer()
+	f.send("burn")
+	f.awaitReply()
 }
 
 // Ended says whether the child is no longer there.
@@ -120,7 +120,7 @@ func (f *Fake) Ended() bool {
 
 // Gone waits until the child has ended and says by which signal. One that does not end fails the test, and is killed.
 func (f *Fake) Gone() syscall.Signal {
-	late := time.AfterFunc(goneLimit, func() {
+	late := time.AfterFunc(exitTimeout, func() {
 		f.t.Errorf("process %d does not end", f.PID)
 		_ = f.cmd.Process.Kill()
 	})
@@ -132,7 +132,7 @@ func (f *Fake) Gone() syscall.Signal {
 
 // Main runs the fake child, and returns at once in the test process. Call it first in TestMain.
 func Main() {
-	if os.Getenv(variable) == "" {
+	if os.Getenv(childEnvVar) == "" {
 		return
 	}
 	// /proc describes a process by its main thread, so the child stays on it.
