@@ -5,7 +5,6 @@ package conf
 import (
 	"fmt"
 	"maps"
-	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,64 +15,6 @@ import (
 // NobodyName is the only standby in synchronous_standby_names of a node that is not the primary. No standby has this
 // name, so if such a node took writes, it could not acknowledge them (PROTOCOL 3.1.e).
 const NobodyName = "pgquorum_nobody"
-
-// limits are user settings that may be too low for a cluster. They are never removed from a file; the managed file
-// overrides a value that is too low.
-var limits = map[string]struct{ preset, least int }{ // preset: Postgres' default
-	"max_connections":           {100, 0},
-	"max_worker_processes":      {8, 0},
-	"max_wal_senders":           {10, minWALSenders},
-	"max_replication_slots":     {10, minWALSenders},
-	"max_prepared_transactions": {0, 0},
-	"max_locks_per_transaction": {64, 0},
-}
-
-// minWALSenders is enough for the eight standbys of the largest cluster, plus clones and backups. Do not raise it: a
-// higher value on the primary pauses replay on standbys whose release predates PROTOCOL 12.3.
-const minWALSenders = 14
-
-// Raised returns the limits that the user has set below what recovery needs (PROTOCOL 12.3). They go on the command
-// line, because the user's command line and ALTER SYSTEM override the managed file.
-func Raised(user map[string]string, need map[string]int) (out []guc.Setting) {
-	for _, n := range slices.Sorted(maps.Keys(need)) {
-		if v, ok := guc.Int(user[n]); ok && v < need[n] {
-			out = append(out, guc.Setting{Name: n, Value: strconv.Itoa(need[n])})
-		}
-	}
-	return out
-}
-
-// Barred describes a user setting that keeps the other nodes from connecting, now or after the next restart, with the
-// remedy; it returns "" if there is none (PROTOCOL 12.2.d). started are the running server's settings, and peers the
-// other nodes' addresses.
-func Barred(user, started map[string]string, replTLS bool, peers []netip.Addr) string {
-	const harm, wayOut = "keeps the other nodes from this Postgres", "Remove it from postgresql.conf or the command line, or by ALTER SYSTEM RESET"
-	if v, set := user["ssl"]; set && replTLS && !guc.On(v) {
-		return fmt.Sprintf("the setting ssl = %.10s %s, because replication uses TLS. %s", v, harm, wayOut)
-	}
-	if !slices.ContainsFunc(peers, func(a netip.Addr) bool { return !a.IsLoopback() }) {
-		return ""
-	}
-	if onlyLoopback(user) {
-		return fmt.Sprintf("the setting listen_addresses = '%.60s' %s. %s", user["listen_addresses"], harm, wayOut)
-	}
-	if onlyLoopback(started) {
-		return fmt.Sprintf("the former setting listen_addresses = '%.60s' still %s. Restart this container", started["listen_addresses"], harm)
-	}
-	return ""
-}
-
-// onlyLoopback reports whether a server with these settings cannot be reached from another machine or container.
-func onlyLoopback(settings map[string]string) bool {
-	list, set := settings["listen_addresses"]
-	for host := range strings.SplitSeq(list, ",") {
-		host = strings.Trim(host, "\t \"")
-		if a, _ := netip.ParseAddr(host); host != "" && !strings.EqualFold(host, "localhost") && !a.IsLoopback() {
-			return false
-		}
-	}
-	return set
-}
 
 // SyncNames renders synchronous_standby_names. No names and k = 0 give the empty string, that is, asynchronous
 // replication (PROTOCOL 3.1.e). Anything else must be a valid quorum.
@@ -92,4 +33,125 @@ func SyncNames(names []string, k int) (string, error) {
 		quoted[i] = `"` + strings.ReplaceAll(n, `"`, `""`) + `"`
 	}
 	return fmt.Sprintf("ANY %d (%s)", k, strings.Join(quoted, ", ")), nil
+}
+
+// ManagedParams are the values in the managed file.
+type ManagedParams struct {
+	Version     int // major version of Postgres
+	SyncNames   []string
+	SyncK       int
+	SyncCommit  string // on, or local in async mode
+	Recovery    bool   // Postgres runs or starts in recovery
+	WALInitZero *bool  // nil: the user's value counts (PROTOCOL 12.2.b)
+	SlotName    string
+	Awaited     []string // synchronized_standby_slots; empty: logical consumers wait for a standby (PROTOCOL 12.8)
+	CopySlots   bool     // sync_replication_slots (PROTOCOL 12.7)
+	Feedback    bool     // hot_standby_feedback, which the logical slots here need
+	User        map[string]string
+	Limits      map[string]int // from pg_control: the minimum for recovery (PROTOCOL 12.3)
+	Extra       []guc.Setting  // further managed settings, such as a large wal_keep_size during recovery
+	ReadOnly    bool           // new writes are refused (PROTOCOL 12.11)
+}
+
+// SyncCommitSaid is a custom setting that mirrors synchronous_commit. A database owner can override synchronous_commit
+// but not this one, so it shows the value in the file.
+const SyncCommitSaid = "pgquorum.synchronous_commit"
+
+// Managed renders the managed file.
+func Managed(p ManagedParams) (string, error) {
+	names, err := SyncNames(p.SyncNames, p.SyncK)
+	if err != nil {
+		return "", err
+	}
+	if p.SyncCommit != "on" && p.SyncCommit != "local" && p.SyncCommit != "remote_apply" {
+		return "", fmt.Errorf("render managed settings: synchronous_commit %q", p.SyncCommit)
+	}
+	var b strings.Builder
+	b.WriteString(header)
+	lines := [][2]string{
+		{"synchronous_standby_names", names},
+		{"synchronous_commit", p.SyncCommit},
+		{SyncCommitSaid, p.SyncCommit},
+		{"restart_after_crash", "off"},
+		{"hot_standby", "on"},
+		{"wal_log_hints", "on"},
+		{"fsync", "on"},
+		{"full_page_writes", "on"},
+		{"recovery_target_timeline", "latest"},
+		{"recovery_target", ""},
+		{"recovery_target_name", ""},
+		{"recovery_target_time", ""},
+		{"recovery_target_xid", ""},
+		{"recovery_target_lsn", ""},
+		{"restore_command", ""},
+		{"recovery_end_command", ""},
+		{"recovery_min_apply_delay", "0"},
+		{"primary_conninfo", ConnInfo},
+		{"primary_slot_name", p.SlotName},
+	}
+	for _, l := range append(lines, conditionalSettings(p)...) {
+		b.WriteString(Line(l[0], l[1]))
+	}
+	for _, s := range p.Extra {
+		b.WriteString(Line(s.Name, s.Value))
+	}
+	return b.String(), nil
+}
+
+func conditionalSettings(p ManagedParams) (lines [][2]string) {
+	if p.Version > 0 && p.Version < 16 {
+		lines = append(lines, [2]string{"promote_trigger_file", ""})
+	}
+	if strings.EqualFold(p.User["wal_level"], "minimal") {
+		lines = append(lines, [2]string{"wal_level", "replica"})
+	}
+	for _, n := range slices.Sorted(maps.Keys(limits)) {
+		need, have := max(p.Limits[n], limits[n].least), limits[n].preset
+		if v, ok := guc.Int(p.User[n]); ok {
+			have = v
+		}
+		if have < need {
+			lines = append(lines, [2]string{n, strconv.Itoa(need)})
+		}
+	}
+	if p.ReadOnly {
+		lines = append(lines, [2]string{guc.ReadOnly, "on"})
+	}
+	if quick := p.WALInitZero != nil && !*p.WALInitZero; p.Recovery || quick {
+		// A promotion that arrives during replay sleeps this long once more. The setting also paces logical
+		// replication, so the user's value applies on a primary.
+		lines = append(lines, [2]string{"wal_retrieve_retry_interval", "10ms"})
+	}
+	if p.Recovery && p.User["wal_receiver_timeout"] == "" { // on a primary it would end subscriptions whose publisher works through a large transaction
+		lines = append(lines, [2]string{"wal_receiver_timeout", "5s"})
+	}
+	if p.Version >= 17 && strings.EqualFold(p.User["wal_level"], "logical") {
+		lines = append(lines, logicalSlotSettings(p)...)
+	}
+	if p.WALInitZero != nil {
+		v := "off"
+		if *p.WALInitZero {
+			v = "on"
+		}
+		lines = append(lines, [2]string{"wal_init_zero", v})
+	}
+	return lines
+}
+
+// logicalSlotSettings returns the settings that make logical slots survive a failover. They matter only with wal_level=logical.
+func logicalSlotSettings(p ManagedParams) [][2]string {
+	awaited, copies := strings.Join(p.Awaited, ","), "off"
+	// A node that is neither primary nor candidate has no consumers. Before 17.7 and 18.1, parallel queries fail if a
+	// listed slot does not exist.
+	if standby := slices.Equal(p.SyncNames, []string{NobodyName}); awaited == "" && p.SyncK > 0 && !standby {
+		awaited = NobodyName // a slot that does not exist: Postgres waits for it
+	}
+	if p.CopySlots {
+		copies = "on"
+	}
+	lines := [][2]string{{"synchronized_standby_slots", awaited}, {"sync_replication_slots", copies}}
+	if p.Feedback {
+		lines = append(lines, [2]string{"hot_standby_feedback", "on"})
+	}
+	return lines
 }

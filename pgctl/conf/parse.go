@@ -9,32 +9,6 @@ import (
 	"github.com/pgquorum/pgquorum/guc"
 )
 
-// Quote renders a value as a string of a Postgres configuration file. A raw newline ends a value there, so it
-// is written as an escape.
-func Quote(v string) string {
-	var b strings.Builder
-	b.WriteByte('\'')
-	for i := 0; i < len(v); i++ {
-		switch c := v[i]; c {
-		case '\'':
-			b.WriteString("''")
-		case '\\':
-			b.WriteString(`\\`)
-		case '\n':
-			b.WriteString(`\n`)
-		case '\r':
-			b.WriteString(`\r`)
-		default:
-			b.WriteByte(c)
-		}
-	}
-	b.WriteByte('\'')
-	return b.String()
-}
-
-// Line renders one setting.
-func Line(name, value string) string { return name + " = " + Quote(value) + "\n" }
-
 // Parse reads the settings of a configuration file in their order, including directives such as include. Lines that
 // it cannot read are skipped and described in bad; Postgres reports them itself.
 func Parse(text string) (settings []guc.Setting, bad []string) {
@@ -162,15 +136,4 @@ func StripManaged(text string) (out string, removed []guc.Setting) {
 		return ""
 	})
 	return out, removed
-}
-
-// SQLName quotes an SQL identifier.
-func SQLName(s string) string { return `"` + strings.ReplaceAll(s, `"`, `""`) + `"` }
-
-// SQLText quotes an SQL string literal.
-func SQLText(s string) string {
-	if strings.Contains(s, `\`) {
-		return "E'" + strings.ReplaceAll(strings.ReplaceAll(s, `\`, `\\`), "'", "''") + "'"
-	}
-	return "'" + strings.ReplaceAll(s, "'", "''") + "'"
 }

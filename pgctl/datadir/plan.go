@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
@@ -179,63 +178,4 @@ func (d *Dir) Discard(plan Plan) error {
 		return err
 	}
 	return d.DropClone(plan)
-}
-
-// keptFile lists the replaced data directories that are kept for operators, newest first. Only directories in this list
-// or in the plan are ever removed, never one that an operator has moved aside.
-const keptFile = "kept.json"
-
-// ConfirmStreaming records that the new data directory streams. A good copy now exists, so the replaced directories
-// beyond KeepOld are deleted.
-func (d *Dir) ConfirmStreaming() error {
-	plan, err := d.Plan()
-	if err != nil || plan.Step != StepSwapped {
-		return err
-	}
-	if plan.Apart {
-		return d.swapAlternate(plan)
-	}
-	n := d.opt.KeepOld
-	if n > 0 && len(plan.Older) > 0 { // the first is the original, the last may have been a primary: either may have unique rows
-		n++
-	}
-	if err := d.retainReplaced(append([]string{plan.Old}, plan.Older...), n); err != nil {
-		return err
-	}
-	return d.SetPlan(Plan{})
-}
-
-// MakeRoom removes now the replaced directories that would be deleted once the next clone streams.
-func (d *Dir) MakeRoom() error { return d.retainReplaced(nil, max(0, d.opt.KeepOld-1)) }
-
-// retainReplaced adds directories to those that are kept, and removes all but the newest n of them.
-func (d *Dir) retainReplaced(newest []string, n int) error {
-	var kept, stay []string
-	if err := readJSON(d.stateFile(keptFile), &kept); err != nil {
-		return err
-	}
-	for _, dir := range append(newest, kept...) {
-		if dir == "" || slices.Contains(stay, dir) {
-			continue
-		}
-		if empty, err := isEmpty(dir); err != nil {
-			return err
-		} else if !empty && len(stay) < n {
-			stay = append(stay, dir)
-			continue
-		} else if !empty {
-			d.opt.Log.Info("replaced data directory is deleted", "path", dir)
-		}
-		if err := errors.Join(d.opt.Spaces.Remove(dir), os.RemoveAll(dir)); err != nil {
-			return fmt.Errorf("remove old data directory: %w", err)
-		}
-	}
-	if slices.Equal(stay, kept) {
-		return nil
-	}
-	if len(stay) == 0 {
-		return durable.Remove(d.stateFile(keptFile))
-	}
-	d.opt.Log.Info("replaced data directory is kept", "path", stay[0], "count", len(stay))
-	return writeJSON(d.stateFile(keptFile), stay)
 }

@@ -9,10 +9,10 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/pgctl/kit"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
@@ -67,7 +67,7 @@ func (d *Dir) beginSwap(m *mover, plan Plan) (Plan, error) {
 	if exists(plan.Old) {
 		was = plan.Old
 	}
-	plan.Config = majorOf(plan.Clone) < majorOf(was)
+	plan.Config = kit.DataMajor(plan.Clone) < kit.DataMajor(was)
 	plan.Fill = unfinished || plan.Garbage && !plan.Intact || !exists(filepath.Join(was, versionFile))
 	if !plan.Intact {
 		err = d.reclaimOwnFiles(plan)
@@ -82,13 +82,6 @@ func (d *Dir) beginSwap(m *mover, plan Plan) (Plan, error) {
 	}
 	plan.Garbage, plan.Intact = true, true
 	return plan, d.SetPlan(plan)
-}
-
-// majorOf is the major version of the data in a directory; 0: not known.
-func majorOf(dir string) int {
-	text, _ := os.ReadFile(filepath.Join(dir, versionFile))
-	major, _ := strconv.Atoi(strings.TrimSpace(string(text)))
-	return major
 }
 
 // moveOut moves the database to the old directory. PG_VERSION stays until the clone's replaces it: startup finds the
@@ -208,40 +201,4 @@ func (d *Dir) reclaimOwnFiles(plan Plan) error {
 	}
 	names, err := listEntries(d.opt.Path, func(name string) bool { return isOwn(name) && !exists(filepath.Join(original, name)) })
 	return errors.Join(err, m.walkMovable(m.root, names, func(name string) error { return m.hardLinkTree(name, original, maxSharedSize) }), m.sync())
-}
-
-// CarryExtensions links the extensions' own directories into an upgraded data directory. pg_upgrade ignores them.
-func (d *Dir) CarryExtensions(upgraded string) error {
-	m, err := d.mover()
-	if err != nil {
-		return err
-	}
-	names, err := m.movable(func(name string) bool { return slices.Contains(extensionEntries, name) })
-	for _, name := range names {
-		err = errors.Join(err, os.RemoveAll(filepath.Join(upgraded, name)), m.hardLinkTree(name, upgraded, 1<<62))
-	}
-	return errors.Join(err, m.sync())
-}
-
-// MayUpgrade returns an error if a mount would break pg_upgrade, which would otherwise fail only after the point of no
-// return.
-func (d *Dir) MayUpgrade() error {
-	m, err := d.mover()
-	for _, name := range m.mounts {
-		switch top, _, _ := strings.Cut(name, "/"); {
-		case name == autoFile:
-			return fmt.Errorf("%s is mounted, and has to be put aside meanwhile: move its settings to the command line, and remove the mount", d.file(name))
-		case holdsData(name) && name != "base/pgsql_tmp" && (top == "base" || top == globalDir || slices.Contains(extensionEntries, top)):
-			return fmt.Errorf("%s is mounted, so its files cannot be linked: copy them into the data directory in its place, or dump the data and restore them", d.file(name))
-		}
-	}
-	return err
-}
-
-// unhideAutoFile restores postgresql.auto.conf after an interrupted upgrade.
-func (d *Dir) unhideAutoFile() error {
-	if !exists(d.file(hiddenAutoFile)) || exists(d.file(autoFile)) {
-		return nil
-	}
-	return durable.Rename(d.file(hiddenAutoFile), d.file(autoFile))
 }

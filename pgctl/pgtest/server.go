@@ -250,19 +250,12 @@ func Query(t testing.TB, c *pgconn.PgConn, sql string) []string {
 func TryQuery(c *pgconn.PgConn, sql string) ([]string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	results, err := c.Exec(ctx, sql).ReadAll()
-	if err != nil {
-		return nil, err
-	}
+	rows, err := Ask(c)(ctx, sql)
 	var out []string
-	for _, row := range results[len(results)-1].Rows {
-		var cols []string
-		for _, v := range row {
-			cols = append(cols, string(v))
-		}
+	for _, cols := range rows {
 		out = append(out, strings.Join(cols, "|"))
 	}
-	return out, nil
+	return out, err
 }
 
 // Ask adapts a connection to the query function that the packages under test take.

@@ -9,19 +9,14 @@ import (
 	"io"
 	"log/slog"
 	"os"
-	"os/exec"
-	"os/signal"
 	"path/filepath"
 	"runtime"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
 
 // ErrKilled is returned by Start when KillAll ran at the same time. The new process was killed too.
@@ -253,62 +248,6 @@ func (c *Children) wait(child *Child, pipes *pipes) {
 	close(child.done)
 }
 
-// wakeReaper makes the reaper scan for orphans now.
-func (c *Children) wakeReaper() {
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
-}
-
-func (c *Children) reaper() {
-	defer close(c.done)
-	chld := make(chan os.Signal, 1)
-	signal.Notify(chld, syscall.SIGCHLD)
-	defer signal.Stop(chld)
-	tick := time.NewTicker(c.opt.Tick)
-	defer tick.Stop()
-	for {
-		if err := c.reapOrphans(); err != nil {
-			c.opt.Logger.Warn("reap orphans", "err", err)
-		}
-		select {
-		case <-chld:
-		case <-c.wake:
-		case <-tick.C:
-		case <-c.stop:
-			return
-		}
-	}
-}
-
-// reapOrphans reaps zombies that are our children but were not started by us.
-func (c *Children) reapOrphans() error {
-	// A cheap test first: is there any zombie child? It may be a registered one, which is reaped elsewhere, so the test
-	// only saves the scan.
-	var info unix.Siginfo
-	err := unix.Waitid(unix.P_ALL, 0, &info, unix.WEXITED|unix.WNOWAIT|unix.WNOHANG, nil)
-	if errors.Is(err, syscall.ECHILD) || (err == nil && info.Signo == 0) {
-		return nil
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	all, err := procfs.List()
-	if err != nil {
-		return err
-	}
-	self := os.Getpid()
-	for _, p := range all {
-		if p.Parent != self || p.State != 'Z' || c.own[p.PID] != nil {
-			continue
-		}
-		if got, err := unix.Wait4(p.PID, nil, unix.WNOHANG, nil); err == nil && got == p.PID {
-			c.reaped.Add(1)
-		}
-	}
-	return nil
-}
-
 // Stats says how many processes were started, and how many orphans were reaped.
 func (c *Children) Stats() (started, reaped uint64) { return c.started.Load(), c.reaped.Load() }
 
@@ -321,31 +260,4 @@ func (c *Children) Running() []int {
 		pids = append(pids, pid)
 	}
 	return pids
-}
-
-// Lookup finds a program in the PATH of env.
-func Lookup(file string, env []string) (string, error) {
-	if strings.Contains(file, "/") {
-		return file, nil
-	}
-	for _, dir := range filepath.SplitList(Variable(env, "PATH")) {
-		if dir == "" {
-			continue // never search the current directory
-		}
-		full := filepath.Join(dir, file)
-		if info, err := os.Stat(full); err == nil && !info.IsDir() && info.Mode()&0o111 != 0 {
-			return full, nil
-		}
-	}
-	return "", fmt.Errorf("find %s in PATH: %w", file, exec.ErrNotFound)
-}
-
-// Variable returns the last value of a variable in env, or "".
-func Variable(env []string, name string) (value string) {
-	for _, kv := range env {
-		if k, v, _ := strings.Cut(kv, "="); k == name {
-			value = v
-		}
-	}
-	return value
 }

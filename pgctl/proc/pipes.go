@@ -6,10 +6,7 @@ import (
 	"io"
 	"os"
 	"sync"
-	"syscall"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
 
 // pipes connects the standard input and outputs of a child. Files are given to it as they are; for anything else a
@@ -119,21 +116,4 @@ func (p *pipes) drain(limit time.Duration) {
 	}
 	p.abort()
 	<-done
-}
-
-// HungUp reports whether the peer has closed a unix socket. It neither reads nor blocks.
-func HungUp(c any) (closed bool) {
-	socket, ok := c.(syscall.Conn)
-	if !ok {
-		return false
-	}
-	raw, err := socket.SyscallConn()
-	if err == nil {
-		_ = raw.Control(func(fd uintptr) { // if it fails, so does whatever is done with the socket next
-			state := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}
-			n, _ := unix.Poll(state, 0)
-			closed = n > 0
-		})
-	}
-	return closed
 }

@@ -3,6 +3,8 @@
 package wal
 
 import (
+	"encoding/binary"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -17,4 +19,23 @@ func TestRoom(t *testing.T) {
 			t.Errorf("segments of %d MB: %s, %v", segment, settings, err)
 		}
 	}
+}
+
+func TestControlRefuses(t *testing.T) {
+	b := make([]byte, 8192)
+	if _, err := ParseControl(b); err == nil {
+		t.Error("accepted zeros")
+	}
+	binary.LittleEndian.PutUint32(b[8:], 1300)
+	if _, err := ParseControl(b); !errors.Is(err, ErrControlChecksum) {
+		t.Error(err)
+	}
+	if _, err := ParseControl(b[:100]); err == nil {
+		t.Error("accepted a short file")
+	}
+}
+
+func FuzzControl(f *testing.F) {
+	f.Add(make([]byte, 8192))
+	f.Fuzz(func(t *testing.T, b []byte) { _, _ = ParseControl(b) })
 }

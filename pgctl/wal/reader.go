@@ -283,3 +283,23 @@ func continuationEnd(lsn, header, rest, segmentSize cluster.LSN) cluster.LSN {
 		}
 	}
 }
+
+// eachRecord visits the records of one resource manager that begin in the segment at p.Start, until visit returns
+// false.
+func eachRecord(p EndParams, kind byte, visit func(*reader, record) (more bool)) error {
+	size := cluster.LSN(p.SegmentSize)
+	r := reader{dir: p.Dir, chain: newChain(p.Timeline, p.History), segmentSize: uint64(size), keepRmgr: kind}
+	defer r.close()
+	newest := len(r.chain.timelines) - 1
+	var rec record
+	at, err := r.skipContinuation(p.Start, p.Start+size, newest)
+	for ; err == nil && at < p.Start+size; at = rec.next {
+		if rec, err = r.read(at, rec.start, newest); err == nil && r.head[17] == kind && !visit(&r, rec) {
+			break
+		}
+	}
+	if err != nil && !errors.Is(err, errEnd) {
+		return fmt.Errorf("read the wal at %s: %w", p.Start, err)
+	}
+	return nil
+}

@@ -3,7 +3,6 @@
 package hacleanup
 
 import (
-	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -24,9 +23,6 @@ var oldNodeSettings = []string{"listen_addresses", "port", "wal_keep_size", "wal
 
 // tlsFileSettings name files that must exist for Postgres to start.
 var tlsFileSettings = []string{"ssl_cert_file", "ssl_key_file", "ssl_ca_file", "ssl_crl_file", "ssl_crl_dir", "ssl_dh_params_file"}
-
-// managerLibraries are the shared libraries of other HA managers. Postgres runs without them.
-var managerLibraries = []string{"repmgr", "pgautofailover"}
 
 // cleanSettings rewrites the content of a configuration file for its new data directory, and describes each change.
 func cleanSettings(text, data string, there func(string) bool) (string, []string) {
@@ -114,29 +110,4 @@ func (p relocator) locateFile(value string) string {
 		}
 		rest = below
 	}
-}
-
-// Missing names the libraries of shared_preload_libraries that the image lacks, with the remedy, or returns "".
-// Postgres would not start without them.
-func Missing(setting string, has func(name string) bool) string {
-	var missing, rest []string
-	for _, l := range strings.Split(setting, ",") {
-		l = strings.TrimSpace(l)
-		switch name := libraryName(l); {
-		case l == "" || slices.Contains(managerLibraries, name):
-		case has(name) || strings.Contains(strings.TrimPrefix(strings.Trim(l, `"`), "$libdir/"), "/"): // explicit paths are not checked
-			rest = append(rest, l)
-		default:
-			missing = append(missing, name)
-		}
-	}
-	if len(missing) == 0 {
-		return ""
-	}
-	return strings.Join(missing, ", ") + ": use an image that has it, or start every node with -c shared_preload_libraries=" + strings.Join(rest, ",")
-}
-
-// libraryName strips quotes, directory and suffix from an entry of shared_preload_libraries.
-func libraryName(name string) string {
-	return strings.TrimSuffix(path.Base(strings.Trim(name, ` "`)), ".so")
 }

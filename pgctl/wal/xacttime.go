@@ -3,9 +3,8 @@
 package wal
 
 import (
+	"context"
 	"encoding/binary"
-	"errors"
-	"fmt"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -53,22 +52,26 @@ func xactEndTime(info byte, body []byte) (time.Time, bool) {
 	return time.Time{}, false
 }
 
-// eachRecord visits the records of one resource manager that begin in the segment at p.Start, until visit returns
-// false.
-func eachRecord(p EndParams, kind byte, visit func(*reader, record) (more bool)) error {
+// LastCommit is the time of the last commit that ends at or before p.Limit; zero: the WAL in p.Dir has none. It reads the segments from
+// the newest to the oldest.
+func LastCommit(ctx context.Context, p EndParams) (last time.Time, err error) {
+	oldest, err := Oldest(p.Dir, p.SegmentSize)
+	if err != nil {
+		return last, err
+	}
 	size := cluster.LSN(p.SegmentSize)
-	r := reader{dir: p.Dir, chain: newChain(p.Timeline, p.History), segmentSize: uint64(size), keepRmgr: kind}
-	defer r.close()
-	newest := len(r.chain.timelines) - 1
-	var rec record
-	at, err := r.skipContinuation(p.Start, p.Start+size, newest)
-	for ; err == nil && at < p.Start+size; at = rec.next {
-		if rec, err = r.read(at, rec.start, newest); err == nil && r.head[17] == kind && !visit(&r, rec) {
-			break
+	for end := p.Limit - p.Limit%size + size; end > oldest && last.IsZero() && err == nil; end -= size {
+		if err := ctx.Err(); err != nil {
+			return last, err
 		}
+		p.Start = end - size
+		err = eachRecord(p, rmgrTransaction, func(r *reader, rec record) bool {
+			kind := r.head[16] & infoXactOpMask
+			if at, ok := xactEndTime(r.head[16], r.body); ok && rec.next <= p.Limit && (kind == infoCommit || kind == infoCommitPrepared) {
+				last = at
+			}
+			return rec.next < p.Limit
+		})
 	}
-	if err != nil && !errors.Is(err, errEnd) {
-		return fmt.Errorf("read the wal at %s: %w", p.Start, err)
-	}
-	return nil
+	return last, err
 }

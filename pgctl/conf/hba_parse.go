@@ -241,3 +241,43 @@ func formatFields(f fields) string {
 	}
 	return strings.Join(parts, " ")
 }
+
+// entryKind classifies an entry of the database or user column.
+type entryKind int
+
+const (
+	entryName        entryKind = iota
+	entryAll                   // all
+	entryReplication           // not a database: "all" does not match it
+	entryDynamic               // sameuser, samerole, +group, /pattern
+)
+
+type hbaEntry struct {
+	text string
+	kind entryKind
+}
+
+// parseDatabase and parseUser interpret a token of their column.
+func parseDatabase(t token) hbaEntry {
+	w := parseUser(token{t.text, t.quoted || strings.HasPrefix(t.text, "+")})
+	if !t.quoted {
+		switch t.text {
+		case "replication":
+			w.kind = entryReplication
+		case "sameuser", "samerole", "samegroup":
+			w.kind = entryDynamic
+		}
+	}
+	return w
+}
+
+func parseUser(t token) hbaEntry {
+	w := hbaEntry{text: t.text}
+	switch {
+	case t.text == "all" && !t.quoted:
+		w.kind = entryAll
+	case strings.HasPrefix(t.text, "/"), strings.HasPrefix(t.text, "+") && !t.quoted:
+		w.kind = entryDynamic
+	}
+	return w
+}

@@ -3,6 +3,7 @@
 package hacleanup
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -162,5 +163,23 @@ func TestMissing(t *testing.T) {
 		if got := Missing(setting, has); got != want {
 			t.Errorf("%s: %q, want %q", setting, got, want)
 		}
+	}
+}
+
+// TestLinkedSettingsStay: after a restore, the node's own link is among the data. It is neither replaced nor written through.
+func TestLinkedSettingsStay(t *testing.T) {
+	const text = "ssl = on\nssl_cert_file = '/gone/server.crt'\n"
+	data, file := t.TempDir(), filepath.Join(t.TempDir(), "shared.conf")
+	link := filepath.Join(data, mainFile)
+	if err := errors.Join(os.WriteFile(file, []byte(text), 0o600), os.Symlink(file, link)); err != nil {
+		t.Fatal(err)
+	}
+	did, err := Clear(data)
+	if said := strings.Join(did, "\n"); err != nil || !strings.Contains(said, "Change it yourself") {
+		t.Errorf("%s, %v", said, err)
+	}
+	target, _ := os.Readlink(link)
+	if got, _ := os.ReadFile(file); target != file || string(got) != text {
+		t.Errorf("the link leads to %q, and the file has %q", target, got)
 	}
 }

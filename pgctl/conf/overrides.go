@@ -4,6 +4,7 @@ package conf
 
 import (
 	"fmt"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -94,3 +95,29 @@ func InitArgs(user map[string]string) []string {
 
 // DefaultSocketDir is where the clients of the base image look for a server.
 const DefaultSocketDir = "/var/run/postgresql"
+
+// limits are user settings that may be too low for a cluster. They are never removed from a file; the managed file
+// overrides a value that is too low.
+var limits = map[string]struct{ preset, least int }{ // preset: Postgres' default
+	"max_connections":           {100, 0},
+	"max_worker_processes":      {8, 0},
+	"max_wal_senders":           {10, minWALSenders},
+	"max_replication_slots":     {10, minWALSenders},
+	"max_prepared_transactions": {0, 0},
+	"max_locks_per_transaction": {64, 0},
+}
+
+// minWALSenders is enough for the eight standbys of the largest cluster, plus clones and backups. Do not raise it: a
+// higher value on the primary pauses replay on standbys whose release predates PROTOCOL 12.3.
+const minWALSenders = 14
+
+// Raised returns the limits that the user has set below what recovery needs (PROTOCOL 12.3). They go on the command
+// line, because the user's command line and ALTER SYSTEM override the managed file.
+func Raised(user map[string]string, need map[string]int) (out []guc.Setting) {
+	for _, n := range slices.Sorted(maps.Keys(need)) {
+		if v, ok := guc.Int(user[n]); ok && v < need[n] {
+			out = append(out, guc.Setting{Name: n, Value: strconv.Itoa(need[n])})
+		}
+	}
+	return out
+}

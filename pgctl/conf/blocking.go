@@ -1,0 +1,44 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package conf
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/guc"
+)
+
+// Barred describes a user setting that keeps the other nodes from connecting, now or after the next restart, with the
+// remedy; it returns "" if there is none (PROTOCOL 12.2.d). started are the running server's settings, and peers the
+// other nodes' addresses.
+func Barred(user, started map[string]string, replTLS bool, peers []netip.Addr) string {
+	const harm, wayOut = "keeps the other nodes from this Postgres", "Remove it from postgresql.conf or the command line, or by ALTER SYSTEM RESET"
+	if v, set := user["ssl"]; set && replTLS && !guc.On(v) {
+		return fmt.Sprintf("the setting ssl = %.10s %s, because replication uses TLS. %s", v, harm, wayOut)
+	}
+	if !slices.ContainsFunc(peers, func(a netip.Addr) bool { return !a.IsLoopback() }) {
+		return ""
+	}
+	if onlyLoopback(user) {
+		return fmt.Sprintf("the setting listen_addresses = '%.60s' %s. %s", user["listen_addresses"], harm, wayOut)
+	}
+	if onlyLoopback(started) {
+		return fmt.Sprintf("the former setting listen_addresses = '%.60s' still %s. Restart this container", started["listen_addresses"], harm)
+	}
+	return ""
+}
+
+// onlyLoopback reports whether a server with these settings cannot be reached from another machine or container.
+func onlyLoopback(settings map[string]string) bool {
+	list, set := settings["listen_addresses"]
+	for host := range strings.SplitSeq(list, ",") {
+		host = strings.Trim(host, "\t \"")
+		if a, _ := netip.ParseAddr(host); host != "" && !strings.EqualFold(host, "localhost") && !a.IsLoopback() {
+			return false
+		}
+	}
+	return set
+}

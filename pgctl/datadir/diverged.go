@@ -1,0 +1,93 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
+)
+
+// Limits on the diverged WAL that is saved.
+const (
+	maxSaved   = 256 << 20 // bytes of one rewind
+	maxRewinds = 5
+)
+
+// Diverged is the directory of the WAL that rewinds and clones have discarded.
+func (d *Dir) Diverged() string { return d.stateFile("diverged") }
+
+// DivergedAt is the directory for this node's WAL after a fork.
+func (d *Dir) DivergedAt(c wal.Control, fork cluster.LSN) string {
+	return filepath.Join(d.Diverged(), fmt.Sprintf("%d-%X", c.Timeline(), uint64(fork)))
+}
+
+// SaveDiverged copies the segments that a rewind or clone is about to remove, so that operators can inspect what was
+// lost. It returns how many exceeded the limit.
+func (d *Dir) SaveDiverged(c wal.Control, fork cluster.LSN) (left int, err error) {
+	dir := d.DivergedAt(c, fork)
+	defer func() {
+		if err != nil { // a partial copy would only take space
+			err = errors.Join(fmt.Errorf("save diverged wal: %w", err), os.RemoveAll(dir))
+		}
+	}()
+	names, err := os.ReadDir(d.WALDir())
+	if err != nil {
+		return 0, err
+	}
+	size := uint64(c.WALSegmentSize)
+	var save []string // in the order of the WAL, because ReadDir sorts
+	for _, n := range names {
+		t, number, ok := wal.ParseSegment(n.Name(), c.WALSegmentSize)
+		if ok && t == c.Timeline() && number >= uint64(fork)/size && wal.Begun(filepath.Join(d.WALDir(), n.Name()), cluster.LSN(number*size)) {
+			save = append(save, n.Name())
+		}
+	}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return 0, err
+	}
+	kept := save[:min(len(save), max(1, maxSaved/int(c.WALSegmentSize)))]
+	if s, err := d.Space(); err == nil && s.Known && s.Free < 2*size*uint64(len(kept)) { // the node needs the space more
+		return 0, fmt.Errorf("it takes %d MB, and only %d MB are free", size*uint64(len(kept))>>20, s.Free>>20)
+	}
+	if err := pruneDiverged(filepath.Dir(dir), dir); err != nil {
+		return 0, err
+	}
+	for _, n := range kept {
+		if err := durable.Copy(filepath.Join(d.WALDir(), n), filepath.Join(dir, n)); err != nil {
+			return 0, err
+		}
+	}
+	return len(save) - len(kept), nil
+}
+
+// pruneDiverged removes the oldest directories in all, leaving maxRewinds including now.
+func pruneDiverged(all, now string) error {
+	entries, err := os.ReadDir(all)
+	if err != nil {
+		return err
+	}
+	var saved []os.FileInfo
+	for _, e := range entries {
+		info, err := e.Info()
+		if err != nil {
+			return err
+		}
+		if e.Name() != filepath.Base(now) {
+			saved = append(saved, info)
+		}
+	}
+	slices.SortFunc(saved, func(a, b os.FileInfo) int { return b.ModTime().Compare(a.ModTime()) })
+	for _, s := range saved[min(len(saved), maxRewinds-1):] {
+		if err := os.RemoveAll(filepath.Join(all, s.Name())); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,50 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/durable"
+)
+
+// CarryExtensions links the extensions' own directories into an upgraded data directory. pg_upgrade ignores them.
+func (d *Dir) CarryExtensions(upgraded string) error {
+	m, err := d.mover()
+	if err != nil {
+		return err
+	}
+	names, err := m.movable(func(name string) bool { return slices.Contains(extensionEntries, name) })
+	for _, name := range names {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(upgraded, name)), m.hardLinkTree(name, upgraded, 1<<62))
+	}
+	return errors.Join(err, m.sync())
+}
+
+// MayUpgrade returns an error if a mount would break pg_upgrade, which would otherwise fail only after the point of no
+// return.
+func (d *Dir) MayUpgrade() error {
+	m, err := d.mover()
+	for _, name := range m.mounts {
+		switch top, _, _ := strings.Cut(name, "/"); {
+		case name == autoFile:
+			return fmt.Errorf("%s is mounted, and has to be put aside meanwhile: move its settings to the command line, and remove the mount", d.file(name))
+		case holdsData(name) && name != "base/pgsql_tmp" && (top == "base" || top == globalDir || slices.Contains(extensionEntries, top)):
+			return fmt.Errorf("%s is mounted, so its files cannot be linked: copy them into the data directory in its place, or dump the data and restore them", d.file(name))
+		}
+	}
+	return err
+}
+
+// unhideAutoFile restores postgresql.auto.conf after an interrupted upgrade.
+func (d *Dir) unhideAutoFile() error {
+	if !exists(d.file(hiddenAutoFile)) || exists(d.file(autoFile)) {
+		return nil
+	}
+	return durable.Rename(d.file(hiddenAutoFile), d.file(autoFile))
+}

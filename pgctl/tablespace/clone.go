@@ -1,0 +1,142 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package tablespace
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"syscall"
+
+	"github.com/pgquorum/pgquorum/durable"
+)
+
+// cloneDirName matches the directories of CreateCloneDir: a base, the tablespace OID and a counter.
+var cloneDirName = regexp.MustCompile(`^(.+)\.tablespace-\d+-\d+$`)
+
+// Place creates an empty directory for a clone's copy of a tablespace: inside this node's location for the tablespace
+// if that is on a volume, otherwise beside the data directory. Existing files are not touched. It never uses another
+// node's directory, where a pg_rewind of that node would delete it.
+func (k *Keeper) Place(oid uint32, source string) (string, error) {
+	links, err := Links(k.opt.DataDir)
+	if err != nil {
+		return "", err
+	}
+	home := source
+	for _, l := range links {
+		if l.OID == oid {
+			home = l.Path
+		}
+	}
+	base := filepath.Join(home, "pgquorum")
+	if m := cloneDirName.FindStringSubmatch(home); m != nil {
+		base = m[1]
+	}
+	o, err := readOwner(filepath.Dir(base))
+	if err != nil {
+		return "", err
+	}
+	if k.opt.Lost(base) == "" && (o == owner{} || o.Node == k.opt.Node || o.Incarnation == k.opt.Incarnation) {
+		if dir, err := mkdirUnique(base, oid); err == nil {
+			return dir, nil
+		}
+	}
+	return mkdirUnique(k.opt.DataDir, oid)
+}
+
+// MoveOut moves in-place tablespaces to directories beside the data directory. A restore creates them, and Postgres
+// does not start a standby with them. The server must be stopped.
+func (k *Keeper) MoveOut() error {
+	dir := filepath.Join(k.opt.DataDir, "pg_tblspc")
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return fmt.Errorf("list tablespaces: %w", err)
+	}
+	for _, e := range entries {
+		oid, err := strconv.ParseUint(e.Name(), 10, 32)
+		if err != nil || !e.IsDir() {
+			continue
+		}
+		from := filepath.Join(dir, e.Name())
+		to, err := mkdirUnique(k.opt.DataDir, uint32(oid))
+		if err != nil {
+			return err
+		}
+		if err = syscall.Rename(from, to); errors.Is(err, syscall.EXDEV) { // the data directory is a volume of its own
+			if err = os.CopyFS(to, os.DirFS(from)); err == nil {
+				err = os.RemoveAll(from)
+			}
+		}
+		if err := errors.Join(err, os.Symlink(to, from), durable.SyncVolume(to), durable.SyncDir(dir)); err != nil {
+			return fmt.Errorf("move tablespace %d to %s: %w", oid, to, err)
+		}
+	}
+	return nil
+}
+
+// mkdirUnique creates a directory that did not exist before, even if another node does the same in a shared place.
+func mkdirUnique(base string, oid uint32) (string, error) {
+	for n := 1; ; n++ {
+		dir := fmt.Sprintf("%s.tablespace-%d-%d", base, oid, n)
+		err := os.Mkdir(dir, 0o700)
+		if errors.Is(err, fs.ErrExist) {
+			continue
+		}
+		if err != nil {
+			return "", fmt.Errorf("make a directory for tablespace %d: %w", oid, err)
+		}
+		return dir, nil
+	}
+}
+
+// Remove deletes the tablespaces of a replaced data directory that is about to be deleted: those from CreateCloneDir,
+// and those that this node has claimed. Others stay.
+func (k *Keeper) Remove(pgdata string) error {
+	links, err := Links(pgdata)
+	if err != nil || len(links) == 0 {
+		return err
+	}
+	used, err := Links(k.opt.DataDir)
+	if err != nil {
+		return err
+	}
+	d, err := readDataDirInfo(pgdata)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	for _, l := range links {
+		if slices.ContainsFunc(used, func(u Link) bool { return u.Path == l.Path }) {
+			continue
+		}
+		switch o, err := readOwner(l.Path); {
+		case cloneDirName.MatchString(l.Path):
+			err = os.RemoveAll(l.Path)
+			if err != nil {
+				return fmt.Errorf("remove tablespace %d of a replaced data directory: %w", l.OID, err)
+			}
+		case err != nil:
+			return err
+		case d.version != "" && o == k.owner(l, d):
+			if err := errors.Join(os.RemoveAll(filepath.Join(l.Path, d.version)), durable.Remove(ownerFile(l.Path))); err != nil {
+				return fmt.Errorf("remove tablespace %d of a replaced data directory: %w", l.OID, err)
+			}
+		}
+	}
+	return nil
+}
+
+// RemoveCopies deletes the directories that CreateCloneDir made for a data directory that is only a copy.
+func RemoveCopies(pgdata string) error {
+	links, err := Links(pgdata)
+	for _, l := range links {
+		if cloneDirName.MatchString(l.Path) {
+			err = errors.Join(err, os.RemoveAll(l.Path))
+		}
+	}
+	return err
+}
