@@ -49,7 +49,7 @@ func Run(ctx context.Context, s Server, withWAL bool, to Taker) (start, end clus
 	defer func() { _ = conn.Conn().Close() }() // also aborts an unfinished backup
 	shown, err := conn.Exec(ctx, "SHOW shared_preload_libraries").ReadAll()
 	if err != nil {
-		return start, end, "", fmt.Errorf("ask for the libraries: %w", err)
+		return start, end, "", fmt.Errorf("read shared_preload_libraries: %w", err)
 	}
 	libraries = string(shown[0].Rows[0][0])
 	start, end, err = streamBackup(ctx, conn, withWAL, to)
@@ -92,8 +92,8 @@ func streamBackup(ctx context.Context, conn *pgconn.PgConn, withWAL bool, to Tak
 	}
 }
 
-// responseReader tracks the response to BASE_BACKUP: a row with the start LSN, the tablespace rows, the COPY stream, and a row
-// with the end LSN.
+// responseReader tracks the response to BASE_BACKUP: a row with the start LSN, the tablespace rows, the COPY stream,
+// and a row with the end LSN.
 type responseReader struct {
 	to        Taker
 	results   int
@@ -120,7 +120,7 @@ func (r *responseReader) handleMessage(m pgproto3.BackendMessage) (done bool, er
 		return false, r.close()
 	case *pgproto3.ReadyForQuery:
 		if len(r.positions) != 2 {
-			return false, errors.New("postgres did not say where it begins and ends")
+			return false, errors.New("the server did not report the start and end LSN")
 		}
 		return true, nil
 	}
@@ -129,7 +129,7 @@ func (r *responseReader) handleMessage(m pgproto3.BackendMessage) (done bool, er
 
 func parsePosition(row [][]byte) (p cluster.Position, err error) {
 	if len(row) < 2 {
-		return p, errors.New("postgres did not say where it begins or ends")
+		return p, errors.New("the server sent a row without LSN and timeline")
 	}
 	if p.LSN, err = cluster.ParseLSN(string(row[0])); err != nil {
 		return p, err
@@ -142,13 +142,13 @@ func parsePosition(row [][]byte) (p cluster.Position, err error) {
 // handleCopyData handles one CopyData message, whose first byte is its type.
 func (r *responseReader) handleCopyData(b []byte) error {
 	if len(b) == 0 {
-		return errors.New("an empty message")
+		return errors.New("empty CopyData message")
 	}
 	kind, b := b[0], b[1:]
 	switch kind {
 	case 'd':
 		if r.file == nil {
-			return errors.New("data of no file")
+			return errors.New("CopyData before any archive or manifest")
 		}
 		_, err := r.file.Write(b)
 		return err

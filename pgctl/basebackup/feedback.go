@@ -22,12 +22,12 @@ const feedbackSize = 1 + 8 + 4*4
 func ForgetRows(ctx context.Context, s Server, slot string, end cluster.LSN) error {
 	conn, err := connect(ctx, s)
 	if err != nil {
-		return fmt.Errorf("speak for the standby of %s: %w", slot, err)
+		return fmt.Errorf("release the xmin of slot %s: %w", slot, err)
 	}
 	defer func() { _ = conn.Conn().Close() }()
 	conn.Frontend().SendQuery(&pgproto3.Query{String: fmt.Sprintf("START_REPLICATION SLOT %s PHYSICAL %s", slot, end)})
 	if err := conn.Frontend().Flush(); err != nil {
-		return fmt.Errorf("speak for the standby of %s: %w", slot, err)
+		return fmt.Errorf("release the xmin of slot %s: %w", slot, err)
 	}
 	for {
 		m, err := conn.ReceiveMessage(ctx)
@@ -43,7 +43,7 @@ func ForgetRows(ctx context.Context, s Server, slot string, end cluster.LSN) err
 			return nil
 		}
 		if err != nil {
-			return fmt.Errorf("speak for the standby of %s: %w", slot, err)
+			return fmt.Errorf("release the xmin of slot %s: %w", slot, err)
 		}
 	}
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
 
-// A difference is found and named, and the data directory stays as it is, down to the times of its files. The WAL segments are too large
-// for the default settings of Postgres.
+// A difference is found and named, and the data directory stays as it is, down to the times of its files. The WAL
+// segments are too large for the default settings of Postgres.
 func TestContractDiffer(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		s := l.Init("old", "", "--locale=en_US.utf8", "--wal-segsize=64")

@@ -50,8 +50,8 @@ type access struct {
 	kind           encryption
 }
 
-// firstMatch returns the index of the rule that decides a request. A rule that only may match, such as one with a host name,
-// does not count as keeping the client out.
+// firstMatch returns the index of the rule that decides a request. A rule that only may match, such as one with a host
+// name, does not count as keeping the client out.
 func firstMatch(rules []HBARule, v Visitor, a access) int {
 	return slices.IndexFunc(rules, func(r HBARule) bool {
 		return r.matchesAccess(a) == yes && (r.method == "trust" || !r.byName()) && r.matchesAddress(v)

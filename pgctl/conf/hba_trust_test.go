@@ -101,7 +101,8 @@ func FuzzTrusted(f *testing.F) {
 	})
 }
 
-// TestLoopbackIsNotTrusted: on the host's network the lines of initdb do not count, however they are spelt. One for a certain role does.
+// TestLoopbackIsNotTrusted: on the host's network the lines of initdb do not count, however they are spelt. One for a
+// certain role does.
 func TestLoopbackIsNotTrusted(t *testing.T) {
 	const initdb = "host    all             all             127.0.0.1/32            trust\nhost    all             all             ::1/128                 trust\n" +
 		"host    replication     all             127.0.0.1/32            trust\n"

@@ -138,7 +138,8 @@ func conditionalSettings(p ManagedParams) (lines [][2]string) {
 	return lines
 }
 
-// logicalSlotSettings returns the settings that make logical slots survive a failover. They matter only with wal_level=logical.
+// logicalSlotSettings returns the settings that make logical slots survive a failover. They matter only with
+// wal_level=logical.
 func logicalSlotSettings(p ManagedParams) [][2]string {
 	awaited, copies := strings.Join(p.Awaited, ","), "off"
 	// A node that is neither primary nor candidate has no consumers. Before 17.7 and 18.1, parallel queries fail if a

@@ -22,7 +22,8 @@ type Correction struct {
 }
 
 const (
-	// minConnections is Postgres' default for WAL senders and slots, and enough connections for our sessions and a repair.
+	// minConnections is Postgres' default for WAL senders and slots, and enough connections for our sessions and a
+	// repair.
 	minConnections = 10
 	// shortestTimeout is how long a busy standby or primary may take to reply. A lower value is usually seconds without
 	// the unit.
@@ -71,7 +72,8 @@ func Corrections(user map[string]string, socketDir string) (out []Correction) {
 	return out
 }
 
-// socketFirst returns a value of unix_socket_directories that begins with an absolute path: postmaster.pid names only the first entry.
+// socketFirst returns a value of unix_socket_directories that begins with an absolute path: postmaster.pid names only
+// the first entry.
 func socketFirst(list, otherwise string) string {
 	dirs := strings.FieldsFunc(strings.TrimSpace(list), func(r rune) bool { return r == ',' })
 	switch i := slices.IndexFunc(dirs, func(dir string) bool { return filepath.IsAbs(strings.Trim(dir, "\t \"")) }); {

@@ -86,7 +86,7 @@ func parseQuoted(in string) (value, rest string, err error) {
 			b.WriteByte(c)
 		}
 	}
-	return "", in, fmt.Errorf("string without end")
+	return "", in, fmt.Errorf("unterminated quoted string")
 }
 
 // unescape writes what follows a backslash and returns how many bytes it used.

@@ -63,7 +63,8 @@ func TestTLSLeftToUser(t *testing.T) {
 	}
 }
 
-// TestSmallVolume: WAL may fill a tenth of it. What the user chose stays, but initdb writes the preset 1GB into everybody's file.
+// TestSmallVolume: WAL may fill a tenth of it. What the user chose stays, but initdb writes the preset 1GB into
+// everybody's file.
 func TestSmallVolume(t *testing.T) {
 	for _, c := range []struct {
 		disk uint64

@@ -12,8 +12,8 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
-// alternateFile records the complete data directory that lies beside the one in use (PROTOCOL 20.7): the upgraded one until
-// an epoch begins on it, or the one kept for a rollback.
+// alternateFile records the complete data directory that lies beside the one in use (PROTOCOL 20.7): the upgraded one
+// until an epoch begins on it, or the one kept for a rollback.
 const alternateFile = "other.json"
 
 // Other is a complete data directory beside the one in use.

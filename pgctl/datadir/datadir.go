@@ -86,7 +86,7 @@ func (d *Dir) Vacant() (bool, error) {
 	}
 	found, err := m.movable(func(name string) bool { return !d.ownLink(name) && (name != walDir || !m.mounted(name)) })
 	if err != nil {
-		return false, fmt.Errorf("look at %s: %w", d.opt.Path, err)
+		return false, fmt.Errorf("inspect %s: %w", d.opt.Path, err)
 	}
 	return len(found) == 0, nil
 }
@@ -124,7 +124,7 @@ func isEmpty(dir string) (bool, error) {
 		return true, nil
 	}
 	if err != nil {
-		return false, fmt.Errorf("look at %s: %w", dir, err)
+		return false, fmt.Errorf("inspect %s: %w", dir, err)
 	}
 	return len(entries) == 0, nil
 }

@@ -141,7 +141,7 @@ func TestOldDirectoryStays(t *testing.T) {
 }
 
 // A swap interrupted between its two renames is completed, although startup has recreated the data directory.
-func TestSwapCutOff(t *testing.T) {
+func TestInterruptedSwap(t *testing.T) {
 	d, plan := recoverMidSwap(t, Plan{})
 	if !exists(d.file("global/pg_control")) || !exists(plan.Old+"/PG_VERSION") {
 		t.Error("the copy is not in place, or what it replaced is gone")
@@ -267,7 +267,7 @@ func TestSavedWALIsCountedInBytes(t *testing.T) {
 }
 
 // An unreadable clone must not pass for one already swapped in: a partly rewound directory would count as complete.
-func TestSwapThatCannotLook(t *testing.T) {
+func TestSwapWithUnreadableClone(t *testing.T) {
 	dir := t.TempDir()
 	d := New(Options{Path: filepath.Join(dir, "data"), State: dir, Log: slog.New(slog.DiscardHandler)})
 	if err := os.MkdirAll(d.file("global"), 0o700); err != nil {
@@ -290,8 +290,8 @@ func TestSwapThatCannotLook(t *testing.T) {
 	}
 }
 
-// TestInterruptedRestore: the copies of tablespaces, which are beside the data or on other volumes, go with the rest. Others stay.
-// Only another restore may follow.
+// TestInterruptedRestore: the copies of tablespaces, which are beside the data or on other volumes, go with the rest.
+// Others stay. Only another restore may follow.
 func TestInterruptedRestore(t *testing.T) {
 	top := t.TempDir()
 	d := New(Options{Path: filepath.Join(top, "data"), State: top, Log: slog.New(slog.DiscardHandler)})

@@ -7,8 +7,8 @@ import (
 	"slices"
 )
 
-// The entries of a data directory are of two kinds. Those named here are the database, which a rewind, clone, restore or upgrade replaces.
-// All others are the node's own files, and stay where they are (PROTOCOL 8.10).
+// The entries of a data directory are of two kinds. Those named here are the database, which a rewind, clone, restore
+// or upgrade replaces. All others are the node's own files, and stay where they are (PROTOCOL 8.10).
 
 const (
 	versionFile = "PG_VERSION"
@@ -43,11 +43,12 @@ var configFiles = []string{"postgresql.conf", autoFile, "pg_hba.conf", "pg_ident
 
 func isConfig(name string) bool { return slices.Contains(configFiles, name) }
 
-// An upgrade gives the first file the second name while pg_upgrade runs.
+// An upgrade renames autoFile to hiddenAutoFile while pg_upgrade runs.
 const autoFile, hiddenAutoFile = "postgresql.auto.conf", "pgquorum_auto.conf"
 
 // subdirectories are those that Postgres makes below its entries.
 var subdirectories = regexp.MustCompile(`^(base/(\d+|pgsql_tmp)|pg_tblspc/\d+|pg_wal/(archive_status|summaries)|pg_logical/(mappings|snapshots)|pg_multixact/(members|offsets))$`)
 
-// holdsData reports whether a directory that is mounted at this path is storage for Postgres, such as a disk for the WAL.
+// holdsData reports whether a directory that is mounted at this path is storage for Postgres, such as a disk for the
+// WAL.
 func holdsData(path string) bool { return isData(path) || subdirectories.MatchString(path) }

@@ -129,7 +129,8 @@ func (d *Dir) DropRestore() error {
 	return writeJSON(d.stateFile(initFile), mark)
 }
 
-// isUnrecoveredBackup reports whether the directory holds an unrecovered base backup: no server has finished recovery in it.
+// isUnrecoveredBackup reports whether the directory holds an unrecovered base backup: no server has finished recovery
+// in it.
 func (d *Dir) isUnrecoveredBackup() bool {
 	if _, err := os.Lstat(d.file("recovery.signal")); err == nil {
 		return true

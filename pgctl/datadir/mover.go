@@ -16,8 +16,9 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
-// mover moves entries into and out of the data directory. No mount ever moves: a renamed directory would take its mounts along, and
-// the next container would have them at the old path again. Whatever it does may be interrupted and repeated.
+// mover moves entries into and out of the data directory. No mount ever moves: a renamed directory would take its
+// mounts along, and the next container would have them at the old path again. Whatever it does may be interrupted and
+// repeated.
 //
 // Names are relative to the data directory.
 type mover struct {
@@ -40,7 +41,8 @@ func (m *mover) mountBelow(name string) bool {
 	return slices.ContainsFunc(m.mounts, func(mount string) bool { return strings.HasPrefix(mount, name+"/") })
 }
 
-// isStorageMount reports whether a mount is a writable directory in which Postgres keeps data. Its content is replaced like any data.
+// isStorageMount reports whether a mount is a writable directory in which Postgres keeps data. Its content is replaced
+// like any data.
 func (m *mover) isStorageMount(name string) bool {
 	info, err := os.Stat(m.path(name))
 	return holdsData(name) && err == nil && info.IsDir() && !errors.Is(unix.Access(m.path(name), unix.W_OK), unix.EROFS)
@@ -138,8 +140,9 @@ func (m *mover) remove(want func(name string) bool) error {
 // A conflictFunc decides between two files of the same name: true replaces the existing one.
 type conflictFunc func(name string, comes, stays fs.FileInfo) bool
 
-// mergeOwnFiles moves the non-database entries of another directory into the data directory, where their names are free. With a
-// conflictFunc it also merges directories, and may replace files. It never crosses a mount or a symbolic link.
+// mergeOwnFiles moves the non-database entries of another directory into the data directory, where their names are
+// free. With a conflictFunc it also merges directories, and may replace files. It never crosses a mount or a symbolic
+// link.
 func (m *mover) mergeOwnFiles(from string, replaces conflictFunc) error {
 	names, err := listEntries(from, isOwn)
 	for _, name := range names {

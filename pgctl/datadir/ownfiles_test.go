@@ -106,7 +106,8 @@ var (
 
 var errKilled = errors.New("killed")
 
-// volume is a data directory whose renames behave as the kernel's do where there are mounts, and which dies at one of them.
+// volume is a data directory whose renames behave as the kernel's do where there are mounts, and which dies at one of
+// them.
 type volume struct {
 	*Dir
 	t    *testing.T
@@ -247,7 +248,8 @@ func TestRewindRefusesAMountInLinkedWAL(t *testing.T) {
 	v.must(newVolume(t, database("old"), "pg_wal", "pg_wal/archive_status").MayRewind())
 }
 
-// TestSwapOfFirstRelease: 0.1.0 renamed the whole directory, with the node's files in it. The next container has its mounts at the old path.
+// TestSwapOfFirstRelease: 0.1.0 renamed the whole directory, with the node's files in it. The next container has its
+// mounts at the old path.
 func TestSwapOfFirstRelease(t *testing.T) {
 	hba, under := files{"pg_hba.conf": "the host's"}, files{"pg_hba.conf": ""}
 	old, clone := database("old").with(plain, under), database("new").with(sources)
@@ -286,7 +288,8 @@ func TestSwapOfFirstRelease(t *testing.T) {
 	}
 }
 
-// TestRewindOfFirstRelease: its pg_rewind has emptied files and was killed. They are of no use, unlike those that it had not come to.
+// TestRewindOfFirstRelease: its pg_rewind has emptied files and was killed. They are of no use, unlike those that it
+// had not come to.
 func TestRewindOfFirstRelease(t *testing.T) {
 	hba := files{"pg_hba.conf": ""}
 	v := newVolume(t, database("old").with(hba, files{"postgresql.conf": "", "tls/key": "", "server.key": "mine"}), "pg_hba.conf")
@@ -296,7 +299,8 @@ func TestRewindOfFirstRelease(t *testing.T) {
 	database("new").with(hba, files{"postgresql.conf": "theirs", "tls/key": "theirs", "server.key": "mine"}).assertIn(t, v.opt.Path)
 }
 
-// TestNewVolumeWithMounts: Docker has made the directories that lead to the mounts. They must not hide the source's files.
+// TestNewVolumeWithMounts: Docker has made the directories that lead to the mounts. They must not hide the source's
+// files.
 func TestNewVolumeWithMounts(t *testing.T) {
 	own := files{"pg_hba.conf": "the host's", "conf.d/site.conf": "the host's", "server.crt": "-> ../elsewhere/crt"}
 	theirs := files{"pg_hba.conf": "theirs", "conf.d/site.conf": "theirs", "conf.d/more.conf": "theirs", "server.crt": "theirs", "postgresql.conf": "theirs"}

@@ -158,7 +158,7 @@ func (d *Dir) DropClone(plan Plan) error {
 	}
 	for _, dir := range append([]string{plan.Clone}, plan.Tablespaces...) {
 		if err := os.RemoveAll(dir); err != nil {
-			return fmt.Errorf("remove half a clone: %w", err)
+			return fmt.Errorf("remove partial clone: %w", err)
 		}
 	}
 	switch {

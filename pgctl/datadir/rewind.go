@@ -29,7 +29,8 @@ func (d *Dir) MayRewind() error {
 	return err
 }
 
-// walIsExternal reports whether pg_wal is a mount or a link. The target then gets a link to it, which pg_rewind follows.
+// walIsExternal reports whether pg_wal is a mount or a link. The target then gets a link to it, which pg_rewind
+// follows.
 func (m *mover) walIsExternal() bool { return m.mounted(walDir) || isLink(m.path(walDir)) }
 
 // BeginRewind moves the database into pg_rewind's target directory, and returns its path. The plan must have Garbage
@@ -52,7 +53,7 @@ func (d *Dir) BeginRewind() (string, error) {
 		})
 	}
 	if err != nil {
-		return "", fmt.Errorf("set the database apart for pg_rewind: %w", err)
+		return "", fmt.Errorf("move the database into pg_rewind's target: %w", err)
 	}
 	return target, nil
 }
@@ -80,7 +81,7 @@ func (d *Dir) EndRewind(done bool) error {
 		err = errors.Join(os.RemoveAll(target), durable.SyncDir(d.opt.Path))
 	}
 	if err != nil {
-		return fmt.Errorf("take the database back from pg_rewind: %w", err)
+		return fmt.Errorf("move the database back from pg_rewind's target: %w", err)
 	}
 	return nil
 }

@@ -25,7 +25,7 @@ func (d *Dir) Space() (cluster.Space, error) {
 		return cluster.Space{}, nil
 	}
 	if err != nil {
-		return cluster.Space{}, fmt.Errorf("look at the device of %s: %w", d.file("pg_wal"), err)
+		return cluster.Space{}, fmt.Errorf("read the free space of %s: %w", d.file("pg_wal"), err)
 	}
 	return s, nil
 }
@@ -79,8 +79,8 @@ func (d *Dir) MakeBallast(ctx context.Context) error {
 	return durable.Reserve(ctx, d.ballastFile(), cluster.BallastSize)
 }
 
-// DropBallast deletes the ballast file. Its blocks are free when this returns: some file systems free them only with the next
-// commit of their journal.
+// DropBallast deletes the ballast file. Its blocks are free when this returns: some file systems free them only with
+// the next commit of their journal.
 func (d *Dir) DropBallast() error {
 	d.ballast.Lock()
 	defer d.ballast.Unlock()

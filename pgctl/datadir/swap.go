@@ -38,7 +38,7 @@ func (d *Dir) Swap(plan Plan) error {
 		err = d.reclaimOwnFiles(plan)
 	}
 	if err != nil {
-		return fmt.Errorf("put the copy in place: %w", err)
+		return fmt.Errorf("swap in the new data directory: %w", err)
 	}
 	if _, err := wal.ReadControl(d.opt.Path); err != nil {
 		return err
@@ -52,7 +52,8 @@ func (d *Dir) Swap(plan Plan) error {
 	return d.SetPlan(Plan{Kind: plan.Kind, Step: StepSwapped, Intact: true, Old: plan.Old, Older: plan.Older, Apart: plan.Apart, Was: plan.Was})
 }
 
-// beginSwap decides what moves. Release 0.1.0 swapped by two renames of whole directories, and each of them may have happened.
+// beginSwap decides what moves. Release 0.1.0 swapped by two renames of whole directories, and each of them may have
+// happened.
 func (d *Dir) beginSwap(m *mover, plan Plan) (Plan, error) {
 	if _, err := os.Lstat(plan.Clone); errors.Is(err, fs.ErrNotExist) { // both have
 		return plan, nil
@@ -113,8 +114,8 @@ func (d *Dir) moveOut(m *mover, plan Plan) error {
 // freed.
 const maxSharedSize = 1 << 20
 
-// shareOwnFiles gives a replaced data directory what a server needs to start there: copies of the configuration files, and hard
-// links to the node's other small files.
+// shareOwnFiles gives a replaced data directory what a server needs to start there: copies of the configuration files,
+// and hard links to the node's other small files.
 func (m *mover) shareOwnFiles(old string) error {
 	own, err := m.movable(func(name string) bool { return isOwn(name) && !isConfig(name) })
 	for _, name := range own {

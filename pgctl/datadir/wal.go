@@ -22,7 +22,8 @@ func (d *Dir) HighestTimeline() (cluster.Timeline, error) {
 	return max(t, c.Timeline()), err
 }
 
-// OldestWAL is the oldest timeline from which a standby can follow this node, and where the oldest WAL begins that it still has.
+// OldestWAL is the oldest timeline from which a standby can follow this node, and where the oldest WAL begins that it
+// still has.
 func (d *Dir) OldestWAL() (cluster.Position, error) {
 	c, err := wal.ReadControl(d.opt.Path)
 	if err != nil {
@@ -51,8 +52,8 @@ func (d *Dir) SyncWAL() error {
 	return durable.SyncDir(dir)
 }
 
-// MoveForeign moves aside the WAL and histories of all timelines except the given ones, and returns how many files it moved
-// (PROTOCOL 5.5.f). A running server may have read one of them already and must then be restarted.
+// MoveForeign moves aside the WAL and histories of all timelines except the given ones, and returns how many files it
+// moved (PROTOCOL 5.5.f). A running server may have read one of them already and must then be restarted.
 func (d *Dir) MoveForeign(t cluster.Timeline, h cluster.History) (int, error) {
 	c, err := wal.ReadControl(d.opt.Path)
 	if err != nil {
@@ -84,7 +85,7 @@ func (d *Dir) CutHalfRecord(t cluster.Timeline, h cluster.History) (bool, error)
 	}
 	cut, err := wal.CutHalfRecord(d.file("pg_wal"), t, h, c.WALSegmentSize)
 	if cut {
-		d.opt.Log.Info("the last primary left half a record, which no commit needs: postgres starts without it")
+		d.opt.Log.Info("the last primary left a partial wal record, which no commit needs: postgres starts without it")
 	}
 	return cut, err
 }

@@ -63,7 +63,7 @@ func (s Summary) Saved() bool {
 func (s Summary) Save() error {
 	text, err := json.Marshal(s)
 	if err != nil {
-		return fmt.Errorf("save what was discarded: %w", err)
+		return fmt.Errorf("save summary of discarded commits: %w", err)
 	}
 	return durable.WriteFile(filepath.Join(s.Dir, fileName), text)
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-func TestEnds(t *testing.T) {
+func TestShouldTerminate(t *testing.T) {
 	g := New(Options{LocalRole: "pgquorum_local", ReplicationRole: "pgquorum"})
 	for title, want := range map[string]bool{
 		"postgres: app db [local] idle":                              true,

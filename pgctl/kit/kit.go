@@ -65,10 +65,10 @@ type manifest struct {
 const manifestFile = "kit.json"
 
 // ErrNone means that there is no kit of this version.
-var ErrNone = errors.New("no image has left it here")
+var ErrNone = errors.New("no image has saved these binaries on this volume")
 
-// fallbackLibDir is the directory of links to those libraries of the kit that the running image lacks. It holds no others,
-// because programs that Postgres starts, such as archive_command, belong to the running image.
+// fallbackLibDir is the directory of links to those libraries of the kit that the running image lacks. It holds no
+// others, because programs that Postgres starts, such as archive_command, belong to the running image.
 const fallbackLibDir = "lent"
 
 // Find returns the programs of the kit for a major version.
@@ -87,13 +87,13 @@ func Find(state string, major int) (Programs, error) {
 	}
 	root := filepath.Dir(all[0])
 	if err := linkMissingLibraries(root, c.Libraries); err != nil {
-		return Programs{}, fmt.Errorf("lend libraries of the kit: %w", err)
+		return Programs{}, fmt.Errorf("link libraries of the kit: %w", err)
 	}
 	return Programs{Bin: filepath.Join(root, c.Bin), Env: []string{librariesVar + filepath.Join(root, fallbackLibDir)}}, nil
 }
 
-// linkMissingLibraries links the libraries that this image lacks. Programs may be running from the kit, so correct links are not
-// touched.
+// linkMissingLibraries links the libraries that this image lacks. Programs may be running from the kit, so correct
+// links are not touched.
 func linkMissingLibraries(root string, libraries []string) error {
 	if err := os.MkdirAll(filepath.Join(root, fallbackLibDir), 0o700); err != nil {
 		return err

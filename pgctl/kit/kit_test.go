@@ -59,7 +59,8 @@ func list(t *testing.T, root string) (out []string) {
 	return out
 }
 
-// TestSave: the kit has what Postgres needs at its places, and lends a newer image only the libraries that this one lacks.
+// TestSave: the kit has what Postgres needs at its places, and lends a newer image only the libraries that this one
+// lacks.
 func TestSave(t *testing.T) {
 	i, root := image(t)
 	state := t.TempDir()

@@ -80,7 +80,7 @@ func Major(said string) (int, error) {
 	if found := versionPattern().FindStringSubmatch(said); found != nil {
 		return strconv.Atoi(found[1])
 	}
-	return 0, fmt.Errorf("postgres --version says %q", said)
+	return 0, fmt.Errorf("unexpected output of postgres --version: %q", said)
 }
 
 var versionPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(` (\d+)`) })

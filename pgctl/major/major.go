@@ -65,8 +65,8 @@ func (u *Upgrade) Link(ctx context.Context, t cluster.Timeline) error {
 	return u.withoutAutoConf(func() error { return u.link(ctx, t) })
 }
 
-// withoutAutoConf runs work with the old postgresql.auto.conf moved aside. It would override our settings, and could start
-// workers that write, or send a dry run's WAL to the real archive.
+// withoutAutoConf runs work with the old postgresql.auto.conf moved aside. It would override our settings, and could
+// start workers that write, or send a dry run's WAL to the real archive.
 func (u *Upgrade) withoutAutoConf(work func() error) error {
 	file, aside := filepath.Join(u.Old, "postgresql.auto.conf"), filepath.Join(u.Old, "pgquorum_auto.conf")
 	switch err := os.Rename(file, aside); {
@@ -180,7 +180,8 @@ func (u *Upgrade) configure(c wal.Control) error {
 		os.WriteFile(u.file("hba"), []byte("local all all trust\n"), 0o600), os.WriteFile(u.file("ident"), nil, 0o600))
 }
 
-// failureReason extracts the cause of a failure from pg_upgrade's logs: its lists of unsupported objects, and server errors.
+// failureReason extracts the cause of a failure from pg_upgrade's logs: its lists of unsupported objects, and server
+// errors.
 func (u *Upgrade) failureReason() string {
 	var lists, errs []string
 	_ = filepath.WalkDir(filepath.Join(u.New, "pg_upgrade_output.d"), func(path string, d os.DirEntry, err error) error {

@@ -19,8 +19,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/versions"
 )
 
-// TestContractUpgrade: data with large WAL segments are upgraded, although the servers for that do not read their configuration. An image has
-// one version, so that is the old one and the new one.
+// TestContractUpgrade: data with large WAL segments are upgraded, although the servers for that do not read their
+// configuration. An image has one version, so that is the old one and the new one.
 func TestContractUpgrade(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		s := l.Init("old", "jit=off\n", "--wal-segsize=64", "--encoding=UTF8")

@@ -87,7 +87,7 @@ func Unpack(r io.Reader, old, dir string) error {
 		checkpoint, err = io.ReadAll(t)
 	}
 	if err != nil {
-		return fmt.Errorf("take over the upgraded data: %w", err)
+		return fmt.Errorf("receive the upgraded data: %w", err)
 	}
 	c, err := wal.ReadControl(old)
 	if err != nil {
@@ -104,10 +104,10 @@ func Unpack(r io.Reader, old, dir string) error {
 			break
 		}
 		if err != nil {
-			return fmt.Errorf("take over the upgraded data: %w", err)
+			return fmt.Errorf("receive the upgraded data: %w", err)
 		}
 		if !filepath.IsLocal(h.Name) {
-			return fmt.Errorf("take over the upgraded data: %s leads out of the directory", h.Name)
+			return fmt.Errorf("receive the upgraded data: %s leads out of the directory", h.Name)
 		}
 		if main, ok := strings.CutSuffix(h.Name, "_init"); ok {
 			unlogged[main] = true
@@ -127,7 +127,7 @@ func Unpack(r io.Reader, old, dir string) error {
 		return fork == "fsm" || fork == "vm" || unlogged[filepath.Join(filepath.Dir(name), main)]
 	})
 	if len(missing) > 0 {
-		return fmt.Errorf("take over the upgraded data: %d files are missing here, such as %s", len(missing), missing[0])
+		return fmt.Errorf("receive the upgraded data: %d files are missing here, such as %s", len(missing), missing[0])
 	}
 	return durable.SyncVolume(dir)
 }

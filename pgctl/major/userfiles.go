@@ -12,8 +12,8 @@ import (
 	"strings"
 )
 
-// serverEntries are the entries of a data directory that belong to Postgres. Those that begin with pgquorum_ are ours; the
-// rest are the user's.
+// serverEntries are the entries of a data directory that belong to Postgres. Those that begin with pgquorum_ are ours;
+// the rest are the user's.
 var serverEntries = []string{
 	"PG_VERSION", "base", "global", "pg_commit_ts", "pg_dynshmem", "pg_logical", "pg_multixact", "pg_notify", "pg_replslot", "pg_serial", "pg_snapshots",
 	"pg_stat", "pg_stat_tmp", "pg_subtrans", "pg_tblspc", "pg_twophase", "pg_upgrade_output.d", "pg_wal", "pg_xact", "postmaster.pid", "postmaster.opts",
@@ -42,7 +42,8 @@ func Settle(old, dir string) error {
 	return nil
 }
 
-// hardLinkTree hard-links a tree. Configuration files are replaced, never written in place, so later changes are not shared.
+// hardLinkTree hard-links a tree. Configuration files are replaced, never written in place, so later changes are not
+// shared.
 func hardLinkTree(from, to string) error {
 	return filepath.WalkDir(from, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {

@@ -17,8 +17,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
 
-// These tests are about Postgres and not about our code, and about what the simulated Postgres has no notion of. What both
-// worlds can say is in package facts.
+// These tests are about Postgres and not about our code, and about what the simulated Postgres has no notion of. What
+// both worlds can say is in package facts.
 
 // held is how long a commit that must wait is watched.
 const held = 500 * time.Millisecond

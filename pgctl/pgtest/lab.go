@@ -127,7 +127,7 @@ func Wait(t testing.TB, what string, limit time.Duration, f func() bool) time.Du
 	t.Helper()
 	begin := time.Now()
 	if !Poll(limit, f) {
-		t.Fatalf("waited %s in vain: %s", limit, what)
+		t.Fatalf("timed out after %s: %s", limit, what)
 	}
 	return time.Since(begin)
 }

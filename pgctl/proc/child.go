@@ -94,7 +94,8 @@ func (c *Child) Wait(ctx context.Context) (Exit, error) {
 	}
 }
 
-// Finish waits as Wait does, but when ctx ends first it kills the process and its group, and returns when their output has ended.
+// Finish waits as Wait does, but when ctx ends first it kills the process and its group, and returns when their output
+// has ended.
 func (c *Child) Finish(ctx context.Context) (Exit, error) {
 	exit, err := c.Wait(ctx)
 	if err != nil {

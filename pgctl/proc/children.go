@@ -99,7 +99,7 @@ func New(opt Options) (*Children, error) {
 	// If another init (tini, a pause container) is our parent, orphans would go to it instead of us.
 	if !opt.NoOrphans {
 		if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
-			return nil, fmt.Errorf("become reaper of orphans: %w", err)
+			return nil, fmt.Errorf("become child subreaper: %w", err)
 		}
 	}
 	// The os package forks a probe of its own at its first use; it must not see us reap it.

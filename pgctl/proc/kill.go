@@ -30,7 +30,7 @@ type Scope struct {
 // FindScope finds out whether this program owns its PID namespace. When in doubt, it does not.
 func FindScope() Scope {
 	if pid := os.Getpid(); pid != 1 {
-		return Scope{Why: fmt.Sprintf("not process 1 of the container, but %d", pid)}
+		return Scope{Why: fmt.Sprintf("not PID 1 of the container, but %d", pid)}
 	}
 	if err := OwnNamespace(); err != nil {
 		return Scope{Why: err.Error()}
@@ -46,7 +46,7 @@ func OwnNamespace() error {
 		return fmt.Errorf("read pid namespace: %w", err)
 	}
 	if link == initialPidNamespace {
-		return errors.New("the pid namespace is the machine's own")
+		return errors.New("the pid namespace is the host's")
 	}
 	status, err := os.ReadFile("/proc/self/status")
 	if err != nil {

@@ -163,7 +163,7 @@ func TestOutput(t *testing.T) {
 func TestKillAllOneByOne(t *testing.T) {
 	c := newChildren(t)
 	if c.Scope().Own {
-		t.Skip("this test runs as process 1 of a namespace of its own; TestKillAllNamespace covers that")
+		t.Skip("this test runs as PID 1 of a namespace of its own; TestKillAllNamespace covers that")
 	}
 	bystander := startBystander(t)
 	child, err := c.Start(sh("setsid sh -c 'while :; do sleep 0.01 & done' & setsid sleep 3600 & wait"))

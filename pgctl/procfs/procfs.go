@@ -177,8 +177,8 @@ func (r *Reader) stat(pid int) (Process, error) {
 	return p, nil
 }
 
-// parseStat takes a line of /proc/PID/stat apart. The command name stands in parentheses and may hold anything, so fields
-// are counted from the last one.
+// parseStat takes a line of /proc/PID/stat apart. The command name stands in parentheses and may hold anything, so
+// fields are counted from the last one.
 func parseStat(b []byte) (Process, bool) {
 	open, end := bytes.IndexByte(b, '('), bytes.LastIndexByte(b, ')')
 	if open < 2 || end < open || len(b) < end+4 {

@@ -58,8 +58,8 @@ func (e *Ending) Look() error {
 	return err
 }
 
-// Add lists the children once, and adds those to be ended. A wanted child that was started before the call is among them,
-// unless it has ended.
+// Add lists the children once, and adds those to be ended. A wanted child that was started before the call is among
+// them, unless it has ended.
 func (e *Ending) Add() error {
 	now := time.Now()
 	begin, err := Now()

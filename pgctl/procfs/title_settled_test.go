@@ -71,7 +71,7 @@ func TestCertainPart(t *testing.T) {
 }
 
 // A process that never sleeps settles once it has run for a while under one title.
-func TestCertainBusy(t *testing.T) {
+func TestBusyTitleSettles(t *testing.T) {
 	r := procfs.NewReader()
 	f := proctest.Child(t, "postgres: startup recovering 000000010000000000000003")
 	f.Burn()
@@ -82,7 +82,7 @@ func TestCertainBusy(t *testing.T) {
 }
 
 // A process without a title of its own may become anything.
-func TestCertainUntitled(t *testing.T) {
+func TestUntitledNeverSettles(t *testing.T) {
 	r := procfs.NewReader()
 	f := proctest.Child(t, "/usr/lib/postgresql/bin/postgres")
 	p := child(t, r, f)

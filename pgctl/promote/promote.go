@@ -152,10 +152,10 @@ func verify(ctx context.Context, p Params, dir string, res *Result) error {
 func queryRow(ctx context.Context, ask upstream.Ask, sql string, columns int) ([]string, error) {
 	rows, err := ask(ctx, sql)
 	if err != nil {
-		return nil, fmt.Errorf("ask the server: %w", err)
+		return nil, fmt.Errorf("query the server: %w", err)
 	}
 	if len(rows) != 1 || len(rows[0]) != columns {
-		return nil, errors.New("ask the server: no row")
+		return nil, errors.New("query the server: no row")
 	}
 	return rows[0], nil
 }

@@ -50,12 +50,12 @@ func OnPrimary(have []Logical, version int) (keep, end, advice []string) {
 		switch {
 		case s.Temporary || tableSyncSlot.MatchString(s.Name):
 		case s.Lost != "":
-			advice = append(advice, fmt.Sprintf("the logical slot %s is lost (%s): drop it, and have its consumer begin anew", s.Name, s.Lost))
+			advice = append(advice, fmt.Sprintf("the logical slot %s is lost (%s): drop it, and resynchronise its consumer", s.Name, s.Lost))
 		case s.Failover:
 			keep = append(keep, s.Name)
 		default:
 			end = append(end, s.Name)
-			advice = append(advice, fmt.Sprintf("the logical slot %s ends with the next change of primary, and its consumer has to begin anew: %s", s.Name, s.remedy(version)))
+			advice = append(advice, fmt.Sprintf("the logical slot %s ends with the next change of primary, and its consumer must then resynchronise: %s", s.Name, s.remedy(version)))
 		}
 	}
 	return keep, end, advice
@@ -65,7 +65,7 @@ func OnPrimary(have []Logical, version int) (keep, end, advice []string) {
 func (s Logical) remedy(version int) string {
 	switch {
 	case version < FirstWithFailover:
-		return fmt.Sprintf("Postgres %d cannot take it along, %d can (docs/logical.md)", version, FirstWithFailover)
+		return fmt.Sprintf("Postgres %d has no failover slots, %d has (docs/logical.md)", version, FirstWithFailover)
 	case s.Subscription:
 		name := conf.SQLName(s.Name)
 		return fmt.Sprintf("run ALTER SUBSCRIPTION %s DISABLE; ALTER SUBSCRIPTION %s SET (failover = true); ALTER SUBSCRIPTION %s ENABLE where the subscription is", name, name, name)
@@ -73,8 +73,8 @@ func (s Logical) remedy(version int) string {
 	return fmt.Sprintf(`stop the consumer, run pgquorum psql "%s" -c 'ALTER_REPLICATION_SLOT %s (FAILOVER true)', and start it again`, replicationConnString(s.Database), s.Name)
 }
 
-// replicationConnString returns a replication connection string that is safe to paste into a shell. Any role with CREATEDB can
-// choose the name, so it is percent-encoded.
+// replicationConnString returns a replication connection string that is safe to paste into a shell. Any role with
+// CREATEDB can choose the name, so it is percent-encoded.
 func replicationConnString(db string) string {
 	name := ""
 	for _, c := range []byte(db) {
@@ -99,7 +99,7 @@ func Unready(wanted []string, have []Logical) (names, why []string) {
 			if have[i].Lost == "" {
 				continue
 			}
-			reason = "its copy here is lost (" + have[i].Lost + "), and is made anew"
+			reason = "its copy here is lost (" + have[i].Lost + "), and is being recreated"
 		}
 		names = append(names, name)
 		why = append(why, fmt.Sprintf("the logical slot %s would not survive a failover to this node now: %s", name, reason))

@@ -21,7 +21,7 @@ func TestOnPrimary(t *testing.T) {
 		{"it does not", Logical{Database: "shop"}, 17, false, true, `stop the consumer, run pgquorum psql "dbname=shop replication=database" -c 'ALTER_REPLICATION_SLOT x (FAILOVER true)'`},
 		{"a shell would run its name", Logical{Database: `a"$(b) c`}, 17, false, true, `psql "postgresql:///a%22%24%28b%29%20c?replication=database" -c`},
 		{"another Postgres reads it", Logical{Active: true, Subscription: true}, 18, false, true, `ALTER SUBSCRIPTION "x" SET (failover = true)`},
-		{"this version cannot", Logical{}, 15, false, true, "Postgres 15 cannot take it along, 17 can"},
+		{"this version cannot", Logical{}, 15, false, true, "Postgres 15 has no failover slots, 17 has"},
 		{"it is lost already", Logical{Failover: true, Lost: "wal_removed"}, 18, false, false, "is lost (wal_removed)"},
 		{"a session has it for itself", Logical{Temporary: true}, 18, false, false, ""},
 		{"a table is being copied", Logical{Name: "pg_16394_sync_16385_7412345678901234567"}, 18, false, false, ""},
@@ -36,8 +36,8 @@ func TestOnPrimary(t *testing.T) {
 	}
 }
 
-// TestUnready: a synced slot counts once it is persistent, and while it is valid.
-func TestUnready(t *testing.T) {
+// TestNotFailoverReady: a synced slot counts once it is persistent, and while it is valid.
+func TestNotFailoverReady(t *testing.T) {
 	for what, c := range map[string]struct {
 		have []Logical
 		why  string
@@ -55,7 +55,8 @@ func TestUnready(t *testing.T) {
 	}
 }
 
-// TestLeft: a standby drops what keeps Postgres from copying slots, and what would be wrong later. It never drops what a user may have made there.
+// TestLeft: a standby drops what keeps Postgres from copying slots, and what would be wrong later. It never drops what
+// a user may have made there.
 func TestLeft(t *testing.T) {
 	for what, c := range map[string]struct {
 		slot    Logical

@@ -8,7 +8,8 @@ import (
 	"path/filepath"
 )
 
-// databaseOffset is where a slot's state file has the OID of its database, after a header of 16 bytes and the name. A physical slot has zero.
+// databaseOffset is where a slot's state file has the OID of its database, after a header of 16 bytes and the name. A
+// physical slot has zero.
 const databaseOffset = 16 + 64
 
 // LogicalOnDisk lists the logical slots of a data directory, whether Postgres runs or not.

@@ -30,7 +30,8 @@ type Step struct {
 	Kept *cluster.Kept // for Drop, when the slot kept too much WAL
 }
 
-// stepBytes is how far a slot may be behind before it is advanced. WAL is only removed in whole segments, so less is seldom worth it.
+// stepBytes is how far a slot may be behind before it is advanced. WAL is only removed in whole segments, so less is
+// seldom worth it.
 const stepBytes = cluster.SegmentBytes
 
 // SomeWAL is how much WAL may be retained for a consumer for a while without a warning. RetainedWALHigh is too much on

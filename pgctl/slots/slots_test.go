@@ -15,8 +15,8 @@ const (
 	gb = 1 << 30
 )
 
-// TestPlan: on a disk of 100 GB of which 30 GB are free, WAL ends at 200 GB. A is the member, and its slot begins so many bytes
-// before the end.
+// TestPlan: on a disk of 100 GB of which 30 GB are free, WAL ends at 200 GB. A is the member, and its slot begins so
+// many bytes before the end.
 func TestPlan(t *testing.T) {
 	const end = 200 * gb
 	disk := cluster.Space{Known: true, Size: 100 * gb, Free: 60 * gb, Segment: 16 * mb}
@@ -79,7 +79,8 @@ func TestFormerMembers(t *testing.T) {
 	}
 }
 
-// TestArchive: the slot of the backups is always there, and keeps no more than that of a member that is away. Without backups it goes.
+// TestArchive: the slot of the backups is always there, and keeps no more than that of a member that is away. Without
+// backups it goes.
 func TestArchive(t *testing.T) {
 	disk := cluster.Space{Known: true, Size: 100 * gb, Free: 60 * gb, Segment: 16 * mb}
 	const end = 200 * gb

@@ -33,14 +33,14 @@ func (k *Keeper) owner(l Link, d dataDirInfo) owner {
 	return owner{Node: k.opt.Node, Incarnation: k.opt.Incarnation, System: d.system, Tablespace: l.OID}
 }
 
-// ownedByUs reports whether this node has claimed a directory for one of its tablespaces. Replay may also link a dropped
-// tablespace that had the same location.
+// ownedByUs reports whether this node has claimed a directory for one of its tablespaces. Replay may also link a
+// dropped tablespace that had the same location.
 func (k *Keeper) ownedByUs(o owner, path string, d dataDirInfo, links []Link) bool {
 	return slices.ContainsFunc(links, func(l Link) bool { return l.Path == path && o == k.owner(l, d) })
 }
 
-// ownedByPeer reports whether another node of the same cluster uses the directory. A node whose volume was wiped has a new
-// incarnation and the same name.
+// ownedByPeer reports whether another node of the same cluster uses the directory. A node whose volume was wiped has a
+// new incarnation and the same name.
 func (k *Keeper) ownedByPeer(o owner, d dataDirInfo) bool {
 	return o.System == d.system && o.Incarnation != k.opt.Incarnation && o.Node != k.opt.Node && o != owner{}
 }
@@ -52,7 +52,7 @@ func readOwner(path string) (o owner, err error) {
 		return o, nil
 	}
 	if err != nil {
-		return o, fmt.Errorf("ask whose a tablespace is: %w", err)
+		return o, fmt.Errorf("read tablespace owner file: %w", err)
 	}
 	if json.Unmarshal(text, &o) != nil {
 		return owner{}, nil //nolint:nilerr // the file is incomplete, because it is being written
@@ -109,7 +109,7 @@ func (k *Keeper) Look() (Seen, error) {
 		}
 		if err == nil {
 			if why := k.opt.Lost(l.Path); why != "" {
-				troubles = append(troubles, fmt.Sprintf("tablespace %d in %s %s: mount a volume there, on one node after the other", l.OID, l.Path, why))
+				troubles = append(troubles, fmt.Sprintf("tablespace %d in %s %s: mount a volume there, one node at a time", l.OID, l.Path, why))
 			}
 			continue
 		}
@@ -178,8 +178,8 @@ func (k *Keeper) Rewound() error {
 	return err
 }
 
-// cleanDropped removes our files from the directory of a dropped tablespace. If its version directory still exists, it was
-// not dropped: replay is recreating the link of an earlier CREATE TABLESPACE.
+// cleanDropped removes our files from the directory of a dropped tablespace. If its version directory still exists, it
+// was not dropped: replay is recreating the link of an earlier CREATE TABLESPACE.
 func (k *Keeper) cleanDropped(l Link, d dataDirInfo) {
 	if _, err := os.Lstat(filepath.Join(l.Path, d.version)); err == nil {
 		return

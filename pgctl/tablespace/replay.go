@@ -110,18 +110,18 @@ func (k *Keeper) linkedAt(l Link) time.Time {
 // clockSkew is how much the clock of a file server may be behind ours.
 const clockSkew = 5 * time.Second
 
-// checkNoStaleFiles rejects a directory with files older than since, or with any file if since is zero. Postgres would take
-// them for its own, because every cluster assigns OIDs from the same start.
+// checkNoStaleFiles rejects a directory with files older than since, or with any file if since is zero. Postgres would
+// take them for its own, because every cluster assigns OIDs from the same start.
 func checkNoStaleFiles(l Link, d dataDirInfo, since time.Time) error {
 	dir := filepath.Join(l.Path, d.version)
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("look at tablespace %d: %w", l.OID, err)
+		return fmt.Errorf("inspect tablespace %d: %w", l.OID, err)
 	}
 	for _, e := range entries {
 		info, err := e.Info()
 		if err == nil && (since.IsZero() || info.ModTime().Before(since.Add(-clockSkew))) {
-			return fmt.Errorf("tablespace %d cannot be had in %s: there are files of another database in it: move %s away",
+			return fmt.Errorf("tablespace %d cannot use %s: there are files of another database in it: move %s away",
 				l.OID, l.Path, dir)
 		}
 	}

@@ -118,7 +118,7 @@ func (k *Keeper) Missing(created func() []wal.Tablespace) (string, error) {
 			continue
 		}
 		if !errors.Is(err, fs.ErrNotExist) {
-			return "", fmt.Errorf("look at tablespace %d: %w", l.OID, err)
+			return "", fmt.Errorf("inspect tablespace %d: %w", l.OID, err)
 		}
 		if slices.ContainsFunc(created(), func(t wal.Tablespace) bool { return t.OID == l.OID }) {
 			continue

@@ -48,8 +48,8 @@ func Settings(env []string) map[string]string {
 	return out
 }
 
-// isLibpq treats every name that begins with PG as a variable of libpq, because a newer libpq may read names that we do not know. But only
-// one of its names has an underscore: PGBACKREST_STANZA and its like are for other programs.
+// isLibpq treats every name that begins with PG as a variable of libpq, because a newer libpq may read names that we do
+// not know. But only one of its names has an underscore: PGBACKREST_STANZA and its like are for other programs.
 func isLibpq(name string) bool {
 	if strings.Contains(name, "_") {
 		return name == "PGCONNECT_TIMEOUT"

@@ -56,7 +56,7 @@ func Give(file *File, postmaster int, o Order) error {
 		return nil
 	}
 	if _, err := SignalSlotSync(postmaster, unix.SIGTERM); err != nil {
-		return fmt.Errorf("order upstream: %w", err)
+		return fmt.Errorf("set upstream: %w", err)
 	}
 	if err := unix.Kill(postmaster, unix.SIGHUP); err != nil {
 		return fmt.Errorf("wake postgres for its upstream: %w", err)

@@ -79,7 +79,8 @@ func endFromReplay(pgdata string, replay cluster.LSN, opened cluster.Timeline) (
 	return res, err
 }
 
-// replayPosition returns the point that replay has reached, and the timeline of the file that the startup process has open.
+// replayPosition returns the point that replay has reached, and the timeline of the file that the startup process has
+// open.
 func replayPosition(ctx context.Context, postmaster int, ask Ask) (cluster.LSN, cluster.Timeline, error) {
 	if ask == nil {
 		return 0, 0, nil

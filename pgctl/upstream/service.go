@@ -93,14 +93,14 @@ func (f *File) setTarget(o Order) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if !f.parked {
-		return fmt.Errorf("order upstream %s: %w", o.Addr, ErrNotParked)
+		return fmt.Errorf("set upstream %s: %w", o.Addr, ErrNotParked)
 	}
 	ssl, binding := "require", "require"
 	if f.opt.Insecure {
 		ssl, binding = "disable", "disable"
 	}
 	if o.Addr == "" || o.Port <= 0 || o.AppName == "" {
-		return fmt.Errorf("order upstream %q: address, port and name are needed", o.Addr)
+		return fmt.Errorf("set upstream %q: address, port and name are needed", o.Addr)
 	}
 	err := f.write([][2]string{
 		{"host", o.Addr},
@@ -118,7 +118,7 @@ func (f *File) setTarget(o Order) error {
 		{"options", o.Options},
 	})
 	if err != nil {
-		return fmt.Errorf("order upstream %s: %w", o.Addr, err)
+		return fmt.Errorf("set upstream %s: %w", o.Addr, err)
 	}
 	f.parked = false
 	if f.opt.Parking != nil {

@@ -84,8 +84,8 @@ func TestParkedAndOrdered(t *testing.T) {
 	}
 }
 
-// TestSilentUpstream: before it streams, a WAL receiver has no time limit of its own. Only the kernel can tell it that its connection has
-// vanished, and it does so in time only if the file asks for that.
+// TestSilentUpstream: before it streams, a WAL receiver has no time limit of its own. Only the kernel can tell it that
+// its connection has vanished, and it does so in time only if the file asks for that.
 func TestSilentUpstream(t *testing.T) {
 	f, o := testFile(t)
 	if err := f.setTarget(Order{Addr: "10.0.0.1", Port: 5432, AppName: "pg2.00.e1"}); err != nil {
@@ -102,7 +102,8 @@ func TestSilentUpstream(t *testing.T) {
 			set[name] = n
 		}
 	}
-	// Linux gives up after the last probe. With a user timeout it does so when that has passed and one probe was in vain.
+	// Linux gives up after the last probe. With a user timeout it does so when that has passed and one probe was in
+	// vain.
 	seconds := set["keepalives_idle"] + set["keepalives_count"]*set["keepalives_interval"]
 	if ms := set["tcp_user_timeout"]; ms > 0 {
 		seconds = max(ms/1000, set["keepalives_idle"]+set["keepalives_interval"])

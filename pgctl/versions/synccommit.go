@@ -29,12 +29,13 @@ const roleSettingsSQL = `SELECT coalesce(rolname, ''), coalesce(datname, ''), lo
 // flushValues are the values with which a commit waits for a standby's flush.
 const flushValues = `('on', 'remote_apply', 'true', 'yes', '1')`
 
-// subscribedSQL lists the subscriptions of a database that lower it. That is their default, and a publisher sends nothing twice.
+// subscribedSQL lists the subscriptions of a database that lower it. That is their default, and a publisher sends
+// nothing twice.
 const subscribedSQL = `SELECT 'subscription', subname, subsynccommit, '' FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
 	WHERE datname = current_database() AND lower(subsynccommit) NOT IN ` + flushValues
 
-// functionSettingsSQL lists the user functions whose body lowers it for their caller. A function's SET clause does not count:
-// it is undone before the commit.
+// functionSettingsSQL lists the user functions whose body lowers it for their caller. A function's SET clause does not
+// count: it is undone before the commit.
 const functionSettingsSQL = `SELECT 'lowers', left(p.oid::regprocedure::text, 200), '', '' FROM pg_proc p JOIN pg_language l ON l.oid = prolang
 	WHERE p.oid >= 16384 AND NOT pg_is_other_temp_schema(pronamespace) AND lanname NOT IN ('internal', 'c') AND prosrc ~*
 		'(set\s+((local|session)\s+)?synchronous_commit\s*(=|to)|set_config\s*\(\s*''synchronous_commit''\s*,)\s*''?(off|local|remote_write|false|no|0)'
@@ -85,7 +86,7 @@ func (l Lowered) Advice() []string {
 	if more := len(l) - maxListed; more > 0 {
 		who = append(who, fmt.Sprintf("%d more", more))
 	}
-	text := "synchronous_commit is lowered for " + strings.Join(who, ", ") + ": a failover may lose their last commits, although they were told that these are done"
+	text := "synchronous_commit is lowered for " + strings.Join(who, ", ") + ": a failover may lose their last commits, although these were acknowledged"
 	if i := slices.IndexFunc(l, func(x Lower) bool { return x.Cure != "" }); i >= 0 {
 		text += ". If that is not on purpose: " + l[i].Cure
 	}

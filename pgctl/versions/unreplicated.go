@@ -17,7 +17,8 @@ import (
 	"strings"
 )
 
-// unreplicatedIndexes are the extensions whose indexes standbys lack or cannot replay. All other indexes replicate normally.
+// unreplicatedIndexes are the extensions whose indexes standbys lack or cannot replay. All other indexes replicate
+// normally.
 var unreplicatedIndexes = []struct {
 	extension  string
 	future     bool // the problem concerns indexes not yet created
@@ -26,8 +27,8 @@ var unreplicatedIndexes = []struct {
 }{
 	{
 		"pg_search", true, func(u extensionUse) bool { return u.stopsStandbys && !from27.MatchString(u.version) },
-		"each new bm25 index ends the standbys, because this is ParadeDB Community",
-		"they copy all data anew then, and commits wait meanwhile; examples/paradedb says what you can do",
+		"each new bm25 index stops the standbys, because this is ParadeDB Community",
+		"they are then cloned again, and commits wait meanwhile; examples/paradedb says what you can do",
 	},
 	{
 		"pg_search", false, func(u extensionUse) bool {

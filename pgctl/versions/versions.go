@@ -22,8 +22,8 @@ type Ask func(ctx context.Context, db, sql string) ([][]string, error)
 const databasesSQL = `SELECT datname, coalesce(left(datcollversion, 100), ''), coalesce(pg_database_collation_actual_version(oid), '')
 	FROM pg_database WHERE datallowconn AND datconnlimit <> -2 AND (datname <> 'template0' OR datcollversion IS NOT NULL) ORDER BY oid`
 
-// unversionedLocales matches the libc locales that are unversioned in every image. If a user gives one a version, that must not
-// look like an image without collation versions, in which nothing is checked.
+// unversionedLocales matches the libc locales that are unversioned in every image. If a user gives one a version, that
+// must not look like an image without collation versions, in which nothing is checked.
 const unversionedLocales = `'^(c|posix|c[.].*)$'`
 
 // extensionsSQL lists the extensions of this image: each version that it can install, and its default version.
@@ -153,8 +153,8 @@ type comparison struct {
 
 func (c *comparison) add(db, text, cure string) { c.differs.add(text, cure, "database "+db, 1) }
 
-// compareCollation compares a collation's recorded version with this image's. Alpine and the C collation have no versions. name
-// is empty for a database's default.
+// compareCollation compares a collation's recorded version with this image's. Alpine and the C collation have no
+// versions. name is empty for a database's default.
 func (c *comparison) compareCollation(db, name, data, here string) {
 	if data == here {
 		return
@@ -219,7 +219,7 @@ func Compare(ctx context.Context, ask Ask) (Findings, error) {
 	}
 	lowered, err := ask(ctx, "", roleSettingsSQL)
 	if err != nil {
-		return Findings{}, fmt.Errorf("look for settings of synchronous_commit: %w", err)
+		return Findings{}, fmt.Errorf("list overrides of synchronous_commit: %w", err)
 	}
 	c := comparison{installs: map[string]string{}, has: map[[2]string]bool{}, loaded: libraries(preload[0][0])}
 	for _, e := range extensions {
@@ -228,7 +228,7 @@ func Compare(ctx context.Context, ask Ask) (Findings, error) {
 	c.found.Lowered.addRoleSettings(lowered)
 	if c.installs[pgSearch] != "" {
 		if c.stopsStandbys, err = pgSearchStopsStandbys(ctx, ask); err != nil {
-			return Findings{}, fmt.Errorf("look into the library of %s: %w", pgSearch, err)
+			return Findings{}, fmt.Errorf("search the library of %s: %w", pgSearch, err)
 		}
 	}
 	for _, d := range databases {
@@ -237,7 +237,7 @@ func Compare(ctx context.Context, ask Ask) (Findings, error) {
 		c.compareCollation(db, "", d[1], d[2])
 		used, err := ask(ctx, db, usedSQL)
 		if err != nil {
-			return Findings{}, fmt.Errorf("look into database %s: %w", db, err)
+			return Findings{}, fmt.Errorf("inspect database %s: %w", db, err)
 		}
 		c.findUnreplicated(db, used)
 		c.compareDatabase(db, used)

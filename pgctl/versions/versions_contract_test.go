@@ -16,8 +16,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/versions"
 )
 
-// TestContractNotCopied: indexes are found by the extension that brings their access method, and PGroonga's settings also when its
-// library is not loaded.
+// TestContractNotCopied: indexes are found by the extension that brings their access method, and PGroonga's settings
+// also when its library is not loaded.
 func TestContractNotCopied(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		p := l.Init("p", "", "--locale=C.UTF-8")
@@ -54,7 +54,8 @@ func TestContractNotCopied(t *testing.T) {
 	})
 }
 
-// TestContractVersionOfC: in Postgres 15 any role can give a version to a collation that has none. That is no image without versions.
+// TestContractVersionOfC: in Postgres 15 any role can give a version to a collation that has none. That is no image
+// without versions.
 func TestContractVersionOfC(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		p := l.Init("p", "", "--locale=C.UTF-8")
@@ -114,8 +115,8 @@ func TestContractCompare(t *testing.T) {
 	})
 }
 
-// wantShortFindings expects this many collation findings, and short ones. Users choose the versions, and an oversized message
-// reaches no other node.
+// wantShortFindings expects this many collation findings, and short ones. Users choose the versions, and an oversized
+// message reaches no other node.
 func wantShortFindings(t *testing.T, ask versions.Ask, want int) {
 	t.Helper()
 	all, err := versions.Compare(t.Context(), ask)
@@ -124,8 +125,8 @@ func wantShortFindings(t *testing.T, ask versions.Ask, want int) {
 	}
 }
 
-// TestContractLowered: whoever lowers synchronous_commit is named. The SET clause of a function does not count, because the commit comes
-// after the function.
+// TestContractLowered: whoever lowers synchronous_commit is named. The SET clause of a function does not count, because
+// the commit comes after the function.
 func TestContractLowered(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		p := l.Init("p", "synchronous_standby_names = 'nobody'\n", "--locale=C.UTF-8")

@@ -166,7 +166,7 @@ func TestLowered(t *testing.T) {
 	l = Lowered{{Who: "function f() in database shop"}}
 	l.addRoleSettings([][]string{{"etl", "", "off"}, {"etl", "shop", "local"}, {"", "logs", "off"}, {"", "", "remote_write"}, {"last", "", "off"}})
 	want := "synchronous_commit is lowered for function f() in database shop, role etl (off), role etl in database shop (local), database logs (off), " +
-		"everybody (remote_write), 1 more: a failover may lose their last commits, although they were told that these are done. " +
+		"everybody (remote_write), 1 more: a failover may lose their last commits, although these were acknowledged. " +
 		`If that is not on purpose: ALTER ROLE "etl" RESET synchronous_commit`
 	if got := l.Advice(); len(got) != 1 || got[0] != want {
 		t.Errorf("%q", got)

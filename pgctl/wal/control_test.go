@@ -10,7 +10,8 @@ import (
 	"testing"
 )
 
-// TestRoom: Postgres does not start unless min_wal_size and max_wal_size each hold two segments, of whatever size initdb has made them.
+// TestRoom: Postgres does not start unless min_wal_size and max_wal_size each hold two segments, of whatever size
+// initdb has made them.
 func TestRoom(t *testing.T) {
 	for segment := uint32(1); segment <= 1024; segment *= 2 {
 		settings := strings.Join(Control{WALSegmentSize: segment << 20}.Room(), " ")

@@ -47,11 +47,11 @@ func wrapScanError(at cluster.LSN, err error) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("look for damage in the wal at %s: %w", at, err)
+	return fmt.Errorf("scan for wal corruption at %s: %w", at, err)
 }
 
-// skipContinuation skips the continuation of a record from the previous segment. It goes page by page, because a crash may
-// have torn that record.
+// skipContinuation skips the continuation of a record from the previous segment. It goes page by page, because a crash
+// may have torn that record.
 func (r *reader) skipContinuation(at, end cluster.LSN, limit int) (cluster.LSN, error) {
 	for ; at%pageSize == 0 && at < end; at += pageSize {
 		page, header, err := r.page(at, limit)

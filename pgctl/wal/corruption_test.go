@@ -9,8 +9,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestDamage: corruption is found in the segment in which its record begins, and no valid end of WAL is taken for it.
-func TestDamage(t *testing.T) {
+// TestFindCorruption: corruption is found in the segment in which its record begins, and no valid end of WAL is taken for it.
+func TestFindCorruption(t *testing.T) {
 	const file = 1 << 20
 	for _, c := range []struct {
 		name   string
@@ -53,7 +53,8 @@ func TestDamage(t *testing.T) {
 	}
 }
 
-// TestForkBehindATornRecord: the file in which a timeline begins starts with the rest of a record that a crash has torn. It is not foreign.
+// TestForkBehindATornRecord: the file in which a timeline begins starts with the rest of a record that a crash has
+// torn. It is not foreign.
 func TestForkBehindATornRecord(t *testing.T) {
 	const file = 1 << 20
 	l := newLog(t)

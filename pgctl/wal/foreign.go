@@ -82,7 +82,7 @@ func isForeign(dir, name string, f walFile, own cluster.Timeline, h cluster.Hist
 	}
 	info, err := os.Stat(filepath.Join(dir, name))
 	if err != nil {
-		return false, fmt.Errorf("look at segment: %w", err)
+		return false, fmt.Errorf("stat wal segment: %w", err)
 	}
 	key := forkSegmentKey{dir, name, fork, info.Size(), info.ModTime()}
 	if completeForkSegments.has(key) {
@@ -95,8 +95,8 @@ func isForeign(dir, name string, f walFile, own cluster.Timeline, h cluster.Hist
 	return !reaches, err
 }
 
-// forkSegmentKey identifies a fork's segment as it was when read. Each timeline leaves one, and every change of upstream
-// checks them all, which delays a failover: uncached, by 0.3 s after fifty timelines.
+// forkSegmentKey identifies a fork's segment as it was when read. Each timeline leaves one, and every change of
+// upstream checks them all, which delays a failover: uncached, by 0.3 s after fifty timelines.
 type forkSegmentKey struct {
 	dir, name string
 	fork      cluster.LSN

@@ -95,8 +95,8 @@ func HighestTimeline(names []string) (top cluster.Timeline) {
 	return top
 }
 
-// OldestTimeline is the oldest one from which a standby can reach timeline t. Its WAL receiver asks for the history file of every
-// number on the way, and ends if one is missing. A clone has none from before its own timeline.
+// OldestTimeline is the oldest one from which a standby can reach timeline t. Its WAL receiver asks for the history
+// file of every number on the way, and ends if one is missing. A clone has none from before its own timeline.
 func OldestTimeline(dir string, t cluster.Timeline) cluster.Timeline {
 	for ; t > 1; t-- {
 		if _, err := os.Lstat(filepath.Join(dir, HistoryName(t))); os.IsNotExist(err) {

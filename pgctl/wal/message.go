@@ -20,8 +20,8 @@ const (
 	FoundOther                // other records: the message is not in this history
 )
 
-// maxLookback bounds the search for the start of the record that covers an LSN. Only records with many full-page images are
-// longer.
+// maxLookback bounds the search for the start of the record that covers an LSN. Only records with many full-page images
+// are longer.
 const maxLookback = 1 << 20
 
 // Message checks for a logical message with this prefix and content that ends at end, in the WAL of a primary on

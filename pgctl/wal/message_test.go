@@ -16,7 +16,8 @@ func (l *logBuilder) logMessage(text string) cluster.LSN {
 	return l.put(rmgrMessage, 0, []byte("head of the message\x00"+text))
 }
 
-// TestMessage finds each message at its end and nowhere else, among records of every length, also where they cross pages and segments.
+// TestMessage finds each message at its end and nowhere else, among records of every length, also where they cross
+// pages and segments.
 func TestMessage(t *testing.T) {
 	l := newLog(t)
 	ends := map[cluster.LSN]string{}
@@ -65,8 +66,8 @@ func TestMessageBehindASwitch(t *testing.T) {
 	}
 }
 
-// TestMessageOfLostTimeline: what a lost primary wrote after the next one was elected is in no history, although its file may stay
-// longer than that of the next timeline, for example because it could not be archived.
+// TestMessageOfLostTimeline: what a lost primary wrote after the next one was elected is in no history, although its
+// file may stay longer than that of the next timeline, for example because it could not be archived.
 func TestMessageOfLostTimeline(t *testing.T) {
 	l := newLog(t)
 	kept := l.logMessage("kept")

@@ -45,22 +45,22 @@ func CutHalfRecord(dir string, own cluster.Timeline, h cluster.History, segmentS
 		}
 		_, err = f.WriteAt(make([]byte, int64(segmentSize)-at), at)
 		if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
-			return true, fmt.Errorf("cut off half a record: %w", err)
+			return true, fmt.Errorf("zero partial wal record: %w", err)
 		}
 		return true, nil
 	}
 	return false, nil
 }
 
-// openPartialRecord opens the segment of such a record, and returns the offset of its length field. The file is nil if there is
-// no such record.
+// openPartialRecord opens the segment of such a record, and returns the offset of its length field. The file is nil if
+// there is no such record.
 func openPartialRecord(dir string, fork cluster.HistoryEntry, segmentSize uint32, flag int) (*os.File, int64, error) {
 	f, err := os.OpenFile(filepath.Join(dir, SegmentName(fork.Timeline, fork.Switch, segmentSize)), flag, 0)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, 0, nil
 	}
 	if err != nil {
-		return nil, 0, fmt.Errorf("look for half a record: %w", err)
+		return nil, 0, fmt.Errorf("check for a partial wal record: %w", err)
 	}
 	size := int64(segmentSize)
 	at := int64(uint64(fork.Switch) % uint64(size))
@@ -84,7 +84,7 @@ func openPartialRecord(dir string, fork cluster.HistoryEntry, segmentSize uint32
 	}
 	_ = f.Close()
 	if err != nil && !errors.Is(err, io.EOF) {
-		return nil, 0, fmt.Errorf("look for half a record: %w", err)
+		return nil, 0, fmt.Errorf("check for a partial wal record: %w", err)
 	}
 	return nil, 0, nil
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestHalfRecord: only a record that fills its segment is zeroed, wherever it begins, and the records before it stay.
-func TestHalfRecord(t *testing.T) {
+// TestPartialRecord: only a record that fills its segment is zeroed, wherever it begins, and the records before it stay.
+func TestPartialRecord(t *testing.T) {
 	const seg, usable = 1 << 20, 1<<20 - longHeader - 127*shortHeader
 	for name, c := range map[string]struct {
 		before, size, have int // bytes of the record before the fork, of the one behind it, and of the segment

@@ -247,8 +247,8 @@ func consumePart(head *[recordHeader]byte, got int, part []byte, crc uint32) uin
 	return crc32.Update(crc, castagnoli, part)
 }
 
-// validPrevLink checks xl_prev. Only that tells a new record from an old one in a recycled segment, which is complete and
-// has a valid CRC.
+// validPrevLink checks xl_prev. Only that tells a new record from an old one in a recycled segment, which is complete
+// and has a valid CRC.
 func validPrevLink(head *[recordHeader]byte, start, prev cluster.LSN) bool {
 	link := cluster.LSN(binary.LittleEndian.Uint64(head[8:]))
 	if prev != 0 {

@@ -10,8 +10,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestInward: wherever the record stands, also across pages and files, it is valid afterwards and names no directory.
-func TestInward(t *testing.T) {
+// TestInPlaceTablespaceEdits: wherever the record stands, also across pages and files, it is valid afterwards and names no directory.
+func TestInPlaceTablespaceEdits(t *testing.T) {
 	const path = "/mnt/fast"
 	body := append([]byte{blockDataShort, byte(4 + len(path) + 1), 7, 0, 0, 0}, path+"\x00"...)
 	for i := range 40 { // it begins up to 160 bytes before the end of a page, which may end the file

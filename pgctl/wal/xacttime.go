@@ -40,8 +40,8 @@ func Until(p EndParams, moment time.Time) (last, later cluster.LSN, err error) {
 	return last, later, err
 }
 
-// xactEndTime returns the timestamp of a commit or abort record, and false for other records of the transaction resource
-// manager.
+// xactEndTime returns the timestamp of a commit or abort record, and false for other records of the transaction
+// resource manager.
 func xactEndTime(info byte, body []byte) (time.Time, bool) {
 	switch data := mainData(body); info & infoXactOpMask {
 	case infoCommit, infoAbort, infoCommitPrepared, infoAbortPrepared:
@@ -52,8 +52,8 @@ func xactEndTime(info byte, body []byte) (time.Time, bool) {
 	return time.Time{}, false
 }
 
-// LastCommit is the time of the last commit that ends at or before p.Limit; zero: the WAL in p.Dir has none. It reads the segments from
-// the newest to the oldest.
+// LastCommit is the time of the last commit that ends at or before p.Limit; zero: the WAL in p.Dir has none. It reads
+// the segments from the newest to the oldest.
 func LastCommit(ctx context.Context, p EndParams) (last time.Time, err error) {
 	oldest, err := Oldest(p.Dir, p.SegmentSize)
 	if err != nil {

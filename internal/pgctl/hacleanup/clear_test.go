@@ -166,7 +166,8 @@ func TestMissing(t *testing.T) {
 	}
 }
 
-// TestLinkedSettingsStay: after a restore, the node's own link is among the data. It is neither replaced nor written through.
+// TestLinkedSettingsStay: after a restore, the node's own link is among the data. It is neither replaced nor written
+// through.
 func TestLinkedSettingsStay(t *testing.T) {
 	const text = "ssl = on\nssl_cert_file = '/gone/server.crt'\n"
 	data, file := t.TempDir(), filepath.Join(t.TempDir(), "shared.conf")

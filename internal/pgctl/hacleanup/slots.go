@@ -18,8 +18,8 @@ import (
 // standbySlot matches the slot names of repmgr and pg_auto_failover.
 var standbySlot = regexp.MustCompile(`^(repmgr_slot_[0-9]+|pgautofailover_standby_[0-9]+)$`)
 
-// standbySlotFilter returns a predicate for the slots of the old cluster's standbys. Under Patroni that is every physical slot
-// that its configuration does not list, because Patroni drops all others itself.
+// standbySlotFilter returns a predicate for the slots of the old cluster's standbys. Under Patroni that is every
+// physical slot that its configuration does not list, because Patroni drops all others itself.
 func standbySlotFilter(data string) (func(name string) bool, error) {
 	var patroni struct {
 		Slots  map[string]any   `json:"slots"`
@@ -30,7 +30,7 @@ func standbySlotFilter(data string) (func(name string) bool, error) {
 		return standbySlot.MatchString, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read what Patroni has left: %w", err)
+		return nil, fmt.Errorf("read patroni.dynamic.json: %w", err)
 	}
 	known := json.Unmarshal(text, &patroni) == nil && len(patroni.Ignore) == 0
 	return func(name string) bool {
@@ -39,8 +39,8 @@ func standbySlotFilter(data string) (func(name string) bool, error) {
 	}, nil
 }
 
-// isPhysicalSlot reads a slot's state file: a 16-byte header, a 64-byte name, then the database OID, which is zero for a
-// physical slot.
+// isPhysicalSlot reads a slot's state file: a 16-byte header, a 64-byte name, then the database OID, which is zero for
+// a physical slot.
 func isPhysicalSlot(slot string) bool {
 	text, err := os.ReadFile(filepath.Join(slot, "state"))
 	return err == nil && len(text) >= 84 && string(text[80:84]) == "\x00\x00\x00\x00"

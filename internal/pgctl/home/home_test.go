@@ -41,7 +41,7 @@ func TestBest(t *testing.T) {
 }
 
 // An unprivileged role that retries DROP DATABASE makes a new claim each time, which terminates no session.
-func TestLasting(t *testing.T) {
+func TestPersistentClaims(t *testing.T) {
 	first, again := survey(t, "t", []string{"5", "3/9", "40"}), survey(t, "t", []string{"5", "3/10", "40"})
 	if lasting := again.Lasting(first.Claims); again.InTheWay("77", lasting) {
 		t.Errorf("%v lasts", lasting)
@@ -51,7 +51,7 @@ func TestLasting(t *testing.T) {
 	}
 }
 
-func TestChoices(t *testing.T) {
+func TestLoginOrder(t *testing.T) {
 	if got := Choices([]string{"shop", Template}); !slices.Equal(got, []string{"shop", Template, Main}) {
 		t.Errorf("got %q", got)
 	}

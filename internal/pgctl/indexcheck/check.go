@@ -41,14 +41,14 @@ type Result struct {
 	Rebuild string // what pgquorum reindex would rebuild; empty: nothing
 }
 
-// mixedMarker is the role comment that a primary sets before it writes under collation versions other than the recorded ones.
-// It is stored in the catalog, so it must not change.
+// mixedMarker is the role comment that a primary sets before it writes under collation versions other than the recorded
+// ones. It is stored in the catalog, so it must not change.
 const mixedMarker = "texts were written by several versions of the collations"
 
-// listIndexesSQL returns the schema of amcheck, then the indexes whose order depends on a versioned collation. The first row
-// is always present, so that an empty result cannot pass for a database without indexes. Only a schema owned by a
-// superuser counts: any other owner could make us call its own function. Non-btree indexes are listed if they store
-// strings in collation order, although amcheck cannot verify them.
+// listIndexesSQL returns the schema of amcheck, then the indexes whose order depends on a versioned collation. The
+// first row is always present, so that an empty result cannot pass for a database without indexes. Only a schema owned
+// by a superuser counts: any other owner could make us call its own function. Non-btree indexes are listed if they
+// store strings in collation order, although amcheck cannot verify them.
 //
 // A key can contain strings without naming a collation: jsonb, a composite, a range, an extension's type. All btrees on
 // such keys are listed. OID 100 is the database's default collation, whose version Postgres 15 reports through another
@@ -89,7 +89,7 @@ type check struct {
 func Check(ctx context.Context, p Params, found *versions.Findings) (Result, error) {
 	rows, err := p.Ask(ctx, "", "SELECT coalesce(shobj_description("+conf.SQLText(p.Role)+"::regrole, 'pg_authid'), '')")
 	if err != nil {
-		return Result{}, fmt.Errorf("look for the mark of other collations: %w", err)
+		return Result{}, fmt.Errorf("read the marker of mixed collation versions: %w", err)
 	}
 	mixed := len(rows) > 0 && rows[0][0] == mixedMarker
 	c := check{Params: p, current: verdicts{}, saved: time.Now()}
@@ -105,7 +105,7 @@ func Check(ctx context.Context, p Params, found *versions.Findings) (Result, err
 	}
 	if p.Epoch != 0 && !mixed {
 		if _, err := p.Ask(ctx, "", "COMMENT ON ROLE "+p.Role+" IS "+conf.SQLText(mixedMarker)); err != nil {
-			return Result{}, fmt.Errorf("mark other collations: %w", err)
+			return Result{}, fmt.Errorf("set the marker of mixed collation versions: %w", err)
 		}
 	}
 	if slices.ContainsFunc(found.Collations, func(x versions.Collation) bool { return x.None }) { // unversioned: nothing can be proved
@@ -147,8 +147,8 @@ func (c *check) saveVerdicts(some bool) error {
 	return c.current.save(c.File)
 }
 
-// listIndexes lists the indexes of a database, and on a primary creates amcheck there if needed. answered is false if the
-// database was dropped or closed to connections meanwhile.
+// listIndexes lists the indexes of a database, and on a primary creates amcheck there if needed. answered is false if
+// the database was dropped or closed to connections meanwhile.
 func (c *check) listIndexes(ctx context.Context, db string) (list []index, schema string, answered bool, err error) {
 	rows, err := c.Ask(ctx, db, listIndexesSQL)
 	if err != nil {
@@ -312,7 +312,7 @@ func (c *check) refreshVersions(ctx context.Context, collations []versions.Colla
 		}
 	}
 	if _, err := c.Ask(ctx, "", "COMMENT ON ROLE "+c.Role+" IS NULL"); err != nil {
-		return fmt.Errorf("take the mark of other collations away: %w", err)
+		return fmt.Errorf("remove the marker of mixed collation versions: %w", err)
 	}
 	return nil
 }

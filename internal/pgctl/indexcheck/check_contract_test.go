@@ -69,7 +69,7 @@ func TestContractSorted(t *testing.T) {
 			create index "My tags" on t using gin (tags); create index on t (c); create unique index part on t (x) where x < 'b'; select 1`)
 		b := p.Backup("b", fmt.Sprintf("primary_conninfo='host=%s port=%d user=postgres'\n", l.Dir, p.Port))
 		b.Start()
-		look := func(s *pgtest.Server, job indexcheck.Job) indexcheck.Result {
+		inspect := func(s *pgtest.Server, job indexcheck.Job) indexcheck.Result {
 			t.Helper()
 			if s == b {
 				end := p.One("select pg_current_wal_lsn()")
@@ -77,7 +77,7 @@ func TestContractSorted(t *testing.T) {
 			}
 			return check(t, s, job)
 		}
-		want := func(r indexcheck.Result, texts cluster.Texts, parts ...string) {
+		want := func(r indexcheck.Result, state cluster.Texts, parts ...string) {
 			t.Helper()
 			text := strings.Join(r.Differs, "; ")
 			for _, part := range parts {
@@ -85,8 +85,8 @@ func TestContractSorted(t *testing.T) {
 					t.Errorf("%q does not say %q", text, part)
 				}
 			}
-			if r.Texts != texts {
-				t.Fatalf("the texts are %q, not %q", r.Texts, texts)
+			if r.Texts != state {
+				t.Fatalf("the index state is %q, not %q", r.Texts, state)
 			}
 		}
 		locale := "colliculocale"
@@ -99,31 +99,31 @@ func TestContractSorted(t *testing.T) {
 				t.Fatalf("the data record version %s", v)
 			}
 		}
-		want(look(b, indexcheck.Job{}), cluster.TextsAlike)
+		want(inspect(b, indexcheck.Job{}), cluster.TextsAlike)
 		p.One(`update pg_collation set collversion = '1.0' where collname = 'mine'; select 1`)
-		want(look(b, indexcheck.Job{}), cluster.TextsUnknown, "use the same image on every node") // until the primary has made the extension
-		p.One(`drop index "My tags"; select 1`)                                                   // nothing can check it
-		want(look(p, indexcheck.Job{Epoch: 1}), cluster.TextsAlike)
+		want(inspect(b, indexcheck.Job{}), cluster.TextsUnknown, "use the same image on every node") // until the primary has made the extension
+		p.One(`drop index "My tags"; select 1`)                                                      // nothing can check it
+		want(inspect(p, indexcheck.Job{Epoch: 1}), cluster.TextsAlike)
 		records(false)
 		p.One(`create index "My tags" on t using gin (tags); select 1`)
 		p.One(`update pg_collation set collversion = '1.0', ` + locale + ` = 'et' where collname = 'mine'; select 1`)
-		want(look(b, indexcheck.Job{}), cluster.TextsOutOfOrder, "public.t_pkey in database postgres (", "run pgquorum reindex")
+		want(inspect(b, indexcheck.Job{}), cluster.TextsOutOfOrder, "public.t_pkey in database postgres (", "run pgquorum reindex")
 
-		want(look(p, indexcheck.Job{Epoch: 2}), cluster.TextsOutOfOrder, "public.t_pkey", `public."My tags"`)
+		want(inspect(p, indexcheck.Job{Epoch: 2}), cluster.TextsOutOfOrder, "public.t_pkey", `public."My tags"`)
 		checkDuringReindex(t, p, func() { check(t, p, indexcheck.Job{Epoch: 2}) })
 		records(true)                                                           // there is no proof
 		p.One(`insert into t select * from t on conflict do nothing; select 1`) // the misordered index misses some conflicts
 		if p.One(`select count(*) > 5000 from t`) != "t" {
 			t.Fatal("no duplicates came in")
 		}
-		want(look(p, indexcheck.Job{Epoch: 2, Rebuild: true}), cluster.TextsOutOfOrder, "is duplicated")
+		want(inspect(p, indexcheck.Job{Epoch: 2, Rebuild: true}), cluster.TextsOutOfOrder, "is duplicated")
 		p.One(`delete from t a using t b where a.ctid > b.ctid and a.c = b.c; select 1`)
-		want(look(p, indexcheck.Job{Epoch: 2, Rebuild: true}), cluster.TextsAlike)
+		want(inspect(p, indexcheck.Job{Epoch: 2, Rebuild: true}), cluster.TextsAlike)
 		records(false)
-		want(look(b, indexcheck.Job{}), cluster.TextsAlike)
+		want(inspect(b, indexcheck.Job{}), cluster.TextsAlike)
 		interruptReindex(t, p)
-		want(look(p, indexcheck.Job{Epoch: 3}), cluster.TextsAlike)
-		want(look(p, indexcheck.Job{Epoch: 3}), cluster.TextsAlike)
+		want(inspect(p, indexcheck.Job{Epoch: 3}), cluster.TextsAlike)
+		want(inspect(p, indexcheck.Job{Epoch: 3}), cluster.TextsAlike)
 		if p.One(`select (select count(*) from pg_extension where extname = 'amcheck') + (select count(*) from pg_index where not indisvalid)`) != "0" {
 			t.Error("the extension is still there, or what a rebuild left")
 		}
@@ -131,7 +131,7 @@ func TestContractSorted(t *testing.T) {
 }
 
 // checkDuringReindex runs a check while an operator's REINDEX CONCURRENTLY waits for an open transaction.
-func checkDuringReindex(t *testing.T, p *pgtest.Server, look func()) {
+func checkDuringReindex(t *testing.T, p *pgtest.Server, inspect func()) {
 	t.Helper()
 	writer, operator := p.Conn(), p.Conn()
 	for _, sql := range []string{"begin", "delete from t where x = ''"} {
@@ -147,11 +147,11 @@ func checkDuringReindex(t *testing.T, p *pgtest.Server, look func()) {
 	pgtest.Wait(t, "the rebuild to begin", 30*time.Second, func() bool {
 		return p.One("select count(*) from pg_class where relname = 't_c_idx_ccnew'") == "1"
 	})
-	looked := make(chan bool)
-	go func() { look(); close(looked) }()
-	pgtest.Wait(t, "the look to end, or to wait for the operator", 30*time.Second, func() bool {
+	checked := make(chan bool)
+	go func() { inspect(); close(checked) }()
+	pgtest.Wait(t, "the check to end, or to wait for the operator", 30*time.Second, func() bool {
 		select {
-		case <-looked:
+		case <-checked:
 			return true
 		default:
 			return p.One("select count(*) from pg_stat_activity where wait_event_type = 'Lock' and query like 'DROP INDEX%'") == "1"
@@ -163,21 +163,22 @@ func checkDuringReindex(t *testing.T, p *pgtest.Server, look func()) {
 	select {
 	case err := <-rebuilt:
 		if err != nil {
-			t.Errorf("an operator's rebuild was ended by a look: %v", err)
+			t.Errorf("an operator's rebuild was ended by a check: %v", err)
 		}
 	case <-time.After(20 * time.Second):
-		t.Fatal("an operator's rebuild is held up by a look")
+		t.Fatal("an operator's rebuild is held up by a check")
 	}
-	<-looked
+	<-checked
 }
 
-// checkDuringVacuum runs a check while the table has a vacuum's lock. The check must neither block nor record the version.
+// checkDuringVacuum runs a check while the table has a vacuum's lock. The check must neither block nor record the
+// version.
 func checkDuringVacuum(t *testing.T, p *pgtest.Server) {
 	t.Helper()
 	vacuum := p.Conn()
 	pgtest.Query(t, vacuum, "begin; lock table t in share update exclusive mode")
 	if r := check(t, p, indexcheck.Job{Epoch: 3}); r.Texts != cluster.TextsInOrder {
-		t.Errorf("while the old index cannot be dropped, the texts are %q", r.Texts)
+		t.Errorf("while the old index cannot be dropped, the index state is %q", r.Texts)
 	}
 	pgtest.Query(t, vacuum, "commit")
 }
@@ -199,7 +200,7 @@ func interruptReindex(t *testing.T, p *pgtest.Server) {
 	})
 	p.One(fmt.Sprintf("select pg_cancel_backend(%d)", pid))
 	if err := <-ended; err == nil {
-		t.Fatal("the rebuild was not cut off")
+		t.Fatal("the rebuild was not interrupted")
 	}
 	pgtest.Query(t, reader, "commit")
 	checkDuringVacuum(t, p)

@@ -35,9 +35,9 @@ func (c *check) rebuild(ctx context.Context, i *index, v *Verdict) error {
 	return nil
 }
 
-// dropInvalidIndexes drops the invalid _ccnew and _ccold indexes of a failed REINDEX CONCURRENTLY. It leaves them to a later pass
-// while the table is locked: the DROP would abort a running rebuild, ours or an operator's, and would wait for a
-// vacuum.
+// dropInvalidIndexes drops the invalid _ccnew and _ccold indexes of a failed REINDEX CONCURRENTLY. It leaves them to a
+// later pass while the table is locked: the DROP would abort a running rebuild, ours or an operator's, and would wait
+// for a vacuum.
 func (c *check) dropInvalidIndexes(ctx context.Context, i index) error {
 	left, err := c.Ask(ctx, i.db, `SELECT c.oid::regclass, EXISTS (SELECT FROM pg_locks WHERE locktype = 'relation' AND relation = i.indrelid
 			AND mode = 'ShareUpdateExclusiveLock' AND database = (SELECT oid FROM pg_database WHERE datname = current_database()))::text

@@ -38,7 +38,7 @@ func (c *check) advice() []string {
 	if c.amcheckFailedIn == "" {
 		return nil
 	}
-	return []string{"the indexes on texts cannot be checked, because CREATE EXTENSION " + versions.Checker + " fails in database " + c.amcheckFailedIn +
+	return []string{"the indexes on collatable columns cannot be checked, because CREATE EXTENSION " + versions.Checker + " fails in database " + c.amcheckFailedIn +
 		": install the package postgresql-contrib in the image. If the database has the extension already, move it into a schema of a superuser"}
 }
 
@@ -58,14 +58,14 @@ func (c *check) result(found *versions.Findings) Result {
 		failed = ". Last time, one of them could not be rebuilt: " + c.rebuildErr
 	}
 	if !slices.ContainsFunc(c.suspect, func(i index) bool { return i.btree }) {
-		return Result{Texts: cluster.TextsInOrder, Rebuild: list, Advice: []string{"the collations of this image have another version than those that sorted the data. " +
+		return Result{Texts: cluster.TextsInOrder, Rebuild: list, Advice: []string{"collation version mismatch between this image and the data. " +
 			"Nothing can check whether these indexes are still in order: " + list + ". Run pgquorum reindex, which rebuilds them" + failed}}
 	}
 	if c.Epoch == 0 {
-		return Result{Texts: cluster.TextsOutOfOrder, Differs: []string{"the collations of this image sort otherwise than the data are sorted, so readers here may miss rows. " +
+		return Result{Texts: cluster.TextsOutOfOrder, Differs: []string{"the indexes are out of order under this image's collations, so readers here may miss rows. " +
 			"When a node with this image is the primary, run pgquorum reindex. It rebuilds " + list}}
 	}
-	text := "the collations of this image sort otherwise than the data are sorted, so searches may miss rows, and unique keys accept duplicates. " +
+	text := "the indexes are out of order under this image's collations, so searches may miss rows, and unique keys accept duplicates. " +
 		"Run pgquorum reindex. It rebuilds " + list + failed
 	return Result{Texts: cluster.TextsOutOfOrder, Differs: []string{text}, Rebuild: list}
 }

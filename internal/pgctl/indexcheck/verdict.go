@@ -50,10 +50,10 @@ func loadVerdicts(path string) (verdicts, error) {
 		return v, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read verdicts on indexes: %w", err)
+		return nil, fmt.Errorf("read index check results: %w", err)
 	}
 	if err := json.Unmarshal(text, &v); err != nil { // next time everything is checked again
-		return nil, errors.Join(fmt.Errorf("read verdicts on indexes: %w", err), durable.Remove(path))
+		return nil, errors.Join(fmt.Errorf("read index check results: %w", err), durable.Remove(path))
 	}
 	return v, nil
 }
@@ -61,7 +61,7 @@ func loadVerdicts(path string) (verdicts, error) {
 func (v verdicts) save(path string) error {
 	text, err := json.Marshal(v)
 	if err != nil {
-		return fmt.Errorf("keep verdicts on indexes: %w", err)
+		return fmt.Errorf("save index check results: %w", err)
 	}
 	return durable.WriteFile(path, text)
 }

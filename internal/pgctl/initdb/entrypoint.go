@@ -9,8 +9,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
-// officialPatterns match what derived images rely on when they source the official entrypoint. The last one keeps it from
-// starting a server when sourced.
+// officialPatterns match what derived images rely on when they source the official entrypoint. The last one keeps it
+// from starting a server when sourced.
 var officialPatterns = []*regexp.Regexp{
 	regexp.MustCompile(`(?m)^\s*(function\s+)?docker_init_database_dir\s*\(\)`),
 	regexp.MustCompile(`(?m)^\s*(function\s+)?docker_process_init_files\s*\(\)`),
@@ -19,8 +19,8 @@ var officialPatterns = []*regexp.Regexp{
 	regexp.MustCompile(`(?m)^\s*if\s+!\s*_is_sourced\b`),
 }
 
-// isOfficial reports whether a script is the official entrypoint or derived from it. Sourcing any other script may start
-// a server or exit the shell.
+// isOfficial reports whether a script is the official entrypoint or derived from it. Sourcing any other script may
+// start a server or exit the shell.
 func isOfficial(script string) bool {
 	for _, f := range officialPatterns {
 		if !f.MatchString(script) {

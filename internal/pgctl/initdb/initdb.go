@@ -52,8 +52,8 @@ func Unfinished(dataDir string) error {
 	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	return fmt.Errorf("the database in %s is not whole: its first start was cut off, perhaps in the middle of a script of %s\n"+
-		"  empty this directory to begin anew; or delete %s to use the database as it is", dataDir, initScriptDir, path)
+	return fmt.Errorf("the database in %s is incomplete: its initialisation was interrupted, perhaps during a script of %s\n"+
+		"  empty this directory to start over; or delete %s to use the database as it is", dataDir, initScriptDir, path)
 }
 
 // Clear empties a data directory after a failed initialisation, as initdb does, so that the next start can retry.
@@ -68,7 +68,7 @@ func Clear(dataDir string) error {
 			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))
 		}
 		if err != nil {
-			return fmt.Errorf("delete what a failed first start has left: %w", err)
+			return fmt.Errorf("clean up after a failed initialisation: %w", err)
 		}
 	}
 	return nil
@@ -152,7 +152,7 @@ func (m *initializer) initdb(ctx context.Context) error {
 	if m.password != "" {
 		r, w, err := os.Pipe()
 		if err != nil {
-			return fmt.Errorf("hand over the password: %w", err)
+			return fmt.Errorf("pass the password to initdb: %w", err)
 		}
 		defer r.Close()
 		go func() {
@@ -164,7 +164,7 @@ func (m *initializer) initdb(ctx context.Context) error {
 	if m.User == "" {
 		dir, err := os.MkdirTemp("", "pgquorum-")
 		if err != nil {
-			return fmt.Errorf("name our user: %w", err)
+			return fmt.Errorf("create a passwd entry for our UID: %w", err)
 		}
 		defer func() { _ = os.RemoveAll(dir) }()
 		spec.Env = append(spec.Env, Named(filepath.Join(dir, "passwd"), durable.Replace)...)
@@ -208,7 +208,7 @@ func (m *initializer) allowRemoteClients(ctx context.Context) error {
 		err = errors.Join(err, f.Close())
 	}
 	if err != nil {
-		return fmt.Errorf("let clients log in: %w", err)
+		return fmt.Errorf("add the client rule to pg_hba.conf: %w", err)
 	}
 	return nil
 }

@@ -59,7 +59,7 @@ func findInitScripts(dir string) ([]initScript, error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("find the scripts for the first start: %w", err)
+		return nil, fmt.Errorf("list init scripts: %w", err)
 	}
 	var all []initScript
 	for _, e := range entries {
@@ -70,14 +70,14 @@ func findInitScripts(dir string) ([]initScript, error) {
 		info, err := os.Stat(h.path)
 		switch {
 		case err != nil:
-			return nil, fmt.Errorf("find the scripts for the first start: %w", err)
+			return nil, fmt.Errorf("list init scripts: %w", err)
 		case info.IsDir():
 			h.kind = kindIgnored
 		case h.kind == kindShell && info.Mode()&0o111 != 0:
 			h.executable, err = hasShebang(h.path)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("find the scripts for the first start: %w", err)
+			return nil, fmt.Errorf("list init scripts: %w", err)
 		}
 		all = append(all, h)
 	}
@@ -120,7 +120,7 @@ func (m *initializer) runInitScript(ctx context.Context, h initScript) error {
 	}
 	f, err := os.Open(h.path)
 	if err != nil {
-		return fmt.Errorf("read a script for the first start: %w", err)
+		return fmt.Errorf("read init script: %w", err)
 	}
 	defer f.Close()
 	text := &decompressor{file: f, kind: h.kind}

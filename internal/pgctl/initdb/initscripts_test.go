@@ -16,7 +16,7 @@ import (
 	"github.com/ulikunitz/xz"
 )
 
-func TestFindHooks(t *testing.T) {
+func TestFindInitScripts(t *testing.T) {
 	dir := t.TempDir()
 	for name, c := range map[string]struct {
 		text string

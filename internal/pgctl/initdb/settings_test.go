@@ -46,7 +46,7 @@ func TestPasswordStaysPrivate(t *testing.T) {
 	}
 }
 
-func TestClients(t *testing.T) {
+func TestHBARule(t *testing.T) {
 	for method, want := range map[string]string{"": "scram-sha-256", "md5": "md5", "trust": "trust"} {
 		if got := (settings{method: method}).hbaRule("scram-sha-256"); !strings.HasSuffix(got, "\nhost all all all "+want+"\n") {
 			t.Errorf("%s: %q", method, got)

@@ -18,8 +18,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
-// serverEnv is the temporary server's environment. NOTIFY_SOCKET is removed, so that a service manager does not take this
-// server for the real one.
+// serverEnv is the temporary server's environment. NOTIFY_SOCKET is removed, so that a service manager does not take
+// this server for the real one.
 func (m *initializer) serverEnv() []string {
 	return append(without(Public(m.Env), "PGDATA", "NOTIFY_SOCKET"), "PGDATA="+m.DataDir)
 }
@@ -33,7 +33,7 @@ func (m *initializer) startTempServer(ctx context.Context) (*proc.Child, error) 
 		Env: m.serverEnv(), Dir: "/", Setpgid: true, Stdout: log, Stderr: log,
 	})
 	if err != nil {
-		return nil, fmt.Errorf("start a server for the first start: %w", err)
+		return nil, fmt.Errorf("start the temporary server: %w", err)
 	}
 	for {
 		if socket, _, ready := datadir.Postmaster(m.DataDir, child.Pid()); ready {
@@ -42,7 +42,7 @@ func (m *initializer) startTempServer(ctx context.Context) (*proc.Child, error) 
 		}
 		select {
 		case <-child.Done():
-			return nil, &Failed{What: "start a server for the first start: " + log.fatalMessage(), Exit: child.Exit()}
+			return nil, &Failed{What: "start the temporary server: " + log.fatalMessage(), Exit: child.Exit()}
 		case <-ctx.Done():
 			return nil, errors.Join(context.Cause(ctx), stopTempServer(ctx, child))
 		case <-time.After(readyPoll):
@@ -87,7 +87,7 @@ func stopTempServer(ctx context.Context, server *proc.Child) error {
 	case err != nil:
 		return err
 	case !exit.OK():
-		return &Failed{What: "stop the server of the first start", Exit: exit}
+		return &Failed{What: "stop the temporary server", Exit: exit}
 	}
 	return nil
 }

@@ -24,8 +24,9 @@ var restrictiveVars = []string{
 	"PGTARGETSESSIONATTRS",
 }
 
-// ForSocket is the environment for the user's programs that we point at this node's unix socket, such as init scripts. It leaves out what
-// such a connection cannot satisfy. Variables such as PGOPTIONS and PGUSER stay: the user may have set them for these programs.
+// ForSocket is the environment for the user's programs that we point at this node's unix socket, such as init scripts.
+// It leaves out what such a connection cannot satisfy. Variables such as PGOPTIONS and PGUSER stay: the user may have
+// set them for these programs.
 func ForSocket(env []string) []string {
 	return slices.DeleteFunc(slices.Clone(env), func(kv string) bool {
 		name, value, _ := strings.Cut(kv, "=")

@@ -39,8 +39,8 @@ func Message(p Params, message string) string {
 	return ""
 }
 
-// moMagic begins a GNU gettext .mo file. The header points to two tables of lengths and offsets: the sorted messages, and
-// their translations.
+// moMagic begins a GNU gettext .mo file. The header points to two tables of lengths and offsets: the sorted messages,
+// and their translations.
 const moMagic = 0x950412de
 
 // lookupCatalog searches a .mo file for a message.

@@ -25,8 +25,8 @@ type Params struct {
 // Why the outcome is unknown. Unauthenticated clients may see these strings.
 const (
 	reasonInProgress    = "the transaction may still be running: ask again"
-	reasonWALRemoved    = "the WAL of that time is not kept any more: the answer has to be asked for earlier"
-	reasonTooOld        = "Postgres has forgotten transactions of that time"
+	reasonWALRemoved    = "the WAL of that transaction is not kept any more: ask sooner next time"
+	reasonTooOld        = "the transaction is too old: Postgres no longer has its commit status"
 	reasonNotReplicated = "it is committed on the primary, but not yet on enough other nodes: ask again"
 )
 
@@ -38,7 +38,7 @@ func Of(ctx context.Context, p Params, id cluster.TransactionID) (cluster.Fate, 
 	found, why, err := p.findMessage(ctx, id)
 	switch {
 	case err != nil:
-		return cluster.Fate{}, fmt.Errorf("look for a transaction: %w", err)
+		return cluster.Fate{}, fmt.Errorf("find the transaction in WAL: %w", err)
 	case found == wal.FoundOther:
 		return known(false), nil
 	case found != wal.FoundMessage:

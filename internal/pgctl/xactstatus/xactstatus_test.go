@@ -120,9 +120,9 @@ func (s *server) params() Params {
 	}
 }
 
-// TestFate runs random transactions, crashes and failovers, and requires a true answer for every transaction.
+// TestStatusAcrossFailovers runs random transactions, crashes and failovers, and requires a true answer for every transaction.
 // pg_xact_status alone gives wrong answers, which shows that the model covers the hard case.
-func TestFate(t *testing.T) {
+func TestStatusAcrossFailovers(t *testing.T) {
 	naive, answers := 0, map[string]int{}
 	for seed := range uint64(100) {
 		rng := rand.New(rand.NewPCG(seed, 1))

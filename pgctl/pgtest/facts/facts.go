@@ -137,7 +137,8 @@ func recoveryEndsAtGap(s *stage) {
 	s.until("recovery goes on", func() bool { return b.Replayed() >= end.LSN })
 }
 
-// rewindNeedsCheckpoint: until the source's first checkpoint on its timeline pg_rewind of 15 finds no difference (8.3.c).
+// rewindNeedsCheckpoint: until the source's first checkpoint on its timeline pg_rewind of 15 finds no difference
+// (8.3.c).
 func rewindNeedsCheckpoint(s *stage) {
 	p := s.Primary("p")
 	b := s.follow(p, "b")

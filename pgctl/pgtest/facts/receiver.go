@@ -12,7 +12,7 @@ func listedNameCounts(s *stage) {
 	s.waits(tx, "a commit by a standby under another name")
 	b.Order(p, "member")
 	b.EndReceiver()
-	s.acked(tx, "a commit by a stranger under a listed name")
+	s.acked(tx, "a commit by another standby under a listed name")
 }
 
 // slotAdmitsOne: a physical slot has one WAL sender, so a member is not counted twice (3.1.d).
@@ -48,8 +48,8 @@ func receivedJumps(s *stage) {
 	s.must(b.Position().Timeline == 3, "promoted onto timeline %d", b.Position().Timeline)
 }
 
-// restartedShowsStart: so does the first receiver after a start of Postgres, though everything is on its disk, until WAL comes
-// that it did not have (5.7.c).
+// restartedShowsStart: so does the first receiver after a start of Postgres, though everything is on its disk, until
+// WAL comes that it did not have (5.7.c).
 func restartedShowsStart(s *stage) {
 	p := s.Primary("p")
 	b := s.follow(p, "b")
@@ -65,7 +65,8 @@ func restartedShowsStart(s *stage) {
 	s.holds(p, b)
 }
 
-// sessionsOutlive: with the postmaster gone a busy session goes on committing. So the fence kills every process (4.5.b).
+// sessionsOutlive: with the postmaster gone a busy session goes on committing. So the fence kills every process
+// (4.5.b).
 func sessionsOutlive(s *stage) {
 	p := s.Primary("p")
 	begin := p.Position()
@@ -113,7 +114,8 @@ func endedReceiverKeeps(s *stage) {
 	s.must(b.Position() == at, "WAL still came: %s, then %s", at, b.Position())
 }
 
-// attachBefore: a standby that attached to another before its promotion is counted on the same connection (3.1.c, 5.5.b).
+// attachBefore: a standby that attached to another before its promotion is counted on the same connection (3.1.c,
+// 5.5.b).
 func attachBefore(s *stage) {
 	p := s.Primary("p")
 	c, b := s.follow(p, "c", "b_next"), s.follow(p, "b")

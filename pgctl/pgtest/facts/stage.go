@@ -18,7 +18,7 @@ func (s *stage) fail(format string, args ...any) {
 
 func (s *stage) until(what string, ok func() bool) {
 	if !s.Until(ok) {
-		s.fail("waited in vain: %s", what)
+		s.fail("timed out waiting: %s", what)
 	}
 }
 

@@ -138,7 +138,7 @@ func Main() {
 	// /proc describes a process by its main thread, so the child stays on it.
 	runtime.LockOSThread()
 	if syscall.Gettid() != os.Getpid() {
-		fmt.Fprintln(os.Stderr, "not on the first thread, begin anew:", syscall.Exec("/proc/self/exe", os.Args, os.Environ()))
+		fmt.Fprintln(os.Stderr, "not on the main thread, exec again:", syscall.Exec("/proc/self/exe", os.Args, os.Environ()))
 		os.Exit(1)
 	}
 	// os.Args points at the memory that ps shows.
