@@ -1,14 +1,15 @@
-# Three nodes that hold the data, and `db`, the address for your applications: it always leads to the node that is primary.
+# A three-node PostgreSQL cluster, and the gateway `db`, which routes your applications to the current primary.
 #
 # `pgquorum init` writes this file, the secrets in .secrets/, and .env:
 #
 #   docker run --rm -v "$PWD:/out" pgquorum:18 init
 #   docker compose up -d
 #
-# docker-compose from 1.29 on does as well. If a port is already allocated, choose others in .env: PGQUORUM_PORT and so on, as below.
+# docker-compose 1.29 or later works too. If a port is already allocated, set PGQUORUM_PORT and the others below in
+# .env.
 #
-# An application of this file connects to the host `db`. With `depends_on: {db: {condition: service_healthy}}` it starts when there
-# is a primary.
+# Applications in this project connect to the host `db`. With `depends_on: {db: {condition: service_healthy}}` they
+# start once there is a primary.
 
 x-node: &node
   image: ${PGQUORUM_IMAGE:-pgquorum:18}
@@ -29,12 +30,12 @@ x-node: &node
   restart: unless-stopped
   stop_grace_period: 2m
   shm_size: 256m
-  init: false # pgquorum has to be process 1, also if Docker is set to add one
-  # Process 1 needs root for a moment, to read the secrets and to give the volume to Postgres. Nothing else is left of it.
+  init: false # pgquorum must be PID 1, even if the daemon adds an init by default
+  # PID 1 starts as root to read the secrets and chown the volume, then drops all privileges.
   cap_drop: [ALL]
   cap_add: [CHOWN, DAC_READ_SEARCH, FOWNER, SETGID, SETUID]
   security_opt: ["no-new-privileges:true"]
-  read_only: true # what the database writes outside its volume, an archive_command say, needs a mount of its own
+  read_only: true # writes outside the volume, such as by archive_command, need their own mount
   tmpfs: [/tmp, /run]
   healthcheck:
     test: ["CMD", "pgquorum", "health"]
@@ -43,10 +44,10 @@ x-node: &node
     start_period: 30s
 
 services:
-  # A gateway: port 5432 leads to the primary, port 5433 to a standby, for reading.
+  # The gateway: port 5432 routes to the primary, port 5433 to a standby for reads.
   db:
     image: ${PGQUORUM_IMAGE:-pgquorum:18}
-    hostname: db # by which `pgquorum status` lists it
+    hostname: db # its name in `pgquorum status`
     command: ["pgquorum", "gateway"]
     environment:
       PGQUORUM_PEERS: pg1,pg2,pg3
@@ -54,21 +55,21 @@ services:
       PGHOST: localhost # for `docker compose exec db psql -U postgres`
     secrets: [pgquorum_gateway_key]
     ports: ["127.0.0.1:${PGQUORUM_PORT:-25430}:5432", "127.0.0.1:${PGQUORUM_READ_PORT:-25434}:5433"]
-    depends_on: [pg1, pg2, pg3] # who starts an application that depends on this one gets the nodes too
+    depends_on: [pg1, pg2, pg3] # so that starting an application also starts the nodes
     restart: unless-stopped
-    # It needs root for a moment, to read the key.
+    # It starts as root to read the key, then drops all privileges.
     cap_drop: [ALL]
     cap_add: [DAC_READ_SEARCH, SETGID, SETUID]
     security_opt: ["no-new-privileges:true"]
     read_only: true
-    tmpfs: [/var/lib/postgresql] # else the image makes an empty volume for it
+    tmpfs: [/var/lib/postgresql] # prevents an anonymous volume
     healthcheck:
       test: ["CMD", "pgquorum", "health", "--ready"]
       interval: 5s
       timeout: 5s
       start_period: 5m # the first start of the nodes may take a while
 
-  # The nodes differ in hostname, volume and published port, and in nothing else.
+  # The nodes differ only in hostname, volume and published port.
   pg1:
     <<: *node
     hostname: pg1

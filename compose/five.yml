@@ -1,10 +1,10 @@
-# Five nodes instead of three: the database goes on when any two of them die. Put this file beside docker-compose.yml, and
-# start both:
+# Five nodes instead of three: the cluster tolerates the loss of any two. Put this file next to docker-compose.yml and
+# run:
 #
 #   docker compose -f docker-compose.yml -f five.yml up -d
 #
-# Then write COMPOSE_FILE=docker-compose.yml:five.yml into the file .env, so that later commands need no -f.
-# If there is a docker-compose.override.yml, name it too, after docker-compose.yml, here and there.
+# Then set COMPOSE_FILE=docker-compose.yml:five.yml in .env, so that later commands need no -f. If you have a
+# docker-compose.override.yml, list it after docker-compose.yml in both places.
 
 x-peers: &peers
   environment:
@@ -28,7 +28,7 @@ x-node: &node # as in docker-compose.yml: make your changes in both
   restart: unless-stopped
   stop_grace_period: 2m
   shm_size: 256m
-  init: false # pgquorum has to be process 1, also if Docker is set to add one
+  init: false # pgquorum must be PID 1, even if the daemon adds an init by default
   cap_drop: [ALL]
   cap_add: [CHOWN, DAC_READ_SEARCH, FOWNER, SETGID, SETUID]
   security_opt: ["no-new-privileges:true"]

@@ -1,7 +1,7 @@
-# Docker Swarm: `pg` runs on each machine that has the label pgquorum=node, and holds the data. `db` is the address for applications:
-# it always leads to the node that is primary. docs/swarm.md has the steps.
+# Docker Swarm: `pg` runs PostgreSQL on each host with the label pgquorum=node. The gateway `db` routes applications to
+# the current primary. See docs/swarm.md.
 #
-# Edit the next two lines, and nothing else: the hostnames of the machines, and their addresses.
+# Edit only the next two lines: the names of the hosts, and their addresses.
 x-nodes: &nodes "pg1,pg2,pg3"
 x-addresses: &addresses ["pg1:10.0.0.1", "pg2:10.0.0.2", "pg3:10.0.0.3"]
 
@@ -10,8 +10,8 @@ version: "3.8"
 services:
   pg:
     image: ${PGQUORUM_IMAGE:-pgquorum:18}
-    # The machine's own network, and not an overlay: there, Swarm takes a task's name away before it stops the task, and new clients
-    # would be locked out of a primary that still works.
+    # Host networking, not an overlay: there, Swarm removes a task's DNS name before it stops the task, which would lock
+    # new clients out of a working primary.
     networks: [machine]
     extra_hosts: *addresses
     environment:
@@ -19,7 +19,7 @@ services:
       PGQUORUM_SECRET_FILE: /run/secrets/pgquorum_secret
       PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/pgquorum_gateway_key
       PGQUORUM_PEERS: *nodes
-      PGQUORUM_STOP_GUARD: 90s # an update goes on when this node has come back: Swarm does not look
+      PGQUORUM_STOP_GUARD: 90s # a stop waits until the previous node has rejoined, which Swarm does not check
       # Backups: Swarm takes these from the shell that runs `docker stack deploy` (docs/backups.md).
       PGQUORUM_BACKUP: ${PGQUORUM_BACKUP:-}
       PGQUORUM_BACKUP_KEEP: ${PGQUORUM_BACKUP_KEEP:-}
@@ -38,10 +38,10 @@ services:
       - {type: tmpfs, target: /run}
       - {type: tmpfs, target: /tmp}
     stop_grace_period: 2m # longer than PGQUORUM_STOP_GUARD and PGQUORUM_STOP_TIMEOUT together
-    # Process 1 needs root for a moment, to read the secrets and to give the volume to Postgres. Nothing else is left of it.
+    # PID 1 starts as root to read the secrets and chown the volume, then drops all privileges.
     cap_drop: [ALL]
     cap_add: [CHOWN, DAC_READ_SEARCH, FOWNER, SETGID, SETUID]
-    read_only: true # what the database writes outside its volume, an archive_command say, needs a mount of its own
+    read_only: true # writes outside the volume, such as by archive_command, need their own mount
     deploy:
       mode: global
       endpoint_mode: dnsrr
@@ -49,11 +49,11 @@ services:
       update_config: {order: stop-first, parallelism: 1, failure_action: pause}
       restart_policy: {condition: any, delay: 1s}
 
-  # A gateway: port 5432 leads to the primary, port 5433 to a standby, for reading. Other stacks connect to the host `db` when they
-  # have the network `pgquorum`.
+  # The gateway: port 5432 routes to the primary, port 5433 to a standby for reads. Other stacks on the network
+  # `pgquorum` connect to the host `db`.
   db:
     image: ${PGQUORUM_IMAGE:-pgquorum:18}
-    hostname: "db-{{.Node.Hostname}}" # by which `pgquorum status` lists it
+    hostname: "db-{{.Node.Hostname}}" # its name in `pgquorum status`
     command: ["pgquorum", "gateway"]
     networks: [pgquorum]
     extra_hosts: *addresses
@@ -61,14 +61,14 @@ services:
       PGQUORUM_PEERS: *nodes
       PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/pgquorum_gateway_key
     secrets: [{source: pgquorum_gateway_key, mode: 0400}]
-    volumes: [{type: tmpfs, target: /var/lib/postgresql}] # else the image makes an empty volume for it
-    # It needs root for a moment, to read the key.
+    volumes: [{type: tmpfs, target: /var/lib/postgresql}] # prevents an anonymous volume
+    # It starts as root to read the key, then drops all privileges.
     cap_drop: [ALL]
     cap_add: [DAC_READ_SEARCH, SETGID, SETUID]
     read_only: true
     deploy:
       replicas: 2
-      endpoint_mode: dnsrr # the other one, vip, forgets connections that are silent for 15 minutes
+      endpoint_mode: dnsrr # vip drops connections that are idle for 15 minutes
       update_config: {order: start-first, parallelism: 1}
       restart_policy: {condition: any, delay: 1s}
 

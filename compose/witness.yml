@@ -1,16 +1,17 @@
-# Two nodes with the data, and a witness: pg3 votes and has no Postgres, so it takes little memory. Put this file beside
-# docker-compose.yml, and start both:
+# Two data nodes and a witness: pg3 votes but runs no PostgreSQL, so it needs little memory. Put this file next to
+# docker-compose.yml and run:
 #
 #   docker compose -f docker-compose.yml -f witness.yml up -d
 #
-# Then write COMPOSE_FILE=docker-compose.yml:witness.yml into the file .env, so that later commands need no -f.
-# If there is a docker-compose.override.yml, name it too, after docker-compose.yml, here and there.
+# Then set COMPOSE_FILE=docker-compose.yml:witness.yml in .env, so that later commands need no -f. If you have a
+# docker-compose.override.yml, list it after docker-compose.yml in both places.
 #
-# docs/members.md says what happens when one of them is lost, and how to do the same on three machines.
+# docs/members.md describes the loss of each node, and the same setup on three hosts.
 
 x-data: &data
   environment:
-    # Go on with one copy when the other has been away for this long. Without it, commits wait until it is back.
+    # Stop waiting for synchronous replication after the standby has been down this long. If unset, commits block until
+    # it returns.
     PGQUORUM_DEGRADE: 30s
 
 services:

@@ -1,4 +1,4 @@
-# Prometheus, which watches the nodes. docs/metrics.md says how to start it. It is at http://127.0.0.1:9090 of this machine.
+# Prometheus for the cluster, at http://127.0.0.1:9090. See docs/metrics.md.
 
 services:
   prometheus:

@@ -1,4 +1,4 @@
-# Prometheus asks each node, and warns as alerts.yml says. To be told, add your Alertmanager (`alerting:`).
+# Scrapes each node and evaluates alerts.yml. For notifications, add your Alertmanager (`alerting:`).
 global:
   scrape_interval: 5s
   evaluation_interval: 5s
@@ -6,10 +6,10 @@ global:
 rule_files: [alerts.yml]
 
 scrape_configs:
-  - job_name: pgquorum # the alerts and the dashboard look for this name
+  - job_name: pgquorum # the alerts and the dashboard rely on this name
     static_configs:
       - targets: ["pg1:8008", "pg2:8008", "pg3:8008"]
-        labels: {cluster: pgquorum} # another name for each of your clusters
-    # The nodes answer with and without TLS. With it, over a network that you do not trust: put the output of `pgquorum ca` beside this file.
+        labels: {cluster: pgquorum} # unique for each of your clusters
+    # TLS is optional. On an untrusted network, save the output of `pgquorum ca` as ca.pem here, and uncomment:
     # scheme: https
     # tls_config: {ca_file: ca.pem}

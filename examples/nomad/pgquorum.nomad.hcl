@@ -1,4 +1,4 @@
-# Not run: we had no Nomad to try it on. `make lint` checks it against the public types of Nomad's API.
+# Untested on a real Nomad cluster. `make lint` checks it against the public types of Nomad's API.
 #
 # Three nodes on three machines, and two gateways. Before you run the job (Nomad 1.10 or newer):
 #
@@ -8,7 +8,7 @@
 #   3. Allow a stop to take two minutes: max_kill_timeout = "2m" in the configuration of the clients.
 #   4. nomad var put nomad/jobs/pgquorum password=... secret=... gateway_key=...     with three values of `openssl rand -hex 24`
 #
-# Applications connect to port 6432 of a machine that runs a gateway. It leads to the primary, and port 6433 to a standby.
+# Applications connect to a host that runs a gateway: port 6432 routes to the primary, port 6433 to a standby.
 
 locals {
   nodes     = "pg1,pg2,pg3"
@@ -17,7 +17,7 @@ locals {
 }
 
 job "pgquorum" {
-  # One group for all nodes: Nomad updates the groups of a job at the same time, and the members of one group one after the other.
+  # One group for all nodes: Nomad updates a job's groups concurrently, but rolls through a group's allocations.
   group "pg" {
     count = 3
 
@@ -33,7 +33,7 @@ job "pgquorum" {
       attachment_mode = "file-system"
     }
 
-    # The machine's own network. The node's name is the machine's hostname.
+    # Host networking. The node's name is the host's name.
     network {
       mode = "host"
       port "postgres" { static = 5432 }
@@ -41,7 +41,7 @@ job "pgquorum" {
       port "api" { static = 8008 }
     }
 
-    # The next node is updated when this one serves or streams again. If it has to copy all data first, that may take hours.
+    # The next node is updated once this one serves or streams again. If it needs a clone first, that may take hours.
     update {
       max_parallel      = 1
       health_check      = "checks"
@@ -58,7 +58,7 @@ job "pgquorum" {
       mode     = "delay"
     }
 
-    # A machine that cannot be reached keeps its node: the data are there and nowhere else.
+    # An unreachable host keeps its allocation, because the node's volume is there.
     disconnect {
       lost_after = "72h"
       replace    = false

@@ -2,8 +2,8 @@
 
 x-node: &node
   image: pgquorum-paradedb
-  # At the first start, ParadeDB sets Postgres up for the memory that its container may use. Without a limit, each node would take
-  # its share of the whole machine. Give all nodes the same.
+  # At the first start, ParadeDB tunes Postgres for the container's memory limit. Without one, each node would be tuned
+  # for the whole host. Use the same limit on all nodes.
   mem_limit: 2g
   # environment: {POSTGRES_USER: myuser, POSTGRES_DB: mydatabase}
 

@@ -1,7 +1,7 @@
-# Stand-ins for the images of docs/images.md, for the tests. Each has the user, the layout and the entrypoint of one family, as far as
-# process 1 meets them; the extensions are Debian's own packages. To make one: images/families/build NAME.
+# Test stand-ins for the images in docs/images.md. Each has one family's user, layout and entrypoint, as far as they
+# affect PID 1. The extensions are Debian packages. To build one: images/families/build NAME.
 #
-# Few steps, because each takes its time. An empty variable takes away what an image not made from the official one would not have.
+# Few steps, because each is slow. An empty ENV hides a variable that only images based on the official one have.
 ARG BASE=postgres:18
 
 # pgvector/pgvector and postgis/postgis in one.
@@ -19,7 +19,7 @@ RUN rm /docker-entrypoint-initdb.d/10* && usermod -u 70 postgres && groupmod -g 
     && chown -R postgres:postgres /var/lib/postgresql /run/postgresql \
     && echo "shared_preload_libraries = 'timescaledb'" >>/usr/share/postgresql/postgresql.conf.sample
 
-# timescale/timescaledb-ha: never root, and the data in a home.
+# timescale/timescaledb-ha: never runs as root, and has PGDATA in a home directory.
 FROM timescaledb AS timescaledb-ha
 RUN usermod -u 1000 -d /home/postgres postgres && groupmod -g 1000 postgres && rm /usr/local/bin/gosu /usr/sbin/gosu \
     && mv /usr/local/bin/docker-entrypoint.sh / && rm /usr/local/bin/docker-en* \
@@ -41,7 +41,7 @@ HEALTHCHECK --interval=5m CMD pg_isready
 ENTRYPOINT ["/usr/local/bin/immich-docker-entrypoint.sh"]
 CMD ["postgres", "-c", "config_file=/etc/postgresql/postgresql.conf"]
 
-# supabase/postgres: the configuration, with the rules for clients, is in a directory of its own.
+# supabase/postgres: the configuration, including pg_hba.conf, is outside PGDATA.
 FROM packages AS supabase
 COPY supabase /
 RUN rm /docker-entrypoint-initdb.d/10* /usr/local/bin/docker-en[sf]* && chown -R postgres:postgres /etc/postgresql
@@ -63,7 +63,7 @@ USER postgres
 ENTRYPOINT ["/usr/local/bin/docker-entrypoint.sh"]
 CMD []
 
-# ghcr.io/cloudnative-pg/postgresql: packages, and nothing that would start them.
+# ghcr.io/cloudnative-pg/postgresql: packages only, with no entrypoint.
 FROM packages AS bare
 RUN usermod -u 26 postgres && rm -r /docker-entrypoint-initdb.d /usr/local/bin/docker-en* /usr/local/bin/gosu /usr/sbin/gosu \
     && chown -R postgres /var/lib/postgresql /run/postgresql

@@ -1,9 +1,9 @@
-# A stand-in for paradedb/paradedb, for the tests: its layout, with pgvector and pg_cron of Debian, and a pg_search of our own that
-# indexes nothing. images/build makes it when no registry has the real one.
+# A test stand-in for paradedb/paradedb: its layout, Debian's pgvector and pg_cron, and a stub pg_search that indexes
+# nothing. images/paradedb/build builds it when no registry has the real image.
 ARG BASE=postgres:18
 
 FROM ${BASE} AS build
-# Of the server's headers the files alone: their package would bring a second compiler.
+# Only unpack the server headers: installing their package would pull in a second compiler.
 RUN apt-get update -qq -o Acquire::Check-Valid-Until=false \
     && apt-get install -y -qq --no-install-recommends gcc libc6-dev >/dev/null \
     && cd /tmp && apt-get download -qq postgresql-server-dev-${PG_MAJOR} libpq-dev && for p in *.deb; do dpkg -x $p /; done

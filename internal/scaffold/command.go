@@ -20,7 +20,7 @@ const Help = "write a compose file, secrets and .env for a new cluster"
 // ErrUsage marks a mistake in the arguments.
 var ErrUsage = errors.New("see pgquorum init --help")
 
-// Run is the command. image is the default for --image: a container does not know the name of its own.
+// Run implements the command. image is the default for --image, because a container cannot find its own image's name.
 func Run(args []string, image string, stdout io.Writer) error {
 	p, dir, err := parseArgs(args, image, stdout)
 	if errors.Is(err, flag.ErrHelp) {
@@ -79,7 +79,7 @@ func parseArgs(args []string, image string, stdout io.Writer) (p project, dir st
 	switch {
 	case err != nil:
 	case set.NArg() > 0 && hosts != nil:
-		err = fmt.Errorf("unexpected argument %q: separate the hosts by commas, without blanks", set.Arg(0))
+		err = fmt.Errorf("unexpected argument %q: separate the hosts by commas, without spaces", set.Arg(0))
 	case set.NArg() > 0:
 		err = fmt.Errorf("unexpected argument %q", set.Arg(0))
 	case !regexp.MustCompile(`^[a-z0-9][a-z0-9_-]*$`).MatchString(p.name):

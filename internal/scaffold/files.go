@@ -27,7 +27,7 @@ const (
 	secretsDir  = ".secrets"
 )
 
-// secretNames begin with the password, whose path the user is told.
+// secretNames lists the password first, because its path is printed.
 var secretNames = []string{"postgres_password", "pgquorum_secret", "pgquorum_gateway_key"}
 
 // host is a machine of the cluster.
@@ -48,7 +48,7 @@ type file struct {
 	mode       fs.FileMode
 }
 
-// files are in the order of writing. A compose file comes after what it needs, so half a directory starts nothing.
+// files returns the files in write order. Each compose file comes last, so an incomplete directory starts nothing.
 func (p project) files() []file {
 	if len(p.hosts) == 0 {
 		return p.directory("", oneMachine, "")

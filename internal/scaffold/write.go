@@ -24,7 +24,7 @@ func randomHex(bytes int) string {
 	return hex.EncodeToString(b)
 }
 
-// readSecrets takes the secrets that the directory has, which belong to somebody's data, and draws the others.
+// readSecrets keeps the directory's existing secrets, which may belong to a running cluster, and generates the others.
 func readSecrets(root *os.Root) (secrets map[string]string, kept []string, err error) {
 	secrets = map[string]string{}
 	for _, name := range secretNames {
@@ -44,8 +44,9 @@ func readSecrets(root *os.Root) (secrets map[string]string, kept []string, err e
 	return secrets, kept, nil
 }
 
-// inTheWay finds what is there already. Even a new .env would do harm: it gives an existing project another name, and so empty volumes.
-func inTheWay(root *os.Root, files []file) error {
+// checkNoneExist fails if any of the files exists. Even a new .env would do harm: it renames an existing project, which
+// then gets empty volumes.
+func checkNoneExist(root *os.Root, files []file) error {
 	for _, f := range files {
 		paths := []string{f.path}
 		if path.Base(f.path) == composeFile {
@@ -63,7 +64,7 @@ func inTheWay(root *os.Root, files []file) error {
 	return nil
 }
 
-// writer creates files for the owner of their directory.
+// writer creates files that belong to the owner of their directory.
 type writer struct {
 	root     *os.Root
 	uid, gid int
@@ -72,7 +73,7 @@ type writer struct {
 
 // write creates all files, or none.
 func write(root *os.Root, files []file) error {
-	if err := inTheWay(root, files); err != nil {
+	if err := checkNoneExist(root, files); err != nil {
 		return err
 	}
 	info, err := root.Stat(".")
@@ -103,7 +104,7 @@ func (w *writer) create(f file) error {
 		return err
 	}
 	_, err = out.WriteString(f.text)
-	return errors.Join(err, w.own(f.path), out.Sync(), out.Close())
+	return errors.Join(err, w.recordAndChown(f.path), out.Sync(), out.Close())
 }
 
 func (w *writer) mkdir(dir string) error {
@@ -116,10 +117,10 @@ func (w *writer) mkdir(dir string) error {
 	if err := w.root.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
-	return w.own(dir)
+	return w.recordAndChown(dir)
 }
 
-func (w *writer) own(p string) error {
+func (w *writer) recordAndChown(p string) error {
 	w.created = append(w.created, p)
 	if err := w.root.Lchown(p, w.uid, w.gid); !errors.Is(err, errors.ErrUnsupported) { // some shared folders have no owners
 		return err
