@@ -20,23 +20,23 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
-// TestBenchBackup prints what backups cost: time and memory for a small database and one of PGQ_BENCH_GB, and the throughput of a cluster
-// with them beside one without.
+// TestBenchBackup prints the cost of backups: time and memory for a small database and one of PGQ_BENCH_GB, and commit
+// throughput with and without WAL archiving.
 func TestBenchBackup(t *testing.T) {
 	t.Run("sizes", benchSizes)
 	t.Run("commits", func(t *testing.T) {
-		rounds := benchNumber(t, "PGQ_BENCH_ROUNDS", 5)
-		st := startStore(t, t.TempDir())
-		with := quietWorld(t, setup{project: "pgq-with", port: 26471, env: st.env()})
-		without := quietWorld(t, setup{project: "pgq-without", port: 26481})
-		with.backedUp(func(line string) bool { return strings.Contains(line, "; restored as a trial on ") }) // nothing else is being done then
-		s := &sides{ours: with.container(with.primary()), theirs: without.container(without.primary()), world: with}
+		rounds := envInt(t, "PGQ_BENCH_ROUNDS", 5)
+		st := startS3(t, t.TempDir())
+		with := startIdleCluster(t, clusterOptions{project: "pgq-with", port: 26471, env: st.env()})
+		without := startIdleCluster(t, clusterOptions{project: "pgq-without", port: 26481})
+		with.waitBackupStatus(func(line string) bool { return strings.Contains(line, "; restored as a trial on ") }) // no backup is running then
+		s := &comparison{ours: with.container(with.primary()), theirs: without.container(without.primary()), cluster: with}
 		ctx := deadline(t, time.Minute)
 		hz, err := s.ours.Exec(ctx, "getconf", "CLK_TCK")
 		with.must(err)
 		s.hz = hz.Stdout
 		for _, c := range []docker.Container{s.ours, s.theirs} {
-			_, err := bench(ctx, c, "pgbench", "-i", "-q", "-s", "10")
+			_, err := runPGTool(ctx, c, "pgbench", "-i", "-q", "-s", "10")
 			with.must(err)
 		}
 		for _, clients := range []int{1, 16} {
@@ -46,13 +46,13 @@ func TestBenchBackup(t *testing.T) {
 	})
 }
 
-// benchSizes backs up a cluster of one node, and restores it. The data are hexadecimal digits: they can be compressed to half.
+// benchSizes backs up and restores a one-node cluster. The data is hexadecimal digits, which compress to half.
 func benchSizes(t *testing.T) {
-	st := startStore(t, t.TempDir())
-	c := st.alone(t)
+	st := startS3(t, t.TempDir())
+	c := st.startOneNodeCluster(t)
 	sizes := []int{100}
 	if os.Getenv("PGQ_BENCH_GB") != "" {
-		sizes = append(sizes, 1000*benchNumber(t, "PGQ_BENCH_GB", 1))
+		sizes = append(sizes, 1000*envInt(t, "PGQ_BENCH_GB", 1))
 	}
 	for i, mb := range sizes {
 		ctx := deadline(t, time.Hour)
@@ -62,33 +62,33 @@ func benchSizes(t *testing.T) {
 			text += fmt.Sprintf(" || encode(sha512(int8send(%d * i)), 'hex')", k+1)
 		}
 		sql := fmt.Sprintf("CREATE TABLE size%d AS SELECT i, %s FROM generate_series(1, %d::bigint) i", mb, text, mb*1000) // a row has 1 kB
-		if _, err := bench(ctx, c, "psql", "-c", sql, "-c", "CHECKPOINT"); err != nil {
+		if _, err := runPGTool(ctx, c, "psql", "-c", sql, "-c", "CHECKPOINT"); err != nil {
 			t.Fatal(err)
 		}
 		t.Logf("%d MB written in %s", mb, time.Since(began).Round(time.Second))
-		b := st.measured(ctx, t, c, i+2)
+		b := st.measureBaseBackup(ctx, t, c, i+2)
 		began = time.Now()
-		other := st.alone(t, "PGQUORUM_RESTORE=latest", "PGQUORUM_RESTORE_FROM="+st.address, "PGQUORUM_BACKUP=")
+		other := st.startOneNodeCluster(t, "PGQUORUM_RESTORE=latest", "PGQUORUM_RESTORE_FROM="+st.address, "PGQUORUM_BACKUP=")
 		restored := time.Since(began)
-		own, _ := processes(t, other)
-		t.Logf("%d MB of data, %d MB in the bucket: restored in %s, process 1 at most %d MB", b.Bytes>>20, b.Stored>>20, restored.Round(100*time.Millisecond), own.peak(t))
+		own, _ := findBackupProcesses(t, other)
+		t.Logf("%d MB of data, %d MB in the bucket: restored in %s, PID 1 at most %d MB", b.Bytes>>20, b.Stored>>20, restored.Round(100*time.Millisecond), own.peakRSS(t))
 		if err := other.Kill(ctx); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
-// alone starts a cluster of one node, and waits until it serves.
-func (s *store) alone(t *testing.T, env ...string) docker.Container {
+// startOneNodeCluster starts a cluster of one node, and waits until it serves.
+func (s *s3Store) startOneNodeCluster(t *testing.T, env ...string) docker.Container {
 	t.Helper()
 	all := []string{"POSTGRES_PASSWORD=" + password, "PGQUORUM_PEERS=pg1", "PGQUORUM_SECRET=" + rand.Text() + rand.Text()}
 	for name, value := range s.env() {
 		all = append(all, name+"="+value)
 	}
-	c := start(t, docker.Options{Env: append(all, env...), Flags: []string{"-h", "pg1", "--shm-size", "256m", "-v", volume(t) + ":/var/lib/postgresql"}})
+	c := startContainer(t, docker.Options{Env: append(all, env...), Flags: []string{"-h", "pg1", "--shm-size", "256m", "-v", newVolume(t) + ":/var/lib/postgresql"}})
 	if err := docker.Wait(deadline(t, 30*time.Minute), "the node to serve", func(ctx context.Context) error {
 		if s, err := c.State(ctx); err == nil && !s.Running {
-			t.Fatalf("the container ended with code %d", s.ExitCode)
+			t.Fatalf("the container exited with code %d", s.ExitCode)
 		}
 		res, err := c.Exec(ctx, "pgquorum", "health", "--ready")
 		if err == nil && res.Code != 0 {
@@ -101,30 +101,30 @@ func (s *store) alone(t *testing.T, env ...string) docker.Container {
 	return c
 }
 
-// measured makes a base backup, the nth of its cluster, and prints what that took.
-func (s *store) measured(ctx context.Context, t *testing.T, c docker.Container, n int) backup.Base {
+// measureBaseBackup takes the cluster's nth base backup and prints its cost.
+func (s *s3Store) measureBaseBackup(ctx context.Context, t *testing.T, c docker.Container, n int) backup.Base {
 	t.Helper()
-	if _, err := s.bases(ctx, n-1); err != nil { // the first one begins by itself
+	if _, err := s.waitBaseBackups(ctx, n-1); err != nil { // the first one starts automatically
 		t.Fatal(err)
 	}
-	own, archive := processes(t, c)
+	own, archive := findBackupProcesses(t, c)
 	for _, p := range []pid{own, archive} {
-		if err := os.WriteFile(filepath.Join("/proc", string(p), "clear_refs"), []byte("5"), 0); err != nil { // forget the peak
+		if err := os.WriteFile(filepath.Join("/proc", string(p), "clear_refs"), []byte("5"), 0); err != nil { // reset VmHWM
 			t.Fatal(err)
 		}
 	}
-	_, _, before, err := process(string(archive))
+	_, _, before, err := readProcessUsage(string(archive))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if res, err := c.Exec(ctx, "pgquorum", "backup"); err != nil || res.Code != 0 {
 		t.Fatalf("%v: %s", err, res.Stderr)
 	}
-	b, err := s.bases(ctx, n)
+	b, err := s.waitBaseBackups(ctx, n)
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, _, after, err := process(string(archive))
+	_, _, after, err := readProcessUsage(string(archive))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -138,18 +138,18 @@ func (s *store) measured(ctx context.Context, t *testing.T, c docker.Container, 
 			copied = o.Modified
 		}
 	}
-	t.Logf("%d MB of data: copied in %.0f s, read back in %.0f s more; %d MB in the bucket; the archive's process at most %d MB and %.1f s of the processor, process 1 at most %d MB",
-		b.Bytes>>20, copied.Sub(b.Began).Seconds(), b.Ended.Sub(copied).Seconds(), b.Stored>>20, archive.peak(t), float64(after-before)/100, own.peak(t)) // Linux has 100 ticks a second
+	t.Logf("%d MB of data: copied in %.0f s, read back in %.0f s more; %d MB in the bucket; the archive's process at most %d MB and %.1f s of CPU, PID 1 at most %d MB",
+		b.Bytes>>20, copied.Sub(b.Began).Seconds(), b.Ended.Sub(copied).Seconds(), b.Stored>>20, archive.peakRSS(t), float64(after-before)/100, own.peakRSS(t)) // Linux has 100 ticks a second
 	return b
 }
 
-// bases waits until there are n base backups, and returns the newest.
-func (s *store) bases(ctx context.Context, n int) (backup.Base, error) {
+// waitBaseBackups waits until there are n base backups, and returns the newest.
+func (s *s3Store) waitBaseBackups(ctx context.Context, n int) (backup.Base, error) {
 	var newest backup.Base
 	err := docker.Wait(ctx, "a base backup", func(ctx context.Context) error {
 		lines, err := backup.Lines(ctx, s.local)
 		if err != nil || len(lines) == 0 {
-			return errors.Join(err, errors.New("there is no line yet"))
+			return errors.Join(err, errors.New("there is no backup repository yet"))
 		}
 		list, err := lines[0].Bases(ctx)
 		if err == nil && len(list) < n {
@@ -165,8 +165,8 @@ func (s *store) bases(ctx context.Context, n int) (backup.Base, error) {
 
 type pid string
 
-// processes are process 1 of a container, and the one for the backups.
-func processes(t *testing.T, c docker.Container) (own, archive pid) {
+// findBackupProcesses returns a container's PID 1 and its archiver process.
+func findBackupProcesses(t *testing.T, c docker.Container) (own, archive pid) {
 	t.Helper()
 	ctx := deadline(t, time.Minute)
 	state, err := c.State(ctx)
@@ -185,8 +185,8 @@ func processes(t *testing.T, c docker.Container) (own, archive pid) {
 	return pid(strconv.Itoa(state.Pid)), archive
 }
 
-// peak is the most memory that a process had, in MB.
-func (p pid) peak(t *testing.T) int {
+// peakRSS is the peak resident memory of a process, in MB.
+func (p pid) peakRSS(t *testing.T) int {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join("/proc", string(p), "status"))
 	_, rest, found := strings.Cut(string(text), "\nVmHWM:")

@@ -17,128 +17,129 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/stack"
 )
 
-// TestCluster is the life of a cluster on the shipped compose file. After each fault it is whole again, and every
-// acknowledged row is on every node exactly once.
+// TestCluster runs a series of faults on the shipped compose file. After each, the cluster becomes redundant again, and
+// every acknowledged row is on every node exactly once.
 func TestCluster(t *testing.T) {
-	w := startWorld(t, setup{project: "pgq-e2e", port: 25321, shared: sharedMount})
-	w.steps([]step{
-		{"formed", formed},
-		{"tablespaces", tablespaces},
-		{"store", keepsStore},
-		step1(killPrimary),
-		step1(killPostmaster),
-		step1(switchOver),
-		step1(pausePrimary),
-		{"history", tellsHistory},
-		{"commands", tellsCommands},
-		{"in SQL", inSQL},
-		step1(stopPrimary),
-		step1(killInit),
-		step1(killStandby),
-		step1(killLeader),
-		step1(wipeStandby),
-		step1(wipePrimary),
-		{"diverged ex-primary, rewound", diverged(false)},
-		{"diverged ex-primary whose WAL is gone, cloned", diverged(true)},
-		{"late standby does not win", lateStandby},
-		step1(cutRaftOfStandby),
-		step1(cutWALOfStandby),
-		step1(cutRaftOfPrimary),
-		step1(cutWALOfPrimary),
-		step1(stopAll),
-		step1(killAll),
+	tc := startCluster(t, clusterOptions{project: "pgq-e2e", port: 25321, sharedMount: sharedMount})
+	tc.runSteps([]step{
+		{"formed", checkBootstrapped},
+		{"tablespaces", checkTablespaces},
+		{"store", checkKVStore},
+		faultStep(killPrimary),
+		faultStep(killPostmaster),
+		faultStep(switchOver),
+		faultStep(pausePrimary),
+		{"history", checkHistory},
+		{"commands", checkCommands},
+		{"in SQL", checkSQLAPI},
+		faultStep(stopPrimary),
+		faultStep(killInit),
+		faultStep(killStandby),
+		faultStep(killLeader),
+		faultStep(wipeStandby),
+		faultStep(wipePrimary),
+		{"diverged ex-primary, rewound", rejoinDiverged(false)},
+		{"diverged ex-primary whose WAL is gone, cloned", rejoinDiverged(true)},
+		{"late standby does not win", laggingStandbyLoses},
+		faultStep(cutRaftOfStandby),
+		faultStep(cutWALOfStandby),
+		faultStep(cutRaftOfPrimary),
+		faultStep(cutWALOfPrimary),
+		faultStep(stopAll),
+		faultStep(killAll),
 	})
-	w.finish()
-	w.steps([]step{
-		{"dumps of all nodes", dumpsAgree},
+	tc.stopAndVerify()
+	tc.runSteps([]step{
+		{"dumps of all nodes", compareDumps},
 		{"one wiped volume alone", oneWiped},
 		{"two wiped volumes and an absent node", twoWiped},
 	})
 }
 
-// formed: the init hooks ran on one node, once.
-func formed(w *world) {
-	w.settle("formed", 30*time.Second)
-	all := w.Logs(w.ctx)
+// checkBootstrapped: the init scripts ran once, on one node.
+func checkBootstrapped(tc *testCluster) {
+	tc.waitSettled("formed", 30*time.Second)
+	all := tc.Logs(tc.ctx)
 	if n := strings.Count(all, "running /docker-entrypoint-initdb.d/10_once.sql"); n != 1 {
-		w.t.Fatalf("the init hook ran %d times on all nodes", n)
+		tc.t.Fatalf("the init hook ran %d times on all nodes", n)
 	}
-	w.must(w.Up(w.ctx, stack.Gateway))
-	w.must(w.CheckPassword(deadline(w.t, 30*time.Second)))
-	other, err := w.Elsewhere(w.ctx, w.t.TempDir())
-	w.must(err)
-	if err := other.CheckPassword(w.ctx); err == nil || !strings.Contains(err.Error(), "make destroy") {
-		w.t.Errorf("with the password of another checkout: %v", err)
+	tc.must(tc.Up(tc.ctx, stack.Gateway))
+	tc.must(tc.CheckPassword(deadline(tc.t, 30*time.Second)))
+	other, err := tc.Elsewhere(tc.ctx, tc.t.TempDir())
+	tc.must(err)
+	if err := other.CheckPassword(tc.ctx); err == nil || !strings.Contains(err.Error(), "make destroy") {
+		tc.t.Errorf("with the password of another checkout: %v", err)
 	}
 }
 
-// tellsHistory: every node lists the same changes of the primary, each with its outage and its cause.
-func tellsHistory(w *world) {
+// checkHistory: every node lists the same primary changes, each with its outage and cause.
+func checkHistory(tc *testCluster) {
 	first := ""
-	for _, n := range w.Nodes() {
-		text, err := w.exec(w.ctx, n, "pgquorum history && pgquorum explain")
-		w.must(err)
+	for _, n := range tc.Nodes() {
+		text, err := tc.exec(tc.ctx, n, "pgquorum history && pgquorum explain")
+		tc.must(err)
 		if first = cmp.Or(first, text); text != first {
-			w.t.Errorf("%s tells another history:\n%s\n%s", n, text, first)
+			tc.t.Errorf("%s reports another history:\n%s\n%s", n, text, first)
 		}
 	}
 	if rows := regexp.MustCompile(`(?m)^pg\d +20\S+ \S+ +\d+\.\d\d s +\d+ +pg\d.+`).FindAllString(first, -1); len(rows) < 3 {
-		w.t.Errorf("of at least three changes there are %q:\n%s", rows, first)
+		tc.t.Errorf("of at least three changes there are %q:\n%s", rows, first)
 	}
 }
 
-// oneWiped: an empty node that sees nobody founds no cluster of its own, and joins the old one when that is back.
-func oneWiped(w *world) {
-	nodes := w.Nodes()
-	h := w.ledger.Snapshot()
+// oneWiped: an isolated empty node does not bootstrap a cluster of its own, and joins the old one when that returns.
+func oneWiped(tc *testCluster) {
+	nodes := tc.Nodes()
+	h := tc.ledger.Snapshot()
 	for _, n := range nodes {
-		w.must(w.container(n).Kill(w.ctx))
+		tc.must(tc.container(n).Kill(tc.ctx))
 	}
-	w.must(w.Wipe(w.ctx, nodes[0]))
-	w.must(w.Up(w.ctx, nodes[0]))
-	w.waitsEmpty([]string{"waiting for " + nodes[1] + " (", nodes[2] + " ("}, nodes[0])
+	tc.must(tc.Wipe(tc.ctx, nodes[0]))
+	tc.must(tc.Up(tc.ctx, nodes[0]))
+	tc.waitEmptyAndWaiting([]string{"waiting for " + nodes[1] + " (", nodes[2] + " ("}, nodes[0])
 	for _, n := range nodes[1:] {
-		w.must(w.container(n).Restart(w.ctx))
+		tc.must(tc.container(n).Restart(tc.ctx))
 	}
-	w.redundant(2 * time.Minute)
-	w.everyNode(h)
+	tc.waitRedundant(2 * time.Minute)
+	tc.checkRowsOnAllNodes(h)
 }
 
-// twoWiped: two empty nodes must not found a second cluster over the third's data. They wait and say for whom.
-func twoWiped(w *world) {
-	nodes := w.Nodes()
+// twoWiped: two empty nodes must not bootstrap a second cluster over the third's data. They report which node they wait
+// for.
+func twoWiped(tc *testCluster) {
+	nodes := tc.Nodes()
 	for _, n := range nodes {
-		w.must(w.container(n).Kill(w.ctx))
+		tc.must(tc.container(n).Kill(tc.ctx))
 	}
-	w.must(w.Wipe(w.ctx, nodes[0]))
-	w.must(w.Wipe(w.ctx, nodes[1]))
-	w.must(w.Up(w.ctx, nodes[0], nodes[1]))
-	w.waitsEmpty([]string{"waiting for " + nodes[2] + " ("}, nodes[:2]...)
-	w.commandsWithoutPostgres(nodes[0], "there is no primary: form a cluster: waiting for "+nodes[2])
+	tc.must(tc.Wipe(tc.ctx, nodes[0]))
+	tc.must(tc.Wipe(tc.ctx, nodes[1]))
+	tc.must(tc.Up(tc.ctx, nodes[0], nodes[1]))
+	tc.waitEmptyAndWaiting([]string{"waiting for " + nodes[2] + " ("}, nodes[:2]...)
+	tc.checkCommandsWithoutPostgres(nodes[0], "there is no primary: form a cluster: waiting for "+nodes[2])
 }
 
-// waitsEmpty waits until each node says for whom it waits, without data of its own.
-func (w *world) waitsEmpty(says []string, nodes ...string) {
-	w.t.Helper()
-	ctx, cancel := w.limit(60 * time.Second)
+// waitEmptyAndWaiting waits until each node reports what it waits for, and checks that it has no data.
+func (tc *testCluster) waitEmptyAndWaiting(says []string, nodes ...string) {
+	tc.t.Helper()
+	ctx, cancel := tc.withTimeout(60 * time.Second)
 	defer cancel()
 	for _, n := range nodes {
-		c := w.container(n)
-		w.must(docker.Wait(ctx, n+" to say for whom it waits", func(ctx context.Context) error {
+		c := tc.container(n)
+		tc.must(docker.Wait(ctx, n+" to report what it waits for", func(ctx context.Context) error {
 			res, err := c.Exec(ctx, "pgquorum", "status")
 			if err != nil {
 				return err
 			}
-			if err := holds(strings.Join(strings.Fields(res.Stdout), " "), says); err != nil || res.Code != 2 { // lines are broken
+			if err := containsAll(strings.Join(strings.Fields(res.Stdout), " "), says); err != nil || res.Code != 2 { // the status wraps lines
 				return fmt.Errorf("exit code %d: %s", res.Code, res.Stdout)
 			}
 			return nil
 		}))
-		if text, err := w.exec(ctx, n, "psql -XAth /run/pgquorum -c 'select forming from status()'"); err != nil || holds(text, says) != nil {
-			w.t.Errorf("%s says in SQL, without Postgres: %s, %v", n, text, err)
+		if text, err := tc.exec(ctx, n, "psql -XAth /run/pgquorum -c 'select forming from status()'"); err != nil || containsAll(text, says) != nil {
+			tc.t.Errorf("%s says in SQL, without Postgres: %s, %v", n, text, err)
 		}
-		if files, err := w.exec(w.ctx, n, "ls $PGDATA"); err != nil || files != "" {
-			w.t.Errorf("%s has data, it founded a cluster by itself: %s, %v", n, files, err)
+		if files, err := tc.exec(tc.ctx, n, "ls $PGDATA"); err != nil || files != "" {
+			tc.t.Errorf("%s has data, it bootstrapped a cluster by itself: %s, %v", n, files, err)
 		}
 	}
 }

@@ -24,113 +24,94 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/stack"
 )
 
-// gatewayImage is the image that has only the program.
-func gatewayImage() string { return cmp.Or(os.Getenv("PGQUORUM_GATEWAY_IMAGE"), "pgquorum-gateway") }
-
-// gatewayKey is the key that the nodes of the shipped file have.
-func (w *world) gatewayKey() string {
-	w.t.Helper()
-	key, err := w.exec(w.ctx, "pg1", "cat /run/secrets/pgquorum_gateway_key")
-	w.must(err)
-	return key
-}
-
-// besideApplication starts the service of docs/gateway.md, under another name than the gateway of the shipped file has.
-func (w *world) besideApplication() docker.Container {
-	w.t.Helper()
+// startSidecarGateway starts the service shown in docs/gateway.md, under a name that does not clash with the shipped
+// gateway.
+func (tc *testCluster) startSidecarGateway() docker.Container {
+	tc.t.Helper()
 	page, err := os.ReadFile("../docs/gateway.md")
-	w.must(err)
+	tc.must(err)
 	_, text, _ := strings.Cut(string(page), "```yaml\n")
 	text, _, found := strings.Cut(text, "```")
 	text = strings.NewReplacer("  db:\n", "  beside:\n", "image: pgquorum-gateway\n", "image: "+gatewayImage()+"\n").Replace(text)
 	if !found || !strings.Contains(text, "  beside:\n    image: "+gatewayImage()+"\n") {
-		w.t.Fatalf("docs/gateway.md shows no service:\n%s", text)
+		tc.t.Fatalf("docs/gateway.md shows no service:\n%s", text)
 	}
-	w.t.Setenv("PGQUORUM_GATEWAY_KEY", w.gatewayKey())
-	file := filepath.Join(w.t.TempDir(), "application.yml")
-	w.must(os.WriteFile(file, []byte("version: \"3.8\"\n"+text), 0o644))
-	_, err = w.Compose(w.ctx, "-f", file, "up", "-d", "beside")
-	w.must(err)
-	return w.container("beside")
+	tc.t.Setenv("PGQUORUM_GATEWAY_KEY", tc.gatewayKey())
+	file := filepath.Join(tc.t.TempDir(), "application.yml")
+	tc.must(os.WriteFile(file, []byte("version: \"3.8\"\n"+text), 0o644))
+	_, err = tc.Compose(tc.ctx, "-f", file, "up", "-d", "beside")
+	tc.must(err)
+	return tc.container("beside")
 }
 
-// ready asks a gateway's health check whether clients reach a primary.
-func ready(ctx context.Context, g docker.Container) error {
-	res, err := g.Exec(ctx, "pgquorum", "health", "--ready")
-	if err == nil && res.Code != 0 {
-		err = fmt.Errorf("not ready: %s", res.Stderr)
-	}
-	return err
-}
-
-// TestGateway: a client that knows one host and one port goes on after every change of primary, and loses no acknowledged row.
-// The time without a write is logged, beside that of clients that know all nodes.
+// TestGateway: a client that knows one host and port continues after every primary change, and loses no acknowledged
+// row. Its outage is logged next to that of multi-host clients.
 func TestGateway(t *testing.T) {
-	w := quietWorld(t, setup{project: "pgq-gateway", port: 25521})
-	w.must(w.Up(w.ctx, stack.Gateway))
-	for _, g := range []docker.Container{w.container(stack.Gateway), w.besideApplication()} {
-		w.must(docker.Wait(deadline(t, 30*time.Second), "the gateway to be ready", func(ctx context.Context) error { return ready(ctx, g) }))
+	tc := startIdleCluster(t, clusterOptions{project: "pgq-gateway", port: 25521})
+	tc.must(tc.Up(tc.ctx, stack.Gateway))
+	for _, g := range []docker.Container{tc.container(stack.Gateway), tc.startSidecarGateway()} {
+		tc.must(docker.Wait(deadline(t, 30*time.Second), "the gateway to be ready", func(ctx context.Context) error { return gatewayReady(ctx, g) }))
 	}
-	reader, err := w.ReadAddress()
-	w.must(err)
-	conn, err := pgx.Connect(w.ctx, reader)
-	w.must(err)
+	reader, err := tc.ReadAddress()
+	tc.must(err)
+	conn, err := pgx.Connect(tc.ctx, reader)
+	tc.must(err)
 	var standby bool
-	w.must(conn.QueryRow(w.ctx, "select pg_is_in_recovery()").Scan(&standby))
-	w.cancels(conn)
-	w.must(conn.Close(w.ctx))
+	tc.must(conn.QueryRow(tc.ctx, "select pg_is_in_recovery()").Scan(&standby))
+	tc.checkCancelRequest(conn)
+	tc.must(conn.Close(tc.ctx))
 	if !standby {
 		t.Error("port 5433 leads to the primary")
 	}
-	w.verifies("db", "beside")
+	tc.checkVerifyFull("db", "beside")
 
-	address, err := w.Address()
-	w.must(err)
-	w.ledger, err = ledger.Start(w.ctx, ledger.Options{DSN: address})
-	w.must(err)
-	w.must(docker.Wait(deadline(t, 30*time.Second), "the status to list two gateways, and the client of one", func(ctx context.Context) error {
-		st, err := w.AnyStatus(ctx)
+	address, err := tc.Address()
+	tc.must(err)
+	tc.ledger, err = ledger.Start(tc.ctx, ledger.Options{DSN: address})
+	tc.must(err)
+	tc.must(docker.Wait(deadline(t, 30*time.Second), "the status to list two gateways, and the client of one", func(ctx context.Context) error {
+		st, err := tc.AnyStatus(ctx)
 		if err == nil && (len(st.Gateways) != 2 || st.Gateways[0].Ports[0].Clients+st.Gateways[1].Ports[0].Clients != 1) {
 			err = fmt.Errorf("it lists %+v", st.Gateways)
 		}
 		return err
 	}))
-	all, err := w.DSN()
-	w.must(err)
-	ip, err := w.container("beside").IP(w.ctx)
-	w.must(err)
-	password, err := w.Password()
-	w.must(err)
+	all, err := tc.DSN()
+	tc.must(err)
+	ip, err := tc.container("beside").IP(tc.ctx)
+	tc.must(err)
+	password, err := tc.Password()
+	tc.must(err)
 	for _, f := range []fault{killInit, pausePrimary, stopPrimary, switchOver} {
-		list, err := ledger.Start(w.ctx, ledger.Options{DSN: all})
-		w.must(err)
-		each, err := ledger.Start(w.ctx, ledger.Options{DSN: all, PerHost: true})
-		w.must(err)
-		passed, err := ledger.Start(w.ctx, ledger.Options{DSN: "postgresql://postgres:" + password + "@" + ip + ":5434/postgres"})
-		w.must(err)
-		w.hurt(f)
+		list, err := ledger.Start(tc.ctx, ledger.Options{DSN: all})
+		tc.must(err)
+		each, err := ledger.Start(tc.ctx, ledger.Options{DSN: all, PerHost: true})
+		tc.must(err)
+		passed, err := ledger.Start(tc.ctx, ledger.Options{DSN: "postgresql://postgres:" + password + "@" + ip + ":5434/postgres"})
+		tc.must(err)
+		tc.runFault(f)
 		a, _ := list.Stop().Outage()
 		b, _ := each.Stop().Outage()
 		c, _ := passed.Stop().Outage()
 		t.Logf("%s: beside it, %s through the port that passes bytes through, %s for a client with a list of all nodes, %s for one that has a "+
 			"connection to each", f.name, c.Round(time.Millisecond), a.Round(time.Millisecond), b.Round(time.Millisecond))
 	}
-	w.finish()
-	if code, err := w.container(stack.Gateway).Stop(w.ctx, 10*time.Second); err != nil || code != 0 {
-		t.Errorf("the gateway ends with code %d (%v)", code, err)
+	tc.stopAndVerify()
+	if code, err := tc.container(stack.Gateway).Stop(tc.ctx, 10*time.Second); err != nil || code != 0 {
+		t.Errorf("the gateway exits with code %d (%v)", code, err)
 	}
 }
 
-// cancels checks that a request to cancel a statement, which comes on a connection of its own, finds the server that runs it.
-func (w *world) cancels(conn *pgx.Conn) {
-	w.t.Helper()
+// checkCancelRequest checks that a CancelRequest, which uses its own connection, reaches the right server.
+func (tc *testCluster) checkCancelRequest(conn *pgx.Conn) {
+	tc.t.Helper()
 	ended := make(chan error, 1)
 	go func() {
-		_, err := conn.Exec(w.ctx, "select pg_sleep(60)")
+		_, err := conn.Exec(tc.ctx, "select pg_sleep(60)")
 		ended <- err
 	}()
 	var failed error
-	w.must(docker.Wait(deadline(w.t, 20*time.Second), "a statement to be cancelled", func(ctx context.Context) error {
+	tc.must(docker.Wait(deadline(tc.t, 20*time.Second), "a statement to be cancelled", func(ctx context.Context) error {
 		select {
 		case failed = <-ended:
 			return nil
@@ -139,28 +120,28 @@ func (w *world) cancels(conn *pgx.Conn) {
 		}
 	}))
 	if pg := (*pgconn.PgError)(nil); !errors.As(failed, &pg) || pg.Code != "57014" {
-		w.t.Errorf("the statement ends with %v", failed)
+		tc.t.Errorf("the statement ends with %v", failed)
 	}
 }
 
-// verifies checks that a client can verify the server under a gateway's name, and that it refuses a name that the certificate
-// does not have.
-func (w *world) verifies(name, not string) {
-	w.t.Helper()
-	_, err := w.exec(w.ctx, "pg1", "pgquorum ca >/tmp/ca.pem")
-	w.must(err)
+// checkVerifyFull checks that sslmode=verify-full accepts the gateway's name, and rejects a name that is not in the
+// certificate.
+func (tc *testCluster) checkVerifyFull(name, not string) {
+	tc.t.Helper()
+	_, err := tc.exec(tc.ctx, "pg1", "pgquorum ca >/tmp/ca.pem")
+	tc.must(err)
 	const ask = `PGPASSWORD="$(cat /run/secrets/postgres_password)" psql -XAtc "select ssl from pg_stat_ssl where pid = pg_backend_pid()" ` +
 		`"host=%s user=postgres sslmode=verify-full sslrootcert=/tmp/ca.pem"`
-	if got, err := w.exec(w.ctx, "pg1", fmt.Sprintf(ask, name)); err != nil || got != "t" {
-		w.t.Errorf("as %s: %s %v", name, got, err)
+	if got, err := tc.exec(tc.ctx, "pg1", fmt.Sprintf(ask, name)); err != nil || got != "t" {
+		tc.t.Errorf("as %s: %s %v", name, got, err)
 	}
-	if _, err := w.exec(w.ctx, "pg1", fmt.Sprintf(ask, not)); err == nil || !strings.Contains(err.Error(), "does not match host name") {
-		w.t.Errorf("as %s, which the certificate does not have: %v", not, err)
+	if _, err := tc.exec(tc.ctx, "pg1", fmt.Sprintf(ask, not)); err == nil || !strings.Contains(err.Error(), "does not match host name") {
+		tc.t.Errorf("as %s, which the certificate does not have: %v", not, err)
 	}
 }
 
-// TestGatewayImage: the small image needs no command, no rights and no place to write. If only root may read the key, the program
-// reads it as root, and gives root up. A gateway with another key than the nodes says so.
+// TestGatewayImage: the gateway image needs no command, capabilities or writable file system. If only root can read the
+// key, it reads it and drops root. A gateway with the wrong key reports that.
 func TestGatewayImage(t *testing.T) {
 	t.Parallel()
 	const otherKey = "pg1 has another PGQUORUM_GATEWAY_KEY than this gateway, or none: give both the same"
@@ -168,8 +149,8 @@ func TestGatewayImage(t *testing.T) {
 	if err := os.WriteFile(file, []byte(rand.Text()+rand.Text()), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	net := network(t)
-	node := start(t, docker.Options{Flags: member("pg1", "pg1", "--network", net, "-p", "127.0.0.1::5432", "-e", "POSTGRES_PASSWORD="+password, "-e", "PGQUORUM_GATEWAY_KEY="+anotherSecret)})
+	net := newNetwork(t)
+	node := startContainer(t, docker.Options{Flags: memberFlags("pg1", "pg1", "--network", net, "-p", "127.0.0.1::5432", "-e", "POSTGRES_PASSWORD="+password, "-e", "PGQUORUM_GATEWAY_KEY="+anotherSecret)})
 	waitServing(t, node)
 	for _, c := range []struct {
 		name  string
@@ -185,8 +166,8 @@ func TestGatewayImage(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			flags := append([]string{"--network", net, "--read-only", "--cap-drop", "ALL", "-e", "PGQUORUM_PEERS=pg1"}, c.flags...)
-			g := start(t, docker.Options{Name: unique(t), Image: gatewayImage(), Flags: flags})
-			err := docker.Wait(deadline(t, 30*time.Second), "the gateway to say that "+c.says, func(ctx context.Context) error {
+			g := startContainer(t, docker.Options{Name: uniqueName(t), Image: gatewayImage(), Flags: flags})
+			err := docker.Wait(deadline(t, 30*time.Second), "the gateway to report that "+c.says, func(ctx context.Context) error {
 				res, err := g.Exec(ctx, "pgquorum", "health")
 				if err == nil && (res.Code != 0 || res.Stdout != c.says+"\n") {
 					err = fmt.Errorf("code %d: %s%s", res.Code, res.Stdout, res.Stderr)
@@ -202,12 +183,12 @@ func TestGatewayImage(t *testing.T) {
 			}
 			if strings.Contains(c.name, "another key") {
 				waitLog(t, g, otherKey, 1)
-				if ready(t.Context(), g) == nil {
+				if gatewayReady(t.Context(), g) == nil {
 					t.Error("a gateway with another key is ready")
 				}
 			}
 			if code, err := g.Stop(t.Context(), 10*time.Second); err != nil || code != 0 {
-				t.Errorf("it ends with code %d (%v)", code, err)
+				t.Errorf("it exits with code %d (%v)", code, err)
 			}
 		})
 	}

@@ -5,7 +5,6 @@
 package e2e
 
 import (
-	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -14,13 +13,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
-// The ways in which careful people lock a container up. Each row has all that can be combined with it, so that what is
-// missing in one of them is missing at once.
+// TestHardened runs in locked-down containers. Each case combines all restrictions that go together.
 func TestHardened(t *testing.T) {
 	t.Parallel()
 	secret := filepath.Join(t.TempDir(), "secret")
@@ -37,7 +33,7 @@ func TestHardened(t *testing.T) {
 	for _, how := range []struct {
 		name  string
 		flags []string
-		warns string // a member, of its secret
+		warns string // a member's warning about its secret
 	}{
 		{"few capabilities", few, "/secret (PGQUORUM_SECRET_FILE)" + who + "let only root read it"},
 		{"the user of the image", append([]string{"--user", "999:999"}, closed...), "PGQUORUM_SECRET" + who + "start the container as root"},
@@ -46,67 +42,47 @@ func TestHardened(t *testing.T) {
 		for _, mode := range []struct {
 			name  string
 			flags []string
-			env   string // what no secret may be in; process 1 of a single server has none, and hides nothing
+			env   string // files that must hold no secret; PID 1 of a single server has none to hide
 		}{
 			{"single", nil, "/proc/[2-9]*/environ /proc/1?*/environ"},
-			{"member", append(member("pg1", "pg1"), "-e", "PGQUORUM_SECRET=", "-e", "PGQUORUM_SECRET_FILE=/secret", "-v", secret+":/secret:ro"), "/proc/[0-9]*/environ"},
+			{"member", append(memberFlags("pg1", "pg1"), "-e", "PGQUORUM_SECRET=", "-e", "PGQUORUM_SECRET_FILE=/secret", "-v", secret+":/secret:ro"), "/proc/[0-9]*/environ"},
 		} {
 			t.Run(mode.name+" with "+how.name, func(t *testing.T) {
 				t.Parallel()
 				flags := slices.Concat(mode.flags, how.flags, []string{
 					"-e", "PGQUORUM_SECRET_ALSO=" + aSecret[16:] + aSecret[:16],
-					"-v", volume(t) + ":/var/lib/postgresql", "-p", "127.0.0.1::5432", "-e", "POSTGRES_PASSWORD=" + password,
+					"-v", newVolume(t) + ":/var/lib/postgresql", "-p", "127.0.0.1::5432", "-e", "POSTGRES_PASSWORD=" + password,
 				})
-				c := start(t, docker.Options{Name: unique(t), Flags: flags})
+				c := startContainer(t, docker.Options{Name: uniqueName(t), Flags: flags})
 				waitServing(t, c)
-				ask(t, c, "create table if not exists kept as select 42 as n")
-				ask(t, c, "create table if not exists seen (line text)")
-				ask(t, c, `copy seen from program 'cat `+mode.env+` 2>/dev/null | tr "\0" "\n" | grep -E "^(PATH|PGQUORUM_SECRET)"'`)
-				if got := ask(t, c, "select string_agg(distinct split_part(line, '=', 1), ' ') from seen"); got != "PATH" {
+				queryWithRetry(t, c, "create table if not exists kept as select 42 as n")
+				queryWithRetry(t, c, "create table if not exists seen (line text)")
+				queryWithRetry(t, c, `copy seen from program 'cat `+mode.env+` 2>/dev/null | tr "\0" "\n" | grep -E "^(PATH|PGQUORUM_SECRET)"'`)
+				if got := queryWithRetry(t, c, "select string_agg(distinct split_part(line, '=', 1), ' ') from seen"); got != "PATH" {
 					t.Errorf("SQL finds in the environments of the processes: %s; want PATH only", got)
 				}
 				if mode.name == "member" {
 					waitLog(t, c, how.warns, 1)
 					if res, err := c.Exec(deadline(t, 10*time.Second), "pgquorum", "health", "--ready"); err != nil || res.Code != 0 {
-						t.Errorf("the health check says %+v, %v", res, err)
+						t.Errorf("the health check reports %+v, %v", res, err)
 					}
 				}
-				stopsCleanly(t, c)
+				checkCleanStop(t, c)
 				if err := c.Restart(deadline(t, 30*time.Second)); err != nil { // now everything is there, and the server's own
 					t.Fatal(err)
 				}
 				waitServing(t, c)
-				if got := ask(t, c, "select n::text from kept"); got != "42" {
+				if got := queryWithRetry(t, c, "select n::text from kept"); got != "42" {
 					t.Fatalf("after the second start the table holds %q", got)
 				}
-				stopsCleanly(t, c)
+				checkCleanStop(t, c)
 			})
 		}
 	}
 }
 
-// ask is query for a server that may step down for a moment: a member loses its lease on a machine that is busy enough.
-func ask(t *testing.T, c docker.Container, sql string) string {
-	t.Helper()
-	var answer string
-	if err := docker.Wait(deadline(t, time.Minute), "an answer to "+sql, func(ctx context.Context) error {
-		conn, err := connect(ctx, c)
-		if err != nil {
-			return err
-		}
-		defer conn.Close(ctx)
-		if err = conn.QueryRow(ctx, sql).Scan(&answer); errors.Is(err, pgx.ErrNoRows) {
-			return nil
-		}
-		return err
-	}); err != nil {
-		t.Fatal(err)
-	}
-	return answer
-}
-
-// stopsCleanly stops a container and looks at how its server ended.
-func stopsCleanly(t *testing.T, c docker.Container) {
+// checkCleanStop stops a container and checks that Postgres shut down cleanly.
+func checkCleanStop(t *testing.T, c docker.Container) {
 	t.Helper()
 	before := strings.Count(logs(t, c), "database system is shut down")
 	began := time.Now()

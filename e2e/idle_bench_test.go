@@ -11,8 +11,8 @@ import (
 
 const idleFor = 20 * time.Second
 
-// TestIdle prints what an idle node costs: memory, which has limits, and processor time and wake-ups, which depend on the
-// machine.
+// TestIdle prints what an idle node costs: memory, which has limits, and CPU time and wake-ups, which depend on the
+// host.
 func TestIdle(t *testing.T) {
 	s := idleStack(t, "pgq-idle", 26441)
 	ctx := deadline(t, 2*time.Minute)
@@ -31,13 +31,13 @@ func TestIdle(t *testing.T) {
 	before := map[string]footprint{}
 	began := time.Now()
 	for _, node := range s.Nodes() {
-		before[node] = measure(t, s, node)
+		before[node] = measureFootprint(t, s, node)
 	}
 	<-time.After(idleFor) // the measured time itself, not a wait for something
 	for _, node := range s.Nodes() {
-		after := measure(t, s, node)
+		after := measureFootprint(t, s, node)
 		after.check(t)
-		share, err := processorShare(after.ticks-before[node].ticks, time.Since(began), hz.Stdout)
+		share, err := cpuPercent(after.ticks-before[node].ticks, time.Since(began), hz.Stdout)
 		if err != nil {
 			t.Fatal(err)
 		}

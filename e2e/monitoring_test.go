@@ -23,89 +23,89 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
-// TestMonitoring is about those who look at a cluster from outside: a person with a browser, a Prometheus with the files of
-// compose/monitoring, and a script that gives an order over HTTP. They see how a primary dies.
+// TestMonitoring observes a failover from outside: with a browser, with Prometheus configured by compose/monitoring,
+// and with a script that uses the HTTP API.
 func TestMonitoring(t *testing.T) {
 	if os.Getenv("PGQ_MONITORING") == "" {
-		t.Skip("played by make monitoring, because it needs a browser")
+		t.Skip("run by make monitoring, because it needs a browser")
 	}
 	const port, project = 25461, "pgq-monitoring"
 	root, token := t.TempDir(), strings.Repeat("0123456789abcdef", 2)+"-token"
 	compose := filepath.Join(root, "compose")
-	w := copyStack(t, root, project, port, filepath.Join(compose, "monitoring", "compose.yml"))
-	w.edit(filepath.Join(compose, "docker-compose.yml"), `(?m)^    PGQUORUM_PEERS:`, "    PGQUORUM_API_TOKEN: "+token+"\n$0")
-	w.edit(filepath.Join(compose, "monitoring", "prometheus.yml"), `interval: 5s`, "interval: 1s")
-	w.edit(filepath.Join(compose, "monitoring", "alerts.yml"), `for: \w+`, "for: 1s") // nobody has time to wait
-	look := onlooker(t)
-	env := append(w.Environ(), "PROMETHEUS_IMAGE="+look, fmt.Sprintf("PROMETHEUS_PORT=%d", port+5), "PGQUORUM_API_TOKEN="+token)
+	tc := newClusterFromCopy(t, root, project, port, filepath.Join(compose, "monitoring", "compose.yml"))
+	tc.editFile(filepath.Join(compose, "docker-compose.yml"), `(?m)^    PGQUORUM_PEERS:`, "    PGQUORUM_API_TOKEN: "+token+"\n$0")
+	tc.editFile(filepath.Join(compose, "monitoring", "prometheus.yml"), `interval: 5s`, "interval: 1s")
+	tc.editFile(filepath.Join(compose, "monitoring", "alerts.yml"), `for: \w+`, "for: 1s") // to keep the test short
+	look := monitoringImage(t)
+	env := append(tc.Environ(), "PROMETHEUS_IMAGE="+look, fmt.Sprintf("PROMETHEUS_PORT=%d", port+5), "PGQUORUM_API_TOKEN="+token)
 
 	metrics := openPage(t, "metrics.md", env)
 	metrics.dir = compose
-	metrics.next("-f monitoring/compose.yml up -d")
-	w.redundant(90 * time.Second)
+	metrics.runNext("-f monitoring/compose.yml up -d")
+	tc.waitRedundant(90 * time.Second)
 	prom := prometheus(fmt.Sprintf("http://127.0.0.1:%d/api/v1/", port+5))
-	w.rules(look)
+	tc.checkAlertRules(look)
 
-	w.ordersOverHTTP(compose, env)
-	w.seesAll(prom)
-	w.panels(prom)
-	w.scrapesOverTLS(prom, compose)
+	tc.checkHTTPExamples(compose, env)
+	tc.checkScrapedMetrics(prom)
+	tc.checkDashboardPanels(prom)
+	tc.checkScrapeOverTLS(prom, compose)
 
-	eyes := start(t, docker.Options{Image: look, Flags: []string{"--init", "--network", project + "_default", "--entrypoint", "sleep"}, Args: []string{"600"}})
-	page, err := browser.Open(w.ctx, "http://pg3:8008/", "docker", "exec", "-i", eyes.ID)
-	w.must(err)
-	w.shows(page, `document.querySelector("h1").innerText`, "^pg2 is the primary$")
+	eyes := startContainer(t, docker.Options{Image: look, Flags: []string{"--init", "--network", project + "_default", "--entrypoint", "sleep"}, Args: []string{"600"}})
+	page, err := browser.Open(tc.ctx, "http://pg3:8008/", "docker", "exec", "-i", eyes.ID)
+	tc.must(err)
+	tc.waitPageShows(page, `document.querySelector("h1").innerText`, "^pg2 is the primary$")
 	_, err = page.Eval("window.opened = 'once'")
-	w.must(err)
-	w.alerts(prom)
+	tc.must(err)
+	tc.waitAlerts(prom)
 
-	next := w.failsOver("pg2")
-	w.shows(page, `document.querySelector("h1").innerText`, "^"+next+" is the primary$")
-	w.shows(page, `document.querySelector("#changes li").innerText`, `(?s)^`+next+`.*pg2's container died.*no primary for \d+\.\d\d s`)
-	w.shows(page, `document.querySelectorAll("#bar .gap").length`, "^2$")
-	w.shows(page, "window.opened", "^once$")
-	w.alerts(prom, "NodeMissing", "NotRedundant")
-	w.must(w.container("pg2").Restart(w.ctx))
-	w.redundant(time.Minute)
-	w.alerts(prom)
+	next := tc.killAndAwaitFailover("pg2")
+	tc.waitPageShows(page, `document.querySelector("h1").innerText`, "^"+next+" is the primary$")
+	tc.waitPageShows(page, `document.querySelector("#changes li").innerText`, `(?s)^`+next+`.*pg2's container died.*no primary for \d+\.\d\d s`)
+	tc.waitPageShows(page, `document.querySelectorAll("#bar .gap").length`, "^2$")
+	tc.waitPageShows(page, "window.opened", "^once$")
+	tc.waitAlerts(prom, "NodeMissing", "NotRedundant")
+	tc.must(tc.container("pg2").Restart(tc.ctx))
+	tc.waitRedundant(time.Minute)
+	tc.waitAlerts(prom)
 
 	order := func(path, body string) {
-		ip, err := w.container("pg1").IP(w.ctx)
-		w.must(err)
-		_, err = docker.Run(w.ctx, nil, "curl", "-sS", "--fail-with-body", "--cacert", filepath.Join(compose, "ca.pem"), "--resolve", "pg1:8008:"+ip,
+		ip, err := tc.container("pg1").IP(tc.ctx)
+		tc.must(err)
+		_, err = docker.Run(tc.ctx, nil, "curl", "-sS", "--fail-with-body", "--cacert", filepath.Join(compose, "ca.pem"), "--resolve", "pg1:8008:"+ip,
 			"-H", "Authorization: Bearer "+token, "https://pg1:8008"+path, "-d", body)
-		w.must(err)
+		tc.must(err)
 	}
 	order("/failover", `{"candidate": "pg2"}`)
 	order("/pause", "")
-	w.must(w.container("pg2").Kill(w.ctx))
-	w.shows(page, `document.querySelector("h1").innerText`, "^No primary$")
-	w.alerts(prom, "NoPrimary", "NodeMissing", "NotRedundant", "Paused")
+	tc.must(tc.container("pg2").Kill(tc.ctx))
+	tc.waitPageShows(page, `document.querySelector("h1").innerText`, "^No primary$")
+	tc.waitAlerts(prom, "NoPrimary", "NodeMissing", "NotRedundant", "Paused")
 	order("/switchover", `{"leader": "pg2"}`)
 	order("/resume", "")
-	w.must(w.container("pg2").Restart(w.ctx))
-	w.redundant(time.Minute)
-	w.alerts(prom)
+	tc.must(tc.container("pg2").Restart(tc.ctx))
+	tc.waitRedundant(time.Minute)
+	tc.waitAlerts(prom)
 }
 
-// edit changes a copied file as its reader would.
-func (w *world) edit(path, old, new string) {
-	w.t.Helper()
+// editFile replaces a regular expression in a copied file.
+func (tc *testCluster) editFile(path, old, new string) {
+	tc.t.Helper()
 	text, err := os.ReadFile(path)
-	w.must(err)
+	tc.must(err)
 	changed := regexp.MustCompile(old).ReplaceAllString(string(text), new)
 	if changed == string(text) {
-		w.t.Fatalf("%s has no %s", path, old)
+		tc.t.Fatalf("%s has no %s", path, old)
 	}
-	w.must(os.WriteFile(path, []byte(changed), 0o644))
+	tc.must(os.WriteFile(path, []byte(changed), 0o644))
 }
 
-// onlooker is an image with Prometheus and a browser, as Debian has them.
-func onlooker(t *testing.T) string {
+// monitoringImage builds an image with Debian's Prometheus and Chromium.
+func monitoringImage(t *testing.T) string {
 	t.Helper()
 	const name = "localhost/onlooker"
 	dir := t.TempDir()
-	text := "FROM " + official(t, "18") + "\nRUN printf '#!/bin/sh\\nexit 101' >/usr/sbin/policy-rc.d && chmod +x /usr/sbin/policy-rc.d && " +
+	text := "FROM " + officialImage(t, "18") + "\nRUN printf '#!/bin/sh\\nexit 101' >/usr/sbin/policy-rc.d && chmod +x /usr/sbin/policy-rc.d && " +
 		"apt-get update -qq -o Acquire::Check-Valid-Until=false && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends " +
 		"prometheus chromium-headless-shell >/dev/null\nUSER root\nENTRYPOINT [\"prometheus\"]\nCMD []\n"
 	if err := os.WriteFile(filepath.Join(dir, "Dockerfile"), []byte(text), 0o644); err != nil {
@@ -119,31 +119,31 @@ func onlooker(t *testing.T) string {
 
 var digits = regexp.MustCompile(`\d+`)
 
-// ordersOverHTTP runs the examples of docs/http.md, and holds the answers against those that the page shows.
-func (w *world) ordersOverHTTP(dir string, env []string) {
-	w.t.Helper()
-	if w.primary() != "pg1" {
-		_, err := w.exec(w.ctx, "pg1", "pgquorum switchover pg1")
-		w.must(err)
-		w.redundant(time.Minute)
+// checkHTTPExamples runs the examples of docs/http.md, and compares the responses with those on the page.
+func (tc *testCluster) checkHTTPExamples(dir string, env []string) {
+	tc.t.Helper()
+	if tc.primary() != "pg1" {
+		_, err := tc.exec(tc.ctx, "pg1", "pgquorum switchover pg1")
+		tc.must(err)
+		tc.waitRedundant(time.Minute)
 	}
-	ip, err := w.container("pg1").IP(w.ctx)
-	w.must(err)
-	p := openPage(w.t, "http.md", append(env, `BASH_FUNC_curl%%=() { command curl -sS --connect-to pg1:8008:`+ip+`:8008 "$@"; }`))
+	ip, err := tc.container("pg1").IP(tc.ctx)
+	tc.must(err)
+	p := openPage(tc.t, "http.md", append(env, `BASH_FUNC_curl%%=() { command curl -sS --connect-to pg1:8008:`+ip+`:8008 "$@"; }`))
 	p.env = append(p.env, "PWD="+dir)
 	p.dir = dir
 	text, err := os.ReadFile("../docs/http.md")
-	w.must(err)
+	tc.must(err)
 	for _, path := range []string{"switchover", "store"} {
-		got := p.next("https://pg1:8008/" + path)
+		got := p.runNext("https://pg1:8008/" + path)
 		if want := "```\n" + digits.ReplaceAllString(got, "N") + "```"; !strings.Contains(digits.ReplaceAllString(string(text), "N"), want) {
-			w.t.Errorf("docs/http.md shows another answer than\n%s", got)
+			tc.t.Errorf("docs/http.md shows another answer than\n%s", got)
 		}
-		w.redundant(time.Minute)
+		tc.waitRedundant(time.Minute)
 	}
 }
 
-// prometheus is the address of one.
+// prometheus is the base URL of a Prometheus API.
 type prometheus string
 
 type series struct {
@@ -151,7 +151,7 @@ type series struct {
 	Value  [2]any
 }
 
-func (p prometheus) ask(ctx context.Context, path string, into any) error {
+func (p prometheus) get(ctx context.Context, path string, into any) error {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, string(p)+path, nil)
 	if err != nil {
 		return err
@@ -176,17 +176,18 @@ func (p prometheus) ask(ctx context.Context, path string, into any) error {
 
 func (p prometheus) query(ctx context.Context, expression string) ([]series, error) {
 	var data struct{ Result []series }
-	err := p.ask(ctx, "query?query="+url.QueryEscape(expression), &data)
+	err := p.get(ctx, "query?query="+url.QueryEscape(expression), &data)
 	return data.Result, err
 }
 
-// alerts waits until these alerts fire, or until none does. Others may fire too, since each has to last for a second only.
-func (w *world) alerts(p prometheus, want ...string) {
-	w.t.Helper()
-	ctx, cancel := w.limit(45 * time.Second)
+// waitAlerts waits until these alerts fire or, if none is given, until none does. Others may fire too, since `for` is
+// shortened to a second.
+func (tc *testCluster) waitAlerts(p prometheus, want ...string) {
+	tc.t.Helper()
+	ctx, cancel := tc.withTimeout(45 * time.Second)
 	defer cancel()
 	began := time.Now()
-	w.must(docker.Wait(ctx, fmt.Sprintf("the alerts %q", want), func(ctx context.Context) error {
+	tc.must(docker.Wait(ctx, fmt.Sprintf("the alerts %q", want), func(ctx context.Context) error {
 		list, err := p.query(ctx, `count by (alertname) (ALERTS{alertstate="firing"})`)
 		got := []string{}
 		for _, s := range list {
@@ -198,24 +199,24 @@ func (w *world) alerts(p prometheus, want ...string) {
 		}
 		return err
 	}))
-	w.t.Logf("alerts %q after %s", want, time.Since(began).Round(time.Millisecond))
+	tc.t.Logf("alerts %q after %s", want, time.Since(began).Round(time.Millisecond))
 }
 
-// scrapesOverTLS has Prometheus read the lines that prometheus.yml has as comments.
-func (w *world) scrapesOverTLS(p prometheus, dir string) {
-	w.t.Helper()
+// checkScrapeOverTLS enables the commented-out TLS lines of prometheus.yml.
+func (tc *testCluster) checkScrapeOverTLS(p prometheus, dir string) {
+	tc.t.Helper()
 	ca, err := os.ReadFile(filepath.Join(dir, "ca.pem"))
-	w.must(err)
-	w.must(os.WriteFile(filepath.Join(dir, "monitoring", "ca.pem"), ca, 0o644))
-	w.edit(filepath.Join(dir, "monitoring", "prometheus.yml"), `# (scheme|tls_config):`, "$1:")
-	w.must(w.container("prometheus").Signal(w.ctx, "HUP"))
-	ctx, cancel := w.limit(30 * time.Second)
+	tc.must(err)
+	tc.must(os.WriteFile(filepath.Join(dir, "monitoring", "ca.pem"), ca, 0o644))
+	tc.editFile(filepath.Join(dir, "monitoring", "prometheus.yml"), `# (scheme|tls_config):`, "$1:")
+	tc.must(tc.container("prometheus").Signal(tc.ctx, "HUP"))
+	ctx, cancel := tc.withTimeout(30 * time.Second)
 	defer cancel()
-	w.must(docker.Wait(ctx, "three nodes over TLS", func(ctx context.Context) error {
+	tc.must(docker.Wait(ctx, "three nodes over TLS", func(ctx context.Context) error {
 		var data struct {
 			ActiveTargets []struct{ ScrapeURL, Health, LastError string }
 		}
-		err := p.ask(ctx, "targets", &data)
+		err := p.get(ctx, "targets", &data)
 		n := 0
 		for _, t := range data.ActiveTargets {
 			if strings.HasPrefix(t.ScrapeURL, "https://") && t.Health == "up" {
@@ -229,11 +230,11 @@ func (w *world) scrapesOverTLS(p prometheus, dir string) {
 	}))
 }
 
-// seesAll: Prometheus has each metric that docs/metrics.md describes, and none of ours that it does not.
-func (w *world) seesAll(p prometheus) {
-	w.t.Helper()
+// checkScrapedMetrics: Prometheus has exactly the pgquorum metrics that docs/metrics.md describes.
+func (tc *testCluster) checkScrapedMetrics(p prometheus) {
+	tc.t.Helper()
 	text, err := os.ReadFile("../docs/metrics.md")
-	w.must(err)
+	tc.must(err)
 	var described []string
 	for _, m := range regexp.MustCompile("(?m)^\\| `(pgquorum_\\w+)` \\| (\\w+)").FindAllStringSubmatch(string(text), -1) {
 		if strings.HasPrefix(m[1], "pgquorum_backup_") { // there are none without backups
@@ -246,11 +247,11 @@ func (w *world) seesAll(p prometheus) {
 		}
 	}
 	slices.Sort(described)
-	ctx, cancel := w.limit(30 * time.Second)
+	ctx, cancel := tc.withTimeout(30 * time.Second)
 	defer cancel()
-	w.must(docker.Wait(ctx, "all metrics", func(ctx context.Context) error {
+	tc.must(docker.Wait(ctx, "all metrics", func(ctx context.Context) error {
 		var names []string
-		err := p.ask(ctx, "label/__name__/values", &names)
+		err := p.get(ctx, "label/__name__/values", &names)
 		names = slices.DeleteFunc(names, func(n string) bool { return !strings.HasPrefix(n, "pgquorum_") })
 		if err == nil && !slices.Equal(names, described) {
 			err = fmt.Errorf("scraped are\n%q\ndescribed are\n%q", names, described)
@@ -259,26 +260,26 @@ func (w *world) seesAll(p prometheus) {
 	}))
 }
 
-// panels: each panel of the dashboard has data.
-func (w *world) panels(p prometheus) {
-	w.t.Helper()
+// checkDashboardPanels: each panel of the dashboard has data.
+func (tc *testCluster) checkDashboardPanels(p prometheus) {
+	tc.t.Helper()
 	text, err := os.ReadFile("../compose/monitoring/dashboard.json")
-	w.must(err)
+	tc.must(err)
 	var board struct {
 		Panels []struct {
 			Title   string
 			Targets []struct{ Expr string }
 		}
 	}
-	w.must(json.Unmarshal(text, &board))
+	tc.must(json.Unmarshal(text, &board))
 	if len(board.Panels) == 0 {
-		w.t.Error("the dashboard has no panels")
+		tc.t.Error("the dashboard has no panels")
 	}
-	ctx, cancel := w.limit(30 * time.Second)
+	ctx, cancel := tc.withTimeout(30 * time.Second)
 	defer cancel()
 	for _, panel := range board.Panels {
 		expression := strings.NewReplacer("$cluster", "pgquorum", "$__rate_interval", "1m").Replace(panel.Targets[0].Expr)
-		w.must(docker.Wait(ctx, "data for the panel "+panel.Title, func(ctx context.Context) error {
+		tc.must(docker.Wait(ctx, "data for the panel "+panel.Title, func(ctx context.Context) error {
 			data, err := p.query(ctx, expression)
 			if err == nil && (len(data) == 0 || data[0].Value[1] == "NaN") {
 				err = fmt.Errorf("%s gives %v", expression, data)
@@ -288,12 +289,12 @@ func (w *world) panels(p prometheus) {
 	}
 }
 
-// shows waits until an expression in the open page has a value.
-func (w *world) shows(p *browser.Page, js, want string) {
-	w.t.Helper()
-	ctx, cancel := w.limit(20 * time.Second)
+// waitPageShows waits until an expression in the open page has a value.
+func (tc *testCluster) waitPageShows(p *browser.Page, js, want string) {
+	tc.t.Helper()
+	ctx, cancel := tc.withTimeout(20 * time.Second)
 	defer cancel()
-	w.must(docker.Wait(ctx, "the page to show "+want, func(context.Context) error {
+	tc.must(docker.Wait(ctx, "the page to show "+want, func(context.Context) error {
 		got, err := p.Eval(js)
 		if err == nil && !regexp.MustCompile(want).MatchString(got) {
 			err = fmt.Errorf("%s is %q", js, got)
@@ -302,7 +303,7 @@ func (w *world) shows(p *browser.Page, js, want string) {
 	}))
 }
 
-// hours are the metrics of a cluster, in a good hour and in a bad one. _: they end after nine minutes. +: they grow.
+// hours holds each metric's value in a good hour and in a bad one. _: the series ends after nine minutes. +: it grows.
 const hours = `
   up{job="pgquorum", cluster="c", instance="pg1:8008"} 1 0
   pgquorum_serving{job="pgquorum", cluster="c", instance="pg1:8008"} 1 0
@@ -326,8 +327,8 @@ const hours = `
   pgquorum_gateway_clients{cluster="c", gateway="db"} 1 _
   pgquorum_gateway_refused_total{cluster="c", gateway="db", reason="late"} 0 +`
 
-// hoursTest is a file for promtool: so many alerts fire in a bad hour, and none in a good one.
-func hoursTest(alerts int) string {
+// promtoolTest returns a promtool test file: all alerts fire in the bad hour, and none in the good one.
+func promtoolTest(alerts int) string {
 	text := "rule_files: [/rules/alerts.yml]\ntests:\n"
 	for hour, sum := range []int{0, alerts} {
 		text += "  - interval: 1m\n    input_series:\n"
@@ -353,15 +354,15 @@ func hoursTest(alerts int) string {
 	return text
 }
 
-// rules plays both hours to Prometheus, with the alerts as they are shipped.
-func (w *world) rules(image string) {
-	w.t.Helper()
+// checkAlertRules runs promtool on the shipped alerts.
+func (tc *testCluster) checkAlertRules(image string) {
+	tc.t.Helper()
 	dir, err := filepath.Abs("../compose/monitoring")
-	w.must(err)
+	tc.must(err)
 	alerts, err := os.ReadFile(filepath.Join(dir, "alerts.yml"))
-	w.must(err)
-	test := filepath.Join(w.t.TempDir(), "test.yml")
-	w.must(os.WriteFile(test, []byte(hoursTest(strings.Count(string(alerts), "- alert:"))), 0o644))
-	_, err = docker.Command(w.ctx, "run", "--rm", "-v", dir+":/rules:ro", "-v", test+":/test.yml:ro", "--entrypoint", "promtool", image, "test", "rules", "/test.yml")
-	w.must(err)
+	tc.must(err)
+	test := filepath.Join(tc.t.TempDir(), "test.yml")
+	tc.must(os.WriteFile(test, []byte(promtoolTest(strings.Count(string(alerts), "- alert:"))), 0o644))
+	_, err = docker.Command(tc.ctx, "run", "--rm", "-v", dir+":/rules:ro", "-v", test+":/test.yml:ro", "--entrypoint", "promtool", image, "test", "rules", "/test.yml")
+	tc.must(err)
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
-// TestParadeDB follows examples/paradedb/README.md, as somebody with a user and a database of his own.
+// TestParadeDB follows examples/paradedb/README.md, with a custom user and database.
 func TestParadeDB(t *testing.T) {
 	onlyVariants(t)
 	p := openPage(t, "../examples/paradedb/README.md", nil)
@@ -25,79 +25,81 @@ func TestParadeDB(t *testing.T) {
 	if err := os.CopyFS(example, os.DirFS("../examples/paradedb")); err != nil {
 		t.Fatal(err)
 	}
-	w := copyStack(t, p.dir, "pgq-paradedb", 25441, file)
-	p.env = w.Environ()
+	tc := newClusterFromCopy(t, p.dir, "pgq-paradedb", 25441, file)
+	p.env = tc.Environ()
 	text, err := os.ReadFile(file)
-	w.must(err)
-	w.must(os.WriteFile(file, []byte(strings.Replace(string(text), "  # environment: {POSTGRES_USER: myuser", "  environment: {POSTGRES_USER: myuser", 1)), 0o644))
+	tc.must(err)
+	tc.must(os.WriteFile(file, []byte(strings.Replace(string(text), "  # environment: {POSTGRES_USER: myuser", "  environment: {POSTGRES_USER: myuser", 1)), 0o644))
 	base, err := docker.Run(deadline(t, 4*time.Minute), nil, "../images/paradedb/build")
-	w.must(err)
+	tc.must(err)
 	p.blocks[0] = strings.Replace(p.blocks[0], "docker build", "docker build --build-arg BASE="+strings.TrimSpace(base.Stdout)+" --build-arg PGQUORUM="+image(), 1)
-	p.next("docker build")
-	p.next("up -d")
-	w.redundant(90 * time.Second)
-	if got := p.next("pgquorum status"); !strings.Contains(got, "redundant yes") {
+	p.runNext("docker build")
+	p.runNext("up -d")
+	tc.waitRedundant(90 * time.Second)
+	if got := p.runNext("pgquorum status"); !strings.Contains(got, "redundant yes") {
 		t.Errorf("the status is %s", got)
 	}
-	for _, n := range w.Nodes() { // a quarter of mem_limit
-		if got := w.my(n, "select string_agg(setting, ' ' order by name) from pg_settings where name in ('shared_preload_libraries', 'cron.database_name', 'shared_buffers')"); got != "postgres 65536 pg_search,pg_cron,pg_stat_statements" {
+	for _, n := range tc.Nodes() { // a quarter of mem_limit
+		if got := tc.queryAsMyUser(n, "select string_agg(setting, ' ' order by name) from pg_settings where name in ('shared_preload_libraries', 'cron.database_name', 'shared_buffers')"); got != "postgres 65536 pg_search,pg_cron,pg_stat_statements" {
 			t.Errorf("settings of %s: %s", n, got)
 		}
 	}
-	first := w.primary()
-	if got := w.my(first, "select string_agg(datname, ' ' order by datname) from pg_database where not datistemplate"); got != "mydatabase paradedb postgres" {
+	first := tc.primary()
+	if got := tc.queryAsMyUser(first, "select string_agg(datname, ' ' order by datname) from pg_database where not datistemplate"); got != "mydatabase paradedb postgres" {
 		t.Errorf("databases: %s", got)
 	}
-	w.tells(first, "pgquorum status", "each new bm25 index ends the standbys, because this is ParadeDB Community", 0)
+	tc.waitOutput(first, "pgquorum status", "each new bm25 index ends the standbys, because this is ParadeDB Community", 0)
 
 	// Jobs and indexes go on after a failover.
-	w.my(first, "create table ticks (at timestamptz); create table items (id int primary key, note text, v vector(3))")
-	w.my(first, "insert into items select i, 'note', array[i, i % 7, 1]::vector from generate_series(1, 5000) i")
-	w.my(first, "create index nearest on items using hnsw (v vector_l2_ops)")
-	w.psql(first, "postgres", "select cron.schedule_in_database('tick', '1 seconds', 'insert into ticks values (now())', 'mydatabase')")
-	w.ticks(first, w.my)
-	second := w.failsOver(first)
-	w.ticks(second, w.my)
-	if plan := w.my(second, "explain select id from items order by v <-> '[5, 5, 1]' limit 1"); !strings.Contains(plan, "Index Scan using nearest") {
+	tc.queryAsMyUser(first, "create table ticks (at timestamptz); create table items (id int primary key, note text, v vector(3))")
+	tc.queryAsMyUser(first, "insert into items select i, 'note', array[i, i % 7, 1]::vector from generate_series(1, 5000) i")
+	tc.queryAsMyUser(first, "create index nearest on items using hnsw (v vector_l2_ops)")
+	tc.psql(first, "postgres", "select cron.schedule_in_database('tick', '1 seconds', 'insert into ticks values (now())', 'mydatabase')")
+	tc.waitCronRuns(first, tc.queryAsMyUser)
+	second := tc.killAndAwaitFailover(first)
+	tc.waitCronRuns(second, tc.queryAsMyUser)
+	if plan := tc.queryAsMyUser(second, "explain select id from items order by v <-> '[5, 5, 1]' limit 1"); !strings.Contains(plan, "Index Scan using nearest") {
 		t.Errorf("the vector index is not used:\n%s", plan)
 	}
-	if got := w.my(second, "select id from items order by v <-> '[5, 5, 1]' limit 1"); got != "5" {
+	if got := tc.queryAsMyUser(second, "select id from items order by v <-> '[5, 5, 1]' limit 1"); got != "5" {
 		t.Errorf("the nearest item is %s", got)
 	}
-	w.must(w.container(first).Restart(w.ctx))
-	w.redundant(60 * time.Second)
+	tc.must(tc.container(first).Restart(tc.ctx))
+	tc.waitRedundant(60 * time.Second)
 
-	// A record that ends every standby.
-	w.my(second, "create index words on items using bm25 (id, note) with (key_field = 'id')")
-	for _, n := range w.standbys(second) {
-		waitLog(t, w.container(n), `reason="postgres cannot replay a record of pg_search: FATAL:  replicas are not supported`, 1)
+	// A WAL record that crashes every standby.
+	tc.queryAsMyUser(second, "create index words on items using bm25 (id, note) with (key_field = 'id')")
+	for _, n := range tc.standbys(second) {
+		waitLog(t, tc.container(n), `reason="postgres cannot replay a record of pg_search: FATAL:  replicas are not supported`, 1)
 	}
-	w.my(second, "insert into items values (0, 'waits for a copy', '[0, 0, 0]')")
-	w.redundant(60 * time.Second)
-	w.ticks(w.failsOver(second), w.my)
+	tc.queryAsMyUser(second, "insert into items values (0, 'waits for a copy', '[0, 0, 0]')")
+	tc.waitRedundant(60 * time.Second)
+	tc.waitCronRuns(tc.killAndAwaitFailover(second), tc.queryAsMyUser)
 }
 
-// my runs a statement as the user of the example, in his database.
-func (w *world) my(node, statement string) string { return w.psql(node, "mydatabase", statement) }
+// queryAsMyUser runs a statement as the example's user, in that user's database.
+func (tc *testCluster) queryAsMyUser(node, statement string) string {
+	return tc.psql(node, "mydatabase", statement)
+}
 
-func (w *world) psql(node, db, statement string) string {
-	w.t.Helper()
-	ctx, cancel := w.limit(time.Minute)
+func (tc *testCluster) psql(node, db, statement string) string {
+	tc.t.Helper()
+	ctx, cancel := tc.withTimeout(time.Minute)
 	defer cancel()
-	res, err := w.container(node).Exec(ctx, "psql", "-XAtq", "-v", "ON_ERROR_STOP=1", "-U", "myuser", "-d", db, "-c", statement)
+	res, err := tc.container(node).Exec(ctx, "psql", "-XAtq", "-v", "ON_ERROR_STOP=1", "-U", "myuser", "-d", db, "-c", statement)
 	if err != nil || res.Code != 0 {
-		w.t.Fatalf("%s: %s: %s, %v", node, statement, res.Stderr, err)
+		tc.t.Fatalf("%s: %s: %s, %v", node, statement, res.Stderr, err)
 	}
 	return strings.TrimSpace(res.Stdout)
 }
 
-// ticks waits until the job of every second has run twice from now on.
-func (w *world) ticks(node string, ask func(node, sql string) string) {
-	w.t.Helper()
+// waitCronRuns waits until the once-a-second pg_cron job has run twice more.
+func (tc *testCluster) waitCronRuns(node string, ask func(node, sql string) string) {
+	tc.t.Helper()
 	since := ask(node, "select now()")
-	ctx, cancel := w.limit(30 * time.Second)
+	ctx, cancel := tc.withTimeout(30 * time.Second)
 	defer cancel()
-	w.must(docker.Wait(ctx, "the job to run on "+node, func(context.Context) error {
+	tc.must(docker.Wait(ctx, "the job to run on "+node, func(context.Context) error {
 		if n := ask(node, "select count(*) from ticks where at > '"+since+"'"); n != "0" && n != "1" {
 			return nil
 		}

@@ -40,8 +40,9 @@ type peersBench struct {
 	same  string         // the settings of the first system, which all have
 }
 
-// TestBenchPeers compares pgquorum with the systems of e2e/peers. A run of everything writes docs/benchmarks.md. PGQ_BENCH_SYSTEM and
-// PGQ_BENCH_FAULT pick parts by a regular expression. Parts are only printed, or, given PGQ_BENCH_RUN, put into that file too.
+// TestBenchPeers compares pgquorum with the systems in e2e/peers. A full run writes docs/benchmarks.md.
+// PGQ_BENCH_SYSTEM and PGQ_BENCH_FAULT select parts by regular expression. A partial run is only printed, and saved if
+// PGQ_BENCH_RUN names a file.
 func TestBenchPeers(t *testing.T) {
 	system, fault := os.Getenv("PGQ_BENCH_SYSTEM"), os.Getenv("PGQ_BENCH_FAULT")
 	b := &peersBench{t: t, fault: regexp.MustCompile(fault), file: os.Getenv("PGQ_BENCH_RUN")}
@@ -61,10 +62,10 @@ func TestBenchPeers(t *testing.T) {
 	if b.run.Began.IsZero() {
 		b.run.Began = time.Now()
 	}
-	for round := range benchNumber(t, "PGQ_BENCH_ROUNDS", 3) {
+	for round := range envInt(t, "PGQ_BENCH_ROUNDS", 3) {
 		for i := range peers.Systems { // another one begins each round
 			if s := peers.Systems[(i+round)%len(peers.Systems)]; regexp.MustCompile(system).MatchString(s.Name) {
-				b.system(s)
+				b.measureSystem(s)
 			}
 		}
 	}
@@ -73,11 +74,11 @@ func TestBenchPeers(t *testing.T) {
 	}
 	t.Log(b.run.Summary())
 	if n := b.run.Sum(peers.Lost, peers.Ours); n != 0 {
-		t.Errorf("acknowledged rows that pgquorum lost, or -1 where nobody could look: %.0f", n)
+		t.Errorf("acknowledged rows that pgquorum lost, or -1 if they could not be read: %.0f", n)
 	}
 }
 
-// save keeps what there is, also if the run is ended.
+// save writes the results so far, in case the run is interrupted.
 func (b *peersBench) save() {
 	b.t.Helper()
 	if b.run.Ended = time.Now(); b.file != "" {
@@ -98,7 +99,7 @@ func (b *peersBench) build() {
 	ctx := deadline(b.t, 15*time.Minute)
 	base := "debian:bookworm"
 	if _, err := docker.Run(ctx, nil, "../images/build", base); err != nil {
-		base = official(b.t, "15") // without a registry it is made of the same release's packages
+		base = officialImage(b.t, "15") // without a registry it is made of the same release's packages
 	}
 	res, err := docker.Command(ctx, "build", "-q", "-t", "pgquorum-peers", "--build-arg", "BASE="+base, "--build-arg", "PROGRAM="+gatewayImage(), "peers/image")
 	b.must(err)
@@ -117,15 +118,15 @@ func (b *peersBench) build() {
 	b.run.Machine = strings.TrimSpace(machine.Stdout)
 }
 
-// system measures one round of one system. A system that does not start, or does not recover, is a result.
-func (b *peersBench) system(s peers.System) {
+// measureSystem measures one round of one system. A system that does not start, or does not recover, is a result.
+func (b *peersBench) measureSystem(s peers.System) {
 	b.must(peers.Down(b.t.Context()))
-	before := readProcessors(b.t)
+	before := readCPUTimes(b.t)
 	<-time.After(2 * time.Second) // the measured time itself
 	b.run.Busy = append(b.run.Busy, before.busy(b.t))
 	c := b.up(s)
 	if c != nil && b.fault.String() == "" {
-		b.costs(c)
+		b.measureCosts(c)
 	}
 	for _, f := range peers.Faults {
 		if !b.fault.MatchString(f.Name) {
@@ -136,14 +137,14 @@ func (b *peersBench) system(s peers.System) {
 				break
 			}
 		}
-		if !b.hurt(c, f) {
-			b.t.Logf("%s: not whole again after %q: started anew\n%s", s.Name, f.Name, c.Logs(b.t.Context()))
+		if !b.measureFault(c, f) {
+			b.t.Logf("%s: not redundant after %q: recreating it\n%s", s.Name, f.Name, c.Logs(b.t.Context()))
 			c = nil
 		}
 	}
 }
 
-// up is nil if the system does not start.
+// up starts a system, or returns nil if it does not become redundant.
 func (b *peersBench) up(s peers.System) *peers.Cluster {
 	b.t.Helper()
 	ctx, began := deadline(b.t, peers.Limit), time.Now()
@@ -159,8 +160,8 @@ func (b *peersBench) up(s peers.System) *peers.Cluster {
 	return c
 }
 
-// hurt takes the primary away under an application, and says whether the system was whole again afterwards.
-func (b *peersBench) hurt(c *peers.Cluster, f peers.Fault) bool {
+// measureFault injects a fault under an application, and reports whether the system became redundant again.
+func (b *peersBench) measureFault(c *peers.Cluster, f peers.Fault) bool {
 	b.t.Helper()
 	ctx := deadline(b.t, 4*peers.Limit)
 	limited := func() context.Context { return deadline(b.t, peers.Limit) }
@@ -172,13 +173,13 @@ func (b *peersBench) hurt(c *peers.Cluster, f peers.Fault) bool {
 	victim := c.Container(primary)
 	_, err = victim.WaitState(ctx, "the primary's container to have run for a while", func(s docker.State) bool {
 		at, err := time.Parse(time.RFC3339Nano, s.StartedAt)
-		return err == nil && time.Since(at) > rested
+		return err == nil && time.Since(at) > minUptime
 	})
 	b.must(err)
-	pool, stop := b.application(c)
+	pool, stop := b.startApplication(c)
 	defer stop()
 
-	before, began := readProcessors(b.t), time.Now()
+	before, began := readCPUTimes(b.t), time.Now()
 	if err := f.Inject(ctx, c, primary); err != nil {
 		b.t.Errorf("%s, %s: %v", c.Name, f.Name, err)
 		return false
@@ -202,7 +203,7 @@ func (b *peersBench) hurt(c *peers.Cluster, f peers.Fault) bool {
 	if restored != nil {
 		figures[peers.Redundancy] = peers.Limit.Seconds()
 	}
-	figures[peers.Lost] = b.lost(c, pool)
+	figures[peers.Lost] = b.countLostRows(c, pool)
 	b.run.Stolen = append(b.run.Stolen, before.steal(b.t))
 	load, _ := os.ReadFile("/proc/loadavg")
 	b.t.Logf("%s, %s: %v; %s was primary, then %s; steal %.1f %%, load %.4s; %v %v", c.Name, f.Name, figures, primary, now, before.steal(b.t), load, writes, restored)
@@ -224,11 +225,11 @@ func workersSince(h ledger.History, at time.Time) int {
 	return len(wrote)
 }
 
-// application is a pool of ten connections that commits rows, as a program that gets a steady number of requests.
-func (b *peersBench) application(c *peers.Cluster) (p *poolClients, stop func()) {
+// startApplication starts a pool of ten connections that commits rows at a steady rate.
+func (b *peersBench) startApplication(c *peers.Cluster) (p *poolClients, stop func()) {
 	b.t.Helper()
 	const name = "pgxpool"
-	p = &poolClients{run: unique(b.t), said: map[string]ledger.History{name: nil}}
+	p = &poolClients{run: uniqueName(b.t), outcomes: map[string]ledger.History{name: nil}}
 	line := fmt.Sprintf("echo $$ >/tmp/pool; exec /go/pools %s %s %d '%s' steady", name, p.run+name, peerWorkers, c.Entry())
 	cmd := exec.Command("docker", "exec", c.Container(peers.Clients).ID, "bash", "-c", line)
 	out, err := cmd.StdoutPipe()
@@ -237,7 +238,7 @@ func (b *peersBench) application(c *peers.Cluster) (p *poolClients, stop func())
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		p.listen(out)
+		p.readOutcomes(out)
 		_ = cmd.Wait() // it was killed
 	}()
 	began := time.Now()
@@ -249,11 +250,11 @@ func (b *peersBench) application(c *peers.Cluster) (p *poolClients, stop func())
 	}
 }
 
-// lost counts the acknowledged rows that the primary does not have.
-func (b *peersBench) lost(c *peers.Cluster, p *poolClients) float64 {
+// countLostRows counts the acknowledged rows that the primary does not have.
+func (b *peersBench) countLostRows(c *peers.Cluster, p *poolClients) float64 {
 	b.t.Helper()
-	var said ledger.History
-	p.since(time.Time{}, func(_ string, h ledger.History) { said = h })
+	var output ledger.History
+	p.since(time.Time{}, func(_ string, h ledger.History) { output = h })
 	text, err := c.Sh(deadline(b.t, 30*time.Second), peers.Clients, fmt.Sprintf(`psql -XAtF ' ' -c "select worker, number from pool_rows where run = '%spgxpool'" '%s'`, p.run, c.Entry()))
 	if err != nil {
 		b.t.Logf("%s: read the rows: %v", c.Name, err)
@@ -266,17 +267,17 @@ func (b *peersBench) lost(c *peers.Cluster, p *poolClients) float64 {
 		b.must(err)
 		stored = append(stored, k)
 	}
-	return float64(len(ledger.Check(said, stored).Lost))
+	return float64(len(ledger.Check(output, stored).Lost))
 }
 
-// costs measures what a system takes while nobody uses it, and how many commits it allows.
-func (b *peersBench) costs(c *peers.Cluster) {
+// measureCosts measures a system's idle resource usage and its commit throughput.
+func (b *peersBench) measureCosts(c *peers.Cluster) {
 	b.t.Helper()
 	ctx := deadline(b.t, 3*time.Minute)
 	b.settings(ctx, c)
-	before, began := b.processor(ctx, c), time.Now()
+	before, began := b.cpuSeconds(ctx, c), time.Now()
 	<-time.After(peerIdle) // the measured time itself
-	idle := (b.processor(ctx, c) - before) / time.Since(began).Seconds()
+	idle := (b.cpuSeconds(ctx, c) - before) / time.Since(began).Seconds()
 	b.run.Add(peers.Costs, "processor of all containers while nobody uses them, % of one", c.Name, 100*idle)
 	b.run.Add(peers.Costs, "memory of all processes beside the three Postgres, MB", c.Name, b.memory(ctx, c))
 	_, err := c.Sh(ctx, peers.Clients, fmt.Sprintf("pgbench -iqs 10 '%s'", c.Entry()))
@@ -290,7 +291,7 @@ func (b *peersBench) costs(c *peers.Cluster) {
 	} {
 		text, err := c.Sh(ctx, peers.Clients, fmt.Sprintf("pgbench -nNM prepared -c 16 -j 2 -T %d '%s'", peerLoad, load.address))
 		b.must(err)
-		tps, err := rate("\n" + text)
+		tps, err := parseTPS("\n" + text)
 		b.must(err)
 		b.run.Add(peers.Commits, load.row, c.Name, tps)
 		b.t.Logf("%s: %.0f commits a second %s", c.Name, tps, load.row)
@@ -298,8 +299,8 @@ func (b *peersBench) costs(c *peers.Cluster) {
 	b.save()
 }
 
-// processor is the time that all containers have taken of the processors, in seconds.
-func (b *peersBench) processor(ctx context.Context, c *peers.Cluster) (total float64) {
+// cpuSeconds is the CPU time used by all containers.
+func (b *peersBench) cpuSeconds(ctx context.Context, c *peers.Cluster) (total float64) {
 	b.t.Helper()
 	for _, h := range c.Hosts() {
 		text, err := c.Sh(ctx, h, `cat /sys/fs/cgroup/cpuacct/cpuacct.usage 2>/dev/null || sed -n 's/^usage_usec \(.*\)/\1000/p' /sys/fs/cgroup/cpu.stat`)
@@ -311,7 +312,7 @@ func (b *peersBench) processor(ctx context.Context, c *peers.Cluster) (total flo
 	return total
 }
 
-// memory is what all processes have that are not the Postgres of a node, in MB. What several processes share is counted once.
+// memory is the PSS of all processes except the nodes' Postgres, in MB.
 func (b *peersBench) memory(ctx context.Context, c *peers.Cluster) (total float64) {
 	b.t.Helper()
 	for _, h := range c.Hosts() {
@@ -322,7 +323,7 @@ func (b *peersBench) memory(ctx context.Context, c *peers.Cluster) (total float6
 			if err != nil || filepath.Base(exe) == "postgres" && slices.Contains(peers.Nodes, h) {
 				continue // gone meanwhile, or Postgres
 			}
-			if _, pss, _, err := process(pid); err == nil {
+			if _, pss, _, err := readProcessUsage(pid); err == nil {
 				total += float64(pss) / 1024
 			}
 		}
@@ -333,8 +334,8 @@ func (b *peersBench) memory(ctx context.Context, c *peers.Cluster) (total float6
 	return total
 }
 
-// sameForAll are the settings on which the speed of commits depends, and which no system needs to have in its own way. Checksums are
-// not among them: only pgquorum has them by default, and the page says so.
+// sameForAll are the settings that affect commit throughput and that every system can share. Checksums are not among
+// them: only pgquorum enables them by default, as the page notes.
 const sameForAll = `('shared_buffers', 'fsync', 'full_page_writes', 'synchronous_commit', 'max_connections', 'max_wal_size', 'checkpoint_timeout',
 	'wal_buffers', 'autovacuum', 'ssl', 'wal_sync_method')`
 
@@ -346,7 +347,7 @@ func (b *peersBench) settings(ctx context.Context, c *peers.Cluster) {
 	same, err := c.SQL(ctx, primary, `select name || '=' || setting from pg_settings where name in `+sameForAll+` order by 1`)
 	b.must(err)
 	if b.same = cmp.Or(b.same, same); b.same != same {
-		b.t.Errorf("%s has other settings, which makes the comparison unfair:\n%s", c.Name, difference(b.same, same))
+		b.t.Errorf("%s has other settings, which makes the comparison unfair:\n%s", c.Name, diffLines(b.same, same))
 	}
 	text, err := c.SQL(ctx, primary, `select name || '=' || current_setting(name) from pg_settings
 		where setting is distinct from boot_val and source not in ('client', 'session') and name not in `+mayDiffer+` order by 1`)

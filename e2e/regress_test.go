@@ -19,8 +19,8 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
-// suites are tests that others have written: lines for bash that run them in a directory of the image of e2e/regress. Each says "ok" or
-// "not ok" for every test, as pg_regress does. At least so many pass: if fewer do, something is wrong with how they are run.
+// suites are third-party test suites: shell commands that run them in a directory of the e2e/regress image. Each prints
+// "ok" or "not ok" per test, like pg_regress. If fewer than least pass, the setup is broken.
 var suites = []struct {
 	name, dir string
 	least     int
@@ -34,16 +34,16 @@ var suites = []struct {
 	{"pgx", "", 1000, ""}, // it runs here: see pgx
 }
 
-// results are what became of a suite's tests.
+// results are the outcomes of a suite's tests.
 type results struct {
 	tests   map[string]string        // "pass", "fail" or "skip"
 	printed func(test string) string // by one that failed
 }
 
-// TestRegress runs the tests of Postgres and of two drivers on a server, and then through the port of a gateway that keeps sessions. The same
-// ones have to pass.
+// TestRegress runs the test suites of Postgres and two drivers directly, then through a gateway's session-keeping port.
+// The same tests must pass.
 func TestRegress(t *testing.T) {
-	res, err := docker.Run(deadline(t, 15*time.Minute), nil, "docker", "build", "-q", "-t", "pgquorum-regress", "--build-arg", "BASE="+official(t, "18"), "regress")
+	res, err := docker.Run(deadline(t, 15*time.Minute), nil, "docker", "build", "-q", "-t", "pgquorum-regress", "--build-arg", "BASE="+officialImage(t, "18"), "regress")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,9 +53,9 @@ func TestRegress(t *testing.T) {
 			run := func(gateway bool) results {
 				host, sh := newServer(t, box, gateway)
 				if s.name == "pgx" {
-					return pgx5(t, host, sh)
+					return runPgxTests(t, host, sh)
 				}
-				return said(sh, s.dir, s.line)
+				return runSuite(sh, s.dir, s.line)
 			}
 			direct, through := run(false), run(true)
 			all := maps.Clone(direct.tests)
@@ -78,20 +78,21 @@ func TestRegress(t *testing.T) {
 	}
 }
 
-// newServer starts a server that a suite has for itself, and a gateway to it if the suite shall go through one. Postgres' tests have the
-// server read and write files, so it shares theirs. sh runs a line beside the tests, and returns what it prints.
+// newServer starts a server for one suite, optionally with a gateway. It shares a volume with the tests, because
+// Postgres' tests make the server read and write files. sh runs a command in the tests' container and returns its
+// output.
 func newServer(t *testing.T, box string, gateway bool) (host string, sh func(line string) string) {
 	t.Helper()
-	net, files := network(t), volume(t)
-	c := start(t, docker.Options{ // Docker fills the volume for the first container that uses it
+	net, files := newNetwork(t), newVolume(t)
+	c := startContainer(t, docker.Options{ // Docker fills the volume for the first container that uses it
 		Image: box, Env: []string{"PGUSER=postgres", "PGPASSWORD=" + password, "PGDATABASE=postgres"},
 		Flags: []string{"--init", "--network", net, "-v", files + ":/tests"},
 	})
-	node := start(t, docker.Options{Flags: member("pg1", "pg1", "--network", net, "--network-alias", "pg1", "-p", "127.0.0.1::5432", "-v", files+":/tests",
+	node := startContainer(t, docker.Options{Flags: memberFlags("pg1", "pg1", "--network", net, "--network-alias", "pg1", "-p", "127.0.0.1::5432", "-v", files+":/tests",
 		"-e", "POSTGRES_PASSWORD="+password, "-e", "PGQUORUM_GATEWAY_KEY="+anotherSecret)})
 	waitServing(t, node)
 	if gateway {
-		node = (&gatewayBench{t: t, key: anotherSecret}).gateway(net, "pg1")
+		node = (&gatewayBench{t: t, key: anotherSecret}).startGateway(net, "pg1")
 	}
 	host, err := node.IP(deadline(t, time.Minute))
 	if err != nil {
@@ -109,8 +110,8 @@ func newServer(t *testing.T, box string, gateway bool) (host string, sh func(lin
 
 var verdict = regexp.MustCompile(`(?m)^((?:not )?ok) \d+ +[-+] (\S+)`)
 
-// said runs a suite, and reads what it says.
-func said(sh func(string) string, dir, line string) results {
+// runSuite runs a suite and parses its output.
+func runSuite(sh func(string) string, dir, line string) results {
 	text := sh("cd " + dir + ` && server="--host=$PGHOST --user=postgres --bindir= --outputdir=out"
 		try() { timeout 60 "${@:2}" >$1.out 2>&1 </dev/null && echo "ok 1 - $1" || echo "not ok 1 - $1"; }
 		` + line)
@@ -126,8 +127,8 @@ func said(sh func(string) string, dir, line string) results {
 	return r
 }
 
-// pgx5 runs the tests of pgx, as its module has them.
-func pgx5(t *testing.T, host string, sh func(string) string) results {
+// runPgxTests runs the tests of the pgx module.
+func runPgxTests(t *testing.T, host string, sh func(string) string) results {
 	t.Helper()
 	res, err := docker.Run(deadline(t, time.Minute), nil, "go", "list", "-m", "-f", "{{.Dir}}", "github.com/jackc/pgx/v5")
 	if err != nil {

@@ -17,8 +17,8 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
-// runs says that a node's container does.
-func (c *containers) runs(ctx context.Context, node string) bool {
+// isRunning reports whether a node's container is running.
+func (c *scenarioCluster) isRunning(ctx context.Context, node string) bool {
 	box, err := c.Container(ctx, node)
 	if err != nil {
 		return false
@@ -27,18 +27,18 @@ func (c *containers) runs(ctx context.Context, node string) bool {
 	return err == nil && s.Running
 }
 
-// these are the nodes that a fault hits: those named, or all that are up (or down).
-func (c *containers) these(ctx context.Context, nodes []string, up bool) []string {
+// targets are the nodes that a fault hits: those named, or all that are up (or down).
+func (c *scenarioCluster) targets(ctx context.Context, nodes []string, up bool) []string {
 	if len(nodes) > 0 {
 		return nodes
 	}
-	return slices.DeleteFunc(c.Nodes(), func(n string) bool { return c.runs(ctx, n) != up })
+	return slices.DeleteFunc(c.Nodes(), func(n string) bool { return c.isRunning(ctx, n) != up })
 }
 
 // Kill implements scenario.Faults. On machines of a lab, the container dies with its machine's power.
-func (c *containers) Kill(ctx context.Context, part string, nodes ...string) error {
-	return together(c.these(ctx, nodes, true), func(n string) error {
-		box, err := c.box(ctx, n)
+func (c *scenarioCluster) Kill(ctx context.Context, part string, nodes ...string) error {
+	return inParallel(c.targets(ctx, nodes, true), func(n string) error {
+		box, err := c.findContainer(ctx, n)
 		switch {
 		case err != nil:
 			return err
@@ -46,7 +46,7 @@ func (c *containers) Kill(ctx context.Context, part string, nodes ...string) err
 			return killPostmasterOf(ctx, box)
 		case c.lab != nil:
 			return c.lab.PowerCut(ctx, n)
-		case !strikes(ctx):
+		case !isTriggered(ctx):
 			return box.Kill(ctx)
 		}
 		if err := box.KillInit(ctx); err != nil {
@@ -58,9 +58,9 @@ func (c *containers) Kill(ctx context.Context, part string, nodes ...string) err
 }
 
 // Bounce implements scenario.Faults.
-func (c *containers) Bounce(ctx context.Context, nodes ...string) error {
-	return together(c.these(ctx, nodes, true), func(n string) error {
-		box, err := c.box(ctx, n)
+func (c *scenarioCluster) Bounce(ctx context.Context, nodes ...string) error {
+	return inParallel(c.targets(ctx, nodes, true), func(n string) error {
+		box, err := c.findContainer(ctx, n)
 		if err != nil {
 			return err
 		}
@@ -68,7 +68,7 @@ func (c *containers) Bounce(ctx context.Context, nodes ...string) error {
 			return err
 		}
 		return docker.Wait(ctx, n+" to be started again", func(context.Context) error {
-			// Process 1 is Docker's own at first, and a signal to that one is lost.
+			// PID 1 is the container runtime's at first, and a signal sent to that is lost.
 			all, err := box.Processes()
 			if err == nil && !slices.ContainsFunc(all, func(p docker.Process) bool { return p.Inner == 1 && p.Name == "pgquorum" }) {
 				err = fmt.Errorf("its processes are %v", all)
@@ -79,39 +79,39 @@ func (c *containers) Bounce(ctx context.Context, nodes ...string) error {
 }
 
 // Stop implements scenario.Faults. On machines of a lab, the machine is shut down.
-func (c *containers) Stop(ctx context.Context, nodes ...string) error {
-	return together(c.these(ctx, nodes, true), func(n string) error {
+func (c *scenarioCluster) Stop(ctx context.Context, nodes ...string) error {
+	return inParallel(c.targets(ctx, nodes, true), func(n string) error {
 		if c.lab != nil {
 			return c.lab.Shutdown(ctx, n)
 		}
-		box, err := c.box(ctx, n)
+		box, err := c.findContainer(ctx, n)
 		if err != nil {
 			return err
 		}
 		code, err := box.Stop(ctx, 20*time.Second)
 		if err == nil && code != 0 {
-			err = fmt.Errorf("%s ended with code %d", n, code)
+			err = fmt.Errorf("%s exited with code %d", n, code)
 		}
 		return err
 	})
 }
 
 // Start implements scenario.Faults.
-func (c *containers) Start(ctx context.Context, nodes ...string) error {
-	nodes = c.these(ctx, nodes, false)
-	err := together(nodes, func(n string) error {
+func (c *scenarioCluster) Start(ctx context.Context, nodes ...string) error {
+	nodes = c.targets(ctx, nodes, false)
+	err := inParallel(nodes, func(n string) error {
 		if c.lab != nil {
 			if err := c.lab.Boot(ctx, n); err != nil {
 				return err
 			}
 		}
-		if slices.Contains(c.away, n) {
+		if slices.Contains(c.wiped, n) {
 			return c.Up(ctx, n)
 		}
 		if c.lab != nil {
 			return nil // its Docker starts what ran before
 		}
-		if c.runs(ctx, n) {
+		if c.isRunning(ctx, n) {
 			return fmt.Errorf("%s is up", n)
 		}
 		box, err := c.Container(ctx, n)
@@ -120,25 +120,25 @@ func (c *containers) Start(ctx context.Context, nodes ...string) error {
 		}
 		return box.Restart(ctx)
 	})
-	c.away = slices.DeleteFunc(c.away, func(n string) bool { return slices.Contains(nodes, n) })
+	c.wiped = slices.DeleteFunc(c.wiped, func(n string) bool { return slices.Contains(nodes, n) })
 	return err
 }
 
 // Freeze implements scenario.Faults.
-func (c *containers) Freeze(ctx context.Context, part, node string) error {
-	box, err := c.box(ctx, node)
+func (c *scenarioCluster) Freeze(ctx context.Context, part, node string) error {
+	box, err := c.findContainer(ctx, node)
 	if err != nil {
 		return err
 	}
-	if part == "container" && !strikes(ctx) {
-		c.freezes(node, nil)
+	if part == "container" && !isTriggered(ctx) {
+		c.recordFrozen(node, nil)
 		return box.Pause(ctx)
 	}
 	pids, err := processesOf(box, part)
 	if err != nil {
 		return err
 	}
-	c.freezes(node, pids)
+	c.recordFrozen(node, pids)
 	for _, pid := range pids {
 		if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil && !errors.Is(err, syscall.ESRCH) {
 			return fmt.Errorf("stop process %d of %s: %w", pid, node, err)
@@ -154,7 +154,7 @@ func (c *containers) Freeze(ctx context.Context, part, node string) error {
 	})
 }
 
-func (c *containers) freezes(node string, pids []int) {
+func (c *scenarioCluster) recordFrozen(node string, pids []int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.frozen[node] = pids
@@ -164,9 +164,9 @@ func (c *containers) freezes(node string, pids []int) {
 func processesOf(box docker.Container, part string) ([]int, error) {
 	switch part {
 	case "postgres":
-		return postgresOf(box)
+		return postgresPIDs(box)
 	case "postmaster":
-		pids, err := postgresOf(box)
+		pids, err := postgresPIDs(box)
 		return pids[:min(1, len(pids))], err
 	}
 	first, err := box.Init()
@@ -183,8 +183,8 @@ func processesOf(box docker.Container, part string) ([]int, error) {
 	return pids, err
 }
 
-// Thaw implements scenario.Faults. What has been killed meanwhile needs none.
-func (c *containers) Thaw(ctx context.Context, node string) error {
+// Thaw implements scenario.Faults. Processes killed in the meantime are skipped.
+func (c *scenarioCluster) Thaw(ctx context.Context, node string) error {
 	c.mu.Lock()
 	pids, ok := c.frozen[node]
 	delete(c.frozen, node)
@@ -217,38 +217,35 @@ func (c *containers) Thaw(ctx context.Context, node string) error {
 	return nil
 }
 
-// apiPort is the one that no cut touches.
-const apiPort = 8008
-
-// Cut implements scenario.Faults. On machines of a lab, a node that is cut off from all others has lost its cable.
-func (c *containers) Cut(ctx context.Context, what, node string, from ...string) error {
+// Cut implements scenario.Faults. In a lab, a node partitioned from all others loses its network link.
+func (c *scenarioCluster) Cut(ctx context.Context, what, node string, from ...string) error {
 	if c.lab != nil && what == "all" && len(from) == 0 {
-		c.mended(func(ctx context.Context) error { return c.lab.Heal(ctx, node) })
+		c.recordHeal(func(ctx context.Context) error { return c.lab.Heal(ctx, node) })
 		return c.lab.Silence(ctx, node)
 	}
 	if len(from) == 0 {
-		from = slices.DeleteFunc(c.standbys(node), func(n string) bool { return !c.runs(ctx, n) })
+		from = slices.DeleteFunc(c.standbys(node), func(n string) bool { return !c.isRunning(ctx, n) })
 	}
-	box, err := c.box(ctx, node)
+	box, err := c.findContainer(ctx, node)
 	if err != nil {
 		return err
 	}
 	var peers []docker.Container
 	for _, n := range from {
-		p, err := c.box(ctx, n)
+		p, err := c.findContainer(ctx, n)
 		if err != nil {
 			return err
 		}
 		peers = append(peers, p)
 	}
 	cut := box.Cut
-	if strikes(ctx) {
+	if isTriggered(ctx) {
 		cut = box.CutNow
 	}
 	ports := map[string][]int{"raft": {raftPort}, "replication": {postgresPort}, "all": {postgresPort, raftPort}}
 	for _, port := range ports[what] {
-		mend, err := cut(ctx, port, apiPort, peers...)
-		c.mended(mend)
+		heal, err := cut(ctx, port, apiPort, peers...)
+		c.recordHeal(heal)
 		if err != nil {
 			return err
 		}
@@ -256,28 +253,28 @@ func (c *containers) Cut(ctx context.Context, what, node string, from ...string)
 	return nil
 }
 
-// mended takes note of what ends a cut; nil: nothing was cut.
-func (c *containers) mended(mend heal) {
+// recordHeal remembers how to end a partition. A nil function is ignored.
+func (c *scenarioCluster) recordHeal(heal healFunc) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if mend != nil {
-		c.mends = append(c.mends, mend)
+	if heal != nil {
+		c.heals = append(c.heals, heal)
 	}
 }
 
 // Heal implements scenario.Faults.
-func (c *containers) Heal(ctx context.Context) error {
+func (c *scenarioCluster) Heal(ctx context.Context) error {
 	c.mu.Lock()
-	frozen, mends := slices.Sorted(maps.Keys(c.frozen)), c.mends
-	c.mends = nil
+	frozen, mends := slices.Sorted(maps.Keys(c.frozen)), c.heals
+	c.heals = nil
 	c.mu.Unlock()
 	var errs []error
 	for _, n := range frozen {
 		errs = append(errs, c.Thaw(ctx, n))
 	}
 	healed := make(chan error)
-	for _, mend := range mends { // at a time: a cut may lie over another one, and each proves that its ports are answered again
-		go func() { healed <- mend(ctx) }()
+	for _, heal := range mends { // concurrently: partitions may overlap, and each heal verifies that its ports are reachable
+		go func() { healed <- heal(ctx) }()
 	}
 	for range mends {
 		errs = append(errs, <-healed)
@@ -285,39 +282,39 @@ func (c *containers) Heal(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// reset makes the stack whole for the next scenario.
-func (c *containers) reset() error {
-	ctx, cancel := c.limit(stepLimit)
+// reset makes the cluster redundant for the next scenario.
+func (c *scenarioCluster) reset() error {
+	ctx, cancel := c.withTimeout(stepLimit)
 	defer cancel()
 	return errors.Join(c.Heal(ctx), c.Start(ctx), c.Redundant(ctx))
 }
 
 // Wipe implements scenario.Faults.
-func (c *containers) Wipe(ctx context.Context, node string) error {
-	if c.runs(ctx, node) {
+func (c *scenarioCluster) Wipe(ctx context.Context, node string) error {
+	if c.isRunning(ctx, node) {
 		if err := c.Kill(ctx, "container", node); err != nil {
 			return err
 		}
 	}
-	c.away = append(c.away, node)
+	c.wiped = append(c.wiped, node)
 	if c.lab != nil { // a new machine in its place
 		return c.lab.Replace(node, c.lab.Address(node))
 	}
-	return c.world.Wipe(ctx, node)
+	return c.testCluster.Wipe(ctx, node)
 }
 
-func (c *containers) copyOf(node string) string { return c.Volume(node) + "-saved" }
+func (c *scenarioCluster) copyOf(node string) string { return c.Volume(node) + "-saved" }
 
 // copyVolume makes one volume the same as another.
-func (c *containers) copyVolume(ctx context.Context, from, to string) error {
+func (c *scenarioCluster) copyVolume(ctx context.Context, from, to string) error {
 	const line = `find /to -mindepth 1 -delete && cp -a /from/. /to/ && diff -rq --no-dereference /from /to`
 	_, err := docker.Command(ctx, "run", "--rm", "-v", from+":/from:ro", "-v", to+":/to", "--entrypoint", "bash", c.image, "-ec", line)
 	return err
 }
 
 // Save implements scenario.Faults.
-func (c *containers) Save(ctx context.Context, node string) error {
-	if c.runs(ctx, node) {
+func (c *scenarioCluster) Save(ctx context.Context, node string) error {
+	if c.isRunning(ctx, node) {
 		return fmt.Errorf("%s is up: stop or kill it first", node)
 	}
 	c.saved = append(c.saved, node)
@@ -325,15 +322,15 @@ func (c *containers) Save(ctx context.Context, node string) error {
 }
 
 // Restore implements scenario.Faults.
-func (c *containers) Restore(ctx context.Context, node string) error {
-	if c.runs(ctx, node) || !slices.Contains(c.saved, node) {
+func (c *scenarioCluster) Restore(ctx context.Context, node string) error {
+	if c.isRunning(ctx, node) || !slices.Contains(c.saved, node) {
 		return fmt.Errorf("%s is up, or nothing of it was saved", node)
 	}
 	return c.copyVolume(ctx, c.copyOf(node), c.Volume(node))
 }
 
-// forget removes the copies.
-func (c *containers) forget() {
+// removeVolumeCopies removes the volumes that Save made.
+func (c *scenarioCluster) removeVolumeCopies() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	for _, n := range c.saved {
@@ -344,7 +341,7 @@ func (c *containers) forget() {
 }
 
 // DropWAL implements scenario.Faults.
-func (c *containers) DropWAL(ctx context.Context, node string) error {
+func (c *scenarioCluster) DropWAL(ctx context.Context, node string) error {
 	for _, s := range []string{"select pg_switch_wal()", "checkpoint"} {
 		if _, err := c.sql(ctx, node, s); err != nil {
 			return err
@@ -362,8 +359,9 @@ func (c *containers) DropWAL(ctx context.Context, node string) error {
 	return err
 }
 
-// GrowWAL implements scenario.Faults. It is one statement: a primary that is cut off is replaced after 10 s, and on a busy machine each takes a second.
-func (c *containers) GrowWAL(ctx context.Context, node string) error {
+// GrowWAL implements scenario.Faults. It uses one statement: a partitioned primary is replaced after 10 s, and on a
+// busy host each statement takes a second.
+func (c *scenarioCluster) GrowWAL(ctx context.Context, node string) error {
 	_, err := c.sql(ctx, node, `do $$ declare was pg_lsn := pg_current_wal_flush_lsn(); begin
 		set synchronous_commit = local; create table unconfirmed as select generate_series(1, 1000); drop table unconfirmed; commit;
 		assert pg_current_wal_flush_lsn() - was > 10000, 'its WAL has not grown by 10000 bytes'; end $$`)
@@ -371,7 +369,7 @@ func (c *containers) GrowWAL(ctx context.Context, node string) error {
 }
 
 // BlockReplay implements scenario.Faults.
-func (c *containers) BlockReplay(ctx context.Context, node string) error {
+func (c *scenarioCluster) BlockReplay(ctx context.Context, node string) error {
 	if _, err := c.sql(ctx, node, "select pg_wal_replay_pause()"); err != nil {
 		return err
 	}
@@ -387,7 +385,7 @@ func (c *containers) BlockReplay(ctx context.Context, node string) error {
 }
 
 // Promote implements scenario.Faults.
-func (c *containers) Promote(ctx context.Context, node string) error {
+func (c *scenarioCluster) Promote(ctx context.Context, node string) error {
 	done, err := c.sql(ctx, node, "select pg_promote(false)")
 	if err == nil && done != "t" {
 		err = errors.New("it was not promoted")
@@ -396,7 +394,7 @@ func (c *containers) Promote(ctx context.Context, node string) error {
 }
 
 // Switchover implements scenario.Faults.
-func (c *containers) Switchover(ctx context.Context, to string) error {
+func (c *scenarioCluster) Switchover(ctx context.Context, to string) error {
 	p, err := c.Primary(ctx)
 	if err != nil {
 		return err
@@ -407,19 +405,21 @@ func (c *containers) Switchover(ctx context.Context, to string) error {
 	return err
 }
 
-var errSimOnly = errors.New("the simulation alone has it")
+var errSimOnly = errors.New("only the simulation has this step")
 
 // Reboot implements scenario.Faults.
-func (c *containers) Reboot(context.Context, string) error { return errSimOnly }
+func (c *scenarioCluster) Reboot(context.Context, string) error { return errSimOnly }
 
 // DamageWAL implements scenario.Faults.
-func (c *containers) DamageWAL(context.Context, string) error { return errSimOnly }
+func (c *scenarioCluster) DamageWAL(context.Context, string) error { return errSimOnly }
 
 // Strike implements scenario.Faults.
-func (c *containers) Strike(context.Context, string, string, bool, uint64) error { return errSimOnly }
+func (c *scenarioCluster) Strike(context.Context, string, string, bool, uint64) error {
+	return errSimOnly
+}
 
 // Pass implements scenario.Faults.
-func (c *containers) Pass(context.Context, time.Duration) error { return errSimOnly }
+func (c *scenarioCluster) Pass(context.Context, time.Duration) error { return errSimOnly }
 
 // Rewinding implements scenario.Waits.
-func (c *containers) Rewinding(context.Context, string) error { return errSimOnly }
+func (c *scenarioCluster) Rewinding(context.Context, string) error { return errSimOnly }

@@ -15,8 +15,9 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/scenario"
 )
 
-// pick is which scenarios a run plays: those marked quick, those whose names hold PGQ_SCENARIOS, or "all" and the controls.
-func pick(t *testing.T) (all []*scenario.Scenario) {
+// selectScenarios returns the scenarios marked quick, those whose names contain PGQ_SCENARIOS, or, for "all", every one
+// including the controls.
+func selectScenarios(t *testing.T) (all []*scenario.Scenario) {
 	t.Helper()
 	list, err := scenario.Load("scenarios")
 	if err != nil {
@@ -38,9 +39,9 @@ func pick(t *testing.T) (all []*scenario.Scenario) {
 // TestScenarios plays e2e/scenarios on containers. Those that want the same settings share a stack: each begins with a
 // redundant one. sim/scenario_test.go plays the same files on virtual time.
 func TestScenarios(t *testing.T) {
-	stacks := map[string]*containers{}
+	stacks := map[string]*scenarioCluster{}
 	made := 0
-	for _, s := range pick(t) {
+	for _, s := range selectScenarios(t) {
 		name := strings.TrimSuffix(s.File, ".txt")
 		if why := s.NotIn(scenario.Containers); why != "" {
 			t.Run(name, func(t *testing.T) { t.Skip(why) })
@@ -49,7 +50,7 @@ func TestScenarios(t *testing.T) {
 		key := fmt.Sprint(s.Settings)
 		c := stacks[key]
 		if c == nil {
-			c = newContainers(t, s.Settings, 25471+10*made)
+			c = newScenarioCluster(t, s.Settings, 25471+10*made)
 			stacks[key] = c
 			made++
 		}
@@ -59,14 +60,14 @@ func TestScenarios(t *testing.T) {
 		}
 	}
 	for _, c := range stacks {
-		c.finish()
+		c.stopAndVerify()
 	}
 }
 
-// newContainers is a stack with the settings of a scenario.
-func newContainers(t *testing.T, settings []scenario.Setting, port int) *containers {
+// newScenarioCluster starts a cluster with a scenario's settings.
+func newScenarioCluster(t *testing.T, settings []scenario.Setting, port int) *scenarioCluster {
 	t.Helper()
-	set := setup{project: fmt.Sprintf("pgq-scenarios-%d", port), port: port, env: map[string]string{}, nodeEnv: map[string]map[string]string{}}
+	set := clusterOptions{project: fmt.Sprintf("pgq-scenarios-%d", port), port: port, env: map[string]string{}, nodeEnv: map[string]map[string]string{}}
 	for _, s := range settings {
 		switch {
 		case s.Node == "":
@@ -77,26 +78,26 @@ func newContainers(t *testing.T, settings []scenario.Setting, port int) *contain
 			set.nodeEnv[s.Node][s.Name] = s.Value
 		}
 	}
-	c := &containers{world: startWorld(t, set), frozen: map[string][]int{}, most: stepLimit}
-	t.Cleanup(func() { c.forget() })
+	c := &scenarioCluster{testCluster: startCluster(t, set), frozen: map[string][]int{}, stepTimeout: stepLimit}
+	t.Cleanup(func() { c.removeVolumeCopies() })
 	return c
 }
 
-// play plays one scenario, and makes the stack whole for the next.
-func (c *containers) play(t *testing.T, s *scenario.Scenario) {
-	sub := *c.world
+// play runs one scenario, and makes the cluster redundant for the next.
+func (c *scenarioCluster) play(t *testing.T, s *scenario.Scenario) {
+	sub := *c.testCluster
 	sub.t = t
-	whole := c.world
-	c.world = &sub
-	defer func() { c.world = whole }()
+	whole := c.testCluster
+	c.testCluster = &sub
+	defer func() { c.testCluster = whole }()
 	if s.Open != "" {
-		c.most = openLimit
+		c.stepTimeout = openLimit
 	}
 	began := time.Now()
 	err := scenario.Play(c.ctx, s, c, func(text string) {
 		t.Logf("%7.3f  %s", time.Since(began).Seconds(), text)
 	})
-	c.most = stepLimit
+	c.stepTimeout = stepLimit
 	switch {
 	case s.Fails == "" && s.Open == "" && err != nil:
 		t.Fatal(err)
@@ -106,7 +107,7 @@ func (c *containers) play(t *testing.T, s *scenario.Scenario) {
 		t.Fatalf("open: %s: it passes now: remove the line", s.Open)
 	}
 	if err := c.reset(); err != nil {
-		t.Fatalf("make it whole again: %v", err)
+		t.Fatalf("restore redundancy: %v", err)
 	}
 	if s.Open != "" {
 		t.Skipf("open: %s: it fails, as it is known to: %v", s.Open, err)

@@ -20,80 +20,69 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/watch"
 )
 
-// containers is a stack of real containers as a scenario sees it: scenario.World. Its writer is the ledger.
-type containers struct {
-	*world
-	mark    time.Time
-	lab     *machines.Lab // nil: all nodes are on this machine
-	watch   *watch.Watch  // nil: the ledger alone watches
-	strikes []*strike
-	saved   []string      // nodes whose volume was copied
-	away    []string      // nodes without container and volume
-	most    time.Duration // that a step may take
+// scenarioCluster implements scenario.World on real containers. Its writer is the ledger.
+type scenarioCluster struct {
+	*testCluster
+	mark        time.Time
+	lab         *machines.Lab // nil: all nodes are on this machine
+	watch       *watch.Watch  // nil: the ledger is the only checker
+	triggers    []*trigger
+	saved       []string      // nodes whose volume was copied
+	wiped       []string      // nodes without container and volume
+	stepTimeout time.Duration // that a step may take
 
-	mu     sync.Mutex // of what follows: a step may strike beside another one
-	mends  []heal
+	mu     sync.Mutex // guards the fields below: a triggered step runs concurrently with another
+	heals  []healFunc
 	frozen map[string][]int // the stopped processes of a node, by the host's pids; none: the whole container
 }
 
-// What takes longer than stepLimit has failed; what is known to fail gets less.
+// A step fails after stepLimit. Scenarios of known defects get the shorter openLimit.
 const (
 	stepLimit = 3 * time.Minute
 	openLimit = 40 * time.Second
 )
 
-// together does it to several nodes at once.
-func together(nodes []string, do func(string) error) error {
-	errs := make([]error, len(nodes))
-	var wg sync.WaitGroup
-	for i, n := range nodes {
-		wg.Go(func() { errs[i] = do(n) })
-	}
-	wg.Wait()
-	return errors.Join(errs...)
-}
-
-// poll asks until nothing is missing.
-func (c *containers) poll(ctx context.Context, what string, missing func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, c.most)
+// poll waits until missing returns nil.
+func (c *scenarioCluster) poll(ctx context.Context, what string, missing func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, c.stepTimeout)
 	defer cancel()
 	return docker.Wait(ctx, what, missing)
 }
 
 // Mark implements scenario.World.
-func (c *containers) Mark(context.Context) error {
+func (c *scenarioCluster) Mark(context.Context) error {
 	c.mark = time.Now()
 	return nil
 }
 
 // Data implements scenario.Asks.
-func (c *containers) Data() []string { return c.Nodes() }
+func (c *scenarioCluster) Data() []string { return c.Nodes() }
 
 // Primary implements scenario.Asks.
-func (c *containers) Primary(ctx context.Context) (string, error) {
+func (c *scenarioCluster) Primary(ctx context.Context) (string, error) {
 	st, err := c.AnyStatus(ctx)
 	if err == nil && st.Primary == "" {
-		err = errors.New("nobody serves as primary")
+		err = errors.New("there is no primary")
 	}
 	return st.Primary, err
 }
 
 // Elected implements scenario.Asks.
-func (c *containers) Elected(ctx context.Context) (string, error) {
-	st, err := c.newest(ctx)
+func (c *scenarioCluster) Elected(ctx context.Context) (string, error) {
+	st, err := c.newestStatus(ctx)
 	for _, m := range st.Members {
 		if m.Role == "primary" {
 			return m.Name, err
 		}
 	}
-	return "", errors.Join(err, errors.New("nobody has been elected"))
+	return "", errors.Join(err, errors.New("no node has been elected"))
 }
 
-// newest is the answer of the latest epoch, whether somebody serves in it or not.
-func (c *containers) newest(ctx context.Context) (best stack.Status, err error) {
+// newestStatus returns the status with the latest epoch, whether or not that has a primary.
+func (c *scenarioCluster) newestStatus(ctx context.Context) (best stack.Status, err error) {
 	var mu sync.Mutex
 	var errs []error
-	_ = together(c.Nodes(), func(n string) error {
+	_ = inParallel(c.Nodes(), func(n string) error {
 		st, err := c.Status(ctx, n)
 		mu.Lock()
 		defer mu.Unlock()
@@ -105,36 +94,36 @@ func (c *containers) newest(ctx context.Context) (best stack.Status, err error) 
 		return nil
 	})
 	if best.Epoch == 0 {
-		return best, errors.Join(append(errs, errors.New("nobody knows an epoch"))...)
+		return best, errors.Join(append(errs, errors.New("no node knows an epoch"))...)
 	}
 	return best, nil
 }
 
 // Leader implements scenario.Asks.
-func (c *containers) Leader(ctx context.Context) (string, error) {
+func (c *scenarioCluster) Leader(ctx context.Context) (string, error) {
 	st, err := c.AnyStatus(ctx)
 	if err == nil && st.Leader == "" {
-		err = errors.New("nobody leads")
+		err = errors.New("there is no raft leader")
 	}
 	return st.Leader, err
 }
 
 // Epoch implements scenario.Asks.
-func (c *containers) Epoch(ctx context.Context) (uint64, error) {
-	st, err := c.newest(ctx)
+func (c *scenarioCluster) Epoch(ctx context.Context) (uint64, error) {
+	st, err := c.newestStatus(ctx)
 	return st.Epoch, err
 }
 
 // Outage implements scenario.Asks.
-func (c *containers) Outage(context.Context) (time.Duration, bool, error) {
+func (c *scenarioCluster) Outage(context.Context) (time.Duration, bool, error) {
 	d, _ := c.ledger.Snapshot().Since(c.mark.Add(-time.Second)).Outage()
 	return d, false, nil
 }
 
-// Redundant implements scenario.Waits. All nodes have to say so: one alone may not have heard of the last fault yet.
-func (c *containers) Redundant(ctx context.Context) error {
+// Redundant implements scenario.Waits. All nodes must agree: a single one may not have noticed the last fault yet.
+func (c *scenarioCluster) Redundant(ctx context.Context) error {
 	return c.poll(ctx, "all nodes to replicate", func(ctx context.Context) error {
-		return together(c.Nodes(), func(n string) error {
+		return inParallel(c.Nodes(), func(n string) error {
 			st, err := c.Status(ctx, n)
 			if err == nil {
 				err = st.Whole(len(c.Nodes()))
@@ -144,10 +133,9 @@ func (c *containers) Redundant(ctx context.Context) error {
 	})
 }
 
-// Serves implements scenario.Waits. Asking for the status costs processor time, which the cluster needs for its
-// failover: so the first sign is a write.
-func (c *containers) Serves(ctx context.Context, suits func(string) error) error {
-	ctx, cancel := context.WithTimeout(ctx, c.most)
+// Serves implements scenario.Waits. It waits for a write first, because polling the status takes CPU from the failover.
+func (c *scenarioCluster) Serves(ctx context.Context, suits func(string) error) error {
+	ctx, cancel := context.WithTimeout(ctx, c.stepTimeout)
 	defer cancel()
 	if err := c.ledger.WaitAck(ctx); err != nil {
 		return err
@@ -166,7 +154,7 @@ func (c *containers) Serves(ctx context.Context, suits func(string) error) error
 }
 
 // Acked implements scenario.Waits.
-func (c *containers) Acked(ctx context.Context, n int) error {
+func (c *scenarioCluster) Acked(ctx context.Context, n int) error {
 	since := time.Now()
 	return c.poll(ctx, "writes to be acknowledged", func(context.Context) error {
 		got := 0
@@ -183,10 +171,10 @@ func (c *containers) Acked(ctx context.Context, n int) error {
 }
 
 // Ahead implements scenario.Waits.
-func (c *containers) Ahead(ctx context.Context, node string, bytes uint64) error {
+func (c *scenarioCluster) Ahead(ctx context.Context, node string, bytes uint64) error {
 	const end = `select case when pg_is_in_recovery() then coalesce(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn())
 		else pg_current_wal_flush_lsn() end`
-	ctx, cancel := context.WithTimeout(ctx, 30*time.Second) // a primary that is cut off is replaced before, and then it will never be
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second) // a partitioned primary is replaced sooner, and then never gets ahead
 	defer cancel()
 	return c.poll(ctx, node+" to be ahead", func(ctx context.Context) error {
 		mine, err := c.sql(ctx, node, end)
@@ -194,7 +182,7 @@ func (c *containers) Ahead(ctx context.Context, node string, bytes uint64) error
 			return err
 		}
 		for _, o := range c.standbys(node) {
-			if !c.runs(ctx, o) {
+			if !c.isRunning(ctx, o) {
 				continue
 			}
 			more, err := c.sql(ctx, o, fmt.Sprintf("select '%s'::pg_lsn - (%s) >= %d", mine, end, bytes))
@@ -210,7 +198,7 @@ func (c *containers) Ahead(ctx context.Context, node string, bytes uint64) error
 }
 
 // Followed implements scenario.Waits.
-func (c *containers) Followed(ctx context.Context, rule, node string) error {
+func (c *scenarioCluster) Followed(ctx context.Context, rule, node string) error {
 	return c.poll(ctx, "rule "+rule, func(ctx context.Context) error {
 		n, err := c.Rule(ctx, rule, node)
 		if err == nil && n == 0 {
@@ -221,7 +209,7 @@ func (c *containers) Followed(ctx context.Context, rule, node string) error {
 }
 
 // Rule implements scenario.Checks: the logs name the rule of every decision.
-func (c *containers) Rule(ctx context.Context, rule, node string) (int, error) {
+func (c *scenarioCluster) Rule(ctx context.Context, rule, node string) (int, error) {
 	nodes := c.Nodes()
 	if node != "" {
 		nodes = []string{node}
@@ -242,7 +230,7 @@ func (c *containers) Rule(ctx context.Context, rule, node string) (int, error) {
 }
 
 // Refused implements scenario.Waits: another node says so.
-func (c *containers) Refused(ctx context.Context, node string) error {
+func (c *scenarioCluster) Refused(ctx context.Context, node string) error {
 	return c.poll(ctx, node+" to be refused", func(ctx context.Context) error {
 		var errs []error
 		for _, other := range c.Nodes() {
@@ -265,7 +253,7 @@ func (c *containers) Refused(ctx context.Context, node string) error {
 }
 
 // NoLoss implements scenario.Checks.
-func (c *containers) NoLoss(ctx context.Context) error {
+func (c *scenarioCluster) NoLoss(ctx context.Context) error {
 	h := c.ledger.Snapshot()
 	rep, err := c.ledger.Verify(ctx, h)
 	if err == nil {
@@ -275,21 +263,21 @@ func (c *containers) NoLoss(ctx context.Context) error {
 		return err
 	}
 	if st, err := c.AnyStatus(ctx); err == nil && st.Redundant {
-		c.everyNode(h)
+		c.checkRowsOnAllNodes(h)
 	}
 	return nil
 }
 
 // OnePrimary implements scenario.Checks. The nodes are asked one after the other, so their answers count only if the same primary serves before
 // and afterwards.
-func (c *containers) OnePrimary(ctx context.Context) error {
+func (c *scenarioCluster) OnePrimary(ctx context.Context) error {
 	var verdict error
 	err := c.poll(ctx, "a primary that stays while all nodes are asked", func(ctx context.Context) error {
 		before, err := c.AnyStatus(ctx)
 		if err != nil || before.Primary == "" {
-			return errors.Join(err, errors.New("nobody serves as primary"))
+			return errors.Join(err, errors.New("there is no primary"))
 		}
-		verdict = c.writesOnly(ctx, before.Primary)
+		verdict = c.onlyPrimaryWrites(ctx, before.Primary)
 		after, err := c.AnyStatus(ctx)
 		if err == nil && (after.Primary != before.Primary || after.Epoch != before.Epoch || errors.Is(verdict, errNoWrites)) {
 			err = errors.Join(verdict, fmt.Errorf("%q serves in epoch %d now", after.Primary, after.Epoch))
@@ -300,7 +288,7 @@ func (c *containers) OnePrimary(ctx context.Context) error {
 }
 
 // NoWrite implements scenario.Checks. A slow machine can only make it miss a write, never see one that is not there.
-func (c *containers) NoWrite(ctx context.Context, d time.Duration) error {
+func (c *scenarioCluster) NoWrite(ctx context.Context, d time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
 	if c.ledger.WaitAck(ctx) == nil {

@@ -5,9 +5,6 @@
 package e2e
 
 import (
-	"context"
-	"errors"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -15,22 +12,15 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
-// run runs a container in the foreground and returns what it printed.
-func run(t *testing.T, flags []string, args ...string) docker.Result {
-	t.Helper()
-	line := slices.Concat([]string{"run", "--rm", "--label", ownLabel}, flags, []string{image()}, args)
-	res, _ := docker.Command(deadline(t, 30*time.Second), line...)
-	return res
-}
-
-// Postgres cannot see a server in another container; two on one volume would destroy the data.
+// TestSecondContainerOnVolumeWaits: Postgres cannot see a server in another container, and two on one volume would
+// corrupt the data.
 func TestSecondContainerOnVolumeWaits(t *testing.T) {
 	t.Parallel()
-	v := volume(t)
-	first := startServer(t, docker.Options{Name: unique(t), Flags: []string{"-v", v + ":/var/lib/postgresql"}})
+	v := newVolume(t)
+	first := startServer(t, docker.Options{Name: uniqueName(t), Flags: []string{"-v", v + ":/var/lib/postgresql"}})
 	query(t, first, "select set_config('a.b', 'c', false)")
-	second := start(t, docker.Options{
-		Name: unique(t), Env: []string{"POSTGRES_PASSWORD=" + password},
+	second := startContainer(t, docker.Options{
+		Name: uniqueName(t), Env: []string{"POSTGRES_PASSWORD=" + password},
 		Flags: []string{"-v", v + ":/var/lib/postgresql", "-p", "127.0.0.1::5432"},
 	})
 	waitLog(t, second, "is in use by another container; waiting", 1)
@@ -43,8 +33,8 @@ func TestSecondContainerOnVolumeWaits(t *testing.T) {
 	waitServing(t, second)
 }
 
-// Whoever holds the volume, a member of a cluster or a single server: the second container, of either kind, gives up
-// after a minute, and says whom to look for.
+// TestSecondContainerOnVolumeGivesUp: whether a member or a single server holds the volume, a second container of
+// either kind gives up after a minute, and explains how to find the first.
 func TestSecondContainerOnVolumeGivesUp(t *testing.T) {
 	t.Parallel()
 	const data, lock = "/var/lib/postgresql/18/docker", "/var/lib/postgresql/pgquorum/lock"
@@ -56,23 +46,23 @@ func TestSecondContainerOnVolumeGivesUp(t *testing.T) {
 	}{
 		{"single after single", single, single, "warning: " + data + " is in use by another container; waiting up to 1m0s for it to stop",
 			"error: " + data},
-		{"member after member", member("pg1", "pg1"), member("pg1", "pg1"),
+		{"member after member", memberFlags("pg1", "pg1"), memberFlags("pg1", "pg1"),
 			"volume is in use by another container, waiting for it to stop path=" + lock + " wait=1m0s",
 			"error: the volume is in use by another container: " + lock},
-		{"single after member", member("pg1", "pg1"), single, "warning: " + lock + " is in use by another container; waiting up to 1m0s for it to stop",
+		{"single after member", memberFlags("pg1", "pg1"), single, "warning: " + lock + " is in use by another container; waiting up to 1m0s for it to stop",
 			"error: " + data},
-		{"member after single", single, member("pg1", "pg1"),
+		{"member after single", single, memberFlags("pg1", "pg1"),
 			"volume is in use by another container, waiting for it to stop path=" + data + " wait=1m0s",
 			"error: the volume is in use by another container: " + data},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			v := []string{"-v", volume(t) + ":/var/lib/postgresql"}
-			first := start(t, docker.Options{Name: unique(t), Flags: append(v, tt.first...)})
-			waitUp(t, first)
+			v := []string{"-v", newVolume(t) + ":/var/lib/postgresql"}
+			first := startContainer(t, docker.Options{Name: uniqueName(t), Flags: append(v, tt.first...)})
+			waitLocalLogin(t, first)
 			began := time.Now()
-			second := start(t, docker.Options{Name: unique(t), Flags: append(v, tt.second...)})
+			second := startContainer(t, docker.Options{Name: uniqueName(t), Flags: append(v, tt.second...)})
 			code, err := second.Wait(deadline(t, 90*time.Second))
 			if err != nil || code != 75 || time.Since(began) < 55*time.Second {
 				t.Fatalf("code %d after %s, %v; want 75 after a minute", code, time.Since(began), err)
@@ -81,43 +71,29 @@ func TestSecondContainerOnVolumeGivesUp(t *testing.T) {
 			want := tt.error + " is in use by another container (or by another process of this machine), which did not let go within 1m0s.\n" +
 				"Two servers on one data directory destroy it, so this one does not start. Find the other with\n" +
 				"  docker ps --filter volume=VOLUME\nand stop it, or give this container a volume of its own.\n"
-			if err := holds(log, []string{tt.busy + "\n", want}); err != nil || strings.Contains(log, readyLine) {
+			if err := containsAll(log, []string{tt.busy + "\n", want}); err != nil || strings.Contains(log, readyLine) {
 				t.Fatalf("it ended without the reason, or had started a server: %v", err)
 			}
-			waitUp(t, first)
+			waitLocalLogin(t, first)
 		})
 	}
 }
 
-// A member that is stopped before it has begun has stopped: nothing is left undone, and nobody has to be told of a failure.
+// TestMemberStoppedBeforeItBegan: a member that is stopped while it waits for its volume exits with code 0.
 func TestMemberStoppedBeforeItBegan(t *testing.T) {
 	t.Parallel()
-	v := []string{"-v", volume(t) + ":/var/lib/postgresql"}
-	first := start(t, docker.Options{Name: unique(t), Env: []string{"POSTGRES_PASSWORD=" + password}, Flags: v})
-	waitUp(t, first)
-	second := start(t, docker.Options{Name: unique(t), Flags: append(v, member("pg1", "pg1")...)})
+	v := []string{"-v", newVolume(t) + ":/var/lib/postgresql"}
+	first := startContainer(t, docker.Options{Name: uniqueName(t), Env: []string{"POSTGRES_PASSWORD=" + password}, Flags: v})
+	waitLocalLogin(t, first)
+	second := startContainer(t, docker.Options{Name: uniqueName(t), Flags: append(v, memberFlags("pg1", "pg1")...)})
 	waitLog(t, second, "volume is in use by another container", 1)
 	if code, err := second.Stop(deadline(t, 30*time.Second), 20*time.Second); err != nil || code != 0 {
 		t.Fatalf("stop: code %d, %v; want 0", code, err)
 	}
-	waitUp(t, first)
+	waitLocalLogin(t, first)
 }
 
-// waitUp waits until a client inside the container is let in.
-func waitUp(t *testing.T, c docker.Container) {
-	t.Helper()
-	if err := docker.Wait(deadline(t, time.Minute), "the server to serve", func(ctx context.Context) error {
-		res, err := c.Exec(ctx, "psql", "-XAtqU", "postgres", "-c", "create table if not exists up ()")
-		if err == nil && res.Code != 0 {
-			err = errors.New(res.Stderr)
-		}
-		return err
-	}); err != nil {
-		t.Fatal(err)
-	}
-}
-
-// A killed container is a crash of its server: the next start recovers what was acknowledged.
+// TestKillAndRestart: after a kill, crash recovery restores what was acknowledged.
 func TestKillAndRestart(t *testing.T) {
 	t.Parallel()
 	c := startServer(t, docker.Options{})

@@ -16,21 +16,21 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
-// TestSwarm follows docs/swarm.md in a Swarm of four machines, and hurts it while clients write. One of them is in a container of its
-// own, as those of other stacks are.
+// TestSwarm follows docs/swarm.md on four hosts, and injects faults while clients write. One client runs in its own
+// container, like those of other stacks.
 func TestSwarm(t *testing.T) {
 	s := &swarm{site: startSite(t, "pgq-swarm", "com.docker.swarm.service.name=pgquorum_")}
-	s.form()
+	s.bootstrap()
 	for _, e := range []event{
 		{"primary's container killed", 1, killContainer},
-		{"update of the stack", 2, func(*site, string) { s.deploy(nodes[0], nextImage) }},
+		{"update of the stack", 2, func(*site, string) { s.deploy(hostNames[0], nextImage) }},
 		{"primary's machine: drained", 1, s.drain},
 		{"primary's machine: power cut", 1, powerCut},
 		{"primary's machine: a new one, other address", 4, s.replace},
 	} {
-		s.suffer(e)
+		s.runEvent(e)
 	}
-	s.finish()
+	s.stopAndVerify()
 }
 
 type swarm struct {
@@ -38,28 +38,28 @@ type swarm struct {
 	dir string
 }
 
-// on runs a Docker command on a machine.
-func (s *swarm) on(machine string, args ...string) string {
+// runDocker runs a Docker command on a machine.
+func (s *swarm) runDocker(machine string, args ...string) string {
 	s.t.Helper()
-	out, err := s.try(s.ctx, machine, args...)
+	out, err := s.tryDocker(s.ctx, machine, args...)
 	s.must(err)
 	return out
 }
 
-func (s *swarm) try(ctx context.Context, machine string, args ...string) (string, error) {
+func (s *swarm) tryDocker(ctx context.Context, machine string, args ...string) (string, error) {
 	res, err := docker.RunIn(ctx, s.dir, s.lab.Docker(machine), "docker", args...)
 	return strings.TrimSpace(res.Stdout), err
 }
 
-// until waits until a Docker command prints a text. Without its leader a Swarm answers nothing for some seconds.
-func (s *swarm) until(machine, want string, args ...string) {
+// waitDockerOutput waits until a Docker command prints want. A Swarm without a leader does not answer for some seconds.
+func (s *swarm) waitDockerOutput(machine, want string, args ...string) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.ctx, 4*time.Minute)
 	defer cancel()
 	s.must(docker.Wait(ctx, strings.Join(args, " ")+" to say "+want, func(ctx context.Context) error {
-		got, err := s.try(ctx, machine, args...)
+		got, err := s.tryDocker(ctx, machine, args...)
 		if err == nil && got != want {
-			err = errors.New("it says " + got)
+			err = errors.New("it reports " + got)
 		}
 		return err
 	}))
@@ -68,39 +68,39 @@ func (s *swarm) until(machine, want string, args ...string) {
 // join makes a machine a member of the Swarm, as a manager asks it to.
 func (s *swarm) join(manager, machine, role string) {
 	s.t.Helper()
-	token := s.on(manager, "swarm", "join-token", "-q", role)
-	s.on(machine, "swarm", "join", "--token", token, "--advertise-addr", s.lab.Address(machine), s.lab.Address(manager)+":2377")
+	token := s.runDocker(manager, "swarm", "join-token", "-q", role)
+	s.runDocker(machine, "swarm", "join", "--token", token, "--advertise-addr", s.lab.Address(machine), s.lab.Address(manager)+":2377")
 }
 
-// form does what the page says, and starts a client.
-func (s *swarm) form() {
+// bootstrap follows the page and starts the clients.
+func (s *swarm) bootstrap() {
 	s.t.Helper()
-	first := nodes[0]
+	first := hostNames[0]
 	p := openPage(s.t, "swarm.md", append(s.lab.Docker(first), "PGQUORUM_IMAGE="+image()))
 	s.dir = p.dir
-	s.on(first, "swarm", "init", "--advertise-addr", s.lab.Address(first))
-	for _, m := range nodes[1:] {
+	s.runDocker(first, "swarm", "init", "--advertise-addr", s.lab.Address(first))
+	for _, m := range hostNames[1:] {
 		s.join(first, m, "manager")
 	}
-	s.join(first, application, "worker")
+	s.join(first, appHost, "worker")
 	file, err := os.ReadFile("../compose/swarm.yml")
 	s.must(errors.Join(err, os.WriteFile(filepath.Join(s.dir, "swarm.yml"), file, 0o600)))
-	p.next("node update")
-	p.next("secret create")
+	p.runNext("node update")
+	p.runNext("secret create")
 	s.password, err = readPassword(filepath.Join(s.dir, ".secrets"))
 	s.must(err)
 	began := time.Now()
-	p.next("stack deploy")
-	s.whole()
+	p.runNext("stack deploy")
+	s.waitRedundant()
 	s.t.Logf("three nodes replicate after %s", time.Since(began).Round(time.Millisecond))
-	if said := p.next("pgquorum status"); !strings.Contains(said, "redundant yes") {
-		s.t.Errorf("the status says\n%s", said)
+	if output := p.runNext("pgquorum status"); !strings.Contains(output, "redundant yes") {
+		s.t.Errorf("the status reports\n%s", output)
 	}
-	s.calm()
-	id := s.on(application, "run", "-d", "--network", "pgquorum", "--entrypoint", "sleep", image(), "infinity")
-	c, err := docker.Container{ID: id, Host: s.lab.Socket(application)}.State(s.ctx)
+	s.checkNoWarnings()
+	id := s.runDocker(appHost, "run", "-d", "--network", "pgquorum", "--entrypoint", "sleep", image(), "infinity")
+	c, err := docker.Container{ID: id, Host: s.lab.Socket(appHost)}.State(s.ctx)
 	s.must(err)
-	s.write("db", s.lab.In(application, c.Pid))
+	s.startWriters("db", s.lab.In(appHost, c.Pid))
 }
 
 // deploy deploys the stack as the file has it now, and waits until Swarm has updated both services.
@@ -108,36 +108,36 @@ func (s *swarm) deploy(manager, image string) {
 	s.t.Helper()
 	before := map[string]string{"pgquorum_pg": "", "pgquorum_db": ""} // when the last update began
 	for service := range before {
-		before[service] = s.on(manager, "service", "inspect", "--format", "{{with .UpdateStatus}}{{.StartedAt}}{{end}}", service)
+		before[service] = s.runDocker(manager, "service", "inspect", "--format", "{{with .UpdateStatus}}{{.StartedAt}}{{end}}", service)
 	}
 	env := append(s.lab.Docker(manager), "PGQUORUM_IMAGE="+image)
 	_, err := docker.RunIn(s.ctx, s.dir, env, "docker", "stack", "deploy", "-c", "swarm.yml", "pgquorum")
 	s.must(err)
 	for service, last := range before {
-		s.until(manager, "completed", "service", "inspect", "--format",
+		s.waitDockerOutput(manager, "completed", "service", "inspect", "--format",
 			`{{with .UpdateStatus}}{{if ne (print .StartedAt) "`+last+`"}}{{.State}}{{end}}{{end}}`, service)
 	}
 }
 
 func (s *swarm) drain(_ *site, primary string) {
-	s.on(primary, "node", "update", "--availability", "drain", primary)
-	s.moved(primary)
-	s.on(primary, "node", "update", "--availability", "active", primary)
+	s.runDocker(primary, "node", "update", "--availability", "drain", primary)
+	s.waitFailover(primary)
+	s.runDocker(primary, "node", "update", "--availability", "active", primary)
 }
 
 // replace puts a new machine with the old name, another address and an empty disk into the place of the primary's.
 func (s *swarm) replace(_ *site, primary string) {
 	s.must(s.lab.PowerCut(s.ctx, primary))
-	s.moved(primary)
-	manager := others(primary)[0]
-	s.until(manager, "down", "node", "inspect", "--format", "{{.Status.State}}", primary)
-	s.on(manager, "node", "demote", primary)
-	s.on(manager, "node", "rm", "--force", primary)
+	s.waitFailover(primary)
+	manager := otherHosts(primary)[0]
+	s.waitDockerOutput(manager, "down", "node", "inspect", "--format", "{{.Status.State}}", primary)
+	s.runDocker(manager, "node", "demote", primary)
+	s.runDocker(manager, "node", "rm", "--force", primary)
 	before, now := primary+":"+s.lab.Address(primary), "10.0.0.99"
 	s.must(s.lab.Replace(primary, now))
 	s.must(s.lab.Boot(s.ctx, primary))
 	s.join(manager, primary, "manager")
-	s.on(manager, "node", "update", "--label-add", "pgquorum=node", primary)
+	s.runDocker(manager, "node", "update", "--label-add", "pgquorum=node", primary)
 	file := filepath.Join(s.dir, "swarm.yml")
 	text, err := os.ReadFile(file)
 	s.must(err)

@@ -12,29 +12,29 @@ import (
 	"os/exec"
 )
 
-// script lets Chromium talk over standard input and output, where its protocol for developers wants the files 3 and 4.
-const script = `exec chromium-headless-shell --no-sandbox --disable-gpu --disable-dev-shm-usage --remote-debugging-pipe \
+// launchScript connects the DevTools protocol, which uses file descriptors 3 and 4, to stdin and stdout.
+const launchScript = `exec chromium-headless-shell --no-sandbox --disable-gpu --disable-dev-shm-usage --remote-debugging-pipe \
 	--window-size=400,900 3<&0 4>&1 </dev/null >/dev/null 2>&1`
 
 // Page is one open page.
 type Page struct {
 	in      io.Writer
 	out     *bufio.Reader
-	asked   int
+	lastID  int
 	session string
 }
 
-// Open opens an address, in a browser that ends with ctx. The words of prefix come before the command: `docker exec -i NAME`, if the
-// browser is in a container.
+// Open loads a URL in a browser that ends with ctx. prefix precedes the command: `docker exec -i NAME` for a browser in
+// a container.
 func Open(ctx context.Context, url string, prefix ...string) (*Page, error) {
-	line := append(prefix, "sh", "-c", script)
+	line := append(prefix, "sh", "-c", launchScript)
 	cmd := exec.CommandContext(ctx, line[0], line[1:]...)
 	in, err1 := cmd.StdinPipe()
 	out, err2 := cmd.StdoutPipe()
 	if err := errors.Join(err1, err2, cmd.Start()); err != nil {
 		return nil, fmt.Errorf("start the browser: %w", err)
 	}
-	go func() { _ = cmd.Wait() }() // the pipes say that it has ended
+	go func() { _ = cmd.Wait() }() // its exit shows as EOF on the pipes
 	p := &Page{in: in, out: bufio.NewReader(out)}
 	var made struct{ TargetID, SessionID string }
 	err := p.call("Target.createTarget", map[string]any{"url": url}, &made)
@@ -45,10 +45,10 @@ func Open(ctx context.Context, url string, prefix ...string) (*Page, error) {
 	return p, err
 }
 
-// call sends a command and waits for its answer. Both are JSON with a zero byte at the end.
+// call sends a command and waits for its response. Both are NUL-terminated JSON.
 func (p *Page) call(method string, params map[string]any, into any) error {
-	p.asked++
-	b, err := json.Marshal(map[string]any{"id": p.asked, "method": method, "params": params, "sessionId": p.session})
+	p.lastID++
+	b, err := json.Marshal(map[string]any{"id": p.lastID, "method": method, "params": params, "sessionId": p.session})
 	if err != nil {
 		return fmt.Errorf("%s: %w", method, err)
 	}
@@ -69,7 +69,7 @@ func (p *Page) call(method string, params map[string]any, into any) error {
 			return fmt.Errorf("%s: %w", method, err)
 		}
 		switch {
-		case answer.ID != p.asked: // it tells what happens, too
+		case answer.ID != p.lastID: // an event
 		case answer.Error != nil:
 			return fmt.Errorf("%s: %s", method, answer.Error.Message)
 		default:

@@ -20,15 +20,16 @@ import (
 
 // Volume is a file system that can lose its power.
 type Volume struct {
-	path  string // the device's file is path.N, and it is mounted at path
-	lives int    // N
+	path       string // the device's file is path.N, and it is mounted at path
+	generation int    // N
 }
 
 const (
-	// The file system must show as much as it may of what a program forgot to sync: a rename may come before the content of the file, and
-	// nothing is written for some time unless somebody asks.
+	// These options expose missing fsyncs: a rename may reach the disk before the file's content, and background
+	// writeback is delayed.
 	options = "loop,noatime,noauto_da_alloc,noinit_itable,commit=300"
-	// With this feature, which nobody uses here, the kernel writes each 4 kB by itself. So a page of Postgres, of 8 kB, can be torn.
+	// This otherwise unused feature makes the kernel write each 4 kB block separately, so an 8 kB Postgres page can be
+	// torn.
 	feature = "encrypt"
 
 	shutdown   = 0x8004587d // EXT4_IOC_SHUTDOWN
@@ -62,9 +63,9 @@ func Make(ctx context.Context, path string, megabytes int64) (*Volume, error) {
 	return v, nil
 }
 
-func (v *Volume) file() string { return fmt.Sprintf("%s.%d", v.path, v.lives) }
+func (v *Volume) file() string { return fmt.Sprintf("%s.%d", v.path, v.generation) }
 
-// Dir is the directory for a container. It is the same one in every life of the volume.
+// Dir is the directory to mount in a container. It stays the same across power cuts.
 func (v *Volume) Dir() string { return filepath.Join(v.path, "data") }
 
 func (v *Volume) mount(ctx context.Context) error {
@@ -72,14 +73,14 @@ func (v *Volume) mount(ctx context.Context) error {
 	return err
 }
 
-// PowerCut takes the power from all volumes at once. It returns the time between the first and the last one.
+// PowerCut cuts the power of all volumes at once. It returns the time between the first and the last.
 func PowerCut(volumes ...*Volume) (time.Duration, error) {
 	var wg sync.WaitGroup
 	errs := make([]error, len(volumes))
 	roots := make([]*os.File, len(volumes))
 	for i, v := range volumes {
 		wg.Go(func() {
-			if errs[i] = v.scatter(); errs[i] == nil {
+			if errs[i] = v.writeBackRandomBlocks(); errs[i] == nil {
 				roots[i], errs[i] = os.Open(v.path)
 			}
 		})
@@ -102,12 +103,12 @@ func PowerCut(volumes ...*Volume) (time.Duration, error) {
 	return time.Since(began), nil
 }
 
-// scatter writes back some of what was not synced, as the kernel does at any time and in any order.
-func (v *Volume) scatter() error {
+// writeBackRandomBlocks writes back some unsynced blocks, as the kernel may at any time and in any order.
+func (v *Volume) writeBackRandomBlocks() error {
 	const block = 4096
 	return filepath.WalkDir(v.Dir(), func(path string, d fs.DirEntry, err error) error {
 		if errors.Is(err, fs.ErrNotExist) || err == nil && !d.Type().IsRegular() {
-			return nil // somebody works here
+			return nil // files come and go while the node runs
 		}
 		if err != nil {
 			return err
@@ -138,10 +139,10 @@ func (v *Volume) scatter() error {
 
 // Mount switches a volume on again after a power cut, and checks that it has lost what was not synced, and nothing else.
 func (v *Volume) Mount(ctx context.Context) error {
-	// The old file system writes to its device once more when nobody holds it any longer, and that may be late: every mount namespace that
-	// was made meanwhile holds it. So the volume goes on in a copy.
+	// The old file system writes to its device once more when its last reference goes. That may be late, because every
+	// mount namespace created meanwhile holds one. So the volume continues on a copy.
 	old := v.file()
-	v.lives++
+	v.generation++
 	if _, err := docker.Run(ctx, nil, "cp", "--sparse=auto", old, v.file()); err != nil {
 		return err
 	}
@@ -154,11 +155,11 @@ func (v *Volume) Mount(ctx context.Context) error {
 	if err := v.mount(ctx); err != nil {
 		return err
 	}
-	return v.proven()
+	return v.verifyPowerCut()
 }
 
-// proven checks that the power cut has had its effect.
-func (v *Volume) proven() error {
+// verifyPowerCut checks that the synced marker survived and the unsynced one did not.
+func (v *Volume) verifyPowerCut() error {
 	if _, err := os.Stat(filepath.Join(v.path, synced)); err != nil {
 		return fmt.Errorf("the power cut took what was synced: %w", err)
 	}

@@ -24,7 +24,7 @@ type Result struct {
 	Code           int
 }
 
-// Command runs `docker args...`. A non-zero exit code is an error that carries what docker said.
+// Command runs `docker args...`. A non-zero exit code is an error that includes Docker's output.
 func Command(ctx context.Context, args ...string) (Result, error) {
 	return Run(ctx, nil, "docker", args...)
 }
@@ -53,7 +53,7 @@ func RunIn(ctx context.Context, dir string, env []string, name string, args ...s
 	return res, fmt.Errorf("run %s %s: %w: %s", name, strings.Join(args, " "), err, strings.TrimSpace(res.Stderr+res.Stdout))
 }
 
-// Available says why containers cannot be had, or nil.
+// Available returns why Docker cannot be used, or nil.
 func Available(ctx context.Context) error {
 	if _, err := exec.LookPath("docker"); err != nil {
 		return fmt.Errorf("find the docker client: %w", err)
@@ -75,8 +75,8 @@ type Options struct {
 // Container is a handle on one container.
 type Container struct {
 	ID      string
-	Host    string // of its Docker, as DOCKER_HOST has it; empty: this machine's
-	Address string // if it is known already, or is that of its machine; empty: Docker says it
+	Host    string // its DOCKER_HOST; empty: the local daemon
+	Address string // its IP address if known, or its host's; empty: ask Docker
 }
 
 // command is Command for the container's Docker.
@@ -108,7 +108,7 @@ func Start(ctx context.Context, o Options) (Container, error) {
 	return Container{ID: strings.TrimSpace(res.Stdout)}, nil
 }
 
-// State is the part of `docker inspect` that tests look at.
+// State is the part of `docker inspect` that tests use.
 type State struct {
 	Status     string
 	Running    bool
@@ -132,7 +132,7 @@ func (c Container) State(ctx context.Context) (State, error) {
 	return s, nil
 }
 
-// WaitState polls until cond holds, and says what the state was when it never did.
+// WaitState polls until cond holds. On timeout the error has the last state.
 func (c Container) WaitState(ctx context.Context, what string, cond func(State) bool) (State, error) {
 	var last State
 	err := Wait(ctx, what, func(ctx context.Context) error {
@@ -181,8 +181,8 @@ func (c Container) Kill(ctx context.Context) error {
 	return err
 }
 
-// KillInit kills the container's first process from outside, as a crash would, so that the restart policy acts. It
-// returns when that process is gone.
+// KillInit kills the container's PID 1 from outside, as a crash would, so that the restart policy applies. It returns
+// when that process is gone.
 func (c Container) KillInit(ctx context.Context) error {
 	pid, err := c.Init()
 	if err != nil {
@@ -199,14 +199,14 @@ func (c Container) KillInit(ctx context.Context) error {
 	})
 }
 
-// Signal sends a signal to the container's first process.
+// Signal sends a signal to the container's PID 1.
 func (c Container) Signal(ctx context.Context, signal string) error {
 	_, err := c.command(ctx, "kill", "--signal", signal, c.ID)
 	return err
 }
 
-// Pause freezes the container and proves it. On a busy machine, the kernel may not get hold of all processes in time. Docker thaws them
-// then, so nothing has happened yet.
+// Pause freezes the container and verifies that. On a busy host the cgroup freezer may time out. Docker then thaws the
+// processes, so it is safe to retry.
 func (c Container) Pause(ctx context.Context) error {
 	_, err := c.command(ctx, "pause", c.ID)
 	for try := 1; try < 10 && err != nil && strings.Contains(err.Error(), "unable to freeze"); try++ {

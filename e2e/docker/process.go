@@ -10,15 +10,16 @@ import (
 	"strings"
 )
 
-// Process is one of a container's processes. Signals to it need no Docker, and so no time.
+// Process is a process of a container. Signalling it directly avoids Docker's latency.
 type Process struct {
-	Pid    int // here
+	Pid    int // on the host
 	Inner  int // in the container
-	Parent int // here
+	Parent int // on the host
 	Name   string
 }
 
-// Processes are those of the container, whichever Docker of this machine runs it. None: it does not run, or they are not in reach.
+// Processes lists the container's processes, whichever Docker daemon on this host runs it. The list is empty if it is
+// not running or not visible.
 func (c Container) Processes() ([]Process, error) {
 	dirs, err := os.ReadDir("/proc")
 	if err != nil {
@@ -56,7 +57,7 @@ func (c Container) Processes() ([]Process, error) {
 	return list, nil
 }
 
-// Init is the container's process 1, by its number here.
+// Init returns the host PID of the container's PID 1.
 func (c Container) Init() (int, error) {
 	list, err := c.Processes()
 	for _, p := range list {
@@ -64,5 +65,5 @@ func (c Container) Init() (int, error) {
 			return p.Pid, nil
 		}
 	}
-	return 0, fmt.Errorf("find process 1 of %s: it does not run, or is not in reach (%w)", c.ID, err)
+	return 0, fmt.Errorf("find PID 1 of %s: it does not run, or is not in reach (%w)", c.ID, err)
 }

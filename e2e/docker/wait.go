@@ -9,15 +9,15 @@ import (
 )
 
 const (
-	// pollInterval is how often a condition is asked: short beside the times measured.
+	// pollInterval is short compared with the times measured.
 	pollInterval = 50 * time.Millisecond
-	// pollShare leaves the processors to what is tested: a question takes at most a third of the time. A `docker exec` costs as much as a
-	// hundred statements.
+	// pollShare limits polling to a third of the time, to leave CPU for the system under test. One `docker exec` costs
+	// as much as a hundred statements.
 	pollShare = 3
 )
 
-// Wait polls until check returns nil or the context ends. The error says what was waited for and what the last check
-// found, because "deadline exceeded" helps nobody.
+// Wait polls until check returns nil or the context ends. The error names what was awaited and includes the last
+// check's error.
 func Wait(ctx context.Context, what string, check func(context.Context) error) error {
 	start := time.Now()
 	var last error

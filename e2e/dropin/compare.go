@@ -12,11 +12,10 @@ import (
 // Note is what a statement showed on one image.
 type Note struct{ Says, Seen string }
 
-// varies are the words that differ from one start to the next, and what stands for them.
-// The dots of pg_ctl, which tell how long it has waited, come between the lines of the server.
-// Where a server that stops says that its launcher has ended, is chance: before or after the last words of its clients.
-// So is where it says that it is shut down: it has removed its pid file by then, and pg_ctl may have gone on.
-var varies = []struct {
+// volatilePatterns match output that differs between runs, and give its replacement. The progress dots of pg_ctl
+// interleave with the server's log. The order of two shutdown messages is arbitrary: the launcher's exit, and "database
+// system is shut down", which comes after pg_ctl may have returned.
+var volatilePatterns = []struct {
 	word *regexp.Regexp
 	by   string
 }{
@@ -36,9 +35,9 @@ var varies = []struct {
 	{regexp.MustCompile(`\b\d{19}\b`), "SYSTEM"},
 }
 
-// steady makes what was seen comparable. The data directory has its name in every version.
-func steady(text, dataDir string) string {
-	for _, v := range varies {
+// normalize makes output comparable between runs. It replaces dataDir with $PGDATA.
+func normalize(text, dataDir string) string {
+	for _, v := range volatilePatterns {
 		text = v.word.ReplaceAllString(text, v.by)
 	}
 	if dataDir != "" {
@@ -47,16 +46,16 @@ func steady(text, dataDir string) string {
 	return text
 }
 
-// Compare returns what is wrong: a statement that shows something else on our image, unless the table has exactly this difference;
-// and a difference of the table that is not there any more. major is that of Postgres.
+// Compare lists the statements whose output differs in a way that the table does not allow, and the table's differences
+// that no longer occur. major is the PostgreSQL major version.
 func Compare(base, ours []Note, table []Difference, major int) []string {
 	var wrong []string
 	if len(base) != len(ours) {
 		return []string{fmt.Sprintf("%d statements were tried on the official image and %d on ours", len(base), len(ours))}
 	}
 	for i, b := range base {
-		got, want := diff(b.Seen, ours[i].Seen), allowed(table, b.Says, major)
-		if b.Says != ours[i].Says || !explains(want, got) {
+		got, want := diff(b.Seen, ours[i].Seen), allowedLines(table, b.Says, major)
+		if b.Says != ours[i].Says || !matchesTable(want, got) {
 			wrong = append(wrong, fmt.Sprintf("%s\n  - only on the official image, + only on ours:\n%s\n  the table of differences has:\n%s",
 				b.Says, indent(got), indent(want)))
 		}
@@ -64,19 +63,20 @@ func Compare(base, ours []Note, table []Difference, major int) []string {
 	return wrong
 }
 
-// more ends a line of the table that stands for a text which begins so. The official image changes its messages now and then.
-const more = " ..."
+// prefixMarker ends a line of the table that matches by prefix, because the official image's messages change now and
+// then.
+const prefixMarker = " ..."
 
-// explains reports whether a diff is exactly what the table has.
-func explains(table, diff []string) bool {
+// matchesTable reports whether a diff is exactly what the table allows.
+func matchesTable(table, diff []string) bool {
 	for i, line := range table {
-		start, long := strings.CutSuffix(line, more)
+		start, long := strings.CutSuffix(line, prefixMarker)
 		if len(diff) == 0 || long && !strings.HasPrefix(diff[0], start) || !long && diff[0] != line {
 			return false
 		}
 		sign := diff[0][0]
 		diff = diff[1:]
-		for long && len(diff) > 0 && diff[0][0] == sign && (i+1 == len(table) || !explains(table[i+1:], diff)) {
+		for long && len(diff) > 0 && diff[0][0] == sign && (i+1 == len(table) || !matchesTable(table[i+1:], diff)) {
 			diff = diff[1:]
 		}
 	}
@@ -92,8 +92,8 @@ func indent(lines []string) string {
 	return "    " + strings.Join(lines, "\n    ")
 }
 
-// allowed are the lines that the table has for a statement.
-func allowed(table []Difference, says string, major int) []string {
+// allowedLines are the lines that the table has for a statement.
+func allowedLines(table []Difference, says string, major int) []string {
 	var lines []string
 	for _, d := range table {
 		for _, l := range d.Shows {
@@ -105,8 +105,8 @@ func allowed(table []Difference, says string, major int) []string {
 	return lines
 }
 
-// mostLines is how many lines are compared one by one, apart from those that both texts begin and end with.
-const mostLines = 5000
+// maxDiffLines limits the diff, after the common prefix and suffix are removed.
+const maxDiffLines = 5000
 
 // diff returns the lines that only the first text has, after a minus, and those that only the second has, after a plus.
 func diff(first, second string) []string {
@@ -117,7 +117,7 @@ func diff(first, second string) []string {
 	for len(a) > 0 && len(b) > 0 && a[len(a)-1] == b[len(b)-1] {
 		a, b = a[:len(a)-1], b[:len(b)-1]
 	}
-	if len(a) > mostLines || len(b) > mostLines {
+	if len(a) > maxDiffLines || len(b) > maxDiffLines {
 		return []string{fmt.Sprintf("-%d lines", len(a)), fmt.Sprintf("+%d lines", len(b))}
 	}
 	common := make([][]int32, len(a)+1) // common[i][j]: how many lines a[i:] and b[j:] share, in order

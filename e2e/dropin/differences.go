@@ -22,7 +22,7 @@ type Lines struct {
 	From, UpTo int // the major versions of Postgres that have them; 0: no limit
 }
 
-// Differences are all of them.
+// Differences lists every known difference.
 var Differences = []Difference{
 	{
 		What:     "Process 1",

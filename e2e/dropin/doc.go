@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package dropin compares our image with the one that it was made from: each statement about the official image of Postgres is
-// tried on both, and what is seen must be the same, or stand in the table of differences, which docs/single-server.md has too.
+// Package dropin compares our image with its base image. Each statement about the official postgres image is tested on
+// both. The results must match, or be listed in the table of differences, which also appears in docs/single-server.md.
 //
-// Start with Scenes in scenes.go: a scene is the life of a container, and its rows are the statements. steps.go has what a row can do
-// to a container, compare.go how what was seen is compared, differences.go the table. e2e.TestOfficial plays the scenes.
+// Start with Scenes in scenes.go: a scene is a sequence of steps on a container, one for each statement. steps.go has
+// the steps, compare.go the comparison, and differences.go the table. e2e.TestOfficial runs the scenes.
 package dropin

@@ -34,7 +34,7 @@ func TestDocs(t *testing.T) {
 	}
 }
 
-// TestDifferences: a difference that no statement shows any more would stay for ever.
+// TestDifferences: every difference must belong to an existing statement, or it could never be removed.
 func TestDifferences(t *testing.T) {
 	rows := map[string]bool{}
 	for _, scene := range Scenes() {
@@ -103,13 +103,13 @@ func TestSteady(t *testing.T) {
 		"in /data/18/docker/base": "in $PGDATA/base",
 		"exit code 3":             "exit code 3",
 	} {
-		if got := steady(text, "/data/18/docker"); got != want {
+		if got := normalize(text, "/data/18/docker"); got != want {
 			t.Errorf("%q becomes %q, want %q", text, got, want)
 		}
 	}
 }
 
-// TestUntested: a statement that the official image does not bear out shows nothing about ours.
+// TestUntested: a statement that does not hold for the official image proves nothing about ours.
 func TestUntested(t *testing.T) {
 	s := Scene{Rows: []Row{{Says: "a", Want: "this or that"}, {Says: "b", Want: "it"}}}
 	if got := s.Untested([]Note{{"a", "that"}, {"b", "code 1"}}); len(got) != 1 {

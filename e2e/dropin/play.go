@@ -23,7 +23,7 @@ type Image struct {
 	Digest     string // by which a registry knows it
 }
 
-// Inspect asks Docker.
+// Inspect reads an image's configuration from Docker.
 func Inspect(ctx context.Context, name string) (Image, error) {
 	i := Image{Name: name}
 	res, err := docker.Command(ctx, "image", "inspect", "-f", "{{json .}}", name)
@@ -58,25 +58,25 @@ func Inspect(ctx context.Context, name string) (Image, error) {
 // Row is one statement.
 type Row struct {
 	Says string
-	Want string // what the official image shows, among other things ("this or that"): else the statement was not put to the test
+	Want string // a substring of the official image's output ("this or that"); without it the statement was not tested
 	Do   step
 }
 
-// Scene is the life of a container, or of a few.
+// Scene is a sequence of steps on one container, or a few.
 type Scene struct {
 	Name string
 	Rows []Row
-	Root bool // it says nothing new when containers start in another way
+	Root bool // run only in the first setup, as root
 
 	Paths bool // the path of the data directory is compared too: up to 17 it is another one
 }
 
 // Play plays a scene on one image.
 func (s Scene) Play(ctx context.Context, side *Side) (notes []Note, err error) {
-	side.mine = map[string]string{}
+	side.volumes = map[string]string{}
 	defer func() { err = errors.Join(err, side.remove()) }()
 	for _, row := range s.Rows {
-		ctx, cancel := context.WithTimeout(ctx, patient)
+		ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 		seen, err := row.Do(ctx, side)
 		cancel()
 		if err != nil {
@@ -87,12 +87,12 @@ func (s Scene) Play(ctx context.Context, side *Side) (notes []Note, err error) {
 		if s.Paths {
 			dataDir = ""
 		}
-		notes = append(notes, Note{row.Says, steady(seen, dataDir)})
+		notes = append(notes, Note{row.Says, normalize(seen, dataDir)})
 	}
 	return notes, nil
 }
 
-// Untested returns the statements that the official image itself does not bear out.
+// Untested returns the statements that do not hold for the official image itself.
 func (s Scene) Untested(base []Note) []string {
 	var out []string
 	for i, note := range base {

@@ -24,11 +24,11 @@ type Side struct {
 	Setup Setup
 	Label string // of everything that is made
 
-	c     docker.Container
-	made  []docker.Container
-	mine  map[string]string // named volumes, by the directory at which containers have them
-	ready int               // how often a server with the port open was ready in this container
-	ended bool              // what needs a container that runs is not tried any more
+	c       docker.Container
+	made    []docker.Container
+	volumes map[string]string // named volumes, by the directory at which containers have them
+	ready   int               // how often a server with the port open was ready in this container
+	ended   bool              // what needs a container that runs is not tried any more
 }
 
 // Setup is how all containers of a run are started.
@@ -44,7 +44,7 @@ var Setups = []Setup{
 	{Name: "as root"},
 	{Name: "as postgres", User: "postgres"},
 	{Name: "as a user without a name", User: "1234:1234", From: 18},
-	{Name: "with few capabilities", Flags: five},
+	{Name: "with few capabilities", Flags: minimalCaps},
 }
 
 // step does something to a container, and returns what is seen. An error is the harness' own.
@@ -59,19 +59,19 @@ type file struct {
 
 // container is what `docker run` is told.
 type container struct {
-	flags []string
-	args  []string
-	files []file
-	heirs bool // with the volumes of the container before
+	flags          []string
+	args           []string
+	files          []file
+	inheritVolumes bool // with the volumes of the container before
 
 	volume string // a directory where a named volume is, which later containers can have too
 }
 
 const (
-	ready   = "database system is ready to accept connections"
-	patient = 3 * time.Minute
-	skipped = "not tried: the container has ended"
-	cannot  = 125 // the exit code of the docker client when there is no container
+	ready           = "database system is ready to accept connections"
+	stepTimeout     = 3 * time.Minute
+	skipped         = "not tried: the container has ended"
+	exitDockerError = 125 // the exit code of the docker client when there is no container
 )
 
 // launch makes a container with its files and starts it. Attached, it returns when the container has ended.
@@ -82,14 +82,14 @@ func (s *Side) launch(ctx context.Context, o container, attached bool) (docker.R
 		line = append(line, "--user", s.Setup.User)
 	}
 	line = slices.Concat(line, s.Setup.Flags, o.flags)
-	if o.heirs {
+	if o.inheritVolumes {
 		line = append(line, "--volumes-from", s.c.ID)
 	}
 	if o.volume != "" {
-		if s.mine[o.volume] == "" {
-			s.mine[o.volume] = name
+		if s.volumes[o.volume] == "" {
+			s.volumes[o.volume] = name
 		}
-		line = append(line, "-v", s.mine[o.volume]+":"+o.volume)
+		line = append(line, "-v", s.volumes[o.volume]+":"+o.volume)
 	}
 	line = slices.Concat(line, []string{s.Image.Name}, o.args)
 	s.c, s.ready, s.ended = docker.Container{ID: name}, 0, attached
@@ -105,7 +105,7 @@ func (s *Side) launch(ctx context.Context, o container, attached bool) (docker.R
 		err = s.put(ctx, o.files)
 	}
 	if err != nil {
-		return docker.Result{Code: cannot}, err
+		return docker.Result{Code: exitDockerError}, err
 	}
 	if attached {
 		return docker.Command(ctx, "start", "-a", name)
@@ -143,51 +143,53 @@ func (s *Side) put(ctx context.Context, files []file) error {
 
 // remove removes the containers and their volumes.
 func (s *Side) remove() error {
-	ctx, cancel := context.WithTimeout(context.Background(), patient)
+	ctx, cancel := context.WithTimeout(context.Background(), stepTimeout)
 	defer cancel()
 	var err error
 	for _, c := range s.made {
 		err = errors.Join(err, c.Remove(ctx))
 	}
-	for _, name := range s.mine {
+	for _, name := range s.volumes {
 		_, gone := docker.Command(ctx, "volume", "rm", "-f", name)
 		err = errors.Join(err, gone)
 	}
 	return err
 }
 
-func both(log docker.Result) string { return "stdout:\n" + log.Stdout + "stderr:\n" + log.Stderr }
+func formatStreams(log docker.Result) string {
+	return "stdout:\n" + log.Stdout + "stderr:\n" + log.Stderr
+}
 
-// end waits until the container has ended, and says how.
-func (s *Side) end(ctx context.Context) (string, error) {
+// waitExit waits until the container exits, and describes its exit code.
+func (s *Side) waitExit(ctx context.Context) (string, error) {
 	s.ended = true
 	res, err := docker.Command(ctx, "wait", s.c.ID)
 	return "it ends with code " + res.Stdout, err
 }
 
-// ends runs a container that ends by itself: its code and what it prints.
-func ends(o container) step {
+// runToExit runs a container until it exits, and returns its exit code and output.
+func runToExit(o container) step {
 	return func(ctx context.Context, s *Side) (string, error) {
 		res, err := s.launch(ctx, o, true)
-		if _, ok := errors.AsType[*exec.ExitError](err); ok && res.Code != cannot {
+		if _, ok := errors.AsType[*exec.ExitError](err); ok && res.Code != exitDockerError {
 			err = nil
 		}
-		return fmt.Sprintf("it ends with code %d\n", res.Code) + both(res), err
+		return fmt.Sprintf("it ends with code %d\n", res.Code) + formatStreams(res), err
 	}
 }
 
-// serves starts a container, and waits until its server can be reached from outside.
-func serves(o container) step {
+// startServer starts a container, and waits until its server can be reached from outside.
+func startServer(o container) step {
 	return func(ctx context.Context, s *Side) (string, error) {
 		if _, err := s.launch(ctx, o, false); err != nil {
 			return "", err
 		}
-		return s.serving(ctx)
+		return s.waitServing(ctx)
 	}
 }
 
-// again starts the container once more, after it has got files.
-func again(files ...file) step {
+// restart copies files into the container and starts it again.
+func restart(files ...file) step {
 	return func(ctx context.Context, s *Side) (string, error) {
 		if err := s.put(ctx, files); err != nil {
 			return "", err
@@ -200,13 +202,13 @@ func again(files ...file) step {
 			return "", err
 		}
 		s.ended, s.ready = false, strings.Count(before.Stderr, ready)
-		return s.serving(ctx)
+		return s.waitServing(ctx)
 	}
 }
 
-func (s *Side) serving(ctx context.Context) (string, error) {
+func (s *Side) waitServing(ctx context.Context) (string, error) {
 	s.ready++
-	return s.until(ctx, func(log docker.Result) string {
+	return s.waitLog(ctx, func(log docker.Result) string {
 		if strings.Count(log.Stderr, ready) < s.ready {
 			return ""
 		}
@@ -214,11 +216,11 @@ func (s *Side) serving(ctx context.Context) (string, error) {
 	})
 }
 
-// until waits until the container has printed something, or has ended. It returns what said makes of it, or how the container ended.
-func (s *Side) until(ctx context.Context, said func(docker.Result) string) (string, error) {
+// waitLog follows the log until match returns a result, or the container exits.
+func (s *Side) waitLog(ctx context.Context, said func(docker.Result) string) (string, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	f := follower{said: said, enough: cancel}
+	f := follower{match: said, stop: cancel}
 	cmd := exec.CommandContext(ctx, "docker", "logs", "-f", s.c.ID)
 	cmd.Stdout, cmd.Stderr = stream{&f, &f.log.Stdout}, stream{&f, &f.log.Stderr}
 	err := cmd.Run()
@@ -226,19 +228,19 @@ func (s *Side) until(ctx context.Context, said func(docker.Result) string) (stri
 	case f.found != "":
 		return f.found, nil
 	case err != nil:
-		return "", fmt.Errorf("wait for what the container prints: %w; it said\n%s", err, both(f.log))
+		return "", fmt.Errorf("wait for what the container prints: %w; it said\n%s", err, formatStreams(f.log))
 	}
-	how, err := s.end(ctx)
-	return how + both(f.log), err
+	how, err := s.waitExit(ctx)
+	return how + formatStreams(f.log), err
 }
 
-// follower reads a log until it has said something.
+// follower reads a log until match returns a result.
 type follower struct {
-	mu     sync.Mutex
-	log    docker.Result
-	said   func(docker.Result) string // empty: nothing yet
-	enough func()
-	found  string
+	mu    sync.Mutex
+	log   docker.Result
+	match func(docker.Result) string // empty: nothing yet
+	stop  func()
+	found string
 }
 
 type stream struct {
@@ -251,25 +253,25 @@ func (s stream) Write(p []byte) (int, error) {
 	defer s.mu.Unlock()
 	*s.text += string(p)
 	if s.found == "" {
-		if s.found = s.said(s.log); s.found != "" {
-			s.enough()
+		if s.found = s.match(s.log); s.found != "" {
+			s.stop()
 		}
 	}
 	return len(p), nil
 }
 
-// saying starts a container, and waits for one of some lines of its output.
-func saying(o container, lines ...string) step {
+// startUntilLine starts a container, and waits until it prints one of the lines.
+func startUntilLine(o container, lines ...string) step {
 	return func(ctx context.Context, s *Side) (string, error) {
 		if _, err := s.launch(ctx, o, false); err != nil {
 			return "", err
 		}
-		return s.until(ctx, one(lines))
+		return s.waitLog(ctx, matchAnyLine(lines))
 	}
 }
 
-// one returns which of the lines the log has.
-func one(lines []string) func(docker.Result) string {
+// matchAnyLine returns which of the lines the log has.
+func matchAnyLine(lines []string) func(docker.Result) string {
 	return func(log docker.Result) string {
 		for _, line := range lines {
 			if strings.Contains(log.Stdout+log.Stderr, line) {
@@ -280,14 +282,14 @@ func one(lines []string) func(docker.Result) string {
 	}
 }
 
-// prelude is what the scripts of look may use: sql, and $server, the process of the postmaster.
+// prelude gives scripts the function sql, and $server, the postmaster's PID.
 const prelude = `sql() { psql -XAtq -v ON_ERROR_STOP=1 -U "${POSTGRES_USER:-postgres}" -d postgres "$@"; }
 server=$(head -n 1 "$PGDATA/postmaster.pid" 2>/dev/null)
 export LC_ALL=C
 `
 
-// look runs a script in the container, as the server's user.
-func look(script string) step {
+// runScript runs a script in the container, as the server's user.
+func runScript(script string) step {
 	return func(ctx context.Context, s *Side) (string, error) {
 		if s.ended {
 			return skipped, nil
@@ -304,8 +306,8 @@ func look(script string) step {
 	}
 }
 
-// tries runs the image's entrypoint once more in a container that is there, which takes less time than a container of its own.
-func tries(flags []string, args ...string) step {
+// execEntrypoint runs the entrypoint again in the existing container, which is faster than starting a new one.
+func execEntrypoint(flags []string, args ...string) step {
 	return func(ctx context.Context, s *Side) (string, error) {
 		return s.exec(ctx, slices.Concat(flags, []string{s.c.ID}, s.Image.Entrypoint, args))
 	}
@@ -316,11 +318,11 @@ func (s *Side) exec(ctx context.Context, line []string) (string, error) {
 	if _, ok := errors.AsType[*exec.ExitError](err); ok {
 		err = nil
 	}
-	return fmt.Sprintf("it ends with code %d\n", res.Code) + both(res), err
+	return fmt.Sprintf("it ends with code %d\n", res.Code) + formatStreams(res), err
 }
 
-// then does one thing after the other.
-func then(steps ...step) step {
+// sequence runs steps in order.
+func sequence(steps ...step) step {
 	return func(ctx context.Context, s *Side) (string, error) {
 		var all strings.Builder
 		for _, do := range steps {
@@ -334,8 +336,8 @@ func then(steps ...step) step {
 	}
 }
 
-// given puts files into the container before another step.
-func given(files []file, next step) step {
+// withFiles puts files into the container before another step.
+func withFiles(files []file, next step) step {
 	return func(ctx context.Context, s *Side) (string, error) {
 		if err := s.put(ctx, files); err != nil {
 			return "", err
@@ -344,18 +346,18 @@ func given(files []file, next step) step {
 	}
 }
 
-// client is a session that lasts.
-func client(ctx context.Context, s *Side) (string, error) {
+// openSession opens a long-running session.
+func openSession(ctx context.Context, s *Side) (string, error) {
 	_, err := docker.Command(ctx, "exec", "-d", "-e", "PGPASSWORD=s3cret", s.c.ID, "psql", "-U", "postgres", "-c", "select pg_sleep(600)")
 	if err != nil {
 		return "", err
 	}
-	return look(`export PGPASSWORD=s3cret
+	return runScript(`export PGPASSWORD=s3cret
 until sql -c "select 'it is there' from pg_stat_activity where query = 'select pg_sleep(600)'" | grep there; do sleep 0.05; done`)(ctx, s)
 }
 
-// signals sends signals to process 1, and waits for a line in the log, if one is given.
-func signals(line string, names ...string) step {
+// sendSignals sends signals to PID 1, and waits for a line in the log, if one is given.
+func sendSignals(line string, names ...string) step {
 	return func(ctx context.Context, s *Side) (string, error) {
 		if s.ended {
 			return skipped, nil
@@ -365,12 +367,12 @@ func signals(line string, names ...string) step {
 				return "after " + name + " it has ended", nil //nolint:nilerr // that is what is seen
 			}
 		}
-		return s.until(ctx, one([]string{line}))
+		return s.waitLog(ctx, matchAnyLine([]string{line}))
 	}
 }
 
-// killed sends a signal to process 1, and waits for the container's end.
-func killed(by string) step {
+// signalAndWait sends a signal to PID 1, and waits for the container's end.
+func signalAndWait(by string) step {
 	return func(ctx context.Context, s *Side) (string, error) {
 		if s.ended {
 			return skipped, nil
@@ -378,12 +380,12 @@ func killed(by string) step {
 		if err := s.c.Signal(ctx, by); err != nil {
 			return "", err
 		}
-		return s.end(ctx)
+		return s.waitExit(ctx)
 	}
 }
 
-// stopped is `docker stop`, with so much time before the container is killed.
-func stopped(grace time.Duration) step {
+// dockerStop is `docker stop` with a grace period.
+func dockerStop(grace time.Duration) step {
 	return func(ctx context.Context, s *Side) (string, error) {
 		if s.ended {
 			return skipped, nil
@@ -397,5 +399,5 @@ func stopped(grace time.Duration) step {
 // log is what the container has printed since it was made.
 func log(ctx context.Context, s *Side) (string, error) {
 	res, err := docker.Command(ctx, "logs", s.c.ID)
-	return both(res), err
+	return formatStreams(res), err
 }

@@ -13,7 +13,7 @@ import (
 // Outcome is what the writer knows about an attempt.
 type Outcome uint8
 
-// The outcomes. Unknown is the zero value: who was not told anything knows nothing.
+// The outcomes. Unknown is the zero value.
 const (
 	Unknown      Outcome = iota // the connection broke, or the limit passed, before an answer
 	Acknowledged                // the server said the row is committed
@@ -49,7 +49,7 @@ type Attempt struct {
 // History is all attempts of all writers, in no order.
 type History []Attempt
 
-// Count returns how many attempts ended so.
+// Count returns the number of attempts with an outcome.
 func (h History) Count(o Outcome) int {
 	n := 0
 	for _, a := range h {
@@ -80,7 +80,7 @@ func (h History) Outage() (time.Duration, time.Time) {
 	return longest, from
 }
 
-// Story tells what the client saw between two moments, like attempts in a row on one line: what made an outage long.
+// Story describes what the client saw between two times, merging consecutive attempts with the same result.
 func (h History) Story(from, to time.Time) string {
 	part := slices.DeleteFunc(h.Since(from), func(a Attempt) bool { return a.Start.After(to) })
 	slices.SortFunc(part, func(a, b Attempt) int { return a.Done.Compare(b.Done) })
@@ -105,17 +105,17 @@ func (h History) Since(t time.Time) History {
 	return slices.DeleteFunc(slices.Clone(h), func(a Attempt) bool { return a.Done.Before(t) })
 }
 
-// Report is what Check found. Each list holds what must not be.
+// Report is the result of Check. Each list holds violations.
 type Report struct {
 	Acknowledged, Failed, Unknown int
 	Lost                          []Key // acknowledged and not there
 	Duplicated                    []Key // there more than once
-	Ghosts                        []Key // failed, and there all the same
-	Strangers                     []Key // there, and never written
+	Ghosts                        []Key // failed, but stored
+	Strangers                     []Key // stored, but never written by a client
 	Reused                        []Key // one id in two attempts: the history itself is broken
 }
 
-// Err is nil when the promise was kept.
+// Err is nil if there is no violation.
 func (r Report) Err() error {
 	var bad []string
 	add := func(what string, keys []Key) {
@@ -134,7 +134,7 @@ func (r Report) Err() error {
 	return fmt.Errorf("check %d acknowledged rows: %s", r.Acknowledged, strings.Join(bad, ", "))
 }
 
-// Missing is Err for a history that is older than the rows: rows that it does not know are not held against it.
+// Missing is Err for a history that is older than the rows: it ignores rows that the history does not account for.
 func (r Report) Missing() error {
 	r.Strangers, r.Ghosts = nil, nil
 	return r.Err()

@@ -82,7 +82,7 @@ func TestOutage(t *testing.T) {
 	}
 }
 
-// unsent is what pgx says of a closed connection: also when it was closed while a COMMIT was on its way.
+// unsent is pgx's error for a closed connection, even one closed during a COMMIT.
 type unsent struct{ error }
 
 func (unsent) SafeToRetry() bool { return true }

@@ -20,10 +20,10 @@ type Options struct {
 	Writers int               // 1
 	Pace    time.Duration     // 10 ms between the attempts of one writer
 	Limit   time.Duration     // 2 s for a connection attempt to one host, 5 s for a write; PerHost: 100 ms for both
-	Silence time.Duration     // of a write alone: after this a server is given up
+	Silence time.Duration     // timeout of a write only; overrides Limit
 	PerHost bool              // a prober: one connection per host, each asked in turn
 	Anew    bool              // a new connection for each write
-	Lookup  pgconn.LookupFunc // of a client that is elsewhere; nil: here
+	Lookup  pgconn.LookupFunc // for a client in another network; nil: this host's
 	Dial    pgconn.DialFunc   // the same
 }
 
@@ -105,7 +105,7 @@ func (l *Ledger) WaitAck(ctx context.Context) error {
 	}
 }
 
-// Verify stops nothing: it reads the rows from the present primary and checks the history given against them.
+// Verify reads the rows from the current primary and checks h against them. The writers keep running.
 func (l *Ledger) Verify(ctx context.Context, h History) (Report, error) {
 	stored, err := l.Stored(ctx)
 	if err != nil {

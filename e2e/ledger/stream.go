@@ -9,7 +9,7 @@ import (
 	"strconv"
 )
 
-// Stream is what a consumer of changes has seen of the ledger's rows, in its order.
+// Stream is the sequence of the ledger's rows that a logical decoding consumer has received.
 type Stream []Key
 
 var inserted = regexp.MustCompile(`table public\.ledger: INSERT: run\[text\]:'(\w+)' writer\[integer\]:(\d+) seq\[bigint\]:(\d+)`)
@@ -17,7 +17,7 @@ var inserted = regexp.MustCompile(`table public\.ledger: INSERT: run\[text\]:'(\
 // Read takes this ledger's rows out of what the plugin test_decoding prints.
 func (l *Ledger) Read(text string) (s Stream) {
 	for _, m := range inserted.FindAllStringSubmatch(text, -1) {
-		writer, _ := strconv.Atoi(m[2]) // the pattern has seen to it
+		writer, _ := strconv.Atoi(m[2]) // the pattern guarantees digits
 		seq, _ := strconv.ParseInt(m[3], 10, 64)
 		if m[1] == l.run {
 			s = append(s, Key{writer, seq})
@@ -29,12 +29,12 @@ func (l *Ledger) Read(text string) (s Stream) {
 // StreamReport is what CheckStream found.
 type StreamReport struct {
 	Missing  []Key // stored, and never seen
-	Phantoms []Key // seen, and not stored: the consumer believes in what the database does not have
+	Phantoms []Key // received, but not stored
 	Repeated []Key // seen again
-	Returns  int   // how often the stream went back
+	Returns  int   // how often the stream restarted at an earlier position
 }
 
-// Err is nil when the consumer knows exactly what is stored. Rows that it sees again are for the caller to judge.
+// Err is nil if the consumer has received exactly the stored rows. The caller decides about redelivered ones.
 func (r StreamReport) Err() error {
 	var errs []error
 	if n := len(r.Missing); n > 0 {
@@ -46,8 +46,8 @@ func (r StreamReport) Err() error {
 	return errors.Join(errs...)
 }
 
-// CheckStream compares every row seen with every row stored. A writer writes its rows one after the other, so a stream that goes on shows
-// them in order. One that begins again at an earlier place returns once.
+// CheckStream compares the received rows with the stored ones. Each writer's rows arrive in order, so a row out of
+// order marks a restart at an earlier LSN, which is counted once in Returns.
 func CheckStream(s Stream, stored []Key) StreamReport {
 	var r StreamReport
 	there, seen, last := map[Key]bool{}, map[Key]bool{}, map[int]int64{}

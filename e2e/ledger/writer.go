@@ -50,7 +50,7 @@ func (w *writer) attempt(ctx context.Context) {
 	}
 	if err != nil {
 		a.Err = err.Error()
-		w.turn(ctx, err)
+		w.nextHost(ctx, err)
 	}
 	a.Done = time.Now()
 	if w.ledger.opt.Anew {
@@ -88,8 +88,8 @@ func (w *writer) insert(ctx context.Context, seq int64) error {
 	return err
 }
 
-// turn gives up the connection and turns to the next host. A prober keeps a connection that only refused the write.
-func (w *writer) turn(ctx context.Context, err error) {
+// nextHost closes the connection and moves to the next host. A prober keeps a connection that only refused the write.
+func (w *writer) nextHost(ctx context.Context, err error) {
 	var pg *pgconn.PgError
 	refused := w.ledger.opt.PerHost && errors.As(err, &pg) && pg.SeverityUnlocalized == "ERROR"
 	if c := w.conns[w.current]; c != nil && !refused {
@@ -112,8 +112,8 @@ func (w *writer) closeAll(ctx context.Context) {
 	}
 }
 
-// Judge decides what an answer to a commit means, with the last warning before it. When in doubt it is unknown: a wrong "failed" or "acknowledged" would accuse a
-// cluster that kept its promise, or clear one that did not.
+// Judge derives a commit's outcome from its error and the last warning before it. In doubt it returns Unknown: a wrong
+// Failed or Acknowledged would blame a correct cluster, or clear a broken one.
 func Judge(err error, warned string) Outcome {
 	if err == nil {
 		// "committed locally, but might not have been replicated" comes as a success with a warning.

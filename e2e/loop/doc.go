@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package loop makes small disks for tests: files that are mounted as devices, with ext4 on them. A disk can be frozen: then every
-// write to it hangs in the kernel, and its process cannot be killed, as with storage that does not answer.
+// Package loop provides small ext4 disks on loop devices. A disk can be frozen: every write then blocks in the kernel
+// and its process cannot be killed, as with hung storage.
 //
-// Mount makes a disk, Freeze and Thaw are the fault, Unmount takes the disk away. It needs root and loop devices: ask Available.
+// Mount creates a disk, Freeze and Thaw inject and end the fault, and Unmount removes it. It needs root: see Available.
 package loop

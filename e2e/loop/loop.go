@@ -18,7 +18,7 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
-// Available says why there can be no disks here, or nil.
+// Available returns why loop devices cannot be used, or nil.
 func Available() error {
 	if os.Geteuid() != 0 {
 		return errors.New("mounting loop devices needs root")
@@ -34,7 +34,7 @@ func Available() error {
 	return nil
 }
 
-// Disk is a mounted one.
+// Disk is a mounted loop device.
 type Disk struct {
 	Dir string // where it is mounted
 
@@ -43,7 +43,7 @@ type Disk struct {
 	stuck  *exec.Cmd // a write that hangs
 }
 
-// Mount makes a disk of so many MB below dir, which is removed with it.
+// Mount creates a disk of mb MB below dir, which Unmount removes.
 func Mount(ctx context.Context, dir string, mb int) (*Disk, error) {
 	d := &Disk{Dir: filepath.Join(dir, "disk")}
 	if err := os.MkdirAll(d.Dir, 0o755); err != nil {
@@ -68,14 +68,14 @@ func Mount(ctx context.Context, dir string, mb int) (*Disk, error) {
 	return d, nil
 }
 
-// Freeze makes every write to the disk hang until Thaw, and proves it by one that does. If this program ends before, however it ends,
-// the disk is thawed all the same: a process of its own waits for that.
+// Freeze blocks every write to the disk until Thaw, and verifies that with a write. A helper process thaws the disk if
+// this program exits first, for any reason.
 func (d *Disk) Freeze(ctx context.Context) error {
 	if d.thaw != nil {
 		return fmt.Errorf("freeze %s: it is frozen", d.Dir)
 	}
 	thaw := exec.Command("sh", "-c", `fsfreeze -f "$0" && echo frozen && read -r _; fsfreeze -u "$0"`, d.Dir)
-	thaw.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // else it would die with this program, by a key
+	thaw.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // so that Ctrl-C does not kill it with this program
 	var said bytes.Buffer
 	thaw.Stderr = &said
 	in, err := thaw.StdinPipe()

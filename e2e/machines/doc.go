@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package machines pretends that one Linux box is several machines, each with its own network card, processes, disk and Docker.
+// Package machines simulates several hosts on one Linux box, each with its own network interface, PID namespace, disk
+// and Docker daemon.
 //
-// Start with New in lab.go: it starts a switch and the machines, and says what it needs. Every Docker client of the box reaches a
-// machine's Docker with the environment of Lab.Docker. faults.go has what can happen to a machine: a power cut, a shutdown, a lost
-// network, a new machine in its place. Each call proves its effect before it returns. Lab.On and Lab.In are where a client is: on a
-// machine, or in a container there.
+// Start with New in lab.go, which starts a switch and the machines. Lab.Docker is the environment that points a Docker
+// client at a machine. faults.go has power cuts, shutdowns, network loss and replacement; each verifies its effect
+// before it returns. Lab.On and Lab.In put a client on a machine or in one of its containers.
 //
-// Namespaces of the kernel are all that a machine is made of. So everything ends with the program that started it. Two things are
-// not as on real machines: all have one clock, and a power cut loses nothing that was written and not yet synced.
+// A machine consists only of kernel namespaces, so it ends with the program that started it. Unlike real hosts, all
+// share one clock, and a power cut does not lose unsynced writes.
 package machines

@@ -14,58 +14,60 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
-// PowerCut ends a machine without a word to anybody. Boot switches it on again.
+// PowerCut stops a machine without closing its connections. Boot starts it again.
 func (l *Lab) PowerCut(ctx context.Context, machine string) error {
 	if err := l.Silence(ctx, machine); err != nil { // else its kernel would close the connections of the dead processes
 		return err
 	}
-	if err := l.end(machine, syscall.SIGKILL); err != nil {
+	if err := l.signalAndWait(machine, syscall.SIGKILL); err != nil {
 		return err
 	}
 	return l.unplug(ctx, machine)
 }
 
-// Shutdown ends a machine in order: its Docker stops the containers first.
+// Shutdown stops a machine cleanly: its Docker daemon stops the containers first.
 func (l *Lab) Shutdown(ctx context.Context, machine string) error {
-	if err := l.end(machine, syscall.SIGTERM); err != nil {
+	if err := l.signalAndWait(machine, syscall.SIGTERM); err != nil {
 		return err
 	}
 	return l.unplug(ctx, machine)
 }
 
-// unplug frees the place of a machine at the switch. The kernel may keep its network until the last connection has ended.
+// unplug removes a machine's port from the switch. The kernel may keep its network namespace until the last connection
+// has ended.
 func (l *Lab) unplug(ctx context.Context, machine string) error {
-	return l.net(ctx, Switch, "ip link del "+machine+" 2>/dev/null || ! ip link show "+machine+" 2>/dev/null")
+	return l.runInNetwork(ctx, Switch, "ip link del "+machine+" 2>/dev/null || ! ip link show "+machine+" 2>/dev/null")
 }
 
-// Silence loses every packet from and to a machine, which notices nothing else. Heal ends it.
+// Silence drops every packet from and to a machine, until Heal.
 func (l *Lab) Silence(ctx context.Context, machine string) error {
-	return l.port(ctx, machine, "0", false)
+	return l.setSwitchPort(ctx, machine, "0", false)
 }
 
-// Heal ends Silence. A machine that is off, or was switched on again since, has none.
+// Heal reconnects a machine. It does nothing if the machine is off or has rebooted since.
 func (l *Lab) Heal(ctx context.Context, machine string) error {
-	if l.pid(machine) == 0 || l.answers(ctx, machine, true) == nil {
+	if l.pid(machine) == 0 || l.checkAnswers(ctx, machine, true) == nil {
 		return nil
 	}
-	return l.port(ctx, machine, "3", true)
+	return l.setSwitchPort(ctx, machine, "3", true)
 }
 
-// port opens or closes a machine's port of the switch, and proves it.
-func (l *Lab) port(ctx context.Context, machine, state string, open bool) error {
-	if err := l.answers(ctx, machine, !open); err != nil {
+// setSwitchPort opens or closes a machine's switch port, and verifies the effect.
+func (l *Lab) setSwitchPort(ctx context.Context, machine, state string, open bool) error {
+	if err := l.checkAnswers(ctx, machine, !open); err != nil {
 		return err
 	}
-	if err := l.net(ctx, Switch, "bridge link set dev "+machine+" state "+state); err != nil {
+	if err := l.runInNetwork(ctx, Switch, "bridge link set dev "+machine+" state "+state); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	return docker.Wait(ctx, "the switch", func(ctx context.Context) error { return l.answers(ctx, machine, open) })
+	return docker.Wait(ctx, "the switch", func(ctx context.Context) error { return l.checkAnswers(ctx, machine, open) })
 }
 
-// answers checks that a machine answers from the switch, or that it does not. Nobody listens at port 1: a refusal is an answer.
-func (l *Lab) answers(ctx context.Context, machine string, want bool) error {
+// checkAnswers checks whether a machine is reachable from the switch. Nothing listens on port 1, so a refusal proves
+// it.
+func (l *Lab) checkAnswers(ctx context.Context, machine string, want bool) error {
 	ctx, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
 	defer cancel()
 	_, err := l.On(Switch).Dial(ctx, "tcp", l.Address(machine)+":1")
@@ -75,7 +77,7 @@ func (l *Lab) answers(ctx context.Context, machine string, want bool) error {
 	return nil
 }
 
-// Replace puts a new machine with an empty disk into the place of one that is off. It has the old name, and is off too.
+// Replace gives a machine that is off an empty disk and an address. It keeps its name and stays off.
 func (l *Lab) Replace(machine, address string) error {
 	if l.pid(machine) != 0 {
 		return fmt.Errorf("replace %s: it is on", machine)
@@ -86,13 +88,13 @@ func (l *Lab) Replace(machine, address string) error {
 	return os.RemoveAll(l.path(machine, "docker"))
 }
 
-// Place is where a client is: how it finds names and connects. The functions are as those of a connection of pgx.
+// Place is how a client resolves names and dials, with the signatures that pgx uses.
 type Place struct {
 	Lookup func(ctx context.Context, host string) ([]string, error)
 	Dial   func(ctx context.Context, network, addr string) (net.Conn, error)
 }
 
-// On is a client on a machine, or at the switch. It knows where the machines are.
+// On returns the network of a client on a machine, or at the switch. It resolves the machines' names.
 func (l *Lab) On(machine string) Place {
 	return Place{
 		Lookup: func(_ context.Context, host string) ([]string, error) {
@@ -107,7 +109,7 @@ func (l *Lab) On(machine string) Place {
 	}
 }
 
-// In is a client in a container, given the container's process 1. Its Docker tells it names.
+// In returns the network of a client in the container whose PID 1 is pid. It resolves names with Docker's DNS.
 func (l *Lab) In(machine string, pid int) Place {
 	there := func(ctx context.Context, network, addr string) (net.Conn, error) {
 		return docker.Dial(ctx, fmt.Sprintf("/proc/%d/root/proc/%d/ns/net", l.pid(machine), pid), network, addr)

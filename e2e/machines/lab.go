@@ -21,13 +21,13 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
-// Switch is the place in the network that is no machine: a client there reaches all of them.
+// Switch names the bridge's own network namespace, from which a client reaches all machines.
 const Switch = "switch"
 
 // Options of a lab.
 type Options struct {
-	Name   string   // of its control groups: two labs at a time need two names
-	Dir    string   // for the disks; a file system on which Docker can use overlay2. What is there goes: a killed run left it
+	Name   string   // prefix of its cgroups; concurrent labs need different names
+	Dir    string   // for the disks, on a file system that supports overlay2. Existing content is deleted
 	Names  []string // hostnames: the first machine gets the address 10.0.0.1, the next one 10.0.0.2
 	Images []string // of this box's Docker, which every new disk has
 }
@@ -37,7 +37,7 @@ type Lab struct {
 	opt  Options
 	hub  *exec.Cmd // holds the network of the switch
 	mu   sync.Mutex
-	runs map[string]*exec.Cmd // process 1 of every machine that is on
+	runs map[string]*exec.Cmd // PID 1 of every machine that is on
 	at   map[string]string    // the addresses
 }
 
@@ -48,16 +48,16 @@ func New(ctx context.Context, opt Options) (*Lab, error) {
 		l.at[m] = fmt.Sprintf("10.0.0.%d", i+1)
 	}
 	if err := os.RemoveAll(opt.Dir); err != nil {
-		return nil, fmt.Errorf("make room for the disks: %w", err)
+		return nil, fmt.Errorf("remove old disks: %w", err)
 	}
 	l.hub = exec.Command("sleep", "infinity")
 	l.hub.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL, Setsid: true}
 	if err := l.hub.Start(); err != nil {
 		return nil, fmt.Errorf("start a switch, as root: %w", err)
 	}
-	err := l.net(ctx, Switch, "ip link set lo up; ip link add br0 type bridge; ip addr add 10.0.0.254/24 dev br0; ip link set br0 up")
+	err := l.runInNetwork(ctx, Switch, "ip link set lo up; ip link add br0 type bridge; ip addr add 10.0.0.254/24 dev br0; ip link set br0 up")
 	if err == nil {
-		err = l.load(ctx)
+		err = l.loadImages(ctx)
 	}
 	for _, m := range opt.Names {
 		if err == nil {
@@ -70,9 +70,9 @@ func New(ctx context.Context, opt Options) (*Lab, error) {
 	return l, nil
 }
 
-// load gives the images to the first machine, and a copy of them to whoever gets a new disk. The copies are hard links: Docker never
-// writes to these files, it replaces them.
-func (l *Lab) load(ctx context.Context) error {
+// loadImages loads the images into the first machine, and keeps a copy for new disks. The copies are hard links: Docker
+// replaces these files and never writes to them.
+func (l *Lab) loadImages(ctx context.Context) error {
 	first := l.opt.Names[0]
 	if err := l.Boot(ctx, first); err != nil || len(l.opt.Images) == 0 {
 		return err
@@ -99,7 +99,7 @@ func (l *Lab) Address(machine string) string {
 	return l.at[machine]
 }
 
-// pid is process 1 of a machine, or the process that holds the network of the switch; 0: the machine is off.
+// pid is PID 1 of a machine, or the process that holds the network of the switch; 0: the machine is off.
 func (l *Lab) pid(machine string) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -113,8 +113,8 @@ func (l *Lab) pid(machine string) int {
 	}
 }
 
-// net runs a shell line of this box in the network of a machine.
-func (l *Lab) net(ctx context.Context, machine, line string) error {
+// runInNetwork runs a shell command of this box in a machine's network namespace.
+func (l *Lab) runInNetwork(ctx context.Context, machine, line string) error {
 	_, err := docker.Run(ctx, nil, "nsenter", "-t", strconv.Itoa(l.pid(machine)), "-n", "sh", "-ec", line)
 	return err
 }
@@ -130,9 +130,9 @@ func (l *Lab) Socket(machine string) string { return "unix://" + l.path(machine,
 // Docker is the environment with which the Docker clients of this box reach a machine's Docker.
 func (l *Lab) Docker(machine string) []string { return []string{"DOCKER_HOST=" + l.Socket(machine)} }
 
-// boot is what process 1 of a machine does. Its own /run and /etc/docker make the paths that Docker uses by default the machine's. It
-// waits for a line, until its network is there.
-const boot = `
+// bootScript is a machine's PID 1. Private mounts of /run and /etc/docker isolate Docker's default paths. It waits for
+// a line on stdin, which is sent once the network is up.
+const bootScript = `
 mount --make-rprivate /
 mount -t proc proc /proc
 hostname "$1"
@@ -147,7 +147,7 @@ func (l *Lab) Boot(ctx context.Context, machine string) error {
 	if l.pid(machine) != 0 {
 		return nil
 	}
-	if err := l.disk(ctx, machine); err != nil {
+	if err := l.ensureDisk(ctx, machine); err != nil {
 		return err
 	}
 	log, err := os.OpenFile(l.path(machine, "log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
@@ -155,7 +155,7 @@ func (l *Lab) Boot(ctx context.Context, machine string) error {
 		return fmt.Errorf("boot %s: %w", machine, err)
 	}
 	defer log.Close()
-	c := exec.Command("sh", "-ec", boot, "sh", machine, l.path(machine), l.group(machine))
+	c := exec.Command("sh", "-ec", bootScript, "sh", machine, l.path(machine), l.cgroup(machine))
 	c.Stdout, c.Stderr = log, log
 	const apart = syscall.CLONE_NEWNET | syscall.CLONE_NEWNS | syscall.CLONE_NEWPID | syscall.CLONE_NEWUTS | syscall.CLONE_NEWIPC
 	c.SysProcAttr = &syscall.SysProcAttr{Cloneflags: apart, Pdeathsig: syscall.SIGKILL, Setsid: true}
@@ -169,11 +169,11 @@ func (l *Lab) Boot(ctx context.Context, machine string) error {
 	l.mu.Lock()
 	l.runs[machine] = c
 	l.mu.Unlock()
-	err = l.net(ctx, Switch, fmt.Sprintf("ip link add %s type veth peer name eth0 netns %d; ip link set %[1]s master br0 up", machine, c.Process.Pid))
+	err = l.runInNetwork(ctx, Switch, fmt.Sprintf("ip link add %s type veth peer name eth0 netns %d; ip link set %[1]s master br0 up", machine, c.Process.Pid))
 	if err == nil {
 		at := l.Address(machine)
-		card := net.HardwareAddr(append([]byte{2, 0}, net.ParseIP(at).To4()...)) // the same at each boot: the others remember it for a minute
-		err = l.net(ctx, machine, "ip link set lo up; ip addr add "+at+"/24 dev eth0; ip link set eth0 address "+card.String()+" up")
+		card := net.HardwareAddr(append([]byte{2, 0}, net.ParseIP(at).To4()...)) // the same at each boot, because ARP caches keep it for a minute
+		err = l.runInNetwork(ctx, machine, "ip link set lo up; ip addr add "+at+"/24 dev eth0; ip link set eth0 address "+card.String()+" up")
 	}
 	if err == nil {
 		_, err = io.WriteString(ready, "\n")
@@ -194,14 +194,14 @@ func (l *Lab) Boot(ctx context.Context, machine string) error {
 	return nil
 }
 
-// settings of every Docker: newer ones keep images elsewhere by default, and load knows this place.
-const settings = `{"storage-driver": "overlay2", "features": {"containerd-snapshotter": false}}`
+// daemonConfig pins the storage layout that loadImages relies on. Newer Docker versions default to another one.
+const daemonConfig = `{"storage-driver": "overlay2", "features": {"containerd-snapshotter": false}}`
 
-// disk makes a machine's disk, with the images and nothing else, unless it has one.
-func (l *Lab) disk(ctx context.Context, machine string) error {
+// ensureDisk makes a machine's disk, with the images and nothing else, unless it has one.
+func (l *Lab) ensureDisk(ctx context.Context, machine string) error {
 	err := os.MkdirAll(l.path(machine, "etc"), 0o755)
 	if err == nil {
-		err = os.WriteFile(l.path(machine, "etc", "daemon.json"), []byte(settings), 0o600)
+		err = os.WriteFile(l.path(machine, "etc", "daemon.json"), []byte(daemonConfig), 0o600)
 	}
 	if err != nil {
 		return fmt.Errorf("make the disk of %s: %w", machine, err)
@@ -216,8 +216,8 @@ func (l *Lab) disk(ctx context.Context, machine string) error {
 	return err
 }
 
-// group is the control group of a machine's containers.
-func (l *Lab) group(machine string) string { return "/" + l.opt.Name + "-" + machine }
+// cgroup is the cgroup of a machine's containers.
+func (l *Lab) cgroup(machine string) string { return "/" + l.opt.Name + "-" + machine }
 
 // Close ends everything and deletes the disks.
 func (l *Lab) Close() error {
@@ -225,19 +225,19 @@ func (l *Lab) Close() error {
 	defer cancel()
 	var errs []error
 	for _, m := range l.opt.Names {
-		errs = append(errs, l.end(m, syscall.SIGKILL))
+		errs = append(errs, l.signalAndWait(m, syscall.SIGKILL))
 	}
 	_ = l.hub.Process.Kill()
 	_ = l.hub.Wait()
-	for _, m := range l.opt.Names { // the control groups are empty, and stay
-		_, err := docker.Run(ctx, nil, "find", "/sys/fs/cgroup", "-depth", "-type", "d", "-path", "*"+l.group(m)+"*", "-exec", "rmdir", "{}", "+")
+	for _, m := range l.opt.Names { // the cgroups are empty, and stay
+		_, err := docker.Run(ctx, nil, "find", "/sys/fs/cgroup", "-depth", "-type", "d", "-path", "*"+l.cgroup(m)+"*", "-exec", "rmdir", "{}", "+")
 		errs = append(errs, err)
 	}
 	return errors.Join(append(errs, os.RemoveAll(l.opt.Dir))...)
 }
 
-// end sends process 1 of a machine a signal, and waits until all processes of the machine are gone: the kernel ends them first.
-func (l *Lab) end(machine string, signal syscall.Signal) error {
+// signalAndWait signals a machine's PID 1, and waits for it. The kernel kills the machine's other processes first.
+func (l *Lab) signalAndWait(machine string, signal syscall.Signal) error {
 	l.mu.Lock()
 	c := l.runs[machine]
 	l.mu.Unlock()

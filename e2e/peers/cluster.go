@@ -14,13 +14,13 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
-// Cluster is a system that runs. There is one at a time.
+// Cluster is a running system. Only one runs at a time.
 type Cluster struct {
 	System
 	at map[string]docker.Container // by host name
 }
 
-// Clients is the host name of a container that runs nothing by itself. It is where clients are.
+// Clients is the host name of the idle container in which clients run.
 const Clients = "clients"
 
 const (
@@ -51,8 +51,8 @@ func (s System) Up(ctx context.Context, image string, flags ...string) (*Cluster
 		return err
 	}
 	var errs []error
-	for _, host := range slices.Sorted(maps.Keys(s.beside)) {
-		errs = append(errs, start(host, s.beside[host], "--restart", "unless-stopped"))
+	for _, host := range slices.Sorted(maps.Keys(s.sidecars)) {
+		errs = append(errs, start(host, s.sidecars[host], "--restart", "unless-stopped"))
 	}
 	for _, host := range Nodes {
 		volume := project + "-" + host
@@ -132,7 +132,7 @@ func (c *Cluster) Primary(ctx context.Context) (string, error) {
 	return "", fmt.Errorf("find a primary with two standbys, one of them synchronous; there are: %s", strings.Join(said, ", "))
 }
 
-// Whole waits until both standbys replicate and the system itself says that it could replace the primary. It returns the primary.
+// Whole waits until both standbys stream and the system reports that it could fail over. It returns the primary.
 func (c *Cluster) Whole(ctx context.Context) (string, error) {
 	var primary string
 	err := docker.Wait(ctx, "full redundancy", func(ctx context.Context) (err error) {

@@ -10,7 +10,7 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
-// Fault is a way to take the primary away.
+// Fault is a way to lose the primary.
 type Fault struct {
 	Name   string
 	Inject func(ctx context.Context, c *Cluster, primary string) error // returns when its effect is proven
@@ -19,15 +19,15 @@ type Fault struct {
 
 // Faults are those that are compared, in the order of the page.
 var Faults = []Fault{
-	{"container killed", on(docker.Container.KillInit), nil}, // its restart policy brings it back
+	{"container killed", onPrimary(docker.Container.KillInit), nil}, // its restart policy brings it back
 	{"Postgres killed", killPostmaster, nil},
-	{"container frozen", on(docker.Container.Pause), docker.Container.Unpause},
-	{"machine cut off", on(docker.Container.Silence), docker.Container.Unsilence},
+	{"container frozen", onPrimary(docker.Container.Pause), docker.Container.Unpause},
+	{"machine cut off", onPrimary(docker.Container.Silence), docker.Container.Unsilence},
 	{"planned switchover", switchover, nil},
-	{"docker stop", on(stop), docker.Container.Restart},
+	{"docker stop", onPrimary(stop), docker.Container.Restart},
 }
 
-func on(do func(docker.Container, context.Context) error) func(context.Context, *Cluster, string) error {
+func onPrimary(do func(docker.Container, context.Context) error) func(context.Context, *Cluster, string) error {
 	return func(ctx context.Context, c *Cluster, primary string) error { return do(c.at[primary], ctx) }
 }
 
@@ -41,7 +41,7 @@ func killPostmaster(ctx context.Context, c *Cluster, primary string) error {
 	return err
 }
 
-// switchover gives the order. Some systems answer before it is carried out.
+// switchover requests a switchover and waits for it, because some systems return before it is done.
 func switchover(ctx context.Context, c *Cluster, primary string) error {
 	if _, err := c.Sh(ctx, primary, c.switchover); err != nil {
 		return err

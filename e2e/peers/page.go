@@ -27,10 +27,10 @@ const (
 
 // table says how to read a table's figures.
 type table struct {
-	name, what string
-	more       bool // more is better
-	total      bool // what counts is the sum of all rounds
-	seconds    bool // they end at Limit
+	name, what     string
+	higherIsBetter bool // more is better
+	total          bool // what counts is the sum of all rounds
+	seconds        bool // they end at Limit
 }
 
 var tables = []table{
@@ -38,25 +38,25 @@ var tables = []table{
 	{name: Errors, what: "transactions that failed"},
 	{name: Lost, what: "acknowledged rows that were lost", total: true},
 	{name: Redundancy, what: "seconds until full redundancy", seconds: true},
-	{name: Commits, what: "commits a second", more: true},
+	{name: Commits, what: "commits a second", higherIsBetter: true},
 	{name: Costs}, // each row says what it is
 }
 
-// Unknown is the figure of something at which nobody could look.
+// Unknown is the value of a figure that could not be measured.
 const Unknown = -1
 
-// part is a place of the page that a run fills: between two comments.
-var part = regexp.MustCompile(`(?s)(<!-- run: ([a-z]+) -->\n).*?(<!-- end -->)`)
+// generatedSection matches a section of the page that a run fills, between two HTML comments.
+var generatedSection = regexp.MustCompile(`(?s)(<!-- run: ([a-z]+) -->\n).*?(<!-- end -->)`)
 
 // Page puts the figures of a run into the text of the page, and leaves the rest as it is.
 func (r *Run) Page(text string) (string, error) {
-	parts := map[string]string{"run": r.about(), "worse": r.worse(), "settings": r.settings()}
+	parts := map[string]string{"run": r.describe(), "worse": r.worse(), "settings": r.settings()}
 	for _, t := range tables {
-		parts[t.name] = r.grid(t)
+		parts[t.name] = r.markdownTable(t)
 	}
 	var unknown []string
-	text = part.ReplaceAllStringFunc(text, func(old string) string {
-		m := part.FindStringSubmatch(old)
+	text = generatedSection.ReplaceAllStringFunc(text, func(old string) string {
+		m := generatedSection.FindStringSubmatch(old)
 		filled, ok := parts[m[2]]
 		if !ok {
 			unknown = append(unknown, m[2])
@@ -72,9 +72,9 @@ func (r *Run) Page(text string) (string, error) {
 
 // Summary is everything that a run can say, for a terminal.
 func (r *Run) Summary() string {
-	text := r.about()
+	text := r.describe()
 	for _, t := range tables {
-		text += "\n" + r.grid(t)
+		text += "\n" + r.markdownTable(t)
 	}
 	return text + "\n" + r.worse()
 }
@@ -117,14 +117,14 @@ func (r *Run) Write(docs string) error {
 	return nil
 }
 
-// busyMost is the share of the processors, in percent, that other programs may take if the figures shall mean something.
-const busyMost = 10
+// maxBusyPercent is the highest CPU usage by other programs at which the figures are meaningful.
+const maxBusyPercent = 10
 
-func (r *Run) about() string {
+func (r *Run) describe() string {
 	slices.Sort(r.Busy)
 	slices.Sort(r.Stolen)
 	var b strings.Builder
-	if median(r.Busy) > busyMost {
+	if median(r.Busy) > maxBusyPercent {
 		b.WriteString("> **Do not quote these figures.** Other programs were at work on the machine at the same time. They show that the bench works, and nothing else.\n\n")
 	}
 	for _, s := range Systems {
@@ -134,22 +134,22 @@ func (r *Run) about() string {
 	}
 	fmt.Fprintf(&b, "%s, %s in %.0f minutes, on %s.\n", r.Began.UTC().Format("2 January 2006"), r.rounds(), r.Ended.Sub(r.Began).Minutes(), r.Machine)
 	fmt.Fprintf(&b, "Other programs took %.0f %% of the processors (at most %.0f %%), and the host took away %.0f %% (at most %.0f %%).\n\n",
-		median(r.Busy), most(r.Busy), median(r.Stolen), most(r.Stolen))
+		median(r.Busy), largest(r.Busy), median(r.Stolen), largest(r.Stolen))
 	for _, v := range r.Versions {
 		b.WriteString("- " + v + "\n")
 	}
 	return b.String()
 }
 
-func most(sorted []float64) float64 {
+func largest(sorted []float64) float64 {
 	if len(sorted) == 0 {
 		return 0
 	}
 	return sorted[len(sorted)-1]
 }
 
-// figure is what stands for all rounds, and the worst of them.
-func (t table) figure(sorted []float64) (typical, worst float64) {
+// summarize returns the typical and the worst value of all rounds.
+func (t table) summarize(sorted []float64) (typical, worst float64) {
 	switch {
 	case t.total && slices.Contains(sorted, Unknown):
 		return Unknown, Unknown
@@ -159,14 +159,14 @@ func (t table) figure(sorted []float64) (typical, worst float64) {
 			sum += v
 		}
 		return sum, sum
-	case t.more:
+	case t.higherIsBetter:
 		return median(sorted), sorted[0]
 	}
-	return median(sorted), most(sorted)
+	return median(sorted), largest(sorted)
 }
 
-// text is a figure as people read it: with two digits that count.
-func (t table) text(v float64) string {
+// format rounds a value to two significant digits, or to a whole number.
+func (t table) format(v float64) string {
 	switch {
 	case v == Unknown:
 		return "unknown"
@@ -185,14 +185,14 @@ func (t table) cell(sorted []float64) string {
 	if len(sorted) == 0 {
 		return ""
 	}
-	typical, worst := t.figure(sorted)
-	if a, b := t.text(typical), t.text(worst); a != b {
+	typical, worst := t.summarize(sorted)
+	if a, b := t.format(typical), t.format(worst); a != b {
 		return a + " (" + b + ")"
 	}
-	return t.text(typical)
+	return t.format(typical)
 }
 
-func (r *Run) grid(t table) string {
+func (r *Run) markdownTable(t table) string {
 	systems := r.systems()
 	var b strings.Builder
 	fmt.Fprintf(&b, "| %s | %s |\n|---|%s\n", t.what, strings.Join(systems, " | "), strings.Repeat("---|", len(systems)))
@@ -215,19 +215,19 @@ func (r *Run) worse() string {
 			if len(ours) == 0 {
 				continue
 			}
-			mine, _ := t.figure(ours)
+			mine, _ := t.summarize(ours)
 			var better []string
 			for _, s := range r.systems() {
 				if list := r.values(t.name, row, s); len(list) > 0 {
-					its, _ := t.figure(list)
-					if order := cmp.Compare(its, mine); t.text(its) != t.text(mine) && (order > 0) == t.more && its != Unknown {
-						better = append(better, s+" "+t.text(its))
+					its, _ := t.summarize(list)
+					if order := cmp.Compare(its, mine); t.format(its) != t.format(mine) && (order > 0) == t.higherIsBetter && its != Unknown {
+						better = append(better, s+" "+t.format(its))
 					}
 				}
 			}
 			if len(better) > 0 {
 				what := strings.TrimSuffix(row+", "+t.what, ", ")
-				fmt.Fprintf(&b, "- %s: %s, but %s\n", what, t.text(mine), strings.Join(better, ", "))
+				fmt.Fprintf(&b, "- %s: %s, but %s\n", what, t.format(mine), strings.Join(better, ", "))
 			}
 		}
 	}

@@ -79,7 +79,7 @@ func (s scale) at(v float64) float64 {
 	return plotLeft + part*(plotRight-plotLeft)
 }
 
-// scale is an axis on which all figures of a table have room. A logarithmic one is for seconds.
+// scale returns an axis that fits all figures of a table. A logarithmic one is for seconds.
 func (r *Run) scale(name string, logarithmic bool) scale {
 	if logarithmic {
 		return scale{true, 0.1, Limit.Seconds(), []float64{0.1, 0.3, 1, 3, 10, 30, 100}}

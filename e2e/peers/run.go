@@ -20,8 +20,8 @@ type Run struct {
 	Machine      string
 	Versions     []string
 	Settings     map[string]map[string]string // of Postgres, where the systems differ: by setting, then by system
-	Busy         []float64                    // percent of the processors that other programs took, before each start of a system
-	Stolen       []float64                    // percent of the processors that the host took away, in each round
+	Busy         []float64                    // CPU usage by other programs in percent, before each start of a system
+	Stolen       []float64                    // CPU steal in percent, in each round
 	Figures      []Figure
 }
 
@@ -31,7 +31,8 @@ type Figure struct {
 	Value              float64
 }
 
-// Limit is how long a system may take to write again, and then to be whole again. Who takes longer gets this figure.
+// Limit is how long a system may take to accept writes again, and then to be redundant again. Slower results are capped
+// at it.
 const Limit = 2 * time.Minute
 
 // rounds says how often each fault was played.

@@ -2,20 +2,20 @@
 
 package peers
 
-// System is a way to run three nodes of Postgres that replace their primary by themselves.
+// System is a way to run three Postgres nodes with automatic failover.
 type System struct {
 	Name       string
 	user       string              // that the containers run as; empty: root
 	env        []string            // of all containers
 	node       []string            // what pg1, pg2 and pg3 run
-	beside     map[string][]string // what runs beside them, by host name
+	sidecars   map[string][]string // what runs beside them, by host name
 	entry      string              // where clients connect: the end of a connection string
-	switchover string              // the order for a planned change: a line for the shell of the primary
-	ready      order               // succeeds when the system itself would replace its primary now
+	switchover string              // the switchover command, for the primary's shell
+	ready      shellCommand        // succeeds when the system is ready to fail over
 }
 
-// order is a line for the shell of a container.
-type order struct{ host, line string }
+// shellCommand is a command for a container's shell.
+type shellCommand struct{ host, line string }
 
 // Nodes are the host names of the containers with data.
 var Nodes = []string{"pg1", "pg2", "pg3"}
@@ -28,19 +28,19 @@ var Systems = []System{
 	{
 		Name: Ours,
 		env:  []string{"PGQUORUM_PEERS=pg1,pg2,pg3"},
-		node: []string{"pgquorum", "run", "postgres"}, beside: map[string][]string{"gateway": {"pgquorum", "gateway"}},
+		node: []string{"pgquorum", "run", "postgres"}, sidecars: map[string][]string{"gateway": {"pgquorum", "gateway"}},
 		entry: "gateway/postgres?sslmode=require", switchover: "pgquorum switchover",
-		ready: order{"pg1", `pgquorum status --json | grep -Eq '"redundant": ?true'`},
+		ready: shellCommand{"pg1", `pgquorum status --json | grep -Eq '"redundant": ?true'`},
 	},
 	patroni("Patroni", "TTL=30", "LOOP_WAIT=10", "RETRY_TIMEOUT=10", "START_TIMEOUT=300", "CHECK=inter 3s fall 3 rise 2"),
 	// The smallest values that Patroni's documentation allows, and health checks as quick as in our own file for HAProxy.
 	patroni("Patroni, tuned", "TTL=20", "LOOP_WAIT=1", "RETRY_TIMEOUT=3", "START_TIMEOUT=0", "CHECK=inter 500ms fall 2 rise 1"),
 	{
 		Name: "pg_auto_failover", user: "postgres",
-		node: []string{"peer", "keeper"}, beside: map[string][]string{"monitor": {"peer", "monitor"}},
+		node: []string{"peer", "keeper"}, sidecars: map[string][]string{"monitor": {"peer", "monitor"}},
 		entry:      "pg1,pg2,pg3/postgres?target_session_attrs=read-write&sslmode=require",
 		switchover: "pg_autoctl perform switchover",
-		ready: order{"monitor", `[ 3 = "$(psql -XAtqd pg_auto_failover -c "select count(*) from pgautofailover.node
+		ready: shellCommand{"monitor", `[ 3 = "$(psql -XAtqd pg_auto_failover -c "select count(*) from pgautofailover.node
 			where reportedstate = goalstate and reportedstate in ('primary', 'secondary') and health = 1")" ]`},
 	},
 }
@@ -49,8 +49,8 @@ func patroni(name string, settings ...string) System {
 	etcd := []string{"peer", "etcd"}
 	return System{
 		Name: name, user: "postgres", env: settings,
-		node: []string{"peer", "patroni"}, beside: map[string][]string{"etcd1": etcd, "etcd2": etcd, "etcd3": etcd, "haproxy": {"peer", "haproxy"}},
+		node: []string{"peer", "patroni"}, sidecars: map[string][]string{"etcd1": etcd, "etcd2": etcd, "etcd3": etcd, "haproxy": {"peer", "haproxy"}},
 		entry: "haproxy:5000/postgres?sslmode=require", switchover: "patronictl -c /tmp/patroni.yml switchover --force",
-		ready: order{"etcd1", `etcdctl get /service/bench/sync --print-value-only | grep -Eq '"sync_standby": ?"pg'`},
+		ready: shellCommand{"etcd1", `etcdctl get /service/bench/sync --print-value-only | grep -Eq '"sync_standby": ?"pg'`},
 	}
 }

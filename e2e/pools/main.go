@@ -31,8 +31,8 @@ const (
 	limit  = 5 * time.Second // for one row
 )
 
-// use commits a row, and calls done while it still has the connection, if the pool allows that.
-type use func(ctx context.Context, row []any, done func()) error
+// commitFunc commits a row, and calls done while it still has the connection, if the pool allows that.
+type commitFunc func(ctx context.Context, row []any, done func()) error
 
 func main() {
 	if err := start(os.Args[1], os.Args[2], os.Args[3], os.Args[4]); err != nil {
@@ -65,7 +65,7 @@ func start(name, id, workers, url string) error {
 			}
 			for {
 				ctx, cancel := context.WithTimeout(context.Background(), limit)
-				err := one(ctx, []any{id, worker, number}, func() { say("ok"); rest() })
+				err := one(ctx, []any{id, worker, number}, func() { say("ok"); thinkTime() })
 				cancel()
 				if err != nil {
 					say(err.Error())
@@ -74,16 +74,16 @@ func start(name, id, workers, url string) error {
 						continue
 					}
 				}
-				rest()
+				thinkTime()
 			}
 		}()
 	}
 	return nil
 }
 
-func rest() { time.Sleep(time.Duration(100+rand.IntN(100)) * time.Millisecond) }
+func thinkTime() { time.Sleep(time.Duration(100+rand.IntN(100)) * time.Millisecond) }
 
-func openPgx(url string, workers int) (use, error) {
+func openPgx(url string, workers int) (commitFunc, error) {
 	cfg, err := pgxpool.ParseConfig(url)
 	if err != nil {
 		return nil, err
@@ -104,7 +104,7 @@ func openPgx(url string, workers int) (use, error) {
 	}, err
 }
 
-func openSQL(url string, workers int) (use, error) {
+func openSQL(url string, workers int) (commitFunc, error) {
 	db, err := sql.Open("pgx", url)
 	if err != nil {
 		return nil, err

@@ -1,4 +1,4 @@
-# Postgres' own tests, and those of node-postgres, out of Debian's sources. The base is that of the servers, so they fit.
+# The test suites of Postgres and node-postgres, from Debian's sources. The base is the servers', so the versions match.
 ARG BASE=postgres:18
 FROM ${BASE}
 WORKDIR /tests

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// matcher holds a line against a pattern.
+// matcher matches a line against a pattern.
 type matcher struct {
 	p  *parser
 	in []string
@@ -57,7 +57,7 @@ var (
 func (m *matcher) token(t, in string) (why string) {
 	switch t {
 	case "NODE", "NODES":
-		m.s.Node, why = m.p.ref(in, t == "NODES", strings.HasPrefix(m.s.word.pattern, "fault"))
+		m.s.Node, why = m.p.ref(in, t == "NODES", strings.HasPrefix(m.s.kind.pattern, "fault"))
 	case "OTHER":
 		m.s.Other, why = m.p.ref(in, false, false)
 	case "NUMBER", "+NUMBER":
@@ -78,29 +78,29 @@ func (m *matcher) token(t, in string) (why string) {
 			return fmt.Sprintf("%q is not the number of a rule: docs/rules.md has them", in)
 		}
 	case "NAME":
-		if m.s.Name = in; !nameForm.MatchString(in) || m.p.known(in) {
+		if m.s.Name = in; !nameForm.MatchString(in) || m.p.isNodeName(in) {
 			return fmt.Sprintf("%q cannot be a new name: write one of small letters and digits that is not taken", in)
 		}
 	case "KIND":
 		m.s.Name = in
 	case "STEP":
-		return m.rest()
+		return m.nestedStep()
 	default:
 		return m.literal(t, in)
 	}
 	return why
 }
 
-// rest reads what is left of the line as a step of its own.
-func (m *matcher) rest() string {
+// nestedStep parses the rest of the line as a step.
+func (m *matcher) nestedStep() string {
 	then, why := m.p.find(m.in[m.at:])
 	switch {
 	case why != "":
 		return why
-	case !then.word.acts || then.Then != nil:
+	case !then.kind.acts || then.Then != nil:
 		return fmt.Sprintf("%q is nothing that can strike", then.Text)
-	case then.word.only != "" && m.p.s.Only != then.word.only:
-		return fmt.Sprintf("%q: only %s has it", then.Text, then.word.only)
+	case then.kind.only != "" && m.p.s.Only != then.kind.only:
+		return fmt.Sprintf("%q: only %s has it", then.Text, then.kind.only)
 	}
 	m.s.Then = &then
 	m.at = len(m.in) - 1
@@ -120,8 +120,8 @@ func (m *matcher) literal(t, in string) string {
 
 var roles = []string{"primary", "elected", "leader"}
 
-// known: it names a node, or it is a word that could.
-func (p *parser) known(name string) bool {
+// isNodeName reports whether name is, or could be, a reference to a node.
+func (p *parser) isNodeName(name string) bool {
 	_, isStandby := standby(name)
 	return isStandby || name == "all" || slices.Contains(roles, name) || slices.Contains(p.names, name) || slices.Contains(p.nodes(), name)
 }
@@ -129,7 +129,7 @@ func (p *parser) known(name string) bool {
 func (p *parser) ref(in string, all, or bool) (Ref, string) {
 	first, second, two := strings.Cut(in, "/")
 	r := Ref{Name: first, Else: second}
-	if p.known(first) && (first != "all" || all) && (!two || or && first == "primary" && slices.Contains(p.nodes(), second)) {
+	if p.isNodeName(first) && (first != "all" || all) && (!two || or && first == "primary" && slices.Contains(p.nodes(), second)) {
 		return r, ""
 	}
 	names := slices.Concat(p.nodes(), roles, []string{"standby1"}, p.names)

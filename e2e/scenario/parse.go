@@ -32,7 +32,7 @@ func Load(dir string) ([]*Scenario, error) {
 	return all, errors.Join(bad...)
 }
 
-// parser reads one file. It goes on after a mistake, so that all are told at once.
+// parser reads one file. It continues after an error, to report all at once.
 type parser struct {
 	s     *Scenario
 	line  int
@@ -41,10 +41,10 @@ type parser struct {
 	once  map[string]bool // lines of the head that may stand once
 	did   bool            // a step has done something
 	base  bool            // a step has waited for redundancy
-	armed bool            // a step waits for its moment
+	armed bool            // a step waits for its window
 }
 
-// Parse reads a scenario. Each error says file and line, what stands there, the rule, and the way out.
+// Parse reads a scenario. Each error gives the file, the line, the offending text and the remedy.
 func Parse(file, text string) (*Scenario, error) {
 	p := &parser{s: &Scenario{File: file, Nodes: 3}, once: map[string]bool{}}
 	for l := range strings.Lines(text) {
@@ -54,13 +54,13 @@ func Parse(file, text string) (*Scenario, error) {
 		case err != nil:
 			p.fail(strings.TrimSpace(l), "%s", err)
 		case len(fields) == 0:
-		case heads[fields[0]] != nil:
+		case headerParsers[fields[0]] != nil:
 			p.head(strings.TrimSpace(l), fields)
 		default:
 			p.step(fields)
 		}
 	}
-	p.whole()
+	p.checkFile()
 	if len(p.bad) > 0 {
 		return nil, errors.Join(p.bad...)
 	}
@@ -106,40 +106,40 @@ func join(fields []string) string {
 	return strings.Join(out, " ")
 }
 
-// heads are the lines of the head.
-var heads = map[string]func(*parser, string, []string) string{
-	"about": func(p *parser, rest string, _ []string) string { p.s.About = rest; return need(rest) },
+// headerParsers parse the header lines, by keyword.
+var headerParsers = map[string]func(*parser, string, []string) string{
+	"about": func(p *parser, rest string, _ []string) string { p.s.About = rest; return requireText(rest) },
 	"found": func(p *parser, rest string, _ []string) string {
 		p.s.Found = append(p.s.Found, rest)
-		return need(rest)
+		return requireText(rest)
 	},
 	"nodes": func(p *parser, _ string, args []string) string { return number(&p.s.Nodes, args, 1, 9) },
 	"witness": func(p *parser, _ string, args []string) string {
 		return number(&p.s.Witness, args, 1, 1)
 	},
-	"noise": func(p *parser, rest string, _ []string) string { p.s.Noise = true; return none(rest) },
-	"quick": func(p *parser, rest string, _ []string) string { p.s.Quick = true; return none(rest) },
+	"noise": func(p *parser, rest string, _ []string) string { p.s.Noise = true; return requireNoText(rest) },
+	"quick": func(p *parser, rest string, _ []string) string { p.s.Quick = true; return requireNoText(rest) },
 	"set":   (*parser).setting,
 	"only":  (*parser).onlyIn,
 	"catches": func(p *parser, rest string, _ []string) string {
 		p.s.Catches = append(p.s.Catches, rest)
-		return need(rest)
+		return requireText(rest)
 	},
-	"open":  func(p *parser, rest string, _ []string) string { p.s.Open = rest; return need(rest) },
-	"fails": func(p *parser, rest string, _ []string) string { p.s.Fails = rest; return need(rest) },
+	"open":  func(p *parser, rest string, _ []string) string { p.s.Open = rest; return requireText(rest) },
+	"fails": func(p *parser, rest string, _ []string) string { p.s.Fails = rest; return requireText(rest) },
 }
 
-// many may stand several times.
-var many = []string{"found", "set", "catches"}
+// repeatableHeaders may appear more than once.
+var repeatableHeaders = []string{"found", "set", "catches"}
 
-func need(rest string) string {
+func requireText(rest string) string {
 	if rest == "" {
 		return "nothing follows: write it behind the word"
 	}
 	return ""
 }
 
-func none(rest string) string {
+func requireNoText(rest string) string {
 	if rest != "" {
 		return fmt.Sprintf("%q follows, and nothing may: remove it", rest)
 	}
@@ -164,20 +164,20 @@ func (p *parser) head(line string, fields []string) {
 		p.fail(line, "a line of the head, and line %d is a step: move it above", p.s.Steps[0].Line)
 		return
 	}
-	if p.once[name] && !slices.Contains(many, name) {
+	if p.once[name] && !slices.Contains(repeatableHeaders, name) {
 		p.fail(line, "it stands above already: remove one")
 		return
 	}
 	p.once[name] = true
-	if why := heads[name](p, rest, fields[1:]); why != "" {
+	if why := headerParsers[name](p, rest, fields[1:]); why != "" {
 		p.fail(line, "%s", why)
 	}
 }
 
 var assignment = regexp.MustCompile(`^(PGQUORUM_[A-Z_]+)=(\S+)$`)
 
-// simKnows are the settings that the simulation has.
-var simKnows = []string{"PGQUORUM_DURABILITY", "PGQUORUM_LEASE", "PGQUORUM_MAX_LAG", "PGQUORUM_PRIORITY"}
+// simSettings are the settings that the simulation supports.
+var simSettings = []string{"PGQUORUM_DURABILITY", "PGQUORUM_LEASE", "PGQUORUM_MAX_LAG", "PGQUORUM_PRIORITY"}
 
 func (p *parser) setting(rest string, args []string) string {
 	var s Setting
@@ -203,8 +203,8 @@ func (p *parser) onlyIn(rest string, _ []string) string {
 	return ""
 }
 
-// whole is what the file as a whole has to be.
-func (p *parser) whole() {
+// checkFile validates the file as a whole.
+func (p *parser) checkFile() {
 	s := p.s
 	p.line = max(p.line, 1)
 	if s.About == "" {
@@ -221,8 +221,8 @@ func (p *parser) whole() {
 		if set.Node != "" && !slices.Contains(names, set.Node) {
 			p.fail("set "+set.Node, "there is no such node: the nodes are %s", strings.Join(names, ", "))
 		}
-		if s.Only != Containers && !slices.Contains(simKnows, set.Name) {
-			p.fail("set "+set.Name, "the simulation does not have it: add only containers: REASON, or use one of %s", strings.Join(simKnows, ", "))
+		if s.Only != Containers && !slices.Contains(simSettings, set.Name) {
+			p.fail("set "+set.Name, "the simulation does not have it: add only containers: REASON, or use one of %s", strings.Join(simSettings, ", "))
 		}
 	}
 	if s.Only != Sim && (s.Nodes != 3 || s.Witness != 0 || s.Noise) {
@@ -253,14 +253,14 @@ func (p *parser) step(fields []string) {
 	p.add(s)
 }
 
-// find finds the pattern that fits a line. If none does, those that fit longest tell what is wrong.
+// find returns the step whose pattern matches a line. If none does, the longest partial matches explain the error.
 func (p *parser) find(fields []string) (s Step, why string) {
 	text := join(fields)
 	var forms []string
 	most := 0
-	for i := range words {
-		w := &words[i]
-		m := matcher{p: p, in: fields, s: Step{Line: p.line, Text: text, word: w}}
+	for i := range vocabulary {
+		w := &vocabulary[i]
+		m := matcher{p: p, in: fields, s: Step{Line: p.line, Text: text, kind: w}}
 		wrong := m.match(w.pattern)
 		switch {
 		case wrong == "":
@@ -274,7 +274,7 @@ func (p *parser) find(fields []string) (s Step, why string) {
 	switch {
 	case most == 0:
 		var all []string
-		for _, w := range words {
+		for _, w := range vocabulary {
 			first, _, _ := strings.Cut(w.pattern, " ")
 			all = append(all, first)
 		}
@@ -290,7 +290,7 @@ func (p *parser) find(fields []string) (s Step, why string) {
 }
 
 func (p *parser) add(s Step) {
-	w := s.word
+	w := s.kind
 	switch {
 	case w.only != "" && p.s.Only != w.only:
 		p.fail(s.Text, "only %s has it (%s): add only %s: REASON to the head, or say it otherwise", w.only, w.why, w.only)
@@ -301,7 +301,7 @@ func (p *parser) add(s Step) {
 	case strings.HasPrefix(w.pattern, "outage") && !p.did:
 		p.fail(s.Text, "nothing has been done that it could count from: put it below a fault")
 	}
-	if s.word.pattern == "let NAME = NODE" {
+	if s.kind.pattern == "let NAME = NODE" {
 		p.names = append(p.names, s.Name)
 	}
 	p.armed = s.Then != nil || p.armed && w.pattern != "wait struck"

@@ -53,7 +53,7 @@ func TestParse(t *testing.T) {
 	}
 	var got []Step
 	for _, st := range s.Steps {
-		st.word = nil
+		st.kind = nil
 		got = append(got, st)
 	}
 	want := []Step{
@@ -73,7 +73,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// TestMistakes: every mistake is told with file and line, what stands there, the rule, and the way out.
+// TestMistakes: every error gives the file, the line, the offending text and the remedy.
 func TestMistakes(t *testing.T) {
 	const head, tail = "about x\n", "wait redundant\nexpect no loss\n"
 	for _, tt := range []struct{ name, text, want string }{
@@ -125,7 +125,7 @@ func TestMistakes(t *testing.T) {
 	}
 }
 
-// TestMoments: each window of `at` is known by what a node says in it, and not by what it says when all is well.
+// TestMoments: each window of `at` is recognised from a node's status in it, and not from a healthy one.
 func TestMoments(t *testing.T) {
 	well := status.Doc{Phase: "promoted", Members: []status.Member{{State: status.StateServing}, {State: status.StateStreaming, Task: "following"}}}
 	in := map[string]status.Doc{
@@ -133,7 +133,7 @@ func TestMoments(t *testing.T) {
 		"stopping": {Members: []status.Member{{Task: "handover: stopping Postgres"}}}, "rewinding": {Members: []status.Member{{State: status.StateRewinding}}},
 		"cloning": {Members: []status.Member{{State: status.StateCloning}}}, "changing": {Durability: status.Durability{Pending: &status.Durability{}}},
 	}
-	for m := range moments {
+	for m := range windows {
 		d, ok := in[m]
 		if _, err := Parse("x.txt", "about x\nat "+m+" bounce pg1\nwait struck\nexpect no loss\n"); err != nil || !ok || !Is(m, &d) || Is(m, &well) {
 			t.Errorf("%s: not told from others (%v)", m, err)
@@ -181,7 +181,7 @@ func TestDocs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, w := range words {
+	for _, w := range vocabulary {
 		where := ""
 		if w.only != "" {
 			where = " (only " + w.only + ": " + w.why + ")"
@@ -232,7 +232,7 @@ func FuzzParse(f *testing.F) {
 		}
 		for _, st := range s.Steps {
 			again, err := split(st.Text)
-			if st.word == nil || st.Line < 1 || st.Line > strings.Count(text, "\n")+1 || err != nil || join(again) != st.Text {
+			if st.kind == nil || st.Line < 1 || st.Line > strings.Count(text, "\n")+1 || err != nil || join(again) != st.Text {
 				t.Fatalf("%+v, %v", st, err)
 			}
 		}

@@ -12,18 +12,18 @@ import (
 	"time"
 )
 
-// play is a scenario on its way.
+// play is the state of a running scenario.
 type play struct {
 	w     World
 	names map[string]string
 	base  uint64 // the epoch that changes are counted from; zero: none yet
-	armed bool   // a step waits for its moment, or has struck just now
-	say   func(string)
+	armed bool   // a step waits for its window, or has just triggered
+	log   func(string)
 }
 
-// Play carries out a scenario. Say is told each step before it, and what was measured.
+// Play runs a scenario. say receives each step before it runs, and any measurements.
 func Play(ctx context.Context, s *Scenario, w World, say func(string)) error {
-	p := &play{w: w, names: map[string]string{}, say: say}
+	p := &play{w: w, names: map[string]string{}, log: say}
 	for _, step := range s.Steps {
 		say(step.Text)
 		err := p.step(ctx, step)
@@ -51,15 +51,15 @@ func (e *StepError) Error() string {
 func (e *StepError) Unwrap() error { return e.Err }
 
 func (p *play) step(ctx context.Context, s Step) error {
-	if s.word.acts {
+	if s.kind.acts {
 		if err := p.w.Mark(ctx); err != nil {
 			return err
 		}
 	}
-	return s.word.call(ctx, p, s)
+	return s.kind.call(ctx, p, s)
 }
 
-// arm has a step wait for its moment. Whom it hits by a name of let is known now; who is elected, or leads, only then.
+// arm makes a step wait for its window. Names from let are resolved now; elected and leader only when it triggers.
 func (p *play) arm(ctx context.Context, s Step) error {
 	then := *s.Then
 	for _, r := range []*Ref{&then.Node, &then.Other} {
@@ -69,21 +69,21 @@ func (p *play) arm(ctx context.Context, s Step) error {
 	}
 	p.armed = true
 	return p.w.At(ctx, s.Word, func(ctx context.Context) error {
-		p.say("  " + s.Word + ": " + then.Text)
-		return then.word.call(ctx, p, then)
+		p.log("  " + s.Word + ": " + then.Text)
+		return then.kind.call(ctx, p, then)
 	})
 }
 
 func (p *play) struck(ctx context.Context) error {
 	missed, err := p.w.Struck(ctx)
 	for _, m := range missed {
-		p.say("  missed: " + m)
+		p.log("  missed: " + m)
 	}
 	p.armed = false
 	return err
 }
 
-// node finds who is meant, now.
+// node resolves a reference to a node name.
 func (p *play) node(ctx context.Context, r Ref) (string, error) {
 	switch r.Name {
 	case "":
@@ -119,7 +119,7 @@ func standby(name string) (int, bool) {
 	return i, ok && err == nil && i > 0 && i < 10 && len(digits) == 1
 }
 
-func (p *play) one(ctx context.Context, r Ref, do func(string) error) error {
+func (p *play) withNode(ctx context.Context, r Ref, do func(string) error) error {
 	n, err := p.node(ctx, r)
 	if err != nil {
 		return err
@@ -127,12 +127,12 @@ func (p *play) one(ctx context.Context, r Ref, do func(string) error) error {
 	return do(n)
 }
 
-// each does it to a node, or to all at once, who are told by no name.
-func (p *play) each(ctx context.Context, r Ref, do func(...string) error) error {
+// withNodes calls do with one node or, for "all", with none.
+func (p *play) withNodes(ctx context.Context, r Ref, do func(...string) error) error {
 	if r.Name == "all" {
 		return do()
 	}
-	return p.one(ctx, r, func(n string) error { return do(n) })
+	return p.withNode(ctx, r, func(n string) error { return do(n) })
 }
 
 func (p *play) cut(ctx context.Context, s Step) error {
@@ -157,7 +157,7 @@ func (p *play) strike(ctx context.Context, s Step) error {
 	if s.Node.Else != "" {
 		return p.w.Strike(ctx, s.Name, s.Node.Else, true, s.Number)
 	}
-	return p.one(ctx, s.Node, func(n string) error { return p.w.Strike(ctx, s.Name, n, false, s.Number) })
+	return p.withNode(ctx, s.Node, func(n string) error { return p.w.Strike(ctx, s.Name, n, false, s.Number) })
 }
 
 func (p *play) redundant(ctx context.Context) error {
@@ -203,7 +203,7 @@ func (p *play) outage(ctx context.Context, s Step) error {
 	case err != nil:
 		return err
 	case !judge:
-		p.say(fmt.Sprintf("  outage %s, not judged: the clock is real", d.Round(time.Millisecond)))
+		p.log(fmt.Sprintf("  outage %s, not judged: the clock is real", d.Round(time.Millisecond)))
 	case d >= s.Duration:
 		return fmt.Errorf("no write was acknowledged for %s", d.Round(time.Microsecond))
 	}

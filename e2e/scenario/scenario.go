@@ -13,11 +13,11 @@ const (
 	Containers = "containers"
 )
 
-// Scenario is a file.
+// Scenario is a parsed scenario file.
 type Scenario struct {
 	File     string
 	About    string
-	Found    []string  // where it comes from: a line of docs/testing.md, a decision
+	Found    []string  // where it comes from, such as a test or a protocol rule
 	Nodes    int       // with data
 	Witness  int       // the last nodes, without
 	Settings []Setting // of the containers
@@ -27,7 +27,7 @@ type Scenario struct {
 	Quick    bool      // it is among those that `make test` plays on containers
 	Catches  []string  // broken builds of the simulation in which it must fail
 	Fails    string    // a control: it must fail, and say so
-	Open     string    // a defect that is known and not mended: it must fail, and is counted as skipped
+	Open     string    // a known, unfixed defect: it must fail, and counts as skipped
 	Steps    []Step
 }
 
@@ -47,7 +47,7 @@ type Step struct {
 	Optional bool   // what stands in brackets is there
 	Then     *Step  // STEP
 
-	word *word
+	kind *stepKind
 }
 
 // Ref is a node as a step names it.

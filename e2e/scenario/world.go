@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// World is a cluster under a writer that never pauses. Whatever does something returns when its effect is proven;
-// whatever waits has a limit of its own, and says at the end of it what was missing.
+// World is a cluster under a continuous writer. Each action returns once its effect is verified. Each wait has its own
+// timeout, and then reports what was missing.
 type World interface {
 	Asks
 	Faults
@@ -18,19 +18,19 @@ type World interface {
 	Mark(ctx context.Context) error
 }
 
-// Asks are questions about now.
+// Asks are queries of the current state.
 type Asks interface {
 	Data() []string // the nodes that have data, by name
 	Primary(ctx context.Context) (string, error)
 	Elected(ctx context.Context) (string, error) // primary of the newest epoch, whether it serves or not
 	Leader(ctx context.Context) (string, error)  // of raft
 	Epoch(ctx context.Context) (uint64, error)
-	// Outage is the longest time without an acknowledged write since the last mark. On real clocks it is told, not judged.
+	// Outage is the longest time without an acknowledged write since the last mark. On real clocks it is only reported.
 	Outage(ctx context.Context) (d time.Duration, judge bool, err error)
 }
 
-// Faults change something. Where a list of nodes is empty all are meant that are up (for Start: down), at once; a node that
-// is named must be so.
+// Faults are the actions. An empty list of nodes means all that are up (for Start: down), at once. A named node must be
+// in that state.
 type Faults interface {
 	Kill(ctx context.Context, part string, nodes ...string) error // part: container, postgres
 	Bounce(ctx context.Context, nodes ...string) error            // killed, and started again at once by the restart policy
@@ -53,16 +53,16 @@ type Faults interface {
 	// Strike is a fault of the simulation's plans; primary: it hits the primary if one serves, else the node.
 	Strike(ctx context.Context, kind, node string, primary bool, seed uint64) error
 	Pass(ctx context.Context, d time.Duration) error
-	// At does something as soon as Is holds for what some node says. It does not wait for that.
+	// At runs do in the background as soon as some node's status shows the window.
 	At(ctx context.Context, moment string, do func(context.Context) error) error
-	// Struck waits until that has been done, and says what was not, and why.
+	// Struck waits until all steps given to At have run, and returns those that did not, with the reason.
 	Struck(ctx context.Context) (missed []string, err error)
 }
 
 // Waits are for conditions.
 type Waits interface {
 	Redundant(ctx context.Context) error
-	// Serves: clients are served, in the newest epoch, by who suits, and a write that began meanwhile is acknowledged.
+	// Serves waits until a primary that suits serves in the newest epoch, and a new write is acknowledged.
 	Serves(ctx context.Context, suits func(primary string) error) error
 	Acked(ctx context.Context, n int) error // more writes, begun from now on
 	Ahead(ctx context.Context, node string, bytes uint64) error
@@ -71,7 +71,7 @@ type Waits interface {
 	Refused(ctx context.Context, node string) error // the cluster does not let its volume in
 }
 
-// Checks look at what is there.
+// Checks verify expectations.
 type Checks interface {
 	NoLoss(ctx context.Context) error
 	OnePrimary(ctx context.Context) error

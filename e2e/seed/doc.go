@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package seed says where tests that draw by chance begin.
+// Package seed provides the first seed of randomized tests.
 //
-// The suite sets the variable from the content of a clean checkout, so that a commit is judged by the same draws wherever
-// and whenever it is tested, and every commit by others. A test run by hand begins by the clock.
+// The suite derives it from the content of a clean checkout, so a commit always gets the same seeds, and each commit
+// different ones. A test run by hand is seeded from the clock.
 package seed

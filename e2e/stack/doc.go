@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package stack runs the shipped compose file: the three-node stack of `make up`, and the same stack under a project
-// name and ports of its own for tests.
+// Package stack runs the shipped compose file: the three-node stack of `make up`, and copies of it for tests, with
+// their own project names and ports.
 //
-// New prepares the secrets, Up starts, WaitRedundant waits until every member streams, Primary asks the cluster. What
-// the cluster thinks is asked with `pgquorum status --json` inside a node's container, as an operator would.
+// Start with stack.go: New creates the secrets, and Up starts the containers. status.go queries the cluster as
+// `pgquorum status --json` does.
 package stack

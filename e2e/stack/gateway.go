@@ -14,7 +14,8 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
-// WaitGateway waits until the gateway leads clients to a primary. Docker accepts connections to its ports before it listens.
+// WaitGateway waits until the gateway routes clients to a primary. Docker accepts connections on its ports before it
+// listens.
 func (s *Stack) WaitGateway(ctx context.Context) error {
 	return docker.Wait(ctx, "the gateway to be ready", func(ctx context.Context) error {
 		c, err := s.Container(ctx, Gateway)
@@ -29,7 +30,8 @@ func (s *Stack) WaitGateway(ctx context.Context) error {
 	})
 }
 
-// CheckPassword logs in to the primary, through the gateway. Volumes keep the password that they were made with, whatever the file says now.
+// CheckPassword logs in to the primary through the gateway. Volumes keep the password they were created with, whatever
+// the file has now.
 func (s *Stack) CheckPassword(ctx context.Context) error {
 	if err := s.WaitGateway(ctx); err != nil {
 		return err
@@ -44,7 +46,7 @@ func (s *Stack) CheckPassword(ctx context.Context) error {
 	}
 	const wrong = "28P01" // invalid_password
 	if pg := (*pgconn.PgError)(nil); errors.As(err, &pg) && pg.Code == wrong {
-		return fmt.Errorf("log in to project %s: the password in %s is not that of its volumes: another checkout made them, or the file was made anew. "+
+		return fmt.Errorf("log in to project %s: the password in %s is not that of its volumes: another checkout made them, or the file was recreated. "+
 			"Nothing was changed. Put the old file back, or delete the data with make destroy", s.opt.Project, filepath.Join(s.opt.Secrets, "postgres_password"))
 	}
 	return fmt.Errorf("log in to project %s: %w", s.opt.Project, err)

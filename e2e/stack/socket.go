@@ -16,8 +16,8 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 )
 
-// process is the first one of a node's container. Its files can be reached from here, and with them the socket that `pgquorum status`
-// asks. That costs a hundredth of a command in the container.
+// process is PID 1 of a node's container. Its local socket is reachable through /proc, at a hundredth of the cost of
+// docker exec.
 type process struct {
 	pid       int
 	container string
@@ -26,13 +26,13 @@ type process struct {
 // socketLimit is how long a node may take to answer. One that is frozen does not.
 const socketLimit = 500 * time.Millisecond
 
-var errElsewhere = errors.New("the process is not the node's any more, or not in reach")
+var errProcessGone = errors.New("the process is not the node's any more, or not in reach")
 
 // status asks the node, and reads its answer into a Status or a status.Doc.
 func (p process) status(ctx context.Context, answer any) error {
 	group, err := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", p.pid))
 	if err != nil || !strings.Contains(string(group), p.container) {
-		return errElsewhere
+		return errProcessGone
 	}
 	ctx, cancel := context.WithTimeout(ctx, socketLimit)
 	defer cancel()
@@ -48,7 +48,7 @@ func (p process) status(ctx context.Context, answer any) error {
 		if ctx.Err() != nil {
 			return fmt.Errorf("ask for the status: %w", err)
 		}
-		return errElsewhere
+		return errProcessGone
 	}
 	defer r.Body.Close()
 	if err := json.NewDecoder(r.Body).Decode(answer); err != nil {
@@ -57,11 +57,11 @@ func (p process) status(ctx context.Context, answer any) error {
 	return nil
 }
 
-// near asks the node that was found last under this name, or finds it.
-func (s *Stack) near(ctx context.Context, node string) (Status, error) {
+// statusViaSocket queries a node through its cached process, or finds the process first.
+func (s *Stack) statusViaSocket(ctx context.Context, node string) (Status, error) {
 	if p, ok := s.processes.Load(node); ok {
 		var st Status
-		if err := p.(process).status(ctx, &st); !errors.Is(err, errElsewhere) {
+		if err := p.(process).status(ctx, &st); !errors.Is(err, errProcessGone) {
 			return st, err
 		}
 	}
@@ -77,7 +77,7 @@ func (s *Stack) near(ctx context.Context, node string) (Status, error) {
 	p := process{pid, c.ID}
 	err = p.status(ctx, &st)
 	switch {
-	case errors.Is(err, errElsewhere): // these tests may run as another user
+	case errors.Is(err, errProcessGone): // these tests may run as another user
 		return Ask(ctx, node, c)
 	case err == nil:
 		s.processes.Store(node, p)
@@ -85,7 +85,8 @@ func (s *Stack) near(ctx context.Context, node string) (Status, error) {
 	return st, err
 }
 
-// Doc asks a node that was found before for all that it says. It costs so little that it can be asked every few milliseconds.
+// Doc returns the full status document of a node that was queried before. It is cheap enough to call every few
+// milliseconds.
 func (s *Stack) Doc(ctx context.Context, node string) (d status.Doc, err error) {
 	p, ok := s.processes.Load(node)
 	if !ok {

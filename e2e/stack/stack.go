@@ -26,7 +26,7 @@ type Options struct {
 	Project string   // "pgquorum"
 	Root    string   // top of the repository; "."
 	Image   string   // "pgquorum:18"
-	Port    int      // published on 127.0.0.1, and the next four: see ports; 25430: the kernel gives none of them to connections that go out
+	Port    int      // the first of five ports on 127.0.0.1; 25430, which is below the ephemeral range
 	Secrets string   // directory of the secret files; compose/.secrets
 	Files   []string // further compose files that override the shipped one
 	Lab     Lab      // each node is on a machine of its own, from compose/machines.yml; nil: all are on this one, from compose/docker-compose.yml
@@ -115,7 +115,7 @@ func (s *Stack) Nodes() []string { return slices.Clone(s.nodes) }
 // Project is the compose project's name.
 func (s *Stack) Project() string { return s.opt.Project }
 
-// Elsewhere is the same project as it is seen by another checkout, which has secrets of its own.
+// Elsewhere returns the same project with another secrets directory, as another checkout would see it.
 func (s *Stack) Elsewhere(ctx context.Context, secrets string) (*Stack, error) {
 	o := s.opt
 	o.Secrets = secrets
@@ -129,7 +129,7 @@ func (s *Stack) Sibling(ctx context.Context, project, image string) (*Stack, err
 	return New(ctx, o)
 }
 
-// On is the same project with another image: Up exchanges the containers of the nodes that it names.
+// On returns the same project with another image. Up then recreates the containers that it names.
 func (s *Stack) On(image string) *Stack {
 	c := *s
 	c.opt.Image = image
@@ -158,8 +158,8 @@ func (s *Stack) run(ctx context.Context, file string, env []string, args ...stri
 	return docker.Run(ctx, append(s.env(), env...), s.compose[0], append(line, args...)...)
 }
 
-// place is where a service runs, and what it is called there.
-func (s *Stack) place(service string) (host, address, name string) {
+// locate returns a service's Docker host, its address and its service name there.
+func (s *Stack) locate(service string) (host, address, name string) {
 	switch {
 	case s.opt.Lab == nil:
 		return "", "", service
@@ -185,20 +185,20 @@ func (s *Stack) env() []string {
 	return env
 }
 
-// ports are where the gateway leads to the primary, where the nodes are, and where the gateway leads to a standby.
+// ports returns the published ports: the gateway's read-write port, the nodes' ports, and the gateway's read-only port.
 func (s *Stack) ports() (primary int, nodes []int, standby int) {
 	p := s.opt.Port
 	return p, []int{p + 1, p + 2, p + 3}, p + 4
 }
 
-// Gateway is the service that leads to the primary.
+// Gateway is the service that routes to the primary.
 const Gateway = "db"
 
 // Up creates and starts the services named, or all of them: the nodes and the gateway.
 func (s *Stack) Up(ctx context.Context, services ...string) error {
 	if s.opt.Lab != nil {
 		for _, service := range services {
-			host, _, name := s.place(service)
+			host, _, name := s.locate(service)
 			if _, err := s.run(ctx, "machines.yml", []string{"DOCKER_HOST=" + host}, "up", "-d", name); err != nil {
 				return err
 			}
@@ -209,7 +209,8 @@ func (s *Stack) Up(ctx context.Context, services ...string) error {
 	return err
 }
 
-// Down stops and removes the containers and networks, and the volumes too when data is true. On machines of a lab they go with these.
+// Down stops and removes the containers and networks, and the volumes too if data is true. In a lab it does nothing:
+// they go with the machines.
 func (s *Stack) Down(ctx context.Context, data bool) error {
 	if s.opt.Lab != nil {
 		return nil
@@ -224,7 +225,7 @@ func (s *Stack) Down(ctx context.Context, data bool) error {
 
 // Container finds a node's container, running or not.
 func (s *Stack) Container(ctx context.Context, node string) (docker.Container, error) {
-	host, address, name := s.place(node)
+	host, address, name := s.locate(node)
 	args := []string{"ps", "-aq", "--no-trunc", "--filter", "label=com.docker.compose.project=" + s.opt.Project, "--filter", "label=com.docker.compose.service=" + name}
 	if host != "" {
 		args = append([]string{"--host", host}, args...)
@@ -240,7 +241,7 @@ func (s *Stack) Container(ctx context.Context, node string) (docker.Container, e
 	return docker.Container{ID: ids[0], Host: host, Address: address}, nil
 }
 
-// Discard kills the containers and deletes their data. After a test, nobody needs the hand-over and the checkpoints of an orderly stop.
+// Discard kills the containers and deletes their data, without the switchover and checkpoints of a clean stop.
 func (s *Stack) Discard(ctx context.Context) error {
 	if s.opt.Lab != nil {
 		return nil
@@ -249,7 +250,7 @@ func (s *Stack) Discard(ctx context.Context) error {
 	return err
 }
 
-// Wipe removes a node's container and volume and proves that the volume is gone. Up makes the node anew, empty.
+// Wipe removes a node's container and volume, and verifies that the volume is gone. Up recreates the node, empty.
 func (s *Stack) Wipe(ctx context.Context, node string) error {
 	c, err := s.Container(ctx, node)
 	if err != nil {
@@ -271,16 +272,16 @@ func (s *Stack) Wipe(ctx context.Context, node string) error {
 // Volume is the name of a node's volume.
 func (s *Stack) Volume(node string) string { return s.opt.Project + "_" + node }
 
-// Address is the string to the primary through the gateway, from the host of the containers: one host and one port.
+// Address is the connection string for the primary through the gateway.
 func (s *Stack) Address() (string, error) {
 	primary, _, _ := s.ports()
-	return s.dsn("", s.here(primary)...)
+	return s.dsn("", s.loopbackHosts(primary)...)
 }
 
-// ReadAddress is the string to a standby through the gateway.
+// ReadAddress is the connection string for a standby through the gateway.
 func (s *Stack) ReadAddress() (string, error) {
 	_, _, standby := s.ports()
-	return s.dsn("", s.here(standby)...)
+	return s.dsn("", s.loopbackHosts(standby)...)
 }
 
 // DSN is libpq's multi-host string to whichever node is primary, without the gateway.
@@ -288,8 +289,8 @@ func (s *Stack) DSN() (string, error) {
 	return s.dsn("?target_session_attrs=read-write&connect_timeout=2", s.servers()...)
 }
 
-// here are ports of the machine on which the clients are.
-func (s *Stack) here(ports ...int) (hosts []string) {
+// loopbackHosts returns host:port for ports on the clients' machine.
+func (s *Stack) loopbackHosts(ports ...int) (hosts []string) {
 	for _, p := range ports {
 		hosts = append(hosts, net.JoinHostPort("127.0.0.1", strconv.Itoa(p)))
 	}
@@ -302,10 +303,10 @@ func (s *Stack) servers() []string {
 		return s.nodes
 	}
 	_, ports, _ := s.ports()
-	return s.here(ports...)
+	return s.loopbackHosts(ports...)
 }
 
-// NodeDSN is the string to one node, in whatever role.
+// NodeDSN is the connection string for one node, in any role.
 func (s *Stack) NodeDSN(node string) (string, error) {
 	i := slices.Index(s.nodes, node)
 	if i < 0 {

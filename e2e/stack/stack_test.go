@@ -84,7 +84,7 @@ func TestRedundant(t *testing.T) {
 func TestBetter(t *testing.T) {
 	cut, now, none := Status{Primary: "pg1", Epoch: 3}, Status{Primary: "pg2", Epoch: 4}, Status{Epoch: 5}
 	for _, pair := range [][2]Status{{now, cut}, {now, none}, {cut, none}} {
-		if !pair[0].better(pair[1]) || pair[1].better(pair[0]) {
+		if !pair[0].newerThan(pair[1]) || pair[1].newerThan(pair[0]) {
 			t.Fatalf("%+v shall be better than %+v", pair[0], pair[1])
 		}
 	}

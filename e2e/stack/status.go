@@ -26,7 +26,7 @@ type Member struct {
 	Trouble   string `json:"trouble"`
 }
 
-// Status is the part of `pgquorum status --json` that the stack looks at.
+// Status is the part of `pgquorum status --json` that tests use.
 type Status struct {
 	Primary   string   `json:"primary"`
 	Leader    string   `json:"leader"`
@@ -43,7 +43,7 @@ type Status struct {
 	History []Event `json:"history"`
 }
 
-// Event is what the cluster decided.
+// Event is an entry of the cluster's history.
 type Event struct {
 	Epoch  uint64 `json:"epoch"`
 	What   string `json:"what"`
@@ -81,10 +81,12 @@ func (s Status) String() string {
 	return strings.Join(parts, ", ")
 }
 
-// Status asks one node. No primary is no error: the command says so with its exit code and still prints.
-func (s *Stack) Status(ctx context.Context, node string) (Status, error) { return s.near(ctx, node) }
+// Status queries one node. A cluster without a primary is not an error.
+func (s *Stack) Status(ctx context.Context, node string) (Status, error) {
+	return s.statusViaSocket(ctx, node)
+}
 
-// Ask asks the container of a node.
+// Ask runs `pgquorum status --json` in a node's container.
 func Ask(ctx context.Context, node string, c docker.Container) (Status, error) {
 	var st Status
 	res, err := c.Exec(ctx, "pgquorum", "status", "--json")
@@ -97,11 +99,11 @@ func Ask(ctx context.Context, node string, c docker.Container) (Status, error) {
 	return st, nil
 }
 
-// AnyStatus asks all nodes at once and returns the answer of the latest epoch that knows a primary: a node that is cut
-// off goes on to name the one that it knew.
+// AnyStatus queries all nodes at once, and returns the status of the latest epoch that has a primary. A partitioned
+// node still reports the old one.
 func (s *Stack) AnyStatus(ctx context.Context) (Status, error) { return Latest(ctx, s.nodes, s.Status) }
 
-// Latest is AnyStatus for nodes that are asked in another way.
+// Latest is AnyStatus with a custom query function.
 func Latest(ctx context.Context, nodes []string, ask func(context.Context, string) (Status, error)) (Status, error) {
 	type answer struct {
 		st  Status
@@ -122,7 +124,7 @@ func Latest(ctx context.Context, nodes []string, ask func(context.Context, strin
 		switch {
 		case a.err != nil:
 			errs = append(errs, a.err)
-		case best == nil, a.st.better(*best):
+		case best == nil, a.st.newerThan(*best):
 			best = &a.st
 		}
 	}
@@ -132,8 +134,8 @@ func Latest(ctx context.Context, nodes []string, ask func(context.Context, strin
 	return *best, nil
 }
 
-// better says that s knows more than o.
-func (s Status) better(o Status) bool {
+// newerThan reports whether s is preferable to o: it has a primary, or a later epoch.
+func (s Status) newerThan(o Status) bool {
 	if (s.Primary == "") != (o.Primary == "") {
 		return s.Primary != ""
 	}
@@ -157,7 +159,7 @@ func (s *Stack) Primary(ctx context.Context) (string, error) {
 	return primary, err
 }
 
-// WaitRedundant waits until every node streams from the primary. Progress is told each answer; it may be nil.
+// WaitRedundant waits until every node streams from the primary. progress receives each status; it may be nil.
 func (s *Stack) WaitRedundant(ctx context.Context, progress func(string)) (Status, error) {
 	var last Status
 	err := docker.Wait(ctx, "all nodes to replicate", func(ctx context.Context) error {
@@ -177,8 +179,8 @@ func (s *Stack) WaitRedundant(ctx context.Context, progress func(string)) (Statu
 	return last, err
 }
 
-// Whole is nil when all nodes but the primary stream from it. A witness has nothing to stream. The status must say redundant
-// too, unless so many nodes are learners that it never will.
+// Whole returns nil if all nodes but the primary and any witness stream. The status must also report redundancy, unless
+// learners make that impossible.
 func (s Status) Whole(nodes int) error {
 	streaming, learners := 0, 0
 	for _, m := range s.Members {

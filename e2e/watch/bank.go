@@ -24,16 +24,16 @@ const (
 	opening  = 1000
 )
 
-// bank moves money between accounts, and counts it all the time.
+// bank transfers money between accounts, and continuously checks the total.
 type bank struct {
 	opt  Options
 	fail func(error)
 
-	mu      sync.Mutex
-	history ledger.History
-	doubts  map[ledger.Key]string // the ids of transfers without an answer, until the cluster has said what became of them
-	said    map[ledger.Key]string // what it said
-	sums    int                   // snapshots whose sum was right
+	mu       sync.Mutex
+	history  ledger.History
+	inDoubt  map[ledger.Key]string // transaction ids of in-doubt transfers, until the cluster reports their status
+	resolved map[ledger.Key]string // the reported status
+	sums     int                   // snapshots whose sum was right
 }
 
 const bankTables = `
@@ -44,27 +44,27 @@ const bankTables = `
 // levels are the isolation levels in which a sum must be right.
 var levels = []pgx.TxIsoLevel{pgx.RepeatableRead, pgx.Serializable}
 
-// transferred is a row of the bank's book.
-type transferred struct {
+// transferRow is a row of table transfer.
+type transferRow struct {
 	ledger.Key
 	Source, Target int
 	Amount         int64
 }
 
-// transfers is one client that moves money.
-func (b *bank) transfers(ctx context.Context, c *client, writer int) {
+// runTransfers is one client that moves money.
+func (b *bank) runTransfers(ctx context.Context, c *client, writer int) {
 	defer c.close()
 	rng := rand.New(rand.NewPCG(b.opt.Seed, uint64(writer)))
 	seq := int64(0)
 	loop(ctx, 60*time.Millisecond, func(ctx context.Context) {
-		t := transferred{Key: ledger.Key{Writer: writer, Seq: seq}, Source: rng.IntN(accounts), Amount: 1 + rng.Int64N(20)}
+		t := transferRow{Key: ledger.Key{Writer: writer, Seq: seq}, Source: rng.IntN(accounts), Amount: 1 + rng.Int64N(20)}
 		t.Target = (t.Source + 1 + rng.IntN(accounts-1)) % accounts
 		seq++
 		b.transfer(ctx, c, t, levels[rng.IntN(len(levels))])
 	})
 }
 
-func (b *bank) transfer(ctx context.Context, c *client, t transferred, level pgx.TxIsoLevel) {
+func (b *bank) transfer(ctx context.Context, c *client, t transferRow, level pgx.TxIsoLevel) {
 	a := ledger.Attempt{Key: t.Key, Start: time.Now()}
 	var id string
 	var err error
@@ -101,12 +101,12 @@ func (b *bank) transfer(ctx context.Context, c *client, t transferred, level pgx
 	defer b.mu.Unlock()
 	b.history = append(b.history, a)
 	if a.Outcome == ledger.Unknown {
-		b.doubts[t.Key] = id
+		b.inDoubt[t.Key] = id
 	}
 }
 
-// count is a client that counts the money in snapshots, twice in each: what others commit meanwhile must not be seen.
-func (b *bank) count(ctx context.Context, c *client) {
+// runSums sums the accounts twice in each snapshot. Concurrent commits must not be visible.
+func (b *bank) runSums(ctx context.Context, c *client) {
 	defer c.close()
 	n := 0
 	loop(ctx, 100*time.Millisecond, func(ctx context.Context) {
@@ -127,7 +127,7 @@ func (b *bank) count(ctx context.Context, c *client) {
 		if err != nil {
 			return
 		}
-		if err := rightSum(sums[:]...); err != nil {
+		if err := checkSums(sums[:]...); err != nil {
 			b.fail(fmt.Errorf("in a snapshot, %s: %w", levels[n%len(levels)], err))
 		}
 		b.mu.Lock()
@@ -136,7 +136,7 @@ func (b *bank) count(ctx context.Context, c *client) {
 	})
 }
 
-func rightSum(sums ...int64) error {
+func checkSums(sums ...int64) error {
 	for _, s := range sums {
 		if s != accounts*opening {
 			return fmt.Errorf("the accounts have %v together, and must have %d", sums, accounts*opening)
@@ -145,14 +145,14 @@ func rightSum(sums ...int64) error {
 	return nil
 }
 
-// ask asks the cluster what has become of the transfers that got no answer (PROTOCOL 17).
-func (b *bank) ask(ctx context.Context) {
+// resolveInDoubt asks the cluster for the status of in-doubt transfers (PROTOCOL 17).
+func (b *bank) resolveInDoubt(ctx context.Context) {
 	if b.opt.Fate == nil {
 		return
 	}
 	loop(ctx, time.Second, func(context.Context) {
 		b.mu.Lock()
-		open := maps.Clone(b.doubts)
+		open := maps.Clone(b.inDoubt)
 		b.mu.Unlock()
 		for k, id := range open {
 			said, err := b.opt.Fate(ctx, id)
@@ -160,19 +160,19 @@ func (b *bank) ask(ctx context.Context) {
 				continue // there may be no primary yet
 			}
 			b.mu.Lock()
-			delete(b.doubts, k)
-			b.said[k] = said
+			delete(b.inDoubt, k)
+			b.resolved[k] = said
 			b.mu.Unlock()
 		}
 	})
 }
 
-// check reads the bank's book and its accounts in one snapshot, and holds them against what the clients were told.
+// check reads transfers and accounts in one snapshot, and compares them with the clients' outcomes.
 func (b *bank) check(ctx context.Context, c *client) error {
 	b.mu.Lock()
-	history, said := slices.Clone(b.history), maps.Clone(b.said)
+	history, said := slices.Clone(b.history), maps.Clone(b.resolved)
 	b.mu.Unlock()
-	var book []transferred
+	var book []transferRow
 	var has []int64
 	_, err := c.do(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		tx, err := conn.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.RepeatableRead, AccessMode: pgx.ReadOnly})
@@ -190,7 +190,7 @@ func (b *bank) check(ctx context.Context, c *client) error {
 		if rows, err = tx.Query(ctx, "select writer, seq, source, target, amount from transfer"); err != nil {
 			return err
 		}
-		book, err = pgx.CollectRows(rows, func(r pgx.CollectableRow) (t transferred, err error) {
+		book, err = pgx.CollectRows(rows, func(r pgx.CollectableRow) (t transferRow, err error) {
 			return t, r.Scan(&t.Writer, &t.Seq, &t.Source, &t.Target, &t.Amount)
 		})
 		return err
@@ -201,14 +201,14 @@ func (b *bank) check(ctx context.Context, c *client) error {
 	return audit(history, said, book, has)
 }
 
-// brokenError is a promise that was broken. Other errors only say that somebody could not look.
-type brokenError struct{ error }
+// violationError is a violated guarantee. Any other error only means that the check could not run.
+type violationError struct{ error }
 
-func (e brokenError) Unwrap() error { return e.error }
+func (e violationError) Unwrap() error { return e.error }
 
-// audit is the judge: every acknowledged transfer is in the book once, none that failed is, each doubt was answered truly, and the
-// accounts have what the book says. The book may be younger than the history.
-func audit(h ledger.History, said map[ledger.Key]string, book []transferred, has []int64) error {
+// audit checks that every acknowledged transfer is stored once, no failed one is, each in-doubt status was correct, and
+// the balances match the transfers. book may be newer than the history.
+func audit(h ledger.History, said map[ledger.Key]string, book []transferRow, has []int64) error {
 	var keys []ledger.Key
 	there := map[ledger.Key]bool{}
 	want := slices.Repeat([]int64{opening}, accounts)
@@ -226,15 +226,15 @@ func audit(h ledger.History, said map[ledger.Key]string, book []transferred, has
 				err = fmt.Errorf("%w\nwriter %d row %d, from %s to %s: %s %s", err, a.Writer, a.Seq, a.Start.Format(clock), a.Done.Format(clock), a.Outcome, a.Err)
 			}
 		}
-		return brokenError{fmt.Errorf("transfers: %w", err)}
+		return violationError{fmt.Errorf("transfers: %w", err)}
 	}
 	for k, s := range said {
 		if there[k] != (s == "committed") {
-			return brokenError{fmt.Errorf("transfer %d of client %d is said to be %q; it is in the book: %t", k.Seq, k.Writer, s, there[k])}
+			return violationError{fmt.Errorf("transfer %d of client %d is said to be %q; it is in the book: %t", k.Seq, k.Writer, s, there[k])}
 		}
 	}
 	if !slices.Equal(has, want) {
-		return brokenError{fmt.Errorf("the accounts have %v, and %v by the book of %d transfers", has, want, len(book))}
+		return violationError{fmt.Errorf("the accounts have %v, and %v by the book of %d transfers", has, want, len(book))}
 	}
 	return nil
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// largeWrites are what a fault should meet half-way. They cost little processor time for the WAL that they make.
+// largeWrites are long operations for faults to interrupt. They generate much WAL for little CPU.
 var largeWrites = []string{
 	// One record that is longer than a segment.
 	`select pg_logical_emit_message(true, 'bulk', repeat(repeat('x', 1024), 1024 * (5 + (random() * 10)::int)))`,
@@ -25,7 +25,7 @@ var largeWrites = []string{
 	end $$`,
 }
 
-// bulk judges nothing. What goes wrong because of it, the other clients see.
+// bulk runs largeWrites and checks nothing. The other clients detect any damage.
 func bulk(ctx context.Context, c *client, seed uint64) {
 	defer c.close()
 	rng := rand.New(rand.NewPCG(seed, 3))

@@ -16,8 +16,8 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/ledger"
 )
 
-// limit is how long a client waits for an answer. Then it is in doubt, and connects again.
-const limit = 5 * time.Second
+// responseTimeout is how long a client waits for a response. Then the operation is in doubt, and the client reconnects.
+const responseTimeout = 5 * time.Second
 
 // client is one connection at a time.
 type client struct {
@@ -27,12 +27,13 @@ type client struct {
 	pause  time.Duration // at most, after it was not let in
 }
 
-// login marks the context of a new session. The driver opens other connections too: when one breaks, it asks the server to cancel the
-// statement. Others can read a commit whose wait for standbys was cancelled, and it may be lost (PROTOCOL 15.a).
-type login struct{}
+// sessionDialKey marks the context of a new session. All other dials are refused, because the driver sends a
+// CancelRequest when a connection breaks. A commit whose wait for synchronous replication is cancelled becomes visible,
+// and may still be lost (PROTOCOL 15.a).
+type sessionDialKey struct{}
 
-// client makes one for a connection string. Set are settings of its sessions.
-func (o Options) client(dsn string, set map[string]string) (*client, error) {
+// newClient creates a client for a connection string. set holds its session settings.
+func (o Options) newClient(dsn string, set map[string]string) (*client, error) {
 	cfg, err := pgx.ParseConfig(dsn)
 	if err != nil {
 		return nil, fmt.Errorf("parse the connection string: %w", err)
@@ -42,7 +43,7 @@ func (o Options) client(dsn string, set map[string]string) (*client, error) {
 	}
 	dial := cfg.DialFunc
 	cfg.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
-		if ctx.Value(login{}) == nil {
+		if ctx.Value(sessionDialKey{}) == nil {
 			return nil, errors.New("no request to cancel is sent")
 		}
 		return dial(ctx, network, address)
@@ -52,7 +53,7 @@ func (o Options) client(dsn string, set map[string]string) (*client, error) {
 		cfg.RuntimeParams[k] = v
 	}
 	c := &client{cfg: cfg, pause: 50 * time.Millisecond}
-	if dsn == o.DSN { // as pools do. Otherwise logins that are refused take most of the processors
+	if dsn == o.DSN { // back off as pools do, or refused logins take most of the CPU
 		c.pause = 500 * time.Millisecond
 	}
 	cfg.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
@@ -63,10 +64,10 @@ func (o Options) client(dsn string, set map[string]string) (*client, error) {
 	return c, nil
 }
 
-// do lets f use the connection, and says what became of what f sent.
+// do runs f on the connection, and returns the outcome of what f sent.
 func (c *client) do(ctx context.Context, f func(context.Context, *pgx.Conn) error) (ledger.Outcome, error) {
 	if c.conn == nil {
-		begin, cancel := context.WithTimeout(context.WithValue(ctx, login{}, true), limit)
+		begin, cancel := context.WithTimeout(context.WithValue(ctx, sessionDialKey{}, true), responseTimeout)
 		defer cancel()
 		conn, err := pgx.ConnectConfig(begin, c.cfg)
 		if err != nil {
@@ -77,7 +78,7 @@ func (c *client) do(ctx context.Context, f func(context.Context, *pgx.Conn) erro
 	}
 	c.warned = ""
 	raw := c.conn.PgConn().Conn()
-	late := time.AfterFunc(limit, func() { _ = raw.Close() })
+	late := time.AfterFunc(responseTimeout, func() { _ = raw.Close() })
 	err := f(ctx, c.conn)
 	late.Stop()
 	if err != nil {
@@ -105,7 +106,7 @@ func (c *client) close() {
 	c.conn = nil
 }
 
-// loop does something again and again until the context ends. What is under way then is finished, so that its outcome is known.
+// loop calls do at a steady pace until ctx ends. A call in progress is finished, so that its outcome is known.
 func loop(ctx context.Context, pace time.Duration, do func(context.Context)) {
 	tick := time.NewTicker(pace)
 	defer tick.Stop()
@@ -118,8 +119,9 @@ func loop(ctx context.Context, pace time.Duration, do func(context.Context)) {
 	}
 }
 
-// timeline is the one on which a primary writes. A standby answers with an error.
-const timeline = `('x' || left(pg_walfile_name(pg_current_wal_insert_lsn()), 8))::bit(32)::int`
+// timelineSQL is the timeline on which a primary writes. On a standby it raises an error.
+const timelineSQL = `('x' || left(pg_walfile_name(pg_current_wal_insert_lsn()), 8))::bit(32)::int`
 
-// assigned reports whether an election gave out a timeline, or a promotion by hand took it (PROTOCOL 5.5.a).
-func assigned(timeline int) bool { return timeline%2 == 1 }
+// isElectedTimeline reports whether an election assigned the timeline, as opposed to a manual promotion (PROTOCOL
+// 5.5.a).
+func isElectedTimeline(timeline int) bool { return timeline%2 == 1 }

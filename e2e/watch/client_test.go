@@ -27,7 +27,7 @@ func TestNoCancel(t *testing.T) {
 			return ours, nil
 		},
 	}
-	c, err := opt.client("host=db user=app sslmode=disable", nil)
+	c, err := opt.newClient("host=db user=app sslmode=disable", nil)
 	if err != nil {
 		t.Fatal(err)
 	}

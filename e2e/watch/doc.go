@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package watch uses a cluster while others hurt it, and says when it has broken a promise.
+// Package watch runs workloads on a cluster under fault injection, and reports violations of its guarantees.
 //
-// Start in watch.go: it starts all checkers at once. Each has clients, and a judge that is a plain function of what they saw, with
-// tests that show it broken histories. bank.go moves money: the sum is right in every snapshot, and no transfer is lost or done twice.
-// registers.go reads, writes and compares-and-sets single rows, which must be linearizable; Porcupine judges. order.go has a client
-// on every node: once a node has acknowledged a commit in an epoch, no other one acknowledges any in an older one.
+// Start with watch.go, which starts all checkers. Each has clients, and a pure function that checks what they saw.
 //
-// What a client does not know is never held against the cluster: an operation without an answer may have happened or not, once.
+//   - bank.go: the sum of all accounts is constant in every snapshot, and no transfer is lost or duplicated.
+//   - registers.go: reads, writes and compare-and-set on single rows are linearizable (checked by Porcupine).
+//   - splitbrain.go: once a commit is acknowledged in an epoch, no node acknowledges one in an older epoch.
+//
+// An in-doubt operation is never held against the cluster: it may have happened once, or not at all.
 package watch

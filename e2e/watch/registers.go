@@ -18,11 +18,11 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/ledger"
 )
 
-// A set of registers is used for so many operations, and judged then. So the judge has little to do, and a violation is found soon.
+// A set of registers is checked after usesOfSet operations. That keeps each check cheap and finds violations early.
 const (
-	perSet      = 3
-	usesOfSet   = 300
-	judgeAtMost = 30 * time.Second
+	perSet       = 3
+	usesOfSet    = 300
+	checkTimeout = 30 * time.Second
 )
 
 type action uint8
@@ -55,7 +55,7 @@ func (a access) String() string {
 	return s
 }
 
-// register is what one row does when its clients come one after the other. No row is 0, and no client writes 0.
+// register is the sequential model of one row. A missing row reads as 0, which no client writes.
 var register = porcupine.Model{
 	Init: func() any { return int64(0) },
 	Step: func(state, input, _ any) (bool, any) {
@@ -81,15 +81,15 @@ type registerSet struct {
 	open  int // that have begun and not ended
 }
 
-// registers are the clients' common book.
+// registers is the history that all register clients share.
 type registers struct {
-	began  time.Time
-	mu     sync.Mutex
-	set    *registerSet
-	next   int64 // value: no two writes have the same
-	judged int
-	unsure int // sets about which the judge did not get to an end
-	judges sync.WaitGroup
+	began    time.Time
+	mu       sync.Mutex
+	set      *registerSet
+	next     int64 // value: no two writes have the same
+	checked  int
+	unsure   int // sets whose check timed out
+	checkers sync.WaitGroup
 }
 
 // begin gives a client a register, and a value that nobody has written.
@@ -109,7 +109,7 @@ func (r *registers) begin(rng *rand.Rand) (s *registerSet, key int, value int64)
 	return r.set, r.set.first + rng.IntN(perSet), r.next
 }
 
-// end takes what a client knows now; nil: nothing that counts. The last one has the set judged.
+// end records an operation, unless op is nil. The last one of a set starts its check.
 func (r *registers) end(s *registerSet, op *porcupine.Operation, fail func(error)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -118,37 +118,37 @@ func (r *registers) end(s *registerSet, op *porcupine.Operation, fail func(error
 		s.ops = append(s.ops, *op)
 	}
 	if s.open == 0 && s.left == 0 {
-		r.close(s, fail)
+		r.checkSet(s, fail)
 	}
 }
 
-// close has a set judged to which nothing is added any more.
-func (r *registers) close(s *registerSet, fail func(error)) {
-	r.judges.Go(func() {
-		result, err := judge(s.ops)
+// checkSet checks a finished set in the background.
+func (r *registers) checkSet(s *registerSet, fail func(error)) {
+	r.checkers.Go(func() {
+		result, err := checkLinearizable(s.ops)
 		if err != nil {
 			fail(err)
 		}
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.judged += len(s.ops)
+		r.checked += len(s.ops)
 		if result == porcupine.Unknown {
 			r.unsure++
 		}
 	})
 }
 
-// rest has the set judged that was in use when the clients ended.
-func (r *registers) rest(fail func(error)) {
+// flush checks the set that was in use when the clients stopped.
+func (r *registers) flush(fail func(error)) {
 	if r.set != nil && r.set.left > 0 {
-		r.close(r.set, fail)
+		r.checkSet(r.set, fail)
 	}
 	r.set = nil
-	r.judges.Wait()
+	r.checkers.Wait()
 }
 
-// judge says whether each register can have done all that one after the other.
-func judge(ops []porcupine.Operation) (porcupine.CheckResult, error) {
+// checkLinearizable checks each register's history.
+func checkLinearizable(ops []porcupine.Operation) (porcupine.CheckResult, error) {
 	keys := map[int][]porcupine.Operation{}
 	for _, o := range ops {
 		k := o.Input.(access).key
@@ -156,7 +156,7 @@ func judge(ops []porcupine.Operation) (porcupine.CheckResult, error) {
 	}
 	sure := porcupine.Ok
 	for k, list := range keys {
-		switch porcupine.CheckOperationsTimeout(register, list, judgeAtMost) {
+		switch porcupine.CheckOperationsTimeout(register, list, checkTimeout) {
 		case porcupine.Illegal:
 			slices.SortFunc(list, func(a, b porcupine.Operation) int { return int(a.Call - b.Call) })
 			var b strings.Builder
@@ -176,8 +176,8 @@ func judge(ops []porcupine.Operation) (porcupine.CheckResult, error) {
 	return sure, nil
 }
 
-// use is one client of the registers.
-func (w *Watch) use(ctx context.Context, c *client, id int) {
+// runRegisterClient is one client of the registers.
+func (w *Watch) runRegisterClient(ctx context.Context, c *client, id int) {
 	defer c.close()
 	r := w.registers
 	rng := rand.New(rand.NewPCG(w.opt.Seed, uint64(100+id)))
@@ -204,8 +204,8 @@ func (w *Watch) use(ctx context.Context, c *client, id int) {
 			if a.action == read {
 				op = nil
 			}
-		case !a.wrote() && (!assigned(x.timeline) || w.excused(x.done)):
-			op = nil // what somebody promoted by hand says, or who was thawed just now
+		case !a.wrote() && (!isElectedTimeline(x.timeline) || w.justThawed(x.done)):
+			op = nil // ignore reads from a manually promoted or just thawed node
 		case a.action == read || a.wrote():
 			saw[key] = a.now
 		}
@@ -220,12 +220,12 @@ func (w *Watch) use(ctx context.Context, c *client, id int) {
 func (a *access) run(ctx context.Context, conn *pgx.Conn, on *int) error {
 	switch a.action {
 	case read:
-		return conn.QueryRow(ctx, "select coalesce((select value from register where id = $1), 0), "+timeline, a.key).Scan(&a.now, on)
+		return conn.QueryRow(ctx, "select coalesce((select value from register where id = $1), 0), "+timelineSQL, a.key).Scan(&a.now, on)
 	case write:
-		return conn.QueryRow(ctx, "insert into register values ($1, $2) on conflict (id) do update set value = excluded.value returning "+timeline,
+		return conn.QueryRow(ctx, "insert into register values ($1, $2) on conflict (id) do update set value = excluded.value returning "+timelineSQL,
 			a.key, a.now).Scan(on)
 	default:
-		return conn.QueryRow(ctx, "with u as (update register set value = $2 where id = $1 and value = $3 returning id) select exists (select from u), "+timeline,
+		return conn.QueryRow(ctx, "with u as (update register set value = $2 where id = $1 and value = $3 returning id) select exists (select from u), "+timelineSQL,
 			a.key, a.now, a.old).Scan(&a.swapped, on)
 	}
 }

@@ -18,16 +18,16 @@ import (
 
 // Options of a watch.
 type Options struct {
-	DSN    string            // to whoever serves as primary: one address or a list
+	DSN    string            // for the primary: one address or a multi-host string
 	Nodes  map[string]string // to each node alone, whatever it is
-	Lookup pgconn.LookupFunc // of a client that is elsewhere; nil: here
+	Lookup pgconn.LookupFunc // for a client in another network; nil: this host's
 	Dial   pgconn.DialFunc   // the same
 	Seed   uint64
-	Local  bool // the clients of the single nodes ask for no other node's acknowledgement. Then it is the lease alone that keeps two from writing
+	Local  bool // the per-node clients use synchronous_commit=local, so only the lease prevents two writers
 	Bulk   bool // one more client writes much at a time
-	// Fate asks the cluster what has become of a transaction (PROTOCOL 17); nil: nobody asks.
+	// Fate returns the status of an in-doubt transaction (PROTOCOL 17). If nil, none is resolved.
 	Fate func(ctx context.Context, id string) (string, error)
-	// Broken is told of the first broken promise that each checker sees.
+	// Broken receives the first violation that each checker finds.
 	Broken func(error)
 }
 
@@ -38,7 +38,7 @@ type Watch struct {
 	clients   sync.WaitGroup
 	bank      *bank
 	registers *registers
-	order     *order
+	order     *commitOrder
 	thawed    atomic.Int64 // when a node was thawed last
 	auditor   *client
 
@@ -52,11 +52,11 @@ const tables = bankTables + `;
 
 // Start makes the tables and starts all clients.
 func Start(ctx context.Context, opt Options) (*Watch, error) {
-	w := &Watch{opt: opt, registers: &registers{began: time.Now()}, order: newOrder()}
-	w.twoWriters, w.notLinear = first(opt.Broken), first(opt.Broken)
-	w.bank = &bank{opt: opt, fail: first(opt.Broken), doubts: map[ledger.Key]string{}, said: map[ledger.Key]string{}}
+	w := &Watch{opt: opt, registers: &registers{began: time.Now()}, order: newCommitOrder()}
+	w.twoWriters, w.notLinear = firstErrorOnly(opt.Broken), firstErrorOnly(opt.Broken)
+	w.bank = &bank{opt: opt, fail: firstErrorOnly(opt.Broken), inDoubt: map[ledger.Key]string{}, resolved: map[ledger.Key]string{}}
 	var err error
-	if w.auditor, err = opt.client(opt.DSN, nil); err != nil {
+	if w.auditor, err = opt.newClient(opt.DSN, nil); err != nil {
 		return nil, err
 	}
 	_, err = w.auditor.do(ctx, func(ctx context.Context, c *pgx.Conn) error {
@@ -68,17 +68,17 @@ func Start(ctx context.Context, opt Options) (*Watch, error) {
 	}
 	ctx, w.stop = context.WithCancel(context.WithoutCancel(ctx))
 	start := func(dsn string, set map[string]string, run func(*client)) {
-		c, e := opt.client(dsn, set)
+		c, e := opt.newClient(dsn, set)
 		if err = errors.Join(err, e); e == nil {
 			w.clients.Go(func() { run(c) })
 		}
 	}
 	for i := range 2 {
-		start(opt.DSN, nil, func(c *client) { w.bank.transfers(ctx, c, i) })
+		start(opt.DSN, nil, func(c *client) { w.bank.runTransfers(ctx, c, i) })
 	}
-	start(opt.DSN, nil, func(c *client) { w.bank.count(ctx, c) })
+	start(opt.DSN, nil, func(c *client) { w.bank.runSums(ctx, c) })
 	for i := range 3 {
-		start(opt.DSN, nil, func(c *client) { w.use(ctx, c, i) })
+		start(opt.DSN, nil, func(c *client) { w.runRegisterClient(ctx, c, i) })
 	}
 	if opt.Bulk {
 		start(opt.DSN, nil, func(c *client) { bulk(ctx, c, opt.Seed) })
@@ -90,15 +90,15 @@ func Start(ctx context.Context, opt Options) (*Watch, error) {
 	for node, dsn := range opt.Nodes {
 		start(dsn, set, func(c *client) { w.probe(ctx, c, node, opt.Local) })
 	}
-	w.clients.Go(func() { w.bank.ask(ctx) })
+	w.clients.Go(func() { w.bank.resolveInDoubt(ctx) })
 	if err != nil {
 		w.Stop()
 	}
 	return w, err
 }
 
-// first passes the first error on. A promise that is broken is mostly broken many times a second.
-func first(tell func(error)) func(error) {
+// firstErrorOnly passes on only the first error. A violation usually repeats many times a second.
+func firstErrorOnly(tell func(error)) func(error) {
 	var once sync.Once
 	return func(err error) {
 		if err != nil {
@@ -107,19 +107,19 @@ func first(tell func(error)) func(error) {
 	}
 }
 
-// Thawed says that processes of a node go on that stood still: what they answer in the first instants may be old (PROTOCOL 15.c).
+// Thawed records that a frozen node has resumed. Its first responses may be stale (PROTOCOL 15.c).
 func (w *Watch) Thawed() { w.thawed.Store(time.Now().UnixNano()) }
 
-// excused reports whether a node was thawed so shortly before.
-func (w *Watch) excused(at time.Time) bool {
+// justThawed reports whether a node resumed less than a second before at.
+func (w *Watch) justThawed(at time.Time) bool {
 	return at.Sub(time.Unix(0, w.thawed.Load())) < time.Second
 }
 
-// Check holds the bank's book against what its clients were told. The other checkers judge by themselves.
+// Check audits the bank. The other checkers run by themselves.
 func (w *Watch) Check(ctx context.Context) error {
 	for {
 		err := w.bank.check(ctx, w.auditor)
-		if err == nil || errors.As(err, new(brokenError)) || ctx.Err() != nil {
+		if err == nil || errors.As(err, new(violationError)) || ctx.Err() != nil {
 			return err
 		}
 		select { // there may be no primary for a moment
@@ -134,21 +134,21 @@ func (w *Watch) Stop() {
 	w.stop()
 	w.clients.Wait()
 	w.auditor.close()
-	w.registers.rest(w.notLinear)
+	w.registers.flush(w.notLinear)
 }
 
-// Counts is what was judged so far.
+// Counts is what has been checked so far.
 type Counts struct {
 	Transfers, Doubts, Sums, Accesses, Unsure, Commits int
 }
 
-// Counts counts.
+// Counts returns the totals so far.
 func (w *Watch) Counts() (c Counts) {
 	w.bank.mu.Lock()
-	c.Transfers, c.Doubts, c.Sums = w.bank.history.Count(ledger.Acknowledged), len(w.bank.said), w.bank.sums
+	c.Transfers, c.Doubts, c.Sums = w.bank.history.Count(ledger.Acknowledged), len(w.bank.resolved), w.bank.sums
 	w.bank.mu.Unlock()
 	w.registers.mu.Lock()
-	c.Accesses, c.Unsure = w.registers.judged, w.registers.unsure
+	c.Accesses, c.Unsure = w.registers.checked, w.registers.unsure
 	w.registers.mu.Unlock()
 	w.order.mu.Lock()
 	c.Commits = w.order.commits

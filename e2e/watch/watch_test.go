@@ -13,8 +13,8 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/ledger"
 )
 
-// says checks that a judge rejects with these words; none: that it accepts.
-func says(t *testing.T, err error, want string) {
+// checkVerdict checks that err contains want or, if want is empty, is nil.
+func checkVerdict(t *testing.T, err error, want string) {
 	t.Helper()
 	switch {
 	case want == "" && err != nil:
@@ -24,10 +24,10 @@ func says(t *testing.T, err error, want string) {
 	}
 }
 
-// TestAudit: a judge that accepts everything proves nothing. Each way of losing money must be found.
+// TestAudit: each way of losing money must be detected.
 func TestAudit(t *testing.T) {
 	key := func(seq int64) ledger.Key { return ledger.Key{Writer: 1, Seq: seq} }
-	moved := func(seq int64) transferred { return transferred{key(seq), 0, 1, 10} }
+	moved := func(seq int64) transferRow { return transferRow{key(seq), 0, 1, 10} }
 	history := func(outcomes ...ledger.Outcome) (h ledger.History) {
 		for i, o := range outcomes {
 			h = append(h, ledger.Attempt{Key: key(int64(i)), Outcome: o})
@@ -41,25 +41,25 @@ func TestAudit(t *testing.T) {
 		name string
 		h    ledger.History
 		said map[ledger.Key]string
-		book []transferred
+		book []transferRow
 		has  []int64
 		want string
 	}{
-		{"sound", history(ack, fail, doubt), nil, []transferred{moved(0), moved(2)}, has(980, 1020), ""},
-		{"younger than the history", history(ack), nil, []transferred{moved(0), moved(1)}, has(980, 1020), ""},
-		{"lost", history(ack, ack), nil, []transferred{moved(0)}, has(990, 1010), "1 acknowledged rows lost"},
-		{"done twice", history(ack), nil, []transferred{moved(0), moved(0)}, has(980, 1020), "1 rows there more than once"},
-		{"failed, and done", history(fail), nil, []transferred{moved(0)}, has(990, 1010), "1 failed rows there all the same"},
-		{"half of it", history(ack), nil, []transferred{moved(0)}, has(990, 1000), "by the book"},
-		{"money moved twice, written down once", history(ack), nil, []transferred{moved(0)}, has(980, 1020), "by the book"},
-		{"true answers", history(doubt), committed, []transferred{moved(0)}, has(990, 1010), ""},
-		{"said to be lost", history(doubt), not, []transferred{moved(0)}, has(990, 1010), `said to be "not committed"`},
+		{"sound", history(ack, fail, doubt), nil, []transferRow{moved(0), moved(2)}, has(980, 1020), ""},
+		{"younger than the history", history(ack), nil, []transferRow{moved(0), moved(1)}, has(980, 1020), ""},
+		{"lost", history(ack, ack), nil, []transferRow{moved(0)}, has(990, 1010), "1 acknowledged rows lost"},
+		{"done twice", history(ack), nil, []transferRow{moved(0), moved(0)}, has(980, 1020), "1 rows there more than once"},
+		{"failed, and done", history(fail), nil, []transferRow{moved(0)}, has(990, 1010), "1 failed rows there all the same"},
+		{"half of it", history(ack), nil, []transferRow{moved(0)}, has(990, 1000), "by the book"},
+		{"money moved twice, written down once", history(ack), nil, []transferRow{moved(0)}, has(980, 1020), "by the book"},
+		{"true answers", history(doubt), committed, []transferRow{moved(0)}, has(990, 1010), ""},
+		{"said to be lost", history(doubt), not, []transferRow{moved(0)}, has(990, 1010), `said to be "not committed"`},
 		{"said to be there", history(doubt), committed, nil, has(1000, 1000), `said to be "committed"`},
 	} {
-		t.Run(tt.name, func(t *testing.T) { says(t, audit(tt.h, tt.said, tt.book, tt.has), tt.want) })
+		t.Run(tt.name, func(t *testing.T) { checkVerdict(t, audit(tt.h, tt.said, tt.book, tt.has), tt.want) })
 	}
-	says(t, rightSum(8000, 8000), "")
-	says(t, rightSum(8000, 7990), "must have 8000")
+	checkVerdict(t, checkSums(8000, 8000), "")
+	checkVerdict(t, checkSums(8000, 7990), "must have 8000")
 }
 
 func TestRegisters(t *testing.T) {
@@ -93,8 +93,8 @@ func TestRegisters(t *testing.T) {
 				}
 				ops = append(ops, o)
 			}
-			_, err := judge(ops)
-			says(t, err, tt.want)
+			_, err := checkLinearizable(ops)
+			checkVerdict(t, err, tt.want)
 		})
 	}
 }
@@ -119,14 +119,14 @@ func TestOrder(t *testing.T) {
 		{"promoted by hand, and acknowledged", []commit{c("pg2", 2, 2, 3)}, "no election has assigned"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			o := newOrder()
+			o := newCommitOrder()
 			var err error
 			for _, c := range tt.commits {
 				if e := o.add(c); err == nil {
 					err = e
 				}
 			}
-			says(t, err, tt.want)
+			checkVerdict(t, err, tt.want)
 		})
 	}
 }

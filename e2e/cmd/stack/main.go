@@ -53,7 +53,7 @@ func up(ctx context.Context, out io.Writer, s *stack.Stack) error {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Minute)
 	defer cancel()
 	p := newProgress(out)
-	st, err := s.WaitRedundant(ctx, p.say)
+	st, err := s.WaitRedundant(ctx, p.report)
 	if err != nil {
 		fmt.Fprintln(out, tail(s.Logs(context.WithoutCancel(ctx)), 60))
 		return err
@@ -62,11 +62,11 @@ func up(ctx context.Context, out io.Writer, s *stack.Stack) error {
 		return err
 	}
 	fmt.Fprintf(out, "\nthree nodes replicate after %s; the primary is %s\n\n", p.elapsed(), st.Primary)
-	return connections(out, s)
+	return printConnections(out, s)
 }
 
-// connections prints strings that work when pasted.
-func connections(out io.Writer, s *stack.Stack) error {
+// printConnections prints connection strings that can be pasted.
+func printConnections(out io.Writer, s *stack.Stack) error {
 	rw, err := s.Address()
 	if err != nil {
 		return err
@@ -87,7 +87,7 @@ func connections(out io.Writer, s *stack.Stack) error {
 	return nil
 }
 
-// status lets the nodes print: the first that answers does, and its exit code is passed on as an error.
+// status prints `pgquorum status` of the first node that answers. A non-zero exit code becomes an error.
 func status(ctx context.Context, out io.Writer, s *stack.Stack) error {
 	var errs []error
 	for _, n := range s.Nodes() {
@@ -120,8 +120,8 @@ type client struct {
 	*ledger.Ledger
 }
 
-// clients start to write, one through the gateway and one with a list of all nodes.
-func clients(ctx context.Context, s *stack.Stack) ([]client, error) {
+// startClients starts two writers: one through the gateway, and one with a multi-host string.
+func startClients(ctx context.Context, s *stack.Stack) ([]client, error) {
 	var all []client
 	for _, c := range []struct {
 		way string
@@ -140,11 +140,12 @@ func clients(ctx context.Context, s *stack.Stack) ([]client, error) {
 	return all, nil
 }
 
-// killPrimary is the demonstration: clients write, the primary's container is killed, and the figures are counted.
+// killPrimary is the failover demonstration: it kills the primary's container while clients write, and prints the
+// result.
 func killPrimary(ctx context.Context, out io.Writer, s *stack.Stack) error {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Minute)
 	defer cancel()
-	if _, err := s.WaitRedundant(ctx, newProgress(out).say); err != nil {
+	if _, err := s.WaitRedundant(ctx, newProgress(out).report); err != nil {
 		return err
 	}
 	if err := s.WaitGateway(ctx); err != nil {
@@ -158,7 +159,7 @@ func killPrimary(ctx context.Context, out io.Writer, s *stack.Stack) error {
 	if err != nil {
 		return err
 	}
-	writers, err := clients(ctx, s)
+	writers, err := startClients(ctx, s)
 	defer func() {
 		for _, w := range writers {
 			w.Stop()
@@ -168,24 +169,24 @@ func killPrimary(ctx context.Context, out io.Writer, s *stack.Stack) error {
 		return err
 	}
 	fmt.Fprintf(out, "two clients write a row every 10 ms each; the primary is %s\n", primary)
-	if err := pace(ctx, writers, 100); err != nil {
+	if err := waitAcks(ctx, writers, 100); err != nil {
 		return err
 	}
 	fmt.Fprintf(out, "killing %s (SIGKILL to every process in it)\n", primary)
 	killed := time.Now()
-	if err := errors.Join(c.Kill(ctx), pace(ctx, writers, 100), c.Restart(ctx)); err != nil {
+	if err := errors.Join(c.Kill(ctx), waitAcks(ctx, writers, 100), c.Restart(ctx)); err != nil {
 		return err
 	}
-	st, err := s.WaitRedundant(ctx, newProgress(out).say)
+	st, err := s.WaitRedundant(ctx, newProgress(out).report)
 	if err != nil {
 		return err
 	}
 	fmt.Fprintf(out, "\nthe new primary is %s; all nodes replicate again after %s\n\n", st.Primary, time.Since(killed).Round(time.Millisecond))
-	return verdict(ctx, out, writers)
+	return printResults(ctx, out, writers)
 }
 
-// pace waits until each client has n more writes acknowledged.
-func pace(ctx context.Context, writers []client, n int) error {
+// waitAcks waits until each client has n more writes acknowledged.
+func waitAcks(ctx context.Context, writers []client, n int) error {
 	for _, w := range writers {
 		for range n {
 			if err := w.WaitAck(ctx); err != nil {
@@ -196,8 +197,8 @@ func pace(ctx context.Context, writers []client, n int) error {
 	return nil
 }
 
-// verdict prints what each client has felt.
-func verdict(ctx context.Context, out io.Writer, writers []client) error {
+// printResults prints each client's outage, errors and lost rows.
+func printResults(ctx context.Context, out io.Writer, writers []client) error {
 	var errs []error
 	fmt.Fprintf(out, "%-22s %9s %8s %14s %11s\n", "a client that connects", "outage", "errors", "rows written", "rows lost")
 	for _, w := range writers {
@@ -232,7 +233,7 @@ func newProgress(out io.Writer) *progress { return &progress{out: out, start: ti
 
 func (p *progress) elapsed() time.Duration { return time.Since(p.start).Round(100 * time.Millisecond) }
 
-func (p *progress) say(state string) {
+func (p *progress) report(state string) {
 	if state != p.last {
 		fmt.Fprintf(p.out, "%6.1f s  %s\n", time.Since(p.start).Seconds(), state)
 		p.last = state

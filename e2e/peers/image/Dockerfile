@@ -14,6 +14,6 @@ COPY --from=program /usr/local/bin/pgquorum /usr/local/bin/
 COPY peer /usr/local/bin/
 ENV LANG=C.UTF-8 PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/usr/lib/postgresql/15/bin PG_MAJOR=15 PGDATA=/var/lib/postgresql/15/docker
 VOLUME /var/lib/postgresql
-# Patroni hands its lock back at this one only.
+# Patroni releases its leader lock only on this signal.
 STOPSIGNAL SIGTERM
 ENTRYPOINT []

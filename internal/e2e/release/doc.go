@@ -1,14 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package release holds today's code to what the releases promised: programs written against them keep working, and what they stored
-// opens whole.
+// Package release checks backward compatibility: programs written against a release keep working, and the state that it
+// stored can still be read.
 //
-// Start with All. For each release, testdata has what command record took from it, so that the tests here need neither git nor Docker:
+// Start with All. For each release, testdata has what command record extracted from it, so these tests need neither git
+// nor Docker:
 //
-//   - surface.txt: its variables, commands, flags, exit codes, routes, JSON keys, SQL functions and metrics (surface.go)
+//   - surface.txt: its variables, commands, flags, exit codes, routes, JSON keys, SQL functions and metrics
+//     (surface.go)
 //   - exports.zst: its exported Go names, for apidiff (exports.go)
-//   - raft.zst: entries of raft's log, each with a hash of the state that the release made of it (raftlog.go)
+//   - raft.zst: raft log entries, each with a hash of the state that the release computed from it (raftlog.go)
 //
 // These files never change after a release. If a test here fails, the code is wrong. The tests on containers are in
-// e2e/releases_test.go.
+// e2e/release_rolling_test.go and e2e/release_format1_test.go.
 package release

@@ -19,7 +19,7 @@ func recorded(t *testing.T, r Release, name string) []byte {
 	return data
 }
 
-// TestSurface: nothing goes that a script, a probe or a dashboard may use.
+// TestSurface: nothing that a script, probe or dashboard may use has been removed.
 func TestSurface(t *testing.T) {
 	t.Parallel()
 	today, err := Surface(t.Context(), top)
@@ -52,7 +52,7 @@ func TestExports(t *testing.T) {
 	}
 }
 
-// TestRaftLogs: every node makes the same state of a log, whichever version it runs (PROTOCOL 2.5).
+// TestRaftLogs: every version computes the same state from a log (PROTOCOL 2.5).
 func TestRaftLogs(t *testing.T) {
 	t.Parallel()
 	for _, r := range All() {

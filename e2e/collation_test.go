@@ -1,0 +1,123 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build e2e
+
+package e2e
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/e2e/docker"
+)
+
+// imageWithOtherGlibc builds an image whose glibc reports another version. With Estonian rules its en_US collation
+// differs too: z sorts before t.
+func imageWithOtherGlibc(t *testing.T, name, rules string) string {
+	t.Helper()
+	text := fmt.Sprintf(`FROM %s
+USER root
+RUN localedef --replace -i %s -c -f UTF-8 en_US.UTF-8; \
+    perl -0777 -pi -e 's/(glibc|NPTL) 2\.\K\d\d(?=\0)/99/g' "$(readlink -f "$(ldconfig -p | awk '/libc.so.6/ {print $NF; exit}')")" && \
+    getconf GNU_LIBC_VERSION | grep -F 2.99
+`, image(), rules)
+	dir := t.TempDir()
+	err := os.WriteFile(filepath.Join(dir, "Dockerfile"), []byte(text), 0o644)
+	if err == nil {
+		_, err = docker.Command(deadline(t, 3*time.Minute), "build", "-q", "-t", name, dir)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return name
+}
+
+// TestCollations updates glibc on a cluster. First the collation is unchanged, and no action is needed. Then it
+// changes: the updated node gets no readers, becomes primary only by a switchover, and one command rebuilds the index.
+func TestCollations(t *testing.T) {
+	same, other := imageWithOtherGlibc(t, "pgquorum:e2e-same-order", "en_US"), imageWithOtherGlibc(t, "pgquorum:e2e-other-order", "et_EE")
+	tc := startCluster(t, clusterOptions{project: "pgq-collations", port: 25601, nodeEnv: map[string]map[string]string{
+		"pg1": {"PGQUORUM_PRIORITY": "50"}, "pg2": {"PGQUORUM_PRIORITY": "50"}, // else pg3 would win
+	}})
+	tc.eventually("pg1 to be the primary", func(ctx context.Context) error { return tc.trySwitchover(ctx, "pg1") })
+	_, err := tc.sql(tc.ctx, "pg1", `create table words (w text primary key); insert into words select chr(97 + i % 26) || i from generate_series(1, 20000) i`)
+	tc.must(err)
+	old, err := tc.sql(tc.ctx, "pg1", collationVersionSQL)
+	tc.must(err)
+
+	tc.must(tc.On(same).Up(tc.ctx, "pg2"))
+	tc.eventually("pg2 to have checked its indexes", func(ctx context.Context) error {
+		c, err := tc.Container(ctx, "pg2")
+		if err == nil && !strings.Contains(logs(t, c), "all indexes on texts are in order") {
+			err = errors.New("it has not")
+		}
+		return err
+	})
+	tc.waitOutput("pg2", getReplica, "200 OK", 0)
+	tc.eventually("pg2 to take over", func(ctx context.Context) error { return tc.trySwitchover(ctx, "pg2") })
+	tc.eventually("the data to record the new version", func(ctx context.Context) error { return tc.checkCollationVersion(ctx, "pg2", "2.99") })
+	tc.eventually("pg1 to take over again", func(ctx context.Context) error { return tc.trySwitchover(ctx, "pg1") })
+	tc.eventually("the data to record the old version", func(ctx context.Context) error { return tc.checkCollationVersion(ctx, "pg1", old) })
+
+	tc.must(tc.On(image()).Up(tc.ctx, "pg2"))
+	tc.must(tc.On(other).Up(tc.ctx, "pg3"))
+	tc.waitOutput("pg1", "pgquorum status", "public.words_pkey in database postgres (", 0)
+	tc.waitOutput("pg3", getReplica, "503 Service", 0)
+	tc.waitRedundant(time.Minute)
+	tc.must(tc.container("pg1").Kill(tc.ctx))
+	tc.eventually("another primary", func(ctx context.Context) error {
+		p, err := tc.Primary(ctx)
+		if err == nil && p == "pg1" {
+			err = errors.New("it is still pg1")
+		}
+		return err
+	})
+	if p := tc.primary(); p != "pg2" {
+		t.Errorf("%s is the primary: its collation does not match the data, and that of pg2 does", p)
+	}
+	tc.must(tc.Up(tc.ctx, "pg1"))
+	tc.waitRedundant(time.Minute)
+
+	tc.waitOutput("pg1", "pgquorum reindex", "pgquorum switchover pg3 first", 1)
+	tc.eventually("pg3 to take over", func(ctx context.Context) error { return tc.trySwitchover(ctx, "pg3") })
+	tc.waitOutput("pg1", "pgquorum status", "Run pgquorum reindex. It rebuilds", 0)
+	if err := tc.checkCollationVersion(tc.ctx, "pg3", old); err != nil {
+		t.Errorf("without a proof: %v", err)
+	}
+	out, err := tc.exec(tc.ctx, "pg1", "pgquorum reindex")
+	tc.must(err)
+	t.Log(out)
+	tc.eventually("the data to record the new version", func(ctx context.Context) error { return tc.checkCollationVersion(ctx, "pg3", "2.99") })
+	if n, err := tc.sql(tc.ctx, "pg3", `set enable_seqscan = off; set enable_hashjoin = off; set enable_mergejoin = off; select count(*) from words a join words b using (w)`); err != nil || n != "20000" {
+		t.Errorf("by the index, %s rows are found, %v", n, err)
+	}
+	tc.stopAndVerify()
+}
+
+func (tc *testCluster) trySwitchover(ctx context.Context, node string) error {
+	_, err := tc.exec(ctx, node, "pgquorum switchover "+node)
+	if err != nil && strings.Contains(err.Error(), "is the primary already") {
+		return nil
+	}
+	return err
+}
+
+// getReplica is a shell command that asks whether a node accepts readers.
+const getReplica = `exec 3<>/dev/tcp/127.0.0.1/8008; printf 'GET /replica HTTP/1.0\r\n\r\n' >&3; cat <&3`
+
+// collationVersionSQL reads the collation version recorded in the catalog.
+const collationVersionSQL = "select datcollversion from pg_database where datname = 'postgres'"
+
+func (tc *testCluster) checkCollationVersion(ctx context.Context, node, want string) error {
+	got, err := tc.sql(ctx, node, collationVersionSQL)
+	if err == nil && got != want {
+		err = fmt.Errorf("the data record version %s, not %s", got, want)
+	}
+	return err
+}

@@ -1,0 +1,93 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build e2e
+
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/e2e/docker"
+)
+
+func logs(t *testing.T, c docker.Container) string {
+	t.Helper()
+	text, err := c.Logs(deadline(t, 10*time.Second))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return text
+}
+
+// waitLog waits until the log contains want at least n times.
+func waitLog(t *testing.T, c docker.Container, want string, n int) {
+	t.Helper()
+	err := docker.Wait(deadline(t, 30*time.Second), fmt.Sprintf("the log to contain %q %d times", want, n), func(ctx context.Context) error {
+		text, err := c.Logs(ctx)
+		if err != nil {
+			return err
+		}
+		if got := strings.Count(text, want); got < n {
+			return fmt.Errorf("it has it %d times", got)
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// warningLine matches pgquorum's and Postgres' log lines of level WARNING and above.
+var warningLine = regexp.MustCompile(`\b(WRN|ERR|WARNING|ERROR|FATAL|PANIC)\b`)
+
+// expectedWarning matches the first column of the table in docs/bad-input.md that lists the warnings of a healthy
+// start.
+var expectedWarning = regexp.MustCompile("(?m)^\\| `([^`]+)` \\|")
+
+// checkNoWarnings fails the test for each warning in a log that docs/bad-input.md does not list as normal.
+func checkNoWarnings(t *testing.T, log string) {
+	t.Helper()
+	page, err := os.ReadFile("../docs/bad-input.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, section, _ := strings.Cut(string(page), "\n## Lines that are normal\n")
+	expected := expectedWarning.FindAllStringSubmatch(section, -1)
+	if len(expected) == 0 {
+		t.Fatal("docs/bad-input.md lists no normal lines")
+	}
+lines:
+	for line := range strings.Lines(log) {
+		if !warningLine.MatchString(line) {
+			continue
+		}
+		for _, e := range expected {
+			if strings.Contains(line, e[1]) {
+				continue lines
+			}
+		}
+		t.Errorf("a healthy start reports %s", line)
+	}
+}
+
+// checkNoWarnings fails the test for each unexpected warning of any node.
+func (tc *testCluster) checkNoWarnings() {
+	tc.t.Helper()
+	checkNoWarnings(tc.t, tc.Logs(tc.ctx))
+}
+
+// checkLogged checks that a node's log contains a string.
+func (tc *testCluster) checkLogged(node, what string) {
+	tc.t.Helper()
+	text, err := tc.container(node).Logs(tc.ctx)
+	tc.must(err)
+	if !strings.Contains(text, what) {
+		tc.t.Errorf("%s does not report %q", node, what)
+	}
+}

@@ -1,0 +1,177 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build e2e
+
+package e2e
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/e2e/docker"
+	"github.com/pgquorum/pgquorum/e2e/stack"
+)
+
+// TestFreshStack is a new user's first minute: the commands in the compose file's header start it, and no node logs a
+// warning. A replaced member finds its replication slot, and a password changed only in the file is reported.
+func TestFreshStack(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	defer cancel()
+	root := t.TempDir()
+	dir := filepath.Join(root, "compose")
+	text, err := os.ReadFile("../compose/docker-compose.yml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var commands []string
+	for line := range strings.Lines(string(text)) {
+		if c, ok := strings.CutPrefix(line, "#   "); ok {
+			commands = append(commands, strings.TrimSpace(c))
+		}
+	}
+	if len(commands) != 2 || commands[1] != "docker compose up -d" {
+		t.Fatalf("the head of the compose file shows the commands %q", commands)
+	}
+	if err := os.Mkdir(dir, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	runIn(ctx, t, dir, strings.Replace(commands[0], "pgquorum:18", image(), 1))
+	before, err := os.ReadFile(filepath.Join(dir, ".secrets", "pgquorum_secret"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, err := stack.New(ctx, stack.Options{Project: "pgq-fresh", Root: root, Image: image(), Port: 25381})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if after, err := os.ReadFile(filepath.Join(dir, ".secrets", "pgquorum_secret")); err != nil || string(after) != string(before) {
+		t.Fatalf("the test made a secret that the commands had to make: %v", err)
+	}
+	tc := &testCluster{Stack: s, t: t, ctx: ctx, image: image()}
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Log(s.Logs(context.Background()))
+		}
+		if err := s.Discard(context.Background()); err != nil {
+			t.Error(err)
+		}
+	})
+	tc.must(s.Down(ctx, true))
+	tc.must(s.Up(ctx, stack.Gateway)) // as an application does that depends on it: the nodes come along
+	tc.waitRedundant(90 * time.Second)
+	tc.waitGatewayHealthy()
+	tc.checkNoWarnings()
+	tc.checkShortStartupLog()
+
+	tc.must(tc.Wipe(ctx, "pg3"))
+	tc.must(os.WriteFile(filepath.Join(dir, ".secrets", "postgres_password"), []byte("changed later\n"), 0o600))
+	tc.must(tc.Up(ctx, "pg3"))
+	tc.waitRedundant(60 * time.Second)
+	if strings.Contains(tc.Logs(ctx), "does not exist") {
+		t.Error("a new member was sent to a replication slot that was not there yet")
+	}
+	if _, err := tc.exec(ctx, "pg3", "pgquorum switchover pg3"); err != nil {
+		t.Fatal(err)
+	}
+	waitLog(t, tc.container("pg3"), "pg3 is the new primary: pg1 handed over", 1)
+	waitLog(t, tc.container("pg3"), "POSTGRES_PASSWORD is not the password of user postgres", 1)
+	if strings.Contains(tc.Logs(ctx), "changed later") {
+		t.Error("the log shows a password")
+	}
+}
+
+// waitGatewayHealthy waits until an application with depends_on would start, and logs in through the gateway.
+func (tc *testCluster) waitGatewayHealthy() {
+	tc.t.Helper()
+	g := tc.container(stack.Gateway)
+	tc.must(docker.Wait(deadline(tc.t, 30*time.Second), "the gateway to be healthy", func(ctx context.Context) error {
+		res, err := docker.Command(ctx, "inspect", "--format", "{{.State.Health.Status}}", g.ID)
+		if got := strings.TrimSpace(res.Stdout); err == nil && got != "healthy" {
+			err = errors.New("it is " + got)
+		}
+		return err
+	}))
+	tc.must(tc.CheckPassword(deadline(tc.t, 30*time.Second)))
+}
+
+func runIn(ctx context.Context, t *testing.T, dir, line string) {
+	t.Helper()
+	cmd := exec.CommandContext(ctx, "sh", "-c", line)
+	cmd.Dir = dir
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%s: %v\n%s", line, err, out)
+	}
+}
+
+// ownLogLine matches a log line of pgquorum, as opposed to Postgres.
+var ownLogLine = regexp.MustCompile(`\d (DBG|INF|WRN|ERR) `)
+
+// checkShortStartupLog fails the test if a node logs more than ten lines for a bootstrap.
+func (tc *testCluster) checkShortStartupLog() {
+	tc.t.Helper()
+	for _, n := range []string{"pg1", "pg2", "pg3"} {
+		var lines []string
+		res, err := tc.container(n).Logs(tc.ctx)
+		tc.must(err)
+		for line := range strings.Lines(res) {
+			if ownLogLine.MatchString(line) {
+				lines = append(lines, line)
+			}
+		}
+		if len(lines) == 0 || len(lines) > 10 {
+			tc.t.Errorf("%s logs %d lines for a bootstrap:\n%s", n, len(lines), strings.Join(lines, ""))
+		}
+	}
+}
+
+// TestReadme: the README's commands start a cluster with nothing but Docker and the image.
+func TestReadme(t *testing.T) {
+	env := []string{"PGQUORUM_IMAGE=" + image(), "PGQUORUM_PORT=25541", "PGQUORUM_READ_PORT=25545",
+		"PGQUORUM_PORT1=25542", "PGQUORUM_PORT2=25543", "PGQUORUM_PORT3=25544"}
+	p := openPage(t, "../README.md", env, "Without a checkout")
+	compose := func(ctx context.Context, args string) (docker.Result, error) {
+		return docker.RunIn(ctx, p.dir, env, "bash", "-c", p.composeShim()+"docker compose "+args)
+	}
+	defer func() {
+		if _, err := compose(context.WithoutCancel(t.Context()), "down -v -t 5"); err != nil {
+			t.Error(err)
+		}
+	}()
+	began := time.Now()
+	p.runNext("docker compose up -d")
+	err := docker.Wait(deadline(t, 2*time.Minute), "three nodes that replicate", func(ctx context.Context) error {
+		res, err := compose(ctx, "exec -T pg1 pgquorum status")
+		if err == nil && !strings.Contains(res.Stdout, "redundant yes") {
+			err = fmt.Errorf("the status is\n%s%s", res.Stdout, res.Stderr)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Logf("a cluster after %s", time.Since(began).Round(time.Millisecond))
+	p.runNext("pgquorum status")
+	moved := filepath.Join(t.TempDir(), "renamed")
+	if err := os.Rename(p.dir, moved); err != nil {
+		t.Fatal(err)
+	}
+	p.dir = moved
+	if _, err := compose(t.Context(), "exec -T pg1 pgquorum status"); err != nil {
+		t.Errorf("Compose does not find the cluster after the directory was renamed: %v", err)
+	}
+	for _, name := range []string{"pgquorum_gateway_key", "pgquorum_secret", "postgres_password"} {
+		f, err := os.Stat(filepath.Join(p.dir, ".secrets", name))
+		if err != nil || f.Mode() != fs.FileMode(0o600) {
+			t.Errorf("%s: %v %v", name, f, err)
+		}
+	}
+}
