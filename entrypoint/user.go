@@ -5,13 +5,16 @@ package main
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
+
+	"github.com/moby/sys/user"
 )
 
 // postgresUser is the name of the image's user. Its number differs (Debian 999, Alpine 70, others), so it is read
@@ -94,18 +97,33 @@ func nodeUser(files ...string) osUser {
 	return u
 }
 
-func parsePasswd(text string, match func(name string, uid int) bool) (osUser, bool) {
+// Well-formed lines of /etc/passwd and /etc/group. Only these go to the library, which reads a missing or malformed ID
+// as 0: that would run Postgres as root, or in root's group.
+var (
+	passwdLine = regexp.MustCompile(`^[^:]*:[^:]*:\d{1,10}:\d{1,10}:[^:]*:[^:]*:`)
+	groupLine  = regexp.MustCompile(`^[^:]*:[^:]*:\d{1,10}:`)
+)
+
+// parseEntries parses each well-formed line separately, so that one the library rejects does not hide the others.
+func parseEntries[T any](text string, wellFormed *regexp.Regexp, parse func(io.Reader) ([]T, error)) (all []T) {
 	for line := range strings.Lines(text) {
-		f := strings.Split(strings.TrimSpace(line), ":")
-		if len(f) < 7 {
+		if !wellFormed.MatchString(line) {
 			continue
 		}
-		uid, err1 := strconv.Atoi(f[2])
-		gid, err2 := strconv.Atoi(f[3])
-		if err1 != nil || err2 != nil || !match(f[0], uid) {
+		if entries, err := parse(strings.NewReader(line)); err == nil {
+			all = append(all, entries...)
+		}
+	}
+	return all
+}
+
+// parsePasswd returns the first user in the contents of /etc/passwd that matches.
+func parsePasswd(text string, match func(name string, uid int) bool) (osUser, bool) {
+	for _, entry := range parseEntries(text, passwdLine, user.ParsePasswd) {
+		if !match(entry.Name, entry.Uid) {
 			continue
 		}
-		u := osUser{Name: f[0], UID: uid, GID: gid, Home: f[5]}
+		u := osUser{Name: entry.Name, UID: entry.Uid, GID: entry.Gid, Home: entry.Home}
 		if !filepath.IsAbs(u.Home) {
 			u.Home = defaultHome
 		}
@@ -114,17 +132,13 @@ func parsePasswd(text string, match func(name string, uid int) bool) (osUser, bo
 	return osUser{}, false
 }
 
-// parseGroups lists the groups that have a user as a member, the primary one first. One of them may read the distribution's TLS
-// keys.
+// parseGroups lists a user's groups, the primary one first. Postgres may need one of them, such as ssl-cert, to read
+// its TLS key.
 func parseGroups(text, name string, primary int) []int {
 	groups := []int{primary}
-	for line := range strings.Lines(text) {
-		f := strings.Split(strings.TrimSpace(line), ":")
-		if len(f) < 4 || !slices.Contains(strings.Split(f[3], ","), name) {
-			continue
-		}
-		if gid, err := strconv.Atoi(f[2]); err == nil && !slices.Contains(groups, gid) {
-			groups = append(groups, gid)
+	for _, g := range parseEntries(text, groupLine, user.ParseGroup) {
+		if slices.Contains(g.List, name) && !slices.Contains(groups, g.Gid) {
+			groups = append(groups, g.Gid)
 		}
 	}
 	return groups

@@ -29,7 +29,7 @@ const controlFile = "global/pg_control"
 
 // Look reads what Find needs. It changes nothing. What cannot be looked at is an error, and never nothing.
 func Look(a Asked) (Facts, error) {
-	mounts, err := mounts()
+	mounts, err := readMounts()
 	if err != nil {
 		return Facts{}, err
 	}
@@ -299,7 +299,7 @@ func settings(path string) []Setting {
 
 // Lost says why what lies at a path does not outlive the container; empty: a volume keeps it, or nobody can tell.
 func Lost(path string) string {
-	mounts, err := mounts()
+	mounts, err := readMounts()
 	if err != nil {
 		return ""
 	}
@@ -310,7 +310,7 @@ func Lost(path string) string {
 
 // Point is where the mount is mounted that a path is on.
 func Point(path string) (string, error) {
-	mounts, err := mounts()
+	mounts, err := readMounts()
 	return on(mounts, path).Point, err
 }
 
@@ -320,7 +320,7 @@ func Mounted(path string) bool {
 	return err == nil && point == path
 }
 
-func mounts() ([]Mount, error) {
+func readMounts() ([]Mount, error) {
 	text, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
 		return nil, fmt.Errorf("read mounts: %w", err)

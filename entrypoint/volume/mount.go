@@ -6,10 +6,9 @@ import (
 	"path"
 	"regexp"
 	"slices"
-	"strconv"
-	"strings"
 
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/internal/pgctl/mounts"
 )
 
 // Mount is one line of /proc/self/mountinfo: what is mounted, and where.
@@ -19,34 +18,13 @@ type Mount struct {
 	Kind  string // of the file system
 }
 
-// ParseMounts reads /proc/self/mountinfo.
+// ParseMounts parses the contents of /proc/self/mountinfo. It skips malformed lines.
 func ParseMounts(text string) []Mount {
 	var out []Mount
-	for line := range strings.Lines(text) {
-		left, right, ok := strings.Cut(line, " - ")
-		f, g := strings.Fields(left), strings.Fields(right)
-		if !ok || len(f) < 5 || len(g) < 1 {
-			continue
-		}
-		out = append(out, Mount{Point: unescape(f[4]), Root: unescape(f[3]), Kind: g[0]})
+	for _, m := range mounts.Parse(text) {
+		out = append(out, Mount{Point: m.Mountpoint, Root: m.Root, Kind: m.FSType})
 	}
 	return out
-}
-
-// unescape undoes the octal escapes of blanks in mountinfo.
-func unescape(s string) string {
-	var b strings.Builder
-	for i := 0; i < len(s); i++ {
-		if s[i] == '\\' && i+3 < len(s) {
-			if n, err := strconv.ParseUint(s[i+1:i+4], 8, 8); err == nil {
-				b.WriteByte(byte(n))
-				i += 3
-				continue
-			}
-		}
-		b.WriteByte(s[i])
-	}
-	return b.String()
 }
 
 // on finds the mount that a path is, or would be made, on. Later lines cover earlier ones.

@@ -1,4 +1,4 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package mounts finds what is mounted inside a directory. Start with Below.
+// Package mounts reads the mount table. Parse parses it, and Below lists the mount points inside a directory.
 package mounts

@@ -3,12 +3,15 @@
 package mounts
 
 import (
+	"bufio"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/moby/sys/mountinfo"
 )
 
 // Below lists the mount points inside a directory, relative to it. A missing directory has none.
@@ -26,19 +29,27 @@ func Below(dir string) ([]string, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list the mounts in %s: %w", dir, err)
 	}
-	return parse(string(text), resolved), nil
+	return pointsBelow(string(text), resolved), nil
 }
 
-// escapes are those that the kernel uses in mountinfo.
-var escapes = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
+// Parse parses the contents of /proc/self/mountinfo. It skips malformed lines: the library rejects a whole file for one
+// of them, and an unrelated mount must not keep a node from starting.
+func Parse(table string) []*mountinfo.Info {
+	var all []*mountinfo.Info
+	for line := range strings.Lines(table) {
+		// The library cannot read longer lines. Only the last field, the options of an overlay, grows that long.
+		line = line[:min(len(line), bufio.MaxScanTokenSize-1)]
+		if parsed, err := mountinfo.GetMountsFromReader(strings.NewReader(line), nil); err == nil {
+			all = append(all, parsed...)
+		}
+	}
+	return all
+}
 
-func parse(mountinfo, dir string) (names []string) {
-	const mountPoint = 4
-	for line := range strings.Lines(mountinfo) {
-		if f := strings.Split(line, " "); len(f) > mountPoint {
-			if name, ok := strings.CutPrefix(escapes.Replace(f[mountPoint]), dir+"/"); ok {
-				names = append(names, name)
-			}
+func pointsBelow(table, dir string) (names []string) {
+	for _, m := range Parse(table) {
+		if name, ok := strings.CutPrefix(m.Mountpoint, dir+"/"); ok {
+			names = append(names, name)
 		}
 	}
 	return names
