@@ -13,8 +13,8 @@ import (
 	"github.com/pgquorum/pgquorum/guc"
 )
 
-// arguments checks the arguments for the server.
-func (p *parser) arguments(args []string) {
+// validateArgs checks the arguments for the server.
+func (p *parser) validateArgs(args []string) {
 	if len(args) > 0 && args[0] == "postgres" {
 		args = args[1:]
 	}
@@ -79,7 +79,7 @@ func (c Config) missingFiles(readFile func(string) ([]byte, error)) []Problem {
 		}
 		if _, err := readFile(s.Value); err != nil {
 			missing = append(missing, Problem{
-				Variable: "argument " + s.Form, Rule: fmt.Sprintf("%s cannot be read: %v", s.Value, reason(err)),
+				Variable: "argument " + s.Form, Rule: fmt.Sprintf("%s cannot be read: %v", s.Value, withoutPath(err)),
 				Fix: "mount it, or build it into the image; if the base image's entrypoint writes it at each start, have PGQUORUM_PRESTART do that" +
 					" (docs/images.md), because a member of a cluster does not run that entrypoint",
 			})
@@ -88,8 +88,8 @@ func (c Config) missingFiles(readFile func(string) ([]byte, error)) []Problem {
 	return missing
 }
 
-// reason is the error without the name of the file.
-func reason(err error) error {
+// withoutPath is the error without the name of the file.
+func withoutPath(err error) error {
 	if e := (*fs.PathError)(nil); errors.As(err, &e) {
 		return e.Err
 	}

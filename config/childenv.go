@@ -23,7 +23,7 @@ func (c Config) InitEnv(environ []string, home string) []string {
 	out := slices.DeleteFunc(slices.Clone(environ), func(kv string) bool {
 		name, _, _ := strings.Cut(kv, "=")
 		_, read := values[strings.TrimSuffix(name, fileSuffix)]
-		return ours(name) || c.opensBackups(name) || name == "HOME" || read
+		return isOwnVariable(name) || c.isBackupCredential(name) || name == "HOME" || read
 	})
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		if values[name] != "" && (c.resolved[name] || Lookup(environ, name) != "") {
@@ -35,14 +35,14 @@ func (c Config) InitEnv(environ []string, home string) []string {
 
 // FromFiles replaces the base image's _FILE variables by what is in the files, as its entrypoint does.
 func FromFiles(environ []string, readFile func(string) ([]byte, error)) ([]string, error) {
-	p := &parser{readFile: readFile, set: map[string]string{}, single: true}
+	p := &parser{readFile: readFile, values: map[string]string{}, single: true}
 	p.cfg.resolved = map[string]bool{}
 	for _, v := range variables() {
-		if v.twin && !ours(v.name) {
+		if v.allowsFile && !isOwnVariable(v.name) {
 			p.vars = append(p.vars, v)
 		}
 	}
-	p.gather(environ)
+	p.readEnvironment(environ)
 	if len(p.problems) > 0 {
 		return nil, &Error{p.problems}
 	}
@@ -51,7 +51,7 @@ func FromFiles(environ []string, readFile func(string) ([]byte, error)) ([]strin
 		return slices.ContainsFunc(p.vars, func(v variable) bool { return name == v.name || name == v.name+fileSuffix })
 	})
 	for _, v := range p.vars {
-		if value := p.set[v.name]; value != "" {
+		if value := p.values[v.name]; value != "" {
 			out = append(out, v.name+"="+value)
 		}
 	}
@@ -63,7 +63,7 @@ func FromFiles(environ []string, readFile func(string) ([]byte, error)) ([]strin
 func ServerEnv(environ []string) []string {
 	return slices.DeleteFunc(slices.Clone(environ), func(kv string) bool {
 		name, _, _ := strings.Cut(kv, "=")
-		return ours(name)
+		return isOwnVariable(name)
 	})
 }
 
@@ -76,4 +76,6 @@ func ClientEnv(environ []string) []string {
 	})
 }
 
-func ours(name string) bool { return strings.HasPrefix(name, prefix) && !serviceLink.MatchString(name) }
+func isOwnVariable(name string) bool {
+	return strings.HasPrefix(name, envPrefix) && !serviceLink.MatchString(name)
+}

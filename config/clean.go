@@ -14,14 +14,14 @@ import (
 // clean returns a value without what editors, shells and `docker run --env-file` leave around it. text is the value of the
 // variable, or the whole content of its file.
 func (v variable) clean(text string) string {
-	text = trim(strings.ReplaceAll(decode(text), "\r\n", "\n"))
-	if v.words() {
-		text = trim(comment.ReplaceAllString(text, ""))
+	text = trimInvisible(strings.ReplaceAll(decodeUTF16(text), "\r\n", "\n"))
+	if v.isKeywordValue() {
+		text = trimInvisible(commentPattern.ReplaceAllString(text, ""))
 	}
-	if inner, quoted := unquote(text); quoted && (v.kind != kindArguments || !oneOption(inner)) {
-		text = trim(inner)
+	if inner, quoted := unquote(text); quoted && (v.kind != kindArguments || !isSingleOption(inner)) {
+		text = trimInvisible(inner)
 	}
-	if found := withDefault.FindStringSubmatch(text); found != nil && v.kind != kindCommand {
+	if found := defaultExpansion.FindStringSubmatch(text); found != nil && v.kind != kindCommand {
 		return v.clean(found[2])
 	}
 	switch {
@@ -31,12 +31,12 @@ func (v variable) clean(text string) string {
 	case v.name == "PGQUORUM_RESTORE" && strings.Contains(text, ":"): // a time, with T and Z
 		at := strings.IndexByte(text, '@') + 1
 		return strings.ToLower(text[:at]) + strings.ToUpper(text[at:])
-	case v.place() && strings.Contains(text, "://"):
+	case v.isBackupURL() && strings.Contains(text, "://"):
 		scheme, rest, _ := strings.Cut(text, "://")
 		return strings.ToLower(scheme) + "://" + rest
 	case v.list:
 		return cleanList(text)
-	case v.words():
+	case v.isKeywordValue():
 		return strings.ToLower(text)
 	}
 	return text
@@ -49,26 +49,26 @@ const (
 	kindArguments = "arguments"
 )
 
-// words reports whether the value consists of keywords, numbers or host names, in which letter case means nothing and # cannot occur.
-func (v variable) words() bool {
-	if slices.Contains([]string{nodeName, "PGQUORUM_ADVERTISE", "PGQUORUM_LISTEN", "PGQUORUM_RESTORE", "PGPORT"}, v.name) {
+// isKeywordValue reports whether the value consists of keywords, numbers or host names, in which letter case means nothing and # cannot occur.
+func (v variable) isKeywordValue() bool {
+	if slices.Contains([]string{nodeVar, "PGQUORUM_ADVERTISE", "PGQUORUM_LISTEN", "PGQUORUM_RESTORE", "PGPORT"}, v.name) {
 		return true
 	}
-	return strings.HasPrefix(v.name, prefix) && (v.list || v.def != "" && v.kind != kindPath)
+	return strings.HasPrefix(v.name, envPrefix) && (v.list || v.def != "" && v.kind != kindPath)
 }
 
-// place reports whether the value is the address of backups.
-func (v variable) place() bool { return v.name == backupVar || v.name == fromVar }
+// isBackupURL reports whether the value is the address of backups.
+func (v variable) isBackupURL() bool { return v.name == backupVar || v.name == restoreFromVar }
 
 var (
-	comment = regexp.MustCompile(`(?m)(^|[ \t])#.*$`)
-	// withDefault matches ${NAME:-default}, which podman-compose 1.3 leaves as it is if NAME is not set.
-	withDefault = regexp.MustCompile(`^\$\{(\w+):?-([^{}]*)\}$`)
-	reference   = regexp.MustCompile(`\$\{\w+[^{}]*\}`)
+	commentPattern = regexp.MustCompile(`(?m)(^|[ \t])#.*$`)
+	// defaultExpansion matches ${NAME:-default}, which podman-compose 1.3 leaves as it is if NAME is not set.
+	defaultExpansion    = regexp.MustCompile(`^\$\{(\w+):?-([^{}]*)\}$`)
+	unexpandedReference = regexp.MustCompile(`\$\{\w+[^{}]*\}`)
 )
 
-// decode reads UTF-16 with a byte order mark, which Windows PowerShell writes. Other text is returned as it is.
-func decode(text string) string {
+// decodeUTF16 reads UTF-16 with a byte order mark, which Windows PowerShell writes. Other text is returned as it is.
+func decodeUTF16(text string) string {
 	var order binary.ByteOrder
 	switch {
 	case strings.HasPrefix(text, "\xff\xfe"):
@@ -86,8 +86,8 @@ func decode(text string) string {
 	return string(utf16.Decode(units))
 }
 
-// trim drops white space, byte order marks, zero-width spaces and the end-of-file mark of DOS at both ends.
-func trim(text string) string {
+// trimInvisible drops white space, byte order marks, zero-width spaces and the end-of-file mark of DOS at both ends.
+func trimInvisible(text string) string {
 	return strings.TrimFunc(text, func(r rune) bool { return unicode.IsSpace(r) || r == '\ufeff' || r == '\u200b' || r == '\x1a' })
 }
 
@@ -102,8 +102,8 @@ func unquote(text string) (inner string, quoted bool) {
 	return text, false
 }
 
-// oneOption reports whether text is one --option=value, whose quotes are meant for the shell.
-func oneOption(text string) bool {
+// isSingleOption reports whether text is one --option=value, whose quotes are meant for the shell.
+func isSingleOption(text string) bool {
 	first, _, _ := strings.Cut(text, " ")
 	return strings.Contains(first, "=") && !strings.Contains(text, " -")
 }
@@ -119,22 +119,22 @@ func cleanList(text string) string {
 	return strings.Join(words, ",")
 }
 
-// extras names what clean drops from a text; empty: nothing.
-func extras(text string) string {
+// describeStrayChars names what clean drops from a text; empty: nothing.
+func describeStrayChars(text string) string {
 	var found []string
-	if plain := decode(text); plain != text || strings.HasPrefix(text, "\ufeff") {
+	if plain := decodeUTF16(text); plain != text || strings.HasPrefix(text, "\ufeff") {
 		found, text = append(found, "a byte order mark"), strings.TrimPrefix(plain, "\ufeff")
 	}
 	if text = strings.TrimRight(text, "\n"); strings.HasSuffix(text, "\r") {
 		found, text = append(found, "a carriage return"), strings.TrimRight(text, "\r\n")
 	}
-	if trim(text) != text {
+	if trimInvisible(text) != text {
 		found = append(found, "blanks")
 	}
-	if _, quoted := unquote(trim(text)); quoted {
+	if _, quoted := unquote(trimInvisible(text)); quoted {
 		found = append(found, "quotes")
 	}
-	if reference.MatchString(text) {
+	if unexpandedReference.MatchString(text) {
 		found = append(found, "an unexpanded ${...}")
 	}
 	return strings.Join(found, " and ")

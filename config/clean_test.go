@@ -35,9 +35,9 @@ func filesOf(files map[string]string) func(string) ([]byte, error) {
 
 // samples has a value for each variable whose default will not do.
 var samples = map[string]string{
-	peersVar: "pg1,pg2,pg3", secretVar: goodSecret, alsoVar: "Also-" + goodSecret, gatewayKeyVar: "Key-" + goodSecret, tokenVar: "Token-" + goodSecret,
-	nodeName: "pg2", "PGQUORUM_STATE_DIR": "/Vol/state", "PGQUORUM_ADVERTISE": "pg2.example", "PGQUORUM_LISTEN": "fd00::a",
-	backupVar: "s3://bucket/Shop?endpoint=store", fromVar: "file:///Backup", "PGQUORUM_RESTORE": "3f9a-18@2026-12-17T05:59:00Z",
+	peersVar: "pg1,pg2,pg3", secretVar: goodSecret, secretAlsoVar: "Also-" + goodSecret, gatewayKeyVar: "Key-" + goodSecret, apiTokenVar: "Token-" + goodSecret,
+	nodeVar: "pg2", "PGQUORUM_STATE_DIR": "/Vol/state", "PGQUORUM_ADVERTISE": "pg2.example", "PGQUORUM_LISTEN": "fd00::a",
+	backupVar: "s3://bucket/Shop?endpoint=store", restoreFromVar: "file:///Backup", "PGQUORUM_RESTORE": "3f9a-18@2026-12-17T05:59:00Z",
 	"AWS_ACCESS_KEY_ID": "Id", "AWS_SECRET_ACCESS_KEY": "Key", "AWS_SESSION_TOKEN": "Token", "PGQUORUM_HBA_REPLICATION": "samenet,my_host",
 	prestartVar: "Setup.sh --now", "POSTGRES_DB": "Shop", "POSTGRES_USER": "Bob", "POSTGRES_INITDB_ARGS": "--locale=C -k",
 	"POSTGRES_INITDB_WALDIR": "/Wal", "POSTGRES_HOST_AUTH_METHOD": "trust", "PGDATA": "/Vol/data", "PGPORT": "5433", passwordVar: "pw",
@@ -72,7 +72,7 @@ func TestAsPeopleSaveThem(t *testing.T) {
 		if v.kind != kindCommand {
 			forms = append(forms, "${"+v.name+":-"+s+"}")
 		}
-		if v.words() {
+		if v.isKeywordValue() {
 			forms = append(forms, strings.ToUpper(s), s+" # as agreed")
 		}
 		check := func(files map[string]string, set ...string) {
@@ -87,7 +87,7 @@ func TestAsPeopleSaveThem(t *testing.T) {
 			check(nil, v.name+"="+form)
 		}
 		for _, form := range append(forms, s+"\r\n\r\n", inUTF16(binary.LittleEndian, s+"\r\n"), inUTF16(binary.BigEndian, s+"\r\n")) {
-			if v.twin {
+			if v.allowsFile {
 				check(map[string]string{"/f": form}, v.name+"=", v.name+"_FILE=\"/f\"\r")
 			}
 		}
@@ -104,8 +104,8 @@ func TestOtherSpellings(t *testing.T) {
 		{"PGQUORUM_BACKUP=S3://bucket ", "PGQUORUM_BACKUP=s3://bucket"},
 		{"POSTGRES_HOST_AUTH_METHOD=LDAP ldapprefix=CN", "POSTGRES_HOST_AUTH_METHOD=ldap ldapprefix=CN"},
 	} {
-		got, _ := mustParse(t, with(c[0]))
-		if want, _ := mustParse(t, with(c[1])); !reflect.DeepEqual(got, want) {
+		got, _ := mustParse(t, envWith(c[0]))
+		if want, _ := mustParse(t, envWith(c[1])); !reflect.DeepEqual(got, want) {
 			t.Errorf("%q is not %q", c[0], c[1])
 		}
 	}
@@ -113,21 +113,21 @@ func TestOtherSpellings(t *testing.T) {
 
 // TestUnexpanded: podman-compose 1.3 passes X: ${X:-} on as it is.
 func TestUnexpanded(t *testing.T) {
-	environ := with()
-	for _, name := range append([]string{backupVar, "PGQUORUM_BACKUP_KEEP", "PGQUORUM_RESTORE", fromVar, gatewayKeyVar}, backupSecrets...) {
+	environ := envWith()
+	for _, name := range append([]string{backupVar, "PGQUORUM_BACKUP_KEEP", "PGQUORUM_RESTORE", restoreFromVar, gatewayKeyVar}, backupSecrets...) {
 		environ = append(environ, name+"=${"+name+":-}")
 	}
 	got, warnings := mustParse(t, environ)
-	if want, _ := mustParse(t, base); !reflect.DeepEqual(got, want) || len(warnings) > 0 {
+	if want, _ := mustParse(t, baseEnv); !reflect.DeepEqual(got, want) || len(warnings) > 0 {
 		t.Errorf("got %+v, warnings %q", got, warnings)
 	}
 	for _, set := range []string{"PGQUORUM_LEASE=${LEASE}", "PGQUORUM_SECRET=${SECRET:?}", "PGQUORUM_NODE_FILE=${DIR}/node"} {
-		if _, _, err := Parse(with(set), nil, "pg2", noFiles); err == nil || !strings.Contains(err.Error(), "nothing has expanded") {
+		if _, _, err := Parse(envWith(set), nil, "pg2", noFiles); err == nil || !strings.Contains(err.Error(), "nothing has expanded") {
 			t.Errorf("%s: %v", set, err)
 		}
 	}
 	for _, set := range []string{"PGQUORUM_BACKUP=${WHERE:-}", "AWS_SECRET_ACCESS_KEY=${KEY}", "POSTGRES_PASSWORD=${PW:-}"} {
-		if _, warnings := mustParse(t, with(set)); len(warnings) != 1 || !strings.Contains(string(warnings[0]), "expanded") {
+		if _, warnings := mustParse(t, envWith(set)); len(warnings) != 1 || !strings.Contains(string(warnings[0]), "expanded") {
 			t.Errorf("%s: %q", set, warnings)
 		}
 	}
@@ -141,7 +141,7 @@ func TestPasswordAsOfficial(t *testing.T) {
 		{"\ufeffpw", "\ufeffpw", "has a byte order mark"},
 		{inUTF16(binary.LittleEndian, "pw\r\n"), "\xff\xfepw\r", "has a byte order mark"},
 	} {
-		environ, read := with("POSTGRES_PASSWORD=", "POSTGRES_PASSWORD_FILE=/p"), filesOf(map[string]string{"/p": c.file})
+		environ, read := envWith("POSTGRES_PASSWORD=", "POSTGRES_PASSWORD_FILE=/p"), filesOf(map[string]string{"/p": c.file})
 		cfg, warnings, err := Parse(environ, nil, "pg2", read)
 		single, _ := FromFiles(environ, read)
 		if err != nil || Lookup(cfg.InitEnv(environ, "/h"), passwordVar) != c.want || Lookup(single, passwordVar) != c.want {
@@ -156,7 +156,7 @@ func TestPasswordAsOfficial(t *testing.T) {
 // TestWhatRanGoesOn: version 0.1.0 took these values byte for byte.
 func TestWhatRanGoesOn(t *testing.T) {
 	read := filesOf(map[string]string{"/s": goodSecret[1:] + "\r\n", "/vol/data /": "", "/vol/state\r/": "", "/backup /": "", "/my dir/setup": ""})
-	cfg, warnings, err := Parse(with("PGQUORUM_SECRET=", "PGQUORUM_SECRET_FILE=/s", "PGDATA=/vol/data ", "PGQUORUM_STATE_DIR=/vol/state\r",
+	cfg, warnings, err := Parse(envWith("PGQUORUM_SECRET=", "PGQUORUM_SECRET_FILE=/s", "PGDATA=/vol/data ", "PGQUORUM_STATE_DIR=/vol/state\r",
 		"PGQUORUM_BACKUP=file:///backup ", "PGQUORUM_RESTORE_FROM=s3://bucket/shop ", `PGQUORUM_PRESTART="/my dir/setup"`,
 		`POSTGRES_INITDB_ARGS="--icu-rules=&a < b"`), nil, "pg2", read)
 	if err != nil {
@@ -168,7 +168,7 @@ func TestWhatRanGoesOn(t *testing.T) {
 		t.Errorf("got %q, warnings %q", got, warnings)
 	}
 	// A cluster of 0.1.0 gets rid of such bytes by a change of the secret.
-	if cfg, _ = mustParse(t, with("PGQUORUM_SECRET_ALSO="+goodSecret+"\r")); cfg.Verbatim.SecretAlso != goodSecret+"\r" {
+	if cfg, _ = mustParse(t, envWith("PGQUORUM_SECRET_ALSO="+goodSecret+"\r")); cfg.Verbatim.SecretAlso != goodSecret+"\r" {
 		t.Error("the old spelling is not accepted")
 	}
 }
@@ -180,7 +180,7 @@ func TestModeAsPeopleSaveIt(t *testing.T) {
 			t.Errorf("%q: not a single server as the official image runs it: %v", empty, err)
 		}
 	}
-	if got := Setting(with("POSTGRES_USER_FILE=/u"), "POSTGRES_USER", filesOf(map[string]string{"/u": "\ufeffbob\r\n"})); got != "bob" {
+	if got := Setting(envWith("POSTGRES_USER_FILE=/u"), "POSTGRES_USER", filesOf(map[string]string{"/u": "\ufeffbob\r\n"})); got != "bob" {
 		t.Errorf("commands in a node's container use the role %q", got)
 	}
 }

@@ -20,14 +20,14 @@ var rewrite = flag.Bool("rewrite", false, "write generated files again")
 
 const goodSecret = "6b1f0c9e7a3d5824f6e0b7c1d2a39485"
 
-var base = []string{
+var baseEnv = []string{
 	"PGQUORUM_PEERS=pg1,pg2,pg3", "PGQUORUM_SECRET=" + goodSecret, "POSTGRES_PASSWORD=pw", "PGDATA=/var/lib/postgresql/18/docker",
 }
 
 func noFiles(string) ([]byte, error) { return nil, fs.ErrNotExist }
 
-// with returns the good environment with some variables replaced.
-func with(more ...string) []string { return append(slices.Clone(base), more...) }
+// envWith returns the good environment with some variables replaced.
+func envWith(more ...string) []string { return append(slices.Clone(baseEnv), more...) }
 
 func mustParse(t *testing.T, environ []string, args ...string) (Config, []Warning) {
 	t.Helper()
@@ -39,7 +39,7 @@ func mustParse(t *testing.T, environ []string, args ...string) (Config, []Warnin
 }
 
 func TestDefaults(t *testing.T) {
-	cfg, warnings := mustParse(t, base, "postgres", "-c", "work_mem=4MB")
+	cfg, warnings := mustParse(t, baseEnv, "postgres", "-c", "work_mem=4MB")
 	if len(warnings) > 0 {
 		t.Errorf("warnings %q", warnings)
 	}
@@ -64,7 +64,7 @@ func TestGateway(t *testing.T) {
 	if err != nil || len(warnings) > 0 || len(cfg.Members) != 2 || cfg.Members[1] != (Peer{"pg2", "pg2", 7000}) {
 		t.Errorf("%+v, warnings %q, error %v", cfg.Members, warnings, err)
 	}
-	if _, warnings, err = ParseGateway(with(key), noFiles); err != nil || len(warnings) != 1 {
+	if _, warnings, err = ParseGateway(envWith(key), noFiles); err != nil || len(warnings) != 1 {
 		t.Errorf("with the nodes' secret: warnings %q, error %v", warnings, err)
 	}
 	for _, c := range []struct{ environ, want string }{
@@ -81,7 +81,7 @@ func TestGateway(t *testing.T) {
 	if _, _, err := Parse([]string{"PGQUORUM_PEERS=pg1", key}, nil, "pg1", noFiles); err == nil || !strings.Contains(err.Error(), "pgquorum gateway") {
 		t.Errorf("who forgot the command of a gateway reads only %v", err)
 	}
-	if _, _, err := Parse(with("PGQUORUM_GATEWAY_KEY="+goodSecret), nil, "pg2", noFiles); err == nil {
+	if _, _, err := Parse(envWith("PGQUORUM_GATEWAY_KEY="+goodSecret), nil, "pg2", noFiles); err == nil {
 		t.Error("a node takes its secret for the gateways' key")
 	}
 }
@@ -92,24 +92,24 @@ func TestPeerForms(t *testing.T) {
 		host string
 		want Peer
 	}{
-		{with("PGQUORUM_PEERS=pg1:7001; pg2:7002\n pg3,"), "pg2", Peer{"pg2", "pg2", 7002}},
-		{with("PGQUORUM_PEERS=pg1.example.com,pg2.example.com,pg3"), "pg2.internal", Peer{"pg2", "pg2.example.com", 7432}},
-		{with("PGQUORUM_NODE=PG3"), "whatever", Peer{"pg3", "pg3", 7432}},
-		{with("PGQUORUM_PEERS=10.0.0.1,10.0.0.2,10.0.0.3", "PGQUORUM_NODE=10.0.0.3"), "x", Peer{"10-0-0-3", "10.0.0.3", 7432}},
-		{with("PGQUORUM_PEERS=10.0.0.1,[fd00::2]:7001,10.0.0.3", "PGQUORUM_ADVERTISE=10.0.0.1"), "x", Peer{"10-0-0-1", "10.0.0.1", 7432}},
-		{with("PGQUORUM_PEERS=only"), "only", Peer{"only", "only", 7432}},
-		{with("PGQUORUM_PEERS=0123456789ab,b,c"), "0123456789ab", Peer{"0123456789ab", "0123456789ab", 7432}},
+		{envWith("PGQUORUM_PEERS=pg1:7001; pg2:7002\n pg3,"), "pg2", Peer{"pg2", "pg2", 7002}},
+		{envWith("PGQUORUM_PEERS=pg1.example.com,pg2.example.com,pg3"), "pg2.internal", Peer{"pg2", "pg2.example.com", 7432}},
+		{envWith("PGQUORUM_NODE=PG3"), "whatever", Peer{"pg3", "pg3", 7432}},
+		{envWith("PGQUORUM_PEERS=10.0.0.1,10.0.0.2,10.0.0.3", "PGQUORUM_NODE=10.0.0.3"), "x", Peer{"10-0-0-3", "10.0.0.3", 7432}},
+		{envWith("PGQUORUM_PEERS=10.0.0.1,[fd00::2]:7001,10.0.0.3", "PGQUORUM_ADVERTISE=10.0.0.1"), "x", Peer{"10-0-0-1", "10.0.0.1", 7432}},
+		{envWith("PGQUORUM_PEERS=only"), "only", Peer{"only", "only", 7432}},
+		{envWith("PGQUORUM_PEERS=0123456789ab,b,c"), "0123456789ab", Peer{"0123456789ab", "0123456789ab", 7432}},
 	} {
 		cfg, _, err := Parse(c.env, nil, c.host, noFiles)
 		if err != nil || cfg.Self != c.want {
-			t.Errorf("%q: got %+v, %v", c.env[len(base):], cfg.Self, err)
+			t.Errorf("%q: got %+v, %v", c.env[len(baseEnv):], cfg.Self, err)
 		}
 	}
 }
 
 // TestPrestart: the command may still write the configuration file that the command line names. A single server has it too.
 func TestPrestart(t *testing.T) {
-	cfg, warnings := mustParse(t, with("PGQUORUM_PRESTART=write it"), "-c", "config_file=/etc/x.conf")
+	cfg, warnings := mustParse(t, envWith("PGQUORUM_PRESTART=write it"), "-c", "config_file=/etc/x.conf")
 	if cfg.Prestart != "write it" || len(warnings) > 0 {
 		t.Errorf("%q, %q", cfg.Prestart, warnings)
 	}
@@ -146,7 +146,7 @@ func TestWarnings(t *testing.T) {
 		{"PATRONI_SCOPE=a", "Patroni"},
 		{"POSTGRESQL_PASSWORD=a", "POSTGRES_PASSWORD"},
 	} {
-		_, warnings := mustParse(t, with(c.set))
+		_, warnings := mustParse(t, envWith(c.set))
 		if len(warnings) != 1 || !strings.Contains(string(warnings[0]), c.want) {
 			t.Errorf("%s: got %q", c.set, warnings)
 		}
@@ -156,7 +156,7 @@ func TestWarnings(t *testing.T) {
 // Warnings are true: none about what may well be right and cannot be known here.
 func TestNoFalseWarnings(t *testing.T) {
 	for _, set := range []string{"PGQUORUM_DEGRADE=never", "PGQUORUM_DEGRADE=30s", "PGQUORUM_PEERS=pg2,10.0.0.1,10.0.0.2", "PGQUORUM_STOP_GUARD=90s", "PGQUORUM_STOP_TIMEOUT=1m"} {
-		if _, warnings := mustParse(t, with(set)); len(warnings) > 0 {
+		if _, warnings := mustParse(t, envWith(set)); len(warnings) > 0 {
 			t.Errorf("%s: %q", set, warnings)
 		}
 	}
@@ -244,7 +244,7 @@ func TestErrors(t *testing.T) {
 		{"PGQUORUM_CERT_NAMES=db,192.0.2.7,db:5432", "has db:5432, which is no host name and no address\n  for example db,db.example.com"},
 		{"PGDATA=", "PGDATA: is not set"},
 	} {
-		cfg, _, err := Parse(with(c.set), nil, "pg2", noFiles)
+		cfg, _, err := Parse(envWith(c.set), nil, "pg2", noFiles)
 		var e *Error
 		if !errors.As(err, &e) || !strings.Contains(err.Error(), c.want) || len(e.Problems) != 1 || e.ExitCode() != 78 {
 			t.Errorf("%s: got %v", c.set, err)
@@ -278,7 +278,7 @@ func TestGatewayPort(t *testing.T) {
 		{"65535", "must be between 0 and 65533"},
 		{"x", "must be a whole number"},
 	} {
-		_, _, err := Parse(with("PGQUORUM_GATEWAY_KEY=f6e0b7c1d2a394856b1f0c9e7a3d5824", "PGQUORUM_GATEWAY_PORT="+c.set), portArgs(c.set), "pg2", noFiles)
+		_, _, err := Parse(envWith("PGQUORUM_GATEWAY_KEY=f6e0b7c1d2a394856b1f0c9e7a3d5824", "PGQUORUM_GATEWAY_PORT="+c.set), portArgs(c.set), "pg2", noFiles)
 		if (err == nil) != (c.want == "") || err != nil && (!strings.Contains(err.Error(), c.want) || strings.Count(err.Error(), "error:") != 1) {
 			t.Errorf("%s: got %v, want %q", c.set, err, c.want)
 		}
@@ -305,21 +305,21 @@ func TestWitness(t *testing.T) {
 	if _, _, err := Parse([]string{"PGQUORUM_ROLE=data", "PGQUORUM_PEERS=pg1,pg2,pg3", "PGQUORUM_SECRET=" + goodSecret}, nil, "pg2", noFiles); err == nil {
 		t.Error("a data node needs PGDATA")
 	}
-	_, _, err := Parse(with("PGQUORUM_ROLE=witness", "PGQUORUM_ADOPT=yes"), nil, "pg2", noFiles)
+	_, _, err := Parse(envWith("PGQUORUM_ROLE=witness", "PGQUORUM_ADOPT=yes"), nil, "pg2", noFiles)
 	if err == nil || !strings.Contains(err.Error(), `PGQUORUM_ADOPT="yes": is set, and a cluster does not begin with the data of a witness`) {
 		t.Errorf("got %v", err)
 	}
 }
 
 func TestRandomHostname(t *testing.T) {
-	_, _, err := Parse(base, nil, "3f9a2c1b5d60", noFiles)
+	_, _, err := Parse(baseEnv, nil, "3f9a2c1b5d60", noFiles)
 	if err == nil || !strings.Contains(err.Error(), "set hostname:") || !strings.Contains(err.Error(), "random one that Docker made") {
 		t.Errorf("got %v", err)
 	}
 }
 
 func TestAllErrorsAtOnce(t *testing.T) {
-	_, _, err := Parse(with("PGQUORUM_SECRET=x", "PGQUORUM_LEASE=x", "PGQUORUM_LAESE=2s", "PGQUORUM_PEERS=pg1"),
+	_, _, err := Parse(envWith("PGQUORUM_SECRET=x", "PGQUORUM_LEASE=x", "PGQUORUM_LAESE=2s", "PGQUORUM_PEERS=pg1"),
 		[]string{"-c", "synchronous_standby_names=*"}, "pg2", noFiles)
 	var e *Error
 	if !errors.As(err, &e) || len(e.Problems) != 5 {
@@ -342,7 +342,7 @@ func TestFiles(t *testing.T) {
 	if want := []string{"PATH=/bin", "POSTGRES_PASSWORD=pw", "HOME=/h"}; !slices.Equal(env, want) {
 		t.Errorf("got %q", env)
 	}
-	_, _, err = Parse(with("POSTGRES_PASSWORD_FILE=/p"), nil, "pg2", files)
+	_, _, err = Parse(envWith("POSTGRES_PASSWORD_FILE=/p"), nil, "pg2", files)
 	var e *Error
 	if !errors.As(err, &e) || e.ExitCode() != 1 ||
 		err.Error() != "error: both POSTGRES_PASSWORD and POSTGRES_PASSWORD_FILE are set (but are exclusive)" {
@@ -355,7 +355,7 @@ func TestFiles(t *testing.T) {
 }
 
 func TestServiceLinksAreNotOurs(t *testing.T) {
-	mustParse(t, with("PGQUORUM_SERVICE_HOST=10.0.0.1", "PGQUORUM_PORT=tcp://10.0.0.1:7432", "PGQUORUM_PORT_7432_TCP_ADDR=10.0.0.1",
+	mustParse(t, envWith("PGQUORUM_SERVICE_HOST=10.0.0.1", "PGQUORUM_PORT=tcp://10.0.0.1:7432", "PGQUORUM_PORT_7432_TCP_ADDR=10.0.0.1",
 		"PGQUORUM_SERVICE_PORT_RAFT=7432"))
 }
 
@@ -381,7 +381,7 @@ func TestArguments(t *testing.T) {
 		{"--single|x", 1},
 		{"-C|port", 1},
 	} {
-		_, _, err := Parse(base, append([]string{"postgres"}, strings.Split(c.args, "|")...), "pg2", noFiles)
+		_, _, err := Parse(baseEnv, append([]string{"postgres"}, strings.Split(c.args, "|")...), "pg2", noFiles)
 		var e *Error
 		got := 0
 		if errors.As(err, &e) {
@@ -412,7 +412,7 @@ func TestNamedFiles(t *testing.T) {
 		{"-c|ident_file=/gone/x", "argument -c ident_file=/gone/x: /gone/x cannot be read"},
 		{"-D/gone", "argument -D/gone: /gone/postgresql.conf cannot be read"},
 	} {
-		_, _, err := Parse(base, strings.Split(c.args, "|"), "pg2", files)
+		_, _, err := Parse(baseEnv, strings.Split(c.args, "|"), "pg2", files)
 		var e *Error
 		if (c.want == "") != (err == nil) || err != nil && (!errors.As(err, &e) || len(e.Problems) != 1 || !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%s: got %v", c.args, err)
@@ -449,6 +449,6 @@ func TestDocs(t *testing.T) {
 func FuzzParse(f *testing.F) {
 	f.Add("pg1,pg2", "2s", "16MB", "-c x=y")
 	f.Fuzz(func(_ *testing.T, peers, lease, size, args string) {
-		_, _, _ = Parse(with("PGQUORUM_PEERS="+peers, "PGQUORUM_LEASE="+lease, "PGQUORUM_MAX_LAG="+size), strings.Fields(args), "pg1", noFiles)
+		_, _, _ = Parse(envWith("PGQUORUM_PEERS="+peers, "PGQUORUM_LEASE="+lease, "PGQUORUM_MAX_LAG="+size), strings.Fields(args), "pg1", noFiles)
 	})
 }

@@ -93,8 +93,8 @@ as long as the nodes are restarted one after the other.
 func Docs() string {
 	var b strings.Builder
 	b.WriteString(strings.ReplaceAll(docsHead, "'", "`"))
-	table(&b, "## Variables of pgquorum", rows(reflect.TypeFor[Config]()))
-	table(&b, "\n## Variables of the base image that pgquorum reads too", rows(reflect.TypeFor[Postgres]()))
+	writeVariableTable(&b, "## Variables of pgquorum", variablesOf(reflect.TypeFor[Config]()))
+	writeVariableTable(&b, "\n## Variables of the base image that pgquorum reads too", variablesOf(reflect.TypeFor[Postgres]()))
 	b.WriteString(strings.ReplaceAll(docsArgs, "'", "`"))
 	b.WriteString("| Setting | Refused | What to do |\n|---|---|---|\n")
 	for _, m := range guc.Table {
@@ -108,14 +108,14 @@ func Docs() string {
 	return b.String()
 }
 
-func table(b *strings.Builder, head string, list []variable) {
+func writeVariableTable(b *strings.Builder, head string, list []variable) {
 	b.WriteString(head + "\n\n| Variable | Value | Default | Scope | Meaning |\n|---|---|---|---|---|\n")
 	for _, v := range list {
 		def, doc := "", v.doc
 		if v.def != "" {
 			def = "`" + v.def + "`"
 		}
-		if !v.twin {
+		if !v.allowsFile {
 			doc += " It cannot be read from a file."
 		}
 		b.WriteString("| `" + v.name + "` | " + v.kind + " | " + def + " | " + v.scope + " | " + doc + " |\n")

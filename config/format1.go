@@ -15,19 +15,19 @@ const (
 	minSecretFormat1       = 16
 )
 
-// managedSince are the settings that release 950565f took on the command line, and that pgquorum has managed since.
-var managedSince = []string{"recovery_end_command", "sync_replication_slots", "synchronized_standby_slots"}
+// newlyManagedSettings are the settings that release 950565f took on the command line, and that pgquorum has managed since.
+var newlyManagedSettings = []string{"recovery_end_command", "sync_replication_slots", "synchronized_standby_slots"}
 
 // ParseFormat1 is Parse for a member of a cluster that release 950565f formed. What that release accepted, and Parse refuses, is a warning.
 func ParseFormat1(environ, args []string, hostname string, readFile func(string) ([]byte, error)) (Config, []Warning, error) {
 	args, left := withoutManaged(args)
-	p := read(environ, args, hostname, readFile)
+	p := parseCommon(environ, args, hostname, readFile)
 	for _, o := range left {
 		why, fix := o.Refused()
 		p.warn("argument %s is left out: %s (%s)", o.Form, why, fix)
 	}
 	p.problems = slices.DeleteFunc(p.problems, func(q Problem) bool {
-		weak := (q.Variable == secretVar || q.Variable == alsoVar) && strings.HasPrefix(q.Rule, "is too ")
+		weak := (q.Variable == secretVar || q.Variable == secretAlsoVar) && strings.HasPrefix(q.Rule, "is too ")
 		if weak = weak && utf8.RuneCountInString(p.verbatim[q.Variable]) >= minSecretFormat1; weak {
 			p.warn("%s %s (docs/security.md says how to change it)", q.Variable, q.Rule)
 		}
@@ -35,16 +35,16 @@ func ParseFormat1(environ, args []string, hostname string, readFile func(string)
 	})
 	if password := p.verbatim[replicationPasswordVar]; password != "" {
 		p.cfg.ReplicationPassword = Secret(password)
-		p.openReplication()
+		p.allowFormat1Replication()
 	}
 	return p.result()
 }
 
-// openReplication lets the replication role in from where release 950565f did: who chose its password may log in with it.
-func (p *parser) openReplication() {
+// allowFormat1Replication lets the replication role in from where release 950565f did: who chose its password may log in with it.
+func (p *parser) allowFormat1Replication() {
 	if len(p.cfg.HBAReplication) == 0 {
 		p.cfg.HBAReplication = List{"samenet"}
-		if p.set["PGQUORUM_ADVERTISE"] != "" {
+		if p.values["PGQUORUM_ADVERTISE"] != "" {
 			p.cfg.HBAReplication = List{"all"}
 		}
 	}
@@ -52,15 +52,15 @@ func (p *parser) openReplication() {
 		replicationPasswordVar, strings.Join(p.cfg.HBAReplication, ", "))
 }
 
-// noReplicationPassword refuses the variable in any other cluster.
-func (p *parser) noReplicationPassword() {
+// rejectReplicationPassword refuses the variable in any other cluster.
+func (p *parser) rejectReplicationPassword() {
 	if !p.cfg.ReplicationPassword.Empty() {
 		p.fail(replicationPasswordVar, "remove it: the cluster makes its own password",
 			"is only for clusters that release 950565f formed, and neither this volume nor a running peer belongs to one")
 	}
 }
 
-// withoutManaged takes the settings of managedSince out of the arguments for the server.
+// withoutManaged takes the settings of newlyManagedSettings out of the arguments for the server.
 func withoutManaged(args []string) (rest []string, left []guc.Option) {
 	options := args
 	if len(args) > 0 && args[0] == "postgres" {
@@ -70,7 +70,7 @@ func withoutManaged(args []string) (rest []string, left []guc.Option) {
 		switch why, _ := o.Refused(); {
 		case why == "":
 			rest = append(rest, o.Words()...)
-		case slices.Contains(managedSince, o.Name):
+		case slices.Contains(newlyManagedSettings, o.Name):
 			left = append(left, o)
 		default:
 			return args, nil // the error quotes it as it was written

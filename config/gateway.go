@@ -13,24 +13,24 @@ var gatewayVars = []string{peersVar, gatewayKeyVar, "PGQUORUM_GATEWAY_TLS", "PGQ
 
 // ParseGateway is Parse for a gateway. Only the fields that a gateway needs are set.
 func ParseGateway(environ []string, readFile func(string) ([]byte, error)) (Config, []Warning, error) {
-	p := &parser{vars: variables(), set: make(map[string]string), readFile: readFile}
+	p := &parser{vars: variables(), values: make(map[string]string), readFile: readFile}
 	p.cfg.resolved = make(map[string]bool)
-	p.unknown(environ)
-	if given(environ, secretVar) != "" || given(environ, secretVar+fileSuffix) != "" {
+	p.rejectUnknown(environ)
+	if lookupClean(environ, secretVar) != "" || lookupClean(environ, secretVar+fileSuffix) != "" {
 		p.warn("%s is set: a gateway does not need it, and whoever breaks into the gateway has it then", secretVar)
 	}
 	p.vars = slices.DeleteFunc(p.vars, func(v variable) bool { return !slices.Contains(gatewayVars, v.name) })
-	p.gather(environ)
-	p.fill()
+	p.readEnvironment(environ)
+	p.decodeValues()
 	if p.cfg.GatewayKey.Empty() && !p.hasProblem(gatewayKeyVar) {
 		p.fail(gatewayKeyVar, "give it the value that the nodes have", "is missing; the nodes need it to know their gateways")
 	}
-	p.gatewayKey()
-	p.oneOf("PGQUORUM_GATEWAY_TLS", p.cfg.GatewayTLS, "allow", TLSRequire)
-	p.oneOf("PGQUORUM_LOG_LEVEL", p.cfg.LogLevel, "debug", "info", "warn", "error")
-	p.oneOf("PGQUORUM_LOG_FORMAT", p.cfg.LogFormat, "text", "json")
-	p.number("PGQUORUM_RAFT_PORT", p.cfg.RaftPort, 1, 65535)
-	p.members()
+	p.validateGatewayKey()
+	p.requireOneOf("PGQUORUM_GATEWAY_TLS", p.cfg.GatewayTLS, "allow", TLSRequire)
+	p.requireOneOf("PGQUORUM_LOG_LEVEL", p.cfg.LogLevel, "debug", "info", "warn", "error")
+	p.requireOneOf("PGQUORUM_LOG_FORMAT", p.cfg.LogFormat, "text", "json")
+	p.requireIntRange("PGQUORUM_RAFT_PORT", p.cfg.RaftPort, 1, 65535)
+	p.parseMembers()
 	if len(p.problems) > 0 {
 		return Config{}, p.warnings, &Error{p.problems}
 	}

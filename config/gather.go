@@ -12,20 +12,20 @@ import (
 
 const passwordVar = "POSTGRES_PASSWORD"
 
-// gather reads the variables of the table from the environment. Empty means unset, as in the base image.
-func (p *parser) gather(environ []string) {
+// readEnvironment reads the variables of the table from the environment. Empty means unset, as in the base image.
+func (p *parser) readEnvironment(environ []string) {
 	p.verbatim = make(map[string]string)
 	for _, v := range p.vars {
-		if p.set[roleVar] == RoleWitness && !strings.HasPrefix(v.name, prefix) {
+		if p.values[roleVar] == RoleWitness && !strings.HasPrefix(v.name, envPrefix) {
 			continue // a witness may have the others' environment, and lack the files that it names for Postgres
 		}
 		text := Lookup(environ, v.name)
 		verbatim, file := text, ""
-		if v.twin {
-			file = p.value(fileOf(v), Lookup(environ, v.name+fileSuffix))
+		if v.allowsFile {
+			file = p.normalize(fileVariable(v), Lookup(environ, v.name+fileSuffix))
 		}
 		switch {
-		case file != "" && p.value(v, text) != "":
+		case file != "" && p.normalize(v, text) != "":
 			p.problems = append(p.problems, Problem{
 				Variable: v.name, official: true,
 				Rule: fmt.Sprintf("both %s and %s%s are set (but are exclusive)", v.name, v.name, fileSuffix),
@@ -35,46 +35,46 @@ func (p *parser) gather(environ []string) {
 			content, err := p.readFile(file)
 			if err != nil {
 				p.problems = append(p.problems, Problem{
-					Variable: v.name + fileSuffix, Value: file, Rule: fmt.Sprintf("cannot be read: %v", err), Fix: unexpanded(file),
+					Variable: v.name + fileSuffix, Value: file, Rule: fmt.Sprintf("cannot be read: %v", err), Fix: unexpandedHint(file),
 				})
-				p.set[v.name] = "" // it was meant to be set, so do not report it as missing too
+				p.values[v.name] = "" // it was meant to be set, so do not report it as missing too
 				continue
 			}
 			text, verbatim = string(content), strings.TrimRight(string(content), "\n")
-			if p.official(v) { // a shell drops NUL bytes from what it reads
+			if p.readsVerbatim(v) { // a shell drops NUL bytes from what it reads
 				verbatim = strings.TrimRight(strings.ReplaceAll(text, "\x00", ""), "\n")
 			}
 		}
 		value := verbatim
-		if !p.official(v) && !p.literal(v, verbatim) {
+		if !p.readsVerbatim(v) && !p.isLiteralName(v, verbatim) {
 			value = v.clean(text)
 		}
-		if value == "" && v.secret && strings.HasPrefix(v.name, prefix) && weakness(Secret(verbatim)) == "" {
+		if value == "" && v.secret && strings.HasPrefix(v.name, envPrefix) && secretWeakness(Secret(verbatim)) == "" {
 			value = verbatim // a cluster may run with it
 		}
 		if value != "" {
-			p.set[v.name], p.verbatim[v.name] = value, verbatim
+			p.values[v.name], p.verbatim[v.name] = value, verbatim
 		}
-		p.doubt(v, text, value)
+		p.warnSuspicious(v, text, value)
 	}
 }
 
-// fileOf is the variable that names the file of v.
-func fileOf(v variable) variable { return variable{name: v.name + fileSuffix, kind: kindPath} }
+// fileVariable is the variable that names the file of v.
+func fileVariable(v variable) variable { return variable{name: v.name + fileSuffix, kind: kindPath} }
 
-// value is the meaning of the text of a variable.
-func (p *parser) value(v variable, text string) string {
-	if p.official(v) || p.literal(v, text) {
+// normalize is the meaning of the text of a variable.
+func (p *parser) normalize(v variable, text string) string {
+	if p.readsVerbatim(v) || p.isLiteralName(v, text) {
 		return text
 	}
 	return v.clean(text)
 }
 
-// official reports whether a variable is read byte for byte as the base image does. Applications often get the password from the same file.
-func (p *parser) official(v variable) bool { return p.single || v.name == passwordVar }
+// readsVerbatim reports whether a variable is read byte for byte as the base image does. Applications often get the password from the same file.
+func (p *parser) readsVerbatim(v variable) bool { return p.single || v.name == passwordVar }
 
-// literal reports whether what clean would drop may be a part of a name that is in use. Without it a node would not find its data or its backups.
-func (p *parser) literal(v variable, text string) bool {
+// isLiteralName reports whether what clean would drop may be a part of a name that is in use. Without it a node would not find its data or its backups.
+func (p *parser) isLiteralName(v variable, text string) bool {
 	cleaned := v.clean(text)
 	switch {
 	case cleaned == text || cleaned == "":
@@ -84,7 +84,7 @@ func (p *parser) literal(v variable, text string) bool {
 	case v.kind == kindCommand: // the quotes around the name of a program are for the shell
 		_, quoted := unquote(text)
 		return quoted && p.exists(cleaned)
-	case !v.place():
+	case !v.isBackupURL():
 		return false
 	}
 	if dir, local := strings.CutPrefix(text, "file://"); local {
@@ -99,27 +99,27 @@ func (p *parser) exists(path string) bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// doubt warns of a value that works, and probably is not what was meant.
-func (p *parser) doubt(v variable, text, value string) {
-	found := withDefault.FindStringSubmatch(trim(text))
+// warnSuspicious warns of a value that works, and probably is not what was meant.
+func (p *parser) warnSuspicious(v variable, text, value string) {
+	found := defaultExpansion.FindStringSubmatch(trimInvisible(text))
 	switch {
 	case v.kind == kindCommand || v.kind == kindArguments:
 	case v.name == passwordVar:
-		if has := extras(strings.TrimRight(value, "\r")); has != "" { // initdb drops the carriage return
+		if has := describeStrayChars(strings.TrimRight(value, "\r")); has != "" { // initdb drops the carriage return
 			p.warn("%s has %s: as in the official image, that is a part of the password", v.name, has)
 		}
-	case reference.MatchString(value):
-		p.warn("%s: %s", v.name, unexpanded(value))
+	case unexpandedReference.MatchString(value):
+		p.warn("%s: %s", v.name, unexpandedHint(value))
 	case found != nil && found[1] != v.name && !v.secret:
 		p.warn("%s: ${%s} was not expanded, so the default after it counts", v.name, found[1])
-	case v.place() && strings.HasSuffix(value, " "):
+	case v.isBackupURL() && strings.HasSuffix(value, " "):
 		p.warn("%s ends with a blank, which is a part of the address: remove it, unless there are backups at %q", v.name, value)
 	}
 }
 
-// unexpanded is the hint for a value with ${NAME} in it; empty: it has none.
-func unexpanded(value string) string {
-	if !reference.MatchString(value) {
+// unexpandedHint is the hint for a value with ${NAME} in it; empty: it has none.
+func unexpandedHint(value string) string {
+	if !unexpandedReference.MatchString(value) {
 		return ""
 	}
 	return "it has a ${...} that nothing has expanded (docker run --env-file never does): write the value itself"
@@ -127,23 +127,23 @@ func unexpanded(value string) string {
 
 // Setting is Lookup for a variable of the table as a member of a cluster reads it. It opens no file with a secret.
 func Setting(environ []string, name string, readFile func(string) ([]byte, error)) string {
-	p := &parser{vars: variables(), set: map[string]string{}, readFile: readFile, single: !ours(name) && !ClusterMode(environ)}
+	p := &parser{vars: variables(), values: map[string]string{}, readFile: readFile, single: !isOwnVariable(name) && !ClusterMode(environ)}
 	base := strings.TrimSuffix(name, fileSuffix)
 	i := slices.IndexFunc(p.vars, func(v variable) bool { return v.name == base })
 	switch {
 	case i < 0:
 		return Lookup(environ, name)
 	case base != name:
-		return p.value(fileOf(p.vars[i]), Lookup(environ, name))
+		return p.normalize(fileVariable(p.vars[i]), Lookup(environ, name))
 	case p.vars[i].secret:
-		return p.value(p.vars[i], Lookup(environ, name))
+		return p.normalize(p.vars[i], Lookup(environ, name))
 	}
 	p.vars, p.cfg.resolved = p.vars[i:i+1], map[string]bool{}
-	p.gather(environ)
-	return p.set[name]
+	p.readEnvironment(environ)
+	return p.values[name]
 }
 
-// given is the cleaned value of a variable that is needed before there is a Config.
-func given(environ []string, name string) string {
+// lookupClean is the cleaned value of a variable that is needed before there is a Config.
+func lookupClean(environ []string, name string) string {
 	return variable{kind: kindPath}.clean(Lookup(environ, name))
 }

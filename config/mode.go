@@ -16,7 +16,7 @@ const (
 	entrypointVar = "PGQUORUM_ENTRYPOINT"
 	prestartVar   = "PGQUORUM_PRESTART"
 	roleVar       = "PGQUORUM_ROLE"
-	prefix        = "PGQUORUM_"
+	envPrefix     = "PGQUORUM_"
 	fileSuffix    = "_FILE"
 
 	defaultEntrypoint = "docker-entrypoint.sh"
@@ -25,13 +25,13 @@ const (
 // ClusterMode reports whether this container is a member of a cluster. It is if PGQUORUM_PEERS, or its _FILE
 // variable, is set and not empty.
 func ClusterMode(environ []string) bool {
-	return given(environ, peersVar) != "" || given(environ, peersVar+fileSuffix) != ""
+	return lookupClean(environ, peersVar) != "" || lookupClean(environ, peersVar+fileSuffix) != ""
 }
 
 // EntrypointPath is the entrypoint of the base image, and whether the user has chosen it. It does not need a valid Config,
 // because other commands (bash, psql) must run whatever the environment says.
 func EntrypointPath(environ []string) (name string, chosen bool) {
-	if v := given(environ, entrypointVar); v != "" {
+	if v := lookupClean(environ, entrypointVar); v != "" {
 		return v, true
 	}
 	return defaultEntrypoint, false
@@ -57,10 +57,10 @@ func Lookup(environ []string, name string) string {
 // other variables of a cluster have no effect here, and a warning says so.
 func CheckSingle(environ []string) ([]Warning, error) {
 	p := &parser{vars: variables()}
-	p.unknown(environ)
+	p.rejectUnknown(environ)
 	for _, kv := range environ {
 		name, _, _ := strings.Cut(kv, "=")
-		value := strings.ToLower(given([]string{kv}, name))
+		value := strings.ToLower(lookupClean([]string{kv}, name))
 		base := strings.TrimSuffix(name, fileSuffix)
 		switch {
 		case value == "" || base == entrypointVar || name == prestartVar || !slices.ContainsFunc(p.vars, func(v variable) bool { return v.name == base }):
@@ -74,7 +74,7 @@ func CheckSingle(environ []string) ([]Warning, error) {
 				Variable: peersVar, Rule: "is not set, but " + roleVar + "=" + value + " is",
 				Fix: "list all members, the same on every node, for example PGQUORUM_PEERS=pg1,pg2,witness; for a single server remove " + roleVar,
 			})
-		case strings.HasPrefix(name, prefix):
+		case strings.HasPrefix(name, envPrefix):
 			p.warn("%s has no effect without PGQUORUM_PEERS (this is a single server)", name)
 		}
 	}

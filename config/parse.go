@@ -16,7 +16,7 @@ import (
 type parser struct {
 	cfg      Config
 	vars     []variable
-	set      map[string]string // the variables that are not empty, with the content of _FILE variables
+	values   map[string]string // the variables that are not empty, with the content of _FILE variables
 	verbatim map[string]string // the same before they were cleaned
 	single   bool              // the values are for the entrypoint of a single server
 	hostname string
@@ -30,24 +30,24 @@ type parser struct {
 func Parse(
 	environ, args []string, hostname string, readFile func(string) ([]byte, error),
 ) (Config, []Warning, error) {
-	p := read(environ, args, hostname, readFile)
-	p.noReplicationPassword()
+	p := parseCommon(environ, args, hostname, readFile)
+	p.rejectReplicationPassword()
 	return p.result()
 }
 
-// read makes the checks that hold for every cluster.
-func read(environ, args []string, hostname string, readFile func(string) ([]byte, error)) *parser {
-	p := &parser{vars: variables(), set: make(map[string]string), hostname: hostname, readFile: readFile}
+// parseCommon makes the checks that hold for every cluster.
+func parseCommon(environ, args []string, hostname string, readFile func(string) ([]byte, error)) *parser {
+	p := &parser{vars: variables(), values: make(map[string]string), hostname: hostname, readFile: readFile}
 	p.cfg.resolved = make(map[string]bool)
-	p.gather(environ)
-	p.unknown(environ)
-	p.hints(environ)
-	p.fill()
+	p.readEnvironment(environ)
+	p.rejectUnknown(environ)
+	p.warnForeign(environ)
+	p.decodeValues()
 	p.validate()
 	if !p.cfg.Witness() {
-		p.arguments(args)
+		p.validateArgs(args)
 	}
-	p.ports()
+	p.validatePorts()
 	return p
 }
 
@@ -64,8 +64,8 @@ func (p *parser) warn(format string, a ...any) {
 
 // fail records a mistake in a variable. The value is shown unless it is secret.
 func (p *parser) fail(name, fix, format string, a ...any) {
-	problem := Problem{Variable: name, Rule: fmt.Sprintf(format, a...), Fix: fix, Value: p.set[name]}
-	if hint := unexpanded(problem.Value); hint != "" {
+	problem := Problem{Variable: name, Rule: fmt.Sprintf(format, a...), Fix: fix, Value: p.values[name]}
+	if hint := unexpandedHint(problem.Value); hint != "" {
 		problem.Fix = hint
 	}
 	i := slices.IndexFunc(p.vars, func(v variable) bool { return v.name == name })
@@ -79,17 +79,17 @@ func (p *parser) fail(name, fix, format string, a ...any) {
 // called "pgquorum".
 var serviceLink = regexp.MustCompile(`^PGQUORUM_(SERVICE_(HOST|PORT.*)|PORT|PORT_[0-9]+_.*|NAME|ENV_.*)$`)
 
-// unknown refuses names that we do not know. Otherwise nobody would notice a typo.
-func (p *parser) unknown(environ []string) {
+// rejectUnknown refuses names that we do not know. Otherwise nobody would notice a typo.
+func (p *parser) rejectUnknown(environ []string) {
 	known := make(map[string]bool)
 	for _, v := range p.vars {
 		known[v.name] = true
-		known[v.name+fileSuffix] = v.twin
+		known[v.name+fileSuffix] = v.allowsFile
 	}
 	var names []string
 	for _, kv := range environ {
 		name, value, _ := strings.Cut(kv, "=")
-		if strings.HasPrefix(name, prefix) && (variable{}).clean(value) != "" && !known[name] && !serviceLink.MatchString(name) {
+		if strings.HasPrefix(name, envPrefix) && (variable{}).clean(value) != "" && !known[name] && !serviceLink.MatchString(name) {
 			names = append(names, name)
 		}
 	}
@@ -100,17 +100,17 @@ func (p *parser) unknown(environ []string) {
 			suffix = fileSuffix
 		}
 		fix := "see docs/configuration.md for all names, or remove it"
-		if n := nearest(base, p.vars); n != "" {
+		if n := closestName(base, p.vars); n != "" {
 			fix = "did you mean " + n + suffix + "?"
 		}
 		p.problems = append(p.problems, Problem{Variable: name, Rule: "there is no such variable", Fix: fix})
 	}
 }
 
-// fill parses the values and stores them in the struct.
-func (p *parser) fill() {
-	p.cfg.Verbatim = Verbatim{p.keepVerbatim(secretVar), p.keepVerbatim(alsoVar), p.keepVerbatim(gatewayKeyVar), p.keepVerbatim(tokenVar)}
-	err := env.ParseWithOptions(&p.cfg, env.Options{Environment: p.set, FuncMap: parsers()})
+// decodeValues parses the values and stores them in the struct.
+func (p *parser) decodeValues() {
+	p.cfg.Verbatim = Verbatim{p.verbatimSecret(secretVar), p.verbatimSecret(secretAlsoVar), p.verbatimSecret(gatewayKeyVar), p.verbatimSecret(apiTokenVar)}
+	err := env.ParseWithOptions(&p.cfg, env.Options{Environment: p.values, FuncMap: parsers()})
 	var all env.AggregateError
 	if err == nil || !errors.As(err, &all) {
 		if err != nil {
@@ -128,15 +128,15 @@ func (p *parser) fill() {
 	}
 }
 
-// hints tells users of another image which of our variables they need. The variables of other images have no effect.
-func (p *parser) hints(environ []string) {
+// warnForeign tells users of another image which of our variables they need. The variables of other images have no effect.
+func (p *parser) warnForeign(environ []string) {
 	seen := make(map[string]bool)
 	for _, kv := range environ {
 		name, value, _ := strings.Cut(kv, "=")
 		if value == "" {
 			continue
 		}
-		for _, h := range foreign {
+		for _, h := range foreignVariables {
 			if strings.HasPrefix(name, h.prefix) && !seen[h.prefix] {
 				seen[h.prefix] = true
 				p.warn("%s is a setting of %s and has no effect here: %s", name, h.of, h.hint)
@@ -146,8 +146,8 @@ func (p *parser) hints(environ []string) {
 	slices.Sort(p.warnings)
 }
 
-// foreign are variables of other images, by the beginning of their names.
-var foreign = []struct{ prefix, of, hint string }{
+// foreignVariables are variables of other images, by the beginning of their names.
+var foreignVariables = []struct{ prefix, of, hint string }{
 	{"REPMGR_", "bitnami/postgresql-repmgr", "list all nodes in PGQUORUM_PEERS, set PGQUORUM_SECRET"},
 	{"POSTGRESQL_", "the Bitnami images", "use POSTGRES_PASSWORD, POSTGRES_USER (the superuser), POSTGRES_DB"},
 	{"PATRONI_", "Patroni", "PGQUORUM_CLUSTER is its scope, PGQUORUM_NODE its name; there is no etcd to point to"},

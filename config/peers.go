@@ -17,7 +17,7 @@ import (
 
 const (
 	peersName = "PGQUORUM_PEERS"
-	nodeName  = "PGQUORUM_NODE"
+	nodeVar   = "PGQUORUM_NODE"
 )
 
 var (
@@ -26,16 +26,16 @@ var (
 	randomHost = regexp.MustCompile(`^[0-9a-f]{12}$`)
 )
 
-// peers reads the list of members and finds this node in it.
-func (p *parser) peers() {
-	if p.members() {
-		p.self()
-		p.advice()
+// resolvePeers reads the list of members and finds this node in it.
+func (p *parser) resolvePeers() {
+	if p.parseMembers() {
+		p.findSelf()
+		p.warnEvenNodeCount()
 	}
 }
 
-// members reads the list of members, and reports whether it is all right.
-func (p *parser) members() bool {
+// parseMembers reads the list of members, and reports whether it is all right.
+func (p *parser) parseMembers() bool {
 	if p.hasProblem(peersName) {
 		return false
 	}
@@ -46,12 +46,12 @@ func (p *parser) members() bool {
 	ok := true
 	var entries []string // of the members
 	for _, entry := range p.cfg.Peers {
-		peer, good := p.namedPeer(entry)
+		peer, good := p.parseNamedPeer(entry)
 		if ok = ok && good; good {
 			p.cfg.Members, entries = append(p.cfg.Members, peer), append(entries, entry)
 		}
 	}
-	p.cfg.Members = named(p.cfg.Members)
+	p.cfg.Members = assignNames(p.cfg.Members)
 	for j, peer := range p.cfg.Members {
 		if i := slices.IndexFunc(p.cfg.Members[:j], func(q Peer) bool { return q.Name == peer.Name }); i >= 0 {
 			fix := "name each node once"
@@ -69,13 +69,13 @@ func (p *parser) members() bool {
 	return ok
 }
 
-// namedPeer reads [name=]host[:port].
-func (p *parser) namedPeer(entry string) (Peer, bool) {
+// parseNamedPeer reads [name=]host[:port].
+func (p *parser) parseNamedPeer(entry string) (Peer, bool) {
 	name, address, found := strings.Cut(entry, "=")
 	if !found {
-		return p.peer(entry)
+		return p.parsePeer(entry)
 	}
-	peer, ok := p.peer(address)
+	peer, ok := p.parsePeer(address)
 	if peer.Name = cluster.NameOf(name); ok && !peer.Name.Valid() {
 		p.fail(peersName, "", "%q: a node's name %s", entry, cluster.NameText)
 		return Peer{}, false
@@ -83,8 +83,8 @@ func (p *parser) namedPeer(entry string) (Peer, bool) {
 	return peer, ok
 }
 
-// peer reads host[:port]. The name of a node with a host name depends on the others: see named.
-func (p *parser) peer(entry string) (Peer, bool) {
+// parsePeer reads host[:port]. The name of a node with a host name depends on the others: see named.
+func (p *parser) parsePeer(entry string) (Peer, bool) {
 	host, port := strings.ToLower(entry), p.cfg.RaftPort
 	if addr, err := netip.ParseAddr(strings.Trim(host, "[]")); err == nil && addr.Is6() {
 		host = strings.Trim(host, "[]")
@@ -111,11 +111,11 @@ func (p *parser) peer(entry string) (Peer, bool) {
 	}
 	host = strings.TrimSuffix(host, ".")
 	badLabel := func(label string) bool {
-		return label == "" || len(label) > longestName || strings.Trim(label, "-") != label
+		return label == "" || len(label) > maxLabelLength || strings.Trim(label, "-") != label
 	}
 	if slices.ContainsFunc(strings.Split(host, "."), badLabel) || !cluster.NameOf(firstLabel(host)).Valid() {
 		p.fail(peersName, "use another name, such as a network alias of the container",
-			"%q cannot be looked up: each part of a host name has 1 to %d characters, and no dash at either end", entry, longestName)
+			"%q cannot be looked up: each part of a host name has 1 to %d characters, and no dash at either end", entry, maxLabelLength)
 		return Peer{}, false
 	}
 	if strings.Trim(host, "0123456789.") == "" {
@@ -124,12 +124,12 @@ func (p *parser) peer(entry string) (Peer, bool) {
 	return Peer{Host: host, Port: port}, true
 }
 
-// longestName is the limit of a label in DNS, and of a node's name.
-const longestName = 63
+// maxLabelLength is the limit of a label in DNS, and of a node's name.
+const maxLabelLength = 63
 
-// named gives a name to each peer that has none: the first label of its host, or the whole host where that label is another
+// assignNames gives a name to each peer that has none: the first label of its host, or the whole host where that label is another
 // node's too, as in db.site1 and db.site2. A host beside its own short form is one node, and keeps the name that shows this.
-func named(peers []Peer) []Peer {
+func assignNames(peers []Peer) []Peer {
 	out := slices.Clone(peers)
 	for i, p := range peers {
 		if p.Name != "" {
@@ -140,16 +140,16 @@ func named(peers []Peer) []Peer {
 		if slices.ContainsFunc(peers, func(q Peer) bool {
 			return q.Name == "" && firstLabel(q.Host) == label && !strings.HasPrefix(q.Host+".", p.Host+".") && !strings.HasPrefix(p.Host, q.Host+".")
 		}) {
-			out[i].Name = wholeName(p.Host)
+			out[i].Name = nameFromFullHost(p.Host)
 		}
 	}
 	return out
 }
 
-// wholeName makes a node's name of all labels of a host. A checksum stands for what does not fit.
-func wholeName(host string) cluster.NodeName {
+// nameFromFullHost makes a node's name of all labels of a host. A checksum stands for what does not fit.
+func nameFromFullHost(host string) cluster.NodeName {
 	name := cluster.NameOf(strings.ReplaceAll(host, ".", "-"))
-	if len(name) <= longestName {
+	if len(name) <= maxLabelLength {
 		return name
 	}
 	return cluster.NodeName(fmt.Sprintf("%.54s-%08x", name, crc32.ChecksumIEEE([]byte(host))))
@@ -166,8 +166,8 @@ func addressName(addr netip.Addr) cluster.NodeName {
 	return cluster.NodeName(name)
 }
 
-// self finds this node in the list.
-func (p *parser) self() {
+// findSelf finds this node in the list.
+func (p *parser) findSelf() {
 	given := p.cfg.Node != ""
 	host := strings.TrimSuffix(strings.ToLower(cmp.Or(p.cfg.Node, p.hostname)), ".")
 	name := cluster.NameOf(firstLabel(host))
@@ -186,18 +186,18 @@ func (p *parser) self() {
 	list := strings.Join(p.cfg.Peers, ", ")
 	switch {
 	case i < 0 && !given && randomHost.MatchString(p.hostname):
-		p.fail(nodeName, "set hostname: in the compose file (docker run --hostname), or PGQUORUM_NODE, to one of: "+list,
+		p.fail(nodeVar, "set hostname: in the compose file (docker run --hostname), or PGQUORUM_NODE, to one of: "+list,
 			"is not set, and the hostname %s is a random one that Docker made", p.hostname)
 		return
 	case i < 0 && !given:
-		p.fail(nodeName, "set hostname: (docker run --hostname) or PGQUORUM_NODE to this node's name in the list, or add it",
+		p.fail(nodeVar, "set hostname: (docker run --hostname) or PGQUORUM_NODE to this node's name in the list, or add it",
 			"is not set, and the hostname %s is not in PGQUORUM_PEERS (%s)", p.hostname, list)
 		return
 	case i < 0 && !name.Valid():
-		p.fail(nodeName, "", "%s", cluster.NameText)
+		p.fail(nodeVar, "", "%s", cluster.NameText)
 		return
 	case i < 0:
-		p.fail(nodeName, "set it to this node's name in the list, or add it there", "is not in PGQUORUM_PEERS (%s)", list)
+		p.fail(nodeVar, "set it to this node's name in the list, or add it there", "is not in PGQUORUM_PEERS (%s)", list)
 		return
 	}
 	p.cfg.Self = p.cfg.Members[i]
@@ -205,7 +205,7 @@ func (p *parser) self() {
 	if p.cfg.Advertise == "" {
 		p.cfg.Advertise = p.cfg.Self.Host
 	}
-	if p.set["PGQUORUM_RAFT_PORT"] == "" {
+	if p.values["PGQUORUM_RAFT_PORT"] == "" {
 		p.cfg.RaftPort = p.cfg.Self.Port
 	}
 }
@@ -219,7 +219,7 @@ func (p *parser) onlyMember(match func(Peer) bool) int {
 	return i
 }
 
-func (p *parser) advice() {
+func (p *parser) warnEvenNodeCount() {
 	switch n := len(p.cfg.Members); {
 	case n == 2:
 		p.warn("PGQUORUM_PEERS lists 2 nodes: the loss of either stops writes; use 3, one of which may be a witness (PGQUORUM_ROLE)")

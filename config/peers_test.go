@@ -19,7 +19,7 @@ func TestHostNames(t *testing.T) {
 		{"east=10.0.0.1,west=10.0.0.2", "east", "east west"},
 		{"db." + long + ".a,db." + long + ".b", "db." + long + ".a", ""},
 	} {
-		cfg, _, err := Parse(with("PGQUORUM_PEERS="+c.peers), nil, c.hostname, noFiles)
+		cfg, _, err := Parse(envWith("PGQUORUM_PEERS="+c.peers), nil, c.hostname, noFiles)
 		if err != nil {
 			t.Errorf("%s: %v", c.peers, err)
 			continue
@@ -40,7 +40,7 @@ func TestHostNames(t *testing.T) {
 		{"pg1,pg1234" + long, "pg1", "cannot be looked up"},
 		{"pg1,a.b=pg2", "pg1", "a node's name must be"},
 	} {
-		if _, _, err := Parse(with("PGQUORUM_PEERS="+c.peers), nil, c.hostname, noFiles); err == nil || !strings.Contains(err.Error(), c.want) {
+		if _, _, err := Parse(envWith("PGQUORUM_PEERS="+c.peers), nil, c.hostname, noFiles); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v", c.peers, err)
 		}
 	}

@@ -9,43 +9,43 @@ import (
 )
 
 const (
-	minSecret   = 32
-	minDistinct = 10
-	alsoVar     = "PGQUORUM_SECRET_ALSO"
-	tokenVar    = "PGQUORUM_API_TOKEN"
+	minSecret     = 32
+	minDistinct   = 10
+	secretAlsoVar = "PGQUORUM_SECRET_ALSO"
+	apiTokenVar   = "PGQUORUM_API_TOKEN"
 )
 
 // Verbatim has the secrets byte for byte as they were given, which is how version 0.1.0 reads them: with quotes, a carriage return
 // or a byte order mark. Its nodes, gateways and clients know no other spelling. A field is empty if it would equal that of Config.
 type Verbatim struct{ Secret, SecretAlso, GatewayKey, APIToken Secret }
 
-// keepVerbatim returns the other spelling of a secret, if it has one.
-func (p *parser) keepVerbatim(name string) Secret {
-	if p.verbatim[name] == p.set[name] {
+// verbatimSecret returns the other spelling of a secret, if it has one.
+func (p *parser) verbatimSecret(name string) Secret {
+	if p.verbatim[name] == p.values[name] {
 		return ""
 	}
 	return Secret(p.verbatim[name])
 }
 
-// reused reports whether a secret was given for one of the others too. If they differ in spelling alone, a cluster may run with
+// isReused reports whether a secret was given for one of the others too. If they differ in spelling alone, a cluster may run with
 // them, so that is a warning.
-func (p *parser) reused(name string, others ...string) bool {
+func (p *parser) isReused(name string, others ...string) bool {
 	for _, other := range others {
 		if p.verbatim[name] == p.verbatim[other] {
 			return true
 		}
-		if p.set[name] == p.set[other] {
+		if p.values[name] == p.values[other] {
 			p.warn("%s is the value of %s too: make another one", name, other)
 		}
 	}
 	return false
 }
 
-// strong refuses a secret that a person may have made up. Everybody who can reach a node can test guesses for as long
+// requireStrong refuses a secret that a person may have made up. Everybody who can reach a node can test guesses for as long
 // as he likes, with the certificate that the node shows.
-func (p *parser) strong(name string, secret Secret) {
+func (p *parser) requireStrong(name string, secret Secret) {
 	const shared = "is too easy to guess: POSTGRES_PASSWORD is the same, and applications know that"
-	why, verbatim, password := weakness(secret), Secret(p.verbatim[name]), p.cfg.Postgres.Password
+	why, verbatim, password := secretWeakness(secret), Secret(p.verbatim[name]), p.cfg.Postgres.Password
 	if why == "" && secret.Reveal() == (variable{}).clean(password.Reveal()) {
 		why = shared
 	}
@@ -53,15 +53,15 @@ func (p *parser) strong(name string, secret Secret) {
 	case verbatim == password:
 		p.fail(name, secretFix(name), "%s", cmp.Or(why, shared))
 	case why == "":
-	case weakness(verbatim) == "": // a cluster may run with it
+	case secretWeakness(verbatim) == "": // a cluster may run with it
 		p.warn("%s %s (docs/security.md says how to change it)", name, why)
 	default:
 		p.fail(name, secretFix(name), "%s", why)
 	}
 }
 
-// weakness says why a secret is easy to guess; empty: it is not.
-func weakness(secret Secret) string {
+// secretWeakness says why a secret is easy to guess; empty: it is not.
+func secretWeakness(secret Secret) string {
 	text := []rune(secret.Reveal())
 	distinct := slices.Clone(text)
 	slices.Sort(distinct)

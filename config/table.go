@@ -11,15 +11,15 @@ import (
 // variable is one row of the table of variables, read from a struct field's tags.
 type variable struct {
 	field, name, def, kind, scope, doc string
-	secret, list, twin                 bool // twin: NAME_FILE may be set instead
+	secret, list, allowsFile           bool // twin: NAME_FILE may be set instead
 }
 
 // variables reads the table from the tags of Config.
 func variables() []variable {
-	return append(rows(reflect.TypeFor[Config]()), rows(reflect.TypeFor[Postgres]())...)
+	return append(variablesOf(reflect.TypeFor[Config]()), variablesOf(reflect.TypeFor[Postgres]())...)
 }
 
-func rows(t reflect.Type) []variable {
+func variablesOf(t reflect.Type) []variable {
 	var out []variable
 	for f := range t.Fields() {
 		name, ok := f.Tag.Lookup("env")
@@ -29,14 +29,14 @@ func rows(t reflect.Type) []variable {
 		out = append(out, variable{
 			field: f.Name, name: name, def: f.Tag.Get("envDefault"), kind: f.Tag.Get("type"), scope: f.Tag.Get("scope"),
 			doc:    f.Tag.Get("doc"),
-			secret: f.Type == reflect.TypeFor[Secret](), list: f.Type == reflect.TypeFor[List](), twin: f.Tag.Get("file") != "no",
+			secret: f.Type == reflect.TypeFor[Secret](), list: f.Type == reflect.TypeFor[List](), allowsFile: f.Tag.Get("file") != "no",
 		})
 	}
 	return out
 }
 
-// openTypes are words of the types whose values hold no secret. A new type is hidden until it has one of them.
-var openTypes = regexp.MustCompile(`\b(address(es)?|boolean|duration|hosts?|method|name|or|path|port|size|to)\b`)
+// publicTypes are words of the types whose values hold no secret. A new type is hidden until it has one of them.
+var publicTypes = regexp.MustCompile(`\b(address(es)?|boolean|duration|hosts?|method|name|or|path|port|size|to)\b`)
 
 // Public are the variables that we read, as NAME=value, for others to see. Of those that may hold a secret it only says that they are
 // set.
@@ -44,7 +44,7 @@ func Public(environ []string) []string {
 	var out []string
 	for _, v := range variables() {
 		value := Lookup(environ, v.name)
-		if value != "" && (v.secret || !openTypes.MatchString(v.kind)) {
+		if value != "" && (v.secret || !publicTypes.MatchString(v.kind)) {
 			value = masked
 		}
 		if value != "" {
@@ -57,22 +57,22 @@ func Public(environ []string) []string {
 	return out
 }
 
-// nearest returns the known name that is most similar to a mistyped one, or "" when none is similar.
-func nearest(name string, known []variable) string {
+// closestName returns the known name that is most similar to a mistyped one, or "" when none is similar.
+func closestName(name string, known []variable) string {
 	best, bestDistance := "", 4
 	for _, v := range known {
-		if !strings.HasPrefix(v.name, prefix) {
+		if !strings.HasPrefix(v.name, envPrefix) {
 			continue
 		}
-		if d := distance(name, v.name); d < bestDistance {
+		if d := editDistance(name, v.name); d < bestDistance {
 			best, bestDistance = v.name, d
 		}
 	}
 	return best
 }
 
-// distance is how many letters have to be changed, added, removed or swapped with their neighbour.
-func distance(a, b string) int {
+// editDistance is how many letters have to be changed, added, removed or swapped with their neighbour.
+func editDistance(a, b string) int {
 	before, last, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
 	for j := range last {
 		last[j] = j

@@ -59,11 +59,11 @@ type List []string
 
 // The rules of the simple types. Users read these texts in error messages.
 var (
-	errBool     = errors.New("must be one of 1 0 true false yes no on off")
-	errDuration = errors.New("must be a duration such as 500ms, 10s, 2m or 14d; a bare number is seconds")
-	errPatience = errors.New("must be never, or a duration such as 30s or 5m")
-	errSize     = errors.New("must be a size such as 512kB, 16MB or 1GB; a bare number is bytes")
-	errInt      = errors.New("must be a whole number")
+	errBool            = errors.New("must be one of 1 0 true false yes no on off")
+	errDuration        = errors.New("must be a duration such as 500ms, 10s, 2m or 14d; a bare number is seconds")
+	errOptionalTimeout = errors.New("must be never, or a duration such as 30s or 5m")
+	errSize            = errors.New("must be a size such as 512kB, 16MB or 1GB; a bare number is bytes")
+	errInt             = errors.New("must be a whole number")
 )
 
 func parsers() map[reflect.Type]env.ParserFunc {
@@ -71,7 +71,7 @@ func parsers() map[reflect.Type]env.ParserFunc {
 		reflect.TypeFor[bool]():          func(s string) (any, error) { return parseBool(s) },
 		reflect.TypeFor[int]():           func(s string) (any, error) { return parseInt(s) },
 		reflect.TypeFor[time.Duration](): func(s string) (any, error) { return parseDuration(s) },
-		reflect.TypeFor[Patience]():      func(s string) (any, error) { return parsePatience(s) },
+		reflect.TypeFor[Patience]():      func(s string) (any, error) { return parseOptionalTimeout(s) },
 		reflect.TypeFor[Size]():          func(s string) (any, error) { return parseSize(s) },
 		reflect.TypeFor[List]():          func(s string) (any, error) { return parseList(s), nil },
 	}
@@ -119,13 +119,13 @@ func parseDuration(s string) (time.Duration, error) {
 	return d, nil
 }
 
-func parsePatience(s string) (Patience, error) {
+func parseOptionalTimeout(s string) (Patience, error) {
 	if strings.EqualFold(strings.TrimSpace(s), "never") {
 		return 0, nil
 	}
 	d, err := parseDuration(s)
 	if err != nil || d == 0 {
-		return 0, errPatience
+		return 0, errOptionalTimeout
 	}
 	return Patience(d), nil
 }

@@ -28,25 +28,25 @@ func secretFix(name string) string {
 var roleName = regexp.MustCompile(`^[a-z_][a-z0-9_]{0,62}$`)
 
 func (p *parser) validate() {
-	p.secret()
-	p.gatewayKey()
-	p.apiToken()
-	p.rejoin()
-	p.oneOf(roleVar, p.cfg.Role, RoleData, RoleWitness, RoleLearner)
-	p.oneOf("PGQUORUM_DURABILITY", p.cfg.Durability, "quorum", "async")
-	p.oneOf("PGQUORUM_FAILOVER", p.cfg.Failover, "auto", "manual")
-	p.oneOf("PGQUORUM_STOP_MODE", p.cfg.StopMode, "fast", "smart")
-	p.oneOf("PGQUORUM_GATEWAY_TLS", p.cfg.GatewayTLS, "allow", TLSRequire)
-	p.oneOf("PGQUORUM_LOG_LEVEL", p.cfg.LogLevel, "debug", "info", "warn", "error")
-	p.oneOf("PGQUORUM_LOG_FORMAT", p.cfg.LogFormat, "text", "json")
-	p.number("PGQUORUM_RAFT_PORT", p.cfg.RaftPort, 1, 65535)
-	p.number("PGQUORUM_API_PORT", p.cfg.APIPort, 0, 65535)
-	p.number("PGQUORUM_GATEWAY_PORT", p.cfg.GatewayPort, 0, 65533)
-	p.number("PGQUORUM_PRIORITY", p.cfg.Priority, 0, 100)
-	p.number("PGQUORUM_REJOIN_KEEP", p.cfg.RejoinKeep, 0, 9)
-	p.timings()
-	p.backup()
-	p.paths()
+	p.validateSecret()
+	p.validateGatewayKey()
+	p.validateAPIToken()
+	p.validateRejoin()
+	p.requireOneOf(roleVar, p.cfg.Role, RoleData, RoleWitness, RoleLearner)
+	p.requireOneOf("PGQUORUM_DURABILITY", p.cfg.Durability, "quorum", "async")
+	p.requireOneOf("PGQUORUM_FAILOVER", p.cfg.Failover, "auto", "manual")
+	p.requireOneOf("PGQUORUM_STOP_MODE", p.cfg.StopMode, "fast", "smart")
+	p.requireOneOf("PGQUORUM_GATEWAY_TLS", p.cfg.GatewayTLS, "allow", TLSRequire)
+	p.requireOneOf("PGQUORUM_LOG_LEVEL", p.cfg.LogLevel, "debug", "info", "warn", "error")
+	p.requireOneOf("PGQUORUM_LOG_FORMAT", p.cfg.LogFormat, "text", "json")
+	p.requireIntRange("PGQUORUM_RAFT_PORT", p.cfg.RaftPort, 1, 65535)
+	p.requireIntRange("PGQUORUM_API_PORT", p.cfg.APIPort, 0, 65535)
+	p.requireIntRange("PGQUORUM_GATEWAY_PORT", p.cfg.GatewayPort, 0, 65533)
+	p.requireIntRange("PGQUORUM_PRIORITY", p.cfg.Priority, 0, 100)
+	p.requireIntRange("PGQUORUM_REJOIN_KEEP", p.cfg.RejoinKeep, 0, 9)
+	p.validateTimeouts()
+	p.validateBackup()
+	p.validatePaths()
 	if !cluster.NodeName(p.cfg.Cluster).Valid() {
 		p.fail("PGQUORUM_CLUSTER", "", "%s", cluster.NameText)
 	}
@@ -56,9 +56,9 @@ func (p *parser) validate() {
 	if p.cfg.ReplicationUser == p.cfg.Postgres.User {
 		p.fail("PGQUORUM_REPLICATION_USER", "leave it unset", "must not be the superuser")
 	}
-	p.peers()
-	p.addresses()
-	p.certNames()
+	p.resolvePeers()
+	p.validateHBAAddresses()
+	p.validateCertNames()
 	if p.cfg.Durability == "async" {
 		p.warn("PGQUORUM_DURABILITY=async: a failover may lose the last acknowledged commits")
 	}
@@ -70,8 +70,8 @@ func (p *parser) validate() {
 	}
 }
 
-func (p *parser) secret() {
-	const name, also = secretVar, alsoVar
+func (p *parser) validateSecret() {
+	const name, also = secretVar, secretAlsoVar
 	if p.cfg.Secret.Empty() {
 		if p.hasProblem(name) {
 			return
@@ -83,40 +83,40 @@ func (p *parser) secret() {
 		p.fail(name, fix, "is missing; the nodes need it to know each other")
 		return
 	}
-	p.strong(name, p.cfg.Secret)
+	p.requireStrong(name, p.cfg.Secret)
 	switch {
 	case p.cfg.SecretAlso.Empty():
 	case p.verbatim[also] == p.verbatim[name]: // two spellings are two secrets to version 0.1.0
 		p.fail(also, "leave it unset, or give it the other one", "is PGQUORUM_SECRET's value too")
 	default:
-		p.strong(also, p.cfg.SecretAlso)
+		p.requireStrong(also, p.cfg.SecretAlso)
 	}
 }
 
-// gatewayKey checks the key of the gateways, if there is one.
-func (p *parser) gatewayKey() {
+// validateGatewayKey checks the key of the gateways, if there is one.
+func (p *parser) validateGatewayKey() {
 	switch {
 	case p.cfg.GatewayKey.Empty():
 		if p.cfg.GatewayPort != 0 && !p.hasProblem(gatewayKeyVar) {
 			p.fail(gatewayKeyVar, "make one with\n    openssl rand -hex 32\n  and give the same to every node",
 				"is missing, and PGQUORUM_GATEWAY_PORT is set: without the key no node tells a gateway who is primary")
 		}
-	case p.reused(gatewayKeyVar, secretVar, alsoVar):
+	case p.isReused(gatewayKeyVar, secretVar, secretAlsoVar):
 		p.fail(gatewayKeyVar, "make another one", "is the nodes' secret too, which a gateway must not know")
 	default:
-		p.strong(gatewayKeyVar, p.cfg.GatewayKey)
+		p.requireStrong(gatewayKeyVar, p.cfg.GatewayKey)
 	}
 }
 
-// apiToken checks the token for orders over HTTP, if there is one.
-func (p *parser) apiToken() {
-	const name = tokenVar
+// validateAPIToken checks the token for orders over HTTP, if there is one.
+func (p *parser) validateAPIToken() {
+	const name = apiTokenVar
 	switch {
 	case p.cfg.APIToken.Empty():
-	case p.reused(name, secretVar, alsoVar, gatewayKeyVar):
+	case p.isReused(name, secretVar, secretAlsoVar, gatewayKeyVar):
 		p.fail(name, "make another one", "is also another secret of this cluster, which opens more")
 	default:
-		p.strong(name, p.cfg.APIToken)
+		p.requireStrong(name, p.cfg.APIToken)
 	}
 }
 
@@ -127,35 +127,35 @@ func (p *parser) hasProblem(name string) bool {
 	})
 }
 
-func (p *parser) oneOf(name, value string, allowed ...string) {
+func (p *parser) requireOneOf(name, value string, allowed ...string) {
 	if !slices.Contains(allowed, value) && !p.hasProblem(name) {
 		p.fail(name, "", "must be one of: %s", strings.Join(allowed, ", "))
 	}
 }
 
-func (p *parser) number(name string, value, low, high int) {
+func (p *parser) requireIntRange(name string, value, low, high int) {
 	if (value < low || value > high) && !p.hasProblem(name) {
 		p.fail(name, "", "must be between %d and %d", low, high)
 	}
 }
 
-func (p *parser) between(name string, value, low, high time.Duration) {
+func (p *parser) requireDurationRange(name string, value, low, high time.Duration) {
 	if (value < low || value > high) && !p.hasProblem(name) {
 		p.fail(name, "", "must be between %s and %s", low, high)
 	}
 }
 
-func (p *parser) timings() {
-	p.between("PGQUORUM_LEASE", p.cfg.Lease, time.Second, time.Minute)
-	p.between("PGQUORUM_ELECTION_TIMEOUT", p.cfg.ElectionTimeout, 200*time.Millisecond, time.Minute)
-	p.between("PGQUORUM_HEARTBEAT", p.cfg.Heartbeat, 10*time.Millisecond, 6*time.Second)
-	p.between("PGQUORUM_STOP_TIMEOUT", p.cfg.StopTimeout, time.Second, time.Hour)
-	p.between("PGQUORUM_STOP_GUARD", p.cfg.StopGuard, 0, time.Hour)
+func (p *parser) validateTimeouts() {
+	p.requireDurationRange("PGQUORUM_LEASE", p.cfg.Lease, time.Second, time.Minute)
+	p.requireDurationRange("PGQUORUM_ELECTION_TIMEOUT", p.cfg.ElectionTimeout, 200*time.Millisecond, time.Minute)
+	p.requireDurationRange("PGQUORUM_HEARTBEAT", p.cfg.Heartbeat, 10*time.Millisecond, 6*time.Second)
+	p.requireDurationRange("PGQUORUM_STOP_TIMEOUT", p.cfg.StopTimeout, time.Second, time.Hour)
+	p.requireDurationRange("PGQUORUM_STOP_GUARD", p.cfg.StopGuard, 0, time.Hour)
 	if d := time.Duration(p.cfg.Degrade); d != 0 {
-		p.between("PGQUORUM_DEGRADE", d, 30*time.Second, 24*time.Hour)
+		p.requireDurationRange("PGQUORUM_DEGRADE", d, 30*time.Second, 24*time.Hour)
 	}
 	if d := time.Duration(p.cfg.CommitTimeout); d != 0 {
-		p.between("PGQUORUM_COMMIT_TIMEOUT", d, 5*time.Second, 24*time.Hour)
+		p.requireDurationRange("PGQUORUM_COMMIT_TIMEOUT", d, 5*time.Second, 24*time.Hour)
 	}
 	bad := p.hasProblem("PGQUORUM_ELECTION_TIMEOUT") || p.hasProblem("PGQUORUM_HEARTBEAT")
 	if !bad && p.cfg.ElectionTimeout < 10*p.cfg.Heartbeat {
@@ -173,7 +173,7 @@ func (c Config) LongStop() time.Duration {
 	return 0
 }
 
-func (p *parser) rejoin() {
+func (p *parser) validateRejoin() {
 	const name = "PGQUORUM_REJOIN"
 	for i, word := range p.cfg.Rejoin {
 		known := word == "rewind" || word == "clone" || (word == "manual" && len(p.cfg.Rejoin) == 1)
@@ -190,9 +190,9 @@ func (p *parser) rejoin() {
 // hostName matches a host name in pg_hba.conf. One that begins with a dot stands for a whole domain.
 var hostName = regexp.MustCompile(`^\.?\w([\w.-]*\w)?$`)
 
-// addresses refuses entries that Postgres cannot read, because it would not start with them. It also adds the mask
+// validateHBAAddresses refuses entries that Postgres cannot read, because it would not start with them. It also adds the mask
 // that Postgres expects after an address.
-func (p *parser) addresses() {
+func (p *parser) validateHBAAddresses() {
 	const name = "PGQUORUM_HBA_REPLICATION"
 	for i, text := range p.cfg.HBAReplication {
 		ip, err := netip.ParseAddr(text)
@@ -206,8 +206,8 @@ func (p *parser) addresses() {
 	}
 }
 
-// certNames refuses what no client can have as its host.
-func (p *parser) certNames() {
+// validateCertNames refuses what no client can have as its host.
+func (p *parser) validateCertNames() {
 	for _, name := range p.cfg.CertNames {
 		if _, err := netip.ParseAddr(name); err != nil && !hostRule.MatchString(strings.ToLower(name)) {
 			p.fail("PGQUORUM_CERT_NAMES", "for example db,db.example.com", "has %s, which is no host name and no address", name)
@@ -215,7 +215,7 @@ func (p *parser) certNames() {
 	}
 }
 
-func (p *parser) paths() {
+func (p *parser) validatePaths() {
 	if !p.cfg.Witness() {
 		data := p.cfg.Postgres.DataDir
 		switch {
@@ -249,8 +249,8 @@ func Inside(path, dir string) bool {
 	return err == nil && rel != ".." && !strings.HasPrefix(rel, "../")
 }
 
-// ports refuses a number that two listeners would have. A node's gateway has three ports in a row.
-func (p *parser) ports() {
+// validatePorts refuses a number that two listeners would have. A node's gateway has three ports in a row.
+func (p *parser) validatePorts() {
 	taken := map[int]string{}
 	if !p.cfg.Witness() {
 		taken[p.cfg.ServerPort()] = "Postgres' port"

@@ -48,7 +48,7 @@ func runClusterMode(ctx context.Context, args []string, in invocation) int {
 		return exitConfig
 	}
 	lines := &logQueue{out: in.stderr}
-	defer lines.wait(logLastWait)
+	defer lines.flush(logExitWait)
 	m := &member{cfg: cfg, in: in, log: newLogger(cfg, lines)}
 	for _, w := range warnings {
 		m.log.Warn("configuration", "reason", string(w))
@@ -68,7 +68,7 @@ func runClusterMode(ctx context.Context, args []string, in invocation) int {
 	case stopped != 0: // a member that is asked to stop ends with code 0, also as early as this
 		return exitOK
 	case err == nil:
-		if how := exposed(in.env, asRoot); how != "" && !cfg.Witness() {
+		if how := secretExposure(in.env, asRoot); how != "" && !cfg.Witness() {
 			m.log.Warn("configuration", "reason", how)
 		}
 		return m.run(ctx, signals)
@@ -87,9 +87,9 @@ func runClusterMode(ctx context.Context, args []string, in invocation) int {
 	return exitFailure
 }
 
-// exposed says how PGQUORUM_SECRET can be read from SQL; empty: it cannot. Whoever may read files in SQL does so as Postgres'
+// secretExposure says how PGQUORUM_SECRET can be read from SQL; empty: it cannot. Whoever may read files in SQL does so as Postgres'
 // user, and by now we run as that user too.
-func exposed(env []string, asRoot bool) string {
+func secretExposure(env []string, asRoot bool) string {
 	const who = " can be read from SQL by superusers and members of pg_read_server_files, who could then join the cluster: "
 	if !asRoot {
 		return "PGQUORUM_SECRET" + who + "start the container as root, without --user; Postgres never runs as root"
@@ -104,9 +104,9 @@ func exposed(env []string, asRoot bool) string {
 	return ""
 }
 
-// idleRestore says that PGQUORUM_RESTORE has no effect; empty: it is not set, or may have one. Who meant to restore, and has started a node on
+// ignoredRestoreWarning says that PGQUORUM_RESTORE has no effect; empty: it is not set, or may have one. Who meant to restore, and has started a node on
 // an old volume, must not take the old cluster for the restored one.
-func idleRestore(moment, stateDir, dataDir string) string {
+func ignoredRestoreWarning(moment, stateDir, dataDir string) string {
 	unfinished, _ := datadir.New(datadir.Options{Path: dataDir, State: stateDir}).InitUnfinished()
 	if moment == "" || unfinished || !exists(filepath.Join(dataDir, "PG_VERSION")) {
 		return ""
@@ -122,7 +122,7 @@ func (m *member) run(ctx context.Context, signals <-chan os.Signal) int {
 	reload := make(chan struct{}, 1)
 	go clusterSignals(ctx, signals, stop, reload, m.in.stderr)
 	opt := m.options()
-	if opt.Agent.Advice = idleRestore(m.cfg.Restore, m.stateDir, m.dataDir); opt.Agent.Advice != "" {
+	if opt.Agent.Advice = ignoredRestoreWarning(m.cfg.Restore, m.stateDir, m.dataDir); opt.Agent.Advice != "" {
 		m.log.Warn("configuration", "reason", opt.Agent.Advice)
 	}
 	opt.Stop, opt.Reload = stop, reload
@@ -170,13 +170,13 @@ func (m *member) options() node.Options {
 		mode = cluster.ModeAsync
 	}
 	formed := cluster.Formed{
-		Cluster: cfg.Cluster, Peers: sorted(names), LeaseMS: cfg.Lease.Milliseconds(), Mode: mode,
+		Cluster: cfg.Cluster, Peers: sortedNames(names), LeaseMS: cfg.Lease.Milliseconds(), Mode: mode,
 		FastOff: !cfg.FastFailover, MaxLag: uint64(cfg.MaxLag), Paused: cfg.Failover == "manual", Restore: cfg.Restore,
 	}
 	return node.Options{
 		Agent: agent.Options{
 			Self: m.id.incarnation, Name: cfg.Self.Name, Program: cluster.Program{Level: cluster.Level, Version: version},
-			Boot: m.id.boot, Boots: m.id.boots, Port: cfg.ServerPort(), Trouble: m.trouble,
+			Boot: m.id.boot, Boots: m.id.boots, Port: cfg.ServerPort(), Trouble: m.volumeProblem,
 			Witness: cfg.Witness(), Learner: cfg.Role == config.RoleLearner, Priority: cfg.Priority, LeaseMS: formed.LeaseMS,
 			Degrade:     time.Duration(cfg.Degrade),
 			CommitLimit: time.Duration(cfg.CommitTimeout),
@@ -191,10 +191,10 @@ func (m *member) options() node.Options {
 			ServerArgs: cfg.Args, Env: m.serverEnv(), OSUser: m.user.Name, Children: children, Log: m.log,
 			Node: cfg.Self.Name, Incarnation: m.id.incarnation,
 			ReplUser: cfg.ReplicationUser, ReplTLS: cfg.ReplicationTLS, ReplFrom: cfg.HBAReplication,
-			Superuser: cfg.Postgres.User, Entrypoint: cfg.Entrypoint, KeepOld: cfg.RejoinKeep, Lost: m.lost,
+			Superuser: cfg.Postgres.User, Entrypoint: cfg.Entrypoint, KeepOld: cfg.RejoinKeep, Lost: m.ephemeralReason,
 		},
 		Config: cfg, Formed: formed, Old: m.old,
-		Registered: m.id.registered, KernelBoot: m.id.kernel, PID1: children.Scope().Own,
+		Registered: m.id.markRegistered, KernelBoot: m.id.kernelBootID, PID1: children.Scope().Own,
 		Children: children, Log: m.log,
 	}
 }

@@ -20,8 +20,8 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write the output of the commands into docs/commands.md")
 
-// shown is a block of a page with a command and its output.
-var shown = regexp.MustCompile("(?s)```\n\\$ pgquorum ([^\n]+)\n(.*?)```")
+// commandBlock is a block of a page with a command and its output.
+var commandBlock = regexp.MustCompile("(?s)```\n\\$ pgquorum ([^\n]+)\n(.*?)```")
 
 // TestCommandsPage: what docs/commands.md shows is what the commands print, given the answers of a real cluster whose primary was killed
 // before. They are in testdata/cluster.json.
@@ -66,8 +66,8 @@ func TestCommandsPage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	after := shown.ReplaceAllStringFunc(string(before), func(block string) string {
-		command := shown.FindStringSubmatch(block)[1]
+	after := commandBlock.ReplaceAllStringFunc(string(before), func(block string) string {
+		command := commandBlock.FindStringSubmatch(block)[1]
 		var b bytes.Buffer
 		run(t.Context(), strings.Fields(command), []string{"PGQUORUM_PEERS=pg1", "PGQUORUM_STATE_DIR=" + dir}, strings.NewReader(""), &b, &b)
 		return "```\n$ pgquorum " + command + "\n" + b.String() + "```"

@@ -17,13 +17,13 @@ import (
 	"github.com/pgquorum/pgquorum/config"
 )
 
-// kind is what the arguments of "pgquorum run" ask for.
-type kind int
+// runMode is what the arguments of "pgquorum run" ask for.
+type runMode int
 
 const (
-	kindForeign kind = iota // not a server: the image's entrypoint replaces this process
-	kindSingle              // an ordinary single Postgres, with us as process 1
-	kindCluster             // a member of a cluster
+	modePassthrough runMode = iota // not a server: the image's entrypoint replaces this process
+	modeSingle                     // an ordinary single Postgres, with us as process 1
+	modeCluster                    // a member of a cluster
 )
 
 // helpFlags are arguments for which the image's entrypoint makes no database, at whatever place they stand.
@@ -35,18 +35,18 @@ func asksForHelp(args []string) bool {
 
 // dispatch decides what runs. No arguments mean postgres: a Dockerfile that sets ENTRYPOINT silently loses the CMD of its base
 // image, and without arguments the image's own entrypoint ends with code 0 and no message.
-func dispatch(args, env []string) (kind, []string) {
+func dispatch(args, env []string) (runMode, []string) {
 	if len(args) == 0 {
 		args = []string{"postgres"}
 	}
 	server := args[0] == "postgres" || strings.HasPrefix(args[0], "-")
 	switch {
 	case !server || asksForHelp(args):
-		return kindForeign, args
+		return modePassthrough, args
 	case config.ClusterMode(env):
-		return kindCluster, args
+		return modeCluster, args
 	}
-	return kindSingle, args
+	return modeSingle, args
 }
 
 func runCommand(ctx context.Context, in invocation) int {
@@ -56,23 +56,23 @@ func runCommand(ctx context.Context, in invocation) int {
 	}
 	kind, args := dispatch(in.args, in.env)
 	switch kind {
-	case kindForeign:
+	case modePassthrough:
 		if sig := pendingStop(); sig != 0 {
 			return exitSignal + int(sig)
 		}
-		calls := func(arg string) bool { return strings.Contains(arg+script(arg), "docker-entrypoint.sh") }
+		calls := func(arg string) bool { return strings.Contains(arg+readScript(arg), "docker-entrypoint.sh") }
 		if config.ClusterMode(in.env) && startsServer(args) {
 			fmt.Fprintf(in.stderr, "error: command %q: would start a Postgres outside the cluster, although PGQUORUM_PEERS is set: "+
 				"begin the command with the word postgres, and put what has to run before it into PGQUORUM_PRESTART\n", args[0])
 			return exitConfig
 		}
 		if !config.ClusterMode(in.env) && slices.ContainsFunc(args, calls) { // for another program, $PGDATA is where new data go
-			in.env = withData(in.env, whereData(in.env))
+			in.env = withPGDATA(in.env, peekDataDir(in.env))
 		}
 		return execEntrypoint(args, in.env, in.stderr)
-	case kindCluster:
+	case modeCluster:
 		return runClusterMode(ctx, args, in)
-	case kindSingle:
+	case modeSingle:
 	}
 	return runSingle(ctx, args, in)
 }
@@ -86,11 +86,11 @@ func startsServer(args []string) bool {
 		return !asksForHelp(args)
 	}
 	calls := regexp.MustCompile(serverCall).MatchString // here, because most starts never need it
-	return calls(strings.Join(args, " ")) || slices.ContainsFunc(args, func(a string) bool { return calls(a + "\n" + script(a)) })
+	return calls(strings.Join(args, " ")) || slices.ContainsFunc(args, func(a string) bool { return calls(a + "\n" + readScript(a)) })
 }
 
-// script is the text of a small file; empty: this is none. A pipe is left alone: it is for the program.
-func script(path string) string {
+// readScript is the text of a small file; empty: this is none. A pipe is left alone: it is for the program.
+func readScript(path string) string {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || info.Size() > 64<<10 {
 		return ""
 	}
@@ -104,11 +104,11 @@ func execEntrypoint(args, env []string, stderr io.Writer) int {
 	if err == nil {
 		err = syscall.Exec(e.path, append([]string{e.name}, append(e.args, args...)...), env)
 	}
-	return cannotRun("the image's entrypoint", err, stderr)
+	return execFailure("the image's entrypoint", err, stderr)
 }
 
-// cannotRun says why this process could not become another program, and returns the code that a shell would end with.
-func cannotRun(what string, err error, stderr io.Writer) int {
+// execFailure says why this process could not become another program, and returns the code that a shell would end with.
+func execFailure(what string, err error, stderr io.Writer) int {
 	fmt.Fprintf(stderr, "pgquorum: run %s: %v\n", what, err)
 	if errors.Is(err, syscall.EACCES) {
 		return exitNotFound - 1

@@ -70,23 +70,23 @@ func TestDispatch(t *testing.T) {
 	const peers = "PGQUORUM_PEERS=a,b,c"
 	for _, c := range []struct {
 		args, env string
-		want      kind
+		want      runMode
 	}{
-		{"", "", kindSingle},
-		{"", peers, kindCluster},
-		{"", "PGQUORUM_PEERS=", kindSingle},
-		{"", "PGQUORUM_PEERS_FILE=/x", kindCluster},
-		{"postgres", peers, kindCluster},
-		{"-c work_mem=7MB", "", kindSingle},
-		{"-C port", "", kindSingle},
-		{"bash", peers, kindForeign},
-		{"psql --version", peers, kindForeign},
-		{"/usr/lib/postgresql/17/bin/postgres", peers, kindForeign},
-		{"--version", peers, kindForeign},
-		{"postgres -c a=b --version", peers, kindForeign},
-		{"postgres -?", "", kindForeign},
-		{"postgres --describe-config", "", kindForeign},
-		{"postgres --single", "", kindSingle},
+		{"", "", modeSingle},
+		{"", peers, modeCluster},
+		{"", "PGQUORUM_PEERS=", modeSingle},
+		{"", "PGQUORUM_PEERS_FILE=/x", modeCluster},
+		{"postgres", peers, modeCluster},
+		{"-c work_mem=7MB", "", modeSingle},
+		{"-C port", "", modeSingle},
+		{"bash", peers, modePassthrough},
+		{"psql --version", peers, modePassthrough},
+		{"/usr/lib/postgresql/17/bin/postgres", peers, modePassthrough},
+		{"--version", peers, modePassthrough},
+		{"postgres -c a=b --version", peers, modePassthrough},
+		{"postgres -?", "", modePassthrough},
+		{"postgres --describe-config", "", modePassthrough},
+		{"postgres --single", "", modeSingle},
 	} {
 		got, args := dispatch(strings.Fields(c.args), []string{c.env})
 		if got != c.want {
@@ -134,22 +134,22 @@ func TestUsers(t *testing.T) {
 
 func TestIdentity(t *testing.T) {
 	dir := t.TempDir()
-	first, err := takeIdentity(dir, config.RoleData)
-	if err != nil || !first.fresh || first.boot.Number != 1 || first.incarnation == 0 || first.boot.ID == 0 || first.kernel == "" {
+	first, err := loadIdentity(dir, config.RoleData)
+	if err != nil || !first.fresh || first.boot.Number != 1 || first.incarnation == 0 || first.boot.ID == 0 || first.kernelBootID == "" {
 		t.Fatalf("got %+v, %v", first, err)
 	}
-	second, err := takeIdentity(dir, config.RoleData)
+	second, err := loadIdentity(dir, config.RoleData)
 	if err != nil || second.fresh || second.boot.Number != 2 || second.incarnation != first.incarnation || second.boot.ID == first.boot.ID {
 		t.Fatalf("got %+v, %v", second, err)
 	}
-	third, err := takeIdentity(dir, config.RoleData)
+	third, err := loadIdentity(dir, config.RoleData)
 	if want := []cluster.Boot{first.boot, second.boot, third.boot}; err != nil || !slices.Equal(third.boots, want) {
 		t.Fatalf("boots %v, want %v, %v", third.boots, want, err)
 	}
-	if err := third.registered(); err != nil {
+	if err := third.markRegistered(); err != nil {
 		t.Fatal(err)
 	}
-	fourth, err := takeIdentity(dir, config.RoleData)
+	fourth, err := loadIdentity(dir, config.RoleData)
 	if want := []cluster.Boot{third.boot, fourth.boot}; err != nil || !slices.Equal(fourth.boots, want) || fourth.boot.Number != 4 {
 		t.Fatalf("boots after boot 3 was registered: %v, want %v, %v", fourth.boots, want, err)
 	}
@@ -164,27 +164,27 @@ func TestIdentity(t *testing.T) {
 	}
 	for _, bad := range []string{"", "{}", `{"incarnation":"12"}`, `{"incarnation":"0000000000000000"}`, "\x00\x00\x00"} {
 		write(identityFile, bad)
-		if got, err := takeIdentity(dir, config.RoleData); err == nil || !strings.Contains(err.Error(), "damaged") {
+		if got, err := loadIdentity(dir, config.RoleData); err == nil || !strings.Contains(err.Error(), "damaged") {
 			t.Errorf("%q: got %+v, %v", bad, got, err)
 		}
 	}
 	if err := os.Remove(filepath.Join(dir, identityFile)); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := takeIdentity(dir, config.RoleData); err == nil || !strings.Contains(err.Error(), "is missing, but boot is there") {
+	if got, err := loadIdentity(dir, config.RoleData); err == nil || !strings.Contains(err.Error(), "is missing, but boot is there") {
 		t.Errorf("votes without an identity were taken over: %+v, %v", got, err)
 	}
 	write(identityFile, string(good))
 	for _, bad := range []string{"", "\n", "4\n", "4.00000000000000ff\n4.00000000000000fe\n", "1.0000000000000000\n", "1.ff\n"} {
 		write(bootFile, bad)
-		if got, err := takeIdentity(dir, config.RoleData); err == nil || !strings.Contains(err.Error(), "damaged") {
+		if got, err := loadIdentity(dir, config.RoleData); err == nil || !strings.Contains(err.Error(), "damaged") {
 			t.Errorf("a damaged list of boots was taken: %q: %+v, %v", bad, got, err)
 		}
 	}
 	if err := os.Remove(filepath.Join(dir, bootFile)); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := takeIdentity(dir, config.RoleData); err != nil || got.boot.Number != 1 {
+	if got, err := loadIdentity(dir, config.RoleData); err != nil || got.boot.Number != 1 {
 		t.Errorf("a first start that was cut off is not resumed: %+v, %v", got, err)
 	}
 }
@@ -193,14 +193,14 @@ func TestIdentity(t *testing.T) {
 func TestRoleOfTheVolume(t *testing.T) {
 	for role, other := range map[string]string{config.RoleData: config.RoleWitness, config.RoleWitness: config.RoleData} {
 		dir := t.TempDir()
-		first, err := takeIdentity(dir, role)
+		first, err := loadIdentity(dir, role)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := takeIdentity(dir, other); !errors.Is(err, errEnvironment) || !strings.Contains(err.Error(), "made with PGQUORUM_ROLE="+role) {
+		if _, err := loadIdentity(dir, other); !errors.Is(err, errEnvironment) || !strings.Contains(err.Error(), "made with PGQUORUM_ROLE="+role) {
 			t.Errorf("%s: got %v", role, err)
 		}
-		if again, err := takeIdentity(dir, role); err != nil || again.incarnation != first.incarnation || again.boot.Number != 2 {
+		if again, err := loadIdentity(dir, role); err != nil || again.incarnation != first.incarnation || again.boot.Number != 2 {
 			t.Errorf("%s: the refused start has left something: %+v, %v", role, again, err)
 		}
 	}
@@ -223,18 +223,18 @@ func TestConfigurationErrorsEndIn78(t *testing.T) {
 func TestVolumeLock(t *testing.T) {
 	dir := t.TempDir()
 	var first, second volumeLock
-	if err := first.add(context.Background(), dir, 0, func() { t.Error("waits") }); err != nil {
+	if err := first.acquire(context.Background(), dir, 0, func() { t.Error("waits") }); err != nil {
 		t.Fatal(err)
 	}
 	waited := false
-	if err := second.add(context.Background(), dir, 0, func() { waited = true }); !errors.Is(err, errLocked) || !waited {
+	if err := second.acquire(context.Background(), dir, 0, func() { waited = true }); !errors.Is(err, errLocked) || !waited {
 		t.Errorf("got %v, waited %v", err, waited)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	if err := second.add(ctx, dir, lockWait, cancel); !errors.Is(err, context.Canceled) {
+	if err := second.acquire(ctx, dir, lockWait, cancel); !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v", err)
 	}
-	if err := second.add(context.Background(), dir, lockWait, first.Close); err != nil {
+	if err := second.acquire(context.Background(), dir, lockWait, first.Close); err != nil {
 		t.Error(err)
 	}
 	second.Close()

@@ -22,7 +22,7 @@ func TestForget(t *testing.T) {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if forget(path, path+".none"); exists(path) != stays {
+		if removeStalePIDFiles(path, path+".none"); exists(path) != stays {
 			t.Errorf("%q: it stays: %v", text, !stays)
 		}
 	}

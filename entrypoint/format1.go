@@ -14,8 +14,8 @@ import (
 	"github.com/pgquorum/pgquorum/internal/entrypoint/format1"
 )
 
-// peersWait is how long a node with an empty volume looks for a cluster that may keep its settings, before it refuses them.
-const peersWait = 3 * time.Second
+// format1ProbeTimeout is how long a node with an empty volume looks for a cluster that may keep its settings, before it refuses them.
+const format1ProbeTimeout = 3 * time.Second
 
 // parseMember reads the settings of a member. Those of release 950565f are accepted if the node belongs to a cluster that this
 // release formed (PROTOCOL 2.5.f). It changes nothing on the volume.
@@ -24,18 +24,18 @@ func parseMember(ctx context.Context, env, args []string, hostname string) (conf
 	if err == nil {
 		return cfg, warnings, nil
 	}
-	if old, oldWarnings, oldErr := config.ParseFormat1(env, args, hostname, os.ReadFile); oldErr == nil && (format1Volume(old, env) || format1Peer(ctx, old)) {
+	if old, oldWarnings, oldErr := config.ParseFormat1(env, args, hostname, os.ReadFile); oldErr == nil && (hasFormat1Volume(old, env) || hasFormat1Peer(ctx, old)) {
 		return old, oldWarnings, nil
 	}
 	return cfg, warnings, err
 }
 
-func format1Volume(cfg config.Config, env []string) (found bool) {
+func hasFormat1Volume(cfg config.Config, env []string) (found bool) {
 	stateDir := cmp.Or(cfg.StateDir, volume.Witness)
 	if !cfg.Witness() {
-		asked, _ := askedFor(env, cfg.Postgres.DataDir)
+		asked, _ := volumeRequest(env, cfg.Postgres.DataDir)
 		asked.StateDir, asked.Member = cfg.StateDir, true
-		facts, err := lookAsUser(asked)
+		facts, err := inspectVolume(asked)
 		if err != nil {
 			return false
 		}
@@ -45,10 +45,10 @@ func format1Volume(cfg config.Config, env []string) (found bool) {
 		found, err = format1.OnVolume(stateDir)
 		return err
 	}
-	return (look() == nil || anyUser().as(look) == nil) && found // root can be without CAP_DAC_READ_SEARCH
+	return (look() == nil || unprivilegedUser().runAs(look) == nil) && found // root can be without CAP_DAC_READ_SEARCH
 }
 
-func format1Peer(ctx context.Context, cfg config.Config) bool {
+func hasFormat1Peer(ctx context.Context, cfg config.Config) bool {
 	key, err := certs.StretchKey(cfg.Secret.Reveal(), cfg.Verbatim.Secret.Reveal())
 	var others []certs.Key
 	if err == nil && !cfg.SecretAlso.Empty() {
@@ -62,7 +62,7 @@ func format1Peer(ctx context.Context, cfg config.Config) bool {
 	if err != nil {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, peersWait)
+	ctx, cancel := context.WithTimeout(ctx, format1ProbeTimeout)
 	defer cancel()
 	return format1.AmongPeers(ctx, cfg.Members, id.ClientTLS)
 }

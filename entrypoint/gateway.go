@@ -50,7 +50,7 @@ func gatewayCommand(ctx context.Context, in invocation) int {
 		return exitConfig
 	}
 	lines := &logQueue{out: in.stderr}
-	defer lines.wait(logLastWait)
+	defer lines.flush(logExitWait)
 	log := newLogger(cfg, lines)
 	for _, w := range warnings {
 		log.Warn("configuration", "reason", string(w))
@@ -71,12 +71,12 @@ func gatewayCommand(ctx context.Context, in invocation) int {
 	return exitOK
 }
 
-// gatewayOfNode is the gateway of a node, which process 1 starts there.
-func gatewayOfNode(ctx context.Context, in invocation) int {
+// nodeGatewayCommand is the gateway of a node, which process 1 starts there.
+func nodeGatewayCommand(ctx context.Context, in invocation) int {
 	signals, release := signals.Signals()
 	defer release()
 	lines := &logQueue{out: in.stderr}
-	defer lines.wait(logLastWait)
+	defer lines.flush(logExitWait)
 	_, err := untilStop(ctx, signals, func(ctx context.Context) error {
 		return gatewayproc.Serve(ctx, func(ctx context.Context, o gatewayproc.Order, ports map[gateway.Door]net.Listener) error {
 			log := newLogger(config.Config{LogLevel: o.LogLevel, LogFormat: o.LogFormat}, lines).With("process", "gateway")
@@ -142,19 +142,19 @@ var socketDirs = []string{runtimeDir, filepath.Join(socketDir, "pgquorum"), "/de
 
 // gatewaySocket opens the socket for health checks, and gives up root.
 func gatewaySocket() (net.Listener, error) {
-	m := member{user: anyUser()}
-	if err := m.smallRuntime(); err != nil {
+	m := member{user: unprivilegedUser()}
+	if err := m.chooseSocketDir(); err != nil {
 		return nil, fmt.Errorf("%w: %w", errNoGateway, err)
 	}
-	if err := m.user.drop(); err != nil {
+	if err := m.user.dropPrivileges(); err != nil {
 		return nil, err
 	}
 	return api.ListenSocket(m.runDir, -1, -1)
 }
 
-// smallRuntime finds a place for the socket of a container without Postgres.
-func (m *member) smallRuntime() error {
-	if !slices.ContainsFunc(socketDirs, m.runtime) {
+// chooseSocketDir finds a place for the socket of a container without Postgres.
+func (m *member) chooseSocketDir() error {
+	if !slices.ContainsFunc(socketDirs, m.tryRunDir) {
 		return fmt.Errorf("none of %s can be written: mount a tmpfs at /run", strings.Join(socketDirs, ", "))
 	}
 	return nil

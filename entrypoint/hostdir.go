@@ -19,9 +19,9 @@ import (
 // A directory of the host may have any owner and mode, and root may be without CAP_DAC_OVERRIDE. The code here changes as little
 // of such a directory as it can, and never opens it to more users of the host.
 
-// descend makes a directory and its missing parents as root, and lets the user pass through all that are on its mount.
-func (u osUser) descend(path string, perm os.FileMode) error {
-	root, name, err := open(path)
+// mkdirAllAsRoot makes a directory and its missing parents as root, and lets the user pass through all that are on its mount.
+func (u osUser) mkdirAllAsRoot(path string, perm os.FileMode) error {
+	root, name, err := openMountRoot(path)
 	if err != nil {
 		return err
 	}
@@ -29,7 +29,7 @@ func (u osUser) descend(path string, perm os.FileMode) error {
 	mounted, at := volume.Mounted(root.Name()) && root.Name() != "/", "."
 	for part := range strings.SplitSeq(name, "/") {
 		if mounted {
-			if err := u.letPass(root, at); err != nil {
+			if err := u.ensureTraversable(root, at); err != nil {
 				return err
 			}
 		}
@@ -44,10 +44,10 @@ func (u osUser) descend(path string, perm os.FileMode) error {
 	return nil
 }
 
-// letPass gives a directory to the user if he cannot pass through it, as the base image does with a data directory.
-func (u osUser) letPass(root *os.Root, name string) error {
+// ensureTraversable gives a directory to the user if he cannot pass through it, as the base image does with a data directory.
+func (u osUser) ensureTraversable(root *os.Root, name string) error {
 	path := filepath.Join(root.Name(), name)
-	if u.as(func() error { return unix.Stat(path+"/.", new(unix.Stat_t)) }) == nil {
+	if u.runAs(func() error { return unix.Stat(path+"/.", new(unix.Stat_t)) }) == nil {
 		return nil
 	}
 	info, err := root.Stat(name)
@@ -77,12 +77,12 @@ func mkdirIn(root *os.Root, name string, perm os.FileMode) error {
 		}
 		defer func() { _ = root.Chmod(parent, info.Mode()) }() // if this fails, the owner has a right that he could give himself
 	}
-	his := osUser{Name: fmt.Sprint(owner(info)), UID: owner(info), GID: int(info.Sys().(*syscall.Stat_t).Gid)}
-	return his.as(func() error { return root.Mkdir(name, perm) })
+	his := osUser{Name: fmt.Sprint(ownerUID(info)), UID: ownerUID(info), GID: int(info.Sys().(*syscall.Stat_t).Gid)}
+	return his.runAs(func() error { return root.Mkdir(name, perm) })
 }
 
-// ownerWrites gives the owner of a directory all rights in it, if he lacks one.
-func ownerWrites(path string) error {
+// ensureOwnerAccess gives the owner of a directory all rights in it, if he lacks one.
+func ensureOwnerAccess(path string) error {
 	info, err := os.Stat(path)
 	if err != nil || info.Mode()&0o700 == 0o700 {
 		return err

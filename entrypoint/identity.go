@@ -30,12 +30,12 @@ const (
 
 // identity identifies the state directory and this run of process 1 (PROTOCOL 1.3, 1.7).
 type identity struct {
-	incarnation cluster.Incarnation
-	boot        cluster.Boot   // its number grows by one at each start, and is on disk before anything else happens
-	boots       []cluster.Boot // from the last one that this volume knows to be registered to this one
-	kernel      string         // boot id of the host's kernel: unsynced writes survive until it changes
-	fresh       bool           // the incarnation was made just now
-	path        string         // of the list of boots
+	incarnation  cluster.Incarnation
+	boot         cluster.Boot   // its number grows by one at each start, and is on disk before anything else happens
+	boots        []cluster.Boot // from the last one that this volume knows to be registered to this one
+	kernelBootID string         // boot id of the host's kernel: unsynced writes survive until it changes
+	fresh        bool           // the incarnation was made just now
+	path         string         // of the list of boots
 }
 
 // identityJSON is the file's form. Hexadecimal, because JSON's numbers lose bits.
@@ -44,15 +44,15 @@ type identityJSON struct {
 	Role        string `json:"role,omitempty"` // none: a data node
 }
 
-// takeIdentity reads the identity, making it on the first start, and counts the start. An incarnation has one role for its whole
+// loadIdentity reads the identity, making it on the first start, and counts the start. An incarnation has one role for its whole
 // life: the others count on that.
-func takeIdentity(state, role string) (id identity, err error) {
-	id.incarnation, id.fresh, err = incarnation(state, role)
+func loadIdentity(state, role string) (id identity, err error) {
+	id.incarnation, id.fresh, err = loadIncarnation(state, role)
 	if err != nil {
 		return identity{}, fmt.Errorf("take identity: %w", err)
 	}
 	id.path = filepath.Join(state, bootFile)
-	if id.boots, err = countBoot(state, id.fresh); err != nil {
+	if id.boots, err = recordBoot(state, id.fresh); err != nil {
 		return identity{}, fmt.Errorf("take identity: %w", err)
 	}
 	id.boot = id.boots[len(id.boots)-1]
@@ -60,11 +60,11 @@ func takeIdentity(state, role string) (id identity, err error) {
 	if err != nil {
 		return identity{}, fmt.Errorf("take identity: read the machine's boot id: %w", err)
 	}
-	id.kernel = strings.TrimSpace(string(kernel))
+	id.kernelBootID = strings.TrimSpace(string(kernel))
 	return id, nil
 }
 
-func incarnation(state, role string) (inc cluster.Incarnation, fresh bool, err error) {
+func loadIncarnation(state, role string) (inc cluster.Incarnation, fresh bool, err error) {
 	path := filepath.Join(state, identityFile)
 	raw, err := os.ReadFile(path)
 	switch {
@@ -81,14 +81,14 @@ func incarnation(state, role string) (inc cluster.Incarnation, fresh bool, err e
 		return 0, false, err
 	}
 	// Votes without the identity that gave them must not be taken over by a new one.
-	left, err := leftovers(state)
+	left, err := findMemberFile(state)
 	if err != nil {
 		return 0, false, err
 	}
 	if left != "" {
 		return 0, false, fmt.Errorf("%s is missing, but %s is there%s", path, left, identityFix)
 	}
-	inc = cluster.Incarnation(random())
+	inc = cluster.Incarnation(randomID())
 	file := identityJSON{Incarnation: inc.String()}
 	if role != config.RoleData { // earlier versions know no other field
 		file.Role = role
@@ -118,8 +118,8 @@ func parseIdentity(raw []byte) (inc cluster.Incarnation, role string, err error)
 	return cluster.Incarnation(n), cmp.Or(file.Role, config.RoleData), nil
 }
 
-// leftovers names something in the state directory that only a member with an identity has written.
-func leftovers(state string) (string, error) {
+// findMemberFile names something in the state directory that only a member with an identity has written.
+func findMemberFile(state string) (string, error) {
 	for _, name := range []string{bootFile, "raft", "promise", "floor.json", "offer.json", "genesis.json", "plan.json"} {
 		_, err := os.Lstat(filepath.Join(state, name))
 		if err == nil {
@@ -132,9 +132,9 @@ func leftovers(state string) (string, error) {
 	return "", nil
 }
 
-// countBoot adds a start to the list of boots. A list that cannot be read is an error: guessing would make peers refuse
+// recordBoot adds a start to the list of boots. A list that cannot be read is an error: guessing would make peers refuse
 // us as a rolled-back volume, or hide that we are one.
-func countBoot(state string, fresh bool) ([]cluster.Boot, error) {
+func recordBoot(state string, fresh bool) ([]cluster.Boot, error) {
 	path := filepath.Join(state, bootFile)
 	var boots []cluster.Boot
 	raw, err := os.ReadFile(path)
@@ -145,15 +145,15 @@ func countBoot(state string, fresh bool) ([]cluster.Boot, error) {
 		}
 	case !errors.Is(err, fs.ErrNotExist):
 		return nil, err
-	case !fresh && !interrupted(state):
+	case !fresh && !firstStartInterrupted(state):
 		return nil, fmt.Errorf("%s is missing%s", path, identityFix)
 	}
-	boots = cluster.NextBoots(boots, random())
+	boots = cluster.NextBoots(boots, randomID())
 	return boots, writeBoots(path, boots)
 }
 
-// registered makes the list begin with the present boot: it is registered, so the ones before say nothing any more.
-func (id identity) registered() error { return writeBoots(id.path, []cluster.Boot{id.boot}) }
+// markRegistered makes the list begin with the present boot: it is registered, so the ones before say nothing any more.
+func (id identity) markRegistered() error { return writeBoots(id.path, []cluster.Boot{id.boot}) }
 
 // writeBoots writes a line for each boot, as Boot.String has it.
 func writeBoots(path string, boots []cluster.Boot) error {
@@ -184,15 +184,15 @@ func parseBoots(text string) ([]cluster.Boot, error) {
 	return boots, nil
 }
 
-// interrupted says that the very first start ended between writing the identity and the boot number: nothing else
+// firstStartInterrupted says that the very first start ended between writing the identity and the boot number: nothing else
 // can be there then.
-func interrupted(state string) bool {
-	left, err := leftovers(state)
+func firstStartInterrupted(state string) bool {
+	left, err := findMemberFile(state)
 	return err == nil && left == ""
 }
 
-// random is never 0, and below 2^63: raft reserves the highest ids.
-func random() uint64 {
+// randomID is never 0, and below 2^63: raft reserves the highest ids.
+func randomID() uint64 {
 	var b [8]byte
 	_, _ = rand.Read(b[:]) // never fails
 	return binary.BigEndian.Uint64(b[:])>>1 | 1

@@ -29,7 +29,7 @@ type imageEntrypoint struct {
 	path, name string
 	args       []string // before those of the container
 	official   bool     // made from the official image's
-	foreign    string   // an entrypoint of the image that we do not use
+	ignored    string   // an entrypoint of the image that we do not use
 }
 
 // findEntrypoint finds the one that the user has chosen, else the official one, else our own.
@@ -47,12 +47,12 @@ func findEntrypoint(env []string) (imageEntrypoint, error) {
 		return imageEntrypoint{path: path, name: filepath.Base(path), official: true}, nil
 	}
 	self, err := os.Executable()
-	return imageEntrypoint{path: self, name: "pgquorum", args: []string{"entrypoint"}, foreign: path}, err
+	return imageEntrypoint{path: self, name: "pgquorum", args: []string{"entrypoint"}, ignored: path}, err
 }
 
-// withoutGosu has the official entrypoint run as Postgres' user if it could not become that user by itself: images that never
+// emulateGosu has the official entrypoint run as Postgres' user if it could not become that user by itself: images that never
 // start as root have no gosu.
-func (e imageEntrypoint) withoutGosu(spec *proc.Spec, dataDir string) error {
+func (e imageEntrypoint) emulateGosu(spec *proc.Spec, dataDir string) error {
 	if os.Geteuid() != 0 || !e.official {
 		return nil
 	}
@@ -67,7 +67,7 @@ func (e imageEntrypoint) withoutGosu(spec *proc.Spec, dataDir string) error {
 	}
 	user, err := findUser(os.ReadFile)
 	if err == nil {
-		err = user.databaseDirs(dataDir, config.Lookup(env, "POSTGRES_INITDB_WALDIR"))
+		err = user.makeDatabaseDirs(dataDir, config.Lookup(env, "POSTGRES_INITDB_WALDIR"))
 	}
 	spec.Env = withHome(env, user.Home)
 	spec.Credential = &syscall.Credential{Uid: uint32(user.UID), Gid: uint32(user.GID)}
@@ -88,21 +88,21 @@ func entrypointCommand(ctx context.Context, in invocation) int {
 	if strings.HasPrefix(args[0], "-") {
 		args = append([]string{"postgres"}, args...)
 	}
-	if kind == kindForeign {
-		return become(args, in)
+	if kind == modePassthrough {
+		return execCommand(args, in)
 	}
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT)
 	defer stop()
 	env, err := config.FromFiles(in.env, os.ReadFile) // only root may be able to read them
 	if err == nil {
-		env, err = makeDatabase(ctx, args[1:], env, in)
+		env, err = ensureDatabase(ctx, args[1:], env, in)
 	}
 	if err == nil { // Postgres would not know that it has been asked to stop
 		err = ctx.Err()
 	}
 	if err == nil {
 		in.env = initdb.Public(env)
-		return become(args, in)
+		return execCommand(args, in)
 	}
 	if bad, ok := errors.AsType[*config.Error](err); ok {
 		fmt.Fprintln(in.stderr, bad)
@@ -117,8 +117,8 @@ func entrypointCommand(ctx context.Context, in invocation) int {
 	return exitFailure
 }
 
-// makeDatabase becomes Postgres' user, and makes a database if there is none. It returns the environment of that user.
-func makeDatabase(ctx context.Context, args, env []string, in invocation) ([]string, error) {
+// ensureDatabase becomes Postgres' user, and makes a database if there is none. It returns the environment of that user.
+func ensureDatabase(ctx context.Context, args, env []string, in invocation) ([]string, error) {
 	dataDir := config.Lookup(env, "PGDATA")
 	if !filepath.IsAbs(dataDir) {
 		return nil, errors.New("PGDATA is not set: set it to the data directory, on a volume")
@@ -129,11 +129,11 @@ func makeDatabase(ctx context.Context, args, env []string, in invocation) ([]str
 	}
 	user, err := findUser(os.ReadFile)
 	if err == nil {
-		err = user.databaseDirs(dataDir, config.Lookup(env, "POSTGRES_INITDB_WALDIR"))
+		err = user.makeDatabaseDirs(dataDir, config.Lookup(env, "POSTGRES_INITDB_WALDIR"))
 	}
 	if err == nil && os.Geteuid() == 0 {
 		env = withHome(env, user.Home)
-		err = user.drop()
+		err = user.dropPrivileges()
 	}
 	if err != nil {
 		return nil, err
@@ -183,13 +183,13 @@ func saveKit(ctx context.Context, in invocation) (bool, error) {
 	}
 	user, err := findUser(os.ReadFile)
 	if err == nil {
-		err = user.drop()
+		err = user.dropPrivileges()
 	}
 	if err != nil {
 		return false, err
 	}
 	setting := func(name string) string { return config.Setting(in.env, name, os.ReadFile) }
-	asked := volume.Asked{DataDir: setting("PGDATA"), StateDir: setting("PGQUORUM_STATE_DIR"), Major: major(in.env, bin)}
+	asked := volume.Asked{DataDir: setting("PGDATA"), StateDir: setting("PGQUORUM_STATE_DIR"), Major: imageMajor(in.env, bin)}
 	facts, err := volume.Look(asked)
 	if err != nil {
 		return false, err
@@ -210,8 +210,8 @@ func saveKit(ctx context.Context, in invocation) (bool, error) {
 	return kit.Save(ctx, volume.Find(asked, facts).StateDir, kit.Image{Bin: bin, Run: run})
 }
 
-// become replaces this process by a command.
-func become(args []string, in invocation) int {
+// execCommand replaces this process by a command.
+func execCommand(args []string, in invocation) int {
 	path, err := proc.Lookup(args[0], in.env)
 	if err != nil && args[0] == "postgres" {
 		var bin string
@@ -222,12 +222,12 @@ func become(args []string, in invocation) int {
 	if err == nil {
 		err = syscall.Exec(path, args, in.env)
 	}
-	return cannotRun(args[0], err, in.stderr)
+	return execFailure(args[0], err, in.stderr)
 }
 
-// prestart runs the user's command for each start, if there is one, with the rights that the container started with. It gets none of our
+// runPrestart runs the user's command for each start, if there is one, with the rights that the container started with. It gets none of our
 // secrets, but the base image's variables, which its scripts expect.
-func prestart(ctx context.Context, children *proc.Children, command string, in invocation, dataDir string) error {
+func runPrestart(ctx context.Context, children *proc.Children, command string, in invocation, dataDir string) error {
 	if command == "" {
 		return nil
 	}

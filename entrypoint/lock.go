@@ -26,9 +26,9 @@ var errLocked = errors.New("the volume is in use by another container")
 // another container, because processes and shared memory are in other namespaces. Both would start, and destroy the data.
 type volumeLock struct{ files []*os.File }
 
-// add takes an exclusive lock (flock) on an existing file or directory. It waits at most wait for another holder to end, and
+// acquire takes an exclusive lock (flock) on an existing file or directory. It waits at most wait for another holder to end, and
 // calls waiting when that begins. A data directory is locked itself, without a file in it: initdb wants it empty.
-func (l *volumeLock) add(ctx context.Context, path string, wait time.Duration, waiting func()) error {
+func (l *volumeLock) acquire(ctx context.Context, path string, wait time.Duration, waiting func()) error {
 	f, err := os.OpenFile(path, os.O_RDWR, 0) // NFS gives no lock otherwise
 	if err != nil {
 		f, err = os.Open(path) // a directory, or the file of another user
@@ -85,8 +85,8 @@ func (l *volumeLock) Close() {
 	l.files = nil
 }
 
-// lockText is the message for an operator whose container did not get the lock.
-func lockText(path string) string {
+// volumeInUseMessage is the message for an operator whose container did not get the lock.
+func volumeInUseMessage(path string) string {
 	return fmt.Sprintf("%s is in use by another container (or by another process of this machine), which did not let go"+
 		" within %s.\nTwo servers on one data directory destroy it, so this one does not start. Find the other with"+
 		"\n  docker ps --filter volume=VOLUME\nand stop it, or give this container a volume of its own.", path, lockWait)

@@ -24,10 +24,10 @@ func newLogger(cfg config.Config, w io.Writer) *slog.Logger {
 	if cfg.LogFormat == "json" {
 		return slog.New(slog.NewJSONHandler(w, &slog.HandlerOptions{Level: level}))
 	}
-	return slog.New(tint.NewTextHandler(w, &tint.Options{Level: level, TimeFormat: time.DateTime + ".000", NoColor: !terminal(w)}))
+	return slog.New(tint.NewTextHandler(w, &tint.Options{Level: level, TimeFormat: time.DateTime + ".000", NoColor: !isTerminal(w)}))
 }
 
-func terminal(w io.Writer) bool {
+func isTerminal(w io.Writer) bool {
 	if q, ok := w.(*logQueue); ok {
 		w = q.out
 	}
@@ -45,33 +45,33 @@ type logQueue struct {
 	out io.Writer
 
 	mu      sync.Mutex
-	waiting []byte
+	pending []byte
 	dropped int           // lines for which there was no room
-	empty   chan struct{} // closed when all is written; nil: it is
+	drained chan struct{} // closed when all is written; nil: it is
 }
 
 const (
-	logPatience = 20 * time.Millisecond // so that a line is mostly out before what it tells of goes on
-	logLastWait = 2 * time.Second       // when the program ends
-	logRoom     = 256 << 10
+	logFlushWait = 20 * time.Millisecond // so that a line is mostly out before what it tells of goes on
+	logExitWait  = 2 * time.Second       // when the program ends
+	logQueueSize = 256 << 10
 )
 
 // Write takes one line.
 func (q *logQueue) Write(line []byte) (int, error) {
 	q.mu.Lock()
-	if len(q.waiting) < logRoom {
-		q.waiting = append(q.waiting, line...)
+	if len(q.pending) < logQueueSize {
+		q.pending = append(q.pending, line...)
 	} else {
 		q.dropped++
 	}
-	idle := q.empty == nil
+	idle := q.drained == nil
 	if idle {
-		q.empty = make(chan struct{})
+		q.drained = make(chan struct{})
 		go q.drain()
 	}
 	q.mu.Unlock()
 	if idle {
-		q.wait(logPatience)
+		q.flush(logFlushWait)
 	}
 	return len(line), nil
 }
@@ -79,24 +79,24 @@ func (q *logQueue) Write(line []byte) (int, error) {
 func (q *logQueue) drain() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for len(q.waiting) > 0 {
-		lines := q.waiting
+	for len(q.pending) > 0 {
+		lines := q.pending
 		if q.dropped > 0 {
 			lines = fmt.Appendf(lines, "pgquorum: %d lines are left out here, because the log was not read\n", q.dropped)
 		}
-		q.waiting, q.dropped = nil, 0
+		q.pending, q.dropped = nil, 0
 		q.mu.Unlock()
 		_, _ = q.out.Write(lines) // there is nobody to tell
 		q.mu.Lock()
 	}
-	close(q.empty)
-	q.empty = nil
+	close(q.drained)
+	q.drained = nil
 }
 
-// wait returns when all is written, or after some time.
-func (q *logQueue) wait(most time.Duration) {
+// flush returns when all is written, or after some time.
+func (q *logQueue) flush(most time.Duration) {
 	q.mu.Lock()
-	empty := q.empty
+	empty := q.drained
 	q.mu.Unlock()
 	if empty != nil {
 		select {

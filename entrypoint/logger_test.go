@@ -20,7 +20,7 @@ func TestLogIsNotRead(t *testing.T) {
 		fmt.Fprintln(q, i)
 	}
 	go func() {
-		q.wait(time.Minute)
+		q.flush(time.Minute)
 		_ = w.Close()
 	}()
 	next, dropped := 0, 0

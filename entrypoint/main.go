@@ -56,8 +56,8 @@ type invocation struct {
 type command struct {
 	name, help string // no help: not listed
 	run        func(ctx context.Context, in invocation) int
-	takes      string                                    // the arguments of run, in words; empty: none
-	ask        func(ctx context.Context, c cli.Call) int // in place of run: one that talks to the node, and knows --help
+	argsUsage  string                                    // the arguments of run, in words; empty: none
+	callNode   func(ctx context.Context, c cli.Call) int // in place of run: one that talks to the node, and knows --help
 }
 
 // section is a part of the list of commands.
@@ -70,39 +70,39 @@ type section struct {
 func sections() []section {
 	var orders []command
 	for _, o := range cluster.Operations() {
-		orders = append(orders, command{name: string(o.Op), help: o.Help, ask: cli.Order(o)})
+		orders = append(orders, command{name: string(o.Op), help: o.Help, callNode: cli.Order(o)})
 	}
 	var onStore []command
 	for _, o := range cluster.StoreOperations() {
-		onStore = append(onStore, command{name: string(o.Op), help: o.Help, ask: cli.Store(o)})
+		onStore = append(onStore, command{name: string(o.Op), help: o.Help, callNode: cli.Store(o)})
 	}
 	return []section{
 		{"See what is going on", []command{
-			{name: "status", help: "show the cluster as this node sees it (--watch: live)", ask: cli.Status},
-			{name: "doctor", help: "look for what is wrong, on all nodes, and say what to do", ask: cli.Doctor},
-			{name: "history", help: "list the changes of the primary, each with its outage and its cause", ask: cli.History},
-			{name: "explain", help: "say what happened at the last change of the primary, or in EPOCH", ask: cli.Explain},
-			{name: "discarded", help: "say which transactions the cluster went on without, and where their rows are", ask: cli.Discarded},
+			{name: "status", help: "show the cluster as this node sees it (--watch: live)", callNode: cli.Status},
+			{name: "doctor", help: "look for what is wrong, on all nodes, and say what to do", callNode: cli.Doctor},
+			{name: "history", help: "list the changes of the primary, each with its outage and its cause", callNode: cli.History},
+			{name: "explain", help: "say what happened at the last change of the primary, or in EPOCH", callNode: cli.Explain},
+			{name: "discarded", help: "say which transactions the cluster went on without, and where their rows are", callNode: cli.Discarded},
 			{name: "backups", help: "list what can be restored from PGQUORUM_BACKUP", run: backupsCommand},
-			{name: "report", help: "print status, history and settings for a bug report, without secrets", ask: cli.Report},
-			{name: "psql", help: "run psql on the primary, from any node; it takes psql's arguments", takes: "[ARGUMENTS OF psql]", run: operator(cli.Psql, "")},
+			{name: "report", help: "print status, history and settings for a bug report, without secrets", callNode: cli.Report},
+			{name: "psql", help: "run psql on the primary, from any node; it takes psql's arguments", argsUsage: "[ARGUMENTS OF psql]", run: operatorCommand(cli.Psql, "")},
 		}},
 		{"Change it", orders},
 		{"Keep locks and small values that outlive Postgres", onStore},
 		{"For containers and scripts", []command{
 			{name: "init", help: scaffold.Help, run: initCommand},
 			{name: "run", help: "run Postgres (the container's entrypoint); arguments as for the image's own", run: runCommand},
-			{name: strings.Join(gatewayproc.Args, " "), run: gatewayOfNode},
+			{name: strings.Join(gatewayproc.Args, " "), run: nodeGatewayCommand},
 			{name: "gateway", help: "lead clients to the primary, in a container without Postgres", run: gatewayCommand},
-			{name: "health", help: "for health checks: is this node alive (--ready: and in service)", ask: cli.Health},
-			{name: "ca", help: "print the certificate by which clients verify Postgres (sslmode=verify-full)", ask: cli.CA},
-			{name: "completion", help: "print what makes bash or zsh complete these commands", takes: "bash|zsh", run: completionCommand},
+			{name: "health", help: "for health checks: is this node alive (--ready: and in service)", callNode: cli.Health},
+			{name: "ca", help: "print the certificate by which clients verify Postgres (sslmode=verify-full)", callNode: cli.CA},
+			{name: "completion", help: "print what makes bash or zsh complete these commands", argsUsage: "bash|zsh", run: completionCommand},
 			{name: "kit", help: "leave the Postgres of this image on the volume at once, for newer images", run: kitCommand},
 			{name: "extension", help: "for a Dockerfile: put the functions in SQL into the image (CREATE EXTENSION pgquorum)", run: extensionCommand},
 			{name: "version", help: "print the version", run: versionCommand},
 			{name: "watchdog", run: watchdogCommand},
 			{name: "archive", run: archiveCommand},
-			{name: "wal-get", run: fetchCommand},
+			{name: "wal-get", run: walGetCommand},
 			{name: "entrypoint", run: entrypointCommand},
 			{name: "docs", run: docsCommand},
 		}},
@@ -120,7 +120,7 @@ func main() {
 	env := os.Environ()
 	libpq.Unset(env)
 	setMemoryLimits(env)
-	wholeProcess = true
+	maySwitchUser = true
 	os.Exit(run(context.Background(), os.Args[1:], env, os.Stdin, os.Stdout, os.Stderr))
 }
 
@@ -146,19 +146,19 @@ func run(ctx context.Context, args, env []string, stdin io.Reader, stdout, stder
 			}
 		}
 	}
-	return unknown(args, in)
+	return unknownCommand(args, in)
 }
 
 // start runs a command, or says what it takes. The arguments of "run" are those of the image's entrypoint, also --help.
 func (c command) start(ctx context.Context, in invocation) int {
 	switch {
-	case c.ask != nil:
-		return operator(c.ask, c.help)(ctx, in)
+	case c.callNode != nil:
+		return operatorCommand(c.callNode, c.help)(ctx, in)
 	case c.help == "" || c.name == "run" || c.name == "init" || len(in.args) == 0:
 	case in.args[0] == "--help":
-		fmt.Fprint(in.stdout, cli.Help(c.help, strings.TrimSpace(c.name+" "+c.takes)))
+		fmt.Fprint(in.stdout, cli.Help(c.help, strings.TrimSpace(c.name+" "+c.argsUsage)))
 		return exitOK
-	case c.takes == "":
+	case c.argsUsage == "":
 		fmt.Fprintf(in.stderr, "pgquorum: unexpected argument %q\nusage: pgquorum %s\n", in.args[0], c.name)
 		return exitUsage
 	}
@@ -169,11 +169,11 @@ func usage(w io.Writer) {
 	fmt.Fprint(w, "usage: pgquorum COMMAND [ARGUMENTS]\n")
 	for _, s := range sections() {
 		fmt.Fprintf(w, "\n%s:\n", s.title)
-		list(w, s.commands)
+		listCommands(w, s.commands)
 	}
 }
 
-func list(w io.Writer, commands []command) {
+func listCommands(w io.Writer, commands []command) {
 	for _, c := range commands {
 		if c.help != "" {
 			fmt.Fprintf(w, "  %-13s %s\n", c.name, c.help)
@@ -181,8 +181,8 @@ func list(w io.Writer, commands []command) {
 	}
 }
 
-// unknown answers what is no command: the first word of some, as "member" is, or a typing error.
-func unknown(args []string, in invocation) int {
+// unknownCommand answers what is no command: the first word of some, as "member" is, or a typing error.
+func unknownCommand(args []string, in invocation) int {
 	var all, below []command
 	for _, s := range sections() {
 		for _, c := range s.commands {
@@ -199,13 +199,13 @@ func unknown(args []string, in invocation) int {
 		}
 		if len(args) == 1 || args[1] == "--help" {
 			fmt.Fprintf(w, "usage: pgquorum %s COMMAND [ARGUMENTS]\n\n", typed)
-			list(w, below)
+			listCommands(w, below)
 			return code
 		}
 		typed += " " + args[1]
 	}
 	fmt.Fprintf(in.stderr, "pgquorum: unknown command %q\n", typed)
-	near := func(c command) int { return distance(typed, c.name) }
+	near := func(c command) int { return editDistance(typed, c.name) }
 	all = slices.DeleteFunc(all, func(c command) bool { return c.help == "" || near(c) > max(1, len(typed)/3) })
 	if len(all) > 0 {
 		fmt.Fprintf(in.stderr, "Did you mean: pgquorum %s\n", slices.MinFunc(all, func(a, b command) int { return near(a) - near(b) }).name)
@@ -214,8 +214,8 @@ func unknown(args []string, in invocation) int {
 	return exitUsage
 }
 
-// distance is how many letters have to be added, removed or changed to make b of a.
-func distance(a, b string) int {
+// editDistance is how many letters have to be added, removed or changed to make b of a.
+func editDistance(a, b string) int {
 	row := make([]int, len(b)+1)
 	for j := range row {
 		row[j] = j
@@ -241,11 +241,11 @@ func completionCommand(ctx context.Context, in invocation) int {
 	for _, s := range sections() {
 		for _, c := range s.commands {
 			if c.help != "" {
-				commands[c.name] = c.ask
+				commands[c.name] = c.callNode
 			}
 		}
 	}
-	return operator(cli.Completion(commands), "")(ctx, in)
+	return operatorCommand(cli.Completion(commands), "")(ctx, in)
 }
 
 func versionCommand(_ context.Context, in invocation) int {
@@ -272,8 +272,8 @@ func archiveCommand(ctx context.Context, in invocation) int {
 	return exitOK
 }
 
-// fetchCommand is restore_command while a backup is being restored.
-func fetchCommand(ctx context.Context, in invocation) int {
+// walGetCommand is restore_command while a backup is being restored.
+func walGetCommand(ctx context.Context, in invocation) int {
 	if len(in.args) != 3 {
 		fmt.Fprintln(in.stderr, "usage: pgquorum wal-get SOCKET NAME PATH (Postgres runs it while a backup is being restored)")
 		return backup.FetchFailed
@@ -317,20 +317,20 @@ func extensionCommand(_ context.Context, in invocation) int {
 	return exitOK
 }
 
-// operator makes a command of one of package cli's, which talk to the node in this container. help is what it does.
-func operator(f func(context.Context, cli.Call) int, help string) func(context.Context, invocation) int {
+// operatorCommand makes a command of one of package cli's, which talk to the node in this container. help is what it does.
+func operatorCommand(f func(context.Context, cli.Call) int, help string) func(context.Context, invocation) int {
 	return func(ctx context.Context, in invocation) int {
 		call := cli.Call{
 			Args: in.args, Help: help, Stdout: in.stdout, Stderr: in.stderr, Version: version,
 			Settings: config.Public(in.env), Env: config.ClientEnv(in.env),
 			Getenv: func(name string) string { return config.Setting(in.env, name, os.ReadFile) },
 		}
-		if !wholeProcess {
+		if !maySwitchUser {
 			return f(ctx, call)
 		}
 		// docker exec is root, and these commands read files that Postgres' user can change.
 		code := exitFailure
-		err := nodeUser(cli.SocketPath(call.Getenv), call.Getenv("PGDATA")).as(func() error {
+		err := nodeUser(cli.SocketPath(call.Getenv), call.Getenv("PGDATA")).runAs(func() error {
 			code = f(ctx, call)
 			return nil
 		})
@@ -341,8 +341,8 @@ func operator(f func(context.Context, cli.Call) int, help string) func(context.C
 	}
 }
 
-// wholeProcess is false in tests, which call run beside others, and must keep their user.
-var wholeProcess bool
+// maySwitchUser is false in tests, which call run beside others, and must keep their user.
+var maySwitchUser bool
 
 // setMemoryLimits keeps this process small: the memory of the container is for Postgres. GOGC and GOMEMLIMIT in the environment
 // have priority.

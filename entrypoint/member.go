@@ -33,15 +33,15 @@ type member struct {
 
 	children *proc.Children
 
-	lock     volumeLock
-	user     osUser
-	id       identity
-	dataDir  string
-	binDir   string
-	runDir   string
-	stateDir string
-	old      node.Old
-	trouble  string // with the volume
+	lock          volumeLock
+	user          osUser
+	id            identity
+	dataDir       string
+	binDir        string
+	runDir        string
+	stateDir      string
+	old           node.Old
+	volumeProblem string // with the volume
 }
 
 const (
@@ -61,33 +61,33 @@ func (m *member) prepare(ctx context.Context) error {
 	if m.binDir, err = binDir(m.in.env); err != nil {
 		return err
 	}
-	if err := m.place(ctx); err != nil {
+	if err := m.locateDataDir(ctx); err != nil {
 		return err
 	}
 	if m.old.Waits != "" {
-		return m.prepareWaiting()
+		return m.prepareInactive()
 	}
-	if err := m.takeVolume(ctx); err != nil {
+	if err := m.lockVolume(ctx); err != nil {
 		return err
 	}
-	if err := m.directories(); err != nil {
+	if err := m.makeDirectories(); err != nil {
 		return err
 	}
-	if err := m.prestart(ctx); err != nil {
+	if err := m.runPrestart(ctx); err != nil {
 		return err
 	}
-	if err := m.user.drop(); err != nil {
+	if err := m.user.dropPrivileges(); err != nil {
 		return err
 	}
-	if m.id, err = takeIdentity(m.stateDir, m.cfg.Role); err != nil {
+	if m.id, err = loadIdentity(m.stateDir, m.cfg.Role); err != nil {
 		return err
 	}
 	return volume.Layout{DataDir: m.dataDir, StateDir: m.stateDir}.Remember()
 }
 
-// prestart runs the user's command for each start, and checks what it may have written.
-func (m *member) prestart(ctx context.Context) error {
-	if err := prestart(ctx, m.children, m.cfg.Prestart, m.in, m.dataDir); err != nil {
+// runPrestart runs the user's command for each start, and checks what it may have written.
+func (m *member) runPrestart(ctx context.Context) error {
+	if err := runPrestart(ctx, m.children, m.cfg.Prestart, m.in, m.dataDir); err != nil {
 		return err
 	}
 	return m.cfg.CheckFiles(os.ReadFile)
@@ -95,9 +95,9 @@ func (m *member) prestart(ctx context.Context) error {
 
 // prepareWitness prepares a node without Postgres. Its image may have nothing but this program.
 func (m *member) prepareWitness(ctx context.Context) error {
-	m.user = anyUser()
+	m.user = unprivilegedUser()
 	m.stateDir = cmp.Or(m.cfg.StateDir, volume.Witness)
-	if why := m.lost(m.stateDir); why != "" {
+	if why := m.ephemeralReason(m.stateDir); why != "" {
 		return fmt.Errorf("%w: state directory %s %s: this node would forget its votes\n  mount a named volume, or a directory of the host, at %s",
 			errEnvironment, m.stateDir, why, filepath.Dir(m.stateDir))
 	}
@@ -108,46 +108,46 @@ func (m *member) prepareWitness(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", errEnvironment, err)
 	}
-	if err := m.takeVolume(ctx); err != nil {
+	if err := m.lockVolume(ctx); err != nil {
 		return err
 	}
-	if err := m.smallRuntime(); err != nil {
+	if err := m.chooseSocketDir(); err != nil {
 		return fmt.Errorf("%w: %w", errEnvironment, err)
 	}
-	if err := m.user.drop(); err != nil {
+	if err := m.user.dropPrivileges(); err != nil {
 		return err
 	}
-	m.id, err = takeIdentity(m.stateDir, m.cfg.Role)
+	m.id, err = loadIdentity(m.stateDir, m.cfg.Role)
 	return err
 }
 
-// takeVolume makes the state directory, and keeps other containers off this volume as long as we run (PROTOCOL 9.11). The lock on
+// lockVolume makes the state directory, and keeps other containers off this volume as long as we run (PROTOCOL 9.11). The lock on
 // a file in the state directory keeps off other members, the one on the data directory a container in single mode.
-func (m *member) takeVolume(ctx context.Context) error {
+func (m *member) lockVolume(ctx context.Context) error {
 	if len(m.lock.files) > 0 {
 		return nil
 	}
 	if m.old.Adopt != "" { // the volume's root may belong to another image's user, and root may not write there without DAC_OVERRIDE
-		if err := m.user.own(filepath.Dir(m.stateDir), false); err != nil {
+		if err := m.user.chown(filepath.Dir(m.stateDir), false); err != nil {
 			return err
 		}
 	}
-	if err := m.user.dir(m.stateDir, 0o700); err != nil {
+	if err := m.user.makeDir(m.stateDir, 0o700); err != nil {
 		return fmt.Errorf("%w: %w (as user id %d, for which the volume has to be writable)", errEnvironment, err, os.Geteuid())
 	}
-	if err := m.user.own(m.stateDir, true); err != nil {
+	if err := m.user.chown(m.stateDir, true); err != nil {
 		return err
 	}
 	info, err := os.Stat(m.stateDir)
 	if err != nil {
 		return err
 	}
-	if owner := owner(info); owner != m.user.UID {
+	if owner := ownerUID(info); owner != m.user.UID {
 		return fmt.Errorf("%w: the state directory %s belongs to user id %d, but this container runs as %d",
 			errEnvironment, m.stateDir, owner, m.user.UID)
 	}
-	lock := m.path(lockFile)
-	if err := m.user.as(func() error {
+	lock := m.statePath(lockFile)
+	if err := m.user.runAs(func() error {
 		f, err := os.OpenFile(lock, os.O_CREATE|os.O_RDWR, 0o600)
 		if err != nil {
 			return err
@@ -160,14 +160,14 @@ func (m *member) takeVolume(ctx context.Context) error {
 		if path == "" {
 			continue
 		}
-		err := m.lock.add(ctx, path, lockWait, func() {
+		err := m.lock.acquire(ctx, path, lockWait, func() {
 			m.log.Warn("volume is in use by another container, waiting for it to stop", "path", path, "wait", lockWait.String())
 		})
 		switch {
 		case path == m.dataDir && errors.Is(err, os.ErrNotExist):
 		case errors.Is(err, errLocked):
-			return fmt.Errorf("%w: %s", errLocked, lockText(path))
-		case unlockable(err):
+			return fmt.Errorf("%w: %s", errLocked, volumeInUseMessage(path))
+		case locksUnsupported(err):
 			m.log.Warn("no protection against a second container: the volume's file system has no locks", "path", path, "err", err)
 		case err != nil:
 			return err
@@ -176,44 +176,44 @@ func (m *member) takeVolume(ctx context.Context) error {
 	return nil
 }
 
-// unlockable reports whether the file system has no locks, as some network file systems.
-func unlockable(err error) bool {
+// locksUnsupported reports whether the file system has no locks, as some network file systems.
+func locksUnsupported(err error) bool {
 	return errors.Is(err, syscall.ENOLCK) || errors.Is(err, syscall.EBADF) || errors.Is(err, syscall.EOPNOTSUPP) || errors.Is(err, syscall.ENOSYS)
 }
 
-// directories makes the directories that a node needs and gives them to Postgres' user. It changes nothing that exists already
+// makeDirectories makes the directories that a node needs and gives them to Postgres' user. It changes nothing that exists already
 // and belongs to that user.
-func (m *member) directories() error {
+func (m *member) makeDirectories() error {
 	// Clones are made beside the data directory. Where that is a mount of its own, what is above it is not ours.
 	if parent := filepath.Dir(m.dataDir); parent != "/" && !volume.Mounted(m.dataDir) {
-		if err := m.user.dir(parent, 0o755); err != nil {
+		if err := m.user.makeDir(parent, 0o755); err != nil {
 			return err
 		}
-		if err := m.user.as(func() error { return ownerWrites(parent) }); err != nil {
+		if err := m.user.runAs(func() error { return ensureOwnerAccess(parent) }); err != nil {
 			m.log.Warn("configuration", "reason", "no copy of the data can be made beside them: "+err.Error())
 		}
 	}
-	if err := m.user.databaseDirs(m.dataDir, m.cfg.Postgres.InitdbWALDir); err != nil {
+	if err := m.user.makeDatabaseDirs(m.dataDir, m.cfg.Postgres.InitdbWALDir); err != nil {
 		return err
 	}
-	if err := m.user.own(m.old.Adopt, true); err != nil {
+	if err := m.user.chown(m.old.Adopt, true); err != nil {
 		return err
 	}
-	if !m.runtime(runtimeDir) {
-		m.runDir = m.path("run")
-		return m.user.dir(m.runDir, 0o700)
+	if !m.tryRunDir(runtimeDir) {
+		m.runDir = m.statePath("run")
+		return m.user.makeDir(m.runDir, 0o700)
 	}
 	return nil
 }
 
-// runtime chooses a directory for the sockets, and reports whether it can be used.
-func (m *member) runtime(dir string) bool {
+// tryRunDir chooses a directory for the sockets, and reports whether it can be used.
+func (m *member) tryRunDir(dir string) bool {
 	m.runDir = dir
-	return m.user.dir(dir, 0o700) == nil && m.user.as(func() error { return writable(dir) }) == nil
+	return m.user.makeDir(dir, 0o700) == nil && m.user.runAs(func() error { return checkWritable(dir) }) == nil
 }
 
-// writable says why files cannot be made in a directory.
-func writable(dir string) error {
+// checkWritable says why files cannot be made in a directory.
+func checkWritable(dir string) error {
 	f, err := os.CreateTemp(dir, ".probe-")
 	if err != nil {
 		return err
@@ -221,7 +221,7 @@ func writable(dir string) error {
 	return errors.Join(f.Close(), os.Remove(f.Name()))
 }
 
-func (m *member) path(name string) string { return filepath.Join(m.stateDir, name) }
+func (m *member) statePath(name string) string { return filepath.Join(m.stateDir, name) }
 
 func (m *member) serverEnv() []string {
 	env := m.cfg.InitEnv(m.in.env, m.user.Home)
@@ -251,7 +251,7 @@ func binDir(env []string) (string, error) {
 	return "", fmt.Errorf("%w: there is no postgres on the PATH of this image", errEnvironment)
 }
 
-func sorted(names []cluster.NodeName) []cluster.NodeName {
+func sortedNames(names []cluster.NodeName) []cluster.NodeName {
 	names = slices.Clone(names)
 	slices.Sort(names)
 	return names

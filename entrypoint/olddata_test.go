@@ -18,8 +18,8 @@ import (
 const ownVarLib = "ENTRYPOINT_TEST_VAR_LIB"
 
 const (
-	oldPlace = "/var/lib/postgresql/data"
-	newPlace = "/var/lib/postgresql/17/docker"
+	oldDataDir = "/var/lib/postgresql/data"
+	newDataDir = "/var/lib/postgresql/17/docker"
 )
 
 // mountVarLib is called in the program's process, which has mounts of its own then.
@@ -31,8 +31,8 @@ func mountVarLib() {
 	}
 }
 
-// apart gives a process mounts of its own, and a user who is not root: he cannot read every file.
-func apart() *syscall.SysProcAttr {
+// isolatedNamespace gives a process mounts of its own, and a user who is not root: he cannot read every file.
+func isolatedNamespace() *syscall.SysProcAttr {
 	const postgres = 999
 	return &syscall.SysProcAttr{
 		Cloneflags: syscall.CLONE_NEWUSER | syscall.CLONE_NEWNS, AmbientCaps: []uintptr{unix.CAP_SYS_ADMIN},
@@ -46,18 +46,18 @@ func apart() *syscall.SysProcAttr {
 func onOldData(t *testing.T, mode os.FileMode, args ...string) (pgdata, said string, err error) {
 	t.Helper()
 	probe := exec.Command("unshare", "--mount", "true")
-	probe.SysProcAttr = apart()
+	probe.SysProcAttr = isolatedNamespace()
 	if err := probe.Run(); err != nil {
 		t.Skipf("a process cannot have mounts of its own here: %v", err)
 	}
 	dir, lib := fakeImage(t, `echo "$PGDATA"`), t.TempDir()
-	old := filepath.Join(lib, strings.TrimPrefix(oldPlace, "/var/lib"))
+	old := filepath.Join(lib, strings.TrimPrefix(oldDataDir, "/var/lib"))
 	if err := errors.Join(os.MkdirAll(old, 0o700), os.WriteFile(filepath.Join(old, "PG_VERSION"), []byte("17\n"), 0o600), os.Chmod(old, mode)); err != nil {
 		t.Fatal(err)
 	}
 	defer os.Chmod(old, 0o700) // or it could not be removed
-	cmd, stderr := program(t, dir, args...)
-	cmd.Env, cmd.SysProcAttr = append(cmd.Env, ownVarLib+"="+lib, "PG_MAJOR=17", "PGDATA="+newPlace), apart()
+	cmd, stderr := runProgram(t, dir, args...)
+	cmd.Env, cmd.SysProcAttr = append(cmd.Env, ownVarLib+"="+lib, "PG_MAJOR=17", "PGDATA="+newDataDir), isolatedNamespace()
 	out, err := cmd.Output()
 	return strings.TrimSpace(string(out)), stderr.String(), err
 }
@@ -73,10 +73,10 @@ func TestWhoGetsOldData(t *testing.T) {
 		args []string
 		want string
 	}{
-		{[]string{"postgres"}, oldPlace},
-		{[]string{"sh", "-c", "update-ca-certificates && exec docker-entrypoint.sh postgres"}, oldPlace},
-		{[]string{script}, oldPlace},
-		{[]string{"bash"}, newPlace},
+		{[]string{"postgres"}, oldDataDir},
+		{[]string{"sh", "-c", "update-ca-certificates && exec docker-entrypoint.sh postgres"}, oldDataDir},
+		{[]string{script}, oldDataDir},
+		{[]string{"bash"}, newDataDir},
 	} {
 		if got, said, err := onOldData(t, 0o700, c.args...); got != c.want || err != nil {
 			t.Errorf("%q has PGDATA=%s, want %s; %v %s", c.args, got, c.want, err, said)
@@ -87,7 +87,7 @@ func TestWhoGetsOldData(t *testing.T) {
 // TestUnreadableOldData: the image's entrypoint would begin an empty database beside data that belong to another user.
 func TestUnreadableOldData(t *testing.T) {
 	got, said, err := onOldData(t, 0, "postgres")
-	if got != "" || err == nil || !strings.Contains(said, oldPlace) || !strings.Contains(said, "Give these files to the user") {
+	if got != "" || err == nil || !strings.Contains(said, oldDataDir) || !strings.Contains(said, "Give these files to the user") {
 		t.Errorf("the entrypoint runs with PGDATA=%q; %v %s", got, err, said)
 	}
 }

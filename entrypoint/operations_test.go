@@ -16,15 +16,15 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-// alone is the node behind the local socket: an agent that is its cluster's only member.
-type alone struct {
+// singleNode is the node behind the local socket: an agent that is its cluster's only member.
+type singleNode struct {
 	m    *agent.Machine
 	took []cluster.Op
 }
 
-func (*alone) View() *view.View { return &view.View{Now: 1} }
+func (*singleNode) View() *view.View { return &view.View{Now: 1} }
 
-func (n *alone) Request(_ context.Context, r cluster.Request) (cluster.Response, error) {
+func (n *singleNode) Request(_ context.Context, r cluster.Request) (cluster.Response, error) {
 	n.took = append(n.took, r.Op)
 	for _, a := range n.m.Step(0, agent.Requested{Request: r}) {
 		if a, ok := a.(agent.Answer); ok {
@@ -34,8 +34,8 @@ func (n *alone) Request(_ context.Context, r cluster.Request) (cluster.Response,
 	return cluster.Response{OK: true, Msg: "begun"}, nil
 }
 
-// onSocket serves a local socket, and returns what runs the program beside it.
-func onSocket(t *testing.T, o api.Options) func(args ...string) (code int, out string) {
+// serveLocalSocket serves a local socket, and returns what runs the program beside it.
+func serveLocalSocket(t *testing.T, o api.Options) func(args ...string) (code int, out string) {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "pgq") // t.TempDir is too long for a socket
 	if err != nil {
@@ -68,11 +68,11 @@ func onSocket(t *testing.T, o api.Options) func(args ...string) (code int, out s
 // TestOperations gives each order of the table on the command line, through the real socket, to a real agent: there is a command
 // for it, and the agent knows it. The other commands that ask the node are answered on the same socket.
 func TestOperations(t *testing.T) {
-	n := &alone{m: agent.New(agent.Options{Self: 1, Name: "a", State: &cluster.State{
+	n := &singleNode{m: agent.New(agent.Options{Self: 1, Name: "a", State: &cluster.State{
 		Level: cluster.Level, Phase: cluster.PhasePromoted, Members: []cluster.Member{{Inc: 1, Name: "a", Voter: true}},
 		Configs: []cluster.VoterConfig{{Index: 1, Voters: []cluster.Incarnation{1}}}, Epochs: []cluster.EpochRecord{{Epoch: 1, Primary: 1, Timeline: 1}},
 	}})}
-	command := onSocket(t, api.Options{Node: n, CA: func() []byte { return []byte("certificate") }})
+	command := serveLocalSocket(t, api.Options{Node: n, CA: func() []byte { return []byte("certificate") }})
 	const unknown = "does not know the order"
 	if r, _ := n.Request(t.Context(), cluster.Request{Op: "nonsense"}); !strings.Contains(r.Msg, unknown) {
 		t.Errorf("the agent's answer to nonsense: %+v", r)
@@ -99,7 +99,7 @@ func TestOperations(t *testing.T) {
 
 // TestHelp: with --help each command says what it does and takes, and does nothing. The arguments of "run" are the image's entrypoint's.
 func TestHelp(t *testing.T) {
-	command := onSocket(t, api.Options{Node: &alone{}})
+	command := serveLocalSocket(t, api.Options{Node: &singleNode{}})
 	for _, s := range sections() {
 		for _, c := range s.commands {
 			if c.help == "" || c.name == "run" {

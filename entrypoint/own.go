@@ -19,9 +19,9 @@ import (
 // Any process of Postgres' user, perhaps in another container, can change the volume at any time. So root does on it only what
 // that user cannot do: change the owner of files.
 
-// as runs f with the rights of the user, if we are root. So a symbolic link that the user has planted gives access to nothing new.
+// runAs runs f with the rights of the user, if we are root. So a symbolic link that the user has planted gives access to nothing new.
 // Besides, root without CAP_DAC_OVERRIDE cannot write to the user's directories.
-func (u osUser) as(f func() error) error {
+func (u osUser) runAs(f func() error) error {
 	if os.Geteuid() != 0 {
 		return f()
 	}
@@ -55,42 +55,42 @@ func setDumpable(yes bool) error {
 	return unix.Prctl(unix.PR_SET_DUMPABLE, value, 0, 0, 0)
 }
 
-// dir makes a directory and its parents, if they are missing, and gives it to the user.
-func (u osUser) dir(path string, perm os.FileMode) error {
-	err := u.as(func() error { return durable.Mkdir(path, perm) })
+// makeDir makes a directory and its parents, if they are missing, and gives it to the user.
+func (u osUser) makeDir(path string, perm os.FileMode) error {
+	err := u.runAs(func() error { return durable.Mkdir(path, perm) })
 	if os.Geteuid() != 0 {
 		return err
 	}
 	if err != nil { // its parent does not belong to the user, as on a new volume
-		if err := u.descend(path, perm); err != nil {
+		if err := u.mkdirAllAsRoot(path, perm); err != nil {
 			return err
 		}
 		if err := durable.SyncDir(filepath.Dir(path)); err != nil {
 			return fmt.Errorf("make directory %s: %w", path, err)
 		}
 	}
-	return u.own(path, false)
+	return u.chown(path, false)
 }
 
-// own gives a path to the user, with all: everything below it too. It does nothing unless we are root. The group stays the same,
+// chown gives a path to the user, with all: everything below it too. It does nothing unless we are root. The group stays the same,
 // as with the base image. A path that does not exist is no error.
-func (u osUser) own(path string, all bool) error {
+func (u osUser) chown(path string, all bool) error {
 	if os.Geteuid() != 0 || path == "" {
 		return nil
 	}
-	root, name, err := open(path)
+	root, name, err := openMountRoot(path)
 	reached := false
 	if err == nil {
 		_, err = root.Lstat(name)
 		if reached = err == nil; reached {
-			err = u.give(root, name, all)
+			err = u.chownIn(root, name, all)
 		}
 		err = errors.Join(err, root.Close())
 	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if info, there := os.Stat(path); err != nil && !reached && there == nil && owner(info) == u.UID {
+	if info, there := os.Stat(path); err != nil && !reached && there == nil && ownerUID(info) == u.UID {
 		return nil // a symbolic link leads off the volume, to something that belongs to the user already
 	}
 	if err != nil {
@@ -99,50 +99,50 @@ func (u osUser) own(path string, all bool) error {
 	return nil
 }
 
-func (u osUser) give(root *os.Root, name string, all bool) error {
+func (u osUser) chownIn(root *os.Root, name string, all bool) error {
 	info, err := root.Lstat(name)
-	if err == nil && owner(info) != u.UID {
+	if err == nil && ownerUID(info) != u.UID {
 		err = root.Lchown(name, u.UID, -1)
 	}
 	if err != nil || !all || !info.IsDir() {
 		return err
 	}
 	entries, err := fs.ReadDir(root.FS(), name)
-	if errors.Is(err, fs.ErrPermission) && owner(info) == u.UID {
+	if errors.Is(err, fs.ErrPermission) && ownerUID(info) == u.UID {
 		return nil // it was his before, and root without CAP_DAC_READ_SEARCH may not look into it
 	}
 	for _, e := range entries {
-		if err := u.give(root, filepath.Join(name, e.Name()), all); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := u.chownIn(root, filepath.Join(name, e.Name()), all); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
 	return err
 }
 
-// databaseDirs makes the directories of a database, and gives them to the user. It changes nothing that exists already and belongs
+// makeDatabaseDirs makes the directories of a database, and gives them to the user. It changes nothing that exists already and belongs
 // to him. walDir may be empty.
-func (u osUser) databaseDirs(dataDir, walDir string) error {
+func (u osUser) makeDatabaseDirs(dataDir, walDir string) error {
 	for _, dir := range []string{dataDir, walDir} {
 		if dir == "" {
 			continue
 		}
-		if err := errors.Join(u.dir(dir, 0o700), u.own(dir, true)); err != nil {
+		if err := errors.Join(u.makeDir(dir, 0o700), u.chown(dir, true)); err != nil {
 			return err
 		}
 	}
 	if os.Geteuid() == 0 { // as the base image does; if it fails, Postgres says so itself
-		_ = u.dir(socketDir, 0o755)
-		_ = u.as(func() error {
+		_ = u.makeDir(socketDir, 0o755)
+		_ = u.runAs(func() error {
 			return errors.Join(os.Chmod(dataDir, 0o700), os.Chmod(socketDir, 0o775|os.ModeSetgid|os.ModeSticky))
 		})
 	}
 	return nil
 }
 
-func owner(info fs.FileInfo) int { return int(info.Sys().(*syscall.Stat_t).Uid) }
+func ownerUID(info fs.FileInfo) int { return int(info.Sys().(*syscall.Stat_t).Uid) }
 
-// open opens the mount that a path is on, and names the path in it. No symbolic link leads out of there.
-func open(path string) (root *os.Root, name string, err error) {
+// openMountRoot opens the mount that a path is on, and names the path in it. No symbolic link leads out of there.
+func openMountRoot(path string) (root *os.Root, name string, err error) {
 	parent := filepath.Dir(path)
 	base, err := volume.Point(parent)
 	if err != nil {

@@ -34,13 +34,13 @@ func TestPlantedLinks(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer root.Close()
-	if err := u.give(root, "18/docker", true); err == nil {
+	if err := u.chownIn(root, "18/docker", true); err == nil {
 		t.Error("a link that leads off the volume was followed")
 	}
-	if err := u.give(root, "data", true); err != nil {
+	if err := u.chownIn(root, "data", true); err != nil {
 		t.Error(err)
 	}
-	if err := u.as(func() error { return os.WriteFile(filepath.Join(volume, "data", "lock"), nil, 0o600) }); !errors.Is(err, os.ErrPermission) {
+	if err := u.runAs(func() error { return os.WriteFile(filepath.Join(volume, "data", "lock"), nil, 0o600) }); !errors.Is(err, os.ErrPermission) {
 		t.Errorf("a file made through a link, as the user: %v", err)
 	}
 	for path, want := range map[string]int{
@@ -51,8 +51,8 @@ func TestPlantedLinks(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if owner(info) != want {
-			t.Errorf("%s belongs to %d, not %d", path, owner(info), want)
+		if ownerUID(info) != want {
+			t.Errorf("%s belongs to %d, not %d", path, ownerUID(info), want)
 		}
 	}
 	if os.Geteuid() != 0 || os.Getegid() != 0 {
@@ -67,10 +67,10 @@ func TestMissingParents(t *testing.T) {
 	}
 	u, top := osUser{Name: "somebody", UID: 12345, GID: 12345}, t.TempDir()
 	dir := filepath.Join(top, "18", "main", "data")
-	if err := errors.Join(os.Chmod(filepath.Dir(top), 0o755), os.Chmod(top, 0o755), u.dir(dir, 0o700)); err != nil {
+	if err := errors.Join(os.Chmod(filepath.Dir(top), 0o755), os.Chmod(top, 0o755), u.makeDir(dir, 0o700)); err != nil {
 		t.Fatal(err)
 	}
-	if err := u.as(func() error { return os.WriteFile(filepath.Join(dir, "PG_VERSION"), nil, 0o600) }); err != nil {
+	if err := u.runAs(func() error { return os.WriteFile(filepath.Join(dir, "PG_VERSION"), nil, 0o600) }); err != nil {
 		t.Error(err)
 	}
 }
@@ -94,7 +94,7 @@ func TestHalfGiven(t *testing.T) {
 			if err := errors.Join(err, unix.Capset(&head, &have[0])); err != nil {
 				t.Error(err)
 			}
-			got <- u.own(dir, true)
+			got <- u.chown(dir, true)
 		}()
 		return <-got
 	}
@@ -116,7 +116,7 @@ func TestDumpable(t *testing.T) {
 			t.Fatal(err)
 		}
 		var during, after int
-		err := osUser{UID: 12345, GID: 12345}.as(func() (err error) {
+		err := osUser{UID: 12345, GID: 12345}.runAs(func() (err error) {
 			during, err = unix.PrctlRetInt(unix.PR_GET_DUMPABLE, 0, 0, 0, 0)
 			return err
 		})

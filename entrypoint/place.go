@@ -20,10 +20,10 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/volume"
 )
 
-// place finds where this member has its data and its state, and what others left on its volume (PROTOCOL 9.3, 9.11).
-func (m *member) place(ctx context.Context) error {
+// locateDataDir finds where this member has its data and its state, and what others left on its volume (PROTOCOL 9.3, 9.11).
+func (m *member) locateDataDir(ctx context.Context) error {
 	asked := volume.Asked{
-		DataDir: m.cfg.Postgres.DataDir, StateDir: m.cfg.StateDir, Major: major(m.in.env, m.binDir), Node: string(m.cfg.Self.Name),
+		DataDir: m.cfg.Postgres.DataDir, StateDir: m.cfg.StateDir, Major: imageMajor(m.in.env, m.binDir), Node: string(m.cfg.Self.Name),
 		Ephemeral: m.cfg.AllowEphemeral, Member: true,
 	}
 	facts, err := volume.Look(asked)
@@ -33,10 +33,10 @@ func (m *member) place(ctx context.Context) error {
 	l := volume.Find(asked, facts)
 	m.dataDir, m.stateDir = l.DataDir, l.StateDir
 	if volume.Moving(l.DataDir) {
-		if err := m.takeVolume(ctx); err != nil {
+		if err := m.lockVolume(ctx); err != nil {
 			return err
 		}
-		if err := m.user.as(func() error { return volume.Resume(l.DataDir) }); err != nil {
+		if err := m.user.runAs(func() error { return volume.Resume(l.DataDir) }); err != nil {
 			m.old = node.Old{Waits: err.Error(), Member: true}
 			return nil //nolint:nilerr // the node runs, without Postgres, and says so
 		}
@@ -49,27 +49,27 @@ func (m *member) place(ctx context.Context) error {
 		}
 	}
 	var warning string
-	if warning, m.trouble, err = l.Check(asked, facts); err != nil {
+	if warning, m.volumeProblem, err = l.Check(asked, facts); err != nil {
 		return fmt.Errorf("%w: %w", errEnvironment, err)
 	}
-	for _, text := range []string{warning, m.trouble} {
+	for _, text := range []string{warning, m.volumeProblem} {
 		if text != "" {
 			m.log.Warn("configuration", "reason", strings.ReplaceAll(text, "\n", ": "))
 		}
 	}
-	m.decide(asked, facts, l)
+	m.planAdoption(asked, facts, l)
 	return nil
 }
 
-// decide decides what to do with data that others left on the volume.
-func (m *member) decide(asked volume.Asked, facts volume.Facts, l volume.Layout) {
-	member := exists(m.path("raft"))
-	if member && (len(l.Old) == 0 || exists(m.path("plan.json"))) { // an interrupted clone or rewind goes on
+// planAdoption decides what to do with data that others left on the volume.
+func (m *member) planAdoption(asked volume.Asked, facts volume.Facts, l volume.Layout) {
+	member := exists(m.statePath("raft"))
+	if member && (len(l.Old) == 0 || exists(m.statePath("plan.json"))) { // an interrupted clone or rewind goes on
 		return
 	}
-	offered := slices.ContainsFunc(facts.Data, func(d volume.Data) bool { return m.offered(d.SystemID) })
+	offered := slices.ContainsFunc(facts.Data, func(d volume.Data) bool { return m.alreadyOffered(d.SystemID) })
 	choice := l.Choose(asked, facts, m.cfg.Adopt || offered, member)
-	if d := choice.Adopt; d != nil && d.PIDFile && m.foreign(d.Path) {
+	if d := choice.Adopt; d != nil && d.PIDFile && m.ownedByOtherUser(d.Path) {
 		if err := l.Sound(asked, d.Path); err != nil {
 			choice = volume.Choice{Waits: err.Error() + "; then restart this container, which takes their files over from another user"}
 		}
@@ -82,36 +82,36 @@ func (m *member) decide(asked volume.Asked, facts volume.Facts, l volume.Layout)
 	}
 }
 
-// foreign reports whether data belong to another user than ours, as those of an Alpine image do. A server that still runs on them
+// ownedByOtherUser reports whether data belong to another user than ours, as those of an Alpine image do. A server that still runs on them
 // would crash if we changed the owner of its files.
-func (m *member) foreign(path string) bool {
+func (m *member) ownedByOtherUser(path string) bool {
 	info, err := os.Stat(filepath.Join(path, "PG_VERSION"))
-	return err != nil || owner(info) != m.user.UID
+	return err != nil || ownerUID(info) != m.user.UID
 }
 
-// offered reports whether an earlier start of this node has offered these data. Then its peers may have formed the cluster with
+// alreadyOffered reports whether an earlier start of this node has offered these data. Then its peers may have formed the cluster with
 // them.
-func (m *member) offered(id cluster.SystemID) bool {
+func (m *member) alreadyOffered(id cluster.SystemID) bool {
 	var o cluster.Offer
-	text, err := os.ReadFile(m.path("offer.json"))
+	text, err := os.ReadFile(m.statePath("offer.json"))
 	return err == nil && json.Unmarshal(text, &o) == nil && o.HasData && o.System == id
 }
 
-// prepareWaiting prepares a node that must not touch its volume. To talk with its peers it still needs a state directory. That one
+// prepareInactive prepares a node that must not touch its volume. To talk with its peers it still needs a state directory. That one
 // is made in the container and lost with it, so the identity in it is used only once.
-func (m *member) prepareWaiting() error {
-	if !m.runtime(runtimeDir) && !m.runtime(filepath.Join(socketDir, "pgquorum")) {
+func (m *member) prepareInactive() error {
+	if !m.tryRunDir(runtimeDir) && !m.tryRunDir(filepath.Join(socketDir, "pgquorum")) {
 		return fmt.Errorf("%w: %s", errEnvironment, m.old.Waits)
 	}
 	m.stateDir = filepath.Join(m.runDir, "waiting")
-	err := m.user.drop()
+	err := m.user.dropPrivileges()
 	if err == nil {
 		err = errors.Join(os.RemoveAll(m.stateDir), durable.Mkdir(m.stateDir, 0o700))
 	}
 	if err != nil {
 		return err
 	}
-	m.id, err = takeIdentity(m.stateDir, m.cfg.Role)
+	m.id, err = loadIdentity(m.stateDir, m.cfg.Role)
 	return err
 }
 
@@ -120,30 +120,30 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// versioned is a directory of programs that is named after their version.
-var versioned = regexp.MustCompile(`([0-9]+)/bin$`)
+// versionedBinDir is a directory of programs that is named after their version.
+var versionedBinDir = regexp.MustCompile(`([0-9]+)/bin$`)
 
-// major returns the major version of the image's Postgres: from PG_MAJOR, which the base images set, else from the path of its
+// imageMajor returns the major version of the image's Postgres: from PG_MAJOR, which the base images set, else from the path of its
 // programs.
-func major(env []string, binDir string) string {
+func imageMajor(env []string, binDir string) string {
 	if v := config.Lookup(env, "PG_MAJOR"); v != "" {
 		return v
 	}
-	if found := versioned.FindStringSubmatch(binDir); found != nil {
+	if found := versionedBinDir.FindStringSubmatch(binDir); found != nil {
 		return found[1]
 	}
 	return ""
 }
 
-// singleData finds the data directory in single mode: PGDATA, or the place on the volume where an older image has left data. It
+// singleDataDir finds the data directory in single mode: PGDATA, or the place on the volume where an older image has left data. It
 // moves no data, except to finish a move that a cluster member has begun.
-func singleData(ctx context.Context, env []string) (string, error) {
+func singleDataDir(ctx context.Context, env []string) (string, error) {
 	pgdata := config.Lookup(env, "PGDATA")
-	asked, ok := askedFor(env, pgdata)
+	asked, ok := volumeRequest(env, pgdata)
 	if !ok {
 		return pgdata, nil // the image's entrypoint reports what is missing
 	}
-	facts, err := lookAsUser(asked)
+	facts, err := inspectVolume(asked)
 	if errors.Is(err, os.ErrPermission) && !asked.Chosen() && !exists(filepath.Join(pgdata, "PG_VERSION")) {
 		return "", fmt.Errorf("%w\n  A new database would be made beside it. Give these files to the user who runs Postgres in this image, or set PGDATA", err)
 	} else if errors.Is(err, os.ErrPermission) {
@@ -157,13 +157,13 @@ func singleData(ctx context.Context, env []string) (string, error) {
 		var lock volumeLock // the member that moves them may still run
 		defer lock.Close()
 		if path := filepath.Join(l.StateDir, lockFile); exists(path) {
-			if err := lock.add(ctx, path, lockWait, func() {}); err != nil {
+			if err := lock.acquire(ctx, path, lockWait, func() {}); err != nil {
 				return "", err
 			}
 		}
 		user, err := findUser(os.ReadFile)
 		if err == nil {
-			err = user.as(func() error { return volume.Resume(l.DataDir) })
+			err = user.runAs(func() error { return volume.Resume(l.DataDir) })
 		}
 		if err != nil {
 			return "", err
@@ -176,14 +176,14 @@ func singleData(ctx context.Context, env []string) (string, error) {
 	return l.InPlace(asked, facts)
 }
 
-// askedFor is what a single server asks about its volume; false: its data directory or its programs are not known.
-func askedFor(env []string, pgdata string) (volume.Asked, bool) {
+// volumeRequest is what a single server asks about its volume; false: its data directory or its programs are not known.
+func volumeRequest(env []string, pgdata string) (volume.Asked, bool) {
 	bin, err := binDir(env)
-	return volume.Asked{DataDir: filepath.Clean(pgdata), Major: major(env, bin)}, pgdata != "" && err == nil
+	return volume.Asked{DataDir: filepath.Clean(pgdata), Major: imageMajor(env, bin)}, pgdata != "" && err == nil
 }
 
-// lookAsUser looks as Postgres' user if root may not: it can be without CAP_DAC_OVERRIDE.
-func lookAsUser(asked volume.Asked) (f volume.Facts, err error) {
+// inspectVolume looks as Postgres' user if root may not: it can be without CAP_DAC_OVERRIDE.
+func inspectVolume(asked volume.Asked) (f volume.Facts, err error) {
 	if f, err = volume.Look(asked); !errors.Is(err, os.ErrPermission) {
 		return f, err
 	}
@@ -191,21 +191,21 @@ func lookAsUser(asked volume.Asked) (f volume.Facts, err error) {
 	if none != nil {
 		return f, err
 	}
-	err = user.as(func() error {
+	err = user.runAs(func() error {
 		f, err = volume.Look(asked)
 		return err
 	})
 	return f, err
 }
 
-// whereData is PGDATA for a program that may start Postgres by itself. Nothing is moved or reported.
-func whereData(env []string) string {
+// peekDataDir is PGDATA for a program that may start Postgres by itself. Nothing is moved or reported.
+func peekDataDir(env []string) string {
 	pgdata := config.Lookup(env, "PGDATA")
-	asked, ok := askedFor(env, pgdata)
+	asked, ok := volumeRequest(env, pgdata)
 	if !ok {
 		return pgdata
 	}
-	facts, err := lookAsUser(asked)
+	facts, err := inspectVolume(asked)
 	if err != nil {
 		return pgdata
 	}
@@ -215,8 +215,8 @@ func whereData(env []string) string {
 	return pgdata
 }
 
-// lost says why a path does not outlive the container; empty: it does, or the user has allowed that it does not.
-func (m *member) lost(path string) string {
+// ephemeralReason says why a path does not outlive the container; empty: it does, or the user has allowed that it does not.
+func (m *member) ephemeralReason(path string) string {
 	if m.cfg.AllowEphemeral {
 		return ""
 	}

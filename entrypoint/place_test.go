@@ -31,7 +31,7 @@ func TestFilesOfARunningServerStayItsOwn(t *testing.T) {
 	}
 	for uid, waits := range map[int]bool{os.Geteuid(): false, os.Geteuid() + 1: true} {
 		m := &member{user: osUser{UID: uid}, stateDir: t.TempDir()}
-		m.decide(asked, facts, volume.Find(asked, facts))
+		m.planAdoption(asked, facts, volume.Find(asked, facts))
 		if got := strings.Contains(m.old.Waits, "restart this container"); got != waits || (m.old.Adopt == "") != waits {
 			t.Errorf("files of user %d, wanted by %d: %+v", os.Geteuid(), uid, m.old)
 		}
@@ -41,7 +41,7 @@ func TestFilesOfARunningServerStayItsOwn(t *testing.T) {
 // TestIdleRestore: a node on an old volume says that it restores nothing. One whose restore was broken off does not: it begins again.
 func TestIdleRestore(t *testing.T) {
 	state, data := t.TempDir(), t.TempDir()
-	says := func(moment string) bool { return idleRestore(moment, state, data) != "" }
+	says := func(moment string) bool { return ignoredRestoreWarning(moment, state, data) != "" }
 	d := datadir.New(datadir.Options{Path: data, State: state})
 	if says("latest") {
 		t.Error("on an empty volume")

@@ -43,21 +43,21 @@ func runSingle(ctx context.Context, args []string, in invocation) int {
 		warn("%v", err)
 		return exitNotFound
 	}
-	if entrypoint.foreign != "" {
-		warn("%s of this image is not made from the official image's, and is not used; to use it, set PGQUORUM_ENTRYPOINT to it", entrypoint.foreign)
+	if entrypoint.ignored != "" {
+		warn("%s of this image is not made from the official image's, and is not used; to use it, set PGQUORUM_ENTRYPOINT to it", entrypoint.ignored)
 	}
-	pgdata, err := singleData(ctx, in.env)
+	pgdata, err := singleDataDir(ctx, in.env)
 	if err != nil {
 		warn("error: %v", err)
 		return exitFailure
 	}
-	in.env = withData(in.env, pgdata)
+	in.env = withPGDATA(in.env, pgdata)
 	var lock volumeLock
 	defer lock.Close()
 	if code, ok := lockSingle(ctx, &lock, pgdata, signals, warn); !ok {
 		return code
 	}
-	if err := halfDone(pgdata); err != nil {
+	if err := checkRejoinComplete(pgdata); err != nil {
 		warn("error: %v", err)
 		return exitFailure
 	}
@@ -70,7 +70,9 @@ func runSingle(ctx context.Context, args []string, in invocation) int {
 		return exitFailure
 	}
 	defer children.Close()
-	stopped, err := untilStop(ctx, signals, func(ctx context.Context) error { return prestart(ctx, children, config.Prestart(in.env), in, pgdata) })
+	stopped, err := untilStop(ctx, signals, func(ctx context.Context) error {
+		return runPrestart(ctx, children, config.Prestart(in.env), in, pgdata)
+	})
 	if stopped != 0 {
 		return exitSignal + int(stopped)
 	}
@@ -82,31 +84,31 @@ func runSingle(ctx context.Context, args []string, in invocation) int {
 		Path: entrypoint.path, Name: entrypoint.name, Args: append(entrypoint.args, args...), Env: config.ServerEnv(in.env),
 		Setpgid: true, Foreground: ownsTerminal(in.stdin), Stdin: in.stdin, Stdout: in.stdout, Stderr: in.stderr,
 	}
-	if err := entrypoint.withoutGosu(&spec, pgdata); err != nil {
+	if err := entrypoint.emulateGosu(&spec, pgdata); err != nil {
 		fmt.Fprintln(in.stderr, err)
 		return exitFailure
 	}
-	forget(filepath.Join(pgdata, "postmaster.pid"), "/var/run/postgresql/.s.PGSQL.5432.lock")
+	removeStalePIDFiles(filepath.Join(pgdata, "postmaster.pid"), "/var/run/postgresql/.s.PGSQL.5432.lock")
 	child, err := children.Start(spec)
 	if err != nil {
 		warn("%v", err)
 		return exitNotFound
 	}
-	r := relay{child: child, warn: warn, term: ownsTerminal(in.stdin), clears: len(entrypoint.args) > 0}
+	r := signalRelay{child: child, warn: warn, ownsTerminal: ownsTerminal(in.stdin), cleansUp: len(entrypoint.args) > 0}
 	return r.loop(signals)
 }
 
-// withData sets PGDATA.
-func withData(env []string, pgdata string) []string {
+// withPGDATA sets PGDATA.
+func withPGDATA(env []string, pgdata string) []string {
 	if pgdata == config.Lookup(env, "PGDATA") {
 		return env
 	}
 	return append(slices.DeleteFunc(slices.Clone(env), func(kv string) bool { return strings.HasPrefix(kv, "PGDATA=") }), "PGDATA="+pgdata)
 }
 
-// forget removes what a killed server has left, if another process has its number by now: Postgres would take that one for a server. The number 1
+// removeStalePIDFiles removes what a killed server has left, if another process has its number by now: Postgres would take that one for a server. The number 1
 // is that of a server in a container of the official image, which may run on this volume.
-func forget(files ...string) {
+func removeStalePIDFiles(files ...string) {
 	for _, path := range files {
 		text, _ := os.ReadFile(path)
 		line, _, _ := strings.Cut(string(text), "\n")
@@ -131,7 +133,7 @@ func lockSingle(
 	}
 	stopped, err := untilStop(ctx, signals, func(ctx context.Context) error {
 		for _, path := range singleLockPaths(pgdata) {
-			err := lock.add(ctx, path, lockWait, func() {
+			err := lock.acquire(ctx, path, lockWait, func() {
 				warn("warning: %s is in use by another container; waiting up to %s for it to stop", path, lockWait)
 			})
 			if err != nil {
@@ -144,7 +146,7 @@ func lockSingle(
 	case stopped != 0:
 		return exitSignal + int(stopped), false
 	case errors.Is(err, errLocked):
-		warn("error: %s", lockText(pgdata))
+		warn("error: %s", volumeInUseMessage(pgdata))
 		return exitTemp, false
 	case err != nil && !errors.Is(err, os.ErrPermission):
 		warn("warning: no protection against a second container on this volume: %v", err)
@@ -163,33 +165,33 @@ func ownsTerminal(stdin io.Reader) bool {
 	return err == nil && group == syscall.Getpgrp()
 }
 
-// relay hands signals to the one child of single mode, and ends with its exit code.
-type relay struct {
-	child  *proc.Child
-	warn   func(string, ...any)
-	term   bool
-	clears bool // our own entrypoint deletes an unfinished database
+// signalRelay hands signals to the one child of single mode, and ends with its exit code.
+type signalRelay struct {
+	child        *proc.Child
+	warn         func(string, ...any)
+	ownsTerminal bool
+	cleansUp     bool // our own entrypoint deletes an unfinished database
 
 	stopped syscall.Signal // the first stop signal that came while no server ran yet
 }
 
-func (r *relay) loop(signals <-chan os.Signal) int {
+func (r *signalRelay) loop(signals <-chan os.Signal) int {
 	for {
 		select {
 		case sig := <-signals:
 			r.handle(sig.(syscall.Signal))
 		case <-r.child.Done():
-			return r.end(signals)
+			return r.finish(signals)
 		}
 	}
 }
 
-func (r *relay) handle(sig syscall.Signal) {
+func (r *signalRelay) handle(sig syscall.Signal) {
 	server := r.serverRuns()
 	switch sig {
 	case syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT:
 		if server {
-			r.check(r.child.Signal(sig))
+			r.warnOnError(r.child.Signal(sig))
 			return
 		}
 		// As process 1 the image's entrypoint, a shell, would ignore these signals: a stop during the first start would take
@@ -197,23 +199,23 @@ func (r *relay) handle(sig syscall.Signal) {
 		first := r.stopped == 0
 		if first {
 			r.stopped = sig
-			r.check(r.child.SignalGroup(syscall.SIGTERM))
+			r.warnOnError(r.child.SignalGroup(syscall.SIGTERM))
 			return
 		}
-		r.check(r.child.SignalGroup(syscall.SIGKILL))
+		r.warnOnError(r.child.SignalGroup(syscall.SIGKILL))
 	case syscall.SIGHUP, syscall.SIGUSR1, syscall.SIGUSR2:
 		if server { // a shell would die of them
-			r.check(r.child.Signal(sig))
+			r.warnOnError(r.child.Signal(sig))
 		}
 	case syscall.SIGWINCH, syscall.SIGCONT:
-		if r.term {
+		if r.ownsTerminal {
 			_ = r.child.Signal(sig)
 		}
 	}
 }
 
-// check warns when a signal could not be sent: a server that does not hear of a stop is killed after the grace period.
-func (r *relay) check(err error) {
+// warnOnError warns when a signal could not be sent: a server that does not hear of a stop is killed after the grace period.
+func (r *signalRelay) warnOnError(err error) {
 	if err != nil {
 		r.warn("warning: %v", err)
 	}
@@ -221,7 +223,7 @@ func (r *relay) check(err error) {
 
 // serverRuns reports whether the child, which begins as the image's entrypoint, has become Postgres. It looks at the name,
 // because we can read nothing else of another user's process without a capability.
-func (r *relay) serverRuns() bool {
+func (r *signalRelay) serverRuns() bool {
 	p, there := procfs.NewReader().Stat(r.child.Pid())
 	return there && isServer(p)
 }
@@ -231,9 +233,9 @@ func isServer(p procfs.Process) bool {
 	return name == "postgres" || name == "postmaster" || strings.HasPrefix(name, ".postgres") // a nix wrapper's
 }
 
-// end returns the exit code. After a stop during the first start it also stops the temporary server of the entrypoint. That
+// finish returns the exit code. After a stop during the first start it also stops the temporary server of the entrypoint. That
 // one has not ended with the process group, because pg_ctl gave it a session of its own.
-func (r *relay) end(signals <-chan os.Signal) int {
+func (r *signalRelay) finish(signals <-chan os.Signal) int {
 	if r.stopped == 0 {
 		return r.child.Exit().Status()
 	}
@@ -255,7 +257,7 @@ func (r *relay) end(signals <-chan os.Signal) int {
 		case <-time.After(20 * time.Millisecond):
 		}
 	}
-	if r.clears {
+	if r.cleansUp {
 		return exitSignal + int(r.stopped)
 	}
 	r.warn("warning: stopped by %s before the server was up; if this was the first start, the data directory may be"+

@@ -14,15 +14,15 @@ import (
 	"time"
 )
 
-// likeOfficial are the functions by which the official entrypoint is known.
-const likeOfficial = "docker_init_database_dir() { :; }\ndocker_process_init_files() { :; }\ndocker_temp_server_start() { :; }\n" +
+// officialFunctions are the functions by which the official entrypoint is known.
+const officialFunctions = "docker_init_database_dir() { :; }\ndocker_process_init_files() { :; }\ndocker_temp_server_start() { :; }\n" +
 	"_is_sourced() { false; }\nif ! _is_sourced; then :; fi\n"
 
 // fakeImage makes an entrypoint of an image in a directory of its own: a script, with a program called postgres.
 func fakeImage(t *testing.T, script string) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
-	text := "#!/bin/bash\n" + likeOfficial + script
+	text := "#!/bin/bash\n" + officialFunctions + script
 	if err := os.WriteFile(filepath.Join(dir, "docker-entrypoint.sh"), []byte(text), 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -38,8 +38,8 @@ func fakeImage(t *testing.T, script string) (dir string) {
 	return dir
 }
 
-// program is "pgquorum run ARGS" in a process of its own.
-func program(t *testing.T, dir string, args ...string) (cmd *exec.Cmd, stderr *bytes.Buffer) {
+// runProgram is "pgquorum run ARGS" in a process of its own.
+func runProgram(t *testing.T, dir string, args ...string) (cmd *exec.Cmd, stderr *bytes.Buffer) {
 	t.Helper()
 	cmd = exec.Command("/proc/self/exe", append([]string{"run"}, args...)...)
 	cmd.Env = []string{asProgram, "PATH=" + dir + ":" + os.Getenv("PATH"), "PGDATA=" + filepath.Join(dir, "data"), "DIR=" + dir}
@@ -66,7 +66,7 @@ func startAndRead(t *testing.T, cmd *exec.Cmd) (line string) {
 	return strings.TrimSpace(line)
 }
 
-func code(cmd *exec.Cmd) int {
+func exitCode(cmd *exec.Cmd) int {
 	_ = cmd.Wait()
 	return cmd.ProcessState.ExitCode()
 }
@@ -74,7 +74,7 @@ func code(cmd *exec.Cmd) int {
 func TestSinglePassesThrough(t *testing.T) {
 	dir := fakeImage(t, `echo "out $0 $*"; echo err >&2; exit ${CODE:-0}`)
 	for _, want := range []string{"0", "3", "127"} {
-		cmd, stderr := program(t, dir, "-c", "a b=c")
+		cmd, stderr := runProgram(t, dir, "-c", "a b=c")
 		cmd.Env = append(cmd.Env, "CODE="+want)
 		out, _ := cmd.Output()
 		if got := cmd.ProcessState.ExitCode(); got != map[string]int{"0": 0, "3": 3, "127": 127}[want] {
@@ -84,7 +84,7 @@ func TestSinglePassesThrough(t *testing.T) {
 			t.Errorf("got %q, %q", out, stderr)
 		}
 	}
-	cmd, _ := program(t, dir)
+	cmd, _ := runProgram(t, dir)
 	if out, err := cmd.Output(); err != nil || !strings.HasSuffix(string(out), "docker-entrypoint.sh postgres\n") {
 		t.Errorf("no arguments: got %q, %v", out, err)
 	}
@@ -92,14 +92,14 @@ func TestSinglePassesThrough(t *testing.T) {
 
 func TestForeignCommandReplacesUs(t *testing.T) {
 	dir := fakeImage(t, `echo $$ "$@"`)
-	cmd, stderr := program(t, dir, "psql", "--help")
+	cmd, stderr := runProgram(t, dir, "psql", "--help")
 	cmd.Env = append(cmd.Env, "PGQUORUM_PEERS=x,y", "PGQUORUM_NONSENSE=1")
 	line := startAndRead(t, cmd)
 	pid := cmd.Process.Pid
-	if got := code(cmd); got != 0 || line != strings.Join([]string{itoa(pid), "psql", "--help"}, " ") || stderr.Len() > 0 {
+	if got := exitCode(cmd); got != 0 || line != strings.Join([]string{itoa(pid), "psql", "--help"}, " ") || stderr.Len() > 0 {
 		t.Errorf("got %d %q %q", got, line, stderr)
 	}
-	cmd, stderr = program(t, t.TempDir(), "psql")
+	cmd, stderr = runProgram(t, t.TempDir(), "psql")
 	cmd.Env = append(cmd.Env, "PATH=/nowhere")
 	cmd.Env[1] = "PATH=/nowhere"
 	if _ = cmd.Run(); cmd.ProcessState.ExitCode() != exitNotFound || !strings.Contains(stderr.String(), "pgquorum: run psql: ") {
@@ -111,10 +111,10 @@ func TestSingleRelaysSignalsToTheServer(t *testing.T) {
 	dir := fakeImage(t, `exec postgres -c 'trap "exit 10" INT; trap "exit 11" TERM; trap "exit 12" QUIT; trap "exit 13" HUP
 	echo up; while :; do sleep 0.01; done'`)
 	for sig, want := range map[syscall.Signal]int{syscall.SIGINT: 10, syscall.SIGTERM: 11, syscall.SIGQUIT: 12, syscall.SIGHUP: 13} {
-		cmd, stderr := program(t, dir)
+		cmd, stderr := runProgram(t, dir)
 		startAndRead(t, cmd)
 		_ = cmd.Process.Signal(sig)
-		if got := code(cmd); got != want || stderr.Len() > 0 {
+		if got := exitCode(cmd); got != want || stderr.Len() > 0 {
 			t.Errorf("%v: got %d, want %d; %q", sig, got, want, stderr)
 		}
 	}
@@ -122,7 +122,7 @@ func TestSingleRelaysSignalsToTheServer(t *testing.T) {
 
 func TestSingleDropsWhatKillsInitialisation(t *testing.T) {
 	dir := fakeImage(t, `echo up; read line; exit 4`)
-	cmd, _ := program(t, dir)
+	cmd, _ := runProgram(t, dir)
 	in, err := cmd.StdinPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -134,7 +134,7 @@ func TestSingleDropsWhatKillsInitialisation(t *testing.T) {
 		_ = cmd.Process.Signal(sig)
 	}
 	_, _ = in.Write([]byte("go\n"))
-	if got := code(cmd); got != 4 {
+	if got := exitCode(cmd); got != 4 {
 		t.Errorf("got %d", got)
 	}
 }
@@ -147,10 +147,10 @@ func TestStopDuringInitialisation(t *testing.T) {
 	for sig, want := range map[syscall.Signal]int{syscall.SIGINT: 130, syscall.SIGTERM: 143} {
 		_ = os.Remove(filepath.Join(dir, "stopped"))
 		_ = os.Remove(filepath.Join(dir, "up"))
-		cmd, stderr := program(t, dir)
+		cmd, stderr := runProgram(t, dir)
 		startAndRead(t, cmd)
 		_ = cmd.Process.Signal(sig)
-		got := code(cmd)
+		got := exitCode(cmd)
 		text, err := os.ReadFile(filepath.Join(dir, "stopped"))
 		if got != want || err != nil || string(text) != "clean\n" || !strings.Contains(stderr.String(), "may be incomplete") {
 			t.Errorf("%v: got %d, want %d; %q %v %q", sig, got, want, text, err, stderr)
@@ -160,9 +160,9 @@ func TestStopDuringInitialisation(t *testing.T) {
 
 func TestSecondContainerWaitsForTheFirst(t *testing.T) {
 	dir := fakeImage(t, `exec postgres -c 'trap "exit 0" INT; echo up; while :; do sleep 0.01; done'`)
-	first, _ := program(t, dir)
+	first, _ := runProgram(t, dir)
 	startAndRead(t, first)
-	second, _ := program(t, dir)
+	second, _ := runProgram(t, dir)
 	pipe, err := os.CreateTemp(dir, "stderr")
 	if err != nil {
 		t.Fatal(err)
@@ -180,14 +180,14 @@ func TestSecondContainerWaitsForTheFirst(t *testing.T) {
 		return strings.Contains(string(text), "is in use by another container; waiting")
 	})
 	_ = first.Process.Signal(syscall.SIGINT)
-	if got := code(first); got != 0 {
+	if got := exitCode(first); got != 0 {
 		t.Errorf("first: %d", got)
 	}
 	if line, err := bufio.NewReader(out).ReadString('\n'); err != nil || line != "up\n" {
 		t.Errorf("second: %q, %v", line, err)
 	}
 	_ = second.Process.Signal(syscall.SIGINT)
-	if got := code(second); got != 0 {
+	if got := exitCode(second); got != 0 {
 		t.Errorf("second: %d", got)
 	}
 }
@@ -202,7 +202,7 @@ func TestSingleDropsMemberSlots(t *testing.T) {
 	}
 	start := func() (out, stderr string) {
 		t.Helper()
-		cmd, errs := program(t, dir)
+		cmd, errs := runProgram(t, dir)
 		text, err := cmd.Output()
 		if err != nil {
 			t.Fatal(err, errs)
@@ -255,7 +255,7 @@ func TestSingleRefusesHalfARewind(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(dir, "pgquorum", "plan.json"), []byte(plan), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		cmd, errs := program(t, dir)
+		cmd, errs := runProgram(t, dir)
 		out, err := cmd.Output()
 		if (err == nil) != starts || strings.Contains(string(out), "served") != starts || !starts && !strings.Contains(errs.String(), "plan.json") {
 			t.Errorf("%s: %s, %v, %s", plan, out, err, errs)

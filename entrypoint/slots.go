@@ -11,9 +11,9 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 )
 
-// halfDone returns an error if the data of a former cluster member must not be used, because a rewind or clone was interrupted.
+// checkRejoinComplete returns an error if the data of a former cluster member must not be used, because a rewind or clone was interrupted.
 // Postgres would start on them: it does not notice that the files are of different times.
-func halfDone(pgdata string) error {
+func checkRejoinComplete(pgdata string) error {
 	for _, lock := range singleLockPaths(pgdata)[1:] {
 		state := filepath.Dir(lock)
 		plan, err := datadir.ReadPlan(state)

@@ -15,7 +15,7 @@ import (
 func TestStore(t *testing.T) {
 	d, closed := storetest.Desk(), ""
 	d.Closed = func() string { return closed }
-	command := onSocket(t, api.Options{Node: &alone{}, Store: d})
+	command := serveLocalSocket(t, api.Options{Node: &singleNode{}, Store: d})
 	for _, x := range []struct {
 		line string
 		code int

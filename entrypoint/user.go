@@ -64,17 +64,17 @@ func findUser(readFile func(string) ([]byte, error)) (osUser, error) {
 	return u, nil
 }
 
-// nobody is the number of the user without rights, in images that name no user.
-const nobody = 65534
+// nobodyID is the number of the user without rights, in images that name no user.
+const nobodyID = 65534
 
-// anyUser returns who runs a container without Postgres. Its image need not have a user postgres, nor any other.
-func anyUser() osUser {
+// unprivilegedUser returns who runs a container without Postgres. Its image need not have a user postgres, nor any other.
+func unprivilegedUser() osUser {
 	u, err := findUser(os.ReadFile)
 	switch uid := os.Geteuid(); {
 	case err == nil:
 		return u
 	case uid == 0:
-		return osUser{Name: "nobody", UID: nobody, GID: nobody}
+		return osUser{Name: "nobody", UID: nobodyID, GID: nobodyID}
 	default:
 		return osUser{UID: uid, GID: os.Getegid()}
 	}
@@ -83,14 +83,14 @@ func anyUser() osUser {
 // nodeUser returns who runs the node in this container, and never root. That is the image's user, unless the container was started with another
 // --user: he owns one of these files.
 func nodeUser(files ...string) osUser {
-	u := anyUser()
+	u := unprivilegedUser()
 	for _, file := range files {
 		info, err := os.Lstat(file)
-		if err != nil || owner(info) == 0 {
+		if err != nil || ownerUID(info) == 0 {
 			continue
 		}
-		if owner(info) != u.UID {
-			return osUser{UID: owner(info), GID: nobody}
+		if ownerUID(info) != u.UID {
+			return osUser{UID: ownerUID(info), GID: nobodyID}
 		}
 		break
 	}
@@ -144,9 +144,9 @@ func parseGroups(text, name string, primary int) []int {
 	return groups
 }
 
-// drop gives up root for good, in this process. If the children changed their user themselves instead, the kernel would forget to
+// dropPrivileges gives up root for good, in this process. If the children changed their user themselves instead, the kernel would forget to
 // kill them when we die (PR_SET_PDEATHSIG). And as Postgres' user, process 1 can kill Postgres and nothing else.
-func (u osUser) drop() error {
+func (u osUser) dropPrivileges() error {
 	if os.Geteuid() != 0 {
 		return nil
 	}

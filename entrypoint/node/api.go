@@ -32,7 +32,7 @@ func (a apiNode) View() *view.View {
 	n := a.n
 	v := &view.View{Name: n.opt.Agent.Name, Self: n.opt.Agent.Self, Version: n.opt.Agent.Program.Version, Now: Now()}
 	if f := n.forming.Load(); f != nil {
-		v.Forming, v.Aside = f.why, f.aside
+		v.Forming, v.Aside = f.why, f.inactive
 	}
 	l := n.links.loop()
 	if l == nil {
@@ -59,29 +59,29 @@ func (a apiNode) View() *view.View {
 	return v
 }
 
-// recentFor is how old an answer on the network side may be.
-const recentFor = 50 * time.Millisecond
+// viewCacheTTL is how old an answer on the network side may be.
+const viewCacheTTL = 50 * time.Millisecond
 
-// recent answers from one View for a moment. Each View takes time of the agent's loop, which renews the lease, and anybody who
+// cachedAPINode answers from one View for a moment. Each View takes time of the agent's loop, which renews the lease, and anybody who
 // reaches the port, or may use the functions in SQL, may ask.
-type recent struct {
+type cachedAPINode struct {
 	apiNode
 	mu   sync.Mutex
 	at   time.Duration
 	view *view.View
 }
 
-func (r *recent) View() *view.View {
+func (r *cachedAPINode) View() *view.View {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if now := Now(); r.view == nil || now-r.at >= recentFor { // this clock goes on while the machine sleeps
+	if now := Now(); r.view == nil || now-r.at >= viewCacheTTL { // this clock goes on while the machine sleeps
 		r.view, r.at = r.apiNode.View(), now
 	}
 	return r.view
 }
 
 // Request carries out an order. Whoever gave it sees then what has come of it.
-func (r *recent) Request(ctx context.Context, o cluster.Request) (cluster.Response, error) {
+func (r *cachedAPINode) Request(ctx context.Context, o cluster.Request) (cluster.Response, error) {
 	defer func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -90,8 +90,8 @@ func (r *recent) Request(ctx context.Context, o cluster.Request) (cluster.Respon
 	return r.apiNode.Request(ctx, o)
 }
 
-// ca is the certificate by which clients verify Postgres; empty: it is not known yet.
-func (n *node) ca() []byte {
+// caCertificate is the certificate by which clients verify Postgres; empty: it is not known yet.
+func (n *node) caCertificate() []byte {
 	if s := n.fsm.State(); s != nil {
 		if c, err := n.credentials(s); err == nil {
 			return c.Root
@@ -103,7 +103,7 @@ func (n *node) ca() []byte {
 // Request carries out an operator's order. Before a recovery he reads how old the data are.
 func (a apiNode) Request(ctx context.Context, r cluster.Request) (cluster.Response, error) {
 	if a.n.shell == nil { // this node stands aside
-		return cluster.Response{}, errEarly
+		return cluster.Response{}, errNotReady
 	}
 	res, err := a.n.shell.request(ctx, r)
 	res.Msg = a.lossNotes(ctx, r, res) + res.Msg
@@ -116,18 +116,18 @@ func (n *node) facts(ctx context.Context, name string) (f status.Facts, err erro
 		v := apiNode{n}.View()
 		pg := n.opt.Postgres
 		f = doctor.Look(doctor.Place{DataDir: pg.DataDir, StateDir: pg.StateDir, Args: n.pg.Args(), User: pg.Superuser})
-		f.Checks = append(f.Checks, ports(ctx, v))
+		f.Checks = append(f.Checks, checkPeerPorts(ctx, v))
 		for _, d := range n.pg.Discarded() {
-			f.Discarded = append(f.Discarded, described(d))
+			f.Discarded = append(f.Discarded, toStatusDiscarded(d))
 		}
 		return f, nil
 	}
-	err = n.askNode(ctx, name, cluster.Request{Op: cluster.OpFacts}, &f)
+	err = n.queryPeer(ctx, name, cluster.Request{Op: cluster.OpFacts}, &f)
 	return f, err
 }
 
-// described is what was discarded, as package api shows it.
-func described(d discarded.Summary) status.Discarded {
+// toStatusDiscarded is what was discarded, as package api shows it.
+func toStatusDiscarded(d discarded.Summary) status.Discarded {
 	out := status.Discarded{
 		At: d.At, Epoch: uint64(d.Epoch), Acked: d.Acked, Dir: d.Dir, Bytes: d.Bytes, Left: d.Left, Why: d.Why,
 		Transactions: d.Transactions, More: d.More, First: d.First, Last: d.Last, Others: d.Others, Schema: d.Schema,
@@ -147,19 +147,19 @@ func (s *shell) countDiscarded(since time.Time) {
 	}
 }
 
-// operation asks another node how an order went that it was given in SQL.
-func (n *node) operation(ctx context.Context, name, id string) (o sql.Operation, err error) {
-	err = n.askNode(ctx, name, cluster.Request{Op: cluster.OpOrder, Transaction: id}, &o)
+// peerOperation asks another node how an order went that it was given in SQL.
+func (n *node) peerOperation(ctx context.Context, name, id string) (o sql.Operation, err error) {
+	err = n.queryPeer(ctx, name, cluster.Request{Op: cluster.OpOrder, Transaction: id}, &o)
 	return o, err
 }
 
-// askNode asks another node for what only that one knows.
-func (n *node) askNode(ctx context.Context, name string, r cluster.Request, into any) error {
+// queryPeer asks another node for what only that one knows.
+func (n *node) queryPeer(ctx context.Context, name string, r cluster.Request, into any) error {
 	if n.links.loop() == nil {
-		return errEarly
+		return errNotReady
 	}
-	a, err := n.shell.await(ctx, r, func(r cluster.Request) {
-		if !n.tell(cluster.NodeName(name), cluster.Envelope{Request: &r}) {
+	a, err := n.shell.roundTrip(ctx, r, func(r cluster.Request) {
+		if !n.sendTo(cluster.NodeName(name), cluster.Envelope{Request: &r}) {
 			n.shell.Answer(cluster.Response{ID: r.ID, Msg: "there is no link to it"})
 		}
 	})
@@ -172,8 +172,8 @@ func (n *node) askNode(ctx context.Context, name string, r cluster.Request, into
 	return json.Unmarshal([]byte(a.Msg), into)
 }
 
-// answerNode answers what another node has asked.
-func (n *node) answerNode(to cluster.NodeName, r cluster.Request) {
+// answerPeer answers what another node has asked.
+func (n *node) answerPeer(to cluster.NodeName, r cluster.Request) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*dialTimeout)
 	defer cancel()
 	var found any
@@ -182,9 +182,9 @@ func (n *node) answerNode(to cluster.NodeName, r cluster.Request) {
 	case r.Op == cluster.OpFacts:
 		found, err = n.facts(ctx, "")
 	case n.links.loop() == nil: // there may be no server yet
-		err = errEarly
+		err = errNotReady
 	default:
-		found, err = n.inSQL.Operation(r.Transaction)
+		found, err = n.sqlServer.Operation(r.Transaction)
 	}
 	a := cluster.Response{ID: r.ID, OK: err == nil}
 	if err != nil {
@@ -193,18 +193,18 @@ func (n *node) answerNode(to cluster.NodeName, r cluster.Request) {
 		text, _ := json.Marshal(found) // plain values: it cannot fail
 		a.Msg = string(text)
 	}
-	n.tell(to, cluster.Envelope{Response: &a})
+	n.sendTo(to, cluster.Envelope{Response: &a})
 }
 
-func (n *node) tell(to cluster.NodeName, env cluster.Envelope) (sent bool) {
+func (n *node) sendTo(to cluster.NodeName, env cluster.Envelope) (sent bool) {
 	env.ClusterID, env.From, env.Boot = *n.clusterID.Load(), n.opt.Agent.Self, n.opt.Agent.Boot
 	return n.tr.Load().SendName(to, env.Encode())
 }
 
 const dialTimeout = time.Second
 
-// ports says whether this node reaches the Postgres of the others, as it has to when one of them becomes primary.
-func ports(ctx context.Context, v *view.View) status.Check {
+// checkPeerPorts says whether this node reaches the Postgres of the others, as it has to when one of them becomes primary.
+func checkPeerPorts(ctx context.Context, v *view.View) status.Check {
 	c := status.Check{Name: "ports", State: doctor.OK}
 	var bad, down []string
 	reached := 0
@@ -248,19 +248,19 @@ func ports(ctx context.Context, v *view.View) status.Check {
 	return c
 }
 
-// openDesk takes requests for the store from now on. They go past the agent, which has leases to renew.
-func (n *node) openDesk() {
-	n.desk = keys.NewDesk(&n.fsm.Store, n.opt.Agent.Boot.ID)
-	n.fsm.Stored = n.desk.Applied
-	n.desk.Leads = n.leads.Load
-	n.desk.Propose = func(c cluster.StoreCommand) error { return n.raft.Propose(cluster.Command{Store: &c}.Encode()) }
-	n.desk.Closed = func() string {
+// startStoreService takes requests for the store from now on. They go past the agent, which has leases to renew.
+func (n *node) startStoreService() {
+	n.kv = keys.NewDesk(&n.fsm.Store, n.opt.Agent.Boot.ID)
+	n.fsm.Stored = n.kv.Applied
+	n.kv.Leads = n.isLeader.Load
+	n.kv.Propose = func(c cluster.StoreCommand) error { return n.raft.Propose(cluster.Command{Store: &c}.Encode()) }
+	n.kv.Closed = func() string {
 		switch s := n.fsm.State(); {
 		case n.links.loop() == nil || s == nil:
-			return errEarly.Error()
+			return errNotReady.Error()
 		case s.Level < cluster.LevelStore:
 			return "some nodes run an older version, which does not know the store: update them first"
-		case !n.led.Load():
+		case !n.hasLeader.Load():
 			return "no majority of the nodes is in reach"
 		}
 		return ""

@@ -33,14 +33,14 @@ func TestPorts(t *testing.T) {
 		{[]view.Peer{peer("b", cluster.RoleServing), peer("a", cluster.RoleFollowing)}, doctor.OK, "the others"},
 		{[]view.Peer{peer("a", cluster.RoleServing), shut}, doctor.Trouble, "shut (dial tcp 127.0.0.2"},
 	} {
-		if got := ports(t.Context(), &view.View{Peers: c.peers}); got.State != c.state || !strings.Contains(got.Text, c.says) {
+		if got := checkPeerPorts(t.Context(), &view.View{Peers: c.peers}); got.State != c.state || !strings.Contains(got.Text, c.says) {
 			t.Errorf("got %+v, want %s with %q", got, c.state, c.says)
 		}
 	}
 	replaced, fresh := peer("a", cluster.RoleDown), peer("a", cluster.RoleFollowing)
 	replaced.Inc, fresh.Inc = 1, 2
 	v := &view.View{Peers: []view.Peer{replaced, fresh}, State: &cluster.State{Members: []cluster.Member{{Name: "a", Inc: 2}}}}
-	if got := ports(t.Context(), v); got.State != doctor.OK {
+	if got := checkPeerPorts(t.Context(), v); got.State != doctor.OK {
 		t.Errorf("a node that has a new volume: %+v", got)
 	}
 	ln.Close()

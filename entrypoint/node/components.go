@@ -32,8 +32,8 @@ type component struct {
 	run  func(context.Context) error
 }
 
-// start starts components. The function that it returns ends them, and waits for that.
-func (n *node) start(ctx context.Context, list []component) (stop func()) {
+// startComponents starts components. The function that it returns ends them, and waits for that.
+func (n *node) startComponents(ctx context.Context, list []component) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	for _, c := range list {
@@ -61,7 +61,7 @@ func (n *node) fail(err error) {
 // so that one that is taken ends the node before it has done anything.
 func (n *node) servers(ctx context.Context) ([]component, error) {
 	cfg := &n.opt.Config
-	o := api.Options{Node: apiNode{n}, CA: n.ca, Facts: n.facts, Log: n.log, Port: cfg.APIPort, Counters: n.counters, Store: n.desk, Token: cfg.APIToken.Reveal()}
+	o := api.Options{Node: apiNode{n}, CA: n.caCertificate, Facts: n.facts, Log: n.log, Port: cfg.APIPort, Counters: n.counters, Store: n.kv, Token: cfg.APIToken.Reveal()}
 	o.VerbatimToken = cfg.Verbatim.APIToken.Reveal()
 	sock, err := api.ListenSocket(n.opt.Postgres.RunDir, -1, -1)
 	if err != nil {
@@ -69,12 +69,12 @@ func (n *node) servers(ctx context.Context) ([]component, error) {
 	}
 	local := api.NewLocal(o)
 	list := []component{{"local api", func(ctx context.Context) error { return api.ServeLocal(ctx, sock, local, n.log) }}}
-	o.Node = &recent{apiNode: apiNode{n}}
-	n.inSQL = sql.New(o, n.operation)
+	o.Node = &cachedAPINode{apiNode: apiNode{n}}
+	n.sqlServer = sql.New(o, n.peerOperation)
 	if socket, err := sql.Listen(n.opt.Postgres.RunDir); err != nil { // its name is longer than that of the other socket
 		n.log.Warn("nobody can ask this node in SQL", "err", err)
 	} else {
-		list = append(list, component{"sql", func(ctx context.Context) error { return n.inSQL.Serve(ctx, socket) }})
+		list = append(list, component{"sql", func(ctx context.Context) error { return n.sqlServer.Serve(ctx, socket) }})
 	}
 	if cfg.APIPort != 0 {
 		ln, err := api.Listen(ctx, cfg.Listen, cfg.APIPort)
@@ -82,26 +82,26 @@ func (n *node) servers(ctx context.Context) ([]component, error) {
 			return nil, err
 		}
 		open := api.NewHTTP(o)
-		list = append(list, component{"http api", func(ctx context.Context) error { return api.Serve(ctx, ln, n.openTLS(), open, n.log) }})
+		list = append(list, component{"http api", func(ctx context.Context) error { return api.Serve(ctx, ln, n.httpTLS(), open, n.log) }})
 	}
 	if cfg.GatewayPort != 0 {
-		if err := n.openDoors(ctx); err != nil {
+		if err := n.openGatewayPorts(ctx); err != nil {
 			return nil, err
 		}
-		list = append(list, component{"gateway", n.doors.Run})
+		list = append(list, component{"gateway", n.gatewayProc.Run})
 	}
 	return list, nil
 }
 
-// openDoors opens the ports of this node's own gateway.
-func (n *node) openDoors(ctx context.Context) error {
+// openGatewayPorts opens the ports of this node's own gateway.
+func (n *node) openGatewayPorts(ctx context.Context) error {
 	cfg := &n.opt.Config
 	ports, err := gatewayproc.Listen(ctx, cfg.Listen, cfg.GatewayPort)
 	if err != nil {
 		return err
 	}
-	n.doors, err = gatewayproc.New(gatewayproc.Options{
-		Order:    gatewayproc.Order{Nodes: gatewayproc.Nodes(cfg.Members), Key: n.key, VerbatimKey: n.verbatimKey, TLSOnly: cfg.GatewayTLS == config.TLSRequire, LogLevel: cfg.LogLevel, LogFormat: cfg.LogFormat},
+	n.gatewayProc, err = gatewayproc.New(gatewayproc.Options{
+		Order:    gatewayproc.Order{Nodes: gatewayproc.Nodes(cfg.Members), Key: n.gatewayKey, VerbatimKey: n.verbatimGatewayKey, TLSOnly: cfg.GatewayTLS == config.TLSRequire, LogLevel: cfg.LogLevel, LogFormat: cfg.LogFormat},
 		Children: n.opt.Children, Log: n.log,
 		Env: slices.DeleteFunc(slices.Clone(n.opt.Postgres.Env), func(kv string) bool { return !strings.HasPrefix(kv, "TZ=") }), // for its log
 	}, ports)
@@ -111,34 +111,34 @@ func (n *node) openDoors(ctx context.Context) error {
 // watchers run as long as the agent's loop does, and tell it what happens around it.
 func (n *node) watchers() []component {
 	list := []component{
-		{"signals", steady(n.forward)},
-		{"pace", steady(n.shell.pace.run)},
-		{"beat", func(ctx context.Context) error { return n.beat.run(ctx, n.tr.Load().Flush) }},
-		{"raft", n.raftFailed},
-		{"store", steady(n.desk.Run)},
+		{"signals", infallible(n.forwardEvents)},
+		{"pace", infallible(n.shell.procs.run)},
+		{"beat", func(ctx context.Context) error { return n.ticker.run(ctx, n.tr.Load().Flush) }},
+		{"raft", n.watchRaftFailure},
+		{"store", infallible(n.kv.Run)},
 	}
 	if !n.opt.Agent.Witness {
-		observed := n.beat.listen()
-		list = append(list, component{"postgres", steady(func(ctx context.Context) { n.observe(ctx, observed) })})
-		list = append(list, component{"disk space", steady(n.watchSpace)}, component{"tablespaces", steady(n.watchTablespaces)},
-			component{"kit", steady(n.saveKit)}, component{"wal archive", steady(n.keepArchive)})
+		observed := n.ticker.subscribe()
+		list = append(list, component{"postgres", infallible(func(ctx context.Context) { n.observe(ctx, observed) })})
+		list = append(list, component{"disk space", infallible(n.watchSpace)}, component{"tablespaces", infallible(n.watchTablespaces)},
+			component{"kit", infallible(n.saveKit)}, component{"wal archive", infallible(n.maintainWALArchive)})
 	}
 	return list
 }
 
-// backups run until Postgres has ended: what it wrote last belongs to them.
-func (n *node) backups() []component {
+// backupComponents run until Postgres has ended: what it wrote last belongs to them.
+func (n *node) backupComponents() []component {
 	if n.opt.Agent.Witness {
 		return nil
 	}
-	list := []component{{"backup settings", steady(n.tellBackupSettings)}}
+	list := []component{{"backup settings", infallible(n.reportBackupSettings)}}
 	if n.opt.Config.Backup != "" {
-		list = append(list, component{"backups", steady(n.archive().Run)})
+		list = append(list, component{"backups", infallible(n.backupSupervisor().Run)})
 	}
 	return list
 }
 
-func (n *node) tellBackupSettings(context.Context) {
+func (n *node) reportBackupSettings(context.Context) {
 	lost, err := archive.SettingLost(&n.opt.Config, n.opt.Postgres.StateDir, n.opt.Postgres.DataDir)
 	if err != nil {
 		n.log.Warn("the volume does not record whether backups are expected", "err", err)
@@ -149,8 +149,8 @@ func (n *node) tellBackupSettings(context.Context) {
 	n.loop.Post(agent.BackupSettings{Lost: lost, Restore: n.opt.Config.Restore != ""})
 }
 
-// archive is what makes this node's backups.
-func (n *node) archive() *archive.Keeper {
+// backupSupervisor is what makes this node's backups.
+func (n *node) backupSupervisor() *archive.Keeper {
 	image, _ := n.pg.Majors()
 	return &archive.Keeper{
 		Config: &n.opt.Config, Postgres: &n.opt.Postgres, Major: image, Children: n.opt.Children, Log: n.log,
@@ -161,13 +161,13 @@ func (n *node) archive() *archive.Keeper {
 }
 
 const (
-	kitAfter = 2 * time.Minute // a container that lives shorter needs no kit
-	kitAgain = time.Hour
+	kitDelay         = 2 * time.Minute // a container that lives shorter needs no kit
+	kitRetryInterval = time.Hour
 )
 
 // saveKit has a process of its own copy the image's Postgres to the volume, once Postgres has run for a while (PROTOCOL 20.1).
 func (n *node) saveKit(ctx context.Context) {
-	for wait := kitAfter; ; {
+	for wait := kitDelay; ; {
 		select {
 		case <-ctx.Done():
 			return
@@ -190,24 +190,24 @@ func (n *node) saveKit(ctx context.Context) {
 		if ctx.Err() == nil {
 			n.log.Info("a newer image will not find this one's postgres on the volume", "err", err, "reason", strings.TrimSpace(said.String()))
 		}
-		wait = kitAgain
+		wait = kitRetryInterval
 	}
 }
 
-// steady is the run of a component that never fails.
-func steady(run func(context.Context)) func(context.Context) error {
+// infallible is the run of a component that never fails.
+func infallible(run func(context.Context)) func(context.Context) error {
 	return func(ctx context.Context) error {
 		run(ctx)
 		return nil
 	}
 }
 
-// raftFailed returns when raft cannot go on. If the volume was rolled back, the next start has the others refuse it.
-func (n *node) raftFailed(ctx context.Context) error {
+// watchRaftFailure returns when raft cannot go on. If the volume was rolled back, the next start has the others refuse it.
+func (n *node) watchRaftFailure(ctx context.Context) error {
 	select {
 	case err := <-n.raft.Fatal():
 		if errors.Is(err, raft.ErrRolledBack) {
-			err = errors.Join(fmt.Errorf("%w. Give this node an empty volume: it copies the data", err), n.store.saveRolledBack())
+			err = errors.Join(fmt.Errorf("%w. Give this node an empty volume: it copies the data", err), n.files.saveRolledBack())
 		}
 		return err
 	case <-ctx.Done():

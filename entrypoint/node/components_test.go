@@ -12,7 +12,7 @@ import (
 func TestComponentFails(t *testing.T) {
 	broken := errors.New("broken")
 	n := &node{fatal: make(chan error, 2)}
-	stop := n.start(t.Context(), []component{
+	stop := n.startComponents(t.Context(), []component{
 		{"stopped", func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }},
 		{"api", func(context.Context) error { return broken }},
 	})

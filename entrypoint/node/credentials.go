@@ -15,8 +15,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 
-// identify makes this node's certificate, and the check of the others' certificates.
-func (n *node) identify() (*certs.Identity, error) {
+// memberIdentity makes this node's certificate, and the check of the others' certificates.
+func (n *node) memberIdentity() (*certs.Identity, error) {
 	cfg := &n.opt.Config
 	secret, err := certs.StretchKey(cfg.Secret.Reveal(), cfg.Verbatim.Secret.Reveal())
 	if err != nil {
@@ -51,7 +51,7 @@ func (n *node) serverTLS(members *certs.Identity) (*tls.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	n.key, n.verbatimKey = key.Clean, key.Verbatim
+	n.gatewayKey, n.verbatimGatewayKey = key.Clean, key.Verbatim
 	id, err := key.Gateway(n.opt.Agent.Name)
 	if err != nil {
 		return nil, err
@@ -82,7 +82,7 @@ func (n *node) credentials(s *cluster.State) (pgctl.Credentials, error) {
 	if err != nil {
 		return pgctl.Credentials{}, err
 	}
-	files, err := certs.Postgres(seed, n.names()...)
+	files, err := certs.Postgres(seed, n.certificateNames()...)
 	if err != nil {
 		return pgctl.Credentials{}, err
 	}
@@ -91,9 +91,9 @@ func (n *node) credentials(s *cluster.State) (pgctl.Credentials, error) {
 	}, nil
 }
 
-// openTLS shows the clients of the HTTP API a certificate of the authority that signs Postgres' own, so that `pgquorum ca` is all that
+// httpTLS shows the clients of the HTTP API a certificate of the authority that signs Postgres' own, so that `pgquorum ca` is all that
 // they need to verify either.
-func (n *node) openTLS() *tls.Config {
+func (n *node) httpTLS() *tls.Config {
 	var mu sync.Mutex
 	var seed string
 	var cert *tls.Certificate
@@ -107,7 +107,7 @@ func (n *node) openTLS() *tls.Config {
 		case st.Seed == seed:
 			return cert, nil
 		}
-		files, err := certs.Postgres([]byte(st.Seed), n.names()...)
+		files, err := certs.Postgres([]byte(st.Seed), n.certificateNames()...)
 		if err != nil {
 			return nil, err
 		}
@@ -120,8 +120,8 @@ func (n *node) openTLS() *tls.Config {
 	}}
 }
 
-// names lists the names under which clients reach this node's Postgres, directly or through a gateway.
-func (n *node) names() []string {
+// certificateNames lists the names under which clients reach this node's Postgres, directly or through a gateway.
+func (n *node) certificateNames() []string {
 	names := append([]string{string(n.opt.Agent.Name), "localhost", "127.0.0.1", "::1"}, n.opt.Config.CertNames...)
 	for _, p := range n.opt.Config.Members {
 		if p.Name == n.opt.Agent.Name && !slices.Contains(names, p.Host) {
@@ -131,8 +131,8 @@ func (n *node) names() []string {
 	return names
 }
 
-// login tells a gateway how it can let a user in, and with which certificate.
-func (n *node) login(ctx context.Context, user string) (gateway.Answer, error) {
+// gatewayLogin tells a gateway how it can let a user in, and with which certificate.
+func (n *node) gatewayLogin(ctx context.Context, user string) (gateway.Answer, error) {
 	st := n.fsm.State()
 	if st == nil || st.Seed == "" {
 		return gateway.Answer{}, errors.New("the cluster is not formed yet")

@@ -28,9 +28,9 @@ func TestDamagedFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	for words, said := range map[string]string{
-		"is damaged":                             endsOn(t, "promise"),
-		"raft state is corrupt":                  endsOn(t, "raft/wal/0000000000000000-0000000000000000.wal"),
-		"pg_control does not match its checksum": looksAtDamagedControl(t),
+		"is damaged":                             logAfterGarbage(t, "promise"),
+		"raft state is corrupt":                  logAfterGarbage(t, "raft/wal/0000000000000000-0000000000000000.wal"),
+		"pg_control does not match its checksum": inspectDamagedControl(t),
 	} {
 		if !strings.Contains(said, words) || !strings.Contains(said, "give this one an empty volume (docs/runbook.md)") {
 			t.Errorf("%s: the node says %s", words, said)
@@ -43,20 +43,20 @@ func TestDamagedFile(t *testing.T) {
 
 // TestMissingSnapshotDirectory: raft's state without its directory of snapshots is damaged too, and has the same way out.
 func TestMissingSnapshotDirectory(t *testing.T) {
-	said := endsAfter(t, "raft/snap", os.Remove)
+	said := logAfterDamage(t, "raft/snap", os.Remove)
 	if !strings.Contains(said, "raft state is corrupt") || !strings.Contains(said, "give this one an empty volume (docs/runbook.md)") {
 		t.Errorf("the node says %s", said)
 	}
 }
 
-// endsOn runs a witness with nonsense in a file of its state directory, and returns its log.
-func endsOn(t *testing.T, file string) string {
+// logAfterGarbage runs a witness with nonsense in a file of its state directory, and returns its log.
+func logAfterGarbage(t *testing.T, file string) string {
 	t.Helper()
-	return endsAfter(t, file, func(path string) error { return os.WriteFile(path, []byte("this is not what was written"), 0o600) })
+	return logAfterDamage(t, file, func(path string) error { return os.WriteFile(path, []byte("this is not what was written"), 0o600) })
 }
 
-// endsAfter runs a witness after damage was done to a file of its state directory, and returns its log.
-func endsAfter(t *testing.T, file string, damage func(path string) error) string {
+// logAfterDamage runs a witness after damage was done to a file of its state directory, and returns its log.
+func logAfterDamage(t *testing.T, file string, damage func(path string) error) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "pgq") // t.TempDir is too long for a socket
 	if err != nil {
@@ -98,12 +98,12 @@ func (p *controlPG) Disk(context.Context) (pgctl.Disk, error) {
 	return pgctl.Disk{}, err
 }
 
-// looksAtDamagedControl returns what a node makes of a control file in which one bit is wrong.
-func looksAtDamagedControl(t *testing.T) string {
+// inspectDamagedControl returns what a node makes of a control file in which one bit is wrong.
+func inspectDamagedControl(t *testing.T) string {
 	t.Helper()
 	p := &controlPG{control: pgtest.ControlFile(uint32(wal.StateShutDown))}
 	p.control[0] ^= 1
-	s := worker(t, &p.fakePG)
+	s := newTestShell(t, &p.fakePG)
 	s.n.pg = p
 	_, err := s.Work(t.Context(), agent.Task{Kind: agent.TaskLook}, nil)
 	return fmt.Sprint(err)

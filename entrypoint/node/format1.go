@@ -12,8 +12,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 
-// migrate opens a volume of release 950565f (PROTOCOL 2.5.f). That release read the secret byte for byte.
-func (n *node) migrate() error {
+// migrateFormat1 opens a volume of release 950565f (PROTOCOL 2.5.f). That release read the secret byte for byte.
+func (n *node) migrateFormat1() error {
 	c := &n.opt.Config
 	migrated, err := format1.Migrate(n.opt.Postgres.StateDir,
 		c.Verbatim.Secret.Reveal(), c.Secret.Reveal(), c.Verbatim.SecretAlso.Reveal(), c.SecretAlso.Reveal())
@@ -23,8 +23,8 @@ func (n *node) migrate() error {
 	return err
 }
 
-// keepPasswords puts the passwords that the roles of a migrated cluster have in place of those that a seed gives.
-func (n *node) keepPasswords(s *cluster.State, c pgctl.Credentials) pgctl.Credentials {
+// withFormat1Passwords puts the passwords that the roles of a migrated cluster have in place of those that a seed gives.
+func (n *node) withFormat1Passwords(s *cluster.State, c pgctl.Credentials) pgctl.Credentials {
 	if old, migrated := format1.PasswordsOf(s.Seed); migrated {
 		c.Replication, c.Local = pgctl.Secret(cmp.Or(n.opt.Config.ReplicationPassword.Reveal(), old.Replication)), pgctl.Secret(old.Local)
 	}
@@ -41,7 +41,7 @@ func (n *node) announceFormat1(server *tls.Config) func(context.Context, *tls.Co
 	})
 	return func(ctx context.Context, c *tls.Conn) {
 		if c.ConnectionState().NegotiatedProtocol != format1.Protocol { // there the handshake was the answer
-			n.guest(ctx, c)
+			n.serveNonLink(ctx, c)
 		}
 	}
 }

@@ -26,52 +26,52 @@ var errNotFormed = errors.New("the cluster was not formed in time (PGQUORUM_BOOT
 
 // What the formation waits for is logged when it changes, and repeated.
 const (
-	sayEvery = time.Minute
-	sayAgain = 5 * time.Second // reasons come and go while containers start
+	waitLogInterval    = time.Minute
+	waitLogMinInterval = 5 * time.Second // reasons come and go while containers start
 )
 
 func (n *node) raftDir() string { return filepath.Join(n.opt.Postgres.StateDir, "raft") }
 
-// form returns when this node has raft state: after a restart at once, else when every listed peer has made its offer or an
+// bootstrap returns when this node has raft state: after a restart at once, else when every listed peer has made its offer or an
 // existing cluster has answered. stopped: the node was asked to stop before that.
-func (n *node) form(ctx context.Context) (stopped bool, err error) {
+func (n *node) bootstrap(ctx context.Context) (stopped bool, err error) {
 	if raft.Exists(n.raftDir()) {
 		return false, nil
 	}
-	if g, err := n.store.genesis(); err == nil { // the last start ended between writing this file and raft's state
-		return n.begin(ctx, g)
+	if g, err := n.files.genesis(); err == nil { // the last start ended between writing this file and raft's state
+		return n.applyGenesis(ctx, g)
 	}
-	offer, err := n.offer(ctx)
+	offer, err := n.makeOffer(ctx)
 	if err != nil {
 		return false, err
 	}
-	return n.gather(ctx, offer)
+	return n.exchangeOffers(ctx, offer)
 }
 
-// gather exchanges offers until there is a genesis, and begins with it.
-func (n *node) gather(ctx context.Context, offer cluster.Offer) (stopped bool, err error) {
+// exchangeOffers exchanges offers until there is a genesis, and begins with it.
+func (n *node) exchangeOffers(ctx context.Context, offer cluster.Offer) (stopped bool, err error) {
 	f := form.New(offer, Now(), n.opt.Config.BootstrapTimeout)
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
-	again := time.NewTicker(lookAgain)
+	again := time.NewTicker(adoptionRetryInterval)
 	defer again.Stop()
-	var said saying
+	var said waitLog
 	for {
-		r, why := f.Result(), f.Why(n.unreached())
+		r, why := f.Result(), f.Why(n.missingOffers())
 		if r != nil {
-			why = n.leftOut(r, offer)
+			why = n.joinBlocker(r, offer)
 		}
 		if r != nil && why == "" {
 			c := r.Genesis()
 			g := genesisFile{ClusterID: c.ClusterID, State: c.State}
-			if err := n.store.saveGenesis(g); err != nil {
+			if err := n.files.saveGenesis(g); err != nil {
 				return false, err
 			}
-			return n.begin(ctx, g)
+			return n.applyGenesis(ctx, g)
 		}
-		n.say(&said, why, r != nil)
+		n.reportWaiting(&said, why, r != nil)
 		if f.GaveUp(Now()) {
-			return false, fmt.Errorf("%w after %s: %s", errNotFormed, n.opt.Config.BootstrapTimeout, f.Why(n.unreached()))
+			return false, fmt.Errorf("%w after %s: %s", errNotFormed, n.opt.Config.BootstrapTimeout, f.Why(n.missingOffers()))
 		}
 		select {
 		case <-ctx.Done():
@@ -84,12 +84,12 @@ func (n *node) gather(ctx context.Context, offer cluster.Offer) (stopped bool, e
 			n.sendOffer(f)
 		case <-again.C:
 			if offer.Waits != "" && n.opt.Old.Waits == "" {
-				if offer, err = n.offer(ctx); err != nil {
+				if offer, err = n.makeOffer(ctx); err != nil {
 					return false, err
 				}
 				f.Change(offer)
 			}
-		case e := <-n.links.former:
+		case e := <-n.links.formationEvents:
 			if e.gone != 0 {
 				f.Gone(e.gone)
 			} else {
@@ -113,34 +113,34 @@ func (n *node) sendOffer(f *form.Former) {
 	}
 }
 
-// forming is what a node waits for that is not part of a cluster yet. Aside: no cluster is being formed with it.
-type forming struct {
-	why   string
-	aside bool
+// waitReason is what a node waits for that is not part of a cluster yet. Aside: no cluster is being formed with it.
+type waitReason struct {
+	why      string
+	inactive bool
 }
 
-// saying is the last log line about the formation.
-type saying struct {
+// waitLog is the last log line about the formation.
+type waitLog struct {
 	why string
 	at  time.Duration
 }
 
-// say publishes what the node waits for, and logs it.
-func (n *node) say(last *saying, why string, aside bool) {
-	n.forming.Store(&forming{why, aside})
+// reportWaiting publishes what the node waits for, and logs it.
+func (n *node) reportWaiting(last *waitLog, why string, aside bool) {
+	n.forming.Store(&waitReason{why, aside})
 	now := Now()
-	if why != last.why && now > last.at+sayAgain || now > last.at+sayEvery {
+	if why != last.why && now > last.at+waitLogMinInterval || now > last.at+waitLogInterval {
 		last.why, last.at = why, now
 		n.log.Info("formation", "reason", strings.ReplaceAll(why, "\n", ": "))
 	}
 }
 
-// begin makes this node a part of the cluster.
-func (n *node) begin(ctx context.Context, g genesisFile) (stopped bool, err error) {
-	if stopped := n.adopt(ctx, g.blank()); stopped {
+// applyGenesis makes this node a part of the cluster.
+func (n *node) applyGenesis(ctx context.Context, g genesisFile) (stopped bool, err error) {
+	if stopped := n.adopt(ctx, g.isNewCluster()); stopped {
 		return true, nil
 	}
-	return false, n.found(g)
+	return false, n.createRaftState(g)
 }
 
 const recoveryFile = "recovery.json"
@@ -148,10 +148,10 @@ const recoveryFile = "recovery.json"
 // errRecover ends a node whose next start begins a new cluster.
 var errRecover = errors.New("the next start of this container goes on alone, as a new cluster")
 
-// recover makes this volume the first of a new cluster, if an operator has ordered it (PROTOCOL 9.10). The old raft state is kept.
-func (n *node) recover() error {
+// applyForcedRecovery makes this volume the first of a new cluster, if an operator has ordered it (PROTOCOL 9.10). The old raft state is kept.
+func (n *node) applyForcedRecovery() error {
 	var g genesisFile
-	err := n.store.read(recoveryFile, &g)
+	err := n.files.read(recoveryFile, &g)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
@@ -159,11 +159,11 @@ func (n *node) recover() error {
 		err = durable.Rename(n.raftDir(), n.raftDir()+".before-"+g.ClusterID)
 	}
 	if err == nil { // what this node lacks is given up, and nobody is left from whom it could get that
-		n.store.floor = cluster.Position{}
-		err = n.store.saveFloor(n.store.floor)
+		n.files.floor = cluster.Position{}
+		err = n.files.saveFloor(n.files.floor)
 	}
 	if err == nil {
-		err = n.store.saveGenesis(g) // form makes the raft state that goes with it
+		err = n.files.saveGenesis(g) // form makes the raft state that goes with it
 	}
 	if err != nil {
 		return fmt.Errorf("recover the cluster: %w", err)
@@ -171,8 +171,8 @@ func (n *node) recover() error {
 	return durable.Remove(filepath.Join(n.opt.Postgres.StateDir, rolledBackFile), filepath.Join(n.opt.Postgres.StateDir, recoveryFile))
 }
 
-// found makes the raft state that goes with a genesis, or an empty one for a node that joins.
-func (n *node) found(g genesisFile) error {
+// createRaftState makes the raft state that goes with a genesis, or an empty one for a node that joins.
+func (n *node) createRaftState(g genesisFile) error {
 	w := raft.WALOptions{Dir: n.raftDir(), ID: uint64(n.opt.Agent.Self), Logger: n.log}
 	n.clusterID.Store(&g.ClusterID)
 	n.forming.Store(nil)
@@ -192,14 +192,14 @@ func (n *node) found(g genesisFile) error {
 	return raft.CreateGenesis(w, voters, fsm.Join(g.State, g.Store))
 }
 
-// offer makes this node's offer to the formation. It is durable before it is sent.
-func (n *node) offer(ctx context.Context) (cluster.Offer, error) {
+// makeOffer makes this node's offer to the formation. It is durable before it is sent.
+func (n *node) makeOffer(ctx context.Context) (cluster.Offer, error) {
 	d, err := n.pg.Disk(ctx)
 	if err != nil {
 		return cluster.Offer{}, err
 	}
-	o := cluster.Offer{Name: n.opt.Agent.Name, Inc: n.opt.Agent.Self, Witness: n.opt.Agent.Witness, Learner: n.opt.Agent.Learner, Priority: n.opt.Agent.Priority, Settings: n.opt.Formed, Program: n.opt.Agent.Program, Seed: n.store.seed()}
-	if o.Waits = n.undecided(ctx); o.Waits != "" {
+	o := cluster.Offer{Name: n.opt.Agent.Name, Inc: n.opt.Agent.Self, Witness: n.opt.Agent.Witness, Learner: n.opt.Agent.Learner, Priority: n.opt.Agent.Priority, Settings: n.opt.Formed, Program: n.opt.Agent.Program, Seed: n.files.seed()}
+	if o.Waits = n.adoptionBlocker(ctx); o.Waits != "" {
 		return o, nil // peers do not count such an offer, so it need not be durable
 	}
 	switch d.Kind {
@@ -215,14 +215,14 @@ func (n *node) offer(ctx context.Context) (cluster.Offer, error) {
 		}
 		o.HasData, o.System = n.opt.Old.Adopt != "", n.opt.Old.System
 	}
-	return o, n.store.saveOffer(o)
+	return o, n.files.saveOffer(o)
 }
 
 const noOldData = "PGQUORUM_ADOPT=yes is set there, and its volume has no data: give it the volume or directory that has them; " +
 	"if another node has them, or if the database is to be empty, remove the setting there"
 
-// unreached says for each peer without an offer why that is so.
-func (n *node) unreached() map[cluster.NodeName]string {
+// missingOffers says for each peer without an offer why that is so.
+func (n *node) missingOffers() map[cluster.NodeName]string {
 	tr := n.tr.Load()
 	why := tr.Unreached()
 	for _, l := range tr.Links() {
@@ -235,7 +235,7 @@ func (n *node) unreached() map[cluster.NodeName]string {
 
 // answerOffer tells a node that would form a cluster that there is one already.
 func (n *node) answerOffer(to cluster.NodeName, o cluster.Offer) {
-	g, err := n.store.genesis()
+	g, err := n.files.genesis()
 	if err != nil {
 		return
 	}
@@ -254,8 +254,8 @@ type genesisFile struct {
 	Store     json.RawMessage `json:"store,omitempty"` // of the cluster from which this one was recovered
 }
 
-// blank reports whether this begins a cluster, and does not go on with one that was recovered or restored from its raft state.
-func (g genesisFile) blank() bool {
+// isNewCluster reports whether this begins a cluster, and does not go on with one that was recovered or restored from its raft state.
+func (g genesisFile) isNewCluster() bool {
 	s, err := cluster.DecodeState(g.State)
 	return len(g.State) > 0 && err == nil && s.Phase == cluster.PhaseBlank
 }
@@ -272,11 +272,11 @@ type Old struct {
 	Move    func() error // moves them to the data directory
 }
 
-// lookAgain is how often data that could not be offered are checked again.
-const lookAgain = 2 * time.Second
+// adoptionRetryInterval is how often data that could not be offered are checked again.
+const adoptionRetryInterval = 2 * time.Second
 
-// undecided says why the node cannot make an offer yet; empty: it can.
-func (n *node) undecided(ctx context.Context) string {
+// adoptionBlocker says why the node cannot make an offer yet; empty: it can.
+func (n *node) adoptionBlocker(ctx context.Context) string {
 	o := n.opt.Old
 	if o.Waits != "" || o.Adopt == "" || o.Offered {
 		return o.Waits
@@ -307,15 +307,15 @@ func (n *node) undecided(ctx context.Context) string {
 	return ""
 }
 
-// collations is the result of comparing the collations of old data with the image's.
-type collations struct {
+// collationCheck is the result of comparing the collations of old data with the image's.
+type collationCheck struct {
 	at     time.Time // of the control file
 	differ string
 }
 
-// leftOut says why a node with old data does not join the cluster that it has found; empty: it joins. A volume that has joined
+// joinBlocker says why a node with old data does not join the cluster that it has found; empty: it joins. A volume that has joined
 // belongs to that cluster for ever. So only data that are in the data directory, and may be the cluster's own, are taken there.
-func (n *node) leftOut(f *form.Formation, own cluster.Offer) string {
+func (n *node) joinBlocker(f *form.Formation, own cluster.Offer) string {
 	const found = "join a cluster: there is one already, and PGQUORUM_ADOPT counts only while it is being formed: "
 	switch o := n.opt.Old; {
 	case o.Waits != "":
@@ -337,7 +337,7 @@ func (n *node) adopt(ctx context.Context, forms bool) (stopped bool) {
 	if n.opt.Old.Adopt == "" || n.opt.Old.Adopt == n.opt.Postgres.DataDir && !forms {
 		return false
 	}
-	var said saying
+	var said waitLog
 	for {
 		err := move()
 		if err == nil {
@@ -348,33 +348,33 @@ func (n *node) adopt(ctx context.Context, forms bool) (stopped bool) {
 			}
 			return false
 		}
-		n.say(&said, "form a cluster: "+err.Error(), false)
+		n.reportWaiting(&said, "form a cluster: "+err.Error(), false)
 		select {
 		case <-ctx.Done():
 			return true
 		case <-n.opt.Stop:
 			return true
-		case <-time.After(sayAgain):
+		case <-time.After(waitLogMinInterval):
 		}
 	}
 }
 
-// standAside runs a member that cannot use the data on its volume. It only says why, and changes nothing: often the image that ran
+// runInactive runs a member that cannot use the data on its volume. It only says why, and changes nothing: often the image that ran
 // before can still use them.
-func (n *node) standAside(ctx context.Context) (int, error) {
+func (n *node) runInactive(ctx context.Context) (int, error) {
 	empty := ""
 	n.clusterID.Store(&empty)
-	n.pg = unstarted{opt: n.opt.Postgres}
+	n.pg = inactivePostgres{opt: n.opt.Postgres}
 	servers, err := n.servers(ctx)
 	if err != nil {
 		return exitFailure, err
 	}
-	stop := n.start(ctx, servers)
+	stop := n.startComponents(ctx, servers)
 	defer stop()
-	tick := time.NewTicker(sayAgain)
+	tick := time.NewTicker(waitLogMinInterval)
 	defer tick.Stop()
-	for said := (saying{at: -sayEvery}); ; {
-		n.say(&said, n.opt.Old.Waits, true)
+	for said := (waitLog{at: -waitLogInterval}); ; {
+		n.reportWaiting(&said, n.opt.Old.Waits, true)
 		select {
 		case err := <-n.fatal:
 			return exitFailure, err

@@ -12,40 +12,42 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 
-// typoPG is a standby on which all is well, except for its pg_hba.conf.
-type typoPG struct{ fakePG }
+// badHBAPG is a standby on which all is well, except for its pg_hba.conf.
+type badHBAPG struct{ fakePG }
 
-func (*typoPG) CheckRules(context.Context) (string, error)                           { return "a mistake", nil }
-func (*typoPG) Barred() string                                                       { return "" }
-func (*typoPG) RefreshHBA() (bool, error)                                            { return false, nil }
-func (*typoPG) Hoard(context.Context) (string, error)                                { return "", nil }
-func (*typoPG) Altered() []string                                                    { return nil }
-func (*typoPG) UndoOverrides(context.Context) ([]guc.Setting, error)                 { return nil, nil }
-func (*typoPG) EnsureSlots(context.Context, []cluster.Place) ([]cluster.Kept, error) { return nil, nil }
-func (*typoPG) KeepLogical(context.Context, pgctl.Consumers) (pgctl.Logical, error) {
+func (*badHBAPG) CheckRules(context.Context) (string, error)           { return "a mistake", nil }
+func (*badHBAPG) Barred() string                                       { return "" }
+func (*badHBAPG) RefreshHBA() (bool, error)                            { return false, nil }
+func (*badHBAPG) Hoard(context.Context) (string, error)                { return "", nil }
+func (*badHBAPG) Altered() []string                                    { return nil }
+func (*badHBAPG) UndoOverrides(context.Context) ([]guc.Setting, error) { return nil, nil }
+func (*badHBAPG) EnsureSlots(context.Context, []cluster.Place) ([]cluster.Kept, error) {
+	return nil, nil
+}
+func (*badHBAPG) KeepLogical(context.Context, pgctl.Consumers) (pgctl.Logical, error) {
 	return pgctl.Logical{}, nil
 }
 
 // TestMistakenRulesAreTrouble: there may be no rules of before, and then nobody gets in (PROTOCOL 12.2.d).
 func TestMistakenRulesAreTrouble(t *testing.T) {
-	s := worker(t, &fakePG{})
-	s.n.pg = &typoPG{}
-	if r, err := s.keepHouse(t.Context(), agent.Task{Settings: agent.Settings{FastWAL: true}}); err != nil || r.Barred != "a mistake" {
+	s := newTestShell(t, &fakePG{})
+	s.n.pg = &badHBAPG{}
+	if r, err := s.maintain(t.Context(), agent.Task{Settings: agent.Settings{FastWAL: true}}); err != nil || r.Barred != "a mistake" {
 		t.Errorf("%+v, %v", r, err)
 	}
 }
 
-// lockedPG is a standby whose pg_hba.conf has no rule for clients.
-type lockedPG struct{ typoPG }
+// noClientRulePG is a standby whose pg_hba.conf has no rule for clients.
+type noClientRulePG struct{ badHBAPG }
 
-func (*lockedPG) CheckRules(context.Context) (string, error) {
+func (*noClientRulePG) CheckRules(context.Context) (string, error) {
 	return pgctl.NoClientRule + ": add one", nil
 }
 
 func TestNoClientRuleIsTrouble(t *testing.T) {
-	s := worker(t, &fakePG{})
-	s.n.pg = &lockedPG{}
-	if r, err := s.keepHouse(t.Context(), agent.Task{Settings: agent.Settings{FastWAL: true}}); err != nil || r.Barred == "" || r.NoLogin != r.Barred {
+	s := newTestShell(t, &fakePG{})
+	s.n.pg = &noClientRulePG{}
+	if r, err := s.maintain(t.Context(), agent.Task{Settings: agent.Settings{FastWAL: true}}); err != nil || r.Barred == "" || r.NoLogin != r.Barred {
 		t.Errorf("%+v, %v", r, err)
 	}
 }

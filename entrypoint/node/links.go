@@ -30,34 +30,34 @@ import (
 type links struct {
 	n *node
 
-	mu     sync.Mutex
-	l      *agent.Loop
-	up     map[linkKey]agent.LinkUp
-	apart  map[cluster.NodeName]cluster.Mismatch
-	count  map[linkKey]int // a new link may be up before the old one's end is heard
-	former chan formed
+	mu              sync.Mutex
+	agentLoop       *agent.Loop
+	up              map[linkKey]agent.LinkUp
+	mismatches      map[cluster.NodeName]cluster.Mismatch
+	count           map[linkKey]int // a new link may be up before the old one's end is heard
+	formationEvents chan formationEvent
 
-	strangers map[cluster.NodeName]bool           // nodes that asked to join and may not
-	at        map[cluster.NodeName]transport.Peer // where nodes that have dialled us say that they are
-	from      arrivals
+	warnedJoiners map[cluster.NodeName]bool           // nodes that asked to join and may not
+	advertised    map[cluster.NodeName]transport.Peer // where nodes that have dialled us say that they are
+	sources       sourceAddrs
 }
 
-// arrivals are the addresses at which members' links arrive, and when each was last in use.
-type arrivals map[netip.Addr]time.Duration
+// sourceAddrs are the addresses at which members' links arrive, and when each was last in use.
+type sourceAddrs map[netip.Addr]time.Duration
 
-// arrivalKept is how long an address counts after its last link has ended. Within that time the standby of a node that restarts,
+// sourceAddrTTL is how long an address counts after its last link has ended. Within that time the standby of a node that restarts,
 // or was cut off, can connect to Postgres at once.
-const arrivalKept = time.Minute
+const sourceAddrTTL = time.Minute
 
-// look returns the addresses from which members connect, given the links that are up. Their standbys connect from the same
+// refresh returns the addresses from which members connect, given the links that are up. Their standbys connect from the same
 // addresses.
-func (a arrivals) look(up []transport.LinkInfo, now time.Duration) []netip.Addr {
+func (a sourceAddrs) refresh(up []transport.LinkInfo, now time.Duration) []netip.Addr {
 	for _, l := range up {
 		if at, err := netip.ParseAddrPort(l.RemoteAddress); err == nil && !l.Dialled {
 			a[at.Addr().Unmap().WithZone("")] = now
 		}
 	}
-	maps.DeleteFunc(a, func(_ netip.Addr, last time.Duration) bool { return now-last > arrivalKept })
+	maps.DeleteFunc(a, func(_ netip.Addr, last time.Duration) bool { return now-last > sourceAddrTTL })
 	return slices.SortedFunc(maps.Keys(a), netip.Addr.Compare)
 }
 
@@ -67,33 +67,33 @@ type linkKey struct {
 	out  bool
 }
 
-// formed is an event during the formation.
-type formed struct {
+// formationEvent is an event during the formation.
+type formationEvent struct {
 	env  cluster.Envelope
 	name cluster.NodeName
 	gone cluster.Incarnation
 }
 
 func newLinks(n *node) *links {
-	return &links{n: n, up: map[linkKey]agent.LinkUp{}, apart: map[cluster.NodeName]cluster.Mismatch{}, count: map[linkKey]int{}, former: make(chan formed, 32), strangers: map[cluster.NodeName]bool{}, at: map[cluster.NodeName]transport.Peer{}, from: arrivals{}}
+	return &links{n: n, up: map[linkKey]agent.LinkUp{}, mismatches: map[cluster.NodeName]cluster.Mismatch{}, count: map[linkKey]int{}, formationEvents: make(chan formationEvent, 32), warnedJoiners: map[cluster.NodeName]bool{}, advertised: map[cluster.NodeName]transport.Peer{}, sources: sourceAddrs{}}
 }
 
 func (k *links) loop() *agent.Loop {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.l
+	return k.agentLoop
 }
 
 // attach sends events to the loop from now on, first the state of the watchdog and the links that are up.
 func (k *links) attach(l *agent.Loop) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.l = l
-	l.Post(agent.WatchdogChanged{Alive: k.n.dog.Load() != nil}) // it may have changed since the loop was made
+	k.agentLoop = l
+	l.Post(agent.WatchdogChanged{Alive: k.n.watchdog.Load() != nil}) // it may have changed since the loop was made
 	for _, e := range k.up {
 		l.Post(e)
 	}
-	for name, m := range k.apart {
+	for name, m := range k.mismatches {
 		l.Post(agent.Mismatched{Name: name, Mismatch: m})
 	}
 }
@@ -102,9 +102,9 @@ func (k *links) attach(l *agent.Loop) {
 func (k *links) mismatch(name cluster.NodeName, m cluster.Mismatch) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.apart[name] = m
-	if k.l != nil {
-		k.l.Post(agent.Mismatched{Name: name, Mismatch: m})
+	k.mismatches[name] = m
+	if k.agentLoop != nil {
+		k.agentLoop.Post(agent.Mismatched{Name: name, Mismatch: m})
 	}
 }
 
@@ -116,15 +116,15 @@ func (k *links) post(e agent.Event) {
 
 // LinkUp is called by the transport.
 func (k *links) LinkUp(e transport.LinkUp) {
-	k.link(e.Peer, e.Dialled, 1)
+	k.recordLink(e.Peer, e.Dialled, 1)
 	if !e.Dialled {
-		k.heardFrom(e.Peer)
+		k.recordAddress(e.Peer)
 		go k.n.admitMembers()
 	}
 }
 
-// heardFrom remembers where a node is that has dialled us. If PGQUORUM_PEERS does not list it here, it is dialled there.
-func (k *links) heardFrom(h transport.Hello) {
+// recordAddress remembers where a node is that has dialled us. If PGQUORUM_PEERS does not list it here, it is dialled there.
+func (k *links) recordAddress(h transport.Hello) {
 	host, port, err := net.SplitHostPort(h.Address)
 	p := transport.Peer{Name: h.Name, Host: host}
 	if err == nil {
@@ -134,7 +134,7 @@ func (k *links) heardFrom(h transport.Hello) {
 		return
 	}
 	k.mu.Lock()
-	k.at[h.Name] = p
+	k.advertised[h.Name] = p
 	k.mu.Unlock()
 	if tr := k.n.tr.Load(); tr != nil {
 		tr.PeersChanged()
@@ -147,7 +147,7 @@ func (k *links) peers() []transport.Peer {
 	all := map[cluster.NodeName]transport.Peer{}
 	s := k.n.fsm.State()
 	k.mu.Lock()
-	for name, p := range k.at {
+	for name, p := range k.advertised {
 		if s != nil && s.MayJoin(name, false) {
 			all[name] = p
 		}
@@ -169,15 +169,15 @@ func (k *links) peers() []transport.Peer {
 	return slices.Collect(maps.Values(all))
 }
 
-// arrived returns the addresses from which members connect.
-func (k *links) arrived() []netip.Addr {
+// memberSourceAddrs returns the addresses from which members connect.
+func (k *links) memberSourceAddrs() []netip.Addr {
 	var up []transport.LinkInfo
 	if tr := k.n.tr.Load(); tr != nil {
 		up = tr.Links()
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.from.look(up, Now())
+	return k.sources.refresh(up, Now())
 }
 
 // admitMembers has Postgres accept connections of the members' standbys, long before a failover needs them. If it fails, it is
@@ -189,9 +189,9 @@ func (n *node) admitMembers() {
 }
 
 // HelloChanged is called by the transport.
-func (k *links) HelloChanged(e transport.HelloChanged) { k.link(e.Peer, e.Dialled, 0) }
+func (k *links) HelloChanged(e transport.HelloChanged) { k.recordLink(e.Peer, e.Dialled, 0) }
 
-func (k *links) link(h transport.Hello, dialled bool, more int) {
+func (k *links) recordLink(h transport.Hello, dialled bool, more int) {
 	up := agent.LinkUp{Inc: h.Node, Name: h.Name, Boot: h.Boot, Out: dialled, HeldTwice: h.HeldTwice, Level: h.Level}
 	if dialled {
 		up.Host = k.address(h)
@@ -222,8 +222,8 @@ func (k *links) address(h transport.Hello) string {
 	return host
 }
 
-// evidence is the proof of the peer's death that the end of its link gives; nil: it proves nothing.
-func evidence(e transport.LinkDown) *cluster.Evidence {
+// deathEvidence is the proof of the peer's death that the end of its link gives; nil: it proves nothing.
+func deathEvidence(e transport.LinkDown) *cluster.Evidence {
 	if !e.ProvesDeath() {
 		return nil
 	}
@@ -233,7 +233,7 @@ func evidence(e transport.LinkDown) *cluster.Evidence {
 // LinkDown is called by the transport.
 func (k *links) LinkDown(e transport.LinkDown) {
 	h := e.Peer
-	down := agent.LinkDown{Inc: h.Node, Boot: h.Boot, Out: e.Dialled, Evidence: evidence(e)}
+	down := agent.LinkDown{Inc: h.Node, Boot: h.Boot, Out: e.Dialled, Evidence: deathEvidence(e)}
 	key := linkKey{h.Node, h.Boot, e.Dialled}
 	k.mu.Lock()
 	k.count[key]--
@@ -246,7 +246,7 @@ func (k *links) LinkDown(e transport.LinkDown) {
 	if !last && down.Evidence == nil {
 		return
 	}
-	k.early(formed{gone: h.Node})
+	k.postFormationEvent(formationEvent{gone: h.Node})
 	k.post(down)
 }
 
@@ -266,15 +266,15 @@ func (k *links) Message(e transport.Message) {
 			k.n.log.Warn("message of a peer cannot be read", "peer", string(e.From.Name), "err", err)
 			return
 		}
-		k.message(e.From, env)
+		k.handleEnvelope(e.From, env)
 	case transport.KindHello, transport.KindGoodbye, transport.KindPing:
 	}
 }
 
-func (k *links) message(from transport.Hello, env cluster.Envelope) {
+func (k *links) handleEnvelope(from transport.Hello, env cluster.Envelope) {
 	if env.Offer != nil || env.Genesis != nil {
 		if k.loop() == nil {
-			k.early(formed{env: env, name: from.Name})
+			k.postFormationEvent(formationEvent{env: env, name: from.Name})
 		} else if env.Offer != nil {
 			k.n.answerOffer(from.Name, *env.Offer)
 		}
@@ -284,7 +284,7 @@ func (k *links) message(from transport.Hello, env cluster.Envelope) {
 		return
 	}
 	if r := env.Request; r != nil && (r.Op == cluster.OpFacts || r.Op == cluster.OpOrder) {
-		go k.n.answerNode(from.Name, *r)
+		go k.n.answerPeer(from.Name, *r)
 		return
 	}
 	if env.Join != nil && !k.mayJoin(from, env.Join.Member) {
@@ -293,8 +293,8 @@ func (k *links) message(from transport.Hello, env cluster.Envelope) {
 	k.post(agent.Received{From: from.Node, Boot: from.Boot, Env: env})
 }
 
-// nodes are all that this node knows, for gateways. Each finds its own node there too.
-func (k *links) nodes() []gateway.Node {
+// gatewayNodes are all that this node knows, for gateways. Each finds its own node there too.
+func (k *links) gatewayNodes() []gateway.Node {
 	var all []config.Peer
 	for _, p := range k.peers() {
 		all = append(all, config.Peer(p))
@@ -312,45 +312,45 @@ func (k *links) mayJoin(from transport.Hello, m cluster.Member) bool {
 	s := k.n.fsm.State()
 	listed := slices.ContainsFunc(k.n.opt.Config.Members, func(p config.Peer) bool { return p.Name == m.Name })
 	may := s != nil && s.MayJoin(m.Name, listed)
-	if !may && k.stranger(m.Name) {
+	if !may && k.firstRefusal(m.Name) {
 		k.n.log.Warn("a node wants to join under a name that nobody has added: run `pgquorum member add` with it, or stop the node", "peer", string(m.Name))
 	}
 	return may
 }
 
-// stranger reports whether no warning about name has been logged yet.
-func (k *links) stranger(name cluster.NodeName) bool {
+// firstRefusal reports whether no warning about name has been logged yet.
+func (k *links) firstRefusal(name cluster.NodeName) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.strangers[name] {
+	if k.warnedJoiners[name] {
 		return false
 	}
-	k.strangers[name] = true
+	k.warnedJoiners[name] = true
 	return true
 }
 
-func (k *links) early(f formed) {
+func (k *links) postFormationEvent(f formationEvent) {
 	select {
-	case k.former <- f:
+	case k.formationEvents <- f:
 	default: // the peer repeats it
 	}
 }
 
-// shut says why a gateway at an address must lead nobody to this node's Postgres (PROTOCOL 16.9); empty: it may.
-func (n *node) shut(ctx context.Context, from netip.Addr) string {
+// gatewayTrustProblem says why a gateway at an address must lead nobody to this node's Postgres (PROTOCOL 16.9); empty: it may.
+func (n *node) gatewayTrustProblem(ctx context.Context, from netip.Addr) string {
 	rule := n.pg.Trusted(ctx, from)
 	if rule == "" {
 		return ""
 	}
-	if len(rule) > ruleShown {
-		rule = strings.ToValidUTF8(rule[:ruleShown], "") + "..."
+	if len(rule) > maxRuleLength {
+		rule = strings.ToValidUTF8(rule[:maxRuleLength], "") + "..."
 	}
 	return fmt.Sprintf("everybody who reaches the gateway would get in without a password, because this line of the node's pg_hba.conf lets "+
 		"the gateway's address %s in, but not everybody: %s. Put this line before it: host all,replication all %s scram-sha-256",
 		from, rule, netip.PrefixFrom(from, from.BitLen()))
 }
 
-const ruleShown = 200 // bytes
+const maxRuleLength = 200 // bytes
 
 // service is what this node does for clients now. Gateways are told.
 func (n *node) service(ctx context.Context) (s view.Service, err error) {

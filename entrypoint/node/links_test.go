@@ -45,7 +45,7 @@ func TestEvidence(t *testing.T) {
 		"another boot answers":     changed(func(e *transport.LinkDown) { e.Redial = transport.RedialOtherBoot }),
 		"the socket was held once": changed(func(e *transport.LinkDown) { e.Peer.HeldTwice = false }),
 	} {
-		if got := evidence(e); got == nil || !got.About(1, boot) || got.HeldTwice != e.Peer.HeldTwice {
+		if got := deathEvidence(e); got == nil || !got.About(1, boot) || got.HeldTwice != e.Peer.HeldTwice {
 			t.Errorf("%s: evidence %+v", what, got)
 		}
 	}
@@ -61,7 +61,7 @@ func TestEvidence(t *testing.T) {
 		"no redial":           changed(func(e *transport.LinkDown) { e.Redial = transport.RedialNotTried }),
 		"a link that came in": changed(func(e *transport.LinkDown) { e.Dialled = false }),
 	} {
-		if got := evidence(e); got != nil {
+		if got := deathEvidence(e); got != nil {
 			t.Errorf("%s is evidence: %+v", what, got)
 		}
 	}
@@ -73,7 +73,7 @@ func TestArrivals(t *testing.T) {
 	link := func(address string, dialled bool) transport.LinkInfo {
 		return transport.LinkInfo{RemoteAddress: address, Dialled: dialled}
 	}
-	a := arrivals{}
+	a := sourceAddrs{}
 	for _, c := range []struct {
 		at   time.Duration
 		up   []transport.LinkInfo
@@ -83,29 +83,29 @@ func TestArrivals(t *testing.T) {
 		{0, []transport.LinkInfo{link("10.0.0.3:4711", false), link("10.0.0.9:7432", true)}, "[10.0.0.3]"},
 		{time.Second, []transport.LinkInfo{link("[::ffff:10.0.0.3]:4712", false), link("[fe80::2%eth0]:1", false), link("[2001:db8::2]:1", false)}, "[10.0.0.3 2001:db8::2 fe80::2]"},
 		{2 * time.Second, []transport.LinkInfo{link("10.0.0.4:1", false)}, "[10.0.0.3 10.0.0.4 2001:db8::2 fe80::2]"}, // moved
-		{arrivalKept + 1500*time.Millisecond, nil, "[10.0.0.4]"},
+		{sourceAddrTTL + 1500*time.Millisecond, nil, "[10.0.0.4]"},
 	} {
-		if got := fmt.Sprint(a.look(c.up, c.at)); got != c.want {
+		if got := fmt.Sprint(a.refresh(c.up, c.at)); got != c.want {
 			t.Errorf("after %s: %s, want %s", c.at, got, c.want)
 		}
 	}
 }
 
-// quiet is a shell to which nothing is of interest.
-type quiet struct{ agent.Shell }
+// nopShell is a shell to which nothing is of interest.
+type nopShell struct{ agent.Shell }
 
-func (quiet) Send(cluster.Incarnation, cluster.Envelope, bool) {}
-func (quiet) Calm(bool)                                        {}
-func (quiet) Service(view.Service)                             {}
+func (nopShell) Send(cluster.Incarnation, cluster.Envelope, bool) {}
+func (nopShell) Calm(bool)                                        {}
+func (nopShell) Service(view.Service)                             {}
 
-// member is node 1 of the cluster "ours", with a loop that runs.
-func member(t *testing.T) *node {
+// runningMember is node 1 of the cluster "ours", with a loop that runs.
+func runningMember(t *testing.T) *node {
 	t.Helper()
 	id := "ours"
 	n := &node{opt: Options{Agent: agent.Options{Self: 1}}, log: slog.New(slog.DiscardHandler)}
 	n.clusterID.Store(&id)
 	n.links = newLinks(n)
-	n.loop = agent.NewLoop(agent.LoopOptions{Machine: agent.Options{Self: 1}, Shell: quiet{}, Clock: Now, Log: n.log})
+	n.loop = agent.NewLoop(agent.LoopOptions{Machine: agent.Options{Self: 1}, Shell: nopShell{}, Clock: Now, Log: n.log})
 	n.links.attach(n.loop)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan int, 1)
@@ -121,14 +121,14 @@ func member(t *testing.T) *node {
 // TestMessageOfAnotherCluster: a node of another cluster id is neither linked nor heard. A forced recovery will make such an
 // id (PROTOCOL 9.10); a volume from elsewhere has one today.
 func TestMessageOfAnotherCluster(t *testing.T) {
-	n := member(t)
+	n := runningMember(t)
 	for id, ok := range map[string]bool{"ours": true, "theirs": false, "": true} { // empty: it has still to join
-		if err := n.accept(transport.Hello{Name: "b", Node: 2, Cluster: id}); (err == nil) != ok {
+		if err := n.acceptLink(transport.Hello{Name: "b", Node: 2, Cluster: id}); (err == nil) != ok {
 			t.Errorf("link of cluster %q: %v", id, err)
 		}
 	}
 	say := func(from cluster.Incarnation, id string) {
-		n.links.message(transport.Hello{Node: from}, cluster.Envelope{ClusterID: id, Detach: &cluster.Detach{Epoch: 9}})
+		n.links.handleEnvelope(transport.Hello{Node: from}, cluster.Envelope{ClusterID: id, Detach: &cluster.Detach{Epoch: 9}})
 	}
 	say(7, "theirs")
 	say(8, "")
@@ -178,7 +178,7 @@ func TestRolledBackVolume(t *testing.T) {
 		}
 	}
 	hello := func(boots ...cluster.Boot) error {
-		return n.accept(transport.Hello{Name: "b", Node: 2, Cluster: id, Boot: boots[len(boots)-1], Boots: boots})
+		return n.acceptLink(transport.Hello{Name: "b", Node: 2, Cluster: id, Boot: boots[len(boots)-1], Boots: boots})
 	}
 	old := []cluster.Boot{{Number: 1, ID: 10}, {Number: 2, ID: 21}}
 	if err := n.fsm.ReadLog(store); err != nil {
@@ -200,8 +200,8 @@ func TestRolledBackVolume(t *testing.T) {
 	}
 }
 
-// listening is the transport of a node that dials these peers, and asks accept about each link.
-func listening(t *testing.T, self transport.Hello, accept func(transport.Hello) error, peers ...transport.Peer) *transport.Transport {
+// startTransport is the transport of a node that dials these peers, and asks accept about each link.
+func startTransport(t *testing.T, self transport.Hello, accept func(transport.Hello) error, peers ...transport.Peer) *transport.Transport {
 	t.Helper()
 	id, err := certs.New(self.Name, []byte("a secret that is stretched elsewhere"))
 	if err != nil {
@@ -209,7 +209,7 @@ func listening(t *testing.T, self transport.Hello, accept func(transport.Hello) 
 	}
 	tr, err := transport.New(transport.Options{
 		Self: self.Name, Listen: "127.0.0.1:0", Peers: func() []transport.Peer { return peers }, ServerTLS: id.ServerTLS(), ClientTLS: id.ClientTLS(""),
-		Hello: func() transport.Hello { return self }, Accept: accept, Handler: deaf{}, Logger: slog.New(slog.DiscardHandler),
+		Hello: func() transport.Hello { return self }, Accept: accept, Handler: nopHandler{}, Logger: slog.New(slog.DiscardHandler),
 		Silence: time.Hour, // a busy machine ends no link
 	})
 	if err != nil {
@@ -219,23 +219,23 @@ func listening(t *testing.T, self transport.Hello, accept func(transport.Hello) 
 	return tr
 }
 
-// deaf takes no notice of what a transport tells.
-type deaf struct{}
+// nopHandler takes no notice of what a transport tells.
+type nopHandler struct{}
 
-func (deaf) LinkUp(transport.LinkUp)             {}
-func (deaf) LinkDown(transport.LinkDown)         {}
-func (deaf) HelloChanged(transport.HelloChanged) {}
-func (deaf) Message(transport.Message)           {}
+func (nopHandler) LinkUp(transport.LinkUp)             {}
+func (nopHandler) LinkDown(transport.LinkDown)         {}
+func (nopHandler) HelloChanged(transport.HelloChanged) {}
+func (nopHandler) Message(transport.Message)           {}
 
 // TestLinkBeforeTheState: a node that starts lets a rolled-back volume in, because it knows nothing yet. That link ends when the node has read
 // its state (PROTOCOL 1.13).
 func TestLinkBeforeTheState(t *testing.T) {
 	id := "ours"
-	n := &node{opt: Options{Agent: agent.Options{Self: 1, Name: "a"}}, pg: &fakePG{}, noted: noted{level: 1}}
+	n := &node{opt: Options{Agent: agent.Options{Self: 1, Name: "a"}}, pg: &fakePG{}, persisted: persistedState{level: 1}}
 	n.clusterID.Store(&id)
-	n.loop = agent.NewLoop(agent.LoopOptions{Machine: n.opt.Agent, Shell: quiet{}, Clock: Now, Log: slog.New(slog.DiscardHandler)}) // it need not run
+	n.loop = agent.NewLoop(agent.LoopOptions{Machine: n.opt.Agent, Shell: nopShell{}, Clock: Now, Log: slog.New(slog.DiscardHandler)}) // it need not run
 	n.fsm.Changed = n.stateChanged
-	tr := listening(t, transport.Hello{Name: "a", Node: 1, Cluster: "ours"}, n.accept)
+	tr := startTransport(t, transport.Hello{Name: "a", Node: 1, Cluster: "ours"}, n.acceptLink)
 	n.tr.Store(tr)
 	links := func(want int, otherwise string) {
 		t.Helper()
@@ -246,7 +246,7 @@ func TestLinkBeforeTheState(t *testing.T) {
 		}
 	}
 	old := cluster.Boot{Number: 2, ID: 21}
-	listening(t, transport.Hello{Name: "b", Node: 2, Cluster: "ours", Boot: old, Boots: []cluster.Boot{old}}, func(transport.Hello) error { return nil },
+	startTransport(t, transport.Hello{Name: "b", Node: 2, Cluster: "ours", Boot: old, Boots: []cluster.Boot{old}}, func(transport.Hello) error { return nil },
 		transport.Peer{Name: "a", Host: "127.0.0.1", Port: tr.Addr().(*net.TCPAddr).Port})
 	links(1, "no link comes up before the state is read")
 	s := cluster.State{Level: 1, ClusterID: "ours", Seed: "s", Members: []cluster.Member{{Inc: 2, Name: "b", Boot: cluster.Boot{Number: 2, ID: 20}}}}
@@ -258,7 +258,7 @@ func TestLinkBeforeTheState(t *testing.T) {
 
 // TestMismatchedVolumes: why two volumes do not belong together is known by its kind, so that `pgquorum status` can say it first.
 func TestMismatchedVolumes(t *testing.T) {
-	n := member(t)
+	n := runningMember(t)
 	n.fsm.Changed = func(fsm.Change) error { return nil }
 	s := cluster.State{Level: 1, ClusterID: "ours", Members: []cluster.Member{{Inc: 1, Name: "a"}, {Inc: 2, Name: "b", Boot: cluster.Boot{Number: 2, ID: 20}}}}
 	if err := n.fsm.Restore(1, s.Encode()); err != nil {
@@ -274,7 +274,7 @@ func TestMismatchedVolumes(t *testing.T) {
 		{transport.Hello{Name: "a", Node: 1, Cluster: "ours"}, cluster.StaleSelf}, // this one has another name today
 	} {
 		var m *transport.MismatchError
-		if err := n.accept(c.hello); !errors.As(err, &m) || m.Mismatch != c.want {
+		if err := n.acceptLink(c.hello); !errors.As(err, &m) || m.Mismatch != c.want {
 			t.Errorf("%+v: %v, want %s", c.hello, err, c.want)
 		}
 	}
@@ -283,12 +283,12 @@ func TestMismatchedVolumes(t *testing.T) {
 // TestWhomToDial: a node dials whom PGQUORUM_PEERS lists here, the members, and newcomers that may join, where they say that they are;
 // and nobody whom an operator has removed (PROTOCOL 9.13).
 func TestWhomToDial(t *testing.T) {
-	n := member(t)
+	n := runningMember(t)
 	n.opt.Config.Self = config.Peer{Name: "a", Host: "a.lan", Port: 7432}
 	n.opt.Config.Members = []config.Peer{n.opt.Config.Self, {Name: "b", Host: "b.lan", Port: 7000}}
 	n.fsm.Changed = func(fsm.Change) error { return nil }
 	for name, address := range map[cluster.NodeName]string{"b": "elsewhere:1", "d": "10.0.0.4:7432", "e": "e:7432", "f": "f.lan:7433", "g": "nonsense"} {
-		n.links.heardFrom(transport.Hello{Name: name, Address: address})
+		n.links.recordAddress(transport.Hello{Name: name, Address: address})
 	}
 	dials := func(names ...cluster.NameOrder) string {
 		t.Helper()
@@ -322,27 +322,27 @@ func TestWhomToDial(t *testing.T) {
 // TestRemovedIsRefused: a node whose member was removed is refused for ever, and hears why. One whose name was removed is refused until the
 // next order.
 func TestRemovedIsRefused(t *testing.T) {
-	n := member(t)
+	n := runningMember(t)
 	n.fsm.Changed = func(fsm.Change) error { return nil }
 	s := cluster.State{Level: 1, ClusterID: "ours", Removed: []cluster.Incarnation{2}, Names: []cluster.NameOrder{{Name: "b", Out: true}}}
 	if err := n.fsm.Restore(1, s.Encode()); err != nil {
 		t.Fatal(err)
 	}
 	var removed *transport.RemovedError
-	if err := n.accept(transport.Hello{Name: "b", Node: 2}); !errors.As(err, &removed) || !strings.Contains(err.Error(), "pgquorum member add b") {
+	if err := n.acceptLink(transport.Hello{Name: "b", Node: 2}); !errors.As(err, &removed) || !strings.Contains(err.Error(), "pgquorum member add b") {
 		t.Errorf("the old volume: %v", err)
 	}
-	if err := n.accept(transport.Hello{Name: "b", Node: 3}); err == nil || errors.As(err, &removed) {
+	if err := n.acceptLink(transport.Hello{Name: "b", Node: 3}); err == nil || errors.As(err, &removed) {
 		t.Errorf("a new volume: %v", err)
 	}
 	s.Members = []cluster.Member{{Inc: n.opt.Agent.Self, Name: "a", Boot: cluster.Boot{Number: 1, ID: 7}}}
 	if err := n.fsm.Restore(2, s.Encode()); err != nil {
 		t.Fatal(err)
 	}
-	if err := n.accept(transport.Hello{Name: "b", Node: 3}); err != nil {
+	if err := n.acceptLink(transport.Hello{Name: "b", Node: 3}); err != nil {
 		t.Errorf("a new volume, while this node may have missed an order: %v", err)
 	}
-	if err := n.accept(transport.Hello{Name: "c", Node: 4, Refused: "removed", Removed: true}); err != nil {
+	if err := n.acceptLink(transport.Hello{Name: "c", Node: 4, Refused: "removed", Removed: true}); err != nil {
 		t.Error(err)
 	}
 	for end := time.Now().Add(10 * time.Second); ; {
@@ -358,7 +358,7 @@ func TestRemovedIsRefused(t *testing.T) {
 
 // TestWhomMayJoin: a node asks to join only for itself, and under a name that is free to it (PROTOCOL 9.12, 9.13).
 func TestWhomMayJoin(t *testing.T) {
-	n := member(t)
+	n := runningMember(t)
 	n.opt.Config.Members = []config.Peer{{Name: "listed"}, {Name: "gone"}}
 	n.fsm.Changed = func(fsm.Change) error { return nil }
 	s := cluster.State{Level: 1, Members: []cluster.Member{{Inc: 1, Name: "a"}}, Names: []cluster.NameOrder{{Name: "gone", Out: true}, {Name: "added"}}}

@@ -59,38 +59,38 @@ type Options struct {
 type node struct {
 	opt   Options
 	log   *slog.Logger
-	store *store
+	files *stateFiles
 	pg    postgres
 
-	tr          atomic.Pointer[transport.Transport]
-	links       *links
-	gateways    *gateway.Host
-	key         []byte             // of the gateways, stretched
-	verbatimKey []byte             // its other spelling, as in certs.Key
-	doors       *gatewayproc.Doors // of this node's own gateway; nil: it has none
+	tr                 atomic.Pointer[transport.Transport]
+	links              *links
+	gateways           *gateway.Host
+	gatewayKey         []byte             // of the gateways, stretched
+	verbatimGatewayKey []byte             // its other spelling, as in certs.Key
+	gatewayProc        *gatewayproc.Doors // of this node's own gateway; nil: it has none
 
-	collations collations
+	collations collationCheck
 
-	raft  *raft.Node
-	fsm   fsm.FSM
-	noted noted
-	loop  *agent.Loop
-	shell *shell
-	dog   atomic.Pointer[watchdog.Client]
-	fatal chan error
-	beat  *beat
+	raft      *raft.Node
+	fsm       fsm.FSM
+	persisted persistedState
+	loop      *agent.Loop
+	shell     *shell
+	watchdog  atomic.Pointer[watchdog.Client]
+	fatal     chan error
+	ticker    *sharedTicker
 
-	finish func() // waits until the backups have what Postgres wrote last
+	finishBackups func() // waits until the backups have what Postgres wrote last
 
-	counters *api.Counters
-	desk     *keys.Desk
-	inSQL    *sql.Server
+	counters  *api.Counters
+	kv        *keys.Desk
+	sqlServer *sql.Server
 
-	clusterID atomic.Pointer[string]
-	former    []string                // from which clusters this one was recovered, by its genesis
-	forming   atomic.Pointer[forming] // nil: it is part of a cluster, or has only begun
-	led       atomic.Bool             // raft has a leader, so a majority is there
-	leads     atomic.Bool             // this node is raft's leader
+	clusterID      atomic.Pointer[string]
+	formerClusters []string                   // from which clusters this one was recovered, by its genesis
+	forming        atomic.Pointer[waitReason] // nil: it is part of a cluster, or has only begun
+	hasLeader      atomic.Bool                // raft has a leader, so a majority is there
+	isLeader       atomic.Bool                // this node is raft's leader
 }
 
 // Exit codes of a node.
@@ -118,7 +118,7 @@ func Run(ctx context.Context, opt Options) int {
 	n := &node{opt: opt, log: opt.Log, fatal: make(chan error, 8)}
 	n.counters = api.NewCounters(n.refusedLinks)
 	n.fsm.Program, n.fsm.Changed, n.fsm.Log = opt.Agent.Program, n.stateChanged, n.log
-	n.openDesk()
+	n.startStoreService()
 	code, err := n.run(ctx)
 	if err != nil {
 		if errors.Is(err, raft.ErrCorrupt) {
@@ -142,9 +142,9 @@ func (n *node) run(ctx context.Context) (int, error) {
 	dogCtx, stopDog := context.WithCancel(ctx)
 	defer stopDog()
 	n.links, n.gateways = newLinks(n), gateway.NewHost(n.service, n.log)
-	n.gateways.Shut, n.gateways.Nodes = n.shut, n.links.nodes
+	n.gateways.Shut, n.gateways.Nodes = n.gatewayTrustProblem, n.links.gatewayNodes
 	if n.opt.Config.GatewayKeep {
-		n.gateways.Login = n.login
+		n.gateways.Login = n.gatewayLogin
 		n.gateways.Open = func(transactions int) {
 			if l := n.links.loop(); l != nil {
 				l.Post(agent.Open{Transactions: transactions})
@@ -152,18 +152,18 @@ func (n *node) run(ctx context.Context) (int, error) {
 		}
 	}
 	if n.opt.Old.Member {
-		return n.standAside(ctx)
+		return n.runInactive(ctx)
 	}
-	if err := n.openStore(); err != nil {
+	if err := n.loadStateFiles(); err != nil {
 		return exitFailure, err
 	}
-	why, err := n.store.left(exists(filepath.Join(n.opt.Postgres.DataDir, "PG_VERSION")))
+	why, err := n.files.exclusionReason(exists(filepath.Join(n.opt.Postgres.DataDir, "PG_VERSION")))
 	if err != nil {
 		return exitFailure, err
 	}
 	if why != "" {
 		n.opt.Old.Waits = why
-		return n.standAside(ctx)
+		return n.runInactive(ctx)
 	}
 	if !n.opt.Agent.Witness { // which has nothing to kill
 		if err := n.startWatchdog(dogCtx); err != nil {
@@ -178,9 +178,9 @@ func (n *node) run(ctx context.Context) (int, error) {
 		_ = n.tr.Load().Close(true)
 		return exitFailure, err
 	}
-	stop := n.start(ctx, servers)
+	stop := n.startComponents(ctx, servers)
 	defer stop()
-	stopped, err := n.form(ctx)
+	stopped, err := n.bootstrap(ctx)
 	if err != nil || stopped {
 		_ = n.tr.Load().Close(true)
 		return exitOK, err
@@ -189,43 +189,43 @@ func (n *node) run(ctx context.Context) (int, error) {
 		_ = n.tr.Load().Close(true)
 		return exitFailure, err
 	}
-	code, err := n.live(ctx)
+	code, err := n.runAgent(ctx)
 	if err != nil && !errors.Is(err, errRecover) { // the watchdog is about to go, and this process may still wait for its log
 		_ = n.pg.Kill()
 	}
 	_ = n.tr.Load().Close(err == nil) // a goodbye only when Postgres has ended on purpose (PROTOCOL 6.1)
 	_ = n.raft.Close()
 	if err == nil {
-		n.finish() // the last changes go to the bucket, and nobody waits for that
+		n.finishBackups() // the last changes go to the bucket, and nobody waits for that
 	}
 	if errors.Is(err, errRecover) {
-		awaitGuests(procfs.List)
+		waitForExecs(procfs.List)
 	}
 	return code, err
 }
 
-// openStore reads the small files. It fails if this volume needs a newer program, before anything is changed.
-func (n *node) openStore() (err error) {
-	if n.store, err = openStore(n.opt.Postgres.StateDir, n.opt.KernelBoot); err != nil {
+// openStateFiles reads the small files. It fails if this volume needs a newer program, before anything is changed.
+func (n *node) loadStateFiles() (err error) {
+	if n.files, err = openStateFiles(n.opt.Postgres.StateDir, n.opt.KernelBoot); err != nil {
 		return err
 	}
-	return n.opt.Agent.Program.Meets(n.store.needs)
+	return n.opt.Agent.Program.Meets(n.files.needs)
 }
 
 // prepare opens the files of the state directory, makes the certificates, and starts to listen for peers.
 func (n *node) prepare(ctx context.Context) error {
 	o := n.opt
 	var err error
-	if err := n.migrate(); err != nil {
+	if err := n.migrateFormat1(); err != nil {
 		return err
 	}
-	if err := n.recover(); err != nil {
+	if err := n.applyForcedRecovery(); err != nil {
 		return err
 	}
-	if err := n.hideBoots(); err != nil {
+	if err := n.hideBootsIfRolledBack(); err != nil {
 		return err
 	}
-	id, err := n.identify()
+	id, err := n.memberIdentity()
 	if err != nil {
 		return err
 	}
@@ -237,13 +237,13 @@ func (n *node) prepare(ctx context.Context) error {
 		return err
 	}
 	n.shell = newShell(n)
-	n.noted.level = n.store.needs.Level
+	n.persisted.level = n.files.needs.Level
 	empty := ""
 	n.clusterID.Store(&empty)
-	if g, err := n.store.genesis(); err == nil {
+	if g, err := n.files.genesis(); err == nil {
 		n.clusterID.Store(&g.ClusterID)
 		if s, err := cluster.DecodeState(g.State); err == nil {
-			n.former = s.Former
+			n.formerClusters = s.Former
 		}
 	} else if !errors.Is(err, os.ErrNotExist) {
 		return err
@@ -254,7 +254,7 @@ func (n *node) prepare(ctx context.Context) error {
 	}
 	tr, err := transport.New(transport.Options{
 		Self: o.Agent.Name, Listen: net.JoinHostPort(o.Config.Listen, strconv.Itoa(o.Config.Self.Port)), Peers: n.links.peers,
-		ServerTLS: server, ClientTLS: id.ClientTLS(""), Hello: n.hello, Accept: n.accept,
+		ServerTLS: server, ClientTLS: id.ClientTLS(""), Hello: n.hello, Accept: n.acceptLink,
 		Handler: n.links, Mismatch: n.links.mismatch, Holder: holder, Guest: n.announceFormat1(server), Logger: n.log,
 	})
 	if err != nil {
@@ -265,9 +265,9 @@ func (n *node) prepare(ctx context.Context) error {
 	return n.pg.Recover(ctx)
 }
 
-// hideBoots has the others refuse a volume that was rolled back, though its list of boots does not show it (PROTOCOL 1.13).
-func (n *node) hideBoots() error {
-	old, err := n.store.rolledBack()
+// hideBootsIfRolledBack has the others refuse a volume that was rolled back, though its list of boots does not show it (PROTOCOL 1.13).
+func (n *node) hideBootsIfRolledBack() error {
+	old, err := n.files.rolledBack()
 	if old {
 		n.opt.Agent.Boots = nil
 	}
@@ -279,13 +279,13 @@ func (n *node) newPostgres() (postgres, error) {
 		return noPostgres{}, nil
 	}
 	o := n.opt.Postgres
-	o.Linked = n.links.arrived
+	o.Linked = n.links.memberSourceAddrs
 	return pgctl.New(o)
 }
 
 func (n *node) hello() transport.Hello {
 	var needs cluster.Program
-	former := n.former
+	former := n.formerClusters
 	if s := n.fsm.State(); s != nil {
 		needs, former = s.Needs(), s.Former
 	}
@@ -296,10 +296,10 @@ func (n *node) hello() transport.Hello {
 	}
 }
 
-// accept refuses links of other clusters, and of nodes that have restarted since (PROTOCOL 1.13).
-func (n *node) accept(h transport.Hello) error {
+// acceptLink refuses links of other clusters, and of nodes that have restarted since (PROTOCOL 1.13).
+func (n *node) acceptLink(h transport.Hello) error {
 	if slices.Contains(h.Former, *n.clusterID.Load()) {
-		return n.leave(h)
+		return n.handleRecoveredPeer(h)
 	}
 	if ours := *n.clusterID.Load(); ours != "" && h.Cluster != "" && h.Cluster != ours {
 		if s := n.fsm.State(); s != nil && slices.Contains(s.Former, h.Cluster) {
@@ -309,7 +309,7 @@ func (n *node) accept(h transport.Hello) error {
 			"%s belongs to cluster %s, and %s to %s: one of them has a volume from elsewhere", h.Name, h.Cluster, n.opt.Agent.Name, ours)}
 	}
 	if h.Node == n.opt.Agent.Self {
-		return n.copied(h)
+		return n.rejectCopiedVolume(h)
 	}
 	if err := n.opt.Agent.Program.Meets(h.Needs); err != nil { // 2.5.c
 		n.shell.Fatal(err)
@@ -340,8 +340,8 @@ func (n *node) accept(h transport.Hello) error {
 	return nil
 }
 
-// copied refuses a node that has the incarnation of this one. The original is the one whose name the cluster knows.
-func (n *node) copied(h transport.Hello) error {
+// rejectCopiedVolume refuses a node that has the incarnation of this one. The original is the one whose name the cluster knows.
+func (n *node) rejectCopiedVolume(h transport.Hello) error {
 	e := &transport.MismatchError{Mismatch: cluster.StalePeer, Why: fmt.Sprintf(
 		"%s and %s run on copies of one volume: give the one that has the copy an empty volume", h.Name, n.opt.Agent.Name)}
 	if s := n.fsm.State(); s != nil && s.NameOf(h.Node) == h.Name {
@@ -350,19 +350,19 @@ func (n *node) copied(h transport.Hello) error {
 	return e
 }
 
-// leave ends this node for good, because an operator had its cluster go on elsewhere without it (PROTOCOL 9.10). If this node's own cluster
+// handleRecoveredPeer ends this node for good, because an operator had its cluster go on elsewhere without it (PROTOCOL 9.10). If this node's own cluster
 // has worked since, the operator was wrong: then it goes on, also while a restart leaves it without a leader, and both sides say so.
-func (n *node) leave(h transport.Hello) error {
-	if n.led.Load() {
-		if err := n.store.saveBeside(h.Cluster); err != nil {
+func (n *node) handleRecoveredPeer(h transport.Hello) error {
+	if n.hasLeader.Load() {
+		if err := n.files.saveCoexisting(h.Cluster); err != nil {
 			return err
 		}
 	}
-	if n.store.beside(append(h.Former, h.Cluster)...) {
+	if n.files.coexistsWith(append(h.Former, h.Cluster)...) {
 		return &transport.MismatchError{Mismatch: cluster.OtherCluster, Why: fmt.Sprintf(
 			"an operator had %s go on without this node, which is part of a cluster that works: give one side empty volumes", h.Name)}
 	}
-	err := n.store.saveLeft(leftFile{Node: h.Name, Cluster: h.Cluster})
+	err := n.files.saveExclusion(exclusionFile{Node: h.Name, Cluster: h.Cluster})
 	if err == nil {
 		err = fmt.Errorf("the cluster of %s goes on without this node", h.Name)
 	}
@@ -382,7 +382,7 @@ func (n *node) startWatchdog(ctx context.Context) error {
 	first := make(chan error, 1)
 	told := false
 	go watchdog.Keep(ctx, watchdog.Options{Children: n.opt.Children}, func(c *watchdog.Client, err error) {
-		n.dog.Store(c)
+		n.watchdog.Store(c)
 		if !told {
 			told = true
 			first <- err
@@ -406,7 +406,7 @@ func (n *node) startWatchdog(ctx context.Context) error {
 
 // Hold gives the watchdog a copy of a link's socket (PROTOCOL 6.2.b).
 func (n *node) Hold(c *net.TCPConn) (func(), error) {
-	d := n.dog.Load()
+	d := n.watchdog.Load()
 	if d == nil {
 		return nil, watchdog.ErrGone
 	}
@@ -424,22 +424,22 @@ func (n *node) startRaft() error {
 	if err := n.fsm.ReadLog(w); err != nil {
 		return err
 	}
-	if n.beat, err = newBeat(); err != nil {
+	if n.ticker, err = newSharedTicker(); err != nil {
 		return err
 	}
 	var ticks <-chan struct{}
 	if o.Config.Heartbeat == agent.Beat {
-		ticks = n.beat.listen()
+		ticks = n.ticker.subscribe()
 	}
 	n.loop = agent.NewLoop(agent.LoopOptions{
-		Machine: n.machineOptions(), Shell: n.shell, Clock: Now, Beat: n.beat.listen(), Log: n.log, Decided: n.counters.Decision,
+		Machine: n.machineOptions(), Shell: n.shell, Clock: Now, Beat: n.ticker.subscribe(), Log: n.log, Decided: n.counters.Decision,
 	})
 	n.raft, err = raft.Start(raft.NodeOptions{
 		Core: raft.Options{ID: uint64(o.Agent.Self), Store: w, FSM: &n.fsm, Logger: n.log, ElectionTicks: max(4, int(o.Config.ElectionTimeout/o.Config.Heartbeat)), HeartbeatTicks: 1},
 		Tick: o.Config.Heartbeat, Ticks: ticks, Sender: &raftSender{n},
 		OnRole: func(r raft.RoleChanged) {
-			n.led.Store(r.Leader != 0)
-			n.leads.Store(r.Self == raft.Leader)
+			n.hasLeader.Store(r.Leader != 0)
+			n.isLeader.Store(r.Self == raft.Leader)
 			n.loop.Post(agent.RaftChanged{Term: r.Term, Leader: cluster.Incarnation(r.Leader)})
 		},
 	})
@@ -449,24 +449,24 @@ func (n *node) startRaft() error {
 // machineOptions adds what earlier runs have left.
 func (n *node) machineOptions() agent.Options {
 	o := n.opt.Agent
-	o.Promise, o.Floor, o.LastServed = n.store.promise, n.store.floor, n.store.servedHere
+	o.Promise, o.Floor, o.LastServed = n.files.promise, n.files.floor, n.files.servedHere
 	if d, err := n.pg.Disk(context.Background()); err == nil { // an error is reported by whoever needs the data
 		o.HasData = d.Kind == pgctl.Present
 	}
-	o.Watchdog = n.dog.Load() != nil
+	o.Watchdog = n.watchdog.Load() != nil
 	return o
 }
 
-// live runs the loop until the node stops on purpose or something fatal happens.
-func (n *node) live(ctx context.Context) (int, error) {
+// runAgent runs the loop until the node stops on purpose or something fatal happens.
+func (n *node) runAgent(ctx context.Context) (int, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	done := make(chan int, 1)
 	go func() { done <- n.loop.Run(ctx) }()
 	n.links.attach(n.loop)
 	n.tr.Load().RefreshHello()
-	n.start(ctx, n.watchers())
-	n.finish = n.start(ctx, n.backups())
+	n.startComponents(ctx, n.watchers())
+	n.finishBackups = n.startComponents(ctx, n.backupComponents())
 	select {
 	case code := <-done:
 		return code, nil
@@ -477,8 +477,8 @@ func (n *node) live(ctx context.Context) (int, error) {
 	}
 }
 
-// forward tells the loop of requests to stop, and of every end of Postgres.
-func (n *node) forward(ctx context.Context) {
+// forwardEvents tells the loop of requests to stop, and of every end of Postgres.
+func (n *node) forwardEvents(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
@@ -488,7 +488,7 @@ func (n *node) forward(ctx context.Context) {
 		case <-n.opt.Reload:
 			n.reload()
 		case x := <-n.pg.Exits():
-			n.loop.Post(exited(x))
+			n.loop.Post(exitEvent(x))
 		}
 	}
 }

@@ -17,7 +17,7 @@ import (
 
 // observe tells the machine again and again how Postgres is.
 func (n *node) observe(ctx context.Context, beat <-chan struct{}) {
-	var k stuck
+	var k pollState
 	for ctx.Err() == nil {
 		var on bool
 		every := agent.Beat
@@ -31,7 +31,7 @@ func (n *node) observe(ctx context.Context, beat <-chan struct{}) {
 		if on {
 			n.observeOnce(ctx, &k)
 		} else {
-			k.mute, k.absent = 0, 0
+			k.unresponsive, k.absent = 0, 0
 		}
 		for ; every > 0; every -= agent.Beat {
 			select {
@@ -43,28 +43,28 @@ func (n *node) observe(ctx context.Context, beat <-chan struct{}) {
 	}
 }
 
-const absentLooks = 20
+const absentPolls = 20
 
-// comeBack is how soon a client that gave up has mostly begun its next commit.
-const comeBack = 3 * time.Second
+// clientRetryWindow is how soon a client that gave up has mostly begun its next commit.
+const clientRetryWindow = 3 * time.Second
 
-// stuck measures how long commits have waited for standbys while too few of them made progress (PROTOCOL 5.1.e).
-type stuck struct {
-	since  time.Duration
-	flush  cluster.LSN
-	waited time.Duration // when a client was last seen to wait
-	mute   time.Duration // how long Postgres has answered nothing
-	absent int           // looks in a row that found no Postgres
-	looked time.Duration // when the data were last looked at for another server
+// pollState measures how long commits have waited for standbys while too few of them made progress (PROTOCOL 5.1.e).
+type pollState struct {
+	stalledSince time.Duration
+	flush        cluster.LSN
+	lastWaiter   time.Duration // when a client was last seen to wait
+	unresponsive time.Duration // how long Postgres has answered nothing
+	absent       int           // looks in a row that found no Postgres
+	lastPIDCheck time.Duration // when the data were last looked at for another server
 
-	cancelled  time.Duration // when the log told last of a wait that was cancelled
-	pretenders []int         // pids of WAL senders, as of the last look
+	lastCancelLog time.Duration // when the log told last of a wait that was cancelled
+	rogueSenders  []int         // pids of WAL senders, as of the last look
 }
 
-// look returns how long commits have been stuck. Progress is WAL that need standbys of the synchronous list have on disk. Others,
+// commitStall returns how long commits have been stuck. Progress is WAL that need standbys of the synchronous list have on disk. Others,
 // such as a learner or a user's pg_receivewal, do not count. If they have all that the primary has, up to end, a client waits for something
 // else: by synchronous_commit=remote_apply, until they have replayed it. That a client has given up is no progress: most have a time limit.
-func (k *stuck) look(now time.Duration, waiting, need int, senders []cluster.Sender, end cluster.LSN) time.Duration {
+func (k *pollState) commitStall(now time.Duration, waiting, need int, senders []cluster.Sender, end cluster.LSN) time.Duration {
 	var on []cluster.LSN
 	for _, s := range senders {
 		if s.Sync == "quorum" || s.Sync == "sync" {
@@ -78,16 +78,16 @@ func (k *stuck) look(now time.Duration, waiting, need int, senders []cluster.Sen
 	}
 	// Only a higher position is progress: when a WAL sender ends, its position is missing, and the result may fall.
 	if waiting > 0 {
-		k.waited = now
+		k.lastWaiter = now
 	}
-	if now > k.waited+comeBack || flush > k.flush || flush >= end || k.since == 0 {
-		k.since, k.flush = now, flush
+	if now > k.lastWaiter+clientRetryWindow || flush > k.flush || flush >= end || k.stalledSince == 0 {
+		k.stalledSince, k.flush = now, flush
 	}
-	return now - k.since
+	return now - k.stalledSince
 }
 
-// needed is how many standbys must have a commit on disk.
-func (n *node) needed() int {
+// syncStandbysNeeded is how many standbys must have a commit on disk.
+func (n *node) syncStandbysNeeded() int {
 	s := n.fsm.State()
 	if s == nil {
 		return 0
@@ -96,30 +96,30 @@ func (n *node) needed() int {
 	return d.K
 }
 
-func (n *node) observeOnce(ctx context.Context, k *stuck) {
+func (n *node) observeOnce(ctx context.Context, k *pollState) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	from := Now()
 	st, err := n.pg.Observe(ctx)
-	if errors.Is(err, pgctl.ErrFull) && k.mute != 0 {
-		k.mute = 0
+	if errors.Is(err, pgctl.ErrFull) && k.unresponsive != 0 {
+		k.unresponsive = 0
 		n.loop.Post(agent.Unanswered{})
 	}
 	if !errors.Is(err, pgctl.ErrNotRunning) {
 		k.absent = 0
-	} else if k.absent++; k.absent%absentLooks == 0 { // its exit is reported elsewhere, unless it came just as a task ended
+	} else if k.absent++; k.absent%absentPolls == 0 { // its exit is reported elsewhere, unless it came just as a task ended
 		n.loop.Post(agent.Absent{})
 	}
 	if err != nil {
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) && !errors.Is(err, pgctl.ErrTemplateBusy) {
-			k.mute += Now() - from
-			n.loop.Post(agent.Unanswered{For: k.mute})
+			k.unresponsive += Now() - from
+			n.loop.Post(agent.Unanswered{For: k.unresponsive})
 		}
 		return
 	}
-	k.mute = 0
-	if now := Now(); now > k.looked+time.Second {
-		if k.looked = now; n.pg.Usurped() {
+	k.unresponsive = 0
+	if now := Now(); now > k.lastPIDCheck+time.Second {
+		if k.lastPIDCheck = now; n.pg.Usurped() {
 			n.log.Error("another server was started on this node's volume: postgres ends here at once. Stop that container. What it wrote is only on this volume: save that, and then give this node an empty one")
 			return
 		}
@@ -133,17 +133,17 @@ func (n *node) observeOnce(ctx context.Context, k *stuck) {
 	} else {
 		f.Position = cluster.Position{Timeline: st.Timeline, LSN: st.Flush}
 	}
-	for _, x := range n.members(ctx, k, st.Senders) {
+	for _, x := range n.memberSenders(ctx, k, st.Senders) {
 		f.Senders = append(f.Senders, cluster.Sender{App: x.App, Flush: x.Flush, Replay: x.Replay, State: x.State, Sync: x.SyncState})
 	}
 	if st.InRecovery {
-		k.since, k.flush = 0, 0
+		k.stalledSince, k.flush = 0, 0
 	} else {
-		f.Stuck = k.look(Now(), st.SyncWaiting, n.needed(), f.Senders, st.Flush)
+		f.Stuck = k.commitStall(Now(), st.SyncWaiting, n.syncStandbysNeeded(), f.Senders, st.Flush)
 		if f.Cancelled, f.CancelledBy = st.Cancelled, st.CancelledBy; st.Cancelled > 0 {
 			level := slog.LevelDebug
-			if now := Now(); k.cancelled == 0 || now-k.cancelled > time.Minute { // while commits wait, many clients may give up
-				level, k.cancelled = slog.LevelWarn, now
+			if now := Now(); k.lastCancelLog == 0 || now-k.lastCancelLog > time.Minute { // while commits wait, many clients may give up
+				level, k.lastCancelLog = slog.LevelWarn, now
 			}
 			n.log.Log(ctx, level, "a client cancelled its commit while it waited for another node: it was told that it is committed, and a failover may lose it",
 				"count", st.Cancelled, "client", st.CancelledBy)
@@ -153,23 +153,23 @@ func (n *node) observeOnce(ctx context.Context, k *stuck) {
 	n.loop.Post(agent.Observed{PG: f})
 }
 
-// members returns the WAL senders that serve members. It ends those that only pretend: they acknowledge commits under a member's
+// memberSenders returns the WAL senders that serve members. It ends those that only pretend: they acknowledge commits under a member's
 // name (PROTOCOL 3.1.f).
-func (n *node) members(ctx context.Context, k *stuck, senders []pgctl.Sender) (ours []pgctl.Sender) {
+func (n *node) memberSenders(ctx context.Context, k *pollState, senders []pgctl.Sender) (ours []pgctl.Sender) {
 	var found []int
 	for _, x := range senders {
 		if !x.Pretends(n.opt.Postgres.ReplUser) {
 			ours = append(ours, x)
 			continue
 		}
-		if found = append(found, x.Pid); !slices.Contains(k.pretenders, x.Pid) {
+		if found = append(found, x.Pid); !slices.Contains(k.rogueSenders, x.Pid) {
 			n.log.Warn("ending a wal sender: it acknowledges commits under the name of a member, for a role that is not the members'. "+
 				"Commits may not wait for standbys any more: take REPLICATION from that role, and run pgquorum switchover",
 				"role", x.User, "address", x.Addr, "name", x.App)
 			n.counters.Pretender()
 		}
 	}
-	k.pretenders = found
+	k.rogueSenders = found
 	if len(found) > 0 {
 		if err := n.pg.EndPretenders(ctx); err != nil {
 			n.log.Warn("wal senders of strangers are still there", "err", err)

@@ -19,10 +19,10 @@ import (
 
 // Collations compares, and says what the test wants.
 func (p *fakePG) Collations(context.Context, string) (string, error) {
-	return "shop has 1, here it is 2", p.do("compare")
+	return "shop has 1, here it is 2", p.record("compare")
 }
 
-func (p *fakePG) MissingLibraries(string) string { return p.lacks }
+func (p *fakePG) MissingLibraries(string) string { return p.missingLibraries }
 
 // Data are compared once, and again after a server has run on them. A base backup cannot be asked.
 func TestUndecided(t *testing.T) {
@@ -37,18 +37,18 @@ func TestUndecided(t *testing.T) {
 	pg := &fakePG{}
 	n := &node{pg: pg, opt: Options{Old: Old{Adopt: dir, Sound: func() error { return nil }}}}
 	for range 2 {
-		if n.undecided(t.Context()) == "" || len(pg.did) != 1 {
-			t.Fatalf("data of other rules are offered, or asked again: %q", pg.did)
+		if n.adoptionBlocker(t.Context()) == "" || len(pg.calls) != 1 {
+			t.Fatalf("data of other rules are offered, or asked again: %q", pg.calls)
 		}
 	}
 	if err := os.WriteFile(filepath.Join(dir, "backup_label"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if why := n.undecided(t.Context()); why != "" || len(pg.did) != 1 {
-		t.Fatalf("a base backup is not offered: %s, %q", why, pg.did)
+	if why := n.adoptionBlocker(t.Context()); why != "" || len(pg.calls) != 1 {
+		t.Fatalf("a base backup is not offered: %s, %q", why, pg.calls)
 	}
-	pg.lacks = "timescaledb"
-	if why := n.undecided(t.Context()); !strings.Contains(why, "need a library that this image does not have: timescaledb") {
+	pg.missingLibraries = "timescaledb"
+	if why := n.adoptionBlocker(t.Context()); !strings.Contains(why, "need a library that this image does not have: timescaledb") {
 		t.Fatalf("data on which Postgres would not start are offered: %q", why)
 	}
 }
@@ -56,7 +56,7 @@ func TestUndecided(t *testing.T) {
 // Data in the data directory itself are looked at once more before the cluster begins with them: the container that they come
 // from may have gone back to them while the node waited for its peers.
 func TestDataInPlaceAreLookedAtAgain(t *testing.T) {
-	n := worker(t, &fakePG{}).n
+	n := newTestShell(t, &fakePG{}).n
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	n.opt.Old = Old{Adopt: n.opt.Postgres.DataDir, Sound: func() error { return errors.New("a server runs on them") }}
@@ -74,10 +74,10 @@ func TestDataInPlaceAreLookedAtAgain(t *testing.T) {
 
 // TestOtherDataDoNotJoin: a volume that had joined could not begin a cluster of its own any more.
 func TestOtherDataDoNotJoin(t *testing.T) {
-	n := worker(t, &fakePG{}).n
+	n := newTestShell(t, &fakePG{}).n
 	n.opt.Old.Adopt = n.opt.Postgres.DataDir
 	for system, joins := range map[cluster.SystemID]bool{0: true, 7: true, 8: false} {
-		if why := n.leftOut(&form.Formation{System: system}, cluster.Offer{System: 7}); (why == "") != joins {
+		if why := n.joinBlocker(&form.Formation{System: system}, cluster.Offer{System: 7}); (why == "") != joins {
 			t.Errorf("a cluster of system %d: %q", system, why)
 		}
 	}
@@ -87,7 +87,7 @@ func TestOtherDataDoNotJoin(t *testing.T) {
 func TestRecoveredIsNotNew(t *testing.T) {
 	for phase, want := range map[cluster.Phase]bool{cluster.PhaseBlank: true, cluster.PhaseElecting: false} {
 		s := cluster.State{Level: 1, ClusterID: "ours", Phase: phase}
-		if g := (genesisFile{State: s.Encode()}); g.blank() != want {
+		if g := (genesisFile{State: s.Encode()}); g.isNewCluster() != want {
 			t.Errorf("%s: %v", phase, !want)
 		}
 	}
@@ -100,12 +100,12 @@ func TestStandsAside(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
-	n := worker(t, &fakePG{}).n
+	n := newTestShell(t, &fakePG{}).n
 	n.links, n.opt.Postgres.RunDir, n.opt.Old = newLinks(n), dir, Old{Member: true, Waits: "the volume is of Postgres 17"}
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() {
-		_, err := n.standAside(ctx)
+		_, err := n.runInactive(ctx)
 		ended <- err
 	}()
 	v := apiNode{n}.View()

@@ -141,14 +141,14 @@ func (noPostgres) AdmitMembers() error                              { return nil
 func (noPostgres) Trusted(context.Context, netip.Addr) string       { return "" }
 func (noPostgres) Verifier(context.Context, string) (string, error) { return "", errWitness }
 
-// unstarted is in the place of Postgres on a node that stands aside. It tells what is known without a server.
-type unstarted struct {
+// inactivePostgres is in the place of Postgres on a node that stands aside. It tells what is known without a server.
+type inactivePostgres struct {
 	noPostgres
 	opt pgctl.Options
 }
 
-func (unstarted) Reload() error    { return errors.New("this node runs no Postgres") }
-func (u unstarted) Args() []string { return u.opt.ServerArgs }
-func (u unstarted) Discarded() []discarded.Summary {
+func (inactivePostgres) Reload() error    { return errors.New("this node runs no Postgres") }
+func (u inactivePostgres) Args() []string { return u.opt.ServerArgs }
+func (u inactivePostgres) Discarded() []discarded.Summary {
 	return discarded.Load(datadir.New(datadir.Options{Path: u.opt.DataDir, State: u.opt.StateDir}).Diverged())
 }

@@ -25,12 +25,12 @@ import (
 // fakePG notes what it is asked to do, in this order. What a test does not expect panics.
 type fakePG struct {
 	postgres
-	mu      sync.Mutex
-	did     []string
-	fails   string // what goes wrong
-	running bool
-	disk    pgctl.Disk
-	lacks   string // libraries
+	mu               sync.Mutex
+	calls            []string
+	fails            string // what goes wrong
+	running          bool
+	disk             pgctl.Disk
+	missingLibraries string // libraries
 }
 
 func (*fakePG) Other() (cluster.Upgraded, error) { return cluster.Upgraded{}, nil }
@@ -38,73 +38,75 @@ func (*fakePG) Discarded() []discarded.Summary   { return nil }
 
 var errFake = errors.New("as the test wants it")
 
-func (p *fakePG) do(what string) error {
+func (p *fakePG) record(what string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.did = append(p.did, what)
+	p.calls = append(p.calls, what)
 	if what == p.fails {
 		return errFake
 	}
 	return nil
 }
 
-func (p *fakePG) Kill() error                         { return p.do("kill") }
-func (p *fakePG) Gone(context.Context) error          { return p.do("gone") }
+func (p *fakePG) Kill() error                         { return p.record("kill") }
+func (p *fakePG) Gone(context.Context) error          { return p.record("gone") }
 func (p *fakePG) Running() bool                       { return p.running }
 func (p *fakePG) Port() int                           { return 0 }
-func (p *fakePG) CheckSettings(context.Context) error { return p.do("check settings") }
-func (p *fakePG) GateGone(context.Context) error      { return p.do("sessions gone") }
-func (p *fakePG) OpenGate(context.Context) error      { return p.do("open gate") }
+func (p *fakePG) CheckSettings(context.Context) error { return p.record("check settings") }
+func (p *fakePG) GateGone(context.Context) error      { return p.record("sessions gone") }
+func (p *fakePG) OpenGate(context.Context) error      { return p.record("open gate") }
 func (p *fakePG) SetCredentials(pgctl.Credentials)    {}
 func (p *fakePG) AwaitSettings(context.Context) error { return nil }
 
-func (p *fakePG) CloseGateFor(context.Context, pgctl.Settings) error { return p.do("close gate") }
-func (p *fakePG) AddStubs(_, _ cluster.Timeline) error               { return p.do("stubs") }
-func (p *fakePG) QuickWAL(bool) error                                { return p.do("quick wal") }
-func (p *fakePG) Order(string, int, string) error                    { return p.do("order") }
-func (p *fakePG) OldestWAL() (cluster.Position, error)               { return cluster.Position{}, p.do("oldest wal") }
-func (p *fakePG) AdmitMembers() error                                { return p.do("admit members") }
-func (p *fakePG) Start(context.Context, pgctl.StartSpec) error       { return p.do("start") }
+func (p *fakePG) CloseGateFor(context.Context, pgctl.Settings) error { return p.record("close gate") }
+func (p *fakePG) AddStubs(_, _ cluster.Timeline) error               { return p.record("stubs") }
+func (p *fakePG) QuickWAL(bool) error                                { return p.record("quick wal") }
+func (p *fakePG) Order(string, int, string) error                    { return p.record("order") }
+func (p *fakePG) OldestWAL() (cluster.Position, error) {
+	return cluster.Position{}, p.record("oldest wal")
+}
+func (p *fakePG) AdmitMembers() error                          { return p.record("admit members") }
+func (p *fakePG) Start(context.Context, pgctl.StartSpec) error { return p.record("start") }
 
 func (p *fakePG) Promote(context.Context, cluster.Timeline, cluster.Position) (promote.Result, error) {
-	return promote.Result{}, p.do("promote")
+	return promote.Result{}, p.record("promote")
 }
 
-func (p *fakePG) RefuseWrites(context.Context, bool) error { return p.do("refuse writes") }
+func (p *fakePG) RefuseWrites(context.Context, bool) error { return p.record("refuse writes") }
 
 func (p *fakePG) EndSessions(context.Context, cluster.Sessions, time.Duration) (int, error) {
-	return 1, p.do("end sessions")
+	return 1, p.record("end sessions")
 }
 
-func (p *fakePG) Disk(context.Context) (pgctl.Disk, error) { return p.disk, p.do("disk") }
+func (p *fakePG) Disk(context.Context) (pgctl.Disk, error) { return p.disk, p.record("disk") }
 
 func (p *fakePG) Position(context.Context) pgctl.Fenced {
-	_ = p.do("position")
+	_ = p.record("position")
 	return pgctl.Fenced{Known: true, Position: cluster.Position{Timeline: 1, LSN: 0x1000}}
 }
 
 func (p *fakePG) EnsureSlots(context.Context, []cluster.Place) ([]cluster.Kept, error) {
-	return nil, p.do("slots")
+	return nil, p.record("slots")
 }
 
 func (p *fakePG) KeepLogical(context.Context, pgctl.Consumers) (pgctl.Logical, error) {
-	return pgctl.Logical{}, p.do("logical slots")
+	return pgctl.Logical{}, p.record("logical slots")
 }
 
 func (p *fakePG) EndSender(context.Context, string) (cluster.LSN, error) {
-	return 1, p.do("end sender")
+	return 1, p.record("end sender")
 }
 
 func (p *fakePG) Stop(context.Context, pgctl.StopSpec) (pgctl.Stopped, error) {
-	return pgctl.Stopped{}, p.do("stop")
+	return pgctl.Stopped{}, p.record("stop")
 }
 
 // MoveForeign finds something when timeline 3 is to be followed.
 func (p *fakePG) MoveForeign(t cluster.Timeline, _ cluster.History) (int, error) {
 	if t == 3 {
-		return 1, p.do("move foreign")
+		return 1, p.record("move foreign")
 	}
-	return 0, p.do("move foreign")
+	return 0, p.record("move foreign")
 }
 
 func (p *fakePG) HalfRecord(fork cluster.HistoryEntry) (bool, error) { return fork.Timeline == 3, nil }
@@ -112,12 +114,12 @@ func (p *fakePG) HalfRecord(fork cluster.HistoryEntry) (bool, error) { return fo
 // CutHalfRecord finds one when timeline 5 is to be followed.
 func (p *fakePG) CutHalfRecord(t cluster.Timeline, _ cluster.History) (bool, error) {
 	if t == 5 {
-		return true, p.do("cut half record")
+		return true, p.record("cut half record")
 	}
 	return false, nil
 }
 
-func (p *fakePG) Apply(context.Context, pgctl.Settings) error { return p.do("apply") }
+func (p *fakePG) Apply(context.Context, pgctl.Settings) error { return p.record("apply") }
 
 func (p *fakePG) Settle(_ context.Context, s pgctl.SettleSpec) (cluster.LSN, error) {
 	what := "settle"
@@ -126,23 +128,23 @@ func (p *fakePG) Settle(_ context.Context, s pgctl.SettleSpec) (cluster.LSN, err
 			what += word // no test wants two
 		}
 	}
-	return 1, p.do(what)
+	return 1, p.record(what)
 }
 
-func (p *fakePG) Rewind(context.Context, pgctl.Source, pgctl.Expect) error { return p.do("rewind") }
+func (p *fakePG) Rewind(context.Context, pgctl.Source, pgctl.Expect) error { return p.record("rewind") }
 
 func (p *fakePG) Clone(context.Context, pgctl.Source, cluster.SystemID, func(_, _ int64)) error {
-	return p.do("clone")
+	return p.record("clone")
 }
 
-// worker is a shell over a fake Postgres, with a state directory.
-func worker(t *testing.T, p *fakePG) *shell {
+// newTestShell is a shell over a fake Postgres, with a state directory.
+func newTestShell(t *testing.T, p *fakePG) *shell {
 	t.Helper()
-	s, err := openStore(t.TempDir(), "kernel")
+	s, err := openStateFiles(t.TempDir(), "kernel")
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := &node{log: slog.New(slog.DiscardHandler), store: s, pg: p}
+	n := &node{log: slog.New(slog.DiscardHandler), files: s, pg: p}
 	n.opt.Postgres.DataDir, n.counters = t.TempDir(), api.NewCounters(n.refusedLinks)
 	n.loop = agent.NewLoop(agent.LoopOptions{Machine: agent.Options{Self: 1}, Clock: Now, Log: n.log})
 	return newShell(n)
@@ -188,30 +190,30 @@ func TestOrderOfSteps(t *testing.T) {
 		{"5.5.i: it is not sent on", agent.Task{Kind: agent.TaskCheckAttach, Timeline: 5, Parent: 3}, "", []string{"stubs"}},
 	} {
 		p := &fakePG{fails: c.fails}
-		_, err := worker(t, p).Work(t.Context(), c.task, nil)
+		_, err := newTestShell(t, p).Work(t.Context(), c.task, nil)
 		if c.task.Kind == agent.TaskPromote {
-			slices.Sort(p.did) // two at once
+			slices.Sort(p.calls) // two at once
 		}
-		if !slices.Equal(p.did, c.want) || (err == nil) != (c.fails == "") {
-			t.Errorf("%s: %s did %q, want %q; %v", c.rule, c.task.Kind, p.did, c.want, err)
+		if !slices.Equal(p.calls, c.want) || (err == nil) != (c.fails == "") {
+			t.Errorf("%s: %s did %q, want %q; %v", c.rule, c.task.Kind, p.calls, c.want, err)
 		}
 	}
 }
 
 // TestAdmissionWaitsNoLonger: sessions that are doomed may hold back an admission for 500 ms, and not for ever (PROTOCOL 5.7.e).
 func TestAdmissionWaitsNoLonger(t *testing.T) {
-	p := &patient{}
-	s := worker(t, &p.fakePG)
+	p := &lingeringSessionsPG{}
+	s := newTestShell(t, &p.fakePG)
 	s.n.pg = p
-	if _, err := s.Work(t.Context(), agent.Task{Kind: agent.TaskAdmit}, nil); err != nil || p.did[len(p.did)-1] != "open gate" {
-		t.Errorf("did %q: %v", p.did, err)
+	if _, err := s.Work(t.Context(), agent.Task{Kind: agent.TaskAdmit}, nil); err != nil || p.calls[len(p.calls)-1] != "open gate" {
+		t.Errorf("did %q: %v", p.calls, err)
 	}
 }
 
-// patient has sessions that do not end.
-type patient struct{ fakePG }
+// lingeringSessionsPG has sessions that do not end.
+type lingeringSessionsPG struct{ fakePG }
 
-func (p *patient) GateGone(ctx context.Context) error {
+func (p *lingeringSessionsPG) GateGone(ctx context.Context) error {
 	<-ctx.Done()
 	return ctx.Err()
 }
@@ -219,9 +221,9 @@ func (p *patient) GateGone(ctx context.Context) error {
 // TestNoPositionOfFilesInUse: the end of WAL is not read from files while Postgres lives (PROTOCOL 5.2.f).
 func TestNoPositionOfFilesInUse(t *testing.T) {
 	p := &fakePG{disk: pgctl.Disk{Kind: pgctl.Present}, running: true}
-	s := worker(t, p)
-	if r, err := s.Work(t.Context(), agent.Task{Kind: agent.TaskLook}, nil); err != nil || r.Known || slices.Contains(p.did, "position") {
-		t.Errorf("it runs: %+v, %v, did %q", r, err, p.did)
+	s := newTestShell(t, p)
+	if r, err := s.Work(t.Context(), agent.Task{Kind: agent.TaskLook}, nil); err != nil || r.Known || slices.Contains(p.calls, "position") {
+		t.Errorf("it runs: %+v, %v, did %q", r, err, p.calls)
 	}
 	p.running = false
 	if r, err := s.Work(t.Context(), agent.Task{Kind: agent.TaskLook}, nil); err != nil || !r.Known {
@@ -229,13 +231,13 @@ func TestNoPositionOfFilesInUse(t *testing.T) {
 	}
 }
 
-// orphaned has lost its postmaster. Its WAL receiver gets one more record before it ends.
-type orphaned struct {
+// orphanedReceiverPG has lost its postmaster. Its WAL receiver gets one more record before it ends.
+type orphanedReceiverPG struct {
 	fakePG
 	ends time.Time
 }
 
-func (p *orphaned) Gone(ctx context.Context) error {
+func (p *orphanedReceiverPG) Gone(ctx context.Context) error {
 	select {
 	case <-time.After(time.Until(p.ends)):
 		return nil
@@ -244,7 +246,7 @@ func (p *orphaned) Gone(ctx context.Context) error {
 	}
 }
 
-func (p *orphaned) Position(context.Context) pgctl.Fenced {
+func (p *orphanedReceiverPG) Position(context.Context) pgctl.Fenced {
 	f := pgctl.Fenced{Known: true, Position: cluster.Position{Timeline: 1, LSN: 0x1000}}
 	if !time.Now().Before(p.ends) {
 		f.Position.LSN = 0x2000
@@ -256,8 +258,8 @@ func (p *orphaned) Position(context.Context) pgctl.Fenced {
 // that stays may be somebody's shell, and is not waited for (PROTOCOL 5.2.f).
 func TestPositionAfterTheOrphans(t *testing.T) {
 	for lives, want := range map[time.Duration]cluster.LSN{200 * time.Millisecond: 0x2000, time.Minute: 0x1000} {
-		p := &orphaned{fakePG: fakePG{disk: pgctl.Disk{Kind: pgctl.Present}}}
-		s := worker(t, &p.fakePG)
+		p := &orphanedReceiverPG{fakePG: fakePG{disk: pgctl.Disk{Kind: pgctl.Present}}}
+		s := newTestShell(t, &p.fakePG)
 		s.n.pg = p
 		synctest.Test(t, func(t *testing.T) {
 			p.ends = time.Now().Add(lives)
@@ -272,7 +274,7 @@ func TestPositionAfterTheOrphans(t *testing.T) {
 // step says that Postgres may be gone. For what follows, see agent.TestHalfStarted.
 func TestFailedRestart(t *testing.T) {
 	for fails, want := range map[string]bool{"move foreign": false, "stop": true, "start": true, "order": false} {
-		_, err := worker(t, &fakePG{fails: fails}).Work(t.Context(), agent.Task{Kind: agent.TaskOrder, Timeline: 3}, nil)
+		_, err := newTestShell(t, &fakePG{fails: fails}).Work(t.Context(), agent.Task{Kind: agent.TaskOrder, Timeline: 3}, nil)
 		if !errors.Is(err, errFake) || errors.Is(err, agent.ErrHalfStarted) != want {
 			t.Errorf("%s fails: %v", fails, err)
 		}
@@ -284,17 +286,17 @@ func TestFloorBeforeTheCopy(t *testing.T) {
 	floor := cluster.Position{Timeline: 3, LSN: 0x2000}
 	for _, kind := range []agent.TaskKind{agent.TaskClone, agent.TaskRewind} {
 		p := &fakePG{disk: pgctl.Disk{Kind: pgctl.Empty}}
-		s := worker(t, p)
-		dir := s.n.store.dir
-		s.n.store.dir = filepath.Join(dir, "gone")
-		if _, err := s.Work(t.Context(), agent.Task{Kind: kind, Floor: floor}, nil); err == nil || len(p.did) != 0 {
-			t.Errorf("%s without a floor on disk: did %q, %v", kind, p.did, err)
+		s := newTestShell(t, p)
+		dir := s.n.files.dir
+		s.n.files.dir = filepath.Join(dir, "gone")
+		if _, err := s.Work(t.Context(), agent.Task{Kind: kind, Floor: floor}, nil); err == nil || len(p.calls) != 0 {
+			t.Errorf("%s without a floor on disk: did %q, %v", kind, p.calls, err)
 		}
-		s.n.store.dir = dir
+		s.n.files.dir = dir
 		if _, err := s.Work(t.Context(), agent.Task{Kind: kind, Floor: floor}, nil); err != nil {
 			t.Error(err)
 		}
-		if again, err := openStore(dir, "kernel"); err != nil || again.floor != floor {
+		if again, err := openStateFiles(dir, "kernel"); err != nil || again.floor != floor {
 			t.Errorf("%s: the floor is %s after a restart: %v", kind, again.floor, err)
 		}
 	}
@@ -303,19 +305,19 @@ func TestFloorBeforeTheCopy(t *testing.T) {
 // TestOfferIsDurable: an offer that cannot be written is not made (PROTOCOL 9.2).
 func TestOfferIsDurable(t *testing.T) {
 	p := &fakePG{disk: pgctl.Disk{Kind: pgctl.Empty}}
-	n := worker(t, p).n
-	first, err := n.offer(t.Context())
+	n := newTestShell(t, p).n
+	first, err := n.makeOffer(t.Context())
 	if err != nil || first.Seed == "" {
 		t.Fatalf("an offer without a part of the seed: %v", err)
 	}
-	if _, err := os.Stat(filepath.Join(n.store.dir, "offer.json")); err != nil {
+	if _, err := os.Stat(filepath.Join(n.files.dir, "offer.json")); err != nil {
 		t.Errorf("an offer is made that is not on disk: %v", err)
 	}
-	if again, err := n.offer(t.Context()); err != nil || again.Seed != first.Seed {
+	if again, err := n.makeOffer(t.Context()); err != nil || again.Seed != first.Seed {
 		t.Errorf("another offer after a restart: peers that hold the first one form another cluster (%v)", err)
 	}
-	n.store.dir = filepath.Join(n.store.dir, "gone")
-	if _, err := n.offer(t.Context()); err == nil {
+	n.files.dir = filepath.Join(n.files.dir, "gone")
+	if _, err := n.makeOffer(t.Context()); err == nil {
 		t.Error("an offer is made that could not be written")
 	}
 }

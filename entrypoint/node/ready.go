@@ -15,15 +15,15 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 
-// mayWrite does what has to be done before Postgres leaves recovery or starts read-write: it frees disk space if need be, notes on
+// prepareForWrites does what has to be done before Postgres leaves recovery or starts read-write: it frees disk space if need be, notes on
 // disk that a primary ran here, and waits for the watchdog. A promotion does this while it closes the gate, so it costs no time.
-func (s *shell) mayWrite(ctx context.Context, t agent.Task) error {
-	s.letGo(t)
-	return errors.Join(s.n.store.saveServed(), s.armed(ctx))
+func (s *shell) prepareForWrites(ctx context.Context, t agent.Task) error {
+	s.releaseBallast(t)
+	return errors.Join(s.n.files.saveServed(), s.waitWatchdogArmed(ctx))
 }
 
-// writes has Postgres refuse new writes, or take them again, and ends the sessions that must not go on (PROTOCOL 3.6, 12.11).
-func (s *shell) writes(ctx context.Context, t agent.Task) error {
+// setReadOnly has Postgres refuse new writes, or take them again, and ends the sessions that must not go on (PROTOCOL 3.6, 12.11).
+func (s *shell) setReadOnly(ctx context.Context, t agent.Task) error {
 	if err := s.n.pg.RefuseWrites(ctx, t.Refuse); err != nil || t.End == cluster.SessionsNone {
 		return err
 	}
@@ -34,26 +34,26 @@ func (s *shell) writes(ctx context.Context, t agent.Task) error {
 	return err
 }
 
-func (s *shell) resume(ctx context.Context) error {
+func (s *shell) resumeReplay(ctx context.Context) error {
 	_, err := s.n.pg.ResumeReplay(ctx)
 	return err
 }
 
-func (s *shell) fate(ctx context.Context, t agent.Task) (agent.Result, error) {
+func (s *shell) xactStatus(ctx context.Context, t agent.Task) (agent.Result, error) {
 	f, err := s.n.pg.Fate(ctx, t.Transaction)
 	return agent.Result{Fate: f}, err
 }
 
-// armedWithin is how long armed waits for a new watchdog.
-const armedWithin = time.Second
+// watchdogArmTimeout is how long armed waits for a new watchdog.
+const watchdogArmTimeout = time.Second
 
-// armed waits until the watchdog has confirmed the deadline of this lease (PROTOCOL 4.5.c). After a crash of Postgres the watchdog
+// waitWatchdogArmed waits until the watchdog has confirmed the deadline of this lease (PROTOCOL 4.5.c). After a crash of Postgres the watchdog
 // is a new one too, which may not have heard of the lease yet.
-func (s *shell) armed(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, armedWithin)
+func (s *shell) waitWatchdogArmed(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, watchdogArmTimeout)
 	defer cancel()
-	return until(ctx, func() error {
-		d := s.n.dog.Load()
+	return pollUntil(ctx, func() error {
+		d := s.n.watchdog.Load()
 		if d == nil {
 			return watchdog.ErrGone
 		}
@@ -61,8 +61,8 @@ func (s *shell) armed(ctx context.Context) error {
 	})
 }
 
-// until calls ask until it returns nil or ctx ends. It returns the last error.
-func until(ctx context.Context, ask func() error) error {
+// pollUntil calls ask until it returns nil or ctx ends. It returns the last error.
+func pollUntil(ctx context.Context, ask func() error) error {
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
 	for {
@@ -99,9 +99,9 @@ func (s *shell) makeBallast(ctx context.Context) error {
 	return nil
 }
 
-// letGo deletes the ballast, if the disk is nearly full, before Postgres becomes read-write or follows a new timeline (PROTOCOL
+// releaseBallast deletes the ballast, if the disk is nearly full, before Postgres becomes read-write or follows a new timeline (PROTOCOL
 // 12.5). If that fails, the task goes on all the same.
-func (s *shell) letGo(t agent.Task) {
+func (s *shell) releaseBallast(t agent.Task) {
 	if !t.LetGo {
 		return
 	}
@@ -112,10 +112,10 @@ func (s *shell) letGo(t agent.Task) {
 	s.n.log.Warn("the disk is tight: ballast deleted")
 }
 
-// slowWAL has Postgres fill new WAL segments with zeros again. An order or a promotion switches that off, to be quick, and it is
+// restoreWALInitZero has Postgres fill new WAL segments with zeros again. An order or a promotion switches that off, to be quick, and it is
 // needed only until the first segment of the timeline is there. On a disk that is nearly full it comes back at once: Postgres would
 // crash if it could not get the missing blocks of a segment later (PROTOCOL 12.2.b).
-func (s *shell) slowWAL(ctx context.Context, t agent.Task) error {
+func (s *shell) restoreWALInitZero(ctx context.Context, t agent.Task) error {
 	pg := s.n.pg
 	switch {
 	case t.Settings.FastWAL:
@@ -128,7 +128,7 @@ func (s *shell) slowWAL(ctx context.Context, t agent.Task) error {
 	return pg.QuickWAL(false)
 }
 
-func (s *shell) keepHouse(ctx context.Context, t agent.Task) (agent.Result, error) {
+func (s *shell) maintain(ctx context.Context, t agent.Task) (agent.Result, error) {
 	r := agent.Result{Altered: s.n.pg.Altered(), Barred: s.n.pg.Barred()}
 	var crowdErr error
 	if t.Primary { // first: what keeps clients out may also make the next steps fail
@@ -136,7 +136,7 @@ func (s *shell) keepHouse(ctx context.Context, t agent.Task) (agent.Result, erro
 	}
 	var err error
 	if r.Kept, err = s.n.pg.EnsureSlots(ctx, t.Members); err == nil {
-		err = s.keepSettings(ctx, t)
+		err = s.maintainSettings(ctx, t)
 	}
 	if err == nil {
 		var why string
@@ -153,26 +153,26 @@ func (s *shell) keepHouse(ctx context.Context, t agent.Task) (agent.Result, erro
 		r.Hoard, err = s.n.pg.Hoard(ctx)
 	}
 	if err == nil {
-		err = s.keepLogical(ctx, t, &r)
+		err = s.maintainLogicalSlots(ctx, t, &r)
 	}
 	return r, cmp.Or(err, crowdErr)
 }
 
-// keepLogical looks after the logical slots of users (PROTOCOL 12.7).
-func (s *shell) keepLogical(ctx context.Context, t agent.Task, r *agent.Result) error {
+// maintainLogicalSlots looks after the logical slots of users (PROTOCOL 12.7).
+func (s *shell) maintainLogicalSlots(ctx context.Context, t agent.Task, r *agent.Result) error {
 	l, err := s.n.pg.KeepLogical(ctx, pgctl.Consumers{Primary: t.Primary, Slots: t.Slots, Names: t.Settings.Names, Awaited: t.Settings.Awaited})
 	r.Slots, r.Ending, r.Unready, r.Advice, r.Decoding = l.Keep, l.End, l.Unready, l.Advice, l.Decoding
 	return err
 }
 
-func (s *shell) keepSettings(ctx context.Context, t agent.Task) error {
+func (s *shell) maintainSettings(ctx context.Context, t agent.Task) error {
 	pg := s.n.pg
 	if changed, err := pg.RefreshHBA(); err != nil {
 		return err
 	} else if changed {
 		s.n.log.Debug("pg_hba.conf or pg_ident.conf is read again: yours has changed, or an address of a member")
 	}
-	if err := s.slowWAL(ctx, t); err != nil {
+	if err := s.restoreWALInitZero(ctx, t); err != nil {
 		return err
 	}
 	if over, err := pg.UndoOverrides(ctx); err != nil { // on standbys too: with fsync=off they would acknowledge what is not on their disks
@@ -192,7 +192,7 @@ func (s *shell) keepSettings(ctx context.Context, t agent.Task) error {
 	return s.comparePassword(ctx)
 }
 
-func settings(t agent.Task) pgctl.Settings {
+func taskSettings(t agent.Task) pgctl.Settings {
 	if t.Standby {
 		return pgctl.Nobody()
 	}

@@ -21,12 +21,12 @@ func TestStartWaitsForTheNextWatchdog(t *testing.T) {
 		}
 		return nil
 	}
-	if err := until(t.Context(), next); err != nil || asked != 3 {
+	if err := pollUntil(t.Context(), next); err != nil || asked != 3 {
 		t.Fatalf("asked %d times: %v", asked, err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
-	if err := until(ctx, func() error { return watchdog.ErrGone }); !errors.Is(err, watchdog.ErrGone) {
+	if err := pollUntil(ctx, func() error { return watchdog.ErrGone }); !errors.Is(err, watchdog.ErrGone) {
 		t.Fatalf("without a watchdog: %v", err)
 	}
 }

@@ -18,19 +18,19 @@ import (
 	"github.com/pgquorum/pgquorum/internal/entrypoint/subprocess"
 )
 
-// beat is the one timer for everything that a node at rest does regularly, so that it wakes up once for all of it. It is a timer
+// sharedTicker is the one timer for everything that a node at rest does regularly, so that it wakes up once for all of it. It is a timer
 // of the kernel: each of Go's own timers wakes another thread of the runtime too.
-type beat struct {
-	file      *os.File
-	listeners []chan struct{}
+type sharedTicker struct {
+	file        *os.File
+	subscribers []chan struct{}
 }
 
-func newBeat() (*beat, error) {
+func newSharedTicker() (*sharedTicker, error) {
 	fd, err := unix.TimerfdCreate(unix.CLOCK_MONOTONIC, unix.TFD_CLOEXEC|unix.TFD_NONBLOCK)
 	if err != nil {
 		return nil, fmt.Errorf("make timer: %w", err)
 	}
-	b := &beat{file: os.NewFile(uintptr(fd), "beat")}
+	b := &sharedTicker{file: os.NewFile(uintptr(fd), "beat")}
 	every := unix.NsecToTimespec(int64(agent.Beat))
 	if err := unix.TimerfdSettime(fd, 0, &unix.ItimerSpec{Interval: every, Value: every}, nil); err != nil {
 		_ = b.file.Close()
@@ -39,15 +39,15 @@ func newBeat() (*beat, error) {
 	return b, nil
 }
 
-// listen returns a channel that gets a value at every beat. A slow reader misses some. Call it before run.
-func (b *beat) listen() <-chan struct{} {
+// subscribe returns a channel that gets a value at every beat. A slow reader misses some. Call it before run.
+func (b *sharedTicker) subscribe() <-chan struct{} {
 	c := make(chan struct{}, 1)
-	b.listeners = append(b.listeners, c)
+	b.subscribers = append(b.subscribers, c)
 	return c
 }
 
 // run beats until ctx ends, and calls each at every beat.
-func (b *beat) run(ctx context.Context, each func()) error {
+func (b *sharedTicker) run(ctx context.Context, each func()) error {
 	defer context.AfterFunc(ctx, func() { _ = b.file.Close() })()
 	conn, err := b.file.SyscallConn()
 	if err != nil {
@@ -73,7 +73,7 @@ func (b *beat) run(ctx context.Context, each func()) error {
 			return fmt.Errorf("wait for the timer: %w", err)
 		}
 		each()
-		for _, c := range b.listeners {
+		for _, c := range b.subscribers {
 			select {
 			case c <- struct{}{}:
 			default:
@@ -83,60 +83,60 @@ func (b *beat) run(ctx context.Context, each func()) error {
 }
 
 const (
-	// restFor is how long a node must have been at rest before it uses only one processor.
-	restFor = time.Second
-	// freeEvery is how often it then gives memory back that it does not need any more, as after its start.
-	freeEvery = 10 * time.Minute
+	// idleDelay is how long a node must have been at rest before it uses only one processor.
+	idleDelay = time.Second
+	// releaseMemoryInterval is how often it then gives memory back that it does not need any more, as after its start.
+	releaseMemoryInterval = 10 * time.Minute
 )
 
-// pace lets a node at rest use one processor only. With more of them, Go's runtime wakes a second thread for each message, which
+// procLimiter lets a node at rest use one processor only. With more of them, Go's runtime wakes a second thread for each message, which
 // looks for work and finds none. When the rest ends, the node gets all processors back.
-type pace struct {
-	calm *atomic.Bool
-	due  chan struct{}
-	use  func(processors int) (before int) // runtime.GOMAXPROCS
-	free func()                            // subprocess.GiveBack
+type procLimiter struct {
+	idle          *atomic.Bool
+	changed       chan struct{}
+	setMaxProcs   func(processors int) (before int) // runtime.GOMAXPROCS
+	releaseMemory func()                            // subprocess.GiveBack
 }
 
-func newPace() pace {
-	return pace{calm: new(atomic.Bool), due: make(chan struct{}, 1), use: runtime.GOMAXPROCS, free: subprocess.GiveBack}
+func newProcLimiter() procLimiter {
+	return procLimiter{idle: new(atomic.Bool), changed: make(chan struct{}, 1), setMaxProcs: runtime.GOMAXPROCS, releaseMemory: subprocess.GiveBack}
 }
 
-func (p pace) set(calm bool) {
-	p.calm.Store(calm)
+func (p procLimiter) setIdle(calm bool) {
+	p.idle.Store(calm)
 	select {
-	case p.due <- struct{}{}:
+	case p.changed <- struct{}{}:
 	default:
 	}
 }
 
 // run changes the number of processors. It has a goroutine of its own, because the runtime stops all others for that, and first
 // waits for the end of a garbage collection.
-func (p pace) run(ctx context.Context) {
-	all := p.use(0)
-	defer p.use(all)
+func (p procLimiter) run(ctx context.Context) {
+	all := p.setMaxProcs(0)
+	defer p.setMaxProcs(all)
 	var freed time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-p.due:
+		case <-p.changed:
 		}
-		if !p.calm.Load() {
-			p.use(all)
+		if !p.idle.Load() {
+			p.setMaxProcs(all)
 			continue
 		}
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(restFor):
+		case <-time.After(idleDelay):
 		}
-		if !p.calm.Load() {
+		if !p.idle.Load() {
 			continue
 		}
-		p.use(1)
-		if now := time.Now(); now.Sub(freed) > freeEvery {
-			p.free()
+		p.setMaxProcs(1)
+		if now := time.Now(); now.Sub(freed) > releaseMemoryInterval {
+			p.releaseMemory()
 			freed = now
 		}
 	}

@@ -12,11 +12,11 @@ import (
 
 // A beat reaches everybody, and who does not listen holds up nobody.
 func TestBeat(t *testing.T) {
-	b, err := newBeat()
+	b, err := newSharedTicker()
 	if err != nil {
 		t.Fatal(err)
 	}
-	heard, deaf := b.listen(), b.listen()
+	heard, deaf := b.subscribe(), b.subscribe()
 	each := make(chan struct{}, 100)
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
@@ -46,8 +46,8 @@ func TestBeat(t *testing.T) {
 func TestPace(t *testing.T) {
 	const all = 8
 	used := make(chan int, 10)
-	p := newPace()
-	p.use = func(n int) int {
+	p := newProcLimiter()
+	p.setMaxProcs = func(n int) int {
 		if n > 0 {
 			used <- n
 		}
@@ -69,14 +69,14 @@ func TestPace(t *testing.T) {
 		}
 		return time.Since(began)
 	}
-	p.set(true)
-	if took := next(1); took < restFor/2 {
+	p.setIdle(true)
+	if took := next(1); took < idleDelay/2 {
 		t.Fatalf("one processor after %s of rest", took)
 	}
-	p.set(false)
+	p.setIdle(false)
 	next(all)
-	p.set(true)
-	p.set(false) // within the second
+	p.setIdle(true)
+	p.setIdle(false) // within the second
 	next(all)
 	cancel()
 	<-done

@@ -35,11 +35,11 @@ type shell struct {
 
 	status  *cluster.Status // the last one that was sent
 	encoded []byte
-	pace    pace
+	procs   procLimiter
 }
 
 func newShell(n *node) *shell {
-	return &shell{n: n, requests: map[uint64]chan cluster.Response{}, lastID: n.opt.Agent.Boot.ID, pace: newPace()}
+	return &shell{n: n, requests: map[uint64]chan cluster.Response{}, lastID: n.opt.Agent.Boot.ID, procs: newProcLimiter()}
 }
 
 // raftSender sends raft's messages.
@@ -58,7 +58,7 @@ func (s *raftSender) Send(to uint64, m *raftpb.Message) bool {
 // Send gives an envelope to a peer. It is called by the loop alone.
 func (s *shell) Send(to cluster.Incarnation, env cluster.Envelope, later bool) {
 	if env.Leaving != nil { // a planned stop begins: new clients go elsewhere
-		go s.n.doors.Close()
+		go s.n.gatewayProc.Close()
 	}
 	env.ClusterID, env.From, env.Boot = *s.n.clusterID.Load(), s.n.opt.Agent.Self, s.n.opt.Agent.Boot
 	b := s.encoded
@@ -80,7 +80,7 @@ func (s *shell) Send(to cluster.Incarnation, env cluster.Envelope, later bool) {
 }
 
 // Calm is told whether the node is at rest.
-func (s *shell) Calm(yes bool) { s.pace.set(yes) }
+func (s *shell) Calm(yes bool) { s.procs.setIdle(yes) }
 
 // Service is told what this node does for clients. Gateways look themselves, so that they never hear what was true before.
 func (s *shell) Service(view.Service) { s.n.gateways.Changed() }
@@ -121,7 +121,7 @@ func (s *shell) ForgetLeader(campaign bool) {
 }
 
 // SavePromise makes a promise durable.
-func (s *shell) SavePromise(e cluster.Epoch) error { return s.n.store.savePromise(e) }
+func (s *shell) SavePromise(e cluster.Epoch) error { return s.n.files.savePromise(e) }
 
 // Work does one task on Postgres, and counts it for the metrics.
 func (s *shell) Work(ctx context.Context, t agent.Task, progress func(string)) (agent.Result, error) {
@@ -129,7 +129,7 @@ func (s *shell) Work(ctx context.Context, t agent.Task, progress func(string)) (
 		return agent.Result{}, errWitness
 	}
 	begun := Now()
-	r, err := s.work(ctx, t, progress)
+	r, err := s.dispatchTask(ctx, t, progress)
 	result := "ok"
 	switch {
 	case err != nil && errors.Is(ctx.Err(), context.Canceled):
@@ -144,7 +144,7 @@ func (s *shell) Work(ctx context.Context, t agent.Task, progress func(string)) (
 
 // Deadline moves the watchdog's deadline.
 func (s *shell) Deadline(at time.Duration) {
-	d := s.n.dog.Load()
+	d := s.n.watchdog.Load()
 	if d == nil {
 		return
 	}
@@ -177,7 +177,7 @@ func (s *shell) Recover(st *cluster.State, r cluster.Response) {
 		if st.Level >= cluster.LevelStore {
 			g.Store = s.n.fsm.Store.Recovered()
 		}
-		err := s.n.store.saveRecovery(g)
+		err := s.n.files.saveRecovery(g)
 		if err != nil {
 			r.OK, r.Msg = false, err.Error()
 		}
@@ -188,13 +188,13 @@ func (s *shell) Recover(st *cluster.State, r cluster.Response) {
 	}()
 }
 
-// guestWait is enough for a command that has its answer. A shell that stays open is not waited for any longer.
-const guestWait = 2 * time.Second
+// execWaitTimeout is enough for a command that has its answer. A shell that stays open is not waited for any longer.
+const execWaitTimeout = 2 * time.Second
 
-// awaitGuests waits for the commands of `docker exec`, which have no parent in the container. The end of PID 1 would kill them, and an
+// waitForExecs waits for the commands of `docker exec`, which have no parent in the container. The end of PID 1 would kill them, and an
 // order that was carried out would seem to have failed.
-func awaitGuests(list func() ([]procfs.Process, error)) {
-	for end := Now() + guestWait; Now() < end; time.Sleep(10 * time.Millisecond) {
+func waitForExecs(list func() ([]procfs.Process, error)) {
+	for end := Now() + execWaitTimeout; Now() < end; time.Sleep(10 * time.Millisecond) {
 		all, err := list()
 		if err == nil && !slices.ContainsFunc(all, func(p procfs.Process) bool { return p.Parent == 0 && p.PID != 1 }) {
 			return
@@ -209,15 +209,15 @@ func (s *shell) Fatal(err error) { s.n.fail(err) }
 func (s *shell) request(ctx context.Context, r cluster.Request) (cluster.Response, error) {
 	l := s.n.links.loop()
 	if l == nil {
-		return cluster.Response{}, errEarly
+		return cluster.Response{}, errNotReady
 	}
-	return s.await(ctx, r, func(r cluster.Request) { l.Post(agent.Requested{Request: r}) })
+	return s.roundTrip(ctx, r, func(r cluster.Request) { l.Post(agent.Requested{Request: r}) })
 }
 
-var errEarly = errors.New("the cluster is not formed yet")
+var errNotReady = errors.New("the cluster is not formed yet")
 
-// await gives a request to whoever carries it out, and waits for his answer.
-func (s *shell) await(ctx context.Context, r cluster.Request, give func(cluster.Request)) (cluster.Response, error) {
+// roundTrip gives a request to whoever carries it out, and waits for his answer.
+func (s *shell) roundTrip(ctx context.Context, r cluster.Request, give func(cluster.Request)) (cluster.Response, error) {
 	ch := make(chan cluster.Response, 1)
 	s.mu.Lock()
 	s.lastID++

@@ -12,7 +12,7 @@ import (
 
 // TestLateAnswer: the answer to an order that was given before PID 1 was started again ends no order of this boot.
 func TestLateAnswer(t *testing.T) {
-	n := worker(t, &fakePG{}).n
+	n := newTestShell(t, &fakePG{}).n
 	n.opt.Agent.Boot.ID = 0x5eed
 	n.links = newLinks(n)
 	n.links.attach(n.loop)
@@ -43,7 +43,7 @@ func TestLateAnswer(t *testing.T) {
 // TestGuestsAreAwaited: PID 1 does not end while the command runs that has ordered the recovery.
 func TestGuestsAreAwaited(t *testing.T) {
 	looks := 0
-	awaitGuests(func() ([]procfs.Process, error) {
+	waitForExecs(func() ([]procfs.Process, error) {
 		all := []procfs.Process{{PID: 1}, {PID: 9, Parent: 1}}
 		if looks++; looks == 1 {
 			all = append(all, procfs.Process{PID: 70})

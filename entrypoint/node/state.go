@@ -8,8 +8,8 @@ import (
 	"github.com/pgquorum/pgquorum/raft/fsm"
 )
 
-// noted is what the volume knows of the replicated state.
-type noted struct {
+// persistedState is what the volume knows of the replicated state.
+type persistedState struct {
 	registered bool // its list of boots begins with this one
 	level      int
 }
@@ -21,14 +21,14 @@ func (n *node) stateChanged(c fsm.Change) error {
 		if err != nil {
 			return err
 		}
-		n.pg.SetCredentials(n.keepPasswords(c.State, credentials))
+		n.pg.SetCredentials(n.withFormat1Passwords(c.State, credentials))
 	}
 	// What comes before this boot is registered happened before it.
-	if c.Command != nil && c.Command.BeginElection != nil && c.State != c.Old && n.noted.registered {
+	if c.Command != nil && c.Command.BeginElection != nil && c.State != c.Old && n.persisted.registered {
 		n.counters.Election(c.Command.BeginElection.Cause)
 	}
-	n.noteRegistered(c.State)
-	n.noteLevel(c.State)
+	n.persistRegistration(c.State)
+	n.persistLevel(c.State)
 	n.loop.Post(agent.Applied{Index: c.Index, State: c.State, Events: c.Events})
 	if c.Command == nil || c.Command.Register != nil {
 		n.tr.Load().PeersChanged()
@@ -37,25 +37,25 @@ func (n *node) stateChanged(c fsm.Change) error {
 	return nil
 }
 
-// noteLevel notes on the volume which program it needs from now on, so that an older one ends before it touches anything.
+// persistLevel notes on the volume which program it needs from now on, so that an older one ends before it touches anything.
 // Without the note it ends when it comes to the entry that raised the level.
-func (n *node) noteLevel(s *cluster.State) {
-	if s.Level <= n.noted.level {
+func (n *node) persistLevel(s *cluster.State) {
+	if s.Level <= n.persisted.level {
 		return
 	}
-	n.noted.level = s.Level
-	if err := n.store.saveNeeds(cluster.Program{Level: s.Level, Version: n.opt.Agent.Program.Version}); err != nil {
+	n.persisted.level = s.Level
+	if err := n.files.saveNeeds(cluster.Program{Level: s.Level, Version: n.opt.Agent.Program.Version}); err != nil {
 		n.log.Warn("level not written", "err", err)
 	}
 }
 
-// noteRegistered makes the volume's list of boots begin with this one once it is registered. If that fails, the list is
+// persistRegistration makes the volume's list of boots begin with this one once it is registered. If that fails, the list is
 // longer than it need be, and still true.
-func (n *node) noteRegistered(s *cluster.State) {
-	if me := s.Member(n.opt.Agent.Self); n.noted.registered || me == nil || me.Boot != n.opt.Agent.Boot {
+func (n *node) persistRegistration(s *cluster.State) {
+	if me := s.Member(n.opt.Agent.Self); n.persisted.registered || me == nil || me.Boot != n.opt.Agent.Boot {
 		return
 	}
-	n.noted.registered = true
+	n.persisted.registered = true
 	if err := n.opt.Registered(); err != nil {
 		n.log.Warn("list of boots not written", "err", err)
 	}

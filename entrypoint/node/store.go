@@ -16,8 +16,8 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
-// store holds the small durable files of a node, beside raft's log.
-type store struct {
+// stateFiles holds the small durable files of a node, beside raft's log.
+type stateFiles struct {
 	dir        string
 	kernelBoot string
 
@@ -26,7 +26,7 @@ type store struct {
 	floor      cluster.Position
 	servedHere bool // a primary ran here under this boot of the host's kernel
 	needs      cluster.Program
-	besides    []string // clusters beside which this node's own has worked
+	coexisting []string // clusters beside which this node's own has worked
 }
 
 type promiseFile struct {
@@ -37,11 +37,11 @@ type servedFile struct {
 	KernelBoot string `json:"kernel_boot"`
 }
 
-func openStore(dir, kernelBoot string) (*store, error) {
-	s := &store{dir: dir, kernelBoot: kernelBoot}
+func openStateFiles(dir, kernelBoot string) (*stateFiles, error) {
+	s := &stateFiles{dir: dir, kernelBoot: kernelBoot}
 	var p promiseFile
 	var v servedFile
-	for name, into := range map[string]any{"promise": &p, "floor.json": &s.floor, "served.json": &v, "needs.json": &s.needs, "beside.json": &s.besides} {
+	for name, into := range map[string]any{"promise": &p, "floor.json": &s.floor, "served.json": &v, "needs.json": &s.needs, "beside.json": &s.coexisting} {
 		if err := s.read(name, into); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return nil, err
 		}
@@ -60,7 +60,7 @@ func openStore(dir, kernelBoot string) (*store, error) {
 // damagedFix is the way out when a file on the volume cannot be read.
 const damagedFix = "; if the other nodes serve, give this one an empty volume (docs/runbook.md)"
 
-func (s *store) read(name string, into any) error {
+func (s *stateFiles) read(name string, into any) error {
 	b, err := os.ReadFile(filepath.Join(s.dir, name))
 	if err != nil {
 		return err
@@ -71,12 +71,12 @@ func (s *store) read(name string, into any) error {
 	return nil
 }
 
-func (s *store) write(name string, v any) error { return s.writeBy(durable.WriteFile, name, v) }
+func (s *stateFiles) write(name string, v any) error { return s.writeWith(durable.WriteFile, name, v) }
 
 // rewrite is for what a node has to write on a full disk too.
-func (s *store) rewrite(name string, v any) error { return s.writeBy(durable.Rewrite, name, v) }
+func (s *stateFiles) rewrite(name string, v any) error { return s.writeWith(durable.Rewrite, name, v) }
 
-func (s *store) writeBy(write func(string, []byte) error, name string, v any) error {
+func (s *stateFiles) writeWith(write func(string, []byte) error, name string, v any) error {
 	b, err := json.Marshal(v)
 	if err != nil {
 		return err
@@ -85,7 +85,7 @@ func (s *store) writeBy(write func(string, []byte) error, name string, v any) er
 }
 
 // savePromise raises the promise; it is never lowered (PROTOCOL 1.7).
-func (s *store) savePromise(e cluster.Epoch) error {
+func (s *stateFiles) savePromise(e cluster.Epoch) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if e <= s.promise {
@@ -98,20 +98,20 @@ func (s *store) savePromise(e cluster.Epoch) error {
 	return nil
 }
 
-func (s *store) saveFloor(p cluster.Position) error { return s.rewrite("floor.json", p) }
+func (s *stateFiles) saveFloor(p cluster.Position) error { return s.rewrite("floor.json", p) }
 
-func (s *store) saveServed() error {
+func (s *stateFiles) saveServed() error {
 	return s.rewrite("served.json", servedFile{KernelBoot: s.kernelBoot})
 }
 
 // saveNeeds notes which program this volume needs at least (PROTOCOL 2.5.c).
-func (s *store) saveNeeds(p cluster.Program) error { return s.write("needs.json", p) }
+func (s *stateFiles) saveNeeds(p cluster.Program) error { return s.write("needs.json", p) }
 
-func (s *store) saveOffer(o cluster.Offer) error { return s.write("offer.json", o) }
+func (s *stateFiles) saveOffer(o cluster.Offer) error { return s.write("offer.json", o) }
 
 // seed returns this node's part of the cluster's seed. If it has made an offer before, the part stays the same: a peer that still
 // holds the old offer would compute another genesis (PROTOCOL 9.2).
-func (s *store) seed() string {
+func (s *stateFiles) seed() string {
 	var o cluster.Offer
 	if err := s.read("offer.json", &o); err == nil && o.Seed != "" {
 		return o.Seed
@@ -120,20 +120,20 @@ func (s *store) seed() string {
 }
 
 // saveRecovery writes the genesis of the cluster that replaces this node's at the next start.
-func (s *store) saveRecovery(g genesisFile) error { return s.write(recoveryFile, g) }
+func (s *stateFiles) saveRecovery(g genesisFile) error { return s.write(recoveryFile, g) }
 
-// leftFile says that the cluster goes on without this volume.
-type leftFile struct {
+// exclusionFile says that the cluster goes on without this volume.
+type exclusionFile struct {
 	Node    cluster.NodeName `json:"node"` // from which this node heard it
 	Cluster string           `json:"cluster"`
 }
 
-func (s *store) saveLeft(l leftFile) error { return s.write("left.json", l) }
+func (s *stateFiles) saveExclusion(l exclusionFile) error { return s.write("left.json", l) }
 
-// left says why this volume takes no part any more; empty: it does. A new one that was still waiting to be taken into the old cluster has
+// exclusionReason says why this volume takes no part any more; empty: it does. A new one that was still waiting to be taken into the old cluster has
 // nothing to keep, and has never voted. It forgets that cluster, and so joins the new one.
-func (s *store) left(hasData bool) (string, error) {
-	var l leftFile
+func (s *stateFiles) exclusionReason(hasData bool) (string, error) {
+	var l exclusionFile
 	err := s.read("left.json", &l)
 	if errors.Is(err, os.ErrNotExist) {
 		return "", nil
@@ -151,40 +151,40 @@ func (s *store) left(hasData bool) (string, error) {
 const rolledBackFile = "rolledback.json"
 
 // saveRolledBack notes that this volume lacks what it once had, though its list of boots does not show it.
-func (s *store) saveRolledBack() error { return s.write(rolledBackFile, true) }
+func (s *stateFiles) saveRolledBack() error { return s.write(rolledBackFile, true) }
 
-func (s *store) rolledBack() (yes bool, err error) {
+func (s *stateFiles) rolledBack() (yes bool, err error) {
 	if err = s.read(rolledBackFile, &yes); errors.Is(err, os.ErrNotExist) {
 		err = nil
 	}
 	return yes, err
 }
 
-// saveBeside notes that this node's own cluster works beside one that an operator had go on without it (PROTOCOL 9.10).
-func (s *store) saveBeside(id string) error {
+// saveCoexisting notes that this node's own cluster works beside one that an operator had go on without it (PROTOCOL 9.10).
+func (s *stateFiles) saveCoexisting(id string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if slices.Contains(s.besides, id) {
+	if slices.Contains(s.coexisting, id) {
 		return nil
 	}
-	ids := append(slices.Clone(s.besides), id)
+	ids := append(slices.Clone(s.coexisting), id)
 	if err := s.write("beside.json", ids); err != nil {
 		return err
 	}
-	s.besides = ids
+	s.coexisting = ids
 	return nil
 }
 
-// beside reports whether this node's cluster has worked beside one of these.
-func (s *store) beside(ids ...string) bool {
+// coexistsWith reports whether this node's cluster has worked beside one of these.
+func (s *stateFiles) coexistsWith(ids ...string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.ContainsFunc(ids, func(id string) bool { return slices.Contains(s.besides, id) })
+	return slices.ContainsFunc(ids, func(id string) bool { return slices.Contains(s.coexisting, id) })
 }
 
-func (s *store) saveGenesis(g genesisFile) error { return s.write("genesis.json", g) }
+func (s *stateFiles) saveGenesis(g genesisFile) error { return s.write("genesis.json", g) }
 
-func (s *store) genesis() (genesisFile, error) {
+func (s *stateFiles) genesis() (genesisFile, error) {
 	var g genesisFile
 	return g, s.read("genesis.json", &g)
 }

@@ -20,14 +20,14 @@ import (
 func TestStoreOnlyGrows(t *testing.T) {
 	dir := t.TempDir()
 	for _, step := range []struct{ epoch, promise cluster.Epoch }{{0, 0}, {2, 2}, {1, 2}, {5, 5}} {
-		s, err := openStore(dir, "kernel")
+		s, err := openStateFiles(dir, "kernel")
 		if err != nil {
 			t.Fatal(err)
 		}
 		if err := s.savePromise(step.epoch); err != nil {
 			t.Fatal(err)
 		}
-		again, err := openStore(dir, "kernel")
+		again, err := openStateFiles(dir, "kernel")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -42,9 +42,9 @@ func TestRolledBackIsKept(t *testing.T) {
 	dir, boots := t.TempDir(), []cluster.Boot{{Number: 3, ID: 30}}
 	start := func() *node {
 		t.Helper()
-		s, err := openStore(dir, "kernel")
-		n := &node{store: s, opt: Options{Agent: agent.Options{Boots: boots}, Postgres: pgctl.Options{StateDir: dir}}}
-		if err := errors.Join(err, n.recover(), n.hideBoots()); err != nil {
+		s, err := openStateFiles(dir, "kernel")
+		n := &node{files: s, opt: Options{Agent: agent.Options{Boots: boots}, Postgres: pgctl.Options{StateDir: dir}}}
+		if err := errors.Join(err, n.applyForcedRecovery(), n.hideBootsIfRolledBack()); err != nil {
 			t.Fatal(err)
 		}
 		return n
@@ -53,13 +53,13 @@ func TestRolledBackIsKept(t *testing.T) {
 	if n.opt.Agent.Boots == nil {
 		t.Error("a volume that is in order has no boots")
 	}
-	if err := n.store.saveRolledBack(); err != nil {
+	if err := n.files.saveRolledBack(); err != nil {
 		t.Fatal(err)
 	}
 	if n = start(); (&cluster.Member{Boot: boots[0]}).MayLink(n.opt.Agent.Boots) {
 		t.Error("the others accept it")
 	}
-	if err := n.store.saveRecovery(genesisFile{ClusterID: "new"}); err != nil {
+	if err := n.files.saveRecovery(genesisFile{ClusterID: "new"}); err != nil {
 		t.Fatal(err)
 	}
 	if start().opt.Agent.Boots == nil {
@@ -71,7 +71,7 @@ func TestRolledBackIsKept(t *testing.T) {
 func TestFloor(t *testing.T) {
 	dir := t.TempDir()
 	for _, floor := range []cluster.Position{{}, {Timeline: 3, LSN: 500}, {}} {
-		s, err := openStore(dir, "kernel")
+		s, err := openStateFiles(dir, "kernel")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -83,7 +83,7 @@ func TestFloor(t *testing.T) {
 		if err := s.saveFloor(floor); err != nil {
 			t.Fatal(err)
 		}
-		if s, err = openStore(dir, "kernel"); err != nil || s.floor != floor {
+		if s, err = openStateFiles(dir, "kernel"); err != nil || s.floor != floor {
 			t.Errorf("floor %v, want %v (%v)", s.floor, floor, err)
 		}
 	}
@@ -104,7 +104,7 @@ func TestOutdatedProgram(t *testing.T) {
 		n.shell = &shell{n: n}
 		n.fsm.Program, n.fsm.Changed = old, func(fsm.Change) error { return nil }
 		var err error
-		if n.store, err = openStore(opt.Postgres.StateDir, "kernel"); err != nil {
+		if n.files, err = openStateFiles(opt.Postgres.StateDir, "kernel"); err != nil {
 			t.Fatal(err)
 		}
 		return n
@@ -131,19 +131,19 @@ func TestOutdatedProgram(t *testing.T) {
 	if n.fsm.State().Level != cluster.Level {
 		t.Error("it went on with the newer state")
 	}
-	outdated("peer", n.accept(transport.Hello{Name: "b", Node: 2, Program: newer, Needs: newer}))
+	outdated("peer", n.acceptLink(transport.Hello{Name: "b", Node: 2, Program: newer, Needs: newer}))
 	outdated("peer, to the node", <-n.fatal)
-	if err := n.accept(transport.Hello{Name: "c", Node: 3, Program: cluster.Program{Level: cluster.Level - 1}}); err == nil || len(n.fatal) != 0 {
+	if err := n.acceptLink(transport.Hello{Name: "c", Node: 3, Program: cluster.Program{Level: cluster.Level - 1}}); err == nil || len(n.fatal) != 0 {
 		t.Errorf("an older peer: %v", err)
 	}
 
-	if err := start().store.saveNeeds(old); err != nil || start().openStore() != nil {
+	if err := start().files.saveNeeds(old); err != nil || start().loadStateFiles() != nil {
 		t.Errorf("the same program does not start again: %v", err)
 	}
-	if err := start().store.saveNeeds(newer); err != nil {
+	if err := start().files.saveNeeds(newer); err != nil {
 		t.Fatal(err)
 	}
-	outdated("volume", start().openStore())
+	outdated("volume", start().loadStateFiles())
 }
 
 // TestLeave: a node stands aside for a cluster that an operator had go on without it, unless its own has worked beside that one. It
@@ -151,44 +151,44 @@ func TestOutdatedProgram(t *testing.T) {
 func TestLeave(t *testing.T) {
 	dir, ours := t.TempDir(), "ours"
 	start := func() *node {
-		s, err := openStore(dir, "kernel")
+		s, err := openStateFiles(dir, "kernel")
 		if err != nil {
 			t.Fatal(err)
 		}
-		n := &node{store: s, fatal: make(chan error, 1)}
+		n := &node{files: s, fatal: make(chan error, 1)}
 		n.clusterID.Store(&ours)
 		return n
 	}
 	theirs := transport.Hello{Name: "b", Cluster: "theirs", Former: []string{ours}}
 	for _, led := range []bool{true, false} {
 		n := start()
-		n.led.Store(led)
-		if err := n.accept(theirs); err == nil || len(n.fatal) != 0 {
+		n.hasLeader.Store(led)
+		if err := n.acceptLink(theirs); err == nil || len(n.fatal) != 0 {
 			t.Errorf("led %v: it takes the link, or ends: %v", led, err)
 		}
 	}
 	again := transport.Hello{Name: "b", Cluster: "recovered once more", Former: []string{ours, "theirs"}}
-	if err := start().accept(again); err == nil {
+	if err := start().acceptLink(again); err == nil {
 		t.Error("it takes the link")
 	}
-	if why, err := start().store.left(false); why != "" || err != nil {
+	if why, err := start().files.exclusionReason(false); why != "" || err != nil {
 		t.Errorf("it does not start again: %s, %v", why, err)
 	}
 
 	for _, member := range []bool{false, true} { // a new volume that had only begun to join forgets the old cluster
 		n := start()
-		err := n.store.saveGenesis(genesisFile{ClusterID: ours})
+		err := n.files.saveGenesis(genesisFile{ClusterID: ours})
 		if member {
-			err = errors.Join(err, n.store.saveNeeds(cluster.Program{Level: 1}))
+			err = errors.Join(err, n.files.saveNeeds(cluster.Program{Level: 1}))
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := n.accept(transport.Hello{Name: "c", Cluster: "another", Former: []string{ours}}); err == nil || len(n.fatal) != 1 {
+		if err := n.acceptLink(transport.Hello{Name: "c", Cluster: "another", Former: []string{ours}}); err == nil || len(n.fatal) != 1 {
 			t.Errorf("without a leader: it does not end: %v", err)
 		}
-		why, err := start().store.left(false)
-		if _, gone := n.store.genesis(); (why != "") != member || (gone == nil) != member || err != nil {
+		why, err := start().files.exclusionReason(false)
+		if _, gone := n.files.genesis(); (why != "") != member || (gone == nil) != member || err != nil {
 			t.Errorf("it was a member: %t; it stands aside: %q, %v; its genesis: %v", member, why, err, gone)
 		}
 	}
@@ -198,8 +198,8 @@ func TestLeave(t *testing.T) {
 func TestRecoveryDropsTheFloor(t *testing.T) {
 	n := &node{}
 	n.opt.Postgres.StateDir = t.TempDir()
-	open := func() *store {
-		s, err := openStore(n.opt.Postgres.StateDir, "kernel")
+	open := func() *stateFiles {
+		s, err := openStateFiles(n.opt.Postgres.StateDir, "kernel")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -209,11 +209,11 @@ func TestRecoveryDropsTheFloor(t *testing.T) {
 	if err := errors.Join(old.saveFloor(cluster.Position{Timeline: 3, LSN: 100}), old.write(recoveryFile, genesisFile{})); err != nil {
 		t.Fatal(err)
 	}
-	n.store = open()
-	if err := n.recover(); err != nil {
+	n.files = open()
+	if err := n.applyForcedRecovery(); err != nil {
 		t.Fatal(err)
 	}
-	if now, later := n.store.floor, open().floor; now.LSN != 0 || later.LSN != 0 {
+	if now, later := n.files.floor, open().floor; now.LSN != 0 || later.LSN != 0 {
 		t.Errorf("the floor is %s, and after a restart %s", now, later)
 	}
 }

@@ -20,8 +20,8 @@ const copyProtocol = "pgquorum-copy/1"
 // replayLimit is how long a standby may take to replay what it has, before its data can be replaced.
 const replayLimit = 10 * time.Second
 
-// guest takes a connection to the members' port that is no link.
-func (n *node) guest(ctx context.Context, c *tls.Conn) {
+// serveNonLink takes a connection to the members' port that is no link.
+func (n *node) serveNonLink(ctx context.Context, c *tls.Conn) {
 	if c.ConnectionState().NegotiatedProtocol != copyProtocol {
 		n.gateways.Serve(ctx, c)
 		return
@@ -47,12 +47,12 @@ func (s *shell) upgrade(ctx context.Context, t agent.Task) (r agent.Result, err 
 		err = pg.DropOther()
 	case agent.TaskInstall:
 		// The floor belongs to the data that were in use.
-		if err = errors.Join(s.n.store.saveFloor(cluster.Position{}), pg.Install(ctx, t.Keep)); err == nil {
-			return s.look(ctx)
+		if err = errors.Join(s.n.files.saveFloor(cluster.Position{}), pg.Install(ctx, t.Keep)); err == nil {
+			return s.inspect(ctx)
 		}
 	default:
 		if t.Peer != 0 {
-			r.Beside, err = s.takeOver(ctx, t)
+			r.Beside, err = s.receiveUpgrade(ctx, t)
 		} else {
 			r.Beside, err = pg.Upgrade(ctx, t.Timeline)
 		}
@@ -60,8 +60,8 @@ func (s *shell) upgrade(ctx context.Context, t agent.Task) (r agent.Result, err 
 	return r, err
 }
 
-// takeOver stops the standby, and makes the upgraded data of another node out of its own.
-func (s *shell) takeOver(ctx context.Context, t agent.Task) (u cluster.Upgraded, err error) {
+// receiveUpgrade stops the standby, and makes the upgraded data of another node out of its own.
+func (s *shell) receiveUpgrade(ctx context.Context, t agent.Task) (u cluster.Upgraded, err error) {
 	pg := s.n.pg
 	limit, cancel := context.WithTimeout(ctx, replayLimit)
 	defer cancel()

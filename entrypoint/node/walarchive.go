@@ -14,22 +14,22 @@ import (
 )
 
 const (
-	archivePass  = time.Second
-	archiveQuick = 100 * time.Millisecond // while there is work; and so soon a new primary begins
-	archiveQuiet = 30 * time.Second       // shorter failures come with every start and stop of Postgres
+	archiveInterval     = time.Second
+	archiveBusyInterval = 100 * time.Millisecond // while there is work; and so soon a new primary begins
+	archiveErrorGrace   = 30 * time.Second       // shorter failures come with every start and stop of Postgres
 )
 
-// keepArchive keeps the archive of the user's archive_command complete (PROTOCOL 12.13).
-func (n *node) keepArchive(ctx context.Context) {
+// maintainWALArchive keeps the archive of the user's archive_command complete (PROTOCOL 12.13).
+func (n *node) maintainWALArchive(ctx context.Context) {
 	keeper := n.pg.ArchiveKeeper()
 	told := agent.ArchivedSeen{Archived: &cluster.Archived{}}
 	n.loop.Post(told)
 	var due time.Time
 	var epoch cluster.Epoch // of the last pass
 	for quietSince := time.Now(); ; {
-		wait := archiveQuick
+		wait := archiveBusyInterval
 		if told.Archived == nil {
-			wait = archivePass
+			wait = archiveInterval
 		}
 		select {
 		case <-ctx.Done():
@@ -46,13 +46,13 @@ func (n *node) keepArchive(ctx context.Context) {
 		}
 		r, err := keeper.Pass(ctx, archiveCluster(v))
 		if epoch = v.Epoch().Epoch; !r.Busy {
-			due = time.Now().Add(archivePass)
+			due = time.Now().Add(archiveInterval)
 		} else {
 			due = time.Time{}
 		}
 		if err == nil {
 			quietSince = time.Now()
-		} else if time.Since(quietSince) > archiveQuiet {
+		} else if time.Since(quietSince) > archiveErrorGrace {
 			quietSince = time.Now()
 			n.log.Warn("the archive of archive_command may have gaps", "err", err)
 		}

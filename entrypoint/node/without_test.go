@@ -17,23 +17,23 @@ import (
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
 
-// offline is the shell of a node without raft and peers.
-type offline struct{ *shell }
+// offlineShell is the shell of a node without raft and peers.
+type offlineShell struct{ *shell }
 
-func (offline) Send(cluster.Incarnation, cluster.Envelope, bool) {}
-func (offline) Propose(cluster.Command)                          {}
-func (offline) Calm(bool)                                        {}
-func (offline) Service(view.Service)                             {}
+func (offlineShell) Send(cluster.Incarnation, cluster.Envelope, bool) {}
+func (offlineShell) Propose(cluster.Command)                          {}
+func (offlineShell) Calm(bool)                                        {}
+func (offlineShell) Service(view.Service)                             {}
 
-// without makes a node that has no Postgres, and lets it run until the test ends.
-func without(t *testing.T, kind string) *node {
+// nodeWithoutPostgres makes a node that has no Postgres, and lets it run until the test ends.
+func nodeWithoutPostgres(t *testing.T, kind string) *node {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "pgq") // t.TempDir is too long for a socket
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	n := worker(t, nil).n
+	n := newTestShell(t, nil).n
 	n.pg, n.links, n.opt.Postgres.RunDir, n.opt.Postgres.StateDir = nil, newLinks(n), dir, dir
 	n.gateways = gateway.NewHost(n.service, n.log)
 	n.opt.Agent = agent.Options{Self: 1, Name: "w", Witness: kind != "stands aside", Program: cluster.Program{Level: cluster.Level}}
@@ -45,12 +45,12 @@ func without(t *testing.T, kind string) *node {
 	}
 	if !n.opt.Agent.Witness {
 		n.opt.Old = Old{Member: true, Waits: "the volume is of Postgres 17"}
-		run(func() { _, _ = n.standAside(ctx) })
+		run(func() { _, _ = n.runInactive(ctx) })
 		soon, stop := context.WithTimeout(ctx, 10*time.Second)
 		defer stop()
-		if err := until(soon, func() error {
+		if err := pollUntil(soon, func() error {
 			if n.forming.Load() == nil {
-				return errEarly
+				return errNotReady
 			}
 			return nil
 		}); err != nil {
@@ -64,7 +64,7 @@ func without(t *testing.T, kind string) *node {
 	id := "ours"
 	n.clusterID.Store(&id)
 	n.shell, n.opt.Postgres.DataDir = newShell(n), ""
-	n.tr.Store(listening(t, transport.Hello{Name: "w"}, func(transport.Hello) error { return nil }))
+	n.tr.Store(startTransport(t, transport.Hello{Name: "w"}, func(transport.Hello) error { return nil }))
 	if _, err := n.servers(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -78,7 +78,7 @@ func without(t *testing.T, kind string) *node {
 		Members: []cluster.Member{{Inc: 1, Name: "w", Voter: true, Witness: true}, {Inc: 2, Name: "b", Voter: true}},
 		Configs: []cluster.VoterConfig{{Index: 1, Voters: []cluster.Incarnation{1, 2}}}, Epochs: []cluster.EpochRecord{{Epoch: 1, Primary: 2, Timeline: 1}},
 	}
-	n.loop = agent.NewLoop(agent.LoopOptions{Machine: o, Shell: offline{n.shell}, Clock: Now, Log: n.log})
+	n.loop = agent.NewLoop(agent.LoopOptions{Machine: o, Shell: offlineShell{n.shell}, Clock: Now, Log: n.log})
 	n.links.attach(n.loop)
 	run(func() { n.loop.Run(ctx) })
 	return n
@@ -90,17 +90,17 @@ func TestWithoutPostgres(t *testing.T) {
 	asks := map[string]ask{
 		"facts":            func(ctx context.Context, n *node) error { _, err := n.facts(ctx, ""); return err },
 		"facts of a peer":  func(ctx context.Context, n *node) error { _, _ = n.facts(ctx, "b"); return nil },
-		"order of a peer":  func(ctx context.Context, n *node) error { _, _ = n.operation(ctx, "b", "1"); return nil },
+		"order of a peer":  func(ctx context.Context, n *node) error { _, _ = n.peerOperation(ctx, "b", "1"); return nil },
 		"status":           func(_ context.Context, n *node) error { api.Status(apiNode{n}.View()); return nil },
 		"health":           func(_ context.Context, n *node) error { api.Ready(apiNode{n}.View()); return nil },
-		"ca":               func(_ context.Context, n *node) error { n.ca(); return nil },
+		"ca":               func(_ context.Context, n *node) error { n.caCertificate(); return nil },
 		"reload":           func(_ context.Context, n *node) error { n.reload(); return nil },
-		"a gateway's link": func(ctx context.Context, n *node) error { n.shut(ctx, netip.IPv6Loopback()); return nil },
+		"a gateway's link": func(ctx context.Context, n *node) error { n.gatewayTrustProblem(ctx, netip.IPv6Loopback()); return nil },
 	}
 	for _, op := range []cluster.Op{cluster.OpFacts, cluster.OpOrder} {
 		asks["a peer asks for "+string(op)] = func(_ context.Context, n *node) error {
 			if n.tr.Load() != nil { // one that stands aside has no peers
-				n.answerNode("b", cluster.Request{Op: op})
+				n.answerPeer("b", cluster.Request{Op: op})
 			}
 			return nil
 		}
@@ -114,7 +114,7 @@ func TestWithoutPostgres(t *testing.T) {
 		}
 	}
 	for _, kind := range []string{"witness", "witness that waits", "stands aside"} {
-		n := without(t, kind)
+		n := nodeWithoutPostgres(t, kind)
 		for name, ask := range asks {
 			func() {
 				defer func() {

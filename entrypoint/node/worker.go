@@ -20,11 +20,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// goneWait is how long an admission waits for the end of sessions that were terminated (PROTOCOL 5.7.e).
-const goneWait = 500 * time.Millisecond
+// sessionExitWait is how long an admission waits for the end of sessions that were terminated (PROTOCOL 5.7.e).
+const sessionExitWait = 500 * time.Millisecond
 
-// work does one task on Postgres.
-func (s *shell) work(ctx context.Context, t agent.Task, progress func(string)) (agent.Result, error) {
+// dispatchTask does one task on Postgres.
+func (s *shell) dispatchTask(ctx context.Context, t agent.Task, progress func(string)) (agent.Result, error) {
 	pg := s.n.pg
 	switch t.Kind {
 	case agent.TaskKill:
@@ -33,22 +33,22 @@ func (s *shell) work(ctx context.Context, t agent.Task, progress func(string)) (
 		if _, err := pg.Stop(ctx, pgctl.StopSpec{Patience: t.Patience, Timeout: max(t.Shutdown, agent.ShutdownLimit)}); err != nil {
 			return agent.Result{}, err
 		}
-		return s.look(context.WithoutCancel(ctx)) // a cancel only ends the patience with sessions: Postgres has stopped
+		return s.inspect(context.WithoutCancel(ctx)) // a cancel only ends the patience with sessions: Postgres has stopped
 	case agent.TaskFence:
 		f, err := pg.Fence(ctx)
-		return agent.Result{Known: f.Known, Position: f.Position, HighestTL: f.Highest, Backlog: f.Backlog, History: s.history(f.Position.Timeline)}, err
+		return agent.Result{Known: f.Known, Position: f.Position, HighestTL: f.Highest, Backlog: f.Backlog, History: s.timelineHistory(f.Position.Timeline)}, err
 	case agent.TaskLook:
-		return s.look(ctx)
+		return s.inspect(ctx)
 	case agent.TaskInit:
-		if err := s.makeData(ctx, progress); err != nil {
+		if err := s.initDataDir(ctx, progress); err != nil {
 			return agent.Result{}, err
 		}
-		return s.look(ctx)
+		return s.inspect(ctx)
 	case agent.TaskPrepare:
-		return s.prepare(ctx)
+		return s.prepareFounder(ctx)
 	case agent.TaskRecovery:
 		err := s.startStandby(ctx, t)
-		return agent.Result{Ended: ended(err)}, err
+		return agent.Result{Ended: exitCause(err)}, err
 	case agent.TaskPrimary:
 		return s.startPrimary(ctx, t)
 	case agent.TaskPromote:
@@ -56,13 +56,13 @@ func (s *shell) work(ctx context.Context, t agent.Task, progress func(string)) (
 	case agent.TaskAdmit:
 		return agent.Result{}, s.admit(ctx)
 	case agent.TaskSettle:
-		return s.settle(ctx, t)
+		return s.applySyncSettings(ctx, t)
 	case agent.TaskOrder:
-		return agent.Result{}, s.order(ctx, t)
+		return agent.Result{}, s.setUpstream(ctx, t)
 	case agent.TaskClone, agent.TaskRewind:
 		return s.rejoin(ctx, t, progress)
 	case agent.TaskHandover:
-		return s.handover(ctx, t)
+		return s.stopForSwitchover(ctx, t)
 	case agent.TaskRehearse, agent.TaskMakeNew, agent.TaskUpgrade, agent.TaskInstall, agent.TaskDropOther, agent.TaskAnalyze:
 		return s.upgrade(ctx, t)
 	case agent.TaskCheckpoint:
@@ -72,30 +72,30 @@ func (s *shell) work(ctx context.Context, t agent.Task, progress func(string)) (
 	case agent.TaskWatchFlush:
 		return agent.Result{}, s.watchFlush(ctx, t)
 	case agent.TaskKeepHouse:
-		return s.keepHouse(ctx, t)
+		return s.maintain(ctx, t)
 	case agent.TaskWrites:
-		return agent.Result{}, s.writes(ctx, t)
+		return agent.Result{}, s.setReadOnly(ctx, t)
 	case agent.TaskFirstChkpt, agent.TaskMakeRoom:
 		return agent.Result{}, pg.Checkpoint(ctx)
 	case agent.TaskResume:
-		return agent.Result{}, s.resume(ctx)
+		return agent.Result{}, s.resumeReplay(ctx)
 	case agent.TaskConfirmClone:
 		return agent.Result{}, pg.ConfirmStreaming()
 	case agent.TaskCloseGate:
-		return agent.Result{}, pg.CloseGateFor(ctx, settings(t))
+		return agent.Result{}, pg.CloseGateFor(ctx, taskSettings(t))
 	case agent.TaskOpenGate:
 		return agent.Result{}, pg.OpenGateFor(ctx, pgctl.Nobody())
 	case agent.TaskMakeBallast:
 		return agent.Result{}, s.makeBallast(ctx)
 	case agent.TaskCompare:
-		return s.compare(ctx, t, progress)
+		return s.checkVersions(ctx, t, progress)
 	case agent.TaskFate:
-		return s.fate(ctx, t)
+		return s.xactStatus(ctx, t)
 	}
 	return agent.Result{}, fmt.Errorf("unknown task %q", t.Kind)
 }
 
-func (s *shell) compare(ctx context.Context, t agent.Task, progress func(string)) (agent.Result, error) {
+func (s *shell) checkVersions(ctx context.Context, t agent.Task, progress func(string)) (agent.Result, error) {
 	job := indexcheck.Job{Needed: t.Checks, Rebuild: t.Rebuild}
 	if t.Primary {
 		job.Epoch = t.Epoch
@@ -115,23 +115,23 @@ func (s *shell) kill(ctx context.Context, t agent.Task) error {
 	return s.n.pg.Gone(ctx)
 }
 
-// soleCopy reports whether a cluster may go on with whatever was written to this node's data: a new one, and one in which nobody else
+// isSoleCopy reports whether a cluster may go on with whatever was written to this node's data: a new one, and one in which nobody else
 // holds commits.
-func (s *shell) soleCopy() bool {
+func (s *shell) isSoleCopy() bool {
 	st := s.n.fsm.State()
 	return st == nil || st.Phase == cluster.PhaseBlank || st.Primary() == s.n.opt.Agent.Self && len(st.D.Set) == 1 && st.Pending == nil
 }
 
-// look reads the disk and, when no Postgres runs, the end of its WAL.
-func (s *shell) look(ctx context.Context) (agent.Result, error) {
-	r, err := s.lookAtData(ctx)
+// inspect reads the disk and, when no Postgres runs, the end of its WAL.
+func (s *shell) inspect(ctx context.Context) (agent.Result, error) {
+	r, err := s.inspectDataDir(ctx)
 	if err == nil {
 		r.Beside, err = s.n.pg.Other()
 	}
 	return r, err
 }
 
-func (s *shell) lookAtData(ctx context.Context) (agent.Result, error) {
+func (s *shell) inspectDataDir(ctx context.Context) (agent.Result, error) {
 	d, err := s.n.pg.Disk(ctx)
 	if errors.Is(err, wal.ErrControlChecksum) {
 		err = fmt.Errorf("%w%s", err, damagedFix)
@@ -139,7 +139,7 @@ func (s *shell) lookAtData(ctx context.Context) (agent.Result, error) {
 	if err != nil {
 		return agent.Result{}, err
 	}
-	if d.Outside && !s.soleCopy() {
+	if d.Outside && !s.isSoleCopy() {
 		return agent.Result{Disk: cluster.DiskOutside, System: d.Control.SystemID}, nil
 	}
 	switch d.Kind {
@@ -174,12 +174,12 @@ func (s *shell) lookAtData(ctx context.Context) (agent.Result, error) {
 		return agent.Result{Disk: cluster.DiskInterrupted}, nil // the floor was stored before the rewind
 	}
 	r.Known, r.Claim, r.Position, r.Crashed = p.Known, p.Claim, p.Position, d.Control.State != wal.StateShutDown
-	r.History = s.history(max(r.DiskTL, r.Position.Timeline))
+	r.History = s.timelineHistory(max(r.DiskTL, r.Position.Timeline))
 	return r, nil
 }
 
-// history is that of the newest timeline of the data, if it can be read.
-func (s *shell) history(newest cluster.Timeline) cluster.History {
+// timelineHistory is that of the newest timeline of the data, if it can be read.
+func (s *shell) timelineHistory(newest cluster.Timeline) cluster.History {
 	h, err := wal.ReadHistory(s.n.opt.Postgres.DataDir+"/pg_wal", newest)
 	if err != nil {
 		s.n.log.Debug("no history of the newest timeline", "timeline", newest, "err", err)
@@ -187,11 +187,11 @@ func (s *shell) history(newest cluster.Timeline) cluster.History {
 	return h
 }
 
-func (s *shell) prepare(ctx context.Context) (agent.Result, error) {
+func (s *shell) prepareFounder(ctx context.Context) (agent.Result, error) {
 	if err := s.n.pg.Prepare(ctx); err != nil {
 		return agent.Result{}, err
 	}
-	r, err := s.look(ctx)
+	r, err := s.inspect(ctx)
 	if err != nil {
 		return r, err
 	}
@@ -203,16 +203,16 @@ func (s *shell) prepare(ctx context.Context) (agent.Result, error) {
 	return r, nil
 }
 
-// ended returns why Postgres ended, if the task failed for that reason.
-func ended(err error) agent.Exited {
+// exitCause returns why Postgres ended, if the task failed for that reason.
+func exitCause(err error) agent.Exited {
 	var x pgctl.Exit
 	if errors.As(err, &x) {
-		return exited(x)
+		return exitEvent(x)
 	}
 	return agent.Exited{}
 }
 
-func exited(x pgctl.Exit) agent.Exited {
+func exitEvent(x pgctl.Exit) agent.Exited {
 	return agent.Exited{Why: x.Error(), Refused: x.ReplicasRefused(), OutOfMemory: x.OutOfMemory}
 }
 
@@ -222,7 +222,7 @@ func (s *shell) startStandby(ctx context.Context, t agent.Task) error {
 		ctx, stop := context.WithCancel(ctx)
 		go func() {
 			defer close(ordered)
-			s.orderEarly(ctx, t)
+			s.setUpstreamEarly(ctx, t)
 		}()
 		defer func() { stop(); <-ordered }()
 	}
@@ -248,23 +248,23 @@ func (s *shell) startStandby(ctx context.Context, t agent.Task) error {
 	return err
 }
 
-// order makes the standby follow another upstream. Before that it moves WAL of foreign timelines away (PROTOCOL 5.5.f).
-func (s *shell) order(ctx context.Context, t agent.Task) error {
+// setUpstream makes the standby follow another upstream. Before that it moves WAL of foreign timelines away (PROTOCOL 5.5.f).
+func (s *shell) setUpstream(ctx context.Context, t agent.Task) error {
 	pg := s.n.pg
-	s.letGo(t)
+	s.releaseBallast(t)
 	if err := s.fitToLineage(ctx, t); err != nil {
 		return err
 	}
-	// Postgres reads this setting with the order below. slowWAL takes it back.
+	// Postgres reads this setting with the order below. restoreWALInitZero takes it back.
 	if err := pg.QuickWAL(!t.Tight); err != nil {
 		return err
 	}
 	return pg.Order(t.Host, t.Port, t.App)
 }
 
-// orderEarly names the upstream of a new copy as soon as there is a postmaster. It cannot wait for the end of the start: that comes
+// setUpstreamEarly names the upstream of a new copy as soon as there is a postmaster. It cannot wait for the end of the start: that comes
 // when the copy is consistent, for which the copy may need WAL of the upstream.
-func (s *shell) orderEarly(ctx context.Context, t agent.Task) {
+func (s *shell) setUpstreamEarly(ctx context.Context, t agent.Task) {
 	tick := time.NewTicker(2 * time.Millisecond)
 	defer tick.Stop()
 	// The postmaster's signal handlers are there when its pid file is. Before, the SIGHUP of an order could end it.
@@ -290,17 +290,17 @@ func exists(path string) bool {
 }
 
 func (s *shell) startPrimary(ctx context.Context, t agent.Task) (agent.Result, error) {
-	if err := s.mayWrite(ctx, t); err != nil {
+	if err := s.prepareForWrites(ctx, t); err != nil {
 		return agent.Result{}, err
 	}
-	if err := s.n.pg.Start(ctx, pgctl.StartSpec{Settings: settings(t), GateClosed: true}); err != nil {
+	if err := s.n.pg.Start(ctx, pgctl.StartSpec{Settings: taskSettings(t), GateClosed: true}); err != nil {
 		return agent.Result{}, err
 	}
-	return s.afterPrimary(ctx, t, agent.Result{})
+	return s.prepareForStandbys(ctx, t, agent.Result{})
 }
 
-// afterPrimary makes the role and the slots with which standbys attach, and reads R of PROTOCOL 5.7.c.
-func (s *shell) afterPrimary(ctx context.Context, t agent.Task, r agent.Result) (agent.Result, error) {
+// prepareForStandbys makes the role and the slots with which standbys attach, and reads R of PROTOCOL 5.7.c.
+func (s *shell) prepareForStandbys(ctx context.Context, t agent.Task, r agent.Result) (agent.Result, error) {
 	if r.Flush == 0 {
 		st, err := s.n.pg.Observe(ctx)
 		if err != nil {
@@ -317,13 +317,13 @@ func (s *shell) afterPrimary(ctx context.Context, t agent.Task, r agent.Result) 
 
 func (s *shell) promote(ctx context.Context, t agent.Task) (agent.Result, error) {
 	pg := s.n.pg
-	steps := newSteps()
+	steps := newStepTimer()
 	if err := s.fitToLineage(ctx, t); err != nil {
 		return agent.Result{}, err
 	}
 	saved := make(chan error, 1)
-	go func() { saved <- errors.Join(s.mayWrite(ctx, t), pg.AddStubs(t.Parent, t.Timeline)) }()
-	err := pg.CloseGateFor(ctx, settings(t))
+	go func() { saved <- errors.Join(s.prepareForWrites(ctx, t), pg.AddStubs(t.Parent, t.Timeline)) }()
+	err := pg.CloseGateFor(ctx, taskSettings(t))
 	if err = errors.Join(err, <-saved); err != nil {
 		return agent.Result{}, err
 	}
@@ -340,9 +340,9 @@ func (s *shell) promote(ctx context.Context, t agent.Task) (agent.Result, error)
 	return agent.Result{Switch: p.Switch, NextXID: p.NextXID, Flush: p.Flushed}, err
 }
 
-// makeData makes the data of a new cluster: from a backup, if PGQUORUM_RESTORE asks for one, and otherwise by the image's own
+// initDataDir makes the data of a new cluster: from a backup, if PGQUORUM_RESTORE asks for one, and otherwise by the image's own
 // initialisation.
-func (s *shell) makeData(ctx context.Context, progress func(string)) error {
+func (s *shell) initDataDir(ctx context.Context, progress func(string)) error {
 	cfg := &s.n.opt.Config
 	if cfg.Restore == "" {
 		return s.n.pg.Init(ctx)
@@ -350,21 +350,21 @@ func (s *shell) makeData(ctx context.Context, progress func(string)) error {
 	return archive.Explain(s.n.pg.Restore(ctx, archive.Fill(cfg, s.n.log, progress)))
 }
 
-// steps measures how long the parts of a task take.
-type steps struct {
+// stepTimer measures how long the parts of a task take.
+type stepTimer struct {
 	last time.Duration
 	list []cluster.NamedDuration
 }
 
-func newSteps() *steps { return &steps{last: Now()} }
+func newStepTimer() *stepTimer { return &stepTimer{last: Now()} }
 
-func (p *steps) done(name string) {
+func (p *stepTimer) done(name string) {
 	now := Now()
 	p.list = append(p.list, cluster.NamedDuration{Name: name, MS: (now - p.last).Milliseconds()})
 	p.last = now
 }
 
-func (p *steps) attrs() []any {
+func (p *stepTimer) attrs() []any {
 	var out []any
 	for _, d := range p.list {
 		out = append(out, d.Name+"_ms", d.MS)
@@ -374,12 +374,12 @@ func (p *steps) attrs() []any {
 
 func (s *shell) admit(ctx context.Context) error {
 	pg := s.n.pg
-	steps := newSteps()
+	steps := newStepTimer()
 	if err := pg.CheckSettings(ctx); err != nil {
 		return err
 	}
 	steps.done("check_settings")
-	gone, cancel := context.WithTimeout(ctx, goneWait)
+	gone, cancel := context.WithTimeout(ctx, sessionExitWait)
 	defer cancel()
 	if err := pg.GateGone(gone); err != nil && gone.Err() == nil {
 		return err
@@ -392,8 +392,8 @@ func (s *shell) admit(ctx context.Context) error {
 	return err
 }
 
-func (s *shell) settle(ctx context.Context, t agent.Task) (agent.Result, error) {
-	if err := s.n.pg.Apply(ctx, settings(t)); err != nil {
+func (s *shell) applySyncSettings(ctx context.Context, t agent.Task) (agent.Result, error) {
+	if err := s.n.pg.Apply(ctx, taskSettings(t)); err != nil {
 		return agent.Result{}, err
 	}
 	b, err := s.n.pg.Settle(ctx, pgctl.SettleSpec{FromZero: t.FromZero, FromAsync: t.FromAsync, NoBarrier: t.Settings.K == 0 || t.Settings.Async})
@@ -401,7 +401,7 @@ func (s *shell) settle(ctx context.Context, t agent.Task) (agent.Result, error) 
 }
 
 func (s *shell) rejoin(ctx context.Context, t agent.Task, progress func(string)) (agent.Result, error) {
-	if err := s.n.store.saveFloor(t.Floor); err != nil {
+	if err := s.n.files.saveFloor(t.Floor); err != nil {
 		return agent.Result{}, err
 	}
 	src := pgctl.Source{
@@ -417,7 +417,7 @@ func (s *shell) rejoin(ctx context.Context, t agent.Task, progress func(string))
 		if err != nil {
 			return agent.Result{}, err
 		}
-		return s.look(ctx)
+		return s.inspect(ctx)
 	}
 	err := s.n.pg.Clone(ctx, src, t.System, func(done, total int64) {
 		progress(fmt.Sprintf("%d of %d MB", done>>20, total>>20))
@@ -430,16 +430,16 @@ func (s *shell) rejoin(ctx context.Context, t agent.Task, progress func(string))
 	if err != nil {
 		return agent.Result{}, err
 	}
-	return s.look(ctx)
+	return s.inspect(ctx)
 }
 
-func (s *shell) handover(ctx context.Context, t agent.Task) (agent.Result, error) {
+func (s *shell) stopForSwitchover(ctx context.Context, t agent.Task) (agent.Result, error) {
 	stopped, err := s.n.pg.Stop(ctx, pgctl.StopSpec{KeepSlots: t.Slots, Timeout: 2 * time.Second})
 	if err != nil {
 		return agent.Result{}, err
 	}
 	if !stopped.Clean {
-		return s.look(ctx)
+		return s.inspect(ctx)
 	}
 	r := agent.Result{Known: true, Position: cluster.Position{Timeline: stopped.Timeline, LSN: stopped.ShutdownEnd}, DiskTL: stopped.Timeline}
 	r.HighestTL, err = s.n.pg.HighestTimeline()

@@ -21,7 +21,7 @@ func TestStuck(t *testing.T) {
 		}
 		return append(list, cluster.Sender{Flush: 1000 + cluster.LSN(len(flushes)), Sync: "async"}) // in no list
 	}
-	var k stuck
+	var k pollState
 	for _, tt := range []struct {
 		now     time.Duration
 		waiting int
@@ -43,7 +43,7 @@ func TestStuck(t *testing.T) {
 		{23 * time.Second, 1, at(500), 0},
 		{30 * time.Second, 1, at(500), 0}, // they have everything: it is not for the disks that somebody waits
 	} {
-		if got := k.look(tt.now, tt.waiting, 1, tt.senders, 500); got != tt.want {
+		if got := k.commitStall(tt.now, tt.waiting, 1, tt.senders, 500); got != tt.want {
 			t.Errorf("at %s: stuck for %s, want %s", tt.now, got, tt.want)
 		}
 	}
@@ -57,7 +57,7 @@ func TestStuckWithTooFew(t *testing.T) {
 		}
 		return list
 	}
-	var k stuck
+	var k pollState
 	for i, tt := range []struct {
 		senders []cluster.Sender
 		want    time.Duration
@@ -68,7 +68,7 @@ func TestStuckWithTooFew(t *testing.T) {
 		{at(130), 3 * time.Second},
 		{at(130, 130), 0},
 	} {
-		if got := k.look(time.Duration(i+1)*time.Second, 3, 2, tt.senders, 500); got != tt.want {
+		if got := k.commitStall(time.Duration(i+1)*time.Second, 3, 2, tt.senders, 500); got != tt.want {
 			t.Errorf("step %d: stuck for %s, want %s", i, got, tt.want)
 		}
 	}
@@ -83,29 +83,29 @@ func (*fullPG) Observe(context.Context) (pgctl.Status, error) { return pgctl.Sta
 func TestFullIsAnAnswer(t *testing.T) {
 	n := &node{pg: &fullPG{}}
 	n.loop = agent.NewLoop(agent.LoopOptions{Machine: agent.Options{Self: 1}, Clock: Now})
-	k := stuck{mute: 9 * time.Second}
-	if n.observeOnce(t.Context(), &k); k.mute != 0 {
-		t.Errorf("mute for %s", k.mute)
+	k := pollState{unresponsive: 9 * time.Second}
+	if n.observeOnce(t.Context(), &k); k.unresponsive != 0 {
+		t.Errorf("mute for %s", k.unresponsive)
 	}
 }
 
-// usurpedPG answers as if nothing were wrong, though another server runs on its data.
-type usurpedPG struct{ fakePG }
+// foreignPostmasterPG answers as if nothing were wrong, though another server runs on its data.
+type foreignPostmasterPG struct{ fakePG }
 
-func (*usurpedPG) Observe(context.Context) (pgctl.Status, error) {
+func (*foreignPostmasterPG) Observe(context.Context) (pgctl.Status, error) {
 	return pgctl.Status{InRecovery: true}, nil
 }
 
-func (*usurpedPG) Majors() (image, data int) { return 18, 18 }
-func (p *usurpedPG) Usurped() bool           { return p.do("end if usurped") == nil }
+func (*foreignPostmasterPG) Majors() (image, data int) { return 18, 18 }
+func (p *foreignPostmasterPG) Usurped() bool           { return p.record("end if usurped") == nil }
 
 // TestLooksForAnotherServer: a node looks for another server on its volume each second. Postgres does it only once a minute, and both write meanwhile.
 func TestLooksForAnotherServer(t *testing.T) {
-	p := &usurpedPG{}
-	n := worker(t, &p.fakePG).n
+	p := &foreignPostmasterPG{}
+	n := newTestShell(t, &p.fakePG).n
 	n.pg = p
-	n.observeOnce(t.Context(), &stuck{looked: Now() - time.Second - time.Millisecond})
-	if !slices.Contains(p.did, "end if usurped") {
+	n.observeOnce(t.Context(), &pollState{lastPIDCheck: Now() - time.Second - time.Millisecond})
+	if !slices.Contains(p.calls, "end if usurped") {
 		t.Error("a second after the last look, postgres goes on beside another server")
 	}
 }

@@ -16,13 +16,13 @@ import (
 )
 
 const (
-	// unfinished is at the end of a data directory's name while old data are moved into it.
-	unfinished = ".adopting"
+	// adoptingSuffix is at the end of a data directory's name while old data are moved into it.
+	adoptingSuffix = ".adopting"
 	// journalFile is in it until all of them are there.
 	journalFile = "pgquorum-adopt.json"
 	versionFile = "PG_VERSION"
-	// settle is longer than a server needs from looking at PG_VERSION to writing its pid file.
-	settle = 250 * time.Millisecond
+	// pidFileDelay is longer than a server needs from looking at PG_VERSION to writing its pid file.
+	pidFileDelay = 250 * time.Millisecond
 )
 
 // journal says which data are moved. It is written before the move begins.
@@ -46,7 +46,7 @@ func adopt(a Asked, l Layout, from string) error {
 		return err
 	}
 	f, err := Look(a)
-	if err != nil || f.has(l.DataDir) {
+	if err != nil || f.hasData(l.DataDir) {
 		return err
 	}
 	if err := l.Sound(a, from); err != nil { // another container may have started on them since the last check
@@ -58,11 +58,11 @@ func adopt(a Asked, l Layout, from string) error {
 	}
 	j := journal{From: from}
 	for _, e := range entries {
-		if !l.stays(f, filepath.Join(from, e.Name())) {
+		if !l.staysBehind(f, filepath.Join(from, e.Name())) {
 			j.Names = append(j.Names, e.Name())
 		}
 	}
-	to := l.DataDir + unfinished
+	to := l.DataDir + adoptingSuffix
 	if err := durable.Mkdir(to, 0o700); err != nil {
 		return err
 	}
@@ -72,17 +72,17 @@ func adopt(a Asked, l Layout, from string) error {
 	return j.run(f, l.DataDir)
 }
 
-// stays reports whether something in a volume's root directory is no part of the data there.
-func (l Layout) stays(f Facts, path string) bool {
+// staysBehind reports whether something in a volume's root directory is no part of the data there.
+func (l Layout) staysBehind(f Facts, path string) bool {
 	others := slices.ContainsFunc(f.Data, func(d Data) bool { return config.Inside(d.Path, path) })
-	return filepath.Base(path) == "lost+found" || others || config.Inside(l.DataDir, path) || config.Inside(l.StateDir, path) || mounted(f.Mounts, path)
+	return filepath.Base(path) == "lost+found" || others || config.Inside(l.DataDir, path) || config.Inside(l.StateDir, path) || isMountPoint(f.Mounts, path)
 }
 
 // Moving reports whether a move of old data into this directory was interrupted.
 func Moving(dataDir string) bool {
-	_, errBefore := os.Lstat(filepath.Join(dataDir+unfinished, journalFile))
+	_, errBefore := os.Lstat(filepath.Join(dataDir+adoptingSuffix, journalFile))
 	_, errAfter := os.Lstat(filepath.Join(dataDir, journalFile)) // the last rename takes the journal along
-	return !absent(errBefore) || errAfter == nil
+	return !isNotExist(errBefore) || errAfter == nil
 }
 
 // Resume completes an interrupted move, or undoes it. Call it before anything looks for data.
@@ -94,9 +94,9 @@ func Resume(dataDir string) error {
 }
 
 func resume(dataDir string) error {
-	text, err := os.ReadFile(filepath.Join(dataDir+unfinished, journalFile))
-	if absent(err) {
-		return finish(dataDir)
+	text, err := os.ReadFile(filepath.Join(dataDir+adoptingSuffix, journalFile))
+	if isNotExist(err) {
+		return finishMove(dataDir)
 	}
 	var j journal
 	if err == nil {
@@ -108,12 +108,12 @@ func resume(dataDir string) error {
 	return j.run(Facts{}, dataDir)
 }
 
-// finish does what is left of a move that was cut off after its last rename. The data are complete, so a damaged journal stops nothing.
-func finish(dataDir string) error {
+// finishMove does what is left of a move that was cut off after its last rename. The data are complete, so a damaged journal stops nothing.
+func finishMove(dataDir string) error {
 	path := filepath.Join(dataDir, journalFile)
 	var j journal
 	if text, err := os.ReadFile(path); err == nil && json.Unmarshal(text, &j) == nil {
-		occupy(j.From, dataDir)
+		leaveMovedNote(j.From, dataDir)
 	}
 	return durable.Remove(path)
 }
@@ -128,17 +128,17 @@ func (j journal) write(dir string) error {
 
 // run moves what has not been moved yet. After an error it moves everything back.
 func (j journal) run(f Facts, dataDir string) error {
-	to := dataDir + unfinished
+	to := dataDir + adoptingSuffix
 	var why error
 	if !j.Back {
-		if why = j.forth(f, to); why == nil {
+		if why = j.moveForward(f, to); why == nil {
 			why = durable.Remove(dataDir) // it is empty, or this fails
 		}
 		if why == nil {
 			if err := durable.Rename(to, dataDir); err != nil {
 				return err
 			}
-			occupy(j.From, dataDir)
+			leaveMovedNote(j.From, dataDir)
 			return durable.Remove(filepath.Join(dataDir, journalFile))
 		}
 		j.Back = true
@@ -147,8 +147,8 @@ func (j journal) run(f Facts, dataDir string) error {
 		}
 	}
 	names := slices.Clone(j.Names)
-	slices.SortFunc(names, func(a, b string) int { return last(a) - last(b) })
-	if err := shift(names, to, j.From); err != nil {
+	slices.SortFunc(names, func(a, b string) int { return versionFileLast(a) - versionFileLast(b) })
+	if err := renameAll(names, to, j.From); err != nil {
 		return errors.Join(why, err)
 	}
 	err := durable.Remove(filepath.Join(to, journalFile))
@@ -158,49 +158,49 @@ func (j journal) run(f Facts, dataDir string) error {
 	return errors.Join(why, err)
 }
 
-// occupy leaves a note in a directory from which everything was moved. An old container that is started again would make a new database in an empty one.
-func occupy(from, dataDir string) {
+// leaveMovedNote leaves a note in a directory from which everything was moved. An old container that is started again would make a new database in an empty one.
+func leaveMovedNote(from, dataDir string) {
 	if left, err := os.ReadDir(from); err == nil && len(left) == 0 {
 		text := "pgquorum has moved the database from here to " + dataDir + ", on the same volume.\nSee docs/way-back.md for the way back.\n"
 		_ = os.WriteFile(filepath.Join(from, "moved.txt"), []byte(text), 0o600)
 	}
 }
 
-// last sorts PG_VERSION behind everything else. No server starts without it.
-func last(name string) int {
+// versionFileLast sorts PG_VERSION behind everything else. No server starts without it.
+func versionFileLast(name string) int {
 	if name == versionFile {
 		return 1
 	}
 	return 0
 }
 
-// forth takes PG_VERSION first, without which no server starts on the data. One that started a moment before has a pid
+// moveForward takes PG_VERSION first, without which no server starts on the data. One that started a moment before has a pid
 // file by the time that this looks.
-func (j journal) forth(f Facts, to string) error {
-	if err := shift([]string{versionFile}, j.From, to); err != nil {
+func (j journal) moveForward(f Facts, to string) error {
+	if err := renameAll([]string{versionFile}, j.From, to); err != nil {
 		return err
 	}
 	if _, err := os.Lstat(filepath.Join(j.From, "global")); err == nil {
-		time.Sleep(settle)
-		if _, err := os.Lstat(filepath.Join(j.From, "postmaster.pid")); !absent(err) {
-			return errors.New("a server has just been started on them: stop its container (docker ps --filter volume=" + f.on(j.From).name() + ")")
+		time.Sleep(pidFileDelay)
+		if _, err := os.Lstat(filepath.Join(j.From, "postmaster.pid")); !isNotExist(err) {
+			return errors.New("a server has just been started on them: stop its container (docker ps --filter volume=" + f.mountOf(j.From).volumeName() + ")")
 		}
 	}
-	return shift(j.Names, j.From, to)
+	return renameAll(j.Names, j.From, to)
 }
 
-// shift renames what is still in the one directory. It never replaces anything.
-func shift(names []string, from, to string) error {
+// renameAll renames what is still in the one directory. It never replaces anything.
+func renameAll(names []string, from, to string) error {
 	for _, name := range names {
 		old, now := filepath.Join(from, name), filepath.Join(to, name)
 		_, errOld := os.Lstat(old)
 		_, errNow := os.Lstat(now)
 		switch {
-		case absent(errOld):
+		case isNotExist(errOld):
 			continue // moved already, or removed by somebody
 		case errOld != nil:
 			return errOld
-		case !absent(errNow):
+		case !isNotExist(errNow):
 			return fmt.Errorf("both %s and %s are there", old, now)
 		}
 		if err := durable.Rename(old, now); err != nil {

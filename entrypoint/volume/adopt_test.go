@@ -33,7 +33,7 @@ func oldVolume(t *testing.T) (root string, l Layout) {
 	return root, Layout{DataDir: filepath.Join(root, "17", "docker"), StateDir: filepath.Join(root, "pgquorum")}
 }
 
-var ofTheData = []string{"PG_VERSION", "base", "global", "postgresql.conf"}
+var dataEntries = []string{"PG_VERSION", "base", "global", "postgresql.conf"}
 
 // files lists every file below a directory.
 func files(t *testing.T, root string) []string {
@@ -70,30 +70,30 @@ func TestStays(t *testing.T) {
 	f := Facts{Data: []Data{{Path: filepath.Join(root, "16", "docker")}}, Mounts: []Mount{{Point: filepath.Join(root, "data")}}}
 	var moves []string
 	for _, e := range entries {
-		if !l.stays(f, filepath.Join(root, e.Name())) {
+		if !l.staysBehind(f, filepath.Join(root, e.Name())) {
 			moves = append(moves, e.Name())
 		}
 	}
-	if !slices.Equal(moves, ofTheData) || !l.stays(f, filepath.Join(root, "data")) {
+	if !slices.Equal(moves, dataEntries) || !l.staysBehind(f, filepath.Join(root, "data")) {
 		t.Fatalf("%q move", moves)
 	}
 }
 
 // A move that was cut off anywhere is ended at the next start, in the direction that it had.
 func TestResume(t *testing.T) {
-	for moved := range len(ofTheData) + 1 {
+	for moved := range len(dataEntries) + 1 {
 		for _, back := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%d moved, back %v", moved, back), func(t *testing.T) {
 				t.Parallel()
 				root, l := oldVolume(t)
-				to := l.DataDir + unfinished
+				to := l.DataDir + adoptingSuffix
 				if err := os.Mkdir(to, 0o700); err != nil {
 					t.Fatal(err)
 				}
-				if err := (journal{From: root, Names: ofTheData, Back: back}).write(to); err != nil {
+				if err := (journal{From: root, Names: dataEntries, Back: back}).write(to); err != nil {
 					t.Fatal(err)
 				}
-				if err := shift(ofTheData[:moved], root, to); err != nil {
+				if err := renameAll(dataEntries[:moved], root, to); err != nil {
 					t.Fatal(err)
 				}
 				if !Moving(l.DataDir) {
@@ -118,7 +118,7 @@ func TestResume(t *testing.T) {
 func TestOldPlaceIsNotEmpty(t *testing.T) {
 	root := t.TempDir()
 	from, dataDir := filepath.Join(root, "data"), filepath.Join(root, "17", "docker")
-	to, j := dataDir+unfinished, journal{From: from, Names: []string{versionFile}}
+	to, j := dataDir+adoptingSuffix, journal{From: from, Names: []string{versionFile}}
 	if err := errors.Join(os.Mkdir(from, 0o700), os.WriteFile(filepath.Join(from, versionFile), nil, 0o600), os.MkdirAll(to, 0o700), j.write(to)); err != nil {
 		t.Fatal(err)
 	}
@@ -155,14 +155,14 @@ func TestOldPlaceAfterCrash(t *testing.T) {
 // A server that was started while the move began has it undone.
 func TestMoveAgainstServer(t *testing.T) {
 	root, l := oldVolume(t)
-	to := l.DataDir + unfinished
+	to := l.DataDir + adoptingSuffix
 	if err := os.Mkdir(to, 0o700); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.WriteFile(filepath.Join(root, "postmaster.pid"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	j := journal{From: root, Names: ofTheData}
+	j := journal{From: root, Names: dataEntries}
 	if err := j.write(to); err != nil {
 		t.Fatal(err)
 	}
@@ -179,14 +179,14 @@ func TestMoveAgainstServer(t *testing.T) {
 // Where the new place has been filled meanwhile, the data go back to where the old container looks for them.
 func TestMoveIntoFullDirectory(t *testing.T) {
 	root, l := oldVolume(t)
-	to := l.DataDir + unfinished
+	to := l.DataDir + adoptingSuffix
 	if err := os.Mkdir(to, 0o700); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.WriteFile(filepath.Join(l.DataDir, "notes"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	j := journal{From: root, Names: ofTheData}
+	j := journal{From: root, Names: dataEntries}
 	if err := j.write(to); err != nil {
 		t.Fatal(err)
 	}
@@ -203,11 +203,11 @@ func TestMoveIntoFullDirectory(t *testing.T) {
 // Nothing is ever replaced: what cannot move stays, and is an error.
 func TestMoveReplacesNothing(t *testing.T) {
 	root, l := oldVolume(t)
-	to := l.DataDir + unfinished
+	to := l.DataDir + adoptingSuffix
 	if err := os.MkdirAll(filepath.Join(to, "global"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	text, err := json.Marshal(journal{From: root, Names: ofTheData})
+	text, err := json.Marshal(journal{From: root, Names: dataEntries})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -248,7 +248,7 @@ func TestLook(t *testing.T) {
 			}
 		}
 	}
-	f, err := look(Asked{DataDir: filepath.Join(home, "17", "docker")}, nil, home)
+	f, err := inspect(Asked{DataDir: filepath.Join(home, "17", "docker")}, nil, home)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -265,14 +265,14 @@ func TestLook(t *testing.T) {
 
 // TestLinkToASecret: root looks at files that Postgres' user can replace, and messages quote what it has read.
 func TestLinkToASecret(t *testing.T) {
-	for _, name := range []string{"17/docker/PG_VERSION", stateName + "/" + usedFile} {
+	for _, name := range []string{"17/docker/PG_VERSION", stateName + "/" + dataDirFile} {
 		home := t.TempDir()
 		secret, link := filepath.Join(t.TempDir(), "file"), filepath.Join(home, name)
 		if err := errors.Join(os.WriteFile(secret, []byte("sesame\n"), 0o400), os.MkdirAll(filepath.Dir(link), 0o700), os.Symlink(secret, link),
 			os.WriteFile(filepath.Join(filepath.Dir(link), identityFile), nil, 0o600)); err != nil {
 			t.Fatal(err)
 		}
-		f, err := look(Asked{DataDir: filepath.Join(home, "17", "docker")}, nil, home)
+		f, err := inspect(Asked{DataDir: filepath.Join(home, "17", "docker")}, nil, home)
 		if got := fmt.Sprint(f, err); strings.Contains(got, "sesame") {
 			t.Errorf("%s: %s", name, got)
 		}

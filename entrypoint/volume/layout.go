@@ -13,21 +13,21 @@ import (
 	"github.com/pgquorum/pgquorum/config"
 )
 
-// home is where images of Postgres 18 and later have their volume, and ours of every version. Images up to 17 have it in a directory
+// volumeRoot is where images of Postgres 18 and later have their volume, and ours of every version. Images up to 17 have it in a directory
 // below.
 const (
-	home    = "/var/lib/postgresql"
-	homeOld = home + "/data"
+	volumeRoot       = "/var/lib/postgresql"
+	legacyVolumeRoot = volumeRoot + "/data"
 )
 
 // stateName is the state directory's.
 const stateName = "pgquorum"
 
 // Witness is the state directory of a witness, unless the settings name another one.
-const Witness = home + "/" + stateName
+const Witness = volumeRoot + "/" + stateName
 
-// byMajor is a data directory in a directory of its major version.
-var byMajor = regexp.MustCompile(`^(/var/lib/postgresql(?:/data)?)/[0-9]+/[^/]+$`)
+// versionedDataDir is a data directory in a directory of its major version.
+var versionedDataDir = regexp.MustCompile(`^(/var/lib/postgresql(?:/data)?)/[0-9]+/[^/]+$`)
 
 // Asked is what the settings say.
 type Asked struct {
@@ -57,15 +57,15 @@ type Layout struct {
 	Old               []Data // of other layouts and majors; only looked for while DataDir has no data of this major
 }
 
-// real is where a path leads.
-func (f Facts) real(name string) string { return cmp.Or(f.Real[name], name) }
+// realPath is where a path leads.
+func (f Facts) realPath(name string) string { return cmp.Or(f.Real[name], name) }
 
-func (f Facts) on(name string) Mount { return on(f.Mounts, f.real(name)) }
+func (f Facts) mountOf(name string) Mount { return findMount(f.Mounts, f.realPath(name)) }
 
-func (f Facts) has(name string) bool { return f.at(name) != nil }
+func (f Facts) hasData(name string) bool { return f.dataAt(name) != nil }
 
-// at returns the data in a directory; nil: there are none.
-func (f Facts) at(name string) *Data {
+// dataAt returns the data in a directory; nil: there are none.
+func (f Facts) dataAt(name string) *Data {
 	if i := slices.IndexFunc(f.Data, func(d Data) bool { return d.Path == cmp.Or(f.Same[name], name) }); i >= 0 {
 		d := f.Data[i]
 		d.Path = name
@@ -79,41 +79,41 @@ func (f Facts) at(name string) *Data {
 // the same directories are on the user's volume.
 func Find(a Asked, f Facts) Layout {
 	l := Layout{DataDir: a.DataDir, StateDir: f.stateDir(a, a.DataDir)}
-	if below, ok := strings.CutPrefix(a.DataDir, home+"/"); ok && a.StateDir == "" && mounted(f.Mounts, homeOld) &&
-		byMajor.MatchString(a.DataDir) && !config.Inside(a.DataDir, homeOld) {
-		other := Layout{DataDir: filepath.Join(homeOld, below)}
+	if below, ok := strings.CutPrefix(a.DataDir, volumeRoot+"/"); ok && a.StateDir == "" && isMountPoint(f.Mounts, legacyVolumeRoot) &&
+		versionedDataDir.MatchString(a.DataDir) && !config.Inside(a.DataDir, legacyVolumeRoot) {
+		other := Layout{DataDir: filepath.Join(legacyVolumeRoot, below)}
 		other.StateDir = f.stateDir(a, other.DataDir)
-		if f.weight(other, homeOld) > f.weight(l, home) {
+		if f.rankVolume(other, legacyVolumeRoot) > f.rankVolume(l, volumeRoot) {
 			l = other
 		}
 	}
 	// Images have their data directories in different places. The node's data stay where they are.
-	if was := f.at(f.Used[l.StateDir]); was != nil {
-		if d := f.at(l.DataDir); d == nil || d.Major != was.Major {
+	if was := f.dataAt(f.Used[l.StateDir]); was != nil {
+		if d := f.dataAt(l.DataDir); d == nil || d.Major != was.Major {
 			l.DataDir = was.Path
 		}
 	}
-	switch d := f.at(l.DataDir); {
+	switch d := f.dataAt(l.DataDir); {
 	case d == nil:
 		l.Old = slices.Clone(f.Data)
-	case a.Member && number(d.Major) < number(a.Major) && slices.Contains(f.Kits[l.StateDir], d.Major):
+	case a.Member && majorNumber(d.Major) < majorNumber(a.Major) && slices.Contains(f.Kits[l.StateDir], d.Major):
 	case a.Major != "" && d.Major != a.Major:
 		l.Old = []Data{*d}
 	}
 	return l
 }
 
-// weight ranks a volume. Most important is whether this node has used it before, then whether it holds data, then whether the user
+// rankVolume ranks a volume. Most important is whether this node has used it before, then whether it holds data, then whether the user
 // has chosen it.
-func (f Facts) weight(l Layout, root string) int {
+func (f Facts) rankVolume(l Layout, root string) int {
 	weight := 0
-	if f.has(l.DataDir) || slices.Contains(f.States, l.StateDir) {
+	if f.hasData(l.DataDir) || slices.Contains(f.States, l.StateDir) {
 		weight += 4
 	}
-	if slices.ContainsFunc(f.Data, func(d Data) bool { return f.on(d.Path) == f.on(root) }) {
+	if slices.ContainsFunc(f.Data, func(d Data) bool { return f.mountOf(d.Path) == f.mountOf(root) }) {
 		weight += 2
 	}
-	if m := f.on(root); m.Point != "/" && !m.anonymous() {
+	if m := f.mountOf(root); m.Point != "/" && !m.anonymous() {
 		weight++
 	}
 	return weight
@@ -126,7 +126,7 @@ func (f Facts) stateDir(a Asked, data string) string {
 		return a.StateDir
 	}
 	beside := filepath.Join(filepath.Dir(data), stateName)
-	if found := byMajor.FindStringSubmatch(data); found != nil {
+	if found := versionedDataDir.FindStringSubmatch(data); found != nil {
 		above := filepath.Join(found[1], stateName)
 		if !slices.Contains(f.States, beside) || slices.Contains(f.States, above) {
 			return above
@@ -135,17 +135,17 @@ func (f Facts) stateDir(a Asked, data string) string {
 	return beside
 }
 
-// plainName has nothing in it that means something to a shell, or to sed.
-var plainName = regexp.MustCompile(`^[A-Za-z0-9._/-]*$`)
+// shellSafeName has nothing in it that means something to a shell, or to sed.
+var shellSafeName = regexp.MustCompile(`^[A-Za-z0-9._/-]*$`)
 
-// plain refuses a data directory with an odd name, as far as the name comes from the volume and not from PGDATA. Postgres' user can
+// checkShellSafe refuses a data directory with an odd name, as far as the name comes from the volume and not from PGDATA. Postgres' user can
 // choose it, and scripts of images get it as root: one that puts it into a command would run his.
-func (a Asked) plain(path string) error {
+func (a Asked) checkShellSafe(path string) error {
 	found, set := strings.Split(path, "/"), strings.Split(a.DataDir, "/")
 	for len(found) > 0 && len(set) > 0 && found[0] == set[0] {
 		found, set = found[1:], set[1:]
 	}
-	if plainName.MatchString(strings.Join(found, "/")) {
+	if shellSafeName.MatchString(strings.Join(found, "/")) {
 		return nil
 	}
 	return fmt.Errorf("data directory %q: was found on the volume, and its name is not safe for scripts that run as root"+
@@ -158,13 +158,13 @@ const fixMounts = "\n  mount one volume at /var/lib/postgresql and leave PGDATA 
 // Check refuses places that a member of a cluster cannot use (PROTOCOL 9.11). A volume that goes with the container is one
 // of them as long as there is nothing on it. With something on it the node goes on, and trouble says how to save it.
 func (l Layout) Check(a Asked, f Facts) (warning, trouble string, err error) {
-	on, onData := f.on(l.StateDir), f.on(l.DataDir)
+	on, onData := f.mountOf(l.StateDir), f.mountOf(l.DataDir)
 	guessed := a.StateDir == ""
-	if err := a.plain(l.DataDir); err != nil {
+	if err := a.checkShellSafe(l.DataDir); err != nil {
 		return "", "", err
 	}
 	switch {
-	case config.Inside(f.real(l.StateDir), f.real(l.DataDir)):
+	case config.Inside(f.realPath(l.StateDir), f.realPath(l.DataDir)):
 		return "", "", fmt.Errorf("state directory %s: is inside the data directory %s, which clones and rewinds replace%s", l.StateDir, l.DataDir, fixMounts)
 	case on != onData && guessed:
 		return "", "", fmt.Errorf("state directory: PGQUORUM_STATE_DIR is not set, and %s, beside the data directory, is not on its volume (%s)%s",
@@ -172,34 +172,34 @@ func (l Layout) Check(a Asked, f Facts) (warning, trouble string, err error) {
 	case on != onData && !a.Ephemeral:
 		return "", "", fmt.Errorf("state directory %s: is on another volume (%s) than the data directory %s (%s);"+
 			" a node's identity must not be separated from its data%s", l.StateDir, on.Point, l.DataDir, onData.Point, fixMounts)
-	case on.lost() == "":
+	case on.ephemeralReason() == "":
 		return "", "", nil
 	case a.Ephemeral:
-		return fmt.Sprintf("state directory %s %s (allowed by PGQUORUM_ALLOW_EPHEMERAL)", l.StateDir, on.lost()), "", nil
-	case f.has(l.DataDir) || slices.Contains(f.States, l.StateDir):
-		return "", f.rescue(a, l, on), nil
+		return fmt.Sprintf("state directory %s %s (allowed by PGQUORUM_ALLOW_EPHEMERAL)", l.StateDir, on.ephemeralReason()), "", nil
+	case f.hasData(l.DataDir) || slices.Contains(f.States, l.StateDir):
+		return "", f.rescueAdvice(a, l, on), nil
 	case len(l.Old) > 0:
 		return "", "", nil // Choose decides about these data
 	}
 	return "", "", fmt.Errorf("state directory %s %s: this node would forget its votes and its data"+
-		"\n  mount a named volume, or a directory of the host, at %s\n  or, for a test only, set PGQUORUM_ALLOW_EPHEMERAL=1", l.StateDir, on.lost(), home)
+		"\n  mount a named volume, or a directory of the host, at %s\n  or, for a test only, set PGQUORUM_ALLOW_EPHEMERAL=1", l.StateDir, on.ephemeralReason(), volumeRoot)
 }
 
-// rescue says how to take data off a volume that goes with the container. The command stands in a line of its own.
-func (f Facts) rescue(a Asked, l Layout, from Mount) string {
-	text := "the data directory " + l.DataDir + " " + from.lost() + ": "
+// rescueAdvice says how to take data off a volume that goes with the container. The command stands in a line of its own.
+func (f Facts) rescueAdvice(a Asked, l Layout, from Mount) string {
+	text := "the data directory " + l.DataDir + " " + from.ephemeralReason() + ": "
 	if !from.anonymous() {
 		return text + "copy all of " + filepath.Dir(l.StateDir) + " to a named volume while this node is stopped"
 	}
-	return text + f.copying(a, from)
+	return text + f.copyAdvice(a, from)
 }
 
-// copying says how to copy an anonymous volume to one with a name.
-func (f Facts) copying(a Asked, from Mount) string {
+// copyAdvice says how to copy an anonymous volume to one with a name.
+func (f Facts) copyAdvice(a Asked, from Mount) string {
 	name, at := a.Node+"-data", from.Point
-	if old := on(f.Mounts, homeOld); from.Point == home && old.Point == homeOld && old.lost() == "" && old.name() != "" {
-		name, at = old.name(), homeOld // it is there for this very purpose, and empty
+	if old := findMount(f.Mounts, legacyVolumeRoot); from.Point == volumeRoot && old.Point == legacyVolumeRoot && old.ephemeralReason() == "" && old.volumeName() != "" {
+		name, at = old.volumeName(), legacyVolumeRoot // it is there for this very purpose, and empty
 	}
 	return fmt.Sprintf("stop the container, copy its volume to one with a name, and mount that (%s) at %s\n"+
-		"docker run --rm -v %s:/from -v %s:/to postgres:%s cp -a /from/. /to/", name, at, from.name(), name, a.Major)
+		"docker run --rm -v %s:/from -v %s:/to postgres:%s cp -a /from/. /to/", name, at, from.volumeName(), name, a.Major)
 }

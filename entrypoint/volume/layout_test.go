@@ -157,13 +157,13 @@ func TestLayouts(t *testing.T) {
 			if err != nil {
 				said = err.Error()
 			}
-			says(t, "error", said, c.bad)
-			says(t, "trouble", trouble, c.trouble)
+			checkMessage(t, "error", said, c.bad)
+			checkMessage(t, "trouble", trouble, c.trouble)
 			if (warning != "") != a.Ephemeral {
 				t.Errorf("warning %q", warning)
 			}
 			choice := l.Choose(a, f, c.adopt, c.member)
-			says(t, "waits", choice.Waits, c.waits)
+			checkMessage(t, "waits", choice.Waits, c.waits)
 			adopts := ""
 			if choice.Adopt != nil && choice.Adopt.Path != l.DataDir {
 				adopts = choice.Adopt.Path
@@ -190,19 +190,19 @@ func TestRemember(t *testing.T) {
 	}
 	a := Asked{DataDir: after + "/18/docker", StateDir: after + "/pgquorum", Major: "18", Member: true}
 	mounts := []Mount{{Point: "/"}, {Point: after}}
-	f, err := look(a, mounts, after)
+	f, err := inspect(a, mounts, after)
 	if got := Find(a, f); err != nil || got.DataDir != after+"/17/docker" || len(got.Old) > 0 {
 		t.Errorf("%+v, %v; from %+v", got, err, f)
 	}
 	if err := (Layout{DataDir: home + "/system", StateDir: a.StateDir}).Remember(); err != nil {
 		t.Fatal(err)
 	}
-	if f, err = look(a, mounts, after); err != nil || len(f.Used) > 0 {
+	if f, err = inspect(a, mounts, after); err != nil || len(f.Used) > 0 {
 		t.Errorf("a place off the volume counts: %v, %v", f.Used, err)
 	}
 }
 
-func says(t *testing.T, what, got, want string) {
+func checkMessage(t *testing.T, what, got, want string) {
 	t.Helper()
 	if (got == "") != (want == "") || !strings.Contains(got, want) {
 		t.Errorf("%s: %q, want %q", what, got, want)
@@ -232,7 +232,7 @@ func TestFaults(t *testing.T) {
 		{"a path elsewhere", Data{State: wal.StateShutDown, Settings: []Setting{{"postgresql.conf", "archive_command", "cp %p /archive/%f"}}}, ""},
 	} {
 		c.d.Path = lib + "/data"
-		if got := c.d.fault(f) + c.d.fixed(); (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
+		if got := c.d.startBlocker(f) + c.d.moveBlocker(); (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
 			t.Errorf("%s: %q, want %q", c.name, got, c.want)
 		}
 	}
@@ -283,7 +283,7 @@ func TestVolumeNames(t *testing.T) {
 		"/var/lib/docker/volumes/db/_data": "db", "/db/_data": "db", "/var/lib/nerdctl/1/volumes/default/db/_data": "db", "/srv/db": "",
 		"/containers/1/volumes/" + hex: hex,
 	} {
-		if got := (Mount{Root: root}).name(); got != want {
+		if got := (Mount{Root: root}).volumeName(); got != want {
 			t.Errorf("%s: %q", root, got)
 		}
 	}
@@ -294,11 +294,11 @@ func FuzzParseMounts(f *testing.F) {
 	f.Add("1 2 3 4 /a\\ - tmpfs", "/a")
 	f.Fuzz(func(t *testing.T, text, path string) {
 		path = filepath.Clean("/" + path)
-		at := on(ParseMounts(text), path)
+		at := findMount(ParseMounts(text), path)
 		if at.Point != "/" && !config.Inside(path, at.Point) {
 			t.Fatalf("%q is not on %q", path, at.Point)
 		}
-		_ = at.lost()
+		_ = at.ephemeralReason()
 	})
 }
 

@@ -33,18 +33,18 @@ func Look(a Asked) (Facts, error) {
 	if err != nil {
 		return Facts{}, err
 	}
-	return look(a, mounts, home)
+	return inspect(a, mounts, volumeRoot)
 }
 
-func look(a Asked, mounts []Mount, home string) (Facts, error) {
+func inspect(a Asked, mounts []Mount, home string) (Facts, error) {
 	f := Facts{Mounts: mounts, Real: map[string]string{}, Used: map[string]string{}, Kits: map[string][]string{}, Same: map[string]string{}}
-	places, err := places(a, mounts, home)
+	places, err := candidateDirs(a, mounts, home)
 	if err != nil {
 		return f, err
 	}
 	for i := 0; i < len(places); i++ {
 		path := places[i]
-		d, found, err := examine(path, mounts)
+		d, found, err := inspectDataDir(path, mounts)
 		if err != nil {
 			return f, fmt.Errorf("look for data in %s: %w", path, err)
 		}
@@ -55,7 +55,7 @@ func look(a Asked, mounts []Mount, home string) (Facts, error) {
 		for _, state := range []string{state, filepath.Join(filepath.Dir(path), stateName), a.StateDir} {
 			if _, err := os.Stat(filepath.Join(state, identityFile)); err == nil && !slices.Contains(f.States, state) {
 				f.States = append(f.States, state)
-				f.remember(state)
+				f.readStateDir(state)
 				if used := f.Used[state]; used != "" && !slices.Contains(places, used) {
 					places = append(places, used)
 				}
@@ -90,15 +90,15 @@ func sameFile(a, b string) bool {
 	return errA == nil && errB == nil && os.SameFile(x, y)
 }
 
-// usedFile says where the data are, as a path from the state directory.
-const usedFile = "datadir"
+// dataDirFile says where the data are, as a path from the state directory.
+const dataDirFile = "datadir"
 
-// remember reads what a node has left in its state directory.
-func (f *Facts) remember(state string) {
-	if text, err := readPlain(filepath.Join(state, usedFile)); err == nil {
+// readStateDir reads what a node has left in its state directory.
+func (f *Facts) readStateDir(state string) {
+	if text, err := readNoFollow(filepath.Join(state, dataDirFile)); err == nil {
 		// Postgres' user can write this file, and root gives him the data directory. So that has to be on the same volume.
-		used, volume := filepath.Join(state, strings.TrimSpace(string(text))), on(f.Mounts, state)
-		if volume.Point != "/" && on(f.Mounts, used) == volume {
+		used, volume := filepath.Join(state, strings.TrimSpace(string(text))), findMount(f.Mounts, state)
+		if volume.Point != "/" && findMount(f.Mounts, used) == volume {
 			f.Used[state] = used
 		}
 	}
@@ -114,15 +114,15 @@ func (l Layout) Remember() error {
 	if err != nil {
 		return err
 	}
-	file := filepath.Join(l.StateDir, usedFile)
+	file := filepath.Join(l.StateDir, dataDirFile)
 	if text, err := os.ReadFile(file); err == nil && string(text) == path+"\n" {
 		return nil
 	}
 	return durable.WriteFile(file, []byte(path+"\n"))
 }
 
-// places are the directories in which images keep their data, on the volumes that this image may have.
-func places(a Asked, mounts []Mount, home string) ([]string, error) {
+// candidateDirs are the directories in which images keep their data, on the volumes that this image may have.
+func candidateDirs(a Asked, mounts []Mount, home string) ([]string, error) {
 	var out []string
 	add := func(path string) {
 		if !slices.Contains(out, path) {
@@ -133,21 +133,21 @@ func places(a Asked, mounts []Mount, home string) ([]string, error) {
 	if config.Inside(a.DataDir, home) {
 		roots = append(roots, home)
 	}
-	if old := filepath.Join(home, "data"); len(roots) > 0 || mounted(mounts, old) {
+	if old := filepath.Join(home, "data"); len(roots) > 0 || isMountPoint(mounts, old) {
 		roots = append(roots, old)
 	}
-	if m := on(mounts, a.DataDir); m.Point != "/" {
+	if m := findMount(mounts, a.DataDir); m.Point != "/" {
 		roots = append(roots, m.Point)
 	}
 	for _, root := range roots {
 		for _, name := range []string{"", "data", "pgdata"} {
 			add(filepath.Join(root, name))
 		}
-		for _, path := range elsewhere(root) {
+		for _, path := range findCustomDataDirs(root) {
 			add(path)
 		}
 		entries, err := os.ReadDir(root)
-		if err != nil && !absent(err) {
+		if err != nil && !isNotExist(err) {
 			return nil, fmt.Errorf("look for data: %w", err)
 		}
 		for _, e := range entries {
@@ -156,7 +156,7 @@ func places(a Asked, mounts []Mount, home string) ([]string, error) {
 			}
 			for _, name := range []string{"data", "docker", "main"} {
 				add(filepath.Join(root, e.Name(), name))
-				add(filepath.Join(root, e.Name(), name+unfinished))
+				add(filepath.Join(root, e.Name(), name+adoptingSuffix))
 			}
 		}
 	}
@@ -167,12 +167,12 @@ func places(a Asked, mounts []Mount, home string) ([]string, error) {
 	return out, nil
 }
 
-// elsewhere finds data in places that users of Patroni, pg_auto_failover and others have chosen.
-func elsewhere(root string) (out []string) {
+// findCustomDataDirs finds data in places that users of Patroni, pg_auto_failover and others have chosen.
+func findCustomDataDirs(root string) (out []string) {
 	for _, depth := range []string{"*", "*/*"} {
 		found, _ := filepath.Glob(filepath.Join(root, depth, controlFile))
 		for _, path := range found {
-			if path = strings.TrimSuffix(path, "/"+controlFile); !copied(root, path) {
+			if path = strings.TrimSuffix(path, "/"+controlFile); !isBackupCopy(root, path) {
 				out = append(out, path)
 			}
 		}
@@ -180,9 +180,9 @@ func elsewhere(root string) (out []string) {
 	return out
 }
 
-// copied reports whether data are a copy that somebody keeps beside those in use: a base backup, or one of ours, which all have a dot in
+// isBackupCopy reports whether data are a copy that somebody keeps beside those in use: a base backup, or one of ours, which all have a dot in
 // their names.
-func copied(root, path string) bool {
+func isBackupCopy(root, path string) bool {
 	_, err := os.Lstat(filepath.Join(path, "backup_label"))
 	return err == nil || strings.Contains(strings.TrimPrefix(path, root), ".")
 }
@@ -196,8 +196,8 @@ func Neighbour(state string) (string, error) {
 	return f.Data[0].Path, nil
 }
 
-// readPlain reads a file that a message may quote. It follows no link: we are still root, and Postgres' user could point one at a secret.
-func readPlain(path string) ([]byte, error) {
+// readNoFollow reads a file that a message may quote. It follows no link: we are still root, and Postgres' user could point one at a secret.
+func readNoFollow(path string) ([]byte, error) {
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW, 0)
 	if errors.Is(err, syscall.ELOOP) {
 		return nil, fmt.Errorf("%s is a symbolic link, and has to be a file: put the file back, or give this node an empty volume", path)
@@ -208,7 +208,9 @@ func readPlain(path string) ([]byte, error) {
 	return text, errors.Join(err, f.Close())
 }
 
-func absent(err error) bool { return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) }
+func isNotExist(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
+}
 
 // resolve notes where a path really is. Its last parts need not exist yet.
 func (f *Facts) resolve(path string) {
@@ -231,10 +233,10 @@ func (f *Facts) resolve(path string) {
 	}
 }
 
-// examine reads what a directory holds; found: it is a data directory.
-func examine(path string, mounts []Mount) (d Data, found bool, err error) {
-	version, err := readPlain(filepath.Join(path, versionFile))
-	if absent(err) {
+// inspectDataDir reads what a directory holds; found: it is a data directory.
+func inspectDataDir(path string, mounts []Mount) (d Data, found bool, err error) {
+	version, err := readNoFollow(filepath.Join(path, versionFile))
+	if isNotExist(err) {
 		return d, false, nil
 	}
 	if err != nil {
@@ -246,7 +248,7 @@ func examine(path string, mounts []Mount) (d Data, found bool, err error) {
 	}
 	there := func(name string) bool {
 		_, err := os.Lstat(filepath.Join(path, name))
-		return !absent(err)
+		return !isNotExist(err)
 	}
 	d.PIDFile = there("postmaster.pid")
 	d.Backup = there("backup_label")
@@ -259,13 +261,13 @@ func examine(path string, mounts []Mount) (d Data, found bool, err error) {
 		}
 	}
 	opts, _ := os.ReadFile(filepath.Join(path, "postmaster.opts"))
-	d.Bitnami = strings.HasPrefix(string(opts), bitnami)
-	d.Links = links(path)
-	d.Settings = settings(path)
+	d.Bitnami = strings.HasPrefix(string(opts), bitnamiBinDir)
+	d.Links = readLinks(path)
+	d.Settings = commandSettings(path)
 	return d, true, nil
 }
 
-func links(path string) []Link {
+func readLinks(path string) []Link {
 	var out []Link
 	for _, dir := range []string{"", "pg_tblspc"} {
 		entries, _ := os.ReadDir(filepath.Join(path, dir))
@@ -282,8 +284,8 @@ func links(path string) []Link {
 	return out
 }
 
-// settings are those with a path in a command, in the files that move with the data. Names of files are mended after the move.
-func settings(path string) []Setting {
+// commandSettings are those with a path in a command, in the files that move with the data. Names of files are mended after the move.
+func commandSettings(path string) []Setting {
 	var out []Setting
 	for _, file := range []string{"postgresql.conf", "postgresql.auto.conf"} {
 		text, _ := os.ReadFile(filepath.Join(path, file)) // without one, Postgres says so when it starts
@@ -305,13 +307,13 @@ func Lost(path string) string {
 	}
 	f := Facts{Mounts: mounts, Real: map[string]string{}}
 	f.resolve(path)
-	return f.on(path).lost()
+	return f.mountOf(path).ephemeralReason()
 }
 
 // Point is where the mount is mounted that a path is on.
 func Point(path string) (string, error) {
 	mounts, err := readMounts()
-	return on(mounts, path).Point, err
+	return findMount(mounts, path).Point, err
 }
 
 // Mounted says that a mount is mounted at path itself.

@@ -27,8 +27,8 @@ func ParseMounts(text string) []Mount {
 	return out
 }
 
-// on finds the mount that a path is, or would be made, on. Later lines cover earlier ones.
-func on(mounts []Mount, name string) Mount {
+// findMount finds the mount that a path is, or would be made, on. Later lines cover earlier ones.
+func findMount(mounts []Mount, name string) Mount {
 	best := Mount{Point: "/"}
 	for _, m := range mounts {
 		if config.Inside(name, m.Point) && len(m.Point) >= len(best.Point) {
@@ -38,7 +38,7 @@ func on(mounts []Mount, name string) Mount {
 	return best
 }
 
-func mounted(mounts []Mount, point string) bool {
+func isMountPoint(mounts []Mount, point string) bool {
 	return slices.ContainsFunc(mounts, func(m Mount) bool { return m.Point == point })
 }
 
@@ -46,8 +46,8 @@ func mounted(mounts []Mount, point string) bool {
 // form, for volumes that an image declares.
 var volumeName = regexp.MustCompile(`/([^/]+)/_data$|/volumes/([0-9a-f]{64})$`)
 
-// name is that of the volume; empty for a directory of the host and for everything else that has none.
-func (m Mount) name() string {
+// volumeName is that of the volume; empty for a directory of the host and for everything else that has none.
+func (m Mount) volumeName() string {
 	if found := volumeName.FindStringSubmatch(path.Clean(m.Root)); found != nil {
 		return found[1] + found[2]
 	}
@@ -57,10 +57,10 @@ func (m Mount) name() string {
 // anonymousName is what a volume is called that nobody gave a name.
 var anonymousName = regexp.MustCompile(`^[0-9a-f]{64}$`)
 
-func (m Mount) anonymous() bool { return anonymousName.MatchString(m.name()) }
+func (m Mount) anonymous() bool { return anonymousName.MatchString(m.volumeName()) }
 
-// lost says why what is on a mount does not outlive the container; empty when it does.
-func (m Mount) lost() string {
+// ephemeralReason says why what is on a mount does not outlive the container; empty when it does.
+func (m Mount) ephemeralReason() string {
 	switch {
 	case m.Point == "/":
 		return "is on the container's own file system, which is lost with the container"

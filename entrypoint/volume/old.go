@@ -14,8 +14,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// bitnami is where the images of Bitnami have their programs. Process 1 of those with repmgr is not Postgres, and ends without it.
-const bitnami = "/opt/bitnami/postgresql/bin/"
+// bitnamiBinDir is where the images of Bitnami have their programs. Process 1 of those with repmgr is not Postgres, and ends without it.
+const bitnamiBinDir = "/opt/bitnami/postgresql/bin/"
 
 // Data is a data directory, and what decides whether it can be moved to another place and started there.
 type Data struct {
@@ -41,18 +41,18 @@ type Link struct {
 // Setting is a line of postgresql.conf or postgresql.auto.conf.
 type Setting struct{ File, Name, Value string }
 
-// fault says why Postgres must not start on these data, and what to do; empty: it may.
-func (d Data) fault(f Facts) string {
+// startBlocker says why Postgres must not start on these data, and what to do; empty: it may.
+func (d Data) startBlocker(f Facts) string {
 	switch {
 	case d.Backup && !d.PIDFile && !d.Standby:
 	case d.Standby || d.State == wal.StateShutDownInRecovery || d.State == wal.StateInArchiveRecovery:
 		return "they are a standby's: take the volume of its primary"
 	case (d.State != wal.StateShutDown || d.PIDFile) && d.Bitnami:
 		return "they were not shut down, which docker stop alone does not do with this image: stop this node, start the old container once more, type docker exec CONTAINER " +
-			bitnami + "pg_ctl stop -D /bitnami/postgresql/data, and then docker stop CONTAINER"
+			bitnamiBinDir + "pg_ctl stop -D /bitnami/postgresql/data, and then docker stop CONTAINER"
 	case d.State != wal.StateShutDown || d.PIDFile:
 		look := "docker ps"
-		if volume := f.on(d.Path).name(); volume != "" { // else it is a directory of the host, whose name there is not known here
+		if volume := f.mountOf(d.Path).volumeName(); volume != "" { // else it is a directory of the host, whose name there is not known here
 			look += " --filter volume=" + volume
 		}
 		return "they were not shut down: stop the container that runs on them (" + look + "); if there is none, stop this node, start the old container once more, and stop it with docker stop"
@@ -60,8 +60,8 @@ func (d Data) fault(f Facts) string {
 	return ""
 }
 
-// fixed says why these data cannot be moved to another place; empty: they can.
-func (d Data) fixed() string {
+// moveBlocker says why these data cannot be moved to another place; empty: they can.
+func (d Data) moveBlocker() string {
 	if len(d.Volumes) > 0 {
 		return d.Volumes[0] + " is a volume of its own, which cannot move with them: copy its files into the data directory in its place"
 	}
@@ -81,7 +81,7 @@ func (d Data) fixed() string {
 	return ""
 }
 
-func number(major string) int {
+func majorNumber(major string) int {
 	whole, _, _ := strings.Cut(major, ".")
 	n, _ := strconv.Atoi(whole)
 	return n
@@ -100,34 +100,34 @@ func (l Layout) Sound(a Asked, path string) error {
 	if err != nil {
 		return err
 	}
-	d := f.at(path)
+	d := f.dataAt(path)
 	if d == nil {
 		return fmt.Errorf("there are no data in %s any more", path)
 	}
-	why := d.fault(f)
+	why := d.startBlocker(f)
 	if why == "" && path != l.DataDir {
-		why = d.fixed()
+		why = d.moveBlocker()
 	}
 	if why != "" {
-		return fmt.Errorf("%s: %s", list([]Data{*d}), why)
+		return fmt.Errorf("%s: %s", describeData([]Data{*d}), why)
 	}
 	return nil
 }
 
 // Choose decides about old data. adopt: the user wants them. member: this volume belongs to a cluster already.
 func (l Layout) Choose(a Asked, f Facts, adopt, member bool) Choice {
-	ours, others := l.split(a)
+	ours, others := l.splitByMajor(a)
 	switch {
 	case len(l.Old) == 0:
-		return Choice{Adopt: f.at(l.DataDir)} // PGQUORUM_ADOPT is about data in another place only
-	case len(ours) == 0 && member && number(others[0].Major) < number(a.Major):
+		return Choice{Adopt: f.dataAt(l.DataDir)} // PGQUORUM_ADOPT is about data in another place only
+	case len(ours) == 0 && member && majorNumber(others[0].Major) < majorNumber(a.Major):
 		return Choice{Waits: fmt.Sprintf("%s: this image has Postgres %s, and the programs of %s are not on the volume: start the image of %s for some minutes, which leaves them there",
-			list(others[:1]), a.Major, others[0].Major, others[0].Major)}
+			describeData(others[:1]), a.Major, others[0].Major, others[0].Major)}
 	case len(ours) == 0:
-		return Choice{Waits: otherMajor(a, others)}
+		return Choice{Waits: majorMismatch(a, others)}
 	}
 	d := ours[0]
-	found := list(ours) + ": "
+	found := describeData(ours) + ": "
 	switch {
 	case member:
 		return Choice{Waits: found + "its data directory " + l.DataDir + " is empty: set PGDATA to where they are, or move them away"}
@@ -135,24 +135,24 @@ func (l Layout) Choose(a Asked, f Facts, adopt, member bool) Choice {
 		return Choice{Waits: found + "set PGQUORUM_ADOPT=yes to begin the cluster with them (docs/moving-in.md), or move them away"}
 	case len(ours) > 1:
 		return Choice{Waits: found + "PGQUORUM_ADOPT takes one: move the others away"}
-	case f.on(d.Path).lost() != "" && !a.Ephemeral:
-		return Choice{Waits: found + f.rescue(a, l, f.on(d.Path))}
-	case f.on(d.Path) != f.on(l.DataDir):
-		return Choice{Waits: found + "they are on another volume than " + l.DataDir + ": mount theirs alone, at " + home}
+	case f.mountOf(d.Path).ephemeralReason() != "" && !a.Ephemeral:
+		return Choice{Waits: found + f.rescueAdvice(a, l, f.mountOf(d.Path))}
+	case f.mountOf(d.Path) != f.mountOf(l.DataDir):
+		return Choice{Waits: found + "they are on another volume than " + l.DataDir + ": mount theirs alone, at " + volumeRoot}
 	}
 	return Choice{Adopt: &d}
 }
 
 // Chosen reports whether the user has set PGDATA: he may want a second database on the volume.
 func (a Asked) Chosen() bool {
-	return a.Major != "" && a.DataDir != filepath.Join(home, a.Major, "docker")
+	return a.Major != "" && a.DataDir != filepath.Join(volumeRoot, a.Major, "docker")
 }
 
 // InPlace returns the data directory for single mode, where old data stay at their place.
 func (l Layout) InPlace(a Asked, f Facts) (string, error) {
 	path, err := l.inPlace(a, f)
 	if err == nil {
-		err = a.plain(path)
+		err = a.checkShellSafe(path)
 	}
 	if err != nil {
 		return "", err
@@ -161,20 +161,20 @@ func (l Layout) InPlace(a Asked, f Facts) (string, error) {
 }
 
 func (l Layout) inPlace(a Asked, f Facts) (string, error) {
-	ours, others := l.split(a)
+	ours, others := l.splitByMajor(a)
 	switch {
-	case len(l.Old) == 0 || !config.Inside(l.DataDir, home) || a.Chosen() && len(f.States) == 0 && !f.has(l.DataDir):
+	case len(l.Old) == 0 || !config.Inside(l.DataDir, volumeRoot) || a.Chosen() && len(f.States) == 0 && !f.hasData(l.DataDir):
 		return l.DataDir, nil
 	case len(ours) == 0:
-		return "", errors.New(otherMajor(a, others))
+		return "", errors.New(majorMismatch(a, others))
 	case len(ours) > 1:
-		return "", errors.New(list(ours) + ": set PGDATA to one of them")
+		return "", errors.New(describeData(ours) + ": set PGDATA to one of them")
 	}
 	return ours[0].Path, nil
 }
 
-// split separates the data of this image's major version from the others.
-func (l Layout) split(a Asked) (ours, others []Data) {
+// splitByMajor separates the data of this image's major version from the others.
+func (l Layout) splitByMajor(a Asked) (ours, others []Data) {
 	for _, d := range l.Old {
 		if d.Major == a.Major {
 			ours = append(ours, d)
@@ -185,21 +185,21 @@ func (l Layout) split(a Asked) (ours, others []Data) {
 	return ours, others
 }
 
-func otherMajor(a Asked, others []Data) string {
+func majorMismatch(a Asked, others []Data) string {
 	for _, d := range others {
-		if a.Major != "" && number(d.Major) > number(a.Major) {
-			return fmt.Sprintf("%s: this image has Postgres %s, which cannot read them: go back to the image of %s", list(others), a.Major, d.Major)
+		if a.Major != "" && majorNumber(d.Major) > majorNumber(a.Major) {
+			return fmt.Sprintf("%s: this image has Postgres %s, which cannot read them: go back to the image of %s", describeData(others), a.Major, d.Major)
 		}
 	}
 	if a.Major == "" {
-		return list(others) + ": the version of this image's Postgres is not known: set PG_MAJOR to it"
+		return describeData(others) + ": the version of this image's Postgres is not known: set PG_MAJOR to it"
 	}
 	last := others[len(others)-1]
 	return fmt.Sprintf("%s: this image has Postgres %s: go back to the image of %s, or upgrade them (docs/dump.md); if nobody needs them, move them away",
-		list(others), a.Major, last.Major)
+		describeData(others), a.Major, last.Major)
 }
 
-func list(all []Data) string {
+func describeData(all []Data) string {
 	words := make([]string, len(all))
 	for i, d := range all {
 		words[i] = "data of Postgres " + d.Major + " in " + d.Path

@@ -27,7 +27,7 @@ func TestOneDirectoryCountsOnce(t *testing.T) {
 		}
 		mounts := []Mount{{Point: home, Root: "/volumes/pg/_data", Kind: "ext4"}}
 		a := Asked{DataDir: filepath.Join(home, "18", "docker"), Major: "18", Member: true}
-		f, err := look(a, mounts, home)
+		f, err := inspect(a, mounts, home)
 		if got := Find(a, f).Choose(a, f, true, false); err != nil || got.Adopt == nil || got.Adopt.Path != data {
 			t.Errorf("a link %s: %+v, %v", name, got, err)
 		}
@@ -35,7 +35,7 @@ func TestOneDirectoryCountsOnce(t *testing.T) {
 		// PGDATA may lead through the link. Then the data are in their place.
 		below, _ := filepath.Rel(filepath.Join(home, c.target), data)
 		a.DataDir = filepath.Join(home, c.link, below)
-		f, err = look(a, mounts, home)
+		f, err = inspect(a, mounts, home)
 		l := Find(a, f)
 		if got := l.Choose(a, f, false, false); err != nil || len(l.Old) > 0 || got.Adopt == nil || got.Adopt.Path != a.DataDir {
 			t.Errorf("PGDATA through a link %s: %+v, %+v, %v", name, l, got, err)

@@ -22,12 +22,12 @@ const socketFD = 3
 
 // child is the state of the watchdog process.
 type child struct {
-	socket   int // -1 after EOF
-	timer    int
-	parent   int
-	whole    bool // it may kill every process, because our parent is process 1 of a namespace of its own
-	deadline time.Duration
-	held     map[uint64]int
+	socket        int // -1 after EOF
+	timer         int
+	parent        int
+	ownsNamespace bool // it may kill every process, because our parent is process 1 of a namespace of its own
+	deadline      time.Duration
+	held          map[uint64]int
 }
 
 // Main is the watchdog process. It returns an exit code only when told to quit or when it cannot work.
@@ -36,7 +36,7 @@ func Main() int {
 	// Ctrl-C and the like are for process 1. We start no programs that could inherit the ignored signals.
 	signal.Ignore(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)
 	c := &child{socket: socketFD, parent: os.Getppid(), held: make(map[uint64]int)}
-	c.whole = c.parent == 1 && proc.OwnNamespace() == nil
+	c.ownsNamespace = c.parent == 1 && proc.OwnNamespace() == nil
 	timer, err := unix.TimerfdCreate(unix.CLOCK_BOOTTIME, unix.TFD_CLOEXEC|unix.TFD_NONBLOCK)
 	if err != nil {
 		fmt.Fprintf(os.Stderr, "pgquorum watchdog: make timer: %v\n", err)
@@ -49,7 +49,7 @@ func Main() int {
 		return 1
 	}
 	debug.FreeOSMemory() // what package initialisation needed
-	c.say(message{kind: kindReady, arg: boolArg(c.whole)})
+	c.send(message{kind: kindReady, arg: boolArg(c.ownsNamespace)})
 	return c.loop()
 }
 
@@ -62,7 +62,7 @@ func (c *child) loop() int {
 		}
 		// Read messages before looking at the clock: a deadline that was extended in time counts, even if we were not
 		// scheduled in time to read the message.
-		quit, err := c.hear()
+		quit, err := c.readMessages()
 		if err != nil {
 			fmt.Fprintf(os.Stderr, "pgquorum watchdog: %v\n", err)
 			return 1
@@ -76,8 +76,8 @@ func (c *child) loop() int {
 	}
 }
 
-// hear reads the messages of process 1.
-func (c *child) hear() (quit bool, err error) {
+// readMessages reads the messages of process 1.
+func (c *child) readMessages() (quit bool, err error) {
 	buf, oob := make([]byte, messageSize+1), make([]byte, unix.CmsgSpace(4*4))
 	for c.socket >= 0 {
 		n, oobn, _, _, err := unix.Recvmsg(c.socket, buf, oob, unix.MSG_CMSG_CLOEXEC)
@@ -87,7 +87,7 @@ func (c *child) hear() (quit bool, err error) {
 		case errors.Is(err, syscall.EINTR):
 			continue
 		case errors.Is(err, syscall.ECONNRESET) || (err == nil && n == 0):
-			if !c.whole {
+			if !c.ownsNamespace {
 				return true, nil // without process 1 we cannot find the processes that we guard
 			}
 			_ = unix.Close(c.socket)
@@ -107,7 +107,7 @@ func (c *child) hear() (quit bool, err error) {
 		if !c.handle(m, descriptors(oob[:oobn])) {
 			answer.kind = kindRefuse
 		}
-		c.say(answer)
+		c.send(answer)
 	}
 	return false, nil
 }
@@ -122,9 +122,9 @@ func (c *child) handle(m message, fds []int) bool {
 	}
 	switch m.kind {
 	case kindDeadline:
-		return c.arm(time.Duration(m.arg))
+		return c.setDeadline(time.Duration(m.arg))
 	case kindDisarm:
-		return c.arm(0)
+		return c.setDeadline(0)
 	case kindPing:
 		return true
 	case kindRelease:
@@ -137,7 +137,7 @@ func (c *child) handle(m message, fds []int) bool {
 	return false
 }
 
-func (c *child) arm(deadline time.Duration) bool {
+func (c *child) setDeadline(deadline time.Duration) bool {
 	c.deadline = deadline
 	spec := unix.ItimerSpec{Value: unix.NsecToTimespec(int64(deadline))} // zero disarms; the past fires at once
 	return unix.TimerfdSettime(c.timer, unix.TFD_TIMER_ABSTIME, &spec, nil) == nil
@@ -146,20 +146,20 @@ func (c *child) arm(deadline time.Duration) bool {
 // fire kills everything but process 1 and ourselves, then says so.
 func (c *child) fire() {
 	var err error
-	if c.whole {
+	if c.ownsNamespace {
 		err = proc.KillNamespace()
 	} else {
 		err = proc.KillDescendants(c.parent)
 	}
-	c.arm(0)
-	c.say(message{kind: kindFired})
+	c.setDeadline(0)
+	c.send(message{kind: kindFired})
 	fmt.Fprintln(os.Stderr, "pgquorum watchdog: lease deadline passed without a word from process 1: killed every process")
 	if err != nil {
 		fmt.Fprintf(os.Stderr, "pgquorum watchdog: %v\n", err)
 	}
 }
 
-func (c *child) say(m message) {
+func (c *child) send(m message) {
 	if c.socket >= 0 {
 		_ = unix.Sendmsg(c.socket, m.encode(), nil, nil, unix.MSG_NOSIGNAL) // a full or closed socket: nobody listens
 	}

@@ -39,9 +39,9 @@ type Options struct {
 
 // Client is process 1's end of one watchdog process. It is safe for concurrent use.
 type Client struct {
-	child *proc.Child
-	conn  *net.UnixConn
-	whole bool
+	child         *proc.Child
+	conn          *net.UnixConn
+	ownsNamespace bool
 
 	confirmed atomic.Int64 // the deadline that the child has confirmed; 0 when disarmed
 	fired     atomic.Uint64
@@ -95,7 +95,7 @@ func Start(ctx context.Context, opt Options) (*Client, error) {
 		c.Close()
 		return nil, fmt.Errorf("start watchdog: %w", err)
 	}
-	go c.read()
+	go c.readLoop()
 	return c, nil
 }
 
@@ -121,16 +121,16 @@ func (c *Client) awaitReady(ctx context.Context) error {
 		deadline = d
 	}
 	_ = c.conn.SetReadDeadline(deadline)
-	m, err := c.next()
+	m, err := c.receive()
 	if err != nil || m.kind != kindReady {
 		return fmt.Errorf("hear that it runs: %w", errors.Join(err, ctx.Err()))
 	}
 	_ = c.conn.SetReadDeadline(time.Time{})
-	c.whole = m.arg == 1
+	c.ownsNamespace = m.arg == 1
 	return nil
 }
 
-func (c *Client) next() (message, error) {
+func (c *Client) receive() (message, error) {
 	buf := make([]byte, messageSize+1)
 	n, err := c.conn.Read(buf)
 	if err != nil {
@@ -139,10 +139,10 @@ func (c *Client) next() (message, error) {
 	return decode(buf[:n])
 }
 
-// read delivers the answers. It ends with the child.
-func (c *Client) read() {
+// readLoop delivers the answers. It ends with the child.
+func (c *Client) readLoop() {
 	for {
-		m, err := c.next()
+		m, err := c.receive()
 		if err != nil {
 			break
 		}
@@ -196,7 +196,7 @@ func (c *Client) send(kind byte, arg uint64, w waiter, fd int) error {
 	return nil
 }
 
-func (c *Client) ask(ctx context.Context, kind byte, arg uint64, w waiter, fd int) error {
+func (c *Client) call(ctx context.Context, kind byte, arg uint64, w waiter, fd int) error {
 	w.done = make(chan bool, 1)
 	if err := c.send(kind, arg, w, fd); err != nil {
 		return err
@@ -218,7 +218,7 @@ func (c *Client) ask(ctx context.Context, kind byte, arg uint64, w waiter, fd in
 // Armed waits until the watchdog has answered all messages, and returns an error unless it has a deadline in the future. Call it
 // before Postgres first writes under a lease; Extend is enough afterwards.
 func (c *Client) Armed(ctx context.Context) error {
-	if err := c.ask(ctx, kindPing, 0, waiter{}, -1); err != nil { // answers come in order
+	if err := c.call(ctx, kindPing, 0, waiter{}, -1); err != nil { // answers come in order
 		return err
 	}
 	if d := c.Confirmed(); d <= Now() {
@@ -254,7 +254,7 @@ func (c *Client) Hold(ctx context.Context, conn syscall.Conn) (release func(), e
 	id := c.holdID
 	c.mu.Unlock()
 	var inner error
-	err = raw.Control(func(fd uintptr) { inner = c.ask(ctx, kindHold, id, waiter{}, int(fd)) })
+	err = raw.Control(func(fd uintptr) { inner = c.call(ctx, kindHold, id, waiter{}, int(fd)) })
 	release = sync.OnceFunc(func() { _ = c.send(kindRelease, id, waiter{}, -1) })
 	if err := errors.Join(err, inner); err != nil {
 		release() // it may have arrived
@@ -264,7 +264,7 @@ func (c *Client) Hold(ctx context.Context, conn syscall.Conn) (release func(), e
 }
 
 // Whole says that the watchdog kills the whole container, which evidence of death (PROTOCOL 6.2) needs.
-func (c *Client) Whole() bool { return c.whole }
+func (c *Client) Whole() bool { return c.ownsNamespace }
 
 // Alive says that the watchdog runs.
 func (c *Client) Alive() bool {
@@ -295,14 +295,14 @@ func (c *Client) Close() {
 
 // Restart paces of Keep.
 const (
-	restartFirst = 10 * time.Millisecond
-	restartMost  = 2 * time.Second
+	minRestartDelay = 10 * time.Millisecond
+	maxRestartDelay = 2 * time.Second
 )
 
 // Keep keeps a watchdog running until ctx ends. It calls changed with each new client, and with nil when that one
 // has ended, always in this order and never at the same time: a node without a running watchdog takes no lease.
 func Keep(ctx context.Context, opt Options, changed func(*Client, error)) {
-	pause := restartFirst
+	pause := minRestartDelay
 	for ctx.Err() == nil {
 		started := time.Now()
 		c, err := Start(ctx, opt)
@@ -317,13 +317,13 @@ func Keep(ctx context.Context, opt Options, changed func(*Client, error)) {
 			c.Close()
 		}
 		changed(nil, err)
-		if time.Since(started) > restartMost {
-			pause = restartFirst
+		if time.Since(started) > maxRestartDelay {
+			pause = minRestartDelay
 		}
 		select {
 		case <-ctx.Done():
 		case <-time.After(pause):
 		}
-		pause = min(2*pause, restartMost)
+		pause = min(2*pause, maxRestartDelay)
 	}
 }

@@ -47,9 +47,9 @@ func inNamespace(t *testing.T, children *proc.Children, out *bytes.Buffer, env .
 	return child
 }
 
-// ended waits for the namespace's end. One that hangs is asked for its goroutines and killed: the test fails with
+// waitForExit waits for the namespace's end. One that hangs is asked for its goroutines and killed: the test fails with
 // what it was doing, not at the time limit of the whole package.
-func ended(t *testing.T, child *proc.Child, out *bytes.Buffer) {
+func waitForExit(t *testing.T, child *proc.Child, out *bytes.Buffer) {
 	t.Helper()
 	over := func(limit time.Duration) bool {
 		ctx, cancel := context.WithTimeout(t.Context(), limit)
@@ -82,8 +82,8 @@ func newChildren(t *testing.T) *proc.Children {
 
 func TestKillsWholeContainer(t *testing.T) {
 	var out bytes.Buffer
-	child := inNamespace(t, newChildren(t), &out, "HOW=fire", "STAMPS="+stamps(t))
-	ended(t, child, &out)
+	child := inNamespace(t, newChildren(t), &out, "HOW=fire", "STAMPS="+newStampFile(t))
+	waitForExit(t, child, &out)
 	if strings.Contains(out.String(), "Operation not permitted") {
 		t.Skipf("no pid namespaces here: %s", out.String())
 	}
@@ -108,12 +108,12 @@ func TestEndProvesDeath(t *testing.T) {
 	for round := range 12 {
 		how := []string{"exit", "wait"}[round%2]
 		var out bytes.Buffer
-		file := stamps(t)
+		file := newStampFile(t)
 		child := inNamespace(t, children, &out, "HOW="+how, "STAMPS="+file, "ADDR="+l.Addr().String())
 		_ = l.(*net.TCPListener).SetDeadline(time.Now().Add(20 * time.Second))
 		conn, err := l.Accept()
 		if err != nil {
-			ended(t, child, &out)
+			waitForExit(t, child, &out)
 			if strings.Contains(out.String(), "Operation not permitted") {
 				t.Skipf("no pid namespaces here: %s", out.String())
 			}
@@ -128,7 +128,7 @@ func TestEndProvesDeath(t *testing.T) {
 		readEOF(t, conn.(*net.TCPConn))
 		end := Now()
 		_ = conn.Close()
-		ended(t, child, &out)
+		waitForExit(t, child, &out)
 		last := lastStamp(t, file)
 		// The kernel signals the processes of a namespace one after the other, and the watchdog may be dead before the
 		// last one is told: seen up to half a millisecond. PROTOCOL 5.7.d waits 20 ms for that sweep.
@@ -139,8 +139,8 @@ func TestEndProvesDeath(t *testing.T) {
 	}
 }
 
-// stamps makes the file into which the busy processes write the time, over and over.
-func stamps(t *testing.T) string {
+// newStampFile makes the file into which the busy processes write the time, over and over.
+func newStampFile(t *testing.T) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "stamps")
 	if err := os.WriteFile(path, make([]byte, 8*busyProcesses), 0o600); err != nil {

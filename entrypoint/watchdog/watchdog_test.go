@@ -141,8 +141,8 @@ func TestDisarm(t *testing.T) {
 	<-victim.Done()
 }
 
-// pair is a TCP connection, both ends ours.
-func pair(t *testing.T) (near, far *net.TCPConn) {
+// tcpPair is a TCP connection, both ends ours.
+func tcpPair(t *testing.T) (near, far *net.TCPConn) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -161,8 +161,8 @@ func pair(t *testing.T) (near, far *net.TCPConn) {
 	return a.(*net.TCPConn), b.(*net.TCPConn)
 }
 
-// quiet says whether nothing, not even EOF, arrives for a while.
-func quiet(t *testing.T, c *net.TCPConn) bool {
+// staysSilent says whether nothing, not even EOF, arrives for a while.
+func staysSilent(t *testing.T, c *net.TCPConn) bool {
 	t.Helper()
 	_ = c.SetReadDeadline(time.Now().Add(100 * time.Millisecond))
 	_, err := c.Read(make([]byte, 1))
@@ -181,13 +181,13 @@ func readEOF(t *testing.T, c *net.TCPConn) {
 func TestHeldTwice(t *testing.T) {
 	t.Run("released", func(t *testing.T) {
 		_, c := start(t)
-		near, far := pair(t)
+		near, far := tcpPair(t)
 		release, err := c.Hold(context.Background(), near)
 		if err != nil {
 			t.Fatal(err)
 		}
 		_ = near.Close()
-		if !quiet(t, far) {
+		if !staysSilent(t, far) {
 			t.Error("the end showed while the watchdog held the link")
 		}
 		release()
@@ -196,12 +196,12 @@ func TestHeldTwice(t *testing.T) {
 	})
 	t.Run("killed", func(t *testing.T) {
 		_, c := start(t)
-		near, far := pair(t)
+		near, far := tcpPair(t)
 		if _, err := c.Hold(context.Background(), near); err != nil {
 			t.Fatal(err)
 		}
 		_ = near.Close()
-		if !quiet(t, far) {
+		if !staysSilent(t, far) {
 			t.Error("the end showed while the watchdog held the link")
 		}
 		_ = c.child.Kill()
@@ -209,7 +209,7 @@ func TestHeldTwice(t *testing.T) {
 	})
 	t.Run("shutdown ends it at once", func(t *testing.T) {
 		_, c := start(t)
-		near, far := pair(t)
+		near, far := tcpPair(t)
 		if _, err := c.Hold(context.Background(), near); err != nil {
 			t.Fatal(err)
 		}
@@ -218,7 +218,7 @@ func TestHeldTwice(t *testing.T) {
 	})
 	t.Run("the link stays usable", func(t *testing.T) {
 		_, c := start(t)
-		near, far := pair(t)
+		near, far := tcpPair(t)
 		if _, err := c.Hold(context.Background(), near); err != nil {
 			t.Fatal(err)
 		}
@@ -233,7 +233,7 @@ func TestHeldTwice(t *testing.T) {
 
 func TestBounds(t *testing.T) {
 	_, c := start(t)
-	near, _ := pair(t)
+	near, _ := tcpPair(t)
 	for i := range maxHeld {
 		if _, err := c.Hold(context.Background(), near); err != nil {
 			t.Fatalf("hold %d: %v", i, err)
@@ -249,7 +249,7 @@ func TestBounds(t *testing.T) {
 
 func TestGoneClient(t *testing.T) {
 	_, c := start(t)
-	near, _ := pair(t)
+	near, _ := tcpPair(t)
 	_ = c.child.Kill()
 	<-c.Done()
 	eventually(t, "it knows", func() bool { return !c.Alive() && c.Extend(Now()+time.Hour) != nil })

@@ -42,8 +42,8 @@ func Announce(server *tls.Config, seed func() string) {
 	}
 }
 
-// askAgain is the pause before a peer is dialled again: it may be starting too.
-const askAgain = 200 * time.Millisecond
+// redialInterval is the pause before a peer is dialled again: it may be starting too.
+const redialInterval = 200 * time.Millisecond
 
 // AmongPeers reports whether a peer proves to be a member of a migrated cluster before ctx ends. That is how a node with an empty volume
 // finds out.
@@ -52,7 +52,7 @@ func AmongPeers(ctx context.Context, peers []config.Peer, client func(cluster.No
 	defer cancel()
 	answers := make(chan bool, len(peers))
 	for _, p := range peers {
-		go func() { answers <- ask(ctx, net.JoinHostPort(p.Host, strconv.Itoa(p.Port)), client(p.Name)) }()
+		go func() { answers <- probePeer(ctx, net.JoinHostPort(p.Host, strconv.Itoa(p.Port)), client(p.Name)) }()
 	}
 	for range peers {
 		if <-answers {
@@ -62,7 +62,7 @@ func AmongPeers(ctx context.Context, peers []config.Peer, client func(cluster.No
 	return false
 }
 
-func ask(ctx context.Context, address string, client *tls.Config) bool {
+func probePeer(ctx context.Context, address string, client *tls.Config) bool {
 	client.NextProtos = []string{Protocol}
 	for {
 		if c, err := (&tls.Dialer{Config: client}).DialContext(ctx, "tcp", address); err == nil {
@@ -75,7 +75,7 @@ func ask(ctx context.Context, address string, client *tls.Config) bool {
 		select {
 		case <-ctx.Done():
 			return false
-		case <-time.After(askAgain):
+		case <-time.After(redialInterval):
 		}
 	}
 }

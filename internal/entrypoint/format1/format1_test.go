@@ -72,8 +72,8 @@ func files(t *testing.T, dir string) map[string]string {
 	return all
 }
 
-// opened is the state with which raft begins.
-func opened(t *testing.T, dir string) *cluster.State {
+// snapshotState is the state with which raft begins.
+func snapshotState(t *testing.T, dir string) *cluster.State {
 	t.Helper()
 	w, err := raft.OpenWAL(wal(dir))
 	check(t, err)
@@ -87,11 +87,11 @@ func opened(t *testing.T, dir string) *cluster.State {
 
 func TestMigrate(t *testing.T) {
 	dir := oldVolume(t)
-	before := opened(t, dir)
+	before := snapshotState(t, dir)
 	if migrated, err := Migrate(dir, "", "the next secret", secret); err != nil || !migrated {
 		t.Fatalf("migrated: %t, %v", migrated, err)
 	}
-	after := opened(t, dir)
+	after := snapshotState(t, dir)
 	if got, _ := PasswordsOf(after.Seed); got != passwords {
 		t.Errorf("the roles have %v, and the seed has %v", passwords, got)
 	}

@@ -66,7 +66,7 @@ func oldSecret(stateDir string, secrets []string) (string, error) {
 	}
 	authority, err := x509.ParseCertificate(block.Bytes)
 	for _, secret := range secrets {
-		if err == nil && madeOf(authority, secret) {
+		if err == nil && derivedFrom(authority, secret) {
 			return secret, nil
 		}
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/pgquorum/pgquorum/certs"
 )
 
-// seedMark begins the seed of a migrated cluster: format1:REPLICATION:LOCAL:RANDOM. Other seeds are hexadecimal.
-const seedMark = "format1"
+// seedPrefix begins the seed of a migrated cluster: format1:REPLICATION:LOCAL:RANDOM. Other seeds are hexadecimal.
+const seedPrefix = "format1"
 
 // derive is the derivation of release 950565f.
 func derive(secret, label string) ([]byte, error) {
@@ -29,8 +29,8 @@ func newSeed(secret string) (string, error) {
 	replication, errReplication := derive(secret, "replication password")
 	local, errLocal := derive(secret, "local password")
 	stretched, errStretch := certs.Stretch([]byte(secret))
-	random, err := certs.Password(stretched, seedMark)
-	return strings.Join([]string{seedMark, hex.EncodeToString(replication), hex.EncodeToString(local), random}, ":"),
+	random, err := certs.Password(stretched, seedPrefix)
+	return strings.Join([]string{seedPrefix, hex.EncodeToString(replication), hex.EncodeToString(local), random}, ":"),
 		errors.Join(errReplication, errLocal, errStretch, err)
 }
 
@@ -40,14 +40,14 @@ type Passwords struct{ Replication, Local string }
 // PasswordsOf returns the passwords in the seed of a migrated cluster; false: it is the seed of another one.
 func PasswordsOf(seed string) (Passwords, bool) {
 	parts := strings.Split(seed, ":")
-	if len(parts) != 4 || parts[0] != seedMark {
+	if len(parts) != 4 || parts[0] != seedPrefix {
 		return Passwords{}, false
 	}
 	return Passwords{Replication: parts[1], Local: parts[2]}, true
 }
 
-// madeOf reports whether release 950565f derived the key of this authority from a secret.
-func madeOf(authority *x509.Certificate, secret string) bool {
+// derivedFrom reports whether release 950565f derived the key of this authority from a secret.
+func derivedFrom(authority *x509.Certificate, secret string) bool {
 	const attempts = 8 // a number that is no key was followed by the next one
 	for i := range attempts {
 		raw, err := derive(secret, "ca-key/"+strconv.Itoa(i))

@@ -15,8 +15,8 @@ import (
 	"github.com/pgquorum/pgquorum/internal/entrypoint/subprocess"
 )
 
-// started is the time after which the child no longer needs what only its start has used.
-const started = 5 * time.Second
+// releaseMemoryDelay is the time after which the child no longer needs what only its start has used.
+const releaseMemoryDelay = 5 * time.Second
 
 // Serve is the child: run serves the ports until ctx ends.
 func Serve(ctx context.Context, run func(context.Context, Order, map[gateway.Door]net.Listener) error) error {
@@ -35,7 +35,7 @@ func Serve(ctx context.Context, run func(context.Context, Order, map[gateway.Doo
 		if err = errors.Join(err, f.Close()); err != nil {
 			return fmt.Errorf("take over a port: %w", err)
 		}
-		ports[d] = port{ln, ctx}
+		ports[d] = drainingListener{ln, ctx}
 	}
 	go func() {
 		_, _ = io.Copy(io.Discard, r) // nothing more comes but the end
@@ -43,17 +43,17 @@ func Serve(ctx context.Context, run func(context.Context, Order, map[gateway.Doo
 			_ = ln.Close()
 		}
 	}()
-	defer time.AfterFunc(started, subprocess.GiveBack).Stop()
+	defer time.AfterFunc(releaseMemoryDelay, subprocess.GiveBack).Stop()
 	return run(ctx, o, ports)
 }
 
-// port is a listener that can be closed while sessions go on: Accept returns only when they shall end too.
-type port struct {
+// drainingListener is a listener that can be closed while sessions go on: Accept returns only when they shall end too.
+type drainingListener struct {
 	net.Listener
 	ctx context.Context
 }
 
-func (p port) Accept() (net.Conn, error) {
+func (p drainingListener) Accept() (net.Conn, error) {
 	c, err := p.Listener.Accept()
 	if errors.Is(err, net.ErrClosed) {
 		<-p.ctx.Done()

@@ -21,8 +21,8 @@ import (
 )
 
 const (
-	roleVar  = "DOORS_TEST_ROLE"
-	patience = 20 * time.Second // for what happens at once: a test that needs it fails
+	roleVar     = "DOORS_TEST_ROLE"
+	testTimeout = 20 * time.Second // for what happens at once: a test that needs it fails
 )
 
 func TestMain(m *testing.M) {
@@ -56,21 +56,21 @@ func greet(_ context.Context, o Order, ports map[gateway.Door]net.Listener) erro
 	return <-ended
 }
 
-type lab struct {
-	t         *testing.T
-	doors     *Doors
-	addresses []string
-	end       func()
+type fixture struct {
+	t          *testing.T
+	supervisor *Doors
+	addresses  []string
+	end        func()
 }
 
-func start(t *testing.T) *lab {
+func start(t *testing.T) *fixture {
 	t.Helper()
 	children, err := proc.New(proc.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(children.Close)
-	l := &lab{t: t}
+	l := &fixture{t: t}
 	var ports []net.Listener
 	for range 3 {
 		ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -79,7 +79,7 @@ func start(t *testing.T) *lab {
 		}
 		ports, l.addresses = append(ports, ln), append(l.addresses, ln.Addr().String())
 	}
-	l.doors, err = New(Options{
+	l.supervisor, err = New(Options{
 		Order: Order{Key: []byte("key")}, Children: children, Env: []string{roleVar + "=child"}, Log: slog.New(slog.DiscardHandler),
 	}, ports)
 	if err != nil {
@@ -89,7 +89,7 @@ func start(t *testing.T) *lab {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		if err := l.doors.Run(ctx); err != nil {
+		if err := l.supervisor.Run(ctx); err != nil {
 			t.Error(err)
 		}
 	}()
@@ -99,14 +99,14 @@ func start(t *testing.T) *lab {
 }
 
 // client connects, and returns the pid that serves it.
-func (l *lab) client(d gateway.Door) (c net.Conn, pid int) {
+func (l *fixture) client(d gateway.Door) (c net.Conn, pid int) {
 	l.t.Helper()
 	c, err := net.Dial("tcp", l.addresses[d])
 	if err != nil {
 		l.t.Fatal(err)
 	}
 	l.t.Cleanup(func() { _ = c.Close() })
-	_ = c.SetDeadline(time.Now().Add(patience))
+	_ = c.SetDeadline(time.Now().Add(testTimeout))
 	line, err := bufio.NewReader(c).ReadString('\n')
 	var door gateway.Door
 	if _, scan := fmt.Sscanf(line, "key %d %d", &door, &pid); err != nil || scan != nil || door != d {
@@ -164,8 +164,8 @@ func TestClose(t *testing.T) {
 	if score, err := os.ReadFile(fmt.Sprintf("/proc/%d/oom_score_adj", pid)); err != nil || strings.TrimSpace(string(score)) != "900" {
 		t.Errorf("oom score %q (%v), want 900", score, err)
 	}
-	l.doors.Close()
-	for deadline := time.Now().Add(patience); ; time.Sleep(time.Millisecond) {
+	l.supervisor.Close()
+	for deadline := time.Now().Add(testTimeout); ; time.Sleep(time.Millisecond) {
 		late, err := net.Dial("tcp", l.addresses[gateway.ToPrimary])
 		if errors.Is(err, syscall.ECONNREFUSED) {
 			break

@@ -19,16 +19,16 @@ var handled = []os.Signal{
 }
 
 // caught holds the signals since the program began; nil: this process does not run Postgres.
-var caught = begin(os.Args)
+var caught = catchIfRun(os.Args)
 
-func begin(args []string) chan os.Signal {
+func catchIfRun(args []string) chan os.Signal {
 	if len(args) < 2 || args[1] != "run" {
 		return nil // an operator's command ends by signals as any other program
 	}
-	return take()
+	return catchAll()
 }
 
-func take() chan os.Signal {
+func catchAll() chan os.Signal {
 	signals := make(chan os.Signal, 16)
 	signal.Notify(signals, handled...)
 	return signals
@@ -37,7 +37,7 @@ func take() chan os.Signal {
 // Signals returns the channel with the signals of this process, from its first moments until stop is called.
 func Signals() (signals chan os.Signal, stop func()) {
 	if signals = caught; signals == nil {
-		signals = take()
+		signals = catchAll()
 	}
 	return signals, func() { signal.Stop(signals) }
 }

@@ -11,18 +11,18 @@ import (
 // TestOnlyRunTakesSignals: Ctrl-C has to end an operator's command.
 func TestOnlyRunTakesSignals(t *testing.T) {
 	for _, args := range [][]string{{"pgquorum"}, {"pgquorum", "status", "--watch"}, {"pgquorum", "status", "run"}} {
-		if begin(args) != nil {
+		if catchIfRun(args) != nil {
 			t.Errorf("%v takes signals", args)
 		}
 	}
-	if begin([]string{"pgquorum", "run", "postgres"}) == nil {
+	if catchIfRun([]string{"pgquorum", "run", "postgres"}) == nil {
 		t.Error("run takes none")
 	}
 }
 
 // TestSignalsOfBefore: what came before anybody asked is there.
 func TestSignalsOfBefore(t *testing.T) {
-	caught = begin([]string{"pgquorum", "run"})
+	caught = catchIfRun([]string{"pgquorum", "run"})
 	defer func() { caught = nil }()
 	if err := syscall.Kill(syscall.Getpid(), syscall.SIGTERM); err != nil {
 		t.Fatal(err)

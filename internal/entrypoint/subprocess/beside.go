@@ -19,13 +19,13 @@ import (
 )
 
 const (
-	againFirst = 10 * time.Millisecond
-	againMost  = 2 * time.Second
+	minRestartDelay = 10 * time.Millisecond
+	maxRestartDelay = 2 * time.Second
 )
 
 // Keep keeps a child running until ctx ends. Then the child has some time to deliver what it still has. start returns ErrOver when none is needed any more.
 func Keep(ctx context.Context, log *slog.Logger, what string, start func() (*proc.Child, error), ends time.Duration) {
-	pause := againFirst
+	pause := minRestartDelay
 	for ctx.Err() == nil {
 		began := time.Now()
 		child, err := start()
@@ -34,28 +34,28 @@ func Keep(ctx context.Context, log *slog.Logger, what string, start func() (*pro
 			return
 		}
 		if err == nil {
-			err = await(ctx, child, ends)
+			err = waitOrStop(ctx, child, ends)
 		}
 		if ctx.Err() != nil {
 			return
 		}
 		log.Info("a process beside this one has ended and is started again", "process", what, "reason", err.Error())
-		if time.Since(began) > againMost {
-			pause = againFirst
+		if time.Since(began) > maxRestartDelay {
+			pause = minRestartDelay
 		}
 		select {
 		case <-ctx.Done():
 		case <-time.After(pause):
 		}
-		pause = min(2*pause, againMost)
+		pause = min(2*pause, maxRestartDelay)
 	}
 }
 
 // ErrOver ends Keep's attempts.
 var ErrOver = errors.New("it is not needed any more")
 
-// await returns when the child has ended. It ends it when ctx does.
-func await(ctx context.Context, child *proc.Child, ends time.Duration) error {
+// waitOrStop returns when the child has ended. It ends it when ctx does.
+func waitOrStop(ctx context.Context, child *proc.Child, ends time.Duration) error {
 	select {
 	case <-child.Done():
 	case <-ctx.Done():
@@ -108,7 +108,7 @@ const oomScore = "900"
 
 // Open is the child's first step. It takes the first line of the socket.
 func Open(first any) (*os.File, *bufio.Reader, error) {
-	if err := hide(); err != nil {
+	if err := protectProcess(); err != nil {
 		return nil, nil, err
 	}
 	if err := unix.SetNonblock(ControlFD, true); err != nil { // waiting for it takes no thread
@@ -126,9 +126,9 @@ func Open(first any) (*os.File, *bufio.Reader, error) {
 	return control, r, nil
 }
 
-// hide lets nobody look into this process, and makes it the first to be killed when memory runs out. The kernel lets us write that only
+// protectProcess lets nobody look into this process, and makes it the first to be killed when memory runs out. The kernel lets us write that only
 // while others may look in, who find no secret there yet.
-func hide() error {
+func protectProcess() error {
 	if err := unix.Prctl(unix.PR_SET_DUMPABLE, 1, 0, 0, 0); err != nil {
 		return fmt.Errorf("open this process: %w", err)
 	}
