@@ -172,15 +172,3 @@ func TestWhatRanGoesOn(t *testing.T) {
 		t.Error("the old spelling is not accepted")
 	}
 }
-
-func TestModeAsPeopleSaveIt(t *testing.T) {
-	for _, empty := range []string{`""`, "\r", "${PGQUORUM_PEERS:-}"} {
-		environ := []string{"PGQUORUM_PEERS=" + empty, "PGQUORUM_SECRET=" + empty, "PGQUORUM_ROLE=Data ", `POSTGRES_USER="bob"`}
-		if _, err := CheckSingle(environ); ClusterMode(environ) || err != nil || Setting(environ, "POSTGRES_USER", noFiles) != `"bob"` {
-			t.Errorf("%q: not a single server as the official image runs it: %v", empty, err)
-		}
-	}
-	if got := Setting(envWith("POSTGRES_USER_FILE=/u"), "POSTGRES_USER", filesOf(map[string]string{"/u": "\ufeffbob\r\n"})); got != "bob" {
-		t.Errorf("commands in a node's container use the role %q", got)
-	}
-}

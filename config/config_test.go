@@ -5,18 +5,14 @@ package config
 import (
 	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"os"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 )
-
-var rewrite = flag.Bool("rewrite", false, "write generated files again")
 
 const goodSecret = "6b1f0c9e7a3d5824f6e0b7c1d2a39485"
 
@@ -57,56 +53,6 @@ func TestDefaults(t *testing.T) {
 	}
 }
 
-// TestGateway: a gateway needs the list of nodes and a key that is not theirs. A node's other settings do not disturb it.
-func TestGateway(t *testing.T) {
-	const key = "PGQUORUM_GATEWAY_KEY=f6e0b7c1d2a394856b1f0c9e7a3d5824"
-	cfg, warnings, err := ParseGateway([]string{"PGQUORUM_PEERS=pg1,pg2:7000", key, "POSTGRES_PASSWORD_FILE=/gone"}, noFiles)
-	if err != nil || len(warnings) > 0 || len(cfg.Members) != 2 || cfg.Members[1] != (Peer{"pg2", "pg2", 7000}) {
-		t.Errorf("%+v, warnings %q, error %v", cfg.Members, warnings, err)
-	}
-	if _, warnings, err = ParseGateway(envWith(key), noFiles); err != nil || len(warnings) != 1 {
-		t.Errorf("with the nodes' secret: warnings %q, error %v", warnings, err)
-	}
-	for _, c := range []struct{ environ, want string }{
-		{"PGQUORUM_PEERS=pg1", "PGQUORUM_GATEWAY_KEY: is missing"},
-		{"PGQUORUM_PEERS=pg1 PGQUORUM_GATEWAY_KEY=short", "PGQUORUM_GATEWAY_KEY=\"***\": is too short"},
-		{key, "PGQUORUM_PEERS: lists nobody"},
-		{"PGQUORUM_PEERS=pg1 PGQUORUM_GATEWAY_TLS=on " + key, "PGQUORUM_GATEWAY_TLS=\"on\": "},
-		{"PGQUORUM_PEERS=pg1 PGQUORUM_GATEWAY_KEI=x " + key, "did you mean PGQUORUM_GATEWAY_KEY?"},
-	} {
-		if _, _, err := ParseGateway(strings.Fields(c.environ), noFiles); err == nil || !strings.Contains(err.Error(), c.want) || strings.Count(err.Error(), "error:") != 1 {
-			t.Errorf("%s: %v", c.environ, err)
-		}
-	}
-	if _, _, err := Parse([]string{"PGQUORUM_PEERS=pg1", key}, nil, "pg1", noFiles); err == nil || !strings.Contains(err.Error(), "pgquorum gateway") {
-		t.Errorf("who forgot the command of a gateway reads only %v", err)
-	}
-	if _, _, err := Parse(envWith("PGQUORUM_GATEWAY_KEY="+goodSecret), nil, "pg2", noFiles); err == nil {
-		t.Error("a node takes its secret for the gateways' key")
-	}
-}
-
-func TestPeerForms(t *testing.T) {
-	for _, c := range []struct {
-		env  []string
-		host string
-		want Peer
-	}{
-		{envWith("PGQUORUM_PEERS=pg1:7001; pg2:7002\n pg3,"), "pg2", Peer{"pg2", "pg2", 7002}},
-		{envWith("PGQUORUM_PEERS=pg1.example.com,pg2.example.com,pg3"), "pg2.internal", Peer{"pg2", "pg2.example.com", 7432}},
-		{envWith("PGQUORUM_NODE=PG3"), "whatever", Peer{"pg3", "pg3", 7432}},
-		{envWith("PGQUORUM_PEERS=10.0.0.1,10.0.0.2,10.0.0.3", "PGQUORUM_NODE=10.0.0.3"), "x", Peer{"10-0-0-3", "10.0.0.3", 7432}},
-		{envWith("PGQUORUM_PEERS=10.0.0.1,[fd00::2]:7001,10.0.0.3", "PGQUORUM_ADVERTISE=10.0.0.1"), "x", Peer{"10-0-0-1", "10.0.0.1", 7432}},
-		{envWith("PGQUORUM_PEERS=only"), "only", Peer{"only", "only", 7432}},
-		{envWith("PGQUORUM_PEERS=0123456789ab,b,c"), "0123456789ab", Peer{"0123456789ab", "0123456789ab", 7432}},
-	} {
-		cfg, _, err := Parse(c.env, nil, c.host, noFiles)
-		if err != nil || cfg.Self != c.want {
-			t.Errorf("%q: got %+v, %v", c.env[len(baseEnv):], cfg.Self, err)
-		}
-	}
-}
-
 // TestPrestart: the command may still write the configuration file that the command line names. A single server has it too.
 func TestPrestart(t *testing.T) {
 	cfg, warnings := mustParse(t, envWith("PGQUORUM_PRESTART=write it"), "-c", "config_file=/etc/x.conf")
@@ -121,18 +67,6 @@ func TestPrestart(t *testing.T) {
 	}
 	if warnings, err := CheckSingle([]string{"PGQUORUM_PRESTART=x", "PGQUORUM_ENTRYPOINT=x"}); err != nil || len(warnings) > 0 {
 		t.Errorf("a single server: %q, %v", warnings, err)
-	}
-}
-
-func TestFromFiles(t *testing.T) {
-	read := func(path string) ([]byte, error) { return []byte("from " + path + "\n\n"), nil }
-	got, err := FromFiles([]string{"POSTGRES_PASSWORD_FILE=/p", "POSTGRES_USER=bob", "POSTGRES_DB=", "PGDATA=/d", "X=y"}, read)
-	if want := []string{"PGDATA=/d", "X=y", "POSTGRES_PASSWORD=from /p", "POSTGRES_USER=bob"}; err != nil || !slices.Equal(got, want) {
-		t.Errorf("%q, %v", got, err)
-	}
-	const twice = "error: both POSTGRES_USER and POSTGRES_USER_FILE are set (but are exclusive)"
-	if _, err := FromFiles([]string{"POSTGRES_USER=bob", "POSTGRES_USER_FILE=/u"}, read); err == nil || err.Error() != twice {
-		t.Errorf("both: %v", err)
 	}
 }
 
@@ -158,41 +92,6 @@ func TestNoFalseWarnings(t *testing.T) {
 	for _, set := range []string{"PGQUORUM_DEGRADE=never", "PGQUORUM_DEGRADE=30s", "PGQUORUM_PEERS=pg2,10.0.0.1,10.0.0.2", "PGQUORUM_STOP_GUARD=90s", "PGQUORUM_STOP_TIMEOUT=1m"} {
 		if _, warnings := mustParse(t, envWith(set)); len(warnings) > 0 {
 			t.Errorf("%s: %q", set, warnings)
-		}
-	}
-}
-
-// Without PGQUORUM_PEERS three containers would be three databases: what shows that a cluster was meant is an error.
-func TestSingleMode(t *testing.T) {
-	const noPeers = "error: PGQUORUM_PEERS: is not set, but %s is: without it each container would be a database of its own\n" +
-		"  list all members, the same on every node, for example PGQUORUM_PEERS=pg1,pg2,pg3; for a single server remove %[1]s"
-	for _, c := range []struct {
-		env  string
-		warn int
-		err  string
-	}{
-		{"", 0, ""},
-		{"PGQUORUM_ENTRYPOINT=/x", 0, ""},
-		{"PGQUORUM_LOG_LEVEL=debug PGQUORUM_LOG_FORMAT=json", 2, ""},
-		{"PGQUORUM_LEASE=3s PGQUORUM_STOP_TIMEOUT_FILE=/x", 2, ""},
-		{"PGQUORUM_PEERS= PGQUORUM_SECRET= PGQUORUM_PEER=", 0, ""}, // empty means unset
-		{"PGQUORUM_SERVICE_HOST=10.0.0.1 PGQUORUM_PORT=tcp://10.0.0.1:7432", 0, ""},
-		{"PGQUORUM_ROLE=data", 1, ""},
-		{"PGQUORUM_ROLE=witness", 0, "error: PGQUORUM_PEERS: is not set, but PGQUORUM_ROLE=witness is\n" +
-			"  list all members, the same on every node, for example PGQUORUM_PEERS=pg1,pg2,witness; for a single server remove PGQUORUM_ROLE"},
-		{"PGQUORUM_SECRET=" + goodSecret, 0, fmt.Sprintf(noPeers, "PGQUORUM_SECRET")},
-		{"PGQUORUM_SECRET_FILE=/x PGQUORUM_PEERS=", 0, fmt.Sprintf(noPeers, "PGQUORUM_SECRET_FILE")},
-		{"PGQUORUM_PEER=pg1,pg2,pg3", 0, "error: PGQUORUM_PEER: there is no such variable\n  did you mean PGQUORUM_PEERS?"},
-		{"PGQUORUM_SECRET=" + goodSecret + " PGQUORUM_PEER=a", 0, "error: PGQUORUM_PEER: there is no such variable\n" +
-			"  did you mean PGQUORUM_PEERS?\n" + fmt.Sprintf(noPeers, "PGQUORUM_SECRET")},
-	} {
-		warnings, err := CheckSingle(strings.Fields(c.env))
-		got := ""
-		if err != nil {
-			got = err.Error()
-		}
-		if got != c.err || len(warnings) != c.warn {
-			t.Errorf("%q: warnings %q, error\n%s\nwant\n%s", c.env, warnings, got, c.err)
 		}
 	}
 }
@@ -255,15 +154,6 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-// TestPort: peers reach Postgres where the command line has it, in each of its forms.
-func TestPort(t *testing.T) {
-	for _, args := range [][]string{{"-p", "5433"}, {"-jp5433"}, {"-p", "1", "--port=5433"}} {
-		if got := (Config{Args: args, Postgres: Postgres{Port: 7}}).ServerPort(); got != 5433 {
-			t.Errorf("%q: port %d", args, got)
-		}
-	}
-}
-
 // TestGatewayPort: a node's gateway needs three ports that nobody else has.
 func TestGatewayPort(t *testing.T) {
 	for _, c := range []struct{ set, want string }{
@@ -311,13 +201,6 @@ func TestWitness(t *testing.T) {
 	}
 }
 
-func TestRandomHostname(t *testing.T) {
-	_, _, err := Parse(baseEnv, nil, "3f9a2c1b5d60", noFiles)
-	if err == nil || !strings.Contains(err.Error(), "set hostname:") || !strings.Contains(err.Error(), "random one that Docker made") {
-		t.Errorf("got %v", err)
-	}
-}
-
 func TestAllErrorsAtOnce(t *testing.T) {
 	_, _, err := Parse(envWith("PGQUORUM_SECRET=x", "PGQUORUM_LEASE=x", "PGQUORUM_LAESE=2s", "PGQUORUM_PEERS=pg1"),
 		[]string{"-c", "synchronous_standby_names=*"}, "pg2", noFiles)
@@ -359,67 +242,6 @@ func TestServiceLinksAreNotOurs(t *testing.T) {
 		"PGQUORUM_SERVICE_PORT_RAFT=7432"))
 }
 
-func TestArguments(t *testing.T) {
-	for _, c := range []struct {
-		args string
-		bad  int
-	}{
-		{"-c|work_mem=1MB|-cport=5433|--shared-buffers=1GB|-p|5433", 0},
-		{"-c|synchronous_standby_names=x", 1},
-		{"-csynchronous_standby_names=x", 1},
-		{"--synchronous-standby-names=x", 1},
-		{"--Synchronous_Standby_Names=x", 1},
-		{"-c|synchronous-standby-names", 1},
-		{"-jc|restore_command=x", 1},
-		{"-F", 1},
-		{"-jF", 1},
-		{"-c|fsync=off|-c|full_page_writes=0|-c|hot_standby=off", 3},
-		{"-c|fsync=on|-c|wal_level=logical|-c|max_wal_senders=40|-c|recovery_min_apply_delay=0ms", 0},
-		{"-c|wal_level=minimal|-c|max_wal_senders=0|-c|recovery_min_apply_delay=5s", 3},
-		{"-c|recovery_target_time=now|-c|recovery_target=immediate", 2},
-		{"-D|-c|-c|work_mem=1MB", 1}, // the value of -D is "-c", which holds no postgresql.conf
-		{"--single|x", 1},
-		{"-C|port", 1},
-	} {
-		_, _, err := Parse(baseEnv, append([]string{"postgres"}, strings.Split(c.args, "|")...), "pg2", noFiles)
-		var e *Error
-		got := 0
-		if errors.As(err, &e) {
-			got = len(e.Problems)
-		}
-		if got != c.bad {
-			t.Errorf("%s: %d problems, want %d: %v", c.args, got, c.bad, err)
-		}
-	}
-}
-
-// A configuration file that the command line names must be there: without it Postgres would run with other settings.
-func TestNamedFiles(t *testing.T) {
-	files := func(name string) ([]byte, error) {
-		if strings.HasPrefix(name, "/there/") {
-			return nil, nil
-		}
-		return nil, fs.ErrNotExist
-	}
-	for _, c := range []struct{ args, want string }{
-		{"-c|config_file=/there/postgresql.conf", ""},
-		{"-D|/there|-c|ident_file=/there/pg_ident.conf", ""},
-		{"-D|/var/lib/postgresql/18/docker", ""}, // what is there at the first start is made then
-		{"-c|config_file=/var/lib/postgresql/18/docker/postgresql.conf", ""},
-		{"-D|/gone|-c|config_file=/there/postgresql.conf", ""},
-		{"-c|config_file=/gone/postgresql.conf", "argument -c config_file=/gone/postgresql.conf: /gone/postgresql.conf cannot be read: file does not exist"},
-		{"--config-file=/gone/x", "argument --config-file=/gone/x: /gone/x cannot be read"},
-		{"-c|ident_file=/gone/x", "argument -c ident_file=/gone/x: /gone/x cannot be read"},
-		{"-D/gone", "argument -D/gone: /gone/postgresql.conf cannot be read"},
-	} {
-		_, _, err := Parse(baseEnv, strings.Split(c.args, "|"), "pg2", files)
-		var e *Error
-		if (c.want == "") != (err == nil) || err != nil && (!errors.As(err, &e) || len(e.Problems) != 1 || !strings.Contains(err.Error(), c.want)) {
-			t.Errorf("%s: got %v", c.args, err)
-		}
-	}
-}
-
 func TestSecretPrintsNowhere(t *testing.T) {
 	s := struct{ S Secret }{goodSecret}
 	raw, err := json.Marshal(s)
@@ -432,23 +254,4 @@ func TestSecretPrintsNowhere(t *testing.T) {
 	if strings.Contains(all, goodSecret) || strings.Contains(all, "3031") {
 		t.Error(all)
 	}
-}
-
-func TestDocs(t *testing.T) {
-	const path = "../docs/configuration.md"
-	if *rewrite {
-		if err := os.WriteFile(path, []byte(Docs()), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if got, err := os.ReadFile(path); err != nil || string(got) != Docs() {
-		t.Errorf("%s is out of date (%v): go test ./config -run TestDocs -rewrite", path, err)
-	}
-}
-
-func FuzzParse(f *testing.F) {
-	f.Add("pg1,pg2", "2s", "16MB", "-c x=y")
-	f.Fuzz(func(_ *testing.T, peers, lease, size, args string) {
-		_, _, _ = Parse(envWith("PGQUORUM_PEERS="+peers, "PGQUORUM_LEASE="+lease, "PGQUORUM_MAX_LAG="+size), strings.Fields(args), "pg1", noFiles)
-	})
 }

@@ -61,3 +61,10 @@ func FuzzValues(f *testing.F) {
 		}
 	})
 }
+
+func FuzzParse(f *testing.F) {
+	f.Add("pg1,pg2", "2s", "16MB", "-c x=y")
+	f.Fuzz(func(_ *testing.T, peers, lease, size, args string) {
+		_, _, _ = Parse(envWith("PGQUORUM_PEERS="+peers, "PGQUORUM_LEASE="+lease, "PGQUORUM_MAX_LAG="+size), strings.Fields(args), "pg1", noFiles)
+	})
+}

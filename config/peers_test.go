@@ -45,3 +45,31 @@ func TestHostNames(t *testing.T) {
 		}
 	}
 }
+
+func TestPeerForms(t *testing.T) {
+	for _, c := range []struct {
+		env  []string
+		host string
+		want Peer
+	}{
+		{envWith("PGQUORUM_PEERS=pg1:7001; pg2:7002\n pg3,"), "pg2", Peer{"pg2", "pg2", 7002}},
+		{envWith("PGQUORUM_PEERS=pg1.example.com,pg2.example.com,pg3"), "pg2.internal", Peer{"pg2", "pg2.example.com", 7432}},
+		{envWith("PGQUORUM_NODE=PG3"), "whatever", Peer{"pg3", "pg3", 7432}},
+		{envWith("PGQUORUM_PEERS=10.0.0.1,10.0.0.2,10.0.0.3", "PGQUORUM_NODE=10.0.0.3"), "x", Peer{"10-0-0-3", "10.0.0.3", 7432}},
+		{envWith("PGQUORUM_PEERS=10.0.0.1,[fd00::2]:7001,10.0.0.3", "PGQUORUM_ADVERTISE=10.0.0.1"), "x", Peer{"10-0-0-1", "10.0.0.1", 7432}},
+		{envWith("PGQUORUM_PEERS=only"), "only", Peer{"only", "only", 7432}},
+		{envWith("PGQUORUM_PEERS=0123456789ab,b,c"), "0123456789ab", Peer{"0123456789ab", "0123456789ab", 7432}},
+	} {
+		cfg, _, err := Parse(c.env, nil, c.host, noFiles)
+		if err != nil || cfg.Self != c.want {
+			t.Errorf("%q: got %+v, %v", c.env[len(baseEnv):], cfg.Self, err)
+		}
+	}
+}
+
+func TestRandomHostname(t *testing.T) {
+	_, _, err := Parse(baseEnv, nil, "3f9a2c1b5d60", noFiles)
+	if err == nil || !strings.Contains(err.Error(), "set hostname:") || !strings.Contains(err.Error(), "random one that Docker made") {
+		t.Errorf("got %v", err)
+	}
+}

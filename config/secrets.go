@@ -76,3 +76,59 @@ func secretWeakness(secret Secret) string {
 	}
 	return ""
 }
+
+// secretFix shows how to make a secret with a program that every machine has.
+func secretFix(name string) string {
+	return "make one with\n    openssl rand -hex 32\n  or\n    head -c 32 /dev/urandom | base64\n" +
+		"  and give the same to every node (" + name + ", or " + name + "_FILE with the name of a file)"
+}
+
+func (p *parser) validateSecret() {
+	const name, also = secretVar, secretAlsoVar
+	if p.cfg.Secret.Empty() {
+		if p.hasProblem(name) {
+			return
+		}
+		fix := secretFix(name)
+		if !p.cfg.GatewayKey.Empty() {
+			fix += "\n  or, if this container is to be a gateway, start it with the command\n    pgquorum gateway"
+		}
+		p.fail(name, fix, "is missing; the nodes need it to know each other")
+		return
+	}
+	p.requireStrong(name, p.cfg.Secret)
+	switch {
+	case p.cfg.SecretAlso.Empty():
+	case p.verbatim[also] == p.verbatim[name]: // two spellings are two secrets to version 0.1.0
+		p.fail(also, "leave it unset, or give it the other one", "is PGQUORUM_SECRET's value too")
+	default:
+		p.requireStrong(also, p.cfg.SecretAlso)
+	}
+}
+
+// validateGatewayKey checks the key of the gateways, if there is one.
+func (p *parser) validateGatewayKey() {
+	switch {
+	case p.cfg.GatewayKey.Empty():
+		if p.cfg.GatewayPort != 0 && !p.hasProblem(gatewayKeyVar) {
+			p.fail(gatewayKeyVar, "make one with\n    openssl rand -hex 32\n  and give the same to every node",
+				"is missing, and PGQUORUM_GATEWAY_PORT is set: without the key no node tells a gateway who is primary")
+		}
+	case p.isReused(gatewayKeyVar, secretVar, secretAlsoVar):
+		p.fail(gatewayKeyVar, "make another one", "is the nodes' secret too, which a gateway must not know")
+	default:
+		p.requireStrong(gatewayKeyVar, p.cfg.GatewayKey)
+	}
+}
+
+// validateAPIToken checks the token for orders over HTTP, if there is one.
+func (p *parser) validateAPIToken() {
+	const name = apiTokenVar
+	switch {
+	case p.cfg.APIToken.Empty():
+	case p.isReused(name, secretVar, secretAlsoVar, gatewayKeyVar):
+		p.fail(name, "make another one", "is also another secret of this cluster, which opens more")
+	default:
+		p.requireStrong(name, p.cfg.APIToken)
+	}
+}

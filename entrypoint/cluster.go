@@ -6,12 +6,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
-	"syscall"
 	"time"
 
 	"github.com/pgquorum/pgquorum/agent"
@@ -129,36 +126,6 @@ func (m *member) run(ctx context.Context, signals <-chan os.Signal) int {
 	return node.Run(ctx, opt)
 }
 
-// clusterSignals turns signals into requests. SIGTERM means the same as SIGINT here. To Postgres it means to wait until every
-// client has left, which would make an outage of each planned stop of a primary.
-func clusterSignals(ctx context.Context, signals <-chan os.Signal, stop, reload chan<- struct{}, stderr io.Writer) {
-	ask := func(c chan<- struct{}) {
-		select {
-		case c <- struct{}{}:
-		default: // more requests change nothing
-		}
-	}
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case sig := <-signals:
-			switch sig {
-			case syscall.SIGINT, syscall.SIGTERM:
-				ask(stop)
-			case syscall.SIGQUIT:
-				ask(stop)
-				ask(stop) // the second one skips the hand-over
-			case syscall.SIGHUP:
-				ask(reload)
-			case syscall.SIGUSR1:
-				buf := make([]byte, 1<<20)
-				_, _ = stderr.Write(buf[:runtime.Stack(buf, true)])
-			}
-		}
-	}
-}
-
 func (m *member) options() node.Options {
 	cfg, children := m.cfg, m.children
 	names := make([]cluster.NodeName, 0, len(cfg.Members))
@@ -197,4 +164,10 @@ func (m *member) options() node.Options {
 		Registered: m.id.markRegistered, KernelBoot: m.id.kernelBootID, PID1: children.Scope().Own,
 		Children: children, Log: m.log,
 	}
+}
+
+func sortedNames(names []cluster.NodeName) []cluster.NodeName {
+	names = slices.Clone(names)
+	slices.Sort(names)
+	return names
 }

@@ -4,6 +4,7 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"flag"
 	"net/http"
@@ -80,5 +81,64 @@ func TestCommandsPage(t *testing.T) {
 	}
 	if err := os.WriteFile(page, []byte(after), 0o644); err != nil {
 		t.Fatal(err)
+	}
+}
+
+func TestCommands(t *testing.T) {
+	for _, c := range []struct {
+		args     string
+		code     int
+		out, err string
+	}{
+		{"version", 0, "pgquorum ", ""},
+		{"--version", 0, "pgquorum ", ""},
+		{"help", 0, "usage: pgquorum COMMAND", ""},
+		{"", exitUsage, "", "usage: pgquorum COMMAND"},
+		{"frobnicate", exitUsage, "", `unknown command "frobnicate"`},
+		{"docs configuration", 0, "# Configuration", ""},
+		{"docs", exitUsage, "", "usage"},
+	} {
+		var out, err bytes.Buffer
+		code := run(context.Background(), strings.Fields(c.args), nil, strings.NewReader(""), &out, &err)
+		if code != c.code || !strings.Contains(out.String(), c.out) || !strings.Contains(err.String(), c.err) {
+			t.Errorf("%q: %d %q %q", c.args, code, out.String(), err.String())
+		}
+	}
+}
+
+// TestHelp: with --help each command says what it does and takes, and does nothing. The arguments of "run" are the image's entrypoint's.
+func TestHelp(t *testing.T) {
+	command := serveLocalSocket(t, api.Options{Node: &singleNode{}})
+	for _, s := range sections() {
+		for _, c := range s.commands {
+			if c.help == "" || c.name == "run" {
+				continue
+			}
+			want := strings.ToUpper(c.help[:1]) + c.help[1:] + ".\n\nusage: pgquorum " + c.name
+			if code, out := command(append(strings.Fields(c.name), "--help")...); code != exitOK || !strings.HasPrefix(out, want) {
+				t.Errorf("pgquorum %s --help: code %d: %s", c.name, code, out)
+			}
+		}
+	}
+	for line, want := range map[string]struct {
+		code int
+		out  string
+	}{
+		"failover --help":         {exitOK, "usage: pgquorum failover [--may-lose-commits] [--timeout duration]\n"},
+		"upgrade --help":          {exitOK, "usage: pgquorum upgrade [--finish] [--may-lose-commits] [--timeout duration] [--undo]\n"},
+		"pause --help":            {exitOK, "\n  --timeout duration\n"},
+		"pause --now":             {exitUsage, "pgquorum: flag provided but not defined: --now\n"},
+		"pause --timeout x":       {exitUsage, "for flag --timeout: "},
+		"upgrade --undo --finish": {exitUsage, "not both"},
+		"member --help":           {exitOK, "usage: pgquorum member COMMAND [ARGUMENTS]\n\n  member add    let"},
+		"store":                   {exitUsage, "  store watch   list"},
+		"kit now":                 {exitUsage, "pgquorum: unexpected argument \"now\"\nusage: pgquorum kit\n"},
+		"statu":                   {exitUsage, "pgquorum: unknown command \"statu\"\nDid you mean: pgquorum status\nAll commands: pgquorum help\n"},
+		"member remvoe pg3":       {exitUsage, "pgquorum: unknown command \"member remvoe\"\nDid you mean: pgquorum member remove\n"},
+		"frobnicate --force":      {exitUsage, "pgquorum: unknown command \"frobnicate\"\nAll commands: pgquorum help\n"},
+	} {
+		if code, out := command(strings.Fields(line)...); code != want.code || !strings.Contains(out, want.out) {
+			t.Errorf("pgquorum %s: code %d: %s", line, code, out)
+		}
 	}
 }

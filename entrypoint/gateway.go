@@ -14,10 +14,8 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"path/filepath"
 	"runtime"
 	"runtime/debug"
-	"slices"
 	"strings"
 	"time"
 
@@ -136,10 +134,6 @@ func runGateway(ctx context.Context, cfg config.Config, log *slog.Logger) error 
 	return g.Run(ctx, doors)
 }
 
-// socketDirs are where a container without Postgres may have its socket. Every container has the last one, even if its file system
-// cannot be written.
-var socketDirs = []string{runtimeDir, filepath.Join(socketDir, "pgquorum"), "/dev/shm/pgquorum"}
-
 // gatewaySocket opens the socket for health checks, and gives up root.
 func gatewaySocket() (net.Listener, error) {
 	m := member{user: unprivilegedUser()}
@@ -150,14 +144,6 @@ func gatewaySocket() (net.Listener, error) {
 		return nil, err
 	}
 	return api.ListenSocket(m.runDir, -1, -1)
-}
-
-// chooseSocketDir finds a place for the socket of a container without Postgres.
-func (m *member) chooseSocketDir() error {
-	if !slices.ContainsFunc(socketDirs, m.tryRunDir) {
-		return fmt.Errorf("none of %s can be written: mount a tmpfs at /run", strings.Join(socketDirs, ", "))
-	}
-	return nil
 }
 
 // gatewayHealth answers "pgquorum health". A gateway is alive while it answers, and ready while clients reach a primary.

@@ -3,24 +3,20 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"os/signal"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/pgquorum/pgquorum/config"
-	"github.com/pgquorum/pgquorum/entrypoint/volume"
 	"github.com/pgquorum/pgquorum/internal/pgctl/initdb"
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
-	"github.com/pgquorum/pgquorum/pgctl/kit"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
@@ -158,58 +154,6 @@ func ensureDatabase(ctx context.Context, args, env []string, in invocation) ([]s
 	return env, nil
 }
 
-// kitCommand leaves the image's Postgres on the volume, for newer images (PROTOCOL 20.1). Postgres comes first.
-func kitCommand(ctx context.Context, in invocation) int {
-	ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
-	defer stop()
-	_ = unix.Setpriority(unix.PRIO_PGRP, 0, 19)
-	saved, err := saveKit(ctx, in)
-	switch {
-	case err != nil:
-		fmt.Fprintln(in.stderr, "pgquorum:", err)
-		return exitFailure
-	case saved:
-		fmt.Fprintln(in.stdout, "a newer image can run the Postgres of this one now")
-	default:
-		fmt.Fprintln(in.stdout, "it is there already")
-	}
-	return exitOK
-}
-
-func saveKit(ctx context.Context, in invocation) (bool, error) {
-	bin, err := binDir(in.env)
-	if err != nil {
-		return false, err
-	}
-	user, err := findUser(os.ReadFile)
-	if err == nil {
-		err = user.dropPrivileges()
-	}
-	if err != nil {
-		return false, err
-	}
-	setting := func(name string) string { return config.Setting(in.env, name, os.ReadFile) }
-	asked := volume.Asked{DataDir: setting("PGDATA"), StateDir: setting("PGQUORUM_STATE_DIR"), Major: imageMajor(in.env, bin)}
-	facts, err := volume.Look(asked)
-	if err != nil {
-		return false, err
-	}
-	children, err := proc.New(proc.Options{NoOrphans: true})
-	if err != nil {
-		return false, err
-	}
-	defer children.Close()
-	run := func(ctx context.Context, path string, args ...string) (string, error) {
-		var out bytes.Buffer
-		err := children.Run(ctx, proc.Spec{Path: path, Args: args, Env: config.ClientEnv(in.env), Dir: "/", Stdout: &out})
-		if err != nil {
-			err = fmt.Errorf("run %s: %w", path, err)
-		}
-		return out.String(), err
-	}
-	return kit.Save(ctx, volume.Find(asked, facts).StateDir, kit.Image{Bin: bin, Run: run})
-}
-
 // execCommand replaces this process by a command.
 func execCommand(args []string, in invocation) int {
 	path, err := proc.Lookup(args[0], in.env)
@@ -225,30 +169,34 @@ func execCommand(args []string, in invocation) int {
 	return execFailure(args[0], err, in.stderr)
 }
 
-// runPrestart runs the user's command for each start, if there is one, with the rights that the container started with. It gets none of our
-// secrets, but the base image's variables, which its scripts expect.
-func runPrestart(ctx context.Context, children *proc.Children, command string, in invocation, dataDir string) error {
-	if command == "" {
-		return nil
+// binDir is where the image's postgres and its tools are. Distributions put wrappers on the path before them.
+func binDir(env []string) (string, error) {
+	var found []string
+	if major := config.Lookup(env, "PG_MAJOR"); major != "" {
+		found = append(found, filepath.Join("/usr/lib/postgresql", major, "bin", "postgres"))
 	}
-	env := slices.DeleteFunc(config.ServerEnv(in.env), func(kv string) bool { return strings.HasPrefix(kv, "PGDATA=") })
-	child, err := children.Start(proc.Spec{
-		Path: "/bin/sh", Args: []string{"-c", command}, Env: append(env, "PGDATA="+dataDir), Setpgid: true, Stdout: in.stdout, Stderr: in.stderr,
-	})
-	var exit proc.Exit
-	if err == nil {
-		if exit, err = child.Finish(ctx); err != nil {
-			return err
+	if path, err := proc.Lookup("postgres", env); err == nil {
+		found = append(found, path)
+	}
+	for _, path := range found {
+		if real, err := filepath.EvalSymlinks(path); err == nil {
+			return filepath.Dir(real), nil
 		}
 	}
-	if err == nil && exit.OK() {
-		return nil
+	return "", fmt.Errorf("%w: there is no postgres on the PATH of this image", errEnvironment)
+}
+
+// versionedBinDir is a directory of programs that is named after their version.
+var versionedBinDir = regexp.MustCompile(`([0-9]+)/bin$`)
+
+// imageMajor returns the major version of the image's Postgres: from PG_MAJOR, which the base images set, else from the path of its
+// programs.
+func imageMajor(env []string, binDir string) string {
+	if v := config.Lookup(env, "PG_MAJOR"); v != "" {
+		return v
 	}
-	rule := exit.String()
-	if err != nil {
-		rule = err.Error()
+	if found := versionedBinDir.FindStringSubmatch(binDir); found != nil {
+		return found[1]
 	}
-	return &config.Error{Problems: []config.Problem{{
-		Variable: "PGQUORUM_PRESTART", Value: command, Rule: rule, Fix: "this command has to succeed before Postgres starts; what it said is above",
-	}}}
+	return ""
 }

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 )
@@ -105,4 +106,95 @@ func singleLockPaths(pgdata string) []string {
 		}
 	}
 	return paths
+}
+
+// lockVolume makes the state directory, and keeps other containers off this volume as long as we run (PROTOCOL 9.11). The lock on
+// a file in the state directory keeps off other members, the one on the data directory a container in single mode.
+func (m *member) lockVolume(ctx context.Context) error {
+	if len(m.lock.files) > 0 {
+		return nil
+	}
+	if m.old.Adopt != "" { // the volume's root may belong to another image's user, and root may not write there without DAC_OVERRIDE
+		if err := m.user.chown(filepath.Dir(m.stateDir), false); err != nil {
+			return err
+		}
+	}
+	if err := m.user.makeDir(m.stateDir, 0o700); err != nil {
+		return fmt.Errorf("%w: %w (as user id %d, for which the volume has to be writable)", errEnvironment, err, os.Geteuid())
+	}
+	if err := m.user.chown(m.stateDir, true); err != nil {
+		return err
+	}
+	info, err := os.Stat(m.stateDir)
+	if err != nil {
+		return err
+	}
+	if owner := ownerUID(info); owner != m.user.UID {
+		return fmt.Errorf("%w: the state directory %s belongs to user id %d, but this container runs as %d",
+			errEnvironment, m.stateDir, owner, m.user.UID)
+	}
+	lock := m.statePath(lockFile)
+	if err := m.user.runAs(func() error {
+		f, err := os.OpenFile(lock, os.O_CREATE|os.O_RDWR, 0o600)
+		if err != nil {
+			return err
+		}
+		return errors.Join(f.Close(), os.Chmod(m.stateDir, 0o700))
+	}); err != nil {
+		return fmt.Errorf("make the volume's lock: %w", err)
+	}
+	for _, path := range slices.Compact([]string{lock, m.dataDir, m.old.Adopt}) { // a second lock on one path would wait for the first
+		if path == "" {
+			continue
+		}
+		err := m.lock.acquire(ctx, path, lockWait, func() {
+			m.log.Warn("volume is in use by another container, waiting for it to stop", "path", path, "wait", lockWait.String())
+		})
+		switch {
+		case path == m.dataDir && errors.Is(err, os.ErrNotExist):
+		case errors.Is(err, errLocked):
+			return fmt.Errorf("%w: %s", errLocked, volumeInUseMessage(path))
+		case locksUnsupported(err):
+			m.log.Warn("no protection against a second container: the volume's file system has no locks", "path", path, "err", err)
+		case err != nil:
+			return err
+		}
+	}
+	return nil
+}
+
+// lockSingle takes the volume lock. If another container holds it, we do not start. If it cannot be taken for another reason
+// (the directory cannot be made, the file system has no locks), the image's entrypoint goes on, and reports what is wrong.
+func lockSingle(
+	ctx context.Context, lock *volumeLock, pgdata string, signals <-chan os.Signal, warn func(string, ...any),
+) (code int, ok bool) {
+	if pgdata == "" || os.MkdirAll(pgdata, 0o755) != nil {
+		return 0, true
+	}
+	stopped, err := untilStop(ctx, signals, func(ctx context.Context) error {
+		for _, path := range singleLockPaths(pgdata) {
+			err := lock.acquire(ctx, path, lockWait, func() {
+				warn("warning: %s is in use by another container; waiting up to %s for it to stop", path, lockWait)
+			})
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	switch {
+	case stopped != 0:
+		return exitSignal + int(stopped), false
+	case errors.Is(err, errLocked):
+		warn("error: %s", volumeInUseMessage(pgdata))
+		return exitTemp, false
+	case err != nil && !errors.Is(err, os.ErrPermission):
+		warn("warning: no protection against a second container on this volume: %v", err)
+	}
+	return 0, true
+}
+
+// locksUnsupported reports whether the file system has no locks, as some network file systems.
+func locksUnsupported(err error) bool {
+	return errors.Is(err, syscall.ENOLCK) || errors.Is(err, syscall.EBADF) || errors.Is(err, syscall.EOPNOTSUPP) || errors.Is(err, syscall.ENOSYS)
 }

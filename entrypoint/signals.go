@@ -4,10 +4,18 @@ package main
 
 import (
 	"context"
+	"io"
 	"os"
+	"runtime"
+	"strings"
 	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/pgquorum/pgquorum/internal/entrypoint/signals"
+	"github.com/pgquorum/pgquorum/pgctl/proc"
+	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
 
 // pendingStop returns the signal that asked the container to stop before it had started anything; 0: there was none.
@@ -48,6 +56,156 @@ func untilStop(
 			if isStop(sig) && stopped == 0 {
 				stopped = sig.(syscall.Signal)
 				cancel()
+			}
+		}
+	}
+}
+
+// signalRelay hands signals to the one child of single mode, and ends with its exit code.
+type signalRelay struct {
+	child        *proc.Child
+	warn         func(string, ...any)
+	ownsTerminal bool
+	cleansUp     bool // our own entrypoint deletes an unfinished database
+
+	stopped syscall.Signal // the first stop signal that came while no server ran yet
+}
+
+func (r *signalRelay) loop(signals <-chan os.Signal) int {
+	for {
+		select {
+		case sig := <-signals:
+			r.handle(sig.(syscall.Signal))
+		case <-r.child.Done():
+			return r.finish(signals)
+		}
+	}
+}
+
+func (r *signalRelay) handle(sig syscall.Signal) {
+	server := r.serverRuns()
+	switch sig {
+	case syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT:
+		if server {
+			r.warnOnError(r.child.Signal(sig))
+			return
+		}
+		// As process 1 the image's entrypoint, a shell, would ignore these signals: a stop during the first start would take
+		// the whole grace period and end in SIGKILL. As our child it ends at once.
+		first := r.stopped == 0
+		if first {
+			r.stopped = sig
+			r.warnOnError(r.child.SignalGroup(syscall.SIGTERM))
+			return
+		}
+		r.warnOnError(r.child.SignalGroup(syscall.SIGKILL))
+	case syscall.SIGHUP, syscall.SIGUSR1, syscall.SIGUSR2:
+		if server { // a shell would die of them
+			r.warnOnError(r.child.Signal(sig))
+		}
+	case syscall.SIGWINCH, syscall.SIGCONT:
+		if r.ownsTerminal {
+			_ = r.child.Signal(sig)
+		}
+	}
+}
+
+// warnOnError warns when a signal could not be sent: a server that does not hear of a stop is killed after the grace period.
+func (r *signalRelay) warnOnError(err error) {
+	if err != nil {
+		r.warn("warning: %v", err)
+	}
+}
+
+// serverRuns reports whether the child, which begins as the image's entrypoint, has become Postgres. It looks at the name,
+// because we can read nothing else of another user's process without a capability.
+func (r *signalRelay) serverRuns() bool {
+	p, there := procfs.NewReader().Stat(r.child.Pid())
+	return there && isServer(p)
+}
+
+func isServer(p procfs.Process) bool {
+	name := p.Comm()
+	return name == "postgres" || name == "postmaster" || strings.HasPrefix(name, ".postgres") // a nix wrapper's
+}
+
+// finish returns the exit code. After a stop during the first start it also stops the temporary server of the entrypoint. That
+// one has not ended with the process group, because pg_ctl gave it a session of its own.
+func (r *signalRelay) finish(signals <-chan os.Signal) int {
+	if r.stopped == 0 {
+		return r.child.Exit().Status()
+	}
+	how := syscall.SIGINT
+	for told := false; ; told = true {
+		servers := orphanServers()
+		if len(servers) == 0 {
+			break
+		}
+		if !told {
+			signalAll(servers, how)
+		}
+		select {
+		case sig := <-signals:
+			if isStop(sig) {
+				how = syscall.SIGQUIT
+				signalAll(servers, how)
+			}
+		case <-time.After(20 * time.Millisecond):
+		}
+	}
+	if r.cleansUp {
+		return exitSignal + int(r.stopped)
+	}
+	r.warn("warning: stopped by %s before the server was up; if this was the first start, the data directory may be"+
+		" incomplete and should be removed", unix.SignalName(r.stopped))
+	return exitSignal + int(r.stopped)
+}
+
+func orphanServers() []procfs.Process {
+	all, err := procfs.List()
+	if err != nil {
+		return nil
+	}
+	var servers []procfs.Process
+	for _, p := range procfs.ChildrenOf(all, os.Getpid()) {
+		if isServer(p) && !p.Dead() {
+			servers = append(servers, p)
+		}
+	}
+	return servers
+}
+
+func signalAll(list []procfs.Process, sig syscall.Signal) {
+	for _, p := range list {
+		_ = proc.Signal(p.PID, sig)
+	}
+}
+
+// clusterSignals turns signals into requests. SIGTERM means the same as SIGINT here. To Postgres it means to wait until every
+// client has left, which would make an outage of each planned stop of a primary.
+func clusterSignals(ctx context.Context, signals <-chan os.Signal, stop, reload chan<- struct{}, stderr io.Writer) {
+	ask := func(c chan<- struct{}) {
+		select {
+		case c <- struct{}{}:
+		default: // more requests change nothing
+		}
+	}
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case sig := <-signals:
+			switch sig {
+			case syscall.SIGINT, syscall.SIGTERM:
+				ask(stop)
+			case syscall.SIGQUIT:
+				ask(stop)
+				ask(stop) // the second one skips the hand-over
+			case syscall.SIGHUP:
+				ask(reload)
+			case syscall.SIGUSR1:
+				buf := make([]byte, 1<<20)
+				_, _ = stderr.Write(buf[:runtime.Stack(buf, true)])
 			}
 		}
 	}

@@ -32,3 +32,15 @@ func TestMalformedUserLines(t *testing.T) {
 		}
 	}
 }
+
+func TestUsers(t *testing.T) {
+	u, ok := parsePasswd("root:x:0:0::/root:/bin/sh\npostgres:x:999:998::/var/lib/postgresql:/bin/bash\n# x\n",
+		func(name string, _ int) bool { return name == "postgres" })
+	if !ok || u.UID != 999 || u.GID != 998 || u.Home != "/var/lib/postgresql" {
+		t.Errorf("got %+v", u)
+	}
+	got := parseGroups("ssl-cert:x:101:x,postgres\npostgres:x:998:postgres\nother:x:5:postgresql\n", "postgres", 998)
+	if !slices.Equal(got, []int{998, 101}) {
+		t.Errorf("got %v", got)
+	}
+}

@@ -3,7 +3,6 @@
 package node
 
 import (
-	"context"
 	"crypto/tls"
 	"errors"
 	"slices"
@@ -131,16 +130,20 @@ func (n *node) certificateNames() []string {
 	return names
 }
 
-// gatewayLogin tells a gateway how it can let a user in, and with which certificate.
-func (n *node) gatewayLogin(ctx context.Context, user string) (gateway.Answer, error) {
-	st := n.fsm.State()
-	if st == nil || st.Seed == "" {
-		return gateway.Answer{}, errors.New("the cluster is not formed yet")
+// caCertificate is the certificate by which clients verify Postgres; empty: it is not known yet.
+func (n *node) caCertificate() []byte {
+	if s := n.fsm.State(); s != nil {
+		if c, err := n.credentials(s); err == nil {
+			return c.Root
+		}
 	}
-	if user != "" {
-		v, err := n.pg.Verifier(ctx, user)
-		return gateway.Answer{Verifier: v}, err
+	return nil
+}
+
+// admitMembers has Postgres accept connections of the members' standbys, long before a failover needs them. If it fails, it is
+// tried again before a member is told to attach.
+func (n *node) admitMembers() {
+	if err := n.pg.auth.AdmitMembers(); err != nil {
+		n.log.Warn("postgres does not know the address of a member", "err", err)
 	}
-	files, err := certs.Postgres([]byte(st.Seed), n.opt.Config.CertNames...)
-	return gateway.Answer{Cert: string(files.Cert), Key: string(files.Key), CA: string(files.CA)}, err
 }

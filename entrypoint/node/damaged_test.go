@@ -104,7 +104,7 @@ func inspectDamagedControl(t *testing.T) string {
 	p := &controlPG{control: pgtest.ControlFile(uint32(wal.StateShutDown))}
 	p.control[0] ^= 1
 	s := newTestShell(t, &p.fakePG)
-	s.n.pg = p
+	s.n.pg = splitByJob(p)
 	_, err := s.Work(t.Context(), agent.Task{Kind: agent.TaskLook}, nil)
 	return fmt.Sprint(err)
 }

@@ -3,24 +3,17 @@
 package node
 
 import (
-	"cmp"
-	"context"
-	"fmt"
 	"maps"
 	"net"
 	"net/netip"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/cluster/view"
 	"github.com/pgquorum/pgquorum/config"
-	"github.com/pgquorum/pgquorum/gateway"
-	"github.com/pgquorum/pgquorum/internal/entrypoint/gatewayproc"
 	"github.com/pgquorum/pgquorum/raft"
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
@@ -180,14 +173,6 @@ func (k *links) memberSourceAddrs() []netip.Addr {
 	return k.sources.refresh(up, Now())
 }
 
-// admitMembers has Postgres accept connections of the members' standbys, long before a failover needs them. If it fails, it is
-// tried again before a member is told to attach.
-func (n *node) admitMembers() {
-	if err := n.pg.AdmitMembers(); err != nil {
-		n.log.Warn("postgres does not know the address of a member", "err", err)
-	}
-}
-
 // HelloChanged is called by the transport.
 func (k *links) HelloChanged(e transport.HelloChanged) { k.recordLink(e.Peer, e.Dialled, 0) }
 
@@ -293,16 +278,6 @@ func (k *links) handleEnvelope(from transport.Hello, env cluster.Envelope) {
 	k.post(agent.Received{From: from.Node, Boot: from.Boot, Env: env})
 }
 
-// gatewayNodes are all that this node knows, for gateways. Each finds its own node there too.
-func (k *links) gatewayNodes() []gateway.Node {
-	var all []config.Peer
-	for _, p := range k.peers() {
-		all = append(all, config.Peer(p))
-	}
-	slices.SortFunc(all, func(a, b config.Peer) int { return cmp.Compare(a.Name, b.Name) })
-	return gatewayproc.Nodes(all)
-}
-
 // mayJoin reports whether a node may ask to join: only for itself, and under a name that is free to it (PROTOCOL 9.12). Every node
 // checks this, because each may be the leader, who decides.
 func (k *links) mayJoin(from transport.Hello, m cluster.Member) bool {
@@ -334,28 +309,4 @@ func (k *links) postFormationEvent(f formationEvent) {
 	case k.formationEvents <- f:
 	default: // the peer repeats it
 	}
-}
-
-// gatewayTrustProblem says why a gateway at an address must lead nobody to this node's Postgres (PROTOCOL 16.9); empty: it may.
-func (n *node) gatewayTrustProblem(ctx context.Context, from netip.Addr) string {
-	rule := n.pg.Trusted(ctx, from)
-	if rule == "" {
-		return ""
-	}
-	if len(rule) > maxRuleLength {
-		rule = strings.ToValidUTF8(rule[:maxRuleLength], "") + "..."
-	}
-	return fmt.Sprintf("everybody who reaches the gateway would get in without a password, because this line of the node's pg_hba.conf lets "+
-		"the gateway's address %s in, but not everybody: %s. Put this line before it: host all,replication all %s scram-sha-256",
-		from, rule, netip.PrefixFrom(from, from.BitLen()))
-}
-
-const maxRuleLength = 200 // bytes
-
-// service is what this node does for clients now. Gateways are told.
-func (n *node) service(ctx context.Context) (s view.Service, err error) {
-	if l := n.links.loop(); l != nil { // else it is not part of a cluster yet
-		err = l.Ask(ctx, func(m *agent.Machine) { s = m.Service() })
-	}
-	return s, err
 }

@@ -10,7 +10,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"sync/atomic"
 	"time"
@@ -191,7 +190,7 @@ func (n *node) run(ctx context.Context) (int, error) {
 	}
 	code, err := n.runAgent(ctx)
 	if err != nil && !errors.Is(err, errRecover) { // the watchdog is about to go, and this process may still wait for its log
-		_ = n.pg.Kill()
+		_ = n.pg.lifecycle.Kill()
 	}
 	_ = n.tr.Load().Close(err == nil) // a goodbye only when Postgres has ended on purpose (PROTOCOL 6.1)
 	_ = n.raft.Close()
@@ -262,195 +261,14 @@ func (n *node) prepare(ctx context.Context) error {
 	}
 	n.tr.Store(tr)
 	tr.Rehold()
-	return n.pg.Recover(ctx)
-}
-
-// hideBootsIfRolledBack has the others refuse a volume that was rolled back, though its list of boots does not show it (PROTOCOL 1.13).
-func (n *node) hideBootsIfRolledBack() error {
-	old, err := n.files.rolledBack()
-	if old {
-		n.opt.Agent.Boots = nil
-	}
-	return err
-}
-
-func (n *node) newPostgres() (postgres, error) {
-	if n.opt.Agent.Witness {
-		return noPostgres{}, nil
-	}
-	o := n.opt.Postgres
-	o.Linked = n.links.memberSourceAddrs
-	return pgctl.New(o)
-}
-
-func (n *node) hello() transport.Hello {
-	var needs cluster.Program
-	former := n.formerClusters
-	if s := n.fsm.State(); s != nil {
-		needs, former = s.Needs(), s.Former
-	}
-	return transport.Hello{
-		Name: n.opt.Agent.Name, Cluster: *n.clusterID.Load(), Node: n.opt.Agent.Self, Boot: n.opt.Agent.Boot, Boots: n.opt.Agent.Boots,
-		HostBootID: n.opt.KernelBoot, PID1: n.opt.PID1, Program: n.opt.Agent.Program, Needs: needs, Former: former,
-		Address: net.JoinHostPort(n.opt.Config.Advertise, strconv.Itoa(n.opt.Config.Self.Port)),
-	}
-}
-
-// acceptLink refuses links of other clusters, and of nodes that have restarted since (PROTOCOL 1.13).
-func (n *node) acceptLink(h transport.Hello) error {
-	if slices.Contains(h.Former, *n.clusterID.Load()) {
-		return n.handleRecoveredPeer(h)
-	}
-	if ours := *n.clusterID.Load(); ours != "" && h.Cluster != "" && h.Cluster != ours {
-		if s := n.fsm.State(); s != nil && slices.Contains(s.Former, h.Cluster) {
-			return fmt.Errorf("%s belongs to the cluster from before the recovery: to bring it back, give it an empty volume", h.Name)
-		}
-		return &transport.MismatchError{Mismatch: cluster.OtherCluster, Why: fmt.Sprintf(
-			"%s belongs to cluster %s, and %s to %s: one of them has a volume from elsewhere", h.Name, h.Cluster, n.opt.Agent.Name, ours)}
-	}
-	if h.Node == n.opt.Agent.Self {
-		return n.rejectCopiedVolume(h)
-	}
-	if err := n.opt.Agent.Program.Meets(h.Needs); err != nil { // 2.5.c
-		n.shell.Fatal(err)
-		return err
-	}
-	if h.Removed {
-		n.links.post(agent.Removed{Why: h.Refused})
-	}
-	s := n.fsm.State()
-	if s == nil {
-		return nil
-	}
-	if err := h.Meets(s.Needs()); err != nil {
-		return fmt.Errorf("%s: %w", h.Name, err)
-	}
-	me := s.Member(n.opt.Agent.Self)
-	behind := me != nil && me.Boot != n.opt.Agent.Boot // it has just started, and may have missed that a name was added again
-	switch why := s.WhyOut(h.Name, h.Node); {
-	case s.WasRemoved(h.Node) || why != "" && s.Member(h.Node) != nil:
-		return &transport.RemovedError{Why: why}
-	case why != "" && !behind:
-		return errors.New(why)
-	}
-	if !n.fsm.MayLink(h.Node, h.Boots) {
-		return &transport.MismatchError{Mismatch: cluster.StalePeer, Why: fmt.Sprintf(
-			"the volume of %s was rolled back or copied, and does not know of a start that came later: give %s an empty volume", h.Name, h.Name)}
-	}
-	return nil
-}
-
-// rejectCopiedVolume refuses a node that has the incarnation of this one. The original is the one whose name the cluster knows.
-func (n *node) rejectCopiedVolume(h transport.Hello) error {
-	e := &transport.MismatchError{Mismatch: cluster.StalePeer, Why: fmt.Sprintf(
-		"%s and %s run on copies of one volume: give the one that has the copy an empty volume", h.Name, n.opt.Agent.Name)}
-	if s := n.fsm.State(); s != nil && s.NameOf(h.Node) == h.Name {
-		e.Mismatch = cluster.StaleSelf
-	}
-	return e
-}
-
-// handleRecoveredPeer ends this node for good, because an operator had its cluster go on elsewhere without it (PROTOCOL 9.10). If this node's own cluster
-// has worked since, the operator was wrong: then it goes on, also while a restart leaves it without a leader, and both sides say so.
-func (n *node) handleRecoveredPeer(h transport.Hello) error {
-	if n.hasLeader.Load() {
-		if err := n.files.saveCoexisting(h.Cluster); err != nil {
-			return err
-		}
-	}
-	if n.files.coexistsWith(append(h.Former, h.Cluster)...) {
-		return &transport.MismatchError{Mismatch: cluster.OtherCluster, Why: fmt.Sprintf(
-			"an operator had %s go on without this node, which is part of a cluster that works: give one side empty volumes", h.Name)}
-	}
-	err := n.files.saveExclusion(exclusionFile{Node: h.Name, Cluster: h.Cluster})
-	if err == nil {
-		err = fmt.Errorf("the cluster of %s goes on without this node", h.Name)
-	}
-	n.fail(err)
-	return err
-}
-
-func (n *node) refusedLinks() uint64 {
-	if tr := n.tr.Load(); tr != nil {
-		return tr.Refused()
-	}
-	return 0
-}
-
-// startWatchdog keeps a watchdog running, and tells the agent whenever there is none.
-func (n *node) startWatchdog(ctx context.Context) error {
-	first := make(chan error, 1)
-	told := false
-	go watchdog.Keep(ctx, watchdog.Options{Children: n.opt.Children}, func(c *watchdog.Client, err error) {
-		n.watchdog.Store(c)
-		if !told {
-			told = true
-			first <- err
-		}
-		if tr := n.tr.Load(); tr != nil {
-			if c != nil {
-				tr.Rehold()
-			} else {
-				tr.Withdraw()
-			}
-		}
-		n.links.post(agent.WatchdogChanged{Alive: c != nil}) // in order: a late "none" would keep the node from taking a lease
-	})
-	select {
-	case err := <-first:
-		return err
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-// Hold gives the watchdog a copy of a link's socket (PROTOCOL 6.2.b).
-func (n *node) Hold(c *net.TCPConn) (func(), error) {
-	d := n.watchdog.Load()
-	if d == nil {
-		return nil, watchdog.ErrGone
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-	defer cancel()
-	return d.Hold(ctx, c)
-}
-
-func (n *node) startRaft() error {
-	o := n.opt
-	w, err := raft.OpenWAL(raft.WALOptions{Dir: n.raftDir(), ID: uint64(o.Agent.Self), Logger: n.log})
-	if err != nil {
-		return err
-	}
-	if err := n.fsm.ReadLog(w); err != nil {
-		return err
-	}
-	if n.ticker, err = newSharedTicker(); err != nil {
-		return err
-	}
-	var ticks <-chan struct{}
-	if o.Config.Heartbeat == agent.Beat {
-		ticks = n.ticker.subscribe()
-	}
-	n.loop = agent.NewLoop(agent.LoopOptions{
-		Machine: n.machineOptions(), Shell: n.shell, Clock: Now, Beat: n.ticker.subscribe(), Log: n.log, Decided: n.counters.Decision,
-	})
-	n.raft, err = raft.Start(raft.NodeOptions{
-		Core: raft.Options{ID: uint64(o.Agent.Self), Store: w, FSM: &n.fsm, Logger: n.log, ElectionTicks: max(4, int(o.Config.ElectionTimeout/o.Config.Heartbeat)), HeartbeatTicks: 1},
-		Tick: o.Config.Heartbeat, Ticks: ticks, Sender: &raftSender{n},
-		OnRole: func(r raft.RoleChanged) {
-			n.hasLeader.Store(r.Leader != 0)
-			n.isLeader.Store(r.Self == raft.Leader)
-			n.loop.Post(agent.RaftChanged{Term: r.Term, Leader: cluster.Incarnation(r.Leader)})
-		},
-	})
-	return err
+	return n.pg.lifecycle.Recover(ctx)
 }
 
 // machineOptions adds what earlier runs have left.
 func (n *node) machineOptions() agent.Options {
 	o := n.opt.Agent
 	o.Promise, o.Floor, o.LastServed = n.files.promise, n.files.floor, n.files.servedHere
-	if d, err := n.pg.Disk(context.Background()); err == nil { // an error is reported by whoever needs the data
+	if d, err := n.pg.lifecycle.Disk(context.Background()); err == nil { // an error is reported by whoever needs the data
 		o.HasData = d.Kind == pgctl.Present
 	}
 	o.Watchdog = n.watchdog.Load() != nil
@@ -487,17 +305,8 @@ func (n *node) forwardEvents(ctx context.Context) {
 			n.loop.Post(agent.StopAsked{})
 		case <-n.opt.Reload:
 			n.reload()
-		case x := <-n.pg.Exits():
+		case x := <-n.pg.lifecycle.Exits():
 			n.loop.Post(exitEvent(x))
 		}
 	}
-}
-
-// reload is what SIGHUP does: it generates our configuration files again from the user's, and has Postgres read them.
-func (n *node) reload() {
-	if err := n.pg.Reload(); err != nil {
-		n.log.Warn("settings not read again", "err", err)
-		return
-	}
-	n.log.Info("settings are read again", "running", n.pg.Running())
 }

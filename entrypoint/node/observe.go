@@ -100,7 +100,7 @@ func (n *node) observeOnce(ctx context.Context, k *pollState) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	from := Now()
-	st, err := n.pg.Observe(ctx)
+	st, err := n.pg.monitor.Observe(ctx)
 	if errors.Is(err, pgctl.ErrFull) && k.unresponsive != 0 {
 		k.unresponsive = 0
 		n.loop.Post(agent.Unanswered{})
@@ -119,13 +119,13 @@ func (n *node) observeOnce(ctx context.Context, k *pollState) {
 	}
 	k.unresponsive = 0
 	if now := Now(); now > k.lastPIDCheck+time.Second {
-		if k.lastPIDCheck = now; n.pg.Usurped() {
+		if k.lastPIDCheck = now; n.pg.monitor.Usurped() {
 			n.log.Error("another server was started on this node's volume: postgres ends here at once. Stop that container. What it wrote is only on this volume: save that, and then give this node an empty one")
 			return
 		}
 	}
 	f := agent.Facts{Running: true, ReadWrite: !st.InRecovery, Replay: st.Replay, Backlog: st.Backlog, Paused: st.Paused, Hung: st.Hung, Shut: st.Shut}
-	f.Image, f.Data = n.pg.Majors()
+	f.Image, f.Data = n.pg.monitor.Majors()
 	if st.InRecovery {
 		f.Streaming = st.Receiver.State == "streaming"
 		f.WantsWAL = st.WantsWAL()
@@ -171,7 +171,7 @@ func (n *node) memberSenders(ctx context.Context, k *pollState, senders []pgctl.
 	}
 	k.rogueSenders = found
 	if len(found) > 0 {
-		if err := n.pg.EndPretenders(ctx); err != nil {
+		if err := n.pg.monitor.EndPretenders(ctx); err != nil {
 			n.log.Warn("wal senders of strangers are still there", "err", err)
 		}
 	}
@@ -182,7 +182,7 @@ func (n *node) memberSenders(ctx context.Context, k *pollState, senders []pgctl.
 func (n *node) watchSpace(ctx context.Context) {
 	failed := ""
 	for ctx.Err() == nil {
-		s, err := n.pg.Space()
+		s, err := n.pg.monitor.Space()
 		switch {
 		case err != nil && err.Error() != failed:
 			failed = err.Error()
@@ -203,7 +203,7 @@ func (n *node) watchSpace(ctx context.Context) {
 func (n *node) watchTablespaces(ctx context.Context) {
 	var last agent.TablespacesSeen
 	failed := ""
-	n.pg.WatchTablespaces(ctx, func(seen tablespace.Seen, err error) {
+	n.pg.monitor.WatchTablespaces(ctx, func(seen tablespace.Seen, err error) {
 		if err != nil {
 			if err.Error() != failed {
 				failed = err.Error()

@@ -4,7 +4,6 @@ package node
 
 import (
 	"context"
-	"errors"
 	"io"
 	"net/netip"
 	"time"
@@ -15,41 +14,96 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgctl/walarchive"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgctl/basebackup"
-	"github.com/pgquorum/pgquorum/pgctl/datadir"
 	"github.com/pgquorum/pgquorum/pgctl/discarded"
 	"github.com/pgquorum/pgquorum/pgctl/promote"
 	"github.com/pgquorum/pgquorum/pgctl/tablespace"
 	"github.com/pgquorum/pgquorum/pgctl/versions"
 )
 
-// postgres is the part of *pgctl.Postgres that a node uses; the methods are documented there. Tests replace it to check the order
-// in which a task calls them.
-type postgres interface {
-	SetCredentials(c pgctl.Credentials)
+// postgres is the node's Postgres server, as one interface per job. Each lists exactly what the files of its job call,
+// so a method that two jobs need is in both. The methods are documented in package pgctl.
+type postgres struct {
+	lifecycle   pgLifecycle
+	fencing     pgFencing
+	inspect     pgInspector
+	standby     pgStandby
+	promotion   pgPromotion
+	gate        pgGate
+	settings    pgSettings
+	maintenance pgMaintenance
+	rejoin      pgRejoin
+	upgrade     pgUpgrade
+	monitor     pgMonitor
+	bootstrap   pgBootstrap
+	auth        pgAuth
+	backup      pgBackup
+}
+
+// pgInstance can do every job: *pgctl.Postgres, a stand-in on a node without Postgres, or a test's fake.
+type pgInstance interface {
+	pgLifecycle
+	pgFencing
+	pgInspector
+	pgStandby
+	pgPromotion
+	pgGate
+	pgSettings
+	pgMaintenance
+	pgRejoin
+	pgUpgrade
+	pgMonitor
+	pgBootstrap
+	pgAuth
+	pgBackup
+}
+
+func splitByJob(p pgInstance) postgres {
+	return postgres{
+		lifecycle: p, fencing: p, inspect: p, standby: p, promotion: p, gate: p, settings: p,
+		maintenance: p, rejoin: p, upgrade: p, monitor: p, bootstrap: p, auth: p, backup: p,
+	}
+}
+
+// pgLifecycle initializes, reloads and stops the server (task_lifecycle.go, node.go, tasks.go).
+type pgLifecycle interface {
 	Init(ctx context.Context) error
 	Restore(ctx context.Context, fill pgctl.Fill) error
-	Local() basebackup.Server
-	Majors() (image, data int)
 	Prepare(ctx context.Context) error
 	Recover(ctx context.Context) error
 	Disk(ctx context.Context) (pgctl.Disk, error)
-	Collations(ctx context.Context, dir string) (string, error)
-	MissingLibraries(dir string) string
-	Space() (cluster.Space, error)
-	WatchTablespaces(ctx context.Context, tell func(tablespace.Seen, error))
-
-	Start(ctx context.Context, spec pgctl.StartSpec) error
 	Stop(ctx context.Context, spec pgctl.StopSpec) (pgctl.Stopped, error)
 	Kill() error
-	Gone(ctx context.Context) error
 	Running() bool
 	Port() int
 	Exits() <-chan pgctl.Exit
-	Usurped() bool
-
-	Fence(ctx context.Context) (pgctl.Fenced, error)
-	Position(ctx context.Context) pgctl.Fenced
 	HighestTimeline() (cluster.Timeline, error)
+	Reload() error
+}
+
+// pgFencing fences and kills the server (task_fence.go).
+type pgFencing interface {
+	Kill() error
+	Gone(ctx context.Context) error
+	Fence(ctx context.Context) (pgctl.Fenced, error)
+}
+
+// pgInspector reports on the data directory, the end of WAL and past transactions (task_inspect.go, facts.go).
+type pgInspector interface {
+	Disk(ctx context.Context) (pgctl.Disk, error)
+	Gone(ctx context.Context) error
+	Running() bool
+	Position(ctx context.Context) pgctl.Fenced
+	Fate(ctx context.Context, id cluster.TransactionID) (cluster.Fate, error)
+	Discarded() []discarded.Summary
+	Args() []string
+	Other() (cluster.Upgraded, error)
+}
+
+// pgStandby starts a standby, sets its upstream, and lets other standbys attach (task_standby.go).
+type pgStandby interface {
+	Start(ctx context.Context, spec pgctl.StartSpec) error
+	Stop(ctx context.Context, spec pgctl.StopSpec) (pgctl.Stopped, error)
+	Running() bool
 	OldestWAL() (cluster.Position, error)
 	MoveForeign(t cluster.Timeline, h cluster.History) (int, error)
 	HalfRecord(fork cluster.HistoryEntry) (bool, error)
@@ -60,95 +114,124 @@ type postgres interface {
 	ResumeReplay(ctx context.Context) (ended int, err error)
 	Received(ctx context.Context) (pgctl.Receiver, error)
 	FlushedInFiles() (cluster.Position, error)
+	QuickWAL(on bool) error
+	AdmitMembers() error
+	EnsureSlots(ctx context.Context, members []cluster.Place) ([]cluster.Kept, error)
+}
 
+// pgPromotion makes the server a primary, with the gate still closed (task_promote.go).
+type pgPromotion interface {
+	Start(ctx context.Context, spec pgctl.StartSpec) error
+	AddStubs(own, next cluster.Timeline) error
+	CloseGateFor(ctx context.Context, s pgctl.Settings) error
+	Promote(ctx context.Context, t cluster.Timeline, elected cluster.Position) (promote.Result, error)
+	AwaitSettings(ctx context.Context) error
+	Observe(ctx context.Context) (pgctl.Status, error)
+	EnsureRole(ctx context.Context) (changed bool, err error)
+	EnsureSlots(ctx context.Context, members []cluster.Place) ([]cluster.Kept, error)
+}
+
+// pgGate keeps clients out and admits them (task_gate.go).
+type pgGate interface {
 	CloseGateFor(ctx context.Context, s pgctl.Settings) error
 	OpenGateFor(ctx context.Context, s pgctl.Settings) error
 	GateGone(ctx context.Context) error
 	OpenGate(ctx context.Context) error
-	Promote(ctx context.Context, t cluster.Timeline, elected cluster.Position) (promote.Result, error)
+	CheckSettings(ctx context.Context) error
+}
 
-	Reload() error
+// pgSettings changes synchronous replication and read-only mode (task_settings.go).
+type pgSettings interface {
 	Apply(ctx context.Context, s pgctl.Settings) error
 	Settle(ctx context.Context, spec pgctl.SettleSpec) (cluster.LSN, error)
-	AwaitSettings(ctx context.Context) error
-	CheckSettings(ctx context.Context) error
+	RefuseWrites(ctx context.Context, refuse bool) error
+	EndSessions(ctx context.Context, which cluster.Sessions, since time.Duration) (int, error)
+}
+
+// pgMaintenance is the periodic upkeep of slots, roles, settings and the ballast (task_maintenance.go).
+type pgMaintenance interface {
+	Received(ctx context.Context) (pgctl.Receiver, error)
 	QuickWAL(on bool) error
 	RefreshHBA() (changed bool, err error)
 	CheckRules(ctx context.Context) (string, error)
 	Altered() []string
 	Barred() (why string)
-	AdmitMembers() error
-	Trusted(ctx context.Context, from netip.Addr) string
-	Verifier(ctx context.Context, user string) (string, error)
 	UndoOverrides(ctx context.Context) ([]guc.Setting, error)
-
-	Observe(ctx context.Context) (pgctl.Status, error)
-	EndPretenders(ctx context.Context) error
-	RefuseWrites(ctx context.Context, refuse bool) error
-	EndSessions(ctx context.Context, which cluster.Sessions, since time.Duration) (int, error)
 	Compare(ctx context.Context, job indexcheck.Job, tell func(string)) (versions.Findings, indexcheck.Result, error)
 	Obstacle(ctx context.Context, members []cluster.Place) (why string, err error)
-	ArchiveKeeper() *walarchive.Keeper
 	Hoard(ctx context.Context) (why string, err error)
 	Crowd(ctx context.Context) (full, holder string, err error)
-	Fate(ctx context.Context, id cluster.TransactionID) (cluster.Fate, error)
 	EnsureRole(ctx context.Context) (changed bool, err error)
 	OtherPassword(ctx context.Context) (why string, err error)
 	EnsureSlots(ctx context.Context, members []cluster.Place) ([]cluster.Kept, error)
 	KeepLogical(ctx context.Context, c pgctl.Consumers) (pgctl.Logical, error)
 	Checkpoint(ctx context.Context) error
+	MakeBallast(ctx context.Context) error
+	DropBallast() error
+}
 
+// pgRejoin rewinds or clones a diverged node (task_rejoin.go).
+type pgRejoin interface {
 	Rewind(ctx context.Context, src pgctl.Source, want pgctl.Expect) error
 	Clone(ctx context.Context, src pgctl.Source, id cluster.SystemID, progress func(done, total int64)) error
 	Discarded() []discarded.Summary
-	Args() []string
 	ConfirmStreaming() error
+}
+
+// pgUpgrade upgrades to another major version (task_upgrade.go).
+type pgUpgrade interface {
+	Stop(ctx context.Context, spec pgctl.StopSpec) (pgctl.Stopped, error)
+	Running() bool
+	ResumeReplay(ctx context.Context) (ended int, err error)
 	Rehearse(ctx context.Context) (note string, err error)
 	MakeNew(ctx context.Context) error
 	Upgrade(ctx context.Context, t cluster.Timeline) (cluster.Upgraded, error)
 	PackUpgraded(w io.Writer) error
 	AwaitReplay(ctx context.Context) error
 	TakeOver(ctx context.Context, r io.Reader) (cluster.Upgraded, error)
-	Other() (cluster.Upgraded, error)
 	DropOther() error
 	Analyze(ctx context.Context) error
 	Install(ctx context.Context, keep bool) error
-	MakeBallast(ctx context.Context) error
-	DropBallast() error
 }
 
-// errWitness is the answer to what only a node with Postgres can do.
-var errWitness = errors.New("a witness has no Postgres")
-
-// noPostgres is in the place of Postgres on a witness. It has the methods that are called without a task. The others are missing:
-// shell.Work refuses the tasks that would call them.
-type noPostgres struct{ postgres }
-
-func (noPostgres) SetCredentials(pgctl.Credentials) {}
-func (noPostgres) Recover(context.Context) error    { return nil }
-func (noPostgres) Disk(context.Context) (pgctl.Disk, error) {
-	return pgctl.Disk{Kind: pgctl.Empty}, nil
-}
-func (noPostgres) PackUpgraded(io.Writer) error                     { return errWitness }
-func (noPostgres) Discarded() []discarded.Summary                   { return nil }
-func (noPostgres) Args() []string                                   { return nil }
-func (noPostgres) Running() bool                                    { return false }
-func (noPostgres) Port() int                                        { return 0 }
-func (noPostgres) Exits() <-chan pgctl.Exit                         { return nil }
-func (noPostgres) Usurped() bool                                    { return false }
-func (noPostgres) Reload() error                                    { return errWitness }
-func (noPostgres) AdmitMembers() error                              { return nil }
-func (noPostgres) Trusted(context.Context, netip.Addr) string       { return "" }
-func (noPostgres) Verifier(context.Context, string) (string, error) { return "", errWitness }
-
-// inactivePostgres is in the place of Postgres on a node that stands aside. It tells what is known without a server.
-type inactivePostgres struct {
-	noPostgres
-	opt pgctl.Options
+// pgMonitor polls the running server and its disks (observe.go).
+type pgMonitor interface {
+	Majors() (image, data int)
+	Space() (cluster.Space, error)
+	WatchTablespaces(ctx context.Context, tell func(tablespace.Seen, error))
+	Usurped() bool
+	Observe(ctx context.Context) (pgctl.Status, error)
+	EndPretenders(ctx context.Context) error
 }
 
-func (inactivePostgres) Reload() error    { return errors.New("this node runs no Postgres") }
-func (u inactivePostgres) Args() []string { return u.opt.ServerArgs }
-func (u inactivePostgres) Discarded() []discarded.Summary {
-	return discarded.Load(datadir.New(datadir.Options{Path: u.opt.DataDir, State: u.opt.StateDir}).Diverged())
+// pgBootstrap checks the data with which a cluster may begin (bootstrap.go, adopt.go).
+type pgBootstrap interface {
+	Disk(ctx context.Context) (pgctl.Disk, error)
+	Collations(ctx context.Context, dir string) (string, error)
+	MissingLibraries(dir string) string
+}
+
+// pgAuth handles credentials and pg_hba.conf (credentials.go, gateway.go, state.go).
+type pgAuth interface {
+	SetCredentials(c pgctl.Credentials)
+	AdmitMembers() error
+	Trusted(ctx context.Context, from netip.Addr) string
+	Verifier(ctx context.Context, user string) (string, error)
+}
+
+// pgBackup gives backups and WAL archiving access to the server (backups.go, walarchive.go).
+type pgBackup interface {
+	Local() basebackup.Server
+	Majors() (image, data int)
+	ArchiveKeeper() *walarchive.Keeper
+}
+
+func (n *node) newPostgres() (postgres, error) {
+	if n.opt.Agent.Witness {
+		return splitByJob(noPostgres{}), nil
+	}
+	o := n.opt.Postgres
+	o.Linked = n.links.memberSourceAddrs
+	p, err := pgctl.New(o)
+	return splitByJob(p), err
 }

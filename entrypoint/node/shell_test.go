@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
-	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
 
 // TestLateAnswer: the answer to an order that was given before PID 1 was started again ends no order of this boot.
@@ -37,20 +36,5 @@ func TestLateAnswer(t *testing.T) {
 	s.Answer(cluster.Response{ID: waits[0], OK: true})
 	if r := <-got; !r.OK {
 		t.Errorf("%+v", r)
-	}
-}
-
-// TestGuestsAreAwaited: PID 1 does not end while the command runs that has ordered the recovery.
-func TestGuestsAreAwaited(t *testing.T) {
-	looks := 0
-	waitForExecs(func() ([]procfs.Process, error) {
-		all := []procfs.Process{{PID: 1}, {PID: 9, Parent: 1}}
-		if looks++; looks == 1 {
-			all = append(all, procfs.Process{PID: 70})
-		}
-		return all, nil
-	})
-	if looks != 2 {
-		t.Errorf("it looked %d times", looks)
 	}
 }

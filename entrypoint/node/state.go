@@ -21,7 +21,7 @@ func (n *node) stateChanged(c fsm.Change) error {
 		if err != nil {
 			return err
 		}
-		n.pg.SetCredentials(n.withFormat1Passwords(c.State, credentials))
+		n.pg.auth.SetCredentials(n.withFormat1Passwords(c.State, credentials))
 	}
 	// What comes before this boot is registered happened before it.
 	if c.Command != nil && c.Command.BeginElection != nil && c.State != c.Old && n.persisted.registered {

@@ -21,7 +21,7 @@ const (
 
 // maintainWALArchive keeps the archive of the user's archive_command complete (PROTOCOL 12.13).
 func (n *node) maintainWALArchive(ctx context.Context) {
-	keeper := n.pg.ArchiveKeeper()
+	keeper := n.pg.backup.ArchiveKeeper()
 	told := agent.ArchivedSeen{Archived: &cluster.Archived{}}
 	n.loop.Post(told)
 	var due time.Time

@@ -3,13 +3,9 @@
 package volume
 
 import (
-	"errors"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
-	"github.com/pgquorum/pgquorum/config"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
@@ -175,148 +171,10 @@ func TestLayouts(t *testing.T) {
 	}
 }
 
-// The place of the data and the kits are read where an earlier image has left them, also after the volume was mounted elsewhere.
-func TestRemember(t *testing.T) {
-	home := t.TempDir()
-	before, after := filepath.Join(home, "before"), filepath.Join(home, "after")
-	l := Layout{DataDir: before + "/17/docker", StateDir: before + "/pgquorum"}
-	for _, path := range []string{l.DataDir + "/" + versionFile, l.StateDir + "/" + identityFile, l.StateDir + "/kit/17/x"} {
-		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte("17\n"), 0o600)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := errors.Join(l.Remember(), os.Rename(before, after)); err != nil {
-		t.Fatal(err)
-	}
-	a := Asked{DataDir: after + "/18/docker", StateDir: after + "/pgquorum", Major: "18", Member: true}
-	mounts := []Mount{{Point: "/"}, {Point: after}}
-	f, err := inspect(a, mounts, after)
-	if got := Find(a, f); err != nil || got.DataDir != after+"/17/docker" || len(got.Old) > 0 {
-		t.Errorf("%+v, %v; from %+v", got, err, f)
-	}
-	if err := (Layout{DataDir: home + "/system", StateDir: a.StateDir}).Remember(); err != nil {
-		t.Fatal(err)
-	}
-	if f, err = inspect(a, mounts, after); err != nil || len(f.Used) > 0 {
-		t.Errorf("a place off the volume counts: %v, %v", f.Used, err)
-	}
-}
-
 func checkMessage(t *testing.T, what, got, want string) {
 	t.Helper()
 	if (got == "") != (want == "") || !strings.Contains(got, want) {
 		t.Errorf("%s: %q, want %q", what, got, want)
-	}
-}
-
-// Only data that were shut down, are no standby's and are right in another place are adopted.
-func TestFaults(t *testing.T) {
-	f := factsOf(oldLine, "", "")
-	for _, c := range []struct {
-		name string
-		d    Data
-		want string
-	}{
-		{"shut down", Data{State: wal.StateShutDown}, ""},
-		{"crashed or running", Data{State: wal.StateInProduction}, "docker ps --filter volume=db"},
-		{"a pid file", Data{State: wal.StateShutDown, PIDFile: true}, "stop the container"},
-		{"a standby's signal", Data{State: wal.StateShutDown, Standby: true}, "take the volume of its primary"},
-		{"a standby's control file", Data{State: wal.StateShutDownInRecovery}, "take the volume of its primary"},
-		{"WAL elsewhere", Data{State: wal.StateShutDown, Links: []Link{{"pg_wal", "/wal", false}}}, ""},
-		{"WAL not mounted", Data{State: wal.StateShutDown, Links: []Link{{"pg_wal", "/wal", true}}}, "mount it"},
-		{"WAL beside, by a relative link", Data{State: wal.StateShutDown, Links: []Link{{"pg_wal", "../wal", false}}}, "wrong in another place"},
-		{"a tablespace within", Data{State: wal.StateShutDown, Links: []Link{{"pg_tblspc/16384", lib + "/data/ts", false}}}, "pg_tblspc/16384"},
-		{"WAL on a mount within", Data{State: wal.StateShutDown, Volumes: []string{lib + "/data/pg_wal"}}, "is a volume of its own"},
-		{"killed with Bitnami's image", Data{State: wal.StateInProduction, Bitnami: true}, "pg_ctl stop -D /bitnami/postgresql/data"},
-		{"a path within", Data{State: wal.StateShutDown, Settings: []Setting{{"postgresql.conf", "archive_command", "cp %p " + lib + "/data/old/%f"}}}, "seen from the data directory"},
-		{"a path elsewhere", Data{State: wal.StateShutDown, Settings: []Setting{{"postgresql.conf", "archive_command", "cp %p /archive/%f"}}}, ""},
-	} {
-		c.d.Path = lib + "/data"
-		if got := c.d.startBlocker(f) + c.d.moveBlocker(); (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
-			t.Errorf("%s: %q, want %q", c.name, got, c.want)
-		}
-	}
-}
-
-// An ordinary server uses old data where they are.
-func TestInPlace(t *testing.T) {
-	for _, c := range []struct{ mounts, data, want, bad string }{
-		{oldLine, lib + "/data=17", lib + "/data", ""},
-		{oldLine, "", lib + "/data/17/docker", ""},
-		{noLine, "", lib + "/17/docker", ""},
-		{new17, lib + "/17/main=17", lib + "/17/main", ""},
-		{new17, lib + "/16/docker=16", "", "go back to the image of 16"},
-		{new17, lib + "=17 " + lib + "/17/main=17", "", "set PGDATA"},
-	} {
-		a, f := Asked{DataDir: lib + "/17/docker", Major: "17"}, factsOf(c.mounts, c.data, "")
-		got, err := Find(a, f).InPlace(a, f)
-		if got != c.want || (err == nil) != (c.bad == "") || err != nil && !strings.Contains(err.Error(), c.bad) {
-			t.Errorf("%s, %s: %q, %v", c.mounts, c.data, got, err)
-		}
-	}
-}
-
-// TestChosenPlace: whoever sets PGDATA may want a second database on the volume.
-func TestChosenPlace(t *testing.T) {
-	for _, c := range []struct{ data, states, want string }{
-		{lib + "/data/pgdata=17", "", lib + "/data/restored"},
-		{lib + "/data/pgdata=17", lib + "/data/pgquorum", lib + "/data/pgdata"}, // a member's, which may have moved them
-	} {
-		a, f := Asked{DataDir: lib + "/data/restored", Major: "17"}, factsOf(oldLine, c.data, c.states)
-		if got, err := Find(a, f).InPlace(a, f); err != nil || got != c.want {
-			t.Errorf("%s, %s: %q, %v", c.data, c.states, got, err)
-		}
-	}
-}
-
-// TestUnknownMajor: an image that does not say its version has the usual place, and the user has not chosen it.
-func TestUnknownMajor(t *testing.T) {
-	a, f := Asked{DataDir: lib + "/18/docker"}, factsOf(newLine, d17+"=17", "")
-	if got, err := Find(a, f).InPlace(a, f); err == nil {
-		t.Errorf("a new database in %s, beside the old one", got)
-	}
-}
-
-// TestVolumeNames: volumes without a name are known wherever the machine keeps them.
-func TestVolumeNames(t *testing.T) {
-	for root, want := range map[string]string{
-		"/var/lib/docker/volumes/db/_data": "db", "/db/_data": "db", "/var/lib/nerdctl/1/volumes/default/db/_data": "db", "/srv/db": "",
-		"/containers/1/volumes/" + hex: hex,
-	} {
-		if got := (Mount{Root: root}).volumeName(); got != want {
-			t.Errorf("%s: %q", root, got)
-		}
-	}
-}
-
-func FuzzParseMounts(f *testing.F) {
-	f.Add("36 35 98:0 /m /var/lib/post\\040gres rw - ext4 /dev/x rw\n22 1 0:1 / / rw - overlay overlay rw\n", "/var/lib/post gres/x")
-	f.Add("1 2 3 4 /a\\ - tmpfs", "/a")
-	f.Fuzz(func(t *testing.T, text, path string) {
-		path = filepath.Clean("/" + path)
-		at := findMount(ParseMounts(text), path)
-		if at.Point != "/" && !config.Inside(path, at.Point) {
-			t.Fatalf("%q is not on %q", path, at.Point)
-		}
-		_ = at.ephemeralReason()
-	})
-}
-
-// A witness's volume may hold the only data of a cluster (I7): they are found beside its state directory.
-func TestNeighbour(t *testing.T) {
-	state := filepath.Join(t.TempDir(), stateName)
-	if data, err := Neighbour(state); data != "" || err != nil {
-		t.Errorf("an empty volume: %q, %v", data, err)
-	}
-	want := filepath.Join(filepath.Dir(state), "data")
-	if err := os.Mkdir(want, 0o700); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(filepath.Join(want, versionFile), []byte("18\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if data, err := Neighbour(state); data != want || err != nil {
-		t.Errorf("got %q, %v, want %s", data, err, want)
 	}
 }
 

@@ -3,6 +3,8 @@
 package volume
 
 import (
+	"fmt"
+	"os"
 	"path"
 	"regexp"
 	"slices"
@@ -70,4 +72,35 @@ func (m Mount) ephemeralReason() string {
 		return "is on an anonymous volume (mounted at " + m.Point + "), which the next container does not get"
 	}
 	return ""
+}
+
+// Lost says why what lies at a path does not outlive the container; empty: a volume keeps it, or nobody can tell.
+func Lost(path string) string {
+	mounts, err := readMounts()
+	if err != nil {
+		return ""
+	}
+	f := Facts{Mounts: mounts, Real: map[string]string{}}
+	f.resolve(path)
+	return f.mountOf(path).ephemeralReason()
+}
+
+// Point is where the mount is mounted that a path is on.
+func Point(path string) (string, error) {
+	mounts, err := readMounts()
+	return findMount(mounts, path).Point, err
+}
+
+// Mounted says that a mount is mounted at path itself.
+func Mounted(path string) bool {
+	point, err := Point(path)
+	return err == nil && point == path
+}
+
+func readMounts() ([]Mount, error) {
+	text, err := os.ReadFile("/proc/self/mountinfo")
+	if err != nil {
+		return nil, fmt.Errorf("read mounts: %w", err)
+	}
+	return ParseMounts(string(text)), nil
 }

@@ -1,0 +1,45 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/pgquorum/pgquorum/pgctl/datadir"
+)
+
+func TestConfigurationErrorsEndIn78(t *testing.T) {
+	var out, stderr bytes.Buffer
+	code := run(context.Background(), []string{"run", "-c", "synchronous_standby_names=x"},
+		[]string{"PGQUORUM_PEERS=a,b", "PGDATA=/nowhere/pg"}, strings.NewReader(""), &out, &stderr)
+	for _, want := range []string{"PGQUORUM_SECRET: is missing", "openssl rand -hex 32", "is not in PGQUORUM_PEERS", "synchronous_standby_names is managed"} {
+		if !strings.Contains(stderr.String(), want) {
+			t.Errorf("no %q in\n%s", want, stderr.String())
+		}
+	}
+	if code != exitConfig || out.Len() > 0 {
+		t.Errorf("code %d, output %q", code, out.String())
+	}
+}
+
+// TestIdleRestore: a node on an old volume says that it restores nothing. One whose restore was broken off does not: it begins again.
+func TestIdleRestore(t *testing.T) {
+	state, data := t.TempDir(), t.TempDir()
+	says := func(moment string) bool { return ignoredRestoreWarning(moment, state, data) != "" }
+	d := datadir.New(datadir.Options{Path: data, State: state})
+	if says("latest") {
+		t.Error("on an empty volume")
+	}
+	if err := errors.Join(d.BeginRestore(), os.WriteFile(filepath.Join(data, "PG_VERSION"), nil, 0o600)); err != nil || says("latest") {
+		t.Errorf("after half a restore (%v)", err)
+	}
+	if err := d.EndInit(1); err != nil || !says("latest") || says("") {
+		t.Errorf("with data, it says so with the setting: %t, and without: %t (%v)", says("latest"), says(""), err)
+	}
+}

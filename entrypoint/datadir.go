@@ -1,0 +1,208 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/entrypoint/node"
+	"github.com/pgquorum/pgquorum/entrypoint/volume"
+)
+
+// locateDataDir finds where this member has its data and its state, and what others left on its volume (PROTOCOL 9.3, 9.11).
+func (m *member) locateDataDir(ctx context.Context) error {
+	asked := volume.Asked{
+		DataDir: m.cfg.Postgres.DataDir, StateDir: m.cfg.StateDir, Major: imageMajor(m.in.env, m.binDir), Node: string(m.cfg.Self.Name),
+		Ephemeral: m.cfg.AllowEphemeral, Member: true,
+	}
+	facts, err := volume.Look(asked)
+	if err != nil {
+		return fmt.Errorf("%w: %w", errEnvironment, err)
+	}
+	l := volume.Find(asked, facts)
+	m.dataDir, m.stateDir = l.DataDir, l.StateDir
+	if volume.Moving(l.DataDir) {
+		if err := m.lockVolume(ctx); err != nil {
+			return err
+		}
+		if err := m.user.runAs(func() error { return volume.Resume(l.DataDir) }); err != nil {
+			m.old = node.Old{Waits: err.Error(), Member: true}
+			return nil //nolint:nilerr // the node runs, without Postgres, and says so
+		}
+		if facts, err = volume.Look(asked); err != nil {
+			return err
+		}
+		// Root gives the data directory to Postgres' user, who can write the journal of a move. So it has to be the one that is checked below.
+		if l = volume.Find(asked, facts); l.DataDir != m.dataDir || l.StateDir != m.stateDir {
+			return fmt.Errorf("%w: after an interrupted move to %s, the data are in %s: start the container again", errEnvironment, m.dataDir, l.DataDir)
+		}
+	}
+	var warning string
+	if warning, m.volumeProblem, err = l.Check(asked, facts); err != nil {
+		return fmt.Errorf("%w: %w", errEnvironment, err)
+	}
+	for _, text := range []string{warning, m.volumeProblem} {
+		if text != "" {
+			m.log.Warn("configuration", "reason", strings.ReplaceAll(text, "\n", ": "))
+		}
+	}
+	m.planAdoption(asked, facts, l)
+	return nil
+}
+
+// planAdoption decides what to do with data that others left on the volume.
+func (m *member) planAdoption(asked volume.Asked, facts volume.Facts, l volume.Layout) {
+	member := exists(m.statePath("raft"))
+	if member && (len(l.Old) == 0 || exists(m.statePath("plan.json"))) { // an interrupted clone or rewind goes on
+		return
+	}
+	offered := slices.ContainsFunc(facts.Data, func(d volume.Data) bool { return m.alreadyOffered(d.SystemID) })
+	choice := l.Choose(asked, facts, m.cfg.Adopt || offered, member)
+	if d := choice.Adopt; d != nil && d.PIDFile && m.ownedByOtherUser(d.Path) {
+		if err := l.Sound(asked, d.Path); err != nil {
+			choice = volume.Choice{Waits: err.Error() + "; then restart this container, which takes their files over from another user"}
+		}
+	}
+	m.old = node.Old{Waits: choice.Waits, Member: member && choice.Waits != ""}
+	if d := choice.Adopt; d != nil {
+		m.old.Adopt, m.old.System, m.old.Offered = d.Path, d.SystemID, offered
+		m.old.Sound = func() error { return l.Sound(asked, d.Path) }
+		m.old.Move = func() error { return volume.Adopt(asked, l, d.Path) }
+	}
+}
+
+// ownedByOtherUser reports whether data belong to another user than ours, as those of an Alpine image do. A server that still runs on them
+// would crash if we changed the owner of its files.
+func (m *member) ownedByOtherUser(path string) bool {
+	info, err := os.Stat(filepath.Join(path, "PG_VERSION"))
+	return err != nil || ownerUID(info) != m.user.UID
+}
+
+// alreadyOffered reports whether an earlier start of this node has offered these data. Then its peers may have formed the cluster with
+// them.
+func (m *member) alreadyOffered(id cluster.SystemID) bool {
+	var o cluster.Offer
+	text, err := os.ReadFile(m.statePath("offer.json"))
+	return err == nil && json.Unmarshal(text, &o) == nil && o.HasData && o.System == id
+}
+
+// prepareInactive prepares a node that must not touch its volume. To talk with its peers it still needs a state directory. That one
+// is made in the container and lost with it, so the identity in it is used only once.
+func (m *member) prepareInactive() error {
+	if !m.tryRunDir(runtimeDir) && !m.tryRunDir(filepath.Join(socketDir, "pgquorum")) {
+		return fmt.Errorf("%w: %s", errEnvironment, m.old.Waits)
+	}
+	m.stateDir = filepath.Join(m.runDir, "waiting")
+	err := m.user.dropPrivileges()
+	if err == nil {
+		err = errors.Join(os.RemoveAll(m.stateDir), durable.Mkdir(m.stateDir, 0o700))
+	}
+	if err != nil {
+		return err
+	}
+	m.id, err = loadIdentity(m.stateDir, m.cfg.Role)
+	return err
+}
+
+func exists(path string) bool {
+	_, err := os.Lstat(path)
+	return err == nil
+}
+
+// singleDataDir finds the data directory in single mode: PGDATA, or the place on the volume where an older image has left data. It
+// moves no data, except to finish a move that a cluster member has begun.
+func singleDataDir(ctx context.Context, env []string) (string, error) {
+	pgdata := config.Lookup(env, "PGDATA")
+	asked, ok := volumeRequest(env, pgdata)
+	if !ok {
+		return pgdata, nil // the image's entrypoint reports what is missing
+	}
+	facts, err := inspectVolume(asked)
+	if errors.Is(err, os.ErrPermission) && !asked.Chosen() && !exists(filepath.Join(pgdata, "PG_VERSION")) {
+		return "", fmt.Errorf("%w\n  A new database would be made beside it. Give these files to the user who runs Postgres in this image, or set PGDATA", err)
+	} else if errors.Is(err, os.ErrPermission) {
+		return pgdata, nil
+	}
+	if err != nil {
+		return "", err
+	}
+	l := volume.Find(asked, facts)
+	if volume.Moving(l.DataDir) {
+		var lock volumeLock // the member that moves them may still run
+		defer lock.Close()
+		if path := filepath.Join(l.StateDir, lockFile); exists(path) {
+			if err := lock.acquire(ctx, path, lockWait, func() {}); err != nil {
+				return "", err
+			}
+		}
+		user, err := findUser(os.ReadFile)
+		if err == nil {
+			err = user.runAs(func() error { return volume.Resume(l.DataDir) })
+		}
+		if err != nil {
+			return "", err
+		}
+		if facts, err = volume.Look(asked); err != nil {
+			return "", err
+		}
+		l = volume.Find(asked, facts)
+	}
+	return l.InPlace(asked, facts)
+}
+
+// volumeRequest is what a single server asks about its volume; false: its data directory or its programs are not known.
+func volumeRequest(env []string, pgdata string) (volume.Asked, bool) {
+	bin, err := binDir(env)
+	return volume.Asked{DataDir: filepath.Clean(pgdata), Major: imageMajor(env, bin)}, pgdata != "" && err == nil
+}
+
+// inspectVolume looks as Postgres' user if root may not: it can be without CAP_DAC_OVERRIDE.
+func inspectVolume(asked volume.Asked) (f volume.Facts, err error) {
+	if f, err = volume.Look(asked); !errors.Is(err, os.ErrPermission) {
+		return f, err
+	}
+	user, none := findUser(os.ReadFile)
+	if none != nil {
+		return f, err
+	}
+	err = user.runAs(func() error {
+		f, err = volume.Look(asked)
+		return err
+	})
+	return f, err
+}
+
+// peekDataDir is PGDATA for a program that may start Postgres by itself. Nothing is moved or reported.
+func peekDataDir(env []string) string {
+	pgdata := config.Lookup(env, "PGDATA")
+	asked, ok := volumeRequest(env, pgdata)
+	if !ok {
+		return pgdata
+	}
+	facts, err := inspectVolume(asked)
+	if err != nil {
+		return pgdata
+	}
+	if found, err := volume.Find(asked, facts).InPlace(asked, facts); err == nil {
+		return found
+	}
+	return pgdata
+}
+
+// ephemeralReason says why a path does not outlive the container; empty: it does, or the user has allowed that it does not.
+func (m *member) ephemeralReason(path string) string {
+	if m.cfg.AllowEphemeral {
+		return ""
+	}
+	return volume.Lost(path)
+}

@@ -1,0 +1,71 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"os/signal"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/entrypoint/volume"
+	"github.com/pgquorum/pgquorum/pgctl/kit"
+	"github.com/pgquorum/pgquorum/pgctl/proc"
+)
+
+// kitCommand leaves the image's Postgres on the volume, for newer images (PROTOCOL 20.1). Postgres comes first.
+func kitCommand(ctx context.Context, in invocation) int {
+	ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
+	defer stop()
+	_ = unix.Setpriority(unix.PRIO_PGRP, 0, 19)
+	saved, err := saveKit(ctx, in)
+	switch {
+	case err != nil:
+		fmt.Fprintln(in.stderr, "pgquorum:", err)
+		return exitFailure
+	case saved:
+		fmt.Fprintln(in.stdout, "a newer image can run the Postgres of this one now")
+	default:
+		fmt.Fprintln(in.stdout, "it is there already")
+	}
+	return exitOK
+}
+
+func saveKit(ctx context.Context, in invocation) (bool, error) {
+	bin, err := binDir(in.env)
+	if err != nil {
+		return false, err
+	}
+	user, err := findUser(os.ReadFile)
+	if err == nil {
+		err = user.dropPrivileges()
+	}
+	if err != nil {
+		return false, err
+	}
+	setting := func(name string) string { return config.Setting(in.env, name, os.ReadFile) }
+	asked := volume.Asked{DataDir: setting("PGDATA"), StateDir: setting("PGQUORUM_STATE_DIR"), Major: imageMajor(in.env, bin)}
+	facts, err := volume.Look(asked)
+	if err != nil {
+		return false, err
+	}
+	children, err := proc.New(proc.Options{NoOrphans: true})
+	if err != nil {
+		return false, err
+	}
+	defer children.Close()
+	run := func(ctx context.Context, path string, args ...string) (string, error) {
+		var out bytes.Buffer
+		err := children.Run(ctx, proc.Spec{Path: path, Args: args, Env: config.ClientEnv(in.env), Dir: "/", Stdout: &out})
+		if err != nil {
+			err = fmt.Errorf("run %s: %w", path, err)
+		}
+		return out.String(), err
+	}
+	return kit.Save(ctx, volume.Find(asked, facts).StateDir, kit.Image{Bin: bin, Run: run})
+}

@@ -1,0 +1,91 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/pgquorum/pgquorum/agent/form"
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// Collations compares, and says what the test wants.
+func (p *fakePG) Collations(context.Context, string) (string, error) {
+	return "shop has 1, here it is 2", p.record("compare")
+}
+
+func (p *fakePG) MissingLibraries(string) string { return p.missingLibraries }
+
+// Data are compared once, and again after a server has run on them. A base backup cannot be asked.
+func TestUndecided(t *testing.T) {
+	dir := t.TempDir()
+	control := filepath.Join(dir, "global", "pg_control")
+	if err := os.Mkdir(filepath.Dir(control), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(control, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	pg := &fakePG{}
+	n := &node{pg: splitByJob(pg), opt: Options{Old: Old{Adopt: dir, Sound: func() error { return nil }}}}
+	for range 2 {
+		if n.adoptionBlocker(t.Context()) == "" || len(pg.calls) != 1 {
+			t.Fatalf("data of other rules are offered, or asked again: %q", pg.calls)
+		}
+	}
+	if err := os.WriteFile(filepath.Join(dir, "backup_label"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if why := n.adoptionBlocker(t.Context()); why != "" || len(pg.calls) != 1 {
+		t.Fatalf("a base backup is not offered: %s, %q", why, pg.calls)
+	}
+	pg.missingLibraries = "timescaledb"
+	if why := n.adoptionBlocker(t.Context()); !strings.Contains(why, "need a library that this image does not have: timescaledb") {
+		t.Fatalf("data on which Postgres would not start are offered: %q", why)
+	}
+}
+
+// Data in the data directory itself are looked at once more before the cluster begins with them: the container that they come
+// from may have gone back to them while the node waited for its peers.
+func TestDataInPlaceAreLookedAtAgain(t *testing.T) {
+	n := newTestShell(t, &fakePG{}).n
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	n.opt.Old = Old{Adopt: n.opt.Postgres.DataDir, Sound: func() error { return errors.New("a server runs on them") }}
+	if !n.adopt(ctx, true) {
+		t.Error("a cluster begins with data on which another server runs")
+	}
+	if n.adopt(ctx, false) {
+		t.Error("a node that joins a cluster waits for data that are not asked for")
+	}
+	n.opt.Old.Sound = func() error { return nil }
+	if n.adopt(ctx, true) {
+		t.Error("a cluster does not begin with data that are sound")
+	}
+}
+
+// TestOtherDataDoNotJoin: a volume that had joined could not begin a cluster of its own any more.
+func TestOtherDataDoNotJoin(t *testing.T) {
+	n := newTestShell(t, &fakePG{}).n
+	n.opt.Old.Adopt = n.opt.Postgres.DataDir
+	for system, joins := range map[cluster.SystemID]bool{0: true, 7: true, 8: false} {
+		if why := n.joinBlocker(&form.Formation{System: system}, cluster.Offer{System: 7}); (why == "") != joins {
+			t.Errorf("a cluster of system %d: %q", system, why)
+		}
+	}
+}
+
+// TestRecoveredIsNotNew: data of a cluster that was recovered are not asked whether a new one may begin with them. They may be a standby's.
+func TestRecoveredIsNotNew(t *testing.T) {
+	for phase, want := range map[cluster.Phase]bool{cluster.PhaseBlank: true, cluster.PhaseElecting: false} {
+		s := cluster.State{Level: 1, ClusterID: "ours", Phase: phase}
+		if g := (genesisFile{State: s.Encode()}); g.isNewCluster() != want {
+			t.Errorf("%s: %v", phase, !want)
+		}
+	}
+}

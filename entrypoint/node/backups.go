@@ -1,0 +1,46 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"context"
+
+	"github.com/pgquorum/pgquorum/agent"
+	"github.com/pgquorum/pgquorum/backup"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/entrypoint/archive"
+)
+
+// backupComponents run until Postgres has ended: what it wrote last belongs to them.
+func (n *node) backupComponents() []component {
+	if n.opt.Agent.Witness {
+		return nil
+	}
+	list := []component{{"backup settings", infallible(n.reportBackupSettings)}}
+	if n.opt.Config.Backup != "" {
+		list = append(list, component{"backups", infallible(n.backupSupervisor().Run)})
+	}
+	return list
+}
+
+func (n *node) reportBackupSettings(context.Context) {
+	lost, err := archive.SettingLost(&n.opt.Config, n.opt.Postgres.StateDir, n.opt.Postgres.DataDir)
+	if err != nil {
+		n.log.Warn("the volume does not record whether backups are expected", "err", err)
+	}
+	if lost {
+		n.log.Warn("configuration", "reason", "PGQUORUM_BACKUP was set on this node and is missing now: set it again, or set it to off")
+	}
+	n.loop.Post(agent.BackupSettings{Lost: lost, Restore: n.opt.Config.Restore != ""})
+}
+
+// backupSupervisor is what makes this node's backups.
+func (n *node) backupSupervisor() *archive.Keeper {
+	image, _ := n.pg.backup.Majors()
+	return &archive.Keeper{
+		Config: &n.opt.Config, Postgres: &n.opt.Postgres, Major: image, Children: n.opt.Children, Log: n.log,
+		Look: func() backup.Scene { return archive.Scene(apiNode{n}.View(), n.pg.backup.Local()) },
+		Last: func() backup.Scene { return archive.LastScene(n.fsm.State(), n.opt.Agent.Self) },
+		Tell: func(a cluster.Archive) { n.loop.Post(agent.ArchiveSeen{Archive: a}) },
+	}
+}

@@ -1,0 +1,210 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/pgquorum/pgquorum/agent/form"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/pgctl"
+	"github.com/pgquorum/pgquorum/raft"
+	"github.com/pgquorum/pgquorum/raft/fsm"
+)
+
+// errNotFormed ends a node after PGQUORUM_BOOTSTRAP_TIMEOUT.
+var errNotFormed = errors.New("the cluster was not formed in time (PGQUORUM_BOOTSTRAP_TIMEOUT)")
+
+// What the formation waits for is logged when it changes, and repeated.
+const (
+	waitLogInterval    = time.Minute
+	waitLogMinInterval = 5 * time.Second // reasons come and go while containers start
+)
+
+// bootstrap returns when this node has raft state: after a restart at once, else when every listed peer has made its offer or an
+// existing cluster has answered. stopped: the node was asked to stop before that.
+func (n *node) bootstrap(ctx context.Context) (stopped bool, err error) {
+	if raft.Exists(n.raftDir()) {
+		return false, nil
+	}
+	if g, err := n.files.genesis(); err == nil { // the last start ended between writing this file and raft's state
+		return n.applyGenesis(ctx, g)
+	}
+	offer, err := n.makeOffer(ctx)
+	if err != nil {
+		return false, err
+	}
+	return n.exchangeOffers(ctx, offer)
+}
+
+// exchangeOffers exchanges offers until there is a genesis, and begins with it.
+func (n *node) exchangeOffers(ctx context.Context, offer cluster.Offer) (stopped bool, err error) {
+	f := form.New(offer, Now(), n.opt.Config.BootstrapTimeout)
+	tick := time.NewTicker(50 * time.Millisecond)
+	defer tick.Stop()
+	again := time.NewTicker(adoptionRetryInterval)
+	defer again.Stop()
+	var said waitLog
+	for {
+		r, why := f.Result(), f.Why(n.missingOffers())
+		if r != nil {
+			why = n.joinBlocker(r, offer)
+		}
+		if r != nil && why == "" {
+			c := r.Genesis()
+			g := genesisFile{ClusterID: c.ClusterID, State: c.State}
+			if err := n.files.saveGenesis(g); err != nil {
+				return false, err
+			}
+			return n.applyGenesis(ctx, g)
+		}
+		n.reportWaiting(&said, why, r != nil)
+		if f.GaveUp(Now()) {
+			return false, fmt.Errorf("%w after %s: %s", errNotFormed, n.opt.Config.BootstrapTimeout, f.Why(n.missingOffers()))
+		}
+		select {
+		case <-ctx.Done():
+			return true, nil
+		case <-n.opt.Stop:
+			return true, nil
+		case err := <-n.fatal:
+			return false, err
+		case <-tick.C:
+			n.sendOffer(f)
+		case <-again.C:
+			if offer.Waits != "" && n.opt.Old.Waits == "" {
+				if offer, err = n.makeOffer(ctx); err != nil {
+					return false, err
+				}
+				f.Change(offer)
+			}
+		case e := <-n.links.formationEvents:
+			if e.gone != 0 {
+				f.Gone(e.gone)
+			} else {
+				f.Received(e.env)
+			}
+		}
+	}
+}
+
+func (n *node) sendOffer(f *form.Former) {
+	var linked []cluster.NodeName
+	for _, l := range n.tr.Load().Links() {
+		linked = append(linked, l.Peer.Name)
+	}
+	env, to, due := f.Offer(Now(), linked...)
+	if !due {
+		return
+	}
+	for _, name := range to {
+		n.tr.Load().SendName(name, env.Encode())
+	}
+}
+
+// waitReason is what a node waits for that is not part of a cluster yet. Aside: no cluster is being formed with it.
+type waitReason struct {
+	why      string
+	inactive bool
+}
+
+// waitLog is the last log line about the formation.
+type waitLog struct {
+	why string
+	at  time.Duration
+}
+
+// reportWaiting publishes what the node waits for, and logs it.
+func (n *node) reportWaiting(last *waitLog, why string, aside bool) {
+	n.forming.Store(&waitReason{why, aside})
+	now := Now()
+	if why != last.why && now > last.at+waitLogMinInterval || now > last.at+waitLogInterval {
+		last.why, last.at = why, now
+		n.log.Info("formation", "reason", strings.ReplaceAll(why, "\n", ": "))
+	}
+}
+
+// applyGenesis makes this node a part of the cluster.
+func (n *node) applyGenesis(ctx context.Context, g genesisFile) (stopped bool, err error) {
+	if stopped := n.adopt(ctx, g.isNewCluster()); stopped {
+		return true, nil
+	}
+	return false, n.createRaftState(g)
+}
+
+// createRaftState makes the raft state that goes with a genesis, or an empty one for a node that joins.
+func (n *node) createRaftState(g genesisFile) error {
+	w := raft.WALOptions{Dir: n.raftDir(), ID: uint64(n.opt.Agent.Self), Logger: n.log}
+	n.clusterID.Store(&g.ClusterID)
+	n.forming.Store(nil)
+	if len(g.State) == 0 || n.opt.Agent.Learner {
+		n.log.Info("joining a cluster", "cluster", g.ClusterID)
+		return raft.CreateEmpty(w)
+	}
+	s, err := cluster.DecodeState(g.State)
+	if err != nil {
+		return err
+	}
+	voters := make([]uint64, 0, len(s.Members))
+	for _, v := range s.Voters() {
+		voters = append(voters, uint64(v))
+	}
+	n.log.Info("forming a cluster", "cluster", g.ClusterID, "founder", string(s.NameOf(s.Founder)))
+	return raft.CreateGenesis(w, voters, fsm.Join(g.State, g.Store))
+}
+
+// makeOffer makes this node's offer to the formation. It is durable before it is sent.
+func (n *node) makeOffer(ctx context.Context) (cluster.Offer, error) {
+	d, err := n.pg.bootstrap.Disk(ctx)
+	if err != nil {
+		return cluster.Offer{}, err
+	}
+	o := cluster.Offer{Name: n.opt.Agent.Name, Inc: n.opt.Agent.Self, Witness: n.opt.Agent.Witness, Learner: n.opt.Agent.Learner, Priority: n.opt.Agent.Priority, Settings: n.opt.Formed, Program: n.opt.Agent.Program, Seed: n.files.seed()}
+	if o.Waits = n.adoptionBlocker(ctx); o.Waits != "" {
+		return o, nil // peers do not count such an offer, so it need not be durable
+	}
+	switch d.Kind {
+	case pgctl.Present:
+		o.HasData, o.System = true, d.Control.SystemID
+	case pgctl.Foreign, pgctl.Incomplete:
+		o.Waits = "its data directory " + n.opt.Postgres.DataDir + " cannot be used: " + d.Why
+		return o, nil
+	case pgctl.Empty, pgctl.Interrupted:
+		if n.opt.Config.Adopt && n.opt.Old.Adopt == "" { // I7: a wrong path must not become an empty database
+			o.Waits = noOldData
+			return o, nil
+		}
+		o.HasData, o.System = n.opt.Old.Adopt != "", n.opt.Old.System
+	}
+	return o, n.files.saveOffer(o)
+}
+
+// missingOffers says for each peer without an offer why that is so.
+func (n *node) missingOffers() map[cluster.NodeName]string {
+	tr := n.tr.Load()
+	why := tr.Unreached()
+	for _, l := range tr.Links() {
+		if l.Dialled {
+			why[l.Peer.Name] = "it is there, but has made no offer yet"
+		}
+	}
+	return why
+}
+
+// answerOffer tells a node that would form a cluster that there is one already.
+func (n *node) answerOffer(to cluster.NodeName, o cluster.Offer) {
+	g, err := n.files.genesis()
+	if err != nil {
+		return
+	}
+	c := cluster.GenesisCopy{ClusterID: g.ClusterID, State: g.State}.For(o.Inc)
+	if s := n.fsm.State(); s != nil {
+		c.System = s.System
+	}
+	env := cluster.Envelope{ClusterID: g.ClusterID, From: n.opt.Agent.Self, Boot: n.opt.Agent.Boot, Genesis: c}
+	n.tr.Load().SendName(to, env.Encode())
+}

@@ -1,0 +1,152 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/pgquorum/pgquorum/api/sql"
+	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/cli/doctor"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/pgctl/discarded"
+)
+
+// facts are what a node finds around itself: this one, or another one that is linked.
+func (n *node) facts(ctx context.Context, name string) (f status.Facts, err error) {
+	if name == "" || name == string(n.opt.Agent.Name) {
+		v := apiNode{n}.View()
+		pg := n.opt.Postgres
+		f = doctor.Look(doctor.Place{DataDir: pg.DataDir, StateDir: pg.StateDir, Args: n.pg.inspect.Args(), User: pg.Superuser})
+		f.Checks = append(f.Checks, checkPeerPorts(ctx, v))
+		for _, d := range n.pg.inspect.Discarded() {
+			f.Discarded = append(f.Discarded, toStatusDiscarded(d))
+		}
+		return f, nil
+	}
+	err = n.queryPeer(ctx, name, cluster.Request{Op: cluster.OpFacts}, &f)
+	return f, err
+}
+
+// toStatusDiscarded is what was discarded, as package api shows it.
+func toStatusDiscarded(d discarded.Summary) status.Discarded {
+	out := status.Discarded{
+		At: d.At, Epoch: uint64(d.Epoch), Acked: d.Acked, Dir: d.Dir, Bytes: d.Bytes, Left: d.Left, Why: d.Why,
+		Transactions: d.Transactions, More: d.More, First: d.First, Last: d.Last, Others: d.Others, Schema: d.Schema,
+	}
+	for _, t := range d.Tables {
+		out.Tables = append(out.Tables, status.DiscardedTable(t))
+	}
+	return out
+}
+
+const dialTimeout = time.Second
+
+// checkPeerPorts says whether this node reaches the Postgres of the others, as it has to when one of them becomes primary.
+func checkPeerPorts(ctx context.Context, v *view.View) status.Check {
+	c := status.Check{Name: "ports", State: doctor.OK}
+	var bad, down []string
+	reached := 0
+	var mu sync.Mutex
+	var dials sync.WaitGroup
+	for _, p := range v.Peers {
+		if v.State != nil {
+			if m := v.State.Member(p.Inc); m == nil || m.Witness { // nil: it was removed, or a new volume has taken its place
+				continue
+			}
+		}
+		if p.Host == "" || p.Status == nil || p.Status.Port == 0 || p.Status.Role == cluster.RoleDown {
+			down = append(down, string(p.Name))
+			continue
+		}
+		dials.Go(func() {
+			d := net.Dialer{Timeout: dialTimeout}
+			conn, err := d.DialContext(ctx, "tcp", net.JoinHostPort(p.Host, strconv.Itoa(p.Status.Port)))
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				bad = append(bad, fmt.Sprintf("%s (%v)", p.Name, err))
+				return
+			}
+			_ = conn.Close()
+			reached++
+		})
+	}
+	dials.Wait()
+	switch {
+	case len(bad) > 0:
+		c.State, c.Text = doctor.Trouble, "does not reach the Postgres of "+strings.Join(bad, ", ")+": open that port between the nodes"
+	case len(down) > 0:
+		slices.Sort(down) // a node with a new volume is there twice
+		c.State, c.Text = doctor.Unknown, "no Postgres to be reached on "+strings.Join(slices.Compact(down), ", ")
+	case reached == 0:
+		c.Text = "no other node has Postgres"
+	default:
+		c.Text = "each reaches the Postgres of the others"
+	}
+	return c
+}
+
+// peerOperation asks another node how an order went that it was given in SQL.
+func (n *node) peerOperation(ctx context.Context, name, id string) (o sql.Operation, err error) {
+	err = n.queryPeer(ctx, name, cluster.Request{Op: cluster.OpOrder, Transaction: id}, &o)
+	return o, err
+}
+
+// queryPeer asks another node for what only that one knows.
+func (n *node) queryPeer(ctx context.Context, name string, r cluster.Request, into any) error {
+	if n.links.loop() == nil {
+		return errNotReady
+	}
+	a, err := n.shell.roundTrip(ctx, r, func(r cluster.Request) {
+		if !n.sendTo(cluster.NodeName(name), cluster.Envelope{Request: &r}) {
+			n.shell.Answer(cluster.Response{ID: r.ID, Msg: "there is no link to it"})
+		}
+	})
+	switch {
+	case err != nil:
+		return err
+	case !a.OK:
+		return errors.New(a.Msg)
+	}
+	return json.Unmarshal([]byte(a.Msg), into)
+}
+
+// answerPeer answers what another node has asked.
+func (n *node) answerPeer(to cluster.NodeName, r cluster.Request) {
+	ctx, cancel := context.WithTimeout(context.Background(), 2*dialTimeout)
+	defer cancel()
+	var found any
+	var err error
+	switch {
+	case r.Op == cluster.OpFacts:
+		found, err = n.facts(ctx, "")
+	case n.links.loop() == nil: // there may be no server yet
+		err = errNotReady
+	default:
+		found, err = n.sqlServer.Operation(r.Transaction)
+	}
+	a := cluster.Response{ID: r.ID, OK: err == nil}
+	if err != nil {
+		a.Msg = err.Error()
+	} else {
+		text, _ := json.Marshal(found) // plain values: it cannot fail
+		a.Msg = string(text)
+	}
+	n.sendTo(to, cluster.Envelope{Response: &a})
+}
+
+func (n *node) sendTo(to cluster.NodeName, env cluster.Envelope) (sent bool) {
+	env.ClusterID, env.From, env.Boot = *n.clusterID.Load(), n.opt.Agent.Self, n.opt.Agent.Boot
+	return n.tr.Load().SendName(to, env.Encode())
+}

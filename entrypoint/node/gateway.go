@@ -1,0 +1,83 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/agent"
+	"github.com/pgquorum/pgquorum/certs"
+	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/gateway"
+	"github.com/pgquorum/pgquorum/internal/entrypoint/gatewayproc"
+)
+
+// openGatewayPorts opens the ports of this node's own gateway.
+func (n *node) openGatewayPorts(ctx context.Context) error {
+	cfg := &n.opt.Config
+	ports, err := gatewayproc.Listen(ctx, cfg.Listen, cfg.GatewayPort)
+	if err != nil {
+		return err
+	}
+	n.gatewayProc, err = gatewayproc.New(gatewayproc.Options{
+		Order:    gatewayproc.Order{Nodes: gatewayproc.Nodes(cfg.Members), Key: n.gatewayKey, VerbatimKey: n.verbatimGatewayKey, TLSOnly: cfg.GatewayTLS == config.TLSRequire, LogLevel: cfg.LogLevel, LogFormat: cfg.LogFormat},
+		Children: n.opt.Children, Log: n.log,
+		Env: slices.DeleteFunc(slices.Clone(n.opt.Postgres.Env), func(kv string) bool { return !strings.HasPrefix(kv, "TZ=") }), // for its log
+	}, ports)
+	return err
+}
+
+// gatewayNodes are all that this node knows, for gateways. Each finds its own node there too.
+func (k *links) gatewayNodes() []gateway.Node {
+	var all []config.Peer
+	for _, p := range k.peers() {
+		all = append(all, config.Peer(p))
+	}
+	slices.SortFunc(all, func(a, b config.Peer) int { return cmp.Compare(a.Name, b.Name) })
+	return gatewayproc.Nodes(all)
+}
+
+// service is what this node does for clients now. Gateways are told.
+func (n *node) service(ctx context.Context) (s view.Service, err error) {
+	if l := n.links.loop(); l != nil { // else it is not part of a cluster yet
+		err = l.Ask(ctx, func(m *agent.Machine) { s = m.Service() })
+	}
+	return s, err
+}
+
+// gatewayLogin tells a gateway how it can let a user in, and with which certificate.
+func (n *node) gatewayLogin(ctx context.Context, user string) (gateway.Answer, error) {
+	st := n.fsm.State()
+	if st == nil || st.Seed == "" {
+		return gateway.Answer{}, errors.New("the cluster is not formed yet")
+	}
+	if user != "" {
+		v, err := n.pg.auth.Verifier(ctx, user)
+		return gateway.Answer{Verifier: v}, err
+	}
+	files, err := certs.Postgres([]byte(st.Seed), n.opt.Config.CertNames...)
+	return gateway.Answer{Cert: string(files.Cert), Key: string(files.Key), CA: string(files.CA)}, err
+}
+
+const maxRuleLength = 200 // bytes
+
+// gatewayTrustProblem says why a gateway at an address must lead nobody to this node's Postgres (PROTOCOL 16.9); empty: it may.
+func (n *node) gatewayTrustProblem(ctx context.Context, from netip.Addr) string {
+	rule := n.pg.auth.Trusted(ctx, from)
+	if rule == "" {
+		return ""
+	}
+	if len(rule) > maxRuleLength {
+		rule = strings.ToValidUTF8(rule[:maxRuleLength], "") + "..."
+	}
+	return fmt.Sprintf("everybody who reaches the gateway would get in without a password, because this line of the node's pg_hba.conf lets "+
+		"the gateway's address %s in, but not everybody: %s. Put this line before it: host all,replication all %s scram-sha-256",
+		from, rule, netip.PrefixFrom(from, from.BitLen()))
+}

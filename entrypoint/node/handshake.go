@@ -1,0 +1,98 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+
+	"github.com/pgquorum/pgquorum/agent"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/raft/transport"
+)
+
+func (n *node) hello() transport.Hello {
+	var needs cluster.Program
+	former := n.formerClusters
+	if s := n.fsm.State(); s != nil {
+		needs, former = s.Needs(), s.Former
+	}
+	return transport.Hello{
+		Name: n.opt.Agent.Name, Cluster: *n.clusterID.Load(), Node: n.opt.Agent.Self, Boot: n.opt.Agent.Boot, Boots: n.opt.Agent.Boots,
+		HostBootID: n.opt.KernelBoot, PID1: n.opt.PID1, Program: n.opt.Agent.Program, Needs: needs, Former: former,
+		Address: net.JoinHostPort(n.opt.Config.Advertise, strconv.Itoa(n.opt.Config.Self.Port)),
+	}
+}
+
+// acceptLink refuses links of other clusters, and of nodes that have restarted since (PROTOCOL 1.13).
+func (n *node) acceptLink(h transport.Hello) error {
+	if slices.Contains(h.Former, *n.clusterID.Load()) {
+		return n.handleRecoveredPeer(h)
+	}
+	if ours := *n.clusterID.Load(); ours != "" && h.Cluster != "" && h.Cluster != ours {
+		if s := n.fsm.State(); s != nil && slices.Contains(s.Former, h.Cluster) {
+			return fmt.Errorf("%s belongs to the cluster from before the recovery: to bring it back, give it an empty volume", h.Name)
+		}
+		return &transport.MismatchError{Mismatch: cluster.OtherCluster, Why: fmt.Sprintf(
+			"%s belongs to cluster %s, and %s to %s: one of them has a volume from elsewhere", h.Name, h.Cluster, n.opt.Agent.Name, ours)}
+	}
+	if h.Node == n.opt.Agent.Self {
+		return n.rejectCopiedVolume(h)
+	}
+	if err := n.opt.Agent.Program.Meets(h.Needs); err != nil { // 2.5.c
+		n.shell.Fatal(err)
+		return err
+	}
+	if h.Removed {
+		n.links.post(agent.Removed{Why: h.Refused})
+	}
+	s := n.fsm.State()
+	if s == nil {
+		return nil
+	}
+	if err := h.Meets(s.Needs()); err != nil {
+		return fmt.Errorf("%s: %w", h.Name, err)
+	}
+	me := s.Member(n.opt.Agent.Self)
+	behind := me != nil && me.Boot != n.opt.Agent.Boot // it has just started, and may have missed that a name was added again
+	switch why := s.WhyOut(h.Name, h.Node); {
+	case s.WasRemoved(h.Node) || why != "" && s.Member(h.Node) != nil:
+		return &transport.RemovedError{Why: why}
+	case why != "" && !behind:
+		return errors.New(why)
+	}
+	if !n.fsm.MayLink(h.Node, h.Boots) {
+		return &transport.MismatchError{Mismatch: cluster.StalePeer, Why: fmt.Sprintf(
+			"the volume of %s was rolled back or copied, and does not know of a start that came later: give %s an empty volume", h.Name, h.Name)}
+	}
+	return nil
+}
+
+// rejectCopiedVolume refuses a node that has the incarnation of this one. The original is the one whose name the cluster knows.
+func (n *node) rejectCopiedVolume(h transport.Hello) error {
+	e := &transport.MismatchError{Mismatch: cluster.StalePeer, Why: fmt.Sprintf(
+		"%s and %s run on copies of one volume: give the one that has the copy an empty volume", h.Name, n.opt.Agent.Name)}
+	if s := n.fsm.State(); s != nil && s.NameOf(h.Node) == h.Name {
+		e.Mismatch = cluster.StaleSelf
+	}
+	return e
+}
+
+// hideBootsIfRolledBack has the others refuse a volume that was rolled back, though its list of boots does not show it (PROTOCOL 1.13).
+func (n *node) hideBootsIfRolledBack() error {
+	old, err := n.files.rolledBack()
+	if old {
+		n.opt.Agent.Boots = nil
+	}
+	return err
+}
+
+func (n *node) refusedLinks() uint64 {
+	if tr := n.tr.Load(); tr != nil {
+		return tr.Refused()
+	}
+	return 0
+}

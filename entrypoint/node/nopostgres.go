@@ -1,0 +1,79 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/netip"
+	"time"
+
+	"github.com/pgquorum/pgquorum/pgctl"
+	"github.com/pgquorum/pgquorum/pgctl/datadir"
+	"github.com/pgquorum/pgquorum/pgctl/discarded"
+)
+
+// errWitness is the answer to what only a node with Postgres can do.
+var errWitness = errors.New("a witness has no Postgres")
+
+// noPostgres is in the place of Postgres on a witness. It has the methods that are called without a task. The others are missing:
+// shell.Work refuses the tasks that would call them.
+type noPostgres struct{ pgInstance }
+
+func (noPostgres) SetCredentials(pgctl.Credentials) {}
+func (noPostgres) Recover(context.Context) error    { return nil }
+func (noPostgres) Disk(context.Context) (pgctl.Disk, error) {
+	return pgctl.Disk{Kind: pgctl.Empty}, nil
+}
+func (noPostgres) PackUpgraded(io.Writer) error                     { return errWitness }
+func (noPostgres) Discarded() []discarded.Summary                   { return nil }
+func (noPostgres) Args() []string                                   { return nil }
+func (noPostgres) Running() bool                                    { return false }
+func (noPostgres) Port() int                                        { return 0 }
+func (noPostgres) Exits() <-chan pgctl.Exit                         { return nil }
+func (noPostgres) Usurped() bool                                    { return false }
+func (noPostgres) Reload() error                                    { return errWitness }
+func (noPostgres) AdmitMembers() error                              { return nil }
+func (noPostgres) Trusted(context.Context, netip.Addr) string       { return "" }
+func (noPostgres) Verifier(context.Context, string) (string, error) { return "", errWitness }
+
+// inactivePostgres is in the place of Postgres on a node that stands aside. It tells what is known without a server.
+type inactivePostgres struct {
+	noPostgres
+	opt pgctl.Options
+}
+
+func (inactivePostgres) Reload() error    { return errors.New("this node runs no Postgres") }
+func (u inactivePostgres) Args() []string { return u.opt.ServerArgs }
+func (u inactivePostgres) Discarded() []discarded.Summary {
+	return discarded.Load(datadir.New(datadir.Options{Path: u.opt.DataDir, State: u.opt.StateDir}).Diverged())
+}
+
+// runInactive runs a member that cannot use the data on its volume. It only says why, and changes nothing: often the image that ran
+// before can still use them.
+func (n *node) runInactive(ctx context.Context) (int, error) {
+	empty := ""
+	n.clusterID.Store(&empty)
+	n.pg = splitByJob(inactivePostgres{opt: n.opt.Postgres})
+	servers, err := n.servers(ctx)
+	if err != nil {
+		return exitFailure, err
+	}
+	stop := n.startComponents(ctx, servers)
+	defer stop()
+	tick := time.NewTicker(waitLogMinInterval)
+	defer tick.Stop()
+	for said := (waitLog{at: -waitLogInterval}); ; {
+		n.reportWaiting(&said, n.opt.Old.Waits, true)
+		select {
+		case err := <-n.fatal:
+			return exitFailure, err
+		case <-ctx.Done():
+			return exitOK, nil
+		case <-n.opt.Stop:
+			return exitOK, nil
+		case <-tick.C:
+		}
+	}
+}

@@ -1,0 +1,159 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"context"
+	"net/netip"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/pgquorum/pgquorum/agent"
+	"github.com/pgquorum/pgquorum/api"
+	"github.com/pgquorum/pgquorum/api/status"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/gateway"
+	"github.com/pgquorum/pgquorum/raft/transport"
+)
+
+// offlineShell is the shell of a node without raft and peers.
+type offlineShell struct{ *shell }
+
+func (offlineShell) Send(cluster.Incarnation, cluster.Envelope, bool) {}
+func (offlineShell) Propose(cluster.Command)                          {}
+func (offlineShell) Calm(bool)                                        {}
+func (offlineShell) Service(view.Service)                             {}
+
+// nodeWithoutPostgres makes a node that has no Postgres, and lets it run until the test ends.
+func nodeWithoutPostgres(t *testing.T, kind string) *node {
+	t.Helper()
+	dir, err := os.MkdirTemp("", "pgq") // t.TempDir is too long for a socket
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = os.RemoveAll(dir) })
+	n := newTestShell(t, nil).n
+	n.pg, n.links, n.opt.Postgres.RunDir, n.opt.Postgres.StateDir = postgres{}, newLinks(n), dir, dir
+	n.gateways = gateway.NewHost(n.service, n.log)
+	n.opt.Agent = agent.Options{Self: 1, Name: "w", Witness: kind != "stands aside", Program: cluster.Program{Level: cluster.Level}}
+	ctx, cancel := context.WithCancel(context.Background())
+	ended := make(chan struct{})
+	run := func(f func()) {
+		go func() { defer close(ended); f() }()
+		t.Cleanup(func() { cancel(); n.loop.Post(agent.StopAsked{}); <-ended })
+	}
+	if !n.opt.Agent.Witness {
+		n.opt.Old = Old{Member: true, Waits: "the volume is of Postgres 17"}
+		run(func() { _, _ = n.runInactive(ctx) })
+		soon, stop := context.WithTimeout(ctx, 10*time.Second)
+		defer stop()
+		if err := pollUntil(soon, func() error {
+			if n.forming.Load() == nil {
+				return errNotReady
+			}
+			return nil
+		}); err != nil {
+			t.Fatal("the node does not say why it waits")
+		}
+		return n
+	}
+	if n.pg, err = n.newPostgres(); err != nil {
+		t.Fatal(err)
+	}
+	id := "ours"
+	n.clusterID.Store(&id)
+	n.shell, n.opt.Postgres.DataDir = newShell(n), ""
+	n.tr.Store(startTransport(t, transport.Hello{Name: "w"}, func(transport.Hello) error { return nil }))
+	if _, err := n.servers(ctx); err != nil {
+		t.Fatal(err)
+	}
+	if kind == "witness that waits" {
+		t.Cleanup(cancel)
+		return n
+	}
+	o := n.opt.Agent
+	o.State = &cluster.State{
+		Level: cluster.Level, ClusterID: id, Phase: cluster.PhasePromoted, LeaseMS: 2000, D: cluster.Durability{Set: []cluster.Incarnation{2}},
+		Members: []cluster.Member{{Inc: 1, Name: "w", Voter: true, Witness: true}, {Inc: 2, Name: "b", Voter: true}},
+		Configs: []cluster.VoterConfig{{Index: 1, Voters: []cluster.Incarnation{1, 2}}}, Epochs: []cluster.EpochRecord{{Epoch: 1, Primary: 2, Timeline: 1}},
+	}
+	n.loop = agent.NewLoop(agent.LoopOptions{Machine: o, Shell: offlineShell{n.shell}, Clock: Now, Log: n.log})
+	n.links.attach(n.loop)
+	run(func() { n.loop.Run(ctx) })
+	return n
+}
+
+// TestWithoutPostgres: nothing that an operator or a peer may ask crashes a node that has no Postgres.
+func TestWithoutPostgres(t *testing.T) {
+	type ask func(context.Context, *node) error
+	asks := map[string]ask{
+		"facts":            func(ctx context.Context, n *node) error { _, err := n.facts(ctx, ""); return err },
+		"facts of a peer":  func(ctx context.Context, n *node) error { _, _ = n.facts(ctx, "b"); return nil },
+		"order of a peer":  func(ctx context.Context, n *node) error { _, _ = n.peerOperation(ctx, "b", "1"); return nil },
+		"status":           func(_ context.Context, n *node) error { api.Status(apiNode{n}.View()); return nil },
+		"health":           func(_ context.Context, n *node) error { api.Ready(apiNode{n}.View()); return nil },
+		"ca":               func(_ context.Context, n *node) error { n.caCertificate(); return nil },
+		"reload":           func(_ context.Context, n *node) error { n.reload(); return nil },
+		"a gateway's link": func(ctx context.Context, n *node) error { n.gatewayTrustProblem(ctx, netip.IPv6Loopback()); return nil },
+	}
+	for _, op := range []cluster.Op{cluster.OpFacts, cluster.OpOrder} {
+		asks["a peer asks for "+string(op)] = func(_ context.Context, n *node) error {
+			if n.tr.Load() != nil { // one that stands aside has no peers
+				n.answerPeer("b", cluster.Request{Op: op})
+			}
+			return nil
+		}
+	}
+	for _, o := range append(cluster.Operations(), cluster.Operation{Op: cluster.OpRehearse}) {
+		asks[string(o.Op)] = func(ctx context.Context, n *node) error {
+			ctx, cancel := context.WithTimeout(ctx, 50*time.Millisecond) // some wait for a majority
+			defer cancel()
+			_, _ = apiNode{n}.Request(ctx, cluster.Request{Op: o.Op, Target: "b"})
+			return nil
+		}
+	}
+	for _, kind := range []string{"witness", "witness that waits", "stands aside"} {
+		n := nodeWithoutPostgres(t, kind)
+		for name, ask := range asks {
+			func() {
+				defer func() {
+					if p := recover(); p != nil {
+						t.Errorf("%s, %s: %v", kind, name, p)
+					}
+				}()
+				if err := ask(t.Context(), n); err != nil {
+					t.Errorf("%s, %s: %v", kind, name, err)
+				}
+			}()
+		}
+	}
+}
+
+// TestStandsAside: a member that cannot use its volume says why on the local socket, and that no cluster is being formed with it.
+func TestStandsAside(t *testing.T) {
+	dir, err := os.MkdirTemp("", "pgq") // t.TempDir is too long for a socket
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer os.RemoveAll(dir)
+	n := newTestShell(t, &fakePG{}).n
+	n.links, n.opt.Postgres.RunDir, n.opt.Old = newLinks(n), dir, Old{Member: true, Waits: "the volume is of Postgres 17"}
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan error, 1)
+	go func() {
+		_, err := n.runInactive(ctx)
+		ended <- err
+	}()
+	v := apiNode{n}.View()
+	for end := time.Now().Add(10 * time.Second); v.Forming == "" && time.Now().Before(end); v = (apiNode{n}).View() {
+	}
+	if d := api.Status(v); d.Phase != status.PhaseWaiting || d.Forming != n.opt.Old.Waits {
+		t.Errorf("%+v", d)
+	}
+	cancel()
+	if err := <-ended; err != nil {
+		t.Error(err)
+	}
+}

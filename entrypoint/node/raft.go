@@ -1,0 +1,76 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"github.com/pgquorum/pgquorum/agent"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/raft"
+	"github.com/pgquorum/pgquorum/raft/transport"
+)
+
+func (n *node) raftDir() string { return filepath.Join(n.opt.Postgres.StateDir, "raft") }
+
+func (n *node) startRaft() error {
+	o := n.opt
+	w, err := raft.OpenWAL(raft.WALOptions{Dir: n.raftDir(), ID: uint64(o.Agent.Self), Logger: n.log})
+	if err != nil {
+		return err
+	}
+	if err := n.fsm.ReadLog(w); err != nil {
+		return err
+	}
+	if n.ticker, err = newSharedTicker(); err != nil {
+		return err
+	}
+	var ticks <-chan struct{}
+	if o.Config.Heartbeat == agent.Beat {
+		ticks = n.ticker.subscribe()
+	}
+	n.loop = agent.NewLoop(agent.LoopOptions{
+		Machine: n.machineOptions(), Shell: n.shell, Clock: Now, Beat: n.ticker.subscribe(), Log: n.log, Decided: n.counters.Decision,
+	})
+	n.raft, err = raft.Start(raft.NodeOptions{
+		Core: raft.Options{ID: uint64(o.Agent.Self), Store: w, FSM: &n.fsm, Logger: n.log, ElectionTicks: max(4, int(o.Config.ElectionTimeout/o.Config.Heartbeat)), HeartbeatTicks: 1},
+		Tick: o.Config.Heartbeat, Ticks: ticks, Sender: &raftSender{n},
+		OnRole: func(r raft.RoleChanged) {
+			n.hasLeader.Store(r.Leader != 0)
+			n.isLeader.Store(r.Self == raft.Leader)
+			n.loop.Post(agent.RaftChanged{Term: r.Term, Leader: cluster.Incarnation(r.Leader)})
+		},
+	})
+	return err
+}
+
+// raftSender sends raft's messages.
+type raftSender struct{ n *node }
+
+// Send hands a raft message to the network.
+func (s *raftSender) Send(to uint64, m *raftpb.Message) bool {
+	b, err := raft.Encode(*s.n.clusterID.Load(), m)
+	if err != nil {
+		s.n.log.Error("encode raft message", "err", err)
+		return false
+	}
+	return s.n.tr.Load().Send(cluster.Incarnation(to), transport.KindRaft, b)
+}
+
+// watchRaftFailure returns when raft cannot go on. If the volume was rolled back, the next start has the others refuse it.
+func (n *node) watchRaftFailure(ctx context.Context) error {
+	select {
+	case err := <-n.raft.Fatal():
+		if errors.Is(err, raft.ErrRolledBack) {
+			err = errors.Join(fmt.Errorf("%w. Give this node an empty volume: it copies the data", err), n.files.saveRolledBack())
+		}
+		return err
+	case <-ctx.Done():
+		return nil
+	}
+}

@@ -1,0 +1,98 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/pgctl/procfs"
+	"github.com/pgquorum/pgquorum/raft"
+	"github.com/pgquorum/pgquorum/raft/transport"
+)
+
+const recoveryFile = "recovery.json"
+
+// errRecover ends a node whose next start begins a new cluster.
+var errRecover = errors.New("the next start of this container goes on alone, as a new cluster")
+
+// Recover writes what the next start begins with, and ends PID 1 when the operator has his answer.
+func (s *shell) Recover(st *cluster.State, r cluster.Response) {
+	go func() {
+		g := genesisFile{ClusterID: st.ClusterID, State: st.Encode()}
+		if st.Level >= cluster.LevelStore {
+			g.Store = s.n.fsm.Store.Recovered()
+		}
+		err := s.n.files.saveRecovery(g)
+		if err != nil {
+			r.OK, r.Msg = false, err.Error()
+		}
+		s.Answer(r)
+		if err == nil {
+			s.Fatal(errRecover)
+		}
+	}()
+}
+
+// execWaitTimeout is enough for a command that has its answer. A shell that stays open is not waited for any longer.
+const execWaitTimeout = 2 * time.Second
+
+// waitForExecs waits for the commands of `docker exec`, which have no parent in the container. The end of PID 1 would kill them, and an
+// order that was carried out would seem to have failed.
+func waitForExecs(list func() ([]procfs.Process, error)) {
+	for end := Now() + execWaitTimeout; Now() < end; time.Sleep(10 * time.Millisecond) {
+		all, err := list()
+		if err == nil && !slices.ContainsFunc(all, func(p procfs.Process) bool { return p.Parent == 0 && p.PID != 1 }) {
+			return
+		}
+	}
+}
+
+// applyForcedRecovery makes this volume the first of a new cluster, if an operator has ordered it (PROTOCOL 9.10). The old raft state is kept.
+func (n *node) applyForcedRecovery() error {
+	var g genesisFile
+	err := n.files.read(recoveryFile, &g)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	if err == nil && raft.Exists(n.raftDir()) {
+		err = durable.Rename(n.raftDir(), n.raftDir()+".before-"+g.ClusterID)
+	}
+	if err == nil { // what this node lacks is given up, and nobody is left from whom it could get that
+		n.files.floor = cluster.Position{}
+		err = n.files.saveFloor(n.files.floor)
+	}
+	if err == nil {
+		err = n.files.saveGenesis(g) // form makes the raft state that goes with it
+	}
+	if err != nil {
+		return fmt.Errorf("recover the cluster: %w", err)
+	}
+	return durable.Remove(filepath.Join(n.opt.Postgres.StateDir, rolledBackFile), filepath.Join(n.opt.Postgres.StateDir, recoveryFile))
+}
+
+// handleRecoveredPeer ends this node for good, because an operator had its cluster go on elsewhere without it (PROTOCOL 9.10). If this node's own cluster
+// has worked since, the operator was wrong: then it goes on, also while a restart leaves it without a leader, and both sides say so.
+func (n *node) handleRecoveredPeer(h transport.Hello) error {
+	if n.hasLeader.Load() {
+		if err := n.files.saveCoexisting(h.Cluster); err != nil {
+			return err
+		}
+	}
+	if n.files.coexistsWith(append(h.Former, h.Cluster)...) {
+		return &transport.MismatchError{Mismatch: cluster.OtherCluster, Why: fmt.Sprintf(
+			"an operator had %s go on without this node, which is part of a cluster that works: give one side empty volumes", h.Name)}
+	}
+	err := n.files.saveExclusion(exclusionFile{Node: h.Name, Cluster: h.Cluster})
+	if err == nil {
+		err = fmt.Errorf("the cluster of %s goes on without this node", h.Name)
+	}
+	n.fail(err)
+	return err
+}

@@ -1,0 +1,208 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/durable"
+)
+
+// stateFiles holds the small durable files of a node, beside raft's log.
+type stateFiles struct {
+	dir        string
+	kernelBoot string
+
+	mu         sync.Mutex
+	promise    cluster.Epoch
+	floor      cluster.Position
+	servedHere bool // a primary ran here under this boot of the host's kernel
+	needs      cluster.Program
+	coexisting []string // clusters beside which this node's own has worked
+}
+
+type promiseFile struct {
+	Epoch cluster.Epoch `json:"epoch"`
+}
+
+type servedFile struct {
+	KernelBoot string `json:"kernel_boot"`
+}
+
+func openStateFiles(dir, kernelBoot string) (*stateFiles, error) {
+	s := &stateFiles{dir: dir, kernelBoot: kernelBoot}
+	var p promiseFile
+	var v servedFile
+	for name, into := range map[string]any{"promise": &p, "floor.json": &s.floor, "served.json": &v, "needs.json": &s.needs, "beside.json": &s.coexisting} {
+		if err := s.read(name, into); err != nil && !errors.Is(err, os.ErrNotExist) {
+			return nil, err
+		}
+	}
+	s.promise, s.servedHere = p.Epoch, v.KernelBoot == kernelBoot
+	for name, v := range map[string]any{"promise": p, "floor.json": s.floor} { // later there may be no room for the first one (PROTOCOL 12.11.f)
+		if _, err := os.Lstat(filepath.Join(dir, name)); errors.Is(err, os.ErrNotExist) {
+			if err := s.rewrite(name, v); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return s, nil
+}
+
+// damagedFix is the way out when a file on the volume cannot be read.
+const damagedFix = "; if the other nodes serve, give this one an empty volume (docs/runbook.md)"
+
+func (s *stateFiles) read(name string, into any) error {
+	b, err := os.ReadFile(filepath.Join(s.dir, name))
+	if err != nil {
+		return err
+	}
+	if err := json.Unmarshal(b, into); err != nil {
+		return fmt.Errorf("%s is damaged: %w%s", filepath.Join(s.dir, name), err, damagedFix)
+	}
+	return nil
+}
+
+func (s *stateFiles) write(name string, v any) error { return s.writeWith(durable.WriteFile, name, v) }
+
+// rewrite is for what a node has to write on a full disk too.
+func (s *stateFiles) rewrite(name string, v any) error { return s.writeWith(durable.Rewrite, name, v) }
+
+func (s *stateFiles) writeWith(write func(string, []byte) error, name string, v any) error {
+	b, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	return write(filepath.Join(s.dir, name), b)
+}
+
+// savePromise raises the promise; it is never lowered (PROTOCOL 1.7).
+func (s *stateFiles) savePromise(e cluster.Epoch) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if e <= s.promise {
+		return nil
+	}
+	if err := s.rewrite("promise", promiseFile{Epoch: e}); err != nil {
+		return fmt.Errorf("write promise: %w", err)
+	}
+	s.promise = e
+	return nil
+}
+
+func (s *stateFiles) saveFloor(p cluster.Position) error { return s.rewrite("floor.json", p) }
+
+func (s *stateFiles) saveServed() error {
+	return s.rewrite("served.json", servedFile{KernelBoot: s.kernelBoot})
+}
+
+// saveNeeds notes which program this volume needs at least (PROTOCOL 2.5.c).
+func (s *stateFiles) saveNeeds(p cluster.Program) error { return s.write("needs.json", p) }
+
+func (s *stateFiles) saveOffer(o cluster.Offer) error { return s.write("offer.json", o) }
+
+// seed returns this node's part of the cluster's seed. If it has made an offer before, the part stays the same: a peer that still
+// holds the old offer would compute another genesis (PROTOCOL 9.2).
+func (s *stateFiles) seed() string {
+	var o cluster.Offer
+	if err := s.read("offer.json", &o); err == nil && o.Seed != "" {
+		return o.Seed
+	}
+	return rand.Text()
+}
+
+// saveRecovery writes the genesis of the cluster that replaces this node's at the next start.
+func (s *stateFiles) saveRecovery(g genesisFile) error { return s.write(recoveryFile, g) }
+
+// exclusionFile says that the cluster goes on without this volume.
+type exclusionFile struct {
+	Node    cluster.NodeName `json:"node"` // from which this node heard it
+	Cluster string           `json:"cluster"`
+}
+
+func (s *stateFiles) saveExclusion(l exclusionFile) error { return s.write("left.json", l) }
+
+// exclusionReason says why this volume takes no part any more; empty: it does. A new one that was still waiting to be taken into the old cluster has
+// nothing to keep, and has never voted. It forgets that cluster, and so joins the new one.
+func (s *stateFiles) exclusionReason(hasData bool) (string, error) {
+	var l exclusionFile
+	err := s.read("left.json", &l)
+	if errors.Is(err, os.ErrNotExist) {
+		return "", nil
+	}
+	if g, e := s.genesis(); err == nil && !hasData && s.needs.Level == 0 && (errors.Is(e, os.ErrNotExist) || e == nil && len(g.State) == 0) {
+		if err := os.RemoveAll(filepath.Join(s.dir, "raft")); err != nil {
+			return "", err
+		}
+		return "", durable.Remove(filepath.Join(s.dir, "genesis.json"), filepath.Join(s.dir, "left.json"))
+	}
+	return fmt.Sprintf("an operator had %s go on without this node, as a new cluster. What is on this volume is left as it is, and may have commits "+
+		"that are nowhere else. To bring this node back, give it an empty volume", l.Node), err
+}
+
+const rolledBackFile = "rolledback.json"
+
+// saveRolledBack notes that this volume lacks what it once had, though its list of boots does not show it.
+func (s *stateFiles) saveRolledBack() error { return s.write(rolledBackFile, true) }
+
+func (s *stateFiles) rolledBack() (yes bool, err error) {
+	if err = s.read(rolledBackFile, &yes); errors.Is(err, os.ErrNotExist) {
+		err = nil
+	}
+	return yes, err
+}
+
+// saveCoexisting notes that this node's own cluster works beside one that an operator had go on without it (PROTOCOL 9.10).
+func (s *stateFiles) saveCoexisting(id string) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if slices.Contains(s.coexisting, id) {
+		return nil
+	}
+	ids := append(slices.Clone(s.coexisting), id)
+	if err := s.write("beside.json", ids); err != nil {
+		return err
+	}
+	s.coexisting = ids
+	return nil
+}
+
+// coexistsWith reports whether this node's cluster has worked beside one of these.
+func (s *stateFiles) coexistsWith(ids ...string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.ContainsFunc(ids, func(id string) bool { return slices.Contains(s.coexisting, id) })
+}
+
+func (s *stateFiles) saveGenesis(g genesisFile) error { return s.write("genesis.json", g) }
+
+func (s *stateFiles) genesis() (genesisFile, error) {
+	var g genesisFile
+	return g, s.read("genesis.json", &g)
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
+
+// genesisFile makes a node part of a cluster.
+type genesisFile struct {
+	ClusterID string          `json:"cluster_id"`
+	State     json.RawMessage `json:"state,omitempty"`
+	Store     json.RawMessage `json:"store,omitempty"` // of the cluster from which this one was recovered
+}
+
+// isNewCluster reports whether this begins a cluster, and does not go on with one that was recovered or restored from its raft state.
+func (g genesisFile) isNewCluster() bool {
+	s, err := cluster.DecodeState(g.State)
+	return len(g.State) > 0 && err == nil && s.Phase == cluster.PhaseBlank
+}

@@ -1,0 +1,26 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"context"
+
+	"github.com/pgquorum/pgquorum/agent"
+)
+
+// fence stops Postgres from helping the old epoch, and returns its final WAL position (PROTOCOL 1.9).
+func (s *shell) fence(ctx context.Context) (agent.Result, error) {
+	f, err := s.n.pg.fencing.Fence(ctx)
+	return agent.Result{
+		Known: f.Known, Position: f.Position, HighestTL: f.Highest, Backlog: f.Backlog,
+		History: s.timelineHistory(f.Position.Timeline),
+	}, err
+}
+
+func (s *shell) kill(ctx context.Context, t agent.Task) error {
+	if err := s.n.pg.fencing.Kill(); err != nil {
+		return err
+	}
+	s.n.loop.Post(agent.Killed{ID: t.ID})
+	return s.n.pg.fencing.Gone(ctx)
+}

@@ -1,0 +1,28 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"context"
+	"testing"
+
+	"github.com/pgquorum/pgquorum/agent"
+)
+
+// TestAdmissionWaitsNoLonger: sessions that are doomed may hold back an admission for 500 ms, and not for ever (PROTOCOL 5.7.e).
+func TestAdmissionWaitsNoLonger(t *testing.T) {
+	p := &lingeringSessionsPG{}
+	s := newTestShell(t, &p.fakePG)
+	s.n.pg = splitByJob(p)
+	if _, err := s.Work(t.Context(), agent.Task{Kind: agent.TaskAdmit}, nil); err != nil || p.calls[len(p.calls)-1] != "open gate" {
+		t.Errorf("did %q: %v", p.calls, err)
+	}
+}
+
+// lingeringSessionsPG has sessions that do not end.
+type lingeringSessionsPG struct{ fakePG }
+
+func (p *lingeringSessionsPG) GateGone(ctx context.Context) error {
+	<-ctx.Done()
+	return ctx.Err()
+}

@@ -1,0 +1,95 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/pgquorum/pgquorum/agent"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/pgctl"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
+)
+
+// orphanLimit is how long the end of WAL is not read because processes are left. They may be somebody's shell.
+const orphanLimit = 500 * time.Millisecond
+
+// inspect reads the disk and, when no Postgres runs, the end of its WAL.
+func (s *shell) inspect(ctx context.Context) (agent.Result, error) {
+	r, err := s.inspectDataDir(ctx)
+	if err == nil {
+		r.Beside, err = s.n.pg.inspect.Other()
+	}
+	return r, err
+}
+
+func (s *shell) inspectDataDir(ctx context.Context) (agent.Result, error) {
+	d, err := s.n.pg.inspect.Disk(ctx)
+	if errors.Is(err, wal.ErrControlChecksum) {
+		err = fmt.Errorf("%w%s", err, damagedFix)
+	}
+	if err != nil {
+		return agent.Result{}, err
+	}
+	if d.Outside && !s.isSoleCopy() {
+		return agent.Result{Disk: cluster.DiskOutside, System: d.Control.SystemID}, nil
+	}
+	switch d.Kind {
+	case pgctl.Empty:
+		return agent.Result{Disk: cluster.DiskEmpty}, nil
+	case pgctl.Interrupted:
+		return agent.Result{Disk: cluster.DiskInterrupted}, nil
+	case pgctl.Incomplete:
+		s.n.log.Warn("data directory is incomplete", "reason", d.Why)
+		p := s.n.pg.inspect.Position(ctx)
+		return agent.Result{Disk: cluster.DiskInterrupted, Position: p.Position}, nil
+	case pgctl.Foreign:
+		return agent.Result{}, fmt.Errorf("look at %s: %s", s.n.opt.Postgres.DataDir, d.Why)
+	case pgctl.Present:
+	}
+	r := agent.Result{Disk: cluster.DiskPresent, System: d.Control.SystemID, DiskTL: d.Control.CheckpointTimeline, HighestTL: d.Highest}
+	if s.n.pg.inspect.Running() {
+		return r, nil
+	}
+	limit, cancel := context.WithTimeout(ctx, orphanLimit)
+	defer cancel()
+	if err := s.n.pg.inspect.Gone(limit); err != nil { // a WAL receiver can outlive its postmaster for a moment, and acknowledge more
+		s.n.log.Debug("the end of wal is read while other processes run", "reason", err.Error())
+	}
+	p := s.n.pg.inspect.Position(ctx)
+	if !p.Known {
+		s.n.log.Warn("end of wal is not known", "reason", p.Why)
+	}
+	needs := cluster.Position{Timeline: d.Control.MinRecoveryTimeline, LSN: d.Control.MinRecoveryPoint}
+	if st := s.n.fsm.State(); p.Claim && st != nil && st.NeverReaches(r.System, needs) {
+		s.n.log.Warn("data directory is incomplete", "reason", "it needs WAL that the cluster went on without")
+		return agent.Result{Disk: cluster.DiskInterrupted}, nil // the floor was stored before the rewind
+	}
+	r.Known, r.Claim, r.Position, r.Crashed = p.Known, p.Claim, p.Position, d.Control.State != wal.StateShutDown
+	r.History = s.timelineHistory(max(r.DiskTL, r.Position.Timeline))
+	return r, nil
+}
+
+// isSoleCopy reports whether a cluster may go on with whatever was written to this node's data: a new one, and one in which nobody else
+// holds commits.
+func (s *shell) isSoleCopy() bool {
+	st := s.n.fsm.State()
+	return st == nil || st.Phase == cluster.PhaseBlank || st.Primary() == s.n.opt.Agent.Self && len(st.D.Set) == 1 && st.Pending == nil
+}
+
+// timelineHistory is that of the newest timeline of the data, if it can be read.
+func (s *shell) timelineHistory(newest cluster.Timeline) cluster.History {
+	h, err := wal.ReadHistory(s.n.opt.Postgres.DataDir+"/pg_wal", newest)
+	if err != nil {
+		s.n.log.Debug("no history of the newest timeline", "timeline", newest, "err", err)
+	}
+	return h
+}
+
+func (s *shell) xactStatus(ctx context.Context, t agent.Task) (agent.Result, error) {
+	f, err := s.n.pg.inspect.Fate(ctx, t.Transaction)
+	return agent.Result{Fate: f}, err
+}

@@ -1,0 +1,84 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/pgquorum/pgquorum/agent"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/entrypoint/archive"
+	"github.com/pgquorum/pgquorum/pgctl"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
+)
+
+// initDataDir makes the data of a new cluster: from a backup, if PGQUORUM_RESTORE asks for one, and otherwise by the image's own
+// initialisation.
+func (s *shell) initDataDir(ctx context.Context, progress func(string)) error {
+	cfg := &s.n.opt.Config
+	if cfg.Restore == "" {
+		return s.n.pg.lifecycle.Init(ctx)
+	}
+	return archive.Explain(s.n.pg.lifecycle.Restore(ctx, archive.Fill(cfg, s.n.log, progress)))
+}
+
+func (s *shell) prepareFounder(ctx context.Context) (agent.Result, error) {
+	if err := s.n.pg.lifecycle.Prepare(ctx); err != nil {
+		return agent.Result{}, err
+	}
+	r, err := s.inspect(ctx)
+	if err != nil {
+		return r, err
+	}
+	if r.DiskTL > 1 {
+		if r.Base, err = wal.ReadHistory(s.n.opt.Postgres.DataDir+"/pg_wal", r.DiskTL); err != nil {
+			return r, err
+		}
+	}
+	return r, nil
+}
+
+func (s *shell) stop(ctx context.Context, t agent.Task) (agent.Result, error) {
+	spec := pgctl.StopSpec{Patience: t.Patience, Timeout: max(t.Shutdown, agent.ShutdownLimit)}
+	if _, err := s.n.pg.lifecycle.Stop(ctx, spec); err != nil {
+		return agent.Result{}, err
+	}
+	return s.inspect(context.WithoutCancel(ctx)) // cancellation only cuts a smart shutdown short: Postgres has stopped
+}
+
+func (s *shell) stopForSwitchover(ctx context.Context, t agent.Task) (agent.Result, error) {
+	stopped, err := s.n.pg.lifecycle.Stop(ctx, pgctl.StopSpec{KeepSlots: t.Slots, Timeout: 2 * time.Second})
+	if err != nil {
+		return agent.Result{}, err
+	}
+	if !stopped.Clean {
+		return s.inspect(ctx)
+	}
+	r := agent.Result{Known: true, Position: cluster.Position{Timeline: stopped.Timeline, LSN: stopped.ShutdownEnd}, DiskTL: stopped.Timeline}
+	r.HighestTL, err = s.n.pg.lifecycle.HighestTimeline()
+	return r, err
+}
+
+// exitCause returns why Postgres ended, if the task failed for that reason.
+func exitCause(err error) agent.Exited {
+	var x pgctl.Exit
+	if errors.As(err, &x) {
+		return exitEvent(x)
+	}
+	return agent.Exited{}
+}
+
+func exitEvent(x pgctl.Exit) agent.Exited {
+	return agent.Exited{Why: x.Error(), Refused: x.ReplicasRefused(), OutOfMemory: x.OutOfMemory}
+}
+
+// reload is what SIGHUP does: it generates our configuration files again from the user's, and has Postgres read them.
+func (n *node) reload() {
+	if err := n.pg.lifecycle.Reload(); err != nil {
+		n.log.Warn("settings not read again", "err", err)
+		return
+	}
+	n.log.Info("settings are read again", "running", n.pg.lifecycle.Running())
+}

@@ -1,0 +1,142 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/agent"
+	"github.com/pgquorum/pgquorum/internal/pgctl/indexcheck"
+	"github.com/pgquorum/pgquorum/pgctl"
+)
+
+func (s *shell) maintain(ctx context.Context, t agent.Task) (agent.Result, error) {
+	r := agent.Result{Altered: s.n.pg.maintenance.Altered(), Barred: s.n.pg.maintenance.Barred()}
+	var crowdErr error
+	if t.Primary { // first: what keeps clients out may also make the next steps fail
+		r.Full, r.Holder, crowdErr = s.n.pg.maintenance.Crowd(ctx)
+	}
+	var err error
+	if r.Kept, err = s.n.pg.maintenance.EnsureSlots(ctx, t.Members); err == nil {
+		err = s.maintainSettings(ctx, t)
+	}
+	if err == nil {
+		var why string
+		why, err = s.n.pg.maintenance.CheckRules(ctx)
+		r.Barred = cmp.Or(r.Barred, why)
+		if strings.HasPrefix(why, pgctl.NoClientRule) {
+			r.NoLogin = why
+		}
+	}
+	if err == nil && r.Barred == "" {
+		r.Barred, err = s.n.pg.maintenance.Obstacle(ctx, t.Members)
+	}
+	if err == nil {
+		r.Hoard, err = s.n.pg.maintenance.Hoard(ctx)
+	}
+	if err == nil {
+		err = s.maintainLogicalSlots(ctx, t, &r)
+	}
+	return r, cmp.Or(err, crowdErr)
+}
+
+// maintainLogicalSlots looks after the logical slots of users (PROTOCOL 12.7).
+func (s *shell) maintainLogicalSlots(ctx context.Context, t agent.Task, r *agent.Result) error {
+	l, err := s.n.pg.maintenance.KeepLogical(ctx, pgctl.Consumers{Primary: t.Primary, Slots: t.Slots, Names: t.Settings.Names, Awaited: t.Settings.Awaited})
+	r.Slots, r.Ending, r.Unready, r.Advice, r.Decoding = l.Keep, l.End, l.Unready, l.Advice, l.Decoding
+	return err
+}
+
+func (s *shell) maintainSettings(ctx context.Context, t agent.Task) error {
+	pg := s.n.pg.maintenance
+	if changed, err := pg.RefreshHBA(); err != nil {
+		return err
+	} else if changed {
+		s.n.log.Debug("pg_hba.conf or pg_ident.conf is read again: yours has changed, or an address of a member")
+	}
+	if err := s.restoreWALInitZero(ctx, t); err != nil {
+		return err
+	}
+	if over, err := pg.UndoOverrides(ctx); err != nil { // on standbys too: with fsync=off they would acknowledge what is not on their disks
+		return err
+	} else if len(over) > 0 {
+		s.n.log.Warn("managed settings were changed and are put back", "count", len(over))
+		s.n.counters.OverrideRepairs(len(over))
+	}
+	if !t.Primary {
+		return nil
+	}
+	if changed, err := pg.EnsureRole(ctx); err != nil { // somebody may lock it: the rest goes on
+		s.n.log.Warn("a role of the cluster cannot be put back", "err", err)
+	} else if changed {
+		s.n.log.Warn("a role of the cluster was changed and is put back")
+	}
+	return s.comparePassword(ctx)
+}
+
+// restoreWALInitZero has Postgres fill new WAL segments with zeros again. An order or a promotion switches that off, to be quick, and it is
+// needed only until the first segment of the timeline is there. On a disk that is nearly full it comes back at once: Postgres would
+// crash if it could not get the missing blocks of a segment later (PROTOCOL 12.2.b).
+func (s *shell) restoreWALInitZero(ctx context.Context, t agent.Task) error {
+	pg := s.n.pg.maintenance
+	switch {
+	case t.Settings.FastWAL:
+		return nil
+	case !t.Primary && !t.Tight:
+		if rec, err := pg.Received(ctx); err != nil || rec.Timeline != t.Timeline || rec.Flushed == 0 {
+			return err
+		}
+	}
+	return pg.QuickWAL(false)
+}
+
+// comparePassword warns once after each admission if POSTGRES_PASSWORD is not the password of the superuser. The setting counts
+// only when the database is made.
+func (s *shell) comparePassword(ctx context.Context) error {
+	if !s.comparePasswordDue.Swap(false) {
+		return nil
+	}
+	why, err := s.n.pg.maintenance.OtherPassword(ctx)
+	if why != "" {
+		s.n.log.Warn("the database was made with another user or password", "reason", why)
+	}
+	return err
+}
+
+func (s *shell) checkVersions(ctx context.Context, t agent.Task, progress func(string)) (agent.Result, error) {
+	job := indexcheck.Job{Needed: t.Checks, Rebuild: t.Rebuild}
+	if t.Primary {
+		job.Epoch = t.Epoch
+	}
+	found, texts, err := s.n.pg.maintenance.Compare(ctx, job, progress)
+	return agent.Result{
+		Differs: append(found.Differs, texts.Differs...), Lacks: found.Lacks, Texts: texts.Texts, Rebuild: texts.Rebuild,
+		Advice: slices.Concat(found.Lowered.Advice(), found.Updates, texts.Advice, found.Unlogged), Weak: len(found.Lowered), NotCopied: found.NotCopied,
+	}, err
+}
+
+func (s *shell) checkpoint(ctx context.Context) error { return s.n.pg.maintenance.Checkpoint(ctx) }
+
+func (s *shell) makeBallast(ctx context.Context) error {
+	if err := s.n.pg.maintenance.MakeBallast(ctx); err != nil {
+		return err
+	}
+	s.n.log.Debug("ballast made: a promotion on a full disk deletes it")
+	return nil
+}
+
+// releaseBallast deletes the ballast, if the disk is nearly full, before Postgres becomes read-write or follows a new timeline (PROTOCOL
+// 12.5). If that fails, the task goes on all the same.
+func (s *shell) releaseBallast(t agent.Task) {
+	if !t.LetGo {
+		return
+	}
+	if err := s.n.pg.maintenance.DropBallast(); err != nil {
+		s.n.log.Warn("ballast not deleted", "err", err)
+		return
+	}
+	s.n.log.Warn("the disk is tight: ballast deleted")
+}

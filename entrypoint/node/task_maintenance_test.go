@@ -1,0 +1,53 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"context"
+	"testing"
+
+	"github.com/pgquorum/pgquorum/agent"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/guc"
+	"github.com/pgquorum/pgquorum/pgctl"
+)
+
+// badHBAPG is a standby on which all is well, except for its pg_hba.conf.
+type badHBAPG struct{ fakePG }
+
+func (*badHBAPG) CheckRules(context.Context) (string, error)           { return "a mistake", nil }
+func (*badHBAPG) Barred() string                                       { return "" }
+func (*badHBAPG) RefreshHBA() (bool, error)                            { return false, nil }
+func (*badHBAPG) Hoard(context.Context) (string, error)                { return "", nil }
+func (*badHBAPG) Altered() []string                                    { return nil }
+func (*badHBAPG) UndoOverrides(context.Context) ([]guc.Setting, error) { return nil, nil }
+func (*badHBAPG) EnsureSlots(context.Context, []cluster.Place) ([]cluster.Kept, error) {
+	return nil, nil
+}
+func (*badHBAPG) KeepLogical(context.Context, pgctl.Consumers) (pgctl.Logical, error) {
+	return pgctl.Logical{}, nil
+}
+
+// TestMistakenRulesAreTrouble: there may be no rules of before, and then nobody gets in (PROTOCOL 12.2.d).
+func TestMistakenRulesAreTrouble(t *testing.T) {
+	s := newTestShell(t, &fakePG{})
+	s.n.pg = splitByJob(&badHBAPG{})
+	if r, err := s.maintain(t.Context(), agent.Task{Settings: agent.Settings{FastWAL: true}}); err != nil || r.Barred != "a mistake" {
+		t.Errorf("%+v, %v", r, err)
+	}
+}
+
+// noClientRulePG is a standby whose pg_hba.conf has no rule for clients.
+type noClientRulePG struct{ badHBAPG }
+
+func (*noClientRulePG) CheckRules(context.Context) (string, error) {
+	return pgctl.NoClientRule + ": add one", nil
+}
+
+func TestNoClientRuleIsTrouble(t *testing.T) {
+	s := newTestShell(t, &fakePG{})
+	s.n.pg = splitByJob(&noClientRulePG{})
+	if r, err := s.maintain(t.Context(), agent.Task{Settings: agent.Settings{FastWAL: true}}); err != nil || r.Barred == "" || r.NoLogin != r.Barred {
+		t.Errorf("%+v, %v", r, err)
+	}
+}

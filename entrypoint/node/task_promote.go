@@ -1,0 +1,69 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"context"
+	"errors"
+
+	"github.com/pgquorum/pgquorum/agent"
+	"github.com/pgquorum/pgquorum/pgctl"
+)
+
+func (s *shell) promote(ctx context.Context, t agent.Task) (agent.Result, error) {
+	pg := s.n.pg.promotion
+	steps := newStepTimer()
+	if err := s.fitToLineage(ctx, t); err != nil {
+		return agent.Result{}, err
+	}
+	saved := make(chan error, 1)
+	go func() { saved <- errors.Join(s.prepareForWrites(ctx, t), pg.AddStubs(t.Parent, t.Timeline)) }()
+	err := pg.CloseGateFor(ctx, taskSettings(t))
+	if err = errors.Join(err, <-saved); err != nil {
+		return agent.Result{}, err
+	}
+	steps.done("close_gate")
+	checked := make(chan error, 1)
+	go func() { checked <- pg.AwaitSettings(ctx) }() // admission needs that, and checks again if this fails
+	p, err := pg.Promote(ctx, t.Timeline, t.Elected)
+	steps.done("promote")
+	if e := <-checked; e != nil && err == nil {
+		s.n.log.Warn("settings are not in force yet", "err", e)
+	}
+	steps.done("check_settings")
+	s.n.log.Debug("promotion", steps.attrs()...)
+	return agent.Result{Switch: p.Switch, NextXID: p.NextXID, Flush: p.Flushed}, err
+}
+
+func (s *shell) startPrimary(ctx context.Context, t agent.Task) (agent.Result, error) {
+	if err := s.prepareForWrites(ctx, t); err != nil {
+		return agent.Result{}, err
+	}
+	if err := s.n.pg.promotion.Start(ctx, pgctl.StartSpec{Settings: taskSettings(t), GateClosed: true}); err != nil {
+		return agent.Result{}, err
+	}
+	return s.prepareForStandbys(ctx, t, agent.Result{})
+}
+
+// prepareForWrites does what has to be done before Postgres leaves recovery or starts read-write: it frees disk space if need be, notes on
+// disk that a primary ran here, and waits for the watchdog. A promotion does this while it closes the gate, so it costs no time.
+func (s *shell) prepareForWrites(ctx context.Context, t agent.Task) error {
+	s.releaseBallast(t)
+	return errors.Join(s.n.files.saveServed(), s.waitWatchdogArmed(ctx))
+}
+
+// prepareForStandbys makes the role and the slots with which standbys attach, and reads R of PROTOCOL 5.7.c.
+func (s *shell) prepareForStandbys(ctx context.Context, t agent.Task, r agent.Result) (agent.Result, error) {
+	if r.Flush == 0 {
+		st, err := s.n.pg.promotion.Observe(ctx)
+		if err != nil {
+			return r, err
+		}
+		r.Flush = st.Flush
+	}
+	if _, err := s.n.pg.promotion.EnsureRole(ctx); err != nil {
+		return r, err
+	}
+	_, err := s.n.pg.promotion.EnsureSlots(ctx, t.Members)
+	return r, err
+}

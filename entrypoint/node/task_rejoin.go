@@ -1,0 +1,58 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/pgquorum/pgquorum/agent"
+	"github.com/pgquorum/pgquorum/pgctl"
+	"github.com/pgquorum/pgquorum/pgctl/discarded"
+)
+
+func (s *shell) rejoin(ctx context.Context, t agent.Task, progress func(string)) (agent.Result, error) {
+	if err := s.n.files.saveFloor(t.Floor); err != nil {
+		return agent.Result{}, err
+	}
+	src := pgctl.Source{
+		Host: t.Host, Addr: t.Host, Port: t.Port, Keep: t.Keep, GivenUp: t.GivenUp,
+		Fork: discarded.Fork{LSN: t.Fork, Epoch: t.WentOn, Acked: t.Lossy},
+	}
+	defer s.countDiscarded(time.Now())
+	if t.Kind == agent.TaskRewind {
+		err := s.n.pg.rejoin.Rewind(ctx, src, pgctl.Expect{SystemID: t.System, Timeline: t.Timeline})
+		if errors.Is(err, pgctl.ErrSourceAway) {
+			err = fmt.Errorf("%w: %w", agent.ErrSourceAway, err)
+		}
+		if err != nil {
+			return agent.Result{}, err
+		}
+		return s.inspect(ctx)
+	}
+	err := s.n.pg.rejoin.Clone(ctx, src, t.System, func(done, total int64) {
+		progress(fmt.Sprintf("%d of %d MB", done>>20, total>>20))
+	})
+	if errors.Is(err, pgctl.ErrOldDataKept) {
+		err = fmt.Errorf("%w; %w", err, agent.ErrOldDataKept)
+	} else if errors.Is(err, pgctl.ErrNoSpace) {
+		err = fmt.Errorf("%w; %w", err, agent.ErrNoRoom)
+	}
+	if err != nil {
+		return agent.Result{}, err
+	}
+	return s.inspect(ctx)
+}
+
+func (s *shell) confirmClone() error { return s.n.pg.rejoin.ConfirmStreaming() }
+
+// countDiscarded counts the transactions that were set aside since a moment.
+func (s *shell) countDiscarded(since time.Time) {
+	for _, d := range s.n.pg.rejoin.Discarded() {
+		if d.At >= since.UnixMilli() {
+			s.n.counters.Discarded(d.Transactions)
+		}
+	}
+}

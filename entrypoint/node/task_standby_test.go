@@ -1,0 +1,21 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/pgquorum/pgquorum/agent"
+)
+
+// TestFailedRestart: nobody is told of the end of a Postgres that was asked to stop. So a restart for a new primary that fails at any
+// step says that Postgres may be gone. For what follows, see agent.TestHalfStarted.
+func TestFailedRestart(t *testing.T) {
+	for fails, want := range map[string]bool{"move foreign": false, "stop": true, "start": true, "order": false} {
+		_, err := newTestShell(t, &fakePG{fails: fails}).Work(t.Context(), agent.Task{Kind: agent.TaskOrder, Timeline: 3}, nil)
+		if !errors.Is(err, errFake) || errors.Is(err, agent.ErrHalfStarted) != want {
+			t.Errorf("%s fails: %v", fails, err)
+		}
+	}
+}

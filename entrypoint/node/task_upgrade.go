@@ -1,0 +1,125 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/tls"
+	"errors"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/pgquorum/pgquorum/agent"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/pgctl"
+	"github.com/pgquorum/pgquorum/pgctl/proc"
+)
+
+// copyProtocol is spoken on the members' port while data are upgraded. One node sends what pg_upgrade has made, and the other one reads.
+const copyProtocol = "pgquorum-copy/1"
+
+// replayLimit is how long a standby may take to replay what it has, before its data can be replaced.
+const replayLimit = 10 * time.Second
+
+// serveNonLink takes a connection to the members' port that is no link.
+func (n *node) serveNonLink(ctx context.Context, c *tls.Conn) {
+	if c.ConnectionState().NegotiatedProtocol != copyProtocol {
+		n.gateways.Serve(ctx, c)
+		return
+	}
+	defer context.AfterFunc(ctx, func() { _ = c.NetConn().Close() })()
+	w := bufio.NewWriterSize(c, 1<<18)
+	if err := errors.Join(n.pg.upgrade.PackUpgraded(w), w.Flush(), c.Close()); err != nil {
+		n.log.Warn("send the upgraded data", "err", err)
+	}
+}
+
+// upgrade does the tasks of an upgrade to another major version (PROTOCOL 20).
+func (s *shell) upgrade(ctx context.Context, t agent.Task) (r agent.Result, err error) {
+	pg := s.n.pg.upgrade
+	switch t.Kind {
+	case agent.TaskRehearse:
+		r.Note, err = pg.Rehearse(ctx)
+	case agent.TaskMakeNew:
+		err = pg.MakeNew(ctx)
+	case agent.TaskAnalyze:
+		err = pg.Analyze(ctx)
+	case agent.TaskDropOther:
+		err = pg.DropOther()
+	case agent.TaskInstall:
+		// The floor belongs to the data that were in use.
+		if err = errors.Join(s.n.files.saveFloor(cluster.Position{}), pg.Install(ctx, t.Keep)); err == nil {
+			return s.inspect(ctx)
+		}
+	default:
+		if t.Peer != 0 {
+			r.Beside, err = s.receiveUpgrade(ctx, t)
+		} else {
+			r.Beside, err = pg.Upgrade(ctx, t.Timeline)
+		}
+	}
+	return r, err
+}
+
+// receiveUpgrade stops the standby, and makes the upgraded data of another node out of its own.
+func (s *shell) receiveUpgrade(ctx context.Context, t agent.Task) (u cluster.Upgraded, err error) {
+	pg := s.n.pg.upgrade
+	limit, cancel := context.WithTimeout(ctx, replayLimit)
+	defer cancel()
+	if pg.Running() {
+		if _, err := pg.ResumeReplay(limit); err != nil {
+			return u, err
+		}
+	}
+	if err := pg.AwaitReplay(limit); err != nil {
+		return u, err
+	}
+	if _, err := pg.Stop(ctx, pgctl.StopSpec{Timeout: cluster.UpgradeLimit / 2}); err != nil { // it may have GBs to write, and is of no use if killed
+		return u, err
+	}
+	c, err := s.n.tr.Load().Visit(ctx, t.Peer, copyProtocol)
+	if err != nil {
+		return u, err
+	}
+	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
+	u, err = pg.TakeOver(ctx, bufio.NewReaderSize(c, 1<<18))
+	return u, errors.Join(err, c.Close())
+}
+
+const (
+	kitDelay         = 2 * time.Minute // a container that lives shorter needs no kit
+	kitRetryInterval = time.Hour
+)
+
+// saveKit has a process of its own copy the image's Postgres to the volume, once Postgres has run for a while (PROTOCOL 20.1).
+func (n *node) saveKit(ctx context.Context) {
+	for wait := kitDelay; ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(wait):
+		}
+		if !n.pg.upgrade.Running() {
+			continue
+		}
+		var said bytes.Buffer
+		program, err := os.Executable()
+		if err == nil {
+			err = n.opt.Children.Run(ctx, proc.Spec{
+				Path: program, Args: []string{"kit"}, Stderr: &said, Setpgid: true, Aside: true,
+				Env: append(slices.Clone(n.opt.Postgres.Env), "PGQUORUM_STATE_DIR="+n.opt.Postgres.StateDir),
+			})
+		}
+		if err == nil {
+			return
+		}
+		if ctx.Err() == nil {
+			n.log.Info("a newer image will not find this one's postgres on the volume", "err", err, "reason", strings.TrimSpace(said.String()))
+		}
+		wait = kitRetryInterval
+	}
+}

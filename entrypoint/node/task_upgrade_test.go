@@ -1,0 +1,32 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/pgquorum/pgquorum/agent"
+)
+
+// replayingPG is a standby that has WAL to replay.
+type replayingPG struct{ fakePG }
+
+func (p *replayingPG) ResumeReplay(context.Context) (int, error) { return 0, p.record("resume replay") }
+func (p *replayingPG) AwaitReplay(context.Context) error         { return p.record("await replay") }
+
+// TestTakeOverReplaysFirst: the second node of an upgrade makes way for its replay, and stops only when that has ended (PROTOCOL 20.5).
+func TestTakeOverReplaysFirst(t *testing.T) {
+	steps := []string{"resume replay", "await replay", "stop"}
+	for i, fails := range slices.Backward(steps) {
+		p := &replayingPG{fakePG{running: true, fails: fails}}
+		s := newTestShell(t, &p.fakePG)
+		s.n.pg = splitByJob(p)
+		_, err := s.upgrade(t.Context(), agent.Task{Kind: agent.TaskUpgrade, Peer: 2})
+		if !errors.Is(err, errFake) || !slices.Equal(p.calls, steps[:i+1]) {
+			t.Fatalf("%s fails: it did %q, %v", fails, p.calls, err)
+		}
+	}
+}

@@ -1,0 +1,122 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/pgquorum/pgquorum/agent"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/pgctl"
+)
+
+// Work does one task on Postgres, and counts it for the metrics.
+func (s *shell) Work(ctx context.Context, t agent.Task, progress func(string)) (agent.Result, error) {
+	if s.n.opt.Agent.Witness {
+		return agent.Result{}, errWitness
+	}
+	begun := Now()
+	r, err := s.dispatchTask(ctx, t, progress)
+	result := "ok"
+	switch {
+	case err != nil && errors.Is(ctx.Err(), context.Canceled):
+		result = "cancelled"
+	case err != nil:
+		result = "error"
+	}
+	s.n.counters.Task(string(t.Kind), result, Now()-begun)
+	r.Port, r.NoLocks = s.n.pg.lifecycle.Port(), pgctl.OutOfMemory(err)
+	return r, err
+}
+
+// dispatchTask does one task on Postgres.
+func (s *shell) dispatchTask(ctx context.Context, t agent.Task, progress func(string)) (agent.Result, error) {
+	switch t.Kind {
+	case agent.TaskKill:
+		return agent.Result{}, s.kill(ctx, t)
+	case agent.TaskStop:
+		return s.stop(ctx, t)
+	case agent.TaskFence:
+		return s.fence(ctx)
+	case agent.TaskLook:
+		return s.inspect(ctx)
+	case agent.TaskInit:
+		if err := s.initDataDir(ctx, progress); err != nil {
+			return agent.Result{}, err
+		}
+		return s.inspect(ctx)
+	case agent.TaskPrepare:
+		return s.prepareFounder(ctx)
+	case agent.TaskRecovery:
+		err := s.startStandby(ctx, t)
+		return agent.Result{Ended: exitCause(err)}, err
+	case agent.TaskPrimary:
+		return s.startPrimary(ctx, t)
+	case agent.TaskPromote:
+		return s.promote(ctx, t)
+	case agent.TaskAdmit:
+		return agent.Result{}, s.admit(ctx)
+	case agent.TaskSettle:
+		return s.applySyncSettings(ctx, t)
+	case agent.TaskOrder:
+		return agent.Result{}, s.setUpstream(ctx, t)
+	case agent.TaskClone, agent.TaskRewind:
+		return s.rejoin(ctx, t, progress)
+	case agent.TaskHandover:
+		return s.stopForSwitchover(ctx, t)
+	case agent.TaskRehearse, agent.TaskMakeNew, agent.TaskUpgrade, agent.TaskInstall, agent.TaskDropOther, agent.TaskAnalyze:
+		return s.upgrade(ctx, t)
+	case agent.TaskCheckpoint:
+		return agent.Result{}, errors.Join(s.checkpoint(ctx), s.checkpoint(ctx))
+	case agent.TaskCheckAttach:
+		return s.checkAttach(ctx, t)
+	case agent.TaskWatchFlush:
+		return agent.Result{}, s.watchFlush(ctx, t)
+	case agent.TaskKeepHouse:
+		return s.maintain(ctx, t)
+	case agent.TaskWrites:
+		return agent.Result{}, s.setReadOnly(ctx, t)
+	case agent.TaskFirstChkpt, agent.TaskMakeRoom:
+		return agent.Result{}, s.checkpoint(ctx)
+	case agent.TaskResume:
+		return agent.Result{}, s.resumeReplay(ctx)
+	case agent.TaskConfirmClone:
+		return agent.Result{}, s.confirmClone()
+	case agent.TaskCloseGate:
+		return agent.Result{}, s.closeGate(ctx, t)
+	case agent.TaskOpenGate:
+		return agent.Result{}, s.openStandbyGate(ctx)
+	case agent.TaskMakeBallast:
+		return agent.Result{}, s.makeBallast(ctx)
+	case agent.TaskCompare:
+		return s.checkVersions(ctx, t, progress)
+	case agent.TaskFate:
+		return s.xactStatus(ctx, t)
+	}
+	return agent.Result{}, fmt.Errorf("unknown task %q", t.Kind)
+}
+
+// stepTimer measures how long the parts of a task take.
+type stepTimer struct {
+	last time.Duration
+	list []cluster.NamedDuration
+}
+
+func newStepTimer() *stepTimer { return &stepTimer{last: Now()} }
+
+func (p *stepTimer) done(name string) {
+	now := Now()
+	p.list = append(p.list, cluster.NamedDuration{Name: name, MS: (now - p.last).Milliseconds()})
+	p.last = now
+}
+
+func (p *stepTimer) attrs() []any {
+	var out []any
+	for _, d := range p.list {
+		out = append(out, d.Name+"_ms", d.MS)
+	}
+	return out
+}

@@ -1,0 +1,102 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package node
+
+import (
+	"context"
+	"errors"
+	"net"
+	"time"
+
+	"github.com/pgquorum/pgquorum/agent"
+	"github.com/pgquorum/pgquorum/entrypoint/watchdog"
+)
+
+// startWatchdog keeps a watchdog running, and tells the agent whenever there is none.
+func (n *node) startWatchdog(ctx context.Context) error {
+	first := make(chan error, 1)
+	told := false
+	go watchdog.Keep(ctx, watchdog.Options{Children: n.opt.Children}, func(c *watchdog.Client, err error) {
+		n.watchdog.Store(c)
+		if !told {
+			told = true
+			first <- err
+		}
+		if tr := n.tr.Load(); tr != nil {
+			if c != nil {
+				tr.Rehold()
+			} else {
+				tr.Withdraw()
+			}
+		}
+		n.links.post(agent.WatchdogChanged{Alive: c != nil}) // in order: a late "none" would keep the node from taking a lease
+	})
+	select {
+	case err := <-first:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// Hold gives the watchdog a copy of a link's socket (PROTOCOL 6.2.b).
+func (n *node) Hold(c *net.TCPConn) (func(), error) {
+	d := n.watchdog.Load()
+	if d == nil {
+		return nil, watchdog.ErrGone
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	return d.Hold(ctx, c)
+}
+
+// Deadline moves the watchdog's deadline.
+func (s *shell) Deadline(at time.Duration) {
+	d := s.n.watchdog.Load()
+	if d == nil {
+		return
+	}
+	var err error
+	if at == 0 {
+		err = d.Disarm()
+	} else {
+		err = d.Extend(at)
+	}
+	if err != nil && !errors.Is(err, watchdog.ErrGone) { // it ends with each kill of Postgres, and is started again
+		s.n.log.Warn("tell the watchdog", "err", err)
+	}
+}
+
+// watchdogArmTimeout is how long armed waits for a new watchdog.
+const watchdogArmTimeout = time.Second
+
+// waitWatchdogArmed waits until the watchdog has confirmed the deadline of this lease (PROTOCOL 4.5.c). After a crash of Postgres the watchdog
+// is a new one too, which may not have heard of the lease yet.
+func (s *shell) waitWatchdogArmed(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, watchdogArmTimeout)
+	defer cancel()
+	return pollUntil(ctx, func() error {
+		d := s.n.watchdog.Load()
+		if d == nil {
+			return watchdog.ErrGone
+		}
+		return d.Armed(ctx)
+	})
+}
+
+// pollUntil calls ask until it returns nil or ctx ends. It returns the last error.
+func pollUntil(ctx context.Context, ask func() error) error {
+	tick := time.NewTicker(5 * time.Millisecond)
+	defer tick.Stop()
+	for {
+		err := ask()
+		if err == nil {
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return err
+		case <-tick.C:
+		}
+	}
+}

@@ -1,0 +1,49 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import (
+	"context"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/pgctl/proc"
+)
+
+// runPrestart runs the user's command for each start, if there is one, with the rights that the container started with. It gets none of our
+// secrets, but the base image's variables, which its scripts expect.
+func runPrestart(ctx context.Context, children *proc.Children, command string, in invocation, dataDir string) error {
+	if command == "" {
+		return nil
+	}
+	env := slices.DeleteFunc(config.ServerEnv(in.env), func(kv string) bool { return strings.HasPrefix(kv, "PGDATA=") })
+	child, err := children.Start(proc.Spec{
+		Path: "/bin/sh", Args: []string{"-c", command}, Env: append(env, "PGDATA="+dataDir), Setpgid: true, Stdout: in.stdout, Stderr: in.stderr,
+	})
+	var exit proc.Exit
+	if err == nil {
+		if exit, err = child.Finish(ctx); err != nil {
+			return err
+		}
+	}
+	if err == nil && exit.OK() {
+		return nil
+	}
+	rule := exit.String()
+	if err != nil {
+		rule = err.Error()
+	}
+	return &config.Error{Problems: []config.Problem{{
+		Variable: "PGQUORUM_PRESTART", Value: command, Rule: rule, Fix: "this command has to succeed before Postgres starts; what it said is above",
+	}}}
+}
+
+// runPrestart runs the user's command for each start, and checks what it may have written.
+func (m *member) runPrestart(ctx context.Context) error {
+	if err := runPrestart(ctx, m.children, m.cfg.Prestart, m.in, m.dataDir); err != nil {
+		return err
+	}
+	return m.cfg.CheckFiles(os.ReadFile)
+}

@@ -1,0 +1,44 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+const (
+	runtimeDir = "/run/pgquorum"
+	socketDir  = "/var/run/postgresql" // the base image's
+)
+
+// socketDirs are where a container without Postgres may have its socket. Every container has the last one, even if its file system
+// cannot be written.
+var socketDirs = []string{runtimeDir, filepath.Join(socketDir, "pgquorum"), "/dev/shm/pgquorum"}
+
+// tryRunDir chooses a directory for the sockets, and reports whether it can be used.
+func (m *member) tryRunDir(dir string) bool {
+	m.runDir = dir
+	return m.user.makeDir(dir, 0o700) == nil && m.user.runAs(func() error { return checkWritable(dir) }) == nil
+}
+
+// chooseSocketDir finds a place for the socket of a container without Postgres.
+func (m *member) chooseSocketDir() error {
+	if !slices.ContainsFunc(socketDirs, m.tryRunDir) {
+		return fmt.Errorf("none of %s can be written: mount a tmpfs at /run", strings.Join(socketDirs, ", "))
+	}
+	return nil
+}
+
+// checkWritable says why files cannot be made in a directory.
+func checkWritable(dir string) error {
+	f, err := os.CreateTemp(dir, ".probe-")
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Close(), os.Remove(f.Name()))
+}

@@ -1,0 +1,78 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package volume
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/pgquorum/pgquorum/pgctl/wal"
+)
+
+// Only data that were shut down, are no standby's and are right in another place are adopted.
+func TestFaults(t *testing.T) {
+	f := factsOf(oldLine, "", "")
+	for _, c := range []struct {
+		name string
+		d    Data
+		want string
+	}{
+		{"shut down", Data{State: wal.StateShutDown}, ""},
+		{"crashed or running", Data{State: wal.StateInProduction}, "docker ps --filter volume=db"},
+		{"a pid file", Data{State: wal.StateShutDown, PIDFile: true}, "stop the container"},
+		{"a standby's signal", Data{State: wal.StateShutDown, Standby: true}, "take the volume of its primary"},
+		{"a standby's control file", Data{State: wal.StateShutDownInRecovery}, "take the volume of its primary"},
+		{"WAL elsewhere", Data{State: wal.StateShutDown, Links: []Link{{"pg_wal", "/wal", false}}}, ""},
+		{"WAL not mounted", Data{State: wal.StateShutDown, Links: []Link{{"pg_wal", "/wal", true}}}, "mount it"},
+		{"WAL beside, by a relative link", Data{State: wal.StateShutDown, Links: []Link{{"pg_wal", "../wal", false}}}, "wrong in another place"},
+		{"a tablespace within", Data{State: wal.StateShutDown, Links: []Link{{"pg_tblspc/16384", lib + "/data/ts", false}}}, "pg_tblspc/16384"},
+		{"WAL on a mount within", Data{State: wal.StateShutDown, Volumes: []string{lib + "/data/pg_wal"}}, "is a volume of its own"},
+		{"killed with Bitnami's image", Data{State: wal.StateInProduction, Bitnami: true}, "pg_ctl stop -D /bitnami/postgresql/data"},
+		{"a path within", Data{State: wal.StateShutDown, Settings: []Setting{{"postgresql.conf", "archive_command", "cp %p " + lib + "/data/old/%f"}}}, "seen from the data directory"},
+		{"a path elsewhere", Data{State: wal.StateShutDown, Settings: []Setting{{"postgresql.conf", "archive_command", "cp %p /archive/%f"}}}, ""},
+	} {
+		c.d.Path = lib + "/data"
+		if got := c.d.startBlocker(f) + c.d.moveBlocker(); (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
+			t.Errorf("%s: %q, want %q", c.name, got, c.want)
+		}
+	}
+}
+
+// An ordinary server uses old data where they are.
+func TestInPlace(t *testing.T) {
+	for _, c := range []struct{ mounts, data, want, bad string }{
+		{oldLine, lib + "/data=17", lib + "/data", ""},
+		{oldLine, "", lib + "/data/17/docker", ""},
+		{noLine, "", lib + "/17/docker", ""},
+		{new17, lib + "/17/main=17", lib + "/17/main", ""},
+		{new17, lib + "/16/docker=16", "", "go back to the image of 16"},
+		{new17, lib + "=17 " + lib + "/17/main=17", "", "set PGDATA"},
+	} {
+		a, f := Asked{DataDir: lib + "/17/docker", Major: "17"}, factsOf(c.mounts, c.data, "")
+		got, err := Find(a, f).InPlace(a, f)
+		if got != c.want || (err == nil) != (c.bad == "") || err != nil && !strings.Contains(err.Error(), c.bad) {
+			t.Errorf("%s, %s: %q, %v", c.mounts, c.data, got, err)
+		}
+	}
+}
+
+// TestChosenPlace: whoever sets PGDATA may want a second database on the volume.
+func TestChosenPlace(t *testing.T) {
+	for _, c := range []struct{ data, states, want string }{
+		{lib + "/data/pgdata=17", "", lib + "/data/restored"},
+		{lib + "/data/pgdata=17", lib + "/data/pgquorum", lib + "/data/pgdata"}, // a member's, which may have moved them
+	} {
+		a, f := Asked{DataDir: lib + "/data/restored", Major: "17"}, factsOf(oldLine, c.data, c.states)
+		if got, err := Find(a, f).InPlace(a, f); err != nil || got != c.want {
+			t.Errorf("%s, %s: %q, %v", c.data, c.states, got, err)
+		}
+	}
+}
+
+// TestUnknownMajor: an image that does not say its version has the usual place, and the user has not chosen it.
+func TestUnknownMajor(t *testing.T) {
+	a, f := Asked{DataDir: lib + "/18/docker"}, factsOf(newLine, d17+"=17", "")
+	if got, err := Find(a, f).InPlace(a, f); err == nil {
+		t.Errorf("a new database in %s, beside the old one", got)
+	}
+}
