@@ -9,28 +9,23 @@ import (
 	"github.com/pgquorum/pgquorum/guc"
 )
 
-// The texts have ' where the page has a backquote.
+// In these strings, ' stands for a backquote.
 const docsHead = `# Configuration
 
-Everything is set by environment variables. A cluster needs three of them, with the same values on every node:
-'POSTGRES_PASSWORD', 'PGQUORUM_PEERS' and 'PGQUORUM_SECRET'. Everything else has a default that you can leave alone.
+pgquorum is configured by environment variables. A cluster needs 'POSTGRES_PASSWORD', 'PGQUORUM_PEERS' and 'PGQUORUM_SECRET'.
 
-Without 'PGQUORUM_PEERS' a container is an ordinary single Postgres. Then the variables of the first table have no effect,
-except 'PGQUORUM_ENTRYPOINT' and 'PGQUORUM_PRESTART'. If 'PGQUORUM_SECRET' is set and 'PGQUORUM_PEERS' is not, the container does not start, because
-you probably wanted a cluster.
+Without 'PGQUORUM_PEERS' the container is a standalone server. It ignores the first table, except 'PGQUORUM_ENTRYPOINT' and
+'PGQUORUM_PRESTART', passes the second on unchanged, and refuses to start if 'PGQUORUM_SECRET' is set.
 
-- An empty value counts as not set.
-- Each variable can be read from a file, in UTF-8 or UTF-16: set 'NAME_FILE' to its path. It is an error to set both. The table marks the exceptions.
-- Blanks, line ends, a byte order mark and quotes around a value are dropped, unless they are in the name of a path that exists. In keywords, units and host
-  names, letter case does not count, and '#' begins a comment. An unexpanded '${NAME:-default}' is its default.
-- 'POSTGRES_PASSWORD' is read as the official image reads it: quotes, blanks and a byte order mark are a part of it, and a node warns of them.
-  A single server passes all variables of the second table on as they are.
-- Boolean: '1 0 true false yes no on off'. Duration: '500ms', '10s', '2m', '14d'; a number alone is seconds. Size: '512kB', '16MB',
-  '1GB', as in Postgres. List: separated by commas, semicolons or spaces.
-- A name that begins with 'PGQUORUM_' and is not in the table is an error. All errors are reported together, and the container
-  ends with code 78.
-- Scope **C** belongs to the cluster: give every node the same value. 'PGQUORUM_CLUSTER', 'PGQUORUM_DURABILITY', 'PGQUORUM_FAILOVER',
-  'PGQUORUM_FAST_FAILOVER' and 'PGQUORUM_MAX_LAG' count when the cluster is formed, the others whenever the nodes start. Scope **N** belongs to one node.
+- Scope **C** (cluster): use the same value on every node. Scope **N**: per node. 'PGQUORUM_CLUSTER', 'PGQUORUM_DURABILITY',
+  'PGQUORUM_FAILOVER', 'PGQUORUM_FAST_FAILOVER' and 'PGQUORUM_MAX_LAG' are read at bootstrap only.
+- Boolean: '1 0 true false yes no on off'. Duration: '500ms', '10s', '2m', '14d', or seconds. Size: '512kB', '16MB', '1GB'.
+  List: separated by commas, semicolons or spaces. Empty means unset.
+- 'NAME_FILE' reads a value from a UTF-8 or UTF-16 file, except where noted. Setting both is an error.
+- Surrounding whitespace, quotes and a byte order mark are stripped, unless they belong to an existing path. 'POSTGRES_PASSWORD' keeps them,
+  as in the official image, with a warning.
+- Keywords, units and host names are case-insensitive, and '#' after them begins a comment. An unexpanded '${NAME:-default}' yields its default.
+- An unknown 'PGQUORUM_' variable is an error. All errors are reported together, with exit code 78.
 
 `
 
@@ -47,7 +42,7 @@ const docsArgs = `
 Nodes and gateways must arrive at the same names. If a change of the list would rename a member, write its name before its host.
 ## Directories of the host
 
-A directory in place of a volume may have any owner and mode. A node makes its own directories in it. If Postgres' user cannot enter it, he becomes its owner.
+A bind-mounted directory may have any owner and mode. A node creates its directories inside, and chowns it to the postgres user if that user cannot enter it.
 
 ## Settings of Postgres
 
@@ -57,14 +52,14 @@ Write them into the compose file, below 'x-node' ([three machines](machines.md):
   command: ["postgres", "-c", "max_connections=300", "-c", "shared_buffers=1GB"]
 '''
 
-Then start [one node after the other](updates.md#a-new-image) with it. **'ALTER SYSTEM', and files in the data directory, change
-only one node**: after a failover, another value counts. 'pgquorum doctor' names all such settings, and 'pgquorum status' those of 'ALTER SYSTEM'.
-**Change 'pg_hba.conf' on every node, too.** 'pgquorum doctor' compares the one in the data directory. A new node gets these files from the node that it copies.
+Then do a [rolling restart](updates.md#a-new-image). **'ALTER SYSTEM', and files in the data directory, change
+only one node**: after a failover, another value applies. 'pgquorum doctor' names all such settings, and 'pgquorum status' those of 'ALTER SYSTEM'.
+**Change 'pg_hba.conf' on every node, too.** 'pgquorum doctor' compares the one in the data directory. A new node gets these files from the node that it clones.
 
 A rewind, clone, restore or upgrade replaces only the database. Whatever else is in the data directory stays in use: configuration files, keys, logs, mounts and symbolic links.
 Only 'pgquorum upgrade --undo' brings back the configuration files of the older version. 'initdb' needs an empty directory, so add mounts there after the first start of the cluster.
 
-A cluster has other defaults than Postgres for a few settings. Your own values win. Clients notice 'authentication_timeout=5s',
+A cluster has other defaults than Postgres for a few settings. Your own values take precedence. Clients notice 'authentication_timeout=5s',
 'tcp_user_timeout=2min', 'tcp_keepalives_idle=10' and 'superuser_reserved_connections=5'.
 
 Some settings decide how failover works. In files and by ALTER SYSTEM, most of them are overridden. A member of a cluster does not start if they are on its command line:
@@ -84,7 +79,7 @@ A cluster cannot work with the following values. Wherever they were set, a node 
 | 'unix_socket_directories' | without an absolute path in front | one is moved there, or pgquorum's private directory is added |
 | 'unix_socket_permissions' | the owner may not write | the owner may |
 A lower 'max_connections', 'max_worker_processes', 'max_prepared_transactions' or 'max_locks_per_transaction' than before has no effect
-as long as the nodes are restarted one after the other.
+in a rolling restart.
 
 <!-- Generated from config/ and guc/; do not edit: go test ./config -run TestDocs -rewrite -->
 `
@@ -116,7 +111,7 @@ func writeVariableTable(b *strings.Builder, head string, list []variable) {
 			def = "`" + v.def + "`"
 		}
 		if !v.allowsFile {
-			doc += " It cannot be read from a file."
+			doc += " No `_FILE`."
 		}
 		b.WriteString("| `" + v.name + "` | " + v.kind + " | " + def + " | " + v.scope + " | " + doc + " |\n")
 	}
