@@ -37,8 +37,8 @@ func (p *parser) validateArgs(args []string) {
 	}
 }
 
-// ServerPort is where Postgres listens: the last word of the command line, else the environment, else the default. A port in
-// postgresql.conf is known once the server runs.
+// ServerPort returns the port of Postgres: the last one on the command line, else PGPORT, else 5432. A port set in
+// postgresql.conf is only known once the server runs.
 func (c Config) ServerPort() int {
 	for _, o := range slices.Backward(guc.Options(c.Args)) {
 		if n, err := strconv.Atoi(o.Value); o.Name == "port" && err == nil {
@@ -51,8 +51,8 @@ func (c Config) ServerPort() int {
 	return 5432
 }
 
-// CheckFiles returns an error if the command line names a configuration file that does not exist. Parse looks for them
-// too, unless PGQUORUM_PRESTART may still write them.
+// CheckFiles returns an error if the command line names a configuration file that does not exist. Parse checks this
+// too, unless PGQUORUM_PRESTART may still write the file.
 func (c Config) CheckFiles(readFile func(string) ([]byte, error)) error {
 	if missing := c.missingFiles(readFile); len(missing) > 0 {
 		return &Error{missing}
@@ -60,14 +60,15 @@ func (c Config) CheckFiles(readFile func(string) ([]byte, error)) error {
 	return nil
 }
 
-// missingFiles are those that the command line names. Postgres would not start, or it would run with other settings than
-// the rest of the cluster. Files in the data directory may be missing, because they come with the data.
+// missingFiles reports the unreadable configuration files that the command line names. Postgres would not start, or
+// would run with other settings than its peers. Files in the data directory may be missing: they come with the data.
 func (c Config) missingFiles(readFile func(string) ([]byte, error)) []Problem {
 	named := make(map[string]guc.Option) // the last one counts
 	for _, o := range guc.Options(c.Args) {
 		named[o.Name] = o
 	}
-	if s, ok := named["data_directory"]; ok && named["config_file"].Value == "" { // -D names the directory of the configuration
+	// -D names the directory of the configuration.
+	if s, ok := named["data_directory"]; ok && named["config_file"].Value == "" {
 		s.Value = filepath.Join(s.Value, "postgresql.conf")
 		named["config_file"] = s
 	}
@@ -88,7 +89,7 @@ func (c Config) missingFiles(readFile func(string) ([]byte, error)) []Problem {
 	return missing
 }
 
-// withoutPath is the error without the name of the file.
+// withoutPath strips the file name from a *fs.PathError.
 func withoutPath(err error) error {
 	if e := (*fs.PathError)(nil); errors.As(err, &e) {
 		return e.Err

@@ -63,7 +63,7 @@ func TestNamedFiles(t *testing.T) {
 	for _, c := range []struct{ args, want string }{
 		{"-c|config_file=/there/postgresql.conf", ""},
 		{"-D|/there|-c|ident_file=/there/pg_ident.conf", ""},
-		{"-D|/var/lib/postgresql/18/docker", ""}, // what is there at the first start is made then
+		{"-D|/var/lib/postgresql/18/docker", ""}, // created at the first start
 		{"-c|config_file=/var/lib/postgresql/18/docker/postgresql.conf", ""},
 		{"-D|/gone|-c|config_file=/there/postgresql.conf", ""},
 		{"-c|config_file=/gone/postgresql.conf", "argument -c config_file=/gone/postgresql.conf: /gone/postgresql.conf cannot be read: file does not exist"},

@@ -13,10 +13,10 @@ const (
 	restoreFromVar = "PGQUORUM_RESTORE_FROM"
 )
 
-// backupSecrets are what opens the bucket.
+// backupSecrets are the S3 credentials.
 var backupSecrets = []string{"AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"}
 
-// ParseBackup is Parse for a program that only looks at the backups.
+// ParseBackup is Parse for a command that only reads the backup repository.
 func ParseBackup(environ []string, readFile func(string) ([]byte, error)) (Config, error) {
 	p := &parser{vars: variables(), values: make(map[string]string), readFile: readFile}
 	p.cfg.resolved = make(map[string]bool)
@@ -35,7 +35,7 @@ func ParseBackup(environ []string, readFile func(string) ([]byte, error)) (Confi
 	return p.cfg, nil
 }
 
-// parseBackupOff tells backups that were switched off from a setting that got lost.
+// parseBackupOff distinguishes PGQUORUM_BACKUP=off from a variable that was dropped by accident.
 func (p *parser) parseBackupOff() {
 	if strings.EqualFold(p.cfg.Backup, "off") {
 		p.cfg.Backup, p.cfg.BackupOff = "", true
@@ -46,12 +46,12 @@ func (p *parser) validateBackup() {
 	p.parseBackupOff()
 	p.requireDurationRange("PGQUORUM_BACKUP_KEEP", p.cfg.BackupKeep, 24*time.Hour, 10*366*24*time.Hour)
 	if p.cfg.Restore != "" && p.cfg.Backup == "" && p.cfg.RestoreFrom == "" && !p.hasProblem(backupVar) {
-		p.fail("PGQUORUM_RESTORE", "set PGQUORUM_BACKUP, or PGQUORUM_RESTORE_FROM for backups that this cluster is not to continue", "is set, but no place with backups")
+		p.fail("PGQUORUM_RESTORE", "set PGQUORUM_BACKUP, or PGQUORUM_RESTORE_FROM for backups that this cluster is not to continue", "is set, but no backup location is")
 	}
 }
 
-// isBackupCredential reports whether a variable belongs to the bucket of the backups, where Postgres' users must not see it: whoever has
-// broken into the database could delete them.
+// isBackupCredential reports whether a variable is a credential for the backup bucket. Postgres must not inherit it: an
+// attacker in the database could delete the backups.
 func (c Config) isBackupCredential(name string) bool {
 	return (c.Backup != "" || c.BackupOff || c.RestoreFrom != "") && slices.Contains(backupSecrets, strings.TrimSuffix(name, fileSuffix))
 }

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestBackupOff: off is no address.
+// TestBackupOff: off is not a URL.
 func TestBackupOff(t *testing.T) {
 	cfg, err := ParseBackup([]string{"PGQUORUM_BACKUP=off", "PGQUORUM_RESTORE_FROM=file:///backup"}, os.ReadFile)
 	if err != nil || cfg.Backup != "" || !cfg.BackupOff {
@@ -15,7 +15,7 @@ func TestBackupOff(t *testing.T) {
 	}
 }
 
-// TestBackupKeepsItsCase: a prefix or a directory in lower case would be another place.
+// TestBackupKeepsItsCase: prefixes and directories are case-sensitive.
 func TestBackupKeepsItsCase(t *testing.T) {
 	cfg, err := ParseBackup([]string{"PGQUORUM_BACKUP=file:///Backup"}, os.ReadFile)
 	if err != nil || cfg.Backup != "file:///Backup" {

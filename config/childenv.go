@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// InitEnv is the environment for the first initialisation by the base image. Its variables have the values that we read: cleaned,
-// and from the file if a _FILE variable names one, because only root may be able to read it.
+// InitEnv returns the environment for the base image's first initialisation. Values are cleaned, and _FILE variables
+// are resolved, because the files may be readable by root only.
 func (c Config) InitEnv(environ []string, home string) []string {
 	pg := c.Postgres
 	values := map[string]string{
@@ -67,8 +67,8 @@ func ServerEnv(environ []string) []string {
 	})
 }
 
-// ClientEnv is the environment for a client of Postgres, without our variables, the password for the first start, and the key of the bucket.
-// It runs as the user of Postgres, so a superuser can read it.
+// ClientEnv returns the environment for psql and other clients, without our variables, POSTGRES_PASSWORD and the S3
+// credentials. They run as the postgres user, so a superuser can read their environment.
 func ClientEnv(environ []string) []string {
 	return slices.DeleteFunc(ServerEnv(environ), func(kv string) bool {
 		name, _, _ := strings.Cut(kv, "=")

@@ -11,8 +11,8 @@ import (
 	"unicode/utf16"
 )
 
-// clean returns a value without what editors, shells and `docker run --env-file` leave around it. text is the value of the
-// variable, or the whole content of its file.
+// clean strips what editors, shells and `docker run --env-file` leave around a value. text is the value of the
+// variable, or the contents of its file.
 func (v variable) clean(text string) string {
 	text = trimInvisible(strings.ReplaceAll(decodeUTF16(text), "\r\n", "\n"))
 	if v.isKeywordValue() {
@@ -42,14 +42,15 @@ func (v variable) clean(text string) string {
 	return text
 }
 
-// Types of the table with rules of their own.
+// Values of the type tag that are cleaned by rules of their own.
 const (
 	kindPath      = "path"
 	kindCommand   = "shell command"
 	kindArguments = "arguments"
 )
 
-// isKeywordValue reports whether the value consists of keywords, numbers or host names, in which letter case means nothing and # cannot occur.
+// isKeywordValue reports whether the value consists of keywords, numbers or host names: it is case-insensitive and
+// cannot contain #.
 func (v variable) isKeywordValue() bool {
 	if slices.Contains([]string{nodeVar, "PGQUORUM_ADVERTISE", "PGQUORUM_LISTEN", "PGQUORUM_RESTORE", "PGPORT"}, v.name) {
 		return true
@@ -57,7 +58,7 @@ func (v variable) isKeywordValue() bool {
 	return strings.HasPrefix(v.name, envPrefix) && (v.list || v.def != "" && v.kind != kindPath)
 }
 
-// isBackupURL reports whether the value is the address of backups.
+// isBackupURL reports whether the value is the URL of a backup repository.
 func (v variable) isBackupURL() bool { return v.name == backupVar || v.name == restoreFromVar }
 
 var (
@@ -119,7 +120,7 @@ func cleanList(text string) string {
 	return strings.Join(words, ",")
 }
 
-// describeStrayChars names what clean drops from a text; empty: nothing.
+// describeStrayChars lists what clean would strip from a value, or returns "".
 func describeStrayChars(text string) string {
 	var found []string
 	if plain := decodeUTF16(text); plain != text || strings.HasPrefix(text, "\ufeff") {

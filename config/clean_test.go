@@ -43,10 +43,12 @@ var samples = map[string]string{
 	"POSTGRES_INITDB_WALDIR": "/Wal", "POSTGRES_HOST_AUTH_METHOD": "trust", "PGDATA": "/Vol/data", "PGPORT": "5433", passwordVar: "pw",
 }
 
-// TestAsPeopleSaveThem: every variable but the password gives the same Config, and the same environment for initdb, however it was saved.
-func TestAsPeopleSaveThem(t *testing.T) {
+// TestCleanEveryVariable: every variable but the password gives the same Config, and the same environment for initdb,
+// however it was saved.
+func TestCleanEveryVariable(t *testing.T) {
 	var plain []string
-	all := slices.DeleteFunc(variables(), func(v variable) bool { return v.name == replicationPasswordVar }) // see TestFormat1
+	// See TestFormat1.
+	all := slices.DeleteFunc(variables(), func(v variable) bool { return v.name == replicationPasswordVar })
 	for _, v := range all {
 		if samples[v.name]+v.def == "" {
 			t.Fatalf("%s has no sample", v.name)
@@ -133,7 +135,8 @@ func TestUnexpanded(t *testing.T) {
 	}
 }
 
-// TestPasswordAsOfficial: the official entrypoint reads a file with $(<file), which drops NUL bytes and line feeds at the end.
+// TestPasswordAsOfficial: the official entrypoint reads a file with $(<file), which drops NUL bytes and line feeds at
+// the end.
 func TestPasswordAsOfficial(t *testing.T) {
 	for _, c := range []struct{ file, want, warning string }{
 		{"pw\r\n", "pw\r", ""},
@@ -153,8 +156,8 @@ func TestPasswordAsOfficial(t *testing.T) {
 	}
 }
 
-// TestWhatRanGoesOn: version 0.1.0 took these values byte for byte.
-func TestWhatRanGoesOn(t *testing.T) {
+// TestVerbatimValuesKeepWorking: values that 0.1.0 took byte for byte keep their meaning.
+func TestVerbatimValuesKeepWorking(t *testing.T) {
 	read := filesOf(map[string]string{"/s": goodSecret[1:] + "\r\n", "/vol/data /": "", "/vol/state\r/": "", "/backup /": "", "/my dir/setup": ""})
 	cfg, warnings, err := Parse(envWith("PGQUORUM_SECRET=", "PGQUORUM_SECRET_FILE=/s", "PGDATA=/vol/data ", "PGQUORUM_STATE_DIR=/vol/state\r",
 		"PGQUORUM_BACKUP=file:///backup ", "PGQUORUM_RESTORE_FROM=s3://bucket/shop ", `PGQUORUM_PRESTART="/my dir/setup"`,

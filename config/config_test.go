@@ -53,7 +53,8 @@ func TestDefaults(t *testing.T) {
 	}
 }
 
-// TestPrestart: the command may still write the configuration file that the command line names. A single server has it too.
+// TestPrestart: the command may still write the configuration file that the command line names. A standalone server has
+// it too.
 func TestPrestart(t *testing.T) {
 	cfg, warnings := mustParse(t, envWith("PGQUORUM_PRESTART=write it"), "-c", "config_file=/etc/x.conf")
 	if cfg.Prestart != "write it" || len(warnings) > 0 {
@@ -87,7 +88,7 @@ func TestWarnings(t *testing.T) {
 	}
 }
 
-// Warnings are true: none about what may well be right and cannot be known here.
+// No warning is given for a setting that may be right and cannot be checked here.
 func TestNoFalseWarnings(t *testing.T) {
 	for _, set := range []string{"PGQUORUM_DEGRADE=never", "PGQUORUM_DEGRADE=30s", "PGQUORUM_PEERS=pg2,10.0.0.1,10.0.0.2", "PGQUORUM_STOP_GUARD=90s", "PGQUORUM_STOP_TIMEOUT=1m"} {
 		if _, warnings := mustParse(t, envWith(set)); len(warnings) > 0 {
@@ -183,7 +184,8 @@ func portArgs(set string) []string {
 	return nil
 }
 
-// TestWitness: a witness may have the others' whole environment and command line. What is meant for Postgres does not count there.
+// TestWitness: a witness may share the environment and command line of the data nodes. It ignores what is meant for
+// Postgres.
 func TestWitness(t *testing.T) {
 	cfg, warnings := mustParse(t, []string{
 		"PGQUORUM_ROLE=witness", "PGQUORUM_PEERS=pg1,pg2,pg3", "PGQUORUM_SECRET=" + goodSecret, "POSTGRES_PASSWORD_FILE=/not/here",
@@ -242,7 +244,7 @@ func TestServiceLinksAreNotOurs(t *testing.T) {
 		"PGQUORUM_SERVICE_PORT_RAFT=7432"))
 }
 
-func TestSecretPrintsNowhere(t *testing.T) {
+func TestSecretIsMasked(t *testing.T) {
 	s := struct{ S Secret }{goodSecret}
 	raw, err := json.Marshal(s)
 	if err != nil {

@@ -17,7 +17,7 @@ func (p *parser) readEnvironment(environ []string) {
 	p.verbatim = make(map[string]string)
 	for _, v := range p.vars {
 		if p.values[roleVar] == RoleWitness && !strings.HasPrefix(v.name, envPrefix) {
-			continue // a witness may have the others' environment, and lack the files that it names for Postgres
+			continue // a witness may share the data nodes' environment without their files
 		}
 		text := Lookup(environ, v.name)
 		verbatim, file := text, ""
@@ -50,7 +50,7 @@ func (p *parser) readEnvironment(environ []string) {
 			value = v.clean(text)
 		}
 		if value == "" && v.secret && strings.HasPrefix(v.name, envPrefix) && secretWeakness(Secret(verbatim)) == "" {
-			value = verbatim // a cluster may run with it
+			value = verbatim // an existing cluster may use it
 		}
 		if value != "" {
 			p.values[v.name], p.verbatim[v.name] = value, verbatim
@@ -59,10 +59,10 @@ func (p *parser) readEnvironment(environ []string) {
 	}
 }
 
-// fileVariable is the variable that names the file of v.
+// fileVariable returns the NAME_FILE variable of v.
 func fileVariable(v variable) variable { return variable{name: v.name + fileSuffix, kind: kindPath} }
 
-// normalize is the meaning of the text of a variable.
+// normalize returns the value of a variable: cleaned, unless it must be taken verbatim.
 func (p *parser) normalize(v variable, text string) string {
 	if p.readsVerbatim(v) || p.isLiteralName(v, text) {
 		return text
@@ -70,10 +70,12 @@ func (p *parser) normalize(v variable, text string) string {
 	return v.clean(text)
 }
 
-// readsVerbatim reports whether a variable is read byte for byte as the base image does. Applications often get the password from the same file.
+// readsVerbatim reports whether a variable is read byte for byte as the base image does. Applications often get the
+// password from the same file.
 func (p *parser) readsVerbatim(v variable) bool { return p.single || v.name == passwordVar }
 
-// isLiteralName reports whether what clean would drop may be a part of a name that is in use. Without it a node would not find its data or its backups.
+// isLiteralName reports whether the characters that clean would strip may belong to a name in use. Stripping them would
+// hide a node's data or its backups.
 func (p *parser) isLiteralName(v variable, text string) bool {
 	cleaned := v.clean(text)
 	switch {
@@ -90,7 +92,7 @@ func (p *parser) isLiteralName(v variable, text string) bool {
 	if dir, local := strings.CutPrefix(text, "file://"); local {
 		return p.exists(dir)
 	}
-	// Blanks at the end of a prefix: the bucket cannot be asked here.
+	// Keep trailing spaces in an S3 prefix: the bucket cannot be checked here.
 	return strings.TrimRight(text, " ") == cleaned && strings.Count(text, "/") > 2 && !strings.Contains(text, "?")
 }
 
@@ -99,7 +101,7 @@ func (p *parser) exists(path string) bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// warnSuspicious warns of a value that works, and probably is not what was meant.
+// warnSuspicious warns of a value that is valid but probably not intended.
 func (p *parser) warnSuspicious(v variable, text, value string) {
 	found := defaultExpansion.FindStringSubmatch(trimInvisible(text))
 	switch {
@@ -117,7 +119,7 @@ func (p *parser) warnSuspicious(v variable, text, value string) {
 	}
 }
 
-// unexpandedHint is the hint for a value with ${NAME} in it; empty: it has none.
+// unexpandedHint returns the hint for a value that contains ${NAME}, or "".
 func unexpandedHint(value string) string {
 	if !unexpandedReference.MatchString(value) {
 		return ""
@@ -125,7 +127,7 @@ func unexpandedHint(value string) string {
 	return "it has a ${...} that nothing has expanded (docker run --env-file never does): write the value itself"
 }
 
-// Setting is Lookup for a variable of the table as a member of a cluster reads it. It opens no file with a secret.
+// Setting returns the value of a known variable as a cluster member reads it. It opens no file that holds a secret.
 func Setting(environ []string, name string, readFile func(string) ([]byte, error)) string {
 	p := &parser{vars: variables(), values: map[string]string{}, readFile: readFile, single: !isOwnVariable(name) && !ClusterMode(environ)}
 	base := strings.TrimSuffix(name, fileSuffix)

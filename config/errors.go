@@ -13,7 +13,7 @@ const (
 	exitConfig   = 78 // EX_CONFIG
 )
 
-// Problem is one mistake.
+// Problem is one configuration error.
 type Problem struct {
 	Variable string // or command line argument
 	Value    string // as given, secrets masked; empty when there is none to show
@@ -39,7 +39,7 @@ func (p Problem) String() string {
 	return b.String()
 }
 
-// Error is everything that is wrong with the configuration.
+// Error lists all problems of a configuration.
 type Error struct{ Problems []Problem }
 
 func (e *Error) Error() string {

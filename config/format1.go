@@ -15,10 +15,11 @@ const (
 	minSecretFormat1       = 16
 )
 
-// newlyManagedSettings are the settings that release 950565f took on the command line, and that pgquorum has managed since.
+// newlyManagedSettings were accepted on the command line by release 950565f, and are managed by pgquorum now.
 var newlyManagedSettings = []string{"recovery_end_command", "sync_replication_slots", "synchronized_standby_slots"}
 
-// ParseFormat1 is Parse for a member of a cluster that release 950565f formed. What that release accepted, and Parse refuses, is a warning.
+// ParseFormat1 is Parse for a member of a cluster that release 950565f formed. What that release accepted, and Parse
+// refuses, is a warning.
 func ParseFormat1(environ, args []string, hostname string, readFile func(string) ([]byte, error)) (Config, []Warning, error) {
 	args, left := withoutManaged(args)
 	p := parseCommon(environ, args, hostname, readFile)
@@ -40,7 +41,8 @@ func ParseFormat1(environ, args []string, hostname string, readFile func(string)
 	return p.result()
 }
 
-// allowFormat1Replication lets the replication role in from where release 950565f did: who chose its password may log in with it.
+// allowFormat1Replication accepts the replication role from the same addresses as release 950565f, since its password
+// may be in use there.
 func (p *parser) allowFormat1Replication() {
 	if len(p.cfg.HBAReplication) == 0 {
 		p.cfg.HBAReplication = List{"samenet"}

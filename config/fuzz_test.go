@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// FuzzEnvironment: any environment is a configuration or an *Error whose every problem names its variable; no panic, and
-// the secret in no message.
+// FuzzEnvironment: any environment is a configuration or an *Error whose every problem names its variable; no panic,
+// and the secret in no message.
 func FuzzEnvironment(f *testing.F) {
 	const secret = "a-secret-that-nobody-prints"
 	f.Add("PGQUORUM_LEASE=3s\nPGQUORUM_PEERS=pg1, pg2:7000;pg3\nPGQUORUM_NODE=pg2", "pg2")

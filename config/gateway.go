@@ -7,8 +7,7 @@ import "slices"
 // TLSRequire is the value of PGQUORUM_GATEWAY_TLS with which a gateway refuses clients without TLS.
 const TLSRequire = "require"
 
-// gatewayVars are the variables that a gateway reads. The others have no effect there, so that a gateway may have a node's
-// environment.
+// gatewayVars are the variables that a gateway reads. It ignores the others, so that it can share a node's environment.
 var gatewayVars = []string{peersVar, gatewayKeyVar, "PGQUORUM_GATEWAY_TLS", "PGQUORUM_RAFT_PORT", "PGQUORUM_LOG_LEVEL", "PGQUORUM_LOG_FORMAT"}
 
 // ParseGateway is Parse for a gateway. Only the fields that a gateway needs are set.

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestGateway: a gateway needs the list of nodes and a key that is not theirs. A node's other settings do not disturb it.
+// TestGateway: a gateway needs the node list and a key other than PGQUORUM_SECRET. It ignores a node's other settings.
 func TestGateway(t *testing.T) {
 	const key = "PGQUORUM_GATEWAY_KEY=f6e0b7c1d2a394856b1f0c9e7a3d5824"
 	cfg, warnings, err := ParseGateway([]string{"PGQUORUM_PEERS=pg1,pg2:7000", key, "POSTGRES_PASSWORD_FILE=/gone"}, noFiles)

@@ -28,8 +28,8 @@ func ClusterMode(environ []string) bool {
 	return lookupClean(environ, peersVar) != "" || lookupClean(environ, peersVar+fileSuffix) != ""
 }
 
-// EntrypointPath is the entrypoint of the base image, and whether the user has chosen it. It does not need a valid Config,
-// because other commands (bash, psql) must run whatever the environment says.
+// EntrypointPath is the entrypoint of the base image, and whether the user has chosen it. It does not need a valid
+// Config, because other commands (bash, psql) must run whatever the environment says.
 func EntrypointPath(environ []string) (name string, chosen bool) {
 	if v := lookupClean(environ, entrypointVar); v != "" {
 		return v, true
@@ -51,10 +51,10 @@ func Lookup(environ []string, name string) string {
 	return value
 }
 
-// CheckSingle checks the environment of a container without PGQUORUM_PEERS. If it shows that a cluster was meant,
-// that is an *Error, because three such containers would be three databases that all accept writes. Two things show
-// that: the secret, which only a cluster needs, and an unknown name, which may be a mistyped PGQUORUM_PEERS. The
-// other variables of a cluster have no effect here, and a warning says so.
+// CheckSingle checks the environment of a container without PGQUORUM_PEERS. It returns an *Error if a cluster was
+// evidently meant, because three such containers would be three writable databases. The signs are PGQUORUM_SECRET, a
+// role other than data, and an unknown name, which may be a mistyped PGQUORUM_PEERS. Other cluster variables have no
+// effect and get a warning.
 func CheckSingle(environ []string) ([]Warning, error) {
 	p := &parser{vars: variables()}
 	p.rejectUnknown(environ)

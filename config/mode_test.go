@@ -43,7 +43,7 @@ func TestSingleMode(t *testing.T) {
 	}
 }
 
-func TestModeAsPeopleSaveIt(t *testing.T) {
+func TestModeWithUncleanValues(t *testing.T) {
 	for _, empty := range []string{`""`, "\r", "${PGQUORUM_PEERS:-}"} {
 		environ := []string{"PGQUORUM_PEERS=" + empty, "PGQUORUM_SECRET=" + empty, "PGQUORUM_ROLE=Data ", `POSTGRES_USER="bob"`}
 		if _, err := CheckSingle(environ); ClusterMode(environ) || err != nil || Setting(environ, "POSTGRES_USER", noFiles) != `"bob"` {

@@ -18,7 +18,7 @@ type parser struct {
 	vars     []variable
 	values   map[string]string // the variables that are not empty, with the content of _FILE variables
 	verbatim map[string]string // the same before they were cleaned
-	single   bool              // the values are for the entrypoint of a single server
+	single   bool              // the values are for the entrypoint of a standalone server
 	hostname string
 	readFile func(string) ([]byte, error)
 	problems []Problem
@@ -35,7 +35,7 @@ func Parse(
 	return p.result()
 }
 
-// parseCommon makes the checks that hold for every cluster.
+// parseCommon does the checks that Parse and ParseFormat1 share.
 func parseCommon(environ, args []string, hostname string, readFile func(string) ([]byte, error)) *parser {
 	p := &parser{vars: variables(), values: make(map[string]string), hostname: hostname, readFile: readFile}
 	p.cfg.resolved = make(map[string]bool)
@@ -62,7 +62,7 @@ func (p *parser) warn(format string, a ...any) {
 	p.warnings = append(p.warnings, Warning(fmt.Sprintf(format, a...)))
 }
 
-// fail records a mistake in a variable. The value is shown unless it is secret.
+// fail records a problem with a variable. The value is shown unless it is a secret.
 func (p *parser) fail(name, fix, format string, a ...any) {
 	problem := Problem{Variable: name, Rule: fmt.Sprintf(format, a...), Fix: fix, Value: p.values[name]}
 	if hint := unexpandedHint(problem.Value); hint != "" {
@@ -79,7 +79,7 @@ func (p *parser) fail(name, fix, format string, a ...any) {
 // called "pgquorum".
 var serviceLink = regexp.MustCompile(`^PGQUORUM_(SERVICE_(HOST|PORT.*)|PORT|PORT_[0-9]+_.*|NAME|ENV_.*)$`)
 
-// rejectUnknown refuses names that we do not know. Otherwise nobody would notice a typo.
+// rejectUnknown rejects unknown PGQUORUM_ variables, which are probably typos.
 func (p *parser) rejectUnknown(environ []string) {
 	known := make(map[string]bool)
 	for _, v := range p.vars {
@@ -128,7 +128,8 @@ func (p *parser) decodeValues() {
 	}
 }
 
-// warnForeign tells users of another image which of our variables they need. The variables of other images have no effect.
+// warnForeign tells users of another image which of our variables they need. The variables of other images have no
+// effect.
 func (p *parser) warnForeign(environ []string) {
 	seen := make(map[string]bool)
 	for _, kv := range environ {
@@ -146,7 +147,7 @@ func (p *parser) warnForeign(environ []string) {
 	slices.Sort(p.warnings)
 }
 
-// foreignVariables are variables of other images, by the beginning of their names.
+// foreignVariables are the prefixes of other images' variables.
 var foreignVariables = []struct{ prefix, of, hint string }{
 	{"REPMGR_", "bitnami/postgresql-repmgr", "list all nodes in PGQUORUM_PEERS, set PGQUORUM_SECRET"},
 	{"POSTGRESQL_", "the Bitnami images", "use POSTGRES_PASSWORD, POSTGRES_USER (the superuser), POSTGRES_DB"},

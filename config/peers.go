@@ -34,7 +34,7 @@ func (p *parser) resolvePeers() {
 	}
 }
 
-// parseMembers reads the list of members, and reports whether it is all right.
+// parseMembers parses PGQUORUM_PEERS and reports whether it is valid.
 func (p *parser) parseMembers() bool {
 	if p.hasProblem(peersName) {
 		return false
@@ -83,7 +83,7 @@ func (p *parser) parseNamedPeer(entry string) (Peer, bool) {
 	return peer, ok
 }
 
-// parsePeer reads host[:port]. The name of a node with a host name depends on the others: see named.
+// parsePeer parses host[:port]. A name derived from a host name depends on the other peers: see assignNames.
 func (p *parser) parsePeer(entry string) (Peer, bool) {
 	host, port := strings.ToLower(entry), p.cfg.RaftPort
 	if addr, err := netip.ParseAddr(strings.Trim(host, "[]")); err == nil && addr.Is6() {
@@ -127,8 +127,9 @@ func (p *parser) parsePeer(entry string) (Peer, bool) {
 // maxLabelLength is the limit of a label in DNS, and of a node's name.
 const maxLabelLength = 63
 
-// assignNames gives a name to each peer that has none: the first label of its host, or the whole host where that label is another
-// node's too, as in db.site1 and db.site2. A host beside its own short form is one node, and keeps the name that shows this.
+// assignNames names each peer that has no name after the first label of its host, or after the whole host if two labels
+// collide, as in db.site1 and db.site2. A host and its own short form get the same name, so that they are reported as a
+// duplicate.
 func assignNames(peers []Peer) []Peer {
 	out := slices.Clone(peers)
 	for i, p := range peers {
@@ -146,7 +147,7 @@ func assignNames(peers []Peer) []Peer {
 	return out
 }
 
-// nameFromFullHost makes a node's name of all labels of a host. A checksum stands for what does not fit.
+// nameFromFullHost derives a node name from all labels of a host. A checksum replaces what exceeds maxLabelLength.
 func nameFromFullHost(host string) cluster.NodeName {
 	name := cluster.NameOf(strings.ReplaceAll(host, ".", "-"))
 	if len(name) <= maxLabelLength {
@@ -210,7 +211,7 @@ func (p *parser) findSelf() {
 	}
 }
 
-// onlyMember returns the index of the member that matches; -1: none does, or several do.
+// onlyMember returns the index of the only member that matches, or -1.
 func (p *parser) onlyMember(match func(Peer) bool) int {
 	i := slices.IndexFunc(p.cfg.Members, match)
 	if i >= 0 && slices.ContainsFunc(p.cfg.Members[i+1:], match) {

@@ -15,11 +15,12 @@ const (
 	apiTokenVar   = "PGQUORUM_API_TOKEN"
 )
 
-// Verbatim has the secrets byte for byte as they were given, which is how version 0.1.0 reads them: with quotes, a carriage return
-// or a byte order mark. Its nodes, gateways and clients know no other spelling. A field is empty if it would equal that of Config.
+// Verbatim holds the secrets byte for byte, with any quotes, carriage return or byte order mark. Version 0.1.0 reads
+// them that way, so its nodes, gateways and clients know no other form. A field is empty if it would equal that of
+// Config.
 type Verbatim struct{ Secret, SecretAlso, GatewayKey, APIToken Secret }
 
-// verbatimSecret returns the other spelling of a secret, if it has one.
+// verbatimSecret returns the uncleaned form of a secret, or "" if cleaning changed nothing.
 func (p *parser) verbatimSecret(name string) Secret {
 	if p.verbatim[name] == p.values[name] {
 		return ""
@@ -27,8 +28,8 @@ func (p *parser) verbatimSecret(name string) Secret {
 	return Secret(p.verbatim[name])
 }
 
-// isReused reports whether a secret was given for one of the others too. If they differ in spelling alone, a cluster may run with
-// them, so that is a warning.
+// isReused reports whether a secret has the same value as one of the others. Values that are equal only after cleaning
+// get a warning, because an existing cluster may use them.
 func (p *parser) isReused(name string, others ...string) bool {
 	for _, other := range others {
 		if p.verbatim[name] == p.verbatim[other] {
@@ -41,8 +42,8 @@ func (p *parser) isReused(name string, others ...string) bool {
 	return false
 }
 
-// requireStrong refuses a secret that a person may have made up. Everybody who can reach a node can test guesses for as long
-// as he likes, with the certificate that the node shows.
+// requireStrong rejects a guessable secret. The certificate that a node presents to any client allows an offline
+// brute-force attack.
 func (p *parser) requireStrong(name string, secret Secret) {
 	const shared = "is too easy to guess: POSTGRES_PASSWORD is the same, and applications know that"
 	why, verbatim, password := secretWeakness(secret), Secret(p.verbatim[name]), p.cfg.Postgres.Password
@@ -53,14 +54,14 @@ func (p *parser) requireStrong(name string, secret Secret) {
 	case verbatim == password:
 		p.fail(name, secretFix(name), "%s", cmp.Or(why, shared))
 	case why == "":
-	case secretWeakness(verbatim) == "": // a cluster may run with it
+	case secretWeakness(verbatim) == "": // an existing cluster may use it
 		p.warn("%s %s (docs/security.md says how to change it)", name, why)
 	default:
 		p.fail(name, secretFix(name), "%s", why)
 	}
 }
 
-// secretWeakness says why a secret is easy to guess; empty: it is not.
+// secretWeakness returns why a secret is easy to guess, or "".
 func secretWeakness(secret Secret) string {
 	text := []rune(secret.Reveal())
 	distinct := slices.Clone(text)
@@ -99,7 +100,7 @@ func (p *parser) validateSecret() {
 	p.requireStrong(name, p.cfg.Secret)
 	switch {
 	case p.cfg.SecretAlso.Empty():
-	case p.verbatim[also] == p.verbatim[name]: // two spellings are two secrets to version 0.1.0
+	case p.verbatim[also] == p.verbatim[name]: // to 0.1.0, two spellings are two secrets
 		p.fail(also, "leave it unset, or give it the other one", "is PGQUORUM_SECRET's value too")
 	default:
 		p.requireStrong(also, p.cfg.SecretAlso)
@@ -112,7 +113,7 @@ func (p *parser) validateGatewayKey() {
 	case p.cfg.GatewayKey.Empty():
 		if p.cfg.GatewayPort != 0 && !p.hasProblem(gatewayKeyVar) {
 			p.fail(gatewayKeyVar, "make one with\n    openssl rand -hex 32\n  and give the same to every node",
-				"is missing, and PGQUORUM_GATEWAY_PORT is set: without the key no node tells a gateway who is primary")
+				"is missing, and PGQUORUM_GATEWAY_PORT is set: the nodes accept no gateway without the key")
 		}
 	case p.isReused(gatewayKeyVar, secretVar, secretAlsoVar):
 		p.fail(gatewayKeyVar, "make another one", "is the nodes' secret too, which a gateway must not know")
@@ -121,13 +122,13 @@ func (p *parser) validateGatewayKey() {
 	}
 }
 
-// validateAPIToken checks the token for orders over HTTP, if there is one.
+// validateAPIToken checks the token for HTTP requests, if it is set.
 func (p *parser) validateAPIToken() {
 	const name = apiTokenVar
 	switch {
 	case p.cfg.APIToken.Empty():
 	case p.isReused(name, secretVar, secretAlsoVar, gatewayKeyVar):
-		p.fail(name, "make another one", "is also another secret of this cluster, which opens more")
+		p.fail(name, "make another one", "is also another secret of this cluster, which grants more access")
 	default:
 		p.requireStrong(name, p.cfg.APIToken)
 	}

@@ -51,13 +51,13 @@ func (s Secret) LogValue() slog.Value { return slog.StringValue(s.String()) }
 // Size is a number of bytes.
 type Size int64
 
-// Patience is how long to wait before something is given up; zero: for ever, which users write as "never".
+// Patience is an optional timeout. Zero means none, which users write as "never".
 type Patience time.Duration
 
 // List is a list of words.
 type List []string
 
-// The rules of the simple types. Users read these texts in error messages.
+// Parse errors of the simple types, as users see them.
 var (
 	errBool            = errors.New("must be one of 1 0 true false yes no on off")
 	errDuration        = errors.New("must be a duration such as 500ms, 10s, 2m or 14d; a bare number is seconds")
@@ -98,7 +98,8 @@ func parseBool(s string) (bool, error) {
 var unitGap = regexp.MustCompile(`([0-9]) +([a-z])`)
 
 func parseDuration(s string) (time.Duration, error) {
-	s = strings.Replace(unitGap.ReplaceAllString(strings.TrimSpace(s), "$1$2"), "min", "m", 1) // as Postgres writes it: 2 min
+	// As Postgres writes it: 2 min.
+	s = strings.Replace(unitGap.ReplaceAllString(strings.TrimSpace(s), "$1$2"), "min", "m", 1)
 	if n, err := strconv.ParseInt(s, 10, 64); err == nil {
 		if n < 0 || n > math.MaxInt64/int64(time.Second) {
 			return 0, errDuration
@@ -130,7 +131,8 @@ func parseOptionalTimeout(s string) (Patience, error) {
 	return Patience(d), nil
 }
 
-// parseSize reads a size in the units of Postgres: powers of 1024. It takes those of Docker (16m) and Kubernetes (16Mi) too.
+// parseSize reads a size in the units of Postgres: powers of 1024. It takes those of Docker (16m) and Kubernetes (16Mi)
+// too.
 func parseSize(s string) (Size, error) {
 	s = strings.TrimSpace(s)
 	number := strings.TrimRightFunc(s, unicode.IsLetter)

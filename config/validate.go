@@ -108,8 +108,8 @@ func (p *parser) validateTimeouts() {
 	}
 }
 
-// LongStop is how long a planned stop may take if that is longer than Docker waits by default; otherwise zero. A
-// container cannot know how long Docker really waits for it.
+// LongStop returns how long a planned stop may take if that exceeds Docker's default grace period, and otherwise zero.
+// A container cannot find out its real grace period.
 func (c Config) LongStop() time.Duration {
 	if budget := c.StopTimeout + c.StopGuard; budget > dockerGrace {
 		return budget
@@ -134,8 +134,8 @@ func (p *parser) validateRejoin() {
 // hostName matches a host name in pg_hba.conf. One that begins with a dot stands for a whole domain.
 var hostName = regexp.MustCompile(`^\.?\w([\w.-]*\w)?$`)
 
-// validateHBAAddresses refuses entries that Postgres cannot read, because it would not start with them. It also adds the mask
-// that Postgres expects after an address.
+// validateHBAAddresses refuses entries that Postgres cannot read, because it would not start with them. It also adds
+// the mask that Postgres expects after an address.
 func (p *parser) validateHBAAddresses() {
 	const name = "PGQUORUM_HBA_REPLICATION"
 	for i, text := range p.cfg.HBAReplication {
@@ -150,7 +150,7 @@ func (p *parser) validateHBAAddresses() {
 	}
 }
 
-// validateCertNames refuses what no client can have as its host.
+// validateCertNames rejects entries that are neither host names nor IP addresses.
 func (p *parser) validateCertNames() {
 	for _, name := range p.cfg.CertNames {
 		if _, err := netip.ParseAddr(name); err != nil && !hostRule.MatchString(strings.ToLower(name)) {
@@ -193,7 +193,7 @@ func Inside(path, dir string) bool {
 	return err == nil && rel != ".." && !strings.HasPrefix(rel, "../")
 }
 
-// validatePorts refuses a number that two listeners would have. A node's gateway has three ports in a row.
+// validatePorts rejects a port that two listeners would share. A node's gateway takes three consecutive ports.
 func (p *parser) validatePorts() {
 	taken := map[int]string{}
 	if !p.cfg.Witness() {

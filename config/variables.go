@@ -11,7 +11,7 @@ import (
 // variable is one row of the table of variables, read from a struct field's tags.
 type variable struct {
 	field, name, def, kind, scope, doc string
-	secret, list, allowsFile           bool // twin: NAME_FILE may be set instead
+	secret, list, allowsFile           bool // allowsFile: NAME_FILE may be set instead
 }
 
 // variables reads the table from the tags of Config.
@@ -35,11 +35,11 @@ func variablesOf(t reflect.Type) []variable {
 	return out
 }
 
-// publicTypes are words of the types whose values hold no secret. A new type is hidden until it has one of them.
+// publicTypes matches the type tags whose values cannot be secret. Values of any other type are masked.
 var publicTypes = regexp.MustCompile(`\b(address(es)?|boolean|duration|hosts?|method|name|or|path|port|size|to)\b`)
 
-// Public are the variables that we read, as NAME=value, for others to see. Of those that may hold a secret it only says that they are
-// set.
+// Public returns the variables that pgquorum reads, as NAME=value, for a bug report. Values that may be secret are
+// masked.
 func Public(environ []string) []string {
 	var out []string
 	for _, v := range variables() {
@@ -71,7 +71,7 @@ func closestName(name string, known []variable) string {
 	return best
 }
 
-// editDistance is how many letters have to be changed, added, removed or swapped with their neighbour.
+// editDistance counts the insertions, deletions, substitutions and transpositions that turn a into b.
 func editDistance(a, b string) int {
 	before, last, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
 	for j := range last {

@@ -22,8 +22,9 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
-// runClusterMode runs a cluster member until its container ends. As root it does only what needs root: it reads the settings and
-// secrets, makes the directories and takes the volume's lock. Everything else runs as the image's postgres user.
+// runClusterMode runs a cluster member until its container ends. As root it does only what needs root: it reads the
+// settings and secrets, makes the directories and takes the volume's lock. Everything else runs as the image's postgres
+// user.
 func runClusterMode(ctx context.Context, args []string, in invocation) int {
 	signals, uncatch := signals.Signals()
 	defer uncatch()
@@ -62,7 +63,7 @@ func runClusterMode(ctx context.Context, args []string, in invocation) int {
 	asRoot := os.Geteuid() == 0
 	stopped, err := untilStop(ctx, signals, m.prepare)
 	switch {
-	case stopped != 0: // a member that is asked to stop ends with code 0, also as early as this
+	case stopped != 0: // a requested stop exits with 0, even this early
 		return exitOK
 	case err == nil:
 		if how := secretExposure(in.env, asRoot); how != "" && !cfg.Witness() {
@@ -84,8 +85,8 @@ func runClusterMode(ctx context.Context, args []string, in invocation) int {
 	return exitFailure
 }
 
-// secretExposure says how PGQUORUM_SECRET can be read from SQL; empty: it cannot. Whoever may read files in SQL does so as Postgres'
-// user, and by now we run as that user too.
+// secretExposure returns how PGQUORUM_SECRET can be read from SQL, or "". SQL reads server files as the postgres user,
+// which is also our user by now.
 func secretExposure(env []string, asRoot bool) string {
 	const who = " can be read from SQL by superusers and members of pg_read_server_files, who could then join the cluster: "
 	if !asRoot {
@@ -101,15 +102,15 @@ func secretExposure(env []string, asRoot bool) string {
 	return ""
 }
 
-// ignoredRestoreWarning says that PGQUORUM_RESTORE has no effect; empty: it is not set, or may have one. Who meant to restore, and has started a node on
-// an old volume, must not take the old cluster for the restored one.
+// ignoredRestoreWarning returns a warning if PGQUORUM_RESTORE is set and has no effect. An operator who started a node
+// on an old volume must not mistake the old cluster for the restored one.
 func ignoredRestoreWarning(moment, stateDir, dataDir string) string {
 	unfinished, _ := datadir.New(datadir.Options{Path: dataDir, State: stateDir}).InitUnfinished()
 	if moment == "" || unfinished || !exists(filepath.Join(dataDir, "PG_VERSION")) {
 		return ""
 	}
-	return "PGQUORUM_RESTORE has no effect, because this node had data when it started. If you expected a restore now, these are the old data: " +
-		"begin again, with new volumes for all nodes. If it was done earlier, take the setting out"
+	return "PGQUORUM_RESTORE has no effect, because this node had data when it started. If you expected a restore now, this is the old data: " +
+		"start again with empty volumes on all nodes. If the restore was done earlier, remove the variable"
 }
 
 func (m *member) run(ctx context.Context, signals <-chan os.Signal) int {

@@ -28,7 +28,8 @@ func TestConfigurationErrorsEndIn78(t *testing.T) {
 	}
 }
 
-// TestIdleRestore: a node on an old volume says that it restores nothing. One whose restore was broken off does not: it begins again.
+// TestIdleRestore: a node on an old volume warns that it restores nothing. One whose restore was interrupted does not,
+// because it restores again.
 func TestIdleRestore(t *testing.T) {
 	state, data := t.TempDir(), t.TempDir()
 	says := func(moment string) bool { return ignoredRestoreWarning(moment, state, data) != "" }

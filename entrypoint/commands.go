@@ -25,7 +25,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/scaffold"
 )
 
-// invocation is what a command may use of the outside world.
+// invocation is the arguments, environment and standard streams of a command.
 type invocation struct {
 	args           []string // after the command's name
 	env            []string
@@ -33,21 +33,21 @@ type invocation struct {
 	stdout, stderr io.Writer
 }
 
-// command is one word of the command line, or two.
+// command is a subcommand. Its name has one or two words.
 type command struct {
-	name, help string // no help: not listed
+	name, help string // a command without help is hidden
 	run        func(ctx context.Context, in invocation) int
-	argsUsage  string                                    // the arguments of run, in words; empty: none
-	callNode   func(ctx context.Context, c cli.Call) int // in place of run: one that talks to the node, and knows --help
+	argsUsage  string                                    // synopsis; empty: no arguments
+	callNode   func(ctx context.Context, c cli.Call) int // replaces run for commands of package cli
 }
 
-// section is a part of the list of commands.
+// section is a group of commands in the help output.
 type section struct {
 	title    string
 	commands []command
 }
 
-// sections have all commands. Those that give an order to the cluster come from package cluster.
+// sections returns all commands. The cluster operations come from package cluster.
 func sections() []section {
 	var orders []command
 	for _, o := range cluster.Operations() {
@@ -58,28 +58,28 @@ func sections() []section {
 		onStore = append(onStore, command{name: string(o.Op), help: o.Help, callNode: cli.Store(o)})
 	}
 	return []section{
-		{"See what is going on", []command{
+		{"Inspect the cluster", []command{
 			{name: "status", help: "show the cluster as this node sees it (--watch: live)", callNode: cli.Status},
-			{name: "doctor", help: "look for what is wrong, on all nodes, and say what to do", callNode: cli.Doctor},
-			{name: "history", help: "list the changes of the primary, each with its outage and its cause", callNode: cli.History},
-			{name: "explain", help: "say what happened at the last change of the primary, or in EPOCH", callNode: cli.Explain},
-			{name: "discarded", help: "say which transactions the cluster went on without, and where their rows are", callNode: cli.Discarded},
+			{name: "doctor", help: "check all nodes for problems and suggest fixes", callNode: cli.Doctor},
+			{name: "history", help: "list failovers and switchovers with their outage and cause", callNode: cli.History},
+			{name: "explain", help: "explain the last failover or switchover, or that of EPOCH", callNode: cli.Explain},
+			{name: "discarded", help: "list transactions discarded after a failover, and where their rows are saved", callNode: cli.Discarded},
 			{name: "backups", help: "list what can be restored from PGQUORUM_BACKUP", run: backupsCommand},
 			{name: "report", help: "print status, history and settings for a bug report, without secrets", callNode: cli.Report},
-			{name: "psql", help: "run psql on the primary, from any node; it takes psql's arguments", argsUsage: "[ARGUMENTS OF psql]", run: operatorCommand(cli.Psql, "")},
+			{name: "psql", help: "connect psql to the primary, from any node", argsUsage: "[ARGUMENTS OF psql]", run: operatorCommand(cli.Psql, "")},
 		}},
-		{"Change it", orders},
-		{"Keep locks and small values that outlive Postgres", onStore},
+		{"Manage the cluster", orders},
+		{"Key-value store (works while Postgres is down)", onStore},
 		{"For containers and scripts", []command{
 			{name: "init", help: scaffold.Help, run: initCommand},
 			{name: "run", help: "run Postgres (the container's entrypoint); arguments as for the image's own", run: runCommand},
 			{name: strings.Join(gatewayproc.Args, " "), run: nodeGatewayCommand},
-			{name: "gateway", help: "lead clients to the primary, in a container without Postgres", run: gatewayCommand},
-			{name: "health", help: "for health checks: is this node alive (--ready: and in service)", callNode: cli.Health},
-			{name: "ca", help: "print the certificate by which clients verify Postgres (sslmode=verify-full)", callNode: cli.CA},
-			{name: "completion", help: "print what makes bash or zsh complete these commands", argsUsage: "bash|zsh", run: completionCommand},
-			{name: "kit", help: "leave the Postgres of this image on the volume at once, for newer images", run: kitCommand},
-			{name: "extension", help: "for a Dockerfile: put the functions in SQL into the image (CREATE EXTENSION pgquorum)", run: extensionCommand},
+			{name: "gateway", help: "route clients to the primary, in a container without Postgres", run: gatewayCommand},
+			{name: "health", help: "check that this node is alive (--ready: and serving)", callNode: cli.Health},
+			{name: "ca", help: "print the CA certificate for clients (sslmode=verify-full)", callNode: cli.CA},
+			{name: "completion", help: "print the completion script for bash or zsh", argsUsage: "bash|zsh", run: completionCommand},
+			{name: "kit", help: "save this image's Postgres binaries to the volume now, for a major upgrade", run: kitCommand},
+			{name: "extension", help: "in a Dockerfile: install the files for CREATE EXTENSION pgquorum", run: extensionCommand},
 			{name: "version", help: "print the version", run: versionCommand},
 			{name: "watchdog", run: watchdogCommand},
 			{name: "archive", run: archiveCommand},
@@ -115,7 +115,7 @@ func run(ctx context.Context, args, env []string, stdin io.Reader, stdout, stder
 	return unknownCommand(args, in)
 }
 
-// start runs a command, or says what it takes. The arguments of "run" are those of the image's entrypoint, also --help.
+// start runs a command or prints its usage. "run" passes all arguments, even --help, to the image's entrypoint.
 func (c command) start(ctx context.Context, in invocation) int {
 	switch {
 	case c.callNode != nil:
@@ -147,7 +147,7 @@ func listCommands(w io.Writer, commands []command) {
 	}
 }
 
-// unknownCommand answers what is no command: the first word of some, as "member" is, or a typing error.
+// unknownCommand handles a command group such as "member" without a subcommand, and typos.
 func unknownCommand(args []string, in invocation) int {
 	var all, below []command
 	for _, s := range sections() {
@@ -180,7 +180,7 @@ func unknownCommand(args []string, in invocation) int {
 	return exitUsage
 }
 
-// editDistance is how many letters have to be added, removed or changed to make b of a.
+// editDistance is the Levenshtein distance between a and b.
 func editDistance(a, b string) int {
 	row := make([]int, len(b)+1)
 	for j := range row {
@@ -201,7 +201,7 @@ func editDistance(a, b string) int {
 	return row[len(b)]
 }
 
-// completionCommand helps shells to complete what somebody types.
+// completionCommand prints the shell completion script.
 func completionCommand(ctx context.Context, in invocation) int {
 	commands := map[string]func(context.Context, cli.Call) int{}
 	for _, s := range sections() {
@@ -219,10 +219,10 @@ func versionCommand(_ context.Context, in invocation) int {
 	return exitOK
 }
 
-// watchdogCommand is the watchdog process, which process 1 starts. Nobody else needs this command.
+// watchdogCommand is the watchdog process. Only PID 1 starts it.
 func watchdogCommand(context.Context, invocation) int { return watchdog.Main() }
 
-// archiveCommand makes the backups of a node. Process 1 starts it there, and nobody else needs it.
+// archiveCommand is the backup process of a node. Only PID 1 starts it.
 func archiveCommand(ctx context.Context, in invocation) int {
 	signals, release := signals.Signals()
 	defer release()
@@ -251,7 +251,7 @@ func walGetCommand(ctx context.Context, in invocation) int {
 	return code
 }
 
-// backupsCommand lists what can be restored. It asks the bucket, and so works in a container without a cluster too.
+// backupsCommand lists the backups. It reads the repository directly, so it needs no cluster.
 func backupsCommand(ctx context.Context, in invocation) int {
 	if err := archive.List(ctx, in.env, in.stdout); err != nil {
 		fmt.Fprintln(in.stderr, err)
@@ -270,7 +270,7 @@ func docsCommand(_ context.Context, in invocation) int {
 	return exitOK
 }
 
-// extensionCommand puts the extension pgquorum into an image.
+// extensionCommand installs the pgquorum extension into an image.
 func extensionCommand(_ context.Context, in invocation) int {
 	bin, err := binDir(in.env)
 	if err == nil {
@@ -296,7 +296,7 @@ func initCommand(_ context.Context, in invocation) int {
 	return exitFailure
 }
 
-// operatorCommand makes a command of one of package cli's, which talk to the node in this container. help is what it does.
+// operatorCommand adapts a command of package cli, which talks to the node in this container.
 func operatorCommand(f func(context.Context, cli.Call) int, help string) func(context.Context, invocation) int {
 	return func(ctx context.Context, in invocation) int {
 		call := cli.Call{
@@ -307,7 +307,7 @@ func operatorCommand(f func(context.Context, cli.Call) int, help string) func(co
 		if !maySwitchUser {
 			return f(ctx, call)
 		}
-		// docker exec is root, and these commands read files that Postgres' user can change.
+		// docker exec runs as root, and these commands read files that the postgres user can change.
 		code := exitFailure
 		err := nodeUser(cli.SocketPath(call.Getenv), call.Getenv("PGDATA")).runAs(func() error {
 			code = f(ctx, call)
@@ -320,5 +320,5 @@ func operatorCommand(f func(context.Context, cli.Call) int, help string) func(co
 	}
 }
 
-// maySwitchUser is false in tests, which call run beside others, and must keep their user.
+// maySwitchUser is false in tests, which call run concurrently and must keep their user.
 var maySwitchUser bool

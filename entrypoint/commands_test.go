@@ -21,11 +21,11 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write the output of the commands into docs/commands.md")
 
-// commandBlock is a block of a page with a command and its output.
+// commandBlock matches a code block that shows a command and its output.
 var commandBlock = regexp.MustCompile("(?s)```\n\\$ pgquorum ([^\n]+)\n(.*?)```")
 
-// TestCommandsPage: what docs/commands.md shows is what the commands print, given the answers of a real cluster whose primary was killed
-// before. They are in testdata/cluster.json.
+// TestCommandsPage: what docs/commands.md shows is what the commands print, given the answers of a real cluster whose
+// primary was killed before. They are in testdata/cluster.json.
 func TestCommandsPage(t *testing.T) {
 	var cluster struct {
 		Status status.Doc
@@ -106,7 +106,7 @@ func TestCommands(t *testing.T) {
 	}
 }
 
-// TestHelp: with --help each command says what it does and takes, and does nothing. The arguments of "run" are the image's entrypoint's.
+// TestHelp: with --help, each command prints its description and usage and does nothing else. "run" passes --help on.
 func TestHelp(t *testing.T) {
 	command := serveLocalSocket(t, api.Options{Node: &singleNode{}})
 	for _, s := range sections() {

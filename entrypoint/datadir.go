@@ -19,7 +19,8 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/volume"
 )
 
-// locateDataDir finds where this member has its data and its state, and what others left on its volume (PROTOCOL 9.3, 9.11).
+// locateDataDir finds this member's data and state directories, and any data that other images left on its volume
+// (PROTOCOL 9.3, 9.11).
 func (m *member) locateDataDir(ctx context.Context) error {
 	asked := volume.Asked{
 		DataDir: m.cfg.Postgres.DataDir, StateDir: m.cfg.StateDir, Major: imageMajor(m.in.env, m.binDir), Node: string(m.cfg.Self.Name),
@@ -37,12 +38,13 @@ func (m *member) locateDataDir(ctx context.Context) error {
 		}
 		if err := m.user.runAs(func() error { return volume.Resume(l.DataDir) }); err != nil {
 			m.old = node.Old{Waits: err.Error(), Member: true}
-			return nil //nolint:nilerr // the node runs, without Postgres, and says so
+			return nil //nolint:nilerr // the node runs without Postgres and reports why
 		}
 		if facts, err = volume.Look(asked); err != nil {
 			return err
 		}
-		// Root gives the data directory to Postgres' user, who can write the journal of a move. So it has to be the one that is checked below.
+		// Root chowns the data directory to the postgres user, who can write the journal. So the directory must be the
+		// one that is checked below.
 		if l = volume.Find(asked, facts); l.DataDir != m.dataDir || l.StateDir != m.stateDir {
 			return fmt.Errorf("%w: after an interrupted move to %s, the data are in %s: start the container again", errEnvironment, m.dataDir, l.DataDir)
 		}
@@ -60,17 +62,19 @@ func (m *member) locateDataDir(ctx context.Context) error {
 	return nil
 }
 
-// planAdoption decides what to do with data that others left on the volume.
+// planAdoption decides what to do with data that another image left on the volume.
 func (m *member) planAdoption(asked volume.Asked, facts volume.Facts, l volume.Layout) {
 	member := exists(m.statePath("raft"))
-	if member && (len(l.Old) == 0 || exists(m.statePath("plan.json"))) { // an interrupted clone or rewind goes on
+	if member && (len(l.Old) == 0 || exists(m.statePath("plan.json"))) { // an interrupted clone or rewind resumes
 		return
 	}
 	offered := slices.ContainsFunc(facts.Data, func(d volume.Data) bool { return m.alreadyOffered(d.SystemID) })
 	choice := l.Choose(asked, facts, m.cfg.Adopt || offered, member)
 	if d := choice.Adopt; d != nil && d.PIDFile && m.ownedByOtherUser(d.Path) {
 		if err := l.Sound(asked, d.Path); err != nil {
-			choice = volume.Choice{Waits: err.Error() + "; then restart this container, which takes their files over from another user"}
+			choice = volume.Choice{
+				Waits: err.Error() + "; then restart this container, which takes their files over from another user",
+			}
 		}
 	}
 	m.old = node.Old{Waits: choice.Waits, Member: member && choice.Waits != ""}
@@ -81,23 +85,23 @@ func (m *member) planAdoption(asked volume.Asked, facts volume.Facts, l volume.L
 	}
 }
 
-// ownedByOtherUser reports whether data belong to another user than ours, as those of an Alpine image do. A server that still runs on them
-// would crash if we changed the owner of its files.
+// ownedByOtherUser reports whether the data belongs to another UID, as that of an Alpine image does. A chown would
+// crash a server that still runs on it.
 func (m *member) ownedByOtherUser(path string) bool {
 	info, err := os.Stat(filepath.Join(path, "PG_VERSION"))
 	return err != nil || ownerUID(info) != m.user.UID
 }
 
-// alreadyOffered reports whether an earlier start of this node has offered these data. Then its peers may have formed the cluster with
-// them.
+// alreadyOffered reports whether an earlier start offered this data for bootstrap. The peers may then have formed the
+// cluster with it.
 func (m *member) alreadyOffered(id cluster.SystemID) bool {
 	var o cluster.Offer
 	text, err := os.ReadFile(m.statePath("offer.json"))
 	return err == nil && json.Unmarshal(text, &o) == nil && o.HasData && o.System == id
 }
 
-// prepareInactive prepares a node that must not touch its volume. To talk with its peers it still needs a state directory. That one
-// is made in the container and lost with it, so the identity in it is used only once.
+// prepareInactive prepares a node that must not touch its volume. To talk to its peers it still needs a state
+// directory, which it creates inside the container. The identity there is used only once.
 func (m *member) prepareInactive() error {
 	if !m.tryRunDir(runtimeDir) && !m.tryRunDir(filepath.Join(socketDir, "pgquorum")) {
 		return fmt.Errorf("%w: %s", errEnvironment, m.old.Waits)
@@ -119,8 +123,8 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// singleDataDir finds the data directory in single mode: PGDATA, or the place on the volume where an older image has left data. It
-// moves no data, except to finish a move that a cluster member has begun.
+// singleDataDir returns the data directory of a standalone server: PGDATA, or wherever an older image left data on the
+// volume. It moves no data, except to finish a move that a cluster member began.
 func singleDataDir(ctx context.Context, env []string) (string, error) {
 	pgdata := config.Lookup(env, "PGDATA")
 	asked, ok := volumeRequest(env, pgdata)
@@ -138,7 +142,7 @@ func singleDataDir(ctx context.Context, env []string) (string, error) {
 	}
 	l := volume.Find(asked, facts)
 	if volume.Moving(l.DataDir) {
-		var lock volumeLock // the member that moves them may still run
+		var lock volumeLock // the member that began the move may still run
 		defer lock.Close()
 		if path := filepath.Join(l.StateDir, lockFile); exists(path) {
 			if err := lock.acquire(ctx, path, lockWait, func() {}); err != nil {
@@ -160,13 +164,14 @@ func singleDataDir(ctx context.Context, env []string) (string, error) {
 	return l.InPlace(asked, facts)
 }
 
-// volumeRequest is what a single server asks about its volume; false: its data directory or its programs are not known.
+// volumeRequest describes a standalone server to package volume. It returns false if PGDATA or the binaries are
+// unknown.
 func volumeRequest(env []string, pgdata string) (volume.Asked, bool) {
 	bin, err := binDir(env)
 	return volume.Asked{DataDir: filepath.Clean(pgdata), Major: imageMajor(env, bin)}, pgdata != "" && err == nil
 }
 
-// inspectVolume looks as Postgres' user if root may not: it can be without CAP_DAC_OVERRIDE.
+// inspectVolume inspects the volume, as the postgres user if root lacks CAP_DAC_OVERRIDE.
 func inspectVolume(asked volume.Asked) (f volume.Facts, err error) {
 	if f, err = volume.Look(asked); !errors.Is(err, os.ErrPermission) {
 		return f, err
@@ -182,7 +187,7 @@ func inspectVolume(asked volume.Asked) (f volume.Facts, err error) {
 	return f, err
 }
 
-// peekDataDir is PGDATA for a program that may start Postgres by itself. Nothing is moved or reported.
+// peekDataDir returns PGDATA for a command that may start Postgres itself. It moves and reports nothing.
 func peekDataDir(env []string) string {
 	pgdata := config.Lookup(env, "PGDATA")
 	asked, ok := volumeRequest(env, pgdata)
@@ -199,7 +204,8 @@ func peekDataDir(env []string) string {
 	return pgdata
 }
 
-// ephemeralReason says why a path does not outlive the container; empty: it does, or the user has allowed that it does not.
+// ephemeralReason returns why a path does not outlive the container. It returns "" if it does, or if
+// PGQUORUM_ALLOW_EPHEMERAL is set.
 func (m *member) ephemeralReason(path string) string {
 	if m.cfg.AllowEphemeral {
 		return ""

@@ -11,7 +11,7 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/volume"
 )
 
-// Files are not taken from a server that runs as another user (the Alpine images have other numbers): it would end.
+// Files of a running server with another UID, as in the Alpine images, are not chowned: it would crash.
 func TestFilesOfARunningServerStayItsOwn(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	if err := os.Mkdir(dir, 0o700); err != nil {

@@ -22,19 +22,19 @@ type runMode int
 
 const (
 	modePassthrough runMode = iota // not a server: the image's entrypoint replaces this process
-	modeSingle                     // an ordinary single Postgres, with us as process 1
+	modeSingle                     // a standalone server, with us as PID 1
 	modeCluster                    // a member of a cluster
 )
 
-// helpFlags are arguments for which the image's entrypoint makes no database, at whatever place they stand.
+// helpFlags make the image's entrypoint skip initdb, in any position.
 var helpFlags = []string{"-?", "--help", "--describe-config", "-V", "--version"}
 
 func asksForHelp(args []string) bool {
 	return slices.ContainsFunc(args, func(a string) bool { return slices.Contains(helpFlags, a) })
 }
 
-// dispatch decides what runs. No arguments mean postgres: a Dockerfile that sets ENTRYPOINT silently loses the CMD of its base
-// image, and without arguments the image's own entrypoint ends with code 0 and no message.
+// dispatch decides what runs. No arguments mean postgres: a Dockerfile that sets ENTRYPOINT silently loses the CMD of
+// its base image, and without arguments the image's own entrypoint ends with code 0 and no message.
 func dispatch(args, env []string) (runMode, []string) {
 	if len(args) == 0 {
 		args = []string{"postgres"}
@@ -66,7 +66,7 @@ func runCommand(ctx context.Context, in invocation) int {
 				"begin the command with the word postgres, and put what has to run before it into PGQUORUM_PRESTART\n", args[0])
 			return exitConfig
 		}
-		if !config.ClusterMode(in.env) && slices.ContainsFunc(args, calls) { // for another program, $PGDATA is where new data go
+		if !config.ClusterMode(in.env) && slices.ContainsFunc(args, calls) { // any other command gets PGDATA unchanged
 			in.env = withPGDATA(in.env, peekDataDir(in.env))
 		}
 		return execEntrypoint(args, in.env, in.stderr)
@@ -77,7 +77,7 @@ func runCommand(ctx context.Context, in invocation) int {
 	return runSingle(ctx, args, in)
 }
 
-// serverCall matches the usual ways in which a wrapper starts a server. No list can know them all.
+// serverCall matches the usual ways in which a wrapper script starts a server. It is a heuristic.
 const serverCall = `(?m)^([^#\n]*[^\w#-])?(docker-entrypoint\.sh|((exec|(gosu|su-exec) +\S+) +(\S*/)?postgres([^\w/.-]|$)))|(^|&&|;) *postgres +-`
 
 // startsServer reports whether a command that does not begin with the word postgres starts a server all the same.
@@ -85,11 +85,12 @@ func startsServer(args []string) bool {
 	if filepath.Base(args[0]) == "postgres" {
 		return !asksForHelp(args)
 	}
-	calls := regexp.MustCompile(serverCall).MatchString // here, because most starts never need it
+	calls := regexp.MustCompile(serverCall).MatchString // compiled late: most starts never need it
 	return calls(strings.Join(args, " ")) || slices.ContainsFunc(args, func(a string) bool { return calls(a + "\n" + readScript(a)) })
 }
 
-// readScript is the text of a small file; empty: this is none. A pipe is left alone: it is for the program.
+// readScript returns the contents of a small regular file, or "". It does not consume a pipe, which is meant for the
+// command.
 func readScript(path string) string {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || info.Size() > 64<<10 {
 		return ""
@@ -98,7 +99,7 @@ func readScript(path string) string {
 	return string(text)
 }
 
-// execEntrypoint becomes the image's own entrypoint, or what stands in for it. It returns only when that is impossible.
+// execEntrypoint execs the image's entrypoint or our substitute. It returns only on failure.
 func execEntrypoint(args, env []string, stderr io.Writer) int {
 	e, err := findEntrypoint(env)
 	if err == nil {
@@ -107,7 +108,7 @@ func execEntrypoint(args, env []string, stderr io.Writer) int {
 	return execFailure("the image's entrypoint", err, stderr)
 }
 
-// execFailure says why this process could not become another program, and returns the code that a shell would end with.
+// execFailure reports a failed exec and returns the exit code that a shell would use.
 func execFailure(what string, err error, stderr io.Writer) int {
 	fmt.Fprintf(stderr, "pgquorum: run %s: %v\n", what, err)
 	if errors.Is(err, syscall.EACCES) {

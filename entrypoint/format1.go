@@ -14,11 +14,12 @@ import (
 	"github.com/pgquorum/pgquorum/internal/entrypoint/format1"
 )
 
-// format1ProbeTimeout is how long a node with an empty volume looks for a cluster that may keep its settings, before it refuses them.
+// format1ProbeTimeout is how long a node with an empty volume probes its peers for a migrated cluster before it rejects
+// the old settings.
 const format1ProbeTimeout = 3 * time.Second
 
-// parseMember reads the settings of a member. Those of release 950565f are accepted if the node belongs to a cluster that this
-// release formed (PROTOCOL 2.5.f). It changes nothing on the volume.
+// parseMember reads a member's configuration. It accepts the settings of release 950565f if that release formed the
+// cluster (PROTOCOL 2.5.f). It changes nothing on the volume.
 func parseMember(ctx context.Context, env, args []string, hostname string) (config.Config, []config.Warning, error) {
 	cfg, warnings, err := config.Parse(env, args, hostname, os.ReadFile)
 	if err == nil {
@@ -45,7 +46,7 @@ func hasFormat1Volume(cfg config.Config, env []string) (found bool) {
 		found, err = format1.OnVolume(stateDir)
 		return err
 	}
-	return (look() == nil || unprivilegedUser().runAs(look) == nil) && found // root can be without CAP_DAC_READ_SEARCH
+	return (look() == nil || unprivilegedUser().runAs(look) == nil) && found // root may lack CAP_DAC_READ_SEARCH
 }
 
 func hasFormat1Peer(ctx context.Context, cfg config.Config) bool {

@@ -35,10 +35,10 @@ const gatewayWait = 10 * time.Second
 // gatewayPorts are where a gateway listens.
 var gatewayPorts = map[gateway.Door]string{gateway.ToPrimary: ":5432", gateway.ToStandby: ":5433", gateway.Passthrough: ":5434"}
 
-// errNoGateway marks an error in the container's surroundings.
+// errNoGateway marks a problem with the container rather than with the configuration.
 var errNoGateway = errors.New("the container cannot be a gateway")
 
-// gatewayCommand leads clients to the primary until the container is asked to stop. Its container has no Postgres and no volume.
+// gatewayCommand runs a standalone gateway until the container is stopped. It needs neither Postgres nor a volume.
 func gatewayCommand(ctx context.Context, in invocation) int {
 	signals, release := signals.Signals()
 	defer release()
@@ -53,11 +53,11 @@ func gatewayCommand(ctx context.Context, in invocation) int {
 	for _, w := range warnings {
 		log.Warn("configuration", "reason", string(w))
 	}
-	if config.Lookup(in.env, "GOMAXPROCS") == "" { // to wake another processor for a few bytes costs more than it gains
+	if config.Lookup(in.env, "GOMAXPROCS") == "" { // waking another CPU for a few bytes costs more than it gains
 		runtime.GOMAXPROCS((runtime.GOMAXPROCS(0) + 1) / 2)
 	}
 	if config.Lookup(in.env, "GOMEMLIMIT") == "" {
-		debug.SetMemoryLimit(math.MaxInt64) // its memory grows with its clients, and there is no Postgres beside it
+		debug.SetMemoryLimit(math.MaxInt64) // memory grows with the clients, and no Postgres competes for it
 	}
 	if _, err := untilStop(ctx, signals, func(ctx context.Context) error { return runGateway(ctx, cfg, log) }); err != nil {
 		fmt.Fprintf(in.stderr, "error: %v\n", err)
@@ -69,7 +69,7 @@ func gatewayCommand(ctx context.Context, in invocation) int {
 	return exitOK
 }
 
-// nodeGatewayCommand is the gateway of a node, which process 1 starts there.
+// nodeGatewayCommand is the gateway process of a node. Only PID 1 starts it.
 func nodeGatewayCommand(ctx context.Context, in invocation) int {
 	signals, release := signals.Signals()
 	defer release()
@@ -125,7 +125,7 @@ func runGateway(ctx context.Context, cfg config.Config, log *slog.Logger) error 
 			return fmt.Errorf("listen for clients: %w", err)
 		}
 	}
-	go func() { // its end shows in the health check
+	go func() { // a failure shows in the health check
 		if err := api.ServeLocal(ctx, socket, gatewayHealth(g), log); err != nil {
 			log.Warn("health checks are not answered any more", "err", err)
 		}
@@ -134,7 +134,7 @@ func runGateway(ctx context.Context, cfg config.Config, log *slog.Logger) error 
 	return g.Run(ctx, doors)
 }
 
-// gatewaySocket opens the socket for health checks, and gives up root.
+// gatewaySocket drops root and opens the socket for health checks.
 func gatewaySocket() (net.Listener, error) {
 	m := member{user: unprivilegedUser()}
 	if err := m.chooseSocketDir(); err != nil {
@@ -146,7 +146,8 @@ func gatewaySocket() (net.Listener, error) {
 	return api.ListenSocket(m.runDir, -1, -1)
 }
 
-// gatewayHealth answers "pgquorum health". A gateway is alive while it answers, and ready while clients reach a primary.
+// gatewayHealth answers "pgquorum health". A gateway is alive while it answers, and ready while clients reach a
+// primary.
 func gatewayHealth(g *gateway.Gateway) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+status.PathHealth, func(w http.ResponseWriter, r *http.Request) {
@@ -160,7 +161,7 @@ func gatewayHealth(g *gateway.Gateway) http.Handler {
 			out.OK = false
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
-		_ = json.NewEncoder(w).Encode(out) // who has gone needs no answer
+		_ = json.NewEncoder(w).Encode(out) // fails only if the client has gone
 	})
 	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusNotFound)

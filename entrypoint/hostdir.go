@@ -16,10 +16,10 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/volume"
 )
 
-// A directory of the host may have any owner and mode, and root may be without CAP_DAC_OVERRIDE. The code here changes as little
-// of such a directory as it can, and never opens it to more users of the host.
+// A bind-mounted host directory may have any owner and mode, and root may lack CAP_DAC_OVERRIDE. This file changes as
+// little of it as possible, and never opens it to more users of the host.
 
-// mkdirAllAsRoot makes a directory and its missing parents as root, and lets the user pass through all that are on its mount.
+// mkdirAllAsRoot creates a directory and its missing parents as root, and lets the user traverse those on its mount.
 func (u osUser) mkdirAllAsRoot(path string, perm os.FileMode) error {
 	root, name, err := openMountRoot(path)
 	if err != nil {
@@ -33,7 +33,7 @@ func (u osUser) mkdirAllAsRoot(path string, perm os.FileMode) error {
 				return err
 			}
 		}
-		mode := os.FileMode(0o755) // the user must be able to pass through the parents
+		mode := os.FileMode(0o755) // the user must be able to traverse the parents
 		if at = filepath.Join(at, part); at == name {
 			mode = perm
 		}
@@ -44,7 +44,7 @@ func (u osUser) mkdirAllAsRoot(path string, perm os.FileMode) error {
 	return nil
 }
 
-// ensureTraversable gives a directory to the user if he cannot pass through it, as the base image does with a data directory.
+// ensureTraversable chowns a directory to the user if the user cannot traverse it, as the base image does with PGDATA.
 func (u osUser) ensureTraversable(root *os.Root, name string) error {
 	path := filepath.Join(root.Name(), name)
 	if u.runAs(func() error { return unix.Stat(path+"/.", new(unix.Stat_t)) }) == nil {
@@ -63,7 +63,7 @@ func (u osUser) ensureTraversable(root *os.Root, name string) error {
 	return nil
 }
 
-// mkdirIn makes a directory. Where root may not, it does so as the owner of the parent, who keeps the parent as it is.
+// mkdirIn creates a directory. If root may not, it acts as the parent's owner and leaves the parent unchanged.
 func mkdirIn(root *os.Root, name string, perm os.FileMode) error {
 	err := root.Mkdir(name, perm)
 	parent := filepath.Dir(name)
@@ -75,13 +75,14 @@ func mkdirIn(root *os.Root, name string, perm os.FileMode) error {
 		if err := root.Chmod(parent, info.Mode()|0o300); err != nil {
 			return err
 		}
-		defer func() { _ = root.Chmod(parent, info.Mode()) }() // if this fails, the owner has a right that he could give himself
+		// On failure the owner keeps a permission it could grant itself.
+		defer func() { _ = root.Chmod(parent, info.Mode()) }()
 	}
 	his := osUser{Name: fmt.Sprint(ownerUID(info)), UID: ownerUID(info), GID: int(info.Sys().(*syscall.Stat_t).Gid)}
 	return his.runAs(func() error { return root.Mkdir(name, perm) })
 }
 
-// ensureOwnerAccess gives the owner of a directory all rights in it, if he lacks one.
+// ensureOwnerAccess adds any missing owner permissions (u+rwx) to a directory.
 func ensureOwnerAccess(path string) error {
 	info, err := os.Stat(path)
 	if err != nil || info.Mode()&0o700 == 0o700 {

@@ -21,31 +21,31 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
-// Names in the state directory that are ours.
+// Files of this package in the state directory.
 const (
 	identityFile = "identity.json"
 	bootFile     = "boot"
 	lockFile     = "lock"
 )
 
-// identity identifies the state directory and this run of process 1 (PROTOCOL 1.3, 1.7).
+// identity identifies the state directory and this run of PID 1 (PROTOCOL 1.3, 1.7).
 type identity struct {
 	incarnation  cluster.Incarnation
-	boot         cluster.Boot   // its number grows by one at each start, and is on disk before anything else happens
-	boots        []cluster.Boot // from the last one that this volume knows to be registered to this one
-	kernelBootID string         // boot id of the host's kernel: unsynced writes survive until it changes
-	fresh        bool           // the incarnation was made just now
+	boot         cluster.Boot   // counts the starts; on disk before anything else happens
+	boots        []cluster.Boot // from the last one known to be registered up to this one
+	kernelBootID string         // unsynced writes survive until it changes
+	fresh        bool           // the incarnation was just created
 	path         string         // of the list of boots
 }
 
-// identityJSON is the file's form. Hexadecimal, because JSON's numbers lose bits.
+// identityJSON is the format of identity.json. The incarnation is hexadecimal, because JSON numbers lose bits.
 type identityJSON struct {
 	Incarnation string `json:"incarnation"`
 	Role        string `json:"role,omitempty"` // none: a data node
 }
 
-// loadIdentity reads the identity, making it on the first start, and counts the start. An incarnation has one role for its whole
-// life: the others count on that.
+// loadIdentity reads the identity, creates it at the first start, and records this boot. An incarnation never changes
+// its role: peers rely on that.
 func loadIdentity(state, role string) (id identity, err error) {
 	id.incarnation, id.fresh, err = loadIncarnation(state, role)
 	if err != nil {
@@ -80,7 +80,7 @@ func loadIncarnation(state, role string) (inc cluster.Incarnation, fresh bool, e
 	case !errors.Is(err, fs.ErrNotExist):
 		return 0, false, err
 	}
-	// Votes without the identity that gave them must not be taken over by a new one.
+	// A new identity must not inherit the votes of a lost one.
 	left, err := findMemberFile(state)
 	if err != nil {
 		return 0, false, err
@@ -118,7 +118,7 @@ func parseIdentity(raw []byte) (inc cluster.Incarnation, role string, err error)
 	return cluster.Incarnation(n), cmp.Or(file.Role, config.RoleData), nil
 }
 
-// findMemberFile names something in the state directory that only a member with an identity has written.
+// findMemberFile returns a file in the state directory that only a member with an identity writes, or "".
 func findMemberFile(state string) (string, error) {
 	for _, name := range []string{bootFile, "raft", "promise", "floor.json", "offer.json", "genesis.json", "plan.json"} {
 		_, err := os.Lstat(filepath.Join(state, name))
@@ -132,8 +132,8 @@ func findMemberFile(state string) (string, error) {
 	return "", nil
 }
 
-// recordBoot adds a start to the list of boots. A list that cannot be read is an error: guessing would make peers refuse
-// us as a rolled-back volume, or hide that we are one.
+// recordBoot appends this start to the list of boots. An unreadable list is an error: a guess would make peers reject
+// the volume as rolled back, or hide that it is.
 func recordBoot(state string, fresh bool) ([]cluster.Boot, error) {
 	path := filepath.Join(state, bootFile)
 	var boots []cluster.Boot
@@ -152,7 +152,7 @@ func recordBoot(state string, fresh bool) ([]cluster.Boot, error) {
 	return boots, writeBoots(path, boots)
 }
 
-// markRegistered makes the list begin with the present boot: it is registered, so the ones before say nothing any more.
+// markRegistered truncates the list of boots to the current one. Once that is registered, earlier ones are irrelevant.
 func (id identity) markRegistered() error { return writeBoots(id.path, []cluster.Boot{id.boot}) }
 
 // writeBoots writes a line for each boot, as Boot.String has it.
@@ -184,8 +184,8 @@ func parseBoots(text string) ([]cluster.Boot, error) {
 	return boots, nil
 }
 
-// firstStartInterrupted says that the very first start ended between writing the identity and the boot number: nothing else
-// can be there then.
+// firstStartInterrupted reports whether the first start ended between writing the identity and the list of boots. No
+// other file can exist then.
 func firstStartInterrupted(state string) bool {
 	left, err := findMemberFile(state)
 	return err == nil && left == ""

@@ -71,7 +71,7 @@ func TestIdentity(t *testing.T) {
 	}
 }
 
-// A volume keeps its role: the others count on what its incarnation was when it joined.
+// A volume keeps its role: peers rely on the role with which its incarnation joined.
 func TestRoleOfTheVolume(t *testing.T) {
 	for role, other := range map[string]string{config.RoleData: config.RoleWitness, config.RoleWitness: config.RoleData} {
 		dir := t.TempDir()

@@ -24,11 +24,11 @@ import (
 type imageEntrypoint struct {
 	path, name string
 	args       []string // before those of the container
-	official   bool     // made from the official image's
+	official   bool     // derived from the official image's
 	ignored    string   // an entrypoint of the image that we do not use
 }
 
-// findEntrypoint finds the one that the user has chosen, else the official one, else our own.
+// findEntrypoint returns PGQUORUM_ENTRYPOINT if set, else the official entrypoint, else our substitute.
 func findEntrypoint(env []string) (imageEntrypoint, error) {
 	name, chosen := config.EntrypointPath(env)
 	if chosen {
@@ -46,7 +46,7 @@ func findEntrypoint(env []string) (imageEntrypoint, error) {
 	return imageEntrypoint{path: self, name: "pgquorum", args: []string{"entrypoint"}, ignored: path}, err
 }
 
-// emulateGosu has the official entrypoint run as Postgres' user if it could not become that user by itself: images that never
+// emulateGosu runs the official entrypoint as the postgres user if it could not switch users itself: images that never
 // start as root have no gosu.
 func (e imageEntrypoint) emulateGosu(spec *proc.Spec, dataDir string) error {
 	if os.Geteuid() != 0 || !e.official {
@@ -77,8 +77,8 @@ func withHome(env []string, home string) []string {
 	return append(slices.DeleteFunc(slices.Clone(env), func(kv string) bool { return strings.HasPrefix(kv, "HOME=") }), "HOME="+home)
 }
 
-// entrypointCommand stands in for the official entrypoint. A single server of an image without it runs this as its child, and
-// it ends by becoming Postgres.
+// entrypointCommand substitutes for the official entrypoint in images that lack it. A standalone server runs it as its
+// child, and it ends by exec'ing Postgres.
 func entrypointCommand(ctx context.Context, in invocation) int {
 	kind, args := dispatch(in.args, in.env)
 	if strings.HasPrefix(args[0], "-") {
@@ -89,11 +89,11 @@ func entrypointCommand(ctx context.Context, in invocation) int {
 	}
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT)
 	defer stop()
-	env, err := config.FromFiles(in.env, os.ReadFile) // only root may be able to read them
+	env, err := config.FromFiles(in.env, os.ReadFile) // they may be readable by root only
 	if err == nil {
 		env, err = ensureDatabase(ctx, args[1:], env, in)
 	}
-	if err == nil { // Postgres would not know that it has been asked to stop
+	if err == nil { // a stop signal would be lost in the exec
 		err = ctx.Err()
 	}
 	if err == nil {
@@ -104,7 +104,7 @@ func entrypointCommand(ctx context.Context, in invocation) int {
 		fmt.Fprintln(in.stderr, bad)
 		return bad.ExitCode()
 	}
-	if ctx.Err() == nil { // otherwise process 1 says that it was asked to stop
+	if ctx.Err() == nil { // otherwise PID 1 reports the stop
 		fmt.Fprintln(in.stderr, "Error:", err)
 	}
 	if failed, ok := errors.AsType[*initdb.Failed](err); ok {
@@ -113,7 +113,8 @@ func entrypointCommand(ctx context.Context, in invocation) int {
 	return exitFailure
 }
 
-// ensureDatabase becomes Postgres' user, and makes a database if there is none. It returns the environment of that user.
+// ensureDatabase switches to the postgres user and runs initdb if there is no database. It returns that user's
+// environment.
 func ensureDatabase(ctx context.Context, args, env []string, in invocation) ([]string, error) {
 	dataDir := config.Lookup(env, "PGDATA")
 	if !filepath.IsAbs(dataDir) {
@@ -150,7 +151,8 @@ func ensureDatabase(ctx context.Context, args, env []string, in invocation) ([]s
 	}); err != nil {
 		return nil, errors.Join(err, initdb.Clear(dataDir))
 	}
-	fmt.Fprint(in.stdout, "\nPostgreSQL init process complete; ready for start up.\n\n") // many tools wait for this line
+	// Many tools wait for this line.
+	fmt.Fprint(in.stdout, "\nPostgreSQL init process complete; ready for start up.\n\n")
 	return env, nil
 }
 
@@ -169,7 +171,8 @@ func execCommand(args []string, in invocation) int {
 	return execFailure(args[0], err, in.stderr)
 }
 
-// binDir is where the image's postgres and its tools are. Distributions put wrappers on the path before them.
+// binDir returns the directory of the image's Postgres binaries, behind any wrappers that the distribution puts on
+// PATH.
 func binDir(env []string) (string, error) {
 	var found []string
 	if major := config.Lookup(env, "PG_MAJOR"); major != "" {
@@ -186,11 +189,11 @@ func binDir(env []string) (string, error) {
 	return "", fmt.Errorf("%w: there is no postgres on the PATH of this image", errEnvironment)
 }
 
-// versionedBinDir is a directory of programs that is named after their version.
+// versionedBinDir matches a binary directory that is named after its major version.
 var versionedBinDir = regexp.MustCompile(`([0-9]+)/bin$`)
 
-// imageMajor returns the major version of the image's Postgres: from PG_MAJOR, which the base images set, else from the path of its
-// programs.
+// imageMajor returns the major version of the image's Postgres: from PG_MAJOR, which the base images set, else from the
+// path of its programs.
 func imageMajor(env []string, binDir string) string {
 	if v := config.Lookup(env, "PG_MAJOR"); v != "" {
 		return v

@@ -18,7 +18,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
-// kitCommand leaves the image's Postgres on the volume, for newer images (PROTOCOL 20.1). Postgres comes first.
+// kitCommand saves the image's Postgres binaries to the volume for newer images (PROTOCOL 20.1). It runs at the lowest
+// priority.
 func kitCommand(ctx context.Context, in invocation) int {
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
@@ -29,7 +30,7 @@ func kitCommand(ctx context.Context, in invocation) int {
 		fmt.Fprintln(in.stderr, "pgquorum:", err)
 		return exitFailure
 	case saved:
-		fmt.Fprintln(in.stdout, "a newer image can run the Postgres of this one now")
+		fmt.Fprintln(in.stdout, "the Postgres binaries of this image are saved on the volume")
 	default:
 		fmt.Fprintln(in.stdout, "it is there already")
 	}

@@ -13,24 +13,25 @@ import (
 	"time"
 )
 
-// Bounds of the volume lock.
+// Timing of the volume lock.
 const (
 	lockWait   = 60 * time.Second // the previous container may stop slowly
 	lockPoll   = 100 * time.Millisecond
-	lockSettle = 250 * time.Millisecond // a dying process 1 loses its locks a little before the rest of its container dies
+	lockSettle = 250 * time.Millisecond // a dying PID 1 loses its locks a little before the rest of its container dies
 )
 
 // errLocked means that another container holds the volume.
 var errLocked = errors.New("the volume is in use by another container")
 
-// volumeLock holds the file locks that keep two containers from running on one volume. Postgres itself cannot see a server in
-// another container, because processes and shared memory are in other namespaces. Both would start, and destroy the data.
+// volumeLock holds the file locks that keep two containers from running on one volume. Postgres itself cannot see a
+// server in another container, because processes and shared memory are in other namespaces. Both would start, and
+// destroy the data.
 type volumeLock struct{ files []*os.File }
 
-// acquire takes an exclusive lock (flock) on an existing file or directory. It waits at most wait for another holder to end, and
-// calls waiting when that begins. A data directory is locked itself, without a file in it: initdb wants it empty.
+// acquire takes an exclusive flock on an existing file or directory. If that is held, it calls waiting once and retries
+// for up to wait. A data directory is locked directly rather than through a file in it, because initdb needs it empty.
 func (l *volumeLock) acquire(ctx context.Context, path string, wait time.Duration, waiting func()) error {
-	f, err := os.OpenFile(path, os.O_RDWR, 0) // NFS gives no lock otherwise
+	f, err := os.OpenFile(path, os.O_RDWR, 0) // NFS locks need write access
 	if err != nil {
 		f, err = os.Open(path) // a directory, or the file of another user
 	}
@@ -78,7 +79,7 @@ func flock(f *os.File) error {
 	}
 }
 
-// Close gives the locks back.
+// Close releases the locks.
 func (l *volumeLock) Close() {
 	for _, f := range l.files {
 		_ = f.Close()
@@ -93,8 +94,8 @@ func volumeInUseMessage(path string) string {
 		"\n  docker ps --filter volume=VOLUME\nand stop it, or give this container a volume of its own.", path, lockWait)
 }
 
-// singleLockPaths lists what to lock in single mode: the data directory and, if the volume was a cluster member's, the lock of
-// that member, which may replace the data directory while it holds its lock.
+// singleLockPaths lists what to lock in single mode: the data directory and, if the volume was a cluster member's, the
+// lock of that member, which may replace the data directory while it holds its lock.
 func singleLockPaths(pgdata string) []string {
 	paths := []string{pgdata}
 	for _, dir := range []string{
@@ -108,13 +109,13 @@ func singleLockPaths(pgdata string) []string {
 	return paths
 }
 
-// lockVolume makes the state directory, and keeps other containers off this volume as long as we run (PROTOCOL 9.11). The lock on
-// a file in the state directory keeps off other members, the one on the data directory a container in single mode.
+// lockVolume creates the state directory and locks the volume until we exit (PROTOCOL 9.11). The lock file in the state
+// directory excludes other members. The lock on the data directory excludes a standalone server.
 func (m *member) lockVolume(ctx context.Context) error {
 	if len(m.lock.files) > 0 {
 		return nil
 	}
-	if m.old.Adopt != "" { // the volume's root may belong to another image's user, and root may not write there without DAC_OVERRIDE
+	if m.old.Adopt != "" { // the volume may belong to another image's user, and root may lack CAP_DAC_OVERRIDE
 		if err := m.user.chown(filepath.Dir(m.stateDir), false); err != nil {
 			return err
 		}
@@ -143,7 +144,8 @@ func (m *member) lockVolume(ctx context.Context) error {
 	}); err != nil {
 		return fmt.Errorf("make the volume's lock: %w", err)
 	}
-	for _, path := range slices.Compact([]string{lock, m.dataDir, m.old.Adopt}) { // a second lock on one path would wait for the first
+	// A second lock on one path would wait for the first.
+	for _, path := range slices.Compact([]string{lock, m.dataDir, m.old.Adopt}) {
 		if path == "" {
 			continue
 		}
@@ -163,8 +165,8 @@ func (m *member) lockVolume(ctx context.Context) error {
 	return nil
 }
 
-// lockSingle takes the volume lock. If another container holds it, we do not start. If it cannot be taken for another reason
-// (the directory cannot be made, the file system has no locks), the image's entrypoint goes on, and reports what is wrong.
+// lockSingle takes the volume lock for a standalone server, which does not start if another container holds it. After
+// any other failure, such as a file system without locks, the image's entrypoint runs and reports what is wrong.
 func lockSingle(
 	ctx context.Context, lock *volumeLock, pgdata string, signals <-chan os.Signal, warn func(string, ...any),
 ) (code int, ok bool) {

@@ -39,24 +39,24 @@ func isTerminal(w io.Writer) bool {
 	return err == nil
 }
 
-// logQueue lets a program go on while nobody reads its log. Docker blocks the output of a container when its disk or its log server stalls, and a
-// primary that waited for that would lose its lease.
+// logQueue keeps logging from blocking. Docker blocks a container's output when its disk or log server stalls, and a
+// primary that waited would lose its lease.
 type logQueue struct {
 	out io.Writer
 
 	mu      sync.Mutex
 	pending []byte
-	dropped int           // lines for which there was no room
-	drained chan struct{} // closed when all is written; nil: it is
+	dropped int           // lines that did not fit
+	drained chan struct{} // closed when all is written; nil while idle
 }
 
 const (
-	logFlushWait = 20 * time.Millisecond // so that a line is mostly out before what it tells of goes on
-	logExitWait  = 2 * time.Second       // when the program ends
+	logFlushWait = 20 * time.Millisecond // so that a line usually precedes the action it announces
+	logExitWait  = 2 * time.Second       // for the last lines before exit
 	logQueueSize = 256 << 10
 )
 
-// Write takes one line.
+// Write queues one line.
 func (q *logQueue) Write(line []byte) (int, error) {
 	q.mu.Lock()
 	if len(q.pending) < logQueueSize {
@@ -86,14 +86,14 @@ func (q *logQueue) drain() {
 		}
 		q.pending, q.dropped = nil, 0
 		q.mu.Unlock()
-		_, _ = q.out.Write(lines) // there is nobody to tell
+		_, _ = q.out.Write(lines) // nowhere to report an error
 		q.mu.Lock()
 	}
 	close(q.drained)
 	q.drained = nil
 }
 
-// flush returns when all is written, or after some time.
+// flush waits until the queue is drained, or until the timeout.
 func (q *logQueue) flush(most time.Duration) {
 	q.mu.Lock()
 	empty := q.drained

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// TestLogIsNotRead: whoever logs goes on. What had room comes in its order when the log is read again, and the rest is counted.
+// TestLogIsNotRead: logging does not block. Queued lines come out in order, and dropped ones are counted.
 func TestLogIsNotRead(t *testing.T) {
 	r, w := io.Pipe()
 	q := &logQueue{out: w}

@@ -1,13 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Command pgquorum is process 1 of the container. This package looks at the arguments, does what process 1 owes
-// (signals, reaping, the watchdog child), prepares the node while it is still root, and connects the other packages.
-// It decides nothing about the cluster.
+// Command pgquorum is PID 1 of the container. It dispatches on the arguments, handles signals, reaps children, prepares
+// the node while it is still root, and wires the other packages together. It makes no cluster decisions.
 //
-// Start with run in main.go, then dispatch.go, which decides whether the arguments mean a server of ours or belong to the
-// image's own entrypoint. single.go is single mode. image.go does the work of the official entrypoint for images
-// that do not have it. cluster.go is cluster mode: member.go prepares the node while we are
-// still root, then package node runs it.
+// Start with commands.go, the table of subcommands, and dispatch.go, which decides what "pgquorum run" starts: a
+// standalone server (single.go), a cluster member (cluster.go, then member.go and package node), or the image's own
+// entrypoint (image.go).
 package main
 
 import (
@@ -32,8 +30,8 @@ const (
 )
 
 func main() {
-	// Where we run as Postgres' user, somebody who may read files from SQL could otherwise read PGQUORUM_SECRET in our environment
-	// in /proc. A single server has no such secret, and scripts there write to /proc/1/fd/1.
+	// SQL can read files as the postgres user, including PGQUORUM_SECRET in our /proc/PID/environ. A standalone server
+	// has no such secret, and scripts there write to /proc/1/fd/1.
 	if len(os.Args) > 1 && (os.Args[1] != "run" || config.ClusterMode(os.Environ())) {
 		if err := setDumpable(false); err != nil {
 			fmt.Fprintln(os.Stderr, "pgquorum: warning: hide the environment:", err)
@@ -46,8 +44,8 @@ func main() {
 	os.Exit(run(context.Background(), os.Args[1:], env, os.Stdin, os.Stdout, os.Stderr))
 }
 
-// setMemoryLimits keeps this process small: the memory of the container is for Postgres. GOGC and GOMEMLIMIT in the environment
-// have priority.
+// setMemoryLimits keeps this process small: the memory of the container is for Postgres. GOGC and GOMEMLIMIT in the
+// environment have priority.
 func setMemoryLimits(env []string) {
 	if config.Lookup(env, "GOGC") == "" {
 		debug.SetGCPercent(25)

@@ -19,8 +19,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
-// errEnvironment marks an error in the container's surroundings, not in its settings. It ends with code 78, and has changed
-// nothing.
+// errEnvironment marks a problem with the container rather than with the configuration. The exit code is 78, and
+// nothing has been changed.
 var errEnvironment = errors.New("the container cannot be a cluster member")
 
 // member is what is prepared, mostly as root, before the node runs.
@@ -39,10 +39,10 @@ type member struct {
 	runDir        string
 	stateDir      string
 	old           node.Old
-	volumeProblem string // with the volume
+	volumeProblem string // reported in the status
 }
 
-// prepare does what only root may do, and becomes Postgres' user.
+// prepare does everything that needs root, then switches to the postgres user.
 func (m *member) prepare(ctx context.Context) error {
 	if m.cfg.Witness() {
 		return m.prepareWitness(ctx)
@@ -106,16 +106,16 @@ func (m *member) prepareWitness(ctx context.Context) error {
 	return err
 }
 
-// makeDirectories makes the directories that a node needs and gives them to Postgres' user. It changes nothing that exists already
-// and belongs to that user.
+// makeDirectories creates a node's directories and chowns them to the postgres user. It leaves alone what that user
+// already owns.
 func (m *member) makeDirectories() error {
-	// Clones are made beside the data directory. Where that is a mount of its own, what is above it is not ours.
+	// Clones are made next to the data directory. If that is a mount point, its parent is not ours.
 	if parent := filepath.Dir(m.dataDir); parent != "/" && !volume.Mounted(m.dataDir) {
 		if err := m.user.makeDir(parent, 0o755); err != nil {
 			return err
 		}
 		if err := m.user.runAs(func() error { return ensureOwnerAccess(parent) }); err != nil {
-			m.log.Warn("configuration", "reason", "no copy of the data can be made beside them: "+err.Error())
+			m.log.Warn("configuration", "reason", "no clone can be made next to the data directory: "+err.Error())
 		}
 	}
 	if err := m.user.makeDatabaseDirs(m.dataDir, m.cfg.Postgres.InitdbWALDir); err != nil {
@@ -135,7 +135,7 @@ func (m *member) statePath(name string) string { return filepath.Join(m.stateDir
 
 func (m *member) serverEnv() []string {
 	env := m.cfg.InitEnv(m.in.env, m.user.Home)
-	if m.dataDir != "" { // commands of users find the data by it
+	if m.dataDir != "" { // for users' commands, such as archive_command
 		env = append(slices.DeleteFunc(env, func(kv string) bool { return strings.HasPrefix(kv, "PGDATA=") }), "PGDATA="+m.dataDir)
 	}
 	if config.Lookup(env, "PG_OOM_ADJUST_FILE") == "" && config.Lookup(env, "PG_OOM_ADJUST_VALUE") == "" {

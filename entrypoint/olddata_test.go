@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ownVarLib names a directory that the program has as /var/lib: the places of the images' data are fixed.
+// ownVarLib names a directory to mount at /var/lib, because the images' data paths are fixed.
 const ownVarLib = "ENTRYPOINT_TEST_VAR_LIB"
 
 const (
@@ -31,7 +31,7 @@ func mountVarLib() {
 	}
 }
 
-// isolatedNamespace gives a process mounts of its own, and a user who is not root: he cannot read every file.
+// isolatedNamespace gives a process its own mount namespace and a non-root user, which cannot read every file.
 func isolatedNamespace() *syscall.SysProcAttr {
 	const postgres = 999
 	return &syscall.SysProcAttr{
@@ -41,8 +41,8 @@ func isolatedNamespace() *syscall.SysProcAttr {
 	}
 }
 
-// onOldData runs the program on a volume where the official image of 17 has left data, in a directory with this mode. It returns the PGDATA
-// that the image's entrypoint was given.
+// onOldData runs the program on a volume where the official image of 17 has left data, in a directory with this mode.
+// It returns the PGDATA that the image's entrypoint was given.
 func onOldData(t *testing.T, mode os.FileMode, args ...string) (pgdata, said string, err error) {
 	t.Helper()
 	probe := exec.Command("unshare", "--mount", "true")
@@ -62,8 +62,8 @@ func onOldData(t *testing.T, mode os.FileMode, args ...string) (pgdata, said str
 	return strings.TrimSpace(string(out)), stderr.String(), err
 }
 
-// TestWhoGetsOldData: whatever starts the server gets the old data as PGDATA. For a shell it stays the place of new data: somebody may restore a
-// backup into it.
+// TestWhoGetsOldData: any command that starts the server gets the existing data as PGDATA. A shell keeps the default,
+// into which a user may restore a backup.
 func TestWhoGetsOldData(t *testing.T) {
 	script := filepath.Join(t.TempDir(), "start.sh")
 	if err := os.WriteFile(script, []byte("#!/bin/sh\nexec docker-entrypoint.sh postgres\n"), 0o700); err != nil {

@@ -65,8 +65,8 @@ func serveLocalSocket(t *testing.T, o api.Options) func(args ...string) (code in
 	}
 }
 
-// TestOperations gives each order of the table on the command line, through the real socket, to a real agent: there is a command
-// for it, and the agent knows it. The other commands that ask the node are answered on the same socket.
+// TestOperations runs each operation from the command line, through the real socket, against a real agent: it has a
+// command, and the agent knows it. The other commands that query the node use the same socket.
 func TestOperations(t *testing.T) {
 	n := &singleNode{m: agent.New(agent.Options{Self: 1, Name: "a", State: &cluster.State{
 		Level: cluster.Level, Phase: cluster.PhasePromoted, Members: []cluster.Member{{Inc: 1, Name: "a", Voter: true}},

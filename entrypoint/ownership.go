@@ -16,11 +16,11 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/volume"
 )
 
-// Any process of Postgres' user, perhaps in another container, can change the volume at any time. So root does on it only what
-// that user cannot do: change the owner of files.
+// Any process of the postgres user, perhaps in another container, can change the volume at any time. So root does only
+// one thing there that the user cannot: chown.
 
-// runAs runs f with the rights of the user, if we are root. So a symbolic link that the user has planted gives access to nothing new.
-// Besides, root without CAP_DAC_OVERRIDE cannot write to the user's directories.
+// runAs runs f with the user's privileges, if we are root. A symbolic link that the user has planted then gains
+// nothing. Also, root without CAP_DAC_OVERRIDE cannot write to the user's directories.
 func (u osUser) runAs(f func() error) error {
 	if os.Geteuid() != 0 {
 		return f()
@@ -40,13 +40,13 @@ func (u osUser) runAs(f func() error) error {
 	return err
 }
 
-// dumpable reports whether other processes of our user may look into this one.
+// dumpable reports whether other processes of our user may inspect this one (PR_GET_DUMPABLE).
 func dumpable() bool {
 	now, err := unix.PrctlRetInt(unix.PR_GET_DUMPABLE, 0, 0, 0, 0)
 	return err == nil && now == 1
 }
 
-// setDumpable has to follow each change of the user: the kernel then takes the value of the host's fs.suid_dumpable.
+// setDumpable must follow each change of UID, which resets the flag to the host's fs.suid_dumpable.
 func setDumpable(yes bool) error {
 	var value uintptr
 	if yes {
@@ -55,7 +55,7 @@ func setDumpable(yes bool) error {
 	return unix.Prctl(unix.PR_SET_DUMPABLE, value, 0, 0, 0)
 }
 
-// makeDir makes a directory and its parents, if they are missing, and gives it to the user.
+// makeDir creates a directory and its missing parents, and chowns it to the user.
 func (u osUser) makeDir(path string, perm os.FileMode) error {
 	err := u.runAs(func() error { return durable.Mkdir(path, perm) })
 	if os.Geteuid() != 0 {
@@ -72,8 +72,8 @@ func (u osUser) makeDir(path string, perm os.FileMode) error {
 	return u.chown(path, false)
 }
 
-// chown gives a path to the user, with all: everything below it too. It does nothing unless we are root. The group stays the same,
-// as with the base image. A path that does not exist is no error.
+// chown makes the user the owner of a path, recursively if all is set. It does nothing unless we are root. The group is
+// kept, as in the base image. A missing path is not an error.
 func (u osUser) chown(path string, all bool) error {
 	if os.Geteuid() != 0 || path == "" {
 		return nil
@@ -91,7 +91,7 @@ func (u osUser) chown(path string, all bool) error {
 		return nil
 	}
 	if info, there := os.Stat(path); err != nil && !reached && there == nil && ownerUID(info) == u.UID {
-		return nil // a symbolic link leads off the volume, to something that belongs to the user already
+		return nil // a symbolic link to something off the volume that the user already owns
 	}
 	if err != nil {
 		return fmt.Errorf("give %s to user %s: %w", path, u.Name, err)
@@ -109,7 +109,7 @@ func (u osUser) chownIn(root *os.Root, name string, all bool) error {
 	}
 	entries, err := fs.ReadDir(root.FS(), name)
 	if errors.Is(err, fs.ErrPermission) && ownerUID(info) == u.UID {
-		return nil // it was his before, and root without CAP_DAC_READ_SEARCH may not look into it
+		return nil // the user owned it already, and root without CAP_DAC_READ_SEARCH cannot list it
 	}
 	for _, e := range entries {
 		if err := u.chownIn(root, filepath.Join(name, e.Name()), all); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -119,8 +119,8 @@ func (u osUser) chownIn(root *os.Root, name string, all bool) error {
 	return err
 }
 
-// makeDatabaseDirs makes the directories of a database, and gives them to the user. It changes nothing that exists already and belongs
-// to him. walDir may be empty.
+// makeDatabaseDirs creates the data and WAL directories and chowns them to the user. It leaves alone what the user
+// already owns. walDir may be empty.
 func (u osUser) makeDatabaseDirs(dataDir, walDir string) error {
 	for _, dir := range []string{dataDir, walDir} {
 		if dir == "" {
@@ -130,7 +130,7 @@ func (u osUser) makeDatabaseDirs(dataDir, walDir string) error {
 			return err
 		}
 	}
-	if os.Geteuid() == 0 { // as the base image does; if it fails, Postgres says so itself
+	if os.Geteuid() == 0 { // as the base image does; Postgres reports any failure
 		_ = u.makeDir(socketDir, 0o755)
 		_ = u.runAs(func() error {
 			return errors.Join(os.Chmod(dataDir, 0o700), os.Chmod(socketDir, 0o775|os.ModeSetgid|os.ModeSticky))
@@ -141,7 +141,8 @@ func (u osUser) makeDatabaseDirs(dataDir, walDir string) error {
 
 func ownerUID(info fs.FileInfo) int { return int(info.Sys().(*syscall.Stat_t).Uid) }
 
-// openMountRoot opens the mount that a path is on, and names the path in it. No symbolic link leads out of there.
+// openMountRoot opens the mount that contains a path, and returns the path relative to it. Symbolic links cannot escape
+// that root.
 func openMountRoot(path string) (root *os.Root, name string, err error) {
 	parent := filepath.Dir(path)
 	base, err := volume.Point(parent)

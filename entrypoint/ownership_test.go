@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Postgres' user can exchange what is on his volume for symbolic links at any moment. Root gives him nothing through them.
+// The postgres user can replace files on the volume with symbolic links at any time. Root chowns nothing through them.
 func TestPlantedLinks(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can give files away")
@@ -75,7 +75,8 @@ func TestMissingParents(t *testing.T) {
 	}
 }
 
-// TestHalfGiven: a start has given a directory to the user, and not all that is in it. If the next one cannot either, it says so.
+// TestHalfGiven: an earlier start chowned a directory but not its contents. If the next one cannot either, it reports
+// that.
 func TestHalfGiven(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can give files away")
@@ -106,7 +107,7 @@ func TestHalfGiven(t *testing.T) {
 	}
 }
 
-// TestDumpable: the kernel resets at each change of the user whether others may look into a process. We keep what was chosen.
+// TestDumpable: the kernel resets the dumpable flag at each change of UID. We restore it.
 func TestDumpable(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can act as another user")

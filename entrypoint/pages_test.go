@@ -50,7 +50,8 @@ func TestComingFrom(t *testing.T) {
 	}
 }
 
-// TestRestoreByHand: the commands of docs/backups.md for a restore without pgquorum write over no data, also in a shell that goes on after an error.
+// TestRestoreByHand: the commands of docs/backups.md for a restore without pgquorum write over no data, also in a shell
+// that goes on after an error.
 func TestRestoreByHand(t *testing.T) {
 	page, err := os.ReadFile("../docs/backups.md")
 	if err != nil {

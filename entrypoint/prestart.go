@@ -12,7 +12,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
-// runPrestart runs the user's command for each start, if there is one, with the rights that the container started with. It gets none of our
+// runPrestart runs PGQUORUM_PRESTART, if set, as the user that the container started with. The command gets none of our
 // secrets, but the base image's variables, which its scripts expect.
 func runPrestart(ctx context.Context, children *proc.Children, command string, in invocation, dataDir string) error {
 	if command == "" {
@@ -40,7 +40,7 @@ func runPrestart(ctx context.Context, children *proc.Children, command string, i
 	}}}
 }
 
-// runPrestart runs the user's command for each start, and checks what it may have written.
+// runPrestart runs PGQUORUM_PRESTART and checks the configuration files that it may have written.
 func (m *member) runPrestart(ctx context.Context) error {
 	if err := runPrestart(ctx, m.children, m.cfg.Prestart, m.in, m.dataDir); err != nil {
 		return err

@@ -16,7 +16,8 @@ import (
 	"github.com/pgquorum/pgquorum/cli/doctor"
 )
 
-// TestReportKeepsSecrets puts a secret wherever a user may have one. A report shows what is beside it, and not the secret.
+// TestReportKeepsSecrets puts a secret wherever a user may have one. A report shows what is beside it, and not the
+// secret.
 func TestReportKeepsSecrets(t *testing.T) {
 	const secret = "hunter2"
 	state, err := os.MkdirTemp("", "pgq") // t.TempDir is too long for a socket

@@ -16,8 +16,8 @@ const (
 	socketDir  = "/var/run/postgresql" // the base image's
 )
 
-// socketDirs are where a container without Postgres may have its socket. Every container has the last one, even if its file system
-// cannot be written.
+// socketDirs are the candidates for the socket directory of a container without Postgres. The last is writable even
+// with a read-only root file system.
 var socketDirs = []string{runtimeDir, filepath.Join(socketDir, "pgquorum"), "/dev/shm/pgquorum"}
 
 // tryRunDir chooses a directory for the sockets, and reports whether it can be used.
@@ -26,7 +26,7 @@ func (m *member) tryRunDir(dir string) bool {
 	return m.user.makeDir(dir, 0o700) == nil && m.user.runAs(func() error { return checkWritable(dir) }) == nil
 }
 
-// chooseSocketDir finds a place for the socket of a container without Postgres.
+// chooseSocketDir picks the socket directory of a container without Postgres.
 func (m *member) chooseSocketDir() error {
 	if !slices.ContainsFunc(socketDirs, m.tryRunDir) {
 		return fmt.Errorf("none of %s can be written: mount a tmpfs at /run", strings.Join(socketDirs, ", "))
@@ -34,7 +34,7 @@ func (m *member) chooseSocketDir() error {
 	return nil
 }
 
-// checkWritable says why files cannot be made in a directory.
+// checkWritable returns an error if files cannot be created in a directory.
 func checkWritable(dir string) error {
 	f, err := os.CreateTemp(dir, ".probe-")
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
 
-// pendingStop returns the signal that asked the container to stop before it had started anything; 0: there was none.
+// pendingStop returns a stop signal that arrived before anything was started, or 0.
 func pendingStop() syscall.Signal {
 	signals, release := signals.Signals()
 	release()
@@ -39,8 +39,8 @@ func isStop(sig os.Signal) bool {
 	return sig == syscall.SIGINT || sig == syscall.SIGTERM || sig == syscall.SIGQUIT
 }
 
-// untilStop runs f, and cancels its context when a signal asks the container to stop. Other signals are dropped: no process
-// that could want them runs yet.
+// untilStop runs f, and cancels its context when a signal asks the container to stop. Other signals are dropped: no
+// process that could want them runs yet.
 func untilStop(
 	ctx context.Context, signals <-chan os.Signal, f func(context.Context) error,
 ) (stopped syscall.Signal, err error) {
@@ -61,7 +61,7 @@ func untilStop(
 	}
 }
 
-// signalRelay hands signals to the one child of single mode, and ends with its exit code.
+// signalRelay forwards signals to the child of a standalone server, and returns its exit code.
 type signalRelay struct {
 	child        *proc.Child
 	warn         func(string, ...any)
@@ -90,8 +90,8 @@ func (r *signalRelay) handle(sig syscall.Signal) {
 			r.warnOnError(r.child.Signal(sig))
 			return
 		}
-		// As process 1 the image's entrypoint, a shell, would ignore these signals: a stop during the first start would take
-		// the whole grace period and end in SIGKILL. As our child it ends at once.
+		// As PID 1 the image's entrypoint, a shell, would ignore these signals: a stop during the first start would
+		// take the whole grace period and end in SIGKILL. As our child it ends at once.
 		first := r.stopped == 0
 		if first {
 			r.stopped = sig
@@ -110,15 +110,16 @@ func (r *signalRelay) handle(sig syscall.Signal) {
 	}
 }
 
-// warnOnError warns when a signal could not be sent: a server that does not hear of a stop is killed after the grace period.
+// warnOnError warns when a signal could not be sent: a server that misses a stop signal is killed after the grace
+// period.
 func (r *signalRelay) warnOnError(err error) {
 	if err != nil {
 		r.warn("warning: %v", err)
 	}
 }
 
-// serverRuns reports whether the child, which begins as the image's entrypoint, has become Postgres. It looks at the name,
-// because we can read nothing else of another user's process without a capability.
+// serverRuns reports whether the child, at first the image's entrypoint, has exec'd Postgres. It checks the process
+// name, because nothing else of another user's process is readable without a capability.
 func (r *signalRelay) serverRuns() bool {
 	p, there := procfs.NewReader().Stat(r.child.Pid())
 	return there && isServer(p)
@@ -129,8 +130,8 @@ func isServer(p procfs.Process) bool {
 	return name == "postgres" || name == "postmaster" || strings.HasPrefix(name, ".postgres") // a nix wrapper's
 }
 
-// finish returns the exit code. After a stop during the first start it also stops the temporary server of the entrypoint. That
-// one has not ended with the process group, because pg_ctl gave it a session of its own.
+// finish returns the exit code. After a stop during the first start it also stops the temporary server of the
+// entrypoint. That one has not ended with the process group, because pg_ctl gave it a session of its own.
 func (r *signalRelay) finish(signals <-chan os.Signal) int {
 	if r.stopped == 0 {
 		return r.child.Exit().Status()
@@ -181,8 +182,8 @@ func signalAll(list []procfs.Process, sig syscall.Signal) {
 	}
 }
 
-// clusterSignals turns signals into requests. SIGTERM means the same as SIGINT here. To Postgres it means to wait until every
-// client has left, which would make an outage of each planned stop of a primary.
+// clusterSignals turns signals into requests. SIGTERM is treated like SIGINT: to Postgres it means a smart shutdown,
+// which would turn each planned stop of a primary into an outage.
 func clusterSignals(ctx context.Context, signals <-chan os.Signal, stop, reload chan<- struct{}, stderr io.Writer) {
 	ask := func(c chan<- struct{}) {
 		select {
@@ -200,7 +201,7 @@ func clusterSignals(ctx context.Context, signals <-chan os.Signal, stop, reload 
 				ask(stop)
 			case syscall.SIGQUIT:
 				ask(stop)
-				ask(stop) // the second one skips the hand-over
+				ask(stop) // the second one skips the switchover
 			case syscall.SIGHUP:
 				ask(reload)
 			case syscall.SIGUSR1:

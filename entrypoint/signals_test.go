@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// TestSignalsFirst: process 1 takes its signals before any library is made ready. Before, Go's runtime ends it with code 2.
+// TestSignalsFirst: PID 1 catches signals before any library is initialised. Until then, a signal ends it with code 2.
 func TestSignalsFirst(t *testing.T) {
 	cmd := exec.Command(os.Args[0], "version")
 	cmd.Env = append(os.Environ(), asProgram, "GODEBUG=inittrace=1")

@@ -21,8 +21,8 @@ import (
 )
 
 // runSingle runs an ordinary Postgres container: the image's own entrypoint is our child, and we do only the duties of
-// process 1. If Postgres were process 1 itself, it would take every orphan that ends with a code above 1 for a crashed
-// backend, and restart the whole database.
+// PID 1. If Postgres were PID 1 itself, it would take every orphan that ends with a code above 1 for a crashed backend,
+// and restart the whole database.
 func runSingle(ctx context.Context, args []string, in invocation) int {
 	signals, stop := signals.Signals()
 	defer stop()
@@ -103,8 +103,9 @@ func withPGDATA(env []string, pgdata string) []string {
 	return append(slices.DeleteFunc(slices.Clone(env), func(kv string) bool { return strings.HasPrefix(kv, "PGDATA=") }), "PGDATA="+pgdata)
 }
 
-// removeStalePIDFiles removes what a killed server has left, if another process has its number by now: Postgres would take that one for a server. The number 1
-// is that of a server in a container of the official image, which may run on this volume.
+// removeStalePIDFiles removes the lock files of a killed server, unless their PID is still a postgres: Postgres would
+// mistake a process that reuses the PID for a running server. PID 1 is left alone, because it may be a server in an
+// official image's container on this volume.
 func removeStalePIDFiles(files ...string) {
 	for _, path := range files {
 		text, _ := os.ReadFile(path)
@@ -114,14 +115,15 @@ func removeStalePIDFiles(files ...string) {
 			continue
 		}
 		name, err := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid))
-		if err != nil || strings.TrimSpace(string(name)) != "postgres" { // a free number may be taken until Postgres looks
+		// A free PID may be reused before Postgres checks.
+		if err != nil || strings.TrimSpace(string(name)) != "postgres" {
 			_ = os.Remove(path)
 		}
 	}
 }
 
-// ownsTerminal reports whether stdin is a terminal whose foreground process group is ours. The child's group has to take its
-// place then.
+// ownsTerminal reports whether stdin is a terminal whose foreground process group is ours. The child's group has to
+// take its place then.
 func ownsTerminal(stdin io.Reader) bool {
 	f, ok := stdin.(*os.File)
 	if !ok {

@@ -140,8 +140,8 @@ func TestSingleDropsWhatKillsInitialisation(t *testing.T) {
 	}
 }
 
-// TestStopDuringInitialisation: bash as process 1 would ignore the signal until the grace period is over. The server
-// that the script has started for itself lives in a session of its own, as pg_ctl's does, and is stopped cleanly.
+// TestStopDuringInitialisation: bash as PID 1 would ignore the signal until the grace period is over. The server that
+// the script has started for itself lives in a session of its own, as pg_ctl's does, and is stopped cleanly.
 func TestStopDuringInitialisation(t *testing.T) {
 	dir := fakeImage(t, `setsid -f postgres -c 'trap "echo clean > $DIR/stopped; exit 0" INT; touch $DIR/up; while :; do sleep 0.01; done'
 	until [ -e $DIR/up ]; do sleep 0.01; done; echo up; sleep 3600`)
@@ -193,7 +193,8 @@ func TestSecondContainerWaitsForTheFirst(t *testing.T) {
 	}
 }
 
-// A volume that was a member's loses the slots of the other members when it becomes a single server, and nothing else.
+// A volume that was a member's loses the slots of the other members when it becomes a standalone server, and nothing
+// else.
 func TestSingleDropsMemberSlots(t *testing.T) {
 	dir := fakeImage(t, `ls "$PGDATA/pg_replslot"`)
 	for _, slot := range []string{"pgq_0123456789abcdef", "pgq_fedcba9876543210", "pgq_of_a_user", "debezium"} {
@@ -264,7 +265,8 @@ func TestSingleRefusesHalfARewind(t *testing.T) {
 	}
 }
 
-// TestForget: the file of a killed server goes if its number belongs to another process by now, and to no other container.
+// TestForget: a killed server's pid file is removed if its PID is free or reused, unless it may belong to another
+// container.
 func TestForget(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "postmaster.pid")
 	for text, stays := range map[string]bool{

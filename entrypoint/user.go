@@ -17,14 +17,13 @@ import (
 	"github.com/moby/sys/user"
 )
 
-// postgresUser is the name of the image's user. Its number differs (Debian 999, Alpine 70, others), so it is read
-// from the image and never assumed.
+// postgresUser is the name of the image's user. Its UID differs (999 on Debian, 70 on Alpine), so it is looked up.
 const postgresUser = "postgres"
 
 // osUser is a user of the system. os/user is not used: without cgo it reads the same files, but asks for the
 // current user in ways that fail under an arbitrary --user.
 type osUser struct {
-	Name   string // empty when the number is in no passwd file (--user 1000)
+	Name   string // empty if the UID is not in /etc/passwd (--user 1000)
 	UID    int
 	GID    int
 	Groups []int // supplementary
@@ -64,10 +63,10 @@ func findUser(readFile func(string) ([]byte, error)) (osUser, error) {
 	return u, nil
 }
 
-// nobodyID is the number of the user without rights, in images that name no user.
+// nobodyID is the UID and GID of nobody, for images without a postgres user.
 const nobodyID = 65534
 
-// unprivilegedUser returns who runs a container without Postgres. Its image need not have a user postgres, nor any other.
+// unprivilegedUser returns the user for a container without Postgres, whose image may have no users at all.
 func unprivilegedUser() osUser {
 	u, err := findUser(os.ReadFile)
 	switch uid := os.Geteuid(); {
@@ -80,8 +79,8 @@ func unprivilegedUser() osUser {
 	}
 }
 
-// nodeUser returns who runs the node in this container, and never root. That is the image's user, unless the container was started with another
-// --user: he owns one of these files.
+// nodeUser returns the user that runs the node in this container, never root. That is the image's user or, with --user,
+// the owner of one of these files.
 func nodeUser(files ...string) osUser {
 	u := unprivilegedUser()
 	for _, file := range files {
@@ -144,8 +143,8 @@ func parseGroups(text, name string, primary int) []int {
 	return groups
 }
 
-// dropPrivileges gives up root for good, in this process. If the children changed their user themselves instead, the kernel would forget to
-// kill them when we die (PR_SET_PDEATHSIG). And as Postgres' user, process 1 can kill Postgres and nothing else.
+// dropPrivileges permanently switches this process to the user. If the children switched instead, the kernel would
+// clear their PR_SET_PDEATHSIG. As the postgres user, PID 1 can kill Postgres and nothing else.
 func (u osUser) dropPrivileges() error {
 	if os.Geteuid() != 0 {
 		return nil
@@ -163,7 +162,7 @@ func (u osUser) dropPrivileges() error {
 		return fmt.Errorf("become user %s: hide this process: %w", u.Name, err)
 	}
 	if u.UID != 0 && syscall.Setuid(0) == nil {
-		return errors.New("become user " + u.Name + ": root is still there")
+		return errors.New("become user " + u.Name + ": root privileges could be regained")
 	}
 	return nil
 }

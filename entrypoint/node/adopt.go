@@ -14,25 +14,26 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// Old describes data on the volume that this node did not make (PROTOCOL 9.3). The zero value means that there are none.
+// Old describes existing data on the volume that this node did not create (PROTOCOL 9.3). The zero value means there is
+// none.
 type Old struct {
-	Waits  string // why the node takes no part until somebody has decided about them
-	Member bool   // the volume belongs to a member of a cluster, which takes no part until then
+	Waits  string // why the node stays inactive until an operator decides
+	Member bool   // the volume belongs to a cluster member, which stays inactive
 
-	Adopt   string // directory with the data that this node offers to the formation
+	Adopt   string // the data directory that this node offers at bootstrap
 	System  cluster.SystemID
-	Offered bool         // an earlier start has offered them: the cluster may have been formed with them
-	Sound   func() error // checks them again
-	Move    func() error // moves them to the data directory
+	Offered bool         // an earlier start offered it: the cluster may have been formed with it
+	Sound   func() error // checks the data again
+	Move    func() error // moves the data to the data directory
 }
 
-// adoptionRetryInterval is how often data that could not be offered are checked again.
+// adoptionRetryInterval is how often data that could not be offered is checked again.
 const adoptionRetryInterval = 2 * time.Second
 
 const noOldData = "PGQUORUM_ADOPT=yes is set there, and its volume has no data: give it the volume or directory that has them; " +
 	"if another node has them, or if the database is to be empty, remove the setting there"
 
-// adoptionBlocker says why the node cannot make an offer yet; empty: it can.
+// adoptionBlocker returns why the node cannot offer its existing data yet, or "".
 func (n *node) adoptionBlocker(ctx context.Context) string {
 	o := n.opt.Old
 	if o.Waits != "" || o.Adopt == "" || o.Offered {
@@ -48,7 +49,8 @@ func (n *node) adoptionBlocker(ctx context.Context) string {
 		return "" // a base backup must be recovered before its collations can be compared
 	}
 	control, err := os.Stat(filepath.Join(o.Adopt, "global", "pg_control"))
-	if c := &n.collations; err == nil && !c.at.Equal(control.ModTime()) { // not compared yet, or a server has run on the data since
+	// Not compared yet, or a server has run on the data since.
+	if c := &n.collations; err == nil && !c.at.Equal(control.ModTime()) {
 		if c.differ, err = n.pg.bootstrap.Collations(ctx, o.Adopt); err == nil {
 			c.at = control.ModTime()
 		}
@@ -58,20 +60,20 @@ func (n *node) adoptionBlocker(ctx context.Context) string {
 	case err != nil:
 		return fmt.Sprintf("there are data in %s: %v", o.Adopt, err)
 	case differ != "":
-		return "there are data in " + o.Adopt + " whose texts are sorted by other rules than this image's (" + differ + "), which damages " +
-			"indexes: use an image on the same release of the same system, or make the indexes again first (docs/moving-in.md)"
+		return "there are data in " + o.Adopt + " whose collation versions differ from this image's (" + differ + "), which damages " +
+			"indexes: use an image on the same release of the same system, or reindex first (docs/moving-in.md)"
 	}
 	return ""
 }
 
 // collationCheck is the result of comparing the collations of old data with the image's.
 type collationCheck struct {
-	at     time.Time // of the control file
+	at     time.Time // modification time of pg_control
 	differ string
 }
 
-// joinBlocker says why a node with old data does not join the cluster that it has found; empty: it joins. A volume that has joined
-// belongs to that cluster for ever. So only data that are in the data directory, and may be the cluster's own, are taken there.
+// joinBlocker returns why a node with existing data does not join the cluster it found, or "". Joining is permanent, so
+// the data must be in the data directory and must not have another system identifier than the cluster.
 func (n *node) joinBlocker(f *form.Formation, own cluster.Offer) string {
 	const found = "join a cluster: there is one already, and PGQUORUM_ADOPT counts only while it is being formed: "
 	switch o := n.opt.Old; {
@@ -79,13 +81,13 @@ func (n *node) joinBlocker(f *form.Formation, own cluster.Offer) string {
 		return found + o.Waits
 	case f.State == nil && (o.Adopt != "" && o.Adopt != n.opt.Postgres.DataDir || own.System != 0 && f.System != 0 && own.System != f.System):
 		return found + "the data in " + cmp.Or(o.Adopt, n.opt.Postgres.DataDir) + " are left as they are: move them away, or give this node an empty volume" +
-			" (to move in with them, begin the cluster anew: docs/moving-in.md)"
+			" (to migrate them, bootstrap the cluster again: docs/moving-in.md)"
 	}
 	return ""
 }
 
-// adopt moves old data to the data directory once it is certain that the cluster begins with them. Until then the container that
-// they come from may start on them again. For that reason data that are already in place are checked once more.
+// adopt moves existing data to the data directory once the cluster is certain to begin with it. Until then its old
+// container may start on it again, so data that is already in place is checked once more.
 func (n *node) adopt(ctx context.Context, forms bool) (stopped bool) {
 	move := n.opt.Old.Move
 	if n.opt.Old.Adopt == n.opt.Postgres.DataDir {

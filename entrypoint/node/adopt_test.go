@@ -14,15 +14,15 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// Collations compares, and says what the test wants.
+// Collations always reports a mismatch.
 func (p *fakePG) Collations(context.Context, string) (string, error) {
 	return "shop has 1, here it is 2", p.record("compare")
 }
 
 func (p *fakePG) MissingLibraries(string) string { return p.missingLibraries }
 
-// Data are compared once, and again after a server has run on them. A base backup cannot be asked.
-func TestUndecided(t *testing.T) {
+// Collations are compared once, and again after a server has run on the data. Those of a base backup cannot be read.
+func TestAdoptionBlocker(t *testing.T) {
 	dir := t.TempDir()
 	control := filepath.Join(dir, "global", "pg_control")
 	if err := os.Mkdir(filepath.Dir(control), 0o700); err != nil {
@@ -50,9 +50,9 @@ func TestUndecided(t *testing.T) {
 	}
 }
 
-// Data in the data directory itself are looked at once more before the cluster begins with them: the container that they come
-// from may have gone back to them while the node waited for its peers.
-func TestDataInPlaceAreLookedAtAgain(t *testing.T) {
+// Data that is already in place is checked again before the cluster begins with it: its old container may have
+// restarted while the node waited for its peers.
+func TestDataInPlaceIsRechecked(t *testing.T) {
 	n := newTestShell(t, &fakePG{}).n
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -80,7 +80,7 @@ func TestOtherDataDoNotJoin(t *testing.T) {
 	}
 }
 
-// TestRecoveredIsNotNew: data of a cluster that was recovered are not asked whether a new one may begin with them. They may be a standby's.
+// TestRecoveredIsNotNew: the data of a recovered cluster skips the adoption checks, because it may be a standby's.
 func TestRecoveredIsNotNew(t *testing.T) {
 	for phase, want := range map[cluster.Phase]bool{cluster.PhaseBlank: true, cluster.PhaseElecting: false} {
 		s := cluster.State{Level: 1, ClusterID: "ours", Phase: phase}

@@ -13,10 +13,11 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-// apiNode shows a node to package api.
+// apiNode adapts a node to package api.
 type apiNode struct{ n *node }
 
-// View is the agent's, with what only the network knows. Before there is an agent it says what the node waits for.
+// View returns the agent's view plus what only the transport knows. Before the agent runs, it reports what the node
+// waits for.
 func (a apiNode) View() *view.View {
 	n := a.n
 	v := &view.View{Name: n.opt.Agent.Name, Self: n.opt.Agent.Self, Version: n.opt.Agent.Program.Version, Now: Now()}
@@ -43,16 +44,16 @@ func (a apiNode) View() *view.View {
 	for i := range v.Peers {
 		v.Peers[i].Version, v.Peers[i].Host = runs[v.Peers[i].Inc], at[v.Peers[i].Inc]
 	}
-	v.Applied = n.fsm.Applied() // the agent does not hear of entries for the store
+	v.Applied = n.fsm.Applied() // the agent does not see the key-value store's entries
 	v.Unreached, v.Gateways = n.tr.Load().Unreached(), n.gateways.Gateways()
 	return v
 }
 
-// viewCacheTTL is how old an answer on the network side may be.
+// viewCacheTTL is how stale an answer over HTTP or SQL may be.
 const viewCacheTTL = 50 * time.Millisecond
 
-// cachedAPINode answers from one View for a moment. Each View takes time of the agent's loop, which renews the lease, and anybody who
-// reaches the port, or may use the functions in SQL, may ask.
+// cachedAPINode caches the View briefly. Each View takes time from the agent's loop, which renews the lease, and
+// unauthenticated clients can request one.
 type cachedAPINode struct {
 	apiNode
 	mu   sync.Mutex
@@ -63,13 +64,13 @@ type cachedAPINode struct {
 func (r *cachedAPINode) View() *view.View {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if now := Now(); r.view == nil || now-r.at >= viewCacheTTL { // this clock goes on while the machine sleeps
+	if now := Now(); r.view == nil || now-r.at >= viewCacheTTL { // this clock includes suspend
 		r.view, r.at = r.apiNode.View(), now
 	}
 	return r.view
 }
 
-// Request carries out an order. Whoever gave it sees then what has come of it.
+// Request executes a request and invalidates the cache, so that the caller sees its effect.
 func (r *cachedAPINode) Request(ctx context.Context, o cluster.Request) (cluster.Response, error) {
 	defer func() {
 		r.mu.Lock()
@@ -79,9 +80,9 @@ func (r *cachedAPINode) Request(ctx context.Context, o cluster.Request) (cluster
 	return r.apiNode.Request(ctx, o)
 }
 
-// Request carries out an operator's order. Before a recovery he reads how old the data are.
+// Request executes an operator's request, and adds notes on possible data loss to the response.
 func (a apiNode) Request(ctx context.Context, r cluster.Request) (cluster.Response, error) {
-	if a.n.shell == nil { // this node stands aside
+	if a.n.shell == nil { // the node is inactive
 		return cluster.Response{}, errNotReady
 	}
 	res, err := a.n.shell.request(ctx, r)

@@ -11,7 +11,7 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/archive"
 )
 
-// backupComponents run until Postgres has ended: what it wrote last belongs to them.
+// backupComponents run until Postgres has exited, so that its last WAL is archived.
 func (n *node) backupComponents() []component {
 	if n.opt.Agent.Witness {
 		return nil
@@ -34,7 +34,7 @@ func (n *node) reportBackupSettings(context.Context) {
 	n.loop.Post(agent.BackupSettings{Lost: lost, Restore: n.opt.Config.Restore != ""})
 }
 
-// backupSupervisor is what makes this node's backups.
+// backupSupervisor configures the supervisor of this node's backup process.
 func (n *node) backupSupervisor() *archive.Keeper {
 	image, _ := n.pg.backup.Majors()
 	return &archive.Keeper{

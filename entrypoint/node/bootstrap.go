@@ -19,14 +19,14 @@ import (
 // errNotFormed ends a node after PGQUORUM_BOOTSTRAP_TIMEOUT.
 var errNotFormed = errors.New("the cluster was not formed in time (PGQUORUM_BOOTSTRAP_TIMEOUT)")
 
-// What the formation waits for is logged when it changes, and repeated.
+// The reason why bootstrap waits is logged when it changes, and periodically.
 const (
 	waitLogInterval    = time.Minute
 	waitLogMinInterval = 5 * time.Second // reasons come and go while containers start
 )
 
-// bootstrap returns when this node has raft state: after a restart at once, else when every listed peer has made its offer or an
-// existing cluster has answered. stopped: the node was asked to stop before that.
+// bootstrap returns when this node has raft state: at once after a restart, otherwise when every listed peer has made
+// its offer or an existing cluster has answered. stopped reports a stop request before that.
 func (n *node) bootstrap(ctx context.Context) (stopped bool, err error) {
 	if raft.Exists(n.raftDir()) {
 		return false, nil
@@ -41,7 +41,7 @@ func (n *node) bootstrap(ctx context.Context) (stopped bool, err error) {
 	return n.exchangeOffers(ctx, offer)
 }
 
-// exchangeOffers exchanges offers until there is a genesis, and begins with it.
+// exchangeOffers exchanges offers until there is a genesis, and applies it.
 func (n *node) exchangeOffers(ctx context.Context, offer cluster.Offer) (stopped bool, err error) {
 	f := form.New(offer, Now(), n.opt.Config.BootstrapTimeout)
 	tick := time.NewTicker(50 * time.Millisecond)
@@ -106,13 +106,13 @@ func (n *node) sendOffer(f *form.Former) {
 	}
 }
 
-// waitReason is what a node waits for that is not part of a cluster yet. Aside: no cluster is being formed with it.
+// waitReason is what a node outside any cluster waits for. An inactive node takes no part in bootstrap.
 type waitReason struct {
 	why      string
 	inactive bool
 }
 
-// waitLog is the last log line about the formation.
+// waitLog is the last waitReason that was logged.
 type waitLog struct {
 	why string
 	at  time.Duration
@@ -136,7 +136,7 @@ func (n *node) applyGenesis(ctx context.Context, g genesisFile) (stopped bool, e
 	return false, n.createRaftState(g)
 }
 
-// createRaftState makes the raft state that goes with a genesis, or an empty one for a node that joins.
+// createRaftState creates the raft state for a genesis, or an empty one for a node that joins.
 func (n *node) createRaftState(g genesisFile) error {
 	w := raft.WALOptions{Dir: n.raftDir(), ID: uint64(n.opt.Agent.Self), Logger: n.log}
 	n.clusterID.Store(&g.ClusterID)
@@ -157,13 +157,16 @@ func (n *node) createRaftState(g genesisFile) error {
 	return raft.CreateGenesis(w, voters, fsm.Join(g.State, g.Store))
 }
 
-// makeOffer makes this node's offer to the formation. It is durable before it is sent.
+// makeOffer creates this node's bootstrap offer. It is durable before it is sent.
 func (n *node) makeOffer(ctx context.Context) (cluster.Offer, error) {
 	d, err := n.pg.bootstrap.Disk(ctx)
 	if err != nil {
 		return cluster.Offer{}, err
 	}
-	o := cluster.Offer{Name: n.opt.Agent.Name, Inc: n.opt.Agent.Self, Witness: n.opt.Agent.Witness, Learner: n.opt.Agent.Learner, Priority: n.opt.Agent.Priority, Settings: n.opt.Formed, Program: n.opt.Agent.Program, Seed: n.files.seed()}
+	o := cluster.Offer{
+		Name: n.opt.Agent.Name, Inc: n.opt.Agent.Self, Witness: n.opt.Agent.Witness, Learner: n.opt.Agent.Learner,
+		Priority: n.opt.Agent.Priority, Settings: n.opt.Formed, Program: n.opt.Agent.Program, Seed: n.files.seed(),
+	}
 	if o.Waits = n.adoptionBlocker(ctx); o.Waits != "" {
 		return o, nil // peers do not count such an offer, so it need not be durable
 	}
@@ -183,7 +186,7 @@ func (n *node) makeOffer(ctx context.Context) (cluster.Offer, error) {
 	return o, n.files.saveOffer(o)
 }
 
-// missingOffers says for each peer without an offer why that is so.
+// missingOffers returns, for each peer, why its offer may be missing.
 func (n *node) missingOffers() map[cluster.NodeName]string {
 	tr := n.tr.Load()
 	why := tr.Unreached()
@@ -195,7 +198,7 @@ func (n *node) missingOffers() map[cluster.NodeName]string {
 	return why
 }
 
-// answerOffer tells a node that would form a cluster that there is one already.
+// answerOffer tells a bootstrapping node that the cluster exists already.
 func (n *node) answerOffer(to cluster.NodeName, o cluster.Offer) {
 	g, err := n.files.genesis()
 	if err != nil {

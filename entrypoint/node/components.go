@@ -11,14 +11,14 @@ import (
 	"github.com/pgquorum/pgquorum/api/sql"
 )
 
-// component is a part of a node that runs beside the others until its context ends. If it fails before, the node ends: the
-// container is started again with all its parts.
+// component is a goroutine of a node that runs until its context is cancelled. If it fails earlier, the node exits and
+// the container restarts.
 type component struct {
 	name string
 	run  func(context.Context) error
 }
 
-// startComponents starts components. The function that it returns ends them, and waits for that.
+// startComponents starts components. The returned function cancels them and waits.
 func (n *node) startComponents(ctx context.Context, list []component) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
@@ -35,19 +35,22 @@ func (n *node) startComponents(ctx context.Context, list []component) (stop func
 	}
 }
 
-// fail ends PID 1 at once.
+// fail makes PID 1 exit at once.
 func (n *node) fail(err error) {
 	select {
 	case n.fatal <- err:
-	default: // it ends already
+	default: // already exiting
 	}
 }
 
-// servers answer clients from before the cluster is formed until Postgres has ended. Their ports are open when servers returns,
-// so that one that is taken ends the node before it has done anything.
+// servers returns the components that serve clients, from before bootstrap until Postgres has exited. It opens their
+// ports, so that a port in use fails the node before it has changed anything.
 func (n *node) servers(ctx context.Context) ([]component, error) {
 	cfg := &n.opt.Config
-	o := api.Options{Node: apiNode{n}, CA: n.caCertificate, Facts: n.facts, Log: n.log, Port: cfg.APIPort, Counters: n.counters, Store: n.kv, Token: cfg.APIToken.Reveal()}
+	o := api.Options{
+		Node: apiNode{n}, CA: n.caCertificate, Facts: n.facts, Log: n.log, Port: cfg.APIPort, Counters: n.counters,
+		Store: n.kv, Token: cfg.APIToken.Reveal(),
+	}
 	o.VerbatimToken = cfg.Verbatim.APIToken.Reveal()
 	sock, err := api.ListenSocket(n.opt.Postgres.RunDir, -1, -1)
 	if err != nil {
@@ -57,8 +60,8 @@ func (n *node) servers(ctx context.Context) ([]component, error) {
 	list := []component{{"local api", func(ctx context.Context) error { return api.ServeLocal(ctx, sock, local, n.log) }}}
 	o.Node = &cachedAPINode{apiNode: apiNode{n}}
 	n.sqlServer = sql.New(o, n.peerOperation)
-	if socket, err := sql.Listen(n.opt.Postgres.RunDir); err != nil { // its name is longer than that of the other socket
-		n.log.Warn("nobody can ask this node in SQL", "err", err)
+	if socket, err := sql.Listen(n.opt.Postgres.RunDir); err != nil { // its path is longer than the other socket's
+		n.log.Warn("the sql functions are unavailable on this node", "err", err)
 	} else {
 		list = append(list, component{"sql", func(ctx context.Context) error { return n.sqlServer.Serve(ctx, socket) }})
 	}
@@ -79,12 +82,12 @@ func (n *node) servers(ctx context.Context) ([]component, error) {
 	return list, nil
 }
 
-// watchers run as long as the agent's loop does, and tell it what happens around it.
+// watchers returns the components that feed events to the agent's loop.
 func (n *node) watchers() []component {
 	list := []component{
 		{"signals", infallible(n.forwardEvents)},
-		{"pace", infallible(n.shell.procs.run)},
-		{"beat", func(ctx context.Context) error { return n.ticker.run(ctx, n.tr.Load().Flush) }},
+		{"cpu limiter", infallible(n.shell.procs.run)},
+		{"ticker", func(ctx context.Context) error { return n.ticker.run(ctx, n.tr.Load().Flush) }},
 		{"raft", n.watchRaftFailure},
 		{"store", infallible(n.kv.Run)},
 	}
@@ -97,7 +100,7 @@ func (n *node) watchers() []component {
 	return list
 }
 
-// infallible is the run of a component that never fails.
+// infallible adapts a component that never fails.
 func infallible(run func(context.Context)) func(context.Context) error {
 	return func(ctx context.Context) error {
 		run(ctx)

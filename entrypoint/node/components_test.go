@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// TestComponentFails: a node does not go on with a part of it missing. At its own end it does not complain of its parts.
+// TestComponentFails: a failed component ends the node. Components that are stopped report no error.
 func TestComponentFails(t *testing.T) {
 	broken := errors.New("broken")
 	n := &node{fatal: make(chan error, 2)}

@@ -14,7 +14,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 
-// memberIdentity makes this node's certificate, and the check of the others' certificates.
+// memberIdentity derives this node's certificate and the verification of its peers from the secret.
 func (n *node) memberIdentity() (*certs.Identity, error) {
 	cfg := &n.opt.Config
 	secret, err := certs.StretchKey(cfg.Secret.Reveal(), cfg.Verbatim.Secret.Reveal())
@@ -31,8 +31,8 @@ func (n *node) memberIdentity() (*certs.Identity, error) {
 	return secret.Member(n.opt.Agent.Name, also)
 }
 
-// serverTLS is what the members' port shows and accepts: to a gateway the certificates of gateways, to everybody else those of
-// members. Without PGQUORUM_GATEWAY_KEY no gateway is let in.
+// serverTLS returns the TLS configuration of the raft port: gateway certificates for gateways, member certificates for
+// everyone else. Without PGQUORUM_GATEWAY_KEY no gateway is accepted.
 func (n *node) serverTLS(members *certs.Identity) (*tls.Config, error) {
 	conf := members.ServerTLS()
 	copying := members.ServerTLS()
@@ -67,10 +67,11 @@ func (n *node) serverTLS(members *certs.Identity) (*tls.Config, error) {
 	return conf, nil
 }
 
-// credentials are what Postgres needs, made from the cluster's seed.
+// credentials derives the passwords and certificates of Postgres from the cluster's seed.
 func (n *node) credentials(s *cluster.State) (pgctl.Credentials, error) {
 	if s.Seed == "" {
-		return pgctl.Credentials{}, errors.New("the replicated state has no seed" + damagedFix) // migrate gives one to every old state
+		// migrateFormat1 adds one to old states.
+		return pgctl.Credentials{}, errors.New("the replicated state has no seed" + damagedFix)
 	}
 	seed := []byte(s.Seed)
 	replication, err := certs.Password(seed, "replication")
@@ -90,8 +91,8 @@ func (n *node) credentials(s *cluster.State) (pgctl.Credentials, error) {
 	}, nil
 }
 
-// httpTLS shows the clients of the HTTP API a certificate of the authority that signs Postgres' own, so that `pgquorum ca` is all that
-// they need to verify either.
+// httpTLS returns the TLS configuration of the HTTP API. Its certificate has the same CA as that of Postgres, so
+// `pgquorum ca` verifies both.
 func (n *node) httpTLS() *tls.Config {
 	var mu sync.Mutex
 	var seed string
@@ -130,7 +131,7 @@ func (n *node) certificateNames() []string {
 	return names
 }
 
-// caCertificate is the certificate by which clients verify Postgres; empty: it is not known yet.
+// caCertificate returns the certificate with which clients verify Postgres, or nil before bootstrap.
 func (n *node) caCertificate() []byte {
 	if s := n.fsm.State(); s != nil {
 		if c, err := n.credentials(s); err == nil {
@@ -140,8 +141,8 @@ func (n *node) caCertificate() []byte {
 	return nil
 }
 
-// admitMembers has Postgres accept connections of the members' standbys, long before a failover needs them. If it fails, it is
-// tried again before a member is told to attach.
+// admitMembers adds the members' addresses to pg_hba.conf, long before a failover needs them. After a failure,
+// checkAttach tries again.
 func (n *node) admitMembers() {
 	if err := n.pg.auth.AdmitMembers(); err != nil {
 		n.log.Warn("postgres does not know the address of a member", "err", err)

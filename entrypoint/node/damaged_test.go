@@ -21,7 +21,7 @@ import (
 	"github.com/pgquorum/pgquorum/raft"
 )
 
-// TestDamagedFile: a node that cannot read one of its files names the way out, and the runbook knows its words.
+// TestDamagedFile: a node that cannot read one of its files names the remedy, and the runbook lists its message.
 func TestDamagedFile(t *testing.T) {
 	page, err := os.ReadFile("../../docs/runbook.md")
 	if err != nil {
@@ -41,7 +41,7 @@ func TestDamagedFile(t *testing.T) {
 	}
 }
 
-// TestMissingSnapshotDirectory: raft's state without its directory of snapshots is damaged too, and has the same way out.
+// TestMissingSnapshotDirectory: raft state without its snapshot directory is corrupt too, with the same remedy.
 func TestMissingSnapshotDirectory(t *testing.T) {
 	said := logAfterDamage(t, "raft/snap", os.Remove)
 	if !strings.Contains(said, "raft state is corrupt") || !strings.Contains(said, "give this one an empty volume (docs/runbook.md)") {

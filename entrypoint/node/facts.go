@@ -22,7 +22,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/discarded"
 )
 
-// facts are what a node finds around itself: this one, or another one that is linked.
+// facts returns the diagnostics for `pgquorum doctor`, of this node or of a linked peer.
 func (n *node) facts(ctx context.Context, name string) (f status.Facts, err error) {
 	if name == "" || name == string(n.opt.Agent.Name) {
 		v := apiNode{n}.View()
@@ -38,7 +38,7 @@ func (n *node) facts(ctx context.Context, name string) (f status.Facts, err erro
 	return f, err
 }
 
-// toStatusDiscarded is what was discarded, as package api shows it.
+// toStatusDiscarded converts a summary of discarded transactions to its API form.
 func toStatusDiscarded(d discarded.Summary) status.Discarded {
 	out := status.Discarded{
 		At: d.At, Epoch: uint64(d.Epoch), Acked: d.Acked, Dir: d.Dir, Bytes: d.Bytes, Left: d.Left, Why: d.Why,
@@ -52,7 +52,7 @@ func toStatusDiscarded(d discarded.Summary) status.Discarded {
 
 const dialTimeout = time.Second
 
-// checkPeerPorts says whether this node reaches the Postgres of the others, as it has to when one of them becomes primary.
+// checkPeerPorts checks that this node reaches its peers' Postgres, as it must when one of them becomes primary.
 func checkPeerPorts(ctx context.Context, v *view.View) status.Check {
 	c := status.Check{Name: "ports", State: doctor.OK}
 	var bad, down []string
@@ -61,7 +61,7 @@ func checkPeerPorts(ctx context.Context, v *view.View) status.Check {
 	var dials sync.WaitGroup
 	for _, p := range v.Peers {
 		if v.State != nil {
-			if m := v.State.Member(p.Inc); m == nil || m.Witness { // nil: it was removed, or a new volume has taken its place
+			if m := v.State.Member(p.Inc); m == nil || m.Witness { // nil: removed, or replaced by a new volume
 				continue
 			}
 		}
@@ -87,7 +87,7 @@ func checkPeerPorts(ctx context.Context, v *view.View) status.Check {
 	case len(bad) > 0:
 		c.State, c.Text = doctor.Trouble, "does not reach the Postgres of "+strings.Join(bad, ", ")+": open that port between the nodes"
 	case len(down) > 0:
-		slices.Sort(down) // a node with a new volume is there twice
+		slices.Sort(down) // a node with a new volume is listed twice
 		c.State, c.Text = doctor.Unknown, "no Postgres to be reached on "+strings.Join(slices.Compact(down), ", ")
 	case reached == 0:
 		c.Text = "no other node has Postgres"
@@ -97,13 +97,13 @@ func checkPeerPorts(ctx context.Context, v *view.View) status.Check {
 	return c
 }
 
-// peerOperation asks another node how an order went that it was given in SQL.
+// peerOperation asks a peer for the outcome of an operation that was requested there in SQL.
 func (n *node) peerOperation(ctx context.Context, name, id string) (o sql.Operation, err error) {
 	err = n.queryPeer(ctx, name, cluster.Request{Op: cluster.OpOrder, Transaction: id}, &o)
 	return o, err
 }
 
-// queryPeer asks another node for what only that one knows.
+// queryPeer sends a request to a peer and decodes the JSON in its response.
 func (n *node) queryPeer(ctx context.Context, name string, r cluster.Request, into any) error {
 	if n.links.loop() == nil {
 		return errNotReady
@@ -122,7 +122,7 @@ func (n *node) queryPeer(ctx context.Context, name string, r cluster.Request, in
 	return json.Unmarshal([]byte(a.Msg), into)
 }
 
-// answerPeer answers what another node has asked.
+// answerPeer answers a peer's queryPeer.
 func (n *node) answerPeer(to cluster.NodeName, r cluster.Request) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*dialTimeout)
 	defer cancel()

@@ -12,8 +12,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-// TestPorts: a Postgres that runs and cannot be reached is trouble, and one that does not run says nothing about the network.
-func TestPorts(t *testing.T) {
+// TestCheckPeerPorts: a running but unreachable Postgres is trouble. A stopped one proves nothing about the network.
+func TestCheckPeerPorts(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

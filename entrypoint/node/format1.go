@@ -23,7 +23,8 @@ func (n *node) migrateFormat1() error {
 	return err
 }
 
-// withFormat1Passwords puts the passwords that the roles of a migrated cluster have in place of those that a seed gives.
+// withFormat1Passwords keeps the passwords that the roles of a migrated cluster already have, instead of deriving new
+// ones.
 func (n *node) withFormat1Passwords(s *cluster.State, c pgctl.Credentials) pgctl.Credentials {
 	if old, migrated := format1.PasswordsOf(s.Seed); migrated {
 		c.Replication, c.Local = pgctl.Secret(cmp.Or(n.opt.Config.ReplicationPassword.Reveal(), old.Replication)), pgctl.Secret(old.Local)
@@ -31,7 +32,8 @@ func (n *node) withFormat1Passwords(s *cluster.State, c pgctl.Credentials) pgctl
 	return c
 }
 
-// announceFormat1 lets a node with an empty volume find out whether this cluster was migrated. It returns the handler for guests.
+// announceFormat1 lets a node with an empty volume find out whether this cluster was migrated. It returns the handler
+// for connections that are not links.
 func (n *node) announceFormat1(server *tls.Config) func(context.Context, *tls.Conn) {
 	format1.Announce(server, func() string {
 		if s := n.fsm.State(); s != nil {
@@ -40,7 +42,7 @@ func (n *node) announceFormat1(server *tls.Config) func(context.Context, *tls.Co
 		return ""
 	})
 	return func(ctx context.Context, c *tls.Conn) {
-		if c.ConnectionState().NegotiatedProtocol != format1.Protocol { // there the handshake was the answer
+		if c.ConnectionState().NegotiatedProtocol != format1.Protocol { // the handshake itself was the answer
 			n.serveNonLink(ctx, c)
 		}
 	}

@@ -27,14 +27,18 @@ func (n *node) openGatewayPorts(ctx context.Context) error {
 		return err
 	}
 	n.gatewayProc, err = gatewayproc.New(gatewayproc.Options{
-		Order:    gatewayproc.Order{Nodes: gatewayproc.Nodes(cfg.Members), Key: n.gatewayKey, VerbatimKey: n.verbatimGatewayKey, TLSOnly: cfg.GatewayTLS == config.TLSRequire, LogLevel: cfg.LogLevel, LogFormat: cfg.LogFormat},
+		Order: gatewayproc.Order{
+			Nodes: gatewayproc.Nodes(cfg.Members), Key: n.gatewayKey, VerbatimKey: n.verbatimGatewayKey,
+			TLSOnly: cfg.GatewayTLS == config.TLSRequire, LogLevel: cfg.LogLevel, LogFormat: cfg.LogFormat,
+		},
 		Children: n.opt.Children, Log: n.log,
-		Env: slices.DeleteFunc(slices.Clone(n.opt.Postgres.Env), func(kv string) bool { return !strings.HasPrefix(kv, "TZ=") }), // for its log
+		// For log timestamps.
+		Env: slices.DeleteFunc(slices.Clone(n.opt.Postgres.Env), func(kv string) bool { return !strings.HasPrefix(kv, "TZ=") }),
 	}, ports)
 	return err
 }
 
-// gatewayNodes are all that this node knows, for gateways. Each finds its own node there too.
+// gatewayNodes returns all known nodes, including this one, for gateways.
 func (k *links) gatewayNodes() []gateway.Node {
 	var all []config.Peer
 	for _, p := range k.peers() {
@@ -44,7 +48,7 @@ func (k *links) gatewayNodes() []gateway.Node {
 	return gatewayproc.Nodes(all)
 }
 
-// service is what this node does for clients now. Gateways are told.
+// service reports to gateways what this node currently offers clients.
 func (n *node) service(ctx context.Context) (s view.Service, err error) {
 	if l := n.links.loop(); l != nil { // else it is not part of a cluster yet
 		err = l.Ask(ctx, func(m *agent.Machine) { s = m.Service() })
@@ -52,7 +56,7 @@ func (n *node) service(ctx context.Context) (s view.Service, err error) {
 	return s, err
 }
 
-// gatewayLogin tells a gateway how it can let a user in, and with which certificate.
+// gatewayLogin gives a gateway a role's SCRAM verifier or, without a user, the server certificate.
 func (n *node) gatewayLogin(ctx context.Context, user string) (gateway.Answer, error) {
 	st := n.fsm.State()
 	if st == nil || st.Seed == "" {
@@ -68,7 +72,7 @@ func (n *node) gatewayLogin(ctx context.Context, user string) (gateway.Answer, e
 
 const maxRuleLength = 200 // bytes
 
-// gatewayTrustProblem says why a gateway at an address must lead nobody to this node's Postgres (PROTOCOL 16.9); empty: it may.
+// gatewayTrustProblem returns why a gateway at this address must not route clients to this node (PROTOCOL 16.9), or "".
 func (n *node) gatewayTrustProblem(ctx context.Context, from netip.Addr) string {
 	rule := n.pg.auth.Trusted(ctx, from)
 	if rule == "" {

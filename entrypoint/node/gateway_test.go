@@ -18,7 +18,7 @@ import (
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
 
-// membersOnly takes the events of links between members, of which there must be none.
+// membersOnly fails the test on any member link or message.
 type membersOnly struct{ t *testing.T }
 
 func (m membersOnly) LinkUp(transport.LinkUp)             { m.t.Error("a gateway has a member's link") }
@@ -28,8 +28,8 @@ func (m membersOnly) Message(transport.Message) {
 	m.t.Error("a gateway has sent a message to raft or the agent")
 }
 
-// TestWhoIsAGateway: the members' port is open to a gateway only with the key of the gateways, and only for a gateway's questions. The
-// members' secret does not make a gateway, nor the key a member.
+// TestWhoIsAGateway: the raft port accepts a gateway only with the gateway key and the gateway protocol. The members'
+// secret and the gateway key cannot replace each other.
 func TestWhoIsAGateway(t *testing.T) {
 	const key, secret = "the gateways' key", "the members' secret"
 	stretched := map[string][]byte{}

@@ -27,7 +27,7 @@ func (n *node) hello() transport.Hello {
 	}
 }
 
-// acceptLink refuses links of other clusters, and of nodes that have restarted since (PROTOCOL 1.13).
+// acceptLink rejects links from other clusters and from superseded boots (PROTOCOL 1.13).
 func (n *node) acceptLink(h transport.Hello) error {
 	if slices.Contains(h.Former, *n.clusterID.Load()) {
 		return n.handleRecoveredPeer(h)
@@ -57,7 +57,7 @@ func (n *node) acceptLink(h transport.Hello) error {
 		return fmt.Errorf("%s: %w", h.Name, err)
 	}
 	me := s.Member(n.opt.Agent.Self)
-	behind := me != nil && me.Boot != n.opt.Agent.Boot // it has just started, and may have missed that a name was added again
+	behind := me != nil && me.Boot != n.opt.Agent.Boot // just started: it may have missed that a name was added again
 	switch why := s.WhyOut(h.Name, h.Node); {
 	case s.WasRemoved(h.Node) || why != "" && s.Member(h.Node) != nil:
 		return &transport.RemovedError{Why: why}
@@ -71,7 +71,7 @@ func (n *node) acceptLink(h transport.Hello) error {
 	return nil
 }
 
-// rejectCopiedVolume refuses a node that has the incarnation of this one. The original is the one whose name the cluster knows.
+// rejectCopiedVolume rejects a peer with this node's incarnation. The original is the one whose name the cluster knows.
 func (n *node) rejectCopiedVolume(h transport.Hello) error {
 	e := &transport.MismatchError{Mismatch: cluster.StalePeer, Why: fmt.Sprintf(
 		"%s and %s run on copies of one volume: give the one that has the copy an empty volume", h.Name, n.opt.Agent.Name)}
@@ -81,7 +81,8 @@ func (n *node) rejectCopiedVolume(h transport.Hello) error {
 	return e
 }
 
-// hideBootsIfRolledBack has the others refuse a volume that was rolled back, though its list of boots does not show it (PROTOCOL 1.13).
+// hideBootsIfRolledBack makes peers reject a volume that was rolled back, although its list of boots does not show it
+// (PROTOCOL 1.13).
 func (n *node) hideBootsIfRolledBack() error {
 	old, err := n.files.rolledBack()
 	if old {

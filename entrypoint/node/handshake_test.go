@@ -21,8 +21,8 @@ import (
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
 
-// TestMessageOfAnotherCluster: a node of another cluster id is neither linked nor heard. A forced recovery will make such an
-// id (PROTOCOL 9.10); a volume from elsewhere has one today.
+// TestMessageOfAnotherCluster: links and messages from another cluster ID are rejected. Such an ID comes from a forced
+// recovery (PROTOCOL 9.10) or from a foreign volume.
 func TestMessageOfAnotherCluster(t *testing.T) {
 	n := runningMember(t)
 	for id, ok := range map[string]bool{"ours": true, "theirs": false, "": true} { // empty: it has still to join
@@ -57,8 +57,8 @@ func TestMessageOfAnotherCluster(t *testing.T) {
 	}
 }
 
-// TestRolledBackVolume: its links are refused by what was applied, and after a kill by what the log says until that is applied
-// again (PROTOCOL 1.13).
+// TestRolledBackVolume: its links are refused by what was applied, and after a kill by what the log says until that is
+// applied again (PROTOCOL 1.13).
 func TestRolledBackVolume(t *testing.T) {
 	store, err := raft.NewMemStore([]uint64{1}, nil)
 	if err != nil {
@@ -103,13 +103,14 @@ func TestRolledBackVolume(t *testing.T) {
 	}
 }
 
-// TestLinkBeforeTheState: a node that starts lets a rolled-back volume in, because it knows nothing yet. That link ends when the node has read
-// its state (PROTOCOL 1.13).
+// TestLinkBeforeTheState: a node that starts lets a rolled-back volume in, because it knows nothing yet. That link ends
+// when the node has read its state (PROTOCOL 1.13).
 func TestLinkBeforeTheState(t *testing.T) {
 	id := "ours"
 	n := &node{opt: Options{Agent: agent.Options{Self: 1, Name: "a"}}, pg: splitByJob(&fakePG{}), persisted: persistedState{level: 1}}
 	n.clusterID.Store(&id)
-	n.loop = agent.NewLoop(agent.LoopOptions{Machine: n.opt.Agent, Shell: nopShell{}, Clock: Now, Log: slog.New(slog.DiscardHandler)}) // it need not run
+	// It need not run.
+	n.loop = agent.NewLoop(agent.LoopOptions{Machine: n.opt.Agent, Shell: nopShell{}, Clock: Now, Log: slog.New(slog.DiscardHandler)})
 	n.fsm.Changed = n.stateChanged
 	tr := startTransport(t, transport.Hello{Name: "a", Node: 1, Cluster: "ours"}, n.acceptLink)
 	n.tr.Store(tr)
@@ -132,7 +133,8 @@ func TestLinkBeforeTheState(t *testing.T) {
 	links(0, "the link of a rolled-back volume stays")
 }
 
-// TestMismatchedVolumes: why two volumes do not belong together is known by its kind, so that `pgquorum status` can say it first.
+// TestMismatchedVolumes: why two volumes do not belong together is known by its kind, so that `pgquorum status` can say
+// it first.
 func TestMismatchedVolumes(t *testing.T) {
 	n := runningMember(t)
 	n.fsm.Changed = func(fsm.Change) error { return nil }
@@ -156,8 +158,8 @@ func TestMismatchedVolumes(t *testing.T) {
 	}
 }
 
-// TestRemovedIsRefused: a node whose member was removed is refused for ever, and hears why. One whose name was removed is refused until the
-// next order.
+// TestRemovedIsRefused: a removed member is rejected permanently, with the reason. A removed name is rejected until it
+// is added again.
 func TestRemovedIsRefused(t *testing.T) {
 	n := runningMember(t)
 	n.fsm.Changed = func(fsm.Change) error { return nil }

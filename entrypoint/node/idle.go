@@ -18,8 +18,8 @@ import (
 	"github.com/pgquorum/pgquorum/internal/entrypoint/subprocess"
 )
 
-// sharedTicker is the one timer for everything that a node at rest does regularly, so that it wakes up once for all of it. It is a timer
-// of the kernel: each of Go's own timers wakes another thread of the runtime too.
+// sharedTicker drives all periodic work, so that an idle node wakes once per tick. It is a timerfd, because each Go
+// timer also wakes another runtime thread.
 type sharedTicker struct {
 	file        *os.File
 	subscribers []chan struct{}
@@ -39,14 +39,14 @@ func newSharedTicker() (*sharedTicker, error) {
 	return b, nil
 }
 
-// subscribe returns a channel that gets a value at every beat. A slow reader misses some. Call it before run.
+// subscribe returns a channel that receives every tick. A slow reader misses some. Call it before run.
 func (b *sharedTicker) subscribe() <-chan struct{} {
 	c := make(chan struct{}, 1)
 	b.subscribers = append(b.subscribers, c)
 	return c
 }
 
-// run beats until ctx ends, and calls each at every beat.
+// run ticks until ctx is cancelled, and calls each at every tick.
 func (b *sharedTicker) run(ctx context.Context, each func()) error {
 	defer context.AfterFunc(ctx, func() { _ = b.file.Close() })()
 	conn, err := b.file.SyscallConn()
@@ -83,14 +83,14 @@ func (b *sharedTicker) run(ctx context.Context, each func()) error {
 }
 
 const (
-	// idleDelay is how long a node must have been at rest before it uses only one processor.
+	// idleDelay is how long a node must have been idle before it uses only one CPU.
 	idleDelay = time.Second
-	// releaseMemoryInterval is how often it then gives memory back that it does not need any more, as after its start.
+	// releaseMemoryInterval is how often an idle node returns unused memory to the kernel.
 	releaseMemoryInterval = 10 * time.Minute
 )
 
-// procLimiter lets a node at rest use one processor only. With more of them, Go's runtime wakes a second thread for each message, which
-// looks for work and finds none. When the rest ends, the node gets all processors back.
+// procLimiter sets GOMAXPROCS to 1 while the node is idle. Otherwise the Go runtime wakes a second thread for each
+// message, which finds no work.
 type procLimiter struct {
 	idle          *atomic.Bool
 	changed       chan struct{}
@@ -99,7 +99,10 @@ type procLimiter struct {
 }
 
 func newProcLimiter() procLimiter {
-	return procLimiter{idle: new(atomic.Bool), changed: make(chan struct{}, 1), setMaxProcs: runtime.GOMAXPROCS, releaseMemory: subprocess.GiveBack}
+	return procLimiter{
+		idle: new(atomic.Bool), changed: make(chan struct{}, 1), setMaxProcs: runtime.GOMAXPROCS,
+		releaseMemory: subprocess.GiveBack,
+	}
 }
 
 func (p procLimiter) setIdle(calm bool) {
@@ -110,8 +113,8 @@ func (p procLimiter) setIdle(calm bool) {
 	}
 }
 
-// run changes the number of processors. It has a goroutine of its own, because the runtime stops all others for that, and first
-// waits for the end of a garbage collection.
+// run applies the changes. It has its own goroutine, because GOMAXPROCS stops the world and first waits for any garbage
+// collection.
 func (p procLimiter) run(ctx context.Context) {
 	all := p.setMaxProcs(0)
 	defer p.setMaxProcs(all)

@@ -10,8 +10,8 @@ import (
 	"github.com/pgquorum/pgquorum/agent"
 )
 
-// A beat reaches everybody, and who does not listen holds up nobody.
-func TestBeat(t *testing.T) {
+// A tick reaches all subscribers, and one that does not read blocks nobody.
+func TestSharedTicker(t *testing.T) {
 	b, err := newSharedTicker()
 	if err != nil {
 		t.Fatal(err)
@@ -42,8 +42,8 @@ func TestBeat(t *testing.T) {
 	}
 }
 
-// A node gets one processor after a second of rest, and all of them at once when it is disturbed.
-func TestPace(t *testing.T) {
+// A node gets one CPU after a second of idling, and all of them as soon as it is busy.
+func TestProcLimiter(t *testing.T) {
 	const all = 8
 	used := make(chan int, 10)
 	p := newProcLimiter()

@@ -18,8 +18,8 @@ import (
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
 
-// links turns the transport's events into events for the agent. Before the agent's loop runs, it remembers which links are up and
-// passes messages of the formation on to formation.go.
+// links turns transport events into agent events. Before the agent's loop runs, it remembers which links are up and
+// passes bootstrap messages to bootstrap.go.
 type links struct {
 	n *node
 
@@ -27,23 +27,23 @@ type links struct {
 	agentLoop       *agent.Loop
 	up              map[linkKey]agent.LinkUp
 	mismatches      map[cluster.NodeName]cluster.Mismatch
-	count           map[linkKey]int // a new link may be up before the old one's end is heard
+	count           map[linkKey]int // a new link may come up before the old one's end is seen
 	formationEvents chan formationEvent
 
-	warnedJoiners map[cluster.NodeName]bool           // nodes that asked to join and may not
-	advertised    map[cluster.NodeName]transport.Peer // where nodes that have dialled us say that they are
+	warnedJoiners map[cluster.NodeName]bool           // nodes whose refused join was logged
+	advertised    map[cluster.NodeName]transport.Peer // addresses that inbound peers advertise
 	sources       sourceAddrs
 }
 
-// sourceAddrs are the addresses at which members' links arrive, and when each was last in use.
+// sourceAddrs maps the source addresses of members' links to the time of their last use.
 type sourceAddrs map[netip.Addr]time.Duration
 
-// sourceAddrTTL is how long an address counts after its last link has ended. Within that time the standby of a node that restarts,
-// or was cut off, can connect to Postgres at once.
+// sourceAddrTTL is how long an address stays valid after its last link closed. Meanwhile the standby of a restarted or
+// partitioned node can connect to Postgres at once.
 const sourceAddrTTL = time.Minute
 
-// refresh returns the addresses from which members connect, given the links that are up. Their standbys connect from the same
-// addresses.
+// refresh returns the addresses from which members connect, given the links that are up. Their standbys connect from
+// the same addresses.
 func (a sourceAddrs) refresh(up []transport.LinkInfo, now time.Duration) []netip.Addr {
 	for _, l := range up {
 		if at, err := netip.ParseAddrPort(l.RemoteAddress); err == nil && !l.Dialled {
@@ -60,7 +60,7 @@ type linkKey struct {
 	out  bool
 }
 
-// formationEvent is an event during the formation.
+// formationEvent is an event during bootstrap.
 type formationEvent struct {
 	env  cluster.Envelope
 	name cluster.NodeName
@@ -68,7 +68,12 @@ type formationEvent struct {
 }
 
 func newLinks(n *node) *links {
-	return &links{n: n, up: map[linkKey]agent.LinkUp{}, mismatches: map[cluster.NodeName]cluster.Mismatch{}, count: map[linkKey]int{}, formationEvents: make(chan formationEvent, 32), warnedJoiners: map[cluster.NodeName]bool{}, advertised: map[cluster.NodeName]transport.Peer{}, sources: sourceAddrs{}}
+	return &links{
+		n: n, up: map[linkKey]agent.LinkUp{}, mismatches: map[cluster.NodeName]cluster.Mismatch{},
+		count: map[linkKey]int{}, formationEvents: make(chan formationEvent, 32),
+		warnedJoiners: map[cluster.NodeName]bool{}, advertised: map[cluster.NodeName]transport.Peer{},
+		sources: sourceAddrs{},
+	}
 }
 
 func (k *links) loop() *agent.Loop {
@@ -116,7 +121,7 @@ func (k *links) LinkUp(e transport.LinkUp) {
 	}
 }
 
-// recordAddress remembers where a node is that has dialled us. If PGQUORUM_PEERS does not list it here, it is dialled there.
+// recordAddress remembers the advertised address of an inbound peer. We dial it there unless PGQUORUM_PEERS lists it.
 func (k *links) recordAddress(h transport.Hello) {
 	host, port, err := net.SplitHostPort(h.Address)
 	p := transport.Peer{Name: h.Name, Host: host}
@@ -134,8 +139,8 @@ func (k *links) recordAddress(h transport.Hello) {
 	}
 }
 
-// peers are the nodes to dial: those that PGQUORUM_PEERS lists, the members, and newcomers that may join, but none that an operator has
-// removed (PROTOCOL 9.13).
+// peers are the nodes to dial: those that PGQUORUM_PEERS lists, the members, and newcomers that may join, but none that
+// an operator has removed (PROTOCOL 9.13).
 func (k *links) peers() []transport.Peer {
 	all := map[cluster.NodeName]transport.Peer{}
 	s := k.n.fsm.State()
@@ -207,7 +212,7 @@ func (k *links) address(h transport.Hello) string {
 	return host
 }
 
-// deathEvidence is the proof of the peer's death that the end of its link gives; nil: it proves nothing.
+// deathEvidence returns the proof of a peer's death that the end of its link gives, or nil.
 func deathEvidence(e transport.LinkDown) *cluster.Evidence {
 	if !e.ProvesDeath() {
 		return nil
@@ -240,7 +245,7 @@ func (k *links) Message(e transport.Message) {
 	switch e.Kind {
 	case transport.KindRaft:
 		if r := k.n.raft; r != nil && k.loop() != nil {
-			// Nobody speaks for another: a message counts only from its own sender's link.
+			// A message counts only on its sender's own link.
 			if m, err := raft.Decode(*k.n.clusterID.Load(), e.Payload); err == nil && m.GetFrom() == uint64(e.From.Node) {
 				r.Step(m)
 			}
@@ -278,8 +283,8 @@ func (k *links) handleEnvelope(from transport.Hello, env cluster.Envelope) {
 	k.post(agent.Received{From: from.Node, Boot: from.Boot, Env: env})
 }
 
-// mayJoin reports whether a node may ask to join: only for itself, and under a name that is free to it (PROTOCOL 9.12). Every node
-// checks this, because each may be the leader, who decides.
+// mayJoin reports whether a node may ask to join: only for itself, and under a name it may use (PROTOCOL 9.12). Every
+// node checks this, because any may be the raft leader.
 func (k *links) mayJoin(from transport.Hello, m cluster.Member) bool {
 	if m.Name != from.Name || m.Inc != from.Node {
 		return false

@@ -20,8 +20,8 @@ import (
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
 
-// TestEvidence: only the end of a link that we dialled, by the kernel, to PID 1 of a container, at an address that both ends
-// agree about, with a redial that is refused or finds another boot, says that a node is dead (PROTOCOL 6.2, 6.3).
+// TestEvidence: only the end of a link that we dialled, by the kernel, to PID 1 of a container, at an address that both
+// ends agree about, with a redial that is refused or finds another boot, says that a node is dead (PROTOCOL 6.2, 6.3).
 func TestEvidence(t *testing.T) {
 	boot := cluster.Boot{Number: 3, ID: 7}
 	dead := transport.LinkDown{
@@ -61,9 +61,9 @@ func TestEvidence(t *testing.T) {
 	}
 }
 
-// TestArrivals: a standby comes from where its node's links come, for a while after the last one too. The addresses of links
-// that we dialled are no such places.
-func TestArrivals(t *testing.T) {
+// TestSourceAddrs: a standby connects from the source address of its node's links, for a while after the last one too.
+// Outbound links do not count.
+func TestSourceAddrs(t *testing.T) {
 	link := func(address string, dialled bool) transport.LinkInfo {
 		return transport.LinkInfo{RemoteAddress: address, Dialled: dialled}
 	}
@@ -85,7 +85,7 @@ func TestArrivals(t *testing.T) {
 	}
 }
 
-// nopShell is a shell to which nothing is of interest.
+// nopShell ignores the agent's actions.
 type nopShell struct{ agent.Shell }
 
 func (nopShell) Send(cluster.Incarnation, cluster.Envelope, bool) {}
@@ -131,7 +131,7 @@ func startTransport(t *testing.T, self transport.Hello, accept func(transport.He
 	return tr
 }
 
-// nopHandler takes no notice of what a transport tells.
+// nopHandler ignores transport events.
 type nopHandler struct{}
 
 func (nopHandler) LinkUp(transport.LinkUp)             {}
@@ -139,8 +139,8 @@ func (nopHandler) LinkDown(transport.LinkDown)         {}
 func (nopHandler) HelloChanged(transport.HelloChanged) {}
 func (nopHandler) Message(transport.Message)           {}
 
-// TestWhomToDial: a node dials whom PGQUORUM_PEERS lists here, the members, and newcomers that may join, where they say that they are;
-// and nobody whom an operator has removed (PROTOCOL 9.13).
+// TestWhomToDial: a node dials whom PGQUORUM_PEERS lists here, the members, and newcomers that may join, where they say
+// that they are; and nobody whom an operator has removed (PROTOCOL 9.13).
 func TestWhomToDial(t *testing.T) {
 	n := runningMember(t)
 	n.opt.Config.Self = config.Peer{Name: "a", Host: "a.lan", Port: 7432}

@@ -14,7 +14,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// lossNotes is what an operator must know of this node's data when an order of his may give commits up; empty: this one does not.
+// lossNotes returns what an operator must know about this node's data if the request may lose commits, or "".
 func (a apiNode) lossNotes(ctx context.Context, r cluster.Request, res cluster.Response) string {
 	name, dir := string(a.n.opt.Agent.Name), a.n.opt.Postgres.DataDir
 	switch {
@@ -26,13 +26,16 @@ func (a apiNode) lossNotes(ctx context.Context, r cluster.Request, res cluster.R
 	return ""
 }
 
-// lastCommitNote says how new a node's data are. It is empty if they cannot be read: the answer has their LSN.
+// lastCommitNote reports the time of a node's last commit. It returns "" if the WAL cannot be read: the response has
+// the LSN anyway.
 func lastCommitNote(ctx context.Context, node, pgdata string, end cluster.Position) string {
 	c, err := wal.ReadControl(pgdata)
 	if err != nil {
 		return ""
 	}
-	p := wal.EndParams{Dir: filepath.Join(pgdata, "pg_wal"), Timeline: end.Timeline, SegmentSize: c.WALSegmentSize, Limit: end.LSN}
+	p := wal.EndParams{
+		Dir: filepath.Join(pgdata, "pg_wal"), Timeline: end.Timeline, SegmentSize: c.WALSegmentSize, Limit: end.LSN,
+	}
 	if p.History, err = wal.ReadHistory(p.Dir, end.Timeline); err != nil {
 		return ""
 	}

@@ -12,7 +12,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// TestContractLossNotes: before a recovery the operator reads the time of the last commit, as Postgres has recorded it, and the logical slots.
+// TestContractLossNotes: before a recovery the operator reads the time of the last commit, as Postgres has recorded it,
+// and the logical slots.
 func TestContractLossNotes(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		s := l.Init("a", "wal_level=logical\ntrack_commit_timestamp=on\nautovacuum=off\nwal_keep_size=128MB\n")

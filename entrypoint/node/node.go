@@ -35,22 +35,22 @@ import (
 	keys "github.com/pgquorum/pgquorum/store"
 )
 
-// Options are everything that a node needs to know of its surroundings. All settings are checked before.
+// Options configure a node. The caller has validated them.
 type Options struct {
-	Agent    agent.Options // without what earlier runs have left: the node reads that itself
+	Agent    agent.Options // the node adds the persisted state
 	Postgres pgctl.Options // without Linked
 
-	Config config.Config // the node itself uses its peers, secrets, ports and times
+	Config config.Config // for peers, secrets, ports and timeouts
 	Formed cluster.Formed
 
-	Old        Old          // data that others left on the volume
-	Registered func() error // makes the volume's list of boots begin with this one
+	Old        Old          // existing data on the volume
+	Registered func() error // truncates the list of boots to this one
 	KernelBoot string       // boot id of the host's kernel
 	PID1       bool         // PID 1 of a PID namespace of its own
 
 	Children *proc.Children
 	Stop     <-chan struct{} // a value for each request to stop
-	Reload   <-chan struct{} // a value for each request to read the settings of Postgres again
+	Reload   <-chan struct{} // a value for each request to reload Postgres
 	Log      *slog.Logger
 }
 
@@ -64,9 +64,9 @@ type node struct {
 	tr                 atomic.Pointer[transport.Transport]
 	links              *links
 	gateways           *gateway.Host
-	gatewayKey         []byte             // of the gateways, stretched
-	verbatimGatewayKey []byte             // its other spelling, as in certs.Key
-	gatewayProc        *gatewayproc.Doors // of this node's own gateway; nil: it has none
+	gatewayKey         []byte             // stretched
+	verbatimGatewayKey []byte             // see certs.Key
+	gatewayProc        *gatewayproc.Doors // nil: this node has no gateway
 
 	collations collationCheck
 
@@ -79,17 +79,17 @@ type node struct {
 	fatal     chan error
 	ticker    *sharedTicker
 
-	finishBackups func() // waits until the backups have what Postgres wrote last
+	finishBackups func() // waits until the last WAL is archived
 
 	counters  *api.Counters
 	kv        *keys.Desk
 	sqlServer *sql.Server
 
 	clusterID      atomic.Pointer[string]
-	formerClusters []string                   // from which clusters this one was recovered, by its genesis
-	forming        atomic.Pointer[waitReason] // nil: it is part of a cluster, or has only begun
-	hasLeader      atomic.Bool                // raft has a leader, so a majority is there
-	isLeader       atomic.Bool                // this node is raft's leader
+	formerClusters []string                   // IDs of the clusters from which this one was recovered
+	forming        atomic.Pointer[waitReason] // nil: part of a cluster, or just started
+	hasLeader      atomic.Bool                // raft has a leader, so a majority is up
+	isLeader       atomic.Bool                // this node is the raft leader
 }
 
 // Exit codes of a node.
@@ -103,14 +103,14 @@ const (
 // Now is CLOCK_BOOTTIME, the only clock of a node (PROTOCOL 4.5.a).
 func Now() time.Duration {
 	var ts unix.Timespec
-	// Raw: it never blocks, and Go's scheduler need not wake its monitor thread for it.
+	// A raw system call: it never blocks, so Go's scheduler need not wake its monitor thread.
 	if _, _, e := unix.RawSyscall(unix.SYS_CLOCK_GETTIME, unix.CLOCK_BOOTTIME, uintptr(unsafe.Pointer(&ts)), 0); e != 0 {
-		panic(fmt.Sprintf("read CLOCK_BOOTTIME: %v", e)) // there since Linux 2.6.39
+		panic(fmt.Sprintf("read CLOCK_BOOTTIME: %v", e)) // available since Linux 2.6.39
 	}
 	return time.Duration(ts.Nano())
 }
 
-// Run is one life of a member: it returns the exit code of PID 1.
+// Run runs a member until it stops, and returns the exit code of PID 1.
 func Run(ctx context.Context, opt Options) int {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -164,7 +164,7 @@ func (n *node) run(ctx context.Context) (int, error) {
 		n.opt.Old.Waits = why
 		return n.runInactive(ctx)
 	}
-	if !n.opt.Agent.Witness { // which has nothing to kill
+	if !n.opt.Agent.Witness { // a witness has nothing to kill
 		if err := n.startWatchdog(dogCtx); err != nil {
 			return exitFailure, err
 		}
@@ -189,13 +189,14 @@ func (n *node) run(ctx context.Context) (int, error) {
 		return exitFailure, err
 	}
 	code, err := n.runAgent(ctx)
-	if err != nil && !errors.Is(err, errRecover) { // the watchdog is about to go, and this process may still wait for its log
+	// The watchdog is about to exit, and this process may still block on its log.
+	if err != nil && !errors.Is(err, errRecover) {
 		_ = n.pg.lifecycle.Kill()
 	}
-	_ = n.tr.Load().Close(err == nil) // a goodbye only when Postgres has ended on purpose (PROTOCOL 6.1)
+	_ = n.tr.Load().Close(err == nil) // goodbye only after a planned stop (PROTOCOL 6.1)
 	_ = n.raft.Close()
 	if err == nil {
-		n.finishBackups() // the last changes go to the bucket, and nobody waits for that
+		n.finishBackups() // archive the last WAL; peers no longer wait for us
 	}
 	if errors.Is(err, errRecover) {
 		waitForExecs(procfs.List)
@@ -203,7 +204,7 @@ func (n *node) run(ctx context.Context) (int, error) {
 	return code, err
 }
 
-// openStateFiles reads the small files. It fails if this volume needs a newer program, before anything is changed.
+// loadStateFiles reads the state files. If the volume needs a newer version, it fails before anything is changed.
 func (n *node) loadStateFiles() (err error) {
 	if n.files, err = openStateFiles(n.opt.Postgres.StateDir, n.opt.KernelBoot); err != nil {
 		return err
@@ -264,11 +265,12 @@ func (n *node) prepare(ctx context.Context) error {
 	return n.pg.lifecycle.Recover(ctx)
 }
 
-// machineOptions adds what earlier runs have left.
+// machineOptions adds the persisted state to the agent's options.
 func (n *node) machineOptions() agent.Options {
 	o := n.opt.Agent
 	o.Promise, o.Floor, o.LastServed = n.files.promise, n.files.floor, n.files.servedHere
-	if d, err := n.pg.lifecycle.Disk(context.Background()); err == nil { // an error is reported by whoever needs the data
+	// An error is reported by whoever needs the data.
+	if d, err := n.pg.lifecycle.Disk(context.Background()); err == nil {
 		o.HasData = d.Kind == pgctl.Present
 	}
 	o.Watchdog = n.watchdog.Load() != nil
@@ -295,7 +297,7 @@ func (n *node) runAgent(ctx context.Context) (int, error) {
 	}
 }
 
-// forwardEvents tells the loop of requests to stop, and of every end of Postgres.
+// forwardEvents passes stop requests and exits of Postgres to the agent, and handles reload requests.
 func (n *node) forwardEvents(ctx context.Context) {
 	for {
 		select {

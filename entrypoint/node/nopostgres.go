@@ -14,11 +14,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/discarded"
 )
 
-// errWitness is the answer to what only a node with Postgres can do.
+// errWitness is returned for anything that needs Postgres.
 var errWitness = errors.New("a witness has no Postgres")
 
-// noPostgres is in the place of Postgres on a witness. It has the methods that are called without a task. The others are missing:
-// shell.Work refuses the tasks that would call them.
+// noPostgres stands in for Postgres on a witness. It implements only the methods that are called outside tasks:
+// shell.Work rejects all tasks.
 type noPostgres struct{ pgInstance }
 
 func (noPostgres) SetCredentials(pgctl.Credentials) {}
@@ -38,7 +38,7 @@ func (noPostgres) AdmitMembers() error                              { return nil
 func (noPostgres) Trusted(context.Context, netip.Addr) string       { return "" }
 func (noPostgres) Verifier(context.Context, string) (string, error) { return "", errWitness }
 
-// inactivePostgres is in the place of Postgres on a node that stands aside. It tells what is known without a server.
+// inactivePostgres stands in for Postgres on an inactive node. It reports what is known without a server.
 type inactivePostgres struct {
 	noPostgres
 	opt pgctl.Options
@@ -50,8 +50,8 @@ func (u inactivePostgres) Discarded() []discarded.Summary {
 	return discarded.Load(datadir.New(datadir.Options{Path: u.opt.DataDir, State: u.opt.StateDir}).Diverged())
 }
 
-// runInactive runs a member that cannot use the data on its volume. It only says why, and changes nothing: often the image that ran
-// before can still use them.
+// runInactive runs a member that cannot use the data on its volume. It reports why and changes nothing, because the
+// previous image can often still use the data.
 func (n *node) runInactive(ctx context.Context) (int, error) {
 	empty := ""
 	n.clusterID.Store(&empty)

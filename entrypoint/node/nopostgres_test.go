@@ -100,7 +100,7 @@ func TestWithoutPostgres(t *testing.T) {
 	}
 	for _, op := range []cluster.Op{cluster.OpFacts, cluster.OpOrder} {
 		asks["a peer asks for "+string(op)] = func(_ context.Context, n *node) error {
-			if n.tr.Load() != nil { // one that stands aside has no peers
+			if n.tr.Load() != nil { // an inactive node has no peers
 				n.answerPeer("b", cluster.Request{Op: op})
 			}
 			return nil
@@ -131,8 +131,9 @@ func TestWithoutPostgres(t *testing.T) {
 	}
 }
 
-// TestStandsAside: a member that cannot use its volume says why on the local socket, and that no cluster is being formed with it.
-func TestStandsAside(t *testing.T) {
+// TestInactiveNode: a member that cannot use its volume reports why on the local socket, and that it is not
+// bootstrapping.
+func TestInactiveNode(t *testing.T) {
 	dir, err := os.MkdirTemp("", "pgq") // t.TempDir is too long for a socket
 	if err != nil {
 		t.Fatal(err)

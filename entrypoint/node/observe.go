@@ -15,7 +15,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/tablespace"
 )
 
-// observe tells the machine again and again how Postgres is.
+// observe polls Postgres and reports its status to the agent.
 func (n *node) observe(ctx context.Context, beat <-chan struct{}) {
 	var k pollState
 	for ctx.Err() == nil {
@@ -45,25 +45,26 @@ func (n *node) observe(ctx context.Context, beat <-chan struct{}) {
 
 const absentPolls = 20
 
-// clientRetryWindow is how soon a client that gave up has mostly begun its next commit.
+// clientRetryWindow is how soon a client that gave up has usually begun its next commit.
 const clientRetryWindow = 3 * time.Second
 
-// pollState measures how long commits have waited for standbys while too few of them made progress (PROTOCOL 5.1.e).
+// pollState is what observe remembers between polls, mainly how long commits have stalled on synchronous replication
+// (PROTOCOL 5.1.e).
 type pollState struct {
 	stalledSince time.Duration
 	flush        cluster.LSN
 	lastWaiter   time.Duration // when a client was last seen to wait
-	unresponsive time.Duration // how long Postgres has answered nothing
-	absent       int           // looks in a row that found no Postgres
-	lastPIDCheck time.Duration // when the data were last looked at for another server
+	unresponsive time.Duration // how long Postgres has not answered
+	absent       int           // consecutive polls that found no Postgres
+	lastPIDCheck time.Duration // last check for a foreign postmaster
 
-	lastCancelLog time.Duration // when the log told last of a wait that was cancelled
-	rogueSenders  []int         // pids of WAL senders, as of the last look
+	lastCancelLog time.Duration // last warning about a cancelled wait
+	rogueSenders  []int         // PIDs at the last poll
 }
 
-// commitStall returns how long commits have been stuck. Progress is WAL that need standbys of the synchronous list have on disk. Others,
-// such as a learner or a user's pg_receivewal, do not count. If they have all that the primary has, up to end, a client waits for something
-// else: by synchronous_commit=remote_apply, until they have replayed it. That a client has given up is no progress: most have a time limit.
+// commitStall returns how long commits have stalled. Progress is WAL flushed by need synchronous standbys; a learner or
+// pg_receivewal does not count. If they have flushed everything up to end, clients wait for something else, such as
+// synchronous_commit=remote_apply. A client that gives up is not progress: most have a timeout.
 func (k *pollState) commitStall(now time.Duration, waiting, need int, senders []cluster.Sender, end cluster.LSN) time.Duration {
 	var on []cluster.LSN
 	for _, s := range senders {
@@ -124,7 +125,10 @@ func (n *node) observeOnce(ctx context.Context, k *pollState) {
 			return
 		}
 	}
-	f := agent.Facts{Running: true, ReadWrite: !st.InRecovery, Replay: st.Replay, Backlog: st.Backlog, Paused: st.Paused, Hung: st.Hung, Shut: st.Shut}
+	f := agent.Facts{
+		Running: true, ReadWrite: !st.InRecovery, Replay: st.Replay, Backlog: st.Backlog, Paused: st.Paused,
+		Hung: st.Hung, Shut: st.Shut,
+	}
 	f.Image, f.Data = n.pg.monitor.Majors()
 	if st.InRecovery {
 		f.Streaming = st.Receiver.State == "streaming"
@@ -142,7 +146,8 @@ func (n *node) observeOnce(ctx context.Context, k *pollState) {
 		f.Stuck = k.commitStall(Now(), st.SyncWaiting, n.syncStandbysNeeded(), f.Senders, st.Flush)
 		if f.Cancelled, f.CancelledBy = st.Cancelled, st.CancelledBy; st.Cancelled > 0 {
 			level := slog.LevelDebug
-			if now := Now(); k.lastCancelLog == 0 || now-k.lastCancelLog > time.Minute { // while commits wait, many clients may give up
+			// While commits wait, many clients may give up.
+			if now := Now(); k.lastCancelLog == 0 || now-k.lastCancelLog > time.Minute {
 				level, k.lastCancelLog = slog.LevelWarn, now
 			}
 			n.log.Log(ctx, level, "a client cancelled its commit while it waited for another node: it was told that it is committed, and a failover may lose it",
@@ -153,8 +158,8 @@ func (n *node) observeOnce(ctx context.Context, k *pollState) {
 	n.loop.Post(agent.Observed{PG: f})
 }
 
-// memberSenders returns the WAL senders that serve members. It ends those that only pretend: they acknowledge commits under a member's
-// name (PROTOCOL 3.1.f).
+// memberSenders returns the WAL senders that serve members. It terminates rogue ones, which acknowledge commits under a
+// member's name (PROTOCOL 3.1.f).
 func (n *node) memberSenders(ctx context.Context, k *pollState, senders []pgctl.Sender) (ours []pgctl.Sender) {
 	var found []int
 	for _, x := range senders {
@@ -172,13 +177,13 @@ func (n *node) memberSenders(ctx context.Context, k *pollState, senders []pgctl.
 	k.rogueSenders = found
 	if len(found) > 0 {
 		if err := n.pg.monitor.EndPretenders(ctx); err != nil {
-			n.log.Warn("wal senders of strangers are still there", "err", err)
+			n.log.Warn("rogue wal senders could not be terminated", "err", err)
 		}
 	}
 	return ours
 }
 
-// watchSpace tells the machine how much room the device of the WAL has.
+// watchSpace reports the free space on the WAL's file system to the agent.
 func (n *node) watchSpace(ctx context.Context) {
 	failed := ""
 	for ctx.Err() == nil {
@@ -198,8 +203,8 @@ func (n *node) watchSpace(ctx context.Context) {
 	}
 }
 
-// watchTablespaces tells the machine about problems with the directories of tablespaces: when they change, and repeatedly while
-// they mean that this node must not go on.
+// watchTablespaces reports problems with tablespace directories to the agent: when they change, and repeatedly while
+// they make this node unfit.
 func (n *node) watchTablespaces(ctx context.Context) {
 	var last agent.TablespacesSeen
 	failed := ""

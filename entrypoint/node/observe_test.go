@@ -50,7 +50,7 @@ func TestStuck(t *testing.T) {
 }
 
 // Where two standbys have to confirm a commit, what one of them writes is no progress.
-func TestStuckWithTooFew(t *testing.T) {
+func TestCommitStallWithTooFewStandbys(t *testing.T) {
 	at := func(flushes ...cluster.LSN) (list []cluster.Sender) {
 		for _, f := range flushes {
 			list = append(list, cluster.Sender{Flush: f, Sync: "quorum"})
@@ -79,7 +79,7 @@ type fullPG struct{ fakePG }
 
 func (*fullPG) Observe(context.Context) (pgctl.Status, error) { return pgctl.Status{}, pgctl.ErrFull }
 
-// TestFullIsAnAnswer: a Postgres that refuses our session too, because all connections are taken, is not mute (PROTOCOL 5.1.e).
+// TestFullIsAnAnswer: a Postgres that has run out of connections is not unresponsive (PROTOCOL 5.1.e).
 func TestFullIsAnAnswer(t *testing.T) {
 	n := &node{pg: splitByJob(&fullPG{})}
 	n.loop = agent.NewLoop(agent.LoopOptions{Machine: agent.Options{Self: 1}, Clock: Now})
@@ -99,7 +99,8 @@ func (*foreignPostmasterPG) Observe(context.Context) (pgctl.Status, error) {
 func (*foreignPostmasterPG) Majors() (image, data int) { return 18, 18 }
 func (p *foreignPostmasterPG) Usurped() bool           { return p.record("end if usurped") == nil }
 
-// TestLooksForAnotherServer: a node looks for another server on its volume each second. Postgres does it only once a minute, and both write meanwhile.
+// TestLooksForAnotherServer: a node checks for a foreign postmaster every second. Postgres does so only once a minute,
+// and both would write meanwhile.
 func TestLooksForAnotherServer(t *testing.T) {
 	p := &foreignPostmasterPG{}
 	n := newTestShell(t, &p.fakePG).n

@@ -18,15 +18,15 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/promote"
 )
 
-// fakePG notes what it is asked to do, in this order. What a test does not expect panics.
+// fakePG records its calls in order. An unexpected call panics.
 type fakePG struct {
 	pgInstance
 	mu               sync.Mutex
 	calls            []string
-	fails            string // what goes wrong
+	fails            string // the call that fails
 	running          bool
 	disk             pgctl.Disk
-	missingLibraries string // libraries
+	missingLibraries string // returned by MissingLibraries
 }
 
 func (*fakePG) Other() (cluster.Upgraded, error) { return cluster.Upgraded{}, nil }

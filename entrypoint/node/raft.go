@@ -38,7 +38,10 @@ func (n *node) startRaft() error {
 		Machine: n.machineOptions(), Shell: n.shell, Clock: Now, Beat: n.ticker.subscribe(), Log: n.log, Decided: n.counters.Decision,
 	})
 	n.raft, err = raft.Start(raft.NodeOptions{
-		Core: raft.Options{ID: uint64(o.Agent.Self), Store: w, FSM: &n.fsm, Logger: n.log, ElectionTicks: max(4, int(o.Config.ElectionTimeout/o.Config.Heartbeat)), HeartbeatTicks: 1},
+		Core: raft.Options{
+			ID: uint64(o.Agent.Self), Store: w, FSM: &n.fsm, Logger: n.log,
+			ElectionTicks: max(4, int(o.Config.ElectionTimeout/o.Config.Heartbeat)), HeartbeatTicks: 1,
+		},
 		Tick: o.Config.Heartbeat, Ticks: ticks, Sender: &raftSender{n},
 		OnRole: func(r raft.RoleChanged) {
 			n.hasLeader.Store(r.Leader != 0)
@@ -62,7 +65,7 @@ func (s *raftSender) Send(to uint64, m *raftpb.Message) bool {
 	return s.n.tr.Load().Send(cluster.Incarnation(to), transport.KindRaft, b)
 }
 
-// watchRaftFailure returns when raft cannot go on. If the volume was rolled back, the next start has the others refuse it.
+// watchRaftFailure returns when raft fails. A rolled-back volume is marked, so that peers reject it at the next start.
 func (n *node) watchRaftFailure(ctx context.Context) error {
 	select {
 	case err := <-n.raft.Fatal():

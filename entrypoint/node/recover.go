@@ -19,10 +19,10 @@ import (
 
 const recoveryFile = "recovery.json"
 
-// errRecover ends a node whose next start begins a new cluster.
+// errRecover ends a node so that its next start begins a new cluster.
 var errRecover = errors.New("the next start of this container goes on alone, as a new cluster")
 
-// Recover writes what the next start begins with, and ends PID 1 when the operator has his answer.
+// Recover writes the genesis for the next start, answers the operator, and then ends PID 1.
 func (s *shell) Recover(st *cluster.State, r cluster.Response) {
 	go func() {
 		g := genesisFile{ClusterID: st.ClusterID, State: st.Encode()}
@@ -40,11 +40,11 @@ func (s *shell) Recover(st *cluster.State, r cluster.Response) {
 	}()
 }
 
-// execWaitTimeout is enough for a command that has its answer. A shell that stays open is not waited for any longer.
+// execWaitTimeout is enough for a command that has its answer to exit. It bounds the wait for an open shell.
 const execWaitTimeout = 2 * time.Second
 
-// waitForExecs waits for the commands of `docker exec`, which have no parent in the container. The end of PID 1 would kill them, and an
-// order that was carried out would seem to have failed.
+// waitForExecs waits for `docker exec` commands, which have no parent in the container. The exit of PID 1 would kill
+// them, and a successful request would seem to have failed.
 func waitForExecs(list func() ([]procfs.Process, error)) {
 	for end := Now() + execWaitTimeout; Now() < end; time.Sleep(10 * time.Millisecond) {
 		all, err := list()
@@ -54,7 +54,8 @@ func waitForExecs(list func() ([]procfs.Process, error)) {
 	}
 }
 
-// applyForcedRecovery makes this volume the first of a new cluster, if an operator has ordered it (PROTOCOL 9.10). The old raft state is kept.
+// applyForcedRecovery makes this volume the first of a new cluster after `pgquorum recover` (PROTOCOL 9.10). The old
+// raft state is kept.
 func (n *node) applyForcedRecovery() error {
 	var g genesisFile
 	err := n.files.read(recoveryFile, &g)
@@ -64,12 +65,12 @@ func (n *node) applyForcedRecovery() error {
 	if err == nil && raft.Exists(n.raftDir()) {
 		err = durable.Rename(n.raftDir(), n.raftDir()+".before-"+g.ClusterID)
 	}
-	if err == nil { // what this node lacks is given up, and nobody is left from whom it could get that
+	if err == nil { // no peer is left to supply the WAL up to the floor
 		n.files.floor = cluster.Position{}
 		err = n.files.saveFloor(n.files.floor)
 	}
 	if err == nil {
-		err = n.files.saveGenesis(g) // form makes the raft state that goes with it
+		err = n.files.saveGenesis(g) // bootstrap creates the raft state for it
 	}
 	if err != nil {
 		return fmt.Errorf("recover the cluster: %w", err)
@@ -77,8 +78,9 @@ func (n *node) applyForcedRecovery() error {
 	return durable.Remove(filepath.Join(n.opt.Postgres.StateDir, rolledBackFile), filepath.Join(n.opt.Postgres.StateDir, recoveryFile))
 }
 
-// handleRecoveredPeer ends this node for good, because an operator had its cluster go on elsewhere without it (PROTOCOL 9.10). If this node's own cluster
-// has worked since, the operator was wrong: then it goes on, also while a restart leaves it without a leader, and both sides say so.
+// handleRecoveredPeer excludes this node permanently, because the peer was recovered as a new cluster without it
+// (PROTOCOL 9.10). If this node's cluster has had a raft leader since, the recovery was a mistake: the node keeps
+// running, even while a restart leaves it without a leader, and both sides report the conflict.
 func (n *node) handleRecoveredPeer(h transport.Hello) error {
 	if n.hasLeader.Load() {
 		if err := n.files.saveCoexisting(h.Cluster); err != nil {

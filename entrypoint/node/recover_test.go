@@ -11,8 +11,8 @@ import (
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
 
-// TestLeave: a node stands aside for a cluster that an operator had go on without it, unless its own has worked beside that one. It
-// remembers so, because a restart leaves it without a leader for a moment (PROTOCOL 9.10).
+// TestLeave: a node becomes inactive when a peer was recovered without it, unless its own cluster has worked since. It
+// persists that, because a restart leaves it without a raft leader for a moment (PROTOCOL 9.10).
 func TestLeave(t *testing.T) {
 	dir, ours := t.TempDir(), "ours"
 	start := func() *node {
@@ -59,7 +59,8 @@ func TestLeave(t *testing.T) {
 	}
 }
 
-// TestRecoveryDropsTheFloor: the survivor may be a young copy. Below its floor, it would never be elected (PROTOCOL 9.10).
+// TestRecoveryDropsTheFloor: the survivor may be a recent clone. Below its floor it would never be elected
+// (PROTOCOL 9.10).
 func TestRecoveryDropsTheFloor(t *testing.T) {
 	n := &node{}
 	n.opt.Postgres.StateDir = t.TempDir()
@@ -83,7 +84,7 @@ func TestRecoveryDropsTheFloor(t *testing.T) {
 	}
 }
 
-// TestGuestsAreAwaited: PID 1 does not end while the command runs that has ordered the recovery.
+// TestGuestsAreAwaited: PID 1 does not exit while the command that requested the recovery runs.
 func TestGuestsAreAwaited(t *testing.T) {
 	looks := 0
 	waitForExecs(func() ([]procfs.Process, error) {

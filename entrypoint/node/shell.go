@@ -16,13 +16,13 @@ import (
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
 
-// shell carries out the agent's actions. Those that need Postgres are in worker.go.
+// shell executes the agent's actions. Those that need Postgres start in tasks.go.
 type shell struct {
 	n *node
 
 	mu       sync.Mutex
 	requests map[uint64]chan cluster.Response
-	lastID   uint64 // begins at the random id of this boot: an answer to an order of an earlier boot must end none of this one
+	lastID   uint64 // starts at the boot ID, so that a late response from an earlier boot matches no request
 
 	comparePasswordDue atomic.Bool // clients were admitted since the last comparison
 
@@ -35,7 +35,7 @@ func newShell(n *node) *shell {
 	return &shell{n: n, requests: map[uint64]chan cluster.Response{}, lastID: n.opt.Agent.Boot.ID, procs: newProcLimiter()}
 }
 
-// Send gives an envelope to a peer. It is called by the loop alone.
+// Send sends an envelope to a peer. Only the agent's loop calls it.
 func (s *shell) Send(to cluster.Incarnation, env cluster.Envelope, later bool) {
 	if env.Leaving != nil { // a planned stop begins: new clients go elsewhere
 		go s.n.gatewayProc.Close()
@@ -44,7 +44,7 @@ func (s *shell) Send(to cluster.Incarnation, env cluster.Envelope, later bool) {
 	b := s.encoded
 	if env.Status == nil || env.Status != s.status { // the same status goes to every peer, and is encoded once
 		if env.Status != nil {
-			env.Status.RaftMatch = s.n.fsm.Applied() // the agent does not hear of entries for the store
+			env.Status.RaftMatch = s.n.fsm.Applied() // the agent does not see the key-value store's entries
 		}
 		b = env.Encode()
 	}
@@ -59,13 +59,13 @@ func (s *shell) Send(to cluster.Incarnation, env cluster.Envelope, later bool) {
 	tr.Send(to, transport.KindAgent, b)
 }
 
-// Calm is told whether the node is at rest.
+// Calm is told whether the node is idle.
 func (s *shell) Calm(yes bool) { s.procs.setIdle(yes) }
 
-// Service is told what this node does for clients. Gateways look themselves, so that they never hear what was true before.
+// Service notifies gateways of a change. They fetch the current value themselves, so they never get a stale one.
 func (s *shell) Service(view.Service) { s.n.gateways.Changed() }
 
-// Propose gives a command to raft. The machine repeats a proposal that was lost.
+// Propose proposes a command to raft. The agent repeats a lost proposal.
 func (s *shell) Propose(c cluster.Command) {
 	c.At = time.Now().UnixMilli()
 	if err := s.n.raft.Propose(c.Encode()); err != nil {
@@ -89,7 +89,7 @@ func (s *shell) ProposeConf(c cluster.MemberChange) {
 	}
 }
 
-// Transfer hands raft's leadership over.
+// Transfer transfers the raft leadership.
 func (s *shell) Transfer(to cluster.Incarnation) { _ = s.n.raft.TransferLeader(uint64(to)) }
 
 // ForgetLeader tells raft that its leader is dead.
@@ -103,7 +103,7 @@ func (s *shell) ForgetLeader(campaign bool) {
 // SavePromise makes a promise durable.
 func (s *shell) SavePromise(e cluster.Epoch) error { return s.n.files.savePromise(e) }
 
-// Answer ends an operator's request.
+// Answer delivers the response to a waiting request.
 func (s *shell) Answer(r cluster.Response) {
 	s.mu.Lock()
 	ch := s.requests[r.ID]
@@ -117,7 +117,7 @@ func (s *shell) Answer(r cluster.Response) {
 // Fatal ends PID 1 at once (PROTOCOL 4.9).
 func (s *shell) Fatal(err error) { s.n.fail(err) }
 
-// request posts an operator's order and waits for its outcome.
+// request posts an operator's request to the agent and waits for the response.
 func (s *shell) request(ctx context.Context, r cluster.Request) (cluster.Response, error) {
 	l := s.n.links.loop()
 	if l == nil {
@@ -128,7 +128,7 @@ func (s *shell) request(ctx context.Context, r cluster.Request) (cluster.Respons
 
 var errNotReady = errors.New("the cluster is not formed yet")
 
-// roundTrip gives a request to whoever carries it out, and waits for his answer.
+// roundTrip assigns the request an ID, submits it through give, and waits for the response.
 func (s *shell) roundTrip(ctx context.Context, r cluster.Request, give func(cluster.Request)) (cluster.Response, error) {
 	ch := make(chan cluster.Response, 1)
 	s.mu.Lock()

@@ -9,7 +9,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestLateAnswer: the answer to an order that was given before PID 1 was started again ends no order of this boot.
+// TestLateAnswer: a response to a request from an earlier boot completes no request of this one.
 func TestLateAnswer(t *testing.T) {
 	n := newTestShell(t, &fakePG{}).n
 	n.opt.Agent.Boot.ID = 0x5eed

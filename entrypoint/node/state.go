@@ -8,7 +8,7 @@ import (
 	"github.com/pgquorum/pgquorum/raft/fsm"
 )
 
-// persistedState is what the volume knows of the replicated state.
+// persistedState is what the volume records about the replicated state.
 type persistedState struct {
 	registered bool // its list of boots begins with this one
 	level      int
@@ -16,14 +16,14 @@ type persistedState struct {
 
 // stateChanged acts on a new state of the cluster. It runs on raft's goroutine.
 func (n *node) stateChanged(c fsm.Change) error {
-	if c.Old == nil { // before the agent hears of it, and starts Postgres
+	if c.Old == nil { // before the agent sees the state and starts Postgres
 		credentials, err := n.credentials(c.State)
 		if err != nil {
 			return err
 		}
 		n.pg.auth.SetCredentials(n.withFormat1Passwords(c.State, credentials))
 	}
-	// What comes before this boot is registered happened before it.
+	// Entries before this boot's registration are replayed history.
 	if c.Command != nil && c.Command.BeginElection != nil && c.State != c.Old && n.persisted.registered {
 		n.counters.Election(c.Command.BeginElection.Cause)
 	}
@@ -37,8 +37,8 @@ func (n *node) stateChanged(c fsm.Change) error {
 	return nil
 }
 
-// persistLevel notes on the volume which program it needs from now on, so that an older one ends before it touches anything.
-// Without the note it ends when it comes to the entry that raised the level.
+// persistLevel records on the volume which version it needs from now on, so that an older one exits before it changes
+// anything. Without the record it exits at the entry that raised the level.
 func (n *node) persistLevel(s *cluster.State) {
 	if s.Level <= n.persisted.level {
 		return
@@ -49,8 +49,8 @@ func (n *node) persistLevel(s *cluster.State) {
 	}
 }
 
-// persistRegistration makes the volume's list of boots begin with this one once it is registered. If that fails, the list is
-// longer than it need be, and still true.
+// persistRegistration truncates the list of boots once this one is registered. If that fails, the list is longer than
+// necessary but still correct.
 func (n *node) persistRegistration(s *cluster.State) {
 	if me := s.Member(n.opt.Agent.Self); n.persisted.registered || me == nil || me.Boot != n.opt.Agent.Boot {
 		return

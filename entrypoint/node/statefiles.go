@@ -16,7 +16,7 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
-// stateFiles holds the small durable files of a node, beside raft's log.
+// stateFiles are the small durable files in a node's state directory.
 type stateFiles struct {
 	dir        string
 	kernelBoot string
@@ -26,7 +26,7 @@ type stateFiles struct {
 	floor      cluster.Position
 	servedHere bool // a primary ran here under this boot of the host's kernel
 	needs      cluster.Program
-	coexisting []string // clusters beside which this node's own has worked
+	coexisting []string // recovered clusters alongside which this one has worked
 }
 
 type promiseFile struct {
@@ -47,7 +47,8 @@ func openStateFiles(dir, kernelBoot string) (*stateFiles, error) {
 		}
 	}
 	s.promise, s.servedHere = p.Epoch, v.KernelBoot == kernelBoot
-	for name, v := range map[string]any{"promise": p, "floor.json": s.floor} { // later there may be no room for the first one (PROTOCOL 12.11.f)
+	// Create them now: later the disk may be full (PROTOCOL 12.11.f).
+	for name, v := range map[string]any{"promise": p, "floor.json": s.floor} {
 		if _, err := os.Lstat(filepath.Join(dir, name)); errors.Is(err, os.ErrNotExist) {
 			if err := s.rewrite(name, v); err != nil {
 				return nil, err
@@ -57,7 +58,7 @@ func openStateFiles(dir, kernelBoot string) (*stateFiles, error) {
 	return s, nil
 }
 
-// damagedFix is the way out when a file on the volume cannot be read.
+// damagedFix is the remedy when a file on the volume cannot be read.
 const damagedFix = "; if the other nodes serve, give this one an empty volume (docs/runbook.md)"
 
 func (s *stateFiles) read(name string, into any) error {
@@ -73,7 +74,7 @@ func (s *stateFiles) read(name string, into any) error {
 
 func (s *stateFiles) write(name string, v any) error { return s.writeWith(durable.WriteFile, name, v) }
 
-// rewrite is for what a node has to write on a full disk too.
+// rewrite also works on a full disk.
 func (s *stateFiles) rewrite(name string, v any) error { return s.writeWith(durable.Rewrite, name, v) }
 
 func (s *stateFiles) writeWith(write func(string, []byte) error, name string, v any) error {
@@ -104,13 +105,13 @@ func (s *stateFiles) saveServed() error {
 	return s.rewrite("served.json", servedFile{KernelBoot: s.kernelBoot})
 }
 
-// saveNeeds notes which program this volume needs at least (PROTOCOL 2.5.c).
+// saveNeeds records the oldest version that may use this volume (PROTOCOL 2.5.c).
 func (s *stateFiles) saveNeeds(p cluster.Program) error { return s.write("needs.json", p) }
 
 func (s *stateFiles) saveOffer(o cluster.Offer) error { return s.write("offer.json", o) }
 
-// seed returns this node's part of the cluster's seed. If it has made an offer before, the part stays the same: a peer that still
-// holds the old offer would compute another genesis (PROTOCOL 9.2).
+// seed returns this node's part of the cluster's seed. If it has made an offer before, the part stays the same: a peer
+// that still holds the old offer would compute another genesis (PROTOCOL 9.2).
 func (s *stateFiles) seed() string {
 	var o cluster.Offer
 	if err := s.read("offer.json", &o); err == nil && o.Seed != "" {
@@ -122,7 +123,7 @@ func (s *stateFiles) seed() string {
 // saveRecovery writes the genesis of the cluster that replaces this node's at the next start.
 func (s *stateFiles) saveRecovery(g genesisFile) error { return s.write(recoveryFile, g) }
 
-// exclusionFile says that the cluster goes on without this volume.
+// exclusionFile records that the cluster was recovered without this volume.
 type exclusionFile struct {
 	Node    cluster.NodeName `json:"node"` // from which this node heard it
 	Cluster string           `json:"cluster"`
@@ -130,8 +131,8 @@ type exclusionFile struct {
 
 func (s *stateFiles) saveExclusion(l exclusionFile) error { return s.write("left.json", l) }
 
-// exclusionReason says why this volume takes no part any more; empty: it does. A new one that was still waiting to be taken into the old cluster has
-// nothing to keep, and has never voted. It forgets that cluster, and so joins the new one.
+// exclusionReason returns why this volume is excluded, or "". A new volume that was still joining the old cluster has
+// no data and has never voted: it forgets that cluster and joins the new one.
 func (s *stateFiles) exclusionReason(hasData bool) (string, error) {
 	var l exclusionFile
 	err := s.read("left.json", &l)
@@ -150,7 +151,7 @@ func (s *stateFiles) exclusionReason(hasData bool) (string, error) {
 
 const rolledBackFile = "rolledback.json"
 
-// saveRolledBack notes that this volume lacks what it once had, though its list of boots does not show it.
+// saveRolledBack records that this volume was rolled back, although its list of boots does not show it.
 func (s *stateFiles) saveRolledBack() error { return s.write(rolledBackFile, true) }
 
 func (s *stateFiles) rolledBack() (yes bool, err error) {
@@ -160,7 +161,7 @@ func (s *stateFiles) rolledBack() (yes bool, err error) {
 	return yes, err
 }
 
-// saveCoexisting notes that this node's own cluster works beside one that an operator had go on without it (PROTOCOL 9.10).
+// saveCoexisting records that this node's cluster works alongside one that was recovered without it (PROTOCOL 9.10).
 func (s *stateFiles) saveCoexisting(id string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -175,7 +176,7 @@ func (s *stateFiles) saveCoexisting(id string) error {
 	return nil
 }
 
-// coexistsWith reports whether this node's cluster has worked beside one of these.
+// coexistsWith reports whether saveCoexisting has recorded one of these clusters.
 func (s *stateFiles) coexistsWith(ids ...string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -201,7 +202,7 @@ type genesisFile struct {
 	Store     json.RawMessage `json:"store,omitempty"` // of the cluster from which this one was recovered
 }
 
-// isNewCluster reports whether this begins a cluster, and does not go on with one that was recovered or restored from its raft state.
+// isNewCluster reports whether the genesis begins a new cluster rather than a recovered or restored one.
 func (g genesisFile) isNewCluster() bool {
 	s, err := cluster.DecodeState(g.State)
 	return len(g.State) > 0 && err == nil && s.Phase == cluster.PhaseBlank

@@ -16,8 +16,8 @@ import (
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
 
-// TestStoreOnlyGrows: what a node promised survives a restart, and is never lowered.
-func TestStoreOnlyGrows(t *testing.T) {
+// TestPromiseOnlyGrows: what a node promised survives a restart, and is never lowered.
+func TestPromiseOnlyGrows(t *testing.T) {
 	dir := t.TempDir()
 	for _, step := range []struct{ epoch, promise cluster.Epoch }{{0, 0}, {2, 2}, {1, 2}, {5, 5}} {
 		s, err := openStateFiles(dir, "kernel")
@@ -37,7 +37,8 @@ func TestStoreOnlyGrows(t *testing.T) {
 	}
 }
 
-// TestRolledBackIsKept: from the start after raft has noticed it, the others refuse the volume. A cluster that begins with it counts its boots again.
+// TestRolledBackIsKept: from the start after raft has noticed it, the others refuse the volume. A cluster that begins
+// with it counts its boots again.
 func TestRolledBackIsKept(t *testing.T) {
 	dir, boots := t.TempDir(), []cluster.Boot{{Number: 3, ID: 30}}
 	start := func() *node {
@@ -67,7 +68,7 @@ func TestRolledBackIsKept(t *testing.T) {
 	}
 }
 
-// TestFloor: it can be taken back, and the first promise and the first floor have their room before the disk is full (PROTOCOL 12.11.f).
+// TestFloor: the floor can be reset, and its file and the promise's exist before the disk is full (PROTOCOL 12.11.f).
 func TestFloor(t *testing.T) {
 	dir := t.TempDir()
 	for _, floor := range []cluster.Position{{}, {Timeline: 3, LSN: 500}, {}} {
@@ -89,8 +90,8 @@ func TestFloor(t *testing.T) {
 	}
 }
 
-// TestOutdatedProgram: a program that the cluster has left behind ends wherever it learns of that, before it applies anything that
-// it does not know: from the volume, from the log or a snapshot, from a peer (PROTOCOL 2.5.c).
+// TestOutdatedProgram: a program that the cluster has left behind ends wherever it learns of that, before it applies
+// anything that it does not know: from the volume, from the log or a snapshot, from a peer (PROTOCOL 2.5.c).
 func TestOutdatedProgram(t *testing.T) {
 	old := cluster.Program{Level: cluster.Level, Version: "old"}
 	opt := Options{

@@ -7,7 +7,7 @@ import (
 	keys "github.com/pgquorum/pgquorum/store"
 )
 
-// startStoreService takes requests for the store from now on. They go past the agent, which has leases to renew.
+// startStoreService sets up the key-value store. Its requests bypass the agent, which must stay free to renew leases.
 func (n *node) startStoreService() {
 	n.kv = keys.NewDesk(&n.fsm.Store, n.opt.Agent.Boot.ID)
 	n.fsm.Stored = n.kv.Applied

@@ -17,6 +17,7 @@ func (s *shell) fence(ctx context.Context) (agent.Result, error) {
 	}, err
 }
 
+// kill kills Postgres at once, and returns when all its processes are gone (PROTOCOL 4.5.b).
 func (s *shell) kill(ctx context.Context, t agent.Task) error {
 	if err := s.n.pg.fencing.Kill(); err != nil {
 		return err

@@ -13,6 +13,7 @@ import (
 // sessionExitWait is how long an admission waits for the end of sessions that were terminated (PROTOCOL 5.7.e).
 const sessionExitWait = 500 * time.Millisecond
 
+// admit opens the gate, once the settings are in force and terminated sessions have exited (PROTOCOL 5.7.e).
 func (s *shell) admit(ctx context.Context) error {
 	pg := s.n.pg.gate
 	steps := newStepTimer()

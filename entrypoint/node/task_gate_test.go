@@ -9,7 +9,7 @@ import (
 	"github.com/pgquorum/pgquorum/agent"
 )
 
-// TestAdmissionWaitsNoLonger: sessions that are doomed may hold back an admission for 500 ms, and not for ever (PROTOCOL 5.7.e).
+// TestAdmissionWaitsNoLonger: terminated sessions delay an admission by at most 500 ms (PROTOCOL 5.7.e).
 func TestAdmissionWaitsNoLonger(t *testing.T) {
 	p := &lingeringSessionsPG{}
 	s := newTestShell(t, &p.fakePG)

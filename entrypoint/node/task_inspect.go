@@ -14,10 +14,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// orphanLimit is how long the end of WAL is not read because processes are left. They may be somebody's shell.
+// orphanLimit bounds the wait for leftover processes before the end of WAL is read. One may be a user's shell.
 const orphanLimit = 500 * time.Millisecond
 
-// inspect reads the disk and, when no Postgres runs, the end of its WAL.
+// inspect reads the state of the data directory and, if Postgres is down, the end of its WAL.
 func (s *shell) inspect(ctx context.Context) (agent.Result, error) {
 	r, err := s.inspectDataDir(ctx)
 	if err == nil {
@@ -47,16 +47,20 @@ func (s *shell) inspectDataDir(ctx context.Context) (agent.Result, error) {
 		p := s.n.pg.inspect.Position(ctx)
 		return agent.Result{Disk: cluster.DiskInterrupted, Position: p.Position}, nil
 	case pgctl.Foreign:
-		return agent.Result{}, fmt.Errorf("look at %s: %s", s.n.opt.Postgres.DataDir, d.Why)
+		return agent.Result{}, fmt.Errorf("inspect %s: %s", s.n.opt.Postgres.DataDir, d.Why)
 	case pgctl.Present:
 	}
-	r := agent.Result{Disk: cluster.DiskPresent, System: d.Control.SystemID, DiskTL: d.Control.CheckpointTimeline, HighestTL: d.Highest}
+	r := agent.Result{
+		Disk: cluster.DiskPresent, System: d.Control.SystemID, DiskTL: d.Control.CheckpointTimeline,
+		HighestTL: d.Highest,
+	}
 	if s.n.pg.inspect.Running() {
 		return r, nil
 	}
 	limit, cancel := context.WithTimeout(ctx, orphanLimit)
 	defer cancel()
-	if err := s.n.pg.inspect.Gone(limit); err != nil { // a WAL receiver can outlive its postmaster for a moment, and acknowledge more
+	// A WAL receiver can outlive its postmaster for a moment, and acknowledge more.
+	if err := s.n.pg.inspect.Gone(limit); err != nil {
 		s.n.log.Debug("the end of wal is read while other processes run", "reason", err.Error())
 	}
 	p := s.n.pg.inspect.Position(ctx)
@@ -73,14 +77,14 @@ func (s *shell) inspectDataDir(ctx context.Context) (agent.Result, error) {
 	return r, nil
 }
 
-// isSoleCopy reports whether a cluster may go on with whatever was written to this node's data: a new one, and one in which nobody else
-// holds commits.
+// isSoleCopy reports whether the cluster may accept writes made to this node's data from outside: it is new, or no
+// other node holds its commits.
 func (s *shell) isSoleCopy() bool {
 	st := s.n.fsm.State()
 	return st == nil || st.Phase == cluster.PhaseBlank || st.Primary() == s.n.opt.Agent.Self && len(st.D.Set) == 1 && st.Pending == nil
 }
 
-// timelineHistory is that of the newest timeline of the data, if it can be read.
+// timelineHistory reads the history file of a timeline. A failure is only logged.
 func (s *shell) timelineHistory(newest cluster.Timeline) cluster.History {
 	h, err := wal.ReadHistory(s.n.opt.Postgres.DataDir+"/pg_wal", newest)
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// initDataDir makes the data of a new cluster: from a backup, if PGQUORUM_RESTORE asks for one, and otherwise by the image's own
+// initDataDir creates the data of a new cluster: from a backup if PGQUORUM_RESTORE is set, otherwise by the image's
 // initialisation.
 func (s *shell) initDataDir(ctx context.Context, progress func(string)) error {
 	cfg := &s.n.opt.Config
@@ -48,6 +48,7 @@ func (s *shell) stop(ctx context.Context, t agent.Task) (agent.Result, error) {
 	return s.inspect(context.WithoutCancel(ctx)) // cancellation only cuts a smart shutdown short: Postgres has stopped
 }
 
+// stopForSwitchover shuts the primary down and returns its final WAL position (PROTOCOL 10.1).
 func (s *shell) stopForSwitchover(ctx context.Context, t agent.Task) (agent.Result, error) {
 	stopped, err := s.n.pg.lifecycle.Stop(ctx, pgctl.StopSpec{KeepSlots: t.Slots, Timeout: 2 * time.Second})
 	if err != nil {
@@ -56,7 +57,10 @@ func (s *shell) stopForSwitchover(ctx context.Context, t agent.Task) (agent.Resu
 	if !stopped.Clean {
 		return s.inspect(ctx)
 	}
-	r := agent.Result{Known: true, Position: cluster.Position{Timeline: stopped.Timeline, LSN: stopped.ShutdownEnd}, DiskTL: stopped.Timeline}
+	r := agent.Result{
+		Known: true, Position: cluster.Position{Timeline: stopped.Timeline, LSN: stopped.ShutdownEnd},
+		DiskTL: stopped.Timeline,
+	}
 	r.HighestTL, err = s.n.pg.lifecycle.HighestTimeline()
 	return r, err
 }
@@ -74,7 +78,7 @@ func exitEvent(x pgctl.Exit) agent.Exited {
 	return agent.Exited{Why: x.Error(), Refused: x.ReplicasRefused(), OutOfMemory: x.OutOfMemory}
 }
 
-// reload is what SIGHUP does: it generates our configuration files again from the user's, and has Postgres read them.
+// reload handles SIGHUP: it regenerates our configuration files from the user's and reloads Postgres.
 func (n *node) reload() {
 	if err := n.pg.lifecycle.Reload(); err != nil {
 		n.log.Warn("settings not read again", "err", err)

@@ -13,10 +13,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 
+// maintain is the periodic check of slots, settings, pg_hba.conf and whatever blocks clients or replication.
 func (s *shell) maintain(ctx context.Context, t agent.Task) (agent.Result, error) {
 	r := agent.Result{Altered: s.n.pg.maintenance.Altered(), Barred: s.n.pg.maintenance.Barred()}
 	var crowdErr error
-	if t.Primary { // first: what keeps clients out may also make the next steps fail
+	if t.Primary { // first: connection exhaustion may make the next steps fail
 		r.Full, r.Holder, crowdErr = s.n.pg.maintenance.Crowd(ctx)
 	}
 	var err error
@@ -43,7 +44,7 @@ func (s *shell) maintain(ctx context.Context, t agent.Task) (agent.Result, error
 	return r, cmp.Or(err, crowdErr)
 }
 
-// maintainLogicalSlots looks after the logical slots of users (PROTOCOL 12.7).
+// maintainLogicalSlots maintains users' logical replication slots (PROTOCOL 12.7).
 func (s *shell) maintainLogicalSlots(ctx context.Context, t agent.Task, r *agent.Result) error {
 	l, err := s.n.pg.maintenance.KeepLogical(ctx, pgctl.Consumers{Primary: t.Primary, Slots: t.Slots, Names: t.Settings.Names, Awaited: t.Settings.Awaited})
 	r.Slots, r.Ending, r.Unready, r.Advice, r.Decoding = l.Keep, l.End, l.Unready, l.Advice, l.Decoding
@@ -60,7 +61,8 @@ func (s *shell) maintainSettings(ctx context.Context, t agent.Task) error {
 	if err := s.restoreWALInitZero(ctx, t); err != nil {
 		return err
 	}
-	if over, err := pg.UndoOverrides(ctx); err != nil { // on standbys too: with fsync=off they would acknowledge what is not on their disks
+	// On standbys too: with fsync=off they would acknowledge what is not on their disks.
+	if over, err := pg.UndoOverrides(ctx); err != nil {
 		return err
 	} else if len(over) > 0 {
 		s.n.log.Warn("managed settings were changed and are put back", "count", len(over))
@@ -69,17 +71,17 @@ func (s *shell) maintainSettings(ctx context.Context, t agent.Task) error {
 	if !t.Primary {
 		return nil
 	}
-	if changed, err := pg.EnsureRole(ctx); err != nil { // somebody may lock it: the rest goes on
-		s.n.log.Warn("a role of the cluster cannot be put back", "err", err)
+	if changed, err := pg.EnsureRole(ctx); err != nil { // a session may lock the role: carry on
+		s.n.log.Warn("a managed role cannot be restored", "err", err)
 	} else if changed {
-		s.n.log.Warn("a role of the cluster was changed and is put back")
+		s.n.log.Warn("a managed role was changed and has been restored")
 	}
 	return s.comparePassword(ctx)
 }
 
-// restoreWALInitZero has Postgres fill new WAL segments with zeros again. An order or a promotion switches that off, to be quick, and it is
-// needed only until the first segment of the timeline is there. On a disk that is nearly full it comes back at once: Postgres would
-// crash if it could not get the missing blocks of a segment later (PROTOCOL 12.2.b).
+// restoreWALInitZero turns wal_init_zero back on. A change of upstream or a promotion turns it off for speed, until the
+// timeline's first segment exists. On a nearly full disk it comes back at once, because Postgres would crash if it
+// could not allocate a segment's blocks later (PROTOCOL 12.2.b).
 func (s *shell) restoreWALInitZero(ctx context.Context, t agent.Task) error {
 	pg := s.n.pg.maintenance
 	switch {
@@ -93,8 +95,8 @@ func (s *shell) restoreWALInitZero(ctx context.Context, t agent.Task) error {
 	return pg.QuickWAL(false)
 }
 
-// comparePassword warns once after each admission if POSTGRES_PASSWORD is not the password of the superuser. The setting counts
-// only when the database is made.
+// comparePassword warns once after each admission if POSTGRES_PASSWORD is not the superuser's password. Only initdb
+// uses the variable.
 func (s *shell) comparePassword(ctx context.Context) error {
 	if !s.comparePasswordDue.Swap(false) {
 		return nil
@@ -106,6 +108,7 @@ func (s *shell) comparePassword(ctx context.Context) error {
 	return err
 }
 
+// checkVersions checks collation and extension versions, and the indexes that depend on them.
 func (s *shell) checkVersions(ctx context.Context, t agent.Task, progress func(string)) (agent.Result, error) {
 	job := indexcheck.Job{Needed: t.Checks, Rebuild: t.Rebuild}
 	if t.Primary {
@@ -128,8 +131,8 @@ func (s *shell) makeBallast(ctx context.Context) error {
 	return nil
 }
 
-// releaseBallast deletes the ballast, if the disk is nearly full, before Postgres becomes read-write or follows a new timeline (PROTOCOL
-// 12.5). If that fails, the task goes on all the same.
+// releaseBallast deletes the ballast on a nearly full disk, before Postgres becomes read-write or follows a new
+// timeline (PROTOCOL 12.5). A failure does not stop the task.
 func (s *shell) releaseBallast(t agent.Task) {
 	if !t.LetGo {
 		return

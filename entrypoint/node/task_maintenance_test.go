@@ -28,7 +28,7 @@ func (*badHBAPG) KeepLogical(context.Context, pgctl.Consumers) (pgctl.Logical, e
 	return pgctl.Logical{}, nil
 }
 
-// TestMistakenRulesAreTrouble: there may be no rules of before, and then nobody gets in (PROTOCOL 12.2.d).
+// TestMistakenRulesAreTrouble: without a last known good pg_hba.conf, nobody can log in (PROTOCOL 12.2.d).
 func TestMistakenRulesAreTrouble(t *testing.T) {
 	s := newTestShell(t, &fakePG{})
 	s.n.pg = splitByJob(&badHBAPG{})

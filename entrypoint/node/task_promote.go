@@ -10,6 +10,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 
+// promote closes the gate and promotes the standby to the elected timeline (PROTOCOL 5.6). Clients stay out until
+// admit.
 func (s *shell) promote(ctx context.Context, t agent.Task) (agent.Result, error) {
 	pg := s.n.pg.promotion
 	steps := newStepTimer()
@@ -35,6 +37,7 @@ func (s *shell) promote(ctx context.Context, t agent.Task) (agent.Result, error)
 	return agent.Result{Switch: p.Switch, NextXID: p.NextXID, Flush: p.Flushed}, err
 }
 
+// startPrimary starts Postgres read-write, with the gate closed.
 func (s *shell) startPrimary(ctx context.Context, t agent.Task) (agent.Result, error) {
 	if err := s.prepareForWrites(ctx, t); err != nil {
 		return agent.Result{}, err
@@ -45,14 +48,14 @@ func (s *shell) startPrimary(ctx context.Context, t agent.Task) (agent.Result, e
 	return s.prepareForStandbys(ctx, t, agent.Result{})
 }
 
-// prepareForWrites does what has to be done before Postgres leaves recovery or starts read-write: it frees disk space if need be, notes on
-// disk that a primary ran here, and waits for the watchdog. A promotion does this while it closes the gate, so it costs no time.
+// prepareForWrites must precede a promotion or a read-write start. It releases the ballast if necessary, records that a
+// primary ran here, and waits for the watchdog. A promotion runs it while the gate closes, so it adds no latency.
 func (s *shell) prepareForWrites(ctx context.Context, t agent.Task) error {
 	s.releaseBallast(t)
 	return errors.Join(s.n.files.saveServed(), s.waitWatchdogArmed(ctx))
 }
 
-// prepareForStandbys makes the role and the slots with which standbys attach, and reads R of PROTOCOL 5.7.c.
+// prepareForStandbys creates the replication role and slots, and reads R of PROTOCOL 5.7.c.
 func (s *shell) prepareForStandbys(ctx context.Context, t agent.Task, r agent.Result) (agent.Result, error) {
 	if r.Flush == 0 {
 		st, err := s.n.pg.promotion.Observe(ctx)

@@ -13,6 +13,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/discarded"
 )
 
+// rejoin rewinds or clones the data directory. The floor is durable before any WAL is replaced (PROTOCOL 8.4).
 func (s *shell) rejoin(ctx context.Context, t agent.Task, progress func(string)) (agent.Result, error) {
 	if err := s.n.files.saveFloor(t.Floor); err != nil {
 		return agent.Result{}, err
@@ -48,7 +49,7 @@ func (s *shell) rejoin(ctx context.Context, t agent.Task, progress func(string))
 
 func (s *shell) confirmClone() error { return s.n.pg.rejoin.ConfirmStreaming() }
 
-// countDiscarded counts the transactions that were set aside since a moment.
+// countDiscarded adds the transactions discarded since a given time to the metrics.
 func (s *shell) countDiscarded(since time.Time) {
 	for _, d := range s.n.pg.rejoin.Discarded() {
 		if d.At >= since.UnixMilli() {

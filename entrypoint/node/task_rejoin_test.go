@@ -11,8 +11,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 
-// TestFloorBeforeTheCopy: what the node may have acknowledged is on disk before its WAL is replaced (PROTOCOL 8.4).
-func TestFloorBeforeTheCopy(t *testing.T) {
+// TestFloorBeforeRejoin: what the node may have acknowledged is on disk before its WAL is replaced (PROTOCOL 8.4).
+func TestFloorBeforeRejoin(t *testing.T) {
 	floor := cluster.Position{Timeline: 3, LSN: 0x2000}
 	for _, kind := range []agent.TaskKind{agent.TaskClone, agent.TaskRewind} {
 		p := &fakePG{disk: pgctl.Disk{Kind: pgctl.Empty}}

@@ -25,6 +25,7 @@ func taskSettings(t agent.Task) pgctl.Settings {
 	return x
 }
 
+// applySyncSettings changes synchronous replication, and returns the barrier LSN of the change (PROTOCOL 3.3).
 func (s *shell) applySyncSettings(ctx context.Context, t agent.Task) (agent.Result, error) {
 	if err := s.n.pg.settings.Apply(ctx, taskSettings(t)); err != nil {
 		return agent.Result{}, err
@@ -33,7 +34,8 @@ func (s *shell) applySyncSettings(ctx context.Context, t agent.Task) (agent.Resu
 	return agent.Result{Barrier: b}, err
 }
 
-// setReadOnly has Postgres refuse new writes, or take them again, and ends the sessions that must not go on (PROTOCOL 3.6, 12.11).
+// setReadOnly makes Postgres refuse or accept new writes, and terminates the sessions that must not continue
+// (PROTOCOL 3.6, 12.11).
 func (s *shell) setReadOnly(ctx context.Context, t agent.Task) error {
 	if err := s.n.pg.settings.RefuseWrites(ctx, t.Refuse); err != nil || t.End == cluster.SessionsNone {
 		return err

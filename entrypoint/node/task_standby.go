@@ -14,6 +14,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 
+// startStandby starts Postgres in recovery and creates the members' slots.
 func (s *shell) startStandby(ctx context.Context, t agent.Task) error {
 	if t.Host != "" {
 		ordered := make(chan struct{})
@@ -36,7 +37,8 @@ func (s *shell) startStandby(ctx context.Context, t agent.Task) error {
 			return err
 		}
 	}
-	if t.Primary { // they are made after the promotion too, and perhaps nobody gets in before
+	// Best effort: slots are created after the promotion too, and Postgres may not accept connections yet.
+	if t.Primary {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		_, _ = s.n.pg.standby.EnsureSlots(ctx, t.Members)
@@ -46,26 +48,27 @@ func (s *shell) startStandby(ctx context.Context, t agent.Task) error {
 	return err
 }
 
-// setUpstream makes the standby follow another upstream. Before that it moves WAL of foreign timelines away (PROTOCOL 5.5.f).
+// setUpstream makes the standby follow another upstream. Before that it moves WAL of foreign timelines away
+// (PROTOCOL 5.5.f).
 func (s *shell) setUpstream(ctx context.Context, t agent.Task) error {
 	pg := s.n.pg.standby
 	s.releaseBallast(t)
 	if err := s.fitToLineage(ctx, t); err != nil {
 		return err
 	}
-	// Postgres reads this setting with the order below. restoreWALInitZero takes it back.
+	// The reload for the new upstream applies this too. restoreWALInitZero reverts it.
 	if err := pg.QuickWAL(!t.Tight); err != nil {
 		return err
 	}
 	return pg.Order(t.Host, t.Port, t.App)
 }
 
-// setUpstreamEarly names the upstream of a new copy as soon as there is a postmaster. It cannot wait for the end of the start: that comes
-// when the copy is consistent, for which the copy may need WAL of the upstream.
+// setUpstreamEarly sets the upstream of a new clone as soon as the postmaster runs. It cannot wait for startup to
+// finish, because the clone may need the upstream's WAL to become consistent.
 func (s *shell) setUpstreamEarly(ctx context.Context, t agent.Task) {
 	tick := time.NewTicker(2 * time.Millisecond)
 	defer tick.Stop()
-	// The postmaster's signal handlers are there when its pid file is. Before, the SIGHUP of an order could end it.
+	// The postmaster has its signal handlers once postmaster.pid exists. Before that, a SIGHUP could kill it.
 	pidFile := filepath.Join(s.n.opt.Postgres.DataDir, "postmaster.pid")
 	for !s.n.pg.standby.Running() || !exists(pidFile) {
 		select {
@@ -75,12 +78,13 @@ func (s *shell) setUpstreamEarly(ctx context.Context, t agent.Task) {
 		}
 	}
 	if err := s.n.pg.standby.Order(t.Host, t.Port, t.App); err != nil {
-		s.n.log.Warn("order the upstream of a new copy", "err", err)
+		s.n.log.Warn("set the upstream of a new clone", "err", err)
 	}
 }
 
-// fitToLineage moves WAL away that is not of the epoch's lineage, before a running standby follows or is promoted. If there was any,
-// Postgres is started again, because it may have adopted the foreign timeline (PROTOCOL 5.5.f). One that follows also loses half a record (5.5.i).
+// fitToLineage moves WAL outside the epoch's lineage away before a running standby follows or is promoted. If there was
+// any, it restarts Postgres, which may have adopted the foreign timeline (PROTOCOL 5.5.f). Before following, it also
+// cuts off an incomplete last record (5.5.i).
 func (s *shell) fitToLineage(ctx context.Context, t agent.Task) error {
 	if t.Timeline == 0 { // this node does not know the lineage yet
 		return nil
@@ -112,6 +116,7 @@ func (s *shell) fitToLineage(ctx context.Context, t agent.Task) error {
 	return nil
 }
 
+// checkAttach prepares this node to be a peer's upstream, and reports which WAL it can send (PROTOCOL 5.5.c).
 func (s *shell) checkAttach(ctx context.Context, t agent.Task) (agent.Result, error) {
 	if t.Parent != 0 {
 		if err := s.n.pg.standby.AddStubs(t.Parent, t.Timeline); err != nil {
@@ -132,7 +137,7 @@ func (s *shell) checkAttach(ctx context.Context, t agent.Task) (agent.Result, er
 	return agent.Result{Flush: flush, Oldest: oldest}, err
 }
 
-// watchFlush tells the machine how much WAL of a timeline this standby has on disk, each time that grows (PROTOCOL 5.7.c).
+// watchFlush reports this standby's flush LSN on a timeline to the agent whenever it advances (PROTOCOL 5.7.c).
 func (s *shell) watchFlush(ctx context.Context, t agent.Task) error {
 	if t.Unopened {
 		p, err := s.n.pg.standby.FlushedInFiles()

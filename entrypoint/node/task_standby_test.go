@@ -9,8 +9,8 @@ import (
 	"github.com/pgquorum/pgquorum/agent"
 )
 
-// TestFailedRestart: nobody is told of the end of a Postgres that was asked to stop. So a restart for a new primary that fails at any
-// step says that Postgres may be gone. For what follows, see agent.TestHalfStarted.
+// TestFailedRestart: the exit of a Postgres that was asked to stop is not reported. So a restart that fails at any step
+// must report that Postgres may be down. See also agent.TestHalfStarted.
 func TestFailedRestart(t *testing.T) {
 	for fails, want := range map[string]bool{"move foreign": false, "stop": true, "start": true, "order": false} {
 		_, err := newTestShell(t, &fakePG{fails: fails}).Work(t.Context(), agent.Task{Kind: agent.TaskOrder, Timeline: 3}, nil)

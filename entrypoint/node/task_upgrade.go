@@ -19,13 +19,14 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
-// copyProtocol is spoken on the members' port while data are upgraded. One node sends what pg_upgrade has made, and the other one reads.
+// copyProtocol is the ALPN protocol on the raft port in which one node sends the output of pg_upgrade to another.
 const copyProtocol = "pgquorum-copy/1"
 
 // replayLimit is how long a standby may take to replay what it has, before its data can be replaced.
 const replayLimit = 10 * time.Second
 
-// serveNonLink takes a connection to the members' port that is no link.
+// serveNonLink serves a connection to the raft port that is not a member link: a gateway, or the transfer of upgraded
+// data.
 func (n *node) serveNonLink(ctx context.Context, c *tls.Conn) {
 	if c.ConnectionState().NegotiatedProtocol != copyProtocol {
 		n.gateways.Serve(ctx, c)
@@ -65,7 +66,7 @@ func (s *shell) upgrade(ctx context.Context, t agent.Task) (r agent.Result, err 
 	return r, err
 }
 
-// receiveUpgrade stops the standby, and makes the upgraded data of another node out of its own.
+// receiveUpgrade stops the standby and rebuilds a peer's upgraded data from its own files.
 func (s *shell) receiveUpgrade(ctx context.Context, t agent.Task) (u cluster.Upgraded, err error) {
 	pg := s.n.pg.upgrade
 	limit, cancel := context.WithTimeout(ctx, replayLimit)
@@ -78,7 +79,8 @@ func (s *shell) receiveUpgrade(ctx context.Context, t agent.Task) (u cluster.Upg
 	if err := pg.AwaitReplay(limit); err != nil {
 		return u, err
 	}
-	if _, err := pg.Stop(ctx, pgctl.StopSpec{Timeout: cluster.UpgradeLimit / 2}); err != nil { // it may have GBs to write, and is of no use if killed
+	// The checkpoint may have gigabytes to write, and a killed server is useless here.
+	if _, err := pg.Stop(ctx, pgctl.StopSpec{Timeout: cluster.UpgradeLimit / 2}); err != nil {
 		return u, err
 	}
 	c, err := s.n.tr.Load().Visit(ctx, t.Peer, copyProtocol)
@@ -91,11 +93,12 @@ func (s *shell) receiveUpgrade(ctx context.Context, t agent.Task) (u cluster.Upg
 }
 
 const (
-	kitDelay         = 2 * time.Minute // a container that lives shorter needs no kit
+	kitDelay         = 2 * time.Minute // a short-lived container needs no kit
 	kitRetryInterval = time.Hour
 )
 
-// saveKit has a process of its own copy the image's Postgres to the volume, once Postgres has run for a while (PROTOCOL 20.1).
+// saveKit runs "pgquorum kit" to save the image's binaries to the volume, once Postgres has run for a while
+// (PROTOCOL 20.1).
 func (n *node) saveKit(ctx context.Context) {
 	for wait := kitDelay; ; {
 		select {
@@ -118,7 +121,7 @@ func (n *node) saveKit(ctx context.Context) {
 			return
 		}
 		if ctx.Err() == nil {
-			n.log.Info("a newer image will not find this one's postgres on the volume", "err", err, "reason", strings.TrimSpace(said.String()))
+			n.log.Info("postgres binaries not saved to the volume: a newer image will not find them", "err", err, "reason", strings.TrimSpace(said.String()))
 		}
 		wait = kitRetryInterval
 	}

@@ -17,7 +17,8 @@ type replayingPG struct{ fakePG }
 func (p *replayingPG) ResumeReplay(context.Context) (int, error) { return 0, p.record("resume replay") }
 func (p *replayingPG) AwaitReplay(context.Context) error         { return p.record("await replay") }
 
-// TestTakeOverReplaysFirst: the second node of an upgrade makes way for its replay, and stops only when that has ended (PROTOCOL 20.5).
+// TestTakeOverReplaysFirst: the second node of an upgrade unblocks WAL replay, and stops only after replay has finished
+// (PROTOCOL 20.5).
 func TestTakeOverReplaysFirst(t *testing.T) {
 	steps := []string{"resume replay", "await replay", "stop"}
 	for i, fails := range slices.Backward(steps) {

@@ -13,7 +13,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 
-// Work does one task on Postgres, and counts it for the metrics.
+// Work runs one of the agent's tasks and records it in the metrics.
 func (s *shell) Work(ctx context.Context, t agent.Task, progress func(string)) (agent.Result, error) {
 	if s.n.opt.Agent.Witness {
 		return agent.Result{}, errWitness
@@ -32,7 +32,7 @@ func (s *shell) Work(ctx context.Context, t agent.Task, progress func(string)) (
 	return r, err
 }
 
-// dispatchTask does one task on Postgres.
+// dispatchTask calls the code for a task, which is in one of the task_*.go files.
 func (s *shell) dispatchTask(ctx context.Context, t agent.Task, progress func(string)) (agent.Result, error) {
 	switch t.Kind {
 	case agent.TaskKill:

@@ -10,7 +10,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestOrderOfSteps: what a task may not do before another step is done, it does not do when that step fails.
+// TestOrderOfSteps: each task takes its steps in order, and stops at the first that fails.
 func TestOrderOfSteps(t *testing.T) {
 	one := agent.Settings{Names: []string{"b.e2"}, K: 1}
 	for _, c := range []struct {

@@ -15,7 +15,7 @@ import (
 
 const (
 	archiveInterval     = time.Second
-	archiveBusyInterval = 100 * time.Millisecond // while there is work; and so soon a new primary begins
+	archiveBusyInterval = 100 * time.Millisecond // while there is work; also how soon a new primary starts
 	archiveErrorGrace   = 30 * time.Second       // shorter failures come with every start and stop of Postgres
 )
 
@@ -65,7 +65,7 @@ func (n *node) maintainWALArchive(ctx context.Context) {
 
 func archiveCluster(v *view.View) walarchive.Cluster {
 	c := walarchive.Cluster{Serving: v.Serving()}
-	if first := v.State.Epochs[0]; first.Elected.Timeline == 0 { // or it is not in the list any more
+	if first := v.State.Epochs[0]; first.Elected.Timeline == 0 { // otherwise the first epoch has left the list
 		c.First = first.Timeline
 	}
 	for _, m := range v.State.Members {

@@ -29,7 +29,8 @@ func (n *node) startWatchdog(ctx context.Context) error {
 				tr.Withdraw()
 			}
 		}
-		n.links.post(agent.WatchdogChanged{Alive: c != nil}) // in order: a late "none" would keep the node from taking a lease
+		// In order: a late "none" would keep the node from taking a lease.
+		n.links.post(agent.WatchdogChanged{Alive: c != nil})
 	})
 	select {
 	case err := <-first:
@@ -62,16 +63,16 @@ func (s *shell) Deadline(at time.Duration) {
 	} else {
 		err = d.Extend(at)
 	}
-	if err != nil && !errors.Is(err, watchdog.ErrGone) { // it ends with each kill of Postgres, and is started again
+	if err != nil && !errors.Is(err, watchdog.ErrGone) { // it exits with each kill of Postgres and is restarted
 		s.n.log.Warn("tell the watchdog", "err", err)
 	}
 }
 
-// watchdogArmTimeout is how long armed waits for a new watchdog.
+// watchdogArmTimeout is how long waitWatchdogArmed waits for a new watchdog.
 const watchdogArmTimeout = time.Second
 
-// waitWatchdogArmed waits until the watchdog has confirmed the deadline of this lease (PROTOCOL 4.5.c). After a crash of Postgres the watchdog
-// is a new one too, which may not have heard of the lease yet.
+// waitWatchdogArmed waits until the watchdog has confirmed the deadline of this lease (PROTOCOL 4.5.c). After a crash
+// of Postgres the watchdog is a new one too, which may not have heard of the lease yet.
 func (s *shell) waitWatchdogArmed(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, watchdogArmTimeout)
 	defer cancel()

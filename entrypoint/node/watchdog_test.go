@@ -11,8 +11,8 @@ import (
 	"github.com/pgquorum/pgquorum/entrypoint/watchdog"
 )
 
-// TestStartWaitsForTheNextWatchdog: a crash of Postgres ends the watchdog too. The start that follows found none, and a primary
-// that nobody may replace gave up its epoch.
+// TestStartWaitsForTheNextWatchdog: a crash of Postgres ends the watchdog too. The next start must wait for the new
+// one, or a primary that cannot be replaced gives up its epoch.
 func TestStartWaitsForTheNextWatchdog(t *testing.T) {
 	asked := 0
 	next := func() error {

@@ -16,24 +16,24 @@ import (
 )
 
 const (
-	// adoptingSuffix is at the end of a data directory's name while old data are moved into it.
+	// adoptingSuffix marks a data directory while existing data is moved into it.
 	adoptingSuffix = ".adopting"
-	// journalFile is in it until all of them are there.
+	// journalFile is in that directory until the move is complete.
 	journalFile = "pgquorum-adopt.json"
 	versionFile = "PG_VERSION"
-	// pidFileDelay is longer than a server needs from looking at PG_VERSION to writing its pid file.
+	// pidFileDelay is longer than a server takes from reading PG_VERSION to writing postmaster.pid.
 	pidFileDelay = 250 * time.Millisecond
 )
 
-// journal says which data are moved. It is written before the move begins.
+// journal lists the entries to move. It is written before the move begins.
 type journal struct {
 	From  string   `json:"from"`
 	Names []string `json:"names"`
 	Back  bool     `json:"back,omitempty"`
 }
 
-// Adopt moves old data to where this node has its data: renames within one volume, so that it takes no space and little
-// time. An error means that everything is where it was, or will be after Resume.
+// Adopt moves existing data to this node's data directory. It only renames within one volume, so it needs no space and
+// little time. After an error everything is where it was, or will be after Resume.
 func Adopt(a Asked, l Layout, from string) error {
 	if err := adopt(a, l, from); err != nil {
 		return fmt.Errorf("adopt the data in %s: %w", from, err)
@@ -49,7 +49,7 @@ func adopt(a Asked, l Layout, from string) error {
 	if err != nil || f.hasData(l.DataDir) {
 		return err
 	}
-	if err := l.Sound(a, from); err != nil { // another container may have started on them since the last check
+	if err := l.Sound(a, from); err != nil { // another container may have started on the data since the last check
 		return err
 	}
 	entries, err := os.ReadDir(from)
@@ -72,7 +72,7 @@ func adopt(a Asked, l Layout, from string) error {
 	return j.run(f, l.DataDir)
 }
 
-// staysBehind reports whether something in a volume's root directory is no part of the data there.
+// staysBehind reports whether an entry in a volume's root is not part of the data directory there.
 func (l Layout) staysBehind(f Facts, path string) bool {
 	others := slices.ContainsFunc(f.Data, func(d Data) bool { return config.Inside(d.Path, path) })
 	return filepath.Base(path) == "lost+found" || others || config.Inside(l.DataDir, path) || config.Inside(l.StateDir, path) || isMountPoint(f.Mounts, path)
@@ -88,7 +88,7 @@ func Moving(dataDir string) bool {
 // Resume completes an interrupted move, or undoes it. Call it before anything looks for data.
 func Resume(dataDir string) error {
 	if err := resume(dataDir); err != nil {
-		return fmt.Errorf("adopt old data, which was cut off: %w", err)
+		return fmt.Errorf("resume the interrupted adoption of old data: %w", err)
 	}
 	return nil
 }
@@ -108,7 +108,8 @@ func resume(dataDir string) error {
 	return j.run(Facts{}, dataDir)
 }
 
-// finishMove does what is left of a move that was cut off after its last rename. The data are complete, so a damaged journal stops nothing.
+// finishMove does what is left of a move that was interrupted after its last rename. The data are complete, so a
+// damaged journal stops nothing.
 func finishMove(dataDir string) error {
 	path := filepath.Join(dataDir, journalFile)
 	var j journal
@@ -158,7 +159,8 @@ func (j journal) run(f Facts, dataDir string) error {
 	return errors.Join(why, err)
 }
 
-// leaveMovedNote leaves a note in a directory from which everything was moved. An old container that is started again would make a new database in an empty one.
+// leaveMovedNote writes moved.txt into the emptied directory. Otherwise the old container, if restarted, would run
+// initdb there.
 func leaveMovedNote(from, dataDir string) {
 	if left, err := os.ReadDir(from); err == nil && len(left) == 0 {
 		text := "pgquorum has moved the database from here to " + dataDir + ", on the same volume.\nSee docs/way-back.md for the way back.\n"
@@ -174,8 +176,8 @@ func versionFileLast(name string) int {
 	return 0
 }
 
-// moveForward takes PG_VERSION first, without which no server starts on the data. One that started a moment before has a pid
-// file by the time that this looks.
+// moveForward moves PG_VERSION first, so that no server can start on the data. One that started just before has written
+// postmaster.pid after pidFileDelay.
 func (j journal) moveForward(f Facts, to string) error {
 	if err := renameAll([]string{versionFile}, j.From, to); err != nil {
 		return err
@@ -189,7 +191,7 @@ func (j journal) moveForward(f Facts, to string) error {
 	return renameAll(j.Names, j.From, to)
 }
 
-// renameAll renames what is still in the one directory. It never replaces anything.
+// renameAll moves the entries that are still in from. It never replaces anything.
 func renameAll(names []string, from, to string) error {
 	for _, name := range names {
 		old, now := filepath.Join(from, name), filepath.Join(to, name)

@@ -61,7 +61,7 @@ var (
 )
 
 // What is no part of the data stays: other majors, the state directory, the way to the new place, mount points.
-func TestStays(t *testing.T) {
+func TestStaysBehind(t *testing.T) {
 	root, l := oldVolume(t)
 	entries, err := os.ReadDir(root)
 	if err != nil {
@@ -79,7 +79,7 @@ func TestStays(t *testing.T) {
 	}
 }
 
-// A move that was cut off anywhere is ended at the next start, in the direction that it had.
+// A move that was interrupted anywhere is ended at the next start, in the direction that it had.
 func TestResume(t *testing.T) {
 	for moved := range len(dataEntries) + 1 {
 		for _, back := range []bool{false, true} {
@@ -114,7 +114,8 @@ func TestResume(t *testing.T) {
 	}
 }
 
-// The old container may be started again. It would make a new database in an empty directory, and makes none in one with a file.
+// The old container may be started again. It would make a new database in an empty directory, and makes none in one
+// with a file.
 func TestOldPlaceIsNotEmpty(t *testing.T) {
 	root := t.TempDir()
 	from, dataDir := filepath.Join(root, "data"), filepath.Join(root, "17", "docker")

@@ -27,7 +27,7 @@ const identityFile = "identity.json"
 // controlFile is in every data directory, and in nothing else.
 const controlFile = "global/pg_control"
 
-// Look reads what Find needs. It changes nothing. What cannot be looked at is an error, and never nothing.
+// Look inspects the volume for Find. It changes nothing. An unreadable directory is an error, never taken for empty.
 func Look(a Asked) (Facts, error) {
 	mounts, err := readMounts()
 	if err != nil {
@@ -51,7 +51,7 @@ func inspect(a Asked, mounts []Mount, home string) (Facts, error) {
 		if f.resolve(path); found {
 			f.add(d)
 		}
-		state := filepath.Join(path, stateName) // of a data directory it is the neighbour's, and harmless
+		state := filepath.Join(path, stateName) // pointless but harmless if path is a data directory
 		for _, state := range []string{state, filepath.Join(filepath.Dir(path), stateName), a.StateDir} {
 			if _, err := os.Stat(filepath.Join(state, identityFile)); err == nil && !slices.Contains(f.States, state) {
 				f.States = append(f.States, state)
@@ -66,7 +66,8 @@ func inspect(a Asked, mounts []Mount, home string) (Facts, error) {
 	return f, nil
 }
 
-// add notes a data directory, once: links and mounts may show it at several paths. It goes by a path without a link, if there is one.
+// add records a data directory once, although links and mounts may show it at several paths. It prefers a path without
+// links.
 func (f *Facts) add(d Data) {
 	i := slices.IndexFunc(f.Data, func(known Data) bool { return sameFile(known.Path, d.Path) })
 	if i < 0 {
@@ -90,13 +91,14 @@ func sameFile(a, b string) bool {
 	return errA == nil && errB == nil && os.SameFile(x, y)
 }
 
-// dataDirFile says where the data are, as a path from the state directory.
+// dataDirFile holds the path of the data directory, relative to the state directory.
 const dataDirFile = "datadir"
 
 // readStateDir reads what a node has left in its state directory.
 func (f *Facts) readStateDir(state string) {
 	if text, err := readNoFollow(filepath.Join(state, dataDirFile)); err == nil {
-		// Postgres' user can write this file, and root gives him the data directory. So that has to be on the same volume.
+		// The postgres user can write this file, and root chowns the directory it names. So that must be on the same
+		// volume.
 		used, volume := filepath.Join(state, strings.TrimSpace(string(text))), findMount(f.Mounts, state)
 		if volume.Point != "/" && findMount(f.Mounts, used) == volume {
 			f.Used[state] = used
@@ -108,7 +110,7 @@ func (f *Facts) readStateDir(state string) {
 	}
 }
 
-// Remember notes in the state directory where the data are. The next image may have another place for new ones.
+// Remember records the data directory in the state directory, because the next image may have another default PGDATA.
 func (l Layout) Remember() error {
 	path, err := filepath.Rel(l.StateDir, l.DataDir)
 	if err != nil {
@@ -121,7 +123,7 @@ func (l Layout) Remember() error {
 	return durable.WriteFile(file, []byte(path+"\n"))
 }
 
-// candidateDirs are the directories in which images keep their data, on the volumes that this image may have.
+// candidateDirs returns the directories in which known images keep their data, on the volumes that this image may have.
 func candidateDirs(a Asked, mounts []Mount, home string) ([]string, error) {
 	var out []string
 	add := func(path string) {
@@ -167,7 +169,7 @@ func candidateDirs(a Asked, mounts []Mount, home string) ([]string, error) {
 	return out, nil
 }
 
-// findCustomDataDirs finds data in places that users of Patroni, pg_auto_failover and others have chosen.
+// findCustomDataDirs finds data directories at paths that users of Patroni, pg_auto_failover and others have chosen.
 func findCustomDataDirs(root string) (out []string) {
 	for _, depth := range []string{"*", "*/*"} {
 		found, _ := filepath.Glob(filepath.Join(root, depth, controlFile))
@@ -180,14 +182,14 @@ func findCustomDataDirs(root string) (out []string) {
 	return out
 }
 
-// isBackupCopy reports whether data are a copy that somebody keeps beside those in use: a base backup, or one of ours, which all have a dot in
+// isBackupCopy reports whether a data directory is a spare copy: a base backup, or one of ours, which have a dot in
 // their names.
 func isBackupCopy(root, path string) bool {
 	_, err := os.Lstat(filepath.Join(path, "backup_label"))
 	return err == nil || strings.Contains(strings.TrimPrefix(path, root), ".")
 }
 
-// Neighbour returns a data directory of Postgres on the volume of a witness's state directory; empty: there is none.
+// Neighbour returns a data directory on the volume of a witness's state directory, or "".
 func Neighbour(state string) (string, error) {
 	f, err := Look(Asked{DataDir: filepath.Join(filepath.Dir(state), "data"), StateDir: state})
 	if err != nil || len(f.Data) == 0 {
@@ -196,7 +198,8 @@ func Neighbour(state string) (string, error) {
 	return f.Data[0].Path, nil
 }
 
-// readNoFollow reads a file that a message may quote. It follows no link: we are still root, and Postgres' user could point one at a secret.
+// readNoFollow reads a file that a message may quote. It follows no symbolic link: we are still root, and the postgres
+// user could point one at a secret.
 func readNoFollow(path string) ([]byte, error) {
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW, 0)
 	if errors.Is(err, syscall.ELOOP) {
@@ -212,7 +215,7 @@ func isNotExist(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
 }
 
-// resolve notes where a path really is. Its last parts need not exist yet.
+// resolve records where symbolic links lead a path. Its last components need not exist yet.
 func (f *Facts) resolve(path string) {
 	if path == "" {
 		return
@@ -233,7 +236,7 @@ func (f *Facts) resolve(path string) {
 	}
 }
 
-// inspectDataDir reads what a directory holds; found: it is a data directory.
+// inspectDataDir describes a directory. found reports whether it is a data directory.
 func inspectDataDir(path string, mounts []Mount) (d Data, found bool, err error) {
 	version, err := readNoFollow(filepath.Join(path, versionFile))
 	if isNotExist(err) {
@@ -243,7 +246,7 @@ func inspectDataDir(path string, mounts []Mount) (d Data, found bool, err error)
 		return d, false, err
 	}
 	d = Data{Path: path, Major: strings.TrimSpace(string(version)), State: wal.StateInProduction}
-	if c, err := wal.ReadControl(path); err == nil { // of an older major it is not read, and not needed
+	if c, err := wal.ReadControl(path); err == nil { // unreadable, and not needed, for an older major version
 		d.State, d.SystemID = c.State, c.SystemID
 	}
 	there := func(name string) bool {
@@ -284,11 +287,12 @@ func readLinks(path string) []Link {
 	return out
 }
 
-// commandSettings are those with a path in a command, in the files that move with the data. Names of files are mended after the move.
+// commandSettings returns the settings that have a path in a command, from the files that move with the data. Plain
+// file names are fixed after the move.
 func commandSettings(path string) []Setting {
 	var out []Setting
 	for _, file := range []string{"postgresql.conf", "postgresql.auto.conf"} {
-		text, _ := os.ReadFile(filepath.Join(path, file)) // without one, Postgres says so when it starts
+		text, _ := os.ReadFile(filepath.Join(path, file)) // Postgres reports a missing file when it starts
 		all, _ := conf.Parse(string(text))
 		for _, s := range all {
 			if strings.Contains(s.Value, "/") && strings.Contains(s.Value, " ") {

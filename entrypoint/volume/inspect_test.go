@@ -12,8 +12,8 @@ import (
 	"testing"
 )
 
-// TestOneDirectoryCountsOnce: the first official images of 18 left the link data -> . on their volumes. Who is told to move "the others"
-// away would move his only copy.
+// TestOneDirectoryCountsOnce: the first official images of 18 left the link data -> . on their volumes. A user who is
+// told to move "the others" away would move the only copy.
 func TestOneDirectoryCountsOnce(t *testing.T) {
 	for name, c := range map[string]struct{ data, link, target string }{
 		"to the volume":         {"pgdata", "data", "."},
@@ -87,7 +87,7 @@ func TestLook(t *testing.T) {
 	}
 }
 
-// TestLinkToASecret: root looks at files that Postgres' user can replace, and messages quote what it has read.
+// TestLinkToASecret: root looks at files that the postgres user can replace, and messages quote what it has read.
 func TestLinkToASecret(t *testing.T) {
 	for _, name := range []string{"17/docker/PG_VERSION", stateName + "/" + dataDirFile} {
 		home := t.TempDir()
@@ -103,7 +103,8 @@ func TestLinkToASecret(t *testing.T) {
 	}
 }
 
-// The place of the data and the kits are read where an earlier image has left them, also after the volume was mounted elsewhere.
+// The place of the data and the kits are read where an earlier image has left them, also after the volume was mounted
+// elsewhere.
 func TestRemember(t *testing.T) {
 	home := t.TempDir()
 	before, after := filepath.Join(home, "before"), filepath.Join(home, "after")
@@ -131,7 +132,7 @@ func TestRemember(t *testing.T) {
 }
 
 // A witness's volume may hold the only data of a cluster (I7): they are found beside its state directory.
-func TestNeighbour(t *testing.T) {
+func TestWitnessDataDir(t *testing.T) {
 	state := filepath.Join(t.TempDir(), stateName)
 	if data, err := Neighbour(state); data != "" || err != nil {
 		t.Errorf("an empty volume: %q, %v", data, err)

@@ -13,23 +13,23 @@ import (
 	"github.com/pgquorum/pgquorum/config"
 )
 
-// volumeRoot is where images of Postgres 18 and later have their volume, and ours of every version. Images up to 17 have it in a directory
-// below.
+// volumeRoot is the mount point of the official images from Postgres 18 on, and of all of ours. Images up to 17 use
+// legacyVolumeRoot.
 const (
 	volumeRoot       = "/var/lib/postgresql"
 	legacyVolumeRoot = volumeRoot + "/data"
 )
 
-// stateName is the state directory's.
+// stateName is the base name of the state directory.
 const stateName = "pgquorum"
 
 // Witness is the state directory of a witness, unless the settings name another one.
 const Witness = volumeRoot + "/" + stateName
 
-// versionedDataDir is a data directory in a directory of its major version.
+// versionedDataDir matches a data directory below a directory that is named after its major version.
 var versionedDataDir = regexp.MustCompile(`^(/var/lib/postgresql(?:/data)?)/[0-9]+/[^/]+$`)
 
-// Asked is what the settings say.
+// Asked is the configuration from which a Layout is derived.
 type Asked struct {
 	DataDir  string // PGDATA
 	StateDir string // empty: not set
@@ -37,34 +37,34 @@ type Asked struct {
 	Node     string
 	Member   bool // of a cluster: the image may be newer than the data (PROTOCOL 20)
 
-	Ephemeral bool // a volume that goes with the container will do
+	Ephemeral bool // PGQUORUM_ALLOW_EPHEMERAL
 }
 
-// Facts are what Look has found on the disk.
+// Facts are what inspecting the volume has found.
 type Facts struct {
 	Mounts []Mount
-	Data   []Data              // the data directories where images keep them
+	Data   []Data              // the data directories found
 	States []string            // the state directories that hold a node's identity
-	Used   map[string]string   // where the node of a state directory had its data last
-	Kits   map[string][]string // the major versions whose programs are in a state directory
-	Real   map[string]string   // where symbolic links lead; what is not here is itself
-	Same   map[string]string   // other paths of the directories in Data, and the path that they have there
+	Used   map[string]string   // each state directory's last data directory
+	Kits   map[string][]string // the major versions whose binaries each state directory has
+	Real   map[string]string   // paths that symbolic links redirect, and their targets
+	Same   map[string]string   // aliases of the directories in Data, and their paths there
 }
 
 // Layout is where a node has its data and its state.
 type Layout struct {
 	DataDir, StateDir string
-	Old               []Data // of other layouts and majors; only looked for while DataDir has no data of this major
+	Old               []Data // data of other layouts or versions, if DataDir has none of this version
 }
 
-// realPath is where a path leads.
+// realPath returns a path with its symbolic links resolved.
 func (f Facts) realPath(name string) string { return cmp.Or(f.Real[name], name) }
 
 func (f Facts) mountOf(name string) Mount { return findMount(f.Mounts, f.realPath(name)) }
 
 func (f Facts) hasData(name string) bool { return f.dataAt(name) != nil }
 
-// dataAt returns the data in a directory; nil: there are none.
+// dataAt returns the data in a directory, or nil.
 func (f Facts) dataAt(name string) *Data {
 	if i := slices.IndexFunc(f.Data, func(d Data) bool { return d.Path == cmp.Or(f.Same[name], name) }); i >= 0 {
 		d := f.Data[i]
@@ -74,9 +74,9 @@ func (f Facts) dataAt(name string) *Data {
 	return nil
 }
 
-// Find says where the data and the state are. Usually that is where the settings say. With the volume line of an image up
-// to 17 the user's volume is at /var/lib/postgresql/data, and Docker puts an anonymous one at /var/lib/postgresql: then
-// the same directories are on the user's volume.
+// Find returns the data and state directories, usually the configured ones. But if the user's volume is at
+// /var/lib/postgresql/data, as for images up to 17, Docker puts an anonymous one at /var/lib/postgresql. Both
+// directories then go on the user's volume.
 func Find(a Asked, f Facts) Layout {
 	l := Layout{DataDir: a.DataDir, StateDir: f.stateDir(a, a.DataDir)}
 	if below, ok := strings.CutPrefix(a.DataDir, volumeRoot+"/"); ok && a.StateDir == "" && isMountPoint(f.Mounts, legacyVolumeRoot) &&
@@ -103,8 +103,8 @@ func Find(a Asked, f Facts) Layout {
 	return l
 }
 
-// rankVolume ranks a volume. Most important is whether this node has used it before, then whether it holds data, then whether the user
-// has chosen it.
+// rankVolume ranks a volume. Most important is whether this node has used it before, then whether it holds data, then
+// whether the user has chosen it.
 func (f Facts) rankVolume(l Layout, root string) int {
 	weight := 0
 	if f.hasData(l.DataDir) || slices.Contains(f.States, l.StateDir) {
@@ -119,8 +119,8 @@ func (f Facts) rankVolume(l Layout, root string) int {
 	return weight
 }
 
-// stateDir is above the directories of the majors, so that it stays when the major changes, else beside the data
-// directory. One that was made beside it before this rule stays in use.
+// stateDir returns the state directory. It is above the per-version directories, so that it survives a major upgrade,
+// and otherwise next to the data directory. An existing one next to the data directory stays in use.
 func (f Facts) stateDir(a Asked, data string) string {
 	if a.StateDir != "" {
 		return a.StateDir
@@ -135,11 +135,12 @@ func (f Facts) stateDir(a Asked, data string) string {
 	return beside
 }
 
-// shellSafeName has nothing in it that means something to a shell, or to sed.
+// shellSafeName matches names without characters that are special to a shell or to sed.
 var shellSafeName = regexp.MustCompile(`^[A-Za-z0-9._/-]*$`)
 
-// checkShellSafe refuses a data directory with an odd name, as far as the name comes from the volume and not from PGDATA. Postgres' user can
-// choose it, and scripts of images get it as root: one that puts it into a command would run his.
+// checkShellSafe rejects a data directory with special characters in the part of its name that comes from the volume
+// rather than from PGDATA. The postgres user can choose that part, and images' scripts that run as root may put it into
+// a command.
 func (a Asked) checkShellSafe(path string) error {
 	found, set := strings.Split(path, "/"), strings.Split(a.DataDir, "/")
 	for len(found) > 0 && len(set) > 0 && found[0] == set[0] {
@@ -155,8 +156,8 @@ func (a Asked) checkShellSafe(path string) error {
 const fixMounts = "\n  mount one volume at /var/lib/postgresql and leave PGDATA unset, or use a data directory below it, such as PGDATA=" +
 	"/var/lib/postgresql/18/docker; or set PGQUORUM_STATE_DIR to a directory beside the data directory on its volume"
 
-// Check refuses places that a member of a cluster cannot use (PROTOCOL 9.11). A volume that goes with the container is one
-// of them as long as there is nothing on it. With something on it the node goes on, and trouble says how to save it.
+// Check rejects a layout that a cluster member cannot use (PROTOCOL 9.11), such as an empty ephemeral volume. If an
+// ephemeral volume is in use already, the node runs, and trouble explains how to save it.
 func (l Layout) Check(a Asked, f Facts) (warning, trouble string, err error) {
 	on, onData := f.mountOf(l.StateDir), f.mountOf(l.DataDir)
 	guessed := a.StateDir == ""
@@ -185,7 +186,7 @@ func (l Layout) Check(a Asked, f Facts) (warning, trouble string, err error) {
 		"\n  mount a named volume, or a directory of the host, at %s\n  or, for a test only, set PGQUORUM_ALLOW_EPHEMERAL=1", l.StateDir, on.ephemeralReason(), volumeRoot)
 }
 
-// rescueAdvice says how to take data off a volume that goes with the container. The command stands in a line of its own.
+// rescueAdvice explains how to copy data off an ephemeral volume. The command is on a line of its own.
 func (f Facts) rescueAdvice(a Asked, l Layout, from Mount) string {
 	text := "the data directory " + l.DataDir + " " + from.ephemeralReason() + ": "
 	if !from.anonymous() {
@@ -194,11 +195,11 @@ func (f Facts) rescueAdvice(a Asked, l Layout, from Mount) string {
 	return text + f.copyAdvice(a, from)
 }
 
-// copyAdvice says how to copy an anonymous volume to one with a name.
+// copyAdvice explains how to copy an anonymous volume to a named one.
 func (f Facts) copyAdvice(a Asked, from Mount) string {
 	name, at := a.Node+"-data", from.Point
 	if old := findMount(f.Mounts, legacyVolumeRoot); from.Point == volumeRoot && old.Point == legacyVolumeRoot && old.ephemeralReason() == "" && old.volumeName() != "" {
-		name, at = old.volumeName(), legacyVolumeRoot // it is there for this very purpose, and empty
+		name, at = old.volumeName(), legacyVolumeRoot // the user's volume, mounted for this purpose and still empty
 	}
 	return fmt.Sprintf("stop the container, copy its volume to one with a name, and mount that (%s) at %s\n"+
 		"docker run --rm -v %s:/from -v %s:/to postgres:%s cp -a /from/. /to/", name, at, from.volumeName(), name, a.Major)

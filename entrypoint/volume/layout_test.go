@@ -14,7 +14,7 @@ const (
 	other = "fedcba9876543210fedcba9876543210fedcba9876543210fedcba9876543210"
 )
 
-// mounts is a container's /proc/self/mountinfo: each word is a mount point and what is there, a volume by its name.
+// mountsOf builds a container's mount table from words of the form MOUNTPOINT=VOLUME.
 func mountsOf(words string) []Mount {
 	text := "22 1 0:20 / / rw - overlay overlay rw\n23 22 0:21 / /dev/shm rw - tmpfs shm rw\n"
 	for _, word := range strings.Fields(words) {
@@ -31,7 +31,7 @@ func mountsOf(words string) []Mount {
 	return ParseMounts(text)
 }
 
-// facts: each word of data is a path and the major version there, each word of states a state directory.
+// factsOf builds Facts. data has words of the form PATH=MAJOR, and states lists state directories.
 func factsOf(mounts, data, states string) Facts {
 	f := Facts{Mounts: mountsOf(mounts), States: strings.Fields(states)}
 	for _, word := range strings.Fields(data) {
@@ -61,7 +61,7 @@ type layoutCase struct {
 	asked               Asked
 	adopt, member       bool
 	want, wantState     string
-	bad, trouble, waits string // parts of what is said; empty: nothing
+	bad, trouble, waits string // substrings of the messages; empty: none
 	adopts              string
 	used, kit           string // what the state directory says
 }
@@ -132,8 +132,8 @@ var layouts = []layoutCase{
 	{name: "state within", mounts: "/my=pg1", asked: Asked{DataDir: "/my/pg", StateDir: "/my/pg/x"}, want: "/my/pg", wantState: "/my/pg/x", bad: "inside the data directory"},
 }
 
-// What a node makes of its volumes: where its data and its state are, whether it may run there, and what it does about what
-// others left.
+// What a node makes of its volumes: where its data and its state are, whether it may run there, and what it does about
+// what others left.
 func TestLayouts(t *testing.T) {
 	for _, c := range layouts {
 		t.Run(c.name, func(t *testing.T) {
@@ -178,8 +178,8 @@ func checkMessage(t *testing.T, what, got, want string) {
 	}
 }
 
-// TestPlantedName: Postgres' user can name a directory as he likes, and write its name into the state directory. Scripts of images get
-// PGDATA as root, and some put it into a command of sed.
+// TestPlantedName: the postgres user can give a directory any name and record it in the state directory. Images'
+// scripts get PGDATA as root, and some put it into a sed command.
 func TestPlantedName(t *testing.T) {
 	for name, good := range map[string]bool{
 		"16/main": true, "pg_data-1.x": true, "x@;e id;#": false, "$(id)": false, "a b": false, "a\nb": false, "a'b": false, "*": false,

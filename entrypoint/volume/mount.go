@@ -29,7 +29,7 @@ func ParseMounts(text string) []Mount {
 	return out
 }
 
-// findMount finds the mount that a path is, or would be made, on. Later lines cover earlier ones.
+// findMount returns the mount that contains a path, which need not exist. Later mounts cover earlier ones.
 func findMount(mounts []Mount, name string) Mount {
 	best := Mount{Point: "/"}
 	for _, m := range mounts {
@@ -44,11 +44,11 @@ func isMountPoint(mounts []Mount, point string) bool {
 	return slices.ContainsFunc(mounts, func(m Mount) bool { return m.Point == point })
 }
 
-// volumeName matches the directories in which Docker, Podman and nerdctl keep their volumes, perhaps on a disk of their own. containerd has the last
-// form, for volumes that an image declares.
+// volumeName matches the directories in which Docker, Podman and nerdctl keep their volumes, perhaps on a disk of their
+// own. containerd has the last form, for volumes that an image declares.
 var volumeName = regexp.MustCompile(`/([^/]+)/_data$|/volumes/([0-9a-f]{64})$`)
 
-// volumeName is that of the volume; empty for a directory of the host and for everything else that has none.
+// volumeName returns the name of the volume, or "" for a bind mount or any other mount.
 func (m Mount) volumeName() string {
 	if found := volumeName.FindStringSubmatch(path.Clean(m.Root)); found != nil {
 		return found[1] + found[2]
@@ -56,12 +56,12 @@ func (m Mount) volumeName() string {
 	return ""
 }
 
-// anonymousName is what a volume is called that nobody gave a name.
+// anonymousName matches the generated name of an anonymous volume.
 var anonymousName = regexp.MustCompile(`^[0-9a-f]{64}$`)
 
 func (m Mount) anonymous() bool { return anonymousName.MatchString(m.volumeName()) }
 
-// ephemeralReason says why what is on a mount does not outlive the container; empty when it does.
+// ephemeralReason returns why a mount does not outlive the container, or "".
 func (m Mount) ephemeralReason() string {
 	switch {
 	case m.Point == "/":
@@ -74,7 +74,7 @@ func (m Mount) ephemeralReason() string {
 	return ""
 }
 
-// Lost says why what lies at a path does not outlive the container; empty: a volume keeps it, or nobody can tell.
+// Lost returns why a path does not outlive the container. It returns "" if it does, or if the mounts cannot be read.
 func Lost(path string) string {
 	mounts, err := readMounts()
 	if err != nil {
@@ -85,13 +85,13 @@ func Lost(path string) string {
 	return f.mountOf(path).ephemeralReason()
 }
 
-// Point is where the mount is mounted that a path is on.
+// Point returns the mount point of the mount that contains a path.
 func Point(path string) (string, error) {
 	mounts, err := readMounts()
 	return findMount(mounts, path).Point, err
 }
 
-// Mounted says that a mount is mounted at path itself.
+// Mounted reports whether path is a mount point.
 func Mounted(path string) bool {
 	point, err := Point(path)
 	return err == nil && point == path

@@ -14,10 +14,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// bitnamiBinDir is where the images of Bitnami have their programs. Process 1 of those with repmgr is not Postgres, and ends without it.
+// bitnamiBinDir is where Bitnami's images have their binaries. In those with repmgr, PID 1 exits without shutting
+// Postgres down.
 const bitnamiBinDir = "/opt/bitnami/postgresql/bin/"
 
-// Data is a data directory, and what decides whether it can be moved to another place and started there.
+// Data describes a data directory, as far as that decides whether it can be moved and started.
 type Data struct {
 	Path     string
 	Major    string // "17", or "9.6"
@@ -25,23 +26,23 @@ type Data struct {
 	State    wal.DBState // of the control file
 	PIDFile  bool        // postmaster.pid is there: a server runs, or was killed
 	Standby  bool
-	Backup   bool      // pg_basebackup made it, and no server has run on it: its state is that of the server it was made from
-	Bitnami  bool      // a server of their images has run on it last
+	Backup   bool      // an unstarted base backup: State is that of its source
+	Bitnami  bool      // last used by a Bitnami image
 	Links    []Link    // its symbolic links: to the WAL, and to tablespaces
-	Volumes  []string  // directories in it that are mounted, and not empty
-	Settings []Setting // of its own files: commands with a path in them
+	Volumes  []string  // non-empty mount points inside it
+	Settings []Setting // commands that contain a path
 }
 
 // Link is a symbolic link in a data directory.
 type Link struct {
 	Name, Target string
-	Gone         bool // it leads nowhere
+	Gone         bool // dangling
 }
 
 // Setting is a line of postgresql.conf or postgresql.auto.conf.
 type Setting struct{ File, Name, Value string }
 
-// startBlocker says why Postgres must not start on these data, and what to do; empty: it may.
+// startBlocker returns why Postgres must not start on this data, with the remedy, or "".
 func (d Data) startBlocker(f Facts) string {
 	switch {
 	case d.Backup && !d.PIDFile && !d.Standby:
@@ -52,7 +53,8 @@ func (d Data) startBlocker(f Facts) string {
 			bitnamiBinDir + "pg_ctl stop -D /bitnami/postgresql/data, and then docker stop CONTAINER"
 	case d.State != wal.StateShutDown || d.PIDFile:
 		look := "docker ps"
-		if volume := f.mountOf(d.Path).volumeName(); volume != "" { // else it is a directory of the host, whose name there is not known here
+		// Otherwise a bind mount, whose host path is unknown here.
+		if volume := f.mountOf(d.Path).volumeName(); volume != "" {
 			look += " --filter volume=" + volume
 		}
 		return "they were not shut down: stop the container that runs on them (" + look + "); if there is none, stop this node, start the old container once more, and stop it with docker stop"
@@ -60,7 +62,7 @@ func (d Data) startBlocker(f Facts) string {
 	return ""
 }
 
-// moveBlocker says why these data cannot be moved to another place; empty: they can.
+// moveBlocker returns why this data cannot be moved, or "".
 func (d Data) moveBlocker() string {
 	if len(d.Volumes) > 0 {
 		return d.Volumes[0] + " is a volume of its own, which cannot move with them: copy its files into the data directory in its place"
@@ -75,7 +77,7 @@ func (d Data) moveBlocker() string {
 	}
 	for _, s := range d.Settings {
 		if strings.Contains(s.Value+"/", d.Path+"/") {
-			return fmt.Sprintf("%s has %s = '%s', which would be wrong in another place: write the path as it is seen from the data directory, without a / at its begin", s.File, s.Name, s.Value)
+			return fmt.Sprintf("%s has %s = '%s', which would be wrong in another place: write the path as it is seen from the data directory, without a leading /", s.File, s.Name, s.Value)
 		}
 	}
 	return ""
@@ -87,14 +89,14 @@ func majorNumber(major string) int {
 	return n
 }
 
-// Choice is what a node does about old data.
+// Choice is what a node does about existing data.
 type Choice struct {
-	Adopt *Data  // the node offers these data to the formation, as soon as Sound returns no error
-	Waits string // the node takes no part, for this reason
+	Adopt *Data  // offered at bootstrap once it passes the checks
+	Waits string // why the node stays inactive
 }
 
-// Sound returns an error if the cluster cannot begin with these data. It changes nothing. An error may pass: perhaps the container
-// that the data come from still runs.
+// Sound returns an error if the cluster cannot begin with this data. It changes nothing. The error may be temporary:
+// the old container may still be running.
 func (l Layout) Sound(a Asked, path string) error {
 	f, err := Look(a)
 	if err != nil {
@@ -114,14 +116,15 @@ func (l Layout) Sound(a Asked, path string) error {
 	return nil
 }
 
-// Choose decides about old data. adopt: the user wants them. member: this volume belongs to a cluster already.
+// Choose decides what to do with existing data. adopt is PGQUORUM_ADOPT, and member means that the volume already
+// belongs to a cluster.
 func (l Layout) Choose(a Asked, f Facts, adopt, member bool) Choice {
 	ours, others := l.splitByMajor(a)
 	switch {
 	case len(l.Old) == 0:
 		return Choice{Adopt: f.dataAt(l.DataDir)} // PGQUORUM_ADOPT is about data in another place only
 	case len(ours) == 0 && member && majorNumber(others[0].Major) < majorNumber(a.Major):
-		return Choice{Waits: fmt.Sprintf("%s: this image has Postgres %s, and the programs of %s are not on the volume: start the image of %s for some minutes, which leaves them there",
+		return Choice{Waits: fmt.Sprintf("%s: this image has Postgres %s, and the binaries of %s are not on the volume: start the image of %s for some minutes, which leaves them there",
 			describeData(others[:1]), a.Major, others[0].Major, others[0].Major)}
 	case len(ours) == 0:
 		return Choice{Waits: majorMismatch(a, others)}
@@ -143,12 +146,12 @@ func (l Layout) Choose(a Asked, f Facts, adopt, member bool) Choice {
 	return Choice{Adopt: &d}
 }
 
-// Chosen reports whether the user has set PGDATA: he may want a second database on the volume.
+// Chosen reports whether the user has set PGDATA, perhaps for a second database on the volume.
 func (a Asked) Chosen() bool {
 	return a.Major != "" && a.DataDir != filepath.Join(volumeRoot, a.Major, "docker")
 }
 
-// InPlace returns the data directory for single mode, where old data stay at their place.
+// InPlace returns the data directory of a standalone server, which uses existing data where it is.
 func (l Layout) InPlace(a Asked, f Facts) (string, error) {
 	path, err := l.inPlace(a, f)
 	if err == nil {

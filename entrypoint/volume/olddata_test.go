@@ -10,7 +10,7 @@ import (
 )
 
 // Only data that were shut down, are no standby's and are right in another place are adopted.
-func TestFaults(t *testing.T) {
+func TestAdoptionBlockers(t *testing.T) {
 	f := factsOf(oldLine, "", "")
 	for _, c := range []struct {
 		name string

@@ -17,7 +17,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
-// socketFD is where process 1 put the child's end.
+// socketFD is where PID 1 put the child's end.
 const socketFD = 3
 
 // child is the state of the watchdog process.
@@ -25,7 +25,7 @@ type child struct {
 	socket        int // -1 after EOF
 	timer         int
 	parent        int
-	ownsNamespace bool // it may kill every process, because our parent is process 1 of a namespace of its own
+	ownsNamespace bool // it may kill every process, because our parent is PID 1 of a namespace of its own
 	deadline      time.Duration
 	held          map[uint64]int
 }
@@ -33,7 +33,7 @@ type child struct {
 // Main is the watchdog process. It returns an exit code only when told to quit or when it cannot work.
 func Main() int {
 	runtime.LockOSThread()
-	// Ctrl-C and the like are for process 1. We start no programs that could inherit the ignored signals.
+	// Ctrl-C and the like are for PID 1. We start no programs that could inherit the ignored signals.
 	signal.Ignore(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)
 	c := &child{socket: socketFD, parent: os.Getppid(), held: make(map[uint64]int)}
 	c.ownsNamespace = c.parent == 1 && proc.OwnNamespace() == nil
@@ -76,7 +76,7 @@ func (c *child) loop() int {
 	}
 }
 
-// readMessages reads the messages of process 1.
+// readMessages reads the messages of PID 1.
 func (c *child) readMessages() (quit bool, err error) {
 	buf, oob := make([]byte, messageSize+1), make([]byte, unix.CmsgSpace(4*4))
 	for c.socket >= 0 {
@@ -88,13 +88,13 @@ func (c *child) readMessages() (quit bool, err error) {
 			continue
 		case errors.Is(err, syscall.ECONNRESET) || (err == nil && n == 0):
 			if !c.ownsNamespace {
-				return true, nil // without process 1 we cannot find the processes that we guard
+				return true, nil // without PID 1 we cannot find the processes that we guard
 			}
 			_ = unix.Close(c.socket)
 			c.socket = -1 // stay, with the links and the deadline, until we are killed (see doc.go)
 			return false, nil
 		case err != nil:
-			return false, fmt.Errorf("read from process 1: %w", err)
+			return false, fmt.Errorf("read from PID 1: %w", err)
 		}
 		m, err := decode(buf[:n])
 		if err != nil {
@@ -143,7 +143,7 @@ func (c *child) setDeadline(deadline time.Duration) bool {
 	return unix.TimerfdSettime(c.timer, unix.TFD_TIMER_ABSTIME, &spec, nil) == nil
 }
 
-// fire kills everything but process 1 and ourselves, then says so.
+// fire kills everything but PID 1 and the watchdog, then reports it.
 func (c *child) fire() {
 	var err error
 	if c.ownsNamespace {
@@ -153,7 +153,7 @@ func (c *child) fire() {
 	}
 	c.setDeadline(0)
 	c.send(message{kind: kindFired})
-	fmt.Fprintln(os.Stderr, "pgquorum watchdog: lease deadline passed without a word from process 1: killed every process")
+	fmt.Fprintln(os.Stderr, "pgquorum watchdog: lease deadline passed without renewal by PID 1: killed every process")
 	if err != nil {
 		fmt.Fprintf(os.Stderr, "pgquorum watchdog: %v\n", err)
 	}

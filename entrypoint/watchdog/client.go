@@ -21,7 +21,7 @@ import (
 // ErrGone means that the watchdog process has ended.
 var ErrGone = errors.New("watchdog: not running")
 
-// Bounds of the client's end.
+// Timeouts of the client.
 const (
 	readyTimeout = 10 * time.Second       // a busy machine may take long to start a process
 	writeTimeout = 200 * time.Millisecond // the child does nothing but listen
@@ -37,7 +37,7 @@ type Options struct {
 	Stderr     *os.File            // default: ours
 }
 
-// Client is process 1's end of one watchdog process. It is safe for concurrent use.
+// Client is PID 1's end of one watchdog process. It is safe for concurrent use.
 type Client struct {
 	child         *proc.Child
 	conn          *net.UnixConn
@@ -123,7 +123,7 @@ func (c *Client) awaitReady(ctx context.Context) error {
 	_ = c.conn.SetReadDeadline(deadline)
 	m, err := c.receive()
 	if err != nil || m.kind != kindReady {
-		return fmt.Errorf("hear that it runs: %w", errors.Join(err, ctx.Err()))
+		return fmt.Errorf("wait until it is ready: %w", errors.Join(err, ctx.Err()))
 	}
 	_ = c.conn.SetReadDeadline(time.Time{})
 	c.ownsNamespace = m.arg == 1
@@ -139,7 +139,7 @@ func (c *Client) receive() (message, error) {
 	return decode(buf[:n])
 }
 
-// readLoop delivers the answers. It ends with the child.
+// readLoop delivers the acknowledgements until the child exits.
 func (c *Client) readLoop() {
 	for {
 		m, err := c.receive()
@@ -175,7 +175,7 @@ func (c *Client) readLoop() {
 	_ = c.child.Kill() // a child that closed its socket but lives is of no use
 }
 
-// send writes one message, with an optional descriptor, and returns where its answer will be.
+// send writes one message, with an optional descriptor, and registers w for its acknowledgement.
 func (c *Client) send(kind byte, arg uint64, w waiter, fd int) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -211,12 +211,12 @@ func (c *Client) call(ctx context.Context, kind byte, arg uint64, w waiter, fd i
 		}
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("hear from the watchdog: %w", ctx.Err())
+		return fmt.Errorf("wait for the watchdog: %w", ctx.Err())
 	}
 }
 
-// Armed waits until the watchdog has answered all messages, and returns an error unless it has a deadline in the future. Call it
-// before Postgres first writes under a lease; Extend is enough afterwards.
+// Armed waits until the watchdog has answered all messages, and returns an error unless it has a deadline in the
+// future. Call it before Postgres first writes under a lease; Extend is enough afterwards.
 func (c *Client) Armed(ctx context.Context) error {
 	if err := c.call(ctx, kindPing, 0, waiter{}, -1); err != nil { // answers come in order
 		return err
@@ -227,8 +227,8 @@ func (c *Client) Armed(ctx context.Context) error {
 	return nil
 }
 
-// Extend sets the deadline, a time of Now's clock. It does not wait for the answer: if the message is lost, the watchdog keeps the
-// earlier deadline, which is safe.
+// Extend sets the deadline, a time of Now's clock. It does not wait for the answer: if the message is lost, the
+// watchdog keeps the earlier deadline, which is safe.
 func (c *Client) Extend(deadline time.Duration) error {
 	return c.send(kindDeadline, uint64(deadline), waiter{deadline: int64(deadline), arms: true}, -1)
 }
@@ -239,7 +239,7 @@ func (c *Client) Disarm() error { return c.send(kindDisarm, 0, waiter{arms: true
 // Confirmed is the deadline that the watchdog has confirmed last, 0 when there is none.
 func (c *Client) Confirmed() time.Duration { return time.Duration(c.confirmed.Load()) }
 
-// Fired says how often the watchdog had to kill.
+// Fired returns how often the deadline has expired.
 func (c *Client) Fired() uint64 { return c.fired.Load() }
 
 // Hold gives the watchdog a copy of a connection's socket and returns when it has confirmed that it holds it.
@@ -263,10 +263,10 @@ func (c *Client) Hold(ctx context.Context, conn syscall.Conn) (release func(), e
 	return release, nil
 }
 
-// Whole says that the watchdog kills the whole container, which evidence of death (PROTOCOL 6.2) needs.
+// Whole reports whether the watchdog kills the whole PID namespace, which evidence of death needs (PROTOCOL 6.2).
 func (c *Client) Whole() bool { return c.ownsNamespace }
 
-// Alive says that the watchdog runs.
+// Alive reports whether the watchdog runs.
 func (c *Client) Alive() bool {
 	select {
 	case <-c.child.Done():
@@ -293,14 +293,14 @@ func (c *Client) Close() {
 	_ = c.conn.Close()
 }
 
-// Restart paces of Keep.
+// Bounds of the restart backoff.
 const (
 	minRestartDelay = 10 * time.Millisecond
 	maxRestartDelay = 2 * time.Second
 )
 
-// Keep keeps a watchdog running until ctx ends. It calls changed with each new client, and with nil when that one
-// has ended, always in this order and never at the same time: a node without a running watchdog takes no lease.
+// Keep restarts the watchdog until ctx is cancelled. It calls changed with each new client, and with nil when that one
+// has exited, strictly in turn: a node without a watchdog takes no lease.
 func Keep(ctx context.Context, opt Options, changed func(*Client, error)) {
 	pause := minRestartDelay
 	for ctx.Err() == nil {

@@ -24,10 +24,10 @@ import (
 
 const busyProcesses = 6
 
-// namespaceLimit is what a namespace may take: its process 1 gives up by itself before.
+// namespaceLimit is what a namespace may take: its PID 1 gives up by itself before.
 const namespaceLimit = 60 * time.Second
 
-// inNamespace starts this binary as process 1 of a PID namespace of its own.
+// inNamespace starts this binary as PID 1 of a PID namespace of its own.
 func inNamespace(t *testing.T, children *proc.Children, out *bytes.Buffer, env ...string) *proc.Child {
 	t.Helper()
 	if os.Getuid() != 0 {
@@ -95,9 +95,9 @@ func TestKillsWholeContainer(t *testing.T) {
 // sweep is PROTOCOL 5.7.d's margin.
 const sweep = 20 * time.Millisecond
 
-// TestEndProvesDeath is experiment E51 on this code: process 1 of a container with busy processes is killed, or
-// leaves by itself as in a crash; whoever reads the end of its link then knows that no other process of the
-// container will run another instruction once the kernel's sweep is over.
+// TestEndProvesDeath is experiment E51 on this code: PID 1 of a container with busy processes is killed, or leaves by
+// itself as in a crash; whoever reads the end of its link then knows that no other process of the container will run
+// another instruction once the kernel's sweep is over.
 func TestEndProvesDeath(t *testing.T) {
 	children := newChildren(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -177,7 +177,7 @@ func busyMain() {
 	}
 }
 
-// initMain is process 1 of the namespace.
+// initMain is PID 1 of the namespace.
 func initMain() int {
 	if err := namespaceInit(); err != nil {
 		fmt.Println(err)

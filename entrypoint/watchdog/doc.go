@@ -1,15 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package watchdog is the second holder of the lease's deadline: a tiny child of process 1 that kills every process
-// of the container when process 1 does not extend the deadline in time (PROTOCOL 4.5.c), and that holds a copy of
-// every link's socket, so that a peer reads EOF only after the whole container is dead (PROTOCOL 6.2.b).
+// Package watchdog is a small child of PID 1 that kills every process in the container if PID 1 does not extend the
+// lease deadline in time (PROTOCOL 4.5.c). It also holds a copy of every link's socket, so that a peer reads EOF only
+// after the whole container is dead (PROTOCOL 6.2.b).
 //
-// Main (child.go) is the child: one thread, one poll over a socket and a timer, no TLS, no raft. Client (client.go)
-// is process 1's end. message.go is what they say to each other.
+// Start with child.go: one thread that polls a socket and a timer. client.go is PID 1's end, and message.go the
+// protocol.
 //
-// What is odd here, and why: when the socket closes without a goodbye, the child does not exit. A dying process 1
-// closes its files before the kernel kills the rest of its container; a child that then left by itself would close
-// the links too early and peers would take over while backends still run. So it stays until it is killed, in the
-// same sweep as everything else, and for the same reason process 1 starts it without a parent-death signal: that
-// one fires when a *thread* ends, which is earlier still.
+// The child does not exit when its socket closes without a goodbye. A dying PID 1 closes its files before the kernel
+// kills the rest of the container, so exiting would close the links too early, and peers would fail over while backends
+// still run. For the same reason the child has no parent-death signal, which fires even earlier, when a thread ends.
 package watchdog

@@ -13,7 +13,7 @@ import (
 // Dir is where a container sees its own cgroup.
 const Dir = "/sys/fs/cgroup"
 
-// OOMKills is how many processes of the cgroup the kernel's OOM killer has ended.
+// OOMKills returns how many processes of the cgroup the OOM killer has killed.
 func OOMKills(dir string) (int, error) {
 	text, err := read(dir, "memory.events", "memory/memory.oom_control")
 	if err != nil {
@@ -24,10 +24,10 @@ func OOMKills(dir string) (int, error) {
 			return strconv.Atoi(f[1])
 		}
 	}
-	return 0, errors.New("the kernel does not count processes that it kills")
+	return 0, errors.New("the kernel does not count OOM kills")
 }
 
-// MaxProcesses is the cgroup's limit of processes; zero: it has none.
+// MaxProcesses returns the cgroup's pids.max, or 0 if there is no limit.
 func MaxProcesses(dir string) (int, error) {
 	text, err := read(dir, "pids.max", "pids/pids.max")
 	if errors.Is(err, os.ErrNotExist) || text == "max" { // there is no such file where no limit can be set

@@ -14,10 +14,12 @@ import (
 	"github.com/pgquorum/pgquorum/config"
 )
 
-// Protocol is the application protocol (ALPN) that only the members of a migrated cluster agree to. Nothing is sent in it.
+// Protocol is the application protocol (ALPN) that only the members of a migrated cluster agree to. Nothing is sent in
+// it.
 const Protocol = "pgquorum-format1"
 
-// OnVolume reports whether a state directory holds a cluster that release 950565f formed, migrated or not. It only reads.
+// OnVolume reports whether a state directory holds a cluster that release 950565f formed, migrated or not. It only
+// reads.
 func OnVolume(stateDir string) (found bool, err error) {
 	err = editStates(stateDir, func(s *cluster.State) (bool, error) {
 		_, migrated := PasswordsOf(s.Seed)
@@ -27,7 +29,7 @@ func OnVolume(stateDir string) (found bool, err error) {
 	return found, err
 }
 
-// Announce makes the server of the members' port agree to Protocol while the seed is that of a migrated cluster.
+// Announce makes the raft port accept Protocol while the seed is that of a migrated cluster.
 func Announce(server *tls.Config, seed func() string) {
 	agreeing, others := server.Clone(), server.GetConfigForClient
 	agreeing.NextProtos = []string{Protocol}
@@ -45,8 +47,8 @@ func Announce(server *tls.Config, seed func() string) {
 // redialInterval is the pause before a peer is dialled again: it may be starting too.
 const redialInterval = 200 * time.Millisecond
 
-// AmongPeers reports whether a peer proves to be a member of a migrated cluster before ctx ends. That is how a node with an empty volume
-// finds out.
+// AmongPeers reports whether a peer proves to be a member of a migrated cluster before ctx ends. That is how a node
+// with an empty volume finds out.
 func AmongPeers(ctx context.Context, peers []config.Peer, client func(cluster.NodeName) *tls.Config) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -140,7 +140,7 @@ func TestOtherSecret(t *testing.T) {
 	if _, err := Migrate(dir, "the next secret"); !errors.Is(err, ErrSecret) || !maps.Equal(before, files(t, dir)) {
 		t.Fatalf("a seed that the other nodes do not have: %v", err)
 	}
-	check(t, os.Remove(filepath.Join(dir, "pg", "root.crt"))) // the way out that the error names
+	check(t, os.Remove(filepath.Join(dir, "pg", "root.crt"))) // the remedy that the error names
 	_, err := Migrate(dir, "the next secret")
 	check(t, err)
 }

@@ -24,8 +24,9 @@ import (
 // ErrSecret means that a volume has run with another secret than this node has.
 var ErrSecret = errors.New("PGQUORUM_SECRET is not the secret that this volume ran with under release 950565f, and its first start with this version needs that one")
 
-// Migrate adds the seed to every state in a state directory that lacks one, and reports whether there was any. secrets are those that the
-// node knows, its own first. Each file is replaced at once and gets the same seed every time, so after a kill the next start does the rest.
+// Migrate adds the seed to every state in a state directory that lacks one, and reports whether there was any. secrets
+// are those that the node knows, its own first. Each file is replaced at once and gets the same seed every time, so
+// after a kill the next start does the rest.
 func Migrate(stateDir string, secrets ...string) (migrated bool, err error) {
 	seed := sync.OnceValues(func() (string, error) {
 		secret, err := oldSecret(stateDir, secrets)
@@ -48,8 +49,9 @@ func Migrate(stateDir string, secrets ...string) (migrated bool, err error) {
 	return migrated, nil
 }
 
-// oldSecret chooses the secret that the volume last ran with. A node that was away while the others migrated and changed their secret would
-// otherwise compute another seed than they have. The old authority's certificate tells: it is replaced only after the migration, when Postgres starts.
+// oldSecret returns the secret that the volume last ran with. A node that was down while the others migrated and
+// rotated their secret would otherwise compute a different seed. The old CA certificate identifies it: that is replaced
+// only after the migration, when Postgres starts.
 func oldSecret(stateDir string, secrets []string) (string, error) {
 	secrets = slices.DeleteFunc(slices.Clone(secrets), func(s string) bool { return s == "" })
 	if len(secrets) == 0 {
@@ -80,8 +82,8 @@ type genesis struct {
 	State     json.RawMessage `json:"state,omitempty"`
 }
 
-// editStates shows edit each replicated state in a state directory, and writes back those that it has changed. What is damaged is left to
-// the node, which says what to do.
+// editStates calls edit for each replicated state in a state directory, and writes back the changed ones. Damaged files
+// are left for the node to report.
 func editStates(stateDir string, edit func(*cluster.State) (changed bool, err error)) error {
 	encoded := func(data []byte) ([]byte, error) {
 		state, store, _ := bytes.Cut(data, []byte("\n"))

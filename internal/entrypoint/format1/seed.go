@@ -24,7 +24,8 @@ func derive(secret, label string) ([]byte, error) {
 	return hkdf.Key(sha256.New, []byte(secret), nil, "pgquorum/1/"+label, 32)
 }
 
-// newSeed makes the seed. Its last part is stretched, because Postgres shows everybody a certificate that confirms a right guess of the seed.
+// newSeed derives the seed. Its last part is stretched, because the certificate that Postgres presents to any client
+// would confirm a guess.
 func newSeed(secret string) (string, error) {
 	replication, errReplication := derive(secret, "replication password")
 	local, errLocal := derive(secret, "local password")
@@ -46,9 +47,9 @@ func PasswordsOf(seed string) (Passwords, bool) {
 	return Passwords{Replication: parts[1], Local: parts[2]}, true
 }
 
-// derivedFrom reports whether release 950565f derived the key of this authority from a secret.
+// derivedFrom reports whether release 950565f derived the key of this CA from the secret.
 func derivedFrom(authority *x509.Certificate, secret string) bool {
-	const attempts = 8 // a number that is no key was followed by the next one
+	const attempts = 8 // that release retried until it got a valid key
 	for i := range attempts {
 		raw, err := derive(secret, "ca-key/"+strconv.Itoa(i))
 		if err != nil {

@@ -15,10 +15,10 @@ import (
 	"github.com/pgquorum/pgquorum/internal/entrypoint/subprocess"
 )
 
-// releaseMemoryDelay is the time after which the child no longer needs what only its start has used.
+// releaseMemoryDelay is when the child releases the memory that it needed only at startup.
 const releaseMemoryDelay = 5 * time.Second
 
-// Serve is the child: run serves the ports until ctx ends.
+// Serve is the child process: it takes over the ports and calls run until ctx is cancelled.
 func Serve(ctx context.Context, run func(context.Context, Order, map[gateway.Door]net.Listener) error) error {
 	var o Order
 	control, r, err := subprocess.Open(&o)
@@ -38,7 +38,7 @@ func Serve(ctx context.Context, run func(context.Context, Order, map[gateway.Doo
 		ports[d] = drainingListener{ln, ctx}
 	}
 	go func() {
-		_, _ = io.Copy(io.Discard, r) // nothing more comes but the end
+		_, _ = io.Copy(io.Discard, r) // only EOF follows
 		for _, ln := range ports {
 			_ = ln.Close()
 		}
@@ -47,7 +47,7 @@ func Serve(ctx context.Context, run func(context.Context, Order, map[gateway.Doo
 	return run(ctx, o, ports)
 }
 
-// drainingListener is a listener that can be closed while sessions go on: Accept returns only when they shall end too.
+// drainingListener can be closed while sessions continue: Accept then blocks until they are to end too.
 type drainingListener struct {
 	net.Listener
 	ctx context.Context

@@ -21,19 +21,20 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
-// Args are the arguments with which our program is such a child.
+// Args make our binary run as the gateway process of a node.
 var Args = []string{"gateway", "--of-this-node"}
 
-// Order is what process 1 tells the child.
+// Order is the configuration that PID 1 sends to the child.
 type Order struct {
 	Nodes               []gateway.Node
-	Key                 []byte // of the gateways, stretched
-	VerbatimKey         []byte // its other spelling, as in certs.Key
+	Key                 []byte // the gateway key, stretched
+	VerbatimKey         []byte // see certs.Key
 	TLSOnly             bool   // as in gateway.Options
 	LogLevel, LogFormat string
 }
 
-// Nodes are the members as a gateway finds them: also its own node at its network address, never at a loopback one (PROTOCOL 16.7).
+// Nodes converts members to gateway nodes. Even the local node gets its network address, never loopback
+// (PROTOCOL 16.7).
 func Nodes(members []config.Peer) []gateway.Node {
 	var out []gateway.Node
 	for _, p := range members {
@@ -42,7 +43,7 @@ func Nodes(members []config.Peer) []gateway.Node {
 	return out
 }
 
-// Options are what Doors are made of.
+// Options are the arguments of New.
 type Options struct {
 	Order    Order
 	Children *proc.Children
@@ -50,7 +51,7 @@ type Options struct {
 	Log      *slog.Logger
 }
 
-// Listen opens the ports of a node's gateway, in the order of gateway.Door: port, and the next two.
+// Listen opens the three ports of a node's gateway: primary, standby and passthrough.
 func Listen(ctx context.Context, host string, port int) ([]net.Listener, error) {
 	var open []net.Listener
 	for _, p := range []int{port, port + 1, port + 2} {
@@ -66,12 +67,12 @@ func Listen(ctx context.Context, host string, port int) ([]net.Listener, error) 
 	return open, nil
 }
 
-// Doors are the ports of a node's gateway, with the process that serves them.
+// Doors holds the ports of a node's gateway and supervises the process that serves them.
 type Doors struct {
 	opt Options
 
 	mu      sync.Mutex
-	ports   []*os.File // nil: nobody is let in any more
+	ports   []*os.File // nil: closed to new clients
 	control *os.File   // our end of the child's socket
 }
 
@@ -88,7 +89,7 @@ func New(opt Options, ports []net.Listener) (*Doors, error) {
 	return d, nil
 }
 
-// detach takes a port out of the runtime's sight. Otherwise process 1 would wake up for every newcomer.
+// detach removes a listener from Go's network poller. Otherwise PID 1 would wake for every new connection.
 func detach(ln *net.TCPListener) (*os.File, error) {
 	raw, err := ln.SyscallConn()
 	if err != nil {
@@ -103,7 +104,7 @@ func detach(ln *net.TCPListener) (*os.File, error) {
 	return os.NewFile(uintptr(fd), "port"), unix.SetNonblock(fd, false)
 }
 
-// Close lets nobody in any more, in this process and in the child. Sessions go on.
+// Close stops accepting clients, here and in the child. Existing sessions continue.
 func (d *Doors) Close() {
 	if d == nil {
 		return

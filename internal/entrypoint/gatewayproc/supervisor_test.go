@@ -21,8 +21,8 @@ import (
 )
 
 const (
-	roleVar     = "DOORS_TEST_ROLE"
-	testTimeout = 20 * time.Second // for what happens at once: a test that needs it fails
+	roleVar     = "GATEWAYPROC_TEST_ROLE"
+	testTimeout = 20 * time.Second // only a failing test waits this long
 )
 
 func TestMain(m *testing.M) {
@@ -35,7 +35,7 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// greet tells each client the order's key, which door he has come through, and the pid; then it repeats what he says.
+// greet sends each client the configured key, the kind of port and the PID, and then echoes its input.
 func greet(_ context.Context, o Order, ports map[gateway.Door]net.Listener) error {
 	ended := make(chan error)
 	for d, ln := range ports {
@@ -115,8 +115,8 @@ func (l *fixture) client(d gateway.Door) (c net.Conn, pid int) {
 	return c, pid
 }
 
-// TestNewcomersWait: who connects after the child was killed is served by the next one.
-func TestNewcomersWait(t *testing.T) {
+// TestClientsWaitForRestart: a client that connects after the child was killed is served by the next child.
+func TestClientsWaitForRestart(t *testing.T) {
 	l := start(t)
 	_, first := l.client(gateway.ToPrimary)
 	if err := syscall.Kill(first, syscall.SIGKILL); err != nil {
@@ -129,7 +129,8 @@ func TestNewcomersWait(t *testing.T) {
 	}
 }
 
-// TestInheritsNoLink: peers see the end of a link at once when process 1 closes it, because no child has a copy (PROTOCOL 6.2.b).
+// TestInheritsNoLink: peers see the end of a link at once when PID 1 closes it, because no child has a copy
+// (PROTOCOL 6.2.b).
 func TestInheritsNoLink(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package signals takes the signals of process 1 before anything else of the program is made ready. It imports next to
-// nothing, so that Go initialises it among the first: until then the runtime ends the process with code 2 when a container is
-// stopped in the first milliseconds of its life.
+// Package signals catches the signals of PID 1 before the rest of the program is initialised. Until then, stopping the
+// container would end the process with code 2. The package must import almost nothing, so that Go initialises it among
+// the first.
 package signals

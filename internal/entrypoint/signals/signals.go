@@ -8,9 +8,8 @@ import (
 	"syscall"
 )
 
-// handled are the signals that we catch. SIGPIPE is caught so that a write to a closed output does not end us; if we ignored it,
-// our children would inherit that. From SIGABRT on: a signal that somebody sends does not end process 1 of a container by
-// default. Go's runtime would change that if we did not catch them.
+// handled are the signals that we catch. SIGPIPE is caught rather than ignored, which children would inherit. Those
+// from SIGABRT on do not end PID 1 by default, but Go's runtime would exit on them.
 var handled = []os.Signal{
 	syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT, syscall.SIGHUP, syscall.SIGUSR1, syscall.SIGUSR2,
 	syscall.SIGWINCH, syscall.SIGCONT,
@@ -23,7 +22,7 @@ var caught = catchIfRun(os.Args)
 
 func catchIfRun(args []string) chan os.Signal {
 	if len(args) < 2 || args[1] != "run" {
-		return nil // an operator's command ends by signals as any other program
+		return nil // operator commands keep the default handling
 	}
 	return catchAll()
 }
@@ -34,7 +33,8 @@ func catchAll() chan os.Signal {
 	return signals
 }
 
-// Signals returns the channel with the signals of this process, from its first moments until stop is called.
+// Signals returns a channel with this process's signals, including those caught during initialisation, until stop is
+// called.
 func Signals() (signals chan os.Signal, stop func()) {
 	if signals = caught; signals == nil {
 		signals = catchAll()

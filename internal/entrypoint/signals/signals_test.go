@@ -20,8 +20,8 @@ func TestOnlyRunTakesSignals(t *testing.T) {
 	}
 }
 
-// TestSignalsOfBefore: what came before anybody asked is there.
-func TestSignalsOfBefore(t *testing.T) {
+// TestEarlySignalsAreKept: signals that arrived before the call are delivered.
+func TestEarlySignalsAreKept(t *testing.T) {
 	caught = catchIfRun([]string{"pgquorum", "run"})
 	defer func() { caught = nil }()
 	if err := syscall.Kill(syscall.Getpid(), syscall.SIGTERM); err != nil {

@@ -12,19 +12,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ControlFD is the child's end of the socket. Its other files follow.
+// ControlFD is the child's end of the control socket. Further inherited files follow it.
 const ControlFD = 3
 
 // oomScore makes the kernel kill the child before Postgres when memory runs out.
 const oomScore = "900"
 
-// Open is the child's first step. It takes the first line of the socket.
+// Open opens the control socket in the child and decodes its first line into first.
 func Open(first any) (*os.File, *bufio.Reader, error) {
 	if err := protectProcess(); err != nil {
 		return nil, nil, err
 	}
 	if err := unix.SetNonblock(ControlFD, true); err != nil { // waiting for it takes no thread
-		return nil, nil, fmt.Errorf("hear from process 1, which alone starts this: %w", err)
+		return nil, nil, fmt.Errorf("read the control socket (only PID 1 may start this command): %w", err)
 	}
 	control := os.NewFile(ControlFD, "control")
 	r := bufio.NewReader(control)
@@ -33,20 +33,20 @@ func Open(first any) (*os.File, *bufio.Reader, error) {
 		err = json.Unmarshal(text, first)
 	}
 	if err != nil {
-		return nil, nil, fmt.Errorf("hear from process 1, which alone starts this: %w", errors.Join(err, control.Close()))
+		return nil, nil, fmt.Errorf("read the control socket (only PID 1 may start this command): %w", errors.Join(err, control.Close()))
 	}
 	return control, r, nil
 }
 
-// protectProcess lets nobody look into this process, and makes it the first to be killed when memory runs out. The kernel lets us write that only
-// while others may look in, who find no secret there yet.
+// protectProcess raises the OOM score and makes the process non-dumpable. oom_score_adj is writable only while it is
+// dumpable, and it holds no secret yet.
 func protectProcess() error {
 	if err := unix.Prctl(unix.PR_SET_DUMPABLE, 1, 0, 0, 0); err != nil {
-		return fmt.Errorf("open this process: %w", err)
+		return fmt.Errorf("make this process dumpable: %w", err)
 	}
-	_ = os.WriteFile("/proc/self/oom_score_adj", []byte(oomScore), 0) // a kernel that refuses is no reason to do without
+	_ = os.WriteFile("/proc/self/oom_score_adj", []byte(oomScore), 0) // best effort
 	if err := unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0); err != nil {
-		return fmt.Errorf("hide this process: %w", err)
+		return fmt.Errorf("make this process non-dumpable: %w", err)
 	}
 	return nil
 }

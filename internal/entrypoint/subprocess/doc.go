@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package subprocess runs a part of a node in a process of its own, because it must not share one with the lease: the gateway, with its
-// thousands of connections, and the backups. Any fence may kill such a process, and it is started again.
+// Package subprocess runs the gateway and the backups in child processes, so that they cannot delay the lease. A fence
+// may kill such a child at any time, and it is restarted.
 //
-// It learns what it needs over a socket, as lines of JSON, which nobody can read from SQL. The end of that socket tells it that it is
-// not needed any more.
+// supervise.go is the parent's side and child.go the child's. The child gets its configuration as lines of JSON over a
+// control socket, which cannot be read from SQL. EOF on that socket tells it that it is no longer needed.
 package subprocess

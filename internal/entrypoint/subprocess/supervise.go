@@ -22,7 +22,8 @@ const (
 	maxRestartDelay = 2 * time.Second
 )
 
-// Keep keeps a child running until ctx ends. Then the child has some time to deliver what it still has. start returns ErrOver when none is needed any more.
+// Keep restarts a child, with backoff, until ctx is cancelled. The child then gets SIGTERM, and is killed after ends.
+// start returns ErrOver when no child is needed any more.
 func Keep(ctx context.Context, log *slog.Logger, what string, start func() (*proc.Child, error), ends time.Duration) {
 	pause := minRestartDelay
 	for ctx.Err() == nil {
@@ -38,7 +39,7 @@ func Keep(ctx context.Context, log *slog.Logger, what string, start func() (*pro
 		if ctx.Err() != nil {
 			return
 		}
-		log.Info("a process beside this one has ended and is started again", "process", what, "reason", err.Error())
+		log.Info("child process exited and is restarted", "process", what, "reason", err.Error())
 		if time.Since(began) > maxRestartDelay {
 			pause = minRestartDelay
 		}
@@ -50,10 +51,10 @@ func Keep(ctx context.Context, log *slog.Logger, what string, start func() (*pro
 	}
 }
 
-// ErrOver ends Keep's attempts.
+// ErrOver stops the restarts.
 var ErrOver = errors.New("it is not needed any more")
 
-// waitOrStop returns when the child has ended. It ends it when ctx does.
+// waitOrStop waits for the child to exit, and stops it when ctx is cancelled.
 func waitOrStop(ctx context.Context, child *proc.Child, ends time.Duration) error {
 	select {
 	case <-child.Done():
@@ -69,7 +70,7 @@ func waitOrStop(ctx context.Context, child *proc.Child, ends time.Duration) erro
 	return errors.New(child.Exit().String())
 }
 
-// Spec is how such a child is started: our own program, with these arguments and environment. theirs is its end of the socket.
+// Spec describes a child that runs our own binary. theirs is its end of the control socket.
 func Spec(args, env []string, theirs *os.File, more ...*os.File) (proc.Spec, error) {
 	path, err := os.Executable()
 	return proc.Spec{
@@ -79,7 +80,7 @@ func Spec(args, env []string, theirs *os.File, more ...*os.File) (proc.Spec, err
 	}, err
 }
 
-// Pair makes the socket, with the first line in it already.
+// Pair creates the control socket and writes first to it as a line of JSON.
 func Pair(first any) (ours, theirs *os.File, err error) {
 	text, err := json.Marshal(first)
 	if err != nil {
@@ -89,7 +90,7 @@ func Pair(first any) (ours, theirs *os.File, err error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("make socket pair: %w", err)
 	}
-	if err := unix.SetNonblock(fds[0], true); err != nil { // else a deadline would not count
+	if err := unix.SetNonblock(fds[0], true); err != nil { // deadlines need a non-blocking socket
 		return nil, nil, errors.Join(fmt.Errorf("make socket pair: %w", err), unix.Close(fds[0]), unix.Close(fds[1]))
 	}
 	ours, theirs = os.NewFile(uintptr(fds[0]), "control"), os.NewFile(uintptr(fds[1]), "control")
