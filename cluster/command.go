@@ -5,8 +5,6 @@ package cluster
 import (
 	"encoding/json"
 	"fmt"
-	"strings"
-	"time"
 )
 
 // Command is one entry of the replicated log; exactly one field beside At is set. PROTOCOL 2.4 lists who may propose each command,
@@ -69,58 +67,6 @@ const (
 // ByOperator reports whether an operator wanted the election: then it takes place in a paused cluster too (PROTOCOL 5.1.g).
 func (c Cause) ByOperator() bool {
 	return c == CauseOperator || c == CauseSwitchover || c == CauseUpgrade || c == CauseUndo
-}
-
-// Because says in words why an election was held; before is the primary until then.
-func (c Cause) Because(before NodeName) string {
-	b := string(before)
-	switch c {
-	case CauseEvidence:
-		return b + "'s container died"
-	case CauseLeaseLapsed:
-		return b + " was not heard any more"
-	case CausePgDown:
-		return "Postgres ended on " + b
-	case CauseNoProgress:
-		return b + " was running, but did not answer its clients"
-	case CauseTimeout:
-		return b + " did not begin to serve in time"
-	case CauseSwitchover:
-		return b + " handed over"
-	case CauseRecovery:
-		return "an operator recovered the cluster"
-	case CauseOperator:
-		return "an operator ordered it"
-	case CauseUpgrade:
-		return "an operator ordered an upgrade"
-	case CauseUndo:
-		return "an operator undid an upgrade"
-	}
-	return string(c)
-}
-
-// What a primary says when it gives up its epoch.
-const (
-	LostLease    = "it lost its lease, and so it stopped its Postgres (most nodes were away, or out of reach, or a machine was overloaded)"
-	OutOfMemory  = "out of memory: the kernel's OOM killer ended a process of Postgres"
-	HandedOver   = "handed over: "       // and why
-	StartedAgain = "was started again: " // and why it cannot go on
-)
-
-// WhyElected says in words why an epoch began. While the history has what the old primary said, that is more than the cause tells.
-func (s *State) WhyElected(epoch Epoch, c Cause, before NodeName) string {
-	for _, d := range s.History {
-		switch said := strings.TrimPrefix(d.Detail, string(c)+": "+string(before)+": "); {
-		case d.Epoch != epoch || d.What != "begin_election":
-		case strings.HasPrefix(said, HandedOver), strings.HasPrefix(said, StartedAgain):
-			return string(before) + " " + said
-		case said == OutOfMemory:
-			return string(before) + " ran " + OutOfMemory
-		case said == LostLease:
-			return string(before) + " had lost the majority, or was overloaded"
-		}
-	}
-	return c.Because(before)
 }
 
 // SilentUnknown is BeginElection.Silent if the outage began before the leader was started. It is longer than clocks have run, so Down is below zero.
@@ -289,51 +235,3 @@ func DecodeMemberChange(b []byte) (MemberChange, error) {
 type FinishUpgrade struct {
 	System SystemID `json:"system,string"`
 }
-
-// Report is what a fenced node tells the leader for an election (PROTOCOL 5.2.c).
-type Report struct {
-	Inc       Incarnation `json:"inc"`
-	Boot      Boot        `json:"boot"`
-	Election  uint64      `json:"election"`
-	Promise   Epoch       `json:"promise"`
-	Known     bool        `json:"known"` // the node knows its position
-	Position  Position    `json:"position"`
-	HighestTL Timeline    `json:"highest_timeline"`
-
-	// PrimaryEnd is the furthest position that the node heard from a primary. In async mode it shows how much may be lost
-	// (3.5.b). Without an LSN it only says that the node has heard none, but was the primary itself since its start.
-	PrimaryEnd Position `json:"primary_end,omitzero"`
-
-	GrantAgeMS   int64     `json:"grant_age_ms"`   // how old the grant that ends latest was when the node reported
-	GrantLeaseMS int64     `json:"grant_lease_ms"` // the length of that grant; zero: the node never granted
-	Killed       bool      `json:"killed"`         // this is the old primary; its promise is durable and its Postgres has been killed
-	Evidence     *Evidence `json:"evidence,omitempty"`
-
-	Eligible bool   `json:"eligible"`
-	WhyNot   string `json:"why_not,omitempty"`
-	Priority int    `json:"priority"`
-	Backlog  uint64 `json:"backlog"` // bytes of WAL that are not replayed yet
-	Running  bool   `json:"running"` // its Postgres is up
-
-	Upgraded    *Upgraded `json:"upgraded,omitempty"`     // what became of the data that end at Position, beside them (20.5)
-	NotUpgraded string    `json:"not_upgraded,omitempty"` // why that went wrong
-	Back        bool      `json:"back,omitempty"`         // it has all data from before the last upgrade
-}
-
-// Evidence is one node's proof that another node's PID 1 has died (PROTOCOL 6.2).
-type Evidence struct {
-	Inc       Incarnation `json:"inc"`        // the node that died
-	Boot      Boot        `json:"boot"`       // in this boot
-	HeldTwice bool        `json:"held_twice"` // its watchdog held the link too, so all its processes are dead (6.2.b)
-}
-
-// About reports whether e proves that this boot of this node has ended.
-func (e *Evidence) About(inc Incarnation, b Boot) bool {
-	return e != nil && e.Inc == inc && e.Boot == b
-}
-
-// Lease is the length of the grant.
-func (r Report) Lease() time.Duration { return time.Duration(r.GrantLeaseMS) * time.Millisecond }
-
-// GrantAge is how old the grant was when the node reported.
-func (r Report) GrantAge() time.Duration { return time.Duration(r.GrantAgeMS) * time.Millisecond }

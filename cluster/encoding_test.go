@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -116,4 +117,115 @@ func unset(v reflect.Value, at string) []string {
 	default:
 	}
 	return out
+}
+
+// samples has each command, and a change of members, with every field set. They show the format of the log.
+func samples() map[string]interface{ Encode() []byte } {
+	d := Durability{Set: incs([]string{"a", "b", "c"}), K: 1, Mode: ModeQuorum}
+	report := Report{
+		Inc: 2, Boot: boot(2), Election: 50, Promise: 3, Known: true, Position: Position{2, 0x3000}, HighestTL: 2, GrantAgeMS: 500,
+		GrantLeaseMS: 2000, Killed: true, Evidence: &Evidence{Inc: 1, Boot: boot(1), HeldTwice: true}, Eligible: true, WhyNot: "why", Priority: 100, Backlog: 8, Running: true, PrimaryEnd: Position{2, 0x4000},
+		Upgraded: &Upgraded{System: 9, Major: 18, End: Position{5, 0x5000}}, NotUpgraded: "why", Back: true,
+	}
+	return map[string]interface{ Encode() []byte }{
+		"initialized":    Command{Initialized: &Initialized{From: 1, System: 7, Timeline: 3, Base: History{{1, 0x1000}}}},
+		"register":       Command{Register: &Register{Inc: 1, Boot: Boot{2, 99}, Boots: []Boot{{1, 98}, {2, 99}}, Program: program(2)}},
+		"begin_election": Command{BeginElection: &BeginElection{Epoch: 3, Cause: CauseSwitchover, Rule: "F320", Detail: "why", Target: 2, Silent: 90}, At: 1766511120000},
+		"elect": Command{Elect: &Elect{Epoch: 3, Election: 50, Candidate: 2, Reports: []Report{report}, Wait: WaitLease, Rule: "F250", Reason: "why", Forced: true,
+			Upgrade: &UpgradedData{Upgraded: *report.Upgraded, Keeper: 3}, Back: true}},
+		"finish_upgrade": Command{FinishUpgrade: &FinishUpgrade{System: 9}},
+		"claim_archive":  Command{ClaimArchive: &ClaimArchive{Epoch: 3, Claim: Claim{Target: "9f2c", Token: "B"}, Stored: "A"}},
+		"move_archive":   Command{MoveArchive: &MoveArchive{Epoch: 3, From: "00c0ffee", To: "0badcafe"}},
+		"promoted":       Command{Promoted: &Promoted{Epoch: 3, From: 2, Timeline: 3, Switch: 0x3000, NextXID: 700}},
+		"admitted":       Command{Admitted: &Admitted{Epoch: 3, From: 2, Timings: []NamedDuration{{"gate", 3}}}, At: 1766511120000},
+		"change_d":       Command{ChangeD: &ChangeD{Epoch: 3, D: d, Rule: "M320"}},
+		"revert_d":       Command{RevertD: &RevertD{Epoch: 3, Rule: "M120"}},
+		"settle_d":       Command{SettleD: &SettleD{Epoch: 3, From: 2, X: d, Barrier: 0x4000}},
+		"confirm_voters": Command{ConfirmVoters: &ConfirmVoters{Epoch: 3, From: 2, Config: 60}},
+		"set_lease":      Command{SetLease: &SetLease{LeaseMS: 3000, Was: 2000, Rule: "M125"}},
+		"pause":          Command{Pause: &Pause{Paused: true}},
+		"order_name":     Command{OrderName: &NameOrder{Name: "d", Out: true}},
+		"store":          Command{Store: &StoreCommand{ID: 7, Key: "lock", Value: "a", Delete: true, If: new(uint64(5)), TTLMS: 9000}},
+		"member_change": MemberChange{
+			Kind: AddVoter, Epoch: 3, Rule: "M310",
+			Member: Member{Inc: 4, Name: "d", Witness: true, Voter: true, Learner: true, Priority: 5, Boot: boot(4), Past: []Boot{{1, 3}}, Quarantined: true, GivenUp: 3, Program: program(2)},
+		},
+	}
+}
+
+func rewriting() bool {
+	f := flag.Lookup("rewrite")
+	return f != nil && f.Value.String() == "true"
+}
+
+// golden compares a text with a file. With -rewrite it writes the file.
+func golden(t *testing.T, path string, got []byte) {
+	t.Helper()
+	if rewriting() {
+		if err := os.WriteFile(path, got, 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	want, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !bytes.Equal(got, want) {
+		t.Errorf("%s is stale (run the test with -rewrite if the change is meant):\n%s", path, got)
+	}
+}
+
+// encodedAt is the newest golden file of an entry or a state. The folder of a level has only the files that it changed.
+func encodedAt(name string) string {
+	for v := Level; v > 1; v-- {
+		path := filepath.Join("testdata", "encoding", fmt.Sprintf("v%d", v), name+".json")
+		if _, err := os.Stat(path); err == nil {
+			return path
+		}
+	}
+	return filepath.Join("testdata", "encoding", "v1", name+".json")
+}
+
+// TestEncoding checks that the format of logs and snapshots stays the same. They outlive a version, so a change breaks running
+// clusters. It needs a new Level with files of its own: copy the old file into the folder of the new level, then use -rewrite.
+// The files of a level that was on the main branch never change.
+func TestEncoding(t *testing.T) {
+	for name, c := range samples() {
+		var b bytes.Buffer
+		if err := json.Indent(&b, c.Encode(), "", "  "); err != nil {
+			t.Fatal(err)
+		}
+		b.WriteByte('\n')
+		golden(t, encodedAt(name), b.Bytes())
+		var back interface{ Encode() []byte }
+		var err error
+		if name == "member_change" {
+			back, err = DecodeMemberChange(b.Bytes())
+		} else {
+			back, err = DecodeCommand(b.Bytes())
+		}
+		if err != nil || !bytes.Equal(back.Encode(), c.Encode()) {
+			t.Errorf("%s: %v, decoded as %s", name, err, back.Encode())
+		}
+	}
+	s := baseState()
+	s.Level = 2
+	for i := range s.Members {
+		s.Members[i].Program = program(2)
+	}
+	s.Pending = &Durability{Set: incs([]string{"a", "b"}), K: 1, Mode: ModeQuorum}
+	s.Names = []NameOrder{{Name: "c", Out: true}, {Name: "d"}}
+	s.Election.Down = 1766511110000
+	s.Replaced = []SystemID{6}
+	s.Claims, s.ArchiveFolder = []Claim{{Target: "9f2c", Token: "A"}}, "00c0ffee"
+	s.WayBack = &WayBack{Keeper: 3, System: 6, End: Position{1, 0x900}, Lineage: History{{1, 0x800}}, Major: 18, Next: 7, At: 1766511120000}
+	e := &s.Epochs[len(s.Epochs)-1]
+	e.Root = true
+	e.Cause, e.Down, e.Served = CauseEvidence, 1766511110000, 1766511120000
+	s.History = []Decided{{Index: 9, Epoch: 2, What: "elect", Rule: "F250", Detail: "why", Timings: []NamedDuration{{"gate", 3}}, At: 1766511120000, Reports: []string{"b had 2:0/3000"}}}
+	var b bytes.Buffer
+	if err := json.Indent(&b, s.Encode(), "", "  "); err != nil {
+		t.Fatal(err)
+	}
+	golden(t, encodedAt("state"), append(b.Bytes(), '\n'))
 }

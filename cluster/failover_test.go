@@ -45,3 +45,14 @@ func TestCutOff(t *testing.T) {
 		}
 	}
 }
+
+func TestNextBackoff(t *testing.T) {
+	for n, want := range []int{0, 1, 2, 4, 8, 16, 30, 30} {
+		if got := int(NextBackoff(n).Seconds()); got != want {
+			t.Errorf("attempt %d waits %d s", n, got)
+		}
+	}
+	if NextBackoff(1000) != BackoffMax {
+		t.Error("back-off overflows")
+	}
+}

@@ -87,3 +87,14 @@ func TestWhyElected(t *testing.T) {
 		}
 	}
 }
+
+// TestBecause: people read why there was an election, and not our word for it.
+func TestBecause(t *testing.T) {
+	for _, c := range []Cause{
+		CauseLeaseLapsed, CausePgDown, CauseEvidence, CauseOperator, CauseSwitchover, CauseNoProgress, CauseTimeout, CauseRecovery, CauseUpgrade, CauseUndo,
+	} {
+		if why := c.Because("pg1"); why == string(c) || !strings.Contains(why, " ") {
+			t.Errorf("%s: %q", c, why)
+		}
+	}
+}

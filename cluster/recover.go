@@ -75,14 +75,6 @@ func (v *LeaderView) Loss() string {
 // said whether or not this node makes backups, because the lost one may have.
 const BackupsFirst = "If you have backups, look at them first (pgquorum backups): a restore may bring back more"
 
-// RoughSize is a number of bytes for people, who need no single one.
-func RoughSize(n uint64) string {
-	if n < 1<<20 {
-		return fmt.Sprintf("%d kB", (n+1023)>>10)
-	}
-	return fmt.Sprintf("%d MB", n>>20)
-}
-
 // unheard names the members of the durability set whose position is not known.
 func (t *Tally) unheard() string {
 	var names []string

@@ -59,7 +59,7 @@ func tables() []table {
 			},
 		},
 		{
-			"WritesTable", "The primary: whether it takes new writes (`durability.go`)", rows(WritesTable()),
+			"WritesTable", "The primary: whether it takes new writes (`readonly.go`)", rows(WritesTable()),
 			map[string]string{"W1": "commits that nobody can acknowledge", "W2": "full disks", "W9": "otherwise"},
 		},
 	}

@@ -3,61 +3,11 @@
 package cluster
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
-	"math"
 	"slices"
-	"strings"
 	"time"
 )
-
-// Level is the newest set of rules that this program knows. It covers what Apply does, and what is written into the log
-// and the state. During an update, nodes of two versions run side by side, and each log entry must have the same effect on
-// all of them. So a level that has been in a release never changes: a new command, guard or field gets the next
-// number, and has no effect before State.Level has reached it (PROTOCOL 2.5).
-//
-//	1  programs from before there were levels; they cannot run beside later ones
-//	2  a node says which program it runs: Program in Register, Member and Offer
-//	3  a node that takes no part in a formation says so: Waits in Offer
-//	4  a member may be a read replica for good: Learner in Member and Offer; an operator adds and removes names: OrderName, and Names in
-//	   State; he may give commits up: Forced in Elect
-//	5  the history has times: At in Command, Silent in BeginElection, and what follows from them
-//	6  there is a store beside the state: Store in Command, and its part of a snapshot
-//	7  data can be upgraded: Upgrade and Back in Elect, FinishUpgrade, and Replaced and WayBack in State
-//	8  the cluster remembers which backups are its own: ClaimArchive, MoveArchive, and Claims and ArchiveFolder in State
-const Level = 8
-
-// LevelClaims is the level from which a cluster can tell its own backups from those of a copy of its volumes.
-const LevelClaims = 8
-
-// LevelUpgrade is the level from which data can be upgraded to another major version of Postgres.
-const LevelUpgrade = 7
-
-// LevelStore is the level from which there is a store.
-const LevelStore = 6
-
-// LevelTimes is the level from which Command.At counts.
-const LevelTimes = 5
-
-// LevelLearner is the level from which a member may be a learner for good. An older leader would make it a voter.
-const LevelLearner = 4
-
-// LevelForced is the level from which an operator may have a primary elected without all acknowledged commits.
-const LevelForced = 4
-
-// LevelNames is the level from which operators may add and remove names.
-const LevelNames = 4
-
-// since is the level from which a command or a change of members has an effect, by the kind of its event. Those that are
-// not listed have one at every level.
-var since = map[string]int{"order_name": LevelNames, "finish_upgrade": LevelUpgrade, "claim_archive": LevelClaims, "move_archive": LevelClaims}
-
-// Program is the build that a node runs.
-type Program struct {
-	Level   int    `json:"level,omitempty"`   // the newest rules that it knows; zero: a program from before there were levels, which knows level 1
-	Version string `json:"version,omitempty"` // for people
-}
 
 // Phase is how far the current epoch has come (PROTOCOL 2.3).
 type Phase string
@@ -130,67 +80,6 @@ type Member struct {
 	Program                 // what its registered boot runs
 }
 
-// Follows reports whether a volume that lists these boots has run m's registered boot, or m has none yet. A volume that was
-// rolled back or copied before that boot does not list it (PROTOCOL 1.13).
-func (m *Member) Follows(boots []Boot) bool {
-	return m.Boot == (Boot{}) || slices.Contains(boots, m.Boot)
-}
-
-// outlive registers a boot and remembers the earlier boots of the volume. A late Register for an earlier boot is harmless:
-// only this volume could have listed that boot. One for a boot that is not remembered shows that there is a copy (PROTOCOL 9.9).
-func (m *Member) outlive(c Register) {
-	past := slices.Concat(m.Past, []Boot{m.Boot}, c.Boots)
-	past = slices.DeleteFunc(past, func(b Boot) bool { return b == c.Boot || b == (Boot{}) })
-	slices.SortStableFunc(past, func(a, b Boot) int { return cmp.Compare(a.Number, b.Number) })
-	past = slices.Compact(past)
-	m.Boot, m.Past, m.Program = c.Boot, past[max(0, len(past)-pastMax):], c.Program
-}
-
-// MayLink is Follows for a peer whose state may be out of date. If the list begins above the boot that the peer knows, it
-// begins with one that was registered later.
-func (m *Member) MayLink(boots []Boot) bool {
-	return !m.Quarantined && len(boots) > 0 && (m.Follows(boots) || boots[0].Number > m.Boot.Number)
-}
-
-// LoggedBoots are the boots that are registered in a node's log, committed or not. After a crash a node does not know how
-// much of its log was committed. Until it has applied that part again, its state may lack a boot that it knew before, and
-// without that boot it would accept a volume that was rolled back (PROTOCOL 1.13). It can trust the log, because only the
-// volume that ran a boot can register it. The zero value holds no boots.
-type LoggedBoots struct {
-	last  uint64               // the log's last index
-	boots map[Incarnation]Boot // the newest boot of each member
-}
-
-// Saw notes the boot that a command of the log registers, if it does.
-func (l *LoggedBoots) Saw(index uint64, command []byte) {
-	l.last = index
-	c, err := DecodeCommand(command)
-	if err != nil || c.Register == nil || c.Register.Boot.Number <= l.boots[c.Register.Inc].Number {
-		return
-	}
-	if l.boots == nil {
-		l.boots = map[Incarnation]Boot{}
-	}
-	l.boots[c.Register.Inc] = c.Register.Boot
-}
-
-// Over reports whether a state that has applied index contains everything that was noted.
-func (l *LoggedBoots) Over(index uint64) bool { return index >= l.last }
-
-// MayLink reports whether a node with these boots may open a link. Who is not a member may; a member's volume must fit what
-// the state and the log know of it.
-func (s *State) MayLink(inc Incarnation, boots []Boot, log *LoggedBoots) bool {
-	m := s.Member(inc)
-	if m == nil {
-		return true
-	}
-	logged := Member{}
-	if log != nil {
-		logged.Boot = log.boots[inc]
-	}
-	return m.MayLink(boots) && logged.MayLink(boots)
-}
-
 // VoterConfig is the voters of one raft configuration, sorted, and the index of the entry that made it.
 type VoterConfig struct {
 	Index  uint64        `json:"index"`
@@ -235,24 +124,6 @@ type Election struct {
 	Cause  Cause       `json:"cause"`
 	Target Incarnation `json:"target,omitempty"`
 	Down   int64       `json:"down,omitempty"` // as in EpochRecord
-}
-
-// Decided is one decision in the history that operators can read (I10).
-type Decided struct {
-	Index   uint64          `json:"index"`
-	Epoch   Epoch           `json:"epoch"`
-	What    string          `json:"what"`
-	Rule    RuleID          `json:"rule,omitempty"`
-	Detail  string          `json:"detail,omitempty"`
-	Timings []NamedDuration `json:"timings,omitempty"`
-	At      int64           `json:"at,omitempty"`      // as in Command
-	Reports []string        `json:"reports,omitempty"` // of an election: what each node had, and why it could not win
-}
-
-// NamedDuration is how long one step took, in milliseconds.
-type NamedDuration struct {
-	Name string `json:"name"`
-	MS   int64  `json:"ms"`
 }
 
 const (
@@ -303,18 +174,6 @@ func (s *State) NameOf(inc Incarnation) NodeName {
 		return "nobody"
 	}
 	return NodeName("former-" + inc.String())
-}
-
-// PrimaryOf is the name of an epoch's primary. Once its volume is no member any more, only the history has it.
-func (s *State) PrimaryOf(e EpochRecord) NodeName {
-	for _, d := range s.History {
-		for _, text := range []string{" leads epoch ", " founds the cluster "} {
-			if name, _, found := strings.Cut(d.Detail, text); found && d.Epoch == e.Epoch && s.Member(e.Primary) == nil {
-				return NodeName(name)
-			}
-		}
-	}
-	return s.NameOf(e.Primary)
 }
 
 // Primary is the incarnation of the current epoch's primary; zero before the first epoch.
@@ -391,57 +250,4 @@ func DecodeState(b []byte) (*State, error) {
 		return nil, fmt.Errorf("decode state: no level")
 	}
 	return &s, nil
-}
-
-// OutdatedError means that a program does not know the rules that are in force.
-type OutdatedError struct{ Runs, Needs Program }
-
-func (e *OutdatedError) Error() string {
-	return fmt.Sprintf("version %s is too old for this cluster, which was updated to version %s: start this node with the newer image",
-		cmp.Or(e.Runs.Version, "unknown"), cmp.Or(e.Needs.Version, "unknown"))
-}
-
-// Meets returns an error if p does not know all the rules that needs knows.
-func (p Program) Meets(needs Program) error {
-	if needs.Level <= max(p.Level, 1) {
-		return nil
-	}
-	return &OutdatedError{Runs: p, Needs: needs}
-}
-
-// Needs is the oldest program that may apply anything to s (PROTOCOL 2.5.c): the level in force, and, for error messages, the
-// version of a member that knows this level.
-func (s *State) Needs() Program {
-	p := Program{Level: s.Level}
-	for i := range s.Members {
-		if m := &s.Members[i]; m.Level >= s.Level {
-			p.Version = m.Version
-		}
-	}
-	return p
-}
-
-// raise puts the newest level in force that every member knows. A level never goes down again (PROTOCOL 2.5.b). Quarantined
-// members do not count: they take no part, and come back as new members. It returns what the entry's event should add.
-func (s *State) raise(index uint64) string {
-	all := math.MaxInt
-	for i := range s.Members {
-		if m := &s.Members[i]; !m.Quarantined {
-			all = min(all, m.Level)
-		}
-	}
-	if all <= s.Level || all == math.MaxInt {
-		return ""
-	}
-	s.Level = all
-	d := fmt.Sprintf("every member knows the rules of level %d: they are in force", all)
-	s.remember(Decided{Index: index, Epoch: s.Epoch().Epoch, What: "level", Detail: d})
-	return "; " + d
-}
-
-func (s *State) remember(d Decided) {
-	s.History = append(s.History, d)
-	if n := len(s.History) - historyMax; n > 0 {
-		s.History = slices.Delete(s.History, 0, n)
-	}
 }

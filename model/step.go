@@ -2,9 +2,7 @@
 
 package model
 
-import (
-	"github.com/pgquorum/pgquorum/cluster"
-)
+import "github.com/pgquorum/pgquorum/cluster"
 
 // kind is what an action does. a and b say which nodes it is about.
 type kind uint8
@@ -43,7 +41,8 @@ const (
 // action packs kind, a and b.
 type action uint32
 
-func act(k kind, a, b int) action        { return action(k)<<16 | action(a)<<8 | action(b) }
+func act(k kind, a, b int) action { return action(k)<<16 | action(a)<<8 | action(b) }
+
 func (a action) split() (kind, int, int) { return kind(a >> 16), int(a >> 8 & 255), int(a & 255) }
 
 // Model makes the steps of a world.
@@ -60,8 +59,10 @@ type Model struct {
 
 // view is the replicated state that node i has applied.
 func (m *Model) view(s *state, i int) *page { return &m.book.pages[s.chain[s.nodes[i].seen]] }
-func (m *Model) newest(s *state) *page      { return &m.book.pages[s.head()] }
-func (m *Model) data(i int) bool            { return m.Witness&(1<<i) == 0 }
+
+func (m *Model) newest(s *state) *page { return &m.book.pages[s.head()] }
+
+func (m *Model) data(i int) bool { return m.Witness&(1<<i) == 0 }
 
 // try yields the successor that f makes. f returns false if the action is not possible.
 func (m *Model) try(s *state, a action, f func(*state) bool) {
@@ -308,118 +309,4 @@ func (m *Model) forget(s *state, i int) {
 	for p := range m.Nodes {
 		s.nodes[p].forgot |= (s.nodes[p].grants | s.nodes[p].older) & s.id(i).set()
 	}
-}
-
-// renew has voter v grant primary p its lease, if the product's MayGrant agrees. It needs no clock, because a grant ends for
-// the primary before it ends for the voter (4.1).
-func (m *Model) renew(s *state, p, v int) bool {
-	n, w := &s.nodes[p], &s.nodes[v]
-	view := m.view(s, p)
-	if w.up == 0 || n.grants.has(s.id(v)) || view.primary != s.id(p) || !m.mayServe(s, p) {
-		return false
-	}
-	wv := m.view(s, v)
-	r := cluster.Renew{Epoch: cluster.Epoch(view.epoch), LeaseMS: leaseMS, Config: view.config}
-	if wv.config != view.config || !m.mayGrant(s, wv, v, s.id(p).inc(), w.promise, r) {
-		return false
-	}
-	n.grants |= s.id(v).set()
-	if w.deadID == uint8(s.id(p))+1 && m.mut != EvidenceKept && m.mut != EvidenceOutlivesGrant {
-		w.deadID, w.deadBoot = 0, 0 // 6.4
-	}
-	return true
-}
-
-// mayServe reports whether node p may renew its lease and let clients in.
-func (m *Model) mayServe(s *state, p int) bool {
-	v := m.view(s, p)
-	if v.bar.has(s.id(p)) { // R020
-		return false
-	}
-	if m.mut == GrantAfterFence {
-		return true
-	}
-	return v.phase != cluster.PhaseElecting && v.phase != cluster.PhaseBlank && s.nodes[p].promise <= v.epoch
-}
-
-// mayGrant asks the product whether voter v grants a renewal.
-func (m *Model) mayGrant(s *state, view *page, v int, from cluster.Incarnation, promise uint8, r cluster.Renew) bool {
-	st := view.state
-	if m.mut == GrantAfterFence { // the mutant ignores the promise and the open election
-		c := st.Clone()
-		c.Phase, promise, st = cluster.PhasePromoted, 0, c
-	}
-	if m.mut == LearnerCounted && !st.IsVoter(s.id(v).inc()) && view.members.has(s.id(v)) {
-		return true
-	}
-	return cluster.MayGrant(st, s.id(v).inc(), from, cluster.Epoch(promise), r)
-}
-
-// leased reports whether node p holds a lease: from the newest voters or, until these are confirmed, from the earlier ones.
-func (m *Model) leased(s *state, p int) bool {
-	n, v := &s.nodes[p], m.view(s, p)
-	if n.up == 0 || v.primary != s.id(p) || n.grants|n.older == 0 {
-		return false
-	}
-	voters := v.voters
-	switch m.mut {
-	case LeaderOnlyLease:
-		return n.grants&voters&^s.id(p).set() != 0
-	case GrantsOfOldVoters:
-		if n.older.count() >= cluster.Majority(m.Nodes) {
-			return true
-		}
-	case LearnerCounted:
-		return (n.grants & v.members).count() >= cluster.Majority(voters.count())
-	default:
-	}
-	if m.book.lease(voters, n.grants) {
-		return true
-	}
-	if n.older == 0 || v.confirm {
-		return false
-	}
-	for _, c := range v.state.Configs[:len(v.state.Configs)-1] {
-		if m.book.lease(setOf(c.Voters), n.older) {
-			return true
-		}
-	}
-	return false
-}
-
-// expire ends a grant. If the primary has no lease without it, it kills its Postgres in time (4.5.a).
-func (m *Model) expire(s *state, p int, v id) bool {
-	n := &s.nodes[p]
-	n.grants &^= v.set()
-	n.older &^= v.set()
-	n.forgot &^= v.set()
-	if n.pg == pgReadWrite && !m.leased(s, p) && m.mut != NoKill {
-		n.stop()
-	}
-	return true
-}
-
-// outstanding reports whether a voter remembers a grant that may not have ended.
-func (m *Model) outstanding(s *state, v id) bool {
-	if m.mut == NoLeaseWait {
-		return false
-	}
-	for p := range m.Nodes {
-		n := &s.nodes[p]
-		if (n.grants|n.older)&^n.forgot&v.set() != 0 {
-			return true
-		}
-	}
-	return false
-}
-
-// sawDeath gives node i evidence that the primary's PID 1 has died (6.2).
-func (m *Model) sawDeath(s *state, i int) bool {
-	n, v := &s.nodes[i], m.view(s, i)
-	p := s.at(v.primary)
-	if p < 0 || p == i || s.nodes[p].up == 1 && m.mut != TimeoutIsEvidence || n.deadID == uint8(v.primary)+1 && n.deadBoot == s.nodes[p].boot {
-		return false
-	}
-	n.deadID, n.deadBoot = uint8(v.primary)+1, s.nodes[p].boot
-	return true
 }

@@ -3,9 +3,7 @@
 package view
 
 import (
-	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
@@ -53,36 +51,6 @@ type Peer struct {
 	Host      string // at which this node reaches it; empty: unknown
 }
 
-// Gateway is a gateway that is linked to this node, as it describes itself.
-type Gateway struct {
-	Name    string        `json:"name"` // its container's hostname
-	Address string        `json:"-"`    // from which it is linked, as the node sees it
-	Ports   []GatewayPort `json:"ports"`
-	Open    int           `json:"open,omitempty"` // kept sessions in a transaction
-}
-
-// GatewayPort is one port of a gateway. The numbers after Waiting count since the gateway began.
-type GatewayPort struct {
-	Leads    string            `json:"leads"` // to: primary or standby
-	Clients  int               `json:"clients"`
-	Waiting  int               `json:"waiting"`
-	Waited   uint64            `json:"waited"`            // clients that had to wait for a server, and got one
-	WaitedMS uint64            `json:"waited_ms"`         // all of them together
-	Refused  map[string]uint64 `json:"refused,omitempty"` // by reason: a short word
-}
-
-// Service is what a node does for clients. Gateways are told.
-type Service struct {
-	Cluster  string        `json:"cluster"`             // to which this node belongs
-	Former   string        `json:"former,omitempty"`    // the clusters from which that one was recovered
-	Epoch    cluster.Epoch `json:"epoch"`               // the newest that this node knows; an open election has begun one
-	Writes   bool          `json:"writes,omitempty"`    // it is the primary and lets clients in, under a lease that still runs
-	Reads    bool          `json:"reads,omitempty"`     // it is a standby that streams, and readers find all rows
-	Holds    bool          `json:"holds,omitempty"`     // it is the primary and about to hand over: open transactions go on, and nothing new begins
-	KeptFrom cluster.Epoch `json:"kept_from,omitempty"` // no acknowledged commit was lost since that epoch, so sessions that began in it, or later, may go on here
-	Port     int           `json:"port,omitempty"`      // of its Postgres
-}
-
 // Peer is what is known of another node; nil: nothing.
 func (v *View) Peer(inc cluster.Incarnation) *Peer {
 	if i := slices.IndexFunc(v.Peers, func(p Peer) bool { return p.Inc == inc }); i >= 0 {
@@ -118,101 +86,6 @@ func (v *View) Replaced(m *cluster.Member) bool {
 	}))
 }
 
-// Lacking says what an operator can do when too few nodes are in reach: for a majority, or for a primary whose commits return. Empty:
-// there are enough, or this node has no vote to bring along.
-func (v *View) Lacking() string {
-	if v.State == nil || v.Removed != "" || v.Server() != 0 {
-		return ""
-	}
-	if why := v.Misplaced(); why != "" {
-		return why
-	}
-	if !v.State.IsVoter(v.Self) {
-		return ""
-	}
-	if me := v.State.Member(v.Self); me == nil || me.Quarantined { // it takes no part, whoever else is there
-		return ""
-	}
-	voters := v.State.Voters()
-	needed := cluster.Majority(len(voters))
-	missing := needed
-	var away, emptied []string
-	stale := v.apart(cluster.StalePeer)
-	for _, inc := range voters {
-		switch m := v.State.Member(inc); {
-		case v.Linked(inc):
-			missing--
-		case m != nil && (v.Replaced(m) || slices.Contains(stale, string(m.Name))):
-			emptied = append(emptied, string(m.Name))
-		default:
-			away = append(away, string(v.State.NameOf(inc)))
-		}
-	}
-	if missing <= 0 {
-		return v.lackingCopies()
-	}
-	text := fmt.Sprintf("%d of %d nodes are needed; ", needed, len(voters))
-	if len(stale) > 0 {
-		text += strings.Join(stale, " and ") + " cannot help with a volume that was rolled back or copied; "
-	}
-	switch {
-	case missing > len(away) && len(stale) > 0:
-		text += "bring the last volumes of " + strings.Join(emptied, " and ") + " back"
-	case missing > len(away):
-		text += "the volumes of " + strings.Join(emptied, " and ") + " are new: bring the old ones back"
-	case missing == len(away):
-		text += "start " + strings.Join(away, " and ") + ", or mend the network"
-	case missing == 1:
-		text += "start " + strings.Join(away, " or ") + ", or mend the network"
-	default:
-		text += fmt.Sprintf("start %d of %s, or mend the network", missing, strings.Join(away, ", "))
-	}
-	if me := v.State.Member(v.Self); v.HasData && len(stale) == 0 && (me == nil || !me.Learner) { // a learner cannot go on alone
-		text += ". The data of " + string(v.Name) + " are here. Ask the others for their status: they may serve. Are they lost for ever? " + cluster.BackupsFirst + ". Otherwise: pgquorum recover"
-	}
-	return text
-}
-
-// apart lists the nodes with a mismatch.
-func (v *View) apart(as cluster.Mismatch) (names []string) {
-	for name, m := range v.Apart {
-		if m == as {
-			names = append(names, string(name))
-		}
-	}
-	slices.Sort(names)
-	return names
-}
-
-// Misplaced says why this node does not belong to the nodes that answer, and what to do. Empty: it does, or a majority of its own cluster is
-// there.
-func (v *View) Misplaced() string {
-	if v.State == nil || v.State.HasMajority(v.Reached()) {
-		return ""
-	}
-	self, voters := string(v.Name), len(v.State.Voters())
-	if know := v.apart(cluster.StaleSelf); len(know) > 0 {
-		verb := " know"
-		if len(know) == 1 {
-			verb += "s"
-		}
-		return "this volume was rolled back or copied: " + strings.Join(know, " and ") + verb + " of a later start of " + self +
-			". Give " + self + " an empty volume: it copies the data"
-	}
-	if others := v.apart(cluster.OtherSecret); len(others) > 0 {
-		return self + " has another PGQUORUM_SECRET than " + strings.Join(others, " and ") + ": give every node the same"
-	}
-	switch others := v.apart(cluster.OtherCluster); {
-	case len(others) == 0:
-		return ""
-	case len(others) < cluster.Majority(voters): // nobody can tell which one is wrong
-		return "the volumes of " + self + " and " + strings.Join(others, " and ") + " are from different clusters. Give the node with the wrong one its own " +
-			"volume back, or an empty one"
-	default:
-		return "this volume is from another cluster than those of " + strings.Join(others, " and ") + ". Give " + self + " its own volume back, or an empty one"
-	}
-}
-
 // Reached lists this node and those to which it has a link.
 func (v *View) Reached() []cluster.Incarnation {
 	all := []cluster.Incarnation{v.Self}
@@ -222,29 +95,6 @@ func (v *View) Reached() []cluster.Incarnation {
 		}
 	}
 	return all
-}
-
-// lackingCopies says which copy of the data is missing though a majority is there, as can be where witnesses vote.
-func (v *View) lackingCopies() string {
-	d := v.State.D
-	if d.Mode != cluster.ModeQuorum {
-		return ""
-	}
-	var away []string
-	for _, inc := range d.Set {
-		if !v.Linked(inc) {
-			away = append(away, string(v.State.NameOf(inc)))
-		}
-	}
-	start := "start " + strings.Join(away, " or ") + ", or mend the network"
-	switch here := len(d.Set) - len(away); {
-	case v.State.Phase == cluster.PhaseElecting && here < len(d.Set)-d.K:
-		return "the last commits may be on no other node than " + strings.Join(away, " and ") + ": " + start + ". Is that lost for ever? " +
-			cluster.BackupsFirst + ". Otherwise: pgquorum failover"
-	case v.State.Phase == cluster.PhasePromoted && v.Linked(v.State.Primary()) && here < d.K+1:
-		return fmt.Sprintf("each commit has to be on %d nodes with data, and %d can be reached: %s", d.K+1, here, start)
-	}
-	return ""
 }
 
 // Making reports whether the first data are being made or copied, and no client was let in yet.
@@ -336,70 +186,4 @@ func (v *View) PostgresUp() bool {
 	case cluster.RoleDown, cluster.RolePromoting:
 	}
 	return false
-}
-
-// sender is the primary's WAL sender for a node; nil: the primary lists none now.
-func (v *View) sender(inc cluster.Incarnation) *cluster.Sender {
-	p, _ := v.PrimaryStatus()
-	if p == nil {
-		return nil
-	}
-	app := cluster.SyncName(v.State.NameOf(inc), inc, v.State.Epoch().Epoch)
-	if i := slices.IndexFunc(p.Senders, func(s cluster.Sender) bool { return s.App == app }); i >= 0 {
-		return &p.Senders[i]
-	}
-	return nil
-}
-
-// Streaming reports whether a standby keeps up with the primary. It must say so itself, because a WAL sender outlives a frozen
-// receiver by many seconds. While the primary's own list is known, the node must also be in that list.
-func (v *View) Streaming(inc cluster.Incarnation) bool {
-	st, _ := v.StatusOf(inc)
-	if inc == v.Primary() || st == nil || st.Role != cluster.RoleFollowing || !v.Linked(inc) {
-		return false
-	}
-	if p, _ := v.PrimaryStatus(); p != nil && p.Serving {
-		s := v.sender(inc)
-		return s != nil && s.State == "streaming"
-	}
-	return st.Streaming
-}
-
-// Stalled reports whether a change of durability waits for a standby, and none streams. Until one does, no member comes or goes (PROTOCOL 9.8).
-func (v *View) Stalled() bool {
-	p := v.State.Pending
-	return p != nil && p.K > 0 && !slices.ContainsFunc(p.Set, v.Streaming)
-}
-
-// Sync reports whether a node's acknowledgement counts now, as the primary's Postgres sees it.
-func (v *View) Sync(inc cluster.Incarnation) bool {
-	if v.State == nil || !slices.Contains(v.State.D.Set, inc) {
-		return false
-	}
-	s := v.sender(inc)
-	return s != nil && s.State == "streaming" && (s.Sync == "quorum" || s.Sync == "sync")
-}
-
-// Lag is how far the WAL on a node's disk is behind the primary's.
-func (v *View) Lag(inc cluster.Incarnation) (bytes uint64, known bool) {
-	p, _ := v.PrimaryStatus()
-	if p == nil || inc == v.Primary() {
-		return 0, false
-	}
-	if s := v.sender(inc); s != nil && s.Flush != 0 {
-		return Behind(p.Position.LSN, s.Flush), true
-	}
-	s, _ := v.StatusOf(inc)
-	if s == nil || s.Position.LSN == 0 {
-		return 0, false
-	}
-	return Behind(p.Position.LSN, s.Position.LSN), true
-}
-
-// Behind is how many bytes are missing at a position; zero: none, or at is further.
-func Behind(ahead, at cluster.LSN) uint64 {
-	if at >= ahead {
-		return 0
-	}
-	return uint64(ahead - at)
 }

@@ -4,8 +4,6 @@ package transport
 
 import (
 	"bufio"
-	"cmp"
-	"context"
 	"crypto/tls"
 	"encoding/json"
 	"errors"
@@ -19,8 +17,6 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
-
-	"github.com/pgquorum/pgquorum/cluster"
 )
 
 type outFrame struct {
@@ -166,127 +162,6 @@ func (l *link) peerHello() Hello {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.hello
-}
-
-// refusal is a peer that proved who it is and is not welcome all the same.
-type refusal struct{ err error }
-
-func (r refusal) Error() string { return "peer refused: " + r.err.Error() }
-func (r refusal) Unwrap() error { return r.err }
-
-// errGuest says that a connection is to be no link, but one for Options.Guest.
-var errGuest = errors.New("the connection is no link between nodes")
-
-// establish does everything up to the point where the link is usable. On an error but errGuest the link is closed; the
-// peer's Hello may be set even then.
-func (t *Transport) establish(ctx context.Context, raw *net.TCPConn, peer Peer, dialled bool) (*link, error) {
-	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
-	defer cancel()
-	l := t.newLink(raw, dialled)
-	l.peer = peer
-	if dialled {
-		conf := t.opts.ClientTLS.Clone()
-		conf.ServerName = string(peer.Name)
-		l.tls = tls.Client(l.seen, conf)
-	} else {
-		l.tls = tls.Server(l.seen, t.opts.ServerTLS)
-	}
-	err := l.tls.HandshakeContext(ctx)
-	if err == nil && l.tls.ConnectionState().NegotiatedProtocol != "" {
-		return l, errGuest
-	}
-	if err == nil {
-		l.hold() // not before: the watchdog holds no sockets of strangers
-		if deadline, ok := ctx.Deadline(); ok {
-			_ = raw.SetDeadline(deadline)
-		}
-		err = l.greet()
-		_ = raw.SetDeadline(time.Time{})
-	}
-	if err != nil {
-		l.local.Store(true)
-		l.finish()
-		return l, err
-	}
-	l.agree = addressesAgree(raw, l.hello)
-	return l, nil
-}
-
-// greet exchanges Hellos and judges the peer's. Who has dialled speaks first, so that it hears why it is refused.
-func (l *link) greet() error {
-	if l.dialled {
-		if err := l.introduce(nil); err != nil {
-			return err
-		}
-		return l.meet()
-	}
-	err := l.meet()
-	var refused refusal
-	errors.As(err, &refused)
-	return cmp.Or(err, l.introduce(refused.err))
-}
-
-func (l *link) introduce(refuses error) error {
-	own, err := l.ownHello(refuses)
-	if err != nil {
-		return err
-	}
-	if _, err := l.tls.Write(append(appendHeader(nil, KindHello, len(own)), own...)); err != nil {
-		return fmt.Errorf("send hello: %w", err)
-	}
-	return nil
-}
-
-func (l *link) meet() error {
-	name, err := certificateName(l.tls.ConnectionState())
-	if err != nil {
-		return err
-	}
-	kind, payload, err := readFrame(l.tls)
-	if err != nil {
-		return fmt.Errorf("receive hello: %w", err)
-	}
-	if kind != KindHello {
-		return fmt.Errorf("receive hello: %w: kind %q comes first", errFrame, byte(kind))
-	}
-	h, err := parseHello(payload)
-	if err != nil {
-		return err
-	}
-	if err := l.identify(h, name); err != nil {
-		return err
-	}
-	l.mu.Lock()
-	l.hello = h
-	l.mu.Unlock()
-	if err := l.t.opts.Accept(h); err != nil {
-		return refusal{err}
-	}
-	if h.Refused != "" {
-		return refusal{&MismatchError{h.Mismatch.Turned(), h.Refused}}
-	}
-	return nil
-}
-
-// certificateName is the node name that the peer's verified certificate is for: its first alternative name.
-func certificateName(s tls.ConnectionState) (cluster.NodeName, error) {
-	if len(s.PeerCertificates) == 0 || len(s.PeerCertificates[0].DNSNames) == 0 {
-		return "", errors.New("read peer name: no verified certificate with a name")
-	}
-	return cluster.NodeName(s.PeerCertificates[0].DNSNames[0]), nil
-}
-
-func (l *link) identify(h Hello, certificate cluster.NodeName) error {
-	if h.Name != certificate {
-		return fmt.Errorf("receive hello: peer calls itself %q, its certificate is for %q", h.Name, certificate)
-	}
-	if h.Name == l.t.opts.Self {
-		return fmt.Errorf("receive hello: peer has our own name %q", h.Name)
-	}
-	if l.dialled && h.Name != l.peer.Name {
-		return fmt.Errorf("receive hello: dialled %q, got %q", l.peer.Name, h.Name)
-	}
-	return nil
 }
 
 // read carries frames to the handler until the link ends.

@@ -7,11 +7,9 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"maps"
 	"net"
 	"os"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -341,39 +339,4 @@ func (t *Transport) leave(l *link) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.links = slices.DeleteFunc(t.links, func(o *link) bool { return o == l })
-}
-
-// note logs a failure that repeats: the first time, and then once a minute for each key.
-func (t *Transport) note(key, message string, args ...any) {
-	if t.notes.allow(key) {
-		t.opts.Logger.Warn(message, args...) //nolint:sloglint // callers give constants
-	}
-}
-
-const maxNotes = 256
-
-type throttle struct {
-	mu   sync.Mutex
-	last map[string]time.Time
-}
-
-// forget makes the next failure of a kind that begins so one to log again.
-func (n *throttle) forget(prefix string) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	maps.DeleteFunc(n.last, func(key string, _ time.Time) bool { return strings.HasPrefix(key, prefix) })
-}
-
-func (n *throttle) allow(key string) bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	now := time.Now()
-	if last, ok := n.last[key]; ok && now.Sub(last) < logInterval {
-		return false
-	}
-	if len(n.last) >= maxNotes {
-		clear(n.last)
-	}
-	n.last[key] = now
-	return true
 }

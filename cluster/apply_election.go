@@ -1,0 +1,259 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cluster
+
+import (
+	"fmt"
+	"slices"
+)
+
+func (s *State) beginElection(index uint64, at int64, c BeginElection) (string, error) {
+	switch {
+	case s.Phase != PhasePromoting && s.Phase != PhasePromoted:
+		return "", fmt.Errorf("phase is %s", s.Phase)
+	case c.Epoch != s.Epoch().Epoch+1:
+		return "", fmt.Errorf("epoch %d after %d", c.Epoch, s.Epoch().Epoch)
+	case s.Paused && !c.Cause.ByOperator():
+		return "", fmt.Errorf("paused")
+	case (c.Cause == CauseUpgrade || c.Cause == CauseUndo) && s.Level < LevelUpgrade:
+		return "", fmt.Errorf("data can be upgraded from level %d on", LevelUpgrade)
+	case c.Cause == CauseUndo && (c.Target == 0 || !s.Keeps(c.Target)):
+		return "", fmt.Errorf("%s has no data from before an upgrade", s.NameOf(c.Target))
+	case c.Target != 0 && c.Cause != CauseUndo && (s.Member(c.Target) == nil || !s.InSets(c.Target)):
+		return "", fmt.Errorf("target %s cannot win", c.Target)
+	}
+	s.Phase = PhaseElecting
+	s.Election = Election{Epoch: c.Epoch, Index: index, Cause: c.Cause, Target: c.Target}
+	if e := s.Epoch(); at != 0 && e.Served == 0 && e.Down != 0 { // nobody has served since then
+		s.Election.Down = e.Down
+	} else if at != 0 {
+		s.Election.Down = at - c.Silent
+	}
+	s.remember(Decided{Index: index, Epoch: c.Epoch, What: "begin_election", Rule: c.Rule, Detail: string(c.Cause) + ": " + c.Detail})
+	return fmt.Sprintf("epoch %d: %s", c.Epoch, c.Cause), nil
+}
+
+func (s *State) elect(index uint64, at int64, c Elect) (string, error) {
+	if s.Phase != PhaseElecting || s.Election.Index != c.Election || s.Election.Epoch != c.Epoch {
+		return "", fmt.Errorf("no such election open")
+	}
+	if c.Forced && s.Level < LevelForced {
+		return "", fmt.Errorf("commits can be given up from level %d on", LevelForced)
+	}
+	switch {
+	case (c.Upgrade != nil || c.Back) && s.Level < LevelUpgrade:
+		return "", fmt.Errorf("data can be upgraded from level %d on", LevelUpgrade)
+	case c.Upgrade != nil:
+		return s.electUpgraded(index, at, c)
+	case c.Back:
+		return s.electBack(index, at, c)
+	}
+	best, err := s.checkReports(c)
+	if err != nil {
+		return "", err
+	}
+	m := s.Member(c.Candidate)
+	if m == nil || m.Witness || m.Quarantined || !s.IsVoter(c.Candidate) || !s.InSets(c.Candidate) && !c.Forced {
+		return "", fmt.Errorf("candidate %s may not win", s.NameOf(c.Candidate))
+	}
+	i := slices.IndexFunc(c.Reports, func(r Report) bool { return r.Inc == c.Candidate })
+	if i < 0 || !c.Reports[i].Eligible || !c.Reports[i].Known || c.Reports[i].Position.Compare(best) != 0 {
+		return "", fmt.Errorf("candidate %s does not hold the best position %s", m.Name, best)
+	}
+	if err := s.checkWait(c); err != nil {
+		return "", err
+	}
+	loss, err := s.checkLoss(c, best)
+	if err != nil {
+		return "", err
+	}
+	next, err := s.assign(c.Reports)
+	if err != nil {
+		return "", err
+	}
+	s.Epochs = append(s.Epochs, EpochRecord{
+		Epoch: c.Epoch, Primary: c.Candidate, Timeline: next, Elected: best, Index: index, Lossy: s.Level >= LevelForced && (c.Forced || s.Async() || s.Election.Cause == CauseRecovery),
+	})
+	decided := Decided{Index: index, Epoch: c.Epoch, What: "elect", Rule: c.Rule}
+	if at != 0 {
+		e := &s.Epochs[len(s.Epochs)-1]
+		e.Cause, e.Down = s.Election.Cause, s.Election.Down
+		decided.Reports = s.heard(c.Reports)
+	}
+	s.foldEpochs()
+	s.Configs = s.Configs[len(s.Configs)-1:] // 4.6.b: Elect confirms the newest configuration
+	if c.Forced {
+		loss += s.giveUp(c)
+	} else {
+		s.inheritPending(c.Candidate)
+	}
+	s.Phase = PhasePromoting
+	s.Election = Election{}
+	d := fmt.Sprintf("%s leads epoch %d from %s on timeline %d (%s)%s", m.Name, c.Epoch, best, next, c.Wait, loss)
+	decided.Detail = d
+	s.remember(decided)
+	return d, nil
+}
+
+// assign takes the timeline for the next epoch (PROTOCOL 5.5.a).
+func (s *State) assign(reports []Report) (Timeline, error) {
+	high := s.HighestTL
+	for _, r := range reports {
+		high = max(high, r.HighestTL, r.Position.Timeline)
+	}
+	next := s.nextTimeline(high)
+	if next <= high { // I3: timeline numbers only grow
+		return 0, fmt.Errorf("timeline numbers are used up")
+	}
+	s.HighestTL = next
+	return next, nil
+}
+
+// heard says what each node had in an election, and why it could not win.
+func (s *State) heard(reports []Report) []string {
+	out := make([]string, 0, len(reports))
+	for _, r := range reports {
+		text := string(s.NameOf(r.Inc))
+		switch {
+		case r.Known:
+			text += " had " + r.Position.String()
+		case s.Member(r.Inc) != nil && s.Member(r.Inc).Witness:
+			text += " is a witness"
+		default: // it did not know it, or it was ignored (5.4.a)
+			text += " gave no position that counts"
+		}
+		if !r.Eligible && r.WhyNot != "" {
+			text += ", and could not win: " + r.WhyNot
+		}
+		out = append(out, text)
+	}
+	return out
+}
+
+// checkLoss refuses an election that would lose more than MaxLag in async mode (PROTOCOL 3.5.b). It returns a text for the
+// history that says what may be lost.
+func (s *State) checkLoss(c Elect, best Position) (string, error) {
+	if !s.Async() {
+		return "", nil
+	}
+	lost := Lost(c.Reports, best)
+	if lost > s.MaxLag && !c.Forced {
+		return "", fmt.Errorf("%s is %d bytes behind the last known end of %s, %d are allowed", best, lost, s.NameOf(s.Primary()), s.MaxLag)
+	}
+	var known []Incarnation
+	for _, r := range c.Reports {
+		if r.Known {
+			known = append(known, r.Inc)
+		}
+	}
+	coverage := "transactions that asked for safety are safe"
+	if !s.CoveredInFull(known) {
+		coverage = "without coverage: transactions that asked for safety may be lost too"
+	}
+	if s.Level > 1 && !s.knowsEnd(c.Reports) { // level 1 is a release, and has no such text
+		return "; nobody knows how much is lost, " + coverage, nil
+	}
+	return fmt.Sprintf("; %d bytes behind the last known end of %s, %s", lost, s.NameOf(s.Primary()), coverage), nil
+}
+
+// checkReports refuses an Elect if one of its reports does not count, or if together they are no majority or do not contain
+// every acknowledged commit. It returns the best position.
+func (s *State) checkReports(c Elect) (Position, error) {
+	var voters, known []Incarnation
+	var best Position
+	for _, r := range c.Reports {
+		m := s.Member(r.Inc)
+		switch {
+		case m == nil || m.Quarantined:
+			return best, fmt.Errorf("report of %s, not a member in good standing", r.Inc)
+		case r.Election != c.Election || r.Promise < c.Epoch || r.Boot != m.Boot:
+			return best, fmt.Errorf("report of %s is of another election or boot, or without promise", m.Name)
+		case slices.Contains(voters, r.Inc):
+			return best, fmt.Errorf("two reports of %s", m.Name)
+		}
+		voters = append(voters, r.Inc)
+		if r.Known && (r.Position.Timeline == 0 || r.Position.LSN == 0) {
+			return best, fmt.Errorf("report of %s knows its position and names none", m.Name)
+		}
+		if r.Known && !m.Witness {
+			known = append(known, r.Inc)
+			if r.Position.Compare(best) > 0 {
+				best = r.Position
+			}
+		}
+	}
+	if !s.HasMajority(voters) {
+		return best, fmt.Errorf("no majority of voters reported")
+	}
+	if !s.Decisive(known) && !c.Forced {
+		return best, fmt.Errorf("reports do not cover the durability set")
+	}
+	return best, nil
+}
+
+// checkWait checks again how the old lease ended, as far as the command shows it (PROTOCOL 5.3.c).
+func (s *State) checkWait(c Elect) error {
+	old := s.Epoch()
+	switch c.Wait {
+	case WaitLease:
+		return nil // the leader has waited on its own clock, which nobody else can check
+	case WaitNone:
+		if len(s.Voters()) == 1 {
+			return nil
+		}
+		return fmt.Errorf("more than one voter, but no lease wait")
+	case WaitOwnFence:
+		for _, r := range c.Reports {
+			if r.Inc == old.Primary && r.Killed {
+				return nil
+			}
+		}
+		return fmt.Errorf("no report of the old primary's own fence")
+	case WaitEvidence:
+		p := s.Member(old.Primary)
+		if p == nil || s.Async() || s.FastOff {
+			return fmt.Errorf("evidence does not count here")
+		}
+		for _, r := range c.Reports {
+			if s.votesSomewhere(r.Inc) && !r.Evidence.About(old.Primary, p.Boot) {
+				return fmt.Errorf("voter %s reports without evidence", s.NameOf(r.Inc))
+			}
+		}
+		return nil
+	}
+	return fmt.Errorf("unknown wait %q", c.Wait)
+}
+
+// votesSomewhere reports whether inc votes in any configuration that counts.
+func (s *State) votesSomewhere(inc Incarnation) bool {
+	return slices.ContainsFunc(s.Configs, func(c VoterConfig) bool { return slices.Contains(c.Voters, inc) })
+}
+
+func (s *State) promoted(index uint64, c Promoted) (string, error) {
+	e := s.Epoch()
+	switch {
+	case s.Phase != PhasePromoting || c.Epoch != e.Epoch || c.From != e.Primary:
+		return "", fmt.Errorf("not the promoting primary")
+	case c.Timeline != e.Timeline:
+		return "", fmt.Errorf("timeline %d, assigned %d", c.Timeline, e.Timeline)
+	case c.Switch != e.Elected.LSN:
+		return "", fmt.Errorf("left the parent at %s, elected at %s", c.Switch, e.Elected.LSN)
+	}
+	r := &s.Epochs[len(s.Epochs)-1]
+	r.Promoted, r.Switch, r.NextXID = true, c.Switch, c.NextXID
+	s.Phase = PhasePromoted
+	d := fmt.Sprintf("%s on timeline %d", s.NameOf(c.From), c.Timeline)
+	s.remember(Decided{Index: index, Epoch: c.Epoch, What: "promoted", Detail: d})
+	return d, nil
+}
+
+func (s *State) admitted(index uint64, at int64, c Admitted) (string, error) {
+	if e := s.Epoch(); c.Epoch != e.Epoch || c.From != e.Primary {
+		return "", fmt.Errorf("not the primary of epoch %d", e.Epoch)
+	}
+	if n := len(s.Epochs); n > 0 && s.Epochs[n-1].Served == 0 {
+		s.Epochs[n-1].Served = at
+	}
+	s.remember(Decided{Index: index, Epoch: c.Epoch, What: "admitted", Timings: slices.Clone(c.Timings)})
+	return string(s.NameOf(c.From)), nil
+}

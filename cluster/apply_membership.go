@@ -1,0 +1,164 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cluster
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+)
+
+// ApplyConf carries out a change of members, as Apply does a command. If its guard fails, ok is false, and raft must be given
+// an empty change instead (PROTOCOL 2.4).
+func ApplyConf(s *State, index uint64, c MemberChange) (n *State, events []Event, ok bool) {
+	n = s.Clone()
+	if err := cmp.Or(s.inForce(string(c.Kind)), n.applyConf(index, c)); err != nil {
+		return s, []Event{{Kind: "rejected", Detail: string(c.Kind) + ": " + err.Error(), Rule: c.Rule}}, false
+	}
+	return n, []Event{{Kind: string(c.Kind), Detail: string(c.Member.Name) + " " + c.Member.Inc.String(), Rule: c.Rule}}, true
+}
+
+func (s *State) applyConf(index uint64, c MemberChange) error {
+	switch {
+	case s.Phase != PhasePromoted || c.Epoch != s.Epoch().Epoch:
+		return fmt.Errorf("not in epoch %d's settled phase", c.Epoch)
+	case !s.VotersConfirmed():
+		return fmt.Errorf("voters not confirmed")
+	case s.Pending != nil:
+		return fmt.Errorf("a change of durability is pending")
+	}
+	have := s.Member(c.Member.Inc)
+	switch c.Kind {
+	case AddLearner:
+		return s.addLearner(c, have)
+	case AddVoter:
+		if have == nil || have.Voter || have.Learner || have.Quarantined {
+			return fmt.Errorf("%s is not a learner in good standing", c.Member.Inc)
+		}
+		have.Voter = true
+		voters := append(slices.Clone(s.Voters()), have.Inc)
+		slices.Sort(voters)
+		s.Configs = append(slices.Clone(s.Configs), VoterConfig{Index: index, Voters: voters})
+	case Remove:
+		return s.removeMember(index, have)
+	default:
+		return fmt.Errorf("unknown change %q", c.Kind)
+	}
+	return nil
+}
+
+func (s *State) addLearner(c MemberChange, have *Member) error {
+	if c.Member.Inc == 0 || c.Member.Name == "" { // raft has no node 0
+		return fmt.Errorf("a member needs an incarnation and a name")
+	}
+	if err := c.Member.Meets(s.Needs()); err != nil {
+		return fmt.Errorf("%s: %w", c.Member.Name, err)
+	}
+	if why := s.WhyOut(c.Member.Name, c.Member.Inc); why != "" {
+		return fmt.Errorf("%s", why)
+	}
+	if have != nil {
+		return fmt.Errorf("%s is a member already", c.Member.Inc)
+	}
+	if o := s.MemberNamed(c.Member.Name); o != nil {
+		return fmt.Errorf("%s is still a member as %s", c.Member.Name, o.Inc)
+	}
+	m := c.Member
+	m.Voter, m.Quarantined, m.GivenUp = false, false, 0
+	m.Learner = m.Learner && s.Level >= LevelLearner
+	s.Members = append(s.Members, m)
+	slices.SortFunc(s.Members, func(a, b Member) int {
+		if a.Inc < b.Inc {
+			return -1
+		}
+		return 1
+	})
+	return nil
+}
+
+func (s *State) removeMember(index uint64, have *Member) error {
+	switch {
+	case have == nil:
+		return fmt.Errorf("not a member")
+	case have.Inc == s.Primary():
+		return fmt.Errorf("%s is the primary", have.Name)
+	case s.InSets(have.Inc):
+		return fmt.Errorf("%s is in the durability set", have.Name)
+	}
+	inc, voter := have.Inc, have.Voter
+	if s.Keeps(inc) {
+		s.WayBack = nil
+	}
+	s.Members = slices.DeleteFunc(s.Members, func(m Member) bool { return m.Inc == inc })
+	s.Removed = append(s.Removed, inc)
+	if n := len(s.Removed) - removedMax; n > 0 {
+		s.Removed = slices.Delete(s.Removed, 0, n)
+	}
+	if voter {
+		voters := slices.DeleteFunc(slices.Clone(s.Voters()), func(i Incarnation) bool { return i == inc })
+		s.Configs = append(slices.Clone(s.Configs), VoterConfig{Index: index, Voters: voters})
+	}
+	s.raise(index)
+	return nil
+}
+
+func (s *State) confirmVoters(c ConfirmVoters) error {
+	if len(s.Configs) == 0 {
+		return fmt.Errorf("no configuration")
+	}
+	switch last := s.Configs[len(s.Configs)-1]; {
+	case s.Phase != PhasePromoted || c.Epoch != s.Epoch().Epoch || c.From != s.Primary():
+		return fmt.Errorf("not from the promoted primary")
+	case last.Index != c.Config:
+		return fmt.Errorf("configuration %d is not the newest", c.Config)
+	}
+	s.Configs = s.Configs[len(s.Configs)-1:]
+	return nil
+}
+
+// orderName notes what an operator has ordered about a name.
+func (s *State) orderName(index uint64, o NameOrder) (string, error) {
+	switch {
+	case !o.Name.Valid():
+		return "", fmt.Errorf("a node's name %s", NameText)
+	case o.Out && s.NameOf(s.Primary()) == o.Name:
+		return "", fmt.Errorf("%s is the primary", o.Name)
+	case slices.Contains(s.Names, o):
+		return "known order", nil
+	}
+	names := append(slices.DeleteFunc(s.Names, func(n NameOrder) bool { return n.Name == o.Name }), o)
+	s.Names = names[max(0, len(names)-namesMax):]
+	d := "an operator adds " + string(o.Name)
+	if o.Out {
+		d = "an operator removes " + string(o.Name)
+	}
+	s.remember(Decided{Index: index, Epoch: s.Epoch().Epoch, What: "order_name", Detail: d})
+	return d, nil
+}
+
+// Dismissed reports whether an operator has removed a name. Its member may still be there.
+func (s *State) Dismissed(n NodeName) bool {
+	return slices.Contains(s.Names, NameOrder{Name: n, Out: true})
+}
+
+// MayJoin reports whether a newcomer may have a name: an operator has added it, a member has it, or PGQUORUM_PEERS lists it.
+func (s *State) MayJoin(n NodeName, listed bool) bool {
+	return !s.Dismissed(n) && (listed || s.MemberNamed(n) != nil || slices.Contains(s.Names, NameOrder{Name: n}))
+}
+
+// WhyOut says why the cluster has no place for a node; empty: it is a member, or may become one.
+func (s *State) WhyOut(n NodeName, inc Incarnation) string {
+	switch m := s.Member(inc); {
+	case m != nil && m.GivenUp != 0:
+		return fmt.Sprintf("an operator had the cluster go on without %s, whose volume may have commits that are nowhere else: they are left as they "+
+			"are. To bring the node back, give it an empty volume", n)
+	case m != nil:
+		return ""
+	case s.Dismissed(n):
+		return fmt.Sprintf("an operator removed %s from the cluster; its data are left as they are. To have it back: `pgquorum member add %s` on "+
+			"another node, and an empty volume here", n, n)
+	case s.WasRemoved(inc):
+		return fmt.Sprintf("the member %s with this volume was removed from the cluster, or another took its place: give the node an empty volume", n)
+	}
+	return ""
+}

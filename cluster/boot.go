@@ -1,0 +1,142 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cluster
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+)
+
+// Boot identifies one run of a node's PID 1 (PROTOCOL 1.7). The number grows by one at each start, and is durable before the
+// node sends anything. The id is random.
+type Boot struct {
+	Number uint64 `json:"number"`
+	ID     uint64 `json:"id"`
+}
+
+// MaxBoots bounds the list of boots of a volume that is often started without being registered.
+const MaxBoots = 64
+
+// NextBoots adds a boot to the list of a volume. The list begins with the last boot that the volume knows to be registered
+// (PROTOCOL 1.13). When it is full, that boot and the newest ones stay.
+func NextBoots(boots []Boot, id uint64) []Boot {
+	next := Boot{Number: 1, ID: id}
+	if n := len(boots); n > 0 {
+		next.Number = boots[n-1].Number + 1
+	}
+	out := append(slices.Clone(boots), next)
+	if more := len(out) - MaxBoots; more > 0 {
+		out = slices.Delete(out, 1, 1+more)
+	}
+	return out
+}
+
+func (b Boot) String() string { return fmt.Sprintf("%d.%016x", b.Number, b.ID) }
+
+// Follows reports whether a volume that lists these boots has run m's registered boot, or m has none yet. A volume that was
+// rolled back or copied before that boot does not list it (PROTOCOL 1.13).
+func (m *Member) Follows(boots []Boot) bool {
+	return m.Boot == (Boot{}) || slices.Contains(boots, m.Boot)
+}
+
+// outlive registers a boot and remembers the earlier boots of the volume. A late Register for an earlier boot is harmless:
+// only this volume could have listed that boot. One for a boot that is not remembered shows that there is a copy (PROTOCOL 9.9).
+func (m *Member) outlive(c Register) {
+	past := slices.Concat(m.Past, []Boot{m.Boot}, c.Boots)
+	past = slices.DeleteFunc(past, func(b Boot) bool { return b == c.Boot || b == (Boot{}) })
+	slices.SortStableFunc(past, func(a, b Boot) int { return cmp.Compare(a.Number, b.Number) })
+	past = slices.Compact(past)
+	m.Boot, m.Past, m.Program = c.Boot, past[max(0, len(past)-pastMax):], c.Program
+}
+
+// MayLink is Follows for a peer whose state may be out of date. If the list begins above the boot that the peer knows, it
+// begins with one that was registered later.
+func (m *Member) MayLink(boots []Boot) bool {
+	return !m.Quarantined && len(boots) > 0 && (m.Follows(boots) || boots[0].Number > m.Boot.Number)
+}
+
+// LoggedBoots are the boots that are registered in a node's log, committed or not. After a crash a node does not know how
+// much of its log was committed. Until it has applied that part again, its state may lack a boot that it knew before, and
+// without that boot it would accept a volume that was rolled back (PROTOCOL 1.13). It can trust the log, because only the
+// volume that ran a boot can register it. The zero value holds no boots.
+type LoggedBoots struct {
+	last  uint64               // the log's last index
+	boots map[Incarnation]Boot // the newest boot of each member
+}
+
+// Saw notes the boot that a command of the log registers, if it does.
+func (l *LoggedBoots) Saw(index uint64, command []byte) {
+	l.last = index
+	c, err := DecodeCommand(command)
+	if err != nil || c.Register == nil || c.Register.Boot.Number <= l.boots[c.Register.Inc].Number {
+		return
+	}
+	if l.boots == nil {
+		l.boots = map[Incarnation]Boot{}
+	}
+	l.boots[c.Register.Inc] = c.Register.Boot
+}
+
+// Over reports whether a state that has applied index contains everything that was noted.
+func (l *LoggedBoots) Over(index uint64) bool { return index >= l.last }
+
+// MayLink reports whether a node with these boots may open a link. Who is not a member may; a member's volume must fit what
+// the state and the log know of it.
+func (s *State) MayLink(inc Incarnation, boots []Boot, log *LoggedBoots) bool {
+	m := s.Member(inc)
+	if m == nil {
+		return true
+	}
+	logged := Member{}
+	if log != nil {
+		logged.Boot = log.boots[inc]
+	}
+	return m.MayLink(boots) && logged.MayLink(boots)
+}
+
+func (s *State) register(index uint64, c Register) (string, error) {
+	m := s.Member(c.Inc)
+	if m == nil {
+		return "", fmt.Errorf("%s is not a member", c.Inc)
+	}
+	switch {
+	case c.Boot == m.Boot:
+		return "known boot", nil
+	case slices.Contains(m.Past, c.Boot): // the message is late: the node has started again since, and is registered
+		return "", fmt.Errorf("boot %d of %s is over, boot %d is registered", c.Boot.Number, m.Name, m.Boot.Number)
+	case c.Meets(s.Needs()) != nil:
+		return "", fmt.Errorf("%s: %w", m.Name, c.Meets(s.Needs()))
+	case c.Boot.Number > m.Boot.Number && m.Follows(c.Boots):
+		m.outlive(c)
+		return fmt.Sprintf("%s boot %d", m.Name, c.Boot.Number) + s.raise(index), nil
+	}
+	// The volume was rolled back or copied: the boot's number is not higher, or the list lacks the registered boot
+	// (PROTOCOL 9.9).
+	m.Quarantined = true
+	return fmt.Sprintf("%s quarantined: boot %d does not follow the registered boot %d", m.Name, c.Boot.Number, m.Boot.Number) + s.raise(index), nil
+}
+
+// Mismatch says why two nodes do not belong together, as one of the two sees it. Empty: they do, or there is another reason why the two
+// have no link.
+type Mismatch string
+
+// The mismatches.
+const (
+	OtherCluster Mismatch = "cluster" // they are from two clusters
+	StalePeer    Mismatch = "peer"    // that of the other node was rolled back or copied
+	StaleSelf    Mismatch = "self"    // that of this node was
+	OtherSecret  Mismatch = "secret"  // their volumes may belong together, but not their PGQUORUM_SECRET
+)
+
+// Turned is the same as the other node sees it.
+func (m Mismatch) Turned() Mismatch {
+	switch m {
+	case StalePeer:
+		return StaleSelf
+	case StaleSelf:
+		return StalePeer
+	case OtherCluster, OtherSecret:
+	}
+	return m
+}

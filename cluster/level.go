@@ -1,0 +1,111 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cluster
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+)
+
+// Level is the newest set of rules that this program knows. It covers what Apply does, and what is written into the log
+// and the state. During an update, nodes of two versions run side by side, and each log entry must have the same effect on
+// all of them. So a level that has been in a release never changes: a new command, guard or field gets the next
+// number, and has no effect before State.Level has reached it (PROTOCOL 2.5).
+//
+//	1  programs from before there were levels; they cannot run beside later ones
+//	2  a node says which program it runs: Program in Register, Member and Offer
+//	3  a node that takes no part in a formation says so: Waits in Offer
+//	4  a member may be a read replica for good: Learner in Member and Offer; an operator adds and removes names: OrderName, and Names in
+//	   State; he may give commits up: Forced in Elect
+//	5  the history has times: At in Command, Silent in BeginElection, and what follows from them
+//	6  there is a store beside the state: Store in Command, and its part of a snapshot
+//	7  data can be upgraded: Upgrade and Back in Elect, FinishUpgrade, and Replaced and WayBack in State
+//	8  the cluster remembers which backups are its own: ClaimArchive, MoveArchive, and Claims and ArchiveFolder in State
+const Level = 8
+
+// LevelClaims is the level from which a cluster can tell its own backups from those of a copy of its volumes.
+const LevelClaims = 8
+
+// LevelUpgrade is the level from which data can be upgraded to another major version of Postgres.
+const LevelUpgrade = 7
+
+// LevelStore is the level from which there is a store.
+const LevelStore = 6
+
+// LevelTimes is the level from which Command.At counts.
+const LevelTimes = 5
+
+// LevelLearner is the level from which a member may be a learner for good. An older leader would make it a voter.
+const LevelLearner = 4
+
+// LevelForced is the level from which an operator may have a primary elected without all acknowledged commits.
+const LevelForced = 4
+
+// LevelNames is the level from which operators may add and remove names.
+const LevelNames = 4
+
+// since is the level from which a command or a change of members has an effect, by the kind of its event. Those that are
+// not listed have one at every level.
+var since = map[string]int{"order_name": LevelNames, "finish_upgrade": LevelUpgrade, "claim_archive": LevelClaims, "move_archive": LevelClaims}
+
+// Program is the build that a node runs.
+type Program struct {
+	Level   int    `json:"level,omitempty"`   // the newest rules that it knows; zero: a program from before there were levels, which knows level 1
+	Version string `json:"version,omitempty"` // for people
+}
+
+// OutdatedError means that a program does not know the rules that are in force.
+type OutdatedError struct{ Runs, Needs Program }
+
+func (e *OutdatedError) Error() string {
+	return fmt.Sprintf("version %s is too old for this cluster, which was updated to version %s: start this node with the newer image",
+		cmp.Or(e.Runs.Version, "unknown"), cmp.Or(e.Needs.Version, "unknown"))
+}
+
+// Meets returns an error if p does not know all the rules that needs knows.
+func (p Program) Meets(needs Program) error {
+	if needs.Level <= max(p.Level, 1) {
+		return nil
+	}
+	return &OutdatedError{Runs: p, Needs: needs}
+}
+
+// Needs is the oldest program that may apply anything to s (PROTOCOL 2.5.c): the level in force, and, for error messages, the
+// version of a member that knows this level.
+func (s *State) Needs() Program {
+	p := Program{Level: s.Level}
+	for i := range s.Members {
+		if m := &s.Members[i]; m.Level >= s.Level {
+			p.Version = m.Version
+		}
+	}
+	return p
+}
+
+// raise puts the newest level in force that every member knows. A level never goes down again (PROTOCOL 2.5.b). Quarantined
+// members do not count: they take no part, and come back as new members. It returns what the entry's event should add.
+func (s *State) raise(index uint64) string {
+	all := math.MaxInt
+	for i := range s.Members {
+		if m := &s.Members[i]; !m.Quarantined {
+			all = min(all, m.Level)
+		}
+	}
+	if all <= s.Level || all == math.MaxInt {
+		return ""
+	}
+	s.Level = all
+	d := fmt.Sprintf("every member knows the rules of level %d: they are in force", all)
+	s.remember(Decided{Index: index, Epoch: s.Epoch().Epoch, What: "level", Detail: d})
+	return "; " + d
+}
+
+// inForce refuses a command of a level that is not in force yet, because nodes with an older program do not know it
+// (PROTOCOL 2.5.a).
+func (s *State) inForce(kind string) error {
+	if need := since[kind]; s.Level < need {
+		return fmt.Errorf("it counts from level %d on, and level %d is in force", need, s.Level)
+	}
+	return nil
+}

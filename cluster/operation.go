@@ -1,0 +1,101 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cluster
+
+// Op names an operation that an operator can request.
+type Op string
+
+// The operations.
+const (
+	OpSwitchover Op = "switchover"
+	OpPause      Op = "pause"
+	OpResume     Op = "resume"
+
+	OpTransaction Op = "transaction"
+	OpBackup      Op = "backup"
+	OpUpgrade     Op = "upgrade"
+	OpReindex     Op = "reindex"
+	OpMakeRoom    Op = "make-room"
+
+	OpFailover Op = "failover"
+	OpRecover  Op = "recover"
+	OpAdd      Op = "member add"
+	OpRemove   Op = "member remove"
+
+	// These are no operations: a node asks another one for what it finds around itself, how an order went that was given there, and to
+	// rehearse an upgrade.
+	OpFacts    Op = "facts"
+	OpOrder    Op = "order"
+	OpRehearse Op = "rehearse"
+)
+
+// Operation is what the command line and the API need to know of an Op. Each operation is a command of the program and a
+// request on the local socket. The agent carries it out and answers with a Response.
+type Operation struct {
+	Op     Op
+	Target bool   // it takes the name of a node, which is optional
+	Names  bool   // it takes the name of a node, which is not
+	Asks   bool   // it changes nothing, and takes the id of a transaction
+	Loses  bool   // it has the flag --may-lose-commits
+	Slots  bool   // it has the flag --may-lose-slots
+	Ends   bool   // it has the flags --undo and --finish
+	Old    bool   // it takes the id of the cluster that it ends; without it, it only says what would happen
+	SQL    bool   // it is a function in SQL, too
+	HTTP   string // its path on port 8008; empty: it is not there
+	Help   string // what it does, for the list of commands
+}
+
+// Operations are all that the agent carries out.
+func Operations() []Operation {
+	return []Operation{
+		{Op: OpSwitchover, SQL: true, HTTP: "/switchover", Target: true, Slots: true, Help: "hand over to NODE, or to the best standby"},
+		{Op: OpFailover, SQL: true, HTTP: "/failover", Loses: true, Help: "elect another primary at once, without a hand-over"},
+		{Op: OpPause, SQL: true, HTTP: "/pause", Help: "switch automatic failover off: only your orders change the primary"},
+		{Op: OpResume, SQL: true, HTTP: "/resume", Help: "switch automatic failover on again"},
+		{Op: OpAdd, SQL: true, HTTP: "/member/add", Names: true, Help: "let a new node join under the name NODE"},
+		{Op: OpRemove, SQL: true, HTTP: "/member/remove", Names: true, Help: "take NODE out of the cluster, whether it runs or not; its data stay"},
+		{Op: OpBackup, SQL: true, HTTP: "/backup", Help: "make a base backup now, and every day at this hour"},
+		{Op: OpUpgrade, Ends: true, Loses: true, Help: "upgrade the data to the major version of Postgres in the image"},
+		{Op: OpReindex, Help: "rebuild the indexes that are not in order after an update of the image"},
+		{Op: OpMakeRoom, Loses: true, Help: "on a standby that is down for lack of room: delete its data, and copy them anew"},
+		{Op: OpTransaction, SQL: true, HTTP: "/transaction/ID", Asks: true, Help: "say whether the transaction ID was committed, although the primary has changed"},
+		{Op: OpRecover, Old: true, Help: "go on with this node alone, when the others are lost for ever"},
+	}
+}
+
+// StoreOperations are those on the store. The agent never hears of them (PROTOCOL 18.1). HTTP is the method with path and query.
+func StoreOperations() []Operation {
+	return []Operation{
+		{Op: "store put", SQL: true, HTTP: "PUT /store?key=KEY", Help: "keep VALUE under KEY, and show its version"},
+		{Op: "store get", SQL: true, HTTP: "GET /store?key=KEY", Help: "show the value of KEY"},
+		{Op: "store delete", SQL: true, HTTP: "DELETE /store?key=KEY", Help: "delete KEY"},
+		{Op: "store list", SQL: true, HTTP: "GET /store?prefix=PREFIX", Help: "list the keys that begin with PREFIX: version, key and value"},
+		{Op: "store watch", HTTP: "GET /store?watch&prefix=PREFIX", Help: "list the keys that begin with PREFIX, and then each one that changes"},
+	}
+}
+
+// Request is what an operator wants. It goes from the command line to the node that can carry it out.
+type Request struct {
+	ID     uint64   `json:"id"` // set by the operator's node, which finds the Response by it
+	Op     Op       `json:"op"`
+	Target NodeName `json:"target,omitempty"` // empty: the operator named no node
+
+	Transaction string `json:"transaction,omitempty"` // OpTransaction: see TransactionID; OpOrder: the order's id
+	MayLose     bool   `json:"may_lose,omitempty"`    // OpFailover, OpUpgrade, OpMakeRoom: acknowledged commits may be lost
+	Undo        bool   `json:"undo,omitempty"`        // OpUpgrade: go back to the data from before the last one
+	Finish      bool   `json:"finish,omitempty"`      // OpUpgrade: let them go
+	Old         string `json:"old,omitempty"`         // OpRecover: the id of the cluster that it ends; empty: only say what would happen
+
+	MayLoseSlots bool `json:"may_lose_slots,omitempty"` // OpSwitchover: logical slots may be lost
+	TakeOver     bool `json:"take_over,omitempty"`      // OpBackup: go on in a new folder, if the present one may be another cluster's
+}
+
+// Response answers a Request when it has ended.
+type Response struct {
+	ID  uint64 `json:"id"`
+	OK  bool   `json:"ok"`  // the request was carried out
+	Msg string `json:"msg"` // the result, or the reason why there is none
+}
+
+// Undone ends the Msg of a Response if the request was refused before anything was done.
+const Undone = "; nothing was done"

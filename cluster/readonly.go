@@ -1,0 +1,167 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cluster
+
+import (
+	"fmt"
+	"strings"
+	"time"
+)
+
+// WritesView is what a primary that serves knows when it decides about new writes (PROTOCOL 3.6, 12.11).
+type WritesView struct {
+	Name   NodeName
+	Space  Space
+	Room   Room // what Space leaves
+	Others []OtherMember
+	K      int           // how many of them must have a commit on disk; zero in async mode
+	Paused bool          // only an operator changes the primary
+	Stuck  time.Duration // how long commits have made no progress
+	Limit  time.Duration // after how long that ends the waits; zero: never
+	Lonely bool          // that is why new writes are refused at present
+}
+
+// OtherMember is another member of Set that is there, as the primary sees it.
+type OtherMember struct {
+	Inc     Incarnation
+	Name    NodeName
+	Room    Room
+	Free    uint64 // on the device of its WAL
+	Streams bool   // so it acknowledges commits
+	Fit     bool   // a switchover to it would do
+}
+
+// Sessions are those of clients that have to end.
+type Sessions string
+
+// The sessions.
+const (
+	SessionsNone    Sessions = ""
+	SessionsWaiting Sessions = "waiting" // for an acknowledgement
+	SessionsWriting Sessions = "writing" // in a transaction from before writes were refused
+)
+
+// WritesOutcome is what a primary does about writes.
+type WritesOutcome struct {
+	Refuse bool // new ones
+	Lonely bool // because commits found too few standbys
+	End    Sessions
+	HandTo Incarnation
+	Why    string // and what to do, for an operator
+}
+
+// WritesTable is what a primary that serves does about new writes.
+func WritesTable() []Rule[WritesView, WritesOutcome] { return writesTable }
+
+var writesTable = []Rule[WritesView, WritesOutcome]{
+	{
+		"W110", "3.6.a", "commits have waited for PGQUORUM_COMMIT_TIMEOUT: their clients are told, and nobody else has to wait",
+		func(v *WritesView) bool { return v.Limit != 0 && v.K > 0 && v.Stuck >= v.Limit },
+		func(v *WritesView) WritesOutcome {
+			return WritesOutcome{Refuse: true, Lonely: true, End: SessionsWaiting, Why: v.lonely()}
+		},
+	},
+	{
+		"W120", "3.6.c", "it would be the same with the next commit, until enough standbys stream",
+		func(v *WritesView) bool { return v.Lonely && v.streaming() < v.K },
+		func(v *WritesView) WritesOutcome { return WritesOutcome{Refuse: true, Lonely: true, Why: v.lonely()} },
+	},
+	{
+		"W210", "12.11.b", "there is little room here, and clearly more on another node",
+		func(v *WritesView) bool { return v.Room >= RoomShort && !v.Paused && v.relief() != nil },
+		func(v *WritesView) WritesOutcome {
+			to := v.relief()
+			return WritesOutcome{
+				Refuse: v.Room >= RoomNone || v.needsCrowded(), End: v.last(), HandTo: to.Inc,
+				Why: fmt.Sprintf("%s of the disk of %s are free, and %s on %s, which takes over", v.Space.Left(), v.Name, RoughSize(to.Free), to.Name),
+			}
+		},
+	},
+	{
+		"W220", "12.11.d", "long transactions go on writing, and a full disk would end Postgres",
+		func(v *WritesView) bool { return v.Room >= RoomOut },
+		func(v *WritesView) WritesOutcome { return WritesOutcome{Refuse: true, End: v.last(), Why: v.full()} },
+	},
+	{
+		"W230", "12.11.c", "a full disk would end Postgres",
+		func(v *WritesView) bool { return v.Room >= RoomNone },
+		func(v *WritesView) WritesOutcome { return WritesOutcome{Refuse: true, End: v.last(), Why: v.full()} },
+	},
+	{
+		"W240", "12.11.e", "commits would wait for standbys whose disks are full",
+		(*WritesView).needsCrowded,
+		func(v *WritesView) WritesOutcome {
+			why := fmt.Sprintf("commits need a standby, and the disk is full on %s: %s", strings.Join(v.crowded(), " and on "), roomHow)
+			return WritesOutcome{Refuse: true, End: v.last(), Why: why}
+		},
+	},
+	{
+		"W999", "", "writes are taken", func(*WritesView) bool { return true },
+		func(*WritesView) WritesOutcome { return WritesOutcome{} },
+	},
+}
+
+// roomHow is how an operator makes room. He has to write for that.
+const roomHow = "give the volume more room, or delete something. `SET default_transaction_read_only = off` lets your own session write: " +
+
+	"then TRUNCATE or DROP a table"
+
+func (v *WritesView) full() string {
+	return fmt.Sprintf("%s of the disk of %s are free. New writes come back by themselves at %s: %s", v.Space.Left(), v.Name, RoughSize(v.Space.Back()), roomHow)
+}
+
+// last are the sessions that have to end before a disk is full. For standbys that is earlier: they have yet to replay what was written.
+func (v *WritesView) last() Sessions {
+	if v.Room >= RoomOut || v.needsCrowded() {
+		return SessionsWriting
+	}
+	return SessionsNone
+}
+
+func (v *WritesView) lonely() string {
+	return fmt.Sprintf("commits found too few standbys for %s. New writes come back by themselves when %d can be reached", v.Limit, v.K)
+}
+
+// streaming is how many members of Set acknowledge commits.
+func (v *WritesView) streaming() int {
+	n := 0
+	for i := range v.Others {
+		if v.Others[i].Streams {
+			n++
+		}
+	}
+	return n
+}
+
+// crowded names the members of Set whose disks are full.
+func (v *WritesView) crowded() (names []string) {
+	for i := range v.Others {
+		if v.Others[i].Room >= RoomNone {
+			names = append(names, string(v.Others[i].Name))
+		}
+	}
+	return names
+}
+
+// needsCrowded reports whether commits need a standby whose disk is full.
+func (v *WritesView) needsCrowded() bool {
+	full := len(v.crowded())
+	return full > 0 && len(v.Others)-full < v.K
+}
+
+// relief is the member of Set with the most room, if it has clearly more than the primary. It must have enough standbys without this node:
+// on a full disk this one cannot follow it, and then not even readers would be let in.
+func (v *WritesView) relief() (best *OtherMember) {
+	able := 0
+	for i := range v.Others {
+		if o := &v.Others[i]; o.Streams && o.Room < RoomNone {
+			able++
+		}
+	}
+	for i := range v.Others {
+		if o := &v.Others[i]; able > v.K && o.Fit && o.Room < RoomShort && v.Space.Relieved(o.Free) && (best == nil || o.Free > best.Free) {
+			best = o
+		}
+	}
+	return best
+}

@@ -1,0 +1,129 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package view
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// Lacking says what an operator can do when too few nodes are in reach: for a majority, or for a primary whose commits return. Empty:
+// there are enough, or this node has no vote to bring along.
+func (v *View) Lacking() string {
+	if v.State == nil || v.Removed != "" || v.Server() != 0 {
+		return ""
+	}
+	if why := v.Misplaced(); why != "" {
+		return why
+	}
+	if !v.State.IsVoter(v.Self) {
+		return ""
+	}
+	if me := v.State.Member(v.Self); me == nil || me.Quarantined { // it takes no part, whoever else is there
+		return ""
+	}
+	voters := v.State.Voters()
+	needed := cluster.Majority(len(voters))
+	missing := needed
+	var away, emptied []string
+	stale := v.apart(cluster.StalePeer)
+	for _, inc := range voters {
+		switch m := v.State.Member(inc); {
+		case v.Linked(inc):
+			missing--
+		case m != nil && (v.Replaced(m) || slices.Contains(stale, string(m.Name))):
+			emptied = append(emptied, string(m.Name))
+		default:
+			away = append(away, string(v.State.NameOf(inc)))
+		}
+	}
+	if missing <= 0 {
+		return v.lackingCopies()
+	}
+	text := fmt.Sprintf("%d of %d nodes are needed; ", needed, len(voters))
+	if len(stale) > 0 {
+		text += strings.Join(stale, " and ") + " cannot help with a volume that was rolled back or copied; "
+	}
+	switch {
+	case missing > len(away) && len(stale) > 0:
+		text += "bring the last volumes of " + strings.Join(emptied, " and ") + " back"
+	case missing > len(away):
+		text += "the volumes of " + strings.Join(emptied, " and ") + " are new: bring the old ones back"
+	case missing == len(away):
+		text += "start " + strings.Join(away, " and ") + ", or mend the network"
+	case missing == 1:
+		text += "start " + strings.Join(away, " or ") + ", or mend the network"
+	default:
+		text += fmt.Sprintf("start %d of %s, or mend the network", missing, strings.Join(away, ", "))
+	}
+	if me := v.State.Member(v.Self); v.HasData && len(stale) == 0 && (me == nil || !me.Learner) { // a learner cannot go on alone
+		text += ". The data of " + string(v.Name) + " are here. Ask the others for their status: they may serve. Are they lost for ever? " + cluster.BackupsFirst + ". Otherwise: pgquorum recover"
+	}
+	return text
+}
+
+// apart lists the nodes with a mismatch.
+func (v *View) apart(as cluster.Mismatch) (names []string) {
+	for name, m := range v.Apart {
+		if m == as {
+			names = append(names, string(name))
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// Misplaced says why this node does not belong to the nodes that answer, and what to do. Empty: it does, or a majority of its own cluster is
+// there.
+func (v *View) Misplaced() string {
+	if v.State == nil || v.State.HasMajority(v.Reached()) {
+		return ""
+	}
+	self, voters := string(v.Name), len(v.State.Voters())
+	if know := v.apart(cluster.StaleSelf); len(know) > 0 {
+		verb := " know"
+		if len(know) == 1 {
+			verb += "s"
+		}
+		return "this volume was rolled back or copied: " + strings.Join(know, " and ") + verb + " of a later start of " + self +
+			". Give " + self + " an empty volume: it copies the data"
+	}
+	if others := v.apart(cluster.OtherSecret); len(others) > 0 {
+		return self + " has another PGQUORUM_SECRET than " + strings.Join(others, " and ") + ": give every node the same"
+	}
+	switch others := v.apart(cluster.OtherCluster); {
+	case len(others) == 0:
+		return ""
+	case len(others) < cluster.Majority(voters): // nobody can tell which one is wrong
+		return "the volumes of " + self + " and " + strings.Join(others, " and ") + " are from different clusters. Give the node with the wrong one its own " +
+			"volume back, or an empty one"
+	default:
+		return "this volume is from another cluster than those of " + strings.Join(others, " and ") + ". Give " + self + " its own volume back, or an empty one"
+	}
+}
+
+// lackingCopies says which copy of the data is missing though a majority is there, as can be where witnesses vote.
+func (v *View) lackingCopies() string {
+	d := v.State.D
+	if d.Mode != cluster.ModeQuorum {
+		return ""
+	}
+	var away []string
+	for _, inc := range d.Set {
+		if !v.Linked(inc) {
+			away = append(away, string(v.State.NameOf(inc)))
+		}
+	}
+	start := "start " + strings.Join(away, " or ") + ", or mend the network"
+	switch here := len(d.Set) - len(away); {
+	case v.State.Phase == cluster.PhaseElecting && here < len(d.Set)-d.K:
+		return "the last commits may be on no other node than " + strings.Join(away, " and ") + ": " + start + ". Is that lost for ever? " +
+			cluster.BackupsFirst + ". Otherwise: pgquorum failover"
+	case v.State.Phase == cluster.PhasePromoted && v.Linked(v.State.Primary()) && here < d.K+1:
+		return fmt.Sprintf("each commit has to be on %d nodes with data, and %d can be reached: %s", d.K+1, here, start)
+	}
+	return ""
+}

@@ -1,0 +1,75 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package view
+
+import (
+	"slices"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+// sender is the primary's WAL sender for a node; nil: the primary lists none now.
+func (v *View) sender(inc cluster.Incarnation) *cluster.Sender {
+	p, _ := v.PrimaryStatus()
+	if p == nil {
+		return nil
+	}
+	app := cluster.SyncName(v.State.NameOf(inc), inc, v.State.Epoch().Epoch)
+	if i := slices.IndexFunc(p.Senders, func(s cluster.Sender) bool { return s.App == app }); i >= 0 {
+		return &p.Senders[i]
+	}
+	return nil
+}
+
+// Streaming reports whether a standby keeps up with the primary. It must say so itself, because a WAL sender outlives a frozen
+// receiver by many seconds. While the primary's own list is known, the node must also be in that list.
+func (v *View) Streaming(inc cluster.Incarnation) bool {
+	st, _ := v.StatusOf(inc)
+	if inc == v.Primary() || st == nil || st.Role != cluster.RoleFollowing || !v.Linked(inc) {
+		return false
+	}
+	if p, _ := v.PrimaryStatus(); p != nil && p.Serving {
+		s := v.sender(inc)
+		return s != nil && s.State == "streaming"
+	}
+	return st.Streaming
+}
+
+// Stalled reports whether a change of durability waits for a standby, and none streams. Until one does, no member comes or goes (PROTOCOL 9.8).
+func (v *View) Stalled() bool {
+	p := v.State.Pending
+	return p != nil && p.K > 0 && !slices.ContainsFunc(p.Set, v.Streaming)
+}
+
+// Sync reports whether a node's acknowledgement counts now, as the primary's Postgres sees it.
+func (v *View) Sync(inc cluster.Incarnation) bool {
+	if v.State == nil || !slices.Contains(v.State.D.Set, inc) {
+		return false
+	}
+	s := v.sender(inc)
+	return s != nil && s.State == "streaming" && (s.Sync == "quorum" || s.Sync == "sync")
+}
+
+// Lag is how far the WAL on a node's disk is behind the primary's.
+func (v *View) Lag(inc cluster.Incarnation) (bytes uint64, known bool) {
+	p, _ := v.PrimaryStatus()
+	if p == nil || inc == v.Primary() {
+		return 0, false
+	}
+	if s := v.sender(inc); s != nil && s.Flush != 0 {
+		return Behind(p.Position.LSN, s.Flush), true
+	}
+	s, _ := v.StatusOf(inc)
+	if s == nil || s.Position.LSN == 0 {
+		return 0, false
+	}
+	return Behind(p.Position.LSN, s.Position.LSN), true
+}
+
+// Behind is how many bytes are missing at a position; zero: none, or at is further.
+func Behind(ahead, at cluster.LSN) uint64 {
+	if at >= ahead {
+		return 0
+	}
+	return uint64(ahead - at)
+}

@@ -1,0 +1,57 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cluster
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+)
+
+// MessagePrefix is the prefix of the messages by which transactions are found again.
+const MessagePrefix = "pgquorum"
+
+// TransactionSQL is what an application runs in a transaction to get its id (PROTOCOL 17.1).
+const TransactionSQL = "SELECT pg_logical_emit_message(true, '" + MessagePrefix + "', t) || '-' || t FROM concat(pg_current_xact_id(), '-', gen_random_uuid()) t"
+
+// uuidLength is that of a UUID in text. Nobody can guess one, so that only those ask about a transaction who know it.
+const uuidLength = 36
+
+// TransactionID names a transaction by a message that it wrote into the WAL (PROTOCOL 17.1), as in
+// 0/1517210-725-ab5d9044-1bdf-4202-896f-75e68e777938.
+type TransactionID struct {
+	End  LSN    // where the message ends
+	XID  uint64 // of Postgres, which hands it out again if the WAL that tells of it is lost
+	Text string // of the message: XID and a UUID
+}
+
+// ParseTransactionID reads an id as an application got it from Postgres.
+func ParseTransactionID(id string) (TransactionID, error) {
+	end, text, _ := strings.Cut(id, "-")
+	xid, uuid, _ := strings.Cut(text, "-")
+	t := TransactionID{Text: text}
+	var err1, err2 error
+	t.End, err1 = ParseLSN(end)
+	t.XID, err2 = strconv.ParseUint(xid, 10, 64)
+	if err1 != nil || err2 != nil || t.XID == 0 || len(uuid) != uuidLength {
+		return TransactionID{}, fmt.Errorf("%.100q is not the id of a transaction. Get it within the transaction: %s", id, TransactionSQL)
+	}
+	return t, nil
+}
+
+// Fate is what has become of a transaction.
+type Fate struct {
+	Known     bool
+	Committed bool
+	Why       string // not known
+}
+
+func (f Fate) String() string {
+	switch {
+	case !f.Known:
+		return f.Why
+	case f.Committed:
+		return "committed"
+	}
+	return "not committed"
+}
