@@ -18,9 +18,9 @@ import (
 )
 
 const (
-	scalarLen     = 32
-	maxCAAttempts = 8
-	forPostgres   = "postgres"
+	scalarLen       = 32
+	maxCAAttempts   = 8
+	purposePostgres = "postgres"
 )
 
 // validFrom and validUntil hold for every certificate.
@@ -51,7 +51,7 @@ func newAuthority(purpose string, root []byte) (*authority, error) {
 	t.SubjectKeyId = sum[:20]
 	t.IsCA = true
 	t.BasicConstraintsValid = true
-	if t.MaxPathLenZero = purpose == forPostgres; !t.MaxPathLenZero {
+	if t.MaxPathLenZero = purpose == purposePostgres; !t.MaxPathLenZero {
 		t.MaxPathLen = 1 // see vouch
 	}
 	t.KeyUsage = x509.KeyUsageCertSign | x509.KeyUsageCRLSign
@@ -66,8 +66,8 @@ func newAuthority(purpose string, root []byte) (*authority, error) {
 	return &authority{key: key, cert: cert}, nil
 }
 
-// vouch signs the certificate of another authority, so that what that one has signed is accepted by those who trust a.
-func (a *authority) vouch(other *authority) ([]byte, error) {
+// crossSign signs the certificate of another authority, so that what that one has signed is accepted by those who trust a.
+func (a *authority) crossSign(other *authority) ([]byte, error) {
 	t := *other.cert
 	t.AuthorityKeyId, t.MaxPathLen, t.MaxPathLenZero = a.cert.SubjectKeyId, 0, true
 	der, err := x509.CreateCertificate(rand.Reader, &t, a.cert, &other.key.PublicKey, a.key)

@@ -21,8 +21,8 @@ type Identity struct {
 	leaf  tls.Certificate
 
 	// Only for a secret with two spellings: see Key.
-	bridge []byte           // leaf's authority, signed by that of the clean spelling
-	clean  *tls.Certificate // for servers that know the clean spelling
+	crossCert []byte           // leaf's authority, signed by that of the clean spelling
+	clean     *tls.Certificate // for servers that know the clean spelling
 }
 
 // Key is a stretched secret. Version 0.1.0 takes a secret byte for byte, with a carriage return or quotes, and later versions clean it.
@@ -66,13 +66,13 @@ func (k Key) identity(purpose string, name cluster.NodeName, others [][]byte) (*
 		return nil, err
 	}
 	id.clean = &clean.leaf
-	id.bridge, err = clean.own.vouch(id.own)
+	id.crossCert, err = clean.own.crossSign(id.own)
 	return id, err
 }
 
-// cleansSecrets is a name among the authorities that a server asks a client's certificate from. No authority has it: it says that
+// cleanSecretMarker is a name among the authorities that a server asks a client's certificate from. No authority has it: it says that
 // the server accepts the clean spelling. It is the DER of CN=clean.
-const cleansSecrets = "\x30\x10\x31\x0e\x30\x0c\x06\x03\x55\x04\x03\x13\x05clean"
+const cleanSecretMarker = "\x30\x10\x31\x0e\x30\x0c\x06\x03\x55\x04\x03\x13\x05clean"
 
 // New signs a certificate for name with the authority of the secret, and accepts members of it and of the other secrets.
 // All of them are stretched.
@@ -119,9 +119,9 @@ func newIdentity(purpose string, name cluster.NodeName, secret []byte, others ..
 func (id *Identity) ServerTLS() *tls.Config {
 	c := id.config()
 	c.ClientAuth, c.ClientCAs, c.VerifyPeerCertificate = tls.RequireAnyClientCert, id.roots.Clone(), id.verifyClient
-	c.ClientCAs.AddCert(&x509.Certificate{RawSubject: []byte(cleansSecrets)}) // this pool is only announced: verifyClient has its own
-	if id.bridge != nil {
-		c.Certificates[0].Certificate = [][]byte{id.leaf.Certificate[0], id.bridge}
+	c.ClientCAs.AddCert(&x509.Certificate{RawSubject: []byte(cleanSecretMarker)}) // this pool is only announced: verifyClient has its own
+	if id.crossCert != nil {
+		c.Certificates[0].Certificate = [][]byte{id.leaf.Certificate[0], id.crossCert}
 	}
 	return c
 }
@@ -134,7 +134,7 @@ func (id *Identity) verifyClient(chain [][]byte, _ [][]*x509.Certificate) error 
 		err = errors.New("a chain of certificates")
 	}
 	if err == nil {
-		_, err = leaf.Verify(x509.VerifyOptions{Roots: id.roots, CurrentTime: checkedAt(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}})
+		_, err = leaf.Verify(x509.VerifyOptions{Roots: id.roots, CurrentTime: verificationTime(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}})
 	}
 	if err != nil {
 		return &tls.CertificateVerificationError{Err: err}
@@ -142,8 +142,8 @@ func (id *Identity) verifyClient(chain [][]byte, _ [][]*x509.Certificate) error 
 	return nil
 }
 
-// checkedAt is the time for certificates, because the machine's clock may be wrong.
-func checkedAt() time.Time { return validFrom.AddDate(1, 0, 0) }
+// verificationTime is the time for certificates, because the machine's clock may be wrong.
+func verificationTime() time.Time { return validFrom.AddDate(1, 0, 0) }
 
 // ClientTLS is for dialling the node called peer. With an empty peer the caller must set ServerName before use;
 // crypto/tls refuses to connect otherwise.
@@ -158,7 +158,7 @@ func (id *Identity) ClientTLS(peer cluster.NodeName) *tls.Config {
 
 // clientCertificate chooses a spelling, because a server takes no chain.
 func (id *Identity) clientCertificate(asked *tls.CertificateRequestInfo) (*tls.Certificate, error) {
-	if slices.ContainsFunc(asked.AcceptableCAs, func(name []byte) bool { return string(name) == cleansSecrets }) {
+	if slices.ContainsFunc(asked.AcceptableCAs, func(name []byte) bool { return string(name) == cleanSecretMarker }) {
 		return id.clean, nil
 	}
 	return &id.leaf, nil
@@ -166,6 +166,6 @@ func (id *Identity) clientCertificate(asked *tls.CertificateRequestInfo) (*tls.C
 
 func (id *Identity) config() *tls.Config {
 	return &tls.Config{
-		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{id.leaf}, SessionTicketsDisabled: true, Time: checkedAt,
+		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{id.leaf}, SessionTicketsDisabled: true, Time: verificationTime,
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// end is one end of a link, as a server and as a client.
-type end struct{ server, client *tls.Config }
+// endpoint is one end of a link, as a server and as a client.
+type endpoint struct{ server, client *tls.Config }
 
 // TestSpellings: all spellings of a secret link with each other, and each with a node of 0.1.0 that has the same bytes.
 func TestSpellings(t *testing.T) {
@@ -21,23 +21,23 @@ func TestSpellings(t *testing.T) {
 		}
 		return Key{Clean: []byte(clean), Verbatim: []byte(verbatim)}
 	}
-	today := func(k Key, also ...Key) end {
+	today := func(k Key, also ...Key) endpoint {
 		id, err := k.Member(name, also...)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return end{id.ServerTLS(), id.ClientTLS(name)}
+		return endpoint{id.ServerTLS(), id.ClientTLS(name)}
 	}
-	released := func(secret string) end {
+	released := func(secret string) endpoint {
 		id := identity(t, secret, name)
 		server := id.ServerTLS()
-		server.ClientCAs = id.roots // it does not announce cleansSecrets
-		return end{server, id.ClientTLS(name)}
+		server.ClientCAs = id.roots // it does not announce cleanSecretMarker
+		return endpoint{server, id.ClientTLS(name)}
 	}
 	cr := today(key("s", "s\r"))
 	for _, c := range []struct {
 		what string
-		a, b end
+		a, b endpoint
 		link bool
 	}{
 		{"the same bytes", cr, today(key("s", "s\r")), true},
@@ -50,7 +50,7 @@ func TestSpellings(t *testing.T) {
 		{"another secret", cr, today(key("t", "t\r")), false},
 		{"0.1.0 with another secret", cr, released("t\r"), false},
 	} {
-		for _, pair := range [][2]end{{c.a, c.b}, {c.b, c.a}} {
+		for _, pair := range [][2]endpoint{{c.a, c.b}, {c.b, c.a}} {
 			if _, cerr, serr := handshake(t, pair[0].server, pair[1].client); (cerr == nil) != c.link || (serr == nil) != c.link {
 				t.Errorf("%s: client: %v, server: %v", c.what, cerr, serr)
 			}

@@ -18,7 +18,7 @@ func Postgres(seed []byte, names ...string) (PostgresFiles, error) {
 	if len(names) == 0 {
 		return PostgresFiles{}, fmt.Errorf("make certificates: no name for Postgres")
 	}
-	a, err := newAuthority(forPostgres, seed)
+	a, err := newAuthority(purposePostgres, seed)
 	if err != nil {
 		return PostgresFiles{}, err
 	}

@@ -13,16 +13,16 @@ import (
 // labelPrefix keeps our derivations apart from those of any other program that is given the same secret.
 const labelPrefix = "pgquorum/2/"
 
-// stretching makes each guess at a secret cost what 600,000 hashes cost: a node's certificate can be read by everybody who
+// stretchIterations makes each guess at a secret cost what 600,000 hashes cost: a node's certificate can be read by everybody who
 // reaches its port, and whoever guesses right finds his guess confirmed there.
-const stretching = 600_000
+const stretchIterations = 600_000
 
 // Stretch makes the key that everything of the cluster secret is derived from. It takes some 0.2 s of processor time.
 func Stretch(secret []byte) ([]byte, error) {
 	if len(secret) == 0 {
 		return nil, fmt.Errorf("stretch the secret: it is empty")
 	}
-	key, err := pbkdf2.Key(sha256.New, string(secret), []byte(labelPrefix+"secret"), stretching, sha256.Size)
+	key, err := pbkdf2.Key(sha256.New, string(secret), []byte(labelPrefix+"secret"), stretchIterations, sha256.Size)
 	if err != nil {
 		return nil, fmt.Errorf("stretch the secret: %w", err)
 	}

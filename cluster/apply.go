@@ -23,7 +23,7 @@ func Apply(s *State, index uint64, c Command) (*State, []Event) {
 	}
 	n := s.Clone()
 	kind, rule, detail, err := n.apply(index, c)
-	if err = cmp.Or(s.inForce(kind), err); err != nil {
+	if err = cmp.Or(s.checkLevel(kind), err); err != nil {
 		return s, []Event{{Kind: "rejected", Detail: kind + ": " + err.Error(), Rule: rule}}
 	}
 	for i := len(n.History) - 1; i >= 0 && n.History[i].Index == index; i-- {
@@ -35,57 +35,57 @@ func Apply(s *State, index uint64, c Command) (*State, []Event) {
 func (s *State) apply(index uint64, c Command) (kind string, rule RuleID, detail string, err error) {
 	switch {
 	case c.Initialized != nil:
-		detail, err = s.initialized(index, *c.Initialized)
+		detail, err = s.applyInitialized(index, *c.Initialized)
 		return "initialized", "", detail, err
 	case c.Register != nil:
-		detail, err = s.register(index, *c.Register)
+		detail, err = s.applyRegister(index, *c.Register)
 		return "register", "", detail, err
 	case c.BeginElection != nil:
-		detail, err = s.beginElection(index, c.At, *c.BeginElection)
+		detail, err = s.applyBeginElection(index, c.At, *c.BeginElection)
 		return "begin_election", c.BeginElection.Rule, detail, err
 	case c.Elect != nil:
-		detail, err = s.elect(index, c.At, *c.Elect)
+		detail, err = s.applyElect(index, c.At, *c.Elect)
 		return "elect", c.Elect.Rule, detail, err
 	case c.Promoted != nil:
-		detail, err = s.promoted(index, *c.Promoted)
+		detail, err = s.applyPromoted(index, *c.Promoted)
 		return "promoted", "", detail, err
 	case c.Admitted != nil:
-		detail, err = s.admitted(index, c.At, *c.Admitted)
+		detail, err = s.applyAdmitted(index, c.At, *c.Admitted)
 		return "admitted", "", detail, err
 	case c.ChangeD != nil:
-		detail, err = s.changeD(index, *c.ChangeD)
+		detail, err = s.applyChangeD(index, *c.ChangeD)
 		return "change_d", c.ChangeD.Rule, detail, err
 	case c.RevertD != nil:
-		detail, err = s.revertD(*c.RevertD)
+		detail, err = s.applyRevertD(*c.RevertD)
 		return "revert_d", c.RevertD.Rule, detail, err
 	case c.SettleD != nil:
-		detail, err = s.settleD(index, *c.SettleD)
+		detail, err = s.applySettleD(index, *c.SettleD)
 		return "settle_d", "", detail, err
 	case c.ConfirmVoters != nil:
-		err = s.confirmVoters(*c.ConfirmVoters)
+		err = s.applyConfirmVoters(*c.ConfirmVoters)
 		return "confirm_voters", "", "", err
 	case c.SetLease != nil:
-		detail, err = s.setLease(index, *c.SetLease)
+		detail, err = s.applySetLease(index, *c.SetLease)
 		return "set_lease", c.SetLease.Rule, detail, err
 	case c.Pause != nil:
 		s.Paused = c.Pause.Paused
 		return "pause", "", fmt.Sprint(s.Paused), nil
 	case c.OrderName != nil:
-		detail, err = s.orderName(index, *c.OrderName)
+		detail, err = s.applyNameRequest(index, *c.OrderName)
 		return "order_name", "", detail, err
 	case c.FinishUpgrade != nil:
-		detail, err = s.finishUpgrade(index, *c.FinishUpgrade)
+		detail, err = s.applyFinishUpgrade(index, *c.FinishUpgrade)
 		return "finish_upgrade", "", detail, err
 	case c.ClaimArchive != nil:
-		return "claim_archive", "", c.ClaimArchive.Target, s.claimArchive(*c.ClaimArchive)
+		return "claim_archive", "", c.ClaimArchive.Target, s.applyClaimArchive(*c.ClaimArchive)
 	case c.MoveArchive != nil:
-		detail, err = s.moveArchive(*c.MoveArchive)
+		detail, err = s.applyMoveArchive(*c.MoveArchive)
 		return "move_archive", "", detail, err
 	}
 	return "unknown", "", "", fmt.Errorf("no command of this version")
 }
 
-func (s *State) initialized(index uint64, c Initialized) (string, error) {
+func (s *State) applyInitialized(index uint64, c Initialized) (string, error) {
 	if s.Phase != PhaseBlank {
 		return "", fmt.Errorf("phase is %s", s.Phase)
 	}
@@ -100,6 +100,6 @@ func (s *State) initialized(index uint64, c Initialized) (string, error) {
 	s.HighestTL = max(s.HighestTL, c.Timeline)
 	s.Phase = PhasePromoted
 	d := fmt.Sprintf("%s founds the cluster on timeline %d", s.NameOf(c.From), c.Timeline)
-	s.remember(Decided{Index: index, Epoch: 1, What: "initialized", Detail: d})
+	s.appendHistory(Decided{Index: index, Epoch: 1, What: "initialized", Detail: d})
 	return d, nil
 }

@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-func (s *State) changeD(index uint64, c ChangeD) (string, error) {
+func (s *State) applyChangeD(index uint64, c ChangeD) (string, error) {
 	switch {
 	case s.Phase != PhasePromoted || c.Epoch != s.Epoch().Epoch:
 		return "", fmt.Errorf("not in epoch %d's settled phase", c.Epoch)
@@ -21,7 +21,7 @@ func (s *State) changeD(index uint64, c ChangeD) (string, error) {
 		return "", fmt.Errorf("k %d of %d nodes", c.D.K, len(c.D.Set))
 	case c.D.Mode != ModeQuorum && c.D.Mode != ModeAsync:
 		return "", fmt.Errorf("unknown mode %q", c.D.Mode)
-	case !ascending(c.D.Set): // a node that is named twice would count twice
+	case !strictlyAscending(c.D.Set): // a node that is named twice would count twice
 		return "", fmt.Errorf("the set is not sorted or names a node twice")
 	case len(s.D.Set)+len(c.D.Set)-2*Count(s.D.Set, c.D.Set) > 1:
 		return "", fmt.Errorf("more than one member changes")
@@ -35,21 +35,21 @@ func (s *State) changeD(index uint64, c ChangeD) (string, error) {
 	d := c.D
 	d.Set = slices.Clone(d.Set)
 	s.Pending, s.Reverting = &d, false
-	return s.describeD(index, "change_d", c.Rule, d), nil
+	return s.recordDurability(index, "change_d", c.Rule, d), nil
 }
 
-// describeD puts a change of durability into the history, and returns the text.
-func (s *State) describeD(index uint64, what string, rule RuleID, d Durability) string {
+// recordDurability puts a change of durability into the history, and returns the text.
+func (s *State) recordDurability(index uint64, what string, rule RuleID, d Durability) string {
 	names := make([]NodeName, 0, len(d.Set))
 	for _, inc := range d.Set {
 		names = append(names, s.NameOf(inc))
 	}
 	text := fmt.Sprintf("%s: %d of %v beside the primary", d.Mode, d.K, names)
-	s.remember(Decided{Index: index, Epoch: s.Epoch().Epoch, What: what, Rule: rule, Detail: text})
+	s.appendHistory(Decided{Index: index, Epoch: s.Epoch().Epoch, What: what, Rule: rule, Detail: text})
 	return text
 }
 
-func (s *State) revertD(c RevertD) (string, error) {
+func (s *State) applyRevertD(c RevertD) (string, error) {
 	switch {
 	case s.Phase != PhasePromoted || c.Epoch != s.Epoch().Epoch:
 		return "", fmt.Errorf("not in epoch %d's settled phase", c.Epoch)
@@ -62,8 +62,8 @@ func (s *State) revertD(c RevertD) (string, error) {
 	return "", nil
 }
 
-// ascending reports whether a set is sorted and names no node twice.
-func ascending(set []Incarnation) bool {
+// strictlyAscending reports whether a set is sorted and names no node twice.
+func strictlyAscending(set []Incarnation) bool {
 	for i := 1; i < len(set); i++ {
 		if set[i-1] >= set[i] {
 			return false
@@ -84,7 +84,7 @@ func (s *State) inheritPending(primary Incarnation) {
 	}
 }
 
-func (s *State) settleD(index uint64, c SettleD) (string, error) {
+func (s *State) applySettleD(index uint64, c SettleD) (string, error) {
 	if s.Phase != PhasePromoted || c.Epoch != s.Epoch().Epoch || c.From != s.Primary() {
 		return "", fmt.Errorf("not from the promoted primary")
 	}
@@ -103,5 +103,5 @@ func (s *State) settleD(index uint64, c SettleD) (string, error) {
 	}
 	s.D, s.Pending, s.Reverting = target, nil, false
 	s.NeedsCopy = s.NeedsCopy && target.K == 0
-	return s.describeD(index, "settle_d", "", target), nil
+	return s.recordDurability(index, "settle_d", "", target), nil
 }

@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-func (s *State) beginElection(index uint64, at int64, c BeginElection) (string, error) {
+func (s *State) applyBeginElection(index uint64, at int64, c BeginElection) (string, error) {
 	switch {
 	case s.Phase != PhasePromoting && s.Phase != PhasePromoted:
 		return "", fmt.Errorf("phase is %s", s.Phase)
@@ -29,11 +29,11 @@ func (s *State) beginElection(index uint64, at int64, c BeginElection) (string, 
 	} else if at != 0 {
 		s.Election.Down = at - c.Silent
 	}
-	s.remember(Decided{Index: index, Epoch: c.Epoch, What: "begin_election", Rule: c.Rule, Detail: string(c.Cause) + ": " + c.Detail})
+	s.appendHistory(Decided{Index: index, Epoch: c.Epoch, What: "begin_election", Rule: c.Rule, Detail: string(c.Cause) + ": " + c.Detail})
 	return fmt.Sprintf("epoch %d: %s", c.Epoch, c.Cause), nil
 }
 
-func (s *State) elect(index uint64, at int64, c Elect) (string, error) {
+func (s *State) applyElect(index uint64, at int64, c Elect) (string, error) {
 	if s.Phase != PhaseElecting || s.Election.Index != c.Election || s.Election.Epoch != c.Epoch {
 		return "", fmt.Errorf("no such election open")
 	}
@@ -46,7 +46,7 @@ func (s *State) elect(index uint64, at int64, c Elect) (string, error) {
 	case c.Upgrade != nil:
 		return s.electUpgraded(index, at, c)
 	case c.Back:
-		return s.electBack(index, at, c)
+		return s.electRollback(index, at, c)
 	}
 	best, err := s.checkReports(c)
 	if err != nil {
@@ -67,7 +67,7 @@ func (s *State) elect(index uint64, at int64, c Elect) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	next, err := s.assign(c.Reports)
+	next, err := s.assignTimeline(c.Reports)
 	if err != nil {
 		return "", err
 	}
@@ -78,12 +78,12 @@ func (s *State) elect(index uint64, at int64, c Elect) (string, error) {
 	if at != 0 {
 		e := &s.Epochs[len(s.Epochs)-1]
 		e.Cause, e.Down = s.Election.Cause, s.Election.Down
-		decided.Reports = s.heard(c.Reports)
+		decided.Reports = s.describeReports(c.Reports)
 	}
-	s.foldEpochs()
+	s.compactEpochs()
 	s.Configs = s.Configs[len(s.Configs)-1:] // 4.6.b: Elect confirms the newest configuration
 	if c.Forced {
-		loss += s.giveUp(c)
+		loss += s.acceptDataLoss(c)
 	} else {
 		s.inheritPending(c.Candidate)
 	}
@@ -91,12 +91,12 @@ func (s *State) elect(index uint64, at int64, c Elect) (string, error) {
 	s.Election = Election{}
 	d := fmt.Sprintf("%s leads epoch %d from %s on timeline %d (%s)%s", m.Name, c.Epoch, best, next, c.Wait, loss)
 	decided.Detail = d
-	s.remember(decided)
+	s.appendHistory(decided)
 	return d, nil
 }
 
-// assign takes the timeline for the next epoch (PROTOCOL 5.5.a).
-func (s *State) assign(reports []Report) (Timeline, error) {
+// assignTimeline takes the timeline for the next epoch (PROTOCOL 5.5.a).
+func (s *State) assignTimeline(reports []Report) (Timeline, error) {
 	high := s.HighestTL
 	for _, r := range reports {
 		high = max(high, r.HighestTL, r.Position.Timeline)
@@ -109,8 +109,8 @@ func (s *State) assign(reports []Report) (Timeline, error) {
 	return next, nil
 }
 
-// heard says what each node had in an election, and why it could not win.
-func (s *State) heard(reports []Report) []string {
+// describeReports says what each node had in an election, and why it could not win.
+func (s *State) describeReports(reports []Report) []string {
 	out := make([]string, 0, len(reports))
 	for _, r := range reports {
 		text := string(s.NameOf(r.Inc))
@@ -150,7 +150,7 @@ func (s *State) checkLoss(c Elect, best Position) (string, error) {
 	if !s.CoveredInFull(known) {
 		coverage = "without coverage: transactions that asked for safety may be lost too"
 	}
-	if s.Level > 1 && !s.knowsEnd(c.Reports) { // level 1 is a release, and has no such text
+	if s.Level > 1 && !s.knowsPrimaryEnd(c.Reports) { // level 1 is a release, and has no such text
 		return "; nobody knows how much is lost, " + coverage, nil
 	}
 	return fmt.Sprintf("; %d bytes behind the last known end of %s, %s", lost, s.NameOf(s.Primary()), coverage), nil
@@ -215,7 +215,7 @@ func (s *State) checkWait(c Elect) error {
 			return fmt.Errorf("evidence does not count here")
 		}
 		for _, r := range c.Reports {
-			if s.votesSomewhere(r.Inc) && !r.Evidence.About(old.Primary, p.Boot) {
+			if s.votesInAnyConfig(r.Inc) && !r.Evidence.About(old.Primary, p.Boot) {
 				return fmt.Errorf("voter %s reports without evidence", s.NameOf(r.Inc))
 			}
 		}
@@ -224,12 +224,12 @@ func (s *State) checkWait(c Elect) error {
 	return fmt.Errorf("unknown wait %q", c.Wait)
 }
 
-// votesSomewhere reports whether inc votes in any configuration that counts.
-func (s *State) votesSomewhere(inc Incarnation) bool {
+// votesInAnyConfig reports whether inc votes in any configuration that counts.
+func (s *State) votesInAnyConfig(inc Incarnation) bool {
 	return slices.ContainsFunc(s.Configs, func(c VoterConfig) bool { return slices.Contains(c.Voters, inc) })
 }
 
-func (s *State) promoted(index uint64, c Promoted) (string, error) {
+func (s *State) applyPromoted(index uint64, c Promoted) (string, error) {
 	e := s.Epoch()
 	switch {
 	case s.Phase != PhasePromoting || c.Epoch != e.Epoch || c.From != e.Primary:
@@ -243,17 +243,17 @@ func (s *State) promoted(index uint64, c Promoted) (string, error) {
 	r.Promoted, r.Switch, r.NextXID = true, c.Switch, c.NextXID
 	s.Phase = PhasePromoted
 	d := fmt.Sprintf("%s on timeline %d", s.NameOf(c.From), c.Timeline)
-	s.remember(Decided{Index: index, Epoch: c.Epoch, What: "promoted", Detail: d})
+	s.appendHistory(Decided{Index: index, Epoch: c.Epoch, What: "promoted", Detail: d})
 	return d, nil
 }
 
-func (s *State) admitted(index uint64, at int64, c Admitted) (string, error) {
+func (s *State) applyAdmitted(index uint64, at int64, c Admitted) (string, error) {
 	if e := s.Epoch(); c.Epoch != e.Epoch || c.From != e.Primary {
 		return "", fmt.Errorf("not the primary of epoch %d", e.Epoch)
 	}
 	if n := len(s.Epochs); n > 0 && s.Epochs[n-1].Served == 0 {
 		s.Epochs[n-1].Served = at
 	}
-	s.remember(Decided{Index: index, Epoch: c.Epoch, What: "admitted", Timings: slices.Clone(c.Timings)})
+	s.appendHistory(Decided{Index: index, Epoch: c.Epoch, What: "admitted", Timings: slices.Clone(c.Timings)})
 	return string(s.NameOf(c.From)), nil
 }

@@ -12,7 +12,7 @@ import (
 // an empty change instead (PROTOCOL 2.4).
 func ApplyConf(s *State, index uint64, c MemberChange) (n *State, events []Event, ok bool) {
 	n = s.Clone()
-	if err := cmp.Or(s.inForce(string(c.Kind)), n.applyConf(index, c)); err != nil {
+	if err := cmp.Or(s.checkLevel(string(c.Kind)), n.applyConf(index, c)); err != nil {
 		return s, []Event{{Kind: "rejected", Detail: string(c.Kind) + ": " + err.Error(), Rule: c.Rule}}, false
 	}
 	return n, []Event{{Kind: string(c.Kind), Detail: string(c.Member.Name) + " " + c.Member.Inc.String(), Rule: c.Rule}}, true
@@ -98,11 +98,11 @@ func (s *State) removeMember(index uint64, have *Member) error {
 		voters := slices.DeleteFunc(slices.Clone(s.Voters()), func(i Incarnation) bool { return i == inc })
 		s.Configs = append(slices.Clone(s.Configs), VoterConfig{Index: index, Voters: voters})
 	}
-	s.raise(index)
+	s.raiseLevel(index)
 	return nil
 }
 
-func (s *State) confirmVoters(c ConfirmVoters) error {
+func (s *State) applyConfirmVoters(c ConfirmVoters) error {
 	if len(s.Configs) == 0 {
 		return fmt.Errorf("no configuration")
 	}
@@ -116,8 +116,8 @@ func (s *State) confirmVoters(c ConfirmVoters) error {
 	return nil
 }
 
-// orderName notes what an operator has ordered about a name.
-func (s *State) orderName(index uint64, o NameOrder) (string, error) {
+// applyNameRequest notes what an operator has ordered about a name.
+func (s *State) applyNameRequest(index uint64, o NameOrder) (string, error) {
 	switch {
 	case !o.Name.Valid():
 		return "", fmt.Errorf("a node's name %s", NameText)
@@ -132,7 +132,7 @@ func (s *State) orderName(index uint64, o NameOrder) (string, error) {
 	if o.Out {
 		d = "an operator removes " + string(o.Name)
 	}
-	s.remember(Decided{Index: index, Epoch: s.Epoch().Epoch, What: "order_name", Detail: d})
+	s.appendHistory(Decided{Index: index, Epoch: s.Epoch().Epoch, What: "order_name", Detail: d})
 	return d, nil
 }
 

@@ -38,15 +38,15 @@ func (s *State) HasClaim(token string) bool {
 	return slices.ContainsFunc(s.Claims, func(c Claim) bool { return c.Token == token })
 }
 
-func (s *State) promotedIn(e Epoch) error {
+func (s *State) checkPromotedIn(e Epoch) error {
 	if s.Phase != PhasePromoted || e != s.Epoch().Epoch {
 		return fmt.Errorf("it is for epoch %d, and epoch %d is %s", e, s.Epoch().Epoch, s.Phase)
 	}
 	return nil
 }
 
-func (s *State) claimArchive(c ClaimArchive) error {
-	if err := s.promotedIn(c.Epoch); err != nil {
+func (s *State) applyClaimArchive(c ClaimArchive) error {
+	if err := s.checkPromotedIn(c.Epoch); err != nil {
 		return err
 	}
 	if c.Token == "" || s.HasClaim(c.Token) {
@@ -66,8 +66,8 @@ func (s *State) claimArchive(c ClaimArchive) error {
 	return nil
 }
 
-func (s *State) moveArchive(c MoveArchive) (string, error) {
-	if err := s.promotedIn(c.Epoch); err != nil {
+func (s *State) applyMoveArchive(c MoveArchive) (string, error) {
+	if err := s.checkPromotedIn(c.Epoch); err != nil {
 		return "", err
 	}
 	if c.From != s.ArchiveFolder || c.To == "" || c.To == c.From {

@@ -40,14 +40,14 @@ func (m *Member) Follows(boots []Boot) bool {
 	return m.Boot == (Boot{}) || slices.Contains(boots, m.Boot)
 }
 
-// outlive registers a boot and remembers the earlier boots of the volume. A late Register for an earlier boot is harmless:
+// registerBoot registers a boot and remembers the earlier boots of the volume. A late Register for an earlier boot is harmless:
 // only this volume could have listed that boot. One for a boot that is not remembered shows that there is a copy (PROTOCOL 9.9).
-func (m *Member) outlive(c Register) {
+func (m *Member) registerBoot(c Register) {
 	past := slices.Concat(m.Past, []Boot{m.Boot}, c.Boots)
 	past = slices.DeleteFunc(past, func(b Boot) bool { return b == c.Boot || b == (Boot{}) })
 	slices.SortStableFunc(past, func(a, b Boot) int { return cmp.Compare(a.Number, b.Number) })
 	past = slices.Compact(past)
-	m.Boot, m.Past, m.Program = c.Boot, past[max(0, len(past)-pastMax):], c.Program
+	m.Boot, m.Past, m.Program = c.Boot, past[max(0, len(past)-pastBootsMax):], c.Program
 }
 
 // MayLink is Follows for a peer whose state may be out of date. If the list begins above the boot that the peer knows, it
@@ -95,7 +95,7 @@ func (s *State) MayLink(inc Incarnation, boots []Boot, log *LoggedBoots) bool {
 	return m.MayLink(boots) && logged.MayLink(boots)
 }
 
-func (s *State) register(index uint64, c Register) (string, error) {
+func (s *State) applyRegister(index uint64, c Register) (string, error) {
 	m := s.Member(c.Inc)
 	if m == nil {
 		return "", fmt.Errorf("%s is not a member", c.Inc)
@@ -108,13 +108,13 @@ func (s *State) register(index uint64, c Register) (string, error) {
 	case c.Meets(s.Needs()) != nil:
 		return "", fmt.Errorf("%s: %w", m.Name, c.Meets(s.Needs()))
 	case c.Boot.Number > m.Boot.Number && m.Follows(c.Boots):
-		m.outlive(c)
-		return fmt.Sprintf("%s boot %d", m.Name, c.Boot.Number) + s.raise(index), nil
+		m.registerBoot(c)
+		return fmt.Sprintf("%s boot %d", m.Name, c.Boot.Number) + s.raiseLevel(index), nil
 	}
 	// The volume was rolled back or copied: the boot's number is not higher, or the list lacks the registered boot
 	// (PROTOCOL 9.9).
 	m.Quarantined = true
-	return fmt.Sprintf("%s quarantined: boot %d does not follow the registered boot %d", m.Name, c.Boot.Number, m.Boot.Number) + s.raise(index), nil
+	return fmt.Sprintf("%s quarantined: boot %d does not follow the registered boot %d", m.Name, c.Boot.Number, m.Boot.Number) + s.raiseLevel(index), nil
 }
 
 // Mismatch says why two nodes do not belong together, as one of the two sees it. Empty: they do, or there is another reason why the two

@@ -113,7 +113,7 @@ func TestLateRegister(t *testing.T) {
 		list = append(list, b(5+n))
 	}
 	s, _ = register(s, list...)
-	if m := s.Member(1); m.Quarantined || len(m.Past) != pastMax || !slices.Contains(m.Past, b(103)) {
+	if m := s.Member(1); m.Quarantined || len(m.Past) != pastBootsMax || !slices.Contains(m.Past, b(103)) {
 		t.Errorf("after a hundred starts: %+v", *m)
 	}
 }

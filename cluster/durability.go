@@ -57,7 +57,7 @@ func Lost(reports []Report, best Position) uint64 {
 	var end Position
 	for _, r := range reports {
 		if r.PrimaryEnd.LSN != 0 {
-			end = further(end, r.PrimaryEnd)
+			end = maxPosition(end, r.PrimaryEnd)
 		}
 	}
 	if end.Timeline < best.Timeline || end.LSN <= best.LSN {

@@ -13,8 +13,8 @@ import (
 
 const bruteNodes = 5
 
-// each calls f with every subset of the first n nodes.
-func each(n int, f func(set []Incarnation)) {
+// forEachSubset calls f with every subset of the first n nodes.
+func forEachSubset(n int, f func(set []Incarnation)) {
 	for m := range uint(1) << n {
 		f(members(m << 1))
 	}
@@ -57,7 +57,7 @@ func bruteCovers(d Durability, who []Incarnation) bool {
 	}
 	covers := true
 	for _, p := range d.Set {
-		each(bruteNodes+1, func(held []Incarnation) {
+		forEachSubset(bruteNodes+1, func(held []Incarnation) {
 			if bruteAcked(d, p, held) && !slices.ContainsFunc(held, func(i Incarnation) bool { return slices.Contains(who, i) }) {
 				covers = false
 			}
@@ -66,9 +66,9 @@ func bruteCovers(d Durability, who []Incarnation) bool {
 	return covers
 }
 
-// durabilities calls f with every durability of up to n nodes that a change may bring.
-func durabilities(n int, f func(Durability)) {
-	each(n, func(set []Incarnation) {
+// forEachDurability calls f with every durability of up to n nodes that a change may bring.
+func forEachDurability(n int, f func(Durability)) {
+	forEachSubset(n, func(set []Incarnation) {
 		for k := range len(set) {
 			f(Durability{Set: set, K: k, Mode: ModeQuorum})
 			f(Durability{Set: set, K: k, Mode: ModeAsync})
@@ -77,8 +77,8 @@ func durabilities(n int, f func(Durability)) {
 }
 
 func TestBruteCoverage(t *testing.T) {
-	durabilities(bruteNodes, func(d Durability) {
-		each(bruteNodes+1, func(who []Incarnation) {
+	forEachDurability(bruteNodes, func(d Durability) {
+		forEachSubset(bruteNodes+1, func(who []Incarnation) {
 			if got, want := d.Covers(who), bruteCovers(d, who); got != want {
 				t.Fatalf("%+v by %v: covers %t, by enumeration %t", d, who, got, want)
 			}
@@ -93,19 +93,19 @@ func TestBruteCovered(t *testing.T) {
 	key := func(d Durability, who []Incarnation) string {
 		return letters(d.Set) + string(d.Mode) + string(rune('0'+d.K)) + letters(who)
 	}
-	durabilities(n, func(d Durability) {
-		each(n, func(who []Incarnation) { covers[key(d, who)] = bruteCovers(d, who) })
+	forEachDurability(n, func(d Durability) {
+		forEachSubset(n, func(who []Incarnation) { covers[key(d, who)] = bruteCovers(d, who) })
 	})
-	durabilities(n, func(d Durability) {
+	forEachDurability(n, func(d Durability) {
 		s := &State{D: d}
-		each(n, func(who []Incarnation) {
+		forEachSubset(n, func(who []Incarnation) {
 			if s.Covered(who) != covers[key(d, who)] {
 				t.Fatalf("%+v by %v", d, who)
 			}
 		})
-		durabilities(n, func(p Durability) {
+		forEachDurability(n, func(p Durability) {
 			s := &State{D: d, Pending: &p}
-			each(n, func(who []Incarnation) {
+			forEachSubset(n, func(who []Incarnation) {
 				if s.Covered(who) != (covers[key(d, who)] && covers[key(p, who)]) {
 					t.Fatalf("%+v, pending %+v, by %v: covered %t", d, p, who, s.Covered(who))
 				}
@@ -119,13 +119,13 @@ func TestBruteCovered(t *testing.T) {
 
 // TestBruteMajority tries every set of reporters with every configuration, and with every two of them (4.6.b).
 func TestBruteMajority(t *testing.T) {
-	each(bruteNodes, func(a []Incarnation) {
-		each(bruteNodes, func(who []Incarnation) {
+	forEachSubset(bruteNodes, func(a []Incarnation) {
+		forEachSubset(bruteNodes, func(who []Incarnation) {
 			s := &State{Configs: []VoterConfig{{Index: 1, Voters: a}}}
 			if s.HasMajority(who) != bruteMajority(a, who) {
 				t.Fatalf("%v of %v: majority %t", who, a, s.HasMajority(who))
 			}
-			each(bruteNodes, func(b []Incarnation) {
+			forEachSubset(bruteNodes, func(b []Incarnation) {
 				s := &State{Configs: []VoterConfig{{Index: 1, Voters: a}, {Index: 2, Voters: b}}}
 				if s.HasMajority(who) != (bruteMajority(a, who) && bruteMajority(b, who)) {
 					t.Fatalf("%v of %v and %v: majority %t", who, a, b, s.HasMajority(who))
@@ -154,7 +154,7 @@ func TestBruteK(t *testing.T) {
 		set := members((1<<n - 1) << 1)
 		onMajority := func(k int) bool {
 			ok := true
-			each(n, func(held []Incarnation) {
+			forEachSubset(n, func(held []Incarnation) {
 				for _, p := range set {
 					ok = ok && (!bruteAcked(Durability{Set: set, K: k}, p, held) || bruteMajority(set, held))
 				}
@@ -168,7 +168,7 @@ func TestBruteK(t *testing.T) {
 		if QuorumK(n) != k {
 			t.Errorf("k of %d nodes is %d, not %d", n, QuorumK(n), k)
 		}
-		each(n, func(who []Incarnation) {
+		forEachSubset(n, func(who []Incarnation) {
 			if bruteMajority(set, who) && !bruteCovers(Durability{Set: set, K: k, Mode: ModeQuorum}, who) {
 				t.Errorf("%d nodes: the majority %v does not cover", n, who)
 			}
@@ -178,7 +178,7 @@ func TestBruteK(t *testing.T) {
 
 // TestBruteLease checks that a lease ends at the latest moment to which some majority of voters has granted it.
 func TestBruteLease(t *testing.T) {
-	each(bruteNodes, func(voters []Incarnation) {
+	forEachSubset(bruteNodes, func(voters []Incarnation) {
 		for code := range 243 { // each voter: no grant, an early one, a late one
 			var l Lease
 			l.Reset(1, 1)
@@ -190,7 +190,7 @@ func TestBruteLease(t *testing.T) {
 				}
 			}
 			var want time.Duration
-			each(bruteNodes, func(m []Incarnation) {
+			forEachSubset(bruteNodes, func(m []Incarnation) {
 				if !bruteMajority(voters, m) {
 					return
 				}
@@ -221,12 +221,12 @@ func TestBruteAwaited(t *testing.T) {
 		return 0
 	}
 	chosen := 0
-	durabilities(bruteNodes, func(d Durability) {
+	forEachDurability(bruteNodes, func(d Durability) {
 		if d.Mode != ModeQuorum || d.K == 0 {
 			return
 		}
 		for _, p := range d.Set {
-			each(bruteNodes, func(up []Incarnation) {
+			forEachSubset(bruteNodes, func(up []Incarnation) {
 				var streaming []Follower
 				for _, i := range up {
 					if i != p && slices.Contains(d.Set, i) {
@@ -245,7 +245,7 @@ func TestBruteAwaited(t *testing.T) {
 				for _, n := range names {
 					seen = append(seen, inc(n))
 				}
-				each(bruteNodes, func(who []Incarnation) {
+				forEachSubset(bruteNodes, func(who []Incarnation) {
 					if d.Covers(who) && !slices.ContainsFunc(who, func(i Incarnation) bool { return slices.Contains(seen, i) }) {
 						t.Fatalf("%+v: %v may elect, and what consumers of %d have seen is on %v", d, who, p, seen)
 					}

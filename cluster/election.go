@@ -45,10 +45,10 @@ type Tally struct {
 // tally counts the reports.
 func (v *LeaderView) tally() *Tally {
 	t := &Tally{LeaderView: v}
-	t.ignored = t.ignore()
+	t.ignored = t.ignoredPositions()
 	for i := range v.Reports {
 		r := &v.Reports[i]
-		if !t.counts(r) {
+		if !t.isValid(r) {
 			continue
 		}
 		report := r.Report
@@ -56,56 +56,58 @@ func (v *LeaderView) tally() *Tally {
 		t.reports, t.voters = append(t.reports, report), append(t.voters, r.Inc)
 		if t.positionCounts(r) {
 			t.known = append(t.known, r.Inc)
-			t.best = further(t.best, r.Position)
+			t.best = maxPosition(t.best, r.Position)
 		}
 	}
 	t.lost = Lost(t.reports, t.best)
 	t.forced = t.mayForce()
 	t.wait, t.leaseLeft = t.leaseWait()
-	t.winner = t.first(func(r *TimedReport) bool { return r.Position == t.best })
+	t.winner = t.bestCandidate(func(r *TimedReport) bool { return r.Position == t.best })
 	if i := slices.IndexFunc(v.Reports, func(r TimedReport) bool { return t.positionCounts(&r) && r.Position == t.best && t.linked(r.Inc) }); i >= 0 {
 		t.donor = v.Reports[i].Inc
-		t.taker = t.first(t.canTake)
+		t.taker = t.bestCandidate(t.canCatchUp)
 	}
 	return t
 }
 
-// further is the better one of two positions.
-func further(a, b Position) Position {
+// maxPosition is the better one of two positions.
+func maxPosition(a, b Position) Position {
 	if b.Compare(a) > 0 {
 		return b
 	}
 	return a
 }
 
-// counts reports whether Elect accepts the report (PROTOCOL 5.2.g). Elect must not carry one that it refuses.
-func (t *Tally) counts(r *TimedReport) bool {
+// isValid reports whether Elect accepts the report (PROTOCOL 5.2.g). Elect must not carry one that it refuses.
+func (t *Tally) isValid(r *TimedReport) bool {
 	m, e := t.State.Member(r.Inc), t.State.Election
 	return m != nil && !m.Quarantined && r.Boot == m.Boot && r.Election == e.Index && r.Promise >= e.Epoch &&
 		(!r.Known || r.Position.Timeline != 0 && r.Position.LSN != 0)
 }
 
-// holdsData reports whether a report that counts comes from a data node that knows its position.
-func (t *Tally) holdsData(r *TimedReport) bool {
-	return t.counts(r) && r.Known && !t.State.Member(r.Inc).Witness
+// hasPosition reports whether a report that counts comes from a data node that knows its position.
+func (t *Tally) hasPosition(r *TimedReport) bool {
+	return t.isValid(r) && r.Known && !t.State.Member(r.Inc).Witness
 }
 
 // positionCounts reports whether the position of a report counts.
-func (t *Tally) positionCounts(r *TimedReport) bool { return t.holdsData(r) && t.ignored[r.Inc] == "" }
+func (t *Tally) positionCounts(r *TimedReport) bool {
+	return t.hasPosition(r) && t.ignored[r.Inc] == ""
+}
 
 // mayWin reports whether a node may become primary, whatever its position.
 func (t *Tally) mayWin(r *TimedReport) bool {
 	return r.Eligible && t.State.IsVoter(r.Inc) && (t.State.InSets(r.Inc) || t.forced)
 }
 
-// prefer ranks two nodes that may win: negative when a is preferred (PROTOCOL 5.4.a, 5.4.b).
-func (t *Tally) prefer(a, b *TimedReport) int {
+// compareCandidates ranks two nodes that may win: negative when a is preferred (PROTOCOL 5.4.a, 5.4.b).
+func (t *Tally) compareCandidates(a, b *TimedReport) int {
 	target, old := t.State.Election.Target, t.State.Primary()
 	return cmp.Or(
 		b.Position.Compare(a.Position),
-		trueFirst(t.outlasts(a.Inc), t.outlasts(b.Inc)),
+		trueFirst(t.survivesUpgrade(a.Inc), t.survivesUpgrade(b.Inc)),
 		trueFirst(a.Inc == target, b.Inc == target), // the node that an operator chose
-		cmp.Compare(t.differs(a.Inc), t.differs(b.Inc)),
+		cmp.Compare(t.penalty(a.Inc), t.penalty(b.Inc)),
 		cmp.Compare(b.Priority, a.Priority),
 		trueFirst(a.Running, b.Running), // a start takes longer than a promotion
 		trueFirst(a.Inc == old && a.Running && target == 0, b.Inc == old && b.Running && target == 0),
@@ -123,22 +125,22 @@ func trueFirst(a, b bool) int {
 	return 1
 }
 
-// first is the preferred one of the nodes that may win and whose report fits; nil: there is none.
-func (t *Tally) first(fits func(*TimedReport) bool) *TimedReport {
+// bestCandidate is the preferred one of the nodes that may win and whose report fits; nil: there is none.
+func (t *Tally) bestCandidate(fits func(*TimedReport) bool) *TimedReport {
 	var top *TimedReport
 	for i := range t.Reports {
 		r := &t.Reports[i]
-		if t.positionCounts(r) && t.mayWin(r) && fits(r) && (top == nil || t.prefer(r, top) < 0) {
+		if t.positionCounts(r) && t.mayWin(r) && fits(r) && (top == nil || t.compareCandidates(r, top) < 0) {
 			top = r
 		}
 	}
 	return top
 }
 
-// canTake reports whether a node can stream up to the best position. If there is a winner already, only a node whose
+// canCatchUp reports whether a node can stream up to the best position. If there is a winner already, only a node whose
 // versions fit the data better is worth the time.
-func (t *Tally) canTake(r *TimedReport) bool {
-	return t.linked(r.Inc) && t.reaches(r.Position, t.best) && (t.winner == nil || t.differs(r.Inc) < t.differs(t.winner.Inc))
+func (t *Tally) canCatchUp(r *TimedReport) bool {
+	return t.linked(r.Inc) && t.reaches(r.Position, t.best) && (t.winner == nil || t.penalty(r.Inc) < t.penalty(t.winner.Inc))
 }
 
 // reaches reports whether a node at pos is at end, or gets there by streaming. A node that has diverged does not.
@@ -147,61 +149,61 @@ func (t *Tally) reaches(pos, end Position) bool {
 	return pos == end || fit == FitPrefix
 }
 
-// differs is in how many ways a node's image differs from the one that made the data, as far as the node has said. An image that
+// penalty is in how many ways a node's image differs from the one that made the data, as far as the node has said. An image that
 // lacks what clients call is worse than any other (PROTOCOL 5.4.f). So is a Postgres that nobody could follow (12.2.d).
-func (t *Tally) differs(inc Incarnation) int {
+func (t *Tally) penalty(inc Incarnation) int {
 	p := t.peer(inc)
 	if p == nil || p.Status == nil {
 		return 0
 	}
 	if p.Status.Lacks || p.Status.Barred {
-		return lacking
+		return maxPenalty
 	}
 	return p.Status.Drawbacks()
 }
 
-const lacking = 1000 // more than a status can tell
+const maxPenalty = 1000 // more than a status can tell
 
-// ignore finds the nodes whose position is treated as unknown, and says why. WAL that only such a node holds would
+// ignoredPositions finds the nodes whose position is treated as unknown, and says why. WAL that only such a node holds would
 // keep the others from serving. None of it was acknowledged: the other reports cover the durability set by themselves,
 // and one of them may win. That does not hold in async mode, where a primary acknowledges alone.
-func (t *Tally) ignore() map[Incarnation]string {
+func (t *Tally) ignoredPositions() map[Incarnation]string {
 	if t.State.Async() {
-		return t.ignoreAsync()
+		return t.ignoredPositionsAsync()
 	}
-	deposed := func(i Incarnation) bool { return t.deposed(i) != "" }
-	withoutDeposed := t.suffice(deposed)
-	withoutGone := t.suffice(func(i Incarnation) bool { return deposed(i) || t.gone(i) != "" })
+	deposed := func(i Incarnation) bool { return t.deposedReason(i) != "" }
+	withoutDeposed := t.canElectWithout(deposed)
+	withoutGone := t.canElectWithout(func(i Incarnation) bool { return deposed(i) || t.unavailableReason(i) != "" })
 	ignored := map[Incarnation]string{}
 	for _, m := range t.State.Members {
-		if why := t.deposed(m.Inc); why != "" && withoutDeposed {
+		if why := t.deposedReason(m.Inc); why != "" && withoutDeposed {
 			ignored[m.Inc] = why
-		} else if why := t.gone(m.Inc); why != "" && withoutGone {
+		} else if why := t.unavailableReason(m.Inc); why != "" && withoutGone {
 			ignored[m.Inc] = why
 		}
 	}
 	return ignored
 }
 
-// ignoreAsync finds the nodes that may not win, and have gone. Nobody could win while such a node has the best position. F245 still goes by the primary's last known end.
-func (t *Tally) ignoreAsync() map[Incarnation]string {
+// ignoredPositionsAsync finds the nodes that may not win, and have gone. Nobody could win while such a node has the best position. F245 still goes by the primary's last known end.
+func (t *Tally) ignoredPositionsAsync() map[Incarnation]string {
 	ignored := map[Incarnation]string{}
 	for i := range t.Reports {
-		if r := &t.Reports[i]; t.holdsData(r) && !t.mayWin(r) && t.away(r.Inc) {
+		if r := &t.Reports[i]; t.hasPosition(r) && !t.mayWin(r) && t.isDisconnected(r.Inc) {
 			ignored[r.Inc] = "it has gone"
 		}
 	}
 	return ignored
 }
 
-func (t *Tally) away(inc Incarnation) bool {
+func (t *Tally) isDisconnected(inc Incarnation) bool {
 	p := t.peer(inc)
 	return p != nil && !p.Linked && p.LinkAge >= AwayAfter
 }
 
-// deposed says why the old primary should not win with WAL that it alone holds; empty: it may, or inc is another node
+// deposedReason says why the old primary should not win with WAL that it alone holds; empty: it may, or inc is another node
 // (docs/decisions/0002, 0006, 0015).
-func (t *Tally) deposed(inc Incarnation) string {
+func (t *Tally) deposedReason(inc Incarnation) string {
 	e := t.State.Election
 	switch {
 	case inc != t.State.Primary():
@@ -217,13 +219,13 @@ func (t *Tally) deposed(inc Incarnation) string {
 	return ""
 }
 
-// gone says why nobody can get a node's WAL; empty: somebody can (docs/decisions/0010, 0012). A node that starts again
+// unavailableReason says why nobody can get a node's WAL; empty: somebody can (docs/decisions/0010, 0012). A node that starts again
 // sends a new report.
-func (t *Tally) gone(inc Incarnation) string {
+func (t *Tally) unavailableReason(inc Incarnation) string {
 	if m := t.State.Member(inc); m != nil && m.Learner {
 		return "no commit was ever acknowledged by a read replica"
 	}
-	if t.away(inc) {
+	if t.isDisconnected(inc) {
 		return "it has gone"
 	}
 	if slices.Contains(t.FailedDonors, inc) {
@@ -232,14 +234,14 @@ func (t *Tally) gone(inc Incarnation) string {
 	return ""
 }
 
-// suffice reports whether the election can do without some nodes: the others cover the durability set, and one of them may win.
-func (t *Tally) suffice(without func(Incarnation) bool) bool {
+// canElectWithout reports whether the election can do without some nodes: the others cover the durability set, and one of them may win.
+func (t *Tally) canElectWithout(without func(Incarnation) bool) bool {
 	var others []*TimedReport
 	var who []Incarnation
 	var best Position
 	for i := range t.Reports {
-		if r := &t.Reports[i]; t.holdsData(r) && !without(r.Inc) {
-			others, who, best = append(others, r), append(who, r.Inc), further(best, r.Position)
+		if r := &t.Reports[i]; t.hasPosition(r) && !without(r.Inc) {
+			others, who, best = append(others, r), append(who, r.Inc), maxPosition(best, r.Position)
 		}
 	}
 	return t.State.Covered(who) && slices.ContainsFunc(others, func(r *TimedReport) bool { return t.mayWin(r) && t.reaches(r.Position, best) })
@@ -251,7 +253,7 @@ func (v *LeaderView) Enough() bool {
 		return false
 	}
 	t := v.tally()
-	return t.State.HasMajority(t.voters) && t.decisive() && !t.leased()
+	return t.State.HasMajority(t.voters) && t.decisive() && !t.oldLeaseMayRun()
 }
 
 // decisive reports whether the positions contain every acknowledged commit. The old primary's position alone does too,
@@ -260,8 +262,8 @@ func (t *Tally) decisive() bool {
 	return t.forced || t.State.Covered(t.known) || t.PhaseAge >= PrimaryAlone && t.State.Decisive(t.known)
 }
 
-// leased reports whether the old primary may still hold a lease.
-func (t *Tally) leased() bool { return t.wait == WaitLease && t.leaseLeft > 0 }
+// oldLeaseMayRun reports whether the old primary may still hold a lease.
+func (t *Tally) oldLeaseMayRun() bool { return t.wait == WaitLease && t.leaseLeft > 0 }
 
 // leaseWait says how the old primary's lease ends, and how long it may still last (PROTOCOL 5.3.c).
 func (t *Tally) leaseWait() (Wait, time.Duration) {
@@ -274,13 +276,13 @@ func (t *Tally) leaseWait() (Wait, time.Duration) {
 	var left time.Duration
 	for i := range t.Reports {
 		r := &t.Reports[i]
-		if !t.counts(r) {
+		if !t.isValid(r) {
 			continue
 		}
 		if r.Inc == old && r.Killed {
 			return WaitOwnFence, 0
 		}
-		if !t.State.votesSomewhere(r.Inc) {
+		if !t.State.votesInAnyConfig(r.Inc) {
 			continue
 		}
 		left = max(left, LeaseOver(r.Report)-r.Age)
@@ -323,7 +325,7 @@ var electionTable = []Rule[Tally, LeaderOutcome]{
 	},
 	{
 		"F230", "5.3.c, 4.4", "no lease of the old epoch may outlive the election",
-		(*Tally).leased,
+		(*Tally).oldLeaseMayRun,
 		func(t *Tally) LeaderOutcome {
 			return wait(fmt.Sprintf("waiting %d ms for the old primary's lease to end", t.leaseLeft.Milliseconds()))
 		},
@@ -331,7 +333,7 @@ var electionTable = []Rule[Tally, LeaderOutcome]{
 	{
 		"F240", "5.3.d", "to wait a moment for a better position costs less than a rewind",
 		func(t *Tally) bool {
-			return t.EnoughFor < t.betterWait() && t.mayImprove() || t.EnoughFor < TargetWait && t.targetSilent()
+			return t.EnoughFor < t.betterWait() && t.mayImprove() || t.EnoughFor < TargetWait && t.awaitsTarget()
 		},
 		func(t *Tally) LeaderOutcome {
 			return wait(fmt.Sprintf("waiting up to %d ms for reports of linked members", t.betterWait().Milliseconds()))
@@ -350,7 +352,7 @@ var electionTable = []Rule[Tally, LeaderOutcome]{
 	},
 	{
 		"F248", "5.4.e, 5.4.f, 5.4.c", "a node with other versions than made the data wins only if nobody better may: one that is close takes its WAL first",
-		(*Tally).mayReplace, (*Tally).catchUp,
+		(*Tally).mayReplaceWinner, (*Tally).catchUp,
 	},
 	{
 		"F250", "5.4.a, 5.4.b", "the best position wins",
@@ -365,7 +367,7 @@ var electionTable = []Rule[Tally, LeaderOutcome]{
 	{
 		"F270", "5.4.d", "nobody may win: say why",
 		func(*Tally) bool { return true },
-		(*Tally).whyNobody,
+		(*Tally).whyNoCandidate,
 	},
 }
 
@@ -373,7 +375,7 @@ var electionTable = []Rule[Tally, LeaderOutcome]{
 // node that says nothing at all is frozen or cut off, although its link still stands. One that is being copied will not know its position soon.
 func (t *Tally) mayImprove() bool {
 	return slices.ContainsFunc(t.Peers, func(p PeerView) bool {
-		return p.Linked && p.fresh() && !p.Status.Copying && t.State.InSets(p.Inc) && t.ignored[p.Inc] == "" && !slices.Contains(t.known, p.Inc)
+		return p.Linked && p.hasFreshStatus() && !p.Status.Copying && t.State.InSets(p.Inc) && t.ignored[p.Inc] == "" && !slices.Contains(t.known, p.Inc)
 	})
 }
 
@@ -393,24 +395,24 @@ func (t *Tally) betterWait() time.Duration {
 	return BetterWait
 }
 
-// targetSilent reports whether the node that an operator chose is linked and has still to report.
-func (t *Tally) targetSilent() bool {
+// awaitsTarget reports whether the node that an operator chose is linked and has still to report.
+func (t *Tally) awaitsTarget() bool {
 	target := t.State.Election.Target
 	return target != 0 && t.linked(target) && !slices.Contains(t.known, target)
 }
 
-// mayReplace reports whether the winner's versions differ from those that made the data, and the taker is only a moment
+// mayReplaceWinner reports whether the winner's versions differ from those that made the data, and the taker is only a moment
 // behind. Both must run: a start would cost more than the versions are worth. If the winner's image lacks what clients call, that is
 // worth more time, but not an outage without end.
-func (t *Tally) mayReplace() bool {
+func (t *Tally) mayReplaceWinner() bool {
 	w, n := t.winner, t.taker
 	if w == nil || n == nil || w.Inc == t.State.Election.Target {
 		return false
 	}
-	if t.differs(w.Inc) == lacking {
+	if t.penalty(w.Inc) == maxPenalty {
 		return t.EnoughFor < LacksWait
 	}
-	return t.differs(w.Inc) > 0 && w.Running && n.Running && t.EnoughFor < ReplaceWait && n.Position.LSN+SegmentBytes > w.Position.LSN
+	return t.penalty(w.Inc) > 0 && w.Running && n.Running && t.EnoughFor < ReplaceWait && n.Position.LSN+SegmentBytes > w.Position.LSN
 }
 
 func (t *Tally) catchUp() LeaderOutcome {
@@ -438,10 +440,10 @@ func (t *Tally) elect(rule RuleID, candidate Incarnation, why string) LeaderOutc
 }
 
 func (t *Tally) whyNotCovered() LeaderOutcome {
-	return wait(fmt.Sprintf("waiting for %s, which may hold acknowledged commits that nobody else has", t.unheard()))
+	return wait(fmt.Sprintf("waiting for %s, which may hold acknowledged commits that nobody else has", t.unreportedNames()))
 }
 
-func (t *Tally) whyNobody() LeaderOutcome {
+func (t *Tally) whyNoCandidate() LeaderOutcome {
 	text := "nobody may win:"
 	for _, r := range t.Reports {
 		why := r.WhyNot

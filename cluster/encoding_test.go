@@ -84,7 +84,7 @@ func TestSamplesAreComplete(t *testing.T) {
 				t.Errorf("%s: %v", name, err)
 			}
 		}
-		for _, path := range unset(v, name) {
+		for _, path := range zeroFields(v, name) {
 			if !strings.HasPrefix(path, name+".") || v.Type() != reflect.TypeFor[Command]() || strings.Count(path, ".") > 1 {
 				t.Errorf("%s is not set in the sample", path)
 			}
@@ -97,23 +97,23 @@ func TestSamplesAreComplete(t *testing.T) {
 	}
 }
 
-func unset(v reflect.Value, at string) []string {
+func zeroFields(v reflect.Value, at string) []string {
 	if v.IsZero() {
 		return []string{at}
 	}
 	var out []string
 	switch v.Kind() {
 	case reflect.Pointer:
-		return unset(v.Elem(), at)
+		return zeroFields(v.Elem(), at)
 	case reflect.Struct:
 		for i := range v.NumField() {
-			out = append(out, unset(v.Field(i), at+"."+v.Type().Field(i).Name)...)
+			out = append(out, zeroFields(v.Field(i), at+"."+v.Type().Field(i).Name)...)
 		}
 	case reflect.Slice:
 		if v.Len() == 0 {
 			return []string{at}
 		}
-		return unset(v.Index(0), at)
+		return zeroFields(v.Index(0), at)
 	default:
 	}
 	return out

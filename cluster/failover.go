@@ -93,10 +93,10 @@ func (v *LeaderView) electing() bool { return v.State.Phase == PhaseElecting }
 // FailoverTable is what the leader does about the primary while no election is open (PROTOCOL 5.1).
 func FailoverTable() []Rule[LeaderView, LeaderOutcome] { return failoverTable }
 
-var failoverTable = slices.Concat(beforeCauses, causes)
+var failoverTable = slices.Concat(inhibitRules, causeRules)
 
-// beforeCauses are the rows that keep the leader from opening an election.
-var beforeCauses = []Rule[LeaderView, LeaderOutcome]{
+// inhibitRules are the rows that keep the leader from opening an election.
+var inhibitRules = []Rule[LeaderView, LeaderOutcome]{
 	{
 		"F100", "9.3", "a founder that lost its volume before it had made the data will never have any",
 		(*LeaderView).founderLost,
@@ -114,9 +114,9 @@ var beforeCauses = []Rule[LeaderView, LeaderOutcome]{
 	},
 	{
 		"F310", "5.1.g", "a paused cluster records the cause and waits",
-		func(v *LeaderView) bool { return v.State.Paused && !v.requested() && v.cause() != "" },
+		func(v *LeaderView) bool { return v.State.Paused && !v.operatorRequested() && v.electionReason() != "" },
 		func(v *LeaderView) LeaderOutcome {
-			return LeaderOutcome{Why: "paused: " + v.cause() + ". " + WayOutOfPause, Trouble: true}
+			return LeaderOutcome{Why: "paused: " + v.electionReason() + ". " + WayOutOfPause, Trouble: true}
 		},
 	},
 }
@@ -124,16 +124,16 @@ var beforeCauses = []Rule[LeaderView, LeaderOutcome]{
 // WayOutOfPause is what ends the wait of a paused cluster without a primary.
 const WayOutOfPause = "`pgquorum switchover [NODE]` chooses a primary; `pgquorum resume` has the cluster choose one, now and later"
 
-// cause says why the leader would open an election if the cluster were not paused; empty: it would not.
-func (v *LeaderView) cause() string { return Decide(causes, v).Outcome.Why }
+// electionReason says why the leader would open an election if the cluster were not paused; empty: it would not.
+func (v *LeaderView) electionReason() string { return Decide(causeRules, v).Outcome.Why }
 
-// causes are the reasons to open an election, in their order.
-var causes = []Rule[LeaderView, LeaderOutcome]{
+// causeRules are the reasons to open an election, in their order.
+var causeRules = []Rule[LeaderView, LeaderOutcome]{
 	{
 		"F320", "5.1.d", "an operator wants an election or a switchover",
-		(*LeaderView).requested,
+		(*LeaderView).operatorRequested,
 		func(v *LeaderView) LeaderOutcome {
-			o := v.begin("F320", v.Down.Cause, v.primary()+": "+v.Down.Why)
+			o := v.proposeElection("F320", v.Down.Cause, v.primaryName()+": "+v.Down.Why)
 			if t := v.Down.Target; v.State.Member(t) != nil && (v.State.InSets(t) || v.Down.Cause == CauseUndo) {
 				o.Command.BeginElection.Target = t
 			}
@@ -142,38 +142,40 @@ var causes = []Rule[LeaderView, LeaderOutcome]{
 	},
 	{
 		"F330", "5.1.b", "the primary itself says that its Postgres has ended",
-		(*LeaderView).gaveUp,
-		func(v *LeaderView) LeaderOutcome { return v.begin("F330", CausePgDown, v.primary()+": "+v.Down.Why) },
+		(*LeaderView).primaryResigned,
+		func(v *LeaderView) LeaderOutcome {
+			return v.proposeElection("F330", CausePgDown, v.primaryName()+": "+v.Down.Why)
+		},
 	},
 	{
 		"F340", "5.1.c, 6", "every voter in reach saw the primary's PID 1 die",
 		(*LeaderView).allSawDeath,
 		func(v *LeaderView) LeaderOutcome {
-			return v.begin("F340", CauseEvidence, "every voter in reach saw "+v.primary()+"'s container die")
+			return v.proposeElection("F340", CauseEvidence, "every voter in reach saw "+v.primaryName()+"'s container die")
 		},
 	},
 	{
 		"F350", "5.1.a", "a majority of voters granted nothing for a whole lease",
 		(*LeaderView).leaseLapsed,
 		func(v *LeaderView) LeaderOutcome {
-			return v.begin("F350", CauseLeaseLapsed, fmt.Sprintf("no majority has granted %s a lease for %s", v.primary(), v.State.Lease()))
+			return v.proposeElection("F350", CauseLeaseLapsed, fmt.Sprintf("no majority has granted %s a lease for %s", v.primaryName(), v.State.Lease()))
 		},
 	},
 	{
 		"F360", "5.1.e", "the primary runs and is of no use, although others could serve",
 		func(v *LeaderView) bool { return v.Stuck() && v.StuckFor >= StatusFresh },
 		func(v *LeaderView) LeaderOutcome {
-			if p := v.peer(v.State.Primary()); p != nil && p.fresh() && p.Status.StuckWhy != "" {
-				return v.begin("F360", CauseNoProgress, v.primary()+": "+p.Status.StuckWhy)
+			if p := v.peer(v.State.Primary()); p != nil && p.hasFreshStatus() && p.Status.StuckWhy != "" {
+				return v.proposeElection("F360", CauseNoProgress, v.primaryName()+": "+p.Status.StuckWhy)
 			}
-			return v.begin("F360", CauseNoProgress, fmt.Sprintf("commits on %s have waited, or reach nobody, for %s", v.primary(), StuckDeadline))
+			return v.proposeElection("F360", CauseNoProgress, fmt.Sprintf("commits on %s have waited, or reach nobody, for %s", v.primaryName(), StuckDeadline))
 		},
 	},
 	{
 		"F370", "5.1.f", "the new primary does not serve in time",
-		(*LeaderView).tooLate,
+		(*LeaderView).promotionTimedOut,
 		func(v *LeaderView) LeaderOutcome {
-			return v.begin("F370", CauseTimeout, v.primary()+" does not get to serve")
+			return v.proposeElection("F370", CauseTimeout, v.primaryName()+" does not get to serve")
 		},
 	},
 	{
@@ -183,19 +185,21 @@ var causes = []Rule[LeaderView, LeaderOutcome]{
 	},
 }
 
-func (v *LeaderView) begin(rule RuleID, c Cause, detail string) LeaderOutcome {
+func (v *LeaderView) proposeElection(rule RuleID, c Cause, detail string) LeaderOutcome {
 	b := &BeginElection{Epoch: v.epoch() + 1, Cause: c, Rule: rule, Detail: detail}
 	return LeaderOutcome{Command: &Command{BeginElection: b}, Why: string(c) + ": " + detail}
 }
 
-// primary names the current epoch's primary.
-func (v *LeaderView) primary() string { return string(v.State.NameOf(v.State.Primary())) }
+// primaryName names the current epoch's primary.
+func (v *LeaderView) primaryName() string { return string(v.State.NameOf(v.State.Primary())) }
 
-// gaveUp reports whether the primary has said that it ends its epoch.
-func (v *LeaderView) gaveUp() bool { return v.Down != nil && v.Down.Epoch == v.epoch() }
+// primaryResigned reports whether the primary has said that it ends its epoch.
+func (v *LeaderView) primaryResigned() bool { return v.Down != nil && v.Down.Epoch == v.epoch() }
 
-// requested reports whether an operator wants the epoch to end.
-func (v *LeaderView) requested() bool { return v.gaveUp() && v.Down.Cause.ByOperator() }
+// operatorRequested reports whether an operator wants the epoch to end.
+func (v *LeaderView) operatorRequested() bool {
+	return v.primaryResigned() && v.Down.Cause.ByOperator()
+}
 
 // allSawDeath reports whether all voters that the leader can reach, a majority, have evidence that the primary's PID 1
 // has died in its present boot.
@@ -207,7 +211,7 @@ func (v *LeaderView) allSawDeath() bool {
 	var saw []Incarnation
 	for i := range v.Peers {
 		q := &v.Peers[i]
-		if !q.Linked || !v.State.votesSomewhere(q.Inc) {
+		if !q.Linked || !v.State.votesInAnyConfig(q.Inc) {
 			continue
 		}
 		if q.Inc == p.Inc || !q.Evidence.About(p.Inc, p.Boot) {
@@ -226,7 +230,7 @@ func (v *LeaderView) leaseLapsed() bool {
 	var lapsed []Incarnation
 	for i := range v.Peers {
 		q := &v.Peers[i]
-		if !q.fresh() || q.Status.Epoch != v.epoch() {
+		if !q.hasFreshStatus() || q.Status.Epoch != v.epoch() {
 			continue
 		}
 		age := time.Duration(q.Status.GrantAgeMS)*time.Millisecond + q.StatusAge
@@ -241,9 +245,9 @@ func (v *LeaderView) leaseLapsed() bool {
 // that all nodes share answers again, because they do not tell that at the same time.
 func (v *LeaderView) Stuck() bool {
 	p := v.peer(v.State.Primary())
-	says := p != nil && p.fresh() && time.Duration(max(p.Status.StuckMS, p.Status.ShutMS))*time.Millisecond >= StuckDeadline
+	says := p != nil && p.hasFreshStatus() && time.Duration(max(p.Status.StuckMS, p.Status.ShutMS))*time.Millisecond >= StuckDeadline
 	if says && p.Status.Refuses != "" { // nobody waits, so who has just come back gets time to stream: the others would lack what clients can read (3.6.b)
-		return v.othersCould(StuckDeadline)
+		return v.othersCouldServe(StuckDeadline)
 	}
 	return (says || v.CutFor >= StuckDeadline) && v.OthersCould()
 }
@@ -252,22 +256,22 @@ func (v *LeaderView) Stuck() bool {
 // from it that its commits cannot reach a quorum. The primary may have its lease all the same, when a link is missing
 // between it and the leader only.
 func (v *LeaderView) CutOff() bool {
-	if p := v.peer(v.State.Primary()); v.State.Phase != PhasePromoted || v.State.Async() || v.State.D.K == 0 || p == nil || p.fresh() {
+	if p := v.peer(v.State.Primary()); v.State.Phase != PhasePromoted || v.State.Async() || v.State.D.K == 0 || p == nil || p.hasFreshStatus() {
 		return false
 	}
 	reached := 0
 	for _, inc := range v.State.D.Set {
 		q := v.peer(inc)
-		if inc != v.State.Primary() && (q == nil || !q.fresh() || q.Status.Streaming) {
+		if inc != v.State.Primary() && (q == nil || !q.hasFreshStatus() || q.Status.Streaming) {
 			reached++
 		}
 	}
 	return reached < v.State.D.K
 }
 
-// tooLate reports whether the primary has not promoted, or does not serve, within the deadline and the back-off (PROTOCOL 5.1.f). One that
+// promotionTimedOut reports whether the primary has not promoted, or does not serve, within the deadline and the back-off (PROTOCOL 5.1.f). One that
 // is heard is at work: where it takes long because of load, another election takes longer. So it does where WAL is being replayed.
-func (v *LeaderView) tooLate() bool {
+func (v *LeaderView) promotionTimedOut() bool {
 	p := v.peer(v.State.Primary())
 	age, limit := v.EpochAge-v.Replayed, StuckDeadline
 	if p == nil || p.Status == nil || p.StatusAge >= PromoteDeadline {
@@ -281,10 +285,10 @@ func (v *LeaderView) tooLate() bool {
 }
 
 // OthersCould reports whether a majority of voters and a covering set of data nodes are linked without the primary.
-func (v *LeaderView) OthersCould() bool { return v.othersCould(0) }
+func (v *LeaderView) OthersCould() bool { return v.othersCouldServe(0) }
 
-// othersCould leaves out who has not been linked for so long. A node whose disk hangs, or whose Postgres does, could not serve either.
-func (v *LeaderView) othersCould(linked time.Duration) bool {
+// othersCouldServe leaves out who has not been linked for so long. A node whose disk hangs, or whose Postgres does, could not serve either.
+func (v *LeaderView) othersCouldServe(linked time.Duration) bool {
 	var voters, data []Incarnation
 	for i := range v.Peers {
 		q := &v.Peers[i]
@@ -292,7 +296,7 @@ func (v *LeaderView) othersCould(linked time.Duration) bool {
 			continue
 		}
 		voters = append(voters, q.Inc)
-		if q.fresh() && q.Status.Eligible && q.Status.Known && q.Status.StuckWhy == "" {
+		if q.hasFreshStatus() && q.Status.Eligible && q.Status.Known && q.Status.StuckWhy == "" {
 			data = append(data, q.Inc)
 		}
 	}
@@ -313,8 +317,8 @@ func (v *LeaderView) linked(inc Incarnation) bool {
 	return p != nil && p.Linked
 }
 
-// fresh reports whether the last status says something about now.
-func (p *PeerView) fresh() bool { return p.Status != nil && p.StatusAge <= StatusFresh }
+// hasFreshStatus reports whether the last status says something about now.
+func (p *PeerView) hasFreshStatus() bool { return p.Status != nil && p.StatusAge <= StatusFresh }
 
 // NextBackoff is how long the n-th attempt in a row that did not get to serve delays the next (PROTOCOL 5.1.f).
 func NextBackoff(attempts int) time.Duration {

@@ -53,15 +53,15 @@ func (f Formed) Settings() []Setting {
 		{"PGQUORUM_CLUSTER", f.Cluster},
 		{"PGQUORUM_DURABILITY", string(f.Mode)},
 		{"PGQUORUM_LEASE", (time.Duration(f.LeaseMS) * time.Millisecond).String()},
-		{"PGQUORUM_FAST_FAILOVER", word(f.FastOff, "off", "on")},
-		{"PGQUORUM_FAILOVER", word(f.Paused, "manual", "auto")},
-		{"PGQUORUM_MAX_LAG", sizeText(f.MaxLag)},
+		{"PGQUORUM_FAST_FAILOVER", ifElse(f.FastOff, "off", "on")},
+		{"PGQUORUM_FAILOVER", ifElse(f.Paused, "manual", "auto")},
+		{"PGQUORUM_MAX_LAG", formatSize(f.MaxLag)},
 		{"PGQUORUM_RESTORE", cmp.Or(f.Restore, "not set")},
 	}
 }
 
-// sizeText writes a number of bytes in the largest unit of Postgres that needs no fraction.
-func sizeText(n uint64) string {
+// formatSize writes a number of bytes in the largest unit of Postgres that needs no fraction.
+func formatSize(n uint64) string {
 	units := []string{"B", "kB", "MB", "GB", "TB"}
 	i := 0
 	for n != 0 && n%1024 == 0 && i < len(units)-1 {
@@ -70,7 +70,7 @@ func sizeText(n uint64) string {
 	return strconv.FormatUint(n, 10) + units[i]
 }
 
-func word(b bool, yes, no string) string {
+func ifElse(b bool, yes, no string) string {
 	if b {
 		return yes
 	}
@@ -86,8 +86,8 @@ func JoinNames(names []NodeName, sep string) string {
 	return strings.Join(words, sep)
 }
 
-// difference says how the settings of two nodes differ; empty: they are the same.
-func difference(a, b Offer) string {
+// settingsDiff says how the settings of two nodes differ; empty: they are the same.
+func settingsDiff(a, b Offer) string {
 	var parts []string
 	theirs := b.Settings.Settings()
 	for i, s := range a.Settings.Settings() {
@@ -142,7 +142,7 @@ func Genesis(offers []Offer) (*State, error) {
 	var founder *Offer
 	for i := range offers {
 		o := &offers[i]
-		if err := o.fits(offers[:i]); err != nil {
+		if err := o.checkCompatible(offers[:i]); err != nil {
 			return nil, err
 		}
 		if !o.HasData {
@@ -150,7 +150,7 @@ func Genesis(offers []Offer) (*State, error) {
 		}
 		if o.Witness || o.Learner { // I7: the data may belong to a cluster
 			return nil, fmt.Errorf("form a cluster: %s is a %s and has data (system identifier %d); run it as a data node or empty its volume",
-				o.Name, word(o.Witness, "witness", "learner"), o.System)
+				o.Name, ifElse(o.Witness, "witness", "learner"), o.System)
 		}
 		if founder != nil {
 			return nil, fmt.Errorf("form a cluster: %s (system identifier %d) and %s (%d) both have data; keep the volume of one and empty the others",
@@ -171,8 +171,8 @@ func Genesis(offers []Offer) (*State, error) {
 	return genesisState(offers, founder, f), nil
 }
 
-// fits says why an offer cannot be in one cluster with those before it, which are sorted by name.
-func (o *Offer) fits(before []Offer) error {
+// checkCompatible says why an offer cannot be in one cluster with those before it, which are sorted by name.
+func (o *Offer) checkCompatible(before []Offer) error {
 	if o.Inc == 0 || slices.ContainsFunc(before, func(p Offer) bool { return p.Inc == o.Inc }) {
 		return fmt.Errorf("form a cluster: %s has incarnation %s, which is no other node's; its volume was copied: empty it", o.Name, o.Inc)
 	}
@@ -184,7 +184,7 @@ func (o *Offer) fits(before []Offer) error {
 		return fmt.Errorf("form a cluster: %s runs version %s and %s version %s: start every node with the same image",
 			first.Name, first.Version, o.Name, o.Version)
 	}
-	if d := difference(first, *o); d != "" {
+	if d := settingsDiff(first, *o); d != "" {
 		return fmt.Errorf("form a cluster: %s: make it the same on every node", d)
 	}
 	if o.Name == before[len(before)-1].Name {

@@ -81,11 +81,11 @@ func TestDifferenceNamesEverySetting(t *testing.T) {
 	for f := range reflect.TypeFor[Formed]().Fields() {
 		o := offersOf("a", "b", "c")
 		reflect.ValueOf(&o[1].Settings).Elem().FieldByName(f.Name).Set(reflect.ValueOf(changes[f.Name]))
-		if got := difference(o[0], o[1]); got != want[f.Name] {
+		if got := settingsDiff(o[0], o[1]); got != want[f.Name] {
 			t.Errorf("%s: %q, want %q", f.Name, got, want[f.Name])
 		}
 	}
-	if o := offersOf("a", "b"); difference(o[0], o[1]) != "" {
+	if o := offersOf("a", "b"); settingsDiff(o[0], o[1]) != "" {
 		t.Error("the same settings differ")
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// words are the known values of the string types.
-var words = map[reflect.Type][]string{
+// enumValues are the known values of the string types.
+var enumValues = map[reflect.Type][]string{
 	reflect.TypeFor[Phase]():      {string(PhaseBlank), string(PhaseElecting), string(PhasePromoting), string(PhasePromoted)},
 	reflect.TypeFor[Mode]():       {string(ModeQuorum), string(ModeAsync)},
 	reflect.TypeFor[ChangeKind](): {string(AddLearner), string(AddVoter), string(Remove)},
@@ -26,14 +26,14 @@ var words = map[reflect.Type][]string{
 	reflect.TypeFor[NodeName](): {"a", "b", "c", "d", "e"},
 }
 
-// wild fills v, field by field, with random values. They are near the limits and near one another, so that unforeseen
+// fillRandom fills v, field by field, with random values. They are near the limits and near one another, so that unforeseen
 // combinations occur. A new field needs no change here. States are not filled, because they must come from commands.
-func wild(t *rapid.T, v reflect.Value) {
+func fillRandom(t *rapid.T, v reflect.Value) {
 	switch v.Kind() {
 	case reflect.Bool:
 		v.SetBool(rapid.Bool().Draw(t, "bool"))
 	case reflect.Int, reflect.Int64, reflect.Int32:
-		v.SetInt(wildInt(t, v.Type()))
+		v.SetInt(randomInt(t, v.Type()))
 	case reflect.Uint64, reflect.Uint32, reflect.Uint8:
 		n := rapid.SampledFrom([]uint64{0, 1, 1, 2, 2, 3, 3, 4, 5, 50, 0x1000, 0x2000, math.MaxUint64}).Draw(t, "uint")
 		if v.Type() == reflect.TypeFor[Timeline]() {
@@ -41,7 +41,7 @@ func wild(t *rapid.T, v reflect.Value) {
 		}
 		v.SetUint(n & (math.MaxUint64 >> (64 - v.Type().Bits())))
 	case reflect.String:
-		if w := words[v.Type()]; w != nil && rapid.IntRange(0, 9).Draw(t, "known") > 0 {
+		if w := enumValues[v.Type()]; w != nil && rapid.IntRange(0, 9).Draw(t, "known") > 0 {
 			v.SetString(rapid.SampledFrom(w).Draw(t, "word"))
 		} else {
 			v.SetString(rapid.SampledFrom([]string{"", "x", "streaming"}).Draw(t, "text"))
@@ -49,18 +49,18 @@ func wild(t *rapid.T, v reflect.Value) {
 	case reflect.Pointer:
 		if v.Type() != reflect.TypeFor[*State]() && rapid.IntRange(0, 2).Draw(t, "nil") > 0 {
 			v.Set(reflect.New(v.Type().Elem()))
-			wild(t, v.Elem())
+			fillRandom(t, v.Elem())
 		}
 	case reflect.Slice:
 		s := reflect.MakeSlice(v.Type(), rapid.IntRange(0, 4).Draw(t, "len"), 4)
 		for i := range s.Len() {
-			wild(t, s.Index(i))
+			fillRandom(t, s.Index(i))
 		}
 		v.Set(s)
 	case reflect.Struct:
 		for i := range v.NumField() {
 			if v.Field(i).CanSet() {
-				wild(t, v.Field(i))
+				fillRandom(t, v.Field(i))
 			}
 		}
 	default:
@@ -68,7 +68,7 @@ func wild(t *rapid.T, v reflect.Value) {
 	}
 }
 
-func wildInt(t *rapid.T, typ reflect.Type) int64 {
+func randomInt(t *rapid.T, typ reflect.Type) int64 {
 	if typ == reflect.TypeFor[time.Duration]() {
 		return int64(rapid.SampledFrom([]time.Duration{-1, 0, 1, time.Millisecond, BetterWait, time.Second, 3 * time.Second, time.Hour, math.MaxInt64}).Draw(t, "age"))
 	}
@@ -78,18 +78,18 @@ func wildInt(t *rapid.T, typ reflect.Type) int64 {
 
 func draw[T any](t *rapid.T) T {
 	var x T
-	wild(t, reflect.ValueOf(&x).Elem())
+	fillRandom(t, reflect.ValueOf(&x).Elem())
 	return x
 }
 
-// drawWild is a command with random content. Half of these commands name the current epoch and its primary, so that they get
+// drawArbitraryCommand is a command with random content. Half of these commands name the current epoch and its primary, so that they get
 // past the first guards.
-func drawWild(t *rapid.T, s *State) Command {
+func drawArbitraryCommand(t *rapid.T, s *State) Command {
 	var c Command
 	v := reflect.ValueOf(&c).Elem()
 	f := v.Field(rapid.IntRange(0, v.NumField()-2).Draw(t, "field")) // At is the last one
 	f.Set(reflect.New(f.Type().Elem()))
-	wild(t, f.Elem())
+	fillRandom(t, f.Elem())
 	if rapid.Bool().Draw(t, "current") {
 		for name, value := range map[string]any{"Epoch": s.Epoch().Epoch, "From": s.Primary(), "Election": s.Election.Index} {
 			if x := f.Elem().FieldByName(name); x.IsValid() && x.Type() == reflect.TypeOf(value) {
@@ -103,8 +103,8 @@ func drawWild(t *rapid.T, s *State) Command {
 	return c
 }
 
-// lead is a random view of a state. Peers and reports are sorted, and each node has only one, as the agent guarantees.
-func lead(t *rapid.T, s *State) *LeaderView {
+// drawLeaderView is a random view of a state. Peers and reports are sorted, and each node has only one, as the agent guarantees.
+func drawLeaderView(t *rapid.T, s *State) *LeaderView {
 	v := draw[LeaderView](t)
 	v.State = s
 	slices.SortFunc(v.Peers, func(a, b PeerView) int { return compareInc(a.Inc, b.Inc) })

@@ -25,7 +25,7 @@ type NamedDuration struct {
 	MS   int64  `json:"ms"`
 }
 
-func (s *State) remember(d Decided) {
+func (s *State) appendHistory(d Decided) {
 	s.History = append(s.History, d)
 	if n := len(s.History) - historyMax; n > 0 {
 		s.History = slices.Delete(s.History, 0, n)

@@ -13,8 +13,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// walk applies random commands, mostly sensible ones, from a genesis of n nodes, and calls check after each.
-func walk(t *rapid.T, check func(before, after *State, c string)) *State {
+// randomWalk applies random commands, mostly sensible ones, from a genesis of n nodes, and calls check after each.
+func randomWalk(t *rapid.T, check func(before, after *State, c string)) *State {
 	f := Formed{Cluster: "t", LeaseMS: 2000, Mode: ModeQuorum}
 	n := rapid.IntRange(1, 4).Draw(t, "nodes")
 	var offers []Offer
@@ -130,15 +130,15 @@ func drawElect(t *rapid.T, s *State) Command {
 // TestInvariantsOfState checks the invariants in every state that random commands lead to.
 func TestInvariantsOfState(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		walk(t, func(before, s *State, what string) {
-			if why := broken(before, s); why != "" {
+		randomWalk(t, func(before, s *State, what string) {
+			if why := brokenInvariant(before, s); why != "" {
 				t.Fatalf("%s: %s\n%s", what, why, s.Encode())
 			}
 		})
 	})
 }
 
-func broken(before, s *State) string {
+func brokenInvariant(before, s *State) string {
 	a, b := before.Epoch(), s.Epoch()
 	if b.Epoch < a.Epoch || b.Epoch > a.Epoch+1 || s.HighestTL < before.HighestTL || b.Epoch > a.Epoch && b.Timeline <= before.HighestTL {
 		return "epochs and timelines only grow (I3)"
@@ -155,7 +155,7 @@ func broken(before, s *State) string {
 				return fmt.Sprintf("%s is in a set and no data voter (9.8)", i)
 			}
 		}
-		if d.K < 0 || d.K >= len(d.Set) || !ascending(d.Set) {
+		if d.K < 0 || d.K >= len(d.Set) || !strictlyAscending(d.Set) {
 			return "a set nobody can meet"
 		}
 	}
@@ -188,7 +188,7 @@ func broken(before, s *State) string {
 // the voters and settle a change (3.3.b).
 func TestNothingStaysOpen(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		s := walk(t, func(_, _ *State, _ string) {})
+		s := randomWalk(t, func(_, _ *State, _ string) {})
 		e := s.Epoch()
 		if s.Phase == PhaseElecting {
 			return
@@ -216,7 +216,7 @@ func TestNothingStaysOpen(t *testing.T) {
 // TestMembershipProposalsPass checks that the guards accept what the membership table proposes.
 func TestMembershipProposalsPass(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		s := walk(t, func(_, _ *State, _ string) {})
+		s := randomWalk(t, func(_, _ *State, _ string) {})
 		v := LeaderView{State: s, Self: drawInc(t), LeaderAge: time.Minute, EpochAge: time.Minute, Degrade: time.Minute}
 		v.ShortFor = time.Duration(rapid.IntRange(0, 1).Draw(t, "short")) * time.Minute
 		primary := &Status{Epoch: s.Epoch().Epoch, Serving: true, Streaming: true, Position: Position{1, 0x1000}}

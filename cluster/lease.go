@@ -108,7 +108,7 @@ func MayGrant(s *State, self, from Incarnation, promise Epoch, r Renew) bool {
 			return false
 		}
 	}
-	return s.votesSomewhere(self) && promise <= r.Epoch && e.Epoch == r.Epoch && e.Primary == from &&
+	return s.votesInAnyConfig(self) && promise <= r.Epoch && e.Epoch == r.Epoch && e.Primary == from &&
 		s.Phase != PhaseElecting
 }
 
@@ -126,7 +126,7 @@ const (
 	LeaseMaxMS = 60000
 )
 
-func (s *State) setLease(index uint64, c SetLease) (string, error) {
+func (s *State) applySetLease(index uint64, c SetLease) (string, error) {
 	if c.LeaseMS < LeaseMinMS || c.LeaseMS > LeaseMaxMS {
 		return "", fmt.Errorf("lease of %d ms is outside %d..%d", c.LeaseMS, LeaseMinMS, LeaseMaxMS)
 	}
@@ -136,6 +136,6 @@ func (s *State) setLease(index uint64, c SetLease) (string, error) {
 	d := fmt.Sprintf("the lease of %d ms becomes %d ms", s.LeaseMS, c.LeaseMS)
 	s.LongestMS = max(s.LongestMS, s.LeaseMS, c.LeaseMS)
 	s.LeaseMS = c.LeaseMS
-	s.remember(Decided{Index: index, Epoch: s.Epoch().Epoch, What: "set_lease", Rule: c.Rule, Detail: d})
+	s.appendHistory(Decided{Index: index, Epoch: s.Epoch().Epoch, What: "set_lease", Rule: c.Rule, Detail: d})
 	return d, nil
 }

@@ -45,9 +45,9 @@ const LevelForced = 4
 // LevelNames is the level from which operators may add and remove names.
 const LevelNames = 4
 
-// since is the level from which a command or a change of members has an effect, by the kind of its event. Those that are
+// commandLevels is the level from which a command or a change of members has an effect, by the kind of its event. Those that are
 // not listed have one at every level.
-var since = map[string]int{"order_name": LevelNames, "finish_upgrade": LevelUpgrade, "claim_archive": LevelClaims, "move_archive": LevelClaims}
+var commandLevels = map[string]int{"order_name": LevelNames, "finish_upgrade": LevelUpgrade, "claim_archive": LevelClaims, "move_archive": LevelClaims}
 
 // Program is the build that a node runs.
 type Program struct {
@@ -83,9 +83,9 @@ func (s *State) Needs() Program {
 	return p
 }
 
-// raise puts the newest level in force that every member knows. A level never goes down again (PROTOCOL 2.5.b). Quarantined
+// raiseLevel puts the newest level in force that every member knows. A level never goes down again (PROTOCOL 2.5.b). Quarantined
 // members do not count: they take no part, and come back as new members. It returns what the entry's event should add.
-func (s *State) raise(index uint64) string {
+func (s *State) raiseLevel(index uint64) string {
 	all := math.MaxInt
 	for i := range s.Members {
 		if m := &s.Members[i]; !m.Quarantined {
@@ -97,14 +97,14 @@ func (s *State) raise(index uint64) string {
 	}
 	s.Level = all
 	d := fmt.Sprintf("every member knows the rules of level %d: they are in force", all)
-	s.remember(Decided{Index: index, Epoch: s.Epoch().Epoch, What: "level", Detail: d})
+	s.appendHistory(Decided{Index: index, Epoch: s.Epoch().Epoch, What: "level", Detail: d})
 	return "; " + d
 }
 
-// inForce refuses a command of a level that is not in force yet, because nodes with an older program do not know it
+// checkLevel refuses a command of a level that is not in force yet, because nodes with an older program do not know it
 // (PROTOCOL 2.5.a).
-func (s *State) inForce(kind string) error {
-	if need := since[kind]; s.Level < need {
+func (s *State) checkLevel(kind string) error {
+	if need := commandLevels[kind]; s.Level < need {
 		return fmt.Errorf("it counts from level %d on, and level %d is in force", need, s.Level)
 	}
 	return nil

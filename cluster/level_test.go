@@ -10,8 +10,8 @@ import (
 // TestNewCommandWaitsForItsLevel checks that a command that is listed in since has no effect before every member knows it, on
 // old and new programs alike (PROTOCOL 2.5.a). The transcript testdata/apply/levels.txt shows how a level comes into force.
 func TestNewCommandWaitsForItsLevel(t *testing.T) {
-	since["pause"], since["add_learner"] = Level+1, Level+1
-	defer func() { delete(since, "pause"); delete(since, "add_learner") }()
+	commandLevels["pause"], commandLevels["add_learner"] = Level+1, Level+1
+	defer func() { delete(commandLevels, "pause"); delete(commandLevels, "add_learner") }()
 	pause := Command{Pause: &Pause{Paused: true}}
 	add := MemberChange{Kind: AddLearner, Epoch: 2, Member: Member{Inc: 4, Name: "d", Program: program(Level + 1)}}
 	s := baseState()

@@ -133,8 +133,8 @@ func (s *State) WentOn(end Position) (first Epoch, lossy bool) {
 	return first, lossy
 }
 
-// foldEpochs keeps the list of epochs bounded. The ancestors that it drops from the list stay in Base.
-func (s *State) foldEpochs() {
+// compactEpochs keeps the list of epochs bounded. The ancestors that it drops from the list stay in Base.
+func (s *State) compactEpochs() {
 	for len(s.Epochs) > epochsMax {
 		lin := s.Lineage()
 		first := s.Epochs[1]

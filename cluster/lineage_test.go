@@ -9,16 +9,16 @@ import (
 	"pgregory.net/rapid"
 )
 
-// history is a node's WAL, written out: for each byte the timeline on which it was written. An end of WAL at LSN n is a length
+// walBytes is a node's WAL, written out: for each byte the timeline on which it was written. An end of WAL at LSN n is a length
 // of n.
-type history []Timeline
+type walBytes []Timeline
 
-func (h history) end() Position { return Position{h[len(h)-1], LSN(len(h))} }
+func (h walBytes) end() Position { return Position{h[len(h)-1], LSN(len(h))} }
 
-func (h history) prefixOf(o history) bool { return h.common(o) == len(h) }
+func (h walBytes) prefixOf(o walBytes) bool { return h.common(o) == len(h) }
 
 // common is how many bytes both have in common.
-func (h history) common(o history) int {
+func (h walBytes) common(o walBytes) int {
 	n := 0
 	for n < len(h) && n < len(o) && h[n] == o[n] {
 		n++
@@ -26,20 +26,20 @@ func (h history) common(o history) int {
 	return n
 }
 
-func (h history) grow(tl Timeline, n int) history {
-	g := append(history(nil), h...)
+func (h walBytes) grow(tl Timeline, n int) walBytes {
+	g := append(walBytes(nil), h...)
 	for range n {
 		g = append(g, tl)
 	}
 	return g
 }
 
-// reign elects and promotes a primary in the replicated state.
-func reign(t testing.TB, s *State, at Position) {
+// appendEpoch elects and promotes a primary in the replicated state.
+func appendEpoch(t testing.TB, s *State, at Position) {
 	e := s.Epoch()
 	s.Epochs = append(s.Epochs, EpochRecord{Epoch: e.Epoch + 1, Primary: 1, Timeline: s.HighestTL + 1, Elected: at, Promoted: true})
 	s.HighestTL++
-	s.foldEpochs()
+	s.compactEpochs()
 	if len(s.Epochs) > epochsMax {
 		t.Fatalf("%d epochs kept", len(s.Epochs))
 	}
@@ -51,11 +51,11 @@ func TestCheckAttachAgainstBytes(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		first := Timeline(rapid.IntRange(1, 3).Draw(t, "first"))
 		s := &State{HighestTL: first, Epochs: []EpochRecord{{Epoch: 1, Primary: 1, Timeline: first, Promoted: true}}}
-		wals := []history{history(nil).grow(first, rapid.IntRange(1, 5).Draw(t, "bytes"))}
+		wals := []walBytes{walBytes(nil).grow(first, rapid.IntRange(1, 5).Draw(t, "bytes"))}
 		for range rapid.IntRange(0, 7).Draw(t, "reigns") {
 			w := rapid.SampledFrom(wals).Draw(t, "winner")
 			w = w[:rapid.IntRange(1, len(w)).Draw(t, "held")]
-			reign(nil, s, w.end())
+			appendEpoch(nil, s, w.end())
 			wals = append(wals, w.grow(s.HighestTL, rapid.IntRange(1, 5).Draw(t, "bytes")))
 		}
 		up := wals[len(wals)-1]
@@ -73,7 +73,7 @@ func TestCheckAttachAgainstBytes(t *testing.T) {
 	})
 }
 
-func checkClaim(t *rapid.T, s *State, up, w history) {
+func checkClaim(t *rapid.T, s *State, up, w walBytes) {
 	fit, fork := s.FitsState(w.end(), up.end().LSN)
 	what := fmt.Sprintf("claim %v against %v: %s, fork %d", w, up, fit, fork)
 	if (fit == FitPrefix) != w.prefixOf(up) {
@@ -97,7 +97,7 @@ func TestFoldedLineage(t *testing.T) {
 		if i%7 == 3 && i > 3 { // nobody has the WAL of the last epoch: it is void
 			at = Position{s.Epoch().Elected.Timeline, s.Epoch().Elected.LSN + 1}
 		}
-		reign(t, s, at)
+		appendEpoch(t, s, at)
 		full.Epochs = append(full.Epochs, s.Epoch())
 	}
 	got, want := s.Lineage(), full.Lineage()
@@ -144,7 +144,7 @@ func TestAssignedTimelines(t *testing.T) {
 				t.Fatalf("after %d, with %d seen: %d, which is assigned: %v, and so is the one after: %v", last, high, next, s.Assigned(next), s.Assigned(next+1))
 			}
 			s.Epochs = append(s.Epochs, EpochRecord{Epoch: Epoch(i + 2), Timeline: next, Elected: Position{last, 1}})
-			s.foldEpochs()
+			s.compactEpochs()
 		}
 		if !s.Assigned(5) || !s.Assigned(first) || !s.Assigned(0) || s.Assigned(first+1) && first+1 != 5 {
 			t.Errorf("founded on %d: ancestors and epochs are assigned, the rest is not", first)

@@ -22,16 +22,16 @@ const (
 // no attention (PROTOCOL 3.3, 7, 9.4 to 9.8).
 func MembershipTable() []Rule[LeaderView, LeaderOutcome] { return membershipTable }
 
-var membershipTable = slices.Concat(membershipFirst(), membershipSteps())
+var membershipTable = slices.Concat(membershipPreconditions(), membershipSteps())
 
-// membershipFirst are the rows that go before any change of members.
-func membershipFirst() []Rule[LeaderView, LeaderOutcome] {
+// membershipPreconditions are the rows that go before any change of members.
+func membershipPreconditions() []Rule[LeaderView, LeaderOutcome] {
 	return []Rule[LeaderView, LeaderOutcome]{
 		{
 			"M090", "2.4, 4.7", "every voter was started with another length of the lease: put it in force, also before the primary serves",
-			func(v *LeaderView) bool { return v.askedLease() != 0 },
+			func(v *LeaderView) bool { return v.requestedLease() != 0 },
 			func(v *LeaderView) LeaderOutcome {
-				l := v.askedLease()
+				l := v.requestedLease()
 				return LeaderOutcome{
 					Command: &Command{SetLease: &SetLease{LeaseMS: l, Was: v.State.LeaseMS, Rule: "M090"}},
 					Why:     fmt.Sprintf("every voter asks for a lease of %d ms instead of %d", l, v.State.LeaseMS),
@@ -45,21 +45,21 @@ func membershipFirst() []Rule[LeaderView, LeaderOutcome] {
 		},
 		{
 			"M110", "7.1", "raft's leader leaves the primary's node, so that no single failure needs two elections",
-			func(v *LeaderView) bool { return v.State.Primary() == v.Self && v.transferTo() != 0 },
+			func(v *LeaderView) bool { return v.State.Primary() == v.Self && v.transferTarget() != 0 },
 			func(v *LeaderView) LeaderOutcome {
-				return LeaderOutcome{Transfer: v.transferTo(), Why: "raft leadership leaves the primary's node"}
+				return LeaderOutcome{Transfer: v.transferTarget(), Why: "raft leadership leaves the primary's node"}
 			},
 		},
 		{
 			"M115", "9.13", "raft's leader does not remove itself: it hands leadership over first",
-			func(v *LeaderView) bool { return v.State.Dismissed(v.State.NameOf(v.Self)) && v.transferTo() != 0 },
+			func(v *LeaderView) bool { return v.State.Dismissed(v.State.NameOf(v.Self)) && v.transferTarget() != 0 },
 			func(v *LeaderView) LeaderOutcome {
-				return LeaderOutcome{Transfer: v.transferTo(), Why: "raft leadership leaves a node that is to be removed"}
+				return LeaderOutcome{Transfer: v.transferTarget(), Why: "raft leadership leaves a node that is to be removed"}
 			},
 		},
 		{
 			"M120", "3.3.d", "a member that a pending change needs is lost: take the change back",
-			(*LeaderView).pendingLost,
+			(*LeaderView).pendingMemberLost,
 			func(v *LeaderView) LeaderOutcome {
 				return LeaderOutcome{Why: "a member that the new durability set needs is gone", Command: &Command{RevertD: &RevertD{Epoch: v.epoch(), Rule: "M120"}}}
 			},
@@ -77,33 +77,45 @@ func membershipSteps() []Rule[LeaderView, LeaderOutcome] {
 	return []Rule[LeaderView, LeaderOutcome]{
 		{
 			"M210", "9.7, 9.8, 9.13", "a member that is replaced, or removed by an operator, leaves the durability set first",
-			func(v *LeaderView) bool { o := v.leaving(); return o != nil && v.State.InSets(o.Inc) },
-			func(v *LeaderView) LeaderOutcome { return v.change("M210", v.State.D.Without(v.leaving().Inc)) },
+			func(v *LeaderView) bool { o := v.memberToRemove(); return o != nil && v.State.InSets(o.Inc) },
+			func(v *LeaderView) LeaderOutcome {
+				return v.proposeDurability("M210", v.State.D.Without(v.memberToRemove().Inc))
+			},
 		},
 		{
 			"M220", "9.7, 9.8, 9.13", "then it leaves the cluster",
-			func(v *LeaderView) bool { return v.leaving() != nil },
-			func(v *LeaderView) LeaderOutcome { return v.member("M220", Remove, *v.leaving()) },
+			func(v *LeaderView) bool { return v.memberToRemove() != nil },
+			func(v *LeaderView) LeaderOutcome { return v.proposeMemberChange("M220", Remove, *v.memberToRemove()) },
 		},
 		{
 			"M230", "9.5", "a new node becomes a learner",
-			func(v *LeaderView) bool { return v.newcomer() != nil },
-			func(v *LeaderView) LeaderOutcome { return v.member("M230", AddLearner, *v.newcomer()) },
+			func(v *LeaderView) bool { return v.memberToAdd() != nil },
+			func(v *LeaderView) LeaderOutcome { return v.proposeMemberChange("M230", AddLearner, *v.memberToAdd()) },
 		},
 		{
 			"M310", "9.6", "a learner that streams and is close becomes a voter",
-			func(v *LeaderView) bool { return v.ready(false) != 0 },
-			func(v *LeaderView) LeaderOutcome { return v.member("M310", AddVoter, *v.State.Member(v.ready(false))) },
+			func(v *LeaderView) bool { return v.caughtUpMember(false) != 0 },
+			func(v *LeaderView) LeaderOutcome {
+				return v.proposeMemberChange("M310", AddVoter, *v.State.Member(v.caughtUpMember(false)))
+			},
 		},
 		{
 			"M320", "9.4, 9.8", "a data voter that streams and is close joins the durability set",
-			func(v *LeaderView) bool { return v.ready(true) != 0 && v.sound(v.State.D.With(v.ready(true))) },
-			func(v *LeaderView) LeaderOutcome { return v.change("M320", v.State.D.With(v.ready(true))) },
+			func(v *LeaderView) bool {
+				return v.caughtUpMember(true) != 0 && v.addsNoQuarantined(v.State.D.With(v.caughtUpMember(true)))
+			},
+			func(v *LeaderView) LeaderOutcome {
+				return v.proposeDurability("M320", v.State.D.With(v.caughtUpMember(true)))
+			},
 		},
 		{
 			"M330", "3.4", "a pair has had one copy for PGQUORUM_DEGRADE: the one that does not stream leaves the durability set",
-			func(v *LeaderView) bool { return v.degrades() && len(v.State.D.Set) == 2 && v.idle() != 0 }, // with more, the way to fewer copies may need one that is away
-			func(v *LeaderView) LeaderOutcome { return v.change("M330", v.State.D.Without(v.idle())) },
+			func(v *LeaderView) bool {
+				return v.shouldDegrade() && len(v.State.D.Set) == 2 && v.nonStreamingMember() != 0
+			}, // with more, the way to fewer copies may need one that is away
+			func(v *LeaderView) LeaderOutcome {
+				return v.proposeDurability("M330", v.State.D.Without(v.nonStreamingMember()))
+			},
 		},
 		{
 			"M999", "", "nothing to do", func(*LeaderView) bool { return true },
@@ -112,9 +124,9 @@ func membershipSteps() []Rule[LeaderView, LeaderOutcome] {
 	}
 }
 
-// askedLease is the L that all voters ask for, if it is not the one in force; zero: there is none. While one voter is not
+// requestedLease is the L that all voters ask for, if it is not the one in force; zero: there is none. While one voter is not
 // linked, or still asks for the old L, nothing changes. An old status will do: a node asks for the same L as long as it runs.
-func (v *LeaderView) askedLease() int64 {
+func (v *LeaderView) requestedLease() int64 {
 	var l int64
 	for i, inc := range v.State.Voters() {
 		q := v.peer(inc)
@@ -131,22 +143,22 @@ func (v *LeaderView) askedLease() int64 {
 
 func (v *LeaderView) epoch() Epoch { return v.State.Epoch().Epoch }
 
-func (v *LeaderView) change(rule RuleID, d Durability) LeaderOutcome {
+func (v *LeaderView) proposeDurability(rule RuleID, d Durability) LeaderOutcome {
 	return LeaderOutcome{
 		Command: &Command{ChangeD: &ChangeD{Epoch: v.epoch(), D: d, Rule: rule}},
 		Why:     fmt.Sprintf("durability set changes to %d nodes, %d acknowledgements", len(d.Set), d.K),
 	}
 }
 
-func (v *LeaderView) member(rule RuleID, kind ChangeKind, m Member) LeaderOutcome {
+func (v *LeaderView) proposeMemberChange(rule RuleID, kind ChangeKind, m Member) LeaderOutcome {
 	return LeaderOutcome{
 		Conf: &MemberChange{Kind: kind, Member: m, Epoch: v.epoch(), Rule: rule},
 		Why:  fmt.Sprintf("%s %s", kind, m.Name),
 	}
 }
 
-// sound reports whether no new member of the set is quarantined. Otherwise the guard of ChangeD would refuse the set.
-func (v *LeaderView) sound(d Durability) bool {
+// addsNoQuarantined reports whether no new member of the set is quarantined. Otherwise the guard of ChangeD would refuse the set.
+func (v *LeaderView) addsNoQuarantined(d Durability) bool {
 	return !slices.ContainsFunc(d.Set, func(i Incarnation) bool {
 		m := v.State.Member(i)
 		return m == nil || m.Quarantined && !slices.Contains(v.State.D.Set, i)
@@ -156,24 +168,24 @@ func (v *LeaderView) sound(d Durability) bool {
 // primarySenders are the WAL senders of the primary, if it serves, must not serve yet, or cannot: a new member may be what it waits for.
 func (v *LeaderView) primarySenders() []Sender {
 	p := v.peer(v.State.Primary())
-	if p == nil || !p.fresh() || !p.Status.Serving && !v.State.NeedsCopy && v.EpochAge < ServeDeadline {
+	if p == nil || !p.hasFreshStatus() || !p.Status.Serving && !v.State.NeedsCopy && v.EpochAge < ServeDeadline {
 		return nil
 	}
 	return p.Status.Senders
 }
 
-// ready finds a node that streams from the primary and is close to it: a voter outside the Set, or a learner. Zero: there is
+// caughtUpMember finds a node that streams from the primary and is close to it: a voter outside the Set, or a learner. Zero: there is
 // none.
-func (v *LeaderView) ready(voter bool) Incarnation {
+func (v *LeaderView) caughtUpMember(voter bool) Incarnation {
 	senders := v.primarySenders()
 	p := v.peer(v.State.Primary())
 	for _, m := range v.State.Members {
 		q := v.peer(m.Inc)
-		if m.Witness && !m.Learner && !m.Voter && !voter && !m.Quarantined && !v.State.Dismissed(m.Name) && q != nil && q.Linked && q.fresh() {
+		if m.Witness && !m.Learner && !m.Voter && !voter && !m.Quarantined && !v.State.Dismissed(m.Name) && q != nil && q.Linked && q.hasFreshStatus() {
 			return m.Inc // it has nothing to stream
 		}
 		if m.Witness || m.Learner || m.Quarantined || v.State.Dismissed(m.Name) || m.Voter != voter || (voter && v.State.InSets(m.Inc)) || m.Inc == v.State.Primary() ||
-			q == nil || !q.Linked || !q.fresh() || !q.Status.Streaming || q.Status.Epoch != v.epoch() {
+			q == nil || !q.Linked || !q.hasFreshStatus() || !q.Status.Streaming || q.Status.Epoch != v.epoch() {
 			continue
 		}
 		if voter && q.Status.Backlog > SegmentBytes { // the change ends its stream, and it connects again only when all is replayed (5.5.g)
@@ -193,24 +205,24 @@ func (v *LeaderView) ready(voter bool) Incarnation {
 func (v *LeaderView) streams(inc Incarnation) bool {
 	p := v.peer(v.State.Primary())
 	name := SyncName(v.State.NameOf(inc), inc, v.epoch())
-	return p != nil && p.fresh() && slices.ContainsFunc(p.Status.Senders, func(s Sender) bool { return s.App == name && s.State == "streaming" })
+	return p != nil && p.hasFreshStatus() && slices.ContainsFunc(p.Status.Senders, func(s Sender) bool { return s.App == name && s.State == "streaming" })
 }
 
 // Short reports whether commits have too few standbys to return. An election or a primary that is not heard is no end of that: while
 // two data nodes do not reach each other, each may be elected in turn, and neither serves.
 func (v *LeaderView) Short() bool {
 	d := v.State.D
-	return !v.State.Async() && d.K > 0 && (v.electing() || v.copies(d) <= d.K)
+	return !v.State.Async() && d.K > 0 && (v.electing() || v.liveCopies(d) <= d.K)
 }
 
-// degrades reports whether the cluster should go on with fewer copies (PROTOCOL 3.4). A new epoch first gets time to find standbys.
-func (v *LeaderView) degrades() bool {
+// shouldDegrade reports whether the cluster should go on with fewer copies (PROTOCOL 3.4). A new epoch first gets time to find standbys.
+func (v *LeaderView) shouldDegrade() bool {
 	p := v.peer(v.State.Primary())
-	return v.Degrade != 0 && v.ShortFor >= v.Degrade && v.EpochAge >= ServeDeadline && !v.State.Paused && p != nil && p.fresh()
+	return v.Degrade != 0 && v.ShortFor >= v.Degrade && v.EpochAge >= ServeDeadline && !v.State.Paused && p != nil && p.hasFreshStatus()
 }
 
-// idle is the member of a durability set of two that does not stream; zero: it does.
-func (v *LeaderView) idle() Incarnation {
+// nonStreamingMember is the member of a durability set of two that does not stream; zero: it does.
+func (v *LeaderView) nonStreamingMember() Incarnation {
 	for _, inc := range v.State.D.Set {
 		if inc != v.State.Primary() && !v.streams(inc) {
 			return inc
@@ -219,15 +231,15 @@ func (v *LeaderView) idle() Incarnation {
 	return 0
 }
 
-// leaving finds a member that has to go: an operator has removed its name, or another volume runs under that name. The leader never
+// memberToRemove finds a member that has to go: an operator has removed its name, or another volume runs under that name. The leader never
 // removes itself.
-func (v *LeaderView) leaving() *Member {
+func (v *LeaderView) memberToRemove() *Member {
 	for i := range v.State.Members {
 		if m := &v.State.Members[i]; m.Inc != v.Self && v.State.Dismissed(m.Name) && v.WhyStays(m) == "" {
 			return m
 		}
 	}
-	return v.replaced()
+	return v.replacedMember()
 }
 
 // WhyStays says why an operator cannot remove a member now; empty: he can. Without it, the nodes in reach must still be a majority, and
@@ -248,20 +260,20 @@ func (v *LeaderView) WhyStays(m *Member) string {
 		return fmt.Sprintf("%d of the %d nodes that vote without it are in reach, and %d are needed: start the others, or remove them first",
 			len(others), left, Majority(left))
 	}
-	if p := v.peer(s.Primary()); slices.Contains(s.D.Set, m.Inc) && v.linked(m.Inc) && (p == nil || !p.fresh() || !p.Status.Serving) {
+	if p := v.peer(s.Primary()); slices.Contains(s.D.Set, m.Inc) && v.linked(m.Inc) && (p == nil || !p.hasFreshStatus() || !p.Status.Serving) {
 		return "no primary serves that could do without it: see pgquorum status, or stop it first"
 	}
 	d := s.D.Without(m.Inc)
-	if n := v.copies(d); slices.Contains(s.D.Set, m.Inc) && v.streams(m.Inc) && n <= d.K {
+	if n := v.liveCopies(d); slices.Contains(s.D.Set, m.Inc) && v.streams(m.Inc) && n <= d.K {
 		return fmt.Sprintf("without it each commit has to be on %d nodes with data, and %d are there: start the others, or remove them first", d.K+1, n)
 	}
 	return ""
 }
 
-// replaced finds a member that has gone, and whose name asks to join with a new incarnation.
-func (v *LeaderView) replaced() *Member {
+// replacedMember finds a member that has gone, and whose name asks to join with a new incarnation.
+func (v *LeaderView) replacedMember() *Member {
 	for i := range v.Peers {
-		j := v.joining(&v.Peers[i])
+		j := v.validJoin(&v.Peers[i])
 		if j == nil {
 			continue
 		}
@@ -282,23 +294,23 @@ func (v *LeaderView) founderLost() bool {
 	if v.State.Phase != PhaseBlank {
 		return false
 	}
-	o := v.replaced()
+	o := v.replacedMember()
 	return o != nil && o.Inc == v.State.Founder
 }
 
-// newcomer finds a node that asks to join under a name that no member has.
-func (v *LeaderView) newcomer() *Member {
+// memberToAdd finds a node that asks to join under a name that no member has.
+func (v *LeaderView) memberToAdd() *Member {
 	for i := range v.Peers {
-		if j := v.joining(&v.Peers[i]); j != nil && v.State.MemberNamed(j.Name) == nil {
+		if j := v.validJoin(&v.Peers[i]); j != nil && v.State.MemberNamed(j.Name) == nil {
 			return j
 		}
 	}
 	return nil
 }
 
-// joining is the member that a linked node asks to become; nil: it does not ask, or would be refused. A request that is
+// validJoin is the member that a linked node asks to become; nil: it does not ask, or would be refused. A request that is
 // refused must not be proposed, because it would be proposed for ever and nobody else would get in.
-func (v *LeaderView) joining(p *PeerView) *Member {
+func (v *LeaderView) validJoin(p *PeerView) *Member {
 	j := p.Join
 	if j == nil || j.Learner && v.State.Level < LevelLearner || !p.Linked || j.Inc != p.Inc || j.Inc == 0 || j.Name == "" || v.State.Member(j.Inc) != nil || v.State.WhyOut(j.Name, j.Inc) != "" ||
 		j.Meets(v.State.Needs()) != nil {
@@ -307,8 +319,8 @@ func (v *LeaderView) joining(p *PeerView) *Member {
 	return j
 }
 
-// copies is how many members of a durability set get the commits now, the primary included.
-func (v *LeaderView) copies(d Durability) int {
+// liveCopies is how many members of a durability set get the commits now, the primary included.
+func (v *LeaderView) liveCopies(d Durability) int {
 	n := 1
 	for _, i := range d.Set {
 		if i != v.State.Primary() && v.streams(i) {
@@ -321,12 +333,12 @@ func (v *LeaderView) copies(d Durability) int {
 // Blocked reports whether commits wait only because of a pending change.
 func (v *LeaderView) Blocked() bool {
 	p := v.State.Pending
-	return p != nil && v.copies(*p) <= p.K && v.copies(v.State.D) > v.State.D.K
+	return p != nil && v.liveCopies(*p) <= p.K && v.liveCopies(v.State.D) > v.State.D.K
 }
 
-// pendingLost reports whether a pending change needs a node that has been away for long: the one that it adds, or, while another one
+// pendingMemberLost reports whether a pending change needs a node that has been away for long: the one that it adds, or, while another one
 // leaves, one without which commits would wait.
-func (v *LeaderView) pendingLost() bool {
+func (v *LeaderView) pendingMemberLost() bool {
 	p := v.State.Pending
 	if p == nil || v.State.Reverting || !slices.Contains(v.State.D.Set, v.State.Primary()) {
 		return false
@@ -346,14 +358,14 @@ func (v *LeaderView) pendingLost() bool {
 	return false
 }
 
-// transferTo is a healthy voter that should lead raft instead of this node; zero: there is none.
-func (v *LeaderView) transferTo() Incarnation {
+// transferTarget is a healthy voter that should lead raft instead of this node; zero: there is none.
+func (v *LeaderView) transferTarget() Incarnation {
 	if v.LeaderAge < TransferAfter || v.TransferAge != 0 && v.TransferAge < TransferAgain {
 		return 0
 	}
 	for i := range v.Peers {
 		q := &v.Peers[i]
-		if q.Inc != v.Self && q.Linked && q.LinkAge >= TransferAfter && q.fresh() &&
+		if q.Inc != v.Self && q.Linked && q.LinkAge >= TransferAfter && q.hasFreshStatus() &&
 			!q.Status.Leaving && v.State.IsVoter(q.Inc) && !v.State.Member(q.Inc).Quarantined && !v.State.Dismissed(v.State.NameOf(q.Inc)) {
 			return q.Inc
 		}

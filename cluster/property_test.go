@@ -15,14 +15,14 @@ import (
 	"pgregory.net/rapid"
 )
 
-// entryOf is one entry of the log: a command or a change of members.
-type entryOf struct {
+// logEntry is one entry of the log: a command or a change of members.
+type logEntry struct {
 	index uint64
 	c     Command
 	conf  *MemberChange
 }
 
-func (e entryOf) apply(s *State) (*State, []Event) {
+func (e logEntry) apply(s *State) (*State, []Event) {
 	if e.conf != nil {
 		n, ev, ok := ApplyConf(s, e.index, *e.conf)
 		if ok == (ev[0].Kind == "rejected") {
@@ -33,27 +33,27 @@ func (e entryOf) apply(s *State) (*State, []Event) {
 	return Apply(s, e.index, e.c)
 }
 
-func drawEntry(t *rapid.T, s *State, index uint64) entryOf {
+func drawEntry(t *rapid.T, s *State, index uint64) logEntry {
 	switch rapid.IntRange(0, 7).Draw(t, "entry") {
 	case 0, 1:
 		m := drawConf(t, s)
-		return entryOf{index: index, conf: &m}
+		return logEntry{index: index, conf: &m}
 	case 2:
 		m := draw[MemberChange](t)
-		return entryOf{index: index, conf: &m}
+		return logEntry{index: index, conf: &m}
 	case 3, 4:
-		return entryOf{index: index, c: drawWild(t, s)}
+		return logEntry{index: index, c: drawArbitraryCommand(t, s)}
 	case 5:
 		if s.Phase == PhaseElecting {
-			return entryOf{index: index, c: drawRashElect(t, s)}
+			return logEntry{index: index, c: drawUncheckedElect(t, s)}
 		}
 	}
-	return entryOf{index: index, c: drawCommand(t, s)}
+	return logEntry{index: index, c: drawCommand(t, s)}
 }
 
-// drawRashElect is the Elect of a leader that checks nothing: it takes any reports, any of the best nodes and any reason not to
+// drawUncheckedElect is the Elect of a leader that checks nothing: it takes any reports, any of the best nodes and any reason not to
 // wait. The guards must refuse what a correct leader would not propose.
-func drawRashElect(t *rapid.T, s *State) Command {
+func drawUncheckedElect(t *rapid.T, s *State) Command {
 	c := &Elect{Epoch: s.Election.Epoch, Election: s.Election.Index, Wait: rapid.SampledFrom([]Wait{WaitLease, WaitLease, WaitOwnFence, WaitEvidence, WaitNone}).Draw(t, "wait")}
 	var best Position
 	for _, m := range s.Members {
@@ -74,8 +74,8 @@ func drawRashElect(t *rapid.T, s *State) Command {
 	return Command{Elect: c}
 }
 
-// genesis is a random cluster of one to five nodes, before or after the beginning of its first epoch.
-func genesis(t *rapid.T) *State {
+// drawGenesis is a random cluster of one to five nodes, before or after the beginning of its first epoch.
+func drawGenesis(t *rapid.T) *State {
 	f := Formed{Cluster: "t", LeaseMS: 2000, Mode: rapid.SampledFrom([]Mode{ModeQuorum, ModeQuorum, ModeAsync}).Draw(t, "mode")}
 	n := rapid.IntRange(1, 5).Draw(t, "nodes")
 	for i := range n {
@@ -109,7 +109,7 @@ func genesis(t *rapid.T) *State {
 // and one starts from a snapshot before each entry. They must have the same state, byte for byte. No entry may modify the old
 // state or break an invariant.
 func applyRandom(t *rapid.T) {
-	s := genesis(t)
+	s := drawGenesis(t)
 	for i := range rapid.IntRange(1, 30).Draw(t, "steps") {
 		frozen := s.Encode()
 		e := drawEntry(t, s, uint64(100+i))
@@ -130,11 +130,11 @@ func applyRandom(t *rapid.T) {
 			t.Fatalf("replicas differ: %s\n%s\n%s\n%s", d, n.Encode(), again.Encode(), fresh.Encode())
 		}
 		if n.Phase != PhaseBlank {
-			if why := broken(s, n); s.Phase != PhaseBlank && why != "" {
+			if why := brokenInvariant(s, n); s.Phase != PhaseBlank && why != "" {
 				t.Fatalf("%v: %s\n%s", ev, why, n.Encode())
 			}
 		}
-		if why := unlawful(s, n, e, ev[0]); why != "" {
+		if why := illegalTransition(s, n, e, ev[0]); why != "" {
 			t.Fatalf("%v: %s\n%s\n%s", ev, why, frozen, n.Encode())
 		}
 		s = n
@@ -149,8 +149,8 @@ var phases = map[Phase][]Phase{
 	PhasePromoting: {PhasePromoting, PhasePromoted, PhaseElecting},
 }
 
-// unlawful says which invariant the entry has broken; empty: none.
-func unlawful(before, s *State, e entryOf, ev Event) string {
+// illegalTransition says which invariant the entry has broken; empty: none.
+func illegalTransition(before, s *State, e logEntry, ev Event) string {
 	switch {
 	case !slices.Contains(phases[before.Phase], s.Phase):
 		return fmt.Sprintf("phase %s after %s (2.3)", s.Phase, before.Phase)
@@ -300,11 +300,11 @@ func leaseMayRun(before *State, c *Elect) string {
 	return ""
 }
 
-func TestApply(t *testing.T)  { often(t, applyRandom) }
-func TestDecide(t *testing.T) { often(t, decideRandom) }
+func TestApply(t *testing.T)  { checkRepeatedly(t, applyRandom) }
+func TestDecide(t *testing.T) { checkRepeatedly(t, decideRandom) }
 
-// often checks a property five times as often as one check does.
-func often(t *testing.T, property func(*rapid.T)) {
+// checkRepeatedly checks a property five times as often as one check does.
+func checkRepeatedly(t *testing.T, property func(*rapid.T)) {
 	for range 5 {
 		rapid.Check(t, property)
 	}
@@ -314,11 +314,11 @@ func often(t *testing.T, property func(*rapid.T)) {
 func TestDecideElects(t *testing.T) {
 	seen := map[RuleID]int{}
 	rapid.Check(t, func(t *rapid.T) {
-		s := genesis(t)
+		s := drawGenesis(t)
 		for i := range 6 {
 			s, _ = drawEntry(t, s, uint64(100+i)).apply(s)
 		}
-		seen[Failover(lead(t, s)).Rule]++
+		seen[Failover(drawLeaderView(t, s)).Rule]++
 	})
 	if len(seen) < 5 {
 		t.Errorf("random views decide by %v only", seen)
@@ -344,11 +344,11 @@ func addSeeds(f *testing.F) {
 // decideRandom asks every table for a random view of a random state. The table must decide the same twice, must not modify the
 // view, and must not propose what a guard refuses.
 func decideRandom(t *rapid.T) {
-	s := genesis(t)
+	s := drawGenesis(t)
 	for i := range rapid.IntRange(0, 12).Draw(t, "steps") {
 		s, _ = drawEntry(t, s, uint64(100+i)).apply(s)
 	}
-	v := lead(t, s)
+	v := drawLeaderView(t, s)
 	n := draw[NodeView](t)
 	n.State = s
 	frozen := fmt.Sprintf("%+v %+v %s", v.Peers, v.Reports, s.Encode())
@@ -357,7 +357,7 @@ func decideRandom(t *rapid.T) {
 		if again := decide(v); cmp.Diff(d, again) != "" {
 			t.Fatalf("decided twice: %+v, %+v", d, again)
 		}
-		proposable(t, s, d)
+		checkProposal(t, s, d)
 	}
 	d := Decide(NodeTable(), &n)
 	if again := Decide(NodeTable(), &n); d != again || d.Outcome.Act == "" || d.Outcome.Why == "" {
@@ -368,7 +368,7 @@ func decideRandom(t *rapid.T) {
 	}
 }
 
-func proposable(t *rapid.T, s *State, d Decision[LeaderOutcome]) {
+func checkProposal(t *rapid.T, s *State, d Decision[LeaderOutcome]) {
 	o := d.Outcome
 	set := 0
 	for _, is := range []bool{o.Command != nil, o.Conf != nil, o.CatchUp != nil, o.Transfer != 0} {

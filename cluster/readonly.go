@@ -58,21 +58,23 @@ var writesTable = []Rule[WritesView, WritesOutcome]{
 		"W110", "3.6.a", "commits have waited for PGQUORUM_COMMIT_TIMEOUT: their clients are told, and nobody else has to wait",
 		func(v *WritesView) bool { return v.Limit != 0 && v.K > 0 && v.Stuck >= v.Limit },
 		func(v *WritesView) WritesOutcome {
-			return WritesOutcome{Refuse: true, Lonely: true, End: SessionsWaiting, Why: v.lonely()}
+			return WritesOutcome{Refuse: true, Lonely: true, End: SessionsWaiting, Why: v.commitTimeoutMessage()}
 		},
 	},
 	{
 		"W120", "3.6.c", "it would be the same with the next commit, until enough standbys stream",
-		func(v *WritesView) bool { return v.Lonely && v.streaming() < v.K },
-		func(v *WritesView) WritesOutcome { return WritesOutcome{Refuse: true, Lonely: true, Why: v.lonely()} },
+		func(v *WritesView) bool { return v.Lonely && v.streamingCount() < v.K },
+		func(v *WritesView) WritesOutcome {
+			return WritesOutcome{Refuse: true, Lonely: true, Why: v.commitTimeoutMessage()}
+		},
 	},
 	{
 		"W210", "12.11.b", "there is little room here, and clearly more on another node",
-		func(v *WritesView) bool { return v.Room >= RoomShort && !v.Paused && v.relief() != nil },
+		func(v *WritesView) bool { return v.Room >= RoomShort && !v.Paused && v.switchoverTarget() != nil },
 		func(v *WritesView) WritesOutcome {
-			to := v.relief()
+			to := v.switchoverTarget()
 			return WritesOutcome{
-				Refuse: v.Room >= RoomNone || v.needsCrowded(), End: v.last(), HandTo: to.Inc,
+				Refuse: v.Room >= RoomNone || v.needsFullStandby(), End: v.sessionsToTerminate(), HandTo: to.Inc,
 				Why: fmt.Sprintf("%s of the disk of %s are free, and %s on %s, which takes over", v.Space.Left(), v.Name, RoughSize(to.Free), to.Name),
 			}
 		},
@@ -80,19 +82,23 @@ var writesTable = []Rule[WritesView, WritesOutcome]{
 	{
 		"W220", "12.11.d", "long transactions go on writing, and a full disk would end Postgres",
 		func(v *WritesView) bool { return v.Room >= RoomOut },
-		func(v *WritesView) WritesOutcome { return WritesOutcome{Refuse: true, End: v.last(), Why: v.full()} },
+		func(v *WritesView) WritesOutcome {
+			return WritesOutcome{Refuse: true, End: v.sessionsToTerminate(), Why: v.diskFullMessage()}
+		},
 	},
 	{
 		"W230", "12.11.c", "a full disk would end Postgres",
 		func(v *WritesView) bool { return v.Room >= RoomNone },
-		func(v *WritesView) WritesOutcome { return WritesOutcome{Refuse: true, End: v.last(), Why: v.full()} },
+		func(v *WritesView) WritesOutcome {
+			return WritesOutcome{Refuse: true, End: v.sessionsToTerminate(), Why: v.diskFullMessage()}
+		},
 	},
 	{
 		"W240", "12.11.e", "commits would wait for standbys whose disks are full",
-		(*WritesView).needsCrowded,
+		(*WritesView).needsFullStandby,
 		func(v *WritesView) WritesOutcome {
-			why := fmt.Sprintf("commits need a standby, and the disk is full on %s: %s", strings.Join(v.crowded(), " and on "), roomHow)
-			return WritesOutcome{Refuse: true, End: v.last(), Why: why}
+			why := fmt.Sprintf("commits need a standby, and the disk is full on %s: %s", strings.Join(v.fullStandbys(), " and on "), freeSpaceHint)
+			return WritesOutcome{Refuse: true, End: v.sessionsToTerminate(), Why: why}
 		},
 	},
 	{
@@ -101,29 +107,29 @@ var writesTable = []Rule[WritesView, WritesOutcome]{
 	},
 }
 
-// roomHow is how an operator makes room. He has to write for that.
-const roomHow = "give the volume more room, or delete something. `SET default_transaction_read_only = off` lets your own session write: " +
+// freeSpaceHint is how an operator makes room. He has to write for that.
+const freeSpaceHint = "give the volume more room, or delete something. `SET default_transaction_read_only = off` lets your own session write: " +
 
 	"then TRUNCATE or DROP a table"
 
-func (v *WritesView) full() string {
-	return fmt.Sprintf("%s of the disk of %s are free. New writes come back by themselves at %s: %s", v.Space.Left(), v.Name, RoughSize(v.Space.Back()), roomHow)
+func (v *WritesView) diskFullMessage() string {
+	return fmt.Sprintf("%s of the disk of %s are free. New writes come back by themselves at %s: %s", v.Space.Left(), v.Name, RoughSize(v.Space.Back()), freeSpaceHint)
 }
 
-// last are the sessions that have to end before a disk is full. For standbys that is earlier: they have yet to replay what was written.
-func (v *WritesView) last() Sessions {
-	if v.Room >= RoomOut || v.needsCrowded() {
+// sessionsToTerminate are the sessions that have to end before a disk is full. For standbys that is earlier: they have yet to replay what was written.
+func (v *WritesView) sessionsToTerminate() Sessions {
+	if v.Room >= RoomOut || v.needsFullStandby() {
 		return SessionsWriting
 	}
 	return SessionsNone
 }
 
-func (v *WritesView) lonely() string {
+func (v *WritesView) commitTimeoutMessage() string {
 	return fmt.Sprintf("commits found too few standbys for %s. New writes come back by themselves when %d can be reached", v.Limit, v.K)
 }
 
-// streaming is how many members of Set acknowledge commits.
-func (v *WritesView) streaming() int {
+// streamingCount is how many members of Set acknowledge commits.
+func (v *WritesView) streamingCount() int {
 	n := 0
 	for i := range v.Others {
 		if v.Others[i].Streams {
@@ -133,8 +139,8 @@ func (v *WritesView) streaming() int {
 	return n
 }
 
-// crowded names the members of Set whose disks are full.
-func (v *WritesView) crowded() (names []string) {
+// fullStandbys names the members of Set whose disks are full.
+func (v *WritesView) fullStandbys() (names []string) {
 	for i := range v.Others {
 		if v.Others[i].Room >= RoomNone {
 			names = append(names, string(v.Others[i].Name))
@@ -143,15 +149,15 @@ func (v *WritesView) crowded() (names []string) {
 	return names
 }
 
-// needsCrowded reports whether commits need a standby whose disk is full.
-func (v *WritesView) needsCrowded() bool {
-	full := len(v.crowded())
+// needsFullStandby reports whether commits need a standby whose disk is full.
+func (v *WritesView) needsFullStandby() bool {
+	full := len(v.fullStandbys())
 	return full > 0 && len(v.Others)-full < v.K
 }
 
-// relief is the member of Set with the most room, if it has clearly more than the primary. It must have enough standbys without this node:
+// switchoverTarget is the member of Set with the most room, if it has clearly more than the primary. It must have enough standbys without this node:
 // on a full disk this one cannot follow it, and then not even readers would be let in.
-func (v *WritesView) relief() (best *OtherMember) {
+func (v *WritesView) switchoverTarget() (best *OtherMember) {
 	able := 0
 	for i := range v.Others {
 		if o := &v.Others[i]; o.Streams && o.Room < RoomNone {

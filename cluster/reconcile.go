@@ -131,8 +131,8 @@ func (v *NodeView) promoted() bool     { return v.primary() && v.State.Phase == 
 func (v *NodeView) epochNo() Epoch     { return v.State.Epoch().Epoch }
 func (v *NodeView) timeline() Timeline { return v.State.Epoch().Timeline }
 
-// copied reports whether other nodes may have acknowledged the primary's WAL.
-func (v *NodeView) copied() bool { return len(v.State.D.Set) > 1 || v.State.Pending != nil }
+// isReplicated reports whether other nodes may have acknowledged the primary's WAL.
+func (v *NodeView) isReplicated() bool { return len(v.State.D.Set) > 1 || v.State.Pending != nil }
 
 // catchingUp reports whether this node streams from a donor. It is fenced all the same (PROTOCOL 1.11).
 func (v *NodeView) catchingUp() bool {
@@ -155,10 +155,10 @@ func (v *NodeView) diverged() bool {
 func NodeTable() []Rule[NodeView, NodeOutcome] { return nodeTable }
 
 // nodeTable is made only once, because it is asked after every event.
-var nodeTable = slices.Concat(standingRules(), strangeRules(), electionRules(), primaryRules(), restartRules(), servingRules(), standbyRules())
+var nodeTable = slices.Concat(participationRules(), foreignDataRules(), electionRules(), primaryRules(), restartRules(), servingRules(), standbyRules())
 
-// standingRules decide whether the node takes part at all, and who makes the first data.
-func standingRules() []Rule[NodeView, NodeOutcome] {
+// participationRules decide whether the node takes part at all, and who makes the first data.
+func participationRules() []Rule[NodeView, NodeOutcome] {
 	return []Rule[NodeView, NodeOutcome]{
 		{
 			"R010", "1.13", "before its boot is registered a node only carries raft messages",
@@ -224,8 +224,8 @@ func standingRules() []Rule[NodeView, NodeOutcome] {
 	}
 }
 
-// strangeRules are about data that this cluster did not make.
-func strangeRules() []Rule[NodeView, NodeOutcome] {
+// foreignDataRules are about data that this cluster did not make.
+func foreignDataRules() []Rule[NodeView, NodeOutcome] {
 	return []Rule[NodeView, NodeOutcome]{
 		{
 			"R145", "20.7", "the cluster's data are those of another major version now, and this node has them beside its old ones",
@@ -357,7 +357,7 @@ func restartRules() []Rule[NodeView, NodeOutcome] {
 		{
 			"R375", "5.8", "after a reboot of the host flushed WAL may be gone: if others may have it, they elect",
 			func(v *NodeView) bool {
-				return v.primary() && !v.Running && !v.SameKernel && v.copied()
+				return v.primary() && !v.Running && !v.SameKernel && v.isReplicated()
 			}, act(ActGiveUp, "the host was rebooted"),
 		},
 		{
@@ -371,7 +371,7 @@ func restartRules() []Rule[NodeView, NodeOutcome] {
 		{
 			"R378", "5.8", "recovery after a crash ends at the first record that it cannot read: if others may have more, they elect",
 			func(v *NodeView) bool {
-				return v.primary() && !v.Running && v.Crashed && v.copied() && !v.State.Paused && !v.NobodyMayWin
+				return v.primary() && !v.Running && v.Crashed && v.isReplicated() && !v.State.Paused && !v.NobodyMayWin
 			}, act(ActGiveUp, "postgres was not shut down"),
 		},
 		{
@@ -429,7 +429,7 @@ func standbyRules() []Rule[NodeView, NodeOutcome] {
 			func(v *NodeView) bool { return v.Running && v.ReadWrite }, act(ActFence, "not the primary any more"),
 		},
 		{
-			"R515", "8.1, 8.5", "only a clone could make the data usable, and the user does not allow one: an operator decides", (*NodeView).barred,
+			"R515", "8.1, 8.5", "only a clone could make the data usable, and the user does not allow one: an operator decides", (*NodeView).cloneForbidden,
 			trouble(ActNone, "this node's data directory has diverged from the primary's history or was left incomplete, and PGQUORUM_REJOIN does not allow "+
 				"to replace it: allow clone there and start the node again, or give it an empty volume"),
 		},
@@ -490,8 +490,8 @@ func (v *NodeView) needsClone() bool {
 	return v.outdated() || v.Disk == DiskEmpty || v.Disk == DiskInterrupted || v.ForeignWAL || (v.NoRewind || v.Rejoin.NoRewind) && v.diverged()
 }
 
-// barred reports whether the data directory is not empty and would have to be cloned over, which the user does not allow.
-func (v *NodeView) barred() bool {
+// cloneForbidden reports whether the data directory is not empty and would have to be cloned over, which the user does not allow.
+func (v *NodeView) cloneForbidden() bool {
 	return v.Rejoin.NoClone && v.Disk != DiskEmpty && !v.outdated() && v.needsClone() // who orders an upgrade wants the new data on all nodes
 }
 

@@ -17,13 +17,13 @@ func (t *Tally) wouldLose() bool { return !t.State.Decisive(t.known) || t.tooFar
 
 // tooFarBehind reports whether the best position lacks more than async mode may lose, or may do so.
 func (t *Tally) tooFarBehind() bool {
-	unknown := !t.State.knowsEnd(t.reports) && t.primaryMayTell()
+	unknown := !t.State.knowsPrimaryEnd(t.reports) && t.primaryMayReport()
 	return t.State.Async() && t.best != (Position{}) && (t.lost > t.State.MaxLag || unknown)
 }
 
-// knowsEnd reports whether the reports tell how far the old primary has come. It may say so itself. What others have heard may be old, unless
+// knowsPrimaryEnd reports whether the reports tell how far the old primary has come. It may say so itself. What others have heard may be old, unless
 // they are a majority: then one of them has granted its last lease (PROTOCOL 3.5.b).
-func (s *State) knowsEnd(reports []Report) bool {
+func (s *State) knowsPrimaryEnd(reports []Report) bool {
 	var heard []Incarnation
 	for _, r := range reports {
 		if r.Inc == s.Primary() && r.Known {
@@ -36,9 +36,9 @@ func (s *State) knowsEnd(reports []Report) bool {
 	return s.HasMajority(heard)
 }
 
-// primaryMayTell reports whether the old primary has not told its position, and may still do so. It cannot if its volume is lost or
+// primaryMayReport reports whether the old primary has not told its position, and may still do so. It cannot if its volume is lost or
 // given up. A report without a position means nothing: every node sends one before it has read its WAL.
-func (t *Tally) primaryMayTell() bool {
+func (t *Tally) primaryMayReport() bool {
 	p := t.State.Member(t.State.Primary())
 	if p == nil || p.Quarantined || slices.Contains(t.known, p.Inc) {
 		return false
@@ -64,7 +64,7 @@ func (v *LeaderView) Loss() string {
 		return ""
 	}
 	text := fmt.Sprintf("%s may hold acknowledged commits that nobody else has. %s would take over with what it has, up to %s",
-		t.unheard(), v.State.NameOf(next.Inc), t.best.LSN)
+		t.unreportedNames(), v.State.NameOf(next.Inc), t.best.LSN)
 	if t.lost > 0 {
 		text += fmt.Sprintf(": at least %s of WAL would be lost", RoughSize(t.lost))
 	}
@@ -75,8 +75,8 @@ func (v *LeaderView) Loss() string {
 // said whether or not this node makes backups, because the lost one may have.
 const BackupsFirst = "If you have backups, look at them first (pgquorum backups): a restore may bring back more"
 
-// unheard names the members of the durability set whose position is not known.
-func (t *Tally) unheard() string {
+// unreportedNames names the members of the durability set whose position is not known.
+func (t *Tally) unreportedNames() string {
 	var names []string
 	for _, m := range t.State.Members {
 		if t.State.InSets(m.Inc) && !slices.Contains(t.known, m.Inc) {
@@ -86,9 +86,9 @@ func (t *Tally) unheard() string {
 	return strings.Join(names, " and ")
 }
 
-// giveUp begins an epoch without the commits that its reports do not cover. A member that may hold some, and did not report, takes no
+// acceptDataLoss begins an epoch without the commits that its reports do not cover. A member that may hold some, and did not report, takes no
 // part from now on: its volume is their last copy. The winner is the first member of the new durability set.
-func (s *State) giveUp(c Elect) string {
+func (s *State) acceptDataLoss(c Elect) string {
 	text := "; an operator gives up what only others hold"
 	for i := range s.Members {
 		m := &s.Members[i]
@@ -128,7 +128,7 @@ func (s *State) Recover(survivor Incarnation, id string) *State {
 	n.HighestTL += RecoveryGap
 	n.Phase = PhaseElecting
 	n.Election = Election{Epoch: max(s.Epoch().Epoch, s.Election.Epoch) + RecoveryGap, Index: 1, Cause: CauseRecovery}
-	n.remember(Decided{Index: 1, Epoch: n.Election.Epoch, What: "begin_election", Rule: "9.10", Detail: fmt.Sprintf("recovery: %s goes on alone; before, this was cluster %s", me.Name, s.ClusterID)})
+	n.appendHistory(Decided{Index: 1, Epoch: n.Election.Epoch, What: "begin_election", Rule: "9.10", Detail: fmt.Sprintf("recovery: %s goes on alone; before, this was cluster %s", me.Name, s.ClusterID)})
 	return n
 }
 

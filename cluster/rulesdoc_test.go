@@ -100,8 +100,8 @@ func transcriptActs(t *testing.T) map[RuleID][]string {
 		if !strings.HasSuffix(path, ".txt") {
 			return
 		}
-		l := newLang(t)
-		l.did = func(id RuleID, act string) {
+		l := newTranscript(t)
+		l.onDecision = func(id RuleID, act string) {
 			if !slices.Contains(acts[id], act) {
 				acts[id] = append(acts[id], act)
 				slices.Sort(acts[id])
@@ -125,7 +125,7 @@ func TestRulesDoc(t *testing.T) {
 	golden(t, filepath.Join("..", "docs", "rules.md"), []byte(b.String()))
 }
 
-func does(acts map[RuleID][]string, id RuleID) string {
+func ruleActions(acts map[RuleID][]string, id RuleID) string {
 	return strings.ReplaceAll(strings.Join(acts[id], ", or "), "_", " ")
 }
 
@@ -145,7 +145,7 @@ func diagram(t *testing.T, x table, acts map[RuleID][]string) string {
 			fmt.Fprintf(&b, "  subgraph %s [\"%s\"]\n", g, x.groups[g])
 			group = g
 		}
-		fmt.Fprintf(&b, "    %s{{\"%s: %s\"}} -- holds --> %sa[\"%s\"]\n", r.id, r.id, strings.ReplaceAll(r.doc, `"`, "'"), r.id, does(acts, r.id))
+		fmt.Fprintf(&b, "    %s{{\"%s: %s\"}} -- holds --> %sa[\"%s\"]\n", r.id, r.id, strings.ReplaceAll(r.doc, `"`, "'"), r.id, ruleActions(acts, r.id))
 		if i+1 == len(x.rules) {
 			b.WriteString("  end\n")
 		}
@@ -164,7 +164,7 @@ func ruleRows(t *testing.T, table []row, acts map[RuleID][]string) []string {
 	}
 	var rows []string
 	for _, r := range table {
-		rows = append(rows, "| "+string(r.id)+" | "+r.cites+" | "+r.doc+" | "+does(acts, r.id)+" |\n")
+		rows = append(rows, "| "+string(r.id)+" | "+r.cites+" | "+r.doc+" | "+ruleActions(acts, r.id)+" |\n")
 		if r.doc == "" {
 			t.Errorf("rule %s does not say why it exists", r.id)
 		}

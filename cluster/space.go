@@ -22,15 +22,15 @@ type Space struct {
 
 // Bounds of space.
 const (
-	BallastSize   = 128 << 20
-	SpaceWindow   = 2 * time.Second
-	ballastShare  = 8        // a volume has a ballast if it is at least this many times as large
-	spaceMargin   = 64 << 20 // for history files, a checkpoint and our own files
-	spaceLook     = time.Second
-	spaceLookNear = 100 * time.Millisecond
-	smallShare    = 16       // of a small volume, this part is what is the least for writes
-	lowShare      = 10       // an operator hears of it when less than this part is free,
-	lowMost       = 10 << 30 // and less than that
+	BallastSize          = 128 << 20
+	SpaceWindow          = 2 * time.Second
+	ballastVolumeFactor  = 8        // a volume has a ballast if it is at least this many times as large
+	spaceMargin          = 64 << 20 // for history files, a checkpoint and our own files
+	spacePollInterval    = time.Second
+	spacePollIntervalLow = 100 * time.Millisecond
+	minFreeDivisor       = 16       // of a small volume, this part is what is the least for writes
+	lowSpaceDivisor      = 10       // an operator hears of it when less than this part is free,
+	lowSpaceMax          = 10 << 30 // and less than that
 )
 
 // Room is how much room a node has for what is written (PROTOCOL 12.11). More is worse.
@@ -45,8 +45,8 @@ const (
 	RoomOut         // half of it, or short and filling fast: whoever still writes is ended, because a full disk ends Postgres
 )
 
-// fuller is the size of the device with less room, and what is free there.
-func (s Space) fuller() (size, free uint64) {
+// fullerDevice is the size of the device with less room, and what is free there.
+func (s Space) fullerDevice() (size, free uint64) {
 	if s.DataSize != 0 && s.DataFree < s.Free {
 		return s.DataSize, s.DataFree
 	}
@@ -55,26 +55,26 @@ func (s Space) fuller() (size, free uint64) {
 
 // Since is s with what was taken since an earlier look.
 func (s Space) Since(before Space) Space {
-	_, was := before.fuller()
-	_, free := s.fuller()
+	_, was := before.fullerDevice()
+	_, free := s.fullerDevice()
 	s.Taken = max(was, free) - free
 	return s
 }
 
-// least is the free space below which a primary takes no new writes. Twice the limit of a promotion leaves room for one, for what
+// minFree is the free space below which a primary takes no new writes. Twice the limit of a promotion leaves room for one, for what
 // Postgres itself writes, and for an operator who deletes something.
-func (s Space) least() uint64 {
-	size, _ := s.fuller()
-	return min(2*s.Limit(), size/smallShare)
+func (s Space) minFree() uint64 {
+	size, _ := s.fullerDevice()
+	return min(2*s.Limit(), size/minFreeDivisor)
 }
 
 // Back is the free space with which writes come back.
-func (s Space) Back() uint64 { return 2 * s.least() }
+func (s Space) Back() uint64 { return 2 * s.minFree() }
 
 // Room judges the free space. was is the last answer: writes come back later than they went.
 func (s Space) Room(was Room) Room {
-	size, free := s.fuller()
-	switch least := s.least(); {
+	size, free := s.fullerDevice()
+	switch least := s.minFree(); {
 	case !s.Known:
 		return RoomEnough
 	case free < least/2, free < min(s.Back(), s.Taken):
@@ -83,7 +83,7 @@ func (s Space) Room(was Room) Room {
 		return RoomNone
 	case free < s.Back():
 		return RoomShort
-	case free < max(3*least, min(size/lowShare, lowMost)):
+	case free < max(3*least, min(size/lowSpaceDivisor, lowSpaceMax)):
 		return RoomLow
 	}
 	return RoomEnough
@@ -91,13 +91,13 @@ func (s Space) Room(was Room) Room {
 
 // Relieved reports whether a node with that much free space has clearly more room, so that a change of the primary is worth it.
 func (s Space) Relieved(free uint64) bool {
-	_, ours := s.fuller()
-	return free >= max(8*s.least(), 4*ours)
+	_, ours := s.fullerDevice()
+	return free >= max(8*s.minFree(), 4*ours)
 }
 
 // Left says how much is free.
 func (s Space) Left() string {
-	size, free := s.fuller()
+	size, free := s.fullerDevice()
 	return RoughSize(free) + " of " + RoughSize(size)
 }
 
@@ -126,9 +126,9 @@ func (s Space) NoBallast() string {
 		return "nothing is known of the device of the WAL"
 	case s.Apart:
 		return "pg_wal is on another device than the state directory, where a reserve would be no help to it"
-	case s.Size < ballastShare*BallastSize:
+	case s.Size < ballastVolumeFactor*BallastSize:
 		return fmt.Sprintf("the volume has %d MB, and one of less than %d MB gives up no %d MB of it",
-			s.Size>>20, ballastShare*BallastSize>>20, BallastSize>>20)
+			s.Size>>20, ballastVolumeFactor*BallastSize>>20, BallastSize>>20)
 	}
 	return ""
 }
@@ -151,11 +151,11 @@ func (s Space) MostKept(held uint64, busy bool) uint64 {
 
 // LookAgain is how soon to look at the devices again. A disk that is nearly full may be full in a moment: a fast one takes 1 GB a second.
 func (s Space) LookAgain() time.Duration {
-	_, free := s.fuller()
+	_, free := s.fullerDevice()
 	if s.Known && free < 8*s.Limit()+1<<30 {
-		return spaceLookNear
+		return spacePollIntervalLow
 	}
-	return spaceLook
+	return spacePollInterval
 }
 
 // RoughSize is a number of bytes for people, who need no single one.

@@ -10,8 +10,8 @@ import (
 
 const mb = 1 << 20
 
-// roomy is a volume of 10 GB with segments of 16 MB: its limit is 96 MB.
-func roomy(free, ballast uint64) Space {
+// spaceWith is a volume of 10 GB with segments of 16 MB: its limit is 96 MB.
+func spaceWith(free, ballast uint64) Space {
 	return Space{Known: true, Size: 10 << 30, Free: free, Ballast: ballast, Segment: 16 * mb}
 }
 
@@ -23,16 +23,16 @@ func TestSpace(t *testing.T) {
 		tight, roomy, may, letGo, doMake bool
 	}{
 		{"nothing is known", Space{}, false, false, true, false, false},
-		{"room for everything", roomy(5<<30, 0), false, true, true, false, true},
-		{"and it is made", roomy(5<<30, 128*mb), false, true, true, false, false},
-		{"just enough to make it", roomy(512*mb, 0), false, true, true, false, true},
-		{"it would leave too little", roomy(512*mb-1, 0), false, true, true, false, false},
-		{"a shortage is not over yet", roomy(192*mb-1, 0), false, false, true, false, false},
-		{"at the limit", roomy(96*mb, 128*mb), false, false, true, false, false},
-		{"below it, with a ballast", roomy(96*mb-1, 128*mb), true, false, true, true, false},
-		{"full, with a ballast", roomy(0, 128*mb), true, false, true, true, false},
-		{"full, with half a ballast", roomy(0, 64*mb), true, false, false, true, false},
-		{"below it, without", roomy(96*mb-1, 0), true, false, false, false, false},
+		{"room for everything", spaceWith(5<<30, 0), false, true, true, false, true},
+		{"and it is made", spaceWith(5<<30, 128*mb), false, true, true, false, false},
+		{"just enough to make it", spaceWith(512*mb, 0), false, true, true, false, true},
+		{"it would leave too little", spaceWith(512*mb-1, 0), false, true, true, false, false},
+		{"a shortage is not over yet", spaceWith(192*mb-1, 0), false, false, true, false, false},
+		{"at the limit", spaceWith(96*mb, 128*mb), false, false, true, false, false},
+		{"below it, with a ballast", spaceWith(96*mb-1, 128*mb), true, false, true, true, false},
+		{"full, with a ballast", spaceWith(0, 128*mb), true, false, true, true, false},
+		{"full, with half a ballast", spaceWith(0, 64*mb), true, false, false, true, false},
+		{"below it, without", spaceWith(96*mb-1, 0), true, false, false, false, false},
 		{"large segments", Space{Known: true, Size: 1 << 40, Free: 500 * mb, Ballast: 128 * mb, Segment: 1 << 30}, true, false, false, true, false},
 	} {
 		got := []bool{c.s.Tight(), c.s.Roomy(), c.s.MayPromote(), c.s.LetGo(), c.s.MakeBallast()}
@@ -50,18 +50,18 @@ func TestSpace(t *testing.T) {
 // TestLetGoToFollow checks that a standby keeps its ballast if the first two segments of a new timeline have room.
 func TestLetGoToFollow(t *testing.T) {
 	for free, want := range map[uint64]bool{0: true, 32*mb - 1: true, 32 * mb: false, 95 * mb: false} {
-		if got := roomy(free, 128*mb).LetGoToFollow(); got != want {
+		if got := spaceWith(free, 128*mb).LetGoToFollow(); got != want {
 			t.Errorf("%d bytes free: %v", free, got)
 		}
 	}
-	if roomy(0, 0).LetGoToFollow() || (Space{}).LetGoToFollow() {
+	if spaceWith(0, 0).LetGoToFollow() || (Space{}).LetGoToFollow() {
 		t.Error("there is nothing to let go")
 	}
 }
 
 // TestNoBallast checks that a small volume has no ballast, and neither has one on another device than the WAL.
 func TestNoBallast(t *testing.T) {
-	apart, tiny, least := roomy(5<<30, 0), roomy(900*mb, 0), roomy(900*mb, 0)
+	apart, tiny, least := spaceWith(5<<30, 0), spaceWith(900*mb, 0), spaceWith(900*mb, 0)
 	apart.Apart, tiny.Size, least.Size = true, 1<<30-1, 1<<30
 	for want, s := range map[string]Space{"nothing is known": {}, "another device": apart, "less than 1024 MB": tiny, "": least} {
 		why := s.NoBallast()
@@ -72,7 +72,7 @@ func TestNoBallast(t *testing.T) {
 			t.Errorf("%+v: %v", s, s.MakeBallast())
 		}
 	}
-	if near, far := roomy(700*mb, 0).LookAgain(), roomy(5<<30, 0).LookAgain(); near >= far || far > time.Second {
+	if near, far := spaceWith(700*mb, 0).LookAgain(), spaceWith(5<<30, 0).LookAgain(); near >= far || far > time.Second {
 		t.Errorf("looks every %s when it fills up, every %s before", near, far)
 	}
 }

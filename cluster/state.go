@@ -127,11 +127,11 @@ type Election struct {
 }
 
 const (
-	historyMax = 64
-	pastMax    = 16   // a late message is only a few starts of its container old
-	namesMax   = 100  // a cluster has few nodes, and names are used again
-	removedMax = 1000 // without a bound, a node that loses its volume at each restart would fill the state
-	epochsMax  = 200
+	historyMax   = 64
+	pastBootsMax = 16   // a late message is only a few starts of its container old
+	namesMax     = 100  // a cluster has few nodes, and names are used again
+	removedMax   = 1000 // without a bound, a node that loses its volume at each restart would fill the state
+	epochsMax    = 200
 )
 
 // Epoch is the record of the current epoch; zero before the first one.

@@ -11,13 +11,13 @@ import (
 
 // args gives the arguments of an apply line by name.
 type args struct {
-	l *lang
+	l *transcript
 	d *datadriven.TestData
 }
 
 func (a args) text(key, def string) string {
 	if v, ok := a.d.Arg(key); ok {
-		return one(v)
+		return firstValue(v)
 	}
 	return def
 }
@@ -52,7 +52,7 @@ func (a args) durability() Durability {
 }
 
 // apply applies the named command, or without arguments the one that was decided last.
-func (l *lang) apply(d *datadriven.TestData) string {
+func (l *transcript) apply(d *datadriven.TestData) string {
 	if len(d.CmdArgs) == 0 {
 		if l.last.Conf != nil {
 			return l.applied(ApplyConf(l.s, l.next(), *l.last.Conf))
@@ -114,14 +114,14 @@ func (l *lang) apply(d *datadriven.TestData) string {
 	return l.applyCommand(c)
 }
 
-func (l *lang) next() uint64 { l.index++; return l.index }
+func (l *transcript) next() uint64 { l.index++; return l.index }
 
-func (l *lang) applyCommand(c Command) string {
+func (l *transcript) applyCommand(c Command) string {
 	s, ev := Apply(l.s, l.next(), c)
 	return l.applied(s, ev, ev[0].Kind != "rejected")
 }
 
-func (l *lang) applied(s *State, ev []Event, ok bool) string {
+func (l *transcript) applied(s *State, ev []Event, ok bool) string {
 	var b strings.Builder
 	for _, e := range ev {
 		b.WriteString(strings.TrimRight(e.Kind+": "+e.Detail, " :") + "\n")
@@ -141,7 +141,7 @@ func (l *lang) applied(s *State, ev []Event, ok bool) string {
 }
 
 // conf applies a change of members: conf add_learner d [name=..] [witness] [runs=level].
-func (l *lang) conf(d *datadriven.TestData) string {
+func (l *transcript) conf(d *datadriven.TestData) string {
 	a := args{l, d}
 	i := inc(d.CmdArgs[1].Key)
 	m := Member{Inc: i, Name: NodeName(a.text("name", d.CmdArgs[1].Key)), Witness: d.HasArg("witness"), Boot: boot(i), Voter: true, Program: a.program()}
@@ -162,7 +162,7 @@ func TestTranscripts(t *testing.T) {
 		if !strings.HasSuffix(path, ".txt") {
 			return
 		}
-		l := newLang(t)
+		l := newTranscript(t)
 		l.hit = hit
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			l.t = t

@@ -15,7 +15,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 )
 
-// lang runs the transcripts in testdata. A node is a letter. The letter's number is its incarnation (a = 1) and the id of its
+// transcript runs the transcripts in testdata. A node is a letter. The letter's number is its incarnation (a = 1) and the id of its
 // boot. Each command begins with defaults, and names only what differs from them:
 //
 //	state    three data nodes a, b, c, all voters and in the Set with k = 1; epoch 2, primary a, elected at
@@ -27,25 +27,25 @@ import (
 //	failover, membership, reconcile   what the leader or the node decides
 //	writes   what a serving primary does about new writes; see writes
 //	apply    the command that was decided last, or the one named
-type lang struct {
-	t     testing.TB
-	s     *State
-	v     LeaderView
-	n     NodeView
-	index uint64
-	last  LeaderOutcome
-	hit   map[RuleID]bool
-	did   func(RuleID, string) // is called with what each decision does
+type transcript struct {
+	t          testing.TB
+	s          *State
+	v          LeaderView
+	n          NodeView
+	index      uint64
+	last       LeaderOutcome
+	hit        map[RuleID]bool
+	onDecision func(RuleID, string) // is called with what each decision does
 }
 
-func newLang(t testing.TB) *lang {
-	l := &lang{t: t, hit: map[RuleID]bool{}, did: func(RuleID, string) {}}
+func newTranscript(t testing.TB) *transcript {
+	l := &transcript{t: t, hit: map[RuleID]bool{}, onDecision: func(RuleID, string) {}}
 	l.s = baseState()
 	l.reset()
 	return l
 }
 
-func (l *lang) reset() {
+func (l *transcript) reset() {
 	l.index = 100
 	l.v = LeaderView{State: l.s, Self: inc("b"), EpochAge: time.Minute, PhaseAge: time.Minute, LeaderAge: time.Minute, StuckFor: time.Minute}
 	l.n = NodeView{State: l.s, Self: inc("b"), Registered: true, Disk: DiskPresent, DiskSystem: 7, SameKernel: true}
@@ -99,7 +99,7 @@ func baseState() *State {
 	return s
 }
 
-func (l *lang) run(d *datadriven.TestData) string {
+func (l *transcript) run(d *datadriven.TestData) string {
 	cmd := map[string]func(*datadriven.TestData) string{
 		"state": l.state, "leader": l.leader, "peer": l.peer, "report": l.report, "node": l.node, "apply": l.apply, "show": l.show,
 		"failover":   func(*datadriven.TestData) string { return l.decide(Failover) },
@@ -112,34 +112,34 @@ func (l *lang) run(d *datadriven.TestData) string {
 	return cmd(d)
 }
 
-func (l *lang) bad(d *datadriven.TestData, a datadriven.CmdArg) {
+func (l *transcript) unknownArg(d *datadriven.TestData, a datadriven.CmdArg) {
 	l.t.Fatalf("%s: %s does not know %s", d.Pos, d.Cmd, a.Key)
 }
 
-func one(a datadriven.CmdArg) string {
+func firstValue(a datadriven.CmdArg) string {
 	if len(a.Vals) == 0 {
 		return ""
 	}
 	return a.Vals[0]
 }
 
-func (l *lang) num(a datadriven.CmdArg) int64 {
-	n, err := strconv.ParseInt(one(a), 0, 64)
+func (l *transcript) num(a datadriven.CmdArg) int64 {
+	n, err := strconv.ParseInt(firstValue(a), 0, 64)
 	if err != nil {
 		l.t.Fatalf("%s: %v", a.Key, err)
 	}
 	return n
 }
 
-func (l *lang) dur(a datadriven.CmdArg) time.Duration {
-	d, err := time.ParseDuration(one(a))
+func (l *transcript) dur(a datadriven.CmdArg) time.Duration {
+	d, err := time.ParseDuration(firstValue(a))
 	if err != nil {
 		l.t.Fatalf("%s: %v", a.Key, err)
 	}
 	return d
 }
 
-func (l *lang) pos(text string) Position {
+func (l *transcript) pos(text string) Position {
 	tl, lsn, ok := strings.Cut(text, ":")
 	n, err := strconv.Atoi(tl)
 	at, err2 := ParseLSN(lsn)
@@ -149,10 +149,10 @@ func (l *lang) pos(text string) Position {
 	return Position{Timeline(n), at}
 }
 
-func yes(a datadriven.CmdArg) bool { return one(a) != "no" }
+func boolValue(a datadriven.CmdArg) bool { return firstValue(a) != "no" }
 
 // addMembers makes sure that the named nodes exist.
-func (l *lang) addMembers(names []string, f func(*Member)) {
+func (l *transcript) addMembers(names []string, f func(*Member)) {
 	for _, n := range names {
 		if l.s.Member(inc(n)) == nil {
 			l.s.Members = append(l.s.Members, Member{Inc: inc(n), Name: NodeName(n), Boot: boot(inc(n)), Program: program(l.s.Level)})
@@ -162,7 +162,7 @@ func (l *lang) addMembers(names []string, f func(*Member)) {
 	}
 }
 
-func (l *lang) state(d *datadriven.TestData) string {
+func (l *transcript) state(d *datadriven.TestData) string {
 	l.s = baseState()
 	l.reset()
 	for _, a := range d.CmdArgs {
@@ -176,21 +176,21 @@ func (l *lang) state(d *datadriven.TestData) string {
 	return l.show(d)
 }
 
-func (l *lang) stateArg(d *datadriven.TestData, a datadriven.CmdArg) {
+func (l *transcript) stateArg(d *datadriven.TestData, a datadriven.CmdArg) {
 	s := l.s
 	e := &s.Epochs[len(s.Epochs)-1]
 	switch a.Key {
 	case "phase":
-		if s.Phase = Phase(one(a)); s.Phase == PhaseBlank {
+		if s.Phase = Phase(firstValue(a)); s.Phase == PhaseBlank {
 			s.Epochs, s.HighestTL, s.System = nil, 0, 0
 			s.D = Durability{Set: incs([]string{"a"}), Mode: ModeQuorum}
 		} else if s.Phase == PhasePromoting {
 			e.Promoted, e.Switch = false, 0
 		}
 	case "cause":
-		s.Election.Cause = Cause(one(a))
+		s.Election.Cause = Cause(firstValue(a))
 	case "primary":
-		e.Primary = inc(one(a))
+		e.Primary = inc(firstValue(a))
 	case "voters":
 		s.Configs[0].Voters = incs(a.Vals)
 		for i := range s.Members {
@@ -216,7 +216,7 @@ func (l *lang) stateArg(d *datadriven.TestData, a datadriven.CmdArg) {
 	case "k":
 		s.D.K = int(l.num(a))
 	case "mode":
-		s.D.Mode = Mode(one(a))
+		s.D.Mode = Mode(firstValue(a))
 	case "pending": // a set, then k
 		p := Durability{Set: incs(a.Vals[:len(a.Vals)-1]), Mode: s.D.Mode}
 		p.K, _ = strconv.Atoi(a.Vals[len(a.Vals)-1])
@@ -224,7 +224,7 @@ func (l *lang) stateArg(d *datadriven.TestData, a datadriven.CmdArg) {
 	case "reverting":
 		s.Reverting = true
 	case "target":
-		s.Election.Target = inc(one(a))
+		s.Election.Target = inc(firstValue(a))
 	case "paused":
 		s.Paused = true
 	case "level": // is in force, and every member knows it
@@ -243,17 +243,17 @@ func (l *lang) stateArg(d *datadriven.TestData, a datadriven.CmdArg) {
 	case "fast_off":
 		s.FastOff = true
 	default:
-		l.bad(d, a)
+		l.unknownArg(d, a)
 	}
 }
 
 // times shows when the last primary came, and the last decision, in ms.
-func (l *lang) times(*datadriven.TestData) string {
+func (l *transcript) times(*datadriven.TestData) string {
 	e, h := l.s.Epoch(), l.s.History[len(l.s.History)-1]
 	return fmt.Sprintf("%s: %s, down %d, served %d; %s at %d %q\n", l.s.NameOf(e.Primary), e.Cause, e.Down, e.Served, h.What, h.At, h.Reports)
 }
 
-func (l *lang) show(*datadriven.TestData) string {
+func (l *transcript) show(*datadriven.TestData) string {
 	s, e := l.s, l.s.Epoch()
 	var b strings.Builder
 	fmt.Fprintf(&b, "epoch %d %s: primary %s timeline %d", e.Epoch, s.Phase, s.NameOf(e.Primary), e.Timeline)
@@ -304,11 +304,11 @@ func (l *lang) show(*datadriven.TestData) string {
 	return b.String() + "\n"
 }
 
-func (l *lang) leader(d *datadriven.TestData) string {
+func (l *transcript) leader(d *datadriven.TestData) string {
 	for _, a := range d.CmdArgs {
 		switch a.Key {
 		case "self":
-			l.v.Self = inc(one(a))
+			l.v.Self = inc(firstValue(a))
 		case "age":
 			l.v.LeaderAge = l.dur(a)
 		case "transferred": // so long ago
@@ -332,33 +332,33 @@ func (l *lang) leader(d *datadriven.TestData) string {
 		case "backoff":
 			l.v.Backoff = l.dur(a)
 		case "caught_up":
-			l.v.LastTaker = inc(one(a))
+			l.v.LastTaker = inc(firstValue(a))
 		case "failed_donor":
-			l.v.FailedDonors = append(l.v.FailedDonors, inc(one(a)))
+			l.v.FailedDonors = append(l.v.FailedDonors, inc(firstValue(a)))
 		case "down": // cause, then target
-			l.v.Down = &PgDown{Epoch: l.s.Epoch().Epoch, Killed: true, Why: "its word", Cause: Cause(one(a))}
+			l.v.Down = &PgDown{Epoch: l.s.Epoch().Epoch, Killed: true, Why: "its word", Cause: Cause(firstValue(a))}
 			if len(a.Vals) > 1 {
 				l.v.Down.Target = inc(a.Vals[1])
 			}
 		case "force":
-			l.v.Force = yes(a)
+			l.v.Force = boolValue(a)
 		case "down_epoch":
 			l.v.Down.Epoch = Epoch(l.num(a))
 		default:
-			l.bad(d, a)
+			l.unknownArg(d, a)
 		}
 	}
 	return ""
 }
 
 // loss says what an operator would give up.
-func (l *lang) loss(*datadriven.TestData) string {
+func (l *transcript) loss(*datadriven.TestData) string {
 	l.v.State = l.s
 	return cmp.Or(l.v.Loss(), "nothing") + "\n"
 }
 
 // recover makes the first state of the cluster that a survivor begins.
-func (l *lang) recover(d *datadriven.TestData) string {
+func (l *transcript) recover(d *datadriven.TestData) string {
 	l.s = l.s.Recover(inc(d.CmdArgs[0].Key), "new")
 	l.reset()
 	return l.show(d)
@@ -366,13 +366,13 @@ func (l *lang) recover(d *datadriven.TestData) string {
 
 func membership(v *LeaderView) Decision[LeaderOutcome] { return Decide(MembershipTable(), v) }
 
-func (l *lang) decide(by func(*LeaderView) Decision[LeaderOutcome]) string {
+func (l *transcript) decide(by func(*LeaderView) Decision[LeaderOutcome]) string {
 	l.v.State = l.s
 	dec := by(&l.v)
 	l.hit[dec.Rule] = true
 	l.last = dec.Outcome
 	o := dec.Outcome
-	l.did(dec.Rule, leaderAct(o))
+	l.onDecision(dec.Rule, leaderAct(o))
 	text := string(dec.Rule) + " " + o.Why + "\n"
 	switch {
 	case o.Command != nil:
@@ -413,7 +413,7 @@ func leaderAct(o LeaderOutcome) string {
 	return "nothing"
 }
 
-func (l *lang) commandText(c Command) string {
+func (l *transcript) commandText(c Command) string {
 	switch {
 	case c.Elect != nil:
 		var who []Incarnation

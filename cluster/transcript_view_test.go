@@ -11,7 +11,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 )
 
-func (l *lang) peer(d *datadriven.TestData) string {
+func (l *transcript) peer(d *datadriven.TestData) string {
 	name := d.CmdArgs[0].Key
 	st := &Status{Role: RoleFollowing, Epoch: l.s.Epoch().Epoch, Known: true, Eligible: true, Position: Position{2, 0x3000}, Streaming: true}
 	p := PeerView{Inc: inc(name), Linked: true, LinkAge: 60e9, Status: st}
@@ -21,11 +21,11 @@ func (l *lang) peer(d *datadriven.TestData) string {
 	for _, a := range d.CmdArgs[1:] {
 		switch a.Key {
 		case "linked":
-			p.Linked = yes(a)
+			p.Linked = boolValue(a)
 		case "link_age":
 			p.LinkAge = l.dur(a)
 		case "status":
-			if !yes(a) {
+			if !boolValue(a) {
 				p.Status = nil
 			}
 		case "status_age":
@@ -33,24 +33,24 @@ func (l *lang) peer(d *datadriven.TestData) string {
 		case "evidence":
 			p.Evidence = l.evidence(a)
 		case "join": // under this name
-			p.Join = &Member{Inc: p.Inc, Name: NodeName(one(a)), Boot: boot(p.Inc), Program: program(Level)}
+			p.Join = &Member{Inc: p.Inc, Name: NodeName(firstValue(a)), Boot: boot(p.Inc), Program: program(Level)}
 		case "runs": // after join
 			p.Join.Program = program(int(l.num(a)))
 		case "granted":
 			st.GrantAgeMS = -1
-			if yes(a) {
+			if boolValue(a) {
 				st.GrantAgeMS = l.dur(a).Milliseconds()
 			}
 		case "epoch":
 			st.Epoch = Epoch(l.num(a))
 		case "serving", "streaming":
-			*map[string]*bool{"serving": &st.Serving, "streaming": &st.Streaming}[a.Key] = yes(a)
+			*map[string]*bool{"serving": &st.Serving, "streaming": &st.Streaming}[a.Key] = boolValue(a)
 		case "backlog":
 			st.Backlog = uint64(l.num(a))
 		case "lease":
 			st.LeaseMS = l.num(a)
 		case "eligible":
-			st.Eligible = yes(a)
+			st.Eligible = boolValue(a)
 		case "differs", "unready":
 			*map[string]*[]string{"differs": &st.Differs, "unready": &st.Unready}[a.Key] = make([]string, l.num(a))
 		case "leaving", "lacks", "barred", "copying":
@@ -67,9 +67,9 @@ func (l *lang) peer(d *datadriven.TestData) string {
 				st.Senders = append(st.Senders, s)
 			}
 		case "pos":
-			st.Position = l.pos(one(a))
+			st.Position = l.pos(firstValue(a))
 		default:
-			l.bad(d, a)
+			l.unknownArg(d, a)
 		}
 	}
 	i, found := slices.BinarySearchFunc(l.v.Peers, p.Inc, func(p PeerView, i Incarnation) int { return int(p.Inc) - int(i) })
@@ -82,11 +82,11 @@ func (l *lang) peer(d *datadriven.TestData) string {
 }
 
 // evidence reads a, or a/2 for boot number 2 of a.
-func (l *lang) evidence(a datadriven.CmdArg) *Evidence {
-	if one(a) == "no" {
+func (l *transcript) evidence(a datadriven.CmdArg) *Evidence {
+	if firstValue(a) == "no" {
 		return nil
 	}
-	name, n, other := strings.Cut(one(a), "/")
+	name, n, other := strings.Cut(firstValue(a), "/")
 	e := &Evidence{Inc: inc(name), Boot: boot(inc(name)), HeldTwice: true}
 	if other {
 		e.Boot.Number = uint64(n[0] - '0')
@@ -94,7 +94,7 @@ func (l *lang) evidence(a datadriven.CmdArg) *Evidence {
 	return e
 }
 
-func (l *lang) report(d *datadriven.TestData) string {
+func (l *transcript) report(d *datadriven.TestData) string {
 	i := inc(d.CmdArgs[0].Key)
 	r := TimedReport{Report: Report{
 		Inc: i, Boot: boot(i), Election: l.s.Election.Index, Promise: l.s.Election.Epoch, Known: true,
@@ -103,12 +103,12 @@ func (l *lang) report(d *datadriven.TestData) string {
 	for _, a := range d.CmdArgs[1:] {
 		switch a.Key {
 		case "pos":
-			r.Position = l.pos(one(a))
+			r.Position = l.pos(firstValue(a))
 			r.HighestTL = max(r.HighestTL, r.Position.Timeline)
 		case "unknown":
 			r.Known, r.Position = false, Position{}
 		case "granted":
-			if r.GrantLeaseMS = 0; yes(a) {
+			if r.GrantLeaseMS = 0; boolValue(a) {
 				r.GrantAgeMS, r.GrantLeaseMS = l.dur(a).Milliseconds(), l.s.LeaseMS
 			}
 		case "lease":
@@ -120,7 +120,7 @@ func (l *lang) report(d *datadriven.TestData) string {
 		case "evidence":
 			r.Evidence = l.evidence(a)
 		case "ineligible":
-			r.Eligible, r.WhyNot = false, strings.ReplaceAll(one(a), "_", " ")
+			r.Eligible, r.WhyNot = false, strings.ReplaceAll(firstValue(a), "_", " ")
 		case "priority":
 			r.Priority = int(l.num(a))
 		case "backlog":
@@ -134,17 +134,17 @@ func (l *lang) report(d *datadriven.TestData) string {
 		case "promise":
 			r.Promise = Epoch(l.num(a))
 		case "end": // the last position that was heard from the primary
-			r.PrimaryEnd = l.pos(one(a))
+			r.PrimaryEnd = l.pos(firstValue(a))
 		case "highest":
 			r.HighestTL = Timeline(l.num(a))
 		case "upgraded": // to this system, on timeline 5
 			r.Upgraded = &Upgraded{System: SystemID(l.num(a)), Major: 18, End: Position{5, 0x4000}}
 		case "not_upgraded":
-			r.NotUpgraded = one(a)
+			r.NotUpgraded = firstValue(a)
 		case "back":
 			r.Back = true
 		default:
-			l.bad(d, a)
+			l.unknownArg(d, a)
 		}
 	}
 	at, found := slices.BinarySearchFunc(l.v.Reports, i, func(r TimedReport, i Incarnation) int { return int(r.Inc) - int(i) })
@@ -168,7 +168,7 @@ func nodeFlags(n *NodeView) map[string]*bool {
 }
 
 // node begins with a registered node that has complete data of this cluster. Its Postgres is down, and its position unknown.
-func (l *lang) node(d *datadriven.TestData) string {
+func (l *transcript) node(d *datadriven.TestData) string {
 	l.n = NodeView{
 		State: l.s, Self: inc(d.CmdArgs[0].Key), Registered: true, Disk: DiskPresent, DiskSystem: l.s.System,
 		DiskTL: 2, HighestTL: 2, SameKernel: true, Promise: l.s.Epoch().Epoch, FencedFor: l.s.Epoch().Epoch,
@@ -177,14 +177,14 @@ func (l *lang) node(d *datadriven.TestData) string {
 	flags := nodeFlags(&l.n)
 	for _, a := range d.CmdArgs[1:] {
 		if f := flags[a.Key]; f != nil {
-			*f = yes(a)
+			*f = boolValue(a)
 			continue
 		}
 		switch a.Key {
 		case "told_removed": // by a node that has applied it
 			l.n.Removed = l.s.WhyOut(NodeName(d.CmdArgs[0].Key), 99)
 		case "disk":
-			l.n.Disk = DiskKind(one(a))
+			l.n.Disk = DiskKind(firstValue(a))
 		case "system":
 			l.n.DiskSystem = SystemID(l.num(a))
 		case "beside":
@@ -200,19 +200,19 @@ func (l *lang) node(d *datadriven.TestData) string {
 		case "attached":
 			l.n.Attached = Epoch(l.num(a))
 		case "pos":
-			l.n.Position, l.n.PositionKnown = l.pos(one(a)), true
+			l.n.Position, l.n.PositionKnown = l.pos(firstValue(a)), true
 		default:
-			l.bad(d, a)
+			l.unknownArg(d, a)
 		}
 	}
 	return l.reconcile(d)
 }
 
-func (l *lang) reconcile(*datadriven.TestData) string {
+func (l *transcript) reconcile(*datadriven.TestData) string {
 	l.n.State = l.s
 	dec := Decide(NodeTable(), &l.n)
 	l.hit[dec.Rule] = true
-	l.did(dec.Rule, string(dec.Outcome.Act))
+	l.onDecision(dec.Rule, string(dec.Outcome.Act))
 	text := string(dec.Rule) + " " + string(dec.Outcome.Act) + ": " + dec.Outcome.Why + "\n"
 	if dec.Outcome.Trouble {
 		text += "-> an operator is needed\n"
@@ -233,7 +233,7 @@ func (s *Status) stuckFor(how string, d time.Duration) {
 }
 
 // writes begins with the primary a, which takes writes and has 5000 of 10,000 MB free. b and c stream, and have as much.
-func (l *lang) writes(d *datadriven.TestData) string {
+func (l *transcript) writes(d *datadriven.TestData) string {
 	v := WritesView{Name: "a", K: 1, Space: Space{Known: true, Size: 10000 * mb, Free: 5000 * mb, Segment: 4 * mb}}
 	was := RoomEnough
 	others := map[string]*OtherMember{}
@@ -263,7 +263,7 @@ func (l *lang) writes(d *datadriven.TestData) string {
 		case "b", "c":
 			l.follower(others, a)
 		default:
-			l.bad(d, a)
+			l.unknownArg(d, a)
 		}
 	}
 	for _, n := range []string{"b", "c"} {
@@ -286,7 +286,7 @@ func (l *lang) writes(d *datadriven.TestData) string {
 		does = append(does, "end sessions that are "+string(o.End))
 	}
 	act := cmp.Or(strings.Join(does, " and "), "nothing")
-	l.did(dec.Rule, act)
+	l.onDecision(dec.Rule, act)
 	text := string(dec.Rule) + " " + act + "\n"
 	if o.Why != "" {
 		text += o.Why + "\n"
@@ -295,8 +295,8 @@ func (l *lang) writes(d *datadriven.TestData) string {
 }
 
 // follower reads how much room a member of Set has, or what is wrong with it.
-func (l *lang) follower(all map[string]*OtherMember, a datadriven.CmdArg) {
-	switch o := all[a.Key]; one(a) {
+func (l *transcript) follower(all map[string]*OtherMember, a datadriven.CmdArg) {
+	switch o := all[a.Key]; firstValue(a) {
 	case "gone":
 		delete(all, a.Key)
 	case "full":

@@ -111,19 +111,19 @@ func (s *State) electUpgraded(index uint64, at int64, c Elect) (string, error) {
 			Lineage: s.lineageAt(s.epochOfTimeline(best.Timeline, len(s.Epochs))),
 		}
 	}
-	e, err := s.anew(index, at, c, u.End, Durability{Set: set, K: QuorumK(len(set)), Mode: s.D.Mode})
+	e, err := s.beginRootEpoch(index, at, c, u.End, Durability{Set: set, K: QuorumK(len(set)), Mode: s.D.Mode})
 	if err != nil {
 		return "", err
 	}
-	s.replace(u.System)
+	s.replaceSystem(u.System)
 	s.Base, s.WayBack = nil, back
 	d := fmt.Sprintf("%s leads epoch %d with the data of Postgres %d on timeline %d", s.NameOf(c.Candidate), c.Epoch, u.Major, e.Timeline)
-	s.remember(Decided{Index: index, Epoch: c.Epoch, What: "elect", Rule: c.Rule, Detail: d})
+	s.appendHistory(Decided{Index: index, Epoch: c.Epoch, What: "elect", Rule: c.Rule, Detail: d})
 	return d, nil
 }
 
-// electBack begins an epoch with the data from before the last upgrade. What was written since is given up.
-func (s *State) electBack(index uint64, at int64, c Elect) (string, error) {
+// electRollback begins an epoch with the data from before the last upgrade. What was written since is given up.
+func (s *State) electRollback(index uint64, at int64, c Elect) (string, error) {
 	covered := c
 	covered.Forced = true
 	if _, err := s.checkReports(covered); err != nil {
@@ -139,21 +139,21 @@ func (s *State) electBack(index uint64, at int64, c Elect) (string, error) {
 	if err := s.checkWait(c); err != nil {
 		return "", err
 	}
-	e, err := s.anew(index, at, c, b.End, Durability{Set: []Incarnation{c.Candidate}, Mode: s.D.Mode})
+	e, err := s.beginRootEpoch(index, at, c, b.End, Durability{Set: []Incarnation{c.Candidate}, Mode: s.D.Mode})
 	if err != nil {
 		return "", err
 	}
 	e.Lossy = true
-	s.replace(b.System)
+	s.replaceSystem(b.System)
 	s.Base, s.WayBack = b.Lineage, nil
 	d := fmt.Sprintf("%s leads epoch %d with the data from before the upgrade, from %s on timeline %d", s.NameOf(c.Candidate), c.Epoch, b.End, e.Timeline)
-	s.remember(Decided{Index: index, Epoch: c.Epoch, What: "elect", Rule: c.Rule, Detail: d})
+	s.appendHistory(Decided{Index: index, Epoch: c.Epoch, What: "elect", Rule: c.Rule, Detail: d})
 	return d, nil
 }
 
-// anew begins an epoch with other data than the last one had. They end at end, and the nodes of d have them.
-func (s *State) anew(index uint64, at int64, c Elect, end Position, d Durability) (*EpochRecord, error) {
-	next, err := s.assign(append(slices.Clone(c.Reports), Report{HighestTL: end.Timeline}))
+// beginRootEpoch begins an epoch with other data than the last one had. They end at end, and the nodes of d have them.
+func (s *State) beginRootEpoch(index uint64, at int64, c Elect, end Position, d Durability) (*EpochRecord, error) {
+	next, err := s.assignTimeline(append(slices.Clone(c.Reports), Report{HighestTL: end.Timeline}))
 	if err != nil {
 		return nil, err
 	}
@@ -162,15 +162,15 @@ func (s *State) anew(index uint64, at int64, c Elect, end Position, d Durability
 		r.Cause, r.Down = s.Election.Cause, s.Election.Down
 	}
 	s.Epochs = append(s.Epochs, r)
-	s.foldEpochs()
+	s.compactEpochs()
 	s.Configs = s.Configs[len(s.Configs)-1:]
 	s.D, s.Pending, s.Reverting, s.NeedsCopy = d, nil, false, false
 	s.Phase, s.Election = PhasePromoting, Election{}
 	return &s.Epochs[len(s.Epochs)-1], nil
 }
 
-// replace puts the data of another system in force. Nodes that have those of the present one will copy the new ones.
-func (s *State) replace(system SystemID) {
+// replaceSystem puts the data of another system in force. Nodes that have those of the present one will copy the new ones.
+func (s *State) replaceSystem(system SystemID) {
 	s.Replaced = append(slices.DeleteFunc(slices.Clone(s.Replaced), func(o SystemID) bool { return o == system }), s.System)
 	if n := len(s.Replaced) - replacedMax; n > 0 {
 		s.Replaced = slices.Delete(s.Replaced, 0, n)
@@ -178,36 +178,36 @@ func (s *State) replace(system SystemID) {
 	s.System = system
 }
 
-// finishUpgrade lets the data from before an upgrade go.
-func (s *State) finishUpgrade(index uint64, c FinishUpgrade) (string, error) {
+// applyFinishUpgrade lets the data from before an upgrade go.
+func (s *State) applyFinishUpgrade(index uint64, c FinishUpgrade) (string, error) {
 	if s.WayBack == nil || s.WayBack.Next != c.System {
 		return "", fmt.Errorf("no data are kept from before that upgrade")
 	}
 	d := fmt.Sprintf("%s need not keep the data from before the upgrade any more", s.NameOf(s.WayBack.Keeper))
 	s.WayBack = nil
-	s.remember(Decided{Index: index, Epoch: s.Epoch().Epoch, What: "upgrade finished", Detail: d})
+	s.appendHistory(Decided{Index: index, Epoch: s.Epoch().Epoch, What: "upgrade finished", Detail: d})
 	return d, nil
 }
 
-// counted is the report of a node, if there is one that counts.
-func (t *Tally) counted(inc Incarnation) *TimedReport {
-	i := slices.IndexFunc(t.Reports, func(r TimedReport) bool { return r.Inc == inc && t.counts(&r) })
+// validReport is the report of a node, if there is one that counts.
+func (t *Tally) validReport(inc Incarnation) *TimedReport {
+	i := slices.IndexFunc(t.Reports, func(r TimedReport) bool { return r.Inc == inc && t.isValid(&r) })
 	if i < 0 {
 		return nil
 	}
 	return &t.Reports[i]
 }
 
-// atWork reports whether a node is there to carry out an order.
-func (t *Tally) atWork(inc Incarnation) bool {
+// isResponsive reports whether a node is there to carry out an order.
+func (t *Tally) isResponsive(inc Incarnation) bool {
 	p := t.peer(inc)
 	return p != nil && p.Linked && (t.PhaseAge < UpgradeSilence || p.Status != nil && p.StatusAge < UpgradeSilence && !p.Status.Leaving)
 }
 
-// outlasts reports whether a node is still there in the election of an upgrade. If a lost node won, another election would follow.
+// survivesUpgrade reports whether a node is still there in the election of an upgrade. If a lost node won, another election would follow.
 // That one could not end, because the old primary no longer knows its position by then (PROTOCOL 20.5).
-func (t *Tally) outlasts(inc Incarnation) bool {
-	return t.State.Election.Cause == CauseUpgrade && t.atWork(inc)
+func (t *Tally) survivesUpgrade(inc Incarnation) bool {
+	return t.State.Election.Cause == CauseUpgrade && t.isResponsive(inc)
 }
 
 // upgrading reports whether the open election is still about an upgrade.
@@ -218,8 +218,8 @@ func (t *Tally) upgrading() bool {
 // upgrade is the next step of the upgrade in the open election. Without a Why there is none: the election ends as any other.
 func (t *Tally) upgrade() LeaderOutcome {
 	first := t.State.Election.Target
-	mine := t.counted(first)
-	if mine == nil || mine.NotUpgraded != "" || !t.atWork(first) {
+	mine := t.validReport(first)
+	if mine == nil || mine.NotUpgraded != "" || !t.isResponsive(first) {
 		if mine == nil && t.PhaseAge < UpgradeReports && t.linked(first) {
 			return wait(fmt.Sprintf("waiting for the report of %s, which is to upgrade the data", t.State.NameOf(first)))
 		}
@@ -227,7 +227,7 @@ func (t *Tally) upgrade() LeaderOutcome {
 	}
 	var others []*TimedReport
 	for _, inc := range t.State.D.Set {
-		r := t.counted(inc)
+		r := t.validReport(inc)
 		switch {
 		case inc == first:
 		case r != nil && r.Known && r.Position == mine.Position && r.NotUpgraded == "":
@@ -238,7 +238,7 @@ func (t *Tally) upgrade() LeaderOutcome {
 			return LeaderOutcome{} // the old data must be safe on every node
 		}
 	}
-	if len(others) == 0 || slices.ContainsFunc(others, func(r *TimedReport) bool { return !t.atWork(r.Inc) }) {
+	if len(others) == 0 || slices.ContainsFunc(others, func(r *TimedReport) bool { return !t.isResponsive(r.Inc) }) {
 		return LeaderOutcome{}
 	}
 	// The order must not change during the election. A keeper that was told to take over would share its files with the new data.
@@ -255,13 +255,13 @@ func (t *Tally) upgrade() LeaderOutcome {
 			To: second.Inc, Upgrade: &UpgradeOrder{Election: t.State.Election.Index, From: first},
 			Why: fmt.Sprintf("%s takes over the upgraded data of %s", t.State.NameOf(second.Inc), name),
 		}
-	case t.leased():
+	case t.oldLeaseMayRun():
 		return wait("waiting for the old primary's lease to end")
 	}
 	u := UpgradedData{Upgraded: *mine.Upgraded}
 	if len(others) > 1 {
 		u.Keeper = others[len(others)-1].Inc
-		if !t.peer(u.Keeper).fresh() { // the two others are about to give the old data up
+		if !t.peer(u.Keeper).hasFreshStatus() { // the two others are about to give the old data up
 			return wait(fmt.Sprintf("waiting to hear from %s, which is to keep the old data", t.State.NameOf(u.Keeper)))
 		}
 	}
@@ -276,7 +276,7 @@ func (t *Tally) undoing() bool {
 }
 
 func (t *Tally) mayUndo() bool {
-	r := t.counted(t.State.WayBack.Keeper)
+	r := t.validReport(t.State.WayBack.Keeper)
 	return r != nil && r.Back
 }
 
@@ -285,7 +285,7 @@ func (t *Tally) undo() LeaderOutcome {
 	switch {
 	case !t.mayUndo():
 		return wait(fmt.Sprintf("waiting for %s, which has the data from before the upgrade", keeper))
-	case t.leased():
+	case t.oldLeaseMayRun():
 		return wait(fmt.Sprintf("waiting %d ms for the old primary's lease to end", t.leaseLeft.Milliseconds()))
 	}
 	o := t.elect("F214", t.State.WayBack.Keeper, fmt.Sprintf("an operator goes back to the data of %s, from before the upgrade", keeper))

@@ -14,11 +14,11 @@ import (
 type Limit struct {
 	max  int
 	mu   sync.Mutex
-	open []held         // oldest first
+	open []trackedConn  // oldest first
 	from map[string]int // how many there are from each address
 }
 
-type held struct {
+type trackedConn struct {
 	net.Conn
 	from string
 }
@@ -36,11 +36,11 @@ func (l *Limit) Add(c net.Conn) (closed bool) {
 	defer l.mu.Unlock()
 	if closed = len(l.open) >= l.max; closed {
 		most := slices.Max(slices.Collect(maps.Values(l.from)))
-		oldest := slices.IndexFunc(l.open, func(h held) bool { return l.from[h.from] == most })
+		oldest := slices.IndexFunc(l.open, func(h trackedConn) bool { return l.from[h.from] == most })
 		_ = l.open[oldest].Close()
 		l.drop(oldest)
 	}
-	l.open = append(l.open, held{c, from})
+	l.open = append(l.open, trackedConn{c, from})
 	l.from[from]++
 	return closed
 }
@@ -49,7 +49,7 @@ func (l *Limit) Add(c net.Conn) (closed bool) {
 func (l *Limit) Remove(c net.Conn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	i := slices.IndexFunc(l.open, func(h held) bool { return h.Conn == c })
+	i := slices.IndexFunc(l.open, func(h trackedConn) bool { return h.Conn == c })
 	if i >= 0 {
 		l.drop(i)
 	}

@@ -16,8 +16,8 @@ import (
 // tempSuffix marks a file that was not finished.
 const tempSuffix = ".tmp"
 
-// mode is that of all our files: other users have no business there.
-const mode = 0o600
+// fileMode is that of all our files: other users have no business there.
+const fileMode = 0o600
 
 // WriteFile replaces the content of path. Readers see the old content or the new one, also after a crash.
 func WriteFile(path string, data []byte) error {
@@ -36,7 +36,7 @@ func writeSynced(path string, data []byte) error {
 	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, fileMode)
 	if err != nil {
 		return err
 	}
@@ -50,7 +50,7 @@ func writeSynced(path string, data []byte) error {
 // Rewrite is WriteFile for a small file that a node has to write on a full disk too. The content from before stays beside it, and the next
 // write takes its room.
 func Rewrite(path string, data []byte) error {
-	err := swap(path, tempSuffix, data, (*os.File).Sync)
+	err := writeAndExchange(path, tempSuffix, data, (*os.File).Sync)
 	if err == nil {
 		err = SyncDir(filepath.Dir(path))
 	}
@@ -63,11 +63,11 @@ func Rewrite(path string, data []byte) error {
 // Replace replaces a whole file for everybody who reads it from now on, on a full disk too. It syncs nothing: after a crash of the host the
 // file may hold anything. Use it only for files that are written again at every start.
 func Replace(path string, data []byte) error {
-	return swap(path, ".new", data, func(*os.File) error { return nil })
+	return writeAndExchange(path, ".new", data, func(*os.File) error { return nil })
 }
 
-// swap writes the file beside path, and has the two change places.
-func swap(path, suffix string, data []byte, sync func(*os.File) error) error {
+// writeAndExchange writes the file beside path, and has the two change places.
+func writeAndExchange(path, suffix string, data []byte, sync func(*os.File) error) error {
 	other := path + suffix
 	if err := overwrite(other, data, sync); err != nil {
 		return err
@@ -86,7 +86,7 @@ func swap(path, suffix string, data []byte, sync func(*os.File) error) error {
 
 // overwrite uses the blocks that the file has.
 func overwrite(path string, data []byte, sync func(*os.File) error) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, mode)
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, fileMode)
 	if err != nil {
 		return err
 	}
@@ -133,7 +133,7 @@ func Copy(from, to string) error {
 		return err
 	}
 	defer in.Close()
-	out, err := os.OpenFile(to, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, mode)
+	out, err := os.OpenFile(to, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, fileMode)
 	if err != nil {
 		return err
 	}

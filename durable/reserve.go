@@ -15,8 +15,8 @@ import (
 func Unfinished(path string) string { return path + tempSuffix }
 
 const (
-	reserveStep = 8 << 20 // after each step it checks whether it was cancelled
-	reserveTry  = 100     // fallocate on tmpfs gives up at any signal, and the Go runtime sends some
+	reserveStep       = 8 << 20 // after each step it checks whether it was cancelled
+	fallocateAttempts = 100     // fallocate on tmpfs gives up at any signal, and the Go runtime sends some
 )
 
 // Reserve makes a file that takes up size bytes of its device, so that deleting it gives them back: whole, and on disk
@@ -43,7 +43,7 @@ func reserve(ctx context.Context, path string, size int64, allocate func(f *os.F
 			break
 		}
 		if err = allocate(f, at, n); errors.Is(err, syscall.EOPNOTSUPP) || errors.Is(err, syscall.ENOSYS) {
-			err = fill(f, at, n)
+			err = fillRandom(f, at, n)
 		}
 	}
 	if err == nil {
@@ -59,7 +59,7 @@ func reserve(ctx context.Context, path string, size int64, allocate func(f *os.F
 }
 
 func allocate(f *os.File, at, n int64) (err error) {
-	for range reserveTry {
+	for range fallocateAttempts {
 		if err = syscall.Fallocate(int(f.Fd()), 0, at, n); !errors.Is(err, syscall.EINTR) {
 			return err
 		}
@@ -67,9 +67,9 @@ func allocate(f *os.File, at, n int64) (err error) {
 	return err
 }
 
-// fill writes random data, because a file system may compress zeros to nothing. It syncs after each step, so that others do not wait
+// fillRandom writes random data, because a file system may compress zeros to nothing. It syncs after each step, so that others do not wait
 // long for the device.
-func fill(f *os.File, at, n int64) error {
+func fillRandom(f *os.File, at, n int64) error {
 	b := make([]byte, 1<<20)
 	for end := at + n; at < end; at += int64(len(b)) {
 		b = b[:min(int64(len(b)), end-at)]

@@ -18,12 +18,12 @@ type Option struct {
 	Setting        // what the option sets; no name: nothing that matters here
 }
 
-// letters are the options that the server takes, with a colon after those that need a value; the union of all versions
+// optString are the options that the server takes, with a colon after those that need a value; the union of all versions
 // that we support.
-const letters = "B:bc:C:D:d:EeFf:h:ijk:lN:nOPp:r:S:sTt:v:W:-:"
+const optString = "B:bc:C:D:d:EeFf:h:ijk:lN:nOPp:r:S:sTt:v:W:-:"
 
-// sets has the settings behind the letters, where one matters.
-var sets = map[byte]string{
+// optionSettings has the settings behind the letters, where one matters.
+var optionSettings = map[byte]string{
 	'B': "shared_buffers", 'D': "data_directory", 'h': "listen_addresses", 'k': "unix_socket_directories",
 	'N': "max_connections", 'p': "port", 'S': "work_mem", 'W': "post_auth_delay",
 }
@@ -55,7 +55,7 @@ func Options(args []string) (out []Option) {
 }
 
 func option(form string, letter byte, value string) Option {
-	o := Option{Form: form, letter: letter, value: value, Setting: Setting{Name: sets[letter], Value: value}}
+	o := Option{Form: form, letter: letter, value: value, Setting: Setting{Name: optionSettings[letter], Value: value}}
 	switch letter {
 	case 'F':
 		o.Setting = Setting{Name: "fsync", Value: "off"}
@@ -67,7 +67,7 @@ func option(form string, letter byte, value string) Option {
 	return o
 }
 
-func needsValue(letter byte) bool { return strings.Contains(letters, string([]byte{letter, ':'})) }
+func needsValue(letter byte) bool { return strings.Contains(optString, string([]byte{letter, ':'})) }
 
 // Words are the arguments that give this option to the server.
 func (o Option) Words() []string {
@@ -88,7 +88,7 @@ func (o Option) Refused() (why, fix string) {
 	case o.letter == 'C':
 		return "a member of a cluster does not start only to print a setting", "use docker exec NODE postgres -C " + o.value + ", or SHOW " + o.value
 	}
-	if m, ok := find(o.Name); ok && (m.Allow == nil || !m.Allow(o.Value)) {
+	if m, ok := findManaged(o.Name); ok && (m.Allow == nil || !m.Allow(o.Value)) {
 		return o.Name + " " + m.why, m.Fix
 	}
 	return "", ""

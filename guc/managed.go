@@ -19,15 +19,15 @@ type Managed struct {
 }
 
 const (
-	whyList     = "is managed by pgquorum: which standbys must confirm a commit is decided by the cluster"
-	whyUpstream = "is managed by pgquorum: from where a node replicates is decided by the cluster"
-	whyRecovery = "is managed by pgquorum: a member of a cluster always recovers to the end of the latest timeline"
-	whyNeeded   = "is managed by pgquorum: replication and failover do not work with this value"
-	whyPinned   = "is managed by pgquorum, which has to change it while the server runs"
-	fixRemove   = "remove it from the command line"
-	fixSession  = "remove it from the command line; roles, databases and sessions may still set it for themselves"
-	fixRestore  = "remove it from the command line; to restore a backup to a point in time, use PGQUORUM_RESTORE (docs/backups.md), or a container without PGQUORUM_PEERS"
-	fixSwitch   = "remove it; pgquorum switchover changes the primary"
+	whySyncStandbys = "is managed by pgquorum: which standbys must confirm a commit is decided by the cluster"
+	whyUpstream     = "is managed by pgquorum: from where a node replicates is decided by the cluster"
+	whyRecovery     = "is managed by pgquorum: a member of a cluster always recovers to the end of the latest timeline"
+	whyNeeded       = "is managed by pgquorum: replication and failover do not work with this value"
+	whyPinned       = "is managed by pgquorum, which has to change it while the server runs"
+	fixRemove       = "remove it from the command line"
+	fixSession      = "remove it from the command line; roles, databases and sessions may still set it for themselves"
+	fixRestore      = "remove it from the command line; to restore a backup to a point in time, use PGQUORUM_RESTORE (docs/backups.md), or a container without PGQUORUM_PEERS"
+	fixSwitch       = "remove it; pgquorum switchover changes the primary"
 )
 
 // ReadOnly is how a primary refuses new writes (PROTOCOL 12.11).
@@ -35,7 +35,7 @@ const ReadOnly = "default_transaction_read_only"
 
 // Table has every managed setting, in alphabetical order (PROTOCOL 12.1, 12.2).
 var Table = []Managed{
-	{Name: ReadOnly, InFiles: true, Allow: off, why: whyNeeded, Fix: fixSession},
+	{Name: ReadOnly, InFiles: true, Allow: isOff, why: whyNeeded, Fix: fixSession},
 	{Name: "fsync", Allow: On, why: whyNeeded, Fix: "remove it (also -F)"},
 	{Name: "full_page_writes", Allow: On, why: whyNeeded, Fix: fixRemove},
 	{Name: "hba_file", why: whyPinned, Fix: "put the rules into pg_hba.conf of the data directory"},
@@ -46,15 +46,15 @@ var Table = []Managed{
 	{Name: "primary_slot_name", why: whyUpstream, Fix: fixRemove},
 	{Name: "promote_trigger_file", why: whyUpstream, Fix: fixSwitch},
 	{Name: "recovery_end_command", why: whyRecovery, Fix: fixRemove},
-	{Name: "recovery_min_apply_delay", Allow: zero, why: whyRecovery, Fix: fixRemove},
+	{Name: "recovery_min_apply_delay", Allow: isZero, why: whyRecovery, Fix: fixRemove},
 	{Name: "recovery_target*", why: whyRecovery, Fix: fixRestore},
 	{Name: "restart_after_crash", why: whyPinned, Fix: fixRemove},
 	{Name: "restore_command", why: whyUpstream, Fix: fixRemove},
 	{Name: "standby_mode", why: whyUpstream, Fix: fixRemove},
 	{Name: "sync_replication_slots", why: whyPinned, Fix: "remove it; logical slots with failover = true are copied by themselves"},
-	{Name: "synchronized_standby_slots", why: whyList, Fix: "remove it; the consumers of logical slots wait for as many standbys as commits do"},
+	{Name: "synchronized_standby_slots", why: whySyncStandbys, Fix: "remove it; the consumers of logical slots wait for as many standbys as commits do"},
 	{Name: "synchronous_commit", why: whyPinned, Fix: fixSession},
-	{Name: "synchronous_standby_names", why: whyList, Fix: "remove it; PGQUORUM_DURABILITY says how durable commits are"},
+	{Name: "synchronous_standby_names", why: whySyncStandbys, Fix: "remove it; PGQUORUM_DURABILITY says how durable commits are"},
 	{Name: "trigger_file", why: whyUpstream, Fix: fixSwitch},
 	{Name: "wal_init_zero", InFiles: true, why: whyPinned, Fix: "set it in postgresql.conf instead"},
 	{Name: "wal_level", InFiles: true, Allow: notMinimal, why: whyNeeded, Fix: "replica and logical are possible"},
@@ -62,22 +62,22 @@ var Table = []Managed{
 	{Name: "wal_retrieve_retry_interval", InFiles: true, why: whyPinned, Fix: "set it in postgresql.conf instead; it applies on a primary"},
 }
 
-// locations say where the user's files are. The server's command line has ours instead.
-var locations = []string{"config_file", "data_directory", "ident_file"}
+// locationSettings say where the user's files are. The server's command line has ours instead.
+var locationSettings = []string{"config_file", "data_directory", "ident_file"}
 
 // IsManaged says whether the value of a setting is always ours, so that the user's is taken out of postgresql.auto.conf.
 func IsManaged(name string) bool {
-	m, ok := find(name)
-	return ok && !m.InFiles || slices.Contains(locations, name)
+	m, ok := findManaged(name)
+	return ok && !m.InFiles || slices.Contains(locationSettings, name)
 }
 
 // Prevents reports whether no standby could follow a server with this value. Elsewhere ours corrects it, but postgresql.auto.conf is read last.
 func Prevents(name, value string) bool {
-	m, ok := find(name)
+	m, ok := findManaged(name)
 	return ok && m.InFiles && m.Allow != nil && !m.Allow(value) && name != ReadOnly
 }
 
-func find(name string) (Managed, bool) {
+func findManaged(name string) (Managed, bool) {
 	for _, m := range Table {
 		prefix, many := strings.CutSuffix(m.Name, "*")
 		if name == m.Name || many && strings.HasPrefix(name, prefix) {
@@ -93,11 +93,13 @@ func On(v string) bool {
 	return v != "" && (strings.HasPrefix("true", v) || strings.HasPrefix("yes", v)) || v == "on" || v == "1"
 }
 
-func off(v string) bool {
+func isOff(v string) bool {
 	v = strings.ToLower(v)
 	return v != "" && (strings.HasPrefix("false", v) || strings.HasPrefix("no", v)) || v == "off" || v == "of" || v == "0"
 }
 
-func zero(v string) bool       { return v != "" && strings.Trim(strings.TrimRight(v, "usmhdin "), "0") == "" }
-func notZero(v string) bool    { return !zero(v) }
+func isZero(v string) bool {
+	return v != "" && strings.Trim(strings.TrimRight(v, "usmhdin "), "0") == ""
+}
+func notZero(v string) bool    { return !isZero(v) }
 func notMinimal(v string) bool { return !strings.EqualFold(v, "minimal") }

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// patience is enough for a resolver to give up a dead name server, and to ask the next one.
-const patience = 30 * time.Second
+// slowLookupTimeout is enough for a resolver to give up a dead name server, and to ask the next one.
+const slowLookupTimeout = 30 * time.Second
 
 // Dialer is for one goroutine that dials one peer. The zero value is ready.
 //
@@ -34,7 +34,7 @@ func (d *Dialer) Dial(ctx context.Context, address string, limit time.Duration) 
 		slow := make(chan []string, 1)
 		d.slow, d.host = slow, host
 		go func() {
-			ctx, cancel := context.WithTimeout(ctx, patience)
+			ctx, cancel := context.WithTimeout(ctx, slowLookupTimeout)
 			defer cancel()
 			found, _ := net.DefaultResolver.LookupHost(ctx, host) // the next dial tells what is wrong
 			slow <- found

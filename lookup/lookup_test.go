@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// slowNames has every name lead to 127.0.0.1, after a delay.
-func slowNames(t *testing.T, delay time.Duration) {
+// useSlowResolver has every name lead to 127.0.0.1, after a delay.
+func useSlowResolver(t *testing.T, delay time.Duration) {
 	server, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -43,7 +43,7 @@ func slowNames(t *testing.T, delay time.Duration) {
 
 func TestSlowNameServer(t *testing.T) {
 	const limit = 100 * time.Millisecond
-	slowNames(t, 5*limit)
+	useSlowResolver(t, 5*limit)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -36,11 +36,11 @@ func (m *Model) begin(s *state) bool {
 // elections yields what the leader may do, for each set of nodes whose reports may have arrived. It makes no difference which
 // node leads raft, because a leader decides from the reports only.
 func (m *Model) elections(s *state) {
-	from, ok := m.electingPage(s)
-	if !ok || !m.commits(s) {
+	from, ok := m.electingState(s)
+	if !ok || !m.canCommit(s) {
 		return
 	}
-	p := &m.book.pages[from]
+	p := &m.cache.states[from]
 	have := 0
 	for i := range m.Nodes {
 		if n := &s.nodes[i]; n.repE == p.election || m.mut == OldReports && n.repE > 1 {
@@ -58,14 +58,14 @@ func (m *Model) elections(s *state) {
 	}
 }
 
-// electingPage is the state with the open election that can be ended. That is the newest state.
-func (m *Model) electingPage(s *state) (uint16, bool) {
-	if m.book.pages[s.head()].phase == cluster.PhaseElecting {
+// electingState is the state with the open election that can be ended. That is the newest state.
+func (m *Model) electingState(s *state) (uint16, bool) {
+	if m.cache.states[s.head()].phase == cluster.PhaseElecting {
 		return s.head(), true
 	}
 	if m.mut == GuardsNotRechecked { // a leader that has not applied the first Elect yet proposes another
 		for i := range s.length {
-			if p := &m.book.pages[s.chain[i]]; p.phase == cluster.PhaseElecting && p.election == m.newest(s).epoch &&
+			if p := &m.cache.states[s.chain[i]]; p.phase == cluster.PhaseElecting && p.election == m.newest(s).epoch &&
 				m.newest(s).phase == cluster.PhasePromoting {
 				return s.chain[i], true
 			}
@@ -75,7 +75,7 @@ func (m *Model) electingPage(s *state) (uint16, bool) {
 }
 
 // reports are the reports of the nodes in mask.
-func (m *Model) reports(s *state, p *page, mask int) (out []cluster.TimedReport, key [maxNodes]uint32) {
+func (m *Model) reports(s *state, p *cachedState, mask int) (out []cluster.TimedReport, key [maxNodes]uint32) {
 	for i := range m.Nodes {
 		if mask&(1<<i) == 0 {
 			continue
@@ -89,7 +89,7 @@ func (m *Model) reports(s *state, p *page, mask int) (out []cluster.TimedReport,
 		if r.Known {
 			r.Position = cluster.Position{Timeline: cluster.Timeline(n.repTL), LSN: cluster.LSN(n.repN)}
 		}
-		if m.mut == UnknownCounts && !r.Known && m.data(i) {
+		if m.mut == UnknownCounts && !r.Known && m.isDataNode(i) {
 			r.Known, r.Position = true, cluster.Position{Timeline: cluster.Timeline(max(n.repTL, 1)), LSN: cluster.LSN(max(n.repN, 1))}
 		}
 		k := uint32(n.repFlags) | uint32(n.repTL)<<4 | uint32(n.repN)<<8 | uint32(n.boot)<<12 | 1<<31
@@ -115,22 +115,22 @@ func (m *Model) reports(s *state, p *page, mask int) (out []cluster.TimedReport,
 // decide asks the product what a leader with these reports does. At equal positions any node may win, because its priority may
 // be anything.
 func (m *Model) decide(s *state, from uint16, mask int) []outcome {
-	p := &m.book.pages[from]
+	p := &m.cache.states[from]
 	reports, reps := m.reports(s, p, mask)
 	key := electKey{from: from, reports: reps}
 	for i := range m.Nodes {
 		key.up |= s.nodes[i].up << i
 	}
-	out, ok := m.book.elected[key]
+	out, ok := m.cache.elected[key]
 	if ok {
 		return out
 	}
-	v := m.mut.leader(&cluster.LeaderView{State: p.state, Reports: reports, EnoughFor: patience, PhaseAge: cluster.PrimaryAlone}, s)
+	v := m.mut.leader(&cluster.LeaderView{State: p.state, Reports: reports, EnoughFor: longWait, PhaseAge: cluster.PrimaryAlone}, s)
 	for i := range m.Nodes {
 		v.Peers = append(v.Peers, cluster.PeerView{Inc: s.id(i).inc(), Linked: s.nodes[i].up == 1})
 	}
 	slices.SortFunc(v.Peers, func(a, b cluster.PeerView) int { return int(a.Inc) - int(b.Inc) })
-	m.book.calls++
+	m.cache.calls++
 	o := cluster.Failover(v).Outcome
 	switch {
 	case o.CatchUp != nil:
@@ -139,28 +139,28 @@ func (m *Model) decide(s *state, from uint16, mask int) []outcome {
 		e := *o.Command.Elect
 		for _, r := range e.Reports {
 			e.Candidate = r.Inc
-			if to := m.mut.elect(m.book, v.State, p.state, e); to != refused {
+			if to := m.mut.elect(m.cache, v.State, p.state, e); to != refused {
 				out = append(out, outcome{to: to, winner: idOf(r.Inc)})
 			}
 		}
 	}
-	m.book.elected[key] = out
+	m.cache.elected[key] = out
 	return out
 }
 
 // elected carries out an Elect and checks it.
 func (m *Model) elected(s *state, from uint16, mask int, o outcome) bool {
-	old := &m.book.pages[from]
-	if !m.push(s, o.to) {
+	old := &m.cache.states[from]
+	if !m.appendEntry(s, o.to) {
 		return false
 	}
 	m.checkElect(s, old, mask, o)
 	c := &s.nodes[s.at(o.winner)]
-	s.best, s.bestN = c.wal, min(c.n, c.repN)
-	for i := s.bestN; i < maxWAL; i++ {
-		s.best[i] = 0
+	s.electedWAL, s.electedN = c.wal, min(c.n, c.repN)
+	for i := s.electedN; i < maxWAL; i++ {
+		s.electedWAL[i] = 0
 	}
-	m.kept(s)
+	m.checkNothingLost(s)
 	return true
 }
 

@@ -32,22 +32,24 @@ func (r Result) String() string {
 		r.Took.Round(10*time.Millisecond), done)
 }
 
-// seen is a hash table of the states that were visited, with open addressing. A slot holds a state's hash and its number + 1.
+// visitedSet is a hash table of the states that were visited, with open addressing. A slot holds a state's hash and its number + 1.
 // Two states with the same hash of 64 bits would count as one. Among ten million states the chance of that is three in a
 // million.
-type seen struct {
+type visitedSet struct {
 	hashes  []uint64
 	numbers []uint32
 	count   int
 }
 
-func newSeen() *seen { return &seen{hashes: make([]uint64, 1<<16), numbers: make([]uint32, 1<<16)} }
+func newVisitedSet() *visitedSet {
+	return &visitedSet{hashes: make([]uint64, 1<<16), numbers: make([]uint32, 1<<16)}
+}
 
 // add reports whether the hash is new, and remembers it as number n.
-func (t *seen) add(h uint64, n uint32) bool {
+func (t *visitedSet) add(h uint64, n uint32) bool {
 	if t.count*4 > len(t.hashes)*3 {
 		old := *t
-		*t = seen{hashes: make([]uint64, 2*len(old.hashes)), numbers: make([]uint32, 2*len(old.hashes)), count: old.count}
+		*t = visitedSet{hashes: make([]uint64, 2*len(old.hashes)), numbers: make([]uint32, 2*len(old.hashes)), count: old.count}
 		for i, x := range old.hashes {
 			if old.numbers[i] != 0 {
 				t.put(x, old.numbers[i])
@@ -61,7 +63,7 @@ func (t *seen) add(h uint64, n uint32) bool {
 	return true
 }
 
-func (t *seen) put(h uint64, n uint32) bool {
+func (t *visitedSet) put(h uint64, n uint32) bool {
 	mask := uint64(len(t.hashes) - 1)
 	for i := h & mask; ; i = (i + 1) & mask {
 		switch {
@@ -100,7 +102,7 @@ type step struct {
 // explorer is a breadth-first search. So the first violation that it finds has the shortest story.
 type explorer struct {
 	m       *Model
-	known   *seen
+	known   *visitedSet
 	steps   []step
 	level   []byte // the states of this depth, one after the other
 	next    []byte // those of the next depth
@@ -117,7 +119,7 @@ func (m *Model) Explore(limit int) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	x := &explorer{m: m, known: newSeen(), size: len(s.bytes(m.Nodes)), limit: limit}
+	x := &explorer{m: m, known: newVisitedSet(), size: len(s.bytes(m.Nodes)), limit: limit}
 	m.next = x.visit
 	m.normalise(s)
 	x.current = 0
@@ -132,7 +134,7 @@ func (m *Model) Explore(limit int) (Result, error) {
 			first++
 			var at state
 			copy(at.bytes(m.Nodes), x.level[off:off+x.size])
-			m.steps(&at)
+			m.successors(&at)
 			if limit > 0 && len(x.steps) > limit {
 				x.result.Complete, x.next = false, x.next[:0]
 				break
@@ -140,7 +142,7 @@ func (m *Model) Explore(limit int) (Result, error) {
 		}
 	}
 	x.result.States, x.result.Took = len(x.steps), time.Since(began)
-	x.result.Pages, x.result.Calls = len(m.book.pages), m.book.calls
+	x.result.Pages, x.result.Calls = len(m.cache.states), m.cache.calls
 	return x.result, nil
 }
 
@@ -159,12 +161,12 @@ func (x *explorer) visit(a action, s *state) {
 	if s.bad != 0 {
 		x.result.Broken, x.result.Complete = s.bad, false
 		x.result.Depth++
-		x.tell(uint32(len(x.steps) - 1))
+		x.buildTrace(uint32(len(x.steps) - 1))
 	}
 }
 
-// tell writes the story of a state: it repeats the shortest way there, and says each step in words.
-func (x *explorer) tell(n uint32) {
+// buildTrace writes the story of a state: it repeats the shortest way there, and says each step in words.
+func (x *explorer) buildTrace(n uint32) {
 	var way []action
 	for ; n != 0; n = x.steps[n].parent {
 		way = append(way, x.steps[n].action)
@@ -174,7 +176,7 @@ func (x *explorer) tell(n uint32) {
 	if err != nil {
 		return
 	}
-	x.result.Story = append(x.result.Story, m.opening(at))
+	x.result.Story = append(x.result.Story, m.describeInitial(at))
 	for i := len(way) - 1; i >= 0; i-- {
 		var after state
 		m.next = func(a action, s *state) {
@@ -182,8 +184,8 @@ func (x *explorer) tell(n uint32) {
 				after = *s
 			}
 		}
-		m.steps(at)
-		x.result.Story = append(x.result.Story, m.words(at, &after, way[i]))
+		m.successors(at)
+		x.result.Story = append(x.result.Story, m.describeStep(at, &after, way[i]))
 		*at = after
 	}
 	m.next = x.visit

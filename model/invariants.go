@@ -42,43 +42,43 @@ func (m *Model) fail(s *state, v violation) {
 	}
 }
 
-// told records that a client knows the first n records of primary i, because they were acknowledged or because it has read
+// recordObserved records that a client knows the first n records of primary i, because they were acknowledged or because it has read
 // them. Every later primary must have them.
-func (m *Model) told(s *state, i int, n uint8, acked bool) {
+func (m *Model) recordObserved(s *state, i int, n uint8, acked bool) {
 	w := &s.nodes[i]
 	why := brokenI5
 	if acked {
 		why = brokenI1
 	}
-	if !samePrefix(&w.wal, &s.must, min(n, s.mustN)) {
+	if !samePrefix(&w.wal, &s.observed, min(n, s.observedN)) {
 		m.fail(s, why)
 		return
 	}
-	if n > s.mustN {
-		copy(s.must[:n], w.wal[:n])
-		s.mustN = n
+	if n > s.observedN {
+		copy(s.observed[:n], w.wal[:n])
+		s.observedN = n
 	}
 	if acked {
 		s.ackN = max(s.ackN, n)
 	}
 	// If there is a newer epoch already, it was elected without these records.
-	if m.view(s, i).epoch < m.newest(s).epoch && (n > s.bestN || !samePrefix(&w.wal, &s.best, n)) {
+	if m.view(s, i).epoch < m.newest(s).epoch && (n > s.electedN || !samePrefix(&w.wal, &s.electedWAL, n)) {
 		m.fail(s, why)
 	}
 }
 
-// kept checks that the WAL of the elected primary contains everything that clients know.
-func (m *Model) kept(s *state) {
-	if s.bestN < s.ackN || !samePrefix(&s.best, &s.must, s.ackN) {
+// checkNothingLost checks that the WAL of the elected primary contains everything that clients know.
+func (m *Model) checkNothingLost(s *state) {
+	if s.electedN < s.ackN || !samePrefix(&s.electedWAL, &s.observed, s.ackN) {
 		m.fail(s, brokenI1)
 	}
-	if s.bestN < s.mustN || !samePrefix(&s.best, &s.must, s.mustN) {
+	if s.electedN < s.observedN || !samePrefix(&s.electedWAL, &s.observed, s.observedN) {
 		m.fail(s, brokenI5)
 	}
 }
 
 // checkVotes checks that who contains a majority of every configuration of voters that counts.
-func (m *Model) checkVotes(s *state, old *page, who set) {
+func (m *Model) checkVotes(s *state, old *cachedState, who set) {
 	for _, c := range old.state.Configs {
 		if v := setOf(c.Voters); 2*(v&who).count() <= v.count() {
 			m.fail(s, brokenI4)
@@ -87,7 +87,7 @@ func (m *Model) checkVotes(s *state, old *page, who set) {
 }
 
 // checkElect checks I4 and I13 for an election. It counts by itself and uses none of the product's arithmetic.
-func (m *Model) checkElect(s *state, old *page, mask int, o outcome) {
+func (m *Model) checkElect(s *state, old *cachedState, mask int, o outcome) {
 	var who, known set
 	alone := false
 	for i := range m.Nodes {
@@ -130,9 +130,9 @@ func (m *Model) checkElect(s *state, old *page, mask int, o outcome) {
 	}
 }
 
-// finish runs after every action. It tells clients what they may know now, checks the invariants, and brings the state into
+// afterAction runs after every action. It tells clients what they may know now, checks the invariants, and brings the state into
 // a form in which equal states are the same bytes.
-func (m *Model) finish(was, s *state) {
+func (m *Model) afterAction(was, s *state) {
 	holders, serving := 0, 0
 	for i := range m.Nodes {
 		n := &s.nodes[i]
@@ -142,13 +142,13 @@ func (m *Model) finish(was, s *state) {
 		if n.up == 0 {
 			continue
 		}
-		if n.grants|n.older != 0 && m.leased(s, i) {
+		if n.grants|n.oldGrants != 0 && m.leased(s, i) {
 			holders++
 		}
 		if n.pg == pgReadWrite && n.gate == 1 {
 			serving++
-			if x := n.released(m, s, i); x > 0 {
-				m.told(s, i, x, true)
+			if x := n.acknowledged(m, s, i); x > 0 {
+				m.recordObserved(s, i, x, true)
 			}
 			m.checkReported(s, i)
 		}

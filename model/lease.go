@@ -27,7 +27,7 @@ func (m *Model) renew(s *state, p, v int) bool {
 // mayServe reports whether node p may renew its lease and let clients in.
 func (m *Model) mayServe(s *state, p int) bool {
 	v := m.view(s, p)
-	if v.bar.has(s.id(p)) { // R020
+	if v.quarantined.has(s.id(p)) { // R020
 		return false
 	}
 	if m.mut == GrantAfterFence {
@@ -37,7 +37,7 @@ func (m *Model) mayServe(s *state, p int) bool {
 }
 
 // mayGrant asks the product whether voter v grants a renewal.
-func (m *Model) mayGrant(s *state, view *page, v int, from cluster.Incarnation, promise uint8, r cluster.Renew) bool {
+func (m *Model) mayGrant(s *state, view *cachedState, v int, from cluster.Incarnation, promise uint8, r cluster.Renew) bool {
 	st := view.state
 	if m.mut == GrantAfterFence { // the mutant ignores the promise and the open election
 		c := st.Clone()
@@ -52,7 +52,7 @@ func (m *Model) mayGrant(s *state, view *page, v int, from cluster.Incarnation, 
 // leased reports whether node p holds a lease: from the newest voters or, until these are confirmed, from the earlier ones.
 func (m *Model) leased(s *state, p int) bool {
 	n, v := &s.nodes[p], m.view(s, p)
-	if n.up == 0 || v.primary != s.id(p) || n.grants|n.older == 0 {
+	if n.up == 0 || v.primary != s.id(p) || n.grants|n.oldGrants == 0 {
 		return false
 	}
 	voters := v.voters
@@ -60,21 +60,21 @@ func (m *Model) leased(s *state, p int) bool {
 	case LeaderOnlyLease:
 		return n.grants&voters&^s.id(p).set() != 0
 	case GrantsOfOldVoters:
-		if n.older.count() >= cluster.Majority(m.Nodes) {
+		if n.oldGrants.count() >= cluster.Majority(m.Nodes) {
 			return true
 		}
 	case LearnerCounted:
 		return (n.grants & v.members).count() >= cluster.Majority(voters.count())
 	default:
 	}
-	if m.book.lease(voters, n.grants) {
+	if m.cache.lease(voters, n.grants) {
 		return true
 	}
-	if n.older == 0 || v.confirm {
+	if n.oldGrants == 0 || v.confirmed {
 		return false
 	}
 	for _, c := range v.state.Configs[:len(v.state.Configs)-1] {
-		if m.book.lease(setOf(c.Voters), n.older) {
+		if m.cache.lease(setOf(c.Voters), n.oldGrants) {
 			return true
 		}
 	}
@@ -85,8 +85,8 @@ func (m *Model) leased(s *state, p int) bool {
 func (m *Model) expire(s *state, p int, v id) bool {
 	n := &s.nodes[p]
 	n.grants &^= v.set()
-	n.older &^= v.set()
-	n.forgot &^= v.set()
+	n.oldGrants &^= v.set()
+	n.forgottenGrants &^= v.set()
 	if n.pg == pgReadWrite && !m.leased(s, p) && m.mut != NoKill {
 		n.stop()
 	}
@@ -100,7 +100,7 @@ func (m *Model) outstanding(s *state, v id) bool {
 	}
 	for p := range m.Nodes {
 		n := &s.nodes[p]
-		if (n.grants|n.older)&^n.forgot&v.set() != 0 {
+		if (n.grants|n.oldGrants)&^n.forgottenGrants&v.set() != 0 {
 			return true
 		}
 	}

@@ -13,8 +13,8 @@ import (
 func (m *Model) changes(s *state) {
 	if s.left.changes > 0 {
 		for i := range m.Nodes {
-			if m.data(i) {
-				m.try(s, act(doChange, 0, int(s.id(i))), func(t *state) bool { return m.change(t, s.id(i)) })
+			if m.isDataNode(i) {
+				m.try(s, act(doChange, 0, int(s.id(i))), func(t *state) bool { return m.changeDurability(t, s.id(i)) })
 			}
 		}
 	}
@@ -25,8 +25,8 @@ func (m *Model) changes(s *state) {
 		return
 	}
 	for i := range m.Nodes {
-		m.try(s, act(doLearner, i, 0), func(t *state) bool { return m.learner(t, i) })
-		m.try(s, act(doVoter, i, 0), func(t *state) bool { return m.voter(t, i) })
+		m.try(s, act(doLearner, i, 0), func(t *state) bool { return m.addLearner(t, i) })
+		m.try(s, act(doVoter, i, 0), func(t *state) bool { return m.addVoter(t, i) })
 	}
 	if s.left.conf > 0 {
 		m.newest(s).members.each(func(i id) {
@@ -35,8 +35,8 @@ func (m *Model) changes(s *state) {
 	}
 }
 
-// change proposes that incarnation i joins or leaves the durability set.
-func (m *Model) change(s *state, i id) bool {
+// changeDurability proposes that incarnation i joins or leaves the durability set.
+func (m *Model) changeDurability(s *state, i id) bool {
 	s.left.changes--
 	p := m.newest(s)
 	d := p.state.D
@@ -45,10 +45,10 @@ func (m *Model) change(s *state, i id) bool {
 	} else {
 		d = d.With(i.inc())
 	}
-	if !m.commits(s) {
+	if !m.canCommit(s) {
 		return false
 	}
-	return m.push(s, m.mut.changeD(m.book, s.head(), applyKey{kind: uint8(doChange), a: uint8(i)}, d))
+	return m.appendEntry(s, m.mut.changeD(m.cache, s.head(), applyKey{kind: uint8(doChange), a: uint8(i)}, d))
 }
 
 func (m *Model) revert(s *state) bool {
@@ -68,7 +68,7 @@ func (m *Model) reload(s *state, i int) bool {
 	if n.pg != pgReadWrite || v.primary != s.id(i) || v.phase != cluster.PhasePromoted || n.list == list && n.k == k {
 		return false
 	}
-	n.list, n.k, n.bar = list, k, n.n
+	n.list, n.k, n.barrier = list, k, n.n
 	return true
 }
 
@@ -81,22 +81,22 @@ func (m *Model) settle(s *state, i int) bool {
 	if m.mut != SettledUnlisted && (n.list != v.list || n.k != v.listK) {
 		return false
 	}
-	free := m.mut == NoBarrier || m.mut == NoBarrierBack && v.back
-	if !free && n.released(m, s, i) < n.bar {
+	free := m.mut == NoBarrier || m.mut == NoBarrierBack && v.reverting
+	if !free && n.acknowledged(m, s, i) < n.barrier {
 		return false
 	}
-	c := cluster.SettleD{Epoch: cluster.Epoch(v.epoch), From: s.id(i).inc(), X: v.target, Barrier: cluster.LSN(n.bar)}
-	if !m.commits(s) {
+	c := cluster.SettleD{Epoch: cluster.Epoch(v.epoch), From: s.id(i).inc(), X: v.target, Barrier: cluster.LSN(n.barrier)}
+	if !m.canCommit(s) {
 		return false
 	}
-	if s.chain[s.nodes[i].seen] == s.head() {
-		return m.push(s, m.book.apply(s.head(), applyKey{kind: uint8(doSettle), a: uint8(s.id(i))}, cluster.Command{SettleD: &c}, 0))
+	if s.chain[s.nodes[i].applied] == s.head() {
+		return m.appendEntry(s, m.cache.apply(s.head(), applyKey{kind: uint8(doSettle), a: uint8(s.id(i))}, cluster.Command{SettleD: &c}, 0))
 	}
-	return m.push(s, m.book.applyNow(m.newest(s).state, cluster.Command{SettleD: &c}, 0))
+	return m.appendEntry(s, m.cache.applyNow(m.newest(s).state, cluster.Command{SettleD: &c}, 0))
 }
 
 // configIndex is the index of the configuration that the next change of members makes.
-func configIndex(p *page) uint64 { return p.config + 1 }
+func configIndex(p *cachedState) uint64 { return p.config + 1 }
 
 // wipe loses the volume of node i. The container comes back with a new incarnation and knows nothing.
 func (m *Model) wipe(s *state, i int) bool {
@@ -106,11 +106,11 @@ func (m *Model) wipe(s *state, i int) bool {
 	if gen+1 >= maxGens {
 		return false
 	}
-	*n = node{up: 1, gen: gen + 1, boot: 1, seen: s.length - 1}
+	*n = node{up: 1, gen: gen + 1, boot: 1, applied: s.length - 1}
 	if m.mut == IncarnationReused {
 		n.gen, n.boot = gen, boot
 		for p := range m.Nodes {
-			s.nodes[p].forgot |= (s.nodes[p].grants | s.nodes[p].older) & s.id(i).set()
+			s.nodes[p].forgottenGrants |= (s.nodes[p].grants | s.nodes[p].oldGrants) & s.id(i).set()
 		}
 		return true
 	}
@@ -120,15 +120,15 @@ func (m *Model) wipe(s *state, i int) bool {
 	return true
 }
 
-// member proposes a change of members.
-func (m *Model) member(s *state, k applyKey, kind cluster.ChangeKind, mb cluster.Member) bool {
+// changeMembers proposes a change of members.
+func (m *Model) changeMembers(s *state, k applyKey, kind cluster.ChangeKind, mb cluster.Member) bool {
 	p := m.newest(s)
 	c := cluster.MemberChange{Kind: kind, Member: mb, Epoch: cluster.Epoch(p.epoch), Rule: "M"}
-	return m.commits(s) && m.push(s, m.mut.conf(m.book, s.head(), k, c, configIndex(p)))
+	return m.canCommit(s) && m.appendEntry(s, m.mut.conf(m.cache, s.head(), k, c, configIndex(p)))
 }
 
-// learner adds node i as a learner. Its earlier incarnation must have been removed.
-func (m *Model) learner(s *state, i int) bool {
+// addLearner adds node i as a learner. Its earlier incarnation must have been removed.
+func (m *Model) addLearner(s *state, i int) bool {
 	n := &s.nodes[i]
 	if n.up == 0 || m.newest(s).members.has(s.id(i)) {
 		return false
@@ -137,11 +137,11 @@ func (m *Model) learner(s *state, i int) bool {
 		return m.swap(s, i)
 	}
 	k := applyKey{kind: uint8(doLearner), a: uint8(s.id(i))}
-	mb := cluster.Member{Inc: s.id(i).inc(), Name: nodeName(s.id(i)), Witness: !m.data(i), Boot: bootOf(n.boot), Program: program}
-	if !m.member(s, k, cluster.AddLearner, mb) {
+	mb := cluster.Member{Inc: s.id(i).inc(), Name: nodeName(s.id(i)), Witness: !m.isDataNode(i), Boot: bootOf(n.boot), Program: program}
+	if !m.changeMembers(s, k, cluster.AddLearner, mb) {
 		return false
 	}
-	n.seen = s.length - 1
+	n.applied = s.length - 1
 	return true
 }
 
@@ -149,7 +149,7 @@ func (m *Model) learner(s *state, i int) bool {
 func (m *Model) swap(s *state, i int) bool {
 	t, old := m.newest(s).state.Clone(), s.id(i)-maxNodes
 	at := t.Member(old.inc())
-	if at == nil || t.InSets(old.inc()) || !m.commits(s) || t.Phase != cluster.PhasePromoted {
+	if at == nil || t.InSets(old.inc()) || !m.canCommit(s) || t.Phase != cluster.PhasePromoted {
 		return false
 	}
 	at.Inc, at.Boot = s.id(i).inc(), bootOf(s.nodes[i].boot)
@@ -158,29 +158,29 @@ func (m *Model) swap(s *state, i int) bool {
 	c := cluster.VoterConfig{Index: configIndex(m.newest(s))}
 	v.each(func(i id) { c.Voters = append(c.Voters, i.inc()) })
 	t.Configs = append(t.Configs, c)
-	s.nodes[i].seen = s.length
-	return m.push(s, m.book.number(t))
+	s.nodes[i].applied = s.length
+	return m.appendEntry(s, m.cache.intern(t))
 }
 
-// voter makes a learner a voter (9.6). How far its WAL has come makes no difference to safety.
-func (m *Model) voter(s *state, i int) bool {
+// addVoter makes a learner a voter (9.6). How far its WAL has come makes no difference to safety.
+func (m *Model) addVoter(s *state, i int) bool {
 	p := m.newest(s)
 	if !p.members.has(s.id(i)) || p.voters.has(s.id(i)) || s.nodes[i].up == 0 {
 		return false
 	}
-	return m.member(s, applyKey{kind: uint8(doVoter), a: uint8(s.id(i))}, cluster.AddVoter, *p.state.Member(s.id(i).inc()))
+	return m.changeMembers(s, applyKey{kind: uint8(doVoter), a: uint8(s.id(i))}, cluster.AddVoter, *p.state.Member(s.id(i).inc()))
 }
 
 func (m *Model) remove(s *state, i id) bool {
 	s.left.conf--
 	mb := m.newest(s).state.Member(i.inc())
-	return m.member(s, applyKey{kind: uint8(doRemove), a: uint8(i)}, cluster.Remove, *mb)
+	return m.changeMembers(s, applyKey{kind: uint8(doRemove), a: uint8(i)}, cluster.Remove, *mb)
 }
 
 // confirm confirms the newest voters, once a majority of them has renewed the primary's lease (4.6.a).
 func (m *Model) confirm(s *state, i int) bool {
 	n, v := &s.nodes[i], m.view(s, i)
-	if v.primary != s.id(i) || v.phase != cluster.PhasePromoted || v.confirm || !m.mayServe(s, i) || !m.book.lease(v.voters, n.grants) {
+	if v.primary != s.id(i) || v.phase != cluster.PhasePromoted || v.confirmed || !m.mayServe(s, i) || !m.cache.lease(v.voters, n.grants) {
 		return false
 	}
 	c := cluster.ConfirmVoters{Epoch: cluster.Epoch(v.epoch), From: s.id(i).inc(), Config: v.config}
@@ -191,12 +191,12 @@ func (m *Model) confirm(s *state, i int) bool {
 // first boot and no promise. So the next boot gets a number that was registered already (1.13).
 func (m *Model) rollback(s *state, i int) bool {
 	n := &s.nodes[i]
-	if n.boot < 2 && !m.SameBoot || n.boot > copied || n.n < 2 {
+	if n.boot < 2 && !m.SameBoot || n.boot > rolledBackBit || n.n < 2 {
 		return false
 	}
 	s.left.rollbacks--
 	if n.boot > 1 {
-		n.boot = copied + 1
+		n.boot = rolledBackBit + 1
 	}
 	n.promise, n.n, n.floorN, n.floorTL, n.repE = 1, 1, 0, 0, 0
 	n.repTL, n.repN, n.repFlags = 0, 0, 0

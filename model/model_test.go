@@ -12,7 +12,7 @@ import (
 // These are the results of TestWorlds, TestMutants and TestHeld. TestDocs compares them with the documents.
 var worldsDone, mutantsDone, heldDone []string
 
-func story(r Result) string {
+func formatTrace(r Result) string {
 	var b strings.Builder
 	for i, line := range r.Story {
 		fmt.Fprintf(&b, "%3d. %s\n", i, line)
@@ -40,7 +40,7 @@ func TestWorlds(t *testing.T) {
 			r := explore(t, w, Sound)
 			t.Logf("%s\n%s", w, r)
 			if r.Broken != 0 {
-				t.Fatalf("%s\n%s", r.Broken, story(r))
+				t.Fatalf("%s\n%s", r.Broken, formatTrace(r))
 			}
 			if !r.Complete {
 				t.Error("not everything within the bounds was seen")
@@ -58,7 +58,7 @@ func TestMutants(t *testing.T) {
 			if r.Broken == 0 {
 				t.Fatalf("%s (PROTOCOL %s) breaks nothing: %s\n%s", row.Name, row.Rule, row.World, r)
 			}
-			t.Logf("%s (PROTOCOL %s), %d steps, %s\n%s", row.Name, row.Rule, r.Depth, r, story(r))
+			t.Logf("%s (PROTOCOL %s), %d steps, %s\n%s", row.Name, row.Rule, r.Depth, r, formatTrace(r))
 			what, _, _ := strings.Cut(r.Broken.String(), ":")
 			mutantsDone = append(mutantsDone, fmt.Sprintf("| %s | %s | %s | %d | %d |", row.Name, row.Rule, what, r.Depth, r.States))
 		})
@@ -73,7 +73,7 @@ func TestHeld(t *testing.T) {
 		t.Run(strings.ReplaceAll(name, " ", "_"), func(t *testing.T) {
 			r := explore(t, row.World, row.Mutant)
 			if r.Broken != 0 {
-				t.Fatalf("%s (PROTOCOL %s) breaks something now: move it to Mutants\n%s", name, row.Rule, story(r))
+				t.Fatalf("%s (PROTOCOL %s) breaks something now: move it to Mutants\n%s", name, row.Rule, formatTrace(r))
 			}
 			heldDone = append(heldDone, fmt.Sprintf("| %s | %s | %s | %d |", name, row.Rule, by, r.States))
 		})
@@ -86,7 +86,7 @@ func TestHeld(t *testing.T) {
 func TestCopyOfThisBoot(t *testing.T) {
 	w := World{Name: "copy of this boot", Nodes: 3, Set: 7, Epochs: 2, Lag: 3, Crashes: 1, Writes: 1, Rollbacks: 1, SameBoot: true}
 	m := New(w, Sound)
-	m.want = broken(brokenI1)
+	m.want = violationSet(brokenI1)
 	r, err := m.Explore(0)
 	if err != nil {
 		t.Fatal(err)
@@ -94,7 +94,7 @@ func TestCopyOfThisBoot(t *testing.T) {
 	if r.Broken != brokenI1 {
 		t.Fatalf("nothing breaks any more: %s", r)
 	}
-	t.Logf("\n%s", story(r))
+	t.Logf("\n%s", formatTrace(r))
 }
 
 // TestRows checks that each mutant is in one of the lists.

@@ -122,7 +122,7 @@ func (mut Mutant) leader(v *cluster.LeaderView, _ *state) *cluster.LeaderView {
 
 // elect applies an Elect as the mutant does: to the state that its leader saw. Where leader has changed that state only for
 // the decision, elect restores the real one.
-func (mut Mutant) elect(b *book, seen, real *cluster.State, e cluster.Elect) uint16 {
+func (mut Mutant) elect(b *stateCache, seen, real *cluster.State, e cluster.Elect) uint16 {
 	b.calls++
 	t, events := cluster.Apply(seen, 0, cluster.Command{Elect: &e})
 	if events[0].Kind == "rejected" {
@@ -150,19 +150,19 @@ func (mut Mutant) elect(b *book, seen, real *cluster.State, e cluster.Elect) uin
 		last.Timeline = last.Elected.Timeline + 1
 	default:
 	}
-	return b.number(t)
+	return b.intern(t)
 }
 
 // changeD proposes a change of durability. Some mutants go past the product's guards.
-func (mut Mutant) changeD(b *book, from uint16, k applyKey, d cluster.Durability) uint16 {
-	p := &b.pages[from]
+func (mut Mutant) changeD(b *stateCache, from uint16, k applyKey, d cluster.Durability) uint16 {
+	p := &b.states[from]
 	c := cluster.Command{ChangeD: &cluster.ChangeD{Epoch: cluster.Epoch(p.epoch), D: d, Rule: "M"}}
 	switch {
 	case mut == PrimaryOutsideSet && p.phase == cluster.PhasePromoted && p.state.Pending == nil && len(d.Set) > 0,
 		mut == ChangeDuringElection && p.phase == cluster.PhaseElecting && p.state.Pending == nil:
 		t := p.state.Clone()
 		t.Pending, t.Reverting = &d, false
-		return b.number(t)
+		return b.intern(t)
 	case mut == TwoMembersPerStep && p.phase == cluster.PhasePromoted && p.state.Pending == nil:
 		t := p.state.Clone()
 		for _, mb := range t.Members { // add a second member
@@ -172,18 +172,18 @@ func (mut Mutant) changeD(b *book, from uint16, k applyKey, d cluster.Durability
 			}
 		}
 		t.Pending, t.Reverting = &d, false
-		return b.number(t)
+		return b.intern(t)
 	}
 	return b.apply(from, k, c, 0)
 }
 
 // conf applies a change of members as the mutant does.
-func (mut Mutant) conf(b *book, from uint16, k applyKey, c cluster.MemberChange, index uint64) uint16 {
+func (mut Mutant) conf(b *stateCache, from uint16, k applyKey, c cluster.MemberChange, index uint64) uint16 {
 	n := b.applyConf(from, k, c, index)
-	if n != refused && mut == VotersConfirmedAtOnce && len(b.pages[n].state.Configs) > 1 {
-		t := b.pages[n].state.Clone()
+	if n != refused && mut == VotersConfirmedAtOnce && len(b.states[n].state.Configs) > 1 {
+		t := b.states[n].state.Clone()
 		t.Configs = t.Configs[len(t.Configs)-1:]
-		return b.number(t)
+		return b.intern(t)
 	}
 	return n
 }

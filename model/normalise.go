@@ -2,12 +2,12 @@
 
 package model
 
-// quiet reports whether the entry after seen only says that a node has started or has been promoted. Such an entry lets a
+// isPermissiveEntry reports whether the entry after seen only says that a node has started or has been promoted. Such an entry lets a
 // node do more and forbids nothing, so the model has all nodes apply it at once.
-func (m *Model) quiet(s *state, seen uint8) bool {
-	a, b := &m.book.pages[s.chain[seen]], &m.book.pages[s.chain[seen+1]]
-	return a.epoch == b.epoch && a.primary == b.primary && a.config == b.config && a.members == b.members && a.bar == b.bar && a.pending == b.pending &&
-		a.back == b.back && a.set == b.set && a.confirm == b.confirm && a.election == b.election
+func (m *Model) isPermissiveEntry(s *state, seen uint8) bool {
+	a, b := &m.cache.states[s.chain[seen]], &m.cache.states[s.chain[seen+1]]
+	return a.epoch == b.epoch && a.primary == b.primary && a.config == b.config && a.members == b.members && a.quarantined == b.quarantined && a.pending == b.pending &&
+		a.reverting == b.reverting && a.set == b.set && a.confirmed == b.confirmed && a.election == b.election
 }
 
 // normalise clears everything that can have no effect any more.
@@ -15,15 +15,15 @@ func (m *Model) normalise(s *state) {
 	old := true // an older epoch's primary may still tell clients something
 	for i := range m.Nodes {
 		n := &s.nodes[i]
-		for n.up == 1 && n.seen+1 < s.length && m.quiet(s, n.seen) {
-			n.seen++
+		for n.up == 1 && n.applied+1 < s.length && m.isPermissiveEntry(s, n.applied) {
+			n.applied++
 		}
 		if v := m.view(s, i); n.up == 1 && v.primary == s.id(i) && v.epoch < m.newest(s).epoch {
 			old = false
 		}
 	}
 	if old {
-		s.best, s.bestN = [maxWAL]record{}, 0
+		s.electedWAL, s.electedN = [maxWAL]record{}, 0
 	}
 	m.trim(s)
 	election := m.newest(s).election
@@ -46,7 +46,7 @@ func (m *Model) trim(s *state) {
 	low := s.length - 1
 	for i := range m.Nodes {
 		if n := &s.nodes[i]; n.up == 1 {
-			low = min(low, n.seen)
+			low = min(low, n.applied)
 		}
 	}
 	if low > 0 {
@@ -54,7 +54,7 @@ func (m *Model) trim(s *state) {
 		s.length -= low
 		for i := range m.Nodes {
 			if n := &s.nodes[i]; n.up == 1 {
-				n.seen -= low
+				n.applied -= low
 			}
 		}
 	}

@@ -8,8 +8,8 @@ import "github.com/pgquorum/pgquorum/cluster"
 func (m *Model) attach(s *state, i int) bool {
 	n, v := &s.nodes[i], m.view(s, i)
 	u := s.at(v.primary)
-	if u < 0 || u == i || n.n == 0 || v.phase == cluster.PhaseElecting || n.promise > v.epoch || n.order == v.epoch && n.from != 0 ||
-		!v.members.has(s.id(i)) || v.bar.has(s.id(i)) || n.pg == pgReadWrite {
+	if u < 0 || u == i || n.n == 0 || v.phase == cluster.PhaseElecting || n.promise > v.epoch || n.upstreamEpoch == v.epoch && n.upstream != 0 ||
+		!v.members.has(s.id(i)) || v.quarantined.has(s.id(i)) || n.pg == pgReadWrite {
 		return false
 	}
 	w, up := &s.nodes[u], m.view(s, u)
@@ -21,22 +21,22 @@ func (m *Model) attach(s *state, i int) bool {
 	if w.pg == pgReadWrite {
 		end = w.n
 	}
-	if !m.fits(s.chain[w.seen], n.position(), end) {
+	if !m.fits(s.chain[w.applied], n.position(), end) {
 		return false
 	}
 	if !n.holds(&w.wal, min(n.n, w.n)) || n.n > w.n {
 		m.fail(s, brokenI12)
 	}
 	n.pg, n.promise = pgRecovery, max(n.promise, v.epoch)
-	n.from, n.order = uint8(u)+1, v.epoch
+	n.upstream, n.upstreamEpoch = uint8(u)+1, v.epoch
 	m.acknowledge(s, i)
 	return true
 }
 
 // fits reports whether an upstream accepts a claimed position.
 func (m *Model) fits(view uint16, claim cluster.Position, end uint8) bool {
-	fit := m.book.attach(view, claim, end)
-	p := &m.book.pages[view]
+	fit := m.cache.attach(view, claim, end)
+	p := &m.cache.states[view]
 	switch m.mut {
 	case DivergedAttached:
 		return true
@@ -53,10 +53,10 @@ func (m *Model) fits(view uint16, claim cluster.Position, end uint8) bool {
 // rises. Postgres behaves like that.
 func (m *Model) stream(s *state, i int) bool {
 	n := &s.nodes[i]
-	if n.from == 0 || n.pg != pgRecovery {
+	if n.upstream == 0 || n.pg != pgRecovery {
 		return false
 	}
-	w := &s.nodes[n.from-1]
+	w := &s.nodes[n.upstream-1]
 	if w.up == 0 || w.pg == pgDown {
 		return false
 	}
@@ -69,26 +69,26 @@ func (m *Model) stream(s *state, i int) bool {
 		m.acknowledge(s, i)
 		return true
 	}
-	if was := w.ack[i]; w.pg == pgReadWrite && m.named(s, i) && was < w.n {
+	if was := w.ack[i]; w.pg == pgReadWrite && m.syncNameCounts(s, i) && was < w.n {
 		w.ack[i] = was + 1
 		return true
 	}
 	return false
 }
 
-// named reports whether the upstream counts what node i acknowledges: its name must be of the upstream's epoch.
-func (m *Model) named(s *state, i int) bool {
+// syncNameCounts reports whether the upstream counts what node i acknowledges: its name must be of the upstream's epoch.
+func (m *Model) syncNameCounts(s *state, i int) bool {
 	n := &s.nodes[i]
-	u := int(n.from) - 1
-	return m.mut == NameWithoutEpoch || n.order == m.view(s, u).epoch
+	u := int(n.upstream) - 1
+	return m.mut == NameWithoutEpoch || n.upstreamEpoch == m.view(s, u).epoch
 }
 
 // acknowledge tells the upstream how far node i has flushed, both by Postgres and by PID 1 (5.7.c).
 func (m *Model) acknowledge(s *state, i int) {
 	n := &s.nodes[i]
-	u := int(n.from) - 1
+	u := int(n.upstream) - 1
 	w := &s.nodes[u]
-	if w.pg != pgReadWrite || !m.named(s, i) {
+	if w.pg != pgReadWrite || !m.syncNameCounts(s, i) {
 		return
 	}
 	w.ack[i] = max(w.ack[i], n.n)
@@ -122,7 +122,7 @@ func (m *Model) promote(s *state, i int) bool {
 func (m *Model) start(s *state, i int) bool {
 	n, v := &s.nodes[i], m.view(s, i)
 	if v.phase == cluster.PhaseElecting || v.primary != s.id(i) || n.pg == pgReadWrite || n.promise > v.epoch ||
-		n.position().Timeline != v.timeline || v.bar.has(s.id(i)) {
+		n.position().Timeline != v.timeline || v.quarantined.has(s.id(i)) {
 		return false
 	}
 	if !m.leased(s, i) && m.mut != RestartWithoutLease {
@@ -130,7 +130,7 @@ func (m *Model) start(s *state, i int) bool {
 	}
 	m.readWrite(s, i)
 	if m.mut == RestartUnadmitted {
-		return m.open(s, i)
+		return m.openGate(s, i)
 	}
 	return true
 }
@@ -139,7 +139,7 @@ func (m *Model) start(s *state, i int) bool {
 func (m *Model) readWrite(s *state, i int) {
 	n, v := &s.nodes[i], m.view(s, i)
 	n.stop()
-	n.pg, n.from, n.order = pgReadWrite, 0, 0
+	n.pg, n.upstream, n.upstreamEpoch = pgReadWrite, 0, 0
 	n.list, n.k = v.list, v.listK
 	if m.mut == EmptyListAtStart {
 		n.list, n.k = 0, 0
@@ -148,9 +148,9 @@ func (m *Model) readWrite(s *state, i int) {
 		d := v.state.D
 		n.list, n.k = setOf(d.Set)&^s.id(i).set(), uint8(d.K)
 	}
-	n.restored, n.bar = n.n, n.n
+	n.restored, n.barrier = n.n, n.n
 	for f := range m.Nodes {
-		if o := &s.nodes[f]; o.up == 1 && o.from == uint8(i)+1 && o.n > 0 {
+		if o := &s.nodes[f]; o.up == 1 && o.upstream == uint8(i)+1 && o.n > 0 {
 			m.acknowledge(s, f)
 		}
 	}
@@ -184,14 +184,14 @@ func (m *Model) admit(s *state, i int) bool {
 			return false
 		}
 	}
-	return m.open(s, i)
+	return m.openGate(s, i)
 }
 
-// open opens the gate. Clients can read everything that was there when recovery ended.
-func (m *Model) open(s *state, i int) bool {
+// openGate opens the gate. Clients can read everything that was there when recovery ended.
+func (m *Model) openGate(s *state, i int) bool {
 	n := &s.nodes[i]
 	n.gate = 1
-	m.told(s, i, n.restored, false)
+	m.recordObserved(s, i, n.restored, false)
 	return true
 }
 
@@ -208,8 +208,8 @@ func (m *Model) write(s *state, i int) bool {
 	return true
 }
 
-// released is how many records of primary i are acknowledged: k of the nodes that it lists have flushed them.
-func (n *node) released(m *Model, s *state, i int) uint8 {
+// acknowledged is how many records of primary i are acknowledged: k of the nodes that it lists have flushed them.
+func (n *node) acknowledged(m *Model, s *state, i int) uint8 {
 	for x := n.n; x > 0; x-- {
 		have := 0
 		for f := range m.Nodes {
@@ -229,7 +229,7 @@ func (n *node) released(m *Model, s *state, i int) uint8 {
 func (m *Model) rewind(s *state, i int) bool {
 	n, v := &s.nodes[i], m.view(s, i)
 	p := s.at(v.primary)
-	if p < 0 || p == i || v.phase != cluster.PhasePromoted || n.from != 0 || n.pg == pgReadWrite || !v.members.has(s.id(i)) || v.bar.has(s.id(i)) {
+	if p < 0 || p == i || v.phase != cluster.PhasePromoted || n.upstream != 0 || n.pg == pgReadWrite || !v.members.has(s.id(i)) || v.quarantined.has(s.id(i)) {
 		return false
 	}
 	w := &s.nodes[p]

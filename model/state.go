@@ -69,36 +69,36 @@ const (
 // node is one container. All fields that are not marked durable are zero while the node is down. The struct has no padding,
 // because its bytes are hashed.
 type node struct {
-	list   set // as primary: the standbys that it lists as synchronous
-	grants set // as primary: the voters whose grant it holds
-	older  set // as primary: grants from before the voters changed (4.6.a)
-	forgot set // as primary: grants that their voters have forgotten; only mutants do that
+	list            set // as primary: the standbys that it lists as synchronous
+	grants          set // as primary: the voters whose grant it holds
+	oldGrants       set // as primary: grants from before the voters changed (4.6.a)
+	forgottenGrants set // as primary: grants that their voters have forgotten; only mutants do that
 
-	up       uint8
-	gen      uint8 // durable: how many volumes the container has lost
-	boot     uint8 // durable
-	seen     uint8 // the last entry that it has applied, as an index into the chain
-	promise  uint8 // durable
-	pg       uint8
-	gate     uint8 // clients are let in
-	from     uint8 // the upstream in its upstream file: a container's number + 1; zero: the file is parked
-	order    uint8 // the epoch for which the file was ordered
-	n        uint8 // durable: how many records are on disk
-	floorTL  uint8 // durable (8.4)
-	floorN   uint8 // durable
-	k        uint8 // as primary: how many acknowledgements a commit waits for
-	bar      uint8 // as primary: the records that must be acknowledged under the list before a change is settled
-	restored uint8 // as primary: the records that were there when recovery ended (R of 5.7.c)
-	flushed  uint8 // as primary: the containers that have sent Flushed
-	deadID   uint8 // the incarnation whose death it has evidence of, + 1
-	deadBoot uint8 // the boot that died
-	repE     uint8 // the election for which it has reported; the report may arrive after the node has died
-	repTL    uint8
-	repN     uint8
-	repFlags uint8
-	ack      [maxNodes]uint8 // as primary: how many records each container has acknowledged
-	wal      [maxWAL]record  // durable
-	_        [1]uint8
+	up            uint8
+	gen           uint8 // durable: how many volumes the container has lost
+	boot          uint8 // durable
+	applied       uint8 // the last entry that it has applied, as an index into the chain
+	promise       uint8 // durable
+	pg            uint8
+	gate          uint8 // clients are let in
+	upstream      uint8 // the upstream in its upstream file: a container's number + 1; zero: the file is parked
+	upstreamEpoch uint8 // the epoch for which the file was ordered
+	n             uint8 // durable: how many records are on disk
+	floorTL       uint8 // durable (8.4)
+	floorN        uint8 // durable
+	k             uint8 // as primary: how many acknowledgements a commit waits for
+	barrier       uint8 // as primary: the records that must be acknowledged under the list before a change is settled
+	restored      uint8 // as primary: the records that were there when recovery ended (R of 5.7.c)
+	flushed       uint8 // as primary: the containers that have sent Flushed
+	deadID        uint8 // the incarnation whose death it has evidence of, + 1
+	deadBoot      uint8 // the boot that died
+	repE          uint8 // the election for which it has reported; the report may arrive after the node has died
+	repTL         uint8
+	repN          uint8
+	repFlags      uint8
+	ack           [maxNodes]uint8 // as primary: how many records each container has acknowledged
+	wal           [maxWAL]record  // durable
+	_             [1]uint8
 }
 
 const (
@@ -133,13 +133,13 @@ func samePrefix(a, b *[maxWAL]record, n uint8) bool {
 
 // stop ends Postgres, and with it everything that only a primary has.
 func (n *node) stop() {
-	n.pg, n.gate, n.list, n.k, n.bar, n.restored, n.flushed, n.ack = pgDown, 0, 0, 0, 0, 0, 0, [maxNodes]uint8{}
+	n.pg, n.gate, n.list, n.k, n.barrier, n.restored, n.flushed, n.ack = pgDown, 0, 0, 0, 0, 0, 0, [maxNodes]uint8{}
 }
 
 // die ends PID 1. Everything that is not durable is lost.
 func (n *node) die() {
 	n.stop()
-	n.up, n.seen, n.from, n.order, n.grants, n.older, n.forgot, n.deadID, n.deadBoot = 0, 0, 0, 0, 0, 0, 0, 0, 0
+	n.up, n.applied, n.upstream, n.upstreamEpoch, n.grants, n.oldGrants, n.forgottenGrants, n.deadID, n.deadBoot = 0, 0, 0, 0, 0, 0, 0, 0, 0
 }
 
 // budget is how often each event may still happen.
@@ -147,16 +147,16 @@ type budget struct{ crashes, writes, changes, reverts, wipes, conf, rollbacks ui
 
 // state is a whole cluster at one moment.
 type state struct {
-	chain  [maxChain]uint16 // the replicated states from the oldest that a node still has to the newest, as pages of the book
-	length uint8            // of chain
-	ackN   uint8            // how many records of must were acknowledged
-	mustN  uint8            // how many records must has
-	bestN  uint8            // how many records best has
-	must   [maxWAL]record   // the records that clients know
-	best   [maxWAL]record   // the WAL of the last elected primary at its election
-	left   budget
-	bad    violation
-	nodes  [maxNodes]node
+	chain      [maxChain]uint16 // the replicated states from the oldest that a node still has to the newest, as pages of the book
+	length     uint8            // of chain
+	ackN       uint8            // how many records of must were acknowledged
+	observedN  uint8            // how many records must has
+	electedN   uint8            // how many records best has
+	observed   [maxWAL]record   // the records that clients know
+	electedWAL [maxWAL]record   // the WAL of the last elected primary at its election
+	left       budget
+	bad        violation
+	nodes      [maxNodes]node
 }
 
 const (

@@ -9,10 +9,10 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// book gives each replicated state a number, and remembers what the product's functions said about it. Every state in it was
+// stateCache gives each replicated state a number, and remembers what the product's functions said about it. Every state in it was
 // made by cluster.Genesis, cluster.Apply or cluster.ApplyConf, or by a mutant from their result.
-type book struct {
-	pages   []page
+type stateCache struct {
+	states  []cachedState
 	numbers map[string]uint16
 	applied map[applyKey]uint16
 	elected map[electKey][]outcome
@@ -21,29 +21,29 @@ type book struct {
 	calls   int // how often the product was asked, because the answer was not known yet
 }
 
-// page is a replicated state, with those of its facts at hand that the actions need often.
-type page struct {
-	state    *cluster.State
-	phase    cluster.Phase
-	epoch    uint8
-	timeline cluster.Timeline
-	elected  cluster.Position
-	primary  id
-	election uint8 // the epoch of the open election
-	members  set
-	voters   set
-	bar      set // quarantined
-	config   uint64
-	confirm  bool // the voters are confirmed
-	set      set
-	k        uint8
-	list     set                       // the standbys that the primary must list
-	listK    uint8                     // how many of them must acknowledge
-	target   cluster.Durability        // ListedD
-	pending  bool                      // a change of durability is pending
-	back     bool                      // it is being taken back
-	boots    [maxNodes * maxGens]uint8 // the registered boot of each incarnation
-	names    []uint64                  // the hash of the state under each renaming
+// cachedState is a replicated state, with those of its facts at hand that the actions need often.
+type cachedState struct {
+	state       *cluster.State
+	phase       cluster.Phase
+	epoch       uint8
+	timeline    cluster.Timeline
+	elected     cluster.Position
+	primary     id
+	election    uint8 // the epoch of the open election
+	members     set
+	voters      set
+	quarantined set // quarantined
+	config      uint64
+	confirmed   bool // the voters are confirmed
+	set         set
+	k           uint8
+	list        set                       // the standbys that the primary must list
+	listK       uint8                     // how many of them must acknowledge
+	target      cluster.Durability        // ListedD
+	pending     bool                      // a change of durability is pending
+	reverting   bool                      // it is being taken back
+	boots       [maxNodes * maxGens]uint8 // the registered boot of each incarnation
+	hashes      []uint64                  // the hash of the state under each renaming
 }
 
 // applyKey identifies a command together with the state that it is applied to.
@@ -53,29 +53,29 @@ type applyKey struct {
 	a, b uint8
 }
 
-func newBook() *book {
-	return &book{
+func newStateCache() *stateCache {
+	return &stateCache{
 		numbers: map[string]uint16{}, applied: map[applyKey]uint16{}, elected: map[electKey][]outcome{},
 		granted: map[[2]uint64]bool{}, fits: map[[2]uint64]cluster.Fit{},
 	}
 }
 
-// number finds or makes the page of a state. It drops the history, which decides nothing.
-func (b *book) number(s *cluster.State) uint16 {
+// intern finds or makes the page of a state. It drops the history, which decides nothing.
+func (b *stateCache) intern(s *cluster.State) uint16 {
 	s.History = nil
 	key := string(s.Encode())
 	if n, ok := b.numbers[key]; ok {
 		return n
 	}
-	n := uint16(len(b.pages))
-	if int(n) != len(b.pages) {
+	n := uint16(len(b.states))
+	if int(n) != len(b.states) {
 		panic("model: more than 65536 replicated states: lower the bounds")
 	}
 	e := s.Epoch()
-	p := page{
+	p := cachedState{
 		state: s, phase: s.Phase, epoch: uint8(e.Epoch), timeline: e.Timeline, elected: e.Elected, primary: idOf(e.Primary),
-		voters: setOf(s.Voters()), config: s.Configs[len(s.Configs)-1].Index, confirm: s.VotersConfirmed(),
-		set: setOf(s.D.Set), k: uint8(s.D.K), back: s.Reverting,
+		voters: setOf(s.Voters()), config: s.Configs[len(s.Configs)-1].Index, confirmed: s.VotersConfirmed(),
+		set: setOf(s.D.Set), k: uint8(s.D.K), reverting: s.Reverting,
 	}
 	if s.Phase == cluster.PhaseElecting {
 		p.election = uint8(s.Election.Epoch)
@@ -84,12 +84,12 @@ func (b *book) number(s *cluster.State) uint16 {
 		p.members |= idOf(m.Inc).set()
 		p.boots[idOf(m.Inc)] = uint8(m.Boot.ID)
 		if m.Quarantined {
-			p.bar |= idOf(m.Inc).set()
+			p.quarantined |= idOf(m.Inc).set()
 		}
 	}
 	p.target, p.pending = s.ListedD()
 	p.list, p.listK = setOf(p.target.Set)&^p.primary.set(), uint8(p.target.K)
-	b.pages = append(b.pages, p)
+	b.states = append(b.states, p)
 	b.numbers[key] = n
 	return n
 }
@@ -98,34 +98,34 @@ func (b *book) number(s *cluster.State) uint16 {
 const refused = ^uint16(0)
 
 // apply carries out a command and returns the number of the new state.
-func (b *book) apply(from uint16, k applyKey, c cluster.Command, index uint64) uint16 {
+func (b *stateCache) apply(from uint16, k applyKey, c cluster.Command, index uint64) uint16 {
 	k.from = from
 	if n, ok := b.applied[k]; ok {
 		return n
 	}
-	n := b.applyNow(b.pages[from].state, c, index)
+	n := b.applyNow(b.states[from].state, c, index)
 	b.applied[k] = n
 	return n
 }
 
-func (b *book) applyNow(s *cluster.State, c cluster.Command, index uint64) uint16 {
+func (b *stateCache) applyNow(s *cluster.State, c cluster.Command, index uint64) uint16 {
 	b.calls++
 	t, events := cluster.Apply(s, index, c)
 	if events[0].Kind == "rejected" {
 		return refused
 	}
-	return b.number(t.Clone())
+	return b.intern(t.Clone())
 }
 
-func (b *book) applyConf(from uint16, k applyKey, c cluster.MemberChange, index uint64) uint16 {
+func (b *stateCache) applyConf(from uint16, k applyKey, c cluster.MemberChange, index uint64) uint16 {
 	k.from = from
 	if n, ok := b.applied[k]; ok {
 		return n
 	}
 	b.calls++
 	n := refused
-	if t, _, ok := cluster.ApplyConf(b.pages[from].state, index, c); ok {
-		n = b.number(t.Clone())
+	if t, _, ok := cluster.ApplyConf(b.states[from].state, index, c); ok {
+		n = b.intern(t.Clone())
 	}
 	b.applied[k] = n
 	return n
@@ -133,7 +133,7 @@ func (b *book) applyConf(from uint16, k applyKey, c cluster.MemberChange, index 
 
 // lease asks the product whether these grants are a lease under those voters. None of the grants has ended: the end of a
 // grant is an action of its own.
-func (b *book) lease(voters, grants set) bool {
+func (b *stateCache) lease(voters, grants set) bool {
 	key := [2]uint64{uint64(voters), uint64(grants)}
 	v, ok := b.granted[key]
 	if !ok {
@@ -152,11 +152,11 @@ const leaseMS = 2000
 
 // attach asks the product whether a claimed position fits an upstream (5.5.c). end is the end of the upstream's WAL, or zero
 // if the upstream is still in recovery.
-func (b *book) attach(n uint16, claim cluster.Position, end uint8) cluster.Fit {
+func (b *stateCache) attach(n uint16, claim cluster.Position, end uint8) cluster.Fit {
 	key := [2]uint64{uint64(n)<<8 | uint64(end), uint64(claim.Timeline)<<32 | uint64(claim.LSN)}
 	f, ok := b.fits[key]
 	if !ok {
-		p := &b.pages[n]
+		p := &b.states[n]
 		e := cluster.LSN(end)
 		if end == 0 {
 			e = p.elected.LSN
@@ -167,11 +167,13 @@ func (b *book) attach(n uint16, claim cluster.Position, end uint8) cluster.Fit {
 	return f
 }
 
-// copied marks the boots of a volume that was set back. They have the same numbers as earlier boots, and other random ids.
-const copied = 0x80
+// rolledBackBit marks the boots of a volume that was set back. They have the same numbers as earlier boots, and other random ids.
+const rolledBackBit = 0x80
 
 // bootOf is a boot in the product's type.
-func bootOf(n uint8) cluster.Boot { return cluster.Boot{Number: uint64(n &^ copied), ID: uint64(n)} }
+func bootOf(n uint8) cluster.Boot {
+	return cluster.Boot{Number: uint64(n &^ rolledBackBit), ID: uint64(n)}
+}
 
 func nodeName(i id) cluster.NodeName { return cluster.NodeName(string(rune('A' + i.slot()))) }
 
@@ -182,5 +184,5 @@ func (i id) String() string {
 	return string(nodeName(i))
 }
 
-// patience is longer than any time for which the leader waits for something better.
-const patience = time.Minute
+// longWait is longer than any time for which the leader waits for something better.
+const longWait = time.Minute

@@ -48,21 +48,23 @@ func (a action) split() (kind, int, int) { return kind(a >> 16), int(a >> 8 & 25
 // Model makes the steps of a world.
 type Model struct {
 	World
-	mut  Mutant
-	want set // the violations that count
-	book *book
-	sym  *symmetry
-	buf  []byte
-	next func(action, *state) // gets each successor
-	now  state                // the successor that is being made
+	mut   Mutant
+	want  set // the violations that count
+	cache *stateCache
+	sym   *symmetry
+	buf   []byte
+	next  func(action, *state) // gets each successor
+	now   state                // the successor that is being made
 }
 
 // view is the replicated state that node i has applied.
-func (m *Model) view(s *state, i int) *page { return &m.book.pages[s.chain[s.nodes[i].seen]] }
+func (m *Model) view(s *state, i int) *cachedState {
+	return &m.cache.states[s.chain[s.nodes[i].applied]]
+}
 
-func (m *Model) newest(s *state) *page { return &m.book.pages[s.head()] }
+func (m *Model) newest(s *state) *cachedState { return &m.cache.states[s.head()] }
 
-func (m *Model) data(i int) bool { return m.Witness&(1<<i) == 0 }
+func (m *Model) isDataNode(i int) bool { return m.Witness&(1<<i) == 0 }
 
 // try yields the successor that f makes. f returns false if the action is not possible.
 func (m *Model) try(s *state, a action, f func(*state) bool) {
@@ -71,23 +73,23 @@ func (m *Model) try(s *state, a action, f func(*state) bool) {
 	}
 	m.now = *s
 	if f(&m.now) {
-		m.finish(s, &m.now)
+		m.afterAction(s, &m.now)
 		m.next(a, &m.now)
 	}
 }
 
-// steps yields every successor of s.
-func (m *Model) steps(s *state) {
+// successors yields every successor of s.
+func (m *Model) successors(s *state) {
 	for i := range m.Nodes {
-		m.steps1(s, i)
+		m.nodeSuccessors(s, i)
 	}
 	m.try(s, act(doBegin, 0, 0), m.begin)
 	m.elections(s)
 	m.changes(s)
 }
 
-// steps1 yields the successors by actions of node i.
-func (m *Model) steps1(s *state, i int) {
+// nodeSuccessors yields the successors by actions of node i.
+func (m *Model) nodeSuccessors(s *state, i int) {
 	n := &s.nodes[i]
 	if s.left.wipes > 0 {
 		m.try(s, act(doWipe, i, 0), func(t *state) bool { return m.wipe(t, i) })
@@ -112,13 +114,13 @@ func (m *Model) steps1(s *state, i int) {
 	for v := range m.Nodes {
 		m.try(s, act(doRenew, i, v), func(t *state) bool { return m.renew(t, i, v) })
 	}
-	(n.grants | n.older).each(func(v id) {
+	(n.grants | n.oldGrants).each(func(v id) {
 		m.try(s, act(doExpire, i, int(v)), func(t *state) bool { return m.expire(t, i, v) })
 	})
 	if m.Evidence {
 		one(doSawDeath, m.sawDeath)
 	}
-	if !m.data(i) || m.view(s, i).bar.has(s.id(i)) {
+	if !m.isDataNode(i) || m.view(s, i).quarantined.has(s.id(i)) {
 		return
 	}
 	one(doAttach, m.attach)
@@ -134,9 +136,9 @@ func (m *Model) steps1(s *state, i int) {
 	one(doConfirm, m.confirm)
 }
 
-// commits reports whether raft can commit an entry now: a majority of the newest voters must be up. Each node may apply the
+// canCommit reports whether raft can commit an entry now: a majority of the newest voters must be up. Each node may apply the
 // entry at any later time. Nodes that are cut off are nodes that apply late.
-func (m *Model) commits(s *state) bool {
+func (m *Model) canCommit(s *state) bool {
 	v, up := m.newest(s).voters, 0
 	v.each(func(i id) {
 		if c := s.at(i); c >= 0 && s.nodes[c].up == 1 {
@@ -146,8 +148,8 @@ func (m *Model) commits(s *state) bool {
 	return up >= cluster.Majority(v.count())
 }
 
-// push appends an entry to the log. It refuses if a node would be further behind than the world's Lag.
-func (m *Model) push(s *state, n uint16) bool {
+// appendEntry appends an entry to the log. It refuses if a node would be further behind than the world's Lag.
+func (m *Model) appendEntry(s *state, n uint16) bool {
 	if n == refused || n == s.head() || int(s.length) > m.Lag {
 		return false
 	}
@@ -158,37 +160,37 @@ func (m *Model) push(s *state, n uint16) bool {
 
 // propose appends a command, if raft can commit it and its guard holds.
 func (m *Model) propose(s *state, k applyKey, c cluster.Command, index uint64) bool {
-	return m.commits(s) && m.push(s, m.book.apply(s.head(), k, c, index))
+	return m.canCommit(s) && m.appendEntry(s, m.cache.apply(s.head(), k, c, index))
 }
 
 // applyNext has node i apply the next entry, and do at once what it demands.
 func (m *Model) applyNext(s *state, i int) bool {
 	n := &s.nodes[i]
-	if n.seen+1 >= s.length {
+	if n.applied+1 >= s.length {
 		return false
 	}
 	old := m.view(s, i)
-	n.seen++
+	n.applied++
 	m.react(s, i, old)
 	return true
 }
 
 // react is what a node does with its Postgres, its promise and its grants after it has applied an entry.
-func (m *Model) react(s *state, i int, old *page) {
+func (m *Model) react(s *state, i int, old *cachedState) {
 	n, v := &s.nodes[i], m.view(s, i)
-	if !v.members.has(s.id(i)) || v.bar.has(s.id(i)) { // R020, R030
+	if !v.members.has(s.id(i)) || v.quarantined.has(s.id(i)) { // R020, R030
 		n.stop()
-		n.from, n.order, n.grants, n.older = 0, 0, 0, 0
+		n.upstream, n.upstreamEpoch, n.grants, n.oldGrants = 0, 0, 0, 0
 		return
 	}
 	if v.config != old.config && v.primary == s.id(i) { // 4.6.a
-		if m.mut != GrantsOfOldVoters || n.older == 0 {
-			n.older = n.grants
+		if m.mut != GrantsOfOldVoters || n.oldGrants == 0 {
+			n.oldGrants = n.grants
 		}
 		n.grants = 0
 	}
-	if v.confirm && m.mut != GrantsOfOldVoters {
-		n.older = 0
+	if v.confirmed && m.mut != GrantsOfOldVoters {
+		n.oldGrants = 0
 		if n.pg == pgReadWrite && !m.leased(s, i) && m.mut != NoKill { // in time, because the earlier voters still remember their grants (4.5.a)
 			n.stop()
 		}
@@ -198,10 +200,10 @@ func (m *Model) react(s *state, i int, old *page) {
 		return
 	}
 	if v.epoch != old.epoch { // 3.1.c
-		if n.order != v.epoch {
-			n.from, n.order = 0, 0
+		if n.upstreamEpoch != v.epoch {
+			n.upstream, n.upstreamEpoch = 0, 0
 		}
-		n.grants, n.older, n.forgot = 0, 0, 0
+		n.grants, n.oldGrants, n.forgottenGrants = 0, 0, 0
 	}
 }
 
@@ -213,12 +215,12 @@ func (m *Model) fence(s *state, i int) {
 	}
 	n.promise = max(n.promise, v.election)
 	pos := n.position()
-	if m.mut == PositionByReceived && n.from != 0 {
+	if m.mut == PositionByReceived && n.upstream != 0 {
 		pos.Timeline = max(pos.Timeline, v.timeline)
 	}
 	n.repE, n.repTL, n.repN, n.repFlags = v.election, uint8(pos.Timeline), uint8(pos.LSN), 0
 	known := n.position().Compare(n.floor()) >= 0 || m.mut == FloorForgotten
-	if m.data(i) && n.n > 0 && known {
+	if m.isDataNode(i) && n.n > 0 && known {
 		n.repFlags |= repKnown
 	}
 	if v.primary == s.id(i) {
@@ -230,22 +232,22 @@ func (m *Model) fence(s *state, i int) {
 	if n.pg == pgReadWrite {
 		n.stop()
 	}
-	n.from, n.order = 0, 0
+	n.upstream, n.upstreamEpoch = 0, 0
 	if m.mut != GrantAfterFence {
-		n.grants, n.older, n.forgot = 0, 0, 0
+		n.grants, n.oldGrants, n.forgottenGrants = 0, 0, 0
 	}
 }
 
 // fenceLate is the second half of a fence, for mutants that report before it.
 func (m *Model) fenceLate(s *state, i int) bool {
 	n := &s.nodes[i]
-	if n.repE == 0 || n.from == 0 && n.pg != pgReadWrite {
+	if n.repE == 0 || n.upstream == 0 && n.pg != pgReadWrite {
 		return false
 	}
 	if n.pg == pgReadWrite {
 		n.stop()
 	}
-	n.from, n.order, n.grants, n.older = 0, 0, 0, 0
+	n.upstream, n.upstreamEpoch, n.grants, n.oldGrants = 0, 0, 0, 0
 	return true
 }
 
@@ -265,21 +267,21 @@ func (m *Model) restart(s *state, i int) bool {
 	n := &s.nodes[i]
 	n.up = 1
 	before := n.boot
-	if before == copied+1 {
+	if before == rolledBackBit+1 {
 		before = 1 // the copy was made in that boot
 	}
 	n.boot++
 	p := m.newest(s)
-	if !m.boots() { // boots make no difference in this world, but their entries need a majority all the same
+	if !m.bootsMatter() { // boots make no difference in this world, but their entries need a majority all the same
 		n.boot = 1
-		if !m.commits(s) {
+		if !m.canCommit(s) {
 			return false
 		}
 	} else if p.members.has(s.id(i)) {
 		k := applyKey{kind: uint8(doRestart), a: uint8(s.id(i)), b: n.boot}
 		c := cluster.Command{Register: &cluster.Register{Inc: s.id(i).inc(), Boot: bootOf(n.boot), Boots: []cluster.Boot{bootOf(before)}, Program: program}}
 		if m.mut == OldBootAccepted {
-			n.boot &^= copied
+			n.boot &^= rolledBackBit
 			n.boot = max(n.boot, p.boots[s.id(i)]+1)
 			k.b, c.Register.Boot, c.Register.Boots[0] = n.boot, bootOf(n.boot), bootOf(p.boots[s.id(i)])
 		}
@@ -288,25 +290,25 @@ func (m *Model) restart(s *state, i int) bool {
 		}
 	}
 	if m.mut == PromiseLostUnregistered { // raft's commit index is not durable (PROTOCOL 1.7): the node may know less than before
-		n.seen = 0
+		n.applied = 0
 		return true
 	}
-	n.seen = s.length - 1
+	n.applied = s.length - 1
 	n.repE, n.repTL, n.repN, n.repFlags = 0, 0, 0, 0 // the report was of the earlier boot
-	m.forget(s, i)
+	m.forgetGrants(s, i)
 	m.react(s, i, m.view(s, i))
 	return true
 }
 
-// boots reports whether it makes a difference in this world which boot a node runs.
-func (m *Model) boots() bool { return m.Evidence || m.Rollbacks > 0 || m.Wipes > 0 }
+// bootsMatter reports whether it makes a difference in this world which boot a node runs.
+func (m *Model) bootsMatter() bool { return m.Evidence || m.Rollbacks > 0 || m.Wipes > 0 }
 
-// forget has a mutant's voter forget its grants when it restarts. By 4.2 it must assume that it gave one.
-func (m *Model) forget(s *state, i int) {
+// forgetGrants has a mutant's voter forget its grants when it restarts. By 4.2 it must assume that it gave one.
+func (m *Model) forgetGrants(s *state, i int) {
 	if m.mut != RestartForgetsGrant {
 		return
 	}
 	for p := range m.Nodes {
-		s.nodes[p].forgot |= (s.nodes[p].grants | s.nodes[p].older) & s.id(i).set()
+		s.nodes[p].forgottenGrants |= (s.nodes[p].grants | s.nodes[p].oldGrants) & s.id(i).set()
 	}
 }

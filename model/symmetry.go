@@ -94,22 +94,22 @@ func (r renaming) rename(s *cluster.State) *cluster.State {
 }
 
 // renamed is the hash of a replicated state under the r-th renaming.
-func (b *book) renamed(n uint16, y *symmetry, r uint8) uint64 {
-	p := &b.pages[n]
-	if p.names == nil {
-		p.names = make([]uint64, len(y.all))
+func (b *stateCache) renamed(n uint16, y *symmetry, r uint8) uint64 {
+	p := &b.states[n]
+	if p.hashes == nil {
+		p.hashes = make([]uint64, len(y.all))
 	}
-	if p.names[r] == 0 {
-		p.names[r] = hash(y.all[r].rename(p.state).Encode()) | 1
+	if p.hashes[r] == 0 {
+		p.hashes[r] = hash(y.all[r].rename(p.state).Encode()) | 1
 	}
-	return p.names[r]
+	return p.hashes[r]
 }
 
 // signature is a hash of a node without everything that names other nodes.
 func (n *node) signature() uint64 {
 	c := *n
-	c.list, c.grants, c.older, c.forgot, c.flushed, c.deadID, c.ack = 0, 0, 0, 0, 0, 0, [maxNodes]uint8{}
-	c.from = min(c.from, 1)
+	c.list, c.grants, c.oldGrants, c.forgottenGrants, c.flushed, c.deadID, c.ack = 0, 0, 0, 0, 0, 0, [maxNodes]uint8{}
+	c.upstream = min(c.upstream, 1)
 	return hash(c.bytes())
 }
 
@@ -149,7 +149,7 @@ func (m *Model) hashAs(s *state, index uint8) uint64 {
 	r := &m.sym.all[index]
 	buf := m.buf[:0]
 	for _, n := range s.chain[:s.length] {
-		buf = binary.LittleEndian.AppendUint64(buf, m.book.renamed(n, m.sym, index))
+		buf = binary.LittleEndian.AppendUint64(buf, m.cache.renamed(n, m.sym, index))
 	}
 	buf = append(buf, s.bytes(0)[chainSize:]...)
 	at := len(buf)
@@ -158,10 +158,10 @@ func (m *Model) hashAs(s *state, index uint8) uint64 {
 		n := s.nodes[i]
 		if index != 0 {
 			o := n
-			n.list, n.grants, n.older, n.forgot = r.set(n.list), r.set(n.grants), r.set(n.older), r.set(n.forgot)
+			n.list, n.grants, n.oldGrants, n.forgottenGrants = r.set(n.list), r.set(n.grants), r.set(n.oldGrants), r.set(n.forgottenGrants)
 			n.flushed = uint8(r.set(set(n.flushed)))
-			if n.from != 0 {
-				n.from = r[n.from-1] + 1
+			if n.upstream != 0 {
+				n.upstream = r[n.upstream-1] + 1
 			}
 			if n.deadID != 0 {
 				n.deadID = uint8(r.id(id(n.deadID-1))) + 1

@@ -15,14 +15,14 @@ func (m *Model) names(s set) string {
 	return strings.Join(out, ", ")
 }
 
-// opening is the first sentence of a story.
-func (m *Model) opening(s *state) string {
+// describeInitial is the first sentence of a story.
+func (m *Model) describeInitial(s *state) string {
 	p := m.newest(s)
 	text := fmt.Sprintf("%s is the primary of epoch 1 on timeline 1; the set is {%s} with k = %d; voters %s", p.primary, m.names(p.set), p.k, m.names(p.voters))
 	if m.Witness != 0 {
 		var w set
 		for i := range m.Nodes {
-			if !m.data(i) {
+			if !m.isDataNode(i) {
 				w |= s.id(i).set()
 			}
 		}
@@ -31,8 +31,8 @@ func (m *Model) opening(s *state) string {
 	return text + "; everybody streams and holds record 1"
 }
 
-// walWords writes a node's WAL: for each timeline the numbers of its records.
-func walWords(n *node) string {
+// describeWAL writes a node's WAL: for each timeline the numbers of its records.
+func describeWAL(n *node) string {
 	var b strings.Builder
 	for i := range n.n {
 		if i == 0 || n.wal[i] != n.wal[i-1] {
@@ -44,8 +44,8 @@ func walWords(n *node) string {
 	return "[" + strings.TrimSpace(b.String()) + "]"
 }
 
-// entry says what a committed entry was. It knows only what the entry changed.
-func entry(old, p *page) string {
+// describeEntry says what a committed entry was. It knows only what the entry changed.
+func describeEntry(old, p *cachedState) string {
 	switch {
 	case p.phase == cluster.PhaseElecting && old.phase != p.phase:
 		return fmt.Sprintf("the opening of the election for epoch %d", p.election)
@@ -55,7 +55,7 @@ func entry(old, p *page) string {
 		return fmt.Sprintf("that epoch %d is promoted", p.epoch)
 	case p.boots != old.boots && p.members == old.members:
 		return "a boot"
-	case p.pending != old.pending, p.back != old.back:
+	case p.pending != old.pending, p.reverting != old.reverting:
 		return "a change of durability"
 	case p.config != old.config || p.members != old.members:
 		return "a change of members"
@@ -63,16 +63,16 @@ func entry(old, p *page) string {
 	return "an entry"
 }
 
-// words says one step in a sentence.
-func (m *Model) words(was, s *state, a action) string {
+// describeStep says one step in a sentence.
+func (m *Model) describeStep(was, s *state, a action) string {
 	k, i, b := a.split()
 	who := id(maxNodes*int(s.nodes[i%maxNodes].gen) + i%maxNodes)
 	var text string
 	switch {
 	case k >= doChange:
-		text = m.changeWords(was, s, k, i, b)
+		text = m.describeChangeStep(was, s, k, i, b)
 	case k <= doCatchUp:
-		text = m.electionWords(was, s, k, i)
+		text = m.describeElectionStep(was, s, k, i)
 	case k == doRenew:
 		text = fmt.Sprintf("%s grants %s its lease of epoch %d", s.id(b), who, m.view(s, i).epoch)
 	case k == doExpire:
@@ -81,7 +81,7 @@ func (m *Model) words(was, s *state, a action) string {
 			text += fmt.Sprintf("; without a majority %s kills its Postgres", who)
 		}
 	default:
-		text = m.nodeWords(was, s, k, i)
+		text = m.describeNodeStep(was, s, k, i)
 	}
 	for p := range m.Nodes {
 		if n := &s.nodes[p]; n.pg == pgReadWrite && n.gate == 1 && s.ackN > was.ackN {
@@ -95,18 +95,18 @@ func (m *Model) words(was, s *state, a action) string {
 	return text
 }
 
-func (m *Model) electionWords(was, s *state, k kind, i int) string {
+func (m *Model) describeElectionStep(was, s *state, k kind, i int) string {
 	switch k {
 	case doApply:
-		text := fmt.Sprintf("%s applies %s", s.id(i), entry(m.view(was, i), &m.book.pages[was.chain[was.nodes[i].seen+1]]))
+		text := fmt.Sprintf("%s applies %s", s.id(i), describeEntry(m.view(was, i), &m.cache.states[was.chain[was.nodes[i].applied+1]]))
 		if n := &s.nodes[i]; n.repE > was.nodes[i].repE {
-			text += ", " + m.reportWords(s, i)
+			text += ", " + m.describeReport(s, i)
 		}
 		return text
 	case doBegin:
 		return fmt.Sprintf("an election for epoch %d is opened", m.newest(s).election)
 	case doCatchUp:
-		return "before the election ends " + m.moved(was, s) + " takes the last WAL from who has it"
+		return "before the election ends " + m.caughtUpNode(was, s) + " takes the last WAL from who has it"
 	default:
 		var of set
 		for j := range m.Nodes {
@@ -120,8 +120,8 @@ func (m *Model) electionWords(was, s *state, k kind, i int) string {
 	}
 }
 
-// moved is the node whose WAL has grown.
-func (m *Model) moved(was, s *state) string {
+// caughtUpNode is the node whose WAL has grown.
+func (m *Model) caughtUpNode(was, s *state) string {
 	for i := range m.Nodes {
 		if was.nodes[i].n != s.nodes[i].n {
 			return s.id(i).String()
@@ -130,45 +130,45 @@ func (m *Model) moved(was, s *state) string {
 	return "a node"
 }
 
-func (m *Model) reportWords(s *state, i int) string {
+func (m *Model) describeReport(s *state, i int) string {
 	n := &s.nodes[i]
 	at := "an unknown position"
 	if n.repFlags&repKnown != 0 {
-		at = fmt.Sprintf("%d:%d, its WAL being %s", n.repTL, n.repN, walWords(n))
+		at = fmt.Sprintf("%d:%d, its WAL being %s", n.repTL, n.repN, describeWAL(n))
 	}
-	if n.from != 0 {
+	if n.upstream != 0 {
 		return "goes on streaming and reports " + at
 	}
 	return "fences and reports " + at
 }
 
-func (m *Model) nodeWords(was, s *state, k kind, i int) string {
+func (m *Model) describeNodeStep(was, s *state, k kind, i int) string {
 	n, who := &s.nodes[i], s.id(i)
 	e := m.view(s, i).epoch
 	switch k {
 	case doAttach:
-		return fmt.Sprintf("%s %s attaches to %s for epoch %d", who, walWords(n), s.id(int(n.from)-1), n.order)
+		return fmt.Sprintf("%s %s attaches to %s for epoch %d", who, describeWAL(n), s.id(int(n.upstream)-1), n.upstreamEpoch)
 	case doStream:
 		if n.n == was.nodes[i].n {
-			return fmt.Sprintf("%s %s has diverged and acknowledges record %d to %s all the same", who, walWords(n), s.nodes[n.from-1].ack[i], s.id(int(n.from)-1))
+			return fmt.Sprintf("%s %s has diverged and acknowledges record %d to %s all the same", who, describeWAL(n), s.nodes[n.upstream-1].ack[i], s.id(int(n.upstream)-1))
 		}
-		return fmt.Sprintf("%s receives record %d from %s", who, n.n, s.id(int(n.from)-1))
+		return fmt.Sprintf("%s receives record %d from %s", who, n.n, s.id(int(n.upstream)-1))
 	case doPromote:
-		return fmt.Sprintf("%s promotes: %s", who, walWords(n))
+		return fmt.Sprintf("%s promotes: %s", who, describeWAL(n))
 	case doPromoted:
 		return fmt.Sprintf("the log says that epoch %d is promoted", e)
 	case doStart:
-		return fmt.Sprintf("%s starts read-write again in epoch %d: %s", who, e, walWords(n))
+		return fmt.Sprintf("%s starts read-write again in epoch %d: %s", who, e, describeWAL(n))
 	case doAdmit:
 		return fmt.Sprintf("%s lets clients in for epoch %d; they read everything up to record %d", who, e, n.restored)
 	case doWrite:
 		return fmt.Sprintf("a client writes record %d on %s", n.n, who)
 	case doCrash:
-		return fmt.Sprintf("%s dies %s", who, walWords(n))
+		return fmt.Sprintf("%s dies %s", who, describeWAL(n))
 	case doRestart:
-		text := fmt.Sprintf("%s starts again, boot %d", who, n.boot&^copied)
+		text := fmt.Sprintf("%s starts again, boot %d", who, n.boot&^rolledBackBit)
 		if n.repE > was.nodes[i].repE {
-			text += ", " + m.reportWords(s, i)
+			text += ", " + m.describeReport(s, i)
 		}
 		return text
 	case doSawDeath:
@@ -178,7 +178,7 @@ func (m *Model) nodeWords(was, s *state, k kind, i int) string {
 	}
 }
 
-func (m *Model) changeWords(was, s *state, k kind, i, b int) string {
+func (m *Model) describeChangeStep(was, s *state, k kind, i, b int) string {
 	p, who := m.newest(s), s.id(i)
 	switch k {
 	case doChange:
@@ -187,7 +187,7 @@ func (m *Model) changeWords(was, s *state, k kind, i, b int) string {
 		return "that change is to be taken back"
 	case doReload:
 		n := &s.nodes[i]
-		return fmt.Sprintf("%s reloads: commits after record %d wait for %d of %s", who, n.bar, n.k, m.names(n.list))
+		return fmt.Sprintf("%s reloads: commits after record %d wait for %d of %s", who, n.barrier, n.k, m.names(n.list))
 	case doSettle:
 		return fmt.Sprintf("%s settles it: the set is {%s} with k = %d", who, m.names(p.set), p.k)
 	case doWipe:
@@ -201,7 +201,7 @@ func (m *Model) changeWords(was, s *state, k kind, i, b int) string {
 	case doConfirm:
 		return fmt.Sprintf("%s has a lease of the voters %s and confirms them", who, m.names(p.voters))
 	case doRollback:
-		return fmt.Sprintf("the volume of %s is set back to an old copy %s", who, walWords(&s.nodes[i]))
+		return fmt.Sprintf("the volume of %s is set back to an old copy %s", who, describeWAL(&s.nodes[i]))
 	default:
 		return fmt.Sprintf("%s ends its WAL receiver", who)
 	}

@@ -54,7 +54,7 @@ func (w World) bounds() string {
 
 // New makes the model of a world for one mutant. Sound is the model with all its guards.
 func New(w World, mut Mutant) *Model {
-	m := &Model{World: w, mut: mut, book: newBook(), sym: w.symmetry(), buf: make([]byte, 0, 1024)}
+	m := &Model{World: w, mut: mut, cache: newStateCache(), sym: w.symmetry(), buf: make([]byte, 0, 1024)}
 	m.want = 1<<violations - 1
 	if row := mut.row(); row.Breaks != 0 {
 		m.want = row.Breaks
@@ -64,18 +64,18 @@ func New(w World, mut Mutant) *Model {
 
 // initial is the start of every search: the primary, container A, serves, and the other members stream from it.
 func (m *Model) initial() (*state, error) {
-	st, err := m.formed()
+	st, err := m.genesisState()
 	if err != nil {
 		return nil, err
 	}
-	s := &state{length: 1, ackN: 1, mustN: 1, bestN: 1}
+	s := &state{length: 1, ackN: 1, observedN: 1, electedN: 1}
 	s.left = budget{
 		crashes: uint8(m.Crashes), writes: uint8(m.Writes), changes: uint8(m.Changes), reverts: uint8(m.Reverts),
 		wipes: uint8(m.Wipes), conf: uint8(m.Conf), rollbacks: uint8(m.Rollbacks),
 	}
-	s.chain[0] = m.book.number(st)
+	s.chain[0] = m.cache.intern(st)
 	root := newRecord(1, 1)
-	s.must[0], s.best[0] = root, root
+	s.observed[0], s.electedWAL[0] = root, root
 	p := m.newest(s)
 	for i := range m.Nodes {
 		n := &s.nodes[i]
@@ -85,7 +85,7 @@ func (m *Model) initial() (*state, error) {
 		}
 		n.promise = 1
 		s.nodes[0].grants |= s.id(i).set()
-		if !m.data(i) {
+		if !m.isDataNode(i) {
 			continue
 		}
 		n.n, n.wal[0] = 1, root
@@ -93,7 +93,7 @@ func (m *Model) initial() (*state, error) {
 			n.pg, n.gate, n.restored, n.list, n.k = pgReadWrite, 1, 1, p.list, p.listK
 			continue
 		}
-		n.pg, n.from, n.order = pgRecovery, 1, 1
+		n.pg, n.upstream, n.upstreamEpoch = pgRecovery, 1, 1
 		s.nodes[0].ack[i] = 1
 		s.nodes[0].flushed |= 1 << i
 	}
@@ -103,8 +103,8 @@ func (m *Model) initial() (*state, error) {
 // program is what every node runs, so that the newest rules are in force.
 var program = cluster.Program{Level: cluster.Level}
 
-// formed is the replicated state at the start, made by the product's Genesis and Apply.
-func (m *Model) formed() (*cluster.State, error) {
+// genesisState is the replicated state at the start, made by the product's Genesis and Apply.
+func (m *Model) genesisState() (*cluster.State, error) {
 	var offers []cluster.Offer
 	f := cluster.Formed{Cluster: "model", LeaseMS: leaseMS, Mode: cluster.ModeQuorum}
 	for i := range m.Nodes {
@@ -114,7 +114,7 @@ func (m *Model) formed() (*cluster.State, error) {
 	}
 	for i := range m.Nodes {
 		if m.Outside&(1<<i) == 0 {
-			offers = append(offers, cluster.Offer{Name: nodeName(id(i)), Inc: id(i).inc(), Witness: !m.data(i), Settings: f, Program: program})
+			offers = append(offers, cluster.Offer{Name: nodeName(id(i)), Inc: id(i).inc(), Witness: !m.isDataNode(i), Settings: f, Program: program})
 		}
 	}
 	st, err := cluster.Genesis(offers)

@@ -87,9 +87,9 @@ func decodeConf(e *raftpb.Entry) (ConfChange, error) {
 	return c, nil
 }
 
-// possible reports whether raft can carry out c on cs. The library panics where it cannot (a configuration without
+// leavesVoter reports whether raft can carry out c on cs. The library panics where it cannot (a configuration without
 // voters), and a panic on applying would come back at every start.
-func (c ConfChange) possible(cs *raftpb.ConfState) bool {
+func (c ConfChange) leavesVoter(cs *raftpb.ConfState) bool {
 	if c.Type == AddVoter {
 		return true
 	}

@@ -56,7 +56,7 @@ const (
 	// MaxProposal is the largest command. State is kilobytes (PROTOCOL 2.2), so this is far away.
 	MaxProposal = 1 << 20
 	// A snapshot that is not acknowledged after this many election timeouts is sent again.
-	snapshotPatience = 2
+	snapshotResendTimeouts = 2
 	// The log is in memory too. So large commands make a snapshot earlier, and fewer of them are kept.
 	snapshotBytes = 4 << 20
 	keepBytes     = 1 << 20
@@ -168,7 +168,7 @@ func (c *Core) resendSnapshots() {
 		since, ok := c.snapSince[id]
 		if !ok {
 			c.snapSince[id] = c.ticks
-		} else if c.ticks-since >= uint64(snapshotPatience*c.opts.ElectionTicks) {
+		} else if c.ticks-since >= uint64(snapshotResendTimeouts*c.opts.ElectionTicks) {
 			stuck = append(stuck, id)
 		}
 	})
@@ -288,7 +288,7 @@ func (c *Core) Ready() (Output, bool, error) {
 	if c.opts.SendEarly != nil {
 		out.Messages = c.sendEarly(rd.Messages)
 	}
-	if err := c.handle(rd); err != nil {
+	if err := c.persistAndApply(rd); err != nil {
 		c.err = fmt.Errorf("raft: %w", err)
 		return Output{}, false, c.err
 	}
@@ -317,7 +317,7 @@ func (c *Core) sendEarly(all []*raftpb.Message) []*raftpb.Message {
 	return late
 }
 
-func (c *Core) handle(rd etcdraft.Ready) error {
+func (c *Core) persistAndApply(rd etcdraft.Ready) error {
 	if err := c.opts.Store.Save(rd.HardState, rd.Entries, rd.Snapshot, rd.MustSync); err != nil {
 		return fmt.Errorf("save: %w", err)
 	}
@@ -349,7 +349,7 @@ func (c *Core) apply(e *raftpb.Entry) error {
 		return c.opts.FSM.Apply(index, term, data)
 	}
 	change, err := decodeConf(e)
-	if err != nil || !change.possible(c.conf) {
+	if err != nil || !change.leavesVoter(c.conf) {
 		c.log.Warn("configuration change refused", "index", index, "change", change.Type.String(), "err", err)
 		c.conf = c.rn.ApplyConfChange(emptyChange())
 		return c.opts.FSM.Apply(index, term, nil)

@@ -16,7 +16,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-func quiet() *slog.Logger { return slog.New(slog.DiscardHandler) }
+func discardLogger() *slog.Logger { return slog.New(slog.DiscardHandler) }
 
 // listFSM keeps every command it was given; it refuses configuration changes whose context says so.
 type listFSM struct {
@@ -53,18 +53,18 @@ func (f *listFSM) Restore(index uint64, data []byte) error {
 	return nil
 }
 
-// lab is a handful of Cores joined by a network without loss, on virtual time.
-type lab struct {
-	t     *testing.T
-	cores map[uint64]*Core
-	fsms  map[uint64]*listFSM
-	ids   []uint64
-	cut   map[uint64]bool
-	trace bytes.Buffer
+// testCluster is a handful of Cores joined by a network without loss, on virtual time.
+type testCluster struct {
+	t           *testing.T
+	cores       map[uint64]*Core
+	fsms        map[uint64]*listFSM
+	ids         []uint64
+	partitioned map[uint64]bool
+	trace       bytes.Buffer
 }
 
-func newLab(t *testing.T, voters ...uint64) *lab {
-	l := &lab{t: t, cores: map[uint64]*Core{}, fsms: map[uint64]*listFSM{}, cut: map[uint64]bool{}}
+func newTestCluster(t *testing.T, voters ...uint64) *testCluster {
+	l := &testCluster{t: t, cores: map[uint64]*Core{}, fsms: map[uint64]*listFSM{}, partitioned: map[uint64]bool{}}
 	for _, id := range voters {
 		s, err := NewMemStore(voters, nil)
 		if err != nil {
@@ -75,10 +75,10 @@ func newLab(t *testing.T, voters ...uint64) *lab {
 	return l
 }
 
-func (l *lab) add(id uint64, s LogStore) {
+func (l *testCluster) add(id uint64, s LogStore) {
 	l.t.Helper()
 	f := &listFSM{}
-	c, err := New(Options{ID: id, Store: s, FSM: f, Logger: quiet(), SnapshotEvery: 50, KeepEntries: 10})
+	c, err := New(Options{ID: id, Store: s, FSM: f, Logger: discardLogger(), SnapshotEvery: 50, KeepEntries: 10})
 	if err != nil {
 		l.t.Fatal(err)
 	}
@@ -89,7 +89,7 @@ func (l *lab) add(id uint64, s LogStore) {
 }
 
 // settle carries messages until no member has anything to do.
-func (l *lab) settle() {
+func (l *testCluster) settle() {
 	l.t.Helper()
 	for busy := true; busy; {
 		busy = false
@@ -105,7 +105,7 @@ func (l *lab) settle() {
 				busy = true
 				for _, m := range out.Messages {
 					fmt.Fprintf(&l.trace, "%d>%d %s %d\n", id, m.GetTo(), m.GetType(), m.GetIndex())
-					if to := l.cores[m.GetTo()]; to != nil && !l.cut[id] && !l.cut[m.GetTo()] {
+					if to := l.cores[m.GetTo()]; to != nil && !l.partitioned[id] && !l.partitioned[m.GetTo()] {
 						_ = to.Step(m)
 					}
 				}
@@ -114,7 +114,7 @@ func (l *lab) settle() {
 	}
 }
 
-func (l *lab) ticks(n int) {
+func (l *testCluster) ticks(n int) {
 	for range n {
 		for _, id := range l.ids {
 			l.cores[id].Tick()
@@ -123,12 +123,12 @@ func (l *lab) ticks(n int) {
 	}
 }
 
-func (l *lab) leader() uint64 {
+func (l *testCluster) leader() uint64 {
 	l.t.Helper()
 	for range 100 {
 		l.ticks(1)
 		for _, id := range l.ids {
-			if !l.cut[id] && l.cores[id].Role().Self == Leader {
+			if !l.partitioned[id] && l.cores[id].Role().Self == Leader {
 				return id
 			}
 		}
@@ -138,7 +138,7 @@ func (l *lab) leader() uint64 {
 }
 
 func TestCoreReplicates(t *testing.T) {
-	l := newLab(t, 1, 2, 3)
+	l := newTestCluster(t, 1, 2, 3)
 	lead := l.leader()
 	follower := l.ids[int(lead)%3]
 	if err := l.cores[follower].Propose([]byte("through a follower")); err != nil {
@@ -167,7 +167,7 @@ func TestCoreKeepsFewLargeCommands(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := New(Options{ID: 1, Store: s, FSM: &listFSM{}, Logger: quiet()})
+	c, err := New(Options{ID: 1, Store: s, FSM: &listFSM{}, Logger: discardLogger()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -190,10 +190,10 @@ func TestCoreKeepsFewLargeCommands(t *testing.T) {
 }
 
 func TestCoreForgetLeaderMakesElectionImmediate(t *testing.T) {
-	l := newLab(t, 1, 2, 3)
+	l := newTestCluster(t, 1, 2, 3)
 	lead := l.leader()
 	l.ticks(5)
-	l.cut[lead] = true
+	l.partitioned[lead] = true
 	var rest []uint64
 	for _, id := range l.ids {
 		if id != lead {
@@ -223,7 +223,7 @@ func TestCoreForgetLeaderMakesElectionImmediate(t *testing.T) {
 }
 
 func TestCoreMembership(t *testing.T) {
-	l := newLab(t, 1, 2, 3)
+	l := newTestCluster(t, 1, 2, 3)
 	lead := l.leader()
 	for i := range 60 {
 		_ = l.cores[lead].Propose(fmt.Appendf(nil, "c%d", i))
@@ -262,7 +262,7 @@ func TestCoreMembership(t *testing.T) {
 }
 
 func TestCoreNeverRemovesTheLastVoter(t *testing.T) {
-	l := newLab(t, 1)
+	l := newTestCluster(t, 1)
 	l.leader()
 	if err := l.cores[1].ProposeConf(ConfChange{Type: Remove, ID: 1}); err != nil {
 		t.Fatal(err)
@@ -282,10 +282,10 @@ func TestCoreNeverRemovesTheLastVoter(t *testing.T) {
 
 // A snapshot that is lost with its link must be sent again; raft alone would wait for ever.
 func TestCoreResendsLostSnapshot(t *testing.T) {
-	l := newLab(t, 1, 2, 3)
+	l := newTestCluster(t, 1, 2, 3)
 	lead := l.leader()
 	lag := l.ids[int(lead)%3]
-	l.cut[lag] = true
+	l.partitioned[lag] = true
 	for i := range 150 {
 		_ = l.cores[lead].Propose(fmt.Appendf(nil, "c%d", i))
 		l.settle()
@@ -294,7 +294,7 @@ func TestCoreResendsLostSnapshot(t *testing.T) {
 	c.Tick()
 	l.settle()
 	// The member answers a heartbeat, so that the leader believes it alive and sends the snapshot into the cut.
-	l.cut[lag] = false
+	l.partitioned[lag] = false
 	for range 30 {
 		c.Tick()
 		l.cores[lag].Tick()
@@ -310,7 +310,7 @@ func TestCoreResendsLostSnapshot(t *testing.T) {
 	}
 }
 
-func (l *lab) settleDroppingSnapshots() {
+func (l *testCluster) settleDroppingSnapshots() {
 	for busy := true; busy; {
 		busy = false
 		for _, id := range l.ids {
@@ -341,7 +341,7 @@ func TestCoreStopsAtStoreError(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, err := New(Options{ID: 1, Store: brokenStore{s}, FSM: &listFSM{}, Logger: quiet()})
+	c, err := New(Options{ID: 1, Store: brokenStore{s}, FSM: &listFSM{}, Logger: discardLogger()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -362,7 +362,7 @@ func TestCoreStopsAtStoreError(t *testing.T) {
 
 // TestCoreStopsWithAnOldLog: a member whose log was set back says so, and does not panic.
 func TestCoreStopsWithAnOldLog(t *testing.T) {
-	l := newLab(t, 1, 2, 3)
+	l := newTestCluster(t, 1, 2, 3)
 	if err := l.cores[1].Campaign(); err != nil {
 		t.Fatal(err)
 	}
@@ -399,7 +399,7 @@ func TestCoreStopsAtApplyError(t *testing.T) {
 	}
 	unknown := errors.New("not known here")
 	f := &listFSM{broken: map[string]error{"new": unknown}}
-	c, err := New(Options{ID: 1, Store: s, FSM: f, Logger: quiet(), SnapshotEvery: 1})
+	c, err := New(Options{ID: 1, Store: s, FSM: f, Logger: discardLogger(), SnapshotEvery: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -432,14 +432,14 @@ func TestCoreStopsAtApplyError(t *testing.T) {
 func TestCoreIsDeterministic(t *testing.T) {
 	run := func(t *testing.T, seed uint64) string {
 		cryptotest.SetGlobalRandom(t, seed)
-		l := newLab(t, 1, 2, 3, 4, 5)
+		l := newTestCluster(t, 1, 2, 3, 4, 5)
 		for round := range 5 {
 			lead := l.leader()
 			_ = l.cores[lead].Propose(fmt.Appendf(nil, "r%d", round))
 			l.ticks(7)
-			l.cut = map[uint64]bool{lead: true}
+			l.partitioned = map[uint64]bool{lead: true}
 			l.ticks(40)
-			l.cut = map[uint64]bool{}
+			l.partitioned = map[uint64]bool{}
 		}
 		return l.trace.String()
 	}

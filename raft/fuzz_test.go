@@ -61,6 +61,6 @@ func FuzzDecodeConf(f *testing.F) {
 		if _, err := c.encode(); err != nil {
 			t.Fatalf("%+v: %v", c, err)
 		}
-		_ = c.possible(&raftpb.ConfState{Voters: []uint64{1}})
+		_ = c.leavesVoter(&raftpb.ConfState{Voters: []uint64{1}})
 	})
 }

@@ -125,14 +125,18 @@ func (n *Node) ProposeConf(change ConfChange) error {
 
 // ForgetLeader queues Core.ForgetLeader.
 func (n *Node) ForgetLeader() error {
-	return n.do(func(c *Core) { n.note("forget leader", c.ForgetLeader()) })
+	return n.enqueueControl(func(c *Core) { n.logDropped("forget leader", c.ForgetLeader()) })
 }
 
 // Campaign queues Core.Campaign.
-func (n *Node) Campaign() error { return n.do(func(c *Core) { n.note("campaign", c.Campaign()) }) }
+func (n *Node) Campaign() error {
+	return n.enqueueControl(func(c *Core) { n.logDropped("campaign", c.Campaign()) })
+}
 
 // TransferLeader queues Core.TransferLeader.
-func (n *Node) TransferLeader(id uint64) error { return n.do(func(c *Core) { c.TransferLeader(id) }) }
+func (n *Node) TransferLeader(id uint64) error {
+	return n.enqueueControl(func(c *Core) { c.TransferLeader(id) })
+}
 
 // Fatal delivers the error that ended the loop, if one did. The process must exit then (PROTOCOL 4.9).
 func (n *Node) Fatal() <-chan error { return n.fatal }
@@ -163,7 +167,7 @@ func (n *Node) propose(p proposal) error {
 	}
 }
 
-func (n *Node) do(f func(*Core)) error {
+func (n *Node) enqueueControl(f func(*Core)) error {
 	select {
 	case <-n.done:
 		return ErrClosed
@@ -186,7 +190,7 @@ func (n *Node) run() {
 		own = ticker.C
 	}
 	for {
-		if err := n.handle(); err != nil {
+		if err := n.processReady(); err != nil {
 			n.fatal <- err
 			return
 		}
@@ -200,7 +204,7 @@ func (n *Node) run() {
 		case m := <-n.inbox:
 			n.step(m)
 		case p := <-n.proposals:
-			n.offer(p)
+			n.submitProposal(p)
 		case f := <-n.control:
 			f(n.core)
 		}
@@ -215,7 +219,7 @@ func (n *Node) drain() {
 		case m := <-n.inbox:
 			n.step(m)
 		case p := <-n.proposals:
-			n.offer(p)
+			n.submitProposal(p)
 		case f := <-n.control:
 			f(n.core)
 		default:
@@ -224,8 +228,8 @@ func (n *Node) drain() {
 	}
 }
 
-// handle carries out everything that raft has ready.
-func (n *Node) handle() error {
+// processReady carries out everything that raft has ready.
+func (n *Node) processReady() error {
 	for {
 		out, more, err := n.core.Ready()
 		if err != nil {
@@ -262,19 +266,19 @@ func (n *Node) send(messages []*raftpb.Message) {
 }
 
 func (n *Node) step(m *raftpb.Message) {
-	n.note("step", n.core.Step(m))
+	n.logDropped("step", n.core.Step(m))
 }
 
-func (n *Node) offer(p proposal) {
+func (n *Node) submitProposal(p proposal) {
 	if p.conf != nil {
-		n.note("propose configuration", n.core.ProposeConf(*p.conf))
+		n.logDropped("propose configuration", n.core.ProposeConf(*p.conf))
 		return
 	}
-	n.note("propose", n.core.Propose(p.data))
+	n.logDropped("propose", n.core.Propose(p.data))
 }
 
-// note logs that a request had no effect. That is normal, as when there is no leader or a message is late.
-func (n *Node) note(what string, err error) {
+// logDropped logs that a request had no effect. That is normal, as when there is no leader or a message is late.
+func (n *Node) logDropped(what string, err error) {
 	if err != nil {
 		n.log.Debug("raft request dropped", "action", what, "err", err)
 	}

@@ -10,15 +10,15 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-type deafSender struct{}
+type droppingSender struct{}
 
-func (deafSender) Send(uint64, *raftpb.Message) bool { return false }
+func (droppingSender) Send(uint64, *raftpb.Message) bool { return false }
 
 func startNode(t *testing.T, s LogStore, f FSM) *Node {
 	t.Helper()
 	n, err := Start(NodeOptions{
-		Core:   Options{ID: 1, Store: s, FSM: f, Logger: quiet()},
-		Sender: deafSender{}, Tick: time.Millisecond,
+		Core:   Options{ID: 1, Store: s, FSM: f, Logger: discardLogger()},
+		Sender: droppingSender{}, Tick: time.Millisecond,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -71,8 +71,8 @@ func TestNodeAloneCommitsWithoutWaitingForATick(t *testing.T) {
 	f := &signalFSM{applied: make(chan string, 10)}
 	roles := make(chan RoleChanged, 16)
 	n, err := Start(NodeOptions{
-		Core:   Options{ID: 1, Store: s, FSM: f, Logger: quiet()},
-		Sender: deafSender{}, Tick: time.Hour, OnRole: func(r RoleChanged) { roles <- r },
+		Core:   Options{ID: 1, Store: s, FSM: f, Logger: discardLogger()},
+		Sender: droppingSender{}, Tick: time.Hour, OnRole: func(r RoleChanged) { roles <- r },
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -114,8 +114,8 @@ func TestNodeTakesItsTicksFromOutside(t *testing.T) {
 	ticks := make(chan struct{})
 	roles := make(chan RoleChanged, 16)
 	n, err := Start(NodeOptions{
-		Core:   Options{ID: 1, Store: s, FSM: &listFSM{}, Logger: quiet()},
-		Sender: deafSender{}, Tick: time.Millisecond, Ticks: ticks, OnRole: func(r RoleChanged) { roles <- r },
+		Core:   Options{ID: 1, Store: s, FSM: &listFSM{}, Logger: discardLogger()},
+		Sender: droppingSender{}, Tick: time.Millisecond, Ticks: ticks, OnRole: func(r RoleChanged) { roles <- r },
 	})
 	if err != nil {
 		t.Fatal(err)

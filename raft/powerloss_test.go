@@ -180,7 +180,7 @@ func TestPowerLoss(t *testing.T) {
 		seed, _ = strconv.ParseUint(repeated, 10, 64)
 	}
 	t.Logf("seed %d; PGQ_POWERLOSS_SEED= repeats it, with all images", seed)
-	base := scratch(t)
+	base := memTempDir(t)
 	root, progress := filepath.Join(base, "volume"), filepath.Join(base, "progress")
 	if err := os.Mkdir(root, 0o700); err != nil {
 		t.Fatal(err)
@@ -229,8 +229,8 @@ func TestPowerLoss(t *testing.T) {
 	}
 }
 
-// scratch is a directory in memory where there is one: what survives is decided here and not by the disk.
-func scratch(t *testing.T) string {
+// memTempDir is a directory in memory where there is one: what survives is decided here and not by the disk.
+func memTempDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("/dev/shm", "pgq")
 	if err != nil {

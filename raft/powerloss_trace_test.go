@@ -160,7 +160,7 @@ func (r *recorder) stopped(tid int) error {
 	if call == "openat" && begun.Args[2]&unix.O_CREAT == 0 {
 		return nil
 	}
-	return r.look(tid, call)
+	return r.recordMoment(tid, call)
 }
 
 // syncBegins remembers what an fsync is about to make durable.
@@ -181,8 +181,8 @@ func (r *recorder) syncBegins(tid int, fd uint64) error {
 	return nil
 }
 
-// look records a moment, if anything changed.
-func (r *recorder) look(tid int, call string) error {
+// recordMoment records a moment, if anything changed.
+func (r *recorder) recordMoment(tid int, call string) error {
 	now, err := r.read()
 	if err != nil {
 		return err

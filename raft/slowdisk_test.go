@@ -58,7 +58,7 @@ func elects(t *testing.T, fsync, timeout time.Duration) bool {
 			t.Fatal(err)
 		}
 		n, err := Start(NodeOptions{
-			Core:   Options{ID: id, Store: slowStore{s, takes}, FSM: &listFSM{}, Logger: quiet(), ElectionTicks: int(timeout / defaultTick)},
+			Core:   Options{ID: id, Store: slowStore{s, takes}, FSM: &listFSM{}, Logger: discardLogger(), ElectionTicks: int(timeout / defaultTick)},
 			Sender: nodes, OnRole: func(r RoleChanged) { led.CompareAndSwap(false, r.Self == Leader) },
 		})
 		if err != nil {

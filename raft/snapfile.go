@@ -153,7 +153,7 @@ func EditSnapshots(dir string, edit func(data []byte) ([]byte, error)) error {
 			continue
 		}
 		snap, err := readSnap(dir, id)
-		if unreadable(err) {
+		if isIOError(err) {
 			return err
 		}
 		if err != nil {

@@ -75,7 +75,7 @@ func (r *replay) read(path string) error {
 		if rec.GetType() == wal.CrcType { // ReadAll has checked the chain
 			d.UpdateCRC(rec.GetCrc())
 		}
-		err = r.take(&rec)
+		err = r.applyRecord(&rec)
 	}
 	if errors.Is(err, io.EOF) {
 		return nil
@@ -83,7 +83,7 @@ func (r *replay) read(path string) error {
 	return err
 }
 
-func (r *replay) take(rec *walpb.Record) error {
+func (r *replay) applyRecord(rec *walpb.Record) error {
 	switch rec.GetType() {
 	case wal.EntryType:
 		e := wal.MustUnmarshalEntry(rec.GetData())

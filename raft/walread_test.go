@@ -26,7 +26,7 @@ func uncommitted(t *testing.T) (*WALStore, string) {
 	s := openTest(t, dir)
 	fill(t, s, 2, 4)
 	for i := uint64(5); i <= 10; i++ {
-		must(t, s.Save(hard(3, 8, 4), []*raftpb.Entry{entry(i, 3, "never committed")}, nil, true))
+		must(t, s.Save(hardState(3, 8, 4), []*raftpb.Entry{entry(i, 3, "never committed")}, nil, true))
 	}
 	return s, dir
 }
@@ -46,15 +46,15 @@ func snapPath(dir string, index, term uint64) string {
 func TestReplacedEntriesStayAway(t *testing.T) {
 	for name, replace := range map[string]func(s *WALStore, term uint64) error{
 		"entries, then an own snapshot": func(s *WALStore, term uint64) error {
-			return errors.Join(s.Save(hard(4, 9, 6), []*raftpb.Entry{entry(5, term, "a"), entry(6, term, "b")}, nil, true),
+			return errors.Join(s.Save(hardState(4, 9, 6), []*raftpb.Entry{entry(5, term, "a"), entry(6, term, "b")}, nil, true),
 				s.CreateSnapshot(6, nil, []byte("new"), 0))
 		},
 		"the leader's snapshot": func(s *WALStore, term uint64) error {
-			return s.Save(hard(4, 9, 6), nil, snapshotOf(6, term), true)
+			return s.Save(hardState(4, 9, 6), nil, snapshotOf(6, term), true)
 		},
 		"an entry, then the leader's snapshot": func(s *WALStore, term uint64) error {
-			return errors.Join(s.Save(hard(4, 9, 4), []*raftpb.Entry{entry(5, term, "a")}, nil, true),
-				s.Save(hard(4, 9, 6), nil, snapshotOf(6, term), true))
+			return errors.Join(s.Save(hardState(4, 9, 4), []*raftpb.Entry{entry(5, term, "a")}, nil, true),
+				s.Save(hardState(4, 9, 6), nil, snapshotOf(6, term), true))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -63,7 +63,7 @@ func TestReplacedEntriesStayAway(t *testing.T) {
 				must(t, replace(s, term), s.Close())
 				expectState(t, dir, "new", 6)
 				s = openTest(t, dir)
-				must(t, s.Save(hard(4, 9, 6), []*raftpb.Entry{entry(7, 4, "c")}, nil, true), s.Close())
+				must(t, s.Save(hardState(4, 9, 6), []*raftpb.Entry{entry(7, 4, "c")}, nil, true), s.Close())
 				expectState(t, dir, "new", 7)
 			}
 		})
@@ -76,15 +76,15 @@ func TestUnfinishedSnapshotReplacesNothing(t *testing.T) {
 	must(t, s.recordSnapshot(snapshotOf(6, 4)), s.Close())
 	expectState(t, dir, "genesis", 10)
 	s = openTest(t, dir)
-	must(t, s.Save(hard(4, 9, 7), []*raftpb.Entry{entry(5, 4, "a"), entry(6, 4, "b"), entry(7, 4, "c")}, nil, true), s.Close())
+	must(t, s.Save(hardState(4, 9, 7), []*raftpb.Entry{entry(5, 4, "a"), entry(6, 4, "b"), entry(7, 4, "c")}, nil, true), s.Close())
 	expectState(t, dir, "genesis", 7)
 }
 
 // TestNoWayBackBehindTheLeadersSnapshot: the snapshot before it would be followed by the replaced entries, as if they were committed.
 func TestNoWayBackBehindTheLeadersSnapshot(t *testing.T) {
 	s, dir := uncommitted(t)
-	must(t, s.Save(hard(4, 9, 6), nil, snapshotOf(6, 4), true), s.Close())
-	spoil(t, snapPath(dir, 6, 4))
+	must(t, s.Save(hardState(4, 9, 6), nil, snapshotOf(6, 4), true), s.Close())
+	corruptFile(t, snapPath(dir, 6, 4))
 	if _, err := OpenWAL(walOptions(dir)); !errors.Is(err, ErrCorrupt) {
 		t.Fatalf("open: %v", err)
 	}
@@ -103,7 +103,7 @@ func twoSnapshots(t *testing.T) string {
 // TestRefusedStoreKeepsItsSnapshots: a log that has lost its end lists none of them, and they may be all that is left (PROTOCOL 9.11).
 func TestRefusedStoreKeepsItsSnapshots(t *testing.T) {
 	dir := twoSnapshots(t)
-	tear(t, segments(t, dir)[0], 512, false)
+	tearFile(t, segments(t, dir)[0], 512, false)
 	if _, err := OpenWAL(walOptions(dir)); !errors.Is(err, ErrCorrupt) {
 		t.Fatalf("open: %v", err)
 	}
@@ -115,10 +115,10 @@ func TestRefusedStoreKeepsItsSnapshots(t *testing.T) {
 // TestDamagedSnapshotDisplacesNone: of the snapshots that are kept, only those count that can be read.
 func TestDamagedSnapshotDisplacesNone(t *testing.T) {
 	dir := twoSnapshots(t)
-	spoil(t, snapPath(dir, 30, 2))
+	corruptFile(t, snapPath(dir, 30, 2))
 	s := openTest(t, dir)
 	must(t, s.CreateSnapshot(35, nil, []byte("at 35"), 5), s.Close())
-	spoil(t, snapPath(dir, 35, 2))
+	corruptFile(t, snapPath(dir, 35, 2))
 	expectState(t, dir, "at 20", 40)
 
 	s = openTest(t, dir)
@@ -140,7 +140,7 @@ func TestReadErrorIsNoDamage(t *testing.T) {
 			}
 			dir := genesisDir(t)
 			s := openTest(t, dir)
-			must(t, s.Save(hard(2, 8, 100), nil, snapshotAt(100, "received"), true), s.Close())
+			must(t, s.Save(hardState(2, 8, 100), nil, snapshotAt(100, "received"), true), s.Close())
 			path, aside := filepath.Join(dir, file), filepath.Join(dir, "aside")
 			must(t, os.Rename(path, aside), os.Symlink(target, path))
 			if _, err := OpenWAL(walOptions(dir)); err == nil || errors.Is(err, ErrCorrupt) || errors.Is(err, ErrNoStore) {
@@ -159,7 +159,7 @@ func TestNoRoomForTheRepair(t *testing.T) {
 	fill(t, s, 41, 41)
 	seg := segments(t, dir)[0]
 	must(t, s.Close(), os.Symlink("/dev/full", seg+".broken"))
-	tear(t, seg, usedBytes(t, seg)-2, false)
+	tearFile(t, seg, usedBytes(t, seg)-2, false)
 	if _, err := OpenWAL(walOptions(dir)); err == nil || errors.Is(err, ErrCorrupt) {
 		t.Errorf("open: %v", err)
 	}

@@ -55,25 +55,25 @@ type WALStore struct {
 	zap  *zap.Logger
 	wal  *wal.WAL
 
-	unread error // why a snapshot was passed over that may be whole
+	snapReadErr error // why a snapshot was passed over that may be whole
 }
 
 // Exists reports whether dir holds a store. Creation is atomic, so a half-made one does not count. One that cannot be looked at does: OpenWAL
 // says what is wrong with it.
 func Exists(dir string) bool {
 	files, err := os.ReadDir(filepath.Join(dir, walDir))
-	return unreadable(err) || slices.ContainsFunc(files, func(f os.DirEntry) bool { return filepath.Ext(f.Name()) == ".wal" })
+	return isIOError(err) || slices.ContainsFunc(files, func(f os.DirEntry) bool { return filepath.Ext(f.Name()) == ".wal" })
 }
 
-// unreadable reports whether the system has refused to read something that is there. That says nothing about what is in it.
-func unreadable(err error) bool {
+// isIOError reports whether the system has refused to read something that is there. That says nothing about what is in it.
+func isIOError(err error) bool {
 	var errno syscall.Errno
 	return errors.As(err, &errno) && errno != syscall.ENOENT
 }
 
-// corrupt marks an error of reading as ErrCorrupt, unless the files may be whole.
-func corrupt(err error) error {
-	if unreadable(err) {
+// markCorrupt marks an error of reading as ErrCorrupt, unless the files may be whole.
+func markCorrupt(err error) error {
+	if isIOError(err) {
 		return err
 	}
 	return fmt.Errorf("%w: %w", ErrCorrupt, err)
@@ -137,21 +137,21 @@ func OpenWAL(o WALOptions) (*WALStore, error) {
 	s := &WALStore{MemoryStorage: etcdraft.NewMemoryStorage(), opts: o, zap: newZap(o.Logger)}
 	valid, err := wal.ValidSnapshotEntries(s.zap, s.path(walDir))
 	if err != nil {
-		return nil, fmt.Errorf("open raft state in %s: %w", o.Dir, corrupt(err))
+		return nil, fmt.Errorf("open raft state in %s: %w", o.Dir, markCorrupt(err))
 	}
 	snap, unlisted, err := s.newestSnapshot(valid)
 	if err == nil {
 		err = s.open(snap)
 	}
-	if errors.Is(err, ErrCorrupt) && s.unread != nil { // with that snapshot, nothing may be missing
-		err = s.unread
+	if errors.Is(err, ErrCorrupt) && s.snapReadErr != nil { // with that snapshot, nothing may be missing
+		err = s.snapReadErr
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open raft state in %s: %w", o.Dir, err)
 	}
 	// Only now: a store that is refused keeps all its snapshots.
 	if err = s.removeSnaps(unlisted); err == nil {
-		err = s.release()
+		err = s.purgeOld()
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open raft state in %s: %w", o.Dir, errors.Join(err, s.wal.Close()))
@@ -184,8 +184,8 @@ func (s *WALStore) newestSnapshot(valid []*walpb.Snapshot) (snap *raftpb.Snapsho
 		if err == nil {
 			return snap, unlisted, nil
 		}
-		if unreadable(err) {
-			s.unread = err
+		if isIOError(err) {
+			s.snapReadErr = err
 		}
 		s.opts.Logger.Error("snapshot is unreadable, trying the one before", "file", id.file(), "err", err)
 	}
@@ -203,7 +203,7 @@ func (s *WALStore) open(snap *raftpb.Snapshot) error {
 	if entries, err = s.dropReplaced(entries, snap.GetMetadata().GetIndex()); err != nil {
 		return errors.Join(err, s.wal.Close())
 	}
-	if err := s.check(meta, hs, entries, snap); err != nil {
+	if err := s.validateLog(meta, hs, entries, snap); err != nil {
 		return errors.Join(err, s.wal.Close())
 	}
 	if snap == nil {
@@ -233,7 +233,7 @@ func (s *WALStore) readLog(from *walpb.Snapshot, repair bool) ([]byte, *raftpb.H
 	}
 	closeErr := w.Close()
 	if !repair || !errors.Is(err, io.ErrUnexpectedEOF) {
-		return nil, nil, nil, corrupt(fmt.Errorf("read write-ahead log: %w", err))
+		return nil, nil, nil, markCorrupt(fmt.Errorf("read write-ahead log: %w", err))
 	}
 	if closeErr != nil {
 		return nil, nil, nil, fmt.Errorf("close write-ahead log: %w", closeErr)
@@ -245,8 +245,8 @@ func (s *WALStore) readLog(from *walpb.Snapshot, repair bool) ([]byte, *raftpb.H
 	return s.readLog(from, false)
 }
 
-// check returns an error for a log that would make raft panic later.
-func (s *WALStore) check(meta []byte, hs *raftpb.HardState, entries []*raftpb.Entry, snap *raftpb.Snapshot) error {
+// validateLog returns an error for a log that would make raft panic later.
+func (s *WALStore) validateLog(meta []byte, hs *raftpb.HardState, entries []*raftpb.Entry, snap *raftpb.Snapshot) error {
 	if len(meta) != 8 || binary.BigEndian.Uint64(meta) != s.opts.ID {
 		return fmt.Errorf("%w: it belongs to member %x, not to %016x", ErrCorrupt, meta, s.opts.ID)
 	}
@@ -284,7 +284,7 @@ func (s *WALStore) Save(hs *raftpb.HardState, entries []*raftpb.Entry, snap *raf
 		return err
 	}
 	if received {
-		return s.release()
+		return s.purgeOld()
 	}
 	return nil
 }
@@ -318,7 +318,7 @@ func (s *WALStore) CreateSnapshot(index uint64, conf *raftpb.ConfState, data []b
 	if err := s.listSnapshot(snap); err != nil {
 		return err
 	}
-	if err := s.release(); err != nil {
+	if err := s.purgeOld(); err != nil {
 		return err
 	}
 	return compactMemory(s.MemoryStorage, index, keep)
@@ -338,8 +338,8 @@ func (s *WALStore) listSnapshot(snap *raftpb.Snapshot) error {
 	return nil
 }
 
-// release removes the snapshots that are older than the newest two that can be read back, and the segments of the log that only older ones need.
-func (s *WALStore) release() error {
+// purgeOld removes the snapshots that are older than the newest two that can be read back, and the segments of the log that only older ones need.
+func (s *WALStore) purgeOld() error {
 	ids, err := listSnaps(s.path(snapDir))
 	if err != nil || len(ids) == 0 {
 		return err

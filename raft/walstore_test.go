@@ -17,7 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-func walOptions(dir string) WALOptions { return WALOptions{Dir: dir, ID: 7, Logger: quiet()} }
+func walOptions(dir string) WALOptions { return WALOptions{Dir: dir, ID: 7, Logger: discardLogger()} }
 
 func openTest(t *testing.T, dir string) *WALStore {
 	t.Helper()
@@ -45,7 +45,7 @@ func entry(index, term uint64, data string) *raftpb.Entry {
 	}
 }
 
-func hard(term, vote, commit uint64) *raftpb.HardState {
+func hardState(term, vote, commit uint64) *raftpb.HardState {
 	return &raftpb.HardState{Term: proto.Uint64(term), Vote: proto.Uint64(vote), Commit: proto.Uint64(commit)}
 }
 
@@ -53,7 +53,7 @@ func hard(term, vote, commit uint64) *raftpb.HardState {
 func fill(t *testing.T, s *WALStore, lo, hi uint64) {
 	t.Helper()
 	for i := lo; i <= hi; i++ {
-		if err := s.Save(hard(2, 8, i-1), []*raftpb.Entry{entry(i, 2, fmt.Sprintf("entry %d", i))}, nil, true); err != nil {
+		if err := s.Save(hardState(2, 8, i-1), []*raftpb.Entry{entry(i, 2, fmt.Sprintf("entry %d", i))}, nil, true); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -169,7 +169,7 @@ func TestTornTail(t *testing.T) {
 	for _, zeros := range []bool{true, false} {
 		for cut := before; cut < after; cut++ {
 			torn := copyStore(t, dir)
-			tear(t, filepath.Join(torn, walDir, filepath.Base(seg)), cut, zeros)
+			tearFile(t, filepath.Join(torn, walDir, filepath.Base(seg)), cut, zeros)
 			r, err := OpenWAL(walOptions(torn))
 			if err != nil {
 				// A cut inside a sector that leaves no zero sector looks like damage, and is refused.
@@ -214,8 +214,8 @@ func usedBytes(t *testing.T, path string) int64 {
 	return 0
 }
 
-// tear loses what is behind cut: as zeros in a preallocated file, or as a short file.
-func tear(t *testing.T, path string, cut int64, zeros bool) {
+// tearFile loses what is behind cut: as zeros in a preallocated file, or as a short file.
+func tearFile(t *testing.T, path string, cut int64, zeros bool) {
 	t.Helper()
 	st, err := os.Stat(path)
 	if err != nil {
@@ -281,7 +281,7 @@ func TestCrashBetweenSnapshotSteps(t *testing.T) {
 	}
 	expectState(t, copyStore(t, dir), "genesis", 5)
 
-	if err := s.Save(hard(2, 8, 100), nil, snap, false); err != nil {
+	if err := s.Save(hardState(2, 8, 100), nil, snap, false); err != nil {
 		t.Fatal(err)
 	}
 	expectState(t, copyStore(t, dir), "received", 100)
@@ -331,15 +331,15 @@ func TestUnreadableSnapshot(t *testing.T) {
 	}
 	slices.Sort(snaps)
 	damaged := copyStore(t, dir)
-	spoil(t, filepath.Join(damaged, snapDir, filepath.Base(snaps[1])))
+	corruptFile(t, filepath.Join(damaged, snapDir, filepath.Base(snaps[1])))
 	expectState(t, damaged, "at 20", 40)
-	spoil(t, filepath.Join(damaged, snapDir, filepath.Base(snaps[0])))
+	corruptFile(t, filepath.Join(damaged, snapDir, filepath.Base(snaps[0])))
 	if _, err := OpenWAL(walOptions(damaged)); !errors.Is(err, ErrCorrupt) {
 		t.Fatalf("no snapshot is left: %v", err)
 	}
 }
 
-func spoil(t *testing.T, path string) {
+func corruptFile(t *testing.T, path string) {
 	t.Helper()
 	b, err := os.ReadFile(path)
 	if err != nil {
@@ -357,7 +357,7 @@ func TestOldSegmentsGo(t *testing.T) {
 	big := strings.Repeat("x", 256<<10)
 	index := uint64(2)
 	for range 60 {
-		if err := s.Save(hard(2, 8, index-1), []*raftpb.Entry{entry(index, 2, big)}, nil, true); err != nil {
+		if err := s.Save(hardState(2, 8, index-1), []*raftpb.Entry{entry(index, 2, big)}, nil, true); err != nil {
 			t.Fatal(err)
 		}
 		if index%10 == 0 {
@@ -383,14 +383,14 @@ func TestCoreOnDisk(t *testing.T) {
 	for life := range 4 {
 		s := openTest(t, dir)
 		f := &listFSM{}
-		c, err := New(Options{ID: 7, Store: s, FSM: f, Logger: quiet(), SnapshotEvery: 40, KeepEntries: 10})
+		c, err := New(Options{ID: 7, Store: s, FSM: f, Logger: discardLogger(), SnapshotEvery: 40, KeepEntries: 10})
 		if err != nil {
 			t.Fatal(err)
 		}
 		if err := c.Campaign(); err != nil {
 			t.Fatal(err)
 		}
-		run(t, c)
+		drainReady(t, c)
 		if len(f.items) != want {
 			t.Fatalf("life %d: %d items, want %d", life, len(f.items), want)
 		}
@@ -398,14 +398,14 @@ func TestCoreOnDisk(t *testing.T) {
 			if err := c.Propose([]byte("x")); err != nil {
 				t.Fatal(err)
 			}
-			run(t, c)
+			drainReady(t, c)
 			want++
 		}
 		dir = copyStore(t, dir)
 	}
 }
 
-func run(t *testing.T, c *Core) {
+func drainReady(t *testing.T, c *Core) {
 	t.Helper()
 	for {
 		_, more, err := c.Ready()
@@ -468,7 +468,7 @@ func TestNoRoomAtTheStart(t *testing.T) {
 		}
 		fill(t, s, 2, 3)
 		big := entry(4, 2, strings.Repeat("x", segmentBytes))
-		if err := s.Save(hard(2, 8, 3), []*raftpb.Entry{big}, nil, true); err == nil {
+		if err := s.Save(hardState(2, 8, 3), []*raftpb.Entry{big}, nil, true); err == nil {
 			t.Error("the log goes on in its next file: the defect is mended")
 		}
 	})

@@ -10,30 +10,30 @@ import (
 )
 
 const (
-	again = time.Second // when the deletion of a key is proposed again that is still there
-	most  = 32          // deletions at a time: raft's queue is for the cluster's own commands too
+	expiryRetry    = time.Second // when the deletion of a key is proposed again that is still there
+	maxExpiryBatch = 32          // deletions at a time: raft's queue is for the cluster's own commands too
 )
 
 // Expiry measures how long keys have been there, on this node's own clock. A key never expires early: a node counts from when it has seen
 // it. The zero value has seen none.
-type Expiry struct{ keys map[string]seen }
+type Expiry struct{ keys map[string]expiryDeadline }
 
-type seen struct {
+type expiryDeadline struct {
 	version uint64
 	until   time.Duration
 }
 
 // Due looks at the store and returns the deletions that are due, and when to look again; zero: no key expires.
 func (x *Expiry) Due(s *Store, now time.Duration) (due []cluster.StoreCommand, next time.Duration) {
-	keys := map[string]seen{}
+	keys := map[string]expiryDeadline{}
 	for _, e := range s.list(func(e Entry) bool { return e.TTLMS != 0 }) {
 		k := x.keys[e.Key]
 		if k.version != e.Version {
-			k = seen{e.Version, now + time.Duration(e.TTLMS)*time.Millisecond}
+			k = expiryDeadline{e.Version, now + time.Duration(e.TTLMS)*time.Millisecond}
 		}
-		if now >= k.until && len(due) < most {
+		if now >= k.until && len(due) < maxExpiryBatch {
 			due = append(due, cluster.StoreCommand{Key: e.Key, Delete: true, If: &e.Version})
-			k.until = now + again
+			k.until = now + expiryRetry
 		}
 		keys[e.Key] = k
 		if next == 0 || k.until < next {
@@ -58,7 +58,7 @@ func (d *Desk) Run(ctx context.Context) {
 				_ = d.Propose(c) // it is due again if it is lost
 			}
 		}
-		pause(ctx, lookEvery)
+		sleep(ctx, pollInterval)
 		var timer <-chan time.Time
 		if next != 0 {
 			timer = time.After(next - time.Since(began))

@@ -45,7 +45,7 @@ func TestExpiry(t *testing.T) {
 		_, _ = s.Apply(uint64(10+i), cluster.StoreCommand{Key: fmt.Sprint(i), TTLMS: 1})
 	}
 	x.Due(&s, 200*time.Second)
-	if due, next := x.Due(&s, 201*time.Second); len(due) != most || next > 201*time.Second {
+	if due, next := x.Due(&s, 201*time.Second); len(due) != maxExpiryBatch || next > 201*time.Second {
 		t.Errorf("of 100 keys, %d are due at once, and the others at %s", len(due), next)
 	}
 }

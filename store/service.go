@@ -17,12 +17,12 @@ import (
 
 // Bounds of what a node does for the store at a time, so that no flood delays an election or a lease.
 const (
-	places    = 8                     // requests that raft has been given, and that have no outcome yet
-	rest      = 10 * time.Millisecond // how long a request keeps its place at least
-	restByte  = time.Microsecond      // and longer for each byte of its value
-	waiting   = 256                   // requests that wait for a place
-	answerIn  = 5 * time.Second
-	lookEvery = 100 * time.Millisecond // how often keys are looked at, for watchers and for expiry
+	maxInFlight     = 8                     // requests that raft has been given, and that have no outcome yet
+	minSlotTime     = 10 * time.Millisecond // how long a request keeps its place at least
+	slotTimePerByte = time.Microsecond      // and longer for each byte of its value
+	maxWaiters      = 256                   // requests that wait for a place
+	requestTimeout  = 5 * time.Second
+	pollInterval    = 100 * time.Millisecond // how often keys are looked at, for watchers and for expiry
 )
 
 // Why a request has no outcome.
@@ -47,9 +47,9 @@ type Desk struct {
 
 	mu      sync.Mutex
 	lastID  uint64
-	open    map[uint64]chan outcome
-	waiting int
-	places  chan struct{}
+	pending map[uint64]chan outcome
+	waiters int
+	slots   chan struct{}
 	ended   chan struct{} // closed when Run has ended
 }
 
@@ -61,21 +61,21 @@ type outcome struct {
 // NewDesk makes a desk. Its requests have ids from after id on, which must be random: an answer to another node, or to an earlier boot,
 // must end none of them.
 func NewDesk(s *Store, id uint64) *Desk {
-	return &Desk{Store: s, lastID: id, open: map[uint64]chan outcome{}, places: make(chan struct{}, places), ended: make(chan struct{})}
+	return &Desk{Store: s, lastID: id, pending: map[uint64]chan outcome{}, slots: make(chan struct{}, maxInFlight), ended: make(chan struct{})}
 }
 
 // Do has a command carried out, and returns what Store.Apply does. It is given to raft once and never repeated: what is in doubt is said to
 // be.
 func (d *Desk) Do(ctx context.Context, c cluster.StoreCommand) (Entry, error) {
-	if why := invalid(c); why != "" {
+	if why := invalidReason(c); why != "" {
 		return Entry{}, InvalidError(why)
 	}
-	if err := d.enter(ctx); err != nil {
+	if err := d.acquireSlot(ctx); err != nil {
 		return Entry{}, err
 	}
-	free := time.Now().Add(rest + restByte*time.Duration(len(c.Value)))
+	free := time.Now().Add(minSlotTime + slotTimePerByte*time.Duration(len(c.Value)))
 	defer func() { // also a client who is gone has held it until the outcome
-		time.AfterFunc(time.Until(free), func() { <-d.places })
+		time.AfterFunc(time.Until(free), func() { <-d.slots })
 	}()
 	if why := d.Closed(); why != "" {
 		return Entry{}, fmt.Errorf("%s: %w", why, ErrRefused)
@@ -84,11 +84,11 @@ func (d *Desk) Do(ctx context.Context, c cluster.StoreCommand) (Entry, error) {
 	d.mu.Lock()
 	d.lastID++
 	c.ID = d.lastID
-	d.open[c.ID] = ch
+	d.pending[c.ID] = ch
 	d.mu.Unlock()
 	defer func() {
 		d.mu.Lock()
-		delete(d.open, c.ID)
+		delete(d.pending, c.ID)
 		d.mu.Unlock()
 	}()
 	if err := d.Propose(c); err != nil {
@@ -98,17 +98,17 @@ func (d *Desk) Do(ctx context.Context, c cluster.StoreCommand) (Entry, error) {
 	case o := <-ch:
 		return o.entry, o.err
 	case <-d.ended:
-	case <-time.After(answerIn):
+	case <-time.After(requestTimeout):
 	}
 	return Entry{}, ErrDoubt
 }
 
-// enter waits for a place.
-func (d *Desk) enter(ctx context.Context) error {
+// acquireSlot waits for a place.
+func (d *Desk) acquireSlot(ctx context.Context) error {
 	d.mu.Lock()
-	full := d.waiting >= waiting
+	full := d.waiters >= maxWaiters
 	if !full {
-		d.waiting++
+		d.waiters++
 	}
 	d.mu.Unlock()
 	if full {
@@ -116,19 +116,19 @@ func (d *Desk) enter(ctx context.Context) error {
 	}
 	defer func() {
 		d.mu.Lock()
-		d.waiting--
+		d.waiters--
 		d.mu.Unlock()
 	}()
 	select {
-	case d.places <- struct{}{}:
+	case d.slots <- struct{}{}:
 		return nil
-	case <-time.After(answerIn):
+	case <-time.After(requestTimeout):
 	case <-ctx.Done():
 	}
 	return ErrBusy
 }
 
-func invalid(c cluster.StoreCommand) string {
+func invalidReason(c cluster.StoreCommand) string {
 	switch {
 	case c.Key == "" && c != (cluster.StoreCommand{}):
 		return "a key has at least one character"
@@ -147,8 +147,8 @@ func invalid(c cluster.StoreCommand) string {
 // Applied takes the outcome of a command of the log. It never blocks.
 func (d *Desk) Applied(c cluster.StoreCommand, e Entry, err error) {
 	d.mu.Lock()
-	ch := d.open[c.ID]
-	delete(d.open, c.ID)
+	ch := d.pending[c.ID]
+	delete(d.pending, c.ID)
 	d.mu.Unlock()
 	if ch != nil {
 		ch <- outcome{e, err}
@@ -191,11 +191,11 @@ func (d *Desk) Watch(ctx context.Context, prefix string, tell func(Entry) error)
 			return nil
 		case <-changed:
 		}
-		pause(ctx, lookEvery) // a flood must not keep this node busy with looking
+		sleep(ctx, pollInterval) // a flood must not keep this node busy with looking
 	}
 }
 
-func pause(ctx context.Context, d time.Duration) {
+func sleep(ctx context.Context, d time.Duration) {
 	select {
 	case <-ctx.Done():
 	case <-time.After(d):

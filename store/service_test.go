@@ -16,32 +16,32 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// alone is the desk of a node whose log has no other. It carries a command out after some time; if it is cut off, never.
-type alone struct {
+// singleNode is the desk of a node whose log has no other. It carries a command out after some time; if it is cut off, never.
+type singleNode struct {
 	*Desk
-	index  atomic.Uint64
-	cut    atomic.Bool
-	most   atomic.Int64 // that were under way at once
-	flying atomic.Int64
-	mu     sync.Mutex
+	index        atomic.Uint64
+	partitioned  atomic.Bool
+	peakInFlight atomic.Int64 // that were under way at once
+	inFlight     atomic.Int64
+	mu           sync.Mutex
 }
 
-func newAlone() *alone {
-	a := &alone{Desk: NewDesk(&Store{}, 5)}
+func newSingleNode() *singleNode {
+	a := &singleNode{Desk: NewDesk(&Store{}, 5)}
 	a.Closed, a.Leads = func() string { return "" }, func() bool { return true }
 	a.Propose = func(c cluster.StoreCommand) error {
-		if a.cut.Load() {
+		if a.partitioned.Load() {
 			return nil
 		}
-		if n := a.flying.Add(1); n > a.most.Load() {
-			a.most.Store(n)
+		if n := a.inFlight.Add(1); n > a.peakInFlight.Load() {
+			a.peakInFlight.Store(n)
 		}
 		go func() {
 			time.Sleep(time.Millisecond) // of the test's own clock
 			a.mu.Lock()
 			defer a.mu.Unlock()
 			e, err := a.Apply(a.index.Add(1), c)
-			a.flying.Add(-1)
+			a.inFlight.Add(-1)
 			a.Applied(c, e, err)
 		}()
 		return nil
@@ -51,11 +51,11 @@ func newAlone() *alone {
 
 func TestDesk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, ctx := newAlone(), t.Context()
+		a, ctx := newSingleNode(), t.Context()
 		if e, err := a.Do(ctx, put("k", "v")); err != nil || e.Value != "v" || e.Version == 0 {
 			t.Errorf("put: %+v, %v", e, err)
 		}
-		if _, err := a.Do(ctx, at(0, put("k", "w"))); !errors.Is(err, VersionError(1)) {
+		if _, err := a.Do(ctx, ifVersion(0, put("k", "w"))); !errors.Is(err, VersionError(1)) {
 			t.Errorf("put of a key that is there: %v", err)
 		}
 		if err := a.Current(ctx); err != nil {
@@ -70,9 +70,9 @@ func TestDesk(t *testing.T) {
 				t.Errorf("%s: %v", what, err)
 			}
 		}
-		a.cut.Store(true)
+		a.partitioned.Store(true)
 		began := time.Now()
-		if _, err := a.Do(ctx, put("k", "x")); !errors.Is(err, ErrDoubt) || time.Since(began) != answerIn {
+		if _, err := a.Do(ctx, put("k", "x")); !errors.Is(err, ErrDoubt) || time.Since(began) != requestTimeout {
 			t.Errorf("without an outcome: %v after %s", err, time.Since(began))
 		}
 		if err := a.Current(ctx); !errors.Is(err, ErrDoubt) {
@@ -88,10 +88,10 @@ func TestDesk(t *testing.T) {
 // TestFlood: whatever is asked, few commands are with raft at a time, and not too many in a second.
 func TestFlood(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a := newAlone()
+		a := newSingleNode()
 		var all sync.WaitGroup
 		var done, refused atomic.Int64
-		for i := range 2 * waiting {
+		for i := range 2 * maxWaiters {
 			all.Go(func() {
 				switch _, err := a.Do(t.Context(), put(fmt.Sprint(i), "")); {
 				case err == nil:
@@ -105,11 +105,11 @@ func TestFlood(t *testing.T) {
 		}
 		began := time.Now()
 		all.Wait()
-		if took := time.Since(began); took < time.Duration(done.Load()/places-1)*rest {
+		if took := time.Since(began); took < time.Duration(done.Load()/maxInFlight-1)*minSlotTime {
 			t.Errorf("%d are done after %s", done.Load(), took)
 		}
-		if a.most.Load() != places || done.Load() < waiting || refused.Load() == 0 {
-			t.Errorf("%d at a time, %d done, %d refused", a.most.Load(), done.Load(), refused.Load())
+		if a.peakInFlight.Load() != maxInFlight || done.Load() < maxWaiters || refused.Load() == 0 {
+			t.Errorf("%d at a time, %d done, %d refused", a.peakInFlight.Load(), done.Load(), refused.Load())
 		}
 	})
 }
@@ -117,7 +117,7 @@ func TestFlood(t *testing.T) {
 // TestWatch: a watcher hears of what there is, of changes, and of keys that expire. Others' keys are none of its business.
 func TestWatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a := newAlone()
+		a := newSingleNode()
 		ctx, stop := context.WithCancel(t.Context())
 		heard := make(chan string, 10)
 		next := func(want string) {

@@ -16,11 +16,11 @@ import (
 
 // Bounds of the store.
 const (
-	MaxKey   = 255
-	MaxValue = 16 << 10
-	MaxAll   = 1 << 20
-	MaxTTL   = 10 * 365 * 24 * time.Hour
-	perKey   = 64 // what a key counts beside its bytes: many short ones need memory too
+	MaxKey      = 255
+	MaxValue    = 16 << 10
+	MaxAll      = 1 << 20
+	MaxTTL      = 10 * 365 * 24 * time.Hour
+	keyOverhead = 64 // what a key counts beside its bytes: many short ones need memory too
 )
 
 // ErrFull refuses a put. Nothing was changed.
@@ -87,7 +87,7 @@ func (e Entry) size() int {
 	if e.Version == 0 {
 		return 0
 	}
-	return len(e.Key) + len(e.Value) + perKey
+	return len(e.Key) + len(e.Value) + keyOverhead
 }
 
 func (s *Store) wake() {
@@ -165,14 +165,14 @@ func (n snapshot) encode() []byte {
 	return b
 }
 
-// recovery is how far versions jump when a cluster is recovered: its log begins anew, and others may have seen higher versions than this
+// recoveryVersionGap is how far versions jump when a cluster is recovered: its log begins anew, and others may have seen higher versions than this
 // node (PROTOCOL 18.6).
-const recovery = 1 << 40
+const recoveryVersionGap = 1 << 40
 
 // Recovered is what Encode would return in the cluster that follows this one.
 func (s *Store) Recovered() []byte {
 	n := s.snapshot()
-	n.Base += recovery
+	n.Base += recoveryVersionGap
 	return n.encode()
 }
 

@@ -16,7 +16,7 @@ func put(key, value string) cluster.StoreCommand {
 	return cluster.StoreCommand{Key: key, Value: value}
 }
 
-func at(version uint64, c cluster.StoreCommand) cluster.StoreCommand {
+func ifVersion(version uint64, c cluster.StoreCommand) cluster.StoreCommand {
 	c.If = &version
 	return c
 }
@@ -30,14 +30,14 @@ func TestVersions(t *testing.T) {
 		has  string
 	}{
 		{gone, VersionError(0), ""},
-		{at(0, put("lock", "a")), nil, "a 11"},
-		{at(0, put("lock", "b")), VersionError(11), "a 11"},
-		{at(9, put("lock", "b")), VersionError(11), "a 11"},
+		{ifVersion(0, put("lock", "a")), nil, "a 11"},
+		{ifVersion(0, put("lock", "b")), VersionError(11), "a 11"},
+		{ifVersion(9, put("lock", "b")), VersionError(11), "a 11"},
 		{cluster.StoreCommand{}, nil, "a 11"}, // a read
-		{at(11, put("lock", "b")), nil, "b 15"},
-		{at(11, gone), VersionError(15), "b 15"},
-		{at(15, gone), nil, ""},
-		{at(15, put("lock", "c")), VersionError(0), ""},
+		{ifVersion(11, put("lock", "b")), nil, "b 15"},
+		{ifVersion(11, gone), VersionError(15), "b 15"},
+		{ifVersion(15, gone), nil, ""},
+		{ifVersion(15, put("lock", "c")), VersionError(0), ""},
 		{put("lock", "c"), nil, "c 19"},
 		{put("lock", ""), nil, " 20"},
 	} {

@@ -29,7 +29,7 @@ func (v *View) Lacking() string {
 	needed := cluster.Majority(len(voters))
 	missing := needed
 	var away, emptied []string
-	stale := v.apart(cluster.StalePeer)
+	stale := v.mismatched(cluster.StalePeer)
 	for _, inc := range voters {
 		switch m := v.State.Member(inc); {
 		case v.Linked(inc):
@@ -41,7 +41,7 @@ func (v *View) Lacking() string {
 		}
 	}
 	if missing <= 0 {
-		return v.lackingCopies()
+		return v.missingCopiesAdvice()
 	}
 	text := fmt.Sprintf("%d of %d nodes are needed; ", needed, len(voters))
 	if len(stale) > 0 {
@@ -65,8 +65,8 @@ func (v *View) Lacking() string {
 	return text
 }
 
-// apart lists the nodes with a mismatch.
-func (v *View) apart(as cluster.Mismatch) (names []string) {
+// mismatched lists the nodes with a mismatch.
+func (v *View) mismatched(as cluster.Mismatch) (names []string) {
 	for name, m := range v.Apart {
 		if m == as {
 			names = append(names, string(name))
@@ -83,7 +83,7 @@ func (v *View) Misplaced() string {
 		return ""
 	}
 	self, voters := string(v.Name), len(v.State.Voters())
-	if know := v.apart(cluster.StaleSelf); len(know) > 0 {
+	if know := v.mismatched(cluster.StaleSelf); len(know) > 0 {
 		verb := " know"
 		if len(know) == 1 {
 			verb += "s"
@@ -91,10 +91,10 @@ func (v *View) Misplaced() string {
 		return "this volume was rolled back or copied: " + strings.Join(know, " and ") + verb + " of a later start of " + self +
 			". Give " + self + " an empty volume: it copies the data"
 	}
-	if others := v.apart(cluster.OtherSecret); len(others) > 0 {
+	if others := v.mismatched(cluster.OtherSecret); len(others) > 0 {
 		return self + " has another PGQUORUM_SECRET than " + strings.Join(others, " and ") + ": give every node the same"
 	}
-	switch others := v.apart(cluster.OtherCluster); {
+	switch others := v.mismatched(cluster.OtherCluster); {
 	case len(others) == 0:
 		return ""
 	case len(others) < cluster.Majority(voters): // nobody can tell which one is wrong
@@ -105,8 +105,8 @@ func (v *View) Misplaced() string {
 	}
 }
 
-// lackingCopies says which copy of the data is missing though a majority is there, as can be where witnesses vote.
-func (v *View) lackingCopies() string {
+// missingCopiesAdvice says which copy of the data is missing though a majority is there, as can be where witnesses vote.
+func (v *View) missingCopiesAdvice() string {
 	d := v.State.D
 	if d.Mode != cluster.ModeQuorum {
 		return ""

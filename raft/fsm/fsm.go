@@ -58,19 +58,19 @@ func (f *FSM) MayLink(inc cluster.Incarnation, boots []cluster.Boot) bool {
 	return s == nil || s.MayLink(inc, boots, f.logged.Load())
 }
 
-// change takes a new state. One with rules that this program does not know ends it: the program would apply what follows
+// publishState takes a new state. One with rules that this program does not know ends it: the program would apply what follows
 // otherwise than the other nodes do, and its snapshots would lack what it does not know (PROTOCOL 2.5.c).
-func (f *FSM) change(c Change) error {
+func (f *FSM) publishState(c Change) error {
 	if err := f.Program.Meets(c.State.Needs()); err != nil {
 		return err
 	}
 	c.Old = f.state.Swap(c.State)
-	f.passed(c.Index)
+	f.dropLoggedBoots(c.Index)
 	return f.Changed(c)
 }
 
-// passed forgets the boots of the log once the state has all of them.
-func (f *FSM) passed(index uint64) {
+// dropLoggedBoots forgets the boots of the log once the state has all of them.
+func (f *FSM) dropLoggedBoots(index uint64) {
 	if l := f.logged.Load(); l != nil && l.Over(index) {
 		f.logged.Store(nil)
 	}
@@ -78,7 +78,7 @@ func (f *FSM) passed(index uint64) {
 
 // applyStore carries out a command for the store. The agent does not hear of it.
 func (f *FSM) applyStore(index uint64, c cluster.StoreCommand) {
-	f.passed(index)
+	f.dropLoggedBoots(index)
 	if f.State().Level < cluster.LevelStore { // PROTOCOL 2.5.a
 		return
 	}
@@ -111,7 +111,7 @@ func (f *FSM) Apply(index, _ uint64, data []byte) error {
 		apply = cluster.Apply
 	}
 	s, events := apply(old, index, c)
-	return f.change(Change{Index: index, State: s, Command: &c, Events: events})
+	return f.publishState(Change{Index: index, State: s, Command: &c, Events: events})
 }
 
 // ApplyConf decides about a committed change of the configuration.
@@ -126,7 +126,7 @@ func (f *FSM) ApplyConf(index, _ uint64, change raft.ConfChange) (bool, error) {
 		return false, nil // refused: raft applies an empty change
 	}
 	s, events, ok := cluster.ApplyConf(old, index, c)
-	return ok, f.change(Change{Index: index, State: s, Events: events})
+	return ok, f.publishState(Change{Index: index, State: s, Events: events})
 }
 
 // Snapshot is the whole state, and the store if there is anything in it.
@@ -156,5 +156,5 @@ func (f *FSM) Restore(index uint64, data []byte) error {
 	if err != nil {
 		return err
 	}
-	return f.change(Change{Index: index, State: s})
+	return f.publishState(Change{Index: index, State: s})
 }

@@ -175,14 +175,14 @@ func NewScript(rng *rand.Rand, n int) Script {
 	s := Script{First: State{Term: 1, Commit: 1, SnapIndex: 1, SnapData: Genesis}}
 	state := s.First
 	for range n {
-		o := draw(rng, state)
+		o := randomOp(rng, state)
 		s.Ops = append(s.Ops, o)
 		state = state.after(o, -1)
 	}
 	return s
 }
 
-func draw(rng *rand.Rand, s State) Op {
+func randomOp(rng *rand.Rand, s State) Op {
 	hard := &raftpb.HardState{Term: proto.Uint64(s.Term), Vote: proto.Uint64(s.Vote), Commit: proto.Uint64(s.Commit)}
 	if s.Term < 2 {
 		hard.Term, hard.Vote = proto.Uint64(2), proto.Uint64(8)

@@ -92,18 +92,18 @@ func (m *member) Send(to uint64, msg *raftpb.Message) bool {
 	return err == nil && m.link.Send(cluster.Incarnation(to), KindRaft, b)
 }
 
-type assembly struct {
+type testCluster struct {
 	t       *testing.T
 	dir     string
 	auth    *authority
 	members map[string]*member
 }
 
-// newAssembly starts a cluster of three voters.
-func newAssembly(t *testing.T) *assembly {
+// newTestCluster starts a cluster of three voters.
+func newTestCluster(t *testing.T) *testCluster {
 	t.Helper()
 	// The directory comes first: it must outlive the members.
-	a := &assembly{t: t, dir: t.TempDir(), auth: testAuthority(t), members: map[string]*member{}}
+	a := &testCluster{t: t, dir: t.TempDir(), auth: testAuthority(t), members: map[string]*member{}}
 	t.Cleanup(func() {
 		for n := range a.members {
 			a.stop(n)
@@ -116,10 +116,10 @@ func newAssembly(t *testing.T) *assembly {
 	return a
 }
 
-func (a *assembly) create(name string, id uint64, voters []uint64) {
+func (a *testCluster) create(name string, id uint64, voters []uint64) {
 	a.t.Helper()
 	m := &member{id: id, name: name, dir: filepath.Join(a.dir, name)}
-	o := raft.WALOptions{Dir: m.dir, ID: id, Logger: quiet()}
+	o := raft.WALOptions{Dir: m.dir, ID: id, Logger: discardLogger()}
 	var err error
 	if len(voters) > 0 {
 		err = raft.CreateGenesis(o, voters, nil)
@@ -134,12 +134,12 @@ func (a *assembly) create(name string, id uint64, voters []uint64) {
 }
 
 // start boots a member from its disk and introduces everybody to everybody.
-func (a *assembly) start(name string) {
+func (a *testCluster) start(name string) {
 	a.t.Helper()
 	m := a.members[name]
 	m.journal = &journal{}
 	m.role.Store(uint32(raft.Follower))
-	store, err := raft.OpenWAL(raft.WALOptions{Dir: m.dir, ID: m.id, Logger: quiet()})
+	store, err := raft.OpenWAL(raft.WALOptions{Dir: m.dir, ID: m.id, Logger: discardLogger()})
 	if err != nil {
 		a.t.Fatal(err)
 	}
@@ -152,7 +152,7 @@ func (a *assembly) start(name string) {
 	}
 	m.link = link
 	m.node, err = raft.Start(raft.NodeOptions{
-		Core:   raft.Options{ID: m.id, Store: store, FSM: m.journal, Logger: quiet(), SnapshotEvery: 200, KeepEntries: 50},
+		Core:   raft.Options{ID: m.id, Store: store, FSM: m.journal, Logger: discardLogger(), SnapshotEvery: 200, KeepEntries: 50},
 		Sender: m, Tick: 10 * time.Millisecond, OnRole: func(r raft.RoleChanged) { m.role.Store(uint32(r.Self)) },
 	})
 	if err != nil {
@@ -182,7 +182,7 @@ func (a *assembly) start(name string) {
 	}
 }
 
-func (a *assembly) stop(name string) {
+func (a *testCluster) stop(name string) {
 	a.t.Helper()
 	m := a.members[name]
 	if m.link == nil {
@@ -195,7 +195,7 @@ func (a *assembly) stop(name string) {
 	m.link = nil
 }
 
-func (a *assembly) running() []*member {
+func (a *testCluster) running() []*member {
 	var out []*member
 	for _, m := range a.members {
 		if m.link != nil {
@@ -208,7 +208,7 @@ func (a *assembly) running() []*member {
 
 func (m *member) leads() bool { return raft.Role(m.role.Load()) == raft.Leader }
 
-func (a *assembly) leader() *member {
+func (a *testCluster) leader() *member {
 	a.t.Helper()
 	var found *member
 	poll(a.t, "a leader", func() bool {
@@ -224,7 +224,7 @@ func (a *assembly) leader() *member {
 }
 
 // propose gives n commands to a member, waiting for room in its queue, and waits until all running members have them.
-func (a *assembly) propose(m *member, tag string, n int) {
+func (a *testCluster) propose(m *member, tag string, n int) {
 	a.t.Helper()
 	want := len(m.list()) + n
 	for i := range n {
@@ -235,7 +235,7 @@ func (a *assembly) propose(m *member, tag string, n int) {
 	a.settle(m, want)
 }
 
-func (a *assembly) settle(m *member, want int) {
+func (a *testCluster) settle(m *member, want int) {
 	a.t.Helper()
 	poll(a.t, fmt.Sprintf("%d items everywhere", want), func() bool {
 		for _, o := range a.running() {
@@ -253,7 +253,7 @@ func (a *assembly) settle(m *member, want int) {
 }
 
 func TestThreeMembersLive(t *testing.T) {
-	a := newAssembly(t)
+	a := newTestCluster(t)
 	lead := a.leader()
 	start := time.Now()
 	a.propose(lead, "first", 1000)
@@ -283,7 +283,7 @@ func TestThreeMembersLive(t *testing.T) {
 }
 
 // change proposes until the change is applied: a proposal may be lost without a word.
-func (a *assembly) change(c raft.ConfChange) {
+func (a *testCluster) change(c raft.ConfChange) {
 	a.t.Helper()
 	for range 50 {
 		m := a.leader()
@@ -303,7 +303,7 @@ func (a *assembly) change(c raft.ConfChange) {
 
 // Evidence of death makes an election take a few milliseconds instead of an election timeout.
 func TestElectionAfterEvidence(t *testing.T) {
-	a := newAssembly(t)
+	a := newTestCluster(t)
 	lead := a.leader()
 	a.propose(lead, "x", 10)
 	a.stop(lead.name)
@@ -321,7 +321,7 @@ func TestElectionAfterEvidence(t *testing.T) {
 }
 
 func TestCommitLatency(t *testing.T) {
-	a := newAssembly(t)
+	a := newTestCluster(t)
 	lead := a.leader()
 	a.propose(lead, "warm", 10)
 	var took []time.Duration

@@ -19,7 +19,7 @@ import (
 
 // failedDial is why a peer has no link, and since when.
 type failedDial struct {
-	why      string
+	reason   string
 	since    time.Time
 	mismatch cluster.Mismatch
 }
@@ -30,22 +30,22 @@ func (t *Transport) Unreached() map[cluster.NodeName]string {
 	defer t.mu.RUnlock()
 	why := make(map[cluster.NodeName]string, len(t.unreached))
 	for name, f := range t.unreached {
-		why[name] = f.why
+		why[name] = f.reason
 	}
 	return why
 }
 
-// noteDial keeps and says why a peer has no link: once a minute for each kind of reason, so that a first name that is
+// recordDialError keeps and says why a peer has no link: once a minute for each kind of reason, so that a first name that is
 // not known yet does not hide a secret that differs. A peer that may just be starting is given time before the log has it.
-func (t *Transport) noteDial(p Peer, err error) {
-	kind, text := t.why(p, err)
+func (t *Transport) recordDialError(p Peer, err error) {
+	kind, text := t.explainDialError(p, err)
 	t.mu.Lock()
 	before := t.unreached[p.Name]
 	since := before.since
 	if since.IsZero() {
 		since = time.Now()
 	}
-	now := failedDial{text, since, mismatch(err)}
+	now := failedDial{text, since, mismatchOf(err)}
 	if kind == "secret" {
 		now.mismatch = cluster.OtherSecret
 	}
@@ -57,11 +57,11 @@ func (t *Transport) noteDial(p Peer, err error) {
 	if slices.Contains([]string{"name", "listen", "silent", "other"}, kind) && time.Since(since) < t.opts.Patience {
 		return
 	}
-	t.note("dial "+string(p.Name)+" "+kind, "peer is not reachable", "peer", string(p.Name), "reason", text, "err", err)
+	t.warnThrottled("dial "+string(p.Name)+" "+kind, "peer is not reachable", "peer", string(p.Name), "reason", text, "err", err)
 }
 
-// reached forgets why a peer could not be dialled.
-func (t *Transport) reached(name cluster.NodeName) {
+// clearDialError forgets why a peer could not be dialled.
+func (t *Transport) clearDialError(name cluster.NodeName) {
 	t.mu.Lock()
 	before := t.unreached[name]
 	delete(t.unreached, name)
@@ -69,10 +69,10 @@ func (t *Transport) reached(name cluster.NodeName) {
 	if before.mismatch != "" {
 		t.opts.Mismatch(name, "")
 	}
-	t.notes.forget("dial " + string(name) + " ")
+	t.logThrottle.forget("dial " + string(name) + " ")
 }
 
-func mismatch(err error) cluster.Mismatch {
+func mismatchOf(err error) cluster.Mismatch {
 	var m *MismatchError
 	if errors.As(err, &m) {
 		return m.Mismatch
@@ -80,8 +80,8 @@ func mismatch(err error) cluster.Mismatch {
 	return ""
 }
 
-// why turns the error of a dial into a kind and a sentence for people, which names what to set.
-func (t *Transport) why(p Peer, err error) (kind, text string) {
+// explainDialError turns the error of a dial into a kind and a sentence for people, which names what to set.
+func (t *Transport) explainDialError(p Peer, err error) (kind, text string) {
 	address := net.JoinHostPort(p.Host, strconv.Itoa(p.Port))
 	var (
 		name    *net.DNSError
@@ -95,7 +95,7 @@ func (t *Transport) why(p Peer, err error) (kind, text string) {
 	case errors.As(err, &name):
 		return "name", fmt.Sprintf("the name %s cannot be looked up: %s", p.Host, name.Err)
 	case errors.As(err, &cert):
-		return t.distrust(p, cert)
+		return t.explainCertError(p, cert)
 	case errors.As(err, &no):
 		return "refused", no.err.Error()
 	case errors.As(err, &garbage):
@@ -122,11 +122,11 @@ func isRemoteAlert(err error) bool {
 	return errors.As(err, &op) && op.Op == "remote error"
 }
 
-const ownName = "give each container its own hostname (or PGQUORUM_NODE), the one that PGQUORUM_PEERS has for it"
+const hostnameHint = "give each container its own hostname (or PGQUORUM_NODE), the one that PGQUORUM_PEERS has for it"
 
-// distrust tells a node with another secret, a node with another name and a stranger apart by the certificate that
+// explainCertError tells a node with another secret, a node with another name and a stranger apart by the certificate that
 // was presented. Nothing of it is believed: it only picks the sentence.
-func (t *Transport) distrust(p Peer, e *tls.CertificateVerificationError) (kind, text string) {
+func (t *Transport) explainCertError(p Peer, e *tls.CertificateVerificationError) (kind, text string) {
 	kind = "certificate"
 	if len(e.UnverifiedCertificates) == 0 {
 		return kind, e.Error()
@@ -150,11 +150,11 @@ func (t *Transport) distrust(p Peer, e *tls.CertificateVerificationError) (kind,
 	case err != nil:
 		return "secret", fmt.Sprintf("%s has another PGQUORUM_SECRET than this node: give every node the same", p.Name)
 	case own != nil && bytes.Equal(own.Raw, theirs.Raw):
-		return kind, fmt.Sprintf("the name %s leads back to this container, which is called %s: %s", p.Host, called, ownName)
+		return kind, fmt.Sprintf("the name %s leads back to this container, which is called %s: %s", p.Host, called, hostnameHint)
 	case called == t.opts.Self:
-		return kind, fmt.Sprintf("the container reached as %s is called %s, as this one is: %s", p.Host, called, ownName)
+		return kind, fmt.Sprintf("the container reached as %s is called %s, as this one is: %s", p.Host, called, hostnameHint)
 	}
-	return kind, fmt.Sprintf("the container reached as %s is called %s: %s", p.Host, called, ownName)
+	return kind, fmt.Sprintf("the container reached as %s is called %s: %s", p.Host, called, hostnameHint)
 }
 
 func (t *Transport) ownCertificate() *x509.Certificate {
@@ -166,8 +166,8 @@ func (t *Transport) ownCertificate() *x509.Certificate {
 	return nil
 }
 
-// strange says of a connection that came in and did not become a link what that may mean.
-func strange(err error) string {
+// explainAcceptError says of a connection that came in and did not become a link what that may mean.
+func explainAcceptError(err error) string {
 	var cert *tls.CertificateVerificationError
 	var garbage tls.RecordHeaderError
 	var no refusal

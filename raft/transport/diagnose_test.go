@@ -113,8 +113,8 @@ func TestYoungPeersAreNoWarning(t *testing.T) {
 func TestVersionsThatCannotMeet(t *testing.T) {
 	_, err := parseHello([]byte(`{"name":"pg2","version":"0.0.9","protocol":1}`))
 	want := "pg2 runs version 0.0.9, which cannot run beside this one: stop all nodes, then start them with one image"
-	if _, text := (&Transport{}).why(Peer{Name: "pg2"}, err); text != want || strange(err) != want {
-		t.Errorf("dialled: %s; accepted: %s", text, strange(err))
+	if _, text := (&Transport{}).explainDialError(Peer{Name: "pg2"}, err); text != want || explainAcceptError(err) != want {
+		t.Errorf("dialled: %s; accepted: %s", text, explainAcceptError(err))
 	}
 }
 

@@ -13,8 +13,8 @@ import (
 	"github.com/pgquorum/pgquorum/lookup"
 )
 
-// keepPeers starts and ends dial loops as the list of peers changes.
-func (t *Transport) keepPeers() {
+// reconcileDialers starts and ends dial loops as the list of peers changes.
+func (t *Transport) reconcileDialers() {
 	defer t.wg.Done()
 	running := map[Peer]context.CancelFunc{}
 	ticker := time.NewTicker(peersInterval)
@@ -68,7 +68,7 @@ func (t *Transport) dialLoop(ctx context.Context, p Peer) {
 		l, err := t.dial(ctx, &names, p)
 		if err != nil {
 			if ctx.Err() == nil {
-				t.noteDial(p, err)
+				t.recordDialError(p, err)
 			}
 			timer.Reset(backoff)
 			backoff = min(2*backoff, t.opts.BackoffMax)

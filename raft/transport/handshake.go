@@ -21,10 +21,10 @@ func (r refusal) Error() string { return "peer refused: " + r.err.Error() }
 
 func (r refusal) Unwrap() error { return r.err }
 
-// errGuest says that a connection is to be no link, but one for Options.Guest.
-var errGuest = errors.New("the connection is no link between nodes")
+// errALPN says that a connection is to be no link, but one for Options.Guest.
+var errALPN = errors.New("the connection is no link between nodes")
 
-// establish does everything up to the point where the link is usable. On an error but errGuest the link is closed; the
+// establish does everything up to the point where the link is usable. On an error but errALPN the link is closed; the
 // peer's Hello may be set even then.
 func (t *Transport) establish(ctx context.Context, raw *net.TCPConn, peer Peer, dialled bool) (*link, error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
@@ -34,46 +34,46 @@ func (t *Transport) establish(ctx context.Context, raw *net.TCPConn, peer Peer, 
 	if dialled {
 		conf := t.opts.ClientTLS.Clone()
 		conf.ServerName = string(peer.Name)
-		l.tls = tls.Client(l.seen, conf)
+		l.tls = tls.Client(l.conn, conf)
 	} else {
-		l.tls = tls.Server(l.seen, t.opts.ServerTLS)
+		l.tls = tls.Server(l.conn, t.opts.ServerTLS)
 	}
 	err := l.tls.HandshakeContext(ctx)
 	if err == nil && l.tls.ConnectionState().NegotiatedProtocol != "" {
-		return l, errGuest
+		return l, errALPN
 	}
 	if err == nil {
-		l.hold() // not before: the watchdog holds no sockets of strangers
+		l.requestHold() // not before: the watchdog holds no sockets of strangers
 		if deadline, ok := ctx.Deadline(); ok {
 			_ = raw.SetDeadline(deadline)
 		}
-		err = l.greet()
+		err = l.exchangeHellos()
 		_ = raw.SetDeadline(time.Time{})
 	}
 	if err != nil {
 		l.local.Store(true)
-		l.finish()
+		l.teardown()
 		return l, err
 	}
-	l.agree = addressesAgree(raw, l.hello)
+	l.addrsAgree = addressesAgree(raw, l.hello)
 	return l, nil
 }
 
-// greet exchanges Hellos and judges the peer's. Who has dialled speaks first, so that it hears why it is refused.
-func (l *link) greet() error {
+// exchangeHellos exchanges Hellos and judges the peer's. Who has dialled speaks first, so that it hears why it is refused.
+func (l *link) exchangeHellos() error {
 	if l.dialled {
-		if err := l.introduce(nil); err != nil {
+		if err := l.sendHello(nil); err != nil {
 			return err
 		}
-		return l.meet()
+		return l.receiveHello()
 	}
-	err := l.meet()
+	err := l.receiveHello()
 	var refused refusal
 	errors.As(err, &refused)
-	return cmp.Or(err, l.introduce(refused.err))
+	return cmp.Or(err, l.sendHello(refused.err))
 }
 
-func (l *link) introduce(refuses error) error {
+func (l *link) sendHello(refuses error) error {
 	own, err := l.ownHello(refuses)
 	if err != nil {
 		return err
@@ -84,7 +84,7 @@ func (l *link) introduce(refuses error) error {
 	return nil
 }
 
-func (l *link) meet() error {
+func (l *link) receiveHello() error {
 	name, err := certificateName(l.tls.ConnectionState())
 	if err != nil {
 		return err
@@ -100,7 +100,7 @@ func (l *link) meet() error {
 	if err != nil {
 		return err
 	}
-	if err := l.identify(h, name); err != nil {
+	if err := l.checkPeerName(h, name); err != nil {
 		return err
 	}
 	l.mu.Lock()
@@ -123,7 +123,7 @@ func certificateName(s tls.ConnectionState) (cluster.NodeName, error) {
 	return cluster.NodeName(s.PeerCertificates[0].DNSNames[0]), nil
 }
 
-func (l *link) identify(h Hello, certificate cluster.NodeName) error {
+func (l *link) checkPeerName(h Hello, certificate cluster.NodeName) error {
 	if h.Name != certificate {
 		return fmt.Errorf("receive hello: peer calls itself %q, its certificate is for %q", h.Name, certificate)
 	}

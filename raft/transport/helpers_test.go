@@ -147,7 +147,7 @@ func (n *testNode) setPeers(p ...Peer) {
 	}
 }
 
-func quiet() *slog.Logger { return slog.New(slog.DiscardHandler) }
+func discardLogger() *slog.Logger { return slog.New(slog.DiscardHandler) }
 
 // fakeHolder confirms at once.
 type fakeHolder struct {
@@ -191,7 +191,7 @@ func newNode(a *authority, name string, change func(*Options)) (*testNode, error
 			return n.hello
 		},
 		Accept:  func(Hello) error { return nil },
-		Handler: n.inbox, Holder: &fakeHolder{}, Logger: quiet(),
+		Handler: n.inbox, Holder: &fakeHolder{}, Logger: discardLogger(),
 	}
 	if change != nil {
 		change(&o)

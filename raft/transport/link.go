@@ -26,20 +26,20 @@ type outFrame struct {
 
 // link is one connection. The reader runs on the goroutine that calls serve, the writer on its own.
 type link struct {
-	t       *Transport
-	raw     *net.TCPConn // also what keeps the descriptor alive: a collected conn would be closed
-	seen    *witness
-	tls     *tls.Conn
-	dialled bool
-	peer    Peer // as dialled; zero on an accepted link
-	agree   bool
+	t          *Transport
+	raw        *net.TCPConn // also what keeps the descriptor alive: a collected conn would be closed
+	conn       *errRecordingConn
+	tls        *tls.Conn
+	dialled    bool
+	peer       Peer // as dialled; zero on an accepted link
+	addrsAgree bool
 
-	mu       sync.Mutex
-	hello    Hello // the peer's
-	held     bool
-	holdTurn int
-	release  func()
-	ended    bool
+	mu             sync.Mutex
+	hello          Hello // the peer's
+	held           bool
+	holdGeneration int
+	release        func()
+	ended          bool
 
 	raft, agent chan outFrame
 	queued      atomic.Int64
@@ -58,7 +58,7 @@ type link struct {
 
 func (t *Transport) newLink(raw *net.TCPConn, dialled bool) *link {
 	l := &link{
-		t: t, raw: raw, seen: newWitness(raw), dialled: dialled,
+		t: t, raw: raw, conn: newErrRecordingConn(raw), dialled: dialled,
 		raft: make(chan outFrame, raftQueue), agent: make(chan outFrame, agentQueue),
 		wake: make(chan struct{}, 1), helloDue: make(chan struct{}, 1), pingDue: make(chan struct{}, 1), stop: make(chan struct{}), writerDone: make(chan struct{}),
 	}
@@ -80,27 +80,27 @@ func (l *link) setSocketOptions() {
 // tcpUserTimeout is Linux' TCP_USER_TIMEOUT, which package syscall does not name.
 const tcpUserTimeout = 18
 
-// hold asks for the socket to be held twice, and says so in a new Hello once it is. An earlier claim is withdrawn
+// requestHold asks for the socket to be held twice, and says so in a new Hello once it is. An earlier claim is withdrawn
 // first.
-func (l *link) hold() {
-	l.withdraw()
+func (l *link) requestHold() {
+	l.withdrawHold()
 	if l.t.opts.Holder == nil {
 		return
 	}
 	l.mu.Lock()
-	turn := l.holdTurn
+	turn := l.holdGeneration
 	l.mu.Unlock()
 	go func() {
 		release, err := l.t.opts.Holder.Hold(l.raw)
 		l.mu.Lock()
-		current := !l.ended && turn == l.holdTurn
+		current := !l.ended && turn == l.holdGeneration
 		if current && err == nil {
 			l.held, l.release = true, release
 		}
 		l.mu.Unlock()
 		if err != nil {
 			if current { // for a link that has ended this is no news
-				l.t.note("hold", "link is not held twice", "host", l.raw.RemoteAddr().String(), "err", err)
+				l.t.warnThrottled("hold", "link is not held twice", "host", l.raw.RemoteAddr().String(), "err", err)
 			}
 			return
 		}
@@ -108,26 +108,26 @@ func (l *link) hold() {
 			release()
 			return
 		}
-		l.sayHello()
+		l.queueHello()
 	}()
 }
 
-// withdraw takes back the claim that the socket is held twice.
-func (l *link) withdraw() {
+// withdrawHold takes back the claim that the socket is held twice.
+func (l *link) withdrawHold() {
 	l.mu.Lock()
 	release, was := l.release, l.held
 	l.held, l.release = false, nil
-	l.holdTurn++
+	l.holdGeneration++
 	l.mu.Unlock()
 	if was {
-		l.sayHello()
+		l.queueHello()
 	}
 	if release != nil {
 		release()
 	}
 }
 
-func (l *link) sayHello() {
+func (l *link) queueHello() {
 	signal(l.helloDue)
 	signal(l.wake)
 }
@@ -143,7 +143,7 @@ func (l *link) ownHello(refuses error) ([]byte, error) {
 	h := l.t.opts.Hello()
 	if refuses != nil {
 		var removed *RemovedError
-		h.Refused, h.Removed, h.Mismatch = refuses.Error(), errors.As(refuses, &removed), mismatch(refuses)
+		h.Refused, h.Removed, h.Mismatch = refuses.Error(), errors.As(refuses, &removed), mismatchOf(refuses)
 	}
 	h.Name = l.t.opts.Self
 	h.Protocol = protocolVersion
@@ -164,9 +164,9 @@ func (l *link) peerHello() Hello {
 	return l.hello
 }
 
-// read carries frames to the handler until the link ends.
-func (l *link) read() error {
-	r := bufio.NewReaderSize(patientReader{l}, 16<<10)
+// readLoop carries frames to the handler until the link ends.
+func (l *link) readLoop() error {
+	r := bufio.NewReaderSize(idleTimeoutReader{l}, 16<<10)
 	for {
 		kind, payload, err := readFrame(r)
 		if err != nil {
@@ -178,7 +178,7 @@ func (l *link) read() error {
 			l.leaving.Store(true)
 			return nil
 		case KindHello:
-			if err := l.helloAgain(payload); err != nil {
+			if err := l.handleHelloUpdate(payload); err != nil {
 				return err
 			}
 		default:
@@ -187,17 +187,17 @@ func (l *link) read() error {
 	}
 }
 
-// patientReader gives every read the same patience, so that a large frame on a slow line is not a silent link.
-type patientReader struct{ l *link }
+// idleTimeoutReader gives every read the same patience, so that a large frame on a slow line is not a silent link.
+type idleTimeoutReader struct{ l *link }
 
-func (p patientReader) Read(b []byte) (int, error) {
+func (p idleTimeoutReader) Read(b []byte) (int, error) {
 	if err := p.l.raw.SetReadDeadline(time.Now().Add(p.l.t.opts.Silence)); err != nil {
 		return 0, err
 	}
 	return p.l.tls.Read(b)
 }
 
-func (l *link) helloAgain(payload []byte) error {
+func (l *link) handleHelloUpdate(payload []byte) error {
 	h, err := parseHello(payload)
 	if err != nil {
 		return err
@@ -211,7 +211,7 @@ func (l *link) helloAgain(payload []byte) error {
 	l.hello = h
 	l.mu.Unlock()
 	if err := l.t.opts.Accept(h); err != nil {
-		l.shut(false)
+		l.closeLocally(false)
 		return refusal{err}
 	}
 	if !reflect.DeepEqual(h, old) {
@@ -220,8 +220,8 @@ func (l *link) helloAgain(payload []byte) error {
 	return nil
 }
 
-// shut closes the link on purpose. It returns at once; the writer says what there is to say.
-func (l *link) shut(goodbye bool) {
+// closeLocally closes the link on purpose. It returns at once; the writer says what there is to say.
+func (l *link) closeLocally(goodbye bool) {
 	l.stopOnce.Do(func() {
 		l.local.Store(true)
 		l.goodbye.Store(goodbye)
@@ -230,9 +230,9 @@ func (l *link) shut(goodbye bool) {
 	})
 }
 
-// finish ends a link: TLS close and shutdown(2) of both directions first, because with a second holder close(2) alone
+// teardown ends a link: TLS close and shutdown(2) of both directions first, because with a second holder close(2) alone
 // would tell the peer nothing; then the holder lets go; then our own descriptor goes.
-func (l *link) finish() {
+func (l *link) teardown() {
 	_ = l.raw.SetDeadline(time.Now().Add(closeTimeout))
 	if l.local.Load() && l.tls != nil {
 		_ = l.tls.CloseWrite()
@@ -252,7 +252,7 @@ func (l *link) finish() {
 
 // cause judges the end of the link from what the kernel said. It is called after both reader and writer have ended.
 func (l *link) cause(readErr error) Cause {
-	raw := l.seen.first()
+	raw := l.conn.firstReadErr()
 	switch {
 	case l.local.Load():
 		return CauseLocal

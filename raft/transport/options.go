@@ -72,7 +72,7 @@ const (
 	maxQueuedBytes   = 32 << 20
 )
 
-func (o *Options) complete() error {
+func (o *Options) applyDefaults() error {
 	if o.Self == "" || o.Peers == nil || o.ServerTLS == nil || o.ClientTLS == nil || o.Hello == nil ||
 		o.Accept == nil || o.Handler == nil || o.Logger == nil {
 		return errors.New("start transport: an option is missing")

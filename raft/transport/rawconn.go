@@ -12,12 +12,12 @@ import (
 	"unsafe"
 )
 
-// witness is a connection below TLS. It remembers the first error that the kernel gave to a read.
+// errRecordingConn is a connection below TLS. It remembers the first error that the kernel gave to a read.
 //
 // It reads and writes by system calls of which Go's scheduler hears nothing. They never block, for the socket is
 // non-blocking, so the scheduler has nothing to do meanwhile; but it would wake its monitor thread at each of them, which
 // was a quarter of what an idle node cost.
-type witness struct {
+type errRecordingConn struct {
 	*net.TCPConn
 	sys    syscall.RawConn
 	sysErr error
@@ -26,13 +26,13 @@ type witness struct {
 	err error
 }
 
-func newWitness(c *net.TCPConn) *witness {
-	w := &witness{TCPConn: c}
+func newErrRecordingConn(c *net.TCPConn) *errRecordingConn {
+	w := &errRecordingConn{TCPConn: c}
 	w.sys, w.sysErr = c.SyscallConn()
 	return w
 }
 
-func (w *witness) Read(b []byte) (int, error) {
+func (w *errRecordingConn) Read(b []byte) (int, error) {
 	n, err := w.read(b)
 	if err != nil {
 		w.mu.Lock()
@@ -44,7 +44,7 @@ func (w *witness) Read(b []byte) (int, error) {
 	return n, err
 }
 
-func (w *witness) read(b []byte) (int, error) {
+func (w *errRecordingConn) read(b []byte) (int, error) {
 	if w.sysErr != nil || len(b) == 0 {
 		return 0, w.sysErr
 	}
@@ -65,7 +65,7 @@ func (w *witness) read(b []byte) (int, error) {
 	return n, nil
 }
 
-func (w *witness) Write(b []byte) (int, error) {
+func (w *errRecordingConn) Write(b []byte) (int, error) {
 	done := 0
 	for done < len(b) && w.sysErr == nil {
 		var n int
@@ -98,7 +98,7 @@ func transfer(trap, fd uintptr, b []byte) (int, syscall.Errno) {
 	}
 }
 
-func (w *witness) first() error {
+func (w *errRecordingConn) firstReadErr() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.err

@@ -9,14 +9,14 @@ import (
 	"time"
 )
 
-// note logs a failure that repeats: the first time, and then once a minute for each key.
-func (t *Transport) note(key, message string, args ...any) {
-	if t.notes.allow(key) {
+// warnThrottled logs a failure that repeats: the first time, and then once a minute for each key.
+func (t *Transport) warnThrottled(key, message string, args ...any) {
+	if t.logThrottle.allow(key) {
 		t.opts.Logger.Warn(message, args...) //nolint:sloglint // callers give constants
 	}
 }
 
-const maxNotes = 256
+const maxThrottleKeys = 256
 
 type throttle struct {
 	mu   sync.Mutex
@@ -37,7 +37,7 @@ func (n *throttle) allow(key string) bool {
 	if last, ok := n.last[key]; ok && now.Sub(last) < logInterval {
 		return false
 	}
-	if len(n.last) >= maxNotes {
+	if len(n.last) >= maxThrottleKeys {
 		clear(n.last)
 	}
 	n.last[key] = now

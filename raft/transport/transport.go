@@ -20,21 +20,21 @@ import (
 
 // Transport is all links of one node. Its methods are safe for concurrent use.
 type Transport struct {
-	opts      Options
-	listener  net.Listener
-	ctx       context.Context
-	cancel    context.CancelFunc
-	peersDue  chan struct{}
-	strangers *connlimit.Limit // accepted connections that have not said who they are
-	wg        sync.WaitGroup
+	opts     Options
+	listener net.Listener
+	ctx      context.Context
+	cancel   context.CancelFunc
+	peersDue chan struct{}
+	preAuth  *connlimit.Limit // accepted connections that have not said who they are
+	wg       sync.WaitGroup
 
 	mu        sync.RWMutex
 	links     []*link // in the order in which they came up
 	closing   bool
 	unreached map[cluster.NodeName]failedDial // the peers that could not be dialled; in why.go
 
-	notes   throttle
-	refused atomic.Uint64
+	logThrottle throttle
+	refused     atomic.Uint64
 }
 
 // LinkInfo describes a link for status output.
@@ -46,7 +46,7 @@ type LinkInfo struct {
 
 // New listens, and starts to dial every peer.
 func New(o Options) (*Transport, error) {
-	if err := o.complete(); err != nil {
+	if err := o.applyDefaults(); err != nil {
 		return nil, err
 	}
 	ln, err := (&net.ListenConfig{}).Listen(context.Background(), "tcp", o.Listen)
@@ -55,16 +55,16 @@ func New(o Options) (*Transport, error) {
 	}
 	t := &Transport{
 		opts: o, listener: ln,
-		peersDue:  make(chan struct{}, 1),
-		strangers: connlimit.New(maxHandshakes),
-		notes:     throttle{last: map[string]time.Time{}},
-		unreached: map[cluster.NodeName]failedDial{},
+		peersDue:    make(chan struct{}, 1),
+		preAuth:     connlimit.New(maxHandshakes),
+		logThrottle: throttle{last: map[string]time.Time{}},
+		unreached:   map[cluster.NodeName]failedDial{},
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.wg.Add(3)
 	go t.acceptLoop()
-	go t.keepPeers()
-	go t.pings()
+	go t.reconcileDialers()
+	go t.pingLoop()
 	return t, nil
 }
 
@@ -91,13 +91,13 @@ func (t *Transport) send(kind Kind, payload []byte, wait bool, match func(*Hello
 	if kind != KindRaft && kind != KindAgent || len(payload) > kind.MaxPayload() {
 		return false
 	}
-	l := t.pick(match)
+	l := t.pickLink(match)
 	return l != nil && l.enqueue(kind, payload, wait)
 }
 
 // Visit opens another connection to a peer, for an application protocol of its own. The other end gives it to Options.Guest.
 func (t *Transport) Visit(ctx context.Context, to cluster.Incarnation, protocol string) (net.Conn, error) {
-	l := t.pick(func(h *Hello) bool { return h.Node == to })
+	l := t.pickLink(func(h *Hello) bool { return h.Node == to })
 	if l == nil || !l.dialled {
 		return nil, errors.New("visit a peer: no link to it is up")
 	}
@@ -114,8 +114,8 @@ func (t *Transport) Visit(ctx context.Context, to cluster.Incarnation, protocol 
 	return c, nil
 }
 
-// pick prefers the newest link that we dialled.
-func (t *Transport) pick(match func(*Hello) bool) *link {
+// pickLink prefers the newest link that we dialled.
+func (t *Transport) pickLink(match func(*Hello) bool) *link {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	var best *link
@@ -136,7 +136,7 @@ func (t *Transport) pick(match func(*Hello) bool) *link {
 // Links describes all links that are up.
 func (t *Transport) Links() []LinkInfo {
 	var out []LinkInfo
-	for _, l := range t.all() {
+	for _, l := range t.snapshotLinks() {
 		l.mu.Lock()
 		out = append(out, LinkInfo{Peer: l.hello, Dialled: l.dialled, RemoteAddress: l.raw.RemoteAddr().String()})
 		l.mu.Unlock()
@@ -154,28 +154,28 @@ func (t *Transport) PeersChanged() {
 
 // RefreshHello sends our Hello again on every link, because something in it has changed.
 func (t *Transport) RefreshHello() {
-	for _, l := range t.all() {
-		l.sayHello()
+	for _, l := range t.snapshotLinks() {
+		l.queueHello()
 	}
 }
 
 // Withdraw takes back on every link that it is held twice: the holder is gone.
 func (t *Transport) Withdraw() {
-	for _, l := range t.all() {
-		l.withdraw()
+	for _, l := range t.snapshotLinks() {
+		l.withdrawHold()
 	}
 }
 
 // Rehold withdraws, and asks the (new) holder for every link again.
 func (t *Transport) Rehold() {
-	for _, l := range t.all() {
-		l.hold()
+	for _, l := range t.snapshotLinks() {
+		l.requestHold()
 	}
 }
 
 // Recheck asks Options.Accept about every link again and closes those that it refuses now.
 func (t *Transport) Recheck() {
-	for _, l := range t.all() {
+	for _, l := range t.snapshotLinks() {
 		t.recheck(l)
 	}
 }
@@ -183,7 +183,7 @@ func (t *Transport) Recheck() {
 func (t *Transport) recheck(l *link) {
 	if err := t.opts.Accept(l.peerHello()); err != nil {
 		t.opts.Logger.Debug("link closed", "peer", string(l.peerHello().Name), "err", err)
-		l.shut(false)
+		l.closeLocally(false)
 	}
 }
 
@@ -193,9 +193,9 @@ func (t *Transport) Close(goodbye bool) error {
 	t.mu.Lock()
 	t.closing = true
 	t.mu.Unlock()
-	links := t.all()
+	links := t.snapshotLinks()
 	for _, l := range links {
-		l.shut(goodbye)
+		l.closeLocally(goodbye)
 	}
 	deadline := time.After(closeTimeout)
 	for _, l := range links {
@@ -213,7 +213,7 @@ func (t *Transport) Close(goodbye bool) error {
 	return nil
 }
 
-func (t *Transport) all() []*link {
+func (t *Transport) snapshotLinks() []*link {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return slices.Clone(t.links)
@@ -230,27 +230,27 @@ func (t *Transport) acceptLoop() {
 			return
 		}
 		if err != nil {
-			t.note("accept", "connection not accepted", "err", err)
+			t.warnThrottled("accept", "connection not accepted", "err", err)
 			select {
 			case <-t.ctx.Done():
 			case <-time.After(t.opts.BackoffMin):
 			}
 			continue
 		}
-		if t.strangers.Add(c) {
+		if t.preAuth.Add(c) {
 			t.refused.Add(1)
-			t.note("strangers", "many connections that do not say who they are: the oldest is closed", "limit", maxHandshakes)
+			t.warnThrottled("strangers", "many connections that do not say who they are: the oldest is closed", "limit", maxHandshakes)
 		}
 		t.wg.Add(1)
-		go t.accepted(c.(*net.TCPConn))
+		go t.handleAccepted(c.(*net.TCPConn))
 	}
 }
 
-func (t *Transport) accepted(raw *net.TCPConn) {
+func (t *Transport) handleAccepted(raw *net.TCPConn) {
 	defer t.wg.Done()
 	l, err := t.establish(t.ctx, raw, Peer{}, false)
-	t.strangers.Remove(raw)
-	if errors.Is(err, errGuest) {
+	t.preAuth.Remove(raw)
+	if errors.Is(err, errALPN) {
 		t.opts.Guest(t.ctx, l.tls)
 		_ = raw.Close()
 		return
@@ -259,7 +259,7 @@ func (t *Transport) accepted(raw *net.TCPConn) {
 		t.refused.Add(1)
 		if t.ctx.Err() == nil {
 			host, _, _ := net.SplitHostPort(raw.RemoteAddr().String())
-			t.note("accept "+host, "incoming connection refused", "host", host, "reason", strange(err), "err", err)
+			t.warnThrottled("accept "+host, "incoming connection refused", "host", host, "reason", explainAcceptError(err), "err", err)
 		}
 		return
 	}
@@ -269,35 +269,35 @@ func (t *Transport) accepted(raw *net.TCPConn) {
 // serve runs a link that is established until it ends, and reports how it ended. It returns the link that the redial
 // got, if any.
 func (t *Transport) serve(ctx context.Context, l *link) *link {
-	if !t.enter(l) {
+	if !t.addLink(l) {
 		l.local.Store(true)
-		l.finish()
+		l.teardown()
 		return nil
 	}
 	t.recheck(l) // a Recheck between the greeting and enter has not found this link
 	peer := l.peerHello()
 	if l.dialled {
-		t.reached(l.peer.Name)
+		t.clearDialError(l.peer.Name)
 	}
 	t.opts.Logger.Debug("link up", "peer", string(peer.Name), "dialled", l.dialled,
 		"address", l.raw.RemoteAddr().String())
-	t.opts.Handler.LinkUp(LinkUp{Peer: peer, Dialled: l.dialled, AddressesAgree: l.agree})
-	go l.write()
-	unhook := context.AfterFunc(ctx, func() { l.shut(false) })
-	readErr := l.read()
+	t.opts.Handler.LinkUp(LinkUp{Peer: peer, Dialled: l.dialled, AddressesAgree: l.addrsAgree})
+	go l.writeLoop()
+	unhook := context.AfterFunc(ctx, func() { l.closeLocally(false) })
+	readErr := l.readLoop()
 	end := time.Now()
 	unhook()
-	t.leave(l)
+	t.removeLink(l)
 	// Wake the writer without claiming that the end was ours.
 	l.stopOnce.Do(func() { close(l.stop) })
 	patience := end.Add(closeTimeout) // time for a TLS close, unless the connection is gone anyhow
-	if raw := l.seen.first(); raw != nil && !errors.Is(raw, os.ErrDeadlineExceeded) {
+	if raw := l.conn.firstReadErr(); raw != nil && !errors.Is(raw, os.ErrDeadlineExceeded) {
 		patience = end
 	}
 	_ = l.raw.SetWriteDeadline(patience)
 	<-l.writerDone
-	down := LinkDown{Dialled: l.dialled, Cause: l.cause(readErr), AddressesAgree: l.agree}
-	l.finish()
+	down := LinkDown{Dialled: l.dialled, Cause: l.cause(readErr), AddressesAgree: l.addrsAgree}
+	l.teardown()
 	var next *link
 	if l.dialled && (down.Cause == CauseEOF || down.Cause == CauseReset) && ctx.Err() == nil {
 		down.Redial, next = t.redial(ctx, l)
@@ -309,9 +309,9 @@ func (t *Transport) serve(ctx context.Context, l *link) *link {
 	return next
 }
 
-// enter makes a link known. A peer that dials again has given up its older link; an older link of another boot is
+// addLink makes a link known. A peer that dials again has given up its older link; an older link of another boot is
 // left to end by itself, because how it ends says something about that boot.
-func (t *Transport) enter(l *link) bool {
+func (t *Transport) addLink(l *link) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.closing {
@@ -322,20 +322,20 @@ func (t *Transport) enter(l *link) bool {
 	for _, o := range t.links {
 		if oh := o.peerHello(); !l.dialled && !o.dialled && oh.Name == h.Name {
 			if oh.Boot == h.Boot {
-				o.shut(false)
+				o.closeLocally(false)
 			} else {
 				same = append(same, o)
 			}
 		}
 	}
 	if len(same) >= maxAccepted {
-		same[0].shut(false)
+		same[0].closeLocally(false)
 	}
 	t.links = append(t.links, l)
 	return true
 }
 
-func (t *Transport) leave(l *link) {
+func (t *Transport) removeLink(l *link) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.links = slices.DeleteFunc(t.links, func(o *link) bool { return o == l })

@@ -185,21 +185,21 @@ func TestStoppedProcessIsOnlySilent(t *testing.T) {
 	await(t, a.inbox, "link up after the stop", up("pg2", true))
 }
 
-// relay is a port that forwards to another one and can be cut, to play a proxy or a broken connection.
-type relay struct {
+// tcpProxy is a port that forwards to another one and can be cut, to play a proxy or a broken connection.
+type tcpProxy struct {
 	ln    net.Listener
 	mu    sync.Mutex
 	to    string
 	conns []*net.TCPConn
 }
 
-func newRelay(t *testing.T, to string) *relay {
+func newTCPProxy(t *testing.T, to string) *tcpProxy {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &relay{ln: ln, to: to}
+	r := &tcpProxy{ln: ln, to: to}
 	t.Cleanup(func() { _ = ln.Close(); r.reset() })
 	go func() {
 		for {
@@ -224,7 +224,7 @@ func newRelay(t *testing.T, to string) *relay {
 }
 
 // reset cuts every connection with a reset in both directions.
-func (r *relay) reset() {
+func (r *tcpProxy) reset() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, c := range r.conns {
@@ -234,14 +234,14 @@ func (r *relay) reset() {
 	r.conns = nil
 }
 
-func (r *relay) peer(name string) Peer {
+func (r *tcpProxy) peer(name string) Peer {
 	return Peer{Name: cluster.NodeName(name), Host: "127.0.0.1", Port: r.ln.Addr().(*net.TCPAddr).Port}
 }
 
 func TestProxyIsNoEvidence(t *testing.T) {
 	auth := testAuthority(t)
 	a, b := startNode(t, auth, "pg1", nil), startNode(t, auth, "pg2", nil)
-	r := newRelay(t, b.Addr().String())
+	r := newTCPProxy(t, b.Addr().String())
 	a.setPeers(r.peer("pg2"))
 	if u := await(t, a.inbox, "link up", up("pg2", true)); u.AddressesAgree {
 		t.Fatal("a proxy was not noticed")
@@ -260,7 +260,7 @@ func TestProxyIsNoEvidence(t *testing.T) {
 func TestResetOfLiveNodeIsSameBoot(t *testing.T) {
 	auth := testAuthority(t)
 	a, b := startNode(t, auth, "pg1", nil), startNode(t, auth, "pg2", nil)
-	r := newRelay(t, b.Addr().String())
+	r := newTCPProxy(t, b.Addr().String())
 	a.setPeers(r.peer("pg2"))
 	await(t, a.inbox, "link up", up("pg2", true))
 	r.reset()
@@ -281,7 +281,7 @@ func TestOtherBootIsEvidence(t *testing.T) {
 	auth := testAuthority(t)
 	a, b := startNode(t, auth, "pg1", nil), startNode(t, auth, "pg2", nil)
 	c := startNode(t, auth, "pg2", nil) // the same name, another boot
-	r := newRelay(t, b.Addr().String())
+	r := newTCPProxy(t, b.Addr().String())
 	a.setPeers(r.peer("pg2"))
 	await(t, a.inbox, "link up", up("pg2", true))
 	r.mu.Lock()
@@ -299,7 +299,7 @@ func TestAnotherNodeAtTheAddressIsNoAnswer(t *testing.T) {
 	auth := testAuthority(t)
 	a, b := startNode(t, auth, "pg1", nil), startNode(t, auth, "pg2", nil)
 	c := startNode(t, auth, "pg3", nil)
-	r := newRelay(t, b.Addr().String())
+	r := newTCPProxy(t, b.Addr().String())
 	a.setPeers(r.peer("pg2"))
 	await(t, a.inbox, "link up", up("pg2", true))
 	r.mu.Lock()

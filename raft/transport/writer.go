@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// pings sends pings on silent links. One timer serves all of them, so that they cost one wake-up.
-func (t *Transport) pings() {
+// pingLoop sends pings on silent links. One timer serves all of them, so that they cost one wake-up.
+func (t *Transport) pingLoop() {
 	defer t.wg.Done()
 	ticker := time.NewTicker(t.opts.Ping)
 	defer ticker.Stop()
@@ -18,7 +18,7 @@ func (t *Transport) pings() {
 			return
 		case <-ticker.C:
 		}
-		for _, l := range t.all() {
+		for _, l := range t.snapshotLinks() {
 			if !l.wrote.Swap(false) {
 				signal(l.pingDue)
 				signal(l.wake)
@@ -62,19 +62,19 @@ func (l *link) enqueue(kind Kind, payload []byte, wait bool) bool {
 	}
 }
 
-// write carries queued frames out until the link is stopped or a write fails. A failed write does not close the link:
+// writeLoop carries queued frames out until the link is stopped or a write fails. A failed write does not close the link:
 // the reader must see for itself why it ended.
-func (l *link) write() {
+func (l *link) writeLoop() {
 	defer close(l.writerDone)
 	w := bufio.NewWriterSize(l.tls, 16<<10) // TLS sends no more at once
 	for {
 		select {
 		case <-l.stop:
-			l.bid(w)
+			l.sendGoodbye(w)
 			return
 		case <-l.wake:
 		}
-		f, ok := l.next()
+		f, ok := l.nextFrame()
 		if !ok {
 			continue // it left with an earlier one
 		}
@@ -103,14 +103,14 @@ func (l *link) writeBatch(w *bufio.Writer, f outFrame) error {
 			l.queued.Add(-int64(len(f.payload)))
 		}
 		var ok bool
-		if f, ok = l.next(); !ok {
+		if f, ok = l.nextFrame(); !ok {
 			l.wrote.Store(true)
 			return w.Flush()
 		}
 	}
 }
 
-func (l *link) next() (outFrame, bool) {
+func (l *link) nextFrame() (outFrame, bool) {
 	select {
 	case <-l.helloDue:
 		return outFrame{kind: KindHello}, true
@@ -142,10 +142,10 @@ func writeFrame(w *bufio.Writer, f outFrame) error {
 	return err
 }
 
-// bid writes out what is queued and the goodbye, closes TLS and wakes our own reader. All of it is best effort
+// sendGoodbye writes out what is queued and the goodbye, closes TLS and wakes our own reader. All of it is best effort
 // within the deadline that shut has set.
-func (l *link) bid(w *bufio.Writer) {
-	if f, ok := l.next(); ok {
+func (l *link) sendGoodbye(w *bufio.Writer) {
+	if f, ok := l.nextFrame(); ok {
 		l.writerErr = l.writeBatch(w, f)
 	}
 	if l.goodbye.Load() && l.writerErr == nil {

@@ -26,7 +26,7 @@ func TestFrameWaitsForCompany(t *testing.T) {
 		t.Fatal("a frame in a hurry did not wake the writer")
 	}
 	for _, want := range []string{"status", "grant"} {
-		if f, ok := l.next(); !ok || string(f.payload) != want {
+		if f, ok := l.nextFrame(); !ok || string(f.payload) != want {
 			t.Fatalf("%q leaves, want %q", f.payload, want)
 		}
 	}
