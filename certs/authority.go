@@ -29,7 +29,7 @@ var (
 	validUntil = time.Date(2099, 12, 31, 23, 59, 59, 0, time.UTC)
 )
 
-// authority signs the certificates of one purpose. Everybody who knows what it is derived from has the same one.
+// authority is the CA for one purpose. It is derived from a secret, so every holder of the secret has the same one.
 type authority struct {
 	key  *ecdsa.PrivateKey
 	cert *x509.Certificate // its bytes differ from start to start, because an ECDSA signature is random; key and name do not
@@ -52,7 +52,7 @@ func newAuthority(purpose string, root []byte) (*authority, error) {
 	t.IsCA = true
 	t.BasicConstraintsValid = true
 	if t.MaxPathLenZero = purpose == purposePostgres; !t.MaxPathLenZero {
-		t.MaxPathLen = 1 // see vouch
+		t.MaxPathLen = 1 // see crossSign
 	}
 	t.KeyUsage = x509.KeyUsageCertSign | x509.KeyUsageCRLSign
 	der, err := x509.CreateCertificate(rand.Reader, t, t, &key.PublicKey, key)
@@ -66,7 +66,7 @@ func newAuthority(purpose string, root []byte) (*authority, error) {
 	return &authority{key: key, cert: cert}, nil
 }
 
-// crossSign signs the certificate of another authority, so that what that one has signed is accepted by those who trust a.
+// crossSign signs another authority's certificate, so that peers that trust a also accept what other has signed.
 func (a *authority) crossSign(other *authority) ([]byte, error) {
 	t := *other.cert
 	t.AuthorityKeyId, t.MaxPathLen, t.MaxPathLenZero = a.cert.SubjectKeyId, 0, true

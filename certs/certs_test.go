@@ -75,7 +75,7 @@ func TestSameSecretTrustsAcrossNodes(t *testing.T) {
 	}
 }
 
-// TestNoChains: to verify a long chain would take the processor from the lease.
+// TestNoChains: to verify a long chain would take CPU time from the lease.
 func TestNoChains(t *testing.T) {
 	a, b := identity(t, "s3cret", "pg1"), identity(t, "s3cret", "pg2")
 	a.leaf.Certificate = append(a.leaf.Certificate, b.leaf.Certificate...)
@@ -181,7 +181,8 @@ func TestPostgresFiles(t *testing.T) {
 	}
 }
 
-// TestPostgresKeyOpensNothing: who has read Postgres' key from a volume is no member, even if the seed were the secret.
+// TestPostgresKeyOpensNothing: Postgres' key, read from a volume, does not authenticate a member, even if the seed were
+// the secret.
 func TestPostgresKeyOpensNothing(t *testing.T) {
 	f, _ := postgres(t, "s", "pg2")
 	pair, err := tls.X509KeyPair(f.Cert, f.Key)

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package certs makes every certificate and derives every password of a cluster. Nobody makes or copies one by hand.
+// Package certs makes every certificate and derives every password of a cluster. None is created or copied manually.
 //
 // There is one authority for each purpose, and a certificate of one opens nothing of the other:
 //

@@ -13,15 +13,15 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// Identity is what one end of a link shows to the other, and what it accepts of that. It is immutable and safe for concurrent
-// use.
+// Identity is the certificate that one end of a link presents, and the CAs that it trusts. It is immutable and safe for
+// concurrent use.
 type Identity struct {
 	roots *x509.CertPool
 	own   *authority
 	leaf  tls.Certificate
 
 	// Only for a secret with two spellings: see Key.
-	crossCert []byte           // leaf's authority, signed by that of the clean spelling
+	crossCert []byte           // leaf's CA, cross-signed by the CA of the clean spelling
 	clean     *tls.Certificate // for servers that know the clean spelling
 }
 
@@ -70,8 +70,8 @@ func (k Key) identity(purpose string, name cluster.NodeName, others [][]byte) (*
 	return id, err
 }
 
-// cleanSecretMarker is a name among the authorities that a server asks a client's certificate from. No authority has it: it says that
-// the server accepts the clean spelling. It is the DER of CN=clean.
+// cleanSecretMarker is a pseudo CA name in a server's certificate request. It announces that the server accepts the
+// clean spelling. It is the DER of CN=clean.
 const cleanSecretMarker = "\x30\x10\x31\x0e\x30\x0c\x06\x03\x55\x04\x03\x13\x05clean"
 
 // New signs a certificate for name with the authority of the secret, and accepts members of it and of the other secrets.
@@ -126,8 +126,8 @@ func (id *Identity) ServerTLS() *tls.Config {
 	return c
 }
 
-// verifyClient takes one certificate, and no chain. crypto/tls would try all that a stranger sends: a hundred of them
-// take 0.2 s of a processor that the lease needs.
+// verifyClient accepts a single certificate and no chain. crypto/tls would try all that an unauthenticated client
+// sends: a hundred take 0.2 s of CPU time, which lease renewal needs.
 func (id *Identity) verifyClient(chain [][]byte, _ [][]*x509.Certificate) error {
 	leaf, err := x509.ParseCertificate(chain[0])
 	if len(chain) > 1 {
@@ -142,7 +142,7 @@ func (id *Identity) verifyClient(chain [][]byte, _ [][]*x509.Certificate) error 
 	return nil
 }
 
-// verificationTime is the time for certificates, because the machine's clock may be wrong.
+// verificationTime is the fixed time at which certificates are verified, because the host's clock may be wrong.
 func verificationTime() time.Time { return validFrom.AddDate(1, 0, 0) }
 
 // ClientTLS is for dialling the node called peer. With an empty peer the caller must set ServerName before use;

@@ -13,11 +13,11 @@ import (
 // labelPrefix keeps our derivations apart from those of any other program that is given the same secret.
 const labelPrefix = "pgquorum/2/"
 
-// stretchIterations makes each guess at a secret cost what 600,000 hashes cost: a node's certificate can be read by everybody who
-// reaches its port, and whoever guesses right finds his guess confirmed there.
+// stretchIterations makes each guess at a secret cost 600,000 hashes: any client that reaches a node's port can read
+// its certificate and test guesses against it offline.
 const stretchIterations = 600_000
 
-// Stretch makes the key that everything of the cluster secret is derived from. It takes some 0.2 s of processor time.
+// Stretch derives the root key from the cluster secret. It takes about 0.2 s of CPU time.
 func Stretch(secret []byte) ([]byte, error) {
 	if len(secret) == 0 {
 		return nil, fmt.Errorf("stretch the secret: it is empty")

@@ -8,15 +8,17 @@ import (
 	"slices"
 )
 
-// Event is what an entry did when it was applied, for logs and for the agent.
+// Event describes the effect of an applied log entry, for the log and for the agent.
 type Event struct {
 	Kind   string `json:"kind"` // the command's name; "rejected" when its guard failed
 	Detail string `json:"detail,omitempty"`
 	Rule   RuleID `json:"rule,omitempty"`
 }
 
-// Apply carries out one committed command and returns the new state; s is not modified. The same command has the same
-// effect on every node. If the command's guard fails, Apply returns s itself and an event of kind "rejected".
+// Apply applies one committed command and returns the new state; s is not modified. It is deterministic. If the
+// command's guard fails, Apply returns s itself and an event of kind "rejected".
+//
+// The strings that it puts into State.History are replicated state: rewording one needs a new Level.
 func Apply(s *State, index uint64, c Command) (*State, []Event) {
 	if s.Level < LevelTimes {
 		c.At = 0

@@ -27,7 +27,7 @@ func (s *State) applyChangeD(index uint64, c ChangeD) (string, error) {
 		return "", fmt.Errorf("more than one member changes")
 	}
 	for _, inc := range c.D.Set {
-		// A node that is in the set already may stay: otherwise a quarantined one would keep every change from beginning.
+		// Existing members may stay: otherwise a quarantined one would block every change.
 		if m := s.Member(inc); !slices.Contains(s.D.Set, inc) && (m == nil || m.Witness || m.Quarantined || !s.IsVoter(inc)) {
 			return "", fmt.Errorf("%s is not a data voter", s.NameOf(inc))
 		}
@@ -38,7 +38,7 @@ func (s *State) applyChangeD(index uint64, c ChangeD) (string, error) {
 	return s.recordDurability(index, "change_d", c.Rule, d), nil
 }
 
-// recordDurability puts a change of durability into the history, and returns the text.
+// recordDurability appends a durability change to the history and returns its description.
 func (s *State) recordDurability(index uint64, what string, rule RuleID, d Durability) string {
 	names := make([]NodeName, 0, len(d.Set))
 	for _, inc := range d.Set {
@@ -62,7 +62,7 @@ func (s *State) applyRevertD(c RevertD) (string, error) {
 	return "", nil
 }
 
-// strictlyAscending reports whether a set is sorted and names no node twice.
+// strictlyAscending reports whether a set is sorted and has no duplicates.
 func strictlyAscending(set []Incarnation) bool {
 	for i := 1; i < len(set); i++ {
 		if set[i-1] >= set[i] {
@@ -72,8 +72,8 @@ func strictlyAscending(set []Incarnation) bool {
 	return true
 }
 
-// inheritPending decides whether the primary that has just been elected completes a pending change or takes it back
-// (PROTOCOL 3.3.b). The primary must be in the set that results; if it is in both, the direction stays as it was.
+// inheritPending decides whether a newly elected primary completes a pending change or reverts it (PROTOCOL 3.3.b). The
+// primary must be in the resulting set; if it is in both, the direction is unchanged.
 func (s *State) inheritPending(primary Incarnation) {
 	switch {
 	case s.Pending == nil:

@@ -95,7 +95,7 @@ func (s *State) applyElect(index uint64, at int64, c Elect) (string, error) {
 	return d, nil
 }
 
-// assignTimeline takes the timeline for the next epoch (PROTOCOL 5.5.a).
+// assignTimeline assigns the timeline of the next epoch (PROTOCOL 5.5.a).
 func (s *State) assignTimeline(reports []Report) (Timeline, error) {
 	high := s.HighestTL
 	for _, r := range reports {
@@ -109,7 +109,7 @@ func (s *State) assignTimeline(reports []Report) (Timeline, error) {
 	return next, nil
 }
 
-// describeReports says what each node had in an election, and why it could not win.
+// describeReports lists, for the history, each node's position in an election and why it was ineligible.
 func (s *State) describeReports(reports []Report) []string {
 	out := make([]string, 0, len(reports))
 	for _, r := range reports {
@@ -119,7 +119,7 @@ func (s *State) describeReports(reports []Report) []string {
 			text += " had " + r.Position.String()
 		case s.Member(r.Inc) != nil && s.Member(r.Inc).Witness:
 			text += " is a witness"
-		default: // it did not know it, or it was ignored (5.4.a)
+		default: // unknown, or ignored (5.4.a)
 			text += " gave no position that counts"
 		}
 		if !r.Eligible && r.WhyNot != "" {
@@ -130,8 +130,8 @@ func (s *State) describeReports(reports []Report) []string {
 	return out
 }
 
-// checkLoss refuses an election that would lose more than MaxLag in async mode (PROTOCOL 3.5.b). It returns a text for the
-// history that says what may be lost.
+// checkLoss rejects an election that would lose more than MaxLag in async mode (PROTOCOL 3.5.b). It returns a
+// description of the possible loss for the history.
 func (s *State) checkLoss(c Elect, best Position) (string, error) {
 	if !s.Async() {
 		return "", nil
@@ -150,14 +150,14 @@ func (s *State) checkLoss(c Elect, best Position) (string, error) {
 	if !s.CoveredInFull(known) {
 		coverage = "without coverage: transactions that asked for safety may be lost too"
 	}
-	if s.Level > 1 && !s.knowsPrimaryEnd(c.Reports) { // level 1 is a release, and has no such text
+	if s.Level > 1 && !s.knowsPrimaryEnd(c.Reports) { // level 1 was released without this string
 		return "; nobody knows how much is lost, " + coverage, nil
 	}
 	return fmt.Sprintf("; %d bytes behind the last known end of %s, %s", lost, s.NameOf(s.Primary()), coverage), nil
 }
 
-// checkReports refuses an Elect if one of its reports does not count, or if together they are no majority or do not contain
-// every acknowledged commit. It returns the best position.
+// checkReports rejects an Elect if one of its reports is invalid, or if the reports are not a majority or may lack an
+// acknowledged commit. It returns the best position.
 func (s *State) checkReports(c Elect) (Position, error) {
 	var voters, known []Incarnation
 	var best Position
@@ -191,12 +191,12 @@ func (s *State) checkReports(c Elect) (Position, error) {
 	return best, nil
 }
 
-// checkWait checks again how the old lease ended, as far as the command shows it (PROTOCOL 5.3.c).
+// checkWait verifies that the old lease has ended, as far as the command can prove it (PROTOCOL 5.3.c).
 func (s *State) checkWait(c Elect) error {
 	old := s.Epoch()
 	switch c.Wait {
 	case WaitLease:
-		return nil // the leader has waited on its own clock, which nobody else can check
+		return nil // the raft leader waited on its own clock, which no other node can verify
 	case WaitNone:
 		if len(s.Voters()) == 1 {
 			return nil
@@ -224,7 +224,7 @@ func (s *State) checkWait(c Elect) error {
 	return fmt.Errorf("unknown wait %q", c.Wait)
 }
 
-// votesInAnyConfig reports whether inc votes in any configuration that counts.
+// votesInAnyConfig reports whether inc votes in the confirmed configuration or in a later one.
 func (s *State) votesInAnyConfig(inc Incarnation) bool {
 	return slices.ContainsFunc(s.Configs, func(c VoterConfig) bool { return slices.Contains(c.Voters, inc) })
 }

@@ -8,8 +8,8 @@ import (
 	"slices"
 )
 
-// ApplyConf carries out a change of members, as Apply does a command. If its guard fails, ok is false, and raft must be given
-// an empty change instead (PROTOCOL 2.4).
+// ApplyConf applies a membership change, as Apply does a command. If its guard fails, ok is false, and raft must be
+// given an empty change instead (PROTOCOL 2.4).
 func ApplyConf(s *State, index uint64, c MemberChange) (n *State, events []Event, ok bool) {
 	n = s.Clone()
 	if err := cmp.Or(s.checkLevel(string(c.Kind)), n.applyConf(index, c)); err != nil {
@@ -116,7 +116,7 @@ func (s *State) applyConfirmVoters(c ConfirmVoters) error {
 	return nil
 }
 
-// applyNameRequest notes what an operator has ordered about a name.
+// applyNameRequest records an operator's `member add` or `member remove`.
 func (s *State) applyNameRequest(index uint64, o NameOrder) (string, error) {
 	switch {
 	case !o.Name.Valid():
@@ -136,17 +136,18 @@ func (s *State) applyNameRequest(index uint64, o NameOrder) (string, error) {
 	return d, nil
 }
 
-// Dismissed reports whether an operator has removed a name. Its member may still be there.
+// Dismissed reports whether an operator has removed this name. Its member may not have left yet.
 func (s *State) Dismissed(n NodeName) bool {
 	return slices.Contains(s.Names, NameOrder{Name: n, Out: true})
 }
 
-// MayJoin reports whether a newcomer may have a name: an operator has added it, a member has it, or PGQUORUM_PEERS lists it.
+// MayJoin reports whether a new node may use a name: an operator has added it, a member has it, or PGQUORUM_PEERS lists
+// it.
 func (s *State) MayJoin(n NodeName, listed bool) bool {
 	return !s.Dismissed(n) && (listed || s.MemberNamed(n) != nil || slices.Contains(s.Names, NameOrder{Name: n}))
 }
 
-// WhyOut says why the cluster has no place for a node; empty: it is a member, or may become one.
+// WhyOut returns why a node is excluded from the cluster, or "" if it is a member or may become one.
 func (s *State) WhyOut(n NodeName, inc Incarnation) string {
 	switch m := s.Member(inc); {
 	case m != nil && m.GivenUp != 0:

@@ -7,10 +7,11 @@ import (
 	"slices"
 )
 
-// Claim is a random token that the primary commits to the log, and only then writes into the backups. So the token there is always one
-// that the cluster knows, and a copy of the volumes does not know those that came after it was made (PROTOCOL 19.12).
+// Claim is a random token that the primary commits to the raft log and only then writes to the backup repository. The
+// token there is thus always known to the cluster, while a cluster started from a snapshot of the volumes does not know
+// later ones (PROTOCOL 19.12).
 type Claim struct {
-	Target string `json:"target"` // stands for the address and the folder
+	Target string `json:"target"` // identifies the repository address and folder
 	Token  string `json:"token"`
 }
 
@@ -18,7 +19,7 @@ type Claim struct {
 type ClaimArchive struct {
 	Epoch Epoch `json:"epoch"`
 	Claim
-	Stored string `json:"stored,omitempty"` // the token that is in the backups now: it stays known, whatever becomes of the new one
+	Stored string `json:"stored,omitempty"` // the token now in the repository; it stays known even if the new one is never written
 }
 
 // MoveArchive continues the backups in a new folder (PROTOCOL 19.13).
@@ -77,52 +78,52 @@ func (s *State) applyMoveArchive(c MoveArchive) (string, error) {
 	return "the backups go on in the folder that ends with " + c.To, nil
 }
 
-// Archive is what a node tells the others about the backups. Times are in seconds since 1970.
+// Archive is a node's backup status, as it reports it to its peers. Times are Unix seconds.
 type Archive struct {
-	// Of the primary, whose node sends the WAL.
-	Until    LSN         `json:"until,omitempty"`     // the archive has all WAL before this, in whole files; zero: not known
-	Sent     LSN         `json:"sent,omitempty"`      // and up to here with the file that is not complete yet
-	LackFrom LSN         `json:"lack_from,omitempty"` // the archive lacks the WAL from here to LackTo, and so does this node: others may have it
-	LackTo   LSN         `json:"lack_to,omitempty"`   //
-	AgeS     int64       `json:"age_s,omitempty"`     // for how long there has been WAL that the archive lacks
-	Order    int64       `json:"order,omitempty"`     // the last order to make a base backup: its number
-	Maker    Incarnation `json:"maker,omitempty"`     // who is to carry it out
-	Last     *BaseBackup `json:"last,omitempty"`      // the newest one; nil: none, or not known
-	Since    int64       `json:"since,omitempty"`     // any moment from here on can be restored
-	Asked    int         `json:"asked,omitempty"`     // how often an operator has asked for a base backup
-	Tried    int64       `json:"tried,omitempty"`     // when a backup was restored as a trial
-	TriedS   int64       `json:"tried_s,omitempty"`   // and how long that took
-	Refused  string      `json:"refused,omitempty"`   // the checksum of the address, if that belongs to another cluster (PROTOCOL 19.10)
+	// Set by the primary, which archives the WAL.
+	Until    LSN         `json:"until,omitempty"`     // all WAL before this is archived, in complete segments; zero: unknown
+	Sent     LSN         `json:"sent,omitempty"`      // the same, including the partial segment
+	LackFrom LSN         `json:"lack_from,omitempty"` // start of a gap in the archive that this node cannot fill; others may
+	LackTo   LSN         `json:"lack_to,omitempty"`   // end of that gap
+	AgeS     int64       `json:"age_s,omitempty"`     // age of the oldest unarchived WAL
+	Order    int64       `json:"order,omitempty"`     // number of the latest base backup request
+	Maker    Incarnation `json:"maker,omitempty"`     // the node that is to take that backup
+	Last     *BaseBackup `json:"last,omitempty"`      // the newest base backup; nil: none, or unknown
+	Since    int64       `json:"since,omitempty"`     // start of the point-in-time recovery window
+	Asked    int         `json:"asked,omitempty"`     // number of base backups that operators have requested
+	Tried    int64       `json:"tried,omitempty"`     // time of the last restore test
+	TriedS   int64       `json:"tried_s,omitempty"`   // its duration
+	Refused  string      `json:"refused,omitempty"`   // checksum of the address, if another cluster owns it (PROTOCOL 19.10)
 
-	Doubt        bool         `json:"doubt,omitempty"`         // the folder may be another cluster's, so nothing is written there (19.13)
-	Blocked      string       `json:"blocked,omitempty"`       // the error that keeps any backup from being completed now
+	Doubt        bool         `json:"doubt,omitempty"`         // another cluster may own the folder, so nothing is written (19.13)
+	Blocked      string       `json:"blocked,omitempty"`       // the error that currently prevents any backup
 	Answers      bool         `json:"answers,omitempty"`       // this version sets Answered
-	Answered     int          `json:"answered,omitempty"`      // Asked, as it was when the last backup began that an operator asked for and that has ended
-	Failure      string       `json:"failure,omitempty"`       // why that one cannot be restored; empty: it can
-	TrialOverdue bool         `json:"trial_overdue,omitempty"` // the last trial restore has failed, or is too long ago
-	Claim        ClaimArchive `json:"claim,omitzero"`          // what the agent is to propose
+	Answered     int          `json:"answered,omitempty"`      // value of Asked when the last finished requested backup began
+	Failure      string       `json:"failure,omitempty"`       // why that backup cannot be restored; empty: it can
+	TrialOverdue bool         `json:"trial_overdue,omitempty"` // the last restore test failed, or is too old
+	Claim        ClaimArchive `json:"claim,omitzero"`          // the claim that the agent is to propose
 
-	// Of every node.
+	// Set by every node.
 	Volume  Volume `json:"volume,omitempty"`
-	Failed  string `json:"failed,omitempty"` // why it has given up the order Made
-	Oldest  LSN    `json:"oldest,omitempty"` // where its WAL begins; only while the primary lacks some
-	KeepS   int64  `json:"keep_s,omitempty"` // for how long it is set to keep backups
-	Made    int64  `json:"made,omitempty"`   // the last order that it has carried out, or given up
-	Doing   string `json:"doing,omitempty"`  // in words
+	Failed  string `json:"failed,omitempty"` // why it abandoned request Made
+	Oldest  LSN    `json:"oldest,omitempty"` // start of its WAL; set only while the primary reports a gap
+	KeepS   int64  `json:"keep_s,omitempty"` // its backup retention
+	Made    int64  `json:"made,omitempty"`   // the last request that it completed or abandoned
+	Doing   string `json:"doing,omitempty"`  // current activity, human-readable
 	Trouble string `json:"trouble,omitempty"`
 }
 
-// Volume says whether a node runs on the files on which it saw its cluster write backups last (PROTOCOL 19.12). Empty: it never saw that,
-// or the file system does not tell.
+// Volume tells whether a node still runs on the files on which it last saw its cluster write backups, or on a copy of
+// them (PROTOCOL 19.12). It is empty if the node never saw that, or if the file system cannot tell.
 type Volume string
 
-// What is known of a volume.
+// The values of Volume.
 const (
 	VolumeOriginal Volume = "original"
 	VolumeCopied   Volume = "copied"
 )
 
-// BaseBackup is a complete one.
+// BaseBackup describes a completed base backup.
 type BaseBackup struct {
 	At     int64    `json:"at"`
 	Node   NodeName `json:"node"`
@@ -130,10 +131,10 @@ type BaseBackup struct {
 	Stored int64    `json:"stored"`
 }
 
-// Archived is how far the archive that the user's archive_command or archive_library fills is complete (PROTOCOL 12.13). The zero value
-// says that the node archives, and does not know that yet.
+// Archived records how far the archive of the user's archive_command or archive_library is complete (PROTOCOL 12.13).
+// The zero value means that the node archives but does not know that yet.
 type Archived struct {
-	Timeline  Timeline `json:"timeline,omitempty"`  // of the primary that found this
-	Until     LSN      `json:"until,omitempty"`     // no segment before this is owed to the archive
-	Histories Timeline `json:"histories,omitempty"` // nor a history file up to this number
+	Timeline  Timeline `json:"timeline,omitempty"`  // of the primary that determined this
+	Until     LSN      `json:"until,omitempty"`     // every segment before this is archived
+	Histories Timeline `json:"histories,omitempty"` // and every timeline history file up to this number
 }

@@ -15,7 +15,7 @@ type Boot struct {
 	ID     uint64 `json:"id"`
 }
 
-// MaxBoots bounds the list of boots of a volume that is often started without being registered.
+// MaxBoots bounds the boot list of a volume that is restarted often without being registered.
 const MaxBoots = 64
 
 // NextBoots adds a boot to the list of a volume. The list begins with the last boot that the volume knows to be registered
@@ -40,8 +40,9 @@ func (m *Member) Follows(boots []Boot) bool {
 	return m.Boot == (Boot{}) || slices.Contains(boots, m.Boot)
 }
 
-// registerBoot registers a boot and remembers the earlier boots of the volume. A late Register for an earlier boot is harmless:
-// only this volume could have listed that boot. One for a boot that is not remembered shows that there is a copy (PROTOCOL 9.9).
+// registerBoot registers a boot and remembers the volume's earlier ones. A late Register for a remembered boot is
+// harmless: only this volume could have listed it. One for an unknown boot proves that a copy of the volume exists
+// (PROTOCOL 9.9).
 func (m *Member) registerBoot(c Register) {
 	past := slices.Concat(m.Past, []Boot{m.Boot}, c.Boots)
 	past = slices.DeleteFunc(past, func(b Boot) bool { return b == c.Boot || b == (Boot{}) })
@@ -65,7 +66,7 @@ type LoggedBoots struct {
 	boots map[Incarnation]Boot // the newest boot of each member
 }
 
-// Saw notes the boot that a command of the log registers, if it does.
+// Saw records the boot that a log command registers, if any.
 func (l *LoggedBoots) Saw(index uint64, command []byte) {
 	l.last = index
 	c, err := DecodeCommand(command)
@@ -78,11 +79,11 @@ func (l *LoggedBoots) Saw(index uint64, command []byte) {
 	l.boots[c.Register.Inc] = c.Register.Boot
 }
 
-// Over reports whether a state that has applied index contains everything that was noted.
+// Over reports whether a state that has applied index contains all recorded boots.
 func (l *LoggedBoots) Over(index uint64) bool { return index >= l.last }
 
-// MayLink reports whether a node with these boots may open a link. Who is not a member may; a member's volume must fit what
-// the state and the log know of it.
+// MayLink reports whether a node with these boots may open a link. A non-member may; a member's boots must agree with
+// both the state and the log.
 func (s *State) MayLink(inc Incarnation, boots []Boot, log *LoggedBoots) bool {
 	m := s.Member(inc)
 	if m == nil {
@@ -103,7 +104,7 @@ func (s *State) applyRegister(index uint64, c Register) (string, error) {
 	switch {
 	case c.Boot == m.Boot:
 		return "known boot", nil
-	case slices.Contains(m.Past, c.Boot): // the message is late: the node has started again since, and is registered
+	case slices.Contains(m.Past, c.Boot): // a late message: a newer boot is already registered
 		return "", fmt.Errorf("boot %d of %s is over, boot %d is registered", c.Boot.Number, m.Name, m.Boot.Number)
 	case c.Meets(s.Needs()) != nil:
 		return "", fmt.Errorf("%s: %w", m.Name, c.Meets(s.Needs()))
@@ -117,19 +118,19 @@ func (s *State) applyRegister(index uint64, c Register) (string, error) {
 	return fmt.Sprintf("%s quarantined: boot %d does not follow the registered boot %d", m.Name, c.Boot.Number, m.Boot.Number) + s.raiseLevel(index), nil
 }
 
-// Mismatch says why two nodes do not belong together, as one of the two sees it. Empty: they do, or there is another reason why the two
-// have no link.
+// Mismatch is why two nodes do not belong to one cluster, from the point of view of one of them. It is empty if they
+// do, or if their link fails for another reason.
 type Mismatch string
 
 // The mismatches.
 const (
-	OtherCluster Mismatch = "cluster" // they are from two clusters
-	StalePeer    Mismatch = "peer"    // that of the other node was rolled back or copied
-	StaleSelf    Mismatch = "self"    // that of this node was
-	OtherSecret  Mismatch = "secret"  // their volumes may belong together, but not their PGQUORUM_SECRET
+	OtherCluster Mismatch = "cluster" // they belong to different clusters
+	StalePeer    Mismatch = "peer"    // the peer's volume was rolled back or copied
+	StaleSelf    Mismatch = "self"    // this node's volume was
+	OtherSecret  Mismatch = "secret"  // their PGQUORUM_SECRET differs
 )
 
-// Turned is the same as the other node sees it.
+// Turned returns the mismatch from the peer's point of view.
 func (m Mismatch) Turned() Mismatch {
 	switch m {
 	case StalePeer:

@@ -28,7 +28,7 @@ type Command struct {
 	ClaimArchive  *ClaimArchive  `json:"claim_archive,omitempty"`
 	MoveArchive   *MoveArchive   `json:"move_archive,omitempty"`
 
-	At int64 `json:"at,omitempty"` // when it was proposed, for people: the clocks of the nodes may differ. In ms since 1970
+	At int64 `json:"at,omitempty"` // when it was proposed, in Unix ms; informational, as node clocks may differ
 }
 
 // Initialized opens the first epoch on the founder's data.
@@ -47,7 +47,7 @@ type Register struct {
 	Program
 }
 
-// Cause says why an election was opened (PROTOCOL 5.1).
+// Cause is why an election was opened (PROTOCOL 5.1).
 type Cause string
 
 // The causes.
@@ -64,12 +64,14 @@ const (
 	CauseUndo        Cause = "undo"          // 20.8
 )
 
-// ByOperator reports whether an operator wanted the election: then it takes place in a paused cluster too (PROTOCOL 5.1.g).
+// ByOperator reports whether an operator requested the election. Such elections also run while failover is paused
+// (PROTOCOL 5.1.g).
 func (c Cause) ByOperator() bool {
 	return c == CauseOperator || c == CauseSwitchover || c == CauseUpgrade || c == CauseUndo
 }
 
-// SilentUnknown is BeginElection.Silent if the outage began before the leader was started. It is longer than clocks have run, so Down is below zero.
+// SilentUnknown is BeginElection.Silent if the outage began before the raft leader started. It exceeds any Unix time,
+// so Down becomes negative.
 const SilentUnknown = 1 << 50
 
 // BeginElection opens the election of Epoch.
@@ -82,12 +84,12 @@ type BeginElection struct {
 	Silent int64       `json:"silent,omitempty"` // for how many ms the primary had been silent, or without a lease
 }
 
-// Wait says how the leader knows that the old epoch's lease has ended (PROTOCOL 5.3.c).
+// Wait is how the raft leader knows that the old epoch's lease has ended (PROTOCOL 5.3.c).
 type Wait string
 
-// The ways to know it.
+// The values of Wait.
 const (
-	WaitLease    Wait = "lease"     // it has waited until then
+	WaitLease    Wait = "lease"     // it waited for the lease to expire
 	WaitEvidence Wait = "evidence"  // every reporting voter saw the old primary's PID 1 die
 	WaitOwnFence Wait = "own_fence" // the old primary itself reported its fence
 	WaitNone     Wait = "none"      // there was no lease: a single voter
@@ -102,13 +104,13 @@ type Elect struct {
 	Wait      Wait        `json:"wait"`
 	Rule      RuleID      `json:"rule"`
 	Reason    string      `json:"reason,omitempty"`
-	Forced    bool        `json:"forced,omitempty"` // an operator gives up the commits that the reports do not cover (5.9)
+	Forced    bool        `json:"forced,omitempty"` // an operator accepts losing commits that the reports do not cover (5.9)
 
-	Upgrade *UpgradedData `json:"upgrade,omitempty"` // the epoch begins with these data (20.6)
-	Back    bool          `json:"back,omitempty"`    // it begins with those from before the last upgrade (20.8)
+	Upgrade *UpgradedData `json:"upgrade,omitempty"` // the epoch begins with this upgraded data (20.6)
+	Back    bool          `json:"back,omitempty"`    // it begins with the data from before the last upgrade (20.8)
 }
 
-// Promoted says that the primary of Epoch runs on its timeline.
+// Promoted records that the primary of Epoch runs on its own timeline.
 type Promoted struct {
 	Epoch    Epoch       `json:"epoch"`
 	From     Incarnation `json:"from"`
@@ -117,7 +119,7 @@ type Promoted struct {
 	NextXID  uint64      `json:"next_xid"`
 }
 
-// Admitted says that clients were let in. It changes nothing but the history.
+// Admitted records that the primary began to accept clients. It changes only the history.
 type Admitted struct {
 	Epoch   Epoch           `json:"epoch"`
 	From    Incarnation     `json:"from"`
@@ -131,13 +133,13 @@ type ChangeD struct {
 	Rule  RuleID     `json:"rule"`
 }
 
-// RevertD takes a pending change back (PROTOCOL 3.3.d).
+// RevertD reverts a pending change of durability (PROTOCOL 3.3.d).
 type RevertD struct {
 	Epoch Epoch  `json:"epoch"`
 	Rule  RuleID `json:"rule"`
 }
 
-// SettleD ends a change: every commit up to Barrier is on as many nodes as X wants.
+// SettleD completes a change of durability: every commit up to Barrier is on as many nodes as X requires.
 type SettleD struct {
 	Epoch   Epoch       `json:"epoch"`
 	From    Incarnation `json:"from"`
@@ -152,7 +154,7 @@ type ConfirmVoters struct {
 	Config uint64      `json:"config"` // VoterConfig.Index
 }
 
-// SetLease changes L, the length of a lease. It is refused if L is not Was any more; zero means any.
+// SetLease changes L, the lease duration. It is rejected if L is no longer Was; zero matches any.
 type SetLease struct {
 	LeaseMS int64  `json:"lease_ms"`
 	Was     int64  `json:"was,omitempty"`
@@ -164,34 +166,35 @@ type Pause struct {
 	Paused bool `json:"paused"`
 }
 
-// NameOrder is what an operator has ordered about a name (PROTOCOL 9.13).
+// NameOrder is an operator's `member add` or `member remove` for a node name (PROTOCOL 9.13).
 type NameOrder struct {
 	Name NodeName `json:"name"`
-	Out  bool     `json:"out,omitempty"` // its member leaves, and nobody joins under it; else a newcomer may
+	Out  bool     `json:"out,omitempty"` // remove: its member leaves, and no node may join under the name
 }
 
-// StoreCommand changes the store, which is no part of the State: package store carries it out (PROTOCOL 18). Without a Key it changes
-// nothing: who proposes it wants to know what is true now.
+// StoreCommand changes the key-value store, which is not part of State: package store applies it (PROTOCOL 18). Without
+// a Key it changes nothing and serves as a barrier for a linearizable read.
 type StoreCommand struct {
-	ID     uint64  `json:"id"` // by which the node that was asked finds its request again
+	ID     uint64  `json:"id"` // matches the result to the request on the proposing node
 	Key    string  `json:"key,omitempty"`
 	Value  string  `json:"value,omitempty"`
 	Delete bool    `json:"delete,omitempty"` // else it is a put
 	If     *uint64 `json:"if,omitempty"`     // only if the key has this version; zero: only if there is no such key
-	TTLMS  int64   `json:"ttl_ms,omitempty"` // how long the key stays; zero: until it is deleted
+	TTLMS  int64   `json:"ttl_ms,omitempty"` // time to live; zero: until deleted
 }
 
-// ChangeKind is what a change of members does. Each is one change of raft's configuration. Joint changes are never used.
+// ChangeKind is the kind of a membership change. Each is a single raft configuration change; joint consensus is never
+// used.
 type ChangeKind string
 
-// The changes of members.
+// The membership changes.
 const (
 	AddLearner ChangeKind = "add_learner"
 	AddVoter   ChangeKind = "add_voter"
 	Remove     ChangeKind = "remove"
 )
 
-// MemberChange is a change of members. It travels as the context of a change of raft's configuration.
+// MemberChange is a membership change. It travels as the context of a raft configuration change.
 type MemberChange struct {
 	Kind   ChangeKind `json:"kind"`
 	Member Member     `json:"member"`
@@ -202,7 +205,7 @@ type MemberChange struct {
 // Encode writes a command for the log.
 func (c Command) Encode() []byte { return mustJSON(c) }
 
-// Encode writes a change of members for the log.
+// Encode writes a membership change for the log.
 func (c MemberChange) Encode() []byte { return mustJSON(c) }
 
 func mustJSON(v any) []byte {
@@ -222,7 +225,7 @@ func DecodeCommand(b []byte) (Command, error) {
 	return c, nil
 }
 
-// DecodeMemberChange reads a change of members from the log.
+// DecodeMemberChange reads a membership change from the log.
 func DecodeMemberChange(b []byte) (MemberChange, error) {
 	var c MemberChange
 	if err := json.Unmarshal(b, &c); err != nil {
@@ -231,7 +234,7 @@ func DecodeMemberChange(b []byte) (MemberChange, error) {
 	return c, nil
 }
 
-// FinishUpgrade lets the data go that are kept from before the upgrade to System.
+// FinishUpgrade releases the data directory that is kept to roll back the upgrade to System.
 type FinishUpgrade struct {
 	System SystemID `json:"system,string"`
 }

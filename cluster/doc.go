@@ -3,8 +3,14 @@
 // Package cluster is the pure core of pgquorum: the replicated state, the commands that change it, and the
 // rules that decide what the cluster and each of its nodes does next.
 //
-// It imports a short list of the standard library and does no I/O, reads no clock, draws no random number and
-// starts no goroutine. Start with State and Apply (state.go, apply.go). Then read how the leader replaces a primary:
-// failover.go says when an election begins, election.go who wins it. Both are tables of numbered rules; every rule cites
-// docs/protocol.md, which says why it is as it is.
+// It does no I/O, reads no clock, draws no random number and starts no goroutine. Start with state.go and apply.go,
+// then read failover.go and election.go.
+//
+//   - Replicated state: state.go, command.go, apply*.go (guards and effects), history.go, level.go (mixed versions).
+//   - Decision tables, whose rows cite docs/protocol.md (rule.go): failover.go (when an election begins), election.go
+//     (who wins), membership.go, reconcile.go (a node's own Postgres), readonly.go (when a primary refuses writes).
+//   - Protocol arithmetic: durability.go (quorums), lease.go, lineage.go (timelines), boot.go (rolled-back volumes),
+//     slots.go, space.go (disk space).
+//   - Procedures: formation.go (bootstrap), upgrade.go, recover.go, archive.go (backups).
+//   - Messages: message.go, status.go, report.go, operation.go (operators' requests), xact.go.
 package cluster

@@ -10,7 +10,7 @@ import (
 // Majority is the smallest number that is more than half of n.
 func Majority(n int) int { return n/2 + 1 }
 
-// Count is how many of set are also in among.
+// Count returns how many elements of set are also in among.
 func Count(set, among []Incarnation) int {
 	n := 0
 	for _, i := range set {
@@ -21,7 +21,8 @@ func Count(set, among []Incarnation) int {
 	return n
 }
 
-// HasMajority reports whether who contains a majority of every configuration of voters that counts (PROTOCOL 4.6.b).
+// HasMajority reports whether who contains a majority of the confirmed voter configuration and of every later one
+// (PROTOCOL 4.6.b).
 func (s *State) HasMajority(who []Incarnation) bool {
 	if len(s.Configs) == 0 {
 		return false
@@ -45,14 +46,14 @@ func (d Durability) Covers(who []Incarnation) bool {
 
 func (d Durability) coversInFull(who []Incarnation) bool { return Count(d.Set, who) >= len(d.Set)-d.K }
 
-// CoveredInFull is Covered as if the mode were quorum. In async mode it tells whether those transactions are safe that
-// waited for a standby of their own accord (PROTOCOL 3.5.b).
+// CoveredInFull is Covered as if the mode were quorum. In async mode it tells whether transactions that set
+// synchronous_commit themselves are safe (PROTOCOL 3.5.b).
 func (s *State) CoveredInFull(who []Incarnation) bool {
 	return s.D.coversInFull(who) && (s.Pending == nil || s.Pending.coversInFull(who))
 }
 
-// Lost is how many bytes of the old primary's WAL are lost if the next epoch begins at best. It counts up to the last end
-// that any reporter has heard of.
+// Lost returns how many bytes of the old primary's WAL are lost if the next epoch begins at best, up to the furthest
+// end of WAL that any reporter knows of.
 func Lost(reports []Report, best Position) uint64 {
 	var end Position
 	for _, r := range reports {
@@ -71,9 +72,9 @@ func (s *State) Covered(who []Incarnation) bool {
 	return s.D.Covers(who) && (s.Pending == nil || s.Pending.Covers(who))
 }
 
-// Decisive reports whether the WAL of who together contains every acknowledged commit. It does if who covers, or if the
-// current epoch's primary is among them: it was elected with all earlier commits, and has flushed each of its own before it
-// acknowledged it (docs/decisions/0004).
+// Decisive reports whether the WAL of who together contains every acknowledged commit. It does if who covers, or
+// includes the current primary: that was elected with all earlier commits, and flushed each of its own before
+// acknowledging it (PROTOCOL 5.3.b).
 func (s *State) Decisive(who []Incarnation) bool {
 	return s.Covered(who) || s.Primary() != 0 && slices.Contains(who, s.Primary())
 }
@@ -107,7 +108,8 @@ func (d Durability) Without(inc Incarnation) Durability {
 	return Durability{Set: set, K: QuorumK(len(set)), Mode: d.Mode}
 }
 
-// syncNodeBytes bounds the node's part of a sync name. Postgres keeps 63 bytes of a name: 24 + 1 + 16 + 2 + 20.
+// syncNodeBytes bounds the node's part of a sync name. Postgres truncates application_name to 63 bytes: 24 + 1 + 16 + 2
+// + 20.
 const syncNodeBytes = 24
 
 // SyncName is the application_name under which a member acknowledges commits of one epoch (PROTOCOL 3.1.b).
@@ -119,11 +121,11 @@ func SyncName(node NodeName, inc Incarnation, e Epoch) string {
 	return fmt.Sprintf("%s.%s.e%d", n, inc, e)
 }
 
-// ClonePrefix begins the application_name of clones, learners and catch-ups. No primary lists such a name, so they never
-// acknowledge a commit (PROTOCOL 3.1.d).
+// ClonePrefix begins the application_name of clones, learners and catch-ups. No primary lists such a name in
+// synchronous_standby_names, so they never acknowledge a commit (PROTOCOL 3.1.d).
 const ClonePrefix = "pgquorum-unlisted."
 
-// SyncNames are the names that the current epoch's primary lists as its synchronous standbys under d.
+// SyncNames returns the entries of the current primary's synchronous_standby_names under d.
 func (s *State) SyncNames(d Durability) []string {
 	e := s.Epoch()
 	names := make([]string, 0, len(d.Set))

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// This is a second implementation for up to five nodes, as simple as possible: it answers every question by looking at every
-// subset. It shares no arithmetic with durability.go, not even a division.
+// This is a second implementation for up to five nodes, as simple as possible: it answers every question by enumerating
+// every subset. It shares no arithmetic with durability.go, not even a division.
 
 const bruteNodes = 5
 

@@ -13,33 +13,33 @@ import (
 const (
 	BetterWait   = 50 * time.Millisecond // 5.3.d: for a better position
 	SilentWait   = time.Second           // 5.3.d: the same, when commits have made no progress
-	TargetWait   = time.Second           // 10.1.f: for the report of the node that an operator chose
+	TargetWait   = time.Second           // 10.1.f: for the report of the switchover target
 	ReplaceWait  = time.Second           // 5.4.e: for a node whose versions fit the data better than the winner's
-	LacksWait    = 10 * time.Second      // 5.4.f: for a node whose image has what the winner's lacks
+	LacksWait    = 10 * time.Second      // 5.4.f: for a node whose image has the libraries that the winner's lacks
 	CoverageWait = time.Second           // 3.5.b: for coverage in async mode
 	PrimaryAlone = 5 * time.Second       // 5.3.b: for other reports, when only the old primary's makes them decisive
-	AwayAfter    = time.Second           // 5.4.a: a node without a link for so long has gone
+	AwayAfter    = time.Second           // 5.4.a: a node without a link for this long counts as disconnected
 )
 
-// Tally is what the reports of an open election amount to: who reported, which position is the best, who wins. It is
-// computed once for each decision, and the rows of ElectionTable read it.
+// Tally summarises the reports of an open election: who reported, the best position, the winner. It is computed once
+// per decision, and the rows of ElectionTable read it.
 //
-// To change who wins, change this file: prefer ranks the nodes, mayWin says which of them may win at all, and ignore
-// decides whose position does not count.
+// To change who wins, change this file: compareCandidates ranks the nodes, mayWin decides which may win at all, and
+// ignoredPositions whose position does not count.
 type Tally struct {
 	*LeaderView
-	reports   []Report               // those that count, as Elect carries them
+	reports   []Report               // the valid ones, as Elect carries them
 	voters    []Incarnation          // who sent them
 	known     []Incarnation          // the data nodes among them whose position counts
 	ignored   map[Incarnation]string // whose position does not count although it is known, and why
 	best      Position               // the best position that counts
 	lost      uint64                 // how many bytes of the old primary's known WAL lie beyond it
-	forced    bool                   // the election cannot end unless commits are given up, and an operator wants that
+	forced    bool                   // the election can only end with data loss, and an operator has accepted that
 	wait      Wait                   // how the old primary's lease ends
 	leaseLeft time.Duration          // how long it may still last
 	winner    *TimedReport           // who holds the best position and may win; nil: nobody
 	donor     Incarnation            // a linked node that holds the best position; zero: none
-	taker     *TimedReport           // who can win once it has taken the donor's last WAL; nil: nobody
+	taker     *TimedReport           // who can win once it has caught up from the donor; nil: nobody
 }
 
 // tally counts the reports.
@@ -70,7 +70,7 @@ func (v *LeaderView) tally() *Tally {
 	return t
 }
 
-// maxPosition is the better one of two positions.
+// maxPosition returns the more advanced of two positions.
 func maxPosition(a, b Position) Position {
 	if b.Compare(a) > 0 {
 		return b
@@ -78,14 +78,14 @@ func maxPosition(a, b Position) Position {
 	return a
 }
 
-// isValid reports whether Elect accepts the report (PROTOCOL 5.2.g). Elect must not carry one that it refuses.
+// isValid reports whether Elect accepts the report (PROTOCOL 5.2.g). An Elect that carries an invalid one is rejected.
 func (t *Tally) isValid(r *TimedReport) bool {
 	m, e := t.State.Member(r.Inc), t.State.Election
 	return m != nil && !m.Quarantined && r.Boot == m.Boot && r.Election == e.Index && r.Promise >= e.Epoch &&
 		(!r.Known || r.Position.Timeline != 0 && r.Position.LSN != 0)
 }
 
-// hasPosition reports whether a report that counts comes from a data node that knows its position.
+// hasPosition reports whether r is a valid report of a data node that knows its position.
 func (t *Tally) hasPosition(r *TimedReport) bool {
 	return t.isValid(r) && r.Known && !t.State.Member(r.Inc).Witness
 }
@@ -125,7 +125,7 @@ func trueFirst(a, b bool) int {
 	return 1
 }
 
-// bestCandidate is the preferred one of the nodes that may win and whose report fits; nil: there is none.
+// bestCandidate returns the preferred node among those that may win and satisfy fits, or nil.
 func (t *Tally) bestCandidate(fits func(*TimedReport) bool) *TimedReport {
 	var top *TimedReport
 	for i := range t.Reports {
@@ -137,8 +137,8 @@ func (t *Tally) bestCandidate(fits func(*TimedReport) bool) *TimedReport {
 	return top
 }
 
-// canCatchUp reports whether a node can stream up to the best position. If there is a winner already, only a node whose
-// versions fit the data better is worth the time.
+// canCatchUp reports whether a node can stream up to the best position. If there is a winner already, only a node with
+// a lower penalty is worth the time.
 func (t *Tally) canCatchUp(r *TimedReport) bool {
 	return t.linked(r.Inc) && t.reaches(r.Position, t.best) && (t.winner == nil || t.penalty(r.Inc) < t.penalty(t.winner.Inc))
 }
@@ -149,8 +149,8 @@ func (t *Tally) reaches(pos, end Position) bool {
 	return pos == end || fit == FitPrefix
 }
 
-// penalty is in how many ways a node's image differs from the one that made the data, as far as the node has said. An image that
-// lacks what clients call is worse than any other (PROTOCOL 5.4.f). So is a Postgres that nobody could follow (12.2.d).
+// penalty counts the reported differences between a node's image and the one that wrote the data. A missing library
+// that clients call (PROTOCOL 5.4.f), or a Postgres that no standby could follow (12.2.d), gets maxPenalty.
 func (t *Tally) penalty(inc Incarnation) int {
 	p := t.peer(inc)
 	if p == nil || p.Status == nil {
@@ -162,11 +162,11 @@ func (t *Tally) penalty(inc Incarnation) int {
 	return p.Status.Drawbacks()
 }
 
-const maxPenalty = 1000 // more than a status can tell
+const maxPenalty = 1000 // above any number of differences in a status
 
-// ignoredPositions finds the nodes whose position is treated as unknown, and says why. WAL that only such a node holds would
-// keep the others from serving. None of it was acknowledged: the other reports cover the durability set by themselves,
-// and one of them may win. That does not hold in async mode, where a primary acknowledges alone.
+// ignoredPositions returns the nodes whose position is treated as unknown, with the reason. WAL that only such a node
+// holds would keep the others from serving. None of it was acknowledged: the other reports cover the durability set by
+// themselves, and one of them may win. This does not hold in async mode, where a primary acknowledges alone.
 func (t *Tally) ignoredPositions() map[Incarnation]string {
 	if t.State.Async() {
 		return t.ignoredPositionsAsync()
@@ -185,7 +185,8 @@ func (t *Tally) ignoredPositions() map[Incarnation]string {
 	return ignored
 }
 
-// ignoredPositionsAsync finds the nodes that may not win, and have gone. Nobody could win while such a node has the best position. F245 still goes by the primary's last known end.
+// ignoredPositionsAsync returns the disconnected nodes that may not win: no node could win while one of them has the
+// best position. F245 still checks the primary's last known end of WAL.
 func (t *Tally) ignoredPositionsAsync() map[Incarnation]string {
 	ignored := map[Incarnation]string{}
 	for i := range t.Reports {
@@ -201,8 +202,8 @@ func (t *Tally) isDisconnected(inc Incarnation) bool {
 	return p != nil && !p.Linked && p.LinkAge >= AwayAfter
 }
 
-// deposedReason says why the old primary should not win with WAL that it alone holds; empty: it may, or inc is another node
-// (docs/decisions/0002, 0006, 0015).
+// deposedReason returns why the old primary should not win with WAL that it alone holds, or "" if it may or inc is
+// another node (PROTOCOL 5.4.a).
 func (t *Tally) deposedReason(inc Incarnation) string {
 	e := t.State.Election
 	switch {
@@ -219,8 +220,8 @@ func (t *Tally) deposedReason(inc Incarnation) string {
 	return ""
 }
 
-// unavailableReason says why nobody can get a node's WAL; empty: somebody can (docs/decisions/0010, 0012). A node that starts again
-// sends a new report.
+// unavailableReason returns why a node's WAL cannot be fetched, or "" if it can (PROTOCOL 5.4.a, 5.4.c). A node that
+// restarts sends a new report.
 func (t *Tally) unavailableReason(inc Incarnation) string {
 	if m := t.State.Member(inc); m != nil && m.Learner {
 		return "no commit was ever acknowledged by a read replica"
@@ -234,7 +235,8 @@ func (t *Tally) unavailableReason(inc Incarnation) string {
 	return ""
 }
 
-// canElectWithout reports whether the election can do without some nodes: the others cover the durability set, and one of them may win.
+// canElectWithout reports whether the election can do without some nodes: the others cover the durability set, and one
+// of them may win.
 func (t *Tally) canElectWithout(without func(Incarnation) bool) bool {
 	var others []*TimedReport
 	var who []Incarnation
@@ -265,7 +267,7 @@ func (t *Tally) decisive() bool {
 // oldLeaseMayRun reports whether the old primary may still hold a lease.
 func (t *Tally) oldLeaseMayRun() bool { return t.wait == WaitLease && t.leaseLeft > 0 }
 
-// leaseWait says how the old primary's lease ends, and how long it may still last (PROTOCOL 5.3.c).
+// leaseWait returns how the old primary's lease ends, and how long it may still last (PROTOCOL 5.3.c).
 func (t *Tally) leaseWait() (Wait, time.Duration) {
 	old := t.State.Primary()
 	if len(t.State.Voters()) == 1 {
@@ -294,7 +296,7 @@ func (t *Tally) leaseWait() (Wait, time.Duration) {
 	return WaitLease, left
 }
 
-// ElectionTable is what the leader does while an election is open (PROTOCOL 5.3, 5.4).
+// ElectionTable is what the raft leader does while an election is open (PROTOCOL 5.3, 5.4).
 func ElectionTable() []Rule[Tally, LeaderOutcome] { return electionTable }
 
 var electionTable = []Rule[Tally, LeaderOutcome]{
@@ -371,17 +373,18 @@ var electionTable = []Rule[Tally, LeaderOutcome]{
 	},
 }
 
-// mayImprove reports whether a linked member of the durability set has still to report a position that would count. A
-// node that says nothing at all is frozen or cut off, although its link still stands. One that is being copied will not know its position soon.
+// mayImprove reports whether a linked member of the durability set has yet to report a position that would count. A
+// silent node is frozen or partitioned, even if its link is still up. One that is being cloned will not know its
+// position soon.
 func (t *Tally) mayImprove() bool {
 	return slices.ContainsFunc(t.Peers, func(p PeerView) bool {
 		return p.Linked && p.hasFreshStatus() && !p.Status.Copying && t.State.InSets(p.Inc) && t.ignored[p.Inc] == "" && !slices.Contains(t.known, p.Inc)
 	})
 }
 
-// betterWait is how long a better position is waited for. When commits have made no progress, the old primary's position
-// counts unless all others report: a report that was lost is sent again within this longer time (docs/decisions/0002).
-// An old primary that has crashed may have lost WAL, so its position is relied on only after a long wait (docs/decisions/0027).
+// betterWait is how long to wait for a better position. After commits made no progress, the old primary's position
+// counts unless all others report, so the wait covers the resend of a lost report. A crashed primary may have lost WAL,
+// so its position is trusted only after a long wait (PROTOCOL 5.3.d).
 func (t *Tally) betterWait() time.Duration {
 	switch t.State.Election.Cause {
 	case CauseNoProgress:
@@ -395,15 +398,15 @@ func (t *Tally) betterWait() time.Duration {
 	return BetterWait
 }
 
-// awaitsTarget reports whether the node that an operator chose is linked and has still to report.
+// awaitsTarget reports whether the switchover target is linked and has yet to report.
 func (t *Tally) awaitsTarget() bool {
 	target := t.State.Election.Target
 	return target != 0 && t.linked(target) && !slices.Contains(t.known, target)
 }
 
-// mayReplaceWinner reports whether the winner's versions differ from those that made the data, and the taker is only a moment
-// behind. Both must run: a start would cost more than the versions are worth. If the winner's image lacks what clients call, that is
-// worth more time, but not an outage without end.
+// mayReplaceWinner reports whether the winner's versions differ from those that wrote the data, and the taker is less
+// than a segment behind. Both must be running: a start would cost more than the versions are worth. A missing library
+// on the winner justifies a longer, but bounded, wait.
 func (t *Tally) mayReplaceWinner() bool {
 	w, n := t.winner, t.taker
 	if w == nil || n == nil || w.Inc == t.State.Election.Target {

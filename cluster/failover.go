@@ -8,17 +8,17 @@ import (
 	"time"
 )
 
-// When an epoch has failed.
+// Timeouts that decide when an epoch has failed.
 const (
-	PromoteDeadline = 2 * time.Second  // 5.1.f: of a new primary that is not heard
+	PromoteDeadline = 2 * time.Second  // 5.1.f: for a new primary that sends no status
 	ServeDeadline   = 3 * time.Second  // until then a new primary is expected to serve soon (3.4, 5.1.g)
 	StuckDeadline   = 10 * time.Second // 5.1.e, 5.1.f
-	StatusFresh     = time.Second      // an older status says nothing about now
+	StatusFresh     = time.Second      // an older status is stale
 	BackoffFirst    = time.Second      // 5.1.f
 	BackoffMax      = 30 * time.Second
 )
 
-// LeaderView is all that the leader's tables may know. Ages are measured on the leader's clock.
+// LeaderView is the input of the raft leader's tables. Ages are measured on the raft leader's clock.
 type LeaderView struct {
 	State *State
 	Self  Incarnation
@@ -26,47 +26,47 @@ type LeaderView struct {
 
 	PhaseAge time.Duration // since this leader saw the phase begin, or became leader
 	EpochAge time.Duration // since this leader saw the epoch begin, or became leader
-	Replayed time.Duration // how old the epoch was when a replay last advanced for which its primary has to wait
+	Replayed time.Duration // epoch age at the last progress of a WAL replay that its primary waits for
 	Backoff  time.Duration // how old the epoch must be before it can fail by a timeout
 	Served   bool          // the primary has served in this epoch
-	Down     *PgDown       // the primary gives up this epoch; nil: it does not
+	Down     *PgDown       // the primary has resigned this epoch; nil: it has not
 	CutFor   time.Duration // how long CutOff has been true
 	StuckFor time.Duration // how long Stuck has been true
-	Degrade  time.Duration // after how long with too few standbys the cluster goes on with fewer; zero: never
+	Degrade  time.Duration // PGQUORUM_DEGRADE: how long to wait with too few standbys; zero: for ever
 	ShortFor time.Duration // how long Short has been true
 
 	BlockedFor time.Duration // how long Blocked has been true
 
 	// While an election is open:
 	Reports      []TimedReport // sorted by incarnation
-	Force        bool          // an operator gives up the commits that no reporter has (5.9)
-	Undo         bool          // an operator goes back to the data from before the last upgrade (20.8)
+	Force        bool          // an operator accepts losing commits that no reporter has (5.9)
+	Undo         bool          // an operator is rolling back the last upgrade (20.8)
 	EnoughFor    time.Duration // how long Enough has been true
-	LastTaker    Incarnation   // who was asked last to catch up; zero: nobody, or it has got further since
+	LastTaker    Incarnation   // the node last asked to catch up; zero: none, or it has advanced since
 	FailedDonors []Incarnation // nodes from which a taker got no WAL
 
 	LeaderAge   time.Duration // since this node became leader
-	TransferAge time.Duration // since it last tried to give leadership away; zero: it did not
+	TransferAge time.Duration // since it last tried to transfer raft leadership; zero: never
 }
 
-// PeerView is what the leader knows of one node.
+// PeerView is what the raft leader knows of one node.
 type PeerView struct {
 	Inc       Incarnation
 	Linked    bool          // a link is up, or it is the leader itself
 	LinkAge   time.Duration // since the link came up or went down
 	Status    *Status       // the last one; nil: there was none from this boot
 	StatusAge time.Duration
-	Evidence  *Evidence // the newest that the node has told us, or the leader's own
-	Join      *Member   // what the node asks to become; nil: it does not ask
+	Evidence  *Evidence // the newest that the node has reported, or the raft leader's own
+	Join      *Member   // its join request; nil: none
 }
 
-// TimedReport is a report, and how long ago it came.
+// TimedReport is a report with its age.
 type TimedReport struct {
 	Report
 	Age time.Duration
 }
 
-// LeaderOutcome is what the leader should do: one thing, or nothing.
+// LeaderOutcome is the raft leader's decision: at most one action.
 type LeaderOutcome struct {
 	Command  *Command
 	Conf     *MemberChange
@@ -80,7 +80,7 @@ type LeaderOutcome struct {
 
 func wait(why string) LeaderOutcome { return LeaderOutcome{Why: why} }
 
-// Failover is the leader's whole failover decision (PROTOCOL 5).
+// Failover is the raft leader's failover decision (PROTOCOL 5).
 func Failover(v *LeaderView) Decision[LeaderOutcome] {
 	if v.electing() {
 		return Decide(ElectionTable(), v.tally())
@@ -90,12 +90,12 @@ func Failover(v *LeaderView) Decision[LeaderOutcome] {
 
 func (v *LeaderView) electing() bool { return v.State.Phase == PhaseElecting }
 
-// FailoverTable is what the leader does about the primary while no election is open (PROTOCOL 5.1).
+// FailoverTable is what the raft leader does about the primary while no election is open (PROTOCOL 5.1).
 func FailoverTable() []Rule[LeaderView, LeaderOutcome] { return failoverTable }
 
 var failoverTable = slices.Concat(inhibitRules, causeRules)
 
-// inhibitRules are the rows that keep the leader from opening an election.
+// inhibitRules are the rows that prevent an election.
 var inhibitRules = []Rule[LeaderView, LeaderOutcome]{
 	{
 		"F100", "9.3", "a founder that lost its volume before it had made the data will never have any",
@@ -121,13 +121,13 @@ var inhibitRules = []Rule[LeaderView, LeaderOutcome]{
 	},
 }
 
-// WayOutOfPause is what ends the wait of a paused cluster without a primary.
+// WayOutOfPause is the remedy for a paused cluster without a primary.
 const WayOutOfPause = "`pgquorum switchover [NODE]` chooses a primary; `pgquorum resume` has the cluster choose one, now and later"
 
-// electionReason says why the leader would open an election if the cluster were not paused; empty: it would not.
+// electionReason returns why an election would be opened if the cluster were not paused, or "".
 func (v *LeaderView) electionReason() string { return Decide(causeRules, v).Outcome.Why }
 
-// causeRules are the reasons to open an election, in their order.
+// causeRules are the reasons to open an election, by precedence. The detail strings end up in the replicated history.
 var causeRules = []Rule[LeaderView, LeaderOutcome]{
 	{
 		"F320", "5.1.d", "an operator wants an election or a switchover",
@@ -193,7 +193,7 @@ func (v *LeaderView) proposeElection(rule RuleID, c Cause, detail string) Leader
 // primaryName names the current epoch's primary.
 func (v *LeaderView) primaryName() string { return string(v.State.NameOf(v.State.Primary())) }
 
-// primaryResigned reports whether the primary has said that it ends its epoch.
+// primaryResigned reports whether the primary has announced the end of its epoch.
 func (v *LeaderView) primaryResigned() bool { return v.Down != nil && v.Down.Epoch == v.epoch() }
 
 // operatorRequested reports whether an operator wants the epoch to end.
@@ -222,7 +222,7 @@ func (v *LeaderView) allSawDeath() bool {
 	return v.State.HasMajority(saw)
 }
 
-// leaseLapsed reports whether a majority of voters say that they have granted nothing for a whole lease.
+// leaseLapsed reports whether a majority of voters report no grant for a whole lease.
 func (v *LeaderView) leaseLapsed() bool {
 	if v.EpochAge < v.State.Lease() {
 		return false
@@ -241,20 +241,20 @@ func (v *LeaderView) leaseLapsed() bool {
 	return v.State.HasMajority(lapsed)
 }
 
-// Stuck reports whether the primary has been of no use for long, although others could serve. For a moment it is true as well when a disk
-// that all nodes share answers again, because they do not tell that at the same time.
+// Stuck reports whether the primary has long been unable to serve clients although others could. It is also briefly
+// true when storage shared by all nodes recovers, because they do not report that at the same instant.
 func (v *LeaderView) Stuck() bool {
 	p := v.peer(v.State.Primary())
 	says := p != nil && p.hasFreshStatus() && time.Duration(max(p.Status.StuckMS, p.Status.ShutMS))*time.Millisecond >= StuckDeadline
-	if says && p.Status.Refuses != "" { // nobody waits, so who has just come back gets time to stream: the others would lack what clients can read (3.6.b)
+	if says && p.Status.Refuses != "" { // no client is waiting, so a node that just returned gets time to stream: the others would lack what clients can read (3.6.b)
 		return v.othersCouldServe(StuckDeadline)
 	}
 	return (says || v.CutFor >= StuckDeadline) && v.OthersCould()
 }
 
-// CutOff reports whether the leader hears nothing from the primary, and hears from so many others that they do not stream
-// from it that its commits cannot reach a quorum. The primary may have its lease all the same, when a link is missing
-// between it and the leader only.
+// CutOff reports whether the primary is partitioned: the raft leader gets no status from it, and so many standbys
+// report that they do not stream that its commits cannot reach a quorum. It may still hold its lease, if only its link
+// to the raft leader is down.
 func (v *LeaderView) CutOff() bool {
 	if p := v.peer(v.State.Primary()); v.State.Phase != PhasePromoted || v.State.Async() || v.State.D.K == 0 || p == nil || p.hasFreshStatus() {
 		return false
@@ -269,8 +269,9 @@ func (v *LeaderView) CutOff() bool {
 	return reached < v.State.D.K
 }
 
-// promotionTimedOut reports whether the primary has not promoted, or does not serve, within the deadline and the back-off (PROTOCOL 5.1.f). One that
-// is heard is at work: where it takes long because of load, another election takes longer. So it does where WAL is being replayed.
+// promotionTimedOut reports whether the primary has failed to promote or to serve within the deadline and the back-off
+// (PROTOCOL 5.1.f). One that still sends its status gets longer: under load, or during WAL replay, another election
+// would only add delay.
 func (v *LeaderView) promotionTimedOut() bool {
 	p := v.peer(v.State.Primary())
 	age, limit := v.EpochAge-v.Replayed, StuckDeadline
@@ -287,7 +288,8 @@ func (v *LeaderView) promotionTimedOut() bool {
 // OthersCould reports whether a majority of voters and a covering set of data nodes are linked without the primary.
 func (v *LeaderView) OthersCould() bool { return v.othersCouldServe(0) }
 
-// othersCouldServe leaves out who has not been linked for so long. A node whose disk hangs, or whose Postgres does, could not serve either.
+// othersCouldServe ignores nodes that have been linked for less than linked. A node whose disk or Postgres hangs could
+// not serve either.
 func (v *LeaderView) othersCouldServe(linked time.Duration) bool {
 	var voters, data []Incarnation
 	for i := range v.Peers {
@@ -317,10 +319,10 @@ func (v *LeaderView) linked(inc Incarnation) bool {
 	return p != nil && p.Linked
 }
 
-// hasFreshStatus reports whether the last status says something about now.
+// hasFreshStatus reports whether the last status is recent enough to rely on.
 func (p *PeerView) hasFreshStatus() bool { return p.Status != nil && p.StatusAge <= StatusFresh }
 
-// NextBackoff is how long the n-th attempt in a row that did not get to serve delays the next (PROTOCOL 5.1.f).
+// NextBackoff is the delay after this many consecutive epochs that never served (PROTOCOL 5.1.f).
 func NextBackoff(attempts int) time.Duration {
 	if attempts <= 0 {
 		return 0

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// TestCutOff checks when the leader considers a primary cut off: it does not hear the primary, and hears from the others that
-// its commits reach nobody. A node of which it knows nothing counts as reached (PROTOCOL 5.1.e).
+// TestCutOff checks when the leader considers a primary partitioned: it does not hear the primary, and hears from the
+// others that its commits reach nobody. A node of which it knows nothing counts as reached (PROTOCOL 5.1.e).
 func TestCutOff(t *testing.T) {
 	view := func(change func(*LeaderView)) bool {
 		v := &LeaderView{

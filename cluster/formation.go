@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// Offer is what a node brings to the formation of its cluster (PROTOCOL 9.2). It is durable before it is sent.
+// Offer is what a node contributes to the bootstrap of its cluster (PROTOCOL 9.2). It is durable before it is sent.
 type Offer struct {
 	Name     NodeName    `json:"name"`
 	Inc      Incarnation `json:"inc"`
@@ -26,12 +26,12 @@ type Offer struct {
 	Seed     string      `json:"seed,omitempty"` // random and secret: this node's part of State.Seed
 	Program
 
-	Waits string `json:"waits,omitempty"` // why the sender takes no part; while it is set, no cluster is formed
+	Waits string `json:"waits,omitempty"` // why the sender cannot take part yet; while set, it blocks the bootstrap
 
 	Seen []Incarnation `json:"seen,omitempty"` // whose offers the sender has, sorted; not a part of the genesis
 }
 
-// Formed are the settings that must be the same on all nodes when the cluster is formed.
+// Formed holds the settings that must be the same on all nodes at bootstrap.
 type Formed struct {
 	Cluster string     `json:"cluster"`
 	Peers   []NodeName `json:"peers"` // sorted
@@ -46,7 +46,7 @@ type Formed struct {
 // Setting is one of these settings as it is written in the environment.
 type Setting struct{ Variable, Value string }
 
-// Settings are all of them, always in the same sequence.
+// Settings returns all of them, in a fixed order.
 func (f Formed) Settings() []Setting {
 	return []Setting{
 		{"PGQUORUM_PEERS", JoinNames(f.Peers, ",")},
@@ -60,7 +60,7 @@ func (f Formed) Settings() []Setting {
 	}
 }
 
-// formatSize writes a number of bytes in the largest unit of Postgres that needs no fraction.
+// formatSize formats a number of bytes in the largest Postgres unit that needs no fraction.
 func formatSize(n uint64) string {
 	units := []string{"B", "kB", "MB", "GB", "TB"}
 	i := 0
@@ -86,7 +86,7 @@ func JoinNames(names []NodeName, sep string) string {
 	return strings.Join(words, sep)
 }
 
-// settingsDiff says how the settings of two nodes differ; empty: they are the same.
+// settingsDiff describes how the settings of two nodes differ, or returns "".
 func settingsDiff(a, b Offer) string {
 	var parts []string
 	theirs := b.Settings.Settings()
@@ -98,7 +98,7 @@ func settingsDiff(a, b Offer) string {
 	return strings.Join(parts, "; ")
 }
 
-// Missing are the peers that have made none of these offers.
+// Missing returns the peers that have made none of these offers.
 func (f Formed) Missing(offers []Offer) []NodeName {
 	var missing []NodeName
 	for _, n := range f.Peers {
@@ -114,7 +114,7 @@ type WaitingError struct{ For []NodeName }
 
 func (e *WaitingError) Error() string { return e.Because(nil) }
 
-// Because is Error with the reason for each missing peer, as far as it is known.
+// Because is Error with the reason for each missing peer, where known.
 func (e *WaitingError) Because(why map[NodeName]string) string {
 	parts := make([]string, len(e.For))
 	for i, n := range e.For {
@@ -171,7 +171,7 @@ func Genesis(offers []Offer) (*State, error) {
 	return genesisState(offers, founder, f), nil
 }
 
-// checkCompatible says why an offer cannot be in one cluster with those before it, which are sorted by name.
+// checkCompatible returns an error if an offer conflicts with those before it, which are sorted by name.
 func (o *Offer) checkCompatible(before []Offer) error {
 	if o.Inc == 0 || slices.ContainsFunc(before, func(p Offer) bool { return p.Inc == o.Inc }) {
 		return fmt.Errorf("form a cluster: %s has incarnation %s, which is no other node's; its volume was copied: empty it", o.Name, o.Inc)
@@ -215,7 +215,7 @@ func genesisState(offers []Offer, founder *Offer, f Formed) *State {
 	}
 	slices.SortFunc(s.Members, func(a, b Member) int { return cmp.Compare(a.Inc, b.Inc) })
 	slices.Sort(voters)
-	s.NeedsCopy = !founder.HasData && data > 1 // adopted data is served at once, as it was before
+	s.NeedsCopy = !founder.HasData && data > 1 // adopted data is served at once, as it was before the migration
 	s.Configs = []VoterConfig{{Index: 1, Voters: voters}}
 	return s
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// Decided is one decision in the history that operators can read (I10).
+// Decided is one record of the history that `pgquorum history` shows (I10).
 type Decided struct {
 	Index   uint64          `json:"index"`
 	Epoch   Epoch           `json:"epoch"`
@@ -16,7 +16,7 @@ type Decided struct {
 	Detail  string          `json:"detail,omitempty"`
 	Timings []NamedDuration `json:"timings,omitempty"`
 	At      int64           `json:"at,omitempty"`      // as in Command
-	Reports []string        `json:"reports,omitempty"` // of an election: what each node had, and why it could not win
+	Reports []string        `json:"reports,omitempty"` // of an election: each node's position, and why it was ineligible
 }
 
 // NamedDuration is how long one step took, in milliseconds.
@@ -32,7 +32,8 @@ func (s *State) appendHistory(d Decided) {
 	}
 }
 
-// PrimaryOf is the name of an epoch's primary. Once its volume is no member any more, only the history has it.
+// PrimaryOf returns the name of an epoch's primary. Once its incarnation has left the cluster, the name is only in the
+// history.
 func (s *State) PrimaryOf(e EpochRecord) NodeName {
 	for _, d := range s.History {
 		for _, text := range []string{" leads epoch ", " founds the cluster "} {
@@ -44,7 +45,7 @@ func (s *State) PrimaryOf(e EpochRecord) NodeName {
 	return s.NameOf(e.Primary)
 }
 
-// Because says in words why an election was held; before is the primary until then.
+// Because describes why an election was held; before is the previous primary.
 func (c Cause) Because(before NodeName) string {
 	b := string(before)
 	switch c {
@@ -72,15 +73,15 @@ func (c Cause) Because(before NodeName) string {
 	return string(c)
 }
 
-// What a primary says when it gives up its epoch.
+// Reasons that a primary gives when it resigns. They are stored in the history, where WhyElected matches on them.
 const (
 	LostLease    = "it lost its lease, and so it stopped its Postgres (most nodes were away, or out of reach, or a machine was overloaded)"
 	OutOfMemory  = "out of memory: the kernel's OOM killer ended a process of Postgres"
-	HandedOver   = "handed over: "       // and why
-	StartedAgain = "was started again: " // and why it cannot go on
+	HandedOver   = "handed over: "       // followed by the reason
+	StartedAgain = "was started again: " // followed by why it cannot continue
 )
 
-// WhyElected says in words why an epoch began. While the history has what the old primary said, that is more than the cause tells.
+// WhyElected describes why an epoch began. It prefers the old primary's own reason, while the history still has it.
 func (s *State) WhyElected(epoch Epoch, c Cause, before NodeName) string {
 	for _, d := range s.History {
 		switch said := strings.TrimPrefix(d.Detail, string(c)+": "+string(before)+": "); {

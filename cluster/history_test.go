@@ -66,7 +66,7 @@ func TestHistoryTellsEachChange(t *testing.T) {
 	}
 }
 
-// TestWhyElected: the history says what the old primary said, where that is more than the cause.
+// TestWhyElected: the history shows the old primary's own reason, where that is more specific than the cause.
 func TestWhyElected(t *testing.T) {
 	for _, c := range []struct {
 		cause      Cause
@@ -88,7 +88,7 @@ func TestWhyElected(t *testing.T) {
 	}
 }
 
-// TestBecause: people read why there was an election, and not our word for it.
+// TestBecause: operators read a sentence about an election's cause, not its enum value.
 func TestBecause(t *testing.T) {
 	for _, c := range []Cause{
 		CauseLeaseLapsed, CausePgDown, CauseEvidence, CauseOperator, CauseSwitchover, CauseNoProgress, CauseTimeout, CauseRecovery, CauseUpgrade, CauseUndo,

@@ -7,10 +7,10 @@ import (
 	"strings"
 )
 
-// NodeName is the stable name of a node: its hostname unless the user says otherwise.
+// NodeName is the stable name of a node: its hostname, unless PGQUORUM_NODE is set.
 type NodeName string
 
-// NameText says which names a node may have.
+// NameText states the rule for node names, for error messages.
 const NameText = "must be 1 to 63 lower-case letters, digits and dashes, with no dash at either end"
 
 // Valid reports whether a node may have this name.
@@ -19,7 +19,7 @@ func (n NodeName) Valid() bool {
 	return n != "" && len(n) <= most && strings.Trim(string(n), letters+"-") == "" && n[0] != '-' && n[len(n)-1] != '-'
 }
 
-// MostNodes is how many nodes a cluster may have.
+// MostNodes is the maximum number of nodes in a cluster.
 const MostNodes = 9
 
 // Incarnation is the random identity of one volume (PROTOCOL 1.3). It is also the node's id in raft. Zero means none.
@@ -27,14 +27,14 @@ type Incarnation uint64
 
 func (i Incarnation) String() string { return fmt.Sprintf("%016x", uint64(i)) }
 
-// Epoch counts the reigns of primaries (PROTOCOL 1.4). Zero means before the first.
+// Epoch numbers the terms of office of primaries (PROTOCOL 1.4). Zero means before the first.
 type Epoch uint64
 
 // SystemID is the system identifier in pg_control: the identity of one Postgres cluster. Zero means none.
 type SystemID uint64
 
-// NameOf is the name of the node that people call so. Docker allows capitals and underscores in the name of a container, and a
-// node's name has neither. The result need not be Valid.
+// NameOf normalises a container name to a node name. Docker allows capitals and underscores; node names have neither.
+// The result need not be Valid.
 func NameOf(word string) NodeName {
 	label := strings.Trim(strings.ToLower(word), "_")
 	if label == "" {

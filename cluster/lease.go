@@ -16,7 +16,7 @@ const KillMargin = 150 * time.Millisecond
 // RenewEvery is the interval between renewals of a lease of length l.
 func RenewEvery(l time.Duration) time.Duration { return l / 5 }
 
-// withDrift makes a wait longer, for the case that another node's clock is up to 1 % slower.
+// withDrift extends a wait to allow for another node's clock running up to 1 % slower.
 func withDrift(d time.Duration) time.Duration { return d + d/100 }
 
 // Lease is the primary's side of its lease: the last grant of each voter. All times are on the primary's own clock.
@@ -82,8 +82,8 @@ type GrantMemory struct {
 	Last  time.Duration // when it gave the last grant for Epoch
 }
 
-// Restarted is the memory of a voter that has just started. It has forgotten its grants, and assumes that it gave one a
-// moment ago, for the longest lease that it knows (PROTOCOL 4.2).
+// Restarted returns the memory of a voter that has just started. It has forgotten its grants, so it assumes that it
+// just gave one for the longest lease that it knows (PROTOCOL 4.2).
 func Restarted(now, longest time.Duration) GrantMemory {
 	return GrantMemory{At: now, Lease: longest, Last: now}
 }
@@ -112,7 +112,8 @@ func MayGrant(s *State, self, from Incarnation, promise Epoch, r Renew) bool {
 		s.Phase != PhaseElecting
 }
 
-// LeaseOver is how long the lease that a reporter has granted may still last when the report arrives (PROTOCOL 4.4).
+// LeaseOver returns how long the lease that a reporter has granted may still last when its report arrives (PROTOCOL
+// 4.4).
 func LeaseOver(r Report) time.Duration {
 	if r.GrantLeaseMS == 0 {
 		return 0

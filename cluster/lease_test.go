@@ -123,7 +123,7 @@ func TestLeaseOverBoundsRandomHistories(t *testing.T) {
 			t1 := min(t0+time.Duration(rapid.IntRange(0, 3000).Draw(t, "delay"))*time.Millisecond, 19999*time.Millisecond)
 			i := rapid.IntRange(0, len(w.voters)-1).Draw(t, "voter")
 			if w.voters[i].at(t1) < w.memory[i].Last {
-				continue // a voter gives its grants one after the other
+				continue // a voter gives its grants in order
 			}
 			w.renew(i, t0, t1, time.Duration(rapid.IntRange(1000, 60000).Draw(t, "ms"))*time.Millisecond)
 		}

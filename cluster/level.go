@@ -17,7 +17,7 @@ import (
 //	2  a node says which program it runs: Program in Register, Member and Offer
 //	3  a node that takes no part in a formation says so: Waits in Offer
 //	4  a member may be a read replica for good: Learner in Member and Offer; an operator adds and removes names: OrderName, and Names in
-//	   State; he may give commits up: Forced in Elect
+//	   State; an election may lose commits: Forced in Elect
 //	5  the history has times: At in Command, Silent in BeginElection, and what follows from them
 //	6  there is a store beside the state: Store in Command, and its part of a snapshot
 //	7  data can be upgraded: Upgrade and Back in Elect, FinishUpgrade, and Replaced and WayBack in State
@@ -36,7 +36,7 @@ const LevelStore = 6
 // LevelTimes is the level from which Command.At counts.
 const LevelTimes = 5
 
-// LevelLearner is the level from which a member may be a learner for good. An older leader would make it a voter.
+// LevelLearner is the level from which a member may be a permanent learner. An older raft leader would make it a voter.
 const LevelLearner = 4
 
 // LevelForced is the level from which an operator may have a primary elected without all acknowledged commits.
@@ -45,14 +45,14 @@ const LevelForced = 4
 // LevelNames is the level from which operators may add and remove names.
 const LevelNames = 4
 
-// commandLevels is the level from which a command or a change of members has an effect, by the kind of its event. Those that are
-// not listed have one at every level.
+// commandLevels maps the event kind of a command or membership change to the level from which it has an effect.
+// Unlisted kinds have one at every level.
 var commandLevels = map[string]int{"order_name": LevelNames, "finish_upgrade": LevelUpgrade, "claim_archive": LevelClaims, "move_archive": LevelClaims}
 
 // Program is the build that a node runs.
 type Program struct {
 	Level   int    `json:"level,omitempty"`   // the newest rules that it knows; zero: a program from before there were levels, which knows level 1
-	Version string `json:"version,omitempty"` // for people
+	Version string `json:"version,omitempty"` // informational
 }
 
 // OutdatedError means that a program does not know the rules that are in force.
@@ -83,8 +83,9 @@ func (s *State) Needs() Program {
 	return p
 }
 
-// raiseLevel puts the newest level in force that every member knows. A level never goes down again (PROTOCOL 2.5.b). Quarantined
-// members do not count: they take no part, and come back as new members. It returns what the entry's event should add.
+// raiseLevel puts the newest level in force that every member knows. A level never goes down again (PROTOCOL 2.5.b).
+// Quarantined members do not count: they take no part, and come back as new members. It returns a suffix for the
+// entry's event.
 func (s *State) raiseLevel(index uint64) string {
 	all := math.MaxInt
 	for i := range s.Members {
@@ -101,7 +102,7 @@ func (s *State) raiseLevel(index uint64) string {
 	return "; " + d
 }
 
-// checkLevel refuses a command of a level that is not in force yet, because nodes with an older program do not know it
+// checkLevel rejects a command whose level is not in force yet, because nodes with an older program do not know it
 // (PROTOCOL 2.5.a).
 func (s *State) checkLevel(kind string) error {
 	if need := commandLevels[kind]; s.Level < need {

@@ -7,8 +7,9 @@ import (
 	"time"
 )
 
-// TestNewCommandWaitsForItsLevel checks that a command that is listed in since has no effect before every member knows it, on
-// old and new programs alike (PROTOCOL 2.5.a). The transcript testdata/apply/levels.txt shows how a level comes into force.
+// TestNewCommandWaitsForItsLevel checks that a command that is listed in commandLevels has no effect before every
+// member knows it, on old and new programs alike (PROTOCOL 2.5.a). The transcript testdata/apply/levels.txt shows how a
+// level comes into force.
 func TestNewCommandWaitsForItsLevel(t *testing.T) {
 	commandLevels["pause"], commandLevels["add_learner"] = Level+1, Level+1
 	defer func() { delete(commandLevels, "pause"); delete(commandLevels, "add_learner") }()

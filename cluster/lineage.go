@@ -59,7 +59,7 @@ func (s *State) epochOfTimeline(t Timeline, before int) int {
 	return -1
 }
 
-// Fit is how a node's WAL relates to the history of its upstream.
+// Fit is how a node's WAL relates to the timeline history of its upstream.
 type Fit uint8
 
 // The results of an attach check.
@@ -75,7 +75,7 @@ func (f Fit) String() string { return [...]string{"prefix", "diverged", "ahead"}
 // the lineage, then the timeline tl up to end. Before the promotion, nothing of the new timeline exists yet: tl is its
 // number and end is the LSN at which the primary was elected.
 //
-// For a diverged node it also returns a point at which the histories have surely parted. That point is never too low,
+// For a diverged node it also returns an LSN by which the histories have certainly diverged. It is never too low,
 // because a rewound node must get back everything before it (PROTOCOL 8.4).
 func CheckAttach(lineage History, tl Timeline, end LSN, claim Position) (Fit, LSN) {
 	if claim.Timeline == tl {
@@ -115,15 +115,16 @@ func (s *State) FitsState(claim Position, end LSN) (Fit, LSN) {
 	return CheckAttach(s.Lineage(), e.Timeline, e.Elected.LSN, claim)
 }
 
-// NeverReaches reports whether data need WAL up to a position that the cluster went on without. That happens if the source of a rewind
-// is lost just after it. Postgres would refuse to follow the next primary (PROTOCOL 8.3.e).
+// NeverReaches reports whether a data directory needs WAL up to a position that is not in the cluster's history. That
+// happens if the source of a rewind is lost just after it. Postgres would refuse to follow the next primary (PROTOCOL
+// 8.3.e).
 func (s *State) NeverReaches(system SystemID, needs Position) bool {
 	fit, _ := s.FitsState(needs, 0)
 	return s.System == system && needs.Timeline < s.Epoch().Timeline && fit == FitDiverged
 }
 
-// WentOn says which epoch was the first to go on without the WAL that a diverged node has, given where that ends. lossy: commits in it may
-// have been acknowledged, because an election since then may have lost some (PROTOCOL 5.9.d).
+// WentOn returns the first epoch that lacks the WAL of a diverged node, given where that WAL ends. lossy reports
+// whether it may contain acknowledged commits, because an election since then may have lost some (PROTOCOL 5.9.d).
 func (s *State) WentOn(end Position) (first Epoch, lossy bool) {
 	for _, e := range slices.Backward(s.Epochs) {
 		if e.Timeline > end.Timeline {
@@ -164,7 +165,7 @@ func (s *State) FitsTimeline(pos, claim Position) (Fit, LSN) {
 // TimelineAt is the timeline that the byte before lsn is on in the current lineage. Before the first epoch it is own.
 func (s *State) TimelineAt(lsn LSN, own Timeline) Timeline {
 	t := cmp.Or(s.Epoch().Timeline, own)
-	for _, h := range slices.Backward(s.Lineage()) { // after a restore to a moment before a failover, an older timeline may seem to end later
+	for _, h := range slices.Backward(s.Lineage()) { // after point-in-time recovery to before a failover, an older timeline may seem to end later
 		if lsn > h.Switch {
 			break
 		}
@@ -173,8 +174,8 @@ func (s *State) TimelineAt(lsn LSN, own Timeline) Timeline {
 	return t
 }
 
-// nextTimeline is the timeline of the next epoch. It is above every timeline that was assigned or seen, and never the number
-// after an assigned one: Postgres takes that number when somebody promotes it by hand (PROTOCOL 5.5.a, 5.5.h).
+// nextTimeline is the timeline of the next epoch. It is above every timeline that was assigned or seen, and never the
+// number after an assigned one: Postgres takes that number when it is promoted manually (PROTOCOL 5.5.a, 5.5.h).
 func (s *State) nextTimeline(high Timeline) Timeline {
 	next := high + 1
 	if (next^s.Epoch().Timeline)&1 != 0 {
@@ -183,8 +184,8 @@ func (s *State) nextTimeline(high Timeline) Timeline {
 	return next
 }
 
-// BeganEarly reports whether the history of a node's timeline t leaves its parent before the position that was elected, and returns that. The
-// promotion has left out commits then (PROTOCOL 5.6.h).
+// BeganEarly reports whether the history of a node's timeline t branches off before the elected position, and returns
+// that position. Such a promotion has dropped commits (PROTOCOL 5.6.h).
 func (s *State) BeganEarly(t Timeline, h History) (Position, bool) {
 	i := s.epochOfTimeline(t, len(s.Epochs))
 	if i < 0 || s.Epochs[i].Promoted || len(h) == 0 {

@@ -172,7 +172,8 @@ func TestWentOn(t *testing.T) {
 	}
 }
 
-// TestTimelineAfterARestore: it went to a moment before a failover, so Postgres has written a history whose places go backwards.
+// TestTimelineAfterARestore: after point-in-time recovery to before a failover, the switch points in the timeline
+// history go backwards.
 func TestTimelineAfterARestore(t *testing.T) {
 	s := &State{Base: History{{Timeline: 1, Switch: 900}, {Timeline: 3, Switch: 100}}, Epochs: []EpochRecord{{Epoch: 1, Timeline: 4}}}
 	if before, after := s.TimelineAt(50, 0), s.TimelineAt(500, 0); before != 1 || after != 4 {

@@ -10,21 +10,21 @@ import (
 
 // Bounds of the membership table.
 const (
-	SegmentBytes  = 16 << 20         // 9.6: a node is close if it lags less. The segments of this cluster may have another size
+	SegmentBytes  = 16 << 20         // 9.6: a node that lags less is caught up; independent of wal_segment_size
 	ReplacedAfter = 5 * time.Second  // 9.7: a member may be replaced when it has had no link for so long
 	LostAfter     = 5 * time.Second  // 3.3.d: a new member of the Set is lost when it has had no link for so long
 	BlockedAfter  = 30 * time.Second // 3.3.d: or when commits have waited so long for it, although it has one
-	TransferAfter = 2 * time.Second  // 7.1: how long the leader must have led, and the next one been linked, before leadership moves
+	TransferAfter = 2 * time.Second  // 7.1: minimum age of the leadership, and of the target's link, before a transfer
 	TransferAgain = 5 * time.Second  // how soon a failed transfer is tried again; the other rules must get their turn
 )
 
-// MembershipTable is what the leader does about members, durability and its own place. It is asked when the primary needs
-// no attention (PROTOCOL 3.3, 7, 9.4 to 9.8).
+// MembershipTable is what the raft leader does about members, durability and the placement of raft leadership. It is
+// evaluated when the primary needs no attention (PROTOCOL 3.3, 7, 9.4 to 9.8).
 func MembershipTable() []Rule[LeaderView, LeaderOutcome] { return membershipTable }
 
 var membershipTable = slices.Concat(membershipPreconditions(), membershipSteps())
 
-// membershipPreconditions are the rows that go before any change of members.
+// membershipPreconditions are the rows that take precedence over any membership change.
 func membershipPreconditions() []Rule[LeaderView, LeaderOutcome] {
 	return []Rule[LeaderView, LeaderOutcome]{
 		{
@@ -72,7 +72,7 @@ func membershipPreconditions() []Rule[LeaderView, LeaderOutcome] {
 	}
 }
 
-// membershipSteps are the changes of members and of the durability set, one at a time.
+// membershipSteps are the changes of membership and of the durability set, one at a time.
 func membershipSteps() []Rule[LeaderView, LeaderOutcome] {
 	return []Rule[LeaderView, LeaderOutcome]{
 		{
@@ -112,7 +112,7 @@ func membershipSteps() []Rule[LeaderView, LeaderOutcome] {
 			"M330", "3.4", "a pair has had one copy for PGQUORUM_DEGRADE: the one that does not stream leaves the durability set",
 			func(v *LeaderView) bool {
 				return v.shouldDegrade() && len(v.State.D.Set) == 2 && v.nonStreamingMember() != 0
-			}, // with more, the way to fewer copies may need one that is away
+			}, // with more members, shrinking may need one that is down
 			func(v *LeaderView) LeaderOutcome {
 				return v.proposeDurability("M330", v.State.D.Without(v.nonStreamingMember()))
 			},
@@ -124,8 +124,8 @@ func membershipSteps() []Rule[LeaderView, LeaderOutcome] {
 	}
 }
 
-// requestedLease is the L that all voters ask for, if it is not the one in force; zero: there is none. While one voter is not
-// linked, or still asks for the old L, nothing changes. An old status will do: a node asks for the same L as long as it runs.
+// requestedLease returns the L that all voters request, or zero if they disagree, one is not linked, or it is already
+// in force. A stale status will do: a node requests the same L as long as it runs.
 func (v *LeaderView) requestedLease() int64 {
 	var l int64
 	for i, inc := range v.State.Voters() {
@@ -157,7 +157,7 @@ func (v *LeaderView) proposeMemberChange(rule RuleID, kind ChangeKind, m Member)
 	}
 }
 
-// addsNoQuarantined reports whether no new member of the set is quarantined. Otherwise the guard of ChangeD would refuse the set.
+// addsNoQuarantined reports whether no new member of the set is quarantined. Otherwise ChangeD would be rejected.
 func (v *LeaderView) addsNoQuarantined(d Durability) bool {
 	return !slices.ContainsFunc(d.Set, func(i Incarnation) bool {
 		m := v.State.Member(i)
@@ -165,7 +165,8 @@ func (v *LeaderView) addsNoQuarantined(d Durability) bool {
 	})
 }
 
-// primarySenders are the WAL senders of the primary, if it serves, must not serve yet, or cannot: a new member may be what it waits for.
+// primarySenders returns the primary's WAL senders if it serves, must not serve yet, or cannot: it may be waiting for a
+// new member.
 func (v *LeaderView) primarySenders() []Sender {
 	p := v.peer(v.State.Primary())
 	if p == nil || !p.hasFreshStatus() || !p.Status.Serving && !v.State.NeedsCopy && v.EpochAge < ServeDeadline {
@@ -174,8 +175,8 @@ func (v *LeaderView) primarySenders() []Sender {
 	return p.Status.Senders
 }
 
-// caughtUpMember finds a node that streams from the primary and is close to it: a voter outside the Set, or a learner. Zero: there is
-// none.
+// caughtUpMember returns a node that streams from the primary with little lag: a voter outside the Set if voter is
+// true, else a learner. It returns zero if there is none.
 func (v *LeaderView) caughtUpMember(voter bool) Incarnation {
 	senders := v.primarySenders()
 	p := v.peer(v.State.Primary())
@@ -188,7 +189,7 @@ func (v *LeaderView) caughtUpMember(voter bool) Incarnation {
 			q == nil || !q.Linked || !q.hasFreshStatus() || !q.Status.Streaming || q.Status.Epoch != v.epoch() {
 			continue
 		}
-		if voter && q.Status.Backlog > SegmentBytes { // the change ends its stream, and it connects again only when all is replayed (5.5.g)
+		if voter && q.Status.Backlog > SegmentBytes { // the change restarts its WAL receiver, which reconnects only after replay has caught up (5.5.g)
 			continue
 		}
 		name := SyncName(m.Name, m.Inc, v.epoch())
@@ -208,20 +209,21 @@ func (v *LeaderView) streams(inc Incarnation) bool {
 	return p != nil && p.hasFreshStatus() && slices.ContainsFunc(p.Status.Senders, func(s Sender) bool { return s.App == name && s.State == "streaming" })
 }
 
-// Short reports whether commits have too few standbys to return. An election or a primary that is not heard is no end of that: while
-// two data nodes do not reach each other, each may be elected in turn, and neither serves.
+// Short reports whether commits lack synchronous standbys. An election or a silent primary does not end that: while two
+// data nodes are partitioned from each other, each may be elected in turn, and neither serves.
 func (v *LeaderView) Short() bool {
 	d := v.State.D
 	return !v.State.Async() && d.K > 0 && (v.electing() || v.liveCopies(d) <= d.K)
 }
 
-// shouldDegrade reports whether the cluster should go on with fewer copies (PROTOCOL 3.4). A new epoch first gets time to find standbys.
+// shouldDegrade reports whether to shrink the durability set (PROTOCOL 3.4). A new epoch first gets time to find
+// standbys.
 func (v *LeaderView) shouldDegrade() bool {
 	p := v.peer(v.State.Primary())
 	return v.Degrade != 0 && v.ShortFor >= v.Degrade && v.EpochAge >= ServeDeadline && !v.State.Paused && p != nil && p.hasFreshStatus()
 }
 
-// nonStreamingMember is the member of a durability set of two that does not stream; zero: it does.
+// nonStreamingMember returns the standby of a durability set of two if it does not stream, else zero.
 func (v *LeaderView) nonStreamingMember() Incarnation {
 	for _, inc := range v.State.D.Set {
 		if inc != v.State.Primary() && !v.streams(inc) {
@@ -231,8 +233,8 @@ func (v *LeaderView) nonStreamingMember() Incarnation {
 	return 0
 }
 
-// memberToRemove finds a member that has to go: an operator has removed its name, or another volume runs under that name. The leader never
-// removes itself.
+// memberToRemove returns a member that has to leave: an operator has removed its name, or another volume runs under
+// that name. The raft leader never removes itself.
 func (v *LeaderView) memberToRemove() *Member {
 	for i := range v.State.Members {
 		if m := &v.State.Members[i]; m.Inc != v.Self && v.State.Dismissed(m.Name) && v.WhyStays(m) == "" {
@@ -242,8 +244,8 @@ func (v *LeaderView) memberToRemove() *Member {
 	return v.replacedMember()
 }
 
-// WhyStays says why an operator cannot remove a member now; empty: he can. Without it, the nodes in reach must still be a majority, and
-// commits must still return (PROTOCOL 9.13). So whoever is away has to go first.
+// WhyStays returns why a member cannot be removed now, or "" if it can. Without it, the reachable nodes must still be a
+// majority, and commits must still complete (PROTOCOL 9.13). So unreachable members have to be removed first.
 func (v *LeaderView) WhyStays(m *Member) string {
 	s := v.State
 	if m.Inc == s.Primary() {
@@ -270,7 +272,7 @@ func (v *LeaderView) WhyStays(m *Member) string {
 	return ""
 }
 
-// replacedMember finds a member that has gone, and whose name asks to join with a new incarnation.
+// replacedMember returns a disconnected member whose name asks to join with a new incarnation.
 func (v *LeaderView) replacedMember() *Member {
 	for i := range v.Peers {
 		j := v.validJoin(&v.Peers[i])
@@ -298,7 +300,7 @@ func (v *LeaderView) founderLost() bool {
 	return o != nil && o.Inc == v.State.Founder
 }
 
-// memberToAdd finds a node that asks to join under a name that no member has.
+// memberToAdd returns a node that asks to join under a name that no member has.
 func (v *LeaderView) memberToAdd() *Member {
 	for i := range v.Peers {
 		if j := v.validJoin(&v.Peers[i]); j != nil && v.State.MemberNamed(j.Name) == nil {
@@ -308,8 +310,8 @@ func (v *LeaderView) memberToAdd() *Member {
 	return nil
 }
 
-// validJoin is the member that a linked node asks to become; nil: it does not ask, or would be refused. A request that is
-// refused must not be proposed, because it would be proposed for ever and nobody else would get in.
+// validJoin returns a linked node's join request, or nil if there is none or it would be rejected. A rejected request
+// would be proposed for ever and block all others.
 func (v *LeaderView) validJoin(p *PeerView) *Member {
 	j := p.Join
 	if j == nil || j.Learner && v.State.Level < LevelLearner || !p.Linked || j.Inc != p.Inc || j.Inc == 0 || j.Name == "" || v.State.Member(j.Inc) != nil || v.State.WhyOut(j.Name, j.Inc) != "" ||
@@ -336,8 +338,8 @@ func (v *LeaderView) Blocked() bool {
 	return p != nil && v.liveCopies(*p) <= p.K && v.liveCopies(v.State.D) > v.State.D.K
 }
 
-// pendingMemberLost reports whether a pending change needs a node that has been away for long: the one that it adds, or, while another one
-// leaves, one without which commits would wait.
+// pendingMemberLost reports whether a pending change needs a node that has long been disconnected: the one that it
+// adds, or, during a removal, one without which commits would block.
 func (v *LeaderView) pendingMemberLost() bool {
 	p := v.State.Pending
 	if p == nil || v.State.Reverting || !slices.Contains(v.State.D.Set, v.State.Primary()) {
@@ -358,7 +360,7 @@ func (v *LeaderView) pendingMemberLost() bool {
 	return false
 }
 
-// transferTarget is a healthy voter that should lead raft instead of this node; zero: there is none.
+// transferTarget returns a healthy voter to transfer raft leadership to, or zero.
 func (v *LeaderView) transferTarget() Incarnation {
 	if v.LeaderAge < TransferAfter || v.TransferAge != 0 && v.TransferAge < TransferAgain {
 		return 0

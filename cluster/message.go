@@ -47,16 +47,16 @@ type Renew struct {
 	Config  uint64 `json:"config"` // VoterConfig.Index of the newest configuration
 }
 
-// Grant says yes to a Renew, and repeats it.
+// Grant accepts a Renew, and echoes it.
 type Grant Renew
 
-// Refuse says no to a Renew.
+// Refuse rejects a Renew.
 type Refuse struct {
 	Epoch   Epoch `json:"epoch"`
 	Promise Epoch `json:"promise"`
 }
 
-// PgDown says that the primary gives up its epoch: its Postgres has ended, or an operator wants another primary.
+// PgDown announces that the primary resigns its epoch: its Postgres has exited, or an operator wants another primary.
 type PgDown struct {
 	Epoch  Epoch       `json:"epoch"`
 	Killed bool        `json:"killed"` // its promise is durable and its Postgres has been killed
@@ -73,7 +73,7 @@ type CatchUp struct {
 	End      Position    `json:"end"`
 }
 
-// Proposed tells a node that the leader has proposed to elect it, so that it can begin to close its gate.
+// Proposed tells a node that the raft leader has proposed to elect it, so that it can begin to close its gate.
 type Proposed struct {
 	Elect Elect `json:"elect"`
 }
@@ -83,11 +83,11 @@ type Attach struct {
 	Epoch    Epoch    `json:"epoch"`
 	Claim    Position `json:"claim"`              // the end of the sender's WAL
 	Election uint64   `json:"election,omitempty"` // for a catch-up in this election
-	Clone    bool     `json:"clone,omitempty"`    // to copy the upstream's data; the claim says nothing then
+	Clone    bool     `json:"clone,omitempty"`    // for a clone; Claim is ignored
 	Rewind   bool     `json:"rewind,omitempty"`   // to rewind to the upstream's history
 }
 
-// AttachOK says yes to an Attach. The upstream's Postgres listens on the address of the link's other end.
+// AttachOK accepts an Attach. The upstream's Postgres listens on the remote address of the link.
 type AttachOK struct {
 	Epoch    Epoch    `json:"epoch"`
 	Timeline Timeline `json:"timeline"`
@@ -98,12 +98,12 @@ type AttachOK struct {
 	Rewind   bool     `json:"rewind,omitempty"`
 }
 
-// Diverged says no to an Attach.
+// Diverged rejects an Attach.
 type Diverged struct {
 	Epoch Epoch  `json:"epoch"`
-	Fork  LSN    `json:"fork"`            // where the histories have surely parted
+	Fork  LSN    `json:"fork"`            // the histories have diverged by this LSN
 	Retry bool   `json:"retry,omitempty"` // it is only too early: ask again
-	Gone  bool   `json:"gone,omitempty"`  // the claim fits, but the upstream does not have the WAL after it any more
+	Gone  bool   `json:"gone,omitempty"`  // not diverged, but the upstream has already removed the WAL after the claim
 	Why   string `json:"why"`
 }
 
@@ -113,19 +113,19 @@ type Detach struct {
 	Why   string `json:"why"`
 }
 
-// Flushed says how much WAL a member of the Set has on disk, measured by its own PID 1 (PROTOCOL 5.7.c).
+// Flushed reports how much WAL a member of the Set has on disk, as measured by its own PID 1 (PROTOCOL 5.7.c).
 type Flushed struct {
 	Epoch    Epoch    `json:"epoch"`
 	Timeline Timeline `json:"timeline"`
 	LSN      LSN      `json:"lsn"`
 }
 
-// Leaving says that the sender has been told to stop.
+// Leaving announces that the sender is shutting down.
 type Leaving struct {
 	Primary bool `json:"primary"`
 }
 
-// Join asks the leader to make the sender a member (PROTOCOL 9.5).
+// Join asks the raft leader to make the sender a member (PROTOCOL 9.5).
 type Join struct {
 	Member Member `json:"member"`
 }

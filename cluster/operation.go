@@ -22,30 +22,30 @@ const (
 	OpAdd      Op = "member add"
 	OpRemove   Op = "member remove"
 
-	// These are no operations: a node asks another one for what it finds around itself, how an order went that was given there, and to
-	// rehearse an upgrade.
+	// Internal requests between nodes, not available to operators: the peer's facts for `doctor`, the result of a
+	// request that was submitted there, and the dry run of an upgrade.
 	OpFacts    Op = "facts"
 	OpOrder    Op = "order"
 	OpRehearse Op = "rehearse"
 )
 
-// Operation is what the command line and the API need to know of an Op. Each operation is a command of the program and a
-// request on the local socket. The agent carries it out and answers with a Response.
+// Operation describes an Op for the CLI and the API. Each operation is a subcommand and a request on the local socket.
+// The agent executes it and answers with a Response.
 type Operation struct {
 	Op     Op
-	Target bool   // it takes the name of a node, which is optional
-	Names  bool   // it takes the name of a node, which is not
-	Asks   bool   // it changes nothing, and takes the id of a transaction
+	Target bool   // it takes an optional node name
+	Names  bool   // it requires a node name
+	Asks   bool   // it is read-only, and takes a transaction id
 	Loses  bool   // it has the flag --may-lose-commits
 	Slots  bool   // it has the flag --may-lose-slots
 	Ends   bool   // it has the flags --undo and --finish
-	Old    bool   // it takes the id of the cluster that it ends; without it, it only says what would happen
-	SQL    bool   // it is a function in SQL, too
-	HTTP   string // its path on port 8008; empty: it is not there
+	Old    bool   // it takes the id of the cluster that it replaces; without the id it is a dry run
+	SQL    bool   // it is also an SQL function
+	HTTP   string // its path on port 8008; empty: not served over HTTP
 	Help   string // what it does, for the list of commands
 }
 
-// Operations are all that the agent carries out.
+// Operations returns all operations that the agent executes.
 func Operations() []Operation {
 	return []Operation{
 		{Op: OpSwitchover, SQL: true, HTTP: "/switchover", Target: true, Slots: true, Help: "hand over to NODE, or to the best standby"},
@@ -63,7 +63,8 @@ func Operations() []Operation {
 	}
 }
 
-// StoreOperations are those on the store. The agent never hears of them (PROTOCOL 18.1). HTTP is the method with path and query.
+// StoreOperations returns the operations on the key-value store. They bypass the agent (PROTOCOL 18.1). HTTP is the
+// method with path and query.
 func StoreOperations() []Operation {
 	return []Operation{
 		{Op: "store put", SQL: true, HTTP: "PUT /store?key=KEY", Help: "keep VALUE under KEY, and show its version"},
@@ -74,28 +75,28 @@ func StoreOperations() []Operation {
 	}
 }
 
-// Request is what an operator wants. It goes from the command line to the node that can carry it out.
+// Request is an operator's request. It is forwarded to the node that can execute it.
 type Request struct {
-	ID     uint64   `json:"id"` // set by the operator's node, which finds the Response by it
+	ID     uint64   `json:"id"` // set by the node that received it, to match the Response
 	Op     Op       `json:"op"`
 	Target NodeName `json:"target,omitempty"` // empty: the operator named no node
 
-	Transaction string `json:"transaction,omitempty"` // OpTransaction: see TransactionID; OpOrder: the order's id
+	Transaction string `json:"transaction,omitempty"` // OpTransaction: see TransactionID; OpOrder: the id of the request
 	MayLose     bool   `json:"may_lose,omitempty"`    // OpFailover, OpUpgrade, OpMakeRoom: acknowledged commits may be lost
-	Undo        bool   `json:"undo,omitempty"`        // OpUpgrade: go back to the data from before the last one
-	Finish      bool   `json:"finish,omitempty"`      // OpUpgrade: let them go
-	Old         string `json:"old,omitempty"`         // OpRecover: the id of the cluster that it ends; empty: only say what would happen
+	Undo        bool   `json:"undo,omitempty"`        // OpUpgrade: roll back the last upgrade
+	Finish      bool   `json:"finish,omitempty"`      // OpUpgrade: delete the data that is kept for a rollback
+	Old         string `json:"old,omitempty"`         // OpRecover: the id of the cluster that it replaces; empty: a dry run
 
 	MayLoseSlots bool `json:"may_lose_slots,omitempty"` // OpSwitchover: logical slots may be lost
-	TakeOver     bool `json:"take_over,omitempty"`      // OpBackup: go on in a new folder, if the present one may be another cluster's
+	TakeOver     bool `json:"take_over,omitempty"`      // OpBackup: continue in a new folder if another cluster may own the current one
 }
 
 // Response answers a Request when it has ended.
 type Response struct {
 	ID  uint64 `json:"id"`
-	OK  bool   `json:"ok"`  // the request was carried out
+	OK  bool   `json:"ok"`  // the request succeeded
 	Msg string `json:"msg"` // the result, or the reason why there is none
 }
 
-// Undone ends the Msg of a Response if the request was refused before anything was done.
+// Undone is the suffix of Response.Msg if the request was refused before it changed anything.
 const Undone = "; nothing was done"

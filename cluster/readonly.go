@@ -8,49 +8,50 @@ import (
 	"time"
 )
 
-// WritesView is what a primary that serves knows when it decides about new writes (PROTOCOL 3.6, 12.11).
+// WritesView is the input of WritesTable: what a serving primary knows when it decides whether to become read-only
+// (PROTOCOL 3.6, 12.11).
 type WritesView struct {
 	Name   NodeName
 	Space  Space
-	Room   Room // what Space leaves
+	Room   Room // derived from Space
 	Others []OtherMember
-	K      int           // how many of them must have a commit on disk; zero in async mode
-	Paused bool          // only an operator changes the primary
+	K      int           // synchronous standbys that a commit needs; zero in async mode
+	Paused bool          // automatic failover is off
 	Stuck  time.Duration // how long commits have made no progress
-	Limit  time.Duration // after how long that ends the waits; zero: never
-	Lonely bool          // that is why new writes are refused at present
+	Limit  time.Duration // PGQUORUM_COMMIT_TIMEOUT; zero: none
+	Lonely bool          // writes are currently refused for lack of synchronous standbys
 }
 
-// OtherMember is another member of Set that is there, as the primary sees it.
+// OtherMember is another reachable member of Set, as the primary sees it.
 type OtherMember struct {
 	Inc     Incarnation
 	Name    NodeName
 	Room    Room
 	Free    uint64 // on the device of its WAL
 	Streams bool   // so it acknowledges commits
-	Fit     bool   // a switchover to it would do
+	Fit     bool   // it is a valid switchover target
 }
 
-// Sessions are those of clients that have to end.
+// Sessions selects the client sessions to terminate.
 type Sessions string
 
-// The sessions.
+// The values of Sessions.
 const (
 	SessionsNone    Sessions = ""
-	SessionsWaiting Sessions = "waiting" // for an acknowledgement
-	SessionsWriting Sessions = "writing" // in a transaction from before writes were refused
+	SessionsWaiting Sessions = "waiting" // waiting for synchronous replication
+	SessionsWriting Sessions = "writing" // in a write transaction that began before the primary became read-only
 )
 
-// WritesOutcome is what a primary does about writes.
+// WritesOutcome is the decision of WritesTable.
 type WritesOutcome struct {
-	Refuse bool // new ones
-	Lonely bool // because commits found too few standbys
+	Refuse bool // refuse new writes
+	Lonely bool // for lack of synchronous standbys
 	End    Sessions
 	HandTo Incarnation
-	Why    string // and what to do, for an operator
+	Why    string // cause and remedy, for the operator
 }
 
-// WritesTable is what a primary that serves does about new writes.
+// WritesTable decides whether a serving primary accepts new writes.
 func WritesTable() []Rule[WritesView, WritesOutcome] { return writesTable }
 
 var writesTable = []Rule[WritesView, WritesOutcome]{
@@ -107,7 +108,7 @@ var writesTable = []Rule[WritesView, WritesOutcome]{
 	},
 }
 
-// freeSpaceHint is how an operator makes room. He has to write for that.
+// freeSpaceHint tells an operator how to free disk space, which itself needs a write.
 const freeSpaceHint = "give the volume more room, or delete something. `SET default_transaction_read_only = off` lets your own session write: " +
 
 	"then TRUNCATE or DROP a table"
@@ -116,7 +117,8 @@ func (v *WritesView) diskFullMessage() string {
 	return fmt.Sprintf("%s of the disk of %s are free. New writes come back by themselves at %s: %s", v.Space.Left(), v.Name, RoughSize(v.Space.Back()), freeSpaceHint)
 }
 
-// sessionsToTerminate are the sessions that have to end before a disk is full. For standbys that is earlier: they have yet to replay what was written.
+// sessionsToTerminate selects the sessions to terminate before a disk fills up. For a standby's disk that is earlier:
+// it has yet to replay what was written.
 func (v *WritesView) sessionsToTerminate() Sessions {
 	if v.Room >= RoomOut || v.needsFullStandby() {
 		return SessionsWriting
@@ -155,8 +157,9 @@ func (v *WritesView) needsFullStandby() bool {
 	return full > 0 && len(v.Others)-full < v.K
 }
 
-// switchoverTarget is the member of Set with the most room, if it has clearly more than the primary. It must have enough standbys without this node:
-// on a full disk this one cannot follow it, and then not even readers would be let in.
+// switchoverTarget returns the member of Set with the most free space, if it has clearly more than the primary. It
+// needs enough standbys without this node, which cannot follow on a full disk; otherwise it would not even admit
+// readers.
 func (v *WritesView) switchoverTarget() (best *OtherMember) {
 	able := 0
 	for i := range v.Others {

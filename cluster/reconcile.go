@@ -4,15 +4,15 @@ package cluster
 
 import "slices"
 
-// DiskKind says what a node's PGDATA holds.
+// DiskKind classifies the contents of a node's PGDATA.
 type DiskKind string
 
 // What PGDATA can hold.
 const (
-	DiskUnknown     DiskKind = "unknown"     // the node has not looked yet
+	DiskUnknown     DiskKind = "unknown"     // not inspected yet
 	DiskEmpty       DiskKind = "empty"       // nothing
 	DiskPresent     DiskKind = "present"     // a complete data directory
-	DiskOutside     DiskKind = "outside"     // a data directory on which a server ran, and wrote, that this cluster did not start
+	DiskOutside     DiskKind = "outside"     // a data directory that a server outside this cluster has written to
 	DiskInterrupted DiskKind = "interrupted" // what an interrupted init, rewind or clone has left; it must never be started
 )
 
@@ -21,16 +21,16 @@ func (s *State) OtherSystem(d DiskKind, system SystemID) bool {
 	return (d == DiskPresent || d == DiskOutside) && system != 0 && s.System != 0 && system != s.System
 }
 
-// Rejoin says what a node may do to its own data directory when it cannot follow as it is. Each node has its own setting.
-// The zero value allows everything.
+// Rejoin is PGQUORUM_REJOIN: what a node may do to its data directory when it cannot follow as it is. The zero value
+// allows everything.
 type Rejoin struct{ NoRewind, NoClone bool }
 
-// NodeView is all that a node knows when it decides what to do with its own Postgres.
+// NodeView is the input of NodeTable: all that a node knows when it decides about its own Postgres.
 type NodeView struct {
 	State      *State
 	Self       Incarnation
 	Registered bool   // the state knows this boot of the node
-	Removed    string // why the cluster has no place for this node any more; empty: it is not removed, as far as it knows
+	Removed    string // why this node was removed from the cluster; empty: it was not, as far as it knows
 	Promise    Epoch
 
 	Disk       DiskKind
@@ -47,10 +47,10 @@ type NodeView struct {
 	InitFailed    bool // the founder's init has failed since PID 1 started
 
 	ForeignWAL bool // there is WAL, or a control file, of a timeline that no election assigned, or that began too early (5.6.h)
-	Cloned     bool // the data directory is a new copy on which Postgres has not run yet
+	Cloned     bool // a fresh clone on which Postgres has not run yet
 	Unreadable bool // the end of WAL could not be read from files; it is read once Postgres runs
 
-	Attached   Epoch // the epoch for which the upstream file is ordered; zero: it is parked
+	Attached   Epoch // the epoch whose upstream the upstream file names; zero: it is parked
 	Broken     bool  // no WAL has come from the upstream for too long, or the upstream has changed
 	AttachOK   bool  // the upstream agrees that we follow it from our current position
 	Diverged   bool  // the upstream refuses, because we have WAL that it does not have
@@ -58,7 +58,7 @@ type NodeView struct {
 	Rejoin     Rejoin
 	Source     bool // there is a primary whose checkpoint is done, so that we can rewind to its history
 	CloneFrom  bool // there is a node that we can clone
-	CatchUp    bool // the leader wants us to take WAL from a donor in this election
+	CatchUp    bool // the raft leader wants us to catch up from a donor in this election
 	CatchUpOK  bool // the donor agrees
 	CatchingUp bool // the upstream file names the donor
 	Donor      bool // another node has asked for our WAL in this election
@@ -66,26 +66,26 @@ type NodeView struct {
 	LeaseValid    bool
 	PromotedHere  bool // our promotion onto the epoch's timeline is done
 	PromoteTried  bool // we have begun that promotion in this boot
-	Serving       bool // clients are let in
+	Serving       bool // it accepts clients
 	FlushQuorum   bool // k members have flushed everything that recovery brought back (5.7.c)
 	MarginOver    bool // enough time has passed since the old primary died (5.7.d)
 	Settled       bool // we have settled the pending change of durability, and the log does not say so yet
 	SameKernel    bool // the host has not rebooted since this node last served
-	Crashed       bool // the last Postgres on these data did not shut down as a primary does; known with the position
-	NobodyMayWin  bool // neither this node nor a linked member of Set may win an election, for example because all disks are tight
+	Crashed       bool // the control file shows no clean shutdown of a primary; read with the position
+	NobodyMayWin  bool // neither this node nor a linked member of Set is eligible, e.g. all disks are full
 	Spare         bool // the new primary is about to serve, and enough other nodes can confirm its commits
 	CouldFailover bool // without this node a majority of voters and a covering set are linked
 	NeverRan      bool // Postgres has not run since PID 1 started
-	GaveUp        bool // we have told the others that we give up this epoch
+	GaveUp        bool // we have resigned this epoch
 
-	Beside         SystemID // of the complete data directory beside ours; zero: there is none
-	UpgradeOrdered bool     // the leader has given us an order for an upgrade, which we have not carried out yet
+	Beside         SystemID // of the alternate data directory of an upgrade; zero: there is none
+	UpgradeOrdered bool     // an upgrade request of the raft leader is outstanding
 }
 
 // NodeAct is what a node does next to its Postgres.
 type NodeAct string
 
-// The acts.
+// The actions.
 const (
 	ActNone          NodeAct = "none"
 	ActStop          NodeAct = "stop"
@@ -108,7 +108,7 @@ const (
 	ActInstall       NodeAct = "install"
 )
 
-// NodeOutcome is an act and the reason for it.
+// NodeOutcome is an action and the reason for it. The reason of an ActGiveUp ends up in the replicated history.
 type NodeOutcome struct {
 	Act     NodeAct
 	Why     string
@@ -151,13 +151,13 @@ func (v *NodeView) diverged() bool {
 	return fit == FitDiverged
 }
 
-// NodeTable is what a node does with its own Postgres, so that it fits the replicated state.
+// NodeTable reconciles a node's own Postgres with the replicated state.
 func NodeTable() []Rule[NodeView, NodeOutcome] { return nodeTable }
 
-// nodeTable is made only once, because it is asked after every event.
+// nodeTable is built once, because it is evaluated after every event.
 var nodeTable = slices.Concat(participationRules(), foreignDataRules(), electionRules(), primaryRules(), restartRules(), servingRules(), standbyRules())
 
-// participationRules decide whether the node takes part at all, and who makes the first data.
+// participationRules decide whether the node takes part at all, and which node initialises the data.
 func participationRules() []Rule[NodeView, NodeOutcome] {
 	return []Rule[NodeView, NodeOutcome]{
 		{
@@ -224,7 +224,7 @@ func participationRules() []Rule[NodeView, NodeOutcome] {
 	}
 }
 
-// foreignDataRules are about data that this cluster did not make.
+// foreignDataRules handle data directories that this cluster did not write.
 func foreignDataRules() []Rule[NodeView, NodeOutcome] {
 	return []Rule[NodeView, NodeOutcome]{
 		{
@@ -490,9 +490,9 @@ func (v *NodeView) needsClone() bool {
 	return v.outdated() || v.Disk == DiskEmpty || v.Disk == DiskInterrupted || v.ForeignWAL || (v.NoRewind || v.Rejoin.NoRewind) && v.diverged()
 }
 
-// cloneForbidden reports whether the data directory is not empty and would have to be cloned over, which the user does not allow.
+// cloneForbidden reports whether a non-empty data directory needs a clone, which PGQUORUM_REJOIN forbids.
 func (v *NodeView) cloneForbidden() bool {
-	return v.Rejoin.NoClone && v.Disk != DiskEmpty && !v.outdated() && v.needsClone() // who orders an upgrade wants the new data on all nodes
+	return v.Rejoin.NoClone && v.Disk != DiskEmpty && !v.outdated() && v.needsClone() // an upgrade implies replacing the data on all nodes
 }
 
 // outdated reports whether the data directory is from before an upgrade.

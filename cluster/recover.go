@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// This file is for the worst days: nodes are lost for ever, and an operator goes on without them. An election may then end without some
-// acknowledged commits (PROTOCOL 5.9), or one survivor begins a new cluster (PROTOCOL 9.10).
+// Disaster recovery: nodes are lost for good, and an operator continues without them. An election may then lose
+// acknowledged commits (PROTOCOL 5.9), or one survivor starts a new cluster (PROTOCOL 9.10).
 
 // wouldLose reports whether the next epoch would lack acknowledged commits, or more of them than async mode may lose.
 func (t *Tally) wouldLose() bool { return !t.State.Decisive(t.known) || t.tooFarBehind() }
@@ -21,8 +21,8 @@ func (t *Tally) tooFarBehind() bool {
 	return t.State.Async() && t.best != (Position{}) && (t.lost > t.State.MaxLag || unknown)
 }
 
-// knowsPrimaryEnd reports whether the reports tell how far the old primary has come. It may say so itself. What others have heard may be old, unless
-// they are a majority: then one of them has granted its last lease (PROTOCOL 3.5.b).
+// knowsPrimaryEnd reports whether the reports show the old primary's end of WAL. It may report that itself. What others
+// last heard may be stale, unless they are a majority: then one of them granted its last lease (PROTOCOL 3.5.b).
 func (s *State) knowsPrimaryEnd(reports []Report) bool {
 	var heard []Incarnation
 	for _, r := range reports {
@@ -36,8 +36,9 @@ func (s *State) knowsPrimaryEnd(reports []Report) bool {
 	return s.HasMajority(heard)
 }
 
-// primaryMayReport reports whether the old primary has not told its position, and may still do so. It cannot if its volume is lost or
-// given up. A report without a position means nothing: every node sends one before it has read its WAL.
+// primaryMayReport reports whether the old primary has yet to report its position, and still can. It cannot if its
+// volume is lost or quarantined. A report without a position means nothing: every node sends one before it has read its
+// WAL.
 func (t *Tally) primaryMayReport() bool {
 	p := t.State.Member(t.State.Primary())
 	if p == nil || p.Quarantined || slices.Contains(t.known, p.Inc) {
@@ -46,12 +47,13 @@ func (t *Tally) primaryMayReport() bool {
 	return !slices.ContainsFunc(t.Peers, func(q PeerView) bool { return q.Linked && q.Join != nil && q.Join.Name == p.Name && q.Inc != p.Inc })
 }
 
-// mayForce reports whether an operator's wish to give commits up counts. The nodes that are there first get time to say what they have.
+// mayForce reports whether --may-lose-commits takes effect. Reachable nodes first get time to report their positions.
 func (t *Tally) mayForce() bool {
 	return t.Force && t.State.Level >= LevelForced && t.wouldLose() && (t.PhaseAge >= PrimaryAlone || !t.mayImprove())
 }
 
-// Loss says what is lost if an operator forces the open election; empty: it needs no force, or force would not help.
+// Loss describes what forcing the open election would lose. It returns "" if no force is needed, or if it would not
+// help.
 func (v *LeaderView) Loss() string {
 	if !v.electing() {
 		return ""
@@ -71,11 +73,11 @@ func (v *LeaderView) Loss() string {
 	return text
 }
 
-// BackupsFirst comes before every advice to give commits up: a primary sends its WAL to the backups also while no other node gets it. It is
-// said whether or not this node makes backups, because the lost one may have.
+// BackupsFirst precedes any advice to accept data loss: a primary archives its WAL even while no standby receives it.
+// It is shown even if this node takes no backups, because the lost one may have.
 const BackupsFirst = "If you have backups, look at them first (pgquorum backups): a restore may bring back more"
 
-// unreportedNames names the members of the durability set whose position is not known.
+// unreportedNames names the members of the durability set whose position is unknown.
 func (t *Tally) unreportedNames() string {
 	var names []string
 	for _, m := range t.State.Members {
@@ -86,8 +88,8 @@ func (t *Tally) unreportedNames() string {
 	return strings.Join(names, " and ")
 }
 
-// acceptDataLoss begins an epoch without the commits that its reports do not cover. A member that may hold some, and did not report, takes no
-// part from now on: its volume is their last copy. The winner is the first member of the new durability set.
+// acceptDataLoss begins an epoch without the commits that its reports do not cover. A member that may hold some and did
+// not report is quarantined: its volume is their last copy. The winner is the only member of the new durability set.
 func (s *State) acceptDataLoss(c Elect) string {
 	text := "; an operator gives up what only others hold"
 	for i := range s.Members {
@@ -101,8 +103,8 @@ func (s *State) acceptDataLoss(c Elect) string {
 	return text
 }
 
-// RecoveryGap is how far the epochs and timelines of a recovered cluster are above those that its survivor knows. The others may have
-// gone on for a while without it.
+// RecoveryGap is how far the epochs and timelines of a recovered cluster are above those that its survivor knows. The
+// others may have continued without it for a while.
 const RecoveryGap = 1000
 
 // Recover makes the first state of a new cluster from the last one that a survivor knows of its old cluster. The survivor is the only
@@ -132,8 +134,8 @@ func (s *State) Recover(survivor Incarnation, id string) *State {
 	return n
 }
 
-// KeptFrom is the first epoch whose commits are all in the current history. Who has seen an earlier one may have seen commits that are
-// lost.
+// KeptFrom returns the first epoch since which no acknowledged commit was lost. A session from an earlier epoch may
+// have seen lost commits.
 func (s *State) KeptFrom() Epoch {
 	if s.Async() {
 		return s.Epoch().Epoch

@@ -4,7 +4,7 @@ package cluster
 
 import "time"
 
-// Report is what a fenced node tells the leader for an election (PROTOCOL 5.2.c).
+// Report is what a fenced node sends to the raft leader for an election (PROTOCOL 5.2.c).
 type Report struct {
 	Inc       Incarnation `json:"inc"`
 	Boot      Boot        `json:"boot"`
@@ -14,11 +14,12 @@ type Report struct {
 	Position  Position    `json:"position"`
 	HighestTL Timeline    `json:"highest_timeline"`
 
-	// PrimaryEnd is the furthest position that the node heard from a primary. In async mode it shows how much may be lost
-	// (3.5.b). Without an LSN it only says that the node has heard none, but was the primary itself since its start.
+	// PrimaryEnd is the furthest position that a primary has reported to this node. In async mode it bounds the
+	// possible loss (3.5.b). Without an LSN it means that the node has heard none, but has been the primary itself
+	// since it started.
 	PrimaryEnd Position `json:"primary_end,omitzero"`
 
-	GrantAgeMS   int64     `json:"grant_age_ms"`   // how old the grant that ends latest was when the node reported
+	GrantAgeMS   int64     `json:"grant_age_ms"`   // age of the grant that expires last, at the time of the report
 	GrantLeaseMS int64     `json:"grant_lease_ms"` // the length of that grant; zero: the node never granted
 	Killed       bool      `json:"killed"`         // this is the old primary; its promise is durable and its Postgres has been killed
 	Evidence     *Evidence `json:"evidence,omitempty"`
@@ -29,8 +30,8 @@ type Report struct {
 	Backlog  uint64 `json:"backlog"` // bytes of WAL that are not replayed yet
 	Running  bool   `json:"running"` // its Postgres is up
 
-	Upgraded    *Upgraded `json:"upgraded,omitempty"`     // what became of the data that end at Position, beside them (20.5)
-	NotUpgraded string    `json:"not_upgraded,omitempty"` // why that went wrong
+	Upgraded    *Upgraded `json:"upgraded,omitempty"`     // the upgraded copy of the data that ends at Position (20.5)
+	NotUpgraded string    `json:"not_upgraded,omitempty"` // why the upgrade failed
 	Back        bool      `json:"back,omitempty"`         // it has all data from before the last upgrade
 }
 

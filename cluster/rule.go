@@ -22,7 +22,7 @@ type Decision[O any] struct {
 	Outcome O
 }
 
-// Decide asks a table.
+// Decide evaluates a table.
 func Decide[V, O any](table []Rule[V, O], v *V) Decision[O] {
 	for i := range table {
 		if table[i].When(v) {

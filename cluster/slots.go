@@ -14,10 +14,10 @@ func SlotName(inc Incarnation) string { return slotPrefix + inc.String() }
 
 const slotPrefix = "pgq_"
 
-// ArchiveSlot is the replication slot by which a node keeps the WAL that the backups lack (PROTOCOL 19.1).
+// ArchiveSlot is the replication slot that retains WAL until it is in the backup repository (PROTOCOL 19.1).
 const ArchiveSlot = "pgquorum_archive"
 
-// IsSlotName tells our slots from those of users.
+// IsSlotName reports whether a replication slot is managed by pgquorum.
 func IsSlotName(name string) bool {
 	if name == ArchiveSlot {
 		return true
@@ -26,20 +26,20 @@ func IsSlotName(name string) bool {
 	return err == nil && name == SlotName(Incarnation(inc))
 }
 
-// Place is another member for which a node keeps WAL (PROTOCOL 12.4).
+// Place is a member, or an archive, for which a node retains WAL with a replication slot (PROTOCOL 12.4).
 type Place struct {
 	Inc  Incarnation
-	Busy bool // it follows the current epoch, or its data are being copied
+	Busy bool // it follows the current epoch, or is being cloned
 	End  LSN  // only on a standby: the member needs no WAL before this; zero: not known
 
-	Archive bool // the backups, in place of a member
-	Command bool // with Archive: not the backups, but the archive of the user's archive_command (PROTOCOL 12.13)
+	Archive bool // the backup repository, instead of a member
+	Command bool // with Archive: the archive of the user's archive_command instead (PROTOCOL 12.13)
 }
 
 // Slot is the name of its replication slot.
 func (p Place) Slot() string {
 	if p.Command {
-		return SlotName(0) // of no member, so a version that does not know this slot drops it
+		return SlotName(0) // belongs to no member, so a version that does not know this slot drops it
 	}
 	if p.Archive {
 		return ArchiveSlot
@@ -47,24 +47,24 @@ func (p Place) Slot() string {
 	return SlotName(p.Inc)
 }
 
-// Kept is the WAL that a node keeps for a member that is away.
+// Kept is the WAL that a node retains for a disconnected member.
 type Kept struct {
 	Inc   Incarnation `json:"inc"`
 	Bytes uint64      `json:"bytes"`
 	Most  uint64      `json:"most"`           // the limit
-	Gone  bool        `json:"gone,omitempty"` // nothing is kept any more: it went beyond the limit, or Postgres dropped it
+	Gone  bool        `json:"gone,omitempty"` // no longer retained: it exceeded the limit, or Postgres invalidated the slot
 }
 
-// Follower is a standby that streams: the end of the WAL that it has on disk, as it has told its WAL sender.
+// Follower is a streaming standby with the flush LSN that it has reported to its WAL sender.
 type Follower struct {
 	Inc   Incarnation
 	Flush LSN
 }
 
-// Awaited chooses the standbys that the consumers of logical slots wait for, by the names of their physical slots (PROTOCOL 12.8): k
-// members of Set. So what a consumer sees is on as many disks as an acknowledged commit, and each later primary has it. One more would
-// only delay the consumers when it is slow or dies. The last choice stays while it is nearly as good as the best. Empty: fewer than k
-// stream, and the consumers wait until there are enough.
+// Awaited chooses synchronized_standby_slots: the physical slots of the k members of Set that logical consumers wait
+// for (PROTOCOL 12.8). What a consumer sees is then on as many disks as an acknowledged commit, so every later primary
+// has it. One more slot would only delay consumers when that standby is slow or dies. The previous choice stays while
+// it is within a segment of the best. The result is empty if fewer than k standbys stream; consumers then wait.
 func Awaited(k int, streaming []Follower, last []string) []string {
 	if k == 0 || len(streaming) < k {
 		return nil

@@ -47,7 +47,7 @@ func TestSpace(t *testing.T) {
 	}
 }
 
-// TestLetGoToFollow checks that a standby keeps its ballast if the first two segments of a new timeline have room.
+// TestLetGoToFollow checks that a standby keeps its ballast if the first two segments of a new timeline fit.
 func TestLetGoToFollow(t *testing.T) {
 	for free, want := range map[uint64]bool{0: true, 32*mb - 1: true, 32 * mb: false, 95 * mb: false} {
 		if got := spaceWith(free, 128*mb).LetGoToFollow(); got != want {

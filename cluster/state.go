@@ -14,7 +14,7 @@ type Phase string
 
 // The phases of a cluster.
 const (
-	PhaseBlank     Phase = "blank"     // formed, no data yet
+	PhaseBlank     Phase = "blank"     // bootstrapped, no data yet
 	PhaseElecting  Phase = "electing"  // an election for the next epoch is open
 	PhasePromoting Phase = "promoting" // a primary has been elected and has not promoted yet
 	PhasePromoted  Phase = "promoted"  // the primary runs on its timeline
@@ -32,7 +32,7 @@ const (
 // State is everything that decides who may write. Raft replicates it. Only Apply and ApplyConf make a new one, and they
 // never modify their argument: a State never changes once somebody has it.
 type State struct {
-	Level     int           `json:"format"` // the rules in force; programs from before there were levels call it format, and read only 1
+	Level     int           `json:"format"` // the level in force; named format for programs that predate levels, which accept only 1
 	ClusterID string        `json:"cluster_id"`
 	Former    []string      `json:"former,omitempty"` // the clusters from which this one was recovered, oldest first (9.10)
 	Seed      string        `json:"seed,omitempty"`   // secret; the passwords inside Postgres and its certificates are derived from it
@@ -41,7 +41,7 @@ type State struct {
 	Founder   Incarnation   `json:"founder"`
 	Members   []Member      `json:"members"`            // sorted by incarnation
 	Removed   []Incarnation `json:"removed,omitempty"`  // oldest first; none of them ever becomes a member again (1.3)
-	Names     []NameOrder   `json:"names,omitempty"`    // the last order of an operator about each name, oldest first (9.13)
+	Names     []NameOrder   `json:"names,omitempty"`    // the latest `member add` or `remove` of each name, oldest first (9.13)
 	Configs   []VoterConfig `json:"configs"`            // the confirmed voters, then every later configuration (4.6)
 	Base      History       `json:"base"`               // ancestry of the first kept epoch's timeline
 	Epochs    []EpochRecord `json:"epochs"`             // oldest first; the last is the current epoch
@@ -49,10 +49,10 @@ type State struct {
 	Election  Election      `json:"election"`           // set in PhaseElecting only
 	D         Durability    `json:"d"`                  // the durability in force
 	Pending   *Durability   `json:"pending"`            // the durability that is to come; nil: no change is under way (3.3)
-	Reverting bool          `json:"reverting"`          // the pending change is being taken back
-	NeedsCopy bool          `json:"fresh,omitempty"`    // founded without data: clients wait until a second node holds every commit (9.4)
-	Replaced  []SystemID    `json:"replaced,omitempty"` // the system identifiers of data that an upgrade, or its undoing, has replaced
-	WayBack   *WayBack      `json:"way_back,omitempty"` // the data from before the last upgrade; nil: nobody keeps them
+	Reverting bool          `json:"reverting"`          // the pending change is being reverted
+	NeedsCopy bool          `json:"fresh,omitempty"`    // bootstrapped empty: clients wait for the first synchronous standby (9.4)
+	Replaced  []SystemID    `json:"replaced,omitempty"` // system identifiers that an upgrade or its rollback has replaced
+	WayBack   *WayBack      `json:"way_back,omitempty"` // the data kept to roll back the last upgrade; nil: none
 	HighestTL Timeline      `json:"highest_timeline"`   // the highest ever assigned or reported (5.5.a)
 	LeaseMS   int64         `json:"lease_ms"`
 	LongestMS int64         `json:"longest_lease_ms,omitempty"` // the largest L ever in force, once it changed (4.2)
@@ -61,8 +61,8 @@ type State struct {
 	MaxLag    uint64        `json:"max_lag"`  // bytes; async only
 	History   []Decided     `json:"history"`  // bounded
 
-	Claims        []Claim `json:"claims,omitempty"`         // on the backups, oldest first; bounded (19.12)
-	ArchiveFolder string  `json:"archive_folder,omitempty"` // ends the name of the backups' folder since the last takeover (19.13)
+	Claims        []Claim `json:"claims,omitempty"`         // on the backup repository, oldest first; bounded (19.12)
+	ArchiveFolder string  `json:"archive_folder,omitempty"` // suffix of the backup folder since the last takeover (19.13)
 }
 
 // Member is one incarnation of a node.
@@ -76,7 +76,7 @@ type Member struct {
 	Boot        Boot        `json:"boot"`
 	Past        []Boot      `json:"past,omitempty"` // earlier boots of this volume, newest last
 	Quarantined bool        `json:"quarantined,omitempty"`
-	GivenUp     Epoch       `json:"given_up,omitempty"` // the epoch that was elected without what this volume may hold; it is quarantined since (5.9)
+	GivenUp     Epoch       `json:"given_up,omitempty"` // the epoch that was forced without this volume's commits; quarantined since (5.9)
 	Program                 // what its registered boot runs
 }
 
@@ -98,7 +98,7 @@ func (d Durability) Equal(o Durability) bool {
 	return d.K == o.K && d.Mode == o.Mode && slices.Equal(d.Set, o.Set)
 }
 
-// EpochRecord is the reign of one primary (PROTOCOL 1.4).
+// EpochRecord is the term of office of one primary (PROTOCOL 1.4).
 type EpochRecord struct {
 	Epoch    Epoch       `json:"epoch"`
 	Primary  Incarnation `json:"primary"`
@@ -111,10 +111,10 @@ type EpochRecord struct {
 	Lossy    bool        `json:"lossy,omitempty"` // commits that were acknowledged before it may be missing
 	Root     bool        `json:"root,omitempty"`  // another system's data begin here: the ancestors are in Base alone (PROTOCOL 20)
 
-	// For people, from LevelTimes on, in ms since 1970.
+	// Informational, from LevelTimes on. Times are Unix ms.
 	Cause  Cause `json:"cause,omitempty"`  // of its election
-	Down   int64 `json:"down,omitempty"`   // when the last primary was heard last
-	Served int64 `json:"served,omitempty"` // when clients were let in for the first time
+	Down   int64 `json:"down,omitempty"`   // when the previous primary was last heard
+	Served int64 `json:"served,omitempty"` // when it first accepted clients
 }
 
 // Election is an open election (PROTOCOL 5).
@@ -165,7 +165,7 @@ func (s *State) MemberNamed(name NodeName) *Member {
 // WasRemoved reports whether inc was a member and has been removed; its volume is stale (PROTOCOL 1.3, 9.7).
 func (s *State) WasRemoved(inc Incarnation) bool { return slices.Contains(s.Removed, inc) }
 
-// NameOf names an incarnation for people.
+// NameOf returns the node name of an incarnation, for messages.
 func (s *State) NameOf(inc Incarnation) NodeName {
 	if m := s.Member(inc); m != nil {
 		return m.Name
@@ -202,8 +202,8 @@ func (s *State) IsVoter(inc Incarnation) bool { return slices.Contains(s.Voters(
 // VotersConfirmed reports whether only the newest configuration of voters counts (PROTOCOL 4.6).
 func (s *State) VotersConfirmed() bool { return len(s.Configs) == 1 }
 
-// ListedD is the durability whose members the current epoch's primary must list as synchronous standbys (PROTOCOL 3.3.b).
-// While pending, the change still has to be settled.
+// ListedD returns the durability whose members the current primary must list in synchronous_standby_names (PROTOCOL
+// 3.3.b). pending reports that the change has yet to be settled.
 func (s *State) ListedD() (d Durability, pending bool) {
 	if s.Pending == nil {
 		return s.D, false

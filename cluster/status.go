@@ -14,7 +14,7 @@ const (
 	RoleServing   Role = "serving"
 )
 
-// Status is what a node tells all others every 100 ms, and at once when something has changed.
+// Status is what a node broadcasts every 100 ms, and immediately after a change.
 type Status struct {
 	Role        Role      `json:"role"`
 	Epoch       Epoch     `json:"epoch"`
@@ -29,78 +29,79 @@ type Status struct {
 	Leaving     bool      `json:"leaving,omitempty"`
 	Eligible    bool      `json:"eligible"`
 	WhyNot      string    `json:"why_not,omitempty"`
-	Serving     bool      `json:"serving"`              // clients are let in
+	Serving     bool      `json:"serving"`              // it accepts clients
 	Checkpoint  bool      `json:"checkpoint"`           // the checkpoint on the new timeline is done (8.3.c)
 	LeaseLeftMS int64     `json:"lease_left_ms"`        // as primary
-	LeaseMS     int64     `json:"lease_ms,omitempty"`   // the L that its environment asks for
-	Task        string    `json:"task,omitempty"`       // what it is doing: a task of the agent, or its last decision in words
-	TaskNote    string    `json:"task_note,omitempty"`  // how far that has come
+	LeaseMS     int64     `json:"lease_ms,omitempty"`   // its PGQUORUM_LEASE
+	Task        string    `json:"task,omitempty"`       // the agent's current task, or the description of its last decision
+	TaskNote    string    `json:"task_note,omitempty"`  // the progress of that task
 	Trouble     string    `json:"trouble,omitempty"`    // what needs an operator
-	Said        string    `json:"said,omitempty"`       // what the user's script said that caused the trouble; it may quote secrets
+	Said        string    `json:"said,omitempty"`       // output of the user's script that caused Trouble; may contain secrets
 	Guarded     bool      `json:"guarded,omitempty"`    // a planned stop waits for the others
-	OtherSystem bool      `json:"foreign,omitempty"`    // its data are another Postgres cluster's: it takes no part
-	Senders     []Sender  `json:"senders,omitempty"`    // as primary: who streams from it
-	StuckMS     int64     `json:"stuck_ms,omitempty"`   // as primary: commits wait without progress, or Postgres answers nothing
-	ShutMS      int64     `json:"shut_ms,omitempty"`    // as primary: nobody new gets a session, because the postmaster hangs
+	OtherSystem bool      `json:"foreign,omitempty"`    // its data has another system identifier, so it takes no part
+	Senders     []Sender  `json:"senders,omitempty"`    // as primary: its WAL senders
+	StuckMS     int64     `json:"stuck_ms,omitempty"`   // as primary: how long commits have been blocked, or Postgres unresponsive
+	ShutMS      int64     `json:"shut_ms,omitempty"`    // as primary: how long the postmaster has accepted no new connection
 	StuckWhy    string    `json:"stuck_why,omitempty"`  // why, if the reason is on this node
 	RaftMatch   uint64    `json:"raft_match,omitempty"` // the last index that it has applied
 	Port        int       `json:"port,omitempty"`       // of its Postgres
 	Image       int       `json:"image,omitempty"`      // the major version of Postgres in its image; zero: its Postgres does not run
 	Data        int       `json:"data,omitempty"`       // and that of its data (20.3)
-	Upgrading   string    `json:"upgrading,omitempty"`  // as primary: how far an upgrade of the data is
+	Upgrading   string    `json:"upgrading,omitempty"`  // as primary: progress of a major upgrade
 	HeldTwice   bool      `json:"held_twice"`
 	DiskFree    uint64    `json:"disk_free,omitempty"` // bytes on the device of the WAL; zero: not known, or none
 	Ballast     uint64    `json:"ballast,omitempty"`
-	Room        Room      `json:"room,omitempty"`       // what its disk leaves (12.11)
-	DiskLeft    string    `json:"disk_left,omitempty"`  // the same in words, if little is left
-	Refuses     string    `json:"refuses,omitempty"`    // as primary: why it takes no new writes, and what to do (3.6, 12.11)
-	Differs     []string  `json:"differs,omitempty"`    // where its versions are not those that made the data (5.4.e)
-	Lacks       bool      `json:"lacks,omitempty"`      // one of these is that what clients call is not there (5.4.f)
-	Barred      bool      `json:"barred,omitempty"`     // a setting, a mistake in one, or the lack of a slot keeps other nodes from its Postgres (12.2.d); Trouble names it
+	Room        Room      `json:"room,omitempty"`       // disk pressure (12.11)
+	DiskLeft    string    `json:"disk_left,omitempty"`  // free space, human-readable; set only if it is low
+	Refuses     string    `json:"refuses,omitempty"`    // as primary: why it is read-only, and the remedy (3.6, 12.11)
+	Differs     []string  `json:"differs,omitempty"`    // versions that differ from those that wrote the data (5.4.e)
+	Lacks       bool      `json:"lacks,omitempty"`      // one of them is a missing library that clients call (5.4.f)
+	Barred      bool      `json:"barred,omitempty"`     // a setting or a missing slot blocks replication from it (12.2.d); see Trouble
 	NoLogin     string    `json:"no_login,omitempty"`   // why its pg_hba.conf rejects every client
-	Texts       Texts     `json:"texts,omitempty"`      // whether it sorts as the data are sorted (5.4.g)
-	NotCopied   []string  `json:"not_copied,omitempty"` // as primary: what standbys do not have, such as an extension's indexes
+	Texts       Texts     `json:"texts,omitempty"`      // whether its collations match its indexes (5.4.g)
+	NotCopied   []string  `json:"not_copied,omitempty"` // as primary: what is not replicated, such as an extension's indexes
 	Checks      bool      `json:"checks,omitempty"`     // as primary: standbys can check their indexes (5.4.g)
-	Advice      []string  `json:"advice,omitempty"`     // as primary: what could be done for the data, and what is being done
-	Weak        int       `json:"weak,omitempty"`       // as primary: where synchronous_commit is lowered (3.7.b): so many roles, databases, functions
-	Copying     bool      `json:"copying,omitempty"`    // its data are being copied, or have not streamed since
-	Kept        []Kept    `json:"kept,omitempty"`       // WAL for members that are away
+	Advice      []string  `json:"advice,omitempty"`     // as primary: recommended and running maintenance
+	Weak        int       `json:"weak,omitempty"`       // as primary: roles, databases and functions that lower synchronous_commit (3.7.b)
+	Copying     bool      `json:"copying,omitempty"`    // it is being cloned, or has not streamed since
+	Kept        []Kept    `json:"kept,omitempty"`       // WAL retained for disconnected members
 	Slots       []string  `json:"slots,omitempty"`      // as primary: the logical slots that are to survive a failover (12.7)
-	Ending      []string  `json:"ending,omitempty"`     // as primary: the other ones
+	Ending      []string  `json:"ending,omitempty"`     // as primary: the logical slots that will not
 	Unready     []string  `json:"unready,omitempty"`    // as standby: the primary's Slots that would not survive if this node won (12.9)
-	Synced      []string  `json:"synced,omitzero"`      // as standby: the primary's Slots that would survive; nil: its program does not say
-	Altered     []string  `json:"altered,omitzero"`     // what ALTER SYSTEM has set here: each a name, "=", and a checksum of the value; nil: not known
+	Synced      []string  `json:"synced,omitzero"`      // as standby: the primary's Slots that would survive; nil: not reported
+	Altered     []string  `json:"altered,omitzero"`     // ALTER SYSTEM settings, as name=checksum of the value; nil: unknown
 	Archive     *Archive  `json:"archive,omitempty"`    // the backups; nil: this node makes none
 	Archived    *Archived `json:"archived,omitempty"`   // the archive of the user's archive_command; nil: this node has none
 
 	BackupsExpected bool `json:"backups_expected,omitempty"` // it makes backups, or should (19.15)
 }
 
-// NotCompared begins the Advice of a node whose comparison fails (PROTOCOL 5.4.e).
+// NotCompared begins the Advice of a node that could not compare its image with the data (PROTOCOL 5.4.e).
 const NotCompared = "could not compare this image with the data"
 
-// Drawbacks is in how many ways this node would be a worse primary than the last one (PROTOCOL 5.4.e).
+// Drawbacks counts the ways in which this node would be a worse primary than the last one (PROTOCOL 5.4.e).
 func (s *Status) Drawbacks() int { return len(s.Differs) + len(s.Unready) }
 
-// Texts says whether the indexes on texts are in order by the collations of a node's image (PROTOCOL 5.4.g).
+// Texts is the result of checking the indexes on collatable columns against the collations of a node's image (PROTOCOL
+// 5.4.g).
 type Texts string
 
-// What is known of the texts.
+// The results of the index check.
 const (
-	TextsAlike      Texts = ""             // the collations are those that have sorted the data
-	TextsUnknown    Texts = "unknown"      // they are others, and the indexes cannot be checked
-	TextsUnchecked  Texts = "unchecked"    // likewise, and they are not all checked yet
-	TextsInOrder    Texts = "in order"     // likewise, and this makes no difference
-	TextsOutOfOrder Texts = "out of order" // readers may miss rows
+	TextsAlike      Texts = ""             // the collation versions match those that built the indexes
+	TextsUnknown    Texts = "unknown"      // they differ, and the indexes cannot be checked
+	TextsUnchecked  Texts = "unchecked"    // they differ, and the check has not finished
+	TextsInOrder    Texts = "in order"     // they differ, but all indexes are in order
+	TextsOutOfOrder Texts = "out of order" // they differ, and queries may miss rows
 )
 
-// MissesRows reports whether readers may miss rows.
+// MissesRows reports whether queries may miss rows.
 func (t Texts) MissesRows() bool { return t == TextsUnchecked || t == TextsOutOfOrder }
 
-// Task is a task of the agent as Status.Task has it. These are the ones that operators see as the state of a node.
+// Task is an agent task, as in Status.Task. Those declared here are shown to operators as the state of a node.
 type Task string
 
-// The tasks that are a state.
+// The tasks that are shown as a node's state.
 const (
 	TaskInit         Task = "init"
 	TaskPrepare      Task = "prepare"

@@ -104,7 +104,7 @@ func (l *transcript) apply(d *datadriven.TestData) string {
 		c.SetLease = &SetLease{LeaseMS: int64(a.num("ms", 2000)), Was: int64(a.num("was", 0)), Rule: RuleID(a.text("rule", ""))}
 	case "pause":
 		c.Pause = &Pause{Paused: a.text("on", "yes") == "yes"}
-	case "add", "remove": // the order of an operator
+	case "add", "remove": // an operator's request
 		c.OrderName = &NameOrder{Name: NodeName(a.text("name", "")), Out: what == "remove"}
 	case "nothing":
 	default:

@@ -248,7 +248,7 @@ func (l *transcript) writes(d *datadriven.TestData) string {
 			v.Space.Free = uint64(l.num(a)) * mb
 		case "data": // as much is free on a device of its own for the data
 			v.Space.DataSize, v.Space.DataFree = 10000*mb, uint64(l.num(a))*mb
-		case "refused": // for want of room
+		case "refused": // for lack of disk space
 			was = RoomNone
 		case "k":
 			v.K = int(l.num(a))
@@ -294,7 +294,7 @@ func (l *transcript) writes(d *datadriven.TestData) string {
 	return text
 }
 
-// follower reads how much room a member of Set has, or what is wrong with it.
+// follower reads how much free space a member of Set has, or what is wrong with it.
 func (l *transcript) follower(all map[string]*OtherMember, a datadriven.CmdArg) {
 	switch o := all[a.Key]; firstValue(a) {
 	case "gone":

@@ -9,24 +9,25 @@ import (
 	"time"
 )
 
-// This file is for another major version of Postgres (PROTOCOL 20). The upgrade takes place inside an election: nobody serves, and every
-// node is fenced and has told what it has. The old primary upgrades its data, and a second node takes them over. Only then Elect begins an
-// epoch with them. Whatever goes wrong before ends in an ordinary election, among nodes that have all data of the old version.
+// Major version upgrades (PROTOCOL 20). An upgrade runs inside an election: no node serves, and every node is fenced
+// and has reported its position. The old primary runs pg_upgrade, and a second node receives the result. Only then does
+// Elect begin an epoch with it. Any earlier failure ends in an ordinary election among nodes that have all data of the
+// old version.
 
-// Upgraded is a data directory that pg_upgrade has made. It lies beside the old one until an epoch begins with it.
+// Upgraded is a data directory created by pg_upgrade. It stays beside the old one until an epoch begins with it.
 type Upgraded struct {
 	System SystemID `json:"system,string"`
 	Major  int      `json:"major"`
 	End    Position `json:"end"`
 }
 
-// UpgradedData are the data with which an epoch begins. All nodes that have reported them have them.
+// UpgradedData is the upgraded data with which an epoch begins. Every node that has reported it has it.
 type UpgradedData struct {
 	Upgraded
 	Keeper Incarnation `json:"keeper,omitempty"` // keeps the old data; zero: nobody does
 }
 
-// WayBack is the data from before the last upgrade, until an operator lets them go.
+// WayBack is the data kept to roll back the last upgrade, until `pgquorum upgrade --finish`.
 type WayBack struct {
 	Keeper  Incarnation `json:"keeper"`
 	System  SystemID    `json:"system,string"`
@@ -37,7 +38,8 @@ type WayBack struct {
 	At      int64       `json:"at,omitempty"` // as in Command
 }
 
-// UpgradeOrder is the leader's order to a fenced node: to upgrade its data, or to take over what another node has made.
+// UpgradeOrder is the raft leader's request to a fenced node: upgrade its data, or receive another node's upgraded
+// data.
 type UpgradeOrder struct {
 	Election uint64      `json:"election"`
 	From     Incarnation `json:"from,omitempty"` // zero: the node's own data
@@ -46,7 +48,7 @@ type UpgradeOrder struct {
 const (
 	// UpgradeReports is how long an upgrade waits for the reports of the other nodes.
 	UpgradeReports = 5 * time.Second
-	// UpgradeSilence is for how long a node that has work to do in an upgrade may say nothing.
+	// UpgradeSilence is how long a node that takes part in an upgrade may send no status.
 	UpgradeSilence = 5 * time.Second
 	// UpgradeLimit is how long a step of an upgrade may take. With few tables it takes seconds.
 	UpgradeLimit = 10 * time.Minute
@@ -61,10 +63,10 @@ func (s *State) Outdated(d DiskKind, system SystemID) bool {
 	return s.OtherSystem(d, system) && slices.Contains(s.Replaced, system)
 }
 
-// Keeps reports whether a node keeps the data from before the last upgrade.
+// Keeps reports whether a node keeps the data for a rollback of the last upgrade.
 func (s *State) Keeps(inc Incarnation) bool { return s.WayBack != nil && s.WayBack.Keeper == inc }
 
-// FreeTimeline is one that no epoch has, and that none will get: the data of an upgrade begin on it.
+// FreeTimeline returns a timeline that no epoch has or will get. Upgraded data begins on it.
 func (s *State) FreeTimeline(seen Timeline) Timeline { return s.nextTimeline(max(s.HighestTL, seen)) }
 
 // reportOf is the report of a node; nil: there is none.
@@ -76,8 +78,8 @@ func (c *Elect) reportOf(inc Incarnation) *Report {
 	return &c.Reports[i]
 }
 
-// electUpgraded begins an epoch with upgraded data. Two nodes have them, and all others that may have acknowledged commits have all of
-// the old ones.
+// electUpgraded begins an epoch with upgraded data. Two nodes have it, and every other node that may have acknowledged
+// commits has all of the old data.
 func (s *State) electUpgraded(index uint64, at int64, c Elect) (string, error) {
 	best, err := s.checkReports(c)
 	if err != nil {
@@ -122,7 +124,7 @@ func (s *State) electUpgraded(index uint64, at int64, c Elect) (string, error) {
 	return d, nil
 }
 
-// electRollback begins an epoch with the data from before the last upgrade. What was written since is given up.
+// electRollback begins an epoch with the data from before the last upgrade. Everything written since is lost.
 func (s *State) electRollback(index uint64, at int64, c Elect) (string, error) {
 	covered := c
 	covered.Forced = true
@@ -151,7 +153,7 @@ func (s *State) electRollback(index uint64, at int64, c Elect) (string, error) {
 	return d, nil
 }
 
-// beginRootEpoch begins an epoch with other data than the last one had. They end at end, and the nodes of d have them.
+// beginRootEpoch begins an epoch on data of another system identifier. Its WAL ends at end, and the nodes of d have it.
 func (s *State) beginRootEpoch(index uint64, at int64, c Elect, end Position, d Durability) (*EpochRecord, error) {
 	next, err := s.assignTimeline(append(slices.Clone(c.Reports), Report{HighestTL: end.Timeline}))
 	if err != nil {
@@ -169,7 +171,7 @@ func (s *State) beginRootEpoch(index uint64, at int64, c Elect, end Position, d 
 	return &s.Epochs[len(s.Epochs)-1], nil
 }
 
-// replaceSystem puts the data of another system in force. Nodes that have those of the present one will copy the new ones.
+// replaceSystem switches the cluster to another system identifier. Nodes that have the current one will be cloned.
 func (s *State) replaceSystem(system SystemID) {
 	s.Replaced = append(slices.DeleteFunc(slices.Clone(s.Replaced), func(o SystemID) bool { return o == system }), s.System)
 	if n := len(s.Replaced) - replacedMax; n > 0 {
@@ -178,7 +180,7 @@ func (s *State) replaceSystem(system SystemID) {
 	s.System = system
 }
 
-// applyFinishUpgrade lets the data from before an upgrade go.
+// applyFinishUpgrade releases the data that is kept for a rollback.
 func (s *State) applyFinishUpgrade(index uint64, c FinishUpgrade) (string, error) {
 	if s.WayBack == nil || s.WayBack.Next != c.System {
 		return "", fmt.Errorf("no data are kept from before that upgrade")
@@ -189,7 +191,7 @@ func (s *State) applyFinishUpgrade(index uint64, c FinishUpgrade) (string, error
 	return d, nil
 }
 
-// validReport is the report of a node, if there is one that counts.
+// validReport returns a node's report if it is valid, else nil.
 func (t *Tally) validReport(inc Incarnation) *TimedReport {
 	i := slices.IndexFunc(t.Reports, func(r TimedReport) bool { return r.Inc == inc && t.isValid(&r) })
 	if i < 0 {
@@ -198,14 +200,15 @@ func (t *Tally) validReport(inc Incarnation) *TimedReport {
 	return &t.Reports[i]
 }
 
-// isResponsive reports whether a node is there to carry out an order.
+// isResponsive reports whether a node is available for an upgrade request.
 func (t *Tally) isResponsive(inc Incarnation) bool {
 	p := t.peer(inc)
 	return p != nil && p.Linked && (t.PhaseAge < UpgradeSilence || p.Status != nil && p.StatusAge < UpgradeSilence && !p.Status.Leaving)
 }
 
-// survivesUpgrade reports whether a node is still there in the election of an upgrade. If a lost node won, another election would follow.
-// That one could not end, because the old primary no longer knows its position by then (PROTOCOL 20.5).
+// survivesUpgrade reports whether a node is still responsive in the election of an upgrade. If a lost node won, another
+// election would follow and could not end, because the old primary no longer knows its position by then (PROTOCOL
+// 20.5).
 func (t *Tally) survivesUpgrade(inc Incarnation) bool {
 	return t.State.Election.Cause == CauseUpgrade && t.isResponsive(inc)
 }
@@ -241,7 +244,8 @@ func (t *Tally) upgrade() LeaderOutcome {
 	if len(others) == 0 || slices.ContainsFunc(others, func(r *TimedReport) bool { return !t.isResponsive(r.Inc) }) {
 		return LeaderOutcome{}
 	}
-	// The order must not change during the election. A keeper that was told to take over would share its files with the new data.
+	// The sort order must not change during the election: a keeper that was told to receive the upgrade would share its
+	// files with the new data.
 	slices.SortFunc(others, func(a, b *TimedReport) int {
 		return cmp.Or(trueFirst(a.Upgraded != nil, b.Upgraded != nil), cmp.Compare(b.Priority, a.Priority), cmp.Compare(a.Inc, b.Inc))
 	})
@@ -261,7 +265,7 @@ func (t *Tally) upgrade() LeaderOutcome {
 	u := UpgradedData{Upgraded: *mine.Upgraded}
 	if len(others) > 1 {
 		u.Keeper = others[len(others)-1].Inc
-		if !t.peer(u.Keeper).hasFreshStatus() { // the two others are about to give the old data up
+		if !t.peer(u.Keeper).hasFreshStatus() { // the two others are about to discard the old data
 			return wait(fmt.Sprintf("waiting to hear from %s, which is to keep the old data", t.State.NameOf(u.Keeper)))
 		}
 	}
@@ -270,7 +274,7 @@ func (t *Tally) upgrade() LeaderOutcome {
 	return o
 }
 
-// undoing reports whether the open election is to go back to the data from before an upgrade. It does not wait for ever.
+// undoing reports whether the open election is to roll back an upgrade. The wait for the keeper is bounded.
 func (t *Tally) undoing() bool {
 	return (t.State.Election.Cause == CauseUndo || t.Undo) && t.State.WayBack != nil && (t.PhaseAge < undoWait || t.mayUndo())
 }

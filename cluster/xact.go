@@ -8,20 +8,21 @@ import (
 	"strings"
 )
 
-// MessagePrefix is the prefix of the messages by which transactions are found again.
+// MessagePrefix is the prefix of the logical decoding messages that identify transactions in the WAL.
 const MessagePrefix = "pgquorum"
 
 // TransactionSQL is what an application runs in a transaction to get its id (PROTOCOL 17.1).
 const TransactionSQL = "SELECT pg_logical_emit_message(true, '" + MessagePrefix + "', t) || '-' || t FROM concat(pg_current_xact_id(), '-', gen_random_uuid()) t"
 
-// uuidLength is that of a UUID in text. Nobody can guess one, so that only those ask about a transaction who know it.
+// uuidLength is the length of a UUID as a string. A UUID cannot be guessed, so only a client that knows the transaction
+// can ask about it.
 const uuidLength = 36
 
 // TransactionID names a transaction by a message that it wrote into the WAL (PROTOCOL 17.1), as in
 // 0/1517210-725-ab5d9044-1bdf-4202-896f-75e68e777938.
 type TransactionID struct {
 	End  LSN    // where the message ends
-	XID  uint64 // of Postgres, which hands it out again if the WAL that tells of it is lost
+	XID  uint64 // Postgres reuses it if the WAL that mentions it is lost
 	Text string // of the message: XID and a UUID
 }
 
@@ -39,11 +40,11 @@ func ParseTransactionID(id string) (TransactionID, error) {
 	return t, nil
 }
 
-// Fate is what has become of a transaction.
+// Fate is the outcome of a transaction: committed, not committed, or unknown.
 type Fate struct {
 	Known     bool
 	Committed bool
-	Why       string // not known
+	Why       string // why it is unknown
 }
 
 func (f Fate) String() string {

@@ -9,8 +9,9 @@ import (
 	"sync"
 )
 
-// Limit holds the open connections of one port. An honest client needs milliseconds, so the oldest connections are idle. To block the
-// port, an attacker has to open new connections faster than honest clients finish, and from many addresses.
+// Limit tracks the open connections of one port. A legitimate client needs milliseconds, so the oldest connections are
+// idle. To block the port, an attacker must open connections faster than legitimate clients finish, and from many
+// addresses.
 type Limit struct {
 	max  int
 	mu   sync.Mutex
@@ -45,7 +46,7 @@ func (l *Limit) Add(c net.Conn) (closed bool) {
 	return closed
 }
 
-// Remove counts c no more. It reports whether c was still counted.
+// Remove stops counting c. It reports whether c was still counted.
 func (l *Limit) Remove(c net.Conn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package connlimit bounds how many connections a port holds. At the limit a new connection closes an old one, of the address that has
-// the most. So idle connections keep nobody out, and a single stranger closes only his own.
+// Package connlimit bounds the number of connections on a port. At the limit, a new connection evicts the oldest one of
+// the address that has the most. So idle connections lock nobody out, and a flooding client only evicts its own.
 package connlimit

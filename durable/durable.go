@@ -16,7 +16,7 @@ import (
 // tempSuffix marks a file that was not finished.
 const tempSuffix = ".tmp"
 
-// fileMode is that of all our files: other users have no business there.
+// fileMode keeps our files private to their owner.
 const fileMode = 0o600
 
 // WriteFile replaces the content of path. Readers see the old content or the new one, also after a crash.
@@ -47,8 +47,8 @@ func writeSynced(path string, data []byte) error {
 	return errors.Join(err, f.Close())
 }
 
-// Rewrite is WriteFile for a small file that a node has to write on a full disk too. The content from before stays beside it, and the next
-// write takes its room.
+// Rewrite is WriteFile for a small file that must be writable on a full disk. The previous content stays beside it, and
+// the next write reuses its blocks.
 func Rewrite(path string, data []byte) error {
 	err := writeAndExchange(path, tempSuffix, data, (*os.File).Sync)
 	if err == nil {
@@ -66,7 +66,7 @@ func Replace(path string, data []byte) error {
 	return writeAndExchange(path, ".new", data, func(*os.File) error { return nil })
 }
 
-// writeAndExchange writes the file beside path, and has the two change places.
+// writeAndExchange writes a sibling of path and exchanges the two atomically.
 func writeAndExchange(path, suffix string, data []byte, sync func(*os.File) error) error {
 	other := path + suffix
 	if err := overwrite(other, data, sync); err != nil {
@@ -80,11 +80,11 @@ func writeAndExchange(path, suffix string, data []byte, sync func(*os.File) erro
 	if err := os.Rename(other, path); err != nil || !first { // some file systems cannot exchange files
 		return err
 	}
-	_ = overwrite(other, data, sync) // so that the next write has room
+	_ = overwrite(other, data, sync) // allocate the blocks for the next write
 	return nil
 }
 
-// overwrite uses the blocks that the file has.
+// overwrite writes in place, reusing the file's blocks.
 func overwrite(path string, data []byte, sync func(*os.File) error) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, fileMode)
 	if err != nil {
@@ -111,7 +111,7 @@ func Rename(from, to string) error {
 	return err
 }
 
-// Move renames a file, or copies it if its new place is on another volume.
+// Move renames a file, or copies it if the target is on another file system.
 func Move(from, to string) error {
 	if err := os.Rename(from, to); !errors.Is(err, unix.EXDEV) {
 		return err
@@ -190,7 +190,7 @@ func Mkdir(path string, perm os.FileMode) error {
 	return SyncDir(filepath.Dir(path))
 }
 
-// SyncDir makes the names in a directory durable.
+// SyncDir fsyncs a directory, which makes its entries durable.
 func SyncDir(path string) error {
 	d, err := os.Open(path)
 	if err != nil {
@@ -202,7 +202,7 @@ func SyncDir(path string) error {
 	return nil
 }
 
-// SyncVolume makes everything durable on the volume of a directory.
+// SyncVolume syncs the whole file system that holds a directory.
 func SyncVolume(path string) error {
 	d, err := os.Open(path)
 	if err != nil {

@@ -80,8 +80,8 @@ func TestReplace(t *testing.T) {
 	}
 }
 
-// TestNoNewFile: from the second write on, Rewrite and Replace take the room of the two files that are there, so that they need none on a
-// full disk. TestContractFullDisk shows it on one.
+// TestNoNewFile: from the second write on, Rewrite and Replace reuse the blocks of their two files, so that they need
+// no free space on a full disk. TestContractFullDisk shows it on one.
 func TestNoNewFile(t *testing.T) {
 	for name, write := range map[string]func(string, []byte) error{tempSuffix: Rewrite, ".new": Replace} {
 		path := filepath.Join(t.TempDir(), "f")

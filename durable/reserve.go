@@ -11,7 +11,7 @@ import (
 	"syscall"
 )
 
-// Unfinished is the name under which WriteFile and Reserve make a file. After a crash it may be left.
+// Unfinished returns the temporary name that WriteFile and Reserve use for path. A crash may leave it behind.
 func Unfinished(path string) string { return path + tempSuffix }
 
 const (
@@ -19,8 +19,7 @@ const (
 	fallocateAttempts = 100     // fallocate on tmpfs gives up at any signal, and the Go runtime sends some
 )
 
-// Reserve makes a file that takes up size bytes of its device, so that deleting it gives them back: whole, and on disk
-// when this returns nil, or not at all.
+// Reserve atomically and durably creates a file that occupies size bytes of disk space, so that deleting it frees them.
 func Reserve(ctx context.Context, path string, size int64) error {
 	if err := reserve(ctx, path, size, allocate); err != nil {
 		return fmt.Errorf("reserve %d bytes as %s: %w", size, path, err)

@@ -40,7 +40,7 @@ func TestReserve(t *testing.T) {
 	}
 }
 
-// TestReserveLeavesNothing: one that does not fit, or is given up, takes no room.
+// TestReserveLeavesNothing: one that does not fit, or is given up, uses no disk space.
 func TestReserveLeavesNothing(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()

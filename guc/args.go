@@ -15,14 +15,13 @@ type Option struct {
 	Form    string // as it was written, for messages
 	letter  byte   // 0: it is no option; --name=value is -c name=value
 	value   string // what follows the letter
-	Setting        // what the option sets; no name: nothing that matters here
+	Setting        // what the option sets; no Name: nothing relevant here
 }
 
-// optString are the options that the server takes, with a colon after those that need a value; the union of all versions
-// that we support.
+// optString is the server's getopt string, as the union of all supported versions.
 const optString = "B:bc:C:D:d:EeFf:h:ijk:lN:nOPp:r:S:sTt:v:W:-:"
 
-// optionSettings has the settings behind the letters, where one matters.
+// optionSettings maps option letters to the settings that they stand for, where relevant.
 var optionSettings = map[byte]string{
 	'B': "shared_buffers", 'D': "data_directory", 'h': "listen_addresses", 'k': "unix_socket_directories",
 	'N': "max_connections", 'p': "port", 'S': "work_mem", 'W': "post_auth_delay",
@@ -78,7 +77,7 @@ func (o Option) Words() []string {
 	return words
 }
 
-// Refused says why a member of a cluster cannot be started with an option, and the way out; empty: it can.
+// Refused returns why a cluster member cannot start with this option, and the fix. why is "" if it can.
 func (o Option) Refused() (why, fix string) {
 	switch {
 	case o.letter == 0:

@@ -9,11 +9,11 @@ import (
 
 // Managed is a setting that failover depends on.
 type Managed struct {
-	Name string // a * at the end stands for any ending
-	// InFiles says that the user's configuration files may set it. All others are set by a file of ours, which wins.
+	Name string // a trailing * is a wildcard
+	// InFiles is true if the user's configuration files may set it. All others are overridden by a generated file.
 	InFiles bool
-	// Allow says which values the command line may give; nil: none. A value there wins over every file for as long as the
-	// server runs, so what pgquorum changes meanwhile may not be there at all.
+	// Allow reports whether the command line may set this value; nil allows none. The command line overrides every file
+	// until restart, so a setting that pgquorum changes at run time must not be there at all.
 	Allow    func(value string) bool
 	why, Fix string // why the command line is refused, and the way out
 }
@@ -30,7 +30,7 @@ const (
 	fixSwitch       = "remove it; pgquorum switchover changes the primary"
 )
 
-// ReadOnly is how a primary refuses new writes (PROTOCOL 12.11).
+// ReadOnly is the setting with which a primary refuses new writes (PROTOCOL 12.11).
 const ReadOnly = "default_transaction_read_only"
 
 // Table has every managed setting, in alphabetical order (PROTOCOL 12.1, 12.2).
@@ -62,10 +62,11 @@ var Table = []Managed{
 	{Name: "wal_retrieve_retry_interval", InFiles: true, why: whyPinned, Fix: "set it in postgresql.conf instead; it applies on a primary"},
 }
 
-// locationSettings say where the user's files are. The server's command line has ours instead.
+// locationSettings point to the user's files. The server's command line has ours instead.
 var locationSettings = []string{"config_file", "data_directory", "ident_file"}
 
-// IsManaged says whether the value of a setting is always ours, so that the user's is taken out of postgresql.auto.conf.
+// IsManaged reports whether pgquorum always owns a setting, so that the user's value is removed from
+// postgresql.auto.conf.
 func IsManaged(name string) bool {
 	m, ok := findManaged(name)
 	return ok && !m.InFiles || slices.Contains(locationSettings, name)
@@ -87,7 +88,7 @@ func findManaged(name string) (Managed, bool) {
 	return Managed{}, false
 }
 
-// On says whether Postgres reads a value as true: it takes the beginnings of words too.
+// On reports whether Postgres parses a value as true. Postgres also accepts prefixes.
 func On(v string) bool {
 	v = strings.ToLower(v)
 	return v != "" && (strings.HasPrefix("true", v) || strings.HasPrefix("yes", v)) || v == "on" || v == "1"

@@ -27,7 +27,7 @@ var timeUnits = map[string]time.Duration{
 	"us": time.Microsecond, "ms": time.Millisecond, "s": time.Second, "min": time.Minute, "h": time.Hour, "d": 24 * time.Hour,
 }
 
-// Duration reads a setting of time. base is the unit of a bare number, to which Postgres rounds.
+// Duration parses a time setting. base is the unit of a bare number, to which Postgres rounds.
 func Duration(value string, base time.Duration) (d time.Duration, ok bool) {
 	if n, ok := Int(value); ok {
 		return time.Duration(n) * base, true

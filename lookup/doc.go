@@ -1,4 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package lookup dials a name again and again, each time with a short limit, and gets through although the name servers need longer.
+// Package lookup dials a host name repeatedly with a short timeout, and still connects when DNS is slower than that
+// timeout.
 package lookup

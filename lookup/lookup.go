@@ -9,19 +9,19 @@ import (
 	"time"
 )
 
-// slowLookupTimeout is enough for a resolver to give up a dead name server, and to ask the next one.
+// slowLookupTimeout is enough for the resolver to time out on a dead DNS server and try the next.
 const slowLookupTimeout = 30 * time.Second
 
 // Dialer is for one goroutine that dials one peer. The zero value is ready.
 //
-// A longer limit for each dial would not do. Docker passes the name of a stopped container on to name servers that may never answer,
-// and the container must be found at once when it is back.
+// A longer dial timeout would not do. Docker forwards the name of a stopped container to DNS servers that may never
+// answer, and the container must be found at once when it is back.
 type Dialer struct {
-	slow chan []string // the answer of a patient look-up; nil: none was begun
-	host string        // for which that is
+	slow chan []string // result of the background lookup; nil: none is running
+	host string        // the host that it resolves
 }
 
-// Dial connects to an address with TCP. If the name is not found in time, a patient look-up begins, and a later call uses its answer.
+// Dial connects to a TCP address. If DNS times out, it starts a background lookup whose result a later call uses.
 func (d *Dialer) Dial(ctx context.Context, address string, limit time.Duration) (net.Conn, error) {
 	quick := net.Dialer{Timeout: limit}
 	c, err := quick.DialContext(ctx, "tcp", address)
@@ -29,14 +29,14 @@ func (d *Dialer) Dial(ctx context.Context, address string, limit time.Duration) 
 		d.slow = nil
 		return c, err
 	}
-	host, port, _ := net.SplitHostPort(address) // the dial has read it
+	host, port, _ := net.SplitHostPort(address) // the dial has validated it
 	if d.slow == nil {
 		slow := make(chan []string, 1)
 		d.slow, d.host = slow, host
 		go func() {
 			ctx, cancel := context.WithTimeout(ctx, slowLookupTimeout)
 			defer cancel()
-			found, _ := net.DefaultResolver.LookupHost(ctx, host) // the next dial tells what is wrong
+			found, _ := net.DefaultResolver.LookupHost(ctx, host) // the next dial reports the error
 			slow <- found
 		}()
 	}

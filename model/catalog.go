@@ -76,7 +76,7 @@ func withEvidence(w *World) { w.Name, w.Evidence, w.Epochs = "evidence", true, 2
 
 func withRollback(w *World) { w.Name, w.Rollbacks, w.Crashes, w.Epochs = "volume set back", 1, 2, 2 }
 
-// Mutants are those that must yield a story.
+// Mutants are those that must yield a counterexample.
 func Mutants() []Row {
 	i1, i2, i5, all := violationSet(brokenI1), violationSet(brokenI2), violationSet(brokenI5), set(0)
 	lost, mixed := violationSet(brokenI1, brokenI5), violationSet(brokenI1, brokenI12)

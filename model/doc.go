@@ -18,14 +18,15 @@
 //   - An election may begin at any time, any of the best nodes may win it, and members may change at any time.
 //   - Clients learn of a commit as early as possible.
 //
-// For example, take the mutant NoLeaseWait, a leader that does not wait for the old lease. The search finds this story:
-// an election begins; B and C apply that entry and report; one of them is elected, while A, which has not applied the entry
-// yet, still serves under its lease. That breaks I2. With the wait, the same search ends without a violation.
+// For example, take the mutant NoLeaseWait, a leader that does not wait for the old lease. The search finds this
+// counterexample: an election begins; B and C apply that entry and report; one of them is elected, while A, which has
+// not applied the entry yet, still serves under its lease. That breaks I2. With the wait, the same search ends without
+// a violation.
 //
-// Start with state.go, a cluster at one moment. step.go has the actions, with postgres.go, election.go and change.go.
-// check.go has the invariants of PROTOCOL 13 that are about states. I7, I8 and I10 are about files and records, which the
-// model does not have; I9 is about progress, which the simulation checks. explore.go is the search. It is breadth first, so
-// that the story of a violation is as short as possible. symmetry.go makes one state of those that differ only in the names
-// of nodes. mutants.go lists the guards that can be taken away, here and never in the product; each must yield a story.
-// docs/model.md has the figures.
+// Start with state.go, a cluster at one moment. step.go has the actions, with lease.go, postgres.go, election.go and
+// membership.go. invariants.go has the invariants of PROTOCOL 13 that are about states. I7, I8 and I10 are about files
+// and records, which the model does not have; I9 is about progress, which the simulation checks. explore.go is the
+// search. It is breadth first, so that a counterexample is as short as possible; trace.go prints it. normalise.go and
+// symmetry.go merge equivalent states. catalog.go lists the guards that can be removed, here and never in the product;
+// each must yield a counterexample. docs/model.md has the figures.
 package model

@@ -58,7 +58,7 @@ func (m *Model) elections(s *state) {
 	}
 }
 
-// electingState is the state with the open election that can be ended. That is the newest state.
+// electingState returns the state whose open election can be ended: the newest one.
 func (m *Model) electingState(s *state) (uint16, bool) {
 	if m.cache.states[s.head()].phase == cluster.PhaseElecting {
 		return s.head(), true

@@ -99,7 +99,7 @@ type step struct {
 	action action
 }
 
-// explorer is a breadth-first search. So the first violation that it finds has the shortest story.
+// explorer is a breadth-first search. So the first violation that it finds has the shortest trace.
 type explorer struct {
 	m       *Model
 	known   *visitedSet
@@ -165,7 +165,7 @@ func (x *explorer) visit(a action, s *state) {
 	}
 }
 
-// buildTrace writes the story of a state: it repeats the shortest way there, and says each step in words.
+// buildTrace replays the shortest path to a state and describes each step.
 func (x *explorer) buildTrace(n uint32) {
 	var way []action
 	for ; n != 0; n = x.steps[n].parent {

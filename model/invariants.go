@@ -100,7 +100,7 @@ func (m *Model) checkElect(s *state, old *cachedState, mask int, o outcome) {
 			continue
 		}
 		known |= s.id(i).set()
-		alone = alone || s.id(i).inc() == old.state.Primary() // the old primary's report suffices (decision 0004); I1 checks that
+		alone = alone || s.id(i).inc() == old.state.Primary() // the old primary's report suffices (5.3.b); I1 checks that
 		if n.repN > n.n || n.repN > 0 && n.wal[n.repN-1].timeline() != n.repTL {
 			m.fail(s, brokenI13)
 		}
@@ -130,8 +130,8 @@ func (m *Model) checkElect(s *state, old *cachedState, mask int, o outcome) {
 	}
 }
 
-// afterAction runs after every action. It tells clients what they may know now, checks the invariants, and brings the state into
-// a form in which equal states are the same bytes.
+// afterAction runs after every action. It records what clients may know now, checks the invariants, and normalises the
+// state, so that equal states have equal bytes.
 func (m *Model) afterAction(was, s *state) {
 	holders, serving := 0, 0
 	for i := range m.Nodes {

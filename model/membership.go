@@ -187,8 +187,8 @@ func (m *Model) confirm(s *state, i int) bool {
 	return m.propose(s, applyKey{kind: uint8(doConfirm), a: uint8(s.id(i)), b: uint8(v.config)}, cluster.Command{ConfirmVoters: &c}, 0)
 }
 
-// rollback sets node i's volume back to a copy from the time when the cluster was formed. The copy has the first record, the
-// first boot and no promise. So the next boot gets a number that was registered already (1.13).
+// rollback restores node i's volume from a snapshot taken at bootstrap. The copy has the first record, the first boot
+// and no promise. So the next boot gets a number that was registered already (1.13).
 func (m *Model) rollback(s *state, i int) bool {
 	n := &s.nodes[i]
 	if n.boot < 2 && !m.SameBoot || n.boot > rolledBackBit || n.n < 2 {

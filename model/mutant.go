@@ -11,7 +11,7 @@ import (
 // Mutant is a model with one guard taken away. The product keeps all its guards.
 type Mutant uint8
 
-// The mutants. mutants.go says for each which rule it breaks, and in which world the search finds it.
+// The mutants. catalog.go lists the rule that each breaks, and the world in which the search finds it.
 const (
 	Sound Mutant = iota
 	ByLSNAlone

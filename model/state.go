@@ -82,7 +82,7 @@ type node struct {
 	pg            uint8
 	gate          uint8 // clients are let in
 	upstream      uint8 // the upstream in its upstream file: a container's number + 1; zero: the file is parked
-	upstreamEpoch uint8 // the epoch for which the file was ordered
+	upstreamEpoch uint8 // the epoch for which that upstream was set
 	n             uint8 // durable: how many records are on disk
 	floorTL       uint8 // durable (8.4)
 	floorN        uint8 // durable
@@ -147,11 +147,11 @@ type budget struct{ crashes, writes, changes, reverts, wipes, conf, rollbacks ui
 
 // state is a whole cluster at one moment.
 type state struct {
-	chain      [maxChain]uint16 // the replicated states from the oldest that a node still has to the newest, as pages of the book
+	chain      [maxChain]uint16 // the replicated states that some node still has, oldest first, as numbers in the stateCache
 	length     uint8            // of chain
-	ackN       uint8            // how many records of must were acknowledged
-	observedN  uint8            // how many records must has
-	electedN   uint8            // how many records best has
+	ackN       uint8            // how many records of observed were acknowledged
+	observedN  uint8            // the length of observed
+	electedN   uint8            // the length of electedWAL
 	observed   [maxWAL]record   // the records that clients know
 	electedWAL [maxWAL]record   // the WAL of the last elected primary at its election
 	left       budget

@@ -9,8 +9,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// stateCache gives each replicated state a number, and remembers what the product's functions said about it. Every state in it was
-// made by cluster.Genesis, cluster.Apply or cluster.ApplyConf, or by a mutant from their result.
+// stateCache numbers each replicated state and memoises the results of the product's functions on it. Every state in it
+// comes from cluster.Genesis, cluster.Apply or cluster.ApplyConf, or from a mutant's change of their result.
 type stateCache struct {
 	states  []cachedState
 	numbers map[string]uint16
@@ -18,10 +18,10 @@ type stateCache struct {
 	elected map[electKey][]outcome
 	granted map[[2]uint64]bool
 	fits    map[[2]uint64]cluster.Fit
-	calls   int // how often the product was asked, because the answer was not known yet
+	calls   int // calls of the product, that is, cache misses
 }
 
-// cachedState is a replicated state, with those of its facts at hand that the actions need often.
+// cachedState is a replicated state with the derived values that actions need often.
 type cachedState struct {
 	state       *cluster.State
 	phase       cluster.Phase
@@ -32,7 +32,7 @@ type cachedState struct {
 	election    uint8 // the epoch of the open election
 	members     set
 	voters      set
-	quarantined set // quarantined
+	quarantined set // members that are quarantined
 	config      uint64
 	confirmed   bool // the voters are confirmed
 	set         set
@@ -41,7 +41,7 @@ type cachedState struct {
 	listK       uint8                     // how many of them must acknowledge
 	target      cluster.Durability        // ListedD
 	pending     bool                      // a change of durability is pending
-	reverting   bool                      // it is being taken back
+	reverting   bool                      // it is being reverted
 	boots       [maxNodes * maxGens]uint8 // the registered boot of each incarnation
 	hashes      []uint64                  // the hash of the state under each renaming
 }
@@ -60,7 +60,7 @@ func newStateCache() *stateCache {
 	}
 }
 
-// intern finds or makes the page of a state. It drops the history, which decides nothing.
+// intern returns the number of a state, adding it if it is new. It drops the history, which decides nothing.
 func (b *stateCache) intern(s *cluster.State) uint16 {
 	s.History = nil
 	key := string(s.Encode())
@@ -167,7 +167,8 @@ func (b *stateCache) attach(n uint16, claim cluster.Position, end uint8) cluster
 	return f
 }
 
-// rolledBackBit marks the boots of a volume that was set back. They have the same numbers as earlier boots, and other random ids.
+// rolledBackBit marks the boots of a volume that was rolled back. They have the same numbers as earlier boots, and
+// other random ids.
 const rolledBackBit = 0x80
 
 // bootOf is a boot in the product's type.
@@ -184,5 +185,5 @@ func (i id) String() string {
 	return string(nodeName(i))
 }
 
-// longWait is longer than any time for which the leader waits for something better.
+// longWait exceeds every wait of the raft leader for a better position.
 const longWait = time.Minute

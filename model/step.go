@@ -136,8 +136,8 @@ func (m *Model) nodeSuccessors(s *state, i int) {
 	one(doConfirm, m.confirm)
 }
 
-// canCommit reports whether raft can commit an entry now: a majority of the newest voters must be up. Each node may apply the
-// entry at any later time. Nodes that are cut off are nodes that apply late.
+// canCommit reports whether raft can commit an entry now: a majority of the newest voters must be up. Each node may
+// apply the entry at any later time. Partitioned nodes are nodes that apply late.
 func (m *Model) canCommit(s *state) bool {
 	v, up := m.newest(s).voters, 0
 	v.each(func(i id) {

@@ -15,7 +15,7 @@ func (m *Model) names(s set) string {
 	return strings.Join(out, ", ")
 }
 
-// describeInitial is the first sentence of a story.
+// describeInitial returns the first line of a trace.
 func (m *Model) describeInitial(s *state) string {
 	p := m.newest(s)
 	text := fmt.Sprintf("%s is the primary of epoch 1 on timeline 1; the set is {%s} with k = %d; voters %s", p.primary, m.names(p.set), p.k, m.names(p.voters))
@@ -31,7 +31,7 @@ func (m *Model) describeInitial(s *state) string {
 	return text + "; everybody streams and holds record 1"
 }
 
-// describeWAL writes a node's WAL: for each timeline the numbers of its records.
+// describeWAL formats a node's WAL: for each timeline the numbers of its records.
 func describeWAL(n *node) string {
 	var b strings.Builder
 	for i := range n.n {
@@ -44,7 +44,7 @@ func describeWAL(n *node) string {
 	return "[" + strings.TrimSpace(b.String()) + "]"
 }
 
-// describeEntry says what a committed entry was. It knows only what the entry changed.
+// describeEntry describes a committed entry, by what it changed.
 func describeEntry(old, p *cachedState) string {
 	switch {
 	case p.phase == cluster.PhaseElecting && old.phase != p.phase:
@@ -63,7 +63,7 @@ func describeEntry(old, p *cachedState) string {
 	return "an entry"
 }
 
-// describeStep says one step in a sentence.
+// describeStep describes one step of a trace.
 func (m *Model) describeStep(was, s *state, a action) string {
 	k, i, b := a.split()
 	who := id(maxNodes*int(s.nodes[i%maxNodes].gen) + i%maxNodes)

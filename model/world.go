@@ -28,7 +28,7 @@ type World struct {
 	Rollbacks int    // how often a volume is set back to an older copy
 	SameBoot  bool   // that copy may have been made in the node's current boot
 	Evidence  bool   // nodes can have evidence of a death
-	Skip      uint32 // kinds of actions that never happen, which makes the search for a known story shorter
+	Skip      uint32 // kinds of actions that never happen, which makes the search for a known counterexample shorter
 }
 
 func (w World) String() string { return w.Name + ": " + w.bounds() }

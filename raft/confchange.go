@@ -87,8 +87,8 @@ func decodeConf(e *raftpb.Entry) (ConfChange, error) {
 	return c, nil
 }
 
-// leavesVoter reports whether raft can carry out c on cs. The library panics where it cannot (a configuration without
-// voters), and a panic on applying would come back at every start.
+// leavesVoter reports whether a voter remains after applying c to cs. Otherwise the library panics, and would again on
+// every restart.
 func (c ConfChange) leavesVoter(cs *raftpb.ConfState) bool {
 	if c.Type == AddVoter {
 		return true

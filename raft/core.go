@@ -29,7 +29,7 @@ type FSM interface {
 	Restore(index uint64, data []byte) error
 }
 
-// Options are what a Core is made of.
+// Options configure a Core.
 type Options struct {
 	ID     uint64 // the incarnation; not 0, 2^64-1 or 2^64-2
 	Store  LogStore
@@ -48,12 +48,12 @@ type Options struct {
 	SendEarly func([]*raftpb.Message)
 }
 
-// Bounds that raft keeps for us.
+// Limits on messages, proposals and the log.
 const (
 	maxMessageBytes     = 1 << 20
 	maxInflight         = 256
 	maxUncommittedBytes = 16 << 20
-	// MaxProposal is the largest command. State is kilobytes (PROTOCOL 2.2), so this is far away.
+	// MaxProposal is the largest command. State is kilobytes (PROTOCOL 2.2), so it is never reached.
 	MaxProposal = 1 << 20
 	// A snapshot that is not acknowledged after this many election timeouts is sent again.
 	snapshotResendTimeouts = 2
@@ -65,7 +65,7 @@ const (
 // ErrTooLarge refuses a proposal above MaxProposal.
 var ErrTooLarge = errors.New("proposal is too large")
 
-// ErrRolledBack ends a member whose log lacks what it has confirmed to the leader.
+// ErrRolledBack stops a member whose log lacks entries that it has acknowledged to the leader.
 var ErrRolledBack = errors.New("this volume was rolled back or copied, or its disk has lost what it had confirmed")
 
 // Core is one member: raft's RawNode, its store and the owner's FSM. It has no goroutine, no clock and no lock.
@@ -156,8 +156,8 @@ func (c *Core) Tick() {
 	}
 }
 
-// resendSnapshots gives up waiting for a snapshot that was lost with its link. Raft sends nothing to a member it
-// believes to be busy with a snapshot, for ever, unless it is told otherwise.
+// resendSnapshots stops waiting for a snapshot that was lost with its link. Unless told, raft never again sends to a
+// member that it believes to be receiving a snapshot.
 func (c *Core) resendSnapshots() {
 	var stuck []uint64
 	c.rn.WithProgress(func(id uint64, _ etcdraft.ProgressType, pr tracker.Progress) {
@@ -178,7 +178,8 @@ func (c *Core) resendSnapshots() {
 	}
 }
 
-// Step takes a message of a peer. An error says that this message was of no use. Only ErrRolledBack is fatal, and Ready returns it too.
+// Step processes a peer's message. An error means that the message was dropped. Only ErrRolledBack is fatal, and Ready
+// returns it too.
 func (c *Core) Step(m *raftpb.Message) error {
 	if c.err != nil {
 		return c.err
@@ -186,7 +187,7 @@ func (c *Core) Step(m *raftpb.Message) error {
 	if m.GetTo() != c.opts.ID {
 		return fmt.Errorf("step raft message: addressed to %016x", m.GetTo())
 	}
-	if m.GetType() == raftpb.MsgHeartbeat { // it speaks of no entry that this member has not confirmed
+	if m.GetType() == raftpb.MsgHeartbeat { // its commit index never exceeds what this member has acknowledged
 		last, err := c.opts.Store.LastIndex()
 		if err == nil && last < m.GetCommit() {
 			err = fmt.Errorf("%w: raft's log ends with entry %d, and entry %d was here", ErrRolledBack, last, m.GetCommit())
@@ -216,8 +217,8 @@ func (c *Core) Propose(data []byte) error {
 	return nil
 }
 
-// ProposeConf hands a change of the configuration to raft. While another change is not applied yet, the leader silently replaces
-// this one by an empty entry. So look at the configuration afterwards, and propose again if need be.
+// ProposeConf hands a change of the configuration to raft. While another change is not applied yet, the leader silently
+// replaces this one by an empty entry. So check the configuration afterwards, and propose again if need be.
 func (c *Core) ProposeConf(change ConfChange) error {
 	if c.err != nil {
 		return c.err
@@ -256,14 +257,14 @@ func (c *Core) TransferLeader(id uint64) {
 	}
 }
 
-// ReportUnreachable says that a message to id was dropped.
+// ReportUnreachable tells raft that a message to id was dropped.
 func (c *Core) ReportUnreachable(id uint64) {
 	if c.err == nil {
 		c.rn.ReportUnreachable(id)
 	}
 }
 
-// SnapshotFailed says that a snapshot did not reach id.
+// SnapshotFailed tells raft that a snapshot did not reach id.
 func (c *Core) SnapshotFailed(id uint64) {
 	if c.err == nil {
 		c.rn.ReportSnapshot(id, etcdraft.SnapshotFailure)
@@ -273,9 +274,9 @@ func (c *Core) SnapshotFailed(id uint64) {
 // HasReady reports whether Ready has something to do.
 func (c *Core) HasReady() bool { return c.err == nil && c.rn.HasReady() }
 
-// Ready carries out one Ready of raft completely: writes, then messages, then applies, then perhaps a snapshot. It
-// returns false when there was nothing to do. An error is fatal: nothing of this Ready may be used, the Core is
-// dead, and the process must exit without writing anything else (PROTOCOL 4.9).
+// Ready processes one raft Ready completely: persist, send, apply, and perhaps snapshot. It returns false if there was
+// nothing to do. An error is fatal: nothing of this Ready may be used, and the process must exit without writing
+// anything else (PROTOCOL 4.9).
 func (c *Core) Ready() (Output, bool, error) {
 	if c.err != nil {
 		return Output{}, false, c.err

@@ -8,15 +8,15 @@
 //
 //   - core.go: Core, one raft member without goroutine, clock or network. Core.Ready carries out one Ready of the
 //     library completely: persist, then hand out messages, then apply. The simulator runs this very code.
-//   - store.go: LogStore, what Core needs from a disk, and MemStore. walstore.go: the real one, on etcd's WAL plus
-//     small snapshot files (snapfile.go). walread.go mends what that WAL gets wrong when it is read.
+//   - logstore.go: LogStore, what Core needs from a disk, and MemStore. walstore.go: the real one, on etcd's WAL plus
+//     small snapshot files (snapfile.go). walread.go corrects what that WAL gets wrong when it is read.
 //   - node.go: Node, the loop around Core in the container: 50 ms ticks, its own or given, bounded queues, immediate handling.
 //   - storetest/: what a LogStore promises across a crash, for every store; powerloss_test.go cuts the power at every
 //     write of the real one.
 //   - wire.go: how a raft message is framed for a peer; transport/ carries the frames.
 //   - fsm/: the FSM of the product, which applies commands to a cluster.State.
 //
-// What was decided here and why:
+// Design choices:
 //
 //   - Raft starts from a snapshot at index 1, term 1 that every founding node writes for itself (CreateGenesis), not
 //     from bootstrap entries: what is in it is the same bytes everywhere by PROTOCOL 9.2. A node that joins later

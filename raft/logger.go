@@ -11,8 +11,8 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// raftLogger gives raft's own messages to slog. What raft calls info happens at every election and is debug to us:
-// the loop logs changes of leadership itself, once.
+// raftLogger adapts etcd raft's logger to slog. Its info level is noisy at every election and becomes debug: the loop
+// logs leadership changes itself.
 type raftLogger struct{ l *slog.Logger }
 
 func (r raftLogger) log(level slog.Level, text func() string) {

@@ -17,7 +17,7 @@ type Sender interface {
 	Send(to uint64, m *raftpb.Message) bool
 }
 
-// NodeOptions are what a Node is made of.
+// NodeOptions configure a Node.
 type NodeOptions struct {
 	Core   Options // SendEarly is set by the Node
 	Sender Sender
@@ -106,8 +106,8 @@ func (n *Node) Step(m *raftpb.Message) bool {
 	}
 }
 
-// Propose queues a command. Nothing is promised by a nil error: without a leader, or when leadership changes, the
-// command is lost. Whoever needs it looks at the state and proposes again.
+// Propose queues a command. A nil error guarantees nothing: without a leader, or when leadership changes, the command
+// is lost. The caller checks the state and proposes again.
 func (n *Node) Propose(data []byte) error {
 	if len(data) == 0 || len(data) > MaxProposal {
 		return fmt.Errorf("propose %d bytes: %w", len(data), ErrTooLarge)
@@ -212,7 +212,7 @@ func (n *Node) run() {
 	}
 }
 
-// drain takes what else is waiting, so that one fsync serves all of it, within a bound that keeps ticks coming.
+// drain takes everything else that is queued, so that one fsync covers it all. maxBatch keeps ticks from starving.
 func (n *Node) drain() {
 	for range maxBatch {
 		select {
@@ -228,7 +228,7 @@ func (n *Node) drain() {
 	}
 }
 
-// processReady carries out everything that raft has ready.
+// processReady processes every pending Ready.
 func (n *Node) processReady() error {
 	for {
 		out, more, err := n.core.Ready()

@@ -55,7 +55,7 @@ func script(seed uint64) storetest.Script {
 	return storetest.NewScript(rand.New(rand.NewPCG(seed, 1)), writes)
 }
 
-// child is the program: it makes a store, writes the script to it and ends without a word, as a killed one does.
+// child is the program: it makes a store, writes the script to it and exits without closing it, as if killed.
 func child(args []string) error {
 	dir, progress := args[0], args[1]
 	seed, err := strconv.ParseUint(args[2], 10, 64)
@@ -100,8 +100,8 @@ func allNames(n inode) map[string]uint64  { return n.names }
 func allData(n inode) []byte              { return n.data }
 func keptData(n inode) []byte             { return n.kept }
 
-// images of one moment: the program alone dies; all that was not synced is lost; ways in between, by chance. One of those
-// in between, drawn anew each time, or all.
+// images returns the possible disk states at one moment: only the process dies; everything unsynced is lost; and random
+// states in between, of which it picks one unless all is set.
 func images(rng *rand.Rand, all bool) []image {
 	prefix := func(n inode) []byte {
 		cut := rng.IntN(len(n.data)/sector + 2)

@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The recorder runs a program under ptrace and looks at a directory after every system call of it that changes files.
+// The recorder runs a program under ptrace and inspects a directory after every system call of it that changes files.
 // What a call of fsync returned for is durable from then on; all else may or may not survive a loss of power.
 
 // inode is a file or a directory as it is (data, names) and as it survives (kept, keptNames; nil: nothing of it).
@@ -125,7 +125,7 @@ func (r *recorder) run(cmd *exec.Cmd) error {
 	}
 }
 
-// changing are the calls after which the directory is looked at.
+// changing are the calls after which the directory is inspected.
 var changing = map[uint64]string{
 	unix.SYS_WRITE: "write", unix.SYS_PWRITE64: "pwrite", unix.SYS_WRITEV: "writev", unix.SYS_PWRITEV: "pwritev",
 	unix.SYS_FTRUNCATE: "ftruncate", unix.SYS_FALLOCATE: "fallocate", unix.SYS_OPENAT: "openat", unix.SYS_MKDIRAT: "mkdirat",

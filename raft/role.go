@@ -37,14 +37,14 @@ func (r Role) String() string {
 	return fmt.Sprintf("role %d", uint8(r))
 }
 
-// RoleChanged tells that the term, the leader (0: none known) or this member's own role is another one now.
+// RoleChanged reports a change of the term, the leader (0: none known) or this member's own role.
 type RoleChanged struct {
 	Term   uint64
 	Leader uint64
 	Self   Role
 }
 
-// Role says who leads, as far as this member knows, and what it is itself.
+// Role returns the term, the leader as far as this member knows, and its own role.
 func (c *Core) Role() RoleChanged {
 	b := c.rn.BasicStatus()
 	r := RoleChanged{Term: b.GetTerm(), Leader: b.Lead}

@@ -29,8 +29,9 @@ type network map[uint64]*Node
 
 func (n network) Send(to uint64, m *raftpb.Message) bool { return n[to] != nil && n[to].Step(m) }
 
-// TestSlowVoter shows a known defect: turn its second case round when that is mended. One of three voters is dead. The vote of the slow one comes
-// when the candidate has given up. The slow one never stands itself, because each vote that it gives begins its own timeout anew.
+// TestSlowVoter shows a known defect: invert its second case when that is fixed. One of three voters is dead. The slow
+// one's vote arrives after the candidate has timed out. The slow one never campaigns itself, because each vote that it
+// grants resets its own timeout.
 func TestSlowVoter(t *testing.T) {
 	for _, c := range []struct {
 		fsync, timeout time.Duration

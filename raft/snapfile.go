@@ -47,7 +47,7 @@ func writeSnap(dir string, s *raftpb.Snapshot) error {
 	b = append(b, body...)
 	path := filepath.Join(dir, snapIDOf(s).file())
 	if err := writeSynced(path+tmpSuffix, b); err != nil {
-		_ = os.Remove(path + tmpSuffix) // it may be the last room
+		_ = os.Remove(path + tmpSuffix) // the disk may be full
 		return err
 	}
 	if err := os.Rename(path+tmpSuffix, path); err != nil {
@@ -139,8 +139,9 @@ func syncDir(path string) (err error) {
 	return nil
 }
 
-// EditSnapshots shows edit the data of every snapshot of the store in dir, and replaces them by what it returns, unless that is nil. A crash
-// leaves each snapshot whole, edited or not. Damaged ones are left to OpenWAL. To replace anything, the store must be closed.
+// EditSnapshots passes the data of every snapshot in dir to edit, and replaces it with the result unless that is nil.
+// Each snapshot is replaced atomically. Corrupt ones are left to OpenWAL. To replace anything, the store must be
+// closed.
 func EditSnapshots(dir string, edit func(data []byte) ([]byte, error)) error {
 	dir = filepath.Join(dir, snapDir)
 	files, err := os.ReadDir(dir)

@@ -17,9 +17,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// dropReplaced takes the entries away that were no longer in the log when the node ended. The files only grow: an entry is replaced by a later
-// record. etcd's ReadAll overlooks that if the record is a snapshot, or an entry at or below the snapshot from which it reads. Terms do not
-// tell either: a replaced entry may have a later term than that snapshot.
+// dropReplaced removes entries that had been overwritten when the node stopped. Segments are append-only: a later
+// record replaces an entry. etcd's ReadAll misses that if the record is a snapshot, or an entry at or below the
+// snapshot from which it reads. Terms do not help: a replaced entry may have a later term than that snapshot.
 func (s *WALStore) dropReplaced(entries []*raftpb.Entry, from uint64) ([]*raftpb.Entry, error) {
 	files, err := os.ReadDir(s.path(walDir)) // sorted by name, which is sorted by sequence number
 	if err != nil {
@@ -49,7 +49,7 @@ func segmentStart(name string) (first uint64, ok bool) {
 
 // replay follows the end of the log through all records, in the order in which they were written.
 type replay struct {
-	last     uint64            // no entry behind this one counts
+	last     uint64            // entries after this index are invalid
 	terms    map[uint64]uint64 // by index; true up to last
 	pending  uint64            // a snapshot that contradicts the log, and counts if the next hard state commits it
 	replaced uint64            // the last one that did count

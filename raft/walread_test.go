@@ -128,8 +128,9 @@ func TestDamagedSnapshotDisplacesNone(t *testing.T) {
 	}
 }
 
-// TestReadErrorIsNoDamage: who is told that the state is corrupt empties the volume. A file that cannot be read now may be whole. Rights do not
-// stop root, so links stand in for the files: one to itself cannot be opened, and one to a directory cannot be read.
+// TestReadErrorIsNoDamage: an operator who is told that the state is corrupt empties the volume, but a file that cannot
+// be read now may be intact. Permissions do not stop root, so links stand in for the files: one to itself cannot be
+// opened, and one to a directory cannot be read.
 func TestReadErrorIsNoDamage(t *testing.T) {
 	for _, file := range []string{
 		walDir, filepath.Join(walDir, "0000000000000000-0000000000000000.wal"), filepath.Join(snapDir, snapID{term: 2, index: 100}.file()),

@@ -40,7 +40,7 @@ var (
 	ErrNoStore = errors.New("there is no raft state")
 )
 
-// WALOptions say where a store is and whose it is.
+// WALOptions identify a store and its member.
 type WALOptions struct {
 	Dir    string // holds wal/ and snap/; created by CreateGenesis or CreateEmpty
 	ID     uint64 // the member; recorded in the log and checked at every open, so that swapped volumes are found
@@ -55,23 +55,23 @@ type WALStore struct {
 	zap  *zap.Logger
 	wal  *wal.WAL
 
-	snapReadErr error // why a snapshot was passed over that may be whole
+	snapReadErr error // the I/O error for which a possibly intact snapshot was skipped
 }
 
-// Exists reports whether dir holds a store. Creation is atomic, so a half-made one does not count. One that cannot be looked at does: OpenWAL
-// says what is wrong with it.
+// Exists reports whether dir holds a store. Creation is atomic, so a partial one does not count. An unreadable one
+// does: OpenWAL reports the error.
 func Exists(dir string) bool {
 	files, err := os.ReadDir(filepath.Join(dir, walDir))
 	return isIOError(err) || slices.ContainsFunc(files, func(f os.DirEntry) bool { return filepath.Ext(f.Name()) == ".wal" })
 }
 
-// isIOError reports whether the system has refused to read something that is there. That says nothing about what is in it.
+// isIOError reports whether the system failed to read an existing file. Its content may be intact.
 func isIOError(err error) bool {
 	var errno syscall.Errno
 	return errors.As(err, &errno) && errno != syscall.ENOENT
 }
 
-// markCorrupt marks an error of reading as ErrCorrupt, unless the files may be whole.
+// markCorrupt wraps a read error in ErrCorrupt, unless the files may be intact.
 func markCorrupt(err error) error {
 	if isIOError(err) {
 		return err
@@ -92,7 +92,7 @@ func CreateGenesis(o WALOptions, voters []uint64, data []byte) error {
 // CreateEmpty makes the store of a member that joins an existing cluster and is sent a snapshot by the leader.
 func CreateEmpty(o WALOptions) error { return create(o, nil) }
 
-// create builds the whole store beside its place and renames it there.
+// create builds the store in a temporary directory and renames it into place.
 func create(o WALOptions, snap *raftpb.Snapshot) (err error) {
 	if Exists(o.Dir) {
 		return fmt.Errorf("create raft state in %s: %w", o.Dir, os.ErrExist)
@@ -121,7 +121,7 @@ func create(o WALOptions, snap *raftpb.Snapshot) (err error) {
 			return fmt.Errorf("create raft state: %w", err)
 		}
 	}
-	// An empty directory at the place (a mount point's child made by an operator) is replaced by rename(2).
+	// rename(2) replaces an empty directory, such as one that an operator created below a mount point.
 	if err := os.Rename(tmp, o.Dir); err != nil {
 		return fmt.Errorf("create raft state: %w", err)
 	}
@@ -212,7 +212,7 @@ func (s *WALStore) open(snap *raftpb.Snapshot) error {
 	if err := saveMemory(s.MemoryStorage, hs, entries, snap); err != nil {
 		return errors.Join(err, s.wal.Close())
 	}
-	// The log repeats its hard state at the head of each new segment, but only one it was given in this life.
+	// The log repeats its hard state at the head of each new segment, but only one it was given since it was opened.
 	if err := s.wal.Save(hs, nil); err != nil {
 		return errors.Join(fmt.Errorf("save hard state: %w", err), s.wal.Close())
 	}
@@ -239,7 +239,7 @@ func (s *WALStore) readLog(from *walpb.Snapshot, repair bool) ([]byte, *raftpb.H
 		return nil, nil, nil, fmt.Errorf("close write-ahead log: %w", closeErr)
 	}
 	s.opts.Logger.Warn("cutting the torn end off the write-ahead log", "err", err)
-	if !wal.Repair(s.zap, s.path(walDir)) { // it has logged why: mostly there is no room for its copy of the file
+	if !wal.Repair(s.zap, s.path(walDir)) { // it has logged why: usually no disk space for its copy of the file
 		return nil, nil, nil, fmt.Errorf("cut the torn end off the write-ahead log (is the disk full?): %w", err)
 	}
 	return s.readLog(from, false)
@@ -303,7 +303,8 @@ func (s *WALStore) write(hs *raftpb.HardState, entries []*raftpb.Entry, sync boo
 	return nil
 }
 
-// CreateSnapshot implements LogStore. On a full disk it does without: then all of the log is kept until the next one (PROTOCOL 12.11.f).
+// CreateSnapshot implements LogStore. On a full disk it skips the snapshot and keeps the whole log until the next one
+// (PROTOCOL 12.11.f).
 func (s *WALStore) CreateSnapshot(index uint64, conf *raftpb.ConfState, data []byte, keep uint64) error {
 	snap, err := s.MemoryStorage.CreateSnapshot(index, conf, data)
 	if err != nil {

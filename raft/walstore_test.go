@@ -420,8 +420,8 @@ func drainReady(t *testing.T, c *Core) {
 
 var _ etcdraft.Storage = (*WALStore)(nil)
 
-// TestNoRoomForASnapshot: a node whose disk is full goes on with the log that it has, and makes the next snapshot when there is room
-// (PROTOCOL 12.11.f).
+// TestNoRoomForASnapshot: a node whose disk is full goes on with the log that it has, and makes the next snapshot when
+// there is free space (PROTOCOL 12.11.f).
 func TestNoRoomForASnapshot(t *testing.T) {
 	dir := genesisDir(t)
 	s := openTest(t, dir)
@@ -452,8 +452,8 @@ func TestNoRoomForASnapshot(t *testing.T) {
 	}
 }
 
-// TestNoRoomAtTheStart shows a known defect: turn it round when that is mended. etcd's log prepares its next file when it is opened. If that
-// fails, it never tries again.
+// TestNoRoomAtTheStart shows a known defect: invert it when that is fixed. etcd's log prepares its next file when it is
+// opened. If that fails, it never tries again.
 func TestNoRoomAtTheStart(t *testing.T) {
 	dir := genesisDir(t)
 	synctest.Test(t, func(t *testing.T) {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package store is a small store for keys that outlives Postgres (PROTOCOL 18). It is replicated by raft's log, and is no part of
-// the cluster's state.
+// Package store is a small key-value store that stays available while Postgres is down (PROTOCOL 18). It is replicated
+// through the raft log, but is not part of cluster.State.
 //
-// Store is what every node has: it carries out the commands of the log, and knows no clock. Desk takes the requests on a node: it
-// hands them to raft, waits for their outcome, and deletes keys whose time is over.
+// Start with store.go, each node's replica: it applies log commands and reads no clock. service.go proposes client
+// requests to raft and waits for their results. expiry.go deletes keys whose TTL has passed.
 package store

@@ -10,12 +10,12 @@ import (
 )
 
 const (
-	expiryRetry    = time.Second // when the deletion of a key is proposed again that is still there
-	maxExpiryBatch = 32          // deletions at a time: raft's queue is for the cluster's own commands too
+	expiryRetry    = time.Second // delay before the deletion of an expired key is proposed again
+	maxExpiryBatch = 32          // deletions at a time: raft's queue is shared with the cluster's own commands
 )
 
-// Expiry measures how long keys have been there, on this node's own clock. A key never expires early: a node counts from when it has seen
-// it. The zero value has seen none.
+// Expiry tracks TTLs on this node's own clock. A key never expires early, because a node counts from when it first saw
+// it. The zero value is ready to use.
 type Expiry struct{ keys map[string]expiryDeadline }
 
 type expiryDeadline struct {
@@ -23,7 +23,7 @@ type expiryDeadline struct {
 	until   time.Duration
 }
 
-// Due looks at the store and returns the deletions that are due, and when to look again; zero: no key expires.
+// Due scans the store and returns the deletions that are due, and the time of the next scan; zero: no key has a TTL.
 func (x *Expiry) Due(s *Store, now time.Duration) (due []cluster.StoreCommand, next time.Duration) {
 	keys := map[string]expiryDeadline{}
 	for _, e := range s.list(func(e Entry) bool { return e.TTLMS != 0 }) {
@@ -44,14 +44,14 @@ func (x *Expiry) Due(s *Store, now time.Duration) (due []cluster.StoreCommand, n
 	return due, next
 }
 
-// Run deletes keys whose time is over, until ctx ends. Every node counts, so that a new leader goes on where the last one was; only the
-// leader deletes.
+// Run deletes expired keys until ctx ends. Every node tracks TTLs, so that a new raft leader can continue; only the
+// raft leader deletes.
 func (d *Desk) Run(ctx context.Context) {
 	defer close(d.ended)
 	var x Expiry
 	began := time.Now() // CLOCK_MONOTONIC: nobody can set it
 	for {
-		changed := d.Changed() // before the look, so that none is missed
+		changed := d.Changed() // before the scan, so that no change is missed
 		due, next := x.Due(d.Store, time.Since(began))
 		for _, c := range due {
 			if d.Leads() {

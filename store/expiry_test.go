@@ -11,7 +11,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestExpiry: a key goes when this node has seen it for as long as it may stay, and each put begins anew.
+// TestExpiry: a key expires one TTL after this node first saw it, and each put restarts the TTL.
 func TestExpiry(t *testing.T) {
 	var s Store
 	var x Expiry

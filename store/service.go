@@ -15,35 +15,35 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// Bounds of what a node does for the store at a time, so that no flood delays an election or a lease.
+// Rate limits, so that a flood of requests cannot delay an election or a lease renewal.
 const (
-	maxInFlight     = 8                     // requests that raft has been given, and that have no outcome yet
-	minSlotTime     = 10 * time.Millisecond // how long a request keeps its place at least
-	slotTimePerByte = time.Microsecond      // and longer for each byte of its value
-	maxWaiters      = 256                   // requests that wait for a place
+	maxInFlight     = 8                     // proposed requests without a result
+	minSlotTime     = 10 * time.Millisecond // a request holds its slot at least this long,
+	slotTimePerByte = time.Microsecond      // plus this for each byte of its value
+	maxWaiters      = 256                   // requests that wait for a slot
 	requestTimeout  = 5 * time.Second
-	pollInterval    = 100 * time.Millisecond // how often keys are looked at, for watchers and for expiry
+	pollInterval    = 100 * time.Millisecond // minimum interval between scans, for watchers and for expiry
 )
 
-// Why a request has no outcome.
+// Errors of a request that has no result.
 var (
-	ErrRefused = errors.New("nothing was done") // as things are now
+	ErrRefused = errors.New("nothing was done") // may succeed later
 	ErrBusy    = fmt.Errorf("too many requests at once: %w", ErrRefused)
 	ErrDoubt   = errors.New("there is no outcome yet: it may have been done, or may still be")
 )
 
-// InvalidError refuses a request that is never possible.
+// InvalidError rejects a request that can never succeed.
 type InvalidError string
 
 func (e InvalidError) Error() string { return string(e) }
 
-// Desk takes requests for the store on one node.
+// Desk serves the key-value requests of one node.
 type Desk struct {
 	*Store
 
 	Propose func(cluster.StoreCommand) error // hands a command to raft, which may lose it
-	Closed  func() string                    // why there can be no request now; empty: there can
-	Leads   func() bool                      // raft's leader is this node
+	Closed  func() string                    // why requests are refused now; empty: they are not
+	Leads   func() bool                      // this node is the raft leader
 
 	mu      sync.Mutex
 	lastID  uint64
@@ -58,14 +58,14 @@ type outcome struct {
 	err   error
 }
 
-// NewDesk makes a desk. Its requests have ids from after id on, which must be random: an answer to another node, or to an earlier boot,
-// must end none of them.
+// NewDesk returns a service whose request ids follow id. id must be random, so that a result for another node, or for
+// an earlier boot, matches none of them.
 func NewDesk(s *Store, id uint64) *Desk {
 	return &Desk{Store: s, lastID: id, pending: map[uint64]chan outcome{}, slots: make(chan struct{}, maxInFlight), ended: make(chan struct{})}
 }
 
-// Do has a command carried out, and returns what Store.Apply does. It is given to raft once and never repeated: what is in doubt is said to
-// be.
+// Do proposes a command and returns the result of Store.Apply. It never retries: if the result is unknown, it returns
+// ErrDoubt.
 func (d *Desk) Do(ctx context.Context, c cluster.StoreCommand) (Entry, error) {
 	if why := invalidReason(c); why != "" {
 		return Entry{}, InvalidError(why)
@@ -74,7 +74,7 @@ func (d *Desk) Do(ctx context.Context, c cluster.StoreCommand) (Entry, error) {
 		return Entry{}, err
 	}
 	free := time.Now().Add(minSlotTime + slotTimePerByte*time.Duration(len(c.Value)))
-	defer func() { // also a client who is gone has held it until the outcome
+	defer func() { // the slot is held until the result, even if the client has disconnected
 		time.AfterFunc(time.Until(free), func() { <-d.slots })
 	}()
 	if why := d.Closed(); why != "" {
@@ -103,7 +103,7 @@ func (d *Desk) Do(ctx context.Context, c cluster.StoreCommand) (Entry, error) {
 	return Entry{}, ErrDoubt
 }
 
-// acquireSlot waits for a place.
+// acquireSlot waits for one of the maxInFlight slots.
 func (d *Desk) acquireSlot(ctx context.Context) error {
 	d.mu.Lock()
 	full := d.waiters >= maxWaiters
@@ -144,7 +144,7 @@ func invalidReason(c cluster.StoreCommand) string {
 	return ""
 }
 
-// Applied takes the outcome of a command of the log. It never blocks.
+// Applied delivers the result of an applied command. It never blocks.
 func (d *Desk) Applied(c cluster.StoreCommand, e Entry, err error) {
 	d.mu.Lock()
 	ch := d.pending[c.ID]
@@ -155,18 +155,19 @@ func (d *Desk) Applied(c cluster.StoreCommand, e Entry, err error) {
 	}
 }
 
-// Current returns when this node knows everything that was done before the call. What it reads then is linearizable.
+// Current returns once this node has applied everything that was committed before the call. A read after it is
+// linearizable.
 func (d *Desk) Current(ctx context.Context) error {
 	_, err := d.Do(ctx, cluster.StoreCommand{})
 	return err
 }
 
-// Watch tells of every key that begins with a prefix, and then of every change, until ctx or the node ends. Of quick changes of one key, it tells
-// only the last.
+// Watch reports every key with a prefix, and then every change, until ctx ends or the node stops. Rapid changes of one
+// key are coalesced.
 func (d *Desk) Watch(ctx context.Context, prefix string, tell func(Entry) error) error {
 	known := map[string]uint64{}
 	for {
-		changed := d.Changed() // before the look, so that none is missed
+		changed := d.Changed() // before the scan, so that no change is missed
 		gone := maps.Clone(known)
 		for _, e := range d.List(prefix) {
 			delete(gone, e.Key)
@@ -191,7 +192,7 @@ func (d *Desk) Watch(ctx context.Context, prefix string, tell func(Entry) error)
 			return nil
 		case <-changed:
 		}
-		sleep(ctx, pollInterval) // a flood must not keep this node busy with looking
+		sleep(ctx, pollInterval) // bounds the CPU time spent on scans under a flood
 	}
 }
 

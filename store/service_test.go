@@ -16,7 +16,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// singleNode is the desk of a node whose log has no other. It carries a command out after some time; if it is cut off, never.
+// singleNode is the service of a single-node cluster. It applies a command after a delay; while partitioned, never.
 type singleNode struct {
 	*Desk
 	index        atomic.Uint64

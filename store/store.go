@@ -20,7 +20,7 @@ const (
 	MaxValue    = 16 << 10
 	MaxAll      = 1 << 20
 	MaxTTL      = 10 * 365 * 24 * time.Hour
-	keyOverhead = 64 // what a key counts beside its bytes: many short ones need memory too
+	keyOverhead = 64 // accounted per key: many short keys need memory too
 )
 
 // ErrFull refuses a put. Nothing was changed.
@@ -165,8 +165,8 @@ func (n snapshot) encode() []byte {
 	return b
 }
 
-// recoveryVersionGap is how far versions jump when a cluster is recovered: its log begins anew, and others may have seen higher versions than this
-// node (PROTOCOL 18.6).
+// recoveryVersionGap is how far versions jump when a cluster is recovered: its log restarts, and clients may have seen
+// higher versions than this node (PROTOCOL 18.6).
 const recoveryVersionGap = 1 << 40
 
 // Recovered is what Encode would return in the cluster that follows this one.

@@ -53,7 +53,7 @@ func TestVersions(t *testing.T) {
 	}
 }
 
-// TestFull: the store never holds more than its bound, and a delete makes room.
+// TestFull: the store never holds more than its bound, and a delete frees space.
 func TestFull(t *testing.T) {
 	var s Store
 	large := strings.Repeat("x", MaxValue)

@@ -10,8 +10,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// Lacking says what an operator can do when too few nodes are in reach: for a majority, or for a primary whose commits return. Empty:
-// there are enough, or this node has no vote to bring along.
+// Lacking tells an operator what to do when too few nodes are reachable for a majority or for synchronous commits. It
+// returns "" if there are enough, or if this node has no vote.
 func (v *View) Lacking() string {
 	if v.State == nil || v.Removed != "" || v.Server() != 0 {
 		return ""
@@ -65,7 +65,7 @@ func (v *View) Lacking() string {
 	return text
 }
 
-// mismatched lists the nodes with a mismatch.
+// mismatched lists the nodes with this mismatch.
 func (v *View) mismatched(as cluster.Mismatch) (names []string) {
 	for name, m := range v.Apart {
 		if m == as {
@@ -76,8 +76,8 @@ func (v *View) mismatched(as cluster.Mismatch) (names []string) {
 	return names
 }
 
-// Misplaced says why this node does not belong to the nodes that answer, and what to do. Empty: it does, or a majority of its own cluster is
-// there.
+// Misplaced returns why this node does not belong to the reachable nodes, and the remedy. It returns "" if it does, or
+// if a majority of its own cluster is reachable.
 func (v *View) Misplaced() string {
 	if v.State == nil || v.State.HasMajority(v.Reached()) {
 		return ""
@@ -105,7 +105,8 @@ func (v *View) Misplaced() string {
 	}
 }
 
-// missingCopiesAdvice says which copy of the data is missing though a majority is there, as can be where witnesses vote.
+// missingCopiesAdvice names the data nodes that are missing although a majority is reachable, which can happen when
+// witnesses vote.
 func (v *View) missingCopiesAdvice() string {
 	d := v.State.D
 	if d.Mode != cluster.ModeQuorum {

@@ -9,12 +9,12 @@ type Gateway struct {
 	Name    string        `json:"name"` // its container's hostname
 	Address string        `json:"-"`    // from which it is linked, as the node sees it
 	Ports   []GatewayPort `json:"ports"`
-	Open    int           `json:"open,omitempty"` // kept sessions in a transaction
+	Open    int           `json:"open,omitempty"` // failover-safe sessions that are in a transaction
 }
 
-// GatewayPort is one port of a gateway. The numbers after Waiting count since the gateway began.
+// GatewayPort is one port of a gateway. The fields after Waiting are counters since the gateway started.
 type GatewayPort struct {
-	Leads    string            `json:"leads"` // to: primary or standby
+	Leads    string            `json:"leads"` // its target: primary or standby
 	Clients  int               `json:"clients"`
 	Waiting  int               `json:"waiting"`
 	Waited   uint64            `json:"waited"`            // clients that had to wait for a server, and got one
@@ -22,14 +22,14 @@ type GatewayPort struct {
 	Refused  map[string]uint64 `json:"refused,omitempty"` // by reason: a short word
 }
 
-// Service is what a node does for clients. Gateways are told.
+// Service is what a node offers to clients. It is sent to the gateways.
 type Service struct {
 	Cluster  string        `json:"cluster"`             // to which this node belongs
 	Former   string        `json:"former,omitempty"`    // the clusters from which that one was recovered
 	Epoch    cluster.Epoch `json:"epoch"`               // the newest that this node knows; an open election has begun one
-	Writes   bool          `json:"writes,omitempty"`    // it is the primary and lets clients in, under a lease that still runs
-	Reads    bool          `json:"reads,omitempty"`     // it is a standby that streams, and readers find all rows
-	Holds    bool          `json:"holds,omitempty"`     // it is the primary and about to hand over: open transactions go on, and nothing new begins
-	KeptFrom cluster.Epoch `json:"kept_from,omitempty"` // no acknowledged commit was lost since that epoch, so sessions that began in it, or later, may go on here
+	Writes   bool          `json:"writes,omitempty"`    // it is the primary and accepts clients, under a valid lease
+	Reads    bool          `json:"reads,omitempty"`     // it is a streaming standby whose indexes are in order
+	Holds    bool          `json:"holds,omitempty"`     // a switchover is imminent: open transactions continue, new ones wait
+	KeptFrom cluster.Epoch `json:"kept_from,omitempty"` // no acknowledged commit was lost since this epoch, so its sessions may resume here
 	Port     int           `json:"port,omitempty"`      // of its Postgres
 }

@@ -21,8 +21,9 @@ func (v *View) sender(inc cluster.Incarnation) *cluster.Sender {
 	return nil
 }
 
-// Streaming reports whether a standby keeps up with the primary. It must say so itself, because a WAL sender outlives a frozen
-// receiver by many seconds. While the primary's own list is known, the node must also be in that list.
+// Streaming reports whether a standby streams from the primary. The standby must report that itself, because a WAL
+// sender outlives a frozen receiver by many seconds. It must also be in the primary's pg_stat_replication, while that
+// is known.
 func (v *View) Streaming(inc cluster.Incarnation) bool {
 	st, _ := v.StatusOf(inc)
 	if inc == v.Primary() || st == nil || st.Role != cluster.RoleFollowing || !v.Linked(inc) {
@@ -35,13 +36,14 @@ func (v *View) Streaming(inc cluster.Incarnation) bool {
 	return st.Streaming
 }
 
-// Stalled reports whether a change of durability waits for a standby, and none streams. Until one does, no member comes or goes (PROTOCOL 9.8).
+// Stalled reports whether a durability change waits for a standby while none streams. That blocks all membership
+// changes (PROTOCOL 9.8).
 func (v *View) Stalled() bool {
 	p := v.State.Pending
 	return p != nil && p.K > 0 && !slices.ContainsFunc(p.Set, v.Streaming)
 }
 
-// Sync reports whether a node's acknowledgement counts now, as the primary's Postgres sees it.
+// Sync reports whether the primary's Postgres counts a node as a synchronous standby.
 func (v *View) Sync(inc cluster.Incarnation) bool {
 	if v.State == nil || !slices.Contains(v.State.D.Set, inc) {
 		return false
@@ -66,7 +68,7 @@ func (v *View) Lag(inc cluster.Incarnation) (bytes uint64, known bool) {
 	return Behind(p.Position.LSN, s.Position.LSN), true
 }
 
-// Behind is how many bytes are missing at a position; zero: none, or at is further.
+// Behind returns by how many bytes at lags ahead, or zero.
 func Behind(ahead, at cluster.LSN) uint64 {
 	if at >= ahead {
 		return 0

@@ -9,18 +9,18 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// View is one node and what it knows of the others. Nothing in it, and nothing that it points to, is changed afterwards.
+// View is a snapshot of one node and of what it knows of the others. It is immutable, including what it points to.
 type View struct {
 	Name    cluster.NodeName
 	Self    cluster.Incarnation
 	Version string
 
 	Forming string // what the node waits for before it is part of a cluster
-	Aside   bool   // a cluster is not being formed with it: somebody has to decide about its volume first
+	Aside   bool   // it takes no part in a bootstrap until an operator decides about its volume
 
-	Removed string // why the cluster has no place for it any more
+	Removed string // why it was removed from the cluster
 
-	Apart map[cluster.NodeName]cluster.Mismatch // the nodes that answer, and do not belong to this one
+	Apart map[cluster.NodeName]cluster.Mismatch // reachable nodes that do not belong to this node's cluster
 
 	State      *cluster.State // nil: it is not part of a cluster yet
 	Applied    uint64         // the last entry of the log that this node has applied
@@ -28,13 +28,13 @@ type View struct {
 	Leader     cluster.Incarnation // of raft; zero: none known
 	Registered bool                // the cluster knows this boot of the node
 	HasData    bool                // the node's data directory is complete
-	Shut       bool                // this standby keeps readers out (PROTOCOL 12.12)
+	Shut       bool                // this standby rejects connections (PROTOCOL 12.12)
 
-	Local     cluster.Status              // what the node says of itself
+	Local     cluster.Status              // the node's own status
 	Peers     []Peer                      // the other nodes, members or not
 	Unreached map[cluster.NodeName]string // why there is no link to a node
 	Gateways  []Gateway                   // those that are linked to this node
-	Decision  string                      // the last one, in a sentence
+	Decision  string                      // the last decision, human-readable
 	Rule      cluster.RuleID              // that made it
 	Now       time.Duration               // the node's clock at the last step of its loop; zero: the loop did not answer
 }
@@ -59,7 +59,7 @@ func (v *View) Peer(inc cluster.Incarnation) *Peer {
 	return nil
 }
 
-// Linked reports whether a node can be talked to.
+// Linked reports whether a node is this one or has a link to it.
 func (v *View) Linked(inc cluster.Incarnation) bool {
 	p := v.Peer(inc)
 	return inc == v.Self || p != nil && p.Linked
@@ -79,7 +79,7 @@ func (v *View) VersionOf(inc cluster.Incarnation) string {
 	return ""
 }
 
-// Replaced reports whether another volume runs under the name of a member, and has not taken its place in the cluster yet.
+// Replaced reports whether another volume runs under a member's name and has not replaced it in the cluster yet.
 func (v *View) Replaced(m *cluster.Member) bool {
 	return !v.Linked(m.Inc) && (m.Name == v.Name || slices.ContainsFunc(v.Peers, func(p Peer) bool {
 		return p.Linked && p.Name == m.Name && v.State.Member(p.Inc) == nil
@@ -97,14 +97,14 @@ func (v *View) Reached() []cluster.Incarnation {
 	return all
 }
 
-// Making reports whether the first data are being made or copied, and no client was let in yet.
+// Making reports whether the cluster is still being initialised or first cloned, and has never accepted clients.
 func (v *View) Making() bool {
 	s := v.State
 	return s != nil && v.Linked(s.Founder) && v.Server() == 0 && (s.Phase == cluster.PhaseBlank || s.Phase == cluster.PhasePromoted && s.NeedsCopy)
 }
 
-// OneCopy reports whether a commit may be on a single node when it returns, although more nodes have data (PROTOCOL 3.4).
-// After a recovery (9.10) that is so until a second node has data.
+// OneCopy reports whether an acknowledged commit may be on a single node although more nodes have data (PROTOCOL 3.4).
+// After a recovery (9.10) that holds until a second node has data.
 func (v *View) OneCopy() bool {
 	s := v.State
 	if s == nil || s.Phase == cluster.PhaseBlank || s.NeedsCopy {
@@ -122,7 +122,7 @@ func (v *View) OneCopy() bool {
 	return data > 1 && !s.Async() && (s.D.K == 0 || s.Pending != nil && s.Pending.K == 0)
 }
 
-// StatusOf is what a node says of itself, and how long ago it said so; nil: nothing that is recent enough.
+// StatusOf returns a node's status and its age, or nil if there is no fresh one.
 func (v *View) StatusOf(inc cluster.Incarnation) (*cluster.Status, time.Duration) {
 	if inc == v.Self {
 		return &v.Local, 0
@@ -167,7 +167,7 @@ func (v *View) LeaseLeft() time.Duration {
 	return max(0, time.Duration(s.LeaseLeftMS)*time.Millisecond-age)
 }
 
-// Server is the node on which clients may write now, under a lease that still runs; zero: none, as far as this node knows.
+// Server returns the node that accepts writes now under a valid lease, or zero if this node knows of none.
 func (v *View) Server() cluster.Incarnation {
 	if s, _ := v.PrimaryStatus(); s == nil || !s.Serving || v.LeaseLeft() == 0 {
 		return 0

@@ -21,7 +21,7 @@ type FSM struct {
 	Command func(*cluster.State, uint64, cluster.Command) (*cluster.State, []cluster.Event) // default: cluster.Apply
 
 	Store  store.Store
-	Stored func(cluster.StoreCommand, store.Entry, error) // is told what a command for the store did; nil: nobody is
+	Stored func(cluster.StoreCommand, store.Entry, error) // receives the result of a store command; may be nil
 
 	state   atomic.Pointer[cluster.State]
 	logged  atomic.Pointer[cluster.LoggedBoots] // nil: the state knows all of it
@@ -36,7 +36,7 @@ type Change struct {
 	Events     []cluster.Event
 }
 
-// ReadLog takes note of the boots that this node may have known before it ended.
+// ReadLog records the boots in the log, which this node may have applied before it stopped.
 func (f *FSM) ReadLog(s raft.LogStore) error {
 	var boots cluster.LoggedBoots
 	if err := raft.Logged(s, boots.Saw); err != nil {
@@ -49,17 +49,17 @@ func (f *FSM) ReadLog(s raft.LogStore) error {
 // State is the newest state; nil: there is none yet.
 func (f *FSM) State() *cluster.State { return f.state.Load() }
 
-// Applied is the index of the last entry that was carried out, also of one that only the store or nobody heard of.
+// Applied is the index of the last applied entry, including store commands and empty entries.
 func (f *FSM) Applied() uint64 { return f.applied.Load() }
 
-// MayLink says whether links of a node with these boots are accepted (PROTOCOL 1.13).
+// MayLink reports whether links from a node with these boots are accepted (PROTOCOL 1.13).
 func (f *FSM) MayLink(inc cluster.Incarnation, boots []cluster.Boot) bool {
 	s := f.State()
 	return s == nil || s.MayLink(inc, boots, f.logged.Load())
 }
 
-// publishState takes a new state. One with rules that this program does not know ends it: the program would apply what follows
-// otherwise than the other nodes do, and its snapshots would lack what it does not know (PROTOCOL 2.5.c).
+// publishState installs a new state. A state of a level that this program does not know is fatal: it would apply later
+// entries differently from the other nodes, and its snapshots would drop unknown fields (PROTOCOL 2.5.c).
 func (f *FSM) publishState(c Change) error {
 	if err := f.Program.Meets(c.State.Needs()); err != nil {
 		return err
@@ -76,7 +76,7 @@ func (f *FSM) dropLoggedBoots(index uint64) {
 	}
 }
 
-// applyStore carries out a command for the store. The agent does not hear of it.
+// applyStore applies a store command. The agent is not notified.
 func (f *FSM) applyStore(index uint64, c cluster.StoreCommand) {
 	f.dropLoggedBoots(index)
 	if f.State().Level < cluster.LevelStore { // PROTOCOL 2.5.a
@@ -97,8 +97,8 @@ func (f *FSM) Apply(index, _ uint64, data []byte) error {
 	}
 	c, err := cluster.DecodeCommand(data)
 	if err != nil {
-		// Every node skips it alike. Damage is caught by the checksums of the log, and what a later version adds is still JSON that
-		// decodes (PROTOCOL 2.5). To end here would end all nodes, at every start.
+		// Every node skips it alike. Damage is caught by the checksums of the log, and what a later version adds is
+		// still JSON that decodes (PROTOCOL 2.5). Failing here would crash all nodes at every start.
 		f.Log.Warn("log entry is not a command of this version", "index", index, "err", err)
 		return nil
 	}

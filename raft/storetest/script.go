@@ -169,8 +169,8 @@ const Genesis = "genesis"
 // Voters are those of Genesis. The script's store is that of the first.
 func Voters() []uint64 { return []uint64{7, 8, 9} }
 
-// NewScript makes n writes by chance: appended entries, some of them replaced in a later term, votes, commit indexes on
-// their own, snapshots of the node's own and received ones.
+// NewScript generates n random writes: appended entries, some of them replaced in a later term, votes, commit indexes
+// on their own, snapshots of the node's own and received ones.
 func NewScript(rng *rand.Rand, n int) Script {
 	s := Script{First: State{Term: 1, Commit: 1, SnapIndex: 1, SnapData: Genesis}}
 	state := s.First
@@ -234,11 +234,11 @@ func snapshot(at, term uint64) *raftpb.Snapshot {
 	}
 }
 
-// Disk is where a store lies.
+// Disk is the storage under a store.
 type Disk interface {
 	// Open opens the store as the last crash left it.
 	Open() (raft.LogStore, error)
-	// Crash ends the store's life. With saving the last write is still under way.
+	// Crash simulates a crash. With saving, the last write is still in progress.
 	Crash(saving bool) error
 }
 
@@ -290,7 +290,7 @@ func (s Script) crashAfter(d Disk, last int, saving bool) error {
 	return GoOn(again)
 }
 
-// GoOn writes to a store that was opened after a crash, as the node would, and looks whether it is there.
+// GoOn writes to a store that was reopened after a crash, as the node would, and reads the write back.
 func GoOn(s raft.LogStore) error {
 	was, err := Read(s)
 	if err != nil {

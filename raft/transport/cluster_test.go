@@ -18,7 +18,7 @@ import (
 	"github.com/pgquorum/pgquorum/raft"
 )
 
-// The whole of the room together: members on disk, over real links, in one process.
+// These tests run raft and the transport together: members on disk, over real links, in one process.
 
 // journal is a replicated list of commands.
 type journal struct {
@@ -73,7 +73,7 @@ func (j *journal) list() []string {
 	return slices.Clone(j.items)
 }
 
-// member is one node of the product, as far as this room goes.
+// member is one node, reduced to raft and its transport.
 type member struct {
 	*journal
 	id   uint64
@@ -223,7 +223,8 @@ func (a *testCluster) leader() *member {
 	return found
 }
 
-// propose gives n commands to a member, waiting for room in its queue, and waits until all running members have them.
+// propose gives n commands to a member, retrying while its queue is full, and waits until all running members have
+// them.
 func (a *testCluster) propose(m *member, tag string, n int) {
 	a.t.Helper()
 	want := len(m.list()) + n
@@ -282,7 +283,7 @@ func TestThreeMembersLive(t *testing.T) {
 	a.propose(a.leader(), "last", 50)
 }
 
-// change proposes until the change is applied: a proposal may be lost without a word.
+// change proposes until the change is applied: a proposal may be lost silently.
 func (a *testCluster) change(c raft.ConfChange) {
 	a.t.Helper()
 	for range 50 {

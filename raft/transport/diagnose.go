@@ -24,7 +24,7 @@ type failedDial struct {
 	mismatch cluster.Mismatch
 }
 
-// Unreached says of each peer that could not be dialled why, and what to do about it. A peer with a link is not in it.
+// Unreached returns the cause and remedy for each peer that could not be dialled. Peers with a link are omitted.
 func (t *Transport) Unreached() map[cluster.NodeName]string {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -35,8 +35,8 @@ func (t *Transport) Unreached() map[cluster.NodeName]string {
 	return why
 }
 
-// recordDialError keeps and says why a peer has no link: once a minute for each kind of reason, so that a first name that is
-// not known yet does not hide a secret that differs. A peer that may just be starting is given time before the log has it.
+// recordDialError records and logs why a peer has no link. It logs once a minute per kind of error, so that an early
+// DNS failure does not hide a wrong secret. A peer that may still be starting gets a grace period.
 func (t *Transport) recordDialError(p Peer, err error) {
 	kind, text := t.explainDialError(p, err)
 	t.mu.Lock()
@@ -80,7 +80,7 @@ func mismatchOf(err error) cluster.Mismatch {
 	return ""
 }
 
-// explainDialError turns the error of a dial into a kind and a sentence for people, which names what to set.
+// explainDialError turns a dial error into a kind and a message that names what to fix.
 func (t *Transport) explainDialError(p Peer, err error) (kind, text string) {
 	address := net.JoinHostPort(p.Host, strconv.Itoa(p.Port))
 	var (
@@ -115,8 +115,8 @@ func isTimeout(err error) bool {
 	return errors.As(err, &t) && t.Timeout()
 }
 
-// isRemoteAlert says that the other side ended the handshake with an alert: it does not like our certificate. Package
-// tls gives such errors no type of their own but the operation's name.
+// isRemoteAlert reports whether the peer aborted the handshake with a TLS alert, that is, rejected our certificate.
+// crypto/tls marks such errors only by the name of the operation.
 func isRemoteAlert(err error) bool {
 	var op *net.OpError
 	return errors.As(err, &op) && op.Op == "remote error"
@@ -124,8 +124,8 @@ func isRemoteAlert(err error) bool {
 
 const hostnameHint = "give each container its own hostname (or PGQUORUM_NODE), the one that PGQUORUM_PEERS has for it"
 
-// explainCertError tells a node with another secret, a node with another name and a stranger apart by the certificate that
-// was presented. Nothing of it is believed: it only picks the sentence.
+// explainCertError uses the presented certificate to tell apart a node with another secret, a node with another name,
+// and a foreign service. The certificate is not trusted: it only selects the message.
 func (t *Transport) explainCertError(p Peer, e *tls.CertificateVerificationError) (kind, text string) {
 	kind = "certificate"
 	if len(e.UnverifiedCertificates) == 0 {
@@ -137,7 +137,7 @@ func (t *Transport) explainCertError(p Peer, e *tls.CertificateVerificationError
 		called = cluster.NodeName(theirs.DNSNames[0])
 	}
 	own := t.ownCertificate()
-	// The name is checked by itself: package x509 looks at it first, and then the signature is not looked at.
+	// Verify without the name: x509 checks the name first, and would then skip the signature.
 	between := x509.NewCertPool()
 	for _, c := range e.UnverifiedCertificates[1:] {
 		between.AddCert(c)
@@ -166,7 +166,7 @@ func (t *Transport) ownCertificate() *x509.Certificate {
 	return nil
 }
 
-// explainAcceptError says of a connection that came in and did not become a link what that may mean.
+// explainAcceptError returns the likely reason why an incoming connection did not become a link.
 func explainAcceptError(err error) string {
 	var cert *tls.CertificateVerificationError
 	var garbage tls.RecordHeaderError

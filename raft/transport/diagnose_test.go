@@ -79,8 +79,8 @@ func TestUnreachedSaysWhy(t *testing.T) {
 	}
 }
 
-// A peer that is not there yet is no reason for a warning: the containers of a cluster start one after the other. What no
-// waiting mends is said at once.
+// A peer that is not there yet is no reason for a warning: the containers of a cluster start one after the other. An
+// error that waiting cannot fix is logged at once.
 func TestYoungPeersAreNoWarning(t *testing.T) {
 	auth, other := testAuthority(t), testAuthority(t)
 	closed, err := net.Listen("tcp", "127.0.0.1:0")
@@ -109,7 +109,8 @@ func TestYoungPeersAreNoWarning(t *testing.T) {
 	}
 }
 
-// A node that runs a version of before there were levels is told apart from a stranger, on both sides of a link (PROTOCOL 2.5.e).
+// A node that runs a version of before there were levels is told apart from a foreign service, on both sides of a link
+// (PROTOCOL 2.5.e).
 func TestVersionsThatCannotMeet(t *testing.T) {
 	_, err := parseHello([]byte(`{"name":"pg2","version":"0.0.9","protocol":1}`))
 	want := "pg2 runs version 0.0.9, which cannot run beside this one: stop all nodes, then start them with one image"

@@ -99,11 +99,11 @@ func (t *Transport) connect(ctx context.Context, address string, limit time.Dura
 	return c.(*net.TCPConn), nil
 }
 
-// redial asks the kernel at the other end of a link that has just died whether somebody still listens there. It goes
-// to the very address of that link: a look-up might find another container by now. The link it gets, if any, is used.
+// redial checks whether anything still listens at the remote address of a link that has just died. It skips DNS, which
+// might return another container by now. If it gets a link, that link is used.
 //
-// A process that is being killed closes its sockets one after the other, so a redial may still reach a listener that
-// is about to go and is then cut off; that is no answer yet, and within the limit it is asked again.
+// A dying process closes its sockets one by one, so a redial may still reach the listener and then be reset. That is
+// inconclusive, and is retried within the limit.
 func (t *Transport) redial(ctx context.Context, dead *link) (Redial, *link) {
 	ctx, cancel := context.WithTimeout(ctx, redialLimit)
 	defer cancel()
@@ -130,8 +130,8 @@ func (t *Transport) redial(ctx context.Context, dead *link) (Redial, *link) {
 	}
 }
 
-// compareBoots judges an answer. A Hello that proved its name counts even if the peer is not welcome: what matters is
-// that somebody else answers where the dead one did.
+// compareBoots classifies the answer to a redial. An authenticated Hello counts even if the peer is refused: what
+// matters is that another process answers at the dead one's address.
 func compareBoots(dead, answer Hello, err error) (Redial, bool) {
 	var refused refusal
 	if err != nil && !errors.As(err, &refused) {

@@ -11,9 +11,9 @@
 // LinkUp; then frames; then LinkDown. Hello frames may come again at any time: "this link is held twice" is sent only
 // once the Holder has confirmed it, and is withdrawn when it is no longer so.
 //
-// What the end of a link says (Cause) is taken from what the kernel said to the raw socket, below TLS:
+// The Cause of a link's end is taken from the kernel's error on the raw socket, below TLS:
 //
-//   - EOF or Reset: the kernel of the other side closed it, unasked by any code there: our own code always says a TLS
+//   - EOF or Reset: the kernel of the other side closed it, unasked by any code there: our own code always sends a TLS
 //     close first. Only this, on a link that we dialled, is followed by an immediate redial of the same address and
 //     port without a look-up; a refusal there (Redial Refused) or another boot (OtherBoot) is evidence of death.
 //   - Closed, Goodbye: the other side's code closed it on purpose. Timeout: silence. Local: we closed it. Error:
@@ -22,10 +22,9 @@
 // A silent link is closed after three seconds, which is a time-out and nothing more. Nobody waits for a slow peer:
 // queues are bounded, and a frame that does not fit is dropped and counted.
 //
-// An idle node should cost next to nothing, and what costs is waking up: a frame that is in no hurry leaves with the next
-// one (SendLater, Flush), one timer serves the pings of all links, and reads and writes do not trouble Go's scheduler.
+// An idle node's CPU time goes into wake-ups, so a frame that is not urgent goes out with the next one (SendLater,
+// Flush), one timer serves the pings of all links, and reads and writes bypass Go's scheduler.
 //
-// Files: frame.go the framing, hello.go the Hello, link.go one connection, writer.go its sending half, witness.go the
-// socket below TLS, dial.go the loops that keep links up and the redial, why.go says for people why there is no link,
-// transport.go everything together.
+// Start with transport.go and events.go. link.go is one connection, with handshake.go, hello.go, frame.go, writer.go
+// and rawconn.go (the socket below TLS). dial.go keeps links up and redials. diagnose.go explains a missing link.
 package transport

@@ -13,14 +13,14 @@ type Handler interface {
 	Message(Message)
 }
 
-// LinkUp says that a peer is connected and was accepted.
+// LinkUp reports that a peer is connected and was accepted.
 type LinkUp struct {
 	Peer           Hello
 	Dialled        bool // by us
 	AddressesAgree bool
 }
 
-// HelloChanged says that a peer has sent another Hello on a link that is up.
+// HelloChanged reports that a peer has sent a new Hello on an established link.
 type HelloChanged struct {
 	Peer    Hello
 	Dialled bool
@@ -67,7 +67,7 @@ func (c Cause) String() string {
 	return fmt.Sprintf("cause %d", uint8(c))
 }
 
-// Redial is what the immediate redial of the closed link's own remote address came to.
+// Redial is the result of the immediate redial of a closed link's remote address.
 type Redial uint8
 
 // The outcomes.
@@ -95,7 +95,7 @@ func (r Redial) String() string {
 	return fmt.Sprintf("redial %d", uint8(r))
 }
 
-// LinkDown says how a link ended. Peer is its last Hello there.
+// LinkDown reports how a link ended. Peer is the last Hello received on it.
 type LinkDown struct {
 	Peer           Hello
 	Dialled        bool
@@ -104,9 +104,9 @@ type LinkDown struct {
 	AddressesAgree bool
 }
 
-// ProvesDeath says whether this link's end is evidence that the peer's PID 1 is gone, and with it every process of its
-// container (PROTOCOL 6.2, 6.3). It speaks of Peer.Boot only. Whether the socket was held twice decides how long to wait
-// after it (5.7.d), not whether it is evidence.
+// ProvesDeath reports whether the end of this link is evidence that the peer's PID 1 is gone, and with it every process
+// of its container (PROTOCOL 6.2, 6.3). It applies to Peer.Boot only. Whether the socket was held twice decides how
+// long to wait afterwards (5.7.d), not whether it is evidence.
 func (d LinkDown) ProvesDeath() bool {
 	return d.Dialled && (d.Cause == CauseEOF || d.Cause == CauseReset) &&
 		(d.Redial == RedialRefused || d.Redial == RedialOtherBoot) && d.AddressesAgree && d.Peer.PID1

@@ -26,7 +26,7 @@ const (
 	headerSize   = 5
 	maxRaftFrame = 16 << 20
 	maxFrame     = 1 << 20
-	// A payload is read in steps, so that a length that is a lie costs no memory.
+	// A payload is read in steps, so that a bogus length allocates no memory.
 	readStep = 64 << 10
 )
 

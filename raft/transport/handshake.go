@@ -14,14 +14,14 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// refusal is a peer that proved who it is and is not welcome all the same.
+// refusal is the error for a peer that is authenticated but not accepted.
 type refusal struct{ err error }
 
 func (r refusal) Error() string { return "peer refused: " + r.err.Error() }
 
 func (r refusal) Unwrap() error { return r.err }
 
-// errALPN says that a connection is to be no link, but one for Options.Guest.
+// errALPN means that a connection negotiated an application protocol: it is not a link, and goes to Options.Guest.
 var errALPN = errors.New("the connection is no link between nodes")
 
 // establish does everything up to the point where the link is usable. On an error but errALPN the link is closed; the
@@ -43,7 +43,7 @@ func (t *Transport) establish(ctx context.Context, raw *net.TCPConn, peer Peer, 
 		return l, errALPN
 	}
 	if err == nil {
-		l.requestHold() // not before: the watchdog holds no sockets of strangers
+		l.requestHold() // only now: the watchdog holds no unauthenticated sockets
 		if deadline, ok := ctx.Deadline(); ok {
 			_ = raw.SetDeadline(deadline)
 		}
@@ -59,7 +59,7 @@ func (t *Transport) establish(ctx context.Context, raw *net.TCPConn, peer Peer, 
 	return l, nil
 }
 
-// exchangeHellos exchanges Hellos and judges the peer's. Who has dialled speaks first, so that it hears why it is refused.
+// exchangeHellos exchanges Hellos and checks the peer's. The dialler sends first, so that it learns why it is refused.
 func (l *link) exchangeHellos() error {
 	if l.dialled {
 		if err := l.sendHello(nil); err != nil {

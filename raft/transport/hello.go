@@ -11,8 +11,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// protocolVersion changes when an old node could misread a new one. Programs that are older than levels
-// (cluster.Level) say 1: nothing keeps their replicated state the same as that of later ones.
+// protocolVersion changes when an old node could misread a new one. Programs that are older than levels (cluster.Level)
+// send 1: nothing keeps their replicated state the same as that of later ones.
 const protocolVersion = 2
 
 // Hello is the first frame in both directions of every connection (PROTOCOL 2). The owner fills in what it knows of
@@ -26,7 +26,7 @@ type Hello struct {
 	Boots      []cluster.Boot      `json:"boots"`        // of the volume, since the last one that it knew to be registered
 	HostBootID string              `json:"host_boot_id"` // of the host's kernel
 	PID1       bool                `json:"pid1"`         // the sender is PID 1 of a PID namespace of its own
-	Needs      cluster.Program     `json:"needs"`        // the least that a program must be to take part in the sender's cluster
+	Needs      cluster.Program     `json:"needs"`        // the oldest program that may join the sender's cluster
 	Address    string              `json:"address"`      // host:port at which others reach the sender
 	cluster.Program
 
@@ -34,18 +34,19 @@ type Hello struct {
 	HeldTwice bool   `json:"held_twice"` // the sender's watchdog holds this connection's socket too (6.2.b)
 	Local     string `json:"local"`      // the sender's view of this connection's two ends
 	Remote    string `json:"remote"`
-	Refused   string `json:"refused,omitempty"` // why the sender does not take the link
-	Removed   bool   `json:"removed,omitempty"` // nor will anybody ever take one with this volume
+	Refused   string `json:"refused,omitempty"` // why the sender refuses the link
+	Removed   bool   `json:"removed,omitempty"` // the receiver's volume was removed from the cluster for good
 
-	Mismatch cluster.Mismatch `json:"mismatch,omitempty"` // likewise, as the sender sees it
+	Mismatch cluster.Mismatch `json:"mismatch,omitempty"` // set with Refused, from the sender's point of view
 }
 
-// RemovedError says that a volume was a member's that has left the cluster. Options.Accept returns it, and the node hears of it.
+// RemovedError means that a volume belongs to a removed member. Options.Accept returns it, and the peer is told.
 type RemovedError struct{ Why string }
 
 func (e *RemovedError) Error() string { return e.Why }
 
-// MismatchError says that the volumes of two nodes do not belong together. Options.Accept returns it, and the other node hears of it.
+// MismatchError means that the volumes of two nodes do not belong to one cluster. Options.Accept returns it, and the
+// peer is told.
 type MismatchError struct {
 	Mismatch cluster.Mismatch
 	Why      string

@@ -27,7 +27,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// authority stands in for the certificates of the cluster; the room certs may not be imported here.
+// authority stands in for the certificates of the cluster; package certs may not be imported here.
 type authority struct {
 	key  *ecdsa.PrivateKey
 	cert *x509.Certificate

@@ -46,12 +46,12 @@ type link struct {
 	wake        chan struct{} // something is queued that should leave now
 	helloDue    chan struct{}
 	pingDue     chan struct{}
-	wrote       atomic.Bool // since the last look of the pinger
+	wrote       atomic.Bool // since pingLoop last checked
 	stop        chan struct{}
 	stopOnce    sync.Once
-	goodbye     atomic.Bool // we say goodbye when stopping
+	goodbye     atomic.Bool // send a goodbye frame when stopping
 	local       atomic.Bool // we closed it
-	leaving     atomic.Bool // the peer has said goodbye
+	leaving     atomic.Bool // the peer has sent a goodbye frame
 	writerErr   error       // read after the writer has ended
 	writerDone  chan struct{}
 }
@@ -80,8 +80,8 @@ func (l *link) setSocketOptions() {
 // tcpUserTimeout is Linux' TCP_USER_TIMEOUT, which package syscall does not name.
 const tcpUserTimeout = 18
 
-// requestHold asks for the socket to be held twice, and says so in a new Hello once it is. An earlier claim is withdrawn
-// first.
+// requestHold asks the Holder to hold the socket too, and announces that in a new Hello once confirmed. An earlier
+// claim is withdrawn first.
 func (l *link) requestHold() {
 	l.withdrawHold()
 	if l.t.opts.Holder == nil {
@@ -99,7 +99,7 @@ func (l *link) requestHold() {
 		}
 		l.mu.Unlock()
 		if err != nil {
-			if current { // for a link that has ended this is no news
+			if current { // expected for a link that has ended
 				l.t.warnThrottled("hold", "link is not held twice", "host", l.raw.RemoteAddr().String(), "err", err)
 			}
 			return
@@ -187,7 +187,8 @@ func (l *link) readLoop() error {
 	}
 }
 
-// idleTimeoutReader gives every read the same patience, so that a large frame on a slow line is not a silent link.
+// idleTimeoutReader renews the deadline for every read, so that a large frame on a slow network does not count as
+// silence.
 type idleTimeoutReader struct{ l *link }
 
 func (p idleTimeoutReader) Read(b []byte) (int, error) {
@@ -220,7 +221,7 @@ func (l *link) handleHelloUpdate(payload []byte) error {
 	return nil
 }
 
-// closeLocally closes the link on purpose. It returns at once; the writer says what there is to say.
+// closeLocally closes the link on purpose. It returns at once; writeLoop sends the remaining frames.
 func (l *link) closeLocally(goodbye bool) {
 	l.stopOnce.Do(func() {
 		l.local.Store(true)
@@ -250,7 +251,7 @@ func (l *link) teardown() {
 	_ = l.raw.Close()
 }
 
-// cause judges the end of the link from what the kernel said. It is called after both reader and writer have ended.
+// cause classifies the end of the link by the kernel's error. It is called after both reader and writer have ended.
 func (l *link) cause(readErr error) Cause {
 	raw := l.conn.firstReadErr()
 	switch {

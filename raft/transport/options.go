@@ -13,7 +13,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// Peer is where a node is said to be. Host is a name, looked up at every dial, or an address.
+// Peer is the configured address of a node. Host is an IP address, or a name that is resolved at every dial.
 type Peer struct {
 	Name cluster.NodeName
 	Host string
@@ -27,7 +27,7 @@ type Holder interface {
 	Hold(c *net.TCPConn) (release func(), err error)
 }
 
-// Options are what a Transport is made of. Zero durations mean the defaults.
+// Options configure a Transport. Zero durations mean the defaults.
 type Options struct {
 	Self   cluster.NodeName
 	Listen string        // host:port to listen on
@@ -53,10 +53,10 @@ type Options struct {
 	BackoffMax time.Duration // 500 ms
 	Ping       time.Duration // 1 s of silence of our own before we send a ping
 	Silence    time.Duration // 3 s of silence of the peer before the link is closed
-	Patience   time.Duration // 10 s in which a peer may start before the log says that it is not reachable
+	Patience   time.Duration // 10 s of grace for a starting peer before it is logged as unreachable
 }
 
-// Bounds and times that nobody needs to change.
+// Fixed limits and timeouts.
 const (
 	dialTimeout      = time.Second
 	handshakeTimeout = 2 * time.Second
@@ -67,7 +67,7 @@ const (
 	logInterval      = time.Minute
 	maxHandshakes    = 32
 	maxAccepted      = 4   // links that one name may have dialled to us
-	raftQueue        = 512 // each link has room for them from its beginning; raft itself stops at 256 that were not answered
+	raftQueue        = 512 // preallocated per link; raft itself stops at 256 messages in flight
 	agentQueue       = 256
 	maxQueuedBytes   = 32 << 20
 )

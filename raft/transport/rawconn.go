@@ -12,11 +12,10 @@ import (
 	"unsafe"
 )
 
-// errRecordingConn is a connection below TLS. It remembers the first error that the kernel gave to a read.
+// errRecordingConn is the TCP connection below TLS. It records the first read error from the kernel.
 //
-// It reads and writes by system calls of which Go's scheduler hears nothing. They never block, for the socket is
-// non-blocking, so the scheduler has nothing to do meanwhile; but it would wake its monitor thread at each of them, which
-// was a quarter of what an idle node cost.
+// It uses raw system calls, which bypass Go's scheduler. They never block, as the socket is non-blocking. Regular ones
+// would wake sysmon each time, which was a quarter of an idle node's CPU time.
 type errRecordingConn struct {
 	*net.TCPConn
 	sys    syscall.RawConn

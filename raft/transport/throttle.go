@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// warnThrottled logs a failure that repeats: the first time, and then once a minute for each key.
+// warnThrottled logs a recurring failure: the first time, and then once a minute for each key.
 func (t *Transport) warnThrottled(key, message string, args ...any) {
 	if t.logThrottle.allow(key) {
 		t.opts.Logger.Warn(message, args...) //nolint:sloglint // callers give constants
@@ -23,7 +23,7 @@ type throttle struct {
 	last map[string]time.Time
 }
 
-// forget makes the next failure of a kind that begins so one to log again.
+// forget resets all keys with this prefix, so that their next failure is logged.
 func (n *throttle) forget(prefix string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -25,13 +25,13 @@ type Transport struct {
 	ctx      context.Context
 	cancel   context.CancelFunc
 	peersDue chan struct{}
-	preAuth  *connlimit.Limit // accepted connections that have not said who they are
+	preAuth  *connlimit.Limit // accepted connections that have not authenticated yet
 	wg       sync.WaitGroup
 
 	mu        sync.RWMutex
 	links     []*link // in the order in which they came up
 	closing   bool
-	unreached map[cluster.NodeName]failedDial // the peers that could not be dialled; in why.go
+	unreached map[cluster.NodeName]failedDial // the peers that could not be dialled; see diagnose.go
 
 	logThrottle throttle
 	refused     atomic.Uint64
@@ -77,7 +77,7 @@ func (t *Transport) Send(to cluster.Incarnation, kind Kind, payload []byte) bool
 	return t.send(kind, payload, false, func(h *Hello) bool { return h.Node == to })
 }
 
-// SendLater is Send of an agent frame that is in no hurry: it leaves with the next one, or at the next Flush.
+// SendLater is Send for an agent frame that is not urgent: it goes out with the next frame, or at the next Flush.
 func (t *Transport) SendLater(to cluster.Incarnation, payload []byte) bool {
 	return t.send(KindAgent, payload, true, func(h *Hello) bool { return h.Node == to })
 }
@@ -147,7 +147,7 @@ func (t *Transport) Links() []LinkInfo {
 // Refused counts the accepted connections that did not become a link.
 func (t *Transport) Refused() uint64 { return t.refused.Load() }
 
-// PeersChanged makes the transport look at Options.Peers now.
+// PeersChanged makes the transport reread Options.Peers now.
 func (t *Transport) PeersChanged() {
 	signal(t.peersDue)
 }
@@ -274,7 +274,7 @@ func (t *Transport) serve(ctx context.Context, l *link) *link {
 		l.teardown()
 		return nil
 	}
-	t.recheck(l) // a Recheck between the greeting and enter has not found this link
+	t.recheck(l) // a Recheck between the handshake and addLink has missed this link
 	peer := l.peerHello()
 	if l.dialled {
 		t.clearDialError(l.peer.Name)
@@ -309,8 +309,8 @@ func (t *Transport) serve(ctx context.Context, l *link) *link {
 	return next
 }
 
-// addLink makes a link known. A peer that dials again has given up its older link; an older link of another boot is
-// left to end by itself, because how it ends says something about that boot.
+// addLink registers a link. A peer that dials again has abandoned its older link. An older link of another boot is left
+// to end by itself, because how it ends is evidence about that boot.
 func (t *Transport) addLink(l *link) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

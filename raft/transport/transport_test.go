@@ -515,7 +515,7 @@ func TestRecheckWhileALinkComesUp(t *testing.T) {
 		owner.Store(a.Transport)
 		b := startNode(t, auth, "pg2", func(o *Options) {
 			o.Silence = time.Hour
-			o.Holder = nil // or it says a second Hello, which is judged anew
+			o.Holder = nil // or it says a second Hello, which is checked again
 		})
 		if dialled {
 			a.setPeers(b.peer("pg2"))

@@ -27,7 +27,7 @@ func (t *Transport) pingLoop() {
 	}
 }
 
-// Flush sends off the frames that were told to wait.
+// Flush sends the frames that SendLater has queued.
 func (t *Transport) Flush() {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -79,7 +79,7 @@ func (l *link) writeLoop() {
 			continue // it left with an earlier one
 		}
 		if l.writerErr = l.writeBatch(w, f); l.writerErr != nil {
-			<-l.stop // by the reader's end, or by shut
+			<-l.stop // closed when the reader ends, or by closeLocally
 			_ = l.raw.CloseRead()
 			return
 		}
@@ -142,8 +142,8 @@ func writeFrame(w *bufio.Writer, f outFrame) error {
 	return err
 }
 
-// sendGoodbye writes out what is queued and the goodbye, closes TLS and wakes our own reader. All of it is best effort
-// within the deadline that shut has set.
+// sendGoodbye writes the queued frames and the goodbye, closes TLS and wakes our own reader. All of it is best effort
+// within the deadline that closeLocally has set.
 func (l *link) sendGoodbye(w *bufio.Writer) {
 	if f, ok := l.nextFrame(); ok {
 		l.writerErr = l.writeBatch(w, f)

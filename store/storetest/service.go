@@ -9,7 +9,7 @@ import (
 	"github.com/pgquorum/pgquorum/store"
 )
 
-// Desk is that of a node whose log has no other member. The first command has the index 41.
+// Desk returns the service of a single-node cluster. The first command has index 41.
 func Desk() *store.Desk {
 	d := store.NewDesk(&store.Store{}, 1)
 	var index atomic.Uint64
