@@ -5,7 +5,6 @@ package certs
 import (
 	"crypto/tls"
 	"crypto/x509"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -131,7 +130,7 @@ func (id *Identity) ServerTLS() *tls.Config {
 func (id *Identity) verifyClient(chain [][]byte, _ [][]*x509.Certificate) error {
 	leaf, err := x509.ParseCertificate(chain[0])
 	if len(chain) > 1 {
-		err = errors.New("a chain of certificates")
+		err = fmt.Errorf("client sent %d certificates, want 1", len(chain))
 	}
 	if err == nil {
 		_, err = leaf.Verify(x509.VerifyOptions{Roots: id.roots, CurrentTime: verificationTime(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}})

@@ -54,7 +54,7 @@ func (s *State) applyRevertD(c RevertD) (string, error) {
 	case s.Phase != PhasePromoted || c.Epoch != s.Epoch().Epoch:
 		return "", fmt.Errorf("not in epoch %d's settled phase", c.Epoch)
 	case s.Pending == nil || s.Reverting:
-		return "", fmt.Errorf("nothing to take back")
+		return "", fmt.Errorf("nothing to revert")
 	case !slices.Contains(s.D.Set, s.Primary()):
 		return "", fmt.Errorf("the primary is not in the old set")
 	}

@@ -16,7 +16,7 @@ func (s *State) applyBeginElection(index uint64, at int64, c BeginElection) (str
 	case s.Paused && !c.Cause.ByOperator():
 		return "", fmt.Errorf("paused")
 	case (c.Cause == CauseUpgrade || c.Cause == CauseUndo) && s.Level < LevelUpgrade:
-		return "", fmt.Errorf("data can be upgraded from level %d on", LevelUpgrade)
+		return "", fmt.Errorf("a major upgrade requires level %d", LevelUpgrade)
 	case c.Cause == CauseUndo && (c.Target == 0 || !s.Keeps(c.Target)):
 		return "", fmt.Errorf("%s has no data from before an upgrade", s.NameOf(c.Target))
 	case c.Target != 0 && c.Cause != CauseUndo && (s.Member(c.Target) == nil || !s.InSets(c.Target)):
@@ -38,11 +38,11 @@ func (s *State) applyElect(index uint64, at int64, c Elect) (string, error) {
 		return "", fmt.Errorf("no such election open")
 	}
 	if c.Forced && s.Level < LevelForced {
-		return "", fmt.Errorf("commits can be given up from level %d on", LevelForced)
+		return "", fmt.Errorf("a failover that loses commits requires level %d", LevelForced)
 	}
 	switch {
 	case (c.Upgrade != nil || c.Back) && s.Level < LevelUpgrade:
-		return "", fmt.Errorf("data can be upgraded from level %d on", LevelUpgrade)
+		return "", fmt.Errorf("a major upgrade requires level %d", LevelUpgrade)
 	case c.Upgrade != nil:
 		return s.electUpgraded(index, at, c)
 	case c.Back:

@@ -191,7 +191,7 @@ func (t *Tally) ignoredPositionsAsync() map[Incarnation]string {
 	ignored := map[Incarnation]string{}
 	for i := range t.Reports {
 		if r := &t.Reports[i]; t.hasPosition(r) && !t.mayWin(r) && t.isDisconnected(r.Inc) {
-			ignored[r.Inc] = "it has gone"
+			ignored[r.Inc] = "it is disconnected"
 		}
 	}
 	return ignored
@@ -209,9 +209,9 @@ func (t *Tally) deposedReason(inc Incarnation) string {
 	switch {
 	case inc != t.State.Primary():
 	case e.Cause == CauseNoProgress:
-		return "its commits reached nobody"
+		return "its commits reached no standby"
 	case e.Cause == CausePgDown:
-		return "its Postgres has ended"
+		return "its Postgres has exited"
 	case e.Cause == CauseUpgrade:
 		return "its data were to be upgraded"
 	case e.Cause == CauseOperator && e.Target != inc:
@@ -227,10 +227,10 @@ func (t *Tally) unavailableReason(inc Incarnation) string {
 		return "no commit was ever acknowledged by a read replica"
 	}
 	if t.isDisconnected(inc) {
-		return "it has gone"
+		return "it is disconnected"
 	}
 	if slices.Contains(t.FailedDonors, inc) {
-		return "it could not give its WAL"
+		return "its WAL could not be streamed"
 	}
 	return ""
 }
@@ -306,11 +306,11 @@ var electionTable = []Rule[Tally, LeaderOutcome]{
 		func(*Tally) LeaderOutcome { return wait("waiting for reports from a majority of voters") },
 	},
 	{
-		"F212", "20.5", "the data are upgraded, and taken over by a second node: if that fails, the election goes on with the old ones",
+		"F212", "20.5", "upgrade the data and copy it to a second node; if that fails, the election continues with the old data",
 		(*Tally).upgrading, (*Tally).upgrade,
 	},
 	{
-		"F214", "20.8", "an operator goes back to the data from before an upgrade",
+		"F214", "20.8", "an operator rolls back the last upgrade",
 		(*Tally).undoing, (*Tally).undo,
 	},
 	{
@@ -319,7 +319,7 @@ var electionTable = []Rule[Tally, LeaderOutcome]{
 		(*Tally).whyNotCovered,
 	},
 	{
-		"F225", "3.5.b", "async mode can elect without coverage, but waits a moment for it, because some transactions may have asked for safety",
+		"F225", "3.5.b", "async mode can elect without coverage, but waits briefly for it, because some transactions may have set synchronous_commit",
 		func(t *Tally) bool {
 			return t.State.Async() && t.PhaseAge < CoverageWait && !t.State.CoveredInFull(t.known)
 		},
@@ -333,7 +333,7 @@ var electionTable = []Rule[Tally, LeaderOutcome]{
 		},
 	},
 	{
-		"F240", "5.3.d", "to wait a moment for a better position costs less than a rewind",
+		"F240", "5.3.d", "a short wait for a better position costs less than a rewind",
 		func(t *Tally) bool {
 			return t.EnoughFor < t.betterWait() && t.mayImprove() || t.EnoughFor < TargetWait && t.awaitsTarget()
 		},
@@ -346,14 +346,14 @@ var electionTable = []Rule[Tally, LeaderOutcome]{
 		func(t *Tally) bool { return t.tooFarBehind() && !t.forced },
 		func(t *Tally) LeaderOutcome {
 			if t.lost <= t.State.MaxLag {
-				return wait("nobody knows how much the others lack of what " + string(t.State.NameOf(t.State.Primary())) + " has written: waiting for that node")
+				return wait("the replication lag behind " + string(t.State.NameOf(t.State.Primary())) + " is unknown: waiting for that node")
 			}
 			return wait(fmt.Sprintf("the best position %s is %d bytes behind the last known end of %s, and PGQUORUM_MAX_LAG allows %d: waiting for that node",
 				t.best, t.lost, t.State.NameOf(t.State.Primary()), t.State.MaxLag))
 		},
 	},
 	{
-		"F248", "5.4.e, 5.4.f, 5.4.c", "a node with other versions than made the data wins only if nobody better may: one that is close takes its WAL first",
+		"F248", "5.4.e, 5.4.f, 5.4.c", "a node whose versions differ from the data's wins only if no better one can: a better one with little lag catches up first",
 		(*Tally).mayReplaceWinner, (*Tally).catchUp,
 	},
 	{
@@ -362,12 +362,12 @@ var electionTable = []Rule[Tally, LeaderOutcome]{
 		(*Tally).electWinner,
 	},
 	{
-		"F260", "5.4.c", "the node with the best position may not win: the next one takes its WAL first",
+		"F260", "5.4.c", "the node with the best position may not win: the next best catches up from it first",
 		func(t *Tally) bool { return t.taker != nil },
 		(*Tally).catchUp,
 	},
 	{
-		"F270", "5.4.d", "nobody may win: say why",
+		"F270", "5.4.d", "no node is eligible: report why",
 		func(*Tally) bool { return true },
 		(*Tally).whyNoCandidate,
 	},
@@ -425,7 +425,7 @@ func (t *Tally) catchUp() LeaderOutcome {
 	}
 	return LeaderOutcome{
 		To: t.taker.Inc, CatchUp: &CatchUp{Election: t.State.Election.Index, Donor: t.donor, End: t.best},
-		Why: fmt.Sprintf("%s takes the last WAL from %s", taker, t.State.NameOf(t.donor)),
+		Why: fmt.Sprintf("%s catches up from %s", taker, t.State.NameOf(t.donor)),
 	}
 }
 
@@ -447,7 +447,7 @@ func (t *Tally) whyNotCovered() LeaderOutcome {
 }
 
 func (t *Tally) whyNoCandidate() LeaderOutcome {
-	text := "nobody may win:"
+	text := "no node can be promoted:"
 	for _, r := range t.Reports {
 		why := r.WhyNot
 		switch {
@@ -459,9 +459,9 @@ func (t *Tally) whyNoCandidate() LeaderOutcome {
 		case t.ignored[r.Inc] != "":
 			why = t.ignored[r.Inc]
 		case !t.reaches(r.Position, t.best):
-			why = "has WAL that the best position has not"
+			why = "has diverged from the best position"
 		default:
-			why = "would have to catch up, and who has the last WAL is not linked"
+			why = "must catch up, but the node with the latest WAL is unreachable"
 		}
 		text += fmt.Sprintf(" %s at %s (%s)", t.State.NameOf(r.Inc), r.Position, why)
 	}

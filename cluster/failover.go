@@ -98,11 +98,11 @@ var failoverTable = slices.Concat(inhibitRules, causeRules)
 // inhibitRules are the rows that prevent an election.
 var inhibitRules = []Rule[LeaderView, LeaderOutcome]{
 	{
-		"F100", "9.3", "a founder that lost its volume before it had made the data will never have any",
+		"F100", "9.3", "the founder lost its volume before initdb finished, so the bootstrap cannot complete",
 		(*LeaderView).founderLost,
 		func(v *LeaderView) LeaderOutcome {
-			return wait(fmt.Sprintf("the volume of %s, which was to make the cluster's data, was emptied before it had: this cluster never began; "+
-				"stop all nodes, copy away the data that you brought along, if any, and start them on empty volumes", v.State.NameOf(v.State.Founder)))
+			return wait(fmt.Sprintf("the volume of %s was emptied before it had initialised the cluster's data, so the bootstrap cannot complete; "+
+				"stop all nodes, save any data that you were migrating, and start them on empty volumes", v.State.NameOf(v.State.Founder)))
 		},
 	},
 	{
@@ -141,14 +141,14 @@ var causeRules = []Rule[LeaderView, LeaderOutcome]{
 		},
 	},
 	{
-		"F330", "5.1.b", "the primary itself says that its Postgres has ended",
+		"F330", "5.1.b", "the primary itself reports that its Postgres has exited",
 		(*LeaderView).primaryResigned,
 		func(v *LeaderView) LeaderOutcome {
 			return v.proposeElection("F330", CausePgDown, v.primaryName()+": "+v.Down.Why)
 		},
 	},
 	{
-		"F340", "5.1.c, 6", "every voter in reach saw the primary's PID 1 die",
+		"F340", "5.1.c, 6", "every reachable voter saw the primary's PID 1 die",
 		(*LeaderView).allSawDeath,
 		func(v *LeaderView) LeaderOutcome {
 			return v.proposeElection("F340", CauseEvidence, "every voter in reach saw "+v.primaryName()+"'s container die")
@@ -162,7 +162,7 @@ var causeRules = []Rule[LeaderView, LeaderOutcome]{
 		},
 	},
 	{
-		"F360", "5.1.e", "the primary runs and is of no use, although others could serve",
+		"F360", "5.1.e", "the primary runs but cannot serve clients, although others could",
 		func(v *LeaderView) bool { return v.Stuck() && v.StuckFor >= StatusFresh },
 		func(v *LeaderView) LeaderOutcome {
 			if p := v.peer(v.State.Primary()); p != nil && p.hasFreshStatus() && p.Status.StuckWhy != "" {

@@ -52,7 +52,7 @@ func (c Cause) Because(before NodeName) string {
 	case CauseEvidence:
 		return b + "'s container died"
 	case CauseLeaseLapsed:
-		return b + " was not heard any more"
+		return b + " stopped responding"
 	case CausePgDown:
 		return "Postgres ended on " + b
 	case CauseNoProgress:
@@ -64,11 +64,11 @@ func (c Cause) Because(before NodeName) string {
 	case CauseRecovery:
 		return "an operator recovered the cluster"
 	case CauseOperator:
-		return "an operator ordered it"
+		return "an operator requested it"
 	case CauseUpgrade:
-		return "an operator ordered an upgrade"
+		return "an operator requested an upgrade"
 	case CauseUndo:
-		return "an operator undid an upgrade"
+		return "an operator rolled back an upgrade"
 	}
 	return string(c)
 }

@@ -106,7 +106,7 @@ func (s *State) raiseLevel(index uint64) string {
 // (PROTOCOL 2.5.a).
 func (s *State) checkLevel(kind string) error {
 	if need := commandLevels[kind]; s.Level < need {
-		return fmt.Errorf("it counts from level %d on, and level %d is in force", need, s.Level)
+		return fmt.Errorf("it requires level %d, and level %d is in force", need, s.Level)
 	}
 	return nil
 }

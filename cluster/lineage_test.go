@@ -132,7 +132,7 @@ func TestLineageOfNothing(t *testing.T) {
 }
 
 // TestAssignedTimelines checks that the next timeline is above all that were seen, and is none that Postgres takes when somebody
-// promotes it by hand (PROTOCOL 5.5.a, 5.5.h).
+// promotes it manually (PROTOCOL 5.5.a, 5.5.h).
 func TestAssignedTimelines(t *testing.T) {
 	for _, first := range []Timeline{1, 2, 7} {
 		s := &State{Base: History{{Timeline: 5, Switch: 0x10}}, Epochs: []EpochRecord{{Epoch: 1, Timeline: first}}}

@@ -28,7 +28,7 @@ var membershipTable = slices.Concat(membershipPreconditions(), membershipSteps()
 func membershipPreconditions() []Rule[LeaderView, LeaderOutcome] {
 	return []Rule[LeaderView, LeaderOutcome]{
 		{
-			"M090", "2.4, 4.7", "every voter was started with another length of the lease: put it in force, also before the primary serves",
+			"M090", "2.4, 4.7", "every voter was restarted with a new PGQUORUM_LEASE: apply it, even before the primary serves",
 			func(v *LeaderView) bool { return v.requestedLease() != 0 },
 			func(v *LeaderView) LeaderOutcome {
 				l := v.requestedLease()
@@ -44,21 +44,21 @@ func membershipPreconditions() []Rule[LeaderView, LeaderOutcome] {
 			func(*LeaderView) LeaderOutcome { return LeaderOutcome{} },
 		},
 		{
-			"M110", "7.1", "raft's leader leaves the primary's node, so that no single failure needs two elections",
+			"M110", "7.1", "raft leadership moves off the primary's node, so that no single failure needs two elections",
 			func(v *LeaderView) bool { return v.State.Primary() == v.Self && v.transferTarget() != 0 },
 			func(v *LeaderView) LeaderOutcome {
 				return LeaderOutcome{Transfer: v.transferTarget(), Why: "raft leadership leaves the primary's node"}
 			},
 		},
 		{
-			"M115", "9.13", "raft's leader does not remove itself: it hands leadership over first",
+			"M115", "9.13", "the raft leader does not remove itself: it transfers leadership first",
 			func(v *LeaderView) bool { return v.State.Dismissed(v.State.NameOf(v.Self)) && v.transferTarget() != 0 },
 			func(v *LeaderView) LeaderOutcome {
 				return LeaderOutcome{Transfer: v.transferTarget(), Why: "raft leadership leaves a node that is to be removed"}
 			},
 		},
 		{
-			"M120", "3.3.d", "a member that a pending change needs is lost: take the change back",
+			"M120", "3.3.d", "a member that a pending change needs is lost: revert the change",
 			(*LeaderView).pendingMemberLost,
 			func(v *LeaderView) LeaderOutcome {
 				return LeaderOutcome{Why: "a member that the new durability set needs is gone", Command: &Command{RevertD: &RevertD{Epoch: v.epoch(), Rule: "M120"}}}
@@ -93,14 +93,14 @@ func membershipSteps() []Rule[LeaderView, LeaderOutcome] {
 			func(v *LeaderView) LeaderOutcome { return v.proposeMemberChange("M230", AddLearner, *v.memberToAdd()) },
 		},
 		{
-			"M310", "9.6", "a learner that streams and is close becomes a voter",
+			"M310", "9.6", "a learner that has caught up becomes a voter",
 			func(v *LeaderView) bool { return v.caughtUpMember(false) != 0 },
 			func(v *LeaderView) LeaderOutcome {
 				return v.proposeMemberChange("M310", AddVoter, *v.State.Member(v.caughtUpMember(false)))
 			},
 		},
 		{
-			"M320", "9.4, 9.8", "a data voter that streams and is close joins the durability set",
+			"M320", "9.4, 9.8", "a data voter that has caught up joins the durability set",
 			func(v *LeaderView) bool {
 				return v.caughtUpMember(true) != 0 && v.addsNoQuarantined(v.State.D.With(v.caughtUpMember(true)))
 			},
@@ -259,11 +259,11 @@ func (v *LeaderView) WhyStays(m *Member) string {
 	}
 	others := slices.DeleteFunc(slices.Clone(s.Voters()), func(i Incarnation) bool { return i == m.Inc || !v.linked(i) || s.Member(i).Quarantined })
 	if left := len(s.Voters()) - 1; s.IsVoter(m.Inc) && len(others) < Majority(left) {
-		return fmt.Sprintf("%d of the %d nodes that vote without it are in reach, and %d are needed: start the others, or remove them first",
+		return fmt.Sprintf("%d of the %d remaining voters are reachable, and %d are needed: start the others, or remove them first",
 			len(others), left, Majority(left))
 	}
 	if p := v.peer(s.Primary()); slices.Contains(s.D.Set, m.Inc) && v.linked(m.Inc) && (p == nil || !p.hasFreshStatus() || !p.Status.Serving) {
-		return "no primary serves that could do without it: see pgquorum status, or stop it first"
+		return "no primary is serving, so it may still be needed: see pgquorum status, or stop it first"
 	}
 	d := s.D.Without(m.Inc)
 	if n := v.liveCopies(d); slices.Contains(s.D.Set, m.Inc) && v.streams(m.Inc) && n <= d.K {

@@ -56,21 +56,21 @@ func WritesTable() []Rule[WritesView, WritesOutcome] { return writesTable }
 
 var writesTable = []Rule[WritesView, WritesOutcome]{
 	{
-		"W110", "3.6.a", "commits have waited for PGQUORUM_COMMIT_TIMEOUT: their clients are told, and nobody else has to wait",
+		"W110", "3.6.a", "commits have waited for PGQUORUM_COMMIT_TIMEOUT: terminate their sessions and refuse new writes",
 		func(v *WritesView) bool { return v.Limit != 0 && v.K > 0 && v.Stuck >= v.Limit },
 		func(v *WritesView) WritesOutcome {
 			return WritesOutcome{Refuse: true, Lonely: true, End: SessionsWaiting, Why: v.commitTimeoutMessage()}
 		},
 	},
 	{
-		"W120", "3.6.c", "it would be the same with the next commit, until enough standbys stream",
+		"W120", "3.6.c", "stay read-only until enough synchronous standbys stream",
 		func(v *WritesView) bool { return v.Lonely && v.streamingCount() < v.K },
 		func(v *WritesView) WritesOutcome {
 			return WritesOutcome{Refuse: true, Lonely: true, Why: v.commitTimeoutMessage()}
 		},
 	},
 	{
-		"W210", "12.11.b", "there is little room here, and clearly more on another node",
+		"W210", "12.11.b", "disk space is low here, and another node has clearly more: switch over",
 		func(v *WritesView) bool { return v.Room >= RoomShort && !v.Paused && v.switchoverTarget() != nil },
 		func(v *WritesView) WritesOutcome {
 			to := v.switchoverTarget()
@@ -81,14 +81,14 @@ var writesTable = []Rule[WritesView, WritesOutcome]{
 		},
 	},
 	{
-		"W220", "12.11.d", "long transactions go on writing, and a full disk would end Postgres",
+		"W220", "12.11.d", "open transactions keep writing, and a full disk would crash Postgres",
 		func(v *WritesView) bool { return v.Room >= RoomOut },
 		func(v *WritesView) WritesOutcome {
 			return WritesOutcome{Refuse: true, End: v.sessionsToTerminate(), Why: v.diskFullMessage()}
 		},
 	},
 	{
-		"W230", "12.11.c", "a full disk would end Postgres",
+		"W230", "12.11.c", "a full disk would crash Postgres",
 		func(v *WritesView) bool { return v.Room >= RoomNone },
 		func(v *WritesView) WritesOutcome {
 			return WritesOutcome{Refuse: true, End: v.sessionsToTerminate(), Why: v.diskFullMessage()}
@@ -103,18 +103,18 @@ var writesTable = []Rule[WritesView, WritesOutcome]{
 		},
 	},
 	{
-		"W999", "", "writes are taken", func(*WritesView) bool { return true },
+		"W999", "", "accept writes", func(*WritesView) bool { return true },
 		func(*WritesView) WritesOutcome { return WritesOutcome{} },
 	},
 }
 
 // freeSpaceHint tells an operator how to free disk space, which itself needs a write.
-const freeSpaceHint = "give the volume more room, or delete something. `SET default_transaction_read_only = off` lets your own session write: " +
+const freeSpaceHint = "enlarge the volume, or delete data. `SET default_transaction_read_only = off` lets your own session write: " +
 
 	"then TRUNCATE or DROP a table"
 
 func (v *WritesView) diskFullMessage() string {
-	return fmt.Sprintf("%s of the disk of %s are free. New writes come back by themselves at %s: %s", v.Space.Left(), v.Name, RoughSize(v.Space.Back()), freeSpaceHint)
+	return fmt.Sprintf("%s of the disk of %s are free. Writes resume automatically at %s: %s", v.Space.Left(), v.Name, RoughSize(v.Space.Back()), freeSpaceHint)
 }
 
 // sessionsToTerminate selects the sessions to terminate before a disk fills up. For a standby's disk that is earlier:
@@ -127,7 +127,7 @@ func (v *WritesView) sessionsToTerminate() Sessions {
 }
 
 func (v *WritesView) commitTimeoutMessage() string {
-	return fmt.Sprintf("commits found too few standbys for %s. New writes come back by themselves when %d can be reached", v.Limit, v.K)
+	return fmt.Sprintf("commits had too few synchronous standbys for %s. Writes resume automatically when %d can be reached", v.Limit, v.K)
 }
 
 // streamingCount is how many members of Set acknowledge commits.

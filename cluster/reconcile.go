@@ -191,7 +191,7 @@ func participationRules() []Rule[NodeView, NodeOutcome] {
 			func(v *NodeView) bool { return v.me().Witness }, act(ActNone, "voting: this node is a witness, and has no Postgres"),
 		},
 		{
-			"R050", "", "look at the disk before anything else",
+			"R050", "", "inspect the data directory before anything else",
 			func(v *NodeView) bool { return v.Disk == DiskUnknown }, act(ActPosition, "reading the data directory"),
 		},
 		{
@@ -199,18 +199,18 @@ func participationRules() []Rule[NodeView, NodeOutcome] {
 			func(v *NodeView) bool { return v.State.Phase == PhaseBlank && v.Initialized }, act(ActNone, "waiting for the first epoch"),
 		},
 		{
-			"R115", "9.3", "an init that failed would fail again: it is repeated only when the container is started again",
+			"R115", "9.3", "a failed initialisation would fail again: it is retried only when the container restarts",
 			func(v *NodeView) bool {
 				return v.State.Phase == PhaseBlank && v.State.Founder == v.Self && v.InitFailed
 			},
-			trouble(ActNone, "the first initialisation of the data failed, as the log of this node shows: mend the cause (often a script in "+
+			trouble(ActNone, "the first initialisation of the data failed, as the log of this node shows: fix the cause (often a script in "+
 				"/docker-entrypoint-initdb.d, or PGQUORUM_RESTORE) and start this container again, by `up -d` if a setting has changed"),
 		},
 		{
-			"R120", "9.3", "the founder makes the data once",
+			"R120", "9.3", "the founder initialises the data once",
 			func(v *NodeView) bool {
 				return v.State.Phase == PhaseBlank && v.State.Founder == v.Self && v.Disk != DiskPresent
-			}, act(ActInit, "founding the cluster"),
+			}, act(ActInit, "bootstrapping the cluster"),
 		},
 		{
 			"R130", "9.3", "or it uses the data that it has",
@@ -218,7 +218,7 @@ func participationRules() []Rule[NodeView, NodeOutcome] {
 			act(ActPrepare, "preparing the founder's data"),
 		},
 		{
-			"R140", "9.2", "everybody else waits for the founder",
+			"R140", "9.2", "all other nodes wait for the founder",
 			func(v *NodeView) bool { return v.State.Phase == PhaseBlank }, act(ActNone, "waiting for the founder"),
 		},
 	}
@@ -228,11 +228,11 @@ func participationRules() []Rule[NodeView, NodeOutcome] {
 func foreignDataRules() []Rule[NodeView, NodeOutcome] {
 	return []Rule[NodeView, NodeOutcome]{
 		{
-			"R145", "20.7", "the cluster's data are those of another major version now, and this node has them beside its old ones",
+			"R145", "20.7", "the cluster has changed its major version, and this node has that data directory beside its current one",
 			func(v *NodeView) bool {
 				return v.Beside != 0 && v.Beside == v.State.System && (v.Disk != DiskPresent || v.DiskSystem != v.Beside)
 			},
-			act(ActInstall, "putting the data of the other major version in place"),
+			act(ActInstall, "switching to the data directory of the other major version"),
 		},
 		{
 			"R150", "9.11", "data of another cluster is never touched",
@@ -252,7 +252,7 @@ func foreignDataRules() []Rule[NodeView, NodeOutcome] {
 func electionRules() []Rule[NodeView, NodeOutcome] {
 	return []Rule[NodeView, NodeOutcome]{
 		{
-			"R203", "20.5", "the leader wants the data upgraded, or taken over from a node that has done so",
+			"R203", "20.5", "the raft leader requests an upgrade of the data, or a copy of another node's upgraded data",
 			func(v *NodeView) bool { return v.electing() && v.UpgradeOrdered }, act(ActUpgrade, "upgrading the data"),
 		},
 		{
@@ -266,7 +266,7 @@ func electionRules() []Rule[NodeView, NodeOutcome] {
 			}, act(ActStartRecovery, "starting for a catch-up"),
 		},
 		{
-			"R220", "5.4.c", "take the last WAL from a donor",
+			"R220", "5.4.c", "stream the missing WAL from a donor",
 			func(v *NodeView) bool { return v.electing() && v.CatchUp && v.CatchUpOK && v.Running }, act(ActOrderCatchUp, "streaming from a donor before the election"),
 		},
 		{
@@ -290,7 +290,7 @@ func electionRules() []Rule[NodeView, NodeOutcome] {
 func primaryRules() []Rule[NodeView, NodeOutcome] {
 	return []Rule[NodeView, NodeOutcome]{
 		{
-			"R310", "1.9", "after a promise above the epoch there is no way back: an election follows",
+			"R310", "1.9", "a promise above the epoch is final: an election follows",
 			func(v *NodeView) bool { return v.primary() && (v.Promise > v.epochNo() || v.GaveUp) }, act(ActNone, "waiting for the next election"),
 		},
 		{
@@ -307,7 +307,7 @@ func primaryRules() []Rule[NodeView, NodeOutcome] {
 			},
 		},
 		{
-			"R317", "5.5.h", "a Postgres that leaves recovery unasked is not the one that was elected",
+			"R317", "5.5.h", "a Postgres that was promoted manually is not the one that was elected",
 			func(v *NodeView) bool { return v.primary() && v.ReadWrite && !v.PromotedHere }, act(ActGiveUp, "postgres left recovery unasked"),
 		},
 		{
@@ -315,7 +315,7 @@ func primaryRules() []Rule[NodeView, NodeOutcome] {
 			func(v *NodeView) bool { return v.promoted() && v.Running && !v.ReadWrite }, act(ActGiveUp, "the promotion was lost"),
 		},
 		{
-			"R320", "5.6.e", "a promotion that was cut off is repeated in a new epoch",
+			"R320", "5.6.e", "an interrupted promotion is repeated in a new epoch",
 			func(v *NodeView) bool {
 				return v.promoting() && !v.PromotedHere && v.DiskTL != v.timeline() && (v.PromoteTried || v.HighestTL >= v.timeline())
 			}, act(ActGiveUp, "the promotion was cut off"),
@@ -361,7 +361,7 @@ func restartRules() []Rule[NodeView, NodeOutcome] {
 			}, act(ActGiveUp, "the host was rebooted"),
 		},
 		{
-			"R376", "5.6.e", "look at the control file before a restart",
+			"R376", "5.6.e", "read the control file before a restart",
 			func(v *NodeView) bool { return v.primary() && !v.Running && !v.PositionKnown }, act(ActPosition, "reading the end of WAL"),
 		},
 		{
@@ -389,7 +389,7 @@ func servingRules() []Rule[NodeView, NodeOutcome] {
 			(*NodeView).promoting, act(ActNone, "waiting for the promotion to be committed"),
 		},
 		{
-			"R405", "9.4, 3.3.a", "a new cluster adds a second node before it lets clients in",
+			"R405", "9.4, 3.3.a", "a new cluster adds a synchronous standby before it accepts clients",
 			func(v *NodeView) bool {
 				_, pending := v.State.ListedD()
 				return v.promoted() && !v.Serving && v.ReadWrite && v.LeaseValid && v.State.NeedsCopy && pending && !v.Settled
@@ -401,10 +401,10 @@ func servingRules() []Rule[NodeView, NodeOutcome] {
 			act(ActNone, "waiting for a second node to hold every commit: a new cluster admits clients then"),
 		},
 		{
-			"R410", "5.7", "let clients in",
+			"R410", "5.7", "accept clients",
 			func(v *NodeView) bool {
 				return v.promoted() && !v.Serving && v.ReadWrite && v.LeaseValid && v.FlushQuorum && v.MarginOver
-			}, act(ActAdmit, "letting clients in"),
+			}, act(ActAdmit, "accepting connections"),
 		},
 		{
 			"R420", "5.7.c", "clients wait until the quorum holds what recovery brought back",
@@ -434,15 +434,15 @@ func standbyRules() []Rule[NodeView, NodeOutcome] {
 				"to replace it: allow clone there and start the node again, or give it an empty volume"),
 		},
 		{
-			"R517", "5.5.h", "WAL of a timeline that no election assigned can neither be followed up nor rewound: clone",
-			func(v *NodeView) bool { return v.ForeignWAL && v.CloneFrom }, act(ActClone, "cloning: its data are of a promotion by hand, or of one without all WAL"),
+			"R517", "5.5.h", "WAL of a timeline that no election assigned can neither be continued nor rewound: clone",
+			func(v *NodeView) bool { return v.ForeignWAL && v.CloneFrom }, act(ActClone, "cloning: its data is from a manual promotion, or from one that lacked WAL"),
 		},
 		{
 			"R520", "8.5", "no usable data: clone",
 			func(v *NodeView) bool { return v.needsClone() && v.CloneFrom }, act(ActClone, "cloning"),
 		},
 		{
-			"R530", "8.5", "no usable data and nobody to clone from",
+			"R530", "8.5", "no usable data and no node to clone from",
 			(*NodeView).needsClone, act(ActAsk, "waiting for a source to clone from"),
 		},
 		{
@@ -459,10 +459,10 @@ func standbyRules() []Rule[NodeView, NodeOutcome] {
 		},
 		{
 			"R565", "8.4, 5.5.c", "a rewound directory may need the source's WAL to become consistent: it gets its upstream before it starts",
-			func(v *NodeView) bool { return v.Cloned && v.PositionKnown && !v.AttachOK && !v.Running }, act(ActAsk, "asking the primary before the first start of the copy"),
+			func(v *NodeView) bool { return v.Cloned && v.PositionKnown && !v.AttachOK && !v.Running }, act(ActAsk, "asking the primary before the first start after a clone or rewind"),
 		},
 		{
-			"R568", "5.5.b", "enough others can confirm the promotion: a start now would only compete with it for disk and processor",
+			"R568", "5.5.b", "enough others can confirm the promotion: a start now would only compete with it for disk and CPU",
 			func(v *NodeView) bool { return !v.Running && v.Spare }, act(ActNone, "waiting for the promotion before starting"),
 		},
 		{
@@ -470,11 +470,11 @@ func standbyRules() []Rule[NodeView, NodeOutcome] {
 			func(v *NodeView) bool { return !v.Running }, act(ActStartRecovery, "starting as a standby"),
 		},
 		{
-			"R580", "5.5.c", "the upstream file is ordered for another epoch, or no WAL comes: park it and look again",
-			func(v *NodeView) bool { return !v.PositionKnown && (v.Attached != v.epochNo() || v.Broken) }, act(ActFence, "disconnecting, to follow the primary anew"),
+			"R580", "5.5.c", "the upstream file is for another epoch, or no WAL arrives: park it and read the position again",
+			func(v *NodeView) bool { return !v.PositionKnown && (v.Attached != v.epochNo() || v.Broken) }, act(ActFence, "disconnecting, to reattach to the primary"),
 		},
 		{
-			"R590", "5.5.c", "both sides agree: order the upstream file",
+			"R590", "5.5.c", "both sides agree: set the upstream",
 			func(v *NodeView) bool { return v.AttachOK && v.Attached != v.epochNo() && v.Promise <= v.epochNo() }, act(ActOrder, "following the primary"),
 		},
 		{

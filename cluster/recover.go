@@ -75,7 +75,7 @@ func (v *LeaderView) Loss() string {
 
 // BackupsFirst precedes any advice to accept data loss: a primary archives its WAL even while no standby receives it.
 // It is shown even if this node takes no backups, because the lost one may have.
-const BackupsFirst = "If you have backups, look at them first (pgquorum backups): a restore may bring back more"
+const BackupsFirst = "If you have backups, check them first (pgquorum backups): a restore may bring back more"
 
 // unreportedNames names the members of the durability set whose position is unknown.
 func (t *Tally) unreportedNames() string {

@@ -40,27 +40,27 @@ func rows[V, O any](rules []Rule[V, O]) []row {
 func tables() []table {
 	return []table{
 		{
-			"FailoverTable", "The leader: when an election begins (`failover.go`)", rows(FailoverTable()),
-			map[string]string{"F1": "formation", "F3": "causes"},
+			"FailoverTable", "The raft leader: when an election begins (`failover.go`)", rows(FailoverTable()),
+			map[string]string{"F1": "bootstrap", "F3": "causes"},
 		},
 		{
-			"ElectionTable", "The leader: who wins it (`election.go`)\n\nAsked instead of the table above while an election is open.", rows(ElectionTable()),
+			"ElectionTable", "The raft leader: who wins it (`election.go`)\n\nEvaluated instead of the table above while an election is open.", rows(ElectionTable()),
 			map[string]string{"F2": "an election is open"},
 		},
 		{
-			"MembershipTable", "The leader: members, durability, placement (`membership.go`)\n\nAsked only when the first table has nothing to do (F399).",
+			"MembershipTable", "The raft leader: members, durability, placement (`membership.go`)\n\nEvaluated only when the first table has nothing to do (F399).",
 			rows(MembershipTable()), map[string]string{"M0": "the lease", "M1": "what goes first", "M2": "replacing and adding", "M3": "more and fewer copies", "M9": "otherwise"},
 		},
 		{
 			"NodeTable", "Each node: its own Postgres (`reconcile.go`)", rows(NodeTable()),
 			map[string]string{
 				"R0": "whether it takes part", "R1": "the first epoch", "R2": "an election is open", "R3": "the primary, before it serves",
-				"R4": "the primary serves", "R5": "everybody else: data", "R6": "everybody else: following",
+				"R4": "the primary serves", "R5": "standby: data", "R6": "standby: following",
 			},
 		},
 		{
-			"WritesTable", "The primary: whether it takes new writes (`readonly.go`)", rows(WritesTable()),
-			map[string]string{"W1": "commits that nobody can acknowledge", "W2": "full disks", "W9": "otherwise"},
+			"WritesTable", "The primary: whether it accepts new writes (`readonly.go`)", rows(WritesTable()),
+			map[string]string{"W1": "too few synchronous standbys", "W2": "full disks", "W9": "otherwise"},
 		},
 	}
 }

@@ -123,11 +123,11 @@ func (s Space) LetGoToFollow() bool { return s.LetGo() && s.Free < 2*s.Segment }
 func (s Space) NoBallast() string {
 	switch {
 	case !s.Known:
-		return "nothing is known of the device of the WAL"
+		return "nothing is known about the file system of pg_wal"
 	case s.Apart:
-		return "pg_wal is on another device than the state directory, where a reserve would be no help to it"
+		return "pg_wal is on another device than the state directory, where a reserve file would not help it"
 	case s.Size < ballastVolumeFactor*BallastSize:
-		return fmt.Sprintf("the volume has %d MB, and one of less than %d MB gives up no %d MB of it",
+		return fmt.Sprintf("the volume has %d MB; volumes of less than %d MB get no reserve file of %d MB",
 			s.Size>>20, ballastVolumeFactor*BallastSize>>20, BallastSize>>20)
 	}
 	return ""

@@ -402,9 +402,9 @@ func leaderAct(o LeaderOutcome) string {
 	case o.Conf != nil:
 		return string(o.Conf.Kind)
 	case o.CatchUp != nil:
-		return "order a catch-up"
+		return "request a catch-up"
 	case o.Upgrade != nil:
-		return "order an upgrade"
+		return "request an upgrade"
 	case o.Transfer != 0:
 		return "transfer leadership"
 	case o.Why != "":
@@ -426,7 +426,7 @@ func (l *transcript) commandText(c Command) string {
 	case c.ChangeD != nil:
 		return fmt.Sprintf("-> change D to %s/%d\n", letters(c.ChangeD.D.Set), c.ChangeD.D.K)
 	case c.RevertD != nil:
-		return "-> take the change back\n"
+		return "-> revert the change\n"
 	}
 	return string(c.Encode()) + "\n"
 }

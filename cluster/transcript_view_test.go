@@ -277,13 +277,13 @@ func (l *transcript) writes(d *datadriven.TestData) string {
 	l.hit[dec.Rule] = true
 	var does []string
 	if o.HandTo != 0 {
-		does = append(does, "hand over")
+		does = append(does, "switch over")
 	}
 	if o.Refuse {
 		does = append(does, "refuse new writes")
 	}
 	if o.End != SessionsNone {
-		does = append(does, "end sessions that are "+string(o.End))
+		does = append(does, "terminate sessions that are "+string(o.End))
 	}
 	act := cmp.Or(strings.Join(does, " and "), "nothing")
 	l.onDecision(dec.Rule, act)

@@ -257,7 +257,7 @@ func (t *Tally) upgrade() LeaderOutcome {
 	case second.Upgraded == nil || *second.Upgraded != *mine.Upgraded:
 		return LeaderOutcome{
 			To: second.Inc, Upgrade: &UpgradeOrder{Election: t.State.Election.Index, From: first},
-			Why: fmt.Sprintf("%s takes over the upgraded data of %s", t.State.NameOf(second.Inc), name),
+			Why: fmt.Sprintf("%s receives the upgraded data of %s", t.State.NameOf(second.Inc), name),
 		}
 	case t.oldLeaseMayRun():
 		return wait("waiting for the old primary's lease to end")

@@ -174,7 +174,7 @@ func Mkdir(path string, perm os.FileMode) error {
 		return nil
 	}
 	if err == nil {
-		return fmt.Errorf("make directory %s: a file is in its place", path)
+		return fmt.Errorf("make directory %s: a file of that name exists", path)
 	}
 	if parent := filepath.Dir(path); parent != path {
 		if err := Mkdir(parent, 0o755); err != nil {

@@ -81,7 +81,7 @@ func (o Option) Words() []string {
 func (o Option) Refused() (why, fix string) {
 	switch {
 	case o.letter == 0:
-		return "is no option of postgres", ""
+		return "is not an option of postgres", ""
 	case needsValue(o.letter) && o.value == "", o.letter == 'c' && !strings.Contains(o.value, "="):
 		return "needs a value", ""
 	case o.letter == 'C':

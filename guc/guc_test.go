@@ -43,7 +43,7 @@ func TestRefused(t *testing.T) {
 		{"-C|port", "only to print"},
 		{"-c", "needs a value"},
 		{"-c|port", "needs a value"},
-		{"x", "is no option"},
+		{"x", "is not an option"},
 	} {
 		why := ""
 		for _, o := range Options(strings.Split(c.args, "|")) {

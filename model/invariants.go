@@ -29,7 +29,7 @@ func (v violation) String() string {
 		"I4: elected without a majority, coverage or the end of the old lease",
 		"I5: a client has read what a later primary lacks",
 		"I11: after its report an acknowledgement of a node was used beyond what it reported",
-		"I12: an upstream file was ordered although the node's WAL is no prefix of the upstream's",
+		"I12: an upstream was set although the node's WAL is no prefix of the upstream's",
 		"I13: a report claims what is not held, or less than the floor",
 		"I14: a step of membership before the barrier of the one before",
 		"5.6.c: the winner's WAL is not the one that was elected",

@@ -126,7 +126,7 @@ func TestDocs(t *testing.T) {
 		t.Fatalf("%s has no line %q", path, mark)
 	}
 	want := head + mark + "\n## Worlds\n\n| world | bounds | states | transitions | depth |\n|---|---|---|---|---|\n" + strings.Join(worldsDone, "\n") +
-		"\n\n## Mutants\n\n| without its guard | rule | breaks | steps of the story | states |\n|---|---|---|---|---|\n" + strings.Join(mutantsDone, "\n") +
+		"\n\n## Mutants\n\n| without its guard | rule | breaks | steps of the trace | states |\n|---|---|---|---|---|\n" + strings.Join(mutantsDone, "\n") +
 		"\n\n## Guards that another one holds\n\n| without its guard | rule | held by | states, all of them |\n|---|---|---|---|\n" +
 		strings.Join(heldDone, "\n") + "\n"
 	if *rewrite {
@@ -136,6 +136,6 @@ func TestDocs(t *testing.T) {
 		return
 	}
 	if want != string(text) {
-		t.Errorf("%s is not what this commit finds; look at the difference, then: go test ./model -args -rewrite", path)
+		t.Errorf("%s is not what this commit finds; check the difference, then: go test ./model -args -rewrite", path)
 	}
 }

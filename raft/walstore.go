@@ -238,9 +238,9 @@ func (s *WALStore) readLog(from *walpb.Snapshot, repair bool) ([]byte, *raftpb.H
 	if closeErr != nil {
 		return nil, nil, nil, fmt.Errorf("close write-ahead log: %w", closeErr)
 	}
-	s.opts.Logger.Warn("cutting the torn end off the write-ahead log", "err", err)
+	s.opts.Logger.Warn("truncating a torn write at the end of the raft log", "err", err)
 	if !wal.Repair(s.zap, s.path(walDir)) { // it has logged why: usually no disk space for its copy of the file
-		return nil, nil, nil, fmt.Errorf("cut the torn end off the write-ahead log (is the disk full?): %w", err)
+		return nil, nil, nil, fmt.Errorf("truncate a torn write at the end of the raft log (is the disk full?): %w", err)
 	}
 	return s.readLog(from, false)
 }
@@ -311,7 +311,7 @@ func (s *WALStore) CreateSnapshot(index uint64, conf *raftpb.ConfState, data []b
 		return fmt.Errorf("create snapshot at %d: %w", index, err)
 	}
 	if err := writeSnap(s.path(snapDir), snap); errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
-		s.opts.Logger.Warn("no room for a snapshot of raft's log: all of the log is kept", "err", err)
+		s.opts.Logger.Warn("no disk space for a raft snapshot: the log is not compacted", "err", err)
 		return nil
 	} else if err != nil {
 		return err

@@ -469,7 +469,7 @@ func TestNoRoomAtTheStart(t *testing.T) {
 		fill(t, s, 2, 3)
 		big := entry(4, 2, strings.Repeat("x", segmentBytes))
 		if err := s.Save(hardState(2, 8, 3), []*raftpb.Entry{big}, nil, true); err == nil {
-			t.Error("the log goes on in its next file: the defect is mended")
+			t.Error("the log goes on in its next file: the defect is fixed")
 		}
 	})
 }

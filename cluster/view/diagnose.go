@@ -53,11 +53,11 @@ func (v *View) Lacking() string {
 	case missing > len(away):
 		text += "the volumes of " + strings.Join(emptied, " and ") + " are new: bring the old ones back"
 	case missing == len(away):
-		text += "start " + strings.Join(away, " and ") + ", or mend the network"
+		text += "start " + strings.Join(away, " and ") + ", or fix the network"
 	case missing == 1:
-		text += "start " + strings.Join(away, " or ") + ", or mend the network"
+		text += "start " + strings.Join(away, " or ") + ", or fix the network"
 	default:
-		text += fmt.Sprintf("start %d of %s, or mend the network", missing, strings.Join(away, ", "))
+		text += fmt.Sprintf("start %d of %s, or fix the network", missing, strings.Join(away, ", "))
 	}
 	if me := v.State.Member(v.Self); v.HasData && len(stale) == 0 && (me == nil || !me.Learner) { // a learner cannot go on alone
 		text += ". The data of " + string(v.Name) + " are here. Ask the others for their status: they may serve. Are they lost for ever? " + cluster.BackupsFirst + ". Otherwise: pgquorum recover"
@@ -89,7 +89,7 @@ func (v *View) Misplaced() string {
 			verb += "s"
 		}
 		return "this volume was rolled back or copied: " + strings.Join(know, " and ") + verb + " of a later start of " + self +
-			". Give " + self + " an empty volume: it copies the data"
+			". Give " + self + " an empty volume: it will be cloned"
 	}
 	if others := v.mismatched(cluster.OtherSecret); len(others) > 0 {
 		return self + " has another PGQUORUM_SECRET than " + strings.Join(others, " and ") + ": give every node the same"
@@ -118,7 +118,7 @@ func (v *View) missingCopiesAdvice() string {
 			away = append(away, string(v.State.NameOf(inc)))
 		}
 	}
-	start := "start " + strings.Join(away, " or ") + ", or mend the network"
+	start := "start " + strings.Join(away, " or ") + ", or fix the network"
 	switch here := len(d.Set) - len(away); {
 	case v.State.Phase == cluster.PhaseElecting && here < len(d.Set)-d.K:
 		return "the last commits may be on no other node than " + strings.Join(away, " and ") + ": " + start + ". Is that lost for ever? " +

@@ -99,7 +99,7 @@ func (t *Transport) explainDialError(p Peer, err error) (kind, text string) {
 	case errors.As(err, &no):
 		return "refused", no.err.Error()
 	case errors.As(err, &garbage):
-		return "stranger", fmt.Sprintf("what listens on %s is no pgquorum node", address)
+		return "stranger", fmt.Sprintf("what listens on %s is not a pgquorum node", address)
 	case isRemoteAlert(err):
 		return "distrusted", fmt.Sprintf("%s refuses this node's certificate (%v)", p.Name, err)
 	case errors.Is(err, syscall.ECONNREFUSED):
@@ -145,7 +145,7 @@ func (t *Transport) explainCertError(p Peer, e *tls.CertificateVerificationError
 	_, err := theirs.Verify(x509.VerifyOptions{Roots: t.opts.ClientTLS.RootCAs, Intermediates: between})
 	switch {
 	case err != nil && (own == nil || !bytes.Equal(own.RawIssuer, theirs.RawIssuer)):
-		return kind, fmt.Sprintf("what listens on %s is no pgquorum node (its certificate is for %s)",
+		return kind, fmt.Sprintf("what listens on %s is not a pgquorum node (its certificate is for %s)",
 			net.JoinHostPort(p.Host, strconv.Itoa(p.Port)), theirs.Subject)
 	case err != nil:
 		return "secret", fmt.Sprintf("%s has another PGQUORUM_SECRET than this node: give every node the same", p.Name)
@@ -175,12 +175,12 @@ func explainAcceptError(err error) string {
 	case errors.As(err, &no):
 		return no.err.Error()
 	case errors.As(err, &cert):
-		return "it has another PGQUORUM_SECRET, or is no node of this cluster"
+		return "it has another PGQUORUM_SECRET, or is not a node of this cluster"
 	case isRemoteAlert(err):
-		return "it does not take this node for the one that it looked for: another PGQUORUM_SECRET, or another name, there or here; " +
+		return "it rejected this node's certificate: another PGQUORUM_SECRET, or another name, there or here; " +
 			"for a gateway another PGQUORUM_GATEWAY_KEY"
 	case errors.As(err, &garbage):
-		return "it is no pgquorum node"
+		return "it is not a pgquorum node"
 	}
 	return "it did not introduce itself as a node"
 }

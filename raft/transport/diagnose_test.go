@@ -61,7 +61,7 @@ func TestUnreachedSaysWhy(t *testing.T) {
 		"pg8":  "the container reached as 127.0.0.1 is called pg7: ",
 		"pg9":  "pg9 is of another cluster",
 		"pg10": "pg10 has another PGQUORUM_SECRET",
-		"pg12": "is no pgquorum node",
+		"pg12": "is not a pgquorum node",
 	}
 	said := func(name cluster.NodeName, got string) bool { return strings.Contains(got, want[name]) }
 	poll(t, "a reason for each peer", func() bool { return len(a.Unreached()) == len(want) })

@@ -206,7 +206,7 @@ func (l *link) handleHelloUpdate(payload []byte) error {
 	old := l.peerHello()
 	if h.Name != old.Name || h.Node != old.Node || h.Boot != old.Boot || !slices.Equal(h.Boots, old.Boots) || h.Local != old.Local ||
 		h.Remote != old.Remote || h.PID1 != old.PID1 {
-		return fmt.Errorf("receive hello: peer %q has become another on one connection", old.Name)
+		return fmt.Errorf("receive hello: peer %q changed its identity on an established link", old.Name)
 	}
 	l.mu.Lock()
 	l.hello = h

@@ -239,7 +239,7 @@ func (t *Transport) acceptLoop() {
 		}
 		if t.preAuth.Add(c) {
 			t.refused.Add(1)
-			t.warnThrottled("strangers", "many connections that do not say who they are: the oldest is closed", "limit", maxHandshakes)
+			t.warnThrottled("strangers", "too many unauthenticated connections: closing the oldest", "limit", maxHandshakes)
 		}
 		t.wg.Add(1)
 		go t.handleAccepted(c.(*net.TCPConn))
