@@ -12,6 +12,7 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"log/slog"
 	"math/big"
@@ -21,6 +22,7 @@ import (
 	"os/user"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -29,6 +31,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
+	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
 // scopedChildren gives each of several servers in one test process a KillAll of its own.
@@ -99,6 +102,8 @@ type testCluster struct {
 	dir, bin string
 	cert     []byte
 	key      []byte
+
+	initialised bool // a node has a new data directory already
 }
 
 func newTestCluster(t *testing.T) *testCluster {
@@ -178,7 +183,7 @@ func (w *testCluster) node(name string, inc cluster.Incarnation) *node {
 			"-c", "unix_socket_directories=" + filepath.Join(base, "sock"), "-c", "cluster_name=" + name,
 			"-c", "shared_buffers=32MB", "-c", "max_connections=20", "-c", "log_line_prefix=%m [%p] %b ",
 		},
-		Env: append(os.Environ(), "PGHOSTADDR=192.0.2.1", "PGSSLMODE=disable", "POSTGRES_PASSWORD=p", "POSTGRES_INITDB_ARGS=--auth-host=scram-sha-256 --wal-segsize=16"), OSUser: me.Username,
+		Env: append(os.Environ(), "PGHOSTADDR=127.0.0.99", "PGSSLMODE=disable", "POSTGRES_PASSWORD=p", "POSTGRES_INITDB_ARGS=--auth-host=scram-sha-256 --wal-segsize=16"), OSUser: me.Username,
 		Children: &scopedChildren{all: w.children}, Node: cluster.NodeName(name), Incarnation: inc,
 		ReplUser: "pgquorum", ReplTLS: true, ReplFrom: []string{"127.0.0.1/32"}, Stdout: log, Stderr: log, EnsureInit: "no-such-script", Entrypoint: "no-such-script",
 		Log: slog.New(slog.NewTextHandler(log, nil)),
@@ -230,7 +235,7 @@ func (w *testCluster) ensureSlots(n *node, members ...cluster.Place) []cluster.K
 
 func (w *testCluster) initPrimary(name string, inc cluster.Incarnation) *node {
 	n := w.node(name, inc)
-	w.must(n.Init(w.ctx))
+	w.initOrCopy(n)
 	w.must(n.Prepare(w.ctx))
 	d, err := n.Disk(w.ctx)
 	if err != nil || d.Kind != Present || d.Highest != 1 {
@@ -282,4 +287,33 @@ func selfSigned(t *testing.T) (cert, key []byte) {
 	}
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}),
 		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: raw})
+}
+
+// templates are data directories as Init left them, by the programs and environment that it used.
+var templates = map[string]string{}
+
+// initOrCopy gives a node a new data directory. For the first node of a test it is a copy, which takes a tenth of the
+// time of Init. A second copy would have the same system identifier.
+func (w *testCluster) initOrCopy(n *node) {
+	w.t.Helper()
+	copyDir := func(from, to string) {
+		_, err := n.runTool(w.ctx, toolSpec{name: "cp", searchPath: true, env: os.Environ(), args: []string{"-aT", from, to}})
+		w.must(err)
+	}
+	key, first := w.bin+strings.Join(n.opt.Env, "\n"), !w.initialised
+	w.initialised = true
+	if template := templates[key]; template != "" && first {
+		w.must(n.dir.BeginInit())
+		copyDir(template, n.opt.DataDir)
+		control, err := wal.ReadControl(n.opt.DataDir)
+		w.must(errors.Join(err, n.dir.EndInit(control.SystemID)))
+		return
+	}
+	w.must(n.Init(w.ctx))
+	if first {
+		template, err := os.MkdirTemp("", "pgq-template")
+		w.must(err)
+		copyDir(n.opt.DataDir, template)
+		templates[key] = template
+	}
 }

@@ -144,7 +144,7 @@ func (w *testCluster) checkXminReleased(primary, standby *node) {
 func (w *testCluster) checkSlotEndsWithPrimary(a, b *node) {
 	w.t.Helper()
 	said := w.maintainLogical(a, Consumers{Primary: true, Names: []string{"b.e1"}, Awaited: []string{SlotName(b.inc)}})
-	if !slices.Equal(said.End, []string{"cdc"}) || len(said.Advice) != 1 || !strings.Contains(said.Advice[0], "has to begin anew") {
+	if !slices.Equal(said.End, []string{"cdc"}) || len(said.Advice) != 1 || !strings.Contains(said.Advice[0], "must then resynchronise") {
 		w.t.Errorf("the primary says %+v", said)
 	}
 	w.must(a.Kill())

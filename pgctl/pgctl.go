@@ -66,6 +66,9 @@ type Options struct {
 	Env        []string // the user's environment, with the HOME of OSUser; Postgres gets a part of it
 	OSUser     string   // the name of the OS user that runs Postgres; empty: the UID has none
 
+	// ReservedPorts are the ports on which pgquorum itself listens, each with the variable that sets it.
+	ReservedPorts map[int]string
+
 	Children    Children
 	Node        cluster.NodeName
 	Incarnation cluster.Incarnation

@@ -5,7 +5,9 @@ package pgctl
 import (
 	"context"
 	"fmt"
+	"strings"
 
+	"github.com/pgquorum/pgquorum/guc"
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
@@ -70,23 +72,51 @@ func repairRoleSQL(name, attributes string, secret Secret, found []row) []string
 	return nil
 }
 
+// neutralised are settings that could break the sessions of a clone or rewind, with their values in our own sessions.
+// Connection options cannot undo them: one needs a superuser, and the other is unknown before Postgres 17.
+var neutralised = []guc.Setting{{Name: "session_preload_libraries"}, {Name: "transaction_timeout", Value: "0"}}
+
+// roleSettingsSQL leaves the replication role with no settings but those that neutralise the user's defaults (PROTOCOL
+// 12.2.e). found are its settings, as the clause that names their database and a list of name=value.
+func roleSettingsSQL(role string, found []row, defaults map[string]string) (sql []string) {
+	var want, set []string
+	for _, s := range neutralised {
+		if defaults[s.Name] != "" {
+			// SET ... = '' would store a list of one empty name.
+			want, set = append(want, s.Name+"="+s.Value), append(set, "ALTER ROLE "+role+" SET "+s.Name+" FROM CURRENT")
+		}
+	}
+	for _, r := range found {
+		if r[0] == "" && r[1] == strings.Join(want, ",") {
+			set = nil
+		} else {
+			sql = append(sql, "ALTER ROLE "+role+r[0]+" RESET ALL")
+		}
+	}
+	return append(sql, set...)
+}
+
 func (p *Postgres) repairRoles(ctx context.Context, s *session) (bool, error) {
 	name, lit, local := conf.SQLName(p.opt.ReplUser), conf.SQLText(p.opt.ReplUser), conf.SQLText(conf.LocalRole)
 	const logsIn = "SELECT coalesce(rolpassword, ''), rolcanlogin AND rolreplication AND rolconnlimit = -1 AND coalesce(rolvaliduntil, 'infinity') = 'infinity'"
 	out, err := s.query(ctx, logsIn+` AND NOT (rolsuper OR rolcreaterole OR rolcreatedb OR rolbypassrls) FROM pg_authid WHERE rolname = `+lit+`;
 		`+logsIn+` FROM pg_authid WHERE rolname = `+local+`;
-		SELECT coalesce(' IN DATABASE ' || quote_ident(d.datname), '') FROM pg_db_role_setting JOIN pg_authid a ON a.oid = setrole
+		SELECT coalesce(' IN DATABASE ' || quote_ident(d.datname), ''), array_to_string(setconfig, ',')
+		FROM pg_db_role_setting JOIN pg_authid a ON a.oid = setrole
 		LEFT JOIN pg_database d ON d.oid = setdatabase WHERE a.rolname = `+lit+`;
 		SELECT r.rolname, m.rolname, g.rolname FROM pg_auth_members x JOIN pg_authid r ON r.oid = x.roleid JOIN pg_authid m ON m.oid = x.member
-		LEFT JOIN pg_authid g ON g.oid = x.grantor WHERE m.rolname = `+lit+` OR r.rolname IN (`+lit+`, `+local+`)`)
+		LEFT JOIN pg_authid g ON g.oid = x.grantor WHERE m.rolname = `+lit+` OR r.rolname IN (`+lit+`, `+local+`);
+		SELECT DISTINCT split_part(setting, '=', 1) FROM pg_db_role_setting, unnest(setconfig) setting WHERE setrole = 0`)
 	if err != nil {
 		return false, err
 	}
 	sql := repairRoleSQL(name, replAttributes, p.creds().Replication, out[0])
 	sql = append(sql, repairRoleSQL(conf.LocalRole, localAttributes, p.creds().Local, out[1])...) // our session outlives a change of its role
-	for _, where := range out[2] {
-		sql = append(sql, "ALTER ROLE "+name+where[0]+" RESET ALL")
+	defaults := p.userSettings()
+	for _, r := range out[4] {
+		defaults[r[0]] = "set for a database"
 	}
+	sql = append(sql, roleSettingsSQL(name, out[2], defaults)...)
 	for _, m := range out[3] {
 		revoke := "REVOKE " + conf.SQLName(m[0]) + " FROM " + conf.SQLName(m[1])
 		if p.major() >= 16 { // each grantor's grant is one of its own

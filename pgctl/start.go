@@ -87,6 +87,10 @@ func (p *Postgres) Start(ctx context.Context, spec StartSpec) error {
 }
 
 func (p *Postgres) prepareStart(spec StartSpec) error {
+	port := p.configuredPort(p.userSettings())
+	if variable := p.opt.ReservedPorts[port]; variable != "" {
+		return fmt.Errorf("its configuration has port = %d, which pgquorum uses itself: change that setting, or %s", port, variable)
+	}
 	// No other postmaster can use this directory, because we hold the lock of the volume. The PID in an old
 	// file may belong to any process by now.
 	stale := []string{p.dataFile("postmaster.pid"), p.dataFile("recovery.signal"), p.dataFile("promote"), p.dataFile(foreignWriteMarker), p.dataFile(postmasterOpts)}

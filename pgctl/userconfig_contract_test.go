@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -26,6 +27,8 @@ func TestContractCorrections(t *testing.T) {
 	included := "unix_socket_permissions = 0\npost_auth_delay = 6\nssl_min_protocol_version = TLSv1\nssl_max_protocol_version = TLSv1\n"
 	if a.major() < 17 {
 		included += "db_user_namespace = on\n"
+	} else {
+		included += "transaction_timeout = 1\n"
 	}
 	for name, text := range map[string]string{
 		"postgresql.conf": "include 'more.conf'\n", "more.conf": included, "postgresql.auto.conf": "max_wal_senders = 0x1\nmax_replication_slots = '1'\n",
@@ -43,6 +46,49 @@ func TestContractCorrections(t *testing.T) {
 		w.must(n.Clone(ctx, a.source(), 0, nil))
 		w.must(n.Start(ctx, StartSpec{Recovery: true, Settings: Nobody()}))
 		w.follow(n, a, n.name+".e1")
+	}
+}
+
+// TestContractSessionDefaults: settings that break every session do not break a clone (PROTOCOL 12.2.e).
+func TestContractSessionDefaults(t *testing.T) {
+	w := newTestCluster(t)
+	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
+	w.sql(a, "ALTER DATABASE template1 SET session_preload_libraries = missing_too")
+	settings := "session_preload_libraries = missing\n"
+	if a.major() >= 17 {
+		settings += "transaction_timeout = '2s'\n"
+	}
+	w.must(errors.Join(a.Kill(), a.Gone(w.ctx), os.WriteFile(a.dataFile("postgresql.auto.conf"), []byte(settings), 0o600)))
+	w.must(a.Start(w.ctx, StartSpec{}))
+	env, err := b.sourceEnv(a.source(), "test")
+	w.must(err)
+	const timeout = "SELECT coalesce(current_setting('transaction_timeout', true), '0')"
+	if _, err := b.querySource(w.ctx, mainDB, env, timeout); err == nil {
+		t.Fatal("the settings do no harm")
+	}
+	for _, want := range []bool{true, false} {
+		if changed, err := a.EnsureRole(w.ctx); err != nil || changed != want {
+			t.Fatalf("the role is changed: %t, want %t (%v)", changed, want, err)
+		}
+	}
+	for _, db := range []string{mainDB, templateDB} {
+		if got, err := b.querySource(w.ctx, db, env, timeout); err != nil || strings.TrimSpace(got) != "0" {
+			t.Fatalf("in %s, transaction_timeout is %q (%v)", db, got, err)
+		}
+	}
+	w.ensureSlots(a, activeMember(b.inc))
+	w.must(b.Clone(w.ctx, a.source(), 0, nil))
+}
+
+// TestContractReservedPort: a port of ours in a configuration file is refused by name.
+func TestContractReservedPort(t *testing.T) {
+	w := newTestCluster(t)
+	a := w.node("a", 0xa)
+	w.initOrCopy(a)
+	w.must(os.WriteFile(a.dataFile("postgresql.auto.conf"), []byte("port = '7432'\n"), 0o600))
+	a.args.Settings, a.opt.ReservedPorts = nil, map[int]string{7432: "PGQUORUM_RAFT_PORT"}
+	if err := a.Start(w.ctx, StartSpec{}); err == nil || !strings.Contains(err.Error(), "PGQUORUM_RAFT_PORT") || a.Running() {
+		t.Fatalf("the start ends with %v", err)
 	}
 }
 

@@ -56,10 +56,11 @@ var forbidden = []struct {
 // cannot make it run his code. All but these go through connect in pgctl/session.go.
 var sessions = map[string]string{
 	"pgctl/session.go":                      "the one way to a session of ours: its first packet pins all that an owner may set",
-	"pgctl/bootstrap.go":                    "the single-user server: its first statements pin the same",
+	"pgctl/source.go":                       "psql on the source: the service file pins the search path, and the role is no superuser",
+	"pgctl/singleuser.go":                   "the single-user server: its first statements pin the same",
 	"pgctl/collate/collate.go":              "the single-user server, in a copy of template0: it obeys no settings of databases and roles",
 	"pgctl/major/major.go":                  "the single-user server gets no statement; pg_upgrade does run functions of owners, as security.md says",
-	"internal/pgctl/initdb/first.go":        "the user's own scripts, before anybody else could log in",
+	"internal/pgctl/initdb/initdb.go":       "the user's own scripts, before anybody else could log in",
 	"pgctl/basebackup/basebackup.go":        "a base backup: a replication connection is in no database",
 	"backup/trial.go":                       "the single-user server, on a copy that is deleted afterwards",
 	"pgctl/basebackup/feedback.go":          "what a standby says: a replication connection is in no database",

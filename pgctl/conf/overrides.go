@@ -49,6 +49,9 @@ func Corrections(user map[string]string, socketDir string) (out []Correction) {
 			correct(name, "5s", "replication would break off again and again; a number without a unit is milliseconds")
 		}
 	}
+	if d, ok := guc.Duration(user["transaction_timeout"], time.Millisecond); ok && d > 0 && d < shortestTimeout {
+		correct("transaction_timeout", "5s", "it also limits every login; a number without a unit is milliseconds")
+	}
 	for _, name := range []string{"pre_auth_delay", "post_auth_delay"} {
 		if d, ok := guc.Duration(user[name], time.Second); ok && d > 0 {
 			correct(name, "0", "the logins of pgquorum and of standbys would time out")

@@ -15,6 +15,8 @@ func TestCorrections(t *testing.T) {
 		{"wal_sender_timeout", "0.2 s", "5s"},
 		{"wal_sender_timeout", "0", ""},
 		{"wal_receiver_timeout", "1min", ""},
+		{"transaction_timeout", "30", "5s"},
+		{"transaction_timeout", "1s", ""},
 		{"pre_auth_delay", "2000ms", "0"},
 		{"post_auth_delay", "0s", ""},
 		{"db_user_namespace", "true", "off"},

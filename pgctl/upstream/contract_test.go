@@ -53,7 +53,7 @@ func newPair(t *testing.T, l *pgtest.Lab, settings string) *pair {
 	if a.file, err = upstream.NewFile(upstream.FileOptions{Path: path, Parking: a.parking, ParkingDir: filepath.Join(l.Dir, "park"), User: pgtest.User, Insecure: true}); err != nil {
 		t.Fatal(err)
 	}
-	a.s.Env = upstream.Env([]string{"PATH=/usr/bin:/bin", "HOME=" + l.Dir, "LC_ALL=C", "PGHOSTADDR=192.0.2.1", "PGTARGETSESSIONATTRS=primary"}, path)
+	a.s.Env = upstream.Env([]string{"PATH=/usr/bin:/bin", "HOME=" + l.Dir, "LC_ALL=C", "PGHOSTADDR=127.0.0.99", "PGTARGETSESSIONATTRS=primary"}, path)
 	a.s.Start()
 	a.sc = a.s.Conn()
 	a.setUpstream()
