@@ -79,7 +79,7 @@ func (tc *testCluster) updateNode(node, image, update string) {
 // nextLevelOverlay writes a go build overlay that increments cluster.Level.
 func nextLevelOverlay(t *testing.T) string {
 	t.Helper()
-	real, err := filepath.Abs("../cluster/state.go")
+	real, err := filepath.Abs("../cluster/level.go")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -94,7 +94,7 @@ func nextLevelOverlay(t *testing.T) string {
 	}
 	n, _ := strconv.Atoi(string(m[1]))
 	dir := t.TempDir()
-	raised, overlay := filepath.Join(dir, "state.go"), filepath.Join(dir, "overlay.json")
+	raised, overlay := filepath.Join(dir, "level.go"), filepath.Join(dir, "overlay.json")
 	list, err := json.Marshal(map[string]map[string]string{"Replace": {real: raised}})
 	err = errors.Join(err, os.WriteFile(overlay, list, 0o600),
 		os.WriteFile(raised, level.ReplaceAll(source, fmt.Appendf(nil, "const Level = %d", n+1)), 0o600))
@@ -108,7 +108,7 @@ func nextLevelOverlay(t *testing.T) string {
 func buildImage(t *testing.T, name, source, version string, flags ...string) {
 	t.Helper()
 	ctx, dir := deadline(t, 3*time.Minute), t.TempDir()
-	args := append([]string{"-C", source, "build", "-buildvcs=false", "-trimpath", "-tags", "grpcnotrace,nethttpomithttp2", "-ldflags", "-s -w -X main.version=" + version,
+	args := append([]string{"-C", source, "build", "-buildvcs=false", "-trimpath", "-ldflags", "-s -w -X main.version=" + version,
 		"-o", filepath.Join(dir, "pgquorum")}, flags...)
 	_, err := docker.Run(ctx, []string{"CGO_ENABLED=0"}, "go", append(args, "./entrypoint")...)
 	file := fmt.Sprintf("FROM %s\nCOPY pgquorum /usr/local/bin/pgquorum\n", image())

@@ -158,13 +158,22 @@ func (m *member) options() node.Options {
 			DataDir: m.dataDir, StateDir: m.stateDir, RunDir: m.runDir, BinDir: m.binDir,
 			ServerArgs: cfg.Args, Env: m.serverEnv(), OSUser: m.user.Name, Children: children, Log: m.log,
 			Node: cfg.Self.Name, Incarnation: m.id.incarnation,
-			ReplUser: cfg.ReplicationUser, ReplTLS: cfg.ReplicationTLS, ReplFrom: cfg.HBAReplication,
+			ReplUser: cfg.ReplicationUser, ReplTLS: cfg.ReplicationTLS, ReplFrom: cfg.HBAReplication, ReservedPorts: reservedPorts(cfg),
 			Superuser: cfg.Postgres.User, Entrypoint: cfg.Entrypoint, KeepOld: cfg.RejoinKeep, Lost: m.ephemeralReason,
 		},
 		Config: cfg, Formed: formed, Old: m.old,
 		Registered: m.id.markRegistered, KernelBoot: m.id.kernelBootID, PID1: children.Scope().Own,
 		Children: children, Log: m.log,
 	}
+}
+
+// reservedPorts are those of our own listeners. config has compared them with Postgres' command line, but not with its files.
+func reservedPorts(cfg config.Config) map[int]string {
+	ports := map[int]string{cfg.RaftPort: "PGQUORUM_RAFT_PORT", cfg.APIPort: "PGQUORUM_API_PORT"}
+	for i := 0; i < 3 && cfg.GatewayPort != 0; i++ {
+		ports[cfg.GatewayPort+i] = "PGQUORUM_GATEWAY_PORT"
+	}
+	return ports
 }
 
 func sortedNames(names []cluster.NodeName) []cluster.NodeName {

@@ -28,7 +28,7 @@ var levels = map[string]int{
 	"config": 1, "scaffold": 1, "store": 1,
 	"raft": 2, "pgctl": 2, "certs": 2,
 	"agent": 4, "api": 4, "gateway": 4, "cli": 4, "backup": 4,
-	"entrypoint": 5, "sim": 5, "model": 5, "e2e": 5, "images": 5, "repocheck": 5,
+	"entrypoint": 5, "sim": 5, "model": 5, "e2e": 5, "images": 5, "repocheck": 5, "manual": 5,
 }
 
 // across are the imports between areas of one level that are allowed, with the reason.
@@ -37,7 +37,7 @@ var across = map[[2]string]string{
 }
 
 // testsOnly are areas that no part of the product imports.
-var testsOnly = []string{"sim", "model", "e2e", "images", "pgctl/pgtest", "raft/storetest", "store/storetest"}
+var testsOnly = []string{"sim", "model", "e2e", "images", "manual", "pgctl/pgtest", "raft/storetest", "store/storetest"}
 
 // forbidden imports of the product, with the reason and the places that are exempt.
 var forbidden = []struct {
@@ -71,7 +71,7 @@ var sessions = map[string]string{
 	"pgctl/gate/probe.go":                   "its role does not exist: it is never let in",
 	"cli/health.go":                         "it asks nothing",
 	"cli/psql.go":                           "the operator's own: it becomes psql, as his user",
-	"entrypoint/main.go":                    "opens none: it lists the command psql",
+	"entrypoint/commands.go":                "opens none: it lists the command psql",
 	"gateway/refuse.go":                     "opens none: it answers a client for which there is no server",
 	"api/sql/session.go":                    "opens none: it is the server",
 	"internal/gateway/pgsession/login.go":   "it is the client's own session",
