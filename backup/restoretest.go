@@ -8,6 +8,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -153,8 +154,7 @@ func (a *Archiver) restoreAndQuery(ctx context.Context, p *Point) (err error) {
 	if err != nil {
 		return err
 	}
-	out, err := a.querySingleUser(ctx, dir, p, "template1", settings, "SELECT 'name ' || encode(namesend(datname), "+
-		"'hex') || ' end' FROM pg_database WHERE datallowconn AND datconnlimit <> -2")
+	out, err := a.recoverAndListDatabases(ctx, dir, p, settings)
 	if err = errors.Join(err, done()); err != nil {
 		return err
 	}
@@ -172,6 +172,28 @@ func (a *Archiver) restoreAndQuery(ctx context.Context, p *Point) (err error) {
 		}
 	}
 	return nil
+}
+
+// recoverAndListDatabases replays the WAL in dir and lists the databases that accept connections. A single-user server
+// has to enter some database after recovery, and users may drop any (PROTOCOL 12.6). It can enter template0 too.
+func (a *Archiver) recoverAndListDatabases(ctx context.Context, dir string, p *Point, settings []string) (string, error) {
+	const query = "SELECT 'name ' || encode(namesend(datname), 'hex') || ' end' " +
+		"FROM pg_database WHERE datallowconn AND datconnlimit <> -2"
+	out, err := a.querySingleUser(ctx, dir, p, "template1", settings, query)
+	if err == nil {
+		return out, nil
+	}
+	// Postgres removes recovery.signal at the end of recovery. A recovery that failed would only fail again.
+	if _, statErr := os.Stat(filepath.Join(dir, "recovery.signal")); !errors.Is(statErr, fs.ErrNotExist) {
+		return "", err
+	}
+	// This hides no damage in template1: if it exists, it is listed and then queried like any other database.
+	for _, db := range []string{"postgres", "template0"} {
+		if out, retryErr := a.querySingleUser(ctx, dir, p, db, nil, query); retryErr == nil {
+			return out, nil
+		}
+	}
+	return "", err
 }
 
 var databaseNamePattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`"name ([0-9a-f]+) end"`) })

@@ -12,8 +12,12 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
+	"github.com/pgquorum/pgquorum/backup/bucket"
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/durable"
+	"github.com/pgquorum/pgquorum/pgctl/conf"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
 
@@ -48,6 +52,50 @@ func TestContractLargeSegments(t *testing.T) {
 		a := &Archiver{Run: postgresRunner(l)}
 		if out, err := a.querySingleUser(t.Context(), s.Data, &Point{}, "template1", nil, "SHOW wal_segment_size"); err != nil || !strings.Contains(out, `"64MB"`) {
 			t.Errorf("%q, %v", out, err)
+		}
+	})
+}
+
+// TestContractRestoreTestWithoutTemplate1: the restore test passes after template1 was dropped, and postgres too.
+func TestContractRestoreTestWithoutTemplate1(t *testing.T) {
+	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
+		b, err := bucket.Open("file://"+t.TempDir(), bucket.Credentials{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		p := l.Init("p", "full_page_writes=on\n", "--wal-segsize=1")
+		p.Start()
+		p.One("create role " + conf.LocalRole + " superuser login replication; " +
+			"select pg_create_physical_replication_slot('" + cluster.ArchiveSlot + "', true)")
+		c := p.Conn()
+		pgtest.Query(t, c, "create database shop")
+		a := startArchiver(t, p, b, 1, nil)
+		pgtest.Wait(t, "a base backup was taken", 2*time.Minute, func() bool {
+			a.ship(t)
+			return a.lastStatus().Last != nil
+		})
+		for _, statements := range [][]string{
+			{"alter database template1 is_template false", "drop database template1"},
+			{"update pg_database set datname = 'renamed' where datname = 'postgres'"},
+		} {
+			for _, s := range statements {
+				pgtest.Query(t, c, s)
+			}
+			pgtest.Query(t, c, "select pg_switch_wal()")
+			end, err := cluster.ParseLSN(pgtest.Query(t, c, "select pg_current_wal_flush_lsn()")[0])
+			if err != nil {
+				t.Fatal(err)
+			}
+			a.clusterState.End = end
+			a.See(a.clusterState)
+			pgtest.Wait(t, "the WAL is archived", time.Minute, func() bool { return a.lastStatus().Sent >= end })
+			plan, err := Find(t.Context(), b, Moment{})
+			if err == nil {
+				err = a.restoreAndQuery(t.Context(), plan)
+			}
+			if err != nil {
+				t.Errorf("after %s: %v", statements, err)
+			}
 		}
 	})
 }

@@ -3,7 +3,10 @@
 package backup
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -108,6 +111,47 @@ func TestTrialOverdue(t *testing.T) {
 		var ch baseScheduler
 		if a.reportSchedule(&ch, a.schedule(t.Context(), &ch, state)); !strings.Contains(a.published.Trouble, c.want) || a.published.TrialOverdue != (c.want != "") {
 			t.Errorf("%s: %+v", c.name, a.published)
+		}
+	}
+}
+
+// TestRestoreTestWithoutTemplate1: a dropped template1 does not fail the restore test. A failed recovery does, and is
+// not repeated.
+func TestRestoreTestWithoutTemplate1(t *testing.T) {
+	for _, c := range []struct {
+		exists    string
+		recovers  bool
+		wantTried string
+		wantErr   string
+	}{
+		{"template1", true, "template1", ""},
+		{"postgres", true, "template1 postgres", ""},
+		{"template0", true, "template1 postgres template0", ""},
+		{"none", true, "template1 postgres template0", "template1 does not exist"},
+		{"postgres", false, "template1", "recovery failed"},
+	} {
+		a := newIdleArchiver(t)
+		signal := filepath.Join(a.DataDir, "recovery.signal")
+		if err := os.WriteFile(signal, nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		var tried []string
+		a.Run = func(_ context.Context, args []string, _ string) (string, error) {
+			db := args[len(args)-1]
+			if tried = append(tried, db); !c.recovers {
+				return "", errors.New("recovery failed")
+			}
+			if _ = os.Remove(signal); db != c.exists {
+				return "", fmt.Errorf("%s does not exist", db)
+			}
+			return "listed", nil
+		}
+		got, err := a.recoverAndListDatabases(t.Context(), a.DataDir, &Point{}, nil)
+		if err != nil {
+			got = err.Error()
+		}
+		if got != cmp.Or(c.wantErr, "listed") || strings.Join(tried, " ") != c.wantTried {
+			t.Errorf("%+v: %q after trying %s", c, got, tried)
 		}
 	}
 }
