@@ -22,6 +22,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/minio/minio-go/v7"
 	"golang.org/x/crypto/x509roots/fallback/bundle"
 
 	"github.com/pgquorum/pgquorum/e2e/s3"
@@ -54,11 +55,11 @@ func injectFault(t *testing.T, server *s3.Server, fault string, times int) {
 	}
 }
 
-// shortenRetries makes the delays between retries negligible.
+// shortenRetries makes the delays between retries negligible. minio-go also sleeps after its only attempt.
 func shortenRetries(t *testing.T) {
-	old := retryDelays
-	retryDelays = slices.Repeat([]time.Duration{time.Millisecond}, len(old))
-	t.Cleanup(func() { retryDelays = old })
+	delays, unit := retryDelays, minio.DefaultRetryUnit
+	retryDelays, minio.DefaultRetryUnit = slices.Repeat([]time.Duration{time.Millisecond}, len(delays)), time.Millisecond
+	t.Cleanup(func() { retryDelays, minio.DefaultRetryUnit = delays, unit })
 }
 
 // refusingAddress returns a local address that refuses connections: its socket is bound, but does not listen.
@@ -202,7 +203,7 @@ func TestConditionsAreIgnored(t *testing.T) {
 func TestSilence(t *testing.T) {
 	shortenRetries(t)
 	b, server := newTestStore(t, "region=fsn1")
-	transport := b.client.Transport.(*http.Transport)
+	transport := b.transport.(*http.Transport)
 	if c, err := transport.DialContext(t.Context(), "tcp", b.loc.endpoint); err != nil || c.(stallConn).timeout != stallTimeout {
 		t.Errorf("connections are not watched: %v, %v", c, err)
 	}
@@ -278,7 +279,7 @@ func TestRefusals(t *testing.T) {
 	} {
 		b := open(t, c.address, Credentials{KeyID: c.key, Secret: c.secret})
 		if strings.HasSuffix(c.address, ".invalid") { // no real resolver or proxy is asked
-			transport := b.(*s3Bucket).client.Transport.(*http.Transport)
+			transport := b.(*s3Bucket).transport.(*http.Transport)
 			transport.Proxy = nil
 			transport.DialContext = func(context.Context, string, string) (net.Conn, error) {
 				return nil, &net.DNSError{Err: "no such host", Name: "store.invalid", IsNotFound: true}
@@ -403,10 +404,27 @@ func TestAddresses(t *testing.T) {
 		"s3://abc/p?endpoint=fsn1.your-objectstorage.com": "https://fsn1.your-objectstorage.com/abc/p/a%20b",
 		"s3://abc/p?endpoint=minio:9000&tls=off":          "http://minio:9000/abc/p/a%20b",
 		"s3://abc/p?endpoint=store.example.com&path=off":  "https://abc.store.example.com/p/a%20b",
+
+		// minio-go would replace or refuse these endpoints.
+		"s3://abc?region=xx-future-1":                            "https://abc.s3.xx-future-1.amazonaws.com/a%20b",
+		"s3://a.b.c?region=xx-future-1":                          "https://s3.xx-future-1.amazonaws.com/a.b.c/a%20b",
+		"s3://abc?endpoint=s3-accelerate.amazonaws.com":          "https://abc.s3-accelerate.amazonaws.com/a%20b",
+		"s3://abc?endpoint=s3.dualstack.eu-west-1.amazonaws.com": "https://abc.s3.dualstack.eu-west-1.amazonaws.com/a%20b",
+		"s3://abc?endpoint=storage.us-east1.rep.googleapis.com":  "https://storage.us-east1.rep.googleapis.com/abc/a%20b",
 	} {
-		p, err := parseAddress(address)
-		b := newS3(p, Credentials{})
-		if got := p.url(p.initialRegion(), b.objectName("a b")); err != nil || got != want {
+		server, err := s3.New(s3.Options{Bucket: "abc", KeyID: "AKIA", Secret: secret})
+		if err != nil {
+			t.Fatal(err)
+		}
+		var got []string
+		b := mockBucket(t, address, func(w http.ResponseWriter, r *http.Request) {
+			got = append(got, r.URL.String())
+			checked := httptest.NewRecorder()
+			if server.ServeHTTP(checked, r); checked.Code == http.StatusForbidden {
+				t.Errorf("%s: %s", address, checked.Body)
+			}
+		})
+		if err := b.Delete(t.Context(), "a b"); err != nil || !slices.Equal(got, []string{want}) {
 			t.Errorf("%s: %s, %v", address, got, err)
 		}
 	}
@@ -426,7 +444,7 @@ func TestMemory(t *testing.T) {
 		case r.Method == http.MethodPut:
 			received += n
 		default:
-			io.WriteString(w, "<CompleteMultipartUploadResult/>")
+			io.WriteString(w, "<CompleteMultipartUploadResult><Bucket>backups</Bucket></CompleteMultipartUploadResult>")
 		}
 	}))
 	defer sink.Close()

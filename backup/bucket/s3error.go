@@ -3,32 +3,38 @@
 package bucket
 
 import (
+	"cmp"
 	"context"
+	"crypto/tls"
 	"encoding/xml"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/url"
 	"os"
 	"strings"
 	"time"
+
+	"github.com/minio/minio-go/v7"
 )
 
-// responseError is the no of a store.
-type responseError struct {
-	XMLName xml.Name `xml:"Error"`
-	Code    string
-	Message string
-	Region  string
+var (
+	errNotS3     = errors.New("the response is not that of an S3 server: check endpoint= in the address")
+	errListStuck = errors.New("the listing is truncated and does not advance: try &list=1 or &list=2 in the address")
+	errRejected  = errors.New("invalid request")
+)
 
-	call   string
+// responseError is an error response from the S3 server.
+type responseError struct {
+	Code, Message, Region string
+
+	op     string
 	status int
 	advice string
 }
 
 func (f *responseError) Error() string {
-	text := f.Code + " on " + f.call
+	text := f.Code + " on " + f.op
 	if f.Message != "" {
 		text += ": " + strings.TrimSuffix(strings.Join(strings.Fields(f.Message), " "), ".")
 	}
@@ -38,24 +44,35 @@ func (f *responseError) Error() string {
 	return text
 }
 
-// readError reads an answer that is no success.
-func (s *s3Bucket) readError(c call, answer *http.Response) error {
-	text, _ := io.ReadAll(io.LimitReader(answer.Body, 64<<10))
-	_ = answer.Body.Close()
-	f := &responseError{}
-	if xml.Unmarshal(text, f) != nil || f.Code == "" { // HEAD, or no store
-		f = &responseError{Code: strings.ReplaceAll(answer.Status, "\n", " ")}
+// translateError turns an error of minio-go into one that names the operation and the remedy.
+func (s *s3Bucket) translateError(op string, a *attempt, err error) error {
+	err = cmp.Or(a.err, err) // minio-go rewords some transport errors
+	response, isResponse := errors.AsType[minio.ErrorResponse](err)
+	_, badSyntax := errors.AsType[*xml.SyntaxError](err)
+	switch {
+	case errors.Is(err, errNotS3), errors.Is(err, errListStuck):
+		return fmt.Errorf("%s on %s: %w", op, a.host, err)
+	case badSyntax:
+		return fmt.Errorf("%s on %s: %w (%w)", op, a.host, errNotS3, err)
+	case a.status == 0 && a.err == nil && !isCanceled(err): // nothing was sent
+		return fmt.Errorf("%s: %w: %w", op, errRejected, err)
+	case !isResponse:
+		return s.explainNetworkError(err)
 	}
-	f.call, f.status = c.name, answer.StatusCode
-	f.Message = f.Message[:min(len(f.Message), 500)]
-	if f.Region == "" {
-		f.Region = answer.Header.Get("X-Amz-Bucket-Region")
+	e := &responseError{Code: response.Code, Message: response.Message, Region: response.Region, op: op, status: a.status}
+	switch {
+	case a.status/100 == 2: // a server that works for long sends 200 before it knows the outcome
+		e.status, e.Code = http.StatusInternalServerError, cmp.Or(e.Code, "InternalError")
+	case response.XMLName.Local == "" || e.Code == "":
+		// No S3 error document, so minio-go has guessed the code. Its NoSuchKey for any 404 would end a recovery.
+		e.Code, e.Message = strings.TrimSpace(fmt.Sprint(a.status, " ", http.StatusText(a.status))), ""
 	}
-	f.advice = s.advise(f, answer.Header.Get("Date"))
-	return f
+	e.Message = e.Message[:min(len(e.Message), 500)]
+	e.advice = s.advise(e, a.date)
+	return e
 }
 
-// advise says what an operator can do about it.
+// advise returns what an operator can do about an error response, or "".
 func (s *s3Bucket) advise(f *responseError, date string) string {
 	host := s.loc.host("")
 	switch f.Code {
@@ -64,7 +81,7 @@ func (s *s3Bucket) advise(f *responseError, date string) string {
 	case "SignatureDoesNotMatch":
 		return "AWS_SECRET_ACCESS_KEY does not belong to AWS_ACCESS_KEY_ID"
 	case "ExpiredToken", "InvalidToken":
-		return "the credentials were for a while, and that is over"
+		return "the temporary credentials have expired"
 	case "AccessDenied", "403 Forbidden":
 		return "the key needs the rights to get, put, list and delete objects"
 	case "NoSuchBucket":
@@ -89,29 +106,39 @@ func (s *s3Bucket) advise(f *responseError, date string) string {
 	return ""
 }
 
-// explainNetworkError says what is wrong with a connection, without the whole address of the request.
+// explainNetworkError adds the remedy to a connection error, and drops the URL of the request.
 func (s *s3Bucket) explainNetworkError(err error) error {
 	var u *url.Error
 	if errors.As(err, &u) {
 		err = u.Err
 	}
+	record, _ := errors.AsType[tls.RecordHeaderError](err)
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return fmt.Errorf("nothing came from or went to %s for %s: %w", s.loc.host(""), stallTimeout, err)
 	case strings.Contains(err.Error(), "x509: certificate signed by unknown authority"):
-		return fmt.Errorf("the authority of the certificate of %s is unknown here: mount its certificate, and name the file in SSL_CERT_FILE: %w", s.loc.host(""), err)
-	case strings.Contains(err.Error(), "server gave HTTP response to HTTPS client"):
+		return fmt.Errorf("the certificate of %s is signed by an unknown authority: "+
+			"mount its certificate, and name the file in SSL_CERT_FILE: %w", s.loc.host(""), err)
+	case string(record.RecordHeader[:]) == "HTTP/":
 		return fmt.Errorf("%s has no TLS: write &tls=off in the address: %w", s.loc.host(""), err)
 	}
 	return err
 }
 
-// isRetryable says whether the same request may succeed in a moment.
+// isRetryable reports whether the same request may succeed shortly.
 func isRetryable(err error) bool {
-	var f *responseError
-	if errors.As(err, &f) {
-		return f.status >= 500 && f.status != http.StatusNotImplemented || f.status == http.StatusTooManyRequests || f.status == http.StatusRequestTimeout ||
-			f.Code == "RequestTimeout" || f.Code == "IncompleteBody" || f.Code == "ConditionalRequestConflict" || f.Code == "OperationAborted"
+	if e, ok := errors.AsType[*responseError](err); ok {
+		switch e.Code {
+		case "RequestTimeout", "IncompleteBody", "ConditionalRequestConflict", "OperationAborted":
+			return true
+		}
+		return e.status >= 500 && e.status != http.StatusNotImplemented ||
+			e.status == http.StatusTooManyRequests || e.status == http.StatusRequestTimeout
 	}
-	return !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded) && !strings.Contains(err.Error(), "x509:")
+	permanent := errors.Is(err, errNotS3) || errors.Is(err, errListStuck) || errors.Is(err, errRejected)
+	return !permanent && !isCanceled(err) && !strings.Contains(err.Error(), "x509:")
+}
+
+func isCanceled(err error) bool {
+	return errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 }

@@ -4,27 +4,31 @@ package bucket
 
 import (
 	"bufio"
+	"bytes"
 	"context"
+	"crypto/md5"
 	"crypto/rand"
-	"encoding/xml"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
-	"strconv"
 	"time"
+
+	"github.com/minio/minio-go/v7"
 )
 
 const (
 	sumHeader    = "X-Amz-Meta-Sum"
-	writerHeader = "X-Amz-Meta-Writer" // a random word: whose object is there, if the answer to a write was lost
+	writerHeader = "X-Amz-Meta-Writer" // a random ID, by which a Put recognises its own object after a lost response
 
-	partSize = 8 << 20 // the memory that a Put takes; S3 wants at least 5 MB
-	maxParts = 10_000  // S3 takes no more
+	partSize = 8 << 20 // the memory that a Put takes; S3 requires at least 5 MB
+	maxParts = 10_000  // the limit of S3
 )
 
-// partSizeFor is the size of the parts of an object: some stores want all but the last to be equal.
+// partSizeFor returns the part size for an object. Some servers require all parts but the last to be equal.
 func partSizeFor(size, least int64) int64 {
 	return max(least, (size+maxParts-1)/maxParts)
 }
@@ -41,7 +45,7 @@ func (s *s3Bucket) Put(ctx context.Context, key string, r io.Reader, o Options) 
 }
 
 func (s *s3Bucket) put(ctx context.Context, key string, r io.Reader, o Options) error {
-	// Some stores refuse If-None-Match, and some ignore it: so somebody looks first in any case.
+	// Some servers reject If-None-Match and some ignore it, so always check first.
 	if err := s.checkAbsent(ctx, key, o.Once); err != nil {
 		return err
 	}
@@ -55,17 +59,34 @@ func (s *s3Bucket) put(ctx context.Context, key string, r io.Reader, o Options) 
 	if err != nil {
 		return err
 	}
-	w := write{key: key, once: o.Once, header: http.Header{writerHeader: {rand.Text()}}}
+	u := upload{key: key, once: o.Once, metadata: map[string]string{writerHeader: rand.Text()}}
 	if o.Sum != "" {
-		w.header.Set(sumHeader, o.Sum)
+		u.metadata[sumHeader] = o.Sum
 	}
-	if last {
-		return s.commit(ctx, w, call{name: "PutObject", method: http.MethodPut, key: key, header: w.header.Clone(), body: part}, nil)
+	if !last {
+		return s.putMultipart(ctx, u, in, buffer)
 	}
-	return s.putMultipart(ctx, w, in, buffer)
+	md5Sum, shaSum := payloadHashes(part)
+	return s.commit(ctx, u, "PutObject", func(ctx context.Context, a *attempt, opts minio.PutObjectOptions) error {
+		// Despite its name, DisableContentSha256 only turns off the streaming signature: shaSum is signed.
+		opts.UserMetadata, opts.DisableContentSha256 = u.metadata, true
+		_, err := a.core.PutObject(ctx, s.loc.bucket, s.objectName(key), bytes.NewReader(part), int64(len(part)),
+			md5Sum, shaSum, opts)
+		return err
+	})
 }
 
-// checkAbsent returns ErrExists if somebody has the key already.
+// payloadHashes returns the values of Content-MD5, which a bucket with object lock requires, and X-Amz-Content-Sha256.
+func payloadHashes(payload []byte) (md5Base64, sha256Hex string) {
+	if len(payload) > 0 {
+		sum := md5.Sum(payload)
+		md5Base64 = base64.StdEncoding.EncodeToString(sum[:])
+	}
+	sum := sha256.Sum256(payload)
+	return md5Base64, hex.EncodeToString(sum[:])
+}
+
+// checkAbsent returns ErrExists if once is set and the object exists.
 func (s *s3Bucket) checkAbsent(ctx context.Context, key string, once bool) error {
 	if !once {
 		return nil
@@ -80,13 +101,13 @@ func (s *s3Bucket) checkAbsent(ctx context.Context, key string, once bool) error
 	return err
 }
 
-// partReader cuts a stream into parts, and counts.
+// partReader cuts a stream into parts, and checks its expected size.
 type partReader struct {
 	r       *bufio.Reader
 	size, n int64
 }
 
-// next fills the buffer, and says whether that was the end.
+// next fills the buffer, and reports whether that is the last part.
 func (s *partReader) next(buffer []byte) ([]byte, bool, error) {
 	n, err := io.ReadFull(s.r, buffer)
 	s.n += int64(n)
@@ -99,128 +120,119 @@ func (s *partReader) next(buffer []byte) ([]byte, bool, error) {
 	}
 	if s.size > 0 && (last && s.n != s.size || !last && s.n >= s.size) {
 		if !last {
-			s.n++ // there is more, and nobody counts it
+			s.n++ // at least one more byte
 		}
 		return nil, false, wrongSize(s.n, s.size)
 	}
 	return buffer[:n], last, nil
 }
 
-// write is what makes an object, whichever request does it in the end.
-type write struct {
-	key    string
-	once   bool
-	header http.Header
+// upload is an object being written, in one request or in parts.
+type upload struct {
+	key      string
+	once     bool
+	metadata map[string]string
 }
 
-// commit sends the request with which an object comes into being.
-func (s *s3Bucket) commit(ctx context.Context, w write, c call, out any) error {
-	conditional := w.once && !s.loc.unconditional && !s.noConditionals.Load()
+// commitFunc sends PutObject or CompleteMultipartUpload. opts carries the precondition, if any.
+type commitFunc func(ctx context.Context, a *attempt, opts minio.PutObjectOptions) error
+
+// commit sends the request that makes an object visible.
+func (s *s3Bucket) commit(ctx context.Context, u upload, op string, send commitFunc) error {
+	var opts minio.PutObjectOptions
+	conditional := u.once && !s.loc.unconditional && !s.noConditionals.Load()
 	if conditional {
-		c.header.Set("If-None-Match", "*")
+		opts.SetMatchETagExcept("*")
 	}
-	err := s.ask(ctx, c, out)
-	var f *responseError
-	if !errors.As(err, &f) {
-		return err
-	}
+	err := s.do(ctx, op, func(ctx context.Context, a *attempt) error { return send(ctx, a, opts) })
+	e, ok := errors.AsType[*responseError](err)
 	switch {
-	case conditional && f.status == http.StatusNotImplemented:
+	case !ok:
+		return err
+	case conditional && e.status == http.StatusNotImplemented:
 		s.noConditionals.Store(true)
-		c.header.Del("If-None-Match")
-		return s.commit(ctx, w, c, out)
-	case f.status == http.StatusPreconditionFailed || f.status == http.StatusNotModified:
+		return s.commit(ctx, u, op, send)
+	case e.status == http.StatusPreconditionFailed || e.status == http.StatusNotModified:
 		err = ErrExists
-	case f.Code == "NoSuchUpload":
-	default:
+	case e.Code != "NoSuchUpload":
 		return err
 	}
-	// An earlier try may have done it, and its answer was lost.
-	if answer, headErr := s.do(ctx, call{name: "HeadObject", method: http.MethodHead, key: w.key}); headErr == nil {
-		_ = answer.Body.Close()
-		if answer.Header.Get(writerHeader) == w.header.Get(writerHeader) {
-			return nil
-		}
+	// An earlier attempt may have succeeded although its response was lost.
+	object, statErr := s.stat(ctx, u.key)
+	if statErr == nil && object.Metadata.Get(writerHeader) == u.metadata[writerHeader] {
+		return nil
 	}
 	return err
 }
 
-// done is the list of parts that an object is made of.
-type done struct {
-	XMLName xml.Name   `xml:"CompleteMultipartUpload"`
-	Parts   []madePart `xml:"Part"`
-}
-
-type madePart struct {
-	PartNumber int
-	ETag       string
-}
-
-// putMultipart sends an object that does not fit into the buffer, whose first part is there.
-func (s *s3Bucket) putMultipart(ctx context.Context, w write, in *partReader, buffer []byte) (err error) {
+// putMultipart uploads an object that is larger than the buffer, which holds its first part.
+func (s *s3Bucket) putMultipart(ctx context.Context, u upload, in *partReader, buffer []byte) (err error) {
 	s.abortAbandonedUploads(ctx)
-	var upload struct {
-		XMLName  xml.Name `xml:"InitiateMultipartUploadResult"`
-		UploadID string   `xml:"UploadId"`
-	}
-	create := call{name: "CreateMultipartUpload", method: http.MethodPost, key: w.key, query: url.Values{"uploads": {""}}, header: w.header.Clone()}
-	if err := s.ask(ctx, create, &upload); err != nil {
+	var id string
+	name := s.objectName(u.key)
+	if err := s.do(ctx, "CreateMultipartUpload", func(ctx context.Context, a *attempt) (err error) {
+		id, err = a.core.NewMultipartUpload(ctx, s.loc.bucket, name, minio.PutObjectOptions{UserMetadata: u.metadata})
+		if err == nil && id == "" {
+			return errNotS3
+		}
+		return err
+	}); err != nil {
 		return err
 	}
 	defer func() {
 		if err != nil {
-			s.abortUpload(ctx, w.key, upload.UploadID)
+			s.abortUpload(ctx, u.key, id)
 		}
 	}()
-	var made done
-	for part, last := buffer, false; ; {
-		number := len(made.Parts) + 1
-		if number > maxParts {
-			return fmt.Errorf("the object is larger than %d GB: Put must be told its size", int64(len(buffer))*maxParts>>30)
+	var parts []minio.CompletePart
+	for payload, last := buffer, false; ; {
+		if len(parts) == maxParts {
+			return fmt.Errorf("the object is larger than %d GB: Put needs its size", int64(len(buffer))*maxParts>>30)
 		}
-		answer, err := s.do(ctx, call{
-			name: "UploadPart", method: http.MethodPut, key: w.key, body: part,
-			query: url.Values{"partNumber": {strconv.Itoa(number)}, "uploadId": {upload.UploadID}},
-		})
+		part, err := s.putPart(ctx, name, id, len(parts)+1, payload)
 		if err != nil {
 			return err
 		}
-		_ = answer.Body.Close()
-		made.Parts = append(made.Parts, madePart{number, answer.Header.Get("ETag")})
-		if last {
+		if parts = append(parts, part); last {
 			break
 		}
-		if part, last, err = in.next(buffer); err != nil {
+		if payload, last, err = in.next(buffer); err != nil {
 			return err
 		}
 	}
-	if err := s.checkAbsent(ctx, w.key, w.once); err != nil {
+	if err := s.checkAbsent(ctx, u.key, u.once); err != nil {
 		return err
 	}
-	text, err := xml.Marshal(made)
-	if err != nil {
+	complete := func(ctx context.Context, a *attempt, opts minio.PutObjectOptions) error {
+		_, err := a.core.CompleteMultipartUpload(ctx, s.loc.bucket, name, id, parts, opts)
 		return err
 	}
-	var whole struct {
-		XMLName xml.Name `xml:"CompleteMultipartUploadResult"`
-	}
-	return s.commit(ctx, w, call{
-		name: "CompleteMultipartUpload", method: http.MethodPost, key: w.key, query: url.Values{"uploadId": {upload.UploadID}}, header: make(http.Header), body: text,
-	}, &whole)
+	return s.commit(ctx, u, "CompleteMultipartUpload", complete)
 }
 
-// abortUpload gives back the room of an upload, also when its context is over.
-func (s *s3Bucket) abortUpload(ctx context.Context, key, upload string) {
+func (s *s3Bucket) putPart(ctx context.Context, name, id string, number int, payload []byte) (minio.CompletePart, error) {
+	opts := minio.PutObjectPartOptions{DisableContentSha256: true}
+	opts.Md5Base64, opts.Sha256Hex = payloadHashes(payload)
+	var part minio.ObjectPart
+	err := s.do(ctx, "UploadPart", func(ctx context.Context, a *attempt) (err error) {
+		part, err = a.core.PutObjectPart(ctx, s.loc.bucket, name, id, number,
+			bytes.NewReader(payload), int64(len(payload)), opts)
+		return err
+	})
+	return minio.CompletePart{PartNumber: number, ETag: part.ETag}, err
+}
+
+// abortUpload frees the parts of a multipart upload, even if ctx has ended.
+func (s *s3Bucket) abortUpload(ctx context.Context, key, id string) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stallTimeout)
 	defer cancel()
-	answer, err := s.do(ctx, call{name: "AbortMultipartUpload", method: http.MethodDelete, key: key, query: url.Values{"uploadId": {upload}}})
-	if err == nil {
-		_ = answer.Body.Close()
-	}
+	_ = s.do(ctx, "AbortMultipartUpload", func(ctx context.Context, a *attempt) error {
+		return a.core.AbortMultipartUpload(ctx, s.loc.bucket, s.objectName(key), id)
+	})
 }
 
-// abortAbandonedUploads aborts what crashes have left, once a day. No list of objects has it, but it is paid for. Some
-// stores sweep by themselves, and do not say what is there.
+// abortAbandonedUploads aborts, once a day, the multipart uploads left by crashes. They appear in no object listing,
+// but are billed. Errors are ignored: some servers expire uploads themselves and cannot list them.
 func (s *s3Bucket) abortAbandonedUploads(ctx context.Context) {
 	s.mu.Lock()
 	due := time.Since(s.cleanedAt) > abandonedAfter
@@ -231,18 +243,14 @@ func (s *s3Bucket) abortAbandonedUploads(ctx context.Context) {
 	if !due {
 		return
 	}
-	var left struct {
-		XMLName xml.Name `xml:"ListMultipartUploadsResult"`
-		Upload  []struct {
-			Key       string
-			UploadID  string `xml:"UploadId"`
-			Initiated time.Time
-		}
-	}
-	if s.ask(ctx, call{name: "ListMultipartUploads", method: http.MethodGet, query: url.Values{"uploads": {""}, "prefix": {s.objectName("")}}}, &left) != nil {
+	var found minio.ListMultipartUploadsResult
+	if s.do(ctx, "ListMultipartUploads", func(ctx context.Context, a *attempt) (err error) {
+		found, err = a.core.ListMultipartUploads(ctx, s.loc.bucket, s.objectName(""), "", "", "", 0)
+		return err
+	}) != nil {
 		return
 	}
-	for _, u := range left.Upload {
+	for _, u := range found.Uploads {
 		if key, ours := s.keyOf(u.Key); ours && time.Since(u.Initiated) > 2*abandonedAfter {
 			s.abortUpload(ctx, key, u.UploadID)
 		}

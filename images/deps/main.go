@@ -11,6 +11,7 @@ import (
 	_ "github.com/jackc/pgx/v5"
 	_ "github.com/klauspost/compress/zstd"
 	_ "github.com/lmittmann/tint"
+	_ "github.com/minio/minio-go/v7"
 	_ "github.com/prometheus/client_golang/prometheus"
 	_ "github.com/prometheus/client_golang/prometheus/promhttp"
 	_ "github.com/ulikunitz/xz"
