@@ -224,6 +224,7 @@ func TestWholeOrNot(t *testing.T) {
 			"breaks":                 {io.MultiReader(bytes.NewReader(large), iotest.ErrReader(broken)), 0, broken.Error()},
 			"breaks early":           {iotest.ErrReader(broken), 0, broken.Error()},
 			"breaks, with a size":    {io.MultiReader(strings.NewReader("ab"), iotest.ErrReader(broken)), 5, broken.Error()},
+			"is cut off":             {iotest.ErrReader(io.ErrUnexpectedEOF), 0, io.ErrUnexpectedEOF.Error()},
 			"is too short":           {strings.NewReader("ab"), 5, "should have 5 bytes"},
 			"is too long":            {strings.NewReader("abcdef"), 5, "should have 5 bytes"},
 			"is large and too short": {bytes.NewReader(large), int64(len(large)) + 1, "should have 2097153 bytes"},

@@ -109,12 +109,18 @@ type partReader struct {
 
 // next fills the buffer, and reports whether that is the last part.
 func (s *partReader) next(buffer []byte) ([]byte, bool, error) {
-	n, err := io.ReadFull(s.r, buffer)
+	var n int
+	var err error
+	for n < len(buffer) && err == nil { // io.ReadFull's ErrUnexpectedEOF could not be told from that of the source
+		var read int
+		read, err = s.r.Read(buffer[n:])
+		n += read
+	}
 	s.n += int64(n)
 	if err == nil {
 		_, err = s.r.Peek(1)
 	}
-	last := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+	last := err == io.EOF // not errors.Is: the error of a broken source may wrap it
 	if err != nil && !last {
 		return nil, false, err
 	}
