@@ -40,7 +40,7 @@ func TestContractTrialOnAFullDisk(t *testing.T) {
 	}
 	var reported restoreTest
 	if err := readJSON(t.Context(), a.Bucket, repo.restoreTestKey(), &reported); err != nil || reported.Skipped == "" || reported != (restoreTest{Skipped: reported.Skipped}) {
-		t.Errorf("it counts as a trial, or the reason is not stored: %+v, %v", reported, err)
+		t.Errorf("it counts as a restore test, or the reason is not stored: %+v, %v", reported, err)
 	}
 }
 

@@ -96,7 +96,7 @@ func TestTrialOverdue(t *testing.T) {
 		off   bool
 		want  string
 	}{
-		{"a young line", ago(8), restoreTest{Skipped: "full"}, false, ""},
+		{"a young repository", ago(8), restoreTest{Skipped: "full"}, false, ""},
 		{"never made", ago(10), restoreTest{Skipped: "full"}, false, ": full. Enlarge"},
 		{"made in time", ago(99), restoreTest{At: ago(8)}, false, ""},
 		{"not any more", ago(99), restoreTest{At: ago(10)}, false, "no restore test since"},

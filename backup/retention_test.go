@@ -83,7 +83,7 @@ func TestFailedTrialKeepsOldBackups(t *testing.T) {
 		}
 		retentionErr := w.repo.applyRetention(t.Context(), w.lineage, time.Hour)
 		if left, err := w.repo.Bases(t.Context()); err != nil || len(left) != c.want {
-			t.Errorf("after the trial %+v, %d backups are left, want %d (%v, %v)", c.last, len(left), c.want, retentionErr, err)
+			t.Errorf("after the restore test %+v, %d backups are left, want %d (%v, %v)", c.last, len(left), c.want, retentionErr, err)
 		}
 	}
 }

@@ -48,7 +48,7 @@ func TestOutcomeOfARequest(t *testing.T) {
 		{name: "complete", stored: true},
 		{name: "failed", assigneeErr: "pg2: access denied", want: "pg2: access denied"},
 		{name: "nothing stored, nothing said", want: "stopped or given up"},
-		{name: "the trial fails", stored: true, testErr: "no valid record", want: "no valid record"},
+		{name: "the restore test fails", stored: true, testErr: "no valid record", want: "no valid record"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			a, repo, state := newSchedulingPrimary(t, time.Now())
@@ -83,7 +83,7 @@ func TestRequestWithoutStandbys(t *testing.T) {
 	for asked, want := range []cluster.Incarnation{0, state.Self} {
 		state.Asked = asked
 		if err := a.schedule(t.Context(), &c, state); err != nil || c.assignee != want {
-			t.Errorf("%d requests: the order goes to %d: %v", asked, c.assignee, err)
+			t.Errorf("%d requests: the job goes to %d: %v", asked, c.assignee, err)
 		}
 	}
 }
@@ -199,7 +199,7 @@ func TestNoFirstBaseIsTrouble(t *testing.T) {
 		a.status.Sent = 1 << 20
 		var c baseScheduler
 		if a.reportSchedule(&c, a.schedule(t.Context(), &c, state)); c.job == 0 || a.published.Trouble != "" {
-			t.Fatalf("while it is made: order %d, %q", c.job, a.published.Trouble)
+			t.Fatalf("while it is made: job %d, %q", c.job, a.published.Trouble)
 		}
 		happen(a, &c)
 		if a.reportSchedule(&c, a.schedule(t.Context(), &c, state)); !strings.Contains(a.published.Trouble, "nothing can be restored") {

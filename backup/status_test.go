@@ -69,7 +69,7 @@ func TestToldOverFailovers(t *testing.T) {
 			if got := reported(); got != (cluster.Archive{AgeS: age + 30, Last: base}) {
 				t.Errorf("30 s after it heard of %d s: %+v", age, got)
 			}
-			a.updateStatus(func(out *cluster.Archive, tr *problems) { out.Sent, tr.walArchiving = 9, "of this reign" })
+			a.updateStatus(func(out *cluster.Archive, tr *problems) { out.Sent, tr.walArchiving = 9, "of this term" })
 		}
 	})
 }
