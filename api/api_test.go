@@ -18,7 +18,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-func ask(h http.Handler, method, target string) *httptest.ResponseRecorder {
+func serveRequest(h http.Handler, method, target string) *httptest.ResponseRecorder {
 	w := httptest.NewRecorder()
 	h.ServeHTTP(w, httptest.NewRequestWithContext(context.Background(), method, target, nil))
 	return w
@@ -38,16 +38,16 @@ func codePaths() []string {
 func TestCodes(t *testing.T) {
 	var b strings.Builder
 	for _, s := range situations() {
-		h := NewHTTP(Options{Node: &fixed{view: s.view}, Port: 8008})
+		h := NewHTTP(Options{Node: &fakeNode{view: s.view}, Port: 8008})
 		byCode := map[int][]string{}
 		for _, path := range codePaths() {
-			get := ask(h, http.MethodGet, path)
+			get := serveRequest(h, http.MethodGet, path)
 			byCode[get.Code] = append(byCode[get.Code], path)
 			if get.Body.Len() == 0 {
 				t.Errorf("%s: GET %s has no body", s.name, path)
 			}
 			for _, method := range []string{http.MethodHead, http.MethodOptions} {
-				if w := ask(h, method, path); w.Code != get.Code || w.Body.Len() != 0 {
+				if w := serveRequest(h, method, path); w.Code != get.Code || w.Body.Len() != 0 {
 					t.Errorf("%s: %s %s is %d with %d bytes, GET is %d", s.name, method, path, w.Code, w.Body.Len(), get.Code)
 				}
 			}
@@ -98,10 +98,10 @@ func TestStatus(t *testing.T) {
 
 func TestPatroniDocuments(t *testing.T) {
 	for name, v := range map[string]*view.View{"primary": onPrimary(), "standby": onStandby()} {
-		h := NewHTTP(Options{Node: &fixed{view: v}, Port: 8008})
+		h := NewHTTP(Options{Node: &fakeNode{view: v}, Port: 8008})
 		var b strings.Builder
 		for _, path := range []string{"/patroni", "/cluster", "/history", "/nonsense"} {
-			w := ask(h, http.MethodGet, path)
+			w := serveRequest(h, http.MethodGet, path)
 			fmt.Fprintf(&b, "%s %d %s\n%s", path, w.Code, w.Header().Get("Content-Type"), w.Body)
 		}
 		golden(t, "testdata/patroni-"+name+".txt", b.String())
@@ -109,24 +109,24 @@ func TestPatroniDocuments(t *testing.T) {
 }
 
 func TestLivenessSeesAStuckLoop(t *testing.T) {
-	var p pulse
+	var p livenessTracker
 	v := onPrimary()
 	at := time.Unix(1000, 0)
-	if a := p.alive(v, at); !a.ok {
+	if a := p.check(v, at); !a.ok {
 		t.Fatal(a.why)
 	}
-	if a := p.alive(v, at.Add(stuckAfter-1)); !a.ok {
+	if a := p.check(v, at.Add(stallTimeout-1)); !a.ok {
 		t.Fatal("too early: " + a.why)
 	}
-	if a := p.alive(v, at.Add(stuckAfter)); a.ok {
+	if a := p.check(v, at.Add(stallTimeout)); a.ok {
 		t.Fatal("the clock stood still and nobody noticed")
 	}
 	v.Now++
-	if a := p.alive(v, at.Add(2*stuckAfter)); !a.ok {
+	if a := p.check(v, at.Add(2*stallTimeout)); !a.ok {
 		t.Fatal("it goes on: " + a.why)
 	}
 	v.Now = 0 // the loop did not answer
-	if a := p.alive(v, at.Add(3*stuckAfter)); a.ok {
+	if a := p.check(v, at.Add(3*stallTimeout)); a.ok {
 		t.Fatal("a loop that does not answer is alive")
 	}
 }
@@ -144,8 +144,8 @@ func TestParseBytes(t *testing.T) {
 	}
 }
 
-// What a user's script printed may quote secrets, versions name databases, and gateways stand beside applications: whoever reaches the
-// port does not see these, the operator in the container does.
+// The output of user scripts may quote secrets, version differences name databases, and gateway addresses reveal
+// application hosts. The local socket shows these, the HTTP port does not.
 func TestSecretsStayLocal(t *testing.T) {
 	v := onPrimary()
 	v.Local.Trouble, v.Local.Said = `postgres ended: FATAL:  key "hunter3" (in the WAL)`, "role with pasword hunter2"
@@ -153,15 +153,15 @@ func TestSecretsStayLocal(t *testing.T) {
 	v.Local.Differs, v.Local.NotCopied, v.Local.Advice = []string{"database secret"}, []string{"index secret"}, []string{"table secret"}
 	secrets := []string{"hunter2", "hunter3", "in the WAL", "database secret", "index secret", "table secret", v.Gateways[0].Address}
 	on := func(h http.Handler, path string) (seen []string) {
-		text := ask(h, http.MethodGet, path).Body.String()
+		text := serveRequest(h, http.MethodGet, path).Body.String()
 		return slices.DeleteFunc(slices.Clone(secrets), func(s string) bool { return !strings.Contains(text, s) })
 	}
 	for _, path := range append(codePaths(), "/status") {
-		if seen := on(NewHTTP(Options{Node: &fixed{view: v}, Port: 8008}), path); len(seen) > 0 {
+		if seen := on(NewHTTP(Options{Node: &fakeNode{view: v}, Port: 8008}), path); len(seen) > 0 {
 			t.Errorf("%s shows %q", path, seen)
 		}
 	}
-	if seen := on(NewLocal(Options{Node: &fixed{view: v}}), status.PathStatus); !slices.Equal(seen, secrets) {
+	if seen := on(NewLocal(Options{Node: &fakeNode{view: v}}), status.PathStatus); !slices.Equal(seen, secrets) {
 		t.Errorf("the socket shows only %q", seen)
 	}
 }
@@ -170,7 +170,7 @@ func TestSecretsStayLocal(t *testing.T) {
 func TestUnknownOutage(t *testing.T) {
 	s := state()
 	s.Epochs[1].Down -= cluster.SilentUnknown
-	if got := changes(s)[1]; got.OutageMS != nil || got.Down != "" {
+	if got := primaryChanges(s)[1]; got.OutageMS != nil || got.Down != "" {
 		t.Errorf("%+v", got)
 	}
 }
@@ -181,7 +181,7 @@ func TestNewcomer(t *testing.T) {
 	v.Peers = []view.Peer{peerOf("pg2", pg2, standbyStatus()), {Name: "pg3", Inc: 0x4444, Linked: true}}
 	without := v.State.D.Without(pg3)
 	v.State.Pending = &without
-	for _, want := range []string{"waits to be let in", "only when another standby streams"} {
+	for _, want := range []string{"waiting to join", "only when another standby streams"} {
 		if m := members(v)[2]; m.State != "waiting" || !strings.Contains(m.WhyNot, want) {
 			t.Errorf("not %q: %+v", want, m)
 		}

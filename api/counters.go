@@ -10,41 +10,41 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// The names of what is counted as it happens.
+// Names of the metrics that count events.
 const (
-	nameDecisions = "pgquorum_decisions_total"
-	nameElections = "pgquorum_elections_total"
-	nameTasks     = "pgquorum_task_seconds"
-	nameRefused   = "pgquorum_refused_links_total"
-	nameRepairs   = "pgquorum_override_repairs_total"
-	namePretender = "pgquorum_pretenders_total"
-	nameCancelled = "pgquorum_cancelled_waits_total"
-	nameDiscarded = "pgquorum_discarded_transactions_total"
-	nameRequests  = "pgquorum_requests_total"
+	nameDecisions    = "pgquorum_decisions_total"
+	nameElections    = "pgquorum_elections_total"
+	nameTasks        = "pgquorum_task_seconds"
+	nameRefused      = "pgquorum_refused_links_total"
+	nameRepairs      = "pgquorum_override_repairs_total"
+	nameRogueSenders = "pgquorum_pretenders_total"
+	nameCancelled    = "pgquorum_cancelled_waits_total"
+	nameDiscarded    = "pgquorum_discarded_transactions_total"
+	nameRequests     = "pgquorum_requests_total"
 )
 
 func counters() []metric {
 	return []metric{
-		{nameDecisions, []string{"rule"}, "Decisions, by rule (docs/rules.md). A decision that repeats counts once.", nil, kindCounter},
-		{nameElections, []string{"cause"}, "Elections that this node saw begin, by cause.", nil, kindCounter},
-		{nameTasks, []string{"action", "result"}, "How long work on Postgres took, by kind and by result (ok, error, cancelled).", nil, kindHistogram},
-		{nameRefused, nil, "Connections to the port between the nodes that were refused, mostly those of strangers.", nil, kindCounter},
-		{nameRepairs, nil, "Managed settings that somebody had changed and that were restored.", nil, kindCounter},
-		{namePretender, nil, "Connections that acknowledged commits under a member's name with a role that is not the members', and that were ended.", nil, kindCounter},
-		{nameCancelled, nil, "Commits whose clients cancelled the wait for another node, and were told that they are committed. A failover may lose them.", nil, kindCounter},
-		{nameDiscarded, nil, "Transactions of this node that the cluster went on without; `pgquorum discarded` says which.", nil, kindCounter},
-		{nameRequests, []string{"op", "result"}, "Operators' commands given on this node, by result (ok, refused, error).", nil, kindCounter},
+		{nameDecisions, []string{"rule"}, "Decisions by rule (docs/rules.md). A repeated decision counts once.", nil, kindCounter},
+		{nameElections, []string{"cause"}, "Primary elections seen by this node, by cause.", nil, kindCounter},
+		{nameTasks, []string{"action", "result"}, "Duration of tasks on Postgres, by action and result (ok, error, cancelled).", nil, kindHistogram},
+		{nameRefused, nil, "Connections rejected on the cluster port, mostly unauthenticated ones.", nil, kindCounter},
+		{nameRepairs, nil, "Managed settings that were overridden and then restored.", nil, kindCounter},
+		{nameRogueSenders, nil, "WAL senders terminated for acknowledging commits under a member's name without the members' role.", nil, kindCounter},
+		{nameCancelled, nil, "Commits whose wait for synchronous replication the client cancelled. They were reported as committed, but a failover may lose them.", nil, kindCounter},
+		{nameDiscarded, nil, "Transactions of this node discarded by a rewind or clone. See `pgquorum discarded`.", nil, kindCounter},
+		{nameRequests, []string{"op", "result"}, "Operator commands issued on this node, by result (ok, refused, error).", nil, kindCounter},
 	}
 }
 
-// Counters count what happens on a node, as it happens. Their methods may be called from any goroutine.
+// Counters count events on a node. They are safe for concurrent use.
 type Counters struct {
 	counts  map[string]*prometheus.CounterVec // by name
 	tasks   *prometheus.HistogramVec
 	refused prometheus.CounterFunc
 }
 
-// NewCounters makes them at zero. refused says how many connections were refused so far.
+// NewCounters returns zeroed counters. refused returns the number of rejected connections so far.
 func NewCounters(refused func() uint64) *Counters {
 	c := &Counters{counts: map[string]*prometheus.CounterVec{}}
 	for _, m := range counters() {
@@ -58,11 +58,11 @@ func NewCounters(refused func() uint64) *Counters {
 		default:
 			c.counts[m.name] = prometheus.NewCounterVec(prometheus.CounterOpts{Name: m.name, Help: m.help}, m.labels)
 			if len(m.labels) == 0 {
-				c.count(m.name, 0) // or a scrape would lack it until the first time
+				c.count(m.name, 0) // so that it is exported before the first event
 			}
 		}
 	}
-	// All causes are there from the start, so that a rate sees the first election.
+	// Export all causes from the start, so that rate() sees the first election.
 	for _, cause := range []cluster.Cause{
 		cluster.CauseLeaseLapsed, cluster.CausePgDown, cluster.CauseEvidence, cluster.CauseOperator,
 		cluster.CauseSwitchover, cluster.CauseNoProgress, cluster.CauseTimeout, cluster.CauseRecovery,
@@ -89,21 +89,21 @@ func (c *Counters) Decision(rule cluster.RuleID) { c.count(nameDecisions, 1, str
 // Election counts an election that begins.
 func (c *Counters) Election(cause cluster.Cause) { c.count(nameElections, 1, string(cause)) }
 
-// Task records work on Postgres that has ended. The result is ok, error or cancelled.
+// Task records a finished task. result is ok, error or cancelled.
 func (c *Counters) Task(action, result string, took time.Duration) {
 	c.tasks.WithLabelValues(action, result).Observe(took.Seconds())
 }
 
-// OverrideRepairs counts settings that somebody had overridden and that were put right.
+// OverrideRepairs counts managed settings that were overridden and then restored.
 func (c *Counters) OverrideRepairs(n int) { c.count(nameRepairs, n) }
 
 // Pretender counts a WAL sender that acknowledged commits in the name of a member.
-func (c *Counters) Pretender() { c.count(namePretender, 1) }
+func (c *Counters) Pretender() { c.count(nameRogueSenders, 1) }
 
-// CancelledWaits counts waits for standbys that clients have cancelled.
+// CancelledWaits counts synchronous replication waits that clients cancelled.
 func (c *Counters) CancelledWaits(n int) { c.count(nameCancelled, n) }
 
-// Discarded counts transactions that a rewind or clone has taken away.
+// Discarded counts transactions that a rewind or clone discarded.
 func (c *Counters) Discarded(n int) { c.count(nameDiscarded, n) }
 
 func (c *Counters) request(op cluster.Op, result string) {

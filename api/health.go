@@ -15,155 +15,154 @@ import (
 )
 
 const (
-	// readyLag is how far behind a node that is ready may be, unless ?lag= says otherwise.
+	// readyLag is the default of ?lag= for /readiness.
 	readyLag = cluster.SegmentBytes
-	// lagKnownFor is how long a standby's lag may be computed from the last position that the primary told. It is longer than
-	// any failover, and short enough that a node that is cut off does not call itself ready for long.
-	lagKnownFor = 10 * time.Second
+	// maxPositionAge is how long the primary's last reported position is used to compute lag. It outlasts any failover,
+	// yet a partitioned node soon stops being ready.
+	maxPositionAge = 10 * time.Second
 )
 
-// verdict is the answer to a health check.
-type verdict struct {
+// checkResult is the result of a health check.
+type checkResult struct {
 	ok  bool
-	why string // when it is not
+	why string // if not ok
 }
 
-var yes = verdict{ok: true}
+var checkPassed = checkResult{ok: true}
 
-func no(why string) verdict { return verdict{why: why} }
+func checkFailed(why string) checkResult { return checkResult{why: why} }
 
-// isPrimary is the answer to /primary: clients may write here, now, under a lease that runs.
-func isPrimary(v *view.View, _ url.Values) verdict {
+// isPrimary answers /primary: the node accepts writes under a valid lease.
+func isPrimary(v *view.View, _ url.Values) checkResult {
 	switch {
 	case v.Serving():
-		return yes
+		return checkPassed
 	case v.State == nil:
-		return no("not part of a cluster yet")
+		return checkFailed("not part of a cluster yet")
 	case v.Primary() != v.Self:
-		return no("not the primary")
+		return checkFailed("not the primary")
 	case !v.Local.Serving:
-		return no("the primary does not let clients in yet")
+		return checkFailed("the primary does not accept clients yet")
 	}
-	return no("the primary's lease has run out")
+	return checkFailed("the primary's lease has expired")
 }
 
-// isStandbyLeader always says no: a cluster here never follows another one.
-func isStandbyLeader(*view.View, url.Values) verdict { return no("not a standby cluster") }
+// isStandbyLeader always fails: there are no standby clusters.
+func isStandbyLeader(*view.View, url.Values) checkResult { return checkFailed("not a standby cluster") }
 
-// isReplica is the answer to /replica: a standby that answers reads, no further behind than ?lag= says (PROTOCOL 5.4.g). During an election every
-// node is fenced, and readers may stay. Afterwards a node that follows nobody says no, because it may have data that the cluster
-// does not have.
-func isReplica(v *view.View, q url.Values) verdict {
+// isReplica answers /replica: a standby that serves reads, within ?lag= (PROTOCOL 5.4.g). During an election every node
+// is fenced, and readers may stay. Afterwards a node without an upstream fails the check, because it may have diverged.
+func isReplica(v *view.View, q url.Values) checkResult {
 	switch {
 	case v.State == nil:
-		return no("not part of a cluster yet")
+		return checkFailed("not part of a cluster yet")
 	case v.Primary() == v.Self:
-		return no("the primary")
+		return checkFailed("the primary")
 	case v.Local.Role != cluster.RoleFollowing && (v.Local.Role != cluster.RoleFenced || v.State.Phase == cluster.PhasePromoted):
-		return no("not following the primary")
+		return checkFailed("not following the primary")
 	case v.Shut:
-		return no("readers are kept out, because they have used up all locks")
+		return checkFailed("readers are blocked, because they have exhausted the lock table")
 	case v.Local.Texts.MissesRows():
-		return no("readers may miss rows, because the collations of this image are not those that sorted the data")
+		return checkFailed("readers may miss rows, because this image's collations differ from those that built the indexes")
 	}
 	for key := range q {
 		if strings.HasPrefix(key, "tag_") {
-			return no("no node has tags")
+			return checkFailed("no node has tags")
 		}
 	}
 	if want := q.Get("replication_state"); want != "" && (want != "streaming" || !v.Local.Streaming) {
-		return no("replication state is not " + want)
+		return checkFailed("replication state is not " + want)
 	}
 	if q.Get("lag") == "" {
-		return yes
+		return checkPassed
 	}
-	return within(v, q, 0, v.Local.ReplayLSN)
+	return checkLag(v, q, 0, v.Local.ReplayLSN)
 }
 
-// within checks a position of this node against ?lag=.
-func within(v *view.View, q url.Values, limit uint64, at cluster.LSN) verdict {
+// checkLag checks a position of this node against ?lag=.
+func checkLag(v *view.View, q url.Values, limit uint64, at cluster.LSN) checkResult {
 	if text := q.Get("lag"); text != "" {
 		var err error
 		if limit, err = parseBytes(text); err != nil {
-			return no(err.Error())
+			return checkFailed(err.Error())
 		}
 	}
-	ahead, known := newest(v)
+	ahead, known := highestLSN(v)
 	if !known {
-		return no("the lag is not known")
+		return checkFailed("the lag is not known")
 	}
 	if lag := view.Behind(ahead, at); lag > limit {
-		return no(fmt.Sprintf("%d bytes behind", lag))
+		return checkFailed(fmt.Sprintf("%d bytes behind", lag))
 	}
-	return yes
+	return checkPassed
 }
 
-// newest is the furthest position that this node has, or has heard of from the primary.
-func newest(v *view.View) (lsn cluster.LSN, known bool) {
+// highestLSN returns the highest LSN that this node has, or that the primary has reported.
+func highestLSN(v *view.View) (lsn cluster.LSN, known bool) {
 	inc := cluster.Incarnation(0)
 	if v.State != nil {
 		inc = v.State.Primary() // during an election: the last one
 	}
-	if p := v.Peer(inc); p != nil && p.Status != nil && p.StatusAge <= lagKnownFor {
+	if p := v.Peer(inc); p != nil && p.Status != nil && p.StatusAge <= maxPositionAge {
 		return max(p.Status.Position.LSN, v.Local.Position.LSN), true
 	}
 	return 0, false
 }
 
-func isReadOnly(v *view.View, q url.Values) verdict {
+func isReadOnly(v *view.View, q url.Values) checkResult {
 	if v.Serving() {
-		return yes
+		return checkPassed
 	}
 	return isReplica(v, q)
 }
 
-// isSync is the answer to both /sync and /quorum, because every synchronous standby here belongs to a quorum.
-func isSync(v *view.View, q url.Values) verdict {
+// isSync answers both /sync and /quorum, because synchronous replication here is always quorum-based.
+func isSync(v *view.View, q url.Values) checkResult {
 	if r := isReplica(v, q); !r.ok {
 		return r
 	}
 	if !v.Sync(v.Self) {
-		return no("not a synchronous standby")
+		return checkFailed("not a synchronous standby")
 	}
-	return yes
+	return checkPassed
 }
 
-func isAsync(v *view.View, q url.Values) verdict {
+func isAsync(v *view.View, q url.Values) checkResult {
 	if r := isReplica(v, q); !r.ok {
 		return r
 	}
 	if v.Sync(v.Self) {
-		return no("a synchronous standby")
+		return checkFailed("a synchronous standby")
 	}
-	return yes
+	return checkPassed
 }
 
-func isReadOnlySync(v *view.View, q url.Values) verdict {
+func isReadOnlySync(v *view.View, q url.Values) checkResult {
 	if v.Serving() {
-		return yes
+		return checkPassed
 	}
 	return isSync(v, q)
 }
 
-// isHealthy is the answer to /health: Postgres answers its clients, in whatever role.
-func isHealthy(v *view.View, _ url.Values) verdict {
+// isHealthy answers /health: Postgres accepts connections, in any role.
+func isHealthy(v *view.View, _ url.Values) checkResult {
 	if v.PostgresUp() {
-		return yes
+		return checkPassed
 	}
-	return no("postgres does not answer")
+	return checkFailed("postgres does not answer")
 }
 
-// isReady is the answer to /readiness: the node serves, or it streams and is not far behind.
-func isReady(v *view.View, q url.Values) verdict {
+// isReady answers /readiness: the node serves as primary, or streams with little lag.
+func isReady(v *view.View, q url.Values) checkResult {
 	switch {
 	case v.Serving():
-		return yes
+		return checkPassed
 	case v.State != nil && v.Primary() == v.Self:
 		return isPrimary(v, q)
 	case v.State != nil && role(v, v.Self) == status.RoleWitness:
-		return yes
+		return checkPassed
 	case v.Local.Role != cluster.RoleFollowing || !v.Local.Streaming:
-		return no("not streaming")
+		return checkFailed("not streaming")
 	}
 	at := v.Local.ReplayLSN
 	switch q.Get("mode") {
@@ -171,18 +170,18 @@ func isReady(v *view.View, q url.Values) verdict {
 	case "write":
 		at = v.Local.Position.LSN
 	default:
-		return no("mode is apply or write")
+		return checkFailed("mode is apply or write")
 	}
-	return within(v, q, readyLag, at)
+	return checkLag(v, q, readyLag, at)
 }
 
-// units are the ones that Postgres has for its settings.
+// units are the memory units of Postgres settings.
 var units = []struct {
 	suffix string
 	bytes  uint64
 }{{"kb", 1 << 10}, {"mb", 1 << 20}, {"gb", 1 << 30}, {"tb", 1 << 40}, {"b", 1}, {"", 1}}
 
-// parseBytes reads a size such as 1048576, 16MB or 1 GB.
+// parseBytes parses a size such as 1048576, 16MB or 1 GB.
 func parseBytes(text string) (uint64, error) {
 	low := strings.ToLower(strings.TrimSpace(text))
 	for _, u := range units {

@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -22,35 +21,31 @@ import (
 	"github.com/pgquorum/pgquorum/store"
 )
 
-// Node is the node that the front ends show.
+// Node is the node behind the API.
 type Node interface {
-	// View is cheap, and always says what is true now.
+	// View returns the current state. It is cheap.
 	View() *view.View
-	// Request carries out an operator's order, gives it an ID, and returns when it has ended. An error means that the order
-	// could not be given at all. A refusal is a Response that is not OK.
+	// Request assigns an ID to an operator's request, executes it, and waits for the result. An error means that it
+	// could not be submitted. A refusal is a Response that is not OK.
 	Request(ctx context.Context, r cluster.Request) (cluster.Response, error)
 }
 
-// Options are what the front ends need.
+// Options configure the handlers.
 type Options struct {
 	Node     Node
 	Log      *slog.Logger
-	Port     int                                                          // of the HTTP API, the same on every node; 0: the addresses of the other nodes are not shown
-	CA       func() []byte                                                // the certificate by which clients verify Postgres, PEM; empty: not known yet
-	Facts    func(ctx context.Context, node string) (status.Facts, error) // of this node, if none is named
-	Counters *Counters                                                    // nil: there are only the metrics that are computed from the View
+	Port     int                                                          // of the HTTP API on every node; 0: omit the other nodes' URLs
+	CA       func() []byte                                                // the PEM certificate that verifies Postgres; empty: not known yet
+	Facts    func(ctx context.Context, node string) (status.Facts, error) // node "" is this node
+	Counters *Counters                                                    // nil: export only the metrics computed from the View
 	Store    *store.Desk
-	Token    string // who sends it over TLS may give orders on the network; empty: nobody may
+	Token    string // authorizes commands over TLS; empty: none are allowed
 
-	VerbatimToken string // another spelling of Token, with quotes for example; empty: there is none
+	VerbatimToken string // another spelling of Token, such as with quotes; empty: none
 }
 
-// stuckAfter is how long the node's clock may stand still before the node counts as dead. A step takes microseconds; the rest
-// is for a machine that swaps.
-const stuckAfter = 10 * time.Second
-
 // check is one health check on a view.
-type check func(*view.View, url.Values) verdict
+type check func(*view.View, url.Values) checkResult
 
 // checks are Patroni's health checks by path.
 func checks() map[string]check {
@@ -67,32 +62,27 @@ func checks() map[string]check {
 	}
 }
 
-// page shows /status to people. It needs nothing but that.
+// page renders /status in a browser. It is self-contained.
 //
 //go:embed page.html
 var page []byte
 
-// front answers on the network.
-type front struct {
-	opt     Options
-	checks  map[string]check
-	pulse   pulse
-	metrics http.Handler
-	asking  chan struct{} // has a place for the one who asks about a transaction; the others wait
-	orders  chan struct{}
+// httpHandler serves the HTTP port.
+type httpHandler struct {
+	opt          Options
+	checks       map[string]check
+	liveness     livenessTracker
+	metrics      http.Handler
+	lookupSlot   chan struct{} // semaphore: one transaction lookup at a time
+	commandSlots chan struct{}
 }
 
-// Bounds of questions about transactions. The primary has to read its log for each, and strangers may ask.
-const (
-	askingMax   = 5 * time.Second
-	askingPause = 10 * time.Millisecond // after each
-)
-
-// NewHTTP makes the handler for the network: the page, Patroni's health checks and documents, metrics, orders, and the store.
+// NewHTTP returns the handler of the HTTP port: the status page, Patroni's endpoints, metrics, commands and the
+// key-value store.
 func NewHTTP(o Options) http.Handler {
 	o.Log = orDiscard(o.Log)
 	gather := prometheus.Gatherers{NewRegistry(o.Node, o.Counters), prometheus.DefaultGatherer}
-	return &front{opt: o, checks: checks(), asking: make(chan struct{}, 1), orders: make(chan struct{}, ordersMax), metrics: promhttp.HandlerFor(gather, promhttp.HandlerOpts{
+	return &httpHandler{opt: o, checks: checks(), lookupSlot: make(chan struct{}, 1), commandSlots: make(chan struct{}, maxConcurrentCommands), metrics: promhttp.HandlerFor(gather, promhttp.HandlerOpts{
 		ErrorHandling: promhttp.ContinueOnError, MaxRequestsInFlight: 4, Timeout: 5 * time.Second,
 	})}
 }
@@ -104,30 +94,30 @@ func orDiscard(l *slog.Logger) *slog.Logger {
 	return l
 }
 
-// ServeHTTP answers HEAD and OPTIONS as GET, without the body: that is what load balancers send.
-func (f *front) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+// ServeHTTP answers HEAD and OPTIONS like GET without a body, because load balancers send them.
+func (f *httpHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	path := "/" + strings.Trim(r.URL.Path, "/")
-	operator := f.knows(r)
+	operator := f.hasToken(r)
 	if operator && r.TLS == nil {
-		writeJSON(w, http.StatusForbidden, status.Outcome{Message: leaked})
+		writeJSON(w, http.StatusForbidden, status.Outcome{Message: tokenLeakedMessage})
 		return
 	}
 	if path == "/store" {
-		f.store(w, r)
+		f.serveStore(w, r)
 		return
 	}
 	switch r.Method {
 	case http.MethodGet:
 	case http.MethodHead, http.MethodOptions:
-		w = bodyless{w}
+		w = bodylessWriter{w}
 	default:
-		f.order(w, r, path)
+		f.serveCommand(w, r, path)
 		return
 	}
-	if path == "/" && strings.Contains(r.Header.Get("Accept"), "text/html") { // a browser, and no health check
+	if path == "/" && strings.Contains(r.Header.Get("Accept"), "text/html") { // a browser
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")
 		w.Header().Set("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; connect-src 'self'; frame-ancestors 'none'")
-		if !isPrimary(f.opt.Node.View(), nil).ok { // whoever asks may be a health check all the same
+		if !isPrimary(f.opt.Node.View(), nil).ok { // it may still be a health check
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
 		_, _ = w.Write(page)
@@ -138,15 +128,15 @@ func (f *front) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if id, ok := strings.CutPrefix(path, "/transaction/"); ok {
-		f.transaction(w, r, id)
+		f.serveTransaction(w, r, id)
 		return
 	}
 	v := f.opt.Node.View()
 	switch path {
 	case "/liveness":
-		f.answer(w, v, f.pulse.alive(v, time.Now()))
+		f.writeCheck(w, v, f.liveness.check(v, time.Now()))
 	case "/patroni":
-		writeOpen(w, http.StatusOK, patroniStatus(v, ""))
+		writeRedacted(w, http.StatusOK, patroniStatus(v, ""))
 	case "/cluster":
 		writeJSON(w, http.StatusOK, patroniCluster(v, f.opt.Port))
 	case "/history":
@@ -156,75 +146,39 @@ func (f *front) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			writeJSON(w, http.StatusOK, Status(v))
 			return
 		}
-		writeOpen(w, http.StatusOK, public(Status(v)))
+		writeRedacted(w, http.StatusOK, redact(Status(v)))
 	default:
-		f.health(w, r, v, path)
+		f.serveHealthCheck(w, r, v, path)
 	}
 }
 
-// health answers a health check. An unknown path is 503, as with Patroni: a load balancer with a typing error in its path must
-// not send clients anywhere.
-func (f *front) health(w http.ResponseWriter, r *http.Request, v *view.View, path string) {
+// serveHealthCheck serves a health check. An unknown path gets 503, as in Patroni: a load balancer with a mistyped path
+// must not route any client.
+func (f *httpHandler) serveHealthCheck(w http.ResponseWriter, r *http.Request, v *view.View, path string) {
 	c, ok := f.checks[path]
 	if !ok {
-		f.answer(w, v, no("no such health check"))
+		f.writeCheck(w, v, checkFailed("no such health check"))
 		return
 	}
-	f.answer(w, v, c(v, r.URL.Query()))
+	f.writeCheck(w, v, c(v, r.URL.Query()))
 }
 
-// fate is the answer to /transaction/ID.
-type fate struct {
-	Transaction string `json:"transaction"` // committed, not committed or unknown
-	Reason      string `json:"reason,omitempty"`
-}
-
-// transaction says whether a transaction was committed. If nobody knows, or not yet, the answer is 503.
-func (f *front) transaction(w http.ResponseWriter, r *http.Request, id string) {
-	unknown := func(code int, why string) {
-		if code == http.StatusServiceUnavailable {
-			w.Header().Set("Retry-After", "1") // in seconds
-		}
-		writeJSON(w, code, fate{"unknown", why})
-	}
-	if _, err := cluster.ParseTransactionID(id); err != nil {
-		unknown(http.StatusBadRequest, err.Error())
-		return
-	}
-	ctx, cancel := context.WithTimeout(r.Context(), askingMax)
-	defer cancel()
-	select {
-	case f.asking <- struct{}{}:
-		defer time.AfterFunc(askingPause, func() { <-f.asking })
-	case <-ctx.Done():
-		unknown(http.StatusServiceUnavailable, "too many ask at once: ask again")
-		return
-	}
-	res, err := f.opt.Node.Request(ctx, cluster.Request{Op: cluster.OpTransaction, Transaction: id})
-	switch {
-	case err != nil:
-		unknown(http.StatusServiceUnavailable, "the primary does not answer: ask again")
-	case !res.OK:
-		unknown(http.StatusServiceUnavailable, res.Msg)
-	default:
-		writeJSON(w, http.StatusOK, fate{Transaction: res.Msg})
-	}
-}
-
-func (f *front) answer(w http.ResponseWriter, v *view.View, a verdict) {
+func (f *httpHandler) writeCheck(w http.ResponseWriter, v *view.View, a checkResult) {
 	code := http.StatusOK
 	if !a.ok {
 		code = http.StatusServiceUnavailable
 	}
-	writeOpen(w, code, patroniStatus(v, a.why))
+	writeRedacted(w, code, patroniStatus(v, a.why))
 }
 
-func writeJSON(w http.ResponseWriter, code int, doc any) { writeText(w, code, doc, nil) }
+func writeJSON(w http.ResponseWriter, code int, doc any) { writeFiltered(w, code, doc, nil) }
 
-// writeOpen is writeJSON for everybody who reaches the port: what Postgres said may quote data.
-func writeOpen(w http.ResponseWriter, code int, doc any) { writeText(w, code, doc, status.Discreet) }
+// writeRedacted is writeJSON for unauthenticated clients. It removes Postgres' error messages, which may quote data.
+func writeRedacted(w http.ResponseWriter, code int, doc any) {
+	writeFiltered(w, code, doc, status.Discreet)
+}
 
-func writeText(w http.ResponseWriter, code int, doc any, change func([]byte) []byte) {
+func writeFiltered(w http.ResponseWriter, code int, doc any, change func([]byte) []byte) {
 	b, err := json.MarshalIndent(doc, "", " ")
 	if err != nil {
 		http.Error(w, "encode the answer", http.StatusInternalServerError)
@@ -236,31 +190,10 @@ func writeText(w http.ResponseWriter, code int, doc any, change func([]byte) []b
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(code)
-	_, _ = w.Write(append(b, '\n')) // it fails when the client has gone
+	_, _ = w.Write(append(b, '\n')) // fails only if the client is gone
 }
 
-// bodyless drops the body.
-type bodyless struct{ http.ResponseWriter }
+// bodylessWriter discards the body.
+type bodylessWriter struct{ http.ResponseWriter }
 
-func (b bodyless) Write(p []byte) (int, error) { return len(p), nil }
-
-// pulse notices that the node's clock stands still, by comparing one question with the next. That is enough, because whoever
-// restarts dead nodes asks again and again.
-type pulse struct {
-	mu    sync.Mutex
-	now   time.Duration
-	since time.Time
-}
-
-func (p *pulse) alive(v *view.View, at time.Time) verdict {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.since.IsZero() || v.Now != 0 && v.Now != p.now {
-		p.now, p.since = v.Now, at
-		return yes
-	}
-	if at.Sub(p.since) >= stuckAfter {
-		return no("the node's loop stands still")
-	}
-	return yes
-}
+func (b bodylessWriter) Write(p []byte) (int, error) { return len(p), nil }

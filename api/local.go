@@ -4,9 +4,7 @@ package api
 
 import (
 	"cmp"
-	"context"
 	"encoding/json"
-	"errors"
 	"io"
 	"net/http"
 	"slices"
@@ -18,23 +16,24 @@ import (
 )
 
 const (
-	orderBytesMax = 4 << 10
-	// orderMax bounds the wait for an order's outcome. A switchover waits for a checkpoint, which can take minutes.
-	orderMax = 10 * time.Minute
-	// upgradeMax is the same for an upgrade, which reads all data first.
-	upgradeMax = 25 * time.Hour
+	maxRequestBytes = 4 << 10
+	// commandTimeout bounds the wait for a command's result. A switchover waits for a checkpoint, which can take
+	// minutes.
+	commandTimeout = 10 * time.Minute
+	// upgradeTimeout is the same for an upgrade, which reads all data first.
+	upgradeTimeout = 25 * time.Hour
 )
 
-// local answers on the local socket.
-type local struct {
-	opt   Options
-	pulse pulse
+// localHandler serves the local socket.
+type localHandler struct {
+	opt      Options
+	liveness livenessTracker
 }
 
-// NewLocal makes the handler of the local socket: the status document, health, and orders.
+// NewLocal returns the handler of the local socket: status, health and commands.
 func NewLocal(o Options) http.Handler {
 	o.Log = orDiscard(o.Log)
-	l := &local{opt: o}
+	l := &localHandler{opt: o}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+status.PathStatus, l.status)
 	mux.HandleFunc("GET "+status.PathHealth, l.health)
@@ -45,7 +44,7 @@ func NewLocal(o Options) http.Handler {
 	return mux
 }
 
-func (l *local) ca(w http.ResponseWriter, _ *http.Request) {
+func (l *localHandler) ca(w http.ResponseWriter, _ *http.Request) {
 	if pem := l.opt.CA(); len(pem) > 0 {
 		writeJSON(w, http.StatusOK, status.Outcome{OK: true, Message: string(pem)})
 		return
@@ -53,11 +52,11 @@ func (l *local) ca(w http.ResponseWriter, _ *http.Request) {
 	writeJSON(w, http.StatusConflict, status.Outcome{Message: "this node is not part of a cluster yet"})
 }
 
-func (l *local) status(w http.ResponseWriter, _ *http.Request) {
+func (l *localHandler) status(w http.ResponseWriter, _ *http.Request) {
 	writeJSON(w, http.StatusOK, Status(l.opt.Node.View()))
 }
 
-func (l *local) facts(w http.ResponseWriter, r *http.Request) {
+func (l *localHandler) facts(w http.ResponseWriter, r *http.Request) {
 	f, err := l.opt.Facts(r.Context(), r.URL.Query().Get("node"))
 	if err != nil {
 		writeJSON(w, http.StatusConflict, status.Outcome{Message: err.Error()})
@@ -66,11 +65,11 @@ func (l *local) facts(w http.ResponseWriter, r *http.Request) {
 	writeJSON(w, http.StatusOK, f)
 }
 
-// health is for the health check of a container. The node is healthy while its loop runs, even if it waits for others. With
-// ready=1 it must also serve or stream.
-func (l *local) health(w http.ResponseWriter, r *http.Request) {
+// health serves the container's health check. The node is healthy while its loop runs, even if it waits for other
+// nodes. With ready=1 it must also serve or stream.
+func (l *localHandler) health(w http.ResponseWriter, r *http.Request) {
 	v := l.opt.Node.View()
-	a := l.pulse.alive(v, time.Now())
+	a := l.liveness.check(v, time.Now())
 	if a.ok && r.URL.Query().Get("ready") != "" {
 		a = inService(v)
 	}
@@ -78,21 +77,21 @@ func (l *local) health(w http.ResponseWriter, r *http.Request) {
 	if !a.ok {
 		code = http.StatusServiceUnavailable
 	}
-	writeJSON(w, code, outcome(v, a))
+	writeJSON(w, code, healthOutcome(v, a))
 }
 
-// outcome is a verdict with its reason, or with what the node does.
-func outcome(v *view.View, a verdict) status.Outcome {
+// healthOutcome adds to a check's result the reason for a failure, or what the node is doing.
+func healthOutcome(v *view.View, a checkResult) status.Outcome {
 	if !a.ok {
 		return status.Outcome{Message: a.why}
 	}
 	if v.State == nil && v.Removed == "" {
 		return status.Outcome{OK: true, Message: notFormed(v)}
 	}
-	return status.Outcome{OK: true, Message: cmp.Or(v.Removed, v.Lacking(), wayOut(v), v.Decision)}
+	return status.Outcome{OK: true, Message: cmp.Or(v.Removed, v.Lacking(), remedy(v), v.Decision)}
 }
 
-// notFormed says that a node is in no cluster, and what it waits for, once it knows that.
+// notFormed describes a node that is in no cluster yet, and what it waits for, if known.
 func notFormed(v *view.View) string {
 	const text = "not part of a cluster yet"
 	if why := cmp.Or(v.Forming, v.Decision); why != "" {
@@ -101,76 +100,45 @@ func notFormed(v *view.View) string {
 	return text
 }
 
-// inService reports whether a node serves, with commits that return, or streams. The lag does not matter here, unlike for
-// /readiness: a container that is behind is healthy, but a load balancer should not send readers to it.
-func inService(v *view.View) verdict {
+// inService reports whether a node serves and its commits complete, or streams. Unlike /readiness it ignores lag: a
+// lagging container is healthy, though a load balancer should avoid it.
+func inService(v *view.View) checkResult {
 	switch {
 	case v.Removed != "":
-		return no(v.Removed)
+		return checkFailed(v.Removed)
 	case v.Local.NoLogin != "":
-		return no(v.Local.NoLogin)
+		return checkFailed(v.Local.NoLogin)
 	case v.Serving():
-		if why := cmp.Or(refuses(v), waitsLong(v)); why != "" {
-			return no(why)
+		if why := cmp.Or(readOnlyReason(v), longCommitWait(v)); why != "" {
+			return checkFailed(why)
 		}
-		return yes
+		return checkPassed
 	case v.State == nil:
-		return no(notFormed(v))
+		return checkFailed(notFormed(v))
 	case role(v, v.Self) == status.RoleWitness && v.Registered:
-		return yes
+		return checkPassed
 	case v.Local.Role == cluster.RoleFollowing && v.Local.Streaming:
-		return yes
+		return checkPassed
 	}
-	return no(cmp.Or(v.Lacking(), "neither serves nor streams: "+cmp.Or(wayOut(v), v.Decision)))
+	return checkFailed(cmp.Or(v.Lacking(), "neither serves nor streams: "+cmp.Or(remedy(v), v.Decision)))
 }
 
-func (l *local) request(w http.ResponseWriter, r *http.Request) {
+func (l *localHandler) request(w http.ResponseWriter, r *http.Request) {
 	var o cluster.Request
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, orderBytesMax))
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxRequestBytes))
 	if err == nil {
 		err = json.Unmarshal(body, &o)
 	}
 	if err != nil {
-		writeJSON(w, http.StatusBadRequest, status.Outcome{Message: "read the order: " + err.Error()})
+		writeJSON(w, http.StatusBadRequest, status.Outcome{Message: "parse the request: " + err.Error()})
 		return
 	}
 	if !slices.ContainsFunc(cluster.Operations(), func(known cluster.Operation) bool { return known.Op == o.Op }) {
-		writeJSON(w, http.StatusBadRequest, status.Outcome{Message: "unknown order " + string(o.Op)})
+		writeJSON(w, http.StatusBadRequest, status.Outcome{Message: "unknown command " + string(o.Op)})
 		return
 	}
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(patience(o) + writeTimeout)) // else the client hears of it in the status
-	code, out := carryOut(r.Context(), l.opt, o)
+	// On failure, the status shows the result.
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(timeoutFor(o) + writeTimeout))
+	code, out := executeRequest(r.Context(), l.opt, o)
 	writeJSON(w, code, out)
-}
-
-// patience is how long the outcome of an order may take.
-func patience(o cluster.Request) time.Duration {
-	if o.Op == cluster.OpUpgrade {
-		return upgradeMax
-	}
-	return orderMax
-}
-
-// carryOut gives an order to the node, waits for its end, and keeps account of it.
-func carryOut(ctx context.Context, opt Options, o cluster.Request) (code int, out status.Outcome) {
-	ctx, cancel := context.WithTimeout(ctx, patience(o))
-	defer cancel()
-	begun := time.Now()
-	opt.Log.Info("order given", "action", o.Op, "peer", o.Target)
-	res, err := opt.Node.Request(ctx, o)
-	out = status.Outcome{OK: res.OK, Message: res.Msg, DurationMS: time.Since(begun).Milliseconds()}
-	code, result := http.StatusOK, "ok"
-	switch {
-	case errors.Is(err, context.DeadlineExceeded):
-		out.OK, out.Message = false, "no outcome yet; the order may still be carried out"
-		code, result = http.StatusGatewayTimeout, "error"
-	case err != nil:
-		out.OK, out.Message = false, err.Error()
-		code, result = http.StatusInternalServerError, "error"
-	case !out.OK:
-		code, result = http.StatusConflict, "refused"
-	}
-	opt.Counters.request(o.Op, result)
-	opt.Log.Info("order ended", "action", o.Op, "result", result, "reason", out.Message, "duration_ms", out.DurationMS)
-	return code, out
 }

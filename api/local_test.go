@@ -54,7 +54,7 @@ func socket(t *testing.T, n Node) (string, *http.Client) {
 }
 
 func TestSocketIsForItsOwner(t *testing.T) {
-	path, client := socket(t, &fixed{view: onStandby()})
+	path, client := socket(t, &fakeNode{view: onStandby()})
 	st, err := os.Lstat(path)
 	if err != nil || st.Mode() != os.ModeSocket|0o600 {
 		t.Fatalf("mode %v, %v", st.Mode(), err)
@@ -73,8 +73,8 @@ func TestSocketIsForItsOwner(t *testing.T) {
 	}
 }
 
-func TestOrders(t *testing.T) {
-	n := &fixed{view: onStandby()}
+func TestCommands(t *testing.T) {
+	n := &fakeNode{view: onStandby()}
 	_, client := socket(t, n)
 	post := func(body string) (int, status.Outcome) {
 		t.Helper()
@@ -120,9 +120,9 @@ func TestOrders(t *testing.T) {
 	}
 }
 
-// TestOrderOutlivesTimeouts: none of the server's limits cuts off an order that takes its time.
-func TestOrderOutlivesTimeouts(t *testing.T) {
-	n := &fixed{view: onStandby()}
+// TestCommandOutlivesTimeouts: no server timeout interrupts a slow command.
+func TestCommandOutlivesTimeouts(t *testing.T) {
+	n := &fakeNode{view: onStandby()}
 	cancelled := make(chan struct{})
 	n.request = func(ctx context.Context, _ cluster.Request) (cluster.Response, error) {
 		select {
@@ -142,7 +142,7 @@ func TestOrderOutlivesTimeouts(t *testing.T) {
 	if res.StatusCode != 200 {
 		t.Fatalf("code %d", res.StatusCode)
 	}
-	// Whoever leaves takes the wait along.
+	// A client that disconnects cancels the wait.
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
 	req, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://node"+status.PathRequest, strings.NewReader(`{"op":"switchover"}`))
@@ -160,11 +160,11 @@ func TestOrderOutlivesTimeouts(t *testing.T) {
 func TestHealthOfSituations(t *testing.T) {
 	var b strings.Builder
 	for _, s := range situations() {
-		h := NewLocal(Options{Node: &fixed{view: s.view}})
-		if w := ask(h, http.MethodGet, status.PathHealth); w.Code != 200 {
+		h := NewLocal(Options{Node: &fakeNode{view: s.view}})
+		if w := serveRequest(h, http.MethodGet, status.PathHealth); w.Code != 200 {
 			t.Errorf("%s: a node whose loop runs is healthy: %d %s", s.name, w.Code, w.Body)
 		}
-		w := ask(h, http.MethodGet, status.PathHealth+"?ready=1")
+		w := serveRequest(h, http.MethodGet, status.PathHealth+"?ready=1")
 		var o status.Outcome
 		if err := json.Unmarshal(w.Body.Bytes(), &o); err != nil || o.OK != (w.Code == 200) {
 			t.Errorf("%s: %v %s", s.name, err, w.Body)
@@ -178,13 +178,13 @@ func TestHealthOfSituations(t *testing.T) {
 func TestNotFormed(t *testing.T) {
 	for why, want := range map[string]string{"": "not part of a cluster yet", "waiting for pg2": "not part of a cluster yet: waiting for pg2"} {
 		v := &view.View{Now: 1, Forming: why}
-		if got := []string{outcome(v, yes).Message, inService(v).why}; got[0] != want || got[1] != want {
+		if got := []string{healthOutcome(v, checkPassed).Message, inService(v).why}; got[0] != want || got[1] != want {
 			t.Errorf("health, and with --ready: %q", got)
 		}
 	}
 }
 
-// TestIdleConnectionsKeepNobodyOut: somebody holds as many connections as there may be, and a balancer asks.
+// TestIdleConnectionsKeepNobodyOut: a load balancer gets through while idle connections fill the limit.
 func TestIdleConnectionsKeepNobodyOut(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -195,7 +195,7 @@ func TestIdleConnectionsKeepNobodyOut(t *testing.T) {
 	if !ln.Addr().(*net.TCPAddr).IP.IsLoopback() {
 		t.Errorf("it listens on %s", ln.Addr())
 	}
-	go func() { _ = Serve(ctx, ln, nil, NewHTTP(Options{Node: &fixed{view: onPrimary()}}), nil) }()
+	go func() { _ = Serve(ctx, ln, nil, NewHTTP(Options{Node: &fakeNode{view: onPrimary()}}), nil) }()
 	for range connectionsMax + 10 {
 		c, err := net.Dial("tcp", ln.Addr().String())
 		if err != nil {
@@ -218,7 +218,7 @@ func TestServeOnNetwork(t *testing.T) {
 		t.Fatal(err)
 	}
 	ended := make(chan error, 1)
-	go func() { ended <- Serve(ctx, ln, nil, NewHTTP(Options{Node: &fixed{view: onPrimary()}}), nil) }()
+	go func() { ended <- Serve(ctx, ln, nil, NewHTTP(Options{Node: &fakeNode{view: onPrimary()}}), nil) }()
 	_, port, _ := net.SplitHostPort(ln.Addr().String())
 	req, _ := http.NewRequestWithContext(ctx, http.MethodOptions, "http://127.0.0.1:"+port+"/", nil)
 	res, err := http.DefaultClient.Do(req)
@@ -234,5 +234,17 @@ func TestServeOnNetwork(t *testing.T) {
 		}
 	case <-time.After(5 * time.Second):
 		t.Fatal("it does not end")
+	}
+}
+
+// TestNoLoginIsNotReady: a primary that serves is of no use while its pg_hba.conf rejects everybody.
+func TestNoLoginIsNotReady(t *testing.T) {
+	v := commitsWait(time.Second)
+	if a := inService(v); !a.ok {
+		t.Fatalf("%+v", a)
+	}
+	v.Local.NoLogin = "pg_hba.conf lets no client in"
+	if a := inService(v); a.ok || a.why != v.Local.NoLogin {
+		t.Errorf("%+v", a)
 	}
 }

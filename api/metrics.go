@@ -11,12 +11,12 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-// metric is one row of the tables that both the registry and docs/metrics.md are made from.
+// metric defines one metric, for both the registry and docs/metrics.md.
 type metric struct {
 	name   string
 	labels []string
 	help   string
-	value  func(*view.View, func(float64, ...string)) // reports each series; nil: Counters has the value
+	value  func(*view.View, func(float64, ...string)) // emits each series; nil: Counters holds the value
 	kind   string
 }
 
@@ -26,12 +26,12 @@ const (
 	kindHistogram = "histogram"
 )
 
-func one(f func(*view.View) float64) func(*view.View, func(float64, ...string)) {
+func singleSeries(f func(*view.View) float64) func(*view.View, func(float64, ...string)) {
 	return func(v *view.View, emit func(float64, ...string)) { emit(f(v)) }
 }
 
-func yesno(f func(*view.View) bool) func(*view.View, func(float64, ...string)) {
-	return one(func(v *view.View) float64 {
+func boolSeries(f func(*view.View) bool) func(*view.View, func(float64, ...string)) {
+	return singleSeries(func(v *view.View) float64 {
 		if f(v) {
 			return 1
 		}
@@ -39,8 +39,8 @@ func yesno(f func(*view.View) bool) func(*view.View, func(float64, ...string)) {
 	})
 }
 
-// computed are the metrics that are made from the View when somebody scrapes.
-func computed() []metric {
+// viewMetrics returns the metrics that are computed from the View at each scrape.
+func viewMetrics() []metric {
 	return slices.Concat(clusterGauges(), changeGauges(), commitGauges(), nodeGauges(), diskGauges(), backupGauges(), gatewayMetrics())
 }
 
@@ -49,52 +49,52 @@ func clusterGauges() []metric {
 		{
 			"pgquorum_build_info",
 			[]string{"version"},
-			"Always 1; the version is the label.",
+			"Always 1. The label holds the version.",
 			func(v *view.View, emit func(float64, ...string)) { emit(1, v.Version) }, kindGauge,
 		},
 		{
 			"pgquorum_formed", nil, "1 once this node is part of a cluster.",
-			yesno(func(v *view.View) bool { return v.State != nil }), kindGauge,
+			boolSeries(func(v *view.View) bool { return v.State != nil }), kindGauge,
 		},
 		{
-			"pgquorum_registered", nil, "1 once the cluster knows that this node has started.",
-			yesno(func(v *view.View) bool { return v.Registered }), kindGauge,
+			"pgquorum_registered", nil, "1 once the cluster has registered this start of the node.",
+			boolSeries(func(v *view.View) bool { return v.Registered }), kindGauge,
 		},
 		{
-			"pgquorum_primary", nil, "1 on the node that the cluster names as its primary.",
-			yesno(func(v *view.View) bool { return v.Self != 0 && v.Primary() == v.Self }), kindGauge,
+			"pgquorum_primary", nil, "1 on the designated primary.",
+			boolSeries(func(v *view.View) bool { return v.Self != 0 && v.Primary() == v.Self }), kindGauge,
 		},
 		{
-			"pgquorum_serving", nil, "1 on the primary while it holds a lease and clients may connect.",
-			yesno((*view.View).Serving), kindGauge,
+			"pgquorum_serving", nil, "1 on the primary while it holds a lease and accepts clients.",
+			boolSeries((*view.View).Serving), kindGauge,
 		},
 		{
-			"pgquorum_leader", nil, "1 on the node that leads raft and therefore decides.",
-			yesno(func(v *view.View) bool { return v.Self != 0 && v.Leader == v.Self }), kindGauge,
+			"pgquorum_leader", nil, "1 on the raft leader, which need not be the primary.",
+			boolSeries(func(v *view.View) bool { return v.Self != 0 && v.Leader == v.Self }), kindGauge,
 		},
 		{
-			"pgquorum_epoch", nil, "The current epoch; it grows by one with every change of primary.",
-			one(func(v *view.View) float64 { return float64(v.Epoch().Epoch) }), kindGauge,
+			"pgquorum_epoch", nil, "Current epoch. It increases with every change of primary.",
+			singleSeries(func(v *view.View) float64 { return float64(v.Epoch().Epoch) }), kindGauge,
 		},
 		{
-			"pgquorum_timeline", nil, "The Postgres timeline of the current epoch.",
-			one(func(v *view.View) float64 { return float64(v.Epoch().Timeline) }), kindGauge,
+			"pgquorum_timeline", nil, "Postgres timeline of the current epoch.",
+			singleSeries(func(v *view.View) float64 { return float64(v.Epoch().Timeline) }), kindGauge,
 		},
 		{
-			"pgquorum_electing", nil, "1 while an election is open.",
-			yesno(func(v *view.View) bool { return v.State != nil && v.State.Phase == cluster.PhaseElecting }), kindGauge,
+			"pgquorum_electing", nil, "1 during a primary election.",
+			boolSeries(func(v *view.View) bool { return v.State != nil && v.State.Phase == cluster.PhaseElecting }), kindGauge,
 		},
 		{
-			"pgquorum_lease_remaining_seconds", nil, "How long this node may still serve as primary if nobody renews its lease.",
-			one(leaseSeconds), kindGauge,
+			"pgquorum_lease_remaining_seconds", nil, "Time until the primary's lease expires unless it is renewed.",
+			singleSeries(leaseSeconds), kindGauge,
 		},
 		{
-			"pgquorum_postgres_up", nil, "1 while the local Postgres answers.",
-			yesno((*view.View).PostgresUp), kindGauge,
+			"pgquorum_postgres_up", nil, "1 while the local Postgres accepts connections.",
+			boolSeries((*view.View).PostgresUp), kindGauge,
 		},
 		{
 			"pgquorum_streaming", nil, "1 on a standby while it streams from the primary.",
-			yesno(func(v *view.View) bool { return v.Local.Streaming }), kindGauge,
+			boolSeries(func(v *view.View) bool { return v.Local.Streaming }), kindGauge,
 		},
 	}
 }
@@ -102,12 +102,12 @@ func clusterGauges() []metric {
 func changeGauges() []metric {
 	return []metric{
 		{
-			"pgquorum_last_outage_seconds", nil, "How long nobody took writes at the last change of primary; 0 if there was none.",
-			one(func(v *view.View) float64 {
+			"pgquorum_last_outage_seconds", nil, "Write downtime of the last change of primary; 0 if there was none.",
+			singleSeries(func(v *view.View) float64 {
 				if v.State == nil {
 					return 0
 				}
-				if all := changes(v.State); len(all) > 0 && all[len(all)-1].OutageMS != nil {
+				if all := primaryChanges(v.State); len(all) > 0 && all[len(all)-1].OutageMS != nil {
 					return float64(*all[len(all)-1].OutageMS) / 1000
 				}
 				return 0
@@ -115,8 +115,8 @@ func changeGauges() []metric {
 		},
 		{
 			"pgquorum_last_loss_timestamp_seconds", nil,
-			"When a primary began that may lack acknowledged commits, in seconds since 1970; 0 if none did.",
-			one(func(v *view.View) float64 {
+			"Unix time of the last promotion that may have lost acknowledged commits; 0 if there was none.",
+			singleSeries(func(v *view.View) float64 {
 				last := int64(0)
 				if v.State != nil {
 					for _, e := range v.State.Epochs {
@@ -134,12 +134,12 @@ func changeGauges() []metric {
 func commitGauges() []metric {
 	return []metric{
 		{
-			"pgquorum_sync_standbys", nil, "How many standbys acknowledge commits now; 0 on other nodes than the primary.",
-			one(syncStandbys), kindGauge,
+			"pgquorum_sync_standbys", nil, "Standbys that currently acknowledge commits; 0 except on the primary.",
+			singleSeries(syncStandbys), kindGauge,
 		},
 		{
-			"pgquorum_sync_standbys_required", nil, "How many acknowledgements a commit needs beside the primary's own disk.",
-			one(func(v *view.View) float64 {
+			"pgquorum_sync_standbys_required", nil, "Standbys that must acknowledge each commit.",
+			singleSeries(func(v *view.View) float64 {
 				if v.State == nil || v.State.Async() {
 					return 0
 				}
@@ -147,23 +147,23 @@ func commitGauges() []metric {
 			}), kindGauge,
 		},
 		{
-			"pgquorum_commit_stuck_seconds", nil, "How long clients have waited in vain: commits make no progress, or nobody new is let in; on the primary only.",
-			one(func(v *view.View) float64 { return float64(max(v.Local.StuckMS, v.Local.ShutMS)) / 1000 }), kindGauge,
+			"pgquorum_commit_stuck_seconds", nil, "How long commits have stalled or new connections have been blocked. Primary only.",
+			singleSeries(func(v *view.View) float64 { return float64(max(v.Local.StuckMS, v.Local.ShutMS)) / 1000 }), kindGauge,
 		},
 		{
-			"pgquorum_writes_refused", nil, "1 while the primary takes no new writes; `pgquorum status` says why. On the primary only.",
-			yesno(func(v *view.View) bool { return v.Local.Refuses != "" }), kindGauge,
+			"pgquorum_writes_refused", nil, "1 while the primary is read-only; `pgquorum status` shows why. Primary only.",
+			boolSeries(func(v *view.View) bool { return v.Local.Refuses != "" }), kindGauge,
 		},
 		{
 			"pgquorum_commit_waits_for",
 			[]string{"peer"},
-			"1 while commits wait for this node's acknowledgement; `pgquorum status` says why it is missing. On the primary only.",
-			missing, kindGauge,
+			"1 while commits wait for this standby; `pgquorum status` shows why. Primary only.",
+			emitAwaitedStandbys, kindGauge,
 		},
 		{
 			"pgquorum_weak_commit_settings", nil,
-			"Roles, databases and functions that lower synchronous_commit, so that a failover may lose their commits; on the primary only.",
-			one(func(v *view.View) float64 { return float64(v.Local.Weak) }), kindGauge,
+			"Roles, databases and functions that lower synchronous_commit, so that a failover may lose their commits. Primary only.",
+			singleSeries(func(v *view.View) float64 { return float64(v.Local.Weak) }), kindGauge,
 		},
 	}
 }
@@ -171,52 +171,52 @@ func commitGauges() []metric {
 func nodeGauges() []metric {
 	return []metric{
 		{
-			"pgquorum_wal_position_bytes", nil, "End of the WAL on this node's disk.",
-			one(func(v *view.View) float64 { return float64(v.Local.Position.LSN) }), kindGauge,
+			"pgquorum_wal_position_bytes", nil, "LSN of the end of the WAL on this node's disk.",
+			singleSeries(func(v *view.View) float64 { return float64(v.Local.Position.LSN) }), kindGauge,
 		},
 		{
-			"pgquorum_replay_position_bytes", nil, "End of the WAL that this standby has replayed.",
-			one(func(v *view.View) float64 { return float64(v.Local.ReplayLSN) }), kindGauge,
+			"pgquorum_replay_position_bytes", nil, "LSN up to which this standby has replayed.",
+			singleSeries(func(v *view.View) float64 { return float64(v.Local.ReplayLSN) }), kindGauge,
 		},
 		{
 			"pgquorum_replication_lag_bytes",
 			[]string{"peer"},
-			"How far the disk of a node is behind the primary's; on the primary only.",
-			lags, kindGauge,
+			"Flush lag of each standby. Primary only.",
+			emitLags, kindGauge,
 		},
 		{
-			"pgquorum_redundant", nil, "1 while at least three nodes vote, every node with data, except learners, votes and replicates, and the witness is there. Then any one node may be lost; of only two nodes with data, writes may wait for a lost one.",
-			yesno(redundant), kindGauge,
+			"pgquorum_redundant", nil, "1 while any one node can be lost: at least three nodes vote, all data nodes except learners vote and replicate, and the witness is up. With only two data nodes, writes may wait for a lost one.",
+			boolSeries(redundant), kindGauge,
 		},
 		{
-			"pgquorum_one_copy", nil, "1 while a commit may be on a single node when it returns, although the cluster has more, or had more before `pgquorum recover`. With `PGQUORUM_DURABILITY=async` it stays 0, although a commit may be on one node then too.",
-			yesno((*view.View).OneCopy), kindGauge,
+			"pgquorum_one_copy", nil, "1 while an acknowledged commit may be on one node only, although the cluster has more, or had more before `pgquorum recover`. Always 0 with `PGQUORUM_DURABILITY=async`, despite the same risk.",
+			boolSeries((*view.View).OneCopy), kindGauge,
 		},
 		{
 			"pgquorum_members", nil, "Members of the cluster.",
-			one(func(v *view.View) float64 {
+			singleSeries(func(v *view.View) float64 {
 				if v.State == nil {
 					return 0
 				}
 				return float64(len(v.State.Members))
 			}), kindGauge,
 		},
-		{"pgquorum_linked_peers", nil, "Other nodes to which a link is up.", one(linkedPeers), kindGauge},
+		{"pgquorum_linked_peers", nil, "Other nodes that this node is connected to.", singleSeries(linkedPeers), kindGauge},
 		{
-			"pgquorum_raft_term", nil, "Raft's term.",
-			one(func(v *view.View) float64 { return float64(v.Term) }), kindGauge,
+			"pgquorum_raft_term", nil, "Current raft term.",
+			singleSeries(func(v *view.View) float64 { return float64(v.Term) }), kindGauge,
 		},
 		{
-			"pgquorum_raft_applied_index", nil, "Index of the last log entry that this node applied.",
-			one(func(v *view.View) float64 { return float64(v.Applied) }), kindGauge,
+			"pgquorum_raft_applied_index", nil, "Index of the last raft log entry applied on this node.",
+			singleSeries(func(v *view.View) float64 { return float64(v.Applied) }), kindGauge,
 		},
 		{
 			"pgquorum_paused", nil, "1 while automatic failover is paused.",
-			yesno(func(v *view.View) bool { return v.State != nil && v.State.Paused }), kindGauge,
+			boolSeries(func(v *view.View) bool { return v.State != nil && v.State.Paused }), kindGauge,
 		},
 		{
-			"pgquorum_trouble", nil, "1 while this node needs an operator; `pgquorum status` says what for.",
-			yesno(func(v *view.View) bool { return v.Local.Trouble != "" }), kindGauge,
+			"pgquorum_trouble", nil, "1 while this node needs an operator; `pgquorum status` shows why.",
+			boolSeries(func(v *view.View) bool { return v.Local.Trouble != "" }), kindGauge,
 		},
 	}
 }
@@ -224,18 +224,18 @@ func nodeGauges() []metric {
 func diskGauges() []metric {
 	return []metric{
 		{
-			"pgquorum_wal_disk_free_bytes", nil, "Free space for Postgres on the disk of its WAL; also 0 while it is not known.",
-			one(func(v *view.View) float64 { return float64(v.Local.DiskFree) }), kindGauge,
+			"pgquorum_wal_disk_free_bytes", nil, "Free space on the WAL disk; 0 if unknown.",
+			singleSeries(func(v *view.View) float64 { return float64(v.Local.DiskFree) }), kindGauge,
 		},
 		{
 			"pgquorum_wal_kept_bytes",
 			[]string{"peer"},
-			"WAL that this node keeps for another that is away. It is given up when it takes a fifth of the disk, or half of what is free.",
-			keptBytes, kindGauge,
+			"WAL retained for an absent node. It is released at a fifth of the disk, or half of the free space.",
+			emitRetainedWAL, kindGauge,
 		},
 		{
-			"pgquorum_ballast_bytes", nil, "Size of the reserve file that is deleted when this node is promoted on a full disk; 0 if there is none.",
-			one(func(v *view.View) float64 { return float64(v.Local.Ballast) }), kindGauge,
+			"pgquorum_ballast_bytes", nil, "Size of the reserve file that is deleted to promote this node on a full disk; 0 if there is none.",
+			singleSeries(func(v *view.View) float64 { return float64(v.Local.Ballast) }), kindGauge,
 		},
 	}
 }
@@ -250,11 +250,11 @@ func backupGauges() []metric {
 	}
 	return []metric{
 		{
-			"pgquorum_backup_behind_seconds", nil, "For how long there has been WAL that the backups lack; on the primary only, and only with PGQUORUM_BACKUP.",
+			"pgquorum_backup_behind_seconds", nil, "Age of the oldest WAL not yet archived. Primary only, with PGQUORUM_BACKUP.",
 			of(func(a *cluster.Archive) int64 { return a.AgeS }), kindGauge,
 		},
 		{
-			"pgquorum_backup_last_timestamp_seconds", nil, "When the newest base backup began, in seconds since 1970; 0: there is none. On the primary only.",
+			"pgquorum_backup_last_timestamp_seconds", nil, "Unix time at which the newest base backup started; 0 if there is none. Primary only.",
 			of(func(a *cluster.Archive) int64 {
 				if a.Last == nil {
 					return 0
@@ -263,11 +263,11 @@ func backupGauges() []metric {
 			}), kindGauge,
 		},
 		{
-			"pgquorum_backup_trial_timestamp_seconds", nil, "When a backup was last restored as a trial, in seconds since 1970; 0: never. On the primary only.",
+			"pgquorum_backup_trial_timestamp_seconds", nil, "Unix time of the last restore test; 0 if there was none. Primary only.",
 			of(func(a *cluster.Archive) int64 { return a.Tried }), kindGauge,
 		},
 		{
-			"pgquorum_backup_trial_overdue", nil, "1 if the last trial restore has failed, or there was none for 9 days. On the primary only.",
+			"pgquorum_backup_trial_overdue", nil, "1 if the last restore test failed, or none ran for 9 days. Primary only.",
 			of(func(a *cluster.Archive) int64 {
 				if a.TrialOverdue {
 					return 1
@@ -276,14 +276,14 @@ func backupGauges() []metric {
 			}), kindGauge,
 		},
 		{
-			"pgquorum_backup_expected", nil, "1 if this node has PGQUORUM_BACKUP, has lost it without its being set to off, or is a primary whose standbys have it.",
-			yesno(func(v *view.View) bool { return v.Local.BackupsExpected }), kindGauge,
+			"pgquorum_backup_expected", nil, "1 if backups should run: PGQUORUM_BACKUP is set on this node, was removed without being set to off, or is set on this primary's standbys.",
+			boolSeries(func(v *view.View) bool { return v.Local.BackupsExpected }), kindGauge,
 		},
 	}
 }
 
-// keptBytes reports what this node keeps for each member that is away.
-func keptBytes(v *view.View, emit func(float64, ...string)) {
+// emitRetainedWAL emits the WAL that this node retains for each absent member.
+func emitRetainedWAL(v *view.View, emit func(float64, ...string)) {
 	eachOther(v, func(m *cluster.Member) {
 		bytes := uint64(0)
 		if i := slices.IndexFunc(v.Local.Kept, func(k cluster.Kept) bool { return k.Inc == m.Inc && !k.Gone }); i >= 0 {
@@ -300,7 +300,7 @@ func leaseSeconds(v *view.View) float64 {
 	return float64(max(0, v.Local.LeaseLeftMS)) / 1000
 }
 
-func lags(v *view.View, emit func(float64, ...string)) {
+func emitLags(v *view.View, emit func(float64, ...string)) {
 	eachStandby(v, func(m *cluster.Member) {
 		if bytes, known := v.Lag(m.Inc); known {
 			emit(float64(bytes), string(m.Name))
@@ -308,21 +308,21 @@ func lags(v *view.View, emit func(float64, ...string)) {
 	})
 }
 
-// eachStandby calls f for each other member that has data. It does so on the primary only.
+// eachStandby calls f for each other data node, but only on the primary.
 func eachStandby(v *view.View, f func(*cluster.Member)) {
 	if v.Self != 0 && v.Primary() == v.Self {
 		eachOther(v, f)
 	}
 }
 
-// eachOther calls f for each other member that has data.
+// eachOther calls f for each other data node.
 func eachOther(v *view.View, f func(*cluster.Member)) {
 	if v.State == nil {
 		return
 	}
 	for i := range v.State.Members {
 		m := &v.State.Members[i]
-		// A replaced node and its successor share a name: two series with the same labels would spoil the scrape.
+		// A replaced node shares its name with its successor, and duplicate series would fail the scrape.
 		if m.Inc != v.Self && !m.Witness && v.State.MemberNamed(m.Name).Inc == m.Inc {
 			f(m)
 		}
@@ -360,21 +360,21 @@ type collector struct {
 }
 
 func newCollector(n Node) *collector {
-	c := &collector{node: n, rows: computed()}
+	c := &collector{node: n, rows: viewMetrics()}
 	for _, m := range c.rows {
 		c.descs = append(c.descs, prometheus.NewDesc(m.name, m.help, m.labels, nil))
 	}
 	return c
 }
 
-// Describe is prometheus.Collector's.
+// Describe implements prometheus.Collector.
 func (c *collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range c.descs {
 		ch <- d
 	}
 }
 
-// Collect is prometheus.Collector's.
+// Collect implements prometheus.Collector.
 func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	v := c.node.View()
 	for i, m := range c.rows {
@@ -388,8 +388,8 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// NewRegistry makes a registry with all metrics of this package. Those of the raft log are in Prometheus' default registry: its
-// package puts them there by itself.
+// NewRegistry returns a registry with this package's metrics. Those of the raft log register themselves in the default
+// registry.
 func NewRegistry(n Node, c *Counters) *prometheus.Registry {
 	r := prometheus.NewRegistry()
 	r.MustRegister(newCollector(n))

@@ -16,7 +16,7 @@ import (
 // scrape is what a scrape shows of ours.
 func scrape(t *testing.T, v *view.View, c *Counters) string {
 	t.Helper()
-	w := ask(NewHTTP(Options{Node: &fixed{view: v}, Counters: c}), http.MethodGet, "/metrics")
+	w := serveRequest(NewHTTP(Options{Node: &fakeNode{view: v}, Counters: c}), http.MethodGet, "/metrics")
 	if w.Code != http.StatusOK {
 		t.Fatalf("code %d: %s", w.Code, w.Body)
 	}
@@ -42,7 +42,7 @@ func TestMetrics(t *testing.T) {
 	text := scrape(t, onPrimary(), c)
 	golden(t, "testdata/metrics.txt", text)
 	described := map[string]bool{}
-	for _, m := range append(computed(), counters()...) {
+	for _, m := range append(viewMetrics(), counters()...) {
 		described[m.name] = true
 		for _, want := range []string{"# HELP " + m.name + " ", "# TYPE " + m.name + " " + m.kind + "\n"} {
 			if !strings.Contains(text, want) {
@@ -75,8 +75,8 @@ func TestMetricsInEverySituation(t *testing.T) {
 	}
 }
 
-// TestGatewaysWords: what a gateway says of itself reaches labels and terminals only as known words and plain names.
-func TestGatewaysWords(t *testing.T) {
+// TestGatewayLabels: a gateway's statistics reach labels and terminals only as known values and plain hostnames.
+func TestGatewayLabels(t *testing.T) {
 	v := onPrimary()
 	v.Gateways = []view.Gateway{
 		{Name: "a\x1b[2J\xff\n" + strings.Repeat("b", 100), Ports: []view.GatewayPort{{Leads: "astray", Refused: map[string]uint64{"dull": 1, "late": 2}}}},

@@ -11,7 +11,7 @@ import (
 
 // TestPage: a browser gets the page where load balancers and scripts get the health check.
 func TestPage(t *testing.T) {
-	h := NewHTTP(Options{Node: &fixed{view: onPrimary()}})
+	h := NewHTTP(Options{Node: &fakeNode{view: onPrimary()}})
 	for accept, want := range map[string]string{"": "application/json", "*/*": "application/json", "text/html,application/xhtml+xml,*/*;q=0.8": "text/html; charset=utf-8"} {
 		r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/", nil)
 		r.Header.Set("Accept", accept)

@@ -14,13 +14,13 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-// The documents in this file use the names and words of Patroni's, so that tools written for Patroni can read them.
+// The documents in this file use Patroni's field names and values, so that tools written for Patroni can read them.
 
 // patroniNode is the body of every health check and of /patroni.
 type patroniNode struct {
-	State            string          `json:"state"` // of Postgres: running, starting, stopped
+	State            string          `json:"state"` // State of Postgres: running, starting or stopped.
 	Role             string          `json:"role"`
-	Why              string          `json:"why,omitempty"` // ours: why the check says no
+	Why              string          `json:"why,omitempty"` // Why the check failed. Not in Patroni.
 	XLog             patroniXLog     `json:"xlog"`
 	Timeline         uint32          `json:"timeline,omitempty"`
 	ReplicationState string          `json:"replication_state,omitempty"`
@@ -31,7 +31,7 @@ type patroniNode struct {
 	Pause            bool            `json:"pause,omitempty"`
 	System           string          `json:"database_system_identifier,omitempty"`
 	Patroni          patroniSelf     `json:"patroni"`
-	Epoch            cluster.Epoch   `json:"epoch"` // ours
+	Epoch            cluster.Epoch   `json:"epoch"` // Not in Patroni.
 	LeaseMS          int64           `json:"lease_ms,omitempty"`
 	Waits            *status.Wait    `json:"waits,omitempty"`
 	Decision         string          `json:"decision,omitempty"`
@@ -39,7 +39,7 @@ type patroniNode struct {
 }
 
 type patroniXLog struct {
-	Location uint64 `json:"location,omitempty"` // primary
+	Location uint64 `json:"location,omitempty"` // Primary only.
 	Received uint64 `json:"received_location,omitempty"`
 	Replayed uint64 `json:"replayed_location,omitempty"`
 }
@@ -78,7 +78,7 @@ func patroniStatus(v *view.View, why string) patroniNode {
 	}
 	n.ClusterUnlocked = v.LeaseLeft() == 0
 	if v.Primary() == v.Self {
-		n.Waits = waits(v)
+		n.Waits = commitWait(v)
 		n.Role, n.LeaseMS, n.XLog.Location = "primary", v.Local.LeaseLeftMS, uint64(v.Local.Position.LSN)
 		for _, s := range v.Local.Senders {
 			n.Replication = append(n.Replication, patroniSender{s.App, s.State, s.Sync})
@@ -108,7 +108,7 @@ type patroniMember struct {
 	Port     int    `json:"port,omitempty"`
 	Timeline uint32 `json:"timeline,omitempty"`
 	LSN      string `json:"lsn,omitempty"`
-	Lag      any    `json:"lag,omitempty"` // bytes, or "unknown"; not for the leader
+	Lag      any    `json:"lag,omitempty"` // In bytes, or "unknown". Absent for the primary.
 }
 
 func patroniCluster(v *view.View, port int) patroniMembers {
@@ -127,7 +127,7 @@ func patroniCluster(v *view.View, port int) patroniMembers {
 				pm.Lag = *m.LagBytes
 			}
 		}
-		pm.Host, pm.Port = address(v, m.Incarnation)
+		pm.Host, pm.Port = patroniAddress(v, m.Incarnation)
 		if pm.Host != "" && port != 0 {
 			pm.APIURL = "http://" + net.JoinHostPort(pm.Host, strconv.Itoa(port)) + "/patroni"
 		}
@@ -160,8 +160,8 @@ func patroniState(m status.Member) string {
 	return "stopped"
 }
 
-// address is where a node's Postgres listens, as far as that is known. The other nodes reach it under its name.
-func address(v *view.View, inc string) (host string, port int) {
+// patroniAddress returns where a node's Postgres listens, as far as known. The host is the node's name.
+func patroniAddress(v *view.View, inc string) (host string, port int) {
 	if inc == v.Self.String() {
 		return string(v.Name), v.Local.Port
 	}
@@ -175,8 +175,8 @@ func address(v *view.View, inc string) (host string, port int) {
 	return string(v.Peers[i].Name), port
 }
 
-// patroniHistory has one row for each change of timeline: the timeline that was left, the position, the reason, the time and
-// the new primary.
+// patroniHistory returns one row for each timeline switch: the old timeline, the LSN, the reason, the time and the new
+// primary.
 func patroniHistory(v *view.View) [][]any {
 	rows := [][]any{}
 	if v.State == nil {
@@ -187,7 +187,7 @@ func patroniHistory(v *view.View) [][]any {
 			continue // the first epoch left no timeline
 		}
 		at := cmp.Or(e.Switch, e.Elected.LSN)
-		rows = append(rows, []any{e.Elected.Timeline, uint64(at), fmt.Sprintf("epoch %d", e.Epoch), cmp.Or(clock(e.Down), clock(e.Served)), v.State.NameOf(e.Primary)})
+		rows = append(rows, []any{e.Elected.Timeline, uint64(at), fmt.Sprintf("epoch %d", e.Epoch), cmp.Or(formatTime(e.Down), formatTime(e.Served)), v.State.NameOf(e.Primary)})
 	}
 	return rows
 }

@@ -3,6 +3,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -24,34 +25,37 @@ import (
 
 const schemaFile = "../docs/openapi.json"
 
+// schemaNames are the published names of schemas whose Go type is called otherwise. Generated clients rely on them.
+var schemaNames = map[string]string{"transactionStatus": "Fate", "CommandBody": "Order"}
+
 type object = map[string]any
 
-// documents are what each path that reads answers with, beside the health checks.
+// documents are the responses of the GET endpoints other than the health checks.
 var documents = map[string]struct {
 	is   any
 	says string
 }{
 	"/status":           {status.Doc{}, "The cluster as this node sees it."},
-	"/patroni":          {patroniNode{}, "This node, as Patroni describes one."},
-	"/cluster":          {patroniMembers{}, "The members, as Patroni lists them."},
-	"/history":          {[][]any{}, "The changes of timeline, as Patroni lists them: timeline, LSN, reason, time, new primary."},
-	"/transaction/{id}": {fate{}, "Whether a transaction was committed."},
+	"/patroni":          {patroniNode{}, "This node, in Patroni's format."},
+	"/cluster":          {patroniMembers{}, "The members, in Patroni's format."},
+	"/history":          {[][]any{}, "Timeline switches, in Patroni's format: timeline, LSN, reason, time, new primary."},
+	"/transaction/{id}": {transactionStatus{}, "Whether a transaction was committed."},
 }
 
-// TestSchema writes docs/openapi.json from the Go types and their comments, and holds real answers against the file.
+// TestSchema writes docs/openapi.json from the Go types and their comments, and validates real responses against it.
 func TestSchema(t *testing.T) {
-	m := maker{notes: comments(t, ".", "status", "../store"), defs: object{}}
+	m := schemaBuilder{notes: comments(t, ".", "status", "../store"), defs: object{}}
 	paths := object{}
 	for path, d := range documents {
 		paths[path] = object{"get": object{"description": d.says, "responses": m.answer(d.is)}}
 	}
 	for path := range checks() {
-		paths[path] = object{"get": object{"description": "A health check: 200 is yes, 503 is no.", "responses": m.answer(patroniNode{})}}
+		paths[path] = object{"get": object{"description": "Health check: 200 if it passes, 503 if not.", "responses": m.answer(patroniNode{})}}
 	}
 	for _, o := range cluster.Operations() {
 		if o.HTTP != "" && !o.Asks {
 			paths[o.HTTP] = object{"post": object{
-				"description": "The order to " + o.Help + ".", "security": []any{object{"token": []any{}}}, "responses": m.answer(status.Outcome{}),
+				"description": "Command: " + o.Help + ".", "security": []any{object{"token": []any{}}}, "responses": m.answer(status.Outcome{}),
 				"requestBody": object{"content": object{"application/json": object{"schema": m.schema(reflect.TypeFor[Order]())}}},
 			}}
 		}
@@ -59,7 +63,7 @@ func TestSchema(t *testing.T) {
 	paths["/store"] = m.storePaths(t)
 	paths["/transaction/{id}"].(object)["parameters"] = []any{object{"name": "id", "in": "path", "required": true, "schema": object{"type": "string"}}}
 	golden(t, schemaFile, indented(t, object{
-		"openapi": "3.1.0", "info": object{"title": "pgquorum", "version": "1", "description": "See http.md. Made from the types in api/; do not edit: go test ./api -run TestSchema -rewrite"},
+		"openapi": "3.1.0", "info": object{"title": "pgquorum", "version": "1", "description": "See http.md. Generated from the types in api/; do not edit: go test ./api -run TestSchema -rewrite"},
 		"paths": paths, "components": object{"schemas": m.defs, "securitySchemes": object{"token": object{"type": "http", "scheme": "bearer"}}},
 	}))
 
@@ -81,7 +85,7 @@ func TestSchema(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, s := range situations() {
-		h := NewHTTP(Options{Node: &fixed{view: s.view, request: func(context.Context, cluster.Request) (cluster.Response, error) {
+		h := NewHTTP(Options{Node: &fakeNode{view: s.view, request: func(context.Context, cluster.Request) (cluster.Response, error) {
 			return cluster.Response{OK: true, Msg: "committed"}, nil
 		}}, Port: 8008})
 		for path, item := range file.Paths {
@@ -90,19 +94,19 @@ func TestSchema(t *testing.T) {
 				continue
 			}
 			var got any
-			body := ask(h, http.MethodGet, strings.ReplaceAll(path, "{id}", someTransaction)).Body.Bytes()
+			body := serveRequest(h, http.MethodGet, strings.ReplaceAll(path, "{id}", someTransaction)).Body.Bytes()
 			if err := json.Unmarshal(body, &got); err != nil {
 				t.Fatalf("%s: %s: %v", s.name, path, err)
 			}
 			want := get["responses"].(object)["default"].(object)["content"].(object)["application/json"].(object)["schema"].(object)
-			if err := fits(file.Components.Schemas, want, got); err != nil {
+			if err := validate(file.Components.Schemas, want, got); err != nil {
 				t.Errorf("%s: %s%v", s.name, path, err)
 			}
 		}
 	}
 	for _, wrong := range []string{`{"ok": 1, "message": "", "duration_ms": 0}`, `{"ok": true, "message": ""}`, `{"ok": true, "message": "", "duration_ms": 0, "more": 1}`} {
 		var got any
-		if err := json.Unmarshal([]byte(wrong), &got); err != nil || fits(file.Components.Schemas, object{"$ref": "#/components/schemas/Outcome"}, got) == nil {
+		if err := json.Unmarshal([]byte(wrong), &got); err != nil || validate(file.Components.Schemas, object{"$ref": "#/components/schemas/Outcome"}, got) == nil {
 			t.Errorf("%s passes for an outcome (%v)", wrong, err)
 		}
 	}
@@ -140,17 +144,17 @@ func comments(t *testing.T, dirs ...string) map[string]string {
 	return out
 }
 
-// maker makes JSON schemas of Go types.
-type maker struct {
+// schemaBuilder builds JSON schemas from Go types.
+type schemaBuilder struct {
 	notes map[string]string
 	defs  object
 }
 
-func (m maker) answer(of any) object {
+func (m schemaBuilder) answer(of any) object {
 	return object{"default": object{"description": "", "content": object{"application/json": object{"schema": m.schema(reflect.TypeOf(of))}}}}
 }
 
-func (m maker) schema(t reflect.Type) object {
+func (m schemaBuilder) schema(t reflect.Type) object {
 	switch t.Kind() {
 	case reflect.Pointer:
 		return object{"anyOf": []any{m.schema(t.Elem()), object{"type": "null"}}}
@@ -165,7 +169,7 @@ func (m maker) schema(t reflect.Type) object {
 	case reflect.Interface:
 		return object{}
 	case reflect.Struct:
-		name := strings.ToUpper(t.Name()[:1]) + t.Name()[1:]
+		name := cmp.Or(schemaNames[t.Name()], strings.ToUpper(t.Name()[:1])+t.Name()[1:])
 		if m.defs[name] == nil {
 			m.defs[name] = object{} // it may hold itself
 			m.defs[name] = m.fields(t)
@@ -176,7 +180,7 @@ func (m maker) schema(t reflect.Type) object {
 	}
 }
 
-func (m maker) fields(t reflect.Type) object {
+func (m schemaBuilder) fields(t reflect.Type) object {
 	properties, required := object{}, []string{}
 	for f := range t.Fields() {
 		name, rest, _ := strings.Cut(f.Tag.Get("json"), ",")
@@ -196,16 +200,16 @@ func (m maker) fields(t reflect.Type) object {
 	return object{"type": "object", "properties": properties, "required": required}
 }
 
-// fits says where a value breaks its schema. It knows what maker makes.
-func fits(defs, schema object, v any) error {
+// validate validates a value against a schema of schemaBuilder.
+func validate(defs, schema object, v any) error {
 	if ref, ok := schema["$ref"].(string); ok {
-		return fits(defs, defs[ref[strings.LastIndex(ref, "/")+1:]].(object), v)
+		return validate(defs, defs[ref[strings.LastIndex(ref, "/")+1:]].(object), v)
 	}
 	if either, ok := schema["anyOf"].([]any); ok {
-		if fits(defs, either[1].(object), v) == nil {
+		if validate(defs, either[1].(object), v) == nil {
 			return nil
 		}
-		return fits(defs, either[0].(object), v)
+		return validate(defs, either[0].(object), v)
 	}
 	is := map[reflect.Kind]string{reflect.Bool: "boolean", reflect.String: "string", reflect.Float64: "integer", reflect.Slice: "array", reflect.Map: "object", reflect.Invalid: "null"}[reflect.ValueOf(v).Kind()]
 	if want := schema["type"]; want != nil && want != is {
@@ -214,7 +218,7 @@ func fits(defs, schema object, v any) error {
 	switch v := v.(type) {
 	case []any:
 		for i, item := range v {
-			if err := fits(defs, schema["items"].(object), item); err != nil {
+			if err := validate(defs, schema["items"].(object), item); err != nil {
 				return fmt.Errorf("[%d]%w", i, err)
 			}
 		}
@@ -234,7 +238,7 @@ func fits(defs, schema object, v any) error {
 			if !ok {
 				return fmt.Errorf(" has %s, which the schema lacks", name)
 			}
-			if err := fits(defs, of, v[name]); err != nil {
+			if err := validate(defs, of, v[name]); err != nil {
 				return fmt.Errorf(".%s%w", name, err)
 			}
 		}

@@ -20,7 +20,7 @@ import (
 	"github.com/pgquorum/pgquorum/connlimit"
 )
 
-// Bounds of a server. A client sends one small request, and reads the answer at once.
+// Server limits. A client sends one small request, and reads the response at once.
 const (
 	headerTimeout   = 2 * time.Second
 	readTimeout     = 5 * time.Second
@@ -32,7 +32,7 @@ const (
 	socketPathMax   = 100 // the kernel allows 107 bytes, and the temporary name is a little longer
 )
 
-// Listen opens the port for the network; an empty host means every address.
+// Listen opens the HTTP port. An empty host means all addresses.
 func Listen(ctx context.Context, host string, port int) (net.Listener, error) {
 	var lc net.ListenConfig
 	ln, err := lc.Listen(ctx, "tcp", net.JoinHostPort(host, strconv.Itoa(port)))
@@ -42,17 +42,18 @@ func Listen(ctx context.Context, host string, port int) (net.Listener, error) {
 	return ln, nil
 }
 
-// ListenSocket opens the local socket in dir. Only its owner may use it: uid and gid, where -1 means that of this process.
+// ListenSocket opens the local socket in dir, accessible only to its owner. A uid or gid of -1 means that of this
+// process.
 func ListenSocket(dir string, uid, gid int) (net.Listener, error) {
 	return ListenUnix(filepath.Join(dir, status.SocketName), 0o600, uid, gid)
 }
 
-// ListenUnix opens a socket with that mode and owner. One that an earlier run has left behind is replaced.
+// ListenUnix opens a Unix socket with the given mode and owner, and replaces a stale one.
 func ListenUnix(path string, mode fs.FileMode, uid, gid int) (net.Listener, error) {
 	if len(path) > socketPathMax {
 		return nil, fmt.Errorf("listen on %s: a socket's path may have %d bytes", path, socketPathMax)
 	}
-	// It gets its real name last, so that nobody can connect before its mode is right.
+	// Rename it last, so that no client can connect before its mode is set.
 	tmp := path + ".new"
 	if err := os.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("clear the socket's name: %w", err)
@@ -73,23 +74,23 @@ func ListenUnix(path string, mode fs.FileMode, uid, gid int) (net.Listener, erro
 	return ln, nil
 }
 
-// Serve answers on the network until ctx ends, and closes ln. Clients may use TLS, which shows the certificate of conf. Each connection
-// is closed after one answer, because idle ones would use up the number that is allowed.
+// Serve serves HTTP and HTTPS on one port until ctx is done, and closes ln. Keep-alive is off, because idle connections
+// would use up the limit.
 func Serve(ctx context.Context, ln net.Listener, conf *tls.Config, h http.Handler, log *slog.Logger) error {
-	s := &http.Server{Handler: told(h), ConnContext: remember, ReadTimeout: readTimeout, WriteTimeout: writeTimeout}
+	s := &http.Server{Handler: withTLSState(h), ConnContext: withConn, ReadTimeout: readTimeout, WriteTimeout: writeTimeout}
 	s.SetKeepAlivesEnabled(false)
-	return serve(ctx, mixed{bound(ln), conf}, s, orDiscard(log))
+	return serve(ctx, optionalTLSListener{limitListener(ln), conf}, s, orDiscard(log))
 }
 
-// ServeLocal answers on the local socket until ctx ends, and closes ln. An answer may take as long as an order does.
+// ServeLocal serves the local socket until ctx is done, and closes ln. A response may take as long as a command.
 func ServeLocal(ctx context.Context, ln net.Listener, h http.Handler, log *slog.Logger) error {
-	// There is no ReadTimeout: it would end an order that is still being carried out.
-	return serve(ctx, bound(ln), &http.Server{Handler: h, WriteTimeout: orderMax + writeTimeout, IdleTimeout: idleTimeout}, orDiscard(log))
+	// No ReadTimeout: it would cancel a running command.
+	return serve(ctx, limitListener(ln), &http.Server{Handler: h, WriteTimeout: commandTimeout + writeTimeout, IdleTimeout: idleTimeout}, orDiscard(log))
 }
 
 func serve(ctx context.Context, ln net.Listener, s *http.Server, log *slog.Logger) error {
 	s.ReadHeaderTimeout, s.MaxHeaderBytes = headerTimeout, headerBytesMax
-	s.ErrorLog = slog.NewLogLogger(log.Handler(), slog.LevelDebug) // a broken client is no problem of the node
+	s.ErrorLog = slog.NewLogLogger(log.Handler(), slog.LevelDebug) // a broken client is not the node's problem
 	stop := context.AfterFunc(ctx, func() {
 		short, cancel := context.WithTimeout(context.WithoutCancel(ctx), shutdownTimeout)
 		defer cancel()
@@ -104,38 +105,40 @@ func serve(ctx context.Context, ln net.Listener, s *http.Server, log *slog.Logge
 	return nil
 }
 
-// bounded is a listener with a limit.
-type bounded struct {
+// limitedListener is a listener with a connection limit.
+type limitedListener struct {
 	net.Listener
 	limit *connlimit.Limit
 }
 
-func bound(ln net.Listener) bounded { return bounded{ln, connlimit.New(connectionsMax)} }
+func limitListener(ln net.Listener) limitedListener {
+	return limitedListener{ln, connlimit.New(connectionsMax)}
+}
 
-func (b bounded) Accept() (net.Conn, error) {
+func (b limitedListener) Accept() (net.Conn, error) {
 	c, err := b.Listener.Accept()
 	switch {
 	case errors.Is(err, net.ErrClosed):
 		return nil, err
 	case err != nil:
-		return nil, passing{err}
+		return nil, temporaryError{err}
 	}
 	b.limit.Add(c)
-	return boundedConn{c, b.limit}, nil
+	return limitedConn{c, b.limit}, nil
 }
 
-// passing is an error after which net/http goes on, with a pause. Of itself it would stop for one such as ENOBUFS.
-type passing struct{ error }
+// temporaryError makes net/http retry Accept after a pause. By itself it would stop on errors such as ENOBUFS.
+type temporaryError struct{ error }
 
-func (passing) Timeout() bool   { return false }
-func (passing) Temporary() bool { return true }
+func (temporaryError) Timeout() bool   { return false }
+func (temporaryError) Temporary() bool { return true }
 
-type boundedConn struct {
+type limitedConn struct {
 	net.Conn
 	limit *connlimit.Limit
 }
 
-func (c boundedConn) Close() error {
+func (c limitedConn) Close() error {
 	c.limit.Remove(c.Conn)
 	return c.Conn.Close()
 }

@@ -10,16 +10,16 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-// This is what package sql shows in another form.
+// These functions back package sql.
 
-// Public is the status document for everybody.
-func Public(v *view.View) status.Doc { return status.Quiet(public(Status(v))) }
+// Public returns the status document for unauthenticated clients.
+func Public(v *view.View) status.Doc { return status.Quiet(redact(Status(v))) }
 
-// Ready says whether the node is in service, as `pgquorum health --ready` does.
-func Ready(v *view.View) status.Outcome { return status.Quiet(outcome(v, inService(v))) }
+// Ready reports whether the node is in service, like `pgquorum health --ready`.
+func Ready(v *view.View) status.Outcome { return status.Quiet(healthOutcome(v, inService(v))) }
 
-// CarryOut gives an order to the node and waits for its end.
+// CarryOut submits a request to the node, and waits for the result.
 func CarryOut(ctx context.Context, o Options, r cluster.Request) status.Outcome {
-	_, out := carryOut(ctx, o, r)
+	_, out := executeRequest(ctx, o, r)
 	return out
 }

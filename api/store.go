@@ -19,17 +19,18 @@ import (
 	"github.com/pgquorum/pgquorum/store"
 )
 
-// store answers for the store on the network. What is in it belongs to applications, so those who read it must be known too.
-func (f *front) store(w http.ResponseWriter, r *http.Request) {
-	if code, why := f.stranger(r); code != 0 {
+// serveStore serves the key-value store on the HTTP port. It holds application data, so reads need the token too.
+func (f *httpHandler) serveStore(w http.ResponseWriter, r *http.Request) {
+	if code, why := f.authorize(r); code != 0 {
 		writeJSON(w, code, status.Outcome{Message: why})
 		return
 	}
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(2 * writeTimeout)) // a put waits for its turn, and then for its outcome
+	// A put waits for its turn, and then for its result.
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(2 * writeTimeout))
 	storeHandler(f.opt.Store).ServeHTTP(w, r)
 }
 
-// storeHandler answers for the store (PROTOCOL 18). Whoever may use it may read and change everything in it.
+// storeHandler serves the key-value store (PROTOCOL 18). Access is all or nothing.
 func storeHandler(d *store.Desk) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /", func(w http.ResponseWriter, r *http.Request) { readStore(w, r, d) })
@@ -39,53 +40,53 @@ func storeHandler(d *store.Desk) http.Handler {
 		if err == nil {
 			e, err = d.Do(r.Context(), c)
 		}
-		storeAnswer(w, e, err)
+		writeStoreResult(w, e, err)
 	}
 	mux.HandleFunc("PUT /", change)
 	mux.HandleFunc("DELETE /", change)
 	return mux
 }
 
-// parameters reads those of a request, and refuses any that is not known: a condition that is misspelt must not count as none.
-func parameters(r *http.Request, known ...string) (url.Values, error) {
+// parseQuery parses the query string, and rejects unknown parameters: a misspelt condition must not be ignored.
+func parseQuery(r *http.Request, known ...string) (url.Values, error) {
 	q, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
 		return nil, store.InvalidError(err.Error())
 	}
 	for name := range q {
 		if !slices.Contains(known, name) {
-			return nil, store.InvalidError(fmt.Sprintf("%q is no parameter: there are %s", name, strings.Join(known, ", ")))
+			return nil, store.InvalidError(fmt.Sprintf("unknown parameter %q: valid are %s", name, strings.Join(known, ", ")))
 		}
 	}
 	return q, nil
 }
 
 func readStore(w http.ResponseWriter, r *http.Request, d *store.Desk) {
-	q, err := parameters(r, "key", "prefix", "watch", "linearizable")
+	q, err := parseQuery(r, "key", "prefix", "watch", "linearizable")
 	if err == nil && q.Has("linearizable") {
 		err = d.Current(r.Context())
 	}
 	switch {
 	case err != nil:
-		storeAnswer(w, nil, err)
+		writeStoreResult(w, nil, err)
 	case q.Has("key"):
 		e, err := d.Get(q.Get("key"))
-		storeAnswer(w, e, err)
+		writeStoreResult(w, e, err)
 	case q.Has("watch"):
 		flow, out := http.NewResponseController(w), json.NewEncoder(w)
 		_ = flow.SetWriteDeadline(time.Time{})
-		_ = flow.Flush() // the client knows that it is heard
+		_ = flow.Flush() // confirm to the client that the watch has started
 		_ = d.Watch(r.Context(), q.Get("prefix"), func(e store.Entry) error {
 			return errors.Join(out.Encode(e), flow.Flush())
 		})
 	default:
-		storeAnswer(w, d.List(q.Get("prefix")), nil)
+		writeStoreResult(w, d.List(q.Get("prefix")), nil)
 	}
 }
 
-// storeCommand reads a PUT or a DELETE.
+// storeCommand parses a PUT or a DELETE.
 func storeCommand(w http.ResponseWriter, r *http.Request) (cluster.StoreCommand, error) {
-	q, err := parameters(r, "key", "if_version", "ttl")
+	q, err := parseQuery(r, "key", "if_version", "ttl")
 	if err != nil {
 		return cluster.StoreCommand{}, err
 	}
@@ -95,37 +96,37 @@ func storeCommand(w http.ResponseWriter, r *http.Request) (cluster.StoreCommand,
 	if c.Delete {
 		c.Value = ""
 	}
-	if c.Key == "" { // in the log, that is a question
+	if c.Key == "" { // in the raft log, an empty key marks a read
 		return c, store.InvalidError("a key has at least one character")
 	}
 	var large *http.MaxBytesError
-	if errors.As(err, &large) { // the desk says what is allowed
+	if errors.As(err, &large) { // the store reports the limit
 		err = nil
 	}
 	return c, errors.Join(err, Conditions(&c, q))
 }
 
-// Conditions reads which version a key must have for a command, and for how long it is to live. What is not there is no condition.
+// Conditions parses the optional if_version and ttl parameters into c.
 func Conditions(c *cluster.StoreCommand, q url.Values) error {
 	if v := q.Get("if_version"); q.Has("if_version") { // a script that has lost its token sends an empty one
 		n, err := strconv.ParseUint(v, 10, 64)
 		if err != nil {
-			return store.InvalidError(fmt.Sprintf("%q is no version", v))
+			return store.InvalidError(fmt.Sprintf("%q is not a version number", v))
 		}
 		c.If = &n
 	}
 	if v := q.Get("ttl"); q.Has("ttl") {
 		ttl, err := time.ParseDuration(v)
 		if err != nil || ttl < time.Millisecond {
-			return store.InvalidError(fmt.Sprintf("%q is no time to live, such as 30s", v))
+			return store.InvalidError(fmt.Sprintf("%q is not a time to live, such as 30s", v))
 		}
 		c.TTLMS = ttl.Milliseconds()
 	}
 	return nil
 }
 
-// storeAnswer writes what was found or done, or why there is nothing.
-func storeAnswer(w http.ResponseWriter, found any, err error) {
+// writeStoreResult writes the result of a store operation, or its error.
+func writeStoreResult(w http.ResponseWriter, found any, err error) {
 	var v store.VersionError
 	var invalid store.InvalidError
 	code := http.StatusInternalServerError

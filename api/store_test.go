@@ -21,10 +21,10 @@ import (
 )
 
 // storePaths describes the store for docs/openapi.json. The form of an answer depends on what was asked for.
-func (m maker) storePaths(t *testing.T) object {
+func (m schemaBuilder) storePaths(t *testing.T) object {
 	given := map[string]string{
-		"key": "The key.", "prefix": "Lists all keys that begin so.", "watch": "Goes on with each key that changes: one object after the other. A deleted key has version 0.",
-		"linearizable": "Asks the other nodes first for what is true now.", "if_version": "Only if the key has this version; 0: only if there is none.", "ttl": "Deletes the key after this time, such as 30s.",
+		"key": "The key.", "prefix": "List all keys with this prefix.", "watch": "Stream one object for each change. A deleted key has version 0.",
+		"linearizable": "Read the cluster's current state, not this node's possibly stale copy.", "if_version": "Only if the key has this version; 0: only if it does not exist.", "ttl": "Delete the key after this time, such as 30s.",
 	}
 	takes := map[string][]string{"GET": {"key", "prefix", "watch", "linearizable"}, "PUT": {"key", "if_version", "ttl"}, "DELETE": {"key", "if_version"}}
 	page, err := os.ReadFile("../docs/http.md")
@@ -54,10 +54,10 @@ func (m maker) storePaths(t *testing.T) object {
 	return out
 }
 
-// TestStoreOverHTTP: whoever may give orders uses the store, and nobody else. A watch outlives the limits of other answers.
+// TestStoreOverHTTP: the store requires the same authorization as commands. A watch outlives the usual timeouts.
 func TestStoreOverHTTP(t *testing.T) {
 	d := storetest.Desk()
-	s := httptest.NewUnstartedServer(NewHTTP(Options{Node: &fixed{view: onPrimary()}, Token: apiToken, Store: d}))
+	s := httptest.NewUnstartedServer(NewHTTP(Options{Node: &fakeNode{view: onPrimary()}, Token: apiToken, Store: d}))
 	const limit = 300 * time.Millisecond
 	s.Config.ReadTimeout, s.Config.WriteTimeout = limit, limit
 	s.StartTLS()
@@ -83,13 +83,13 @@ func TestStoreOverHTTP(t *testing.T) {
 	}{
 		{"PUT /store?key=lock/a&if_version=0&ttl=30s", "pg1", 200, `{"key":"lock/a","value":"pg1","version":41,"ttl_ms":30000}`},
 		{"PUT /store?key=lock/a&if_version=0", "pg2", 409, "the key has version 41"},
-		{"PUT /store?key=lock/a&if_absent", "pg2", 400, "is no parameter"},
+		{"PUT /store?key=lock/a&if_absent", "pg2", 400, "unknown parameter"},
 		{"PUT /store?key=lock/a&if_version=0;ttl=30s", "pg2", 400, "semicolon"},
-		{"PUT /store?key=lock/a&ttl=", "pg2", 400, "is no time to live"},
+		{"PUT /store?key=lock/a&ttl=", "pg2", 400, "is not a time to live"},
 		{"PUT /store?key=colour", "blue & green\n", 200, `"version":43`},
 		{"PUT /store?key=large", strings.Repeat("x", store.MaxValue+1), 400, "at most 16384 bytes"},
 		{"PUT /store", "x", 400, "a key has at least one character"},
-		{"GET /store?key=colour&linearisable", "", 400, "is no parameter"},
+		{"GET /store?key=colour&linearisable", "", 400, "unknown parameter"},
 		{"GET /store?key=colour&linearizable", "", 200, `"value":"blue \u0026 green\n"`},
 		{"GET /store?prefix=lock/", "", 200, `[{"key":"lock/a",`},
 		{"DELETE /store?key=lock/a&if_version=40", "", 409, "the key has version 41"},

@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// Help is the text of --help: what a command does, as the list of commands has it, and what it takes.
+// Help formats the text of --help from a command's summary and usage.
 func Help(does, usage string) string {
 	if does != "" {
 		does = sentence(does) + "\n\n"
@@ -20,8 +20,8 @@ func Help(does, usage string) string {
 
 func sentence(text string) string { return strings.ToUpper(text[:1]) + text[1:] + "." }
 
-// parse reads the arguments; flags may stand before and after the others. When done is true, the command must end at once with the
-// exit code that is returned.
+// parse parses the arguments, with flags before or after the positional ones. If done is true, the command must exit
+// with code.
 func (c Call) parse(usage string, most int, define func(*flag.FlagSet)) (rest []string, code int, done bool) {
 	fs := flag.NewFlagSet("pgquorum", flag.ContinueOnError)
 	fs.SetOutput(io.Discard)
@@ -35,7 +35,8 @@ func (c Call) parse(usage string, most int, define func(*flag.FlagSet)) (rest []
 		var b strings.Builder
 		fs.SetOutput(&b)
 		fs.PrintDefaults()
-		fmt.Fprint(w, strings.ReplaceAll("\n"+b.String(), "\n  -", "\n  --")[1:]) // the pages type two dashes, and package flag prints one
+		// The docs use two dashes, and package flag prints one.
+		fmt.Fprint(w, strings.ReplaceAll("\n"+b.String(), "\n  -", "\n  --")[1:])
 	}
 	args := c.Args
 	for {

@@ -16,13 +16,14 @@ import (
 
 const (
 	backupPoll = 250 * time.Millisecond
-	// backupGrace is how long an obstacle may last before the wait ends: a store may fail once, and a status may be out of date.
+	// backupGrace is how long an error may persist before the wait fails: storage may fail once, and a status may be
+	// stale.
 	backupGrace = 15 * time.Second
-	// backupQuiet is how long it is not even shown: right after a takeover, the status still asks for one.
+	// backupQuiet is how long the error is not even shown: just after --take-over, the status still asks for it.
 	backupQuiet = 4 * time.Second
 )
 
-// backup orders a base backup, and with --wait follows it to its end.
+// backup requests a base backup, and with --wait follows it to completion.
 func (c Call) backup(ctx context.Context) int {
 	r := cluster.Request{Op: cluster.OpBackup}
 	var wait bool
@@ -30,9 +31,9 @@ func (c Call) backup(ctx context.Context) int {
 	var flags *flag.FlagSet
 	_, code, done := c.parse(string(r.Op), 0, func(fs *flag.FlagSet) {
 		flags = fs
-		fs.BoolVar(&wait, "wait", false, "show the progress, and end with 0 only when the backup is complete and can be restored")
-		fs.BoolVar(&r.TakeOver, "take-over", false, "if the backups may be another cluster's: leave them as they are, and go on in a new folder")
-		fs.DurationVar(&timeout, "timeout", orderTimeout, "how long to wait for the outcome; --wait has no limit unless this is given")
+		fs.BoolVar(&wait, "wait", false, "show progress, and exit with 0 only when the backup is complete and restorable")
+		fs.BoolVar(&r.TakeOver, "take-over", false, "if the existing backups may be another cluster's: leave them, and continue in a new folder")
+		fs.DurationVar(&timeout, "timeout", requestTimeout, "how long to wait for the result; --wait has no limit unless this is given")
 	})
 	if done {
 		return code
@@ -44,13 +45,13 @@ func (c Call) backup(ctx context.Context) int {
 			ctx = limited
 		}
 	})
-	text, err := c.give(limited, r, timeout)
+	text, err := c.sendRequest(limited, r, timeout)
 	if err == nil && wait {
 		if r.TakeOver {
-			fmt.Fprintln(c.Stderr, "the backups go on in a new folder, and the old one stays as it is")
+			fmt.Fprintln(c.Stderr, "backups continue in a new folder; the old one is left as it is")
 		}
 		if text, err = c.awaitBackup(ctx); err != nil && ctx.Err() != nil {
-			err = fmt.Errorf("backup: not complete after %s; it goes on: see pgquorum status", timeout)
+			err = fmt.Errorf("backup: not complete after %s; it continues: see pgquorum status", timeout)
 		}
 	}
 	if err != nil {
@@ -60,7 +61,7 @@ func (c Call) backup(ctx context.Context) int {
 	return exitOK
 }
 
-// awaitBackup follows the backup that has just been ordered.
+// awaitBackup polls the backup that was just requested.
 func (c Call) awaitBackup(ctx context.Context) (string, error) {
 	node, w, shown := c.client(), backupWait{}, ""
 	for {
@@ -68,7 +69,7 @@ func (c Call) awaitBackup(ctx context.Context) (string, error) {
 		if err != nil {
 			return "", fmt.Errorf("backup: its outcome is not known (pgquorum backups lists the complete ones): %w", err)
 		}
-		text, complete, err := w.see(d, time.Now())
+		text, complete, err := w.observe(d, time.Now())
 		switch {
 		case err != nil:
 			return "", fmt.Errorf("backup: %w", err)
@@ -86,15 +87,15 @@ func (c Call) awaitBackup(ctx context.Context) (string, error) {
 	}
 }
 
-// backupWait is what --wait remembers between two looks at the status.
+// backupWait is the state of --wait between polls.
 type backupWait struct {
-	epoch   uint64
-	request int       // its number on the primary; zero: not seen yet
-	stuck   time.Time // since when something is in the way
+	epoch        uint64
+	request      int       // the request's number on the primary; zero: not seen yet
+	blockedSince time.Time // since when the backup has been blocked
 }
 
-// see takes a status from after the order. text is the progress, or the result if the backup is complete.
-func (w *backupWait) see(d status.Doc, now time.Time) (text string, complete bool, err error) {
+// observe processes a status from after the request. text is the progress, or the result if the backup is complete.
+func (w *backupWait) observe(d status.Doc, now time.Time) (text string, complete bool, err error) {
 	w.epoch = cmp.Or(w.epoch, d.Epoch)
 	b := d.Backups
 	var obstacle string
@@ -117,13 +118,13 @@ func (w *backupWait) see(d status.Doc, now time.Time) (text string, complete boo
 		}
 	}
 	if obstacle == "" {
-		w.stuck = time.Time{}
+		w.blockedSince = time.Time{}
 		return cmp.Or(b.Doing, "waiting for the nodes"), false, nil
 	}
-	if w.stuck = cmp.Or(w.stuck, now); now.Sub(w.stuck) >= backupGrace {
+	if w.blockedSince = cmp.Or(w.blockedSince, now); now.Sub(w.blockedSince) >= backupGrace {
 		return "", false, errors.New(obstacle)
 	}
-	if now.Sub(w.stuck) < backupQuiet {
+	if now.Sub(w.blockedSince) < backupQuiet {
 		return "waiting for the nodes", false, nil
 	}
 	return "held up: " + obstacle, false, nil

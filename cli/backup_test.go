@@ -10,7 +10,8 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 )
 
-// TestBackupWait: --wait ends well only with the backup that it has ordered. Each status comes backupGrace after the one before.
+// TestBackupWait: --wait succeeds only with the backup that it requested. Each status comes backupGrace after the
+// previous one.
 func TestBackupWait(t *testing.T) {
 	with := func(r status.BackupRequests) status.Doc {
 		return status.Doc{Epoch: 2, Backups: &status.Backups{Requests: &r, By: "pg2", Doing: "pg2: copying the data: 5 MB"}}
@@ -37,7 +38,7 @@ func TestBackupWait(t *testing.T) {
 			if got != "" && !strings.HasPrefix(got, "progress") {
 				t.Fatalf("%s: it ends early: %s", c.name, got)
 			}
-			switch text, complete, err := w.see(d, time.Unix(1e9, 0).Add(time.Duration(i)*backupGrace)); {
+			switch text, complete, err := w.observe(d, time.Unix(1e9, 0).Add(time.Duration(i)*backupGrace)); {
 			case err != nil:
 				got = "error: " + err.Error()
 			case complete:

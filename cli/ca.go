@@ -12,7 +12,7 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 )
 
-// CA prints the certificate of the authority that signs the certificates of every node's Postgres. Clients use it as sslrootcert.
+// CA prints the CA certificate that signs every node's Postgres certificate. Clients use it as sslrootcert.
 func CA(ctx context.Context, c Call) int {
 	if _, code, done := c.parse("ca", 0, func(*flag.FlagSet) {}); done {
 		return code

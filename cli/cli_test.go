@@ -142,7 +142,7 @@ func docs() map[string]status.Doc {
 	waiting := healthy
 	waiting.Redundant, waiting.Members = false, members(primary, lost)
 	waiting.Waits = &status.Wait{MS: 12345, For: []string{"pg2", "pg3"}, Why: "no standby acknowledges; pg2: postgres cannot replay a record of Tablespace: FATAL:  directory \"/ts\" does not exist; pg3: no link for 1.2s"}
-	return map[string]status.Doc{"async": async(healthy), "no-witness": noWitness(healthy), "healthy": healthy, "waiting": waiting, "degraded": degraded, "one-copy": oneCopy(healthy), "read-only": readOnly(healthy), "electing": electing, "updating": updating, "not-copied": notCopied(healthy), "newer-images": newerImages(healthy, 3), "newer-image": newerImages(healthy, 1), "paused": paused, "alone": alone, "forming": forming, "making": making(), "chosen": chosen(healthy), "removed": removed(), "widest": widest}
+	return map[string]status.Doc{"async": async(healthy), "no-witness": noWitness(healthy), "healthy": healthy, "waiting": waiting, "degraded": degraded, "one-copy": oneCopy(healthy), "read-only": readOnly(healthy), "electing": electing, "updating": updating, "not-copied": notCopied(healthy), "newer-images": newerImages(healthy, 3), "newer-image": newerImages(healthy, 1), "paused": paused, "alone": alone, "forming": forming, "making": bootstrapping(), "chosen": chosen(healthy), "removed": removed(), "widest": widest}
 }
 
 func async(d status.Doc) status.Doc {
@@ -156,8 +156,8 @@ func noWitness(d status.Doc) status.Doc {
 	return d
 }
 
-// making is a cluster at its first start.
-func making() status.Doc {
+// bootstrapping is a cluster at its first start.
+func bootstrapping() status.Doc {
 	return status.Doc{
 		Cluster: "7c1f9a2b4d5e6f70", Node: "pg2", Version: "0.2.0", Phase: "blank", Leader: "pg3", Decision: "waiting for the founder", Rule: "R140",
 		Forming: "the database is being made on pg1; the others copy it afterwards", Members: members(
@@ -322,11 +322,11 @@ func TestSwitchover(t *testing.T) {
 	}
 }
 
-// TestNodeEnds: an order whose node ends meanwhile has an unknown outcome.
+// TestNodeEnds: a command whose node stops meanwhile has an unknown result.
 func TestNodeEnds(t *testing.T) {
 	env := node(t, func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
 	c, out := call(env)
-	if Order(cluster.Operation{Op: cluster.OpUpgrade})(t.Context(), c) != exitFailure || !strings.Contains(out.String(), "which may still be carried out: pgquorum status") {
+	if Order(cluster.Operation{Op: cluster.OpUpgrade})(t.Context(), c) != exitFailure || !strings.Contains(out.String(), "which may still complete: run pgquorum status") {
 		t.Errorf("got %s", out)
 	}
 }

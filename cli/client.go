@@ -34,24 +34,24 @@ const (
 const (
 	runtimeDir      = "/run/pgquorum"
 	defaultStateDir = "/var/lib/postgresql/pgquorum"
-	otherStateDir   = "/var/lib/postgresql/data/pgquorum" // when the volume is mounted where images before Postgres 18 have it
-	waitingDir      = "/var/run/postgresql/pgquorum"      // when the node may not touch its volume
-	gatewayDir      = "/dev/shm/pgquorum"                 // when a gateway has no other place
+	otherStateDir   = "/var/lib/postgresql/data/pgquorum" // with the mount point of images before Postgres 18
+	waitingDir      = "/var/run/postgresql/pgquorum"      // when the node must not touch its volume
+	gatewayDir      = "/dev/shm/pgquorum"                 // when a gateway has no other writable directory
 	answerBytesMax  = 4 << 20
 	statusTimeout   = 5 * time.Second
 )
 
-// Call is what a command may use of the outside world.
+// Call is one invocation of a command: its arguments, environment and output.
 type Call struct {
 	Args           []string            // after the command's name
-	Help           string              // what the command does
+	Help           string              // the command's summary
 	Getenv         func(string) string // as os.Getenv
 	Stdout, Stderr io.Writer
 	Version        string
-	Settings       []string // our environment as NAME=value, without what may be secret
-	Env            []string // for a program that takes this one's place
+	Settings       []string // our environment as NAME=value, without secrets
+	Env            []string // for a program that replaces this process
 
-	quiet bool // what Postgres said is left out, because it may quote data
+	redact bool // redact Postgres' error messages, which may quote data
 }
 
 func (c Call) fail(err error) int {
@@ -59,7 +59,7 @@ func (c Call) fail(err error) int {
 	return exitFailure
 }
 
-// SocketPath is the local socket of the node in this container.
+// SocketPath returns the local socket of the node in this container.
 func SocketPath(getenv func(string) string) string {
 	return socketPath(runtimeDir, getenv)
 }
@@ -82,18 +82,18 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// reachable reports whether this process may look into dir. There need not be a socket in it.
+// reachable reports whether this process may access dir. The socket need not exist.
 func reachable(dir string) bool {
 	_, err := os.Stat(filepath.Join(dir, status.SocketName))
 	return err == nil || errors.Is(err, fs.ErrNotExist)
 }
 
-// client talks to the node.
+// client talks to the node over its local socket.
 type client struct {
-	path   string
-	single bool // this container is an ordinary server, not a member of a cluster
-	quiet  bool // see Call
-	http   *http.Client
+	path       string
+	standalone bool // this container is a standalone server
+	redact     bool // see Call
+	http       *http.Client
 }
 
 func (c Call) client() *client {
@@ -102,10 +102,10 @@ func (c Call) client() *client {
 		var d net.Dialer
 		return d.DialContext(ctx, "unix", path)
 	}
-	return &client{path: path, quiet: c.quiet, single: !clustered(c.Getenv), http: &http.Client{Transport: &http.Transport{DialContext: dial, MaxIdleConns: 1}}}
+	return &client{path: path, redact: c.redact, standalone: !clustered(c.Getenv), http: &http.Client{Transport: &http.Transport{DialContext: dial, MaxIdleConns: 1}}}
 }
 
-// do sends a request, in as JSON or a string as it is, and decodes the answer into out, also when the code is not 200.
+// do sends in, as JSON unless it is a string, and decodes the response into out, whatever the status code.
 func (c *client) do(ctx context.Context, method, path string, in, out any) (code int, err error) {
 	var body io.Reader
 	if text, ok := in.(string); ok {
@@ -123,14 +123,14 @@ func (c *client) do(ctx context.Context, method, path string, in, out any) (code
 	}
 	res, err := c.http.Do(req)
 	if err != nil {
-		return 0, c.explain(err)
+		return 0, c.describeError(err)
 	}
 	defer res.Body.Close()
 	b, err := io.ReadAll(io.LimitReader(res.Body, answerBytesMax))
 	if err != nil {
-		return res.StatusCode, c.explain(err)
+		return res.StatusCode, c.describeError(err)
 	}
-	if !strings.HasPrefix(path, status.PathStore) { // there it belongs to what a user has put
+	if !strings.HasPrefix(path, status.PathStore) { // store values are user data, and stay intact
 		b = printable(b)
 	}
 	if err := json.Unmarshal(b, out); err != nil {
@@ -139,8 +139,9 @@ func (c *client) do(ctx context.Context, method, path string, in, out any) (code
 	return res.StatusCode, nil
 }
 
-// unprintable finds the control characters in JSON, except for tabs and ends of lines. The owner of a database chooses the names in it, and
-// could write to an operator's terminal by them. It also finds each escaped backslash, so that what follows one is not taken for an escape.
+// unprintable matches control characters in JSON, except tabs and newlines. A database owner could use them in object
+// names to control an operator's terminal. It also matches escaped backslashes, so that what follows one is not taken
+// for an escape.
 var unprintable = regexp.MustCompile(`\\\\|\\u00(?:0[0-8bcefBCEF]|1[0-9a-fA-F]|7[fF]|[89][0-9a-fA-F])|\\[bf]|[\x7f\x{80}-\x{9f}]`)
 
 func printable(text []byte) []byte {
@@ -152,13 +153,13 @@ func printable(text []byte) []byte {
 	})
 }
 
-// explain says what a failed connection means here.
-func (c *client) explain(err error) error {
+// describeError turns a connection error into advice.
+func (c *client) describeError(err error) error {
 	switch {
-	case errors.Is(err, fs.ErrNotExist) && c.single:
+	case errors.Is(err, fs.ErrNotExist) && c.standalone:
 		return errors.New("this is a single server, not a member of a cluster: PGQUORUM_PEERS is not set in this container")
 	case errors.Is(err, fs.ErrNotExist):
-		return fmt.Errorf("the node is starting or stopping: ask again in a moment, and if this stays, read the log of its container (there is no socket %s)", c.path)
+		return fmt.Errorf("the node is starting or stopping: try again in a moment, and if this persists, read its container's log (there is no socket %s)", c.path)
 	case errors.Is(err, fs.ErrPermission):
 		return fmt.Errorf("%s may be used by root and by the postgres user only", c.path)
 	case errors.Is(err, syscall.ECONNREFUSED):
@@ -169,10 +170,10 @@ func (c *client) explain(err error) error {
 	return fmt.Errorf("ask the node on %s: %w", c.path, err)
 }
 
-var errGateway = errors.New("this container is a gateway: ask a node")
+var errGateway = errors.New("this container is a gateway: run the command on a node")
 
-// answer is do for what either comes with code 200, or not at all: then the node's reason is the error.
-func (c *client) answer(ctx context.Context, method, path string, in, out any) (code int, err error) {
+// call is like do, but returns the node's message as an error unless the status is 200.
+func (c *client) call(ctx context.Context, method, path string, in, out any) (code int, err error) {
 	var b json.RawMessage
 	if code, err = c.do(ctx, method, path, in, &b); err != nil {
 		return code, err
@@ -181,18 +182,18 @@ func (c *client) answer(ctx context.Context, method, path string, in, out any) (
 		return code, json.Unmarshal(b, out)
 	}
 	var no status.Outcome
-	_ = json.Unmarshal(b, &no) // without a reason there is the code
+	_ = json.Unmarshal(b, &no) // without a message, report the code
 	return code, errors.New(cmp.Or(no.Message, fmt.Sprintf("ask the node: code %d", code)))
 }
 
 func (c *client) status(ctx context.Context) (d status.Doc, err error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	code, err := c.answer(ctx, http.MethodGet, status.PathStatus, nil, &d)
+	code, err := c.call(ctx, http.MethodGet, status.PathStatus, nil, &d)
 	if code == http.StatusNotFound {
 		return d, errGateway
 	}
-	if c.quiet {
+	if c.redact {
 		d = status.Quiet(d)
 	}
 	return d, err

@@ -12,7 +12,7 @@ import (
 	"sync"
 )
 
-// shells have what makes a shell ask this program for the words that may come next.
+// shells holds the completion script for each shell. The scripts call this program for candidates.
 var shells = map[string]string{
 	"bash": `_pgquorum() { mapfile -t COMPREPLY < <(pgquorum completion words "${COMP_WORDS[@]:1:COMP_CWORD}" 2>/dev/null); }
 complete -F _pgquorum pgquorum
@@ -22,12 +22,12 @@ compdef _pgquorum pgquorum
 `,
 }
 
-// Completion makes the command that prints the script for a shell. It is given all commands. Those that have a function know --help,
-// which says what they take.
+// Completion returns the completion command. It learns each command's flags from its --help; commands with a nil
+// function complete by name only.
 func Completion(commands map[string]func(context.Context, Call) int) func(context.Context, Call) int {
 	return func(ctx context.Context, c Call) int {
 		if len(c.Args) > 1 && c.Args[0] == "words" {
-			for _, w := range c.words(ctx, commands, c.Args[1:]) {
+			for _, w := range c.completeWord(ctx, commands, c.Args[1:]) {
 				fmt.Fprintln(c.Stdout, w)
 			}
 			return exitOK
@@ -44,8 +44,8 @@ func Completion(commands map[string]func(context.Context, Call) int) func(contex
 // flagName finds the flags in the text of --help.
 var flagName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?m)^  --([a-z-]+)`) })
 
-// words are those that may stand in the place of the last one, which is not finished.
-func (c Call) words(ctx context.Context, commands map[string]func(context.Context, Call) int, typed []string) []string {
+// completeWord returns the completions of the last, unfinished word.
+func (c Call) completeWord(ctx context.Context, commands map[string]func(context.Context, Call) int, typed []string) []string {
 	last := typed[len(typed)-1]
 	line := strings.Join(typed[:len(typed)-1], " ")
 	var all []string
@@ -58,15 +58,15 @@ func (c Call) words(ctx context.Context, commands map[string]func(context.Contex
 			help := c
 			help.Args, help.Stdout = []string{"--help"}, &b
 			ask(ctx, help)
-			all = append(all, c.takes(ctx, b.String(), strings.HasPrefix(last, "-"))...)
+			all = append(all, c.completeArguments(ctx, b.String(), strings.HasPrefix(last, "-"))...)
 		}
 	}
 	slices.Sort(all)
 	return slices.DeleteFunc(slices.Compact(all), func(w string) bool { return !strings.HasPrefix(w, last) })
 }
 
-// takes are the words that a command takes, by the text of its --help: its flags, or the names of the nodes.
-func (c Call) takes(ctx context.Context, help string, flags bool) (all []string) {
+// completeArguments returns a command's flags or the node names, according to its --help.
+func (c Call) completeArguments(ctx context.Context, help string, flags bool) (all []string) {
 	usage, _, _ := strings.Cut(help, "\n")
 	switch {
 	case flags:
@@ -74,7 +74,7 @@ func (c Call) takes(ctx context.Context, help string, flags bool) (all []string)
 			all = append(all, "--"+f[1])
 		}
 	case strings.Contains(usage, "NODE"):
-		d, _ := c.client().status(ctx) // without an answer there are no names
+		d, _ := c.client().status(ctx) // without a status there are no names
 		for _, m := range d.Members {
 			all = append(all, m.Name)
 		}

@@ -10,7 +10,7 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 )
 
-// TestDiscarded: an operator reads first whether anything was lost, and then what it was and how he has it back.
+// TestDiscarded: an operator reads first whether anything was lost, then what it was and how to recover it.
 func TestDiscarded(t *testing.T) {
 	found := map[string]status.Facts{
 		"pg1": {Discarded: []status.Discarded{
@@ -43,30 +43,30 @@ func TestDiscarded(t *testing.T) {
 		}
 	}
 	list := func(c Call) int { return Discarded(t.Context(), c) }
-	run(list, exitOK, `discarded at least 1 transaction of pg1, when it came back on 2026-12-23
-          15:33:20 UTC. Epoch 2 had begun without them
+	run(list, exitOK, `discarded at least 1 transaction of pg1, when it rejoined on 2026-12-23 15:33:20
+          UTC. Epoch 2 had begun without them
 LOST      clients may have been told that these are committed
           and 2 other tables
-unknown   not all could be found out: no space
+unknown   the analysis is incomplete: no space
 kept      on pg1 in /state/diverged/1-1400000: 300 MB of WAL, without the last 4
-          files. It stays until pg1 has discarded something 4 more times
+          files. It is kept until pg1 has discarded transactions 4 more times
 
-discarded 3 transactions of pg1, when it came back on 2026-12-23 17:13:20 UTC.
+discarded 3 transactions of pg1, when it rejoined on 2026-12-23 17:13:20 UTC.
           Epoch 3 had begun without them
-lost      nothing that the cluster had acknowledged. A client was told that its
-          transaction is committed only if it did not wait for another node: by
-          a lower synchronous_commit, or because it cancelled the wait
+lost      no acknowledged commits. A client saw its transaction commit only if
+          it did not wait for a standby: with a lower synchronous_commit, or by
+          cancelling the wait
 committed on pg1 from 2026-12-23 17:05:12.345678 UTC until 2026-12-23
           17:05:12.400000 UTC
 table     public.orders in database shop: 2 rows inserted, 1 row changed
           (shop.public.orders.csv)
 table     one that was dropped or rewritten afterwards in database shop: 1 row
           deleted
-table     one of a database that could not be asked: 7 rows inserted
-schema    tables, columns, roles or the like were changed, too
-kept      on pg1 in /state/diverged/3-14002A8: 4.9 kB of WAL, and the rows as
-          they were left, in the CSV files. It stays until pg1 has discarded
-          something 5 more times
+table     one of a database that could not be queried: 7 rows inserted
+schema    tables, columns, roles or other objects were changed too
+kept      on pg1 in /state/diverged/3-14002A8: 4.9 kB of WAL, and the final
+          state of the rows as CSV files. It is kept until pg1 has discarded
+          transactions 5 more times
 
 `)
 	found["pg2"] = status.Facts{Discarded: []status.Discarded{{Epoch: 3}}} // without a transaction it is not worth a line
@@ -74,19 +74,20 @@ kept      on pg1 in /state/diverged/3-14002A8: 4.9 kB of WAL, and the rows as
 why       -
 discarded 3 transactions of pg1. To see what they changed: pgquorum discarded
 
-The steps are forgotten: only those of the last changes are kept.
+The steps are no longer available: only those of recent changes are kept.
 `)
 	clear(found)
-	run(list, exitOK, "No node keeps anything that was discarded.\n")
+	run(list, exitOK, "No node has discarded transactions.\n")
 	silent = true
-	run(list, exitFailure, "No node that answers keeps anything that was discarded.\npgquorum: not asked: pg2 (there is no link to it)\n")
+	run(list, exitFailure, "No reachable node has discarded transactions.\npgquorum: could not query: pg2 (there is no link to it)\n")
 }
 
-// TestDiscardedNothing: to have found no transaction is no proof that none is lost, and after a recovery nobody keeps what is lost.
+// TestDiscardedNothing: to have found no transaction is no proof that none is lost, and after a recovery nobody keeps
+// what is lost.
 func TestDiscardedNothing(t *testing.T) {
 	doc := status.Doc{Members: members(status.Member{Name: "pg1"}), Changes: []status.Change{{Epoch: 3, Primary: "pg1", MayLack: true}}}
 	found := status.Facts{Discarded: []status.Discarded{{At: 1798046000000, Epoch: 3, Dir: "/state/diverged/3-14002A8", Bytes: 5000, Acked: true}}}
-	for _, want := range []string{"\nLOST      perhaps: no transaction was found", "discarded.\nCommits may be lost all the same: pgquorum explain 3\n"} {
+	for _, want := range []string{"\nLOST      possibly: no transaction was found", "transactions.\nCommits may still have been lost: see pgquorum explain 3\n"} {
 		asked, out := call(node(t, func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == status.PathStatus {
 				answer(http.StatusOK, doc)(w, r)

@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package cli holds the commands that an operator runs inside a node's container, and one for each row of cluster.Operations.
+// Package cli implements the commands that an operator runs in a node's container. Start with client.go: they are
+// clients of the node's local socket, whose file mode authorizes them. Most commands have a file of their name;
+// operation.go builds one for each row of cluster.Operations.
 //
-// They are clients of the node's local socket (client.go). They need no address or password: whoever may open the socket may give
-// orders. Each command takes a Call and returns the exit code. It reads nothing else of its process, so that a test can run it; doctor and
-// psql also look at the container. Package api/status has the documents that the node answers with, and package doctor the checks.
-//
-// docs/commands.md shows what the commands print, and has their exit codes.
+// A command takes a Call and returns the exit code. It reads nothing else of its process, so that tests can run it;
+// only doctor and psql also inspect the container. docs/commands.md shows the output and exit codes.
 package cli

@@ -22,17 +22,16 @@ import (
 
 const factsTimeout = 5 * time.Second
 
-// exitUnknown is doctor's code when nothing is wrong as far as it could look.
+// exitUnknown is doctor's exit code when no check failed, but some could not run.
 const exitUnknown = 2
 
-// Doctor checks what breaks a cluster, and what surrounds it. Its exit code is 1 if anything is wrong, and 2 if it could not look at
-// something.
+// Doctor checks the cluster and its containers. It exits with 1 if a check fails, and with 2 if one could not run.
 func Doctor(ctx context.Context, c Call) int {
 	if _, code, done := c.parse("doctor", 0, func(*flag.FlagSet) {}); done {
 		return code
 	}
-	x := c.examine(ctx)
-	fmt.Fprint(c.Stdout, findings(x.checks))
+	x := c.diagnose(ctx)
+	fmt.Fprint(c.Stdout, renderChecks(x.checks))
 	worst := exitOK
 	for _, check := range x.checks {
 		switch {
@@ -45,7 +44,7 @@ func Doctor(ctx context.Context, c Call) int {
 	return worst
 }
 
-func findings(checks []status.Check) string {
+func renderChecks(checks []status.Check) string {
 	var b strings.Builder
 	for _, c := range checks {
 		b.WriteString(wrap(fmt.Sprintf("%-8s %-9s ", c.State, c.Name), c.Text))
@@ -53,26 +52,26 @@ func findings(checks []status.Check) string {
 	return b.String()
 }
 
-// examined is what doctor and report look at.
-type examined struct {
+// diagnosis is what doctor and report collect.
+type diagnosis struct {
 	status   status.Doc
 	err      error // why there is no status
 	checks   []status.Check
 	settings map[string]map[string]string // of Postgres, by node
 }
 
-func (c Call) examine(ctx context.Context) examined {
+func (c Call) diagnose(ctx context.Context) diagnosis {
 	cl := c.client()
-	x := examined{settings: map[string]map[string]string{}}
+	x := diagnosis{settings: map[string]map[string]string{}}
 	if x.status, x.err = cl.status(ctx); x.err != nil {
-		here := doctor.Look(c.place(cl, x.err))
+		here := doctor.Look(c.dataLocation(cl, x.err))
 		if len(here.Settings) > 0 {
 			x.settings["this node"] = here.Settings
 		}
 		x.checks = append(c.withoutStatus(ctx, cl, x.err), here.Checks...)
 		return x
 	}
-	answers := cl.ask(ctx, x.status.Members)
+	answers := cl.fetchFacts(ctx, x.status.Members)
 	for name, a := range answers {
 		if a.Err == nil {
 			x.settings[name] = a.Settings
@@ -82,8 +81,8 @@ func (c Call) examine(ctx context.Context) examined {
 	return x
 }
 
-// ask asks each node for its facts.
-func (c *client) ask(ctx context.Context, members []status.Member) map[string]doctor.Answer {
+// fetchFacts fetches every node's facts.
+func (c *client) fetchFacts(ctx context.Context, members []status.Member) map[string]doctor.Answer {
 	ctx, cancel := context.WithTimeout(ctx, factsTimeout)
 	defer cancel()
 	answers := map[string]doctor.Answer{}
@@ -92,7 +91,7 @@ func (c *client) ask(ctx context.Context, members []status.Member) map[string]do
 	for _, m := range members {
 		asked.Go(func() {
 			a := doctor.Answer{Asked: time.Now()}
-			_, a.Err = c.answer(ctx, http.MethodGet, status.PathFacts+"?node="+url.QueryEscape(m.Name), nil, &a.Facts)
+			_, a.Err = c.call(ctx, http.MethodGet, status.PathFacts+"?node="+url.QueryEscape(m.Name), nil, &a.Facts)
 			a.Heard = time.Now()
 			mu.Lock()
 			defer mu.Unlock()
@@ -103,43 +102,43 @@ func (c *client) ask(ctx context.Context, members []status.Member) map[string]do
 	return answers
 }
 
-// place is where this container has its data.
-func (c Call) place(cl *client, err error) doctor.Place {
+// dataLocation returns where this container has its data.
+func (c Call) dataLocation(cl *client, err error) doctor.Place {
 	switch {
 	case errors.Is(err, errGateway):
 		return doctor.Place{}
-	case cl.single:
-		text, _ := os.ReadFile("/proc/1/cmdline") // if it cannot be read, the arguments are not known
+	case cl.standalone:
+		text, _ := os.ReadFile("/proc/1/cmdline") // if it is unreadable, the arguments are unknown
 		return doctor.Place{DataDir: c.Getenv("PGDATA"), Args: strings.Split(string(text), "\x00")}
 	}
 	return doctor.Place{DataDir: c.Getenv("PGDATA"), StateDir: cmp.Or(c.Getenv("PGQUORUM_STATE_DIR"), defaultStateDir)}
 }
 
-// withoutStatus looks at a container that has no cluster to tell of: a gateway, a single server, or a node that does not answer.
+// withoutStatus checks a container that has no cluster status: a gateway, a standalone server, or an unresponsive node.
 func (c Call) withoutStatus(ctx context.Context, cl *client, err error) []status.Check {
 	name := "node"
 	switch {
 	case errors.Is(err, errGateway):
 		name = "gateway"
-	case cl.single:
+	case cl.standalone:
 		name = "server"
 	default:
 		return append([]status.Check{
 			{Name: name, State: doctor.Trouble, Text: err.Error()},
-			{Name: "cluster", State: doctor.Unknown, Text: "nothing is known of it without the node"},
-		}, c.peers(ctx)...)
+			{Name: "cluster", State: doctor.Unknown, Text: "unknown without the node"},
+		}, c.checkPeers(ctx)...)
 	}
 	short, cancel := context.WithTimeout(ctx, healthTimeout)
 	defer cancel()
 	text, err := c.health(short, true)
 	if err != nil {
-		return append([]status.Check{{Name: name, State: doctor.Trouble, Text: err.Error()}}, c.peers(ctx)...)
+		return append([]status.Check{{Name: name, State: doctor.Trouble, Text: err.Error()}}, c.checkPeers(ctx)...)
 	}
 	return []status.Check{{Name: name, State: doctor.OK, Text: text}}
 }
 
-// peers tries the ports between the nodes.
-func (c Call) peers(ctx context.Context) []status.Check {
+// checkPeers dials the cluster port of every peer.
+func (c Call) checkPeers(ctx context.Context) []status.Check {
 	var checks []status.Check
 	for _, peer := range strings.FieldsFunc(c.Getenv("PGQUORUM_PEERS"), func(r rune) bool { return strings.ContainsRune(",; ", r) }) {
 		peer = peer[strings.IndexByte(peer, '=')+1:] // name=host
@@ -150,7 +149,7 @@ func (c Call) peers(ctx context.Context) []status.Check {
 		check := status.Check{Name: "names", State: doctor.OK, Text: address + " answers"}
 		d := net.Dialer{Timeout: healthTimeout}
 		if conn, err := d.DialContext(ctx, "tcp", address); err != nil {
-			check.State, check.Text = doctor.Trouble, err.Error()+": start that node, or mend the name or the network"
+			check.State, check.Text = doctor.Trouble, err.Error()+": start that node, or fix its name or the network"
 		} else {
 			_ = conn.Close()
 		}

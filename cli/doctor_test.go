@@ -3,22 +3,16 @@
 package cli
 
 import (
-	"context"
-	"errors"
 	"net/http"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cli/doctor"
-	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestDoctor: whatever the container is, it says something useful, and "I could not look" is never "all is well".
+// TestDoctor: every kind of container gets a useful result, and a check that could not run never counts as ok.
 func TestDoctor(t *testing.T) {
 	whole := func(facts http.HandlerFunc) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
@@ -61,83 +55,6 @@ func TestDoctor(t *testing.T) {
 		code := Doctor(t.Context(), call)
 		if code != c.code || slices.ContainsFunc(c.says, func(s string) bool { return !strings.Contains(out.String(), s) }) {
 			t.Errorf("%s: code %d, want %d with %q:\n%s", what, code, c.code, c.says, out)
-		}
-	}
-}
-
-// TestLogin: psql is told the way to the primary, and the names that its user did not give himself.
-func TestLogin(t *testing.T) {
-	d := docs()["healthy"]
-	d.Members = slices.Clone(d.Members)
-	if to := address(d); to != nil {
-		t.Errorf("the address is not known, and is %v", to)
-	}
-	d.Members[0].Host, d.Members[0].Port = "10.0.0.1", 5433
-	file := filepath.Join(t.TempDir(), "db")
-	if err := os.WriteFile(file, []byte("shop\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	c, _ := call(map[string]string{"POSTGRES_DB": "plain"})
-	if got := c.login(nil); !slices.Contains(got, "PGDATABASE=plain") {
-		t.Errorf("with POSTGRES_DB: %q", got)
-	}
-	c, _ = call(map[string]string{"POSTGRES_DB_FILE": file, "POSTGRES_USER": "boss", "PGUSER": "app"})
-	c.Env = []string{"HOME=/root", "PGPORT=5432", "PGUSER=app", "PGPASSWORD=x", "TERM=xterm"}
-	got := c.login(address(d))
-	want := []string{"PGUSER=app", "PGPASSWORD=x", "TERM=xterm", "PGHOST=10.0.0.1", "PGPORT=5433", "PGUSER=app", "PGDATABASE=shop"}
-	if !slices.Equal(got, want) {
-		t.Errorf("got %q", got)
-	}
-	env := node(t, answer(http.StatusOK, docs()["alone"]))
-	c, out := call(env)
-	if code := Psql(t.Context(), c); code != exitNoPrimary || !strings.Contains(out.String(), "there is no primary: 2 of 3 nodes are needed; start pg1 or pg3") {
-		t.Errorf("code %d: %s", code, out)
-	}
-}
-
-func order(op cluster.Op) cluster.Operation {
-	all := cluster.Operations()
-	return all[slices.IndexFunc(all, func(o cluster.Operation) bool { return o.Op == op })]
-}
-
-// TestCompletion has real shells complete what is typed. The words come from the commands themselves.
-func TestCompletion(t *testing.T) {
-	commands := map[string]func(context.Context, Call) int{"status": Status, "switchover": Order(order("switchover")), "member add": Order(order("member add")), "run": nil}
-	complete := Completion(commands)
-	env := node(t, answer(http.StatusOK, docs()["healthy"]))
-	for typed, want := range map[string]string{
-		"":                  "member run status switchover",
-		"s":                 "status switchover",
-		"member ":           "add",
-		"switchover ":       "pg1 pg2 pg3",
-		"switchover --":     "--may-lose-slots --timeout",
-		"status --":         "--every --json --watch",
-		"status ":           "",
-		"run ":              "",
-		"nonsense ":         "",
-		"switchover pg2 --": "--may-lose-slots --timeout",
-	} {
-		c, out := call(env, append([]string{"words"}, strings.Split(typed, " ")...)...)
-		if code := complete(t.Context(), c); code != exitOK || strings.Join(strings.Fields(out.String()), " ") != want {
-			t.Errorf("%q: code %d: %q, want %q", typed, code, out, want)
-		}
-	}
-	for shell, ask := range map[string]string{
-		"bash": `COMP_WORDS=(pgquorum member ad); COMP_CWORD=2; _pgquorum; echo "${COMPREPLY[@]}"`,
-		"zsh":  `words=(pgquorum member ad); CURRENT=3; compadd() { shift; echo "$@"; }; _pgquorum`,
-	} {
-		path, err := exec.LookPath(shell)
-		if errors.Is(err, exec.ErrNotFound) {
-			t.Logf("%s is not tried: this machine has none", shell)
-			continue
-		}
-		c, script := call(env, shell)
-		complete(t.Context(), c)
-		stub := `pgquorum() { echo "[$*]"; }; compdef() { :; }; `
-		cmd := exec.Command(path, "-c", stub+script.String()+ask)
-		cmd.Env = os.Environ()
-		if out, err := cmd.CombinedOutput(); err != nil || string(out) != "[completion words member ad]\n" {
-			t.Errorf("%s: %v: %s", shell, err, out)
 		}
 	}
 }

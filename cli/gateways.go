@@ -12,12 +12,12 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 )
 
-// gatewayRows is how many rows the gateways may take.
+// gatewayRows limits the rows of the gateway table.
 const gatewayRows = 8
 
-// gateways lists the gateways and how many clients each has; empty: there are none. Of many, those whose clients wait come first,
-// and the last row adds up the rest.
-func gateways(all []status.Gateway) string {
+// renderGateways renders the gateway table, or "" if there are none. If it is too long, gateways with waiting clients
+// come first, and the last row sums the rest.
+func renderGateways(all []status.Gateway) string {
 	if len(all) == 0 {
 		return ""
 	}
@@ -37,7 +37,7 @@ func gateways(all []status.Gateway) string {
 		}
 		rows = append(rows, []string{g.Name, cmp.Or(g.Address, none), strconv.Itoa(t.Clients), strconv.Itoa(t.Waiting), strconv.FormatUint(refused, 10)})
 	}
-	text := "\n" + table(rows, widthMax)
+	text := "\n" + renderTable(rows, widthMax)
 	var reasons []string
 	for why, n := range total(ports(all)).Refused {
 		reasons = append(reasons, fmt.Sprintf("%s %d", why, n))

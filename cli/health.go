@@ -21,16 +21,16 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 )
 
-// healthTimeout is short, so that this command ends before the container's own limit: our message says more.
+// healthTimeout is shorter than Docker's health check timeout, because our message is more useful.
 const healthTimeout = 2 * time.Second
 
-// Health is the container's health check. A node that waits, clones or elects is healthy: some networks give an unhealthy container
-// no name, and then its peers could never find it. With --ready the node must serve or stream. An ordinary single server has no
-// socket, so there the command asks Postgres itself.
+// Health is the container's health check. A node that waits, clones or elects is healthy: some networks give an
+// unhealthy container no DNS name, and its peers could never find it. With --ready the node must serve or stream. A
+// standalone server has no socket, so Postgres is checked directly.
 func Health(ctx context.Context, c Call) int {
 	var ready bool
 	_, code, done := c.parse("health", 0, func(f *flag.FlagSet) {
-		f.BoolVar(&ready, "ready", false, "only healthy while the node serves or streams")
+		f.BoolVar(&ready, "ready", false, "succeed only while the node serves or streams")
 	})
 	if done {
 		return code
@@ -47,47 +47,48 @@ func Health(ctx context.Context, c Call) int {
 
 func (c Call) health(ctx context.Context, ready bool) (string, error) {
 	cl := c.client()
-	if _, err := os.Stat(cl.path); errors.Is(err, fs.ErrNotExist) && cl.single {
-		return c.lone(ctx, ready)
+	if _, err := os.Stat(cl.path); errors.Is(err, fs.ErrNotExist) && cl.standalone {
+		return c.checkStandalone(ctx, ready)
 	}
 	url := status.PathHealth
 	if ready {
 		url += "?ready=1"
 	}
 	var out status.Outcome
-	_, err := cl.answer(ctx, http.MethodGet, url, nil, &out)
+	_, err := cl.call(ctx, http.MethodGet, url, nil, &out)
 	return cmp.Or(out.Message, "ok"), err
 }
 
-// clustered reports whether this container is meant to be a member of a cluster.
+// clustered reports whether this container is configured as a cluster member.
 func clustered(getenv func(string) string) bool {
 	return getenv("PGQUORUM_PEERS") != "" || getenv("PGQUORUM_PEERS_FILE") != ""
 }
 
-// lone checks an ordinary server. While the image's scripts set it up it listens on the unix socket only: that is
-// healthy, and not ready.
-func (c Call) lone(ctx context.Context, ready bool) (string, error) {
-	port, dir := c.listens()
-	user := cmp.Or(c.orFile("POSTGRES_USER"), "postgres")
-	err := accepts(ctx, "tcp", net.JoinHostPort("127.0.0.1", port), user)
+// checkStandalone checks a standalone server. During the image's init scripts it listens only on the Unix socket, which
+// is healthy but not ready.
+func (c Call) checkStandalone(ctx context.Context, ready bool) (string, error) {
+	port, dir := c.listenAddress()
+	user := cmp.Or(c.envOrFile("POSTGRES_USER"), "postgres")
+	err := pingPostgres(ctx, "tcp", net.JoinHostPort("127.0.0.1", port), user)
 	if err != nil && !ready {
-		if accepts(ctx, "unix", dir+"/.s.PGSQL."+port, user) == nil {
+		if pingPostgres(ctx, "unix", dir+"/.s.PGSQL."+port, user) == nil {
 			err = nil
 		}
 	}
 	return "postgres accepts connections", err
 }
 
-// listens says where a single server listens: by its own word in its pid file, which knows of a port that was set in
-// postgresql.conf, else by the environment.
-func (c Call) listens() (port, dir string) {
+// listenAddress returns where a standalone server listens. postmaster.pid takes precedence over the environment,
+// because it reflects postgresql.conf.
+func (c Call) listenAddress() (port, dir string) {
 	port = cmp.Or(c.Getenv("PGPORT"), "5432")
 	dir = cmp.Or(strings.Split(c.Getenv("PGHOST"), ",")[0], "/var/run/postgresql")
 	if !strings.HasPrefix(dir, "/") {
 		dir = "/var/run/postgresql"
 	}
 	text, err := os.ReadFile(filepath.Join(c.Getenv("PGDATA"), "postmaster.pid"))
-	if lines := strings.Split(string(text), "\n"); err == nil && len(lines) > 4 { // else it is down, or only starting
+	// Otherwise it is down or still starting.
+	if lines := strings.Split(string(text), "\n"); err == nil && len(lines) > 4 {
 		port, dir = cmp.Or(lines[3], port), cmp.Or(lines[4], dir)
 	}
 	return port, dir
@@ -98,9 +99,9 @@ const (
 	messageMax    = 16 << 10
 )
 
-// accepts begins a session as a client would and judges the first answer: a demand for a password is as good as a
-// welcome, and so is every refusal but "not now".
-func accepts(ctx context.Context, network, address, user string) error {
+// pingPostgres works like pg_isready: an authentication request, a login, or any error but cannot_connect_now counts as
+// success.
+func pingPostgres(ctx context.Context, network, address, user string) error {
 	var d net.Dialer
 	conn, err := d.DialContext(ctx, network, address)
 	if err != nil {
@@ -108,7 +109,7 @@ func accepts(ctx context.Context, network, address, user string) error {
 	}
 	defer conn.Close()
 	if t, ok := ctx.Deadline(); ok {
-		_ = conn.SetDeadline(t) // a connection that takes no deadline fails right after
+		_ = conn.SetDeadline(t) // on failure, the next call fails too
 	}
 	server := pgproto3.NewFrontend(conn, conn)
 	server.SetMaxBodyLen(messageMax)
@@ -117,19 +118,19 @@ func accepts(ctx context.Context, network, address, user string) error {
 		Parameters:      map[string]string{"user": user, "database": "postgres", "application_name": "pgquorum health"},
 	})
 	if err := server.Flush(); err != nil {
-		return fmt.Errorf("greet postgres on %s: %w", address, err)
+		return fmt.Errorf("send the startup message to postgres on %s: %w", address, err)
 	}
 	for {
 		answer, err := server.Receive()
 		if err != nil {
-			return fmt.Errorf("hear postgres on %s: %w", address, err)
+			return fmt.Errorf("read from postgres on %s: %w", address, err)
 		}
 		switch m := answer.(type) {
 		case *pgproto3.AuthenticationOk, *pgproto3.ParameterStatus, *pgproto3.BackendKeyData, *pgproto3.NoticeResponse:
-			// Let in without a password. To leave before the server is ready would show in its log.
+			// Trusted. Disconnecting before ReadyForQuery would show in the server's log.
 		case *pgproto3.ReadyForQuery:
 			server.Send(&pgproto3.Terminate{})
-			_ = server.Flush() // politeness only
+			_ = server.Flush() // best effort
 			return nil
 		case pgproto3.AuthenticationResponseMessage:
 			return nil
@@ -139,7 +140,7 @@ func accepts(ctx context.Context, network, address, user string) error {
 			}
 			return nil
 		default:
-			return fmt.Errorf("hear postgres on %s: unexpected message %T", address, m)
+			return fmt.Errorf("read from postgres on %s: unexpected message %T", address, m)
 		}
 	}
 }

@@ -56,7 +56,7 @@ func TestAccepts(t *testing.T) {
 		{"too many clients", frame('E', "SFATAL\x00C53300\x00Msorry\x00\x00"), ""},
 		{"starting", frame('E', "SFATAL\x00VFATAL\x00C57P03\x00Mstarting up\x00\x00"), "does not accept connections yet"},
 		{"starting after auth", frame('R', "\x00\x00\x00\x00") + frame('E', "C57P03\x00\x00"), "does not accept connections yet"},
-		{"not postgres", "HTTP/1.1 400 Bad Request\r\n\r\n", "hear postgres"},
+		{"not postgres", "HTTP/1.1 400 Bad Request\r\n\r\n", "read from postgres"},
 		{"wrong message", frame('I', ""), "unexpected message"},
 	}
 	for _, c := range cases {
@@ -64,7 +64,7 @@ func TestAccepts(t *testing.T) {
 			ln := postgres(t, "tcp", "127.0.0.1:0", c.reply)
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 			defer cancel()
-			err := accepts(ctx, "tcp", ln.Addr().String(), "postgres")
+			err := pingPostgres(ctx, "tcp", ln.Addr().String(), "postgres")
 			if c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
 				t.Fatalf("got %v, want %q", err, c.want)
 			}

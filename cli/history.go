@@ -17,7 +17,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// History lists the changes of the primary.
+// History lists the changes of primary.
 func History(ctx context.Context, c Call) int {
 	if _, code, done := c.parse("history", 0, func(*flag.FlagSet) {}); done {
 		return code
@@ -26,11 +26,11 @@ func History(ctx context.Context, c Call) int {
 	if err != nil {
 		return c.fail(err)
 	}
-	fmt.Fprint(c.Stdout, changes(d.Changes))
+	fmt.Fprint(c.Stdout, renderChanges(d.Changes))
 	return exitOK
 }
 
-// Explain says what happened when the primary changed, the last time or in the epoch that is named.
+// Explain explains the last change of primary, or that of the given epoch.
 func Explain(ctx context.Context, c Call) int {
 	rest, code, done := c.parse("explain [EPOCH]", 1, func(*flag.FlagSet) {})
 	if done {
@@ -44,7 +44,7 @@ func Explain(ctx context.Context, c Call) int {
 	epoch := d.Epoch
 	if len(rest) > 0 {
 		if epoch, err = strconv.ParseUint(rest[0], 10, 64); err != nil {
-			fmt.Fprintf(c.Stderr, "%q is no epoch: pgquorum history lists them\n", rest[0])
+			fmt.Fprintf(c.Stderr, "%q is not an epoch: pgquorum history lists them\n", rest[0])
 			return exitUsage
 		}
 	}
@@ -53,28 +53,28 @@ func Explain(ctx context.Context, c Call) int {
 		return c.fail(fmt.Errorf("nothing is known of epoch %d: pgquorum history lists the others", epoch))
 	}
 	var without []string
-	all, _ := cl.discarded(ctx, d) // who does not answer has his own line in the status
+	all, _ := cl.fetchDiscarded(ctx, d) // the status already shows unreachable nodes
 	for _, x := range all {
 		if x.Epoch == epoch && (x.Transactions > 0 || x.Why != "") {
-			without = append(without, x.sum())
+			without = append(without, x.summary())
 		}
 	}
 	if d.Primary == "" && len(rest) == 0 {
 		fmt.Fprint(c.Stdout, wrap("now       ", "there is no primary: "+doctor.NoPrimary(d))+"\nThe last change of the primary:\n\n")
 	}
-	fmt.Fprint(c.Stdout, explain(d, d.Changes[i], without...))
+	fmt.Fprint(c.Stdout, renderExplanation(d, d.Changes[i], without...))
 	return exitOK
 }
 
-// reasonMin is how many columns a reason has at least. A longer one takes more lines.
+// reasonMin is the minimum width of the reason column. Longer reasons wrap.
 const reasonMin = 24
 
-func changes(list []status.Change) string {
+func renderChanges(list []status.Change) string {
 	rows, reasons := [][]string{{"PRIMARY", "SINCE (UTC)", "OUTAGE", "EPOCH"}}, []string{"WHY"}
 	for _, h := range list {
-		rows, reasons = append(rows, []string{h.Primary, day(h.Served), outage(h), fmt.Sprint(h.Epoch)}), append(reasons, why(h))
+		rows, reasons = append(rows, []string{h.Primary, formatTime(h.Served), outage(h), fmt.Sprint(h.Epoch)}), append(reasons, changeReason(h))
 	}
-	lines := strings.Split(table(rows, widthMax-reasonMin-2), "\n")[:len(rows)]
+	lines := strings.Split(renderTable(rows, widthMax-reasonMin-2), "\n")[:len(rows)]
 	width := 0
 	for _, line := range lines {
 		width = max(width, utf8.RuneCountInString(line))
@@ -86,7 +86,7 @@ func changes(list []status.Change) string {
 	return b.String()
 }
 
-func why(h status.Change) string {
+func changeReason(h status.Change) string {
 	text := cmp.Or(h.Why, none)
 	if h.MayLack {
 		text += "; commits lost?"
@@ -98,56 +98,50 @@ func outage(h status.Change) string {
 	switch {
 	case h.OutageMS != nil:
 		return seconds(*h.OutageMS)
-	case unseen(h):
+	case outageStartUnknown(h):
 		return "unknown"
 	}
 	return none
 }
 
-// unseen reports whether it is not known when an outage began that has ended.
-func unseen(h status.Change) bool { return h.Before != "" && h.Down == "" && h.Served != "" }
-
-// day is a time without its fraction: 2026-12-23 17:05:12.
-func day(at string) string {
-	if at == "" {
-		return none
-	}
-	date, clock, _ := strings.Cut(at, "T")
-	clock, _, _ = strings.Cut(clock, ".")
-	return date + " " + clock
+// outageStartUnknown reports whether an outage has ended whose start is unknown.
+func outageStartUnknown(h status.Change) bool {
+	return h.Before != "" && h.Down == "" && h.Served != ""
 }
 
-// lost says whether commits are missing since a change that clients were told are done (PROTOCOL 5.9.d); empty: it is not known.
-func lost(h status.Change) string {
+// describeLoss describes which acknowledged commits a change may have lost (PROTOCOL 5.9.d), or returns "" if that is
+// unknown.
+func describeLoss(h status.Change) string {
 	switch {
 	case h.MayLack && h.Why == cluster.CauseRecovery.Because(""):
-		return "perhaps commits that only the lost nodes had. If their old volumes are still there, they have them"
+		return "possibly commits that only the lost nodes had. They may still be on those nodes' old volumes"
 	case h.MayLack && h.Why == cluster.CauseUndo.Because(""):
 		return "what was written after the upgrade"
 	case h.MayLack:
-		return "perhaps the last commits, because PGQUORUM_DURABILITY was async, or an operator accepted it (--may-lose-commits): pgquorum discarded"
+		return "possibly the last commits, because PGQUORUM_DURABILITY was async, or an operator passed --may-lose-commits: see pgquorum discarded"
 	case h.Before == "" || h.Why == "":
 		return ""
 	}
 	return "nothing that was acknowledged, unless a client did not wait for a standby (by a lower synchronous_commit, or a cancelled COMMIT)"
 }
 
-// lostInOutage is lost for the whole outage that a change has ended. An earlier primary may have given commits up, and never served.
-func lostInOutage(all []status.Change, h status.Change) string {
+// describeOutageLoss is describeLoss for the whole outage that a change ended. An earlier primary may have lost commits
+// and never served.
+func describeOutageLoss(all []status.Change, h status.Change) string {
 	for _, e := range slices.Backward(all) {
 		switch {
 		case e.Epoch >= h.Epoch:
 		case h.MayLack || e.Served != "":
-			return lost(h)
+			return describeLoss(h)
 		case e.MayLack:
-			return lost(e) + fmt.Sprintf(". That was just before: pgquorum explain %d", e.Epoch)
+			return describeLoss(e) + fmt.Sprintf(". That was just before: pgquorum explain %d", e.Epoch)
 		}
 	}
-	return lost(h)
+	return describeLoss(h)
 }
 
-// explain is one change with all that was decided, and the transactions that it went on without.
-func explain(d status.Doc, h status.Change, without ...string) string {
+// renderExplanation renders one change with its decisions and discarded transactions.
+func renderExplanation(d status.Doc, h status.Change, without ...string) string {
 	var b strings.Builder
 	head := func(key, text string) { b.WriteString(wrap(fmt.Sprintf("%-9s ", key), text)) }
 	head("primary", h.Primary+", in epoch "+fmt.Sprint(h.Epoch))
@@ -157,15 +151,15 @@ func explain(d status.Doc, h status.Change, without ...string) string {
 	head("why", cmp.Or(h.Why, none))
 	switch {
 	case h.OutageMS != nil:
-		head("outage", fmt.Sprintf("%s: nobody served from %s until %s (UTC, by the clocks of the nodes)", seconds(*h.OutageMS), day(h.Down), day(h.Served)))
-	case unseen(h):
-		head("outage", "until "+day(h.Served)+" (UTC). It began before the nodes that ended it were started, so its length is not known")
+		head("outage", fmt.Sprintf("%s: no primary from %s until %s (UTC, by the nodes' clocks)", seconds(*h.OutageMS), formatTime(h.Down), formatTime(h.Served)))
+	case outageStartUnknown(h):
+		head("outage", "until "+formatTime(h.Served)+" (UTC). It began before the current nodes started, so its length is unknown")
 	case h.Down != "" && h.Epoch == d.Epoch && d.Phase != string(cluster.PhaseElecting):
-		head("outage", "since "+day(h.Down)+" (UTC): "+h.Primary+" is being promoted")
+		head("outage", "since "+formatTime(h.Down)+" (UTC): "+h.Primary+" is being promoted")
 	case h.Down != "":
-		head("outage", "since "+day(h.Down)+" (UTC): this primary did not get to serve")
+		head("outage", "since "+formatTime(h.Down)+" (UTC): this primary never accepted clients")
 	}
-	if text := lostInOutage(d.Changes, h); text != "" {
+	if text := describeOutageLoss(d.Changes, h); text != "" {
 		head("lost", text)
 	}
 	if len(without) > 0 {
@@ -195,7 +189,7 @@ func explain(d status.Doc, h status.Change, without ...string) string {
 		}
 	}
 	if !known {
-		b.WriteString("The steps are forgotten: only those of the last changes are kept.\n")
+		b.WriteString("The steps are no longer available: only those of recent changes are kept.\n")
 	}
 	return b.String()
 }

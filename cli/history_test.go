@@ -12,7 +12,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestHistory: an operator who comes in the morning sees when the primary changed, for how long nobody served, and why.
+// TestHistory: the history shows when the primary changed, how long the outage was, and why.
 func TestHistory(t *testing.T) {
 	ms := int64(345)
 	doc := status.Doc{
@@ -43,10 +43,10 @@ pg3      2026-12-23 03:05:12  0.34 s  3      pg1's container died; commits lost?
 		{Explain, nil, exitOK, `primary   pg3, in epoch 3
 before    pg2
 why       pg1's container died
-outage    0.34 s: nobody served from 2026-12-23 03:05:12 until 2026-12-23
-          03:05:12 (UTC, by the clocks of the nodes)
-lost      perhaps the last commits, because PGQUORUM_DURABILITY was async, or an
-          operator accepted it (--may-lose-commits): pgquorum discarded
+outage    0.34 s: no primary from 2026-12-23 03:05:12 until 2026-12-23 03:05:12
+          (UTC, by the nodes' clocks)
+lost      possibly the last commits, because PGQUORUM_DURABILITY was async, or
+          an operator passed --may-lose-commits: see pgquorum discarded
 
 03:05:12.012 begin election: evidence: pg1 [F310]
 03:05:12.100 elect: pg3 leads epoch 3 [F250]
@@ -58,11 +58,11 @@ lost      perhaps the last commits, because PGQUORUM_DURABILITY was async, or an
 		{Explain, []string{"2"}, exitOK, `primary   pg2, in epoch 2
 before    pg1
 why       pg1 was running, but did not answer its clients
-outage    since 2026-12-23 03:05:11 (UTC): this primary did not get to serve
+outage    since 2026-12-23 03:05:11 (UTC): this primary never accepted clients
 lost      nothing that was acknowledged, unless a client did not wait for a
           standby (by a lower synchronous_commit, or a cancelled COMMIT)
 
-The steps are forgotten: only those of the last changes are kept.
+The steps are no longer available: only those of recent changes are kept.
 `},
 		{Explain, []string{"7"}, exitFailure, "pgquorum: nothing is known of epoch 7: pgquorum history lists the others\n"},
 	} {
@@ -82,7 +82,7 @@ func TestExplainWhat(t *testing.T) {
 	}
 }
 
-// TestExplainNow: while nobody serves, the present outage comes first, and a primary that is on its way is called so.
+// TestExplainNow: without a primary, the current outage comes first, and a promotion in progress is shown as such.
 func TestExplainNow(t *testing.T) {
 	change := status.Change{Epoch: 4, Primary: "pg2", Before: "pg1", Why: cluster.CauseRecovery.Because(""), Down: "2026-12-23T03:05:11.000Z", MayLack: true}
 	doc := status.Doc{Epoch: 4, Phase: "promoting", Lacking: "2 of 3 nodes are needed; start pg1 or pg3", Changes: []status.Change{change}}
@@ -95,10 +95,10 @@ primary   pg2, in epoch 4
 before    pg1
 why       an operator recovered the cluster
 outage    since 2026-12-23 03:05:11 (UTC): pg2 is being promoted
-lost      perhaps commits that only the lost nodes had. If their old volumes are
-          still there, they have them
+lost      possibly commits that only the lost nodes had. They may still be on
+          those nodes' old volumes
 
-The steps are forgotten: only those of the last changes are kept.
+The steps are no longer available: only those of recent changes are kept.
 ` {
 		t.Errorf("code %d:\n%s", code, out)
 	}
@@ -107,8 +107,8 @@ The steps are forgotten: only those of the last changes are kept.
 // TestLossOfAPrimaryThatNeverServed: the node was slow to start after a recovery, so another election followed.
 func TestLossOfAPrimaryThatNeverServed(t *testing.T) {
 	last := status.Change{Epoch: 5, Before: "pg2", Why: "it was slow"}
-	for served, want := range map[string]string{"": "perhaps", "2026-12-23T03:05:11.000Z": "nothing"} {
-		if got := lostInOutage([]status.Change{{Epoch: 4, MayLack: true, Served: served}, last}, last); !strings.HasPrefix(got, want) {
+	for served, want := range map[string]string{"": "possibly", "2026-12-23T03:05:11.000Z": "nothing"} {
+		if got := describeOutageLoss([]status.Change{{Epoch: 4, MayLack: true, Served: served}, last}, last); !strings.HasPrefix(got, want) {
 			t.Errorf("served %q: %s", served, got)
 		}
 	}

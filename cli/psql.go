@@ -19,25 +19,25 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
-// Psql becomes the image's psql, connected to the primary. All arguments are psql's.
+// Psql executes the image's psql, connected to the primary. All arguments are passed on.
 func Psql(ctx context.Context, c Call) int {
 	cl := c.client()
 	d, err := cl.status(ctx)
 	var to []string
 	switch {
-	case errors.Is(err, errGateway): // its own port leads to the primary
+	case errors.Is(err, errGateway): // its own port routes to the primary
 		to = []string{"PGHOST=localhost", "PGPORT=5432"}
-	case err != nil && cl.single:
-		to = c.socket()
+	case err != nil && cl.standalone:
+		to = c.socketEnv()
 	case err != nil:
 		return c.fail(err)
 	case d.Primary == "":
 		fmt.Fprintf(c.Stderr, "pgquorum: there is no primary: %s\n", doctor.NoPrimary(d))
 		return exitNoPrimary
 	case d.Primary == d.Node:
-		to = c.socket()
+		to = c.socketEnv()
 	default:
-		if to = address(d); to == nil {
+		if to = primaryEnv(d); to == nil {
 			return c.fail(fmt.Errorf("the address of %s is not known yet: try again", d.Primary))
 		}
 	}
@@ -45,14 +45,14 @@ func Psql(ctx context.Context, c Call) int {
 	if err != nil {
 		return c.fail(errors.New("there is no psql in this image: use a node with data"))
 	}
-	if err := leaveRoot(); err != nil {
-		return c.fail(fmt.Errorf("give up root: %w", err))
+	if err := dropRoot(); err != nil {
+		return c.fail(fmt.Errorf("drop root privileges: %w", err))
 	}
-	return c.fail(fmt.Errorf("run psql: %w", syscall.Exec(path, append([]string{"psql"}, c.Args...), c.login(to))))
+	return c.fail(fmt.Errorf("run psql: %w", syscall.Exec(path, append([]string{"psql"}, c.Args...), c.psqlEnv(to))))
 }
 
-// address is that of the primary's Postgres, for libpq.
-func address(d status.Doc) []string {
+// primaryEnv returns the libpq variables for the primary's address.
+func primaryEnv(d status.Doc) []string {
 	for _, m := range d.Members {
 		if m.Role == status.RolePrimary && m.Host != "" && m.Port != 0 {
 			return []string{"PGHOST=" + m.Host, "PGPORT=" + strconv.Itoa(m.Port)}
@@ -61,14 +61,14 @@ func address(d status.Doc) []string {
 	return nil
 }
 
-func (c Call) socket() []string {
-	port, dir := c.listens()
+func (c Call) socketEnv() []string {
+	port, dir := c.listenAddress()
 	return []string{"PGHOST=" + dir, "PGPORT=" + port}
 }
 
-// login is the environment of psql. Whoever sets PGUSER or PGDATABASE himself keeps them. Without HOME, psql takes that of the user
-// that it runs as.
-func (c Call) login(to []string) []string {
+// psqlEnv returns psql's environment. PGUSER and PGDATABASE are kept if set. HOME is removed, so that psql uses that of
+// its own user.
+func (c Call) psqlEnv(to []string) []string {
 	env := slices.DeleteFunc(slices.Clone(c.Env), func(kv string) bool {
 		name, _, _ := strings.Cut(kv, "=")
 		return slices.Contains([]string{"HOME", "PGHOST", "PGPORT", "PGHOSTADDR", "PGSERVICE"}, name)
@@ -76,18 +76,18 @@ func (c Call) login(to []string) []string {
 	if len(to) > 0 && strings.HasPrefix(to[0], "PGHOST=/") {
 		env = libpq.ForSocket(env)
 	}
-	user := cmp.Or(c.Getenv("PGUSER"), c.orFile("POSTGRES_USER"), "postgres")
-	return append(env, append(to, "PGUSER="+user, "PGDATABASE="+cmp.Or(c.Getenv("PGDATABASE"), c.orFile("POSTGRES_DB"), user))...)
+	user := cmp.Or(c.Getenv("PGUSER"), c.envOrFile("POSTGRES_USER"), "postgres")
+	return append(env, append(to, "PGUSER="+user, "PGDATABASE="+cmp.Or(c.Getenv("PGDATABASE"), c.envOrFile("POSTGRES_DB"), user))...)
 }
 
-// orFile is a setting of the image, which may stand in the file that NAME_FILE names. If that cannot be read, it is empty.
-func (c Call) orFile(name string) string {
+// envOrFile returns a variable, or the content of the file that NAME_FILE names. An unreadable file counts as empty.
+func (c Call) envOrFile(name string) string {
 	text, _ := os.ReadFile(c.Getenv(name + "_FILE"))
 	return cmp.Or(c.Getenv(name), strings.TrimSpace(string(text)))
 }
 
-// leaveRoot makes the user for whom this process acts its only one. Otherwise psql could become root again.
-func leaveRoot() error {
+// dropRoot sets the real and saved IDs to the effective ones, so that psql cannot regain root.
+func dropRoot() error {
 	uid, gid := os.Geteuid(), os.Getegid()
 	return errors.Join(syscall.Setresgid(gid, gid, gid), syscall.Setresuid(uid, uid, uid))
 }

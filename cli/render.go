@@ -9,19 +9,12 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/pgquorum/pgquorum/api/status"
 	"github.com/pgquorum/pgquorum/cli/doctor"
 )
 
-const (
-	widthMax = 80
-	nameMin  = 4
-	none     = "-"
-)
-
-// Render is the status as text for people, at most 80 columns wide.
+// Render formats the status as text, at most 80 columns wide.
 func Render(d status.Doc) string {
 	var b strings.Builder
 	head := func(key, text string) {
@@ -29,38 +22,38 @@ func Render(d status.Doc) string {
 			b.WriteString(wrap(fmt.Sprintf("%-9s ", key), text))
 		}
 	}
-	making := d.Forming != "" && d.Cluster != "" // there are no data to tell of
-	if making {
+	bootstrapping := d.Forming != "" && d.Cluster != "" // there is no data to report on yet
+	if bootstrapping {
 		b.WriteString(wrap("", sentence(d.Forming)))
 	} else {
-		head(primary(d))
+		head(primaryLine(d))
 	}
 	for _, a := range doctor.Alarms(d) {
 		head(a.Name, a.Text)
 	}
-	if d.Cluster != "" && !making {
+	if d.Cluster != "" && !bootstrapping {
 		head("cluster", fmt.Sprintf("%s, epoch %d, timeline %d, %s", d.Cluster, d.Epoch, d.Timeline, d.Phase))
-		head("leader", fmt.Sprintf("%s (of raft: it decides); seen from %s", cmp.Or(d.Leader, "none known"), d.Node))
+		head("leader", fmt.Sprintf("%s (raft leader); seen from %s", cmp.Or(d.Leader, "none known"), d.Node))
 		if w := d.Waits; w != nil {
 			head("commits", fmt.Sprintf("WAIT for %d s now: %s", w.MS/1000, w.Why))
-			head("needed", commits(d))
+			head("needed", describeCommits(d))
 		} else {
-			head("commits", commits(d))
+			head("commits", describeCommits(d))
 		}
-		head("redundant", redundant(d))
+		head("redundant", describeRedundancy(d))
 		if d.Backups != nil {
-			head("backups", backups(*d.Backups))
+			head("backups", describeBackups(*d.Backups))
 		}
 	} else {
 		head("node", d.Node)
 	}
-	head("version", versions(d))
-	if text := majors(d.Members); text != "" && d.Upgrade == "" {
+	head("version", describeVersions(d))
+	if text := describeMajorVersions(d.Members); text != "" && d.Upgrade == "" {
 		head("postgres", text)
 	}
 	head("upgrade", d.Upgrade)
 	head("update", d.Update)
-	b.WriteString("\n" + table(memberRows(d.Members), widthMax) + gateways(d.Gateways))
+	b.WriteString("\n" + renderTable(memberRows(d.Members), widthMax) + renderGateways(d.Gateways))
 	notes := strings.Builder{}
 	for _, m := range d.Members {
 		for _, text := range notesOn(m) {
@@ -81,8 +74,8 @@ func Render(d status.Doc) string {
 	return b.String()
 }
 
-// primary is the first line of the status: who it is, or why there is none.
-func primary(d status.Doc) (key, text string) {
+// primaryLine returns the first line of the status: the primary, or why there is none.
+func primaryLine(d status.Doc) (key, text string) {
 	chosen := slices.IndexFunc(d.Members, func(m status.Member) bool { return m.Role == status.RolePrimary })
 	switch {
 	case d.Primary != "":
@@ -96,25 +89,25 @@ func primary(d status.Doc) (key, text string) {
 	case d.Lacking != "":
 		return "primary", "none: " + d.Lacking
 	case d.Phase == status.PhaseForming:
-		return "primary", "not known here: this node waits to be let into the cluster. Ask another node for the status"
+		return "primary", "unknown: this node is waiting to join the cluster. Run pgquorum status on another node"
 	case chosen >= 0:
 		return "primary", "none: " + d.Members[chosen].Name + " was chosen, and does not accept clients now"
 	}
 	return "primary", "none, " + d.Phase
 }
 
-// backups says what could be restored, and how sure that is.
-func backups(b status.Backups) string {
+// describeBackups describes the recovery window, and when it was last tested.
+func describeBackups(b status.Backups) string {
 	at := func(clock string) string { return strings.Replace(clock[:min(16, len(clock))], "T", " ", 1) }
-	text := "none is known yet: the first one is not complete, or the bucket has not been read since the start"
+	text := "none known yet: the first is not complete, or the bucket has not been read since the start"
 	if b.Last == "" && b.Lacking != "" {
 		return b.Lacking
 	}
 	if b.Last != "" {
-		text = fmt.Sprintf("of any moment since %s UTC, %d s behind; newest base backup %s by %s, %d MB", at(b.Since), b.BehindS, at(b.Last), b.By, b.Bytes>>20)
+		text = fmt.Sprintf("restorable to any time since %s UTC, %d s behind; newest base backup %s by %s, %d MB", at(b.Since), b.BehindS, at(b.Last), b.By, b.Bytes>>20)
 	}
 	if b.Tried != "" {
-		text += fmt.Sprintf("; restored as a trial on %s, in %d s", at(b.Tried), b.TriedS)
+		text += fmt.Sprintf("; restore test passed on %s, in %d s", at(b.Tried), b.TriedS)
 	}
 	if b.Doing != "" {
 		text += "; now " + b.Doing
@@ -125,7 +118,7 @@ func backups(b status.Backups) string {
 	return text
 }
 
-// notesOn are the sentences about one member.
+// notesOn returns the notes about one member.
 func notesOn(m status.Member) (all []string) {
 	if m.Said != "" {
 		all = append(all, m.Said)
@@ -136,7 +129,7 @@ func notesOn(m status.Member) (all []string) {
 	}
 	all = append(all, m.Advice...)
 	if k := m.WALKept; k != nil {
-		all = append(all, kept(*k))
+		all = append(all, describeRetainedWAL(*k))
 	}
 	return all
 }
@@ -144,7 +137,7 @@ func notesOn(m status.Member) (all []string) {
 // differences lists each difference once, with all nodes that have it.
 func differences(members []status.Member) string {
 	var b strings.Builder
-	said := map[string]bool{}
+	seen := map[string]bool{}
 	for _, m := range members {
 		for _, text := range m.Differs {
 			var names []string
@@ -153,36 +146,36 @@ func differences(members []status.Member) string {
 					names = append(names, o.Name)
 				}
 			}
-			if !said[text] {
+			if !seen[text] {
 				b.WriteString(wrap(strings.Join(names, ", ")+": ", text))
 			}
-			said[text] = true
+			seen[text] = true
 		}
 	}
 	return b.String()
 }
 
-// kept says how much WAL is kept for a node that is away, or what happens to the node without it.
-func kept(k status.Kept) string {
+// describeRetainedWAL describes the WAL retained for an absent node, or the consequence of having none.
+func describeRetainedWAL(k status.Kept) string {
 	switch {
 	case k.Gone:
-		return "no WAL is kept for it: if what it needs is gone, it is cloned when it comes back"
+		return "no WAL is retained for it: if the WAL it needs is gone, it is cloned when it returns"
 	case k.Most == 0:
-		return size(k.Bytes) + " of WAL are kept for it"
+		return formatSize(k.Bytes) + " of WAL retained for it"
 	}
-	return fmt.Sprintf("%s of WAL are kept for it, at most %s", size(k.Bytes), size(k.Most))
+	return fmt.Sprintf("%s of WAL retained for it, at most %s", formatSize(k.Bytes), formatSize(k.Most))
 }
 
-// commits says on which nodes an acknowledged commit is.
-func commits(d status.Doc) string {
-	text := promise(d.Durability, d)
+// describeCommits describes which nodes hold an acknowledged commit.
+func describeCommits(d status.Doc) string {
+	text := describeDurability(d.Durability, d)
 	if p := d.Durability.Pending; p != nil {
-		text += "; changing: " + promise(*p, d)
+		text += "; changing: " + describeDurability(*p, d)
 	}
 	return text
 }
 
-func promise(u status.Durability, d status.Doc) string {
+func describeDurability(u status.Durability, d status.Doc) string {
 	var others []string
 	for _, n := range u.Set {
 		if !isPrimary(d, n) {
@@ -208,8 +201,8 @@ func isPrimary(d status.Doc, name string) bool {
 	})
 }
 
-// versions says which version runs on which node, or only the version when it is the same everywhere.
-func versions(d status.Doc) string {
+// describeVersions lists the version on each node, or just the version if all agree.
+func describeVersions(d status.Doc) string {
 	where := map[string][]string{}
 	for _, m := range d.Members {
 		where[cmp.Or(m.Version, "unknown")] = append(where[cmp.Or(m.Version, "unknown")], m.Name)
@@ -224,8 +217,8 @@ func versions(d status.Doc) string {
 	return strings.Join(parts, "; ")
 }
 
-// majors says that images are newer than the data; empty: they are not.
-func majors(members []status.Member) string {
+// describeMajorVersions reports images with a newer major version than the data, or returns "".
+func describeMajorVersions(members []status.Member) string {
 	data, images := 0, map[int][]string{}
 	for _, m := range members {
 		if m.Data != 0 {
@@ -246,10 +239,10 @@ func majors(members []status.Member) string {
 	if len(images) > 1 {
 		return text
 	}
-	return text + ": `pgquorum upgrade` first tries it on a copy"
+	return text + ": `pgquorum upgrade` does a dry run on a copy first"
 }
 
-func redundant(d status.Doc) string {
+func describeRedundancy(d status.Doc) string {
 	if d.Redundant {
 		return "yes"
 	}
@@ -262,7 +255,7 @@ func redundant(d status.Doc) string {
 			voters++
 		}
 		if m.Role == status.RoleWitness && !m.Linked {
-			return "no, the witness " + m.Name + " is not there"
+			return "no, the witness " + m.Name + " is unreachable"
 		}
 		if m.Role != status.RolePrimary && m.Role != status.RoleWitness {
 			data++
@@ -280,37 +273,6 @@ func redundant(d status.Doc) string {
 	return fmt.Sprintf("no, %d of %d standbys stream", streaming, data)
 }
 
-// table puts two blanks between the columns. If that is too wide it puts one, and then it cuts the names short.
-func table(rows [][]string, most int) string {
-	columns := len(rows[0])
-	widths, sum := make([]int, columns), 0
-	for i := range columns {
-		for _, r := range rows {
-			widths[i] = max(widths[i], utf8.RuneCountInString(r[i]))
-		}
-		sum += widths[i]
-	}
-	gap := "  "
-	if sum+2*(columns-1) > most {
-		gap = " "
-	}
-	if over := sum + len(gap)*(columns-1) - most; over > 0 {
-		widths[0] = max(nameMin, widths[0]-over)
-	}
-	var b strings.Builder
-	for _, r := range rows {
-		line := ""
-		for i, cell := range r {
-			if i == 0 {
-				cell = cut(cell, widths[0])
-			}
-			line += cell + strings.Repeat(" ", max(0, widths[i]-utf8.RuneCountInString(cell))) + gap
-		}
-		b.WriteString(strings.TrimRight(line, " ") + "\n")
-	}
-	return b.String()
-}
-
 func memberRows(list []status.Member) [][]string {
 	rows := [][]string{{"NAME", "ROLE", "STATE", "TL", "LSN", "LAG", "SYNC", "LEASE", "EPOCH"}}
 	for _, m := range list {
@@ -325,7 +287,7 @@ func row(m status.Member) []string {
 		r[3] = strconv.FormatUint(uint64(m.Timeline), 10)
 	}
 	if m.LagBytes != nil {
-		r[5] = size(*m.LagBytes)
+		r[5] = formatSize(*m.LagBytes)
 	}
 	switch {
 	case m.Role == status.RolePrimary || m.Role == status.RoleWitness:
@@ -340,58 +302,4 @@ func row(m status.Member) []string {
 		r[8] = strconv.FormatUint(m.Epoch, 10)
 	}
 	return r
-}
-
-// size is at most 7 characters.
-func size(n uint64) string {
-	units := []string{"B", "kB", "MB", "GB", "TB", "PB", "EB"}
-	i := 0
-	f := float64(n)
-	for f >= 1000 && i < len(units)-1 {
-		f, i = f/1024, i+1
-	}
-	if i == 0 || f >= 10 {
-		return fmt.Sprintf("%.0f %s", f, units[i])
-	}
-	return fmt.Sprintf("%.1f %s", f, units[i])
-}
-
-func cut(s string, width int) string {
-	if utf8.RuneCountInString(s) <= width {
-		return s
-	}
-	return string([]rune(s)[:width-1]) + "~"
-}
-
-// wrap breaks text at blanks, and indents all lines after the first to the width of the label. A word that is too long for a line is
-// broken. A command in a line of its own at the end stays whole, so that it can be copied.
-func wrap(label, text string) string {
-	text, command, found := strings.Cut(text, "\ndocker ")
-	if found {
-		command = "  docker " + command + "\n"
-	}
-	indent := utf8.RuneCountInString(label)
-	if indent > widthMax-reasonMin {
-		label, indent = cut(label, widthMax/2), widthMax/2
-	}
-	room := widthMax - indent
-	var lines []string
-	line := ""
-	for _, word := range strings.Fields(text) {
-		for utf8.RuneCountInString(word) > room {
-			if line != "" {
-				lines, line = append(lines, line), ""
-			}
-			r := []rune(word)
-			lines, word = append(lines, string(r[:room])), string(r[room:])
-		}
-		if line != "" && utf8.RuneCountInString(line)+1+utf8.RuneCountInString(word) > room {
-			lines, line = append(lines, line), ""
-		}
-		line = strings.TrimPrefix(line+" "+word, " ")
-	}
-	if line != "" || len(lines) == 0 {
-		lines = append(lines, line)
-	}
-	return label + strings.Join(lines, "\n"+strings.Repeat(" ", indent)) + "\n" + command
 }

@@ -15,16 +15,15 @@ import (
 	"github.com/pgquorum/pgquorum/cli/doctor"
 )
 
-// explained is how many changes of the primary a report tells step by step.
-const explained = 3
+// explainedChanges is how many changes of primary a report explains in detail.
+const explainedChanges = 3
 
-// Report prints what helps to understand a problem, as one text. It holds nothing secret: each part names what it shows, and leaves out
-// all else.
+// Report prints the diagnostics for a bug report. It contains no secrets: each section includes only what it names.
 func Report(ctx context.Context, c Call) int {
 	if _, code, done := c.parse("report", 0, func(*flag.FlagSet) {}); done {
 		return code
 	}
-	c.quiet = true
+	c.redact = true
 	part := func(title string, lines ...string) {
 		text := strings.TrimRight(strings.Join(lines, "\n"), "\n")
 		fmt.Fprintf(c.Stdout, "\n== %s\n\n%s\n", title, text)
@@ -32,8 +31,8 @@ func Report(ctx context.Context, c Call) int {
 	fmt.Fprintf(c.Stdout, "A report of pgquorum, %s.\nIt has no passwords or keys. It names hosts, databases and extensions: read it before you publish it.\n",
 		time.Now().UTC().Format("2006-01-02 15:04:05 UTC"))
 	part("versions", "pgquorum "+c.Version, "postgres "+strings.TrimSpace(c.Getenv("PG_MAJOR")+" "+c.Getenv("PG_VERSION")), runtime.GOOS+"/"+runtime.GOARCH)
-	x := c.examine(ctx)
-	part("doctor", findings(x.checks))
+	x := c.diagnose(ctx)
+	part("doctor", renderChecks(x.checks))
 	d := x.status
 	if x.err != nil {
 		part("status", x.err.Error())
@@ -42,9 +41,9 @@ func Report(ctx context.Context, c Call) int {
 			d.Members[i].Said = "" // the output of a user's script
 		}
 		part("status", Render(d))
-		part("history", changes(d.Changes))
-		for _, h := range d.Changes[max(0, len(d.Changes)-explained):] {
-			part(fmt.Sprintf("explain %d", h.Epoch), explain(d, h))
+		part("history", renderChanges(d.Changes))
+		for _, h := range d.Changes[max(0, len(d.Changes)-explainedChanges):] {
+			part(fmt.Sprintf("explain %d", h.Epoch), renderExplanation(d, h))
 		}
 	}
 	same := map[string][]string{} // nodes by their settings

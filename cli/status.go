@@ -22,15 +22,14 @@ import (
 
 const watchEvery = time.Second
 
-// Status prints the cluster as this node sees it: a table, or the document itself. Its exit code is 2 when there is
-// no primary.
+// Status prints the cluster as this node sees it, as text or JSON. It exits with 2 if there is no primary.
 func Status(ctx context.Context, c Call) int {
 	var asJSON, watch bool
 	var every time.Duration
 	_, code, done := c.parse("status", 0, func(f *flag.FlagSet) {
-		f.BoolVar(&asJSON, "json", false, "print the document; its fields stay as they are")
-		f.BoolVar(&watch, "watch", false, "again and again, until interrupted")
-		f.DurationVar(&every, "every", watchEvery, "how often --watch prints")
+		f.BoolVar(&asJSON, "json", false, "print the status as JSON, with stable fields")
+		f.BoolVar(&watch, "watch", false, "repeat until interrupted")
+		f.DurationVar(&every, "every", watchEvery, "interval for --watch")
 	})
 	if done {
 		return code
@@ -61,8 +60,8 @@ func (c Call) show(ctx context.Context, cl *client, asJSON bool) int {
 	return exitOK
 }
 
-// watch shows the status again and again until it is interrupted. A terminal shows it in place; anything else gets one after the other,
-// each under its time.
+// watch repeats the status until interrupted. A terminal is redrawn in place; other outputs get each status under a
+// timestamp.
 func (c Call) watch(ctx context.Context, cl *client, every time.Duration, asJSON bool) int {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -85,7 +84,7 @@ func (c Call) watch(ctx context.Context, cl *client, every time.Duration, asJSON
 				text, above = redraw(text+"Ctrl-C ends this.", above, rows, columns)
 			}
 		}
-		if _, err := io.WriteString(c.Stdout, text); err != nil { // who reads has gone
+		if _, err := io.WriteString(c.Stdout, text); err != nil { // the reader is gone
 			return code
 		}
 		if ended {
@@ -98,8 +97,8 @@ func (c Call) watch(ctx context.Context, cl *client, every time.Duration, asJSON
 	}
 }
 
-// redraw is text that covers the last one, which had some lines above the cursor, without a flicker. What does not fit into the window is
-// cut off, because a terminal would scroll.
+// redraw returns output that overwrites the previous one without flicker; above is its number of lines above the
+// cursor. It is cropped to the window, to avoid scrolling.
 func redraw(text string, above, rows, columns int) (drawn string, lines int) {
 	all := strings.Split(text, "\n")
 	if rows > 1 && len(all) > rows {
@@ -124,7 +123,7 @@ func writeJSON(w io.Writer, d status.Doc) error {
 	return e.Encode(d)
 }
 
-// terminal is the size of a terminal; zero: it does not say.
+// terminal returns the size of a terminal, which may be zero if unknown.
 func terminal(w io.Writer) (rows, columns int, ok bool) {
 	f, ok := w.(*os.File)
 	if !ok {

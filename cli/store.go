@@ -18,19 +18,19 @@ import (
 	"github.com/pgquorum/pgquorum/store"
 )
 
-// Store is the command for an operation on the store; nil: there is none.
+// Store returns the command for a store operation, or nil.
 func Store(o cluster.Operation) func(context.Context, Call) int {
 	return map[cluster.Op]func(context.Context, Call) int{
 		"store put": storePut, "store get": storeGet, "store delete": storeDelete, "store list": storeList, "store watch": storeWatch,
 	}[o.Op]
 }
 
-// storePut keeps a value under a key.
+// storePut stores a value under a key.
 func storePut(ctx context.Context, c Call) int {
 	q, absent, ttl := url.Values{}, false, time.Duration(0)
-	rest, code, done := c.need("store put KEY VALUE", 2, func(fs *flag.FlagSet) {
+	rest, code, done := c.parseRequired("store put KEY VALUE", 2, func(fs *flag.FlagSet) {
 		fs.BoolVar(&absent, "if-absent", false, "only if there is no such key")
-		fs.Func("if-version", "only if the key has this version", set(q, "if_version"))
+		fs.Func("if-version", "only if the key has this version", setParameter(q, "if_version"))
 		fs.DurationVar(&ttl, "ttl", 0, "delete the key after this time; 0: never")
 	})
 	if done {
@@ -58,8 +58,8 @@ func storePut(ctx context.Context, c Call) int {
 // storeDelete deletes a key.
 func storeDelete(ctx context.Context, c Call) int {
 	q := url.Values{}
-	rest, code, done := c.need("store delete KEY", 1, func(fs *flag.FlagSet) {
-		fs.Func("if-version", "only if the key has this version", set(q, "if_version"))
+	rest, code, done := c.parseRequired("store delete KEY", 1, func(fs *flag.FlagSet) {
+		fs.Func("if-version", "only if the key has this version", setParameter(q, "if_version"))
 	})
 	if done {
 		return code
@@ -86,15 +86,15 @@ func storeList(ctx context.Context, c Call) int {
 	var all []store.Entry
 	code := c.readStore(ctx, "store list PREFIX", "prefix", &all)
 	for _, e := range all {
-		c.entry(e)
+		c.printEntry(e)
 	}
 	return code
 }
 
 func (c Call) readStore(ctx context.Context, usage, name string, out any) int {
 	q, newest := url.Values{}, false
-	rest, code, done := c.need(usage, 1, func(fs *flag.FlagSet) {
-		fs.BoolVar(&newest, "linearizable", false, "ask the cluster for what is true now; else this node says what it knows")
+	rest, code, done := c.parseRequired(usage, 1, func(fs *flag.FlagSet) {
+		fs.BoolVar(&newest, "linearizable", false, "read the cluster's current state, not this node's possibly stale copy")
 	})
 	if done {
 		return code
@@ -111,7 +111,7 @@ func (c Call) readStore(ctx context.Context, usage, name string, out any) int {
 
 // storeWatch lists keys, and then each one that changes.
 func storeWatch(ctx context.Context, c Call) int {
-	rest, code, done := c.need("store watch PREFIX", 1, func(*flag.FlagSet) {})
+	rest, code, done := c.parseRequired("store watch PREFIX", 1, func(*flag.FlagSet) {})
 	if done {
 		return code
 	}
@@ -123,7 +123,7 @@ func storeWatch(ctx context.Context, c Call) int {
 	client := c.client()
 	res, err := client.http.Do(req)
 	if err != nil {
-		return c.fail(client.explain(err))
+		return c.fail(client.describeError(err))
 	}
 	defer res.Body.Close()
 	for in := json.NewDecoder(res.Body); ; {
@@ -134,16 +134,18 @@ func storeWatch(ctx context.Context, c Call) int {
 		case errors.Is(err, io.EOF):
 			return c.fail(errors.New("the node has stopped"))
 		case err != nil:
-			return c.fail(client.explain(err))
+			return c.fail(client.describeError(err))
 		}
-		c.entry(e)
+		c.printEntry(e)
 	}
 }
 
-func (c Call) entry(e store.Entry) { fmt.Fprintf(c.Stdout, "%d\t%s\t%s\n", e.Version, e.Key, e.Value) }
+func (c Call) printEntry(e store.Entry) {
+	fmt.Fprintf(c.Stdout, "%d\t%s\t%s\n", e.Version, e.Key, e.Value)
+}
 
-// need is parse for a command that needs all of its words.
-func (c Call) need(usage string, all int, define func(*flag.FlagSet)) (rest []string, code int, done bool) {
+// parseRequired is parse for a command whose positional arguments are all required.
+func (c Call) parseRequired(usage string, all int, define func(*flag.FlagSet)) (rest []string, code int, done bool) {
 	rest, code, done = c.parse(usage, all, define)
 	if !done && len(rest) < all {
 		fmt.Fprintf(c.Stderr, "usage: pgquorum %s\n", usage)
@@ -152,12 +154,12 @@ func (c Call) need(usage string, all int, define func(*flag.FlagSet)) (rest []st
 	return rest, code, done
 }
 
-func set(q url.Values, name string) func(string) error {
+func setParameter(q url.Values, name string) func(string) error {
 	return func(v string) error { q.Set(name, v); return nil }
 }
 
-// store asks the node and decodes what it has found or done.
+// store sends a store request, and decodes the result.
 func (c Call) store(ctx context.Context, method string, q url.Values, in, out any) error {
-	_, err := c.client().answer(ctx, method, status.PathStore+"?"+q.Encode(), in, out)
+	_, err := c.client().call(ctx, method, status.PathStore+"?"+q.Encode(), in, out)
 	return err
 }

@@ -39,7 +39,8 @@ func terminalOf(t *testing.T, rows, columns uint16) (screen, program *os.File) {
 	return screen, program
 }
 
-// TestWatchTerminal: on a terminal each status covers the last one, also when the node is away for a moment, and Ctrl-C is no failure.
+// TestWatchTerminal: on a terminal each status covers the last one, also when the node is away for a moment, and Ctrl-C
+// is no failure.
 func TestWatchTerminal(t *testing.T) {
 	screen, program := terminalOf(t, 8, 40)
 	asked := 0
@@ -74,20 +75,20 @@ func TestWatchTerminal(t *testing.T) {
 func TestWatchPipe(t *testing.T) {
 	env := node(t, answer(http.StatusOK, docs()["healthy"]))
 	c, _ := call(env, "--watch", "--every", "100ms")
-	out := &closing{}
+	out := &closingWriter{}
 	c.Stdout = out
 	if code := Status(t.Context(), c); code != exitOK || strings.Contains(out.text.String(), "\x1b") || strings.Count(out.text.String(), " UTC\nprimary   pg1\n") != 2 {
 		t.Errorf("code %d:\n%s", code, &out.text)
 	}
 }
 
-// closing is a reader that goes away after two writes.
-type closing struct {
+// closingWriter is a reader that goes away after two writes.
+type closingWriter struct {
 	text   bytes.Buffer
 	writes int
 }
 
-func (c *closing) Write(p []byte) (int, error) {
+func (c *closingWriter) Write(p []byte) (int, error) {
 	if c.writes++; c.writes > 2 {
 		return 0, syscall.EPIPE
 	}

@@ -15,41 +15,43 @@ import (
 	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
 )
 
-// cancel passes a request to cancel on to the server that runs the statement now. One that still waits for a server is not sent.
-func (g *Gateway) cancel(ctx context.Context, key []byte) {
+// forwardCancel forwards a CancelRequest to the backend that runs the session's statement. A statement that is still
+// queued for a primary is dropped.
+func (g *Gateway) forwardCancel(ctx context.Context, key []byte) {
 	g.mu.Lock()
-	k := g.kept[string(key)]
+	cs := g.sessions[string(key)]
 	g.mu.Unlock()
-	if k == nil {
+	if cs == nil {
 		return
 	}
-	k.mu.Lock()
-	b, runs := k.server, k.s.Waiting()
-	k.s.Cancel()
-	k.unsaid = k.unsaid || k.held || k.repeats
-	k.mu.Unlock()
-	signal(k.wake)
+	cs.mu.Lock()
+	b, runs := cs.server, cs.state.Waiting()
+	cs.state.Cancel()
+	cs.cancelPending = cs.cancelPending || cs.queued || cs.retrying
+	cs.mu.Unlock()
+	notify(cs.wake)
 	if b != nil && runs {
-		_ = sendCancel(ctx, b.to, b.Key) // the protocol has no answer to it
+		_ = sendCancel(ctx, b.to, b.Key) // a CancelRequest has no response
 	}
 }
 
-// orphan is a server process whose session the gateway has ended while its node was out of reach. It may not know that, and go on.
+// orphan is a backend whose session the gateway ended while its node was unreachable. It may still run a statement.
 type orphan struct {
 	to  Target
 	key []byte
 }
 
-// abort resets a session's connection to a server that is out of reach. The gateway's lock is held.
-func (g *Gateway) abort(s *session) {
-	_ = s.server.SetLinger(0) // else the kernel goes on sending after the close
-	if s.key != nil {
-		g.orphans[s.to.Node] = append(g.orphans[s.to.Node], orphan{s.to, s.key})
+// abortServerConn resets the connection to an unreachable server, and records its backend as an orphan. The caller
+// holds g.mu.
+func (g *Gateway) abortServerConn(s *proxyConn) {
+	_ = s.server.SetLinger(0) // otherwise the kernel keeps retransmitting after Close
+	if s.cancelKey != nil {
+		g.orphans[s.to.Node] = append(g.orphans[s.to.Node], orphan{s.to, s.cancelKey})
 	}
 }
 
-// cancelOrphans cancels what they still run on a node that is in reach again. That comes before any client is led there: one that was
-// told 08007 looks for its change, and the change must not come afterwards (PROTOCOL 16.5).
+// cancelOrphans cancels the orphans' statements on a node that is reachable again, before any client is routed there. A
+// client that got 08007 checks whether its change committed, so the change must not commit later (PROTOCOL 16.5).
 func (g *Gateway) cancelOrphans(ctx context.Context, n cluster.NodeName) {
 	g.mu.Lock()
 	all := g.orphans[n]
@@ -60,32 +62,33 @@ func (g *Gateway) cancelOrphans(ctx context.Context, n cluster.NodeName) {
 		switch {
 		case err == nil:
 			all = all[1:]
-		case errors.Is(err, syscall.ECONNREFUSED): // their Postgres has ended
+		case errors.Is(err, syscall.ECONNREFUSED): // their server is down
 			return
 		default:
-			if missed++; missed == cancelTries {
-				g.opt.Log.Warn("statements that were given up could not be cancelled", "peer", string(n), "err", err)
+			if missed++; missed == maxCancelAttempts {
+				g.opt.Log.Warn("could not cancel statements of abandoned sessions", "peer", string(n), "err", err)
 				return
 			}
 		}
 	}
 }
 
-// cancelTries: a network that has just come back may lose a packet. But the node may also have another address by now.
-const cancelTries = 3
+// maxCancelAttempts allows for packet loss on a network that has just recovered. It is small because the node's address
+// may have changed.
+const maxCancelAttempts = 3
 
-// sendCancel asks a server to cancel the statement of one of its processes, and waits until it has passed that on.
+// sendCancel sends a CancelRequest, and waits until the server has processed it.
 func sendCancel(ctx context.Context, to Target, key []byte) error {
-	c, err := (&net.Dialer{Timeout: serverLimit}).DialContext(ctx, "tcp", net.JoinHostPort(to.Host, strconv.Itoa(to.Port)))
+	c, err := (&net.Dialer{Timeout: serverDialTimeout}).DialContext(ctx, "tcp", net.JoinHostPort(to.Host, strconv.Itoa(to.Port)))
 	if err != nil {
 		return err
 	}
 	defer func() { _ = c.Close() }()
-	_ = c.SetDeadline(time.Now().Add(serverLimit))
+	_ = c.SetDeadline(time.Now().Add(serverDialTimeout))
 	m := binary.BigEndian.AppendUint32(nil, uint32(8+len(key)))
 	m = binary.BigEndian.AppendUint32(m, pgsession.CancelRequest)
 	if _, err = c.Write(append(m, key...)); err == nil {
-		_, _ = c.Read(make([]byte, 1)) // its end
+		_, _ = c.Read(make([]byte, 1)) // wait for EOF
 	}
 	return err
 }

@@ -26,12 +26,13 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
 
-// tokens is how many each sequence may use.
+// tokens is how many tokens each sequence may use.
 const tokens = 1000
 
-// TestContractDifferential sends random sequences of messages to Postgres, directly and through a gateway whose primary changes between
-// them and in the middle of their answers. Both clients must get the same bytes and leave the same rows. They may differ only from an
-// error on, after a change that has taken something from the client; even then each message gets its own answer (PROTOCOL 16.16).
+// TestContractDifferential sends random message sequences to Postgres, both directly and through a gateway whose
+// primary changes between and during responses. Both clients must get the same bytes and leave the same rows. They may
+// differ only from an error on, after a failover that lost something; even then each message gets its own response
+// (PROTOCOL 16.16).
 //
 // PGQ_CONTRACT_ROUNDS is the number of sequences, PGQ_CONTRACT_SEED the seed of the first one.
 func TestContractDifferential(t *testing.T) {
@@ -41,21 +42,21 @@ func TestContractDifferential(t *testing.T) {
 		pg := startPostgres(t, lab)
 		pgtest.Query(t, pg.Conn(), sequenceTables)
 		var (
-			all     tally
+			all     runStats
 			next    atomic.Int64
 			workers sync.WaitGroup
 		)
-		trials := make([]*trial, rounds)
+		trials := make([]*sequenceRun, rounds)
 		for i := range 16 {
 			workers.Go(func() {
 				t.Run(fmt.Sprint("gateway", i), func(t *testing.T) {
 					b := newBench(t, pg)
 					for n := int(next.Add(1)) - 1; n < rounds; n = int(next.Add(1)) - 1 {
-						r := &trial{bench: b, tally: &all, seed: first + n, s: &sequence{rng: rand.New(rand.NewPCG(uint64(first+n), 1)), token: n * tokens}}
+						r := &sequenceRun{bench: b, runStats: &all, seed: first + n, s: &sequence{rng: rand.New(rand.NewPCG(uint64(first+n), 1)), token: n * tokens}}
 						if err := r.run(); err != nil {
-							t.Fatalf("seed %d: %v\n%s", r.seed, err, strings.Join(r.story, "\n"))
+							t.Fatalf("seed %d: %v\n%s", r.seed, err, strings.Join(r.trace, "\n"))
 						}
-						r.story, trials[n] = nil, r
+						r.trace, trials[n] = nil, r
 					}
 				})
 			})
@@ -74,8 +75,8 @@ func TestContractDifferential(t *testing.T) {
 	})
 }
 
-// tally counts what all trials have done.
-type tally struct{ messages, answers, changes, cuts, survived, finished, errors, rows atomic.Int64 }
+// runStats counts what all runs have done.
+type runStats struct{ messages, answers, changes, cuts, survived, finished, errors, rows atomic.Int64 }
 
 // startPostgres starts a server that asks for passwords.
 func startPostgres(t *testing.T, lab *pgtest.Lab) *pgtest.Server {
@@ -88,9 +89,9 @@ func startPostgres(t *testing.T, lab *pgtest.Lab) *pgtest.Server {
 	return pg
 }
 
-// bench is a gateway for one session at a time. Both its nodes lead to the same Postgres, through a tap.
+// bench is a gateway for one session at a time. Both its nodes route to the same Postgres, through a tap.
 type bench struct {
-	*changing
+	*failoverLab
 	tap    *tap
 	user   string
 	direct *pgconn.HijackedConn
@@ -99,7 +100,7 @@ type bench struct {
 func newBench(t *testing.T, pg *pgtest.Server) *bench {
 	t.Helper()
 	p := &tap{t: t}
-	b := &bench{changing: &changing{lab: newKept(t, 3*patience, p.serve, p.serve), epoch: 1}, tap: p, user: filepath.Base(t.Name())}
+	b := &bench{failoverLab: &failoverLab{lab: newSessionLab(t, 3*testTimeout, p.serve, p.serve), epoch: 1}, tap: p, user: filepath.Base(t.Name())}
 	b.addRole(pg, b.user)
 	address := "127.0.0.1:" + strconv.Itoa(pg.Port)
 	b.direct, p.backend = b.connect(address, "direct", ""), &pgsession.Conn{Conn: b.connect(address, "gateway", "").Conn}
@@ -113,7 +114,7 @@ func newBench(t *testing.T, pg *pgtest.Server) *bench {
 // addRole makes a user whose password the nodes know.
 func (l *lab) addRole(pg *pgtest.Server, name string) {
 	l.t.Helper()
-	stored, err := l.a.host.Login(l.t.Context(), "")
+	stored, err := l.a.server.Login(l.t.Context(), "")
 	if err != nil {
 		l.t.Fatal(err)
 	}
@@ -133,32 +134,32 @@ func (b *bench) connect(address, side, name string) *pgconn.HijackedConn {
 	return h
 }
 
-// trial is one sequence.
-type trial struct {
+// sequenceRun plays one sequence.
+type sequenceRun struct {
 	*bench
-	*tally
+	*runStats
 	seed  int
 	s     *sequence
-	story []string
+	trace []string
 
-	want, got *strict // the direct client, and the gateway's
-	script    bool    // it calls itself psql
-	served    bool    // the gateway has a server for it
-	exposed   bool    // a change may have taken something from it
-	moved     bool    // it has not been answered since a change
-	rested    int     // the last token before what can be taken
-	sets      bool    // a setting is among that
+	want, got *strictClient // the direct client, and the gateway's
+	script    bool          // its application_name is psql
+	served    bool          // the gateway has a server for it
+	exposed   bool          // a failover may have lost something of it
+	moved     bool          // it has had no response since a failover
+	rested    int           // the last token that no failover can lose
+	sets      bool          // a setting may be lost too
 
 	unknown map[int]bool // tokens that were disturbed by a change, and whether they may have been committed
 }
 
-func (r *trial) run() error {
+func (r *sequenceRun) run() error {
 	rng := r.s.rng
 	r.script, r.served, r.rested, r.unknown = rng.IntN(12) == 0, true, r.s.token, map[int]bool{}
 	last := r.tap.current()
 	r.want, r.got = newStrict(r.direct), newStrict(r.connect(r.address, "gateway", map[bool]string{true: "psql"}[r.script]))
 	defer r.got.Conn.Close()
-	pgtest.Wait(r.t, "the session has its backend", patience, func() bool { return r.tap.current() != last })
+	pgtest.Wait(r.t, "the session has its backend", testTimeout, func() bool { return r.tap.current() != last })
 	err := r.batches()
 	if errors.Is(err, errFatal) {
 		r.disturbed()
@@ -171,18 +172,18 @@ func (r *trial) run() error {
 }
 
 // batches ends with errFatal if a change has ended the session.
-func (r *trial) batches() error {
+func (r *sequenceRun) batches() error {
 	rng := r.s.rng
 	for n := 3 + rng.IntN(8); n > 0 || r.s.rest != nil; n-- {
 		when := rng.IntN(10)
 		if when == 0 {
-			r.fail(!r.got.rests())
+			r.fail(!r.got.isIdle())
 		}
 		if err := r.compare(r.s.next(), when == 1); err != nil {
 			return err
 		}
 	}
-	// Whatever the gateway has miscounted shows at a change that takes nothing.
+	// Any tracking error shows at a failover that should lose nothing.
 	r.s.batch = nil
 	r.s.add(&pgproto3.Sync{}, &pgproto3.Query{String: "commit"})
 	if err := r.compare(r.s.batch, false); err != nil {
@@ -205,15 +206,15 @@ func (r *trial) batches() error {
 	return nil
 }
 
-// fail changes the primary. The old one is stopped, or has crashed.
-func (r *trial) fail(takes bool) {
+// fail changes the primary. The old one shuts down or crashes.
+func (r *sequenceRun) fail(takes bool) {
 	var last []byte
 	if r.s.rng.IntN(3) > 0 {
 		last, _ = (&pgproto3.ErrorResponse{Severity: "FATAL", SeverityUnlocalized: "FATAL", Code: "57P01"}).Encode(nil)
 	}
-	r.story = append(r.story, fmt.Sprintf("the primary changes, with a last word: %t", last != nil))
+	r.trace = append(r.trace, fmt.Sprintf("the primary changes, with a last word: %t", last != nil))
 	old := r.tap.current()
-	r.change()
+	r.failover()
 	r.tap.end(old, last)
 	r.changes.Add(1)
 	r.got.changes++
@@ -221,20 +222,20 @@ func (r *trial) fail(takes bool) {
 }
 
 // compare sends a batch both ways. If cut is true, the primary changes before all of it is answered.
-func (r *trial) compare(batch []request, cut bool) error {
+func (r *sequenceRun) compare(batch []request, cut bool) error {
 	for _, m := range batch {
 		b, _ := json.Marshal(m.FrontendMessage)
-		r.story, r.sets = append(r.story, "  "+string(b)), r.sets || strings.Contains(string(b), "set test") || strings.Contains(string(b), `"Execute"`)
+		r.trace, r.sets = append(r.trace, "  "+string(b)), r.sets || strings.Contains(string(b), "set test") || strings.Contains(string(b), `"Execute"`)
 	}
 	if err := r.want.exchange(batch); err != nil {
-		return fmt.Errorf("the direct client, after %q: %v", r.want.told, err) //nolint:errorlint // its end is never in order
+		return fmt.Errorf("the direct client, after %q: %v", r.want.responses, err) //nolint:errorlint // its end is never in order
 	}
-	if cut && r.served && len(r.want.told) > 0 {
+	if cut && r.served && len(r.want.responses) > 0 {
 		r.cutOff(len(encodeAll(batch)))
 	}
 	err := r.got.exchange(batch)
-	want, got := r.want.told, r.got.told
-	r.story = append(r.story, fmt.Sprintf("direct:  %.40q\ngateway: %.40q", want, got))
+	want, got := r.want.responses, r.got.responses
+	r.trace = append(r.trace, fmt.Sprintf("direct:  %.40q\ngateway: %.40q", want, got))
 	same := 0
 	for same < min(len(want), len(got)) && want[same] == got[same] {
 		same++
@@ -260,32 +261,33 @@ func (r *trial) compare(batch []request, cut bool) error {
 	return r.recover(batch)
 }
 
-// isLoss reports whether an answer tells the client that something is lost: by an error, or because its transaction has failed.
+// isLoss reports whether an answer tells the client that something is lost: by an error, or because its transaction has
+// failed.
 func isLoss(answer string) bool {
 	return slices.ContainsFunc([]string{"ERROR 40001", "ERROR 08007", "ERROR 57P02", "ERROR 25P02", "ZE"}, func(s string) bool { return strings.HasPrefix(answer, s) })
 }
 
-// lostPortal reports whether a failed transaction refuses a portal for another reason: it has ended with the last server.
+// lostPortal reports whether a failed transaction rejects a portal for another reason: it vanished with the old server.
 func lostPortal(want []string, got string) bool {
 	return len(want) > 0 && strings.HasPrefix(want[0], "ERROR 25P02") && strings.HasPrefix(got, "ERROR 34000")
 }
 
 // cutOff makes the primary change when the client has read a part of the next answer.
-func (r *trial) cutOff(bytes int) {
-	left := pick(r.s.rng, 0, r.s.rng.IntN(len(r.want.told)))
+func (r *sequenceRun) cutOff(bytes int) {
+	left := pick(r.s.rng, 0, r.s.rng.IntN(len(r.want.responses)))
 	r.tap.hold(left, left == 0 && r.s.rng.IntN(2) == 0)
 	r.got.read = func() {
 		if left--; left == -1 {
-			pgtest.Wait(r.t, "the gateway has sent the batch", patience, func() bool { return r.tap.received() >= bytes })
+			pgtest.Wait(r.t, "the gateway has sent the batch", testTimeout, func() bool { return r.tap.received() >= bytes })
 			r.cuts.Add(1)
 			r.fail(true)
 		}
 	}
 }
 
-// equal takes note of a batch that was answered as without a gateway.
-func (r *trial) equal() {
-	if !r.got.rests() || len(r.got.told) == 0 {
+// equal records a batch that was answered as without a gateway.
+func (r *sequenceRun) equal() {
+	if !r.got.isIdle() || len(r.got.responses) == 0 {
 		return
 	}
 	if r.moved {
@@ -294,16 +296,16 @@ func (r *trial) equal() {
 	r.served, r.moved, r.exposed, r.rested, r.sets = true, false, false, r.s.token, false
 }
 
-// disturbed takes note of what the client knows of its statements since it last rested.
-func (r *trial) disturbed() {
-	doubt := slices.ContainsFunc(r.got.told, func(s string) bool { return strings.Contains(s, " 08007 ") })
+// disturbed records what the client knows of its statements since it was last idle.
+func (r *sequenceRun) disturbed() {
+	doubt := slices.ContainsFunc(r.got.responses, func(s string) bool { return strings.Contains(s, " 08007 ") })
 	for token := r.rested + 1; token <= r.s.token; token++ {
 		r.unknown[token] = r.unknown[token] || doubt || r.got.ran[token]
 	}
 }
 
-// recover makes both sessions alike again after a batch in which they have differed.
-func (r *trial) recover(batch []request) error {
+// recover brings both sessions back into the same state after they have differed.
+func (r *sequenceRun) recover(batch []request) error {
 	r.disturbed()
 	r.s.batch, r.s.rest = nil, nil
 	r.s.add(&pgproto3.CopyDone{}, &pgproto3.Sync{}, &pgproto3.Query{String: "rollback"}, &pgproto3.Query{String: "rollback"})
@@ -322,8 +324,8 @@ func (r *trial) recover(batch []request) error {
 		return fmt.Errorf("the direct client does not recover: %v", err) //nolint:errorlint // as above
 	}
 	err := r.got.exchange(r.s.batch)
-	r.story = append(r.story, fmt.Sprintf("both roll back; gateway: %.40q", r.got.told))
-	if r.disturbed(); err == nil && !r.got.rests() {
+	r.trace = append(r.trace, fmt.Sprintf("both roll back; gateway: %.40q", r.got.responses))
+	if r.disturbed(); err == nil && !r.got.isIdle() {
 		err = errors.New("the client does not recover")
 	}
 	if err == nil {
@@ -332,11 +334,11 @@ func (r *trial) recover(batch []request) error {
 	return err
 }
 
-// compareRows checks that each insert is there as often as on the direct connection. One that a change has disturbed is there at most
-// once, and only if the client was told that it has run, or that nobody knows.
-func compareRows(t *testing.T, pg *pgtest.Server, trials []*trial) {
+// compareRows checks that each insert is there as often as on the direct connection. One hit by a failover is there at
+// most once, and only if it was reported as done or in doubt.
+func compareRows(t *testing.T, pg *pgtest.Server, trials []*sequenceRun) {
 	t.Helper()
-	pgtest.Wait(t, "all sessions have ended", patience, func() bool {
+	pgtest.Wait(t, "all sessions have ended", testTimeout, func() bool {
 		return pg.One("select count(*) from pg_stat_activity where usename like 'gateway%'") == "0"
 	})
 	for _, row := range pgtest.Query(t, pg.Conn(), "select token, count(*) filter (where side = 'direct'), count(*) filter (where side = 'gateway') from rows group by 1") {

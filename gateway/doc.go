@@ -1,15 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package gateway leads clients to the primary, or to a standby for reading, whichever node that is at the moment. It passes
-// bytes through and understands none of them, so TLS and every way to log in work as without it. One port is different: kept.go.
+// Package gateway is a proxy that routes clients to the current primary, or to a standby for reads (PROTOCOL 16).
+// Start with accept.go, which takes a client from its first byte to one of two paths.
 //
-//   - machine.go decides: who gets a server, who waits, whose session ends. table.go is what it knows of the nodes. Both are pure: no
-//     clock, no network. The simulator plays them.
-//   - gateway.go runs the machine, and carries out what it wants.
-//   - link.go is the gateway's end of the links to the nodes, host.go the nodes' end.
-//   - session.go is one client's connection, from its first byte to its end. relay.go moves the bytes. refuse.go tells a client
-//     why it gets no server.
-//   - kept.go is a connection that stays when the primary changes. Package keep decides what that means.
+// A relayed connection is copied without parsing, so TLS and every authentication method work end to end:
 //
-// The rules are in docs/protocol.md, section 16.
+//   - proxyconn.go gets a server for a client, relay.go copies the bytes, refuse.go rejects a client.
+//
+// A preserved session stays connected when the primary changes. Package pgsession tracks its state:
+//
+//   - session.go is its lifecycle, login.go authenticates it, preauth.go limits unauthenticated clients.
+//   - frontend.go forwards the client's messages, backend.go the server's, cancel.go a CancelRequest.
+//   - reconnect.go resumes it on the new primary.
+//
+// Routing is a pure state machine, which the simulator runs too:
+//
+//   - machine.go decides, from routing.go (node states), clusterchoice.go and waitqueue.go.
+//   - gateway.go executes its actions, and stats.go counts.
+//
+// link.go is the gateway's end of the links to the nodes, nodeserver.go the nodes' end, linkprotocol.go their messages.
 package gateway

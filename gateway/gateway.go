@@ -22,150 +22,96 @@ import (
 	"github.com/pgquorum/pgquorum/connlimit"
 )
 
-// Node is a member of the cluster, and where its process 1 listens.
+// Node is a cluster member and the address of its PID 1.
 type Node struct {
 	Name    cluster.NodeName `json:"name"`
-	Address string           `json:"address"` // host:port; the host is looked up at every dial
+	Address string           `json:"address"` // host:port; resolved at every dial
 }
 
-// Options are what a Gateway is made of.
+// Options configure a Gateway.
 type Options struct {
-	Name  string // under which the nodes show it
+	Name  string // shown in the nodes' status
 	Nodes []Node
 	TLS   func(cluster.NodeName) *tls.Config // for a link to a node
-	Wait  time.Duration                      // how long a newcomer waits for a server
+	Wait  time.Duration                      // how long a new client waits for a server
 	Log   *slog.Logger
 
-	TLSOnly  bool // refuse clients that do not use TLS
+	TLSOnly  bool // reject clients without TLS
 	Loopback bool // allow nodes at loopback addresses: for tests only
 }
 
-// Gateway leads clients to servers. It carries out what its Machine decides. Its methods are safe for concurrent use.
+// Gateway routes clients to servers by executing the actions of its Machine. It is safe for concurrent use.
 type Gateway struct {
-	opt    Options
-	silent *connlimit.Limit // clients that have not said anything yet
-	most   int              // clients that have
+	opt        Options
+	preStartup *connlimit.Limit // clients without a startup packet or password yet
+	maxClients int              // limit for clients past the startup packet
 
-	strangers *connlimit.Limit // places of clients that have not said their password yet
+	preAuth *connlimit.Limit // server connections held by unauthenticated clients
 
-	mu       sync.Mutex
-	m        *Machine
-	links    map[uint64]*link
-	sessions map[ClientID]*session
-	lastLink uint64
-	lastID   ClientID
-	ports    [doors]view.GatewayPort
-	led      Target                                  // the primary that was logged last
-	unlinked map[cluster.NodeName]string             // why the last dial to a node failed
-	known    map[cluster.NodeName]context.CancelFunc // the nodes to which links are kept up
-	places   map[cluster.NodeName][]string           // where each was said to be, the newest last
-	running  sync.WaitGroup                          // of the links
-	ctx      context.Context                         // likewise
+	mu            sync.Mutex
+	m             *Machine
+	links         map[uint64]*link
+	conns         map[ClientID]*proxyConn
+	lastLink      uint64
+	lastID        ClientID
+	ports         [numPorts]view.GatewayPort
+	loggedPrimary Target                                  // the primary that was logged last
+	linkErrors    map[cluster.NodeName]string             // why the last dial to a node failed
+	linkCancels   map[cluster.NodeName]context.CancelFunc // stops the link loop of each known node
+	addresses     map[cluster.NodeName][]string           // addresses reported for each node, newest last
+	linkLoops     sync.WaitGroup                          // the link loops
+	linkCtx       context.Context                         // lifetime of the link loops
 
-	kept    map[string]*kept // those who stay when the primary changes
-	tls     *tls.Config      // that they see; nil: no node was asked yet
-	secret  [32]byte         // for the dialogue with users that do not exist
-	orphans map[cluster.NodeName][]orphan
-	tickets map[uint64]chan Answer
-	ticket  uint64
-	holds   atomic.Bool // the primary waits for the transactions that are open
+	sessions        map[string]*clientSession // preserved sessions, by cancel key
+	clientTLS       *tls.Config               // presented to their clients; nil: not fetched yet
+	mockSecret      [32]byte                  // for mock authentication of unknown roles
+	orphans         map[cluster.NodeName][]orphan
+	pendingLookups  map[uint64]chan Answer
+	lastTicket      uint64
+	primaryDraining atomic.Bool // the primary waits for open transactions to finish
 }
 
-// New makes a gateway, which knows no node yet.
+// New returns a gateway. Run connects it to the nodes.
 func New(opt Options) *Gateway {
-	silent, most := room(openFiles())
-	g := &Gateway{opt: opt, silent: connlimit.New(silent), strangers: connlimit.New(strangersMax), most: most, m: NewMachine(), links: map[uint64]*link{}, sessions: map[ClientID]*session{}}
-	g.known, g.places = map[cluster.NodeName]context.CancelFunc{}, map[cluster.NodeName][]string{}
-	g.unlinked, g.kept, g.tickets = map[cluster.NodeName]string{}, map[string]*kept{}, map[uint64]chan Answer{}
+	preStartup, maxClients := connectionLimits(maxOpenFiles())
+	g := &Gateway{opt: opt, preStartup: connlimit.New(preStartup), preAuth: connlimit.New(maxPreAuth), maxClients: maxClients, m: NewMachine(), links: map[uint64]*link{}, conns: map[ClientID]*proxyConn{}}
+	g.linkCancels, g.addresses = map[cluster.NodeName]context.CancelFunc{}, map[cluster.NodeName][]string{}
+	g.linkErrors, g.sessions, g.pendingLookups = map[cluster.NodeName]string{}, map[string]*clientSession{}, map[uint64]chan Answer{}
 	g.orphans = map[cluster.NodeName][]orphan{}
-	_, _ = rand.Read(g.secret[:])
-	for d, to := range [doors]string{ToPrimary: "primary", ToStandby: "standby", Passthrough: "passthrough"} {
+	_, _ = rand.Read(g.mockSecret[:])
+	for d, to := range [numPorts]string{ToPrimary: "primary", ToStandby: "standby", Passthrough: "passthrough"} {
 		g.ports[d] = view.GatewayPort{Leads: to, Refused: map[string]uint64{}}
 	}
 	return g
 }
 
-// Run serves clients until ctx ends. Then it closes the listeners, and ends every session once the client has what the server
-// had answered, or after its transaction if the session is kept. It fails when a listener does.
-func (g *Gateway) Run(ctx context.Context, doors map[Door]net.Listener) error {
+// Run serves clients until ctx is done or a listener fails. It then closes the listeners and drains: a relayed
+// connection ends once pending responses are delivered, a preserved session after its transaction.
+func (g *Gateway) Run(ctx context.Context, listeners map[Door]net.Listener) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var unlink context.CancelFunc
-	g.ctx, unlink = context.WithCancel(context.WithoutCancel(ctx)) // transactions go on only while the primary says that it serves
-	g.meet(g.opt.Nodes)
+	// Draining needs the links: a transaction continues only while its primary is known to serve.
+	g.linkCtx, unlink = context.WithCancel(context.WithoutCancel(ctx))
+	g.addNodes(g.opt.Nodes)
 	var clients sync.WaitGroup
-	for d, ln := range doors {
+	for d, ln := range listeners {
 		clients.Go(func() { cancel(g.accept(ctx, ln, d, &clients)) })
 	}
 	<-ctx.Done()
-	for _, ln := range doors {
+	for _, ln := range listeners {
 		_ = ln.Close()
 	}
 	clients.Wait()
 	unlink()
-	g.running.Wait()
+	g.linkLoops.Wait()
 	if err := context.Cause(ctx); !errors.Is(err, context.Canceled) {
 		return err
 	}
 	return nil
 }
 
-// meet keeps a link up to each of these nodes.
-func (g *Gateway) meet(nodes []Node) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for _, n := range nodes {
-		if at := g.places[n.Name]; !slices.Contains(at, n.Address) {
-			g.places[n.Name] = append(at[max(0, len(at)-3):], n.Address)
-		}
-		if g.known[n.Name] == nil {
-			ctx, forget := context.WithCancel(g.ctx)
-			g.known[n.Name] = forget
-			g.do(g.m.Step(Known{Node: n.Name}))
-			g.running.Go(func() { g.keepLink(ctx, n) })
-		}
-	}
-}
-
-// part gives up the nodes that are not among these.
-func (g *Gateway) part(nodes []Node) {
-	var gone []cluster.NodeName
-	g.mu.Lock()
-	for name, forget := range g.known {
-		if !slices.ContainsFunc(nodes, func(n Node) bool { return n.Name == name }) {
-			forget()
-			delete(g.known, name)
-			delete(g.unlinked, name)
-			delete(g.places, name)
-			delete(g.orphans, name)
-			gone = append(gone, name)
-		}
-	}
-	g.mu.Unlock()
-	for _, name := range gone {
-		g.news(Forgotten{Node: name})
-	}
-}
-
-// acceptPause is how long a port rests when a connection cannot be accepted, for example because there are too many.
-const acceptPause = 20 * time.Millisecond
-
-func (g *Gateway) accept(ctx context.Context, ln net.Listener, d Door, running *sync.WaitGroup) error {
-	for {
-		c, err := ln.Accept()
-		switch {
-		case errors.Is(err, net.ErrClosed):
-			return fmt.Errorf("listen for clients: %w", err)
-		case err != nil:
-			g.opt.Log.Warn("a client was not let in", "err", err)
-			time.Sleep(acceptPause)
-			continue
-		}
-		running.Go(func() { g.serve(ctx, c.(*net.TCPConn), d) })
-	}
-}
-
-// Primary is the node to which newcomers go; empty: they have to wait.
+// Primary returns the node that new clients are routed to, or "" if they have to wait.
 func (g *Gateway) Primary() cluster.NodeName {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -173,173 +119,109 @@ func (g *Gateway) Primary() cluster.NodeName {
 	return to.Node
 }
 
-// believes reports whether a node is the primary, or may be the first one.
-func (g *Gateway) believes(n cluster.NodeName) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	to, _ := g.m.primary()
-	return to.Node == n || g.m.ours == ""
-}
-
-// Shut says which node shuts this gateway out, and why; empty: none does.
+// Shut returns which node blocks this gateway and why, or "" if none does.
 func (g *Gateway) Shut() string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.m.shut()
+	return g.m.blockedReason()
 }
 
-// Mixed says which nodes belong to different clusters, and what to do; empty: none.
+// Mixed describes which nodes belong to different clusters and how to fix it. It returns "" if all agree.
 func (g *Gateway) Mixed() string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.m.mixed()
+	return g.m.clusterMismatch()
 }
 
-// Unlinked says of each node to which there is no link why that is so; empty: there is a link to each, or the first dials go on.
+// Unlinked returns the last dial error of each unlinked node. It returns "" if all are linked or no dial has failed
+// yet.
 func (g *Gateway) Unlinked() string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	var all []string
-	for _, n := range slices.Sorted(maps.Keys(g.unlinked)) {
-		all = append(all, fmt.Sprintf("no link to %s: %s", n, g.unlinked[n]))
+	for _, n := range slices.Sorted(maps.Keys(g.linkErrors)) {
+		all = append(all, fmt.Sprintf("no link to %s: %s", n, g.linkErrors[n]))
 	}
 	return strings.Join(all, "; ")
 }
 
-// step takes an event that concerns a client.
-func (g *Gateway) step(e Event) {
+// handleClientEvent feeds a client event to the machine.
+func (g *Gateway) handleClientEvent(e Event) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.do(g.m.Step(e))
+	g.execute(g.m.Step(e))
 }
 
-// news takes an event that concerns a link, and logs what changes for clients.
-func (g *Gateway) news(e Event) {
+// handleNodeEvent feeds a node or link event to the machine, and logs routing changes.
+func (g *Gateway) handleNodeEvent(e Event) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for _, k := range g.kept {
-		signal(k.wake)
+	for _, cs := range g.sessions {
+		notify(cs.wake)
 	}
-	shut, mixed, ours := g.m.shut(), g.m.mixed(), g.m.ours
-	if ended := g.do(g.m.Step(e)); ended > 0 {
-		g.opt.Log.Info("sessions leave their server, because it is no longer the one to use", "sessions", ended)
+	blocked, mismatch, ours := g.m.blockedReason(), g.m.clusterMismatch(), g.m.chosen
+	if ended := g.execute(g.m.Step(e)); ended > 0 {
+		g.opt.Log.Info("disconnecting sessions from a server that lost its role", "sessions", ended)
 	}
-	if _, heard := e.(Heard); heard {
-		g.holds.Store(g.m.holds())
-		g.report()
+	if _, update := e.(Heard); update {
+		g.primaryDraining.Store(g.m.primaryDraining())
+		g.requestStatsReport()
 	}
-	if _, linked := e.(LinkUp); linked || len(g.m.nodes) == 0 || g.m.ours != ours {
-		g.tls = nil // the node may have begun anew with other names, or belong to another cluster
+	if _, linked := e.(LinkUp); linked || len(g.m.nodes) == 0 || g.m.chosen != ours {
+		g.clientTLS = nil // the node may have restarted with other names, or in another cluster
 	}
-	if why := g.m.mixed(); why != "" && why != mixed {
+	if why := g.m.clusterMismatch(); why != "" && why != mismatch {
 		g.opt.Log.Warn("the nodes belong to different clusters", "reason", why)
 	}
-	if why := g.m.shut(); why != "" && why != shut {
-		g.opt.Log.Warn("a node shuts this gateway out", "reason", why)
+	if why := g.m.blockedReason(); why != "" && why != blocked {
+		g.opt.Log.Warn("a node blocks this gateway", "reason", why)
 	}
 	switch to, ok := g.m.primary(); {
-	case ok && (to.Node != g.led.Node || to.epoch != g.led.epoch):
-		g.opt.Log.Info("clients are led to the primary", "peer", string(to.Node), "epoch", uint64(to.epoch))
-		g.led = to
-	case !ok && g.led.Node != "":
-		g.opt.Log.Info("no primary serves: new clients wait")
-		g.led = Target{}
+	case ok && (to.Node != g.loggedPrimary.Node || to.epoch != g.loggedPrimary.epoch):
+		g.opt.Log.Info("routing clients to the primary", "peer", string(to.Node), "epoch", uint64(to.epoch))
+		g.loggedPrimary = to
+	case !ok && g.loggedPrimary.Node != "":
+		g.opt.Log.Info("no primary available: new clients wait")
+		g.loggedPrimary = Target{}
 	}
 }
 
-// report makes the links say how the gateway is, if the primary waits for that. The lock is held.
-func (g *Gateway) report() {
-	if g.holds.Load() {
-		for _, l := range g.links {
-			l.report = true
-			signal(l.due)
-		}
-	}
-}
-
-// do carries out actions, with the lock held. Nothing in it blocks. It counts the sessions that it ends.
-func (g *Gateway) do(actions []Action) (ended int) {
+// execute executes actions without blocking, and returns how many connections it ended. The caller holds g.mu.
+func (g *Gateway) execute(actions []Action) (ended int) {
 	for _, a := range actions {
 		switch a := a.(type) {
 		case Ask:
 			if l := g.links[a.Link]; l != nil {
-				l.question = a.Question
-				signal(l.due)
+				l.probe = a.Question
+				notify(l.due)
 			}
 		case Dial:
-			g.sessions[a.Client].order(a)
+			g.conns[a.Client].sendCommand(a)
 		case Hang:
-			g.sessions[a.Client].order(a)
+			g.conns[a.Client].sendCommand(a)
 		case Speak:
-			g.sessions[a.Client].order(a)
+			g.conns[a.Client].sendCommand(a)
 		case End:
 			if a.Abort {
-				g.abort(g.sessions[a.Client])
+				g.abortServerConn(g.conns[a.Client])
 			}
-			g.sessions[a.Client].end()
+			g.conns[a.Client].interrupt()
 			ended++
 		}
 	}
 	return ended
 }
 
-// enter gives a client that has spoken a number; nil: there are too many.
-func (g *Gateway) enter(client *net.TCPConn, d Door) *session {
+// withTable calls f with the routing table, under g.mu.
+func (g *Gateway) withTable(f func(*routingTable) bool) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if len(g.sessions) >= g.most {
-		return nil
+	return f(&g.m.routingTable)
+}
+
+func notify(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default: // already signalled
 	}
-	g.lastID++
-	s := &session{id: g.lastID, client: client, orders: make(chan order, 1)}
-	g.sessions[s.id] = s
-	from, _, _ := net.SplitHostPort(client.RemoteAddr().String()) // always an address
-	g.do(g.m.Step(Spoke{Client: s.id, Door: d, From: from}))
-	return s
-}
-
-// leave ends what there is of a client.
-func (g *Gateway) leave(s *session) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.do(g.m.Step(Gone{Client: s.id}))
-	delete(g.sessions, s.id)
-}
-
-// waited counts a client that got a server after a while.
-func (g *Gateway) waited(d Door, took time.Duration) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.ports[d].Waited++
-	g.ports[d].WaitedMS += uint64(took.Milliseconds())
-}
-
-// refused counts a client that got none.
-func (g *Gateway) refused(d Door, why string) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.ports[d].Refused[why]++
-}
-
-// self is how the gateway describes itself to the nodes.
-func (g *Gateway) self() *view.Gateway {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	v, alone := &view.Gateway{Name: g.opt.Name}, 0
-	for _, k := range g.kept {
-		if k.open.Load() {
-			v.Open++
-		}
-		if k.alone.Load() {
-			alone++
-		}
-	}
-	for d, p := range g.ports {
-		if p.Clients, p.Waiting = g.m.Count(Door(d)); Door(d) == ToPrimary {
-			p.Clients += alone
-		}
-		p.Refused = maps.Clone(p.Refused)
-		v.Ports = append(v.Ports, p)
-	}
-	return v
 }

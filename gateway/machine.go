@@ -9,96 +9,96 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// Machine decides for one gateway: which server a newcomer gets, who waits, and whose session ends. It takes one event at a time and
-// returns what to do. It has no clock and no network, so the simulator runs it too.
+// Machine is the gateway's state machine. It decides which server a client gets, who waits, and which connections end.
+// It has no clock and does no I/O, so the simulator runs it too.
 type Machine struct {
-	table
-	clients map[ClientID]*client
-	lines   [doors]line       // who waits for a server
-	crowded map[Door]bool     // there was no server for those who wait
-	calling map[ClientID]bool // those for whom a server is called, and who have not logged in yet
+	routingTable
+	clients    map[ClientID]*clientState
+	queues     [numPorts]waitQueue // clients waiting for a server
+	backlog    map[Door]bool       // a backlog built up while no server was available
+	connecting map[ClientID]bool   // clients that are connecting or logging in
 }
 
-// ClientID is the number of a client. It is higher than that of all who came before.
+// ClientID identifies a client. IDs increase in order of arrival.
 type ClientID uint64
 
-// client is one that has spoken.
-type client struct {
-	door     Door
-	from     string // its address
-	phase    phase
-	to       Target
-	try      int              // the last call to a server
-	question uint64           // that its node has to answer
-	missed   cluster.NodeName // the last one whose server it could not reach
+// clientState is the state of a client that has sent its startup packet.
+type clientState struct {
+	port       Door
+	from       string // its address
+	phase      phase
+	to         Target
+	try        int              // number of the latest dial
+	probe      uint64           // the probe that its node must answer
+	failedNode cluster.NodeName // the last node that it could not reach
 }
 
 type phase uint8
 
 const (
-	waiting  phase = iota // for a server
-	dialling              // the server is called
-	asking                // the server is connected, and its node is asked whether it still is the one to use
-	speaking              // the client speaks to the server
+	phaseQueued     phase = iota // for a server
+	phaseDialling                // the server is being dialled
+	phaseProbing                 // connected; the node must confirm that it still serves
+	phaseForwarding              // the client's bytes are forwarded
 )
 
-// How many clients of a port may call a server at a time. Each login takes Postgres some milliseconds of a processor. If all who waited for a new
-// primary logged in at once, even the first of them would be served late, and the cluster's own connections with them.
+// Limits on concurrent logins per port. A login costs Postgres milliseconds of CPU. If the whole backlog logged in at
+// once after a failover, even the first client would be served late, and so would the cluster's own connections.
 const (
-	callingMax = 32
-	crowdMax   = 6 // until all who waited have a server
+	maxConnecting          = 32
+	maxConnectingInBacklog = 6 // until the backlog is cleared
 )
 
-// Event is what a Machine is told.
+// Event is an input of a Machine.
 type Event interface{ event() }
 
-// The events. Whatever concerns a client that the machine does not know any more has no effect.
+// The events. Those about a client that the machine no longer knows are ignored.
 type (
-	// Known is a node that the gateway dials. Silent: it has not said for long to which cluster it belongs.
+	// Known reports a node that the gateway dials. Silent means that it has not reported its cluster for long.
 	Known struct {
 		Node   cluster.NodeName
 		Silent bool
 	}
-	// Forgotten is a node that the gateway dials no more.
+	// Forgotten reports that the gateway no longer dials a node.
 	Forgotten struct{ Node cluster.NodeName }
-	// LinkUp is a new link to a node, over which nothing was said yet.
+	// LinkUp reports a new link, on which no update has arrived yet.
 	LinkUp struct {
 		Node cluster.NodeName
-		Link uint64 // each has its own number, also to the same node
-		Host string // the address at which the link stands
+		Link uint64 // unique per link
+		Host string // the link's remote address
 	}
-	// LinkDown is the end of a link.
+	// LinkDown reports the end of a link.
 	LinkDown struct {
 		Node cluster.NodeName
 		Link uint64
 	}
-	// Away is a node that has had no link for as long as clients wait.
+	// Away reports a node that has been unlinked for as long as clients wait.
 	Away struct{ Node cluster.NodeName }
-	// Heard is what a node says over a link.
+	// Heard carries a node's update.
 	Heard struct {
 		Node cluster.NodeName
 		Link uint64
 		News News
 	}
-	// Spoke is a newcomer's first message.
+	// Spoke reports a new client's startup packet.
 	Spoke struct {
 		Client ClientID
 		Door   Door
 		From   string
 	}
-	// Connected follows Dial: the connection to the server stands.
+	// Connected reports that a Dial succeeded.
 	Connected struct {
 		Client ClientID
 		Try    int // as in Dial
 	}
-	// Unreached follows Dial: there is no connection.
+	// Unreached reports that a Dial failed.
 	Unreached struct {
 		Client ClientID
 		Try    int
 	}
-	// Answered follows Speak: the client has probably logged in, or takes too long.
+	// Answered reports that a forwarded client has probably logged in, or is taking too long.
 	Answered struct{ Client ClientID }
-	// Gone is a client that has left, or that was refused because it has waited for too long.
+	// Gone reports a client that has disconnected or timed out.
 	Gone struct{ Client ClientID }
 )
 
@@ -114,30 +114,30 @@ func (Unreached) event() {}
 func (Answered) event()  {}
 func (Gone) event()      {}
 
-// Action is what a Machine wants done.
+// Action is an output of a Machine.
 type Action interface{ action() }
 
 // The actions.
 type (
-	// Dial connects to a server for a client. Connected or Unreached follows.
+	// Dial connects to a server for a client. The result is an event with the same Try.
 	Dial struct {
 		Client ClientID
-		Try    int // calls for the same client have different numbers
+		Try    int // distinguishes the dials for one client
 		To     Target
 	}
-	// Hang closes the connection to the server, or gives up making it. The client has not spoken to the server, and waits.
+	// Hang closes the server connection or aborts the dial. Nothing was forwarded yet, and the client waits again.
 	Hang struct{ Client ClientID }
-	// Ask sends a node a question.
+	// Ask asks a node to confirm that it still serves.
 	Ask struct {
 		Link     uint64
 		Question uint64
 	}
-	// Speak passes on what the client has said, and everything that follows.
+	// Speak starts forwarding the client's bytes, beginning with its startup packet.
 	Speak struct{ Client ClientID }
-	// End ends a session. What the server had answered is delivered first.
+	// End ends a connection. Responses already received are delivered first.
 	End struct {
 		Client ClientID
-		Abort  bool // the server may go on, so what it has not got yet must never reach it
+		Abort  bool // the server may be alive, so unsent data must never reach it
 	}
 )
 
@@ -147,161 +147,162 @@ func (Ask) action()   {}
 func (Speak) action() {}
 func (End) action()   {}
 
-// NewMachine makes a machine that knows no node yet.
+// NewMachine returns a machine that knows no node yet.
 func NewMachine() *Machine {
-	m := &Machine{table: newTable(), clients: map[ClientID]*client{}, crowded: map[Door]bool{}, calling: map[ClientID]bool{}}
-	for d := range m.lines {
-		m.lines[d].from = map[string][]ClientID{}
+	m := &Machine{routingTable: newRoutingTable(), clients: map[ClientID]*clientState{}, backlog: map[Door]bool{}, connecting: map[ClientID]bool{}}
+	for d := range m.queues {
+		m.queues[d].byAddress = map[string][]ClientID{}
 	}
 	return m
 }
 
-// Step takes one event.
+// Step processes one event, and returns the resulting actions.
 func (m *Machine) Step(e Event) []Action {
 	var out []Action
-	ours := m.ours
+	ours := m.chosen
 	switch e := e.(type) {
 	case Known:
-		if _, known := m.known[e.Node]; known || !e.Silent { // else it is forgotten already
+		if _, known := m.known[e.Node]; known || !e.Silent { // otherwise it was removed already
 			m.known[e.Node] = !e.Silent
 		}
-		m.choose()
+		m.chooseCluster()
 	case Forgotten:
 		delete(m.known, e.Node)
-		m.choose()
+		m.chooseCluster()
 	case LinkUp:
-		m.linked(e.Node, e.Link, e.Host)
+		m.addLink(e.Node, e.Link, e.Host)
 	case LinkDown:
-		m.lost(e.Node, e.Link)
-		out = m.sweep(out)
+		m.removeLink(e.Node, e.Link)
+		out = m.endObsolete(out)
 	case Away:
 		out = m.endIf(out, true, func(to Target) bool { return to.Node == e.Node })
 	case Heard:
-		epoch := m.newest[e.News.Cluster]
-		if !m.heard(e.Node, e.Link, e.News) {
+		epoch := m.latestEpoch[e.News.Cluster]
+		if !m.applyUpdate(e.Node, e.Link, e.News) {
 			return nil
 		}
-		if m.newest[e.News.Cluster] != epoch {
-			out = m.sweep(out)
+		if m.latestEpoch[e.News.Cluster] != epoch {
+			out = m.endObsolete(out)
 		}
 	case Spoke:
-		m.clients[e.Client] = &client{door: e.Door, from: e.From}
-		m.lines[e.Door].add(e.Client, e.From)
+		m.clients[e.Client] = &clientState{port: e.Door, from: e.From}
+		m.queues[e.Door].add(e.Client, e.From)
 	default:
-		return m.admit(m.clientStep(nil, e))
+		return m.assignServers(m.clientStep(nil, e))
 	}
-	if m.ours != ours {
-		out = m.sweep(out)
+	if m.chosen != ours {
+		out = m.endObsolete(out)
 	}
-	return m.admit(m.settle(out))
+	return m.assignServers(m.checkConnecting(out))
 }
 
-// clientStep takes an event that concerns one client.
+// clientStep processes an event about one client.
 func (m *Machine) clientStep(out []Action, e Event) []Action {
 	switch e := e.(type) {
 	case Connected:
-		if c := m.clients[e.Client]; c != nil && c.phase == dialling && c.try == e.Try {
-			c.phase, c.question = asking, m.ask(c.to)
-			out = append(out, Ask{Link: c.to.Link, Question: c.question})
+		if c := m.clients[e.Client]; c != nil && c.phase == phaseDialling && c.try == e.Try {
+			c.phase, c.probe = phaseProbing, m.nextProbe(c.to)
+			out = append(out, Ask{Link: c.to.Link, Question: c.probe})
 		}
 	case Unreached:
-		if c := m.clients[e.Client]; c != nil && c.phase == dialling && c.try == e.Try {
-			c.missed = c.to.Node
-			m.wait(e.Client, c)
+		if c := m.clients[e.Client]; c != nil && c.phase == phaseDialling && c.try == e.Try {
+			c.failedNode = c.to.Node
+			m.requeue(e.Client, c)
 		}
 	case Answered:
-		if c := m.clients[e.Client]; c != nil && c.phase == speaking {
-			delete(m.calling, e.Client)
+		if c := m.clients[e.Client]; c != nil && c.phase == phaseForwarding {
+			delete(m.connecting, e.Client)
 		}
 	case Gone:
-		m.forget(e.Client)
+		m.removeClient(e.Client)
 	}
 	return out
 }
 
-// wait puts a client that had a server in view back to those who wait.
-func (m *Machine) wait(id ClientID, c *client) {
-	delete(m.calling, id)
-	c.phase = waiting
-	m.lines[c.door].add(id, c.from)
+// requeue puts a connecting client back into the wait queue.
+func (m *Machine) requeue(id ClientID, c *clientState) {
+	delete(m.connecting, id)
+	c.phase = phaseQueued
+	m.queues[c.port].add(id, c.from)
 }
 
-// settle looks again at the clients for which a server is being called: whether it still is the one to use, and whether its node has
-// said so since the connection stood (PROTOCOL 16.4).
-func (m *Machine) settle(out []Action) []Action {
-	for _, id := range slices.Sorted(maps.Keys(m.calling)) {
+// checkConnecting re-examines the connecting clients. A client is forwarded only if its server is still the right one,
+// and the node has confirmed that since the connection was made (PROTOCOL 16.4).
+func (m *Machine) checkConnecting(out []Action) []Action {
+	for _, id := range slices.Sorted(maps.Keys(m.connecting)) {
 		c := m.clients[id]
 		switch {
-		case c.phase == speaking:
-		case !m.open(c.to):
+		case c.phase == phaseForwarding:
+		case !m.acceptsNewClients(c.to):
 			out = append(out, Hang{Client: id})
-			m.wait(id, c)
-		case c.phase == asking && m.nodes[c.to.Node].answered >= c.question:
+			m.requeue(id, c)
+		case c.phase == phaseProbing && m.nodes[c.to.Node].probeAnswered >= c.probe:
 			out = append(out, Speak{Client: id})
-			c.phase = speaking
+			c.phase = phaseForwarding
 		}
 	}
 	return out
 }
 
-// admit gives servers to those who wait.
-func (m *Machine) admit(out []Action) []Action {
-	for d := range doors {
-		l := &m.lines[d]
-		for !l.empty() && m.calls(d) < m.callsMax(d) {
+// assignServers assigns servers to waiting clients.
+func (m *Machine) assignServers(out []Action) []Action {
+	for d := range numPorts {
+		l := &m.queues[d]
+		for !l.empty() && m.numConnecting(d) < m.connectingLimit(d) {
 			id := l.next()
 			c := m.clients[id]
 			to, ok := m.serverFor(c)
 			if !ok {
-				m.crowded[d] = true
+				m.backlog[d] = true
 				break
 			}
 			l.remove(id, c.from, true)
-			c.phase, c.to, c.try = dialling, to, c.try+1
-			m.calling[id] = true
+			c.phase, c.to, c.try = phaseDialling, to, c.try+1
+			m.connecting[id] = true
 			out = append(out, Dial{Client: id, Try: c.try, To: to})
 		}
 		if l.empty() {
-			m.crowded[d] = false
+			m.backlog[d] = false
 		}
 	}
 	return out
 }
 
-// calls is how many clients of a port call a server. Those who wait for one that cannot be reached keep nobody from another port's.
-func (m *Machine) calls(d Door) (n int) {
-	for id := range m.calling {
-		if m.clients[id].door == d {
+// numConnecting counts a port's connecting clients. The limit is per port, so that an unreachable server does not block
+// the other ports.
+func (m *Machine) numConnecting(d Door) (n int) {
+	for id := range m.connecting {
+		if m.clients[id].port == d {
 			n++
 		}
 	}
 	return n
 }
 
-func (m *Machine) callsMax(d Door) int {
-	if m.crowded[d] {
-		return crowdMax
+func (m *Machine) connectingLimit(d Door) int {
+	if m.backlog[d] {
+		return maxConnectingInBacklog
 	}
-	return callingMax
+	return maxConnecting
 }
 
-// serverFor finds the server for a client. Readers from one address all get the same standby, the one with the fewest readers at first: a
-// request to cancel a statement comes on a connection of its own, and has to find the server that runs the statement.
-func (m *Machine) serverFor(c *client) (Target, bool) {
-	if c.door != ToStandby {
+// serverFor picks a client's server. Readers from one address share a standby, initially the least loaded one: a
+// CancelRequest arrives on its own connection, and must reach the server that runs the statement.
+func (m *Machine) serverFor(c *clientState) (Target, bool) {
+	if c.port != ToStandby {
 		return m.primary()
 	}
 	if _, ok := m.standby(nil); !ok {
-		return Target{}, false // without a look at all clients, for thousands may wait
+		return Target{}, false // skip the scan below: thousands may be waiting
 	}
-	load := map[cluster.NodeName]int{c.missed: len(m.clients)} // rather another one
+	load := map[cluster.NodeName]int{c.failedNode: len(m.clients)} // prefer another node
 	var last ClientID
 	for id, o := range m.clients {
-		if o.door != ToStandby || o.phase == waiting {
+		if o.port != ToStandby || o.phase == phaseQueued {
 			continue
 		}
 		load[o.to.Node]++
-		if o.from == c.from && o.to.Node != c.missed && id > last && m.open(o.to) {
+		if o.from == c.from && o.to.Node != c.failedNode && id > last && m.acceptsNewClients(o.to) {
 			last = id
 		}
 	}
@@ -311,33 +312,34 @@ func (m *Machine) serverFor(c *client) (Target, bool) {
 	return m.standby(load)
 }
 
-// sweep ends the sessions that are over. It looks at all of them, so it is called only when a link has ended or an epoch has begun.
-func (m *Machine) sweep(out []Action) []Action { return m.endIf(out, false, m.over) }
+// endObsolete ends the connections whose server is obsolete. It scans all clients, so it runs only when a link, epoch
+// or cluster changes.
+func (m *Machine) endObsolete(out []Action) []Action { return m.endIf(out, false, m.isObsolete) }
 
 func (m *Machine) endIf(out []Action, abort bool, over func(Target) bool) []Action {
 	for _, id := range slices.Sorted(maps.Keys(m.clients)) {
-		if c := m.clients[id]; c.phase == speaking && over(c.to) {
+		if c := m.clients[id]; c.phase == phaseForwarding && over(c.to) {
 			out = append(out, End{Client: id, Abort: abort})
-			m.forget(id)
+			m.removeClient(id)
 		}
 	}
 	return out
 }
 
-func (m *Machine) forget(id ClientID) {
+func (m *Machine) removeClient(id ClientID) {
 	if c := m.clients[id]; c != nil {
-		m.lines[c.door].remove(id, c.from, false)
+		m.queues[c.port].remove(id, c.from, false)
 	}
 	delete(m.clients, id)
-	delete(m.calling, id)
+	delete(m.connecting, id)
 }
 
-// Count says how many clients of a port have a server, and how many wait for one.
+// Count returns how many clients of a port have a server, and how many wait for one.
 func (m *Machine) Count(d Door) (served, waits int) {
 	for _, c := range m.clients {
 		switch {
-		case c.door != d:
-		case c.phase == speaking:
+		case c.port != d:
+		case c.phase == phaseForwarding:
 			served++
 		default:
 			waits++

@@ -16,24 +16,24 @@ import (
 )
 
 const (
-	cannotConnect = "57P03" // what Postgres says while it starts: drivers try again later
-	noRoom        = "53300" // what it says when there are too many connections
-	notAllowed    = "28000" // what it says to clients without TLS where pg_hba.conf wants that
-	refuseLimit   = 2 * time.Second
-	requestsMax   = 3 // one for GSS, one for TLS, and the greeting
+	codeCannotConnectNow     = "57P03" // cannot_connect_now: drivers retry later
+	codeTooManyConnections   = "53300" // too_many_connections
+	codeInvalidAuthorization = "28000" // invalid_authorization_specification
+	refuseTimeout            = 2 * time.Second
+	maxStartupRequests       = 3 // GSSENCRequest, SSLRequest, StartupMessage
 )
 
-// refuse tells a client why it gets no server. Its first bytes were read before. A client that asks for TLS is told that there is
-// none, because only after that can it read an error: by default it goes on in the clear, with no more than its name. One that does not
-// is like one that is silent.
+// refuse sends a FATAL error to a client whose first packet was already read. It declines TLS, because a client reads
+// an error only after that: by default it continues in plaintext, sending just its startup parameters. Meanwhile the
+// client counts against the preStartup limit.
 func (g *Gateway) refuse(client net.Conn, first []byte, code, message string) {
-	g.silent.Add(client)
-	defer g.silent.Remove(client)
-	if client.SetDeadline(time.Now().Add(refuseLimit)) != nil {
+	g.preStartup.Add(client)
+	defer g.preStartup.Remove(client)
+	if client.SetDeadline(time.Now().Add(refuseTimeout)) != nil {
 		return
 	}
 	b := pgproto3.NewBackend(io.MultiReader(bytes.NewReader(first), client), client)
-	for range requestsMax {
+	for range maxStartupRequests {
 		m, err := b.ReceiveStartupMessage()
 		if err != nil {
 			return
@@ -47,29 +47,29 @@ func (g *Gateway) refuse(client net.Conn, first []byte, code, message string) {
 			b.Send(&pgproto3.ErrorResponse{
 				Severity: "FATAL", SeverityUnlocalized: "FATAL", Code: code, Message: message,
 			})
-			_ = b.Flush() // it is gone, or reads this
+			_ = b.Flush() // best effort
 			return
-		default: // a request to cancel a statement gets no answer
+		default: // a CancelRequest has no response
 			return
 		}
 	}
 }
 
-// secured refuses a client that does not begin with TLS, and returns nil. A request to cancel a statement may come in the clear, as most
-// drivers send it.
-func (g *Gateway) secured(ctx context.Context, client *net.TCPConn, first []byte) []byte {
-	if binary.BigEndian.Uint32(first[4:]) == pgsession.GSSRequest { // the next one may be for TLS
+// requireTLS returns the client's first packet if it starts TLS. Otherwise it rejects the client, and returns nil. A
+// CancelRequest may be plaintext, as most drivers send it.
+func (g *Gateway) requireTLS(ctx context.Context, client *net.TCPConn, first []byte) []byte {
+	if binary.BigEndian.Uint32(first[4:]) == pgsession.GSSRequest { // an SSLRequest may follow
 		if _, err := client.Write([]byte{'N'}); err != nil {
 			return nil
 		}
-		if first = g.hear(ctx, client); first == nil {
+		if first = g.readStartupPacket(ctx, client); first == nil {
 			return nil
 		}
 	}
 	if code := binary.BigEndian.Uint32(first[4:]); first[0] == pgsession.DirectTLS || code == pgsession.TLSRequest || code == pgsession.CancelRequest {
 		return first
 	}
-	g.opt.Log.Info("a client was refused", "address", client.RemoteAddr().String(), "reason", "it does not use TLS")
-	g.refuse(client, first, notAllowed, "this gateway takes only clients that use TLS: connect with sslmode=require")
+	g.opt.Log.Info("client rejected", "address", client.RemoteAddr().String(), "reason", "it does not use TLS")
+	g.refuse(client, first, codeInvalidAuthorization, "this gateway requires TLS: connect with sslmode=require")
 	return nil
 }

@@ -11,28 +11,28 @@ import (
 	"time"
 )
 
-// buffers are held only while bytes move, so that an idle session has none.
+// buffers are held only while data is in flight, so that an idle connection has none.
 var buffers = sync.Pool{New: func() any { return new([32 << 10]byte) }}
 
-// relay moves bytes in both directions until the server's side ends. A client that closes ends the server's side, as without a
-// gateway: the server sees it when it reads next. One that has said goodbye is closed by the server. The gateway waits for that for
-// a moment, because whoever closes first cannot use the same port again for a minute, and the gateway has one address for all.
-func (g *Gateway) relay(s *session) {
+// relay copies bytes in both directions until the server's side ends. A client's EOF is passed on after a short delay,
+// because a server that got Terminate closes by itself. The side that closes first keeps the port in TIME_WAIT, and the
+// gateway has one address for all clients.
+func (g *Gateway) relay(s *proxyConn) {
 	done, closed := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(done)
 		pump(s.server, s.client, nil)
 		select {
 		case <-closed:
-		case <-time.After(lastWords):
+		case <-time.After(flushGrace):
 		}
 		_ = s.server.CloseWrite()
 	}()
-	answered := func() { g.step(Answered{Client: s.id}) }
-	late := time.AfterFunc(loginLimit, answered)
+	answered := func() { g.handleClientEvent(Answered{Client: s.id}) }
+	late := time.AfterFunc(loginSlotTimeout, answered)
 	answers := 0
 	pump(s.client, s.server, func() bool {
-		if answers++; answers < loginAnswers {
+		if answers++; answers < loginResponses {
 			return true
 		}
 		if late.Stop() {
@@ -47,8 +47,8 @@ func (g *Gateway) relay(s *session) {
 	<-done
 }
 
-// pump copies until either side fails or from ends. It waits without a buffer. After each piece it calls more, if that is set, until
-// that returns false.
+// pump copies until EOF or an error, and holds no buffer while it waits. It calls more, if set, after each chunk until
+// more returns false.
 func pump(to, from *net.TCPConn, more func() bool) {
 	raw, err := from.SyscallConn()
 	if err != nil {

@@ -21,7 +21,8 @@ const sequenceTables = `
 	create function refuse() returns trigger language plpgsql as 'begin raise ''refused''; end';
 	create constraint trigger refuse after insert on checked initially deferred for each row execute function refuse()`
 
-// statements have a token for $1, by which their rows are known. They fail in every phase: parse, plan, execution and commit.
+// statements take a token as $1, which identifies their rows. They fail in every phase: parse, plan, execution and
+// commit.
 var statements = []struct {
 	weight int
 	sql    string
@@ -52,7 +53,7 @@ type request struct {
 	token int // that its rows and inserts have
 }
 
-// sequence makes random batches of messages. It does not know their answers, so many of them are wrong where they stand.
+// sequence generates random batches of messages. It does not know the responses, so many are invalid in context.
 type sequence struct {
 	rng   *rand.Rand
 	token int       // the last one
@@ -158,7 +159,8 @@ func (s *sequence) phrase() {
 	}
 }
 
-// copyIn adds a COPY FROM STDIN, which may fail before it asks for data, before it reads them, at a row, or by the client's wish.
+// copyIn adds a COPY FROM STDIN, which may fail before it asks for data, before it reads them, at a row, or by the
+// client's wish.
 func (s *sequence) copyIn() {
 	sql := "copy " + pick(s.rng, "rows (token)", "rows (token)", "rows (token)", "rows (token)", "nowhere", "sums") + " from stdin"
 	noise := func() {

@@ -20,8 +20,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
 
-// moved are sessions that did something, and a question that shows whether they still have what came of it. They go on at another server.
-var moved = []struct{ did, ask string }{
+// resumableSessions are sessions that can be resumed, each with a query that shows whether its state survived.
+var resumableSessions = []struct{ did, ask string }{
 	{"set app.a = '1'", "show app.a"},
 	{"begin|set app.a = '1'|commit", "show app.a"},
 	{"begin|set app.a = '1'|rollback", "select coalesce(current_setting('app.a', true), '')"},
@@ -40,8 +40,8 @@ var moved = []struct{ did, ask string }{
 	{"copy rows from stdin", "select count(*) % 50000 from rows"},
 }
 
-// ended are sessions that have what no other server has.
-var ended = []string{
+// pinnedSessions are sessions with state that no other server has.
+var pinnedSessions = []string{
 	"listen a",
 	"prepare a as select 1",
 	"create temp table a as select 1",
@@ -60,8 +60,9 @@ var ended = []string{
 	"alter role app set synchronous_commit = off", // stays
 }
 
-// altered are prepared statements whose table changes before the primary does. A driver would read or write their values as the old types.
-var altered = []struct {
+// alteredTables are prepared statements whose table changes before the failover. A driver would encode or decode their
+// values with the old types.
+var alteredTables = []struct {
 	statement, change string
 	portal            bool // the driver asks for the columns of a portal, as pgjdbc does, and never about the statement
 	ends              bool
@@ -74,7 +75,7 @@ var altered = []struct {
 	{"select a, b from changes where b > $1", "alter b type varchar(9)", true, false},
 }
 
-// TestContractState: whatever a client did, after a change of the primary its session is as it was, or has ended.
+// TestContractState: whatever a client did, after a failover its session is either unchanged or ended.
 func TestContractState(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, lab *pgtest.Lab) {
 		pg := lab.Init("a", "fsync=off\n")
@@ -82,31 +83,31 @@ func TestContractState(t *testing.T) {
 			t.Fatal(err)
 		}
 		pg.Start()
-		l := newKept(t, patience, nil, nil)
-		stored, err := l.a.host.Login(t.Context(), "")
+		l := newSessionLab(t, testTimeout, nil, nil)
+		stored, err := l.a.server.Login(t.Context(), "")
 		if err != nil {
 			t.Fatal(err)
 		}
 		pgtest.Query(t, pg.Conn(), "create role app login superuser password '"+stored.Verifier+"'; create table rows (a text)")
 		l.a.port, l.b.port = pg.Port, pg.Port // what is committed is there at once
-		c := &changing{lab: l, epoch: 1}
-		c.change()
-		for _, m := range moved {
+		c := &failoverLab{lab: l, epoch: 1}
+		c.failover()
+		for _, m := range resumableSessions {
 			got, err := c.play(m.did, m.ask)
-			if want := pgtest.Query(t, c.does(pg.ConnAs("app"), m.did), m.ask); err != nil || got != want[0] {
+			if want := pgtest.Query(t, c.execAll(pg.ConnAs("app"), m.did), m.ask); err != nil || got != want[0] {
 				t.Errorf("%s: %s says %q, want %q (%v)", m.did, m.ask, got, want, err)
 			}
 		}
-		for _, did := range ended {
+		for _, did := range pinnedSessions {
 			got, err := c.play(did, "select 'it goes on'")
 			if e := (*pgconn.PgError)(nil); !errors.As(err, &e) || e.Code != "57P01" {
 				t.Errorf("%s: %s (%v)", did, got, err)
 			}
 		}
 		pgtest.Query(t, pg.Conn(), "alter role app reset all")
-		for _, a := range altered {
+		for _, a := range alteredTables {
 			pgtest.Query(t, pg.Conn(), "drop table if exists changes; create table changes (a int4, b varchar(5)); insert into changes values (1, 'b')")
-			err := c.outlives(a.statement, a.portal, func() { pgtest.Query(t, pg.Conn(), "alter table changes "+a.change) })
+			err := c.execAcrossFailover(a.statement, a.portal, func() { pgtest.Query(t, pg.Conn(), "alter table changes "+a.change) })
 			if ends := err != nil && strings.Contains(err.Error(), "a table has changed"); ends != a.ends || err != nil && !ends {
 				t.Errorf("%s, and then %s: %v", a.statement, a.change, err)
 			}
@@ -115,11 +116,11 @@ func TestContractState(t *testing.T) {
 	})
 }
 
-// tableIsGone shows a known defect: a session ends for a statement that cannot be prepared again, although it never runs that one. Turn this
-// round when it is mended.
-func (c *changing) tableIsGone(pg *pgtest.Server) {
+// tableIsGone shows a known defect: a statement that cannot be prepared again ends its session, even if it is never
+// executed. Invert this check when that is fixed.
+func (c *failoverLab) tableIsGone(pg *pgtest.Server) {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(c.t.Context(), testTimeout)
 	defer cancel()
 	conn := c.login(ctx)
 	defer conn.Close(ctx)
@@ -127,39 +128,39 @@ func (c *changing) tableIsGone(pg *pgtest.Server) {
 		c.t.Fatal(err)
 	}
 	pgtest.Query(c.t, pg.Conn(), "drop table changes")
-	c.change()
+	c.failover()
 	_, err := conn.Exec(ctx, "select 1").ReadAll()
 	if e := (*pgconn.PgError)(nil); !errors.As(err, &e) || e.Code != "57P01" || !strings.Contains(e.Message, `"changes" does not exist`) {
 		c.t.Errorf("a session whose statement has lost its table does not end for that: %v", err)
 	}
 }
 
-// changing is a lab whose primary changes again and again.
-type changing struct {
+// failoverLab is a lab with repeated failovers.
+type failoverLab struct {
 	*lab
 	epoch cluster.Epoch
 }
 
-func (c *changing) change() {
+func (c *failoverLab) failover() {
 	c.t.Helper()
 	c.epoch++
-	n := []*node{c.a, c.b}[c.epoch%2]
-	n.says(view.Service{Epoch: c.epoch, Writes: true})
+	n := []*fakeNode{c.a, c.b}[c.epoch%2]
+	n.publish(view.Service{Epoch: c.epoch, Writes: true})
 	c.waitPrimary(cluster.NodeName(n.name))
 }
 
-// play has a client do something, and then ask something at the next primary.
-func (c *changing) play(did, ask string) (string, error) {
+// play runs statements, fails over, and then runs a query.
+func (c *failoverLab) play(did, ask string) (string, error) {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(c.t.Context(), testTimeout)
 	defer cancel()
 	conn := c.login(ctx)
 	defer conn.Close(ctx)
-	c.does(conn, did)
+	c.execAll(conn, did)
 	if _, err := conn.Prepare(ctx, "", ask, nil); err != nil {
 		c.t.Fatal(err)
 	}
-	c.change()
+	c.failover()
 	r := conn.ExecPrepared(ctx, "", nil, nil, nil).Read() // as lib/pq does: prepared in one step, and run in the next
 	if r.Err != nil {
 		return "", r.Err
@@ -167,7 +168,7 @@ func (c *changing) play(did, ask string) (string, error) {
 	return string(r.Rows[0][0]), nil
 }
 
-func (c *changing) login(ctx context.Context) *pgconn.PgConn {
+func (c *failoverLab) login(ctx context.Context) *pgconn.PgConn {
 	c.t.Helper()
 	conn, err := pgconn.Connect(ctx, "postgres://app:secret@"+c.address+"/postgres?sslmode=disable")
 	if err != nil {
@@ -176,10 +177,10 @@ func (c *changing) login(ctx context.Context) *pgconn.PgConn {
 	return conn
 }
 
-// outlives has a client prepare a statement with one parameter, and run it at the next primary. Something happens in between.
-func (c *changing) outlives(statement string, portal bool, between func()) error {
+// execAcrossFailover prepares a statement with one parameter, calls between, fails over, and executes the statement.
+func (c *failoverLab) execAcrossFailover(statement string, portal bool, between func()) error {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(c.t.Context(), testTimeout)
 	defer cancel()
 	conn := c.login(ctx)
 	defer conn.Close(ctx)
@@ -195,14 +196,14 @@ func (c *changing) outlives(statement string, portal bool, between func()) error
 		c.t.Fatal(err)
 	}
 	between()
-	c.change()
+	c.failover()
 	return run()
 }
 
-// does has a client run statements, as most drivers do.
-func (c *changing) does(conn *pgconn.PgConn, all string) *pgconn.PgConn {
+// execAll runs statements as most drivers do.
+func (c *failoverLab) execAll(conn *pgconn.PgConn, all string) *pgconn.PgConn {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(c.t.Context(), testTimeout)
 	defer cancel()
 	for sql := range strings.SplitSeq(all, "|") {
 		var err error

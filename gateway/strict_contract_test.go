@@ -18,13 +18,13 @@ import (
 
 var errFatal = errors.New("the session has ended")
 
-// strict is a client that takes only the answers that Postgres may give to each of its messages, and only rows with that message's token.
-// It reads direct connections too, which shows that it is right about Postgres.
-type strict struct {
+// strictClient is a client that accepts only the responses that Postgres may give to each message, and only rows with
+// that message's token. It reads direct connections too, which validates it against Postgres.
+type strictClient struct {
 	*pgconn.HijackedConn
-	told    []string // since the last batch was sent
-	read    func()   // is called before each answer is read
-	changes int      // of the primary so far
+	responses []string // since the last batch was sent
+	read      func()   // is called before each answer is read
+	changes   int      // of the primary so far
 
 	status   byte
 	synced   bool           // nothing was sent since the last ReadyForQuery
@@ -38,12 +38,12 @@ type strict struct {
 	copySyncs []int    // and when each Sync behind it was sent
 }
 
-func newStrict(c *pgconn.HijackedConn) *strict {
-	return &strict{HijackedConn: c, status: 'I', synced: true, portals: map[string]int{}, ran: map[int]bool{}, read: func() {}}
+func newStrict(c *pgconn.HijackedConn) *strictClient {
+	return &strictClient{HijackedConn: c, status: 'I', synced: true, portals: map[string]int{}, ran: map[int]bool{}, read: func() {}}
 }
 
-// rests reports whether a change of the primary can take nothing from the client.
-func (c *strict) rests() bool { return c.status == 'I' && c.synced }
+// isIdle reports whether a failover can lose nothing of the client.
+func (c *strictClient) isIdle() bool { return c.status == 'I' && c.synced }
 
 func encodeAll(batch []request) (b []byte) {
 	for _, r := range batch {
@@ -56,9 +56,9 @@ func encodeAll(batch []request) (b []byte) {
 }
 
 // exchange sends a batch, and reads its answers into told.
-func (c *strict) exchange(batch []request) error {
-	c.told = nil
-	_ = c.Conn.SetDeadline(time.Now().Add(3 * patience))
+func (c *strictClient) exchange(batch []request) error {
+	c.responses = nil
+	_ = c.Conn.SetDeadline(time.Now().Add(3 * testTimeout))
 	_, _ = c.Conn.Write(encodeAll(batch)) // if the session has ended, the reason is still to be read
 	sentAt := c.changes
 	for _, r := range batch {
@@ -69,7 +69,7 @@ func (c *strict) exchange(batch []request) error {
 	return nil
 }
 
-func (c *strict) await(r request, sentAt int) error {
+func (c *strictClient) await(r request, sentAt int) error {
 	kind := encodeAll([]request{r})[0]
 	switch {
 	case c.copy != nil && kind == 'S':
@@ -85,7 +85,7 @@ func (c *strict) await(r request, sentAt int) error {
 }
 
 // copied reads the rest of a COPY's answer, and those of the Syncs that it has not read.
-func (c *strict) copied() error {
+func (c *strictClient) copied() error {
 	r, syncs := *c.copy, c.copySyncs
 	c.copy, c.copySyncs, c.code = nil, nil, ""
 	err := c.answer(r)
@@ -105,7 +105,7 @@ var grammar = map[byte]struct{ before, last string }{
 	'Q': {"TDHdcCIE", "ZG"}, 'F': {"VE", "Z"}, 'S': {"E", "Z"},
 }
 
-func (c *strict) answer(r request) error {
+func (c *strictClient) answer(r request) error {
 	may, token := grammar[encodeAll([]request{r})[0]], r.token
 	if e, ok := r.FrontendMessage.(*pgproto3.Execute); ok {
 		token = c.portals[e.Portal]
@@ -145,7 +145,7 @@ func (c *strict) answer(r request) error {
 }
 
 // receive reads the next message that is an answer.
-func (c *strict) receive() (pgproto3.BackendMessage, byte, error) {
+func (c *strictClient) receive() (pgproto3.BackendMessage, byte, error) {
 	c.read()
 	for {
 		m, err := c.Frontend.Receive()
@@ -160,13 +160,13 @@ func (c *strict) receive() (pgproto3.BackendMessage, byte, error) {
 		case *pgproto3.NoticeResponse, *pgproto3.ParameterStatus:
 			continue
 		case *pgproto3.ErrorResponse:
-			if c.told = append(c.told, m.Severity+" "+m.Code+" "+m.Message); m.Severity == "FATAL" {
+			if c.responses = append(c.responses, m.Severity+" "+m.Code+" "+m.Message); m.Severity == "FATAL" {
 				return nil, 0, errFatal
 			}
 		case *pgproto3.ReadyForQuery:
-			c.told = append(c.told, "Z"+string(m.TxStatus))
+			c.responses = append(c.responses, "Z"+string(m.TxStatus))
 		default:
-			c.told = append(c.told, fmt.Sprintf("%c:%x", b[0], crc32.ChecksumIEEE(b)))
+			c.responses = append(c.responses, fmt.Sprintf("%c:%x", b[0], crc32.ChecksumIEEE(b)))
 		}
 		return m, b[0], nil
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
 )
 
-// tap stands between a gateway and Postgres, and lets a server end after any message of an answer. All connections of the gateway get the
-// same backend in turn: starting one would take most of the time.
+// tap sits between a gateway and Postgres, and can end the connection after any response message. All connections share
+// one backend in turn, because starting one would dominate the run time.
 type tap struct {
 	t       *testing.T
 	serving sync.Mutex // held as long as a connection has the backend
@@ -30,14 +30,14 @@ type tap struct {
 	got     int      // bytes from the gateway since hold
 }
 
-// fresh is the row by which a backend says that it is like a new one.
-const fresh = "like a new backend"
+// resetMarker is the row that marks the end of a backend's reset.
+const resetMarker = "like a new backend"
 
-// renew takes from a backend what the end of its connection would. The error before the Sync rolls back what that would commit.
-var renew = encodeAll([]request{
+// resetBackend resets a backend as a disconnect would. The error before the Sync rolls back what the Sync would commit.
+var resetBackend = encodeAll([]request{
 	{FrontendMessage: &pgproto3.CopyFail{}}, {FrontendMessage: &pgproto3.Parse{Query: "selec"}}, {FrontendMessage: &pgproto3.Sync{}},
 	{FrontendMessage: &pgproto3.Query{String: "rollback"}}, {FrontendMessage: &pgproto3.Query{String: "discard all"}},
-	{FrontendMessage: &pgproto3.Query{String: "select '" + fresh + "'"}},
+	{FrontendMessage: &pgproto3.Query{String: "select '" + resetMarker + "'"}},
 })
 
 func (p *tap) serve(_ *pgproto3.Backend, gateway net.Conn) {
@@ -62,7 +62,7 @@ func (p *tap) serve(_ *pgproto3.Backend, gateway net.Conn) {
 		}
 	}
 	_ = gateway.Close()
-	_, _ = p.backend.Write(renew)
+	_, _ = p.backend.Write(resetBackend)
 	answers.Wait()
 }
 
@@ -88,7 +88,7 @@ func (p *tap) answer(gateway net.Conn) {
 		passes = n == len(b)
 		_, _ = gateway.Write(b[:n])
 		p.mu.Unlock()
-		if renewed = renewed || bytes.Contains(b, []byte(fresh)); renewed && bytes.HasSuffix(b, []byte("Z\x00\x00\x00\x05I")) {
+		if renewed = renewed || bytes.Contains(b, []byte(resetMarker)); renewed && bytes.HasSuffix(b, []byte("Z\x00\x00\x00\x05I")) {
 			return
 		}
 	}
@@ -119,7 +119,7 @@ func (p *tap) current() net.Conn {
 	return p.gateway
 }
 
-// end closes a connection of the gateway after a last word.
+// end closes a gateway connection after a final message.
 func (p *tap) end(gateway net.Conn, last []byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -14,33 +14,33 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// column is a field of a struct. Its name is the one in JSON, unless SQL has that word for itself.
+// column maps a struct field to a result column. It has the field's JSON name, unless that is an SQL keyword.
 type column struct {
 	name, kind string
 	field      int
 }
 
-// oids are Postgres' numbers of the types.
+// oids are the OIDs of the column types.
 var oids = map[string]uint32{"text": 25, "boolean": 16, "bigint": 20, "timestamptz": 1184, "pg_lsn": 3220, "jsonb": 3802}
 
-// kinds are the columns whose type is not that of their field.
-var kinds = map[string]string{"lsn": "pg_lsn", "at": "timestamptz", "down": "timestamptz", "served": "timestamptz", "begun": "timestamptz"}
+// columnTypeOverrides are the columns whose SQL type does not follow from their Go type.
+var columnTypeOverrides = map[string]string{"lsn": "pg_lsn", "at": "timestamptz", "down": "timestamptz", "served": "timestamptz", "begun": "timestamptz"}
 
-// omitted have functions of their own, or are for the operator of this node alone (api.Public).
-var omitted = []string{"members", "gateways", "changes", "history", "said", "differs", "not_copied", "advice"}
+// omittedFields have their own functions, or are visible only on the local socket (api.Public).
+var omittedFields = []string{"members", "gateways", "changes", "history", "said", "differs", "not_copied", "advice"}
 
 func columns(t reflect.Type) []column {
 	var out []column
 	for i := range t.NumField() {
 		name, _, _ := strings.Cut(t.Field(i).Tag.Get("json"), ",")
-		if slices.Contains(omitted, name) {
+		if slices.Contains(omittedFields, name) {
 			continue
 		}
 		f := t.Field(i).Type
 		if f.Kind() == reflect.Pointer {
 			f = f.Elem()
 		}
-		c := column{name, kinds[name], i}
+		c := column{name, columnTypeOverrides[name], i}
 		if c.kind == "" {
 			switch f.Kind() {
 			case reflect.String:
@@ -61,12 +61,12 @@ func columns(t reflect.Type) []column {
 	return out
 }
 
-const clock = "2006-01-02T15:04:05.000Z" // of the status document
+const timeLayout = "2006-01-02T15:04:05.000Z" // of the status document
 
-// pgEpoch is when Postgres' clock begins.
+// pgEpoch is the zero of Postgres timestamps.
 var pgEpoch = time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// value encodes the column of a row; nil: it is null, as is whatever the status document leaves out.
+// value encodes the column of a row. It returns nil for NULL, which stands for whatever the status document omits.
 func (c column) value(row reflect.Value, binaryFormat bool) []byte {
 	v := row.Field(c.field)
 	if v.Kind() == reflect.Pointer || v.Kind() == reflect.Slice || v.Kind() == reflect.String {
@@ -96,7 +96,7 @@ func (c column) value(row reflect.Value, binaryFormat bool) []byte {
 		}
 		return strconv.AppendInt(nil, int64(n), 10)
 	case "timestamptz":
-		at, err := time.Parse(clock, v.String())
+		at, err := time.Parse(timeLayout, v.String())
 		switch {
 		case err != nil:
 			return nil

@@ -20,7 +20,7 @@ import (
 	"github.com/pgquorum/pgquorum/store"
 )
 
-// install runs the extension's script in a Postgres whose process 1 is a node of the test.
+// install runs the extension's script in a Postgres whose PID 1 is a fake node.
 func install(t *testing.T, l *pgtest.Lab) (*pgtest.Server, *node) {
 	t.Helper()
 	for _, dir := range []string{"pg", "run"} {
@@ -52,15 +52,15 @@ func follow(s *pgtest.Server) string {
 
 // call is each function with values that it takes.
 func call(f function) string {
-	needed := slices.DeleteFunc(slices.Clone(f.arguments), func(a argument) bool { return a.standard != "" })
+	needed := slices.DeleteFunc(slices.Clone(f.arguments), func(a argument) bool { return a.defaultValue != "" })
 	return "select * from pgquorum." + f.name + "(" + strings.TrimSuffix(strings.Repeat("'pg3', ", len(needed)), ", ") + ")"
 }
 
-// trap is what a role can lay that may create functions in public. It matches pg_sleep(0.001) better than Postgres' own function does, and the
-// procedures that wait cannot pin their search path.
+// trap is what a role with CREATE on public can plant. It matches pg_sleep(0.001) better than the built-in function,
+// and the waiting procedures cannot pin their search_path.
 const trap = `create function public.pg_sleep(numeric) returns void language plpgsql as $$ begin raise 'the code of a user is run'; end $$`
 
-// TestContractOwnersPath: the owner of a database has put his own functions and operators before those of Postgres.
+// TestContractOwnersPath: a database owner has put its own functions and operators ahead of pg_catalog.
 func TestContractOwnersPath(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		s, _ := install(t, l)
@@ -77,8 +77,8 @@ func TestContractOwnersPath(t *testing.T) {
 	})
 }
 
-// Every function works on the primary, on a standby and in a transaction that only reads, and says what the socket says.
-// Who waits does not run into the trap.
+// Every function works on the primary, on a standby and in a read-only transaction, and returns what the socket
+// returns. The waiting procedures do not call the planted function.
 func TestContractFunctions(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		s, n := install(t, l)
@@ -97,7 +97,7 @@ func TestContractFunctions(t *testing.T) {
 		}
 		defer socket.Close(t.Context())
 		for _, f := range functions() {
-			if f.name == "operation" || f.exact { // see TestContractStore
+			if f.name == "operation" || f.needsUTF8 { // see TestContractStore
 				continue
 			}
 			want := pgtest.Query(t, socket, call(f))
@@ -137,7 +137,7 @@ func TestContractFunctions(t *testing.T) {
 	})
 }
 
-// While somebody waits for a place in the WAL, rows that he could have seen are removed: replay must not wait for him in turn.
+// While a session waits for an LSN, rows that it could see are vacuumed: replay must not wait for it in turn.
 func TestContractWaiterDoesNotStopReplay(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		s, _ := install(t, l)
@@ -209,7 +209,7 @@ func TestContractStore(t *testing.T) {
 			"select pgquorum.store_put('k', null)":               "not null",
 			"select pgquorum.store_put(null, 'v')":               "at least one character",
 			"select pgquorum.store_put('k', 'v', null)":          `"NULL" is no version`,
-			"select pgquorum.store_put('k', 'v', ttl => '0')":    "no time to live",
+			"select pgquorum.store_put('k', 'v', ttl => '0')":    "not a time to live",
 			"select * from pgquorum.store_list()":                "permission denied",
 		} {
 			if rows, err := pgtest.TryQuery(app, asks); err == nil || !strings.Contains(err.Error(), why) {
@@ -242,7 +242,7 @@ func TestContractUpdate(t *testing.T) {
 	})
 }
 
-// What people without rights try.
+// What unprivileged roles can try.
 func TestContractAttacks(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		s, n := install(t, l)
@@ -256,7 +256,7 @@ func TestContractAttacks(t *testing.T) {
 		}
 		for _, f := range functions() {
 			refused("nobody", call(f), "permission denied")
-			if !f.watches {
+			if !f.forMonitor {
 				refused("watcher", call(f), "permission denied")
 			}
 		}
@@ -272,7 +272,7 @@ func TestContractAttacks(t *testing.T) {
 		}
 		pgtest.Query(t, s.ConnAs("oncall"), "select * from pgquorum.pause()")
 
-		// Names of his own in the place of Postgres' own.
+		// Its own objects in place of the built-in ones.
 		c := s.ConnAs("watcher")
 		pgtest.Query(t, c, `create function public.concat(text, uuid) returns text language sql as 'select ''host=/tmp'''; create function public.format(text, bigint) returns text language sql as
 			'select ''select * from pause()'''; create temp table t (a text); set search_path = public, pg_temp, pg_catalog; set standard_conforming_strings = off`)
@@ -281,7 +281,7 @@ func TestContractAttacks(t *testing.T) {
 		}
 		pgtest.Query(t, s.Conn(), `set session authorization "x' host=/tmp '"; select * from pgquorum.status()`)
 
-		// A text stays one, whatever is in it.
+		// A string stays one literal, whatever it contains.
 		const evil = `a'); select pause(); --`
 		pgtest.Query(t, s.Conn(), "select * from pgquorum.member_remove($$"+evil+"$$)")
 		const worse = `a\' , pause()`

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package sql lets people ask the node, and give it orders, in SQL. It answers on a socket that looks like that of a Postgres, and
-// does so also while Postgres is down: psql -h /run/pgquorum.
+// Package sql offers the node's status and commands in SQL. It speaks the PostgreSQL protocol on a Unix socket, and
+// works while Postgres is down: psql -h /run/pgquorum.
 //
-// table.go lists what there is: what can be read is made from the status document, and the orders from cluster.Operations. store.go has
-// the functions for the store. parse.go reads a statement, session.go speaks Postgres' protocol, and orders.go remembers how orders went.
+// Start with table.go, the list of functions. store.go adds those of the key-value store, and operations.go tracks
+// running commands. session.go implements the protocol, and parse.go parses statements.
 //
-// The extension pgquorum has the same functions inside Postgres. Each of them sends one statement to this socket. Its script is
-// extension/pgquorum.sql, whose middle part is made from the table.
+// The pgquorum extension has the same functions inside Postgres. Each sends one statement to this socket. Its script
+// is extension/pgquorum.sql, which is partly generated from table.go.
 package sql

@@ -11,15 +11,15 @@ import (
 	"slices"
 )
 
-// version is that of the extension. It grows with the first change of its script after a release, so that ALTER EXTENSION pgquorum UPDATE does
-// something.
+// version is the extension's version. Increase it with the first change to the script after a release, so that ALTER
+// EXTENSION pgquorum UPDATE applies it.
 const version = 2
 
 //go:embed extension/pgquorum.sql
 var script []byte
 
-// files are the extension, by name. One script makes it and updates it from every version. It has the names of older versions too: a
-// database that has one of these is served by this image.
+// files returns the extension's files by name. One script both installs it and updates from any version. It is
+// installed under the older versions' names too, for databases that have one of them.
 func files() map[string][]byte {
 	all := map[string][]byte{"pgquorum.control": fmt.Appendf(nil, "comment = 'pgquorum in SQL: the status of the cluster, orders to it, and its store'\n"+
 		"default_version = '%d'\nschema = pg_catalog\nrelocatable = false\n", version)}
@@ -31,8 +31,8 @@ func files() map[string][]byte {
 	return all
 }
 
-// Install puts the extension to where Postgres looks. It finds the directories by an extension that every Postgres has. Distributions have
-// them below share, where there may be several majors; Postgres itself puts them beside its programs.
+// Install writes the extension into every extension directory, which it finds by plpgsql.control. Distributions put
+// them below share, one for each major version; source builds put them next to bin.
 func Install(bin, share string) error {
 	var dirs []string
 	for _, pattern := range []string{bin + "/../share/extension", bin + "/../share/postgresql/extension", share + "/pgsql/extension", share + "/postgresql*/extension", share + "/postgresql/*/extension"} {

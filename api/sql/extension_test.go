@@ -13,8 +13,8 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "write the extension's script")
 
-// What the script does before it makes the functions of the table, and afterwards. A GRANT to a function that was there would take those of
-// its users out of later dumps: Postgres thinks then that the extension itself brings them.
+// What the script does before it makes the functions of the table, and afterwards. A GRANT to a function that was there
+// would take those of its users out of later dumps: Postgres thinks then that the extension itself brings them.
 const (
 	before = `
 DO $$
@@ -51,7 +51,7 @@ $$;
 `
 )
 
-// TestExtension: the extension has every function of the table, with the same columns. Who only watches may give no orders.
+// TestExtension: the extension has every function of the table, with the same columns. pg_monitor may not run commands.
 func TestExtension(t *testing.T) {
 	const path, mark = "extension/pgquorum.sql", "-- What follows is made from table.go: go test ./api/sql -run TestExtension -rewrite\n"
 	head, _, ok := strings.Cut(string(script), mark)
@@ -81,7 +81,7 @@ func TestExtension(t *testing.T) {
 			t.Errorf("docs/sql.md does not have the line %s", row)
 		}
 		b.WriteString(f.definition())
-		if f.watches {
+		if f.forMonitor {
 			reads = append(reads, f.name)
 		}
 	}
@@ -100,8 +100,8 @@ func (f function) definition() string {
 	var arguments, names, typed, values []string
 	for i, a := range f.arguments {
 		text := a.name + " " + a.kind
-		if a.standard != "" {
-			text += " DEFAULT " + a.standard
+		if a.defaultValue != "" {
+			text += " DEFAULT " + a.defaultValue
 		}
 		value := fmt.Sprintf("$%d", i+1)
 		if a.kind == "interval" {

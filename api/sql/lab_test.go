@@ -82,8 +82,8 @@ func start(t *testing.T, dir string) *node {
 	return n
 }
 
-// short makes a directory whose name is short enough for a socket.
-func short(t *testing.T) string {
+// shortTempDir makes a directory whose name is short enough for a socket.
+func shortTempDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "pgq")
 	if err != nil {

@@ -11,10 +11,10 @@ import (
 	"sync"
 )
 
-// statement is SELECT [columns FROM] [pgquorum.]function(values), or one that does nothing here.
+// statement is SELECT [columns FROM] [pgquorum.]function(values), or a no-op.
 type statement struct {
-	nothing  string   // its first word, as BEGIN: drivers send such statements by themselves
-	encoding string   // that SET client_encoding names
+	noopTag  string   // command tag of a no-op such as BEGIN, which drivers send by themselves
+	encoding string   // the argument of SET client_encoding
 	columns  []string // none: all
 	function string
 	values   []value
@@ -22,9 +22,9 @@ type statement struct {
 
 // value is a literal, or a parameter of the statement.
 type value struct {
-	text string
-	null bool
-	from int // the number of the parameter; 0: it is a literal
+	text      string
+	null      bool
+	parameter int // parameter number; 0: a literal
 }
 
 func (v value) isTrue() bool {
@@ -32,35 +32,35 @@ func (v value) isTrue() bool {
 }
 
 var (
-	comments = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(?:\s*--[^\n]*(?:\n|$))+`) })
-	selects  = sync.OnceValue(func() *regexp.Regexp {
+	comments      = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(?:\s*--[^\n]*(?:\n|$))+`) })
+	selectPattern = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`(?is)^select\s+(?:(\*|\w+(?:\s*,\s*\w+)*)\s+from\s+)?(?:pgquorum\.)?(\w+)\s*\((.*)\)$`)
 	})
 	literal = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`^\s*(?:(E?)'((?:[^']|'')*)'|\$(\d{1,2})|(\w+))\s*(,|$)`)
 	})
-	idles    = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?i)^(begin|commit|rollback|set)\b[^;]*$`) })
-	encoding = sync.OnceValue(func() *regexp.Regexp {
+	noopPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?i)^(begin|commit|rollback|set)\b[^;]*$`) })
+	encoding    = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`(?i)^set\s+client_encoding\s*(?:to|=)\s*'?([\w-]+)'?$`)
 	})
 )
 
 var errStatement = errors.New("this is not Postgres: it understands only SELECT * FROM function(values)")
 
-// parse reads one statement. An empty one has no function.
+// parse parses one statement. An empty one has no function.
 func parse(text string) (statement, error) {
 	text = strings.TrimRight(strings.TrimSpace(comments().ReplaceAllString(text, "")), "; \t\r\n")
 	if text == "" {
 		return statement{}, nil
 	}
-	if m := idles().FindStringSubmatch(text); m != nil {
-		s := statement{nothing: strings.ToUpper(m[1])}
+	if m := noopPattern().FindStringSubmatch(text); m != nil {
+		s := statement{noopTag: strings.ToUpper(m[1])}
 		if m := encoding().FindStringSubmatch(text); m != nil {
 			s.encoding = m[1]
 		}
 		return s, nil
 	}
-	m := selects().FindStringSubmatch(text)
+	m := selectPattern().FindStringSubmatch(text)
 	if m == nil {
 		return statement{}, errStatement
 	}
@@ -71,12 +71,12 @@ func parse(text string) (statement, error) {
 		}
 	}
 	var err error
-	s.values, err = values(m[3])
+	s.values, err = parseArguments(m[3])
 	return s, err
 }
 
-// values reads what stands in the brackets after the function's name.
-func values(text string) ([]value, error) {
+// parseArguments parses a function's argument list.
+func parseArguments(text string) ([]value, error) {
 	if strings.TrimSpace(text) == "" {
 		return nil, nil
 	}
@@ -87,7 +87,7 @@ func values(text string) ([]value, error) {
 			return nil, errStatement
 		}
 		quoted := strings.ReplaceAll(m[2], "''", "'")
-		if m[1] != "" { // Postgres writes a text so that has a backslash
+		if m[1] != "" { // quote_literal uses E'' for a string with a backslash
 			parts := strings.Split(quoted, `\\`)
 			if quoted = strings.Join(parts, `\`); slices.ContainsFunc(parts, func(p string) bool { return strings.Contains(p, `\`) }) {
 				return nil, errStatement
@@ -95,8 +95,8 @@ func values(text string) ([]value, error) {
 		}
 		v := value{text: quoted + m[4], null: strings.EqualFold(m[4], "null")}
 		if m[3] != "" {
-			v.from, _ = strconv.Atoi(m[3]) // the pattern has two digits at most
-			if v.from == 0 {
+			v.parameter, _ = strconv.Atoi(m[3]) // the pattern has two digits at most
+			if v.parameter == 0 {
 				return nil, errStatement
 			}
 		}

@@ -19,10 +19,10 @@ func TestParse(t *testing.T) {
 		"select * from status( )\n;\n": {function: "status"},
 		"select name,\nRole from pgquorum.members()": {function: "members", columns: []string{"name", "role"}},
 		"select explain(5)":                          {function: "explain", values: []value{{text: "5"}}},
-		"select f('a'');\n--', null, $2, TRUE)":      {function: "f", values: []value{long, {text: "null", null: true}, {from: 2}, {text: "TRUE"}}},
+		"select f('a'');\n--', null, $2, TRUE)":      {function: "f", values: []value{long, {text: "null", null: true}, {parameter: 2}, {text: "TRUE"}}},
 		"-- who\nselect f('null', '')":               {function: "f", values: []value{{text: "null"}, {}}},
-		"begin read only":                            {nothing: "BEGIN"},
-		"set client_encoding to 'LATIN1'":            {nothing: "SET", encoding: "LATIN1"},
+		"begin read only":                            {noopTag: "BEGIN"},
+		"set client_encoding to 'LATIN1'":            {noopTag: "SET", encoding: "LATIN1"},
 	} {
 		if got, err := parse(text); err != nil || fmt.Sprintf("%+v", got) != fmt.Sprintf("%+v", want) {
 			t.Errorf("%q: %+v, %v, want %+v", text, got, err, want)

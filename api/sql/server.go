@@ -19,31 +19,31 @@ import (
 )
 
 const (
-	socketName     = ".s.PGSQL.5432" // where clients of Postgres look, in the directory that they are told
+	socketName     = ".s.PGSQL.5432" // the name that libpq expects in the host directory
 	connectionsMax = 500
 	acceptPause    = 100 * time.Millisecond
 )
 
-// Server answers in SQL.
+// Server serves the API over the PostgreSQL protocol.
 type Server struct {
-	opt    api.Options
-	ask    func(ctx context.Context, node, id string) (Operation, error)
-	ctx    context.Context
-	orders orders
+	opt        api.Options
+	askPeer    func(ctx context.Context, node, id string) (Operation, error)
+	ctx        context.Context
+	operations operationLog
 }
 
-// New makes a server. ask says what Operation does on another node.
+// New returns a server. ask calls Operation on another node.
 func New(o api.Options, ask func(ctx context.Context, node, id string) (Operation, error)) *Server {
-	return &Server{opt: o, ask: ask}
+	return &Server{opt: o, askPeer: ask}
 }
 
-// Listen opens the socket in dir. Whoever gets there may connect, and is told then whether he may ask: root could not connect to a file
-// that only Postgres' user may write, in a container without CAP_DAC_OVERRIDE.
+// Listen opens the socket in dir. Anyone may connect, and is then checked by peer credentials: without
+// CAP_DAC_OVERRIDE, root could not connect to a socket that only the postgres user may write.
 func Listen(dir string) (net.Listener, error) {
 	return api.ListenUnix(filepath.Join(dir, socketName), 0o666, -1, -1)
 }
 
-// Serve answers until ctx ends, and closes ln.
+// Serve serves until ctx is done, and closes ln.
 func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	s.ctx = ctx
 	stop := context.AfterFunc(ctx, func() { ln.Close() })
@@ -57,7 +57,7 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 		case errors.Is(err, net.ErrClosed):
 			return fmt.Errorf("listen for SQL: %w", err)
 		case err != nil:
-			s.opt.Log.Warn("a client was not let in", "err", err)
+			s.opt.Log.Warn("could not accept a client connection", "err", err)
 			time.Sleep(acceptPause)
 			continue
 		}
@@ -72,9 +72,9 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	}
 }
 
-// trusted reports whether the kernel says that the client is root or the user of this process. In SQL, that is the backend of whoever
-// may use the functions of the extension.
-func trusted(c net.Conn) bool {
+// isTrustedPeer reports whether the peer is root or this process's user. The latter includes the backends that run the
+// extension's functions.
+func isTrustedPeer(c net.Conn) bool {
 	raw, err := c.(*net.UnixConn).SyscallConn()
 	if err != nil {
 		return false

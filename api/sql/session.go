@@ -12,26 +12,26 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-const bytesMax = 40 << 10 // of a message. A statement may put a value into the store, with its quotes and backslashes twice
+const bytesMax = 40 << 10 // must fit a store value with every quote and backslash doubled
 
-// Codes of errors.
+// SQLSTATEs.
 const (
 	codeSyntax = "42601"
 	codeFailed = "55000" // object not in prerequisite state
 )
 
-// session is one client. It may use the simple protocol, as psql and dblink do, or the extended one, as drivers.
+// session is one client connection. It may use the simple query protocol, like psql and dblink, or the extended one.
 type session struct {
 	s        *Server
 	b        *pgproto3.Backend
-	who      string
+	user     string
 	encoding string
 	prepared map[string]*query
 	portals  map[string]*query
-	skips    bool // an error came: nothing is read until the client is in step again
+	skipping bool // after an error: messages are discarded until Sync
 }
 
-// query is a statement that can be run. Without a function it does nothing.
+// query is an executable statement. Without a function it is a no-op.
 type query struct {
 	*function
 	statement statement
@@ -39,11 +39,11 @@ type query struct {
 	formats   []int16 // of the columns; none: text
 }
 
-// serve answers a client until it goes.
+// serve serves a client until it disconnects.
 func (s *Server) serve(c net.Conn) {
 	n := &session{s: s, b: pgproto3.NewBackend(c, c), prepared: map[string]*query{}, portals: map[string]*query{}}
 	n.b.SetMaxBodyLen(bytesMax)
-	if !n.greet(c, trusted(c)) {
+	if !n.startup(c, isTrustedPeer(c)) {
 		return
 	}
 	for {
@@ -51,14 +51,14 @@ func (s *Server) serve(c net.Conn) {
 		if err != nil {
 			return
 		}
-		if _, ends := m.(*pgproto3.Terminate); ends || n.answer(m) != nil {
+		if _, ends := m.(*pgproto3.Terminate); ends || n.handleMessage(m) != nil {
 			return
 		}
 	}
 }
 
-// greet lets a client in. The name that he gives is for the log: the kernel has said who he is.
-func (n *session) greet(c net.Conn, welcome bool) bool {
+// startup handles the startup phase. The user name is only logged: peer credentials decide access.
+func (n *session) startup(c net.Conn, welcome bool) bool {
 	for {
 		m, err := n.b.ReceiveStartupMessage()
 		if err != nil {
@@ -75,7 +75,7 @@ func (n *session) greet(c net.Conn, welcome bool) bool {
 				_ = n.b.Flush()
 				return false
 			}
-			n.who = m.Parameters["user"]
+			n.user = m.Parameters["user"]
 			n.b.Send(&pgproto3.AuthenticationOk{})
 			for _, kv := range [][2]string{
 				{"server_version", "15.0 (pgquorum " + n.s.opt.Node.View().Version + ")"}, {"server_encoding", "UTF8"},
@@ -83,22 +83,22 @@ func (n *session) greet(c net.Conn, welcome bool) bool {
 			} {
 				n.b.Send(&pgproto3.ParameterStatus{Name: kv[0], Value: kv[1]})
 			}
-			n.encode(m.Parameters["client_encoding"])
+			n.setEncoding(m.Parameters["client_encoding"])
 			return n.ready() == nil
-		default: // to cancel a statement: none takes long
+		default: // a CancelRequest: no statement takes long
 			return false
 		}
 	}
 }
 
 func (n *session) ready() error {
-	n.skips = false
+	n.skipping = false
 	n.b.Send(&pgproto3.ReadyForQuery{TxStatus: 'I'})
 	return n.b.Flush()
 }
 
-// encode takes the encoding that the client wants.
-func (n *session) encode(name string) {
+// setEncoding sets client_encoding.
+func (n *session) setEncoding(name string) {
 	if name == "" {
 		name = "UTF8"
 	}
@@ -110,8 +110,8 @@ func (n *session) unicode() bool {
 	return n.encoding == "UTF8" || n.encoding == "UTF-8" || n.encoding == "SQL_ASCII"
 }
 
-// plain replaces what the client's encoding writes in other bytes.
-func (n *session) plain(text []byte) []byte {
+// transcode replaces non-ASCII characters, unless the client uses UTF8.
+func (n *session) transcode(text []byte) []byte {
 	if n.unicode() {
 		return text
 	}
@@ -125,8 +125,8 @@ func (n *session) plain(text []byte) []byte {
 	return out
 }
 
-// answer answers one message.
-func (n *session) answer(m pgproto3.FrontendMessage) error {
+// handleMessage handles one frontend message.
+func (n *session) handleMessage(m pgproto3.FrontendMessage) error {
 	switch m := m.(type) {
 	case *pgproto3.Query:
 		q, err := prepare(m.String)
@@ -147,14 +147,14 @@ func (n *session) answer(m pgproto3.FrontendMessage) error {
 	case *pgproto3.Flush:
 		return n.b.Flush()
 	}
-	if !n.skips {
-		n.extended(m)
+	if !n.skipping {
+		n.handleExtended(m)
 	}
 	return nil
 }
 
-// extended answers the messages of the extended protocol. The client reads the answers after its Sync.
-func (n *session) extended(m pgproto3.FrontendMessage) {
+// handleExtended handles the extended query protocol. Responses are flushed at Sync.
+func (n *session) handleExtended(m pgproto3.FrontendMessage) {
 	switch m := m.(type) {
 	case *pgproto3.Parse:
 		q, err := prepare(m.Query)
@@ -205,48 +205,48 @@ func (n *session) extended(m pgproto3.FrontendMessage) {
 }
 
 func (n *session) fail(code string, err error) {
-	n.skips = true
-	e := &pgproto3.ErrorResponse{Severity: "ERROR", SeverityUnlocalized: "ERROR", Code: code, Message: string(n.plain([]byte(err.Error())))}
+	n.skipping = true
+	e := &pgproto3.ErrorResponse{Severity: "ERROR", SeverityUnlocalized: "ERROR", Code: code, Message: string(n.transcode([]byte(err.Error())))}
 	if code == codeSyntax {
 		e.Hint = help()
 	}
 	n.b.Send(e)
 }
 
-// prepare finds out what a statement asks for.
+// prepare parses a statement, and resolves its function.
 func prepare(text string) (*query, error) {
 	s, err := parse(text)
 	if err != nil || s.function == "" {
 		return &query{statement: s}, err
 	}
-	f, err := find(s)
+	f, err := resolveFunction(s)
 	return &query{function: f, statement: s, values: s.values}, err
 }
 
-// parameters are the types of a statement's parameters: all are texts.
+// parameters returns the statement's parameter types, all of which are text.
 func (q *query) parameters() []uint32 {
 	var out []uint32
 	for _, v := range q.statement.values {
-		for len(out) < v.from {
+		for len(out) < v.parameter {
 			out = append(out, oids["text"])
 		}
 	}
 	return out
 }
 
-// bind puts the values of its parameters into a statement.
+// bind returns a copy of the statement with its parameters bound.
 func (q *query) bind(m *pgproto3.Bind) (*query, error) {
 	if q == nil {
 		return nil, fmt.Errorf("there is no statement %q", m.PreparedStatement)
 	}
 	if needed := len(q.parameters()); needed != len(m.Parameters) {
-		return nil, fmt.Errorf("the statement has %d parameters, and %d came", needed, len(m.Parameters))
+		return nil, fmt.Errorf("the statement requires %d parameters, but %d were supplied", needed, len(m.Parameters))
 	}
 	bound := *q
 	bound.formats, bound.values = m.ResultFormatCodes, nil
 	for _, v := range q.statement.values {
-		if v.from > 0 {
-			p := m.Parameters[v.from-1]
+		if v.parameter > 0 {
+			p := m.Parameters[v.parameter-1]
 			v = value{text: string(p), null: p == nil}
 		}
 		bound.values = append(bound.values, v)
@@ -254,7 +254,7 @@ func (q *query) bind(m *pgproto3.Bind) (*query, error) {
 	return &bound, nil
 }
 
-// binary reports whether the client wants a column in binary. One format is for all columns.
+// binary reports whether the client wants a column in binary format. A single format code applies to all columns.
 func (q *query) binary(column int) bool {
 	if len(q.formats) == 1 {
 		column = 0
@@ -274,30 +274,30 @@ func (n *session) describe(q *query) {
 	n.b.Send(d)
 }
 
-// run carries out a statement.
+// run executes a statement.
 func (n *session) run(q *query) (rows any, ok bool) {
 	if q.statement.encoding != "" {
-		n.encode(q.statement.encoding)
+		n.setEncoding(q.statement.encoding)
 	}
 	if q.function == nil {
 		return nil, true
 	}
-	if q.exact && !n.unicode() {
-		n.fail(codeFailed, fmt.Errorf("the store has texts in UTF8, and this client or database uses %s", n.encoding))
+	if q.needsUTF8 && !n.unicode() {
+		n.fail(codeFailed, fmt.Errorf("the store requires UTF8, but this client or database uses %s", n.encoding))
 		return nil, false
 	}
-	rows, err := q.rows(n.s, n.who, q.values)
+	rows, err := q.rows(n.s, n.user, q.values)
 	if err != nil {
 		n.fail(codeFailed, err)
 	}
 	return rows, err == nil
 }
 
-// send sends rows, and says that these are all.
+// send sends the rows and CommandComplete.
 func (n *session) send(q *query, rows any) {
 	switch {
-	case q.statement.nothing != "":
-		n.b.Send(&pgproto3.CommandComplete{CommandTag: []byte(q.statement.nothing)})
+	case q.statement.noopTag != "":
+		n.b.Send(&pgproto3.CommandComplete{CommandTag: []byte(q.statement.noopTag)})
 		return
 	case q.function == nil:
 		n.b.Send(&pgproto3.EmptyQueryResponse{})
@@ -309,7 +309,7 @@ func (n *session) send(q *query, rows any) {
 		for j, c := range q.columns {
 			v := c.value(list.Index(i), q.binary(j))
 			if v != nil && !q.binary(j) {
-				v = n.plain(v)
+				v = n.transcode(v)
 			}
 			values = append(values, v)
 		}

@@ -32,7 +32,7 @@ func dial(t *testing.T, dir string) *pgx.Conn {
 
 // TestDriver: a driver that prepares statements and reads binary values gets every type.
 func TestDriver(t *testing.T) {
-	dir := short(t)
+	dir := shortTempDir(t)
 	start(t, dir)
 	c := dial(t, dir)
 	if err := c.Ping(t.Context()); err != nil {
@@ -65,9 +65,9 @@ func TestDriver(t *testing.T) {
 	}
 }
 
-// TestOtherStatements: whoever asks for something else is told what there is, and can go on.
+// TestOtherStatements: an unsupported statement gets the list of functions, and the session continues.
 func TestOtherStatements(t *testing.T) {
-	dir := short(t)
+	dir := shortTempDir(t)
 	n := start(t, dir)
 	c := dial(t, dir)
 	for text, want := range map[string]string{
@@ -77,9 +77,9 @@ func TestOtherStatements(t *testing.T) {
 		"select member_remove()":      "the function is member_remove(node)",
 		"select switchover('a', 'b')": "the function is switchover([node])",
 		"select explain('x')":         `"x" is not a number`,
-		"select operation('pg3-abc')": "ask pg3, which was given this order: it does not answer",
-		"select operation('pg2-abc')": "pg2 does not know this order any more",
-		"select operation('abc')":     "is not the id of an order",
+		"select operation('pg3-abc')": "query pg3, which ran this operation: it does not answer",
+		"select operation('pg2-abc')": "pg2 no longer knows this operation",
+		"select operation('abc')":     "is not an operation id",
 		"select member_remove('pg9')": "member remove pg9",
 	} {
 		for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeSimpleProtocol, pgx.QueryExecModeExec} {
@@ -90,7 +90,7 @@ func TestOtherStatements(t *testing.T) {
 			}
 		}
 	}
-	if _, err := c.Exec(t.Context(), "select switchover($1)", pgx.QueryExecModeSimpleProtocol); err == nil || !strings.Contains(err.Error(), "1 parameters, and 0 came") {
+	if _, err := c.Exec(t.Context(), "select switchover($1)", pgx.QueryExecModeSimpleProtocol); err == nil || !strings.Contains(err.Error(), "1 parameters, but 0 were supplied") {
 		t.Errorf("a parameter without its value: %v", err)
 	}
 	if len(n.took) != 2 {
@@ -101,9 +101,9 @@ func TestOtherStatements(t *testing.T) {
 	}
 }
 
-// TestOrderOutlivesItsSession: a switchover ends the session that has ordered it.
-func TestOrderOutlivesItsSession(t *testing.T) {
-	dir := short(t)
+// TestCommandOutlivesItsSession: a switchover terminates the session that requested it.
+func TestCommandOutlivesItsSession(t *testing.T) {
+	dir := shortTempDir(t)
 	n := start(t, dir)
 	c := dial(t, dir)
 	var id, state, message string
@@ -126,12 +126,12 @@ func TestOrderOutlivesItsSession(t *testing.T) {
 	}
 }
 
-// TestStrangers: the file lets everybody connect, and the server looks who it is.
-func TestStrangers(t *testing.T) {
+// TestPeerCredentials: the socket's mode lets anyone connect, and the server checks the peer credentials.
+func TestPeerCredentials(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can be somebody else")
 	}
-	dir := short(t)
+	dir := shortTempDir(t)
 	start(t, dir)
 	if err := os.Chmod(dir, 0o755); err != nil {
 		t.Fatal(err)

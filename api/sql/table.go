@@ -18,55 +18,56 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-// function is one that can be asked for rows.
+// function is a set-returning SQL function.
 type function struct {
 	name, help string
-	watches    bool // members of pg_monitor may use it
-	exact      bool // its texts may have no other characters than were put in
+	forMonitor bool // granted to pg_monitor
+	needsUTF8  bool // its strings must round-trip, so it requires UTF8
 	arguments  []argument
 	columns    []column
 	rows       func(s *Server, who string, values []value) (any, error) // a slice of structs
 }
 
-// argument is one of a function in Postgres. Here it may be left out, or be null, if it has a default.
-type argument struct{ name, kind, standard string }
+// argument is a function parameter. With a default, it may be omitted or NULL.
+type argument struct{ name, kind, defaultValue string }
 
-// functions are all that there are: first those that show the cluster, then those that give orders, and last those on the store.
+// functions lists all functions: status first, then commands, then the store. The help strings are part of the
+// extension's script, so changing one needs a new version.
 var functions = sync.OnceValue(func() []function {
 	list := []function{
-		read("status", "the cluster as this node sees it", nil, func(v *view.View, _ uint64) []status.Doc { return []status.Doc{api.Public(v)} }),
-		read("members", "all nodes, and what is wrong with them", nil, func(v *view.View, _ uint64) []status.Member { return api.Public(v).Members }),
-		read("leader", "the leader of raft: the node that decides. It need not be the primary", nil, leader),
-		read("health", "whether this node serves or streams, and if not, why", nil, health),
-		read("history", "the changes of the primary, each with its cause and its outage", nil, func(v *view.View, _ uint64) []status.Change { return api.Public(v).Changes }),
-		read("events", "the decisions that came after the one with this index", number("since", "0"), func(v *view.View, since uint64) []status.Event {
+		viewFunction("status", "the cluster as this node sees it", nil, func(v *view.View, _ uint64) []status.Doc { return []status.Doc{api.Public(v)} }),
+		viewFunction("members", "all nodes, and what is wrong with them", nil, func(v *view.View, _ uint64) []status.Member { return api.Public(v).Members }),
+		viewFunction("leader", "the leader of raft: the node that decides. It need not be the primary", nil, leader),
+		viewFunction("health", "whether this node serves or streams, and if not, why", nil, health),
+		viewFunction("history", "the changes of the primary, each with its cause and its outage", nil, func(v *view.View, _ uint64) []status.Change { return api.Public(v).Changes }),
+		viewFunction("events", "the decisions that came after the one with this index", bigintArgument("since", "0"), func(v *view.View, since uint64) []status.Event {
 			return slices.DeleteFunc(api.Public(v).History, func(e status.Event) bool { return e.Index <= since })
 		}),
-		read("explain", "what happened at the last change of the primary, or in that epoch, step by step", number("epoch", "NULL"), explain),
-		read("log_stats", "how far each node has applied the log of raft", nil, logStats),
+		viewFunction("explain", "what happened at the last change of the primary, or in that epoch, step by step", bigintArgument("epoch", "NULL"), explain),
+		viewFunction("log_stats", "how far each node has applied the log of raft", nil, logStats),
 		{
-			name: "operation", help: "how an order went", watches: true, arguments: []argument{{name: "id", kind: "text"}}, columns: columns(reflect.TypeFor[Operation]()),
-			rows: func(s *Server, _ string, values []value) (any, error) { return s.operation(values[0].text) },
+			name: "operation", help: "how an order went", forMonitor: true, arguments: []argument{{name: "id", kind: "text"}}, columns: columns(reflect.TypeFor[Operation]()),
+			rows: func(s *Server, _ string, values []value) (any, error) { return s.findOperation(values[0].text) },
 		},
 	}
 	for _, o := range cluster.Operations() {
 		if o.SQL {
-			list = append(list, give(o))
+			list = append(list, commandFunction(o))
 		}
 	}
 	for _, o := range cluster.StoreOperations() {
 		if o.SQL {
-			list = append(list, onStore(o))
+			list = append(list, storeFunction(o))
 		}
 	}
 	return list
 })
 
-func number(name, standard string) []argument { return []argument{{name, "bigint", standard}} }
+func bigintArgument(name, standard string) []argument { return []argument{{name, "bigint", standard}} }
 
-// read makes a function that reads the view. Its number is 0 if it has none, or if that is null.
-func read[T any](name, help string, arguments []argument, rows func(v *view.View, number uint64) []T) function {
-	return function{name: name, help: help, watches: true, arguments: arguments, columns: columns(reflect.TypeFor[T]()), rows: func(s *Server, _ string, values []value) (any, error) {
+// viewFunction builds a function that reads the view. number is 0 if the argument is absent or NULL.
+func viewFunction[T any](name, help string, arguments []argument, rows func(v *view.View, number uint64) []T) function {
+	return function{name: name, help: help, forMonitor: true, arguments: arguments, columns: columns(reflect.TypeFor[T]()), rows: func(s *Server, _ string, values []value) (any, error) {
 		n := uint64(0)
 		if len(values) > 0 && !values[0].null {
 			var err error
@@ -78,16 +79,16 @@ func read[T any](name, help string, arguments []argument, rows func(v *view.View
 	}}
 }
 
-// nameOf is the name of the function for an operation.
+// nameOf returns the SQL name of an operation.
 func nameOf(o cluster.Operation) string { return strings.ReplaceAll(string(o.Op), " ", "_") }
 
-// helpOf is what the function for an operation does. It has arguments where the command has words in capitals.
+// helpOf returns an operation's help, with the command line's placeholders in lower case.
 func helpOf(o cluster.Operation) string {
 	return regexp.MustCompile(`[A-Z]{2,}`).ReplaceAllStringFunc(o.Help, strings.ToLower)
 }
 
-// give makes the function of an operation.
-func give(o cluster.Operation) function {
+// commandFunction builds the function for an operator command.
+func commandFunction(o cluster.Operation) function {
 	f := function{name: nameOf(o), help: helpOf(o), columns: columns(reflect.TypeFor[Operation]())}
 	switch {
 	case o.Target:
@@ -111,20 +112,20 @@ func give(o cluster.Operation) function {
 				r.MayLose = values[0].isTrue()
 			}
 		}
-		return s.order(who, r)
+		return s.startOperation(who, r)
 	}
 	return f
 }
 
-// find finds the function of a statement, with the columns that are asked for.
-func find(s statement) (*function, error) {
+// resolveFunction resolves a statement's function and select list.
+func resolveFunction(s statement) (*function, error) {
 	list := functions()
 	i := slices.IndexFunc(list, func(f function) bool { return f.name == s.function })
 	if i < 0 {
 		return nil, fmt.Errorf("there is no function %s", s.function)
 	}
 	f := list[i]
-	needed := len(slices.DeleteFunc(slices.Clone(f.arguments), func(a argument) bool { return a.standard != "" }))
+	needed := len(slices.DeleteFunc(slices.Clone(f.arguments), func(a argument) bool { return a.defaultValue != "" }))
 	if n := len(s.values); n < needed || n > len(f.arguments) {
 		return nil, errors.New("the function is " + f.String())
 	}
@@ -143,11 +144,11 @@ func find(s statement) (*function, error) {
 	return &f, nil
 }
 
-// String is the function as one calls it: switchover([node]).
+// String returns the signature, such as switchover([node]).
 func (f function) String() string {
 	var names []string
 	for _, a := range f.arguments {
-		if a.standard != "" {
+		if a.defaultValue != "" {
 			a.name = "[" + a.name + "]"
 		}
 		names = append(names, a.name)
@@ -161,33 +162,33 @@ func help() string {
 	for _, f := range functions() {
 		fmt.Fprintf(&b, "\n  %-30s %s", f, f.help)
 	}
-	return "There are" + b.String()
+	return "Available functions:" + b.String()
 }
 
-type leads struct {
+type leaderRow struct {
 	Leader string `json:"leader"`
 }
 
-func leader(v *view.View, _ uint64) []leads {
+func leader(v *view.View, _ uint64) []leaderRow {
 	if name := api.Public(v).Leader; name != "" {
-		return []leads{{name}}
+		return []leaderRow{{name}}
 	}
 	return nil
 }
 
-type ready struct {
+type healthRow struct {
 	Node   string `json:"node"`
 	Ready  bool   `json:"ready"`
 	Reason string `json:"reason"`
 }
 
-func health(v *view.View, _ uint64) []ready {
+func health(v *view.View, _ uint64) []healthRow {
 	o := api.Ready(v)
-	return []ready{{string(v.Name), o.OK, o.Message}}
+	return []healthRow{{string(v.Name), o.OK, o.Message}}
 }
 
-// step is an event of one change of the primary.
-type step struct {
+// explainRow is one event of a change of primary.
+type explainRow struct {
 	At      string          `json:"at"`
 	What    string          `json:"what"`
 	Detail  string          `json:"detail"`
@@ -196,36 +197,36 @@ type step struct {
 	Reports []string        `json:"reports"`
 }
 
-func explain(v *view.View, epoch uint64) []step {
+func explain(v *view.View, epoch uint64) []explainRow {
 	d := api.Public(v)
 	if epoch == 0 {
 		epoch = d.Epoch
 	}
-	var out []step
+	var out []explainRow
 	for _, e := range d.History {
 		if e.Epoch == epoch {
-			out = append(out, step{e.At, e.What, e.Detail, e.Rule, e.Timings, e.Reports})
+			out = append(out, explainRow{e.At, e.What, e.Detail, e.Rule, e.Timings, e.Reports})
 		}
 	}
 	return out
 }
 
-// applied is a member's place in the log of raft.
-type applied struct {
+// logStatsRow is a member's position in the raft log.
+type logStatsRow struct {
 	Node    string  `json:"node"`
 	Leads   bool    `json:"leads"`
 	Votes   bool    `json:"votes"`
-	Term    *uint64 `json:"term"`    // of this node; null: another one
-	Applied *uint64 `json:"applied"` // the last entry; null: the node is not heard
+	Term    *uint64 `json:"term"`    // null for other nodes
+	Applied *uint64 `json:"applied"` // index of the last applied entry; null: unknown
 }
 
-func logStats(v *view.View, _ uint64) []applied {
+func logStats(v *view.View, _ uint64) []logStatsRow {
 	if v.State == nil {
 		return nil
 	}
-	var out []applied
+	var out []logStatsRow
 	for _, m := range v.State.Members {
-		a := applied{Node: string(m.Name), Leads: m.Inc == v.Leader, Votes: v.State.IsVoter(m.Inc)}
+		a := logStatsRow{Node: string(m.Name), Leads: m.Inc == v.Leader, Votes: v.State.IsVoter(m.Inc)}
 		if s, _ := v.StatusOf(m.Inc); m.Inc == v.Self {
 			a.Term, a.Applied = &v.Term, &v.Applied
 		} else if s != nil {

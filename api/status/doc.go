@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package status holds the documents that package api writes and package cli reads: what `pgquorum status --json` prints, and
-// the outcome of an operator's order.
+// Package status defines the JSON documents of the API: the output of `pgquorum status --json`, and the result of a
+// command. It is the supported Go API. Start with Doc in status.go.
 //
-// It has plain types and names, no logic and no imports. So both packages may import it, although they may not import each other.
-// Scripts rely on these documents: fields are only added, and never renamed or given another meaning.
+// Packages api and cli both import it, and it imports nothing of this module. Scripts rely on the documents: fields are
+// only added, never renamed or given another meaning.
 package status

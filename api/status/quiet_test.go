@@ -4,7 +4,7 @@ package status
 
 import "testing"
 
-// TestQuiet: what Postgres said is gone to its end, also behind a quotation mark, and the rest stays.
+// TestQuiet: a Postgres error is removed to its end, even past a quotation mark, and the rest stays.
 func TestQuiet(t *testing.T) {
 	got := Quiet(Doc{Node: "pg1", Decision: `pg2 has ended: FATAL: no key "hunter2"`, Members: []Member{{Name: "pg2", Trouble: "its disk is full"}}})
 	if got.Decision != "pg2 has ended (its log says more)" || got.Node != "pg1" || got.Members[0].Trouble != "its disk is full" {

@@ -15,7 +15,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// Answer is what a node said when it was asked for its facts.
+// Answer is a node's response to the request for its facts.
 type Answer struct {
 	status.Facts
 	Err          error
@@ -24,15 +24,15 @@ type Answer struct {
 
 // Cluster checks a cluster, given its status and the answers of its members.
 func Cluster(d status.Doc, answers map[string]Answer) []status.Check {
-	checks := []status.Check{service(d), members(d), links(d)}
-	checks = append(checks, together(answers)...)
-	return append(checks, clocks(d.Node, answers), versions(d), settings(d, answers))
+	checks := []status.Check{checkService(d), checkMembers(d), checkLinks(d)}
+	checks = append(checks, mergeNodeChecks(answers)...)
+	return append(checks, checkClocks(d.Node, answers), checkVersions(d), checkSettings(d, answers))
 }
 
-// Alarm is a state of the whole cluster that needs somebody.
+// Alarm is a cluster-wide condition that needs an operator.
 type Alarm struct{ Name, Text string }
 
-// Alarms are the states that `pgquorum status` shows in capitals. For doctor each is trouble.
+// Alarms returns the conditions that `pgquorum status` shows in capitals. Each fails a doctor check.
 func Alarms(d status.Doc) (all []Alarm) {
 	if d.Paused {
 		all = append(all, Alarm{"PAUSED", cmp.Or(d.WayOut, "automatic failover is off until `pgquorum resume`")})
@@ -41,9 +41,9 @@ func Alarms(d status.Doc) (all []Alarm) {
 		all = append(all, Alarm{"READ ONLY", d.Refuses})
 	}
 	if d.OneCopy {
-		text := "the last commits may be on no other node: if its disk is lost, so are they. It ends when another node is in sync"
+		text := "the last commits may be on one node only, and are lost if its disk fails. This ends when another node is in sync"
 		if !slices.ContainsFunc(d.Members, func(m status.Member) bool { return m.Role == status.RoleStandby || m.Role == status.RoleLearner }) {
-			text = "no other node has the data: if its disk is lost, so are they. Start the lost nodes with empty volumes"
+			text = "only one node has the data, which is lost if its disk fails. Start the lost nodes with empty volumes"
 		}
 		all = append(all, Alarm{"ONE COPY", text})
 	}
@@ -52,19 +52,19 @@ func Alarms(d status.Doc) (all []Alarm) {
 
 const troublePrefix = "TROUBLE: "
 
-// Needs are the sentences of `pgquorum status` about a node that ask for an operator. For doctor each is trouble.
+// Needs returns the notes of `pgquorum status` about a node that need an operator. Each fails a doctor check.
 func Needs(m status.Member) (all []string) {
 	if m.Trouble != "" {
 		all = append(all, troublePrefix+m.Trouble)
 	}
 	if m.DiskLeft != "" {
-		all = append(all, m.DiskLeft+" of its disk are free: make room, or give it more")
+		all = append(all, m.DiskLeft+" of disk space left: free some, or enlarge the volume")
 	}
 	return append(all, m.NotCopied...)
 }
 
-// service: clients are served, and one node may be lost.
-func service(d status.Doc) status.Check {
+// checkService checks that clients are served, and that one node can be lost.
+func checkService(d status.Doc) status.Check {
 	const name = "cluster"
 	if d.Primary == "" {
 		return trouble(name, "there is no primary: %s", NoPrimary(d))
@@ -80,21 +80,21 @@ func service(d status.Doc) status.Check {
 	case len(texts) > 0:
 		return trouble(name, "%s", strings.Join(texts, ". "))
 	case !d.Redundant && len(d.Members) > 1:
-		return trouble(name, "%s is the primary, but the cluster is not redundant: pgquorum status says why", d.Primary)
+		return trouble(name, "%s is the primary, but the cluster is not redundant: pgquorum status shows why", d.Primary)
 	}
 	return ok(name, "%s is the primary", d.Primary)
 }
 
-// NoPrimary says why there is no primary, and the way out if one is known.
+// NoPrimary explains why there is no primary, with the remedy if one is known.
 func NoPrimary(d status.Doc) string {
 	if d.Phase == status.PhaseForming && d.Forming == "" {
-		return "none that this node knows of, because it waits to be let into the cluster. Ask another node"
+		return "none known to this node, which is waiting to join the cluster. Try another node"
 	}
-	return cmp.Or(d.WayOut, d.Lacking, d.Forming, "none lets clients in yet. `pgquorum status` says what the cluster waits for, and docs/runbook.md what to do")
+	return cmp.Or(d.WayOut, d.Lacking, d.Forming, "none accepts clients yet. See `pgquorum status` for what the cluster waits for, and docs/runbook.md for what to do")
 }
 
-// members have no trouble that they know of.
-func members(d status.Doc) status.Check {
+// checkMembers checks that no member reports trouble.
+func checkMembers(d status.Doc) status.Check {
 	var texts []string
 	if d.Backups != nil && d.Backups.Lacking != "" {
 		texts = append(texts, d.Backups.Lacking)
@@ -107,11 +107,11 @@ func members(d status.Doc) status.Check {
 	if len(texts) > 0 {
 		return trouble("nodes", "%s", strings.Join(texts, "; "))
 	}
-	return ok("nodes", "none complains")
+	return ok("nodes", "no problems reported")
 }
 
-// links: this node finds every other one under its name, on the port for the nodes.
-func links(d status.Doc) status.Check {
+// checkLinks checks that this node reaches every other node by name on the cluster port.
+func checkLinks(d status.Doc) status.Check {
 	var texts []string
 	for _, m := range d.Members {
 		if m.State == status.StateUnreachable {
@@ -119,13 +119,13 @@ func links(d status.Doc) status.Check {
 		}
 	}
 	if len(texts) > 0 {
-		return trouble("names", "%s hears nothing from %s", d.Node, strings.Join(texts, "; "))
+		return trouble("names", "%s cannot reach %s", d.Node, strings.Join(texts, "; "))
 	}
-	return ok("names", "%s hears every other node under its name", d.Node)
+	return ok("names", "%s reaches every other node by name", d.Node)
 }
 
-// together puts the nodes' own checks side by side. Nodes that say the same share a line.
-func together(answers map[string]Answer) []status.Check {
+// mergeNodeChecks merges the nodes' local checks. Identical results share a line.
+func mergeNodeChecks(answers map[string]Answer) []status.Check {
 	var out []status.Check
 	var on [][]string
 	nodes := slices.Sorted(maps.Keys(answers))
@@ -149,10 +149,10 @@ func together(answers map[string]Answer) []status.Check {
 	return out
 }
 
-// apart is how far clocks may be apart. Leases do not depend on them, but now() and the times of logs do.
-const apart = time.Second
+// maxClockSkew is the tolerated clock difference. Leases do not depend on it, but now() and log timestamps do.
+const maxClockSkew = time.Second
 
-func clocks(self string, answers map[string]Answer) status.Check {
+func checkClocks(self string, answers map[string]Answer) status.Check {
 	var off, heard []string
 	for _, node := range slices.Sorted(maps.Keys(answers)) {
 		a := answers[node]
@@ -161,24 +161,24 @@ func clocks(self string, answers map[string]Answer) status.Check {
 		}
 		heard = append(heard, node)
 		at := time.UnixMilli(a.At)
-		if ahead := at.Sub(a.Heard); ahead > apart {
+		if ahead := at.Sub(a.Heard); ahead > maxClockSkew {
 			off = append(off, fmt.Sprintf("%s is %s ahead", node, ahead.Round(time.Second)))
 		}
-		if behind := a.Asked.Sub(at); behind > apart {
+		if behind := a.Asked.Sub(at); behind > maxClockSkew {
 			off = append(off, fmt.Sprintf("%s is %s behind", node, behind.Round(time.Second)))
 		}
 	}
 	switch {
 	case len(off) > 0:
-		return trouble("clocks", "compared with %s, %s: set the clocks of the machines by NTP, or now() jumps when the primary changes", self, strings.Join(off, ", "))
+		return trouble("clocks", "compared with %s, %s: synchronize the machines' clocks with NTP, or now() jumps when the primary changes", self, strings.Join(off, ", "))
 	case len(heard) == 0 && len(answers) > 1:
 		return unknown("clocks", errors.New("no other node answers"))
 	}
 	return ok("clocks", "less than a second apart")
 }
 
-// versions: all nodes have the same program, and the image that their data were made with.
-func versions(d status.Doc) status.Check {
+// checkVersions checks that all nodes run the same pgquorum, in an image that matches their data.
+func checkVersions(d status.Doc) status.Check {
 	var texts, silent, blind []string
 	if d.Update != "" {
 		texts = append(texts, "the update is "+d.Update+": start every node with the same image")
@@ -204,10 +204,10 @@ func versions(d status.Doc) status.Check {
 	case len(blind) > 0:
 		return status.Check{Name: "versions", State: Unknown, Text: strings.Join(blind, "; ")}
 	}
-	return ok("versions", "collations and extensions are those that the data were made with")
+	return ok("versions", "collation and extension versions match the data")
 }
 
-func settings(d status.Doc, answers map[string]Answer) status.Check {
+func checkSettings(d status.Doc, answers map[string]Answer) status.Check {
 	known := map[string]map[string]string{}
 	var missing []string
 	for _, m := range d.Members {
@@ -220,7 +220,7 @@ func settings(d status.Doc, answers map[string]Answer) status.Check {
 			known[m.Name] = a.Settings
 		}
 	}
-	if c := compare(known); c.State != OK || len(missing) == 0 {
+	if c := compareSettings(known); c.State != OK || len(missing) == 0 {
 		return c
 	}
 	return unknown("settings", errors.New("those of "+strings.Join(missing, ", ")+" are not known"))

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package doctor looks for what breaks a Postgres in a container: too little room, limits, clocks that differ, settings that
-// differ.
+// Package doctor checks for what breaks Postgres in a container: low disk space, resource limits, clock skew, and
+// settings that differ between nodes.
 //
-// Look is what one node finds around itself. Process 1 of each node answers with it when another node asks. Cluster compares the
-// answers, with the status document. Each check says what it saw and, if that is trouble, the way out. What could not be looked at
-// is unknown, never well.
+// Start with local.go, the checks of one container, which PID 1 runs when another node asks. cluster.go compares the
+// nodes' results, and settings.go their settings. A failed check names the remedy. A check that could not run is
+// unknown, never ok.
 package doctor

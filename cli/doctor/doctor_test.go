@@ -23,8 +23,8 @@ func TestJudge(t *testing.T) {
 		{judgeDisk("/data", 4*gb, 100*gb), Trouble, "4096 MB of 100 GB are free at /data"},
 		{judgeDisk("/data", 20*gb, 1000*gb), OK, "20 GB"},
 		{judgeDisk("/data", 85*mb, 1440*mb), Trouble, "85 MB of 1440 MB"}, // the primary refuses writes
-		{judgeLoad(8, 2), OK, "for each processor"},
-		{judgeLoad(9, 2), Trouble, "9 processes at a time"},
+		{judgeLoad(8, 2), OK, "per CPU"},
+		{judgeLoad(9, 2), Trouble, "load average is 9"},
 		{judgeShm(64 * mb), Trouble, "--shm-size"},
 		{judgeShm(256 * mb), OK, "256 MB"},
 		{judgeLimits(0, 0, 100), OK, "no process"},
@@ -38,7 +38,7 @@ func TestJudge(t *testing.T) {
 	}
 }
 
-// TestLimits: both versions of control groups are read, and a machine that has neither is not called well.
+// TestLimits: both cgroup versions are read, and a machine with neither is not reported as ok.
 func TestLimits(t *testing.T) {
 	write := func(files map[string]string) string {
 		dir := t.TempDir()
@@ -60,19 +60,19 @@ func TestLimits(t *testing.T) {
 		{map[string]string{"memory/memory.oom_control": "under_oom 0\noom_kill 0\n", "pids/pids.max": "max\n"}, OK},
 		{map[string]string{"memory/memory.oom_control": "under_oom 0\n"}, Unknown},
 	} {
-		if got := limits(write(c.files), "100"); got.State != c.want {
+		if got := checkLimits(write(c.files), "100"); got.State != c.want {
 			t.Errorf("%v: %+v, want %s", c.files, got, c.want)
 		}
 	}
 }
 
-// TestLookNowhere: what cannot be read is unknown.
-func TestLookNowhere(t *testing.T) {
+// TestUnreadableIsUnknown: what cannot be read is unknown.
+func TestUnreadableIsUnknown(t *testing.T) {
 	f := Look(Place{DataDir: filepath.Join(t.TempDir(), "not", "there")})
 	if len(f.Checks) != 4 || f.Checks[0].State == Unknown || f.At == 0 || len(f.Settings) != 0 {
 		t.Errorf("a directory that will be made: %+v", f)
 	}
-	if c := disk("/proc/1/none\x00"); c.State != Unknown {
+	if c := checkDisk("/proc/1/none\x00"); c.State != Unknown {
 		t.Errorf("an impossible path: %+v", c)
 	}
 }
@@ -117,13 +117,13 @@ func TestCluster(t *testing.T) {
 			d.OneCopy, d.Members = true, d.Members[:1]
 			delete(answers, "pg2")
 			delete(answers, "pg3")
-		}, []string{"TROUBLE cluster ONE COPY: no other node has the data: if its disk is lost, so are they. Start the lost nodes with empty volumes"}},
-		"little room": {func(d *status.Doc, _ map[string]Answer) { d.Members[0].DiskLeft = "89 MB of 1440 MB" }, []string{"TROUBLE nodes pg1: 89 MB of 1440 MB of its disk are free: make room"}},
+		}, []string{"TROUBLE cluster ONE COPY: only one node has the data, which is lost if its disk fails. Start the lost nodes with empty volumes"}},
+		"little room": {func(d *status.Doc, _ map[string]Answer) { d.Members[0].DiskLeft = "89 MB of 1440 MB" }, []string{"TROUBLE nodes pg1: 89 MB of 1440 MB of disk space left: free some"}},
 		"a lost node": {func(d *status.Doc, answers map[string]Answer) {
 			d.Redundant, d.Members[2].State, d.Members[2].WhyNot = false, status.StateUnreachable, "the network does not know the name pg3"
 			answers["pg3"] = Answer{Err: errors.New("there is no link to it")}
 		}, []string{
-			"TROUBLE cluster", "TROUBLE names pg2 hears nothing from pg3: the network does not know the name pg3", "unknown nodes pg3: cannot be looked at: there is no link",
+			"TROUBLE cluster", "TROUBLE names pg2 cannot reach pg3: the network does not know the name pg3", "unknown nodes pg3: could not check: there is no link",
 			"unknown versions", "unknown settings",
 		}},
 		"another image": {func(d *status.Doc, _ map[string]Answer) {
@@ -141,9 +141,9 @@ func TestCluster(t *testing.T) {
 		}},
 		"a secret setting": {func(_ *status.Doc, answers map[string]Answer) {
 			for name, value := range map[string]string{"pg1": "a", "pg2": "a", "pg3": "b"} {
-				answers[name].Settings["archive_command"] = show("archive_command", value)
+				answers[name].Settings["archive_command"] = redactValue("archive_command", value)
 			}
-		}, []string{"TROUBLE settings archive_command is set to one text on pg"}},
+		}, []string{"TROUBLE settings archive_command is set to one value on pg"}},
 		"another superuser": {func(_ *status.Doc, answers map[string]Answer) {
 			answers["pg1"].Settings["POSTGRES_USER"], answers["pg2"].Settings["POSTGRES_USER"] = "bob", "postgres" // pg3 has an older version
 		}, []string{"TROUBLE settings POSTGRES_USER is set to bob on pg1, and set to postgres on pg2: "}},
@@ -186,7 +186,8 @@ func TestSettings(t *testing.T) {
 	}
 }
 
-// TestFilesOfNodes: a rule that only one node has is gone after a failover, and a comment is not. Replaced data are named.
+// TestFilesOfNodes: a rule that only one node has is gone after a failover, and a comment is not. Replaced data are
+// named.
 func TestFilesOfNodes(t *testing.T) {
 	look := func(hba string) status.Facts {
 		dir := filepath.Join(t.TempDir(), "data")
@@ -197,7 +198,7 @@ func TestFilesOfNodes(t *testing.T) {
 	}
 	const all = "host all all 10.0.0.0/8 scram-sha-256\n"
 	for hba, want := range map[string]string{"# ours\n" + all: OK, "host all app all reject\n" + all: Trouble} {
-		if c := compare(map[string]map[string]string{"pg1": look(all).Settings, "pg2": look(hba).Settings}); c.State != want {
+		if c := compareSettings(map[string]map[string]string{"pg1": look(all).Settings, "pg2": look(hba).Settings}); c.State != want {
 			t.Errorf("%q: %+v", hba, c)
 		}
 	}
@@ -206,11 +207,11 @@ func TestFilesOfNodes(t *testing.T) {
 	}
 }
 
-// TestNoRoomForACopy: doctor tells beforehand that the data would not fit a second time.
+// TestNoRoomForACopy: doctor warns in advance that a second copy of the data would not fit.
 func TestNoRoomForACopy(t *testing.T) {
 	dir := t.TempDir()
 	table := filepath.Join(dir, "base", "5", "16384")
-	free, _, err := room(dir)
+	free, _, err := diskSpace(dir)
 	if err = errors.Join(err, os.MkdirAll(filepath.Dir(table), 0o700), os.WriteFile(table, nil, 0o600)); err != nil {
 		t.Fatal(err)
 	}
@@ -218,7 +219,7 @@ func TestNoRoomForACopy(t *testing.T) {
 		if err := os.Truncate(table, int64(size)); err != nil {
 			t.Fatal(err)
 		}
-		if c := disk(dir); strings.Contains(c.Text, "make-room") != (size > 0) {
+		if c := checkDisk(dir); strings.Contains(c.Text, "make-room") != (size > 0) {
 			t.Errorf("with %d bytes: %s", size, c.Text)
 		}
 	}

@@ -18,13 +18,14 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
-// plain are values that hold no secret: numbers with their unit, and switches.
-var plain = sync.OnceValue(func() *regexp.Regexp {
+// harmlessValue matches values that hold no secret: numbers with a unit, and booleans.
+var harmlessValue = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^(-?[0-9.]+ ?(B|kB|MB|GB|TB|us|ms|s|min|h|d)?|(?i:on|off|true|false|yes|no))$`)
 })
 
-// open are the other settings whose values anybody may see. All others could quote a password, as archive_command does.
-var open = []string{
+// publicSettings are the other settings whose values may be shown. Any other could hold a password, as archive_command
+// does.
+var publicSettings = []string{
 	"archive_mode", "client_encoding", "datestyle", "default_text_search_config", "default_toast_compression", "default_transaction_isolation",
 	"dynamic_shared_memory_type", "huge_pages", "intervalstyle", "io_method", "lc_messages", "lc_monetary", "lc_numeric", "lc_time", "listen_addresses",
 	"log_destination", "log_error_verbosity", "log_min_error_statement", "log_min_messages", "log_statement", "log_timezone", "password_encryption",
@@ -32,34 +33,35 @@ var open = []string{
 	"wal_compression", "wal_level", "wal_sync_method",
 }
 
-// hidden marks what stands for a value that is not shown. Equal values have equal ones, so that nodes can be compared.
-const hidden = "sha256:"
+// hashPrefix marks the hash of a hidden value. Hashes still let nodes be compared.
+const hashPrefix = "sha256:"
 
-func show(name, value string) string {
+func redactValue(name, value string) string {
 	name = strings.ToLower(name)
-	if value == "" || slices.Contains(open, name) || plain().MatchString(value) && !strings.Contains(name, ".") { // with a dot, users choose the name themselves
+	// Users choose the names with a dot themselves.
+	if value == "" || slices.Contains(publicSettings, name) || harmlessValue().MatchString(value) && !strings.Contains(name, ".") {
 		return value
 	}
 	sum := sha256.Sum256([]byte(value))
-	return hidden + hex.EncodeToString(sum[:])
+	return hashPrefix + hex.EncodeToString(sum[:])
 }
 
-// except is the disk without one file.
-type except struct {
+// diskWithout is a conf.Source that hides one file.
+type diskWithout struct {
 	conf.Disk
 	file string
 }
 
 // ReadFile implements conf.Source.
-func (e except) ReadFile(path string) ([]byte, error) {
+func (e diskWithout) ReadFile(path string) ([]byte, error) {
 	if path == e.file {
 		return nil, nil
 	}
 	return e.Disk.ReadFile(path)
 }
 
-// Settings are those of Postgres that are not its defaults, as its files and arguments have them. So they are known while it is down.
-// Those that pgquorum changes all the time are left out.
+// Settings returns the non-default Postgres settings. It reads files and arguments, so it works while Postgres is down.
+// Settings that pgquorum changes at run time are omitted.
 func Settings(p Place) map[string]string {
 	all := map[string]string{}
 	files := []string{filepath.Join(p.DataDir, "postgresql.conf"), filepath.Join(p.DataDir, "postgresql.auto.conf")}
@@ -67,8 +69,8 @@ func Settings(p Place) map[string]string {
 		files[0] = filepath.Join(p.StateDir, "pg", "postgresql.conf") // includes the user's
 	}
 	for i, file := range files {
-		found, _ := conf.Load(except{file: filepath.Join(p.StateDir, "pg", "managed.conf")}, file) // the first is missing before the first start
-		if i == 0 && p.StateDir != "" {                                                            // pgquorum chooses these by the size of the volume, unless the user has done so
+		found, _ := conf.Load(diskWithout{file: filepath.Join(p.StateDir, "pg", "managed.conf")}, file) // the first is missing before the first start
+		if i == 0 && p.StateDir != "" {                                                                 // pgquorum sizes these by the volume, unless the user has set them
 			yours, _ := conf.Load(conf.Disk{}, filepath.Join(p.DataDir, "postgresql.conf"))
 			maps.DeleteFunc(found, func(name, _ string) bool {
 				return name == "wal_keep_size" && yours[name] == "" || name == "max_wal_size" && (yours[name] == "" || yours[name] == "1GB")
@@ -82,17 +84,17 @@ func Settings(p Place) map[string]string {
 		}
 	}
 	for name, value := range all {
-		all[name] = show(name, value)
+		all[name] = redactValue(name, value)
 	}
 	return all
 }
 
-// Lines are settings as text, without what may be secret.
+// Lines formats settings as text, without possible secrets.
 func Lines(settings map[string]string) []string {
 	var out []string
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
 		value := settings[name]
-		if strings.HasPrefix(value, hidden) {
+		if strings.HasPrefix(value, hashPrefix) {
 			value = "(set; the value is not shown)"
 		}
 		out = append(out, name+" = "+value)
@@ -100,8 +102,8 @@ func Lines(settings map[string]string) []string {
 	return out
 }
 
-// own are settings that each node may have for itself. Those that pgquorum manages are too.
-var own = []string{
+// perNodeSettings are the settings that may differ between nodes, besides those that pgquorum manages.
+var perNodeSettings = []string{
 	"cluster_name", "data_directory", "external_pid_file", "hba_file", "ident_file", "listen_addresses", "port", "ssl_cert_file", "ssl_key_file",
 	"unix_socket_directories",
 }
@@ -109,15 +111,15 @@ var own = []string{
 // These are compared like settings.
 const (
 	userVariable = "POSTGRES_USER"
-	hbaFile      = "pg_hba.conf" // of the data directory; only its rules for the network count
+	hbaFile      = "pg_hba.conf" // in the data directory; only its network rules count
 )
 
-// compare says which settings differ between nodes. After a change of the primary, clients would feel it.
-func compare(nodes map[string]map[string]string) status.Check {
+// compareSettings reports the settings that differ between nodes. Clients would notice them after a failover.
+func compareSettings(nodes map[string]map[string]string) status.Check {
 	names := map[string]bool{}
 	for _, settings := range nodes {
 		for name := range settings {
-			names[name] = !slices.Contains(own, name) && !guc.IsManaged(name) && !strings.HasPrefix(name, "pgquorum.")
+			names[name] = !slices.Contains(perNodeSettings, name) && !guc.IsManaged(name) && !strings.HasPrefix(name, "pgquorum.")
 		}
 	}
 	var differ []string
@@ -127,16 +129,16 @@ func compare(nodes map[string]map[string]string) status.Check {
 			on[nodes[node][name]] = append(on[nodes[node][name]], node)
 		}
 		if name == userVariable || name == hbaFile {
-			delete(on, "") // older versions do not tell
+			delete(on, "") // older versions do not report them
 		}
 		if len(on) == 1 || !names[name] {
 			continue
 		}
 		var texts []string
-		text := "one text"
+		text := "one value"
 		for _, value := range slices.Sorted(maps.Keys(on)) {
 			where := " on " + strings.Join(on[value], ", ")
-			if strings.HasPrefix(value, hidden) {
+			if strings.HasPrefix(value, hashPrefix) {
 				value, text = text, "another"
 			}
 			if value != "" {

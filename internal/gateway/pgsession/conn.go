@@ -12,33 +12,33 @@ import (
 
 const (
 	bufferSize = 32 << 10
-	headerSize = 5 // a type, and the length of what follows, with itself
+	headerSize = 5 // message type and length
 )
 
-// buffers are held only while bytes move, so that an idle session has none.
+// buffers are held only while data is in flight, so that an idle session has none.
 var buffers = sync.Pool{New: func() any { return new([bufferSize]byte) }}
 
-var errMessage = errors.New("this is no message of Postgres' protocol")
+var errProtocol = errors.New("invalid PostgreSQL protocol message")
 
-// Conn splits what arrives into messages. What is written goes straight to the connection.
+// Conn frames incoming bytes into protocol messages. Writes pass through.
 type Conn struct {
 	net.Conn
-	buffer *[bufferSize]byte // nil while nothing has arrived
-	from   int               // what was not returned yet
+	buffer *[bufferSize]byte // nil while idle
+	from   int               // buffer[from:to] was not returned yet
 	to     int
-	rest   int // bytes that are still to come of a message that is longer than the buffer
+	rest   int // bytes still to come of a message longer than the buffer
 	head   [headerSize]byte
 }
 
-// Next waits for a message. It returns all that have arrived as a whole, or the first part of one that is longer than the buffer. part
-// is true for every later part of that one. The bytes are valid until the next call.
+// Next waits for data, and returns all complete messages, or the first chunk of one that is longer than the buffer.
+// part is true for its later chunks. The bytes are valid until the next call.
 func (c *Conn) Next() (b []byte, part bool, err error) {
 	if c.buffer != nil && c.from == c.to {
 		buffers.Put(c.buffer)
 		c.buffer = nil
 	}
 	if c.rest > 0 {
-		return c.more()
+		return c.nextChunk()
 	}
 	if c.buffer == nil {
 		if _, err := io.ReadFull(c.Conn, c.head[:]); err != nil {
@@ -51,7 +51,7 @@ func (c *Conn) Next() (b []byte, part bool, err error) {
 		c.from = 0
 	}
 	for {
-		whole, next, err := complete(c.buffer[:c.to])
+		whole, next, err := completeLength(c.buffer[:c.to])
 		if err != nil {
 			return nil, false, err
 		}
@@ -69,8 +69,8 @@ func (c *Conn) Next() (b []byte, part bool, err error) {
 	}
 }
 
-// more returns the next part of a long message.
-func (c *Conn) more() ([]byte, bool, error) {
+// nextChunk returns the next chunk of a long message.
+func (c *Conn) nextChunk() ([]byte, bool, error) {
 	if c.buffer == nil {
 		b := buffers.Get().(*[bufferSize]byte)
 		n, err := c.Read(b[:min(bufferSize, c.rest)])
@@ -87,15 +87,15 @@ func (c *Conn) more() ([]byte, bool, error) {
 	return b, true, nil
 }
 
-// Cut reports whether a part of a message was returned, and the rest was not. If the connection has ended, it never will be.
+// Cut reports whether a message has been returned only in part.
 func (c *Conn) Cut() bool { return c.rest > 0 }
 
-// complete is how many bytes whole messages take at the beginning of b, and how long the one after them is.
-func complete(b []byte) (whole, next int, err error) {
+// completeLength returns the length of the complete messages at the start of b, and that of the following one.
+func completeLength(b []byte) (whole, next int, err error) {
 	for len(b)-whole >= headerSize {
 		n := int(binary.BigEndian.Uint32(b[whole+1:]))
 		if n < headerSize-1 || n > 1<<30 {
-			return 0, 0, errMessage
+			return 0, 0, errProtocol
 		}
 		if next = n + 1; next > len(b)-whole {
 			break
@@ -103,27 +103,4 @@ func complete(b []byte) (whole, next int, err error) {
 		whole += next
 	}
 	return whole, next, nil
-}
-
-// message is one, or the beginning of one that is longer than the buffer.
-type message struct {
-	kind byte
-	body []byte
-	all  []byte // with its header
-	long bool   // body is not all of it
-}
-
-// each calls f for every message in b.
-func each(b []byte, f func(message)) {
-	for len(b) > 0 {
-		m := first(b)
-		f(m)
-		b = b[len(m.all):]
-	}
-}
-
-func first(b []byte) message {
-	size := int(binary.BigEndian.Uint32(b[1:])) + 1
-	n := min(size, len(b))
-	return message{kind: b[0], body: b[headerSize:n], all: b[:n], long: size > len(b)}
 }

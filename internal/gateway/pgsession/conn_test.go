@@ -44,7 +44,7 @@ func TestConn(t *testing.T) {
 		}
 		got = append(got, b...)
 		if !part {
-			each(b, func(m message) { heard = append(heard, m.kind) })
+			eachMessage(b, func(m message) { heard = append(heard, m.kind) })
 		}
 	}
 	if !bytes.Equal(got, sent) || !bytes.Equal(heard, kinds) {

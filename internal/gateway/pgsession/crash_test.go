@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// TestCrash: what may have crashed its server goes to no other, and its client is not told to repeat it.
+// TestCrash: a statement that may have crashed its server is not retried, and its client is not told to retry it.
 func TestCrash(t *testing.T) {
 	const begun = "Q begin | > C | > Z T"
 	quickdie := encode('N', []byte("C57P02\x00Rquickdie\x00\x00"))
@@ -26,10 +26,10 @@ func TestCrash(t *testing.T) {
 		{"later in a transaction", begun + " | Q insert | > C | > Z T | Q hog", nil, false, "57P02, ZE", ""},
 		{"in a session that ends", "Q listen a | > C | > Z I | " + begun + " | Q hog", nil, false, "57P02", ""},
 		{"outside a transaction", "Q hog", nil, false, "08007, ZI", ""},
-		{"the server is stopped", begun + " | Q insert", spell("FATAL 57P01"), false, "", "Q insert"},
+		{"the server is stopped", begun + " | Q insert", parseMessage("FATAL 57P01"), false, "", "Q insert"},
 		{"it was never read", begun + " | Q insert", nil, true, "", "Q insert"},
 		{"only what came behind it was never read", begun + " | Q hog | Q insert", nil, true, "57P02, ZE, 57P02, ZE", ""},
-		{"only a part may be unread", begun + " | Q hog" + strings.Repeat(" ", segment) + "x", nil, true, "57P02, ZE", ""},
+		{"only a part may be unread", begun + " | Q hog" + strings.Repeat(" ", minSegmentBytes) + "x", nil, true, "57P02, ZE", ""},
 		{"it was read before the reset", begun + " | Q hog | > T", nil, true, "57P02, ZE", ""},
 		{"BEGIN", "P - begin | B - | E | S", nil, false, "", "P begin, B , , S "},
 		{"ROLLBACK", begun + " | Q insert | > C | > Z T | Q rollback", nil, false, "", "Q rollback"},
@@ -40,8 +40,8 @@ func TestCrash(t *testing.T) {
 			s.Reset()
 		}
 		v := s.End()
-		if read(v.Tell) != c.tell || read(v.Again) != c.again || (c.tell != "") != bytes.Contains(v.Tell, []byte("may be the cause")) {
-			t.Errorf("%s: the client gets %q, the next server %q", c.name, v.Tell, read(v.Again))
+		if summarize(v.Tell) != c.tell || summarize(v.Again) != c.again || (c.tell != "") != bytes.Contains(v.Tell, []byte("may be the cause")) {
+			t.Errorf("%s: the client gets %q, the next server %q", c.name, v.Tell, summarize(v.Again))
 		}
 	}
 }

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package pgsession is what a gateway needs to keep a client when the primary changes.
+// Package pgsession tracks a PostgreSQL client session, so that a gateway can resume it on a new primary
+// (PROTOCOL 16.10 to 16.18). Start with session.go. Session has no clock and does no I/O of its own.
 //
-//   - session.go decides what the end of a server means for a client, and how the next server is made like the last one. It is pure: no
-//     clock, no network.
-//   - pipeline.go knows which message the server answers next, and hear.go takes the answers.
-//   - crash.go tells whether a statement may have crashed its server, script.go whether a client would go on after an error.
-//   - text.go finds out what a statement does to its session, as far as its text shows.
-//   - shape.go notices that a prepared statement has other types at the next server.
-//   - scram.go logs clients in, and then logs in for them, without ever having a password.
-//   - conn.go splits a connection into messages.
+//   - startup.go, login.go and scram.go authenticate a client, and later log in for it without having its password.
+//   - conn.go and message.go frame and encode protocol messages.
+//   - frontend.go and backend.go track the two directions; pipeline.go and batch.go match responses to requests.
+//   - scanner.go, classify.go and classify_set.go find out what a statement does to its session.
+//   - settings.go, prepared.go and signature.go hold the state to restore; pin.go is state that cannot be restored.
+//   - failover.go handles the loss of the server, using outcome.go (rolled back or in doubt), crash.go and script.go.
+//   - intercept.go tells the client of a lost transaction, and restore.go recreates the session on the new server.
 package pgsession

@@ -19,205 +19,77 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// What a client's first message can be, by the number after its length.
-const (
-	CancelRequest = 80877102
-	TLSRequest    = 80877103
-	GSSRequest    = 80877104
-)
-
-// DirectTLS is the first byte of a client that begins with TLS at once.
-const DirectTLS = 0x16
-
-const startupMax = 10000 // bytes, as in Postgres
-
-// Client is one that has said who it is.
-type Client struct {
-	*Conn
-	Cancel []byte // it asks to cancel the statement of the session with this key, and nothing else
-	// CancelKey is with what it will ask so: its first server's process id, by which clients know their own notifications, and a secret as long
-	// as that server's.
-	CancelKey []byte
-	// Asked is called when the client is asked for its password, and what it returns when that is there. Nil: nobody wants to know.
-	Asked func() (answered func())
-
-	hello    []byte // its first message, which every server gets
-	secure   bool   // it uses TLS, so the way to the server has to
-	binding  []byte
-	cluster  *x509.CertPool // the authority of the servers' certificates
-	verifier Verifier
-	key      []byte // logs in for it; nil: its login cannot be repeated
-	asked    bool   // it takes part in a login that has not ended
-	last     []byte // the end of that, if it has proved who it is
-}
-
-// Server is a connection to a Postgres in which a client is logged in.
+// Server is a connection to Postgres on behalf of a client.
 type Server struct {
 	*Conn
-	Key      []byte            // to cancel a statement
-	Reported map[string]string // settings
+	Key      []byte            // BackendKeyData
+	Reported map[string]string // ParameterStatus values
 
-	cert       *x509.Certificate // that it has shown; nil: no TLS
-	negotiated bool              // it has said which version of the protocol it speaks
-	admitted   bool              // it is genuine, and has let the client in
+	cert          *x509.Certificate // nil: no TLS
+	negotiated    bool              // it has sent NegotiateProtocolVersion
+	authenticated bool              // it is verified, and has sent AuthenticationOk
 }
 
-// Refused is a login that the server has refused.
+// Refused is an ErrorResponse that rejects a login or the restore of a session.
 type Refused struct{ Message []byte }
 
-func (r *Refused) Error() string { return field(r.Message[headerSize:], 'M') }
+func (r *Refused) Error() string { return errorField(r.Message[headerSize:], 'M') }
 
-// Code is the error's SQLSTATE.
-func (r *Refused) Code() string { return field(r.Message[headerSize:], 'C') }
+// Code returns the SQLSTATE.
+func (r *Refused) Code() string { return errorField(r.Message[headerSize:], 'C') }
 
-// Greet hears who a client is. Its first message was read before. It encrypts the connection if the client wants that.
-// The RootCAs of conf are the authority of the servers.
-func Greet(ctx context.Context, client net.Conn, first []byte, conf *tls.Config) (*Client, error) {
-	raw := &again{client, first}
-	c := &Client{Conn: &Conn{Conn: raw}}
-	for range 3 { // one request for GSS, one for TLS, and then the message itself
-		body, err := c.startup()
-		if err != nil {
-			return nil, err
-		}
-		if body[0] == DirectTLS {
-			if err := c.encrypt(ctx, &again{raw, body}, conf); err != nil {
-				return nil, err
-			}
-			continue
-		}
-		switch binary.BigEndian.Uint32(body[4:]) {
-		case TLSRequest:
-			if _, err := c.Write([]byte{'S'}); err != nil {
-				return nil, err
-			}
-			if err := c.encrypt(ctx, raw, conf); err != nil {
-				return nil, err
-			}
-		case GSSRequest:
-			if _, err := c.Write([]byte{'N'}); err != nil {
-				return nil, err
-			}
-		case CancelRequest:
-			c.Cancel = body[8:]
-			return c, nil
-		default:
-			if c.hello = body; !c.secure {
-				c.Conn.Conn = client
-			}
-			return c, nil
-		}
-	}
-	return nil, errMessage
+// Repeatable reports whether the gateway can log in again without the client.
+func (c *Client) Repeatable() bool { return c.clientKey != nil }
+
+// MayTry reports whether a failed login may be retried: the server was stopping or starting, and the client will not be
+// prompted twice. too_many_connections is retried only when a session reconnects.
+func (c *Client) MayTry(err error, reconnecting bool) bool {
+	var refused *Refused
+	return (!c.authenticating || c.saslFinal != nil) && (!errors.As(err, &refused) || slices.Contains([]string{"57P01", "57P02", "57P03"}, refused.Code()) || reconnecting && refused.Code() == "53300")
 }
 
-// startup reads a message of those that have no type; of a client that begins with TLS at once, only the beginning.
-func (c *Client) startup() ([]byte, error) {
-	head := make([]byte, 8)
-	if _, err := io.ReadFull(c.Conn.Conn, head); err != nil || head[0] == DirectTLS && !c.secure {
-		return head, err
-	}
-	n := int(binary.BigEndian.Uint32(head))
-	if n < len(head) || n > startupMax {
-		return nil, errMessage
-	}
-	body := make([]byte, n)
-	copy(body, head)
-	_, err := io.ReadFull(c.Conn.Conn, body[len(head):])
-	return body, err
-}
+// Fail sends the client a FATAL error.
+func (c *Client) Fail(code, message string) { _, _ = c.Write(encodeError("FATAL", code, message)) }
 
-// again returns what was read before.
-type again struct {
-	net.Conn
-	read []byte
-}
-
-func (a *again) Read(b []byte) (int, error) {
-	if len(a.read) == 0 {
-		return a.Conn.Read(b)
-	}
-	n := copy(b, a.read)
-	a.read = a.read[n:]
-	return n, nil
-}
-
-func (c *Client) encrypt(ctx context.Context, raw net.Conn, conf *tls.Config) error {
-	t := tls.Server(raw, conf)
-	if err := t.HandshakeContext(ctx); err != nil {
-		return err
-	}
-	cert, err := x509.ParseCertificate(conf.Certificates[0].Certificate[0])
-	if err != nil {
-		return err
-	}
-	c.Conn.Conn, c.secure, c.binding, c.cluster = t, true, Binding(cert), conf.RootCAs
-	return nil
-}
-
-// Setting is what the client's first message says, such as its user.
-func (c *Client) Setting(name string) string {
-	words := strings.Split(string(c.hello[8:]), "\x00")
-	for i := 0; i+1 < len(words); i += 2 {
-		if words[i] == name {
-			return words[i+1]
-		}
-	}
-	return ""
-}
-
-// Repeatable reports whether Return can log the client in again.
-func (c *Client) Repeatable() bool { return c.key != nil }
-
-// MayTry reports whether the same login may be tried again after an error: the server did not refuse the client, but ended or was starting,
-// and the client will not be asked anything twice. A server without a free connection is tried again only for a session that returns.
-func (c *Client) MayTry(err error, returns bool) bool {
-	var no *Refused
-	return (!c.asked || c.last != nil) && (!errors.As(err, &no) || slices.Contains([]string{"57P01", "57P02", "57P03"}, no.Code()) || returns && no.Code() == "53300")
-}
-
-// Fail sends the client an error that ends its session.
-func (c *Client) Fail(code, message string) { _, _ = c.Write(errorOf("FATAL", code, message)) }
-
-// Admit logs a client in for the first time. verifier finds what Postgres stores of a user's password. Every server gets to see the
-// client's own way to log in, and decides by its pg_hba.conf.
+// Admit performs the client's first login. verifier looks up a role's SCRAM verifier. The server chooses the
+// authentication method by its pg_hba.conf.
 func (c *Client) Admit(ctx context.Context, raw net.Conn, verifier func(user string) (Verifier, error)) (*Server, error) {
-	return c.enter(ctx, raw, &greeting{client: c, ask: verifier, out: c.last})
+	return c.login(ctx, raw, &firstLogin{client: c, lookupVerifier: verifier, out: c.saslFinal})
 }
 
-// Return logs the client in again, at another server. The client does not notice.
+// Return logs in at another server without involving the client.
 func (c *Client) Return(ctx context.Context, raw net.Conn) (*Server, error) {
-	return c.enter(ctx, raw, nil)
+	return c.login(ctx, raw, nil)
 }
 
-// greeting is a first login, in which the client takes part.
-type greeting struct {
-	client *Client
-	ask    func(string) (Verifier, error)
-	out    []byte // not sent yet
+// firstLogin is the state of a first login, in which the client takes part.
+type firstLogin struct {
+	client         *Client
+	lookupVerifier func(string) (Verifier, error)
+	out            []byte // buffered for the client
 }
 
-func (c *Client) enter(ctx context.Context, raw net.Conn, g *greeting) (*Server, error) {
+func (c *Client) login(ctx context.Context, raw net.Conn, fl *firstLogin) (*Server, error) {
 	s := &Server{Conn: &Conn{Conn: raw}, Reported: map[string]string{}}
-	l := &Login{Verifier: c.verifier, Key: c.key}
-	if c.secure {
+	l := &Login{Verifier: c.verifier, Key: c.clientKey}
+	if c.usesTLS {
 		var err error
-		if l.Binding, err = s.encrypt(ctx, raw); err != nil {
+		if l.Binding, err = s.startTLS(ctx, raw); err != nil {
 			return nil, err
 		}
 	}
-	if _, err := s.Write(c.hello); err != nil {
+	if _, err := s.Write(c.startupMessage); err != nil {
 		return nil, err
 	}
 	for {
 		b, part, err := s.Next()
 		if err != nil || part {
-			return nil, errors.Join(err, errMessage)
+			return nil, errors.Join(err, errProtocol)
 		}
 		ready := false
-		each(b, func(m message) {
+		eachMessage(b, func(m message) {
 			if err == nil && !ready {
-				ready, err = s.greets(bytes.Clone(m.all), l, c, g)
+				ready, err = s.handleStartupMessage(bytes.Clone(m.all), l, c, fl)
 			}
 		})
 		if err != nil || ready {
@@ -226,8 +98,9 @@ func (c *Client) enter(ctx context.Context, raw net.Conn, g *greeting) (*Server,
 	}
 }
 
-// encrypt takes any certificate to which a login can be bound. Whether the server is genuine is decided during the login: see genuine.
-func (s *Server) encrypt(ctx context.Context, raw net.Conn) (binding []byte, err error) {
+// startTLS starts TLS with any certificate that supports channel binding. verifyIdentity authenticates the server
+// during the login.
+func (s *Server) startTLS(ctx context.Context, raw net.Conn) (binding []byte, err error) {
 	if _, err := raw.Write(binary.BigEndian.AppendUint32([]byte{0, 0, 0, 8}, TLSRequest)); err != nil {
 		return nil, err
 	}
@@ -236,114 +109,116 @@ func (s *Server) encrypt(ctx context.Context, raw net.Conn) (binding []byte, err
 		return nil, err
 	}
 	if yes[0] != 'S' {
-		// After this code, and no other, JDBC and asyncpg try again without TLS if they may.
-		return nil, &Refused{errorOf("FATAL", "28000", "the server has no TLS, and the client uses it")}
+		// JDBC and asyncpg fall back to plaintext only after this SQLSTATE.
+		return nil, &Refused{encodeError("FATAL", "28000", "the client uses TLS, but the server does not support it")}
 	}
-	t := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS12}) //nolint:gosec // as said above
+	t := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS12}) //nolint:gosec // see verifyIdentity
 	if err := t.HandshakeContext(ctx); err != nil {
 		return nil, err
 	}
 	s.Conn.Conn, s.cert = t, t.ConnectionState().PeerCertificates[0]
-	if binding = Binding(s.cert); binding == nil { // who stands between would choose such a one, and pass the login on
-		return nil, refusal("", errors.New("a login cannot be bound to the server's certificate, because its signature has no digest"))
+	// A man in the middle would pick such a certificate, and relay the login.
+	if binding = Binding(s.cert); binding == nil {
+		return nil, authError("", errors.New("channel binding is impossible: the signature of the server's certificate has no hash algorithm"))
 	}
 	return binding, nil
 }
 
-// genuine says why a server must not get a client's password or session (PROTOCOL 16.10). A login with SCRAM is bound to the server's
-// certificate, and only who knows the password's verifier can finish it. For other logins, the certificate has to be the cluster's.
-func (s *Server) genuine(l *Login, c *Client) error {
+// verifyIdentity fails if the server must not get the client's password or session (PROTOCOL 16.10). A SCRAM login is
+// bound to the server's certificate, and proves that the server has the verifier. Other methods require a certificate
+// of the cluster's CA.
+func (s *Server) verifyIdentity(l *Login, c *Client) error {
 	if l.Key != nil && !l.proved {
-		return refusal("", errors.New("the server has not shown that it knows the password"))
+		return authError("", errors.New("the server has not proved that it knows the password"))
 	}
 	if l.Key != nil || s.cert == nil {
 		return nil
 	}
-	if _, err := s.cert.Verify(x509.VerifyOptions{Roots: c.cluster, CurrentTime: s.cert.NotBefore}); err != nil {
-		return refusal("", errors.New("the server's certificate is not the cluster's: on this port of the gateway, that needs a login with SCRAM; "+
-			"the port two higher (5434) takes every login"))
+	if _, err := s.cert.Verify(x509.VerifyOptions{Roots: c.clusterCA, CurrentTime: s.cert.NotBefore}); err != nil {
+		return authError("", errors.New("the server's certificate is not signed by the cluster's CA, so this gateway port requires SCRAM; "+
+			"the passthrough port (5434) allows every authentication method"))
 	}
 	return nil
 }
 
-// greets takes a message of a server that does not know yet who the client is, or has just learned it.
-func (s *Server) greets(all []byte, l *Login, c *Client, g *greeting) (ready bool, err error) {
+// handleStartupMessage handles one backend message of the startup phase.
+func (s *Server) handleStartupMessage(all []byte, l *Login, c *Client, fl *firstLogin) (ready bool, err error) {
 	body := all[headerSize:]
 	switch {
 	case all[0] == 'E':
 		return false, &Refused{all}
 	case all[0] == 'R':
-		return false, s.asks(all, l, c, g)
+		return false, s.handleAuthRequest(all, l, c, fl)
 	case all[0] == 'v' && !s.negotiated:
-		if s.negotiated = true; c.last != nil { // the client has heard that from an earlier server, and takes it only once
+		if s.negotiated = true; c.saslFinal != nil { // the client got it from an earlier server, and accepts it only once
 			return false, nil
 		}
-	case !s.admitted: // a false server may skip the login, or talk for ever
-		return false, refusal("", errMessage)
+	case !s.authenticated: // a rogue server may skip authentication, or send without end
+		return false, authError("", errProtocol)
 	}
 	switch all[0] {
 	case 'K':
-		if s.Key = body; g != nil {
+		if s.Key = body; fl != nil {
 			c.CancelKey = slices.Clone(body)
 			_, _ = rand.Read(c.CancelKey[min(4, len(body)):])
 			all = encode('K', c.CancelKey)
 		}
 	case 'S':
-		name, rest := cut(body)
-		s.Reported[name] = text(rest)
+		name, rest := cutCString(body)
+		s.Reported[name] = cString(rest)
 	}
-	if g == nil {
+	if fl == nil {
 		return all[0] == 'Z', nil
 	}
-	if g.out = append(g.out, all...); all[0] != 'Z' {
+	if fl.out = append(fl.out, all...); all[0] != 'Z' {
 		return false, nil
 	}
-	c.asked = false
-	_, err = c.Write(g.out)
+	c.authenticating = false
+	_, err = c.Write(fl.out)
 	return true, err
 }
 
-// asks answers the server's question who the client is.
-func (s *Server) asks(all []byte, l *Login, c *Client, g *greeting) error {
+// handleAuthRequest responds to an authentication request from the server.
+func (s *Server) handleAuthRequest(all []byte, l *Login, c *Client, fl *firstLogin) error {
 	var m pgproto3.FrontendMessage
 	body, user := all[headerSize:], c.Setting("user")
 	if len(body) < 4 {
-		return errMessage
+		return errProtocol
 	}
 	switch binary.BigEndian.Uint32(body) {
 	case pgproto3.AuthTypeOk:
-		if err := s.genuine(l, c); err != nil {
+		if err := s.verifyIdentity(l, c); err != nil {
 			return err
 		}
-		if s.admitted = true; g != nil {
-			g.out = append(g.out, all...)
+		if s.authenticated = true; fl != nil {
+			fl.out = append(fl.out, all...)
 		}
 		return nil
 	case pgproto3.AuthTypeSASL:
-		if g != nil && c.last == nil {
-			if err := g.check(); err != nil {
+		if fl != nil && c.saslFinal == nil {
+			if err := fl.authenticateSCRAM(); err != nil {
 				return err
 			}
-			l.Verifier, l.Key = c.verifier, c.key
+			l.Verifier, l.Key = c.verifier, c.clientKey
 		}
 		mechanism, first, err := l.Begin(strings.Split(strings.Trim(string(body[4:]), "\x00"), "\x00"))
 		if err != nil {
-			return refusal(user, err)
+			return authError(user, err)
 		}
 		m = &pgproto3.SASLInitialResponse{AuthMechanism: mechanism, Data: first}
 	case pgproto3.AuthTypeSASLContinue:
 		proof, err := l.Prove(body[4:])
 		if err != nil {
-			return refusal(user, err)
+			return authError(user, err)
 		}
 		m = &pgproto3.SASLResponse{Data: proof}
 	case pgproto3.AuthTypeSASLFinal:
 		if err := l.Check(body[4:]); err != nil {
-			return refusal(user, err)
+			return authError(user, err)
 		}
 		return nil
 	default:
-		return s.relays(all, l, c, g)
+		return s.relayAuthRequest(all, l, c, fl)
 	}
 	b, err := m.Encode(nil)
 	if err == nil {
@@ -352,52 +227,53 @@ func (s *Server) asks(all []byte, l *Login, c *Client, g *greeting) error {
 	return err
 }
 
-// relays passes on a question for a password in another form. The client answers itself.
-func (s *Server) relays(all []byte, l *Login, c *Client, g *greeting) error {
-	if g == nil || c.last != nil {
-		return errors.New("the server wants another login than the last one")
+// relayAuthRequest relays a non-SCRAM authentication request to the client, and the response back.
+func (s *Server) relayAuthRequest(all []byte, l *Login, c *Client, fl *firstLogin) error {
+	if fl == nil || c.saslFinal != nil {
+		return errors.New("the server requires a different authentication method than the previous one")
 	}
-	if err := s.genuine(l, c); err != nil {
+	if err := s.verifyIdentity(l, c); err != nil {
 		return err
 	}
-	if _, err := c.Write(append(g.out, all...)); err != nil {
+	if _, err := c.Write(append(fl.out, all...)); err != nil {
 		return err
 	}
-	g.out = nil
-	answer, err := c.password()
+	fl.out = nil
+	answer, err := c.readAuthResponse()
 	if err == nil {
 		_, err = s.Write(answer)
 	}
 	return err
 }
 
-// check is the client's login with SCRAM. Its proof reveals the key that opens the server.
-func (g *greeting) check() error {
-	c, user := g.client, g.client.Setting("user")
-	v, err := g.ask(user)
+// authenticateSCRAM runs the SCRAM exchange with the client. Its proof yields the ClientKey, with which the gateway
+// logs in.
+func (fl *firstLogin) authenticateSCRAM() error {
+	c, user := fl.client, fl.client.Setting("user")
+	v, err := fl.lookupVerifier(user)
 	if err != nil {
 		return err
 	}
 	check := &Check{Verifier: v, Binding: c.binding}
-	b, err := (&pgproto3.AuthenticationSASL{AuthMechanisms: check.Mechanisms()}).Encode(g.out)
+	b, err := (&pgproto3.AuthenticationSASL{AuthMechanisms: check.Mechanisms()}).Encode(fl.out)
 	if err != nil {
 		return err
 	}
-	g.out = nil
+	fl.out = nil
 	if _, err := c.Write(b); err != nil {
 		return err
 	}
-	answer, err := c.password()
+	answer, err := c.readAuthResponse()
 	if err != nil {
 		return err
 	}
 	var first pgproto3.SASLInitialResponse
 	if err := first.Decode(answer[headerSize:]); err != nil {
-		return errors.Join(errMessage, err)
+		return errors.Join(errProtocol, err)
 	}
 	challenge, err := check.Begin(first.AuthMechanism, first.Data)
 	if err != nil {
-		return refusal(user, err)
+		return authError(user, err)
 	}
 	if b, err = (&pgproto3.AuthenticationSASLContinue{Data: challenge}).Encode(nil); err == nil {
 		_, err = c.Write(b)
@@ -405,37 +281,37 @@ func (g *greeting) check() error {
 	if err != nil {
 		return err
 	}
-	if answer, err = c.password(); err != nil {
+	if answer, err = c.readAuthResponse(); err != nil {
 		return err
 	}
 	last, key, err := check.End(answer[headerSize:])
 	if err != nil {
-		return refusal(user, err)
+		return authError(user, err)
 	}
-	c.verifier, c.key = v, key
-	c.last, err = (&pgproto3.AuthenticationSASLFinal{Data: last}).Encode(nil)
-	c.last = slices.Clip(c.last)
-	g.out = c.last
+	c.verifier, c.clientKey = v, key
+	c.saslFinal, err = (&pgproto3.AuthenticationSASLFinal{Data: last}).Encode(nil)
+	c.saslFinal = slices.Clip(c.saslFinal)
+	fl.out = c.saslFinal
 	return err
 }
 
-// refusal is what Postgres answers to a wrong password. Another try would end in the same way.
-func refusal(user string, err error) error {
+// authError turns an authentication failure into the error that Postgres would send. It is not retried.
+func authError(user string, err error) error {
 	if errors.Is(err, ErrPassword) {
-		return &Refused{errorOf("FATAL", "28P01", fmt.Sprintf("password authentication failed for user %q", user))}
+		return &Refused{encodeError("FATAL", "28P01", fmt.Sprintf("password authentication failed for user %q", user))}
 	}
-	return &Refused{errorOf("FATAL", "08P01", err.Error())}
+	return &Refused{encodeError("FATAL", "08P01", err.Error())}
 }
 
-// password reads the client's answer to a question of the login.
-func (c *Client) password() ([]byte, error) {
-	c.asked = true
+// readAuthResponse reads the client's response to an authentication request.
+func (c *Client) readAuthResponse() ([]byte, error) {
+	c.authenticating = true
 	if c.Asked != nil {
 		defer c.Asked()()
 	}
 	b, part, err := c.Next()
 	if err != nil || part || b[0] != 'p' {
-		return nil, errors.Join(err, errMessage)
+		return nil, errors.Join(err, errProtocol)
 	}
-	return bytes.Clone(first(b).all), nil
+	return bytes.Clone(firstMessage(b).all), nil
 }

@@ -17,15 +17,15 @@ import (
 	"github.com/pgquorum/pgquorum/certs"
 )
 
-const hello = "\x00\x00\x00\x08\x00\x03\x00\x00"
+const emptyStartup = "\x00\x00\x00\x08\x00\x03\x00\x00"
 
 var (
-	welcome   = encode('R', make([]byte, 4))
-	serves    = encode('Z', []byte{idle})
-	cleartext = encode('R', []byte{0, 0, 0, 3})
+	authOK        = encode('R', make([]byte, 4))
+	readyForQuery = encode('Z', []byte{txIdle})
+	cleartext     = encode('R', []byte{0, 0, 0, 3})
 )
 
-// impostor is a server that says this to each client, with the certificate of a cluster if it is given one.
+// impostor is a server that sends fixed messages, with the certificate of the given cluster, if any.
 func impostor(t *testing.T, cluster string, says ...[]byte) net.Conn {
 	near, far := net.Pipe()
 	t.Cleanup(func() { _ = near.Close() })
@@ -36,14 +36,14 @@ func impostor(t *testing.T, cluster string, says ...[]byte) net.Conn {
 			_, _ = far.Write([]byte{'S'})
 			far = tls.Server(far, conf)
 		}
-		_, _ = far.Read(make([]byte, len(hello)))
+		_, _ = far.Read(make([]byte, len(emptyStartup)))
 		_, _ = far.Write(slices.Concat(says...))
 		_, _ = io.Copy(io.Discard, far)
 	}()
 	return near
 }
 
-// configOf is what a gateway of a cluster has for TLS.
+// configOf returns the TLS configuration of a cluster's gateway.
 func configOf(t *testing.T, cluster string) *tls.Config {
 	files, err := certs.Postgres([]byte(cluster+" is the name of a cluster, and long enough for a seed"), "db")
 	if err != nil {
@@ -60,25 +60,25 @@ func configOf(t *testing.T, cluster string) *tls.Config {
 
 // TestImpostor: a server that asks for no proof, and gives none, does not get a client's session.
 func TestImpostor(t *testing.T) {
-	v, key := stored(t, "secret")
-	for _, says := range [][][]byte{{welcome, serves}, {serves}} {
-		c := &Client{hello: []byte(hello), verifier: v, key: key}
+	v, key := scramSecrets(t, "secret")
+	for _, says := range [][][]byte{{authOK, readyForQuery}, {readyForQuery}} {
+		c := &Client{startupMessage: []byte(emptyStartup), verifier: v, clientKey: key}
 		if _, err := c.Return(t.Context(), impostor(t, "", says...)); err == nil {
 			t.Errorf("it does by %q", says)
 		}
 	}
 }
 
-// TestFalseCertificate: a client with TLS verifies only the gateway. So the gateway passes on nothing of a server that has neither the
-// cluster's certificate nor the password's verifier (PROTOCOL 16.10).
+// TestFalseCertificate: a TLS client verifies only the gateway. So the gateway forwards nothing from a server that has
+// neither the cluster's certificate nor the role's verifier (PROTOCOL 16.10).
 func TestFalseCertificate(t *testing.T) {
-	for _, says := range [][][]byte{{cleartext, welcome, serves}, {welcome, serves}} {
+	for _, says := range [][][]byte{{cleartext, authOK, readyForQuery}, {authOK, readyForQuery}} {
 		for _, cluster := range []string{"ours", "other"} {
 			near, far := net.Pipe()
 			heard := make(chan []byte)
 			go func() {
 				app := tls.Client(far, &tls.Config{InsecureSkipVerify: true})
-				_, _ = app.Write([]byte(hello))
+				_, _ = app.Write([]byte(emptyStartup))
 				go func() { _, _ = app.Write(encode('p', []byte("secret\x00"))) }()
 				all, _ := io.ReadAll(app)
 				heard <- all
@@ -90,14 +90,15 @@ func TestFalseCertificate(t *testing.T) {
 			_, err = c.Admit(t.Context(), impostor(t, cluster, says...), nil)
 			_ = near.Close()
 			all := <-heard
-			if cluster == "ours" && !bytes.HasSuffix(all, serves) || cluster != "ours" && (err == nil || len(all) > 0) {
+			if cluster == "ours" && !bytes.HasSuffix(all, readyForQuery) || cluster != "ours" && (err == nil || len(all) > 0) {
 				t.Errorf("the certificate is %s, the server says %q: the client hears %q, error %v", cluster, says, all, err)
 			}
 		}
 	}
 }
 
-// TestCertificateWithoutDigest: no login can be bound to such a certificate, so a false server could pass the gateway's proof on to the real one.
+// TestCertificateWithoutDigest: such a certificate allows no channel binding, so a rogue server could relay the
+// gateway's proof to the real one.
 func TestCertificateWithoutDigest(t *testing.T) {
 	public, key, err := ed25519.GenerateKey(nil)
 	if err != nil {
@@ -114,21 +115,22 @@ func TestCertificateWithoutDigest(t *testing.T) {
 		_, _ = far.Write([]byte{'S'})
 		_, _ = io.Copy(io.Discard, tls.Server(far, &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}}))
 	}()
-	_, err = (&Server{Conn: &Conn{Conn: near}}).encrypt(t.Context(), near)
+	_, err = (&Server{Conn: &Conn{Conn: near}}).startTLS(t.Context(), near)
 	if _, refused := errors.AsType[*Refused](err); !refused {
 		t.Errorf("the login goes on: %v", err)
 	}
 }
 
-// TestNegotiatedOnce: a client that has proved its password has heard the version of the protocol. libpq gives up if it hears it again.
+// TestNegotiatedOnce: an authenticated client has already received NegotiateProtocolVersion. libpq fails if it gets it
+// again.
 func TestNegotiatedOnce(t *testing.T) {
 	version := encode('v', make([]byte, 8))
 	for last, want := range map[string][]byte{"": version, "proved": nil} {
-		g := &greeting{client: &Client{}}
+		g := &firstLogin{client: &Client{}}
 		if last != "" {
-			g.client.last = []byte(last)
+			g.client.saslFinal = []byte(last)
 		}
-		if _, err := (&Server{}).greets(version, &Login{}, g.client, g); err != nil || !bytes.Equal(g.out, want) {
+		if _, err := (&Server{}).handleStartupMessage(version, &Login{}, g.client, g); err != nil || !bytes.Equal(g.out, want) {
 			t.Errorf("%q: the client is to hear %q, error %v", last, g.out, err)
 		}
 	}
@@ -136,7 +138,7 @@ func TestNegotiatedOnce(t *testing.T) {
 
 func TestServerWithoutTLS(t *testing.T) {
 	near := impostor(t, "", []byte("N"))
-	_, err := (&Server{Conn: &Conn{Conn: near}}).encrypt(t.Context(), near)
+	_, err := (&Server{Conn: &Conn{Conn: near}}).startTLS(t.Context(), near)
 	if no, ok := errors.AsType[*Refused](err); !ok || no.Code() != "28000" {
 		t.Errorf("drivers would not try it without: %v", err)
 	}

@@ -10,18 +10,18 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-func text(body []byte) string { s, _ := cut(body); return s }
+func cString(body []byte) string { s, _ := cutCString(body); return s }
 
-// cut splits a message's body after its first text.
-func cut(body []byte) (string, []byte) {
+// cutCString splits a message body after its first NUL-terminated string.
+func cutCString(body []byte) (string, []byte) {
 	text, rest, _ := bytes.Cut(body, []byte{0})
 	return string(text), rest
 }
 
-// field is one of an error's fields.
-func field(body []byte, kind byte) string {
+// errorField returns a field of an ErrorResponse or NoticeResponse.
+func errorField(body []byte, kind byte) string {
 	for len(body) > 1 {
-		value, rest := cut(body[1:])
+		value, rest := cutCString(body[1:])
 		if body[0] == kind {
 			return value
 		}
@@ -34,10 +34,35 @@ func encode(kind byte, body []byte) []byte {
 	return append(binary.BigEndian.AppendUint32([]byte{kind}, uint32(len(body)+4)), body...)
 }
 
-func errorOf(severity, code, message string) []byte {
+func encodeError(severity, code, message string) []byte {
 	b, err := (&pgproto3.ErrorResponse{Severity: severity, SeverityUnlocalized: severity, Code: code, Message: message}).Encode(nil)
 	if err != nil {
-		panic(fmt.Sprintf("keep: %v", err)) // only for texts of a gigabyte
+		panic(fmt.Sprintf("pgsession: %v", err)) // only for messages of a gigabyte
 	}
 	return b
+}
+
+func encodeQuery(text string) []byte { return encode('Q', append([]byte(text), 0)) }
+
+// message is a protocol message, or the first chunk of one that is longer than the buffer.
+type message struct {
+	kind byte
+	body []byte
+	all  []byte // including the header
+	long bool   // body is truncated
+}
+
+// eachMessage calls f for every message in b.
+func eachMessage(b []byte, f func(message)) {
+	for len(b) > 0 {
+		m := firstMessage(b)
+		f(m)
+		b = b[len(m.all):]
+	}
+}
+
+func firstMessage(b []byte) message {
+	size := int(binary.BigEndian.Uint32(b[1:])) + 1
+	n := min(size, len(b))
+	return message{kind: b[0], body: b[headerSize:n], all: b[:n], long: size > len(b)}
 }

@@ -16,8 +16,8 @@ var seeds = flag.Int("seeds", 3000, "how many random clients TestModel plays")
 // database is what survives its servers: how often each row is there.
 type database map[string]int
 
-// postgres is a server that knows as much of Postgres as matters here. A row is inserted by its name.
-type postgres struct {
+// modelServer is a minimal model of a server. A row is inserted by its name.
+type modelServer struct {
 	db      database
 	state   byte
 	rows    []string // of the open transaction
@@ -30,19 +30,19 @@ type postgres struct {
 	skips   bool
 }
 
-func (p *postgres) take(m message) (out []byte) {
+func (p *modelServer) take(m message) (out []byte) {
 	if p.skips && m.kind != 'S' {
 		return nil
 	}
 	fail := func(code string) {
-		out = append(out, errorOf("ERROR", code, "")...)
-		if p.rows, p.changed = nil, nil; p.state != idle {
-			p.state = failed
+		out = append(out, encodeError("ERROR", code, "")...)
+		if p.rows, p.changed = nil, nil; p.state != txIdle {
+			p.state = txFailed
 		}
 	}
 	switch m.kind {
 	case 'Q':
-		for part := range strings.SplitSeq(text(m.body), ";") {
+		for part := range strings.SplitSeq(cString(m.body), ";") {
 			code := p.run(strings.TrimSpace(part))
 			if code != "" {
 				fail(code)
@@ -52,20 +52,20 @@ func (p *postgres) take(m message) (out []byte) {
 		}
 		return append(out, p.end()...)
 	case 'P':
-		name, rest := cut(m.body)
-		if p.unnamed = text(rest); name != "" {
+		name, rest := cutCString(m.body)
+		if p.unnamed = cString(rest); name != "" {
 			if _, there := p.named[name]; there {
 				fail("42P05")
 				p.skips = true
 				return out
 			}
-			p.named[name] = text(rest)
+			p.named[name] = cString(rest)
 		}
 		return encode('1', nil)
 	case 'B':
-		_, rest := cut(m.body)
-		if p.portal = p.unnamed; text(rest) != "" {
-			p.portal = p.named[text(rest)]
+		_, rest := cutCString(m.body)
+		if p.portal = p.unnamed; cString(rest) != "" {
+			p.portal = p.named[cString(rest)]
 		}
 		return encode('2', nil)
 	case 'E':
@@ -87,14 +87,14 @@ func (p *postgres) take(m message) (out []byte) {
 }
 
 // end is what ReadyForQuery stands for: what ran outside a transaction is committed.
-func (p *postgres) end() []byte {
-	if p.state == idle {
+func (p *modelServer) end() []byte {
+	if p.state == txIdle {
 		p.commit()
 	}
 	return encode('Z', []byte{p.state})
 }
 
-func (p *postgres) commit() {
+func (p *modelServer) commit() {
 	for _, r := range p.rows {
 		p.db[r]++
 	}
@@ -104,22 +104,22 @@ func (p *postgres) commit() {
 	p.rows, p.changed = nil, nil
 }
 
-func (p *postgres) run(sql string) (code string) {
+func (p *modelServer) run(sql string) (code string) {
 	word, rest, _ := strings.Cut(strings.ToLower(sql), " ")
 	switch {
-	case word == "rollback" && rest == "", word == "commit" && p.state == failed:
-		p.rows, p.changed, p.state, p.saved = nil, nil, idle, nil
+	case word == "rollback" && rest == "", word == "commit" && p.state == txFailed:
+		p.rows, p.changed, p.state, p.saved = nil, nil, txIdle, nil
 	case word == "rollback" && p.saved != nil:
-		p.rows, p.state = slices.Clone(p.saved), open
-	case p.state == failed:
+		p.rows, p.state = slices.Clone(p.saved), txOpen
+	case p.state == txFailed:
 		return "25P02"
 	case word == "begin":
-		p.state = open
+		p.state = txOpen
 	case word == "savepoint":
 		p.saved = append([]string{}, p.rows...)
 	case word == "commit":
 		p.commit()
-		p.state, p.saved = idle, nil
+		p.state, p.saved = txIdle, nil
 	case word == "insert":
 		p.rows = append(p.rows, rest)
 	case word == "set":
@@ -135,21 +135,21 @@ func (p *postgres) run(sql string) (code string) {
 	return ""
 }
 
-// player is a client that writes rows through a session whose servers die at any moment.
-type player struct {
+// modelClient is a client that writes rows through a session whose servers die at random points.
+type modelClient struct {
 	rng     *rand.Rand
 	s       *Session
-	server  *postgres
+	server  *modelServer
 	db      database
 	setting string
-	there   map[string]int // by row: 1 acknowledged, 0 certainly not there, -1 nobody knows
+	there   map[string]int // by row: 1 acknowledged, 0 rolled back, -1 in doubt
 	rows    int
 	deaths  int
-	overs   int // sessions that ended, because nobody knew which settings they had
+	overs   int // sessions that ended because their settings were unknown
 }
 
-// ask sends messages and returns the answer as far as the last ReadyForQuery, and the first error in it.
-func (p *player) ask(b []byte) (state byte, code string) {
+// roundTrip sends messages and returns the answer as far as the last ReadyForQuery, and the first error in it.
+func (p *modelClient) roundTrip(b []byte) (state byte, code string) {
 	if p.server != nil && p.rng.IntN(6) == 0 { // while nobody asks anything
 		p.server = nil
 		p.deaths++
@@ -166,15 +166,15 @@ func (p *player) ask(b []byte) (state byte, code string) {
 		}
 	}
 	dies := p.rng.IntN(4) == 0
-	p.revive()
-	for p.s.Send(b); ; p.revive() {
+	p.reconnect()
+	for p.s.Send(b); ; p.reconnect() {
 		answer, alive := p.serve(b, dies)
 		heard = append(heard, p.s.Hear(answer)...)
 		if alive {
 			return outcome(heard)
 		}
 		if p.server, dies = nil, false; p.rng.IntN(3) > 0 { // else it has crashed
-			play(p.s, stops)
+			play(p.s, thenShutdown)
 		}
 		v := p.s.End()
 		if v.Over != "" { // the client connects again
@@ -182,7 +182,7 @@ func (p *player) ask(b []byte) (state byte, code string) {
 				panic(fmt.Sprintf("%s: the client gets %c %q", v.Over, state, code))
 			}
 			p.s, p.setting, p.overs = NewSession(), "", p.overs+1
-			return idle, "08007"
+			return txIdle, "08007"
 		}
 		heard = append(heard, v.Tell...)
 		if b = v.Again; b == nil {
@@ -191,20 +191,20 @@ func (p *player) ask(b []byte) (state byte, code string) {
 	}
 }
 
-// serve lets the server do what it is asked. If it dies, it does so before one of the messages or after it, and a part of its answer is
-// lost.
-func (p *player) serve(b []byte, dies bool) (answer []byte, alive bool) {
+// serve lets the server process messages. If it dies, it does so before or after any of them, and part of its response
+// is lost.
+func (p *modelClient) serve(b []byte, dies bool) (answer []byte, alive bool) {
 	left := 1 << 30
 	if dies {
 		n := 0
-		each(b, func(message) { n++ })
+		eachMessage(b, func(message) { n++ })
 		left = p.rng.IntN(n + 1)
 		p.deaths++
 	}
 	var said [][]byte
-	each(b, func(m message) {
+	eachMessage(b, func(m message) {
 		if left--; left >= 0 {
-			each(p.server.take(m), func(m message) { said = append(said, m.all) })
+			eachMessage(p.server.take(m), func(m message) { said = append(said, m.all) })
 		}
 	})
 	if dies {
@@ -219,16 +219,16 @@ func (p *player) serve(b []byte, dies bool) (answer []byte, alive bool) {
 	return answer, !dies
 }
 
-// revive gives the client its next server.
-func (p *player) revive() {
+// reconnect restores the session on a new server.
+func (p *modelClient) reconnect() {
 	if p.server != nil {
 		return
 	}
-	p.server = &postgres{db: p.db, state: idle, named: map[string]string{}}
+	p.server = &modelServer{db: p.db, state: txIdle, named: map[string]string{}}
 	steps, fails := p.s.Restore()
 	for i, step := range steps {
-		each(step, func(m message) {
-			each(p.server.take(m), func(m message) {
+		eachMessage(step, func(m message) {
+			eachMessage(p.server.take(m), func(m message) {
 				if m.kind == 'E' && (!fails || i < len(steps)-1) {
 					panic("the next server refuses " + string(step))
 				}
@@ -238,51 +238,51 @@ func (p *player) revive() {
 }
 
 func outcome(heard []byte) (state byte, code string) {
-	each(heard, func(m message) {
+	eachMessage(heard, func(m message) {
 		switch m.kind {
 		case 'Z':
 			state = m.body[0]
 		case 'E':
 			if code == "" {
-				code = field(m.body, 'C')
+				code = errorField(m.body, 'C')
 			}
 		}
 	})
 	return state, code
 }
 
-// say sends statements in one of the ways in which drivers do.
-func (p *player) say(sql ...string) (byte, string) {
+// exec sends statements in one of the ways that drivers do.
+func (p *modelClient) exec(sql ...string) (byte, string) {
 	var b []byte
 	way := p.rng.IntN(4)
 	if way == 3 && len(sql) == 1 && sql[0] != "commit" && sql[0] != "rollback" { // prepared in one step, and run in the next
-		if state, code := p.ask(append(spell("P - "+sql[0]), spell("S")...)); code != "" {
+		if state, code := p.roundTrip(append(parseMessage("P - "+sql[0]), parseMessage("S")...)); code != "" {
 			return state, code
 		}
-		return p.ask(slices.Concat(spell("B -"), spell("E"), spell("S")))
+		return p.roundTrip(slices.Concat(parseMessage("B -"), parseMessage("E"), parseMessage("S")))
 	}
 	for i, q := range sql {
 		switch {
 		case way == 0 && len(sql) == 1:
-			return p.ask(query(q))
+			return p.roundTrip(encodeQuery(q))
 		case way == 1 && i == 0 && strings.HasPrefix(q, "check"): // with a name
 			p.rows++
 			name := fmt.Sprint("s", p.rows)
-			b = append(b, spell("P "+name+" "+q)...)
-			b = append(b, spell("B "+name)...)
+			b = append(b, parseMessage("P "+name+" "+q)...)
+			b = append(b, parseMessage("B "+name)...)
 		default:
-			b = append(b, spell("P - "+q)...)
-			b = append(b, spell("B -")...)
+			b = append(b, parseMessage("P - "+q)...)
+			b = append(b, parseMessage("B -")...)
 		}
-		b = append(b, spell("E")...)
+		b = append(b, parseMessage("E")...)
 	}
-	return p.ask(append(b, spell("S")...))
+	return p.roundTrip(append(b, parseMessage("S")...))
 }
 
-func (p *player) row() string { p.rows++; return fmt.Sprint("r", p.rows) }
+func (p *modelClient) row() string { p.rows++; return fmt.Sprint("r", p.rows) }
 
-// judge keeps what the client believes of rows after an answer that ended with code.
-func (p *player) judge(code string, rows ...string) {
+// judge records what the client believes of rows after a response with this SQLSTATE.
+func (p *modelClient) judge(code string, rows ...string) {
 	for _, r := range rows {
 		switch code {
 		case "":
@@ -295,9 +295,9 @@ func (p *player) judge(code string, rows ...string) {
 	}
 }
 
-func (p *player) transaction() error {
+func (p *modelClient) transaction() error {
 	var rows []string
-	state, code := p.say("begin")
+	state, code := p.exec("begin")
 	setting := p.setting
 	for range p.rng.IntN(4) {
 		if code != "" {
@@ -305,18 +305,18 @@ func (p *player) transaction() error {
 		}
 		if p.rng.IntN(3) == 0 {
 			setting = p.row()
-			state, code = p.say("set x = " + setting)
+			state, code = p.exec("set x = " + setting)
 			continue
 		}
 		rows = append(rows, p.row())
-		state, code = p.say("insert " + rows[len(rows)-1])
+		state, code = p.exec("insert " + rows[len(rows)-1])
 	}
-	if code != "" && code != "40001" && code != "57P02" || code == "" && state != open {
+	if code != "" && code != "40001" && code != "57P02" || code == "" && state != txOpen {
 		return fmt.Errorf("a transaction says %q, and stands at %c", code, state)
 	}
 	if code != "" || p.rng.IntN(3) == 0 {
 		p.judge("40001", rows...)
-		if state, code = p.say("rollback"); state != idle {
+		if state, code = p.exec("rollback"); state != txIdle {
 			return fmt.Errorf("ROLLBACK says %q, and the transaction stands at %c", code, state)
 		}
 		return nil
@@ -324,17 +324,17 @@ func (p *player) transaction() error {
 	switch p.rng.IntN(6) {
 	case 0, 1: // the last statement, and COMMIT without waiting for the answer
 		rows = append(rows, p.row())
-		state, code = p.ask(append(query("insert "+rows[len(rows)-1]), query("commit")...))
+		state, code = p.roundTrip(append(encodeQuery("insert "+rows[len(rows)-1]), encodeQuery("commit")...))
 	case 2:
 		if setting == p.setting {
-			state, code = p.goBack()
+			state, code = p.rollbackToSavepoint()
 			break
 		}
 		fallthrough
 	default:
-		state, code = p.say("commit")
+		state, code = p.exec("commit")
 	}
-	if p.judge(code, rows...); state != idle {
+	if p.judge(code, rows...); state != txIdle {
 		return fmt.Errorf("COMMIT says %q, and the transaction stands at %c", code, state)
 	}
 	if code == "" {
@@ -342,42 +342,42 @@ func (p *player) transaction() error {
 	}
 	if code == "08007" && setting != p.setting { // its session is over: an application would set it again
 		for code != "" {
-			_, code = p.say("set x = " + setting)
+			_, code = p.exec("set x = " + setting)
 		}
 		p.setting = setting
 	}
 	return nil
 }
 
-// goBack fails behind a savepoint, returns to it, and commits without waiting for the answer.
-func (p *player) goBack() (state byte, code string) {
-	p.say("savepoint a")
-	p.say("mistake")
+// rollbackToSavepoint fails after a savepoint, rolls back to it, and pipelines a COMMIT.
+func (p *modelClient) rollbackToSavepoint() (state byte, code string) {
+	p.exec("savepoint a")
+	p.exec("mistake")
 	if p.rng.IntN(2) == 0 {
-		state, code = p.say("rollback to a", "commit")
+		state, code = p.exec("rollback to a", "commit")
 	} else {
-		state, code = p.ask(append(query("rollback to a"), query("commit")...))
+		state, code = p.roundTrip(append(encodeQuery("rollback to a"), encodeQuery("commit")...))
 	}
-	if state == failed { // the first one failed, so the other was left out
-		state, _ = p.say("rollback")
+	if state == txFailed { // the first one failed, so the other was left out
+		state, _ = p.exec("rollback")
 	}
 	return state, code
 }
 
-func (p *player) play() error {
+func (p *modelClient) play() error {
 	for range 12 {
 		var err error
 		switch p.rng.IntN(4) {
 		case 0:
 			r := p.row()
-			_, code := p.say("insert " + r)
+			_, code := p.exec("insert " + r)
 			p.judge(code, r)
 		case 1: // in one go
 			a, b := p.row(), p.row()
-			_, code := p.say("insert "+a, "insert "+b)
+			_, code := p.exec("insert "+a, "insert "+b)
 			p.judge(code, a, b)
 		case 2:
-			if _, code := p.say("check " + p.setting); code != "" && code != "08007" && code != "40001" && code != "57P02" {
+			if _, code := p.exec("check " + p.setting); code != "" && code != "08007" && code != "40001" && code != "57P02" {
 				err = fmt.Errorf("the setting is not %q (%s)", p.setting, code)
 			}
 		default:
@@ -395,12 +395,13 @@ func (p *player) play() error {
 	return nil
 }
 
-// TestModel: whenever servers die, no client believes in a commit that is not there, none is written twice, and settings stay.
+// TestModel: whenever servers die, no client believes in a commit that is not there, none is written twice, and
+// settings stay.
 func TestModel(t *testing.T) {
 	deaths, overs := 0, 0
 	for seed := range uint64(*seeds) {
 		db := database{}
-		p := &player{rng: rand.New(rand.NewPCG(seed, 1)), s: NewSession(), db: db, there: map[string]int{}}
+		p := &modelClient{rng: rand.New(rand.NewPCG(seed, 1)), s: NewSession(), db: db, there: map[string]int{}}
 		if err := p.play(); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}

@@ -7,43 +7,44 @@ import (
 	"strings"
 )
 
-// The types of a client's messages, by what Postgres does with them.
+// Frontend message types, grouped by how Postgres treats them.
 const (
-	extended = "PBDEC" // after an error in one of these it discards everything up to the next Sync
-	readied  = "QFS"   // each of these gets a ReadyForQuery
-	copyEnds = "cf"    // these end COPY FROM STDIN, and are ignored at other times
+	extendedTypes = "PBDEC" // an error in one of these discards everything up to the next Sync
+	readyTypes    = "QFS"   // each of these gets a ReadyForQuery
+	copyEndTypes  = "cf"    // these end COPY FROM STDIN, and are otherwise ignored
 )
 
 func oneOf(kind byte, kinds string) bool { return strings.IndexByte(kinds, kind) >= 0 }
 
-// pipeline follows which of a client's messages the server answers next (PROTOCOL 16.16). It knows only their types.
+// pipeline tracks which frontend message the server answers next (PROTOCOL 16.16). It knows only message types.
 type pipeline struct {
-	queue    []byte // sent, and not answered to their end; the oldest first
-	started  bool   // the oldest has a part of its answer
-	unsynced bool   // the one before it was of the extended protocol
-	skipping bool   // the server discards what comes before the next Sync
+	queue    []byte // sent and not fully answered, oldest first
+	started  bool   // the oldest is partly answered
+	unsynced bool   // its predecessor was an extended query message
+	skipping bool   // the server discards messages until the next Sync
 
-	copying   bool // the oldest is a COPY FROM STDIN that has begun
+	copying   bool // the oldest is a COPY FROM STDIN in progress
 	copyEnded bool // the client has sent all of its data
-	copySyncs bool // and a Sync among them, which the COPY ignores if it reads that far
+	copySyncs bool // a Sync was among the data; COPY ignores it if it reads that far
 }
 
-// send takes a client's message. ignored: it neither gets an answer nor has an effect. sure is false if that cannot be told.
-func (p *pipeline) send(kind byte) (ignored, sure bool) {
+// trackRequest tracks a frontend message. ignored means that it has no response and no effect. sure is false if that is
+// unknown.
+func (p *pipeline) trackRequest(kind byte) (ignored, sure bool) {
 	switch {
 	case kind == 'd', kind == 'H':
 		return p.skipping, true
 	case p.copying && !p.copyEnded:
-		p.copyEnded, p.copySyncs = oneOf(kind, copyEnds), p.copySyncs || kind == 'S'
+		p.copyEnded, p.copySyncs = oneOf(kind, copyEndTypes), p.copySyncs || kind == 'S'
 		return true, p.copyEnded || kind == 'S'
-	case p.skipping && kind != 'S', oneOf(kind, copyEnds) && len(p.queue) == 0:
+	case p.skipping && kind != 'S', oneOf(kind, copyEndTypes) && len(p.queue) == 0:
 		return true, true
 	}
 	p.skipping, p.queue = false, append(p.queue, kind)
-	return false, oneOf(kind, extended+readied+copyEnds)
+	return false, oneOf(kind, extendedTypes+readyTypes+copyEndTypes)
 }
 
-// next is the type of the message that is being answered; zero: there is none.
+// next returns the type of the message being answered, or zero.
 func (p *pipeline) next() byte {
 	if len(p.queue) == 0 {
 		return 0
@@ -51,17 +52,17 @@ func (p *pipeline) next() byte {
 	return p.queue[0]
 }
 
-// hear takes a server's message. dropped is how many messages turn out to get no ReadyForQuery after all. sure is false if that cannot be
-// told, or if the message answers nothing that was sent.
-func (p *pipeline) hear(m message) (dropped int, sure bool) {
-	var ends, continues string // the messages whose answer it can be
+// trackResponse tracks a backend message. dropped counts the messages that turn out to get no ReadyForQuery. sure is
+// false if that is unknown, or if m answers nothing that was sent.
+func (p *pipeline) trackResponse(m message) (dropped int, sure bool) {
+	var ends, continues string // the frontend messages that m can answer
 	switch m.kind {
 	case 'N', 'S', 'A':
 		return 0, true
 	case 'E':
-		return p.fail(m)
+		return p.trackError(m)
 	case 'G':
-		return p.copyIn()
+		return p.trackCopyIn()
 	case 'D', 'd', 'c', 'H':
 		continues = "QE"
 	case '1':
@@ -86,7 +87,7 @@ func (p *pipeline) hear(m message) (dropped int, sure bool) {
 	case 'V':
 		continues = "F"
 	case 'Z':
-		ends = readied
+		ends = readyTypes
 	}
 	kind := p.next()
 	if p.started = oneOf(kind, continues); p.started {
@@ -95,25 +96,25 @@ func (p *pipeline) hear(m message) (dropped int, sure bool) {
 	if !oneOf(kind, ends) || p.copying {
 		return 0, false
 	}
-	p.unsynced, p.queue = oneOf(kind, extended), bytes.TrimLeft(p.queue[1:], copyEnds)
+	p.unsynced, p.queue = oneOf(kind, extendedTypes), bytes.TrimLeft(p.queue[1:], copyEndTypes)
 	return 0, true
 }
 
-// fail takes an error.
-func (p *pipeline) fail(m message) (dropped int, sure bool) {
+// trackError tracks an ErrorResponse.
+func (p *pipeline) trackError(m message) (dropped int, sure bool) {
 	kind := p.next()
 	if kind == 0 || p.copying && p.copySyncs {
 		return 0, false
 	}
-	// A cancel may also hit the message before, just after its answer. Then this one is discarded.
-	if oneOf(kind, "QF") && p.unsynced && !p.started && field(m.body, 'C') == "57014" {
+	// A cancel may hit the previous message just after its response, and then this one is discarded.
+	if oneOf(kind, "QF") && p.unsynced && !p.started && errorField(m.body, 'C') == "57014" {
 		return 0, false
 	}
-	if p.copying, p.started = false, true; !oneOf(kind, extended) {
+	if p.copying, p.started = false, true; !oneOf(kind, extendedTypes) {
 		return 0, true
 	}
 	for len(p.queue) > 0 && p.queue[0] != 'S' {
-		if oneOf(p.queue[0], readied) {
+		if oneOf(p.queue[0], readyTypes) {
 			dropped++
 		}
 		p.queue = p.queue[1:]
@@ -122,8 +123,9 @@ func (p *pipeline) fail(m message) (dropped int, sure bool) {
 	return dropped, true
 }
 
-// copyIn takes the beginning of COPY FROM STDIN. Up to the end of the data, Postgres ignores Sync and ends the session for anything else.
-func (p *pipeline) copyIn() (dropped int, sure bool) {
+// trackCopyIn tracks a CopyInResponse. Until the data ends, Postgres ignores Sync, and ends the session on any other
+// message.
+func (p *pipeline) trackCopyIn() (dropped int, sure bool) {
 	if !oneOf(p.next(), "QE") {
 		return 0, false
 	}
@@ -131,7 +133,7 @@ func (p *pipeline) copyIn() (dropped int, sure bool) {
 	dropped = len(p.queue) - 1 - len(rest)
 	p.started, p.copying, p.copyEnded, p.copySyncs = true, true, len(rest) > 0, dropped > 0
 	if p.copyEnded {
-		if !oneOf(rest[0], copyEnds) {
+		if !oneOf(rest[0], copyEndTypes) {
 			return 0, false
 		}
 		rest = rest[1:]
@@ -140,13 +142,14 @@ func (p *pipeline) copyIn() (dropped int, sure bool) {
 	return dropped, true
 }
 
-// giveUp takes the messages of the oldest group out, for the gateway to answer. It returns the type of the first one; zero: all were answered.
-func (p *pipeline) giveUp() (kind byte) {
+// abandonBatch removes the oldest batch's messages, for the gateway to answer. It returns the type of the first, or
+// zero if all were answered.
+func (p *pipeline) abandonBatch() (kind byte) {
 	kind = p.next()
 	n := len(p.queue)
-	if i := bytes.IndexAny(p.queue, readied); i >= 0 {
+	if i := bytes.IndexAny(p.queue, readyTypes); i >= 0 {
 		n = i + 1
 	}
-	p.queue = bytes.TrimLeft(p.queue[n:], copyEnds)
+	p.queue = bytes.TrimLeft(p.queue[n:], copyEndTypes)
 	return kind
 }

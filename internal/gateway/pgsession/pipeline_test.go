@@ -13,7 +13,7 @@ const savepointMode = "Q savepoint s | B a | E | Q release s | > C | > Z T | > 2
 
 const preparedAndBegun = "P a insert | S | > 1 | > Z I | Q begin | > C | > Z T"
 
-// TestCount: the gateway waits for the answers that Postgres sends, and makes up no others.
+// TestCount: the gateway expects exactly the responses that Postgres sends, and synthesises no others.
 func TestCount(t *testing.T) {
 	const copyIn = "P - copy t from stdin | B - | E | S"
 	for _, c := range []struct {
@@ -44,19 +44,19 @@ func TestCount(t *testing.T) {
 		{"a statement that is not the one that was sent", "P - set a = 1 | S | > 1 | > Z I | B x | P - a | S | B - | E | S | > E 1 | > Z I | > 2 | > C | > Z I", "08007", true},
 	} {
 		s := NewSession()
-		play(s, c.script+stops)
-		if v := s.End(); read(v.Tell) != c.tell || (v.Over != "") != c.over || v.Again != nil {
-			t.Errorf("%s: the client gets %q, the next server %q, over %q", c.name, read(v.Tell), read(v.Again), v.Over)
+		play(s, c.script+thenShutdown)
+		if v := s.End(); summarize(v.Tell) != c.tell || (v.Over != "") != c.over || v.Again != nil {
+			t.Errorf("%s: the client gets %q, the next server %q, over %q", c.name, summarize(v.Tell), summarize(v.Again), v.Over)
 		}
 	}
 }
 
-// TestManyErrors: discarded queries do not add up until the client has to wait for ever.
+// TestManyErrors: discarded queries do not accumulate until the client blocks forever.
 func TestManyErrors(t *testing.T) {
 	for _, before := range []string{"", "> Z I | "} { // also if the gateway has lost count
 		s := NewSession()
 		play(s, before+preparedAndBegun)
-		for range groupsMax {
+		for range maxBatches {
 			play(s, savepointMode)
 		}
 		if s.Full() {
@@ -65,18 +65,19 @@ func TestManyErrors(t *testing.T) {
 	}
 }
 
-// TestErrorWaitsForAQuestion: a client that has all its answers, but has not sent its Sync, gets the error for what it sends next.
+// TestErrorWaitsForAQuestion: a client that has all its answers, but has not sent its Sync, gets the error for what it
+// sends next.
 func TestErrorWaitsForAQuestion(t *testing.T) {
 	for says, want := range map[string]string{"S": "08007, ZI", "Q select": "08007, ZI", "H | B - | Q select | S": "08007, ZI", "H": ""} {
 		s := NewSession()
 		play(s, "P - insert | B - | E | H | > 1 | > 2 | > C")
 		tell := s.End().Tell
 		for line := range strings.SplitSeq(says, " | ") {
-			_, more := s.Answer(spell(line))
+			_, more := s.Answer(parseMessage(line))
 			tell = append(tell, more...)
 		}
-		if read(tell) != want {
-			t.Errorf("%s: the client gets %q", says, read(tell))
+		if summarize(tell) != want {
+			t.Errorf("%s: the client gets %q", says, summarize(tell))
 		}
 	}
 }
@@ -84,10 +85,10 @@ func TestErrorWaitsForAQuestion(t *testing.T) {
 // TestEachCommitIsRefused: also if the answers to several arrive at once.
 func TestEachCommitIsRefused(t *testing.T) {
 	s := NewSession()
-	play(s, "Q begin | > C | > Z T | Q insert | > C | > Z T | Q insert"+stops)
+	play(s, "Q begin | > C | > Z T | Q insert | > C | > Z T | Q insert"+thenShutdown)
 	s.End()
 	play(s, "Q commit | Q commit")
-	if got := read(s.Hear(slices.Concat(spell("C ROLLBACK"), spell("Z I"), spell("C COMMIT"), spell("Z I")))); got != "40001, ZI, 40001, ZI" {
+	if got := summarize(s.Hear(slices.Concat(parseMessage("C ROLLBACK"), parseMessage("Z I"), parseMessage("C COMMIT"), parseMessage("Z I")))); got != "40001, ZI, 40001, ZI" {
 		t.Error(got)
 	}
 }

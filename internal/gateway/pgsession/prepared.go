@@ -4,43 +4,43 @@ package pgsession
 
 import "slices"
 
-// prepared is a statement that can be run later.
-type prepared struct {
-	name    string
-	effects []effect
-	message []byte // nil: it was closed
-	shape   *shape // nil: it has no name
-	place   int    // among what its group makes and closes
+// preparedStatement is a statement prepared with a Parse message.
+type preparedStatement struct {
+	name      string
+	effects   []effect
+	message   []byte              // the Parse message; nil: closed
+	signature *statementSignature // nil for the unnamed statement
+	position  int                 // position among its batch's Parse and Close messages
 }
 
-// known is what a name stands for: a statement that was prepared, perhaps in the same group, or closed; nil: it was made by PREPARE, or not
-// at all.
-func (s *Session) known(name string) *prepared {
-	for _, g := range slices.Backward(s.groups) {
-		if p := find(g.made, name); p != nil {
+// lookupStatement finds a statement by name, including those that unanswered batches prepare or close. It returns nil
+// for unknown names and for SQL PREPARE.
+func (s *Session) lookupStatement(name string) *preparedStatement {
+	for _, bt := range slices.Backward(s.batches) {
+		if p := findStatement(bt.statements, name); p != nil {
 			return p
 		}
 	}
-	return s.confirmed(name)
+	return s.lookupConfirmed(name)
 }
 
-// confirmed is known without what the server has yet to answer.
-func (s *Session) confirmed(name string) *prepared {
+// lookupConfirmed is lookupStatement without the unanswered batches.
+func (s *Session) lookupConfirmed(name string) *preparedStatement {
 	if name == "" {
 		return &s.unnamed
 	}
-	return find(s.prepared, name)
+	return findStatement(s.prepared, name)
 }
 
-// does is what happens when it is run. A statement that is not known may do anything.
-func (p *prepared) does() []effect {
+// executionEffects returns the effects of executing the statement. An unknown statement may do anything.
+func (p *preparedStatement) executionEffects() []effect {
 	if p != nil {
 		return p.effects
 	}
-	return []effect{{kind: unclear}}
+	return []effect{{kind: txUnknown}}
 }
 
-func find(all []prepared, name string) *prepared {
+func findStatement(all []preparedStatement, name string) *preparedStatement {
 	for i, p := range slices.Backward(all) {
 		if p.name == name {
 			return &all[i]
@@ -49,46 +49,46 @@ func find(all []prepared, name string) *prepared {
 	return nil
 }
 
-// make takes note of the statements that a group has prepared or closed.
-func (s *Session) make(g *group) {
-	for _, p := range g.made {
-		if p.place > g.done {
+// recordPrepared records the Parse and Close messages of a batch that the server has confirmed.
+func (s *Session) recordPrepared(bt *batch) {
+	for _, p := range bt.statements {
+		if p.position > bt.confirmed {
 			break
 		}
 		if p.name == "" {
 			s.unnamed = p
 			continue
 		}
-		s.forget(p.name)
+		s.deallocate(p.name)
 		if p.message != nil {
 			s.prepared = append(s.prepared, p)
 		}
 	}
-	if g.unnames {
-		s.unnamed = prepared{}
+	if bt.dropsUnnamed {
+		s.unnamed = preparedStatement{}
 	}
-	if len(g.made) == 0 {
+	if len(bt.statements) == 0 {
 		return
 	}
 	size := 0
 	for i := range s.prepared {
-		if size += len(s.prepared[i].message); size > preparedMax {
-			s.bind("very many prepared statements")
+		if size += len(s.prepared[i].message); size > maxPreparedBytes {
+			s.pin("too many prepared statements")
 			s.prepared[i].message = nil
-			if sizeOf(s.prepared[i].effects) > 1<<10 { // they have the text too
-				s.prepared[i].effects = []effect{{kind: unclear}}
+			if sizeOf(s.prepared[i].effects) > 1<<10 { // they hold the SQL too
+				s.prepared[i].effects = []effect{{kind: txUnknown}}
 			}
 		}
 	}
-	if len(s.prepared) > groupsMax {
-		s.bind("very many prepared statements")
-		s.prepared = s.prepared[:groupsMax] // what is not known may do anything
+	if len(s.prepared) > maxBatches {
+		s.pin("too many prepared statements")
+		s.prepared = s.prepared[:maxBatches] // an unknown statement may do anything
 	}
 }
 
-func (s *Session) forget(name string) {
-	s.prepared = slices.DeleteFunc(s.prepared, func(p prepared) bool { return p.name == name })
+func (s *Session) deallocate(name string) {
+	s.prepared = slices.DeleteFunc(s.prepared, func(p preparedStatement) bool { return p.name == name })
 }
 
-// other reports whether it is something else than a BEGIN.
-func (p prepared) other() bool { return p.effects != nil && p.effects[0].kind != begins }
+// isNotBegin reports whether the statement is anything but BEGIN.
+func (p preparedStatement) isNotBegin() bool { return p.effects != nil && p.effects[0].kind != txBegin }

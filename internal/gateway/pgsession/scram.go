@@ -15,70 +15,72 @@ import (
 	"strings"
 )
 
-// The ways to log in that a gateway can repeat.
+// The SASL mechanisms that the gateway can repeat.
 const (
 	Scram     = "SCRAM-SHA-256"
-	ScramPlus = "SCRAM-SHA-256-PLUS" // bound to the connection's TLS
+	ScramPlus = "SCRAM-SHA-256-PLUS" // with TLS channel binding
 )
 
 const (
-	binds    = "p=tls-server-end-point,," // how the messages of ScramPlus begin
-	proofKey = ",p="
+	gs2ChannelBinding = "p=tls-server-end-point,," // the GS2 header of ScramPlus
+	proofKey          = ",p="
 )
 
 var (
-	errDialogue = errors.New("the messages of the login do not fit together")
-	// ErrPassword says that the proof is wrong.
+	errMalformedSCRAM = errors.New("malformed SCRAM message")
+	// ErrPassword reports a wrong client proof.
 	ErrPassword = errors.New("password authentication failed")
 )
 
-// Verifier is what Postgres stores of a password. Who has it can check a password, and cannot log in with it.
+// Verifier is a SCRAM secret as stored in pg_authid. It can check a password, but cannot log in.
 type Verifier struct {
-	iterations, salt string
-	stored, server   []byte
+	iterations, salt     string
+	storedKey, serverKey []byte
 }
 
-// ParseVerifier reads the form in which Postgres stores it.
+// ParseVerifier parses the rolpassword format.
 func ParseVerifier(s string) (Verifier, error) {
 	parts := strings.Split(s, "$")
 	if len(parts) != 3 || parts[0] != Scram {
-		return Verifier{}, errors.New("this password is not stored for SCRAM")
+		return Verifier{}, errors.New("the stored password is not a SCRAM verifier")
 	}
 	var v Verifier
 	var stored, server string
 	v.iterations, v.salt, _ = strings.Cut(parts[1], ":")
 	stored, server, _ = strings.Cut(parts[2], ":")
 	var errs [2]error
-	v.stored, errs[0] = base64.StdEncoding.DecodeString(stored)
-	v.server, errs[1] = base64.StdEncoding.DecodeString(server)
-	if err := errors.Join(errs[:]...); err != nil || len(v.stored) != sha256.Size || len(v.server) != sha256.Size || v.salt == "" {
-		return Verifier{}, errors.New("the stored password is damaged")
+	v.storedKey, errs[0] = base64.StdEncoding.DecodeString(stored)
+	v.serverKey, errs[1] = base64.StdEncoding.DecodeString(server)
+	if err := errors.Join(errs[:]...); err != nil || len(v.storedKey) != sha256.Size || len(v.serverKey) != sha256.Size || v.salt == "" {
+		return Verifier{}, errors.New("the stored SCRAM verifier is malformed")
 	}
 	return v, nil
 }
 
-// Nobody is a verifier for a user without one. Its dialogue looks the same each time, and no password fits.
+// Nobody returns a mock verifier for a role that has none. It is stable for each role, and matches no password.
 func Nobody(user string, secret []byte) Verifier {
 	return Verifier{
 		iterations: "4096", salt: base64.StdEncoding.EncodeToString(mac(secret, "salt "+user)[:16]),
-		stored: mac(secret, "stored "+user), server: mac(secret, "server "+user),
+		storedKey: mac(secret, "stored "+user), serverKey: mac(secret, "server "+user),
 	}
 }
 
-// challenge is the server's first message. It and its answer must have exactly this form, without extensions. Both are signed with only a comma
-// between them, so somebody who may add to them can move the boundary, and make the channel binding look like an extension.
+// challenge builds the server-first-message. It and the client-final-message must have exactly this form, without
+// extensions. Only a comma separates them in the AuthMessage, so an attacker who can append to them could disguise the
+// channel binding as an extension.
 func (v Verifier) challenge(nonce string) string {
 	return "r=" + nonce + ",s=" + v.salt + ",i=" + v.iterations
 }
 
-// answerTo is the client's last message, without its proof.
-func answerTo(challenge, channel string) string {
+// clientFinalWithoutProof builds the client-final-message-without-proof.
+func clientFinalWithoutProof(challenge, channel string) string {
 	return "c=" + base64.StdEncoding.EncodeToString([]byte(channel)) + ",r=" + attribute(challenge, "r")
 }
 
-// Binding is what ScramPlus binds a login to: a digest of the server's certificate. Nil: the certificate has none.
+// Binding returns the tls-server-end-point channel binding data, or nil if the certificate's signature has no hash
+// algorithm.
 func Binding(cert *x509.Certificate) []byte {
-	switch cert.SignatureAlgorithm { //nolint:exhaustive // all others use SHA-256, also those that are older
+	switch cert.SignatureAlgorithm { //nolint:exhaustive // all others use SHA-256, including MD5 and SHA-1
 	case x509.SHA384WithRSA, x509.ECDSAWithSHA384, x509.SHA384WithRSAPSS:
 		sum := sha512.Sum384(cert.Raw)
 		return sum[:]
@@ -92,15 +94,15 @@ func Binding(cert *x509.Certificate) []byte {
 	return sum[:]
 }
 
-// Check is the server's part of a login.
+// Check is the server side of a SCRAM exchange.
 type Check struct {
 	Verifier Verifier
-	Binding  []byte // of the certificate that the client sees; nil: it uses no TLS
+	Binding  []byte // of the certificate that the client sees; nil: no TLS
 
 	bare, first, channel string
 }
 
-// Mechanisms are those that the client may choose from.
+// Mechanisms returns the mechanisms to offer.
 func (c *Check) Mechanisms() []string {
 	if c.Binding != nil {
 		return []string{ScramPlus, Scram}
@@ -108,7 +110,7 @@ func (c *Check) Mechanisms() []string {
 	return []string{Scram}
 }
 
-// Begin answers the client's first message.
+// Begin answers the client-first-message.
 func (c *Check) Begin(mechanism string, message []byte) ([]byte, error) {
 	header, bare, found := strings.Cut(string(message), ",,")
 	header += ",,"
@@ -116,84 +118,84 @@ func (c *Check) Begin(mechanism string, message []byte) ([]byte, error) {
 	c.channel = header
 	switch {
 	case !found || nonce == "":
-		return nil, errDialogue
-	case mechanism == ScramPlus && c.Binding != nil && header == binds:
+		return nil, errMalformedSCRAM
+	case mechanism == ScramPlus && c.Binding != nil && header == gs2ChannelBinding:
 		c.channel += string(c.Binding)
 	case mechanism != Scram || header != "n,," && header != "y,,":
-		return nil, errDialogue
-	case header == "y,," && c.Binding != nil: // it knows ScramPlus, and somebody has hidden from it that we do too
+		return nil, errMalformedSCRAM
+	case header == "y,," && c.Binding != nil: // a downgrade: the client supports ScramPlus, but did not see our offer
 		return nil, errors.New("SCRAM channel binding negotiation error")
 	}
 	c.bare = bare
-	c.first = c.Verifier.challenge(nonce + random())
+	c.first = c.Verifier.challenge(nonce + newNonce())
 	return []byte(c.first), nil
 }
 
-// End checks the client's proof. It returns the answer, and the key that the proof reveals: who has it can log in as this user, until the
-// password changes.
+// End verifies the client's proof. It returns the server-final-message and the ClientKey, which logs in as this role
+// until the password changes.
 func (c *Check) End(message []byte) (answer, key []byte, err error) {
 	without, proof64, found := strings.Cut(string(message), proofKey)
-	if !found || without != answerTo(c.first, c.channel) {
-		return nil, nil, errDialogue
+	if !found || without != clientFinalWithoutProof(c.first, c.channel) {
+		return nil, nil, errMalformedSCRAM
 	}
 	proof, err := base64.StdEncoding.DecodeString(proof64)
 	if err != nil || len(proof) != sha256.Size {
-		return nil, nil, errDialogue
+		return nil, nil, errMalformedSCRAM
 	}
-	said := c.bare + "," + c.first + "," + without
-	key = xor(proof, mac(c.Verifier.stored, said))
-	if sum := sha256.Sum256(key); !hmac.Equal(sum[:], c.Verifier.stored) {
+	authMessage := c.bare + "," + c.first + "," + without
+	key = xor(proof, mac(c.Verifier.storedKey, authMessage))
+	if sum := sha256.Sum256(key); !hmac.Equal(sum[:], c.Verifier.storedKey) {
 		return nil, nil, ErrPassword
 	}
-	return []byte("v=" + base64.StdEncoding.EncodeToString(mac(c.Verifier.server, said))), key, nil
+	return []byte("v=" + base64.StdEncoding.EncodeToString(mac(c.Verifier.serverKey, authMessage))), key, nil
 }
 
-// Login is the client's part of a login, with the key instead of the password.
+// Login is the client side of a SCRAM exchange, with the ClientKey in place of the password.
 type Login struct {
 	Verifier Verifier
 	Key      []byte
-	Binding  []byte // of the certificate that the server has shown; nil: no TLS
+	Binding  []byte // of the server's certificate; nil: no TLS
 
-	header, bare, said string
-	proved             bool // the server knows the password's verifier
+	header, bare, authMessage string
+	proved                    bool // the server's signature was verified
 }
 
-// Begin picks one of the server's mechanisms, and makes the first message.
+// Begin picks a mechanism, and builds the client-first-message.
 func (l *Login) Begin(mechanisms []string) (mechanism string, message []byte, err error) {
 	mechanism, l.header = Scram, "n,,"
 	if l.Binding != nil {
-		mechanism, l.header = ScramPlus, binds
+		mechanism, l.header = ScramPlus, gs2ChannelBinding
 	}
-	if !slices.Contains(mechanisms, mechanism) { // somebody between us and a server with TLS would hide ScramPlus
+	if !slices.Contains(mechanisms, mechanism) { // a man in the middle would strip ScramPlus
 		return "", nil, errors.New("the server does not offer " + mechanism)
 	}
-	l.bare, l.said, l.proved = "n=,r="+random(), "", false
+	l.bare, l.authMessage, l.proved = "n=,r="+newNonce(), "", false
 	return mechanism, []byte(l.header + l.bare), nil
 }
 
-// Prove answers the server's first message.
+// Prove answers the server-first-message.
 func (l *Login) Prove(first []byte) ([]byte, error) {
 	f := string(first)
 	switch {
 	case l.bare == "" || !strings.HasPrefix(attribute(f, "r"), attribute(l.bare, "r")):
-		return nil, errDialogue
+		return nil, errMalformedSCRAM
 	case attribute(f, "s") != l.Verifier.salt || attribute(f, "i") != l.Verifier.iterations:
-		return nil, ErrPassword // it was changed, or has expired
+		return nil, ErrPassword // the password was changed, or has expired
 	case f != l.Verifier.challenge(attribute(f, "r")):
-		return nil, errDialogue
+		return nil, errMalformedSCRAM
 	}
 	channel := l.header
-	if l.header == binds {
+	if l.header == gs2ChannelBinding {
 		channel += string(l.Binding)
 	}
-	without := answerTo(f, channel)
-	l.said = l.bare + "," + f + "," + without
-	return []byte(without + proofKey + base64.StdEncoding.EncodeToString(xor(l.Key, mac(l.Verifier.stored, l.said)))), nil
+	without := clientFinalWithoutProof(f, channel)
+	l.authMessage = l.bare + "," + f + "," + without
+	return []byte(without + proofKey + base64.StdEncoding.EncodeToString(xor(l.Key, mac(l.Verifier.storedKey, l.authMessage)))), nil
 }
 
-// Check makes sure that the server knows the password's verifier, so that it is no stranger.
+// Check verifies the server's signature, which proves that it has the verifier.
 func (l *Login) Check(last []byte) error {
-	if l.said == "" || !bytes.Equal(last, []byte("v="+base64.StdEncoding.EncodeToString(mac(l.Verifier.server, l.said)))) {
+	if l.authMessage == "" || !bytes.Equal(last, []byte("v="+base64.StdEncoding.EncodeToString(mac(l.Verifier.serverKey, l.authMessage)))) {
 		return errors.New("the server does not know the password")
 	}
 	l.proved = true
@@ -214,9 +216,9 @@ func xor(a, b []byte) []byte {
 	return out
 }
 
-func random() string { return rand.Text() }
+func newNonce() string { return rand.Text() }
 
-// attribute is a value of a list such as r=...,s=...
+// attribute returns a value from a SCRAM message such as r=...,s=...
 func attribute(list, name string) string {
 	for _, a := range strings.Split(list, ",") {
 		if value, found := strings.CutPrefix(a, name+"="); found {

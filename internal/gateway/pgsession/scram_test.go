@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// stored is what Postgres stores of a password, and the key with which a client proves that it has it.
-func stored(t *testing.T, password string) (Verifier, []byte) {
+// scramSecrets returns a password's SCRAM verifier and ClientKey.
+func scramSecrets(t *testing.T, password string) (Verifier, []byte) {
 	t.Helper()
 	salt := []byte("0123456789abcdef")
 	salted, err := pbkdf2.Key(sha256.New, password, salt, 4096, sha256.Size)
@@ -29,9 +29,9 @@ func stored(t *testing.T, password string) (Verifier, []byte) {
 	return v, key
 }
 
-// TestLogIn: the key that a client's proof reveals is the client's, and opens no connection that somebody else has put between.
+// TestLogIn: a client's proof yields its ClientKey, and channel binding defeats a man in the middle.
 func TestLogIn(t *testing.T) {
-	v, key := stored(t, "secret")
+	v, key := scramSecrets(t, "secret")
 	for _, c := range []struct {
 		name            string
 		client, offered []byte // the certificate that the client sees, and that of the server
@@ -41,17 +41,17 @@ func TestLogIn(t *testing.T) {
 	}{
 		{"in the clear", nil, nil, Scram, "secret", nil},
 		{"bound to TLS", []byte("a"), []byte("a"), ScramPlus, "secret", nil},
-		{"somebody stands between", []byte("a"), []byte("b"), ScramPlus, "secret", errDialogue},
+		{"somebody stands between", []byte("a"), []byte("b"), ScramPlus, "secret", errMalformedSCRAM},
 		{"wrong password", nil, nil, Scram, "guess", ErrPassword},
 	} {
-		theirs, theirKey := stored(t, c.password)
-		got, err := dialogue(&Login{Verifier: theirs, Key: theirKey, Binding: c.client}, &Check{Verifier: v, Binding: c.offered}, c.mechanism)
+		theirs, theirKey := scramSecrets(t, c.password)
+		got, err := runExchange(&Login{Verifier: theirs, Key: theirKey, Binding: c.client}, &Check{Verifier: v, Binding: c.offered}, c.mechanism)
 		if !errors.Is(err, c.fails) || err == nil && string(got) != string(key) {
 			t.Errorf("%s: key %x, error %v", c.name, got, err)
 		}
 	}
 	nobody := Nobody("bob", []byte("x"))
-	if _, err := dialogue(&Login{Verifier: nobody, Key: key}, &Check{Verifier: nobody}, Scram); !errors.Is(err, ErrPassword) {
+	if _, err := runExchange(&Login{Verifier: nobody, Key: key}, &Check{Verifier: nobody}, Scram); !errors.Is(err, ErrPassword) {
 		t.Errorf("nobody: %v", err)
 	}
 	if _, err := (&Check{Verifier: v, Binding: []byte("a")}).Begin(Scram, []byte("y,,n=,r=x")); err == nil {
@@ -65,7 +65,7 @@ func TestLogIn(t *testing.T) {
 	}
 }
 
-func dialogue(l *Login, c *Check, want string) ([]byte, error) {
+func runExchange(l *Login, c *Check, want string) ([]byte, error) {
 	mechanism, first, err := l.Begin(c.Mechanisms())
 	if err != nil {
 		return nil, err
@@ -88,25 +88,27 @@ func dialogue(l *Login, c *Check, want string) ([]byte, error) {
 	return key, l.Check(last)
 }
 
-// TestProofOutOfTurn: before the gateway knows a verifier, anybody can sign for it. That must not count for the login that follows.
+// TestProofOutOfTurn: before the gateway knows a verifier, anybody can sign for it. That must not count for the login
+// that follows.
 func TestProofOutOfTurn(t *testing.T) {
 	for _, challenged := range []bool{false, true} {
 		l := &Login{}
 		if challenged {
 			_, _ = l.Prove(nil)
 		}
-		_ = l.Check([]byte("v=" + base64.StdEncoding.EncodeToString(mac(nil, l.said))))
-		l.Verifier, l.Key = stored(t, "secret")
+		_ = l.Check([]byte("v=" + base64.StdEncoding.EncodeToString(mac(nil, l.authMessage))))
+		l.Verifier, l.Key = scramSecrets(t, "secret")
 		if _, _, err := l.Begin([]string{Scram}); err != nil || l.proved {
 			t.Errorf("challenged %t: proved %t, %v", challenged, l.proved, err)
 		}
 	}
 }
 
-// TestMovedBoundary: both ends sign their messages with nothing but commas between them. Somebody between them adds an unbound answer to the
-// challenge, and gives the server the real answer as if it were an extension. Then both sign the same text, and the login is bound to nothing.
+// TestMovedBoundary: only commas separate the signed messages. A man in the middle appends an unbound response to the
+// challenge, and passes the real one to the server as an extension. Both ends then sign the same string, without
+// channel binding.
 func TestMovedBoundary(t *testing.T) {
-	v, key := stored(t, "secret")
+	v, key := scramSecrets(t, "secret")
 	l, server := &Login{Verifier: v, Key: key, Binding: []byte("false")}, &Check{Verifier: v, Binding: []byte("true")}
 	if _, _, err := l.Begin(server.Mechanisms()); err != nil {
 		t.Fatal(err)
@@ -116,12 +118,12 @@ func TestMovedBoundary(t *testing.T) {
 		t.Fatal(err)
 	}
 	unbound := "c=biws,r=" + attribute(string(challenge), "r")
-	if _, err := l.Prove([]byte(string(challenge) + "," + unbound)); !errors.Is(err, errDialogue) {
+	if _, err := l.Prove([]byte(string(challenge) + "," + unbound)); !errors.Is(err, errMalformedSCRAM) {
 		t.Errorf("the gateway signs a challenge with something behind it: %v", err)
 	}
 	without := unbound + ",c=Ym91bmQ=,r=x" // a driver that has signed it
-	proof := xor(key, mac(v.stored, l.bare+","+string(challenge)+","+without))
-	if _, _, err := server.End([]byte(without + proofKey + base64.StdEncoding.EncodeToString(proof))); !errors.Is(err, errDialogue) {
+	proof := xor(key, mac(v.storedKey, l.bare+","+string(challenge)+","+without))
+	if _, _, err := server.End([]byte(without + proofKey + base64.StdEncoding.EncodeToString(proof))); !errors.Is(err, errMalformedSCRAM) {
 		t.Errorf("the gateway takes an answer with something behind it: %v", err)
 	}
 }

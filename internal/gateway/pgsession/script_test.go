@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-func introduced(hello string) *Session {
+func sessionFor(hello string) *Session {
 	s := NewSession()
-	s.Introduce(&Client{hello: []byte("12345678" + strings.ReplaceAll("user app database app "+hello+" ", " ", "\x00"))})
+	s.Introduce(&Client{startupMessage: []byte("12345678" + strings.ReplaceAll("user app database app "+hello+" ", " ", "\x00"))})
 	return s
 }
 
@@ -39,11 +39,11 @@ func TestWhoRunsAScript(t *testing.T) {
 		{"a driver that has ended a transaction", named, "Q select;" + done + "Q COMMIT" + done + "Q insert;", false},
 		{"a driver that is not libpq", named + "DateStyle ISO ", "Q insert;", false},
 	} {
-		s := introduced(c.hello)
-		play(s, c.script+stops)
+		s := sessionFor(c.hello)
+		play(s, c.script+thenShutdown)
 		want := map[bool]string{true: "08007", false: "08007, ZI"}[c.ends]
-		if v := s.End(); (v.Over != "") != c.ends || read(v.Tell) != want {
-			t.Errorf("%s: the client gets %q, over %q", c.name, read(v.Tell), v.Over)
+		if v := s.End(); (v.Over != "") != c.ends || summarize(v.Tell) != want {
+			t.Errorf("%s: the client gets %q, over %q", c.name, summarize(v.Tell), v.Over)
 		}
 	}
 }
@@ -61,9 +61,9 @@ func TestScriptStops(t *testing.T) {
 		begun + " | Q commit;":                "08007",
 		"Q copy t from stdin; | > G | d some": "08007",
 	} {
-		s := introduced("application_name psql ")
-		play(s, script+stops)
-		if v := s.End(); read(v.Tell) != want || (v.Over != "") != (want != "") || want != "" && !fatal(first(v.Tell)) {
+		s := sessionFor("application_name psql ")
+		play(s, script+thenShutdown)
+		if v := s.End(); summarize(v.Tell) != want || (v.Over != "") != (want != "") || want != "" && !isFatal(firstMessage(v.Tell)) {
 			t.Errorf("%s: the client gets %q, over %q", script, v.Tell, v.Over)
 		}
 	}

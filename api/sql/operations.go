@@ -1,0 +1,116 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package sql
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/pgquorum/pgquorum/api"
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+const (
+	// initialWait is how long a call waits for a command's result: enough for a refusal or an instant command, but less
+	// than a switchover takes to terminate the calling session.
+	initialWait   = 30 * time.Millisecond
+	maxOperations = 100
+	peerTimeout   = 2 * time.Second // for another node's response
+)
+
+// Operation is a command and its result.
+type Operation struct {
+	ID         string `json:"operation"`
+	What       string `json:"what"`
+	Target     string `json:"target"`
+	State      string `json:"state"`
+	Message    string `json:"message"`
+	Begun      string `json:"begun"`
+	DurationMS *int64 `json:"duration_ms"`
+}
+
+// The states of an operation.
+const (
+	running = "running"
+	done    = "done"
+	failed  = "failed"
+)
+
+// operationLog holds the latest commands that this node received in SQL.
+type operationLog struct {
+	mu   sync.Mutex
+	list []*Operation // oldest first
+}
+
+// startOperation starts a command, and returns when it has finished or after initialWait.
+func (s *Server) startOperation(who string, r cluster.Request) ([]Operation, error) {
+	o := &Operation{
+		ID: string(s.opt.Node.View().Name) + "-" + strings.ToLower(rand.Text()[:12]), What: string(r.Op), Target: string(r.Target), State: running,
+		Begun: time.Now().UTC().Format(timeLayout),
+	}
+	s.operations.mu.Lock()
+	s.operations.list = append(s.operations.list, o)
+	s.operations.list = s.operations.list[max(0, len(s.operations.list)-maxOperations):]
+	s.operations.mu.Unlock()
+	ended := make(chan struct{})
+	go func() {
+		opt := s.opt
+		opt.Log = opt.Log.With("role", who)
+		out := api.CarryOut(s.ctx, opt, r) // it may outlive the calling session
+		s.operations.mu.Lock()
+		defer s.operations.mu.Unlock()
+		o.Message, o.DurationMS, o.State = out.Message, &out.DurationMS, done
+		if !out.OK {
+			o.State = failed
+		}
+		close(ended)
+	}()
+	select {
+	case <-ended:
+	case <-time.After(initialWait):
+	}
+	now, err := s.Operation(o.ID)
+	if err == nil && now.State == failed {
+		return nil, errors.New(now.Message)
+	}
+	return []Operation{now}, err
+}
+
+// Operation returns the state of a command that this node received.
+func (s *Server) Operation(id string) (Operation, error) {
+	s.operations.mu.Lock()
+	defer s.operations.mu.Unlock()
+	for _, o := range s.operations.list {
+		if o.ID == id {
+			return *o, nil
+		}
+	}
+	return Operation{}, fmt.Errorf("%s no longer knows this operation: it has restarted, or has run %d others since. For a change of primary, see history()", s.opt.Node.View().Name, maxOperations)
+}
+
+// findOperation returns the state of a command on any node. The id starts with the name of the node that received it.
+func (s *Server) findOperation(id string) ([]Operation, error) {
+	node := id[:max(0, strings.LastIndex(id, "-"))]
+	if node == "" {
+		return nil, fmt.Errorf("%q is not an operation id", id)
+	}
+	if node == string(s.opt.Node.View().Name) {
+		o, err := s.Operation(id)
+		return []Operation{o}, err
+	}
+	ctx, cancel := context.WithTimeout(s.ctx, peerTimeout)
+	defer cancel()
+	o, err := s.askPeer(ctx, node, id)
+	if errors.Is(err, context.DeadlineExceeded) {
+		err = errors.New("it does not answer")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("query %s, which ran this operation: %w. For a change of primary, see history()", node, err)
+	}
+	return []Operation{o}, nil
+}

@@ -1,0 +1,63 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/pgquorum/pgquorum/cluster"
+)
+
+func operationOf(op cluster.Op) cluster.Operation {
+	all := cluster.Operations()
+	return all[slices.IndexFunc(all, func(o cluster.Operation) bool { return o.Op == op })]
+}
+
+// TestCompletion has real shells complete what is typed. The words come from the commands themselves.
+func TestCompletion(t *testing.T) {
+	commands := map[string]func(context.Context, Call) int{"status": Status, "switchover": Order(operationOf("switchover")), "member add": Order(operationOf("member add")), "run": nil}
+	complete := Completion(commands)
+	env := node(t, answer(http.StatusOK, docs()["healthy"]))
+	for typed, want := range map[string]string{
+		"":                  "member run status switchover",
+		"s":                 "status switchover",
+		"member ":           "add",
+		"switchover ":       "pg1 pg2 pg3",
+		"switchover --":     "--may-lose-slots --timeout",
+		"status --":         "--every --json --watch",
+		"status ":           "",
+		"run ":              "",
+		"nonsense ":         "",
+		"switchover pg2 --": "--may-lose-slots --timeout",
+	} {
+		c, out := call(env, append([]string{"words"}, strings.Split(typed, " ")...)...)
+		if code := complete(t.Context(), c); code != exitOK || strings.Join(strings.Fields(out.String()), " ") != want {
+			t.Errorf("%q: code %d: %q, want %q", typed, code, out, want)
+		}
+	}
+	for shell, ask := range map[string]string{
+		"bash": `COMP_WORDS=(pgquorum member ad); COMP_CWORD=2; _pgquorum; echo "${COMPREPLY[@]}"`,
+		"zsh":  `words=(pgquorum member ad); CURRENT=3; compadd() { shift; echo "$@"; }; _pgquorum`,
+	} {
+		path, err := exec.LookPath(shell)
+		if errors.Is(err, exec.ErrNotFound) {
+			t.Logf("%s is not tried: this machine has none", shell)
+			continue
+		}
+		c, script := call(env, shell)
+		complete(t.Context(), c)
+		stub := `pgquorum() { echo "[$*]"; }; compdef() { :; }; `
+		cmd := exec.Command(path, "-c", stub+script.String()+ask)
+		cmd.Env = os.Environ()
+		if out, err := cmd.CombinedOutput(); err != nil || string(out) != "[completion words member ad]\n" {
+			t.Errorf("%s: %v: %s", shell, err, out)
+		}
+	}
+}

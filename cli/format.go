@@ -1,0 +1,120 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package cli
+
+import (
+	"fmt"
+	"strings"
+	"unicode/utf8"
+)
+
+const (
+	widthMax = 80
+	nameMin  = 4
+	none     = "-"
+)
+
+// renderTable aligns rows with two spaces between columns. If that is too wide it uses one, and then truncates the
+// names.
+func renderTable(rows [][]string, most int) string {
+	columns := len(rows[0])
+	widths, sum := make([]int, columns), 0
+	for i := range columns {
+		for _, r := range rows {
+			widths[i] = max(widths[i], utf8.RuneCountInString(r[i]))
+		}
+		sum += widths[i]
+	}
+	gap := "  "
+	if sum+2*(columns-1) > most {
+		gap = " "
+	}
+	if over := sum + len(gap)*(columns-1) - most; over > 0 {
+		widths[0] = max(nameMin, widths[0]-over)
+	}
+	var b strings.Builder
+	for _, r := range rows {
+		line := ""
+		for i, cell := range r {
+			if i == 0 {
+				cell = truncate(cell, widths[0])
+			}
+			line += cell + strings.Repeat(" ", max(0, widths[i]-utf8.RuneCountInString(cell))) + gap
+		}
+		b.WriteString(strings.TrimRight(line, " ") + "\n")
+	}
+	return b.String()
+}
+
+// formatSize formats bytes in at most 7 characters.
+func formatSize(n uint64) string {
+	units := []string{"B", "kB", "MB", "GB", "TB", "PB", "EB"}
+	i := 0
+	f := float64(n)
+	for f >= 1000 && i < len(units)-1 {
+		f, i = f/1024, i+1
+	}
+	if i == 0 || f >= 10 {
+		return fmt.Sprintf("%.0f %s", f, units[i])
+	}
+	return fmt.Sprintf("%.1f %s", f, units[i])
+}
+
+func truncate(s string, width int) string {
+	if utf8.RuneCountInString(s) <= width {
+		return s
+	}
+	return string([]rune(s)[:width-1]) + "~"
+}
+
+// wrap wraps text with a hanging indent of the label's width, and breaks overlong words. A docker command on the last
+// line stays whole, so that it can be copied.
+func wrap(label, text string) string {
+	text, command, found := strings.Cut(text, "\ndocker ")
+	if found {
+		command = "  docker " + command + "\n"
+	}
+	indent := utf8.RuneCountInString(label)
+	if indent > widthMax-reasonMin {
+		label, indent = truncate(label, widthMax/2), widthMax/2
+	}
+	width := widthMax - indent
+	var lines []string
+	line := ""
+	for _, word := range strings.Fields(text) {
+		for utf8.RuneCountInString(word) > width {
+			if line != "" {
+				lines, line = append(lines, line), ""
+			}
+			r := []rune(word)
+			lines, word = append(lines, string(r[:width])), string(r[width:])
+		}
+		if line != "" && utf8.RuneCountInString(line)+1+utf8.RuneCountInString(word) > width {
+			lines, line = append(lines, line), ""
+		}
+		line = strings.TrimPrefix(line+" "+word, " ")
+	}
+	if line != "" || len(lines) == 0 {
+		lines = append(lines, line)
+	}
+	return label + strings.Join(lines, "\n"+strings.Repeat(" ", indent)) + "\n" + command
+}
+
+func pluralize(n int, what string) string {
+	if n != 1 {
+		what += "s"
+	}
+	return fmt.Sprintf("%d %s", n, what)
+}
+
+func seconds(ms int64) string { return fmt.Sprintf("%.2f s", float64(ms)/1000) }
+
+// formatTime formats a time without its fraction: 2026-12-23 17:05:12.
+func formatTime(at string) string {
+	if at == "" {
+		return none
+	}
+	date, clock, _ := strings.Cut(at, "T")
+	clock, _, _ = strings.Cut(clock, ".")
+	return date + " " + clock
+}

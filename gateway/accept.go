@@ -1,0 +1,160 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gateway
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
+)
+
+const (
+	startupTimeout    = time.Minute            // for the startup packet, like authentication_timeout
+	serverDialTimeout = time.Second            // to connect to Postgres
+	loginSlotTimeout  = 100 * time.Millisecond // after this, a login no longer counts against the limit
+	flushGrace        = 50 * time.Millisecond  // to deliver pending responses when a connection ends
+	retryDelay        = 20 * time.Millisecond  // before an unreachable server is dialled again
+	minCountedWait    = 5 * time.Millisecond   // a shorter wait is not counted
+
+	loginResponses = 5 // server responses in a login with TLS and a password
+
+	minStartupPacket = 8       // bytes
+	maxStartupPacket = 1 << 14 // above Postgres' limit: a direct TLS record may be this long
+	tlsHeader        = 5
+)
+
+// Reasons for rejecting a client. They are metric labels in package api.
+const (
+	reasonNoPrimary   = "no primary"
+	reasonUnreachable = "unreachable"
+	reasonTooMany     = "too many"
+	reasonBlocked     = "shut"
+)
+
+// keepAlive detects dead peers.
+var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 30 * time.Second, Interval: 10 * time.Second, Count: 3}
+
+// maxOpenFiles returns the process's limit on file descriptors.
+func maxOpenFiles() uint64 {
+	var files syscall.Rlimit
+	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err != nil {
+		return 1024
+	}
+	return files.Cur
+}
+
+// connectionLimits splits the file descriptors between clients before and after their startup packet. The latter take
+// two each.
+func connectionLimits(files uint64) (preStartup, established int) {
+	const (
+		others = 100     // reserved for other uses
+		most   = 1 << 12 // each may hold maxStartupPacket bytes
+	)
+	n := int(min(files, 1<<20))
+	preStartup = min(n/10, most)
+	return preStartup, max(1, (n-preStartup-others)/2)
+}
+
+// acceptRetryDelay is the delay after a failed Accept, such as EMFILE.
+const acceptRetryDelay = 20 * time.Millisecond
+
+func (g *Gateway) accept(ctx context.Context, ln net.Listener, d Door, running *sync.WaitGroup) error {
+	for {
+		c, err := ln.Accept()
+		switch {
+		case errors.Is(err, net.ErrClosed):
+			return fmt.Errorf("listen for clients: %w", err)
+		case err != nil:
+			g.opt.Log.Warn("could not accept a client connection", "err", err)
+			time.Sleep(acceptRetryDelay)
+			continue
+		}
+		running.Go(func() { g.serveClient(ctx, c.(*net.TCPConn), d) })
+	}
+}
+
+// serveClient handles one client connection from its first byte to its end.
+func (g *Gateway) serveClient(ctx context.Context, client *net.TCPConn, d Door) {
+	defer func() { _ = client.Close() }()
+	_ = client.SetKeepAliveConfig(keepAlive) // on failure, a dead peer is just detected later
+	first := g.readStartupPacket(ctx, client)
+	if first == nil {
+		return // a TCP health check costs the server nothing
+	}
+	if g.opt.TLSOnly {
+		if first = g.requireTLS(ctx, client, first); first == nil {
+			return
+		}
+	}
+	until := time.Now().Add(g.opt.Wait)
+	if d == ToPrimary && g.preservesSessions(ctx, client, until) {
+		g.serveSession(ctx, client, first)
+		return
+	}
+	s := g.register(client, d)
+	if s == nil {
+		g.countRejection(d, reasonTooMany)
+		g.refuse(client, first, codeTooManyConnections, "the gateway has too many clients")
+		return
+	}
+	s.isCancelRequest = binary.BigEndian.Uint32(first[4:]) == pgsession.CancelRequest
+	if why := g.acquireServer(ctx, s, d, until); why != "" {
+		g.unregister(s) // before the client is told: it may be slow, and others wait for its slot
+		s.closeServer()
+		if ctx.Err() == nil {
+			g.countRejection(d, why)
+			g.refuse(client, first, codeCannotConnectNow, "the gateway found no server within "+g.opt.Wait.String()+": "+why)
+		}
+		return
+	}
+	defer g.unregister(s)
+	defer func() { _ = s.server.Close() }()
+	defer context.AfterFunc(ctx, s.interrupt)()
+	if _, err := s.server.Write(first); err == nil {
+		g.relay(s)
+	}
+}
+
+// readStartupPacket reads exactly the client's first packet, or returns nil if it is invalid. No server is dialled
+// before it is complete, so a slow client cannot hold a login slot.
+func (g *Gateway) readStartupPacket(ctx context.Context, client *net.TCPConn) []byte {
+	g.preStartup.Add(client)
+	defer g.preStartup.Remove(client)
+	defer context.AfterFunc(ctx, func() { _ = client.Close() })()
+	_ = client.SetReadDeadline(time.Now().Add(startupTimeout))
+	head := make([]byte, minStartupPacket)
+	if _, err := io.ReadFull(client, head); err != nil {
+		return nil
+	}
+	n := int(binary.BigEndian.Uint32(head))
+	if head[0] == pgsession.DirectTLS {
+		n = tlsHeader + int(binary.BigEndian.Uint16(head[3:]))
+	}
+	if n < minStartupPacket || n > maxStartupPacket {
+		return nil
+	}
+	first := append(make([]byte, 0, n), head...)[:n]
+	if _, err := io.ReadFull(client, first[minStartupPacket:]); err != nil || client.SetReadDeadline(time.Time{}) != nil {
+		return nil
+	}
+	return first
+}
+
+// preservesSessions reports whether the nodes allow preserved sessions. It waits for the first node's update.
+func (g *Gateway) preservesSessions(ctx context.Context, client *net.TCPConn, until time.Time) (yes bool) {
+	known := false
+	for {
+		if g.withTable(func(t *routingTable) bool { yes, known = t.preservesSessions(); return known }) || time.Now().After(until) || ctx.Err() != nil || peerClosed(client) {
+			return yes
+		}
+		time.Sleep(retryDelay)
+	}
+}

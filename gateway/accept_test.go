@@ -1,0 +1,75 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gateway
+
+import (
+	"net"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/pgquorum/pgquorum/cluster/view"
+)
+
+// TestSilentClient: a client that connects and sends nothing costs the server no connection.
+func TestSilentClient(t *testing.T) {
+	l := newLab(t, testTimeout)
+	l.a.publish(view.Service{Epoch: 1, Writes: true})
+	silent, c := l.client(), l.client()
+	l.send(c, firstPacket)
+	l.expect(c, "a"+firstPacket)
+	_ = silent.Close()
+	if n := l.a.conns.Load(); n != 1 {
+		t.Errorf("the server has had %d connections, want 1", n)
+	}
+}
+
+// TestClientThatGaveUp: a client that left while there was no primary costs the new one no connection.
+func TestClientThatGaveUp(t *testing.T) {
+	l := newLab(t, testTimeout)
+	for _, goodbye := range []string{"", "as a client with TLS says it"} {
+		left := l.client()
+		l.send(left, firstPacket+goodbye)
+		_ = left.Close()
+	}
+	c := l.client()
+	l.send(c, firstPacket)
+	l.a.publish(view.Service{Epoch: 1, Writes: true})
+	l.expect(c, "a"+firstPacket)
+	if n := l.a.conns.Load(); n != 1 {
+		t.Errorf("the server has had %d connections, want 1", n)
+	}
+}
+
+// TestPreStartupMemory: clients that send half a startup packet cannot exhaust memory.
+func TestPreStartupMemory(t *testing.T) {
+	if silent, _ := connectionLimits(1 << 20); silent*maxStartupPacket > 64<<20 {
+		t.Errorf("%d of them may hold %d MB", silent, silent*maxStartupPacket>>20)
+	}
+}
+
+// TestDeadPeers: TCP keepalive detects a vanished client or server, so that it holds no lock and no slot.
+func TestDeadPeers(t *testing.T) {
+	l := newLab(t, testTimeout)
+	l.a.publish(view.Service{Epoch: 1, Writes: true})
+	c := l.client()
+	l.send(c, firstPacket)
+	l.expect(c, "a"+firstPacket)
+	l.g.mu.Lock()
+	defer l.g.mu.Unlock()
+	if len(l.g.conns) != 1 {
+		t.Fatalf("%d sessions", len(l.g.conns))
+	}
+	for _, s := range l.g.conns {
+		for who, end := range map[string]*net.TCPConn{"client": s.client, "server": s.server} {
+			raw, err := end.SyscallConn()
+			if err != nil {
+				t.Fatal(err)
+			}
+			idle := 0
+			if err := raw.Control(func(fd uintptr) { idle, _ = unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_KEEPIDLE) }); err != nil || idle != 30 {
+				t.Errorf("the %s is looked after when it has been silent for %d s (%v)", who, idle, err)
+			}
+		}
+	}
+}

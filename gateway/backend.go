@@ -1,0 +1,143 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gateway
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"syscall"
+	"time"
+
+	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
+)
+
+// backend is a preserved session's connection to Postgres.
+type backend struct {
+	*proxyConn
+	*pgsession.Server
+	to Target
+}
+
+// attachBackend makes b the session's backend, and starts forwarding its messages.
+func (cs *clientSession) attachBackend(ctx context.Context, b *backend) {
+	cs.mu.Lock()
+	cs.server, cs.lastTarget, cs.busy = b, b.to, false
+	cs.detached.Store(false)
+	stopped := cs.stopped
+	cs.mu.Unlock()
+	if stopped {
+		b.interrupt()
+	}
+	notify(cs.wake)
+	go cs.forwardBackend(ctx, b)
+}
+
+// forwardBackend forwards backend messages to the client until the server connection ends. It then reports the outcome
+// to the client, and reconnects if statements can be retried.
+func (cs *clientSession) forwardBackend(ctx context.Context, b *backend) {
+	defer cs.recoverPanic()
+	reset := false
+	for {
+		msgs, part, err := b.Next()
+		if err != nil {
+			reset = errors.Is(err, syscall.ECONNRESET)
+			break
+		}
+		ended := false
+		if !part {
+			var open bool
+			msgs, open, ended = cs.trackBackend(msgs)
+			if cs.inTransaction.Swap(open) && !open && cs.g.primaryDraining.Load() {
+				cs.g.mu.Lock()
+				cs.g.requestStatsReport()
+				cs.g.mu.Unlock()
+			}
+		}
+		if _, err := cs.client.Write(msgs); err != nil || ended {
+			cs.stop()
+			break
+		}
+	}
+	if b.Cut() { // the client would read anything else as the rest of the message
+		cs.stop()
+	}
+	cs.g.unregister(b.proxyConn)
+	_ = b.server.Close() // b.server stays set: clientSession.close may use it too
+	last, stopped := cs.detachBackend()
+	cs.inTransaction.Store(false)
+	if stopped {
+		return
+	}
+	if last != nil && cs.g.wasTerminated(ctx, b.to, last) {
+		_, _ = cs.client.Write(last)
+		cs.stop()
+		return
+	}
+	v := cs.judgeServerLoss(reset)
+	if _, err := cs.client.Write(v.Tell); err != nil || v.Over != "" {
+		cs.stop()
+		return
+	}
+	if v.Again != nil {
+		cs.reconnect(ctx, v.Again)
+		return
+	}
+	cs.mu.Lock()
+	cs.busy = false
+	cs.mu.Unlock()
+	notify(cs.wake)
+}
+
+// trackBackend tracks backend messages. It returns the bytes for the client, whether a transaction is open, and whether
+// the session must end.
+func (cs *clientSession) trackBackend(b []byte) (msgs []byte, open, ended bool) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	full := cs.state.Full()
+	msgs = cs.state.Hear(b)
+	if full && !cs.state.Full() {
+		notify(cs.wake)
+	}
+	open = cs.state.InTransaction()
+	return msgs, open, cs.draining && !open || cs.state.Over()
+}
+
+// detachBackend records that the server connection has ended, and returns its final FATAL message, if any.
+func (cs *clientSession) detachBackend() (last []byte, stopped bool) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	cs.server, cs.busy = nil, true
+	cs.detached.Store(true)
+	return cs.state.Last(), cs.stopped
+}
+
+func (cs *clientSession) judgeServerLoss(reset bool) pgsession.Verdict {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if reset {
+		cs.state.Reset()
+	}
+	return cs.state.End()
+}
+
+// wasTerminated reports whether a healthy server ended the session, as with pg_terminate_backend or an idle timeout.
+// last is its final message.
+func (g *Gateway) wasTerminated(ctx context.Context, to Target, last []byte) bool {
+	switch (&pgsession.Refused{Message: last}).Code() {
+	case "57P02", "57P03": // crash_shutdown, cannot_connect_now
+		return false
+	case "57P01": // admin_shutdown: a shutdown, or pg_terminate_backend
+		if bytes.Contains(last, []byte("\x00Rsecure_read\x00")) { // secure_read raises it only on postmaster death
+			return false
+		}
+	default:
+		return true
+	}
+	for end := time.Now().Add(terminateProbeWindow); time.Now().Before(end) && ctx.Err() == nil; time.Sleep(minPollInterval) {
+		if !g.withTable(func(t *routingTable) bool { return t.stillServes(to) }) {
+			return false
+		}
+	}
+	return true
+}

@@ -1,0 +1,49 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gateway
+
+import (
+	"io"
+	"net"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
+)
+
+// TestHalfARow: a client that has part of a long row when the server dies gets no other bytes after it.
+func TestHalfARow(t *testing.T) {
+	l := newSessionLab(t, testTimeout, func(b *pgproto3.Backend, c net.Conn) {
+		_, _ = b.Receive()
+		_, _ = c.Write(append([]byte{'D', 0, 1, 0, 0}, make([]byte, 50000)...))
+	}, nil)
+	c := l.login()
+	query(c, "select")
+	_ = c.Conn.SetReadDeadline(time.Now().Add(time.Second))
+	if got, err := io.ReadAll(c.Conn); len(got) != 50005 || err != nil {
+		t.Errorf("the client gets %d bytes, and then %v; the last ones are %q", len(got), err, got[max(0, len(got)-50):])
+	}
+}
+
+// TestBothLeave: a client and its server may end in the same moment.
+func TestBothLeave(t *testing.T) {
+	l := newSessionLab(t, testTimeout, func(b *pgproto3.Backend, _ net.Conn) { _, _ = b.Receive() }, answerQueries)
+	var clients sync.WaitGroup
+	for range 8 {
+		clients.Go(func() {
+			for range 200 {
+				c, err := pgconn.Connect(t.Context(), "postgres://app:secret@"+l.address+"/app?sslmode=disable")
+				if err != nil {
+					t.Error(err)
+					return
+				}
+				h, _ := c.Hijack()
+				query(h, "select 1") // the server ends then
+				_ = h.Conn.Close()
+			}
+		})
+	}
+	clients.Wait()
+}

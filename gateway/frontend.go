@@ -1,0 +1,100 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gateway
+
+import (
+	"context"
+	"net"
+	"time"
+)
+
+// forwardFrontend forwards the client's messages until it disconnects.
+func (cs *clientSession) forwardFrontend(ctx context.Context) {
+	var to *backend // receives the remaining parts of a long message
+	for {
+		b, part, err := cs.client.Next()
+		if err != nil || !part && b[0] == 'X' {
+			return
+		}
+		if !part {
+			if to, b, err = cs.awaitBackend(ctx, b); err != nil {
+				return
+			}
+		}
+		if to != nil && len(b) > 0 {
+			_, _ = to.Write(b) // forwardBackend handles a broken connection
+		}
+	}
+}
+
+// awaitBackend waits until the client's messages may be sent, and returns the backend and the bytes for it. Nothing is
+// sent to a primary that is not known to serve: an unsent statement is never in doubt.
+func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, []byte, error) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	for cs.state.Full() && !cs.stopped {
+		cs.mu.Unlock()
+		<-cs.wake
+		cs.mu.Lock()
+	}
+	var limit <-chan time.Time // created lazily: most messages never wait
+	late := false
+	for {
+		switch {
+		case cs.stopped:
+			return nil, nil, net.ErrClosed
+		case cs.cancelPending || cs.queued && peerClosed(cs.raw): // it must not run after the client has moved on (PROTOCOL 16.11)
+			return nil, nil, cs.failQueued(codeQueryCanceled, "the client cancelled while waiting for a primary")
+		case cs.busy:
+		case cs.state.Mute():
+			var tell []byte
+			b, tell = cs.state.Answer(b)
+			cs.queued = cs.queued && len(b) > 0
+			cs.mu.Unlock() // the write may block
+			_, err := cs.client.Write(tell)
+			cs.mu.Lock()
+			if err != nil || len(b) == 0 {
+				return nil, nil, err
+			}
+			continue
+		case cs.server == nil:
+			cs.busy = true
+			go cs.reconnect(ctx, nil)
+		case cs.g.withTable(func(t *routingTable) bool { return t.Serves(cs.server.to, cs.state.InTransaction()) }):
+			cs.queued = false
+			cs.state.Send(b)
+			cs.inTransaction.Store(cs.state.InTransaction())
+			return cs.server, b, nil
+		}
+		cs.queued = true
+		cs.mu.Unlock()
+		if limit == nil {
+			limit = time.After(cs.g.opt.Wait)
+		}
+		select {
+		case <-cs.wake:
+		case <-limit:
+			if !late && cs.g.Primary() != "" { // a primary has just appeared: allow for the login there
+				late, limit = true, time.After(reauthTimeout)
+				break
+			}
+			cs.mu.Lock()
+			return nil, nil, cs.failQueued(codeCannotConnectNow, "the gateway has reached no primary for "+cs.g.opt.Wait.String())
+		}
+		cs.mu.Lock()
+	}
+}
+
+const codeQueryCanceled = "57014"
+
+// failQueued ends the session with an error for a queued message. The caller holds k.mu.
+func (cs *clientSession) failQueued(code, why string) error {
+	end := "; the statement was not sent"
+	if cs.state.Doubtful() { // the client takes this as the response to an earlier statement, which was sent
+		code, end = "08007", ": check whether your change was committed before you retry it"
+	}
+	cs.mu.Unlock() // the write may block
+	defer cs.mu.Lock()
+	cs.client.Fail(code, why+end)
+	return net.ErrClosed
+}

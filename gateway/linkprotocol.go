@@ -1,0 +1,116 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gateway
+
+import (
+	"bufio"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster/view"
+)
+
+// Protocol is the ALPN name of the links between gateways and nodes. Each message is one line of JSON. Unknown fields
+// are ignored.
+const Protocol = "pgquorum-gateway"
+
+// News is a node's message to a gateway. It is sent on every change, probe and heartbeat.
+type News struct {
+	view.Service
+	Answer uint64 `json:"answer"`          // the last probe received before Service was sampled
+	Shut   string `json:"shut,omitempty"`  // why this gateway must not route new clients here
+	Logins bool   `json:"logins"`          // login lookups are served, so sessions can be preserved
+	Nodes  []Node `json:"nodes,omitempty"` // all known nodes; absent: unchanged
+
+	Login *Answer `json:"login,omitempty"` // response to a login lookup; the other fields are unset
+}
+
+// Request asks a node for a role's credentials. A gateway that preserves sessions authenticates clients itself.
+type Request struct {
+	Ticket uint64 `json:"ticket"`
+	User   string `json:"user"` // empty: only the certificate is wanted
+}
+
+// Answer is a node's response to a login lookup.
+type Answer struct {
+	Ticket   uint64 `json:"ticket"`
+	Verifier string `json:"verifier,omitempty"` // the role's SCRAM verifier; empty: it has none
+	Cert     string `json:"cert,omitempty"`     // the certificate presented to clients
+	Key      string `json:"key,omitempty"`
+	CA       string `json:"ca,omitempty"` // signs Cert and the certificates of the nodes' Postgres
+	Error    string `json:"error,omitempty"`
+}
+
+// Question is a gateway's message to a node.
+type Question struct {
+	Ask  uint64        `json:"ask"`            // sequence number of the latest probe
+	Self *view.Gateway `json:"self,omitempty"` // the gateway's statistics
+
+	Login *Request `json:"login,omitempty"` // if set, the other fields are unset
+}
+
+const (
+	heartbeatInterval = 500 * time.Millisecond // in both directions
+	linkIdleTimeout   = 3 * heartbeatInterval  // a link without traffic for this long is dead
+	linkWriteTimeout  = 3 * time.Second        // per line
+	maxLineBytes      = 16 << 10               // bytes
+	// Concurrent lookups per gateway; must exceed concurrent logins, or they fall back to a standby with a stale
+	// password.
+	maxLookups      = 64
+	minPollInterval = time.Millisecond // between samples: probes must not keep the agent from renewing the lease
+)
+
+// untilHeartbeat returns the time to the next heartbeat. All links share the instant, so an idle process wakes only
+// once.
+func untilHeartbeat(now time.Time) time.Duration {
+	return heartbeatInterval - time.Duration(now.UnixNano())%heartbeatInterval
+}
+
+// writeLine writes one JSON line.
+func writeLine(c net.Conn, message any) error {
+	b, err := json.Marshal(message)
+	if err == nil && len(b) >= maxLineBytes { // the reader would drop the link
+		err = errors.New("the message is too long")
+	}
+	if err == nil {
+		err = c.SetWriteDeadline(time.Now().Add(linkWriteTimeout))
+	}
+	if err == nil {
+		_, err = c.Write(append(b, '\n'))
+	}
+	if err != nil {
+		return fmt.Errorf("write to the gateway's link: %w", err)
+	}
+	return nil
+}
+
+// readLines calls each for every JSON line. It always ends with an error, io.EOF at best.
+func readLines[M any](r io.Reader, each func(m M, size int)) error {
+	s := bufio.NewScanner(r)
+	s.Buffer(nil, maxLineBytes)
+	for s.Scan() {
+		var m M
+		if err := json.Unmarshal(s.Bytes(), &m); err != nil {
+			return fmt.Errorf("read from the gateway's link: %w", err)
+		}
+		each(m, len(s.Bytes()))
+	}
+	if err := s.Err(); err != nil {
+		return fmt.Errorf("read from the gateway's link: %w", err)
+	}
+	return io.EOF
+}
+
+// idleTimeoutReader fails a read after linkIdleTimeout without data.
+type idleTimeoutReader struct{ net.Conn }
+
+func (p idleTimeoutReader) Read(b []byte) (int, error) {
+	if err := p.SetReadDeadline(time.Now().Add(linkIdleTimeout)); err != nil {
+		return 0, err
+	}
+	return p.Conn.Read(b)
+}

@@ -1,0 +1,266 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gateway
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/connlimit"
+)
+
+// These limits keep a holder of the gateway key from exhausting the CPU or memory of PID 1 (PROTOCOL 16.1).
+const (
+	lineCost      = 100 * time.Microsecond // delay after each line, multiplied by the number of links
+	byteCost      = 200 * time.Nanosecond  // additional delay per byte of the line
+	maxStatsBytes = 2 << 10                // bytes of a line with gateway statistics
+	maxStatsPorts = 8                      // ports in those statistics
+)
+
+// maxGateways limits the links to one node. A further link evicts an old one from the address that has the most.
+const maxGateways = 256
+
+// Host is the node's end of the links to gateways. Set its exported fields before calling Serve.
+type Host struct {
+	// Shut returns why a gateway at this address must not route clients here, or "". If nil, all may.
+	Shut func(context.Context, netip.Addr) string
+	// Nodes returns all known nodes, including this one. If nil, gateways use their own lists.
+	Nodes func() []Node
+	// Login looks up a role's credentials. If nil, gateways do not preserve sessions.
+	Login func(ctx context.Context, user string) (Answer, error)
+
+	// Open, if set, is called when the number of open transactions in preserved sessions changes.
+	Open func(int)
+
+	service func(context.Context) (view.Service, error)
+	log     *slog.Logger
+	limit   *connlimit.Limit
+
+	mu         sync.Mutex
+	links      map[*linkedGateway]bool
+	nextSample *serviceSample // the next sample, which has not started yet
+
+	openMu sync.Mutex // guards open, and is held while Open is called
+	open   int
+
+	sampleMu sync.Mutex // held during a sample and the pause after it
+}
+
+// serviceSample is one reading of the node's service state, shared by all links that were waiting when it started.
+type serviceSample struct {
+	done chan struct{}
+	view.Service
+	err error
+}
+
+// linkedGateway is the node's state for one link.
+type linkedGateway struct {
+	due       chan struct{} // signalled when an update is due
+	lastProbe atomic.Uint64 // the latest probe
+	stats     atomic.Pointer[view.Gateway]
+}
+
+// NewHost returns the node's end of the links. service must return the current state, never a cached one.
+func NewHost(service func(context.Context) (view.Service, error), log *slog.Logger) *Host {
+	return &Host{service: service, log: log, limit: connlimit.New(maxGateways), links: map[*linkedGateway]bool{}}
+}
+
+// Changed sends every gateway a fresh update. It does not block.
+func (h *Host) Changed() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for l := range h.links {
+		notify(l.due)
+	}
+}
+
+// Serve sends updates to one gateway until the link fails or ctx is done.
+func (h *Host) Serve(ctx context.Context, c *tls.Conn) {
+	h.limit.Add(c.NetConn())
+	defer h.limit.Remove(c.NetConn())
+	l := &linkedGateway{due: make(chan struct{}, 1)}
+	h.mu.Lock()
+	h.links[l] = true
+	h.mu.Unlock()
+	from := c.RemoteAddr().String()
+	h.log.Debug("gateway connected", "address", from)
+	err := h.sendUpdates(ctx, c, l)
+	h.log.Debug("gateway disconnected", "address", from, "err", err)
+	h.mu.Lock()
+	delete(h.links, l)
+	h.mu.Unlock()
+	h.reportOpenTransactions()
+}
+
+// reportOpenTransactions calls Open if the number of open transactions has changed.
+func (h *Host) reportOpenTransactions() {
+	if h.Open == nil {
+		return
+	}
+	h.openMu.Lock()
+	defer h.openMu.Unlock()
+	n := 0
+	h.mu.Lock()
+	for l := range h.links {
+		if v := l.stats.Load(); v != nil {
+			n += v.Open
+		}
+	}
+	h.mu.Unlock()
+	if n != h.open {
+		h.open = n
+		h.Open(n)
+	}
+}
+
+func (h *Host) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGateway) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	// Not c.Close: it would block on an unresponsive peer.
+	defer context.AfterFunc(ctx, func() { _ = c.NetConn().Close() })()
+	at, err := netip.ParseAddrPort(c.RemoteAddr().String())
+	if err != nil {
+		return fmt.Errorf("find the gateway's address: %w", err)
+	}
+	from := at.Addr().Unmap().WithZone("")
+	go func() { cancel(h.readMessages(ctx, c, l, from.String())) }()
+	var sent []Node
+	for beat := true; ; {
+		// Read the probe first, so that the sample is newer than it.
+		n := News{Answer: l.lastProbe.Load(), Logins: h.Login != nil}
+		var err error
+		if n.Service, err = h.sampleService(ctx); err == nil {
+			if h.Shut != nil {
+				// After the sample: a serving node has already applied its current pg_hba.conf.
+				n.Shut = h.Shut(ctx, from)
+			}
+			if beat && h.Nodes != nil {
+				if now := h.Nodes(); !slices.Equal(now, sent) {
+					n.Nodes, sent = now, now
+				}
+			}
+			err = writeLine(c, n)
+		}
+		if err != nil {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-l.due:
+			beat = false
+		case <-time.After(untilHeartbeat(time.Now())):
+			beat = true
+		}
+	}
+}
+
+// readMessages handles a gateway's messages until the link ends.
+func (h *Host) readMessages(ctx context.Context, c net.Conn, l *linkedGateway, from string) error {
+	logins := make(chan struct{}, maxLookups)
+	return readLines(idleTimeoutReader{c}, func(q Question, size int) {
+		defer h.throttle(size)
+		if q.Login != nil { // the lookup queries Postgres, and must not delay probes
+			select {
+			case logins <- struct{}{}:
+				go func() {
+					defer func() { <-logins }()
+					_ = writeLine(c, News{Login: h.lookupLogin(ctx, *q.Login)})
+				}()
+			default:
+				_ = writeLine(c, News{Login: &Answer{Ticket: q.Login.Ticket, Error: "too many concurrent logins"}})
+			}
+			return
+		}
+		if q.Self != nil && size <= maxStatsBytes && len(q.Self.Ports) <= maxStatsPorts {
+			q.Self.Address = from
+			l.stats.Store(q.Self)
+			h.reportOpenTransactions()
+		}
+		if l.lastProbe.Swap(q.Ask) != q.Ask {
+			notify(l.due)
+			time.Sleep(minPollInterval) // rate limit
+		}
+	})
+}
+
+// throttle delays a link after each line, so that the CPU share of all links together is bounded.
+func (h *Host) throttle(size int) {
+	h.mu.Lock()
+	links := max(1, len(h.links))
+	h.mu.Unlock()
+	time.Sleep(time.Duration(links) * (lineCost + time.Duration(size)*byteCost))
+}
+
+func (h *Host) lookupLogin(ctx context.Context, r Request) *Answer {
+	var a Answer
+	err := errors.New("this node does not allow gateways to preserve sessions")
+	if h.Login != nil {
+		ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+		defer cancel()
+		a, err = h.Login(ctx, r.User)
+	}
+	if err != nil {
+		a = Answer{Error: err.Error()}
+	}
+	a.Ticket = r.Ticket
+	return &a
+}
+
+// sampleService returns the service state from a sample that started after the call.
+func (h *Host) sampleService(ctx context.Context) (view.Service, error) {
+	h.mu.Lock()
+	l := h.nextSample
+	if l == nil {
+		l = &serviceSample{done: make(chan struct{})}
+		h.nextSample = l
+		go h.runSample(context.WithoutCancel(ctx), l)
+	}
+	h.mu.Unlock()
+	select {
+	case <-ctx.Done():
+		return view.Service{}, context.Cause(ctx)
+	case <-l.done:
+		return l.Service, l.err
+	}
+}
+
+func (h *Host) runSample(ctx context.Context, l *serviceSample) {
+	h.sampleMu.Lock()
+	defer h.sampleMu.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, linkWriteTimeout)
+	defer cancel()
+	h.mu.Lock()
+	h.nextSample = nil
+	h.mu.Unlock()
+	l.Service, l.err = h.service(ctx)
+	close(l.done)
+	time.Sleep(minPollInterval)
+}
+
+// Gateways returns the statistics of the linked gateways, sorted by name.
+func (h *Host) Gateways() []view.Gateway {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	var all []view.Gateway
+	for l := range h.links {
+		if v := l.stats.Load(); v != nil {
+			all = append(all, *v)
+		}
+	}
+	slices.SortFunc(all, func(a, b view.Gateway) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Address, b.Address))
+	})
+	return all
+}

@@ -1,0 +1,174 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gateway
+
+import (
+	"context"
+	"crypto/tls"
+	"log/slog"
+	"net"
+	"net/netip"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/pgquorum/pgquorum/certs"
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/view"
+	"github.com/pgquorum/pgquorum/lookup"
+)
+
+// TestSlowLogins: a node still answers probes while login lookups hang.
+func TestSlowLogins(t *testing.T) {
+	l := newSessionLab(t, testTimeout, answerQueries, answerQueries)
+	l.a.server.Login = func(ctx context.Context, _ string) (Answer, error) { <-ctx.Done(); return Answer{}, ctx.Err() }
+	c, err := l.g.dialNode(t.Context(), &lookup.Dialer{}, l.g.opt.Nodes[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	for i := range uint64(2 * maxLookups) {
+		if err := writeLine(c, Question{Login: &Request{Ticket: i, User: "app"}}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := writeLine(c, Question{Ask: 7}); err != nil {
+		t.Fatal(err)
+	}
+	_ = c.SetReadDeadline(time.Now().Add(lookupTimeout / 2))
+	answered := false
+	_ = readLines(c, func(n News, _ int) {
+		if answered = answered || n.Answer == 7; answered {
+			_ = c.SetReadDeadline(time.Now())
+		}
+	})
+	if !answered {
+		t.Error("the node does not say whether it serves")
+	}
+}
+
+// TestFlood: a holder of the gateway key gets a bounded share of PID 1's CPU, even with all links (PROTOCOL 16.1). Time
+// is virtual.
+func TestFlood(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h, l := NewHost(nil, slog.New(slog.DiscardHandler)), &linkedGateway{}
+		for h.links[l] = true; len(h.links) < maxGateways; {
+			h.links[&linkedGateway{}] = true
+		}
+		near, far := net.Pipe()
+		const many = 1000
+		go func() {
+			_ = writeLine(far, Question{Self: &view.Gateway{Name: "db", Ports: make([]view.GatewayPort, 2)}})
+			_ = writeLine(far, Question{Self: &view.Gateway{Name: "ports", Ports: make([]view.GatewayPort, maxStatsPorts+1)}})
+			_ = writeLine(far, Question{Self: &view.Gateway{Name: strings.Repeat("x", maxStatsBytes)}})
+			_ = far.SetWriteDeadline(time.Time{})
+			_, _ = far.Write([]byte(strings.Repeat("{}\n", many)))
+			_ = far.Close()
+		}()
+		began := time.Now()
+		_ = h.readMessages(t.Context(), near, l, "10.0.0.1")
+		if took := time.Since(began); took < many*maxGateways*lineCost {
+			t.Errorf("%d lines are read in %s", many, took)
+		}
+		if all := h.Gateways(); len(all) != 1 || all[0].Name != "db" {
+			t.Errorf("the node keeps %.200v", all)
+		}
+	})
+}
+
+// TestBlockedGateway: a gateway routes no client to a node whose pg_hba.conf trusts the gateway's address, and reports
+// why.
+func TestBlockedGateway(t *testing.T) {
+	key := []byte("a key that is stretched elsewhere")
+	id, err := certs.Gateway("gateway", key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	a, at := startNode(t, "a", key)
+	a.server.Shut = func(_ context.Context, from netip.Addr) string { return from.String() + " is trusted" }
+	a.setService(view.Service{Epoch: 1, Writes: true, Reads: true})
+	g := New(Options{Loopback: true, Wait: testTimeout, Log: slog.New(slog.DiscardHandler), Nodes: []Node{at}, TLS: func(n cluster.NodeName) *tls.Config { return id.ClientTLS(n) }})
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan error, 1)
+	go func() { ended <- g.Run(ctx, map[Door]net.Listener{ToPrimary: listen(t)}) }()
+	for deadline := time.Now().Add(testTimeout); g.Shut() == "" && g.Primary() == "" && time.Now().Before(deadline); {
+		time.Sleep(time.Millisecond)
+	}
+	if why := g.Shut(); !strings.Contains(why, "a blocks this gateway: 127.0.0.1 is trusted") || g.Primary() != "" {
+		t.Errorf("clients are led to %q, although %q", g.Primary(), why)
+	}
+	cancel()
+	if err := <-ended; err != nil {
+		t.Error(err)
+	}
+}
+
+// TestSampleIsNewerThanProbe: a sample in progress never answers a probe that arrived after it started.
+func TestSampleIsNewerThanProbe(t *testing.T) {
+	began, epoch := make(chan bool), make(chan cluster.Epoch)
+	h := NewHost(func(context.Context) (view.Service, error) {
+		began <- true
+		return view.Service{Epoch: <-epoch}, nil
+	}, slog.New(slog.DiscardHandler))
+	got := make(chan cluster.Epoch, 2)
+	ask := func() {
+		s, err := h.sampleService(t.Context())
+		if err != nil {
+			t.Error(err)
+		}
+		got <- s.Epoch
+	}
+	next := func() *serviceSample { h.mu.Lock(); defer h.mu.Unlock(); return h.nextSample }
+	go ask()
+	if <-began; next() != nil {
+		t.Fatal("the next question would be answered by a look that has begun")
+	}
+	go ask()
+	for next() == nil {
+		time.Sleep(time.Millisecond)
+	}
+	epoch <- 1
+	if first := <-got; first != 1 {
+		t.Errorf("the first one heard of epoch %d", first)
+	}
+	<-began
+	epoch <- 2
+	if second := <-got; second != 2 {
+		t.Errorf("the second one heard of epoch %d", second)
+	}
+}
+
+// TestBlockedGatewayKeepsSessions: a node that blocks a gateway accepts no new clients from it. Existing sessions
+// continue, as on port 5434.
+func TestBlockedGatewayKeepsSessions(t *testing.T) {
+	l := newSessionLab(t, 2*time.Second, answerQueries, answerQueries)
+	var shut atomic.Bool
+	c := l.login()
+	query(c, "select 1")
+	readUntilReady(t, c)
+	l.g.mu.Lock()
+	l.a.server.Shut = func(context.Context, netip.Addr) string {
+		if shut.Load() {
+			return "a line of pg_hba.conf"
+		}
+		return ""
+	}
+	l.g.mu.Unlock()
+	shut.Store(true)
+	l.a.server.Changed()
+	for end := time.Now().Add(testTimeout); l.g.Shut() == ""; time.Sleep(time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatal("not shut")
+		}
+	}
+	query(c, "select 1")
+	if m, err := c.Frontend.Receive(); err != nil {
+		t.Fatal(err)
+	} else if e, ok := m.(*pgproto3.ErrorResponse); ok {
+		t.Errorf("a session from before is told: %s %s %s", e.Severity, e.Code, e.Message)
+	}
+}

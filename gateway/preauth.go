@@ -1,0 +1,38 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gateway
+
+import (
+	"net"
+	"time"
+)
+
+// maxPreAuth limits how many unauthenticated clients may hold a server connection.
+const maxPreAuth = 32
+
+// preAuthSlot is an unauthenticated client's hold on a server connection. Close drops only the server connection: a
+// client that then authenticates gets a new one.
+type preAuthSlot struct {
+	net.Conn // the client's
+	release  func()
+}
+
+func (p *preAuthSlot) Close() error { p.release(); return nil }
+
+// limitPreAuth bounds how long, and how many, clients hold a server connection while their password is awaited
+// (PROTOCOL 16.14).
+func (g *Gateway) limitPreAuth(client net.Conn, s *proxyConn) (answered func()) {
+	server := s.server
+	p := &preAuthSlot{client, func() {
+		_ = server.Close()
+		g.unregister(s)
+	}}
+	g.preStartup.Add(client)
+	g.preAuth.Add(p)
+	late := time.AfterFunc(g.opt.Wait/2, p.release) // shorter than the wait of queued clients
+	return func() {
+		late.Stop()
+		g.preAuth.Remove(p)
+		g.preStartup.Remove(client)
+	}
+}

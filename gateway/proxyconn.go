@@ -1,0 +1,165 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gateway
+
+import (
+	"context"
+	"net"
+	"strconv"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// proxyConn is a client past its startup packet, and its connection to a server.
+type proxyConn struct {
+	id              ClientID
+	client, server  *net.TCPConn
+	to              Target
+	commands        chan connCommand // the machine's latest command
+	cancelDial      context.CancelFunc
+	cancelKey       []byte // the backend's cancel key, in a preserved session; guarded by Gateway.mu
+	isCancelRequest bool   // it is a CancelRequest, after which some drivers disconnect at once
+	preserved       bool   // the client stays connected when the server connection ends
+}
+
+// connCommand is a machine action addressed to one connection.
+type connCommand struct {
+	Action
+	ctx context.Context // of a Dial; cancelled by the next command
+}
+
+// sendCommand replaces the connection's pending command. The caller holds Gateway.mu.
+func (s *proxyConn) sendCommand(a Action) {
+	if s.cancelDial != nil {
+		s.cancelDial()
+	}
+	o := connCommand{Action: a}
+	if _, ok := a.(Dial); ok {
+		o.ctx, s.cancelDial = context.WithTimeout(context.Background(), serverDialTimeout)
+	}
+	select {
+	case <-s.commands:
+	default:
+	}
+	s.commands <- o
+}
+
+// interrupt stops the connection from another goroutine. No more client data reaches the server, but pending responses
+// still reach the client.
+func (s *proxyConn) interrupt() {
+	now := time.Now()
+	_ = s.server.SetWriteDeadline(now)
+	_ = s.server.SetReadDeadline(now.Add(flushGrace))
+	if s.preserved {
+		return
+	}
+	_ = s.client.SetReadDeadline(now)
+	_ = s.client.SetWriteDeadline(now.Add(flushGrace))
+}
+
+// acquireServer executes the machine's commands until the client may be forwarded. Otherwise it returns the reason for
+// rejection.
+func (g *Gateway) acquireServer(ctx context.Context, s *proxyConn, d Door, until time.Time) (why string) {
+	began := time.Now()
+	limit := time.NewTimer(time.Until(until))
+	defer limit.Stop()
+	why = reasonNoPrimary
+	for {
+		select {
+		case <-ctx.Done():
+			return why
+		case <-limit.C:
+			switch {
+			case why == reasonNoPrimary && g.Primary() != "": // there is a primary, and the client is still in the backlog
+				limit.Reset(g.opt.Wait)
+				continue
+			case g.Shut() != "":
+				why = reasonBlocked
+			}
+			return why
+		case o := <-s.commands:
+			switch a := o.Action.(type) {
+			case Speak:
+				if took := time.Since(began); took > minCountedWait {
+					g.countWait(d, took)
+				}
+				return ""
+			case Dial:
+				s.closeServer()
+				if !s.isCancelRequest && peerClosed(s.client) { // spare the new primary a useless connection
+					return why
+				}
+				if err := s.dial(o.ctx, a.To); err != nil {
+					why = reasonUnreachable
+					g.opt.Log.Debug("could not connect to a server", "peer", string(a.To.Node), "err", err)
+					g.handleClientEvent(Unreached{Client: s.id, Try: a.Try})
+				} else {
+					g.handleClientEvent(Connected{Client: s.id, Try: a.Try})
+				}
+			default:
+				s.closeServer()
+			}
+		}
+	}
+}
+
+func (s *proxyConn) closeServer() {
+	if s.server != nil {
+		_ = s.server.Close()
+		s.server = nil
+	}
+}
+
+// dial connects to a server. The machine's next command aborts it, because a dead container's address drops packets.
+// After a failure it pauses, so that retries do not spin.
+func (s *proxyConn) dial(ctx context.Context, to Target) error {
+	dialer := net.Dialer{KeepAliveConfig: keepAlive}
+	c, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(to.Host, strconv.Itoa(to.Port)))
+	if err != nil {
+		select {
+		case <-ctx.Done():
+		case <-time.After(retryDelay):
+		}
+		return err
+	}
+	s.server, s.to = c.(*net.TCPConn), to
+	return nil
+}
+
+// peerClosed reports whether the client has closed its connection, even with unread data such as a TLS close_notify.
+func peerClosed(client *net.TCPConn) bool {
+	raw, err := client.SyscallConn()
+	if err != nil {
+		return true
+	}
+	closed := false
+	err = raw.Control(func(fd uintptr) {
+		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}, 0)
+		closed = n > 0 && err == nil
+	})
+	return closed || err != nil
+}
+
+// register assigns an ID to a client and queues it for a server. It returns nil at the client limit.
+func (g *Gateway) register(client *net.TCPConn, d Door) *proxyConn {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if len(g.conns) >= g.maxClients {
+		return nil
+	}
+	g.lastID++
+	s := &proxyConn{id: g.lastID, client: client, commands: make(chan connCommand, 1)}
+	g.conns[s.id] = s
+	from, _, _ := net.SplitHostPort(client.RemoteAddr().String()) // always an address
+	g.execute(g.m.Step(Spoke{Client: s.id, Door: d, From: from}))
+	return s
+}
+
+// unregister removes a client from the gateway and its machine.
+func (g *Gateway) unregister(s *proxyConn) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.execute(g.m.Step(Gone{Client: s.id}))
+	delete(g.conns, s.id)
+}

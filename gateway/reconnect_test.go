@@ -1,0 +1,82 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gateway
+
+import (
+	"net"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/view"
+)
+
+// TestNoResumeAfterLoss: a session is not resumed if the next primary may lack acknowledged commits.
+func TestNoResumeAfterLoss(t *testing.T) {
+	for _, c := range []struct {
+		name, options string
+		from          cluster.Epoch // no acknowledged commit was lost since this epoch
+		want          string
+	}{
+		{"nothing was lost", "", 0, ""},
+		{"commits were lost before it began", "", 2, ""},
+		{"commits may be lost by this change", "", 3, "57P01"},
+		{"a session that does not wait for standbys", "&synchronous_commit=local", 0, "57P01"},
+		{"the same, said in another way", "&options=-c%20synchronous_commit%3Doff", 0, "57P01"},
+		{"and in a third one", "&options=-c%20synchronous-commit%3Doff", 0, "57P01"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			l := newSessionLab(t, testTimeout, answerQueries, answerQueries)
+			l.b.publish(view.Service{Epoch: 2, Writes: true, KeptFrom: min(c.from, 2)})
+			l.waitPrimary("b")
+			conn := l.login(c.options)
+			l.a.publish(view.Service{Epoch: 3, Writes: true, KeptFrom: c.from})
+			l.waitPrimary("a")
+			query(conn, "select 1")
+			if got := firstErrorCode(t, conn); got != c.want {
+				t.Errorf("the client is told %q, want %q", got, c.want)
+			}
+		})
+	}
+}
+
+// TestIdleClients: an idle client is still counted after a failover.
+func TestIdleClients(t *testing.T) {
+	l := newSessionLab(t, testTimeout, answerQueries, answerQueries)
+	l.login()
+	l.b.publish(view.Service{Epoch: 2, Writes: true})
+	l.waitPrimary("b")
+	l.waitSession(func(k *clientSession) bool { return k.server == nil })
+	if n := l.g.stats().Ports[ToPrimary].Clients; n != 1 {
+		t.Errorf("%d clients are counted", n)
+	}
+}
+
+// TestSilentServer: a new primary that accepts and then hangs blocks neither the client nor the gateway.
+func TestSilentServer(t *testing.T) {
+	l := newSessionLab(t, 300*time.Millisecond, answerQueries, nil)
+	silent := listen(t)
+	l.b.port = silent.Addr().(*net.TCPAddr).Port
+	c := l.login()
+	l.b.publish(view.Service{Epoch: 2, Writes: true})
+	l.waitPrimary("b")
+	query(c, "select 1")
+	if m, err := c.Frontend.Receive(); err != nil {
+		t.Fatal(err)
+	} else if e, ok := m.(*pgproto3.ErrorResponse); !ok || e.Severity != "FATAL" {
+		t.Errorf("the client gets %v", m)
+	}
+	for end := time.Now().Add(testTimeout / 5); ; time.Sleep(time.Millisecond) {
+		l.g.mu.Lock()
+		n := len(l.g.conns)
+		l.g.mu.Unlock()
+		if n == 0 {
+			return
+		}
+		if time.Now().After(end) {
+			t.Fatalf("%d sessions are left", n)
+		}
+	}
+}

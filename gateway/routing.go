@@ -1,0 +1,194 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gateway
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/cluster/view"
+)
+
+// Door identifies one of the gateway's ports, in port order.
+type Door int
+
+// The gateway's ports.
+const (
+	ToPrimary   Door = iota // preserves sessions across failovers, if the nodes allow it
+	ToStandby               // for reads; falls back to the primary if no standby streams
+	Passthrough             // to the primary, without parsing the protocol
+	numPorts
+)
+
+// Target is a server chosen for a client. It includes the link, because updates from an earlier link are void.
+type Target struct {
+	Node cluster.NodeName
+	Link uint64
+	Host string
+	Port int
+
+	cluster  string
+	epoch    cluster.Epoch
+	reads    bool          // it is a standby
+	keptFrom cluster.Epoch // no acknowledged commit was lost since this epoch
+}
+
+// routingTable holds what each node has last reported about itself.
+type routingTable struct {
+	nodes       map[cluster.NodeName]*nodeState // the linked nodes
+	latestEpoch map[string]cluster.Epoch        // highest epoch seen per cluster: a node may have a foreign volume
+
+	clusterChoice
+}
+
+type nodeState struct {
+	link          uint64 // unique per link
+	host          string // the link's remote address
+	service       view.Service
+	probeSent     uint64 // the latest probe sent
+	probeAnswered uint64 // the latest probe that service answers
+	blocked       string // why it blocks this gateway
+	reported      bool   // an update has arrived on this link
+	servesLogins  bool   // it serves login lookups
+}
+
+func newRoutingTable() routingTable {
+	return routingTable{nodes: map[cluster.NodeName]*nodeState{}, latestEpoch: map[string]cluster.Epoch{}, clusterChoice: clusterChoice{known: map[cluster.NodeName]bool{}}}
+}
+
+// addLink records a new link.
+func (t *routingTable) addLink(node cluster.NodeName, link uint64, host string) {
+	t.nodes[node] = &nodeState{link: link, host: host}
+}
+
+// removeLink records the end of a link. With the last link it also forgets the epochs: the next nodes may be a new
+// cluster, which counts from 1.
+func (t *routingTable) removeLink(node cluster.NodeName, link uint64) {
+	if e := t.nodes[node]; e != nil && e.link == link {
+		delete(t.nodes, node)
+		if _, known := t.known[node]; known {
+			t.known[node] = true // it may come back
+		}
+	}
+	if len(t.nodes) == 0 {
+		clear(t.latestEpoch)
+	}
+	t.chooseCluster()
+}
+
+// applyUpdate records a node's update, and reports whether anything changed.
+func (t *routingTable) applyUpdate(node cluster.NodeName, link uint64, n News) bool {
+	e := t.nodes[node]
+	if e == nil || e.link != link || e.reported && e.service == n.Service && e.probeAnswered == n.Answer && e.blocked == n.Shut && e.servesLogins == n.Logins {
+		return false
+	}
+	e.service, e.probeAnswered, e.blocked, e.reported, e.servesLogins = n.Service, n.Answer, n.Shut, true, n.Logins
+	t.latestEpoch[n.Cluster] = max(t.latestEpoch[n.Cluster], n.Epoch)
+	t.chooseCluster()
+	return true
+}
+
+// servers returns the servers that a new client may use now.
+func (t *routingTable) servers(reads bool) []Target {
+	var found []Target
+	for _, node := range slices.Sorted(maps.Keys(t.nodes)) {
+		e := t.nodes[node]
+		to := Target{Node: node, Link: e.link, Host: e.host, Port: e.service.Port, cluster: e.service.Cluster, epoch: e.service.Epoch, reads: reads, keptFrom: e.service.KeptFrom}
+		if t.acceptsNewClients(to) {
+			found = append(found, to)
+		}
+	}
+	return found
+}
+
+// primary returns the server for writers.
+func (t *routingTable) primary() (Target, bool) {
+	if found := t.servers(false); len(found) == 1 {
+		return found[0], true
+	}
+	return Target{}, false
+}
+
+// standby returns the server for readers: the least loaded standby, or else the primary.
+func (t *routingTable) standby(load map[cluster.NodeName]int) (Target, bool) {
+	if found := t.servers(true); len(found) > 0 {
+		return slices.MinFunc(found, func(a, b Target) int { return load[a.Node] - load[b.Node] }), true
+	}
+	return t.primary()
+}
+
+// acceptsNewClients reports whether a new client may still be routed to a server.
+func (t *routingTable) acceptsNewClients(to Target) bool {
+	e := t.nodes[to.Node]
+	return e != nil && e.link == to.Link && to.cluster == t.chosen && !t.outnumbered && e.blocked == "" && t.stillServes(to)
+}
+
+// stillServes reports whether a server still has the same role and epoch. The link may have been replaced.
+func (t *routingTable) stillServes(to Target) bool {
+	e := t.nodes[to.Node]
+	if e == nil || e.service.Cluster != to.cluster || e.service.Epoch != to.epoch || to.epoch != t.latestEpoch[to.cluster] {
+		return false
+	}
+	if to.reads {
+		return e.service.Reads
+	}
+	return e.service.Writes
+}
+
+// isObsolete reports whether connections to a server must end. For a primary that depends on the epoch, not the link:
+// until another node may write, it may come back. For a standby it depends on the link, because no epoch reveals a
+// frozen standby.
+func (t *routingTable) isObsolete(to Target) bool {
+	if to.cluster != t.chosen {
+		return true
+	}
+	if !to.reads {
+		return t.latestEpoch[to.cluster] > to.epoch
+	}
+	e := t.nodes[to.Node]
+	return e == nil || e.link != to.Link
+}
+
+// blockedReason returns which node blocks this gateway and why, or "" if none does.
+func (t *routingTable) blockedReason() string {
+	for _, node := range slices.Sorted(maps.Keys(t.nodes)) {
+		if why := t.nodes[node].blocked; why != "" {
+			return string(node) + " blocks this gateway: " + why
+		}
+	}
+	return ""
+}
+
+// primaryDraining reports whether a primary is waiting for open transactions to finish.
+func (t *routingTable) primaryDraining() bool {
+	for _, e := range t.nodes {
+		if e.service.Holds {
+			return true
+		}
+	}
+	return false
+}
+
+// preservesSessions reports whether every linked node allows preserved sessions. known is false before the first
+// update.
+func (t *routingTable) preservesSessions() (yes, known bool) {
+	yes = true
+	for _, e := range t.nodes {
+		known, yes = known || e.reported, yes && (e.servesLogins || !e.reported)
+	}
+	return yes && known, known
+}
+
+// Serves reports whether messages may be sent to a server. During a switchover it still serves open transactions.
+func (t *routingTable) Serves(to Target, inTransaction bool) bool {
+	e := t.nodes[to.Node]
+	return t.stillServes(to) || inTransaction && e != nil && e.service.Holds && e.service.Epoch == to.epoch
+}
+
+// nextProbe returns the sequence number for a new probe.
+func (t *routingTable) nextProbe(to Target) uint64 {
+	e := t.nodes[to.Node]
+	e.probeSent++
+	return e.probeSent
+}

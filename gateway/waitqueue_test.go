@@ -1,0 +1,57 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package gateway
+
+import (
+	"fmt"
+	"testing"
+	"time"
+)
+
+// TestQueue: a few clients at a time connect to a new primary, in order of arrival. Those that left are skipped.
+func TestQueue(t *testing.T) {
+	m := newMachine()
+	expectActions(t, m, "the primary dies", []Event{LinkDown{Node: "a", Link: 1}})
+	const all = maxConnectingInBacklog + 3
+	for id := range ClientID(all) {
+		expectActions(t, m, "a newcomer", []Event{Spoke{Client: id + 1}})
+	}
+	expectActions(t, m, "the second leaves", []Event{Gone{Client: 2}})
+	var want []string
+	for id := 1; id <= maxConnectingInBacklog+1; id++ {
+		if id != 2 {
+			want = append(want, fmt.Sprintf("dial %d b", id))
+		}
+	}
+	expectActions(t, m, "b takes over", []Event{update("b", 2, primary(5), 0)}, want...)
+	expectActions(t, m, "the first is connected", []Event{Connected{Client: 1, Try: 1}, update("b", 2, primary(5), 1)}, "ask 2", "speak 1")
+	expectActions(t, m, "the first is answered", []Event{Answered{Client: 1}, Answered{Client: 1}}, fmt.Sprintf("dial %d b", all-1))
+	expectActions(t, m, "the third does not reach it", []Event{Unreached{Client: 3, Try: 1}}, "dial 3 b")
+	expectActions(t, m, "the third leaves", []Event{Gone{Client: 3}}, fmt.Sprintf("dial %d b", all))
+	if served, waits := m.Count(ToPrimary); served != 1 || waits != all-3 {
+		t.Errorf("%d clients are served and %d wait", served, waits)
+	}
+}
+
+// TestRoundRobin: an application that wants many connections does not keep another one waiting for its first.
+func TestRoundRobin(t *testing.T) {
+	m := newMachine()
+	expectActions(t, m, "the primary dies", []Event{LinkDown{Node: "a", Link: 1}})
+	for id := range ClientID(maxConnectingInBacklog) {
+		expectActions(t, m, "many from one address", []Event{Spoke{Client: id + 1, From: "x"}})
+	}
+	expectActions(t, m, "two others", []Event{Spoke{Client: 11, From: "y"}, Spoke{Client: 12, From: "z"}, Spoke{Client: 13, From: "z"}})
+	expectActions(t, m, "b takes over", []Event{update("b", 2, primary(5), 0)}, "dial 1 b", "dial 11 b", "dial 12 b", "dial 2 b", "dial 13 b", "dial 3 b")
+}
+
+// TestReaderBacklog: without a server, queueing a reader takes constant time. Otherwise unauthenticated clients could
+// keep the gateway from learning of the next primary.
+func TestReaderBacklog(t *testing.T) {
+	m, began := NewMachine(), time.Now()
+	for id := range ClientID(20_000) {
+		m.Step(Spoke{Client: id + 1, Door: ToStandby})
+	}
+	if took := time.Since(began); took > 2*time.Second {
+		t.Errorf("they took %v", took)
+	}
+}

@@ -1,0 +1,218 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgsession
+
+import (
+	"bytes"
+	"slices"
+)
+
+// Hear tracks backend messages, and returns the bytes to forward to the client. A FATAL error is withheld: what it
+// means for the client depends on why the server ended.
+func (s *Session) Hear(b []byte) []byte {
+	if last := trailingFatal(b); last != nil && (len(s.batches) == 0 || !s.batches[0].answered) {
+		s.lastFatal = bytes.Clone(last)
+		return b[:0] // the client has seen no response yet, so the batch can be retried
+	}
+	var out []byte // output for b[:from]
+	from, at := 0, 0
+	for at < len(b) {
+		m := firstMessage(b[at:])
+		if isFatal(m) {
+			s.lastFatal = bytes.Clone(m.all)
+			break // nothing follows
+		}
+		if instead := s.trackResponse(m); instead != nil {
+			if out = slices.Concat(out, b[from:at], instead); s.ended {
+				return out
+			}
+			from = at + len(m.all)
+		}
+		at += len(m.all)
+	}
+	if out == nil {
+		return b[:at]
+	}
+	return append(out, b[from:at]...)
+}
+
+func isFatal(m message) bool {
+	return m.kind == 'E' && slices.Contains([]string{"FATAL", "PANIC"}, errorField(m.body, 'V'))
+}
+
+// trackResponse tracks one message. It returns an error to send in its place, or nil.
+func (s *Session) trackResponse(m message) (instead []byte) {
+	if !s.outOfSync {
+		asked := s.pipe.next()
+		if dropped, sure := s.pipe.trackResponse(m); !sure || !s.realignBatches(m.kind, asked, dropped) {
+			s.markOutOfSync()
+		}
+	}
+	if s.outOfSync {
+		if s.ended = s.commitError != nil; s.ended { // its COMMIT would go unnoticed, and look successful
+			return inDoubtFatal
+		}
+		return nil
+	}
+	switch m.kind {
+	case 'S':
+		name, rest := cutCString(m.body)
+		s.recordParameter(name, cString(rest))
+		return nil
+	case 'A': // a function may have run LISTEN
+		s.pin("LISTEN")
+		return nil
+	case 'N':
+		return nil
+	}
+	bt := s.batches[0]
+	switch m.kind {
+	case 'Z':
+		implicit := m.body[0] == txOpen && bt.staysImplicit(s.txStatus)
+		if s.finishBatch(bt, m.body[0]); implicit {
+			s.markOutOfSync()
+		}
+	case 'E':
+		bt.failed = true
+	case 'C':
+		instead, bt.ran = s.lostCommitError(bt), true
+	case '1', '3':
+		bt.confirmed++
+	case 't', 'T', 'n':
+		bt.trackDescription(m)
+	}
+	bt.answered, s.responded = true, true
+	return instead
+}
+
+// staysImplicit reports whether the transaction that is open after a batch may be implicit. PostgreSQL 18 leaves an
+// Execute's transaction open after a simple query and reports a block, although the next Sync commits it.
+func (bt *batch) staysImplicit(before byte) bool {
+	if bt.end == 'S' || !bt.executes {
+		return false
+	}
+	begun := before != txIdle
+	for _, e := range bt.effects {
+		begun = e.kind == txBegin || begun && e.kind == txNone
+	}
+	return !begun
+}
+
+// realignBatches realigns the batches with the ReadyForQuery messages to come, after a response of type got to a
+// message of type asked. It reports whether their effects are still known.
+func (s *Session) realignBatches(got, asked byte, dropped int) bool {
+	switch {
+	case got == 'E' && oneOf(asked, extendedTypes):
+		return s.skipToSync(asked, dropped)
+	case dropped == 0:
+	case asked == 'Q': // the remaining cases are Syncs that a COPY ignores
+		s.dropBatches(dropped)
+	default:
+		s.dropBatches(dropped - 1)
+		if s.batches[0].end = 0; len(s.batches) > 1 {
+			if !s.batches[1].onlySync() {
+				return false
+			}
+			s.dropBatches(1)
+			s.batches[0].end = 'S'
+		}
+	}
+	return true
+}
+
+// skipToSync handles an error in the extended query protocol: the server discards the oldest batch up to the next Sync.
+func (s *Session) skipToSync(asked byte, dropped int) bool {
+	bt, last := s.batches[0], min(dropped, len(s.batches)-1)
+	if bt.failedAt = asked; asked == 'P' && !slices.ContainsFunc(bt.statements, func(p preparedStatement) bool { return p.position == bt.confirmed+1 && p.name != "" }) {
+		bt.dropsUnnamed = true // Postgres drops the old unnamed statement before it parses the new one
+	}
+	unmade := slices.ContainsFunc(s.batches[:last+1], func(bt *batch) bool { return bt.confirmed < bt.requested })
+	s.dropBatches(last)
+	bt.statements = slices.DeleteFunc(bt.statements, func(p preparedStatement) bool { return p.position > bt.confirmed })
+	if bt.end = 'S'; s.pipe.skipping {
+		bt.end = 0
+	}
+	// A later batch may then run an older statement of the same name than was assumed.
+	return !unmade || !slices.ContainsFunc(s.batches[1:], func(bt *batch) bool { return bt.bindsUnconfirmed })
+}
+
+// dropBatches discards the n batches after the oldest.
+func (s *Session) dropBatches(n int) {
+	for _, bt := range s.batches[1 : 1+n] {
+		s.pendingBytes -= bt.pendingBytes
+	}
+	s.batches = slices.Delete(s.batches, 1, 1+n)
+}
+
+// markOutOfSync gives up matching responses to requests. From now on messages are only forwarded, and the session ends
+// with its server (PROTOCOL 16.16).
+func (s *Session) markOutOfSync() {
+	s.Bind("a message sequence that the gateway cannot track")
+	s.outOfSync, s.batches, s.pipe, s.pendingBytes = true, nil, pipeline{}, 0
+	if s.txStatus != txFailed {
+		s.commitError = nil
+	}
+}
+
+// recordParameter records a ParameterStatus message.
+func (s *Session) recordParameter(name, value string) {
+	if _, known := s.reportedBeforeTx[name]; !known {
+		s.reportedBeforeTx[name] = s.reported[name]
+	}
+	s.reported[name] = value
+}
+
+// trailingFatal returns the server's session-ending message if only ParseComplete, BindComplete and descriptions
+// precede it, and otherwise nil. Postgres buffers those until it has a row or exits.
+func trailingFatal(b []byte) (last []byte) {
+	for len(b) > 0 {
+		m := firstMessage(b)
+		switch {
+		// A function can raise any SQLSTATE, but not from quickdie.
+		case isFatal(m), m.kind == 'N' && errorField(m.body, 'R') == "quickdie":
+			return m.all
+		case !oneOf(m.kind, "12tTn"): // usually true for the first message
+			return nil
+		}
+		b = b[len(m.all):]
+	}
+	return nil
+}
+
+// finishBatch handles the ReadyForQuery that ends a batch.
+func (s *Session) finishBatch(bt *batch, state byte) {
+	before := s.txStatus
+	s.txStatus, s.begin = state, nil
+	if !bt.refused && (bt.ran || len(bt.effects) > 0 && (before != txFailed || state != txFailed)) {
+		s.commitError = nil
+	}
+	// It is just a BEGIN.
+	if before == txIdle && state == txOpen && len(bt.effects) == 1 && !bt.preparesNamed() && !slices.ContainsFunc(bt.statements, preparedStatement.isNotBegin) {
+		s.begin = bt.retryBytes
+	}
+	s.batches = s.batches[1:]
+	s.pendingBytes -= bt.pendingBytes
+	bt.dropsUnnamed = bt.dropsUnnamed || bt.end == 'Q'
+	s.recordPrepared(bt)
+	for _, e := range bt.effects {
+		if e.resets == resetEverything && !bt.failed && !s.pinnedForever {
+			s.pinnedBy = ""
+		}
+		if e.pins != "" {
+			s.pin(e.pins)
+		}
+	}
+	if bt.preparesNamed() && slices.ContainsFunc(bt.effects, func(e effect) bool {
+		return e.resets > resetStatement || e.resets == resetStatement && findStatement(bt.statements, e.name) != nil
+	}) {
+		s.pin("DEALLOCATE in a pipeline") // which statements remain depends on their order
+	}
+	s.recordSettings(bt, before)
+	if state == txIdle {
+		s.pendingSettings = nil
+		clear(s.reportedBeforeTx)
+	}
+	if state != txOpen && len(s.batches) == 0 {
+		clear(s.portals)
+	}
+}

@@ -1,0 +1,34 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgsession
+
+import (
+	"slices"
+	"testing"
+)
+
+// TestFatalIsWithheld: a FATAL error is withheld from the client until its cause is known.
+func TestFatalIsWithheld(t *testing.T) {
+	s := NewSession()
+	if got := s.Hear(append(parseMessage("N x"), parseMessage("FATAL 57P01")...)); summarize(got) != "N x" || errorField(s.Last()[headerSize:], 'C') != "57P01" {
+		t.Errorf("the client hears %q, and the last word is %q", got, s.Last())
+	}
+}
+
+// TestFarewell: a stopping Postgres flushes its descriptions together with its FATAL error. The client gets neither,
+// and the batch is retried.
+func TestFarewell(t *testing.T) {
+	for said, again := range map[string]bool{"T": true, "D": false} {
+		s := NewSession()
+		play(s, "Q begin | > C | > Z T | Q select")
+		out := s.Hear(slices.Concat(parseMessage(said+" x"), encodeError("FATAL", "57P01", "")))
+		if v := s.End(); (len(out) == 0) != again || (v.Again != nil) != again {
+			t.Errorf("%s: the client hears %q, and the next server is asked %q", said, out, v.Again)
+		}
+	}
+	for routine, last := range map[string]bool{"quickdie": true, "exec_stmt_raise": false} {
+		if notice := encode('N', []byte("C57P02\x00R"+routine+"\x00\x00")); (trailingFatal(notice) != nil) != last {
+			t.Errorf("a notice from %s is the server's last word: %t", routine, !last)
+		}
+	}
+}

@@ -1,0 +1,89 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgsession
+
+import "slices"
+
+// batch is a sequence of frontend messages that one ReadyForQuery answers.
+type batch struct {
+	effects          []effect
+	retryBytes       []byte // its messages, while they can be retried
+	begun            bool   // only a BEGIN precedes it in its transaction
+	noRetry          bool   // it may have had an effect, is too long, or was retried already
+	end              byte   // type of its last message; zero: not sent yet
+	answered         bool   // the client has received part of the response
+	failed           bool   // the response includes an error
+	failedAt         byte   // type of the failed message, if the rest was discarded
+	ran              bool   // a CommandComplete has arrived
+	refused          bool   // it is a COMMIT that the gateway answered with an error
+	runs             bool   // it does more than prepare and describe statements
+	doesWork         bool   // it involves a statement other than BEGIN and ROLLBACK
+	executes         bool   // it has an Execute
+	bindsUnconfirmed bool   // it binds a statement that an earlier batch has yet to prepare
+	dropsUnnamed     bool   // it destroys the unnamed statement
+	messages         int
+	statements       []preparedStatement // statements prepared or closed, in order
+	requested        int                 // Parse and Close messages sent
+	confirmed        int                 // how many of those the server has confirmed
+	pendingBytes     int                 // its share of Session.pendingBytes
+
+	describesSent     int               // Describe messages sent
+	describesAnswered int               // how many of those are answered
+	pendingDescribes  []pendingDescribe // those whose responses are recorded
+}
+
+func (bt *batch) isComplete() bool { return bt.end != 0 }
+func (bt *batch) onlySync() bool   { return bt.end == 'S' && bt.messages == 1 }
+func (bt *batch) size() int        { return len(bt.statements) + len(bt.effects) + len(bt.pendingDescribes) }
+
+// saveForRetry saves a message of a batch that can be retried.
+func (bt *batch) saveForRetry(m message) {
+	harmless, _ := bt.isRetrySafe(bt.begun)
+	if bt.noRetry || m.long || len(bt.retryBytes)+len(m.all) > maxRetryBytes || !harmless {
+		bt.forbidRetry()
+		return
+	}
+	bt.retryBytes = append(bt.retryBytes, m.all...)
+}
+
+func (bt *batch) forbidRetry() { bt.noRetry, bt.retryBytes = true, nil }
+
+// currentBatch returns the batch that the client's next message belongs to.
+func (s *Session) currentBatch() *batch {
+	n := len(s.batches)
+	if n > 0 && !s.batches[n-1].isComplete() {
+		return s.batches[n-1]
+	}
+	bt := &batch{begun: n == 0 && s.begin != nil}
+	if 0 < n && n < maxRetryBatches {
+		_, bt.begun = s.batches[n-1].isRetrySafe(s.batches[n-1].begun)
+	}
+	s.batches = append(s.batches, bt)
+	return bt
+}
+
+// isRetrySafe reports whether a batch has no effect without a later COMMIT: it is a ROLLBACK, or runs entirely inside a
+// transaction. open reports whether that transaction is open after it.
+func (bt *batch) isRetrySafe(begun bool) (harmless, open bool) {
+	for i, e := range bt.effects {
+		switch {
+		case e.kind == txBegin && !begun && i == 0:
+			begun = true
+		case e.kind == txRollback && i == 0:
+			begun = false
+		case e.kind == txNone && begun:
+		default:
+			return false, false
+		}
+	}
+	return true, begun
+}
+
+// isPrepareOnly reports whether a batch is incomplete and has executed nothing. Some drivers prepare and describe a
+// statement, and execute it later.
+func (bt *batch) isPrepareOnly() bool { return !bt.isComplete() && !bt.runs && !bt.failed }
+
+// preparesNamed reports whether a batch prepares a named statement. The next server gets that anyway.
+func (bt *batch) preparesNamed() bool {
+	return slices.ContainsFunc(bt.statements, func(p preparedStatement) bool { return p.name != "" })
+}

@@ -1,0 +1,210 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgsession
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// txKind is what a statement does to its transaction.
+type txKind uint8
+
+const (
+	txNone     txKind = iota
+	txBegin           // and nothing else, so it can be retried
+	txCommit          // and nothing else
+	txRollback        // and nothing else
+	txUnknown         // it may do any of these
+)
+
+// effect is what a statement does to its session, as far as its SQL shows. What functions do inside is invisible.
+type effect struct {
+	kind               txKind
+	pins               string // why it pins the session; empty: it does not
+	setting            string // the setting that it changes
+	sql                string // the SQL that repeats the change
+	resets             resetScope
+	name               string // of the deallocated statement
+	startsWithRollback bool   // txUnknown, but starts with ROLLBACK
+	toSavepoint        bool   // it is ROLLBACK TO SAVEPOINT
+}
+
+// resetScope is the session state that a statement resets.
+type resetScope uint8
+
+const (
+	resetNothing resetScope = iota
+	resetSettings
+	resetStatement
+	resetStatements
+	resetEverything
+)
+
+const beginMode = `(isolation\s+level\s+(serializable|repeatable\s+read|read\s+(un)?committed)|read\s+(only|write)|(not\s+)?deferrable)`
+
+// Words that create session state which no other server has. Those of pinningCommands count only at the start of a
+// statement.
+var (
+	pinningWords = map[string]string{
+		"setseed": "setseed", "currval": "currval", "lastval": "lastval", "pg_temp": "a temporary table",
+		"pg_advisory_lock": "an advisory lock", "pg_advisory_lock_shared": "an advisory lock",
+		"pg_try_advisory_lock": "an advisory lock", "pg_try_advisory_lock_shared": "an advisory lock",
+		"dblink_connect": "dblink_connect", "dblink_connect_u": "dblink_connect", "pg_replication_origin_session_setup": "a replication origin",
+	}
+	pinningCommands = map[string]string{"listen": "LISTEN", "load": "LOAD", "do": "DO", "call": "CALL"}
+	temporary       = []string{"temp", "temporary"}
+	beforeTemp      = []string{"into", "local", "global"}
+	// afterExecute are the words before which EXECUTE runs nothing, as in GRANT EXECUTE ON.
+	afterExecute = []string{"on", "function", "procedure"}
+	// Not even DISCARD ALL undoes them.
+	permanentPins = []string{"LOAD", "setseed", "dblink_connect", "a replication origin", "synchronous_commit"}
+)
+
+var (
+	// beginPattern matches a BEGIN that Postgres accepts. After an invalid one, the next statement would autocommit.
+	beginPattern = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`(?i)^(begin(\s+(work|transaction))?|start\s+transaction)(\s+` + beginMode + `((\s*,\s*|\s+)` + beginMode + `)*)?$`)
+	})
+	endPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(commit|end|rollback|abort)( work| transaction)?$`) })
+	// localConfigPattern matches a transaction-local set_config call.
+	localConfigPattern = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`(?i)\bset_config\s*\((?:[^()']|'[^']*')*,\s*(true|'t'|'true')\s*\)`)
+	})
+	// jitConfigPattern matches a set_config call that affects only planning.
+	jitConfigPattern = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`(?i)\bset_config\s*\(\s*'jit'\s*,\s*('\w+'|\$1)\s*,\s*false\s*\)`)
+	})
+	// setConfigPattern matches a set_config call that is equivalent to SET.
+	setConfigPattern = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`(?i)^select\s+(?:pg_catalog\.)?set_config\s*\(\s*'([a-z_][a-z0-9_.]*)'\s*,\s*'[\w/+:. -]*'\s*,\s*false\s*\)\s*$`)
+	})
+	// twoPhasePattern matches the end of a two-phase commit, and rollbackToPattern a rollback to a savepoint.
+	twoPhasePattern   = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?i)^(commit|rollback)\s+prepared\s+'`) })
+	rollbackToPattern = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`(?i)^(rollback|abort)(\s+(work|transaction))?\s+to\s`)
+	})
+)
+
+// classify returns the effects of a query string. When in doubt, it overestimates.
+func classify(text string) []effect {
+	parts, ok := splitStatements(text)
+	if !ok {
+		return []effect{{kind: txUnknown, pins: "a query that the gateway cannot split into statements"}}
+	}
+	all := make([]effect, max(len(parts), 1))
+	for i, p := range parts {
+		if all[i] = classifyStatement(p.text, p.bare); len(parts) > 1 && all[i].kind != txNone {
+			all[i].kind = txUnknown // it is one of several statements
+		}
+		if all[i].kind == txUnknown {
+			first := words(p.bare)[0]
+			all[i].startsWithRollback = first == "rollback" || first == "abort"
+		}
+	}
+	return all
+}
+
+// classifyStatement classifies one statement. body is its SQL without comments.
+func classifyStatement(text, body string) effect {
+	w := words(body)
+	if len(w) == 0 {
+		return effect{}
+	}
+	if set := setConfigPattern().FindStringSubmatch(body); set != nil && !slices.Contains([]string{"synchronous_commit", "seed"}, strings.ToLower(set[1])) &&
+		!slices.Contains(w, "pg_temp") {
+		return effect{setting: strings.ToLower(set[1]), sql: text}
+	}
+	e := effect{pins: pinReasonOf(body, w)}
+	switch w[0] {
+	case "begin", "start":
+		if e.kind = txUnknown; beginPattern().MatchString(body) {
+			e.kind = txBegin
+		}
+	case "commit", "end", "rollback", "abort":
+		e = classifyTxEnd(w, body, e)
+	case "prepare":
+		if len(w) > 1 && w[1] == "transaction" { // it ends the transaction, whatever the outcome
+			e.kind = txCommit
+		} else {
+			e.pins = "PREPARE"
+		}
+	case "set", "reset", "discard", "deallocate":
+		e = classifySet(w, body, text, e.pins)
+	default:
+		if callsPgquorumCommand(w) {
+			e.kind = txUnknown
+		}
+	}
+	return e
+}
+
+// callsPgquorumCommand reports whether a statement calls a pgquorum function that no rollback undoes. It must not be
+// retried.
+func callsPgquorumCommand(w []string) bool {
+	for i, word := range w {
+		if word == "store_put" || word == "store_delete" || i > 0 && w[i-1] == "pgquorum" && (word == "switchover" || word == "failover") {
+			return true
+		}
+	}
+	return false
+}
+
+// pinReasonOf returns why a statement pins its session, or "".
+func pinReasonOf(text string, w []string) string {
+	if why := pinningCommands[w[0]]; why != "" {
+		return why
+	}
+	if strings.Contains(text, `U&"`) || strings.Contains(text, `u&"`) {
+		return "a name in Unicode escapes"
+	}
+	if slices.Contains(w, "set_config") && slices.Contains(w, "synchronous_commit") {
+		return "synchronous_commit"
+	}
+	if slices.Contains(w, "set_config") && len(localConfigPattern().FindAllString(text, -1))+len(jitConfigPattern().FindAllString(text, -1)) != strings.Count(strings.ToLower(text), "set_config") {
+		return "set_config"
+	}
+	for i, word := range w {
+		if why := pinningWords[word]; why != "" {
+			return why
+		}
+		switch {
+		case word == "pg_settings" && slices.Contains(w[:i], "update"):
+			return word
+		case slices.Contains(temporary, word) && (slices.Contains(w[:i], "create") || i > 0 && slices.Contains(beforeTemp, w[i-1])):
+			return "a temporary table"
+		case word == "hold" && w[0] == "declare" && w[i-1] != "without":
+			return "a cursor WITH HOLD"
+		case word == "execute" && (i == 0 || w[0] == "explain" || w[0] == "create") && !slices.Contains(afterExecute, strings.Join(w[i+1:min(i+2, len(w))], "")):
+			return "EXECUTE" // of a statement prepared with Parse
+		}
+	}
+	return ""
+}
+
+// classifyTxEnd classifies COMMIT and ROLLBACK.
+func classifyTxEnd(w []string, body string, e effect) effect {
+	e.kind = txCommit
+	if w[0] == "rollback" || w[0] == "abort" {
+		e.kind = txRollback
+	}
+	switch {
+	case endPattern().MatchString(strings.Join(w, " ")):
+	case twoPhasePattern().MatchString(body):
+		e.kind = txNone
+	case rollbackToPattern().MatchString(body):
+		e.kind, e.toSavepoint = txNone, true
+	default:
+		e.kind = txUnknown
+	}
+	return e
+}
+
+// words returns the lower-case words of a statement.
+func words(text string) []string {
+	return strings.FieldsFunc(strings.ToLower(text), func(r rune) bool {
+		return r < 0x80 && r != '_' && r != '$' && (r < '0' || r > '9' && r < 'a' || r > 'z')
+	})
+}

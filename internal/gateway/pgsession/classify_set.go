@@ -1,0 +1,75 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgsession
+
+import (
+	"cmp"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// setForm is one syntax of SET, RESET, DISCARD or DEALLOCATE.
+type setForm struct {
+	pattern  *regexp.Regexp
+	effectOf func(name string) effect // name is the pattern's capture
+}
+
+// setForms are the syntaxes that the gateway tracks. The first match wins. A statement that matches none pins the
+// session.
+var setForms = sync.OnceValue(func() []setForm {
+	const (
+		set     = `set\s+(?:session\s+)?`
+		setting = `([a-z_][\w.$]*|"[\w.$]+")`
+	)
+	of := func(pattern string, means func(string) effect) setForm {
+		return setForm{regexp.MustCompile(`(?is)^(?:` + pattern + `)`), means}
+	}
+	is := func(e effect) func(string) effect { return func(string) effect { return e } }
+	named := func(name string) effect { return effect{setting: strings.ToLower(strings.Trim(name, `"`))} }
+	return []setForm{
+		of(`set\s+(?:local|transaction|constraints)\s+[a-z_"]`, is(effect{})), // transaction-scoped
+		of(`reset\s+all$`, is(effect{resets: resetSettings})),
+		of(set+setting+`(?:\s*=|\s+to[\s'"])`, named),
+		of(`reset\s+`+setting+`$`, named),
+		of(set+`role\s+[\w'"]`, is(effect{setting: "role"})),
+		of(set+`session\s+authorization\s+[\w'"]|reset\s+session\s+authorization$`, is(effect{setting: "session_authorization"})),
+		of(set+`time\s+zone\s|reset\s+time\s+zone$`, is(effect{setting: "timezone"})),
+		of(set+`names\s+'`, is(effect{setting: "client_encoding"})),
+		of(set+`schema\s+'`, is(effect{setting: "search_path"})),
+		// It may set several parameters, so only an identical statement replaces it.
+		of(`(set\s+session\s+characteristics\s+as\s+transaction[a-z\s,]+)$`, named),
+		of(`discard\s+all$`, is(effect{resets: resetEverything})),
+		of(`discard\s+(?:plans|sequences|temp|temporary)$`, is(effect{})),
+		of(`deallocate\s+(?:prepare\s+)?all$`, is(effect{resets: resetStatements})),
+		of(`deallocate\s+(?:prepare\s+)?([a-z_][\w$]*)$`, func(name string) effect { return effect{resets: resetStatement, name: strings.ToLower(name)} }),
+		of(`deallocate\s+(?:prepare\s+)?"([^"]+)"$`, func(name string) effect { return effect{resets: resetStatement, name: name} }),
+	}
+})
+
+// classifySet classifies SET, RESET, DISCARD and DEALLOCATE. body is the statement without comments, and w its words.
+// pin is a reason for pinning that applies in any case.
+func classifySet(w []string, body, text, pin string) effect {
+	e := effect{pins: "an unusual form of " + strings.ToUpper(w[0])}
+	for _, f := range setForms() {
+		if found := f.pattern.FindStringSubmatch(body); found != nil {
+			e = f.effectOf(found[len(found)-1])
+			break
+		}
+	}
+	if e.setting != "" {
+		e.sql = text
+	}
+	lower := func(word string) bool {
+		return !slices.Contains([]string{"to", "on", "remote_apply", "default", "true"}, word)
+	}
+	if i := slices.Index(w, "synchronous_commit"); w[0] == "set" && i >= 0 && slices.ContainsFunc(w[i+1:], lower) {
+		pin = "synchronous_commit" // its commits may be lost with the server
+	}
+	if e.setting == "seed" {
+		pin = "setseed"
+	}
+	e.pins = cmp.Or(pin, e.pins)
+	return e
+}

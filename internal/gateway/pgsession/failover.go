@@ -1,0 +1,211 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgsession
+
+import (
+	"bytes"
+	"maps"
+	"slices"
+)
+
+// msgInDoubt must also be true if the server is alive and only the network has failed (PROTOCOL 16.5).
+const msgInDoubt = "the primary is down or unreachable, and has not answered: " +
+	"check whether your change was committed, or still runs, before you retry it"
+
+const (
+	msgNotCommitted   = "the primary is down or unreachable, and this transaction is not committed"
+	msgMayHaveCrashed = ". The primary crashed while this statement ran, so the statement may be the cause, as by exhausting memory: " +
+		"check `pgquorum explain` before you run it again"
+)
+
+// Errors for a client whose server is lost. The session survives an ERROR, but not a FATAL.
+var (
+	rolledBackError = encodeError("ERROR", "40001", msgNotCommitted+": retry it")
+	inDoubtFatal    = encodeError("FATAL", "08007", msgInDoubt)
+)
+
+// serverLostError builds the error for an unanswered batch. certain means that it was rolled back. A statement that may
+// have crashed the server does not get 40001, which invites a retry.
+func serverLostError(severity string, certain, crashed bool) []byte {
+	switch {
+	case certain && crashed:
+		return encodeError(severity, "57P02", msgNotCommitted+msgMayHaveCrashed)
+	case certain:
+		return encodeError(severity, "40001", msgNotCommitted+": retry it")
+	case crashed:
+		return encodeError(severity, "08007", msgInDoubt+msgMayHaveCrashed)
+	}
+	return encodeError(severity, "08007", msgInDoubt)
+}
+
+// Verdict is what the loss of a server means for its client.
+type Verdict struct {
+	Tell  []byte // to send to the client at once
+	Again []byte // to resend to the next server at once: it had no effect
+	Over  string // why the session ends, as a direct connection would; empty: it continues
+}
+
+// End handles the loss of the server, and decides the outcome of the unanswered batches.
+func (s *Session) End() Verdict {
+	crashed := s.mayHaveCrashed()
+	s.lastFatal, s.reset = nil, false
+	if s.clientLeft && !s.Waiting() {
+		return Verdict{Over: "the client has disconnected"}
+	}
+	if why := s.pinReason(); why != "" {
+		return s.endPinned("it used "+why, crashed)
+	}
+	if s.changesSettings() && s.Doubtful() { // its current settings are unknown
+		return Verdict{Tell: serverLostError("FATAL", false, crashed), Over: "it used " + pinUncertainSetting}
+	}
+	s.pendingSettings = nil
+	if s.txStatus == txOpen || s.txStatus == txFailed && s.commitError == nil {
+		s.commitError = rolledBackError
+	}
+	s.closePrepareOnlyBatch()
+	var again []byte
+	if !crashed {
+		again = s.retryMessages()
+	}
+	if s.runsScript() && (s.txStatus != txIdle && s.begin == nil || again == nil && len(s.batches) > 0) {
+		return Verdict{Tell: serverLostError("FATAL", !s.Doubtful(), crashed), Over: "the client would continue after an error"}
+	}
+	if again != nil {
+		if s.txStatus == txOpen && s.begin == nil {
+			s.txStatus = txFailed // the next server is put into this state, and answers ROLLBACK itself
+		}
+		for _, bt := range s.batches {
+			bt.noRetry = true // retry only once
+		}
+		s.countWrite(len(again), true)
+		return Verdict{Again: again}
+	}
+	if len(s.batches) == 0 {
+		s.txLost = s.txStatus != txIdle && s.begin == nil // a failed transaction has lost its savepoints
+		return Verdict{}
+	}
+	return s.answerAll(crashed)
+}
+
+// endPinned ends a pinned session.
+func (s *Session) endPinned(why string, crashed bool) Verdict {
+	if doubtful := s.Doubtful(); doubtful || crashed {
+		return Verdict{Tell: serverLostError("FATAL", !doubtful, crashed), Over: why}
+	}
+	return Verdict{Tell: encodeError("FATAL", "57P01", "the primary is down or unreachable, and this session cannot be resumed: "+why), Over: why}
+}
+
+// answerAll answers every unanswered batch with the messages that Postgres sends for a failed one.
+func (s *Session) answerAll(crashed bool) (v Verdict) {
+	s.begin, s.skipping = nil, s.pipe.skipping
+	if crashed && bytes.Equal(s.commitError, rolledBackError) {
+		s.commitError = serverLostError("ERROR", true, crashed)
+	}
+	certain := true // what the last error claimed
+	for i, o := range s.batchOutcomes() {
+		bt, begun, asked := s.batches[i], s.txStatus != txIdle, s.pipe.abandonBatch()
+		s.recordPrepared(bt)
+		if s.txStatus != txFailed || len(bt.effects) > 0 {
+			s.txStatus = o.reportedStatus(begun, bt)
+		}
+		switch {
+		// The client takes it for discarded, but it may have committed.
+		case s.skipping && !bt.failed && certain && !o.certain:
+			return Verdict{Tell: serverLostError("FATAL", false, crashed), Over: "it used " + pinUnknownTxStatus}
+		case s.skipping, bt.failed, bt.onlySync() && (i > 0 || !begun): // the client has its error, or has lost nothing
+		default:
+			why := serverLostError("ERROR", o.certain, crashed)
+			if s.saveCommitError(bt, o, begun, why); asked == 0 {
+				s.deferredError = why
+				break
+			}
+			v.Tell, s.skipping, certain = append(v.Tell, why...), oneOf(asked, extendedTypes), o.certain
+		}
+		if s.skipping = s.skipping && bt.end != 'S'; bt.isComplete() && !s.skipping {
+			v.Tell = s.appendReady(v.Tell)
+		}
+	}
+	s.batches, s.pipe, s.pendingBytes = nil, pipeline{}, 0
+	return v
+}
+
+// saveCommitError saves a batch's error for a later COMMIT. An earlier in-doubt error is not downgraded.
+func (s *Session) saveCommitError(bt *batch, o batchOutcome, begun bool, why []byte) {
+	if o.certain && s.commitError == nil || !o.certain && (begun || s.commitError != nil || slices.ContainsFunc(bt.effects, func(e effect) bool { return e.kind != txNone })) {
+		s.commitError = why
+	}
+}
+
+// lostCommitError is called at CommandComplete. It returns the error for the client if the statement was the COMMIT of
+// a lost transaction. Postgres just answers ROLLBACK, assuming that the client saw the earlier error. But that error
+// may have gone to a statement whose response is ignored, such as PHP's DEALLOCATE (PROTOCOL 16.12).
+func (s *Session) lostCommitError(bt *batch) []byte {
+	switch {
+	case s.commitError == nil || s.txStatus == txOpen || bt.ran:
+		return nil
+	// Outside a transaction too: some clients retry a failed COMMIT.
+	case oneOf(s.pipe.next(), readyTypes) && len(bt.effects) == 1 && bt.effects[0].kind == txCommit:
+		bt.refused = true
+		return s.commitError
+	case s.txStatus == txIdle || len(bt.effects) > 0 && (bt.effects[0].kind == txRollback || bt.effects[0].startsWithRollback):
+		return nil
+	}
+	s.ended = true // the server runs what follows, which it would not after an error
+	return inDoubtFatal
+}
+
+// appendReady ends a synthesised response with ReadyForQuery. Like Postgres, it first reverts the parameters that were
+// local to the transaction: a pooler would pass them on.
+func (s *Session) appendReady(tell []byte) []byte {
+	if s.txStatus == txIdle {
+		for _, name := range slices.Sorted(maps.Keys(s.reportedBeforeTx)) {
+			tell = s.appendParameter(tell, name, s.reportedBeforeTx[name])
+		}
+		clear(s.reportedBeforeTx)
+	}
+	return append(tell, encode('Z', []byte{s.txStatus})...)
+}
+
+// appendParameter appends a ParameterStatus message.
+func (s *Session) appendParameter(tell []byte, name, value string) []byte {
+	s.reported[name] = value
+	return append(tell, encode('S', []byte(name+"\x00"+value+"\x00"))...)
+}
+
+// Over reports whether tracking a backend message has sent the client a FATAL error.
+func (s *Session) Over() bool { return s.ended }
+
+// closePrepareOnlyBatch closes a batch that has only prepared statements and awaits no response. The client may execute
+// them later.
+func (s *Session) closePrepareOnlyBatch() {
+	if len(s.batches) != 1 || !s.batches[0].isPrepareOnly() || s.pipe.next() != 0 {
+		return
+	}
+	if s.recordPrepared(s.batches[0]); findStatement(s.batches[0].statements, "") != nil {
+		s.begin = nil // replaying BEGIN would destroy the unnamed statement, so the client retries the transaction
+	}
+	s.batches, s.pipe, s.pendingBytes = nil, pipeline{}, 0
+}
+
+// Last returns the server's session-ending message, if it sent one.
+func (s *Session) Last() []byte { return s.lastFatal }
+
+// retryMessages returns the unanswered messages if they had no effect, and can go to another server: a transaction's
+// first statements, ROLLBACK, Parse and Describe. It returns nil if there are others, or the client has part of the
+// response.
+func (s *Session) retryMessages() []byte {
+	var all []byte
+	begun := s.begin != nil
+	for i, bt := range s.batches {
+		if i == 0 && s.txStatus == txOpen && !begun && (len(bt.effects) == 0 || bt.effects[0].kind != txRollback) {
+			return nil
+		}
+		harmless, open := bt.isRetrySafe(begun)
+		if bt.noRetry || bt.answered || bt.failed || !harmless {
+			return nil
+		}
+		begun = open
+		all = append(all, bt.retryBytes...)
+	}
+	return all
+}

@@ -1,0 +1,172 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgsession
+
+import (
+	"bytes"
+	"slices"
+)
+
+// Send tracks messages that are about to be sent to the server. COPY data expects no response: some drivers send it
+// before CopyInResponse or after an error, and the server ignores it then.
+func (s *Session) Send(b []byte) {
+	s.countWrite(len(b), s.pipe.next() == 0)
+	eachMessage(b, func(m message) {
+		if m.kind == 'X' { // the server answers the earlier messages, and exits
+			s.clientLeft = true
+		}
+		if s.clientLeft || s.outOfSync {
+			return
+		}
+		s.program.observe(m)
+		n := len(s.batches)
+		switch ignored, sure := s.pipe.trackRequest(m.kind); {
+		case !sure:
+			s.markOutOfSync()
+		case isCopyMessage(m):
+			if n > 0 {
+				s.batches[n-1].forbidRetry()
+			}
+		case ignored, m.kind == 'H' && (n == 0 || s.batches[n-1].isComplete()):
+		default:
+			s.trackRequest(m)
+		}
+	})
+}
+
+func isCopyMessage(m message) bool { return m.kind == 'd' || oneOf(m.kind, copyEndTypes) }
+
+func (s *Session) trackRequest(m message) {
+	bt := s.currentBatch()
+	if bt.messages++; oneOf(m.kind, readyTypes) {
+		bt.end = m.kind
+	}
+	if s.untracked {
+		bt.effects = []effect{{kind: txUnknown}}
+		bt.forbidRetry()
+		return
+	}
+	bt.runs = bt.runs || !oneOf(m.kind, "PDCH")
+	was := bt.size() + len(s.portals)
+	switch m.kind {
+	case 'Q':
+		bt.effects = append(bt.effects, classifyMessage(m, m.body)...)
+	case 'F':
+		bt.effects = append(bt.effects, effect{})
+	case 'P':
+		if !s.trackParse(bt, m) {
+			return
+		}
+	case 'B':
+		if !s.trackBind(bt, m) {
+			return
+		}
+	case 'D':
+		s.trackDescribe(bt, m.body)
+	case 'E':
+		bt.effects, bt.executes = append(bt.effects, s.portalEffects(bt, cString(m.body))...), true
+	case 'C':
+		bt.requested++
+		if len(m.body) > 1 && m.body[0] == 'S' {
+			bt.statements = append(bt.statements, preparedStatement{name: cString(m.body[1:]), position: bt.requested})
+		}
+	}
+	bt.doesWork = bt.doesWork || doesWork(bt.effects)
+	bt.saveForRetry(m)
+	// Collapse plain statements: there may be millions.
+	if n := len(bt.effects); n > 2 && bt.effects[n-1] == (effect{}) && bt.effects[n-2] == (effect{}) {
+		bt.effects = bt.effects[:n-1]
+	}
+	if more := bt.size() + len(s.portals) - was; more > 0 {
+		bt.pendingBytes += len(m.all) + 100*more
+		s.pendingBytes += len(m.all) + 100*more
+	}
+	if s.pendingBytes > maxPendingBytes {
+		s.stopTracking(bt, "too many unanswered messages")
+	}
+}
+
+// trackParse tracks a Parse message. It returns false if tracking has stopped.
+func (s *Session) trackParse(bt *batch, m message) bool {
+	name, rest := cutCString(m.body)
+	if len(name) > NameMax {
+		s.stopTracking(bt, "a very long name")
+		return false
+	}
+	bt.requested++
+	if last := len(bt.statements) - 1; name == "" && last >= 0 && bytes.Equal(bt.statements[last].message, m.all) {
+		return true // drivers prepare the same statement again for each row
+	}
+	p := preparedStatement{name: name, effects: classifyMessage(m, rest), position: bt.requested}
+	if bt.doesWork = bt.doesWork || doesWork(p.effects); name != "" {
+		p.signature = &statementSignature{}
+	}
+	if m.long { // truncated, so it cannot be prepared again
+		bt.effects = append(bt.effects, p.effects...)
+	} else {
+		p.message = bytes.Clone(m.all)
+	}
+	// This Parse will fail, and the old statement may run.
+	if old := s.lookupStatement(name); name != "" && old != nil && old.message != nil {
+		p.effects = slices.Concat(p.effects, old.effects, []effect{{kind: txUnknown}})
+	}
+	if len(p.effects) > maxEffects {
+		p.effects = []effect{{kind: txUnknown, pins: "a prepared statement with too many commands"}}
+	}
+	bt.statements = append(bt.statements, p)
+	return true
+}
+
+// trackBind tracks a Bind message. It returns false if tracking has stopped.
+func (s *Session) trackBind(bt *batch, m message) bool {
+	portal, rest := cutCString(m.body)
+	if len(portal) > NameMax || len(s.portals) >= maxBatches {
+		s.stopTracking(bt, "too many portals")
+		return false
+	}
+	p := s.lookupStatement(cString(rest))
+	if s.lastPortal, s.lastSignature = portal, nil; p != nil {
+		s.lastSignature = p.signature
+	}
+	all := p.executionEffects()
+	bt.doesWork = bt.doesWork || doesWork(all)
+	bt.bindsUnconfirmed = bt.bindsUnconfirmed || len(s.batches) > 1 && p != s.lookupConfirmed(cString(rest)) && findStatement(bt.statements, cString(rest)) == nil
+	if slices.ContainsFunc(all, func(e effect) bool { return len(e.sql) > NameMax*16 }) { // a portal lives as long as its transaction
+		all = []effect{{kind: txUnknown, pins: "a very long setting"}}
+	}
+	if slices.Equal(all, []effect{{}}) {
+		delete(s.portals, portal)
+	} else {
+		s.portals[portal] = all
+	}
+	return true
+}
+
+// portalEffects returns the effects of executing a portal.
+func (s *Session) portalEffects(bt *batch, portal string) []effect {
+	all := s.portals[portal]
+	switch {
+	case all == nil:
+		return []effect{{}}
+	// If that Parse fails, the BEGIN is skipped.
+	case all[0].kind == txBegin && slices.ContainsFunc(bt.statements, preparedStatement.isNotBegin):
+		return []effect{{kind: txUnknown}}
+	}
+	return all
+}
+
+// stopTracking pins the session and stops tracking its statements, to bound memory. Any statement may now do anything.
+func (s *Session) stopTracking(bt *batch, why string) {
+	s.untracked = true
+	bt.effects = []effect{{kind: txUnknown}}
+	bt.forbidRetry()
+	s.Bind(why)
+}
+
+// classifyMessage is classify for a message that may be truncated.
+func classifyMessage(m message, body []byte) []effect {
+	if m.long {
+		return []effect{{kind: txUnknown, pins: "a very long statement"}}
+	}
+	return classify(cString(body))
+}

@@ -1,0 +1,69 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgsession
+
+// Mute reports whether the gateway itself must answer the client's next messages.
+func (s *Session) Mute() bool { return s.txLost || s.skipping || s.deferredError != nil }
+
+// Answer answers the messages of a client that has yet to learn that its transaction is lost. It returns the messages
+// left for the server, and the response.
+func (s *Session) Answer(b []byte) (left, tell []byte) {
+	for len(b) > 0 && s.Mute() {
+		m := firstMessage(b)
+		if s.txLost && s.isRollback(m) {
+			s.txLost, s.txStatus = false, txFailed
+			break // the next server is put into a failed transaction, and answers ROLLBACK itself
+		}
+		b = b[len(m.all):]
+		switch {
+		case s.skipping && m.kind != 'S', isCopyMessage(m), m.kind == 'H', m.kind == 'X':
+		case s.skipping:
+			s.skipping = false
+			tell = s.appendReady(tell)
+		case s.deferredError != nil:
+			tell, s.deferredError = s.answerWithError(tell, m, s.deferredError), nil
+		case m.kind == 'S':
+			tell = s.appendReady(tell)
+		case m.kind == 'C': // some drivers send this before a ROLLBACK
+			if tell = append(tell, encode('3', nil)...); len(m.body) > 1 && m.body[0] == 'S' {
+				s.deallocate(cString(m.body[1:]))
+			}
+		default:
+			s.txLost, s.txStatus = false, txFailed
+			tell = s.answerWithError(tell, m, rolledBackError)
+		}
+	}
+	return b, tell
+}
+
+// answerWithError answers a message with an error, as Postgres would.
+func (s *Session) answerWithError(tell []byte, m message, why []byte) []byte {
+	if k := s.kindOf(m); k == txCommit || k == txRollback {
+		s.txStatus = txIdle
+	}
+	if tell, s.skipping = append(tell, why...), !oneOf(m.kind, readyTypes); s.skipping {
+		return tell
+	}
+	return s.appendReady(tell)
+}
+
+func (s *Session) isRollback(m message) bool { return s.kindOf(m) == txRollback }
+
+// kindOf returns what a message does to the transaction, if it holds a single statement.
+func (s *Session) kindOf(m message) txKind {
+	var all []effect
+	switch m.kind {
+	case 'Q':
+		all = classify(cString(m.body))
+	case 'P':
+		_, rest := cutCString(m.body)
+		all = classify(cString(rest))
+	case 'B':
+		_, rest := cutCString(m.body)
+		all = s.lookupStatement(cString(rest)).executionEffects()
+	}
+	if len(all) != 1 {
+		return txNone
+	}
+	return all[0].kind
+}

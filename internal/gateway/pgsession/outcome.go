@@ -1,0 +1,79 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgsession
+
+// Doubtful reports whether an unanswered batch may have committed.
+func (s *Session) Doubtful() bool {
+	for i, o := range s.batchOutcomes() {
+		if !o.certain && !s.batches[i].failed {
+			return true
+		}
+	}
+	return s.outOfSync
+}
+
+// batchOutcome is the result of a batch that was not fully answered.
+type batchOutcome struct {
+	certain bool // it is known to be rolled back
+	state   byte // transaction status after it, if the server got that far
+}
+
+// reportedStatus returns the transaction status to report. If a possible COMMIT stood among other statements, it is
+// txFailed: what follows must not commit without the rest.
+func (o batchOutcome) reportedStatus(begun bool, bt *batch) byte {
+	alone := len(bt.effects) == 1 && bt.effects[0].kind == txCommit
+	// Possibly including the end of the transaction.
+	discarded := bt.failedAt != 0 && (bt.failedAt != 'E' || len(bt.effects) > 1)
+	if o.state == txOpen || begun && (discarded || !o.certain && !alone) {
+		return txFailed
+	}
+	return o.state
+}
+
+// batchOutcomes judges all batches. Whatever precedes an in-doubt COMMIT in its transaction is in doubt too.
+func (s *Session) batchOutcomes() []batchOutcome {
+	all, state := make([]batchOutcome, len(s.batches)), s.txStatus
+	for i, bt := range s.batches {
+		all[i] = bt.outcome(state)
+		state = all[i].state
+	}
+	for i := len(all) - 2; i >= 0; i-- {
+		if all[i].state != txIdle && !all[i+1].certain {
+			all[i].certain = false
+		}
+	}
+	return all
+}
+
+// outcome judges one batch in isolation. The only certainty is that an open transaction without a COMMIT was rolled
+// back.
+func (bt *batch) outcome(state byte) batchOutcome {
+	if state == txFailed && bt.failedAt != 0 && !bt.ran { // its COMMIT or ROLLBACK was discarded
+		return batchOutcome{true, txFailed}
+	}
+	ends, begun := txNone, state != txIdle
+	for i, e := range bt.effects {
+		if e.toSavepoint && state == txFailed {
+			state = txOpen // after ROLLBACK TO SAVEPOINT, a COMMIT counts
+		}
+		switch {
+		case i == 0 && e.kind == txBegin && !begun:
+			begun = true
+		case ends != txNone: // what follows starts a new transaction
+			ends = txUnknown
+		default:
+			ends = e.kind
+		}
+	}
+	switch {
+	case !begun && len(bt.effects) == 0: // nothing was run
+		return batchOutcome{true, txIdle}
+	case begun && ends == txNone && (state == txFailed || bt.failed):
+		return batchOutcome{true, txFailed}
+	case begun && ends == txNone:
+		return batchOutcome{true, txOpen}
+	case begun && ends == txRollback, state == txFailed && ends == txCommit:
+		return batchOutcome{true, txIdle}
+	}
+	return batchOutcome{false, txIdle}
+}

@@ -1,0 +1,40 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgsession
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// TestMuchIsPrepared: a client that prepares statements without end costs the gateway little memory, and is pinned.
+func TestMuchIsPrepared(t *testing.T) {
+	s := NewSession()
+	for i := range 2 * maxPreparedBytes >> 10 {
+		play(s, fmt.Sprintf("P p%d %s | S | > 1 | > Z I", i, strings.Repeat("x", 1<<10)))
+	}
+	size := 0
+	for _, p := range s.prepared {
+		size += len(p.message)
+	}
+	play(s, "Q begin | > C | > Z T | Q x | > C | > Z T | B p511 | E | S"+thenShutdown) // it only reads, as all of them
+	if v := s.End(); v.Over == "" || size > maxPreparedBytes || errorField(v.Tell[headerSize:], 'C') != "57P01" {
+		t.Errorf("the gateway keeps %d bytes, and the session ends because %q: %s", size, v.Over, summarize(v.Tell))
+	}
+}
+
+// TestManyArePrepared: statements may be too many although they are short. The session goes on with all of them, or
+// ends.
+func TestManyArePrepared(t *testing.T) {
+	s := NewSession()
+	for i := range maxBatches + 1 {
+		play(s, fmt.Sprintf("P p%d x | S | > 1 | > Z I", i))
+	}
+	v := s.End()
+	steps, _ := s.Restore()
+	if again := strings.Count(summarize(slices.Concat(steps...)), "P p"); v.Over == "" && again <= maxBatches {
+		t.Errorf("the session goes on with %d of %d statements", again, maxBatches+1)
+	}
+}

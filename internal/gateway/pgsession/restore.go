@@ -1,0 +1,108 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgsession
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"maps"
+	"slices"
+)
+
+// Restore returns the messages that recreate the session on a new server. One ReadyForQuery answers each step. If fails
+// is true the last step may fail, as it must to recreate a failed transaction.
+func (s *Session) Restore() (steps [][]byte, fails bool) {
+	for _, e := range s.settings {
+		steps = append(steps, encodeQuery(e.sql))
+	}
+	var parses []byte
+	for _, p := range s.prepared {
+		if parses = append(parses, p.message...); p.signature.isKnown() {
+			parses = append(parses, encode('D', []byte("S"+p.name+"\x00"))...)
+		}
+	}
+	if parses != nil {
+		steps = append(steps, append(parses, encode('S', nil)...))
+	}
+	if s.txStatus == txFailed { // not with a simple query, which would destroy the unnamed statement
+		return append(steps, encodeQuery("BEGIN"), slices.Concat(s.unnamed.message, encode('D', []byte("Pthe_primary_has_ended\x00")), encode('S', nil))), true
+	}
+	if s.unnamed.message != nil { // some drivers prepare in one round trip and execute in the next
+		steps, fails = append(steps, slices.Concat(s.unnamed.message, encode('S', nil))), true
+	}
+	if s.begin != nil {
+		steps, fails = append(steps, s.begin), false
+	}
+	return steps, fails
+}
+
+// weakCommitQuery returns a row if the role or database sets synchronous_commit so that commits do not wait for
+// standbys. Such a client must notice the failover.
+const weakCommitQuery = "SELECT FROM pg_catalog.pg_settings WHERE pg_catalog.current_setting('synchronous_commit') NOT IN ('on', 'remote_apply')" +
+	" AND name = 'synchronous_commit' AND source IN ('client', 'user', 'database', 'database user', 'global')"
+
+var errWeakCommit = errors.New("its role or database lowers synchronous_commit")
+
+// Make recreates the session's state on a new server.
+func (s *Session) Make(b *Server) error {
+	steps, fails := s.Restore()
+	steps = slices.Concat([][]byte{encodeQuery(weakCommitQuery)}, steps)
+	if _, err := b.Write(slices.Concat(steps...)); err != nil {
+		return err
+	}
+	same := s.signatureCheck()
+	for left := len(steps); left > 0; {
+		msgs, part, err := b.Next()
+		if err != nil {
+			return err
+		}
+		if part {
+			continue
+		}
+		eachMessage(msgs, func(m message) {
+			switch m.kind {
+			case 'D':
+				if left == len(steps) && err == nil {
+					err = errWeakCommit
+				}
+			case 't', 'T', 'n':
+				err = cmp.Or(err, same(m))
+			case 'Z':
+				left--
+			case 'S':
+				name, rest := cutCString(m.body)
+				b.Reported[name] = cString(rest)
+			case 'E':
+				if err == nil && (!fails || left > 1) {
+					err = &Refused{bytes.Clone(m.all)}
+				}
+			}
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// mayDiffer are the reported parameters that may differ on the new server; the client is notified. Drivers rely on all
+// others to build statements.
+var mayDiffer = []string{"server_version", "in_hot_standby", "default_transaction_read_only"}
+
+// Compare compares a restored server's parameters with those that the client knows. tell holds ParameterStatus messages
+// for the client. differs names a parameter that prevents resuming.
+func (s *Session) Compare(now map[string]string) (tell []byte, differs string) {
+	for _, name := range slices.Sorted(maps.Keys(now)) {
+		before, changed := s.reportedBeforeTx[name]
+		switch {
+		case s.reported[name] == now[name]:
+		case slices.Contains(mayDiffer, name), changed && before == now[name]: // the change was rolled back
+			tell = s.appendParameter(tell, name, now[name])
+		default:
+			return nil, name
+		}
+	}
+	clear(s.reportedBeforeTx)
+	return tell, ""
+}

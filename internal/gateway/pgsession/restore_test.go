@@ -1,0 +1,35 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package pgsession
+
+import "testing"
+
+// TestCompare: a driver that assumes other escaping rules than the new server has would allow SQL injection.
+func TestCompare(t *testing.T) {
+	s := NewSession()
+	play(s, "> S= standard_conforming_strings on | > S= server_version 18.1")
+	if tell, differs := s.Compare(map[string]string{"standard_conforming_strings": "on", "server_version": "18.2"}); differs != "" || summarize(tell) != "S server_version 18.2" {
+		t.Errorf("%q differs; the client is told %q", differs, summarize(tell))
+	}
+	if _, differs := s.Compare(map[string]string{"standard_conforming_strings": "off"}); differs != "standard_conforming_strings" {
+		t.Errorf("another escaping is accepted (%q)", differs)
+	}
+}
+
+// TestLocalSetting: a setting that a driver knows of, and that ends with its transaction, does not end the session with
+// it.
+func TestLocalSetting(t *testing.T) {
+	s := NewSession()
+	s.Know(map[string]string{"search_path": "public"})
+	play(s, "Q begin | > C | > Z T | Q set local search_path to a | > C | > S= search_path a | > Z T | Q insert"+thenShutdown)
+	if v := s.End(); summarize(v.Tell) != "40001, ZE" {
+		t.Fatalf("the client gets %q", summarize(v.Tell))
+	}
+	if tell, differs := s.Compare(map[string]string{"search_path": "public"}); differs != "" || summarize(tell) != "S search_path public" {
+		t.Errorf("%q differs; the client is told %q", differs, summarize(tell))
+	}
+	play(s, "> S= search_path b | Q select 1 | > C | > Z I")
+	if _, differs := s.Compare(map[string]string{"search_path": "public"}); differs != "search_path" {
+		t.Errorf("another search_path is accepted (%q)", differs)
+	}
+}
