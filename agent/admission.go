@@ -112,7 +112,7 @@ func (m *Machine) sendFlushed(pos cluster.Position) {
 // that waits for it. A prepared transaction can keep the standby closed, and only a client of the primary can end that
 // (PROTOCOL 5.6.g).
 func (m *Machine) watchFlushDuringStartup() {
-	if m.tasks.inForeground(TaskRecovery) && m.now > m.tasks.foreground.began+time.Second && m.following() && !m.electing() && !m.otherServes() &&
+	if m.tasks.inForeground(TaskStartStandby) && m.now > m.tasks.foreground.began+time.Second && m.following() && !m.electing() && !m.otherServes() &&
 		!m.tasks.inBackground(TaskWatchFlush) && m.due("watch", time.Second) {
 		m.runTask(Task{Kind: TaskWatchFlush, Limit: time.Minute, Timeline: m.st.Epoch().Timeline, Unopened: true})
 	}

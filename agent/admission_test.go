@@ -29,9 +29,9 @@ func TestFlushIsOfTheEpoch(t *testing.T) {
 	}
 
 	p := newHarness(t, 1, healthyState(), func(o *Options) { o.LastServed = true })
-	p.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
+	p.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
 	p.grantLeases()
-	p.finishTask(TaskPrimary, Result{Flush: 0x3100})
+	p.finishTask(TaskStartPrimary, Result{Flush: 0x3100})
 	p.observeSenders(2, 3) // the positions of the WAL senders prove nothing
 	for _, f := range []cluster.Flushed{{Epoch: 2, Timeline: 1, LSN: 0x9000}, {Epoch: 1, Timeline: 2, LSN: 0x9000}, {Epoch: 2, Timeline: 2, LSN: 0x30ff}} {
 		if p.receive(2, cluster.Envelope{Flushed: &f}); p.latestTask(TaskAdmit) != nil {
@@ -52,7 +52,7 @@ func TestAdmissionTellsItsTimings(t *testing.T) {
 			for _, d := range p.Command.Admitted.Timings {
 				names = append(names, d.Name)
 			}
-			if p.Command.Admitted.From != 1 || !slices.Contains(names, string(TaskPrimary)) || !slices.Contains(names, string(TaskAdmit)) {
+			if p.Command.Admitted.From != 1 || !slices.Contains(names, string(TaskStartPrimary)) || !slices.Contains(names, string(TaskAdmit)) {
 				t.Fatalf("%+v", p.Command.Admitted)
 			}
 			return

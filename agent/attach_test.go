@@ -16,7 +16,7 @@ func TestNameOfTheEpoch(t *testing.T) {
 	l.receive(2, cluster.Envelope{Attach: &cluster.Attach{Epoch: 2, Claim: cluster.Position{Timeline: 2, LSN: 0x3000}}})
 	l.finishTask(TaskCheckAttach, Result{Flush: 0x3100})
 	got := l.sent(2, func(e cluster.Envelope) bool { return e.AttachOK != nil })
-	if start := l.latestTask(TaskPrimary).Settings; len(start.Names) == 0 || start.K != 1 {
+	if start := l.latestTask(TaskStartPrimary).Settings; len(start.Names) == 0 || start.K != 1 {
 		t.Fatalf("started with the list %v", start.Names) // an empty one holds no commit (3.1.e)
 	}
 	if len(got) != 1 || !slices.Contains(l.m.settings().Names, got[0].AttachOK.App) || got[0].AttachOK.App != cluster.SyncName("b", 2, 2) {
@@ -34,14 +34,14 @@ func TestNameOfTheEpoch(t *testing.T) {
 			Inc: i, Boot: bootOf(i), Election: f.st.Election.Index, Promise: 3, Known: true, Position: at, HighestTL: 2, Eligible: true,
 		})
 	}
-	before := f.latestTask(TaskOrder).ID
+	before := f.latestTask(TaskSetUpstream).ID
 	f.apply(cluster.Command{Elect: &cluster.Elect{Epoch: 3, Election: f.st.Election.Index, Candidate: 3, Reports: reports, Wait: cluster.WaitLease, Rule: "F250"}})
 	f.receive(3, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 2, Timeline: 2, Port: 5432, App: "b.e2"}})
-	if o := f.latestTask(TaskOrder); o.ID != before {
+	if o := f.latestTask(TaskSetUpstream); o.ID != before {
 		t.Fatalf("ordered by a word of epoch 2: %+v", o)
 	}
 	f.receive(3, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 3, Timeline: 4, Port: 5432, App: "b.e3"}})
-	if o := f.latestTask(TaskOrder); o.ID == before || o.App != "b.e3" || o.Host != "c" {
+	if o := f.latestTask(TaskSetUpstream); o.ID == before || o.App != "b.e3" || o.Host != "c" {
 		t.Fatalf("rule %s, order %+v", f.m.decision.rule, o)
 	}
 }
@@ -53,9 +53,9 @@ func TestAttachToTheElected(t *testing.T) {
 	st.Phase, st.Epochs[1].Promoted = cluster.PhasePromoting, false
 	elected := st.Epochs[1].Elected
 	l := newHarness(t, 1, st, nil)
-	l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 1, HighestTL: 1, Known: true, Position: elected})
+	l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 1, HighestTL: 1, Known: true, Position: elected})
 	l.grantLeases()
-	l.finishTask(TaskRecovery, Result{})
+	l.finishTask(TaskStartStandby, Result{})
 	l.step(Observed{PG: Facts{Running: true, Position: elected}})
 	l.finishTask(TaskCloseGate, Result{})
 	for beyond, diverged := range []bool{false, true} {
@@ -126,10 +126,10 @@ func TestPlugBeforeAttach(t *testing.T) {
 	st := healthyState()
 	st.Phase, st.Epochs[1].Promoted = cluster.PhasePromoting, false
 	l := newHarness(t, 1, st, nil)
-	l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 1, HighestTL: 1, Known: true, Position: st.Epochs[1].Elected})
+	l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 1, HighestTL: 1, Known: true, Position: st.Epochs[1].Elected})
 	l.grantLeases()
-	l.finishTask(TaskRecovery, Result{})
-	if r := l.latestTask(TaskRecovery); r.Parent != 1 || r.Timeline != 2 {
+	l.finishTask(TaskStartStandby, Result{})
+	if r := l.latestTask(TaskStartStandby); r.Parent != 1 || r.Timeline != 2 {
 		t.Errorf("started without plugging the numbers between its own and the epoch's timeline: %+v", r)
 	}
 	l.step(Observed{PG: Facts{Running: true, Position: st.Epochs[1].Elected}})

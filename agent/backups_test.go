@@ -45,8 +45,8 @@ func TestRestoreIgnored(t *testing.T) {
 	} {
 		l := newHarness(t, c.self, c.first, nil)
 		l.step(BackupSettings{Restore: true})
-		if l.latestTask(TaskLook) != nil {
-			l.finishTask(TaskLook, Result{Disk: c.disk})
+		if l.latestTask(TaskInspect) != nil {
+			l.finishTask(TaskInspect, Result{Disk: c.disk})
 		}
 		l.step(Applied{Index: 200, State: healthyState()})
 		if advice := strings.Join(l.m.Status().Advice, " "); strings.Contains(advice, "PGQUORUM_RESTORE has no effect") != c.want {

@@ -44,7 +44,7 @@ func (m *Machine) startCatchUp() {
 	n.end.invalidate()
 	n.upstream.set(m.epoch(), cluster.Boot{}, m.now)
 	n.catching = true
-	t := Task{Kind: TaskOrder, Limit: 5 * time.Second, Host: n.upstream.host, Port: ok.Port, App: ok.App, Tight: m.space.Tight(), CatchUp: true}
+	t := Task{Kind: TaskSetUpstream, Limit: 5 * time.Second, Host: n.upstream.host, Port: ok.Port, App: ok.App, Tight: m.space.Tight(), CatchUp: true}
 	if own := n.end.pos; n.catchUp.End.Timeline > own.Timeline { // the donor's timeline may begin where this node's WAL ends (5.5.i)
 		t.Timeline, t.Lineage = n.catchUp.End.Timeline, cluster.History{{Timeline: own.Timeline, Switch: own.LSN}}
 	}
@@ -55,7 +55,7 @@ func (m *Machine) startCatchUp() {
 // position.
 func (m *Machine) finishCatchUp() {
 	n := &m.node
-	if n.catchUp == nil || n.upstream.attached() == 0 || !m.electing() || m.tasks.inForeground(TaskOrder) || m.tasks.foreground != nil {
+	if n.catchUp == nil || n.upstream.attached() == 0 || !m.electing() || m.tasks.inForeground(TaskSetUpstream) || m.tasks.foreground != nil {
 		return
 	}
 	if m.pg.Position.LSN >= n.catchUp.End.LSN || m.now > n.upstream.since+catchUpTimeout {

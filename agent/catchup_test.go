@@ -20,7 +20,7 @@ func TestUnopenedDonor(t *testing.T) {
 	data := Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}}
 	ask := cluster.Attach{Epoch: 2, Election: l.st.Election.Index, Claim: cluster.Position{Timeline: 2, LSN: 0x2000}}
 	for range 3 {
-		l.finishTask(TaskLook, data)
+		l.finishTask(TaskInspect, data)
 		l.receive(3, cluster.Envelope{Attach: &ask})
 		if len(l.sent(3, func(e cluster.Envelope) bool { return e.Diverged != nil && e.Diverged.Retry })) != 1 {
 			t.Fatalf("the taker is not put off: %+v", l.out)
@@ -28,7 +28,7 @@ func TestUnopenedDonor(t *testing.T) {
 		// Only a start with an upstream, or for a promotion, gets past such a transaction: see
 		// pgctl.TestContractManySubtransactions.
 		start := l.m.tasks.foreground
-		if !l.m.tasks.inForeground(TaskRecovery) || start.Host != "" || start.Primary {
+		if !l.m.tasks.inForeground(TaskStartStandby) || start.Host != "" || start.Primary {
 			t.Fatalf("the start is %+v; rule %s: %s", start, l.m.decision.rule, l.m.decision.Why)
 		}
 		l.step(Done{ID: start.ID, Err: ErrNeedsWAL})

@@ -130,7 +130,7 @@ func (m *Machine) checkPromotion(r Result) {
 			n.floor = m.raisedFloor(e.Elected)
 		}
 	}
-	if elected, early := m.st.BeganEarly(max(r.DiskTL, r.Position.Timeline), r.History); early {
+	if elected, early := m.st.BranchedEarly(max(r.DiskTL, r.Position.Timeline), r.History); early {
 		n.end.quality, n.floor = endForeign, m.raisedFloor(elected)
 		m.log(true, "wal is missing", "", fmt.Sprintf("a promotion could not read the WAL up to %s: these data do not count any more; check the disk of the node that was promoted", elected))
 	}

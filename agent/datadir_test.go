@@ -16,7 +16,7 @@ func TestForeignTimeline(t *testing.T) {
 		foreign      bool
 	}{{2, 2, false}, {1, 1, false}, {2, 3, true}, {3, 3, true}, {2, 4, false}} {
 		l := newHarness(t, 2, healthyState(), nil)
-		l.finishTask(TaskLook, Result{
+		l.finishTask(TaskInspect, Result{
 			Disk: cluster.DiskPresent, System: 7, DiskTL: c.control, HighestTL: c.end, Known: true, Position: cluster.Position{Timeline: c.end, LSN: 0x3000},
 		})
 		if e := l.m.node.end; (e.quality == endForeign) != c.foreign || e.known() == c.foreign {
@@ -42,7 +42,7 @@ func TestForeignFloor(t *testing.T) {
 		{nil, at(2, 0x3000)},
 	} {
 		l := newHarness(t, 2, healthyState(), nil)
-		l.finishTask(TaskLook, Result{
+		l.finishTask(TaskInspect, Result{
 			Disk: cluster.DiskPresent, System: 7, DiskTL: 3, HighestTL: 3, Known: true, Position: at(3, 0x3000), History: c.history,
 		})
 		if got := l.m.newFloor(); got != c.floor {

@@ -27,7 +27,7 @@
 //	leader.go              runs the raft leader's tables                leaderState
 //	peers.go               links, messages, evidence of death           peerSet
 //	status.go              what the node publishes                      statusState, problems
-//	log.go                 log lines                                    statuslog.Story
+//	log.go                 log lines                                    statuslog.Tracker
 //
 //	lease.go               renews and grants leases, arms the watchdog  primaryLease, voterState, watchdogState
 //	fence.go               promises, fencing, killing Postgres          promiseState

@@ -46,7 +46,7 @@ func TestNothingMovesAfterTheReport(t *testing.T) {
 	quiet("an upstream that nobody ordered")
 	l.receive(1, cluster.Envelope{CatchUp: &cluster.CatchUp{Election: l.st.Election.Index, Donor: 3, End: end}})
 	l.receive(3, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 2, Timeline: 2, Port: 5432, App: "x", Election: l.st.Election.Index}})
-	if o := l.latestTask(TaskOrder); o.ID <= last || o.App != "x" {
+	if o := l.latestTask(TaskSetUpstream); o.ID <= last || o.App != "x" {
 		t.Fatalf("the ordered catch-up: %+v", o)
 	}
 }
@@ -91,7 +91,7 @@ func TestKilledPromotionHasNoPosition(t *testing.T) {
 // majority. Its position is unknown, and it cannot win (PROTOCOL 5.2, 5.2.f, 9.11).
 func TestForeignDataStillVotes(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), func(o *Options) { o.Promise = 3 })
-	l.finishTask(TaskLook, Result{
+	l.finishTask(TaskInspect, Result{
 		Disk: cluster.DiskPresent, System: 8, DiskTL: 9, HighestTL: 9, Known: true, Position: cluster.Position{Timeline: 9, LSN: 0x9000},
 	})
 	if l.m.decision.rule != "R150" || l.m.Status().Known || l.m.Status().Eligible {
@@ -111,7 +111,7 @@ func TestForeignDataStillVotes(t *testing.T) {
 // (PROTOCOL 9.11).
 func TestWrittenOutside(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), func(o *Options) { o.Promise = 3 })
-	l.finishTask(TaskLook, Result{Disk: cluster.DiskOutside})
+	l.finishTask(TaskInspect, Result{Disk: cluster.DiskOutside})
 	if l.m.decision.rule != "R155" || l.m.Status().Eligible || l.latestTask(TaskClone) != nil {
 		t.Fatalf("rule %s, status %+v", l.m.decision.rule, l.m.Status())
 	}

@@ -60,8 +60,8 @@ type (
 	Observed struct{ PG Facts }
 	// Unanswered: Postgres accepts connections, and has not answered a poll for this long.
 	Unanswered struct{ For time.Duration }
-	// Absent: no Postgres process has existed for a while.
-	Absent struct{}
+	// PostgresAbsent: no Postgres process has existed for a while.
+	PostgresAbsent struct{}
 	// FlushSeen is how far this standby has flushed its WAL. It comes from a TaskWatchFlush.
 	FlushSeen struct{ Position cluster.Position }
 	// Exited: Postgres has exited unexpectedly.
@@ -84,7 +84,7 @@ type (
 	Killed struct{ ID uint64 }
 	// PromiseSaved: a promise is durable.
 	PromiseSaved struct{ Epoch cluster.Epoch }
-	// Done ends a task. See ErrHalfStarted and ErrSourceAway.
+	// Done ends a task. See ErrHalfStarted and ErrSourceUnreachable.
 	Done struct {
 		ID     uint64
 		Err    error
@@ -95,42 +95,42 @@ type (
 		ID   uint64
 		Note string
 	}
-	// Open is how many sessions that gateways keep are in a transaction. A switchover waits briefly for them.
-	Open struct{ Transactions int }
+	// OpenTransactions is how many sessions that gateways keep are in a transaction. A switchover waits briefly for them.
+	OpenTransactions struct{ Transactions int }
 	// ArchiveSeen reports the progress of WAL archiving and base backups on this node.
 	ArchiveSeen struct{ Archive cluster.Archive }
 	// WatchdogChanged: the watchdog has died, or a new one has started.
 	WatchdogChanged struct{ Alive bool }
 	// Requested is an operator's request that was made on this node.
 	Requested struct{ Request cluster.Request }
-	// StopAsked: SIGTERM or SIGINT. A second one skips the switchover.
-	StopAsked struct{}
+	// StopRequested: SIGTERM or SIGINT. A second one skips the switchover.
+	StopRequested struct{}
 )
 
-func (Tick) event()            {}
-func (Applied) event()         {}
-func (Killed) event()          {}
-func (Unanswered) event()      {}
-func (Absent) event()          {}
-func (RaftChanged) event()     {}
-func (LinkUp) event()          {}
-func (LinkDown) event()        {}
-func (Removed) event()         {}
-func (Mismatched) event()      {}
-func (Received) event()        {}
-func (Observed) event()        {}
-func (FlushSeen) event()       {}
-func (Exited) event()          {}
-func (SpaceSeen) event()       {}
-func (TablespacesSeen) event() {}
-func (PromiseSaved) event()    {}
-func (Done) event()            {}
-func (Progress) event()        {}
-func (Open) event()            {}
-func (ArchiveSeen) event()     {}
-func (WatchdogChanged) event() {}
-func (Requested) event()       {}
-func (StopAsked) event()       {}
+func (Tick) event()             {}
+func (Applied) event()          {}
+func (Killed) event()           {}
+func (Unanswered) event()       {}
+func (PostgresAbsent) event()   {}
+func (RaftChanged) event()      {}
+func (LinkUp) event()           {}
+func (LinkDown) event()         {}
+func (Removed) event()          {}
+func (Mismatched) event()       {}
+func (Received) event()         {}
+func (Observed) event()         {}
+func (FlushSeen) event()        {}
+func (Exited) event()           {}
+func (SpaceSeen) event()        {}
+func (TablespacesSeen) event()  {}
+func (PromiseSaved) event()     {}
+func (Done) event()             {}
+func (Progress) event()         {}
+func (OpenTransactions) event() {}
+func (ArchiveSeen) event()      {}
+func (WatchdogChanged) event()  {}
+func (Requested) event()        {}
+func (StopRequested) event()    {}
 
 // Facts are the result of polling the running Postgres.
 type Facts struct {

@@ -18,10 +18,10 @@ func (m *Machine) handleFailover(from cluster.Incarnation, r cluster.Request) {
 	case !m.isRaftLeader() && from == m.opt.Self && m.raftLeader != 0:
 		m.forward(m.raftLeader, r)
 	case !m.isRaftLeader():
-		refuse(cmp.Or(m.View().Lacking(), "no majority of the nodes is in reach of "+string(m.opt.Name)))
+		refuse(cmp.Or(m.View().QuorumAdvice(), "no majority of the nodes is in reach of "+string(m.opt.Name)))
 	case m.switchover.request != nil:
 		refuse("a change of the primary is under way")
-	case serves && !m.leaderView().OthersCould():
+	case serves && !m.leaderView().OthersCouldServe():
 		refuse("no other node can take over from " + string(m.st.NameOf(m.st.Primary())) + " now, which serves")
 	case m.electing():
 		m.switchover = switchoverState{phase: switchoverElection, began: m.now, epoch: m.epoch(), request: &r, from: from}
@@ -48,7 +48,7 @@ func (m *Machine) requestElection(from cluster.Incarnation, r cluster.Request) {
 			target = mb.Inc
 		}
 		if why != "" {
-			m.answer(from, cluster.Response{ID: r.ID, Msg: string(r.Target) + " cannot take over: " + why + cluster.Undone})
+			m.answer(from, cluster.Response{ID: r.ID, Msg: string(r.Target) + " cannot take over: " + why + cluster.NothingDoneSuffix})
 			return
 		}
 	}

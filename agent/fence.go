@@ -29,12 +29,12 @@ func (m *Machine) fencedEpoch() cluster.Epoch {
 func (m *Machine) fence() {
 	target := m.epoch()
 	if m.electing() {
-		m.cancelBackground(TaskCompare) // it would slow the failover down
+		m.cancelBackground(TaskCheckImage) // it would slow the failover down
 		target = m.st.Election.Epoch
 		m.promiseTo(target)
 	}
 	switch {
-	case m.tasks.inForeground(TaskRecovery) && m.node.upstream.attached() != 0: // it was started with the upstream of the old epoch
+	case m.tasks.inForeground(TaskStartStandby) && m.node.upstream.attached() != 0: // it was started with the upstream of the old epoch
 		m.killPostgres()
 	case m.mayWrite():
 		if m.promise.durable >= target || !m.electing() { // the old primary promises first, and kills then (5.2.a)
@@ -60,7 +60,7 @@ func (m *Machine) killPostgres() {
 	if m.tasks.inForeground(TaskKill) {
 		return
 	}
-	if m.tasks.inForeground(TaskHandover) {
+	if m.tasks.inForeground(TaskSwitchover) {
 		m.failoverFromSwitchover("postgres was killed during the hand-over")
 	}
 	if m.tasks.foreground != nil {

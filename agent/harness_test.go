@@ -129,10 +129,10 @@ func (l *harness) beginElection(c cluster.Cause) {
 func newStandby(t *testing.T) *harness {
 	t.Helper()
 	l := newHarness(t, 2, healthyState(), nil)
-	l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
-	l.finishTask(TaskRecovery, Result{})
+	l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
+	l.finishTask(TaskStartStandby, Result{})
 	l.receive(1, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 2, Timeline: 2, Port: 5432, App: "b.e2"}})
-	l.finishTask(TaskOrder, Result{})
+	l.finishTask(TaskSetUpstream, Result{})
 	l.step(Observed{PG: Facts{Running: true, Streaming: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}}})
 	return l
 }
@@ -209,11 +209,11 @@ func (l *harness) proposed(fits func(cluster.Command) bool) *cluster.Command {
 func newPrimary(t *testing.T) *harness {
 	t.Helper()
 	l := newHarness(t, 1, healthyState(), func(o *Options) { o.LastServed = true })
-	l.finishTask(TaskLook, Result{
+	l.finishTask(TaskInspect, Result{
 		Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000},
 	})
 	l.grantLeases()
-	l.finishTask(TaskPrimary, Result{Flush: 0x3100})
+	l.finishTask(TaskStartPrimary, Result{Flush: 0x3100})
 	for _, i := range []cluster.Incarnation{2, 3} {
 		l.receive(i, cluster.Envelope{Flushed: &cluster.Flushed{Epoch: 2, Timeline: 2, LSN: 0x3100}})
 		l.receive(i, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Streaming: true, Known: true}})

@@ -16,7 +16,7 @@ import (
 type imageState struct {
 	found              []string
 	lacks              bool // the image lacks something that clients use
-	indexCheck         cluster.Texts
+	indexCheck         cluster.IndexCheck
 	rebuild            string        // which indexes pgquorum reindex would rebuild; empty: none
 	reindexRequested   bool          // an operator has requested that
 	updates            []string      // advice for updating the data
@@ -44,7 +44,7 @@ const (
 // differences lists the differences for the status.
 func (d *imageState) differences() []string {
 	told := slices.Clone(d.found[:min(maxStatusItems, len(d.found))])
-	if d.indexCheck == cluster.TextsUnchecked {
+	if d.indexCheck == cluster.IndexCheckPending {
 		told = append(told, "the collation versions of this image differ from those recorded in the data: its indexes on collatable columns are being checked")
 	}
 	return told
@@ -69,8 +69,8 @@ func (m *Machine) startImageCheck() {
 	d, up := &m.image, m.node.serving || m.following() && m.pg.Streaming
 	checks := m.indexCheckPending()
 	due := m.now >= d.next || d.reindexRequested || checks != d.checks
-	if up && due && m.tasks.foreground == nil && !m.switchover.active() && !m.tasks.inBackground(TaskCompare) && m.now >= m.epochAt+imageCheckDelay {
-		m.runTask(Task{Kind: TaskCompare, Limit: imageCheckTimeout, Primary: m.node.serving, Checks: checks, Rebuild: d.reindexRequested && m.node.serving})
+	if up && due && m.tasks.foreground == nil && !m.switchover.active() && !m.tasks.inBackground(TaskCheckImage) && m.now >= m.epochAt+imageCheckDelay {
+		m.runTask(Task{Kind: TaskCheckImage, Limit: imageCheckTimeout, Primary: m.node.serving, Checks: checks, Rebuild: d.reindexRequested && m.node.serving})
 		d.checks, d.reindexRequested = checks, false
 	}
 }
@@ -79,7 +79,7 @@ func (m *Machine) startImageCheck() {
 // primary has created amcheck for that. A change makes an image check due.
 func (m *Machine) indexCheckPending() bool {
 	if m.node.serving {
-		return slices.ContainsFunc(m.peers, func(p *peer) bool { return p.status != nil && p.status.Texts != cluster.TextsAlike })
+		return slices.ContainsFunc(m.peers, func(p *peer) bool { return p.status != nil && p.status.Texts != cluster.IndexCheckNotNeeded })
 	}
 	p := m.peers.get(m.st.Primary())
 	return p != nil && p.status != nil && p.status.Checks
@@ -106,7 +106,7 @@ func (m *Machine) recordImageCheckError(t *runningTask, err error) {
 // onImageChecked records the differences, and schedules the next check.
 func (m *Machine) onImageChecked(t *runningTask, e Done) {
 	d, took := &m.image, m.now-t.began
-	if d.progress != "" && e.Result.Texts != cluster.TextsUnchecked { // else a check has failed: mostly replay ended it, after it had waited
+	if d.progress != "" && e.Result.Texts != cluster.IndexCheckPending { // else a check has failed: mostly replay ended it, after it had waited
 		took = d.took
 	}
 	d.progress = ""
@@ -129,7 +129,7 @@ func (m *Machine) onImageChecked(t *runningTask, e Done) {
 		}
 	}
 	every := imageCheckInterval
-	if e.Err != nil || len(d.found)+len(d.notReplicated) > 0 || d.indexCheck != cluster.TextsAlike {
+	if e.Err != nil || len(d.found)+len(d.notReplicated) > 0 || d.indexCheck != cluster.IndexCheckNotNeeded {
 		every = imageRecheckInterval
 	}
 	pause := imageCheckPauseFactor * took
@@ -142,19 +142,19 @@ func (m *Machine) onImageChecked(t *runningTask, e Done) {
 }
 
 // logIndexCheck logs that a change of collation version has left the indexes in order.
-func (m *Machine) logIndexCheck(now cluster.Texts) {
+func (m *Machine) logIndexCheck(now cluster.IndexCheck) {
 	switch before := m.image.indexCheck; {
 	case now == before:
-	case now == cluster.TextsInOrder:
+	case now == cluster.IndexCheckPassed:
 		m.log(false, "indexes checked", "", "the collations have another version in this image, and all indexes on collatable columns are in order")
-	case now == cluster.TextsAlike && before != cluster.TextsUnknown:
+	case now == cluster.IndexCheckNotNeeded && before != cluster.IndexCheckUnavailable:
 		m.log(false, "indexes checked", "", "all indexes on collatable columns are in order, and the data record the collations of this image")
 	}
 }
 
 // handleReindex has the primary rebuild the indexes that are misordered under its collations (PROTOCOL 5.4.j).
 func (m *Machine) handleReindex(from cluster.Incarnation, r cluster.Request) {
-	other := slices.IndexFunc(m.peers, func(p *peer) bool { return m.present(p) && p.status.Texts == cluster.TextsOutOfOrder })
+	other := slices.IndexFunc(m.peers, func(p *peer) bool { return m.present(p) && p.status.Texts == cluster.IndexCheckFailed })
 	switch d := &m.image; {
 	case !m.serves() && m.forwardToPrimary(from, r):
 	case !m.serves():
@@ -163,7 +163,7 @@ func (m *Machine) handleReindex(from cluster.Incarnation, r cluster.Request) {
 		d.reindexRequested = true
 		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: "the primary rebuilds " + d.rebuild + ". Clients go on. Unique indexes come first: if meanwhile " +
 			"duplicates came in, pgquorum status names them. It also says how far this is"})
-	case d.indexCheck != cluster.TextsAlike:
+	case d.indexCheck != cluster.IndexCheckNotNeeded:
 		m.refuse(from, r, "it is not known yet which indexes are in order: see pgquorum status")
 	case other >= 0:
 		name := string(m.st.NameOf(m.peers[other].inc))

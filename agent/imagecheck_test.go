@@ -21,7 +21,7 @@ func TestCompare(t *testing.T) {
 	look := func(after time.Duration) bool {
 		l.now += after
 		l.step(Tick{})
-		return l.m.tasks.inBackground(TaskCompare)
+		return l.m.tasks.inBackground(TaskCheckImage)
 	}
 	if look(0) {
 		t.Fatal("it looks while the epoch begins")
@@ -29,21 +29,21 @@ func TestCompare(t *testing.T) {
 	if !look(imageCheckDelay) {
 		t.Fatal("it does not look")
 	}
-	l.finishTask(TaskCompare, Result{Differs: []string{"1", "2", "3", "4", "5", "6"}})
+	l.finishTask(TaskCheckImage, Result{Differs: []string{"1", "2", "3", "4", "5", "6"}})
 	if s := l.m.Status(); len(s.Differs) != maxStatusItems {
 		t.Errorf("the status tells %v", s.Differs)
 	}
 	if look(imageRecheckInterval/2) || !look(imageRecheckInterval/2) {
 		t.Error("with a difference it looks again after another time")
 	}
-	l.step(Done{ID: l.latestTask(TaskCompare).ID, Err: errors.New("no answer")})
+	l.step(Done{ID: l.latestTask(TaskCheckImage).ID, Err: errors.New("no answer")})
 	if len(l.m.image.found) != 6 {
 		t.Error("a look that failed took away what was known")
 	}
 	if !look(imageRecheckInterval) {
 		t.Error("it does not try again")
 	}
-	id := l.latestTask(TaskCompare).ID
+	id := l.latestTask(TaskCheckImage).ID
 	ended := func() bool { return slices.Contains(l.all, Action(Cancel{ID: id})) }
 	l.step(Observed{PG: Facts{Running: true, WantsWAL: true}})
 	l.now += minSilenceTimeout
@@ -72,7 +72,7 @@ func TestNotCopied(t *testing.T) {
 	l := newStandby(t)
 	l.now += imageCheckDelay
 	l.step(Tick{})
-	l.finishTask(TaskCompare, found)
+	l.finishTask(TaskCheckImage, found)
 	if s := l.m.Status(); s.NotCopied != nil {
 		t.Errorf("a standby tells %v", s.NotCopied)
 	}
@@ -84,7 +84,7 @@ func TestNotCopied(t *testing.T) {
 			l.observeSenders(2, 3)
 			l.grantLeases()
 		}
-		l.finishTask(TaskCompare, found)
+		l.finishTask(TaskCheckImage, found)
 	}
 	logged := 0
 	for _, a := range l.all {
@@ -103,7 +103,7 @@ func TestCompareFailedSlowly(t *testing.T) {
 	l.now += imageCheckDelay
 	l.step(Tick{})
 	l.now += 5 * time.Second
-	l.step(Done{ID: l.latestTask(TaskCompare).ID, Err: errors.New("connection reset")})
+	l.step(Done{ID: l.latestTask(TaskCheckImage).ID, Err: errors.New("connection reset")})
 	if next := l.m.image.next - l.now; next > imageRecheckInterval {
 		t.Errorf("again after %s", next)
 	}
@@ -115,7 +115,7 @@ func TestCompareManyDatabases(t *testing.T) {
 	l.now += imageCheckDelay
 	l.step(Tick{})
 	l.now += 10 * time.Second
-	l.finishTask(TaskCompare, Result{Differs: []string{"x"}})
+	l.finishTask(TaskCheckImage, Result{Differs: []string{"x"}})
 	if next := l.m.image.next - l.now; next < imageCheckPauseFactor*10*time.Second {
 		t.Errorf("again after %s", next)
 	}
@@ -129,14 +129,14 @@ func TestCompareFails(t *testing.T) {
 		l.now = max(l.now+imageCheckDelay, l.m.image.next)
 		l.step(Tick{})
 		l.now += takes
-		l.step(Done{ID: l.latestTask(TaskCompare).ID, Err: err})
+		l.step(Done{ID: l.latestTask(TaskCheckImage).ID, Err: err})
 		return slices.ContainsFunc(l.m.Status().Advice, func(s string) bool { return strings.HasPrefix(s, "could not compare") && strings.Contains(s, "shop") })
 	}
 	err := errors.New("look into database shop: no answer")
 	if got := []bool{says(5*time.Second, err), says(0, err), says(0, nil), says(time.Minute, err)}; !slices.Equal(got, []bool{false, true, false, true}) {
 		t.Errorf("after a failure, another one, a success and a slow failure it says that it could not look: %v", got)
 	}
-	if s := l.m.Status(); s.Drawbacks() != 0 {
+	if s := l.m.Status(); s.CandidatePenalty() != 0 {
 		t.Errorf("what is not known counts in an election: %v", s.Differs)
 	}
 }
@@ -147,36 +147,36 @@ func TestTexts(t *testing.T) {
 	l := newStandby(t)
 	l.now += imageCheckDelay
 	l.step(Tick{})
-	want := func(texts cluster.Texts, reads bool, differs int) {
+	want := func(texts cluster.IndexCheck, reads bool, differs int) {
 		t.Helper()
 		if s := l.m.Status(); s.Texts != texts || l.m.Service().Reads != reads || len(s.Differs) != differs {
 			t.Errorf("texts %q, differs %q, reads %t", s.Texts, s.Differs, l.m.Service().Reads)
 		}
 	}
-	want(cluster.TextsAlike, true, 0)
-	l.step(Progress{ID: l.latestTask(TaskCompare).ID, Note: "checks a"})
-	want(cluster.TextsUnchecked, false, 1)
+	want(cluster.IndexCheckNotNeeded, true, 0)
+	l.step(Progress{ID: l.latestTask(TaskCheckImage).ID, Note: "checks a"})
+	want(cluster.IndexCheckPending, false, 1)
 	if s := l.m.Status(); len(s.Advice) != 1 || s.TaskNote != "" {
 		t.Errorf("it tells %q, and of its task %q", s.Advice, s.TaskNote)
 	}
 	l.now += imageRecheckInterval / 2 // the index check takes long, but the comparison did not: it may soon be repeated
-	l.finishTask(TaskCompare, Result{Texts: cluster.TextsInOrder})
-	want(cluster.TextsInOrder, true, 0)
+	l.finishTask(TaskCheckImage, Result{Texts: cluster.IndexCheckPassed})
+	want(cluster.IndexCheckPassed, true, 0)
 	l.m.image.reindexRequested = true                                                                                         // when it was the primary
 	l.receive(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Epoch: 2, Serving: true, Checks: true}}) // it does not wait for its turn
 	l.step(Tick{})
-	if l.latestTask(TaskCompare).Rebuild {
+	if l.latestTask(TaskCheckImage).Rebuild {
 		t.Error("a standby is to rebuild indexes")
 	}
-	l.step(Progress{ID: l.latestTask(TaskCompare).ID, Note: "checks a again"})
-	want(cluster.TextsInOrder, true, 0)
-	l.finishTask(TaskCompare, Result{Texts: cluster.TextsOutOfOrder, Differs: []string{"a is not in order"}})
-	want(cluster.TextsOutOfOrder, false, 1)
+	l.step(Progress{ID: l.latestTask(TaskCheckImage).ID, Note: "checks a again"})
+	want(cluster.IndexCheckPassed, true, 0)
+	l.finishTask(TaskCheckImage, Result{Texts: cluster.IndexCheckFailed, Differs: []string{"a is not in order"}})
+	want(cluster.IndexCheckFailed, false, 1)
 	l.now += imageRecheckInterval
 	l.step(Tick{})
-	l.step(Progress{ID: l.latestTask(TaskCompare).ID, Note: "checks a"})
+	l.step(Progress{ID: l.latestTask(TaskCheckImage).ID, Note: "checks a"})
 	l.now += imageRecheckInterval
-	l.finishTask(TaskCompare, Result{Texts: cluster.TextsUnchecked})
+	l.finishTask(TaskCheckImage, Result{Texts: cluster.IndexCheckPending})
 	if next := l.m.image.next - l.now; next < imageCheckPauseFactor*imageRecheckInterval {
 		t.Errorf("a check that held replay up is repeated after %s", next)
 	}
@@ -191,7 +191,7 @@ func TestReindex(t *testing.T) {
 			l.observeSenders(2, 3)
 			l.grantLeases()
 		}
-		return l.latestTask(TaskCompare)
+		return l.latestTask(TaskCheckImage)
 	}
 	order := func(ok bool, part string) {
 		t.Helper()
@@ -202,36 +202,36 @@ func TestReindex(t *testing.T) {
 		}
 		t.Errorf("no answer with %q", part)
 	}
-	tell := func(texts cluster.Texts) {
+	tell := func(texts cluster.IndexCheck) {
 		l.receive(2, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Streaming: true, Known: true, Texts: texts}})
 	}
 	if k := tick(); k.Checks || !k.Primary || k.Rebuild {
 		t.Errorf("%+v", k)
 	}
-	l.finishTask(TaskCompare, Result{})
+	l.finishTask(TaskCheckImage, Result{})
 	order(true, "all indexes are in order")
-	tell(cluster.TextsOutOfOrder)
+	tell(cluster.IndexCheckFailed)
 	if !tick().Checks || l.m.Status().Checks {
 		t.Error("the primary does not make the extension that a standby needs, or tells of it before")
 	}
-	l.finishTask(TaskCompare, Result{})
+	l.finishTask(TaskCheckImage, Result{})
 	if !l.m.Status().Checks {
 		t.Error("the primary does not tell that standbys can check their indexes")
 	}
-	tell(cluster.TextsOutOfOrder)
+	tell(cluster.IndexCheckFailed)
 	order(false, "run pgquorum switchover b first")
-	tell(cluster.TextsAlike)
+	tell(cluster.IndexCheckNotNeeded)
 	tick()
-	l.finishTask(TaskCompare, Result{Texts: cluster.TextsUnchecked})
+	l.finishTask(TaskCheckImage, Result{Texts: cluster.IndexCheckPending})
 	order(false, "not known yet")
 	l.m.image.next = 0
 	tick()
-	l.finishTask(TaskCompare, Result{Texts: cluster.TextsOutOfOrder, Rebuild: "the index a"})
+	l.finishTask(TaskCheckImage, Result{Texts: cluster.IndexCheckFailed, Rebuild: "the index a"})
 	order(true, "rebuilds the index a")
 	if !tick().Rebuild {
 		t.Error("it does not rebuild")
 	}
-	l.finishTask(TaskCompare, Result{})
+	l.finishTask(TaskCheckImage, Result{})
 	l.m.image.next = 0
 	if tick().Rebuild {
 		t.Error("it rebuilds again")

@@ -17,7 +17,7 @@ func TestFailedInitIsNotRepeated(t *testing.T) {
 	st := healthyState()
 	st.Phase, st.Epochs, st.System = cluster.PhaseBlank, nil, 0
 	l := newHarness(t, 1, st, nil)
-	l.finishTask(TaskLook, Result{Disk: cluster.DiskEmpty})
+	l.finishTask(TaskInspect, Result{Disk: cluster.DiskEmpty})
 	first := l.latestTask(TaskInit)
 	if first == nil {
 		t.Fatalf("nothing is initialised: rule %s", l.m.decision.rule)
@@ -26,7 +26,7 @@ func TestFailedInitIsNotRepeated(t *testing.T) {
 	for range 20 {
 		l.now += maxRetryDelay
 		l.step(Tick{})
-		if look := l.latestTask(TaskLook); l.m.tasks.inForeground(TaskLook) {
+		if look := l.latestTask(TaskInspect); l.m.tasks.inForeground(TaskInspect) {
 			l.step(Done{ID: look.ID, Result: Result{Disk: cluster.DiskInterrupted}})
 		}
 	}
@@ -46,7 +46,7 @@ func TestLongInit(t *testing.T) {
 	st := healthyState()
 	st.Phase, st.Epochs, st.System = cluster.PhaseBlank, nil, 0
 	l := newHarness(t, 1, st, nil)
-	l.finishTask(TaskLook, Result{Disk: cluster.DiskEmpty})
+	l.finishTask(TaskInspect, Result{Disk: cluster.DiskEmpty})
 	if task := l.latestTask(TaskInit); task == nil || task.Limit <= takes {
 		t.Fatalf("the first data may not take %s: %+v", takes, task)
 	}

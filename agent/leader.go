@@ -190,10 +190,10 @@ func (m *Machine) leaderView() *cluster.LeaderView {
 	m.trackReplayProgress(v.Peers)
 	v.Replayed = max(0, v.EpochAge-since(m.leader.replayAt))
 	v.EnoughFor = m.heldFor(&m.leader.enoughAt, v.Enough())
-	v.CutFor = m.heldFor(&m.leader.cutAt, v.CutOff())
+	v.CutFor = m.heldFor(&m.leader.cutAt, v.PrimaryPartitioned())
 	v.StuckFor = m.heldFor(&m.leader.stuckAt, v.Stuck())
 	v.BlockedFor = m.heldFor(&m.leader.blockAt, v.Blocked())
-	v.Degrade, v.ShortFor = m.opt.Degrade, m.heldFor(&m.leader.shortAt, m.opt.Degrade != 0 && v.Short())
+	v.Degrade, v.ShortFor = m.opt.Degrade, m.heldFor(&m.leader.shortAt, m.opt.Degrade != 0 && v.LacksSyncStandbys())
 	return v
 }
 
@@ -238,7 +238,7 @@ func (m *Machine) trackReplayProgress(peers []cluster.PeerView) {
 		if q.Inc == m.st.Primary() {
 			further = further && m.st.Phase == cluster.PhasePromoting
 		} else {
-			further = (further || s.Task == string(TaskRecovery) && !s.Copying) && m.st.Phase == cluster.PhasePromoted && s.Eligible && !s.Streaming && m.st.InSets(q.Inc)
+			further = (further || s.Task == string(TaskStartStandby) && !s.Copying) && m.st.Phase == cluster.PhasePromoted && s.Eligible && !s.Streaming && m.st.InSets(q.Inc)
 		}
 		if further {
 			l.replayAt = m.now

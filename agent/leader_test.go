@@ -67,10 +67,10 @@ func TestLongReplay(t *testing.T) {
 		"its own stands still":   {cluster.PhasePromoting, 1, cluster.Status{}, 0, false},
 		"another one, too early": {cluster.PhasePromoting, 3, cluster.Status{Eligible: true}, 1, false},
 		"a standby":              {cluster.PhasePromoted, 3, cluster.Status{Eligible: true}, 1, true},
-		"a standby starts":       {cluster.PhasePromoted, 3, cluster.Status{Eligible: true, Task: string(TaskRecovery)}, 0, true},
-		"a new copy starts":      {cluster.PhasePromoted, 3, cluster.Status{Eligible: true, Copying: true, Task: string(TaskRecovery)}, 0, false},
+		"a standby starts":       {cluster.PhasePromoted, 3, cluster.Status{Eligible: true, Task: string(TaskStartStandby)}, 0, true},
+		"a new copy starts":      {cluster.PhasePromoted, 3, cluster.Status{Eligible: true, Copying: true, Task: string(TaskStartStandby)}, 0, false},
 		"a standby streams":      {cluster.PhasePromoted, 3, cluster.Status{Eligible: true, Streaming: true}, 1, false},
-		"a standby crashes":      {cluster.PhasePromoted, 3, cluster.Status{Task: string(TaskRecovery)}, 1, false},
+		"a standby crashes":      {cluster.PhasePromoted, 3, cluster.Status{Task: string(TaskStartStandby)}, 1, false},
 	} {
 		l := newStandby(t)
 		l.m.st.Phase = c.phase

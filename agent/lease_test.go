@@ -59,7 +59,7 @@ func TestWatchdogIsArmedFirst(t *testing.T) {
 		if d, ok := a.(Deadline); ok && d.At != 0 && at < 0 {
 			at = i
 		}
-		if r, ok := a.(Run); ok && r.Task.Kind == TaskPrimary {
+		if r, ok := a.(Run); ok && r.Task.Kind == TaskStartPrimary {
 			task = i
 		}
 	}
@@ -145,12 +145,12 @@ func TestPauseSuspendsNothing(t *testing.T) {
 	st := healthyState()
 	st.Paused = true
 	p := newHarness(t, 1, st, func(o *Options) { o.LastServed = true })
-	p.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
-	if p.latestTask(TaskPrimary) != nil {
+	p.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
+	if p.latestTask(TaskStartPrimary) != nil {
 		t.Error("a paused primary starts without a lease")
 	}
 	p.grantLeases()
-	p.finishTask(TaskPrimary, Result{Flush: 0x3100})
+	p.finishTask(TaskStartPrimary, Result{Flush: 0x3100})
 	if p.latestTask(TaskAdmit) != nil {
 		t.Error("a paused primary admits before the flush of others")
 	}
@@ -173,9 +173,9 @@ func TestNoWatchdogNoLease(t *testing.T) {
 		return l.sent(2, func(e cluster.Envelope) bool { return e.Renew != nil }) != nil
 	}
 	l := newHarness(t, 1, healthyState(), func(o *Options) { o.LastServed, o.Watchdog = true, false })
-	l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
+	l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
 	l.now += time.Second
-	if l.step(Tick{}); asks(l) || l.latestTask(TaskPrimary) != nil {
+	if l.step(Tick{}); asks(l) || l.latestTask(TaskStartPrimary) != nil {
 		t.Fatal("a lease without a watchdog")
 	}
 	if l.step(WatchdogChanged{Alive: true}); !asks(l) {

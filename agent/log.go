@@ -43,9 +43,9 @@ func (m *Machine) logStatusChanges() {
 		waits = "" // the node is at work, or has only just started
 	}
 	if m.raftLeader == 0 || m.isPrimary() && !m.node.serving {
-		waits = cmp.Or(m.View().Lacking(), waits)
+		waits = cmp.Or(m.View().QuorumAdvice(), waits)
 	}
-	m.logInfo(m.statusLog.Tell(statuslog.Scene{
+	m.logInfo(m.statusLog.Update(statuslog.Snapshot{
 		Now: m.now, Self: m.opt.Self, State: m.st, Current: m.registered(),
 		Serves: m.isPrimary() && m.node.serving, Follows: m.following() && m.pg.Streaming && !m.electing(), Waits: waits,
 	})...)

@@ -79,9 +79,9 @@ func (l *Loop) Post(e Event) {
 	}
 }
 
-// Ask runs f on the loop's goroutine, between two steps. f must only read. What it reads is as of now, even if this
+// Query runs f on the loop's goroutine, between two steps. f must only read. What it reads is as of now, even if this
 // process was frozen until now.
-func (l *Loop) Ask(ctx context.Context, f func(*Machine)) error {
+func (l *Loop) Query(ctx context.Context, f func(*Machine)) error {
 	ran := make(chan struct{})
 	select {
 	case l.queries <- func(m *Machine) { f(m); close(ran) }:
@@ -139,7 +139,7 @@ func (l *Loop) Run(ctx context.Context) int {
 		if asked != nil {
 			asked(l.m)
 		}
-		if was := calm; was != l.m.Calm() {
+		if was := calm; was != l.m.Idle() {
 			calm = !was
 			l.opt.Shell.Calm(calm)
 		}

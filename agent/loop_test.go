@@ -63,7 +63,7 @@ func TestAskedOfNow(t *testing.T) {
 	}})
 	thawed = true
 	go l.Run(t.Context())
-	if err := l.Ask(t.Context(), func(m *Machine) {
+	if err := l.Query(t.Context(), func(m *Machine) {
 		if got := m.View().Now; got != time.Minute {
 			t.Errorf("asked at 1m0s, it answers as of %s", got)
 		}
@@ -87,7 +87,7 @@ func TestEndedTasksAreForgotten(t *testing.T) {
 	go l.Run(t.Context())
 	deadline := time.Now().Add(10 * time.Second)
 	for kept := 20; kept > 0; {
-		if err := l.Ask(t.Context(), func(*Machine) { kept = len(l.cancel) }); err != nil {
+		if err := l.Query(t.Context(), func(*Machine) { kept = len(l.cancel) }); err != nil {
 			t.Fatal(err)
 		}
 		if time.Now().After(deadline) {

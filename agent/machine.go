@@ -74,7 +74,7 @@ type Machine struct {
 	watchdog    watchdogState
 	leader      leaderState
 	status      statusState
-	statusLog   statuslog.Story
+	statusLog   statuslog.Tracker
 	maintenance maintenanceState
 	image       imageState
 	space       spaceState
@@ -144,7 +144,7 @@ func (m *Machine) handle(e Event) {
 			m.pg.Mute = e.For
 			m.logUnresponsive()
 		}
-	case Absent:
+	case PostgresAbsent:
 		if m.pg.Running && m.tasks.foreground == nil { // its end came before the end of the task that had started it
 			m.onExited(Exited{Why: "there is no postgres any more"})
 		}
@@ -164,7 +164,7 @@ func (m *Machine) handle(e Event) {
 		m.onTaskDone(e)
 	case Progress:
 		m.onProgress(e)
-	case Open:
+	case OpenTransactions:
 		m.openTransactions = e.Transactions
 	case ArchiveSeen:
 		m.backups.archive = e.Archive
@@ -179,7 +179,7 @@ func (m *Machine) handle(e Event) {
 		}
 	case Requested:
 		m.handleRequest(m.opt.Self, e.Request)
-	case StopAsked:
+	case StopRequested:
 		m.onStopRequested()
 	}
 }
@@ -211,10 +211,10 @@ func (m *Machine) setState(s *cluster.State) {
 	old := m.st
 	m.st = s
 	if old == nil { // this node has just started, and does not know what it granted before (PROTOCOL 4.2)
-		m.voter.grants = cluster.Restarted(m.now, defaultLease)
+		m.voter.grants = cluster.RestartedGrantMemory(m.now, defaultLease)
 	}
 	if !m.voter.joined { // the log up to our Register shows the longest lease that we may have granted before the start
-		m.voter.grants.Raise(s.Longest())
+		m.voter.grants.Raise(s.LongestLease())
 		m.voter.joined = m.registered()
 	}
 	if old == nil || old.Phase != s.Phase || old.Election.Index != s.Election.Index {
@@ -263,9 +263,9 @@ func (m *Machine) newEpoch() {
 	m.node.hasCheckpoint = m.epoch() == 1 && m.st.Primary() == m.opt.Self && m.st.Member(m.opt.Self) != nil
 	m.node.upstream.newEpoch()
 	m.resetLease(0)
-	m.cancelBackground(TaskWatchFlush) // it watches the old timeline
-	m.cancelBackground(TaskRehearse)   // the primary that has asked for it does not wait any more
-	m.voter.grants.Last = m.now        // a lease of the new epoch cannot have lapsed yet
+	m.cancelBackground(TaskWatchFlush)    // it watches the old timeline
+	m.cancelBackground(TaskDryRunUpgrade) // the primary that has asked for it does not wait any more
+	m.voter.grants.Last = m.now           // a lease of the new epoch cannot have lapsed yet
 	m.voter.grants.Epoch = m.epoch()
 	m.leader.newEpoch()
 }

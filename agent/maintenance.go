@@ -19,10 +19,10 @@ type maintenanceState struct {
 
 // diagnosis is what the last round of maintenance found in the running Postgres.
 type diagnosis struct {
-	retainedWAL     []cluster.Kept // for absent members
-	retentionReason string         // the inactive slot or failing archiver that retains WAL
-	connExhaustion  string         // why connection slots are exhausted
-	connHolder      string         // the client that holds most of them
+	retainedWAL     []cluster.RetainedWAL // for absent members
+	retentionReason string                // the inactive slot or failing archiver that retains WAL
+	connExhaustion  string                // why connection slots are exhausted
+	connHolder      string                // the client that holds most of them
 }
 
 // startBackgroundTasks starts the background tasks that are due.
@@ -32,9 +32,9 @@ func (m *Machine) startBackgroundTasks() {
 		return
 	}
 	m.startMaintenance()
-	if m.isPrimary() && m.pg.ReadWrite && !n.hasCheckpoint && !m.tasks.inBackground(TaskFirstChkpt) &&
+	if m.isPrimary() && m.pg.ReadWrite && !n.hasCheckpoint && !m.tasks.inBackground(TaskFirstCheckpoint) &&
 		(n.serving || m.now > m.phaseAt+minRetryDelay) && m.st.Phase == cluster.PhasePromoted {
-		m.runTask(Task{Kind: TaskFirstChkpt, Limit: 10 * time.Minute})
+		m.runTask(Task{Kind: TaskFirstCheckpoint, Limit: 10 * time.Minute})
 	}
 	m.openGate()
 	m.dropAlternate()
@@ -60,14 +60,14 @@ func (m *Machine) startBackgroundTasks() {
 
 // startMaintenance starts the task that maintains slots, roles and settings, if it is due.
 func (m *Machine) startMaintenance() {
-	if m.now >= m.maintenance.startedAt+maintenanceInterval && !m.tasks.inBackground(TaskKeepHouse) && (m.pg.ReadWrite || m.following()) {
+	if m.now >= m.maintenance.startedAt+maintenanceInterval && !m.tasks.inBackground(TaskMaintenance) && (m.pg.ReadWrite || m.following()) {
 		m.maintenance.startedAt = m.now
 		primary := m.pg.ReadWrite && m.isPrimary()
 		s := m.settings()
 		s.FastWAL = primary && !m.node.serving && !m.space.Tight()
 		m.slots.awaited = s.Awaited
 		m.runTask(Task{
-			Kind: TaskKeepHouse, Limit: 10 * time.Second, Members: m.slotTargets(), Primary: primary, Slots: m.slotsToCheck(primary),
+			Kind: TaskMaintenance, Limit: 10 * time.Second, Members: m.slotTargets(), Primary: primary, Slots: m.slotsToCheck(primary),
 			Timeline: m.st.Epoch().Timeline, Tight: m.space.Tight(), Settings: s,
 		})
 	}

@@ -62,17 +62,17 @@ func (m *Machine) handleMemberChange(from cluster.Incarnation, r cluster.Request
 	why := ""
 	switch {
 	case !n.Valid():
-		why = fmt.Sprintf("%q is no name of a node: it %s", n, cluster.NameText)
+		why = fmt.Sprintf("%q is no name of a node: it %s", n, cluster.NodeNameRule)
 	case m.st.Level < cluster.LevelNames:
 		why = "some nodes run an older version, which does not support this command: update them first"
 	case r.Op == cluster.OpAdd && mb != nil && !m.st.Dismissed(n):
 		why = string(n) + " is a member already; to replace it, start a container with its name and an empty volume"
-	case r.Op == cluster.OpAdd && len(m.namesWith(n)) > cluster.MostNodes:
-		why = fmt.Sprintf("the cluster has %d nodes, with those that were added and have not joined yet, and no more are possible", cluster.MostNodes)
+	case r.Op == cluster.OpAdd && len(m.namesWith(n)) > cluster.MaxNodes:
+		why = fmt.Sprintf("the cluster has %d nodes, with those that were added and have not joined yet, and no more are possible", cluster.MaxNodes)
 	case r.Op == cluster.OpRemove && mb == nil && !m.st.MayJoin(n, slices.ContainsFunc(m.peers, func(p *peer) bool { return p.name == n })):
 		why = string(n) + " is not a member of this cluster"
 	case r.Op == cluster.OpRemove && mb != nil:
-		if why = m.leaderView().WhyStays(mb); why != "" {
+		if why = m.leaderView().RemovalBlocker(mb); why != "" {
 			why = string(n) + " stays: " + why
 		}
 	}
@@ -87,14 +87,14 @@ func (m *Machine) handleMemberChange(from cluster.Incarnation, r cluster.Request
 // raft leader.
 func (m *Machine) membershipStep() {
 	m.membership.requests = slices.DeleteFunc(m.membership.requests, func(o *pendingRequest) bool {
-		want := cluster.NameOrder{Name: o.Target, Out: o.Op == cluster.OpRemove}
+		want := cluster.NameRequest{Name: o.Target, Out: o.Op == cluster.OpRemove}
 		known := slices.Contains(m.st.Names, want)
 		mb := m.st.MemberNamed(o.Target)
 		stays := func() string {
 			if mb == nil || !want.Out {
 				return ""
 			}
-			return m.leaderView().WhyStays(mb)
+			return m.leaderView().RemovalBlocker(mb)
 		}
 		msg, ok := "", false
 		switch {
@@ -145,5 +145,5 @@ func (m *Machine) removalReason() string {
 	if m.membership.removed != "" || m.st == nil {
 		return m.membership.removed
 	}
-	return m.st.WhyOut(m.opt.Name, m.opt.Self)
+	return m.st.ExclusionReason(m.opt.Name, m.opt.Self)
 }

@@ -29,17 +29,17 @@ func TestNamesRefused(t *testing.T) {
 		}, 0, "only copy"},
 		{"no majority without it", cluster.OpRemove, "c", nil, 2, "1 of the 2 nodes that vote without it are in reach, and 2 are needed"},
 		{"unknown", cluster.OpRemove, "x", nil, 0, "not a member"},
-		{"removed already", cluster.OpRemove, "x", func(s *cluster.State) { s.Names = []cluster.NameOrder{{Name: "x", Out: true}} }, 0, "not a member"},
+		{"removed already", cluster.OpRemove, "x", func(s *cluster.State) { s.Names = []cluster.NameRequest{{Name: "x", Out: true}} }, 0, "not a member"},
 		{"member already", cluster.OpAdd, "b", nil, 0, "a member already"},
 		{"no name", cluster.OpAdd, "B.local", nil, 0, "lower-case"},
 		{"full", cluster.OpAdd, "x", func(s *cluster.State) {
-			for i := range cluster.MostNodes - 3 {
+			for i := range cluster.MaxNodes - 3 {
 				s.Members = append(s.Members, cluster.Member{Inc: cluster.Incarnation(10 + i), Name: cluster.NodeName('m' + byte(i)), Program: program})
 			}
 		}, 0, "9 nodes"},
 		{"full when those have joined that were added", cluster.OpAdd, "x", func(s *cluster.State) {
-			for i := range cluster.MostNodes - 3 {
-				s.Names = append(s.Names, cluster.NameOrder{Name: cluster.NodeName('m' + byte(i))})
+			for i := range cluster.MaxNodes - 3 {
+				s.Names = append(s.Names, cluster.NameRequest{Name: cluster.NodeName('m' + byte(i))})
 			}
 		}, 0, "9 nodes"},
 		{"update", cluster.OpAdd, "x", func(s *cluster.State) { s.Level = cluster.LevelNames - 1 }, 0, "update them first"},
@@ -62,7 +62,7 @@ func TestRemoveAnswersAtTheEnd(t *testing.T) {
 		t.Fatal(got)
 	}
 	c := l.proposed(isMemberChange)
-	if c == nil || *c.OrderName != (cluster.NameOrder{Name: "c", Out: true}) {
+	if c == nil || *c.OrderName != (cluster.NameRequest{Name: "c", Out: true}) {
 		t.Fatalf("proposed %+v", c)
 	}
 	l.all = nil
@@ -126,15 +126,15 @@ func TestRemoveThatWaits(t *testing.T) {
 // Postgres, and reports how it comes back.
 func TestRemovedNodeStops(t *testing.T) {
 	l := newStreamingNode(t, 3, nil)
-	l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
-	l.finishTask(TaskRecovery, Result{})
+	l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
+	l.finishTask(TaskStartStandby, Result{})
 	l.step(Removed{Why: "removed; pgquorum member add c"})
 	if l.latestTask(TaskStop) == nil {
 		t.Errorf("rule %s: postgres runs on", l.m.decision.rule)
 	}
 	v := l.m.View()
-	if l.m.Status().Trouble != "removed; pgquorum member add c" || v.Removed == "" || v.Lacking() != "" {
-		t.Errorf("it says %q, %q, %q", l.m.Status().Trouble, v.Removed, v.Lacking())
+	if l.m.Status().Trouble != "removed; pgquorum member add c" || v.Removed == "" || v.QuorumAdvice() != "" {
+		t.Errorf("it says %q, %q, %q", l.m.Status().Trouble, v.Removed, v.QuorumAdvice())
 	}
 	for _, p := range []cluster.Incarnation{1, 2} {
 		l.step(LinkDown{Inc: p, Boot: bootOf(p), Out: true})

@@ -119,13 +119,13 @@ func TestPausedPrimaryStartsAgain(t *testing.T) {
 	l.all = nil
 	l.step(Exited{Why: "signal 9"})
 	l.finishTask(TaskKill, Result{})
-	l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
+	l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
 	for range 5 {
 		l.now += 200 * time.Millisecond
 		l.step(Tick{})
 		l.grantLeases()
 	}
-	if l.latestTask(TaskPrimary) == nil {
+	if l.latestTask(TaskStartPrimary) == nil {
 		t.Fatalf("it is not started again: rule %s: %s", l.m.decision.rule, l.m.decision.Why)
 	}
 }
@@ -146,7 +146,7 @@ func TestPausedPrimaryStopsInPlace(t *testing.T) {
 	l := newPrimary(t)
 	l.observeSenders(2, 3)
 	l.apply(cluster.Command{Pause: &cluster.Pause{Paused: true}})
-	l.step(StopAsked{})
+	l.step(StopRequested{})
 	if l.latestTask(TaskCheckpoint) != nil || l.latestTask(TaskStop) == nil {
 		t.Errorf("it hands over: rule %s: %s", l.m.decision.rule, l.m.decision.Why)
 	}

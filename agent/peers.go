@@ -94,7 +94,7 @@ func (m *Machine) onLinkUp(e LinkUp) {
 		p.in = true
 	}
 	if p.linked() {
-		m.logInfo(m.statusLog.Back(p.name)...)
+		m.logInfo(m.statusLog.PeerUp(p.name)...)
 	}
 	if p.linked() != was {
 		p.changedAt = m.now
@@ -122,14 +122,14 @@ func (m *Machine) onLinkDown(e LinkDown) {
 				how = " has stopped"
 				m.failForwarded(p)
 			}
-			m.logInfo(m.statusLog.Gone(p.name, how)...)
+			m.logInfo(m.statusLog.PeerDown(p.name, how)...)
 		}
 		return
 	}
 	ev := *e.Evidence
 	p.ownEvidence, p.evidenceAt = &ev, m.now
 	p.out, p.in = false, false
-	m.logInfo(m.statusLog.Gone(p.name, "'s container died")...)
+	m.logInfo(m.statusLog.PeerDown(p.name, "'s container died")...)
 	m.failForwarded(p)
 	for _, q := range m.peers {
 		m.send(q.inc, cluster.Envelope{Evidence: &ev})

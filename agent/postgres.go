@@ -24,7 +24,7 @@ type postgresHistory struct {
 
 // mayWrite reports whether Postgres runs read-write here, or is about to.
 func (m *Machine) mayWrite() bool {
-	return m.pg.Running && m.pg.ReadWrite || m.tasks.inForeground(TaskPromote) || m.tasks.inForeground(TaskPrimary)
+	return m.pg.Running && m.pg.ReadWrite || m.tasks.inForeground(TaskPromote) || m.tasks.inForeground(TaskStartPrimary)
 }
 
 // onObserved records the result of a poll of Postgres.
@@ -99,7 +99,7 @@ func (m *Machine) resetRunState() {
 // slowStart reports whether the primary's Postgres has been starting for so long that another node should take over, if
 // one can (PROTOCOL 5.1.b).
 func (m *Machine) slowStart() bool {
-	return m.tasks.inForeground(TaskPrimary) && m.now > m.tasks.foreground.began+cluster.StuckDeadline
+	return m.tasks.inForeground(TaskStartPrimary) && m.now > m.tasks.foreground.began+cluster.StuckDeadline
 }
 
 // unresponsiveReason returns why a running Postgres is unresponsive, if the cause is on this node (PROTOCOL 5.1.e), or

@@ -17,16 +17,16 @@ import (
 // again.
 func TestEndIsTheTrouble(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
-	l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x2000}})
-	l.finishTask(TaskRecovery, Result{})
+	l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x2000}})
+	l.finishTask(TaskStartStandby, Result{})
 	l.step(Exited{Why: "postgres ended: a record"})
 	l.now += time.Minute
 	l.step(Tick{})
-	l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x2000}})
+	l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x2000}})
 	fail := func(r Result) {
 		l.now += time.Minute
 		l.step(Tick{})
-		l.step(Done{ID: l.latestTask(TaskRecovery).ID, Err: errors.New("ensure slots: conn closed"), Result: r})
+		l.step(Done{ID: l.latestTask(TaskStartStandby).ID, Err: errors.New("ensure slots: conn closed"), Result: r})
 		l.finishTask(TaskKill, Result{})
 		l.now += time.Minute
 		l.step(Tick{})
@@ -35,7 +35,7 @@ func TestEndIsTheTrouble(t *testing.T) {
 	if got := l.m.Status().Trouble; got != "postgres ended: a record" {
 		t.Errorf("trouble: %q", got)
 	}
-	l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x2000}})
+	l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x2000}})
 	fail(Result{Ended: Exited{Why: "postgres ended: another record"}})
 	if got := l.m.Status().Trouble; got != "postgres ended: another record" {
 		t.Errorf("trouble: %q", got)
@@ -63,9 +63,9 @@ func TestTimelineStays(t *testing.T) {
 // TestAbsent: a standby whose Postgres ended just as its start was done is not believed to run for ever.
 func TestAbsent(t *testing.T) {
 	l := newStandby(t)
-	l.step(Absent{})
+	l.step(PostgresAbsent{})
 	l.now += time.Minute
-	if l.step(Tick{}); l.m.pg.Running || l.latestTask(TaskLook) == nil && l.latestTask(TaskRecovery) == nil {
+	if l.step(Tick{}); l.m.pg.Running || l.latestTask(TaskInspect) == nil && l.latestTask(TaskStartStandby) == nil {
 		t.Errorf("it is not started again: rule %s: %s", l.m.decision.rule, l.m.decision.Why)
 	}
 }
@@ -75,7 +75,7 @@ func TestAbsent(t *testing.T) {
 func TestStuck(t *testing.T) {
 	const long = 12 * time.Second
 	for why, f := range map[string]Facts{
-		"nobody new has been let in for 12 s":    {Shut: long},
+		"nobody new has been let in for 12 s":             {Shut: long},
 		"the disk has not answered for 12 s":              {Hung: long},
 		"postgres runs and has answered nothing for 12 s": {Mute: long, Shut: long},
 	} {

@@ -39,7 +39,7 @@ func (m *Machine) startPrimary() {
 	n.flushed, n.leaseLost = nil, 0
 	m.armWatchdog()
 	e := m.st.Epoch()
-	m.runTask(Task{Kind: TaskPrimary, Limit: time.Hour, Timeline: e.Timeline, Settings: m.settings(), Members: m.slotTargets(), LetGo: m.releaseBallast()})
+	m.runTask(Task{Kind: TaskStartPrimary, Limit: time.Hour, Timeline: e.Timeline, Settings: m.settings(), Members: m.slotTargets(), LetGo: m.releaseBallast()})
 }
 
 // onElectionProposed closes the gate while the entry that elects this node is being committed (PROTOCOL 14.1, step 6).
@@ -77,7 +77,7 @@ func (m *Machine) onReadWrite(t *runningTask, r Result) {
 		n.promotedHere, n.promoted = true, r
 		delete(m.lastDone, "promoted")
 	}
-	if t.Kind == TaskPrimary {
+	if t.Kind == TaskStartPrimary {
 		n.hasCheckpoint = true // recovery ended with one on this timeline
 		n.promotedHere = true
 	}

@@ -38,7 +38,7 @@ func (m *Machine) decideReadOnly() {
 	w := &m.readOnly
 	if !m.isPrimary() || !m.node.serving {
 		if *w != (readOnlyState{}) {
-			m.cancelBackground(TaskWrites) // it was for a Postgres that has ended
+			m.cancelBackground(TaskSetReadOnly) // it was for a Postgres that has ended
 			*w = readOnlyState{}
 		}
 		return
@@ -72,12 +72,12 @@ func (m *Machine) decideReadOnly() {
 	if o.Refuse {
 		w.why = o.Why
 	}
-	if (o.Refuse != w.refuses || w.unsure || o.End != "") && !m.tasks.inBackground(TaskWrites) && m.due("writes", readOnlyInterval) {
+	if (o.Refuse != w.refuses || w.unsure || o.End != "") && !m.tasks.inBackground(TaskSetReadOnly) && m.due("writes", readOnlyInterval) {
 		since := m.now - w.since
 		if !w.refuses { // each transaction is from before. A short one gets the time to end by itself
 			since = readOnlyInterval
 		}
-		m.runTask(Task{Kind: TaskWrites, Limit: 10 * time.Second, Refuse: o.Refuse, End: o.End, Since: since})
+		m.runTask(Task{Kind: TaskSetReadOnly, Limit: 10 * time.Second, Refuse: o.Refuse, End: o.End, Since: since})
 	}
 }
 

@@ -17,9 +17,9 @@ func (l *harness) finishReadOnlyTask() *Task {
 	l.all = nil
 	l.now += readOnlyInterval
 	l.step(Tick{})
-	t := l.latestTask(TaskWrites)
+	t := l.latestTask(TaskSetReadOnly)
 	if t != nil {
-		l.finishTask(TaskWrites, Result{})
+		l.finishTask(TaskSetReadOnly, Result{})
 	}
 	return t
 }
@@ -50,7 +50,7 @@ func TestRefuseWrites(t *testing.T) {
 			t.Errorf("%d MB free: says %q", c.free, s.Refuses)
 		}
 	}
-	if l.latestTask(TaskMakeRoom) == nil && !l.m.tasks.inBackground(TaskMakeRoom) {
+	if l.latestTask(TaskReclaimWAL) == nil && !l.m.tasks.inBackground(TaskReclaimWAL) {
 		t.Error("no checkpoint, after which old WAL could go")
 	}
 	l.step(Exited{Why: "killed"})

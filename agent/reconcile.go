@@ -36,7 +36,7 @@ func (m *Machine) reconcileNode() {
 		return
 	}
 	d := cluster.Decide(cluster.NodeTable(), m.nodeView())
-	early := d.Outcome.Act == cluster.ActGiveUp && (m.tasks.inForeground(TaskKill) && !m.killing() || m.slowStart())
+	early := d.Outcome.Act == cluster.ActResign && (m.tasks.inForeground(TaskKill) && !m.killing() || m.slowStart())
 	if m.tasks.foreground != nil && d.Outcome.Act != cluster.ActFence && !early {
 		if m.tasks.inForeground(TaskSettle) { // it may wait for a member that has to be cloned first, and a clone needs a maintained primary
 			if x := m.settings(); !m.tasks.foreground.canceled && (x.K != m.tasks.foreground.Settings.K || !slices.Equal(x.Names, m.tasks.foreground.Settings.Names)) {
@@ -101,7 +101,7 @@ func (m *Machine) nodeView() *cluster.NodeView {
 
 // applyNodeAction carries out a decision of the node table.
 func (m *Machine) applyNodeAction(a cluster.NodeAct) {
-	if m.now < m.node.retryAt && a != cluster.ActGiveUp {
+	if m.now < m.node.retryAt && a != cluster.ActResign {
 		return
 	}
 	n := &m.node
@@ -115,11 +115,11 @@ func (m *Machine) applyNodeAction(a cluster.NodeAct) {
 		m.runTask(Task{Kind: TaskInit, Limit: copyTimeout})
 	case cluster.ActPrepare:
 		m.runTask(Task{Kind: TaskPrepare, Limit: time.Hour})
-	case cluster.ActPosition:
+	case cluster.ActReadPosition:
 		if m.pg.Running {
 			m.runTask(Task{Kind: TaskFence, Limit: 5 * time.Second})
 		} else {
-			m.runTask(Task{Kind: TaskLook, Limit: time.Minute})
+			m.runTask(Task{Kind: TaskInspect, Limit: time.Minute})
 		}
 	case cluster.ActPromote:
 		m.promote()
@@ -136,18 +136,18 @@ func (m *Machine) applyNodeAction(a cluster.NodeAct) {
 			Kind: TaskSettle, Limit: time.Hour, Settings: x, FromZero: m.st.D.K == 0,
 			FromAsync: !x.Async && m.st.Async(), // true as well when a change to async is taken back
 		})
-	case cluster.ActGiveUp:
+	case cluster.ActResign:
 		if n.down == nil { // a switchover may have left a reason that names its target
 			n.down = &cluster.PgDown{Epoch: m.epoch(), Why: m.stepDownReason(), Cause: cluster.CausePgDown}
 		}
 		m.advancePrimaryChange()
 	case cluster.ActClone, cluster.ActRewind:
 		m.rejoin(a)
-	case cluster.ActAsk:
+	case cluster.ActRequestAttach:
 		m.requestAttach()
-	case cluster.ActOrder:
+	case cluster.ActSetUpstream:
 		m.followPrimary()
-	case cluster.ActOrderCatchUp:
+	case cluster.ActSetDonorUpstream:
 		m.startCatchUp()
 	case cluster.ActUpgrade:
 		m.runTask(Task{Kind: TaskUpgrade, Limit: cluster.UpgradeLimit, Peer: n.upgrade.From, Timeline: m.st.FreeTimeline(max(n.highestTL, n.diskTL))})

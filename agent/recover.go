@@ -22,7 +22,7 @@ func (m *Machine) recoverStep() {
 		m.requests.recovery = nil
 		m.handleRecover(o.from, o.Request, &s)
 	} else if m.tasks.foreground == nil && !m.pg.Running {
-		m.runTask(Task{Kind: TaskLook, Limit: 10 * time.Second})
+		m.runTask(Task{Kind: TaskInspect, Limit: 10 * time.Second})
 	}
 }
 
@@ -52,7 +52,7 @@ func (m *Machine) handleRecover(from cluster.Incarnation, r cluster.Request, me 
 func (m *Machine) whyNotRecover(self *cluster.Status) string {
 	name, me := string(m.opt.Name), m.st.Member(m.opt.Self)
 	v := m.View()
-	linked, misplaced := v.Reached(), v.Misplaced()
+	linked, misplaced := v.Reachable(), v.MismatchAdvice()
 	switch {
 	case m.removalReason() != "":
 		return m.removalReason()
@@ -91,8 +91,8 @@ func (m *Machine) describeRecoveryLoss(end cluster.Position) string {
 		}
 	}
 	text := fmt.Sprintf("%s would go on alone, as a new cluster, with the commits that it has, up to %s", m.opt.Name, end.LSN)
-	if n := cluster.Lost([]cluster.Report{{PrimaryEnd: m.node.primaryEnd}}, end); n > 0 {
-		text += fmt.Sprintf(", which is at least %s of WAL less than the last primary had", cluster.RoughSize(n))
+	if n := cluster.LostBytes([]cluster.Report{{PrimaryEnd: m.node.primaryEnd}}, end); n > 0 {
+		text += fmt.Sprintf(", which is at least %s of WAL less than the last primary had", cluster.ApproxSize(n))
 	}
 	for _, p := range m.peers {
 		if mb := m.st.Member(p.inc); mb != nil && mb.Learner && m.present(p) && (!p.status.Known || p.status.Position.Compare(end) > 0) {

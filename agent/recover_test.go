@@ -34,7 +34,7 @@ func TestRecoverRefuses(t *testing.T) {
 			l.step(LinkDown{Inc: inc, Boot: bootOf(inc)})
 		}
 		l.step(RaftChanged{Term: 2})
-		l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: mine})
+		l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: mine})
 		l.receive(3, cluster.Envelope{Status: c.status})
 		l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpRecover, Old: "test"}})
 		var went bool
@@ -60,7 +60,7 @@ func TestRecoverBesideAReadReplica(t *testing.T) {
 		l.step(LinkDown{Inc: inc, Boot: bootOf(inc)})
 	}
 	l.step(RaftChanged{Term: 2})
-	l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
+	l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
 	l.receive(4, cluster.Envelope{Status: &cluster.Status{Epoch: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3001}}})
 	l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpRecover}})
 	if got := l.answers()[0]; !got.OK || !strings.Contains(got.Msg, "The read replica d may have newer commits") {
@@ -81,7 +81,7 @@ func TestRecoverBesideAnotherCluster(t *testing.T) {
 			l.step(LinkDown{Inc: inc, Boot: bootOf(inc)})
 		}
 		l.step(RaftChanged{Term: 2})
-		l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
+		l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
 		recover := func(apart cluster.Mismatch) cluster.Response {
 			l.step(Mismatched{Name: "a", Mismatch: apart})
 			l.step(Mismatched{Name: "c", Mismatch: apart})

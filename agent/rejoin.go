@@ -64,7 +64,7 @@ func (m *Machine) rejoin(a cluster.NodeAct) {
 	}
 	if n.end.known() && !m.outdated() {
 		if _, t.Fork = m.st.FitsState(n.end.pos, 0); t.Fork != 0 { // what lies behind it is set aside for people
-			t.WentOn, t.Lossy = m.st.WentOn(n.end.pos)
+			t.WentOn, t.Lossy = m.st.FirstEpochWithout(n.end.pos)
 		}
 	}
 	n.floor = t.Floor // also if the task fails: what it leaves may not show where the WAL has ended
@@ -185,7 +185,7 @@ func (m *Machine) handleMakeRoom(from cluster.Incarnation, r cluster.Request) {
 		m.refuse(from, r, "the old data of "+name+" may have commits that no other node has: copy its volume if you want them (docs/lost-commits.md), and add --may-lose-commits")
 	default:
 		m.node.mayDeleteUntil, m.node.lossAccepted, m.node.retryAt = m.now+time.Minute, r.MayLose, 0
-		if m.tasks.inForeground(TaskRecovery) { // its replay may take longer than that to fail again
+		if m.tasks.inForeground(TaskStartStandby) { // its replay may take longer than that to fail again
 			m.killPostgres()
 		}
 		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: name + " clones the primary again, and deletes its old data first if it needs the disk space; pgquorum status says how it goes"})

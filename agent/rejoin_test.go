@@ -25,7 +25,7 @@ func TestCloneOfAStandby(t *testing.T) {
 		l := newHarness(t, 2, st, nil)
 		l.receive(1, cluster.Envelope{Status: &primary})
 		l.receive(3, cluster.Envelope{Status: &s})
-		l.finishTask(TaskLook, Result{Disk: cluster.DiskEmpty})
+		l.finishTask(TaskInspect, Result{Disk: cluster.DiskEmpty})
 		return l
 	}
 	l := empty(standby)
@@ -38,7 +38,7 @@ func TestCloneOfAStandby(t *testing.T) {
 	l.receive(1, cluster.Envelope{Status: &primary})
 	l.receive(3, cluster.Envelope{Status: &standby})
 	l.step(Tick{})
-	l.finishTask(TaskLook, Result{Disk: cluster.DiskEmpty})
+	l.finishTask(TaskInspect, Result{Disk: cluster.DiskEmpty})
 	l.now += maxRetryDelay
 	l.receive(1, cluster.Envelope{Status: &primary})
 	l.receive(3, cluster.Envelope{Status: &standby})
@@ -103,10 +103,10 @@ func TestLargeCopy(t *testing.T) {
 			}
 		}
 		l.receive(1, cluster.Envelope{Status: &primary})
-		l.finishTask(TaskLook, data)
+		l.finishTask(TaskInspect, data)
 		takesLong(kind, copied)
 		l.receive(1, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 2, Timeline: 2, Port: 5432, App: "b.e2"}})
-		takesLong(TaskRecovery, Result{})
+		takesLong(TaskStartStandby, Result{})
 		if !l.m.pg.Running {
 			t.Errorf("%s: the copy does not run; rule %s: %s", kind, l.m.decision.rule, l.m.decision.Why)
 		}
@@ -119,7 +119,7 @@ func TestFloorAfterAFailedRewind(t *testing.T) {
 	primary := cluster.Status{Role: cluster.RoleServing, Epoch: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}, Port: 5432, Serving: true, Checkpoint: true}
 	l := newHarness(t, 2, healthyState(), nil)
 	l.receive(1, cluster.Envelope{Status: &primary})
-	l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 1, HighestTL: 1, Known: true, Position: cluster.Position{Timeline: 1, LSN: 0x2000}})
+	l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 1, HighestTL: 1, Known: true, Position: cluster.Position{Timeline: 1, LSN: 0x2000}})
 	rewind := l.latestTask(TaskRewind)
 	if rewind == nil || rewind.Floor.LSN == 0 {
 		t.Fatalf("rewind %+v; rule %s: %s", rewind, l.m.decision.rule, l.m.decision.Why)
@@ -130,7 +130,7 @@ func TestFloorAfterAFailedRewind(t *testing.T) {
 	}
 	l.now += maxRetryDelay
 	l.receive(1, cluster.Envelope{Status: &primary})
-	l.finishTask(TaskLook, Result{Disk: cluster.DiskInterrupted})
+	l.finishTask(TaskInspect, Result{Disk: cluster.DiskInterrupted})
 	if clone := l.latestTask(TaskClone); clone == nil || clone.Floor.Compare(rewind.Floor) < 0 {
 		t.Errorf("the floor was %s; clone %+v; rule %s: %s", rewind.Floor, clone, l.m.decision.rule, l.m.decision.Why)
 	}
@@ -144,7 +144,7 @@ func TestFloorWithoutData(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	l.receive(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Epoch: 2, Known: true, Position: at, Port: 5432, Serving: true, Checkpoint: true}})
 	l.receive(3, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Known: true, Streaming: true, Position: at, Port: 5432}})
-	l.finishTask(TaskLook, Result{Disk: cluster.DiskEmpty})
+	l.finishTask(TaskInspect, Result{Disk: cluster.DiskEmpty})
 	if clone := l.latestTask(TaskClone); clone == nil || clone.Host != "a" || clone.Floor != at {
 		t.Errorf("clone %+v; rule %s: %s", clone, l.m.decision.rule, l.m.decision.Why)
 	}
@@ -162,26 +162,26 @@ func TestRecordThatNoStandbyReplays(t *testing.T) {
 		end   Exited
 		clone bool
 	}{
-		{"refused while it streams", func(l *harness, e Exited) { l.finishTask(TaskRecovery, Result{}); l.step(e) }, Exited{Why: "a record", Refused: true}, true},
+		{"refused while it streams", func(l *harness, e Exited) { l.finishTask(TaskStartStandby, Result{}); l.step(e) }, Exited{Why: "a record", Refused: true}, true},
 		{"refused while it starts", func(l *harness, e Exited) {
-			l.step(Done{ID: l.latestTask(TaskRecovery).ID, Err: errors.New("start"), Result: Result{Ended: e}})
+			l.step(Done{ID: l.latestTask(TaskStartStandby).ID, Err: errors.New("start"), Result: Result{Ended: e}})
 			l.finishTask(TaskKill, Result{})
 		}, Exited{Why: "a record", Refused: true}, true},
-		{"something is missing", func(l *harness, e Exited) { l.finishTask(TaskRecovery, Result{}); l.step(e) }, Exited{Why: "a record"}, false},
+		{"something is missing", func(l *harness, e Exited) { l.finishTask(TaskStartStandby, Result{}); l.step(e) }, Exited{Why: "a record"}, false},
 	} {
 		l := newHarness(t, 2, healthyState(), nil)
-		l.finishTask(TaskLook, look)
-		looked, started := l.latestTask(TaskLook).ID, l.latestTask(TaskRecovery).ID
+		l.finishTask(TaskInspect, look)
+		looked, started := l.latestTask(TaskInspect).ID, l.latestTask(TaskStartStandby).ID
 		c.ends(l, c.end)
 		again := func() {
 			l.now += maxRetryDelay
 			l.receive(1, cluster.Envelope{Status: &primary})
 		}
 		again()
-		if l.latestTask(TaskClone) != nil || l.latestTask(TaskLook).ID == looked {
+		if l.latestTask(TaskClone) != nil || l.latestTask(TaskInspect).ID == looked {
 			t.Fatalf("%s: rule %s before its position is known", c.name, l.m.decision.rule)
 		}
-		l.finishTask(TaskLook, look)
+		l.finishTask(TaskInspect, look)
 		again()
 		if clone := l.latestTask(TaskClone); (clone != nil) != c.clone || clone != nil && clone.Floor != at {
 			t.Errorf("%s: rule %s, clone %+v", c.name, l.m.decision.rule, clone)
@@ -190,7 +190,7 @@ func TestRecordThatNoStandbyReplays(t *testing.T) {
 			t.Errorf("%s: trouble %q", c.name, s.Trouble)
 		}
 		if !c.clone {
-			if l.latestTask(TaskRecovery).ID == started {
+			if l.latestTask(TaskStartStandby).ID == started {
 				t.Errorf("%s: it is not started again", c.name)
 			}
 			continue
@@ -207,10 +207,10 @@ func TestOldCopyStaysUntilTheNewStreams(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	at := cluster.Position{Timeline: 2, LSN: 0x3000}
 	l.receive(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Epoch: 2, Known: true, Position: at, Port: 5432, Serving: true, Checkpoint: true}})
-	l.finishTask(TaskLook, Result{Disk: cluster.DiskInterrupted})
+	l.finishTask(TaskInspect, Result{Disk: cluster.DiskInterrupted})
 	l.finishTask(TaskClone, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, Known: true, Position: at})
 	l.receive(1, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 2, Timeline: 2, Port: 5432, App: "b.e2"}})
-	l.finishTask(TaskRecovery, Result{})
+	l.finishTask(TaskStartStandby, Result{})
 	for range 20 {
 		l.now += 200 * time.Millisecond
 		l.step(Observed{PG: Facts{Running: true, Position: at}})
@@ -229,7 +229,7 @@ func TestLostWAL(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	primary := cluster.Status{Role: cluster.RolePromoting, Epoch: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x9000}}
 	look := func(on cluster.Timeline) {
-		l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: on, HighestTL: on})
+		l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: on, HighestTL: on})
 		l.now = l.m.node.retryAt
 		l.receive(1, cluster.Envelope{Status: &primary})
 	}
@@ -268,7 +268,7 @@ func TestMakeRoom(t *testing.T) {
 	clone := func() *Task {
 		l.now = max(l.now, l.m.node.retryAt)
 		l.receive(1, cluster.Envelope{Status: &primary})
-		l.finishTask(TaskLook, Result{Disk: cluster.DiskInterrupted})
+		l.finishTask(TaskInspect, Result{Disk: cluster.DiskInterrupted})
 		return l.latestTask(TaskClone)
 	}
 	order := Requested{Request: cluster.Request{ID: 1, Op: cluster.OpMakeRoom}}
@@ -305,7 +305,7 @@ func TestMakeRoomAhead(t *testing.T) {
 		if l.step(order); l.m.node.mayDeleteUntil == 0 {
 			t.Fatal("the order is refused before the end of WAL is read")
 		}
-		l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0xa000}})
+		l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0xa000}})
 		if c := l.latestTask(TaskClone); c == nil || c.GivenUp != accepted {
 			t.Errorf("loss accepted: %t; the clone: %+v", accepted, c)
 		}
@@ -328,7 +328,7 @@ func TestLastCopyIsNotRewound(t *testing.T) {
 		st.Epochs[1].Lossy, st.D.Mode = c.lossy, c.mode
 		l := newHarness(t, 2, st, nil)
 		l.receive(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Serving: true, Checkpoint: true, Epoch: 2}})
-		l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 1, HighestTL: 1, Known: true, Position: cluster.Position{Timeline: 1, LSN: 0x90000000}})
+		l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 1, HighestTL: 1, Known: true, Position: cluster.Position{Timeline: 1, LSN: 0x90000000}})
 		if l.latestTask(c.want) == nil {
 			t.Errorf("%+v: rule %s", c, l.m.decision.rule)
 		}
@@ -337,11 +337,11 @@ func TestLastCopyIsNotRewound(t *testing.T) {
 
 // TestSourceAway: a rewind that could not begin is tried again, and does not become a copy of all data.
 func TestSourceAway(t *testing.T) {
-	for _, err := range []error{errors.New("the histories have nothing in common"), fmt.Errorf("%w: all connections are taken", ErrSourceAway)} {
+	for _, err := range []error{errors.New("the histories have nothing in common"), fmt.Errorf("%w: all connections are taken", ErrSourceUnreachable)} {
 		l := newStandby(t)
 		l.m.runTask(Task{Kind: TaskRewind, Limit: time.Hour})
 		l.step(Done{ID: l.m.tasks.foreground.ID, Err: err})
-		if l.m.node.noRewind == errors.Is(err, ErrSourceAway) {
+		if l.m.node.noRewind == errors.Is(err, ErrSourceUnreachable) {
 			t.Errorf("%v: a clone is made: %v", err, l.m.node.noRewind)
 		}
 	}

@@ -64,7 +64,7 @@ func (m *Machine) handleRequest(from cluster.Incarnation, r cluster.Request) {
 		m.handleXactStatus(from, r)
 	case r.Op == cluster.OpUpgrade:
 		m.handleUpgrade(from, r)
-	case r.Op == cluster.OpRehearse:
+	case r.Op == cluster.OpDryRunUpgrade:
 		m.handleDryRun(from, r)
 	default:
 		m.refuse(from, r, "this node does not know the order "+string(r.Op))
@@ -80,7 +80,7 @@ func (m *Machine) answer(to cluster.Incarnation, r cluster.Response) {
 }
 
 func (m *Machine) refuse(from cluster.Incarnation, r cluster.Request, why string) {
-	m.answer(from, cluster.Response{ID: r.ID, Msg: why + cluster.Undone})
+	m.answer(from, cluster.Response{ID: r.ID, Msg: why + cluster.NothingDoneSuffix})
 }
 
 func (m *Machine) forward(to cluster.Incarnation, r cluster.Request) {
@@ -127,6 +127,6 @@ func (m *Machine) onResponse(from cluster.Incarnation, a cluster.Response) {
 	default:
 		m.logInfo("the dry run succeeded: " + a.Msg)
 		m.upgrade.attempt.phase, m.upgrade.attempt.dryRunPassed = upgradeInitTarget, true
-		m.runTask(Task{Kind: TaskMakeNew, Limit: cluster.UpgradeLimit})
+		m.runTask(Task{Kind: TaskInitUpgradeTarget, Limit: cluster.UpgradeLimit})
 	}
 }

@@ -87,7 +87,7 @@ func (m *Machine) cancelBackground(k TaskKind) {
 // onProgress records a task's progress. Once an image check has begun to check indexes, their order counts as
 // unverified.
 func (m *Machine) onProgress(e Progress) {
-	i := slices.IndexFunc(m.tasks.background, func(r *runningTask) bool { return r.ID == e.ID && r.Kind == TaskCompare })
+	i := slices.IndexFunc(m.tasks.background, func(r *runningTask) bool { return r.ID == e.ID && r.Kind == TaskCheckImage })
 	if i < 0 {
 		m.tasks.note = e.Note
 		if m.tasks.inForeground(TaskClone) { // it goes on, so its last failure is over
@@ -100,8 +100,8 @@ func (m *Machine) onProgress(e Progress) {
 		d.took = m.now - m.tasks.background[i].began
 	}
 	d.progress = e.Note
-	if d.indexCheck == cluster.TextsAlike || d.indexCheck == cluster.TextsUnknown {
-		d.indexCheck = cluster.TextsUnchecked
+	if d.indexCheck == cluster.IndexCheckNotNeeded || d.indexCheck == cluster.IndexCheckUnavailable {
+		d.indexCheck = cluster.IndexCheckPending
 	}
 }
 
@@ -138,7 +138,7 @@ var longTaskMessages = map[TaskKind]string{
 // recordSuccess resets the retry delay, and records and logs the task's duration.
 func (m *Machine) recordSuccess(t *runningTask) {
 	n := &m.node
-	if t.Kind != TaskLook && t.Kind != TaskKill {
+	if t.Kind != TaskInspect && t.Kind != TaskKill {
 		n.failures, n.retryAt, n.taskFailure = 0, 0, ""
 	}
 	n.timings = append(n.timings, cluster.NamedDuration{Name: string(t.Kind), MS: (m.now - t.began).Milliseconds()})
@@ -173,19 +173,19 @@ func (m *Machine) onForegroundDone(t *runningTask, e Done) {
 	case TaskFence:
 		n.fenceTook = m.now - t.began
 		m.recordWALEnd(r)
-	case TaskLook, TaskInit:
+	case TaskInspect, TaskInit:
 		m.recordDataDir(r)
 		m.countWALRead()
 	case TaskPrepare:
 		m.recordDataDir(r)
 		n.initialized, n.base = r.System != 0, r.Base
-	case TaskRecovery:
+	case TaskStartStandby:
 		m.pg = Facts{Running: true}
 		n.ran = true
 		if n.copy == copyNew {
 			n.copy = copyRan
 		}
-	case TaskPrimary, TaskPromote:
+	case TaskStartPrimary, TaskPromote:
 		m.onReadWrite(t, r)
 	case TaskAdmit:
 		m.onAdmitted()
@@ -194,7 +194,7 @@ func (m *Machine) onForegroundDone(t *runningTask, e Done) {
 		if t.Epoch == m.epoch() && m.st.Pending != nil && slices.Equal(t.Settings.Names, m.settings().Names) {
 			n.settled = &cluster.SettleD{Epoch: t.Epoch, From: m.opt.Self, X: d, Barrier: r.Barrier}
 		}
-	case TaskOrder:
+	case TaskSetUpstream:
 		n.upstream.since, n.upstream.silentAt = m.now, 0
 	case TaskClone, TaskRewind:
 		m.resetRunState()
@@ -202,7 +202,7 @@ func (m *Machine) onForegroundDone(t *runningTask, e Done) {
 		n.end, n.incompatibility = walEndOf(r), incompatibility{}
 		n.copy, n.exitReason, n.sentFlush = copyNew, "", cluster.Position{}
 		m.tablespaces = TablespacesSeen{}
-	case TaskHandover, TaskCheckpoint:
+	case TaskSwitchover, TaskCheckpoint:
 		m.onSwitchoverTaskDone(t, r)
 	case TaskUpgrade:
 		m.onUpgradeDone(r.Beside)
@@ -234,7 +234,7 @@ func (m *Machine) onForegroundFailed(t *runningTask, e Done) {
 	case TaskKill: // nothing else may happen before it has worked
 		n.trouble = n.taskFailure
 		m.startTask(Task{Kind: TaskKill, Limit: t.Limit})
-	case TaskPromote, TaskPrimary:
+	case TaskPromote, TaskStartPrimary:
 		if t.Epoch == m.epoch() {
 			m.promiseTo(m.epoch() + 1)
 			n.promoteTried = true
@@ -243,7 +243,7 @@ func (m *Machine) onForegroundFailed(t *runningTask, e Done) {
 		}
 		m.pg.Running, m.pg.ReadWrite = true, true // processes may be left
 		m.killPostgres()
-	case TaskRecovery:
+	case TaskStartStandby:
 		if errors.Is(e.Err, ErrNeedsWAL) {
 			n.copy = copyNew // as such a one, it gets its upstream before it starts
 		}
@@ -252,7 +252,7 @@ func (m *Machine) onForegroundFailed(t *runningTask, e Done) {
 	case TaskFence: // it is tried again
 		n.fenceTook = m.now - t.began
 		n.end.invalidate()
-	case TaskOrder:
+	case TaskSetUpstream:
 		n.upstream.fail()
 		n.end.invalidate()
 		if errors.Is(e.Err, ErrHalfStarted) {
@@ -260,15 +260,15 @@ func (m *Machine) onForegroundFailed(t *runningTask, e Done) {
 			m.killPostgres()
 		}
 	case TaskRewind:
-		if t.Epoch == m.epoch() && (!errors.Is(e.Err, ErrSourceAway) || n.failures > maxRewindAttempts) {
+		if t.Epoch == m.epoch() && (!errors.Is(e.Err, ErrSourceUnreachable) || n.failures > maxRewindAttempts) {
 			n.noRewind = !m.opt.Rejoin.NoClone // without a clone, all that is left is to try again
 		}
 		n.requireInspection()
-	case TaskClone, TaskPrepare, TaskLook:
+	case TaskClone, TaskPrepare, TaskInspect:
 		n.cloneFailed = t.Kind == TaskClone && !n.cloneFailed
-		n.notCloned, n.cloneLacksSpace = t.Kind == TaskClone, errors.Is(e.Err, ErrOldDataKept) || errors.Is(e.Err, ErrNoRoom)
+		n.notCloned, n.cloneLacksSpace = t.Kind == TaskClone, errors.Is(e.Err, ErrOldDataKept) || errors.Is(e.Err, ErrNoSpace)
 		n.requireInspection()
-	case TaskHandover, TaskCheckpoint:
+	case TaskSwitchover, TaskCheckpoint:
 		m.onSwitchoverTaskFailed(e.Err)
 	case TaskStop:
 		m.killPostgres()
@@ -287,36 +287,36 @@ func (m *Machine) onForegroundFailed(t *runningTask, e Done) {
 // onBackgroundDone passes the result of a background task to its job.
 func (m *Machine) onBackgroundDone(t *runningTask, e Done) {
 	if e.Err != nil && !t.canceled && t.Kind != TaskWatchFlush {
-		m.log(t.Kind != TaskCompare, "task failed", "", string(t.Kind)+": "+e.Err.Error()) // Postgres may just be starting: it compares again
+		m.log(t.Kind != TaskCheckImage, "task failed", "", string(t.Kind)+": "+e.Err.Error()) // Postgres may just be starting: it compares again
 	}
 	switch t.Kind {
 	case TaskCheckAttach:
 		m.onAttachChecked(t, e)
-	case TaskFirstChkpt:
+	case TaskFirstCheckpoint:
 		m.node.hasCheckpoint = e.Err == nil && t.Epoch == m.epoch()
 		m.status.expedite()
 	case TaskConfirmClone:
 		if e.Err == nil && !m.node.copying() {
 			m.node.copy = copyConfirmed
 		}
-	case TaskKeepHouse:
+	case TaskMaintenance:
 		m.onMaintenanceDone(t, e)
 	case TaskCloseGate, TaskOpenGate:
 		m.onGateDone(t, e)
-	case TaskCompare:
+	case TaskCheckImage:
 		m.recordImageCheckError(t, e.Err)
 		m.onImageChecked(t, e)
-	case TaskFate:
+	case TaskXactStatus:
 		m.onXactStatusDone(t, e)
-	case TaskWrites:
+	case TaskSetReadOnly:
 		m.readOnly.recordResult(t, e, m.now)
-	case TaskRehearse:
+	case TaskDryRunUpgrade:
 		m.onDryRunDone(t, e)
-	case TaskDropOther:
+	case TaskDropAlternate:
 		if e.Err == nil {
 			m.node.alternate = cluster.Upgraded{}
 		}
-	case TaskMakeNew:
+	case TaskInitUpgradeTarget:
 		m.onUpgradeTargetReady(e)
 	default:
 	}

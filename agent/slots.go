@@ -35,13 +35,13 @@ const lostSlotAdviceTime = 24 * time.Hour
 // failover (PROTOCOL 12.4). On a standby, End is the position of the primary and of each member that follows the
 // present epoch. The others have none, because they may have to give up their WAL. On the primary, End is empty: the
 // WAL senders advance the slots.
-func (m *Machine) slotTargets() []cluster.Place {
-	var list []cluster.Place
+func (m *Machine) slotTargets() []cluster.SlotTarget {
+	var list []cluster.SlotTarget
 	for _, mb := range m.st.Members {
 		if mb.Inc == m.opt.Self || mb.Witness {
 			continue
 		}
-		at := cluster.Place{Inc: mb.Inc}
+		at := cluster.SlotTarget{Inc: mb.Inc}
 		if p := m.peers.get(mb.Inc); m.present(p) {
 			s := p.status
 			follows := s.Known && s.Epoch == m.epoch() && (s.Streaming || mb.Inc == m.st.Primary())
@@ -53,7 +53,7 @@ func (m *Machine) slotTargets() []cluster.Place {
 		list = append(list, at)
 	}
 	if m.opt.Archive {
-		list = append(list, cluster.Place{Archive: true, End: m.archivedUpTo()})
+		list = append(list, cluster.SlotTarget{Archive: true, End: m.archivedUpTo()})
 	}
 	return list
 }
@@ -68,10 +68,10 @@ func (m *Machine) awaitedSlots(st *cluster.State, d cluster.Durability) []string
 			streaming = append(streaming, cluster.Follower{Inc: inc, Flush: m.pg.Senders[i].Flush})
 		}
 	}
-	return cluster.Awaited(d.K, streaming, m.slots.awaited)
+	return cluster.SynchronizedSlots(d.K, streaming, m.slots.awaited)
 }
 
-// slotsToCheck are the logical slots that a TaskKeepHouse has to check: on a standby the primary's failover slots, and
+// slotsToCheck are the logical slots that a TaskMaintenance has to check: on a standby the primary's failover slots, and
 // on the primary those that some standby lacks. A node that cannot be elected needs none.
 func (m *Machine) slotsToCheck(primary bool) (names []string) {
 	if !primary {
@@ -91,7 +91,7 @@ func (m *Machine) slotsToCheck(primary bool) (names []string) {
 	return names
 }
 
-// recordSlots records the slots that a TaskKeepHouse found.
+// recordSlots records the slots that a TaskMaintenance found.
 func (m *Machine) recordSlots(primary bool, r Result) {
 	s := &m.slots
 	s.advice, s.unready, s.logicalDecoding = r.Advice, r.Unready, r.Decoding

@@ -17,19 +17,19 @@ import (
 func TestPlacesOnStandbys(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	tell := func(i cluster.Incarnation, s cluster.Status) { l.receive(i, cluster.Envelope{Status: &s}) }
-	check := func(what string, first, third cluster.Place) {
+	check := func(what string, first, third cluster.SlotTarget) {
 		t.Helper()
 		first.Inc, third.Inc = 1, 3
-		if got := l.m.slotTargets(); !slices.Equal(got, []cluster.Place{first, third}) {
+		if got := l.m.slotTargets(); !slices.Equal(got, []cluster.SlotTarget{first, third}) {
 			t.Errorf("%s: %+v", what, got)
 		}
 	}
-	away, primary := cluster.Place{}, cluster.Place{Busy: true, End: 0x9000}
+	away, primary := cluster.SlotTarget{}, cluster.SlotTarget{Busy: true, End: 0x9000}
 	check("nobody was heard", away, away)
 	at := cluster.Position{Timeline: 2, LSN: 0x9000}
 	tell(1, cluster.Status{Epoch: 2, Known: true, Position: at})
 	tell(3, cluster.Status{Epoch: 2, Known: true, Streaming: true, Position: cluster.Position{Timeline: 2, LSN: 0x8000}})
-	check("all is well", primary, cluster.Place{Busy: true, End: 0x8000})
+	check("all is well", primary, cluster.SlotTarget{Busy: true, End: 0x8000})
 	for what, s := range map[string]cluster.Status{
 		"it does not stream":           {Epoch: 2, Known: true, Position: at},
 		"it is of another epoch":       {Epoch: 1, Known: true, Streaming: true, Position: at},
@@ -39,13 +39,13 @@ func TestPlacesOnStandbys(t *testing.T) {
 		check(what, primary, away)
 	}
 	tell(3, cluster.Status{Epoch: 2, Copying: true})
-	check("it is being copied", primary, cluster.Place{Busy: true})
+	check("it is being copied", primary, cluster.SlotTarget{Busy: true})
 	l.now += cluster.StatusFresh
 	l.step(Tick{})
 	check("all are silent", away, away)
 	p := newPrimary(t)
 	p.receive(2, cluster.Envelope{Status: &cluster.Status{Epoch: 2, Known: true, Streaming: true, Position: at}})
-	if got := p.m.slotTargets(); got[0] != (cluster.Place{Inc: 2, Busy: true}) {
+	if got := p.m.slotTargets(); got[0] != (cluster.SlotTarget{Inc: 2, Busy: true}) {
 		t.Errorf("the primary's slots are moved by its WAL senders: %+v", got)
 	}
 }
@@ -53,7 +53,7 @@ func TestPlacesOnStandbys(t *testing.T) {
 // TestArchiveSlot: every node keeps the WAL that the backups lack, and gives up what the serving primary says is there
 // (PROTOCOL 19.1).
 func TestArchiveSlot(t *testing.T) {
-	last := func(l *harness) cluster.Place {
+	last := func(l *harness) cluster.SlotTarget {
 		all := l.m.slotTargets()
 		return all[len(all)-1]
 	}
@@ -72,14 +72,14 @@ func TestArchiveSlot(t *testing.T) {
 		{"it says nothing", cluster.Status{Epoch: 2, Serving: true}, 0},
 	} {
 		tell(c.s)
-		if got := last(l); got != (cluster.Place{Archive: true, End: c.want}) {
+		if got := last(l); got != (cluster.SlotTarget{Archive: true, End: c.want}) {
 			t.Errorf("%s: %+v", c.what, got)
 		}
 	}
 	p := newPrimary(t)
 	p.m.opt.Archive = true
 	p.step(ArchiveSeen{Archive: *there})
-	if got := last(p); got != (cluster.Place{Archive: true, End: 0x7000}) {
+	if got := last(p); got != (cluster.SlotTarget{Archive: true, End: 0x7000}) {
 		t.Errorf("the primary: %+v", got)
 	}
 }
@@ -89,7 +89,7 @@ func TestArchiveSlot(t *testing.T) {
 func TestCopyIsNotAway(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	l.receive(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Epoch: 2, Known: true, Serving: true, Checkpoint: true, Position: cluster.Position{Timeline: 2, LSN: 0x9000}}})
-	l.finishTask(TaskLook, Result{Disk: cluster.DiskEmpty})
+	l.finishTask(TaskInspect, Result{Disk: cluster.DiskEmpty})
 	copying := func(what string, want bool) {
 		t.Helper()
 		if got := l.m.Status().Copying; got != want {
@@ -123,11 +123,11 @@ func TestConsumersWait(t *testing.T) {
 	}
 	house := func(what string, seen Observed, want ...string) {
 		t.Helper()
-		l.finishTask(TaskKeepHouse, Result{})
+		l.finishTask(TaskMaintenance, Result{})
 		l.all = nil
 		l.step(seen)
 		l.step(Tick{})
-		h := l.latestTask(TaskKeepHouse)
+		h := l.latestTask(TaskMaintenance)
 		if h == nil {
 			t.Fatalf("%s: nobody tells Postgres", what)
 		}
@@ -135,7 +135,7 @@ func TestConsumersWait(t *testing.T) {
 			t.Errorf("%s: consumers wait for %v, want %v", what, h.Settings.Awaited, want)
 		}
 	}
-	if l.latestTask(TaskKeepHouse) == nil {
+	if l.latestTask(TaskMaintenance) == nil {
 		l.now += maintenanceInterval
 		l.step(Tick{})
 	}
@@ -144,7 +144,7 @@ func TestConsumersWait(t *testing.T) {
 	house("both have gone", there())
 	again := there(2)
 	again.PG.Senders[0].Flush = 0
-	l.finishTask(TaskKeepHouse, Result{})
+	l.finishTask(TaskMaintenance, Result{})
 	if l.step(again); !slices.Equal(l.m.settings().Awaited, nil) {
 		t.Error("consumers count on a standby that has confirmed nothing")
 	}
@@ -156,9 +156,9 @@ func TestSlotsSurvive(t *testing.T) {
 	p := newPrimary(t)
 	p.now += maintenanceInterval
 	p.step(Tick{})
-	p.finishTask(TaskKeepHouse, Result{Slots: []string{"good", "new"}, Ending: []string{"old"}, Advice: []string{"old ends"}})
+	p.finishTask(TaskMaintenance, Result{Slots: []string{"good", "new"}, Ending: []string{"old"}, Advice: []string{"old ends"}})
 	said := p.m.Status()
-	if !slices.Equal(said.Slots, []string{"good", "new"}) || !slices.Equal(said.Ending, []string{"old"}) || !slices.Contains(said.Advice, "old ends") || said.Drawbacks() != 0 {
+	if !slices.Equal(said.Slots, []string{"good", "new"}) || !slices.Equal(said.Ending, []string{"old"}) || !slices.Contains(said.Advice, "old ends") || said.CandidatePenalty() != 0 {
 		t.Fatalf("the primary says %+v", said)
 	}
 
@@ -171,7 +171,7 @@ func TestSlotsSurvive(t *testing.T) {
 	}
 	l.m.recordSlots(false, Result{Unready: []string{"new"}, Advice: []string{"new is not ready"}})
 	s := l.m.Status()
-	if s.Drawbacks() != 1 || !slices.Contains(s.Advice, "new is not ready") || len(s.Slots) > 0 {
+	if s.CandidatePenalty() != 1 || !slices.Contains(s.Advice, "new is not ready") || len(s.Slots) > 0 {
 		t.Errorf("the standby says %+v", s)
 	}
 	p.receive(2, cluster.Envelope{Status: &s})

@@ -21,7 +21,7 @@ type spaceState struct {
 	cluster.Space
 	loggedNoBallast bool // why this node never has a ballast
 	loggedShortage  bool // that the disk space is low
-	pressure        cluster.Room
+	pressure        cluster.DiskPressure
 	ballastTriedAt  time.Duration // when a ballast was last begun
 	switchedOverAt  time.Duration // when this node last switched over to one with more free space
 	samples         []spaceSample // those of the last cluster.SpaceWindow
@@ -33,7 +33,7 @@ type spaceSample struct {
 }
 
 func (s *spaceState) shortage() string {
-	return fmt.Sprintf("disk: %d MB free for WAL, a promotion may need %d", s.Free>>20, s.Limit()>>20)
+	return fmt.Sprintf("disk: %d MB free for WAL, a promotion may need %d", s.Free>>20, s.PromotionReserve()>>20)
 }
 
 // onSpaceSeen records the free space. It logs when a shortage begins and ends and, once, why this node has no ballast.
@@ -41,8 +41,8 @@ func (m *Machine) onSpaceSeen(seen cluster.Space) {
 	s := &m.space
 	s.samples = append(slices.DeleteFunc(s.samples, func(l spaceSample) bool { return m.now-l.at > cluster.SpaceWindow }), spaceSample{m.now, seen})
 	s.Space = seen.Since(s.samples[0].Space)
-	s.pressure = s.Room(s.pressure)
-	if why := s.NoBallast(); s.Known && !s.loggedNoBallast {
+	s.pressure = s.Pressure(s.pressure)
+	if why := s.NoBallastReason(); s.Known && !s.loggedNoBallast {
 		s.loggedNoBallast = true
 		if why != "" {
 			m.logInfo("no ballast: " + why)
@@ -56,7 +56,7 @@ func (m *Machine) onSpaceSeen(seen cluster.Space) {
 			why += "; this node cannot become the primary"
 		}
 		m.log(true, "disk space is low", "", why)
-	case s.Roomy() && s.loggedShortage:
+	case s.ShortageOver() && s.loggedShortage:
 		s.loggedShortage = false
 		m.logInfo(fmt.Sprintf("the disk has enough free space again: %d MB free for WAL", s.Free>>20))
 	}
@@ -66,16 +66,16 @@ func (m *Machine) onSpaceSeen(seen cluster.Space) {
 func (m *Machine) makeBallast() {
 	s, n := &m.space, &m.node
 	up := n.serving || m.following() && m.pg.Streaming
-	if up && m.tasks.foreground == nil && s.MakeBallast() && !m.tasks.inBackground(TaskMakeBallast) && m.dueSince(&s.ballastTriedAt, ballastInterval) {
+	if up && m.tasks.foreground == nil && s.ShouldCreateBallast() && !m.tasks.inBackground(TaskMakeBallast) && m.dueSince(&s.ballastTriedAt, ballastInterval) {
 		m.runTask(Task{Kind: TaskMakeBallast, Limit: ballastTimeout})
 	}
 }
 
 // reclaimWAL requests a checkpoint while disk space is low, here or on the standbys, so that old WAL can be removed.
 func (m *Machine) reclaimWAL() {
-	short := m.space.pressure >= cluster.RoomShort || m.readOnly.why != "" && !m.readOnly.lacksStandbys
-	if short && !m.tasks.inBackground(TaskMakeRoom) && m.due("room", reclaimInterval) {
-		m.runTask(Task{Kind: TaskMakeRoom, Limit: 10 * time.Minute})
+	short := m.space.pressure >= cluster.PressureSwitchover || m.readOnly.why != "" && !m.readOnly.lacksStandbys
+	if short && !m.tasks.inBackground(TaskReclaimWAL) && m.due("room", reclaimInterval) {
+		m.runTask(Task{Kind: TaskReclaimWAL, Limit: 10 * time.Minute})
 	}
 }
 
@@ -83,12 +83,12 @@ func (m *Machine) reclaimWAL() {
 // creation of one, which would slow the disk down.
 func (m *Machine) releaseBallast() bool {
 	m.cancelBackground(TaskMakeBallast)
-	return m.space.LetGo()
+	return m.space.MustReleaseBallast()
 }
 
 // releaseBallastToFollow reports whether this standby has to delete its ballast before it follows a new timeline.
 // Without disk space for the first segment it acknowledges nothing, and the new primary may wait for it before it
 // admits clients (PROTOCOL 5.7.c).
 func (m *Machine) releaseBallastToFollow(t cluster.Timeline) bool {
-	return m.space.LetGoToFollow() && m.node.end.pos.Timeline < t && m.st.InSets(m.opt.Self)
+	return m.space.MustReleaseBallastToFollow() && m.node.end.pos.Timeline < t && m.st.InSets(m.opt.Self)
 }

@@ -20,10 +20,10 @@ func newReportingStandby(t *testing.T, seen SpaceSeen) (*harness, cluster.Report
 	t.Helper()
 	l := newHarness(t, 2, healthyState(), func(o *Options) { o.Promise = 3 })
 	l.step(seen)
-	l.finishTask(TaskLook, Result{
+	l.finishTask(TaskInspect, Result{
 		Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000},
 	})
-	l.finishTask(TaskRecovery, Result{})
+	l.finishTask(TaskStartStandby, Result{})
 	l.beginElection(cluster.CauseLeaseLapsed)
 	for i := len(l.all) - 1; i >= 0; i-- {
 		if s, ok := l.all[i].(Send); ok && s.Env.Report != nil {
@@ -76,11 +76,11 @@ func TestPromotionOnATightDisk(t *testing.T) {
 func TestRestartOnATightDisk(t *testing.T) {
 	l := newHarness(t, 1, healthyState(), func(o *Options) { o.LastServed = true })
 	l.step(spaceWith(5, 128))
-	l.finishTask(TaskLook, Result{
+	l.finishTask(TaskInspect, Result{
 		Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000},
 	})
 	l.grantLeases()
-	if s := l.latestTask(TaskPrimary); s == nil || !s.LetGo {
+	if s := l.latestTask(TaskStartPrimary); s == nil || !s.LetGo {
 		t.Errorf("rule %s: %+v", l.m.decision.rule, s)
 	}
 }
@@ -90,18 +90,18 @@ func TestOrderOnATightDisk(t *testing.T) {
 	for free, tight := range map[uint64]bool{50: true, 500: false} {
 		l := newHarness(t, 2, healthyState(), nil)
 		l.step(spaceWith(free, 0))
-		l.finishTask(TaskLook, Result{
+		l.finishTask(TaskInspect, Result{
 			Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000},
 		})
-		l.finishTask(TaskRecovery, Result{})
+		l.finishTask(TaskStartStandby, Result{})
 		l.receive(1, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 2, Timeline: 2, Port: 5432, App: "b"}})
-		if o := l.latestTask(TaskOrder); o == nil || o.Tight != tight {
+		if o := l.latestTask(TaskSetUpstream); o == nil || o.Tight != tight {
 			t.Fatalf("%d MB free: rule %s, %+v", free, l.m.decision.rule, o)
 		}
-		l.finishTask(TaskOrder, Result{})
+		l.finishTask(TaskSetUpstream, Result{})
 		l.now += 2 * time.Second
 		l.step(Tick{})
-		if h := l.latestTask(TaskKeepHouse); h == nil || h.Tight != tight || h.Settings.FastWAL {
+		if h := l.latestTask(TaskMaintenance); h == nil || h.Tight != tight || h.Settings.FastWAL {
 			t.Errorf("%d MB free: %+v", free, h)
 		}
 	}
@@ -126,10 +126,10 @@ func TestFollowOnAFullDisk(t *testing.T) {
 		st.D.Set = c.set
 		l := newHarness(t, 2, st, nil)
 		l.step(spaceWith(c.free, 128))
-		l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: c.at.Timeline, HighestTL: 2, Known: true, Position: c.at})
-		l.finishTask(TaskRecovery, Result{})
+		l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: c.at.Timeline, HighestTL: 2, Known: true, Position: c.at})
+		l.finishTask(TaskStartStandby, Result{})
 		l.receive(1, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 2, Timeline: 2, Port: 5432, App: "b"}})
-		if o := l.latestTask(TaskOrder); o == nil || o.LetGo != c.want {
+		if o := l.latestTask(TaskSetUpstream); o == nil || o.LetGo != c.want {
 			t.Errorf("%s: rule %s, %+v", c.name, l.m.decision.rule, o)
 		}
 	}
@@ -166,10 +166,10 @@ func TestMakeBallast(t *testing.T) {
 
 	f := newHarness(t, 2, healthyState(), nil)
 	f.step(spaceWith(5000, 0))
-	f.finishTask(TaskLook, Result{
+	f.finishTask(TaskInspect, Result{
 		Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000},
 	})
-	f.finishTask(TaskRecovery, Result{})
+	f.finishTask(TaskStartStandby, Result{})
 	if f.latestTask(TaskMakeBallast) != nil {
 		t.Error("made before the node is up")
 	}

@@ -49,7 +49,7 @@ func (m *Machine) sendStatus() {
 		return
 	}
 	m.status.sentAt = m.now
-	calm := m.Calm() && !m.st.Async() && m.now < m.voter.grants.Last+cluster.RenewEvery(m.st.Lease())*3/2
+	calm := m.Idle() && !m.st.Async() && m.now < m.voter.grants.Last+cluster.RenewEvery(m.st.Lease())*3/2
 	rest := calm && m.status.wasIdle && !news
 	all := !rest || m.raftLeader == 0 || m.now >= m.status.broadcastAt+idleStatusInterval-statusSlack
 	if all {
@@ -88,8 +88,8 @@ func (m *Machine) Status() cluster.Status {
 	}
 	s.Trouble = cmp.Or(s.Trouble, m.node.connExhaustion, m.node.replicationBlocker, m.node.retentionReason, m.backups.archive.Trouble)
 	s.Archived, s.Trouble = m.backups.walArchive.Archived, cmp.Or(s.Trouble, m.backups.walArchive.Trouble)
-	if m.space.pressure != cluster.RoomEnough {
-		s.DiskLeft = m.space.Left()
+	if m.space.pressure != cluster.PressureNone {
+		s.DiskLeft = m.space.DescribeFree()
 	}
 	s.Known = s.Known && !m.otherSystem()
 	s.Eligible, s.WhyNot = m.eligible()
@@ -177,12 +177,12 @@ func (m *Machine) addReplayAdvice(s *cluster.Status) {
 		s.Advice = append(s.Advice, "its replay is paused, so its readers see old data: SELECT pg_wal_replay_resume()")
 	}
 	if m.pg.Running && m.pg.Backlog > backlogAdviceBytes {
-		s.Advice = append(s.Advice, cluster.RoughSize(m.pg.Backlog)+" of WAL are not replayed yet: its readers see old data, and a failover to it takes longer")
+		s.Advice = append(s.Advice, cluster.ApproxSize(m.pg.Backlog)+" of WAL are not replayed yet: its readers see old data, and a failover to it takes longer")
 	}
 }
 
-// Calm reports whether the machine is idle: it waits for nothing that should happen within milliseconds.
-func (m *Machine) Calm() bool {
+// Idle reports whether the machine is idle: it waits for nothing that should happen within milliseconds.
+func (m *Machine) Idle() bool {
 	if m.st == nil || m.tasks.foreground != nil || m.electing() || m.st.Phase != cluster.PhasePromoted {
 		return false
 	}
@@ -226,17 +226,17 @@ func (m *Machine) Service() view.Service {
 	}
 	serves, ends := m.serves(), m.switchover.phase == switchoverHold || m.tasks.inForeground(TaskStop) && m.now >= m.tasks.foreground.began+m.tasks.foreground.Patience
 	s.Writes, s.Holds = serves && !ends, serves && ends
-	s.KeptFrom = m.st.KeptFrom()
+	s.KeptFrom = m.st.LosslessSince()
 	s.Reads = m.following() && m.pg.Streaming && m.node.gate == gateOpen && !m.stop.begun && !m.image.indexCheck.MissesRows()
 	return s
 }
 
-// Watching reports whether Postgres should be polled, and at what interval.
-func (m *Machine) Watching() (bool, time.Duration) {
+// PollInterval reports whether Postgres should be polled, and at what interval.
+func (m *Machine) PollInterval() (bool, time.Duration) {
 	if !m.pg.Running {
 		return false, 0
 	}
-	if m.Calm() {
+	if m.Idle() {
 		return true, 200 * time.Millisecond
 	}
 	return true, 50 * time.Millisecond

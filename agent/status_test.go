@@ -76,9 +76,9 @@ func TestStatusWaitsOnlyAtRest(t *testing.T) {
 // TestPortOfPostgres: the other nodes are told the port of Postgres, which may stand only in its own files.
 func TestPortOfPostgres(t *testing.T) {
 	l := newHarness(t, 1, healthyState(), func(o *Options) { o.LastServed = true })
-	l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
+	l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
 	l.grantLeases()
-	l.finishTask(TaskPrimary, Result{Flush: 0x3100, Port: 5433})
+	l.finishTask(TaskStartPrimary, Result{Flush: 0x3100, Port: 5433})
 	if got := l.m.Status().Port; got != 5433 {
 		t.Errorf("it says port %d", got)
 	}
@@ -118,7 +118,7 @@ func TestOneWarningIsEnough(t *testing.T) {
 
 	l = newHarness(t, 2, healthyState(), nil)
 	for range 3 {
-		l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
+		l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
 		l.receive(1, cluster.Envelope{Diverged: &cluster.Diverged{Epoch: 2, Why: "diverged at 0/2000"}})
 		l.m.node.requireInspection()
 		l.m.tasks.foreground = nil
@@ -155,10 +155,10 @@ func TestAloneSaysWhatIsNeeded(t *testing.T) {
 // TestTasksInWords: an operator reads what a node does in words, and not the names of tasks.
 func TestTasksInWords(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
-	if s := l.m.Status(); s.Task != string(TaskLook) || s.TaskNote != "reading the data directory" {
+	if s := l.m.Status(); s.Task != string(TaskInspect) || s.TaskNote != "reading the data directory" {
 		t.Errorf("%q, %q", s.Task, s.TaskNote)
 	}
-	l.step(Progress{ID: l.latestTask(TaskLook).ID, Note: "412 of 900 MB"})
+	l.step(Progress{ID: l.latestTask(TaskInspect).ID, Note: "412 of 900 MB"})
 	if s := l.m.Status(); s.TaskNote != "412 of 900 MB" {
 		t.Errorf("the progress is not shown: %q", s.TaskNote)
 	}

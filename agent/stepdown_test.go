@@ -37,11 +37,11 @@ func TestCrashIsToldAfterTheKill(t *testing.T) {
 	if len(got) != 1 || !got[0].Report.Killed || got[0].Report.Known {
 		t.Fatalf("reports %+v", got)
 	}
-	if l.latestTask(TaskLook).ID > kill.ID {
+	if l.latestTask(TaskInspect).ID > kill.ID {
 		t.Fatal("its files are read while processes may still write them")
 	}
 	l.finishTask(TaskKill, Result{})
-	l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3200}})
+	l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3200}})
 	if got := l.sent(2, report); len(got) != 1 || !got[0].Report.Known {
 		t.Fatalf("reports %+v after its position was read", got)
 	}
@@ -51,11 +51,11 @@ func TestCrashIsToldAfterTheKill(t *testing.T) {
 // (PROTOCOL 5.1.b).
 func TestSlowStart(t *testing.T) {
 	l := newHarness(t, 1, healthyState(), func(o *Options) { o.LastServed = true })
-	l.finishTask(TaskLook, Result{
+	l.finishTask(TaskInspect, Result{
 		Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000},
 	})
 	l.grantLeases()
-	start := l.latestTask(TaskPrimary)
+	start := l.latestTask(TaskStartPrimary)
 	if start == nil {
 		t.Fatalf("Postgres is not started: rule %s: %s", l.m.decision.rule, l.m.decision.Why)
 	}

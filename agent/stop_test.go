@@ -18,7 +18,7 @@ func TestLeaseEndsAStop(t *testing.T) {
 	for _, i := range []cluster.Incarnation{2, 3} {
 		l.receive(i, cluster.Envelope{Leaving: &cluster.Leaving{}})
 	}
-	l.step(StopAsked{})
+	l.step(StopRequested{})
 	l.step(Tick{})
 	if l.latestTask(TaskStop) == nil {
 		t.Fatalf("no stop in place: rule %s: %s", l.m.decision.rule, l.m.decision.Why)
@@ -39,7 +39,7 @@ func TestLeaseEndsAStop(t *testing.T) {
 func TestStackThatStops(t *testing.T) {
 	l := newStandby(t)
 	l.receive(1, cluster.Envelope{Leaving: &cluster.Leaving{Primary: true}})
-	l.step(StopAsked{})
+	l.step(StopRequested{})
 	l.now += standbyWait
 	if l.step(Tick{}); l.latestTask(TaskStop) != nil {
 		t.Error("leaves before the primary")
@@ -51,11 +51,11 @@ func TestStackThatStops(t *testing.T) {
 
 	p := newPrimary(t)
 	p.observeSenders(2, 3)
-	p.step(StopAsked{})
+	p.step(StopRequested{})
 	p.finishTask(TaskCheckpoint, Result{})
 	p.observeSenders(2, 3)
 	p.passClientHold()
-	p.finishTask(TaskHandover, Result{Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3100}})
+	p.finishTask(TaskSwitchover, Result{Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3100}})
 	exits := func() bool { return slices.ContainsFunc(p.all, func(a Action) bool { _, ok := a.(Exit); return ok }) }
 	if p.step(Tick{}); exits() {
 		t.Error("leaves before another is elected")
@@ -80,7 +80,7 @@ func TestGoodbyeAfterPostgres(t *testing.T) {
 		}
 		return false
 	}
-	l.step(StopAsked{})
+	l.step(StopRequested{})
 	l.now += standbyWait
 	l.step(Tick{})
 	stop := l.latestTask(TaskStop)
@@ -123,7 +123,7 @@ func TestLateStop(t *testing.T) {
 	l := newPrimary(t)
 	l.m.opt.StopTimeout = time.Second
 	l.observeSenders(2, 3)
-	l.step(StopAsked{})
+	l.step(StopRequested{})
 	if l.latestTask(TaskCheckpoint) == nil {
 		t.Fatal("no hand-over begins")
 	}

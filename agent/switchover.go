@@ -83,9 +83,9 @@ func (m *Machine) switchoverOnPrimary(from cluster.Incarnation, r cluster.Reques
 	target, why := m.chooseTarget(r.Target)
 	switch {
 	case m.switchover.phase != switchoverNone && m.switchover.epoch == m.epoch():
-		why = "a switchover is under way" + cluster.Undone
+		why = "a switchover is under way" + cluster.NothingDoneSuffix
 	case !m.node.serving:
-		why = "the primary is not serving yet" + cluster.Undone
+		why = "the primary is not serving yet" + cluster.NothingDoneSuffix
 	case target != 0:
 		m.beginSwitchover(target, "an operator ordered it")
 		m.switchover.request, m.switchover.from, m.switchover.requestedAt = &r, from, m.now
@@ -110,11 +110,11 @@ func (m *Machine) chooseTarget(name cluster.NodeName) (cluster.Incarnation, stri
 		why, has := m.whyNotTarget(p, mb)
 		if why != "" {
 			if name != "" {
-				return 0, string(name) + " cannot take over: " + why + cluster.Undone
+				return 0, string(name) + " cannot take over: " + why + cluster.NothingDoneSuffix
 			}
 			continue
 		}
-		if best == nil || cmp.Or(cmp.Compare(best.status.Drawbacks(), p.status.Drawbacks()), m.pg.compareStandbys(has, bestHas)) > 0 {
+		if best == nil || cmp.Or(cmp.Compare(best.status.CandidatePenalty(), p.status.CandidatePenalty()), m.pg.compareStandbys(has, bestHas)) > 0 {
 			best, bestHas = p, has
 		}
 	}
@@ -122,11 +122,11 @@ func (m *Machine) chooseTarget(name cluster.NodeName) (cluster.Incarnation, stri
 	case best != nil:
 		return best.inc, ""
 	case name == m.opt.Name:
-		return 0, string(name) + " is the primary already" + cluster.Undone
+		return 0, string(name) + " is the primary already" + cluster.NothingDoneSuffix
 	case name != "":
-		return 0, string(name) + " is not a member of this cluster" + cluster.Undone
+		return 0, string(name) + " is not a member of this cluster" + cluster.NothingDoneSuffix
 	}
-	return 0, "no standby can take over" + cluster.Undone
+	return 0, "no standby can take over" + cluster.NothingDoneSuffix
 }
 
 // compareStandbys compares two standbys. If both have almost all WAL, it goes by their replay; otherwise by what they
@@ -190,7 +190,7 @@ func (m *Machine) beginSwitchover(target cluster.Incarnation, why string) {
 	} else {
 		m.logInfo("switching over to " + string(m.st.NameOf(target)) + ": " + why)
 	}
-	m.cancelBackground(TaskCompare) // it may be rebuilding an index, which takes long to end by itself
+	m.cancelBackground(TaskCheckImage) // it may be rebuilding an index, which takes long to end by itself
 	m.runTask(Task{Kind: TaskCheckpoint, Limit: time.Minute})
 }
 
@@ -262,7 +262,7 @@ func (m *Machine) stopForTarget() {
 			m.send(q.inc, cluster.Envelope{Detach: &cluster.Detach{Epoch: m.epoch(), Why: "switchover"}})
 		}
 	}
-	m.runTask(Task{Kind: TaskHandover, Limit: 6 * time.Second, Slots: slots})
+	m.runTask(Task{Kind: TaskSwitchover, Limit: 6 * time.Second, Slots: slots})
 }
 
 // onSwitchoverTaskDone handles the successful end of a task of the switchover.
@@ -272,7 +272,7 @@ func (m *Machine) onSwitchoverTaskDone(t *runningTask, r Result) {
 		if m.switchover.phase == switchoverCheckpoint {
 			m.switchover.phase, m.switchover.began = switchoverCatchUp, m.now
 		}
-	case TaskHandover:
+	case TaskSwitchover:
 		m.resetRunState()
 		m.node.killed = true
 		m.recordWALEnd(r)

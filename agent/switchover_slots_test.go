@@ -15,11 +15,11 @@ import (
 // to list slots.
 func (l *harness) advance(d time.Duration, s cluster.Status, slots Result) {
 	s.Role, s.Epoch, s.Eligible, s.Streaming, s.Known = cluster.RoleFollowing, 2, true, true, true
-	for end := l.now + d; l.now < end && l.latestTask(TaskHandover) == nil; l.now += 20 * time.Millisecond {
+	for end := l.now + d; l.now < end && l.latestTask(TaskSwitchover) == nil; l.now += 20 * time.Millisecond {
 		l.receive(2, cluster.Envelope{Status: &s})
 		l.observeSenders(2)
-		if l.step(Tick{}); l.m.tasks.inBackground(TaskKeepHouse) && l.now > l.m.maintenance.startedAt+4*minClientHold {
-			l.finishTask(TaskKeepHouse, slots)
+		if l.step(Tick{}); l.m.tasks.inBackground(TaskMaintenance) && l.now > l.m.maintenance.startedAt+4*minClientHold {
+			l.finishTask(TaskMaintenance, slots)
 		}
 		for _, a := range slices.Backward(l.all) {
 			if s, ok := a.(Send); ok && s.Env.Renew != nil {
@@ -56,18 +56,18 @@ func TestSwitchoverKeepsSlots(t *testing.T) {
 			l.finishTask(TaskCheckpoint, Result{})
 			c.slots.Decoding = true
 			l.advance(targetCatchUpTimeout+time.Second, c.first, c.slots)
-			if waits := len(c.first.Synced) < len(c.later.Synced); waits && (l.latestTask(TaskHandover) != nil || !l.m.Service().Writes) {
+			if waits := len(c.first.Synced) < len(c.later.Synced); waits && (l.latestTask(TaskSwitchover) != nil || !l.m.Service().Writes) {
 				t.Fatal("clients are not served until the slot is synchronized")
 			}
 			l.advance(slotSyncWait, c.later, c.slots)
-			if stopped := l.latestTask(TaskHandover) != nil; stopped != (c.refusal == "") {
+			if stopped := l.latestTask(TaskSwitchover) != nil; stopped != (c.refusal == "") {
 				t.Fatalf("Postgres is stopped: %t; answers: %+v", stopped, l.answers())
 			}
 			if c.refusal == "" {
 				return
 			}
 			got := l.answers()[0]
-			if got.OK || !strings.Contains(got.Msg, c.refusal) || !strings.HasSuffix(got.Msg, "--may-lose-slots"+cluster.Undone) || !l.m.Service().Writes {
+			if got.OK || !strings.Contains(got.Msg, c.refusal) || !strings.HasSuffix(got.Msg, "--may-lose-slots"+cluster.NothingDoneSuffix) || !l.m.Service().Writes {
 				t.Errorf("%+v, and gateways are told %+v", got, l.m.Service())
 			}
 		})

@@ -37,7 +37,7 @@ func TestNoSwitchoverToAStart(t *testing.T) {
 	l := newPrimary(t)
 	p := l.m.peers.get(2)
 	before, _ := l.m.whyNotTarget(p, l.m.st.Member(2))
-	p.status.Task = string(TaskRecovery)
+	p.status.Task = string(TaskStartStandby)
 	if why, _ := l.m.whyNotTarget(p, l.m.st.Member(2)); why == before || why == "" {
 		t.Errorf("%q, and before its start %q", why, before)
 	}
@@ -60,7 +60,7 @@ func TestBarredStandby(t *testing.T) {
 // it has (PROTOCOL 10.1.c).
 func (l *harness) passClientHold() {
 	l.t.Helper()
-	if l.m.Service().Writes || !l.m.node.serving || l.latestTask(TaskHandover) != nil {
+	if l.m.Service().Writes || !l.m.node.serving || l.latestTask(TaskSwitchover) != nil {
 		l.t.Fatalf("gateways are not told before the stop: %+v", l.m.Service())
 	}
 	l.now += minClientHold
@@ -103,7 +103,7 @@ func TestLeaseLostInHandover(t *testing.T) {
 	l.finishTask(TaskCheckpoint, Result{})
 	l.observeSenders(2, 3)
 	l.passClientHold()
-	if l.latestTask(TaskHandover) == nil {
+	if l.latestTask(TaskSwitchover) == nil {
 		t.Fatal("no hand-over began")
 	}
 	l.now += 5 * time.Second
@@ -126,7 +126,7 @@ func TestOutageOfAHungHandover(t *testing.T) {
 	l.finishTask(TaskCheckpoint, Result{})
 	l.observeSenders(2, 3)
 	l.passClientHold()
-	if l.latestTask(TaskHandover) == nil || l.m.Service().Writes {
+	if l.latestTask(TaskSwitchover) == nil || l.m.Service().Writes {
 		t.Fatal("no hand-over began")
 	}
 	l.now += 5 * time.Second
@@ -163,12 +163,12 @@ func TestNobodyAttachesDuringAHandover(t *testing.T) {
 				sent = append(sent, x.To)
 			}
 		case Run:
-			if x.Task.Kind == TaskHandover && (len(sent) != 1 || sent[0] != 3 || !slices.Equal(x.Task.Slots, []string{cluster.SlotName(2)})) {
+			if x.Task.Kind == TaskSwitchover && (len(sent) != 1 || sent[0] != 3 || !slices.Equal(x.Task.Slots, []string{cluster.SlotName(2)})) {
 				t.Fatalf("the stop begins, sent away: %v, kept: %s", sent, x.Task.Slots)
 			}
 		}
 	}
-	if l.latestTask(TaskHandover) == nil {
+	if l.latestTask(TaskSwitchover) == nil {
 		t.Fatal("no hand-over began")
 	}
 	l.receive(3, cluster.Envelope{Attach: &cluster.Attach{Epoch: 2, Claim: cluster.Position{Timeline: 2, LSN: 0x3000}}})
@@ -207,7 +207,7 @@ func TestHoldWithoutTarget(t *testing.T) {
 	}
 	l.observeSenders(2, 3)
 	l.passClientHold()
-	if l.latestTask(TaskHandover) == nil {
+	if l.latestTask(TaskSwitchover) == nil {
 		t.Error("no hand-over once the target is back")
 	}
 }
@@ -224,18 +224,18 @@ func TestHoldForTransactions(t *testing.T) {
 		if s := l.m.Service(); s.Writes || !s.Holds {
 			t.Fatalf("gateways are told %+v", s)
 		}
-		l.step(Open{Transactions: 2})
+		l.step(OpenTransactions{Transactions: 2})
 		l.now += minClientHold
-		if l.step(Tick{}); l.latestTask(TaskHandover) != nil {
+		if l.step(Tick{}); l.latestTask(TaskSwitchover) != nil {
 			t.Fatal("the transactions are cut off")
 		}
 		if stays {
 			l.now += maxClientHold
 			l.receive(2, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Streaming: true, Known: true}})
 		} else {
-			l.step(Open{})
+			l.step(OpenTransactions{})
 		}
-		if l.latestTask(TaskHandover) == nil {
+		if l.latestTask(TaskSwitchover) == nil {
 			t.Errorf("no hand-over, although the transactions stay open: %v", stays)
 		}
 	}

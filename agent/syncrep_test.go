@@ -34,9 +34,9 @@ func TestSettleFromNobody(t *testing.T) {
 	st := healthyState()
 	st.D = cluster.Durability{Set: []cluster.Incarnation{1}, Mode: cluster.ModeQuorum}
 	l := newHarness(t, 1, st, func(o *Options) { o.LastServed = true })
-	l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
+	l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
 	l.grantLeases()
-	l.finishTask(TaskPrimary, Result{Flush: 0x3100})
+	l.finishTask(TaskStartPrimary, Result{Flush: 0x3100})
 	l.finishTask(TaskAdmit, Result{})
 	l.apply(cluster.Command{ChangeD: &cluster.ChangeD{Epoch: 2, D: cluster.Durability{Set: []cluster.Incarnation{1, 2}, K: 1, Mode: cluster.ModeQuorum}, Rule: "M320"}})
 	if s := l.latestTask(TaskSettle); s == nil || !s.FromZero || len(s.Settings.Names) != 1 {
@@ -77,12 +77,12 @@ func TestHouseIsKeptWhileSettling(t *testing.T) {
 	if !l.m.tasks.inForeground(TaskSettle) {
 		t.Fatal("the change is not carried out")
 	}
-	if l.latestTask(TaskKeepHouse) != nil {
-		l.finishTask(TaskKeepHouse, Result{})
+	if l.latestTask(TaskMaintenance) != nil {
+		l.finishTask(TaskMaintenance, Result{})
 	}
 	l.m.node.hasCheckpoint, l.all = false, nil
 	l.now += maintenanceInterval
-	if l.step(Tick{}); l.latestTask(TaskFirstChkpt) == nil || l.latestTask(TaskKeepHouse) == nil {
+	if l.step(Tick{}); l.latestTask(TaskFirstCheckpoint) == nil || l.latestTask(TaskMaintenance) == nil {
 		t.Fatal("neither checkpoint nor housekeeping before the change is settled")
 	}
 }

@@ -15,8 +15,8 @@ func TestStandbyWithoutItsTablespace(t *testing.T) {
 	at := cluster.Position{Timeline: 2, LSN: 0x3000}
 	look := Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: at}
 	l := newHarness(t, 2, healthyState(), nil)
-	l.finishTask(TaskLook, look)
-	l.finishTask(TaskRecovery, Result{})
+	l.finishTask(TaskInspect, look)
+	l.finishTask(TaskStartStandby, Result{})
 	l.step(TablespacesSeen{Trouble: "it is lost with the container"})
 	if s := l.m.Status(); l.latestTask(TaskKill) != nil || s.Trouble == "" || !s.Eligible {
 		t.Fatalf("for a warning: %+v", s)
@@ -36,7 +36,7 @@ func TestStandbyWithoutItsTablespace(t *testing.T) {
 	if s := l.m.Status(); s.Eligible || s.Trouble != unfit.Trouble {
 		t.Errorf("%+v", s)
 	}
-	l.finishTask(TaskLook, look)
+	l.finishTask(TaskInspect, look)
 	l.now += maxRetryDelay
 	l.receive(1, cluster.Envelope{Status: &primary})
 	c := l.latestTask(TaskClone)
@@ -50,17 +50,17 @@ func TestStandbyWithoutItsTablespace(t *testing.T) {
 
 	l = newHarness(t, 2, healthyState(), nil)
 	l.receive(1, cluster.Envelope{Status: &primary})
-	l.finishTask(TaskLook, Result{Disk: cluster.DiskInterrupted, Position: at}) // the files of a tablespace are gone, but its WAL is complete
+	l.finishTask(TaskInspect, Result{Disk: cluster.DiskInterrupted, Position: at}) // the files of a tablespace are gone, but its WAL is complete
 	if c := l.latestTask(TaskClone); c == nil || c.Floor != at || l.m.Status().Known {
 		t.Errorf("without files of a tablespace: rule %s, %+v", l.m.decision.rule, c)
 	}
 
 	l = newHarness(t, 2, healthyState(), nil)
-	l.finishTask(TaskLook, Result{Disk: cluster.DiskInterrupted, Position: at}) // and there is no node to clone
+	l.finishTask(TaskInspect, Result{Disk: cluster.DiskInterrupted, Position: at}) // and there is no node to clone
 	l.step(TablespacesSeen{Trouble: "the files of tablespace 16384 are gone"})
-	looked := l.latestTask(TaskLook)
+	looked := l.latestTask(TaskInspect)
 	l.step(TablespacesSeen{})
-	if again := l.latestTask(TaskLook); again == nil || looked != nil && again.ID == looked.ID {
+	if again := l.latestTask(TaskInspect); again == nil || looked != nil && again.ID == looked.ID {
 		t.Errorf("its disk is not looked at again when they are back: rule %s", l.m.decision.rule)
 	}
 }
@@ -72,7 +72,7 @@ func TestOtherClusterWithoutItsTablespace(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	l.step(TablespacesSeen{Trouble: "it is lost with the container", Unfit: true})
 	l.receive(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Epoch: 2, Known: true, Position: at, Port: 5432, Serving: true, Checkpoint: true}})
-	l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 8, DiskTL: 2, HighestTL: 2, Known: true, Position: at})
+	l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 8, DiskTL: 2, HighestTL: 2, Known: true, Position: at})
 	if c := l.latestTask(TaskClone); c != nil || l.m.decision.rule != "R150" {
 		t.Fatalf("rule %s: %s; cloned over by %+v", l.m.decision.rule, l.m.decision.Why, c)
 	}

@@ -15,59 +15,59 @@ type TaskKind string
 // The tasks. Those of the second group run in the background, and change nothing that another task depends on. Package
 // cluster names those that operators see as the state of a node.
 const (
-	TaskKill       TaskKind = "kill"                             // kill Postgres, and wait until no process is left (PROTOCOL 4.5.b)
-	TaskStop       TaskKind = "stop"                             // stop Postgres cleanly
-	TaskFence      TaskKind = "fence"                            // park the upstream file, end the WAL receivers, read the end of WAL (5.2.b)
-	TaskLook       TaskKind = "look"                             // look at the data directory and, if Postgres is down, read the end of WAL
-	TaskInit                = TaskKind(cluster.TaskInit)         // initialise the founder's data directory
-	TaskPrepare             = TaskKind(cluster.TaskPrepare)      // prepare the founder's data for the cluster
-	TaskRecovery            = TaskKind(cluster.TaskStartStandby) // start Postgres in recovery
-	TaskPrimary             = TaskKind(cluster.TaskStartPrimary) // start Postgres read-write with its gate closed
-	TaskPromote    TaskKind = "promote"                          // promote Postgres with its gate closed
-	TaskAdmit      TaskKind = "admit"                            // open the gate
-	TaskSettle     TaskKind = "settle"                           // carry out a change of durability
-	TaskOrder      TaskKind = "order"                            // point the upstream file at an upstream
-	TaskClone               = TaskKind(cluster.TaskClone)        // replace the data with a base backup
-	TaskRewind              = TaskKind(cluster.TaskRewind)       // run pg_rewind
-	TaskHandover   TaskKind = "handover"                         // stop the primary so that its successor gets all WAL (10.1.c to e)
-	TaskCheckpoint TaskKind = "checkpoint"                       // so that the stop of a hand-over is short (10.1.a)
-	TaskUpgrade    TaskKind = "upgrade"                          // upgrade the data, or take over what another node has made of them (20.5)
-	TaskInstall    TaskKind = "install"                          // put the data in place that lie beside ours (20.7)
+	TaskKill         TaskKind = "kill"                             // kill Postgres, and wait until no process is left (PROTOCOL 4.5.b)
+	TaskStop         TaskKind = "stop"                             // stop Postgres cleanly
+	TaskFence        TaskKind = "fence"                            // park the upstream file, end the WAL receivers, read the end of WAL (5.2.b)
+	TaskInspect      TaskKind = "look"                             // look at the data directory and, if Postgres is down, read the end of WAL
+	TaskInit                  = TaskKind(cluster.TaskInit)         // initialise the founder's data directory
+	TaskPrepare               = TaskKind(cluster.TaskPrepare)      // prepare the founder's data for the cluster
+	TaskStartStandby          = TaskKind(cluster.TaskStartStandby) // start Postgres in recovery
+	TaskStartPrimary          = TaskKind(cluster.TaskStartPrimary) // start Postgres read-write with its gate closed
+	TaskPromote      TaskKind = "promote"                          // promote Postgres with its gate closed
+	TaskAdmit        TaskKind = "admit"                            // open the gate
+	TaskSettle       TaskKind = "settle"                           // carry out a change of durability
+	TaskSetUpstream  TaskKind = "order"                            // point the upstream file at an upstream
+	TaskClone                 = TaskKind(cluster.TaskClone)        // replace the data with a base backup
+	TaskRewind                = TaskKind(cluster.TaskRewind)       // run pg_rewind
+	TaskSwitchover   TaskKind = "handover"                         // stop the primary so that its successor gets all WAL (10.1.c to e)
+	TaskCheckpoint   TaskKind = "checkpoint"                       // so that the stop of a hand-over is short (10.1.a)
+	TaskUpgrade      TaskKind = "upgrade"                          // upgrade the data, or take over what another node has made of them (20.5)
+	TaskInstall      TaskKind = "install"                          // put the data in place that lie beside ours (20.7)
 
-	TaskCheckAttach  TaskKind = "check_attach"     // read what decides whether a node may attach, and end its older WAL sender
-	TaskWatchFlush   TaskKind = "watch_flush"      // tell what this standby flushes, as FlushSeen
-	TaskKeepHouse    TaskKind = "keep_house"       // look after slots, roles and settings
-	TaskFirstChkpt   TaskKind = "first_checkpoint" // so that other nodes can be rewound to this primary
-	TaskConfirmClone TaskKind = "confirm_clone"    // delete the directory that a copy has replaced
-	TaskResume       TaskKind = "resume_replay"    // and end the queries that it waits for (5.5.g)
-	TaskCloseGate    TaskKind = "close_gate"       // early, when the election of this node is proposed
-	TaskOpenGate     TaskKind = "open_gate"        // again, when another node was elected
-	TaskMakeBallast  TaskKind = "make_ballast"     // (5.6.a)
-	TaskMakeRoom     TaskKind = "make_room"        // write a checkpoint, after which old WAL can go (12.11.a)
-	TaskWrites       TaskKind = "writes"           // refuse new writes or take them again, and end sessions (3.6, 12.11)
-	TaskCompare      TaskKind = "compare"          // compare the versions in the image with those of the data, and check indexes (5.4.e to 5.4.j)
-	TaskFate         TaskKind = "fate"             // find out what has become of a transaction (17)
-	TaskRehearse     TaskKind = "rehearse"         // upgrade a copy of this node's data (20.4)
-	TaskDropOther    TaskKind = "drop_other"       // delete the data directory beside the one in use, which nobody needs any more (20.7)
-	TaskAnalyze      TaskKind = "analyze"          // make the statistics that an upgrade did not take along
-	TaskMakeNew      TaskKind = "make_new"         // make an empty data directory for an upgrade (20.4)
+	TaskCheckAttach       TaskKind = "check_attach"     // read what decides whether a node may attach, and end its older WAL sender
+	TaskWatchFlush        TaskKind = "watch_flush"      // tell what this standby flushes, as FlushSeen
+	TaskMaintenance       TaskKind = "keep_house"       // look after slots, roles and settings
+	TaskFirstCheckpoint   TaskKind = "first_checkpoint" // so that other nodes can be rewound to this primary
+	TaskConfirmClone      TaskKind = "confirm_clone"    // delete the directory that a copy has replaced
+	TaskResume            TaskKind = "resume_replay"    // and end the queries that it waits for (5.5.g)
+	TaskCloseGate         TaskKind = "close_gate"       // early, when the election of this node is proposed
+	TaskOpenGate          TaskKind = "open_gate"        // again, when another node was elected
+	TaskMakeBallast       TaskKind = "make_ballast"     // (5.6.a)
+	TaskReclaimWAL        TaskKind = "make_room"        // write a checkpoint, after which old WAL can go (12.11.a)
+	TaskSetReadOnly       TaskKind = "writes"           // refuse new writes or take them again, and end sessions (3.6, 12.11)
+	TaskCheckImage        TaskKind = "compare"          // compare the versions in the image with those of the data, and check indexes (5.4.e to 5.4.j)
+	TaskXactStatus        TaskKind = "fate"             // find out what has become of a transaction (17)
+	TaskDryRunUpgrade     TaskKind = "rehearse"         // upgrade a copy of this node's data (20.4)
+	TaskDropAlternate     TaskKind = "drop_other"       // delete the data directory beside the one in use, which nobody needs any more (20.7)
+	TaskAnalyze           TaskKind = "analyze"          // make the statistics that an upgrade did not take along
+	TaskInitUpgradeTarget TaskKind = "make_new"         // make an empty data directory for an upgrade (20.4)
 )
 
 // taskDescriptions are shown in the status while a task runs. Background tasks are not shown.
 var taskDescriptions = map[TaskKind]string{
 	TaskKill: "killing Postgres", TaskStop: "stopping Postgres", TaskFence: "disconnecting from the last primary",
-	TaskLook: "reading the data directory", TaskInit: "making the new database", TaskPrepare: "preparing the data for the cluster",
-	TaskRecovery: "starting Postgres as a standby", TaskPrimary: "starting Postgres as the primary",
+	TaskInspect: "reading the data directory", TaskInit: "making the new database", TaskPrepare: "preparing the data for the cluster",
+	TaskStartStandby: "starting Postgres as a standby", TaskStartPrimary: "starting Postgres as the primary",
 	TaskPromote: "promoting Postgres", TaskAdmit: "letting clients in", TaskSettle: "changing the synchronous standbys",
-	TaskOrder: "connecting to the primary", TaskClone: "copying the data", TaskRewind: "rewinding the data",
-	TaskHandover: "switching over to another node", TaskCheckpoint: "writing a checkpoint before the switchover",
+	TaskSetUpstream: "connecting to the primary", TaskClone: "copying the data", TaskRewind: "rewinding the data",
+	TaskSwitchover: "switching over to another node", TaskCheckpoint: "writing a checkpoint before the switchover",
 	TaskUpgrade: "upgrading the data", TaskInstall: "putting the upgraded data in place",
 }
 
 // isBackground reports whether a task of this kind may run concurrently with others.
 func (k TaskKind) isBackground() bool {
 	switch k {
-	case TaskCheckAttach, TaskWatchFlush, TaskKeepHouse, TaskFirstChkpt, TaskConfirmClone, TaskResume, TaskCloseGate, TaskOpenGate, TaskMakeBallast, TaskMakeRoom, TaskWrites, TaskCompare, TaskFate, TaskRehearse, TaskMakeNew, TaskDropOther, TaskAnalyze:
+	case TaskCheckAttach, TaskWatchFlush, TaskMaintenance, TaskFirstCheckpoint, TaskConfirmClone, TaskResume, TaskCloseGate, TaskOpenGate, TaskMakeBallast, TaskReclaimWAL, TaskSetReadOnly, TaskCheckImage, TaskXactStatus, TaskDryRunUpgrade, TaskInitUpgradeTarget, TaskDropAlternate, TaskAnalyze:
 		return true
 	default:
 		return false
@@ -97,13 +97,13 @@ type Task struct {
 	FromAsync bool   // TaskSettle: sessions may still run in async mode (3.3.f)
 	Host      string // of the upstream, or of the node that is copied
 	Port      int
-	App       string              // the sync name for this standby
-	Slot      string              // whose WAL sender is ended by a TaskCheckAttach
-	Slots     []string            // TaskHandover: whose WAL senders are kept; TaskKeepHouse: see slotsToCheck
-	Peer      cluster.Incarnation // TaskCheckAttach: who asks to attach; TaskUpgrade: who has upgraded the data already
-	Claim     cluster.Position    // TaskCheckAttach: where its WAL ends
-	CatchUp   bool                // TaskCheckAttach, TaskOrder: it is for a catch-up
-	Members   []cluster.Place     // for whom WAL is kept (12.4)
+	App       string               // the sync name for this standby
+	Slot      string               // whose WAL sender is ended by a TaskCheckAttach
+	Slots     []string             // TaskSwitchover: whose WAL senders are kept; TaskMaintenance: see slotsToCheck
+	Peer      cluster.Incarnation  // TaskCheckAttach: who asks to attach; TaskUpgrade: who has upgraded the data already
+	Claim     cluster.Position     // TaskCheckAttach: where its WAL ends
+	CatchUp   bool                 // TaskCheckAttach, TaskSetUpstream: it is for a catch-up
+	Members   []cluster.SlotTarget // for whom WAL is kept (12.4)
 	System    cluster.SystemID
 	Keep      bool // TaskClone, TaskInstall: keep the replaced data directory for a rollback (20.7)
 	Standby   bool // TaskCloseGate: Postgres keeps the settings of a standby
@@ -113,20 +113,20 @@ type Task struct {
 	Fork      cluster.LSN   // TaskRewind, TaskClone: where the histories diverge, if that is known. TaskCheckAttach: the elected end
 	WentOn    cluster.Epoch // likewise: the first epoch that lacks this node's WAL after Fork
 	Lossy     bool          // likewise: commits after Fork may have been acknowledged
-	Primary   bool          // TaskKeepHouse, TaskCompare: this is the primary; TaskRecovery: it is promoted next
+	Primary   bool          // TaskMaintenance, TaskCheckImage: this is the primary; TaskStartStandby: it is promoted next
 	Patience  time.Duration // TaskStop: how long a smart shutdown waits for sessions to end
 	Shutdown  time.Duration // TaskStop: how long Postgres may take after that, if it is more than ShutdownLimit
-	LetGo     bool          // TaskPromote, TaskPrimary, TaskOrder: delete the ballast first (12.5)
-	Tight     bool          // TaskOrder, TaskKeepHouse: free space is below the limit (12.2.b)
-	Checks    bool          // TaskCompare: a standby has to check its indexes, so the primary creates amcheck
-	Rebuild   bool          // TaskCompare: an operator has requested a REINDEX of the misordered indexes
+	LetGo     bool          // TaskPromote, TaskStartPrimary, TaskSetUpstream: delete the ballast first (12.5)
+	Tight     bool          // TaskSetUpstream, TaskMaintenance: free space is below the limit (12.2.b)
+	Checks    bool          // TaskCheckImage: a standby has to check its indexes, so the primary creates amcheck
+	Rebuild   bool          // TaskCheckImage: an operator has requested a REINDEX of the misordered indexes
 	Unopened  bool          // TaskWatchFlush: Postgres accepts no connections yet, so the WAL files are read, once
 
-	Refuse bool             // TaskWrites: make new transactions read-only
-	End    cluster.Sessions // TaskWrites: the sessions to terminate
-	Since  time.Duration    // TaskWrites: for how long writes have been refused
+	Refuse bool             // TaskSetReadOnly: make new transactions read-only
+	End    cluster.Sessions // TaskSetReadOnly: the sessions to terminate
+	Since  time.Duration    // TaskSetReadOnly: for how long writes have been refused
 
-	Request     cluster.Request // TaskFate: it is answered to Peer
+	Request     cluster.Request // TaskXactStatus: it is answered to Peer
 	Transaction cluster.TransactionID
 }
 
@@ -136,44 +136,44 @@ type Result struct {
 
 	Disk       cluster.DiskKind
 	System     cluster.SystemID
-	DiskTL     cluster.Timeline // in the control file
-	Crashed    bool             // the control file shows no clean shutdown
-	HighestTL  cluster.Timeline // in pg_wal
-	Base       cluster.History  // TaskPrepare: the timelines before the founder's
-	History    cluster.History  // of the newest timeline in the data; nil: not read
-	Position   cluster.Position // the end of WAL
-	Known      bool             // Position was found
-	Claim      bool             // Position was found, but the data are not consistent: it will do for an attach, not for an election
-	Backlog    uint64           // bytes of WAL that are not replayed yet
-	Flush      cluster.LSN      // what Postgres has flushed
-	HalfRecord bool             // TaskCheckAttach: half a record lies behind the elected position
-	Oldest     cluster.Position // TaskCheckAttach: the oldest timeline, and the oldest WAL, from which a standby can follow
-	Switch     cluster.LSN      // TaskPromote: where the new timeline begins
-	NextXID    uint64           // TaskPromote
-	Barrier    cluster.LSN      // TaskSettle
-	Port       int              // of Postgres, if it runs
-	Kept       []cluster.Kept   // TaskKeepHouse: WAL retained for absent members
-	Hoard      string           // TaskKeepHouse: the inactive slot or failing archiver that retains WAL
-	Barred     string           // TaskKeepHouse: the setting that blocks replication from this node
-	NoLogin    string           // TaskKeepHouse: why pg_hba.conf rejects every client
-	Slots      []string         // TaskKeepHouse: on the primary, the logical slots that are to survive a failover
-	Ending     []string         // TaskKeepHouse: on the primary, the other logical slots
-	Unready    []string         // TaskKeepHouse: on a standby, the primary's slots that would not survive if it won
-	Decoding   bool             // TaskKeepHouse: wal_level allows logical slots
-	Full       string           // TaskKeepHouse: why connection slots are exhausted
-	Holder     string           // TaskKeepHouse: the client that holds most of them
-	Ended      Exited           // of a task that failed: why Postgres ended meanwhile
-	Differs    []string         // TaskCompare
-	Lacks      bool             // TaskCompare: the image lacks something that clients use
-	Texts      cluster.Texts    // TaskCompare: the result of the index check after a collation change
-	Rebuild    string           // TaskCompare: which indexes pgquorum reindex would rebuild; empty: none
-	Altered    []string         // TaskKeepHouse: see cluster.Status
-	Advice     []string         // TaskCompare, TaskKeepHouse: what could be done for the data
-	Weak       int              // TaskCompare: how many roles, databases and functions lower synchronous_commit
-	NotCopied  []string         // TaskCompare: what is not replicated to standbys
-	Fate       cluster.Fate     // TaskFate
-	Beside     cluster.Upgraded // the alternate data directory, if it is complete; zero: none
-	Note       string           // TaskRehearse: the summary of the dry run
+	DiskTL     cluster.Timeline      // in the control file
+	Crashed    bool                  // the control file shows no clean shutdown
+	HighestTL  cluster.Timeline      // in pg_wal
+	Base       cluster.History       // TaskPrepare: the timelines before the founder's
+	History    cluster.History       // of the newest timeline in the data; nil: not read
+	Position   cluster.Position      // the end of WAL
+	Known      bool                  // Position was found
+	Claim      bool                  // Position was found, but the data are not consistent: it will do for an attach, not for an election
+	Backlog    uint64                // bytes of WAL that are not replayed yet
+	Flush      cluster.LSN           // what Postgres has flushed
+	HalfRecord bool                  // TaskCheckAttach: half a record lies behind the elected position
+	Oldest     cluster.Position      // TaskCheckAttach: the oldest timeline, and the oldest WAL, from which a standby can follow
+	Switch     cluster.LSN           // TaskPromote: where the new timeline begins
+	NextXID    uint64                // TaskPromote
+	Barrier    cluster.LSN           // TaskSettle
+	Port       int                   // of Postgres, if it runs
+	Kept       []cluster.RetainedWAL // TaskMaintenance: WAL retained for absent members
+	Hoard      string                // TaskMaintenance: the inactive slot or failing archiver that retains WAL
+	Barred     string                // TaskMaintenance: the setting that blocks replication from this node
+	NoLogin    string                // TaskMaintenance: why pg_hba.conf rejects every client
+	Slots      []string              // TaskMaintenance: on the primary, the logical slots that are to survive a failover
+	Ending     []string              // TaskMaintenance: on the primary, the other logical slots
+	Unready    []string              // TaskMaintenance: on a standby, the primary's slots that would not survive if it won
+	Decoding   bool                  // TaskMaintenance: wal_level allows logical slots
+	Full       string                // TaskMaintenance: why connection slots are exhausted
+	Holder     string                // TaskMaintenance: the client that holds most of them
+	Ended      Exited                // of a task that failed: why Postgres ended meanwhile
+	Differs    []string              // TaskCheckImage
+	Lacks      bool                  // TaskCheckImage: the image lacks something that clients use
+	Texts      cluster.IndexCheck    // TaskCheckImage: the result of the index check after a collation change
+	Rebuild    string                // TaskCheckImage: which indexes pgquorum reindex would rebuild; empty: none
+	Altered    []string              // TaskMaintenance: see cluster.Status
+	Advice     []string              // TaskCheckImage, TaskMaintenance: what could be done for the data
+	Weak       int                   // TaskCheckImage: how many roles, databases and functions lower synchronous_commit
+	NotCopied  []string              // TaskCheckImage: what is not replicated to standbys
+	Fate       cluster.XactStatus    // TaskXactStatus
+	Beside     cluster.Upgraded      // the alternate data directory, if it is complete; zero: none
+	Note       string                // TaskDryRunUpgrade: the summary of the dry run
 }
 
 // ErrHalfStarted is the error of a task that restarted Postgres and did not see it ready: it may or may not be running.
@@ -182,12 +182,12 @@ var ErrHalfStarted = errors.New("postgres was to be started again, and is not re
 // ErrNeedsWAL is the error of a standby that cannot reach consistency without WAL from an upstream.
 var ErrNeedsWAL = errors.New("it needs WAL from the primary first")
 
-// ErrSourceAway is the error of a rewind whose source is unreachable. The rewind is retried if the data are still
+// ErrSourceUnreachable is the error of a rewind whose source is unreachable. The rewind is retried if the data are still
 // intact.
-var ErrSourceAway = errors.New("it is tried again")
+var ErrSourceUnreachable = errors.New("it is tried again")
 
 // ErrOldDataKept is the error of a clone that would fit if the old data were deleted.
 var ErrOldDataKept = errors.New("enlarge the volume, or delete them with `pgquorum make-room` on this node (docs/runbook.md, \"No room for a copy\")")
 
-// ErrNoRoom is the error of a clone that would not fit even without the old data, by the last measured size.
-var ErrNoRoom = errors.New("if you have made the database smaller, `pgquorum make-room` on this node tries again: it DELETES the old data if the copy fits then")
+// ErrNoSpace is the error of a clone that would not fit even without the old data, by the last measured size.
+var ErrNoSpace = errors.New("if you have made the database smaller, `pgquorum make-room` on this node tries again: it DELETES the old data if the copy fits then")

@@ -20,9 +20,9 @@ type upgradeState struct {
 
 // electionUpgrade is this node's part in the election in which the data are upgraded (PROTOCOL 20.5).
 type electionUpgrade struct {
-	upgrade     *cluster.UpgradeOrder // the raft leader's instruction
-	upgraded    *cluster.Upgraded     // its result
-	notUpgraded string                // or why it failed
+	upgrade     *cluster.UpgradeRequest // the raft leader's instruction
+	upgraded    *cluster.Upgraded       // its result
+	notUpgraded string                  // or why it failed
 }
 
 // upgradeAttempt is the part of an upgrade before the switchover, at the primary (PROTOCOL 20.4).
@@ -73,9 +73,9 @@ func (m *Machine) beginUpgrade(from cluster.Incarnation, r cluster.Request) {
 	by, why := m.chooseTarget("")
 	switch {
 	case m.upgrade.attempt.phase != upgradeNone:
-		why = "an upgrade is under way" + cluster.Undone
+		why = "an upgrade is under way" + cluster.NothingDoneSuffix
 	case m.switchover.phase != switchoverNone && m.switchover.epoch == m.epoch():
-		why = "a change of the primary is under way" + cluster.Undone
+		why = "a change of the primary is under way" + cluster.NothingDoneSuffix
 	case by != 0:
 		why = m.whyNotUpgrade()
 	}
@@ -84,34 +84,34 @@ func (m *Machine) beginUpgrade(from cluster.Incarnation, r cluster.Request) {
 		return
 	}
 	m.upgrade.attempt = upgradeAttempt{request: &pendingRequest{Request: r, from: from, began: m.now}, phase: upgradeInitTarget, dryRunNode: by, boot: m.peers.get(by).boot}
-	m.runTask(Task{Kind: TaskMakeNew, Limit: cluster.UpgradeLimit})
+	m.runTask(Task{Kind: TaskInitUpgradeTarget, Limit: cluster.UpgradeLimit})
 }
 
 // whyNotUpgrade returns why the data cannot be upgraded now, or "".
 func (m *Machine) whyNotUpgrade() string {
 	if b := m.st.WayBack; b != nil {
-		return string(m.st.NameOf(b.Keeper)) + " still keeps the data from before the last upgrade: run `pgquorum upgrade --finish` first" + cluster.Undone
+		return string(m.st.NameOf(b.Keeper)) + " still keeps the data from before the last upgrade: run `pgquorum upgrade --finish` first" + cluster.NothingDoneSuffix
 	}
 	image, data := m.pg.Image, m.pg.Data
 	if data == 0 || image == 0 {
-		return "the versions of the image and the data are not known yet: ask again" + cluster.Undone
+		return "the versions of the image and the data are not known yet: ask again" + cluster.NothingDoneSuffix
 	}
 	if image <= data {
-		return fmt.Sprintf("the data are of Postgres %d, and so is the image of %s: start every node with the image of the version that you want, one after the other%s", data, m.opt.Name, cluster.Undone)
+		return fmt.Sprintf("the data are of Postgres %d, and so is the image of %s: start every node with the image of the version that you want, one after the other%s", data, m.opt.Name, cluster.NothingDoneSuffix)
 	}
 	if m.image.indexCheck.MissesRows() { // the new data would record the collations of this image, and nothing would report these indexes any more
-		return "some indexes on collatable columns may not be in order with this image: do what pgquorum status says first" + cluster.Undone
+		return "some indexes on collatable columns may not be in order with this image: do what pgquorum status says first" + cluster.NothingDoneSuffix
 	}
 	for i := range m.st.Members {
 		mb := &m.st.Members[i]
 		if p := m.peers.get(mb.Inc); mb.Witness || mb.Inc == m.opt.Self {
 			continue
 		} else if !m.present(p) {
-			return string(mb.Name) + " is not in reach" + cluster.Undone
+			return string(mb.Name) + " is not in reach" + cluster.NothingDoneSuffix
 		} else if !p.status.Streaming {
-			return string(mb.Name) + " does not follow the primary yet: see pgquorum status" + cluster.Undone
+			return string(mb.Name) + " does not follow the primary yet: see pgquorum status" + cluster.NothingDoneSuffix
 		} else if p.status.Image != image {
-			return fmt.Sprintf("%s runs the image of Postgres %d, and %s that of %d: start every node with the same image first%s", mb.Name, p.status.Image, m.opt.Name, image, cluster.Undone)
+			return fmt.Sprintf("%s runs the image of Postgres %d, and %s that of %d: start every node with the same image first%s", mb.Name, p.status.Image, m.opt.Name, image, cluster.NothingDoneSuffix)
 		}
 	}
 	return ""
@@ -130,13 +130,13 @@ func (m *Machine) onUpgradeTargetReady(e Done) {
 	default:
 		u.phase = upgradeDryRun
 		m.logInfo(fmt.Sprintf("%s does a dry run of the upgrade on a copy of its data; the cluster keeps serving", m.st.NameOf(u.dryRunNode)))
-		m.send(u.dryRunNode, cluster.Envelope{Request: &cluster.Request{ID: u.request.ID, Op: cluster.OpRehearse}})
+		m.send(u.dryRunNode, cluster.Envelope{Request: &cluster.Request{ID: u.request.ID, Op: cluster.OpDryRunUpgrade}})
 	}
 }
 
 // handleDryRun tries the upgrade on a copy of this node's data.
 func (m *Machine) handleDryRun(from cluster.Incarnation, r cluster.Request) {
-	same := func(t *runningTask) bool { return t.Kind == TaskRehearse && t.Request.ID == r.ID }
+	same := func(t *runningTask) bool { return t.Kind == TaskDryRunUpgrade && t.Request.ID == r.ID }
 	switch { // the link was away for a moment, and with it perhaps the answer
 	case slices.ContainsFunc(m.tasks.background, same):
 		return
@@ -144,12 +144,12 @@ func (m *Machine) handleDryRun(from cluster.Incarnation, r cluster.Request) {
 		m.answer(from, m.upgrade.dryRunAnswer)
 		return
 	}
-	if m.tasks.inBackground(TaskRehearse) || !m.pg.Running {
-		m.cancelBackground(TaskRehearse) // nobody waits for it any more
-		m.refuse(from, r, "this node is busy"+cluster.Undone)
+	if m.tasks.inBackground(TaskDryRunUpgrade) || !m.pg.Running {
+		m.cancelBackground(TaskDryRunUpgrade) // nobody waits for it any more
+		m.refuse(from, r, "this node is busy"+cluster.NothingDoneSuffix)
 		return
 	}
-	m.runTask(Task{Kind: TaskRehearse, Limit: dryRunTimeout, Peer: from, Request: r})
+	m.runTask(Task{Kind: TaskDryRunUpgrade, Limit: dryRunTimeout, Peer: from, Request: r})
 }
 
 // onDryRunDone answers the primary.
@@ -184,7 +184,7 @@ func (m *Machine) upgradeStep() {
 	p, back := m.peers.get(u.dryRunNode), u.unlinkedSince != 0
 	away := m.heldFor(&u.unlinkedSince, p == nil || !p.linked())
 	if u.phase == upgradeDryRun && back && u.unlinkedSince == 0 {
-		m.send(u.dryRunNode, cluster.Envelope{Request: &cluster.Request{ID: u.request.ID, Op: cluster.OpRehearse}})
+		m.send(u.dryRunNode, cluster.Envelope{Request: &cluster.Request{ID: u.request.ID, Op: cluster.OpDryRunUpgrade}})
 	}
 	switch {
 	case !m.serves():
@@ -201,7 +201,7 @@ func (m *Machine) upgradeFailed(why string) {
 	o := m.upgrade.attempt.request
 	m.upgrade.attempt = upgradeAttempt{failed: why}
 	m.log(true, "upgrade failed", "", why)
-	m.runTask(Task{Kind: TaskDropOther, Limit: time.Hour}) // the new, empty data directory
+	m.runTask(Task{Kind: TaskDropAlternate, Limit: time.Hour}) // the new, empty data directory
 	m.refuse(o.from, o.Request, why)
 }
 
@@ -231,7 +231,7 @@ func (m *Machine) sendUpgradeOrder(o cluster.LeaderOutcome) {
 
 // onUpgradeOrder handles the raft leader's instruction to upgrade the data, or to receive them from another node
 // (PROTOCOL 20.5).
-func (m *Machine) onUpgradeOrder(o cluster.UpgradeOrder) {
+func (m *Machine) onUpgradeOrder(o cluster.UpgradeRequest) {
 	if m.electing() && o.Election == m.st.Election.Index && m.fencedEpoch() >= m.st.Election.Epoch && m.node.upgrade == nil {
 		m.node.upgrade = &o
 	}

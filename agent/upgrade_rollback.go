@@ -14,7 +14,7 @@ import (
 // keepsRollbackData reports whether this node's data directory is the rollback copy of the last upgrade, and has to
 // stay.
 func (m *Machine) keepsRollbackData() bool {
-	return m.st.Keeps(m.opt.Self) && m.node.system == m.st.WayBack.System
+	return m.st.KeepsRollbackData(m.opt.Self) && m.node.system == m.st.WayBack.System
 }
 
 // hasRollbackData reports whether this node has all data from before the last upgrade.
@@ -27,8 +27,8 @@ func (m *Machine) hasRollbackData() bool {
 func (m *Machine) dropAlternate() {
 	b := m.node.alternate
 	if b.System != 0 && b.System != m.st.System && !m.hasRollbackData() && m.st.Phase == cluster.PhasePromoted && m.registered() &&
-		!m.tasks.inBackground(TaskDropOther) && m.due("drop", maintenanceInterval) {
-		m.runTask(Task{Kind: TaskDropOther, Limit: time.Hour})
+		!m.tasks.inBackground(TaskDropAlternate) && m.due("drop", maintenanceInterval) {
+		m.runTask(Task{Kind: TaskDropAlternate, Limit: time.Hour})
 	}
 }
 
@@ -71,7 +71,7 @@ func (m *Machine) handleUpgradeUndo(from cluster.Incarnation, r cluster.Request)
 	case !m.isRaftLeader() && from == m.opt.Self && m.raftLeader != 0:
 		m.forward(m.raftLeader, r)
 	case !m.isRaftLeader():
-		m.refuse(from, r, cmp.Or(m.View().Lacking(), "no majority of the nodes is in reach of "+string(m.opt.Name)))
+		m.refuse(from, r, cmp.Or(m.View().QuorumAdvice(), "no majority of the nodes is in reach of "+string(m.opt.Name)))
 	case !r.MayLose:
 		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: m.describeUndoLoss() + ". Nothing was done yet. To do it: pgquorum upgrade --undo --may-lose-commits"})
 	case b.Keeper != m.opt.Self && !m.present(m.peers.get(b.Keeper)):
@@ -105,7 +105,7 @@ func (m *Machine) describeUndoLoss() string {
 		end = s.Position
 	}
 	if i := lastRoot(m.st.Epochs); i >= 0 && end.LSN > m.st.Epochs[i].Elected.LSN {
-		text += fmt.Sprintf(", up to %s of changes", cluster.RoughSize(uint64(end.LSN-m.st.Epochs[i].Elected.LSN)))
+		text += fmt.Sprintf(", up to %s of changes", cluster.ApproxSize(uint64(end.LSN-m.st.Epochs[i].Elected.LSN)))
 	}
 	return text + fmt.Sprintf(". %s goes on with the data that it has kept, and until the others have copied them, nobody else has them", m.st.NameOf(b.Keeper))
 }

@@ -15,10 +15,10 @@ import (
 // the primary goes on with the upgrade afterwards (PROTOCOL 20.4).
 func TestLongRehearsal(t *testing.T) {
 	const takes = 2 * time.Hour
-	ask := cluster.Request{ID: 1, Op: cluster.OpRehearse}
+	ask := cluster.Request{ID: 1, Op: cluster.OpDryRunUpgrade}
 	standby := newStandby(t)
 	standby.receive(1, cluster.Envelope{Request: &ask})
-	if task := standby.latestTask(TaskRehearse); task == nil || task.Limit <= takes {
+	if task := standby.latestTask(TaskDryRunUpgrade); task == nil || task.Limit <= takes {
 		t.Errorf("the standby does not rehearse for %s: %+v", takes, task)
 	}
 
@@ -38,14 +38,14 @@ func TestLongRehearsal(t *testing.T) {
 	}
 	second()
 	l.step(Requested{Request: cluster.Request{ID: ask.ID, Op: cluster.OpUpgrade}})
-	l.finishTask(TaskMakeNew, Result{})
+	l.finishTask(TaskInitUpgradeTarget, Result{})
 	for began := l.now; l.now < began+takes; second() {
 		if l.m.upgradeProgress() == "" {
 			t.Fatalf("the primary has given up after %s: %s", l.now-began, l.m.upgrade.attempt.failed)
 		}
 	}
 	l.receive(l.m.upgrade.attempt.dryRunNode, cluster.Envelope{Response: &cluster.Response{ID: ask.ID, OK: true}})
-	l.finishTask(TaskMakeNew, Result{})
+	l.finishTask(TaskInitUpgradeTarget, Result{})
 	if !l.m.switchover.upgrade {
 		t.Errorf("the upgrade does not go on: %s", l.m.upgrade.attempt.failed)
 	}
@@ -72,7 +72,7 @@ func TestUpgradeNeedsAllStandbys(t *testing.T) {
 // any more.
 func TestNoUpgradeOutOfOrder(t *testing.T) {
 	l := newPrimary(t)
-	l.m.pg.Image, l.m.pg.Data, l.m.image.indexCheck = 18, 17, cluster.TextsOutOfOrder
+	l.m.pg.Image, l.m.pg.Data, l.m.image.indexCheck = 18, 17, cluster.IndexCheckFailed
 	if why := l.m.whyNotUpgrade(); !strings.Contains(why, "indexes") {
 		t.Errorf("the upgrade is refused with %q", why)
 	}
@@ -117,7 +117,7 @@ func TestUpgradeAnswers(t *testing.T) {
 		} else {
 			l.m.node.system = upgraded
 			change(func(s *cluster.State) {
-				s.System, s.WayBack = upgraded, &cluster.WayBack{Keeper: 3, System: old, Next: upgraded, Major: 18}
+				s.System, s.WayBack = upgraded, &cluster.UpgradeRollback{Keeper: 3, System: old, Next: upgraded, Major: 18}
 			})
 			l.step(Requested{Request: r})
 		}
@@ -147,7 +147,7 @@ func TestUpgradeAnswers(t *testing.T) {
 // TestUndoComesTooLate: an undoing that the finish has overtaken does not stand in the way of the next failover.
 func TestUndoComesTooLate(t *testing.T) {
 	st := healthyState()
-	st.System, st.WayBack = 8, &cluster.WayBack{Keeper: 3, System: 7, Next: 8, Major: 18}
+	st.System, st.WayBack = 8, &cluster.UpgradeRollback{Keeper: 3, System: 7, Next: 8, Major: 18}
 	l := newHarness(t, 2, st, nil)
 	l.step(RaftChanged{Term: 2, Leader: 2})
 	l.receive(3, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2}})

@@ -109,7 +109,7 @@ func (m *Machine) followPrimary() {
 	ok := n.upstream.ok
 	m.recordUpstream(p)
 	m.runTask(Task{
-		Kind: TaskOrder, Limit: 5 * time.Second, Host: n.upstream.host, Port: ok.Port, App: ok.App, Timeline: ok.Timeline,
+		Kind: TaskSetUpstream, Limit: 5 * time.Second, Host: n.upstream.host, Port: ok.Port, App: ok.App, Timeline: ok.Timeline,
 		Lineage: m.st.Lineage(), Members: m.slotTargets(), Tight: m.space.Tight(), LetGo: m.releaseBallastToFollow(ok.Timeline),
 	})
 }
@@ -118,7 +118,7 @@ func (m *Machine) followPrimary() {
 // agreed: a copy may need WAL from the primary before it is consistent.
 func (m *Machine) startStandby() {
 	n := &m.node
-	t := Task{Kind: TaskRecovery, Limit: time.Hour, Members: m.slotTargets()}
+	t := Task{Kind: TaskStartStandby, Limit: time.Hour, Members: m.slotTargets()}
 	if n.copy == copyNew {
 		t.Limit = copyTimeout // until it is consistent, it replays all that was written while it was made
 	}
@@ -154,11 +154,11 @@ func (m *Machine) checkUpstream() {
 	u := &n.upstream
 	p := m.peers.get(m.st.Primary())
 	elsewhere := m.following() && u.state == upSet && p != nil && p.linked() && p.host != u.host
-	if m.tasks.inForeground(TaskRecovery) && u.attached() != 0 && (elsewhere || u.state == upBroken || !m.following()) {
+	if m.tasks.inForeground(TaskStartStandby) && u.attached() != 0 && (elsewhere || u.state == upBroken || !m.following()) {
 		m.killPostgres() // the start of a new clone may wait for WAL of that upstream
 		return
 	}
-	if u.attached() == 0 || !m.pg.Running || m.tasks.inForeground(TaskOrder) || n.catchUp != nil && m.electing() {
+	if u.attached() == 0 || !m.pg.Running || m.tasks.inForeground(TaskSetUpstream) || n.catchUp != nil && m.electing() {
 		u.silentAt = 0
 		m.finishCatchUp()
 		return

@@ -25,7 +25,7 @@ func TestUpstreamMoves(t *testing.T) {
 	}
 	l.finishTask(TaskFence, Result{Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}, HighestTL: 2})
 	l.receive(1, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 2, Timeline: 2, Port: 5432, App: "b.e2"}})
-	if o := l.latestTask(TaskOrder); o == nil || o.Host != "elsewhere" {
+	if o := l.latestTask(TaskSetUpstream); o == nil || o.Host != "elsewhere" {
 		t.Errorf("rule %s, order %+v", l.m.decision.rule, o)
 	}
 }
@@ -38,10 +38,10 @@ func TestNewCopyLosesItsUpstream(t *testing.T) {
 		"detached": func(l *harness) { l.receive(1, cluster.Envelope{Detach: &cluster.Detach{Epoch: 2}}) },
 	} {
 		l := newHarness(t, 2, healthyState(), nil)
-		l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Claim: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
+		l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Claim: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
 		l.receive(1, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 2, Timeline: 2, Port: 5432, App: "b.e2"}})
 		l.step(Tick{})
-		if start := l.latestTask(TaskRecovery); start == nil || start.Host != "a" || l.latestTask(TaskKill) != nil {
+		if start := l.latestTask(TaskStartStandby); start == nil || start.Host != "a" || l.latestTask(TaskKill) != nil {
 			t.Fatalf("%s: started with %+v; rule %s", name, start, l.m.decision.rule)
 		}
 		if change(l); l.latestTask(TaskKill) == nil {
@@ -56,21 +56,21 @@ func TestOrderAfterAFailedOne(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	at := cluster.Position{Timeline: 2, LSN: 0x3000}
 	start := func() {
-		l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: at})
-		l.finishTask(TaskRecovery, Result{})
+		l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: at})
+		l.finishTask(TaskStartStandby, Result{})
 		l.receive(1, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 2, Timeline: 2, Port: 5432, App: "b.e2"}})
 	}
 	start()
-	first := l.latestTask(TaskOrder)
+	first := l.latestTask(TaskSetUpstream)
 	l.step(Exited{Why: "crashed"})
 	l.step(Done{ID: first.ID, Err: errors.New("postgres is not running")})
 	l.now += time.Minute
 	l.step(Tick{})
 	start()
-	if o := l.latestTask(TaskOrder); o.ID == first.ID {
+	if o := l.latestTask(TaskSetUpstream); o.ID == first.ID {
 		t.Fatalf("not ordered again; rule %s: %s", l.m.decision.rule, l.m.decision.Why)
 	}
-	l.finishTask(TaskOrder, Result{})
+	l.finishTask(TaskSetUpstream, Result{})
 	if f := l.latestTask(TaskFence); f != nil {
 		t.Fatalf("the new order is taken back; rule %s: %s", l.m.decision.rule, l.m.decision.Why)
 	}
@@ -80,10 +80,10 @@ func TestOrderAfterAFailedOne(t *testing.T) {
 func TestHalfStarted(t *testing.T) {
 	for _, err := range []error{errors.New("the file cannot be written"), fmt.Errorf("%w: it replays", ErrHalfStarted)} {
 		l := newHarness(t, 2, healthyState(), nil)
-		l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
-		l.finishTask(TaskRecovery, Result{})
+		l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
+		l.finishTask(TaskStartStandby, Result{})
 		l.receive(1, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 2, Timeline: 2, Port: 5432, App: "b.e2"}})
-		l.step(Done{ID: l.latestTask(TaskOrder).ID, Err: err})
+		l.step(Done{ID: l.latestTask(TaskSetUpstream).ID, Err: err})
 		if killed := l.latestTask(TaskKill) != nil; killed != errors.Is(err, ErrHalfStarted) {
 			t.Errorf("%v: killed %v", err, killed)
 		}
@@ -95,17 +95,17 @@ func TestHalfStarted(t *testing.T) {
 func TestNeedsWAL(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	data := Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}}
-	l.finishTask(TaskLook, data)
-	if first := l.latestTask(TaskRecovery); first == nil || first.Host != "" {
+	l.finishTask(TaskInspect, data)
+	if first := l.latestTask(TaskStartStandby); first == nil || first.Host != "" {
 		t.Fatalf("the first start is %+v", first)
 	}
-	l.step(Done{ID: l.latestTask(TaskRecovery).ID, Err: fmt.Errorf("%w: 65 subtransactions", ErrNeedsWAL)})
+	l.step(Done{ID: l.latestTask(TaskStartStandby).ID, Err: fmt.Errorf("%w: 65 subtransactions", ErrNeedsWAL)})
 	l.finishTask(TaskKill, Result{})
 	l.now += time.Minute // after the pause that follows a failure
 	l.step(Tick{})
-	l.finishTask(TaskLook, data)
+	l.finishTask(TaskInspect, data)
 	l.receive(1, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 2, Timeline: 2, Port: 5432, App: "b.e2"}})
-	if again := l.latestTask(TaskRecovery); again == nil || again.App != "b.e2" {
+	if again := l.latestTask(TaskStartStandby); again == nil || again.App != "b.e2" {
 		t.Errorf("the next start is %+v, rule %s: %s", again, l.m.decision.rule, l.m.decision.Why)
 	}
 }
@@ -120,12 +120,12 @@ func TestResumeOutsideSet(t *testing.T) {
 			st.Configs[0].Voters, st.Members[1].Voter = st.D.Set, false
 		}
 		l := newHarness(t, 2, st, nil)
-		l.finishTask(TaskLook, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x2000}})
-		l.finishTask(TaskRecovery, Result{})
+		l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x2000}})
+		l.finishTask(TaskStartStandby, Result{})
 		seen := Observed{PG: Facts{Running: true, Position: cluster.Position{Timeline: 2, LSN: 0x2000}}}
 		l.step(seen)
 		l.receive(1, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 2, Timeline: 2, Port: 5432, App: "b"}})
-		l.finishTask(TaskOrder, Result{})
+		l.finishTask(TaskSetUpstream, Result{})
 		l.now += time.Second
 		l.step(seen)
 		l.step(Tick{})
@@ -158,7 +158,7 @@ func TestPatienceWithAnUpstream(t *testing.T) {
 		l.now += maxAttachInterval
 		l.step(Tick{})
 		l.receive(1, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 2, Timeline: 2, Port: 5432, App: "b.e2"}})
-		l.finishTask(TaskOrder, Result{})
+		l.finishTask(TaskSetUpstream, Result{})
 	}
 	after(minSilenceTimeout, time.Millisecond)
 	after(2*minSilenceTimeout, time.Millisecond)

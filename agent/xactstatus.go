@@ -21,10 +21,10 @@ func (m *Machine) handleXactStatus(from cluster.Incarnation, r cluster.Request) 
 	switch {
 	case err != nil:
 		m.answer(from, cluster.Response{ID: r.ID, Msg: err.Error()})
-	case slices.ContainsFunc(m.tasks.background, func(r *runningTask) bool { return r.Kind == TaskFate && r.Peer == from }):
+	case slices.ContainsFunc(m.tasks.background, func(r *runningTask) bool { return r.Kind == TaskXactStatus && r.Peer == from }):
 		m.answer(from, cluster.Response{ID: r.ID, Msg: msgXactLookupBusy})
 	case m.serves() && !m.switchover.active():
-		m.runTask(Task{Kind: TaskFate, Limit: xactStatusTimeout, Peer: from, Request: r, Transaction: id})
+		m.runTask(Task{Kind: TaskXactStatus, Limit: xactStatusTimeout, Peer: from, Request: r, Transaction: id})
 	case m.forwardToPrimary(from, r):
 	default:
 		m.answer(from, cluster.Response{ID: r.ID, Msg: msgNoPrimary})
@@ -37,9 +37,9 @@ func (m *Machine) onXactStatusDone(t *runningTask, e Done) {
 	f := e.Result.Fate
 	switch {
 	case !m.serves() || t.Epoch != m.epoch():
-		f = cluster.Fate{Why: msgNoPrimary}
+		f = cluster.XactStatus{Why: msgNoPrimary}
 	case e.Err != nil: // the error itself goes only to the log
-		f = cluster.Fate{Why: "the primary could not find out, as its log says: ask again"}
+		f = cluster.XactStatus{Why: "the primary could not find out, as its log says: ask again"}
 	}
 	m.answer(t.Peer, cluster.Response{ID: t.Request.ID, OK: f.Known, Msg: f.String()})
 }

@@ -18,7 +18,7 @@ func xactStatusRequest(id uint64) cluster.Request {
 // TestFateAtPrimary: what a primary has read counts only if it serves afterwards. Otherwise the next one may have
 // another history (PROTOCOL 17.4).
 func TestFateAtPrimary(t *testing.T) {
-	committed := Result{Fate: cluster.Fate{Known: true, Committed: true}}
+	committed := Result{Fate: cluster.XactStatus{Known: true, Committed: true}}
 	for name, c := range map[string]struct {
 		meanwhile func(l *harness)
 		want      cluster.Response
@@ -29,18 +29,18 @@ func TestFateAtPrimary(t *testing.T) {
 	} {
 		l := newPrimary(t)
 		l.step(Requested{Request: xactStatusRequest(7)})
-		if task := l.latestTask(TaskFate); task == nil || task.Transaction.XID != 725 {
+		if task := l.latestTask(TaskXactStatus); task == nil || task.Transaction.XID != 725 {
 			t.Fatalf("%s: the task is %+v", name, task)
 		}
 		c.meanwhile(l)
-		l.finishTask(TaskFate, committed)
+		l.finishTask(TaskXactStatus, committed)
 		if a := l.answers(); len(a) != 1 || a[0] != c.want {
 			t.Errorf("%s: %+v", name, a)
 		}
 	}
 	l := newPrimary(t)
 	l.receive(2, cluster.Envelope{Request: &cluster.Request{ID: 8, Op: cluster.OpTransaction, Transaction: xactStatusRequest(8).Transaction}})
-	l.step(Done{ID: l.latestTask(TaskFate).ID, Err: errors.New("secret")})
+	l.step(Done{ID: l.latestTask(TaskXactStatus).ID, Err: errors.New("secret")})
 	got := l.sent(2, func(e cluster.Envelope) bool { return e.Response != nil })
 	if len(got) != 1 || got[0].Response.ID != 8 || got[0].Response.OK || got[0].Response.Msg == "secret" {
 		t.Errorf("to another node: %+v", got)
@@ -73,7 +73,7 @@ func TestFateFlood(t *testing.T) {
 	l := newPrimary(t)
 	count := func() (n int) {
 		for _, r := range l.m.tasks.background {
-			if r.Kind == TaskFate {
+			if r.Kind == TaskXactStatus {
 				n++
 			}
 		}

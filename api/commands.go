@@ -24,8 +24,8 @@ import (
 // switchover.
 const maxConcurrentCommands = 4
 
-// Order is the body of a command over HTTP. The first three fields are Patroni's.
-type Order struct {
+// CommandBody is the body of a command over HTTP. The first three fields are Patroni's.
+type CommandBody struct {
 	Leader      string `json:"leader,omitempty"`       // The current primary. If another node is primary, nothing is done.
 	Candidate   string `json:"candidate,omitempty"`    // The new primary. Default: the best standby.
 	ScheduledAt string `json:"scheduled_at,omitempty"` // Rejected: commands cannot be scheduled.
@@ -79,7 +79,7 @@ func (f *httpHandler) serveCommand(w http.ResponseWriter, r *http.Request, path 
 	_ = errors.Join(c.SetReadDeadline(time.Time{}), c.SetWriteDeadline(time.Now().Add(commandTimeout+writeTimeout)))
 	code, out := executeRequest(r.Context(), f.opt, request)
 	switch {
-	case code == http.StatusConflict && strings.HasSuffix(out.Message, cluster.Undone):
+	case code == http.StatusConflict && strings.HasSuffix(out.Message, cluster.NothingDoneSuffix):
 		code = http.StatusPreconditionFailed
 	case code != http.StatusOK:
 		code = http.StatusServiceUnavailable
@@ -89,7 +89,7 @@ func (f *httpHandler) serveCommand(w http.ResponseWriter, r *http.Request, path 
 
 // readCommandBody parses a body, which may be empty. It rejects unknown fields: a misspelt candidate must not promote
 // an arbitrary node.
-func readCommandBody(w http.ResponseWriter, r *http.Request) (o Order, err error) {
+func readCommandBody(w http.ResponseWriter, r *http.Request) (o CommandBody, err error) {
 	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxRequestBytes))
 	if err != nil || len(bytes.TrimSpace(b)) == 0 {
 		return o, err
@@ -103,7 +103,7 @@ func readCommandBody(w http.ResponseWriter, r *http.Request) (o Order, err error
 }
 
 // request validates the body and converts it to a cluster.Request. Otherwise it returns an HTTP status and a reason.
-func (o Order) request(op cluster.Operation, v *view.View) (r cluster.Request, code int, why string) {
+func (o CommandBody) request(op cluster.Operation, v *view.View) (r cluster.Request, code int, why string) {
 	bad := func(why string) (cluster.Request, int, string) { return r, http.StatusBadRequest, why }
 	primary := ""
 	if v.State != nil {
@@ -130,7 +130,7 @@ func (o Order) request(op cluster.Operation, v *view.View) (r cluster.Request, c
 		r.MayLose = *o.MayLose
 	}
 	if o.Leader != "" && o.Leader != primary {
-		return r, http.StatusPreconditionFailed, fmt.Sprintf("the primary is %s, not %s%s", cmp.Or(primary, "nobody"), o.Leader, cluster.Undone)
+		return r, http.StatusPreconditionFailed, fmt.Sprintf("the primary is %s, not %s%s", cmp.Or(primary, "nobody"), o.Leader, cluster.NothingDoneSuffix)
 	}
 	return r, 0, ""
 }

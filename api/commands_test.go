@@ -15,7 +15,7 @@ import (
 
 // TestPatroniCommands: the requests that Patroni documents, and our additions. pg1 is the primary.
 func TestPatroniCommands(t *testing.T) {
-	undone := cluster.Response{Msg: "pg3 cannot take over" + cluster.Undone}
+	undone := cluster.Response{Msg: "pg3 cannot take over" + cluster.NothingDoneSuffix}
 	failed := cluster.Response{Msg: "pg2 did not take over"}
 	for _, c := range []struct {
 		call, body string

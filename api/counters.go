@@ -97,8 +97,8 @@ func (c *Counters) Task(action, result string, took time.Duration) {
 // OverrideRepairs counts managed settings that were overridden and then restored.
 func (c *Counters) OverrideRepairs(n int) { c.count(nameRepairs, n) }
 
-// Pretender counts a WAL sender that acknowledged commits in the name of a member.
-func (c *Counters) Pretender() { c.count(nameRogueSenders, 1) }
+// RogueSender counts a WAL sender that acknowledged commits in the name of a member.
+func (c *Counters) RogueSender() { c.count(nameRogueSenders, 1) }
 
 // CancelledWaits counts synchronous replication waits that clients cancelled.
 func (c *Counters) CancelledWaits(n int) { c.count(nameCancelled, n) }

@@ -36,14 +36,14 @@ func Status(v *view.View) status.Doc {
 	e := s.Epoch()
 	d.Cluster, d.Phase, d.Paused = s.ClusterID, string(s.Phase), s.Paused
 	d.Epoch, d.Timeline = uint64(e.Epoch), uint32(e.Timeline)
-	if server := v.Server(); server != 0 {
+	if server := v.ServingPrimary(); server != 0 {
 		d.Primary = string(s.NameOf(server))
 	}
 	if v.Leader != 0 {
 		d.Leader = string(s.NameOf(v.Leader))
 	}
-	d.Lacking, d.WayOut = v.Lacking(), remedy(v)
-	if v.Making() && d.Lacking == "" {
+	d.Lacking, d.WayOut = v.QuorumAdvice(), remedy(v)
+	if v.Initializing() && d.Lacking == "" {
 		d.Forming = bootstrapProgress(v)
 	}
 	d.Durability = durability(s, s.D)
@@ -124,13 +124,13 @@ func backupStatus(v *view.View) *status.Backups {
 
 // remedy returns what the operator can do when the cluster waits for a command, or "".
 func remedy(v *view.View) string {
-	if v.State == nil || !v.State.Paused || v.State.Phase == cluster.PhaseElecting || v.State.Phase == cluster.PhaseBlank || v.Server() != 0 ||
-		v.Lacking() != "" { // no command could succeed
+	if v.State == nil || !v.State.Paused || v.State.Phase == cluster.PhaseElecting || v.State.Phase == cluster.PhaseBlank || v.ServingPrimary() != 0 ||
+		v.QuorumAdvice() != "" { // no command could succeed
 		return ""
 	}
 	return "automatic failover is paused, and the primary " + string(v.State.NameOf(v.State.Primary())) +
 		" is down. If it will not come back, or its machine was rebooted: " +
-		cluster.WayOutOfPause
+		cluster.PauseRemedy
 }
 
 func durability(s *cluster.State, d cluster.Durability) status.Durability {
@@ -221,7 +221,7 @@ func formatTime(ms int64) string {
 // waiting to join.
 func redundant(v *view.View) bool {
 	s := v.State
-	if v.Server() == 0 || s.Phase != cluster.PhasePromoted || s.Pending != nil || !s.VotersConfirmed() || len(s.Voters()) < 3 || len(s.D.Set) < 2 {
+	if v.ServingPrimary() == 0 || s.Phase != cluster.PhasePromoted || s.Pending != nil || !s.VotersConfirmed() || len(s.Voters()) < 3 || len(s.D.Set) < 2 {
 		return false
 	}
 	for i := range s.Members {

@@ -74,7 +74,7 @@ func state() *cluster.State {
 			},
 		},
 		Phase: cluster.PhasePromoted, D: cluster.Durability{Set: all, K: 1, Mode: cluster.ModeQuorum}, LeaseMS: 2000,
-		History: []cluster.Decided{
+		History: []cluster.DecisionRecord{
 			{Index: 9, Epoch: 2, What: "elect", Rule: "F250", Detail: "pg1 has the best position", At: 1766509512100, Reports: []string{"pg1 had 1:0/3000000"}},
 			{Index: 11, Epoch: 2, What: "admitted", Timings: []cluster.NamedDuration{{Name: "promote", MS: 12}}},
 		},
@@ -165,7 +165,7 @@ func healthySituations() []situation {
 		})},
 		{"primary", onPrimary()},
 		{"standby", onStandby()},
-		{"standby with other collations", change(onStandby(), func(v *view.View) { v.Local.Texts = cluster.TextsUnchecked })},
+		{"standby with other collations", change(onStandby(), func(v *view.View) { v.Local.Texts = cluster.IndexCheckPending })},
 		{"standby far behind", change(onStandby(), func(v *view.View) {
 			v.Local.ReplayLSN = end - 20<<20
 			v.Local.Position.LSN = end - 20<<20

@@ -38,7 +38,7 @@ type Options struct {
 	CA       func() []byte                                                // the PEM certificate that verifies Postgres; empty: not known yet
 	Facts    func(ctx context.Context, node string) (status.Facts, error) // node "" is this node
 	Counters *Counters                                                    // nil: export only the metrics computed from the View
-	Store    *store.Desk
+	Store    *store.Service
 	Token    string // authorizes commands over TLS; empty: none are allowed
 
 	VerbatimToken string // another spelling of Token, such as with quotes; empty: none

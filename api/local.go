@@ -88,7 +88,7 @@ func healthOutcome(v *view.View, a checkResult) status.Outcome {
 	if v.State == nil && v.Removed == "" {
 		return status.Outcome{OK: true, Message: notFormed(v)}
 	}
-	return status.Outcome{OK: true, Message: cmp.Or(v.Removed, v.Lacking(), remedy(v), v.Decision)}
+	return status.Outcome{OK: true, Message: cmp.Or(v.Removed, v.QuorumAdvice(), remedy(v), v.Decision)}
 }
 
 // notFormed describes a node that is in no cluster yet, and what it waits for, if known.
@@ -120,7 +120,7 @@ func inService(v *view.View) checkResult {
 	case v.Local.Role == cluster.RoleFollowing && v.Local.Streaming:
 		return checkPassed
 	}
-	return checkFailed(cmp.Or(v.Lacking(), "neither serves nor streams: "+cmp.Or(remedy(v), v.Decision)))
+	return checkFailed(cmp.Or(v.QuorumAdvice(), "neither serves nor streams: "+cmp.Or(remedy(v), v.Decision)))
 }
 
 func (l *localHandler) request(w http.ResponseWriter, r *http.Request) {

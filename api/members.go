@@ -121,7 +121,7 @@ func retainedWAL(v *view.View, inc cluster.Incarnation, m status.Member) *status
 	if p == nil {
 		return nil
 	}
-	i := slices.IndexFunc(p.Kept, func(k cluster.Kept) bool { return k.Inc == inc })
+	i := slices.IndexFunc(p.Kept, func(k cluster.RetainedWAL) bool { return k.Inc == inc })
 	if m.State == status.StateCloning || i < 0 || p.Kept[i].Gone && m.Linked && m.Trouble == "" || !p.Kept[i].Gone && p.Kept[i].Bytes < cluster.SegmentBytes {
 		return nil
 	}
@@ -181,7 +181,7 @@ func stateOf(v *view.View, inc cluster.Incarnation) string {
 		return status.StateVoting
 	case taskStates[cluster.Task(s.Task)] != "":
 		return taskStates[cluster.Task(s.Task)]
-	case v.State == nil || v.State.Member(inc) == nil || v.Making() && s.Role == cluster.RoleDown:
+	case v.State == nil || v.State.Member(inc) == nil || v.Initializing() && s.Role == cluster.RoleDown:
 		return status.StateWaiting
 	case s.Serving:
 		return status.StateServing
@@ -220,7 +220,7 @@ func whyNot(v *view.View, name cluster.NodeName, inc cluster.Incarnation, s *clu
 	if mb == nil {
 		return strings.Trim("not a member yet; "+s.TaskNote, "; ")
 	}
-	if v.Making() {
+	if v.Initializing() {
 		return s.TaskNote // no other node has data yet
 	}
 	var why []string

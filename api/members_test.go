@@ -37,11 +37,11 @@ func TestLackingOnlyForThoseWhoTakePart(t *testing.T) {
 		"quarantined": func(s *cluster.State) { s.Members[1].Quarantined = true },
 	} {
 		v := partitionedStandby()
-		if v.Lacking() == "" {
+		if v.QuorumAdvice() == "" {
 			t.Fatal("a member that is alone lacks nobody")
 		}
-		if f(v.State); v.Lacking() != "" {
-			t.Errorf("%s: %s", what, v.Lacking())
+		if f(v.State); v.QuorumAdvice() != "" {
+			t.Errorf("%s: %s", what, v.QuorumAdvice())
 		}
 	}
 }
@@ -75,8 +75,8 @@ func TestMisplacedVolume(t *testing.T) {
 	}
 	if v := change(onPrimary(), func(v *view.View) {
 		v.Local.Serving, v.Apart = false, map[cluster.NodeName]cluster.Mismatch{"pg4": other}
-	}); v.Lacking() != "" {
-		t.Errorf("a majority is there: %s", v.Lacking())
+	}); v.QuorumAdvice() != "" {
+		t.Errorf("a majority is there: %s", v.QuorumAdvice())
 	}
 }
 
@@ -101,8 +101,8 @@ func TestRemovedNodeSaysSo(t *testing.T) {
 	}
 }
 
-// TestAltered: what ALTER SYSTEM has set on some nodes only is named, and what all have is not.
-func TestAltered(t *testing.T) {
+// TestAlterSystemWarning: what ALTER SYSTEM has set on some nodes only is named, and what all have is not.
+func TestAlterSystemWarning(t *testing.T) {
 	v := onStandby()
 	v.Peers[0].Status.Altered = []string{"jit=1", "work_mem=2", "wal_buffers=3"}
 	v.Peers[1].Status.Altered = []string{"jit=1", "work_mem=2", "wal_buffers=4"}
@@ -156,13 +156,13 @@ func TestMembersSayWhatIsWrong(t *testing.T) {
 		t.Errorf("pg3: %q, want %q", got["pg3"], want)
 	}
 	if m := Status(change(onPrimary(), func(v *view.View) {
-		v.Local.Kept = []cluster.Kept{{Inc: pg2, Gone: true}}
+		v.Local.Kept = []cluster.RetainedWAL{{Inc: pg2, Gone: true}}
 		v.Peers[0].Status = &cluster.Status{Task: string(cluster.TaskClone), Trouble: "the last copy failed"}
 	})).Members[1]; m.State != "cloning" || m.WALKept != nil {
 		t.Errorf("no WAL is kept for a node that is being copied anew, and none is missing: %+v", m)
 	}
 	away := commitsWait(time.Minute)
-	away.Local.Kept = []cluster.Kept{{Inc: pg2, Gone: true}, {Inc: pg3, Bytes: 3 << 30, Most: 20 << 30}}
+	away.Local.Kept = []cluster.RetainedWAL{{Inc: pg2, Gone: true}, {Inc: pg3, Bytes: 3 << 30, Most: 20 << 30}}
 	if m := Status(away).Members; m[0].WALKept != nil || m[1].WALKept == nil || !m[1].WALKept.Gone || m[2].WALKept == nil || m[2].WALKept.Bytes != 3<<30 {
 		t.Errorf("kept: %+v", m)
 	}

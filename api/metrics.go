@@ -286,7 +286,7 @@ func backupGauges() []metric {
 func emitRetainedWAL(v *view.View, emit func(float64, ...string)) {
 	eachOther(v, func(m *cluster.Member) {
 		bytes := uint64(0)
-		if i := slices.IndexFunc(v.Local.Kept, func(k cluster.Kept) bool { return k.Inc == m.Inc && !k.Gone }); i >= 0 {
+		if i := slices.IndexFunc(v.Local.Kept, func(k cluster.RetainedWAL) bool { return k.Inc == m.Inc && !k.Gone }); i >= 0 {
 			bytes = v.Local.Kept[i].Bytes
 		}
 		emit(float64(bytes), string(m.Name))

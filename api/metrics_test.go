@@ -35,7 +35,7 @@ func TestMetrics(t *testing.T) {
 	c.Election(cluster.CauseEvidence)
 	c.Task("promote", "ok", 12*time.Millisecond)
 	c.OverrideRepairs(1)
-	c.Pretender()
+	c.RogueSender()
 	c.CancelledWaits(2)
 	c.Discarded(3)
 	c.request("switchover", "ok")

@@ -56,7 +56,7 @@ func TestSchema(t *testing.T) {
 		if o.HTTP != "" && !o.Asks {
 			paths[o.HTTP] = object{"post": object{
 				"description": "Command: " + o.Help + ".", "security": []any{object{"token": []any{}}}, "responses": m.answer(status.Outcome{}),
-				"requestBody": object{"content": object{"application/json": object{"schema": m.schema(reflect.TypeFor[Order]())}}},
+				"requestBody": object{"content": object{"application/json": object{"schema": m.schema(reflect.TypeFor[CommandBody]())}}},
 			}}
 		}
 	}

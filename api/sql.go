@@ -18,8 +18,8 @@ func Public(v *view.View) status.Doc { return status.Quiet(redact(Status(v))) }
 // Ready reports whether the node is in service, like `pgquorum health --ready`.
 func Ready(v *view.View) status.Outcome { return status.Quiet(healthOutcome(v, inService(v))) }
 
-// CarryOut submits a request to the node, and waits for the result.
-func CarryOut(ctx context.Context, o Options, r cluster.Request) status.Outcome {
+// Execute submits a request to the node, and waits for the result.
+func Execute(ctx context.Context, o Options, r cluster.Request) status.Outcome {
 	_, out := executeRequest(ctx, o, r)
 	return out
 }

@@ -31,7 +31,7 @@ func (f *httpHandler) serveStore(w http.ResponseWriter, r *http.Request) {
 }
 
 // storeHandler serves the key-value store (PROTOCOL 18). Access is all or nothing.
-func storeHandler(d *store.Desk) http.Handler {
+func storeHandler(d *store.Service) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /", func(w http.ResponseWriter, r *http.Request) { readStore(w, r, d) })
 	change := func(w http.ResponseWriter, r *http.Request) {
@@ -61,10 +61,10 @@ func parseQuery(r *http.Request, known ...string) (url.Values, error) {
 	return q, nil
 }
 
-func readStore(w http.ResponseWriter, r *http.Request, d *store.Desk) {
+func readStore(w http.ResponseWriter, r *http.Request, d *store.Service) {
 	q, err := parseQuery(r, "key", "prefix", "watch", "linearizable")
 	if err == nil && q.Has("linearizable") {
-		err = d.Current(r.Context())
+		err = d.ReadBarrier(r.Context())
 	}
 	switch {
 	case err != nil:
@@ -103,11 +103,11 @@ func storeCommand(w http.ResponseWriter, r *http.Request) (cluster.StoreCommand,
 	if errors.As(err, &large) { // the store reports the limit
 		err = nil
 	}
-	return c, errors.Join(err, Conditions(&c, q))
+	return c, errors.Join(err, ParseStoreConditions(&c, q))
 }
 
-// Conditions parses the optional if_version and ttl parameters into c.
-func Conditions(c *cluster.StoreCommand, q url.Values) error {
+// ParseStoreConditions parses the optional if_version and ttl parameters into c.
+func ParseStoreConditions(c *cluster.StoreCommand, q url.Values) error {
 	if v := q.Get("if_version"); q.Has("if_version") { // a script that has lost its token sends an empty one
 		n, err := strconv.ParseUint(v, 10, 64)
 		if err != nil {
@@ -144,7 +144,7 @@ func writeStoreResult(w http.ResponseWriter, found any, err error) {
 		code = http.StatusInsufficientStorage
 	case errors.Is(err, store.ErrRefused):
 		code = http.StatusServiceUnavailable
-	case errors.Is(err, store.ErrDoubt):
+	case errors.Is(err, store.ErrInDoubt):
 		code = http.StatusGatewayTimeout
 	}
 	writeJSON(w, code, status.Outcome{Message: err.Error()})

@@ -56,7 +56,7 @@ func (m schemaBuilder) storePaths(t *testing.T) object {
 
 // TestStoreOverHTTP: the store requires the same authorization as commands. A watch outlives the usual timeouts.
 func TestStoreOverHTTP(t *testing.T) {
-	d := storetest.Desk()
+	d := storetest.NewService()
 	s := httptest.NewUnstartedServer(NewHTTP(Options{Node: &fakeNode{view: onPrimary()}, Token: apiToken, Store: d}))
 	const limit = 300 * time.Millisecond
 	s.Config.ReadTimeout, s.Config.WriteTimeout = limit, limit

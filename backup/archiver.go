@@ -42,9 +42,9 @@ type Archiver struct {
 	Run    func(ctx context.Context, args []string, input string) (string, error) // runs the image's postgres
 
 	mu           sync.Mutex
-	state        Scene
+	state        ClusterState
 	changed      chan struct{} // closed when state changes
-	lastPrimary  Scene         // the last state in which this node was the primary
+	lastPrimary  ClusterState  // the last state in which this node was the primary
 	writer       activeWriter
 	pendingProbe activeWriter    // the probe that was pending when the work loops ended
 	status       cluster.Archive // the current archive status
@@ -55,8 +55,8 @@ type Archiver struct {
 	problems     problems
 }
 
-// Work archives WAL and takes base backups until ctx ends.
-func (a *Archiver) Work(ctx context.Context) {
+// Serve archives WAL and takes base backups until ctx ends.
+func (a *Archiver) Serve(ctx context.Context) {
 	_ = os.RemoveAll(a.TrialDir)
 	a.inspectVolume()
 	var all sync.WaitGroup
@@ -83,7 +83,7 @@ func (a *Archiver) Work(ctx context.Context) {
 }
 
 // openRepository opens the cluster's repository, creating it if necessary.
-func (a *Archiver) openRepository(ctx context.Context, state Scene) (*Line, error) {
+func (a *Archiver) openRepository(ctx context.Context, state ClusterState) (*Repository, error) {
 	c, err := wal.ReadControl(a.DataDir)
 	if err != nil {
 		return nil, err
@@ -96,7 +96,7 @@ func (a *Archiver) openRepository(ctx context.Context, state Scene) (*Line, erro
 	if err != nil {
 		return nil, err
 	}
-	id := LineID(state.Cluster, major)
+	id := RepositoryID(state.Cluster, major)
 	if state.Folder != "" {
 		id += "-" + state.Folder
 	}

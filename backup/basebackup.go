@@ -13,9 +13,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// Base is the metadata of a base backup. It is written last, after verification: without it the backup does not count
+// BaseBackup is the metadata of a base backup. It is written last, after verification: without it the backup does not count
 // (PROTOCOL 19.5).
-type Base struct {
+type BaseBackup struct {
 	ID       string           `json:"id"`   // start time and node name
 	Node     string           `json:"node"` // the node that took it
 	Began    time.Time        `json:"began"`
@@ -41,21 +41,21 @@ const (
 	manifestFile     = "backup_manifest"
 )
 
-func (repo *Line) tarKey(base, name string, part int) string {
+func (repo *Repository) tarKey(base, name string, part int) string {
 	return repo.key("base", base, fmt.Sprintf("%s%s.%03d", name, zstdSuffix, part))
 }
 
-func (repo *Line) baseMetadataKey(id string) string { return repo.key("backups", id+".json") }
+func (repo *Repository) baseMetadataKey(id string) string { return repo.key("backups", id+".json") }
 
-// Bases returns the repository's base backups, oldest first.
-func (repo *Line) Bases(ctx context.Context) ([]Base, error) {
+// BaseBackups returns the repository's base backups, oldest first.
+func (repo *Repository) BaseBackups(ctx context.Context) ([]BaseBackup, error) {
 	list, err := repo.bucket.List(ctx, repo.key("backups")+"/")
 	if err != nil {
 		return nil, err
 	}
-	var out []Base
+	var out []BaseBackup
 	for _, o := range list {
-		var b Base
+		var b BaseBackup
 		if err := readJSON(ctx, repo.bucket, o.Key, &b); err != nil {
 			return nil, err
 		}
@@ -66,22 +66,22 @@ func (repo *Line) Bases(ctx context.Context) ([]Base, error) {
 
 // sortByAge sorts oldest first. Backups that a wrong clock dated in the future come first: otherwise one of them would
 // count as the newest until that date.
-func sortByAge(now time.Time, bases []Base) []Base {
-	slices.SortFunc(bases, func(a, b Base) int { return a.Began.Compare(b.Began) })
-	if i := slices.IndexFunc(bases, func(b Base) bool { return b.isFutureDated(now) }); i > 0 {
+func sortByAge(now time.Time, bases []BaseBackup) []BaseBackup {
+	slices.SortFunc(bases, func(a, b BaseBackup) int { return a.Began.Compare(b.Began) })
+	if i := slices.IndexFunc(bases, func(b BaseBackup) bool { return b.isFutureDated(now) }); i > 0 {
 		return slices.Concat(bases[i:], bases[:i])
 	}
 	return bases
 }
 
-func (b Base) isFutureDated(now time.Time) bool { return b.Began.After(now.Add(maxClockSkew)) }
+func (b BaseBackup) isFutureDated(now time.Time) bool { return b.Began.After(now.Add(maxClockSkew)) }
 
 func baseID(node string, at time.Time) string {
 	return at.UTC().Format("20060102T150405Z") + "-" + strings.ToLower(node)
 }
 
 // takeBaseBackup takes and verifies a base backup, runs a restore test if one is due, and applies the retention policy.
-func (a *Archiver) takeBaseBackup(ctx context.Context, state Scene, when time.Time) (err error) {
+func (a *Archiver) takeBaseBackup(ctx context.Context, state ClusterState, when time.Time) (err error) {
 	doing := func(text string) { a.updateStatus(func(out *cluster.Archive, _ *problems) { out.Doing = text }) }
 	doing("beginning a base backup")
 	repo, err := a.openRepository(ctx, state)
@@ -108,7 +108,7 @@ func (a *Archiver) takeBaseBackup(ctx context.Context, state Scene, when time.Ti
 	if err != nil {
 		return err
 	}
-	doing("waiting for the WAL of the base backup (" + cluster.RoughSize(uint64(b.Bytes)) + " copied)")
+	doing("waiting for the WAL of the base backup (" + cluster.ApproxSize(uint64(b.Bytes)) + " copied)")
 	if err := a.awaitWAL(ctx, b.End.LSN); err != nil {
 		return err
 	}
@@ -118,8 +118,8 @@ func (a *Archiver) takeBaseBackup(ctx context.Context, state Scene, when time.Ti
 		b.Bytes)); err != nil {
 		return err
 	}
-	a.Log.Info("base backup completed and verified", "id", b.ID, "data", cluster.RoughSize(uint64(b.Bytes)),
-		"stored", cluster.RoughSize(uint64(b.Stored)), "took", b.Ended.Sub(b.Began).Round(time.Second).String())
+	a.Log.Info("base backup completed and verified", "id", b.ID, "data", cluster.ApproxSize(uint64(b.Bytes)),
+		"stored", cluster.ApproxSize(uint64(b.Stored)), "took", b.Ended.Sub(b.Began).Round(time.Second).String())
 	if err := a.testRestoreIfDue(ctx, repo, doing); err != nil {
 		a.Log.Warn("the result of the restore test is not known, so old backups are not deleted", "err", err)
 		return nil
@@ -139,9 +139,9 @@ func progressReporter(doing func(string), step string, total int64) func(bytes i
 			return
 		}
 		reportedAt = time.Now()
-		text := step + ": " + cluster.RoughSize(uint64(bytes))
+		text := step + ": " + cluster.ApproxSize(uint64(bytes))
 		if total > 0 && total >= bytes {
-			text += " of about " + cluster.RoughSize(uint64(total))
+			text += " of about " + cluster.ApproxSize(uint64(total))
 		}
 		doing(text)
 	}
@@ -174,7 +174,7 @@ func (a *Archiver) awaitWAL(ctx context.Context, end cluster.LSN) error {
 }
 
 // commitBaseBackup verifies a base backup, and only then writes its metadata.
-func (repo *Line) commitBaseBackup(ctx context.Context, b *Base, lin lineage, progress func(bytes int64)) error {
+func (repo *Repository) commitBaseBackup(ctx context.Context, b *BaseBackup, lin lineage, progress func(bytes int64)) error {
 	if err := repo.verifyBaseBackup(ctx, *b, lin, progress); err != nil {
 		return err
 	}
@@ -183,7 +183,7 @@ func (repo *Line) commitBaseBackup(ctx context.Context, b *Base, lin lineage, pr
 }
 
 // deleteIncomplete deletes the objects of a base backup that has no metadata.
-func (repo *Line) deleteIncomplete(ctx context.Context, id string) error {
+func (repo *Repository) deleteIncomplete(ctx context.Context, id string) error {
 	// The write may have succeeded despite an error.
 	if counts, err := repo.exists(ctx, repo.baseMetadataKey(id)); counts || err != nil {
 		return err

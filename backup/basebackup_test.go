@@ -10,8 +10,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/basebackup"
 )
 
-// TestFinish: a base backup counts only if every file matches its checksum and its WAL is archived (PROTOCOL 19.5).
-func TestFinish(t *testing.T) {
+// TestCommitBaseBackup: a base backup counts only if every file matches its checksum and its WAL is archived (PROTOCOL 19.5).
+func TestCommitBaseBackup(t *testing.T) {
 	for _, c := range []struct {
 		what, text, listed string
 		wal, want          bool
@@ -30,7 +30,7 @@ func TestFinish(t *testing.T) {
 		}
 		b := uploadSmallBase(t, w.repo, c.text, c.listed)
 		err := w.repo.commitBaseBackup(t.Context(), &b, w.lineage, func(int64) {})
-		counts, errList := w.repo.Bases(t.Context())
+		counts, errList := w.repo.BaseBackups(t.Context())
 		if (err == nil) != c.want || errList != nil || len(counts) == 1 != c.want {
 			t.Errorf("%s: %v, %d count, %v", c.what, err, len(counts), errList)
 		}
@@ -39,7 +39,7 @@ func TestFinish(t *testing.T) {
 
 func TestFailedBackupLeavesNothing(t *testing.T) {
 	a, now := newIdleArchiver(t), time.Now()
-	state := Scene{Cluster: "0123456789abcdef", Server: basebackup.Server{Dir: a.DataDir, Port: 1}}
+	state := ClusterState{Cluster: "0123456789abcdef", Server: basebackup.Server{Dir: a.DataDir, Port: 1}}
 	repo, err := a.openRepository(t.Context(), state)
 	if err != nil {
 		t.Fatal(err)
@@ -55,13 +55,13 @@ func TestFailedBackupLeavesNothing(t *testing.T) {
 // TestMadeOnce: a restarted process does not overwrite a complete base backup.
 func TestMadeOnce(t *testing.T) {
 	a := newIdleArchiver(t)
-	state := Scene{Cluster: "0123456789abcdef", Server: basebackup.Server{Dir: a.DataDir, Port: 1}}
+	state := ClusterState{Cluster: "0123456789abcdef", Server: basebackup.Server{Dir: a.DataDir, Port: 1}}
 	if err := a.takeBaseBackup(t.Context(), state, noon); err == nil {
 		t.Fatal("a backup of a server that is not there")
 	}
 	repo, err := a.openRepository(t.Context(), state)
 	if err == nil {
-		err = repo.writeJSON(t.Context(), repo.baseMetadataKey(baseID("pg2", noon)), Base{}, false)
+		err = repo.writeJSON(t.Context(), repo.baseMetadataKey(baseID("pg2", noon)), BaseBackup{}, false)
 	}
 	if err = errors.Join(err, a.takeBaseBackup(t.Context(), state, noon)); err != nil {
 		t.Errorf("it is made again: %v", err)

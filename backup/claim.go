@@ -39,7 +39,7 @@ func (copiedVolumesError) Error() string {
 func (copiedVolumesError) Is(target error) bool { return target == errForeignWriter }
 
 // checkOwnership returns errForeignWriter if the repository may belong to another cluster.
-func (a *Archiver) checkOwnership(ctx context.Context, repo *Line, state Scene) error {
+func (a *Archiver) checkOwnership(ctx context.Context, repo *Repository, state ClusterState) error {
 	token, err := repo.checkClaim(ctx, state)
 	if err != nil || !onCopiedVolumes(a.volume(), state.Standbys) {
 		return err
@@ -53,7 +53,7 @@ func (a *Archiver) checkOwnership(ctx context.Context, repo *Line, state Scene) 
 }
 
 // checkClaim returns the repository's token, or "" if it has none. A token unknown to this cluster is an error.
-func (repo *Line) checkClaim(ctx context.Context, state Scene) (string, error) {
+func (repo *Repository) checkClaim(ctx context.Context, state ClusterState) (string, error) {
 	token, err := repo.readToken(ctx, claimFile)
 	if err == nil && token != "" && !slices.Contains(state.Claims, token) {
 		err = fmt.Errorf("%s in %s is not from this cluster's history: %w", repo.key(claimFile), repo.bucket,

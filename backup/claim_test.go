@@ -24,9 +24,9 @@ func siblingOf(t *testing.T, a *Archiver) *Archiver {
 }
 
 // probeUntilDecided probes until the primary may write or is refused. No writer objects.
-func probeUntilDecided(t *testing.T, a *Archiver, state Scene) error {
+func probeUntilDecided(t *testing.T, a *Archiver, state ClusterState) error {
 	t.Helper()
-	a.See(state)
+	a.SetState(state)
 	var q writerProbe
 	for i := range 10 {
 		if yes, err := a.acquireWriter(t.Context(), &q, state, noon.Add(time.Duration(i)*probeWait)); yes || err != nil {
@@ -38,7 +38,7 @@ func probeUntilDecided(t *testing.T, a *Archiver, state Scene) error {
 }
 
 // commitClaim has a writer propose a token, commits it, and has it written.
-func commitClaim(t *testing.T, a *Archiver, state Scene) Scene {
+func commitClaim(t *testing.T, a *Archiver, state ClusterState) ClusterState {
 	t.Helper()
 	var c claimRenewal
 	a.renewClaim(t.Context(), &c, noon)
@@ -47,7 +47,7 @@ func commitClaim(t *testing.T, a *Archiver, state Scene) Scene {
 		t.Fatalf("a token is written before it is committed: %v", err)
 	}
 	state.Claims = append(slices.Clone(state.Claims), a.status.Claim.Token)
-	a.See(state)
+	a.SetState(state)
 	a.renewClaim(t.Context(), &c, noon)
 	return state
 }
@@ -55,7 +55,7 @@ func commitClaim(t *testing.T, a *Archiver, state Scene) Scene {
 // TestSnapshotWhileOriginalIsDown: only a cluster that knows the repository's last token writes there. A takeover leads
 // to another folder (PROTOCOL 19.12, 19.13).
 func TestSnapshotWhileOriginalIsDown(t *testing.T) {
-	original, state := newIdleArchiver(t), Scene{Cluster: "0123456789abcdef", Primary: true, Timeline: 1, Claiming: true}
+	original, state := newIdleArchiver(t), ClusterState{Cluster: "0123456789abcdef", Primary: true, Timeline: 1, Claiming: true}
 	if err := probeUntilDecided(t, original, state); err != nil {
 		t.Fatal(err)
 	}
@@ -87,7 +87,7 @@ func TestSnapshotWhileOriginalIsDown(t *testing.T) {
 // TestCopiedFiles: volumes copied while the cluster was stopped know every token, and still do not write. One moved
 // volume among original ones does, and so does a copy with its own destination (PROTOCOL 19.12).
 func TestCopiedFiles(t *testing.T) {
-	original, state := siblingOf(t, newIdleArchiver(t)), Scene{Cluster: "0123456789abcdef", Primary: true, Timeline: 1, Claiming: true}
+	original, state := siblingOf(t, newIdleArchiver(t)), ClusterState{Cluster: "0123456789abcdef", Primary: true, Timeline: 1, Claiming: true}
 	if birthTime(t.TempDir()) == "" {
 		t.Skip("this file system does not keep the time of creation")
 	}
@@ -121,7 +121,7 @@ func TestCopiedFiles(t *testing.T) {
 		t.Errorf("a copy: %v", err)
 	}
 	among := state
-	among.Standbys = []Candidate{{Volume: cluster.VolumeCopied}, {}}
+	among.Standbys = []StandbyInfo{{Volume: cluster.VolumeCopied}, {}}
 	if err := probeUntilDecided(t, siblingOf(t, original), among); !errors.Is(err, errCopiedVolumes) {
 		t.Errorf("a new volume among copies: %v", err)
 	}

@@ -50,7 +50,7 @@ func decompress(r io.ReadCloser) (io.ReadCloser, error) {
 }
 
 // openCompressed opens an object and decompresses it.
-func (repo *Line) openCompressed(ctx context.Context, key string) (io.ReadCloser, error) {
+func (repo *Repository) openCompressed(ctx context.Context, key string) (io.ReadCloser, error) {
 	r, _, err := repo.bucket.Get(ctx, key)
 	if err != nil {
 		return nil, err

@@ -30,13 +30,13 @@ func (e *DamageError) Error() string {
 		"or accept their loss with %s", e.Key, e.Bucket, e.How, way)
 }
 
-func (repo *Line) newDamageError(key, how string) *DamageError {
+func (repo *Repository) newDamageError(key, how string) *DamageError {
 	return &DamageError{Key: key, Bucket: repo.bucket.String(), How: how}
 }
 
 // damageError is the error of a recovery that corruption has ended. A partial recovery fails only if its base backup
 // needs the segment.
-func (p *Point) damageError(d DamageError) error {
+func (p *RestorePlan) damageError(d DamageError) error {
 	if !p.toEnd && p.Time.IsZero() {
 		d.Base = p.Base.Ended
 	}
@@ -50,7 +50,7 @@ func asDamage(err error) (d *DamageError) {
 
 // readWAL decompresses a segment or history file, passes it to use, and verifies it even if use stops early. It
 // distinguishes a corrupt object from a failing bucket.
-func (repo *Line) readWAL(object io.Reader, key, sum string, size int64, use func(io.Reader) error) error {
+func (repo *Repository) readWAL(object io.Reader, key, sum string, size int64, use func(io.Reader) error) error {
 	from := &trackingReader{Reader: object}
 	z, err := decompress(io.NopCloser(from))
 	if err != nil {
@@ -100,7 +100,7 @@ func (f *fetcher) checkRecords(p wal.EndParams, key, name string) error {
 	if f.lineage.segmentNo(f.from) == n { // recovery reads nothing before its starting point
 		p.Start = f.from
 	}
-	at, err := wal.Damage(p, key == f.repo.walKey(name) && !left)
+	at, err := wal.FindCorruption(p, key == f.repo.walKey(name) && !left)
 	if err != nil || at == 0 || left && at >= fork {
 		return err
 	}

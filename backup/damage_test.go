@@ -56,7 +56,7 @@ func TestDamagedObject(t *testing.T) {
 // TestPartialFails: a failed partial restore does not suggest partial.
 func TestPartialFails(t *testing.T) {
 	for all, want := range map[bool]string{true: "=partial", false: "before this base backup, " + noon.UTC().Format(time.RFC3339)} {
-		if err := (&Point{Base: Base{Ended: noon}, toEnd: all}).damageError(DamageError{}); !strings.Contains(err.Error(), want) {
+		if err := (&RestorePlan{Base: BaseBackup{Ended: noon}, toEnd: all}).damageError(DamageError{}); !strings.Contains(err.Error(), want) {
 			t.Errorf("all %t: %v", all, err)
 		}
 	}

@@ -26,7 +26,7 @@ import (
 // fetcher serves the WAL of one timeline history to a recovering Postgres. Postgres requests each file through
 // restore_command, which runs pgquorum with the path of the fetcher's socket.
 type fetcher struct {
-	repo      *Line
+	repo      *Repository
 	lineage   lineage
 	spool     string // directory for prefetched segments
 	downloads map[string]*download
@@ -39,7 +39,7 @@ type fetcher struct {
 	damaged atomic.Pointer[DamageError] // the first corrupt segment that Postgres requested
 }
 
-func newFetcher(repo *Line, lin lineage, spool string) *fetcher {
+func newFetcher(repo *Repository, lin lineage, spool string) *fetcher {
 	return &fetcher{repo: repo, lineage: lin, spool: spool, downloads: map[string]*download{},
 		edits: map[uint64][]wal.Edit{}}
 }
@@ -93,8 +93,8 @@ const (
 	FetchFailed = 200
 )
 
-// Fetch implements restore_command: it requests a WAL file from the fetcher listening on socket.
-func Fetch(ctx context.Context, socket, name, to string) (code int, err error) {
+// FetchWAL implements restore_command: it requests a WAL file from the fetcher listening on socket.
+func FetchWAL(ctx context.Context, socket, name, to string) (code int, err error) {
 	if to, err = filepath.Abs(to); err != nil {
 		return FetchFailed, err
 	}
@@ -195,9 +195,9 @@ func (f *fetcher) scanParams(ctx context.Context, name string, t cluster.Timelin
 // isFinal reports whether retrying a download would give the same result.
 func isFinal(err error) bool { return err == nil || errors.Is(err, errAbsent) || asDamage(err) != nil }
 
-// relocateTablespaces rewrites a segment's CREATE TABLESPACE records to in-place tablespaces: see wal.Inward.
+// relocateTablespaces rewrites a segment's CREATE TABLESPACE records to in-place tablespaces: see wal.InPlaceTablespaceEdits.
 func (f *fetcher) relocateTablespaces(p wal.EndParams, name string, n uint64) error {
-	list, err := wal.Inward(p)
+	list, err := wal.InPlaceTablespaceEdits(p)
 	if err != nil {
 		return err
 	}

@@ -38,7 +38,7 @@ func TestDeadTail(t *testing.T) {
 		t.Fatalf("%+v, %v", lin, err)
 	}
 	dir := t.TempDir()
-	settings, done, err := (&Point{Line: w.repo, lineage: lin}).Recovery(t.Context(), dir, "pgquorum")
+	settings, done, err := (&RestorePlan{Line: w.repo, lineage: lin}).StartRecovery(t.Context(), dir, "pgquorum")
 	if err != nil || !slices.Contains(settings, "recovery_target_timeline=3") {
 		t.Errorf("%s, %v", settings, err)
 	}
@@ -65,8 +65,8 @@ func readAndRemove(path string) (string, error) {
 	return string(text), err
 }
 
-// TestOtherLines: a client of the restore's socket gets no WAL of another cluster in the same bucket.
-func TestOtherLines(t *testing.T) {
+// TestOtherRepositories: a client of the restore's socket gets no WAL of another cluster in the same bucket.
+func TestOtherRepositories(t *testing.T) {
 	w := newWALSim(t, 1)
 	if err := w.repo.putCompressed(t.Context(), "other/wal/x"+zstdSuffix, strings.NewReader("secret"), bucket.Options{}); err != nil {
 		t.Fatal(err)
@@ -77,9 +77,9 @@ func TestOtherLines(t *testing.T) {
 	}
 }
 
-// TestAwayIsNotAbsent: recovery ends at a missing segment, so an unreachable bucket must give a different result
+// TestUnreachableIsNotAbsent: recovery ends at a missing segment, so an unreachable bucket must give a different result
 // (PROTOCOL 19.9).
-func TestAwayIsNotAbsent(t *testing.T) {
+func TestUnreachableIsNotAbsent(t *testing.T) {
 	w := newWALSim(t, 1)
 	w.write(w.nodes[0], 5*tinySegment)
 	for range 6 {

@@ -30,25 +30,25 @@ import (
 
 var noon = time.Date(2026, 12, 24, 12, 0, 0, 0, time.UTC)
 
-func basesFromDaysAgo(days ...int) (out []Base) {
+func basesFromDaysAgo(days ...int) (out []BaseBackup) {
 	for _, d := range days { // so many days ago
 		at := noon.Add(-time.Duration(d) * 24 * time.Hour)
-		out = append(out, Base{ID: fmt.Sprint(d), Began: at.Add(-time.Hour), Ended: at, Start: cluster.Position{Timeline: 1, LSN: cluster.LSN(100-d) * tinySegment}})
+		out = append(out, BaseBackup{ID: fmt.Sprint(d), Began: at.Add(-time.Hour), Ended: at, Start: cluster.Position{Timeline: 1, LSN: cluster.LSN(100-d) * tinySegment}})
 		out[len(out)-1].End = out[len(out)-1].Start
 	}
 	return out
 }
 
 // uploadSmallBase uploads a base backup with one file.
-func uploadSmallBase(t *testing.T, repo *Line, text, listed string) Base {
+func uploadSmallBase(t *testing.T, repo *Repository, text, listed string) BaseBackup {
 	t.Helper()
 	return uploadBaseWithFile(t, repo, "PG_VERSION", text, listed)
 }
 
 // uploadBaseWithFile is uploadSmallBase for a file of any name.
-func uploadBaseWithFile(t *testing.T, repo *Line, name, text, listed string) Base {
+func uploadBaseWithFile(t *testing.T, repo *Repository, name, text, listed string) BaseBackup {
 	t.Helper()
-	b := Base{ID: "b", Start: cluster.Position{Timeline: 1, LSN: tinySegment}, End: cluster.Position{Timeline: 1, LSN: tinySegment + 8}}
+	b := BaseBackup{ID: "b", Start: cluster.Position{Timeline: 1, LSN: tinySegment}, End: cluster.Position{Timeline: 1, LSN: tinySegment + 8}}
 	to := &uploader{ctx: t.Context(), repo: repo, base: &b, progress: func(int64) {}}
 	file, err := to.Archive(basebackup.Archive{Name: "base.tar"})
 	if err != nil {

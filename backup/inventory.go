@@ -12,15 +12,15 @@ import (
 
 // inventory is what a repository offers for a restore.
 type inventory struct {
-	lineage  lineage   // of the latest timeline
-	bases    []Base    // the base backups in that lineage
-	names    []string  // complete segments and history files
-	partials []string  // partial segments
-	last     time.Time // when the last segment was written
+	lineage  lineage      // of the latest timeline
+	bases    []BaseBackup // the base backups in that lineage
+	names    []string     // complete segments and history files
+	partials []string     // partial segments
+	last     time.Time    // when the last segment was written
 }
 
-func (repo *Line) loadInventory(ctx context.Context) (s inventory, err error) {
-	bases, err := repo.Bases(ctx)
+func (repo *Repository) loadInventory(ctx context.Context) (s inventory, err error) {
+	bases, err := repo.BaseBackups(ctx)
 	if err != nil {
 		return s, err
 	}
@@ -76,7 +76,7 @@ func firstGap(names []string, lin lineage, from, to cluster.LSN) cluster.LSN {
 }
 
 // recoverableSince returns the start of the unbroken window for point-in-time recovery.
-func recoverableSince(names []string, lin lineage, bases []Base, end cluster.LSN) time.Time {
+func recoverableSince(names []string, lin lineage, bases []BaseBackup, end cluster.LSN) time.Time {
 	first := len(bases) - 1
 	for ; first > 0 && firstGap(names, lin, bases[first-1].Start.LSN, end) == 0; first-- {
 	}

@@ -27,7 +27,7 @@ func (h lineage) segmentStart(n uint64) cluster.LSN { return cluster.LSN(n * h.s
 
 // filterBases returns the base backups from which recovery can reach this timeline. A failover that lost WAL may have
 // left others on an abandoned branch.
-func (h lineage) filterBases(bases []Base) (out []Base) {
+func (h lineage) filterBases(bases []BaseBackup) (out []BaseBackup) {
 	for _, b := range bases {
 		if h.contains(b.End) {
 			out = append(out, b)
@@ -92,7 +92,7 @@ func (zeroReader) Read(b []byte) (int, error) {
 
 // latestLineage returns the history of the repository's highest timeline. Timeline IDs only grow, so it is that of the
 // last primary (PROTOCOL 19.9).
-func (repo *Line) latestLineage(ctx context.Context, names []string) (lineage, error) {
+func (repo *Repository) latestLineage(ctx context.Context, names []string) (lineage, error) {
 	h := lineage{Timeline: max(1, wal.HighestTimeline(names)), segmentSize: uint64(repo.Segment)}
 	name := wal.HistoryName(h.Timeline)
 	if !slices.Contains(names, name) {

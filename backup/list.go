@@ -13,9 +13,9 @@ import (
 
 const listTimeLayout = "2006-01-02 15:04:05Z07:00"
 
-// Print writes a list of what can be restored from a bucket.
-func Print(ctx context.Context, w io.Writer, b bucket.Bucket) error {
-	lines, err := Lines(ctx, b)
+// PrintCatalog writes a list of what can be restored from a bucket.
+func PrintCatalog(ctx context.Context, w io.Writer, b bucket.Bucket) error {
+	lines, err := Repositories(ctx, b)
 	if err != nil {
 		return err
 	}
@@ -37,7 +37,7 @@ func Print(ctx context.Context, w io.Writer, b bucket.Bucket) error {
 	return err
 }
 
-func (repo *Line) print(ctx context.Context, w io.Writer) error {
+func (repo *Repository) print(ctx context.Context, w io.Writer) error {
 	s, err := repo.loadInventory(ctx)
 	if err != nil {
 		return err
@@ -60,7 +60,7 @@ func (repo *Line) print(ctx context.Context, w io.Writer) error {
 	}
 	for _, b := range s.bases {
 		fmt.Fprintf(w, "  base backup of %s by %s: %s, %s stored\n", b.Began.Format(listTimeLayout), b.Node,
-			cluster.RoughSize(uint64(b.Bytes)), cluster.RoughSize(uint64(b.Stored)))
+			cluster.ApproxSize(uint64(b.Bytes)), cluster.ApproxSize(uint64(b.Stored)))
 	}
 	return nil
 }

@@ -14,28 +14,28 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// Point is a restore plan: the base backup and the WAL that lead to a recovery target.
-type Point struct {
-	Line    *Line
-	Base    Base
+// RestorePlan is a restore plan: the base backup and the WAL that lead to a recovery target.
+type RestorePlan struct {
+	Line    *Repository
+	Base    BaseBackup
 	Time    time.Time
 	lineage lineage
 	toEnd   bool        // recovery must reach the end of the archive
 	end     cluster.LSN // end of the last archived segment when the plan was made
 }
 
-// Find plans the restore of a recovery target from a bucket. If that is impossible, the error names what can be
+// PlanRestore plans the restore of a recovery target from a bucket. If that is impossible, the error names what can be
 // restored.
-func Find(ctx context.Context, b bucket.Bucket, m Moment) (*Point, error) {
-	lines, err := Lines(ctx, b)
+func PlanRestore(ctx context.Context, b bucket.Bucket, m RecoveryTarget) (*RestorePlan, error) {
+	lines, err := Repositories(ctx, b)
 	if err != nil {
 		return nil, err
 	}
-	var found, empty []*Line
+	var found, empty []*Repository
 	var known, without []string
 	for _, repo := range lines {
 		if m.Line == "" { // an empty cluster started by mistake has no base backup yet
-			bases, err := repo.Bases(ctx)
+			bases, err := repo.BaseBackups(ctx)
 			if err != nil {
 				return nil, err
 			}
@@ -57,7 +57,7 @@ func Find(ctx context.Context, b bucket.Bucket, m Moment) (*Point, error) {
 		return nil, fmt.Errorf("%s in %s has no complete base backup", empty[0].ID, b)
 	case len(found) == 0:
 		return nil, fmt.Errorf("%s has no backups of %s, but of %s", b, m.Line, strings.Join(known, ", "))
-	case len(found) == 1 && slices.ContainsFunc(empty, func(repo *Line) bool { return repo.Cluster != found[0].Cluster }):
+	case len(found) == 1 && slices.ContainsFunc(empty, func(repo *Repository) bool { return repo.Cluster != found[0].Cluster }):
 		return nil, fmt.Errorf("%s is used by several clusters, and only %s has a complete base backup. "+
 			"If that is yours, write %s@ before the value of PGQUORUM_RESTORE", b, known[0], found[0].ID)
 	case len(found) > 1:
@@ -73,14 +73,14 @@ func Find(ctx context.Context, b bucket.Bucket, m Moment) (*Point, error) {
 	return found[0].planRestore(ctx, m)
 }
 
-func (repo *Line) describe() string {
+func (repo *Repository) describe() string {
 	return fmt.Sprintf("%s (%s, Postgres %d, since %s)", repo.ID, repo.Cluster, repo.Postgres,
 		repo.Began.Format(time.DateOnly))
 }
 
 // checkNoNewerCluster fails if a repository without a base backup may hold the intended data: it was created or written
 // later than the restorable one, and before the target.
-func checkNoNewerCluster(ctx context.Context, repo *Line, empty []*Line, m Moment) error {
+func checkNoNewerCluster(ctx context.Context, repo *Repository, empty []*Repository, m RecoveryTarget) error {
 	if len(empty) == 0 {
 		return nil
 	}
@@ -109,13 +109,13 @@ func checkNoNewerCluster(ctx context.Context, repo *Line, empty []*Line, m Momen
 }
 
 // lastWrite returns when WAL was last archived, or else when the repository was created.
-func (repo *Line) lastWrite(ctx context.Context) (time.Time, error) {
+func (repo *Repository) lastWrite(ctx context.Context) (time.Time, error) {
 	_, whole, errWhole := repo.listFolder(ctx, "wal")
 	_, part, err := repo.listFolder(ctx, "part")
 	return slices.MaxFunc([]time.Time{repo.Began, whole, part}, time.Time.Compare), errors.Join(errWhole, err)
 }
 
-func (repo *Line) planRestore(ctx context.Context, m Moment) (*Point, error) {
+func (repo *Repository) planRestore(ctx context.Context, m RecoveryTarget) (*RestorePlan, error) {
 	s, err := repo.loadInventory(ctx)
 	if err == nil && s.firstMissing() != "" { // a directory listing may miss a new file and yet show the next one
 		s, err = repo.loadInventory(ctx)
@@ -143,7 +143,7 @@ func (repo *Line) planRestore(ctx context.Context, m Moment) (*Point, error) {
 		err = fmt.Errorf("the backups in %s end at %s, before %s: name an earlier time, or set PGQUORUM_RESTORE=latest",
 			repo.bucket, s.last.UTC().Format(time.RFC3339), at.Format(time.RFC3339))
 	}
-	return &Point{Line: repo, Base: bases[i], Time: at, lineage: s.lineage, toEnd: at.IsZero() && !m.Partial,
+	return &RestorePlan{Line: repo, Base: bases[i], Time: at, lineage: s.lineage, toEnd: at.IsZero() && !m.Partial,
 		end: s.end()}, err
 }
 

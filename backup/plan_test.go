@@ -14,18 +14,18 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestFind: an unreachable target is reported, with the remedy, before anything is downloaded.
-func TestFind(t *testing.T) {
+// TestPlanRestore: an unreachable target is reported, with the remedy, before anything is downloaded.
+func TestPlanRestore(t *testing.T) {
 	b := newMemBucket()
 	b.at = noon.Add(time.Hour)
 	find := func(text, want string) {
 		t.Helper()
-		m, err := ParseMoment(text)
+		m, err := ParseRecoveryTarget(text)
 		if err != nil {
 			t.Fatal(err)
 		}
 		var got string
-		if p, err := Find(t.Context(), b, m); err != nil {
+		if p, err := PlanRestore(t.Context(), b, m); err != nil {
 			got = err.Error()
 		} else {
 			got = p.Base.ID
@@ -57,7 +57,7 @@ func TestFind(t *testing.T) {
 	find("2026-12-25 12:00 UTC", "the backups in memory end at 2026-12-24T13:00:00Z, before 2026-12-25T12:00:00Z: name an earlier time, or set PGQUORUM_RESTORE=latest")
 	find("b-18@latest", "memory has no backups of b-18, but of a-18 (shop, Postgres 18, since 2026-12-24)")
 	var list strings.Builder
-	if err := Print(t.Context(), &list, b); err != nil || !strings.Contains(list.String(), "any moment since 2026-12-24 12:00:01Z; the latest is of 2026-12-24 13:00:00Z") {
+	if err := PrintCatalog(t.Context(), &list, b); err != nil || !strings.Contains(list.String(), "any moment since 2026-12-24 12:00:01Z; the latest is of 2026-12-24 13:00:00Z") {
 		t.Errorf("%s%v", &list, err)
 	}
 	// A failover that lost WAL leaves the newest base backup on an abandoned branch.
@@ -120,12 +120,12 @@ func TestMissingFile(t *testing.T) {
 				err = errors.Join(err, repo.writeJSON(t.Context(), repo.partialKey(lin.segmentName(n)), "", false))
 			}
 			var list strings.Builder
-			partial, parseErr := ParseMoment("a-18@partial")
-			_, partialErr := Find(t.Context(), b, partial)
-			if err := errors.Join(err, parseErr, partialErr, Print(t.Context(), &list, b)); err != nil {
+			partial, parseErr := ParseRecoveryTarget("a-18@partial")
+			_, partialErr := PlanRestore(t.Context(), b, partial)
+			if err := errors.Join(err, parseErr, partialErr, PrintCatalog(t.Context(), &list, b)); err != nil {
 				t.Fatal(err)
 			}
-			_, err = Find(t.Context(), b, Moment{})
+			_, err = PlanRestore(t.Context(), b, RecoveryTarget{})
 			key, want := repo.walKey(lin.segmentName(c.missing)), c.missing != 0
 			if (err != nil) != want || want && !strings.Contains(err.Error(), key) {
 				t.Errorf("latest: %v", err)
@@ -150,8 +150,8 @@ func (b lateHistoryBucket) List(ctx context.Context, prefix string) ([]bucket.In
 	return list, err
 }
 
-// TestHistoryIsNoMoment: a history file holds no commits, so its time does not extend the recovery window.
-func TestHistoryIsNoMoment(t *testing.T) {
+// TestHistoryFileDoesNotExtendWindow: a history file holds no commits, so its time does not extend the recovery window.
+func TestHistoryFileDoesNotExtendWindow(t *testing.T) {
 	b, base := lateHistoryBucket{newMemBucket()}, basesFromDaysAgo(0)[0]
 	b.at = noon.Add(time.Hour)
 	repo, err := openOrCreateRepository(t.Context(), b, Facts{ID: "a-18", Segment: tinySegment})
@@ -161,7 +161,7 @@ func TestHistoryIsNoMoment(t *testing.T) {
 	lin := lineage{2, cluster.History{{Timeline: 1, Switch: 105 * tinySegment}}, tinySegment}
 	var list strings.Builder
 	err = errors.Join(repo.writeJSON(t.Context(), repo.baseMetadataKey(base.ID), base, false), repo.writeJSON(t.Context(), repo.walKey(lin.segmentName(100)), "", false),
-		repo.archiveHistory(t.Context(), lin), Print(t.Context(), &list, b))
+		repo.archiveHistory(t.Context(), lin), PrintCatalog(t.Context(), &list, b))
 	if err != nil || !strings.Contains(list.String(), "the latest is of 2026-12-24 13:00:00Z") {
 		t.Errorf("%s%v", &list, err)
 	}

@@ -29,7 +29,7 @@ var errObjection = fmt.Errorf("a running primary has objected: %w", errForeignWr
 
 // writerProbe is one primary's check for another active writer.
 type writerProbe struct {
-	repo     *Line
+	repo     *Repository
 	nonce    string // identifies the probe in an objection; empty: none is pending
 	sentAt   time.Time
 	objected bool // one objection was received
@@ -38,7 +38,7 @@ type writerProbe struct {
 
 // acquireWriter advances the probe by one step, and reports whether this node may write. Only the second objection
 // counts: the first may be the last act of a fenced primary.
-func (a *Archiver) acquireWriter(ctx context.Context, probe *writerProbe, state Scene, now time.Time) (yes bool, err error) {
+func (a *Archiver) acquireWriter(ctx context.Context, probe *writerProbe, state ClusterState, now time.Time) (yes bool, err error) {
 	if a.writerFor(state) != nil {
 		return true, nil
 	}
@@ -109,7 +109,7 @@ func (probe *writerProbe) send(ctx context.Context, now time.Time) error {
 }
 
 // checkNoLaterTimeline fails if the repository has a timeline above own.
-func (repo *Line) checkNoLaterTimeline(ctx context.Context, own cluster.Timeline) error {
+func (repo *Repository) checkNoLaterTimeline(ctx context.Context, own cluster.Timeline) error {
 	names, err := repo.listWAL(ctx)
 	if top := wal.HighestTimeline(names); err == nil && top > own {
 		err = fmt.Errorf("%s has timeline %d, and this node only %d: %w", repo.bucket, top, own, errForeignWriter)
@@ -124,7 +124,7 @@ type activeWriter struct {
 }
 
 // writerFor returns the probe that allowed this node to write in the given state, or nil if it may not.
-func (a *Archiver) writerFor(state Scene) *writerProbe {
+func (a *Archiver) writerFor(state ClusterState) *writerProbe {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if w := a.writer; state.Primary && w.key == state.shipperKey() {
@@ -148,7 +148,7 @@ func (a *Archiver) answerProbe(ctx context.Context, last *string) {
 	}
 }
 
-func (repo *Line) readToken(ctx context.Context, name string) (token string, err error) {
+func (repo *Repository) readToken(ctx context.Context, name string) (token string, err error) {
 	if err = readJSON(ctx, repo.bucket, repo.key(name), &token); errors.Is(err, bucket.ErrNotFound) {
 		err = nil
 	}
@@ -156,7 +156,7 @@ func (repo *Line) readToken(ctx context.Context, name string) (token string, err
 }
 
 // destination is the bucket address together with the takeover folder.
-func (a *Archiver) destination(state Scene) string {
+func (a *Archiver) destination(state ClusterState) string {
 	if state.Folder == "" {
 		return a.Address
 	}
@@ -164,21 +164,21 @@ func (a *Archiver) destination(state Scene) string {
 }
 
 // markCopy records on the volume that the destination belongs to another cluster, which may be down at the next probe.
-func (a *Archiver) markCopy(state Scene) error {
+func (a *Archiver) markCopy(state ClusterState) error {
 	if a.isCopy(state) {
 		return nil
 	}
 	return durable.WriteFile(a.CopyFile, []byte(a.destination(state)))
 }
 
-func (a *Archiver) isCopy(state Scene) bool {
+func (a *Archiver) isCopy(state ClusterState) bool {
 	text, err := os.ReadFile(a.CopyFile)
 	return err == nil && string(text) == a.destination(state)
 }
 
 // reportRefusal tells the standbys that the primary was refused. It names the destination, because they may have a new
 // one already.
-func (a *Archiver) reportRefusal(state Scene, err error) {
+func (a *Archiver) reportRefusal(state ClusterState, err error) {
 	a.updateStatus(func(out *cluster.Archive, _ *problems) {
 		if out.Refused = ""; errors.Is(err, errObjection) {
 			out.Refused = checksum([]byte(a.destination(state)))

@@ -16,7 +16,7 @@ import (
 // same cluster does write (PROTOCOL 19.10).
 func TestCopy(t *testing.T) {
 	first, last := newIdleArchiver(t), ""
-	state := Scene{Cluster: "0123456789abcdef", Primary: true, Timeline: 1}
+	state := ClusterState{Cluster: "0123456789abcdef", Primary: true, Timeline: 1}
 	node := func() *Archiver {
 		return &Archiver{Setup: Setup{DataDir: first.DataDir, CopyFile: filepath.Join(t.TempDir(), "copy")}, Bucket: first.Bucket, Log: first.Log, Tell: first.Tell}
 	}
@@ -31,13 +31,13 @@ func TestCopy(t *testing.T) {
 		}
 		return yes, err
 	}
-	first.See(state)
+	first.SetState(state)
 	if yes, err := ask(first, 1, 0); !yes {
 		t.Fatalf("the first one: %v", err)
 	}
 	for _, timeline := range []cluster.Timeline{1, 2} {
 		copied := node()
-		copied.See(state)
+		copied.SetState(state)
 		yes, err := ask(copied, timeline, 10)
 		if copied.reportProgress(&shipProgress{started: time.Now()}, nil, state, err); yes || !strings.Contains(copied.status.Trouble, "another cluster has written here") {
 			t.Errorf("a copy on timeline %d: %t, %q", timeline, yes, copied.status.Trouble)

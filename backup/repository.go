@@ -30,15 +30,15 @@ type Facts struct {
 	Began    time.Time        `json:"began"`
 }
 
-// Line is a repository: the base backups and WAL of one cluster in a bucket. A cluster that was bootstrapped again,
+// Repository is a repository: the base backups and WAL of one cluster in a bucket. A cluster that was bootstrapped again,
 // force-recovered or restored gets a new one, so that clusters never mix even if they share a bucket (PROTOCOL 19.2).
-type Line struct {
+type Repository struct {
 	Facts
 	bucket bucket.Bucket
 }
 
-// LineID returns the ID, and key prefix, of a cluster's repository.
-func LineID(clusterID string, postgres int) string {
+// RepositoryID returns the ID, and key prefix, of a cluster's repository.
+func RepositoryID(clusterID string, postgres int) string {
 	return fmt.Sprintf("%.8s-%d", clusterID, postgres)
 }
 
@@ -47,34 +47,34 @@ const (
 	zstdSuffix      = ".zst"
 )
 
-func (repo *Line) key(parts ...string) string {
+func (repo *Repository) key(parts ...string) string {
 	return path.Join(append([]string{repo.ID}, parts...)...)
 }
-func (repo *Line) walKey(name string) string      { return repo.key("wal", name+zstdSuffix) }
-func (repo *Line) partialKey(name string) string  { return repo.key("part", name+zstdSuffix) }
-func (repo *Line) baseKey(id, file string) string { return repo.key("base", id, file+zstdSuffix) }
+func (repo *Repository) walKey(name string) string      { return repo.key("wal", name+zstdSuffix) }
+func (repo *Repository) partialKey(name string) string  { return repo.key("part", name+zstdSuffix) }
+func (repo *Repository) baseKey(id, file string) string { return repo.key("base", id, file+zstdSuffix) }
 
-// Lines returns all repositories in a bucket, oldest first.
-func Lines(ctx context.Context, b bucket.Bucket) ([]*Line, error) {
+// Repositories returns all repositories in a bucket, oldest first.
+func Repositories(ctx context.Context, b bucket.Bucket) ([]*Repository, error) {
 	list, err := b.List(ctx, repositoryIndex)
 	if err != nil {
 		return nil, err
 	}
-	var out []*Line
+	var out []*Repository
 	for _, o := range list {
-		repo := &Line{bucket: b}
+		repo := &Repository{bucket: b}
 		if err := repo.readMetadata(ctx, o.Key); err != nil {
 			return nil, err
 		}
 		out = append(out, repo)
 	}
-	slices.SortFunc(out, func(a, b *Line) int { return a.Began.Compare(b.Began) })
+	slices.SortFunc(out, func(a, b *Repository) int { return a.Began.Compare(b.Began) })
 	return out, nil
 }
 
 // openOrCreateRepository opens the repository that f describes, creating it if necessary.
-func openOrCreateRepository(ctx context.Context, b bucket.Bucket, f Facts) (*Line, error) {
-	repo := &Line{f, b}
+func openOrCreateRepository(ctx context.Context, b bucket.Bucket, f Facts) (*Repository, error) {
+	repo := &Repository{f, b}
 	key := repositoryIndex + f.ID + ".json"
 	err := repo.writeJSON(ctx, key, f, true)
 	if !errors.Is(err, bucket.ErrExists) {
@@ -91,7 +91,7 @@ func openOrCreateRepository(ctx context.Context, b bucket.Bucket, f Facts) (*Lin
 }
 
 // readMetadata loads Facts from key.
-func (repo *Line) readMetadata(ctx context.Context, key string) error {
+func (repo *Repository) readMetadata(ctx context.Context, key string) error {
 	err := readJSON(ctx, repo.bucket, key, &repo.Facts)
 	if err == nil && (repo.ID == "" || repo.Segment == 0) {
 		err = corruptMetadata(repo.bucket, key, errors.New("it describes no cluster"))
@@ -122,7 +122,7 @@ func corruptMetadata(b bucket.Bucket, key string, why error) error {
 }
 
 // writeJSON stores a metadata object. With once, it returns bucket.ErrExists rather than overwrite.
-func (repo *Line) writeJSON(ctx context.Context, key string, v any, once bool) error {
+func (repo *Repository) writeJSON(ctx context.Context, key string, v any, once bool) error {
 	text, err := json.Marshal(v)
 	if err != nil {
 		return err
@@ -131,7 +131,7 @@ func (repo *Line) writeJSON(ctx context.Context, key string, v any, once bool) e
 }
 
 // exists reports whether an object exists.
-func (repo *Line) exists(ctx context.Context, key string) (bool, error) {
+func (repo *Repository) exists(ctx context.Context, key string) (bool, error) {
 	_, err := repo.bucket.Head(ctx, key)
 	if errors.Is(err, bucket.ErrNotFound) {
 		return false, nil
@@ -140,13 +140,13 @@ func (repo *Line) exists(ctx context.Context, key string) (bool, error) {
 }
 
 // listWAL returns the names of the complete segments and history files.
-func (repo *Line) listWAL(ctx context.Context) ([]string, error) {
+func (repo *Repository) listWAL(ctx context.Context) ([]string, error) {
 	names, _, err := repo.listFolder(ctx, "wal")
 	return names, err
 }
 
 // listFolder returns the WAL file names in a folder, and when its last segment was written.
-func (repo *Line) listFolder(ctx context.Context, folder string) (names []string, last time.Time, err error) {
+func (repo *Repository) listFolder(ctx context.Context, folder string) (names []string, last time.Time, err error) {
 	list, err := repo.bucket.List(ctx, repo.key(folder)+"/")
 	for _, o := range list {
 		names = append(names, strings.TrimSuffix(path.Base(o.Key), zstdSuffix))
@@ -158,7 +158,7 @@ func (repo *Line) listFolder(ctx context.Context, folder string) (names []string
 }
 
 // putCompressed compresses and stores an object. An existing object must have the same checksum.
-func (repo *Line) putCompressed(ctx context.Context, key string, r io.Reader, o bucket.Options) error {
+func (repo *Repository) putCompressed(ctx context.Context, key string, r io.Reader, o bucket.Options) error {
 	compressed := compress(r)
 	defer compressed.Close()
 	err := repo.bucket.Put(ctx, key, compressed, o)
@@ -175,7 +175,7 @@ func (repo *Line) putCompressed(ctx context.Context, key string, r io.Reader, o 
 	return err
 }
 
-func (repo *Line) objectChecksum(ctx context.Context, key string) (string, error) {
+func (repo *Repository) objectChecksum(ctx context.Context, key string) (string, error) {
 	r, _, err := repo.bucket.Get(ctx, key)
 	if err != nil {
 		return "", err

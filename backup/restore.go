@@ -18,8 +18,8 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
-// Place returns the directory into which to restore the tablespace that was at path.
-type Place = func(oid uint32, path string) (dir string, err error)
+// TablespaceMapper returns the directory into which to restore the tablespace that was at path.
+type TablespaceMapper = func(oid uint32, path string) (dir string, err error)
 
 // spoolDir exists in a data directory during a restore.
 const spoolDir = "pgquorum_restore"
@@ -27,8 +27,8 @@ const spoolDir = "pgquorum_restore"
 // notRestored are files that would make the new server a standby of the old one.
 var notRestored = []string{"standby.signal", "recovery.signal", "tablespace_map", "postmaster.pid", "postmaster.opts"}
 
-// Unpack extracts the base backup into an empty directory, verifying the checksum of each file.
-func (p *Point) Unpack(ctx context.Context, dir string, place Place, progress func(bytes int64)) error {
+// Extract extracts the base backup into an empty directory, verifying the checksum of each file.
+func (p *RestorePlan) Extract(ctx context.Context, dir string, place TablespaceMapper, progress func(bytes int64)) error {
 	roots := map[string]string{"": dir}
 	spaces := ""
 	for _, a := range p.Base.Archives {
@@ -91,9 +91,9 @@ func extractEntry(root string, h *tar.Header, body io.Reader) error {
 	return nil // a tablespace link: Postgres creates it from tablespace_map
 }
 
-// Recovery returns the settings with which Postgres recovers dir to the target, and serves it the WAL until done is
+// StartRecovery returns the settings with which Postgres recovers dir to the target, and serves it the WAL until done is
 // called. program is the pgquorum binary. If corrupt WAL has cut recovery short, done returns a DamageError.
-func (p *Point) Recovery(ctx context.Context, dir, program string) (settings []string, done func() error, err error) {
+func (p *RestorePlan) StartRecovery(ctx context.Context, dir, program string) (settings []string, done func() error, err error) {
 	spool := filepath.Join(dir, spoolDir)
 	if err := os.MkdirAll(spool, 0o700); err != nil {
 		return nil, nil, err
@@ -117,7 +117,7 @@ func (p *Point) Recovery(ctx context.Context, dir, program string) (settings []s
 		"recovery_target_action=promote", "hot_standby=off",
 		"recovery_target=", "recovery_target_name=", "recovery_target_xid=", "recovery_target_lsn=",
 		"recovery_target_time=",
-		"allow_in_place_tablespaces=on", // see wal.Inward
+		"allow_in_place_tablespaces=on", // see wal.InPlaceTablespaceEdits
 	}
 	return append(settings, target...), func() error {
 		cancel()

@@ -31,7 +31,7 @@ import (
 // TestMain is restore_command too.
 func TestMain(m *testing.M) {
 	if len(os.Args) == 5 && os.Args[1] == "wal-get" {
-		code, err := Fetch(context.Background(), os.Args[2], os.Args[3], os.Args[4])
+		code, err := FetchWAL(context.Background(), os.Args[2], os.Args[3], os.Args[4])
 		if err != nil {
 			fmt.Fprintln(os.Stderr, err)
 		}
@@ -45,7 +45,7 @@ func TestMain(m *testing.M) {
 type labArchiver struct {
 	*Archiver
 	server       *pgtest.Server
-	clusterState Scene
+	clusterState ClusterState
 	stop         func()
 
 	mu   sync.Mutex
@@ -59,7 +59,7 @@ func startArchiver(t *testing.T, s *pgtest.Server, b bucket.Bucket, timeline clu
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	a := &labArchiver{server: s, clusterState: Scene{
+	a := &labArchiver{server: s, clusterState: ClusterState{
 		Cluster: "0123456789abcdef", Self: 1, Primary: true, Timeline: timeline, Before: before, Server: basebackup.Server{Dir: s.Lab.Dir, Port: s.Port},
 	}}
 	a.Archiver = &Archiver{
@@ -68,7 +68,7 @@ func startArchiver(t *testing.T, s *pgtest.Server, b bucket.Bucket, timeline clu
 		Tell: func(c cluster.Archive) { a.mu.Lock(); a.last = c; a.mu.Unlock() },
 	}
 	var done sync.WaitGroup
-	done.Go(func() { a.Work(ctx) })
+	done.Go(func() { a.Serve(ctx) })
 	a.stop = func() { cancel(); done.Wait() }
 	t.Cleanup(a.stop)
 	return a
@@ -88,7 +88,7 @@ func (a *labArchiver) ship(t *testing.T) {
 		t.Fatal(err)
 	}
 	a.clusterState.End = at
-	a.See(a.clusterState)
+	a.SetState(a.clusterState)
 	if !pgtest.Poll(40*time.Second, func() bool { return a.lastStatus().Sent >= at }) {
 		t.Fatalf("the archive has not got the WAL up to %s: %+v", at, a.lastStatus())
 	}
@@ -108,7 +108,7 @@ func postgresRunner(l *pgtest.Lab) func(context.Context, []string, string) (stri
 }
 
 // mustRestore restores a recovery target and returns the rows of table t.
-func mustRestore(t *testing.T, l *pgtest.Lab, b bucket.Bucket, m Moment) string {
+func mustRestore(t *testing.T, l *pgtest.Lab, b bucket.Bucket, m RecoveryTarget) string {
 	t.Helper()
 	rows, err := restore(t, l, b, m)
 	if err != nil {
@@ -118,16 +118,16 @@ func mustRestore(t *testing.T, l *pgtest.Lab, b bucket.Bucket, m Moment) string 
 }
 
 // restore is mustRestore for a recovery that may fail. It prefers this package's error to that of Postgres.
-func restore(t *testing.T, l *pgtest.Lab, b bucket.Bucket, m Moment) (string, error) {
+func restore(t *testing.T, l *pgtest.Lab, b bucket.Bucket, m RecoveryTarget) (string, error) {
 	t.Helper()
-	p, err := Find(t.Context(), b, m)
+	p, err := PlanRestore(t.Context(), b, m)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return restoreAt(t, l, p)
 }
 
-func restoreAt(t *testing.T, l *pgtest.Lab, p *Point) (string, error) {
+func restoreAt(t *testing.T, l *pgtest.Lab, p *RestorePlan) (string, error) {
 	t.Helper()
 	a := &Archiver{Setup: Setup{}, Run: postgresRunner(l)}
 	a.Program, _ = os.Executable()
@@ -139,10 +139,10 @@ func restoreAt(t *testing.T, l *pgtest.Lab, p *Point) (string, error) {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	if err := p.Unpack(t.Context(), dir, spaces, func(int64) {}); err != nil {
+	if err := p.Extract(t.Context(), dir, spaces, func(int64) {}); err != nil {
 		t.Fatal(err)
 	}
-	settings, done, err := p.Recovery(t.Context(), dir, a.Program)
+	settings, done, err := p.StartRecovery(t.Context(), dir, a.Program)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -177,7 +177,7 @@ func TestContractRestore(t *testing.T) {
 		p.One("create role " + conf.LocalRole + " superuser login replication; select pg_create_physical_replication_slot('" + cluster.ArchiveSlot + "', true)")
 		c := p.Conn()
 		pgtest.Query(t, c, "create tablespace elsewhere location '"+space+"'")
-		pgtest.Query(t, c, "create database "+conf.SQLName("a\n\"name nowhere end\"b"))
+		pgtest.Query(t, c, "create database "+conf.QuoteIdent("a\n\"name nowhere end\"b"))
 		p.One("create table t (n serial, what text) tablespace elsewhere; insert into t (what) values ('first'); select 1")
 		a := startArchiver(t, p, b, 1, nil)
 		a.ship(t)
@@ -192,14 +192,14 @@ func TestContractRestore(t *testing.T) {
 		moment := serverTime(p)
 		p.One("insert into t (what) select 'third' from pg_sleep(0.01); select 1")
 		a.ship(t)
-		if got := mustRestore(t, l, b, Moment{Time: moment}); got != "first second" {
+		if got := mustRestore(t, l, b, RecoveryTarget{Time: moment}); got != "first second" {
 			t.Errorf("%s: %q", moment, got)
 		}
-		if got := mustRestore(t, l, b, Moment{}); got != "first second third" {
+		if got := mustRestore(t, l, b, RecoveryTarget{}); got != "first second third" {
 			t.Errorf("latest: %q", got)
 		}
-		before := Moment{Time: moment.Add(-time.Hour)}
-		if _, err := Find(t.Context(), b, before); err == nil || !strings.Contains(err.Error(), "is before the first backup") {
+		before := RecoveryTarget{Time: moment.Add(-time.Hour)}
+		if _, err := PlanRestore(t.Context(), b, before); err == nil || !strings.Contains(err.Error(), "is before the first backup") {
 			t.Errorf("before the first base backup: %v", err)
 		}
 		pgtest.Query(t, c, "alter table t set tablespace pg_default")
@@ -237,7 +237,7 @@ func TestContractBeforeDropDatabase(t *testing.T) {
 		pgtest.Query(t, c, "drop database second")
 		a.ship(t)
 		for moment, want := range map[time.Time]string{behindBase: "first second 0", behindCommit: "second 200"} {
-			if got := mustRestore(t, l, b, Moment{Time: moment}); got != want {
+			if got := mustRestore(t, l, b, RecoveryTarget{Time: moment}); got != want {
 				t.Errorf("%s: %q, want %q", moment, got, want)
 			}
 		}
@@ -267,7 +267,7 @@ func failover(t *testing.T, l *pgtest.Lab, b bucket.Bucket, a *labArchiver, mome
 	if err != nil {
 		t.Fatal(err)
 	}
-	repo, err := Lines(t.Context(), b)
+	repo, err := Repositories(t.Context(), b)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -275,7 +275,7 @@ func failover(t *testing.T, l *pgtest.Lab, b bucket.Bucket, a *labArchiver, mome
 	if err := s.initialize(t.Context(), h[0].Switch); err != nil {
 		t.Fatal(err)
 	}
-	if got := mustRestore(t, l, b, Moment{}); got != "first second third" { // all nodes were lost before any WAL of the new timeline was sent
+	if got := mustRestore(t, l, b, RecoveryTarget{}); got != "first second third" { // all nodes were lost before any WAL of the new timeline was sent
 		t.Errorf("after the failover: %q", got)
 	}
 	q.One("insert into t (what) values ('after'); select 1")
@@ -285,21 +285,21 @@ func failover(t *testing.T, l *pgtest.Lab, b bucket.Bucket, a *labArchiver, mome
 	q.One("insert into t (what) values ('last'); select 1")
 	q.Kill() // as after the end of its lease
 	next.finish(t)
-	if got := mustRestore(t, l, b, Moment{}); got != "first second third after last" {
+	if got := mustRestore(t, l, b, RecoveryTarget{}); got != "first second third after last" {
 		t.Errorf("after the primary was killed and stopped: %q", got)
 	}
-	if got := mustRestore(t, l, b, Moment{Time: moment}); got != "first second" {
+	if got := mustRestore(t, l, b, RecoveryTarget{Time: moment}); got != "first second" {
 		t.Errorf("%s, after the failover: %q", moment, got)
 	}
 	q.Start()
 	q.Stop()
 	unserved := &Archiver{Setup: next.Setup, Bucket: b, Log: next.Log, Tell: next.Tell} // it is stopped before it was seen to serve
-	unserved.See(Scene{Cluster: next.clusterState.Cluster, Timeline: 2, Before: h, Stopped: true, Elected: true})
-	if err := unserved.Finish(t.Context()); err != nil {
+	unserved.SetState(ClusterState{Cluster: next.clusterState.Cluster, Timeline: 2, Before: h, Stopped: true, Elected: true})
+	if err := unserved.ArchiveFinalWAL(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	checkShutdownArchived(t, repo[0], lineage{2, h, 1 << 20}, q.Data)
-	if got := mustRestore(t, l, b, Moment{}); got != "first second third after last" {
+	if got := mustRestore(t, l, b, RecoveryTarget{}); got != "first second third after last" {
 		t.Errorf("after the last primary has stopped: %q", got)
 	}
 	q.Start()
@@ -307,7 +307,7 @@ func failover(t *testing.T, l *pgtest.Lab, b bucket.Bucket, a *labArchiver, mome
 }
 
 // checkShutdownArchived checks that the last record of the archive is the shutdown checkpoint of a data directory.
-func checkShutdownArchived(t *testing.T, repo *Line, lin lineage, data string) {
+func checkShutdownArchived(t *testing.T, repo *Repository, lin lineage, data string) {
 	t.Helper()
 	c, err := wal.ReadControl(data)
 	if err != nil || c.State != wal.StateShutDown {
@@ -328,14 +328,14 @@ func checkShutdownArchived(t *testing.T, repo *Line, lin lineage, data string) {
 // finish does what a node does last when it is stopped.
 func (a *labArchiver) finish(t *testing.T) {
 	t.Helper()
-	a.See(Scene{Self: a.clusterState.Self}) // it does not serve any more
-	if err := a.Finish(t.Context()); err != nil {
+	a.SetState(ClusterState{Self: a.clusterState.Self}) // it does not serve any more
+	if err := a.ArchiveFinalWAL(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // loseSegment deletes a segment from the middle of the archive. What precedes it can be restored, but only on request.
-func loseSegment(t *testing.T, l *pgtest.Lab, repo *Line, a *labArchiver) {
+func loseSegment(t *testing.T, l *pgtest.Lab, repo *Repository, a *labArchiver) {
 	const closeFile = "select pg_walfile_name(pg_switch_wal())"
 	a.server.One(closeFile)
 	uncommitted, err := cluster.ParseLSN(a.server.One("insert into t (what) values ('missing'); select pg_current_wal_insert_lsn()"))
@@ -349,17 +349,17 @@ func loseSegment(t *testing.T, l *pgtest.Lab, repo *Line, a *labArchiver) {
 	a.ship(t)
 	a.stop() // or it makes another base backup
 	corruptSegment(t, l, repo, name, behind)
-	found, err := Find(t.Context(), repo.bucket, Moment{})
+	found, err := PlanRestore(t.Context(), repo.bucket, RecoveryTarget{})
 	if err = errors.Join(err, repo.bucket.Delete(t.Context(), key)); err != nil {
 		t.Fatal(err)
 	}
 	if got, err := restoreAt(t, l, found); err == nil || !strings.Contains(err.Error(), key) {
 		t.Errorf("latest, and %s is deleted meanwhile: %q, %v", key, got, err)
 	}
-	if _, err := Find(t.Context(), repo.bucket, Moment{}); err == nil || !strings.Contains(err.Error(), key) {
+	if _, err := PlanRestore(t.Context(), repo.bucket, RecoveryTarget{}); err == nil || !strings.Contains(err.Error(), key) {
 		t.Errorf("latest, without %s: %v", key, err)
 	}
-	if got := mustRestore(t, l, repo.bucket, Moment{Partial: true}); got != "first second third after last" {
+	if got := mustRestore(t, l, repo.bucket, RecoveryTarget{Partial: true}); got != "first second third after last" {
 		t.Errorf("partial, without %s: %q", key, got)
 	}
 	text, err := os.ReadFile(filepath.Join(a.server.Data, "pg_wal", name))
@@ -370,14 +370,14 @@ func loseSegment(t *testing.T, l *pgtest.Lab, repo *Line, a *labArchiver) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, err := restore(t, l, repo.bucket, Moment{Time: behind}); err == nil {
+	if got, err := restore(t, l, repo.bucket, RecoveryTarget{Time: behind}); err == nil {
 		t.Errorf("a moment in the rest of a file of which only a part is there: %q", got)
 	}
 }
 
 // corruptSegment changes one byte in the first record of an archived segment. Postgres takes that for the end of the
 // WAL.
-func corruptSegment(t *testing.T, l *pgtest.Lab, repo *Line, name string, behind time.Time) {
+func corruptSegment(t *testing.T, l *pgtest.Lab, repo *Repository, name string, behind time.Time) {
 	key := repo.walKey(name)
 	r, err := repo.openCompressed(t.Context(), key)
 	if err != nil {
@@ -392,12 +392,12 @@ func corruptSegment(t *testing.T, l *pgtest.Lab, repo *Line, name string, behind
 	if err := repo.putCompressed(t.Context(), key, bytes.NewReader(text), bucket.Options{Sum: checksum(text)}); err != nil {
 		t.Fatal(err)
 	}
-	for _, m := range []Moment{{}, {Time: behind}} {
+	for _, m := range []RecoveryTarget{{}, {Time: behind}} {
 		if got, err := restore(t, l, repo.bucket, m); err == nil || !strings.Contains(err.Error(), key) {
 			t.Errorf("%+v, with %s damaged: %q, %v", m, key, got, err)
 		}
 	}
-	if got := mustRestore(t, l, repo.bucket, Moment{Partial: true}); got != "first second third after last" {
+	if got := mustRestore(t, l, repo.bucket, RecoveryTarget{Partial: true}); got != "first second third after last" {
 		t.Errorf("partial, with %s damaged: %q", key, got)
 	}
 }

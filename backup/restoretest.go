@@ -58,10 +58,10 @@ func (t restoreTest) failureProblem() string {
 	return "the restore test of " + t.At.Format(time.RFC3339) + " failed: ERROR: " + t.Error
 }
 
-func (repo *Line) restoreTestKey() string { return repo.key("trial.json") }
+func (repo *Repository) restoreTestKey() string { return repo.key("trial.json") }
 
 // lastRestoreTest returns the zero value if there has been none.
-func (repo *Line) lastRestoreTest(ctx context.Context) (t restoreTest, err error) {
+func (repo *Repository) lastRestoreTest(ctx context.Context) (t restoreTest, err error) {
 	if err = readJSON(ctx, repo.bucket, repo.restoreTestKey(), &t); errors.Is(err, bucket.ErrNotFound) {
 		err = nil
 	}
@@ -70,18 +70,18 @@ func (repo *Line) lastRestoreTest(ctx context.Context) (t restoreTest, err error
 
 // testRestoreIfDue restores the newest backup, if none was tested for a week and there is enough disk space. An error
 // means that the bucket may not hold the result.
-func (a *Archiver) testRestoreIfDue(ctx context.Context, repo *Line, doing func(string)) error {
+func (a *Archiver) testRestoreIfDue(ctx context.Context, repo *Repository, doing func(string)) error {
 	last, err := repo.lastRestoreTest(ctx)
 	if err != nil || a.NoTrial || last.Error == "" && time.Since(last.At).Abs() < restoreTestInterval {
 		return err
 	}
 	t := restoreTest{At: time.Now().UTC()}
-	p, err := repo.planRestore(ctx, Moment{}) // if this fails, so would a restore
+	p, err := repo.planRestore(ctx, RecoveryTarget{}) // if this fails, so would a restore
 	if err == nil {
 		t.Base, err = p.Base.ID, a.checkFreeSpace(p.Base.Bytes)
 	}
 	if err == nil {
-		doing("running a restore test of " + cluster.RoughSize(uint64(p.Base.Bytes)))
+		doing("running a restore test of " + cluster.ApproxSize(uint64(p.Base.Bytes)))
 		err = a.whileSpaceLasts(ctx, func(ctx context.Context) error { return a.restoreAndQuery(ctx, p) })
 	}
 	if errors.Is(err, errNoSpace) {
@@ -137,7 +137,7 @@ func (a *Archiver) whileSpaceLasts(ctx context.Context, work func(context.Contex
 }
 
 // restoreAndQuery restores a backup into TrialDir and queries each of its databases.
-func (a *Archiver) restoreAndQuery(ctx context.Context, p *Point) (err error) {
+func (a *Archiver) restoreAndQuery(ctx context.Context, p *RestorePlan) (err error) {
 	dir := a.TrialDir
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	if err := os.Mkdir(dir, 0o700); err != nil {
@@ -147,10 +147,10 @@ func (a *Archiver) restoreAndQuery(ctx context.Context, p *Point) (err error) {
 		at := filepath.Join(dir, "pgquorum_tablespaces", strconv.FormatUint(uint64(oid), 10))
 		return at, os.MkdirAll(at, 0o700)
 	}
-	if err := p.Unpack(ctx, dir, spaces, func(int64) {}); err != nil {
+	if err := p.Extract(ctx, dir, spaces, func(int64) {}); err != nil {
 		return err
 	}
-	settings, done, err := p.Recovery(ctx, dir, a.Program)
+	settings, done, err := p.StartRecovery(ctx, dir, a.Program)
 	if err != nil {
 		return err
 	}
@@ -176,7 +176,7 @@ func (a *Archiver) restoreAndQuery(ctx context.Context, p *Point) (err error) {
 
 // recoverAndListDatabases replays the WAL in dir and lists the databases that accept connections. A single-user server
 // has to enter some database after recovery, and users may drop any (PROTOCOL 12.6). It can enter template0 too.
-func (a *Archiver) recoverAndListDatabases(ctx context.Context, dir string, p *Point, settings []string) (string, error) {
+func (a *Archiver) recoverAndListDatabases(ctx context.Context, dir string, p *RestorePlan, settings []string) (string, error) {
 	const query = "SELECT 'name ' || encode(namesend(datname), 'hex') || ' end' " +
 		"FROM pg_database WHERE datallowconn AND datconnlimit <> -2"
 	out, err := a.querySingleUser(ctx, dir, p, "template1", settings, query)
@@ -199,7 +199,7 @@ func (a *Archiver) recoverAndListDatabases(ctx context.Context, dir string, p *P
 var databaseNamePattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`"name ([0-9a-f]+) end"`) })
 
 // querySingleUser runs one query in a single-user server, which listens on no socket and needs little memory.
-func (a *Archiver) querySingleUser(ctx context.Context, dir string, p *Point, db string, settings []string, query string) (string, error) {
+func (a *Archiver) querySingleUser(ctx context.Context, dir string, p *RestorePlan, db string, settings []string, query string) (string, error) {
 	c, err := wal.ReadControl(dir)
 	if err != nil {
 		return "", err
@@ -212,7 +212,7 @@ func (a *Archiver) querySingleUser(ctx context.Context, dir string, p *Point, db
 		"-c", "search_path=pg_catalog,pg_temp", "-c", "log_min_messages=warning",
 		"-c", "shared_preload_libraries=" + p.Base.Libraries, "-c", "exit_on_error=on",
 	}
-	for _, s := range c.Room() {
+	for _, s := range c.WALSizeSettings() {
 		args = append(args, "-c", s)
 	}
 	for name, value := range c.Limits {

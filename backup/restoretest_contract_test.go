@@ -21,9 +21,9 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
 
-// TestContractTrialOnAFullDisk: a restore test that leaves less than a fifth of the disk free is stopped and deleted.
+// TestContractRestoreTestOnFullDisk: a restore test that leaves less than a fifth of the disk free is stopped and deleted.
 // That does not count against the backup (PROTOCOL 19.6).
-func TestContractTrialOnAFullDisk(t *testing.T) {
+func TestContractRestoreTestOnFullDisk(t *testing.T) {
 	var vol syscall.Statfs_t
 	if err := syscall.Statfs("/dev/shm", &vol); err == nil && int64(vol.Blocks)*vol.Frsize > 1<<30 {
 		t.Skip("/dev/shm is too large to be filled: run this in a container with --shm-size 256m")
@@ -50,7 +50,7 @@ func TestContractLargeSegments(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		s := l.Init("p", "", "--wal-segsize=64")
 		a := &Archiver{Run: postgresRunner(l)}
-		if out, err := a.querySingleUser(t.Context(), s.Data, &Point{}, "template1", nil, "SHOW wal_segment_size"); err != nil || !strings.Contains(out, `"64MB"`) {
+		if out, err := a.querySingleUser(t.Context(), s.Data, &RestorePlan{}, "template1", nil, "SHOW wal_segment_size"); err != nil || !strings.Contains(out, `"64MB"`) {
 			t.Errorf("%q, %v", out, err)
 		}
 	})
@@ -87,9 +87,9 @@ func TestContractRestoreTestWithoutTemplate1(t *testing.T) {
 				t.Fatal(err)
 			}
 			a.clusterState.End = end
-			a.See(a.clusterState)
+			a.SetState(a.clusterState)
 			pgtest.Wait(t, "the WAL is archived", time.Minute, func() bool { return a.lastStatus().Sent >= end })
-			plan, err := Find(t.Context(), b, Moment{})
+			plan, err := PlanRestore(t.Context(), b, RecoveryTarget{})
 			if err == nil {
 				err = a.restoreAndQuery(t.Context(), plan)
 			}

@@ -20,7 +20,7 @@ import (
 
 // runInterruptedRestoreTest runs a restore test whose replay never ends. Once it has begun, happen changes the volume,
 // which must stop the replay. The volume links into /dev/shm, because the test disk may not have a fifth free.
-func runInterruptedRestoreTest(t *testing.T, happen func(volume string) error) (*Archiver, *Line) {
+func runInterruptedRestoreTest(t *testing.T, happen func(volume string) error) (*Archiver, *Repository) {
 	t.Helper()
 	dir, err := os.MkdirTemp("/dev/shm", "pgq")
 	if err != nil {
@@ -58,14 +58,14 @@ func runInterruptedRestoreTest(t *testing.T, happen func(volume string) error) (
 	return a, w.repo
 }
 
-// TestTrialWatchesItsRoom: replay continues only while the volume reports free space (PROTOCOL 19.6). Here statfs
-// fails; TestContractTrialOnAFullDisk fills a volume.
-func TestTrialWatchesItsRoom(t *testing.T) { runInterruptedRestoreTest(t, os.Remove) }
+// TestRestoreTestWatchesFreeSpace: replay continues only while the volume reports free space (PROTOCOL 19.6). Here statfs
+// fails; TestContractRestoreTestOnFullDisk fills a volume.
+func TestRestoreTestWatchesFreeSpace(t *testing.T) { runInterruptedRestoreTest(t, os.Remove) }
 
-// TestTrialFindsNothing: if no restore could even begin, the restore test has failed.
-func TestTrialFindsNothing(t *testing.T) {
+// TestRestoreTestWithoutBackup: if no restore could even begin, the restore test has failed.
+func TestRestoreTestWithoutBackup(t *testing.T) {
 	a := newIdleArchiver(t)
-	repo, err := a.openRepository(t.Context(), Scene{Cluster: "0123456789abcdef"})
+	repo, err := a.openRepository(t.Context(), ClusterState{Cluster: "0123456789abcdef"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,16 +78,16 @@ func TestTrialFindsNothing(t *testing.T) {
 	}
 }
 
-// TestTrialIsDiscreet: port 8008 does not show a restore test's Postgres errors to unauthenticated clients.
-func TestTrialIsDiscreet(t *testing.T) {
+// TestRestoreTestErrorIsRedacted: port 8008 does not show a restore test's Postgres errors to unauthenticated clients.
+func TestRestoreTestErrorIsRedacted(t *testing.T) {
 	text := restoreTest{At: noon, Error: `database "payroll": postgres ended with status 1: [7] FATAL: no key`}.failureProblem()
 	if got := status.Quiet(text); !strings.Contains(text, "payroll") || got != "the restore test of 2026-12-24T12:00:00Z failed (its log says more)" {
 		t.Errorf("%q is shown as %q", text, got)
 	}
 }
 
-// TestTrialOverdue: repeatedly skipped restore tests become a problem, with the reason (PROTOCOL 19.15).
-func TestTrialOverdue(t *testing.T) {
+// TestRestoreTestOverdue: repeatedly skipped restore tests become a problem, with the reason (PROTOCOL 19.15).
+func TestRestoreTestOverdue(t *testing.T) {
 	ago := func(days int) time.Time { return time.Now().Add(-time.Duration(days) * baseInterval) }
 	for _, c := range []struct {
 		name  string
@@ -146,7 +146,7 @@ func TestRestoreTestWithoutTemplate1(t *testing.T) {
 			}
 			return "listed", nil
 		}
-		got, err := a.recoverAndListDatabases(t.Context(), a.DataDir, &Point{}, nil)
+		got, err := a.recoverAndListDatabases(t.Context(), a.DataDir, &RestorePlan{}, nil)
 		if err != nil {
 			got = err.Error()
 		}

@@ -19,7 +19,7 @@ const orphanMaxAge = 48 * time.Hour
 
 // applyRetention deletes expired base backups and WAL. After a failed restore test it deletes nothing: an old backup
 // may be the last good one.
-func (repo *Line) applyRetention(ctx context.Context, lin lineage, keep time.Duration) error {
+func (repo *Repository) applyRetention(ctx context.Context, lin lineage, keep time.Duration) error {
 	t, err := repo.lastRestoreTest(ctx)
 	if err != nil {
 		return err
@@ -27,7 +27,7 @@ func (repo *Line) applyRetention(ctx context.Context, lin lineage, keep time.Dur
 	if t.Error != "" {
 		return errors.New("the last restore test failed")
 	}
-	bases, err := repo.Bases(ctx)
+	bases, err := repo.BaseBackups(ctx)
 	if err != nil {
 		return err
 	}
@@ -40,7 +40,7 @@ func (repo *Line) applyRetention(ctx context.Context, lin lineage, keep time.Dur
 
 // longestRetention returns the retention period in effect. A node that lacks the setting must not delete what the
 // others would keep.
-func longestRetention(own time.Duration, others []Candidate) time.Duration {
+func longestRetention(own time.Duration, others []StandbyInfo) time.Duration {
 	for _, o := range others {
 		own = max(own, o.Keep)
 	}
@@ -50,7 +50,7 @@ func longestRetention(own time.Duration, others []Candidate) time.Duration {
 // expiredKeys lists the objects not needed for point-in-time recovery within keep: base backups with their files, and
 // WAL before the oldest remaining one. The newest base backup from before the window stays, because the start of the
 // window is restored from it (PROTOCOL 19.7).
-func expiredKeys(now time.Time, keep time.Duration, repo *Line, lin lineage, bases []Base, objects []bucket.Info) (keys []string) {
+func expiredKeys(now time.Time, keep time.Duration, repo *Repository, lin lineage, bases []BaseBackup, objects []bucket.Info) (keys []string) {
 	// The clock may have jumped: the next backup will show.
 	if n := len(bases); n > 1 && now.Sub(bases[n-2].Ended) > 2*baseInterval {
 		now = bases[n-2].Ended
@@ -76,7 +76,7 @@ func expiredKeys(now time.Time, keep time.Duration, repo *Line, lin lineage, bas
 		name := strings.TrimSuffix(path.Base(o.Key), zstdSuffix)
 		switch {
 		case len(rest) > 2 && rest[0] == "base":
-			known := slices.IndexFunc(bases, func(b Base) bool { return b.ID == rest[1] })
+			known := slices.IndexFunc(bases, func(b BaseBackup) bool { return b.ID == rest[1] })
 			if known >= 0 && known < first || known < 0 && now.Sub(o.Modified) > orphanMaxAge {
 				keys = append(keys, o.Key)
 			}

@@ -12,9 +12,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestOutdated: a four-day recovery window needs the base backup from before it, and all WAL since.
-func TestOutdated(t *testing.T) {
-	repo := &Line{Facts: Facts{ID: "l", Segment: tinySegment}}
+// TestExpiredKeys: a four-day recovery window needs the base backup from before it, and all WAL since.
+func TestExpiredKeys(t *testing.T) {
+	repo := &Repository{Facts: Facts{ID: "l", Segment: tinySegment}}
 	lin := lineage{Timeline: 3, Before: cluster.History{{Timeline: 1, Switch: 95*tinySegment + 5}}, segmentSize: tinySegment}
 	var objects []bucket.Info
 	for n := uint64(90); n < 100; n++ {
@@ -45,7 +45,7 @@ func TestOutdated(t *testing.T) {
 	left, begun := basesFromDaysAgo(1)[0], basesFromDaysAgo(0)[0]
 	begun.Start = cluster.Position{Timeline: 3, LSN: 96 * tinySegment}
 	begun.End = begun.Start
-	if got := expiredKeys(noon, 4*24*time.Hour, repo, lin, []Base{left, begun}, objects); slices.Contains(got, repo.walKey(lin.segmentName(96))) {
+	if got := expiredKeys(noon, 4*24*time.Hour, repo, lin, []BaseBackup{left, begun}, objects); slices.Contains(got, repo.walKey(lin.segmentName(96))) {
 		t.Errorf("WAL is deleted that the newest one needs: %s", got)
 	}
 	if got := expiredKeys(noon, 4*24*time.Hour, repo, lin, nil, objects); got != nil {
@@ -53,23 +53,23 @@ func TestOutdated(t *testing.T) {
 	}
 }
 
-// TestLongestKeep: each node reports its retention period, and the longest applies (PROTOCOL 19.7).
-func TestLongestKeep(t *testing.T) {
+// TestLongestRetention: each node reports its retention period, and the longest applies (PROTOCOL 19.7).
+func TestLongestRetention(t *testing.T) {
 	a := newIdleArchiver(t)
 	a.Keep = 90 * baseInterval
-	a.See(Scene{Follows: true})
-	if got := longestRetention(14*baseInterval, []Candidate{{Keep: time.Duration(a.published.KeepS) * time.Second}, {}}); got != a.Keep {
+	a.SetState(ClusterState{Follows: true})
+	if got := longestRetention(14*baseInterval, []StandbyInfo{{Keep: time.Duration(a.published.KeepS) * time.Second}, {}}); got != a.Keep {
 		t.Errorf("kept for %s", got)
 	}
 }
 
-// TestFailedTrialKeepsOldBackups: while the newest backup cannot be restored, an old one may be the last good one
+// TestFailedRestoreTestKeepsOldBackups: while the newest backup cannot be restored, an old one may be the last good one
 // (PROTOCOL 19.7).
-func TestFailedTrialKeepsOldBackups(t *testing.T) {
+func TestFailedRestoreTestKeepsOldBackups(t *testing.T) {
 	w := newWALSim(t, 1)
 	for i, id := range []string{"a", "b"} {
 		at := time.Now().Add(time.Duration(i-10) * time.Hour)
-		b := Base{ID: id, Began: at, Ended: at, Start: cluster.Position{Timeline: 1, LSN: tinySegment}, End: cluster.Position{Timeline: 1, LSN: tinySegment + 8}}
+		b := BaseBackup{ID: id, Began: at, Ended: at, Start: cluster.Position{Timeline: 1, LSN: tinySegment}, End: cluster.Position{Timeline: 1, LSN: tinySegment + 8}}
 		if err := w.repo.writeJSON(t.Context(), w.repo.baseMetadataKey(id), b, false); err != nil {
 			t.Fatal(err)
 		}
@@ -82,7 +82,7 @@ func TestFailedTrialKeepsOldBackups(t *testing.T) {
 			t.Fatal(err)
 		}
 		retentionErr := w.repo.applyRetention(t.Context(), w.lineage, time.Hour)
-		if left, err := w.repo.Bases(t.Context()); err != nil || len(left) != c.want {
+		if left, err := w.repo.BaseBackups(t.Context()); err != nil || len(left) != c.want {
 			t.Errorf("after the restore test %+v, %d backups are left, want %d (%v, %v)", c.last, len(left), c.want, retentionErr, err)
 		}
 	}

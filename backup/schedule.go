@@ -26,7 +26,7 @@ type baseScheduler struct {
 	began     time.Time // when this node became the primary
 	requested int
 	listedAt  time.Time
-	bases     []Base
+	bases     []BaseBackup
 	gap       cluster.LSN // the first missing WAL after the newest base backup; zero: none
 
 	job        int64 // ID of the running job: when it was assigned, in Unix milliseconds
@@ -78,7 +78,7 @@ func (a *Archiver) runBaseBackups(ctx context.Context) {
 }
 
 // schedule concludes a finished job, and assigns a new one when a base backup is due.
-func (a *Archiver) schedule(ctx context.Context, sched *baseScheduler, state Scene) error {
+func (a *Archiver) schedule(ctx context.Context, sched *baseScheduler, state ClusterState) error {
 	if sched.key != state.shipperKey() {
 		*sched = baseScheduler{key: state.shipperKey(), began: time.Now(), requested: sched.requested,
 			failedAt: map[cluster.Incarnation]time.Time{}}
@@ -133,7 +133,7 @@ func (a *Archiver) schedule(ctx context.Context, sched *baseScheduler, state Sce
 }
 
 // assigneeError returns the error that the assignee reported for the job, or "".
-func (a *Archiver) assigneeError(sched *baseScheduler, state Scene) string {
+func (a *Archiver) assigneeError(sched *baseScheduler, state ClusterState) string {
 	if sched.assignee == state.Self {
 		a.mu.Lock()
 		defer a.mu.Unlock()
@@ -151,7 +151,7 @@ func (a *Archiver) assigneeError(sched *baseScheduler, state Scene) string {
 // decide, not the assignee's report.
 func (sched *baseScheduler) jobFailure(assigneeErr string) string {
 	switch {
-	case !slices.ContainsFunc(sched.bases, func(b Base) bool { return b.Began.UnixMilli() == sched.job }):
+	case !slices.ContainsFunc(sched.bases, func(b BaseBackup) bool { return b.Began.UnixMilli() == sched.job }):
 		return cmp.Or(assigneeErr, "the node assigned to take it has stopped or given up: see the logs of the nodes")
 	case sched.gap != 0:
 		return "WAL is missing in the archive at " + sched.gap.String()
@@ -160,7 +160,7 @@ func (sched *baseScheduler) jobFailure(assigneeErr string) string {
 }
 
 // jobRunning reports whether the assignee is still working on the job.
-func (a *Archiver) jobRunning(sched *baseScheduler, state Scene, now time.Time) bool {
+func (a *Archiver) jobRunning(sched *baseScheduler, state ClusterState, now time.Time) bool {
 	if sched.assignee == state.Self {
 		a.mu.Lock()
 		defer a.mu.Unlock()
@@ -179,7 +179,7 @@ func (a *Archiver) jobRunning(sched *baseScheduler, state Scene, now time.Time) 
 }
 
 // refreshCatalog lists the base backups, and checks that the WAL after the newest one has no gap.
-func (a *Archiver) refreshCatalog(ctx context.Context, sched *baseScheduler, state Scene) (err error) {
+func (a *Archiver) refreshCatalog(ctx context.Context, sched *baseScheduler, state ClusterState) (err error) {
 	a.mu.Lock()
 	sent, gap := a.status.Sent, a.newGap
 	a.newGap = false
@@ -198,7 +198,7 @@ func (a *Archiver) refreshCatalog(ctx context.Context, sched *baseScheduler, sta
 	if err != nil {
 		return err
 	}
-	bases, err := repo.Bases(ctx)
+	bases, err := repo.BaseBackups(ctx)
 	if err != nil {
 		return err
 	}
@@ -265,7 +265,7 @@ const baseInterval = 24 * time.Hour
 
 // baseBackupDue returns why a base backup is due, or "". gap is the start of the first missing segment that the newest
 // backup needs, which may be the segment it begins in.
-func baseBackupDue(now time.Time, bases []Base, gap cluster.LSN) string {
+func baseBackupDue(now time.Time, bases []BaseBackup, gap cluster.LSN) string {
 	if len(bases) == 0 {
 		return "there is none yet"
 	}
@@ -283,8 +283,8 @@ func baseBackupDue(now time.Time, bases []Base, gap cluster.LSN) string {
 
 // chooseStandby picks the standby to take a base backup, preferring learners, which no commit waits for. failedAt holds
 // the nodes that failed, and when. It returns zero if only the primary is left.
-func chooseStandby(now time.Time, all []Candidate, failedAt map[cluster.Incarnation]time.Time) cluster.Incarnation {
-	var best *Candidate
+func chooseStandby(now time.Time, all []StandbyInfo, failedAt map[cluster.Incarnation]time.Time) cluster.Incarnation {
+	var best *StandbyInfo
 	for i := range all {
 		c := &all[i]
 		if at, ok := failedAt[c.ID]; !c.Streams || !c.Archives || ok && now.Sub(at) < time.Hour {

@@ -14,10 +14,10 @@ import (
 )
 
 // newSchedulingPrimary returns a primary whose repository was created at the given time.
-func newSchedulingPrimary(t *testing.T, began time.Time) (*Archiver, *Line, Scene) {
+func newSchedulingPrimary(t *testing.T, began time.Time) (*Archiver, *Repository, ClusterState) {
 	t.Helper()
-	a, state := newIdleArchiver(t), Scene{Cluster: "0123456789abcdef", Self: 1, Primary: true, Timeline: 1}
-	a.See(state)
+	a, state := newIdleArchiver(t), ClusterState{Cluster: "0123456789abcdef", Self: 1, Primary: true, Timeline: 1}
+	a.SetState(state)
 	a.status.Sent = 1
 	repo, err := a.openRepository(t.Context(), state)
 	if err == nil {
@@ -30,9 +30,9 @@ func newSchedulingPrimary(t *testing.T, began time.Time) (*Archiver, *Line, Scen
 	return a, repo, state
 }
 
-func storeBase(t *testing.T, repo *Line, began time.Time) {
+func storeBase(t *testing.T, repo *Repository, began time.Time) {
 	t.Helper()
-	b := Base{ID: baseID("pg2", began), Began: began, End: cluster.Position{Timeline: 1}}
+	b := BaseBackup{ID: baseID("pg2", began), Began: began, End: cluster.Position{Timeline: 1}}
 	if err := repo.writeJSON(t.Context(), repo.baseMetadataKey(b.ID), b, false); err != nil {
 		t.Fatal(err)
 	}
@@ -53,7 +53,7 @@ func TestOutcomeOfARequest(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			a, repo, state := newSchedulingPrimary(t, time.Now())
 			storeBase(t, repo, time.Now().Add(-time.Hour))
-			state.Asked, state.Standbys = 1, []Candidate{{ID: 2, Streams: true, Archives: true}}
+			state.Asked, state.Standbys = 1, []StandbyInfo{{ID: 2, Streams: true, Archives: true}}
 			// An earlier failure does not delay it.
 			ch := baseScheduler{key: state.shipperKey(), failedAt: map[cluster.Incarnation]time.Time{2: time.Now()}}
 			step := func() { a.reportSchedule(&ch, a.schedule(t.Context(), &ch, state)) }
@@ -78,7 +78,7 @@ func TestOutcomeOfARequest(t *testing.T) {
 // TestRequestWithoutStandbys: an operator is waiting, so the primary does not first wait for a standby.
 func TestRequestWithoutStandbys(t *testing.T) {
 	a, _, state := newSchedulingPrimary(t, time.Now())
-	state.Standbys = []Candidate{{ID: 2}}
+	state.Standbys = []StandbyInfo{{ID: 2}}
 	var c baseScheduler
 	for asked, want := range []cluster.Incarnation{0, state.Self} {
 		state.Asked = asked
@@ -88,10 +88,10 @@ func TestRequestWithoutStandbys(t *testing.T) {
 	}
 }
 
-func TestDue(t *testing.T) {
+func TestBaseBackupDue(t *testing.T) {
 	for _, c := range []struct {
 		what  string
-		bases []Base
+		bases []BaseBackup
 		hole  cluster.LSN
 		want  bool
 	}{
@@ -110,9 +110,9 @@ func TestDue(t *testing.T) {
 	}
 }
 
-// TestChoose: a standby spares the primary the work, and a learner is best, because no commit waits for it.
-func TestChoose(t *testing.T) {
-	all := []Candidate{
+// TestChooseStandby: a standby spares the primary the work, and a learner is best, because no commit waits for it.
+func TestChooseStandby(t *testing.T) {
+	all := []StandbyInfo{
 		{ID: 2, Streams: true, Archives: true, Backlog: 9}, {ID: 3, Streams: true, Archives: true, Backlog: 1},
 		{ID: 4, Learner: true, Archives: true}, {ID: 5, Streams: true},
 	}
@@ -136,8 +136,8 @@ func TestChoose(t *testing.T) {
 // TestUnlistedIsTrouble: no base backup is scheduled without a listing, so the reason is reported.
 func TestUnlistedIsTrouble(t *testing.T) {
 	for _, name := range []string{"backups/old.json", "trial.json"} {
-		a, state := newIdleArchiver(t), Scene{Cluster: "0123456789abcdef", Self: 1, Primary: true, Timeline: 1}
-		a.See(state)
+		a, state := newIdleArchiver(t), ClusterState{Cluster: "0123456789abcdef", Self: 1, Primary: true, Timeline: 1}
+		a.SetState(state)
 		a.status.Sent = 1 << 20
 		repo, err := a.openRepository(t.Context(), state)
 		if err == nil {
@@ -153,9 +153,9 @@ func TestUnlistedIsTrouble(t *testing.T) {
 	}
 }
 
-// TestHoleIsTrouble: a WAL gap after the newest base backup is a problem until a base backup follows it.
-func TestHoleIsTrouble(t *testing.T) {
-	a, state := newIdleArchiver(t), Scene{Cluster: "0123456789abcdef", Self: 1, Primary: true, Timeline: 1}
+// TestWALGapIsReported: a WAL gap after the newest base backup is a problem until a base backup follows it.
+func TestWALGapIsReported(t *testing.T) {
+	a, state := newIdleArchiver(t), ClusterState{Cluster: "0123456789abcdef", Self: 1, Primary: true, Timeline: 1}
 	var reported cluster.Archive
 	a.Tell = func(now cluster.Archive) { reported = now }
 	repo, err := a.openRepository(t.Context(), state)
@@ -168,11 +168,11 @@ func TestHoleIsTrouble(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	a.See(state)
+	a.SetState(state)
 	a.status.Sent = lin.segmentStart(5)
 	troubleWith := func(file uint64, age time.Duration) string {
 		start := cluster.Position{Timeline: 1, LSN: lin.segmentStart(file)}
-		b := Base{ID: fmt.Sprint(file), Began: time.Now().Add(-age), Ended: time.Now().Add(-age), Start: start, End: start}
+		b := BaseBackup{ID: fmt.Sprint(file), Began: time.Now().Add(-age), Ended: time.Now().Add(-age), Start: start, End: start}
 		var c baseScheduler
 		if err := errors.Join(repo.writeJSON(t.Context(), repo.baseMetadataKey(b.ID), b, false), a.schedule(t.Context(), &c, state)); err != nil {
 			t.Fatal(err)
@@ -194,8 +194,8 @@ func TestNoFirstBaseIsTrouble(t *testing.T) {
 		"fails":      func(a *Archiver, c *baseScheduler) { a.status.Made = c.job },
 		"never ends": func(_ *Archiver, c *baseScheduler) { c.began = c.began.Add(-2 * maxBaseAge) },
 	} {
-		a, state := newIdleArchiver(t), Scene{Cluster: "0123456789abcdef", Self: 1, Primary: true, Timeline: 1}
-		a.See(state)
+		a, state := newIdleArchiver(t), ClusterState{Cluster: "0123456789abcdef", Self: 1, Primary: true, Timeline: 1}
+		a.SetState(state)
 		a.status.Sent = 1 << 20
 		var c baseScheduler
 		if a.reportSchedule(&c, a.schedule(t.Context(), &c, state)); c.job == 0 || a.published.Trouble != "" {

@@ -22,7 +22,7 @@ import (
 // shipper archives WAL for one shipperKey. It starts by checking what the archive lacks, so nothing has to be handed
 // over at a failover (PROTOCOL 19.3).
 type shipper struct {
-	repo    *Line
+	repo    *Repository
 	dir     string // pg_wal
 	lineage lineage
 	now     func() time.Time
@@ -123,7 +123,7 @@ func (s *shipper) initialize(ctx context.Context, end cluster.LSN) error {
 }
 
 // archiveHistory uploads a timeline history file, unless it exists.
-func (repo *Line) archiveHistory(ctx context.Context, lin lineage) error {
+func (repo *Repository) archiveHistory(ctx context.Context, lin lineage) error {
 	if len(lin.Before) == 0 {
 		return nil
 	}
@@ -215,7 +215,7 @@ func (s *shipper) archivePartial(ctx context.Context, end cluster.LSN) error {
 }
 
 // archiveSegment uploads a complete segment and deletes its partial predecessor.
-func (repo *Line) archiveSegment(ctx context.Context, dir, name string) error {
+func (repo *Repository) archiveSegment(ctx context.Context, dir, name string) error {
 	path := filepath.Join(dir, name)
 	f, err := os.Open(path)
 	if err != nil {

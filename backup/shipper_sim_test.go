@@ -23,7 +23,7 @@ type walSim struct {
 	t       *testing.T
 	rng     *rand.Rand
 	bucket  *memBucket
-	repo    *Line
+	repo    *Repository
 	nodes   []*simNode
 	primary int
 	lineage lineage
@@ -43,7 +43,7 @@ const tinySegment = 64
 
 func newWALSim(t *testing.T, seed uint64) *walSim {
 	w := &walSim{t: t, rng: rand.New(rand.NewPCG(seed, 1)), bucket: newMemBucket(), clock: time.Unix(1e9, 0), lost: map[uint64]bool{}, lineage: lineage{Timeline: 1, segmentSize: tinySegment}}
-	w.repo = &Line{Facts{ID: "l", Segment: tinySegment}, w.bucket}
+	w.repo = &Repository{Facts{ID: "l", Segment: tinySegment}, w.bucket}
 	top := t.TempDir()
 	for i := range 3 {
 		n := &simNode{dir: filepath.Join(top, fmt.Sprint(i)), end: tinySegment, slot: tinySegment}
@@ -224,9 +224,9 @@ func (w *walSim) gaps() (out []string) {
 	return out
 }
 
-// TestNoHole: whatever happens to the nodes and the bucket, the archive eventually gets all WAL of the lineage, unless
+// TestNoWALGap: whatever happens to the nodes and the bucket, the archive eventually gets all WAL of the lineage, unless
 // every volume that had it is gone (PROTOCOL 19.3).
-func TestNoHole(t *testing.T) {
+func TestNoWALGap(t *testing.T) {
 	for seed := range uint64(60) {
 		w := newWALSim(t, seed)
 		for range 400 {

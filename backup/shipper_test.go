@@ -11,9 +11,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestNobodyHasIt: WAL that no node has is skipped immediately. Waiting for a node that may have it is reported as a
+// TestSegmentMissingEverywhere: WAL that no node has is skipped immediately. Waiting for a node that may have it is reported as a
 // problem (PROTOCOL 19.3).
-func TestNobodyHasIt(t *testing.T) {
+func TestSegmentMissingEverywhere(t *testing.T) {
 	for _, c := range []struct {
 		what   string
 		others []cluster.LSN
@@ -35,10 +35,10 @@ func TestNobodyHasIt(t *testing.T) {
 		w.recycle(p)
 		var reported cluster.Archive
 		a := &Archiver{Log: slog.New(slog.DiscardHandler), Tell: func(now cluster.Archive) { reported = now }}
-		state, r := Scene{Primary: true, End: p.end}, &shipProgress{started: time.Now()}
-		a.See(state)
+		state, r := ClusterState{Primary: true, End: p.end}, &shipProgress{started: time.Now()}
+		a.SetState(state)
 		for _, oldest := range c.others {
-			state.Standbys = append(state.Standbys, Candidate{Oldest: oldest})
+			state.Standbys = append(state.Standbys, StandbyInfo{Oldest: oldest})
 		}
 		_, err := a.shipOne(t.Context(), &p.s, state)
 		if a.reportProgress(r, p.s, state, err); err != nil || a.newGap == c.waits || reported.Trouble != "" {

@@ -21,7 +21,7 @@ const firstResponseTimeout = 3 * time.Second
 // finalWALDuty decides whether a stopping node archives its last WAL, and under which state (PROTOCOL 19.14). last is
 // its final state, and lastPrimary the last one in which it served. The node elected last has the duty, whether or not
 // it has served; the previous writer helps.
-func finalWALDuty(last, lastPrimary Scene, wrote bool) (state Scene, send bool) {
+func finalWALDuty(last, lastPrimary ClusterState, wrote bool) (state ClusterState, send bool) {
 	switch {
 	case last.Stopped && last.Elected:
 		last.Primary, last.Standbys = true, lastPrimary.Standbys
@@ -35,9 +35,9 @@ func finalWALDuty(last, lastPrimary Scene, wrote bool) (state Scene, send bool) 
 	return lastPrimary, send
 }
 
-// Finish archives the last WAL of a stopping node, whether Postgres was shut down or killed. Call it after the work
+// ArchiveFinalWAL archives the last WAL of a stopping node, whether Postgres was shut down or killed. Call it after the work
 // loops have ended.
-func (a *Archiver) Finish(ctx context.Context) error {
+func (a *Archiver) ArchiveFinalWAL(ctx context.Context) error {
 	a.mu.Lock()
 	last, lastPrimary, pending := a.state, a.lastPrimary, a.pendingProbe
 	a.mu.Unlock()
@@ -88,7 +88,7 @@ func (a *Archiver) Finish(ctx context.Context) error {
 
 // acquireForShutdown is acquireWriter for a stopping node. It cannot wait for other probes, and an objection may come
 // from its own successor, so it never marks the volume as a copy.
-func (a *Archiver) acquireForShutdown(ctx context.Context, probe *writerProbe, state Scene) error {
+func (a *Archiver) acquireForShutdown(ctx context.Context, probe *writerProbe, state ClusterState) error {
 	if a.isCopy(state) {
 		return errObjection
 	}
@@ -117,7 +117,7 @@ func (a *Archiver) acquireForShutdown(ctx context.Context, probe *writerProbe, s
 }
 
 // shipRemaining archives all WAL up to state.End.
-func (a *Archiver) shipRemaining(ctx context.Context, repo *Line, state Scene) error {
+func (a *Archiver) shipRemaining(ctx context.Context, repo *Repository, state ClusterState) error {
 	s := &shipper{repo: repo, dir: filepath.Join(a.DataDir, "pg_wal"), lineage: state.lineage(repo), now: time.Now}
 	if err := s.initialize(ctx, state.End); err != nil {
 		return err
@@ -134,7 +134,7 @@ func (a *Archiver) shipRemaining(ctx context.Context, repo *Line, state Scene) e
 	for more := true; more; {
 		var err error
 		if more, err = s.step(ctx, state.End, unknownStart); err != nil {
-			return fmt.Errorf("%s of WAL are left: %w", cluster.RoughSize(uint64(state.End-min(s.sent, state.End))), err)
+			return fmt.Errorf("%s of WAL are left: %w", cluster.ApproxSize(uint64(state.End-min(s.sent, state.End))), err)
 		}
 	}
 	if s.sent < state.End {

@@ -13,20 +13,20 @@ import (
 	"github.com/pgquorum/pgquorum/backup/bucket"
 )
 
-// TestLastToSend: at shutdown the node elected last archives the last WAL, and so does the previous writer (PROTOCOL
+// TestFinalWALDuty: at shutdown the node elected last archives the last WAL, and so does the previous writer (PROTOCOL
 // 19.14).
-func TestLastToSend(t *testing.T) {
-	served := Scene{Cluster: "c", Primary: true, Epoch: 2, Timeline: 2, End: 7}
+func TestFinalWALDuty(t *testing.T) {
+	served := ClusterState{Cluster: "c", Primary: true, Epoch: 2, Timeline: 2, End: 7}
 	for _, c := range []struct {
 		name              string
-		last, lastPrimary Scene
+		last, lastPrimary ClusterState
 		wrote, want       bool
 	}{
-		{"elected, and never seen to serve", Scene{Cluster: "c", Epoch: 2, Timeline: 2, Elected: true}, Scene{}, false, true},
-		{"it has handed over", Scene{Cluster: "c", Epoch: 3, Timeline: 3}, served, true, true},
-		{"it has handed over before it might write", Scene{Cluster: "c", Epoch: 3, Timeline: 3}, served, false, false},
-		{"it wrote long ago", Scene{Cluster: "c", Epoch: 4, Timeline: 4}, served, true, false},
-		{"a standby", Scene{Cluster: "c", Epoch: 2, Timeline: 2}, Scene{}, false, false},
+		{"elected, and never seen to serve", ClusterState{Cluster: "c", Epoch: 2, Timeline: 2, Elected: true}, ClusterState{}, false, true},
+		{"it has handed over", ClusterState{Cluster: "c", Epoch: 3, Timeline: 3}, served, true, true},
+		{"it has handed over before it might write", ClusterState{Cluster: "c", Epoch: 3, Timeline: 3}, served, false, false},
+		{"it wrote long ago", ClusterState{Cluster: "c", Epoch: 4, Timeline: 4}, served, true, false},
+		{"a standby", ClusterState{Cluster: "c", Epoch: 2, Timeline: 2}, ClusterState{}, false, false},
 	} {
 		c.last.Stopped = true
 		if at, send := finalWALDuty(c.last, c.lastPrimary, c.wrote); send != c.want || send && (!at.Primary || at.Timeline != 2 || at.End != 0) {
@@ -48,19 +48,19 @@ func TestFinishWithoutBucket(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, began := newIdleArchiver(t), time.Now()
 		a.Bucket = hangingBucket{newMemBucket()}
-		a.See(Scene{Cluster: "0123456789abcdef", Timeline: 1, Stopped: true, Elected: true})
-		if err := a.Finish(t.Context()); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != firstResponseTimeout {
+		a.SetState(ClusterState{Cluster: "0123456789abcdef", Timeline: 1, Stopped: true, Elected: true})
+		if err := a.ArchiveFinalWAL(t.Context()); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != firstResponseTimeout {
 			t.Errorf("after %s: %v", time.Since(began), err)
 		}
 	})
 }
 
-// TestCopyAsksAtItsStop: a copy that is stopped in its first seconds archives nothing if the original objects.
-func TestCopyAsksAtItsStop(t *testing.T) {
+// TestCopyProbesAtShutdown: a copy that is stopped in its first seconds archives nothing if the original objects.
+func TestCopyProbesAtShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		state := Scene{Cluster: "0123456789abcdef", Primary: true, Timeline: 1}
+		state := ClusterState{Cluster: "0123456789abcdef", Primary: true, Timeline: 1}
 		original := newIdleArchiver(t)
-		original.See(state)
+		original.SetState(state)
 		if err := probeUntilDecided(t, original, state); err != nil {
 			t.Fatal(err)
 		}
@@ -70,8 +70,8 @@ func TestCopyAsksAtItsStop(t *testing.T) {
 			}
 		}()
 		copied := siblingOf(t, original)
-		copied.See(Scene{Cluster: state.Cluster, Timeline: 1, End: 1 << 24, Stopped: true, Elected: true})
-		if err := copied.Finish(t.Context()); !errors.Is(err, errObjection) {
+		copied.SetState(ClusterState{Cluster: state.Cluster, Timeline: 1, End: 1 << 24, Stopped: true, Elected: true})
+		if err := copied.ArchiveFinalWAL(t.Context()); !errors.Is(err, errObjection) {
 			t.Errorf("it goes on to send: %v", err)
 		}
 	})

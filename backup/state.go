@@ -9,8 +9,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/basebackup"
 )
 
-// Scene is the part of the cluster's state that an Archiver needs. PID 1 sends it again after every change.
-type Scene struct {
+// ClusterState is the part of the cluster's state that an Archiver needs. PID 1 sends it again after every change.
+type ClusterState struct {
 	Cluster  string // cluster ID; empty before bootstrap
 	Self     cluster.Incarnation
 	Primary  bool // this node is the serving primary
@@ -19,7 +19,7 @@ type Scene struct {
 	Before   cluster.History
 	End      cluster.LSN     // this node's flush LSN
 	Told     cluster.Archive // the archive status that the primary reports
-	Standbys []Candidate     // the other data nodes
+	Standbys []StandbyInfo   // the other data nodes
 	Server   basebackup.Server
 	Asked    int // number of base backups that operators have requested
 
@@ -33,11 +33,11 @@ type Scene struct {
 	Stopped bool
 	Elected bool // at shutdown: no other node was elected after this one
 	// At shutdown: the last state in which this node was the writer; a switchover kills the Archiver that knew it.
-	Wrote *Scene
+	Wrote *ClusterState
 }
 
-// Candidate describes another data node, which could take a base backup.
-type Candidate struct {
+// StandbyInfo describes another data node, which could take a base backup.
+type StandbyInfo struct {
 	ID       cluster.Incarnation
 	Learner  bool
 	Streams  bool
@@ -59,15 +59,17 @@ type shipperKey struct {
 	folder   string
 }
 
-func (s Scene) shipperKey() shipperKey { return shipperKey{s.Cluster, s.Timeline, s.Primary, s.Folder} }
+func (s ClusterState) shipperKey() shipperKey {
+	return shipperKey{s.Cluster, s.Timeline, s.Primary, s.Folder}
+}
 
-func (s Scene) lineage(repo *Line) lineage {
+func (s ClusterState) lineage(repo *Repository) lineage {
 	return lineage{s.Timeline, s.Before, uint64(repo.Segment)}
 }
 
-// See takes a new cluster state. A standby remembers the primary's archive status, so that after a promotion it can
+// SetState takes a new cluster state. A standby remembers the primary's archive status, so that after a promotion it can
 // continue from there even while the bucket is unreachable.
-func (a *Archiver) See(s Scene) {
+func (a *Archiver) SetState(s ClusterState) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if s.Primary && !a.state.Primary {
@@ -92,7 +94,7 @@ func (a *Archiver) See(s Scene) {
 }
 
 // currentState returns the cluster state, and a channel that is closed when it changes.
-func (a *Archiver) currentState() (Scene, <-chan struct{}) {
+func (a *Archiver) currentState() (ClusterState, <-chan struct{}) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.changed == nil {

@@ -21,18 +21,18 @@ import (
 func TestSlowArchive(t *testing.T) {
 	var reported cluster.Archive
 	a := &Archiver{Tell: func(now cluster.Archive) { reported = now }}
-	a.See(Scene{Primary: true})
+	a.SetState(ClusterState{Primary: true})
 	a.caughtUpAt = time.Now().Add(-2 * maxLag)
 	r, s := &shipProgress{end: 1 << 30}, &shipper{sent: 1 << 20}
-	if a.reportProgress(r, s, Scene{End: 1 << 30}, nil); !strings.Contains(reported.Trouble, errSlow.Error()) {
+	if a.reportProgress(r, s, ClusterState{End: 1 << 30}, nil); !strings.Contains(reported.Trouble, errSlow.Error()) {
 		t.Errorf("far behind: %q", reported.Trouble)
 	}
 	s.sent = 1 << 30
-	if a.reportProgress(r, s, Scene{End: 1 << 30}, nil); reported.Trouble != "" {
+	if a.reportProgress(r, s, ClusterState{End: 1 << 30}, nil); reported.Trouble != "" {
 		t.Errorf("not behind: %q", reported.Trouble)
 	}
 	a.Log, a.caughtUpAt, s.sent = slog.New(slog.DiscardHandler), time.Now().Add(-2*maxLagOnError), 1<<20
-	if a.reportProgress(r, s, Scene{End: 1 << 30}, errors.New("no such bucket")); !strings.Contains(reported.Trouble, "no such bucket") {
+	if a.reportProgress(r, s, ClusterState{End: 1 << 30}, errors.New("no such bucket")); !strings.Contains(reported.Trouble, "no such bucket") {
 		t.Errorf("a bucket that fails: %q", reported.Trouble)
 	}
 }
@@ -45,9 +45,9 @@ func (silentBucket) Get(ctx context.Context, _ string) (io.ReadCloser, bucket.In
 	return nil, bucket.Info{}, ctx.Err()
 }
 
-// TestToldOverFailovers: while the bucket is unreachable, a new primary reports its predecessor's status with growing
+// TestStatusSurvivesFailovers: while the bucket is unreachable, a new primary reports its predecessor's status with growing
 // lag. A former primary reports nothing about the archive.
-func TestToldOverFailovers(t *testing.T) {
+func TestStatusSurvivesFailovers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, id, base := newIdleArchiver(t), "0123456789abcdef", &cluster.BaseBackup{At: 7}
 		a.Bucket, a.TrialDir = silentBucket{newMemBucket()}, filepath.Join(t.TempDir(), "trial")
@@ -57,14 +57,14 @@ func TestToldOverFailovers(t *testing.T) {
 			defer a.mu.Unlock()
 			return a.published
 		}
-		go a.Work(t.Context())
+		go a.Serve(t.Context())
 		for timeline, age := range []int64{20, 3600} {
-			a.See(Scene{Cluster: id, Follows: true, Timeline: cluster.Timeline(2*timeline + 1), Told: cluster.Archive{AgeS: age, Last: base}})
+			a.SetState(ClusterState{Cluster: id, Follows: true, Timeline: cluster.Timeline(2*timeline + 1), Told: cluster.Archive{AgeS: age, Last: base}})
 			if got := reported(); got != (cluster.Archive{}) {
 				t.Errorf("as a standby: %+v", got)
 			}
-			a.See(Scene{Cluster: id})
-			a.See(Scene{Cluster: id, Primary: true, Timeline: cluster.Timeline(2*timeline + 2), End: 1 << 30})
+			a.SetState(ClusterState{Cluster: id})
+			a.SetState(ClusterState{Cluster: id, Primary: true, Timeline: cluster.Timeline(2*timeline + 2), End: 1 << 30})
 			time.Sleep(30 * time.Second)
 			if got := reported(); got != (cluster.Archive{AgeS: age + 30, Last: base}) {
 				t.Errorf("30 s after it heard of %d s: %+v", age, got)
@@ -76,9 +76,9 @@ func TestToldOverFailovers(t *testing.T) {
 
 // TestInheritedAgeIsTrouble: a new primary whose bucket fails warns at once if the last one was far behind.
 func TestInheritedAgeIsTrouble(t *testing.T) {
-	a, state := newIdleArchiver(t), Scene{Primary: true}
-	a.See(Scene{Follows: true, Told: cluster.Archive{AgeS: 3600}})
-	a.See(state)
+	a, state := newIdleArchiver(t), ClusterState{Primary: true}
+	a.SetState(ClusterState{Follows: true, Told: cluster.Archive{AgeS: 3600}})
+	a.SetState(state)
 	if a.reportProgress(&shipProgress{started: time.Now()}, nil, state, errUnreachable); !strings.Contains(a.published.Trouble, "1h0m0s behind") {
 		t.Errorf("told: %+v", a.published)
 	}

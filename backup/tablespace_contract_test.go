@@ -51,7 +51,7 @@ func TestContractLateTablespace(t *testing.T) {
 		p.One("insert into t (what) values ('not archived yet'); select 1")
 		pgtest.Query(t, c, "checkpoint")
 		before := hashFiles(t, space)
-		point, err := Find(t.Context(), b, Moment{})
+		point, err := PlanRestore(t.Context(), b, RecoveryTarget{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -68,7 +68,7 @@ func TestContractLateTablespace(t *testing.T) {
 		if err := os.Rename(space, space+".gone"); err != nil {
 			t.Fatal(err)
 		}
-		if got := mustRestore(t, l, b, Moment{}); got != "first" {
+		if got := mustRestore(t, l, b, RecoveryTarget{}); got != "first" {
 			t.Errorf("on a machine without that directory: %q", got)
 		}
 	})
@@ -126,7 +126,7 @@ func TestContractTablespaceDuringBackup(t *testing.T) {
 		must(err)
 		space := filepath.Join(l.Dir, "late")
 		must(os.Mkdir(space, 0o700))
-		base := Base{ID: "during", Node: "p", Began: time.Now().UTC()}
+		base := BaseBackup{ID: "during", Node: "p", Began: time.Now().UTC()}
 		to := hookedUploader{&uploader{ctx: t.Context(), repo: repo, base: &base, progress: func(int64) {}}, func() {
 			pgtest.Query(t, p.Conn(), "create tablespace late location '"+space+"'")
 		}}
@@ -135,10 +135,10 @@ func TestContractTablespaceDuringBackup(t *testing.T) {
 		p.One("create table t (n serial, what text) tablespace late; insert into t (what) values ('first'); select 1")
 		a.ship(t)
 		must(repo.commitBaseBackup(t.Context(), &base, a.clusterState.lineage(repo), func(int64) {}))
-		if point, err := Find(t.Context(), b, Moment{}); err != nil || point.Base.ID != base.ID {
+		if point, err := PlanRestore(t.Context(), b, RecoveryTarget{}); err != nil || point.Base.ID != base.ID {
 			t.Fatalf("another base backup would be restored: %+v, %v", point, err)
 		}
-		if got := mustRestore(t, l, b, Moment{}); got != "first" {
+		if got := mustRestore(t, l, b, RecoveryTarget{}); got != "first" {
 			t.Errorf("restored: %q", got)
 		}
 	})

@@ -14,8 +14,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// Moment is a recovery target: the parsed value of PGQUORUM_RESTORE.
-type Moment struct {
+// RecoveryTarget is a recovery target: the parsed value of PGQUORUM_RESTORE.
+type RecoveryTarget struct {
 	Line string    // repository ID; empty: the only one
 	Time time.Time // zero: the end of the archive
 	// Partial replays up to the first missing or corrupt segment, which is otherwise an error.
@@ -28,8 +28,8 @@ var timeLayouts = []string{
 	"2006-01-02T15:04Z07:00", "2006-01-02T15:04-07", "2006-01-02T15:04-0700", "2006-01-02T15:04UTC",
 }
 
-// ParseMoment parses latest, partial or a timestamp, optionally after a repository ID, as in 3f9a2c1b-18@latest.
-func ParseMoment(text string) (m Moment, err error) {
+// ParseRecoveryTarget parses latest, partial or a timestamp, optionally after a repository ID, as in 3f9a2c1b-18@latest.
+func ParseRecoveryTarget(text string) (m RecoveryTarget, err error) {
 	if id, rest, ok := strings.Cut(text, "@"); ok {
 		m.Line, text = id, rest
 	}
@@ -50,7 +50,7 @@ func ParseMoment(text string) (m Moment, err error) {
 // With recovery_target_time, Postgres replays everything up to the first commit after that time. But DROP DATABASE
 // deletes its files before it commits. So the WAL is scanned first, and recovery stops at the LSN right after the last
 // transaction that had ended by then.
-func (p *Point) targetSettings(ctx context.Context, f *fetcher) ([]string, error) {
+func (p *RestorePlan) targetSettings(ctx context.Context, f *fetcher) ([]string, error) {
 	if p.Time.IsZero() {
 		return nil, nil
 	}
@@ -64,7 +64,7 @@ func (p *Point) targetSettings(ctx context.Context, f *fetcher) ([]string, error
 
 // targetLSN returns the end of the last transaction before the target time, or of the base backup if that is later. It
 // returns zero if the WAL is corrupt, ends before a later transaction, or has one within the base backup.
-func (p *Point) targetLSN(ctx context.Context, f *fetcher) (cluster.LSN, error) {
+func (p *RestorePlan) targetLSN(ctx context.Context, f *fetcher) (cluster.LSN, error) {
 	stop := p.Base.End.LSN
 	for n := p.lineage.segmentNo(p.Base.Start.LSN); ; n++ {
 		name := p.lineage.segmentName(n)
@@ -84,7 +84,7 @@ func (p *Point) targetLSN(ctx context.Context, f *fetcher) (cluster.LSN, error) 
 		}
 		var last, later cluster.LSN
 		if err == nil {
-			last, later, err = wal.Until(file, p.Time)
+			last, later, err = wal.FindTargetTime(file, p.Time)
 		}
 		if err == nil {
 			err = os.Remove(filepath.Join(f.spool, name))

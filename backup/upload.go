@@ -16,9 +16,9 @@ import (
 )
 
 // uploadBaseBackup runs BASE_BACKUP and streams the result to the bucket.
-func (repo *Line) uploadBaseBackup(ctx context.Context, node string, from basebackup.Server, at time.Time, progress func(bytes int64)) (Base, error) {
-	b := Base{ID: baseID(node, at), Node: node, Began: at.UTC()}
-	t := &uploader{ctx: bucket.Patient(ctx), repo: repo, base: &b, progress: progress}
+func (repo *Repository) uploadBaseBackup(ctx context.Context, node string, from basebackup.Server, at time.Time, progress func(bytes int64)) (BaseBackup, error) {
+	b := BaseBackup{ID: baseID(node, at), Node: node, Began: at.UTC()}
+	t := &uploader{ctx: bucket.WithLongRetry(ctx), repo: repo, base: &b, progress: progress}
 	var err error
 	b.Start, b.End, b.Libraries, err = basebackup.Run(ctx, from, false, t)
 	b.Stored = t.stored.Load()
@@ -28,8 +28,8 @@ func (repo *Line) uploadBaseBackup(ctx context.Context, node string, from baseba
 // uploader stores the output of BASE_BACKUP.
 type uploader struct {
 	ctx      context.Context
-	repo     *Line
-	base     *Base
+	repo     *Repository
+	base     *BaseBackup
 	progress func(int64)
 	stored   atomic.Int64
 }

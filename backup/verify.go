@@ -24,8 +24,8 @@ type tarVisitor func(a Archive, h *tar.Header, body io.Reader) error
 
 // walkBaseBackup reads a whole base backup and checks each file against the backup manifest. Postgres lists the files
 // there in the order in which it sent them, so both can be streamed.
-func (repo *Line) walkBaseBackup(ctx context.Context, b Base, visit tarVisitor) error {
-	ctx = bucket.Patient(ctx)
+func (repo *Repository) walkBaseBackup(ctx context.Context, b BaseBackup, visit tarVisitor) error {
+	ctx = bucket.WithLongRetry(ctx)
 	m, err := repo.openCompressed(ctx, repo.baseKey(b.ID, manifestFile))
 	if err != nil {
 		return err
@@ -44,7 +44,7 @@ func (repo *Line) walkBaseBackup(ctx context.Context, b Base, visit tarVisitor) 
 	return nil
 }
 
-func (repo *Line) walkArchive(ctx context.Context, b Base, a Archive, next func() (manifestEntry, error, bool), visit tarVisitor) error {
+func (repo *Repository) walkArchive(ctx context.Context, b BaseBackup, a Archive, next func() (manifestEntry, error, bool), visit tarVisitor) error {
 	parts := &multiObjectReader{open: func(n int) (io.ReadCloser, error) {
 		if n == a.Parts {
 			return nil, io.EOF
@@ -186,7 +186,7 @@ func (p *multiObjectReader) Close() error {
 }
 
 // verifyBaseBackup reads a base backup as a restore would, and checks that its WAL is archived.
-func (repo *Line) verifyBaseBackup(ctx context.Context, b Base, lin lineage, progress func(bytes int64)) error {
+func (repo *Repository) verifyBaseBackup(ctx context.Context, b BaseBackup, lin lineage, progress func(bytes int64)) error {
 	var done int64
 	if err := repo.walkBaseBackup(ctx, b, func(_ Archive, h *tar.Header, _ io.Reader) error {
 		progress(done)
@@ -203,7 +203,7 @@ func (repo *Line) verifyBaseBackup(ctx context.Context, b Base, lin lineage, pro
 	return nil
 }
 
-func (repo *Line) requireSegment(ctx context.Context, lin lineage, n uint64) error {
+func (repo *Repository) requireSegment(ctx context.Context, lin lineage, n uint64) error {
 	name := lin.segmentName(n)
 	there, err := repo.exists(ctx, repo.walKey(name))
 	if err == nil && !there {

@@ -60,7 +60,7 @@ func (a *Archiver) volume() cluster.Volume {
 }
 
 // onCopiedVolumes reports whether the cluster runs on copied volumes and on no original one.
-func onCopiedVolumes(own cluster.Volume, others []Candidate) bool {
+func onCopiedVolumes(own cluster.Volume, others []StandbyInfo) bool {
 	all := []cluster.Volume{own}
 	for _, o := range others {
 		all = append(all, o.Volume)

@@ -69,7 +69,7 @@ func (a *Archiver) runShipper(ctx context.Context) {
 }
 
 // backOff waits after an error. An operator's request or a new shipperKey ends the wait: the cause may be gone.
-func (a *Archiver) backOff(ctx context.Context, state Scene, limit time.Duration) {
+func (a *Archiver) backOff(ctx context.Context, state ClusterState, limit time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	for ctx.Err() == nil {
@@ -81,7 +81,7 @@ func (a *Archiver) backOff(ctx context.Context, state Scene, limit time.Duration
 	}
 }
 
-func (a *Archiver) shipOne(ctx context.Context, s **shipper, state Scene) (more bool, err error) {
+func (a *Archiver) shipOne(ctx context.Context, s **shipper, state ClusterState) (more bool, err error) {
 	if *s == nil {
 		repo, err := a.openRepository(ctx, state)
 		if err != nil {
@@ -116,7 +116,7 @@ type shipProgress struct {
 var errSlow = errors.New("WAL is generated faster than it can be uploaded")
 
 // reportProgress publishes the archive's position, lag and errors.
-func (a *Archiver) reportProgress(r *shipProgress, s *shipper, state Scene, err error) {
+func (a *Archiver) reportProgress(r *shipProgress, s *shipper, state ClusterState, err error) {
 	now := time.Now()
 	sent := cluster.LSN(0)
 	if s != nil {
@@ -134,7 +134,7 @@ func (a *Archiver) reportProgress(r *shipProgress, s *shipper, state Scene, err 
 	if lag > maxLag || err != nil && (lag > maxLagOnError || !r.succeeded && now.Sub(r.started) > startupGrace) {
 		problem = "the archive is " + lag.Round(time.Second).String() + " behind: " + cmp.Or(err, errSlow).Error()
 		if sent != 0 {
-			problem += "; every node keeps " + cluster.RoughSize(uint64(state.End-min(sent, state.End))) + " of WAL for it"
+			problem += "; every node keeps " + cluster.ApproxSize(uint64(state.End-min(sent, state.End))) + " of WAL for it"
 		}
 	}
 	message := ""

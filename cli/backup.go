@@ -114,7 +114,7 @@ func (w *backupWait) observe(d status.Doc, now time.Time) (text string, complete
 			if b.Requests.Failure != "" {
 				return "", false, errors.New(b.Requests.Failure)
 			}
-			return fmt.Sprintf("the base backup is complete and can be restored: %s, by %s", cluster.RoughSize(uint64(b.Bytes)), b.By), true, nil
+			return fmt.Sprintf("the base backup is complete and can be restored: %s, by %s", cluster.ApproxSize(uint64(b.Bytes)), b.By), true, nil
 		}
 	}
 	if obstacle == "" {

@@ -282,7 +282,7 @@ func TestStatusWatch(t *testing.T) {
 func TestSwitchover(t *testing.T) {
 	operations := map[cluster.Op]func(context.Context, Call) int{}
 	for _, o := range cluster.Operations() {
-		operations[o.Op] = Order(o)
+		operations[o.Op] = OperationCommand(o)
 	}
 	switchover, pause := operations[cluster.OpSwitchover], operations[cluster.OpPause]
 	var asked cluster.Request
@@ -326,7 +326,7 @@ func TestSwitchover(t *testing.T) {
 func TestNodeEnds(t *testing.T) {
 	env := node(t, func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
 	c, out := call(env)
-	if Order(cluster.Operation{Op: cluster.OpUpgrade})(t.Context(), c) != exitFailure || !strings.Contains(out.String(), "which may still complete: run pgquorum status") {
+	if OperationCommand(cluster.Operation{Op: cluster.OpUpgrade})(t.Context(), c) != exitFailure || !strings.Contains(out.String(), "which may still complete: run pgquorum status") {
 		t.Errorf("got %s", out)
 	}
 }

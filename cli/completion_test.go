@@ -22,7 +22,7 @@ func operationOf(op cluster.Op) cluster.Operation {
 
 // TestCompletion has real shells complete what is typed. The words come from the commands themselves.
 func TestCompletion(t *testing.T) {
-	commands := map[string]func(context.Context, Call) int{"status": Status, "switchover": Order(operationOf("switchover")), "member add": Order(operationOf("member add")), "run": nil}
+	commands := map[string]func(context.Context, Call) int{"status": Status, "switchover": OperationCommand(operationOf("switchover")), "member add": OperationCommand(operationOf("member add")), "run": nil}
 	complete := Completion(commands)
 	env := node(t, answer(http.StatusOK, docs()["healthy"]))
 	for typed, want := range map[string]string{

@@ -64,7 +64,7 @@ func (c Call) diagnose(ctx context.Context) diagnosis {
 	cl := c.client()
 	x := diagnosis{settings: map[string]map[string]string{}}
 	if x.status, x.err = cl.status(ctx); x.err != nil {
-		here := doctor.Look(c.dataLocation(cl, x.err))
+		here := doctor.Inspect(c.dataLocation(cl, x.err))
 		if len(here.Settings) > 0 {
 			x.settings["this node"] = here.Settings
 		}
@@ -82,15 +82,15 @@ func (c Call) diagnose(ctx context.Context) diagnosis {
 }
 
 // fetchFacts fetches every node's facts.
-func (c *client) fetchFacts(ctx context.Context, members []status.Member) map[string]doctor.Answer {
+func (c *client) fetchFacts(ctx context.Context, members []status.Member) map[string]doctor.NodeFacts {
 	ctx, cancel := context.WithTimeout(ctx, factsTimeout)
 	defer cancel()
-	answers := map[string]doctor.Answer{}
+	answers := map[string]doctor.NodeFacts{}
 	var mu sync.Mutex
 	var asked sync.WaitGroup
 	for _, m := range members {
 		asked.Go(func() {
-			a := doctor.Answer{Asked: time.Now()}
+			a := doctor.NodeFacts{Asked: time.Now()}
 			_, a.Err = c.call(ctx, http.MethodGet, status.PathFacts+"?node="+url.QueryEscape(m.Name), nil, &a.Facts)
 			a.Heard = time.Now()
 			mu.Lock()
@@ -103,15 +103,15 @@ func (c *client) fetchFacts(ctx context.Context, members []status.Member) map[st
 }
 
 // dataLocation returns where this container has its data.
-func (c Call) dataLocation(cl *client, err error) doctor.Place {
+func (c Call) dataLocation(cl *client, err error) doctor.DataLocation {
 	switch {
 	case errors.Is(err, errGateway):
-		return doctor.Place{}
+		return doctor.DataLocation{}
 	case cl.standalone:
 		text, _ := os.ReadFile("/proc/1/cmdline") // if it is unreadable, the arguments are unknown
-		return doctor.Place{DataDir: c.Getenv("PGDATA"), Args: strings.Split(string(text), "\x00")}
+		return doctor.DataLocation{DataDir: c.Getenv("PGDATA"), Args: strings.Split(string(text), "\x00")}
 	}
-	return doctor.Place{DataDir: c.Getenv("PGDATA"), StateDir: cmp.Or(c.Getenv("PGQUORUM_STATE_DIR"), defaultStateDir)}
+	return doctor.DataLocation{DataDir: c.Getenv("PGDATA"), StateDir: cmp.Or(c.Getenv("PGQUORUM_STATE_DIR"), defaultStateDir)}
 }
 
 // withoutStatus checks a container that has no cluster status: a gateway, a standalone server, or an unresponsive node.

@@ -113,9 +113,9 @@ func outageStartUnknown(h status.Change) bool {
 // unknown.
 func describeLoss(h status.Change) string {
 	switch {
-	case h.MayLack && h.Why == cluster.CauseRecovery.Because(""):
+	case h.MayLack && h.Why == cluster.CauseRecovery.Describe(""):
 		return "possibly commits that only the lost nodes had. They may still be on those nodes' old volumes"
-	case h.MayLack && h.Why == cluster.CauseUndo.Because(""):
+	case h.MayLack && h.Why == cluster.CauseUndo.Describe(""):
 		return "what was written after the upgrade"
 	case h.MayLack:
 		return "possibly the last commits, because PGQUORUM_DURABILITY was async, or an operator passed --may-lose-commits: see pgquorum discarded"

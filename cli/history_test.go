@@ -84,7 +84,7 @@ func TestExplainWhat(t *testing.T) {
 
 // TestExplainNow: without a primary, the current outage comes first, and a promotion in progress is shown as such.
 func TestExplainNow(t *testing.T) {
-	change := status.Change{Epoch: 4, Primary: "pg2", Before: "pg1", Why: cluster.CauseRecovery.Because(""), Down: "2026-12-23T03:05:11.000Z", MayLack: true}
+	change := status.Change{Epoch: 4, Primary: "pg2", Before: "pg1", Why: cluster.CauseRecovery.Describe(""), Down: "2026-12-23T03:05:11.000Z", MayLack: true}
 	doc := status.Doc{Epoch: 4, Phase: "promoting", Lacking: "2 of 3 nodes are needed; start pg1 or pg3", Changes: []status.Change{change}}
 	asked, out := call(node(t, answer(http.StatusOK, doc)))
 	if code := Explain(t.Context(), asked); code != exitOK || out.String() != `now       there is no primary: 2 of 3 nodes are needed; start pg1 or pg3

@@ -20,8 +20,8 @@ import (
 
 const requestTimeout = 5 * time.Minute
 
-// Order returns the command for an operation. It sends the request to the node, and waits for the result.
-func Order(o cluster.Operation) func(context.Context, Call) int {
+// OperationCommand returns the command for an operation. It sends the request to the node, and waits for the result.
+func OperationCommand(o cluster.Operation) func(context.Context, Call) int {
 	if o.Op == cluster.OpBackup {
 		return func(ctx context.Context, c Call) int { return c.backup(ctx) }
 	}

@@ -123,7 +123,7 @@ func notesOn(m status.Member) (all []string) {
 	if m.Said != "" {
 		all = append(all, m.Said)
 	}
-	all = append(all, doctor.Needs(m)...)
+	all = append(all, doctor.MemberProblems(m)...)
 	if m.WhyNot != "" {
 		all = append(all, m.WhyNot)
 	}

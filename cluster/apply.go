@@ -102,6 +102,6 @@ func (s *State) applyInitialized(index uint64, c Initialized) (string, error) {
 	s.HighestTL = max(s.HighestTL, c.Timeline)
 	s.Phase = PhasePromoted
 	d := fmt.Sprintf("%s founds the cluster on timeline %d", s.NameOf(c.From), c.Timeline)
-	s.appendHistory(Decided{Index: index, Epoch: 1, What: "initialized", Detail: d})
+	s.appendHistory(DecisionRecord{Index: index, Epoch: 1, What: "initialized", Detail: d})
 	return d, nil
 }

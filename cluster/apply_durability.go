@@ -45,7 +45,7 @@ func (s *State) recordDurability(index uint64, what string, rule RuleID, d Durab
 		names = append(names, s.NameOf(inc))
 	}
 	text := fmt.Sprintf("%s: %d of %v beside the primary", d.Mode, d.K, names)
-	s.appendHistory(Decided{Index: index, Epoch: s.Epoch().Epoch, What: what, Rule: rule, Detail: text})
+	s.appendHistory(DecisionRecord{Index: index, Epoch: s.Epoch().Epoch, What: what, Rule: rule, Detail: text})
 	return text
 }
 

@@ -17,7 +17,7 @@ func (s *State) applyBeginElection(index uint64, at int64, c BeginElection) (str
 		return "", fmt.Errorf("paused")
 	case (c.Cause == CauseUpgrade || c.Cause == CauseUndo) && s.Level < LevelUpgrade:
 		return "", fmt.Errorf("a major upgrade requires level %d", LevelUpgrade)
-	case c.Cause == CauseUndo && (c.Target == 0 || !s.Keeps(c.Target)):
+	case c.Cause == CauseUndo && (c.Target == 0 || !s.KeepsRollbackData(c.Target)):
 		return "", fmt.Errorf("%s has no data from before an upgrade", s.NameOf(c.Target))
 	case c.Target != 0 && c.Cause != CauseUndo && (s.Member(c.Target) == nil || !s.InSets(c.Target)):
 		return "", fmt.Errorf("target %s cannot win", c.Target)
@@ -29,7 +29,7 @@ func (s *State) applyBeginElection(index uint64, at int64, c BeginElection) (str
 	} else if at != 0 {
 		s.Election.Down = at - c.Silent
 	}
-	s.appendHistory(Decided{Index: index, Epoch: c.Epoch, What: "begin_election", Rule: c.Rule, Detail: string(c.Cause) + ": " + c.Detail})
+	s.appendHistory(DecisionRecord{Index: index, Epoch: c.Epoch, What: "begin_election", Rule: c.Rule, Detail: string(c.Cause) + ": " + c.Detail})
 	return fmt.Sprintf("epoch %d: %s", c.Epoch, c.Cause), nil
 }
 
@@ -74,7 +74,7 @@ func (s *State) applyElect(index uint64, at int64, c Elect) (string, error) {
 	s.Epochs = append(s.Epochs, EpochRecord{
 		Epoch: c.Epoch, Primary: c.Candidate, Timeline: next, Elected: best, Index: index, Lossy: s.Level >= LevelForced && (c.Forced || s.Async() || s.Election.Cause == CauseRecovery),
 	})
-	decided := Decided{Index: index, Epoch: c.Epoch, What: "elect", Rule: c.Rule}
+	decided := DecisionRecord{Index: index, Epoch: c.Epoch, What: "elect", Rule: c.Rule}
 	if at != 0 {
 		e := &s.Epochs[len(s.Epochs)-1]
 		e.Cause, e.Down = s.Election.Cause, s.Election.Down
@@ -136,7 +136,7 @@ func (s *State) checkLoss(c Elect, best Position) (string, error) {
 	if !s.Async() {
 		return "", nil
 	}
-	lost := Lost(c.Reports, best)
+	lost := LostBytes(c.Reports, best)
 	if lost > s.MaxLag && !c.Forced {
 		return "", fmt.Errorf("%s is %d bytes behind the last known end of %s, %d are allowed", best, lost, s.NameOf(s.Primary()), s.MaxLag)
 	}
@@ -243,7 +243,7 @@ func (s *State) applyPromoted(index uint64, c Promoted) (string, error) {
 	r.Promoted, r.Switch, r.NextXID = true, c.Switch, c.NextXID
 	s.Phase = PhasePromoted
 	d := fmt.Sprintf("%s on timeline %d", s.NameOf(c.From), c.Timeline)
-	s.appendHistory(Decided{Index: index, Epoch: c.Epoch, What: "promoted", Detail: d})
+	s.appendHistory(DecisionRecord{Index: index, Epoch: c.Epoch, What: "promoted", Detail: d})
 	return d, nil
 }
 
@@ -254,6 +254,6 @@ func (s *State) applyAdmitted(index uint64, at int64, c Admitted) (string, error
 	if n := len(s.Epochs); n > 0 && s.Epochs[n-1].Served == 0 {
 		s.Epochs[n-1].Served = at
 	}
-	s.appendHistory(Decided{Index: index, Epoch: c.Epoch, What: "admitted", Timings: slices.Clone(c.Timings)})
+	s.appendHistory(DecisionRecord{Index: index, Epoch: c.Epoch, What: "admitted", Timings: slices.Clone(c.Timings)})
 	return string(s.NameOf(c.From)), nil
 }

@@ -54,7 +54,7 @@ func (s *State) addLearner(c MemberChange, have *Member) error {
 	if err := c.Member.Meets(s.Needs()); err != nil {
 		return fmt.Errorf("%s: %w", c.Member.Name, err)
 	}
-	if why := s.WhyOut(c.Member.Name, c.Member.Inc); why != "" {
+	if why := s.ExclusionReason(c.Member.Name, c.Member.Inc); why != "" {
 		return fmt.Errorf("%s", why)
 	}
 	if have != nil {
@@ -86,7 +86,7 @@ func (s *State) removeMember(index uint64, have *Member) error {
 		return fmt.Errorf("%s is in the durability set", have.Name)
 	}
 	inc, voter := have.Inc, have.Voter
-	if s.Keeps(inc) {
+	if s.KeepsRollbackData(inc) {
 		s.WayBack = nil
 	}
 	s.Members = slices.DeleteFunc(s.Members, func(m Member) bool { return m.Inc == inc })
@@ -117,38 +117,38 @@ func (s *State) applyConfirmVoters(c ConfirmVoters) error {
 }
 
 // applyNameRequest records an operator's `member add` or `member remove`.
-func (s *State) applyNameRequest(index uint64, o NameOrder) (string, error) {
+func (s *State) applyNameRequest(index uint64, o NameRequest) (string, error) {
 	switch {
 	case !o.Name.Valid():
-		return "", fmt.Errorf("a node's name %s", NameText)
+		return "", fmt.Errorf("a node's name %s", NodeNameRule)
 	case o.Out && s.NameOf(s.Primary()) == o.Name:
 		return "", fmt.Errorf("%s is the primary", o.Name)
 	case slices.Contains(s.Names, o):
 		return "known order", nil
 	}
-	names := append(slices.DeleteFunc(s.Names, func(n NameOrder) bool { return n.Name == o.Name }), o)
+	names := append(slices.DeleteFunc(s.Names, func(n NameRequest) bool { return n.Name == o.Name }), o)
 	s.Names = names[max(0, len(names)-namesMax):]
 	d := "an operator adds " + string(o.Name)
 	if o.Out {
 		d = "an operator removes " + string(o.Name)
 	}
-	s.appendHistory(Decided{Index: index, Epoch: s.Epoch().Epoch, What: "order_name", Detail: d})
+	s.appendHistory(DecisionRecord{Index: index, Epoch: s.Epoch().Epoch, What: "order_name", Detail: d})
 	return d, nil
 }
 
 // Dismissed reports whether an operator has removed this name. Its member may not have left yet.
 func (s *State) Dismissed(n NodeName) bool {
-	return slices.Contains(s.Names, NameOrder{Name: n, Out: true})
+	return slices.Contains(s.Names, NameRequest{Name: n, Out: true})
 }
 
 // MayJoin reports whether a new node may use a name: an operator has added it, a member has it, or PGQUORUM_PEERS lists
 // it.
 func (s *State) MayJoin(n NodeName, listed bool) bool {
-	return !s.Dismissed(n) && (listed || s.MemberNamed(n) != nil || slices.Contains(s.Names, NameOrder{Name: n}))
+	return !s.Dismissed(n) && (listed || s.MemberNamed(n) != nil || slices.Contains(s.Names, NameRequest{Name: n}))
 }
 
-// WhyOut returns why a node is excluded from the cluster, or "" if it is a member or may become one.
-func (s *State) WhyOut(n NodeName, inc Incarnation) string {
+// ExclusionReason returns why a node is excluded from the cluster, or "" if it is a member or may become one.
+func (s *State) ExclusionReason(n NodeName, inc Incarnation) string {
 	switch m := s.Member(inc); {
 	case m != nil && m.GivenUp != 0:
 		return fmt.Sprintf("an operator had the cluster go on without %s, whose volume may have commits that are nowhere else: they are left as they "+

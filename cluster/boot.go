@@ -66,8 +66,8 @@ type LoggedBoots struct {
 	boots map[Incarnation]Boot // the newest boot of each member
 }
 
-// Saw records the boot that a log command registers, if any.
-func (l *LoggedBoots) Saw(index uint64, command []byte) {
+// Record records the boot that a log command registers, if any.
+func (l *LoggedBoots) Record(index uint64, command []byte) {
 	l.last = index
 	c, err := DecodeCommand(command)
 	if err != nil || c.Register == nil || c.Register.Boot.Number <= l.boots[c.Register.Inc].Number {
@@ -79,8 +79,8 @@ func (l *LoggedBoots) Saw(index uint64, command []byte) {
 	l.boots[c.Register.Inc] = c.Register.Boot
 }
 
-// Over reports whether a state that has applied index contains all recorded boots.
-func (l *LoggedBoots) Over(index uint64) bool { return index >= l.last }
+// AllApplied reports whether a state that has applied index contains all recorded boots.
+func (l *LoggedBoots) AllApplied(index uint64) bool { return index >= l.last }
 
 // MayLink reports whether a node with these boots may open a link. A non-member may; a member's boots must agree with
 // both the state and the log.
@@ -130,8 +130,8 @@ const (
 	OtherSecret  Mismatch = "secret"  // their PGQUORUM_SECRET differs
 )
 
-// Turned returns the mismatch from the peer's point of view.
-func (m Mismatch) Turned() Mismatch {
+// Reversed returns the mismatch from the peer's point of view.
+func (m Mismatch) Reversed() Mismatch {
 	switch m {
 	case StalePeer:
 		return StaleSelf

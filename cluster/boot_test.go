@@ -56,10 +56,10 @@ func TestLoggedBoots(t *testing.T) {
 	}
 	s := &State{Members: []Member{{Inc: 1, Boot: Boot{4, 40}}, {Inc: 2, Boot: Boot{1, 10}}}}
 	var log LoggedBoots
-	log.Saw(7, register(1, 5))
-	log.Saw(8, register(1, 4))
-	log.Saw(9, []byte("of another version"))
-	log.Saw(10, register(3, 1))
+	log.Record(7, register(1, 5))
+	log.Record(8, register(1, 4))
+	log.Record(9, []byte("of another version"))
+	log.Record(10, register(3, 1))
 	for _, c := range []struct {
 		name  string
 		inc   Incarnation
@@ -79,7 +79,7 @@ func TestLoggedBoots(t *testing.T) {
 			t.Errorf("%s: may link %t", c.name, may)
 		}
 	}
-	if log.Over(9) || !log.Over(10) {
+	if log.AllApplied(9) || !log.AllApplied(10) {
 		t.Error("over before the log is applied, or not then")
 	}
 }

@@ -22,7 +22,7 @@ type Command struct {
 	ConfirmVoters *ConfirmVoters `json:"confirm_voters,omitempty"`
 	SetLease      *SetLease      `json:"set_lease,omitempty"`
 	Pause         *Pause         `json:"pause,omitempty"`
-	OrderName     *NameOrder     `json:"order_name,omitempty"`
+	OrderName     *NameRequest   `json:"order_name,omitempty"`
 	Store         *StoreCommand  `json:"store,omitempty"`
 	FinishUpgrade *FinishUpgrade `json:"finish_upgrade,omitempty"`
 	ClaimArchive  *ClaimArchive  `json:"claim_archive,omitempty"`
@@ -166,8 +166,8 @@ type Pause struct {
 	Paused bool `json:"paused"`
 }
 
-// NameOrder is an operator's `member add` or `member remove` for a node name (PROTOCOL 9.13).
-type NameOrder struct {
+// NameRequest is an operator's `member add` or `member remove` for a node name (PROTOCOL 9.13).
+type NameRequest struct {
 	Name NodeName `json:"name"`
 	Out  bool     `json:"out,omitempty"` // remove: its member leaves, and no node may join under the name
 }

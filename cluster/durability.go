@@ -52,9 +52,9 @@ func (s *State) CoveredInFull(who []Incarnation) bool {
 	return s.D.coversInFull(who) && (s.Pending == nil || s.Pending.coversInFull(who))
 }
 
-// Lost returns how many bytes of the old primary's WAL are lost if the next epoch begins at best, up to the furthest
+// LostBytes returns how many bytes of the old primary's WAL are lost if the next epoch begins at best, up to the furthest
 // end of WAL that any reporter knows of.
-func Lost(reports []Report, best Position) uint64 {
+func LostBytes(reports []Report, best Position) uint64 {
 	var end Position
 	for _, r := range reports {
 		if r.PrimaryEnd.LSN != 0 {

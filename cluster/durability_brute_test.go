@@ -233,7 +233,7 @@ func TestBruteAwaited(t *testing.T) {
 						streaming = append(streaming, Follower{Inc: i, Flush: LSN(i)})
 					}
 				}
-				names := Awaited(d.K, streaming, nil)
+				names := SynchronizedSlots(d.K, streaming, nil)
 				if len(names) == 0 {
 					if len(streaming) >= d.K {
 						t.Fatalf("%+v of %d: consumers wait although %v stream", d, p, streaming)

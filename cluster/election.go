@@ -59,7 +59,7 @@ func (v *LeaderView) tally() *Tally {
 			t.best = maxPosition(t.best, r.Position)
 		}
 	}
-	t.lost = Lost(t.reports, t.best)
+	t.lost = LostBytes(t.reports, t.best)
 	t.forced = t.mayForce()
 	t.wait, t.leaseLeft = t.leaseWait()
 	t.winner = t.bestCandidate(func(r *TimedReport) bool { return r.Position == t.best })
@@ -159,7 +159,7 @@ func (t *Tally) penalty(inc Incarnation) int {
 	if p.Status.Lacks || p.Status.Barred {
 		return maxPenalty
 	}
-	return p.Status.Drawbacks()
+	return p.Status.CandidatePenalty()
 }
 
 const maxPenalty = 1000 // above any number of differences in a status
@@ -287,7 +287,7 @@ func (t *Tally) leaseWait() (Wait, time.Duration) {
 		if !t.State.votesInAnyConfig(r.Inc) {
 			continue
 		}
-		left = max(left, LeaseOver(r.Report)-r.Age)
+		left = max(left, LeaseRemaining(r.Report)-r.Age)
 		evidence = evidence && r.Evidence.About(old, p.Boot)
 	}
 	if evidence {

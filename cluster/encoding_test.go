@@ -144,7 +144,7 @@ func samples() map[string]interface{ Encode() []byte } {
 		"confirm_voters": Command{ConfirmVoters: &ConfirmVoters{Epoch: 3, From: 2, Config: 60}},
 		"set_lease":      Command{SetLease: &SetLease{LeaseMS: 3000, Was: 2000, Rule: "M125"}},
 		"pause":          Command{Pause: &Pause{Paused: true}},
-		"order_name":     Command{OrderName: &NameOrder{Name: "d", Out: true}},
+		"order_name":     Command{OrderName: &NameRequest{Name: "d", Out: true}},
 		"store":          Command{Store: &StoreCommand{ID: 7, Key: "lock", Value: "a", Delete: true, If: new(uint64(5)), TTLMS: 9000}},
 		"member_change": MemberChange{
 			Kind: AddVoter, Epoch: 3, Rule: "M310",
@@ -214,15 +214,15 @@ func TestEncoding(t *testing.T) {
 		s.Members[i].Program = program(2)
 	}
 	s.Pending = &Durability{Set: incs([]string{"a", "b"}), K: 1, Mode: ModeQuorum}
-	s.Names = []NameOrder{{Name: "c", Out: true}, {Name: "d"}}
+	s.Names = []NameRequest{{Name: "c", Out: true}, {Name: "d"}}
 	s.Election.Down = 1766511110000
 	s.Replaced = []SystemID{6}
 	s.Claims, s.ArchiveFolder = []Claim{{Target: "9f2c", Token: "A"}}, "00c0ffee"
-	s.WayBack = &WayBack{Keeper: 3, System: 6, End: Position{1, 0x900}, Lineage: History{{1, 0x800}}, Major: 18, Next: 7, At: 1766511120000}
+	s.WayBack = &UpgradeRollback{Keeper: 3, System: 6, End: Position{1, 0x900}, Lineage: History{{1, 0x800}}, Major: 18, Next: 7, At: 1766511120000}
 	e := &s.Epochs[len(s.Epochs)-1]
 	e.Root = true
 	e.Cause, e.Down, e.Served = CauseEvidence, 1766511110000, 1766511120000
-	s.History = []Decided{{Index: 9, Epoch: 2, What: "elect", Rule: "F250", Detail: "why", Timings: []NamedDuration{{"gate", 3}}, At: 1766511120000, Reports: []string{"b had 2:0/3000"}}}
+	s.History = []DecisionRecord{{Index: 9, Epoch: 2, What: "elect", Rule: "F250", Detail: "why", Timings: []NamedDuration{{"gate", 3}}, At: 1766511120000, Reports: []string{"b had 2:0/3000"}}}
 	var b bytes.Buffer
 	if err := json.Indent(&b, s.Encode(), "", "  "); err != nil {
 		t.Fatal(err)

@@ -30,7 +30,7 @@ type LeaderView struct {
 	Backoff  time.Duration // how old the epoch must be before it can fail by a timeout
 	Served   bool          // the primary has served in this epoch
 	Down     *PgDown       // the primary has resigned this epoch; nil: it has not
-	CutFor   time.Duration // how long CutOff has been true
+	CutFor   time.Duration // how long PrimaryPartitioned has been true
 	StuckFor time.Duration // how long Stuck has been true
 	Degrade  time.Duration // PGQUORUM_DEGRADE: how long to wait with too few standbys; zero: for ever
 	ShortFor time.Duration // how long Short has been true
@@ -71,7 +71,7 @@ type LeaderOutcome struct {
 	Command  *Command
 	Conf     *MemberChange
 	CatchUp  *CatchUp
-	Upgrade  *UpgradeOrder
+	Upgrade  *UpgradeRequest
 	To       Incarnation // who gets CatchUp or Upgrade
 	Transfer Incarnation // who should lead raft instead
 	Why      string
@@ -116,13 +116,13 @@ var inhibitRules = []Rule[LeaderView, LeaderOutcome]{
 		"F310", "5.1.g", "a paused cluster records the cause and waits",
 		func(v *LeaderView) bool { return v.State.Paused && !v.operatorRequested() && v.electionReason() != "" },
 		func(v *LeaderView) LeaderOutcome {
-			return LeaderOutcome{Why: "paused: " + v.electionReason() + ". " + WayOutOfPause, Trouble: true}
+			return LeaderOutcome{Why: "paused: " + v.electionReason() + ". " + PauseRemedy, Trouble: true}
 		},
 	},
 }
 
-// WayOutOfPause is the remedy for a paused cluster without a primary.
-const WayOutOfPause = "`pgquorum switchover [NODE]` chooses a primary; `pgquorum resume` has the cluster choose one, now and later"
+// PauseRemedy is the remedy for a paused cluster without a primary.
+const PauseRemedy = "`pgquorum switchover [NODE]` chooses a primary; `pgquorum resume` has the cluster choose one, now and later"
 
 // electionReason returns why an election would be opened if the cluster were not paused, or "".
 func (v *LeaderView) electionReason() string { return Decide(causeRules, v).Outcome.Why }
@@ -249,13 +249,13 @@ func (v *LeaderView) Stuck() bool {
 	if says && p.Status.Refuses != "" { // no client is waiting, so a node that just returned gets time to stream: the others would lack what clients can read (3.6.b)
 		return v.othersCouldServe(StuckDeadline)
 	}
-	return (says || v.CutFor >= StuckDeadline) && v.OthersCould()
+	return (says || v.CutFor >= StuckDeadline) && v.OthersCouldServe()
 }
 
-// CutOff reports whether the primary is partitioned: the raft leader gets no status from it, and so many standbys
+// PrimaryPartitioned reports whether the primary is partitioned: the raft leader gets no status from it, and so many standbys
 // report that they do not stream that its commits cannot reach a quorum. It may still hold its lease, if only its link
 // to the raft leader is down.
-func (v *LeaderView) CutOff() bool {
+func (v *LeaderView) PrimaryPartitioned() bool {
 	if p := v.peer(v.State.Primary()); v.State.Phase != PhasePromoted || v.State.Async() || v.State.D.K == 0 || p == nil || p.hasFreshStatus() {
 		return false
 	}
@@ -282,11 +282,11 @@ func (v *LeaderView) promotionTimedOut() bool {
 		return false
 	}
 	serving := p != nil && p.Status != nil && p.Status.Serving
-	return v.State.Phase == PhasePromoting || !serving && v.OthersCould()
+	return v.State.Phase == PhasePromoting || !serving && v.OthersCouldServe()
 }
 
-// OthersCould reports whether a majority of voters and a covering set of data nodes are linked without the primary.
-func (v *LeaderView) OthersCould() bool { return v.othersCouldServe(0) }
+// OthersCouldServe reports whether a majority of voters and a covering set of data nodes are linked without the primary.
+func (v *LeaderView) OthersCouldServe() bool { return v.othersCouldServe(0) }
 
 // othersCouldServe ignores nodes that have been linked for less than linked. A node whose disk or Postgres hangs could
 // not serve either.

@@ -25,7 +25,7 @@ func TestCutOff(t *testing.T) {
 		if change != nil {
 			change(v)
 		}
-		return v.CutOff()
+		return v.PrimaryPartitioned()
 	}
 	if !view(nil) {
 		t.Error("unheard, and nobody streams from it: not cut off")

@@ -15,15 +15,15 @@ import (
 
 // Offer is what a node contributes to the bootstrap of its cluster (PROTOCOL 9.2). It is durable before it is sent.
 type Offer struct {
-	Name     NodeName    `json:"name"`
-	Inc      Incarnation `json:"inc"`
-	Witness  bool        `json:"witness,omitempty"`
-	Learner  bool        `json:"learner,omitempty"`
-	Priority int         `json:"priority"`
-	HasData  bool        `json:"has_data"`
-	System   SystemID    `json:"system,string"`
-	Settings Formed      `json:"settings"`
-	Seed     string      `json:"seed,omitempty"` // random and secret: this node's part of State.Seed
+	Name     NodeName          `json:"name"`
+	Inc      Incarnation       `json:"inc"`
+	Witness  bool              `json:"witness,omitempty"`
+	Learner  bool              `json:"learner,omitempty"`
+	Priority int               `json:"priority"`
+	HasData  bool              `json:"has_data"`
+	System   SystemID          `json:"system,string"`
+	Settings FormationSettings `json:"settings"`
+	Seed     string            `json:"seed,omitempty"` // random and secret: this node's part of State.Seed
 	Program
 
 	Waits string `json:"waits,omitempty"` // why the sender cannot take part yet; while set, it blocks the bootstrap
@@ -31,8 +31,8 @@ type Offer struct {
 	Seen []Incarnation `json:"seen,omitempty"` // whose offers the sender has, sorted; not a part of the genesis
 }
 
-// Formed holds the settings that must be the same on all nodes at bootstrap.
-type Formed struct {
+// FormationSettings holds the settings that must be the same on all nodes at bootstrap.
+type FormationSettings struct {
 	Cluster string     `json:"cluster"`
 	Peers   []NodeName `json:"peers"` // sorted
 	LeaseMS int64      `json:"lease_ms"`
@@ -47,7 +47,7 @@ type Formed struct {
 type Setting struct{ Variable, Value string }
 
 // Settings returns all of them, in a fixed order.
-func (f Formed) Settings() []Setting {
+func (f FormationSettings) Settings() []Setting {
 	return []Setting{
 		{"PGQUORUM_PEERS", JoinNames(f.Peers, ",")},
 		{"PGQUORUM_CLUSTER", f.Cluster},
@@ -99,7 +99,7 @@ func settingsDiff(a, b Offer) string {
 }
 
 // Missing returns the peers that have made none of these offers.
-func (f Formed) Missing(offers []Offer) []NodeName {
+func (f FormationSettings) Missing(offers []Offer) []NodeName {
 	var missing []NodeName
 	for _, n := range f.Peers {
 		if !slices.ContainsFunc(offers, func(o Offer) bool { return o.Name == n }) {
@@ -193,7 +193,7 @@ func (o *Offer) checkCompatible(before []Offer) error {
 	return nil
 }
 
-func genesisState(offers []Offer, founder *Offer, f Formed) *State {
+func genesisState(offers []Offer, founder *Offer, f FormationSettings) *State {
 	all := mustJSON(offers)
 	sum, seed := sha256.Sum256(all), sha256.Sum256(append([]byte("seed:"), all...))
 	s := &State{

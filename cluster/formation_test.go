@@ -10,7 +10,7 @@ import (
 )
 
 func offersOf(names ...NodeName) []Offer {
-	f := Formed{Cluster: "t", Peers: names, LeaseMS: 2000, Mode: ModeQuorum}
+	f := FormationSettings{Cluster: "t", Peers: names, LeaseMS: 2000, Mode: ModeQuorum}
 	var os []Offer
 	for i, n := range names {
 		os = append(os, Offer{Name: n, Inc: Incarnation(10 - i), Settings: f, Program: program(Level)})
@@ -78,7 +78,7 @@ func TestDifferenceNamesEverySetting(t *testing.T) {
 		"FastOff": "PGQUORUM_FAST_FAILOVER is on on a and off on b", "MaxLag": "PGQUORUM_MAX_LAG is 0B on a and 16MB on b",
 		"Paused": "PGQUORUM_FAILOVER is auto on a and manual on b", "Restore": "PGQUORUM_RESTORE is not set on a and latest on b",
 	}
-	for f := range reflect.TypeFor[Formed]().Fields() {
+	for f := range reflect.TypeFor[FormationSettings]().Fields() {
 		o := offersOf("a", "b", "c")
 		reflect.ValueOf(&o[1].Settings).Elem().FieldByName(f.Name).Set(reflect.ValueOf(changes[f.Name]))
 		if got := settingsDiff(o[0], o[1]); got != want[f.Name] {

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// Decided is one record of the history that `pgquorum history` shows (I10).
-type Decided struct {
+// DecisionRecord is one record of the history that `pgquorum history` shows (I10).
+type DecisionRecord struct {
 	Index   uint64          `json:"index"`
 	Epoch   Epoch           `json:"epoch"`
 	What    string          `json:"what"`
@@ -25,7 +25,7 @@ type NamedDuration struct {
 	MS   int64  `json:"ms"`
 }
 
-func (s *State) appendHistory(d Decided) {
+func (s *State) appendHistory(d DecisionRecord) {
 	s.History = append(s.History, d)
 	if n := len(s.History) - historyMax; n > 0 {
 		s.History = slices.Delete(s.History, 0, n)
@@ -45,8 +45,8 @@ func (s *State) PrimaryOf(e EpochRecord) NodeName {
 	return s.NameOf(e.Primary)
 }
 
-// Because describes why an election was held; before is the previous primary.
-func (c Cause) Because(before NodeName) string {
+// Describe describes why an election was held; before is the previous primary.
+func (c Cause) Describe(before NodeName) string {
 	b := string(before)
 	switch c {
 	case CauseEvidence:
@@ -94,5 +94,5 @@ func (s *State) WhyElected(epoch Epoch, c Cause, before NodeName) string {
 			return string(before) + " had lost the majority, or was overloaded"
 		}
 	}
-	return c.Because(before)
+	return c.Describe(before)
 }

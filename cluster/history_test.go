@@ -78,11 +78,11 @@ func TestWhyElected(t *testing.T) {
 		{CausePgDown, OutOfMemory, "pg2 ran " + OutOfMemory},
 		{CausePgDown, "postgres is down", "Postgres ended on pg2"},
 	} {
-		s := State{History: []Decided{{Epoch: 2, What: "begin_election", Detail: string(c.cause) + ": pg2: " + c.said}}}
+		s := State{History: []DecisionRecord{{Epoch: 2, What: "begin_election", Detail: string(c.cause) + ": pg2: " + c.said}}}
 		if got := s.WhyElected(2, c.cause, "pg2"); got != c.want {
 			t.Errorf("%q, not %q", got, c.want)
 		}
-		if got := s.WhyElected(3, c.cause, "pg2"); got != c.cause.Because("pg2") {
+		if got := s.WhyElected(3, c.cause, "pg2"); got != c.cause.Describe("pg2") {
 			t.Errorf("of another epoch: %q", got)
 		}
 	}
@@ -93,7 +93,7 @@ func TestBecause(t *testing.T) {
 	for _, c := range []Cause{
 		CauseLeaseLapsed, CausePgDown, CauseEvidence, CauseOperator, CauseSwitchover, CauseNoProgress, CauseTimeout, CauseRecovery, CauseUpgrade, CauseUndo,
 	} {
-		if why := c.Because("pg1"); why == string(c) || !strings.Contains(why, " ") {
+		if why := c.Describe("pg1"); why == string(c) || !strings.Contains(why, " ") {
 			t.Errorf("%s: %q", c, why)
 		}
 	}

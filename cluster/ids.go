@@ -10,8 +10,8 @@ import (
 // NodeName is the stable name of a node: its hostname, unless PGQUORUM_NODE is set.
 type NodeName string
 
-// NameText states the rule for node names, for error messages.
-const NameText = "must be 1 to 63 lower-case letters, digits and dashes, with no dash at either end"
+// NodeNameRule states the rule for node names, for error messages.
+const NodeNameRule = "must be 1 to 63 lower-case letters, digits and dashes, with no dash at either end"
 
 // Valid reports whether a node may have this name.
 func (n NodeName) Valid() bool {
@@ -19,8 +19,8 @@ func (n NodeName) Valid() bool {
 	return n != "" && len(n) <= most && strings.Trim(string(n), letters+"-") == "" && n[0] != '-' && n[len(n)-1] != '-'
 }
 
-// MostNodes is the maximum number of nodes in a cluster.
-const MostNodes = 9
+// MaxNodes is the maximum number of nodes in a cluster.
+const MaxNodes = 9
 
 // Incarnation is the random identity of one volume (PROTOCOL 1.3). It is also the node's id in raft. Zero means none.
 type Incarnation uint64

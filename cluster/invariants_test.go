@@ -15,7 +15,7 @@ import (
 
 // randomWalk applies random commands, mostly sensible ones, from a genesis of n nodes, and calls check after each.
 func randomWalk(t *rapid.T, check func(before, after *State, c string)) *State {
-	f := Formed{Cluster: "t", LeaseMS: 2000, Mode: ModeQuorum}
+	f := FormationSettings{Cluster: "t", LeaseMS: 2000, Mode: ModeQuorum}
 	n := rapid.IntRange(1, 4).Draw(t, "nodes")
 	var offers []Offer
 	for i := range n {
@@ -247,9 +247,9 @@ func TestMembershipProposalsPass(t *testing.T) {
 	})
 }
 
-// TestNodeTableKeepsTheLaw tries every combination of facts. A node must have a lease for every act that needs one, and only
+// TestNodeTableSafety tries every combination of facts. A node must have a lease for every act that needs one, and only
 // the elected primary may act as one.
-func TestNodeTableKeepsTheLaw(t *testing.T) {
+func TestNodeTableSafety(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := baseState()
 		s.Phase = rapid.SampledFrom([]Phase{PhaseElecting, PhasePromoting, PhasePromoted}).Draw(t, "phase")
@@ -268,8 +268,8 @@ func TestNodeTableKeepsTheLaw(t *testing.T) {
 			if !v.primary() || !v.LeaseValid && !v.Serving || v.Promise > 2 || v.GaveUp || v.electing() {
 				t.Fatalf("%s by %s: %+v", act, d.Rule, v)
 			}
-		case ActOrder, ActClone, ActRewind:
-			if v.primary() || v.electing() || act == ActOrder && (v.Promise > 2 || !v.AttachOK) {
+		case ActSetUpstream, ActClone, ActRewind:
+			if v.primary() || v.electing() || act == ActSetUpstream && (v.Promise > 2 || !v.AttachOK) {
 				t.Fatalf("%s by %s: %+v", act, d.Rule, v)
 			}
 		case ActStartRecovery:
@@ -280,7 +280,7 @@ func TestNodeTableKeepsTheLaw(t *testing.T) {
 			if !v.electing() {
 				t.Fatalf("%s by %s: %+v", act, d.Rule, v)
 			}
-		case ActInstall, ActNone, ActStop, ActInit, ActPrepare, ActFence, ActPosition, ActOrderCatchUp, ActSettle, ActGiveUp, ActAsk:
+		case ActInstall, ActNone, ActStop, ActInit, ActPrepare, ActFence, ActReadPosition, ActSetDonorUpstream, ActSettle, ActResign, ActRequestAttach:
 		}
 		if act := d.Outcome.Act; act == ActStartPrimary && (v.DiskTL != 2 || v.Disk != DiskPresent) {
 			t.Fatalf("read-write start of a control file on timeline %d, data %s", v.DiskTL, v.Disk)

@@ -82,9 +82,9 @@ type GrantMemory struct {
 	Last  time.Duration // when it gave the last grant for Epoch
 }
 
-// Restarted returns the memory of a voter that has just started. It has forgotten its grants, so it assumes that it
+// RestartedGrantMemory returns the memory of a voter that has just started. It has forgotten its grants, so it assumes that it
 // just gave one for the longest lease that it knows (PROTOCOL 4.2).
-func Restarted(now, longest time.Duration) GrantMemory {
+func RestartedGrantMemory(now, longest time.Duration) GrantMemory {
 	return GrantMemory{At: now, Lease: longest, Last: now}
 }
 
@@ -93,7 +93,7 @@ func (m *GrantMemory) Raise(longest time.Duration) { m.Lease = max(m.Lease, long
 
 // Granted records a grant that was given at now.
 func (m *GrantMemory) Granted(now time.Duration, e Epoch, lease time.Duration) {
-	if now+withDrift(lease) >= m.At+withDrift(m.Lease) { // compared with drift, as in LeaseOver
+	if now+withDrift(lease) >= m.At+withDrift(m.Lease) { // compared with drift, as in LeaseRemaining
 		m.At, m.Lease = now, lease
 	}
 	m.Epoch, m.Last = e, now
@@ -112,9 +112,9 @@ func MayGrant(s *State, self, from Incarnation, promise Epoch, r Renew) bool {
 		s.Phase != PhaseElecting
 }
 
-// LeaseOver returns how long the lease that a reporter has granted may still last when its report arrives (PROTOCOL
+// LeaseRemaining returns how long the lease that a reporter has granted may still last when its report arrives (PROTOCOL
 // 4.4).
-func LeaseOver(r Report) time.Duration {
+func LeaseRemaining(r Report) time.Duration {
 	if r.GrantLeaseMS == 0 {
 		return 0
 	}
@@ -137,6 +137,6 @@ func (s *State) applySetLease(index uint64, c SetLease) (string, error) {
 	d := fmt.Sprintf("the lease of %d ms becomes %d ms", s.LeaseMS, c.LeaseMS)
 	s.LongestMS = max(s.LongestMS, s.LeaseMS, c.LeaseMS)
 	s.LeaseMS = c.LeaseMS
-	s.appendHistory(Decided{Index: index, Epoch: s.Epoch().Epoch, What: "set_lease", Rule: c.Rule, Detail: d})
+	s.appendHistory(DecisionRecord{Index: index, Epoch: s.Epoch().Epoch, What: "set_lease", Rule: c.Rule, Detail: d})
 	return d, nil
 }

@@ -61,7 +61,7 @@ func (w *leaseWorld) over(reporters uint, tr, rr time.Duration) time.Duration {
 		}
 		m := w.memory[i]
 		r := Report{GrantLeaseMS: m.Lease.Milliseconds(), GrantAgeMS: (w.voters[i].at(tr) - m.At).Milliseconds()}
-		end = max(end, w.leader.real(w.leader.at(rr)+LeaseOver(r)))
+		end = max(end, w.leader.real(w.leader.at(rr)+LeaseRemaining(r)))
 	}
 	return end
 }
@@ -133,11 +133,11 @@ func TestLeaseOverBoundsRandomHistories(t *testing.T) {
 
 // TestRestartedVoter checks that the grant that a restarted voter assumes lasts as long as any that it has forgotten (4.2).
 func TestRestartedVoter(t *testing.T) {
-	m := Restarted(7*time.Second, 3*time.Second)
-	if r := (Report{GrantLeaseMS: m.Lease.Milliseconds()}); LeaseOver(r) != 3030*time.Millisecond {
-		t.Errorf("restarted: wait %s", LeaseOver(r))
+	m := RestartedGrantMemory(7*time.Second, 3*time.Second)
+	if r := (Report{GrantLeaseMS: m.Lease.Milliseconds()}); LeaseRemaining(r) != 3030*time.Millisecond {
+		t.Errorf("restarted: wait %s", LeaseRemaining(r))
 	}
-	if LeaseOver(Report{GrantAgeMS: 5}) != 0 {
+	if LeaseRemaining(Report{GrantAgeMS: 5}) != 0 {
 		t.Error("a voter that never granted makes nobody wait")
 	}
 }

@@ -20,7 +20,7 @@ import (
 //	   State; an election may lose commits: Forced in Elect
 //	5  the history has times: At in Command, Silent in BeginElection, and what follows from them
 //	6  there is a store beside the state: Store in Command, and its part of a snapshot
-//	7  data can be upgraded: Upgrade and Back in Elect, FinishUpgrade, and Replaced and WayBack in State
+//	7  data can be upgraded: Upgrade and Back in Elect, FinishUpgrade, and Replaced and UpgradeRollback in State
 //	8  the cluster remembers which backups are its own: ClaimArchive, MoveArchive, and Claims and ArchiveFolder in State
 const Level = 8
 
@@ -98,7 +98,7 @@ func (s *State) raiseLevel(index uint64) string {
 	}
 	s.Level = all
 	d := fmt.Sprintf("every member knows the rules of level %d: they are in force", all)
-	s.appendHistory(Decided{Index: index, Epoch: s.Epoch().Epoch, What: "level", Detail: d})
+	s.appendHistory(DecisionRecord{Index: index, Epoch: s.Epoch().Epoch, What: "level", Detail: d})
 	return "; " + d
 }
 

@@ -123,9 +123,9 @@ func (s *State) NeverReaches(system SystemID, needs Position) bool {
 	return s.System == system && needs.Timeline < s.Epoch().Timeline && fit == FitDiverged
 }
 
-// WentOn returns the first epoch that lacks the WAL of a diverged node, given where that WAL ends. lossy reports
+// FirstEpochWithout returns the first epoch that lacks the WAL of a diverged node, given where that WAL ends. lossy reports
 // whether it may contain acknowledged commits, because an election since then may have lost some (PROTOCOL 5.9.d).
-func (s *State) WentOn(end Position) (first Epoch, lossy bool) {
+func (s *State) FirstEpochWithout(end Position) (first Epoch, lossy bool) {
 	for _, e := range slices.Backward(s.Epochs) {
 		if e.Timeline > end.Timeline {
 			first, lossy = e.Epoch, lossy || e.Lossy
@@ -184,9 +184,9 @@ func (s *State) nextTimeline(high Timeline) Timeline {
 	return next
 }
 
-// BeganEarly reports whether the history of a node's timeline t branches off before the elected position, and returns
+// BranchedEarly reports whether the history of a node's timeline t branches off before the elected position, and returns
 // that position. Such a promotion has dropped commits (PROTOCOL 5.6.h).
-func (s *State) BeganEarly(t Timeline, h History) (Position, bool) {
+func (s *State) BranchedEarly(t Timeline, h History) (Position, bool) {
 	i := s.epochOfTimeline(t, len(s.Epochs))
 	if i < 0 || s.Epochs[i].Promoted || len(h) == 0 {
 		return Position{}, false

@@ -158,15 +158,15 @@ func TestAssignedTimelines(t *testing.T) {
 	}
 }
 
-// TestWentOn: the WAL of a node that comes back was left behind by the first epoch after its timeline. Any election since may have lost what
+// TestFirstEpochWithout: the WAL of a node that comes back was left behind by the first epoch after its timeline. Any election since may have lost what
 // was acknowledged in it.
-func TestWentOn(t *testing.T) {
+func TestFirstEpochWithout(t *testing.T) {
 	s := &State{Epochs: []EpochRecord{{Epoch: 1, Timeline: 1}, {Epoch: 2, Timeline: 3}, {Epoch: 3, Timeline: 5}, {Epoch: 4, Timeline: 7, Lossy: true}, {Epoch: 5, Timeline: 9}}}
 	for end, want := range map[Timeline]struct {
 		first Epoch
 		lossy bool
 	}{1: {2, true}, 4: {3, true}, 5: {4, true}, 7: {5, false}, 9: {0, false}} {
-		if first, lossy := s.WentOn(Position{Timeline: end}); first != want.first || lossy != want.lossy {
+		if first, lossy := s.FirstEpochWithout(Position{Timeline: end}); first != want.first || lossy != want.lossy {
 			t.Errorf("timeline %d: epoch %d, lossy %t", end, first, lossy)
 		}
 	}

@@ -209,9 +209,9 @@ func (v *LeaderView) streams(inc Incarnation) bool {
 	return p != nil && p.hasFreshStatus() && slices.ContainsFunc(p.Status.Senders, func(s Sender) bool { return s.App == name && s.State == "streaming" })
 }
 
-// Short reports whether commits lack synchronous standbys. An election or a silent primary does not end that: while two
+// LacksSyncStandbys reports whether commits lack synchronous standbys. An election or a silent primary does not end that: while two
 // data nodes are partitioned from each other, each may be elected in turn, and neither serves.
-func (v *LeaderView) Short() bool {
+func (v *LeaderView) LacksSyncStandbys() bool {
 	d := v.State.D
 	return !v.State.Async() && d.K > 0 && (v.electing() || v.liveCopies(d) <= d.K)
 }
@@ -237,16 +237,16 @@ func (v *LeaderView) nonStreamingMember() Incarnation {
 // that name. The raft leader never removes itself.
 func (v *LeaderView) memberToRemove() *Member {
 	for i := range v.State.Members {
-		if m := &v.State.Members[i]; m.Inc != v.Self && v.State.Dismissed(m.Name) && v.WhyStays(m) == "" {
+		if m := &v.State.Members[i]; m.Inc != v.Self && v.State.Dismissed(m.Name) && v.RemovalBlocker(m) == "" {
 			return m
 		}
 	}
 	return v.replacedMember()
 }
 
-// WhyStays returns why a member cannot be removed now, or "" if it can. Without it, the reachable nodes must still be a
+// RemovalBlocker returns why a member cannot be removed now, or "" if it can. Without it, the reachable nodes must still be a
 // majority, and commits must still complete (PROTOCOL 9.13). So unreachable members have to be removed first.
-func (v *LeaderView) WhyStays(m *Member) string {
+func (v *LeaderView) RemovalBlocker(m *Member) string {
 	s := v.State
 	if m.Inc == s.Primary() {
 		if len(s.D.Set) == 1 {
@@ -254,7 +254,7 @@ func (v *LeaderView) WhyStays(m *Member) string {
 		}
 		return "it is the primary: run `pgquorum switchover` first"
 	}
-	if s.Keeps(m.Inc) {
+	if s.KeepsRollbackData(m.Inc) {
 		return "it keeps the data from before the upgrade: run `pgquorum upgrade --finish` first"
 	}
 	others := slices.DeleteFunc(slices.Clone(s.Voters()), func(i Incarnation) bool { return i == m.Inc || !v.linked(i) || s.Member(i).Quarantined })
@@ -314,7 +314,7 @@ func (v *LeaderView) memberToAdd() *Member {
 // would be proposed for ever and block all others.
 func (v *LeaderView) validJoin(p *PeerView) *Member {
 	j := p.Join
-	if j == nil || j.Learner && v.State.Level < LevelLearner || !p.Linked || j.Inc != p.Inc || j.Inc == 0 || j.Name == "" || v.State.Member(j.Inc) != nil || v.State.WhyOut(j.Name, j.Inc) != "" ||
+	if j == nil || j.Learner && v.State.Level < LevelLearner || !p.Linked || j.Inc != p.Inc || j.Inc == 0 || j.Name == "" || v.State.Member(j.Inc) != nil || v.State.ExclusionReason(j.Name, j.Inc) != "" ||
 		j.Meets(v.State.Needs()) != nil {
 		return nil
 	}

@@ -16,27 +16,27 @@ type Envelope struct {
 	Boot      Boot        `json:"boot"`
 	Applied   uint64      `json:"applied"`
 
-	Renew    *Renew        `json:"renew,omitempty"`
-	Grant    *Grant        `json:"grant,omitempty"`
-	Refuse   *Refuse       `json:"refuse,omitempty"`
-	Status   *Status       `json:"status,omitempty"`
-	Evidence *Evidence     `json:"evidence,omitempty"`
-	PgDown   *PgDown       `json:"pg_down,omitempty"`
-	Report   *Report       `json:"report,omitempty"`
-	CatchUp  *CatchUp      `json:"catch_up,omitempty"`
-	Upgrade  *UpgradeOrder `json:"upgrade,omitempty"`
-	Proposed *Proposed     `json:"proposed,omitempty"`
-	Attach   *Attach       `json:"attach,omitempty"`
-	AttachOK *AttachOK     `json:"attach_ok,omitempty"`
-	Diverged *Diverged     `json:"diverged,omitempty"`
-	Detach   *Detach       `json:"detach,omitempty"`
-	Flushed  *Flushed      `json:"flushed,omitempty"`
-	Leaving  *Leaving      `json:"leaving,omitempty"`
-	Request  *Request      `json:"order,omitempty"`
-	Response *Response     `json:"order_end,omitempty"`
-	Join     *Join         `json:"join,omitempty"`
-	Offer    *Offer        `json:"offer,omitempty"`
-	Genesis  *GenesisCopy  `json:"genesis,omitempty"`
+	Renew    *Renew          `json:"renew,omitempty"`
+	Grant    *Grant          `json:"grant,omitempty"`
+	Refuse   *Refuse         `json:"refuse,omitempty"`
+	Status   *Status         `json:"status,omitempty"`
+	Evidence *Evidence       `json:"evidence,omitempty"`
+	PgDown   *PgDown         `json:"pg_down,omitempty"`
+	Report   *Report         `json:"report,omitempty"`
+	CatchUp  *CatchUp        `json:"catch_up,omitempty"`
+	Upgrade  *UpgradeRequest `json:"upgrade,omitempty"`
+	Proposed *Proposed       `json:"proposed,omitempty"`
+	Attach   *Attach         `json:"attach,omitempty"`
+	AttachOK *AttachOK       `json:"attach_ok,omitempty"`
+	Diverged *Diverged       `json:"diverged,omitempty"`
+	Detach   *Detach         `json:"detach,omitempty"`
+	Flushed  *Flushed        `json:"flushed,omitempty"`
+	Leaving  *Leaving        `json:"leaving,omitempty"`
+	Request  *Request        `json:"order,omitempty"`
+	Response *Response       `json:"order_end,omitempty"`
+	Join     *Join           `json:"join,omitempty"`
+	Offer    *Offer          `json:"offer,omitempty"`
+	Genesis  *GenesisCopy    `json:"genesis,omitempty"`
 }
 
 // Renew asks a voter to extend the primary's lease.

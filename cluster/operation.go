@@ -24,9 +24,9 @@ const (
 
 	// Internal requests between nodes, not available to operators: the peer's facts for `doctor`, the result of a
 	// request that was submitted there, and the dry run of an upgrade.
-	OpFacts    Op = "facts"
-	OpOrder    Op = "order"
-	OpRehearse Op = "rehearse"
+	OpFacts         Op = "facts"
+	OpRequestResult Op = "order"
+	OpDryRunUpgrade Op = "rehearse"
 )
 
 // Operation describes an Op for the CLI and the API. Each operation is a subcommand and a request on the local socket.
@@ -81,7 +81,7 @@ type Request struct {
 	Op     Op       `json:"op"`
 	Target NodeName `json:"target,omitempty"` // empty: the operator named no node
 
-	Transaction string `json:"transaction,omitempty"` // OpTransaction: see TransactionID; OpOrder: the id of the request
+	Transaction string `json:"transaction,omitempty"` // OpTransaction: see TransactionID; OpRequestResult: the id of the request
 	MayLose     bool   `json:"may_lose,omitempty"`    // OpFailover, OpUpgrade, OpMakeRoom: acknowledged commits may be lost
 	Undo        bool   `json:"undo,omitempty"`        // OpUpgrade: roll back the last upgrade
 	Finish      bool   `json:"finish,omitempty"`      // OpUpgrade: delete the data that is kept for a rollback
@@ -98,5 +98,5 @@ type Response struct {
 	Msg string `json:"msg"` // the result, or the reason why there is none
 }
 
-// Undone is the suffix of Response.Msg if the request was refused before it changed anything.
-const Undone = "; nothing was done"
+// NothingDoneSuffix is the suffix of Response.Msg if the request was refused before it changed anything.
+const NothingDoneSuffix = "; nothing was done"

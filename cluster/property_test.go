@@ -76,7 +76,7 @@ func drawUncheckedElect(t *rapid.T, s *State) Command {
 
 // drawGenesis is a random cluster of one to five nodes, before or after the beginning of its first epoch.
 func drawGenesis(t *rapid.T) *State {
-	f := Formed{Cluster: "t", LeaseMS: 2000, Mode: rapid.SampledFrom([]Mode{ModeQuorum, ModeQuorum, ModeAsync}).Draw(t, "mode")}
+	f := FormationSettings{Cluster: "t", LeaseMS: 2000, Mode: rapid.SampledFrom([]Mode{ModeQuorum, ModeQuorum, ModeAsync}).Draw(t, "mode")}
 	n := rapid.IntRange(1, 5).Draw(t, "nodes")
 	for i := range n {
 		f.Peers = append(f.Peers, NodeName('a'+byte(i)))

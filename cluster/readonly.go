@@ -13,7 +13,7 @@ import (
 type WritesView struct {
 	Name   NodeName
 	Space  Space
-	Room   Room // derived from Space
+	Room   DiskPressure // derived from Space
 	Others []OtherMember
 	K      int           // synchronous standbys that a commit needs; zero in async mode
 	Paused bool          // automatic failover is off
@@ -26,7 +26,7 @@ type WritesView struct {
 type OtherMember struct {
 	Inc     Incarnation
 	Name    NodeName
-	Room    Room
+	Room    DiskPressure
 	Free    uint64 // on the device of its WAL
 	Streams bool   // so it acknowledges commits
 	Fit     bool   // it is a valid switchover target
@@ -71,25 +71,27 @@ var writesTable = []Rule[WritesView, WritesOutcome]{
 	},
 	{
 		"W210", "12.11.b", "disk space is low here, and another node has clearly more: switch over",
-		func(v *WritesView) bool { return v.Room >= RoomShort && !v.Paused && v.switchoverTarget() != nil },
+		func(v *WritesView) bool {
+			return v.Room >= PressureSwitchover && !v.Paused && v.switchoverTarget() != nil
+		},
 		func(v *WritesView) WritesOutcome {
 			to := v.switchoverTarget()
 			return WritesOutcome{
-				Refuse: v.Room >= RoomNone || v.needsFullStandby(), End: v.sessionsToTerminate(), HandTo: to.Inc,
-				Why: fmt.Sprintf("%s of the disk of %s are free, and %s on %s, which takes over", v.Space.Left(), v.Name, RoughSize(to.Free), to.Name),
+				Refuse: v.Room >= PressureReadOnly || v.needsFullStandby(), End: v.sessionsToTerminate(), HandTo: to.Inc,
+				Why: fmt.Sprintf("%s of the disk of %s are free, and %s on %s, which takes over", v.Space.DescribeFree(), v.Name, ApproxSize(to.Free), to.Name),
 			}
 		},
 	},
 	{
 		"W220", "12.11.d", "open transactions keep writing, and a full disk would crash Postgres",
-		func(v *WritesView) bool { return v.Room >= RoomOut },
+		func(v *WritesView) bool { return v.Room >= PressureCritical },
 		func(v *WritesView) WritesOutcome {
 			return WritesOutcome{Refuse: true, End: v.sessionsToTerminate(), Why: v.diskFullMessage()}
 		},
 	},
 	{
 		"W230", "12.11.c", "a full disk would crash Postgres",
-		func(v *WritesView) bool { return v.Room >= RoomNone },
+		func(v *WritesView) bool { return v.Room >= PressureReadOnly },
 		func(v *WritesView) WritesOutcome {
 			return WritesOutcome{Refuse: true, End: v.sessionsToTerminate(), Why: v.diskFullMessage()}
 		},
@@ -114,13 +116,13 @@ const freeSpaceHint = "enlarge the volume, or delete data. `SET default_transact
 	"then TRUNCATE or DROP a table"
 
 func (v *WritesView) diskFullMessage() string {
-	return fmt.Sprintf("%s of the disk of %s are free. Writes resume automatically at %s: %s", v.Space.Left(), v.Name, RoughSize(v.Space.Back()), freeSpaceHint)
+	return fmt.Sprintf("%s of the disk of %s are free. Writes resume automatically at %s: %s", v.Space.DescribeFree(), v.Name, ApproxSize(v.Space.ResumeThreshold()), freeSpaceHint)
 }
 
 // sessionsToTerminate selects the sessions to terminate before a disk fills up. For a standby's disk that is earlier:
 // it has yet to replay what was written.
 func (v *WritesView) sessionsToTerminate() Sessions {
-	if v.Room >= RoomOut || v.needsFullStandby() {
+	if v.Room >= PressureCritical || v.needsFullStandby() {
 		return SessionsWriting
 	}
 	return SessionsNone
@@ -144,7 +146,7 @@ func (v *WritesView) streamingCount() int {
 // fullStandbys names the members of Set whose disks are full.
 func (v *WritesView) fullStandbys() (names []string) {
 	for i := range v.Others {
-		if v.Others[i].Room >= RoomNone {
+		if v.Others[i].Room >= PressureReadOnly {
 			names = append(names, string(v.Others[i].Name))
 		}
 	}
@@ -163,12 +165,12 @@ func (v *WritesView) needsFullStandby() bool {
 func (v *WritesView) switchoverTarget() (best *OtherMember) {
 	able := 0
 	for i := range v.Others {
-		if o := &v.Others[i]; o.Streams && o.Room < RoomNone {
+		if o := &v.Others[i]; o.Streams && o.Room < PressureReadOnly {
 			able++
 		}
 	}
 	for i := range v.Others {
-		if o := &v.Others[i]; able > v.K && o.Fit && o.Room < RoomShort && v.Space.Relieved(o.Free) && (best == nil || o.Free > best.Free) {
+		if o := &v.Others[i]; able > v.K && o.Fit && o.Room < PressureSwitchover && v.Space.WorthSwitchover(o.Free) && (best == nil || o.Free > best.Free) {
 			best = o
 		}
 	}

@@ -87,28 +87,28 @@ type NodeAct string
 
 // The actions.
 const (
-	ActNone          NodeAct = "none"
-	ActStop          NodeAct = "stop"
-	ActInit          NodeAct = "init"
-	ActPrepare       NodeAct = "prepare"
-	ActFence         NodeAct = "fence"
-	ActPosition      NodeAct = "position"
-	ActOrderCatchUp  NodeAct = "order_catch_up"
-	ActPromote       NodeAct = "promote"
-	ActStartPrimary  NodeAct = "start_primary"
-	ActStartRecovery NodeAct = "start_recovery"
-	ActAdmit         NodeAct = "admit"
-	ActSettle        NodeAct = "settle"
-	ActGiveUp        NodeAct = "give_up"
-	ActClone         NodeAct = "clone"
-	ActRewind        NodeAct = "rewind"
-	ActAsk           NodeAct = "ask"
-	ActOrder         NodeAct = "order"
-	ActUpgrade       NodeAct = "upgrade"
-	ActInstall       NodeAct = "install"
+	ActNone             NodeAct = "none"
+	ActStop             NodeAct = "stop"
+	ActInit             NodeAct = "init"
+	ActPrepare          NodeAct = "prepare"
+	ActFence            NodeAct = "fence"
+	ActReadPosition     NodeAct = "position"
+	ActSetDonorUpstream NodeAct = "order_catch_up"
+	ActPromote          NodeAct = "promote"
+	ActStartPrimary     NodeAct = "start_primary"
+	ActStartRecovery    NodeAct = "start_recovery"
+	ActAdmit            NodeAct = "admit"
+	ActSettle           NodeAct = "settle"
+	ActResign           NodeAct = "give_up"
+	ActClone            NodeAct = "clone"
+	ActRewind           NodeAct = "rewind"
+	ActRequestAttach    NodeAct = "ask"
+	ActSetUpstream      NodeAct = "order"
+	ActUpgrade          NodeAct = "upgrade"
+	ActInstall          NodeAct = "install"
 )
 
-// NodeOutcome is an action and the reason for it. The reason of an ActGiveUp ends up in the replicated history.
+// NodeOutcome is an action and the reason for it. The reason of an ActResign ends up in the replicated history.
 type NodeOutcome struct {
 	Act     NodeAct
 	Why     string
@@ -192,7 +192,7 @@ func participationRules() []Rule[NodeView, NodeOutcome] {
 		},
 		{
 			"R050", "", "inspect the data directory before anything else",
-			func(v *NodeView) bool { return v.Disk == DiskUnknown }, act(ActPosition, "reading the data directory"),
+			func(v *NodeView) bool { return v.Disk == DiskUnknown }, act(ActReadPosition, "reading the data directory"),
 		},
 		{
 			"R110", "9.3", "the founder's data is ready: waiting for the log",
@@ -267,17 +267,17 @@ func electionRules() []Rule[NodeView, NodeOutcome] {
 		},
 		{
 			"R220", "5.4.c", "stream the missing WAL from a donor",
-			func(v *NodeView) bool { return v.electing() && v.CatchUp && v.CatchUpOK && v.Running }, act(ActOrderCatchUp, "streaming from a donor before the election"),
+			func(v *NodeView) bool { return v.electing() && v.CatchUp && v.CatchUpOK && v.Running }, act(ActSetDonorUpstream, "streaming from a donor before the election"),
 		},
 		{
 			"R225", "5.4.c", "ask the donor, until it agrees",
-			func(v *NodeView) bool { return v.electing() && v.CatchUp && v.Running && v.PositionKnown }, act(ActAsk, "asking the donor"),
+			func(v *NodeView) bool { return v.electing() && v.CatchUp && v.Running && v.PositionKnown }, act(ActRequestAttach, "asking the donor"),
 		},
 		{
 			"R230", "5.2.f", "a node that does not know its position reads it",
 			func(v *NodeView) bool {
 				return v.electing() && !v.PositionKnown && v.Disk == DiskPresent && !v.ForeignWAL && v.Attached == 0
-			}, act(ActPosition, "reading the end of WAL"),
+			}, act(ActReadPosition, "reading the end of WAL"),
 		},
 		{
 			"R240", "5.3", "wait for the election to end",
@@ -298,27 +298,27 @@ func primaryRules() []Rule[NodeView, NodeOutcome] {
 			func(v *NodeView) bool { return v.primary() && !v.Running && (v.Disk != DiskPresent || v.ForeignWAL) },
 			func(v *NodeView) NodeOutcome {
 				if v.ForeignWAL {
-					return NodeOutcome{Act: ActGiveUp, Why: "this postgres was promoted by hand, or without all its WAL"}
+					return NodeOutcome{Act: ActResign, Why: "this postgres was promoted by hand, or without all its WAL"}
 				}
 				if v.Disk == DiskOutside {
-					return NodeOutcome{Act: ActGiveUp, Why: "postgres has run on its volume outside the cluster"}
+					return NodeOutcome{Act: ActResign, Why: "postgres has run on its volume outside the cluster"}
 				}
-				return NodeOutcome{Act: ActGiveUp, Why: "the data directory is gone or incomplete"}
+				return NodeOutcome{Act: ActResign, Why: "the data directory is gone or incomplete"}
 			},
 		},
 		{
 			"R317", "5.5.h", "a Postgres that was promoted manually is not the one that was elected",
-			func(v *NodeView) bool { return v.primary() && v.ReadWrite && !v.PromotedHere }, act(ActGiveUp, "postgres left recovery unasked"),
+			func(v *NodeView) bool { return v.primary() && v.ReadWrite && !v.PromotedHere }, act(ActResign, "postgres left recovery unasked"),
 		},
 		{
 			"R318", "5.6.e", "the log says promoted, but Postgres has lost the promotion: it cannot be repeated in this epoch",
-			func(v *NodeView) bool { return v.promoted() && v.Running && !v.ReadWrite }, act(ActGiveUp, "the promotion was lost"),
+			func(v *NodeView) bool { return v.promoted() && v.Running && !v.ReadWrite }, act(ActResign, "the promotion was lost"),
 		},
 		{
 			"R320", "5.6.e", "an interrupted promotion is repeated in a new epoch",
 			func(v *NodeView) bool {
 				return v.promoting() && !v.PromotedHere && v.DiskTL != v.timeline() && (v.PromoteTried || v.HighestTL >= v.timeline())
-			}, act(ActGiveUp, "the promotion was cut off"),
+			}, act(ActResign, "the promotion was cut off"),
 		},
 		{
 			"R330", "5.6.a", "no promotion and no read-write start without a lease",
@@ -328,7 +328,7 @@ func primaryRules() []Rule[NodeView, NodeOutcome] {
 			"R335", "5.5.h, 5.6.e", "Postgres is down: read the end of its WAL before it starts and others follow it",
 			func(v *NodeView) bool {
 				return v.promoting() && !v.Running && !v.PositionKnown && !v.Unreadable && v.DiskTL != v.timeline()
-			}, act(ActPosition, "reading the end of WAL"),
+			}, act(ActReadPosition, "reading the end of WAL"),
 		},
 		{
 			"R340", "5.6.e", "Postgres is down: start it in recovery, unless the control file already says the new timeline",
@@ -348,7 +348,7 @@ func restartRules() []Rule[NodeView, NodeOutcome] {
 			"R370", "5.1.b", "with a covering set connected a crash is always a failover, unless failover is paused",
 			func(v *NodeView) bool {
 				return v.primary() && !v.Running && !v.NeverRan && v.CouldFailover && !v.State.Paused
-			}, act(ActGiveUp, "postgres is down"),
+			}, act(ActResign, "postgres is down"),
 		},
 		{
 			"R373", "5.8", "no restart without a lease",
@@ -358,21 +358,21 @@ func restartRules() []Rule[NodeView, NodeOutcome] {
 			"R375", "5.8", "after a reboot of the host flushed WAL may be gone: if others may have it, they elect",
 			func(v *NodeView) bool {
 				return v.primary() && !v.Running && !v.SameKernel && v.isReplicated()
-			}, act(ActGiveUp, "the host was rebooted"),
+			}, act(ActResign, "the host was rebooted"),
 		},
 		{
 			"R376", "5.6.e", "read the control file before a restart",
-			func(v *NodeView) bool { return v.primary() && !v.Running && !v.PositionKnown }, act(ActPosition, "reading the end of WAL"),
+			func(v *NodeView) bool { return v.primary() && !v.Running && !v.PositionKnown }, act(ActReadPosition, "reading the end of WAL"),
 		},
 		{
 			"R377", "5.6.e", "a control file from before the promotion cannot be started read-write",
-			func(v *NodeView) bool { return v.primary() && !v.Running && v.DiskTL != v.timeline() }, act(ActGiveUp, "the promotion never reached the control file"),
+			func(v *NodeView) bool { return v.primary() && !v.Running && v.DiskTL != v.timeline() }, act(ActResign, "the promotion never reached the control file"),
 		},
 		{
 			"R378", "5.8", "recovery after a crash ends at the first record that it cannot read: if others may have more, they elect",
 			func(v *NodeView) bool {
 				return v.primary() && !v.Running && v.Crashed && v.isReplicated() && !v.State.Paused && !v.NobodyMayWin
-			}, act(ActGiveUp, "postgres was not shut down"),
+			}, act(ActResign, "postgres was not shut down"),
 		},
 		{
 			"R380", "5.8, 10.4", "restart in the same epoch",
@@ -443,11 +443,11 @@ func standbyRules() []Rule[NodeView, NodeOutcome] {
 		},
 		{
 			"R530", "8.5", "no usable data and no node to clone from",
-			(*NodeView).needsClone, act(ActAsk, "waiting for a source to clone from"),
+			(*NodeView).needsClone, act(ActRequestAttach, "waiting for a source to clone from"),
 		},
 		{
 			"R540", "5.2.f", "the node reads its position first",
-			func(v *NodeView) bool { return !v.Running && !v.PositionKnown && (!v.Cloned || !v.Unreadable) }, act(ActPosition, "reading the end of WAL"),
+			func(v *NodeView) bool { return !v.Running && !v.PositionKnown && (!v.Cloned || !v.Unreadable) }, act(ActReadPosition, "reading the end of WAL"),
 		},
 		{
 			"R550", "8.3", "diverged: rewind",
@@ -455,11 +455,11 @@ func standbyRules() []Rule[NodeView, NodeOutcome] {
 		},
 		{
 			"R560", "8.3.c", "diverged, and the source is not ready",
-			(*NodeView).diverged, act(ActAsk, "diverged: waiting for the primary's checkpoint"),
+			(*NodeView).diverged, act(ActRequestAttach, "diverged: waiting for the primary's checkpoint"),
 		},
 		{
 			"R565", "8.4, 5.5.c", "a rewound directory may need the source's WAL to become consistent: it gets its upstream before it starts",
-			func(v *NodeView) bool { return v.Cloned && v.PositionKnown && !v.AttachOK && !v.Running }, act(ActAsk, "asking the primary before the first start after a clone or rewind"),
+			func(v *NodeView) bool { return v.Cloned && v.PositionKnown && !v.AttachOK && !v.Running }, act(ActRequestAttach, "asking the primary before the first start after a clone or rewind"),
 		},
 		{
 			"R568", "5.5.b", "enough others can confirm the promotion: a start now would only compete with it for disk and CPU",
@@ -475,11 +475,11 @@ func standbyRules() []Rule[NodeView, NodeOutcome] {
 		},
 		{
 			"R590", "5.5.c", "both sides agree: set the upstream",
-			func(v *NodeView) bool { return v.AttachOK && v.Attached != v.epochNo() && v.Promise <= v.epochNo() }, act(ActOrder, "following the primary"),
+			func(v *NodeView) bool { return v.AttachOK && v.Attached != v.epochNo() && v.Promise <= v.epochNo() }, act(ActSetUpstream, "following the primary"),
 		},
 		{
 			"R600", "5.5.b", "ask the primary",
-			func(v *NodeView) bool { return v.Attached != v.epochNo() }, act(ActAsk, "asking to follow the primary"),
+			func(v *NodeView) bool { return v.Attached != v.epochNo() }, act(ActRequestAttach, "asking to follow the primary"),
 		},
 		{"R699", "", "following", func(*NodeView) bool { return true }, act(ActNone, "following")},
 	}

@@ -68,7 +68,7 @@ func (v *LeaderView) Loss() string {
 	text := fmt.Sprintf("%s may hold acknowledged commits that nobody else has. %s would take over with what it has, up to %s",
 		t.unreportedNames(), v.State.NameOf(next.Inc), t.best.LSN)
 	if t.lost > 0 {
-		text += fmt.Sprintf(": at least %s of WAL would be lost", RoughSize(t.lost))
+		text += fmt.Sprintf(": at least %s of WAL would be lost", ApproxSize(t.lost))
 	}
 	return text
 }
@@ -121,22 +121,22 @@ func (s *State) Recover(survivor Incarnation, id string) *State {
 		}
 	}
 	n.Members = []Member{me}
-	if !s.Keeps(survivor) {
+	if !s.KeepsRollbackData(survivor) {
 		n.WayBack = nil
 	}
-	n.Names = slices.DeleteFunc(n.Names, func(o NameOrder) bool { return o.Name == me.Name }) // it may have been about to leave
+	n.Names = slices.DeleteFunc(n.Names, func(o NameRequest) bool { return o.Name == me.Name }) // it may have been about to leave
 	n.Configs = []VoterConfig{{Index: 1, Voters: []Incarnation{survivor}}}
 	n.D, n.Pending, n.Reverting, n.NeedsCopy = Durability{Set: []Incarnation{survivor}, Mode: s.D.Mode}, nil, false, false
 	n.HighestTL += RecoveryGap
 	n.Phase = PhaseElecting
 	n.Election = Election{Epoch: max(s.Epoch().Epoch, s.Election.Epoch) + RecoveryGap, Index: 1, Cause: CauseRecovery}
-	n.appendHistory(Decided{Index: 1, Epoch: n.Election.Epoch, What: "begin_election", Rule: "9.10", Detail: fmt.Sprintf("recovery: %s goes on alone; before, this was cluster %s", me.Name, s.ClusterID)})
+	n.appendHistory(DecisionRecord{Index: 1, Epoch: n.Election.Epoch, What: "begin_election", Rule: "9.10", Detail: fmt.Sprintf("recovery: %s goes on alone; before, this was cluster %s", me.Name, s.ClusterID)})
 	return n
 }
 
-// KeptFrom returns the first epoch since which no acknowledged commit was lost. A session from an earlier epoch may
+// LosslessSince returns the first epoch since which no acknowledged commit was lost. A session from an earlier epoch may
 // have seen lost commits.
-func (s *State) KeptFrom() Epoch {
+func (s *State) LosslessSince() Epoch {
 	if s.Async() {
 		return s.Epoch().Epoch
 	}

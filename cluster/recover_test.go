@@ -4,8 +4,8 @@ package cluster
 
 import "testing"
 
-// TestKeptFrom: sessions from before commits were lost do not go on, also if there have been other primaries since.
-func TestKeptFrom(t *testing.T) {
+// TestLosslessSince: sessions from before commits were lost do not go on, also if there have been other primaries since.
+func TestLosslessSince(t *testing.T) {
 	s := baseState()
 	for _, want := range []struct {
 		lossy bool
@@ -14,11 +14,11 @@ func TestKeptFrom(t *testing.T) {
 		if want.lossy {
 			s.Epochs = append(s.Epochs, EpochRecord{Epoch: 3, Lossy: true}, EpochRecord{Epoch: 4})
 		}
-		if got := s.KeptFrom(); got != want.from {
+		if got := s.LosslessSince(); got != want.from {
 			t.Errorf("after epoch %d sessions are kept from epoch %d on, want %d", s.Epoch().Epoch, got, want.from)
 		}
 	}
-	if s.D.Mode = ModeAsync; s.KeptFrom() != 4 {
-		t.Errorf("in async mode sessions are kept from epoch %d on", s.KeptFrom())
+	if s.D.Mode = ModeAsync; s.LosslessSince() != 4 {
+		t.Errorf("in async mode sessions are kept from epoch %d on", s.LosslessSince())
 	}
 }

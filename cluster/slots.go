@@ -26,8 +26,8 @@ func IsSlotName(name string) bool {
 	return err == nil && name == SlotName(Incarnation(inc))
 }
 
-// Place is a member, or an archive, for which a node retains WAL with a replication slot (PROTOCOL 12.4).
-type Place struct {
+// SlotTarget is a member, or an archive, for which a node retains WAL with a replication slot (PROTOCOL 12.4).
+type SlotTarget struct {
 	Inc  Incarnation
 	Busy bool // it follows the current epoch, or is being cloned
 	End  LSN  // only on a standby: the member needs no WAL before this; zero: not known
@@ -37,7 +37,7 @@ type Place struct {
 }
 
 // Slot is the name of its replication slot.
-func (p Place) Slot() string {
+func (p SlotTarget) Slot() string {
 	if p.Command {
 		return SlotName(0) // belongs to no member, so a version that does not know this slot drops it
 	}
@@ -47,8 +47,8 @@ func (p Place) Slot() string {
 	return SlotName(p.Inc)
 }
 
-// Kept is the WAL that a node retains for a disconnected member.
-type Kept struct {
+// RetainedWAL is the WAL that a node retains for a disconnected member.
+type RetainedWAL struct {
 	Inc   Incarnation `json:"inc"`
 	Bytes uint64      `json:"bytes"`
 	Most  uint64      `json:"most"`           // the limit
@@ -61,11 +61,11 @@ type Follower struct {
 	Flush LSN
 }
 
-// Awaited chooses synchronized_standby_slots: the physical slots of the k members of Set that logical consumers wait
+// SynchronizedSlots chooses synchronized_standby_slots: the physical slots of the k members of Set that logical consumers wait
 // for (PROTOCOL 12.8). What a consumer sees is then on as many disks as an acknowledged commit, so every later primary
 // has it. One more slot would only delay consumers when that standby is slow or dies. The previous choice stays while
 // it is within a segment of the best. The result is empty if fewer than k standbys stream; consumers then wait.
-func Awaited(k int, streaming []Follower, last []string) []string {
+func SynchronizedSlots(k int, streaming []Follower, last []string) []string {
 	if k == 0 || len(streaming) < k {
 		return nil
 	}

@@ -34,14 +34,14 @@ func TestAwaitedStays(t *testing.T) {
 		"with nobody there, consumers wait":     {nil, []string{name(b)}, nil},
 		"at the same place, the order is fixed": {[]Follower{{2, 7}, {1, 7}}, nil, []string{SlotName(1)}},
 	} {
-		if got := Awaited(1, x.streaming, x.last); !slices.Equal(got, x.want) {
+		if got := SynchronizedSlots(1, x.streaming, x.last); !slices.Equal(got, x.want) {
 			t.Errorf("%s: %v, want %v", what, got, x.want)
 		}
 	}
-	if got := Awaited(2, []Follower{c, b, a}, nil); !slices.Equal(got, []string{name(a), name(b)}) {
+	if got := SynchronizedSlots(2, []Follower{c, b, a}, nil); !slices.Equal(got, []string{name(a), name(b)}) {
 		t.Errorf("two: %v", got)
 	}
-	if got := Awaited(0, []Follower{a}, nil); got != nil {
+	if got := SynchronizedSlots(0, []Follower{a}, nil); got != nil {
 		t.Errorf("commits wait for nobody, and consumers for %v", got)
 	}
 }

@@ -33,16 +33,16 @@ const (
 	lowSpaceMax          = 10 << 30 // and less than this
 )
 
-// Room grades how short of disk space a node is (PROTOCOL 12.11). Higher is worse.
-type Room int
+// DiskPressure grades how short of disk space a node is (PROTOCOL 12.11). Higher is worse.
+type DiskPressure int
 
 // The levels of disk pressure. Each begins below a multiple of minFree.
 const (
-	RoomEnough Room = iota
-	RoomLow         // warn the operator
-	RoomShort       // 2 × minFree: switch over to a node with clearly more free space
-	RoomNone        // minFree: read-only until twice as much is free again
-	RoomOut         // half of it, or filling fast: terminate writers, as a full disk crashes Postgres
+	PressureNone       DiskPressure = iota
+	PressureWarning                 // warn the operator
+	PressureSwitchover              // 2 × minFree: switch over to a node with clearly more free space
+	PressureReadOnly                // minFree: read-only until twice as much is free again
+	PressureCritical                // half of it, or filling fast: terminate writers, as a full disk crashes Postgres
 )
 
 // fullerDevice returns the size and free space of the device with less free space.
@@ -65,62 +65,64 @@ func (s Space) Since(before Space) Space {
 // Postgres' own writes, and for an operator who deletes data.
 func (s Space) minFree() uint64 {
 	size, _ := s.fullerDevice()
-	return min(2*s.Limit(), size/minFreeDivisor)
+	return min(2*s.PromotionReserve(), size/minFreeDivisor)
 }
 
-// Back is the free space at which writes resume.
-func (s Space) Back() uint64 { return 2 * s.minFree() }
+// ResumeThreshold is the free space at which writes resume.
+func (s Space) ResumeThreshold() uint64 { return 2 * s.minFree() }
 
-// Room grades the free space. was is the previous result, for hysteresis.
-func (s Space) Room(was Room) Room {
+// Pressure grades the free space. was is the previous result, for hysteresis.
+func (s Space) Pressure(was DiskPressure) DiskPressure {
 	size, free := s.fullerDevice()
 	switch least := s.minFree(); {
 	case !s.Known:
-		return RoomEnough
-	case free < least/2, free < min(s.Back(), s.Taken):
-		return RoomOut
-	case free < least, free < s.Back() && was >= RoomNone:
-		return RoomNone
-	case free < s.Back():
-		return RoomShort
+		return PressureNone
+	case free < least/2, free < min(s.ResumeThreshold(), s.Taken):
+		return PressureCritical
+	case free < least, free < s.ResumeThreshold() && was >= PressureReadOnly:
+		return PressureReadOnly
+	case free < s.ResumeThreshold():
+		return PressureSwitchover
 	case free < max(3*least, min(size/lowSpaceDivisor, lowSpaceMax)):
-		return RoomLow
+		return PressureWarning
 	}
-	return RoomEnough
+	return PressureNone
 }
 
-// Relieved reports whether a node with this much free space has so much more that a switchover is worth it.
-func (s Space) Relieved(free uint64) bool {
+// WorthSwitchover reports whether a node with this much free space has so much more that a switchover is worth it.
+func (s Space) WorthSwitchover(free uint64) bool {
 	_, ours := s.fullerDevice()
 	return free >= max(8*s.minFree(), 4*ours)
 }
 
-// Left formats the free space for messages.
-func (s Space) Left() string {
+// DescribeFree formats the free space for messages.
+func (s Space) DescribeFree() string {
 	size, free := s.fullerDevice()
-	return RoughSize(free) + " of " + RoughSize(size)
+	return ApproxSize(free) + " of " + ApproxSize(size)
 }
 
-// Limit is the free space that a promotion may need: the first two segments of the new timeline, and a margin.
-func (s Space) Limit() uint64 { return 2*s.Segment + spaceMargin }
+// PromotionReserve is the free space that a promotion may need: the first two segments of the new timeline, and a margin.
+func (s Space) PromotionReserve() uint64 { return 2*s.Segment + spaceMargin }
 
 // Tight reports whether a promotion may run out of disk space, which would crash Postgres.
-func (s Space) Tight() bool { return s.Known && s.Free < s.Limit() }
+func (s Space) Tight() bool { return s.Known && s.Free < s.PromotionReserve() }
 
-// Roomy reports whether a shortage is over. The threshold is well above Limit, so that the log does not flap.
-func (s Space) Roomy() bool { return s.Known && s.Free >= 2*s.Limit() }
+// ShortageOver reports whether a shortage is over. The threshold is well above Limit, so that the log does not flap.
+func (s Space) ShortageOver() bool { return s.Known && s.Free >= 2*s.PromotionReserve() }
 
 // MayPromote reports whether there is enough space for a promotion once the ballast is deleted.
-func (s Space) MayPromote() bool { return !s.Known || s.Free+s.Ballast >= s.Limit() }
+func (s Space) MayPromote() bool { return !s.Known || s.Free+s.Ballast >= s.PromotionReserve() }
 
-// LetGo reports whether the ballast must be deleted before Postgres becomes read-write (PROTOCOL 5.6.a).
-func (s Space) LetGo() bool { return s.Tight() && s.Ballast > 0 }
+// MustReleaseBallast reports whether the ballast must be deleted before Postgres becomes read-write (PROTOCOL 5.6.a).
+func (s Space) MustReleaseBallast() bool { return s.Tight() && s.Ballast > 0 }
 
-// LetGoToFollow reports whether a standby must delete the ballast to fit the first segments of a new timeline.
-func (s Space) LetGoToFollow() bool { return s.LetGo() && s.Free < 2*s.Segment }
+// MustReleaseBallastToFollow reports whether a standby must delete the ballast to fit the first segments of a new timeline.
+func (s Space) MustReleaseBallastToFollow() bool {
+	return s.MustReleaseBallast() && s.Free < 2*s.Segment
+}
 
-// NoBallast returns why this node has no ballast, or "" if it may have one.
-func (s Space) NoBallast() string {
+// NoBallastReason returns why this node has no ballast, or "" if it may have one.
+func (s Space) NoBallastReason() string {
 	switch {
 	case !s.Known:
 		return "nothing is known about the file system of pg_wal"
@@ -133,34 +135,34 @@ func (s Space) NoBallast() string {
 	return ""
 }
 
-// MakeBallast reports whether the ballast is missing and fits. Enough must stay free that the ballast itself never
+// ShouldCreateBallast reports whether the ballast is missing and fits. Enough must stay free that the ballast itself never
 // causes a shortage.
-func (s Space) MakeBallast() bool {
-	return s.NoBallast() == "" && s.Ballast == 0 && s.Free >= BallastSize+max(BallastSize+s.Limit(), s.Back())
+func (s Space) ShouldCreateBallast() bool {
+	return s.NoBallastReason() == "" && s.Ballast == 0 && s.Free >= BallastSize+max(BallastSize+s.PromotionReserve(), s.ResumeThreshold())
 }
 
-// MostKept is how much WAL may be retained for a disconnected member, given that held bytes are retained now (PROTOCOL
+// MaxRetainedWAL is how much WAL may be retained for a disconnected member, given that held bytes are retained now (PROTOCOL
 // 12.4): at most a fifth of the disk, and half of the space that stays free. A member that is rejoining may have as
 // much as stays free.
-func (s Space) MostKept(held uint64, busy bool) uint64 {
+func (s Space) MaxRetainedWAL(held uint64, busy bool) uint64 {
 	if busy {
 		return (s.Free + held) / 2
 	}
 	return min(s.Size/5, (s.Free+held)/3)
 }
 
-// LookAgain is the interval until free space is polled again. It is short near the limit: a fast disk fills 1 GB a
+// PollInterval is the interval until free space is polled again. It is short near the limit: a fast disk fills 1 GB a
 // second.
-func (s Space) LookAgain() time.Duration {
+func (s Space) PollInterval() time.Duration {
 	_, free := s.fullerDevice()
-	if s.Known && free < 8*s.Limit()+1<<30 {
+	if s.Known && free < 8*s.PromotionReserve()+1<<30 {
 		return spacePollIntervalLow
 	}
 	return spacePollInterval
 }
 
-// RoughSize formats a number of bytes in whole kB or MB.
-func RoughSize(n uint64) string {
+// ApproxSize formats a number of bytes in whole kB or MB.
+func ApproxSize(n uint64) string {
 	if n < 1<<20 {
 		return fmt.Sprintf("%d kB", (n+1023)>>10)
 	}

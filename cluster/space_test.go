@@ -35,26 +35,26 @@ func TestSpace(t *testing.T) {
 		{"below it, without", spaceWith(96*mb-1, 0), true, false, false, false, false},
 		{"large segments", Space{Known: true, Size: 1 << 40, Free: 500 * mb, Ballast: 128 * mb, Segment: 1 << 30}, true, false, false, true, false},
 	} {
-		got := []bool{c.s.Tight(), c.s.Roomy(), c.s.MayPromote(), c.s.LetGo(), c.s.MakeBallast()}
+		got := []bool{c.s.Tight(), c.s.ShortageOver(), c.s.MayPromote(), c.s.MustReleaseBallast(), c.s.ShouldCreateBallast()}
 		for i, want := range []bool{c.tight, c.roomy, c.may, c.letGo, c.doMake} {
 			if got[i] != want {
 				t.Errorf("%s: %s is %v", c.name, []string{"Tight", "Roomy", "MayPromote", "LetGo", "MakeBallast"}[i], got[i])
 			}
 		}
-		if c.s.MakeBallast() && (Space{Known: true, Size: c.s.Size, Free: c.s.Free - BallastSize, Ballast: BallastSize, Segment: c.s.Segment}).Tight() {
+		if c.s.ShouldCreateBallast() && (Space{Known: true, Size: c.s.Size, Free: c.s.Free - BallastSize, Ballast: BallastSize, Segment: c.s.Segment}).Tight() {
 			t.Errorf("%s: making the ballast brings the shortage about", c.name)
 		}
 	}
 }
 
-// TestLetGoToFollow checks that a standby keeps its ballast if the first two segments of a new timeline fit.
-func TestLetGoToFollow(t *testing.T) {
+// TestReleaseBallastToFollow checks that a standby keeps its ballast if the first two segments of a new timeline fit.
+func TestReleaseBallastToFollow(t *testing.T) {
 	for free, want := range map[uint64]bool{0: true, 32*mb - 1: true, 32 * mb: false, 95 * mb: false} {
-		if got := spaceWith(free, 128*mb).LetGoToFollow(); got != want {
+		if got := spaceWith(free, 128*mb).MustReleaseBallastToFollow(); got != want {
 			t.Errorf("%d bytes free: %v", free, got)
 		}
 	}
-	if spaceWith(0, 0).LetGoToFollow() || (Space{}).LetGoToFollow() {
+	if spaceWith(0, 0).MustReleaseBallastToFollow() || (Space{}).MustReleaseBallastToFollow() {
 		t.Error("there is nothing to let go")
 	}
 }
@@ -64,15 +64,15 @@ func TestNoBallast(t *testing.T) {
 	apart, tiny, least := spaceWith(5<<30, 0), spaceWith(900*mb, 0), spaceWith(900*mb, 0)
 	apart.Apart, tiny.Size, least.Size = true, 1<<30-1, 1<<30
 	for want, s := range map[string]Space{"nothing is known": {}, "another device": apart, "less than 1024 MB": tiny, "": least} {
-		why := s.NoBallast()
+		why := s.NoBallastReason()
 		if !strings.Contains(why, want) || want == "" && why != "" {
 			t.Errorf("%+v: %q, want %q", s, why, want)
 		}
-		if s.MakeBallast() != (want == "") {
-			t.Errorf("%+v: %v", s, s.MakeBallast())
+		if s.ShouldCreateBallast() != (want == "") {
+			t.Errorf("%+v: %v", s, s.ShouldCreateBallast())
 		}
 	}
-	if near, far := spaceWith(700*mb, 0).LookAgain(), spaceWith(5<<30, 0).LookAgain(); near >= far || far > time.Second {
+	if near, far := spaceWith(700*mb, 0).PollInterval(), spaceWith(5<<30, 0).PollInterval(); near >= far || far > time.Second {
 		t.Errorf("looks every %s when it fills up, every %s before", near, far)
 	}
 }

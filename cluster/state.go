@@ -32,34 +32,34 @@ const (
 // State is everything that decides who may write. Raft replicates it. Only Apply and ApplyConf make a new one, and they
 // never modify their argument: a State never changes once somebody has it.
 type State struct {
-	Level     int           `json:"format"` // the level in force; named format for programs that predate levels, which accept only 1
-	ClusterID string        `json:"cluster_id"`
-	Former    []string      `json:"former,omitempty"` // the clusters from which this one was recovered, oldest first (9.10)
-	Seed      string        `json:"seed,omitempty"`   // secret; the passwords inside Postgres and its certificates are derived from it
-	Recovery  uint64        `json:"recovery"`
-	System    SystemID      `json:"system,string"`
-	Founder   Incarnation   `json:"founder"`
-	Members   []Member      `json:"members"`            // sorted by incarnation
-	Removed   []Incarnation `json:"removed,omitempty"`  // oldest first; none of them ever becomes a member again (1.3)
-	Names     []NameOrder   `json:"names,omitempty"`    // the latest `member add` or `remove` of each name, oldest first (9.13)
-	Configs   []VoterConfig `json:"configs"`            // the confirmed voters, then every later configuration (4.6)
-	Base      History       `json:"base"`               // ancestry of the first kept epoch's timeline
-	Epochs    []EpochRecord `json:"epochs"`             // oldest first; the last is the current epoch
-	Phase     Phase         `json:"phase"`              //
-	Election  Election      `json:"election"`           // set in PhaseElecting only
-	D         Durability    `json:"d"`                  // the durability in force
-	Pending   *Durability   `json:"pending"`            // the durability that is to come; nil: no change is under way (3.3)
-	Reverting bool          `json:"reverting"`          // the pending change is being reverted
-	NeedsCopy bool          `json:"fresh,omitempty"`    // bootstrapped empty: clients wait for the first synchronous standby (9.4)
-	Replaced  []SystemID    `json:"replaced,omitempty"` // system identifiers that an upgrade or its rollback has replaced
-	WayBack   *WayBack      `json:"way_back,omitempty"` // the data kept to roll back the last upgrade; nil: none
-	HighestTL Timeline      `json:"highest_timeline"`   // the highest ever assigned or reported (5.5.a)
-	LeaseMS   int64         `json:"lease_ms"`
-	LongestMS int64         `json:"longest_lease_ms,omitempty"` // the largest L ever in force, once it changed (4.2)
-	Paused    bool          `json:"paused"`
-	FastOff   bool          `json:"fast_off"` // PGQUORUM_FAST_FAILOVER=off
-	MaxLag    uint64        `json:"max_lag"`  // bytes; async only
-	History   []Decided     `json:"history"`  // bounded
+	Level     int              `json:"format"` // the level in force; named format for programs that predate levels, which accept only 1
+	ClusterID string           `json:"cluster_id"`
+	Former    []string         `json:"former,omitempty"` // the clusters from which this one was recovered, oldest first (9.10)
+	Seed      string           `json:"seed,omitempty"`   // secret; the passwords inside Postgres and its certificates are derived from it
+	Recovery  uint64           `json:"recovery"`
+	System    SystemID         `json:"system,string"`
+	Founder   Incarnation      `json:"founder"`
+	Members   []Member         `json:"members"`            // sorted by incarnation
+	Removed   []Incarnation    `json:"removed,omitempty"`  // oldest first; none of them ever becomes a member again (1.3)
+	Names     []NameRequest    `json:"names,omitempty"`    // the latest `member add` or `remove` of each name, oldest first (9.13)
+	Configs   []VoterConfig    `json:"configs"`            // the confirmed voters, then every later configuration (4.6)
+	Base      History          `json:"base"`               // ancestry of the first kept epoch's timeline
+	Epochs    []EpochRecord    `json:"epochs"`             // oldest first; the last is the current epoch
+	Phase     Phase            `json:"phase"`              //
+	Election  Election         `json:"election"`           // set in PhaseElecting only
+	D         Durability       `json:"d"`                  // the durability in force
+	Pending   *Durability      `json:"pending"`            // the durability that is to come; nil: no change is under way (3.3)
+	Reverting bool             `json:"reverting"`          // the pending change is being reverted
+	NeedsCopy bool             `json:"fresh,omitempty"`    // bootstrapped empty: clients wait for the first synchronous standby (9.4)
+	Replaced  []SystemID       `json:"replaced,omitempty"` // system identifiers that an upgrade or its rollback has replaced
+	WayBack   *UpgradeRollback `json:"way_back,omitempty"` // the data kept to roll back the last upgrade; nil: none
+	HighestTL Timeline         `json:"highest_timeline"`   // the highest ever assigned or reported (5.5.a)
+	LeaseMS   int64            `json:"lease_ms"`
+	LongestMS int64            `json:"longest_lease_ms,omitempty"` // the largest L ever in force, once it changed (4.2)
+	Paused    bool             `json:"paused"`
+	FastOff   bool             `json:"fast_off"` // PGQUORUM_FAST_FAILOVER=off
+	MaxLag    uint64           `json:"max_lag"`  // bytes; async only
+	History   []DecisionRecord `json:"history"`  // bounded
 
 	Claims        []Claim `json:"claims,omitempty"`         // on the backup repository, oldest first; bounded (19.12)
 	ArchiveFolder string  `json:"archive_folder,omitempty"` // suffix of the backup folder since the last takeover (19.13)
@@ -182,9 +182,9 @@ func (s *State) Primary() Incarnation { return s.Epoch().Primary }
 // Lease is L (PROTOCOL 4.1).
 func (s *State) Lease() time.Duration { return time.Duration(s.LeaseMS) * time.Millisecond }
 
-// Longest is the largest L that was ever in force. No grant that a node made before a restart used a longer lease: the entry
+// LongestLease is the largest L that was ever in force. No grant that a node made before a restart used a longer lease: the entry
 // that raised L is older in the log than the node's present Register (PROTOCOL 4.2).
-func (s *State) Longest() time.Duration {
+func (s *State) LongestLease() time.Duration {
 	return time.Duration(max(s.LeaseMS, s.LongestMS)) * time.Millisecond
 }
 

@@ -16,62 +16,62 @@ const (
 
 // Status is what a node broadcasts every 100 ms, and immediately after a change.
 type Status struct {
-	Role        Role      `json:"role"`
-	Epoch       Epoch     `json:"epoch"`
-	Promise     Epoch     `json:"promise"`
-	Position    Position  `json:"position"`
-	Known       bool      `json:"known"`
-	Streaming   bool      `json:"streaming"`
-	GrantAgeMS  int64     `json:"grant_age_ms"` // since the last grant for Epoch; -1: there was none
-	Evidence    *Evidence `json:"evidence,omitempty"`
-	Backlog     uint64    `json:"backlog"`
-	ReplayLSN   LSN       `json:"replay_lsn"`
-	Leaving     bool      `json:"leaving,omitempty"`
-	Eligible    bool      `json:"eligible"`
-	WhyNot      string    `json:"why_not,omitempty"`
-	Serving     bool      `json:"serving"`              // it accepts clients
-	Checkpoint  bool      `json:"checkpoint"`           // the checkpoint on the new timeline is done (8.3.c)
-	LeaseLeftMS int64     `json:"lease_left_ms"`        // as primary
-	LeaseMS     int64     `json:"lease_ms,omitempty"`   // its PGQUORUM_LEASE
-	Task        string    `json:"task,omitempty"`       // the agent's current task, or the description of its last decision
-	TaskNote    string    `json:"task_note,omitempty"`  // the progress of that task
-	Trouble     string    `json:"trouble,omitempty"`    // what needs an operator
-	Said        string    `json:"said,omitempty"`       // output of the user's script that caused Trouble; may contain secrets
-	Guarded     bool      `json:"guarded,omitempty"`    // a planned stop waits for the others
-	OtherSystem bool      `json:"foreign,omitempty"`    // its data has another system identifier, so it takes no part
-	Senders     []Sender  `json:"senders,omitempty"`    // as primary: its WAL senders
-	StuckMS     int64     `json:"stuck_ms,omitempty"`   // as primary: how long commits have been blocked, or Postgres unresponsive
-	ShutMS      int64     `json:"shut_ms,omitempty"`    // as primary: how long the postmaster has accepted no new connection
-	StuckWhy    string    `json:"stuck_why,omitempty"`  // why, if the reason is on this node
-	RaftMatch   uint64    `json:"raft_match,omitempty"` // the last index that it has applied
-	Port        int       `json:"port,omitempty"`       // of its Postgres
-	Image       int       `json:"image,omitempty"`      // the major version of Postgres in its image; zero: its Postgres does not run
-	Data        int       `json:"data,omitempty"`       // and that of its data (20.3)
-	Upgrading   string    `json:"upgrading,omitempty"`  // as primary: progress of a major upgrade
-	HeldTwice   bool      `json:"held_twice"`
-	DiskFree    uint64    `json:"disk_free,omitempty"` // bytes on the device of the WAL; zero: not known, or none
-	Ballast     uint64    `json:"ballast,omitempty"`
-	Room        Room      `json:"room,omitempty"`       // disk pressure (12.11)
-	DiskLeft    string    `json:"disk_left,omitempty"`  // free space, human-readable; set only if it is low
-	Refuses     string    `json:"refuses,omitempty"`    // as primary: why it is read-only, and the remedy (3.6, 12.11)
-	Differs     []string  `json:"differs,omitempty"`    // versions that differ from those that wrote the data (5.4.e)
-	Lacks       bool      `json:"lacks,omitempty"`      // one of them is a missing library that clients call (5.4.f)
-	Barred      bool      `json:"barred,omitempty"`     // a setting or a missing slot blocks replication from it (12.2.d); see Trouble
-	NoLogin     string    `json:"no_login,omitempty"`   // why its pg_hba.conf rejects every client
-	Texts       Texts     `json:"texts,omitempty"`      // whether its collations match its indexes (5.4.g)
-	NotCopied   []string  `json:"not_copied,omitempty"` // as primary: what is not replicated, such as an extension's indexes
-	Checks      bool      `json:"checks,omitempty"`     // as primary: standbys can check their indexes (5.4.g)
-	Advice      []string  `json:"advice,omitempty"`     // as primary: recommended and running maintenance
-	Weak        int       `json:"weak,omitempty"`       // as primary: roles, databases and functions that lower synchronous_commit (3.7.b)
-	Copying     bool      `json:"copying,omitempty"`    // it is being cloned, or has not streamed since
-	Kept        []Kept    `json:"kept,omitempty"`       // WAL retained for disconnected members
-	Slots       []string  `json:"slots,omitempty"`      // as primary: the logical slots that are to survive a failover (12.7)
-	Ending      []string  `json:"ending,omitempty"`     // as primary: the logical slots that will not
-	Unready     []string  `json:"unready,omitempty"`    // as standby: the primary's Slots that would not survive if this node won (12.9)
-	Synced      []string  `json:"synced,omitzero"`      // as standby: the primary's Slots that would survive; nil: not reported
-	Altered     []string  `json:"altered,omitzero"`     // ALTER SYSTEM settings, as name=checksum of the value; nil: unknown
-	Archive     *Archive  `json:"archive,omitempty"`    // the backups; nil: this node makes none
-	Archived    *Archived `json:"archived,omitempty"`   // the archive of the user's archive_command; nil: this node has none
+	Role        Role          `json:"role"`
+	Epoch       Epoch         `json:"epoch"`
+	Promise     Epoch         `json:"promise"`
+	Position    Position      `json:"position"`
+	Known       bool          `json:"known"`
+	Streaming   bool          `json:"streaming"`
+	GrantAgeMS  int64         `json:"grant_age_ms"` // since the last grant for Epoch; -1: there was none
+	Evidence    *Evidence     `json:"evidence,omitempty"`
+	Backlog     uint64        `json:"backlog"`
+	ReplayLSN   LSN           `json:"replay_lsn"`
+	Leaving     bool          `json:"leaving,omitempty"`
+	Eligible    bool          `json:"eligible"`
+	WhyNot      string        `json:"why_not,omitempty"`
+	Serving     bool          `json:"serving"`              // it accepts clients
+	Checkpoint  bool          `json:"checkpoint"`           // the checkpoint on the new timeline is done (8.3.c)
+	LeaseLeftMS int64         `json:"lease_left_ms"`        // as primary
+	LeaseMS     int64         `json:"lease_ms,omitempty"`   // its PGQUORUM_LEASE
+	Task        string        `json:"task,omitempty"`       // the agent's current task, or the description of its last decision
+	TaskNote    string        `json:"task_note,omitempty"`  // the progress of that task
+	Trouble     string        `json:"trouble,omitempty"`    // what needs an operator
+	Said        string        `json:"said,omitempty"`       // output of the user's script that caused Trouble; may contain secrets
+	Guarded     bool          `json:"guarded,omitempty"`    // a planned stop waits for the others
+	OtherSystem bool          `json:"foreign,omitempty"`    // its data has another system identifier, so it takes no part
+	Senders     []Sender      `json:"senders,omitempty"`    // as primary: its WAL senders
+	StuckMS     int64         `json:"stuck_ms,omitempty"`   // as primary: how long commits have been blocked, or Postgres unresponsive
+	ShutMS      int64         `json:"shut_ms,omitempty"`    // as primary: how long the postmaster has accepted no new connection
+	StuckWhy    string        `json:"stuck_why,omitempty"`  // why, if the reason is on this node
+	RaftMatch   uint64        `json:"raft_match,omitempty"` // the last index that it has applied
+	Port        int           `json:"port,omitempty"`       // of its Postgres
+	Image       int           `json:"image,omitempty"`      // the major version of Postgres in its image; zero: its Postgres does not run
+	Data        int           `json:"data,omitempty"`       // and that of its data (20.3)
+	Upgrading   string        `json:"upgrading,omitempty"`  // as primary: progress of a major upgrade
+	HeldTwice   bool          `json:"held_twice"`
+	DiskFree    uint64        `json:"disk_free,omitempty"` // bytes on the device of the WAL; zero: not known, or none
+	Ballast     uint64        `json:"ballast,omitempty"`
+	Room        DiskPressure  `json:"room,omitempty"`       // disk pressure (12.11)
+	DiskLeft    string        `json:"disk_left,omitempty"`  // free space, human-readable; set only if it is low
+	Refuses     string        `json:"refuses,omitempty"`    // as primary: why it is read-only, and the remedy (3.6, 12.11)
+	Differs     []string      `json:"differs,omitempty"`    // versions that differ from those that wrote the data (5.4.e)
+	Lacks       bool          `json:"lacks,omitempty"`      // one of them is a missing library that clients call (5.4.f)
+	Barred      bool          `json:"barred,omitempty"`     // a setting or a missing slot blocks replication from it (12.2.d); see Trouble
+	NoLogin     string        `json:"no_login,omitempty"`   // why its pg_hba.conf rejects every client
+	Texts       IndexCheck    `json:"texts,omitempty"`      // whether its collations match its indexes (5.4.g)
+	NotCopied   []string      `json:"not_copied,omitempty"` // as primary: what is not replicated, such as an extension's indexes
+	Checks      bool          `json:"checks,omitempty"`     // as primary: standbys can check their indexes (5.4.g)
+	Advice      []string      `json:"advice,omitempty"`     // as primary: recommended and running maintenance
+	Weak        int           `json:"weak,omitempty"`       // as primary: roles, databases and functions that lower synchronous_commit (3.7.b)
+	Copying     bool          `json:"copying,omitempty"`    // it is being cloned, or has not streamed since
+	Kept        []RetainedWAL `json:"kept,omitempty"`       // WAL retained for disconnected members
+	Slots       []string      `json:"slots,omitempty"`      // as primary: the logical slots that are to survive a failover (12.7)
+	Ending      []string      `json:"ending,omitempty"`     // as primary: the logical slots that will not
+	Unready     []string      `json:"unready,omitempty"`    // as standby: the primary's Slots that would not survive if this node won (12.9)
+	Synced      []string      `json:"synced,omitzero"`      // as standby: the primary's Slots that would survive; nil: not reported
+	Altered     []string      `json:"altered,omitzero"`     // ALTER SYSTEM settings, as name=checksum of the value; nil: unknown
+	Archive     *Archive      `json:"archive,omitempty"`    // the backups; nil: this node makes none
+	Archived    *Archived     `json:"archived,omitempty"`   // the archive of the user's archive_command; nil: this node has none
 
 	BackupsExpected bool `json:"backups_expected,omitempty"` // it makes backups, or should (19.15)
 }
@@ -79,24 +79,24 @@ type Status struct {
 // NotCompared begins the Advice of a node that could not compare its image with the data (PROTOCOL 5.4.e).
 const NotCompared = "could not compare this image with the data"
 
-// Drawbacks counts the ways in which this node would be a worse primary than the last one (PROTOCOL 5.4.e).
-func (s *Status) Drawbacks() int { return len(s.Differs) + len(s.Unready) }
+// CandidatePenalty counts the ways in which this node would be a worse primary than the last one (PROTOCOL 5.4.e).
+func (s *Status) CandidatePenalty() int { return len(s.Differs) + len(s.Unready) }
 
-// Texts is the result of checking the indexes on collatable columns against the collations of a node's image (PROTOCOL
+// IndexCheck is the result of checking the indexes on collatable columns against the collations of a node's image (PROTOCOL
 // 5.4.g).
-type Texts string
+type IndexCheck string
 
 // The results of the index check.
 const (
-	TextsAlike      Texts = ""             // the collation versions match those that built the indexes
-	TextsUnknown    Texts = "unknown"      // they differ, and the indexes cannot be checked
-	TextsUnchecked  Texts = "unchecked"    // they differ, and the check has not finished
-	TextsInOrder    Texts = "in order"     // they differ, but all indexes are in order
-	TextsOutOfOrder Texts = "out of order" // they differ, and queries may miss rows
+	IndexCheckNotNeeded   IndexCheck = ""             // the collation versions match those that built the indexes
+	IndexCheckUnavailable IndexCheck = "unknown"      // they differ, and the indexes cannot be checked
+	IndexCheckPending     IndexCheck = "unchecked"    // they differ, and the check has not finished
+	IndexCheckPassed      IndexCheck = "in order"     // they differ, but all indexes are in order
+	IndexCheckFailed      IndexCheck = "out of order" // they differ, and queries may miss rows
 )
 
 // MissesRows reports whether queries may miss rows.
-func (t Texts) MissesRows() bool { return t == TextsUnchecked || t == TextsOutOfOrder }
+func (t IndexCheck) MissesRows() bool { return t == IndexCheckPending || t == IndexCheckFailed }
 
 // Task is an agent task, as in Status.Task. Those declared here are shown to operators as the state of a node.
 type Task string

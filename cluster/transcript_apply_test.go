@@ -105,7 +105,7 @@ func (l *transcript) apply(d *datadriven.TestData) string {
 	case "pause":
 		c.Pause = &Pause{Paused: a.text("on", "yes") == "yes"}
 	case "add", "remove": // an operator's request
-		c.OrderName = &NameOrder{Name: NodeName(a.text("name", "")), Out: what == "remove"}
+		c.OrderName = &NameRequest{Name: NodeName(a.text("name", "")), Out: what == "remove"}
 	case "nothing":
 	default:
 		l.t.Fatalf("%s: apply does not know %s", d.Pos, what)

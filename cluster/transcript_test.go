@@ -209,7 +209,7 @@ func (l *transcript) stateArg(d *datadriven.TestData, a datadriven.CmdArg) {
 		s.Removed = incs(a.Vals)
 	case "dismissed": // by an operator
 		for _, n := range a.Vals {
-			s.Names = append(s.Names, NameOrder{Name: NodeName(n), Out: true})
+			s.Names = append(s.Names, NameRequest{Name: NodeName(n), Out: true})
 		}
 	case "set":
 		s.D.Set = incs(a.Vals)
@@ -290,7 +290,7 @@ func (l *transcript) show(*datadriven.TestData) string {
 		}
 	}
 	if s.LeaseMS != 2000 || s.LongestMS != 0 {
-		fmt.Fprintf(&b, "; lease %s, longest %s", s.Lease(), s.Longest())
+		fmt.Fprintf(&b, "; lease %s, longest %s", s.Lease(), s.LongestLease())
 	}
 	if s.NeedsCopy {
 		b.WriteString("; fresh")

@@ -172,7 +172,7 @@ func (l *transcript) node(d *datadriven.TestData) string {
 	l.n = NodeView{
 		State: l.s, Self: inc(d.CmdArgs[0].Key), Registered: true, Disk: DiskPresent, DiskSystem: l.s.System,
 		DiskTL: 2, HighestTL: 2, SameKernel: true, Promise: l.s.Epoch().Epoch, FencedFor: l.s.Epoch().Epoch,
-		Removed: l.s.WhyOut(NodeName(d.CmdArgs[0].Key), inc(d.CmdArgs[0].Key)),
+		Removed: l.s.ExclusionReason(NodeName(d.CmdArgs[0].Key), inc(d.CmdArgs[0].Key)),
 	}
 	flags := nodeFlags(&l.n)
 	for _, a := range d.CmdArgs[1:] {
@@ -182,7 +182,7 @@ func (l *transcript) node(d *datadriven.TestData) string {
 		}
 		switch a.Key {
 		case "told_removed": // by a node that has applied it
-			l.n.Removed = l.s.WhyOut(NodeName(d.CmdArgs[0].Key), 99)
+			l.n.Removed = l.s.ExclusionReason(NodeName(d.CmdArgs[0].Key), 99)
 		case "disk":
 			l.n.Disk = DiskKind(firstValue(a))
 		case "system":
@@ -235,7 +235,7 @@ func (s *Status) stuckFor(how string, d time.Duration) {
 // writes begins with the primary a, which takes writes and has 5000 of 10,000 MB free. b and c stream, and have as much.
 func (l *transcript) writes(d *datadriven.TestData) string {
 	v := WritesView{Name: "a", K: 1, Space: Space{Known: true, Size: 10000 * mb, Free: 5000 * mb, Segment: 4 * mb}}
-	was := RoomEnough
+	was := PressureNone
 	others := map[string]*OtherMember{}
 	for _, n := range []string{"b", "c"} {
 		others[n] = &OtherMember{Inc: inc(n), Name: NodeName(n), Free: 5000 * mb, Streams: true, Fit: true}
@@ -249,7 +249,7 @@ func (l *transcript) writes(d *datadriven.TestData) string {
 		case "data": // as much is free on a device of its own for the data
 			v.Space.DataSize, v.Space.DataFree = 10000*mb, uint64(l.num(a))*mb
 		case "refused": // for lack of disk space
-			was = RoomNone
+			was = PressureReadOnly
 		case "k":
 			v.K = int(l.num(a))
 		case "paused":
@@ -271,7 +271,7 @@ func (l *transcript) writes(d *datadriven.TestData) string {
 			v.Others = append(v.Others, *o)
 		}
 	}
-	v.Room = v.Space.Room(was)
+	v.Room = v.Space.Pressure(was)
 	dec := Decide(WritesTable(), &v)
 	o := dec.Outcome
 	l.hit[dec.Rule] = true
@@ -300,7 +300,7 @@ func (l *transcript) follower(all map[string]*OtherMember, a datadriven.CmdArg) 
 	case "gone":
 		delete(all, a.Key)
 	case "full":
-		o.Room, o.Free, o.Streams = RoomNone, 0, false
+		o.Room, o.Free, o.Streams = PressureReadOnly, 0, false
 	case "silent":
 		o.Streams, o.Fit = false, false
 	case "unfit":

@@ -27,8 +27,8 @@ type UpgradedData struct {
 	Keeper Incarnation `json:"keeper,omitempty"` // keeps the old data; zero: nobody does
 }
 
-// WayBack is the data kept to roll back the last upgrade, until `pgquorum upgrade --finish`.
-type WayBack struct {
+// UpgradeRollback is the data kept to roll back the last upgrade, until `pgquorum upgrade --finish`.
+type UpgradeRollback struct {
 	Keeper  Incarnation `json:"keeper"`
 	System  SystemID    `json:"system,string"`
 	End     Position    `json:"end"`
@@ -38,9 +38,9 @@ type WayBack struct {
 	At      int64       `json:"at,omitempty"` // as in Command
 }
 
-// UpgradeOrder is the raft leader's request to a fenced node: upgrade its data, or receive another node's upgraded
+// UpgradeRequest is the raft leader's request to a fenced node: upgrade its data, or receive another node's upgraded
 // data.
-type UpgradeOrder struct {
+type UpgradeRequest struct {
 	Election uint64      `json:"election"`
 	From     Incarnation `json:"from,omitempty"` // zero: the node's own data
 }
@@ -63,8 +63,10 @@ func (s *State) Outdated(d DiskKind, system SystemID) bool {
 	return s.OtherSystem(d, system) && slices.Contains(s.Replaced, system)
 }
 
-// Keeps reports whether a node keeps the data for a rollback of the last upgrade.
-func (s *State) Keeps(inc Incarnation) bool { return s.WayBack != nil && s.WayBack.Keeper == inc }
+// KeepsRollbackData reports whether a node keeps the data for a rollback of the last upgrade.
+func (s *State) KeepsRollbackData(inc Incarnation) bool {
+	return s.WayBack != nil && s.WayBack.Keeper == inc
+}
 
 // FreeTimeline returns a timeline that no epoch has or will get. Upgraded data begins on it.
 func (s *State) FreeTimeline(seen Timeline) Timeline { return s.nextTimeline(max(s.HighestTL, seen)) }
@@ -106,9 +108,9 @@ func (s *State) electUpgraded(index uint64, at int64, c Elect) (string, error) {
 	if err := s.checkWait(c); err != nil {
 		return "", err
 	}
-	var back *WayBack
+	var back *UpgradeRollback
 	if u.Keeper != 0 {
-		back = &WayBack{
+		back = &UpgradeRollback{
 			Keeper: u.Keeper, System: s.System, End: best, Major: u.Major, Next: u.System, At: at,
 			Lineage: s.lineageAt(s.epochOfTimeline(best.Timeline, len(s.Epochs))),
 		}
@@ -120,7 +122,7 @@ func (s *State) electUpgraded(index uint64, at int64, c Elect) (string, error) {
 	s.replaceSystem(u.System)
 	s.Base, s.WayBack = nil, back
 	d := fmt.Sprintf("%s leads epoch %d with the data of Postgres %d on timeline %d", s.NameOf(c.Candidate), c.Epoch, u.Major, e.Timeline)
-	s.appendHistory(Decided{Index: index, Epoch: c.Epoch, What: "elect", Rule: c.Rule, Detail: d})
+	s.appendHistory(DecisionRecord{Index: index, Epoch: c.Epoch, What: "elect", Rule: c.Rule, Detail: d})
 	return d, nil
 }
 
@@ -149,7 +151,7 @@ func (s *State) electRollback(index uint64, at int64, c Elect) (string, error) {
 	s.replaceSystem(b.System)
 	s.Base, s.WayBack = b.Lineage, nil
 	d := fmt.Sprintf("%s leads epoch %d with the data from before the upgrade, from %s on timeline %d", s.NameOf(c.Candidate), c.Epoch, b.End, e.Timeline)
-	s.appendHistory(Decided{Index: index, Epoch: c.Epoch, What: "elect", Rule: c.Rule, Detail: d})
+	s.appendHistory(DecisionRecord{Index: index, Epoch: c.Epoch, What: "elect", Rule: c.Rule, Detail: d})
 	return d, nil
 }
 
@@ -187,7 +189,7 @@ func (s *State) applyFinishUpgrade(index uint64, c FinishUpgrade) (string, error
 	}
 	d := fmt.Sprintf("%s need not keep the data from before the upgrade any more", s.NameOf(s.WayBack.Keeper))
 	s.WayBack = nil
-	s.appendHistory(Decided{Index: index, Epoch: s.Epoch().Epoch, What: "upgrade finished", Detail: d})
+	s.appendHistory(DecisionRecord{Index: index, Epoch: s.Epoch().Epoch, What: "upgrade finished", Detail: d})
 	return d, nil
 }
 
@@ -253,10 +255,10 @@ func (t *Tally) upgrade() LeaderOutcome {
 	name := t.State.NameOf(first)
 	switch {
 	case mine.Upgraded == nil:
-		return LeaderOutcome{To: first, Upgrade: &UpgradeOrder{Election: t.State.Election.Index}, Why: fmt.Sprintf("%s upgrades the data", name)}
+		return LeaderOutcome{To: first, Upgrade: &UpgradeRequest{Election: t.State.Election.Index}, Why: fmt.Sprintf("%s upgrades the data", name)}
 	case second.Upgraded == nil || *second.Upgraded != *mine.Upgraded:
 		return LeaderOutcome{
-			To: second.Inc, Upgrade: &UpgradeOrder{Election: t.State.Election.Index, From: first},
+			To: second.Inc, Upgrade: &UpgradeRequest{Election: t.State.Election.Index, From: first},
 			Why: fmt.Sprintf("%s receives the upgraded data of %s", t.State.NameOf(second.Inc), name),
 		}
 	case t.oldLeaseMayRun():

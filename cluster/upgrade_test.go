@@ -71,9 +71,9 @@ func TestElectUpgraded(t *testing.T) {
 // TestFinishUpgrade: the old data may go once, and only those that the operator saw. Until then their node stays.
 func TestFinishUpgrade(t *testing.T) {
 	s := baseState()
-	s.WayBack = &WayBack{Keeper: 3, System: 6, Next: 7, Major: 18}
+	s.WayBack = &UpgradeRollback{Keeper: 3, System: 6, Next: 7, Major: 18}
 	v := &LeaderView{State: s}
-	if why := v.WhyStays(s.Member(3)); !strings.Contains(why, "upgrade --finish") {
+	if why := v.RemovalBlocker(s.Member(3)); !strings.Contains(why, "upgrade --finish") {
 		t.Errorf("the keeper may go: %q", why)
 	}
 	for _, c := range []struct {

@@ -40,14 +40,14 @@ func ParseTransactionID(id string) (TransactionID, error) {
 	return t, nil
 }
 
-// Fate is the outcome of a transaction: committed, not committed, or unknown.
-type Fate struct {
+// XactStatus is the outcome of a transaction: committed, not committed, or unknown.
+type XactStatus struct {
 	Known     bool
 	Committed bool
 	Why       string // why it is unknown
 }
 
-func (f Fate) String() string {
+func (f XactStatus) String() string {
 	switch {
 	case !f.Known:
 		return f.Why

@@ -33,8 +33,8 @@ func (c Config) InitEnv(environ []string, home string) []string {
 	return append(out, "HOME="+home)
 }
 
-// FromFiles replaces the base image's _FILE variables by what is in the files, as its entrypoint does.
-func FromFiles(environ []string, readFile func(string) ([]byte, error)) ([]string, error) {
+// ResolveFileVariables replaces the base image's _FILE variables by what is in the files, as its entrypoint does.
+func ResolveFileVariables(environ []string, readFile func(string) ([]byte, error)) ([]string, error) {
 	p := &parser{readFile: readFile, values: map[string]string{}, single: true}
 	p.cfg.resolved = map[string]bool{}
 	for _, v := range variables() {

@@ -17,12 +17,12 @@ func TestClientEnv(t *testing.T) {
 
 func TestFromFiles(t *testing.T) {
 	read := func(path string) ([]byte, error) { return []byte("from " + path + "\n\n"), nil }
-	got, err := FromFiles([]string{"POSTGRES_PASSWORD_FILE=/p", "POSTGRES_USER=bob", "POSTGRES_DB=", "PGDATA=/d", "X=y"}, read)
+	got, err := ResolveFileVariables([]string{"POSTGRES_PASSWORD_FILE=/p", "POSTGRES_USER=bob", "POSTGRES_DB=", "PGDATA=/d", "X=y"}, read)
 	if want := []string{"PGDATA=/d", "X=y", "POSTGRES_PASSWORD=from /p", "POSTGRES_USER=bob"}; err != nil || !slices.Equal(got, want) {
 		t.Errorf("%q, %v", got, err)
 	}
 	const twice = "error: both POSTGRES_USER and POSTGRES_USER_FILE are set (but are exclusive)"
-	if _, err := FromFiles([]string{"POSTGRES_USER=bob", "POSTGRES_USER_FILE=/u"}, read); err == nil || err.Error() != twice {
+	if _, err := ResolveFileVariables([]string{"POSTGRES_USER=bob", "POSTGRES_USER_FILE=/u"}, read); err == nil || err.Error() != twice {
 		t.Errorf("both: %v", err)
 	}
 }

@@ -146,7 +146,7 @@ func TestPasswordAsOfficial(t *testing.T) {
 	} {
 		environ, read := envWith("POSTGRES_PASSWORD=", "POSTGRES_PASSWORD_FILE=/p"), filesOf(map[string]string{"/p": c.file})
 		cfg, warnings, err := Parse(environ, nil, "pg2", read)
-		single, _ := FromFiles(environ, read)
+		single, _ := ResolveFileVariables(environ, read)
 		if err != nil || Lookup(cfg.InitEnv(environ, "/h"), passwordVar) != c.want || Lookup(single, passwordVar) != c.want {
 			t.Errorf("%q: got %q, %v", c.file, cfg.Postgres.Password.Reveal(), err)
 		}

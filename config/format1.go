@@ -71,7 +71,7 @@ func withoutManaged(args []string) (rest []string, left []guc.Option) {
 	for _, o := range guc.Options(options) {
 		switch why, _ := o.Refused(); {
 		case why == "":
-			rest = append(rest, o.Words()...)
+			rest = append(rest, o.Args()...)
 		case slices.Contains(newlyManagedSettings, o.Name):
 			left = append(left, o)
 		default:

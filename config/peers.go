@@ -62,8 +62,8 @@ func (p *parser) parseMembers() bool {
 			ok = false
 		}
 	}
-	if n := len(p.cfg.Peers); n > cluster.MostNodes {
-		p.fail(peersName, "", "lists %d nodes; 1 to %d are possible", n, cluster.MostNodes)
+	if n := len(p.cfg.Peers); n > cluster.MaxNodes {
+		p.fail(peersName, "", "lists %d nodes; 1 to %d are possible", n, cluster.MaxNodes)
 		ok = false
 	}
 	return ok
@@ -77,7 +77,7 @@ func (p *parser) parseNamedPeer(entry string) (Peer, bool) {
 	}
 	peer, ok := p.parsePeer(address)
 	if peer.Name = cluster.NameOf(name); ok && !peer.Name.Valid() {
-		p.fail(peersName, "", "%q: a node's name %s", entry, cluster.NameText)
+		p.fail(peersName, "", "%q: a node's name %s", entry, cluster.NodeNameRule)
 		return Peer{}, false
 	}
 	return peer, ok
@@ -195,7 +195,7 @@ func (p *parser) findSelf() {
 			"is not set, and the hostname %s is not in PGQUORUM_PEERS (%s)", p.hostname, list)
 		return
 	case i < 0 && !name.Valid():
-		p.fail(nodeVar, "", "%s", cluster.NameText)
+		p.fail(nodeVar, "", "%s", cluster.NodeNameRule)
 		return
 	case i < 0:
 		p.fail(nodeVar, "set it to this node's name in the list, or add it there", "is not in PGQUORUM_PEERS (%s)", list)

@@ -51,8 +51,8 @@ func (s Secret) LogValue() slog.Value { return slog.StringValue(s.String()) }
 // Size is a number of bytes.
 type Size int64
 
-// Patience is an optional timeout. Zero means none, which users write as "never".
-type Patience time.Duration
+// OptionalTimeout is an optional timeout. Zero means none, which users write as "never".
+type OptionalTimeout time.Duration
 
 // List is a list of words.
 type List []string
@@ -68,12 +68,12 @@ var (
 
 func parsers() map[reflect.Type]env.ParserFunc {
 	return map[reflect.Type]env.ParserFunc{
-		reflect.TypeFor[bool]():          func(s string) (any, error) { return parseBool(s) },
-		reflect.TypeFor[int]():           func(s string) (any, error) { return parseInt(s) },
-		reflect.TypeFor[time.Duration](): func(s string) (any, error) { return parseDuration(s) },
-		reflect.TypeFor[Patience]():      func(s string) (any, error) { return parseOptionalTimeout(s) },
-		reflect.TypeFor[Size]():          func(s string) (any, error) { return parseSize(s) },
-		reflect.TypeFor[List]():          func(s string) (any, error) { return parseList(s), nil },
+		reflect.TypeFor[bool]():            func(s string) (any, error) { return parseBool(s) },
+		reflect.TypeFor[int]():             func(s string) (any, error) { return parseInt(s) },
+		reflect.TypeFor[time.Duration]():   func(s string) (any, error) { return parseDuration(s) },
+		reflect.TypeFor[OptionalTimeout](): func(s string) (any, error) { return parseOptionalTimeout(s) },
+		reflect.TypeFor[Size]():            func(s string) (any, error) { return parseSize(s) },
+		reflect.TypeFor[List]():            func(s string) (any, error) { return parseList(s), nil },
 	}
 }
 
@@ -120,7 +120,7 @@ func parseDuration(s string) (time.Duration, error) {
 	return d, nil
 }
 
-func parseOptionalTimeout(s string) (Patience, error) {
+func parseOptionalTimeout(s string) (OptionalTimeout, error) {
 	if strings.EqualFold(strings.TrimSpace(s), "never") {
 		return 0, nil
 	}
@@ -128,7 +128,7 @@ func parseOptionalTimeout(s string) (Patience, error) {
 	if err != nil || d == 0 {
 		return 0, errOptionalTimeout
 	}
-	return Patience(d), nil
+	return OptionalTimeout(d), nil
 }
 
 // parseSize reads a size in the units of Postgres: powers of 1024. It takes those of Docker (16m) and Kubernetes (16Mi)

@@ -42,7 +42,7 @@ func (p *parser) validate() {
 	p.validateBackup()
 	p.validatePaths()
 	if !cluster.NodeName(p.cfg.Cluster).Valid() {
-		p.fail("PGQUORUM_CLUSTER", "", "%s", cluster.NameText)
+		p.fail("PGQUORUM_CLUSTER", "", "%s", cluster.NodeNameRule)
 	}
 	if !roleName.MatchString(p.cfg.ReplicationUser) || strings.HasPrefix(p.cfg.ReplicationUser, "pg_") {
 		p.fail("PGQUORUM_REPLICATION_USER", "", "must be a lower-case name of letters, digits and _, not beginning with pg_")
@@ -108,9 +108,9 @@ func (p *parser) validateTimeouts() {
 	}
 }
 
-// LongStop returns how long a planned stop may take if that exceeds Docker's default grace period, and otherwise zero.
+// LongStopDuration returns how long a planned stop may take if that exceeds Docker's default grace period, and otherwise zero.
 // A container cannot find out its real grace period.
-func (c Config) LongStop() time.Duration {
+func (c Config) LongStopDuration() time.Duration {
 	if budget := c.StopTimeout + c.StopGuard; budget > dockerGrace {
 		return budget
 	}

@@ -38,9 +38,9 @@ func variablesOf(t reflect.Type) []variable {
 // publicTypes matches the type tags whose values cannot be secret. Values of any other type are masked.
 var publicTypes = regexp.MustCompile(`\b(address(es)?|boolean|duration|hosts?|method|name|or|path|port|size|to)\b`)
 
-// Public returns the variables that pgquorum reads, as NAME=value, for a bug report. Values that may be secret are
+// RedactedEnv returns the variables that pgquorum reads, as NAME=value, for a bug report. Values that may be secret are
 // masked.
-func Public(environ []string) []string {
+func RedactedEnv(environ []string) []string {
 	var out []string
 	for _, v := range variables() {
 		value := Lookup(environ, v.name)

@@ -31,8 +31,8 @@ func TestOldestIsClosed(t *testing.T) {
 	}
 }
 
-// TestStrangerClosesHisOwn: whoever opens many connections does not push out those of others.
-func TestStrangerClosesHisOwn(t *testing.T) {
+// TestFloodEvictsItsOwnConnections: whoever opens many connections does not push out those of others.
+func TestFloodEvictsItsOwnConnections(t *testing.T) {
 	l := New(3)
 	honest, first := &conn{from: "192.0.2.1"}, &conn{from: "192.0.2.66"}
 	l.Add(honest)

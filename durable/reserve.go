@@ -11,8 +11,8 @@ import (
 	"syscall"
 )
 
-// Unfinished returns the temporary name that WriteFile and Reserve use for path. A crash may leave it behind.
-func Unfinished(path string) string { return path + tempSuffix }
+// TempName returns the temporary name that WriteFile and Reserve use for path. A crash may leave it behind.
+func TempName(path string) string { return path + tempSuffix }
 
 const (
 	reserveStep       = 8 << 20 // after each step it checks whether it was cancelled
@@ -28,7 +28,7 @@ func Reserve(ctx context.Context, path string, size int64) error {
 }
 
 func reserve(ctx context.Context, path string, size int64, allocate func(f *os.File, at, n int64) error) error {
-	temp := Unfinished(path)
+	temp := TempName(path)
 	if err := os.Remove(temp); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}

@@ -21,7 +21,7 @@ func TestReserve(t *testing.T) {
 	}
 	for name, way := range ways {
 		path := filepath.Join(t.TempDir(), "ballast")
-		if err := os.WriteFile(Unfinished(path), []byte("left over from a crash"), 0o400); err != nil {
+		if err := os.WriteFile(TempName(path), []byte("left over from a crash"), 0o400); err != nil {
 			t.Fatal(err)
 		}
 		if err := reserve(t.Context(), path, size, way); err != nil {
@@ -34,7 +34,7 @@ func TestReserve(t *testing.T) {
 		if got := info.Sys().(*syscall.Stat_t).Blocks * 512; info.Size() != size || got < size {
 			t.Errorf("%s: %d bytes long, %d on the device", name, info.Size(), got)
 		}
-		if _, err := os.Stat(Unfinished(path)); !os.IsNotExist(err) {
+		if _, err := os.Stat(TempName(path)); !os.IsNotExist(err) {
 			t.Errorf("%s: temporary file left: %v", name, err)
 		}
 	}

@@ -102,7 +102,7 @@ func (s *s3Store) startOneNodeCluster(t *testing.T, env ...string) docker.Contai
 }
 
 // measureBaseBackup takes the cluster's nth base backup and prints its cost.
-func (s *s3Store) measureBaseBackup(ctx context.Context, t *testing.T, c docker.Container, n int) backup.Base {
+func (s *s3Store) measureBaseBackup(ctx context.Context, t *testing.T, c docker.Container, n int) backup.BaseBackup {
 	t.Helper()
 	if _, err := s.waitBaseBackups(ctx, n-1); err != nil { // the first one starts automatically
 		t.Fatal(err)
@@ -144,14 +144,14 @@ func (s *s3Store) measureBaseBackup(ctx context.Context, t *testing.T, c docker.
 }
 
 // waitBaseBackups waits until there are n base backups, and returns the newest.
-func (s *s3Store) waitBaseBackups(ctx context.Context, n int) (backup.Base, error) {
-	var newest backup.Base
+func (s *s3Store) waitBaseBackups(ctx context.Context, n int) (backup.BaseBackup, error) {
+	var newest backup.BaseBackup
 	err := docker.Wait(ctx, "a base backup", func(ctx context.Context) error {
-		lines, err := backup.Lines(ctx, s.local)
+		lines, err := backup.Repositories(ctx, s.local)
 		if err != nil || len(lines) == 0 {
 			return errors.Join(err, errors.New("there is no backup repository yet"))
 		}
-		list, err := lines[0].Bases(ctx)
+		list, err := lines[0].BaseBackups(ctx)
 		if err == nil && len(list) < n {
 			err = fmt.Errorf("there are %d", len(list))
 		}

@@ -65,7 +65,7 @@ func checkBootstrapped(tc *testCluster) {
 	}
 	tc.must(tc.Up(tc.ctx, stack.Gateway))
 	tc.must(tc.CheckPassword(deadline(tc.t, 30*time.Second)))
-	other, err := tc.Elsewhere(tc.ctx, tc.t.TempDir())
+	other, err := tc.WithSecrets(tc.ctx, tc.t.TempDir())
 	tc.must(err)
 	if err := other.CheckPassword(tc.ctx); err == nil || !strings.Contains(err.Error(), "make destroy") {
 		tc.t.Errorf("with the password of another checkout: %v", err)

@@ -51,7 +51,7 @@ func TestCollations(t *testing.T) {
 	old, err := tc.sql(tc.ctx, "pg1", collationVersionSQL)
 	tc.must(err)
 
-	tc.must(tc.On(same).Up(tc.ctx, "pg2"))
+	tc.must(tc.WithImage(same).Up(tc.ctx, "pg2"))
 	tc.eventually("pg2 to have checked its indexes", func(ctx context.Context) error {
 		c, err := tc.Container(ctx, "pg2")
 		if err == nil && !strings.Contains(logs(t, c), "all indexes on texts are in order") {
@@ -65,8 +65,8 @@ func TestCollations(t *testing.T) {
 	tc.eventually("pg1 to take over again", func(ctx context.Context) error { return tc.trySwitchover(ctx, "pg1") })
 	tc.eventually("the data to record the old version", func(ctx context.Context) error { return tc.checkCollationVersion(ctx, "pg1", old) })
 
-	tc.must(tc.On(image()).Up(tc.ctx, "pg2"))
-	tc.must(tc.On(other).Up(tc.ctx, "pg3"))
+	tc.must(tc.WithImage(image()).Up(tc.ctx, "pg2"))
+	tc.must(tc.WithImage(other).Up(tc.ctx, "pg3"))
 	tc.waitOutput("pg1", "pgquorum status", "public.words_pkey in database postgres (", 0)
 	tc.waitOutput("pg3", getReplica, "503 Service", 0)
 	tc.waitRedundant(time.Minute)

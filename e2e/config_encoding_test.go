@@ -70,8 +70,8 @@ func (h *dockerRunCluster) waitRedundant() (s stack.Status) {
 			if state, err := c.State(ctx); err == nil && !state.Running {
 				cancel(fmt.Errorf("%s exited with code %d", host, state.ExitCode))
 			}
-			if s, err = stack.Ask(ctx, host, c); err == nil {
-				err = s.Whole(len(h.nodes))
+			if s, err = stack.QueryStatus(ctx, host, c); err == nil {
+				err = s.CheckRedundant(len(h.nodes))
 			}
 			if err != nil {
 				return err

@@ -11,7 +11,7 @@
 //   - Every other file tests the subject that it is named for.
 //
 // Of the sub-packages, docker drives the Docker client, stack runs the compose file, ledger checks that no acknowledged
-// write is lost, and watch checks the other consistency guarantees. cmd/stack and cmd/suite implement Makefile targets.
+// write is lost, and watch checks the other consistency guarantees. cmd/stack implements `make up`.
 //
 // The tests have the build tag e2e. They need the images pgquorum:18 (make image) and pgquorum-gateway (make
 // gateway-image), or others named by PGQUORUM_IMAGE and PGQUORUM_GATEWAY_IMAGE.

@@ -50,8 +50,8 @@ type testCluster struct {
 	ctx    context.Context
 	ledger *ledger.Ledger
 	image  string
-	hooks  string         // the directory that is /docker-entrypoint-initdb.d
-	from   machines.Place // the clients' network; zero: this host's
+	hooks  string                 // the directory that is /docker-entrypoint-initdb.d
+	from   machines.ClientNetwork // the clients' network; zero: this host's
 }
 
 // initScript creates one object of each kind that the dump comparison should cover.
@@ -179,7 +179,7 @@ func startIdleCluster(t *testing.T, set clusterOptions) *testCluster {
 		Project: set.project, Root: "..", Image: set.image, Port: set.port,
 		Secrets: filepath.Join(t.TempDir(), "secrets"), Files: []string{override},
 	}
-	var from machines.Place
+	var from machines.ClientNetwork
 	if set.lab != nil {
 		opt.Lab, from = set.lab, set.lab.On(appHost)
 	}

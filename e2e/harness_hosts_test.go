@@ -115,7 +115,7 @@ func (s *site) status(ctx context.Context) (stack.Status, error) {
 		if err != nil {
 			return stack.Status{}, err
 		}
-		return stack.Ask(ctx, node, c)
+		return stack.QueryStatus(ctx, node, c)
 	})
 }
 
@@ -143,7 +143,7 @@ func (s *site) waitRedundant() stack.Status {
 		if len(st.Members) != len(hostNames) {
 			return fmt.Errorf("there are %d: %s", len(st.Members), st)
 		}
-		return st.Whole(len(hostNames))
+		return st.CheckRedundant(len(hostNames))
 	})
 }
 
@@ -164,11 +164,11 @@ func (s *site) dsn(hosts, options string) string {
 
 // startWriters starts one writer through the gateway and one with a multi-host string. Both time out as fast as the
 // README's connection string.
-func (s *site) startWriters(gateway string, from machines.Place) {
+func (s *site) startWriters(gateway string, from machines.ClientNetwork) {
 	s.t.Helper()
 	for _, w := range []struct {
 		way, dsn string
-		from     machines.Place
+		from     machines.ClientNetwork
 	}{
 		{"gateway", s.dsn(gateway, ""), from},
 		{"list of nodes", s.dsn(strings.Join(hostNames, ","), "?target_session_attrs=read-write"), s.lab.On(appHost)},
@@ -204,7 +204,7 @@ func (s *site) runEvent(e event) {
 		outage, from := h.Since(at.Add(-time.Second)).Outage()
 		line += fmt.Sprintf(" %13d |", outage.Milliseconds())
 		if outage > 2500*time.Millisecond {
-			s.t.Logf("what the client with the %s saw:\n%s", w.way, h.Story(from.Add(-50*time.Millisecond), from.Add(outage+50*time.Millisecond)))
+			s.t.Logf("what the client with the %s saw:\n%s", w.way, h.Timeline(from.Add(-50*time.Millisecond), from.Add(outage+50*time.Millisecond)))
 		}
 	}
 	s.outages = append(s.outages, line)

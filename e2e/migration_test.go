@@ -134,7 +134,7 @@ func (o origin) migrate(t *testing.T) {
 	}
 	tc := newClusterFromCopy(t, t.TempDir(), "pgq-moving", 25591, override)
 	tc.image = imageOf(o.major)
-	tc.Stack = tc.On(tc.image)
+	tc.Stack = tc.WithImage(tc.image)
 	password, err := tc.Password()
 	tc.must(err)
 	o.startOldCluster(t, password)

@@ -155,7 +155,7 @@ func reboot(s *site, primary string) {
 }
 
 func loseNetwork(s *site, primary string) {
-	s.must(s.lab.Silence(s.ctx, primary))
+	s.must(s.lab.Disconnect(s.ctx, primary))
 	s.waitFailover(primary)
 	s.must(s.lab.Heal(s.ctx, primary))
 }

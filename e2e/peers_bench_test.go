@@ -150,7 +150,7 @@ func (b *peersBench) up(s peers.System) *peers.Cluster {
 	ctx, began := deadline(b.t, peers.Limit), time.Now()
 	c, err := s.Up(ctx, b.image, b.flags...)
 	b.must(err)
-	if _, err := c.Whole(ctx); err != nil {
+	if _, err := c.WaitRedundant(ctx); err != nil {
 		b.t.Errorf("%s does not start: %v\n%s", s.Name, err, c.Logs(b.t.Context()))
 		return nil
 	}
@@ -165,7 +165,7 @@ func (b *peersBench) measureFault(c *peers.Cluster, f peers.Fault) bool {
 	b.t.Helper()
 	ctx := deadline(b.t, 4*peers.Limit)
 	limited := func() context.Context { return deadline(b.t, peers.Limit) }
-	primary, err := c.Whole(limited())
+	primary, err := c.WaitRedundant(limited())
 	if err != nil {
 		b.t.Logf("%s, before %s: %v", c.Name, f.Name, err)
 		return false
@@ -191,7 +191,7 @@ func (b *peersBench) measureFault(c *peers.Cluster, f peers.Fault) bool {
 		whole = time.Now()
 		b.must(f.Heal(victim, ctx))
 	}
-	now, restored := c.Whole(limited())
+	now, restored := c.WaitRedundant(limited())
 	figures := map[string]float64{peers.Redundancy: min(time.Since(whole), peers.Limit).Seconds()}
 	pool.since(began.Add(-300*time.Millisecond), func(_ string, h ledger.History) { // with commits before the fault
 		outage, _ := h.Outage()
@@ -282,7 +282,7 @@ func (b *peersBench) measureCosts(c *peers.Cluster) {
 	b.run.Add(peers.Costs, "memory of all processes beside the three Postgres, MB", c.Name, b.memory(ctx, c))
 	_, err := c.Sh(ctx, peers.Clients, fmt.Sprintf("pgbench -iqs 10 '%s'", c.Entry()))
 	b.must(err)
-	primary, err := c.Whole(ctx)
+	primary, err := c.WaitRedundant(ctx)
 	b.must(err)
 	for _, load := range []struct{ row, address string }{
 		{"waiting for a standby", c.Entry()},

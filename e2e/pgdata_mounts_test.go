@@ -87,7 +87,7 @@ func TestOwnFilesInUpgrade(t *testing.T) {
 		_, err := tc.exec(tc.ctx, n, "pgquorum kit && echo "+n+" >"+h.pgdata+"/node.key")
 		tc.must(err)
 	}
-	tc.must(tc.On(imageOf("18")).Up(tc.ctx, tc.Nodes()...))
+	tc.must(tc.WithImage(imageOf("18")).Up(tc.ctx, tc.Nodes()...))
 	tc.waitRedundant(90 * time.Second)
 	for _, c := range []struct{ flags, version string }{{"", "18"}, {"--undo --may-lose-commits", "15"}} {
 		tc.runUpgrade(c.flags)

@@ -51,10 +51,10 @@ func TestFormat1(t *testing.T) {
 		t.Fatalf("the history has no election: %v", err)
 	}
 	tc.killNodes(tc.Nodes()...)
-	tc.must(tc.On(releasedImage(t, release.V010)).Up(tc.ctx, "pg2"))
+	tc.must(tc.WithImage(releasedImage(t, release.V010)).Up(tc.ctx, "pg2"))
 	waitLog(t, tc.container("pg2"), "dump its data with that version", 1)
 
-	tc.Stack = tc.On(image())
+	tc.Stack = tc.WithImage(image())
 	tc.must(tc.Up(tc.ctx, "pg1"))
 	waitLog(t, tc.container("pg1"), migratedLine, 1)
 	tc.killNodes("pg1") // one volume is migrated, and raft has decided nothing
@@ -101,7 +101,7 @@ func TestFormat1Settings(t *testing.T) {
 	_, err := tc.Compose(tc.ctx, "stop")
 	tc.must(err)
 
-	tc.Stack = tc.On(image())
+	tc.Stack = tc.WithImage(image())
 	tc.must(tc.Up(tc.ctx, tc.Nodes()...))
 	tc.waitForWrite()
 	tc.waitSettled("migrated", 3*time.Minute)

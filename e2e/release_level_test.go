@@ -38,7 +38,7 @@ func TestUpdate(t *testing.T) {
 	tc.waitSettled("half-way", time.Minute)
 	tc.updateNode(a, next, "finished")
 
-	tc.must(tc.On(old).Up(tc.ctx, b)) // too late
+	tc.must(tc.WithImage(old).Up(tc.ctx, b)) // too late
 	says := "version " + earlier.Commit + " is too old for this cluster, which was updated to version next: start this node with the newer image"
 	c := tc.container(b)
 	_, err := c.WaitState(deadline(t, time.Minute), b+" to end", func(s docker.State) bool { return s.ExitCode == 78 })
@@ -56,7 +56,7 @@ func TestUpdate(t *testing.T) {
 func (tc *testCluster) updateNode(node, image, update string) {
 	tc.t.Helper()
 	began := time.Now()
-	tc.must(tc.On(image).Up(tc.ctx, node))
+	tc.must(tc.WithImage(image).Up(tc.ctx, node))
 	_, tag, _ := strings.Cut(image, ":")
 	version, _, _ := strings.Cut(strings.TrimPrefix(tag, "e2e-"), "-")
 	ctx, cancel := tc.withTimeout(time.Minute)

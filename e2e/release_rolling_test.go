@@ -55,7 +55,7 @@ func rollFrom(t *testing.T, r release.Release) {
 	first := tc.primary()
 	for _, node := range append([]string{tc.standbys(first)[0], first}, tc.standbys(first)[1:]...) { // so that both versions follow one another
 		tc.checkSessionSurvives("an old gateway, "+node+" is updated", func() {
-			tc.must(tc.On(image()).Up(tc.ctx, node))
+			tc.must(tc.WithImage(image()).Up(tc.ctx, node))
 			tc.waitUpdated(node, r)
 		})
 	}
@@ -114,7 +114,7 @@ func startReleasedCluster(t *testing.T, r release.Release, set clusterOptions, s
 // restartGatewayOn starts the gateway from an image, and leaves the nodes as they are.
 func (tc *testCluster) restartGatewayOn(image string) {
 	tc.t.Helper()
-	_, err := tc.On(image).Compose(tc.ctx, "up", "-d", "--no-deps", stack.Gateway)
+	_, err := tc.WithImage(image).Compose(tc.ctx, "up", "-d", "--no-deps", stack.Gateway)
 	tc.must(err)
 	tc.must(tc.WaitGateway(deadline(tc.t, 3*time.Minute)))
 }
@@ -143,7 +143,7 @@ func (tc *testCluster) waitUpdated(node string, from release.Release) {
 		if version := st.Member(node).Version; err == nil && (version == "" || version == from.Commit) {
 			err = fmt.Errorf("it runs %q", version)
 		}
-		return errors.Join(err, st.Whole(len(tc.Nodes())))
+		return errors.Join(err, st.CheckRedundant(len(tc.Nodes())))
 	}))
 }
 

@@ -221,7 +221,7 @@ func (c *scenarioCluster) Thaw(ctx context.Context, node string) error {
 func (c *scenarioCluster) Cut(ctx context.Context, what, node string, from ...string) error {
 	if c.lab != nil && what == "all" && len(from) == 0 {
 		c.recordHeal(func(ctx context.Context) error { return c.lab.Heal(ctx, node) })
-		return c.lab.Silence(ctx, node)
+		return c.lab.Disconnect(ctx, node)
 	}
 	if len(from) == 0 {
 		from = slices.DeleteFunc(c.standbys(node), func(n string) bool { return !c.isRunning(ctx, n) })

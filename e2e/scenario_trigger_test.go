@@ -86,7 +86,7 @@ func (c *scenarioCluster) waitWindow(ctx context.Context, moment string) error {
 		go func() {
 			for tick := time.NewTicker(triggerPollInterval); ctx.Err() == nil; <-tick.C {
 				d, err := c.Doc(ctx, n)
-				if err == nil && scenario.Is(moment, &d) {
+				if err == nil && scenario.InWindow(moment, &d) {
 					seen <- struct{}{}
 					return
 				}

@@ -126,7 +126,7 @@ func (c *scenarioCluster) Redundant(ctx context.Context) error {
 		return inParallel(c.Nodes(), func(n string) error {
 			st, err := c.Status(ctx, n)
 			if err == nil {
-				err = st.Whole(len(c.Nodes()))
+				err = st.CheckRedundant(len(c.Nodes()))
 			}
 			return err
 		})

@@ -58,7 +58,7 @@ func TestNewSecret(t *testing.T) {
 	outage, from := h.Outage()
 	t.Logf("the longest write outage was %s", outage.Round(time.Millisecond))
 	if outage > 5*time.Second { // 0.3 s for a switchover, and up to 2 s until the client gives up on the container that has gone
-		t.Errorf("that was no switchover:\n%s", h.Story(from, from.Add(outage)))
+		t.Errorf("that was no switchover:\n%s", h.Timeline(from, from.Add(outage)))
 	}
 	tc.stopAndVerify()
 

@@ -35,7 +35,7 @@ func TestNewerImage(t *testing.T) {
 	if output, err := tc.exec(tc.ctx, a, "pgquorum status"); err != nil || !strings.Contains(output, "data 17, image 18: `pgquorum upgrade`") {
 		t.Errorf("status: %v\n%s", err, output)
 	}
-	tc.must(tc.On(older).Up(tc.ctx, tc.Nodes()...))
+	tc.must(tc.WithImage(older).Up(tc.ctx, tc.Nodes()...))
 	tc.waitSettled("back", 90*time.Second)
 	tc.restartOnImage(b, older, "17 of 17")
 	tc.stopAndVerify()
@@ -45,7 +45,7 @@ func TestNewerImage(t *testing.T) {
 // both major versions.
 func (tc *testCluster) restartOnImage(node, image, want string) {
 	tc.t.Helper()
-	tc.must(tc.On(image).Up(tc.ctx, node))
+	tc.must(tc.WithImage(image).Up(tc.ctx, node))
 	ctx, cancel := tc.withTimeout(90 * time.Second)
 	defer cancel()
 	tc.must(docker.Wait(ctx, node+" to run "+want, func(ctx context.Context) error {

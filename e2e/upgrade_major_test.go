@@ -36,7 +36,7 @@ func TestUpgradeCommand(t *testing.T) {
 	old := tc.primary()
 	_, err := tc.sql(tc.ctx, old, "CREATE TABLE big AS SELECT g, md5(g::text) AS m FROM generate_series(1, 200000) g; CREATE INDEX ON big (m); CREATE UNLOGGED TABLE passing AS SELECT 1 AS x")
 	tc.must(err)
-	tc.must(tc.On(imageOf("18")).Up(tc.ctx, tc.Nodes()...))
+	tc.must(tc.WithImage(imageOf("18")).Up(tc.ctx, tc.Nodes()...))
 	tc.waitRedundant(90 * time.Second)
 	tc.checkMajorVersion("17")
 
@@ -102,7 +102,7 @@ func startUpgrade(t *testing.T, project string, port int) (tc *testCluster, p st
 		_, err := tc.exec(tc.ctx, n, "pgquorum kit")
 		tc.must(err)
 	}
-	tc.must(tc.On(imageOf("18")).Up(tc.ctx, tc.Nodes()...))
+	tc.must(tc.WithImage(imageOf("18")).Up(tc.ctx, tc.Nodes()...))
 	tc.waitRedundant(90 * time.Second)
 	tc.checkMajorVersion("15")
 

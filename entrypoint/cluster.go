@@ -35,7 +35,7 @@ func runClusterMode(ctx context.Context, args []string, in invocation) int {
 	}
 	cfg, warnings, err := parseMember(ctx, in.env, args, hostname)
 	if err == nil {
-		err = archive.Check(&cfg)
+		err = archive.CheckConfig(&cfg)
 	}
 	if err != nil {
 		fmt.Fprintln(in.stderr, err)
@@ -51,7 +51,7 @@ func runClusterMode(ctx context.Context, args []string, in invocation) int {
 	for _, w := range warnings {
 		m.log.Warn("configuration", "reason", string(w))
 	}
-	if d := cfg.LongStop(); d > 0 {
+	if d := cfg.LongStopDuration(); d > 0 {
 		m.log.Info("a planned stop may take long: the container's stop grace period has to be longer (Docker's default: 10s)", "up_to", d.String())
 	}
 	defer m.lock.Close()
@@ -137,7 +137,7 @@ func (m *member) options() node.Options {
 	if cfg.Durability == "async" {
 		mode = cluster.ModeAsync
 	}
-	formed := cluster.Formed{
+	formed := cluster.FormationSettings{
 		Cluster: cfg.Cluster, Peers: sortedNames(names), LeaseMS: cfg.Lease.Milliseconds(), Mode: mode,
 		FastOff: !cfg.FastFailover, MaxLag: uint64(cfg.MaxLag), Paused: cfg.Failover == "manual", Restore: cfg.Restore,
 	}

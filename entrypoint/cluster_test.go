@@ -28,9 +28,9 @@ func TestConfigurationErrorsEndIn78(t *testing.T) {
 	}
 }
 
-// TestIdleRestore: a node on an old volume warns that it restores nothing. One whose restore was interrupted does not,
+// TestIgnoredRestoreWarning: a node on an old volume warns that it restores nothing. One whose restore was interrupted does not,
 // because it restores again.
-func TestIdleRestore(t *testing.T) {
+func TestIgnoredRestoreWarning(t *testing.T) {
 	state, data := t.TempDir(), t.TempDir()
 	says := func(moment string) bool { return ignoredRestoreWarning(moment, state, data) != "" }
 	d := datadir.New(datadir.Options{Path: data, State: state})

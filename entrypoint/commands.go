@@ -51,7 +51,7 @@ type section struct {
 func sections() []section {
 	var orders []command
 	for _, o := range cluster.Operations() {
-		orders = append(orders, command{name: string(o.Op), help: o.Help, callNode: cli.Order(o)})
+		orders = append(orders, command{name: string(o.Op), help: o.Help, callNode: cli.OperationCommand(o)})
 	}
 	var onStore []command
 	for _, o := range cluster.StoreOperations() {
@@ -244,7 +244,7 @@ func walGetCommand(ctx context.Context, in invocation) int {
 		fmt.Fprintln(in.stderr, "usage: pgquorum wal-get SOCKET NAME PATH (Postgres runs it while a backup is being restored)")
 		return backup.FetchFailed
 	}
-	code, err := backup.Fetch(ctx, in.args[0], in.args[1], in.args[2])
+	code, err := backup.FetchWAL(ctx, in.args[0], in.args[1], in.args[2])
 	if err != nil {
 		fmt.Fprintln(in.stderr, "pgquorum wal-get:", err)
 	}
@@ -253,7 +253,7 @@ func walGetCommand(ctx context.Context, in invocation) int {
 
 // backupsCommand lists the backups. It reads the repository directly, so it needs no cluster.
 func backupsCommand(ctx context.Context, in invocation) int {
-	if err := archive.List(ctx, in.env, in.stdout); err != nil {
+	if err := archive.ListBackups(ctx, in.env, in.stdout); err != nil {
 		fmt.Fprintln(in.stderr, err)
 		return exitFailure
 	}
@@ -301,7 +301,7 @@ func operatorCommand(f func(context.Context, cli.Call) int, help string) func(co
 	return func(ctx context.Context, in invocation) int {
 		call := cli.Call{
 			Args: in.args, Help: help, Stdout: in.stdout, Stderr: in.stderr, Version: version,
-			Settings: config.Public(in.env), Env: config.ClientEnv(in.env),
+			Settings: config.RedactedEnv(in.env), Env: config.ClientEnv(in.env),
 			Getenv: func(name string) string { return config.Setting(in.env, name, os.ReadFile) },
 		}
 		if !maySwitchUser {

@@ -22,30 +22,30 @@ import (
 // locateDataDir finds this member's data and state directories, and any data that other images left on its volume
 // (PROTOCOL 9.3, 9.11).
 func (m *member) locateDataDir(ctx context.Context) error {
-	asked := volume.Asked{
+	asked := volume.Request{
 		DataDir: m.cfg.Postgres.DataDir, StateDir: m.cfg.StateDir, Major: imageMajor(m.in.env, m.binDir), Node: string(m.cfg.Self.Name),
 		Ephemeral: m.cfg.AllowEphemeral, Member: true,
 	}
-	facts, err := volume.Look(asked)
+	facts, err := volume.Inspect(asked)
 	if err != nil {
 		return fmt.Errorf("%w: %w", errEnvironment, err)
 	}
-	l := volume.Find(asked, facts)
+	l := volume.FindLayout(asked, facts)
 	m.dataDir, m.stateDir = l.DataDir, l.StateDir
-	if volume.Moving(l.DataDir) {
+	if volume.MoveInterrupted(l.DataDir) {
 		if err := m.lockVolume(ctx); err != nil {
 			return err
 		}
-		if err := m.user.runAs(func() error { return volume.Resume(l.DataDir) }); err != nil {
-			m.old = node.Old{Waits: err.Error(), Member: true}
+		if err := m.user.runAs(func() error { return volume.ResumeMove(l.DataDir) }); err != nil {
+			m.old = node.ExistingData{Waits: err.Error(), Member: true}
 			return nil //nolint:nilerr // the node runs without Postgres and reports why
 		}
-		if facts, err = volume.Look(asked); err != nil {
+		if facts, err = volume.Inspect(asked); err != nil {
 			return err
 		}
 		// Root chowns the data directory to the postgres user, who can write the journal. So the directory must be the
 		// one that is checked below.
-		if l = volume.Find(asked, facts); l.DataDir != m.dataDir || l.StateDir != m.stateDir {
+		if l = volume.FindLayout(asked, facts); l.DataDir != m.dataDir || l.StateDir != m.stateDir {
 			return fmt.Errorf("%w: after an interrupted move to %s, the data are in %s: start the container again", errEnvironment, m.dataDir, l.DataDir)
 		}
 	}
@@ -63,24 +63,24 @@ func (m *member) locateDataDir(ctx context.Context) error {
 }
 
 // planAdoption decides what to do with data that another image left on the volume.
-func (m *member) planAdoption(asked volume.Asked, facts volume.Facts, l volume.Layout) {
+func (m *member) planAdoption(asked volume.Request, facts volume.Facts, l volume.Layout) {
 	member := exists(m.statePath("raft"))
 	if member && (len(l.Old) == 0 || exists(m.statePath("plan.json"))) { // an interrupted clone or rewind resumes
 		return
 	}
 	offered := slices.ContainsFunc(facts.Data, func(d volume.Data) bool { return m.alreadyOffered(d.SystemID) })
-	choice := l.Choose(asked, facts, m.cfg.Adopt || offered, member)
+	choice := l.ChooseAdoption(asked, facts, m.cfg.Adopt || offered, member)
 	if d := choice.Adopt; d != nil && d.PIDFile && m.ownedByOtherUser(d.Path) {
-		if err := l.Sound(asked, d.Path); err != nil {
-			choice = volume.Choice{
+		if err := l.CheckAdoptable(asked, d.Path); err != nil {
+			choice = volume.AdoptionChoice{
 				Waits: err.Error() + "; then restart this container, which takes their files over from another user",
 			}
 		}
 	}
-	m.old = node.Old{Waits: choice.Waits, Member: member && choice.Waits != ""}
+	m.old = node.ExistingData{Waits: choice.Waits, Member: member && choice.Waits != ""}
 	if d := choice.Adopt; d != nil {
 		m.old.Adopt, m.old.System, m.old.Offered = d.Path, d.SystemID, offered
-		m.old.Sound = func() error { return l.Sound(asked, d.Path) }
+		m.old.Sound = func() error { return l.CheckAdoptable(asked, d.Path) }
 		m.old.Move = func() error { return volume.Adopt(asked, l, d.Path) }
 	}
 }
@@ -132,7 +132,7 @@ func singleDataDir(ctx context.Context, env []string) (string, error) {
 		return pgdata, nil // the image's entrypoint reports what is missing
 	}
 	facts, err := inspectVolume(asked)
-	if errors.Is(err, os.ErrPermission) && !asked.Chosen() && !exists(filepath.Join(pgdata, "PG_VERSION")) {
+	if errors.Is(err, os.ErrPermission) && !asked.HasCustomDataDir() && !exists(filepath.Join(pgdata, "PG_VERSION")) {
 		return "", fmt.Errorf("%w\n  A new database would be made beside it. Give these files to the user who runs Postgres in this image, or set PGDATA", err)
 	} else if errors.Is(err, os.ErrPermission) {
 		return pgdata, nil
@@ -140,8 +140,8 @@ func singleDataDir(ctx context.Context, env []string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	l := volume.Find(asked, facts)
-	if volume.Moving(l.DataDir) {
+	l := volume.FindLayout(asked, facts)
+	if volume.MoveInterrupted(l.DataDir) {
 		var lock volumeLock // the member that began the move may still run
 		defer lock.Close()
 		if path := filepath.Join(l.StateDir, lockFile); exists(path) {
@@ -151,29 +151,29 @@ func singleDataDir(ctx context.Context, env []string) (string, error) {
 		}
 		user, err := findUser(os.ReadFile)
 		if err == nil {
-			err = user.runAs(func() error { return volume.Resume(l.DataDir) })
+			err = user.runAs(func() error { return volume.ResumeMove(l.DataDir) })
 		}
 		if err != nil {
 			return "", err
 		}
-		if facts, err = volume.Look(asked); err != nil {
+		if facts, err = volume.Inspect(asked); err != nil {
 			return "", err
 		}
-		l = volume.Find(asked, facts)
+		l = volume.FindLayout(asked, facts)
 	}
-	return l.InPlace(asked, facts)
+	return l.StandaloneDataDir(asked, facts)
 }
 
 // volumeRequest describes a standalone server to package volume. It returns false if PGDATA or the binaries are
 // unknown.
-func volumeRequest(env []string, pgdata string) (volume.Asked, bool) {
+func volumeRequest(env []string, pgdata string) (volume.Request, bool) {
 	bin, err := binDir(env)
-	return volume.Asked{DataDir: filepath.Clean(pgdata), Major: imageMajor(env, bin)}, pgdata != "" && err == nil
+	return volume.Request{DataDir: filepath.Clean(pgdata), Major: imageMajor(env, bin)}, pgdata != "" && err == nil
 }
 
 // inspectVolume inspects the volume, as the postgres user if root lacks CAP_DAC_OVERRIDE.
-func inspectVolume(asked volume.Asked) (f volume.Facts, err error) {
-	if f, err = volume.Look(asked); !errors.Is(err, os.ErrPermission) {
+func inspectVolume(asked volume.Request) (f volume.Facts, err error) {
+	if f, err = volume.Inspect(asked); !errors.Is(err, os.ErrPermission) {
 		return f, err
 	}
 	user, none := findUser(os.ReadFile)
@@ -181,7 +181,7 @@ func inspectVolume(asked volume.Asked) (f volume.Facts, err error) {
 		return f, err
 	}
 	err = user.runAs(func() error {
-		f, err = volume.Look(asked)
+		f, err = volume.Inspect(asked)
 		return err
 	})
 	return f, err
@@ -198,7 +198,7 @@ func peekDataDir(env []string) string {
 	if err != nil {
 		return pgdata
 	}
-	if found, err := volume.Find(asked, facts).InPlace(asked, facts); err == nil {
+	if found, err := volume.FindLayout(asked, facts).StandaloneDataDir(asked, facts); err == nil {
 		return found
 	}
 	return pgdata
@@ -210,5 +210,5 @@ func (m *member) ephemeralReason(path string) string {
 	if m.cfg.AllowEphemeral {
 		return ""
 	}
-	return volume.Lost(path)
+	return volume.EphemeralReason(path)
 }

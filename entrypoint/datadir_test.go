@@ -22,14 +22,14 @@ func TestFilesOfARunningServerStayItsOwn(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	asked := volume.Asked{DataDir: dir, Major: "17"}
-	facts, err := volume.Look(asked)
+	asked := volume.Request{DataDir: dir, Major: "17"}
+	facts, err := volume.Inspect(asked)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for uid, waits := range map[int]bool{os.Geteuid(): false, os.Geteuid() + 1: true} {
 		m := &member{user: osUser{UID: uid}, stateDir: t.TempDir()}
-		m.planAdoption(asked, facts, volume.Find(asked, facts))
+		m.planAdoption(asked, facts, volume.FindLayout(asked, facts))
 		if got := strings.Contains(m.old.Waits, "restart this container"); got != waits || (m.old.Adopt == "") != waits {
 			t.Errorf("files of user %d, wanted by %d: %+v", os.Geteuid(), uid, m.old)
 		}

@@ -32,7 +32,7 @@ func parseMember(ctx context.Context, env, args []string, hostname string) (conf
 }
 
 func hasFormat1Volume(cfg config.Config, env []string) (found bool) {
-	stateDir := cmp.Or(cfg.StateDir, volume.Witness)
+	stateDir := cmp.Or(cfg.StateDir, volume.WitnessStateDir)
 	if !cfg.Witness() {
 		asked, _ := volumeRequest(env, cfg.Postgres.DataDir)
 		asked.StateDir, asked.Member = cfg.StateDir, true
@@ -40,7 +40,7 @@ func hasFormat1Volume(cfg config.Config, env []string) (found bool) {
 		if err != nil {
 			return false
 		}
-		stateDir = volume.Find(asked, facts).StateDir
+		stateDir = volume.FindLayout(asked, facts).StateDir
 	}
 	look := func() (err error) {
 		found, err = format1.OnVolume(stateDir)

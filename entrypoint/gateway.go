@@ -33,7 +33,7 @@ import (
 const gatewayWait = 10 * time.Second
 
 // gatewayPorts are where a gateway listens.
-var gatewayPorts = map[gateway.Door]string{gateway.ToPrimary: ":5432", gateway.ToStandby: ":5433", gateway.Passthrough: ":5434"}
+var gatewayPorts = map[gateway.PortKind]string{gateway.ToPrimary: ":5432", gateway.ToStandby: ":5433", gateway.Passthrough: ":5434"}
 
 // errNoGateway marks a problem with the container rather than with the configuration.
 var errNoGateway = errors.New("the container cannot be a gateway")
@@ -76,7 +76,7 @@ func nodeGatewayCommand(ctx context.Context, in invocation) int {
 	lines := &logQueue{out: in.stderr}
 	defer lines.flush(logExitWait)
 	_, err := untilStop(ctx, signals, func(ctx context.Context) error {
-		return gatewayproc.Serve(ctx, func(ctx context.Context, o gatewayproc.Order, ports map[gateway.Door]net.Listener) error {
+		return gatewayproc.Serve(ctx, func(ctx context.Context, o gatewayproc.ChildConfig, ports map[gateway.PortKind]net.Listener) error {
 			log := newLogger(config.Config{LogLevel: o.LogLevel, LogFormat: o.LogFormat}, lines).With("process", "gateway")
 			g, err := newGateway(o, log)
 			if err != nil {
@@ -92,7 +92,7 @@ func nodeGatewayCommand(ctx context.Context, in invocation) int {
 	return exitOK
 }
 
-func newGateway(o gatewayproc.Order, log *slog.Logger) (*gateway.Gateway, error) {
+func newGateway(o gatewayproc.ChildConfig, log *slog.Logger) (*gateway.Gateway, error) {
 	id, err := certs.Key{Clean: o.Key, Verbatim: o.VerbatimKey}.Gateway("gateway")
 	if err != nil {
 		return nil, err
@@ -111,7 +111,7 @@ func runGateway(ctx context.Context, cfg config.Config, log *slog.Logger) error 
 	if err != nil {
 		return err
 	}
-	g, err := newGateway(gatewayproc.Order{Nodes: gatewayproc.Nodes(cfg.Members), Key: key.Clean, VerbatimKey: key.Verbatim, TLSOnly: cfg.GatewayTLS == config.TLSRequire}, log)
+	g, err := newGateway(gatewayproc.ChildConfig{Nodes: gatewayproc.Nodes(cfg.Members), Key: key.Clean, VerbatimKey: key.Verbatim, TLSOnly: cfg.GatewayTLS == config.TLSRequire}, log)
 	if err != nil {
 		return err
 	}
@@ -119,7 +119,7 @@ func runGateway(ctx context.Context, cfg config.Config, log *slog.Logger) error 
 	if err != nil {
 		return err
 	}
-	doors := map[gateway.Door]net.Listener{}
+	doors := map[gateway.PortKind]net.Listener{}
 	for d, address := range gatewayPorts {
 		if doors[d], err = (&net.ListenConfig{}).Listen(ctx, "tcp", address); err != nil {
 			return fmt.Errorf("listen for clients: %w", err)
@@ -152,11 +152,11 @@ func gatewayHealth(g *gateway.Gateway) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+status.PathHealth, func(w http.ResponseWriter, r *http.Request) {
 		out := status.Outcome{OK: true, Message: "no primary serves: clients wait"}
-		if why := cmp.Or(g.Mixed(), g.Shut(), g.Unlinked()); why != "" {
+		if why := cmp.Or(g.ClusterMismatch(), g.BlockedReason(), g.LinkErrors()); why != "" {
 			out.Message += "; " + why
 		}
 		if p := g.Primary(); p != "" {
-			out.Message = strings.TrimSuffix("clients are led to "+string(p)+"; "+g.Mixed(), "; ")
+			out.Message = strings.TrimSuffix("clients are led to "+string(p)+"; "+g.ClusterMismatch(), "; ")
 		} else if r.URL.Query().Get("ready") != "" {
 			out.OK = false
 			w.WriteHeader(http.StatusServiceUnavailable)

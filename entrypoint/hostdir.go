@@ -26,7 +26,7 @@ func (u osUser) mkdirAllAsRoot(path string, perm os.FileMode) error {
 		return err
 	}
 	defer func() { _ = root.Close() }() // nothing is written through it
-	mounted, at := volume.Mounted(root.Name()) && root.Name() != "/", "."
+	mounted, at := volume.IsMountPoint(root.Name()) && root.Name() != "/", "."
 	for part := range strings.SplitSeq(name, "/") {
 		if mounted {
 			if err := u.ensureTraversable(root, at); err != nil {

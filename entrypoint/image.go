@@ -38,7 +38,7 @@ func findEntrypoint(env []string) (imageEntrypoint, error) {
 		}
 		return imageEntrypoint{path: path, name: filepath.Base(path)}, nil
 	}
-	path, ours := initdb.Entrypoint(name, env)
+	path, ours := initdb.FindEntrypoint(name, env)
 	if !ours {
 		return imageEntrypoint{path: path, name: filepath.Base(path), official: true}, nil
 	}
@@ -57,7 +57,7 @@ func (e imageEntrypoint) emulateGosu(spec *proc.Spec, dataDir string) error {
 			return nil
 		}
 	}
-	env, err := config.FromFiles(spec.Env, os.ReadFile)
+	env, err := config.ResolveFileVariables(spec.Env, os.ReadFile)
 	if err != nil {
 		return err
 	}
@@ -89,7 +89,7 @@ func entrypointCommand(ctx context.Context, in invocation) int {
 	}
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM, syscall.SIGQUIT)
 	defer stop()
-	env, err := config.FromFiles(in.env, os.ReadFile) // they may be readable by root only
+	env, err := config.ResolveFileVariables(in.env, os.ReadFile) // they may be readable by root only
 	if err == nil {
 		env, err = ensureDatabase(ctx, args[1:], env, in)
 	}
@@ -97,7 +97,7 @@ func entrypointCommand(ctx context.Context, in invocation) int {
 		err = ctx.Err()
 	}
 	if err == nil {
-		in.env = initdb.Public(env)
+		in.env = initdb.WithoutPasswords(env)
 		return execCommand(args, in)
 	}
 	if bad, ok := errors.AsType[*config.Error](err); ok {
@@ -107,7 +107,7 @@ func entrypointCommand(ctx context.Context, in invocation) int {
 	if ctx.Err() == nil { // otherwise PID 1 reports the stop
 		fmt.Fprintln(in.stderr, "Error:", err)
 	}
-	if failed, ok := errors.AsType[*initdb.Failed](err); ok {
+	if failed, ok := errors.AsType[*initdb.ExitError](err); ok {
 		return failed.Exit.Status()
 	}
 	return exitFailure
@@ -136,7 +136,7 @@ func ensureDatabase(ctx context.Context, args, env []string, in invocation) ([]s
 		return nil, err
 	}
 	if exists(filepath.Join(dataDir, "PG_VERSION")) {
-		return env, initdb.Unfinished(dataDir)
+		return env, initdb.CheckFinished(dataDir)
 	}
 	if empty, err := datadir.New(datadir.Options{Path: dataDir}).Empty(); err != nil || !empty {
 		return nil, errors.Join(err, fmt.Errorf("%s has files and no database: if it is a mount point, set PGDATA to a directory below it", dataDir))

@@ -50,8 +50,8 @@ func saveKit(ctx context.Context, in invocation) (bool, error) {
 		return false, err
 	}
 	setting := func(name string) string { return config.Setting(in.env, name, os.ReadFile) }
-	asked := volume.Asked{DataDir: setting("PGDATA"), StateDir: setting("PGQUORUM_STATE_DIR"), Major: imageMajor(in.env, bin)}
-	facts, err := volume.Look(asked)
+	asked := volume.Request{DataDir: setting("PGDATA"), StateDir: setting("PGQUORUM_STATE_DIR"), Major: imageMajor(in.env, bin)}
+	facts, err := volume.Inspect(asked)
 	if err != nil {
 		return false, err
 	}
@@ -68,5 +68,5 @@ func saveKit(ctx context.Context, in invocation) (bool, error) {
 		}
 		return out.String(), err
 	}
-	return kit.Save(ctx, volume.Find(asked, facts).StateDir, kit.Image{Bin: bin, Run: run})
+	return kit.Save(ctx, volume.FindLayout(asked, facts).StateDir, kit.Image{Bin: bin, Run: run})
 }

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// TestLogIsNotRead: logging does not block. Queued lines come out in order, and dropped ones are counted.
-func TestLogIsNotRead(t *testing.T) {
+// TestBlockedLogOutput: logging does not block. Queued lines come out in order, and dropped ones are counted.
+func TestBlockedLogOutput(t *testing.T) {
 	r, w := io.Pipe()
 	q := &logQueue{out: w}
 	const lines = 100_000

@@ -38,7 +38,7 @@ type member struct {
 	binDir        string
 	runDir        string
 	stateDir      string
-	old           node.Old
+	old           node.ExistingData
 	volumeProblem string // reported in the status
 }
 
@@ -75,18 +75,18 @@ func (m *member) prepare(ctx context.Context) error {
 	if m.id, err = loadIdentity(m.stateDir, m.cfg.Role); err != nil {
 		return err
 	}
-	return volume.Layout{DataDir: m.dataDir, StateDir: m.stateDir}.Remember()
+	return volume.Layout{DataDir: m.dataDir, StateDir: m.stateDir}.RecordDataDir()
 }
 
 // prepareWitness prepares a node without Postgres. Its image may have nothing but this program.
 func (m *member) prepareWitness(ctx context.Context) error {
 	m.user = unprivilegedUser()
-	m.stateDir = cmp.Or(m.cfg.StateDir, volume.Witness)
+	m.stateDir = cmp.Or(m.cfg.StateDir, volume.WitnessStateDir)
 	if why := m.ephemeralReason(m.stateDir); why != "" {
 		return fmt.Errorf("%w: state directory %s %s: this node would forget its votes\n  mount a named volume, or a directory of the host, at %s",
 			errEnvironment, m.stateDir, why, filepath.Dir(m.stateDir))
 	}
-	data, err := volume.Neighbour(m.stateDir)
+	data, err := volume.WitnessDataDir(m.stateDir)
 	if err == nil && data != "" {
 		err = fmt.Errorf("there are data of Postgres in %s, and a witness has none\n  give it an empty volume, or run it without PGQUORUM_ROLE=witness", data)
 	}
@@ -110,7 +110,7 @@ func (m *member) prepareWitness(ctx context.Context) error {
 // already owns.
 func (m *member) makeDirectories() error {
 	// Clones are made next to the data directory. If that is a mount point, its parent is not ours.
-	if parent := filepath.Dir(m.dataDir); parent != "/" && !volume.Mounted(m.dataDir) {
+	if parent := filepath.Dir(m.dataDir); parent != "/" && !volume.IsMountPoint(m.dataDir) {
 		if err := m.user.makeDir(parent, 0o755); err != nil {
 			return err
 		}

@@ -145,7 +145,7 @@ func ownerUID(info fs.FileInfo) int { return int(info.Sys().(*syscall.Stat_t).Ui
 // that root.
 func openMountRoot(path string) (root *os.Root, name string, err error) {
 	parent := filepath.Dir(path)
-	base, err := volume.Point(parent)
+	base, err := volume.MountPointOf(parent)
 	if err != nil {
 		return nil, "", err
 	}

@@ -75,9 +75,9 @@ func TestMissingParents(t *testing.T) {
 	}
 }
 
-// TestHalfGiven: an earlier start chowned a directory but not its contents. If the next one cannot either, it reports
+// TestPartialChown: an earlier start chowned a directory but not its contents. If the next one cannot either, it reports
 // that.
-func TestHalfGiven(t *testing.T) {
+func TestPartialChown(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("only root can give files away")
 	}

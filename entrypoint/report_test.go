@@ -44,7 +44,7 @@ func TestReportKeepsSecrets(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		var doc any = doctor.Look(doctor.Place{DataDir: data, StateDir: state})
+		var doc any = doctor.Inspect(doctor.DataLocation{DataDir: data, StateDir: state})
 		if r.URL.Path == status.PathStatus {
 			doc = status.Doc{Cluster: "1", Node: "a", Primary: "a", Members: []status.Member{{Name: "a", Said: "CREATE ROLE app PASSWORD 'hunter2'", Trouble: `the first initialisation failed: FATAL: there is no key "hunter2"`}}}
 		}

@@ -265,9 +265,9 @@ func TestSingleRefusesHalfARewind(t *testing.T) {
 	}
 }
 
-// TestForget: a killed server's pid file is removed if its PID is free or reused, unless it may belong to another
+// TestRemoveStalePIDFiles: a killed server's pid file is removed if its PID is free or reused, unless it may belong to another
 // container.
-func TestForget(t *testing.T) {
+func TestRemoveStalePIDFiles(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "postmaster.pid")
 	for text, stays := range map[string]bool{
 		fmt.Sprintf("%d\n/var/lib/postgresql\n", os.Getpid()): false,

@@ -13,7 +13,7 @@ import (
 
 // TestStore uses the store by its commands, through the real socket.
 func TestStore(t *testing.T) {
-	d, closed := storetest.Desk(), ""
+	d, closed := storetest.NewService(), ""
 	d.Closed = func() string { return closed }
 	command := serveLocalSocket(t, api.Options{Node: &singleNode{}, Store: d})
 	for _, x := range []struct {

@@ -66,7 +66,7 @@ func connectionLimits(files uint64) (preStartup, established int) {
 // acceptRetryDelay is the delay after a failed Accept, such as EMFILE.
 const acceptRetryDelay = 20 * time.Millisecond
 
-func (g *Gateway) accept(ctx context.Context, ln net.Listener, d Door, running *sync.WaitGroup) error {
+func (g *Gateway) accept(ctx context.Context, ln net.Listener, d PortKind, running *sync.WaitGroup) error {
 	for {
 		c, err := ln.Accept()
 		switch {
@@ -82,7 +82,7 @@ func (g *Gateway) accept(ctx context.Context, ln net.Listener, d Door, running *
 }
 
 // serveClient handles one client connection from its first byte to its end.
-func (g *Gateway) serveClient(ctx context.Context, client *net.TCPConn, d Door) {
+func (g *Gateway) serveClient(ctx context.Context, client *net.TCPConn, d PortKind) {
 	defer func() { _ = client.Close() }()
 	_ = client.SetKeepAliveConfig(keepAlive) // on failure, a dead peer is just detected later
 	first := g.readStartupPacket(ctx, client)

@@ -59,7 +59,7 @@ func (cs *clientSession) forwardBackend(ctx context.Context, b *backend) {
 			break
 		}
 	}
-	if b.Cut() { // the client would read anything else as the rest of the message
+	if b.MidMessage() { // the client would read anything else as the rest of the message
 		cs.stop()
 	}
 	cs.g.unregister(b.proxyConn)
@@ -95,12 +95,12 @@ func (cs *clientSession) trackBackend(b []byte) (msgs []byte, open, ended bool) 
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	full := cs.state.Full()
-	msgs = cs.state.Hear(b)
+	msgs = cs.state.TrackBackend(b)
 	if full && !cs.state.Full() {
 		notify(cs.wake)
 	}
 	open = cs.state.InTransaction()
-	return msgs, open, cs.draining && !open || cs.state.Over()
+	return msgs, open, cs.draining && !open || cs.state.Ended()
 }
 
 // detachBackend records that the server connection has ended, and returns its final FATAL message, if any.
@@ -109,22 +109,22 @@ func (cs *clientSession) detachBackend() (last []byte, stopped bool) {
 	defer cs.mu.Unlock()
 	cs.server, cs.busy = nil, true
 	cs.detached.Store(true)
-	return cs.state.Last(), cs.stopped
+	return cs.state.LastFatal(), cs.stopped
 }
 
 func (cs *clientSession) judgeServerLoss(reset bool) pgsession.Verdict {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	if reset {
-		cs.state.Reset()
+		cs.state.MarkConnReset()
 	}
-	return cs.state.End()
+	return cs.state.ServerLost()
 }
 
 // wasTerminated reports whether a healthy server ended the session, as with pg_terminate_backend or an idle timeout.
 // last is its final message.
 func (g *Gateway) wasTerminated(ctx context.Context, to Target, last []byte) bool {
-	switch (&pgsession.Refused{Message: last}).Code() {
+	switch (&pgsession.RefusedError{Message: last}).Code() {
 	case "57P02", "57P03": // crash_shutdown, cannot_connect_now
 		return false
 	case "57P01": // admin_shutdown: a shutdown, or pg_terminate_backend

@@ -10,15 +10,15 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-// TestChoice: clients are routed to the cluster that most nodes belong to, whichever reports first. A node that was
+// TestClusterChoice: clients are routed to the cluster that most nodes belong to, whichever reports first. A node that was
 // recovered alone serves once the others are known to be gone (PROTOCOL 16.15).
-func TestChoice(t *testing.T) {
+func TestClusterChoice(t *testing.T) {
 	here, alone := primary(4), clusterUpdate("alone", view.Service{Epoch: 1004, Writes: true, Former: "older now"})
 	stranger := clusterUpdate("strange", view.Service{Epoch: 1004, Writes: true, Former: "other"})
-	up := func(node cluster.NodeName, link uint64, n News) []Event {
-		return []Event{LinkUp{Node: node, Link: link}, Heard{Node: node, Link: link, News: n}}
+	up := func(node cluster.NodeName, link uint64, n NodeUpdate) []Event {
+		return []Event{LinkUp{Node: node, Link: link}, UpdateReceived{Node: node, Link: link, News: n}}
 	}
-	gone := func(node cluster.NodeName) []Event { return []Event{Known{Node: node, Silent: true}} }
+	gone := func(node cluster.NodeName) []Event { return []Event{NodeKnown{Node: node, Silent: true}} }
 	healthy := slices.Concat(up("a", 1, here), up("b", 2, standby(4)))
 	lost := slices.Concat(healthy, []Event{LinkDown{Node: "a", Link: 1}, LinkDown{Node: "b", Link: 2}})
 	for _, c := range []struct {
@@ -48,7 +48,7 @@ func TestChoice(t *testing.T) {
 	} {
 		m := NewMachine()
 		for _, n := range []cluster.NodeName{"a", "b", "c"} {
-			m.Step(Known{Node: n})
+			m.Step(NodeKnown{Node: n})
 		}
 		for _, e := range c.events {
 			m.Step(e)
@@ -63,7 +63,7 @@ func TestChoice(t *testing.T) {
 func TestChoiceEndsSessions(t *testing.T) {
 	m := NewMachine()
 	expectActions(t, m, "the stranger is alone", []Event{
-		LinkUp{Node: "c", Link: 3}, update("c", 3, clusterUpdate("alone", view.Service{Epoch: 9, Writes: true}), 0), Spoke{Client: 1}, Connected{Client: 1, Try: 1},
+		LinkUp{Node: "c", Link: 3}, update("c", 3, clusterUpdate("alone", view.Service{Epoch: 9, Writes: true}), 0), ClientArrived{Client: 1}, Connected{Client: 1, Try: 1},
 		update("c", 3, clusterUpdate("alone", view.Service{Epoch: 9, Writes: true}), 1),
 	}, "dial 1 c", "ask 3", "speak 1")
 	expectActions(t, m, "two others come", []Event{LinkUp{Node: "a", Link: 1}, LinkUp{Node: "b", Link: 2}, update("b", 2, notServing(4), 0), update("a", 1, notServing(4), 0)})

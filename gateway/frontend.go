@@ -46,9 +46,9 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 		case cs.cancelPending || cs.queued && peerClosed(cs.raw): // it must not run after the client has moved on (PROTOCOL 16.11)
 			return nil, nil, cs.failQueued(codeQueryCanceled, "the client cancelled while waiting for a primary")
 		case cs.busy:
-		case cs.state.Mute():
+		case cs.state.MustIntercept():
 			var tell []byte
-			b, tell = cs.state.Answer(b)
+			b, tell = cs.state.Intercept(b)
 			cs.queued = cs.queued && len(b) > 0
 			cs.mu.Unlock() // the write may block
 			_, err := cs.client.Write(tell)
@@ -62,7 +62,7 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 			go cs.reconnect(ctx, nil)
 		case cs.g.withTable(func(t *routingTable) bool { return t.Serves(cs.server.to, cs.state.InTransaction()) }):
 			cs.queued = false
-			cs.state.Send(b)
+			cs.state.TrackFrontend(b)
 			cs.inTransaction.Store(cs.state.InTransaction())
 			return cs.server, b, nil
 		}
@@ -90,7 +90,7 @@ const codeQueryCanceled = "57014"
 // failQueued ends the session with an error for a queued message. The caller holds k.mu.
 func (cs *clientSession) failQueued(code, why string) error {
 	end := "; the statement was not sent"
-	if cs.state.Doubtful() { // the client takes this as the response to an earlier statement, which was sent
+	if cs.state.InDoubt() { // the client takes this as the response to an earlier statement, which was sent
 		code, end = "08007", ": check whether your change was committed before you retry it"
 	}
 	cs.mu.Unlock() // the write may block

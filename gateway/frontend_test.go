@@ -60,9 +60,9 @@ func TestCopy(t *testing.T) {
 	}
 }
 
-// TestHeldIsNotSentLate: a statement queued for a primary never runs if its client has cancelled or disconnected
+// TestQueuedIsNotSentLate: a statement queued for a primary never runs if its client has cancelled or disconnected
 // (PROTOCOL 16.11).
-func TestHeldIsNotSentLate(t *testing.T) {
+func TestQueuedIsNotSentLate(t *testing.T) {
 	for _, cancels := range []bool{true, false} {
 		first := make(chan string, 1)
 		l := newSessionLab(t, testTimeout, func(b *pgproto3.Backend, _ net.Conn) {
@@ -116,8 +116,8 @@ func TestCancelledIsNotRepeated(t *testing.T) {
 	}
 }
 
-// TestNobodyServes: a client that times out learns whether an earlier statement is in doubt.
-func TestNobodyServes(t *testing.T) {
+// TestQueueTimeout: a client that times out learns whether an earlier statement is in doubt.
+func TestQueueTimeout(t *testing.T) {
 	for sent, want := range map[bool]string{false: codeCannotConnectNow, true: "08007"} {
 		deaf := func(b *pgproto3.Backend, _ net.Conn) {
 			for {

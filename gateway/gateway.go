@@ -66,7 +66,7 @@ type Gateway struct {
 	clientTLS       *tls.Config               // presented to their clients; nil: not fetched yet
 	mockSecret      [32]byte                  // for mock authentication of unknown roles
 	orphans         map[cluster.NodeName][]orphan
-	pendingLookups  map[uint64]chan Answer
+	pendingLookups  map[uint64]chan LoginInfo
 	lastTicket      uint64
 	primaryDraining atomic.Bool // the primary waits for open transactions to finish
 }
@@ -76,7 +76,7 @@ func New(opt Options) *Gateway {
 	preStartup, maxClients := connectionLimits(maxOpenFiles())
 	g := &Gateway{opt: opt, preStartup: connlimit.New(preStartup), preAuth: connlimit.New(maxPreAuth), maxClients: maxClients, m: NewMachine(), links: map[uint64]*link{}, conns: map[ClientID]*proxyConn{}}
 	g.linkCancels, g.addresses = map[cluster.NodeName]context.CancelFunc{}, map[cluster.NodeName][]string{}
-	g.linkErrors, g.sessions, g.pendingLookups = map[cluster.NodeName]string{}, map[string]*clientSession{}, map[uint64]chan Answer{}
+	g.linkErrors, g.sessions, g.pendingLookups = map[cluster.NodeName]string{}, map[string]*clientSession{}, map[uint64]chan LoginInfo{}
 	g.orphans = map[cluster.NodeName][]orphan{}
 	_, _ = rand.Read(g.mockSecret[:])
 	for d, to := range [numPorts]string{ToPrimary: "primary", ToStandby: "standby", Passthrough: "passthrough"} {
@@ -87,7 +87,7 @@ func New(opt Options) *Gateway {
 
 // Run serves clients until ctx is done or a listener fails. It then closes the listeners and drains: a relayed
 // connection ends once pending responses are delivered, a preserved session after its transaction.
-func (g *Gateway) Run(ctx context.Context, listeners map[Door]net.Listener) error {
+func (g *Gateway) Run(ctx context.Context, listeners map[PortKind]net.Listener) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var unlink context.CancelFunc
@@ -119,23 +119,23 @@ func (g *Gateway) Primary() cluster.NodeName {
 	return to.Node
 }
 
-// Shut returns which node blocks this gateway and why, or "" if none does.
-func (g *Gateway) Shut() string {
+// BlockedReason returns which node blocks this gateway and why, or "" if none does.
+func (g *Gateway) BlockedReason() string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.m.blockedReason()
 }
 
-// Mixed describes which nodes belong to different clusters and how to fix it. It returns "" if all agree.
-func (g *Gateway) Mixed() string {
+// ClusterMismatch describes which nodes belong to different clusters and how to fix it. It returns "" if all agree.
+func (g *Gateway) ClusterMismatch() string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.m.clusterMismatch()
 }
 
-// Unlinked returns the last dial error of each unlinked node. It returns "" if all are linked or no dial has failed
+// LinkErrors returns the last dial error of each unlinked node. It returns "" if all are linked or no dial has failed
 // yet.
-func (g *Gateway) Unlinked() string {
+func (g *Gateway) LinkErrors() string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	var all []string
@@ -163,7 +163,7 @@ func (g *Gateway) handleNodeEvent(e Event) {
 	if ended := g.execute(g.m.Step(e)); ended > 0 {
 		g.opt.Log.Info("disconnecting sessions from a server that lost its role", "sessions", ended)
 	}
-	if _, update := e.(Heard); update {
+	if _, update := e.(UpdateReceived); update {
 		g.primaryDraining.Store(g.m.primaryDraining())
 		g.requestStatsReport()
 	}
@@ -190,18 +190,18 @@ func (g *Gateway) handleNodeEvent(e Event) {
 func (g *Gateway) execute(actions []Action) (ended int) {
 	for _, a := range actions {
 		switch a := a.(type) {
-		case Ask:
+		case Probe:
 			if l := g.links[a.Link]; l != nil {
 				l.probe = a.Question
 				notify(l.due)
 			}
 		case Dial:
 			g.conns[a.Client].sendCommand(a)
-		case Hang:
+		case AbortDial:
 			g.conns[a.Client].sendCommand(a)
-		case Speak:
+		case Forward:
 			g.conns[a.Client].sendCommand(a)
-		case End:
+		case Disconnect:
 			if a.Abort {
 				g.abortServerConn(g.conns[a.Client])
 			}

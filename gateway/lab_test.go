@@ -37,7 +37,7 @@ const testTimeout = 10 * time.Second
 // fakeNode is a node's PID 1 with a fake Postgres, which sends the node's name and then echoes.
 type fakeNode struct {
 	name     string
-	server   *Host
+	server   *NodeServer
 	now      atomic.Pointer[view.Service]
 	nodes    atomic.Pointer[[]Node] // that it knows
 	port     int
@@ -79,7 +79,7 @@ func startNode(t *testing.T, name string, key []byte) (*fakeNode, Node) {
 	links, postgres := &blockableListener{Listener: listen(t)}, listen(t)
 	n := &fakeNode{name: name, links: links, port: postgres.Addr().(*net.TCPAddr).Port}
 	n.setService(view.Service{})
-	n.server = NewHost(func(context.Context) (view.Service, error) { return *n.now.Load(), nil }, slog.New(slog.DiscardHandler))
+	n.server = NewNodeServer(func(context.Context) (view.Service, error) { return *n.now.Load(), nil }, slog.New(slog.DiscardHandler))
 	n.nodes.Store(&[]Node{})
 	n.server.Nodes = func() []Node { return *n.nodes.Load() }
 	go acceptEach(links, func(c net.Conn) { n.server.Serve(t.Context(), tls.Server(c, conf)) })
@@ -153,7 +153,7 @@ func (l *lab) run(opt Options) {
 	ctx, cancel := context.WithCancel(l.t.Context())
 	ended := make(chan error, 1)
 	l.g = New(opt)
-	go func() { ended <- l.g.Run(ctx, map[Door]net.Listener{ToPrimary: ln}) }()
+	go func() { ended <- l.g.Run(ctx, map[PortKind]net.Listener{ToPrimary: ln}) }()
 	l.stop = func() error { cancel(); return <-ended }
 	l.t.Cleanup(cancel)
 }
@@ -224,8 +224,8 @@ func newSessionLab(t *testing.T, wait time.Duration, a, b fakeBackend) *lab {
 				f(b, c)
 			}
 		})
-		n.server.Login = func(context.Context, string) (Answer, error) {
-			return Answer{Verifier: stored, Cert: string(seen.Cert), Key: string(seen.Key)}, nil
+		n.server.Login = func(context.Context, string) (LoginInfo, error) {
+			return LoginInfo{Verifier: stored, Cert: string(seen.Cert), Key: string(seen.Key)}, nil
 		}
 	}
 	l.a.setService(view.Service{Epoch: 1, Writes: true})
@@ -240,7 +240,7 @@ func acceptLogin(t *testing.T, c net.Conn, stored string, pair tls.Certificate) 
 		t.Error(err)
 		return nil
 	}
-	b, check := pgproto3.NewBackend(c, c), &pgsession.Check{Verifier: v}
+	b, check := pgproto3.NewBackend(c, c), &pgsession.SCRAMServer{Verifier: v}
 	say := func(all ...pgproto3.BackendMessage) {
 		for _, m := range all {
 			b.Send(m)
@@ -251,7 +251,7 @@ func acceptLogin(t *testing.T, c net.Conn, stored string, pair tls.Certificate) 
 	if _, ok := m.(*pgproto3.SSLRequest); ok {
 		_, _ = c.Write([]byte{'S'})
 		c = tls.Server(c, &tls.Config{Certificates: []tls.Certificate{pair}})
-		b, check.Binding = pgproto3.NewBackend(c, c), pgsession.Binding(pair.Leaf)
+		b, check.Binding = pgproto3.NewBackend(c, c), pgsession.ChannelBinding(pair.Leaf)
 		_, err = b.ReceiveStartupMessage()
 	}
 	if err != nil {

@@ -59,10 +59,10 @@ func (g *Gateway) maintainLink(ctx context.Context, n Node) {
 			// There may be no node left to report a later epoch (PROTOCOL 16.5).
 			if !away && time.Since(since) > g.opt.Wait {
 				away = true
-				g.handleNodeEvent(Away{Node: n.Name})
+				g.handleNodeEvent(NodeTimedOut{Node: n.Name})
 			}
 			if time.Since(since) > clusterReportTimeout {
-				g.handleNodeEvent(Known{Node: n.Name, Silent: true})
+				g.handleNodeEvent(NodeKnown{Node: n.Name, Silent: true})
 			}
 		}
 		select {
@@ -136,7 +136,7 @@ func (g *Gateway) runLink(ctx context.Context, n Node, c *tls.Conn) error {
 	}()
 	var nodes []Node
 	since := time.Now()
-	return readLines(idleTimeoutReader{c}, func(m News, _ int) {
+	return readLines(idleTimeoutReader{c}, func(m NodeUpdate, _ int) {
 		if m.Login != nil {
 			g.deliverLoginInfo(*m.Login)
 			return
@@ -145,12 +145,12 @@ func (g *Gateway) runLink(ctx context.Context, n Node, c *tls.Conn) error {
 			nodes = m.Nodes
 			g.addNodes(nodes)
 		}
-		g.handleNodeEvent(Heard{Node: n.Name, Link: id, News: m})
+		g.handleNodeEvent(UpdateReceived{Node: n.Name, Link: id, News: m})
 		if m.Writes && nodes != nil && g.trustsNodeList(n.Name) { // only the primary is sure to know of removals
 			g.removeNodes(nodes)
 		}
 		if m.Cluster == "" && time.Since(since) > clusterReportTimeout {
-			g.handleNodeEvent(Known{Node: n.Name, Silent: true})
+			g.handleNodeEvent(NodeKnown{Node: n.Name, Silent: true})
 		}
 	})
 }
@@ -183,7 +183,7 @@ func (g *Gateway) removeLink(n cluster.NodeName, id uint64) {
 
 // sendProbes sends a node probes as they are due, and the gateway's statistics at each heartbeat.
 func (g *Gateway) sendProbes(c net.Conn, l *link, ended <-chan struct{}) error {
-	q := Question{Self: g.stats()}
+	q := LinkRequest{Self: g.stats()}
 	for {
 		g.mu.Lock()
 		q.Ask = l.probe
@@ -218,7 +218,7 @@ func (g *Gateway) addNodes(nodes []Node) {
 		if g.linkCancels[n.Name] == nil {
 			ctx, cancel := context.WithCancel(g.linkCtx)
 			g.linkCancels[n.Name] = cancel
-			g.execute(g.m.Step(Known{Node: n.Name}))
+			g.execute(g.m.Step(NodeKnown{Node: n.Name}))
 			g.linkLoops.Go(func() { g.maintainLink(ctx, n) })
 		}
 	}
@@ -240,7 +240,7 @@ func (g *Gateway) removeNodes(nodes []Node) {
 	}
 	g.mu.Unlock()
 	for _, name := range gone {
-		g.handleNodeEvent(Forgotten{Node: name})
+		g.handleNodeEvent(NodeRemoved{Node: name})
 	}
 }
 

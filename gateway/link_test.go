@@ -68,7 +68,7 @@ func TestMovedNode(t *testing.T) {
 	_ = closed.Close()
 	l.a.nodes.Store(&[]Node{a, {Name: b.Name, Address: closed.Addr().String()}})
 	l.run(opt)
-	for end := time.Now().Add(testTimeout); !strings.Contains(l.g.Unlinked(), "no link to b"); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(testTimeout); !strings.Contains(l.g.LinkErrors(), "no link to b"); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("nobody looks for b at its old address")
 		}

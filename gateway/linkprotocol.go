@@ -18,25 +18,25 @@ import (
 // are ignored.
 const Protocol = "pgquorum-gateway"
 
-// News is a node's message to a gateway. It is sent on every change, probe and heartbeat.
-type News struct {
+// NodeUpdate is a node's message to a gateway. It is sent on every change, probe and heartbeat.
+type NodeUpdate struct {
 	view.Service
 	Answer uint64 `json:"answer"`          // the last probe received before Service was sampled
 	Shut   string `json:"shut,omitempty"`  // why this gateway must not route new clients here
 	Logins bool   `json:"logins"`          // login lookups are served, so sessions can be preserved
 	Nodes  []Node `json:"nodes,omitempty"` // all known nodes; absent: unchanged
 
-	Login *Answer `json:"login,omitempty"` // response to a login lookup; the other fields are unset
+	Login *LoginInfo `json:"login,omitempty"` // response to a login lookup; the other fields are unset
 }
 
-// Request asks a node for a role's credentials. A gateway that preserves sessions authenticates clients itself.
-type Request struct {
+// LoginLookup asks a node for a role's credentials. A gateway that preserves sessions authenticates clients itself.
+type LoginLookup struct {
 	Ticket uint64 `json:"ticket"`
 	User   string `json:"user"` // empty: only the certificate is wanted
 }
 
-// Answer is a node's response to a login lookup.
-type Answer struct {
+// LoginInfo is a node's response to a login lookup.
+type LoginInfo struct {
 	Ticket   uint64 `json:"ticket"`
 	Verifier string `json:"verifier,omitempty"` // the role's SCRAM verifier; empty: it has none
 	Cert     string `json:"cert,omitempty"`     // the certificate presented to clients
@@ -45,12 +45,12 @@ type Answer struct {
 	Error    string `json:"error,omitempty"`
 }
 
-// Question is a gateway's message to a node.
-type Question struct {
+// LinkRequest is a gateway's message to a node.
+type LinkRequest struct {
 	Ask  uint64        `json:"ask"`            // sequence number of the latest probe
 	Self *view.Gateway `json:"self,omitempty"` // the gateway's statistics
 
-	Login *Request `json:"login,omitempty"` // if set, the other fields are unset
+	Login *LoginLookup `json:"login,omitempty"` // if set, the other fields are unset
 }
 
 const (

@@ -31,7 +31,7 @@ func (cs *clientSession) readStartup(ctx context.Context, first []byte) bool {
 		cs.g.refuse(cs.raw, first, codeCannotConnectNow, "the gateway cannot accept logins now, try again: "+err.Error())
 		return false
 	}
-	if cs.client, err = pgsession.Greet(ctx, cs.raw, first, conf); err != nil {
+	if cs.client, err = pgsession.ReadStartup(ctx, cs.raw, first, conf); err != nil {
 		return false
 	}
 	if cs.client.Cancel != nil {
@@ -66,12 +66,12 @@ func (cs *clientSession) loginAtPrimary(ctx context.Context, timeout time.Durati
 				limit = time.Now().Add(cs.g.opt.Wait) // time spent waiting for the client does not count
 			}
 		}
-		late := time.AfterFunc(loginSlotTimeout, func() { cs.g.handleClientEvent(Answered{Client: s.id}) })
+		late := time.AfterFunc(loginSlotTimeout, func() { cs.g.handleClientEvent(LoginFinished{Client: s.id}) })
 		done := closeAfter(s, timeout)
 		server, err := login(s.server)
 		done()
 		if late.Stop() {
-			cs.g.handleClientEvent(Answered{Client: s.id})
+			cs.g.handleClientEvent(LoginFinished{Client: s.id})
 		}
 		if err == nil {
 			cs.g.mu.Lock()
@@ -81,7 +81,7 @@ func (cs *clientSession) loginAtPrimary(ctx context.Context, timeout time.Durati
 		}
 		cs.g.unregister(s)
 		s.closeServer()
-		if !cs.client.MayTry(err, cs.lastTarget != Target{}) || ctx.Err() != nil || time.Now().After(limit) || peerClosed(cs.raw) {
+		if !cs.client.MayRetry(err, cs.lastTarget != Target{}) || ctx.Err() != nil || time.Now().After(limit) || peerClosed(cs.raw) {
 			return nil, err
 		}
 		time.Sleep(retryDelay)
@@ -102,7 +102,7 @@ func (u rejectReason) Error() string { return string(u) }
 
 // rejectLogin reports a failed login to the client.
 func (cs *clientSession) rejectLogin(err error) {
-	var refused *pgsession.Refused
+	var refused *pgsession.RefusedError
 	if errors.As(err, &refused) {
 		cs.g.opt.Log.Info("client rejected", "address", cs.raw.RemoteAddr().String(), "reason", refused.Error())
 		_, _ = cs.client.Write(refused.Message)
@@ -150,7 +150,7 @@ func (g *Gateway) verifierLookup(ctx context.Context) func(string) (pgsession.Ve
 			return pgsession.Verifier{}, err
 		}
 		if a.Verifier == "" {
-			return pgsession.Nobody(user, g.mockSecret[:]), nil
+			return pgsession.MockVerifier(user, g.mockSecret[:]), nil
 		}
 		return pgsession.ParseVerifier(a.Verifier)
 	}
@@ -158,8 +158,8 @@ func (g *Gateway) verifierLookup(ctx context.Context) func(string) (pgsession.Ve
 
 // lookupLogin fetches a role's credentials from the nodes. It tries the primary first: a standby may not have replayed
 // a password change yet.
-func (g *Gateway) lookupLogin(ctx context.Context, user string) (Answer, error) {
-	answer := make(chan Answer, 1)
+func (g *Gateway) lookupLogin(ctx context.Context, user string) (LoginInfo, error) {
+	answer := make(chan LoginInfo, 1)
 	g.mu.Lock()
 	g.lastTicket++
 	id := g.lastTicket
@@ -179,7 +179,7 @@ func (g *Gateway) lookupLogin(ctx context.Context, user string) (Answer, error) 
 	}()
 	err := errors.New("no node is linked")
 	for _, c := range links {
-		if err = writeLine(c, Question{Login: &Request{Ticket: id, User: user}}); err != nil {
+		if err = writeLine(c, LinkRequest{Login: &LoginLookup{Ticket: id, User: user}}); err != nil {
 			continue
 		}
 		select {
@@ -191,14 +191,14 @@ func (g *Gateway) lookupLogin(ctx context.Context, user string) (Answer, error) 
 		case <-time.After(lookupTimeout):
 			err = errors.New("a node did not answer")
 		case <-ctx.Done():
-			return Answer{}, ctx.Err()
+			return LoginInfo{}, ctx.Err()
 		}
 	}
-	return Answer{}, err
+	return LoginInfo{}, err
 }
 
 // deliverLoginInfo hands a node's response to the login that waits for it.
-func (g *Gateway) deliverLoginInfo(a Answer) {
+func (g *Gateway) deliverLoginInfo(a LoginInfo) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if c := g.pendingLookups[a.Ticket]; c != nil {

@@ -42,7 +42,7 @@ func TestNewUser(t *testing.T) {
 	l := newSessionLab(t, testTimeout, nil, answerQueries)
 	seen, _ := l.a.server.Login(t.Context(), "")
 	seen.Verifier = ""
-	l.a.server.Login = func(context.Context, string) (Answer, error) { return seen, nil }
+	l.a.server.Login = func(context.Context, string) (LoginInfo, error) { return seen, nil }
 	l.a.publish(view.Service{Epoch: 2})
 	l.b.publish(view.Service{Epoch: 2, Writes: true})
 	c := l.login()
@@ -55,7 +55,7 @@ func TestExpiredPassword(t *testing.T) {
 	l := newSessionLab(t, testTimeout, answerQueries, answerQueries)
 	seen, _ := l.a.server.Login(t.Context(), "")
 	seen.Verifier = password.Verifier("secret", 1) // Postgres uses a mock verifier then
-	l.a.server.Login = func(context.Context, string) (Answer, error) { return seen, nil }
+	l.a.server.Login = func(context.Context, string) (LoginInfo, error) { return seen, nil }
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout/5)
 	defer cancel()
 	_, err := pgconn.Connect(ctx, "postgres://app:secret@"+l.address+"/app?sslmode=disable")

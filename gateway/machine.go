@@ -15,7 +15,7 @@ type Machine struct {
 	routingTable
 	clients    map[ClientID]*clientState
 	queues     [numPorts]waitQueue // clients waiting for a server
-	backlog    map[Door]bool       // a backlog built up while no server was available
+	backlog    map[PortKind]bool   // a backlog built up while no server was available
 	connecting map[ClientID]bool   // clients that are connecting or logging in
 }
 
@@ -24,7 +24,7 @@ type ClientID uint64
 
 // clientState is the state of a client that has sent its startup packet.
 type clientState struct {
-	port       Door
+	port       PortKind
 	from       string // its address
 	phase      phase
 	to         Target
@@ -54,13 +54,13 @@ type Event interface{ event() }
 
 // The events. Those about a client that the machine no longer knows are ignored.
 type (
-	// Known reports a node that the gateway dials. Silent means that it has not reported its cluster for long.
-	Known struct {
+	// NodeKnown reports a node that the gateway dials. Silent means that it has not reported its cluster for long.
+	NodeKnown struct {
 		Node   cluster.NodeName
 		Silent bool
 	}
-	// Forgotten reports that the gateway no longer dials a node.
-	Forgotten struct{ Node cluster.NodeName }
+	// NodeRemoved reports that the gateway no longer dials a node.
+	NodeRemoved struct{ Node cluster.NodeName }
 	// LinkUp reports a new link, on which no update has arrived yet.
 	LinkUp struct {
 		Node cluster.NodeName
@@ -72,18 +72,18 @@ type (
 		Node cluster.NodeName
 		Link uint64
 	}
-	// Away reports a node that has been unlinked for as long as clients wait.
-	Away struct{ Node cluster.NodeName }
-	// Heard carries a node's update.
-	Heard struct {
+	// NodeTimedOut reports a node that has been unlinked for as long as clients wait.
+	NodeTimedOut struct{ Node cluster.NodeName }
+	// UpdateReceived carries a node's update.
+	UpdateReceived struct {
 		Node cluster.NodeName
 		Link uint64
-		News News
+		News NodeUpdate
 	}
-	// Spoke reports a new client's startup packet.
-	Spoke struct {
+	// ClientArrived reports a new client's startup packet.
+	ClientArrived struct {
 		Client ClientID
-		Door   Door
+		Door   PortKind
 		From   string
 	}
 	// Connected reports that a Dial succeeded.
@@ -91,28 +91,28 @@ type (
 		Client ClientID
 		Try    int // as in Dial
 	}
-	// Unreached reports that a Dial failed.
-	Unreached struct {
+	// DialFailed reports that a Dial failed.
+	DialFailed struct {
 		Client ClientID
 		Try    int
 	}
-	// Answered reports that a forwarded client has probably logged in, or is taking too long.
-	Answered struct{ Client ClientID }
-	// Gone reports a client that has disconnected or timed out.
-	Gone struct{ Client ClientID }
+	// LoginFinished reports that a forwarded client has probably logged in, or is taking too long.
+	LoginFinished struct{ Client ClientID }
+	// ClientLeft reports a client that has disconnected or timed out.
+	ClientLeft struct{ Client ClientID }
 )
 
-func (Known) event()     {}
-func (Forgotten) event() {}
-func (LinkUp) event()    {}
-func (LinkDown) event()  {}
-func (Away) event()      {}
-func (Heard) event()     {}
-func (Spoke) event()     {}
-func (Connected) event() {}
-func (Unreached) event() {}
-func (Answered) event()  {}
-func (Gone) event()      {}
+func (NodeKnown) event()      {}
+func (NodeRemoved) event()    {}
+func (LinkUp) event()         {}
+func (LinkDown) event()       {}
+func (NodeTimedOut) event()   {}
+func (UpdateReceived) event() {}
+func (ClientArrived) event()  {}
+func (Connected) event()      {}
+func (DialFailed) event()     {}
+func (LoginFinished) event()  {}
+func (ClientLeft) event()     {}
 
 // Action is an output of a Machine.
 type Action interface{ action() }
@@ -125,31 +125,31 @@ type (
 		Try    int // distinguishes the dials for one client
 		To     Target
 	}
-	// Hang closes the server connection or aborts the dial. Nothing was forwarded yet, and the client waits again.
-	Hang struct{ Client ClientID }
-	// Ask asks a node to confirm that it still serves.
-	Ask struct {
+	// AbortDial closes the server connection or aborts the dial. Nothing was forwarded yet, and the client waits again.
+	AbortDial struct{ Client ClientID }
+	// Probe asks a node to confirm that it still serves.
+	Probe struct {
 		Link     uint64
 		Question uint64
 	}
-	// Speak starts forwarding the client's bytes, beginning with its startup packet.
-	Speak struct{ Client ClientID }
-	// End ends a connection. Responses already received are delivered first.
-	End struct {
+	// Forward starts forwarding the client's bytes, beginning with its startup packet.
+	Forward struct{ Client ClientID }
+	// Disconnect ends a connection. Responses already received are delivered first.
+	Disconnect struct {
 		Client ClientID
 		Abort  bool // the server may be alive, so unsent data must never reach it
 	}
 )
 
-func (Dial) action()  {}
-func (Hang) action()  {}
-func (Ask) action()   {}
-func (Speak) action() {}
-func (End) action()   {}
+func (Dial) action()       {}
+func (AbortDial) action()  {}
+func (Probe) action()      {}
+func (Forward) action()    {}
+func (Disconnect) action() {}
 
 // NewMachine returns a machine that knows no node yet.
 func NewMachine() *Machine {
-	m := &Machine{routingTable: newRoutingTable(), clients: map[ClientID]*clientState{}, backlog: map[Door]bool{}, connecting: map[ClientID]bool{}}
+	m := &Machine{routingTable: newRoutingTable(), clients: map[ClientID]*clientState{}, backlog: map[PortKind]bool{}, connecting: map[ClientID]bool{}}
 	for d := range m.queues {
 		m.queues[d].byAddress = map[string][]ClientID{}
 	}
@@ -161,12 +161,12 @@ func (m *Machine) Step(e Event) []Action {
 	var out []Action
 	ours := m.chosen
 	switch e := e.(type) {
-	case Known:
+	case NodeKnown:
 		if _, known := m.known[e.Node]; known || !e.Silent { // otherwise it was removed already
 			m.known[e.Node] = !e.Silent
 		}
 		m.chooseCluster()
-	case Forgotten:
+	case NodeRemoved:
 		delete(m.known, e.Node)
 		m.chooseCluster()
 	case LinkUp:
@@ -174,9 +174,9 @@ func (m *Machine) Step(e Event) []Action {
 	case LinkDown:
 		m.removeLink(e.Node, e.Link)
 		out = m.endObsolete(out)
-	case Away:
+	case NodeTimedOut:
 		out = m.endIf(out, true, func(to Target) bool { return to.Node == e.Node })
-	case Heard:
+	case UpdateReceived:
 		epoch := m.latestEpoch[e.News.Cluster]
 		if !m.applyUpdate(e.Node, e.Link, e.News) {
 			return nil
@@ -184,7 +184,7 @@ func (m *Machine) Step(e Event) []Action {
 		if m.latestEpoch[e.News.Cluster] != epoch {
 			out = m.endObsolete(out)
 		}
-	case Spoke:
+	case ClientArrived:
 		m.clients[e.Client] = &clientState{port: e.Door, from: e.From}
 		m.queues[e.Door].add(e.Client, e.From)
 	default:
@@ -202,18 +202,18 @@ func (m *Machine) clientStep(out []Action, e Event) []Action {
 	case Connected:
 		if c := m.clients[e.Client]; c != nil && c.phase == phaseDialling && c.try == e.Try {
 			c.phase, c.probe = phaseProbing, m.nextProbe(c.to)
-			out = append(out, Ask{Link: c.to.Link, Question: c.probe})
+			out = append(out, Probe{Link: c.to.Link, Question: c.probe})
 		}
-	case Unreached:
+	case DialFailed:
 		if c := m.clients[e.Client]; c != nil && c.phase == phaseDialling && c.try == e.Try {
 			c.failedNode = c.to.Node
 			m.requeue(e.Client, c)
 		}
-	case Answered:
+	case LoginFinished:
 		if c := m.clients[e.Client]; c != nil && c.phase == phaseForwarding {
 			delete(m.connecting, e.Client)
 		}
-	case Gone:
+	case ClientLeft:
 		m.removeClient(e.Client)
 	}
 	return out
@@ -234,10 +234,10 @@ func (m *Machine) checkConnecting(out []Action) []Action {
 		switch {
 		case c.phase == phaseForwarding:
 		case !m.acceptsNewClients(c.to):
-			out = append(out, Hang{Client: id})
+			out = append(out, AbortDial{Client: id})
 			m.requeue(id, c)
 		case c.phase == phaseProbing && m.nodes[c.to.Node].probeAnswered >= c.probe:
-			out = append(out, Speak{Client: id})
+			out = append(out, Forward{Client: id})
 			c.phase = phaseForwarding
 		}
 	}
@@ -270,7 +270,7 @@ func (m *Machine) assignServers(out []Action) []Action {
 
 // numConnecting counts a port's connecting clients. The limit is per port, so that an unreachable server does not block
 // the other ports.
-func (m *Machine) numConnecting(d Door) (n int) {
+func (m *Machine) numConnecting(d PortKind) (n int) {
 	for id := range m.connecting {
 		if m.clients[id].port == d {
 			n++
@@ -279,7 +279,7 @@ func (m *Machine) numConnecting(d Door) (n int) {
 	return n
 }
 
-func (m *Machine) connectingLimit(d Door) int {
+func (m *Machine) connectingLimit(d PortKind) int {
 	if m.backlog[d] {
 		return maxConnectingInBacklog
 	}
@@ -319,7 +319,7 @@ func (m *Machine) endObsolete(out []Action) []Action { return m.endIf(out, false
 func (m *Machine) endIf(out []Action, abort bool, over func(Target) bool) []Action {
 	for _, id := range slices.Sorted(maps.Keys(m.clients)) {
 		if c := m.clients[id]; c.phase == phaseForwarding && over(c.to) {
-			out = append(out, End{Client: id, Abort: abort})
+			out = append(out, Disconnect{Client: id, Abort: abort})
 			m.removeClient(id)
 		}
 	}
@@ -335,7 +335,7 @@ func (m *Machine) removeClient(id ClientID) {
 }
 
 // Count returns how many clients of a port have a server, and how many wait for one.
-func (m *Machine) Count(d Door) (served, waits int) {
+func (m *Machine) Count(d PortKind) (served, waits int) {
 	for _, c := range m.clients {
 		switch {
 		case c.port != d:

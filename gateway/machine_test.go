@@ -26,13 +26,13 @@ func expectActions(t *testing.T, m *Machine, name string, events []Event, want .
 			switch a := a.(type) {
 			case Dial:
 				got = append(got, fmt.Sprintf("dial %d %s", a.Client, a.To.Node))
-			case Hang:
+			case AbortDial:
 				got = append(got, fmt.Sprintf("hang %d", a.Client))
-			case Ask:
+			case Probe:
 				got = append(got, fmt.Sprintf("ask %d", a.Link))
-			case Speak:
+			case Forward:
 				got = append(got, fmt.Sprintf("speak %d", a.Client))
-			case End:
+			case Disconnect:
 				got = append(got, fmt.Sprintf("end %d", a.Client))
 			}
 		}
@@ -42,9 +42,9 @@ func expectActions(t *testing.T, m *Machine, name string, events []Event, want .
 	}
 }
 
-func update(node cluster.NodeName, link uint64, n News, answers uint64) Event {
+func update(node cluster.NodeName, link uint64, n NodeUpdate, answers uint64) Event {
 	n.Answer = answers
-	return Heard{Node: node, Link: link, News: n}
+	return UpdateReceived{Node: node, Link: link, News: n}
 }
 
 // TestProbeConfirmation: a client is forwarded only after a confirmation that is newer than its probe, on the same
@@ -70,7 +70,7 @@ func TestProbeConfirmation(t *testing.T) {
 	} {
 		m := newMachine()
 		expectActions(t, m, c.name, []Event{
-			Spoke{Client: 1, From: "x"}, Connected{Client: 1, Try: 1}, Spoke{Client: 2, From: "x"}, Connected{Client: 2, Try: 1},
+			ClientArrived{Client: 1, From: "x"}, Connected{Client: 1, Try: 1}, ClientArrived{Client: 2, From: "x"}, Connected{Client: 2, Try: 1},
 		}, asked...)
 		expectActions(t, m, c.name, c.events, c.want...)
 	}
@@ -79,7 +79,7 @@ func TestProbeConfirmation(t *testing.T) {
 // TestLateConnection: a connection to the old server that completes while the new one is dialled is ignored.
 func TestLateConnection(t *testing.T) {
 	m := newMachine()
-	expectActions(t, m, "the old primary is called", []Event{Spoke{Client: 1}}, "dial 1 a")
+	expectActions(t, m, "the old primary is called", []Event{ClientArrived{Client: 1}}, "dial 1 a")
 	expectActions(t, m, "b takes over", []Event{update("b", 2, primary(5), 0)}, "hang 1", "dial 1 b")
 	expectActions(t, m, "the old one answers", []Event{Connected{Client: 1, Try: 1}, update("b", 2, primary(5), 9)})
 	expectActions(t, m, "the new one answers", []Event{Connected{Client: 1, Try: 2}, update("b", 2, primary(5), 10)}, "ask 2", "speak 1")
@@ -90,17 +90,19 @@ func TestLateConnection(t *testing.T) {
 func TestReadersPassWriters(t *testing.T) {
 	m := newMachine()
 	for id := range ClientID(maxConnecting) {
-		expectActions(t, m, "a writer", []Event{Spoke{Client: id + 1}}, fmt.Sprintf("dial %d a", id+1))
+		expectActions(t, m, "a writer", []Event{ClientArrived{Client: id + 1}}, fmt.Sprintf("dial %d a", id+1))
 	}
-	expectActions(t, m, "one too many", []Event{Spoke{Client: maxConnecting + 1}})
-	expectActions(t, m, "a reader", []Event{Spoke{Client: maxConnecting + 2, Door: ToStandby}}, fmt.Sprintf("dial %d b", maxConnecting+2))
+	expectActions(t, m, "one too many", []Event{ClientArrived{Client: maxConnecting + 1}})
+	expectActions(t, m, "a reader", []Event{ClientArrived{Client: maxConnecting + 2, Door: ToStandby}}, fmt.Sprintf("dial %d b", maxConnecting+2))
 }
 
 // TestReadersAreSpread: a reader gets the least loaded standby. The next one from its address gets the same, because it
 // may be a CancelRequest.
 func TestReadersAreSpread(t *testing.T) {
 	m := newMachine()
-	read := func(id ClientID, from string) []Event { return []Event{Spoke{Client: id, Door: ToStandby, From: from}} }
+	read := func(id ClientID, from string) []Event {
+		return []Event{ClientArrived{Client: id, Door: ToStandby, From: from}}
+	}
 	expectActions(t, m, "first", read(1, "x"), "dial 1 b")
 	expectActions(t, m, "another address", read(2, "y"), "dial 2 c")
 	expectActions(t, m, "the first address again", read(3, "x"), "dial 3 b")
@@ -111,6 +113,6 @@ func TestReadersAreSpread(t *testing.T) {
 // TestReaderTriesAnother: readers that cannot reach a standby are routed to the other one.
 func TestReaderTriesAnother(t *testing.T) {
 	m := newMachine()
-	expectActions(t, m, "two from one address", []Event{Spoke{Client: 1, Door: ToStandby}, Spoke{Client: 2, Door: ToStandby}}, "dial 1 b", "dial 2 b")
-	expectActions(t, m, "b does not answer", []Event{Unreached{Client: 1, Try: 1}, Unreached{Client: 2, Try: 1}}, "dial 1 c", "dial 2 c")
+	expectActions(t, m, "two from one address", []Event{ClientArrived{Client: 1, Door: ToStandby}, ClientArrived{Client: 2, Door: ToStandby}}, "dial 1 b", "dial 2 b")
+	expectActions(t, m, "b does not answer", []Event{DialFailed{Client: 1, Try: 1}, DialFailed{Client: 2, Try: 1}}, "dial 1 c", "dial 2 c")
 }

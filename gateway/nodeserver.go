@@ -31,14 +31,14 @@ const (
 // maxGateways limits the links to one node. A further link evicts an old one from the address that has the most.
 const maxGateways = 256
 
-// Host is the node's end of the links to gateways. Set its exported fields before calling Serve.
-type Host struct {
+// NodeServer is the node's end of the links to gateways. Set its exported fields before calling Serve.
+type NodeServer struct {
 	// Shut returns why a gateway at this address must not route clients here, or "". If nil, all may.
 	Shut func(context.Context, netip.Addr) string
 	// Nodes returns all known nodes, including this one. If nil, gateways use their own lists.
 	Nodes func() []Node
 	// Login looks up a role's credentials. If nil, gateways do not preserve sessions.
-	Login func(ctx context.Context, user string) (Answer, error)
+	Login func(ctx context.Context, user string) (LoginInfo, error)
 
 	// Open, if set, is called when the number of open transactions in preserved sessions changes.
 	Open func(int)
@@ -71,13 +71,13 @@ type linkedGateway struct {
 	stats     atomic.Pointer[view.Gateway]
 }
 
-// NewHost returns the node's end of the links. service must return the current state, never a cached one.
-func NewHost(service func(context.Context) (view.Service, error), log *slog.Logger) *Host {
-	return &Host{service: service, log: log, limit: connlimit.New(maxGateways), links: map[*linkedGateway]bool{}}
+// NewNodeServer returns the node's end of the links. service must return the current state, never a cached one.
+func NewNodeServer(service func(context.Context) (view.Service, error), log *slog.Logger) *NodeServer {
+	return &NodeServer{service: service, log: log, limit: connlimit.New(maxGateways), links: map[*linkedGateway]bool{}}
 }
 
 // Changed sends every gateway a fresh update. It does not block.
-func (h *Host) Changed() {
+func (h *NodeServer) Changed() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for l := range h.links {
@@ -86,7 +86,7 @@ func (h *Host) Changed() {
 }
 
 // Serve sends updates to one gateway until the link fails or ctx is done.
-func (h *Host) Serve(ctx context.Context, c *tls.Conn) {
+func (h *NodeServer) Serve(ctx context.Context, c *tls.Conn) {
 	h.limit.Add(c.NetConn())
 	defer h.limit.Remove(c.NetConn())
 	l := &linkedGateway{due: make(chan struct{}, 1)}
@@ -104,7 +104,7 @@ func (h *Host) Serve(ctx context.Context, c *tls.Conn) {
 }
 
 // reportOpenTransactions calls Open if the number of open transactions has changed.
-func (h *Host) reportOpenTransactions() {
+func (h *NodeServer) reportOpenTransactions() {
 	if h.Open == nil {
 		return
 	}
@@ -124,7 +124,7 @@ func (h *Host) reportOpenTransactions() {
 	}
 }
 
-func (h *Host) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGateway) error {
+func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGateway) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	// Not c.Close: it would block on an unresponsive peer.
@@ -138,7 +138,7 @@ func (h *Host) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGateway) e
 	var sent []Node
 	for beat := true; ; {
 		// Read the probe first, so that the sample is newer than it.
-		n := News{Answer: l.lastProbe.Load(), Logins: h.Login != nil}
+		n := NodeUpdate{Answer: l.lastProbe.Load(), Logins: h.Login != nil}
 		var err error
 		if n.Service, err = h.sampleService(ctx); err == nil {
 			if h.Shut != nil {
@@ -167,19 +167,19 @@ func (h *Host) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGateway) e
 }
 
 // readMessages handles a gateway's messages until the link ends.
-func (h *Host) readMessages(ctx context.Context, c net.Conn, l *linkedGateway, from string) error {
+func (h *NodeServer) readMessages(ctx context.Context, c net.Conn, l *linkedGateway, from string) error {
 	logins := make(chan struct{}, maxLookups)
-	return readLines(idleTimeoutReader{c}, func(q Question, size int) {
+	return readLines(idleTimeoutReader{c}, func(q LinkRequest, size int) {
 		defer h.throttle(size)
 		if q.Login != nil { // the lookup queries Postgres, and must not delay probes
 			select {
 			case logins <- struct{}{}:
 				go func() {
 					defer func() { <-logins }()
-					_ = writeLine(c, News{Login: h.lookupLogin(ctx, *q.Login)})
+					_ = writeLine(c, NodeUpdate{Login: h.lookupLogin(ctx, *q.Login)})
 				}()
 			default:
-				_ = writeLine(c, News{Login: &Answer{Ticket: q.Login.Ticket, Error: "too many concurrent logins"}})
+				_ = writeLine(c, NodeUpdate{Login: &LoginInfo{Ticket: q.Login.Ticket, Error: "too many concurrent logins"}})
 			}
 			return
 		}
@@ -196,15 +196,15 @@ func (h *Host) readMessages(ctx context.Context, c net.Conn, l *linkedGateway, f
 }
 
 // throttle delays a link after each line, so that the CPU share of all links together is bounded.
-func (h *Host) throttle(size int) {
+func (h *NodeServer) throttle(size int) {
 	h.mu.Lock()
 	links := max(1, len(h.links))
 	h.mu.Unlock()
 	time.Sleep(time.Duration(links) * (lineCost + time.Duration(size)*byteCost))
 }
 
-func (h *Host) lookupLogin(ctx context.Context, r Request) *Answer {
-	var a Answer
+func (h *NodeServer) lookupLogin(ctx context.Context, r LoginLookup) *LoginInfo {
+	var a LoginInfo
 	err := errors.New("this node does not allow gateways to preserve sessions")
 	if h.Login != nil {
 		ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
@@ -212,14 +212,14 @@ func (h *Host) lookupLogin(ctx context.Context, r Request) *Answer {
 		a, err = h.Login(ctx, r.User)
 	}
 	if err != nil {
-		a = Answer{Error: err.Error()}
+		a = LoginInfo{Error: err.Error()}
 	}
 	a.Ticket = r.Ticket
 	return &a
 }
 
 // sampleService returns the service state from a sample that started after the call.
-func (h *Host) sampleService(ctx context.Context) (view.Service, error) {
+func (h *NodeServer) sampleService(ctx context.Context) (view.Service, error) {
 	h.mu.Lock()
 	l := h.nextSample
 	if l == nil {
@@ -236,7 +236,7 @@ func (h *Host) sampleService(ctx context.Context) (view.Service, error) {
 	}
 }
 
-func (h *Host) runSample(ctx context.Context, l *serviceSample) {
+func (h *NodeServer) runSample(ctx context.Context, l *serviceSample) {
 	h.sampleMu.Lock()
 	defer h.sampleMu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, linkWriteTimeout)
@@ -250,7 +250,7 @@ func (h *Host) runSample(ctx context.Context, l *serviceSample) {
 }
 
 // Gateways returns the statistics of the linked gateways, sorted by name.
-func (h *Host) Gateways() []view.Gateway {
+func (h *NodeServer) Gateways() []view.Gateway {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	var all []view.Gateway

@@ -25,23 +25,23 @@ import (
 // TestSlowLogins: a node still answers probes while login lookups hang.
 func TestSlowLogins(t *testing.T) {
 	l := newSessionLab(t, testTimeout, answerQueries, answerQueries)
-	l.a.server.Login = func(ctx context.Context, _ string) (Answer, error) { <-ctx.Done(); return Answer{}, ctx.Err() }
+	l.a.server.Login = func(ctx context.Context, _ string) (LoginInfo, error) { <-ctx.Done(); return LoginInfo{}, ctx.Err() }
 	c, err := l.g.dialNode(t.Context(), &lookup.Dialer{}, l.g.opt.Nodes[0])
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
 	for i := range uint64(2 * maxLookups) {
-		if err := writeLine(c, Question{Login: &Request{Ticket: i, User: "app"}}); err != nil {
+		if err := writeLine(c, LinkRequest{Login: &LoginLookup{Ticket: i, User: "app"}}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := writeLine(c, Question{Ask: 7}); err != nil {
+	if err := writeLine(c, LinkRequest{Ask: 7}); err != nil {
 		t.Fatal(err)
 	}
 	_ = c.SetReadDeadline(time.Now().Add(lookupTimeout / 2))
 	answered := false
-	_ = readLines(c, func(n News, _ int) {
+	_ = readLines(c, func(n NodeUpdate, _ int) {
 		if answered = answered || n.Answer == 7; answered {
 			_ = c.SetReadDeadline(time.Now())
 		}
@@ -55,16 +55,16 @@ func TestSlowLogins(t *testing.T) {
 // is virtual.
 func TestFlood(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h, l := NewHost(nil, slog.New(slog.DiscardHandler)), &linkedGateway{}
+		h, l := NewNodeServer(nil, slog.New(slog.DiscardHandler)), &linkedGateway{}
 		for h.links[l] = true; len(h.links) < maxGateways; {
 			h.links[&linkedGateway{}] = true
 		}
 		near, far := net.Pipe()
 		const many = 1000
 		go func() {
-			_ = writeLine(far, Question{Self: &view.Gateway{Name: "db", Ports: make([]view.GatewayPort, 2)}})
-			_ = writeLine(far, Question{Self: &view.Gateway{Name: "ports", Ports: make([]view.GatewayPort, maxStatsPorts+1)}})
-			_ = writeLine(far, Question{Self: &view.Gateway{Name: strings.Repeat("x", maxStatsBytes)}})
+			_ = writeLine(far, LinkRequest{Self: &view.Gateway{Name: "db", Ports: make([]view.GatewayPort, 2)}})
+			_ = writeLine(far, LinkRequest{Self: &view.Gateway{Name: "ports", Ports: make([]view.GatewayPort, maxStatsPorts+1)}})
+			_ = writeLine(far, LinkRequest{Self: &view.Gateway{Name: strings.Repeat("x", maxStatsBytes)}})
 			_ = far.SetWriteDeadline(time.Time{})
 			_, _ = far.Write([]byte(strings.Repeat("{}\n", many)))
 			_ = far.Close()
@@ -94,11 +94,11 @@ func TestBlockedGateway(t *testing.T) {
 	g := New(Options{Loopback: true, Wait: testTimeout, Log: slog.New(slog.DiscardHandler), Nodes: []Node{at}, TLS: func(n cluster.NodeName) *tls.Config { return id.ClientTLS(n) }})
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
-	go func() { ended <- g.Run(ctx, map[Door]net.Listener{ToPrimary: listen(t)}) }()
-	for deadline := time.Now().Add(testTimeout); g.Shut() == "" && g.Primary() == "" && time.Now().Before(deadline); {
+	go func() { ended <- g.Run(ctx, map[PortKind]net.Listener{ToPrimary: listen(t)}) }()
+	for deadline := time.Now().Add(testTimeout); g.BlockedReason() == "" && g.Primary() == "" && time.Now().Before(deadline); {
 		time.Sleep(time.Millisecond)
 	}
-	if why := g.Shut(); !strings.Contains(why, "a blocks this gateway: 127.0.0.1 is trusted") || g.Primary() != "" {
+	if why := g.BlockedReason(); !strings.Contains(why, "a blocks this gateway: 127.0.0.1 is trusted") || g.Primary() != "" {
 		t.Errorf("clients are led to %q, although %q", g.Primary(), why)
 	}
 	cancel()
@@ -110,7 +110,7 @@ func TestBlockedGateway(t *testing.T) {
 // TestSampleIsNewerThanProbe: a sample in progress never answers a probe that arrived after it started.
 func TestSampleIsNewerThanProbe(t *testing.T) {
 	began, epoch := make(chan bool), make(chan cluster.Epoch)
-	h := NewHost(func(context.Context) (view.Service, error) {
+	h := NewNodeServer(func(context.Context) (view.Service, error) {
 		began <- true
 		return view.Service{Epoch: <-epoch}, nil
 	}, slog.New(slog.DiscardHandler))
@@ -160,7 +160,7 @@ func TestBlockedGatewayKeepsSessions(t *testing.T) {
 	l.g.mu.Unlock()
 	shut.Store(true)
 	l.a.server.Changed()
-	for end := time.Now().Add(testTimeout); l.g.Shut() == ""; time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(testTimeout); l.g.BlockedReason() == ""; time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("not shut")
 		}

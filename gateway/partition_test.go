@@ -45,8 +45,8 @@ func (l *lab) cutOff() {
 	}
 }
 
-// TestPrimaryStaysAway: a session does not wait forever for an unreachable primary (PROTOCOL 16.5).
-func TestPrimaryStaysAway(t *testing.T) {
+// TestRelayWithUnreachablePrimary: a session does not wait forever for an unreachable primary (PROTOCOL 16.5).
+func TestRelayWithUnreachablePrimary(t *testing.T) {
 	l := newLab(t, awayAfter)
 	l.a.publish(view.Service{Epoch: 1, Writes: true})
 	l.waitPrimary("a")
@@ -86,9 +86,9 @@ func TestOrphansAreCancelled(t *testing.T) {
 	}
 }
 
-// TestKeptPrimaryStaysAway: a statement that was sent is in doubt. The server connection is reset, not closed: the
+// TestSessionWithUnreachablePrimary: a statement that was sent is in doubt. The server connection is reset, not closed: the
 // kernel would keep sending the statement, and it might arrive after the client has checked for its effect.
-func TestKeptPrimaryStaysAway(t *testing.T) {
+func TestSessionWithUnreachablePrimary(t *testing.T) {
 	l, c, ended := awayWithStatement(t, awayAfter)
 	l.cutOff()
 	if code := readUntilReady(t, c); code != "08007" {

@@ -60,7 +60,7 @@ func (s *proxyConn) interrupt() {
 
 // acquireServer executes the machine's commands until the client may be forwarded. Otherwise it returns the reason for
 // rejection.
-func (g *Gateway) acquireServer(ctx context.Context, s *proxyConn, d Door, until time.Time) (why string) {
+func (g *Gateway) acquireServer(ctx context.Context, s *proxyConn, d PortKind, until time.Time) (why string) {
 	began := time.Now()
 	limit := time.NewTimer(time.Until(until))
 	defer limit.Stop()
@@ -74,13 +74,13 @@ func (g *Gateway) acquireServer(ctx context.Context, s *proxyConn, d Door, until
 			case why == reasonNoPrimary && g.Primary() != "": // there is a primary, and the client is still in the backlog
 				limit.Reset(g.opt.Wait)
 				continue
-			case g.Shut() != "":
+			case g.BlockedReason() != "":
 				why = reasonBlocked
 			}
 			return why
 		case o := <-s.commands:
 			switch a := o.Action.(type) {
-			case Speak:
+			case Forward:
 				if took := time.Since(began); took > minCountedWait {
 					g.countWait(d, took)
 				}
@@ -93,7 +93,7 @@ func (g *Gateway) acquireServer(ctx context.Context, s *proxyConn, d Door, until
 				if err := s.dial(o.ctx, a.To); err != nil {
 					why = reasonUnreachable
 					g.opt.Log.Debug("could not connect to a server", "peer", string(a.To.Node), "err", err)
-					g.handleClientEvent(Unreached{Client: s.id, Try: a.Try})
+					g.handleClientEvent(DialFailed{Client: s.id, Try: a.Try})
 				} else {
 					g.handleClientEvent(Connected{Client: s.id, Try: a.Try})
 				}
@@ -142,7 +142,7 @@ func peerClosed(client *net.TCPConn) bool {
 }
 
 // register assigns an ID to a client and queues it for a server. It returns nil at the client limit.
-func (g *Gateway) register(client *net.TCPConn, d Door) *proxyConn {
+func (g *Gateway) register(client *net.TCPConn, d PortKind) *proxyConn {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if len(g.conns) >= g.maxClients {
@@ -152,7 +152,7 @@ func (g *Gateway) register(client *net.TCPConn, d Door) *proxyConn {
 	s := &proxyConn{id: g.lastID, client: client, commands: make(chan connCommand, 1)}
 	g.conns[s.id] = s
 	from, _, _ := net.SplitHostPort(client.RemoteAddr().String()) // always an address
-	g.execute(g.m.Step(Spoke{Client: s.id, Door: d, From: from}))
+	g.execute(g.m.Step(ClientArrived{Client: s.id, Door: d, From: from}))
 	return s
 }
 
@@ -160,6 +160,6 @@ func (g *Gateway) register(client *net.TCPConn, d Door) *proxyConn {
 func (g *Gateway) unregister(s *proxyConn) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.execute(g.m.Step(Gone{Client: s.id}))
+	g.execute(g.m.Step(ClientLeft{Client: s.id}))
 	delete(g.conns, s.id)
 }

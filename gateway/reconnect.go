@@ -17,7 +17,7 @@ func (cs *clientSession) reconnect(ctx context.Context, again []byte) {
 	cs.mu.Lock()
 	cs.retrying = len(again) > 0
 	cs.mu.Unlock()
-	b, err := cs.loginAtPrimary(ctx, min(reauthTimeout, cs.g.opt.Wait), func(c net.Conn) (*pgsession.Server, error) { return cs.client.Return(ctx, c) })
+	b, err := cs.loginAtPrimary(ctx, min(reauthTimeout, cs.g.opt.Wait), func(c net.Conn) (*pgsession.Server, error) { return cs.client.Reauthenticate(ctx, c) })
 	if err == nil {
 		err = cs.restoreState(b)
 	}
@@ -52,10 +52,10 @@ func (cs *clientSession) restoreState(b *backend) error {
 		return errCommitsMayBeLost
 	}
 	defer closeAfter(b.proxyConn, reauthTimeout)()
-	if err := cs.state.Make(b.Server); err != nil {
+	if err := cs.state.Replay(b.Server); err != nil {
 		return err
 	}
-	tell, differs := cs.state.Compare(b.Reported)
+	tell, differs := cs.state.CompareParameters(b.Reported)
 	if differs != "" {
 		return errors.New("the new server has a different " + differs)
 	}

@@ -28,7 +28,7 @@ func (g *Gateway) relay(s *proxyConn) {
 		}
 		_ = s.server.CloseWrite()
 	}()
-	answered := func() { g.handleClientEvent(Answered{Client: s.id}) }
+	answered := func() { g.handleClientEvent(LoginFinished{Client: s.id}) }
 	late := time.AfterFunc(loginSlotTimeout, answered)
 	answers := 0
 	pump(s.client, s.server, func() bool {

@@ -10,14 +10,14 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-// Door identifies one of the gateway's ports, in port order.
-type Door int
+// PortKind identifies one of the gateway's ports, in port order.
+type PortKind int
 
 // The gateway's ports.
 const (
-	ToPrimary   Door = iota // preserves sessions across failovers, if the nodes allow it
-	ToStandby               // for reads; falls back to the primary if no standby streams
-	Passthrough             // to the primary, without parsing the protocol
+	ToPrimary   PortKind = iota // preserves sessions across failovers, if the nodes allow it
+	ToStandby                   // for reads; falls back to the primary if no standby streams
+	Passthrough                 // to the primary, without parsing the protocol
 	numPorts
 )
 
@@ -78,7 +78,7 @@ func (t *routingTable) removeLink(node cluster.NodeName, link uint64) {
 }
 
 // applyUpdate records a node's update, and reports whether anything changed.
-func (t *routingTable) applyUpdate(node cluster.NodeName, link uint64, n News) bool {
+func (t *routingTable) applyUpdate(node cluster.NodeName, link uint64, n NodeUpdate) bool {
 	e := t.nodes[node]
 	if e == nil || e.link != link || e.reported && e.service == n.Service && e.probeAnswered == n.Answer && e.blocked == n.Shut && e.servesLogins == n.Logins {
 		return false

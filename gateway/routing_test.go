@@ -9,13 +9,17 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-func primary(e cluster.Epoch) News    { return clusterUpdate("now", view.Service{Epoch: e, Writes: true}) }
-func standby(e cluster.Epoch) News    { return clusterUpdate("now", view.Service{Epoch: e, Reads: true}) }
-func notServing(e cluster.Epoch) News { return clusterUpdate("now", view.Service{Epoch: e}) }
+func primary(e cluster.Epoch) NodeUpdate {
+	return clusterUpdate("now", view.Service{Epoch: e, Writes: true})
+}
+func standby(e cluster.Epoch) NodeUpdate {
+	return clusterUpdate("now", view.Service{Epoch: e, Reads: true})
+}
+func notServing(e cluster.Epoch) NodeUpdate { return clusterUpdate("now", view.Service{Epoch: e}) }
 
-func clusterUpdate(cluster string, s view.Service) News {
+func clusterUpdate(cluster string, s view.Service) NodeUpdate {
 	s.Cluster = cluster
-	return News{Service: s}
+	return NodeUpdate{Service: s}
 }
 
 // healthyTable is a healthy cluster: a is primary in epoch 4. The links have the numbers 1, 2 and 3.
@@ -67,10 +71,10 @@ func TestRoutingTable(t *testing.T) {
 		{"c has come with the volume of another cluster", func(t *routingTable) {
 			t.removeLink("c", 3)
 			t.addLink("c", 9, "c")
-			t.applyUpdate("c", 9, News{Service: view.Service{Cluster: "old", Epoch: 12}})
+			t.applyUpdate("c", 9, NodeUpdate{Service: view.Service{Cluster: "old", Epoch: 12}})
 		}, "a", "b", false},
 		{"c is the primary of another cluster", func(t *routingTable) {
-			t.applyUpdate("c", 3, News{Service: view.Service{Cluster: "old", Epoch: 12, Writes: true}})
+			t.applyUpdate("c", 3, NodeUpdate{Service: view.Service{Cluster: "old", Epoch: 12, Writes: true}})
 		}, "a", "b", false},
 		{"a new cluster, which counts from 1", func(t *routingTable) {
 			t.removeLink("a", 1)

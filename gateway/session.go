@@ -54,7 +54,9 @@ func (g *Gateway) serveSession(ctx context.Context, raw *net.TCPConn, first []by
 	if !cs.readStartup(ctx, first) {
 		return
 	}
-	b, err := cs.loginAtPrimary(ctx, authTimeout, func(c net.Conn) (*pgsession.Server, error) { return cs.client.Admit(ctx, c, g.verifierLookup(ctx)) })
+	b, err := cs.loginAtPrimary(ctx, authTimeout, func(c net.Conn) (*pgsession.Server, error) {
+		return cs.client.Authenticate(ctx, c, g.verifierLookup(ctx))
+	})
 	if err != nil {
 		cs.rejectLogin(err)
 		return
@@ -62,15 +64,15 @@ func (g *Gateway) serveSession(ctx context.Context, raw *net.TCPConn, first []by
 	stopCloseOnShutdown()
 	_ = raw.SetDeadline(time.Time{})
 	switch {
-	case !cs.client.Repeatable():
-		cs.state.Bind("an authentication method that the gateway cannot repeat")
-	case cs.client.Setting("replication") != "":
-		cs.state.Bind("replication")
-	case strings.Contains(strings.ReplaceAll(cs.client.Setting("options"), "-", "_"), "synchronous_commit"), cs.client.Setting("synchronous_commit") != "":
-		cs.state.Bind("synchronous_commit")
+	case !cs.client.CanReauthenticate():
+		cs.state.Pin("an authentication method that the gateway cannot repeat")
+	case cs.client.Parameter("replication") != "":
+		cs.state.Pin("replication")
+	case strings.Contains(strings.ReplaceAll(cs.client.Parameter("options"), "-", "_"), "synchronous_commit"), cs.client.Parameter("synchronous_commit") != "":
+		cs.state.Pin("synchronous_commit")
 	}
-	cs.state.Know(b.Reported)
-	cs.state.Introduce(cs.client)
+	cs.state.SetParameters(b.Reported)
+	cs.state.IdentifyClient(cs.client)
 	g.mu.Lock()
 	g.sessions[string(cs.client.CancelKey)] = cs
 	g.mu.Unlock()
@@ -118,7 +120,7 @@ func (cs *clientSession) close() {
 			cs.g.abortServerConn(b.proxyConn)
 		}
 		cs.g.mu.Unlock()
-		if !cs.client.Cut() { // otherwise the server would read Terminate as part of the message
+		if !cs.client.MidMessage() { // otherwise the server would read Terminate as part of the message
 			_, _ = b.Write([]byte{'X', 0, 0, 0, 4})
 		}
 		b.interrupt()

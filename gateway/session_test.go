@@ -17,8 +17,8 @@ import (
 	"github.com/pgquorum/pgquorum/internal/gateway/pgsession"
 )
 
-// TestDefect: a panic in session tracking ends that session and no other.
-func TestDefect(t *testing.T) {
+// TestPanicEndsOneSession: a panic in session tracking ends that session and no other.
+func TestPanicEndsOneSession(t *testing.T) {
 	l := newSessionLab(t, testTimeout, answerQueries, nil)
 	victim := l.login()
 	l.waitSession(func(k *clientSession) bool { k.state = new(pgsession.Session); return true }) // it has no maps, and cannot remember a portal

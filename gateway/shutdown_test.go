@@ -26,7 +26,7 @@ func TestShutdownWithBlockedClient(t *testing.T) {
 	c := l.login()
 	query(c, "something in a transaction")
 	readUntilReady(t, c) // and then the server ends
-	l.waitSession(func(k *clientSession) bool { return k.state.Mute() })
+	l.waitSession(func(k *clientSession) bool { return k.state.MustIntercept() })
 	syncs := bytes.Repeat([]byte{'S', 0, 0, 0, 4}, 1<<12)
 	for n := 1; n > 0; {
 		_ = c.Conn.SetWriteDeadline(time.Now().Add(500 * time.Millisecond))
@@ -113,7 +113,7 @@ func TestStopBeforeLogin(t *testing.T) {
 	g, ln := New(Options{Wait: testTimeout, Log: slog.New(slog.DiscardHandler)}), listen(t) // it knows no node
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
-	go func() { ended <- g.Run(ctx, map[Door]net.Listener{ToPrimary: ln}) }()
+	go func() { ended <- g.Run(ctx, map[PortKind]net.Listener{ToPrimary: ln}) }()
 	waits := &lab{t: t, address: ln.Addr().String(), stop: func() error { cancel(); return <-ended }}
 	for range 10 {
 		waits.send(waits.client(), hello)

@@ -10,7 +10,7 @@ import (
 )
 
 // countWait counts a client that had to wait for a server.
-func (g *Gateway) countWait(d Door, took time.Duration) {
+func (g *Gateway) countWait(d PortKind, took time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.ports[d].Waited++
@@ -18,7 +18,7 @@ func (g *Gateway) countWait(d Door, took time.Duration) {
 }
 
 // countRejection counts a rejected client.
-func (g *Gateway) countRejection(d Door, why string) {
+func (g *Gateway) countRejection(d PortKind, why string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.ports[d].Refused[why]++
@@ -38,7 +38,7 @@ func (g *Gateway) stats() *view.Gateway {
 		}
 	}
 	for d, p := range g.ports {
-		if p.Clients, p.Waiting = g.m.Count(Door(d)); Door(d) == ToPrimary {
+		if p.Clients, p.Waiting = g.m.Count(PortKind(d)); PortKind(d) == ToPrimary {
 			p.Clients += alone
 		}
 		p.Refused = maps.Clone(p.Refused)

@@ -14,9 +14,9 @@ func TestQueue(t *testing.T) {
 	expectActions(t, m, "the primary dies", []Event{LinkDown{Node: "a", Link: 1}})
 	const all = maxConnectingInBacklog + 3
 	for id := range ClientID(all) {
-		expectActions(t, m, "a newcomer", []Event{Spoke{Client: id + 1}})
+		expectActions(t, m, "a newcomer", []Event{ClientArrived{Client: id + 1}})
 	}
-	expectActions(t, m, "the second leaves", []Event{Gone{Client: 2}})
+	expectActions(t, m, "the second leaves", []Event{ClientLeft{Client: 2}})
 	var want []string
 	for id := 1; id <= maxConnectingInBacklog+1; id++ {
 		if id != 2 {
@@ -25,9 +25,9 @@ func TestQueue(t *testing.T) {
 	}
 	expectActions(t, m, "b takes over", []Event{update("b", 2, primary(5), 0)}, want...)
 	expectActions(t, m, "the first is connected", []Event{Connected{Client: 1, Try: 1}, update("b", 2, primary(5), 1)}, "ask 2", "speak 1")
-	expectActions(t, m, "the first is answered", []Event{Answered{Client: 1}, Answered{Client: 1}}, fmt.Sprintf("dial %d b", all-1))
-	expectActions(t, m, "the third does not reach it", []Event{Unreached{Client: 3, Try: 1}}, "dial 3 b")
-	expectActions(t, m, "the third leaves", []Event{Gone{Client: 3}}, fmt.Sprintf("dial %d b", all))
+	expectActions(t, m, "the first is answered", []Event{LoginFinished{Client: 1}, LoginFinished{Client: 1}}, fmt.Sprintf("dial %d b", all-1))
+	expectActions(t, m, "the third does not reach it", []Event{DialFailed{Client: 3, Try: 1}}, "dial 3 b")
+	expectActions(t, m, "the third leaves", []Event{ClientLeft{Client: 3}}, fmt.Sprintf("dial %d b", all))
 	if served, waits := m.Count(ToPrimary); served != 1 || waits != all-3 {
 		t.Errorf("%d clients are served and %d wait", served, waits)
 	}
@@ -38,9 +38,9 @@ func TestRoundRobin(t *testing.T) {
 	m := newMachine()
 	expectActions(t, m, "the primary dies", []Event{LinkDown{Node: "a", Link: 1}})
 	for id := range ClientID(maxConnectingInBacklog) {
-		expectActions(t, m, "many from one address", []Event{Spoke{Client: id + 1, From: "x"}})
+		expectActions(t, m, "many from one address", []Event{ClientArrived{Client: id + 1, From: "x"}})
 	}
-	expectActions(t, m, "two others", []Event{Spoke{Client: 11, From: "y"}, Spoke{Client: 12, From: "z"}, Spoke{Client: 13, From: "z"}})
+	expectActions(t, m, "two others", []Event{ClientArrived{Client: 11, From: "y"}, ClientArrived{Client: 12, From: "z"}, ClientArrived{Client: 13, From: "z"}})
 	expectActions(t, m, "b takes over", []Event{update("b", 2, primary(5), 0)}, "dial 1 b", "dial 11 b", "dial 12 b", "dial 2 b", "dial 13 b", "dial 3 b")
 }
 
@@ -49,7 +49,7 @@ func TestRoundRobin(t *testing.T) {
 func TestReaderBacklog(t *testing.T) {
 	m, began := NewMachine(), time.Now()
 	for id := range ClientID(20_000) {
-		m.Step(Spoke{Client: id + 1, Door: ToStandby})
+		m.Step(ClientArrived{Client: id + 1, Door: ToStandby})
 	}
 	if took := time.Since(began); took > 2*time.Second {
 		t.Errorf("they took %v", took)

@@ -68,8 +68,8 @@ func option(form string, letter byte, value string) Option {
 
 func needsValue(letter byte) bool { return strings.Contains(optString, string([]byte{letter, ':'})) }
 
-// Words are the arguments that give this option to the server.
-func (o Option) Words() []string {
+// Args are the arguments that give this option to the server.
+func (o Option) Args() []string {
 	words := []string{string([]byte{'-', o.letter})}
 	if needsValue(o.letter) {
 		words = append(words, o.value)

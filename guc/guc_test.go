@@ -83,7 +83,7 @@ func FuzzOptions(f *testing.F) {
 			if why, _ := o.Refused(); why != "" {
 				return
 			}
-			words = append(words, o.Words()...)
+			words = append(words, o.Args()...)
 		}
 		again := Options(words)
 		for i := range again {

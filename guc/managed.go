@@ -72,8 +72,8 @@ func IsManaged(name string) bool {
 	return ok && !m.InFiles || slices.Contains(locationSettings, name)
 }
 
-// Prevents reports whether no standby could follow a server with this value. Elsewhere ours corrects it, but postgresql.auto.conf is read last.
-func Prevents(name, value string) bool {
+// BlocksReplication reports whether no standby could follow a server with this value. Elsewhere ours corrects it, but postgresql.auto.conf is read last.
+func BlocksReplication(name, value string) bool {
 	m, ok := findManaged(name)
 	return ok && m.InFiles && m.Allow != nil && !m.Allow(value) && name != ReadOnly
 }

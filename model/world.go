@@ -106,7 +106,7 @@ var program = cluster.Program{Level: cluster.Level}
 // genesisState is the replicated state at the start, made by the product's Genesis and Apply.
 func (m *Model) genesisState() (*cluster.State, error) {
 	var offers []cluster.Offer
-	f := cluster.Formed{Cluster: "model", LeaseMS: leaseMS, Mode: cluster.ModeQuorum}
+	f := cluster.FormationSettings{Cluster: "model", LeaseMS: leaseMS, Mode: cluster.ModeQuorum}
 	for i := range m.Nodes {
 		if m.Outside&(1<<i) == 0 {
 			f.Peers = append(f.Peers, nodeName(id(i)))

@@ -87,7 +87,7 @@ func (p *Postgres) runInit(ctx context.Context) error {
 	args := append([]string{"postgres"}, server...)
 	if path, err := proc.Lookup(p.opt.EnsureInit, env); err == nil {
 		run.name, run.args = path, args
-	} else if path, ours := initdb.Entrypoint(p.opt.Entrypoint, env); !ours {
+	} else if path, ours := initdb.FindEntrypoint(p.opt.Entrypoint, env); !ours {
 		run.name, run.searchPath, run.args = "bash", true, append([]string{"-c", sourcedInit, "init", path}, args...)
 	} else {
 		if path != "" {
@@ -107,7 +107,7 @@ func (p *Postgres) runBuiltinInit(ctx context.Context, env, args []string, out *
 		DataDir: p.opt.DataDir, BinDir: p.opt.BinDir, Env: env, Args: args, User: p.opt.OSUser, Start: p.opt.Children.Start,
 		Stdout: &outputBuffer{tee: p.opt.Stdout, line: out.stdout}, Stderr: &outputBuffer{tee: p.opt.Stderr, line: out.stderr},
 	})
-	if e, ok := errors.AsType[*initdb.Failed](err); ok {
+	if e, ok := errors.AsType[*initdb.ExitError](err); ok {
 		return fmt.Errorf("%s (%v)", cmp.Or(out.reason(), e.What), e.Exit)
 	}
 	return err
@@ -259,10 +259,10 @@ func (p *Postgres) prepare(ctx context.Context) error {
 func (p *Postgres) localRoleSQL() string {
 	role := conf.LocalRole
 	return "DO $$ DECLARE r name; BEGIN FOR r IN SELECT rolname FROM pg_roles WHERE NOT rolsuper AND (rolname = '" + role + "' OR rolname = " +
-		conf.SQLText(p.opt.ReplUser) + " AND NOT rolreplication) LOOP " +
+		conf.QuoteLiteral(p.opt.ReplUser) + " AND NOT rolreplication) LOOP " +
 		"EXECUTE format('ALTER ROLE %I RENAME TO %I', r, left(r, 50) || '_old_' || left(gen_random_uuid()::text, 8)); END LOOP; END $$\n" +
 		"DO $$ BEGIN IF NOT EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname = '" + role + "') THEN CREATE ROLE " + role + "; END IF; END $$\n" +
-		"ALTER ROLE " + role + localAttributes + conf.SQLText(scramVerifier(p.creds().Local)) + "\n" +
+		"ALTER ROLE " + role + localAttributes + conf.QuoteLiteral(scramVerifier(p.creds().Local)) + "\n" +
 		"ALTER ROLE " + role + " RESET ALL\n" +
 		"SELECT '" + preparedToken + "_' || count(*) FROM pg_catalog.pg_roles WHERE rolname = '" + role + "' AND rolsuper AND rolcanlogin\n"
 }

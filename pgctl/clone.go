@@ -95,7 +95,7 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 	if src.Fork.LSN != 0 && plan.Kind == "" {
 		limited, cancel := context.WithTimeout(ctx, recoverLimit)
 		if p.recoveryTaintsWAL(0) { // and the clone may fail
-			discarded.ForgetDatabases(p.opt.StateDir)
+			discarded.RemoveDatabaseNames(p.opt.StateDir)
 			p.saveDiverged(ctx, src.Fork)
 		} else if err := p.recoverCrash(limited); err != nil {
 			p.opt.Log.Warn("what is discarded here cannot be kept", "err", err)
@@ -105,7 +105,7 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 		cancel()
 	}
 	// Old directories that would go once this clone streams are removed now, to free space for it.
-	if err := p.dir.MakeRoom(); err != nil {
+	if err := p.dir.PruneReplaced(); err != nil {
 		return err
 	}
 	older := plan.Older
@@ -113,8 +113,8 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 		older = append(older, plan.Old)
 	}
 	plan = datadir.Plan{
-		Kind: datadir.PlanClone, Step: datadir.StepBackup, Garbage: plan.Garbage, Clone: p.dir.FreeName("clone"),
-		Old: p.dir.FreeName("old"), Older: older, Intact: plan.Intact || !plan.Garbage,
+		Kind: datadir.PlanClone, Step: datadir.StepBackup, Garbage: plan.Garbage, Clone: p.dir.UnusedSiblingPath("clone"),
+		Old: p.dir.UnusedSiblingPath("old"), Older: older, Intact: plan.Intact || !plan.Garbage,
 	}
 	env, err := p.sourceEnv(src, "pg_basebackup")
 	if err != nil {
@@ -205,7 +205,7 @@ func (p *Postgres) ensureSourcePrograms(ctx context.Context, env []string) error
 	}
 	path := p.stateFile("kit.copy")
 	defer func() { _ = os.Remove(path) }()
-	if _, err := p.querySourceAnyDB(ctx, env, `\copy (`+kit.Query(major)+`) to `+conf.SQLText(path)+` (format binary)`); err != nil {
+	if _, err := p.querySourceAnyDB(ctx, env, `\copy (`+kit.Query(major)+`) to `+conf.QuoteLiteral(path)+` (format binary)`); err != nil {
 		return fmt.Errorf("ask for postgres %d: %w", major, err)
 	}
 	f, err := os.Open(path)
@@ -230,7 +230,7 @@ func (p *Postgres) mapTablespaces(ctx context.Context, env []string, plan *datad
 	}
 	escape := strings.NewReplacer("=", `\=`)
 	for _, l := range links {
-		dir, err := p.tablespaces.Place(l.OID, l.Path)
+		dir, err := p.tablespaces.CreateCloneDir(l.OID, l.Path)
 		if err != nil {
 			return nil, err
 		}

@@ -18,9 +18,9 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
-// TestCloneOutOfRoom: WAL arrives beside a clone, so what fitted at first may not fit later. Then the clone ends
+// TestCloneOutOfSpace: WAL arrives beside a clone, so what fitted at first may not fit later. Then the clone ends
 // (PROTOCOL 8.5). A test cannot fill this disk, so here it is the rest of the copy that grows.
-func TestCloneOutOfRoom(t *testing.T) {
+func TestCloneOutOfSpace(t *testing.T) {
 	p, plan := withFakeBaseBackup(t, `printf '0/9 kB\n1/9 kB\n2/9000000000000 kB\n' >&2; exec sleep 600`)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
@@ -104,7 +104,7 @@ func TestOldDataDeletedForSpace(t *testing.T) {
 			t.Fatal(err)
 		}
 		p.shortfall = spaceShortfall{c.lacked, time.Now(), []string{p.opt.DataDir}}
-		plan := datadir.Plan{Kind: datadir.PlanClone, Step: datadir.StepBackup, Clone: p.dir.FreeName("clone")}
+		plan := datadir.Plan{Kind: datadir.PlanClone, Step: datadir.StepBackup, Clone: p.dir.UnusedSiblingPath("clone")}
 		err := p.resolveShortfall(&plan, c.givenUp, func([]string) (int64, error) { return free, nil })
 		if (err == nil) != (c.says == "") || err != nil && !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v", what, err)

@@ -15,10 +15,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/versions"
 )
 
-// Collations names the databases of a stopped data directory whose collation versions differ from this image's, or
+// CollationMismatch names the databases of a stopped data directory whose collation versions differ from this image's, or
 // returns "".
-func (p *Postgres) Collations(ctx context.Context, dir string) (string, error) {
-	return collate.Differ(dir, p.stateFile("compare"), func(args []string, input string) (string, error) {
+func (p *Postgres) CollationMismatch(ctx context.Context, dir string) (string, error) {
+	return collate.Mismatches(dir, p.stateFile("compare"), func(args []string, input string) (string, error) {
 		return p.runTool(ctx, toolSpec{name: "postgres", args: args, env: p.envWithUserName(), input: input})
 	})
 }
@@ -33,15 +33,15 @@ func (p *Postgres) MissingLibraries(dir string) string {
 	if lib == "" || set["dynamic_library_path"] != "" { // Postgres itself will report it
 		return ""
 	}
-	return hacleanup.Missing(set["shared_preload_libraries"], func(name string) bool { return exists(filepath.Join(lib, name+".so")) })
+	return hacleanup.MissingLibraries(set["shared_preload_libraries"], func(name string) bool { return exists(filepath.Join(lib, name+".so")) })
 }
 
 // compareLimit bounds the comparison of versions. Checking indexes may take much longer.
 const compareLimit = 10 * time.Minute
 
-// Compare compares the extension and collation versions of the data with this image, and finds indexes that standbys do
+// CompareVersions compares the extension and collation versions of the data with this image, and finds indexes that standbys do
 // not have. If collations differ, it checks the indexes on collatable columns. It opens one short session per query.
-func (p *Postgres) Compare(ctx context.Context, job indexcheck.Job, tell func(string)) (versions.Findings, indexcheck.Result, error) {
+func (p *Postgres) CompareVersions(ctx context.Context, job indexcheck.Job, tell func(string)) (versions.Findings, indexcheck.Result, error) {
 	first, cancel := context.WithTimeout(ctx, compareLimit)
 	defer cancel()
 	found, err := versions.Compare(first, p.queryDatabase)
@@ -52,7 +52,7 @@ func (p *Postgres) Compare(ctx context.Context, job indexcheck.Job, tell func(st
 		found.Lowered = nil
 	}
 	texts, err := indexcheck.Check(ctx, indexcheck.Params{
-		Ask: p.queryDatabase, File: filepath.Join(p.opt.StateDir, "sorted.json"), Role: conf.SQLName(p.opt.ReplUser), Tell: tell, Job: job,
+		Ask: p.queryDatabase, File: filepath.Join(p.opt.StateDir, "sorted.json"), Role: conf.QuoteIdent(p.opt.ReplUser), Tell: tell, Job: job,
 	}, &found)
 	return found, texts, err
 }

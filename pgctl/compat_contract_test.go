@@ -19,7 +19,7 @@ func TestContractTemporaryObjects(t *testing.T) {
 		CREATE TEMP TABLE t (x text COLLATE pg_temp.mine PRIMARY KEY);
 		CREATE FUNCTION pg_temp.f() RETURNS void LANGUAGE plpgsql AS 'BEGIN SET synchronous_commit = off; END'`)
 	w.must(a.Apply(w.ctx, Settings{SyncCommit: "on"}))
-	found, _, err := a.Compare(w.ctx, indexcheck.Job{Epoch: 1}, func(string) {})
+	found, _, err := a.CompareVersions(w.ctx, indexcheck.Job{Epoch: 1}, func(string) {})
 	if err != nil || len(found.Collations)+len(found.Lowered) > 0 {
 		t.Errorf("%+v, %+v, %v", found.Collations, found.Lowered, err)
 	}

@@ -34,7 +34,7 @@ func TestLifeOfTwoNodes(t *testing.T) {
 	w := newTestCluster(t)
 	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
 	t.Log(w.sql(a, "SELECT version()")[0][0])
-	_, err := a.EndSender(w.ctx, SlotName(b.inc)) // as before each attach: the slot is there from then on
+	_, err := a.TerminateSender(w.ctx, SlotName(b.inc)) // as before each attach: the slot is there from then on
 	w.must(err)
 	if rows := w.sql(a, "SELECT count(*) FROM pg_replication_slots"); rows[0][0] != "1" {
 		t.Fatalf("%s slots for a member that may attach: its WAL receiver would fail until there is one", rows[0][0])
@@ -48,7 +48,7 @@ func TestLifeOfTwoNodes(t *testing.T) {
 	if last == 0 {
 		t.Error("no progress was shown")
 	}
-	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody(), GateClosed: true}))
+	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings(), GateClosed: true}))
 	w.follow(b, a, "b.e1")
 	w.must(b.ConfirmStreaming())
 	checkTLS(w, a)
@@ -83,7 +83,7 @@ func checkTLS(w *testCluster, a *node) {
 func checkSlots(w *testCluster, a, b *node) {
 	slots := []string{SlotName(a.inc), SlotName(0xc)}
 	of := func(end cluster.LSN) {
-		w.ensureSlots(b, cluster.Place{Inc: a.inc, Busy: true, End: end}, activeMember(0xc))
+		w.ensureSlots(b, cluster.SlotTarget{Inc: a.inc, Busy: true, End: end}, activeMember(0xc))
 	}
 	at := func(name string) cluster.LSN {
 		rows, err := b.execFresh(w.ctx, "test", "SELECT restart_lsn FROM pg_replication_slots WHERE slot_name = '"+name+"'")
@@ -135,7 +135,7 @@ func checkPause(w *testCluster, a, b *node) {
 	sees("the pause is seen", func(s Status) bool { return s.Paused && !s.WantsWAL() && s.Replay >= s.Receive })
 	_, err = b.Fence(w.ctx)
 	w.must(err)
-	w.must(b.Order("127.0.0.1", a.port, "b.e1"))
+	w.must(b.SetUpstream("127.0.0.1", a.port, "b.e1"))
 	_, err = b.ResumeReplay(w.ctx)
 	w.must(err)
 	sees("it streams again", func(s Status) bool { return !s.Paused && s.Receiver.State == "streaming" })
@@ -146,7 +146,7 @@ func checkCloneOfStandby(w *testCluster, a, b *node, id cluster.SystemID) {
 	c := w.node("c", 0xc)
 	w.ensureSlots(a, activeMember(b.inc), activeMember(c.inc))
 	w.must(c.Clone(w.ctx, b.source(), id, nil))
-	w.must(c.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody(), GateClosed: true}))
+	w.must(c.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings(), GateClosed: true}))
 	w.follow(c, a, "c.e1")
 	w.must(c.ConfirmStreaming())
 	rows, err := c.execFresh(w.ctx, "test", "SELECT count(*) FROM public.t")
@@ -184,7 +184,7 @@ func checkBarrierWaits(w *testCluster, a, b *node) {
 			return false
 		}
 	})
-	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody(), GateClosed: true}))
+	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings(), GateClosed: true}))
 	w.follow(b, a, "b.e1")
 }
 
@@ -200,7 +200,7 @@ func failOver(w *testCluster, a, b *node, id cluster.SystemID) {
 		w.t.Fatalf("fenced at %+v, the primary ended at %+v", fenced, end)
 	}
 	w.t.Logf("fenced at %v", fenced.Position)
-	if r, err := b.Received(w.ctx); err != nil || r.State == "streaming" {
+	if r, err := b.ReceiverStatus(w.ctx); err != nil || r.State == "streaming" {
 		w.t.Fatalf("receiver after the fence: %+v %v", r, err)
 	}
 	w.must(b.Apply(w.ctx, Settings{SyncNames: []string{"a.e2"}, SyncK: 1, Recovery: true}))
@@ -213,7 +213,7 @@ func failOver(w *testCluster, a, b *node, id cluster.SystemID) {
 	w.ensureSlots(b, activeMember(a.inc))
 
 	// The old primary writes on where nobody sees it: it diverges.
-	w.must(a.Start(w.ctx, StartSpec{Settings: Nobody()}))
+	w.must(a.Start(w.ctx, StartSpec{Settings: StandbySettings()}))
 	w.sql(a, "SET synchronous_commit = local; CREATE TABLE lost AS SELECT repeat('x', 1000) FROM generate_series(1, 5000)")
 	w.must(a.Kill())
 	w.must(a.Gone(w.ctx))
@@ -223,7 +223,7 @@ func failOver(w *testCluster, a, b *node, id cluster.SystemID) {
 	h, err := wal.ReadHistory(filepath.Join(b.opt.DataDir, "pg_wal"), T)
 	w.must(err)
 	nowhere := Source{Host: "127.0.0.1", Addr: "127.0.0.1", Port: 1}
-	if err := a.Rewind(w.ctx, nowhere, Expect{SystemID: id, Timeline: T}); err == nil {
+	if err := a.Rewind(w.ctx, nowhere, RewindTarget{SystemID: id, Timeline: T}); err == nil {
 		w.t.Error("rewound from nowhere")
 	}
 	if d, err := a.Disk(w.ctx); err != nil || d.Kind != Present {
@@ -233,7 +233,7 @@ func failOver(w *testCluster, a, b *node, id cluster.SystemID) {
 	start = time.Now()
 	from := b.source()
 	from.Fork = discarded.Fork{LSN: h[0].Switch, Epoch: 2}
-	w.must(a.Rewind(w.ctx, from, Expect{SystemID: id, Timeline: T}))
+	w.must(a.Rewind(w.ctx, from, RewindTarget{SystemID: id, Timeline: T}))
 	w.t.Logf("rewound in %v", time.Since(start))
 	c, err := wal.ReadControl(a.opt.DataDir)
 	w.must(err)
@@ -241,9 +241,11 @@ func failOver(w *testCluster, a, b *node, id cluster.SystemID) {
 		w.t.Errorf("the copy needs a record beyond %s, and an idle source has written none", c.MinRecoveryPoint)
 	}
 	started := make(chan error, 1)
-	go func() { started <- a.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody(), GateClosed: true}) }()
+	go func() {
+		started <- a.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings(), GateClosed: true})
+	}()
 	w.waitFor("a has begun to start", func() bool { return a.Running() && exists(a.dataFile("postmaster.pid")) })
-	w.must(a.Order("127.0.0.1", b.port, "a.e2")) // it needs the end of that WAL
+	w.must(a.SetUpstream("127.0.0.1", b.port, "a.e2")) // it needs the end of that WAL
 	w.must(<-started)
 	w.awaitStreaming(a, b, "a.e2")
 	_, err = b.Settle(w.ctx, SettleSpec{})
@@ -304,14 +306,14 @@ func checkPassword(w *testCluster, n *node) {
 		w.sql(n, "SET password_encryption = '"+how+"'; ALTER ROLE "+user+" PASSWORD 'it''s right'")
 		for given, want := range map[string]string{"": "", "it's right": "", "wrong": "POSTGRES_PASSWORD is not the password of user " + user} {
 			n.opt.Env = append(slices.Clone(env), "POSTGRES_PASSWORD="+given)
-			got, err := n.OtherPassword(w.ctx)
+			got, err := n.SuperuserMismatch(w.ctx)
 			if err != nil || !strings.HasPrefix(got, want) || (want == "") != (got == "") || given != "" && strings.Contains(got, given) {
 				w.t.Errorf("%s, %q is given: %q, %v", how, given, got, err)
 			}
 		}
 	}
 	n.opt.Env, n.opt.Superuser = append(slices.Clone(env), "POSTGRES_PASSWORD=x"), "nobody"
-	if got, err := n.OtherPassword(w.ctx); err != nil || !strings.HasPrefix(got, "the database has no user nobody") {
+	if got, err := n.SuperuserMismatch(w.ctx); err != nil || !strings.HasPrefix(got, "the database has no user nobody") {
 		w.t.Errorf("a user that is not there: %q, %v", got, err)
 	}
 }
@@ -482,11 +484,11 @@ func TestInterruptedPlans(t *testing.T) {
 	// Inside a rewind.
 	w.must(b.dir.SetPlan(datadir.Plan{Kind: datadir.PlanRewind, Step: datadir.StepRewind}))
 	w.must(b.Recover(w.ctx))
-	if err := b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}); err == nil {
+	if err := b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}); err == nil {
 		t.Fatal("garbage was started")
 	}
 	w.must(b.Clone(w.ctx, a.source(), d.Control.SystemID, nil))
-	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 	w.must(b.ConfirmStreaming())
 	if left, _ := filepath.Glob(b.opt.DataDir + ".*-*"); len(left) != 0 {
 		t.Errorf("left: %v", left)

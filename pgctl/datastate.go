@@ -55,7 +55,7 @@ func (p *Postgres) Disk(_ context.Context) (Disk, error) {
 		d.Kind, d.Why = Interrupted, "a "+string(plan.Kind)+" did not end"
 		return d, nil
 	}
-	empty, err := p.dir.Vacant()
+	empty, err := p.dir.HasNoDatabase()
 	if err != nil || empty {
 		return d, err
 	}
@@ -106,7 +106,7 @@ func (p *Postgres) Recover(_ context.Context) error {
 		return err
 	}
 	// An interrupted upgrade leaves hard links to the old data, whose space could otherwise never be freed.
-	o, err := p.dir.Other()
+	o, err := p.dir.Alternate()
 	if err != nil || o.Path == p.upgradeDir() {
 		return err
 	}

@@ -21,8 +21,8 @@ const blockerSQL = `SELECT slot_name FROM pg_replication_slots WHERE (SELECT cou
 WITH s AS (SELECT * FROM pg_file_settings) SELECT sourcefile, sourceline, error FROM s WHERE error IS NOT NULL AND (NOT EXISTS (SELECT FROM s WHERE applied)
 	OR lower(name) IN (SELECT lower(name) FROM pg_settings WHERE vartype <> 'string' AND NOT pending_restart)) LIMIT 1`
 
-// Obstacle explains why a member could not follow this server if it were the primary (PROTOCOL 12.2.d), or returns "".
-func (p *Postgres) Obstacle(ctx context.Context, members []cluster.Place) (string, error) {
+// ReplicationBlocker explains why a member could not follow this server if it were the primary (PROTOCOL 12.2.d), or returns "".
+func (p *Postgres) ReplicationBlocker(ctx context.Context, members []cluster.SlotTarget) (string, error) {
 	out, err := p.queryPooled(ctx, forMonitoring, blockerSQL)
 	if err != nil {
 		return "", fmt.Errorf("check slots and settings: %w", err)
@@ -41,14 +41,14 @@ func (p *Postgres) Obstacle(ctx context.Context, members []cluster.Place) (strin
 	return "", nil
 }
 
-// Barred names the user's setting that keeps the other nodes from connecting, or returns "".
-func (p *Postgres) Barred() string {
+// BlockingSetting names the user's setting that keeps the other nodes from connecting, or returns "".
+func (p *Postgres) BlockingSetting() string {
 	var peers []netip.Addr
 	if p.opt.Linked != nil {
 		peers = p.opt.Linked()
 	}
 	started := p.managed.snapshot().userAtStart
-	return conf.Barred(p.userSettings(), started, p.opt.ReplTLS, peers)
+	return conf.BlockingSetting(p.userSettings(), started, p.opt.ReplTLS, peers)
 }
 
 const retainedWALSQL = `SELECT slot_name, (CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END - restart_lsn)::bigint
@@ -58,9 +58,9 @@ SELECT count(*) * pg_size_bytes(current_setting('wal_segment_size')) FROM pg_ls_
 	WHERE name LIKE '%.ready' AND NOT pg_is_in_recovery() AND current_setting('archive_mode') <> 'off' AND coalesce(last_archived_time, '-infinity') < now() - interval '30 s'
 	HAVING min(modification) < now() - interval '30 s'`
 
-// Hoard names the inactive slot or failing archiver that prevents WAL removal and will fill the disk, or returns "". It
+// RetainedWALReason names the inactive slot or failing archiver that prevents WAL removal and will fill the disk, or returns "". It
 // ignores the members' slots (see EnsureSlots) and synchronized slots, which the primary reports.
-func (p *Postgres) Hoard(ctx context.Context) (string, error) {
+func (p *Postgres) RetainedWALReason(ctx context.Context) (string, error) {
 	out, err := p.queryPooled(ctx, forMonitoring, retainedWALSQL)
 	if err != nil {
 		return "", fmt.Errorf("check for retained wal: %w", err)
@@ -74,16 +74,16 @@ func (p *Postgres) Hoard(ctx context.Context) (string, error) {
 
 func explainRetainedWAL(out [][]row, free uint64) string {
 	much := func(bytes uint64) bool {
-		return bytes >= slots.MuchWAL || bytes >= slots.SomeWAL && bytes > free/10
+		return bytes >= slots.RetainedWALHigh || bytes >= slots.RetainedWALLow && bytes > free/10
 	}
 	for _, r := range out[0] {
 		if kept := parseUint(r[1]); !cluster.IsSlotName(r[0]) && much(kept) {
 			return fmt.Sprintf("%d MB of WAL are kept for the replication slot %s, and nobody reads from it: start its reader, or SELECT pg_catalog.pg_drop_replication_slot(%s)",
-				kept>>20, r[0], conf.SQLText(r[0]))
+				kept>>20, r[0], conf.QuoteLiteral(r[0]))
 		}
 	}
 	for _, r := range out[1] {
-		if kept := parseUint(r[0]); kept >= slots.SomeWAL {
+		if kept := parseUint(r[0]); kept >= slots.RetainedWALLow {
 			return fmt.Sprintf("%d MB of WAL wait for the archive, which does not take them: fix archive_command, or set it to /bin/true if nobody needs an archive",
 				kept>>20)
 		}
@@ -97,9 +97,9 @@ const connectionsSQL = `SELECT sum(count(*)) OVER (), most, usename, coalesce(ho
 		- coalesce(current_setting('reserved_connections', true), '0')::int AS most) x
 	WHERE backend_type = 'client backend' GROUP BY most, usename, client_addr, application_name ORDER BY count(*) DESC LIMIT 1`
 
-// Crowd reports that ordinary roles cannot connect, because all connection slots are taken or a lock blocks every
+// ConnectionExhaustion reports that ordinary roles cannot connect, because all connection slots are taken or a lock blocks every
 // login, and who is responsible. Both strings are empty if they can connect.
-func (p *Postgres) Crowd(ctx context.Context) (full, holder string, err error) {
+func (p *Postgres) ConnectionExhaustion(ctx context.Context) (full, holder string, err error) {
 	if full, holder, err = p.loginsBlockedByLock(ctx); full != "" || err != nil {
 		return full, holder, err
 	}

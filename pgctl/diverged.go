@@ -43,7 +43,7 @@ func (p *Postgres) saveDiverged(ctx context.Context, fork discarded.Fork) {
 	if end := max(c.Checkpoint, c.MinRecoveryPoint); end > fork.LSN {
 		s.Bytes = int64(end - fork.LSN)
 	}
-	count := discarded.NewCount(fork.LSN)
+	count := discarded.NewCounter(fork.LSN)
 	err = p.countDiscarded(ctx, c, count, &s)
 	if err = errors.Join(err, p.exportDiscardedRows(ctx, c, count, &s)); err != nil {
 		s.Why = err.Error()
@@ -59,15 +59,15 @@ func (p *Postgres) saveDiverged(ctx context.Context, fork discarded.Fork) {
 }
 
 // countDiscarded counts the transactions in the saved WAL.
-func (p *Postgres) countDiscarded(ctx context.Context, c wal.Control, count *discarded.Count, s *discarded.Summary) error {
+func (p *Postgres) countDiscarded(ctx context.Context, c wal.Control, count *discarded.Counter, s *discarded.Summary) error {
 	ctx, cancel := context.WithTimeout(ctx, countLimit)
 	defer cancel()
-	_, err := p.runTool(ctx, toolSpec{name: "pg_waldump", env: append([]string{"LC_ALL=C", "TZ=UTC"}, p.env...), stdout: count.Line, args: []string{
+	_, err := p.runTool(ctx, toolSpec{name: "pg_waldump", env: append([]string{"LC_ALL=C", "TZ=UTC"}, p.env...), stdout: count.AddLine, args: []string{
 		"--path=" + s.Dir, fmt.Sprintf("--timeline=%d", c.Timeline()), "--start=" + count.Start(c.WALSegmentSize).String(),
 	}})
 	late := ctx.Err() != nil
 	s.More = late || s.Left > 0
-	count.Sum(s)
+	count.Summarize(s)
 	if _, ended := errors.AsType[*toolError](err); ended && count.Lines > 0 || late { // pg_waldump always fails at the end of WAL
 		return nil
 	}
@@ -76,7 +76,7 @@ func (p *Postgres) countDiscarded(ctx context.Context, c wal.Control, count *dis
 
 // exportDiscardedRows reads the names and rows of the affected tables from the old data. That works only if the server
 // need not first end a standby's recovery.
-func (p *Postgres) exportDiscardedRows(ctx context.Context, c wal.Control, count *discarded.Count, s *discarded.Summary) (err error) {
+func (p *Postgres) exportDiscardedRows(ctx context.Context, c wal.Control, count *discarded.Counter, s *discarded.Summary) (err error) {
 	databases := count.Databases()
 	if len(databases) == 0 {
 		return nil
@@ -89,7 +89,7 @@ func (p *Postgres) exportDiscardedRows(ctx context.Context, c wal.Control, count
 	defer cancel()
 	names, unknown := discarded.DatabaseNames(p.opt.StateDir)
 	if unknown != nil && c.State == wal.StateShutDown {
-		if _, err = p.runSingleUser(ctx, discarded.Databases(p.opt.StateDir)); err == nil {
+		if _, err = p.runSingleUser(ctx, discarded.DatabaseNamesSQL(p.opt.StateDir)); err == nil {
 			names, err = discarded.DatabaseNames(p.opt.StateDir)
 		}
 	}
@@ -102,7 +102,7 @@ func (p *Postgres) exportDiscardedRows(ctx context.Context, c wal.Control, count
 			_, e := p.runSingleUserIn(ctx, name, count.Script(db, s.Dir, until), "exit_on_error=off")
 			err = errors.Join(err, e)
 		}
-		err = errors.Join(err, count.Names(db, name, s.Dir, s))
+		err = errors.Join(err, count.ReadTables(db, name, s.Dir, s))
 	}
 	return err
 }

@@ -61,7 +61,7 @@ func (e Exit) killedForMemory() bool {
 // ReplicasRefused reports that an extension refuses to replay a record on any standby (PROTOCOL 8.6). The message alone
 // is no proof: any client can get it into the log.
 func (e Exit) ReplicasRefused() bool {
-	return e.MayRefuse && slices.ContainsFunc(e.Tail, func(l string) bool { return strings.Contains(l, versions.Refusal) })
+	return e.MayRefuse && slices.ContainsFunc(e.Tail, func(l string) bool { return strings.Contains(l, versions.ParadeDBRefusal) })
 }
 
 // oomKills is zero where the kernel does not count them.
@@ -77,7 +77,7 @@ func (p *Postgres) Exits() <-chan Exit { return p.supervisor.exits }
 
 // exit describes how the server exited. Call it only after the exit.
 func (s *server) exit() Exit {
-	e := Exit{Status: s.child.Exit(), Tail: s.tail.lines(), MayRefuse: versions.MayRefuse(s.preload)}
+	e := Exit{Status: s.child.Exit(), Tail: s.tail.lines(), MayRefuse: versions.PreloadsPgSearch(s.preload)}
 	e.OutOfMemory = oomKills() > s.oomKills && e.killedForMemory()
 	return e
 }

@@ -50,7 +50,7 @@ type fencer struct {
 func (f *fencer) recordAttempt(begin time.Time, result error) time.Time {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if !errors.Is(result, upstream.ErrNotGone) {
+	if !errors.Is(result, upstream.ErrReceiverAlive) {
 		f.waitingSince = time.Time{}
 	} else if f.waitingSince.IsZero() {
 		f.waitingSince = begin
@@ -64,8 +64,8 @@ func (p *Postgres) openUpstream() error {
 	if p.fencer.parking, err = upstream.NewParking(dir); err != nil {
 		return err
 	}
-	user := filepath.Join(proc.Variable(p.opt.Env, "HOME"), ".pg_service.conf")
-	if f := proc.Variable(p.opt.Env, "PGSERVICEFILE"); f != "" {
+	user := filepath.Join(proc.Getenv(p.opt.Env, "HOME"), ".pg_service.conf")
+	if f := proc.Getenv(p.opt.Env, "PGSERVICEFILE"); f != "" {
 		user = f
 	}
 	p.fencer.file, err = upstream.NewFile(upstream.FileOptions{
@@ -84,15 +84,15 @@ func (p *Postgres) Park() error { return p.fencer.file.Park() }
 // Parked reports whether the upstream file names the parking socket.
 func (p *Postgres) Parked() bool { return p.fencer.file.Parked() }
 
-// Order points a parked standby at the upstream at addr, with application_name app (PROTOCOL 1.8). The caller has
+// SetUpstream points a parked standby at the upstream at addr, with application_name app (PROTOCOL 1.8). The caller has
 // compared both timeline histories (5.5.c) and made its promise durable.
-func (p *Postgres) Order(addr string, port int, app string) error {
-	o := upstream.Order{Addr: addr, Port: port, AppName: app, Password: string(p.creds().Replication)}
+func (p *Postgres) SetUpstream(addr string, port int, app string) error {
+	o := upstream.Target{Addr: addr, Port: port, AppName: app, Password: string(p.creds().Replication)}
 	o.Options = conf.PeerOptions                                // the slot sync worker logs in to database postgres
 	if _, set := p.userSettings()["wal_sender_timeout"]; !set { // for standbys only: clones and logical consumers may be slow to answer
 		o.Options += " -c wal_sender_timeout=5s"
 	}
-	return upstream.Give(p.fencer.file, p.Pid(), o)
+	return upstream.Set(p.fencer.file, p.Pid(), o)
 }
 
 // Fence parks a standby, terminates its WAL receivers, and reads how far its WAL reaches (PROTOCOL 5.2.b). The promise
@@ -110,7 +110,7 @@ func (p *Postgres) Fence(ctx context.Context) (Fenced, error) {
 
 // killOverdueReceivers kills WAL receivers for which fences have waited longer than killAfter. That crashes Postgres,
 // and the position can then be read from its files.
-func (p *Postgres) killOverdueReceivers(begin time.Time, receivers *procfs.Ending, fenced error) error {
+func (p *Postgres) killOverdueReceivers(begin time.Time, receivers *procfs.Terminator, fenced error) error {
 	since := p.fencer.recordAttempt(begin, fenced)
 	waited := time.Since(since)
 	if since.IsZero() || waited < p.fencer.killAfter {

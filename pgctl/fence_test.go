@@ -38,7 +38,7 @@ func TestSilentClientIsNotKilled(t *testing.T) {
 		child.Hold() // only SIGKILL ends it now
 		p := &Postgres{fencer: fencer{killAfter: time.Hour}, opt: Options{Log: slog.New(slog.DiscardHandler)}}
 		left, err := upstream.Fence(over, file, os.Getpid())
-		if err = p.killOverdueReceivers(time.Now().Add(-c.waited), left, err); !errors.Is(err, upstream.ErrNotGone) {
+		if err = p.killOverdueReceivers(time.Now().Add(-c.waited), left, err); !errors.Is(err, upstream.ErrReceiverAlive) {
 			t.Fatalf("fenced beside %q: %v", c.title, err)
 		}
 		if err := syscall.Kill(child.PID, syscall.SIGTERM); err != nil {

@@ -37,7 +37,7 @@ func (g *gateKeeper) reset(closed bool) {
 }
 
 // markTerminated records the outcome of closing the gate.
-func (g *gateKeeper) markTerminated(sessions *procfs.Ending, unproved bool) {
+func (g *gateKeeper) markTerminated(sessions *procfs.Terminator, unproved bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.state.closing, g.state.unproved = sessions, unproved
@@ -58,9 +58,9 @@ func (g *gateKeeper) setAdmitted(from []string) {
 // gateState is the gate as it was last written.
 type gateState struct {
 	closed   bool
-	unproved bool           // it was closed, but no probe connection got an answer
-	closing  *procfs.Ending // the sessions that closing it has terminated; nil: it is open, or was closed from the start
-	admitted []string       // the addresses from which the replication role may connect
+	unproved bool               // it was closed, but no probe connection got an answer
+	closing  *procfs.Terminator // the sessions that closing it has terminated; nil: it is open, or was closed from the start
+	admitted []string           // the addresses from which the replication role may connect
 }
 
 // runningGate returns the gate of the running server, and the PID of its postmaster.
@@ -80,7 +80,7 @@ func (p *Postgres) runningGate() (*gate.Gate, int, error) {
 }
 
 // CloseGateFor closes the gate unless it is closed already: only our roles may connect, and every other session is
-// terminated (PROTOCOL 1.10). None of these starts another statement, but some may still be exiting: GateGone waits for
+// terminated (PROTOCOL 1.10). None of these starts another statement, but some may still be exiting: AwaitGateDrained waits for
 // that. The same reload applies s. It is not written durably, because every start writes it again.
 func (p *Postgres) CloseGateFor(ctx context.Context, s Settings) error {
 	p.gate.switchMu.Lock()
@@ -117,13 +117,13 @@ func (p *Postgres) closeGate(ctx context.Context) error {
 	return nil
 }
 
-// GateGone waits until all sessions that closing the gate has terminated are gone.
-func (p *Postgres) GateGone(ctx context.Context) error {
+// AwaitGateDrained waits until all sessions that closing the gate has terminated are gone.
+func (p *Postgres) AwaitGateDrained(ctx context.Context) error {
 	c := p.gate.snapshot().closing
 	if c == nil { // the gate has been closed since the server was started
 		return nil
 	}
-	return c.Gone(ctx)
+	return c.WaitExited(ctx)
 }
 
 // OpenGate lets users in. It returns once new connections reach authentication.

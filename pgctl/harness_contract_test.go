@@ -223,10 +223,12 @@ func (w *testCluster) sql(n *node, q string) []row {
 }
 
 // activeMember is a member that is streaming.
-func activeMember(inc cluster.Incarnation) cluster.Place { return cluster.Place{Inc: inc, Busy: true} }
+func activeMember(inc cluster.Incarnation) cluster.SlotTarget {
+	return cluster.SlotTarget{Inc: inc, Busy: true}
+}
 
 // ensureSlots keeps WAL on a node for other members.
-func (w *testCluster) ensureSlots(n *node, members ...cluster.Place) []cluster.Kept {
+func (w *testCluster) ensureSlots(n *node, members ...cluster.SlotTarget) []cluster.RetainedWAL {
 	w.t.Helper()
 	kept, err := n.EnsureSlots(w.ctx, members)
 	w.must(err)
@@ -245,11 +247,11 @@ func (w *testCluster) initPrimary(name string, inc cluster.Incarnation) *node {
 	if on := w.sql(n, "SHOW data_checksums")[0][0]; on != "on" {
 		w.t.Errorf("checksums are %s on a new cluster", on)
 	}
-	changed, err := n.EnsureRole(w.ctx)
+	changed, err := n.EnsureRoles(w.ctx)
 	if err != nil || !changed {
 		w.t.Fatalf("role: %v %v", changed, err)
 	}
-	if changed, err = n.EnsureRole(w.ctx); err != nil || changed {
+	if changed, err = n.EnsureRoles(w.ctx); err != nil || changed {
 		w.t.Fatalf("role again: %v %v", changed, err)
 	}
 	return n
@@ -257,7 +259,7 @@ func (w *testCluster) initPrimary(name string, inc cluster.Incarnation) *node {
 
 func (w *testCluster) follow(n, up *node, app string) {
 	w.t.Helper()
-	w.must(n.Order("127.0.0.1", up.port, app))
+	w.must(n.SetUpstream("127.0.0.1", up.port, app))
 	w.awaitStreaming(n, up, app)
 }
 

@@ -187,11 +187,11 @@ func (p *Postgres) lastValidHBAFile() string { return p.dataFile("pgquorum.hba")
 // invalidHBAFile holds the last invalid pg_hba.conf, until that is corrected.
 func (p *Postgres) invalidHBAFile() string { return filepath.Join(p.opt.StateDir, "pg_hba.bad") }
 
-// NoClientRule begins the result of CheckRules if the rules in effect reject every network client.
+// NoClientRule begins the result of CheckHBA if the rules in effect reject every network client.
 const NoClientRule = "pg_hba.conf lets no client in"
 
-// CheckRules describes what is wrong with the user's pg_hba.conf, or returns "". Call it while the gate is open.
-func (p *Postgres) CheckRules(ctx context.Context) (string, error) {
+// CheckHBA describes what is wrong with the user's pg_hba.conf, or returns "". Call it while the gate is open.
+func (p *Postgres) CheckHBA(ctx context.Context) (string, error) {
 	why, err := p.checkHBASyntax(ctx)
 	file := p.userFile("pg_hba.conf")
 	if err != nil || conf.AdmitsClients(conf.ReadHBA(hbaOverlay{file, p.hba.effective(file, p.lastValidHBAFile())}, file)) {

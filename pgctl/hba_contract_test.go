@@ -52,15 +52,15 @@ func TestContractTrustedUntilReload(t *testing.T) {
 		if err == nil {
 			_ = c.Close(w.ctx)
 		}
-		if why := n.Trusted(w.ctx, netip.MustParseAddr("127.0.0.2")); (why != "") != step.open {
+		if why := n.TrustRule(w.ctx, netip.MustParseAddr("127.0.0.2")); (why != "") != step.open {
 			t.Errorf("%s: Postgres lets everybody in: %v, we say %q", step.name, step.open, why)
 		}
 	}
 }
 
-// TestContractMistakenRules: while the user's pg_hba.conf is invalid, the last valid rules apply, also for a new
+// TestContractInvalidHBA: while the user's pg_hba.conf is invalid, the last valid rules apply, also for a new
 // primary and for a server that starts. Postgres alone would let nobody in.
-func TestContractMistakenRules(t *testing.T) {
+func TestContractInvalidHBA(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.initPrimary("a", 0xa)
 	hba := n.userFile("pg_hba.conf")
@@ -69,7 +69,7 @@ func TestContractMistakenRules(t *testing.T) {
 		w.must(os.WriteFile(hba, []byte(step.text), 0o600))
 		_, err := n.RefreshHBA()
 		w.must(err)
-		why, err := n.CheckRules(w.ctx)
+		why, err := n.CheckHBA(w.ctx)
 		if w.must(err); !strings.Contains(why, step.why) || (why == "") != (step.why == "") {
 			t.Fatalf("of %q it says %q", step.text, why)
 		}
@@ -100,7 +100,7 @@ func TestContractMistakenRules(t *testing.T) {
 	}
 	w.must(n.Start(w.ctx, StartSpec{Settings: n.managed.snapshot().applied}))
 	visit("behind a start")
-	if why, err := n.CheckRules(w.ctx); err != nil || why == "" {
+	if why, err := n.CheckHBA(w.ctx); err != nil || why == "" {
 		t.Errorf("it says %q, %v", why, err)
 	}
 	if good, err := os.ReadFile(n.lastValidHBAFile()); err != nil || strings.Contains(string(good), "trusty") {
@@ -108,8 +108,8 @@ func TestContractMistakenRules(t *testing.T) {
 	}
 }
 
-// TestContractCopyOfMistakenRules: a new node copies the invalid file. It must get the last valid rules too.
-func TestContractCopyOfMistakenRules(t *testing.T) {
+// TestContractCloneOfInvalidHBA: a new node copies the invalid file. It must get the last valid rules too.
+func TestContractCloneOfInvalidHBA(t *testing.T) {
 	w := newTestCluster(t)
 	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
 	const good = "local all all trust\nhost all all 127.0.0.2/32 trust\n"
@@ -117,12 +117,12 @@ func TestContractCopyOfMistakenRules(t *testing.T) {
 		w.must(os.WriteFile(a.userFile("pg_hba.conf"), []byte(text), 0o600))
 		_, err := a.RefreshHBA()
 		w.must(err)
-		_, err = a.CheckRules(w.ctx)
+		_, err = a.CheckHBA(w.ctx)
 		w.must(err)
 	}
 	w.ensureSlots(a, activeMember(b.inc))
 	w.must(b.Clone(w.ctx, a.source(), 0, nil))
-	if b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}) == nil {
+	if b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}) == nil {
 		t.Fatal("the mistake was not copied")
 	}
 	if text := string(b.HBAText(false)); !strings.Contains(text, "127.0.0.2/32") || strings.Contains(text, "trusty") {
@@ -134,16 +134,16 @@ func TestContractCopyOfMistakenRules(t *testing.T) {
 func TestContractUnreadableRules(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.initPrimary("a", 0xa)
-	_, err := n.CheckRules(w.ctx)
+	_, err := n.CheckHBA(w.ctx)
 	before := string(n.HBAText(false))
 	w.must(errors.Join(err, os.Chmod(n.userFile("pg_hba.conf"), 0)))
-	if why, err := n.CheckRules(w.ctx); err != nil || !strings.Contains(why, "permission denied") || string(n.HBAText(false)) != before {
+	if why, err := n.CheckHBA(w.ctx); err != nil || !strings.Contains(why, "permission denied") || string(n.HBAText(false)) != before {
 		t.Errorf("it says %q, %v, and has the rules\n%s", why, err, n.HBAText(false))
 	}
 }
 
-// TestContractMistakeInIncludedRules: there is no copy of such a file, so the operator has to hear of it at once.
-func TestContractMistakeInIncludedRules(t *testing.T) {
+// TestContractInvalidIncludedHBA: there is no copy of such a file, so the operator has to hear of it at once.
+func TestContractInvalidIncludedHBA(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.initPrimary("a", 0xa)
 	users := n.dataFile("users")
@@ -152,7 +152,7 @@ func TestContractMistakeInIncludedRules(t *testing.T) {
 		w.must(os.WriteFile(users, []byte(step.text), 0o600))
 		_, err := n.RefreshHBA()
 		w.must(err)
-		why, err := n.CheckRules(w.ctx)
+		why, err := n.CheckHBA(w.ctx)
 		if w.must(err); !strings.Contains(why, step.why) || (why == "") != (step.why == "") {
 			t.Fatalf("of %q it says %q", step.text, why)
 		}

@@ -89,12 +89,12 @@ func TestContractStartWithoutWAL(t *testing.T) {
 	ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
 	defer cancel()
 	started := make(chan error, 1)
-	go func() { started <- b.Start(ctx, StartSpec{Recovery: true, Settings: Nobody()}) }()
+	go func() { started <- b.Start(ctx, StartSpec{Recovery: true, Settings: StandbySettings()}) }()
 	w.waitFor("b wants WAL", func() bool {
 		receivers, _ := procfs.OfKind(b.Pid(), procfs.KindReceiver)
 		return len(receivers) > 0
 	})
-	w.must(b.Order("127.0.0.1", a.port, "b.e1"))
+	w.must(b.SetUpstream("127.0.0.1", a.port, "b.e1"))
 	if err := <-started; !errors.Is(err, ErrNeedsWAL) {
 		t.Fatalf("its start says %v", err)
 	}
@@ -115,13 +115,13 @@ func TestContractDatabasePostgres(t *testing.T) {
 	w.exec(w.connectAs(a, "postgres", "template1", ""), "DROP DATABASE postgres WITH (FORCE)")
 }
 
-// TestContractNoPlaceForASlot: users' slots have exhausted max_replication_slots. That keeps a new member out, and the
+// TestContractSlotsExhausted: users' slots have exhausted max_replication_slots. That keeps a new member out, and the
 // node reports it.
-func TestContractNoPlaceForASlot(t *testing.T) {
+func TestContractSlotsExhausted(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
-	told := func(members ...cluster.Place) bool {
-		why, err := a.Obstacle(w.ctx, members)
+	told := func(members ...cluster.SlotTarget) bool {
+		why, err := a.ReplicationBlocker(w.ctx, members)
 		w.must(err)
 		return why != ""
 	}
@@ -134,14 +134,14 @@ func TestContractNoPlaceForASlot(t *testing.T) {
 	if with, without := told(activeMember(0xc)), told(activeMember(0xb), activeMember(0xc)); with || !without {
 		t.Errorf("it complains for a member with a slot: %t; for one without: %t", with, without)
 	}
-	if _, err := a.EndSender(w.ctx, SlotName(0xb)); sqlState(err) != "53400" {
+	if _, err := a.TerminateSender(w.ctx, SlotName(0xb)); sqlState(err) != "53400" {
 		t.Errorf("the new member is told %v", err)
 	}
 }
 
-// TestContractMistakes: a line with which Postgres would not start is reported at once, and one that only needs a
+// TestContractConfigErrors: a line with which Postgres would not start is reported at once, and one that only needs a
 // restart is not. With an error in pg_hba.conf the second start works, also if the log goes elsewhere.
-func TestContractMistakes(t *testing.T) {
+func TestContractConfigErrors(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
 	with := func(file, line string) (undo func()) {
@@ -152,11 +152,11 @@ func TestContractMistakes(t *testing.T) {
 	for line, want := range map[string]string{"work_men = 8MB": "unrecognized", "work_mem = 8 MB": "syntax error", "max_files_per_process = 4G": "could not be applied",
 		"Work_Mem = 64mb": "could not be applied", "wal_buffers = 1MB": "", "default_text_search_config = 'of.another_database'": ""} {
 		undo := with(a.dataFile("postgresql.conf"), line)
-		if why, err := a.Obstacle(w.ctx, nil); err != nil || !strings.Contains(why, want) || want == "" && why != "" {
+		if why, err := a.ReplicationBlocker(w.ctx, nil); err != nil || !strings.Contains(why, want) || want == "" && why != "" {
 			t.Errorf("%s: %q, %v", line, why, err)
 		}
 		undo()
-		if why, err := a.Obstacle(w.ctx, nil); err != nil || why != "" {
+		if why, err := a.ReplicationBlocker(w.ctx, nil); err != nil || why != "" {
 			t.Errorf("without %s: %q, %v", line, why, err)
 		}
 	}
@@ -164,18 +164,18 @@ func TestContractMistakes(t *testing.T) {
 		with(a.userFile("pg_hba.conf"), line)
 		_, err := a.RefreshHBA()
 		w.must(err)
-		_, err = a.CheckRules(w.ctx)
+		_, err = a.CheckHBA(w.ctx)
 		w.must(err)
 	}
 	_, err := a.Stop(w.ctx, StopSpec{})
 	w.must(err)
 	a.hba.recheck() // as after a start of the container
 	with(a.dataFile("postgresql.conf"), "logging_collector = on")
-	if a.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}) == nil {
+	if a.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}) == nil {
 		t.Fatal("the mistake has no effect")
 	}
 	w.must(a.Gone(w.ctx))
-	w.must(a.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+	w.must(a.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 }
 
 // TestContractRestoredTablespace: a restore leaves no tablespace inside the data directory, because no standby would
@@ -193,15 +193,15 @@ func TestContractRestoredTablespace(t *testing.T) {
 	w.must(a.Restore(w.ctx, func(_ context.Context, dir string, _ func(uint32, string) (string, error)) ([]string, func() error, error) {
 		return nil, func() error { return nil }, os.CopyFS(dir, os.DirFS(old.opt.DataDir))
 	}))
-	w.must(a.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+	w.must(a.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 	if got := w.sql(a, "SELECT n, subenabled FROM public.t, pg_subscription"); got[0][0] != "7" || got[0][1] != "f" {
 		t.Errorf("the table has, and the subscription runs: %q", got)
 	}
 }
 
-// TestContractStrangersAsSenders shows a known defect (docs/security.md): Postgres assigns a WAL sender slot before it
+// TestContractUnauthenticatedSenders shows a known defect (docs/security.md): Postgres assigns a WAL sender slot before it
 // asks for a password, so unauthenticated clients can keep standbys out. Invert this when it is fixed.
-func TestContractStrangersAsSenders(t *testing.T) {
+func TestContractUnauthenticatedSenders(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
 	standby := func() error {

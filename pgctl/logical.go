@@ -15,33 +15,33 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
 )
 
-// Consumers is the input of KeepLogical.
-type Consumers struct {
+// LogicalSlotSpec is the input of MaintainLogicalSlots.
+type LogicalSlotSpec struct {
 	Primary bool
 	Slots   []string // on a standby: the primary's logical slots that are to survive a failover; on a primary: those that some standby lacks
 	Names   []string // on a primary: the standbys that commits wait for, and
 	Awaited []string // the slots of those that logical consumers wait for
 }
 
-// Logical is the state of the logical slots.
-type Logical struct {
+// LogicalSlotStatus is the state of the logical slots.
+type LogicalSlotStatus struct {
 	Keep, End []string // on a primary: the slots that are to survive, and the others
 	Unready   []string // on a standby: those that would not survive if it won
 	Advice    []string
 	Decoding  bool // wal_level allows logical slots
 }
 
-// KeepLogical maintains the users' logical slots, so that their consumers continue after a failover (PROTOCOL 12.7 to
+// MaintainLogicalSlots maintains the users' logical slots, so that their consumers continue after a failover (PROTOCOL 12.7 to
 // 12.10).
-func (p *Postgres) KeepLogical(ctx context.Context, c Consumers) (Logical, error) {
+func (p *Postgres) MaintainLogicalSlots(ctx context.Context, c LogicalSlotSpec) (LogicalSlotStatus, error) {
 	found, err := p.maintainLogicalSlots(ctx, c)
 	if err != nil {
-		return Logical{}, fmt.Errorf("keep logical slots: %w", err)
+		return LogicalSlotStatus{}, fmt.Errorf("keep logical slots: %w", err)
 	}
 	return found, nil
 }
 
-func (p *Postgres) maintainLogicalSlots(ctx context.Context, c Consumers) (out Logical, err error) {
+func (p *Postgres) maintainLogicalSlots(ctx context.Context, c LogicalSlotSpec) (out LogicalSlotStatus, err error) {
 	rows, err := p.queryPooled(ctx, forMonitoring, slots.LogicalSQL+"; SHOW wal_level")
 	if err != nil {
 		return out, err
@@ -49,13 +49,13 @@ func (p *Postgres) maintainLogicalSlots(ctx context.Context, c Consumers) (out L
 	out.Decoding = rows[1][0][0] == "logical"
 	var have []slots.Logical
 	for _, r := range rows[0] {
-		have = append(have, slots.ReadLogical(r))
+		have = append(have, slots.ParseLogical(r))
 	}
 	if c.Primary {
 		if err := p.applyLogicalSettings(c, false); err != nil {
 			return out, err
 		}
-		out.Keep, out.End, out.Advice = slots.OnPrimary(have, p.major())
+		out.Keep, out.End, out.Advice = slots.ClassifyOnPrimary(have, p.major())
 		out.Advice = append(out.Advice, p.databases.advice()...)
 		if slices.ContainsFunc(have, func(s slots.Logical) bool { return s.Active && slices.Contains(c.Slots, s.Name) }) {
 			// A synchronized slot starts at a running-transactions record, and Postgres writes one only every 15 s.
@@ -66,13 +66,13 @@ func (p *Postgres) maintainLogicalSlots(ctx context.Context, c Consumers) (out L
 		}
 		return out, err
 	}
-	for _, name := range slots.Left(c.Slots, have, p.major()) {
-		if _, err := p.queryPooled(ctx, forMonitoring, "SELECT pg_drop_replication_slot("+conf.SQLText(name)+")"); err != nil {
+	for _, name := range slots.StaleOnStandby(c.Slots, have, p.major()) {
+		if _, err := p.queryPooled(ctx, forMonitoring, "SELECT pg_drop_replication_slot("+conf.QuoteLiteral(name)+")"); err != nil {
 			return out, err
 		}
 		p.opt.Log.Info("dropped a logical slot left from this node's time as primary", "slot", name)
 	}
-	out.Unready, out.Advice = slots.Unready(c.Slots, have)
+	out.Unready, out.Advice = slots.NotFailoverReady(c.Slots, have)
 	// Only now: a slot of the same name would make the slot sync worker exit, and Postgres starts the next one 10 s
 	// later. Only that worker can drop a synchronized slot, so it runs until the last one is gone.
 	copies := p.major() >= slots.FirstWithFailover && (len(c.Slots) > 0 || slices.ContainsFunc(have, func(s slots.Logical) bool { return s.Copy }))
@@ -83,7 +83,7 @@ func (p *Postgres) maintainLogicalSlots(ctx context.Context, c Consumers) (out L
 }
 
 // applyLogicalSettings updates the managed settings for logical slots.
-func (p *Postgres) applyLogicalSettings(c Consumers, copies bool) error {
+func (p *Postgres) applyLogicalSettings(c LogicalSlotSpec, copies bool) error {
 	p.managed.writeMu.Lock()
 	defer p.managed.writeMu.Unlock()
 	before, switched := p.managed.setSlotSync(copies, p.databases.mainGone())

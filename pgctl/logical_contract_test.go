@@ -35,10 +35,10 @@ func TestContractLogicalSlots(t *testing.T) {
 
 	d, err := a.Disk(w.ctx)
 	w.must(err)
-	_, err = a.EndSender(w.ctx, SlotName(b.inc))
+	_, err = a.TerminateSender(w.ctx, SlotName(b.inc))
 	w.must(err)
 	w.must(b.Clone(w.ctx, a.source(), d.Control.SystemID, nil))
-	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 	w.follow(b, a, "b.e1")
 	if !able {
 		w.checkSlotEndsWithPrimary(a, b)
@@ -53,7 +53,7 @@ func TestContractLogicalSlots(t *testing.T) {
 	if rows, err := a.execFresh(short, "test", read); err == nil {
 		t.Errorf("a consumer sees %v and waits for nobody", rows)
 	}
-	first := Consumers{Primary: true, Names: []string{"b.e1"}, Awaited: []string{SlotName(b.inc)}}
+	first := LogicalSlotSpec{Primary: true, Names: []string{"b.e1"}, Awaited: []string{SlotName(b.inc)}}
 	w.maintainLogical(a, first)
 	if rows := w.sql(a, read); len(rows) != 1 {
 		t.Errorf("the consumer reads %v", rows)
@@ -69,10 +69,10 @@ func TestContractLogicalSlots(t *testing.T) {
 	_, err = b.Promote(w.ctx, 3, end.Position)
 	w.must(err)
 	t.Logf("promoted in %s", time.Since(began))
-	w.must(a.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+	w.must(a.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 	w.ensureSlots(b, activeMember(a.inc))
 	w.follow(a, b, "a.e2")
-	w.maintainLogical(b, Consumers{Primary: true, Names: []string{"a.e2"}, Awaited: []string{SlotName(a.inc)}})
+	w.maintainLogical(b, LogicalSlotSpec{Primary: true, Names: []string{"a.e2"}, Awaited: []string{SlotName(a.inc)}})
 	w.sql(b, "INSERT INTO t VALUES (2)")
 	if rows := w.sql(b, read); len(rows) != 1 || !strings.Contains(rows[0][0], "2") {
 		t.Errorf("after the failover the consumer reads %v", rows)
@@ -87,19 +87,19 @@ func TestContractLogicalSlots(t *testing.T) {
 func (w *testCluster) checkLastSyncedSlotDropped(primary, standby *node) {
 	w.t.Helper()
 	w.sql(primary, "SELECT pg_drop_replication_slot('cdc')")
-	w.must(standby.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
-	w.maintainLogical(standby, Consumers{})
+	w.must(standby.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
+	w.maintainLogical(standby, LogicalSlotSpec{})
 	w.follow(standby, primary, "a.e2")
 	w.waitFor("the copy is gone", func() bool {
-		w.maintainLogical(standby, Consumers{})
+		w.maintainLogical(standby, LogicalSlotSpec{})
 		return w.sql(standby, "SELECT count(*) FROM pg_replication_slots WHERE slot_type = 'logical'")[0][0] == "0"
 	})
 }
 
 // maintainLogical runs one round of housekeeping.
-func (w *testCluster) maintainLogical(n *node, c Consumers) Logical {
+func (w *testCluster) maintainLogical(n *node, c LogicalSlotSpec) LogicalSlotStatus {
 	w.t.Helper()
-	l, err := n.KeepLogical(w.ctx, c)
+	l, err := n.MaintainLogicalSlots(w.ctx, c)
 	w.must(err)
 	return l
 }
@@ -108,13 +108,13 @@ func (w *testCluster) maintainLogical(n *node, c Consumers) Logical {
 func (w *testCluster) awaitSlotSynced(primary, standby *node) {
 	w.t.Helper()
 	began := time.Now()
-	first := w.maintainLogical(standby, Consumers{Slots: []string{"cdc"}})
+	first := w.maintainLogical(standby, LogicalSlotSpec{Slots: []string{"cdc"}})
 	if !slices.Equal(first.Unready, []string{"cdc"}) || len(first.Advice) != 1 {
 		w.t.Errorf("there is no copy yet, and %s says %+v", standby.name, first)
 	}
 	w.waitFor(standby.name+" has a copy", func() bool {
 		w.sql(primary, "SELECT pg_log_standby_snapshot(); SELECT count(*) FROM pg_logical_slot_get_changes('cdc', NULL, NULL)")
-		return len(w.maintainLogical(standby, Consumers{Slots: []string{"cdc"}}).Unready) == 0
+		return len(w.maintainLogical(standby, LogicalSlotSpec{Slots: []string{"cdc"}}).Unready) == 0
 	})
 	w.t.Logf("%s has a copy after %s", standby.name, time.Since(began))
 }
@@ -143,14 +143,14 @@ func (w *testCluster) checkXminReleased(primary, standby *node) {
 // checkSlotEndsWithPrimary: the operator is told before, and a former primary drops what nobody can use any more.
 func (w *testCluster) checkSlotEndsWithPrimary(a, b *node) {
 	w.t.Helper()
-	said := w.maintainLogical(a, Consumers{Primary: true, Names: []string{"b.e1"}, Awaited: []string{SlotName(b.inc)}})
+	said := w.maintainLogical(a, LogicalSlotSpec{Primary: true, Names: []string{"b.e1"}, Awaited: []string{SlotName(b.inc)}})
 	if !slices.Equal(said.End, []string{"cdc"}) || len(said.Advice) != 1 || !strings.Contains(said.Advice[0], "must then resynchronise") {
 		w.t.Errorf("the primary says %+v", said)
 	}
 	w.must(a.Kill())
 	w.must(a.Gone(w.ctx))
-	w.must(a.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
-	w.maintainLogical(a, Consumers{})
+	w.must(a.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
+	w.maintainLogical(a, LogicalSlotSpec{})
 	if n := w.sql(a, "SELECT count(*) FROM pg_replication_slots WHERE slot_type = 'logical'")[0][0]; n != "0" {
 		w.t.Errorf("%s slots are left", n)
 	}
@@ -173,13 +173,13 @@ func TestContractFormerPrimaryKeepsNoRows(t *testing.T) {
 	w.must(err)
 	w.ensureSlots(b, activeMember(a.inc))
 	w.waitFor("the old primary is gone", func() bool { return !a.Running() })
-	w.must(a.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+	w.must(a.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 	w.follow(a, b, "a.e2")
 	if !held() {
 		t.Fatal("no slot keeps rows, so this test shows nothing")
 	}
 	w.waitFor("no rows are kept", func() bool {
-		_, err := a.KeepLogical(w.ctx, Consumers{})
+		_, err := a.MaintainLogicalSlots(w.ctx, LogicalSlotSpec{})
 		return err == nil && !held()
 	})
 }

@@ -49,9 +49,9 @@ func TestContractOwnFiles(t *testing.T) {
 			t.Errorf("after the %s the link leads to %q (%v), or the source's log is here", after, target, err)
 		}
 		started := make(chan error, 1)
-		go func() { started <- c.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}) }()
+		go func() { started <- c.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}) }()
 		w.waitFor("c has begun to start", func() bool { return c.Running() && exists(c.dataFile("postmaster.pid")) })
-		w.must(c.Order("127.0.0.1", b.port, "c."+after))
+		w.must(c.SetUpstream("127.0.0.1", b.port, "c."+after))
 		w.must(<-started)
 		w.awaitStreaming(c, b, "c."+after)
 		if got := w.sql(c, "SELECT current_setting('work_mem'), count(*) FROM t")[0]; got[0] != "7MB" || got[1] != w.sql(b, "SELECT count(*) FROM t")[0][0] {
@@ -82,7 +82,7 @@ func TestContractNoClientRule(t *testing.T) {
 		w.must(os.WriteFile(a.dataFile("pg_hba.conf"), []byte(c.rules), 0o600))
 		_, err := a.RefreshHBA()
 		w.must(err)
-		if why, err := a.CheckRules(w.ctx); err != nil || !strings.HasPrefix(why, c.says) || (why == "") != (c.says == "") {
+		if why, err := a.CheckHBA(w.ctx); err != nil || !strings.HasPrefix(why, c.says) || (why == "") != (c.says == "") {
 			t.Errorf("%q: %q, %v", c.rules, why, err)
 		}
 	}

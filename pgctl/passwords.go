@@ -20,23 +20,23 @@ func verifierMatches(stored string, secret Secret) bool {
 	return strings.HasPrefix(stored, fmt.Sprintf("SCRAM-SHA-256$%d:", scramIterations)) && password.Matches(stored, "", string(secret))
 }
 
-// OtherPassword compares the superuser in the database with POSTGRES_USER and POSTGRES_PASSWORD. It returns the
+// SuperuserMismatch compares the superuser in the database with POSTGRES_USER and POSTGRES_PASSWORD. It returns the
 // difference and the remedy, or "" if there is none or that cannot be known. It reads the stored password and does not
 // try to log in.
-func (p *Postgres) OtherPassword(ctx context.Context) (string, error) {
-	given, user := password.Given(proc.Variable(p.opt.Env, "POSTGRES_PASSWORD")), p.opt.Superuser
+func (p *Postgres) SuperuserMismatch(ctx context.Context) (string, error) {
+	given, user := password.FromEnv(proc.Getenv(p.opt.Env, "POSTGRES_PASSWORD")), p.opt.Superuser
 	if given == "" {
 		return "", nil
 	}
-	out, err := p.queryPooled(ctx, forMonitoring, "SELECT coalesce(rolpassword, '') FROM pg_authid WHERE rolname = "+conf.SQLText(user))
+	out, err := p.queryPooled(ctx, forMonitoring, "SELECT coalesce(rolpassword, '') FROM pg_authid WHERE rolname = "+conf.QuoteLiteral(user))
 	switch {
 	case err != nil:
 		return "", fmt.Errorf("compare the password: %w", err)
 	case len(out[0]) == 0:
-		return fmt.Sprintf("the database has no user %s (POSTGRES_USER): name the one that it was made with, or CREATE ROLE %s", user, conf.SQLName(user)), nil
+		return fmt.Sprintf("the database has no user %s (POSTGRES_USER): name the one that it was made with, or CREATE ROLE %s", user, conf.QuoteIdent(user)), nil
 	case !password.Matches(out[0][0][0], user, given):
 		return fmt.Sprintf("POSTGRES_PASSWORD is not the password of user %s: set the old one again, or take the new one over with ALTER ROLE %s PASSWORD '...'",
-			user, conf.SQLName(user)), nil
+			user, conf.QuoteIdent(user)), nil
 	}
 	return "", nil
 }
@@ -55,8 +55,8 @@ func (p *Postgres) Verifier(ctx context.Context, user string) (string, error) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), connectTimeout)
 	defer cancel()
-	out, err := p.queryPooled(ctx, forPasswords, "SELECT rolpassword FROM pg_authid WHERE rolcanlogin AND rolpassword LIKE 'SCRAM-SHA-256$%' AND rolname = "+conf.SQLText(user)+
-		" AND rolname NOT IN ("+conf.SQLText(p.opt.ReplUser)+", "+conf.SQLText(conf.LocalRole)+")")
+	out, err := p.queryPooled(ctx, forPasswords, "SELECT rolpassword FROM pg_authid WHERE rolcanlogin AND rolpassword LIKE 'SCRAM-SHA-256$%' AND rolname = "+conf.QuoteLiteral(user)+
+		" AND rolname NOT IN ("+conf.QuoteLiteral(p.opt.ReplUser)+", "+conf.QuoteLiteral(conf.LocalRole)+")")
 	if err != nil {
 		return "", fmt.Errorf("look up the password of a user: %w", err)
 	}

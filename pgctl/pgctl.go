@@ -104,7 +104,7 @@ type Postgres struct {
 	// Set by New.
 	opt         Options
 	dir         *datadir.Dir
-	tablespaces *tablespace.Keeper
+	tablespaces *tablespace.Manager
 	args        conf.Args
 	env         []string      // of the postmaster
 	imageMajor  int           // major version of the image's postgres

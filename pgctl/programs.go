@@ -73,7 +73,7 @@ func (p *Postgres) programsFor(major int) (kit.Programs, error) {
 // match the version of the data.
 func (p *Postgres) findProgram(name string) (path string, of kit.Programs, err error) {
 	of = kit.Programs{Bin: p.opt.BinDir}
-	if kit.Has(name) {
+	if kit.HasProgram(name) {
 		of, err = p.programsFor(p.dataMajor())
 	}
 	return filepath.Join(of.Bin, name), of, err
@@ -81,9 +81,9 @@ func (p *Postgres) findProgram(name string) (path string, of kit.Programs, err e
 
 // probeMajor runs postgres --version and returns the major version.
 func (p *Postgres) probeMajor(of kit.Programs) (int, error) {
-	out, err := p.runTool(context.Background(), toolSpec{name: filepath.Join(of.Bin, "postgres"), args: []string{"--version"}, env: of.In(p.env)})
+	out, err := p.runTool(context.Background(), toolSpec{name: filepath.Join(of.Bin, "postgres"), args: []string{"--version"}, env: of.Environ(p.env)})
 	if err != nil {
 		return 0, err
 	}
-	return kit.Major(out)
+	return kit.ParseMajor(out)
 }

@@ -64,7 +64,7 @@ func TestContractNewerImage(t *testing.T) {
 	if exists(b.dataFile(kit.Link)) {
 		t.Error("the copy has the link to the kits of its source")
 	}
-	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 	w.runsKit(b, major)
 	w.follow(b, a, "b.e1")
 

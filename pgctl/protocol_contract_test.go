@@ -124,7 +124,7 @@ func TestContractReaderIsEnded(t *testing.T) {
 	w.alterSystem(a, "max_standby_streaming_delay = -1") // the copy has it too
 	w.ensureSlots(a, activeMember(b.inc))
 	w.must(b.Clone(w.ctx, a.source(), 0, nil))
-	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 	w.follow(b, a, "b.e1")
 	for i, block := range []func(){
 		func() {
@@ -149,15 +149,15 @@ func TestContractReaderIsEnded(t *testing.T) {
 		if f, err := b.Fence(w.ctx); err != nil || !f.Known {
 			t.Fatal(f, err)
 		}
-		w.must(b.Order("127.0.0.1", a.port, fmt.Sprintf("b.e%d", i+2)))
-		if r, err := b.Received(w.ctx); err != nil || r.State == "streaming" {
+		w.must(b.SetUpstream("127.0.0.1", a.port, fmt.Sprintf("b.e%d", i+2)))
+		if r, err := b.ReceiverStatus(w.ctx); err != nil || r.State == "streaming" {
 			t.Fatalf("it streams although replay is blocked: %+v %v", r, err)
 		}
 		if ended, err := b.ResumeReplay(w.ctx); err != nil || ended != 1-i {
 			t.Fatalf("case %d: %d sessions ended: %v", i, ended, err)
 		}
 		w.waitFor("it streams", func() bool {
-			r, err := b.Received(w.ctx)
+			r, err := b.ReceiverStatus(w.ctx)
 			return err == nil && r.State == "streaming"
 		})
 	}
@@ -172,7 +172,7 @@ func TestContractHigherLimits(t *testing.T) {
 	w.must(b.Clone(w.ctx, a.source(), 0, nil))
 	follow := func(want string) {
 		t.Helper()
-		w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+		w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 		w.follow(b, a, "b.e1")
 		if got := w.sql(b, "SHOW max_worker_processes")[0][0]; got != want {
 			t.Errorf("the standby has %s, want %s", got, want)
@@ -234,7 +234,7 @@ func TestContractSourceSettings(t *testing.T) {
 	}
 	w.ensureSlots(a, activeMember(b.inc))
 	w.must(b.Clone(w.ctx, a.source(), 0, nil))
-	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 	rows, err := b.execFresh(w.ctx, "test", `SELECT current_setting('primary_conninfo'), current_setting('primary_slot_name'),
 		current_setting('synchronous_standby_names') <> '', current_setting('work_mem'), current_setting('config_file')`)
 	w.must(err)
@@ -254,7 +254,7 @@ func TestContractStartOverAGap(t *testing.T) {
 	for _, n := range []*node{b, c} {
 		w.ensureSlots(a, activeMember(b.inc), activeMember(c.inc))
 		w.must(n.Clone(w.ctx, a.source(), 0, nil))
-		w.must(n.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+		w.must(n.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 		w.follow(n, a, n.name+".e1")
 	}
 	w.must(errors.Join(a.Kill(), a.Gone(w.ctx)))
@@ -269,7 +269,7 @@ func TestContractStartOverAGap(t *testing.T) {
 	w.sql(b, "INSERT INTO t VALUES (1)")
 	end := parseLSN(w.sql(b, "SELECT pg_current_wal_flush_lsn()")[0][0])
 	w.waitFor("c has it", func() bool {
-		r, err := c.Received(w.ctx)
+		r, err := c.ReceiverStatus(w.ctx)
 		return err == nil && r.Timeline == 3 && r.Flushed >= end
 	})
 	w.must(errors.Join(b.Kill(), c.Kill(), b.Gone(w.ctx), c.Gone(w.ctx)))
@@ -279,7 +279,7 @@ func TestContractStartOverAGap(t *testing.T) {
 		t.Fatalf("down at %+v, control file on timeline %d, %v", down, d.Control.Timeline(), err)
 	}
 
-	w.must(c.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+	w.must(c.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 	if n := w.sql(c, "SELECT count(*) FROM t")[0][0]; n != "1" {
 		t.Errorf("recovery did not come to timeline 3: %s rows", n)
 	}
@@ -303,7 +303,7 @@ func TestContractManySubtransactions(t *testing.T) {
 	w.sql(a, "CREATE TABLE t (x int)")
 	w.ensureSlots(a, activeMember(b.inc))
 	w.must(b.Clone(w.ctx, a.source(), 0, nil))
-	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 	w.follow(b, a, "b.e1")
 	c := w.connectAs(a, "postgres", "postgres", "")
 	w.exec(c, "BEGIN")
@@ -320,16 +320,16 @@ func TestContractManySubtransactions(t *testing.T) {
 	_, err := b.Stop(w.ctx, StopSpec{Timeout: 10 * time.Second})
 	w.must(err)
 	down := b.Position(w.ctx)
-	if err := b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}); !errors.Is(err, ErrNeedsWAL) {
+	if err := b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}); !errors.Is(err, ErrNeedsWAL) {
 		t.Fatalf("its start says %v", err)
 	}
 	w.must(errors.Join(b.Kill(), b.Gone(w.ctx), a.Kill(), a.Gone(w.ctx)))
-	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody(), Elected: true}))
+	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings(), Elected: true}))
 	up, err := b.Fence(w.ctx)
 	if err != nil || !up.Known || up.Position != down.Position {
 		t.Fatalf("up at %+v, was down at %+v: %v", up, down, err)
 	}
-	w.must(b.CloseGateFor(w.ctx, Nobody()))
+	w.must(b.CloseGateFor(w.ctx, StandbySettings()))
 	if p, err := b.Promote(w.ctx, 3, up.Position); err != nil || p.Switch != up.Position.LSN {
 		t.Fatalf("promoted: %+v, %v", p, err)
 	}
@@ -342,17 +342,17 @@ func TestContractManySubtransactions(t *testing.T) {
 	}
 }
 
-// TestContractUsurped: an official image that is started on the volume of a running server replaces its pid file. Ours
+// TestContractForeignPostmaster: an official image that is started on the volume of a running server replaces its pid file. Ours
 // ends at once, and does not start again while the other one may run.
-func TestContractUsurped(t *testing.T) {
+func TestContractForeignPostmaster(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.initPrimary("a", 0xa)
-	if n.Usurped() {
+	if n.KillIfForeignPostmaster() {
 		t.Fatal("a healthy server is ended")
 	}
 	pid := n.dataFile("postmaster.pid")
 	w.must(os.WriteFile(pid, []byte("1\n/var/lib/postgresql/18/docker\n1798143107\n5432\n"), 0o600))
-	if !n.Usurped() {
+	if !n.KillIfForeignPostmaster() {
 		t.Fatal("another server is not noticed")
 	}
 	<-n.Exits()
@@ -384,7 +384,7 @@ func checkStuckReceiver(w *testCluster, a, b *node) {
 	}
 	w.must(syscall.Kill(receivers[0].PID, syscall.SIGSTOP))
 	begun := time.Now()
-	if _, err := b.Fence(w.ctx); !errors.Is(err, upstream.ErrNotGone) {
+	if _, err := b.Fence(w.ctx); !errors.Is(err, upstream.ErrReceiverAlive) {
 		w.t.Fatalf("a stopped receiver is fenced: %v", err)
 	}
 	w.waitFor("postgres to end with its receiver", func() bool {
@@ -400,7 +400,7 @@ func checkStuckReceiver(w *testCluster, a, b *node) {
 	if f := b.Position(w.ctx); !f.Known {
 		w.t.Errorf("position after that: %+v", f)
 	}
-	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody(), GateClosed: true}))
+	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings(), GateClosed: true}))
 	w.follow(b, a, "b.e1")
 }
 

@@ -32,11 +32,11 @@ func (p *Postgres) RefuseWrites(ctx context.Context, refuse bool) error {
 	return p.signalReload()
 }
 
-// EndSessions terminates client sessions and returns how many. Those that wait for synchronous replication are never
+// TerminateSessions terminates client sessions and returns how many. Those that wait for synchronous replication are never
 // merely cancelled: Postgres would report success (PROTOCOL 3.6.b). Of the writers, it terminates those whose
 // transaction or statement is older than since (PROTOCOL 12.11.d): a procedure that commits as it goes never becomes
 // read-only.
-func (p *Postgres) EndSessions(ctx context.Context, which cluster.Sessions, since time.Duration) (int, error) {
+func (p *Postgres) TerminateSessions(ctx context.Context, which cluster.Sessions, since time.Duration) (int, error) {
 	where := "wait_event = 'SyncRep'"
 	if which == cluster.SessionsWriting {
 		where = fmt.Sprintf(`state = 'active' AND wait_event IS DISTINCT FROM 'SyncRep'

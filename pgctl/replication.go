@@ -14,21 +14,21 @@ import (
 
 // senderPID is the PID of the WAL sender that uses a slot. It is 0 if there is none or Postgres does not respond.
 func (p *Postgres) senderPID(ctx context.Context, slot string) int {
-	out, err := p.queryPooled(ctx, forUrgent, "SELECT active_pid FROM pg_replication_slots WHERE slot_name = "+conf.SQLText(slot))
+	out, err := p.queryPooled(ctx, forUrgent, "SELECT active_pid FROM pg_replication_slots WHERE slot_name = "+conf.QuoteLiteral(slot))
 	if err != nil || len(out[0]) == 0 {
 		return 0
 	}
 	return int(parseUint(out[0][0][0]))
 }
 
-// EndSender terminates the WAL sender that uses a slot (PROTOCOL 3.1.d). Once that is gone, it returns the flush LSN,
+// TerminateSender terminates the WAL sender that uses a slot (PROTOCOL 3.1.d). Once that is gone, it returns the flush LSN,
 // or zero in recovery. It also creates the slot if it is missing: the member is about to stream, and EnsureSlots may
 // not know a new member yet.
-func (p *Postgres) EndSender(ctx context.Context, slot string) (flush cluster.LSN, err error) {
+func (p *Postgres) TerminateSender(ctx context.Context, slot string) (flush cluster.LSN, err error) {
 	err = poll(ctx, 2*time.Millisecond, func() (bool, error) {
 		p.slotLock.mu.Lock()
 		out, err := p.queryPooled(ctx, forUrgent, `SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots
-			WHERE active_pid IS NOT NULL AND slot_name = `+conf.SQLText(slot)+`;
+			WHERE active_pid IS NOT NULL AND slot_name = `+conf.QuoteLiteral(slot)+`;
 			`+createSlotSQL(slot)+`;
 			SELECT CASE WHEN NOT pg_is_in_recovery() THEN pg_current_wal_flush_lsn() END`)
 		p.slotLock.mu.Unlock()
@@ -44,8 +44,8 @@ func (p *Postgres) EndSender(ctx context.Context, slot string) (flush cluster.LS
 	return flush, nil
 }
 
-// EndPretenders terminates all WAL senders that pose as a member's.
-func (p *Postgres) EndPretenders(ctx context.Context) error {
+// TerminateRogueSenders terminates all WAL senders that pose as a member's.
+func (p *Postgres) TerminateRogueSenders(ctx context.Context) error {
 	_, err := p.queryPooled(ctx, forMonitoring, `SELECT pg_terminate_backend(pid) FROM pg_stat_get_wal_senders() JOIN pg_stat_get_activity(NULL) USING (pid)
 		WHERE sync_state <> 'async' AND pg_get_userbyid(usesysid) IS DISTINCT FROM '`+p.opt.ReplUser+"'")
 	if err != nil {

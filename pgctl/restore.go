@@ -16,21 +16,21 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// Fill unpacks a base backup into a directory without a database; see datadir.Unpack. place creates the directory for a
+// FetchBackup unpacks a base backup into a directory without a database; see datadir.Unpack. place creates the directory for a
 // tablespace that was at source. It returns the settings with which recovery fetches WAL, and a function to call after
 // recovery.
-type Fill func(ctx context.Context, dir string, place func(oid uint32, source string) (string, error)) (settings []string, done func() error, err error)
+type FetchBackup func(ctx context.Context, dir string, place func(oid uint32, source string) (string, error)) (settings []string, done func() error, err error)
 
 // Restore creates the data directory of a new cluster from a base backup, and recovers it to the target in the
 // settings. What a failed attempt leaves is deleted: it is only a copy.
-func (p *Postgres) Restore(ctx context.Context, fill Fill) error {
+func (p *Postgres) Restore(ctx context.Context, fill FetchBackup) error {
 	p.lifecycleMu.Lock()
 	defer p.lifecycleMu.Unlock()
 	if err := p.dir.BeginRestore(); err != nil {
 		return fmt.Errorf("restore a backup: %w", err)
 	}
 	settings, done, err := fill(ctx, p.opt.DataDir, func(oid uint32, source string) (string, error) {
-		dir, err := p.tablespaces.Place(oid, source)
+		dir, err := p.tablespaces.CreateCloneDir(oid, source)
 		if err != nil {
 			return "", err
 		}
@@ -68,7 +68,7 @@ const disableSubscriptionsSQL = "UPDATE pg_subscription SET subenabled = false W
 
 // moveWAL puts pg_wal where the user wants it, as initdb does.
 func (p *Postgres) moveWAL() error {
-	to := proc.Variable(p.opt.Env, "POSTGRES_INITDB_WALDIR")
+	to := proc.Getenv(p.opt.Env, "POSTGRES_INITDB_WALDIR")
 	if to == "" {
 		return nil
 	}

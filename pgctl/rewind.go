@@ -18,8 +18,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// Expect is what the data directory must be after a rewind.
-type Expect struct {
+// RewindTarget is what the data directory must be after a rewind.
+type RewindTarget struct {
 	SystemID cluster.SystemID
 	Timeline cluster.Timeline // the source's
 }
@@ -27,7 +27,7 @@ type Expect struct {
 // Rewind removes what this node wrote after the timelines diverged (PROTOCOL 8.3). The source must be a primary that
 // has completed a checkpoint on its timeline; otherwise pg_rewind finds nothing to do. After an error, call Disk: if it
 // reports Interrupted, only a clone helps.
-func (p *Postgres) Rewind(ctx context.Context, src Source, want Expect) error {
+func (p *Postgres) Rewind(ctx context.Context, src Source, want RewindTarget) error {
 	p.lifecycleMu.Lock()
 	defer p.lifecycleMu.Unlock()
 	if err := p.rewind(ctx, src, want); err != nil {
@@ -36,11 +36,11 @@ func (p *Postgres) Rewind(ctx context.Context, src Source, want Expect) error {
 	return nil
 }
 
-func (p *Postgres) rewind(ctx context.Context, src Source, want Expect) error {
+func (p *Postgres) rewind(ctx context.Context, src Source, want RewindTarget) error {
 	if err := p.checkRewindable(want.SystemID); err != nil {
 		return err
 	}
-	if err := p.dir.MayRewind(); err != nil {
+	if err := p.dir.CheckRewind(); err != nil {
 		return err
 	}
 	env, err := p.sourceEnv(src, "pgq_rewind_"+p.opt.Incarnation.String())
@@ -152,7 +152,7 @@ func (p *Postgres) recoverCrash(ctx context.Context) error { return p.recoverPas
 // recoverPast is recoverCrash that also recovers a standby which was shut down before its replay passed the fork.
 // pg_rewind does not see WAL that was only received.
 func (p *Postgres) recoverPast(ctx context.Context, fork cluster.LSN) error {
-	discarded.ForgetDatabases(p.opt.StateDir)
+	discarded.RemoveDatabaseNames(p.opt.StateDir)
 	c, err := wal.ReadControl(p.opt.DataDir)
 	if err != nil || isRecovered(c, fork) {
 		return err
@@ -161,7 +161,7 @@ func (p *Postgres) recoverPast(ctx context.Context, fork cluster.LSN) error {
 	if err := durable.Remove(p.dataFile("standby.signal"), p.dataFile("recovery.signal")); err != nil {
 		return err
 	}
-	if _, err := p.runSingleUser(ctx, discarded.Databases(p.opt.StateDir), "exit_on_error=off"); err != nil {
+	if _, err := p.runSingleUser(ctx, discarded.DatabaseNamesSQL(p.opt.StateDir), "exit_on_error=off"); err != nil {
 		return fmt.Errorf("recover before it: %w", err)
 	}
 	return nil
@@ -245,7 +245,7 @@ func (p *Postgres) forceWALRecord(ctx context.Context, db string, env []string) 
 	}
 }
 
-func (p *Postgres) verifyRewind(want Expect, said string) error {
+func (p *Postgres) verifyRewind(want RewindTarget, said string) error {
 	c, err := wal.ReadControl(p.opt.DataDir)
 	if err != nil {
 		return err
@@ -258,10 +258,10 @@ func (p *Postgres) verifyRewind(want Expect, said string) error {
 	if c.SystemID != want.SystemID || c.CheckpointTimeline != want.Timeline {
 		return fmt.Errorf("verify: system %d timeline %d, not %d and %d", c.SystemID, c.CheckpointTimeline, want.SystemID, want.Timeline)
 	}
-	if err := p.dir.CompleteWAL(c); err != nil {
+	if err := p.dir.RestoreHeldWAL(c); err != nil {
 		return fmt.Errorf("verify: %w", err)
 	}
-	if err := p.tablespaces.Rewound(); err != nil {
+	if err := p.tablespaces.ReclaimAfterRewind(); err != nil {
 		return err
 	}
 	// pg_rewind deletes files that the source does not have, such as this one.

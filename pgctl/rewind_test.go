@@ -40,7 +40,7 @@ func TestSourceUnreachable(t *testing.T) {
 		`could not find common ancestor of the source and target cluster's timelines`:                                 false,
 		`could not fetch remote file "global/pg_control": ERROR:  permission denied for function pg_read_binary_file`: false,
 	} {
-		if got := errors.Is(wrapUnreachable(errors.New("exit status 1"), said), ErrSourceAway); got != want {
+		if got := errors.Is(wrapUnreachable(errors.New("exit status 1"), said), ErrSourceUnreachable); got != want {
 			t.Errorf("%s: away is %t", said, got)
 		}
 	}

@@ -25,10 +25,10 @@ const (
 	localAttributes = " LOGIN REPLICATION SUPERUSER CONNECTION LIMIT -1 VALID UNTIL 'infinity' PASSWORD "
 )
 
-// EnsureRole creates or repairs the cluster's two roles: restoring another cluster's dump changes them, and so may a
+// EnsureRoles creates or repairs the cluster's two roles: restoring another cluster's dump changes them, and so may a
 // script that locks unknown roles. It reports whether anything changed. Call it on a primary only. It does not wait for
 // standbys, which may be unable to log in precisely because the role is wrong.
-func (p *Postgres) EnsureRole(ctx context.Context) (changed bool, err error) {
+func (p *Postgres) EnsureRoles(ctx context.Context) (changed bool, err error) {
 	s, err := p.acquireSession(ctx, forMonitoring)
 	if err != nil {
 		return false, fmt.Errorf("ensure replication role: %w", err)
@@ -65,9 +65,9 @@ func (p *Postgres) ensureConnectableDatabase(ctx context.Context, s *session) er
 func repairRoleSQL(name, attributes string, secret Secret, found []row) []string {
 	switch {
 	case len(found) == 0:
-		return []string{"CREATE ROLE " + name + attributes + conf.SQLText(scramVerifier(secret))}
+		return []string{"CREATE ROLE " + name + attributes + conf.QuoteLiteral(scramVerifier(secret))}
 	case found[0][1] != "t" || !verifierMatches(found[0][0], secret):
-		return []string{"ALTER ROLE " + name + attributes + conf.SQLText(scramVerifier(secret))}
+		return []string{"ALTER ROLE " + name + attributes + conf.QuoteLiteral(scramVerifier(secret))}
 	}
 	return nil
 }
@@ -97,7 +97,7 @@ func roleSettingsSQL(role string, found []row, defaults map[string]string) (sql 
 }
 
 func (p *Postgres) repairRoles(ctx context.Context, s *session) (bool, error) {
-	name, lit, local := conf.SQLName(p.opt.ReplUser), conf.SQLText(p.opt.ReplUser), conf.SQLText(conf.LocalRole)
+	name, lit, local := conf.QuoteIdent(p.opt.ReplUser), conf.QuoteLiteral(p.opt.ReplUser), conf.QuoteLiteral(conf.LocalRole)
 	const logsIn = "SELECT coalesce(rolpassword, ''), rolcanlogin AND rolreplication AND rolconnlimit = -1 AND coalesce(rolvaliduntil, 'infinity') = 'infinity'"
 	out, err := s.query(ctx, logsIn+` AND NOT (rolsuper OR rolcreaterole OR rolcreatedb OR rolbypassrls) FROM pg_authid WHERE rolname = `+lit+`;
 		`+logsIn+` FROM pg_authid WHERE rolname = `+local+`;
@@ -118,9 +118,9 @@ func (p *Postgres) repairRoles(ctx context.Context, s *session) (bool, error) {
 	}
 	sql = append(sql, roleSettingsSQL(name, out[2], defaults)...)
 	for _, m := range out[3] {
-		revoke := "REVOKE " + conf.SQLName(m[0]) + " FROM " + conf.SQLName(m[1])
+		revoke := "REVOKE " + conf.QuoteIdent(m[0]) + " FROM " + conf.QuoteIdent(m[1])
 		if p.major() >= 16 { // each grantor's grant is one of its own
-			revoke += " GRANTED BY " + conf.SQLName(m[2]) + " CASCADE"
+			revoke += " GRANTED BY " + conf.QuoteIdent(m[2]) + " CASCADE"
 		}
 		sql = append(sql, revoke)
 	}
@@ -136,7 +136,7 @@ func (p *Postgres) repairRoles(ctx context.Context, s *session) (bool, error) {
 // Both roles get CONNECT on template0, which allows no connections and is in no dump. Postgres refuses to drop a role
 // that has a privilege, so the DROP ROLE in a pg_dumpall --clean script fails.
 func (p *Postgres) repairGrants(ctx context.Context, s *session) (bool, error) {
-	role := conf.SQLText(p.opt.ReplUser)
+	role := conf.QuoteLiteral(p.opt.ReplUser)
 	here := "current_database() = '" + mainDB + "'"
 	if p.databases.mainGone() {
 		here = "current_database() IN ('" + mainDB + "', '" + templateDB + "')"
@@ -153,7 +153,7 @@ func (p *Postgres) repairGrants(ctx context.Context, s *session) (bool, error) {
 	}
 	var sql []string
 	for _, r := range out[0] {
-		sql = append(sql, "GRANT "+r[0]+" TO "+conf.SQLName(r[1]))
+		sql = append(sql, "GRANT "+r[0]+" TO "+conf.QuoteIdent(r[1]))
 	}
 	return s.execInTx(ctx, sql)
 }

@@ -25,7 +25,7 @@ func TestContractChangedRoles(t *testing.T) {
 	} {
 		w.sql(n, change)
 		for _, want := range []bool{true, false} {
-			if changed, err := n.EnsureRole(w.ctx); err != nil || changed != want {
+			if changed, err := n.EnsureRoles(w.ctx); err != nil || changed != want {
 				t.Errorf("%s: changed %v, want %v: %v", change, changed, want, err)
 			}
 		}
@@ -44,7 +44,7 @@ func TestContractPlantedRoles(t *testing.T) {
 	w.must(n.Prepare(w.ctx))
 	w.must(n.Prepare(w.ctx)) // our own role stays
 	w.must(n.Start(w.ctx, StartSpec{}))
-	_, err = n.EnsureRole(w.ctx)
+	_, err = n.EnsureRoles(w.ctx)
 	w.must(err)
 	got := w.sql(n, "SELECT count(*), count(*) FILTER (WHERE (rolsuper OR rolreplication) AND (pg_has_role('eve', oid, 'MEMBER') OR "+
 		"oid = (SELECT proowner FROM pg_proc WHERE proname = 'bait'))) FROM pg_roles WHERE rolname LIKE 'pgquorum%'")
@@ -68,8 +68,8 @@ func TestContractRoleMadeAgain(t *testing.T) {
 	w.waitFor("the kept sessions are a superuser's", func() bool {
 		_, err := n.Observe(w.ctx)
 		w.must(err)
-		_, looking := n.EnsureRole(w.ctx)
-		_, acting := n.EndSender(w.ctx, SlotName(0xb))
+		_, looking := n.EnsureRoles(w.ctx)
+		_, acting := n.TerminateSender(w.ctx, SlotName(0xb))
 		return looking == nil && acting == nil
 	})
 }
@@ -88,7 +88,7 @@ func TestContractClosedDatabases(t *testing.T) {
 	if _, err := n.checkSettings(w.ctx); sqlState(err) != codeNoConnections {
 		t.Fatalf("a new session, while both are closed: %v", err)
 	}
-	_, err = n.EnsureRole(w.ctx)
+	_, err = n.EnsureRoles(w.ctx)
 	w.must(err)
 	_, err = n.checkSettings(w.ctx)
 	w.must(err)

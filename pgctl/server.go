@@ -133,7 +133,7 @@ func (s *server) countAbandoned(db string, add int32) int32 {
 
 // ready reports whether the postmaster accepts connections, and records where its socket is.
 func (s *server) ready() bool {
-	dir, port, ready := datadir.Postmaster(s.dataDir, s.child.Pid())
+	dir, port, ready := datadir.PostmasterReady(s.dataDir, s.child.Pid())
 	if !ready {
 		return false
 	}

@@ -102,11 +102,11 @@ const waitCancelled = "canceling wait for synchronous replication due to user re
 func (p *Postgres) cancelMessages(bin string) []string {
 	lc := p.userSettings()["lc_messages"]
 	for _, name := range []string{"LC_ALL", "LC_MESSAGES", "LANG"} {
-		lc = cmp.Or(lc, proc.Variable(p.env, name))
+		lc = cmp.Or(lc, proc.Getenv(p.env, name))
 	}
 	words := []string{waitCancelled}
-	of := logmsg.Params{Bin: bin, Major: p.major(), LC: lc, Env: func(name string) string { return proc.Variable(p.env, name) }}
-	if text := logmsg.Message(of, waitCancelled); text != "" {
+	of := logmsg.Params{Bin: bin, Major: p.major(), LC: lc, Env: func(name string) string { return proc.Getenv(p.env, name) }}
+	if text := logmsg.Translate(of, waitCancelled); text != "" {
 		words = append(words, text)
 	}
 	return words

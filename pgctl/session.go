@@ -62,8 +62,8 @@ func databaseGone(err error) bool {
 	return code == codeNoDatabase || code == codeNoConnections
 }
 
-// OutOfMemory reports whether err is out_of_memory. Usually that means the lock table, which any session can fill.
-func OutOfMemory(err error) bool { return sqlState(err) == "53200" }
+// IsOutOfMemory reports whether err is out_of_memory. Usually that means the lock table, which any session can fill.
+func IsOutOfMemory(err error) bool { return sqlState(err) == "53200" }
 
 // connectTimeout bounds a connection attempt over the Unix socket, unless ctx expires earlier.
 const connectTimeout = 5 * time.Second
@@ -98,7 +98,7 @@ func (s *session) query(ctx context.Context, sql string) ([][]row, error) {
 		return nil, fmt.Errorf("wait for another statement of ours: %w", ctx.Err())
 	}
 	defer func() { <-s.busy }()
-	if s.ended.Load() || proc.HungUp(s.conn.Conn()) { // idle sessions may have been terminated long ago
+	if s.ended.Load() || proc.PeerClosed(s.conn.Conn()) { // idle sessions may have been terminated long ago
 		s.ended.Store(true)
 		return nil, errClosed
 	}

@@ -43,7 +43,7 @@ func (w *testCluster) restartPrimary(n *node) {
 	w.must(n.Start(w.ctx, StartSpec{GateClosed: true}))
 	_, err = n.Observe(w.ctx)
 	w.must(err)
-	_, err = n.EnsureRole(w.ctx)
+	_, err = n.EnsureRoles(w.ctx)
 	w.must(err)
 	w.ensureSlots(n, activeMember(0xb))
 	ctx, cancel := context.WithTimeout(w.ctx, 5*time.Second)
@@ -98,26 +98,26 @@ func TestContractCheckIndexes(t *testing.T) {
 	a := w.initPrimary("a", 0xa)
 	w.sql(a, "CREATE ROLE app; CREATE SCHEMA theirs AUTHORIZATION app; CREATE EXTENSION amcheck SCHEMA theirs; CREATE COLLATION mine (provider = icu, locale = 'en')")
 	w.sql(a, "CREATE TABLE t (x text COLLATE mine PRIMARY KEY); UPDATE pg_collation SET collversion = '1.0' WHERE collname = 'mine'")
-	compare := func(want cluster.Texts, advice int) {
+	compare := func(want cluster.IndexCheck, advice int) {
 		t.Helper()
-		_, texts, err := a.Compare(w.ctx, indexcheck.Job{Epoch: 1}, func(string) {})
+		_, texts, err := a.CompareVersions(w.ctx, indexcheck.Job{Epoch: 1}, func(string) {})
 		if err != nil || texts.Texts != want || len(texts.Advice) != advice {
 			t.Fatalf("%+v, %v", texts, err)
 		}
 	}
-	compare(cluster.TextsUnknown, 1)
+	compare(cluster.IndexCheckUnavailable, 1)
 	w.sql(a, "DROP EXTENSION amcheck")
-	compare(cluster.TextsAlike, 0)
+	compare(cluster.IndexCheckNotNeeded, 0)
 	count := "SELECT count(*) FROM pg_extension WHERE extname = 'amcheck' UNION ALL SELECT count(*) FROM pg_collation WHERE collversion = '1.0'"
 	if r := w.sql(a, count); r[0][0] != "1" || r[1][0] != "0" {
 		t.Errorf("extensions and old versions: %v", r)
 	}
-	compare(cluster.TextsAlike, 0)
+	compare(cluster.IndexCheckNotNeeded, 0)
 	if r := w.sql(a, count); r[0][0] != "0" {
 		t.Error("the extension is still there")
 	}
 	w.exec(w.connectAs(a, "postgres", "postgres", ""), "CREATE EXTENSION amcheck SCHEMA pg_catalog") // as pg_amcheck --install-missing does
-	compare(cluster.TextsAlike, 0)
+	compare(cluster.IndexCheckNotNeeded, 0)
 	if r := w.sql(a, count); r[0][0] != "1" {
 		t.Error("the user's extension was dropped")
 	}
@@ -149,7 +149,7 @@ func TestContractStuck(t *testing.T) {
 	w.must(syscall.Kill(a.Pid(), syscall.SIGCONT))
 	shut(false)
 
-	if full, holder, err := a.Crowd(w.ctx); full+holder != "" || err != nil {
+	if full, holder, err := a.ConnectionExhaustion(w.ctx); full+holder != "" || err != nil {
 		t.Fatalf("%s; %s, %v", full, holder, err)
 	}
 	w.sql(a, "CREATE ROLE app LOGIN; CREATE ROLE boss LOGIN SUPERUSER")
@@ -164,7 +164,7 @@ func TestContractStuck(t *testing.T) {
 		if sqlState(err) != codeTooManyConnections {
 			t.Fatal(err)
 		}
-		full, holder, err := a.Crowd(w.ctx)
+		full, holder, err := a.ConnectionExhaustion(w.ctx)
 		way := "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'app' AND application_name = '' AND"
 		if role == "boss" {
 			way = "nobody gets in"
@@ -194,7 +194,7 @@ func ownerOfPostgres(w *testCluster, a *node) {
 	}
 	w.restartPrimary(a)
 	w.exec(w.connectAs(a, "boss", "template1", ""), "ALTER ROLE pgquorum_local RENAME TO other")
-	_, err = a.EnsureRole(w.ctx) // our session lives on
+	_, err = a.EnsureRoles(w.ctx) // our session lives on
 	w.must(err)
 	w.restartPrimary(a)
 }
@@ -313,12 +313,12 @@ func lockedRole(w *testCluster, n *node) {
 	w.exec(eve, "BEGIN; GRANT r TO r2; GRANT r TO pgquorum WITH ADMIN OPTION")
 	ctx, cancel := context.WithTimeout(w.ctx, 5*time.Second)
 	defer cancel()
-	if _, err := n.EnsureRole(ctx); sqlState(err) != "55P03" {
+	if _, err := n.EnsureRoles(ctx); sqlState(err) != "55P03" {
 		w.t.Errorf("while a role is locked: %v", err)
 	}
 	w.exec(eve, "COMMIT")
 	for _, want := range []bool{true, false} {
-		if changed, err := n.EnsureRole(w.ctx); err != nil || changed != want {
+		if changed, err := n.EnsureRoles(w.ctx); err != nil || changed != want {
 			w.t.Errorf("a role was given to ours: changed %v, %v", changed, err)
 		}
 	}
@@ -353,7 +353,7 @@ func TestContractLockedCatalog(t *testing.T) {
 		t.Errorf("it seems unresponsive: %v", err)
 	}
 	w.waitFor("the session is named that keeps everybody out", func() bool {
-		shut, holder, _ := a.Crowd(w.ctx) // in the first seconds it goes on to count the connections, which waits for the lock too
+		shut, holder, _ := a.ConnectionExhaustion(w.ctx) // in the first seconds it goes on to count the connections, which waits for the lock too
 		return strings.Contains(shut, "locks pg_authid") && strings.Contains(holder, fmt.Sprintf("'kill %d'", vacuum.PID()))
 	})
 	w.exec(reader, "COMMIT")
@@ -366,7 +366,7 @@ func leftWithLock(w *testCluster, catalog string) (*node, *pgconn.PgConn) {
 	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
 	w.ensureSlots(a, activeMember(b.inc))
 	w.must(b.Clone(w.ctx, a.source(), 0, nil))
-	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 	w.follow(b, a, "b.e1")
 	writer, watcher := w.connectAs(a, "postgres", "template1", ""), w.connectAs(b, "postgres", "template1", "")
 	locked := func() bool {
@@ -398,12 +398,12 @@ func TestContractCrashWithLockedCatalog(t *testing.T) {
 		b := crashedWithLock(w, "pg_class")
 		ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
 		defer cancel()
-		w.must(b.Start(ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+		w.must(b.Start(ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 		w.waitFor("a new session gets in", func() bool {
 			_, err := b.execFresh(ctx, "test", "SELECT")
 			return err == nil
 		})
-		w.must(b.CloseGateFor(ctx, Nobody()))
+		w.must(b.CloseGateFor(ctx, StandbySettings()))
 		_, err := b.Promote(ctx, 3, b.Position(ctx).Position)
 		w.must(err)
 		w.waitFor("our sessions are in postgres again", func() bool {
@@ -416,7 +416,7 @@ func TestContractCrashWithLockedCatalog(t *testing.T) {
 		b := crashedWithLock(w, "pg_db_role_setting")
 		ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
 		defer cancel()
-		if err := b.Start(ctx, StartSpec{Recovery: true, Settings: Nobody()}); err != nil && !errors.Is(err, ErrNeedsWAL) { // nil: it was in before replay
+		if err := b.Start(ctx, StartSpec{Recovery: true, Settings: StandbySettings()}); err != nil && !errors.Is(err, ErrNeedsWAL) { // nil: it was in before replay
 			t.Fatal(err)
 		}
 	})
@@ -434,17 +434,17 @@ func TestContractPromoteBehindALock(t *testing.T) {
 			if name == "it starts" {
 				w.exec(client, "CHECKPOINT") // so that nobody gets in before replay has the lock again
 				w.must(errors.Join(b.Kill(), b.Gone(ctx)))
-				w.must(b.Start(ctx, StartSpec{Recovery: true, Settings: Nobody(), Elected: true}))
+				w.must(b.Start(ctx, StartSpec{Recovery: true, Settings: StandbySettings(), Elected: true}))
 			}
 			fenced, err := b.Fence(ctx)
 			w.must(err)
-			w.must(b.CloseGateFor(ctx, Nobody()))
+			w.must(b.CloseGateFor(ctx, StandbySettings()))
 			if _, err := client.Exec(ctx, "SELECT").ReadAll(); err == nil {
 				t.Error("a session goes on behind the closed gate")
 			}
 			_, err = b.Promote(ctx, 3, fenced.Position)
 			w.must(err)
-			w.must(errors.Join(b.AwaitSettings(ctx), b.GateGone(ctx), b.OpenGate(ctx)))
+			w.must(errors.Join(b.AwaitSettings(ctx), b.AwaitGateDrained(ctx), b.OpenGate(ctx)))
 			w.exec(w.connectAs(b, "postgres", "postgres", "options='-c synchronous_commit=local'"), "CREATE TABLE t ()")
 		})
 	}

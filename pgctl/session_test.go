@@ -38,7 +38,7 @@ func pipeSession(t *testing.T) (*session, net.Conn) {
 
 // A Postgres that ends closes the pooled sessions, also during a query: that is an error for the caller, and no crash
 // of PID 1.
-func TestSessionClosedWhileItAsks(t *testing.T) {
+func TestSessionClosedDuringQuery(t *testing.T) {
 	s, theirs := pipeSession(t)
 	asked := make(chan error, 1)
 	go func() {
@@ -122,7 +122,7 @@ func TestReceivedIsTimelineAndFlush(t *testing.T) {
 		server.Send(&pgproto3.ReadyForQuery{TxStatus: 'I'})
 		_ = server.Flush()
 	}()
-	r, err := p.Received(t.Context())
+	r, err := p.ReceiverStatus(t.Context())
 	if err != nil || r.Timeline != 4 || r.Flushed != 0x3000148 || r.State != "streaming" {
 		t.Errorf("%+v, %v", r, err)
 	}

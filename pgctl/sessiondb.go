@@ -57,14 +57,14 @@ func (h *databaseChooser) candidates() ([]string, <-chan struct{}) {
 	if h.moved == nil {
 		h.moved = make(chan struct{})
 	}
-	return home.Choices(h.known), h.moved
+	return home.LoginOrder(h.known), h.moved
 }
 
 // demote makes logins try a database last, until the next survey. err is why the last login failed.
 func (h *databaseChooser) demote(db string, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.known = append(slices.DeleteFunc(home.Choices(h.known), func(name string) bool { return name == db }), db)
+	h.known = append(slices.DeleteFunc(home.LoginOrder(h.known), func(name string) bool { return name == db }), db)
 	h.mainAbsent = h.mainAbsent || db == mainDB && databaseGone(err)
 }
 
@@ -72,7 +72,7 @@ func (h *databaseChooser) applySurvey(s home.Survey) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	names := s.Names()
-	if h.moved != nil && home.Choices(names)[0] != home.Choices(h.known)[0] {
+	if h.moved != nil && home.LoginOrder(names)[0] != home.LoginOrder(h.known)[0] {
 		close(h.moved)
 		h.moved = nil
 	}
@@ -128,7 +128,7 @@ func (h *databaseChooser) load(path string) {
 func (p *Postgres) databasesFile() string { return p.stateFile("databases") }
 
 func (p *Postgres) saveDatabases(s home.Survey) error {
-	names := home.Users(s.Names())
+	names := home.UserDatabases(s.Names())
 	if slices.Equal(names, p.databases.saved) {
 		return nil
 	}
@@ -168,17 +168,17 @@ func (p *Postgres) vacateClaimedDatabases(ctx context.Context, srv *server, kept
 	if err != nil {
 		return fmt.Errorf("survey the databases: %w", err)
 	}
-	s, ok := home.Read(out)
+	s, ok := home.ParseSurvey(out)
 	if !ok {
 		return fmt.Errorf("survey the databases: %d results", len(out))
 	}
-	lasting := s.Lasting(p.databases.claims)
+	lasting := s.PersistentClaims(p.databases.claims)
 	p.databases.claims = s.Claims
 	p.databases.applySurvey(s)
 
 	// A restore may just have changed our role. Only a session that is open already can put it back.
 	var barred error
-	if !s.Standby && s.InTheWay(kept[forMonitoring].pid(), s.Claims) {
+	if !s.Standby && s.BlocksClaim(kept[forMonitoring].pid(), s.Claims) {
 		_, barred = p.repairRoles(ctx, kept[forMonitoring])
 	}
 	moved := p.movePooledSessions(ctx, srv, s, kept)
@@ -187,7 +187,7 @@ func (p *Postgres) vacateClaimedDatabases(ctx context.Context, srv *server, kept
 	}
 	ended := p.evictClusterSessions(ctx, lasting)
 	for as, k := range kept {
-		if k != nil && barred == nil && s.InTheWay(k.pid(), lasting) { // if it is still pooled, no other database accepted us
+		if k != nil && barred == nil && s.BlocksClaim(k.pid(), lasting) { // if it is still pooled, no other database accepted us
 			p.replacePooledSession(srv, poolSlot(as), k, nil)
 		}
 	}
@@ -251,7 +251,7 @@ func (p *Postgres) evictClusterSessions(ctx context.Context, claims []home.Claim
 	p.sessions.evictions.Add(1)
 	out, err := p.queryPooled(ctx, forMonitoring, `SELECT application_name, pg_terminate_backend(pid) FROM pg_stat_get_activity(NULL), pg_get_userbyid(usesysid) role
 		WHERE datid IN (`+strings.Join(databases, ", ")+`) AND pid NOT IN (`+strings.Join(spared, ", ")+`)
-		AND (role = `+conf.SQLText(p.opt.ReplUser)+` OR role = '`+conf.LocalRole+`' AND (starts_with(application_name, 'pgquorum_') OR application_name = 'vacuumdb'))`)
+		AND (role = `+conf.QuoteLiteral(p.opt.ReplUser)+` OR role = '`+conf.LocalRole+`' AND (starts_with(application_name, 'pgquorum_') OR application_name = 'vacuumdb'))`)
 	if err != nil {
 		return fmt.Errorf("terminate our sessions in a claimed database: %w", err)
 	}

@@ -54,7 +54,7 @@ func (w *testCluster) primaryAndStandby(prepare ...func(*node)) (a, b *node) {
 	w.must(err)
 	w.ensureSlots(a, activeMember(b.inc))
 	w.must(b.Clone(w.ctx, a.source(), 0, nil))
-	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 	w.follow(b, a, "b.e1")
 	return a, b
 }
@@ -76,9 +76,9 @@ func (w *testCluster) awaitPooledIn(db string, clients ...*pgconn.PgConn) {
 	}
 }
 
-// TestContractGiveWay: every statement that needs a database to itself gets it, and our sessions stay open in another
+// TestContractSessionsVacateDatabase: every statement that needs a database to itself gets it, and our sessions stay open in another
 // one, also on a standby (PROTOCOL 12.6).
-func TestContractGiveWay(t *testing.T) {
+func TestContractSessionsVacateDatabase(t *testing.T) {
 	w := newTestCluster(t)
 	a, b := w.primaryAndStandby()
 	stopA, stopB := w.observeInBackground(a), w.observeInBackground(b)
@@ -104,7 +104,7 @@ func TestContractGiveWay(t *testing.T) {
 	})
 	w.awaitPooledInAfter(user, reader, "DROP DATABASE template1", "shop")
 	w.waitFor("the primary says what is missing", func() bool {
-		return strings.Contains(strings.Join(w.maintainLogical(a, Consumers{Primary: true}).Advice, ""), "CREATE DATABASE postgres")
+		return strings.Contains(strings.Join(w.maintainLogical(a, LogicalSlotSpec{Primary: true}).Advice, ""), "CREATE DATABASE postgres")
 	})
 	stopA()
 	stopB()
@@ -118,7 +118,7 @@ func TestContractGiveWay(t *testing.T) {
 	t.Cleanup(func() { _ = again.Close() })
 	w.must(a.recoverCrash(w.ctx))
 	w.must(a.Start(w.ctx, StartSpec{}))
-	_, err = a.EnsureRole(w.ctx)
+	_, err = a.EnsureRoles(w.ctx)
 	w.must(err)
 
 	// With one database left there is nowhere to go.
@@ -154,9 +154,9 @@ func (w *testCluster) withConnectionsExhausted(n *node, db string, f func()) {
 	}
 }
 
-// TestContractTasksGiveWay: so do sessions that have a task in a database, and those of other nodes. People's sessions
+// TestContractTasksVacateDatabase: so do sessions that have a task in a database, and those of other nodes. People's sessions
 // are not ended.
-func TestContractTasksGiveWay(t *testing.T) {
+func TestContractTasksVacateDatabase(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
 	w.observeInBackground(a)
@@ -217,7 +217,7 @@ func TestContractRestoreClean(t *testing.T) {
 	other := w.node("other", 0xc)
 	other.SetCredentials(Credentials{Replication: "another-secret", Local: "another-local", Cert: w.cert, Key: w.key})
 	w.must(errors.Join(other.Init(w.ctx), other.Prepare(w.ctx), other.Start(w.ctx, StartSpec{})))
-	_, err := other.EnsureRole(w.ctx)
+	_, err := other.EnsureRoles(w.ctx)
 	w.must(err)
 	w.runClient(other, "psql", "--command="+fill)
 	dumps := []string{dump(other, "other")}
@@ -242,7 +242,7 @@ func TestContractRestoreClean(t *testing.T) {
 			}
 		}
 		w.waitFor("pg_rewind can work in the new database", func() bool {
-			_, _ = a.EnsureRole(w.ctx)
+			_, _ = a.EnsureRoles(w.ctx)
 			_, err := a.querySource(w.ctx, mainDB, env, "SELECT pg_read_binary_file('PG_VERSION')")
 			return err == nil
 		})
@@ -281,12 +281,14 @@ func TestContractRewindAwaitsGrants(t *testing.T) {
 	w.must(b.Checkpoint(w.ctx))
 
 	rewound := make(chan error, 1)
-	go func() { rewound <- a.Rewind(w.ctx, b.source(), Expect{SystemID: d.Control.SystemID, Timeline: 3}) }()
+	go func() {
+		rewound <- a.Rewind(w.ctx, b.source(), RewindTarget{SystemID: d.Control.SystemID, Timeline: 3})
+	}()
 	w.waitFor("it has found that it has no rights", func() bool {
 		log, err := os.ReadFile(filepath.Join(w.dir, b.name, "log"))
 		return len(rewound) > 0 || err == nil && strings.Count(string(log), "statement: SELECT bool_and(has_function_privilege") > 1
 	})
-	_, err = b.EnsureRole(w.ctx)
+	_, err = b.EnsureRoles(w.ctx)
 	w.must(errors.Join(err, <-rewound))
 }
 
@@ -312,7 +314,7 @@ func TestContractSlotSyncVacatesDatabase(t *testing.T) {
 		defer cancel()
 		if err := poll(ctx, 50*time.Millisecond, func() (bool, error) {
 			w.exec(user, "SELECT pg_log_standby_snapshot(); SELECT count(*) FROM pg_logical_slot_get_changes('cdc', NULL, NULL)")
-			l, err := b.KeepLogical(w.ctx, Consumers{Slots: []string{"cdc"}})
+			l, err := b.MaintainLogicalSlots(w.ctx, LogicalSlotSpec{Slots: []string{"cdc"}})
 			return err == nil && len(l.Unready) == 0 && w.value(user, "SELECT count(*) FROM pg_stat_activity WHERE usename = 'pgquorum' AND datname = '"+db+"'") == "1", nil
 		}); err != nil {
 			t.Fatalf("the slot is not copied over database %s: %v", db, err)

@@ -172,7 +172,7 @@ func (p *Postgres) queryPooled(ctx context.Context, as poolSlot, sql string) ([]
 }
 
 // urgentQuerier lets the packages below pgctl run statements in the pooled session for urgent queries.
-func (p *Postgres) urgentQuerier() upstream.Ask {
+func (p *Postgres) urgentQuerier() upstream.QueryFunc {
 	return func(ctx context.Context, sql string) ([][]string, error) {
 		out, err := p.queryPooled(ctx, forUrgent, sql)
 		return lastResult(out), err

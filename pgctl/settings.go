@@ -43,9 +43,9 @@ func (s Settings) syncCommit() string {
 	return s.SyncCommit
 }
 
-// Nobody returns the settings of a node that is not the primary. Its commits wait for a standby that does not exist.
-func Nobody() Settings {
-	return Settings{SyncNames: []string{conf.NobodyName}, SyncK: 1, SyncCommit: "on", Recovery: true}
+// StandbySettings returns the settings of a node that is not the primary. Its commits wait for a standby that does not exist.
+func StandbySettings() Settings {
+	return Settings{SyncNames: []string{conf.PlaceholderStandby}, SyncK: 1, SyncCommit: "on", Recovery: true}
 }
 
 // managedConfig tracks managed.conf, the file of the settings that pgquorum controls.
@@ -160,7 +160,7 @@ func (p *Postgres) writeConfigFiles(spec StartSpec) error {
 	}
 	user := p.userSettings()
 	corrected := p.overrideUnworkable(user)
-	raised := slices.Concat(corrected, conf.Raised(user, limits))
+	raised := slices.Concat(corrected, conf.RaisedLimits(user, limits))
 	p.managed.resetForStart(user, limits, extra, raised)
 	p.gate.reset(spec.GateClosed)
 	if err := p.writeTLS(user); err != nil {
@@ -196,7 +196,7 @@ func (p *Postgres) writeManagedLocked(s Settings, durably bool) (changed bool, e
 	text, err := conf.Managed(conf.ManagedParams{
 		Version: p.major(), SyncNames: s.SyncNames, SyncK: s.SyncK, SyncCommit: s.syncCommit(), Recovery: s.Recovery,
 		WALInitZero: s.WALInitZero, SlotName: SlotName(p.opt.Incarnation),
-		Awaited: s.Awaited, CopySlots: syncSlots, Feedback: syncSlots || s.Recovery && hacleanup.Logical(p.opt.DataDir),
+		Awaited: s.Awaited, CopySlots: syncSlots, Feedback: syncSlots || s.Recovery && hacleanup.HasLogicalSlots(p.opt.DataDir),
 		User: p.userSettings(), Limits: st.limits, Extra: st.extra, ReadOnly: st.readOnly,
 	})
 	if err != nil {
@@ -233,9 +233,9 @@ func (p *Postgres) Apply(ctx context.Context, s Settings) error {
 	return p.signalReload()
 }
 
-// QuickWAL sets whether Postgres creates WAL segments without zero-filling them (PROTOCOL 12.2.b). Turning it on takes
+// SkipWALInitZero sets whether Postgres creates WAL segments without zero-filling them (PROTOCOL 12.2.b). Turning it on takes
 // effect at the next reload, turning it off at once.
-func (p *Postgres) QuickWAL(on bool) error {
+func (p *Postgres) SkipWALInitZero(on bool) error {
 	p.managed.writeMu.Lock()
 	defer p.managed.writeMu.Unlock()
 	before := p.managed.snapshot()
@@ -320,7 +320,7 @@ func (p *Postgres) checkSettings(ctx context.Context) (loaded string, err error)
 	defer s.close()
 	// The owner of the database may have set another synchronous_commit for it, and our sessions set their own. So the
 	// value in the file is read from a setting that nobody else changes.
-	out, err := s.query(ctx, `SELECT current_setting('synchronous_standby_names'), current_setting('`+conf.SyncCommitSaid+`', true),
+	out, err := s.query(ctx, `SELECT current_setting('synchronous_standby_names'), current_setting('`+conf.SyncCommitMirror+`', true),
 		current_setting('fsync'), current_setting('full_page_writes'), current_setting('restart_after_crash'),
 		current_setting('primary_conninfo'), pg_conf_load_time()::text`)
 	if err != nil {

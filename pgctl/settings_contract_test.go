@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// TestContractHalfWay: a change of the settings whose time runs out half way leaves nothing behind for good.
-func TestContractHalfWay(t *testing.T) {
+// TestContractInterruptedSettingsChange: a change of the settings whose time runs out half way leaves nothing behind for good.
+func TestContractInterruptedSettingsChange(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.initPrimary("n", 0xd)
 	w.must(n.Apply(w.ctx, Settings{SyncNames: []string{"x"}, SyncK: 1}))

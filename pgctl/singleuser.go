@@ -52,7 +52,7 @@ func (p *Postgres) runSingleUserIn(ctx context.Context, db, input string, settin
 	if _, err := p.stripAutoConf(); err != nil {
 		return "", err
 	}
-	if err := p.writeConfigFiles(StartSpec{Settings: Nobody(), GateClosed: true, KeepWAL: true}); err != nil {
+	if err := p.writeConfigFiles(StartSpec{Settings: StandbySettings(), GateClosed: true, KeepWAL: true}); err != nil {
 		return "", err
 	}
 	args := append([]string{"--single"}, p.args.Keep...)

@@ -27,13 +27,13 @@ const codeSlotInUse = "55006"
 // createSlotSQL creates a slot unless it exists. Hold slotLock.mu while it runs: the check and the creation are not
 // atomic.
 func createSlotSQL(name string) string {
-	return "SELECT pg_create_physical_replication_slot(" + conf.SQLText(name) + `, true)
-		WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = ` + conf.SQLText(name) + ")"
+	return "SELECT pg_create_physical_replication_slot(" + conf.QuoteLiteral(name) + `, true)
+		WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = ` + conf.QuoteLiteral(name) + ")"
 }
 
 // EnsureSlots creates, advances and drops physical slots, so that WAL is retained for the other members
 // (PROTOCOL 12.4). Package slots decides what is needed. It returns how much WAL is retained for absent members.
-func (p *Postgres) EnsureSlots(ctx context.Context, members []cluster.Place) ([]cluster.Kept, error) {
+func (p *Postgres) EnsureSlots(ctx context.Context, members []cluster.SlotTarget) ([]cluster.RetainedWAL, error) {
 	kept, err := p.ensureSlots(ctx, p.withArchiveSlot(members))
 	if err != nil {
 		return nil, fmt.Errorf("ensure slots: %w", err)
@@ -41,7 +41,7 @@ func (p *Postgres) EnsureSlots(ctx context.Context, members []cluster.Place) ([]
 	return kept, nil
 }
 
-func (p *Postgres) ensureSlots(ctx context.Context, members []cluster.Place) ([]cluster.Kept, error) {
+func (p *Postgres) ensureSlots(ctx context.Context, members []cluster.SlotTarget) ([]cluster.RetainedWAL, error) {
 	s, err := p.acquireSession(ctx, forMonitoring)
 	if err != nil {
 		return nil, err
@@ -63,12 +63,12 @@ func (p *Postgres) ensureSlots(ctx context.Context, members []cluster.Place) ([]
 	}
 	steps, kept := slots.Plan(have, members, parseLSN(out[1][0][0]), space)
 	for _, x := range steps {
-		sql := map[slots.Act]string{
-			slots.Make: createSlotSQL(x.Slot), slots.Drop: "SELECT pg_drop_replication_slot(" + conf.SQLText(x.Slot) + ")",
-			slots.Advance: fmt.Sprintf("SELECT pg_replication_slot_advance(%s, '%s')", conf.SQLText(x.Slot), x.To),
+		sql := map[slots.Action]string{
+			slots.Make: createSlotSQL(x.Slot), slots.Drop: "SELECT pg_drop_replication_slot(" + conf.QuoteLiteral(x.Slot) + ")",
+			slots.Advance: fmt.Sprintf("SELECT pg_replication_slot_advance(%s, '%s')", conf.QuoteLiteral(x.Slot), x.To),
 		}[x.Act]
 		// 55006: the slot became active, so its member advances it. 55000: there is nothing to advance to. 53400:
-		// max_replication_slots is reached. That must not fail the start of this node: EndSender refuses the member
+		// max_replication_slots is reached. That must not fail the start of this node: TerminateSender refuses the member
 		// that has none.
 		p.slotLock.mu.Lock()
 		_, err := s.query(ctx, sql)
@@ -102,7 +102,7 @@ func (p *Postgres) releaseSlotXmin(ctx context.Context, away time.Duration) erro
 		if !cluster.IsSlotName(r[0]) {
 			continue
 		}
-		if err := basebackup.ForgetRows(ctx, p.Local(), r[0], parseLSN(r[1])); err != nil && sqlState(err) != codeSlotInUse {
+		if err := basebackup.ReleaseSlotXmin(ctx, p.Local(), r[0], parseLSN(r[1])); err != nil && sqlState(err) != codeSlotInUse {
 			return err
 		}
 		p.opt.Log.Info("released the slot xmin of a member that does not stream from here", "slot", r[0])

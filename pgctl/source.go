@@ -108,8 +108,8 @@ func (p *Postgres) sourceTablespaces(ctx context.Context, env []string) ([]table
 	return links, nil
 }
 
-// ErrSourceAway means that a rewind did not reach its source.
-var ErrSourceAway = errors.New("the source cannot be reached")
+// ErrSourceUnreachable means that a rewind did not reach its source.
+var ErrSourceUnreachable = errors.New("the source cannot be reached")
 
 // libpqConnectFailure is part of libpq's message for any failed connection attempt.
 const libpqConnectFailure = "connection to server"
@@ -121,10 +121,10 @@ func connectionLost(said string) bool {
 	return !strings.Contains(said, libpqConnectFailure) && lostConnection.MatchString(said)
 }
 
-// wrapUnreachable wraps err in ErrSourceAway if it or the output shows a connection failure.
+// wrapUnreachable wraps err in ErrSourceUnreachable if it or the output shows a connection failure.
 func wrapUnreachable(err error, said string) error {
 	if said += err.Error(); strings.Contains(said, libpqConnectFailure) || connectionLost(said) {
-		return fmt.Errorf("%w: %w", ErrSourceAway, err)
+		return fmt.Errorf("%w: %w", ErrSourceUnreachable, err)
 	}
 	return err
 }

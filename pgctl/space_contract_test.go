@@ -71,7 +71,7 @@ func standbyOnFullDisk(w *testCluster) (*node, cluster.Position) {
 	_, err := n.Stop(w.ctx, StopSpec{Timeout: 10 * time.Second})
 	w.must(err)
 	w.checkSeparateWALVolume(n)
-	w.must(n.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody(), GateClosed: true}))
+	w.must(n.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings(), GateClosed: true}))
 	f, err := n.Fence(w.ctx)
 	w.must(err)
 	if !f.Known {
@@ -84,7 +84,7 @@ func standbyOnFullDisk(w *testCluster) (*node, cluster.Position) {
 		w.t.Fatalf("the ballast takes nothing: %+v, then %+v", before, made)
 	}
 	w.must(durable.Reserve(w.ctx, filepath.Join(w.dir, "filler"), int64(made.Free-4*mb)))
-	if s := w.space(n); !s.Tight() || !s.MayPromote() || !s.LetGo() {
+	if s := w.space(n); !s.Tight() || !s.MayPromote() || !s.MustReleaseBallast() {
 		w.t.Fatalf("%+v", s)
 	}
 	return n, f.Position
@@ -146,7 +146,7 @@ func TestContractSlotOfTheAbsent(t *testing.T) {
 	w.must(err)
 	w.must(n.Reload())
 	w.ensureSlots(n, activeMember(0xb), activeMember(0xc))
-	away := cluster.Place{Inc: 0xb}
+	away := cluster.SlotTarget{Inc: 0xb}
 	if kept := w.ensureSlots(n, away, activeMember(0xc)); len(kept) != 1 || kept[0].Inc != 0xb || kept[0].Gone || kept[0].Most == 0 {
 		t.Fatalf("%+v", kept)
 	}
@@ -174,7 +174,7 @@ func TestContractSlotOfTheAbsent(t *testing.T) {
 		w.must(n.Checkpoint(w.ctx))
 		return oldest() > begin
 	})
-	if _, err := n.EndSender(w.ctx, SlotName(0xb)); err != nil { // it comes back, and asks to follow
+	if _, err := n.TerminateSender(w.ctx, SlotName(0xb)); err != nil { // it comes back, and asks to follow
 		t.Error(err)
 	}
 	if kept := w.ensureSlots(n, away); len(kept) != 1 || kept[0].Gone {
@@ -190,7 +190,7 @@ func TestContractSlotIsMadeOnce(t *testing.T) {
 	for range 200 {
 		other := make(chan error, 1)
 		go func() {
-			_, err := n.EndSender(w.ctx, SlotName(0xb))
+			_, err := n.TerminateSender(w.ctx, SlotName(0xb))
 			other <- err
 		}()
 		w.ensureSlots(n, activeMember(0xb))
@@ -270,7 +270,7 @@ func TestContractEndSessions(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
 	w.sql(a, "CREATE ROLE app LOGIN; CREATE TABLE t (i int); GRANT ALL ON t TO app")
-	w.must(a.Apply(w.ctx, Nobody()))
+	w.must(a.Apply(w.ctx, StandbySettings()))
 	w.must(a.AwaitSettings(w.ctx))
 	end := func(sql string, which cluster.Sessions, rows string) {
 		t.Helper()
@@ -284,7 +284,7 @@ func TestContractEndSessions(t *testing.T) {
 			done <- err
 		}()
 		w.waitFor("a session of that kind", func() bool {
-			n, err := a.EndSessions(w.ctx, which, 0)
+			n, err := a.TerminateSessions(w.ctx, which, 0)
 			return err == nil && n == 1
 		})
 		if err := <-done; err == nil || said != "" {
@@ -309,7 +309,7 @@ func TestContractBatchIsEnded(t *testing.T) {
 		done <- err
 	}()
 	w.waitFor("it is ended", func() bool {
-		n, err := a.EndSessions(w.ctx, cluster.SessionsWriting, 2*time.Second)
+		n, err := a.TerminateSessions(w.ctx, cluster.SessionsWriting, 2*time.Second)
 		return err == nil && n == 1
 	})
 	if err := <-done; sqlState(err) != "57P01" {

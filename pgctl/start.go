@@ -108,7 +108,7 @@ func (p *Postgres) prepareStart(spec StartSpec) error {
 			return err
 		}
 	}
-	if err := kit.Show(p.opt.StateDir, p.opt.DataDir); err != nil {
+	if err := kit.Publish(p.opt.StateDir, p.opt.DataDir); err != nil {
 		p.opt.Log.Info("a new node with a newer image cannot get the programs of this one", "reason", err.Error())
 	}
 	if _, err := p.stripAutoConf(); err != nil {
@@ -121,10 +121,10 @@ func (p *Postgres) prepareStart(spec StartSpec) error {
 		return err
 	}
 	if spec.Timeline != 0 {
-		if _, err := p.MoveForeign(spec.Timeline, spec.History); err != nil {
+		if _, err := p.MoveForeignWAL(spec.Timeline, spec.History); err != nil {
 			return err
 		}
-		if _, err := p.CutHalfRecord(spec.Timeline, spec.History); err != nil {
+		if _, err := p.TruncatePartialRecord(spec.Timeline, spec.History); err != nil {
 			return err
 		}
 	}
@@ -138,11 +138,11 @@ func (p *Postgres) spawnPostmaster(s *server) (*proc.Child, error) {
 	}
 	s.tail.cancelMessages = p.cancelMessages(of.Bin)
 	args, user := p.Args(), p.userSettings()
-	if s.preload, s.clusterName = user["shared_preload_libraries"], procfs.PlainName(user["cluster_name"]); s.clusterName != user["cluster_name"] {
+	if s.preload, s.clusterName = user["shared_preload_libraries"], procfs.SanitizeClusterName(user["cluster_name"]); s.clusterName != user["cluster_name"] {
 		args = append(args, "-c", "cluster_name="+s.clusterName)
 	}
 	spec := proc.Spec{
-		Path: path, Args: append(args, p.fileArgs()...), Env: of.In(p.env), Dir: "/",
+		Path: path, Args: append(args, p.fileArgs()...), Env: of.Environ(p.env), Dir: "/",
 		Stdout: p.opt.Stdout, Stderr: s.tail, Setpgid: true,
 	}
 	if of.Bin == p.opt.BinDir { // with a bare name, Postgres locates its files through PATH

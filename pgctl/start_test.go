@@ -52,7 +52,7 @@ func TestSourceSettingsAreNotUsed(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer p.Close()
-	if err := p.Order("10.0.0.1", 5432, "b.e1"); err != nil {
+	if err := p.SetUpstream("10.0.0.1", 5432, "b.e1"); err != nil {
 		t.Fatal(err)
 	}
 	auto := "primary_conninfo = 'host=source application_name=b.e1'\nprimary_slot_name = 'other'\nsynchronous_standby_names = ''\nwork_mem = '5MB'\n"
@@ -60,7 +60,7 @@ func TestSourceSettingsAreNotUsed(t *testing.T) {
 		t.Fatal(err)
 	}
 	// Its last step looks for stubs, and there is no control file here.
-	if err := p.prepareStart(StartSpec{Recovery: true, Settings: Nobody()}); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), "pg_control") {
+	if err := p.prepareStart(StartSpec{Recovery: true, Settings: StandbySettings()}); !errors.Is(err, fs.ErrNotExist) || !strings.Contains(err.Error(), "pg_control") {
 		t.Fatal(err)
 	}
 	text, err := os.ReadFile(p.dataFile("postgresql.auto.conf"))
@@ -68,7 +68,7 @@ func TestSourceSettingsAreNotUsed(t *testing.T) {
 		t.Errorf("the source's settings stay: %s %v", text, err)
 	}
 	managed, err := os.ReadFile(p.confFile("managed.conf"))
-	if err != nil || !strings.Contains(string(managed), "service=pgquorum") || !strings.Contains(string(managed), conf.NobodyName) {
+	if err != nil || !strings.Contains(string(managed), "service=pgquorum") || !strings.Contains(string(managed), conf.PlaceholderStandby) {
 		t.Errorf("managed settings: %s %v", managed, err)
 	}
 	if !p.Parked() || !exists(p.dataFile("standby.signal")) {

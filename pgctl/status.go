@@ -59,9 +59,9 @@ type Sender struct {
 	Flush, Replay         cluster.LSN
 }
 
-// Pretends reports whether this WAL sender acknowledges commits like a member, but does not use the replication role
+// IsRogue reports whether this WAL sender acknowledges commits like a member, but does not use the replication role
 // (PROTOCOL 3.1.f).
-func (s Sender) Pretends(role string) bool { return s.SyncState != "async" && s.User != role }
+func (s Sender) IsRogue(role string) bool { return s.SyncState != "async" && s.User != role }
 
 // observeSQL reads no view that joins pg_authid. A lock on that, as by VACUUM FULL, would make Postgres seem
 // unresponsive.
@@ -95,12 +95,12 @@ const tableHangGrace = 20 * time.Second
 const receiverSQL = "SELECT status, received_tli, flushed_lsn FROM pg_stat_wal_receiver"
 
 // hangDetector times processes that make no progress from one Observe to the next.
-type hangDetector struct{ postmaster, wal, tables procfs.Hang }
+type hangDetector struct{ postmaster, wal, tables procfs.HangDetector }
 
 // measure returns Status.Shut and Status.Hung, given the processes that wait for I/O on WAL and on tables.
 func (h *hangDetector) measure(postmaster int, walEnd cluster.LSN, walWaiters, tableWaiters []int) (shut, hung time.Duration) {
-	shut = h.postmaster.Look(0, postmaster)
-	return shut, max(h.wal.Look(uint64(walEnd), walWaiters...), h.tables.Look(0, tableWaiters...)-tableHangGrace)
+	shut = h.postmaster.Poll(0, postmaster)
+	return shut, max(h.wal.Poll(uint64(walEnd), walWaiters...), h.tables.Poll(0, tableWaiters...)-tableHangGrace)
 }
 
 // Observe reads the status of a running Postgres in one round trip. It uses a pooled session, so it works when Postgres
@@ -177,12 +177,12 @@ func parsePIDs(list string) (out []int) {
 // database.
 func (p *Postgres) postmasterResponds(ctx context.Context) bool {
 	g, _, err := p.runningGate()
-	return err == nil && g.Answers(ctx)
+	return err == nil && g.Responds(ctx)
 }
 
-// Received reads only the row that admission depends on (PROTOCOL 5.7.c), because it is called every 2 ms. Its timeline
+// ReceiverStatus reads only the row that admission depends on (PROTOCOL 5.7.c), because it is called every 2 ms. Its timeline
 // and LSN are consistent with each other.
-func (p *Postgres) Received(ctx context.Context) (Receiver, error) {
+func (p *Postgres) ReceiverStatus(ctx context.Context) (Receiver, error) {
 	out, err := p.queryPooled(ctx, forUrgent, receiverSQL)
 	if err != nil {
 		return Receiver{}, fmt.Errorf("observe wal receiver: %w", err)

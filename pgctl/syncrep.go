@@ -102,9 +102,9 @@ func (p *Postgres) writeBarrier(ctx context.Context, name, commit string) (clust
 	return cluster.ParseLSN(out[0][0][0])
 }
 
-// Fate reports whether a transaction was committed (PROTOCOL 17). The answer is valid only if this primary still serves
+// XactStatus reports whether a transaction was committed (PROTOCOL 17). The answer is valid only if this primary still serves
 // afterwards.
-func (p *Postgres) Fate(ctx context.Context, id cluster.TransactionID) (cluster.Fate, error) {
+func (p *Postgres) XactStatus(ctx context.Context, id cluster.TransactionID) (cluster.XactStatus, error) {
 	ask := func(ctx context.Context, sql string) ([][]string, error) {
 		out, err := p.queryPooled(ctx, forMonitoring, sql)
 		return lastResult(out), err
@@ -115,7 +115,7 @@ func (p *Postgres) Fate(ctx context.Context, id cluster.TransactionID) (cluster.
 		return err
 	}
 	find := func(t cluster.Timeline, end cluster.LSN, text string) (wal.Found, error) {
-		return wal.Message(p.opt.DataDir, t, end, cluster.MessagePrefix, text)
+		return wal.FindMessage(p.opt.DataDir, t, end, cluster.MessagePrefix, text)
 	}
-	return xactstatus.Of(ctx, xactstatus.Params{Ask: ask, Find: find, Barrier: barrier}, id)
+	return xactstatus.Lookup(ctx, xactstatus.Params{Ask: ask, Find: find, Barrier: barrier}, id)
 }

@@ -30,14 +30,14 @@ func (t *pendingTablespaces) set(list []wal.Tablespace) {
 
 // prepareTablespaces creates the directories that replay will need. On a standby no other node may use them.
 func (p *Postgres) prepareTablespaces(standby bool) error {
-	return p.tablespaces.Fit(p.pending.get(), standby)
+	return p.tablespaces.PrepareReplay(p.pending.get(), standby)
 }
 
 // WatchTablespaces monitors the tablespace directories until ctx ends, and calls tell with each result (PROTOCOL 8.7).
-func (p *Postgres) WatchTablespaces(ctx context.Context, tell func(tablespace.Seen, error)) {
+func (p *Postgres) WatchTablespaces(ctx context.Context, tell func(tablespace.Inspection, error)) {
 	p.tablespaces.Watch(ctx, func() {
 		if p.Running() {
-			tell(p.tablespaces.Look())
+			tell(p.tablespaces.Inspect())
 			return
 		}
 		if !p.lifecycleMu.TryLock() { // the data directory is being replaced
@@ -45,11 +45,11 @@ func (p *Postgres) WatchTablespaces(ctx context.Context, tell func(tablespace.Se
 		}
 		defer p.lifecycleMu.Unlock()
 		if err := p.prepareTablespaces(exists(p.dataFile("standby.signal"))); err != nil {
-			tell(tablespace.Seen{Trouble: err.Error(), Unfit: true}, nil)
+			tell(tablespace.Inspection{Trouble: err.Error(), Unfit: true}, nil)
 			return
 		}
 		gone, err := p.tablespaces.Missing(p.pending.get)
-		tell(tablespace.Seen{Trouble: gone}, err)
+		tell(tablespace.Inspection{Trouble: gone}, err)
 	})
 }
 

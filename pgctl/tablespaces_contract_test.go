@@ -25,13 +25,13 @@ func TestContractTablespaces(t *testing.T) {
 	w.must(err)
 	one, two, three := w.tablespace(a, "one"), filepath.Join(w.dir, "two=2"), filepath.Join(w.dir, "three")
 	seen := w.inspectTablespaces(a)
-	if seen != (tablespace.Seen{}) {
+	if seen != (tablespace.Inspection{}) {
 		t.Errorf("the primary's own tablespace: %+v", seen)
 	}
 
 	// A clone finds the directory of the source, full, and another that is empty.
 	w.must(b.Clone(w.ctx, a.source(), d.Control.SystemID, nil))
-	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 	w.follow(b, a, "b.e1")
 	w.must(b.ConfirmStreaming())
 	w.rows(b, "one")
@@ -52,14 +52,14 @@ func TestContractTablespaces(t *testing.T) {
 	if p := b.Position(w.ctx); !p.Known {
 		t.Error(p.Why)
 	}
-	if err := b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}); err == nil || b.Running() {
+	if err := b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}); err == nil || b.Running() {
 		t.Errorf("it starts on another node's files: %v", err)
 	}
 	w.must(b.Clone(w.ctx, a.source(), d.Control.SystemID, nil))
 	if _, err := os.Stat(copies[0].Path); err != nil {
 		t.Errorf("the old copy goes before the new one streams: %v", err)
 	}
-	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 	w.follow(b, a, "b.e1")
 	w.must(b.ConfirmStreaming())
 	if _, err := os.Stat(copies[0].Path); err == nil {
@@ -99,8 +99,8 @@ func (w *testCluster) missingDirectory(a, b *node, path string) {
 	}
 	w.must(a.Start(w.ctx, StartSpec{}))
 	b.Position(w.ctx)
-	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
-	w.must(b.Order("127.0.0.1", a.port, "b.e1"))
+	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
+	w.must(b.SetUpstream("127.0.0.1", a.port, "b.e1"))
 	select {
 	case e := <-b.Exits():
 		if !strings.Contains(e.Error(), path) {
@@ -110,7 +110,7 @@ func (w *testCluster) missingDirectory(a, b *node, path string) {
 		w.t.Fatal("the standby does not miss the directory")
 	}
 	b.Position(w.ctx)
-	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 	w.follow(b, a, "b.e1")
 	w.rows(b, "three")
 }
@@ -134,9 +134,9 @@ func (w *testCluster) rows(n *node, name string) {
 	})
 }
 
-func (w *testCluster) inspectTablespaces(n *node) tablespace.Seen {
+func (w *testCluster) inspectTablespaces(n *node) tablespace.Inspection {
 	w.t.Helper()
-	seen, err := n.tablespaces.Look()
+	seen, err := n.tablespaces.Inspect()
 	w.must(err)
 	return seen
 }

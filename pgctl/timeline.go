@@ -12,15 +12,17 @@ func (p *Postgres) HighestTimeline() (cluster.Timeline, error) { return p.dir.Hi
 // OldestWAL is how far behind a standby may be and still follow this node; see datadir.
 func (p *Postgres) OldestWAL() (cluster.Position, error) { return p.dir.OldestWAL() }
 
-// MoveForeign moves aside the WAL of all timelines except the given ones; see datadir.
-func (p *Postgres) MoveForeign(t cluster.Timeline, h cluster.History) (int, error) {
+// MoveForeignWAL moves aside the WAL of all timelines except the given ones; see datadir.
+func (p *Postgres) MoveForeignWAL(t cluster.Timeline, h cluster.History) (int, error) {
 	return p.dir.MoveForeign(t, h)
 }
 
-// HalfRecord reports whether the WAL ends with a partial record after a timeline fork; see datadir.
-func (p *Postgres) HalfRecord(fork cluster.HistoryEntry) (bool, error) { return p.dir.HalfRecord(fork) }
+// HasPartialRecord reports whether the WAL ends with a partial record after a timeline fork; see datadir.
+func (p *Postgres) HasPartialRecord(fork cluster.HistoryEntry) (bool, error) {
+	return p.dir.HasPartialRecord(fork)
+}
 
-// CutHalfRecord removes such a record; see datadir.
-func (p *Postgres) CutHalfRecord(t cluster.Timeline, h cluster.History) (bool, error) {
-	return p.dir.CutHalfRecord(t, h)
+// TruncatePartialRecord removes such a record; see datadir.
+func (p *Postgres) TruncatePartialRecord(t cluster.Timeline, h cluster.History) (bool, error) {
+	return p.dir.ZeroPartialRecord(t, h)
 }

@@ -29,14 +29,14 @@ func (w *testCluster) writePartialRecord(n *node, size uint64) {
 	w.sql(n, fmt.Sprintf("BEGIN; SELECT pg_logical_emit_message(false, 'test', repeat('x', %d)); ROLLBACK", size))
 }
 
-// TestContractHalfARecord: a stream may end in the middle of a record. Then replay stays behind what was received, and
+// TestContractPartialRecord: a stream may end in the middle of a record. Then replay stays behind what was received, and
 // yet it wants WAL. Only a standby that reports this attaches to its upstream again (PROTOCOL 5.5.c).
-func TestContractHalfARecord(t *testing.T) {
+func TestContractPartialRecord(t *testing.T) {
 	w := newTestCluster(t)
 	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
 	w.ensureSlots(a, activeMember(b.inc))
 	w.must(b.Clone(w.ctx, a.source(), 0, nil))
-	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 	w.follow(b, a, "b.e1")
 	const size = 100000
 	look := func() Status {
@@ -70,7 +70,7 @@ func TestContractCloneLacksHistory(t *testing.T) {
 	w.must(err)
 	w.ensureSlots(b, activeMember(clone.inc))
 	w.must(clone.Clone(w.ctx, b.source(), 0, nil))
-	w.must(clone.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+	w.must(clone.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 	for n, reaches := range map[*node]bool{b: true, clone: false} {
 		oldest, err := n.OldestWAL()
 		if err != nil || (oldest.Timeline <= end.Position.Timeline) != reaches || oldest.Timeline > timeline {
@@ -78,7 +78,7 @@ func TestContractCloneLacksHistory(t *testing.T) {
 		}
 	}
 	w.ensureSlots(clone, activeMember(late.inc))
-	w.must(late.Order("127.0.0.1", clone.port, "late.e2"))
+	w.must(late.SetUpstream("127.0.0.1", clone.port, "late.e2"))
 	w.waitFor("its receiver misses a history file", func() bool {
 		text, err := os.ReadFile(filepath.Join(w.dir, late.name, "log"))
 		return err == nil && strings.Contains(string(text), "could not receive timeline history file")
@@ -93,7 +93,7 @@ func TestContractRenamedSegment(t *testing.T) {
 	restart := func(n *node) cluster.Position { // by a kill: a shutdown would go on to the next segment
 		w.must(errors.Join(n.Kill(), n.Gone(w.ctx)))
 		end := n.Position(w.ctx)
-		w.must(n.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+		w.must(n.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 		return end.Position
 	}
 	away := restart(late)
@@ -125,7 +125,7 @@ func (w *testCluster) primaryAndTwoStandbys() (a, b, c *node) {
 	w.ensureSlots(a, activeMember(b.inc), activeMember(c.inc))
 	for _, n := range []*node{b, c} {
 		w.must(n.Clone(w.ctx, a.source(), 0, nil))
-		w.must(n.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+		w.must(n.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 		w.follow(n, a, n.name+".e1")
 	}
 	return a, b, c
@@ -140,9 +140,9 @@ func (w *testCluster) awaitReceived(n *node, at cluster.LSN) {
 	})
 }
 
-// TestContractHalfARecordAtAFork: the stream of the last primary ends with a segment, in the middle of a record. Once
+// TestContractPartialRecordAtFork: the stream of the last primary ends with a segment, in the middle of a record. Once
 // that record is cut off, a standby gets the first commit of the next timeline (PROTOCOL 5.5.i).
-func TestContractHalfARecordAtAFork(t *testing.T) {
+func TestContractPartialRecordAtFork(t *testing.T) {
 	w := newTestCluster(t)
 	a, b, c := w.primaryAndTwoStandbys()
 	w.sql(a, "INSERT INTO t VALUES (0)")
@@ -156,19 +156,19 @@ func TestContractHalfARecordAtAFork(t *testing.T) {
 	_, err = c.Fence(w.ctx)
 	w.must(err)
 	fork := cluster.HistoryEntry{Timeline: 1, Switch: elected.Position.LSN}
-	if half, err := b.HalfRecord(fork); err != nil || !half {
+	if half, err := b.HasPartialRecord(fork); err != nil || !half {
 		t.Fatalf("no half record at %s: %v", fork.Switch, err)
 	}
 	_, err = b.Promote(w.ctx, 3, elected.Position)
 	w.must(err)
-	if cut, err := b.CutHalfRecord(3, cluster.History{fork}); err != nil || cut {
+	if cut, err := b.TruncatePartialRecord(3, cluster.History{fork}); err != nil || cut {
 		t.Fatalf("cut on a node that has the next timeline: %v", err)
 	}
 	w.ensureSlots(b, activeMember(c.inc))
 	w.sql(b, "INSERT INTO t VALUES (1)")
 	_, err = c.Stop(w.ctx, StopSpec{Timeout: time.Minute})
 	w.must(err)
-	w.must(c.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody(), Timeline: 3, History: cluster.History{fork}}))
+	w.must(c.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings(), Timeline: 3, History: cluster.History{fork}}))
 	w.follow(c, b, "c.e2")
 	w.waitFor("the commit is replayed", func() bool { return w.sql(c, "SELECT count(*) FROM t")[0][0] == "2" })
 }
@@ -195,13 +195,13 @@ func TestContractStandbyWritesNoWAL(t *testing.T) {
 	}
 	before := end()
 	// As after a crash: a clone would have to recover it, to say what is discarded.
-	w.must(c.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+	w.must(c.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 	w.waitFor("it runs as a standby", func() bool {
 		d, err := wal.ReadControl(c.opt.DataDir)
 		return err == nil && d.State == wal.StateInArchiveRecovery
 	})
 	w.must(errors.Join(c.Kill(), c.Gone(w.ctx)))
-	if err := errors.Join(c.Clone(w.ctx, gone, want.SystemID, nil), c.Rewind(w.ctx, gone, want)); !errors.Is(err, ErrSourceAway) || end() != before {
+	if err := errors.Join(c.Clone(w.ctx, gone, want.SystemID, nil), c.Rewind(w.ctx, gone, want)); !errors.Is(err, ErrSourceUnreachable) || end() != before {
 		t.Fatalf("without a source (%v) the WAL ends at %s, and no longer at %s", err, end(), before)
 	}
 	w.sql(b, "SET synchronous_commit = local; REVOKE EXECUTE ON FUNCTION pg_read_binary_file(text) FROM pgquorum") // so it fails after the recovery
@@ -214,7 +214,7 @@ func TestContractStandbyWritesNoWAL(t *testing.T) {
 	}
 }
 
-func (w *testCluster) standbyPastFork() (b, c *node, src Source, want Expect) {
+func (w *testCluster) standbyPastFork() (b, c *node, src Source, want RewindTarget) {
 	a, b, c := w.primaryAndTwoStandbys()
 	w.must(c.ConfirmStreaming())
 	elected, err := b.Fence(w.ctx)
@@ -233,7 +233,7 @@ func (w *testCluster) standbyPastFork() (b, c *node, src Source, want Expect) {
 	w.must(err)
 	src = b.source()
 	src.Fork.LSN = elected.Position.LSN
-	return b, c, src, Expect{SystemID: d.SystemID, Timeline: 3}
+	return b, c, src, RewindTarget{SystemID: d.SystemID, Timeline: 3}
 }
 
 // TestContractCloneIgnoresWALDir shows a known defect: only the initial primary puts its WAL where
@@ -261,10 +261,10 @@ func TestContractOddClusterName(t *testing.T) {
 	w.must(b.Clone(w.ctx, a.source(), 0, nil))
 	odd := guc.Setting{Name: "cluster_name", Value: "münchen(1) " + strings.Repeat("x", 70)}
 	b.args.Settings, b.args.Keep = append(b.args.Settings, odd), append(b.args.Keep, "-c", odd.Name+"="+odd.Value)
-	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 	w.follow(b, a, "b.e1")
 	elected, err := b.Fence(w.ctx)
-	w.must(errors.Join(err, b.CloseGateFor(w.ctx, Nobody())))
+	w.must(errors.Join(err, b.CloseGateFor(w.ctx, StandbySettings())))
 	_, err = b.Promote(w.ctx, 3, elected.Position)
 	w.must(err)
 }
@@ -309,13 +309,13 @@ func TestContractRewindKeepsItsWAL(t *testing.T) {
 	w.must(os.Remove(b.dataFile(needed)))
 	src := b.source()
 	src.Fork.LSN = elected.Position.LSN
-	w.must(a.Rewind(w.ctx, src, Expect{SystemID: c.SystemID, Timeline: 3}))
+	w.must(a.Rewind(w.ctx, src, RewindTarget{SystemID: c.SystemID, Timeline: 3}))
 	rewound, err := wal.ReadControl(a.opt.DataDir)
 	if err != nil || !exists(a.dataFile(needed)) {
 		t.Fatalf("%s is gone: %v", needed, err)
 	}
 	w.must(os.Truncate(a.dataFile(needed), 0))
-	if a.dir.CompleteWAL(rewound) == nil {
+	if a.dir.RestoreHeldWAL(rewound) == nil {
 		t.Error("data that lack this file are taken for good")
 	}
 }

@@ -42,7 +42,7 @@ func (p *Postgres) runTool(ctx context.Context, t toolSpec) (string, error) {
 		if err != nil {
 			return "", fmt.Errorf("run %s: %w", path, err)
 		}
-		path, t.env = program, of.In(t.env)
+		path, t.env = program, of.Environ(t.env)
 	}
 	out, errs := &outputBuffer{max: 1 << 20}, &outputBuffer{max: 1 << 14, line: t.stderr}
 	if t.stdout != nil { // the callback consumes the output
@@ -131,5 +131,5 @@ func (p *Postgres) envWithUserName() []string {
 	if p.opt.OSUser != "" {
 		return p.env
 	}
-	return append(slices.Clone(p.env), initdb.Named(filepath.Join(p.opt.RunDir, "passwd"), durable.Replace)...)
+	return append(slices.Clone(p.env), initdb.NSSWrapperEnv(filepath.Join(p.opt.RunDir, "passwd"), durable.Replace)...)
 }

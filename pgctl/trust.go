@@ -81,9 +81,9 @@ type dnsLookup struct {
 	found []string // not to be read before done
 }
 
-// Trusted returns the pg_hba.conf rule that lets clients from an address in without a password where others need one,
+// TrustRule returns the pg_hba.conf rule that lets clients from an address in without a password where others need one,
 // or "". It usually costs only a stat of the file.
-func (p *Postgres) Trusted(ctx context.Context, from netip.Addr) string {
+func (p *Postgres) TrustRule(ctx context.Context, from netip.Addr) string {
 	rule, late := p.findTrustRule(ctx, from)
 	if late == nil {
 		return rule
@@ -114,7 +114,7 @@ func (p *Postgres) findTrustRule(ctx context.Context, from netip.Addr) (rule str
 	if time.Since(j.at) <= trustCacheTTL {
 		return j.rule, nil
 	}
-	next := trustVerdict{conf.Trusted(t.rules, conf.Visitor{
+	next := trustVerdict{conf.FindTrustRule(t.rules, conf.RemoteClient{
 		Addr: from, Own: ownAddresses(), Named: func(host string) bool {
 			l := t.reverseLookup(from)
 			if !isClosed(l.done) {

@@ -32,7 +32,7 @@ func TestTrustRuleFollowsFileChanges(t *testing.T) {
 		if err := os.WriteFile(step.path, []byte(step.text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got := p.Trusted(t.Context(), netip.MustParseAddr("192.0.2.9")); got != step.want {
+		if got := p.TrustRule(t.Context(), netip.MustParseAddr("192.0.2.9")); got != step.want {
 			t.Errorf("%s: got %q, want %q", step.name, got, step.want)
 		}
 	}
@@ -63,7 +63,7 @@ func TestTrustedSlowDNS(t *testing.T) {
 	var gateways sync.WaitGroup
 	for i := range byte(30) {
 		gateways.Go(func() {
-			if p.Trusted(t.Context(), netip.AddrFrom4([4]byte{192, 0, 2, i})) == "" {
+			if p.TrustRule(t.Context(), netip.AddrFrom4([4]byte{192, 0, 2, i})) == "" {
 				t.Error("no rule, although nobody knows the name yet")
 			}
 		})
@@ -72,7 +72,7 @@ func TestTrustedSlowDNS(t *testing.T) {
 		t.Errorf("the last gateway has waited for %v", time.Since(began))
 	}
 	close(answered)
-	for end := time.Now().Add(trustCacheTTL / 2); p.Trusted(t.Context(), netip.AddrFrom4([4]byte{192, 0, 2, 9})) != ""; time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(trustCacheTTL / 2); p.TrustRule(t.Context(), netip.AddrFrom4([4]byte{192, 0, 2, 9})) != ""; time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("the rule still counts, although the address has no name")
 		}

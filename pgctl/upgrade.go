@@ -24,7 +24,7 @@ import (
 // upgradeState is what one step of a major upgrade leaves for the next.
 type upgradeState struct {
 	mu         sync.Mutex
-	prepared   *major.Upgrade // set by MakeNew, consumed by Upgrade
+	prepared   *major.Upgrade // set by PrepareUpgrade, consumed by Upgrade
 	checkpoint string         // the shutdown checkpoint of the data that were upgraded
 }
 
@@ -66,7 +66,7 @@ func (p *Postgres) newUpgrade(old, to, user string) (*major.Upgrade, error) {
 			u.Settings = append(u.Settings, guc.Setting{Name: name, Value: value})
 		}
 	}
-	env := append(from.In(p.envWithUserName()), plainSessionEnv)
+	env := append(from.Environ(p.envWithUserName()), plainSessionEnv)
 	u.Run = func(ctx context.Context, path string, args []string) (string, error) {
 		return p.runTool(ctx, toolSpec{name: path, args: args, env: env, dir: u.Work, input: "\n"})
 	}
@@ -85,9 +85,9 @@ func (p *Postgres) bootstrapSuperuser(ctx context.Context) (string, error) {
 	return out[0][0][0], nil
 }
 
-// MakeNew creates an empty data directory of this image's version beside the current one, whose server may be running.
+// PrepareUpgrade creates an empty data directory of this image's version beside the current one, whose server may be running.
 // It fails if the data cannot be upgraded.
-func (p *Postgres) MakeNew(ctx context.Context) error {
+func (p *Postgres) PrepareUpgrade(ctx context.Context) error {
 	err := p.prepareUpgrade(ctx)
 	if err != nil {
 		return fmt.Errorf("prepare an upgrade: %w", err)
@@ -99,7 +99,7 @@ func (p *Postgres) prepareUpgrade(ctx context.Context) error {
 	if spaces, err := os.ReadDir(p.dataFile("pg_tblspc")); err != nil || len(spaces) > 0 {
 		return errors.Join(err, errors.New("there are tablespaces, with which this does not work: move their tables into the default one, or dump the data and restore them"))
 	}
-	if err := p.dir.MayUpgrade(); err != nil {
+	if err := p.dir.CheckUpgrade(); err != nil {
 		return err
 	}
 	out, err := p.queryPooled(ctx, forUrgent, "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical'")
@@ -122,18 +122,18 @@ func (p *Postgres) prepareUpgrade(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := p.dir.DropOther(); err != nil {
+	if err := p.dir.DropAlternate(); err != nil {
 		return err
 	}
 	u, err := p.newUpgrade(p.opt.DataDir, p.upgradeDir(), user)
 	if err == nil {
-		err = u.Make(ctx)
+		err = u.InitNew(ctx)
 	}
 	p.upgrade.swapPrepared(u)
 	return err
 }
 
-// Upgrade upgrades the cleanly shut down data into the directory from MakeNew. The old data are unusable afterwards,
+// Upgrade upgrades the cleanly shut down data into the directory from PrepareUpgrade. The old data are unusable afterwards,
 // even on failure: another server has run on them.
 func (p *Postgres) Upgrade(ctx context.Context, t cluster.Timeline) (cluster.Upgraded, error) {
 	p.lifecycleMu.Lock()
@@ -171,7 +171,7 @@ func (p *Postgres) Upgrade(ctx context.Context, t cluster.Timeline) (cluster.Upg
 func (p *Postgres) recordUpgradedDir() (cluster.Upgraded, error) {
 	d, err := major.Describe(p.upgradeDir())
 	if err == nil {
-		err = p.dir.SetOther(datadir.Other{Path: p.upgradeDir(), Upgraded: d})
+		err = p.dir.SetAlternate(datadir.Alternate{Path: p.upgradeDir(), Upgraded: d})
 	}
 	return d, err
 }
@@ -185,12 +185,12 @@ func (p *Postgres) PackUpgraded(w io.Writer) error {
 	return major.Pack(w, p.opt.DataDir, p.upgradeDir(), checkpoint)
 }
 
-// TakeOver builds the upgraded data directory from another node's PackUpgraded stream. The current data are left
+// ReceiveUpgrade builds the upgraded data directory from another node's PackUpgraded stream. The current data are left
 // unchanged.
-func (p *Postgres) TakeOver(_ context.Context, r io.Reader) (cluster.Upgraded, error) {
+func (p *Postgres) ReceiveUpgrade(_ context.Context, r io.Reader) (cluster.Upgraded, error) {
 	p.lifecycleMu.Lock()
 	defer p.lifecycleMu.Unlock()
-	err := p.dir.DropOther()
+	err := p.dir.DropAlternate()
 	if err == nil {
 		err = major.Unpack(r, p.opt.DataDir, p.upgradeDir())
 	}
@@ -200,19 +200,19 @@ func (p *Postgres) TakeOver(_ context.Context, r io.Reader) (cluster.Upgraded, e
 	return p.recordUpgradedDir()
 }
 
-// Other describes the complete data directory beside the one in use.
-func (p *Postgres) Other() (cluster.Upgraded, error) {
-	o, err := p.dir.Other()
+// AlternateDataDir describes the complete data directory beside the one in use.
+func (p *Postgres) AlternateDataDir() (cluster.Upgraded, error) {
+	o, err := p.dir.Alternate()
 	return o.Upgraded, err
 }
 
-// DropOther deletes the alternate data directory, and the leftovers of an upgrade that never began.
-func (p *Postgres) DropOther() error {
-	return errors.Join(p.dir.DropOther(), os.RemoveAll(p.upgradeDir()), os.RemoveAll(p.stateFile("upgrade")))
+// DropAlternateDataDir deletes the alternate data directory, and the leftovers of an upgrade that never began.
+func (p *Postgres) DropAlternateDataDir() error {
+	return errors.Join(p.dir.DropAlternate(), os.RemoveAll(p.upgradeDir()), os.RemoveAll(p.stateFile("upgrade")))
 }
 
-// Install makes the alternate data directory the current one. With keep, the replaced one becomes the alternate.
-func (p *Postgres) Install(_ context.Context, keep bool) error {
+// InstallAlternateDataDir makes the alternate data directory the current one. With keep, the replaced one becomes the alternate.
+func (p *Postgres) InstallAlternateDataDir(_ context.Context, keep bool) error {
 	p.lifecycleMu.Lock()
 	defer p.lifecycleMu.Unlock()
 	if err := p.installAlternate(keep); err != nil {
@@ -222,12 +222,12 @@ func (p *Postgres) Install(_ context.Context, keep bool) error {
 }
 
 func (p *Postgres) installAlternate(keep bool) error {
-	o, err := p.dir.Other()
+	o, err := p.dir.Alternate()
 	if err != nil || o.Path == "" || p.Running() {
 		return errors.Join(err, errors.New("it does not exist, or postgres is running"))
 	}
 	if o.Path == p.upgradeDir() {
-		if err := p.dir.CarryExtensions(o.Path); err != nil {
+		if err := p.dir.LinkExtensionData(o.Path); err != nil {
 			return err
 		}
 	}

@@ -21,9 +21,9 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/major"
 )
 
-// Rehearse upgrades a copy of the running server's data, and reports how long that took. Large tables are empty in the
+// DryRunUpgrade upgrades a copy of the running server's data, and reports how long that took. Large tables are empty in the
 // copy: pg_upgrade does not read them.
-func (p *Postgres) Rehearse(ctx context.Context) (note string, err error) {
+func (p *Postgres) DryRunUpgrade(ctx context.Context) (note string, err error) {
 	copied, upgraded := p.dryRunDirs()
 	defer func() { err = errors.Join(err, p.removeDryRunDirs()) }()
 	user, err := p.bootstrapSuperuser(ctx)
@@ -37,7 +37,7 @@ func (p *Postgres) Rehearse(ctx context.Context) (note string, err error) {
 	if err != nil {
 		return "", err
 	}
-	if err := u.Make(ctx); err != nil {
+	if err := u.InitNew(ctx); err != nil {
 		return "", err
 	}
 	if err := u.Recover(ctx); err != nil {
@@ -51,11 +51,11 @@ func (p *Postgres) Rehearse(ctx context.Context) (note string, err error) {
 	if took > cluster.UpgradeLimit/2 {
 		return "", fmt.Errorf("pg_upgrade took %s on a copy, and the real one would be cut off after %s: try at a quieter time, or see docs/dump.md", took.Round(time.Second), cluster.UpgradeLimit)
 	}
-	if err := major.Settle(copied, upgraded); err != nil {
+	if err := major.LinkUserFiles(copied, upgraded); err != nil {
 		return "", err
 	}
 	args := append(slices.Clone(p.args.Keep), "-c", "config_file="+cmp.Or(p.args.ConfigFile, p.dataFile("postgresql.conf")), "-c", "logging_collector=off")
-	if err := u.Touch(ctx, args); err != nil {
+	if err := u.StartAndStop(ctx, args); err != nil {
 		return "", fmt.Errorf("postgres %d does not start with your settings: %w", p.imageMajor, err)
 	}
 	return fmt.Sprintf("pg_upgrade took %.1f s on a copy", took.Seconds()), nil

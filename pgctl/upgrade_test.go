@@ -117,7 +117,7 @@ func TestSubscriptionStopsUpgrade(t *testing.T) {
 			}
 			return nil // the step after the checks fails, so that no programs are needed
 		})
-		if err := p.MakeNew(t.Context()); err == nil || !strings.Contains(err.Error(), c.want) {
+		if err := p.PrepareUpgrade(t.Context()); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}
@@ -132,7 +132,7 @@ func TestUpgradeCutOff(t *testing.T) {
 		var want []string
 		var err error
 		if complete {
-			want, err = made, p.dir.SetOther(datadir.Other{Path: p.upgradeDir()})
+			want, err = made, p.dir.SetAlternate(datadir.Alternate{Path: p.upgradeDir()})
 		} else {
 			copied, upgraded := p.dryRunDirs()
 			made, err = append(made, copied, upgraded), p.dir.SetPlan(datadir.Plan{Kind: datadir.PlanRewind, Step: datadir.StepRewind, Garbage: true})
@@ -170,8 +170,8 @@ func TestUpgradeAfterAKill(t *testing.T) {
 	}
 }
 
-// TestSieveLeavesHoles: a large table has its length in the copy, and takes no disk space.
-func TestSieveLeavesHoles(t *testing.T) {
+// TestCatalogExtractorLeavesHoles: a large table has its length in the copy, and takes no disk space.
+func TestCatalogExtractorLeavesHoles(t *testing.T) {
 	const size = 8 * largeTable
 	path := filepath.Join(t.TempDir(), "16385")
 	if err := (&catalogExtractor{}).write(strings.NewReader(strings.Repeat("x", size)), &tar.Header{Name: "base/5/16385", Size: size}, path); err != nil {

@@ -116,15 +116,15 @@ func (p *Postgres) configuredPort(user map[string]string) int {
 	if n, err := strconv.Atoi(user["port"]); err == nil {
 		return n
 	}
-	if n, err := strconv.Atoi(proc.Variable(p.opt.Env, "PGPORT")); err == nil {
+	if n, err := strconv.Atoi(proc.Getenv(p.opt.Env, "PGPORT")); err == nil {
 		return n
 	}
 	return 5432
 }
 
-// Altered lists what ALTER SYSTEM has set on this node, for cluster.Status. A value may be a secret, so it is reduced
+// AlterSystemDigest lists what ALTER SYSTEM has set on this node, for cluster.Status. A value may be a secret, so it is reduced
 // to a 16-bit hash.
-func (p *Postgres) Altered() []string {
+func (p *Postgres) AlterSystemDigest() []string {
 	all := []string{}
 	text, _ := os.ReadFile(p.dataFile("postgresql.auto.conf")) // no file, no settings
 	settings, _ := conf.Parse(string(text))

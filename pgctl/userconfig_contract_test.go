@@ -44,7 +44,7 @@ func TestContractCorrections(t *testing.T) {
 	w.ensureSlots(a, activeMember(b.inc), activeMember(c.inc))
 	for _, n := range []*node{b, c} {
 		w.must(n.Clone(ctx, a.source(), 0, nil))
-		w.must(n.Start(ctx, StartSpec{Recovery: true, Settings: Nobody()}))
+		w.must(n.Start(ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 		w.follow(n, a, n.name+".e1")
 	}
 }
@@ -67,7 +67,7 @@ func TestContractSessionDefaults(t *testing.T) {
 		t.Fatal("the settings do no harm")
 	}
 	for _, want := range []bool{true, false} {
-		if changed, err := a.EnsureRole(w.ctx); err != nil || changed != want {
+		if changed, err := a.EnsureRoles(w.ctx); err != nil || changed != want {
 			t.Fatalf("the role is changed: %t, want %t (%v)", changed, want, err)
 		}
 	}

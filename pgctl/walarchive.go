@@ -21,17 +21,17 @@ import (
 
 // ArchiveKeeper returns the Keeper that fills gaps in the archive of the user's archive_command (PROTOCOL 12.13). A
 // node has one.
-func (p *Postgres) ArchiveKeeper() *walarchive.Keeper {
+func (p *Postgres) ArchiveKeeper() *walarchive.Reconciler {
 	return walarchive.New(archiveServer{p}, p.opt.DataDir, p.opt.StateDir, p.opt.Log)
 }
 
 // withArchiveSlot adds the slot that retains WAL which is not archived yet.
-func (p *Postgres) withArchiveSlot(members []cluster.Place) []cluster.Place {
-	a := walarchive.Stored(p.opt.StateDir)
+func (p *Postgres) withArchiveSlot(members []cluster.SlotTarget) []cluster.SlotTarget {
+	a := walarchive.LoadProgress(p.opt.StateDir)
 	if a.Timeline == 0 {
 		return members
 	}
-	return append(slices.Clone(members), cluster.Place{Archive: true, Command: true, End: a.Until})
+	return append(slices.Clone(members), cluster.SlotTarget{Archive: true, Command: true, End: a.Until})
 }
 
 const (
@@ -97,7 +97,7 @@ func (s archiveServer) ListWAL(ctx context.Context, from walarchive.Peer) ([]str
 func (s archiveServer) ReadWAL(ctx context.Context, from walarchive.Peer, name string, size uint32, to io.Writer) error {
 	const piece = 512 << 10 // in base64, it fits into what is kept of a program's output
 	for at := uint32(0); at < size; at += piece {
-		out, err := s.queryPeer(ctx, from, fmt.Sprintf("SELECT encode(pg_read_binary_file(%s, %d, %d, false), 'base64')", conf.SQLText("pg_wal/"+name), at, piece))
+		out, err := s.queryPeer(ctx, from, fmt.Sprintf("SELECT encode(pg_read_binary_file(%s, %d, %d, false), 'base64')", conf.QuoteLiteral("pg_wal/"+name), at, piece))
 		if err == nil {
 			_, err = io.Copy(to, base64.NewDecoder(base64.StdEncoding, strings.NewReader(out)))
 		}

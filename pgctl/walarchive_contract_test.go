@@ -28,7 +28,7 @@ type archiveCluster struct {
 	settings []string
 	nodes    []*node // those that run; the first is the primary
 	base     *node
-	keepers  map[*node]*walarchive.Keeper
+	keepers  map[*node]*walarchive.Reconciler
 	reports  map[*node]walarchive.Report
 	rows     int
 }
@@ -38,7 +38,7 @@ const manualCopy = "archive_command=test ! -f SHARE/%f && cp %p SHARE/%f"
 // newArchiveCluster starts a primary and standbys. SHARE in a setting stands for the directory.
 func newArchiveCluster(t *testing.T, standbys int, settings ...string) *archiveCluster {
 	w := newTestCluster(t)
-	a := &archiveCluster{testCluster: w, share: filepath.Join(w.dir, "share"), keepers: map[*node]*walarchive.Keeper{}, reports: map[*node]walarchive.Report{}}
+	a := &archiveCluster{testCluster: w, share: filepath.Join(w.dir, "share"), keepers: map[*node]*walarchive.Reconciler{}, reports: map[*node]walarchive.Report{}}
 	w.must(os.Mkdir(a.share, 0o700))
 	for _, s := range append([]string{"archive_mode=on"}, settings...) {
 		a.settings = append(a.settings, "-c", strings.ReplaceAll(s, "SHARE", a.share))
@@ -46,7 +46,7 @@ func newArchiveCluster(t *testing.T, standbys int, settings ...string) *archiveC
 	first := a.member("a", 0xa)
 	first.opt.Env = append(first.opt.Env, "POSTGRES_INITDB_ARGS=--auth-host=scram-sha-256 --wal-segsize=1")
 	w.must(errors.Join(first.Init(w.ctx), first.Prepare(w.ctx), first.Start(w.ctx, StartSpec{})))
-	_, err := first.EnsureRole(w.ctx)
+	_, err := first.EnsureRoles(w.ctx)
 	w.must(err)
 	a.nodes = []*node{first}
 	w.sql(first, "CREATE TABLE t (x int)")
@@ -69,12 +69,12 @@ func (a *archiveCluster) join(name string, inc cluster.Incarnation) *node {
 	n := a.member(name, inc)
 	a.nodes = append(a.nodes, n)
 	a.ensureSlots(a.nodes[0], a.slotTargets(a.nodes[0])...)
-	a.must(errors.Join(n.Clone(a.ctx, a.nodes[0].source(), 0, nil), n.Start(a.ctx, StartSpec{Recovery: true, Settings: Nobody()})))
+	a.must(errors.Join(n.Clone(a.ctx, a.nodes[0].source(), 0, nil), n.Start(a.ctx, StartSpec{Recovery: true, Settings: StandbySettings()})))
 	a.follow(n, a.nodes[0], name)
 	return n
 }
 
-func (a *archiveCluster) slotTargets(of *node) (list []cluster.Place) {
+func (a *archiveCluster) slotTargets(of *node) (list []cluster.SlotTarget) {
 	for _, n := range a.nodes[1:] {
 		if of == a.nodes[0] {
 			list = append(list, activeMember(n.inc))
@@ -98,7 +98,7 @@ func (a *archiveCluster) maintainOnce() {
 				})
 			}
 		}
-		r, err := a.keepers[n].Pass(a.ctx, c)
+		r, err := a.keepers[n].Reconcile(a.ctx, c)
 		a.must(err)
 		a.reports[n] = r
 		a.ensureSlots(n, a.slotTargets(n)...)

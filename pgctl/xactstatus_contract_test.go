@@ -34,13 +34,13 @@ func (w *testCluster) beginXact(n *node) trackedXact {
 
 func (w *testCluster) xactStatus(n *node, x trackedXact, want string) {
 	w.t.Helper()
-	var got cluster.Fate
+	var got cluster.XactStatus
 	var err error
 	as := func() bool { return got.String() == want || !got.Known && strings.Contains(got.Why, want) }
 	w.waitFor("the answer is known", func() bool {
 		ctx, cancel := context.WithTimeout(w.ctx, time.Second)
 		defer cancel()
-		got, err = n.Fate(ctx, x.id)
+		got, err = n.XactStatus(ctx, x.id)
 		return err != nil || got.Known || as()
 	})
 	if err != nil || !as() {
@@ -67,9 +67,9 @@ func (w *testCluster) reuseXID(n *node, x trackedXact) {
 	}
 }
 
-// TestContractFate asks for transactions whose IDs were reused, after a crash of the same primary and after a failover
+// TestContractXactStatus asks for transactions whose IDs were reused, after a crash of the same primary and after a failover
 // (PROTOCOL 17).
-func TestContractFate(t *testing.T) {
+func TestContractXactStatus(t *testing.T) {
 	w := newTestCluster(t)
 	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
 	w.sql(a, "CREATE ROLE app LOGIN")
@@ -80,7 +80,7 @@ func TestContractFate(t *testing.T) {
 	d, err := a.Disk(w.ctx)
 	w.must(err)
 	w.must(b.Clone(w.ctx, a.source(), d.Control.SystemID, nil))
-	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: Nobody(), GateClosed: true}))
+	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings(), GateClosed: true}))
 	w.follow(b, a, "b.e1")
 
 	committed, back, open := w.beginXact(a), w.beginXact(a), w.beginXact(a)

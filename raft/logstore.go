@@ -96,8 +96,8 @@ func compactMemory(m *etcdraft.MemoryStorage, index, keep uint64) error {
 	return nil
 }
 
-// Logged calls each with the commands in a store's log, committed or not, in their order.
-func Logged(s LogStore, each func(index uint64, command []byte)) error {
+// ForEachCommand calls each with the commands in a store's log, committed or not, in their order.
+func ForEachCommand(s LogStore, each func(index uint64, command []byte)) error {
 	first, err := s.FirstIndex()
 	if err != nil {
 		return fmt.Errorf("read first index: %w", err)

@@ -250,7 +250,7 @@ func checkImage(s storetest.Script, dir string, done int) error {
 	if err := s.Check(store, max(done-1, 0)); err != nil { // the first is the store's creation
 		return err
 	}
-	if err := storetest.GoOn(store); err != nil {
+	if err := storetest.CheckWritable(store); err != nil {
 		return fmt.Errorf("go on: %w", err)
 	}
 	want, err := storetest.Read(store)

@@ -80,8 +80,8 @@ func TestUnfinishedSnapshotReplacesNothing(t *testing.T) {
 	expectState(t, dir, "genesis", 7)
 }
 
-// TestNoWayBackBehindTheLeadersSnapshot: the snapshot before it would be followed by the replaced entries, as if they were committed.
-func TestNoWayBackBehindTheLeadersSnapshot(t *testing.T) {
+// TestNoFallbackBehindTheLeadersSnapshot: the snapshot before it would be followed by the replaced entries, as if they were committed.
+func TestNoFallbackBehindTheLeadersSnapshot(t *testing.T) {
 	s, dir := uncommitted(t)
 	must(t, s.Save(hardState(4, 9, 6), nil, snapshotOf(6, 4), true), s.Close())
 	corruptFile(t, snapPath(dir, 6, 4))
@@ -153,8 +153,8 @@ func TestReadErrorIsNoDamage(t *testing.T) {
 	}
 }
 
-// TestNoRoomForTheRepair: before a torn end is cut off, the file is copied. If that fails, nothing is corrupt.
-func TestNoRoomForTheRepair(t *testing.T) {
+// TestDiskFullDuringRepair: before a torn end is cut off, the file is copied. If that fails, nothing is corrupt.
+func TestDiskFullDuringRepair(t *testing.T) {
 	dir := twoSnapshots(t)
 	s := openTest(t, dir)
 	fill(t, s, 41, 41)

@@ -420,9 +420,9 @@ func drainReady(t *testing.T, c *Core) {
 
 var _ etcdraft.Storage = (*WALStore)(nil)
 
-// TestNoRoomForASnapshot: a node whose disk is full goes on with the log that it has, and makes the next snapshot when
+// TestDiskFullDuringSnapshot: a node whose disk is full goes on with the log that it has, and makes the next snapshot when
 // there is free space (PROTOCOL 12.11.f).
-func TestNoRoomForASnapshot(t *testing.T) {
+func TestDiskFullDuringSnapshot(t *testing.T) {
 	dir := genesisDir(t)
 	s := openTest(t, dir)
 	fill(t, s, 2, 9)
@@ -452,9 +452,9 @@ func TestNoRoomForASnapshot(t *testing.T) {
 	}
 }
 
-// TestNoRoomAtTheStart shows a known defect: invert it when that is fixed. etcd's log prepares its next file when it is
+// TestDiskFullAtStart shows a known defect: invert it when that is fixed. etcd's log prepares its next file when it is
 // opened. If that fails, it never tries again.
-func TestNoRoomAtTheStart(t *testing.T) {
+func TestDiskFullAtStart(t *testing.T) {
 	dir := genesisDir(t)
 	synctest.Test(t, func(t *testing.T) {
 		next := filepath.Join(dir, walDir, "0.tmp")

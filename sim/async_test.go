@@ -83,7 +83,7 @@ func TestAsyncUnbounded(t *testing.T) {
 	w := newWorld(t, Options{Seed: 1, Data: 2, Witnesses: 1, Clients: 3, Mode: cluster.ModeAsync, MaxLag: 1 << 40})
 	cutOffThenKill(t, w)
 	w.opt.MaxLag = 1 << 20
-	if err := w.Run(20 * time.Second); RuleOf(err) != "3.5.b" {
+	if err := w.Run(20 * time.Second); ViolatedRule(err) != "3.5.b" {
 		t.Errorf("the commits of a minute are lost: %v", err)
 	}
 }
@@ -98,7 +98,7 @@ func TestAsyncPrimaryLeaves(t *testing.T) {
 		w.net.cutPG[p.idx][i], w.net.cutPG[i][p.idx] = true, true
 	}
 	w.mustRun(t, 300*time.Millisecond)
-	p.life.runOrDefer(byAgent, func() { p.life.post(agent.StopAsked{}) })
+	p.life.runOrDefer(byAgent, func() { p.life.post(agent.StopRequested{}) })
 	if ok, err := w.Until(30*time.Second, func() bool { return p.life == nil }); err != nil || !ok {
 		t.Fatalf("the primary has not ended: %v", err)
 	}

@@ -138,13 +138,13 @@ func (l *container) handleWhileForming(e agent.Event) {
 	case agent.LinkDown:
 		f.up = slices.DeleteFunc(f.up, func(up agent.LinkUp) bool { return up.Inc == e.Inc && up.Out == e.Out })
 		if f.f != nil {
-			f.f.Gone(e.Inc)
+			f.f.RemovePeer(e.Inc)
 		}
 	case agent.Received:
 		if f.f != nil {
 			f.f.Received(e.Env)
 		}
-	case agent.StopAsked:
+	case agent.StopRequested:
 		l.end(true)
 	}
 }

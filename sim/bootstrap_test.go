@@ -23,7 +23,7 @@ func TestFormation(t *testing.T) {
 	for i := range max(*flagSeeds/5, 100) {
 		opt := seedOptions(start + uint64(i))
 		opt.Early, opt.Clients, opt.With = true, 1, kinds
-		p := Draw(opt)
+		p := DrawPlan(opt)
 		p.Faults = slices.DeleteFunc(p.Faults, func(f Fault) bool { return !slices.Contains(kinds, f.Kind) })
 		for i := range p.Faults { // within a few seconds
 			p.Faults[i].At = time.Duration(4e9 * p.Faults[i].At.Seconds() / p.Length.Seconds())
@@ -33,7 +33,7 @@ func TestFormation(t *testing.T) {
 			continue
 		}
 		if w, o := runPlan(t, opt, p); o.Err != nil {
-			t.Fatalf("seed %d: %v\n%s", opt.Seed, o.Err, w.Story())
+			t.Fatalf("seed %d: %v\n%s", opt.Seed, o.Err, w.Summary())
 		}
 	}
 }
@@ -51,7 +51,7 @@ func TestFormationOfTwo(t *testing.T) {
 	cut := func(i, j int, on bool) { w.net.cut[i][j], w.net.cutPG[i][j] = on, on }
 	cut(0, 2, true)
 	if _, err := w.Until(3*time.Second, func() bool { return away.vol.genesis != nil }); err != nil {
-		t.Fatalf("%v\n%s", err, w.Story())
+		t.Fatalf("%v\n%s", err, w.Summary())
 	}
 	for _, i := range []int{0, 2} {
 		cut(i, 1, true)
@@ -61,10 +61,10 @@ func TestFormationOfTwo(t *testing.T) {
 	cut(0, 2, false)
 	emptied.start()
 	if err := w.Run(10 * time.Second); err != nil {
-		t.Fatalf("%v\n%s", err, w.Story())
+		t.Fatalf("%v\n%s", err, w.Summary())
 	}
 	w.net.heal()
 	if ok, err := w.Until(recoveryTimeout, func() bool { return w.Healthy() == "" }); !ok || err != nil {
-		t.Fatalf("%v %s\n%s", err, w.Healthy(), w.Story())
+		t.Fatalf("%v %s\n%s", err, w.Healthy(), w.Summary())
 	}
 }

@@ -32,7 +32,7 @@ func TestBusyMachine(t *testing.T) {
 		ok, err := w.Until(15*time.Second, func() bool { return w.serving() != nil && w.check.lastAck > at })
 		if err != nil || !ok {
 			if late++; late > unlucky || err != nil {
-				t.Fatalf("seed %d: nobody serves after %s, as in %d runs before: %v\n%s", w.opt.Seed, w.now-at, late-1, err, w.Story())
+				t.Fatalf("seed %d: nobody serves after %s, as in %d runs before: %v\n%s", w.opt.Seed, w.now-at, late-1, err, w.Summary())
 			}
 			continue
 		}

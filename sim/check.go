@@ -49,8 +49,8 @@ type reported struct {
 	pos   cluster.Position
 }
 
-// RuleOf returns the invariant that is broken according to an error; empty: none.
-func RuleOf(err error) string {
+// ViolatedRule returns the invariant that is broken according to an error; empty: none.
+func ViolatedRule(err error) string {
 	var v *Violation
 	if errors.As(err, &v) {
 		return v.Rule

@@ -236,7 +236,7 @@ func (l *container) step(e agent.Event) {
 
 // awaitTick is the timer of the agent's loop: it runs unless the machine is calm, and each event resets it.
 func (l *container) awaitTick() {
-	if l.tickAt = 0; l.m.Calm() {
+	if l.tickAt = 0; l.m.Idle() {
 		return
 	}
 	l.tickAt = l.w.now + agent.BusyTick

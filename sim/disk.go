@@ -70,7 +70,7 @@ func (v *volume) space() cluster.Space {
 func (l *container) watchSpace() {
 	s := l.vol.space()
 	l.post(agent.SpaceSeen{Space: s})
-	l.after(byAgent, s.LookAgain(), l.watchSpace)
+	l.after(byAgent, s.PollInterval(), l.watchSpace)
 }
 
 // setReadOnly has Postgres refuse new writes, or take them again (PROTOCOL 12.11).

@@ -79,12 +79,12 @@ func plans() []path {
 			p.life.post(agent.Requested{Request: cluster.Request{ID: 1, Op: "switchover"}})
 		}},
 		{"stop of the primary", 3, 0, 1, 700 * time.Millisecond, func(w *World, p *node) {
-			p.life.post(agent.StopAsked{})
+			p.life.post(agent.StopRequested{})
 			w.after(5*time.Second, p.start)
 		}},
 		{"stop of a standby", 3, 0, 0, 300 * time.Millisecond, func(w *World, p *node) {
 			o := w.nodes[(p.idx+1)%3]
-			o.life.post(agent.StopAsked{})
+			o.life.post(agent.StopRequested{})
 			w.after(5*time.Second, o.start)
 		}},
 		{"loss of raft's leader", 3, 0, 0, 300 * time.Millisecond, func(w *World, _ *node) {

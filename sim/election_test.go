@@ -20,7 +20,7 @@ func TestWholeStackStops(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, n := range w.nodes {
-			w.after(w.between(0, 100*time.Millisecond), func() { n.life.post(agent.StopAsked{}) })
+			w.after(w.between(0, 100*time.Millisecond), func() { n.life.post(agent.StopRequested{}) })
 		}
 		at := w.now
 		ok, err := w.Until(4*time.Second, func() bool {

@@ -172,12 +172,12 @@ func (p *simServer) Backup(name, slot string, list ...string) facts.Server {
 }
 
 // Start implements facts.Server.
-func (p *simServer) Start() { p.do(agent.Task{Kind: agent.TaskPrimary, Settings: p.settings()}) }
+func (p *simServer) Start() { p.do(agent.Task{Kind: agent.TaskStartPrimary, Settings: p.settings()}) }
 
 // StartStandby implements facts.Server.
 func (p *simServer) StartStandby() {
 	p.n.vol.pg.noStubs = true
-	p.do(agent.Task{Kind: agent.TaskRecovery})
+	p.do(agent.Task{Kind: agent.TaskStartStandby})
 	p.pg().applySettings(p.settings())
 	p.l.upstreamConf = p.up
 }
@@ -197,7 +197,7 @@ func (p *simServer) Kill() {
 }
 
 // inspectDataDir reads the files of a Postgres that has ended. They are fsynced before.
-func (p *simServer) inspectDataDir() { p.do(agent.Task{Kind: agent.TaskLook}) }
+func (p *simServer) inspectDataDir() { p.do(agent.Task{Kind: agent.TaskInspect}) }
 
 // KillPostmaster implements facts.Server.
 func (p *simServer) KillPostmaster() { p.pg().orphan() }

@@ -223,7 +223,7 @@ func (m *nemesis) gracefulStop(n *node) {
 	if l == nil {
 		return
 	}
-	l.runOrDefer(byAgent, func() { l.post(agent.StopAsked{}) })
+	l.runOrDefer(byAgent, func() { l.post(agent.StopRequested{}) })
 	m.w.after(10*time.Second, func() {
 		if !l.dead {
 			l.note("did not stop in ten seconds")
@@ -323,7 +323,7 @@ func (m *nemesis) wipe(n *node) {
 func (w *World) isUninitialized(n *node) bool {
 	held := 0
 	for _, o := range w.nodes {
-		if l := o.life; o != n && (l == nil || l.forming == nil || l.forming.f == nil || l.forming.f.Holds(n.vol.inc)) {
+		if l := o.life; o != n && (l == nil || l.forming == nil || l.forming.f == nil || l.forming.f.HasOffer(n.vol.inc)) {
 			held++
 		}
 		if o.vol.pg.kind != cluster.DiskEmpty || o.life != nil && o.life.pg != nil {
@@ -395,7 +395,7 @@ func (m *nemesis) addAgain(n *node) {
 		n.wipe()
 	}
 	for _, o := range m.w.nodes {
-		m.propose(o, cluster.Command{OrderName: &cluster.NameOrder{Name: n.name}})
+		m.propose(o, cluster.Command{OrderName: &cluster.NameRequest{Name: n.name}})
 	}
 	n.start()
 }

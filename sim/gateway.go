@@ -173,14 +173,14 @@ func (e *simGateway) sendUpdate(i int, k *gatewayLink) {
 		if l.m == nil {
 			return
 		}
-		news := gateway.News{Answer: k.asked}
+		news := gateway.NodeUpdate{Answer: k.asked}
 		if l.step(agent.Tick{}); l.dead {
 			return
 		}
 		news.Service = l.m.Service()
 		e.deliver(i, k, e.us(50, 500), func() {
 			k.heardAt, k.epoch, e.newest = e.w.now, news.Epoch, max(e.newest, news.Epoch)
-			e.step(gateway.Heard{Node: l.n.name, Link: k.id, News: news})
+			e.step(gateway.UpdateReceived{Node: l.n.name, Link: k.id, News: news})
 			for _, g := range e.clients {
 				if g.connected && g.epoch < e.newest {
 					e.w.check.fail("16.5", "a session of epoch %d goes on although the gateway knows epoch %d", g.epoch, e.newest)
@@ -206,7 +206,7 @@ func (e *simGateway) deliver(i int, k *gatewayLink, d time.Duration, fn func()) 
 func (e *simGateway) step(ev gateway.Event) {
 	for _, a := range e.m.Step(ev) {
 		switch a := a.(type) {
-		case gateway.Ask:
+		case gateway.Probe:
 			if i := slices.IndexFunc(e.links, func(k *gatewayLink) bool { return k != nil && k.id == a.Link }); i >= 0 {
 				k := e.links[i]
 				e.after(e.us(50, 500), func() {
@@ -218,17 +218,17 @@ func (e *simGateway) step(ev gateway.Event) {
 			}
 		case gateway.Dial:
 			e.connect(e.clients[a.Client], a)
-		case gateway.Speak:
+		case gateway.Forward:
 			g := e.clients[a.Client]
 			if g.connected = true; g.kept != nil {
 				g.kept.onServerReady(g.servers[g.try])
 			} else {
 				e.runTransactions(g, g.servers[g.try])
 			}
-			e.after(gatewayLogin, func() { e.step(gateway.Answered{Client: g.id}) })
-		case gateway.End:
+			e.after(gatewayLogin, func() { e.step(gateway.LoginFinished{Client: g.id}) })
+		case gateway.Disconnect:
 			e.closeClient(e.clients[a.Client])
-		case gateway.Hang:
+		case gateway.AbortDial:
 		}
 	}
 }
@@ -241,7 +241,7 @@ func (e *simGateway) accept() *gatewayClient {
 	e.last++
 	g := &gatewayClient{id: e.last, servers: map[int]*postgres{}}
 	e.clients[g.id] = g
-	e.step(gateway.Spoke{Client: g.id, From: "client"})
+	e.step(gateway.ClientArrived{Client: g.id, From: "client"})
 	e.after(gatewayWait, func() {
 		if !g.connected {
 			e.closeClient(g)
@@ -256,7 +256,7 @@ func (e *simGateway) closeClient(g *gatewayClient) {
 		return
 	}
 	delete(e.clients, g.id)
-	e.step(gateway.Gone{Client: g.id})
+	e.step(gateway.ClientLeft{Client: g.id})
 	if g.kept != nil {
 		g.kept.onServerLost()
 		return
@@ -271,9 +271,9 @@ func (e *simGateway) connect(g *gatewayClient, a gateway.Dial) {
 	e.w.after(e.us(50, 2000), func() {
 		switch l := e.w.nodes[i].life; {
 		case e.cut[i]:
-			e.after(gatewayDial, func() { e.step(gateway.Unreached{Client: g.id, Try: a.Try}) })
+			e.after(gatewayDial, func() { e.step(gateway.DialFailed{Client: g.id, Try: a.Try}) })
 		case l == nil || l.pg == nil:
-			e.after(e.us(20_000, 21_000), func() { e.step(gateway.Unreached{Client: g.id, Try: a.Try}) })
+			e.after(e.us(20_000, 21_000), func() { e.step(gateway.DialFailed{Client: g.id, Try: a.Try}) })
 		default:
 			g.servers[a.Try] = l.pg
 			e.after(e.us(50, 500), func() { e.step(gateway.Connected{Client: g.id, Try: a.Try}) })

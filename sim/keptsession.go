@@ -69,8 +69,8 @@ func message(kind byte, body string) []byte {
 
 // push sends what waits, if it may be sent (PROTOCOL 16.11).
 func (t *keptClient) push() {
-	for t.next != nil && t.s.Mute() { // the transaction may have been lost since the client spoke
-		left, tell := t.s.Answer(t.next)
+	for t.next != nil && t.s.MustIntercept() { // the transaction may have been lost since the client spoke
+		left, tell := t.s.Intercept(t.next)
 		if t.next = left; len(left) == 0 {
 			t.next = nil
 		}
@@ -91,7 +91,7 @@ func (t *keptClient) push() {
 		t.e.after(t.e.us(500, 5000), func() { t.waits = false; t.push() })
 	default:
 		b := t.next
-		t.s.Send(b)
+		t.s.TrackFrontend(b)
 		t.next = nil
 		t.send(b)
 	}
@@ -100,7 +100,7 @@ func (t *keptClient) push() {
 // onServerReady is called when a server is connected. The session state is restored on it.
 func (t *keptClient) onServerReady(p *postgres) {
 	t.to = &backend{p: p, state: 'I'}
-	switch steps, fails := t.s.Restore(); {
+	switch steps, fails := t.s.RestoreSteps(); {
 	case fails:
 		t.to.state = 'E'
 	case len(steps) > 0: // these clients change no settings, so it is a BEGIN
@@ -126,7 +126,7 @@ func (t *keptClient) send(b []byte) {
 				case !ok:
 					t.e.closeClient(g)
 				default:
-					t.receive(t.s.Hear(append(message('C', "\x00"), message('Z', string(to.state))...)))
+					t.receive(t.s.TrackBackend(append(message('C', "\x00"), message('Z', string(to.state))...)))
 					t.reportOpenTransactions()
 				}
 			})
@@ -169,10 +169,10 @@ func (t *keptClient) execute(to *backend, id uint64, text string, answer func(bo
 func (t *keptClient) onServerLost() {
 	stopped := t.to != nil && t.to.p.stop
 	if stopped {
-		t.s.Hear(message('E', "VFATAL\x00C57P01\x00\x00"))
+		t.s.TrackBackend(message('E', "VFATAL\x00C57P01\x00\x00"))
 	}
 	t.g, t.to = nil, nil
-	v := t.s.End()
+	v := t.s.ServerLost()
 	if !stopped && bytes.Contains(v.Again, []byte("insert")) {
 		t.e.w.check.fail("16.17", "transaction %d is sent again, and may have crashed its server", t.id)
 	}
@@ -238,7 +238,7 @@ func (t *keptClient) reportOpenTransactions() {
 		if k != nil {
 			k.to.after(byAgent, t.e.us(50, 500), func() {
 				if k.to.m != nil {
-					k.to.step(agent.Open{Transactions: n})
+					k.to.step(agent.OpenTransactions{Transactions: n})
 				}
 			})
 		}

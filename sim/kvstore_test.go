@@ -217,7 +217,7 @@ func runStoreSeed(t *testing.T, seed uint64, build string) (k *storeClients, ops
 	t.Run(fmt.Sprint(seed), func(t *testing.T) {
 		cryptotest.SetGlobalRandom(t, seed)
 		opt := Options{Seed: seed, Data: 3 + 2*int(seed%2), Clients: 1, With: []string{"kill", "split", "freeze", "kill all"}}
-		plan := Draw(opt)
+		plan := DrawPlan(opt)
 		plan.Early = false
 		w := New(opt)
 		k = startStoreClients(w, build)

@@ -316,7 +316,7 @@ func (m Mutant) event(l *container, e agent.Event) agent.Event {
 		return x
 	case agent.Applied:
 		m.stateApplied(l, x.State)
-	case agent.StopAsked:
+	case agent.StopRequested:
 		if m == MutantGoodbye {
 			l.end(true)
 		}

@@ -35,7 +35,7 @@ func TestMutants(t *testing.T) {
 					m.opt(&opt)
 				}
 				_, o := runSeed(t, opt)
-				if r := RuleOf(o.Err); r != "" && (r != "liveness" || m.liveness) {
+				if r := ViolatedRule(o.Err); r != "" && (r != "liveness" || m.liveness) {
 					t.Logf("%s: caught by seed %d after %s: %v", m.name, seed, time.Since(began).Round(time.Millisecond), o.Err)
 					return
 				}

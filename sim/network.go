@@ -116,7 +116,7 @@ func (l *container) exitIfOutdatedBy(o *container) bool {
 // removalReasonAt returns why the peer no longer counts this node as a member, or "" (PROTOCOL 9.13).
 func (l *container) removalReasonAt(o *container) string {
 	if s := o.fsm.State(); s != nil {
-		return s.WhyOut(l.n.name, l.vol.inc)
+		return s.ExclusionReason(l.n.name, l.vol.inc)
 	}
 	return ""
 }

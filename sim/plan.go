@@ -45,9 +45,9 @@ func (p Plan) String() string {
 	return b.String()
 }
 
-// Draw makes the plan of a seed. It first draws which kinds of faults the run has, and how often: a run with few kinds
+// DrawPlan makes the plan of a seed. It first draws which kinds of faults the run has, and how often: a run with few kinds
 // finds more than one with a little of everything.
-func Draw(opt Options) Plan {
+func DrawPlan(opt Options) Plan {
 	m := &nemesis{rng: rand.New(rand.NewPCG(opt.Seed, 0x6e656d65736973))}
 	p := Plan{Noise: m.chance(0.7), Early: m.chance(0.2) || opt.Early, Length: m.between(20*time.Second, 90*time.Second)}
 	every := m.between(200*time.Millisecond, 8*time.Second)
@@ -77,7 +77,7 @@ func Shrink(p Plan, rule string, most int, run func(Plan) error) (Plan, int) {
 			return false
 		}
 		tried++
-		return RuleOf(run(q)) == rule
+		return ViolatedRule(run(q)) == rule
 	}
 	for size := (len(p.Faults) + 1) / 2; size >= 1; {
 		cut := false

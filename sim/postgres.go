@@ -440,7 +440,7 @@ func (p *postgres) postmasterStoppedFor() time.Duration {
 
 // observe imitates the observer of the real node.
 func (l *container) observe() {
-	on, every := l.m.Watching()
+	on, every := l.m.PollInterval()
 	if on && l.pg != nil && l.stopped[byPostgres] { // the observer gives up after a second
 		p := l.pg
 		l.after(byAgent, time.Second, func() {

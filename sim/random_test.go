@@ -25,11 +25,11 @@ func TestRandomScenarios(t *testing.T) {
 		}
 		w, err := playScenario(t, s, seed, MutantNone)
 		if err != nil {
-			t.Fatalf("seed %d: %v\n%s\n%s", seed, err, text, w.Story())
+			t.Fatalf("seed %d: %v\n%s\n%s", seed, err, text, w.Summary())
 		}
 		virtual += w.now
 		for moment := range struck {
-			struck[moment] += strings.Count(w.Story(), "  "+moment+": ")
+			struck[moment] += strings.Count(w.Summary(), "  "+moment+": ")
 		}
 	}
 	for moment, n := range struck {

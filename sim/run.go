@@ -22,7 +22,7 @@ type Outcome struct {
 
 // RunSeed runs a seed: the cluster forms, faults happen, everything is healed. It fails if an invariant is broken, or
 // if the cluster does not recover.
-func RunSeed(opt Options) (*World, Outcome) { return RunPlan(opt, Draw(opt)) }
+func RunSeed(opt Options) (*World, Outcome) { return RunPlan(opt, DrawPlan(opt)) }
 
 // RunPlan is RunSeed with another plan.
 func RunPlan(opt Options, p Plan) (*World, Outcome) {
@@ -162,7 +162,7 @@ func (w *World) traceNodeStates() {
 		}
 		if f := n.life.forming; f != nil {
 			if f.f != nil {
-				w.note(string(n.name), "at the end: %s", f.f.Why(nil))
+				w.note(string(n.name), "at the end: %s", f.f.WaitReason(nil))
 			}
 			continue
 		}

@@ -56,7 +56,7 @@ func (s *scenarioWorld) Stop(_ context.Context, nodes ...string) error {
 		return err
 	}
 	for _, l := range ls {
-		l.postIfRunning(agent.StopAsked{})
+		l.postIfRunning(agent.StopRequested{})
 	}
 	err = s.within(10*time.Second, func() string {
 		for _, l := range ls {
@@ -294,7 +294,7 @@ func (s *scenarioWorld) Switchover(ctx context.Context, to string) error {
 		switch {
 		case err != nil:
 			return err.Error()
-		case strings.HasSuffix(s.answer, ": not streaming"+cluster.Undone): // after a freeze, the primary polls again only when its last poll has ended
+		case strings.HasSuffix(s.answer, ": not streaming"+cluster.NothingDoneSuffix): // after a freeze, the primary polls again only when its last poll has ended
 			order()
 			return "refused for the moment"
 		case s.answer != "":

@@ -55,7 +55,7 @@ func (s *scenarioWorld) is(moment string) bool {
 			return false
 		}
 		d := api.Status(n.life.m.View())
-		return scenario.Is(moment, &d)
+		return scenario.InWindow(moment, &d)
 	})
 }
 

@@ -116,7 +116,7 @@ func TestScenarios(t *testing.T) {
 				}
 				if err != nil {
 					t.Fatalf("%v\nseed %d: %s\nagain: go test ./sim -run 'TestScenarios/%s$' -args -start %d",
-						err, seed, w.Story(), strings.TrimSuffix(s.File, ".txt"), seed)
+						err, seed, w.Summary(), strings.TrimSuffix(s.File, ".txt"), seed)
 				}
 				virtual += w.now
 			}
@@ -230,16 +230,16 @@ func TestDraft(t *testing.T) {
 	for seed := uint64(1); seed <= 8; seed++ {
 		opt := seedOptions(seed)
 		opt.Without = []string{"roll back", "remove"} // an operator empties such a volume, and a draft has none
-		p := Draw(opt)
+		p := DrawPlan(opt)
 		s, err := scenario.Parse("draft.txt", draft(opt, p, nil))
 		if err != nil {
 			t.Fatal(err)
 		}
 		w, err := playScenario(t, s, seed, MutantNone)
 		if err != nil {
-			t.Fatalf("%v\n%s", err, w.Story())
+			t.Fatalf("%v\n%s", err, w.Summary())
 		}
-		story := w.Story()
+		story := w.Summary()
 		for _, f := range p.Faults {
 			if !strings.Contains(story, " nemesis "+f.Kind+" ") {
 				t.Errorf("seed %d: %s did not happen", seed, f)

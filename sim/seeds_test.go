@@ -39,7 +39,7 @@ func seedOptions(seed uint64) Options {
 // runSeed runs one seed; raft draws its time-outs from crypto/rand, which is seeded too.
 func runSeed(t *testing.T, opt Options) (w *World, o Outcome) {
 	t.Helper()
-	return runPlan(t, opt, Draw(opt))
+	return runPlan(t, opt, DrawPlan(opt))
 }
 
 func runPlan(t *testing.T, opt Options, p Plan) (w *World, o Outcome) {
@@ -54,16 +54,16 @@ func runPlan(t *testing.T, opt Options, p Plan) (w *World, o Outcome) {
 // explain prints what a failing seed shrinks to.
 func explain(t *testing.T, opt Options) {
 	t.Helper()
-	whole := Draw(opt)
+	whole := DrawPlan(opt)
 	w, o := runPlan(t, opt, whole)
-	plan, tried := Shrink(whole, RuleOf(o.Err), *flagShrink, func(p Plan) error {
+	plan, tried := Shrink(whole, ViolatedRule(o.Err), *flagShrink, func(p Plan) error {
 		_, o := runPlan(t, opt, p)
 		return o.Err
 	})
 	if len(plan.Faults) < len(whole.Faults) || plan.Noise != whole.Noise {
 		w, o = runPlan(t, opt, plan)
 	}
-	detail := w.Story()
+	detail := w.Summary()
 	if *flagTrace {
 		detail = w.Tail()
 	}

@@ -39,7 +39,7 @@ func describeResult(r agent.Result) string {
 }
 
 func isUntraced(k agent.TaskKind) bool {
-	return k == agent.TaskKeepHouse || k == agent.TaskCheckAttach || k == agent.TaskWatchFlush || k == agent.TaskCompare
+	return k == agent.TaskMaintenance || k == agent.TaskCheckAttach || k == agent.TaskWatchFlush || k == agent.TaskCheckImage
 }
 
 // flushWatchers lists the jobs that watch how much WAL is flushed, in their order.
@@ -96,15 +96,15 @@ func (j *job) begin() {
 		j.stop()
 	case agent.TaskFence:
 		j.fence()
-	case agent.TaskLook:
+	case agent.TaskInspect:
 		j.later(500, 15000, func() { j.finish(l.inspectDataDir(), nil) })
 	case agent.TaskInit:
 		j.later(500000, 1500000, j.init)
 	case agent.TaskPrepare:
 		j.later(10000, 200000, func() { j.finish(l.inspectDataDir(), nil) })
-	case agent.TaskRecovery:
+	case agent.TaskStartStandby:
 		j.later(20000, 150000, func() { j.start(false) })
-	case agent.TaskPrimary:
+	case agent.TaskStartPrimary:
 		j.later(20000, 150000, func() { j.start(true) })
 	case agent.TaskPromote:
 		j.promote()
@@ -112,19 +112,19 @@ func (j *job) begin() {
 		j.later(1000, 8000, j.admit)
 	case agent.TaskSettle:
 		j.later(2000, 20000, j.settle)
-	case agent.TaskOrder:
+	case agent.TaskSetUpstream:
 		j.later(500, 4000, j.setUpstream)
 	case agent.TaskClone, agent.TaskRewind:
 		j.rejoin()
-	case agent.TaskHandover:
+	case agent.TaskSwitchover:
 		j.switchover()
-	case agent.TaskRehearse, agent.TaskMakeNew, agent.TaskAnalyze:
+	case agent.TaskDryRunUpgrade, agent.TaskInitUpgradeTarget, agent.TaskAnalyze:
 		j.later(1000000, 3000000, func() { j.finish(agent.Result{Note: "it took 3 s"}, nil) })
 	case agent.TaskUpgrade:
 		j.upgrade()
-	case agent.TaskInstall, agent.TaskDropOther:
+	case agent.TaskInstall, agent.TaskDropAlternate:
 		j.later(5000, 50000, j.install)
-	case agent.TaskCheckpoint, agent.TaskFirstChkpt:
+	case agent.TaskCheckpoint, agent.TaskFirstCheckpoint:
 		j.later(10000, 300000, j.checkpoint)
 	case agent.TaskCheckAttach:
 		j.later(300, 5000, j.checkAttach)
@@ -134,11 +134,11 @@ func (j *job) begin() {
 		j.later(500, 5000, j.resume)
 	case agent.TaskMakeBallast:
 		j.later(1000, 100000, func() { j.finish(agent.Result{}, j.l.vol.disk.makeBallast()) })
-	case agent.TaskCompare:
+	case agent.TaskCheckImage:
 		j.l.after(byAgent, time.Millisecond, func() { j.finish(agent.Result{Differs: l.n.differs}, nil) })
-	case agent.TaskWrites:
+	case agent.TaskSetReadOnly:
 		j.later(500, 5000, j.setReadOnly)
-	case agent.TaskKeepHouse, agent.TaskConfirmClone, agent.TaskCloseGate, agent.TaskOpenGate, agent.TaskFate, agent.TaskMakeRoom:
+	case agent.TaskMaintenance, agent.TaskConfirmClone, agent.TaskCloseGate, agent.TaskOpenGate, agent.TaskXactStatus, agent.TaskReclaimWAL:
 		j.later(500, 5000, func() { j.finish(agent.Result{}, nil) })
 	}
 }

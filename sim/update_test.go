@@ -23,7 +23,7 @@ func TestUpdates(t *testing.T) {
 		if w.check.newest.Recovery > 0 {
 			counted++
 		}
-		refused += strings.Count(w.Story(), "ends: its program knows level")
+		refused += strings.Count(w.Summary(), "ends: its program knows level")
 	}
 	if counted == 0 || refused == 0 {
 		t.Errorf("new commands counted in %d runs, and %d starts of the older version came too late", counted, refused)

@@ -88,7 +88,7 @@ func (j *job) keepRollbackCopy() {
 func (j *job) install() {
 	l := j.l
 	v := l.vol
-	if j.t.Kind == agent.TaskDropOther {
+	if j.t.Kind == agent.TaskDropAlternate {
 		v.alternate = nil
 		j.finish(agent.Result{}, nil)
 		return

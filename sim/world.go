@@ -57,7 +57,7 @@ type World struct {
 	uid       uint64
 	clients   []*client
 	gateway   *simGateway // nil: there is no gateway
-	formation cluster.Formed
+	formation cluster.FormationSettings
 	leaseMS   int64                                // the lease that nodes ask for at their start; zero: any
 	mayLose   bool                                 // an operator has accepted the loss of commits
 	busy      float64                              // how many times as long everything takes on the nodes; zero: as usual
@@ -86,7 +86,7 @@ func New(opt Options) *World {
 	for i := range n {
 		w.nodes = append(w.nodes, newNode(w, i))
 	}
-	w.formation = cluster.Formed{Cluster: "sim", LeaseMS: 2000, Mode: opt.Mode, MaxLag: opt.MaxLag}
+	w.formation = cluster.FormationSettings{Cluster: "sim", LeaseMS: 2000, Mode: opt.Mode, MaxLag: opt.MaxLag}
 	for i, n := range w.nodes {
 		if n.nonMember = i >= len(w.nodes)-opt.Later; !n.nonMember {
 			w.formation.Peers = append(w.formation.Peers, n.name)
@@ -191,8 +191,8 @@ func (w *World) note(who, format string, args ...any) {
 	w.summary = append(w.summary, w.trace(who, format, args...))
 }
 
-// Story is the important lines of the trace.
-func (w *World) Story() string { return strings.Join(w.summary, "\n") }
+// Summary is the important lines of the trace.
+func (w *World) Summary() string { return strings.Join(w.summary, "\n") }
 
 func (w *World) trace(who, format string, args ...any) string {
 	l := fmt.Sprintf("%12.6f %-7s ", w.now.Seconds(), who) + fmt.Sprintf(format, args...)

@@ -46,7 +46,7 @@ func (x *Expiry) Due(s *Store, now time.Duration) (due []cluster.StoreCommand, n
 
 // Run deletes expired keys until ctx ends. Every node tracks TTLs, so that a new raft leader can continue; only the
 // raft leader deletes.
-func (d *Desk) Run(ctx context.Context) {
+func (d *Service) Run(ctx context.Context) {
 	defer close(d.ended)
 	var x Expiry
 	began := time.Now() // CLOCK_MONOTONIC: nobody can set it

@@ -29,7 +29,7 @@ const (
 var (
 	ErrRefused = errors.New("nothing was done") // may succeed later
 	ErrBusy    = fmt.Errorf("too many requests at once: %w", ErrRefused)
-	ErrDoubt   = errors.New("there is no outcome yet: it may have been done, or may still be")
+	ErrInDoubt = errors.New("there is no outcome yet: it may have been done, or may still be")
 )
 
 // InvalidError rejects a request that can never succeed.
@@ -37,8 +37,8 @@ type InvalidError string
 
 func (e InvalidError) Error() string { return string(e) }
 
-// Desk serves the key-value requests of one node.
-type Desk struct {
+// Service serves the key-value requests of one node.
+type Service struct {
 	*Store
 
 	Propose func(cluster.StoreCommand) error // hands a command to raft, which may lose it
@@ -58,15 +58,15 @@ type outcome struct {
 	err   error
 }
 
-// NewDesk returns a service whose request ids follow id. id must be random, so that a result for another node, or for
+// NewService returns a service whose request ids follow id. id must be random, so that a result for another node, or for
 // an earlier boot, matches none of them.
-func NewDesk(s *Store, id uint64) *Desk {
-	return &Desk{Store: s, lastID: id, pending: map[uint64]chan outcome{}, slots: make(chan struct{}, maxInFlight), ended: make(chan struct{})}
+func NewService(s *Store, id uint64) *Service {
+	return &Service{Store: s, lastID: id, pending: map[uint64]chan outcome{}, slots: make(chan struct{}, maxInFlight), ended: make(chan struct{})}
 }
 
 // Do proposes a command and returns the result of Store.Apply. It never retries: if the result is unknown, it returns
-// ErrDoubt.
-func (d *Desk) Do(ctx context.Context, c cluster.StoreCommand) (Entry, error) {
+// ErrInDoubt.
+func (d *Service) Do(ctx context.Context, c cluster.StoreCommand) (Entry, error) {
 	if why := invalidReason(c); why != "" {
 		return Entry{}, InvalidError(why)
 	}
@@ -100,11 +100,11 @@ func (d *Desk) Do(ctx context.Context, c cluster.StoreCommand) (Entry, error) {
 	case <-d.ended:
 	case <-time.After(requestTimeout):
 	}
-	return Entry{}, ErrDoubt
+	return Entry{}, ErrInDoubt
 }
 
 // acquireSlot waits for one of the maxInFlight slots.
-func (d *Desk) acquireSlot(ctx context.Context) error {
+func (d *Service) acquireSlot(ctx context.Context) error {
 	d.mu.Lock()
 	full := d.waiters >= maxWaiters
 	if !full {
@@ -145,7 +145,7 @@ func invalidReason(c cluster.StoreCommand) string {
 }
 
 // Applied delivers the result of an applied command. It never blocks.
-func (d *Desk) Applied(c cluster.StoreCommand, e Entry, err error) {
+func (d *Service) Applied(c cluster.StoreCommand, e Entry, err error) {
 	d.mu.Lock()
 	ch := d.pending[c.ID]
 	delete(d.pending, c.ID)
@@ -155,16 +155,16 @@ func (d *Desk) Applied(c cluster.StoreCommand, e Entry, err error) {
 	}
 }
 
-// Current returns once this node has applied everything that was committed before the call. A read after it is
+// ReadBarrier returns once this node has applied everything that was committed before the call. A read after it is
 // linearizable.
-func (d *Desk) Current(ctx context.Context) error {
+func (d *Service) ReadBarrier(ctx context.Context) error {
 	_, err := d.Do(ctx, cluster.StoreCommand{})
 	return err
 }
 
 // Watch reports every key with a prefix, and then every change, until ctx ends or the node stops. Rapid changes of one
 // key are coalesced.
-func (d *Desk) Watch(ctx context.Context, prefix string, tell func(Entry) error) error {
+func (d *Service) Watch(ctx context.Context, prefix string, tell func(Entry) error) error {
 	known := map[string]uint64{}
 	for {
 		changed := d.Changed() // before the scan, so that no change is missed

@@ -18,7 +18,7 @@ import (
 
 // singleNode is the service of a single-node cluster. It applies a command after a delay; while partitioned, never.
 type singleNode struct {
-	*Desk
+	*Service
 	index        atomic.Uint64
 	partitioned  atomic.Bool
 	peakInFlight atomic.Int64 // that were under way at once
@@ -27,7 +27,7 @@ type singleNode struct {
 }
 
 func newSingleNode() *singleNode {
-	a := &singleNode{Desk: NewDesk(&Store{}, 5)}
+	a := &singleNode{Service: NewService(&Store{}, 5)}
 	a.Closed, a.Leads = func() string { return "" }, func() bool { return true }
 	a.Propose = func(c cluster.StoreCommand) error {
 		if a.partitioned.Load() {
@@ -58,7 +58,7 @@ func TestDesk(t *testing.T) {
 		if _, err := a.Do(ctx, ifVersion(0, put("k", "w"))); !errors.Is(err, VersionError(1)) {
 			t.Errorf("put of a key that is there: %v", err)
 		}
-		if err := a.Current(ctx); err != nil {
+		if err := a.ReadBarrier(ctx); err != nil {
 			t.Error(err)
 		}
 		for what, c := range map[string]cluster.StoreCommand{
@@ -72,10 +72,10 @@ func TestDesk(t *testing.T) {
 		}
 		a.partitioned.Store(true)
 		began := time.Now()
-		if _, err := a.Do(ctx, put("k", "x")); !errors.Is(err, ErrDoubt) || time.Since(began) != requestTimeout {
+		if _, err := a.Do(ctx, put("k", "x")); !errors.Is(err, ErrInDoubt) || time.Since(began) != requestTimeout {
 			t.Errorf("without an outcome: %v after %s", err, time.Since(began))
 		}
-		if err := a.Current(ctx); !errors.Is(err, ErrDoubt) {
+		if err := a.ReadBarrier(ctx); !errors.Is(err, ErrInDoubt) {
 			t.Errorf("a read that must be true, without the others: %v", err)
 		}
 		a.Closed = func() string { return "closed" }

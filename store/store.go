@@ -16,11 +16,11 @@ import (
 
 // Bounds of the store.
 const (
-	MaxKey      = 255
-	MaxValue    = 16 << 10
-	MaxAll      = 1 << 20
-	MaxTTL      = 10 * 365 * 24 * time.Hour
-	keyOverhead = 64 // accounted per key: many short keys need memory too
+	MaxKey       = 255
+	MaxValue     = 16 << 10
+	MaxTotalSize = 1 << 20
+	MaxTTL       = 10 * 365 * 24 * time.Hour
+	keyOverhead  = 64 // accounted per key: many short keys need memory too
 )
 
 // ErrFull refuses a put. Nothing was changed.
@@ -69,7 +69,7 @@ func (s *Store) Apply(index uint64, c cluster.StoreCommand) (Entry, error) {
 	case c.Delete:
 		delete(s.entries, c.Key)
 		e = old
-	case size+e.size() > MaxAll:
+	case size+e.size() > MaxTotalSize:
 		return old, ErrFull
 	default:
 		if s.entries == nil {

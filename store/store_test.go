@@ -61,7 +61,7 @@ func TestFull(t *testing.T) {
 	for ; ; n++ {
 		if _, err := s.Apply(uint64(n+1), put(fmt.Sprint(n), large)); errors.Is(err, ErrFull) {
 			break
-		} else if err != nil || n > MaxAll/MaxValue {
+		} else if err != nil || n > MaxTotalSize/MaxValue {
 			t.Fatalf("put %d: %v", n, err)
 		}
 	}

@@ -65,17 +65,17 @@ func New(own cluster.Offer, now, limit time.Duration) *Former {
 	return f
 }
 
-// Change replaces the offer of a node that did not take part so far. The new offer must be durable.
-func (f *Former) Change(own cluster.Offer) { f.own, f.sent = own, 0 }
+// ReplaceOffer replaces the offer of a node that did not take part so far. The new offer must be durable.
+func (f *Former) ReplaceOffer(own cluster.Offer) { f.own, f.sent = own, 0 }
 
-// GaveUp reports that the limit has passed and no cluster was formed. The program may then end as if it had crashed:
+// TimedOut reports that the limit has passed and no cluster was formed. The program may then end as if it had crashed:
 // the offer is on disk, and if others did form a cluster with it, the next start finds that cluster.
-func (f *Former) GaveUp(now time.Duration) bool {
+func (f *Former) TimedOut(now time.Duration) bool {
 	return f.until != 0 && now >= f.until && f.Result() == nil
 }
 
-// Why reports what the formation waits for. unreached reports why a peer cannot be reached, where that is known.
-func (f *Former) Why(unreached map[cluster.NodeName]string) string {
+// WaitReason reports what the formation waits for. unreached reports why a peer cannot be reached, where that is known.
+func (f *Former) WaitReason(unreached map[cluster.NodeName]string) string {
 	var waiting *cluster.WaitingError
 	_, err := cluster.Genesis(f.offers())
 	switch {
@@ -106,8 +106,8 @@ func (f *Former) seen() []cluster.Incarnation {
 	return all
 }
 
-// Holds reports whether this node holds the offer of another.
-func (f *Former) Holds(inc cluster.Incarnation) bool { return slices.Contains(f.seen(), inc) }
+// HasOffer reports whether this node holds the offer of another.
+func (f *Former) HasOffer(inc cluster.Incarnation) bool { return slices.Contains(f.seen(), inc) }
 
 // disagreement reports which node holds other offers than this one. It is empty when all hold the same.
 func (f *Former) disagreement() string {
@@ -159,7 +159,7 @@ func (f *Former) Offer(now time.Duration, linked ...cluster.NodeName) (e cluster
 func (f *Former) Received(e cluster.Envelope) {
 	switch {
 	case e.Offer != nil && e.Offer.Inc != f.own.Inc:
-		f.Gone(e.Offer.Inc)
+		f.RemovePeer(e.Offer.Inc)
 		o := *e.Offer
 		o.Seen = nil // it is not part of the genesis
 		f.peers = append(f.peers, peerOffer{o, e.Offer.Seen, f.now})
@@ -181,8 +181,8 @@ func (f *Former) adoptGenesis(g cluster.GenesisCopy) {
 	f.result = &Formation{ClusterID: s.ClusterID, State: s}
 }
 
-// Gone forgets a peer's offer when its link ends: a peer must be present when the cluster is formed.
-func (f *Former) Gone(inc cluster.Incarnation) {
+// RemovePeer forgets a peer's offer when its link ends: a peer must be present when the cluster is formed.
+func (f *Former) RemovePeer(inc cluster.Incarnation) {
 	f.peers = slices.DeleteFunc(f.peers, func(p peerOffer) bool { return p.offer.Inc == inc })
 }
 

@@ -12,7 +12,7 @@ import (
 )
 
 func offer(name cluster.NodeName, inc cluster.Incarnation, peers ...cluster.NodeName) cluster.Envelope {
-	f := cluster.Formed{Cluster: "t", Peers: peers, LeaseMS: 2000, Mode: cluster.ModeQuorum}
+	f := cluster.FormationSettings{Cluster: "t", Peers: peers, LeaseMS: 2000, Mode: cluster.ModeQuorum}
 	return cluster.Envelope{From: inc, Offer: &cluster.Offer{Name: name, Inc: inc, Settings: f, Program: cluster.Program{Level: cluster.Level, Version: "test"}}}
 }
 
@@ -33,7 +33,7 @@ func says(t *testing.T, f *Former, want string) {
 	if r := f.Result(); r != nil {
 		t.Fatalf("a cluster was formed: %+v", r)
 	}
-	if got := f.Why(map[cluster.NodeName]string{"pg3": "it sleeps"}); got != want {
+	if got := f.WaitReason(map[cluster.NodeName]string{"pg3": "it sleeps"}); got != want {
 		t.Fatalf("%q, want %q", got, want)
 	}
 }
@@ -43,13 +43,13 @@ func TestFormerWaitsForEachPeer(t *testing.T) {
 	says(t, f, "form a cluster: waiting for pg2, pg3 (it sleeps)")
 	f.Received(offer("pg2", 2, "pg1", "pg2", "pg3"))
 	says(t, f, "form a cluster: waiting for pg3 (it sleeps)")
-	f.Gone(2)
+	f.RemovePeer(2)
 	says(t, f, "form a cluster: waiting for pg2, pg3 (it sleeps)")
 	all := []cluster.Incarnation{1, 2, 3}
 	f.Received(holding(offer("pg2", 2, "pg1", "pg2", "pg3"), all...))
 	f.Received(holding(offer("pg3", 3, "pg1", "pg2", "pg3"), all...))
 	if f.Result() == nil {
-		t.Fatalf("everybody is there: %s", f.Why(nil))
+		t.Fatalf("everybody is there: %s", f.WaitReason(nil))
 	}
 }
 
@@ -68,7 +68,7 @@ func TestAlone(t *testing.T) {
 	f = former("pg1")
 	f.Offer(time.Second + singleNodeWait)
 	if r := f.Result(); r == nil || r.State == nil {
-		t.Error("it never founds a cluster of its own: " + f.Why(nil))
+		t.Error("it never founds a cluster of its own: " + f.WaitReason(nil))
 	}
 }
 
@@ -86,7 +86,7 @@ func TestFormerWaitsUntilAllAgree(t *testing.T) {
 	f.Received(holding(offer("pg2", 2, peers...), 1, 2, 3))
 	r := f.Result()
 	if r == nil {
-		t.Fatal(f.Why(nil))
+		t.Fatal(f.WaitReason(nil))
 	}
 	other := New(*offer("pg2", 2, peers...).Offer, time.Second, 0)
 	other.Received(holding(offer("pg1", 1, peers...), 1, 2, 3))
@@ -120,7 +120,7 @@ func TestFormerSeesTwins(t *testing.T) {
 	f.Received(offer("pg2", 2, "pg1", "pg2", "pg3"))
 	f.Received(offer("pg2", 4, "pg1", "pg2", "pg3"))
 	says(t, f, "form a cluster: two nodes are called pg2: give each container its own hostname (or PGQUORUM_NODE)")
-	f.Gone(4)
+	f.RemovePeer(4)
 	says(t, f, "form a cluster: waiting for pg3 (it sleeps)")
 }
 
@@ -133,21 +133,21 @@ func TestFormerAnswersWhoeverOffers(t *testing.T) {
 	if !due || !slices.Equal(to, []cluster.NodeName{"pg2", "pg9"}) {
 		t.Fatalf("offer to %v, due %v", to, due)
 	}
-	if got := f.Why(nil); !strings.Contains(got, "PGQUORUM_PEERS is pg1,pg2 on pg1 and pg1,pg9 on pg9") {
+	if got := f.WaitReason(nil); !strings.Contains(got, "PGQUORUM_PEERS is pg1,pg2 on pg1 and pg1,pg9 on pg9") {
 		t.Fatal(got)
 	}
 }
 
 func TestFormerGivesUp(t *testing.T) {
 	f := New(*offer("pg1", 1, "pg1", "pg2").Offer, time.Second, time.Minute)
-	if f.GaveUp(time.Second+time.Minute-1) || !f.GaveUp(time.Second+time.Minute) {
+	if f.TimedOut(time.Second+time.Minute-1) || !f.TimedOut(time.Second+time.Minute) {
 		t.Error("the limit is not kept")
 	}
 	f.Received(holding(offer("pg2", 2, "pg1", "pg2"), 1, 2))
-	if f.GaveUp(time.Hour) {
+	if f.TimedOut(time.Hour) {
 		t.Error("it gave up though everybody is there")
 	}
-	if former("pg1", "pg2").GaveUp(1 << 60) {
+	if former("pg1", "pg2").TimedOut(1 << 60) {
 		t.Error("it gave up without a limit")
 	}
 }

@@ -36,7 +36,7 @@ func (n *node) View() *view.View {
 			Level: cluster.Level, ClusterID: "7c1f", Phase: cluster.PhasePromoted, Members: []cluster.Member{{Inc: pg1, Name: "pg1", Voter: true}, {Inc: pg2, Name: "pg2", Voter: true}},
 			Configs: []cluster.VoterConfig{{Index: 1, Voters: all}}, D: cluster.Durability{Set: all, K: 1, Mode: cluster.ModeQuorum},
 			Epochs: []cluster.EpochRecord{{Epoch: 1, Primary: pg2, Timeline: 1}, {Epoch: 2, Primary: pg1, Timeline: 2, Cause: cluster.CauseEvidence, Down: 1766509512000, Served: 1766509512345}},
-			History: []cluster.Decided{
+			History: []cluster.DecisionRecord{
 				{Index: 3, Epoch: 1, What: "formed"},
 				{Index: 9, Epoch: 2, What: "elect", Rule: "F250", Detail: "pg1 has the best position ä", At: 1766509512100, Reports: []string{"pg1 had 1:0/3000000"}},
 			},
@@ -68,7 +68,7 @@ func start(t *testing.T, dir string) *node {
 	n := &node{end: make(chan struct{})}
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
-	s := New(api.Options{Node: n, Store: storetest.Desk(), Log: slog.New(slog.DiscardHandler)}, func(_ context.Context, node, id string) (Operation, error) {
+	s := New(api.Options{Node: n, Store: storetest.NewService(), Log: slog.New(slog.DiscardHandler)}, func(_ context.Context, node, id string) (Operation, error) {
 		if node == "pg1" {
 			return Operation{ID: id, State: done}, nil
 		}

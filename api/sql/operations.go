@@ -61,7 +61,7 @@ func (s *Server) startOperation(who string, r cluster.Request) ([]Operation, err
 	go func() {
 		opt := s.opt
 		opt.Log = opt.Log.With("role", who)
-		out := api.CarryOut(s.ctx, opt, r) // it may outlive the calling session
+		out := api.Execute(s.ctx, opt, r) // it may outlive the calling session
 		s.operations.mu.Lock()
 		defer s.operations.mu.Unlock()
 		o.Message, o.DurationMS, o.State = out.Message, &out.DurationMS, done

@@ -41,13 +41,13 @@ func storeFunction(o cluster.Operation) function {
 	switch o.Op {
 	case "store get":
 		f.arguments, f.columns = []argument{key, linearizable}, f.columns[1:]
-		f.rows = storeReader(func(d *store.Desk, key string) ([]store.Entry, error) {
+		f.rows = storeReader(func(d *store.Service, key string) ([]store.Entry, error) {
 			e, err := d.Get(key)
 			return []store.Entry{e}, err
 		})
 	case "store list":
 		f.arguments = []argument{{"prefix", "text", "''"}, linearizable}
-		f.rows = storeReader(func(d *store.Desk, prefix string) ([]store.Entry, error) { return d.List(prefix), nil })
+		f.rows = storeReader(func(d *store.Service, prefix string) ([]store.Entry, error) { return d.List(prefix), nil })
 	case "store delete":
 		f.arguments, f.columns = []argument{key, ifVersion}, columns(reflect.TypeFor[versionRow]())
 		f.rows = func(s *Server, _ string, v []value) (any, error) {
@@ -74,10 +74,10 @@ func (v value) orEmpty() string {
 }
 
 // storeReader turns a store read into a function's rows.
-func storeReader(read func(d *store.Desk, text string) ([]store.Entry, error)) func(*Server, string, []value) (any, error) {
+func storeReader(read func(d *store.Service, text string) ([]store.Entry, error)) func(*Server, string, []value) (any, error) {
 	return func(s *Server, _ string, v []value) (any, error) {
 		if len(v) > 1 && v[1].isTrue() {
-			if err := s.opt.Store.Current(s.ctx); err != nil {
+			if err := s.opt.Store.ReadBarrier(s.ctx); err != nil {
 				return nil, err
 			}
 		}
@@ -107,7 +107,7 @@ func writeStore(s *Server, c cluster.StoreCommand, conditions []value) (any, err
 	if len(conditions) > 1 && !conditions[1].null {
 		q.Set("ttl", conditions[1].text)
 	}
-	if err := api.Conditions(&c, q); err != nil {
+	if err := api.ParseStoreConditions(&c, q); err != nil {
 		return nil, err
 	}
 	e, err := s.opt.Store.Do(s.ctx, c)

@@ -109,8 +109,8 @@ func TestLarge(t *testing.T) {
 	}
 }
 
-// TestLostAnswer: a write succeeds and its response is lost. The retry finds the object and recognises it as its own.
-func TestLostAnswer(t *testing.T) {
+// TestLostResponse: a write succeeds and its response is lost. The retry finds the object and recognises it as its own.
+func TestLostResponse(t *testing.T) {
 	shortenRetries(t)
 	b, server := newTestStore(t, "region=fsn1")
 	for _, size := range []int{1, testPart + 1} {
@@ -127,9 +127,9 @@ func TestLostAnswer(t *testing.T) {
 	}
 }
 
-func TestPatient(t *testing.T) {
+func TestLongRetry(t *testing.T) {
 	shortenRetries(t)
-	for i, ctx := range []context.Context{t.Context(), Patient(t.Context())} {
+	for i, ctx := range []context.Context{t.Context(), WithLongRetry(t.Context())} {
 		b, server := newTestStore(t, "region=fsn1")
 		injectFault(t, server, "slow-down", 20)
 		if err := b.Put(ctx, "a", bytes.NewReader(content(100)), Options{}); (err == nil) != (i == 1) {
@@ -199,8 +199,8 @@ func TestConditionsAreIgnored(t *testing.T) {
 	}
 }
 
-// TestSilence: a connection on which the server stalls times out.
-func TestSilence(t *testing.T) {
+// TestStallTimeout: a connection on which the server stalls times out.
+func TestStallTimeout(t *testing.T) {
 	shortenRetries(t)
 	b, server := newTestStore(t, "region=fsn1")
 	transport := b.transport.(*http.Transport)
@@ -222,8 +222,8 @@ func TestSilence(t *testing.T) {
 	}
 }
 
-// TestSlowIsNotSilent: progress in either direction extends both deadlines.
-func TestSlowIsNotSilent(t *testing.T) {
+// TestSlowIsNotStalled: progress in either direction extends both deadlines.
+func TestSlowIsNotStalled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, server := net.Pipe()
 		defer server.Close()
@@ -338,8 +338,8 @@ func TestRole(t *testing.T) {
 	}
 }
 
-// TestSweep: multipart uploads left by a crash are aborted, and no others.
-func TestSweep(t *testing.T) {
+// TestAbortAbandonedUploads: multipart uploads left by a crash are aborted, and no others.
+func TestAbortAbandonedUploads(t *testing.T) {
 	var aborted []string
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodDelete {

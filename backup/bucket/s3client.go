@@ -20,9 +20,9 @@ var retryDelays = []time.Duration{200 * time.Millisecond, time.Second, 5 * time.
 
 type longRetryKey struct{}
 
-// Patient makes requests retry for at least three minutes. It is for transfers of hours, which would otherwise have to
+// WithLongRetry makes requests retry for at least three minutes. It is for transfers of hours, which would otherwise have to
 // start over.
-func Patient(ctx context.Context) context.Context {
+func WithLongRetry(ctx context.Context) context.Context {
 	return context.WithValue(ctx, longRetryKey{}, true)
 }
 

@@ -15,15 +15,15 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// Answer is a node's response to the request for its facts.
-type Answer struct {
+// NodeFacts is a node's response to the request for its facts.
+type NodeFacts struct {
 	status.Facts
 	Err          error
 	Asked, Heard time.Time
 }
 
 // Cluster checks a cluster, given its status and the answers of its members.
-func Cluster(d status.Doc, answers map[string]Answer) []status.Check {
+func Cluster(d status.Doc, answers map[string]NodeFacts) []status.Check {
 	checks := []status.Check{checkService(d), checkMembers(d), checkLinks(d)}
 	checks = append(checks, mergeNodeChecks(answers)...)
 	return append(checks, checkClocks(d.Node, answers), checkVersions(d), checkSettings(d, answers))
@@ -52,8 +52,8 @@ func Alarms(d status.Doc) (all []Alarm) {
 
 const troublePrefix = "TROUBLE: "
 
-// Needs returns the notes of `pgquorum status` about a node that need an operator. Each fails a doctor check.
-func Needs(m status.Member) (all []string) {
+// MemberProblems returns the notes of `pgquorum status` about a node that need an operator. Each fails a doctor check.
+func MemberProblems(m status.Member) (all []string) {
 	if m.Trouble != "" {
 		all = append(all, troublePrefix+m.Trouble)
 	}
@@ -100,7 +100,7 @@ func checkMembers(d status.Doc) status.Check {
 		texts = append(texts, d.Backups.Lacking)
 	}
 	for _, m := range d.Members {
-		for _, text := range Needs(m) {
+		for _, text := range MemberProblems(m) {
 			texts = append(texts, m.Name+": "+strings.TrimPrefix(text, troublePrefix))
 		}
 	}
@@ -125,7 +125,7 @@ func checkLinks(d status.Doc) status.Check {
 }
 
 // mergeNodeChecks merges the nodes' local checks. Identical results share a line.
-func mergeNodeChecks(answers map[string]Answer) []status.Check {
+func mergeNodeChecks(answers map[string]NodeFacts) []status.Check {
 	var out []status.Check
 	var on [][]string
 	nodes := slices.Sorted(maps.Keys(answers))
@@ -152,7 +152,7 @@ func mergeNodeChecks(answers map[string]Answer) []status.Check {
 // maxClockSkew is the tolerated clock difference. Leases do not depend on it, but now() and log timestamps do.
 const maxClockSkew = time.Second
 
-func checkClocks(self string, answers map[string]Answer) status.Check {
+func checkClocks(self string, answers map[string]NodeFacts) status.Check {
 	var off, heard []string
 	for _, node := range slices.Sorted(maps.Keys(answers)) {
 		a := answers[node]
@@ -207,7 +207,7 @@ func checkVersions(d status.Doc) status.Check {
 	return ok("versions", "collation and extension versions match the data")
 }
 
-func checkSettings(d status.Doc, answers map[string]Answer) status.Check {
+func checkSettings(d status.Doc, answers map[string]NodeFacts) status.Check {
 	known := map[string]map[string]string{}
 	var missing []string
 	for _, m := range d.Members {

@@ -68,7 +68,7 @@ func TestLimits(t *testing.T) {
 
 // TestUnreadableIsUnknown: what cannot be read is unknown.
 func TestUnreadableIsUnknown(t *testing.T) {
-	f := Look(Place{DataDir: filepath.Join(t.TempDir(), "not", "there")})
+	f := Inspect(DataLocation{DataDir: filepath.Join(t.TempDir(), "not", "there")})
 	if len(f.Checks) != 4 || f.Checks[0].State == Unknown || f.At == 0 || len(f.Settings) != 0 {
 		t.Errorf("a directory that will be made: %+v", f)
 	}
@@ -77,17 +77,17 @@ func TestUnreadableIsUnknown(t *testing.T) {
 	}
 }
 
-func threeNodes() (status.Doc, map[string]Answer) {
+func threeNodes() (status.Doc, map[string]NodeFacts) {
 	now := time.Now()
 	d := status.Doc{Node: "pg2", Primary: "pg1", Phase: "promoted", Redundant: true}
-	answers := map[string]Answer{}
+	answers := map[string]NodeFacts{}
 	for _, name := range []string{"pg1", "pg2", "pg3"} {
 		m := status.Member{Name: name, Role: status.RoleStandby, State: status.StateStreaming}
 		if name == "pg1" {
 			m.Role, m.State = status.RolePrimary, status.StateServing
 		}
 		d.Members = append(d.Members, m)
-		answers[name] = Answer{Asked: now, Heard: now.Add(10 * time.Millisecond), Facts: status.Facts{
+		answers[name] = NodeFacts{Asked: now, Heard: now.Add(10 * time.Millisecond), Facts: status.Facts{
 			At: now.Add(5 * time.Millisecond).UnixMilli(), Settings: map[string]string{"work_mem": "4MB"}, Checks: []status.Check{ok("disk", "50 GB of 100 GB are free")},
 		}}
 	}
@@ -95,59 +95,59 @@ func threeNodes() (status.Doc, map[string]Answer) {
 }
 
 func TestCluster(t *testing.T) {
-	change := func(name string, f func(*Answer)) func(*status.Doc, map[string]Answer) {
-		return func(_ *status.Doc, answers map[string]Answer) {
+	change := func(name string, f func(*NodeFacts)) func(*status.Doc, map[string]NodeFacts) {
+		return func(_ *status.Doc, answers map[string]NodeFacts) {
 			a := answers[name]
 			f(&a)
 			answers[name] = a
 		}
 	}
 	for what, c := range map[string]struct {
-		change func(*status.Doc, map[string]Answer)
+		change func(*status.Doc, map[string]NodeFacts)
 		want   []string // what is not ok
 	}{
-		"healthy":    {func(*status.Doc, map[string]Answer) {}, nil},
-		"no primary": {func(d *status.Doc, _ map[string]Answer) { d.Primary, d.Lacking = "", "start pg1" }, []string{"TROUBLE cluster there is no primary: start pg1"}},
-		"forming": {func(d *status.Doc, _ map[string]Answer) {
+		"healthy":    {func(*status.Doc, map[string]NodeFacts) {}, nil},
+		"no primary": {func(d *status.Doc, _ map[string]NodeFacts) { d.Primary, d.Lacking = "", "start pg1" }, []string{"TROUBLE cluster there is no primary: start pg1"}},
+		"forming": {func(d *status.Doc, _ map[string]NodeFacts) {
 			d.Primary, d.Forming = "", "waiting for pg3"
 		}, []string{"TROUBLE cluster there is no primary: waiting for pg3"}},
-		"commits wait":       {func(d *status.Doc, _ map[string]Answer) { d.Waits = &status.Wait{Why: "no standby acknowledges"} }, []string{"TROUBLE cluster commits wait"}},
-		"writes are refused": {func(d *status.Doc, _ map[string]Answer) { d.Refuses = "new writes are refused" }, []string{"TROUBLE cluster READ ONLY: new writes are refused"}},
-		"a recovered node": {func(d *status.Doc, answers map[string]Answer) {
+		"commits wait":       {func(d *status.Doc, _ map[string]NodeFacts) { d.Waits = &status.Wait{Why: "no standby acknowledges"} }, []string{"TROUBLE cluster commits wait"}},
+		"writes are refused": {func(d *status.Doc, _ map[string]NodeFacts) { d.Refuses = "new writes are refused" }, []string{"TROUBLE cluster READ ONLY: new writes are refused"}},
+		"a recovered node": {func(d *status.Doc, answers map[string]NodeFacts) {
 			d.OneCopy, d.Members = true, d.Members[:1]
 			delete(answers, "pg2")
 			delete(answers, "pg3")
 		}, []string{"TROUBLE cluster ONE COPY: only one node has the data, which is lost if its disk fails. Start the lost nodes with empty volumes"}},
-		"little room": {func(d *status.Doc, _ map[string]Answer) { d.Members[0].DiskLeft = "89 MB of 1440 MB" }, []string{"TROUBLE nodes pg1: 89 MB of 1440 MB of disk space left: free some"}},
-		"a lost node": {func(d *status.Doc, answers map[string]Answer) {
+		"little room": {func(d *status.Doc, _ map[string]NodeFacts) { d.Members[0].DiskLeft = "89 MB of 1440 MB" }, []string{"TROUBLE nodes pg1: 89 MB of 1440 MB of disk space left: free some"}},
+		"a lost node": {func(d *status.Doc, answers map[string]NodeFacts) {
 			d.Redundant, d.Members[2].State, d.Members[2].WhyNot = false, status.StateUnreachable, "the network does not know the name pg3"
-			answers["pg3"] = Answer{Err: errors.New("there is no link to it")}
+			answers["pg3"] = NodeFacts{Err: errors.New("there is no link to it")}
 		}, []string{
 			"TROUBLE cluster", "TROUBLE names pg2 cannot reach pg3: the network does not know the name pg3", "unknown nodes pg3: could not check: there is no link",
 			"unknown versions", "unknown settings",
 		}},
-		"another image": {func(d *status.Doc, _ map[string]Answer) {
+		"another image": {func(d *status.Doc, _ map[string]NodeFacts) {
 			d.Members[1].Differs = []string{"extension citext is not in this image"}
 		}, []string{"TROUBLE versions pg2: extension citext"}},
-		"an image that was not compared": {func(d *status.Doc, _ map[string]Answer) {
+		"an image that was not compared": {func(d *status.Doc, _ map[string]NodeFacts) {
 			d.Members[1].Advice = []string{"could not compare this image with the data: no answer"}
 		}, []string{"unknown versions pg2: could not compare"}},
-		"a node's own trouble": {func(d *status.Doc, _ map[string]Answer) { d.Members[0].Trouble = "mount a volume" }, []string{"TROUBLE nodes pg1: mount a volume"}},
-		"a clock ahead":        {change("pg3", func(a *Answer) { a.At += 42_000 }), []string{"TROUBLE clocks compared with pg2, pg3 is 42s ahead"}},
-		"a clock behind":       {change("pg1", func(a *Answer) { a.At -= 3000 }), []string{"TROUBLE clocks compared with pg2, pg1 is 3s behind"}},
-		"a slow answer":        {change("pg1", func(a *Answer) { a.Heard = a.Heard.Add(time.Minute); a.At += 50_000 }), nil},
-		"a setting": {change("pg3", func(a *Answer) { a.Settings = map[string]string{"work_mem": "64MB"} }), []string{
+		"a node's own trouble": {func(d *status.Doc, _ map[string]NodeFacts) { d.Members[0].Trouble = "mount a volume" }, []string{"TROUBLE nodes pg1: mount a volume"}},
+		"a clock ahead":        {change("pg3", func(a *NodeFacts) { a.At += 42_000 }), []string{"TROUBLE clocks compared with pg2, pg3 is 42s ahead"}},
+		"a clock behind":       {change("pg1", func(a *NodeFacts) { a.At -= 3000 }), []string{"TROUBLE clocks compared with pg2, pg1 is 3s behind"}},
+		"a slow answer":        {change("pg1", func(a *NodeFacts) { a.Heard = a.Heard.Add(time.Minute); a.At += 50_000 }), nil},
+		"a setting": {change("pg3", func(a *NodeFacts) { a.Settings = map[string]string{"work_mem": "64MB"} }), []string{
 			"TROUBLE settings work_mem is set to 4MB on pg1, pg2, and set to 64MB on pg3: ",
 		}},
-		"a secret setting": {func(_ *status.Doc, answers map[string]Answer) {
+		"a secret setting": {func(_ *status.Doc, answers map[string]NodeFacts) {
 			for name, value := range map[string]string{"pg1": "a", "pg2": "a", "pg3": "b"} {
 				answers[name].Settings["archive_command"] = redactValue("archive_command", value)
 			}
 		}, []string{"TROUBLE settings archive_command is set to one value on pg"}},
-		"another superuser": {func(_ *status.Doc, answers map[string]Answer) {
+		"another superuser": {func(_ *status.Doc, answers map[string]NodeFacts) {
 			answers["pg1"].Settings["POSTGRES_USER"], answers["pg2"].Settings["POSTGRES_USER"] = "bob", "postgres" // pg3 has an older version
 		}, []string{"TROUBLE settings POSTGRES_USER is set to bob on pg1, and set to postgres on pg2: "}},
-		"a full disk": {change("pg3", func(a *Answer) { a.Checks = []status.Check{trouble("disk", "full")} }), []string{"TROUBLE disk pg3: full"}},
+		"a full disk": {change("pg3", func(a *NodeFacts) { a.Checks = []status.Check{trouble("disk", "full")} }), []string{"TROUBLE disk pg3: full"}},
 	} {
 		d, answers := threeNodes()
 		c.change(&d, answers)
@@ -173,7 +173,7 @@ func TestSettings(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "postgresql.auto.conf"), []byte("work_mem = 32MB\n"), 0o600); err != nil { // the arguments win
 		t.Fatal(err)
 	}
-	all := Settings(Place{DataDir: dir, Args: []string{"pgquorum", "run", "postgres", "-c", "work_mem=16MB"}})
+	all := Settings(DataLocation{DataDir: dir, Args: []string{"pgquorum", "run", "postgres", "-c", "work_mem=16MB"}})
 	lines := strings.Join(Lines(all), "\n")
 	want := "app.pin = (set; the value is not shown)\narchive_command = (set; the value is not shown)\nlisten_addresses = *\nssl = on\nwork_mem = 16MB"
 	if lines != want {
@@ -194,7 +194,7 @@ func TestFilesOfNodes(t *testing.T) {
 		if err := errors.Join(os.Mkdir(dir, 0o700), os.Mkdir(dir+".old-1", 0o700), os.WriteFile(filepath.Join(dir, hbaFile), []byte(hba), 0o600)); err != nil {
 			t.Fatal(err)
 		}
-		return Look(Place{DataDir: dir})
+		return Inspect(DataLocation{DataDir: dir})
 	}
 	const all = "host all all 10.0.0.0/8 scram-sha-256\n"
 	for hba, want := range map[string]string{"# ours\n" + all: OK, "host all app all reject\n" + all: Trouble} {
@@ -207,8 +207,8 @@ func TestFilesOfNodes(t *testing.T) {
 	}
 }
 
-// TestNoRoomForACopy: doctor warns in advance that a second copy of the data would not fit.
-func TestNoRoomForACopy(t *testing.T) {
+// TestNoSpaceForAClone: doctor warns in advance that a second copy of the data would not fit.
+func TestNoSpaceForAClone(t *testing.T) {
 	dir := t.TempDir()
 	table := filepath.Join(dir, "base", "5", "16384")
 	free, _, err := diskSpace(dir)

@@ -19,8 +19,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
-// Place tells the checks where a node has its data. Every field may be empty.
-type Place struct {
+// DataLocation tells the checks where a node has its data. Every field may be empty.
+type DataLocation struct {
 	DataDir  string
 	StateDir string   // of a cluster member
 	Args     []string // of the server
@@ -46,8 +46,8 @@ func unknown(name string, err error) status.Check {
 	return status.Check{Name: name, State: Unknown, Text: "could not check: " + err.Error()}
 }
 
-// Look runs the checks of this container. It needs neither Postgres nor a running node.
-func Look(p Place) status.Facts {
+// Inspect runs the checks of this container. It needs neither Postgres nor a running node.
+func Inspect(p DataLocation) status.Facts {
 	f := status.Facts{}
 	if dir := cmp.Or(p.DataDir, p.StateDir); dir != "" {
 		f.Checks = append(f.Checks, checkDisk(dir))
@@ -126,7 +126,7 @@ func dataExceeds(dir string, than uint64) bool {
 
 // judgeDisk uses the same threshold as `pgquorum status`.
 func judgeDisk(path string, free, size uint64) status.Check {
-	if (cluster.Space{Known: true, Size: size, Free: free, Segment: cluster.SegmentBytes}).Room(cluster.RoomEnough) != cluster.RoomEnough {
+	if (cluster.Space{Known: true, Size: size, Free: free, Segment: cluster.SegmentBytes}).Pressure(cluster.PressureNone) != cluster.PressureNone {
 		return trouble("disk", "%s of %s are free at %s: free disk space or enlarge the volume: on a full disk, writes are refused", formatBytes(free), formatBytes(size), path)
 	}
 	return ok("disk", "%s of %s are free", formatBytes(free), formatBytes(size))

@@ -62,7 +62,7 @@ func (e diskWithout) ReadFile(path string) ([]byte, error) {
 
 // Settings returns the non-default Postgres settings. It reads files and arguments, so it works while Postgres is down.
 // Settings that pgquorum changes at run time are omitted.
-func Settings(p Place) map[string]string {
+func Settings(p DataLocation) map[string]string {
 	all := map[string]string{}
 	files := []string{filepath.Join(p.DataDir, "postgresql.conf"), filepath.Join(p.DataDir, "postgresql.auto.conf")}
 	if p.StateDir != "" {

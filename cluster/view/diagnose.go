@@ -10,13 +10,13 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// Lacking tells an operator what to do when too few nodes are reachable for a majority or for synchronous commits. It
+// QuorumAdvice tells an operator what to do when too few nodes are reachable for a majority or for synchronous commits. It
 // returns "" if there are enough, or if this node has no vote.
-func (v *View) Lacking() string {
-	if v.State == nil || v.Removed != "" || v.Server() != 0 {
+func (v *View) QuorumAdvice() string {
+	if v.State == nil || v.Removed != "" || v.ServingPrimary() != 0 {
 		return ""
 	}
-	if why := v.Misplaced(); why != "" {
+	if why := v.MismatchAdvice(); why != "" {
 		return why
 	}
 	if !v.State.IsVoter(v.Self) {
@@ -76,10 +76,10 @@ func (v *View) mismatched(as cluster.Mismatch) (names []string) {
 	return names
 }
 
-// Misplaced returns why this node does not belong to the reachable nodes, and the remedy. It returns "" if it does, or
+// MismatchAdvice returns why this node does not belong to the reachable nodes, and the remedy. It returns "" if it does, or
 // if a majority of its own cluster is reachable.
-func (v *View) Misplaced() string {
-	if v.State == nil || v.State.HasMajority(v.Reached()) {
+func (v *View) MismatchAdvice() string {
+	if v.State == nil || v.State.HasMajority(v.Reachable()) {
 		return ""
 	}
 	self, voters := string(v.Name), len(v.State.Voters())

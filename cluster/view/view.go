@@ -86,8 +86,8 @@ func (v *View) Replaced(m *cluster.Member) bool {
 	}))
 }
 
-// Reached lists this node and those to which it has a link.
-func (v *View) Reached() []cluster.Incarnation {
+// Reachable lists this node and those to which it has a link.
+func (v *View) Reachable() []cluster.Incarnation {
 	all := []cluster.Incarnation{v.Self}
 	for _, p := range v.Peers {
 		if p.Linked {
@@ -97,10 +97,10 @@ func (v *View) Reached() []cluster.Incarnation {
 	return all
 }
 
-// Making reports whether the cluster is still being initialised or first cloned, and has never accepted clients.
-func (v *View) Making() bool {
+// Initializing reports whether the cluster is still being initialised or first cloned, and has never accepted clients.
+func (v *View) Initializing() bool {
 	s := v.State
-	return s != nil && v.Linked(s.Founder) && v.Server() == 0 && (s.Phase == cluster.PhaseBlank || s.Phase == cluster.PhasePromoted && s.NeedsCopy)
+	return s != nil && v.Linked(s.Founder) && v.ServingPrimary() == 0 && (s.Phase == cluster.PhaseBlank || s.Phase == cluster.PhasePromoted && s.NeedsCopy)
 }
 
 // OneCopy reports whether an acknowledged commit may be on a single node although more nodes have data (PROTOCOL 3.4).
@@ -167,8 +167,8 @@ func (v *View) LeaseLeft() time.Duration {
 	return max(0, time.Duration(s.LeaseLeftMS)*time.Millisecond-age)
 }
 
-// Server returns the node that accepts writes now under a valid lease, or zero if this node knows of none.
-func (v *View) Server() cluster.Incarnation {
+// ServingPrimary returns the node that accepts writes now under a valid lease, or zero if this node knows of none.
+func (v *View) ServingPrimary() cluster.Incarnation {
 	if s, _ := v.PrimaryStatus(); s == nil || !s.Serving || v.LeaseLeft() == 0 {
 		return 0
 	}
@@ -176,7 +176,7 @@ func (v *View) Server() cluster.Incarnation {
 }
 
 // Serving reports whether this node is the Server.
-func (v *View) Serving() bool { return v.Self != 0 && v.Server() == v.Self }
+func (v *View) Serving() bool { return v.Self != 0 && v.ServingPrimary() == v.Self }
 
 // PostgresUp reports whether the Postgres of this node answers.
 func (v *View) PostgresUp() bool {

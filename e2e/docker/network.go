@@ -192,12 +192,12 @@ func Dial(ctx context.Context, namespace, network, addr string) (net.Conn, error
 	return new(net.Dialer).DialContext(ctx, network, addr)
 }
 
-// Silence drops every packet from and to the container, as if its cable were pulled, and verifies that. It lasts until
+// Disconnect drops every packet from and to the container, as if its cable were pulled, and verifies that. It lasts until
 // the container is reconnected or exits.
-func (c Container) Silence(ctx context.Context) error { return c.setBridgePort(ctx, "0", false) }
+func (c Container) Disconnect(ctx context.Context) error { return c.setBridgePort(ctx, "0", false) }
 
-// Unsilence restores the container's network, and verifies that.
-func (c Container) Unsilence(ctx context.Context) error { return c.setBridgePort(ctx, "3", true) }
+// Reconnect restores the container's network, and verifies that.
+func (c Container) Reconnect(ctx context.Context) error { return c.setBridgePort(ctx, "3", true) }
 
 // setBridgePort sets the state of the container's port on Docker's bridge, and verifies the effect. It needs root.
 func (c Container) setBridgePort(ctx context.Context, state string, answers bool) error {

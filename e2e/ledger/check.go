@@ -80,8 +80,8 @@ func (h History) Outage() (time.Duration, time.Time) {
 	return longest, from
 }
 
-// Story describes what the client saw between two times, merging consecutive attempts with the same result.
-func (h History) Story(from, to time.Time) string {
+// Timeline describes what the client saw between two times, merging consecutive attempts with the same result.
+func (h History) Timeline(from, to time.Time) string {
 	part := slices.DeleteFunc(h.Since(from), func(a Attempt) bool { return a.Start.After(to) })
 	slices.SortFunc(part, func(a, b Attempt) int { return a.Done.Compare(b.Done) })
 	var b strings.Builder

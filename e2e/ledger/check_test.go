@@ -102,7 +102,7 @@ func TestJudge(t *testing.T) {
 		{&pgconn.PgError{Code: "25006"}, "", Failed},
 		{&pgconn.PgError{Code: "57P01"}, "", Unknown},
 	} {
-		if got := Judge(tt.err, tt.warned); got != tt.want {
+		if got := ClassifyOutcome(tt.err, tt.warned); got != tt.want {
 			t.Errorf("%v, %q: %s, want %s", tt.err, tt.warned, got, tt.want)
 		}
 	}

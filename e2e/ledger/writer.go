@@ -46,7 +46,7 @@ func (w *writer) attempt(ctx context.Context) {
 		a.Outcome = Failed // nothing was sent
 	} else {
 		err = w.insert(ctx, a.Seq)
-		a.Outcome = Judge(err, w.warned)
+		a.Outcome = ClassifyOutcome(err, w.warned)
 	}
 	if err != nil {
 		a.Err = err.Error()
@@ -112,9 +112,9 @@ func (w *writer) closeAll(ctx context.Context) {
 	}
 }
 
-// Judge derives a commit's outcome from its error and the last warning before it. In doubt it returns Unknown: a wrong
+// ClassifyOutcome derives a commit's outcome from its error and the last warning before it. In doubt it returns Unknown: a wrong
 // Failed or Acknowledged would blame a correct cluster, or clear a broken one.
-func Judge(err error, warned string) Outcome {
+func ClassifyOutcome(err error, warned string) Outcome {
 	if err == nil {
 		// "committed locally, but might not have been replicated" comes as a success with a warning.
 		if strings.Contains(warned, "synchronous replication") {

@@ -16,7 +16,7 @@ import (
 
 // PowerCut stops a machine without closing its connections. Boot starts it again.
 func (l *Lab) PowerCut(ctx context.Context, machine string) error {
-	if err := l.Silence(ctx, machine); err != nil { // else its kernel would close the connections of the dead processes
+	if err := l.Disconnect(ctx, machine); err != nil { // else its kernel would close the connections of the dead processes
 		return err
 	}
 	if err := l.signalAndWait(machine, syscall.SIGKILL); err != nil {
@@ -39,8 +39,8 @@ func (l *Lab) unplug(ctx context.Context, machine string) error {
 	return l.runInNetwork(ctx, Switch, "ip link del "+machine+" 2>/dev/null || ! ip link show "+machine+" 2>/dev/null")
 }
 
-// Silence drops every packet from and to a machine, until Heal.
-func (l *Lab) Silence(ctx context.Context, machine string) error {
+// Disconnect drops every packet from and to a machine, until Heal.
+func (l *Lab) Disconnect(ctx context.Context, machine string) error {
 	return l.setSwitchPort(ctx, machine, "0", false)
 }
 
@@ -88,15 +88,15 @@ func (l *Lab) Replace(machine, address string) error {
 	return os.RemoveAll(l.path(machine, "docker"))
 }
 
-// Place is how a client resolves names and dials, with the signatures that pgx uses.
-type Place struct {
+// ClientNetwork is how a client resolves names and dials, with the signatures that pgx uses.
+type ClientNetwork struct {
 	Lookup func(ctx context.Context, host string) ([]string, error)
 	Dial   func(ctx context.Context, network, addr string) (net.Conn, error)
 }
 
 // On returns the network of a client on a machine, or at the switch. It resolves the machines' names.
-func (l *Lab) On(machine string) Place {
-	return Place{
+func (l *Lab) On(machine string) ClientNetwork {
+	return ClientNetwork{
 		Lookup: func(_ context.Context, host string) ([]string, error) {
 			if at := l.Address(host); at != "" {
 				return []string{at}, nil
@@ -110,12 +110,12 @@ func (l *Lab) On(machine string) Place {
 }
 
 // In returns the network of a client in the container whose PID 1 is pid. It resolves names with Docker's DNS.
-func (l *Lab) In(machine string, pid int) Place {
+func (l *Lab) In(machine string, pid int) ClientNetwork {
 	there := func(ctx context.Context, network, addr string) (net.Conn, error) {
 		return docker.Dial(ctx, fmt.Sprintf("/proc/%d/root/proc/%d/ns/net", l.pid(machine), pid), network, addr)
 	}
 	names := &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return there(ctx, network, "127.0.0.11:53")
 	}}
-	return Place{Lookup: names.LookupHost, Dial: there}
+	return ClientNetwork{Lookup: names.LookupHost, Dial: there}
 }

@@ -132,8 +132,8 @@ func (c *Cluster) Primary(ctx context.Context) (string, error) {
 	return "", fmt.Errorf("find a primary with two standbys, one of them synchronous; there are: %s", strings.Join(said, ", "))
 }
 
-// Whole waits until both standbys stream and the system reports that it could fail over. It returns the primary.
-func (c *Cluster) Whole(ctx context.Context) (string, error) {
+// WaitRedundant waits until both standbys stream and the system reports that it could fail over. It returns the primary.
+func (c *Cluster) WaitRedundant(ctx context.Context) (string, error) {
 	var primary string
 	err := docker.Wait(ctx, "full redundancy", func(ctx context.Context) (err error) {
 		if primary, err = c.Primary(ctx); err == nil {

@@ -22,7 +22,7 @@ var Faults = []Fault{
 	{"container killed", onPrimary(docker.Container.KillInit), nil}, // its restart policy brings it back
 	{"Postgres killed", killPostmaster, nil},
 	{"container frozen", onPrimary(docker.Container.Pause), docker.Container.Unpause},
-	{"machine cut off", onPrimary(docker.Container.Silence), docker.Container.Unsilence},
+	{"machine cut off", onPrimary(docker.Container.Disconnect), docker.Container.Reconnect},
 	{"planned switchover", switchover, nil},
 	{"docker stop", onPrimary(stop), docker.Container.Restart},
 }

@@ -135,7 +135,7 @@ func TestMoments(t *testing.T) {
 	}
 	for m := range windows {
 		d, ok := in[m]
-		if _, err := Parse("x.txt", "about x\nat "+m+" bounce pg1\nwait struck\nexpect no loss\n"); err != nil || !ok || !Is(m, &d) || Is(m, &well) {
+		if _, err := Parse("x.txt", "about x\nat "+m+" bounce pg1\nwait struck\nexpect no loss\n"); err != nil || !ok || !InWindow(m, &d) || InWindow(m, &well) {
 			t.Errorf("%s: not told from others (%v)", m, err)
 		}
 	}

@@ -26,5 +26,5 @@ func anyMemberIn(d *status.Doc, state string) bool {
 	return slices.ContainsFunc(d.Members, func(m status.Member) bool { return m.State == state })
 }
 
-// Is reports whether a node's status shows the window named in `at MOMENT STEP`.
-func Is(moment string, d *status.Doc) bool { return windows[moment](d) }
+// InWindow reports whether a node's status shows the window named in `at MOMENT STEP`.
+func InWindow(moment string, d *status.Doc) bool { return windows[moment](d) }

@@ -71,14 +71,14 @@ func (s *Stack) statusViaSocket(ctx context.Context, node string) (Status, error
 	}
 	pid, err := c.Init()
 	if err != nil { // it does not run, or its Docker is not on this machine
-		return Ask(ctx, node, c)
+		return QueryStatus(ctx, node, c)
 	}
 	var st Status
 	p := process{pid, c.ID}
 	err = p.status(ctx, &st)
 	switch {
 	case errors.Is(err, errProcessGone): // these tests may run as another user
-		return Ask(ctx, node, c)
+		return QueryStatus(ctx, node, c)
 	case err == nil:
 		s.processes.Store(node, p)
 	}

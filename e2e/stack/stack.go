@@ -115,8 +115,8 @@ func (s *Stack) Nodes() []string { return slices.Clone(s.nodes) }
 // Project is the compose project's name.
 func (s *Stack) Project() string { return s.opt.Project }
 
-// Elsewhere returns the same project with another secrets directory, as another checkout would see it.
-func (s *Stack) Elsewhere(ctx context.Context, secrets string) (*Stack, error) {
+// WithSecrets returns the same project with another secrets directory, as another checkout would see it.
+func (s *Stack) WithSecrets(ctx context.Context, secrets string) (*Stack, error) {
 	o := s.opt
 	o.Secrets = secrets
 	return New(ctx, o)
@@ -129,8 +129,8 @@ func (s *Stack) Sibling(ctx context.Context, project, image string) (*Stack, err
 	return New(ctx, o)
 }
 
-// On returns the same project with another image. Up then recreates the containers that it names.
-func (s *Stack) On(image string) *Stack {
+// WithImage returns the same project with another image. Up then recreates the containers that it names.
+func (s *Stack) WithImage(image string) *Stack {
 	c := *s
 	c.opt.Image = image
 	return &c

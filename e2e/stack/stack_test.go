@@ -73,7 +73,7 @@ func TestRedundant(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			if err := tt.st.Whole(3); (err == nil) != tt.ok {
+			if err := tt.st.CheckRedundant(3); (err == nil) != tt.ok {
 				t.Fatalf("got %v, want ok %t", err, tt.ok)
 			}
 		})

@@ -86,8 +86,8 @@ func (s *Stack) Status(ctx context.Context, node string) (Status, error) {
 	return s.statusViaSocket(ctx, node)
 }
 
-// Ask runs `pgquorum status --json` in a node's container.
-func Ask(ctx context.Context, node string, c docker.Container) (Status, error) {
+// QueryStatus runs `pgquorum status --json` in a node's container.
+func QueryStatus(ctx context.Context, node string, c docker.Container) (Status, error) {
 	var st Status
 	res, err := c.Exec(ctx, "pgquorum", "status", "--json")
 	if err != nil {
@@ -165,7 +165,7 @@ func (s *Stack) WaitRedundant(ctx context.Context, progress func(string)) (Statu
 	err := docker.Wait(ctx, "all nodes to replicate", func(ctx context.Context) error {
 		st, err := s.AnyStatus(ctx)
 		if err == nil {
-			last, err = st, st.Whole(len(s.nodes))
+			last, err = st, st.CheckRedundant(len(s.nodes))
 		}
 		if progress != nil {
 			if err != nil && last.Members == nil {
@@ -179,9 +179,9 @@ func (s *Stack) WaitRedundant(ctx context.Context, progress func(string)) (Statu
 	return last, err
 }
 
-// Whole returns nil if all nodes but the primary and any witness stream. The status must also report redundancy, unless
+// CheckRedundant returns nil if all nodes but the primary and any witness stream. The status must also report redundancy, unless
 // learners make that impossible.
-func (s Status) Whole(nodes int) error {
+func (s Status) CheckRedundant(nodes int) error {
 	streaming, learners := 0, 0
 	for _, m := range s.Members {
 		if m.Role == "learner" {

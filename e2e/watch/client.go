@@ -90,7 +90,7 @@ func (c *client) do(ctx context.Context, f func(context.Context, *pgx.Conn) erro
 	if errors.Is(err, errNothingSent) || errors.Is(err, pgx.ErrTxCommitRollback) {
 		return ledger.Failed, err
 	}
-	return ledger.Judge(err, c.warned), err
+	return ledger.ClassifyOutcome(err, c.warned), err
 }
 
 // errNothingSent marks what cannot have been committed: the COMMIT was never sent.

@@ -38,7 +38,7 @@ const nice = 10
 // env is for the programs that it starts.
 func Serve(ctx context.Context, env []string, logger func(level, format string) *slog.Logger) error {
 	var cfg childConfig
-	control, r, err := subprocess.Open(&cfg)
+	control, r, err := subprocess.OpenControl(&cfg)
 	if err != nil {
 		return err
 	}
@@ -75,24 +75,24 @@ func Serve(ctx context.Context, env []string, logger func(level, format string) 
 		lines := bufio.NewScanner(r)
 		lines.Buffer(nil, 1<<20)
 		for lines.Scan() {
-			var s backup.Scene
+			var s backup.ClusterState
 			if err := json.Unmarshal(lines.Bytes(), &s); err != nil {
 				log.Warn("malformed message from pid 1", "err", err)
 				return
 			}
-			if a.See(s); s.Stopped {
+			if a.SetState(s); s.Stopped {
 				return
 			}
 		}
 	}()
-	a.Work(ctx)
+	a.Serve(ctx)
 	select { // the signal may have overtaken the final state
 	case <-inputDone:
 	case <-time.After(stateInterval):
 	}
 	last, done := context.WithTimeout(context.WithoutCancel(ctx), cfg.EndLimit)
 	defer done()
-	if err := a.Finish(last); err != nil {
+	if err := a.ArchiveFinalWAL(last); err != nil {
 		log.Warn(notArchived, "err", err)
 	}
 	return nil
@@ -115,7 +115,7 @@ func (s postgresRunner) run(ctx context.Context, args []string, input string) (s
 	}
 	var out, errs bytes.Buffer
 	c, err := s.children.Start(proc.Spec{
-		Path: filepath.Join(programs.Bin, "postgres"), Args: args, Env: programs.In(s.env), Dir: "/",
+		Path: filepath.Join(programs.Bin, "postgres"), Args: args, Env: programs.Environ(s.env), Dir: "/",
 		Stdin: strings.NewReader(input), Stdout: &out, Stderr: &errs, Setpgid: true,
 	})
 	if err != nil {

@@ -13,9 +13,9 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
-// SettingLost records on the volume whether backups are expected. It reports whether they are although PGQUORUM_BACKUP
+// BackupSettingMissing records on the volume whether backups are expected. It reports whether they are although PGQUORUM_BACKUP
 // is neither set nor off (PROTOCOL 19.15).
-func SettingLost(cfg *config.Config, stateDir, dataDir string) (lost bool, err error) {
+func BackupSettingMissing(cfg *config.Config, stateDir, dataDir string) (lost bool, err error) {
 	mark := filepath.Join(stateDir, "backups-expected")
 	if cfg.BackupOff {
 		return false, durable.Remove(mark)
@@ -34,8 +34,8 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// Check rejects settings with which no backup could ever be taken or restored.
-func Check(cfg *config.Config) error {
+// CheckConfig rejects settings with which no backup could ever be taken or restored.
+func CheckConfig(cfg *config.Config) error {
 	var bad []config.Problem
 	for _, v := range [][2]string{{"PGQUORUM_BACKUP", cfg.Backup}, {"PGQUORUM_RESTORE_FROM", cfg.RestoreFrom}} {
 		if v[1] == "" {
@@ -46,7 +46,7 @@ func Check(cfg *config.Config) error {
 		}
 	}
 	if cfg.Restore != "" {
-		if _, err := backup.ParseMoment(cfg.Restore); err != nil {
+		if _, err := backup.ParseRecoveryTarget(cfg.Restore); err != nil {
 			bad = append(bad, config.Problem{Variable: "PGQUORUM_RESTORE", Value: cfg.Restore, Rule: err.Error()})
 		}
 	}

@@ -16,7 +16,7 @@ func TestSettingLost(t *testing.T) {
 	state, data := t.TempDir(), t.TempDir()
 	starts := func(what string, cfg config.Config, want bool) {
 		t.Helper()
-		if lost, err := SettingLost(&cfg, state, data); lost != want || err != nil {
+		if lost, err := BackupSettingMissing(&cfg, state, data); lost != want || err != nil {
 			t.Errorf("%s: %t, %v", what, lost, err)
 		}
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/pgquorum/pgquorum/config"
 )
 
-// List writes what can be restored, for pgquorum backups.
-func List(ctx context.Context, env []string, w io.Writer) error {
+// ListBackups writes what can be restored, for pgquorum backups.
+func ListBackups(ctx context.Context, env []string, w io.Writer) error {
 	cfg, err := config.ParseBackup(env, os.ReadFile)
 	if err != nil {
 		return err
@@ -26,7 +26,7 @@ func List(ctx context.Context, env []string, w io.Writer) error {
 		if err != nil {
 			return err
 		}
-		if err := backup.Print(ctx, w, b); err != nil {
+		if err := backup.PrintCatalog(ctx, w, b); err != nil {
 			return err
 		}
 	}

@@ -16,7 +16,7 @@ func TestList(t *testing.T) {
 		"PGQUORUM_RESTORE=latest":             "PGQUORUM_BACKUP: is not set",
 	} {
 		var out strings.Builder
-		if err := List(t.Context(), []string{env}, &out); err != nil {
+		if err := ListBackups(t.Context(), []string{env}, &out); err != nil {
 			out.WriteString(err.Error())
 		}
 		if !strings.Contains(out.String(), want) {

@@ -19,10 +19,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 )
 
-// Fill returns the function that restores a new cluster's data directory to the target in PGQUORUM_RESTORE (PROTOCOL
+// RestoreDataDir returns the function that restores a new cluster's data directory to the target in PGQUORUM_RESTORE (PROTOCOL
 // 19.9).
-func Fill(cfg *config.Config, log *slog.Logger, progress func(string)) pgctl.Fill {
-	return func(ctx context.Context, dir string, place backup.Place) ([]string, func() error, error) {
+func RestoreDataDir(cfg *config.Config, log *slog.Logger, progress func(string)) pgctl.FetchBackup {
+	return func(ctx context.Context, dir string, place backup.TablespaceMapper) ([]string, func() error, error) {
 		p, err := planRestore(ctx, cfg)
 		if err != nil {
 			return nil, nil, err
@@ -34,19 +34,19 @@ func Fill(cfg *config.Config, log *slog.Logger, progress func(string)) pgctl.Fil
 		}
 		of := "restoring the backup of " + p.Base.Began.Format(time.RFC3339) + ": "
 		if err := datadir.Unpack(dir, func(into string) error {
-			return p.Unpack(ctx, into, place, func(bytes int64) {
+			return p.Extract(ctx, into, place, func(bytes int64) {
 				progress(of + fmt.Sprintf("%d of %d MB", bytes>>20, p.Base.Bytes>>20))
 			})
 		}); err != nil {
 			return nil, nil, err
 		}
 		progress(of + "replaying WAL")
-		return p.Recovery(ctx, dir, program)
+		return p.StartRecovery(ctx, dir, program)
 	}
 }
 
-func planRestore(ctx context.Context, cfg *config.Config) (*backup.Point, error) {
-	m, err := backup.ParseMoment(cfg.Restore)
+func planRestore(ctx context.Context, cfg *config.Config) (*backup.RestorePlan, error) {
+	m, err := backup.ParseRecoveryTarget(cfg.Restore)
 	if err != nil {
 		return nil, err
 	}
@@ -54,14 +54,14 @@ func planRestore(ctx context.Context, cfg *config.Config) (*backup.Point, error)
 	if err != nil {
 		return nil, err
 	}
-	return backup.Find(ctx, b, m)
+	return backup.PlanRestore(ctx, b, m)
 }
 
 // targetNotReached is Postgres' message when the WAL ends before the recovery target.
 const targetNotReached = "recovery ended before configured recovery target was reached"
 
-// Explain adds the remedy to the error of a failed restore.
-func Explain(err error) error {
+// ExplainRestoreError adds the remedy to the error of a failed restore.
+func ExplainRestoreError(err error) error {
 	if damage := (*backup.DamageError)(nil); errors.As(err, &damage) { // Postgres' own message would mislead
 		return fmt.Errorf("restore a backup: %w", damage)
 	}

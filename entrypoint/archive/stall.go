@@ -19,7 +19,7 @@ type stallDetector struct {
 
 const stallReportDelay = 2 * time.Minute
 
-func (s *stallDetector) observe(state backup.Scene, sent cluster.LSN, now time.Time) {
+func (s *stallDetector) observe(state backup.ClusterState, sent cluster.LSN, now time.Time) {
 	if !state.Primary {
 		*s = stallDetector{}
 		return
@@ -43,7 +43,7 @@ func (s *stallDetector) amend(status cluster.Archive) cluster.Archive {
 }
 
 // checkStall reports an archive that makes no progress. A child that hangs or keeps crashing cannot report that itself.
-func (k *Keeper) checkStall(state backup.Scene, now time.Time) {
+func (k *Supervisor) checkStall(state backup.ClusterState, now time.Time) {
 	k.statusMu.Lock()
 	defer k.statusMu.Unlock()
 	before := k.stall.amend(k.status)

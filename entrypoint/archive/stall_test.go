@@ -13,10 +13,10 @@ import (
 
 // TestStall: PID 1 reports a stalled archive, whatever the child reports.
 func TestStall(t *testing.T) {
-	busy, standby := backup.Scene{Primary: true, End: 1000}, backup.Scene{Follows: true, End: 1000}
+	busy, standby := backup.ClusterState{Primary: true, End: 1000}, backup.ClusterState{Follows: true, End: 1000}
 	for _, c := range []struct {
 		name    string
-		state   backup.Scene
+		state   backup.ClusterState
 		reports func(second int) *cluster.Archive // nil: nothing
 		want    string
 	}{
@@ -29,7 +29,7 @@ func TestStall(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var reported cluster.Archive
-			k, now := &Keeper{Tell: func(a cluster.Archive) { reported = a }}, time.Unix(1e9, 0)
+			k, now := &Supervisor{Tell: func(a cluster.Archive) { reported = a }}, time.Unix(1e9, 0)
 			for second := range 181 {
 				if status := c.reports(second); status != nil {
 					k.setStatus(*status)

@@ -11,9 +11,9 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/basebackup"
 )
 
-// Scene extracts from a node's view the cluster state that the backups need.
-func Scene(v *view.View, server basebackup.Server) backup.Scene {
-	s := backup.Scene{Self: v.Self, Server: server}
+// ClusterState extracts from a node's view the cluster state that the backups need.
+func ClusterState(v *view.View, server basebackup.Server) backup.ClusterState {
+	s := backup.ClusterState{Self: v.Self, Server: server}
 	if v.State == nil || v.State.Phase != cluster.PhasePromoted {
 		return s
 	}
@@ -32,7 +32,7 @@ func Scene(v *view.View, server basebackup.Server) backup.Scene {
 		if m.Inc == v.Self || m.Witness {
 			continue
 		}
-		c := backup.Candidate{ID: m.Inc, Learner: m.Learner, Streams: v.Streaming(m.Inc)}
+		c := backup.StandbyInfo{ID: m.Inc, Learner: m.Learner, Streams: v.Streaming(m.Inc)}
 		if st, _ := v.StatusOf(m.Inc); st != nil && st.Archive != nil {
 			c.Backlog, c.Archives, c.Oldest, c.Made, c.Doing = st.Backlog, true, st.Archive.Oldest, st.Archive.Made, st.Archive.Doing
 			c.Failed, c.Volume = st.Archive.Failed, st.Archive.Volume
@@ -43,10 +43,10 @@ func Scene(v *view.View, server basebackup.Server) backup.Scene {
 	return s
 }
 
-// LastScene returns the final cluster state of a node whose agent has stopped. st is the last replicated state it
+// FinalClusterState returns the final cluster state of a node whose agent has stopped. st is the last replicated state it
 // knows, or nil.
-func LastScene(st *cluster.State, self cluster.Incarnation) backup.Scene {
-	s := backup.Scene{Self: self, Stopped: true}
+func FinalClusterState(st *cluster.State, self cluster.Incarnation) backup.ClusterState {
+	s := backup.ClusterState{Self: self, Stopped: true}
 	if st == nil || st.Phase == cluster.PhaseBlank {
 		return s
 	}
@@ -63,7 +63,7 @@ func LastScene(st *cluster.State, self cluster.Incarnation) backup.Scene {
 	return s
 }
 
-func setClaims(s *backup.Scene, st *cluster.State) {
+func setClaims(s *backup.ClusterState, st *cluster.State) {
 	s.Epoch, s.Folder, s.Claiming = st.Epoch().Epoch, st.ArchiveFolder, st.Level >= cluster.LevelClaims
 	for _, c := range st.Claims {
 		s.Claims = append(s.Claims, c.Token)
@@ -72,7 +72,7 @@ func setClaims(s *backup.Scene, st *cluster.State) {
 
 // lastAsWriter returns the last state in which this node wrote to the repository, given the previous result and the
 // current state. It returns nil if another node has written since.
-func lastAsWriter(before *backup.Scene, now backup.Scene) *backup.Scene {
+func lastAsWriter(before *backup.ClusterState, now backup.ClusterState) *backup.ClusterState {
 	switch {
 	case now.Follows, now.Primary && now.Told.Doubt:
 		return nil

@@ -10,8 +10,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/basebackup"
 )
 
-// TestScene: a node sends WAL only while it serves under a lease (PROTOCOL 19.3).
-func TestScene(t *testing.T) {
+// TestClusterState: a node sends WAL only while it serves under a lease (PROTOCOL 19.3).
+func TestClusterState(t *testing.T) {
 	s := &cluster.State{
 		ClusterID: "c", Phase: cluster.PhasePromoted, Members: []cluster.Member{{Inc: 1, Name: "pg1"}, {Inc: 2, Name: "pg2"}, {Inc: 3, Name: "w", Witness: true}},
 		Epochs: []cluster.EpochRecord{{Epoch: 1, Primary: 1, Timeline: 1, Promoted: true}},
@@ -19,34 +19,34 @@ func TestScene(t *testing.T) {
 	v := &view.View{Self: 1, State: s, Local: cluster.Status{
 		Role: cluster.RoleServing, Epoch: 1, Serving: true, LeaseLeftMS: 900, Position: cluster.Position{Timeline: 1, LSN: 0x500}, Archive: &cluster.Archive{Asked: 2, Sent: 0x400},
 	}}
-	got := Scene(v, basebackup.Server{})
+	got := ClusterState(v, basebackup.Server{})
 	if !got.Primary || got.Follows || got.End != 0x500 || got.Told.Sent != 0x400 || got.Asked != 2 || len(got.Standbys) != 1 || got.Standbys[0].ID != 2 {
 		t.Errorf("it serves: %+v", got)
 	}
 	v.Local.LeaseLeftMS = 0
-	if got := Scene(v, basebackup.Server{}); got.Primary {
+	if got := ClusterState(v, basebackup.Server{}); got.Primary {
 		t.Errorf("its lease is over: %+v", got)
 	}
 	s.Phase = cluster.PhaseElecting
-	if got := Scene(v, basebackup.Server{}); got.Cluster != "" {
+	if got := ClusterState(v, basebackup.Server{}); got.Cluster != "" {
 		t.Errorf("an election is open: %+v", got)
 	}
 }
 
-// TestLastScene: a node that is stopped between its election and its promotion archives the old timeline, up to where
+// TestFinalClusterState: a node that is stopped between its election and its promotion archives the old timeline, up to where
 // it was elected.
-func TestLastScene(t *testing.T) {
+func TestFinalClusterState(t *testing.T) {
 	s := &cluster.State{ClusterID: "c", Phase: cluster.PhasePromoting, Epochs: []cluster.EpochRecord{
 		{Epoch: 1, Primary: 1, Timeline: 1, Promoted: true}, {Epoch: 2, Primary: 2, Timeline: 2, Elected: cluster.Position{Timeline: 1, LSN: 0x500}},
 	}}
-	if got := LastScene(s, 2); !got.Elected || got.Timeline != 1 || got.End != 0x500 || len(got.Before) != 0 {
+	if got := FinalClusterState(s, 2); !got.Elected || got.Timeline != 1 || got.End != 0x500 || len(got.Before) != 0 {
 		t.Errorf("elected: %+v", got)
 	}
 	s.Phase, s.Epochs[1].Promoted = cluster.PhaseElecting, true
-	if got := LastScene(s, 2); !got.Elected || got.Timeline != 2 || got.End != 0 || len(got.Before) != 1 {
+	if got := FinalClusterState(s, 2); !got.Elected || got.Timeline != 2 || got.End != 0 || len(got.Before) != 1 {
 		t.Errorf("promoted, and nobody is elected after it: %+v", got)
 	}
-	if got := LastScene(s, 1); got.Elected || !got.Stopped {
+	if got := FinalClusterState(s, 1); got.Elected || !got.Stopped {
 		t.Errorf("the one before: %+v", got)
 	}
 }

@@ -37,16 +37,16 @@ type childConfig struct {
 	EndLimit            time.Duration
 }
 
-// Keeper supervises the backup child process. Look returns the current cluster state.
-type Keeper struct {
+// Supervisor supervises the backup child process. Look returns the current cluster state.
+type Supervisor struct {
 	Config   *config.Config
 	Postgres *pgctl.Options
 	Major    int // of the image's Postgres
 	Children *proc.Children
 	Log      *slog.Logger
-	Look     func() backup.Scene
-	Last     func() backup.Scene   // the final state, after the node has stopped; may be nil
-	Tell     func(cluster.Archive) // receives the child's status, corrected for stalls
+	Look     func() backup.ClusterState
+	Last     func() backup.ClusterState // the final state, after the node has stopped; may be nil
+	Tell     func(cluster.Archive)      // receives the child's status, corrected for stalls
 
 	mu      sync.Mutex
 	control *os.File
@@ -62,15 +62,15 @@ type Keeper struct {
 const stateInterval = time.Second
 
 // Run returns when ctx has ended, and the child has archived the last WAL or given up.
-func (k *Keeper) Run(ctx context.Context) {
+func (k *Supervisor) Run(ctx context.Context) {
 	keep, end := context.WithCancel(context.WithoutCancel(ctx))
-	var last backup.Scene
+	var last backup.ClusterState
 	var deadline time.Time
 	go func() {
 		defer end()
 		tick := time.NewTicker(stateInterval)
 		defer tick.Stop()
-		var wrote *backup.Scene
+		var wrote *backup.ClusterState
 		for ctx.Err() == nil {
 			state := k.Look()
 			k.sendState(state)
@@ -87,7 +87,7 @@ func (k *Keeper) Run(ctx context.Context) {
 			k.sendState(last)
 		}
 	}()
-	subprocess.Keep(keep, k.Log, "backups", k.startChild, k.finalArchiveTimeout()+killMargin)
+	subprocess.Supervise(keep, k.Log, "backups", k.startChild, k.finalArchiveTimeout()+killMargin)
 	if !last.Elected && last.Wrote == nil {
 		return
 	}
@@ -101,7 +101,7 @@ const killMargin = 2 * time.Second
 
 // archiveFinalWAL ensures that a child receives the final state and exits by itself, having logged the result. A
 // switchover or an expired lease kills the child along with Postgres, so a new one may be needed.
-func (k *Keeper) archiveFinalWAL(last backup.Scene, deadline time.Time) error {
+func (k *Supervisor) archiveFinalWAL(last backup.ClusterState, deadline time.Time) error {
 	text, err := json.Marshal(last)
 	if err != nil {
 		return err
@@ -125,17 +125,17 @@ func (k *Keeper) archiveFinalWAL(last backup.Scene, deadline time.Time) error {
 	return nil
 }
 
-func (k *Keeper) finalArchiveTimeout() time.Duration {
+func (k *Supervisor) finalArchiveTimeout() time.Duration {
 	return max(finalArchiveTimeout, k.Config.StopTimeout)
 }
 
-func (k *Keeper) startChild() (*proc.Child, error) {
+func (k *Supervisor) startChild() (*proc.Child, error) {
 	program, err := os.Executable()
 	if err != nil {
 		return nil, fmt.Errorf("start the backups: %w", err)
 	}
 	cfg, pg := k.Config, k.Postgres
-	ours, theirs, err := subprocess.Pair(childConfig{
+	ours, theirs, err := subprocess.ControlPair(childConfig{
 		Setup: backup.Setup{
 			Address: cfg.Backup, Credentials: credentials(cfg), Keep: cfg.BackupKeep, Cluster: cfg.Cluster,
 			Node:    string(pg.Node),
@@ -174,7 +174,7 @@ func (k *Keeper) startChild() (*proc.Child, error) {
 }
 
 // relayStatus forwards the child's status reports.
-func (k *Keeper) relayStatus(control *os.File) {
+func (k *Supervisor) relayStatus(control *os.File) {
 	for lines := bufio.NewScanner(control); lines.Scan(); {
 		var status cluster.Archive
 		if err := json.Unmarshal(lines.Bytes(), &status); err == nil {
@@ -183,7 +183,7 @@ func (k *Keeper) relayStatus(control *os.File) {
 	}
 }
 
-func (k *Keeper) setStatus(status cluster.Archive) {
+func (k *Supervisor) setStatus(status cluster.Archive) {
 	k.statusMu.Lock()
 	defer k.statusMu.Unlock()
 	k.status = status
@@ -191,7 +191,7 @@ func (k *Keeper) setStatus(status cluster.Archive) {
 }
 
 // sendState sends the cluster state to the child if it has changed.
-func (k *Keeper) sendState(state backup.Scene) {
+func (k *Supervisor) sendState(state backup.ClusterState) {
 	text, err := json.Marshal(state)
 	if err != nil {
 		return

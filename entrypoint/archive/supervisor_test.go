@@ -13,16 +13,16 @@ import (
 
 // TestChildReadsNothing: a hung child does not block PID 1, and is replaced.
 func TestChildReadsNothing(t *testing.T) {
-	ours, theirs, err := subprocess.Pair(childConfig{})
+	ours, theirs, err := subprocess.ControlPair(childConfig{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer theirs.Close()
 	killed := make(chan struct{})
-	k := &Keeper{control: ours, kill: func() error { close(killed); return nil }}
+	k := &Supervisor{control: ours, kill: func() error { close(killed); return nil }}
 	go func() {
 		for end := cluster.LSN(0); k.control != nil; end++ {
-			k.sendState(backup.Scene{End: end})
+			k.sendState(backup.ClusterState{End: end})
 		}
 	}()
 	select {

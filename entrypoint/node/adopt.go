@@ -14,9 +14,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// Old describes existing data on the volume that this node did not create (PROTOCOL 9.3). The zero value means there is
+// ExistingData describes existing data on the volume that this node did not create (PROTOCOL 9.3). The zero value means there is
 // none.
-type Old struct {
+type ExistingData struct {
 	Waits  string // why the node stays inactive until an operator decides
 	Member bool   // the volume belongs to a cluster member, which stays inactive
 
@@ -51,7 +51,7 @@ func (n *node) adoptionBlocker(ctx context.Context) string {
 	control, err := os.Stat(filepath.Join(o.Adopt, "global", "pg_control"))
 	// Not compared yet, or a server has run on the data since.
 	if c := &n.collations; err == nil && !c.at.Equal(control.ModTime()) {
-		if c.differ, err = n.pg.bootstrap.Collations(ctx, o.Adopt); err == nil {
+		if c.differ, err = n.pg.bootstrap.CollationMismatch(ctx, o.Adopt); err == nil {
 			c.at = control.ModTime()
 		}
 	}

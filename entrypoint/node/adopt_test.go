@@ -14,8 +14,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// Collations always reports a mismatch.
-func (p *fakePG) Collations(context.Context, string) (string, error) {
+// CollationMismatch always reports a mismatch.
+func (p *fakePG) CollationMismatch(context.Context, string) (string, error) {
 	return "shop has 1, here it is 2", p.record("compare")
 }
 
@@ -32,7 +32,7 @@ func TestAdoptionBlocker(t *testing.T) {
 		t.Fatal(err)
 	}
 	pg := &fakePG{}
-	n := &node{pg: splitByJob(pg), opt: Options{Old: Old{Adopt: dir, Sound: func() error { return nil }}}}
+	n := &node{pg: splitByJob(pg), opt: Options{Old: ExistingData{Adopt: dir, Sound: func() error { return nil }}}}
 	for range 2 {
 		if n.adoptionBlocker(t.Context()) == "" || len(pg.calls) != 1 {
 			t.Fatalf("data of other rules are offered, or asked again: %q", pg.calls)
@@ -56,7 +56,7 @@ func TestDataInPlaceIsRechecked(t *testing.T) {
 	n := newTestShell(t, &fakePG{}).n
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	n.opt.Old = Old{Adopt: n.opt.Postgres.DataDir, Sound: func() error { return errors.New("a server runs on them") }}
+	n.opt.Old = ExistingData{Adopt: n.opt.Postgres.DataDir, Sound: func() error { return errors.New("a server runs on them") }}
 	if !n.adopt(ctx, true) {
 		t.Error("a cluster begins with data on which another server runs")
 	}

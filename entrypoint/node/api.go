@@ -30,7 +30,7 @@ func (a apiNode) View() *view.View {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	if err := l.Ask(ctx, func(m *agent.Machine) { v = m.View() }); err != nil {
+	if err := l.Query(ctx, func(m *agent.Machine) { v = m.View() }); err != nil {
 		v.Now = 0
 		return v
 	}

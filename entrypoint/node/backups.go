@@ -24,7 +24,7 @@ func (n *node) backupComponents() []component {
 }
 
 func (n *node) reportBackupSettings(context.Context) {
-	lost, err := archive.SettingLost(&n.opt.Config, n.opt.Postgres.StateDir, n.opt.Postgres.DataDir)
+	lost, err := archive.BackupSettingMissing(&n.opt.Config, n.opt.Postgres.StateDir, n.opt.Postgres.DataDir)
 	if err != nil {
 		n.log.Warn("the volume does not record whether backups are expected", "err", err)
 	}
@@ -35,12 +35,12 @@ func (n *node) reportBackupSettings(context.Context) {
 }
 
 // backupSupervisor configures the supervisor of this node's backup process.
-func (n *node) backupSupervisor() *archive.Keeper {
+func (n *node) backupSupervisor() *archive.Supervisor {
 	image, _ := n.pg.backup.Majors()
-	return &archive.Keeper{
+	return &archive.Supervisor{
 		Config: &n.opt.Config, Postgres: &n.opt.Postgres, Major: image, Children: n.opt.Children, Log: n.log,
-		Look: func() backup.Scene { return archive.Scene(apiNode{n}.View(), n.pg.backup.Local()) },
-		Last: func() backup.Scene { return archive.LastScene(n.fsm.State(), n.opt.Agent.Self) },
+		Look: func() backup.ClusterState { return archive.ClusterState(apiNode{n}.View(), n.pg.backup.Local()) },
+		Last: func() backup.ClusterState { return archive.FinalClusterState(n.fsm.State(), n.opt.Agent.Self) },
 		Tell: func(a cluster.Archive) { n.loop.Post(agent.ArchiveSeen{Archive: a}) },
 	}
 }

@@ -50,7 +50,7 @@ func (n *node) exchangeOffers(ctx context.Context, offer cluster.Offer) (stopped
 	defer again.Stop()
 	var said waitLog
 	for {
-		r, why := f.Result(), f.Why(n.missingOffers())
+		r, why := f.Result(), f.WaitReason(n.missingOffers())
 		if r != nil {
 			why = n.joinBlocker(r, offer)
 		}
@@ -63,8 +63,8 @@ func (n *node) exchangeOffers(ctx context.Context, offer cluster.Offer) (stopped
 			return n.applyGenesis(ctx, g)
 		}
 		n.reportWaiting(&said, why, r != nil)
-		if f.GaveUp(Now()) {
-			return false, fmt.Errorf("%w after %s: %s", errNotFormed, n.opt.Config.BootstrapTimeout, f.Why(n.missingOffers()))
+		if f.TimedOut(Now()) {
+			return false, fmt.Errorf("%w after %s: %s", errNotFormed, n.opt.Config.BootstrapTimeout, f.WaitReason(n.missingOffers()))
 		}
 		select {
 		case <-ctx.Done():
@@ -80,11 +80,11 @@ func (n *node) exchangeOffers(ctx context.Context, offer cluster.Offer) (stopped
 				if offer, err = n.makeOffer(ctx); err != nil {
 					return false, err
 				}
-				f.Change(offer)
+				f.ReplaceOffer(offer)
 			}
 		case e := <-n.links.formationEvents:
 			if e.gone != 0 {
-				f.Gone(e.gone)
+				f.RemovePeer(e.gone)
 			} else {
 				f.Received(e.env)
 			}

@@ -105,6 +105,6 @@ func inspectDamagedControl(t *testing.T) string {
 	p.control[0] ^= 1
 	s := newTestShell(t, &p.fakePG)
 	s.n.pg = splitByJob(p)
-	_, err := s.Work(t.Context(), agent.Task{Kind: agent.TaskLook}, nil)
+	_, err := s.Work(t.Context(), agent.Task{Kind: agent.TaskInspect}, nil)
 	return fmt.Sprint(err)
 }

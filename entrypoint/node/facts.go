@@ -27,7 +27,7 @@ func (n *node) facts(ctx context.Context, name string) (f status.Facts, err erro
 	if name == "" || name == string(n.opt.Agent.Name) {
 		v := apiNode{n}.View()
 		pg := n.opt.Postgres
-		f = doctor.Look(doctor.Place{DataDir: pg.DataDir, StateDir: pg.StateDir, Args: n.pg.inspect.Args(), User: pg.Superuser})
+		f = doctor.Inspect(doctor.DataLocation{DataDir: pg.DataDir, StateDir: pg.StateDir, Args: n.pg.inspect.Args(), User: pg.Superuser})
 		f.Checks = append(f.Checks, checkPeerPorts(ctx, v))
 		for _, d := range n.pg.inspect.Discarded() {
 			f.Discarded = append(f.Discarded, toStatusDiscarded(d))
@@ -99,7 +99,7 @@ func checkPeerPorts(ctx context.Context, v *view.View) status.Check {
 
 // peerOperation asks a peer for the outcome of an operation that was requested there in SQL.
 func (n *node) peerOperation(ctx context.Context, name, id string) (o sql.Operation, err error) {
-	err = n.queryPeer(ctx, name, cluster.Request{Op: cluster.OpOrder, Transaction: id}, &o)
+	err = n.queryPeer(ctx, name, cluster.Request{Op: cluster.OpRequestResult, Transaction: id}, &o)
 	return o, err
 }
 

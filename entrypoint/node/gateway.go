@@ -27,7 +27,7 @@ func (n *node) openGatewayPorts(ctx context.Context) error {
 		return err
 	}
 	n.gatewayProc, err = gatewayproc.New(gatewayproc.Options{
-		Order: gatewayproc.Order{
+		Order: gatewayproc.ChildConfig{
 			Nodes: gatewayproc.Nodes(cfg.Members), Key: n.gatewayKey, VerbatimKey: n.verbatimGatewayKey,
 			TLSOnly: cfg.GatewayTLS == config.TLSRequire, LogLevel: cfg.LogLevel, LogFormat: cfg.LogFormat,
 		},
@@ -51,30 +51,30 @@ func (k *links) gatewayNodes() []gateway.Node {
 // service reports to gateways what this node currently offers clients.
 func (n *node) service(ctx context.Context) (s view.Service, err error) {
 	if l := n.links.loop(); l != nil { // else it is not part of a cluster yet
-		err = l.Ask(ctx, func(m *agent.Machine) { s = m.Service() })
+		err = l.Query(ctx, func(m *agent.Machine) { s = m.Service() })
 	}
 	return s, err
 }
 
 // gatewayLogin gives a gateway a role's SCRAM verifier or, without a user, the server certificate.
-func (n *node) gatewayLogin(ctx context.Context, user string) (gateway.Answer, error) {
+func (n *node) gatewayLogin(ctx context.Context, user string) (gateway.LoginInfo, error) {
 	st := n.fsm.State()
 	if st == nil || st.Seed == "" {
-		return gateway.Answer{}, errors.New("the cluster is not formed yet")
+		return gateway.LoginInfo{}, errors.New("the cluster is not formed yet")
 	}
 	if user != "" {
 		v, err := n.pg.auth.Verifier(ctx, user)
-		return gateway.Answer{Verifier: v}, err
+		return gateway.LoginInfo{Verifier: v}, err
 	}
 	files, err := certs.Postgres([]byte(st.Seed), n.opt.Config.CertNames...)
-	return gateway.Answer{Cert: string(files.Cert), Key: string(files.Key), CA: string(files.CA)}, err
+	return gateway.LoginInfo{Cert: string(files.Cert), Key: string(files.Key), CA: string(files.CA)}, err
 }
 
 const maxRuleLength = 200 // bytes
 
 // gatewayTrustProblem returns why a gateway at this address must not route clients to this node (PROTOCOL 16.9), or "".
 func (n *node) gatewayTrustProblem(ctx context.Context, from netip.Addr) string {
-	rule := n.pg.auth.Trusted(ctx, from)
+	rule := n.pg.auth.TrustRule(ctx, from)
 	if rule == "" {
 		return ""
 	}

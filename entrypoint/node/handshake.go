@@ -58,7 +58,7 @@ func (n *node) acceptLink(h transport.Hello) error {
 	}
 	me := s.Member(n.opt.Agent.Self)
 	behind := me != nil && me.Boot != n.opt.Agent.Boot // just started: it may have missed that a name was added again
-	switch why := s.WhyOut(h.Name, h.Node); {
+	switch why := s.ExclusionReason(h.Name, h.Node); {
 	case s.WasRemoved(h.Node) || why != "" && s.Member(h.Node) != nil:
 		return &transport.RemovedError{Why: why}
 	case why != "" && !behind:

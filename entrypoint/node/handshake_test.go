@@ -38,7 +38,7 @@ func TestMessageOfAnotherCluster(t *testing.T) {
 	say(2, "ours")
 	heard := func() map[cluster.Incarnation]bool {
 		who := map[cluster.Incarnation]bool{}
-		if err := n.loop.Ask(t.Context(), func(m *agent.Machine) {
+		if err := n.loop.Query(t.Context(), func(m *agent.Machine) {
 			for _, p := range m.View().Peers {
 				who[p.Inc] = true
 			}
@@ -163,7 +163,7 @@ func TestMismatchedVolumes(t *testing.T) {
 func TestRemovedIsRefused(t *testing.T) {
 	n := runningMember(t)
 	n.fsm.Changed = func(fsm.Change) error { return nil }
-	s := cluster.State{Level: 1, ClusterID: "ours", Removed: []cluster.Incarnation{2}, Names: []cluster.NameOrder{{Name: "b", Out: true}}}
+	s := cluster.State{Level: 1, ClusterID: "ours", Removed: []cluster.Incarnation{2}, Names: []cluster.NameRequest{{Name: "b", Out: true}}}
 	if err := n.fsm.Restore(1, s.Encode()); err != nil {
 		t.Fatal(err)
 	}
@@ -186,7 +186,7 @@ func TestRemovedIsRefused(t *testing.T) {
 	}
 	for end := time.Now().Add(10 * time.Second); ; {
 		var v *view.View
-		if err := n.loop.Ask(t.Context(), func(m *agent.Machine) { v = m.View() }); err != nil || v.Removed == "removed" {
+		if err := n.loop.Query(t.Context(), func(m *agent.Machine) { v = m.View() }); err != nil || v.Removed == "removed" {
 			break
 		}
 		if time.Now().After(end) {

@@ -95,13 +95,13 @@ type procLimiter struct {
 	idle          *atomic.Bool
 	changed       chan struct{}
 	setMaxProcs   func(processors int) (before int) // runtime.GOMAXPROCS
-	releaseMemory func()                            // subprocess.GiveBack
+	releaseMemory func()                            // subprocess.ReleaseMemory
 }
 
 func newProcLimiter() procLimiter {
 	return procLimiter{
 		idle: new(atomic.Bool), changed: make(chan struct{}, 1), setMaxProcs: runtime.GOMAXPROCS,
-		releaseMemory: subprocess.GiveBack,
+		releaseMemory: subprocess.ReleaseMemory,
 	}
 }
 

@@ -106,7 +106,7 @@ func runningMember(t *testing.T) *node {
 	go func() { done <- n.loop.Run(ctx) }()
 	t.Cleanup(func() {
 		cancel()
-		n.loop.Post(agent.StopAsked{}) // nothing is formed: it leaves
+		n.loop.Post(agent.StopRequested{}) // nothing is formed: it leaves
 		<-done
 	})
 	return n
@@ -149,7 +149,7 @@ func TestWhomToDial(t *testing.T) {
 	for name, address := range map[cluster.NodeName]string{"b": "elsewhere:1", "d": "10.0.0.4:7432", "e": "e:7432", "f": "f.lan:7433", "g": "nonsense"} {
 		n.links.recordAddress(transport.Hello{Name: name, Address: address})
 	}
-	dials := func(names ...cluster.NameOrder) string {
+	dials := func(names ...cluster.NameRequest) string {
 		t.Helper()
 		s := cluster.State{Level: 1, Members: []cluster.Member{{Inc: 1, Name: "a"}, {Inc: 2, Name: "b"}, {Inc: 3, Name: "c"}, {Inc: 4, Name: "d"}}, Names: names}
 		if err := n.fsm.Restore(1, s.Encode()); err != nil {
@@ -166,14 +166,14 @@ func TestWhomToDial(t *testing.T) {
 	if got := dials(); got != members {
 		t.Errorf("at first: %s", got)
 	}
-	if got := dials(cluster.NameOrder{Name: "f"}, cluster.NameOrder{Name: "g"}); got != members+" f=f.lan:7433" {
+	if got := dials(cluster.NameRequest{Name: "f"}, cluster.NameRequest{Name: "g"}); got != members+" f=f.lan:7433" {
 		t.Errorf("after an add: %s", got)
 	}
-	if got := dials(cluster.NameOrder{Name: "b", Out: true}, cluster.NameOrder{Name: "f", Out: true}); got != members {
+	if got := dials(cluster.NameRequest{Name: "b", Out: true}, cluster.NameRequest{Name: "f", Out: true}); got != members {
 		t.Errorf("while a member leaves: %s", got)
 	}
 	n.opt.Config.Members = append(n.opt.Config.Members, config.Peer{Name: "x", Host: "x", Port: 1})
-	if got := dials(cluster.NameOrder{Name: "x", Out: true}); got != members {
+	if got := dials(cluster.NameRequest{Name: "x", Out: true}); got != members {
 		t.Errorf("one that is listed and removed: %s", got)
 	}
 }
@@ -183,7 +183,7 @@ func TestWhomMayJoin(t *testing.T) {
 	n := runningMember(t)
 	n.opt.Config.Members = []config.Peer{{Name: "listed"}, {Name: "gone"}}
 	n.fsm.Changed = func(fsm.Change) error { return nil }
-	s := cluster.State{Level: 1, Members: []cluster.Member{{Inc: 1, Name: "a"}}, Names: []cluster.NameOrder{{Name: "gone", Out: true}, {Name: "added"}}}
+	s := cluster.State{Level: 1, Members: []cluster.Member{{Inc: 1, Name: "a"}}, Names: []cluster.NameRequest{{Name: "gone", Out: true}, {Name: "added"}}}
 	if err := n.fsm.Restore(1, s.Encode()); err != nil {
 		t.Fatal(err)
 	}

@@ -41,9 +41,9 @@ type Options struct {
 	Postgres pgctl.Options // without Linked
 
 	Config config.Config // for peers, secrets, ports and timeouts
-	Formed cluster.Formed
+	Formed cluster.FormationSettings
 
-	Old        Old          // existing data on the volume
+	Old        ExistingData // existing data on the volume
 	Registered func() error // truncates the list of boots to this one
 	KernelBoot string       // boot id of the host's kernel
 	PID1       bool         // PID 1 of a PID namespace of its own
@@ -63,10 +63,10 @@ type node struct {
 
 	tr                 atomic.Pointer[transport.Transport]
 	links              *links
-	gateways           *gateway.Host
-	gatewayKey         []byte             // stretched
-	verbatimGatewayKey []byte             // see certs.Key
-	gatewayProc        *gatewayproc.Doors // nil: this node has no gateway
+	gateways           *gateway.NodeServer
+	gatewayKey         []byte                  // stretched
+	verbatimGatewayKey []byte                  // see certs.Key
+	gatewayProc        *gatewayproc.Supervisor // nil: this node has no gateway
 
 	collations collationCheck
 
@@ -82,7 +82,7 @@ type node struct {
 	finishBackups func() // waits until the last WAL is archived
 
 	counters  *api.Counters
-	kv        *keys.Desk
+	kv        *keys.Service
 	sqlServer *sql.Server
 
 	clusterID      atomic.Pointer[string]
@@ -140,13 +140,13 @@ func Run(ctx context.Context, opt Options) int {
 func (n *node) run(ctx context.Context) (int, error) {
 	dogCtx, stopDog := context.WithCancel(ctx)
 	defer stopDog()
-	n.links, n.gateways = newLinks(n), gateway.NewHost(n.service, n.log)
+	n.links, n.gateways = newLinks(n), gateway.NewNodeServer(n.service, n.log)
 	n.gateways.Shut, n.gateways.Nodes = n.gatewayTrustProblem, n.links.gatewayNodes
 	if n.opt.Config.GatewayKeep {
 		n.gateways.Login = n.gatewayLogin
 		n.gateways.Open = func(transactions int) {
 			if l := n.links.loop(); l != nil {
-				l.Post(agent.Open{Transactions: transactions})
+				l.Post(agent.OpenTransactions{Transactions: transactions})
 			}
 		}
 	}
@@ -304,7 +304,7 @@ func (n *node) forwardEvents(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-n.opt.Stop:
-			n.loop.Post(agent.StopAsked{})
+			n.loop.Post(agent.StopRequested{})
 		case <-n.opt.Reload:
 			n.reload()
 		case x := <-n.pg.lifecycle.Exits():

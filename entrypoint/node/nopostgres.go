@@ -32,10 +32,10 @@ func (noPostgres) Args() []string                                   { return nil
 func (noPostgres) Running() bool                                    { return false }
 func (noPostgres) Port() int                                        { return 0 }
 func (noPostgres) Exits() <-chan pgctl.Exit                         { return nil }
-func (noPostgres) Usurped() bool                                    { return false }
+func (noPostgres) KillIfForeignPostmaster() bool                    { return false }
 func (noPostgres) Reload() error                                    { return errWitness }
 func (noPostgres) AdmitMembers() error                              { return nil }
-func (noPostgres) Trusted(context.Context, netip.Addr) string       { return "" }
+func (noPostgres) TrustRule(context.Context, netip.Addr) string     { return "" }
 func (noPostgres) Verifier(context.Context, string) (string, error) { return "", errWitness }
 
 // inactivePostgres stands in for Postgres on an inactive node. It reports what is known without a server.

@@ -36,16 +36,16 @@ func nodeWithoutPostgres(t *testing.T, kind string) *node {
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	n := newTestShell(t, nil).n
 	n.pg, n.links, n.opt.Postgres.RunDir, n.opt.Postgres.StateDir = postgres{}, newLinks(n), dir, dir
-	n.gateways = gateway.NewHost(n.service, n.log)
+	n.gateways = gateway.NewNodeServer(n.service, n.log)
 	n.opt.Agent = agent.Options{Self: 1, Name: "w", Witness: kind != "stands aside", Program: cluster.Program{Level: cluster.Level}}
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan struct{})
 	run := func(f func()) {
 		go func() { defer close(ended); f() }()
-		t.Cleanup(func() { cancel(); n.loop.Post(agent.StopAsked{}); <-ended })
+		t.Cleanup(func() { cancel(); n.loop.Post(agent.StopRequested{}); <-ended })
 	}
 	if !n.opt.Agent.Witness {
-		n.opt.Old = Old{Member: true, Waits: "the volume is of Postgres 17"}
+		n.opt.Old = ExistingData{Member: true, Waits: "the volume is of Postgres 17"}
 		run(func() { _, _ = n.runInactive(ctx) })
 		soon, stop := context.WithTimeout(ctx, 10*time.Second)
 		defer stop()
@@ -98,7 +98,7 @@ func TestWithoutPostgres(t *testing.T) {
 		"reload":           func(_ context.Context, n *node) error { n.reload(); return nil },
 		"a gateway's link": func(ctx context.Context, n *node) error { n.gatewayTrustProblem(ctx, netip.IPv6Loopback()); return nil },
 	}
-	for _, op := range []cluster.Op{cluster.OpFacts, cluster.OpOrder} {
+	for _, op := range []cluster.Op{cluster.OpFacts, cluster.OpRequestResult} {
 		asks["a peer asks for "+string(op)] = func(_ context.Context, n *node) error {
 			if n.tr.Load() != nil { // an inactive node has no peers
 				n.answerPeer("b", cluster.Request{Op: op})
@@ -106,7 +106,7 @@ func TestWithoutPostgres(t *testing.T) {
 			return nil
 		}
 	}
-	for _, o := range append(cluster.Operations(), cluster.Operation{Op: cluster.OpRehearse}) {
+	for _, o := range append(cluster.Operations(), cluster.Operation{Op: cluster.OpDryRunUpgrade}) {
 		asks[string(o.Op)] = func(ctx context.Context, n *node) error {
 			ctx, cancel := context.WithTimeout(ctx, 50*time.Millisecond) // some wait for a majority
 			defer cancel()
@@ -140,7 +140,7 @@ func TestInactiveNode(t *testing.T) {
 	}
 	defer os.RemoveAll(dir)
 	n := newTestShell(t, &fakePG{}).n
-	n.links, n.opt.Postgres.RunDir, n.opt.Old = newLinks(n), dir, Old{Member: true, Waits: "the volume is of Postgres 17"}
+	n.links, n.opt.Postgres.RunDir, n.opt.Old = newLinks(n), dir, ExistingData{Member: true, Waits: "the volume is of Postgres 17"}
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() {

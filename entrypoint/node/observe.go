@@ -21,8 +21,8 @@ func (n *node) observe(ctx context.Context, beat <-chan struct{}) {
 	for ctx.Err() == nil {
 		var on bool
 		every := agent.Beat
-		if err := n.loop.Ask(ctx, func(m *agent.Machine) {
-			if w, e := m.Watching(); w {
+		if err := n.loop.Query(ctx, func(m *agent.Machine) {
+			if w, e := m.PollInterval(); w {
 				on, every = w, e
 			}
 		}); err != nil {
@@ -109,7 +109,7 @@ func (n *node) observeOnce(ctx context.Context, k *pollState) {
 	if !errors.Is(err, pgctl.ErrNotRunning) {
 		k.absent = 0
 	} else if k.absent++; k.absent%absentPolls == 0 { // its exit is reported elsewhere, unless it came just as a task ended
-		n.loop.Post(agent.Absent{})
+		n.loop.Post(agent.PostgresAbsent{})
 	}
 	if err != nil {
 		if errors.Is(ctx.Err(), context.DeadlineExceeded) && !errors.Is(err, pgctl.ErrTemplateBusy) {
@@ -120,7 +120,7 @@ func (n *node) observeOnce(ctx context.Context, k *pollState) {
 	}
 	k.unresponsive = 0
 	if now := Now(); now > k.lastPIDCheck+time.Second {
-		if k.lastPIDCheck = now; n.pg.monitor.Usurped() {
+		if k.lastPIDCheck = now; n.pg.monitor.KillIfForeignPostmaster() {
 			n.log.Error("another server was started on this node's volume: postgres ends here at once. Stop that container. What it wrote is only on this volume: save that, and then give this node an empty one")
 			return
 		}
@@ -163,7 +163,7 @@ func (n *node) observeOnce(ctx context.Context, k *pollState) {
 func (n *node) memberSenders(ctx context.Context, k *pollState, senders []pgctl.Sender) (ours []pgctl.Sender) {
 	var found []int
 	for _, x := range senders {
-		if !x.Pretends(n.opt.Postgres.ReplUser) {
+		if !x.IsRogue(n.opt.Postgres.ReplUser) {
 			ours = append(ours, x)
 			continue
 		}
@@ -171,12 +171,12 @@ func (n *node) memberSenders(ctx context.Context, k *pollState, senders []pgctl.
 			n.log.Warn("ending a wal sender: it acknowledges commits under the name of a member, for a role that is not the members'. "+
 				"Commits may not wait for standbys any more: take REPLICATION from that role, and run pgquorum switchover",
 				"role", x.User, "address", x.Addr, "name", x.App)
-			n.counters.Pretender()
+			n.counters.RogueSender()
 		}
 	}
 	k.rogueSenders = found
 	if len(found) > 0 {
-		if err := n.pg.monitor.EndPretenders(ctx); err != nil {
+		if err := n.pg.monitor.TerminateRogueSenders(ctx); err != nil {
 			n.log.Warn("rogue wal senders could not be terminated", "err", err)
 		}
 	}
@@ -198,7 +198,7 @@ func (n *node) watchSpace(ctx context.Context) {
 		n.loop.Post(agent.SpaceSeen{Space: s}) // after an error s is empty, because old figures would mislead
 		select {
 		case <-ctx.Done():
-		case <-time.After(s.LookAgain()):
+		case <-time.After(s.PollInterval()):
 		}
 	}
 }
@@ -208,7 +208,7 @@ func (n *node) watchSpace(ctx context.Context) {
 func (n *node) watchTablespaces(ctx context.Context) {
 	var last agent.TablespacesSeen
 	failed := ""
-	n.pg.monitor.WatchTablespaces(ctx, func(seen tablespace.Seen, err error) {
+	n.pg.monitor.WatchTablespaces(ctx, func(seen tablespace.Inspection, err error) {
 		if err != nil {
 			if err.Error() != failed {
 				failed = err.Error()

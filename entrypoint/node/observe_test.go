@@ -14,7 +14,7 @@ import (
 )
 
 // Commits that nobody confirms are stuck from the last progress on, also when the WAL senders end one after the other.
-func TestStuck(t *testing.T) {
+func TestCommitStall(t *testing.T) {
 	at := func(flushes ...cluster.LSN) (list []cluster.Sender) {
 		for _, f := range flushes {
 			list = append(list, cluster.Sender{Flush: f, Sync: "quorum"})
@@ -97,11 +97,13 @@ func (*foreignPostmasterPG) Observe(context.Context) (pgctl.Status, error) {
 }
 
 func (*foreignPostmasterPG) Majors() (image, data int) { return 18, 18 }
-func (p *foreignPostmasterPG) Usurped() bool           { return p.record("end if usurped") == nil }
+func (p *foreignPostmasterPG) KillIfForeignPostmaster() bool {
+	return p.record("end if usurped") == nil
+}
 
-// TestLooksForAnotherServer: a node checks for a foreign postmaster every second. Postgres does so only once a minute,
+// TestDetectsForeignPostmaster: a node checks for a foreign postmaster every second. Postgres does so only once a minute,
 // and both would write meanwhile.
-func TestLooksForAnotherServer(t *testing.T) {
+func TestDetectsForeignPostmaster(t *testing.T) {
 	p := &foreignPostmasterPG{}
 	n := newTestShell(t, &p.fakePG).n
 	n.pg = splitByJob(p)

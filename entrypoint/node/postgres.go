@@ -67,7 +67,7 @@ func splitByJob(p pgInstance) postgres {
 // pgLifecycle initializes, reloads and stops the server (task_lifecycle.go, node.go, tasks.go).
 type pgLifecycle interface {
 	Init(ctx context.Context) error
-	Restore(ctx context.Context, fill pgctl.Fill) error
+	Restore(ctx context.Context, fill pgctl.FetchBackup) error
 	Prepare(ctx context.Context) error
 	Recover(ctx context.Context) error
 	Disk(ctx context.Context) (pgctl.Disk, error)
@@ -93,10 +93,10 @@ type pgInspector interface {
 	Gone(ctx context.Context) error
 	Running() bool
 	Position(ctx context.Context) pgctl.Fenced
-	Fate(ctx context.Context, id cluster.TransactionID) (cluster.Fate, error)
+	XactStatus(ctx context.Context, id cluster.TransactionID) (cluster.XactStatus, error)
 	Discarded() []discarded.Summary
 	Args() []string
-	Other() (cluster.Upgraded, error)
+	AlternateDataDir() (cluster.Upgraded, error)
 }
 
 // pgStandby starts a standby, sets its upstream, and lets other standbys attach (task_standby.go).
@@ -105,18 +105,18 @@ type pgStandby interface {
 	Stop(ctx context.Context, spec pgctl.StopSpec) (pgctl.Stopped, error)
 	Running() bool
 	OldestWAL() (cluster.Position, error)
-	MoveForeign(t cluster.Timeline, h cluster.History) (int, error)
-	HalfRecord(fork cluster.HistoryEntry) (bool, error)
-	CutHalfRecord(t cluster.Timeline, h cluster.History) (bool, error)
+	MoveForeignWAL(t cluster.Timeline, h cluster.History) (int, error)
+	HasPartialRecord(fork cluster.HistoryEntry) (bool, error)
+	TruncatePartialRecord(t cluster.Timeline, h cluster.History) (bool, error)
 	AddStubs(own, next cluster.Timeline) error
-	Order(addr string, port int, app string) error
-	EndSender(ctx context.Context, slot string) (flush cluster.LSN, err error)
+	SetUpstream(addr string, port int, app string) error
+	TerminateSender(ctx context.Context, slot string) (flush cluster.LSN, err error)
 	ResumeReplay(ctx context.Context) (ended int, err error)
-	Received(ctx context.Context) (pgctl.Receiver, error)
+	ReceiverStatus(ctx context.Context) (pgctl.Receiver, error)
 	FlushedInFiles() (cluster.Position, error)
-	QuickWAL(on bool) error
+	SkipWALInitZero(on bool) error
 	AdmitMembers() error
-	EnsureSlots(ctx context.Context, members []cluster.Place) ([]cluster.Kept, error)
+	EnsureSlots(ctx context.Context, members []cluster.SlotTarget) ([]cluster.RetainedWAL, error)
 }
 
 // pgPromotion makes the server a primary, with the gate still closed (task_promote.go).
@@ -127,15 +127,15 @@ type pgPromotion interface {
 	Promote(ctx context.Context, t cluster.Timeline, elected cluster.Position) (promote.Result, error)
 	AwaitSettings(ctx context.Context) error
 	Observe(ctx context.Context) (pgctl.Status, error)
-	EnsureRole(ctx context.Context) (changed bool, err error)
-	EnsureSlots(ctx context.Context, members []cluster.Place) ([]cluster.Kept, error)
+	EnsureRoles(ctx context.Context) (changed bool, err error)
+	EnsureSlots(ctx context.Context, members []cluster.SlotTarget) ([]cluster.RetainedWAL, error)
 }
 
 // pgGate keeps clients out and admits them (task_gate.go).
 type pgGate interface {
 	CloseGateFor(ctx context.Context, s pgctl.Settings) error
 	OpenGateFor(ctx context.Context, s pgctl.Settings) error
-	GateGone(ctx context.Context) error
+	AwaitGateDrained(ctx context.Context) error
 	OpenGate(ctx context.Context) error
 	CheckSettings(ctx context.Context) error
 }
@@ -145,26 +145,26 @@ type pgSettings interface {
 	Apply(ctx context.Context, s pgctl.Settings) error
 	Settle(ctx context.Context, spec pgctl.SettleSpec) (cluster.LSN, error)
 	RefuseWrites(ctx context.Context, refuse bool) error
-	EndSessions(ctx context.Context, which cluster.Sessions, since time.Duration) (int, error)
+	TerminateSessions(ctx context.Context, which cluster.Sessions, since time.Duration) (int, error)
 }
 
 // pgMaintenance is the periodic upkeep of slots, roles, settings and the ballast (task_maintenance.go).
 type pgMaintenance interface {
-	Received(ctx context.Context) (pgctl.Receiver, error)
-	QuickWAL(on bool) error
+	ReceiverStatus(ctx context.Context) (pgctl.Receiver, error)
+	SkipWALInitZero(on bool) error
 	RefreshHBA() (changed bool, err error)
-	CheckRules(ctx context.Context) (string, error)
-	Altered() []string
-	Barred() (why string)
+	CheckHBA(ctx context.Context) (string, error)
+	AlterSystemDigest() []string
+	BlockingSetting() (why string)
 	UndoOverrides(ctx context.Context) ([]guc.Setting, error)
-	Compare(ctx context.Context, job indexcheck.Job, tell func(string)) (versions.Findings, indexcheck.Result, error)
-	Obstacle(ctx context.Context, members []cluster.Place) (why string, err error)
-	Hoard(ctx context.Context) (why string, err error)
-	Crowd(ctx context.Context) (full, holder string, err error)
-	EnsureRole(ctx context.Context) (changed bool, err error)
-	OtherPassword(ctx context.Context) (why string, err error)
-	EnsureSlots(ctx context.Context, members []cluster.Place) ([]cluster.Kept, error)
-	KeepLogical(ctx context.Context, c pgctl.Consumers) (pgctl.Logical, error)
+	CompareVersions(ctx context.Context, job indexcheck.Job, tell func(string)) (versions.Findings, indexcheck.Result, error)
+	ReplicationBlocker(ctx context.Context, members []cluster.SlotTarget) (why string, err error)
+	RetainedWALReason(ctx context.Context) (why string, err error)
+	ConnectionExhaustion(ctx context.Context) (full, holder string, err error)
+	EnsureRoles(ctx context.Context) (changed bool, err error)
+	SuperuserMismatch(ctx context.Context) (why string, err error)
+	EnsureSlots(ctx context.Context, members []cluster.SlotTarget) ([]cluster.RetainedWAL, error)
+	MaintainLogicalSlots(ctx context.Context, c pgctl.LogicalSlotSpec) (pgctl.LogicalSlotStatus, error)
 	Checkpoint(ctx context.Context) error
 	MakeBallast(ctx context.Context) error
 	DropBallast() error
@@ -172,7 +172,7 @@ type pgMaintenance interface {
 
 // pgRejoin rewinds or clones a diverged node (task_rejoin.go).
 type pgRejoin interface {
-	Rewind(ctx context.Context, src pgctl.Source, want pgctl.Expect) error
+	Rewind(ctx context.Context, src pgctl.Source, want pgctl.RewindTarget) error
 	Clone(ctx context.Context, src pgctl.Source, id cluster.SystemID, progress func(done, total int64)) error
 	Discarded() []discarded.Summary
 	ConfirmStreaming() error
@@ -183,31 +183,31 @@ type pgUpgrade interface {
 	Stop(ctx context.Context, spec pgctl.StopSpec) (pgctl.Stopped, error)
 	Running() bool
 	ResumeReplay(ctx context.Context) (ended int, err error)
-	Rehearse(ctx context.Context) (note string, err error)
-	MakeNew(ctx context.Context) error
+	DryRunUpgrade(ctx context.Context) (note string, err error)
+	PrepareUpgrade(ctx context.Context) error
 	Upgrade(ctx context.Context, t cluster.Timeline) (cluster.Upgraded, error)
 	PackUpgraded(w io.Writer) error
 	AwaitReplay(ctx context.Context) error
-	TakeOver(ctx context.Context, r io.Reader) (cluster.Upgraded, error)
-	DropOther() error
+	ReceiveUpgrade(ctx context.Context, r io.Reader) (cluster.Upgraded, error)
+	DropAlternateDataDir() error
 	Analyze(ctx context.Context) error
-	Install(ctx context.Context, keep bool) error
+	InstallAlternateDataDir(ctx context.Context, keep bool) error
 }
 
 // pgMonitor polls the running server and its disks (observe.go).
 type pgMonitor interface {
 	Majors() (image, data int)
 	Space() (cluster.Space, error)
-	WatchTablespaces(ctx context.Context, tell func(tablespace.Seen, error))
-	Usurped() bool
+	WatchTablespaces(ctx context.Context, tell func(tablespace.Inspection, error))
+	KillIfForeignPostmaster() bool
 	Observe(ctx context.Context) (pgctl.Status, error)
-	EndPretenders(ctx context.Context) error
+	TerminateRogueSenders(ctx context.Context) error
 }
 
 // pgBootstrap checks the data with which a cluster may begin (bootstrap.go, adopt.go).
 type pgBootstrap interface {
 	Disk(ctx context.Context) (pgctl.Disk, error)
-	Collations(ctx context.Context, dir string) (string, error)
+	CollationMismatch(ctx context.Context, dir string) (string, error)
 	MissingLibraries(dir string) string
 }
 
@@ -215,7 +215,7 @@ type pgBootstrap interface {
 type pgAuth interface {
 	SetCredentials(c pgctl.Credentials)
 	AdmitMembers() error
-	Trusted(ctx context.Context, from netip.Addr) string
+	TrustRule(ctx context.Context, from netip.Addr) string
 	Verifier(ctx context.Context, user string) (string, error)
 }
 
@@ -223,7 +223,7 @@ type pgAuth interface {
 type pgBackup interface {
 	Local() basebackup.Server
 	Majors() (image, data int)
-	ArchiveKeeper() *walarchive.Keeper
+	ArchiveKeeper() *walarchive.Reconciler
 }
 
 func (n *node) newPostgres() (postgres, error) {

@@ -29,8 +29,8 @@ type fakePG struct {
 	missingLibraries string // returned by MissingLibraries
 }
 
-func (*fakePG) Other() (cluster.Upgraded, error) { return cluster.Upgraded{}, nil }
-func (*fakePG) Discarded() []discarded.Summary   { return nil }
+func (*fakePG) AlternateDataDir() (cluster.Upgraded, error) { return cluster.Upgraded{}, nil }
+func (*fakePG) Discarded() []discarded.Summary              { return nil }
 
 var errFake = errors.New("as the test wants it")
 
@@ -44,20 +44,20 @@ func (p *fakePG) record(what string) error {
 	return nil
 }
 
-func (p *fakePG) Kill() error                         { return p.record("kill") }
-func (p *fakePG) Gone(context.Context) error          { return p.record("gone") }
-func (p *fakePG) Running() bool                       { return p.running }
-func (p *fakePG) Port() int                           { return 0 }
-func (p *fakePG) CheckSettings(context.Context) error { return p.record("check settings") }
-func (p *fakePG) GateGone(context.Context) error      { return p.record("sessions gone") }
-func (p *fakePG) OpenGate(context.Context) error      { return p.record("open gate") }
-func (p *fakePG) SetCredentials(pgctl.Credentials)    {}
-func (p *fakePG) AwaitSettings(context.Context) error { return nil }
+func (p *fakePG) Kill() error                            { return p.record("kill") }
+func (p *fakePG) Gone(context.Context) error             { return p.record("gone") }
+func (p *fakePG) Running() bool                          { return p.running }
+func (p *fakePG) Port() int                              { return 0 }
+func (p *fakePG) CheckSettings(context.Context) error    { return p.record("check settings") }
+func (p *fakePG) AwaitGateDrained(context.Context) error { return p.record("sessions gone") }
+func (p *fakePG) OpenGate(context.Context) error         { return p.record("open gate") }
+func (p *fakePG) SetCredentials(pgctl.Credentials)       {}
+func (p *fakePG) AwaitSettings(context.Context) error    { return nil }
 
 func (p *fakePG) CloseGateFor(context.Context, pgctl.Settings) error { return p.record("close gate") }
 func (p *fakePG) AddStubs(_, _ cluster.Timeline) error               { return p.record("stubs") }
-func (p *fakePG) QuickWAL(bool) error                                { return p.record("quick wal") }
-func (p *fakePG) Order(string, int, string) error                    { return p.record("order") }
+func (p *fakePG) SkipWALInitZero(bool) error                         { return p.record("quick wal") }
+func (p *fakePG) SetUpstream(string, int, string) error              { return p.record("order") }
 func (p *fakePG) OldestWAL() (cluster.Position, error) {
 	return cluster.Position{}, p.record("oldest wal")
 }
@@ -70,7 +70,7 @@ func (p *fakePG) Promote(context.Context, cluster.Timeline, cluster.Position) (p
 
 func (p *fakePG) RefuseWrites(context.Context, bool) error { return p.record("refuse writes") }
 
-func (p *fakePG) EndSessions(context.Context, cluster.Sessions, time.Duration) (int, error) {
+func (p *fakePG) TerminateSessions(context.Context, cluster.Sessions, time.Duration) (int, error) {
 	return 1, p.record("end sessions")
 }
 
@@ -81,15 +81,15 @@ func (p *fakePG) Position(context.Context) pgctl.Fenced {
 	return pgctl.Fenced{Known: true, Position: cluster.Position{Timeline: 1, LSN: 0x1000}}
 }
 
-func (p *fakePG) EnsureSlots(context.Context, []cluster.Place) ([]cluster.Kept, error) {
+func (p *fakePG) EnsureSlots(context.Context, []cluster.SlotTarget) ([]cluster.RetainedWAL, error) {
 	return nil, p.record("slots")
 }
 
-func (p *fakePG) KeepLogical(context.Context, pgctl.Consumers) (pgctl.Logical, error) {
-	return pgctl.Logical{}, p.record("logical slots")
+func (p *fakePG) MaintainLogicalSlots(context.Context, pgctl.LogicalSlotSpec) (pgctl.LogicalSlotStatus, error) {
+	return pgctl.LogicalSlotStatus{}, p.record("logical slots")
 }
 
-func (p *fakePG) EndSender(context.Context, string) (cluster.LSN, error) {
+func (p *fakePG) TerminateSender(context.Context, string) (cluster.LSN, error) {
 	return 1, p.record("end sender")
 }
 
@@ -97,18 +97,20 @@ func (p *fakePG) Stop(context.Context, pgctl.StopSpec) (pgctl.Stopped, error) {
 	return pgctl.Stopped{}, p.record("stop")
 }
 
-// MoveForeign finds something when timeline 3 is to be followed.
-func (p *fakePG) MoveForeign(t cluster.Timeline, _ cluster.History) (int, error) {
+// MoveForeignWAL finds something when timeline 3 is to be followed.
+func (p *fakePG) MoveForeignWAL(t cluster.Timeline, _ cluster.History) (int, error) {
 	if t == 3 {
 		return 1, p.record("move foreign")
 	}
 	return 0, p.record("move foreign")
 }
 
-func (p *fakePG) HalfRecord(fork cluster.HistoryEntry) (bool, error) { return fork.Timeline == 3, nil }
+func (p *fakePG) HasPartialRecord(fork cluster.HistoryEntry) (bool, error) {
+	return fork.Timeline == 3, nil
+}
 
-// CutHalfRecord finds one when timeline 5 is to be followed.
-func (p *fakePG) CutHalfRecord(t cluster.Timeline, _ cluster.History) (bool, error) {
+// TruncatePartialRecord finds one when timeline 5 is to be followed.
+func (p *fakePG) TruncatePartialRecord(t cluster.Timeline, _ cluster.History) (bool, error) {
 	if t == 5 {
 		return true, p.record("cut half record")
 	}
@@ -127,7 +129,9 @@ func (p *fakePG) Settle(_ context.Context, s pgctl.SettleSpec) (cluster.LSN, err
 	return 1, p.record(what)
 }
 
-func (p *fakePG) Rewind(context.Context, pgctl.Source, pgctl.Expect) error { return p.record("rewind") }
+func (p *fakePG) Rewind(context.Context, pgctl.Source, pgctl.RewindTarget) error {
+	return p.record("rewind")
+}
 
 func (p *fakePG) Clone(context.Context, pgctl.Source, cluster.SystemID, func(_, _ int64)) error {
 	return p.record("clone")

@@ -11,9 +11,9 @@ import (
 	"github.com/pgquorum/pgquorum/raft/transport"
 )
 
-// TestLeave: a node becomes inactive when a peer was recovered without it, unless its own cluster has worked since. It
+// TestRecoveredPeer: a node becomes inactive when a peer was recovered without it, unless its own cluster has worked since. It
 // persists that, because a restart leaves it without a raft leader for a moment (PROTOCOL 9.10).
-func TestLeave(t *testing.T) {
+func TestRecoveredPeer(t *testing.T) {
 	dir, ours := t.TempDir(), "ours"
 	start := func() *node {
 		s, err := openStateFiles(dir, "kernel")
@@ -84,8 +84,8 @@ func TestRecoveryDropsTheFloor(t *testing.T) {
 	}
 }
 
-// TestGuestsAreAwaited: PID 1 does not exit while the command that requested the recovery runs.
-func TestGuestsAreAwaited(t *testing.T) {
+// TestWaitForExecs: PID 1 does not exit while the command that requested the recovery runs.
+func TestWaitForExecs(t *testing.T) {
 	looks := 0
 	waitForExecs(func() ([]procfs.Process, error) {
 		all := []procfs.Process{{PID: 1}, {PID: 9, Parent: 1}}

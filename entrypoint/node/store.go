@@ -9,7 +9,7 @@ import (
 
 // startStoreService sets up the key-value store. Its requests bypass the agent, which must stay free to renew leases.
 func (n *node) startStoreService() {
-	n.kv = keys.NewDesk(&n.fsm.Store, n.opt.Agent.Boot.ID)
+	n.kv = keys.NewService(&n.fsm.Store, n.opt.Agent.Boot.ID)
 	n.fsm.Stored = n.kv.Applied
 	n.kv.Leads = n.isLeader.Load
 	n.kv.Propose = func(c cluster.StoreCommand) error { return n.raft.Propose(cluster.Command{Store: &c}.Encode()) }

@@ -23,7 +23,7 @@ func (s *shell) admit(ctx context.Context) error {
 	steps.done("check_settings")
 	gone, cancel := context.WithTimeout(ctx, sessionExitWait)
 	defer cancel()
-	if err := pg.GateGone(gone); err != nil && gone.Err() == nil {
+	if err := pg.AwaitGateDrained(gone); err != nil && gone.Err() == nil {
 		return err
 	}
 	steps.done("sessions_gone")
@@ -39,5 +39,5 @@ func (s *shell) closeGate(ctx context.Context, t agent.Task) error {
 }
 
 func (s *shell) openStandbyGate(ctx context.Context) error {
-	return s.n.pg.gate.OpenGateFor(ctx, pgctl.Nobody())
+	return s.n.pg.gate.OpenGateFor(ctx, pgctl.StandbySettings())
 }

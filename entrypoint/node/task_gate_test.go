@@ -22,7 +22,7 @@ func TestAdmissionWaitsNoLonger(t *testing.T) {
 // lingeringSessionsPG has sessions that do not end.
 type lingeringSessionsPG struct{ fakePG }
 
-func (p *lingeringSessionsPG) GateGone(ctx context.Context) error {
+func (p *lingeringSessionsPG) AwaitGateDrained(ctx context.Context) error {
 	<-ctx.Done()
 	return ctx.Err()
 }

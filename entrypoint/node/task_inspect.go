@@ -21,7 +21,7 @@ const orphanLimit = 500 * time.Millisecond
 func (s *shell) inspect(ctx context.Context) (agent.Result, error) {
 	r, err := s.inspectDataDir(ctx)
 	if err == nil {
-		r.Beside, err = s.n.pg.inspect.Other()
+		r.Beside, err = s.n.pg.inspect.AlternateDataDir()
 	}
 	return r, err
 }
@@ -94,6 +94,6 @@ func (s *shell) timelineHistory(newest cluster.Timeline) cluster.History {
 }
 
 func (s *shell) xactStatus(ctx context.Context, t agent.Task) (agent.Result, error) {
-	f, err := s.n.pg.inspect.Fate(ctx, t.Transaction)
+	f, err := s.n.pg.inspect.XactStatus(ctx, t.Transaction)
 	return agent.Result{Fate: f}, err
 }

@@ -18,11 +18,11 @@ import (
 func TestNoPositionOfFilesInUse(t *testing.T) {
 	p := &fakePG{disk: pgctl.Disk{Kind: pgctl.Present}, running: true}
 	s := newTestShell(t, p)
-	if r, err := s.Work(t.Context(), agent.Task{Kind: agent.TaskLook}, nil); err != nil || r.Known || slices.Contains(p.calls, "position") {
+	if r, err := s.Work(t.Context(), agent.Task{Kind: agent.TaskInspect}, nil); err != nil || r.Known || slices.Contains(p.calls, "position") {
 		t.Errorf("it runs: %+v, %v, did %q", r, err, p.calls)
 	}
 	p.running = false
-	if r, err := s.Work(t.Context(), agent.Task{Kind: agent.TaskLook}, nil); err != nil || !r.Known {
+	if r, err := s.Work(t.Context(), agent.Task{Kind: agent.TaskInspect}, nil); err != nil || !r.Known {
 		t.Errorf("it is down: %+v, %v", r, err)
 	}
 }
@@ -59,7 +59,7 @@ func TestPositionAfterTheOrphans(t *testing.T) {
 		s.n.pg = splitByJob(p)
 		synctest.Test(t, func(t *testing.T) {
 			p.ends = time.Now().Add(lives)
-			if r, err := s.Work(t.Context(), agent.Task{Kind: agent.TaskLook}, nil); err != nil || !r.Known || r.Position.LSN != want {
+			if r, err := s.Work(t.Context(), agent.Task{Kind: agent.TaskInspect}, nil); err != nil || !r.Known || r.Position.LSN != want {
 				t.Errorf("a process is left for %s: the WAL ends at %s, not %s: %v", lives, r.Position.LSN, want, err)
 			}
 		})

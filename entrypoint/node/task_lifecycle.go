@@ -21,7 +21,7 @@ func (s *shell) initDataDir(ctx context.Context, progress func(string)) error {
 	if cfg.Restore == "" {
 		return s.n.pg.lifecycle.Init(ctx)
 	}
-	return archive.Explain(s.n.pg.lifecycle.Restore(ctx, archive.Fill(cfg, s.n.log, progress)))
+	return archive.ExplainRestoreError(s.n.pg.lifecycle.Restore(ctx, archive.RestoreDataDir(cfg, s.n.log, progress)))
 }
 
 func (s *shell) prepareFounder(ctx context.Context) (agent.Result, error) {

@@ -15,10 +15,10 @@ import (
 
 // maintain is the periodic check of slots, settings, pg_hba.conf and whatever blocks clients or replication.
 func (s *shell) maintain(ctx context.Context, t agent.Task) (agent.Result, error) {
-	r := agent.Result{Altered: s.n.pg.maintenance.Altered(), Barred: s.n.pg.maintenance.Barred()}
+	r := agent.Result{Altered: s.n.pg.maintenance.AlterSystemDigest(), Barred: s.n.pg.maintenance.BlockingSetting()}
 	var crowdErr error
 	if t.Primary { // first: connection exhaustion may make the next steps fail
-		r.Full, r.Holder, crowdErr = s.n.pg.maintenance.Crowd(ctx)
+		r.Full, r.Holder, crowdErr = s.n.pg.maintenance.ConnectionExhaustion(ctx)
 	}
 	var err error
 	if r.Kept, err = s.n.pg.maintenance.EnsureSlots(ctx, t.Members); err == nil {
@@ -26,17 +26,17 @@ func (s *shell) maintain(ctx context.Context, t agent.Task) (agent.Result, error
 	}
 	if err == nil {
 		var why string
-		why, err = s.n.pg.maintenance.CheckRules(ctx)
+		why, err = s.n.pg.maintenance.CheckHBA(ctx)
 		r.Barred = cmp.Or(r.Barred, why)
 		if strings.HasPrefix(why, pgctl.NoClientRule) {
 			r.NoLogin = why
 		}
 	}
 	if err == nil && r.Barred == "" {
-		r.Barred, err = s.n.pg.maintenance.Obstacle(ctx, t.Members)
+		r.Barred, err = s.n.pg.maintenance.ReplicationBlocker(ctx, t.Members)
 	}
 	if err == nil {
-		r.Hoard, err = s.n.pg.maintenance.Hoard(ctx)
+		r.Hoard, err = s.n.pg.maintenance.RetainedWALReason(ctx)
 	}
 	if err == nil {
 		err = s.maintainLogicalSlots(ctx, t, &r)
@@ -46,7 +46,7 @@ func (s *shell) maintain(ctx context.Context, t agent.Task) (agent.Result, error
 
 // maintainLogicalSlots maintains users' logical replication slots (PROTOCOL 12.7).
 func (s *shell) maintainLogicalSlots(ctx context.Context, t agent.Task, r *agent.Result) error {
-	l, err := s.n.pg.maintenance.KeepLogical(ctx, pgctl.Consumers{Primary: t.Primary, Slots: t.Slots, Names: t.Settings.Names, Awaited: t.Settings.Awaited})
+	l, err := s.n.pg.maintenance.MaintainLogicalSlots(ctx, pgctl.LogicalSlotSpec{Primary: t.Primary, Slots: t.Slots, Names: t.Settings.Names, Awaited: t.Settings.Awaited})
 	r.Slots, r.Ending, r.Unready, r.Advice, r.Decoding = l.Keep, l.End, l.Unready, l.Advice, l.Decoding
 	return err
 }
@@ -71,7 +71,7 @@ func (s *shell) maintainSettings(ctx context.Context, t agent.Task) error {
 	if !t.Primary {
 		return nil
 	}
-	if changed, err := pg.EnsureRole(ctx); err != nil { // a session may lock the role: carry on
+	if changed, err := pg.EnsureRoles(ctx); err != nil { // a session may lock the role: carry on
 		s.n.log.Warn("a managed role cannot be restored", "err", err)
 	} else if changed {
 		s.n.log.Warn("a managed role was changed and has been restored")
@@ -88,11 +88,11 @@ func (s *shell) restoreWALInitZero(ctx context.Context, t agent.Task) error {
 	case t.Settings.FastWAL:
 		return nil
 	case !t.Primary && !t.Tight:
-		if rec, err := pg.Received(ctx); err != nil || rec.Timeline != t.Timeline || rec.Flushed == 0 {
+		if rec, err := pg.ReceiverStatus(ctx); err != nil || rec.Timeline != t.Timeline || rec.Flushed == 0 {
 			return err
 		}
 	}
-	return pg.QuickWAL(false)
+	return pg.SkipWALInitZero(false)
 }
 
 // comparePassword warns once after each admission if POSTGRES_PASSWORD is not the superuser's password. Only initdb
@@ -101,7 +101,7 @@ func (s *shell) comparePassword(ctx context.Context) error {
 	if !s.comparePasswordDue.Swap(false) {
 		return nil
 	}
-	why, err := s.n.pg.maintenance.OtherPassword(ctx)
+	why, err := s.n.pg.maintenance.SuperuserMismatch(ctx)
 	if why != "" {
 		s.n.log.Warn("the database was made with another user or password", "reason", why)
 	}
@@ -114,7 +114,7 @@ func (s *shell) checkVersions(ctx context.Context, t agent.Task, progress func(s
 	if t.Primary {
 		job.Epoch = t.Epoch
 	}
-	found, texts, err := s.n.pg.maintenance.Compare(ctx, job, progress)
+	found, texts, err := s.n.pg.maintenance.CompareVersions(ctx, job, progress)
 	return agent.Result{
 		Differs: append(found.Differs, texts.Differs...), Lacks: found.Lacks, Texts: texts.Texts, Rebuild: texts.Rebuild,
 		Advice: slices.Concat(found.Lowered.Advice(), found.Updates, texts.Advice, found.Unlogged), Weak: len(found.Lowered), NotCopied: found.NotCopied,

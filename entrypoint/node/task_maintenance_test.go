@@ -15,21 +15,21 @@ import (
 // badHBAPG is a standby on which all is well, except for its pg_hba.conf.
 type badHBAPG struct{ fakePG }
 
-func (*badHBAPG) CheckRules(context.Context) (string, error)           { return "a mistake", nil }
-func (*badHBAPG) Barred() string                                       { return "" }
+func (*badHBAPG) CheckHBA(context.Context) (string, error)             { return "a mistake", nil }
+func (*badHBAPG) BlockingSetting() string                              { return "" }
 func (*badHBAPG) RefreshHBA() (bool, error)                            { return false, nil }
-func (*badHBAPG) Hoard(context.Context) (string, error)                { return "", nil }
-func (*badHBAPG) Altered() []string                                    { return nil }
+func (*badHBAPG) RetainedWALReason(context.Context) (string, error)    { return "", nil }
+func (*badHBAPG) AlterSystemDigest() []string                          { return nil }
 func (*badHBAPG) UndoOverrides(context.Context) ([]guc.Setting, error) { return nil, nil }
-func (*badHBAPG) EnsureSlots(context.Context, []cluster.Place) ([]cluster.Kept, error) {
+func (*badHBAPG) EnsureSlots(context.Context, []cluster.SlotTarget) ([]cluster.RetainedWAL, error) {
 	return nil, nil
 }
-func (*badHBAPG) KeepLogical(context.Context, pgctl.Consumers) (pgctl.Logical, error) {
-	return pgctl.Logical{}, nil
+func (*badHBAPG) MaintainLogicalSlots(context.Context, pgctl.LogicalSlotSpec) (pgctl.LogicalSlotStatus, error) {
+	return pgctl.LogicalSlotStatus{}, nil
 }
 
-// TestMistakenRulesAreTrouble: without a last known good pg_hba.conf, nobody can log in (PROTOCOL 12.2.d).
-func TestMistakenRulesAreTrouble(t *testing.T) {
+// TestInvalidHBAIsTrouble: without a last known good pg_hba.conf, nobody can log in (PROTOCOL 12.2.d).
+func TestInvalidHBAIsTrouble(t *testing.T) {
 	s := newTestShell(t, &fakePG{})
 	s.n.pg = splitByJob(&badHBAPG{})
 	if r, err := s.maintain(t.Context(), agent.Task{Settings: agent.Settings{FastWAL: true}}); err != nil || r.Barred != "a mistake" {
@@ -40,7 +40,7 @@ func TestMistakenRulesAreTrouble(t *testing.T) {
 // noClientRulePG is a standby whose pg_hba.conf has no rule for clients.
 type noClientRulePG struct{ badHBAPG }
 
-func (*noClientRulePG) CheckRules(context.Context) (string, error) {
+func (*noClientRulePG) CheckHBA(context.Context) (string, error) {
 	return pgctl.NoClientRule + ": add one", nil
 }
 

@@ -64,7 +64,7 @@ func (s *shell) prepareForStandbys(ctx context.Context, t agent.Task, r agent.Re
 		}
 		r.Flush = st.Flush
 	}
-	if _, err := s.n.pg.promotion.EnsureRole(ctx); err != nil {
+	if _, err := s.n.pg.promotion.EnsureRoles(ctx); err != nil {
 		return r, err
 	}
 	_, err := s.n.pg.promotion.EnsureSlots(ctx, t.Members)

@@ -24,9 +24,9 @@ func (s *shell) rejoin(ctx context.Context, t agent.Task, progress func(string))
 	}
 	defer s.countDiscarded(time.Now())
 	if t.Kind == agent.TaskRewind {
-		err := s.n.pg.rejoin.Rewind(ctx, src, pgctl.Expect{SystemID: t.System, Timeline: t.Timeline})
-		if errors.Is(err, pgctl.ErrSourceAway) {
-			err = fmt.Errorf("%w: %w", agent.ErrSourceAway, err)
+		err := s.n.pg.rejoin.Rewind(ctx, src, pgctl.RewindTarget{SystemID: t.System, Timeline: t.Timeline})
+		if errors.Is(err, pgctl.ErrSourceUnreachable) {
+			err = fmt.Errorf("%w: %w", agent.ErrSourceUnreachable, err)
 		}
 		if err != nil {
 			return agent.Result{}, err
@@ -39,7 +39,7 @@ func (s *shell) rejoin(ctx context.Context, t agent.Task, progress func(string))
 	if errors.Is(err, pgctl.ErrOldDataKept) {
 		err = fmt.Errorf("%w; %w", err, agent.ErrOldDataKept)
 	} else if errors.Is(err, pgctl.ErrNoSpace) {
-		err = fmt.Errorf("%w; %w", err, agent.ErrNoRoom)
+		err = fmt.Errorf("%w; %w", err, agent.ErrNoSpace)
 	}
 	if err != nil {
 		return agent.Result{}, err

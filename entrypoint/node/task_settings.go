@@ -12,7 +12,7 @@ import (
 
 func taskSettings(t agent.Task) pgctl.Settings {
 	if t.Standby {
-		return pgctl.Nobody()
+		return pgctl.StandbySettings()
 	}
 	off := false
 	x := pgctl.Settings{SyncNames: t.Settings.Names, SyncK: t.Settings.K, SyncCommit: "on", Awaited: t.Settings.Awaited}
@@ -40,7 +40,7 @@ func (s *shell) setReadOnly(ctx context.Context, t agent.Task) error {
 	if err := s.n.pg.settings.RefuseWrites(ctx, t.Refuse); err != nil || t.End == cluster.SessionsNone {
 		return err
 	}
-	ended, err := s.n.pg.settings.EndSessions(ctx, t.End, t.Since)
+	ended, err := s.n.pg.settings.TerminateSessions(ctx, t.End, t.Since)
 	if ended > 0 {
 		s.n.log.Warn("sessions ended", "count", ended, "that_were", string(t.End))
 	}

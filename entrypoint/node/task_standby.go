@@ -25,7 +25,7 @@ func (s *shell) startStandby(ctx context.Context, t agent.Task) error {
 		}()
 		defer func() { stop(); <-ordered }()
 	}
-	err := s.n.pg.standby.Start(ctx, pgctl.StartSpec{Recovery: true, Settings: pgctl.Nobody(), Timeline: t.Timeline, History: t.Lineage, Elected: t.Primary})
+	err := s.n.pg.standby.Start(ctx, pgctl.StartSpec{Recovery: true, Settings: pgctl.StandbySettings(), Timeline: t.Timeline, History: t.Lineage, Elected: t.Primary})
 	if errors.Is(err, pgctl.ErrNeedsWAL) {
 		return fmt.Errorf("%w: %w", agent.ErrNeedsWAL, err)
 	}
@@ -57,10 +57,10 @@ func (s *shell) setUpstream(ctx context.Context, t agent.Task) error {
 		return err
 	}
 	// The reload for the new upstream applies this too. restoreWALInitZero reverts it.
-	if err := pg.QuickWAL(!t.Tight); err != nil {
+	if err := pg.SkipWALInitZero(!t.Tight); err != nil {
 		return err
 	}
-	return pg.Order(t.Host, t.Port, t.App)
+	return pg.SetUpstream(t.Host, t.Port, t.App)
 }
 
 // setUpstreamEarly sets the upstream of a new clone as soon as the postmaster runs. It cannot wait for startup to
@@ -77,7 +77,7 @@ func (s *shell) setUpstreamEarly(ctx context.Context, t agent.Task) {
 		case <-tick.C:
 		}
 	}
-	if err := s.n.pg.standby.Order(t.Host, t.Port, t.App); err != nil {
+	if err := s.n.pg.standby.SetUpstream(t.Host, t.Port, t.App); err != nil {
 		s.n.log.Warn("set the upstream of a new clone", "err", err)
 	}
 }
@@ -94,12 +94,12 @@ func (s *shell) fitToLineage(ctx context.Context, t agent.Task) error {
 	var cut bool
 	var err error
 	if !t.CatchUp { // no lineage is elected yet
-		if moved, err = pg.MoveForeign(t.Timeline, t.Lineage); err != nil {
+		if moved, err = pg.MoveForeignWAL(t.Timeline, t.Lineage); err != nil {
 			return err
 		}
 	}
-	if t.Kind == agent.TaskOrder {
-		cut, err = pg.CutHalfRecord(t.Timeline, t.Lineage)
+	if t.Kind == agent.TaskSetUpstream {
+		cut, err = pg.TruncatePartialRecord(t.Timeline, t.Lineage)
 	}
 	if moved == 0 && !cut {
 		return err
@@ -108,7 +108,7 @@ func (s *shell) fitToLineage(ctx context.Context, t agent.Task) error {
 		_, err = pg.Stop(ctx, pgctl.StopSpec{Timeout: 2 * time.Second})
 	}
 	if err == nil {
-		err = pg.Start(ctx, pgctl.StartSpec{Recovery: true, Settings: pgctl.Nobody()})
+		err = pg.Start(ctx, pgctl.StartSpec{Recovery: true, Settings: pgctl.StandbySettings()})
 	}
 	if err != nil {
 		return fmt.Errorf("%w: %w", agent.ErrHalfStarted, err)
@@ -122,7 +122,7 @@ func (s *shell) checkAttach(ctx context.Context, t agent.Task) (agent.Result, er
 		if err := s.n.pg.standby.AddStubs(t.Parent, t.Timeline); err != nil {
 			return agent.Result{}, err
 		}
-		if half, err := s.n.pg.standby.HalfRecord(cluster.HistoryEntry{Timeline: t.Parent, Switch: t.Fork}); half || err != nil {
+		if half, err := s.n.pg.standby.HasPartialRecord(cluster.HistoryEntry{Timeline: t.Parent, Switch: t.Fork}); half || err != nil {
 			return agent.Result{HalfRecord: half}, err
 		}
 	}
@@ -133,7 +133,7 @@ func (s *shell) checkAttach(ctx context.Context, t agent.Task) (agent.Result, er
 	if err != nil {
 		return agent.Result{}, err
 	}
-	flush, err := s.n.pg.standby.EndSender(ctx, t.Slot)
+	flush, err := s.n.pg.standby.TerminateSender(ctx, t.Slot)
 	return agent.Result{Flush: flush, Oldest: oldest}, err
 }
 
@@ -155,7 +155,7 @@ func (s *shell) watchFlush(ctx context.Context, t agent.Task) error {
 			return nil
 		case <-tick.C:
 		}
-		rec, err := s.n.pg.standby.Received(ctx)
+		rec, err := s.n.pg.standby.ReceiverStatus(ctx)
 		if err != nil {
 			return err
 		}

@@ -43,17 +43,17 @@ func (n *node) serveNonLink(ctx context.Context, c *tls.Conn) {
 func (s *shell) upgrade(ctx context.Context, t agent.Task) (r agent.Result, err error) {
 	pg := s.n.pg.upgrade
 	switch t.Kind {
-	case agent.TaskRehearse:
-		r.Note, err = pg.Rehearse(ctx)
-	case agent.TaskMakeNew:
-		err = pg.MakeNew(ctx)
+	case agent.TaskDryRunUpgrade:
+		r.Note, err = pg.DryRunUpgrade(ctx)
+	case agent.TaskInitUpgradeTarget:
+		err = pg.PrepareUpgrade(ctx)
 	case agent.TaskAnalyze:
 		err = pg.Analyze(ctx)
-	case agent.TaskDropOther:
-		err = pg.DropOther()
+	case agent.TaskDropAlternate:
+		err = pg.DropAlternateDataDir()
 	case agent.TaskInstall:
 		// The floor belongs to the data that were in use.
-		if err = errors.Join(s.n.files.saveFloor(cluster.Position{}), pg.Install(ctx, t.Keep)); err == nil {
+		if err = errors.Join(s.n.files.saveFloor(cluster.Position{}), pg.InstallAlternateDataDir(ctx, t.Keep)); err == nil {
 			return s.inspect(ctx)
 		}
 	default:
@@ -83,12 +83,12 @@ func (s *shell) receiveUpgrade(ctx context.Context, t agent.Task) (u cluster.Upg
 	if _, err := pg.Stop(ctx, pgctl.StopSpec{Timeout: cluster.UpgradeLimit / 2}); err != nil {
 		return u, err
 	}
-	c, err := s.n.tr.Load().Visit(ctx, t.Peer, copyProtocol)
+	c, err := s.n.tr.Load().DialProtocol(ctx, t.Peer, copyProtocol)
 	if err != nil {
 		return u, err
 	}
 	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
-	u, err = pg.TakeOver(ctx, bufio.NewReaderSize(c, 1<<18))
+	u, err = pg.ReceiveUpgrade(ctx, bufio.NewReaderSize(c, 1<<18))
 	return u, errors.Join(err, c.Close())
 }
 

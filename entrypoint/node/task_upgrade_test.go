@@ -17,9 +17,9 @@ type replayingPG struct{ fakePG }
 func (p *replayingPG) ResumeReplay(context.Context) (int, error) { return 0, p.record("resume replay") }
 func (p *replayingPG) AwaitReplay(context.Context) error         { return p.record("await replay") }
 
-// TestTakeOverReplaysFirst: the second node of an upgrade unblocks WAL replay, and stops only after replay has finished
+// TestReceiveUpgradeReplaysFirst: the second node of an upgrade unblocks WAL replay, and stops only after replay has finished
 // (PROTOCOL 20.5).
-func TestTakeOverReplaysFirst(t *testing.T) {
+func TestReceiveUpgradeReplaysFirst(t *testing.T) {
 	steps := []string{"resume replay", "await replay", "stop"}
 	for i, fails := range slices.Backward(steps) {
 		p := &replayingPG{fakePG{running: true, fails: fails}}

@@ -28,7 +28,7 @@ func (s *shell) Work(ctx context.Context, t agent.Task, progress func(string)) (
 		result = "error"
 	}
 	s.n.counters.Task(string(t.Kind), result, Now()-begun)
-	r.Port, r.NoLocks = s.n.pg.lifecycle.Port(), pgctl.OutOfMemory(err)
+	r.Port, r.NoLocks = s.n.pg.lifecycle.Port(), pgctl.IsOutOfMemory(err)
 	return r, err
 }
 
@@ -41,7 +41,7 @@ func (s *shell) dispatchTask(ctx context.Context, t agent.Task, progress func(st
 		return s.stop(ctx, t)
 	case agent.TaskFence:
 		return s.fence(ctx)
-	case agent.TaskLook:
+	case agent.TaskInspect:
 		return s.inspect(ctx)
 	case agent.TaskInit:
 		if err := s.initDataDir(ctx, progress); err != nil {
@@ -50,10 +50,10 @@ func (s *shell) dispatchTask(ctx context.Context, t agent.Task, progress func(st
 		return s.inspect(ctx)
 	case agent.TaskPrepare:
 		return s.prepareFounder(ctx)
-	case agent.TaskRecovery:
+	case agent.TaskStartStandby:
 		err := s.startStandby(ctx, t)
 		return agent.Result{Ended: exitCause(err)}, err
-	case agent.TaskPrimary:
+	case agent.TaskStartPrimary:
 		return s.startPrimary(ctx, t)
 	case agent.TaskPromote:
 		return s.promote(ctx, t)
@@ -61,13 +61,13 @@ func (s *shell) dispatchTask(ctx context.Context, t agent.Task, progress func(st
 		return agent.Result{}, s.admit(ctx)
 	case agent.TaskSettle:
 		return s.applySyncSettings(ctx, t)
-	case agent.TaskOrder:
+	case agent.TaskSetUpstream:
 		return agent.Result{}, s.setUpstream(ctx, t)
 	case agent.TaskClone, agent.TaskRewind:
 		return s.rejoin(ctx, t, progress)
-	case agent.TaskHandover:
+	case agent.TaskSwitchover:
 		return s.stopForSwitchover(ctx, t)
-	case agent.TaskRehearse, agent.TaskMakeNew, agent.TaskUpgrade, agent.TaskInstall, agent.TaskDropOther, agent.TaskAnalyze:
+	case agent.TaskDryRunUpgrade, agent.TaskInitUpgradeTarget, agent.TaskUpgrade, agent.TaskInstall, agent.TaskDropAlternate, agent.TaskAnalyze:
 		return s.upgrade(ctx, t)
 	case agent.TaskCheckpoint:
 		return agent.Result{}, errors.Join(s.checkpoint(ctx), s.checkpoint(ctx))
@@ -75,11 +75,11 @@ func (s *shell) dispatchTask(ctx context.Context, t agent.Task, progress func(st
 		return s.checkAttach(ctx, t)
 	case agent.TaskWatchFlush:
 		return agent.Result{}, s.watchFlush(ctx, t)
-	case agent.TaskKeepHouse:
+	case agent.TaskMaintenance:
 		return s.maintain(ctx, t)
-	case agent.TaskWrites:
+	case agent.TaskSetReadOnly:
 		return agent.Result{}, s.setReadOnly(ctx, t)
-	case agent.TaskFirstChkpt, agent.TaskMakeRoom:
+	case agent.TaskFirstCheckpoint, agent.TaskReclaimWAL:
 		return agent.Result{}, s.checkpoint(ctx)
 	case agent.TaskResume:
 		return agent.Result{}, s.resumeReplay(ctx)
@@ -91,9 +91,9 @@ func (s *shell) dispatchTask(ctx context.Context, t agent.Task, progress func(st
 		return agent.Result{}, s.openStandbyGate(ctx)
 	case agent.TaskMakeBallast:
 		return agent.Result{}, s.makeBallast(ctx)
-	case agent.TaskCompare:
+	case agent.TaskCheckImage:
 		return s.checkVersions(ctx, t, progress)
-	case agent.TaskFate:
+	case agent.TaskXactStatus:
 		return s.xactStatus(ctx, t)
 	}
 	return agent.Result{}, fmt.Errorf("unknown task %q", t.Kind)

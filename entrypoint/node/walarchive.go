@@ -37,14 +37,14 @@ func (n *node) maintainWALArchive(ctx context.Context) {
 		case <-time.After(wait):
 		}
 		v := apiNode{n}.View()
-		if !v.PostgresUp() || v.Server() == 0 {
+		if !v.PostgresUp() || v.ServingPrimary() == 0 {
 			quietSince = time.Now()
 			continue
 		}
 		if v.Epoch().Epoch == epoch && time.Now().Before(due) {
 			continue
 		}
-		r, err := keeper.Pass(ctx, archiveCluster(v))
+		r, err := keeper.Reconcile(ctx, archiveCluster(v))
 		if epoch = v.Epoch().Epoch; !r.Busy {
 			due = time.Now().Add(archiveInterval)
 		} else {
@@ -72,7 +72,7 @@ func archiveCluster(v *view.View) walarchive.Cluster {
 		if m.Inc == v.Self || m.Witness {
 			continue
 		}
-		p := walarchive.Peer{Name: m.Name, Serving: v.Server() == m.Inc}
+		p := walarchive.Peer{Name: m.Name, Serving: v.ServingPrimary() == m.Inc}
 		if s, _ := v.StatusOf(m.Inc); s != nil {
 			p.Archived, p.Port, p.Position = s.Archived, s.Port, s.Position
 			if v.Streaming(m.Inc) {

@@ -16,7 +16,7 @@ import (
 func (n *node) startWatchdog(ctx context.Context) error {
 	first := make(chan error, 1)
 	told := false
-	go watchdog.Keep(ctx, watchdog.Options{Children: n.opt.Children}, func(c *watchdog.Client, err error) {
+	go watchdog.Supervise(ctx, watchdog.Options{Children: n.opt.Children}, func(c *watchdog.Client, err error) {
 		n.watchdog.Store(c)
 		if !told {
 			told = true

@@ -34,22 +34,22 @@ type journal struct {
 
 // Adopt moves existing data to this node's data directory. It only renames within one volume, so it needs no space and
 // little time. After an error everything is where it was, or will be after Resume.
-func Adopt(a Asked, l Layout, from string) error {
+func Adopt(a Request, l Layout, from string) error {
 	if err := adopt(a, l, from); err != nil {
 		return fmt.Errorf("adopt the data in %s: %w", from, err)
 	}
 	return nil
 }
 
-func adopt(a Asked, l Layout, from string) error {
+func adopt(a Request, l Layout, from string) error {
 	if err := resume(l.DataDir); err != nil {
 		return err
 	}
-	f, err := Look(a)
+	f, err := Inspect(a)
 	if err != nil || f.hasData(l.DataDir) {
 		return err
 	}
-	if err := l.Sound(a, from); err != nil { // another container may have started on the data since the last check
+	if err := l.CheckAdoptable(a, from); err != nil { // another container may have started on the data since the last check
 		return err
 	}
 	entries, err := os.ReadDir(from)
@@ -78,15 +78,15 @@ func (l Layout) staysBehind(f Facts, path string) bool {
 	return filepath.Base(path) == "lost+found" || others || config.Inside(l.DataDir, path) || config.Inside(l.StateDir, path) || isMountPoint(f.Mounts, path)
 }
 
-// Moving reports whether a move of old data into this directory was interrupted.
-func Moving(dataDir string) bool {
+// MoveInterrupted reports whether a move of old data into this directory was interrupted.
+func MoveInterrupted(dataDir string) bool {
 	_, errBefore := os.Lstat(filepath.Join(dataDir+adoptingSuffix, journalFile))
 	_, errAfter := os.Lstat(filepath.Join(dataDir, journalFile)) // the last rename takes the journal along
 	return !isNotExist(errBefore) || errAfter == nil
 }
 
-// Resume completes an interrupted move, or undoes it. Call it before anything looks for data.
-func Resume(dataDir string) error {
+// ResumeMove completes an interrupted move, or undoes it. Call it before anything looks for data.
+func ResumeMove(dataDir string) error {
 	if err := resume(dataDir); err != nil {
 		return fmt.Errorf("resume the interrupted adoption of old data: %w", err)
 	}

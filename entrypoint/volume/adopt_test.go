@@ -96,17 +96,17 @@ func TestResume(t *testing.T) {
 				if err := renameAll(dataEntries[:moved], root, to); err != nil {
 					t.Fatal(err)
 				}
-				if !Moving(l.DataDir) {
+				if !MoveInterrupted(l.DataDir) {
 					t.Fatal("it is not seen that a move was cut off")
 				}
-				if err := Resume(l.DataDir); err != nil {
+				if err := ResumeMove(l.DataDir); err != nil {
 					t.Fatal(err)
 				}
 				want := after
 				if back {
 					want = before
 				}
-				if got := files(t, root); !slices.Equal(got, want) || Moving(l.DataDir) {
+				if got := files(t, root); !slices.Equal(got, want) || MoveInterrupted(l.DataDir) {
 					t.Fatalf("there are %q, want %q", got, want)
 				}
 			})
@@ -142,10 +142,10 @@ func TestOldPlaceAfterCrash(t *testing.T) {
 	if err := errors.Join(os.WriteFile(filepath.Join(dataDir, versionFile), nil, 0o600), j.write(dataDir)); err != nil {
 		t.Fatal(err)
 	}
-	if !Moving(dataDir) { // else nobody calls Resume
+	if !MoveInterrupted(dataDir) { // else nobody calls Resume
 		t.Error("it is not seen that a move was cut off")
 	}
-	if err := Resume(dataDir); err != nil {
+	if err := ResumeMove(dataDir); err != nil {
 		t.Fatal(err)
 	}
 	if old, now := files(t, from), files(t, dataDir); len(old) != 1 || !slices.Equal(now, j.Names) {
@@ -172,7 +172,7 @@ func TestMoveAgainstServer(t *testing.T) {
 	}
 	want := append(slices.Clone(before), "postmaster.pid")
 	slices.Sort(want)
-	if got := files(t, root); !slices.Equal(got, want) || Moving(l.DataDir) {
+	if got := files(t, root); !slices.Equal(got, want) || MoveInterrupted(l.DataDir) {
 		t.Fatalf("there are %q, want %q", got, want)
 	}
 }
@@ -196,7 +196,7 @@ func TestMoveIntoFullDirectory(t *testing.T) {
 	}
 	want := append(slices.Clone(before), "17/docker/notes")
 	slices.Sort(want)
-	if got := files(t, root); !slices.Equal(got, want) || Moving(l.DataDir) {
+	if got := files(t, root); !slices.Equal(got, want) || MoveInterrupted(l.DataDir) {
 		t.Fatalf("there are %q, want %q", got, want)
 	}
 }
@@ -215,7 +215,7 @@ func TestMoveReplacesNothing(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(to, journalFile), text, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := Resume(l.DataDir); err == nil || !strings.Contains(err.Error(), "are there") {
+	if err := ResumeMove(l.DataDir); err == nil || !strings.Contains(err.Error(), "are there") {
 		t.Fatal(err)
 	}
 	if got := files(t, root); len(got) != len(before)+1 { // and the journal

@@ -27,8 +27,8 @@ const identityFile = "identity.json"
 // controlFile is in every data directory, and in nothing else.
 const controlFile = "global/pg_control"
 
-// Look inspects the volume for Find. It changes nothing. An unreadable directory is an error, never taken for empty.
-func Look(a Asked) (Facts, error) {
+// Inspect inspects the volume for Find. It changes nothing. An unreadable directory is an error, never taken for empty.
+func Inspect(a Request) (Facts, error) {
 	mounts, err := readMounts()
 	if err != nil {
 		return Facts{}, err
@@ -36,7 +36,7 @@ func Look(a Asked) (Facts, error) {
 	return inspect(a, mounts, volumeRoot)
 }
 
-func inspect(a Asked, mounts []Mount, home string) (Facts, error) {
+func inspect(a Request, mounts []Mount, home string) (Facts, error) {
 	f := Facts{Mounts: mounts, Real: map[string]string{}, Used: map[string]string{}, Kits: map[string][]string{}, Same: map[string]string{}}
 	places, err := candidateDirs(a, mounts, home)
 	if err != nil {
@@ -110,8 +110,8 @@ func (f *Facts) readStateDir(state string) {
 	}
 }
 
-// Remember records the data directory in the state directory, because the next image may have another default PGDATA.
-func (l Layout) Remember() error {
+// RecordDataDir records the data directory in the state directory, because the next image may have another default PGDATA.
+func (l Layout) RecordDataDir() error {
 	path, err := filepath.Rel(l.StateDir, l.DataDir)
 	if err != nil {
 		return err
@@ -124,7 +124,7 @@ func (l Layout) Remember() error {
 }
 
 // candidateDirs returns the directories in which known images keep their data, on the volumes that this image may have.
-func candidateDirs(a Asked, mounts []Mount, home string) ([]string, error) {
+func candidateDirs(a Request, mounts []Mount, home string) ([]string, error) {
 	var out []string
 	add := func(path string) {
 		if !slices.Contains(out, path) {
@@ -189,9 +189,9 @@ func isBackupCopy(root, path string) bool {
 	return err == nil || strings.Contains(strings.TrimPrefix(path, root), ".")
 }
 
-// Neighbour returns a data directory on the volume of a witness's state directory, or "".
-func Neighbour(state string) (string, error) {
-	f, err := Look(Asked{DataDir: filepath.Join(filepath.Dir(state), "data"), StateDir: state})
+// WitnessDataDir returns a data directory on the volume of a witness's state directory, or "".
+func WitnessDataDir(state string) (string, error) {
+	f, err := Inspect(Request{DataDir: filepath.Join(filepath.Dir(state), "data"), StateDir: state})
 	if err != nil || len(f.Data) == 0 {
 		return "", err
 	}

@@ -29,9 +29,9 @@ func TestOneDirectoryCountsOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		mounts := []Mount{{Point: home, Root: "/volumes/pg/_data", Kind: "ext4"}}
-		a := Asked{DataDir: filepath.Join(home, "18", "docker"), Major: "18", Member: true}
+		a := Request{DataDir: filepath.Join(home, "18", "docker"), Major: "18", Member: true}
 		f, err := inspect(a, mounts, home)
-		if got := Find(a, f).Choose(a, f, true, false); err != nil || got.Adopt == nil || got.Adopt.Path != data {
+		if got := FindLayout(a, f).ChooseAdoption(a, f, true, false); err != nil || got.Adopt == nil || got.Adopt.Path != data {
 			t.Errorf("a link %s: %+v, %v", name, got, err)
 		}
 
@@ -39,15 +39,15 @@ func TestOneDirectoryCountsOnce(t *testing.T) {
 		below, _ := filepath.Rel(filepath.Join(home, c.target), data)
 		a.DataDir = filepath.Join(home, c.link, below)
 		f, err = inspect(a, mounts, home)
-		l := Find(a, f)
-		if got := l.Choose(a, f, false, false); err != nil || len(l.Old) > 0 || got.Adopt == nil || got.Adopt.Path != a.DataDir {
+		l := FindLayout(a, f)
+		if got := l.ChooseAdoption(a, f, false, false); err != nil || len(l.Old) > 0 || got.Adopt == nil || got.Adopt.Path != a.DataDir {
 			t.Errorf("PGDATA through a link %s: %+v, %+v, %v", name, l, got, err)
 		}
 	}
 }
 
 // Look finds data wherever images keep them, and nothing else.
-func TestLook(t *testing.T) {
+func TestInspect(t *testing.T) {
 	home := t.TempDir()
 	for _, dir := range []string{"16/main", "data/17/docker", "17/docker.old-1", "data/base/1", "18/docker.adopting"} {
 		if err := os.MkdirAll(filepath.Join(home, dir), 0o700); err != nil {
@@ -72,7 +72,7 @@ func TestLook(t *testing.T) {
 			}
 		}
 	}
-	f, err := inspect(Asked{DataDir: filepath.Join(home, "17", "docker")}, nil, home)
+	f, err := inspect(Request{DataDir: filepath.Join(home, "17", "docker")}, nil, home)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -96,7 +96,7 @@ func TestLinkToASecret(t *testing.T) {
 			os.WriteFile(filepath.Join(filepath.Dir(link), identityFile), nil, 0o600)); err != nil {
 			t.Fatal(err)
 		}
-		f, err := inspect(Asked{DataDir: filepath.Join(home, "17", "docker")}, nil, home)
+		f, err := inspect(Request{DataDir: filepath.Join(home, "17", "docker")}, nil, home)
 		if got := fmt.Sprint(f, err); strings.Contains(got, "sesame") {
 			t.Errorf("%s: %s", name, got)
 		}
@@ -105,7 +105,7 @@ func TestLinkToASecret(t *testing.T) {
 
 // The place of the data and the kits are read where an earlier image has left them, also after the volume was mounted
 // elsewhere.
-func TestRemember(t *testing.T) {
+func TestRecordDataDir(t *testing.T) {
 	home := t.TempDir()
 	before, after := filepath.Join(home, "before"), filepath.Join(home, "after")
 	l := Layout{DataDir: before + "/17/docker", StateDir: before + "/pgquorum"}
@@ -114,16 +114,16 @@ func TestRemember(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := errors.Join(l.Remember(), os.Rename(before, after)); err != nil {
+	if err := errors.Join(l.RecordDataDir(), os.Rename(before, after)); err != nil {
 		t.Fatal(err)
 	}
-	a := Asked{DataDir: after + "/18/docker", StateDir: after + "/pgquorum", Major: "18", Member: true}
+	a := Request{DataDir: after + "/18/docker", StateDir: after + "/pgquorum", Major: "18", Member: true}
 	mounts := []Mount{{Point: "/"}, {Point: after}}
 	f, err := inspect(a, mounts, after)
-	if got := Find(a, f); err != nil || got.DataDir != after+"/17/docker" || len(got.Old) > 0 {
+	if got := FindLayout(a, f); err != nil || got.DataDir != after+"/17/docker" || len(got.Old) > 0 {
 		t.Errorf("%+v, %v; from %+v", got, err, f)
 	}
-	if err := (Layout{DataDir: home + "/system", StateDir: a.StateDir}).Remember(); err != nil {
+	if err := (Layout{DataDir: home + "/system", StateDir: a.StateDir}).RecordDataDir(); err != nil {
 		t.Fatal(err)
 	}
 	if f, err = inspect(a, mounts, after); err != nil || len(f.Used) > 0 {
@@ -134,7 +134,7 @@ func TestRemember(t *testing.T) {
 // A witness's volume may hold the only data of a cluster (I7): they are found beside its state directory.
 func TestWitnessDataDir(t *testing.T) {
 	state := filepath.Join(t.TempDir(), stateName)
-	if data, err := Neighbour(state); data != "" || err != nil {
+	if data, err := WitnessDataDir(state); data != "" || err != nil {
 		t.Errorf("an empty volume: %q, %v", data, err)
 	}
 	want := filepath.Join(filepath.Dir(state), "data")
@@ -144,7 +144,7 @@ func TestWitnessDataDir(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(want, versionFile), []byte("18\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if data, err := Neighbour(state); data != want || err != nil {
+	if data, err := WitnessDataDir(state); data != want || err != nil {
 		t.Errorf("got %q, %v, want %s", data, err, want)
 	}
 }

@@ -23,14 +23,14 @@ const (
 // stateName is the base name of the state directory.
 const stateName = "pgquorum"
 
-// Witness is the state directory of a witness, unless the settings name another one.
-const Witness = volumeRoot + "/" + stateName
+// WitnessStateDir is the state directory of a witness, unless the settings name another one.
+const WitnessStateDir = volumeRoot + "/" + stateName
 
 // versionedDataDir matches a data directory below a directory that is named after its major version.
 var versionedDataDir = regexp.MustCompile(`^(/var/lib/postgresql(?:/data)?)/[0-9]+/[^/]+$`)
 
-// Asked is the configuration from which a Layout is derived.
-type Asked struct {
+// Request is the configuration from which a Layout is derived.
+type Request struct {
 	DataDir  string // PGDATA
 	StateDir string // empty: not set
 	Major    string // of the image's Postgres
@@ -74,10 +74,10 @@ func (f Facts) dataAt(name string) *Data {
 	return nil
 }
 
-// Find returns the data and state directories, usually the configured ones. But if the user's volume is at
+// FindLayout returns the data and state directories, usually the configured ones. But if the user's volume is at
 // /var/lib/postgresql/data, as for images up to 17, Docker puts an anonymous one at /var/lib/postgresql. Both
 // directories then go on the user's volume.
-func Find(a Asked, f Facts) Layout {
+func FindLayout(a Request, f Facts) Layout {
 	l := Layout{DataDir: a.DataDir, StateDir: f.stateDir(a, a.DataDir)}
 	if below, ok := strings.CutPrefix(a.DataDir, volumeRoot+"/"); ok && a.StateDir == "" && isMountPoint(f.Mounts, legacyVolumeRoot) &&
 		versionedDataDir.MatchString(a.DataDir) && !config.Inside(a.DataDir, legacyVolumeRoot) {
@@ -121,7 +121,7 @@ func (f Facts) rankVolume(l Layout, root string) int {
 
 // stateDir returns the state directory. It is above the per-version directories, so that it survives a major upgrade,
 // and otherwise next to the data directory. An existing one next to the data directory stays in use.
-func (f Facts) stateDir(a Asked, data string) string {
+func (f Facts) stateDir(a Request, data string) string {
 	if a.StateDir != "" {
 		return a.StateDir
 	}
@@ -141,7 +141,7 @@ var shellSafeName = regexp.MustCompile(`^[A-Za-z0-9._/-]*$`)
 // checkShellSafe rejects a data directory with special characters in the part of its name that comes from the volume
 // rather than from PGDATA. The postgres user can choose that part, and images' scripts that run as root may put it into
 // a command.
-func (a Asked) checkShellSafe(path string) error {
+func (a Request) checkShellSafe(path string) error {
 	found, set := strings.Split(path, "/"), strings.Split(a.DataDir, "/")
 	for len(found) > 0 && len(set) > 0 && found[0] == set[0] {
 		found, set = found[1:], set[1:]
@@ -158,7 +158,7 @@ const fixMounts = "\n  mount one volume at /var/lib/postgresql and leave PGDATA 
 
 // Check rejects a layout that a cluster member cannot use (PROTOCOL 9.11), such as an empty ephemeral volume. If an
 // ephemeral volume is in use already, the node runs, and trouble explains how to save it.
-func (l Layout) Check(a Asked, f Facts) (warning, trouble string, err error) {
+func (l Layout) Check(a Request, f Facts) (warning, trouble string, err error) {
 	on, onData := f.mountOf(l.StateDir), f.mountOf(l.DataDir)
 	guessed := a.StateDir == ""
 	if err := a.checkShellSafe(l.DataDir); err != nil {
@@ -187,7 +187,7 @@ func (l Layout) Check(a Asked, f Facts) (warning, trouble string, err error) {
 }
 
 // rescueAdvice explains how to copy data off an ephemeral volume. The command is on a line of its own.
-func (f Facts) rescueAdvice(a Asked, l Layout, from Mount) string {
+func (f Facts) rescueAdvice(a Request, l Layout, from Mount) string {
 	text := "the data directory " + l.DataDir + " " + from.ephemeralReason() + ": "
 	if !from.anonymous() {
 		return text + "copy all of " + filepath.Dir(l.StateDir) + " to a named volume while this node is stopped"
@@ -196,7 +196,7 @@ func (f Facts) rescueAdvice(a Asked, l Layout, from Mount) string {
 }
 
 // copyAdvice explains how to copy an anonymous volume to a named one.
-func (f Facts) copyAdvice(a Asked, from Mount) string {
+func (f Facts) copyAdvice(a Request, from Mount) string {
 	name, at := a.Node+"-data", from.Point
 	if old := findMount(f.Mounts, legacyVolumeRoot); from.Point == volumeRoot && old.Point == legacyVolumeRoot && old.ephemeralReason() == "" && old.volumeName() != "" {
 		name, at = old.volumeName(), legacyVolumeRoot // the user's volume, mounted for this purpose and still empty

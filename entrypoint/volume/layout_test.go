@@ -58,7 +58,7 @@ const (
 type layoutCase struct {
 	name                string
 	mounts, data, state string // facts
-	asked               Asked
+	asked               Request
 	adopt, member       bool
 	want, wantState     string
 	bad, trouble, waits string // substrings of the messages; empty: none
@@ -76,7 +76,7 @@ var layouts = []layoutCase{
 	{name: "no volume line", mounts: noLine, want: d17, wantState: lib + "/pgquorum", bad: "is on an anonymous volume"},
 	{name: "no volume at all", want: d17, wantState: lib + "/pgquorum", bad: "lost with the container"},
 	{name: "tmpfs", mounts: lib + "=tmpfs", want: d17, wantState: lib + "/pgquorum", bad: "is on a tmpfs"},
-	{name: "anonymous for a test", mounts: noLine, asked: Asked{Ephemeral: true}, want: d17, wantState: lib + "/pgquorum"},
+	{name: "anonymous for a test", mounts: noLine, asked: Request{Ephemeral: true}, want: d17, wantState: lib + "/pgquorum"},
 	{name: "anonymous and in use", mounts: noLine, data: d17 + "=17", want: d17, wantState: lib + "/pgquorum",
 		trouble: "docker run --rm -v " + hex + ":/from -v pg1-data:/to postgres:17 cp -a /from/. /to/"},
 	{name: "anonymous and in use, the user's is empty", mounts: oldLine, data: d17 + "=17", want: d17, wantState: lib + "/pgquorum",
@@ -102,21 +102,21 @@ var layouts = []layoutCase{
 	{name: "a newer one", mounts: oldLine, data: lib + "/data=18", want: in, wantState: lib + "/data/pgquorum", waits: "cannot read them: go back to the image of 18"},
 	{name: "another major of an adopted volume", mounts: oldLine, data: lib + "/data/16/docker=16", state: lib + "/data/pgquorum", member: true, want: in,
 		wantState: lib + "/data/pgquorum", waits: "start the image of 16 for some minutes"},
-	{name: "another major in N/data", mounts: newLine, asked: Asked{DataDir: lib + "/17/data"}, data: lib + "/16/data=16", state: lib + "/16/pgquorum",
+	{name: "another major in N/data", mounts: newLine, asked: Request{DataDir: lib + "/17/data"}, data: lib + "/16/data=16", state: lib + "/16/pgquorum",
 		want: lib + "/17/data", wantState: lib + "/pgquorum", waits: "go back to the image of 16"},
-	{name: "N/data", mounts: newLine, asked: Asked{DataDir: lib + "/17/data"}, want: lib + "/17/data", wantState: lib + "/pgquorum"},
-	{name: "N/data with the state of before", mounts: newLine, asked: Asked{DataDir: lib + "/17/data"}, data: lib + "/17/data=17", state: lib + "/17/pgquorum",
+	{name: "N/data", mounts: newLine, asked: Request{DataDir: lib + "/17/data"}, want: lib + "/17/data", wantState: lib + "/pgquorum"},
+	{name: "N/data with the state of before", mounts: newLine, asked: Request{DataDir: lib + "/17/data"}, data: lib + "/17/data=17", state: lib + "/17/pgquorum",
 		want: lib + "/17/data", wantState: lib + "/17/pgquorum"},
 
-	{name: "PGDATA below the old mount point", mounts: oldLine, asked: Asked{DataDir: lib + "/data/pgdata"}, data: lib + "/data/pgdata=17",
+	{name: "PGDATA below the old mount point", mounts: oldLine, asked: Request{DataDir: lib + "/data/pgdata"}, data: lib + "/data/pgdata=17",
 		want: lib + "/data/pgdata", wantState: lib + "/data/pgquorum"},
-	{name: "another major in PGDATA itself", mounts: oldLine, asked: Asked{DataDir: lib + "/data/pgdata"}, data: lib + "/data/pgdata=16", member: true,
+	{name: "another major in PGDATA itself", mounts: oldLine, asked: Request{DataDir: lib + "/data/pgdata"}, data: lib + "/data/pgdata=16", member: true,
 		want: lib + "/data/pgdata", wantState: lib + "/data/pgquorum", waits: "start the image of 16 for some minutes"},
 
 	{name: "a newer image", mounts: newLine, data: d16 + "=16", state: lib + "/pgquorum", used: d16, kit: "16", member: true, want: d16, wantState: lib + "/pgquorum"},
 	{name: "a newer image, old line", mounts: oldLine, data: lib + "/data/16/docker=16", state: lib + "/data/pgquorum", used: lib + "/data/16/docker", kit: "16",
 		member: true, want: lib + "/data/16/docker", wantState: lib + "/data/pgquorum"},
-	{name: "a newer image, PGDATA the same", mounts: oldLine, asked: Asked{DataDir: lib + "/data/pgdata"}, data: lib + "/data/pgdata=16", state: lib + "/data/pgquorum",
+	{name: "a newer image, PGDATA the same", mounts: oldLine, asked: Request{DataDir: lib + "/data/pgdata"}, data: lib + "/data/pgdata=16", state: lib + "/data/pgquorum",
 		used: lib + "/data/pgdata", kit: "16", member: true, want: lib + "/data/pgdata", wantState: lib + "/data/pgquorum"},
 	{name: "a newer image without a kit", mounts: newLine, data: d16 + "=16", state: lib + "/pgquorum", used: d16, member: true, want: d16, wantState: lib + "/pgquorum",
 		waits: "start the image of 16 for some minutes"},
@@ -124,12 +124,12 @@ var layouts = []layoutCase{
 		want: lib + "/18/docker", wantState: lib + "/pgquorum", waits: "go back to the image of 18"},
 	{name: "an older image, whose data are still there", mounts: newLine, data: d17 + "=17 " + lib + "/18/docker=18", state: lib + "/pgquorum", used: lib + "/18/docker",
 		member: true, want: lib + "/18/docker", wantState: lib + "/pgquorum", waits: "go back to the image of 18"},
-	{name: "the user has moved the data", mounts: newLine, asked: Asked{DataDir: lib + "/new"}, data: d17 + "=17 " + lib + "/new=17", state: lib + "/pgquorum", used: d17,
+	{name: "the user has moved the data", mounts: newLine, asked: Request{DataDir: lib + "/new"}, data: d17 + "=17 " + lib + "/new=17", state: lib + "/pgquorum", used: d17,
 		member: true, want: lib + "/new", wantState: lib + "/pgquorum"},
-	{name: "PGDATA is a volume", mounts: oldLine, asked: Asked{DataDir: lib + "/data"}, want: lib + "/data", wantState: lib + "/pgquorum", bad: "PGQUORUM_STATE_DIR is not set"},
-	{name: "PGDATA elsewhere", mounts: "/my=pg1", asked: Asked{DataDir: "/my/pg"}, want: "/my/pg", wantState: "/my/pgquorum"},
-	{name: "state elsewhere", mounts: "/my=pg1 /s=pg2", asked: Asked{DataDir: "/my/pg", StateDir: "/s/x"}, want: "/my/pg", wantState: "/s/x", bad: "another volume"},
-	{name: "state within", mounts: "/my=pg1", asked: Asked{DataDir: "/my/pg", StateDir: "/my/pg/x"}, want: "/my/pg", wantState: "/my/pg/x", bad: "inside the data directory"},
+	{name: "PGDATA is a volume", mounts: oldLine, asked: Request{DataDir: lib + "/data"}, want: lib + "/data", wantState: lib + "/pgquorum", bad: "PGQUORUM_STATE_DIR is not set"},
+	{name: "PGDATA elsewhere", mounts: "/my=pg1", asked: Request{DataDir: "/my/pg"}, want: "/my/pg", wantState: "/my/pgquorum"},
+	{name: "state elsewhere", mounts: "/my=pg1 /s=pg2", asked: Request{DataDir: "/my/pg", StateDir: "/s/x"}, want: "/my/pg", wantState: "/s/x", bad: "another volume"},
+	{name: "state within", mounts: "/my=pg1", asked: Request{DataDir: "/my/pg", StateDir: "/my/pg/x"}, want: "/my/pg", wantState: "/my/pg/x", bad: "inside the data directory"},
 }
 
 // What a node makes of its volumes: where its data and its state are, whether it may run there, and what it does about
@@ -144,7 +144,7 @@ func TestLayouts(t *testing.T) {
 			}
 			f := factsOf(c.mounts, c.data, c.state)
 			f.Used, f.Kits = map[string]string{c.state: c.used}, map[string][]string{c.state: {c.kit}}
-			l := Find(a, f)
+			l := FindLayout(a, f)
 			if l.DataDir != c.want || l.StateDir != c.wantState {
 				t.Fatalf("data in %s, state in %s", l.DataDir, l.StateDir)
 			}
@@ -158,7 +158,7 @@ func TestLayouts(t *testing.T) {
 			if (warning != "") != a.Ephemeral {
 				t.Errorf("warning %q", warning)
 			}
-			choice := l.Choose(a, f, c.adopt, c.member)
+			choice := l.ChooseAdoption(a, f, c.adopt, c.member)
 			checkMessage(t, "waits", choice.Waits, c.waits)
 			adopts := ""
 			if choice.Adopt != nil && choice.Adopt.Path != l.DataDir {
@@ -186,14 +186,14 @@ func TestPlantedName(t *testing.T) {
 	} {
 		for _, c := range []struct{ root, asked string }{{lib, d17}, {lib + "/my own", lib + "/my own/data"}} {
 			path, state := c.root+"/"+name, c.root+"/pgquorum"
-			a, f := Asked{DataDir: c.asked, Major: "17"}, factsOf(newLine, "", "")
+			a, f := Request{DataDir: c.asked, Major: "17"}, factsOf(newLine, "", "")
 			f.Data, f.States, f.Used = []Data{{Path: path, Major: "17"}}, []string{state}, map[string]string{state: path}
-			l := Find(a, f)
+			l := FindLayout(a, f)
 			if _, _, err := l.Check(a, f); l.DataDir != path || (err == nil) != good {
 				t.Errorf("a member takes %q: %v", l.DataDir, err)
 			}
 			for range 2 {
-				if got, err := Find(a, f).InPlace(a, f); (got == path) != good || (err == nil) != good {
+				if got, err := FindLayout(a, f).StandaloneDataDir(a, f); (got == path) != good || (err == nil) != good {
 					t.Errorf("a single server takes %q for %q: %v", got, path, err)
 				}
 				f.Used = nil // it is found all the same

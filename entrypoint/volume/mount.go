@@ -74,8 +74,8 @@ func (m Mount) ephemeralReason() string {
 	return ""
 }
 
-// Lost returns why a path does not outlive the container. It returns "" if it does, or if the mounts cannot be read.
-func Lost(path string) string {
+// EphemeralReason returns why a path does not outlive the container. It returns "" if it does, or if the mounts cannot be read.
+func EphemeralReason(path string) string {
 	mounts, err := readMounts()
 	if err != nil {
 		return ""
@@ -85,15 +85,15 @@ func Lost(path string) string {
 	return f.mountOf(path).ephemeralReason()
 }
 
-// Point returns the mount point of the mount that contains a path.
-func Point(path string) (string, error) {
+// MountPointOf returns the mount point of the mount that contains a path.
+func MountPointOf(path string) (string, error) {
 	mounts, err := readMounts()
 	return findMount(mounts, path).Point, err
 }
 
-// Mounted reports whether path is a mount point.
-func Mounted(path string) bool {
-	point, err := Point(path)
+// IsMountPoint reports whether path is a mount point.
+func IsMountPoint(path string) bool {
+	point, err := MountPointOf(path)
 	return err == nil && point == path
 }
 

@@ -89,16 +89,16 @@ func majorNumber(major string) int {
 	return n
 }
 
-// Choice is what a node does about existing data.
-type Choice struct {
+// AdoptionChoice is what a node does about existing data.
+type AdoptionChoice struct {
 	Adopt *Data  // offered at bootstrap once it passes the checks
 	Waits string // why the node stays inactive
 }
 
-// Sound returns an error if the cluster cannot begin with this data. It changes nothing. The error may be temporary:
+// CheckAdoptable returns an error if the cluster cannot begin with this data. It changes nothing. The error may be temporary:
 // the old container may still be running.
-func (l Layout) Sound(a Asked, path string) error {
-	f, err := Look(a)
+func (l Layout) CheckAdoptable(a Request, path string) error {
+	f, err := Inspect(a)
 	if err != nil {
 		return err
 	}
@@ -116,43 +116,43 @@ func (l Layout) Sound(a Asked, path string) error {
 	return nil
 }
 
-// Choose decides what to do with existing data. adopt is PGQUORUM_ADOPT, and member means that the volume already
+// ChooseAdoption decides what to do with existing data. adopt is PGQUORUM_ADOPT, and member means that the volume already
 // belongs to a cluster.
-func (l Layout) Choose(a Asked, f Facts, adopt, member bool) Choice {
+func (l Layout) ChooseAdoption(a Request, f Facts, adopt, member bool) AdoptionChoice {
 	ours, others := l.splitByMajor(a)
 	switch {
 	case len(l.Old) == 0:
-		return Choice{Adopt: f.dataAt(l.DataDir)} // PGQUORUM_ADOPT is about data in another place only
+		return AdoptionChoice{Adopt: f.dataAt(l.DataDir)} // PGQUORUM_ADOPT is about data in another place only
 	case len(ours) == 0 && member && majorNumber(others[0].Major) < majorNumber(a.Major):
-		return Choice{Waits: fmt.Sprintf("%s: this image has Postgres %s, and the binaries of %s are not on the volume: start the image of %s for some minutes, which leaves them there",
+		return AdoptionChoice{Waits: fmt.Sprintf("%s: this image has Postgres %s, and the binaries of %s are not on the volume: start the image of %s for some minutes, which leaves them there",
 			describeData(others[:1]), a.Major, others[0].Major, others[0].Major)}
 	case len(ours) == 0:
-		return Choice{Waits: majorMismatch(a, others)}
+		return AdoptionChoice{Waits: majorMismatch(a, others)}
 	}
 	d := ours[0]
 	found := describeData(ours) + ": "
 	switch {
 	case member:
-		return Choice{Waits: found + "its data directory " + l.DataDir + " is empty: set PGDATA to where they are, or move them away"}
+		return AdoptionChoice{Waits: found + "its data directory " + l.DataDir + " is empty: set PGDATA to where they are, or move them away"}
 	case !adopt:
-		return Choice{Waits: found + "set PGQUORUM_ADOPT=yes to begin the cluster with them (docs/moving-in.md), or move them away"}
+		return AdoptionChoice{Waits: found + "set PGQUORUM_ADOPT=yes to begin the cluster with them (docs/moving-in.md), or move them away"}
 	case len(ours) > 1:
-		return Choice{Waits: found + "PGQUORUM_ADOPT takes one: move the others away"}
+		return AdoptionChoice{Waits: found + "PGQUORUM_ADOPT takes one: move the others away"}
 	case f.mountOf(d.Path).ephemeralReason() != "" && !a.Ephemeral:
-		return Choice{Waits: found + f.rescueAdvice(a, l, f.mountOf(d.Path))}
+		return AdoptionChoice{Waits: found + f.rescueAdvice(a, l, f.mountOf(d.Path))}
 	case f.mountOf(d.Path) != f.mountOf(l.DataDir):
-		return Choice{Waits: found + "they are on another volume than " + l.DataDir + ": mount theirs alone, at " + volumeRoot}
+		return AdoptionChoice{Waits: found + "they are on another volume than " + l.DataDir + ": mount theirs alone, at " + volumeRoot}
 	}
-	return Choice{Adopt: &d}
+	return AdoptionChoice{Adopt: &d}
 }
 
-// Chosen reports whether the user has set PGDATA, perhaps for a second database on the volume.
-func (a Asked) Chosen() bool {
+// HasCustomDataDir reports whether the user has set PGDATA, perhaps for a second database on the volume.
+func (a Request) HasCustomDataDir() bool {
 	return a.Major != "" && a.DataDir != filepath.Join(volumeRoot, a.Major, "docker")
 }
 
-// InPlace returns the data directory of a standalone server, which uses existing data where it is.
-func (l Layout) InPlace(a Asked, f Facts) (string, error) {
+// StandaloneDataDir returns the data directory of a standalone server, which uses existing data where it is.
+func (l Layout) StandaloneDataDir(a Request, f Facts) (string, error) {
 	path, err := l.inPlace(a, f)
 	if err == nil {
 		err = a.checkShellSafe(path)
@@ -163,10 +163,10 @@ func (l Layout) InPlace(a Asked, f Facts) (string, error) {
 	return path, nil
 }
 
-func (l Layout) inPlace(a Asked, f Facts) (string, error) {
+func (l Layout) inPlace(a Request, f Facts) (string, error) {
 	ours, others := l.splitByMajor(a)
 	switch {
-	case len(l.Old) == 0 || !config.Inside(l.DataDir, volumeRoot) || a.Chosen() && len(f.States) == 0 && !f.hasData(l.DataDir):
+	case len(l.Old) == 0 || !config.Inside(l.DataDir, volumeRoot) || a.HasCustomDataDir() && len(f.States) == 0 && !f.hasData(l.DataDir):
 		return l.DataDir, nil
 	case len(ours) == 0:
 		return "", errors.New(majorMismatch(a, others))
@@ -177,7 +177,7 @@ func (l Layout) inPlace(a Asked, f Facts) (string, error) {
 }
 
 // splitByMajor separates the data of this image's major version from the others.
-func (l Layout) splitByMajor(a Asked) (ours, others []Data) {
+func (l Layout) splitByMajor(a Request) (ours, others []Data) {
 	for _, d := range l.Old {
 		if d.Major == a.Major {
 			ours = append(ours, d)
@@ -188,7 +188,7 @@ func (l Layout) splitByMajor(a Asked) (ours, others []Data) {
 	return ours, others
 }
 
-func majorMismatch(a Asked, others []Data) string {
+func majorMismatch(a Request, others []Data) string {
 	for _, d := range others {
 		if a.Major != "" && majorNumber(d.Major) > majorNumber(a.Major) {
 			return fmt.Sprintf("%s: this image has Postgres %s, which cannot read them: go back to the image of %s", describeData(others), a.Major, d.Major)

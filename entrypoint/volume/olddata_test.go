@@ -48,22 +48,22 @@ func TestInPlace(t *testing.T) {
 		{new17, lib + "/16/docker=16", "", "go back to the image of 16"},
 		{new17, lib + "=17 " + lib + "/17/main=17", "", "set PGDATA"},
 	} {
-		a, f := Asked{DataDir: lib + "/17/docker", Major: "17"}, factsOf(c.mounts, c.data, "")
-		got, err := Find(a, f).InPlace(a, f)
+		a, f := Request{DataDir: lib + "/17/docker", Major: "17"}, factsOf(c.mounts, c.data, "")
+		got, err := FindLayout(a, f).StandaloneDataDir(a, f)
 		if got != c.want || (err == nil) != (c.bad == "") || err != nil && !strings.Contains(err.Error(), c.bad) {
 			t.Errorf("%s, %s: %q, %v", c.mounts, c.data, got, err)
 		}
 	}
 }
 
-// TestChosenPlace: whoever sets PGDATA may want a second database on the volume.
-func TestChosenPlace(t *testing.T) {
+// TestCustomDataDir: whoever sets PGDATA may want a second database on the volume.
+func TestCustomDataDir(t *testing.T) {
 	for _, c := range []struct{ data, states, want string }{
 		{lib + "/data/pgdata=17", "", lib + "/data/restored"},
 		{lib + "/data/pgdata=17", lib + "/data/pgquorum", lib + "/data/pgdata"}, // a member's, which may have moved them
 	} {
-		a, f := Asked{DataDir: lib + "/data/restored", Major: "17"}, factsOf(oldLine, c.data, c.states)
-		if got, err := Find(a, f).InPlace(a, f); err != nil || got != c.want {
+		a, f := Request{DataDir: lib + "/data/restored", Major: "17"}, factsOf(oldLine, c.data, c.states)
+		if got, err := FindLayout(a, f).StandaloneDataDir(a, f); err != nil || got != c.want {
 			t.Errorf("%s, %s: %q, %v", c.data, c.states, got, err)
 		}
 	}
@@ -71,8 +71,8 @@ func TestChosenPlace(t *testing.T) {
 
 // TestUnknownMajor: an image that does not say its version has the usual place, and the user has not chosen it.
 func TestUnknownMajor(t *testing.T) {
-	a, f := Asked{DataDir: lib + "/18/docker"}, factsOf(newLine, d17+"=17", "")
-	if got, err := Find(a, f).InPlace(a, f); err == nil {
+	a, f := Request{DataDir: lib + "/18/docker"}, factsOf(newLine, d17+"=17", "")
+	if got, err := FindLayout(a, f).StandaloneDataDir(a, f); err == nil {
 		t.Errorf("a new database in %s, beside the old one", got)
 	}
 }

@@ -263,8 +263,8 @@ func (c *Client) Hold(ctx context.Context, conn syscall.Conn) (release func(), e
 	return release, nil
 }
 
-// Whole reports whether the watchdog kills the whole PID namespace, which evidence of death needs (PROTOCOL 6.2).
-func (c *Client) Whole() bool { return c.ownsNamespace }
+// KillsNamespace reports whether the watchdog kills the whole PID namespace, which evidence of death needs (PROTOCOL 6.2).
+func (c *Client) KillsNamespace() bool { return c.ownsNamespace }
 
 // Alive reports whether the watchdog runs.
 func (c *Client) Alive() bool {
@@ -299,9 +299,9 @@ const (
 	maxRestartDelay = 2 * time.Second
 )
 
-// Keep restarts the watchdog until ctx is cancelled. It calls changed with each new client, and with nil when that one
+// Supervise restarts the watchdog until ctx is cancelled. It calls changed with each new client, and with nil when that one
 // has exited, strictly in turn: a node without a watchdog takes no lease.
-func Keep(ctx context.Context, opt Options, changed func(*Client, error)) {
+func Supervise(ctx context.Context, opt Options, changed func(*Client, error)) {
 	pause := minRestartDelay
 	for ctx.Err() == nil {
 		started := time.Now()

@@ -199,7 +199,7 @@ func namespaceInit() error {
 	if err != nil {
 		return err
 	}
-	if !c.Whole() {
+	if !c.KillsNamespace() {
 		return fmt.Errorf("not whole: %v", children.Scope())
 	}
 	for i := range busyProcesses {

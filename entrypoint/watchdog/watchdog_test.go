@@ -274,7 +274,7 @@ func TestKeepRestarts(t *testing.T) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		Keep(ctx, options(children), func(c *Client, err error) {
+		Supervise(ctx, options(children), func(c *Client, err error) {
 			switch {
 			case c == nil:
 				log = append(log, "lost")

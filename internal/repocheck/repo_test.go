@@ -62,7 +62,7 @@ var sessions = map[string]string{
 	"pgctl/major/major.go":                  "the single-user server gets no statement; pg_upgrade does run functions of owners, as security.md says",
 	"internal/pgctl/initdb/initdb.go":       "the user's own scripts, before anybody else could log in",
 	"pgctl/basebackup/basebackup.go":        "a base backup: a replication connection is in no database",
-	"backup/trial.go":                       "the single-user server, on a copy that is deleted afterwards",
+	"backup/restoretest.go":                 "the single-user server, on a copy that is deleted afterwards",
 	"pgctl/basebackup/feedback.go":          "what a standby says: a replication connection is in no database",
 	"pgctl/slots/logical.go":                "opens none: it tells the operator a command",
 	"pgctl/rewind.go":                       "pg_rewind: the service file pins the search path, and the role is no superuser",
@@ -169,7 +169,7 @@ func TestFiles(t *testing.T) {
 			t.Errorf("%s: the first line is not %q", s.path, strings.TrimSpace(license))
 		}
 		if !s.test {
-			docs[s.dir] = docs[s.dir] || (slices.Contains([]string{"doc.go", "main.go"}, filepath.Base(s.path)) && s.file.Doc != nil)
+			docs[s.dir] = docs[s.dir] || (slices.Contains([]string{"doc.go", "main.go", deprecatedFile}, filepath.Base(s.path)) && s.file.Doc != nil)
 		}
 	}
 	for dir, documented := range docs {

@@ -110,8 +110,8 @@ func parseHosts(text string) ([]host, error) {
 		}
 		hosts = append(hosts, h)
 	}
-	if len(hosts) < 3 || len(hosts) > cluster.MostNodes {
-		return nil, fmt.Errorf("name 3 to %d machines, not %d: a failover needs a majority of them", cluster.MostNodes, len(hosts))
+	if len(hosts) < 3 || len(hosts) > cluster.MaxNodes {
+		return nil, fmt.Errorf("name 3 to %d machines, not %d: a failover needs a majority of them", cluster.MaxNodes, len(hosts))
 	}
 	return hosts, nil
 }

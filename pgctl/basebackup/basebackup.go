@@ -31,9 +31,9 @@ type Archive struct {
 	Path string // of the tablespace
 }
 
-// Taker receives the files of a base backup in sequence: the archives, then the backup manifest, which lists their
+// Sink receives the files of a base backup in sequence: the archives, then the backup manifest, which lists their
 // files in the same order.
-type Taker interface {
+type Sink interface {
 	Archive(a Archive) (io.WriteCloser, error)
 	Manifest() (io.WriteCloser, error)
 	Progress(bytes int64)
@@ -41,7 +41,7 @@ type Taker interface {
 
 // Run takes a base backup, optionally with its WAL. It returns the WAL range that recovery needs to reach consistency,
 // and the server's shared_preload_libraries.
-func Run(ctx context.Context, s Server, withWAL bool, to Taker) (start, end cluster.Position, libraries string, err error) {
+func Run(ctx context.Context, s Server, withWAL bool, to Sink) (start, end cluster.Position, libraries string, err error) {
 	conn, err := connect(ctx, s)
 	if err != nil {
 		return start, end, "", fmt.Errorf("connect for a base backup: %w", err)
@@ -71,7 +71,7 @@ func connect(ctx context.Context, s Server) (*pgconn.PgConn, error) {
 	return pgconn.ConnectConfig(ctx, cfg)
 }
 
-func streamBackup(ctx context.Context, conn *pgconn.PgConn, withWAL bool, to Taker) (start, end cluster.Position, err error) {
+func streamBackup(ctx context.Context, conn *pgconn.PgConn, withWAL bool, to Sink) (start, end cluster.Position, err error) {
 	conn.Frontend().SendQuery(&pgproto3.Query{String: fmt.Sprintf(
 		"BASE_BACKUP (LABEL 'pgquorum', CHECKPOINT 'fast', WAIT false, MANIFEST 'yes', TABLESPACE_MAP true, PROGRESS true, WAL %t)", withWAL)})
 	if err := conn.Frontend().Flush(); err != nil {
@@ -95,7 +95,7 @@ func streamBackup(ctx context.Context, conn *pgconn.PgConn, withWAL bool, to Tak
 // responseReader tracks the response to BASE_BACKUP: a row with the start LSN, the tablespace rows, the COPY stream,
 // and a row with the end LSN.
 type responseReader struct {
-	to        Taker
+	to        Sink
 	results   int
 	positions []cluster.Position
 	file      io.WriteCloser

@@ -16,10 +16,10 @@ import (
 // epochs.
 const feedbackSize = 1 + 8 + 4*4
 
-// ForgetRows clears the xmin of an absent standby's slot, so that vacuum can remove dead rows. Postgres has no function
+// ReleaseSlotXmin clears the xmin of an absent standby's slot, so that vacuum can remove dead rows. Postgres has no function
 // for that, so it sends empty hot standby feedback on the standby's behalf. The slot still retains WAL. end is the end
 // of WAL.
-func ForgetRows(ctx context.Context, s Server, slot string, end cluster.LSN) error {
+func ReleaseSlotXmin(ctx context.Context, s Server, slot string, end cluster.LSN) error {
 	conn, err := connect(ctx, s)
 	if err != nil {
 		return fmt.Errorf("release the xmin of slot %s: %w", slot, err)

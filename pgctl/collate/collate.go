@@ -28,9 +28,9 @@ const (
 		"UNION ALL SELECT '" + begin + end + "'\n"
 )
 
-// Differ describes the databases of a stopped data directory whose recorded collation version differs from this
+// Mismatches describes the databases of a stopped data directory whose recorded collation version differs from this
 // image's, or returns "". work is a scratch directory, removed afterwards.
-func Differ(data, work string, run Run) (differ string, err error) {
+func Mismatches(data, work string, run Run) (differ string, err error) {
 	if err := os.RemoveAll(work); err != nil {
 		return "", fmt.Errorf("compare collations: %w", err)
 	}
@@ -46,7 +46,7 @@ func Differ(data, work string, run Run) (differ string, err error) {
 		"--single", "-D", work, "-c", "config_file=/dev/null", "-c", "shared_preload_libraries=", "-c", "shared_buffers=16MB",
 		"-c", "log_min_messages=fatal", "-c", "search_path=pg_catalog,pg_temp",
 	}
-	for _, s := range c.Room() {
+	for _, s := range c.WALSizeSettings() {
 		args = append(args, "-c", s)
 	}
 	out, err := run(append(args, "template0"), query)

@@ -32,7 +32,7 @@ func TestContractDiffer(t *testing.T) {
 		differ := func(want string) {
 			t.Helper()
 			before := modTimes(t, s.Data)
-			got, err := collate.Differ(s.Data, filepath.Join(l.Dir, "work"), run)
+			got, err := collate.Mismatches(s.Data, filepath.Join(l.Dir, "work"), run)
 			if err != nil || !strings.Contains(got, want) || (got == "") != (want == "") {
 				t.Fatalf("%q, want %q, %v", got, want, err)
 			}

@@ -33,7 +33,7 @@ func ParseArgs(args []string) (Args, error) {
 			out.DataDir = o.Value
 		case o.Name == guc.ReadOnly: // off, the default; on the command line it would override read-only mode (PROTOCOL 12.11)
 		case !guc.IsManaged(o.Name):
-			out.Keep = append(out.Keep, o.Words()...)
+			out.Keep = append(out.Keep, o.Args()...)
 			if o.Name != "" {
 				out.Settings = append(out.Settings, o.Setting)
 			}

@@ -11,10 +11,10 @@ import (
 	"github.com/pgquorum/pgquorum/guc"
 )
 
-// Barred describes a user setting that keeps the other nodes from connecting, now or after the next restart, with the
+// BlockingSetting describes a user setting that keeps the other nodes from connecting, now or after the next restart, with the
 // remedy; it returns "" if there is none (PROTOCOL 12.2.d). started are the running server's settings, and peers the
 // other nodes' addresses.
-func Barred(user, started map[string]string, replTLS bool, peers []netip.Addr) string {
+func BlockingSetting(user, started map[string]string, replTLS bool, peers []netip.Addr) string {
 	const harm, wayOut = "keeps the other nodes from this Postgres", "Remove it from postgresql.conf or the command line, or by ALTER SYSTEM RESET"
 	if v, set := user["ssl"]; set && replTLS && !guc.On(v) {
 		return fmt.Sprintf("the setting ssl = %.10s %s, because replication uses TLS. %s", v, harm, wayOut)

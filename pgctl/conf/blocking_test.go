@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestBarred(t *testing.T) {
+func TestBlockingSetting(t *testing.T) {
 	type settings = map[string]string
 	listen := func(v string) settings { return settings{"listen_addresses": v} }
 	for _, c := range []struct {
@@ -27,7 +27,7 @@ func TestBarred(t *testing.T) {
 		{settings{"ssl": "off"}, nil, false, "10.0.0.2", ""},
 		{settings{"ssl": "on"}, nil, true, "10.0.0.2", ""},
 	} {
-		got := Barred(c.user, c.started, c.tls, []netip.Addr{netip.MustParseAddr(c.peer)})
+		got := BlockingSetting(c.user, c.started, c.tls, []netip.Addr{netip.MustParseAddr(c.peer)})
 		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
 			t.Errorf("%+v: got %q", c, got)
 		}

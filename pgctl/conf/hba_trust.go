@@ -7,19 +7,19 @@ import (
 	"slices"
 )
 
-// Visitor is the origin of a TCP connection to Postgres.
-type Visitor struct {
+// RemoteClient is the origin of a TCP connection to Postgres.
+type RemoteClient struct {
 	Addr  netip.Addr
 	Own   []netip.Prefix         // the addresses of the server's host, with their networks
 	Named func(host string) bool // whether Addr has this DNS name, or this suffix if it begins with a dot
 }
 
-// Trusted returns a trust rule that admits this client but not every address, or "" if there is none. A proxy at such
+// FindTrustRule returns a trust rule that admits this client but not every address, or "" if there is none. A proxy at such
 // an address would extend the trust to all of its own clients (PROTOCOL 16.9).
 //
 // Any role and database counts, and they are compared only by how the rules spell them. When in doubt, it reports the
 // rule.
-func Trusted(rules []HBARule, v Visitor) string {
+func FindTrustRule(rules []HBARule, v RemoteClient) string {
 	var databases, users []hbaEntry // those that need a password elsewhere, although "all" may trust them here
 	for _, r := range rules {
 		if r.method != "trust" {
@@ -52,7 +52,7 @@ type access struct {
 
 // firstMatch returns the index of the rule that decides a request. A rule that only may match, such as one with a host
 // name, does not count as keeping the client out.
-func firstMatch(rules []HBARule, v Visitor, a access) int {
+func firstMatch(rules []HBARule, v RemoteClient, a access) int {
 	return slices.IndexFunc(rules, func(r HBARule) bool {
 		return r.matchesAccess(a) == yes && (r.method == "trust" || !r.byName()) && r.matchesAddress(v)
 	})
@@ -79,7 +79,7 @@ func (r HBARule) matchesAllAddresses(family netip.Addr) bool {
 }
 
 // matchesAddress reports whether a rule matches the client's address.
-func (r HBARule) matchesAddress(v Visitor) bool {
+func (r HBARule) matchesAddress(v RemoteClient) bool {
 	switch {
 	case r.all:
 		return true

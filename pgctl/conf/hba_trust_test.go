@@ -30,7 +30,7 @@ func (f files) List(dir string) (names []string, err error) {
 }
 
 // gatewayAt is a gateway at 172.18.0.9, as Postgres at 172.18.0.2 sees it.
-var gatewayAt = Visitor{
+var gatewayAt = RemoteClient{
 	Addr: netip.MustParseAddr("172.18.0.9"), Own: []netip.Prefix{netip.MustParsePrefix("127.0.0.1/8"), netip.MustParsePrefix("172.18.0.2/16")},
 	Named: func(host string) bool { return host == "db.example" || host == ".example" },
 }
@@ -81,7 +81,7 @@ func TestTrusted(t *testing.T) {
 			"/etc/pg/hba.conf": c.hba, "/etc/pg/who": "app\nweb # not bob", "/etc/pg/more.conf": "host all app samenet trust",
 			"/etc/pg/d/a.conf": "host all web samenet trust", "/etc/pg/d/b": "host all bob samenet trust",
 		}
-		if got := Trusted(ReadHBA(src, "/etc/pg/hba.conf"), gatewayAt); got != c.want {
+		if got := FindTrustRule(ReadHBA(src, "/etc/pg/hba.conf"), gatewayAt); got != c.want {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
 		}
 	}
@@ -94,7 +94,7 @@ func FuzzTrusted(f *testing.F) {
 	f.Fuzz(func(t *testing.T, user string) {
 		for _, before := range []string{"host all,replication all 172.18.0.9/32 scram-sha-256\n", "host all,replication all all trust\n"} {
 			rules := ReadHBA(files{"/hba.conf": before + user}, "/hba.conf")
-			if got := Trusted(rules, gatewayAt); got != "" {
+			if got := FindTrustRule(rules, gatewayAt); got != "" {
 				t.Fatalf("%q is trusted after %q", got, before)
 			}
 		}

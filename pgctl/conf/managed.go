@@ -12,9 +12,9 @@ import (
 	"github.com/pgquorum/pgquorum/guc"
 )
 
-// NobodyName is the only standby in synchronous_standby_names of a node that is not the primary. No standby has this
+// PlaceholderStandby is the only standby in synchronous_standby_names of a node that is not the primary. No standby has this
 // name, so if such a node took writes, it could not acknowledge them (PROTOCOL 3.1.e).
-const NobodyName = "pgquorum_nobody"
+const PlaceholderStandby = "pgquorum_nobody"
 
 // SyncNames renders synchronous_standby_names. No names and k = 0 give the empty string, that is, asynchronous
 // replication (PROTOCOL 3.1.e). Anything else must be a valid quorum.
@@ -53,9 +53,9 @@ type ManagedParams struct {
 	ReadOnly    bool           // new writes are refused (PROTOCOL 12.11)
 }
 
-// SyncCommitSaid is a custom setting that mirrors synchronous_commit. A database owner can override synchronous_commit
+// SyncCommitMirror is a custom setting that mirrors synchronous_commit. A database owner can override synchronous_commit
 // but not this one, so it shows the value in the file.
-const SyncCommitSaid = "pgquorum.synchronous_commit"
+const SyncCommitMirror = "pgquorum.synchronous_commit"
 
 // Managed renders the managed file.
 func Managed(p ManagedParams) (string, error) {
@@ -71,7 +71,7 @@ func Managed(p ManagedParams) (string, error) {
 	lines := [][2]string{
 		{"synchronous_standby_names", names},
 		{"synchronous_commit", p.SyncCommit},
-		{SyncCommitSaid, p.SyncCommit},
+		{SyncCommitMirror, p.SyncCommit},
 		{"restart_after_crash", "off"},
 		{"hot_standby", "on"},
 		{"wal_log_hints", "on"},
@@ -144,8 +144,8 @@ func logicalSlotSettings(p ManagedParams) [][2]string {
 	awaited, copies := strings.Join(p.Awaited, ","), "off"
 	// A node that is neither primary nor candidate has no consumers. Before 17.7 and 18.1, parallel queries fail if a
 	// listed slot does not exist.
-	if standby := slices.Equal(p.SyncNames, []string{NobodyName}); awaited == "" && p.SyncK > 0 && !standby {
-		awaited = NobodyName // a slot that does not exist: Postgres waits for it
+	if standby := slices.Equal(p.SyncNames, []string{PlaceholderStandby}); awaited == "" && p.SyncK > 0 && !standby {
+		awaited = PlaceholderStandby // a slot that does not exist: Postgres waits for it
 	}
 	if p.CopySlots {
 		copies = "on"

@@ -49,10 +49,10 @@ func TestLogicalSlots(t *testing.T) {
 		want   []string
 		not    string
 	}{
-		{"nobody streams", func(*ManagedParams) {}, []string{"synchronized_standby_slots = '" + NobodyName + "'\n", "sync_replication_slots = 'off'\n"}, "hot_standby_feedback"},
-		{"not the primary", func(q *ManagedParams) { q.SyncNames = []string{NobodyName} }, []string{"synchronized_standby_slots = ''\n"}, "slots = '" + NobodyName},
-		{"one streams", func(q *ManagedParams) { q.Awaited = []string{"pgq_1"} }, []string{"synchronized_standby_slots = 'pgq_1'\n"}, NobodyName},
-		{"commits wait for nobody", func(q *ManagedParams) { q.SyncNames, q.SyncK = nil, 0 }, []string{"synchronized_standby_slots = ''\n"}, NobodyName},
+		{"nobody streams", func(*ManagedParams) {}, []string{"synchronized_standby_slots = '" + PlaceholderStandby + "'\n", "sync_replication_slots = 'off'\n"}, "hot_standby_feedback"},
+		{"not the primary", func(q *ManagedParams) { q.SyncNames = []string{PlaceholderStandby} }, []string{"synchronized_standby_slots = ''\n"}, "slots = '" + PlaceholderStandby},
+		{"one streams", func(q *ManagedParams) { q.Awaited = []string{"pgq_1"} }, []string{"synchronized_standby_slots = 'pgq_1'\n"}, PlaceholderStandby},
+		{"commits wait for nobody", func(q *ManagedParams) { q.SyncNames, q.SyncK = nil, 0 }, []string{"synchronized_standby_slots = ''\n"}, PlaceholderStandby},
 		{"a standby", func(q *ManagedParams) { q.CopySlots, q.Feedback = true, true }, []string{"sync_replication_slots = 'on'\n", "hot_standby_feedback = 'on'\n"}, "sync_replication_slots = 'off'"},
 		{"wal_level=replica", func(q *ManagedParams) { q.User = nil }, nil, "standby_slots"},
 		{"an older version", func(q *ManagedParams) { q.Version = 16 }, nil, "standby_slots"},

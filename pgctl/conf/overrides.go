@@ -116,9 +116,9 @@ var limits = map[string]struct{ preset, least int }{ // preset: Postgres' defaul
 // higher value on the primary pauses replay on standbys whose release predates PROTOCOL 12.3.
 const minWALSenders = 14
 
-// Raised returns the limits that the user has set below what recovery needs (PROTOCOL 12.3). They go on the command
+// RaisedLimits returns the limits that the user has set below what recovery needs (PROTOCOL 12.3). They go on the command
 // line, because the user's command line and ALTER SYSTEM override the managed file.
-func Raised(user map[string]string, need map[string]int) (out []guc.Setting) {
+func RaisedLimits(user map[string]string, need map[string]int) (out []guc.Setting) {
 	for _, n := range slices.Sorted(maps.Keys(need)) {
 		if v, ok := guc.Int(user[n]); ok && v < need[n] {
 			out = append(out, guc.Setting{Name: n, Value: strconv.Itoa(need[n])})

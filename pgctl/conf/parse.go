@@ -129,7 +129,7 @@ func Edit(text string, f func(s guc.Setting, line string) string) string {
 // ours, so its values would win (PROTOCOL 12.1).
 func StripManaged(text string) (out string, removed []guc.Setting) {
 	out = Edit(text, func(s guc.Setting, line string) string {
-		if !guc.IsManaged(s.Name) && !guc.Prevents(s.Name, s.Value) {
+		if !guc.IsManaged(s.Name) && !guc.BlocksReplication(s.Name, s.Value) {
 			return line
 		}
 		removed = append(removed, s)

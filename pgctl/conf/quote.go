@@ -30,11 +30,11 @@ func Quote(v string) string {
 // Line renders one setting.
 func Line(name, value string) string { return name + " = " + Quote(value) + "\n" }
 
-// SQLName quotes an SQL identifier.
-func SQLName(s string) string { return `"` + strings.ReplaceAll(s, `"`, `""`) + `"` }
+// QuoteIdent quotes an SQL identifier.
+func QuoteIdent(s string) string { return `"` + strings.ReplaceAll(s, `"`, `""`) + `"` }
 
-// SQLText quotes an SQL string literal.
-func SQLText(s string) string {
+// QuoteLiteral quotes an SQL string literal.
+func QuoteLiteral(s string) string {
 	if strings.Contains(s, `\`) {
 		return "E'" + strings.ReplaceAll(strings.ReplaceAll(s, `\`, `\\`), "'", "''") + "'"
 	}

@@ -14,7 +14,7 @@ import (
 func TestRenderGolden(t *testing.T) {
 	off := false
 	managed, err := Managed(ManagedParams{
-		Version: 15, SyncNames: []string{NobodyName}, SyncK: 1, SyncCommit: "on",
+		Version: 15, SyncNames: []string{PlaceholderStandby}, SyncK: 1, SyncCommit: "on",
 		Recovery: true, WALInitZero: &off, SlotName: "pgq_1",
 		User: map[string]string{"wal_level": "minimal", "max_wal_senders": "40"},
 	})

@@ -16,29 +16,29 @@ import (
 // until an epoch begins on it, or the one kept for a rollback.
 const alternateFile = "other.json"
 
-// Other is a complete data directory beside the one in use.
-type Other struct {
+// Alternate is a complete data directory beside the one in use.
+type Alternate struct {
 	Path string `json:"path"`
 	cluster.Upgraded
 }
 
-// Other returns the alternate data directory. Its Path is empty if there is none.
-func (d *Dir) Other() (o Other, err error) {
+// Alternate returns the alternate data directory. Its Path is empty if there is none.
+func (d *Dir) Alternate() (o Alternate, err error) {
 	if err := readJSON(d.stateFile(alternateFile), &o); err != nil || o.Path == "" {
-		return Other{}, err
+		return Alternate{}, err
 	}
 	if empty, err := isEmpty(o.Path); err != nil || empty {
-		return Other{}, err
+		return Alternate{}, err
 	}
 	return o, nil
 }
 
-// SetOther records the alternate data directory. The caller has deleted the previous one.
-func (d *Dir) SetOther(o Other) error { return writeJSON(d.stateFile(alternateFile), o) }
+// SetAlternate records the alternate data directory. The caller has deleted the previous one.
+func (d *Dir) SetAlternate(o Alternate) error { return writeJSON(d.stateFile(alternateFile), o) }
 
-// DropOther deletes the alternate data directory.
-func (d *Dir) DropOther() error {
-	o, err := d.Other()
+// DropAlternate deletes the alternate data directory.
+func (d *Dir) DropAlternate() error {
+	o, err := d.Alternate()
 	if err != nil {
 		return err
 	}
@@ -72,8 +72,8 @@ func (d *Dir) Replace(with string, keep *cluster.Upgraded) error {
 // SwapFor puts the complete copy of a plan in the place of the directory in use, as Replace does.
 func (d *Dir) SwapFor(plan Plan, keep *cluster.Upgraded) error {
 	plan.Step, plan.Apart, plan.Was = StepSwap, true, keep
-	plan.Old = d.FreeName("way-back")       // not "old": operators are told that they may delete those
-	if err := d.SetPlan(plan); err != nil { // from here on, a restart resumes the swap
+	plan.Old = d.UnusedSiblingPath("way-back") // not "old": operators are told that they may delete those
+	if err := d.SetPlan(plan); err != nil {    // from here on, a restart resumes the swap
 		return err
 	}
 	return d.swapAlternate(plan)
@@ -83,7 +83,7 @@ func (d *Dir) SwapFor(plan Plan, keep *cluster.Upgraded) error {
 func (d *Dir) swapAlternate(plan Plan) error {
 	err := durable.Remove(d.stateFile(alternateFile))
 	if plan.Was != nil {
-		err = d.SetOther(Other{Path: plan.Old, Upgraded: *plan.Was})
+		err = d.SetAlternate(Alternate{Path: plan.Old, Upgraded: *plan.Was})
 	}
 	if err == nil {
 		err = d.Swap(plan)

@@ -23,7 +23,7 @@ type Options struct {
 	Path    string // PGDATA
 	State   string // the directory of our own files, on the same volume
 	KeepOld int    // how many replaced data directories are kept
-	Spaces  *tablespace.Keeper
+	Spaces  *tablespace.Manager
 	Log     *slog.Logger
 }
 
@@ -61,8 +61,8 @@ func (d *Dir) WALDir() string {
 	return dir
 }
 
-// FreeName returns the path beside the data directory that ends in kind-N, for the lowest N that is not in use.
-func (d *Dir) FreeName(kind string) string {
+// UnusedSiblingPath returns the path beside the data directory that ends in kind-N, for the lowest N that is not in use.
+func (d *Dir) UnusedSiblingPath(kind string) string {
 	for n := 1; ; n++ {
 		name := fmt.Sprintf("%s.%s-%d", d.opt.Path, kind, n)
 		if _, err := os.Lstat(name); err != nil {
@@ -74,9 +74,9 @@ func (d *Dir) FreeName(kind string) string {
 // Empty reports whether the data directory is missing or empty.
 func (d *Dir) Empty() (bool, error) { return isEmpty(d.opt.Path) }
 
-// Vacant reports whether the data directory contains only the user's mounts and links. A separate WAL volume may have
+// HasNoDatabase reports whether the data directory contains only the user's mounts and links. A separate WAL volume may have
 // outlived its data, and does not count.
-func (d *Dir) Vacant() (bool, error) {
+func (d *Dir) HasNoDatabase() (bool, error) {
 	if _, err := os.Lstat(d.file(versionFile)); err == nil {
 		return false, nil
 	}

@@ -76,7 +76,7 @@ func TestReplacedDirectoriesAreKept(t *testing.T) {
 			t.Errorf("keep %d: %v, want %v", keep, got, want)
 		}
 		// The next clone needs the disk space of those that it would displace.
-		if err := d.MakeRoom(); err != nil {
+		if err := d.PruneReplaced(); err != nil {
 			t.Fatal(err)
 		}
 		if got := siblingDirs(t, d); keep > 0 && keep < 9 && len(got) != len(want)-1 {
@@ -148,15 +148,15 @@ func TestInterruptedSwap(t *testing.T) {
 	}
 }
 
-// TestWayBackCutOff: the rollback copy of an upgrade is still recorded as such after a crash during the swap.
-func TestWayBackCutOff(t *testing.T) {
+// TestRollbackCopySurvivesCrash: the rollback copy of an upgrade is still recorded as such after a crash during the swap.
+func TestRollbackCopySurvivesCrash(t *testing.T) {
 	d, plan := recoverMidSwap(t, Plan{Apart: true, Was: &cluster.Upgraded{}})
-	o, err := d.Other()
+	o, err := d.Alternate()
 	if left, e := d.Plan(); err != nil || e != nil || o.Path != plan.Old || left.Kind != "" {
 		t.Errorf("the other directory is %+v (%v), and the plan %+v (%v)", o, err, left, e)
 	}
 	d, plan = recoverMidSwap(t, Plan{Apart: true})
-	if o, err := d.Other(); err != nil || o.Path != "" || exists(plan.Old) {
+	if o, err := d.Alternate(); err != nil || o.Path != "" || exists(plan.Old) {
 		t.Errorf("data are left that were to be deleted: %+v, %v", o, err)
 	}
 }

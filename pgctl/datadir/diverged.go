@@ -45,7 +45,7 @@ func (d *Dir) SaveDiverged(c wal.Control, fork cluster.LSN) (left int, err error
 	var save []string // in the order of the WAL, because ReadDir sorts
 	for _, n := range names {
 		t, number, ok := wal.ParseSegment(n.Name(), c.WALSegmentSize)
-		if ok && t == c.Timeline() && number >= uint64(fork)/size && wal.Begun(filepath.Join(d.WALDir(), n.Name()), cluster.LSN(number*size)) {
+		if ok && t == c.Timeline() && number >= uint64(fork)/size && wal.SegmentInUse(filepath.Join(d.WALDir(), n.Name()), cluster.LSN(number*size)) {
 			save = append(save, n.Name())
 		}
 	}

@@ -41,9 +41,9 @@ func (d *Dir) DropHeldWAL() error { return os.RemoveAll(d.stateFile(heldDir)) }
 
 var labelLocations = regexp.MustCompile(`START WAL LOCATION: (\S+).*\nCHECKPOINT LOCATION: (\S+)`)
 
-// CompleteWAL puts back the segments that pg_rewind deleted and replay needs. It fails if one is still missing: the
+// RestoreHeldWAL puts back the segments that pg_rewind deleted and replay needs. It fails if one is still missing: the
 // source lacks it too, so the server could never start.
-func (d *Dir) CompleteWAL(c wal.Control) error {
+func (d *Dir) RestoreHeldWAL(c wal.Control) error {
 	label, err := os.ReadFile(d.file("backup_label"))
 	places := labelLocations.FindStringSubmatch(string(label))
 	if places == nil {

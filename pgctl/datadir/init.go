@@ -55,7 +55,7 @@ func (d *Dir) beginInit(next initMark) error {
 		return errors.New("a restore was begun here and has not ended, but PGQUORUM_RESTORE is not set any more: set it again. " +
 			"If you want an empty database, give all nodes empty volumes")
 	}
-	vacant, err := d.Vacant()
+	vacant, err := d.HasNoDatabase()
 	if err != nil {
 		return err
 	}
@@ -99,7 +99,7 @@ func (d *Dir) setAside(want func(name string) bool) error {
 	if found, err := m.movable(want); err != nil || len(found) == 0 {
 		return err
 	}
-	aside := d.FreeName("unfinished")
+	aside := d.UnusedSiblingPath("unfinished")
 	d.opt.Log.Warn("unfinished data directory moved aside", "path", aside)
 	return m.moveOut(aside, want)
 }

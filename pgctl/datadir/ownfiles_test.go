@@ -186,7 +186,7 @@ func atEachKill(t *testing.T, story func(t *testing.T, n int) (died bool)) {
 }
 
 func (v *volume) swapPlan(clone files) Plan {
-	plan := Plan{Kind: PlanClone, Step: StepSwap, Clone: v.FreeName("clone"), Old: v.FreeName("old")}
+	plan := Plan{Kind: PlanClone, Step: StepSwap, Clone: v.UnusedSiblingPath("clone"), Old: v.UnusedSiblingPath("old")}
 	clone.write(v.t, plan.Clone)
 	return plan
 }
@@ -242,10 +242,10 @@ func TestRewindKeepsOwnFiles(t *testing.T) {
 
 func TestRewindRefusesAMountInLinkedWAL(t *testing.T) {
 	v := newVolume(t, database("old"), "pg_wal", "pg_wal/archive")
-	if err := v.MayRewind(); err == nil || !strings.Contains(err.Error(), "pg_wal/archive") {
+	if err := v.CheckRewind(); err == nil || !strings.Contains(err.Error(), "pg_wal/archive") {
 		t.Error(err)
 	}
-	v.must(newVolume(t, database("old"), "pg_wal", "pg_wal/archive_status").MayRewind())
+	v.must(newVolume(t, database("old"), "pg_wal", "pg_wal/archive_status").CheckRewind())
 }
 
 // TestSwapOfFirstRelease: 0.1.0 renamed the whole directory, with the node's files in it. The next container has its
@@ -306,7 +306,7 @@ func TestNewVolumeWithMounts(t *testing.T) {
 	theirs := files{"pg_hba.conf": "theirs", "conf.d/site.conf": "theirs", "conf.d/more.conf": "theirs", "server.crt": "theirs", "postgresql.conf": "theirs"}
 	fresh := func() *volume {
 		v := newVolume(t, own, "pg_hba.conf", "conf.d/site.conf")
-		if vacant, err := v.Vacant(); err != nil || !vacant {
+		if vacant, err := v.HasNoDatabase(); err != nil || !vacant {
 			t.Fatalf("vacant: %t, %v", vacant, err)
 		}
 		return v
@@ -352,7 +352,7 @@ func TestRestoreKeepsOwnFiles(t *testing.T) {
 
 func TestDiscardKeepsOwnFiles(t *testing.T) {
 	v := newVolume(t, database("old").with(mounted, plain), itsMounts...)
-	v.must(v.Discard(Plan{Kind: PlanClone, Step: StepBackup, Garbage: true, Intact: true, Clone: v.FreeName("clone")}))
+	v.must(v.Discard(Plan{Kind: PlanClone, Step: StepBackup, Garbage: true, Intact: true, Clone: v.UnusedSiblingPath("clone")}))
 	mounted.with(plain, files{"PG_VERSION": "18\n"}).assertIn(t, v.opt.Path)
 	plan := v.swapPlan(database("new").with(sources))
 	plan.Garbage, plan.Intact = true, true
@@ -372,14 +372,14 @@ func TestUpgradeKeepsOwnFiles(t *testing.T) {
 		upgraded := database("new").with(files{"postgresql.conf": "initdb's", "pg_hba.conf": "initdb's"})
 		delete(upgraded, "pg_tde/keys")
 		upgraded.write(t, v.opt.Path+".upgrade")
-		v.must(v.CarryExtensions(v.opt.Path + ".upgrade"))
+		v.must(v.LinkExtensionData(v.opt.Path + ".upgrade"))
 		up := v.killed(n, func() { v.must(v.Replace(v.opt.Path+".upgrade", &cluster.Upgraded{Major: 17})) })
 		v.must(v.Recover())
 		database("new").with(mounted, plain, files{"pg_tde/keys": "old"}).assertIn(t, v.opt.Path)
 
 		later := files{"server.key": "renewed"}
 		later.with(files{"postgresql.conf": "io_method = sync"}).write(t, v.opt.Path)
-		back, err := v.Other()
+		back, err := v.Alternate()
 		v.must(err)
 		down := v.killed(n, func() { v.must(v.Replace(back.Path, nil)) })
 		v.must(v.Recover())
@@ -398,7 +398,7 @@ func TestUpgradeKilledWithHiddenSettings(t *testing.T) {
 
 func TestMountsThatStopAnUpgrade(t *testing.T) {
 	for mount, stops := range map[string]bool{"postgresql.auto.conf": true, "base": true, "base/5": true, "base/pgsql_tmp": false, "pg_wal": false, "pg_hba.conf": false} {
-		if err := newVolume(t, database("old"), mount).MayUpgrade(); (err != nil) != stops {
+		if err := newVolume(t, database("old"), mount).CheckUpgrade(); (err != nil) != stops {
 			t.Errorf("%s: %v", mount, err)
 		}
 	}

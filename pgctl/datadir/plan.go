@@ -106,7 +106,7 @@ func (d *Dir) Recover() error {
 		return fmt.Errorf("recover plan: %w", err)
 	}
 	d.MakeSpare()
-	return errors.Join(d.DropHeldWAL(), durable.Remove(durable.Unfinished(d.ballastFile())))
+	return errors.Join(d.DropHeldWAL(), durable.Remove(durable.TempName(d.ballastFile())))
 }
 
 func (d *Dir) recover(plan Plan) error {

@@ -9,9 +9,9 @@ import (
 	"strings"
 )
 
-// Postmaster reads from postmaster.pid whether the server with this PID accepts connections, and where its socket is.
+// PostmasterReady reads from postmaster.pid whether the server with this PID accepts connections, and where its socket is.
 // That is cheaper than connecting.
-func Postmaster(dataDir string, pid int) (socketDir string, port int, ready bool) {
+func PostmasterReady(dataDir string, pid int) (socketDir string, port int, ready bool) {
 	l, state := readPIDFile(dataDir, pid)
 	if state != "ready" && state != "standby" {
 		return "", 0, false

@@ -35,8 +35,8 @@ func (d *Dir) ConfirmStreaming() error {
 	return d.SetPlan(Plan{})
 }
 
-// MakeRoom removes now the replaced directories that would be deleted once the next clone streams.
-func (d *Dir) MakeRoom() error { return d.retainReplaced(nil, max(0, d.opt.KeepOld-1)) }
+// PruneReplaced removes now the replaced directories that would be deleted once the next clone streams.
+func (d *Dir) PruneReplaced() error { return d.retainReplaced(nil, max(0, d.opt.KeepOld-1)) }
 
 // retainReplaced adds directories to those that are kept, and removes all but the newest n of them.
 func (d *Dir) retainReplaced(newest []string, n int) error {

@@ -14,8 +14,8 @@ import (
 // pg_rewind makes its whole target match the source, and writes files in place. So its target is a directory that
 // contains only the database.
 
-// MayRewind returns an error if pg_rewind would still reach a mount. It changes nothing.
-func (d *Dir) MayRewind() error {
+// CheckRewind returns an error if pg_rewind would still reach a mount. It changes nothing.
+func (d *Dir) CheckRewind() error {
 	m, err := d.mover()
 	if err != nil || !m.walIsExternal() {
 		return err

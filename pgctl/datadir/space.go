@@ -84,7 +84,7 @@ func (d *Dir) MakeBallast(ctx context.Context) error {
 func (d *Dir) DropBallast() error {
 	d.ballast.Lock()
 	defer d.ballast.Unlock()
-	return durable.Remove(d.ballastFile(), durable.Unfinished(d.ballastFile()))
+	return durable.Remove(d.ballastFile(), durable.TempName(d.ballastFile()))
 }
 
 // A clone deletes the spare file, so that it can write its first small files on a full disk. The ballast is usually

@@ -13,8 +13,8 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
-// CarryExtensions links the extensions' own directories into an upgraded data directory. pg_upgrade ignores them.
-func (d *Dir) CarryExtensions(upgraded string) error {
+// LinkExtensionData links the extensions' own directories into an upgraded data directory. pg_upgrade ignores them.
+func (d *Dir) LinkExtensionData(upgraded string) error {
 	m, err := d.mover()
 	if err != nil {
 		return err
@@ -26,9 +26,9 @@ func (d *Dir) CarryExtensions(upgraded string) error {
 	return errors.Join(err, m.sync())
 }
 
-// MayUpgrade returns an error if a mount would break pg_upgrade, which would otherwise fail only after the point of no
+// CheckUpgrade returns an error if a mount would break pg_upgrade, which would otherwise fail only after the point of no
 // return.
-func (d *Dir) MayUpgrade() error {
+func (d *Dir) CheckUpgrade() error {
 	m, err := d.mover()
 	for _, name := range m.mounts {
 		switch top, _, _ := strings.Cut(name, "/"); {

@@ -66,24 +66,24 @@ func (d *Dir) MoveForeign(t cluster.Timeline, h cluster.History) (int, error) {
 	return len(moved), err
 }
 
-// HalfRecord reports whether this node has a partial record after a fork that it would send to its standbys; see
+// HasPartialRecord reports whether this node has a partial record after a fork that it would send to its standbys; see
 // wal.HasPartialRecord.
-func (d *Dir) HalfRecord(fork cluster.HistoryEntry) (bool, error) {
+func (d *Dir) HasPartialRecord(fork cluster.HistoryEntry) (bool, error) {
 	c, err := wal.ReadControl(d.opt.Path)
 	if err != nil {
 		return false, err
 	}
-	return wal.HalfRecord(d.file("pg_wal"), fork, c.WALSegmentSize)
+	return wal.HasPartialRecord(d.file("pg_wal"), fork, c.WALSegmentSize)
 }
 
-// CutHalfRecord erases such a record before this node follows timeline t (PROTOCOL 5.5.i). A running server must then
+// ZeroPartialRecord erases such a record before this node follows timeline t (PROTOCOL 5.5.i). A running server must then
 // be restarted.
-func (d *Dir) CutHalfRecord(t cluster.Timeline, h cluster.History) (bool, error) {
+func (d *Dir) ZeroPartialRecord(t cluster.Timeline, h cluster.History) (bool, error) {
 	c, err := wal.ReadControl(d.opt.Path)
 	if err != nil {
 		return false, err
 	}
-	cut, err := wal.CutHalfRecord(d.file("pg_wal"), t, h, c.WALSegmentSize)
+	cut, err := wal.ZeroPartialRecord(d.file("pg_wal"), t, h, c.WALSegmentSize)
 	if cut {
 		d.opt.Log.Info("the last primary left a partial wal record, which no commit needs: postgres starts without it")
 	}

@@ -30,8 +30,8 @@ type changes struct {
 
 func (c *changes) sum() int { return c.inserted + c.updated + c.deleted }
 
-// Count adds up the changes of the transactions that committed after a fork.
-type Count struct {
+// Counter adds up the changes of the transactions that committed after a fork.
+type Counter struct {
 	Lines int // that were read
 
 	fork         cluster.LSN
@@ -42,20 +42,20 @@ type Count struct {
 	first, last  string
 }
 
-// NewCount begins at a fork.
-func NewCount(fork cluster.LSN) *Count {
-	return &Count{fork: fork, open: map[uint32]map[relation]*changes{}, tables: map[relation]*changes{}}
+// NewCounter begins at a fork.
+func NewCounter(fork cluster.LSN) *Counter {
+	return &Counter{fork: fork, open: map[uint32]map[relation]*changes{}, tables: map[relation]*changes{}}
 }
 
 // Start is where pg_waldump must begin: a transaction that committed after the fork may have started before it.
-func (c *Count) Start(segment uint32) cluster.LSN { return c.fork - c.fork%cluster.LSN(segment) }
+func (c *Counter) Start(segment uint32) cluster.LSN { return c.fork - c.fork%cluster.LSN(segment) }
 
-// Line takes a line of pg_waldump, such as
+// AddLine takes a line of pg_waldump, such as
 //
 //	rmgr: Heap        len (rec/tot):     59/    59, tx:        735, lsn: 0/01A3F5E8, prev 0/01A3F5B0, desc: INSERT off: 5, flags: 0x00, blkref #0: rel 1663/5/16384 blk 0
 //
 // Other versions of Postgres write the part after the first word of "desc" in other ways.
-func (c *Count) Line(line string) {
+func (c *Counter) AddLine(line string) {
 	c.Lines++
 	rest, heap := strings.CutPrefix(line, "rmgr: Heap")
 	if !heap && !strings.HasPrefix(line, "rmgr: Transaction") {
@@ -89,7 +89,7 @@ func (c *Count) Line(line string) {
 }
 
 // addHeapRecord counts a heap record. Row locks and the like are ignored.
-func (c *Count) addHeapRecord(id uint32, what, desc string) {
+func (c *Counter) addHeapRecord(id uint32, what, desc string) {
 	where := strings.Split(between(desc, "blkref #0: rel ", " "), "/")
 	block, ok := parseUint32(between(desc+" ", " blk ", " "))
 	if id == 0 || len(where) != 3 || !ok {
@@ -140,7 +140,7 @@ func (c *changes) addBlock(b uint32) {
 
 // addCommit counts a transaction with its subtransactions. Those without row changes, such as the cluster's own, are
 // ignored.
-func (c *Count) addCommit(lsn cluster.LSN, desc string, ids []uint32) {
+func (c *Counter) addCommit(lsn cluster.LSN, desc string, ids []uint32) {
 	changed := false
 	for _, id := range ids {
 		if done := c.open[id]; done != nil && lsn >= c.fork {
@@ -162,7 +162,7 @@ func (c *Count) addCommit(lsn cluster.LSN, desc string, ids []uint32) {
 }
 
 // Databases returns the OIDs of the changed databases, most changes first.
-func (c *Count) Databases() []uint32 {
+func (c *Counter) Databases() []uint32 {
 	sums := map[uint32]int{}
 	for r, n := range c.tables {
 		if r.db != 0 {

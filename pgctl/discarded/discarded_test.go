@@ -33,16 +33,16 @@ rmgr: Transaction len (rec/tot):     34/    34, tx:        746, lsn: 0/01002600,
 // TestCount: only transactions that committed after the fork count, with their subtransactions, in any version's
 // format.
 func TestCount(t *testing.T) {
-	c := NewCount(0x1000190)
+	c := NewCounter(0x1000190)
 	if from := c.Start(1 << 20); from != 0x1000000 {
 		t.Errorf("it begins at %s", from)
 	}
 	for line := range strings.Lines(dump) {
-		c.Line(strings.TrimSuffix(line, "\n"))
+		c.AddLine(strings.TrimSuffix(line, "\n"))
 	}
 	var s Summary
-	c.Sum(&s)
-	if err := c.Names(5, "", t.TempDir(), &s); err != nil {
+	c.Summarize(&s)
+	if err := c.ReadTables(5, "", t.TempDir(), &s); err != nil {
 		t.Fatal(err)
 	}
 	want := Summary{
@@ -59,7 +59,7 @@ func TestCount(t *testing.T) {
 
 // TestNames: a summary names a bounded number of tables, and rows only if their file is whole.
 func TestNames(t *testing.T) {
-	dir, c := t.TempDir(), NewCount(0)
+	dir, c := t.TempDir(), NewCounter(0)
 	write := func(name, text string) {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
@@ -76,7 +76,7 @@ func TestNames(t *testing.T) {
 	write("1663-20003.csv", "x\n")
 	write("1663-20003.csv.rows", "0\n")
 	var s Summary
-	if err := c.Names(5, "shop", dir, &s); err != nil {
+	if err := c.ReadTables(5, "shop", dir, &s); err != nil {
 		t.Fatal(err)
 	}
 	if len(s.Tables) != maxTables || s.Others != 2 || s.Tables[0].File != "shop.public.a_b.csv" || s.Tables[1].File != "" || s.Tables[2].Name != "public.none" {

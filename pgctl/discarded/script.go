@@ -25,9 +25,9 @@ const (
 // copyAsJSON makes COPY write one JSON value verbatim: JSON contains neither of these control characters.
 const copyAsJSON = ` WITH (FORMAT csv, DELIMITER E'\x02', QUOTE E'\x01')`
 
-// Databases returns the statement that writes the names of all databases into dir.
-func Databases(dir string) string {
-	return "COPY (SELECT json_object_agg(oid, datname) FROM pg_database) TO " + conf.SQLText(filepath.Join(dir, databasesFile)) + copyAsJSON + "\n"
+// DatabaseNamesSQL returns the statement that writes the names of all databases into dir.
+func DatabaseNamesSQL(dir string) string {
+	return "COPY (SELECT json_object_agg(oid, datname) FROM pg_database) TO " + conf.QuoteLiteral(filepath.Join(dir, databasesFile)) + copyAsJSON + "\n"
 }
 
 // DatabaseNames reads and deletes the file of DatabaseNamesSQL.
@@ -36,8 +36,8 @@ func DatabaseNames(dir string) (names map[uint32]string, err error) {
 	return names, err
 }
 
-// ForgetDatabases deletes that file, in case it was not read.
-func ForgetDatabases(dir string) { _ = os.Remove(filepath.Join(dir, databasesFile)) }
+// RemoveDatabaseNames deletes that file, in case it was not read.
+func RemoveDatabaseNames(dir string) { _ = os.Remove(filepath.Join(dir, databasesFile)) }
 
 // consumeJSON reads a file in JSON, and deletes it.
 func consumeJSON(path string, into any) error {
@@ -52,7 +52,7 @@ func consumeJSON(path string, into any) error {
 }
 
 // tablesOf are the tables of a database, those with most changes first.
-func (c *Count) tablesOf(db uint32) (all []relation) {
+func (c *Counter) tablesOf(db uint32) (all []relation) {
 	for r := range c.tables {
 		if r.db == db {
 			all = append(all, r)
@@ -70,7 +70,7 @@ func (c *Count) tablesOf(db uint32) (all []relation) {
 // The planner may call functions of the table's owner, for example in an index expression. So the rows are read by
 // REFRESH MATERIALIZED VIEW, which runs as the owner in a security-restricted operation. Tables not reached by until
 // are skipped.
-func (c *Count) Script(db uint32, dir string, until time.Time) string {
+func (c *Counter) Script(db uint32, dir string, until time.Time) string {
 	var values, ids []string
 	tables := c.tablesOf(db)
 	for _, r := range tables[:min(len(tables), 10*maxTables)] {
@@ -83,7 +83,7 @@ func (c *Count) Script(db uint32, dir string, until time.Time) string {
 	b.WriteString("SET statement_timeout = '1s'\n")
 	fmt.Fprintf(&b, "COPY (SELECT json_agg(json_build_object('space', s::bigint, 'node', n::bigint, 'name', c.oid::regclass::text, 'kind', relkind, 'system', c.oid < 16384)) "+
 		"FROM (VALUES %s) v(s, n) JOIN pg_class c ON c.oid = pg_filenode_relation(s, n)) TO %s%s\n",
-		strings.Join(values, ","), conf.SQLText(filepath.Join(dir, namesFile)), copyAsJSON)
+		strings.Join(values, ","), conf.QuoteLiteral(filepath.Join(dir, namesFile)), copyAsJSON)
 	for _, r := range tables[:min(len(tables), 2*maxTables)] {
 		t := c.tables[r]
 		if t.inserted+t.updated == 0 {
@@ -95,8 +95,8 @@ func (c *Count) Script(db uint32, dir string, until time.Time) string {
 		}
 		path := filepath.Join(dir, r.file())
 		fmt.Fprintf(&b, "BEGIN\n"+viewSQL+"\n", r.space, r.node, strings.Join(blocks, ","), strings.Join(ids, ","), until.Unix())
-		fmt.Fprintf(&b, "COPY (SELECT * FROM pgquorum_discarded.t) TO %s WITH (FORMAT csv, HEADER)\n", conf.SQLText(path))
-		fmt.Fprintf(&b, "COPY (SELECT count(*) FROM pgquorum_discarded.t) TO %s\nROLLBACK\n", conf.SQLText(path+".rows"))
+		fmt.Fprintf(&b, "COPY (SELECT * FROM pgquorum_discarded.t) TO %s WITH (FORMAT csv, HEADER)\n", conf.QuoteLiteral(path))
+		fmt.Fprintf(&b, "COPY (SELECT count(*) FROM pgquorum_discarded.t) TO %s\nROLLBACK\n", conf.QuoteLiteral(path+".rows"))
 	}
 	return b.String()
 }
@@ -130,9 +130,9 @@ type catalogEntry struct {
 	System      bool
 }
 
-// Names adds a database's tables to a summary, from the files that Script wrote into dir. database is empty if no
+// ReadTables adds a database's tables to a summary, from the files that Script wrote into dir. database is empty if no
 // script ran.
-func (c *Count) Names(db uint32, database, dir string, into *Summary) (err error) {
+func (c *Counter) ReadTables(db uint32, database, dir string, into *Summary) (err error) {
 	var list []catalogEntry
 	if database != "" {
 		err = consumeJSON(filepath.Join(dir, namesFile), &list)
@@ -186,8 +186,8 @@ func safeFileRune(r rune) rune {
 	return '_'
 }
 
-// Sum fills in the totals, which need no table names.
-func (c *Count) Sum(into *Summary) {
+// Summarize fills in the totals, which need no table names.
+func (c *Counter) Summarize(into *Summary) {
 	into.Transactions, into.First, into.Last = c.transactions, c.first, c.last
 	for r := range c.tables {
 		into.Schema = into.Schema || r.db == 0

@@ -79,7 +79,7 @@ func limit() (context.Context, context.CancelFunc) {
 
 // closing is a gate that was closed, with how long that took.
 type closing struct {
-	*procfs.Ending
+	*procfs.Terminator
 	begin     time.Time
 	signalled time.Duration // until every session was signalled
 }
@@ -89,7 +89,7 @@ func (c closing) wait(t *testing.T) time.Duration {
 	t.Helper()
 	ctx, cancel := limit()
 	defer cancel()
-	if err := c.Gone(ctx); err != nil {
+	if err := c.WaitExited(ctx); err != nil {
 		t.Fatal(err)
 	}
 	return time.Since(c.begin)
@@ -106,7 +106,7 @@ func (d *gatedServer) close() closing {
 	}
 	d.generation.Add(1)
 	d.closed.Store(true)
-	return closing{Ending: c, begin: begin, signalled: time.Since(begin)}
+	return closing{Terminator: c, begin: begin, signalled: time.Since(begin)}
 }
 
 func (d *gatedServer) open() {

@@ -57,11 +57,11 @@ func (g *Gate) Swap(postmaster int, content []byte) error {
 
 // Close closes the gate. On success every earlier session has been sent SIGTERM and begins no further statement.
 // Terminator.WaitExited waits until they have exited.
-func (g *Gate) Close(ctx context.Context, postmaster int, closed []byte) (*procfs.Ending, error) {
-	sessions := procfs.NewEnding(postmaster, g.shouldTerminate)
+func (g *Gate) Close(ctx context.Context, postmaster int, closed []byte) (*procfs.Terminator, error) {
+	sessions := procfs.NewTerminator(postmaster, g.shouldTerminate)
 	defer sessions.Close()
 	// The reload wakes every backend and leaves us little CPU, so most of /proc is read beforehand.
-	if err := sessions.Look(); err != nil {
+	if err := sessions.Prefetch(); err != nil {
 		return nil, fmt.Errorf("close gate: %w", err)
 	}
 	if err := g.Swap(postmaster, closed); err != nil {
@@ -71,7 +71,7 @@ func (g *Gate) Close(ctx context.Context, postmaster int, closed []byte) (*procf
 		if err := sessions.Add(); err != nil {
 			return err
 		}
-		return sessions.Signalled(ctx)
+		return sessions.WaitSignalled(ctx)
 	}
 	probing, cancel := ctx, func() {}
 	if g.opt.Standby {
@@ -114,8 +114,8 @@ func (g *Gate) Open(ctx context.Context, postmaster int, open []byte) error {
 	return nil
 }
 
-// Answers reports whether the server answers a startup packet, even with an error.
-func (g *Gate) Answers(ctx context.Context) bool {
+// Responds reports whether the server answers a startup packet, even with an error.
+func (g *Gate) Responds(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
 	_, err := g.probe(ctx)

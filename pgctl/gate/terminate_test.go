@@ -20,17 +20,17 @@ func TestMain(m *testing.M) {
 }
 
 // terminateSessions ends the sessions among the children of this process.
-func terminateSessions(t *testing.T, limit time.Duration) (*procfs.Ending, error) {
+func terminateSessions(t *testing.T, limit time.Duration) (*procfs.Terminator, error) {
 	t.Helper()
 	g := New(Options{LocalRole: "pgquorum_local", ReplicationRole: "pgquorum", ClusterName: "main"})
-	sessions := procfs.NewEnding(os.Getpid(), g.shouldTerminate)
+	sessions := procfs.NewTerminator(os.Getpid(), g.shouldTerminate)
 	defer sessions.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
-	return sessions, errors.Join(sessions.Look(), sessions.Add(), sessions.Signalled(ctx))
+	return sessions, errors.Join(sessions.Prefetch(), sessions.Add(), sessions.WaitSignalled(ctx))
 }
 
-func TestEnd(t *testing.T) {
+func TestTerminate(t *testing.T) {
 	session := proctest.Child(t, "postgres: main: app db [local] idle")
 	untitled := proctest.Child(t, "postgres")
 	ours := proctest.Child(t, "postgres: main: pgquorum_local postgres [local] idle")
@@ -54,7 +54,7 @@ func TestEnd(t *testing.T) {
 }
 
 // A session that shows only a part of its title must not be taken for a worker, however long its process waits.
-func TestEndPart(t *testing.T) {
+func TestTerminatePartialTitle(t *testing.T) {
 	f := proctest.Child(t, "postgres: main: walreceiver")
 	f.Hold()
 	if _, err := terminateSessions(t, 50*time.Millisecond); !errors.Is(err, context.DeadlineExceeded) {

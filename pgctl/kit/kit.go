@@ -32,8 +32,8 @@ type Programs struct {
 // librariesVar is the dynamic loader's search path.
 const librariesVar = "LD_LIBRARY_PATH="
 
-// In returns env with what these programs need.
-func (p Programs) In(env []string) []string {
+// Environ returns env with what these programs need.
+func (p Programs) Environ(env []string) []string {
 	if len(p.Env) == 0 {
 		return env
 	}

@@ -91,7 +91,7 @@ func TestSave(t *testing.T) {
 	if text, err := os.ReadFile(filepath.Join(kit, "lent/libicu.so.76")); string(text) != "sort" {
 		t.Errorf("the lent library: %q, %v", text, err)
 	}
-	if env := p.In([]string{"A=b", "LD_LIBRARY_PATH=/users"}); !slices.Equal(env, []string{"A=b", "LD_LIBRARY_PATH=" + kit + "/lent:/users"}) {
+	if env := p.Environ([]string{"A=b", "LD_LIBRARY_PATH=/users"}); !slices.Equal(env, []string{"A=b", "LD_LIBRARY_PATH=" + kit + "/lent:/users"}) {
 		t.Errorf("environment: %q", env)
 	}
 	if err := os.WriteFile(filepath.Join(root, "lib/libicu.so.76"), nil, 0o644); err != nil {

@@ -19,8 +19,8 @@ import (
 // and both pg_basebackup and pg_rewind exclude pg_stat_tmp.
 const Link = "pg_stat_tmp/pgquorum_kit"
 
-// Show creates Link in a data directory.
-func Show(state, data string) error {
+// Publish creates Link in a data directory.
+func Publish(state, data string) error {
 	link, to := filepath.Join(data, Link), filepath.Join(state, Dir)
 	if at, _ := os.Readlink(link); at == to {
 		return nil

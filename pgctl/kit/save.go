@@ -25,8 +25,8 @@ import (
 // tools are the programs that must match the data's major version. Others, such as psql, work with older servers.
 var tools = []string{"postgres", "initdb", "pg_checksums", "pg_controldata", "pg_ctl", "pg_resetwal", "pg_rewind", "pg_waldump"}
 
-// Has reports whether a kit has this program.
-func Has(program string) bool { return slices.Contains(tools, program) }
+// HasProgram reports whether a kit has this program.
+func HasProgram(program string) bool { return slices.Contains(tools, program) }
 
 // excluded matches the files that a kit omits. Without llvmjit there is no JIT, and no need for 130 MB of LLVM.
 var excluded = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`/(bitcode|pgxs|man|doc)$|/llvmjit[^/]*$`) })
@@ -53,7 +53,7 @@ type file struct {
 func Save(ctx context.Context, state string, i Image) (saved bool, err error) {
 	out, err := i.Run(ctx, filepath.Join(i.Bin, "postgres"), "--version")
 	if err == nil {
-		i.major, err = Major(out)
+		i.major, err = ParseMajor(out)
 	}
 	if err != nil {
 		return false, fmt.Errorf("save postgres for newer images: %w", err)
@@ -75,8 +75,8 @@ func Save(ctx context.Context, state string, i Image) (saved bool, err error) {
 	return true, nil
 }
 
-// Major parses the major version from the output of postgres --version.
-func Major(said string) (int, error) {
+// ParseMajor parses the major version from the output of postgres --version.
+func ParseMajor(said string) (int, error) {
 	if found := versionPattern().FindStringSubmatch(said); found != nil {
 		return strconv.Atoi(found[1])
 	}

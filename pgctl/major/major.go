@@ -33,8 +33,8 @@ type Upgrade struct {
 	Run func(ctx context.Context, path string, args []string) (string, error)
 }
 
-// Make runs initdb for the new directory, with the old one's WAL segment size and checksum setting.
-func (u *Upgrade) Make(ctx context.Context) error {
+// InitNew runs initdb for the new directory, with the old one's WAL segment size and checksum setting.
+func (u *Upgrade) InitNew(ctx context.Context) error {
 	if err := errors.Join(os.RemoveAll(u.New), os.RemoveAll(u.Work), os.MkdirAll(u.Work, 0o700)); err != nil {
 		return err
 	}
@@ -108,7 +108,7 @@ func (u *Upgrade) link(ctx context.Context, t cluster.Timeline) error {
 	if err := wal.WriteStubs(filepath.Join(u.New, "pg_wal"), 1, t+1); err != nil { // standbys ask for the history of t
 		return err
 	}
-	if err := u.Touch(ctx, nil); err != nil {
+	if err := u.StartAndStop(ctx, nil); err != nil {
 		return err
 	}
 	for _, name := range []string{"pg_upgrade_output.d", "postmaster.opts"} { // postmaster.opts describes the temporary server
@@ -119,9 +119,9 @@ func (u *Upgrade) link(ctx context.Context, t cluster.Timeline) error {
 	return durable.SyncVolume(u.New)
 }
 
-// Touch starts and stops the new server. Until then pg_control has wal_level=minimal, which standbys refuse. With nil
+// StartAndStop starts and stops the new server. Until then pg_control has wal_level=minimal, which standbys refuse. With nil
 // args it uses the upgrade's settings.
-func (u *Upgrade) Touch(ctx context.Context, args []string) error {
+func (u *Upgrade) StartAndStop(ctx context.Context, args []string) error {
 	if args == nil {
 		args = []string{"-c", "config_file=" + u.file("server.conf")}
 	}
@@ -171,7 +171,7 @@ func (u *Upgrade) configure(c wal.Control) error {
 		}
 	}
 	var text strings.Builder
-	text.WriteString(strings.Join(c.Room(), "\n") + "\n")
+	text.WriteString(strings.Join(c.WALSizeSettings(), "\n") + "\n")
 	for _, s := range append(u.Settings, set...) {
 		fmt.Fprintf(&text, "%s = %s\n", s.Name, conf.Quote(s.Value))
 	}

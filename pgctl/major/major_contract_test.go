@@ -51,7 +51,7 @@ func TestContractUpgrade(t *testing.T) {
 			}
 			return string(out), err
 		}
-		if err := u.Make(t.Context()); err != nil {
+		if err := u.InitNew(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		if err := u.Link(t.Context(), 2); err != nil {
@@ -60,11 +60,11 @@ func TestContractUpgrade(t *testing.T) {
 		if _, err := os.Stat(l.Dir + "/archived"); err == nil {
 			t.Error("the server of the upgrade has used the archive that ALTER SYSTEM names")
 		}
-		if err := major.Settle(u.Old, u.New); err != nil {
+		if err := major.LinkUserFiles(u.Old, u.New); err != nil {
 			t.Fatal(err)
 		}
 		own := filepath.Join(l.Dir, "own.conf")
-		if err := errors.Join(os.WriteFile(own, []byte("min_wal_size=128MB\ndata_directory='"+u.Old+"'\n"), 0o600), u.Touch(t.Context(), []string{"-c", "config_file=" + own})); err != nil {
+		if err := errors.Join(os.WriteFile(own, []byte("min_wal_size=128MB\ndata_directory='"+u.Old+"'\n"), 0o600), u.StartAndStop(t.Context(), []string{"-c", "config_file=" + own})); err != nil {
 			t.Errorf("with settings that name the old data: %v", err)
 		}
 		s.Data = u.New

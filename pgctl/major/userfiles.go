@@ -20,8 +20,8 @@ var serverEntries = []string{
 	"backup_label", "backup_label.old", "backup_manifest", "standby.signal", "recovery.signal", "promote", "current_logfiles", "tablespace_map", "tablespace_map.old",
 }
 
-// Settle hard-links the user's own files, such as the configuration, into the new data directory.
-func Settle(old, dir string) error {
+// LinkUserFiles hard-links the user's own files, such as the configuration, into the new data directory.
+func LinkUserFiles(old, dir string) error {
 	entries, err := os.ReadDir(old)
 	if err != nil {
 		return err

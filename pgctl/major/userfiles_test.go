@@ -8,13 +8,13 @@ import (
 	"testing"
 )
 
-// TestSettle: the new directory gets the user's files, and none of the old server's.
-func TestSettle(t *testing.T) {
+// TestLinkUserFiles: the new directory gets the user's files, and none of the old server's.
+func TestLinkUserFiles(t *testing.T) {
 	old, dir := t.TempDir(), t.TempDir()
 	tree(t, old, "", "postgresql.conf", "certs/server.key", "postmaster.opts", "PG_VERSION", "pg_wal/0001", "pg_hba.conf", "pg_hba_office.conf", "base.conf", "standby.signal")
 	tree(t, dir, "", "postgresql.conf", "PG_VERSION", "pg_hba.conf")
 	for range 2 { // it may have been interrupted
-		if err := Settle(old, dir); err != nil {
+		if err := LinkUserFiles(old, dir); err != nil {
 			t.Fatal(err)
 		}
 	}

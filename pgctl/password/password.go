@@ -62,9 +62,9 @@ func constantTimeEqual(a, b string) bool {
 	return subtle.ConstantTimeCompare([]byte(a), []byte(b)) == 1
 }
 
-// Given returns the password that initdb takes from POSTGRES_PASSWORD: its first line. It returns "" for a non-ASCII
+// FromEnv returns the password that initdb takes from POSTGRES_PASSWORD: its first line. It returns "" for a non-ASCII
 // password, which cannot be compared because Postgres applies SASLprep.
-func Given(value string) string {
+func FromEnv(value string) string {
 	line, _, _ := strings.Cut(value, "\n")
 	line = strings.TrimRight(line, "\r")
 	if strings.ContainsFunc(line, func(r rune) bool { return r >= 0x80 }) {

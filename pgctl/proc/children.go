@@ -54,7 +54,7 @@ type Spec struct {
 	// KeepAfterUs: the child outlives this process. Otherwise PR_SET_PDEATHSIG kills it, unless it changes its user.
 	KeepAfterUs bool
 
-	// Aside: WaitAllExited ignores this child. KillAll may still kill it, and it may be restarted while WaitAllExited
+	// Aside: Gone ignores this child. KillAll may still kill it, and it may be restarted while Gone
 	// waits for others.
 	Aside bool
 }

@@ -7,7 +7,7 @@
 // under the same mutex the reaper scans /proc for unregistered zombie children and waits for exactly those. Start with
 // children.go and reaper.go.
 //
-// KillAll and WaitAllExited (kill.go) are a fence's last resort. PROTOCOL 4.5.b explains why kill(-1, SIGKILL) stops
+// KillAll and Gone (kill.go) are a fence's last resort. PROTOCOL 4.5.b explains why kill(-1, SIGKILL) stops
 // Postgres, why killing the postmaster does not, and when either may be used.
 //
 // Process lists always come from a full scan of /proc (package procfs). The kernel's "children" file is documented as

@@ -15,7 +15,7 @@ func Lookup(file string, env []string) (string, error) {
 	if strings.Contains(file, "/") {
 		return file, nil
 	}
-	for _, dir := range filepath.SplitList(Variable(env, "PATH")) {
+	for _, dir := range filepath.SplitList(Getenv(env, "PATH")) {
 		if dir == "" {
 			continue // never search the current directory
 		}
@@ -27,8 +27,8 @@ func Lookup(file string, env []string) (string, error) {
 	return "", fmt.Errorf("find %s in PATH: %w", file, exec.ErrNotFound)
 }
 
-// Variable returns the last value of a variable in env, or "".
-func Variable(env []string, name string) (value string) {
+// Getenv returns the last value of a variable in env, or "".
+func Getenv(env []string, name string) (value string) {
 	for _, kv := range env {
 		if k, v, _ := strings.Cut(kv, "="); k == name {
 			value = v

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// HungUp reports whether the peer has closed a unix socket. It neither reads nor blocks.
-func HungUp(c any) (closed bool) {
+// PeerClosed reports whether the peer has closed a unix socket. It neither reads nor blocks.
+func PeerClosed(c any) (closed bool) {
 	socket, ok := c.(syscall.Conn)
 	if !ok {
 		return false

@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// Hang measures how long a process has hung: stopped by a signal or debugger, or in uninterruptible sleep, without any
+// HangDetector measures how long a process has hung: stopped by a signal or debugger, or in uninterruptible sleep, without any
 // CPU time since. A slow or CPU-starved process does not hang, because it runs occasionally or is runnable.
-type Hang struct {
+type HangDetector struct {
 	mu       sync.Mutex
 	reader   *Reader
 	pid      int
@@ -18,9 +18,9 @@ type Hang struct {
 	since    time.Time
 }
 
-// Look returns how long one of pids has hung. It tracks the first hung process until that runs or progress changes: a
+// Poll returns how long one of pids has hung. It tracks the first hung process until that runs or progress changes: a
 // process that has not run is still in the same wait.
-func (h *Hang) Look(progress uint64, pids ...int) time.Duration {
+func (h *HangDetector) Poll(progress uint64, pids ...int) time.Duration {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.reader == nil {
@@ -44,7 +44,7 @@ func (h *Hang) Look(progress uint64, pids ...int) time.Duration {
 
 // isBlocked reports whether a process may be hung, and its CPU time. Without schedstat, uninterruptible sleep cannot be
 // told from slow I/O and does not count.
-func (h *Hang) isBlocked(pid int) (ran uint64, hangs bool) {
+func (h *HangDetector) isBlocked(pid int) (ran uint64, hangs bool) {
 	p, ok := h.reader.Stat(pid)
 	ran = h.reader.cpuTime(pid)
 	return ran, ok && (p.State == 'T' || p.State == 't' || p.State == 'D' && ran != 0)

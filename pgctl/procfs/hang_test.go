@@ -15,12 +15,12 @@ import (
 // while there is progress.
 func TestHang(t *testing.T) {
 	f, idle := proctest.Child(t, "postgres"), proctest.Child(t, "postgres: idle")
-	var h procfs.Hang
+	var h procfs.HangDetector
 	grows := func(progress uint64, pids ...int) bool {
 		t.Helper()
-		h.Look(progress, pids...)
+		h.Poll(progress, pids...)
 		time.Sleep(time.Millisecond) // the time that is measured
-		return h.Look(progress, pids...) >= time.Millisecond
+		return h.Poll(progress, pids...) >= time.Millisecond
 	}
 	if grows(0, f.PID, idle.PID, os.Getpid(), 0, 1<<30) {
 		t.Fatal("nobody hangs")
@@ -29,7 +29,7 @@ func TestHang(t *testing.T) {
 	if !grows(0, idle.PID, f.PID) {
 		t.Fatal("a stopped process does not hang")
 	}
-	if d := h.Look(1, f.PID); d != 0 {
+	if d := h.Poll(1, f.PID); d != 0 {
 		t.Fatalf("there was progress, and it has hung for %s", d)
 	}
 	if !grows(1, idle.PID) {

@@ -228,8 +228,8 @@ func (r *Reader) Title(pid int) string {
 	return string(bytes.TrimRight(b, " "))
 }
 
-// Same reports whether p is still alive, and its PID has not been reused.
-func (r *Reader) Same(p Process) bool {
+// Alive reports whether p is still alive, and its PID has not been reused.
+func (r *Reader) Alive(p Process) bool {
 	q, ok := r.Stat(p.PID)
 	return ok && q.Start == p.Start && !q.Dead()
 }
@@ -242,13 +242,13 @@ func (r *Reader) Signal(p Process, sig unix.Signal) error {
 	case errors.Is(err, unix.ESRCH):
 		return nil
 	case err != nil: // an old kernel or a seccomp filter; the pid is milliseconds old
-		if !r.Same(p) {
+		if !r.Alive(p) {
 			return nil
 		}
 		err = unix.Kill(p.PID, sig)
 	default:
 		defer func() { _ = unix.Close(fd) }()
-		if !r.Same(p) {
+		if !r.Alive(p) {
 			return nil
 		}
 		err = unix.PidfdSendSignal(fd, sig, nil, 0)

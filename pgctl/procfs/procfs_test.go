@@ -113,13 +113,13 @@ func TestChildren(t *testing.T) {
 	}
 	other := child
 	other.Start--
-	if err := r.Signal(other, unix.SIGKILL); err != nil || !r.Same(child) {
+	if err := r.Signal(other, unix.SIGKILL); err != nil || !r.Alive(child) {
 		t.Error("a process of another start time was signalled", err)
 	}
 	if err := r.Signal(child, unix.SIGKILL); err != nil {
 		t.Error(err)
 	}
-	if err := cmd.Wait(); err == nil || r.Same(child) {
+	if err := cmd.Wait(); err == nil || r.Alive(child) {
 		t.Error("child lives")
 	}
 	if err := snap.signal([]Process{child, other}, unix.SIGTERM); err != nil {

@@ -25,9 +25,9 @@ const (
 // killing every process of this Postgres stops them.
 var ErrNoPostmaster = errors.New("postmaster is gone")
 
-// Ending terminates children of a postmaster with SIGTERM: those selected by title, and untitled ones, which may be
+// Terminator terminates children of a postmaster with SIGTERM: those selected by title, and untitled ones, which may be
 // anything. It never escalates to SIGKILL by itself, because that would crash Postgres.
-type Ending struct {
+type Terminator struct {
 	Ended    int // how many were sent SIGTERM
 	Untitled int // how many of these had no title
 
@@ -44,23 +44,23 @@ type target struct {
 	signal time.Time // the last SIGTERM; zero: none yet
 }
 
-// NewEnding returns a Terminator for the children whose titles wanted selects. The caller must close it.
-func NewEnding(postmaster int, wanted func(title string) bool) *Ending {
-	return &Ending{wanted: wanted, snapshot: &snapshot{reader: NewReader(), parent: postmaster, known: map[int]snapshotEntry{}}}
+// NewTerminator returns a Terminator for the children whose titles wanted selects. The caller must close it.
+func NewTerminator(postmaster int, wanted func(title string) bool) *Terminator {
+	return &Terminator{wanted: wanted, snapshot: &snapshot{reader: NewReader(), parent: postmaster, known: map[int]snapshotEntry{}}}
 }
 
 // Close releases the pidfds. Only WaitExited and Kill may be called afterwards.
-func (e *Ending) Close() { e.snapshot.close() }
+func (e *Terminator) Close() { e.snapshot.close() }
 
-// Look reads /proc ahead of time, to make the next Add faster.
-func (e *Ending) Look() error {
+// Prefetch reads /proc ahead of time, to make the next Add faster.
+func (e *Terminator) Prefetch() error {
 	_, err := e.snapshot.children()
 	return err
 }
 
 // Add lists the children once, and adds those to be ended. A wanted child that was started before the call is among
 // them, unless it has ended.
-func (e *Ending) Add() error {
+func (e *Terminator) Add() error {
 	now := time.Now()
 	begin, err := Now()
 	if err != nil {
@@ -75,7 +75,7 @@ func (e *Ending) Add() error {
 		return ErrNoPostmaster
 	}
 	for _, c := range children {
-		certain := Complete(c.Title) || e.snapshot.reader.Certain(&c)
+		certain := TitleComplete(c.Title) || e.snapshot.reader.TitleSettled(&c)
 		wanted := e.wanted(c.Title)
 		if certain && !wanted || c.Dead() || c.Start > begin || e.has(c) {
 			continue
@@ -85,22 +85,22 @@ func (e *Ending) Add() error {
 	return nil
 }
 
-func (e *Ending) has(p Process) bool {
+func (e *Terminator) has(p Process) bool {
 	return slices.ContainsFunc(e.targets, func(t target) bool { return t.PID == p.PID && t.Start == p.Start })
 }
 
-// Signalled returns when every target has been sent SIGTERM.
-func (e *Ending) Signalled(ctx context.Context) error {
+// WaitSignalled returns when every target has been sent SIGTERM.
+func (e *Terminator) WaitSignalled(ctx context.Context) error {
 	return e.waitUntil(ctx, func(t target) bool { return !t.signal.IsZero() })
 }
 
-// Gone returns when every target has exited.
-func (e *Ending) Gone(ctx context.Context) error {
+// WaitExited returns when every target has exited.
+func (e *Terminator) WaitExited(ctx context.Context) error {
 	return e.waitUntil(ctx, func(target) bool { return false })
 }
 
 // waitUntil polls until every remaining target satisfies fine.
-func (e *Ending) waitUntil(ctx context.Context, fine func(target) bool) error {
+func (e *Terminator) waitUntil(ctx context.Context, fine func(target) bool) error {
 	for {
 		if err := e.step(); err != nil {
 			return err
@@ -119,17 +119,17 @@ func (e *Ending) waitUntil(ctx context.Context, fine func(target) bool) error {
 
 // step checks every remaining target first and signals them afterwards, because exiting processes would take the CPU
 // from the scan.
-func (e *Ending) step() error {
+func (e *Terminator) step() error {
 	now, r := time.Now(), e.snapshot.reader
 	var due []Process
 	left := e.targets[:0]
 	for _, t := range e.targets {
 		first := t.signal.IsZero()
-		if (!first || !t.wanted) && !r.Same(t.Process) {
+		if (!first || !t.wanted) && !r.Alive(t.Process) {
 			continue
 		}
 		if !t.wanted {
-			certain := r.Certain(&t.Process)
+			certain := r.TitleSettled(&t.Process)
 			if t.wanted = e.wanted(t.Title); certain && !t.wanted {
 				continue // its title is final, and exempts it
 			}
@@ -154,7 +154,7 @@ func (e *Ending) step() error {
 
 // Kill sends SIGKILL to the remaining targets, which crashes Postgres. An untitled process is most likely a client that
 // has sent no startup packet, and exits after authentication_timeout. Set untitled only after waiting longer than that.
-func (e *Ending) Kill(untitled bool) error {
+func (e *Terminator) Kill(untitled bool) error {
 	for _, t := range e.targets {
 		if !untitled && Classify(t.Title) == KindUntitled {
 			continue

@@ -161,9 +161,9 @@ func SenderOf(title, role, clusterName string) bool {
 	return hasHost(words[2]) || len(words) > 3 && hasHost(words[3])
 }
 
-// PlainName returns a cluster_name that Postgres puts into titles unchanged, and that does not look like a client
+// SanitizeClusterName returns a cluster_name that Postgres puts into titles unchanged, and that does not look like a client
 // address. Postgres would truncate it and replace non-ASCII characters in a version-dependent way.
-func PlainName(name string) string {
+func SanitizeClusterName(name string) string {
 	name = strings.Map(func(r rune) rune {
 		if r < ' ' || r > '~' || r == '(' || r == '[' {
 			return '?'

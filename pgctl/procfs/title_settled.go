@@ -8,13 +8,13 @@ import "bytes"
 // microsecond.
 const titleSettleTime = 1_000_000
 
-// Certain rereads the title of p, and reports whether it can be relied on.
+// TitleSettled rereads the title of p, and reports whether it can be relied on.
 //
 // Postgres writes a title in pieces. A child that is preempted meanwhile shows a prefix, such as "postgres: walre",
 // until it is scheduled again, so a session or WAL receiver looks like neither. A title with a client address is
 // complete, because that comes last. Any other counts once it has stayed the same while the process slept, or over a
 // millisecond of CPU time where the kernel reports that. An untitled child is never settled.
-func (r *Reader) Certain(p *Process) bool {
+func (r *Reader) TitleSettled(p *Process) bool {
 	before := r.Title(p.PID)
 	now, _ := r.Stat(p.PID)
 	title := r.Title(p.PID)
@@ -22,7 +22,7 @@ func (r *Reader) Certain(p *Process) bool {
 		p.Title, p.cpuTime = title, r.cpuTime(p.PID)
 	}
 	switch {
-	case Complete(title):
+	case TitleComplete(title):
 		return true
 	case before != title || Classify(title) == KindUntitled:
 		return false
@@ -30,8 +30,8 @@ func (r *Reader) Certain(p *Process) bool {
 	return now.State == 'S' || p.cpuTime == 0 || r.cpuTime(p.PID) >= p.cpuTime+titleSettleTime
 }
 
-// Complete reports whether a title already identifies its process for good.
-func Complete(title string) bool {
+// TitleComplete reports whether a title already identifies its process for good.
+func TitleComplete(title string) bool {
 	k := Classify(title)
 	return k == KindClient || k == KindSender
 }

@@ -34,7 +34,7 @@ func child(t *testing.T, r *procfs.Reader, f *proctest.Fake) procfs.Process {
 // until polls a child until its title is settled.
 func until(t *testing.T, r *procfs.Reader, p *procfs.Process) procfs.Kind {
 	t.Helper()
-	for deadline := time.Now().Add(20 * time.Second); !r.Certain(p); time.Sleep(100 * time.Microsecond) {
+	for deadline := time.Now().Add(20 * time.Second); !r.TitleSettled(p); time.Sleep(100 * time.Microsecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("%q never became certain", p.Title)
 		}
@@ -43,7 +43,7 @@ func until(t *testing.T, r *procfs.Reader, p *procfs.Process) procfs.Kind {
 }
 
 // A partial title never settles, however often it is read, while its process does not run.
-func TestCertainPart(t *testing.T) {
+func TestPartialTitleNeverSettles(t *testing.T) {
 	r := procfs.NewReader()
 	for _, c := range []struct {
 		part, whole string
@@ -59,7 +59,7 @@ func TestCertainPart(t *testing.T) {
 		f.Hold()
 		p := child(t, r, f)
 		for range 200 {
-			if r.Certain(&p) {
+			if r.TitleSettled(&p) {
 				t.Fatalf("%q is certain", p.Title)
 			}
 		}
@@ -87,7 +87,7 @@ func TestUntitledNeverSettles(t *testing.T) {
 	f := proctest.Child(t, "/usr/lib/postgresql/bin/postgres")
 	p := child(t, r, f)
 	for range 200 {
-		if r.Certain(&p) {
+		if r.TitleSettled(&p) {
 			t.Fatal("a process without a title is certain")
 		}
 	}

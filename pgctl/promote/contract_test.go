@@ -96,8 +96,8 @@ func (a *trio) name(n *node) string { return fmt.Sprintf("%s.e%d", n.Name, a.epo
 
 func (a *trio) follow(n, up *node) {
 	a.t.Helper()
-	o := upstream.Order{Addr: "127.0.0.1", Port: up.Port, AppName: a.name(n)}
-	if err := upstream.Give(n.file, n.PID, o); err != nil {
+	o := upstream.Target{Addr: "127.0.0.1", Port: up.Port, AppName: a.name(n)}
+	if err := upstream.Set(n.file, n.PID, o); err != nil {
 		a.t.Fatal(err)
 	}
 }

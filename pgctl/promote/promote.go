@@ -45,10 +45,10 @@ func (e *WrongSwitchError) Error() string {
 type Params struct {
 	PGDATA        string
 	PostmasterPID int
-	Timeline      cluster.Timeline // T, which the election assigned
-	Elected       cluster.Position // where the node's WAL must end
-	Ask           upstream.Ask     // uses a session opened before the promotion, which survives it
-	Unopened      bool             // there is no such session, because logins block until the promotion
+	Timeline      cluster.Timeline   // T, which the election assigned
+	Elected       cluster.Position   // where the node's WAL must end
+	Ask           upstream.QueryFunc // uses a session opened before the promotion, which survives it
+	Unopened      bool               // there is no such session, because logins block until the promotion
 }
 
 // Result describes the new timeline.
@@ -74,7 +74,7 @@ func Promote(ctx context.Context, p Params) (Result, error) {
 	if err := wal.WriteStubs(dir, p.Elected.Timeline, p.Timeline); err != nil {
 		return res, fmt.Errorf("promote to timeline %d: %w", p.Timeline, err)
 	}
-	_ = walarchive.KeepName(p.PGDATA, p.Elected) // a failure must not block the promotion
+	_ = walarchive.PreventPartialRename(p.PGDATA, p.Elected) // a failure must not block the promotion
 	if err := os.WriteFile(filepath.Join(p.PGDATA, "promote"), nil, 0o600); err != nil {
 		return res, fmt.Errorf("write promotion signal: %w", err)
 	}
@@ -90,7 +90,7 @@ func Promote(ctx context.Context, p Params) (Result, error) {
 	return res, nil
 }
 
-func waitReadWrite(ctx context.Context, ask upstream.Ask, unopened bool) error {
+func waitReadWrite(ctx context.Context, ask upstream.QueryFunc, unopened bool) error {
 	every := pollInterval
 	if unopened { // each poll is a new connection
 		every = 20 * time.Millisecond
@@ -149,7 +149,7 @@ func verify(ctx context.Context, p Params, dir string, res *Result) error {
 	return nil
 }
 
-func queryRow(ctx context.Context, ask upstream.Ask, sql string, columns int) ([]string, error) {
+func queryRow(ctx context.Context, ask upstream.QueryFunc, sql string, columns int) ([]string, error) {
 	rows, err := ask(ctx, sql)
 	if err != nil {
 		return nil, fmt.Errorf("query the server: %w", err)

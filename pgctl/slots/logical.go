@@ -28,8 +28,8 @@ const LogicalSQL = `SELECT s.slot_name, s.database, s.active, coalesce(s.plugin 
 	FROM pg_replication_slots s CROSS JOIN to_jsonb(s) j LEFT JOIN pg_stat_replication r ON r.pid = s.active_pid
 	WHERE s.slot_type = 'logical' ORDER BY s.slot_name`
 
-// ReadLogical reads a row of LogicalSQL.
-func ReadLogical(r []string) Logical {
+// ParseLogical reads a row of LogicalSQL.
+func ParseLogical(r []string) Logical {
 	yes := func(i int) bool { return strings.HasPrefix(r[i], "t") }
 	return Logical{Name: r[0], Database: r[1], Active: yes(2), Subscription: yes(3), Temporary: yes(4), Failover: yes(5), Copy: yes(6), Lost: r[7]}
 }
@@ -43,9 +43,9 @@ const firstOnStandbys = 16
 // tableSyncSlot matches a subscription's table synchronisation slots, which last only for the initial copy.
 var tableSyncSlot = regexp.MustCompile(`^pg_[0-9]+_sync_[0-9]+_[0-9]+$`)
 
-// OnPrimary divides a primary's logical slots into failover slots (keep) and those that the next change of primary
+// ClassifyOnPrimary divides a primary's logical slots into failover slots (keep) and those that the next change of primary
 // loses (end). advice gives the remedy for the latter, and for invalidated slots (PROTOCOL 12.10).
-func OnPrimary(have []Logical, version int) (keep, end, advice []string) {
+func ClassifyOnPrimary(have []Logical, version int) (keep, end, advice []string) {
 	for _, s := range have {
 		switch {
 		case s.Temporary || tableSyncSlot.MatchString(s.Name):
@@ -67,7 +67,7 @@ func (s Logical) remedy(version int) string {
 	case version < FirstWithFailover:
 		return fmt.Sprintf("Postgres %d has no failover slots, %d has (docs/logical.md)", version, FirstWithFailover)
 	case s.Subscription:
-		name := conf.SQLName(s.Name)
+		name := conf.QuoteIdent(s.Name)
 		return fmt.Sprintf("run ALTER SUBSCRIPTION %s DISABLE; ALTER SUBSCRIPTION %s SET (failover = true); ALTER SUBSCRIPTION %s ENABLE where the subscription is", name, name, name)
 	}
 	return fmt.Sprintf(`stop the consumer, run pgquorum psql "%s" -c 'ALTER_REPLICATION_SLOT %s (FAILOVER true)', and start it again`, replicationConnString(s.Database), s.Name)
@@ -90,8 +90,8 @@ func replicationConnString(db string) string {
 	return "postgresql:///" + name + "?replication=database"
 }
 
-// Unready returns the primary's slots that would not survive this standby's promotion, and why (PROTOCOL 12.9).
-func Unready(wanted []string, have []Logical) (names, why []string) {
+// NotFailoverReady returns the primary's slots that would not survive this standby's promotion, and why (PROTOCOL 12.9).
+func NotFailoverReady(wanted []string, have []Logical) (names, why []string) {
 	for _, name := range wanted {
 		i := slices.IndexFunc(have, func(s Logical) bool { return s.Name == name })
 		reason := "its copy here begins when the consumer has confirmed newer changes"
@@ -107,10 +107,10 @@ func Unready(wanted []string, have []Logical) (names, why []string) {
 	return names, why
 }
 
-// Left returns the logical slots that a standby has left over from its time as primary. Postgres does not sync a slot
+// StaleOnStandby returns the logical slots that a standby has left over from its time as primary. Postgres does not sync a slot
 // whose name is taken. Before version 16 they are unusable on a standby, and would later lack catalog rows removed
 // meanwhile.
-func Left(wanted []string, have []Logical, version int) (names []string) {
+func StaleOnStandby(wanted []string, have []Logical, version int) (names []string) {
 	for _, s := range have {
 		if !s.Active && !s.Copy && (s.Failover || slices.Contains(wanted, s.Name) || version < firstOnStandbys) {
 			names = append(names, s.Name)

@@ -29,7 +29,7 @@ func TestOnPrimary(t *testing.T) {
 		if c.slot.Name == "" {
 			c.slot.Name = "x"
 		}
-		keep, end, advice := OnPrimary([]Logical{c.slot}, c.version)
+		keep, end, advice := ClassifyOnPrimary([]Logical{c.slot}, c.version)
 		if len(keep) == 1 != c.keep || len(end) == 1 != c.end || (len(advice) == 1) != (c.advice != "") || !strings.Contains(strings.Join(advice, ""), c.advice) {
 			t.Errorf("%s: keep %v, end %v, %q", c.what, keep, end, advice)
 		}
@@ -48,16 +48,16 @@ func TestNotFailoverReady(t *testing.T) {
 		"it is the last primary's own": {[]Logical{{Name: "x", Failover: true}}, "confirmed newer changes"},
 		"it is lost":                   {[]Logical{{Name: "x", Copy: true, Lost: "rows_removed"}}, "rows_removed"},
 	} {
-		names, why := Unready([]string{"x"}, c.have)
+		names, why := NotFailoverReady([]string{"x"}, c.have)
 		if slices.Equal(names, []string{"x"}) != (c.why != "") || !strings.Contains(strings.Join(why, ""), c.why) {
 			t.Errorf("%s: %v, %q", what, names, why)
 		}
 	}
 }
 
-// TestLeft: a standby drops what keeps Postgres from copying slots, and what would be wrong later. It never drops what
+// TestStaleOnStandby: a standby drops what keeps Postgres from copying slots, and what would be wrong later. It never drops what
 // a user may have made there.
-func TestLeft(t *testing.T) {
+func TestStaleOnStandby(t *testing.T) {
 	for what, c := range map[string]struct {
 		slot    Logical
 		version int
@@ -70,7 +70,7 @@ func TestLeft(t *testing.T) {
 		"on 15 nobody can use it":            {Logical{}, 15, true},
 		"somebody reads it, whatever it may": {Logical{Active: true}, 15, false},
 	} {
-		if got := Left([]string{"cdc"}, []Logical{c.slot}, c.version); len(got) == 1 != c.want {
+		if got := StaleOnStandby([]string{"cdc"}, []Logical{c.slot}, c.version); len(got) == 1 != c.want {
 			t.Errorf("%s: %v", what, got)
 		}
 	}

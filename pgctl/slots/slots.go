@@ -12,39 +12,39 @@ type Slot struct {
 	Restart cluster.LSN // restart_lsn
 }
 
-// Act is what Plan wants done to a slot.
-type Act string
+// Action is what Plan wants done to a slot.
+type Action string
 
 // The actions.
 const (
-	Make    Act = "make"
-	Drop    Act = "drop"
-	Advance Act = "advance"
+	Make    Action = "make"
+	Drop    Action = "drop"
+	Advance Action = "advance"
 )
 
 // Step is one action on one slot.
 type Step struct {
-	Act  Act
+	Act  Action
 	Slot string
-	To   cluster.LSN   // Advance
-	Kept *cluster.Kept // for Drop, when the slot kept too much WAL
+	To   cluster.LSN          // Advance
+	Kept *cluster.RetainedWAL // for Drop, when the slot kept too much WAL
 }
 
 // stepBytes is how far a slot may be behind before it is advanced. WAL is only removed in whole segments, so less is
 // seldom worth it.
 const stepBytes = cluster.SegmentBytes
 
-// SomeWAL is how much WAL may be retained for a consumer for a while without a warning. RetainedWALHigh is too much on
+// RetainedWALLow is how much WAL may be retained for a consumer for a while without a warning. RetainedWALHigh is too much on
 // any disk.
 const (
-	SomeWAL = 64 << 20
-	MuchWAL = 1 << 30
+	RetainedWALLow  = 64 << 20
+	RetainedWALHigh = 1 << 30
 )
 
 // Plan returns the steps for the existing slots, given the end of WAL. kept describes the WAL retained for absent
 // members. A slot is created only for a member that streams or is being cloned; a returning member gets its slot when
 // it asks to follow.
-func Plan(have []Slot, members []cluster.Place, end cluster.LSN, space cluster.Space) (steps []Step, kept []cluster.Kept) {
+func Plan(have []Slot, members []cluster.SlotTarget, end cluster.LSN, space cluster.Space) (steps []Step, kept []cluster.RetainedWAL) {
 	known := map[string]bool{}
 	for _, m := range members {
 		always := m.Busy || m.Archive // not an absent member
@@ -54,7 +54,7 @@ func Plan(have []Slot, members []cluster.Place, end cluster.LSN, space cluster.S
 		if s != nil && s.Active {
 			continue
 		}
-		k := cluster.Kept{Inc: m.Inc, Gone: s == nil || s.Lost}
+		k := cluster.RetainedWAL{Inc: m.Inc, Gone: s == nil || s.Lost}
 		if k.Gone {
 			if s != nil {
 				steps = append(steps, Step{Act: Drop, Slot: name})
@@ -69,7 +69,7 @@ func Plan(have []Slot, members []cluster.Place, end cluster.LSN, space cluster.S
 		if s.Restart < end {
 			k.Bytes = uint64(end - s.Restart)
 		}
-		k.Most = space.MostKept(k.Bytes, m.Busy)
+		k.Most = space.MaxRetainedWAL(k.Bytes, m.Busy)
 		switch {
 		case space.Known && k.Bytes > max(k.Most, 2*space.Segment): // less than two segments would free nothing
 			steps = append(steps, Step{Act: Drop, Slot: name, Kept: &k})

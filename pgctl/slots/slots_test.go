@@ -22,12 +22,12 @@ func TestPlan(t *testing.T) {
 	disk := cluster.Space{Known: true, Size: 100 * gb, Free: 60 * gb, Segment: 16 * mb}
 	full := cluster.Space{Known: true, Size: 100 * gb, Free: 4 * gb, Segment: 16 * mb}
 	name := cluster.SlotName(0xa)
-	away, busy := cluster.Place{Inc: 0xa}, cluster.Place{Inc: 0xa, Busy: true}
+	away, busy := cluster.SlotTarget{Inc: 0xa}, cluster.SlotTarget{Inc: 0xa, Busy: true}
 	keeps := func(n cluster.LSN) []Slot { return []Slot{{Name: name, Restart: end - n}} }
 	for _, c := range []struct {
 		what   string
 		have   []Slot
-		member cluster.Place
+		member cluster.SlotTarget
 		space  cluster.Space
 		want   string // steps
 		kept   string // GB of at most how many
@@ -46,11 +46,11 @@ func TestPlan(t *testing.T) {
 		{"away, and postgres gave the slot up", []Slot{{Name: name, Lost: true}}, away, disk, "drop", "gone"},
 		{"there, and postgres gave the slot up", []Slot{{Name: name, Lost: true}}, busy, disk, "drop make", ""},
 		{"it streams from here, far behind", []Slot{{Name: name, Active: true}}, busy, full, "", ""},
-		{"on a standby, it is a segment further", keeps(16 * mb), cluster.Place{Inc: 0xa, Busy: true, End: end}, disk, "advance", ""},
-		{"on a standby, it is a little further", keeps(16*mb - 1), cluster.Place{Inc: 0xa, Busy: true, End: end}, disk, "", ""},
+		{"on a standby, it is a segment further", keeps(16 * mb), cluster.SlotTarget{Inc: 0xa, Busy: true, End: end}, disk, "advance", ""},
+		{"on a standby, it is a little further", keeps(16*mb - 1), cluster.SlotTarget{Inc: 0xa, Busy: true, End: end}, disk, "", ""},
 	} {
 		others := []Slot{{Name: "a_users", Restart: 1}, {Name: cluster.SlotName(0xb), Active: true}}
-		steps, kept := Plan(append(others, c.have...), []cluster.Place{c.member}, end, c.space)
+		steps, kept := Plan(append(others, c.have...), []cluster.SlotTarget{c.member}, end, c.space)
 		var did []string
 		for _, s := range steps {
 			if s.Slot != name || s.Act == Advance && s.To != end {
@@ -84,18 +84,18 @@ func TestFormerMembers(t *testing.T) {
 func TestArchive(t *testing.T) {
 	disk := cluster.Space{Known: true, Size: 100 * gb, Free: 60 * gb, Segment: 16 * mb}
 	const end = 200 * gb
-	at := cluster.Place{Archive: true, End: end - gb}
+	at := cluster.SlotTarget{Archive: true, End: end - gb}
 	for _, c := range []struct {
 		what    string
 		have    []Slot
-		members []cluster.Place
+		members []cluster.SlotTarget
 		want    string
 	}{
-		{"there is none", nil, []cluster.Place{at}, "make"},
-		{"postgres gave it up", []Slot{{Name: cluster.ArchiveSlot, Lost: true}}, []cluster.Place{at}, "drop make"},
-		{"the archive has more", []Slot{{Name: cluster.ArchiveSlot, Restart: end - 2*gb}}, []cluster.Place{at}, "advance"},
-		{"the archive is far behind", []Slot{{Name: cluster.ArchiveSlot, Restart: end - 19*gb}}, []cluster.Place{{Archive: true}}, ""},
-		{"it would keep more than a fifth of the disk", []Slot{{Name: cluster.ArchiveSlot, Restart: end - 21*gb}}, []cluster.Place{{Archive: true}}, "drop"},
+		{"there is none", nil, []cluster.SlotTarget{at}, "make"},
+		{"postgres gave it up", []Slot{{Name: cluster.ArchiveSlot, Lost: true}}, []cluster.SlotTarget{at}, "drop make"},
+		{"the archive has more", []Slot{{Name: cluster.ArchiveSlot, Restart: end - 2*gb}}, []cluster.SlotTarget{at}, "advance"},
+		{"the archive is far behind", []Slot{{Name: cluster.ArchiveSlot, Restart: end - 19*gb}}, []cluster.SlotTarget{{Archive: true}}, ""},
+		{"it would keep more than a fifth of the disk", []Slot{{Name: cluster.ArchiveSlot, Restart: end - 21*gb}}, []cluster.SlotTarget{{Archive: true}}, "drop"},
 		{"there are no backups any more", []Slot{{Name: cluster.ArchiveSlot, Restart: end}}, nil, "drop"},
 	} {
 		steps, kept := Plan(c.have, c.members, end, disk)

@@ -19,10 +19,10 @@ import (
 // cloneDirName matches the directories of CreateCloneDir: a base, the tablespace OID and a counter.
 var cloneDirName = regexp.MustCompile(`^(.+)\.tablespace-\d+-\d+$`)
 
-// Place creates an empty directory for a clone's copy of a tablespace: inside this node's location for the tablespace
+// CreateCloneDir creates an empty directory for a clone's copy of a tablespace: inside this node's location for the tablespace
 // if that is on a volume, otherwise beside the data directory. Existing files are not touched. It never uses another
 // node's directory, where a pg_rewind of that node would delete it.
-func (k *Keeper) Place(oid uint32, source string) (string, error) {
+func (k *Manager) CreateCloneDir(oid uint32, source string) (string, error) {
 	links, err := Links(k.opt.DataDir)
 	if err != nil {
 		return "", err
@@ -51,7 +51,7 @@ func (k *Keeper) Place(oid uint32, source string) (string, error) {
 
 // MoveOut moves in-place tablespaces to directories beside the data directory. A restore creates them, and Postgres
 // does not start a standby with them. The server must be stopped.
-func (k *Keeper) MoveOut() error {
+func (k *Manager) MoveOut() error {
 	dir := filepath.Join(k.opt.DataDir, "pg_tblspc")
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -96,7 +96,7 @@ func mkdirUnique(base string, oid uint32) (string, error) {
 
 // Remove deletes the tablespaces of a replaced data directory that is about to be deleted: those from CreateCloneDir,
 // and those that this node has claimed. Others stay.
-func (k *Keeper) Remove(pgdata string) error {
+func (k *Manager) Remove(pgdata string) error {
 	links, err := Links(pgdata)
 	if err != nil || len(links) == 0 {
 		return err

@@ -29,19 +29,19 @@ type owner struct {
 
 func ownerFile(path string) string { return filepath.Join(path, "pgquorum.owner") }
 
-func (k *Keeper) owner(l Link, d dataDirInfo) owner {
+func (k *Manager) owner(l Link, d dataDirInfo) owner {
 	return owner{Node: k.opt.Node, Incarnation: k.opt.Incarnation, System: d.system, Tablespace: l.OID}
 }
 
 // ownedByUs reports whether this node has claimed a directory for one of its tablespaces. Replay may also link a
 // dropped tablespace that had the same location.
-func (k *Keeper) ownedByUs(o owner, path string, d dataDirInfo, links []Link) bool {
+func (k *Manager) ownedByUs(o owner, path string, d dataDirInfo, links []Link) bool {
 	return slices.ContainsFunc(links, func(l Link) bool { return l.Path == path && o == k.owner(l, d) })
 }
 
 // ownedByPeer reports whether another node of the same cluster uses the directory. A node whose volume was wiped has a
 // new incarnation and the same name.
-func (k *Keeper) ownedByPeer(o owner, d dataDirInfo) bool {
+func (k *Manager) ownedByPeer(o owner, d dataDirInfo) bool {
 	return o.System == d.system && o.Incarnation != k.opt.Incarnation && o.Node != k.opt.Node && o != owner{}
 }
 
@@ -64,8 +64,8 @@ func sharedDirError(l Link, o owner) error {
 	return fmt.Errorf("tablespace %d: %s uses the same directory %s: mount a volume of its own there on each node", l.OID, o.Node, l.Path)
 }
 
-// Seen is the result of Inspect.
-type Seen struct {
+// Inspection is the result of Inspect.
+type Inspection struct {
 	Trouble string // a problem that needs an operator
 	Unfit   bool   // this standby must stop at once, because it writes into another node's files
 }
@@ -73,23 +73,23 @@ type Seen struct {
 // primaryClaimGrace is how long a standby waits for the primary to claim a new directory.
 const primaryClaimGrace = 3 * time.Second
 
-// Look claims each tablespace directory for this node. If two nodes share one, the primary keeps it and the standby
+// Inspect claims each tablespace directory for this node. If two nodes share one, the primary keeps it and the standby
 // must stop.
-func (k *Keeper) Look() (Seen, error) {
+func (k *Manager) Inspect() (Inspection, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	links, err := Links(k.opt.DataDir)
 	if err != nil {
-		return Seen{}, err
+		return Inspection{}, err
 	}
 	before := k.known
 	k.known, k.claimPending = linkSet(links), false
 	if len(links)+len(before) == 0 {
-		return Seen{}, nil
+		return Inspection{}, nil
 	}
 	d, err := readDataDirInfo(k.opt.DataDir)
 	if err != nil {
-		return Seen{}, err
+		return Inspection{}, err
 	}
 	for l := range before {
 		if !k.known[l] {
@@ -98,7 +98,7 @@ func (k *Keeper) Look() (Seen, error) {
 	}
 	_, err = os.Lstat(filepath.Join(k.opt.DataDir, "standby.signal"))
 	standby := err == nil
-	var seen Seen
+	var seen Inspection
 	var troubles []string
 	for _, l := range links {
 		fresh := before != nil && !before[l]
@@ -129,7 +129,7 @@ var errClaimPending = errors.New("nobody has claimed it yet")
 // mustStopError is a reason why a standby must stop.
 type mustStopError struct{ error }
 
-func (k *Keeper) inspectLink(l Link, d dataDirInfo, links []Link, standby, fresh bool) error {
+func (k *Manager) inspectLink(l Link, d dataDirInfo, links []Link, standby, fresh bool) error {
 	if _, err := os.Stat(filepath.Join(l.Path, d.version)); errors.Is(err, fs.ErrNotExist) {
 		return errors.New(missingMessage(l, d))
 	}
@@ -163,8 +163,8 @@ func (o owner) write(l Link) error {
 	return durable.WriteFile(ownerFile(l.Path), text)
 }
 
-// Rewound claims the directories again: pg_rewind has copied the source's owner files.
-func (k *Keeper) Rewound() error {
+// ReclaimAfterRewind claims the directories again: pg_rewind has copied the source's owner files.
+func (k *Manager) ReclaimAfterRewind() error {
 	links, err := Links(k.opt.DataDir)
 	if err != nil || len(links) == 0 {
 		return err
@@ -180,7 +180,7 @@ func (k *Keeper) Rewound() error {
 
 // cleanDropped removes our files from the directory of a dropped tablespace. If its version directory still exists, it
 // was not dropped: replay is recreating the link of an earlier CREATE TABLESPACE.
-func (k *Keeper) cleanDropped(l Link, d dataDirInfo) {
+func (k *Manager) cleanDropped(l Link, d dataDirInfo) {
 	if _, err := os.Lstat(filepath.Join(l.Path, d.version)); err == nil {
 		return
 	}

@@ -16,9 +16,9 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// Fit creates the directories that WAL replay will need, or explains why one is unusable. Otherwise Postgres would exit
+// PrepareReplay creates the directories that WAL replay will need, or explains why one is unusable. Otherwise Postgres would exit
 // at that record on every start or, on a standby, write into another node's files.
-func (k *Keeper) Fit(created []wal.Tablespace, standby bool) error {
+func (k *Manager) PrepareReplay(created []wal.Tablespace, standby bool) error {
 	links, err := Links(k.opt.DataDir)
 	if err != nil {
 		return err
@@ -67,7 +67,7 @@ func (k *Keeper) Fit(created []wal.Tablespace, standby bool) error {
 }
 
 // checkVacant refuses a directory with files that this data directory has not put there.
-func (k *Keeper) checkVacant(l Link, d dataDirInfo, links []Link) error {
+func (k *Manager) checkVacant(l Link, d dataDirInfo, links []Link) error {
 	o, err := readOwner(l.Path)
 	switch {
 	case err != nil:
@@ -86,7 +86,7 @@ func (k *Keeper) checkVacant(l Link, d dataDirInfo, links []Link) error {
 
 // createDir creates a missing directory, but only on a volume: otherwise part of the database would be lost with the
 // container.
-func (k *Keeper) createDir(l Link) error {
+func (k *Manager) createDir(l Link) error {
 	if why := k.opt.Lost(l.Path); why != "" {
 		return fmt.Errorf("tablespace %d needs the directory %s, which is not there, and that place %s: mount a volume at %s",
 			l.OID, l.Path, why, l.Path)
@@ -99,7 +99,7 @@ func (k *Keeper) createDir(l Link) error {
 }
 
 // linkedAt is when Postgres created a link; zero when the link is gone.
-func (k *Keeper) linkedAt(l Link) time.Time {
+func (k *Manager) linkedAt(l Link) time.Time {
 	info, err := os.Lstat(filepath.Join(k.opt.DataDir, "pg_tblspc", strconv.FormatUint(uint64(l.OID), 10)))
 	if err != nil {
 		return time.Time{}

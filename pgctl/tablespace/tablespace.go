@@ -27,8 +27,8 @@ type Options struct {
 	Lost func(path string) string
 }
 
-// Keeper manages the tablespaces of one node. It is safe for concurrent use.
-type Keeper struct {
+// Manager manages the tablespaces of one node. It is safe for concurrent use.
+type Manager struct {
 	opt Options
 
 	mu           sync.Mutex
@@ -37,11 +37,11 @@ type Keeper struct {
 }
 
 // New returns the Manager of a node.
-func New(o Options) *Keeper {
+func New(o Options) *Manager {
 	if o.Lost == nil {
 		o.Lost = func(string) string { return "" }
 	}
-	return &Keeper{opt: o}
+	return &Manager{opt: o}
 }
 
 // Link is an entry of pg_tblspc, which says where a tablespace is.
@@ -103,7 +103,7 @@ func readDataDirInfo(pgdata string) (d dataDirInfo, err error) {
 
 // Missing names a tablespace whose files are gone, because a volume is not mounted or because the directory was lost
 // with the container. Empty: none. Tablespaces that the WAL is about to create do not count.
-func (k *Keeper) Missing(created func() []wal.Tablespace) (string, error) {
+func (k *Manager) Missing(created func() []wal.Tablespace) (string, error) {
 	links, err := Links(k.opt.DataDir)
 	if err != nil || len(links) == 0 {
 		return "", err

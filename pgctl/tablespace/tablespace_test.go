@@ -42,7 +42,7 @@ func (l lab) write(path, text string) {
 }
 
 // node is a data directory of system 7, as a standby, and its keeper.
-func (l lab) node(name string, inc cluster.Incarnation, lost func(string) string) *Keeper {
+func (l lab) node(name string, inc cluster.Incarnation, lost func(string) string) *Manager {
 	l.Helper()
 	dir := l.path(name)
 	control := make([]byte, 8192)
@@ -61,7 +61,7 @@ func (l lab) node(name string, inc cluster.Incarnation, lost func(string) string
 }
 
 // replay does what Postgres does with the record of a new tablespace.
-func (l lab) replay(k *Keeper, oid uint32, path string) {
+func (l lab) replay(k *Manager, oid uint32, path string) {
 	l.Helper()
 	l.must(os.MkdirAll(filepath.Join(path, version), 0o700))
 	link := filepath.Join(k.opt.DataDir, "pg_tblspc", fmt.Sprint(oid))
@@ -69,9 +69,9 @@ func (l lab) replay(k *Keeper, oid uint32, path string) {
 	l.must(os.Symlink(path, link))
 }
 
-func (l lab) inspect(k *Keeper) Seen {
+func (l lab) inspect(k *Manager) Inspection {
 	l.Helper()
-	s, err := k.Look()
+	s, err := k.Inspect()
 	l.must(err)
 	return s
 }
@@ -99,11 +99,11 @@ func TestMissingDirectoryIsMadeOnAVolume(t *testing.T) {
 		}
 		return ""
 	})
-	l.must(k.Fit([]wal.Tablespace{{OID: 16384, Path: kept}, {OID: 16385}}, true))
+	l.must(k.PrepareReplay([]wal.Tablespace{{OID: 16384, Path: kept}, {OID: 16385}}, true))
 	if info, err := os.Stat(kept); err != nil || info.Mode().Perm() != 0o700 {
 		t.Errorf("not made: %v %v", info, err)
 	}
-	l.wantMessage(text(k.Fit([]wal.Tablespace{{OID: 16384, Path: layer}}, true)), "which is not there, and that place is on no volume: mount a volume at "+layer)
+	l.wantMessage(text(k.PrepareReplay([]wal.Tablespace{{OID: 16384, Path: layer}}, true)), "which is not there, and that place is on no volume: mount a volume at "+layer)
 	if _, err := os.Stat(layer); err == nil {
 		t.Error("made where it is lost")
 	}
@@ -138,7 +138,7 @@ func TestTwoNodesInOneDirectory(t *testing.T) {
 		t.Errorf("the standby: %+v", s)
 	}
 	l.wantMessage(l.inspect(primary).Trouble, "")
-	l.wantMessage(text(standby.Fit(nil, true)), "pg1 uses the same directory")
+	l.wantMessage(text(standby.PrepareReplay(nil, true)), "pg1 uses the same directory")
 	// After a rewind the standby has the source's owner files, until it claims its directories again.
 	own := l.path("own")
 	rewound := l.node("pg3", 3, nil)
@@ -149,8 +149,8 @@ func TestTwoNodesInOneDirectory(t *testing.T) {
 		l.must(err)
 		l.write(ownerFile(dir), string(text))
 	}
-	l.must(rewound.Rewound())
-	l.must(rewound.Fit(nil, true))
+	l.must(rewound.ReclaimAfterRewind())
+	l.must(rewound.PrepareReplay(nil, true))
 	l.wantMessage(l.inspect(rewound).Trouble, "")
 	l.must(os.Rename(standby.opt.DataDir, standby.opt.DataDir+".old-1"))
 	l.must(standby.Remove(standby.opt.DataDir + ".old-1"))
@@ -168,8 +168,8 @@ func TestOldFilesAreNotTaken(t *testing.T) {
 	at := time.Now().Add(-time.Hour)
 	l.must(os.Chtimes(old, at, at))
 	create := []wal.Tablespace{{OID: 16384, Path: dir}}
-	l.wantMessage(text(k.Fit(create, true)), "files of another database in it: move "+filepath.Join(dir, version)+" away")
-	l.must(k.Fit(create, false)) // a primary's own log
+	l.wantMessage(text(k.PrepareReplay(create, true)), "files of another database in it: move "+filepath.Join(dir, version)+" away")
+	l.must(k.PrepareReplay(create, false)) // a primary's own log
 	l.inspect(k)
 	l.replay(k, 16384, dir)
 	for range 2 {
@@ -177,20 +177,20 @@ func TestOldFilesAreNotTaken(t *testing.T) {
 			t.Errorf("a standby that has just replayed into it goes on: %+v", s)
 		}
 	}
-	l.wantMessage(text(k.Fit(create, true)), "files of another database")
+	l.wantMessage(text(k.PrepareReplay(create, true)), "files of another database")
 
 	fresh := l.path("fresh")
 	l.replay(k, 16385, fresh)
 	l.write(filepath.Join(fresh, version, "5", "16500"), "new")
 	l.must(os.Remove(filepath.Join(k.opt.DataDir, "pg_tblspc/16384")))
 	l.wantMessage(l.inspect(k).Trouble, "")
-	l.must(k.Rewound())
+	l.must(k.ReclaimAfterRewind())
 	l.must(os.Chtimes(filepath.Join(fresh, version, "5"), at, at))
-	l.must(k.Fit([]wal.Tablespace{{OID: 16385, Path: fresh}}, true)) // its own of before
-	l.must(k.Fit([]wal.Tablespace{{OID: 16383, Path: fresh}}, true)) // one that was dropped had the same place
+	l.must(k.PrepareReplay([]wal.Tablespace{{OID: 16385, Path: fresh}}, true)) // its own of before
+	l.must(k.PrepareReplay([]wal.Tablespace{{OID: 16383, Path: fresh}}, true)) // one that was dropped had the same place
 	l.replay(k, 16383, fresh)
 	l.wantMessage(l.inspect(k).Trouble, "")
-	l.must(k.Fit([]wal.Tablespace{{OID: 16383, Path: fresh}, {OID: 16385, Path: fresh}}, true))
+	l.must(k.PrepareReplay([]wal.Tablespace{{OID: 16383, Path: fresh}, {OID: 16385, Path: fresh}}, true))
 	l.must(os.Remove(filepath.Join(k.opt.DataDir, "pg_tblspc/16383")))
 
 	l.inspect(k)
@@ -232,7 +232,7 @@ func TestPlaceAndRemove(t *testing.T) {
 	l.inspect(k)
 	place := func(oid uint32, source, want string) string {
 		t.Helper()
-		got, err := k.Place(oid, source)
+		got, err := k.CreateCloneDir(oid, source)
 		if err != nil || got != want {
 			t.Errorf("tablespace %d of %s goes to %s, want %s: %v", oid, source, got, want, err)
 		}

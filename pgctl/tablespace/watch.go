@@ -18,7 +18,7 @@ const (
 
 // Watch calls inspect at once, then every second and whenever Postgres creates or drops a tablespace. It uses inotify,
 // because a standby must stop before it writes into another node's files.
-func (k *Keeper) Watch(ctx context.Context, look func()) {
+func (k *Manager) Watch(ctx context.Context, look func()) {
 	var events *os.File
 	fd, err := syscall.InotifyInit1(syscall.IN_NONBLOCK | syscall.IN_CLOEXEC)
 	if err == nil {

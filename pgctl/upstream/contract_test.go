@@ -65,8 +65,8 @@ func (a *pair) name() string { return fmt.Sprintf("s_e%d", a.epoch) }
 
 func (a *pair) setUpstream() {
 	a.t.Helper()
-	o := upstream.Order{Addr: "127.0.0.1", Port: a.p.Port, AppName: a.name()}
-	if err := upstream.Give(a.file, a.s.PID, o); err != nil {
+	o := upstream.Target{Addr: "127.0.0.1", Port: a.p.Port, AppName: a.name()}
+	if err := upstream.Set(a.file, a.s.PID, o); err != nil {
 		a.t.Fatal(err)
 	}
 }
@@ -74,7 +74,7 @@ func (a *pair) setUpstream() {
 // fenceLimit is how long the product waits for receivers.
 const fenceLimit = 500 * time.Millisecond
 
-func (a *pair) fence() (*procfs.Ending, error) {
+func (a *pair) fence() (*procfs.Terminator, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), fenceLimit)
 	defer cancel()
 	return upstream.Fence(ctx, a.file, a.s.PID)
@@ -327,7 +327,7 @@ func TestContractFenceStuck(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
-		if err := f.Gone(ctx); err != nil {
+		if err := f.WaitExited(ctx); err != nil {
 			t.Fatal(err)
 		}
 	})

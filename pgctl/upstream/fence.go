@@ -12,15 +12,15 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
 
-// ErrNotGone means that an earlier WAL receiver, or a process that may be one, has not exited. It may still acknowledge
+// ErrReceiverAlive means that an earlier WAL receiver, or a process that may be one, has not exited. It may still acknowledge
 // commits, and the position is unknown.
-var ErrNotGone = errors.New("wal receiver has not ended")
+var ErrReceiverAlive = errors.New("wal receiver has not ended")
 
 // Fence parks the file and terminates every WAL receiver started before. On success this node can acknowledge nothing
 // more to its old upstream, whatever state replay is in. If ctx ends first it returns ErrReceiverAlive, and the
 // returned Terminator can keep waiting. postmaster is 0 if Postgres is not running; parking is then enough.
-func Fence(ctx context.Context, file *File, postmaster int) (*procfs.Ending, error) {
-	receivers := procfs.NewEnding(postmaster, connectsUpstream)
+func Fence(ctx context.Context, file *File, postmaster int) (*procfs.Terminator, error) {
+	receivers := procfs.NewTerminator(postmaster, connectsUpstream)
 	if err := file.Park(); err != nil {
 		return receivers, fmt.Errorf("fence: %w", err)
 	}
@@ -32,8 +32,8 @@ func Fence(ctx context.Context, file *File, postmaster int) (*procfs.Ending, err
 	if err := receivers.Add(); err != nil {
 		return receivers, fmt.Errorf("fence: %w", err)
 	}
-	if err := receivers.Gone(ctx); err != nil {
-		return receivers, fmt.Errorf("fence: %w: %w", ErrNotGone, err)
+	if err := receivers.WaitExited(ctx); err != nil {
+		return receivers, fmt.Errorf("fence: %w: %w", ErrReceiverAlive, err)
 	}
 	return receivers, nil
 }
@@ -44,11 +44,11 @@ func connectsUpstream(title string) bool {
 	return k == procfs.KindReceiver || k == procfs.KindSlotSync
 }
 
-// Give points a parked node at an upstream. It renames the new file into place, closes the parked connections, and
+// Set points a parked node at an upstream. It renames the new file into place, closes the parked connections, and
 // sends SIGHUP, so that the startup process retries at once. It also terminates the slot sync worker, which would stay
 // connected to the old upstream. The caller has made the checks of 5.5.c, and its promise is durable. postmaster is 0
 // if Postgres is not running.
-func Give(file *File, postmaster int, o Order) error {
+func Set(file *File, postmaster int, o Target) error {
 	if err := file.setTarget(o); err != nil {
 		return err
 	}

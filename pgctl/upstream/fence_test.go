@@ -22,7 +22,7 @@ func TestMain(m *testing.M) {
 }
 
 // fence fences the children of this process.
-func fence(t *testing.T, limit time.Duration) (*procfs.Ending, error) {
+func fence(t *testing.T, limit time.Duration) (*procfs.Terminator, error) {
 	t.Helper()
 	f, _ := testFile(t)
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
@@ -54,11 +54,11 @@ func TestFencePart(t *testing.T) {
 		r := proctest.Child(t, part)
 		r.Hold()
 		f, err := fence(t, 50*time.Millisecond)
-		if !errors.Is(err, ErrNotGone) {
+		if !errors.Is(err, ErrReceiverAlive) {
 			t.Fatalf("fenced beside a process with the title %q: %v", part, err)
 		}
 		r.ContinueAs("postgres: main: walreceiver")
-		if err := f.Gone(t.Context()); err != nil || f.Ended != 1 {
+		if err := f.WaitExited(t.Context()); err != nil || f.Ended != 1 {
 			t.Fatal(f.Ended, err)
 		}
 		if s := r.Gone(); s != syscall.SIGTERM {
@@ -84,7 +84,7 @@ func TestFenceUntitled(t *testing.T) {
 func TestFenceParksFirst(t *testing.T) {
 	receiver := proctest.Child(t, "postgres: walreceiver streaming 0/3000148")
 	f, o := testFile(t)
-	if err := f.setTarget(Order{Addr: "10.0.0.1", Port: 5432, AppName: "pg2.00.e1"}); err != nil {
+	if err := f.setTarget(Target{Addr: "10.0.0.1", Port: 5432, AppName: "pg2.00.e1"}); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.RemoveAll(filepath.Dir(o.Path)); err != nil {
@@ -110,7 +110,7 @@ func TestSlotSyncEnds(t *testing.T) {
 	again := proctest.Child(t, "postgres: main: slotsync worker ")
 	signal.Ignore(syscall.SIGHUP) // setting the upstream signals the postmaster, which this process plays
 	defer signal.Reset(syscall.SIGHUP)
-	if err := Give(f, os.Getpid(), Order{Addr: "10.0.0.1", Port: 5432, AppName: "pg2.00.e2"}); err != nil {
+	if err := Set(f, os.Getpid(), Target{Addr: "10.0.0.1", Port: 5432, AppName: "pg2.00.e2"}); err != nil {
 		t.Fatal(err)
 	}
 	if s := again.Gone(); s != syscall.SIGTERM {

@@ -63,7 +63,7 @@ func FuzzUpstreamFile(f *testing.F) {
 			t.Fatal(err)
 		}
 		parked, ours := check(t, o.Path, user, map[string]string{"host": "/parked", "hostaddr": "", "password": ""}), 0
-		order := Order{Addr: host, Port: 5433, Password: password, AppName: app}
+		order := Target{Addr: host, Port: 5433, Password: password, AppName: app}
 		if err := file.setTarget(order); err != nil {
 			if after := check(t, o.Path, user, nil); !slices.Equal(after, parked) || !file.Parked() {
 				t.Fatalf("a refused order (%v) left %q", err, after)

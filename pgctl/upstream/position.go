@@ -16,8 +16,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// Ask runs a statement with the local Postgres and returns its rows; NULL is "".
-type Ask func(ctx context.Context, sql string) ([][]string, error)
+// QueryFunc runs a statement with the local Postgres and returns its rows; NULL is "".
+type QueryFunc func(ctx context.Context, sql string) ([][]string, error)
 
 // queryTimeout limits a query while a fence waits for its result.
 const queryTimeout = 200 * time.Millisecond
@@ -28,7 +28,7 @@ const queryTimeout = 200 * time.Millisecond
 // before they end, so after a fence everything in the files is durable.
 //
 // replay is the point that replay had reached before; zero when it is not known.
-func Position(ctx context.Context, pgdata string, postmaster int, ask Ask) (end wal.EndResult, replay cluster.LSN, err error) {
+func Position(ctx context.Context, pgdata string, postmaster int, ask QueryFunc) (end wal.EndResult, replay cluster.LSN, err error) {
 	replay, opened, err := replayPosition(ctx, postmaster, ask)
 	if err == nil && replay != 0 {
 		end, err = endFromReplay(pgdata, replay, opened)
@@ -81,7 +81,7 @@ func endFromReplay(pgdata string, replay cluster.LSN, opened cluster.Timeline) (
 
 // replayPosition returns the point that replay has reached, and the timeline of the file that the startup process has
 // open.
-func replayPosition(ctx context.Context, postmaster int, ask Ask) (cluster.LSN, cluster.Timeline, error) {
+func replayPosition(ctx context.Context, postmaster int, ask QueryFunc) (cluster.LSN, cluster.Timeline, error) {
 	if ask == nil {
 		return 0, 0, nil
 	}
@@ -110,7 +110,7 @@ func replayPosition(ctx context.Context, postmaster int, ask Ask) (cluster.LSN, 
 }
 
 // firstRow returns the first row; nil when there is none.
-func firstRow(ctx context.Context, ask Ask, sql string) ([]string, error) {
+func firstRow(ctx context.Context, ask QueryFunc, sql string) ([]string, error) {
 	rows, err := ask(ctx, sql)
 	if err != nil || len(rows) == 0 {
 		return nil, err

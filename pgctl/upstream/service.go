@@ -19,8 +19,8 @@ import (
 // because the WAL receivers of the old upstream must have ended before there is a new one.
 var ErrNotParked = errors.New("upstream file is not parked")
 
-// Order describes an upstream to connect to.
-type Order struct {
+// Target describes an upstream to connect to.
+type Target struct {
 	Addr     string // an IP address: a DNS lookup could block the WAL receiver
 	Port     int
 	AppName  string // the name in synchronous_standby_names (3.1.b), or one that is in no list
@@ -89,7 +89,7 @@ func (f *File) Parked() bool {
 }
 
 // setTarget renames a file with an upstream into place.
-func (f *File) setTarget(o Order) error {
+func (f *File) setTarget(o Target) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if !f.parked {

@@ -56,8 +56,8 @@ func TestParkedAndOrdered(t *testing.T) {
 	if strings.Contains(parked, "evil") || strings.Contains(parked, "junk") {
 		t.Errorf("parked file holds the user's group of our name:\n%s", parked)
 	}
-	good := Order{Addr: "10.0.0.1", Port: 5433, Password: "p=w #d", AppName: "pg2.00.e1"}
-	for _, bad := range []Order{
+	good := Target{Addr: "10.0.0.1", Port: 5433, Password: "p=w #d", AppName: "pg2.00.e1"}
+	for _, bad := range []Target{
 		{Port: 1, AppName: "a"},
 		{Addr: "10.0.0.1", AppName: "a"},
 		{Addr: "10.0.0.1", Port: 1, AppName: "a\nhost=x"},
@@ -88,7 +88,7 @@ func TestParkedAndOrdered(t *testing.T) {
 // its connection has vanished, and it does so in time only if the file asks for that.
 func TestSilentUpstream(t *testing.T) {
 	f, o := testFile(t)
-	if err := f.setTarget(Order{Addr: "10.0.0.1", Port: 5432, AppName: "pg2.00.e1"}); err != nil {
+	if err := f.setTarget(Target{Addr: "10.0.0.1", Port: 5432, AppName: "pg2.00.e1"}); err != nil {
 		t.Fatal(err)
 	}
 	text, err := os.ReadFile(o.Path)

@@ -10,12 +10,12 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
-// Lowered lists where synchronous_commit is lowered, so that commits do not wait for a standby's flush (PROTOCOL
+// SyncCommitOverrides lists where synchronous_commit is lowered, so that commits do not wait for a standby's flush (PROTOCOL
 // 3.7.b). That may be intended.
-type Lowered []Lower
+type SyncCommitOverrides []SyncCommitOverride
 
-// Lower is an override by a role, a database, a role in a database, a function or a subscription.
-type Lower struct {
+// SyncCommitOverride is an override by a role, a database, a role in a database, a function or a subscription.
+type SyncCommitOverride struct {
 	Who   string // a description for operators
 	Value string // of synchronous_commit
 	Cure  string // a statement that removes the override
@@ -42,17 +42,17 @@ const functionSettingsSQL = `SELECT 'lowers', left(p.oid::regprocedure::text, 20
 	AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_proc'::regclass AND objid = p.oid AND deptype = 'e')`
 
 // addRoleSettings adds the rows of roleSettingsSQL.
-func (l *Lowered) addRoleSettings(rows [][]string) {
+func (l *SyncCommitOverrides) addRoleSettings(rows [][]string) {
 	for _, r := range rows {
 		role, db := r[0], r[1]
-		x := Lower{Value: r[2], Who: "everybody"}
+		x := SyncCommitOverride{Value: r[2], Who: "everybody"}
 		switch {
 		case role != "" && db != "":
-			x.Who, x.Cure = "role "+role+" in database "+db, "ALTER ROLE "+conf.SQLName(role)+" IN DATABASE "+conf.SQLName(db)
+			x.Who, x.Cure = "role "+role+" in database "+db, "ALTER ROLE "+conf.QuoteIdent(role)+" IN DATABASE "+conf.QuoteIdent(db)
 		case role != "":
-			x.Who, x.Cure = "role "+role, "ALTER ROLE "+conf.SQLName(role)
+			x.Who, x.Cure = "role "+role, "ALTER ROLE "+conf.QuoteIdent(role)
 		case db != "":
-			x.Who, x.Cure = "database "+db, "ALTER DATABASE "+conf.SQLName(db)
+			x.Who, x.Cure = "database "+db, "ALTER DATABASE "+conf.QuoteIdent(db)
 		default:
 			x.Cure = "ALTER ROLE ALL"
 		}
@@ -61,10 +61,10 @@ func (l *Lowered) addRoleSettings(rows [][]string) {
 	}
 }
 
-func subscription(db, name, value string) Lower {
-	return Lower{
+func subscription(db, name, value string) SyncCommitOverride {
+	return SyncCommitOverride{
 		Who: "subscription " + name + " in database " + db, Value: value,
-		Cure: "ALTER SUBSCRIPTION " + conf.SQLName(name) + " SET (synchronous_commit = on)",
+		Cure: "ALTER SUBSCRIPTION " + conf.QuoteIdent(name) + " SET (synchronous_commit = on)",
 	}
 }
 
@@ -72,7 +72,7 @@ func subscription(db, name, value string) Lower {
 const maxListed = 5
 
 // Advice returns a message for operators, or nil if there are no overrides.
-func (l Lowered) Advice() []string {
+func (l SyncCommitOverrides) Advice() []string {
 	if len(l) == 0 {
 		return nil
 	}
@@ -87,7 +87,7 @@ func (l Lowered) Advice() []string {
 		who = append(who, fmt.Sprintf("%d more", more))
 	}
 	text := "synchronous_commit is lowered for " + strings.Join(who, ", ") + ": a failover may lose their last commits, although these were acknowledged"
-	if i := slices.IndexFunc(l, func(x Lower) bool { return x.Cure != "" }); i >= 0 {
+	if i := slices.IndexFunc(l, func(x SyncCommitOverride) bool { return x.Cure != "" }); i >= 0 {
 		text += ". If that is not on purpose: " + l[i].Cure
 	}
 	return []string{strings.ToValidUTF8(text, "?")}

@@ -101,9 +101,9 @@ func (c *comparison) findUnreplicated(db string, used [][]string) {
 	}
 }
 
-// Refusal is the error with which ParadeDB's pg_search stops a standby: at the WAL record of each new bm25 index, in
+// ParadeDBRefusal is the error with which ParadeDB's pg_search stops a standby: at the WAL record of each new bm25 index, in
 // the Community edition from 0.24 to 0.26. Only a library that may do so contains the string, whatever its version.
-const Refusal = "replicas are not supported on community"
+const ParadeDBRefusal = "replicas are not supported on community"
 
 const librarySQL = `SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR'`
 
@@ -111,7 +111,7 @@ const librarySQL = `SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR'`
 const pgSearch = "pg_search"
 
 // pgSearchStopsStandbys reports whether this image's pg_search stops standbys.
-func pgSearchStopsStandbys(ctx context.Context, ask Ask) (bool, error) {
+func pgSearchStopsStandbys(ctx context.Context, ask QueryFunc) (bool, error) {
 	dir, err := ask(ctx, "", librarySQL)
 	if err == nil && len(dir) != 1 {
 		err = errors.New("no answer")
@@ -127,7 +127,7 @@ func pgSearchStopsStandbys(ctx context.Context, ask Ask) (bool, error) {
 		return false, err
 	}
 	defer f.Close()
-	return contains(f, []byte(Refusal))
+	return contains(f, []byte(ParadeDBRefusal))
 }
 
 // contains searches a stream of any size for a byte string.
@@ -150,5 +150,5 @@ func contains(r io.Reader, text []byte) (bool, error) {
 	}
 }
 
-// MayRefuse reports whether shared_preload_libraries includes pg_search, the source of ParadeDBRefusal.
-func MayRefuse(preload string) bool { return slices.Contains(libraries(preload), pgSearch) }
+// PreloadsPgSearch reports whether shared_preload_libraries includes pg_search, the source of ParadeDBRefusal.
+func PreloadsPgSearch(preload string) bool { return slices.Contains(libraries(preload), pgSearch) }

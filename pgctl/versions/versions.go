@@ -13,9 +13,9 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
-// Ask runs a statement in a database, in a session of its own. Without a name it uses the database of our sessions.
+// QueryFunc runs a statement in a database, in a session of its own. Without a name it uses the database of our sessions.
 // If the database accepts no more connections it returns nothing.
-type Ask func(ctx context.Context, db, sql string) ([][]string, error)
+type QueryFunc func(ctx context.Context, db, sql string) ([][]string, error)
 
 // Users choose their collations' version strings, which are sent to other nodes, hence the truncation. template0
 // normally records no version.
@@ -68,12 +68,12 @@ func libraries(setting string) []string {
 
 // Findings is the result of Compare. Its messages are for operators, and each gives a remedy.
 type Findings struct {
-	Differs   []string // mismatches between this image and the data, except collations
-	Lacks     bool     // one of them is a missing extension or library
-	Updates   []string // extensions that are newer in this image than in the data
-	NotCopied []string // what standbys do not have, or cannot replay
-	Unlogged  []string // unlogged tables, which a change of primary empties; may be intended
-	Lowered   Lowered  // overrides of synchronous_commit
+	Differs   []string            // mismatches between this image and the data, except collations
+	Lacks     bool                // one of them is a missing extension or library
+	Updates   []string            // extensions that are newer in this image than in the data
+	NotCopied []string            // what standbys do not have, or cannot replay
+	Unlogged  []string            // unlogged tables, which a change of primary empties; may be intended
+	Lowered   SyncCommitOverrides // overrides of synchronous_commit
 
 	Databases  []string    // those that allow connections
 	Collations []Collation // those with a version mismatch
@@ -89,19 +89,19 @@ type Collation struct {
 	Bare bool   // no version is recorded: the data come from such an image
 }
 
-// Record returns the statement that records this image's version.
-func (c Collation) Record() string {
+// RefreshSQL returns the statement that records this image's version.
+func (c Collation) RefreshSQL() string {
 	switch {
 	case c.Name != "":
 		return "ALTER COLLATION " + c.Name + " REFRESH VERSION"
 	case c.Bare: // REFRESH refuses that
-		return "UPDATE pg_database SET datcollversion = pg_database_collation_actual_version(oid) WHERE datname = " + conf.SQLText(c.DB)
+		return "UPDATE pg_database SET datcollversion = pg_database_collation_actual_version(oid) WHERE datname = " + conf.QuoteLiteral(c.DB)
 	}
-	return "ALTER DATABASE " + conf.SQLName(c.DB) + " REFRESH COLLATION VERSION"
+	return "ALTER DATABASE " + conf.QuoteIdent(c.DB) + " REFRESH COLLATION VERSION"
 }
 
-// Checker is the extension that verifies indexes. pgquorum creates and drops it as needed.
-const Checker = "amcheck"
+// AmcheckExtension is the extension that verifies indexes. pgquorum creates and drops it as needed.
+const AmcheckExtension = "amcheck"
 
 // finding is one message, with the places that it applies to.
 type finding struct {
@@ -165,12 +165,12 @@ func (c *comparison) compareCollation(db, name, data, here string) {
 	}
 	c.found.Collations = append(c.found.Collations, x)
 	c.collations.add(fmt.Sprintf("%s has version %s in this image, and the data were sorted by %s", what, orNone(here), orNone(data)),
-		sameImage+", then REINDEX and "+x.Record(), "database "+db, 1)
+		sameImage+", then REINDEX and "+x.RefreshSQL(), "database "+db, 1)
 }
 
 // compareExtension compares an installed extension. ours: our role created it. newer: this image can update it.
 func (c *comparison) compareExtension(db, name, version string, ours, newer bool) {
-	if name == Checker {
+	if name == AmcheckExtension {
 		if ours {
 			c.found.Checkers = append(c.found.Checkers, db)
 		}
@@ -201,7 +201,7 @@ func orNone(version string) string {
 }
 
 // Compare compares the catalogs with this image, and finds indexes that standbys lack.
-func Compare(ctx context.Context, ask Ask) (Findings, error) {
+func Compare(ctx context.Context, ask QueryFunc) (Findings, error) {
 	databases, err := ask(ctx, "", databasesSQL)
 	if err != nil {
 		return Findings{}, fmt.Errorf("list databases: %w", err)
@@ -251,7 +251,7 @@ func Compare(ctx context.Context, ask Ask) (Findings, error) {
 func (c *comparison) compareDatabase(db string, used [][]string) {
 	newer := map[string]bool{}
 	for _, u := range used {
-		if u[0] == "update" && u[1] != Checker {
+		if u[0] == "update" && u[1] != AmcheckExtension {
 			newer[u[1]] = true
 			c.updates.add(fmt.Sprintf("extension %s is %s in this image, and %s in the data", u[1], u[3], u[2]),
 				"when every node has this image, run ALTER EXTENSION "+u[1]+" UPDATE", "database "+db, 1)
@@ -266,7 +266,7 @@ func (c *comparison) compareDatabase(db string, used [][]string) {
 		case "subscription":
 			c.found.Lowered = append(c.found.Lowered, subscription(db, u[1], u[2]))
 		case "lowers":
-			c.found.Lowered = append(c.found.Lowered, Lower{Who: "function " + u[1] + " in database " + db})
+			c.found.Lowered = append(c.found.Lowered, SyncCommitOverride{Who: "function " + u[1] + " in database " + db})
 		}
 	}
 }

@@ -117,7 +117,7 @@ func TestContractCompare(t *testing.T) {
 
 // wantShortFindings expects this many collation findings, and short ones. Users choose the versions, and an oversized
 // message reaches no other node.
-func wantShortFindings(t *testing.T, ask versions.Ask, want int) {
+func wantShortFindings(t *testing.T, ask versions.QueryFunc, want int) {
 	t.Helper()
 	all, err := versions.Compare(t.Context(), ask)
 	if size := len(strings.Join(all.Sorted, "")); err != nil || len(all.Sorted) != want || size > 2000 {

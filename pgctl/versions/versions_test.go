@@ -98,8 +98,8 @@ func TestRefusal(t *testing.T) {
 		text   string
 		want   bool
 	}{
-		{0, Refusal, true}, {size - len(Refusal), Refusal, true}, {size - 7, Refusal, true}, {size - 1, Refusal, true}, {size, Refusal, true}, {3*size + 5, Refusal, true},
-		{0, "", false}, {size, "", false}, {size, Refusal[1:], false},
+		{0, ParadeDBRefusal, true}, {size - len(ParadeDBRefusal), ParadeDBRefusal, true}, {size - 7, ParadeDBRefusal, true}, {size - 1, ParadeDBRefusal, true}, {size, ParadeDBRefusal, true}, {3*size + 5, ParadeDBRefusal, true},
+		{0, "", false}, {size, "", false}, {size, ParadeDBRefusal[1:], false},
 	} {
 		dir := t.TempDir()
 		library := append(bytes.Repeat([]byte{'x'}, c.before), c.text+"\x00 and more"...)
@@ -159,11 +159,11 @@ func TestNotCopied(t *testing.T) {
 
 // TestLowered: overrides of synchronous_commit are named with a remedy, and only the first few.
 func TestLowered(t *testing.T) {
-	var l Lowered
+	var l SyncCommitOverrides
 	if l.Advice() != nil {
 		t.Error("advice for nobody")
 	}
-	l = Lowered{{Who: "function f() in database shop"}}
+	l = SyncCommitOverrides{{Who: "function f() in database shop"}}
 	l.addRoleSettings([][]string{{"etl", "", "off"}, {"etl", "shop", "local"}, {"", "logs", "off"}, {"", "", "remote_write"}, {"last", "", "off"}})
 	want := "synchronous_commit is lowered for function f() in database shop, role etl (off), role etl in database shop (local), database logs (off), " +
 		"everybody (remote_write), 1 more: a failover may lose their last commits, although these were acknowledged. " +

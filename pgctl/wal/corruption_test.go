@@ -46,7 +46,7 @@ func TestFindCorruption(t *testing.T) {
 		c.change(l)
 		l.write(t)
 		for i, want := range c.want {
-			if at, err := Damage(l.params(l.base+cluster.LSN(i*file)), i == 0); err != nil || (at != 0) != want {
+			if at, err := FindCorruption(l.params(l.base+cluster.LSN(i*file)), i == 0); err != nil || (at != 0) != want {
 				t.Errorf("%s, file %d: %s, %v", c.name, i, at, err)
 			}
 		}
@@ -87,7 +87,7 @@ func TestSwitchInTwoFiles(t *testing.T) {
 	l.record(file-8-len(l.buf), 0)
 	l.record(recordHeader, infoSwitch)
 	l.write(t)
-	if at, err := Damage(l.params(l.base+file), true); err != nil || at != 0 {
+	if at, err := FindCorruption(l.params(l.base+file), true); err != nil || at != 0 {
 		t.Errorf("%s, %v", at, err)
 	}
 }

@@ -53,9 +53,9 @@ func SegmentName(t cluster.Timeline, lsn cluster.LSN, segmentSize uint32) string
 	return fmt.Sprintf("%08X%08X%08X", uint32(t), uint32(n/per), uint32(n%per))
 }
 
-// Begun reports whether the segment that begins at start holds its own WAL. A preallocated segment is empty, and a
+// SegmentInUse reports whether the segment that begins at start holds its own WAL. A preallocated segment is empty, and a
 // recycled one holds older WAL.
-func Begun(path string, start cluster.LSN) bool {
+func SegmentInUse(path string, start cluster.LSN) bool {
 	f, err := os.Open(path)
 	if err != nil {
 		return false

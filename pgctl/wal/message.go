@@ -24,12 +24,12 @@ const (
 // are longer.
 const maxLookback = 1 << 20
 
-// Message checks for a logical message with this prefix and content that ends at end, in the WAL of a primary on
+// FindMessage checks for a logical message with this prefix and content that ends at end, in the WAL of a primary on
 // timeline t.
 //
 // end must not exceed the flush LSN. Beyond that, the files may still hold complete records with valid CRCs that a
 // crash removed from the history.
-func Message(pgdata string, t cluster.Timeline, end cluster.LSN, prefix, text string) (Found, error) {
+func FindMessage(pgdata string, t cluster.Timeline, end cluster.LSN, prefix, text string) (Found, error) {
 	c, err := ReadControl(pgdata)
 	if err != nil {
 		return FoundNothing, err

@@ -13,12 +13,12 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// HalfRecord reports whether an incomplete record begins at a fork, on the old timeline, and fills the rest of its
+// HasPartialRecord reports whether an incomplete record begins at a fork, on the old timeline, and fills the rest of its
 // segment.
 //
 // A standby that has read such a record waits for the next segment, and requests it from the new timeline. So it never
 // receives the fork's segment, yet acknowledges the commits in it (PROTOCOL 5.5.i).
-func HalfRecord(dir string, fork cluster.HistoryEntry, segmentSize uint32) (bool, error) {
+func HasPartialRecord(dir string, fork cluster.HistoryEntry, segmentSize uint32) (bool, error) {
 	f, at, err := openPartialRecord(dir, fork, segmentSize, os.O_RDONLY)
 	if f != nil {
 		_ = f.Close()
@@ -26,10 +26,10 @@ func HalfRecord(dir string, fork cluster.HistoryEntry, segmentSize uint32) (bool
 	return at != 0, err
 }
 
-// CutHalfRecord overwrites such a record with zeros, so that Postgres takes the fork for the end of WAL. All of it must
+// ZeroPartialRecord overwrites such a record with zeros, so that Postgres takes the fork for the end of WAL. All of it must
 // go, because an upstream may resend its first pages. It is left alone if the next timeline's segment has arrived. A
 // running server may have read the record already, and must be restarted.
-func CutHalfRecord(dir string, own cluster.Timeline, h cluster.History, segmentSize uint32) (cut bool, err error) {
+func ZeroPartialRecord(dir string, own cluster.Timeline, h cluster.History, segmentSize uint32) (cut bool, err error) {
 	c := newChain(own, h)
 	for i, next := range c.timelines[1:] {
 		fork := cluster.HistoryEntry{Timeline: c.timelines[i], Switch: c.end(i)}

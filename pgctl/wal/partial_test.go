@@ -42,13 +42,13 @@ func TestPartialRecord(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if half, err := HalfRecord(l.dir, fork, seg); err != nil || half != c.half {
+		if half, err := HasPartialRecord(l.dir, fork, seg); err != nil || half != c.half {
 			t.Errorf("%s: half is %t, %v", name, half, err)
 		}
-		if cut, err := CutHalfRecord(l.dir, 3, cluster.History{fork}, seg); err != nil || cut != (c.half && !c.next) {
+		if cut, err := ZeroPartialRecord(l.dir, 3, cluster.History{fork}, seg); err != nil || cut != (c.half && !c.next) {
 			t.Errorf("%s: cut is %t, %v", name, cut, err)
 		}
-		if half, err := HalfRecord(l.dir, fork, seg); err != nil || half != c.next {
+		if half, err := HasPartialRecord(l.dir, fork, seg); err != nil || half != c.next {
 			t.Errorf("%s: afterwards half is %t, %v", name, half, err)
 		}
 		if text, _ := os.ReadFile(filepath.Join(l.dir, SegmentName(1, l.base, seg))); c.half && !c.next && text[seg-1] != 0 {

@@ -60,10 +60,10 @@ type Edit struct {
 	Bytes []byte
 }
 
-// Inward returns patches for the CREATE TABLESPACE records that begin in the segment at p.Start. Patched, replay
+// InPlaceTablespaceEdits returns patches for the CREATE TABLESPACE records that begin in the segment at p.Start. Patched, replay
 // creates an in-place tablespace, or keeps an existing link. Unpatched, it would write to the recorded location, which
 // may belong to a running server. A record may continue in the next segment, which must be in p.Dir too.
-func Inward(p EndParams) (out []Edit, err error) {
+func InPlaceTablespaceEdits(p EndParams) (out []Edit, err error) {
 	err = eachRecord(p, rmgrTablespace, func(r *reader, rec record) bool {
 		out = append(out, r.inPlaceEdits(rec)...)
 		return true

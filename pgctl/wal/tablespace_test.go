@@ -33,7 +33,7 @@ func TestInPlaceTablespaceEdits(t *testing.T) {
 		for file := l.base; file < l.at(); file += l.seg {
 			q := p
 			q.Start = file
-			list, err := Inward(q)
+			list, err := InPlaceTablespaceEdits(q)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -23,10 +23,10 @@ const (
 // postgresEpoch is the year 2000, from which Postgres counts microseconds.
 const postgresEpoch = 946_684_800_000_000
 
-// Until reads the records that begin in the segment at p.Start, up to the first commit or abort after moment, as
+// FindTargetTime reads the records that begin in the segment at p.Start, up to the first commit or abort after moment, as
 // recovery_target_time would. later is the start of that record, and last the end of the previous commit or abort; each
 // is zero if the segment has none. A record may continue in the next segment, which must be in p.Dir too.
-func Until(p EndParams, moment time.Time) (last, later cluster.LSN, err error) {
+func FindTargetTime(p EndParams, moment time.Time) (last, later cluster.LSN, err error) {
 	err = eachRecord(p, rmgrTransaction, func(r *reader, rec record) bool {
 		at, ends := xactEndTime(r.head[16], r.body)
 		switch {

@@ -35,7 +35,7 @@ func TestFindTargetTime(t *testing.T) {
 	last := end(infoAbort, 2*time.Second, 0)
 	l.write(t)
 	for after, want := range map[time.Duration][2]cluster.LSN{0: {first, first}, time.Second: {long, aborted}, time.Hour: {last, 0}} {
-		if last, later, err := Until(l.params(l.base+file), noon.Add(after)); err != nil || [2]cluster.LSN{last, later} != want {
+		if last, later, err := FindTargetTime(l.params(l.base+file), noon.Add(after)); err != nil || [2]cluster.LSN{last, later} != want {
 			t.Errorf("%s after noon: %s and %s, want %s (%v)", after, last, later, want, err)
 		}
 	}

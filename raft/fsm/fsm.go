@@ -39,7 +39,7 @@ type Change struct {
 // ReadLog records the boots in the log, which this node may have applied before it stopped.
 func (f *FSM) ReadLog(s raft.LogStore) error {
 	var boots cluster.LoggedBoots
-	if err := raft.Logged(s, boots.Saw); err != nil {
+	if err := raft.ForEachCommand(s, boots.Record); err != nil {
 		return err
 	}
 	f.logged.Store(&boots)
@@ -71,7 +71,7 @@ func (f *FSM) publishState(c Change) error {
 
 // dropLoggedBoots forgets the boots of the log once the state has all of them.
 func (f *FSM) dropLoggedBoots(index uint64) {
-	if l := f.logged.Load(); l != nil && l.Over(index) {
+	if l := f.logged.Load(); l != nil && l.AllApplied(index) {
 		f.logged.Store(nil)
 	}
 }

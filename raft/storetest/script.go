@@ -287,11 +287,11 @@ func (s Script) crashAfter(d Disk, last int, saving bool) error {
 	if err := s.Check(again, done); err != nil {
 		return err
 	}
-	return GoOn(again)
+	return CheckWritable(again)
 }
 
-// GoOn writes to a store that was reopened after a crash, as the node would, and reads the write back.
-func GoOn(s raft.LogStore) error {
+// CheckWritable writes to a store that was reopened after a crash, as the node would, and reads the write back.
+func CheckWritable(s raft.LogStore) error {
 	was, err := Read(s)
 	if err != nil {
 		return err

@@ -81,7 +81,7 @@ func TestUnreachedSaysWhy(t *testing.T) {
 
 // A peer that is not there yet is no reason for a warning: the containers of a cluster start one after the other. An
 // error that waiting cannot fix is logged at once.
-func TestYoungPeersAreNoWarning(t *testing.T) {
+func TestStartingPeersAreNotLogged(t *testing.T) {
 	auth, other := testAuthority(t), testAuthority(t)
 	closed, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -110,7 +110,7 @@ func (l *link) receiveHello() error {
 		return refusal{err}
 	}
 	if h.Refused != "" {
-		return refusal{&MismatchError{h.Mismatch.Turned(), h.Refused}}
+		return refusal{&MismatchError{h.Mismatch.Reversed(), h.Refused}}
 	}
 	return nil
 }

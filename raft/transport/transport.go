@@ -95,8 +95,8 @@ func (t *Transport) send(kind Kind, payload []byte, wait bool, match func(*Hello
 	return l != nil && l.enqueue(kind, payload, wait)
 }
 
-// Visit opens another connection to a peer, for an application protocol of its own. The other end gives it to Options.Guest.
-func (t *Transport) Visit(ctx context.Context, to cluster.Incarnation, protocol string) (net.Conn, error) {
+// DialProtocol opens another connection to a peer, for an application protocol of its own. The other end gives it to Options.Guest.
+func (t *Transport) DialProtocol(ctx context.Context, to cluster.Incarnation, protocol string) (net.Conn, error) {
 	l := t.pickLink(func(h *Hello) bool { return h.Node == to })
 	if l == nil || !l.dialled {
 		return nil, errors.New("visit a peer: no link to it is up")

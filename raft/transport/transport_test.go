@@ -331,7 +331,7 @@ func (s *syncBuffer) String() string {
 	return s.b.String()
 }
 
-func TestStrangersAreRefusedAndLoggedOnce(t *testing.T) {
+func TestUnauthenticatedPeersAreRefusedAndLoggedOnce(t *testing.T) {
 	auth, other := testAuthority(t), testAuthority(t)
 	var logged syncBuffer
 	a := startNode(t, auth, "pg1", func(o *Options) { o.Logger = slog.New(slog.NewTextHandler(&logged, nil)) })

@@ -5,7 +5,7 @@ package transport
 import "testing"
 
 // A frame that may wait wakes no writer until another frame comes or Flush is called, and never overtakes.
-func TestFrameWaitsForCompany(t *testing.T) {
+func TestSendLaterWaitsForFlush(t *testing.T) {
 	l := &link{agent: make(chan outFrame, 4), raft: make(chan outFrame, 4), wake: make(chan struct{}, 1)}
 	tr := &Transport{links: []*link{l}}
 	tr.Flush()

@@ -9,9 +9,9 @@ import (
 	"github.com/pgquorum/pgquorum/store"
 )
 
-// Desk returns the service of a single-node cluster. The first command has index 41.
-func Desk() *store.Desk {
-	d := store.NewDesk(&store.Store{}, 1)
+// NewService returns the service of a single-node cluster. The first command has index 41.
+func NewService() *store.Service {
+	d := store.NewService(&store.Store{}, 1)
 	var index atomic.Uint64
 	index.Store(40)
 	d.Closed = func() string { return "" }

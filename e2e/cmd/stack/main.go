@@ -210,7 +210,7 @@ func printResults(ctx context.Context, out io.Writer, writers []client) error {
 		outage, from := h.Outage()
 		fmt.Fprintf(out, "%-22s %6d ms %8d %14d %11d\n", w.way, outage.Milliseconds(), rep.Failed+rep.Unknown, rep.Acknowledged, len(rep.Lost))
 		if os.Getenv("VERBOSE") != "" {
-			fmt.Fprintf(out, "what it saw from its last row before the outage:\n%s", h.Story(from, from.Add(outage)))
+			fmt.Fprintf(out, "what it saw from its last row before the outage:\n%s", h.Timeline(from, from.Add(outage)))
 		}
 		errs = append(errs, rep.Err())
 	}

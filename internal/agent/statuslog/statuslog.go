@@ -14,8 +14,8 @@ import (
 // waitLogDelay is how long a node must have waited for the same before the log reports that.
 const waitLogDelay = 3 * time.Second
 
-// Scene is what a node knows at one moment.
-type Scene struct {
+// Snapshot is what a node knows at one moment.
+type Snapshot struct {
 	Now     time.Duration
 	Self    cluster.Incarnation
 	State   *cluster.State
@@ -26,8 +26,8 @@ type Scene struct {
 	Waits   string
 }
 
-// Story remembers what was logged.
-type Story struct {
+// Tracker remembers what was logged.
+type Tracker struct {
 	role role // as logged last
 
 	cause           cluster.Cause // of the last election
@@ -48,8 +48,8 @@ type role struct {
 	serves, follows bool
 }
 
-// Tell returns the messages for what has changed.
-func (s *Story) Tell(v Scene) []string {
+// Update returns the messages for what has changed.
+func (s *Tracker) Update(v Snapshot) []string {
 	st := v.State
 	if st.Phase == cluster.PhaseElecting && v.Current {
 		s.cause, s.previousPrimary = st.Election.Cause, st.NameOf(st.Primary())
@@ -72,7 +72,7 @@ func (s *Story) Tell(v Scene) []string {
 	return append(out, s.waitMessages(v)...)
 }
 
-func (s *Story) roleMessage(v Scene) string {
+func (s *Tracker) roleMessage(v Snapshot) string {
 	name, epoch := string(v.State.NameOf(v.Self)), v.State.Epoch().Epoch
 	switch {
 	case v.Follows:
@@ -84,7 +84,7 @@ func (s *Story) roleMessage(v Scene) string {
 }
 
 // joinMessages reports members that have joined since the last time.
-func (s *Story) joinMessages(st *cluster.State) []string {
+func (s *Tracker) joinMessages(st *cluster.State) []string {
 	if slices.EqualFunc(st.Members, s.members, func(m cluster.Member, i cluster.Incarnation) bool { return m.Inc == i }) {
 		return nil
 	}
@@ -119,7 +119,7 @@ func durabilityMessage(st *cluster.State) string {
 }
 
 // waitMessages reports what a node has been waiting for, after waitLogDelay and only, once.
-func (s *Story) waitMessages(v Scene) []string {
+func (s *Tracker) waitMessages(v Snapshot) []string {
 	if v.Serves || v.Follows || v.Waits != s.waitReason {
 		s.waitReason, s.since, s.waitLogged = v.Waits, v.Now, false
 		return nil
@@ -131,8 +131,8 @@ func (s *Story) waitMessages(v Scene) []string {
 	return []string{v.Waits}
 }
 
-// Gone reports that the last link to a node ended, and how: "'s container died".
-func (s *Story) Gone(name cluster.NodeName, how string) []string {
+// PeerDown reports that the last link to a node ended, and how: "'s container died".
+func (s *Tracker) PeerDown(name cluster.NodeName, how string) []string {
 	if name == "" || s.unreachable[name] {
 		return nil
 	}
@@ -143,8 +143,8 @@ func (s *Story) Gone(name cluster.NodeName, how string) []string {
 	return []string{string(name) + how}
 }
 
-// Back reports that a node is reachable again.
-func (s *Story) Back(name cluster.NodeName) []string {
+// PeerUp reports that a node is reachable again.
+func (s *Tracker) PeerUp(name cluster.NodeName) []string {
 	if !s.unreachable[name] {
 		return nil
 	}

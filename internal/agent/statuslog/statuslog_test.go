@@ -24,46 +24,46 @@ func state(epoch cluster.Epoch, primary cluster.Incarnation) *cluster.State {
 
 // TestFailover: the node that takes over reports that once, with the reason; the others say whom they follow.
 func TestFailover(t *testing.T) {
-	var s statuslog.Story
-	expect := func(v statuslog.Scene, want ...string) {
+	var s statuslog.Tracker
+	expect := func(v statuslog.Snapshot, want ...string) {
 		t.Helper()
 		v.Self, v.Current = 2, true
-		if got := s.Tell(v); !slices.Equal(got, want) {
+		if got := s.Update(v); !slices.Equal(got, want) {
 			t.Errorf("told %q, want %q", got, want)
 		}
 	}
-	expect(statuslog.Scene{State: state(1, 1), Follows: true}, "pg2 follows pg1")
-	expect(statuslog.Scene{State: state(1, 1)}) // its upstream is set again
-	expect(statuslog.Scene{State: state(1, 1), Follows: true})
+	expect(statuslog.Snapshot{State: state(1, 1), Follows: true}, "pg2 follows pg1")
+	expect(statuslog.Snapshot{State: state(1, 1)}) // its upstream is set again
+	expect(statuslog.Snapshot{State: state(1, 1), Follows: true})
 	open := state(1, 1)
 	open.Phase, open.Election = cluster.PhaseElecting, cluster.Election{Epoch: 2, Cause: cluster.CauseEvidence}
-	expect(statuslog.Scene{State: open})
-	expect(statuslog.Scene{State: state(2, 2)})
-	expect(statuslog.Scene{State: state(2, 2), Serves: true}, "pg2 is the new primary: pg1's container died", "each commit is on pg2 and on 1 of pg1, pg3 before it returns")
-	expect(statuslog.Scene{State: state(2, 2), Serves: true})
+	expect(statuslog.Snapshot{State: open})
+	expect(statuslog.Snapshot{State: state(2, 2)})
+	expect(statuslog.Snapshot{State: state(2, 2), Serves: true}, "pg2 is the new primary: pg1's container died", "each commit is on pg2 and on 1 of pg1, pg3 before it returns")
+	expect(statuslog.Snapshot{State: state(2, 2), Serves: true})
 	next := state(2, 2)
 	next.Members[2].Inc, next.D.Set = 4, []cluster.Incarnation{1, 2}
-	expect(statuslog.Scene{State: next, Serves: true}, "pg3 joins the cluster", "each commit is on pg2 and pg1 before it returns")
+	expect(statuslog.Snapshot{State: next, Serves: true}, "pg3 joins the cluster", "each commit is on pg2 and pg1 before it returns")
 }
 
 // TestHistoryIsNotNews: what a node reads again from its log after a start is not told.
 func TestHistoryIsNotNews(t *testing.T) {
-	var s statuslog.Story
-	if got := s.Tell(statuslog.Scene{Self: 1, State: state(4, 1), Serves: true}); got != nil {
+	var s statuslog.Tracker
+	if got := s.Update(statuslog.Snapshot{Self: 1, State: state(4, 1), Serves: true}); got != nil {
 		t.Errorf("told %q", got)
 	}
 }
 
 // TestWaiting: what lasts is told, once; what passes is not.
 func TestWaiting(t *testing.T) {
-	var s statuslog.Story
+	var s statuslog.Tracker
 	var told []string
 	for now := time.Duration(0); now < 10*time.Second; now += 100 * time.Millisecond {
 		why := "fencing"
 		if now > time.Second {
 			why = "waiting for the election"
 		}
-		told = append(told, s.Tell(statuslog.Scene{Now: now, Self: 1, State: state(2, 2), Current: true, Waits: why})...)
+		told = append(told, s.Update(statuslog.Snapshot{Now: now, Self: 1, State: state(2, 2), Current: true, Waits: why})...)
 	}
 	if !slices.Equal(told, []string{"waiting for the election"}) {
 		t.Errorf("told %q", told)
@@ -71,8 +71,8 @@ func TestWaiting(t *testing.T) {
 }
 
 func TestPeers(t *testing.T) {
-	var s statuslog.Story
-	got := slices.Concat(s.Back("pg3"), s.Gone("pg3", "'s container died"), s.Gone("pg3", " is out of reach"), s.Back("pg3"), s.Back("pg3"), s.Gone("pg2", " is out of reach"))
+	var s statuslog.Tracker
+	got := slices.Concat(s.PeerUp("pg3"), s.PeerDown("pg3", "'s container died"), s.PeerDown("pg3", " is out of reach"), s.PeerUp("pg3"), s.PeerUp("pg3"), s.PeerDown("pg2", " is out of reach"))
 	if want := []string{"pg3's container died", "pg3 is in reach again", "pg2 is out of reach"}; !slices.Equal(got, want) {
 		t.Errorf("told %q", got)
 	}

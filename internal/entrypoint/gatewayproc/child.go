@@ -19,17 +19,17 @@ import (
 const releaseMemoryDelay = 5 * time.Second
 
 // Serve is the child process: it takes over the ports and calls run until ctx is cancelled.
-func Serve(ctx context.Context, run func(context.Context, Order, map[gateway.Door]net.Listener) error) error {
-	var o Order
-	control, r, err := subprocess.Open(&o)
+func Serve(ctx context.Context, run func(context.Context, ChildConfig, map[gateway.PortKind]net.Listener) error) error {
+	var o ChildConfig
+	control, r, err := subprocess.OpenControl(&o)
 	if err != nil {
 		return err
 	}
 	defer control.Close()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	ports := map[gateway.Door]net.Listener{}
-	for _, d := range []gateway.Door{gateway.ToPrimary, gateway.ToStandby, gateway.Passthrough} {
+	ports := map[gateway.PortKind]net.Listener{}
+	for _, d := range []gateway.PortKind{gateway.ToPrimary, gateway.ToStandby, gateway.Passthrough} {
 		f := os.NewFile(uintptr(subprocess.ControlFD+1+int(d)), "port")
 		ln, err := net.FileListener(f) // a copy
 		if err = errors.Join(err, f.Close()); err != nil {
@@ -43,7 +43,7 @@ func Serve(ctx context.Context, run func(context.Context, Order, map[gateway.Doo
 			_ = ln.Close()
 		}
 	}()
-	defer time.AfterFunc(releaseMemoryDelay, subprocess.GiveBack).Stop()
+	defer time.AfterFunc(releaseMemoryDelay, subprocess.ReleaseMemory).Stop()
 	return run(ctx, o, ports)
 }
 

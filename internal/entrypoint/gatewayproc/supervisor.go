@@ -24,8 +24,8 @@ import (
 // Args make our binary run as the gateway process of a node.
 var Args = []string{"gateway", "--of-this-node"}
 
-// Order is the configuration that PID 1 sends to the child.
-type Order struct {
+// ChildConfig is the configuration that PID 1 sends to the child.
+type ChildConfig struct {
 	Nodes               []gateway.Node
 	Key                 []byte // the gateway key, stretched
 	VerbatimKey         []byte // see certs.Key
@@ -45,7 +45,7 @@ func Nodes(members []config.Peer) []gateway.Node {
 
 // Options are the arguments of New.
 type Options struct {
-	Order    Order
+	Order    ChildConfig
 	Children *proc.Children
 	Env      []string // added to what the child gets
 	Log      *slog.Logger
@@ -67,8 +67,8 @@ func Listen(ctx context.Context, host string, port int) ([]net.Listener, error) 
 	return open, nil
 }
 
-// Doors holds the ports of a node's gateway and supervises the process that serves them.
-type Doors struct {
+// Supervisor holds the ports of a node's gateway and supervises the process that serves them.
+type Supervisor struct {
 	opt Options
 
 	mu      sync.Mutex
@@ -77,8 +77,8 @@ type Doors struct {
 }
 
 // New takes the ports over from their listeners.
-func New(opt Options, ports []net.Listener) (*Doors, error) {
-	d := &Doors{opt: opt}
+func New(opt Options, ports []net.Listener) (*Supervisor, error) {
+	d := &Supervisor{opt: opt}
 	for _, ln := range ports {
 		f, err := detach(ln.(*net.TCPListener))
 		if err != nil {
@@ -105,7 +105,7 @@ func detach(ln *net.TCPListener) (*os.File, error) {
 }
 
 // Close stops accepting clients, here and in the child. Existing sessions continue.
-func (d *Doors) Close() {
+func (d *Supervisor) Close() {
 	if d == nil {
 		return
 	}
@@ -119,14 +119,14 @@ func (d *Doors) Close() {
 }
 
 // Run keeps the child running until ctx ends.
-func (d *Doors) Run(ctx context.Context) error {
+func (d *Supervisor) Run(ctx context.Context) error {
 	defer d.Close()
-	subprocess.Keep(ctx, d.opt.Log, "gateway", d.start, 200*time.Millisecond)
+	subprocess.Supervise(ctx, d.opt.Log, "gateway", d.start, 200*time.Millisecond)
 	return nil
 }
 
-func (d *Doors) start() (*proc.Child, error) {
-	ours, theirs, err := subprocess.Pair(d.opt.Order)
+func (d *Supervisor) start() (*proc.Child, error) {
+	ours, theirs, err := subprocess.ControlPair(d.opt.Order)
 	if err != nil {
 		return nil, fmt.Errorf("start the gateway: %w", err)
 	}
@@ -137,7 +137,7 @@ func (d *Doors) start() (*proc.Child, error) {
 	d.control = ours
 	if d.ports == nil {
 		_ = ours.Close()
-		return nil, subprocess.ErrOver
+		return nil, subprocess.ErrNotNeeded
 	}
 	spec, err := subprocess.Spec(Args, d.opt.Env, theirs, d.ports...)
 	if err != nil {

@@ -36,7 +36,7 @@ func TestMain(m *testing.M) {
 }
 
 // greet sends each client the configured key, the kind of port and the PID, and then echoes its input.
-func greet(_ context.Context, o Order, ports map[gateway.Door]net.Listener) error {
+func greet(_ context.Context, o ChildConfig, ports map[gateway.PortKind]net.Listener) error {
 	ended := make(chan error)
 	for d, ln := range ports {
 		go func() {
@@ -58,7 +58,7 @@ func greet(_ context.Context, o Order, ports map[gateway.Door]net.Listener) erro
 
 type fixture struct {
 	t          *testing.T
-	supervisor *Doors
+	supervisor *Supervisor
 	addresses  []string
 	end        func()
 }
@@ -80,7 +80,7 @@ func start(t *testing.T) *fixture {
 		ports, l.addresses = append(ports, ln), append(l.addresses, ln.Addr().String())
 	}
 	l.supervisor, err = New(Options{
-		Order: Order{Key: []byte("key")}, Children: children, Env: []string{roleVar + "=child"}, Log: slog.New(slog.DiscardHandler),
+		Order: ChildConfig{Key: []byte("key")}, Children: children, Env: []string{roleVar + "=child"}, Log: slog.New(slog.DiscardHandler),
 	}, ports)
 	if err != nil {
 		t.Fatal(err)
@@ -99,7 +99,7 @@ func start(t *testing.T) *fixture {
 }
 
 // client connects, and returns the pid that serves it.
-func (l *fixture) client(d gateway.Door) (c net.Conn, pid int) {
+func (l *fixture) client(d gateway.PortKind) (c net.Conn, pid int) {
 	l.t.Helper()
 	c, err := net.Dial("tcp", l.addresses[d])
 	if err != nil {
@@ -108,7 +108,7 @@ func (l *fixture) client(d gateway.Door) (c net.Conn, pid int) {
 	l.t.Cleanup(func() { _ = c.Close() })
 	_ = c.SetDeadline(time.Now().Add(testTimeout))
 	line, err := bufio.NewReader(c).ReadString('\n')
-	var door gateway.Door
+	var door gateway.PortKind
 	if _, scan := fmt.Sscanf(line, "key %d %d", &door, &pid); err != nil || scan != nil || door != d {
 		l.t.Fatalf("a client of door %d reads %q (%v)", d, line, err)
 	}
@@ -122,7 +122,7 @@ func TestClientsWaitForRestart(t *testing.T) {
 	if err := syscall.Kill(first, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	for _, d := range []gateway.Door{gateway.ToPrimary, gateway.ToStandby, gateway.Passthrough} {
+	for _, d := range []gateway.PortKind{gateway.ToPrimary, gateway.ToStandby, gateway.Passthrough} {
 		if _, next := l.client(d); next == first {
 			t.Error("the killed process serves a client")
 		}

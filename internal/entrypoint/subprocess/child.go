@@ -18,8 +18,8 @@ const ControlFD = 3
 // oomScore makes the kernel kill the child before Postgres when memory runs out.
 const oomScore = "900"
 
-// Open opens the control socket in the child and decodes its first line into first.
-func Open(first any) (*os.File, *bufio.Reader, error) {
+// OpenControl opens the control socket in the child and decodes its first line into first.
+func OpenControl(first any) (*os.File, *bufio.Reader, error) {
 	if err := protectProcess(); err != nil {
 		return nil, nil, err
 	}

@@ -10,9 +10,9 @@ import (
 	"syscall"
 )
 
-// GiveBack returns unused memory to the kernel: free heap, and pages of the binary that only startup needed. Pages that
+// ReleaseMemory returns unused memory to the kernel: free heap, and pages of the binary that only startup needed. Pages that
 // are needed again fault back in from the page cache within microseconds.
-func GiveBack() {
+func ReleaseMemory() {
 	debug.FreeOSMemory()
 	exe, err := os.Readlink("/proc/self/exe")
 	if err != nil {

@@ -22,14 +22,14 @@ const (
 	maxRestartDelay = 2 * time.Second
 )
 
-// Keep restarts a child, with backoff, until ctx is cancelled. The child then gets SIGTERM, and is killed after ends.
-// start returns ErrOver when no child is needed any more.
-func Keep(ctx context.Context, log *slog.Logger, what string, start func() (*proc.Child, error), ends time.Duration) {
+// Supervise restarts a child, with backoff, until ctx is cancelled. The child then gets SIGTERM, and is killed after ends.
+// start returns ErrNotNeeded when no child is needed any more.
+func Supervise(ctx context.Context, log *slog.Logger, what string, start func() (*proc.Child, error), ends time.Duration) {
 	pause := minRestartDelay
 	for ctx.Err() == nil {
 		began := time.Now()
 		child, err := start()
-		if errors.Is(err, ErrOver) {
+		if errors.Is(err, ErrNotNeeded) {
 			<-ctx.Done()
 			return
 		}
@@ -51,8 +51,8 @@ func Keep(ctx context.Context, log *slog.Logger, what string, start func() (*pro
 	}
 }
 
-// ErrOver stops the restarts.
-var ErrOver = errors.New("it is not needed any more")
+// ErrNotNeeded stops the restarts.
+var ErrNotNeeded = errors.New("it is not needed any more")
 
 // waitOrStop waits for the child to exit, and stops it when ctx is cancelled.
 func waitOrStop(ctx context.Context, child *proc.Child, ends time.Duration) error {
@@ -80,8 +80,8 @@ func Spec(args, env []string, theirs *os.File, more ...*os.File) (proc.Spec, err
 	}, err
 }
 
-// Pair creates the control socket and writes first to it as a line of JSON.
-func Pair(first any) (ours, theirs *os.File, err error) {
+// ControlPair creates the control socket and writes first to it as a line of JSON.
+func ControlPair(first any) (ours, theirs *os.File, err error) {
 	text, err := json.Marshal(first)
 	if err != nil {
 		return nil, nil, err

@@ -7,9 +7,9 @@ import (
 	"slices"
 )
 
-// Hear tracks backend messages, and returns the bytes to forward to the client. A FATAL error is withheld: what it
+// TrackBackend tracks backend messages, and returns the bytes to forward to the client. A FATAL error is withheld: what it
 // means for the client depends on why the server ended.
-func (s *Session) Hear(b []byte) []byte {
+func (s *Session) TrackBackend(b []byte) []byte {
 	if last := trailingFatal(b); last != nil && (len(s.batches) == 0 || !s.batches[0].answered) {
 		s.lastFatal = bytes.Clone(last)
 		return b[:0] // the client has seen no response yet, so the batch can be retried
@@ -147,7 +147,7 @@ func (s *Session) dropBatches(n int) {
 // markOutOfSync gives up matching responses to requests. From now on messages are only forwarded, and the session ends
 // with its server (PROTOCOL 16.16).
 func (s *Session) markOutOfSync() {
-	s.Bind("a message sequence that the gateway cannot track")
+	s.Pin("a message sequence that the gateway cannot track")
 	s.outOfSync, s.batches, s.pipe, s.pendingBytes = true, nil, pipeline{}, 0
 	if s.txStatus != txFailed {
 		s.commitError = nil

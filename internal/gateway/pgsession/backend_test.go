@@ -10,19 +10,19 @@ import (
 // TestFatalIsWithheld: a FATAL error is withheld from the client until its cause is known.
 func TestFatalIsWithheld(t *testing.T) {
 	s := NewSession()
-	if got := s.Hear(append(parseMessage("N x"), parseMessage("FATAL 57P01")...)); summarize(got) != "N x" || errorField(s.Last()[headerSize:], 'C') != "57P01" {
-		t.Errorf("the client hears %q, and the last word is %q", got, s.Last())
+	if got := s.TrackBackend(append(parseMessage("N x"), parseMessage("FATAL 57P01")...)); summarize(got) != "N x" || errorField(s.LastFatal()[headerSize:], 'C') != "57P01" {
+		t.Errorf("the client hears %q, and the last word is %q", got, s.LastFatal())
 	}
 }
 
-// TestFarewell: a stopping Postgres flushes its descriptions together with its FATAL error. The client gets neither,
+// TestTrailingFatal: a stopping Postgres flushes its descriptions together with its FATAL error. The client gets neither,
 // and the batch is retried.
-func TestFarewell(t *testing.T) {
+func TestTrailingFatal(t *testing.T) {
 	for said, again := range map[string]bool{"T": true, "D": false} {
 		s := NewSession()
 		play(s, "Q begin | > C | > Z T | Q select")
-		out := s.Hear(slices.Concat(parseMessage(said+" x"), encodeError("FATAL", "57P01", "")))
-		if v := s.End(); (len(out) == 0) != again || (v.Again != nil) != again {
+		out := s.TrackBackend(slices.Concat(parseMessage(said+" x"), encodeError("FATAL", "57P01", "")))
+		if v := s.ServerLost(); (len(out) == 0) != again || (v.Again != nil) != again {
 			t.Errorf("%s: the client hears %q, and the next server is asked %q", said, out, v.Again)
 		}
 	}

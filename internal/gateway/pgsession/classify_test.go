@@ -102,8 +102,8 @@ var classifyCases = map[string][]effect{
 	"SELECT pg_advisory_unlock_all();\nCLOSE ALL;\nUNLISTEN *;\nRESET ALL;": {{}, {}, {}, {resets: resetSettings}},
 }
 
-// TestLook: whatever pins a session, ends its transaction or changes a setting is detected, and lookalikes are not.
-func TestLook(t *testing.T) {
+// TestClassify: whatever pins a session, ends its transaction or changes a setting is detected, and lookalikes are not.
+func TestClassify(t *testing.T) {
 	for text, want := range classifyCases {
 		if got := classify(text); !reflect.DeepEqual(got, want) {
 			t.Errorf("%s:\n got %+v\nwant %+v", text, got, want)

@@ -87,8 +87,8 @@ func (c *Conn) nextChunk() ([]byte, bool, error) {
 	return b, true, nil
 }
 
-// Cut reports whether a message has been returned only in part.
-func (c *Conn) Cut() bool { return c.rest > 0 }
+// MidMessage reports whether a message has been returned only in part.
+func (c *Conn) MidMessage() bool { return c.rest > 0 }
 
 // completeLength returns the length of the complete messages at the start of b, and that of the following one.
 func completeLength(b []byte) (whole, next int, err error) {

@@ -7,8 +7,8 @@ import "slices"
 // minSegmentBytes is how many bytes fit into one TCP segment on any network, with TLS overhead.
 const minSegmentBytes = 1100
 
-// Reset records that the server connection ended with a TCP reset. Call it before the loss is judged.
-func (s *Session) Reset() { s.reset = true }
+// MarkConnReset records that the server connection ended with a TCP reset. Call it before the loss is judged.
+func (s *Session) MarkConnReset() { s.reset = true }
 
 // mayHaveCrashed reports whether an unanswered statement may have crashed the server (PROTOCOL 16.17). A killed
 // backend, container or machine sends nothing. A notice that another process crashed is no acquittal: that may be the

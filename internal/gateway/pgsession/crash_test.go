@@ -36,10 +36,10 @@ func TestCrash(t *testing.T) {
 	} {
 		s := NewSession()
 		play(s, c.script)
-		if s.Hear(c.last); c.reset {
-			s.Reset()
+		if s.TrackBackend(c.last); c.reset {
+			s.MarkConnReset()
 		}
-		v := s.End()
+		v := s.ServerLost()
 		if summarize(v.Tell) != c.tell || summarize(v.Again) != c.again || (c.tell != "") != bytes.Contains(v.Tell, []byte("may be the cause")) {
 			t.Errorf("%s: the client gets %q, the next server %q", c.name, v.Tell, summarize(v.Again))
 		}

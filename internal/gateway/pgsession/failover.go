@@ -45,8 +45,8 @@ type Verdict struct {
 	Over  string // why the session ends, as a direct connection would; empty: it continues
 }
 
-// End handles the loss of the server, and decides the outcome of the unanswered batches.
-func (s *Session) End() Verdict {
+// ServerLost handles the loss of the server, and decides the outcome of the unanswered batches.
+func (s *Session) ServerLost() Verdict {
 	crashed := s.mayHaveCrashed()
 	s.lastFatal, s.reset = nil, false
 	if s.clientLeft && !s.Waiting() {
@@ -55,7 +55,7 @@ func (s *Session) End() Verdict {
 	if why := s.pinReason(); why != "" {
 		return s.endPinned("it used "+why, crashed)
 	}
-	if s.changesSettings() && s.Doubtful() { // its current settings are unknown
+	if s.changesSettings() && s.InDoubt() { // its current settings are unknown
 		return Verdict{Tell: serverLostError("FATAL", false, crashed), Over: "it used " + pinUncertainSetting}
 	}
 	s.pendingSettings = nil
@@ -68,7 +68,7 @@ func (s *Session) End() Verdict {
 		again = s.retryMessages()
 	}
 	if s.runsScript() && (s.txStatus != txIdle && s.begin == nil || again == nil && len(s.batches) > 0) {
-		return Verdict{Tell: serverLostError("FATAL", !s.Doubtful(), crashed), Over: "the client would continue after an error"}
+		return Verdict{Tell: serverLostError("FATAL", !s.InDoubt(), crashed), Over: "the client would continue after an error"}
 	}
 	if again != nil {
 		if s.txStatus == txOpen && s.begin == nil {
@@ -89,7 +89,7 @@ func (s *Session) End() Verdict {
 
 // endPinned ends a pinned session.
 func (s *Session) endPinned(why string, crashed bool) Verdict {
-	if doubtful := s.Doubtful(); doubtful || crashed {
+	if doubtful := s.InDoubt(); doubtful || crashed {
 		return Verdict{Tell: serverLostError("FATAL", !doubtful, crashed), Over: why}
 	}
 	return Verdict{Tell: encodeError("FATAL", "57P01", "the primary is down or unreachable, and this session cannot be resumed: "+why), Over: why}
@@ -172,8 +172,8 @@ func (s *Session) appendParameter(tell []byte, name, value string) []byte {
 	return append(tell, encode('S', []byte(name+"\x00"+value+"\x00"))...)
 }
 
-// Over reports whether tracking a backend message has sent the client a FATAL error.
-func (s *Session) Over() bool { return s.ended }
+// Ended reports whether tracking a backend message has sent the client a FATAL error.
+func (s *Session) Ended() bool { return s.ended }
 
 // closePrepareOnlyBatch closes a batch that has only prepared statements and awaits no response. The client may execute
 // them later.
@@ -187,8 +187,8 @@ func (s *Session) closePrepareOnlyBatch() {
 	s.batches, s.pipe, s.pendingBytes = nil, pipeline{}, 0
 }
 
-// Last returns the server's session-ending message, if it sent one.
-func (s *Session) Last() []byte { return s.lastFatal }
+// LastFatal returns the server's session-ending message, if it sent one.
+func (s *Session) LastFatal() []byte { return s.lastFatal }
 
 // retryMessages returns the unanswered messages if they had no effect, and can go to another server: a transaction's
 // first statements, ROLLBACK, Parse and Describe. It returns nil if there are others, or the client has part of the

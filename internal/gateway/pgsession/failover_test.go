@@ -39,14 +39,14 @@ func TestCommitOfALostTransaction(t *testing.T) {
 	} {
 		s := NewSession()
 		play(s, c.before+thenShutdown)
-		s.End()
+		s.ServerLost()
 		if c.ignored != "" {
-			left, _ := s.Answer(parseMessage(c.ignored))
-			s.Send(left)
+			left, _ := s.Intercept(parseMessage(c.ignored))
+			s.TrackFrontend(left)
 		}
 		play(s, c.then)
-		if got := summarize(s.Hear(slices.Concat(parseMessage("C ROLLBACK"), parseMessage("Z I")))); got != c.want || s.Over() != c.over {
-			t.Errorf("%+v: the client gets %s, over: %t", c, got, s.Over())
+		if got := summarize(s.TrackBackend(slices.Concat(parseMessage("C ROLLBACK"), parseMessage("Z I")))); got != c.want || s.Ended() != c.over {
+			t.Errorf("%+v: the client gets %s, over: %t", c, got, s.Ended())
 		}
 	}
 }
@@ -54,12 +54,12 @@ func TestCommitOfALostTransaction(t *testing.T) {
 func TestDoubtReplacesAnOldLoss(t *testing.T) {
 	s := NewSession()
 	play(s, "Q begin | > C | > Z T | Q insert | > C | > Z T")
-	s.End()
-	s.Answer(parseMessage("Q commit"))
+	s.ServerLost()
+	s.Intercept(parseMessage("Q commit"))
 	play(s, "Q insert")
-	s.End()
+	s.ServerLost()
 	play(s, "Q commit")
-	if got := summarize(s.Hear(parseMessage("C COMMIT"))); got != "08007" {
+	if got := summarize(s.TrackBackend(parseMessage("C COMMIT"))); got != "08007" {
 		t.Error(got)
 	}
 }
@@ -67,9 +67,9 @@ func TestDoubtReplacesAnOldLoss(t *testing.T) {
 // TestLocalSettingIsTakenBack: otherwise PgBouncer would apply a SET LOCAL value to other transactions.
 func TestLocalSettingIsTakenBack(t *testing.T) {
 	s := NewSession()
-	s.Know(map[string]string{"search_path": "public"})
+	s.SetParameters(map[string]string{"search_path": "public"})
 	play(s, "Q begin | > C | > Z T | Q set local search_path = a | > C | > S= search_path a | > Z T | Q commit")
-	if got := summarize(s.End().Tell); got != "08007, S search_path public, ZI" {
+	if got := summarize(s.ServerLost().Tell); got != "08007, S search_path public, ZI" {
 		t.Error(got)
 	}
 }
@@ -194,16 +194,16 @@ var serverLossCases = []struct {
 	{"a statement that could not be prepared", "P a select 1 | P b x | S | > 1 | > E 1 | > Z I", "", "", "", "P a select 1, S "},
 }
 
-// TestEnd: what a client gets when its server is lost, and what the new server gets first. Nothing that may have
+// TestServerLost: what a client gets when its server is lost, and what the new server gets first. Nothing that may have
 // committed is retried, and no lost transaction ends with success.
-func TestEnd(t *testing.T) {
+func TestServerLost(t *testing.T) {
 	for _, c := range serverLossCases {
 		s := NewSession()
 		play(s, c.script+thenShutdown)
-		v := s.End()
+		v := s.ServerLost()
 		var restore []string
 		if v.Over == "" {
-			steps, _ := s.Restore()
+			steps, _ := s.RestoreSteps()
 			for _, b := range steps {
 				restore = append(restore, summarize(b))
 			}
@@ -214,14 +214,14 @@ func TestEnd(t *testing.T) {
 	}
 }
 
-// TestAgainOnce: a statement is retried only once.
-func TestAgainOnce(t *testing.T) {
+// TestRetryOnce: a statement is retried only once.
+func TestRetryOnce(t *testing.T) {
 	for _, script := range []string{"Q begin | > C | > Z T | Q crash", "P - begin | B - | E | P - crash | B - | E | S"} {
 		s := NewSession()
 		play(s, script+thenShutdown)
-		first := s.End()
+		first := s.ServerLost()
 		play(s, thenShutdown)
-		if second := s.End(); first.Again == nil || second.Again != nil || summarize(second.Tell) != "40001, ZE" {
+		if second := s.ServerLost(); first.Again == nil || second.Again != nil || summarize(second.Tell) != "40001, ZE" {
 			t.Errorf("%s: sent again as %q, then as %q; the client gets %q", script, summarize(first.Again), summarize(second.Again), summarize(second.Tell))
 		}
 	}

@@ -7,9 +7,9 @@ import (
 	"slices"
 )
 
-// Send tracks messages that are about to be sent to the server. COPY data expects no response: some drivers send it
+// TrackFrontend tracks messages that are about to be sent to the server. COPY data expects no response: some drivers send it
 // before CopyInResponse or after an error, and the server ignores it then.
-func (s *Session) Send(b []byte) {
+func (s *Session) TrackFrontend(b []byte) {
 	s.countWrite(len(b), s.pipe.next() == 0)
 	eachMessage(b, func(m message) {
 		if m.kind == 'X' { // the server answers the earlier messages, and exits
@@ -160,7 +160,7 @@ func (s *Session) stopTracking(bt *batch, why string) {
 	s.untracked = true
 	bt.effects = []effect{{kind: txUnknown}}
 	bt.forbidRetry()
-	s.Bind(why)
+	s.Pin(why)
 }
 
 // classifyMessage is classify for a message that may be truncated.

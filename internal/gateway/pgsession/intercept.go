@@ -2,13 +2,13 @@
 
 package pgsession
 
-// Mute reports whether the gateway itself must answer the client's next messages.
-func (s *Session) Mute() bool { return s.txLost || s.skipping || s.deferredError != nil }
+// MustIntercept reports whether the gateway itself must answer the client's next messages.
+func (s *Session) MustIntercept() bool { return s.txLost || s.skipping || s.deferredError != nil }
 
-// Answer answers the messages of a client that has yet to learn that its transaction is lost. It returns the messages
+// Intercept answers the messages of a client that has yet to learn that its transaction is lost. It returns the messages
 // left for the server, and the response.
-func (s *Session) Answer(b []byte) (left, tell []byte) {
-	for len(b) > 0 && s.Mute() {
+func (s *Session) Intercept(b []byte) (left, tell []byte) {
+	for len(b) > 0 && s.MustIntercept() {
 		m := firstMessage(b)
 		if s.txLost && s.isRollback(m) {
 			s.txLost, s.txStatus = false, txFailed

@@ -22,14 +22,14 @@ func TestLostTransaction(t *testing.T) {
 	} {
 		s := NewSession()
 		play(s, "Q begin | > C | > Z T | Q insert | > C | > Z T")
-		if v := s.End(); v.Tell != nil || !s.Mute() {
+		if v := s.ServerLost(); v.Tell != nil || !s.MustIntercept() {
 			t.Errorf("%s: the client is told %q before it asks", c.name, summarize(v.Tell))
 		}
 		var b []byte
 		for line := range strings.SplitSeq(c.says, "|") {
 			b = append(b, parseMessage(strings.TrimSpace(line))...)
 		}
-		left, tell := s.Answer(b)
+		left, tell := s.Intercept(b)
 		if summarize(tell) != c.tell || summarize(left) != c.left {
 			t.Errorf("%s: the client gets %q, and the server %q", c.name, summarize(tell), summarize(left))
 		}
@@ -41,8 +41,8 @@ func TestLostTransaction(t *testing.T) {
 func TestLostSavepoint(t *testing.T) {
 	s := NewSession()
 	play(s, "Q begin | > C | > Z T | Q savepoint a | > C | > Z T | Q insert | > E 23505 | > Z E")
-	s.End()
-	if left, tell := s.Answer(parseMessage("Q rollback to a")); len(left) > 0 || summarize(tell) != "40001, ZE" {
+	s.ServerLost()
+	if left, tell := s.Intercept(parseMessage("Q rollback to a")); len(left) > 0 || summarize(tell) != "40001, ZE" {
 		t.Errorf("the client gets %q, the next server %q", summarize(tell), summarize(left))
 	}
 }

@@ -30,35 +30,35 @@ type Server struct {
 	authenticated bool              // it is verified, and has sent AuthenticationOk
 }
 
-// Refused is an ErrorResponse that rejects a login or the restore of a session.
-type Refused struct{ Message []byte }
+// RefusedError is an ErrorResponse that rejects a login or the restore of a session.
+type RefusedError struct{ Message []byte }
 
-func (r *Refused) Error() string { return errorField(r.Message[headerSize:], 'M') }
+func (r *RefusedError) Error() string { return errorField(r.Message[headerSize:], 'M') }
 
 // Code returns the SQLSTATE.
-func (r *Refused) Code() string { return errorField(r.Message[headerSize:], 'C') }
+func (r *RefusedError) Code() string { return errorField(r.Message[headerSize:], 'C') }
 
-// Repeatable reports whether the gateway can log in again without the client.
-func (c *Client) Repeatable() bool { return c.clientKey != nil }
+// CanReauthenticate reports whether the gateway can log in again without the client.
+func (c *Client) CanReauthenticate() bool { return c.clientKey != nil }
 
-// MayTry reports whether a failed login may be retried: the server was stopping or starting, and the client will not be
+// MayRetry reports whether a failed login may be retried: the server was stopping or starting, and the client will not be
 // prompted twice. too_many_connections is retried only when a session reconnects.
-func (c *Client) MayTry(err error, reconnecting bool) bool {
-	var refused *Refused
+func (c *Client) MayRetry(err error, reconnecting bool) bool {
+	var refused *RefusedError
 	return (!c.authenticating || c.saslFinal != nil) && (!errors.As(err, &refused) || slices.Contains([]string{"57P01", "57P02", "57P03"}, refused.Code()) || reconnecting && refused.Code() == "53300")
 }
 
 // Fail sends the client a FATAL error.
 func (c *Client) Fail(code, message string) { _, _ = c.Write(encodeError("FATAL", code, message)) }
 
-// Admit performs the client's first login. verifier looks up a role's SCRAM verifier. The server chooses the
+// Authenticate performs the client's first login. verifier looks up a role's SCRAM verifier. The server chooses the
 // authentication method by its pg_hba.conf.
-func (c *Client) Admit(ctx context.Context, raw net.Conn, verifier func(user string) (Verifier, error)) (*Server, error) {
+func (c *Client) Authenticate(ctx context.Context, raw net.Conn, verifier func(user string) (Verifier, error)) (*Server, error) {
 	return c.login(ctx, raw, &firstLogin{client: c, lookupVerifier: verifier, out: c.saslFinal})
 }
 
-// Return logs in at another server without involving the client.
-func (c *Client) Return(ctx context.Context, raw net.Conn) (*Server, error) {
+// Reauthenticate logs in at another server without involving the client.
+func (c *Client) Reauthenticate(ctx context.Context, raw net.Conn) (*Server, error) {
 	return c.login(ctx, raw, nil)
 }
 
@@ -71,7 +71,7 @@ type firstLogin struct {
 
 func (c *Client) login(ctx context.Context, raw net.Conn, fl *firstLogin) (*Server, error) {
 	s := &Server{Conn: &Conn{Conn: raw}, Reported: map[string]string{}}
-	l := &Login{Verifier: c.verifier, Key: c.clientKey}
+	l := &SCRAMClient{Verifier: c.verifier, Key: c.clientKey}
 	if c.usesTLS {
 		var err error
 		if l.Binding, err = s.startTLS(ctx, raw); err != nil {
@@ -110,7 +110,7 @@ func (s *Server) startTLS(ctx context.Context, raw net.Conn) (binding []byte, er
 	}
 	if yes[0] != 'S' {
 		// JDBC and asyncpg fall back to plaintext only after this SQLSTATE.
-		return nil, &Refused{encodeError("FATAL", "28000", "the client uses TLS, but the server does not support it")}
+		return nil, &RefusedError{encodeError("FATAL", "28000", "the client uses TLS, but the server does not support it")}
 	}
 	t := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS12}) //nolint:gosec // see verifyIdentity
 	if err := t.HandshakeContext(ctx); err != nil {
@@ -118,7 +118,7 @@ func (s *Server) startTLS(ctx context.Context, raw net.Conn) (binding []byte, er
 	}
 	s.Conn.Conn, s.cert = t, t.ConnectionState().PeerCertificates[0]
 	// A man in the middle would pick such a certificate, and relay the login.
-	if binding = Binding(s.cert); binding == nil {
+	if binding = ChannelBinding(s.cert); binding == nil {
 		return nil, authError("", errors.New("channel binding is impossible: the signature of the server's certificate has no hash algorithm"))
 	}
 	return binding, nil
@@ -127,7 +127,7 @@ func (s *Server) startTLS(ctx context.Context, raw net.Conn) (binding []byte, er
 // verifyIdentity fails if the server must not get the client's password or session (PROTOCOL 16.10). A SCRAM login is
 // bound to the server's certificate, and proves that the server has the verifier. Other methods require a certificate
 // of the cluster's CA.
-func (s *Server) verifyIdentity(l *Login, c *Client) error {
+func (s *Server) verifyIdentity(l *SCRAMClient, c *Client) error {
 	if l.Key != nil && !l.proved {
 		return authError("", errors.New("the server has not proved that it knows the password"))
 	}
@@ -142,11 +142,11 @@ func (s *Server) verifyIdentity(l *Login, c *Client) error {
 }
 
 // handleStartupMessage handles one backend message of the startup phase.
-func (s *Server) handleStartupMessage(all []byte, l *Login, c *Client, fl *firstLogin) (ready bool, err error) {
+func (s *Server) handleStartupMessage(all []byte, l *SCRAMClient, c *Client, fl *firstLogin) (ready bool, err error) {
 	body := all[headerSize:]
 	switch {
 	case all[0] == 'E':
-		return false, &Refused{all}
+		return false, &RefusedError{all}
 	case all[0] == 'R':
 		return false, s.handleAuthRequest(all, l, c, fl)
 	case all[0] == 'v' && !s.negotiated:
@@ -179,9 +179,9 @@ func (s *Server) handleStartupMessage(all []byte, l *Login, c *Client, fl *first
 }
 
 // handleAuthRequest responds to an authentication request from the server.
-func (s *Server) handleAuthRequest(all []byte, l *Login, c *Client, fl *firstLogin) error {
+func (s *Server) handleAuthRequest(all []byte, l *SCRAMClient, c *Client, fl *firstLogin) error {
 	var m pgproto3.FrontendMessage
-	body, user := all[headerSize:], c.Setting("user")
+	body, user := all[headerSize:], c.Parameter("user")
 	if len(body) < 4 {
 		return errProtocol
 	}
@@ -228,7 +228,7 @@ func (s *Server) handleAuthRequest(all []byte, l *Login, c *Client, fl *firstLog
 }
 
 // relayAuthRequest relays a non-SCRAM authentication request to the client, and the response back.
-func (s *Server) relayAuthRequest(all []byte, l *Login, c *Client, fl *firstLogin) error {
+func (s *Server) relayAuthRequest(all []byte, l *SCRAMClient, c *Client, fl *firstLogin) error {
 	if fl == nil || c.saslFinal != nil {
 		return errors.New("the server requires a different authentication method than the previous one")
 	}
@@ -249,12 +249,12 @@ func (s *Server) relayAuthRequest(all []byte, l *Login, c *Client, fl *firstLogi
 // authenticateSCRAM runs the SCRAM exchange with the client. Its proof yields the ClientKey, with which the gateway
 // logs in.
 func (fl *firstLogin) authenticateSCRAM() error {
-	c, user := fl.client, fl.client.Setting("user")
+	c, user := fl.client, fl.client.Parameter("user")
 	v, err := fl.lookupVerifier(user)
 	if err != nil {
 		return err
 	}
-	check := &Check{Verifier: v, Binding: c.binding}
+	check := &SCRAMServer{Verifier: v, Binding: c.binding}
 	b, err := (&pgproto3.AuthenticationSASL{AuthMechanisms: check.Mechanisms()}).Encode(fl.out)
 	if err != nil {
 		return err
@@ -298,9 +298,9 @@ func (fl *firstLogin) authenticateSCRAM() error {
 // authError turns an authentication failure into the error that Postgres would send. It is not retried.
 func authError(user string, err error) error {
 	if errors.Is(err, ErrPassword) {
-		return &Refused{encodeError("FATAL", "28P01", fmt.Sprintf("password authentication failed for user %q", user))}
+		return &RefusedError{encodeError("FATAL", "28P01", fmt.Sprintf("password authentication failed for user %q", user))}
 	}
-	return &Refused{encodeError("FATAL", "08P01", err.Error())}
+	return &RefusedError{encodeError("FATAL", "08P01", err.Error())}
 }
 
 // readAuthResponse reads the client's response to an authentication request.

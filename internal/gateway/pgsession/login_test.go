@@ -63,7 +63,7 @@ func TestImpostor(t *testing.T) {
 	v, key := scramSecrets(t, "secret")
 	for _, says := range [][][]byte{{authOK, readyForQuery}, {readyForQuery}} {
 		c := &Client{startupMessage: []byte(emptyStartup), verifier: v, clientKey: key}
-		if _, err := c.Return(t.Context(), impostor(t, "", says...)); err == nil {
+		if _, err := c.Reauthenticate(t.Context(), impostor(t, "", says...)); err == nil {
 			t.Errorf("it does by %q", says)
 		}
 	}
@@ -83,11 +83,11 @@ func TestFalseCertificate(t *testing.T) {
 				all, _ := io.ReadAll(app)
 				heard <- all
 			}()
-			c, err := Greet(t.Context(), near, nil, configOf(t, "ours"))
+			c, err := ReadStartup(t.Context(), near, nil, configOf(t, "ours"))
 			if err != nil {
 				t.Fatal(err)
 			}
-			_, err = c.Admit(t.Context(), impostor(t, cluster, says...), nil)
+			_, err = c.Authenticate(t.Context(), impostor(t, cluster, says...), nil)
 			_ = near.Close()
 			all := <-heard
 			if cluster == "ours" && !bytes.HasSuffix(all, readyForQuery) || cluster != "ours" && (err == nil || len(all) > 0) {
@@ -116,7 +116,7 @@ func TestCertificateWithoutDigest(t *testing.T) {
 		_, _ = io.Copy(io.Discard, tls.Server(far, &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}}))
 	}()
 	_, err = (&Server{Conn: &Conn{Conn: near}}).startTLS(t.Context(), near)
-	if _, refused := errors.AsType[*Refused](err); !refused {
+	if _, refused := errors.AsType[*RefusedError](err); !refused {
 		t.Errorf("the login goes on: %v", err)
 	}
 }
@@ -130,7 +130,7 @@ func TestNegotiatedOnce(t *testing.T) {
 		if last != "" {
 			g.client.saslFinal = []byte(last)
 		}
-		if _, err := (&Server{}).handleStartupMessage(version, &Login{}, g.client, g); err != nil || !bytes.Equal(g.out, want) {
+		if _, err := (&Server{}).handleStartupMessage(version, &SCRAMClient{}, g.client, g); err != nil || !bytes.Equal(g.out, want) {
 			t.Errorf("%q: the client is to hear %q, error %v", last, g.out, err)
 		}
 	}
@@ -139,7 +139,7 @@ func TestNegotiatedOnce(t *testing.T) {
 func TestServerWithoutTLS(t *testing.T) {
 	near := impostor(t, "", []byte("N"))
 	_, err := (&Server{Conn: &Conn{Conn: near}}).startTLS(t.Context(), near)
-	if no, ok := errors.AsType[*Refused](err); !ok || no.Code() != "28000" {
+	if no, ok := errors.AsType[*RefusedError](err); !ok || no.Code() != "28000" {
 		t.Errorf("drivers would not try it without: %v", err)
 	}
 }

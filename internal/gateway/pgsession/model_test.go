@@ -153,30 +153,30 @@ func (p *modelClient) roundTrip(b []byte) (state byte, code string) {
 	if p.server != nil && p.rng.IntN(6) == 0 { // while nobody asks anything
 		p.server = nil
 		p.deaths++
-		if v := p.s.End(); v.Tell != nil || v.Again != nil || v.Over != "" {
+		if v := p.s.ServerLost(); v.Tell != nil || v.Again != nil || v.Over != "" {
 			panic(fmt.Sprintf("a silent client gets %q %q", v.Tell, v.Over))
 		}
 	}
 	var heard []byte
-	for p.s.Mute() {
+	for p.s.MustIntercept() {
 		var tell []byte
-		b, tell = p.s.Answer(b)
+		b, tell = p.s.Intercept(b)
 		if heard = append(heard, tell...); len(b) == 0 {
 			return outcome(heard)
 		}
 	}
 	dies := p.rng.IntN(4) == 0
 	p.reconnect()
-	for p.s.Send(b); ; p.reconnect() {
+	for p.s.TrackFrontend(b); ; p.reconnect() {
 		answer, alive := p.serve(b, dies)
-		heard = append(heard, p.s.Hear(answer)...)
+		heard = append(heard, p.s.TrackBackend(answer)...)
 		if alive {
 			return outcome(heard)
 		}
 		if p.server, dies = nil, false; p.rng.IntN(3) > 0 { // else it has crashed
 			play(p.s, thenShutdown)
 		}
-		v := p.s.End()
+		v := p.s.ServerLost()
 		if v.Over != "" { // the client connects again
 			if state, code := outcome(append(heard, v.Tell...)); code != "08007" {
 				panic(fmt.Sprintf("%s: the client gets %c %q", v.Over, state, code))
@@ -225,7 +225,7 @@ func (p *modelClient) reconnect() {
 		return
 	}
 	p.server = &modelServer{db: p.db, state: txIdle, named: map[string]string{}}
-	steps, fails := p.s.Restore()
+	steps, fails := p.s.RestoreSteps()
 	for i, step := range steps {
 		eachMessage(step, func(m message) {
 			eachMessage(p.server.take(m), func(m message) {

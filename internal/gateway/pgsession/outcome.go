@@ -2,8 +2,8 @@
 
 package pgsession
 
-// Doubtful reports whether an unanswered batch may have committed.
-func (s *Session) Doubtful() bool {
+// InDoubt reports whether an unanswered batch may have committed.
+func (s *Session) InDoubt() bool {
 	for i, o := range s.batchOutcomes() {
 		if !o.certain && !s.batches[i].failed {
 			return true

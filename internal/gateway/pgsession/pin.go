@@ -11,8 +11,8 @@ const pinUncertainSetting = "a setting that may have been rolled back"
 
 const pinUnknownTxStatus = "statements that leave the transaction status unknown"
 
-// Bind pins the session to its server for good: it can never be resumed on another.
-func (s *Session) Bind(why string) { s.pinnedBy, s.pinnedForever = why, true }
+// Pin pins the session to its server for good: it can never be resumed on another.
+func (s *Session) Pin(why string) { s.pinnedBy, s.pinnedForever = why, true }
 
 // pin ties the session to its server. DISCARD ALL undoes that, except for permanentPins.
 func (s *Session) pin(why string) {

@@ -13,8 +13,8 @@ const savepointMode = "Q savepoint s | B a | E | Q release s | > C | > Z T | > 2
 
 const preparedAndBegun = "P a insert | S | > 1 | > Z I | Q begin | > C | > Z T"
 
-// TestCount: the gateway expects exactly the responses that Postgres sends, and synthesises no others.
-func TestCount(t *testing.T) {
+// TestResponseMatching: the gateway expects exactly the responses that Postgres sends, and synthesises no others.
+func TestResponseMatching(t *testing.T) {
 	const copyIn = "P - copy t from stdin | B - | E | S"
 	for _, c := range []struct {
 		name, script, tell string
@@ -45,7 +45,7 @@ func TestCount(t *testing.T) {
 	} {
 		s := NewSession()
 		play(s, c.script+thenShutdown)
-		if v := s.End(); summarize(v.Tell) != c.tell || (v.Over != "") != c.over || v.Again != nil {
+		if v := s.ServerLost(); summarize(v.Tell) != c.tell || (v.Over != "") != c.over || v.Again != nil {
 			t.Errorf("%s: the client gets %q, the next server %q, over %q", c.name, summarize(v.Tell), summarize(v.Again), v.Over)
 		}
 	}
@@ -71,9 +71,9 @@ func TestErrorWaitsForAQuestion(t *testing.T) {
 	for says, want := range map[string]string{"S": "08007, ZI", "Q select": "08007, ZI", "H | B - | Q select | S": "08007, ZI", "H": ""} {
 		s := NewSession()
 		play(s, "P - insert | B - | E | H | > 1 | > 2 | > C")
-		tell := s.End().Tell
+		tell := s.ServerLost().Tell
 		for line := range strings.SplitSeq(says, " | ") {
-			_, more := s.Answer(parseMessage(line))
+			_, more := s.Intercept(parseMessage(line))
 			tell = append(tell, more...)
 		}
 		if summarize(tell) != want {
@@ -86,9 +86,9 @@ func TestErrorWaitsForAQuestion(t *testing.T) {
 func TestEachCommitIsRefused(t *testing.T) {
 	s := NewSession()
 	play(s, "Q begin | > C | > Z T | Q insert | > C | > Z T | Q insert"+thenShutdown)
-	s.End()
+	s.ServerLost()
 	play(s, "Q commit | Q commit")
-	if got := summarize(s.Hear(slices.Concat(parseMessage("C ROLLBACK"), parseMessage("Z I"), parseMessage("C COMMIT"), parseMessage("Z I")))); got != "40001, ZI, 40001, ZI" {
+	if got := summarize(s.TrackBackend(slices.Concat(parseMessage("C ROLLBACK"), parseMessage("Z I"), parseMessage("C COMMIT"), parseMessage("Z I")))); got != "40001, ZI, 40001, ZI" {
 		t.Error(got)
 	}
 }

@@ -20,7 +20,7 @@ func TestMuchIsPrepared(t *testing.T) {
 		size += len(p.message)
 	}
 	play(s, "Q begin | > C | > Z T | Q x | > C | > Z T | B p511 | E | S"+thenShutdown) // it only reads, as all of them
-	if v := s.End(); v.Over == "" || size > maxPreparedBytes || errorField(v.Tell[headerSize:], 'C') != "57P01" {
+	if v := s.ServerLost(); v.Over == "" || size > maxPreparedBytes || errorField(v.Tell[headerSize:], 'C') != "57P01" {
 		t.Errorf("the gateway keeps %d bytes, and the session ends because %q: %s", size, v.Over, summarize(v.Tell))
 	}
 }
@@ -32,8 +32,8 @@ func TestManyArePrepared(t *testing.T) {
 	for i := range maxBatches + 1 {
 		play(s, fmt.Sprintf("P p%d x | S | > 1 | > Z I", i))
 	}
-	v := s.End()
-	steps, _ := s.Restore()
+	v := s.ServerLost()
+	steps, _ := s.RestoreSteps()
 	if again := strings.Count(summarize(slices.Concat(steps...)), "P p"); v.Over == "" && again <= maxBatches {
 		t.Errorf("the session goes on with %d of %d statements", again, maxBatches+1)
 	}

@@ -10,9 +10,9 @@ import (
 	"slices"
 )
 
-// Restore returns the messages that recreate the session on a new server. One ReadyForQuery answers each step. If fails
+// RestoreSteps returns the messages that recreate the session on a new server. One ReadyForQuery answers each step. If fails
 // is true the last step may fail, as it must to recreate a failed transaction.
-func (s *Session) Restore() (steps [][]byte, fails bool) {
+func (s *Session) RestoreSteps() (steps [][]byte, fails bool) {
 	for _, e := range s.settings {
 		steps = append(steps, encodeQuery(e.sql))
 	}
@@ -44,9 +44,9 @@ const weakCommitQuery = "SELECT FROM pg_catalog.pg_settings WHERE pg_catalog.cur
 
 var errWeakCommit = errors.New("its role or database lowers synchronous_commit")
 
-// Make recreates the session's state on a new server.
-func (s *Session) Make(b *Server) error {
-	steps, fails := s.Restore()
+// Replay recreates the session's state on a new server.
+func (s *Session) Replay(b *Server) error {
+	steps, fails := s.RestoreSteps()
 	steps = slices.Concat([][]byte{encodeQuery(weakCommitQuery)}, steps)
 	if _, err := b.Write(slices.Concat(steps...)); err != nil {
 		return err
@@ -75,7 +75,7 @@ func (s *Session) Make(b *Server) error {
 				b.Reported[name] = cString(rest)
 			case 'E':
 				if err == nil && (!fails || left > 1) {
-					err = &Refused{bytes.Clone(m.all)}
+					err = &RefusedError{bytes.Clone(m.all)}
 				}
 			}
 		})
@@ -90,9 +90,9 @@ func (s *Session) Make(b *Server) error {
 // others to build statements.
 var mayDiffer = []string{"server_version", "in_hot_standby", "default_transaction_read_only"}
 
-// Compare compares a restored server's parameters with those that the client knows. tell holds ParameterStatus messages
+// CompareParameters compares a restored server's parameters with those that the client knows. tell holds ParameterStatus messages
 // for the client. differs names a parameter that prevents resuming.
-func (s *Session) Compare(now map[string]string) (tell []byte, differs string) {
+func (s *Session) CompareParameters(now map[string]string) (tell []byte, differs string) {
 	for _, name := range slices.Sorted(maps.Keys(now)) {
 		before, changed := s.reportedBeforeTx[name]
 		switch {

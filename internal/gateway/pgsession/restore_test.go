@@ -8,10 +8,10 @@ import "testing"
 func TestCompare(t *testing.T) {
 	s := NewSession()
 	play(s, "> S= standard_conforming_strings on | > S= server_version 18.1")
-	if tell, differs := s.Compare(map[string]string{"standard_conforming_strings": "on", "server_version": "18.2"}); differs != "" || summarize(tell) != "S server_version 18.2" {
+	if tell, differs := s.CompareParameters(map[string]string{"standard_conforming_strings": "on", "server_version": "18.2"}); differs != "" || summarize(tell) != "S server_version 18.2" {
 		t.Errorf("%q differs; the client is told %q", differs, summarize(tell))
 	}
-	if _, differs := s.Compare(map[string]string{"standard_conforming_strings": "off"}); differs != "standard_conforming_strings" {
+	if _, differs := s.CompareParameters(map[string]string{"standard_conforming_strings": "off"}); differs != "standard_conforming_strings" {
 		t.Errorf("another escaping is accepted (%q)", differs)
 	}
 }
@@ -20,16 +20,16 @@ func TestCompare(t *testing.T) {
 // it.
 func TestLocalSetting(t *testing.T) {
 	s := NewSession()
-	s.Know(map[string]string{"search_path": "public"})
+	s.SetParameters(map[string]string{"search_path": "public"})
 	play(s, "Q begin | > C | > Z T | Q set local search_path to a | > C | > S= search_path a | > Z T | Q insert"+thenShutdown)
-	if v := s.End(); summarize(v.Tell) != "40001, ZE" {
+	if v := s.ServerLost(); summarize(v.Tell) != "40001, ZE" {
 		t.Fatalf("the client gets %q", summarize(v.Tell))
 	}
-	if tell, differs := s.Compare(map[string]string{"search_path": "public"}); differs != "" || summarize(tell) != "S search_path public" {
+	if tell, differs := s.CompareParameters(map[string]string{"search_path": "public"}); differs != "" || summarize(tell) != "S search_path public" {
 		t.Errorf("%q differs; the client is told %q", differs, summarize(tell))
 	}
 	play(s, "> S= search_path b | Q select 1 | > C | > Z I")
-	if _, differs := s.Compare(map[string]string{"search_path": "public"}); differs != "search_path" {
+	if _, differs := s.CompareParameters(map[string]string{"search_path": "public"}); differs != "search_path" {
 		t.Errorf("another search_path is accepted (%q)", differs)
 	}
 }

@@ -57,8 +57,8 @@ func ParseVerifier(s string) (Verifier, error) {
 	return v, nil
 }
 
-// Nobody returns a mock verifier for a role that has none. It is stable for each role, and matches no password.
-func Nobody(user string, secret []byte) Verifier {
+// MockVerifier returns a mock verifier for a role that has none. It is stable for each role, and matches no password.
+func MockVerifier(user string, secret []byte) Verifier {
 	return Verifier{
 		iterations: "4096", salt: base64.StdEncoding.EncodeToString(mac(secret, "salt "+user)[:16]),
 		storedKey: mac(secret, "stored "+user), serverKey: mac(secret, "server "+user),
@@ -77,9 +77,9 @@ func clientFinalWithoutProof(challenge, channel string) string {
 	return "c=" + base64.StdEncoding.EncodeToString([]byte(channel)) + ",r=" + attribute(challenge, "r")
 }
 
-// Binding returns the tls-server-end-point channel binding data, or nil if the certificate's signature has no hash
+// ChannelBinding returns the tls-server-end-point channel binding data, or nil if the certificate's signature has no hash
 // algorithm.
-func Binding(cert *x509.Certificate) []byte {
+func ChannelBinding(cert *x509.Certificate) []byte {
 	switch cert.SignatureAlgorithm { //nolint:exhaustive // all others use SHA-256, including MD5 and SHA-1
 	case x509.SHA384WithRSA, x509.ECDSAWithSHA384, x509.SHA384WithRSAPSS:
 		sum := sha512.Sum384(cert.Raw)
@@ -94,8 +94,8 @@ func Binding(cert *x509.Certificate) []byte {
 	return sum[:]
 }
 
-// Check is the server side of a SCRAM exchange.
-type Check struct {
+// SCRAMServer is the server side of a SCRAM exchange.
+type SCRAMServer struct {
 	Verifier Verifier
 	Binding  []byte // of the certificate that the client sees; nil: no TLS
 
@@ -103,7 +103,7 @@ type Check struct {
 }
 
 // Mechanisms returns the mechanisms to offer.
-func (c *Check) Mechanisms() []string {
+func (c *SCRAMServer) Mechanisms() []string {
 	if c.Binding != nil {
 		return []string{ScramPlus, Scram}
 	}
@@ -111,7 +111,7 @@ func (c *Check) Mechanisms() []string {
 }
 
 // Begin answers the client-first-message.
-func (c *Check) Begin(mechanism string, message []byte) ([]byte, error) {
+func (c *SCRAMServer) Begin(mechanism string, message []byte) ([]byte, error) {
 	header, bare, found := strings.Cut(string(message), ",,")
 	header += ",,"
 	nonce := attribute(bare, "r")
@@ -133,7 +133,7 @@ func (c *Check) Begin(mechanism string, message []byte) ([]byte, error) {
 
 // End verifies the client's proof. It returns the server-final-message and the ClientKey, which logs in as this role
 // until the password changes.
-func (c *Check) End(message []byte) (answer, key []byte, err error) {
+func (c *SCRAMServer) End(message []byte) (answer, key []byte, err error) {
 	without, proof64, found := strings.Cut(string(message), proofKey)
 	if !found || without != clientFinalWithoutProof(c.first, c.channel) {
 		return nil, nil, errMalformedSCRAM
@@ -150,8 +150,8 @@ func (c *Check) End(message []byte) (answer, key []byte, err error) {
 	return []byte("v=" + base64.StdEncoding.EncodeToString(mac(c.Verifier.serverKey, authMessage))), key, nil
 }
 
-// Login is the client side of a SCRAM exchange, with the ClientKey in place of the password.
-type Login struct {
+// SCRAMClient is the client side of a SCRAM exchange, with the ClientKey in place of the password.
+type SCRAMClient struct {
 	Verifier Verifier
 	Key      []byte
 	Binding  []byte // of the server's certificate; nil: no TLS
@@ -161,7 +161,7 @@ type Login struct {
 }
 
 // Begin picks a mechanism, and builds the client-first-message.
-func (l *Login) Begin(mechanisms []string) (mechanism string, message []byte, err error) {
+func (l *SCRAMClient) Begin(mechanisms []string) (mechanism string, message []byte, err error) {
 	mechanism, l.header = Scram, "n,,"
 	if l.Binding != nil {
 		mechanism, l.header = ScramPlus, gs2ChannelBinding
@@ -174,7 +174,7 @@ func (l *Login) Begin(mechanisms []string) (mechanism string, message []byte, er
 }
 
 // Prove answers the server-first-message.
-func (l *Login) Prove(first []byte) ([]byte, error) {
+func (l *SCRAMClient) Prove(first []byte) ([]byte, error) {
 	f := string(first)
 	switch {
 	case l.bare == "" || !strings.HasPrefix(attribute(f, "r"), attribute(l.bare, "r")):
@@ -194,7 +194,7 @@ func (l *Login) Prove(first []byte) ([]byte, error) {
 }
 
 // Check verifies the server's signature, which proves that it has the verifier.
-func (l *Login) Check(last []byte) error {
+func (l *SCRAMClient) Check(last []byte) error {
 	if l.authMessage == "" || !bytes.Equal(last, []byte("v="+base64.StdEncoding.EncodeToString(mac(l.Verifier.serverKey, l.authMessage)))) {
 		return errors.New("the server does not know the password")
 	}

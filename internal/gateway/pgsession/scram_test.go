@@ -45,19 +45,19 @@ func TestLogIn(t *testing.T) {
 		{"wrong password", nil, nil, Scram, "guess", ErrPassword},
 	} {
 		theirs, theirKey := scramSecrets(t, c.password)
-		got, err := runExchange(&Login{Verifier: theirs, Key: theirKey, Binding: c.client}, &Check{Verifier: v, Binding: c.offered}, c.mechanism)
+		got, err := runExchange(&SCRAMClient{Verifier: theirs, Key: theirKey, Binding: c.client}, &SCRAMServer{Verifier: v, Binding: c.offered}, c.mechanism)
 		if !errors.Is(err, c.fails) || err == nil && string(got) != string(key) {
 			t.Errorf("%s: key %x, error %v", c.name, got, err)
 		}
 	}
-	nobody := Nobody("bob", []byte("x"))
-	if _, err := runExchange(&Login{Verifier: nobody, Key: key}, &Check{Verifier: nobody}, Scram); !errors.Is(err, ErrPassword) {
+	nobody := MockVerifier("bob", []byte("x"))
+	if _, err := runExchange(&SCRAMClient{Verifier: nobody, Key: key}, &SCRAMServer{Verifier: nobody}, Scram); !errors.Is(err, ErrPassword) {
 		t.Errorf("nobody: %v", err)
 	}
-	if _, err := (&Check{Verifier: v, Binding: []byte("a")}).Begin(Scram, []byte("y,,n=,r=x")); err == nil {
+	if _, err := (&SCRAMServer{Verifier: v, Binding: []byte("a")}).Begin(Scram, []byte("y,,n=,r=x")); err == nil {
 		t.Error("a client that was kept from binding its login to TLS is let in")
 	}
-	if _, _, err := (&Login{Verifier: v, Key: key, Binding: []byte("a")}).Begin([]string{Scram}); err == nil {
+	if _, _, err := (&SCRAMClient{Verifier: v, Key: key, Binding: []byte("a")}).Begin([]string{Scram}); err == nil {
 		t.Error("a server that hides that it can bind the login to TLS is spoken to")
 	}
 	if _, err := ParseVerifier("md5aa"); err == nil {
@@ -65,7 +65,7 @@ func TestLogIn(t *testing.T) {
 	}
 }
 
-func runExchange(l *Login, c *Check, want string) ([]byte, error) {
+func runExchange(l *SCRAMClient, c *SCRAMServer, want string) ([]byte, error) {
 	mechanism, first, err := l.Begin(c.Mechanisms())
 	if err != nil {
 		return nil, err
@@ -92,7 +92,7 @@ func runExchange(l *Login, c *Check, want string) ([]byte, error) {
 // that follows.
 func TestProofOutOfTurn(t *testing.T) {
 	for _, challenged := range []bool{false, true} {
-		l := &Login{}
+		l := &SCRAMClient{}
 		if challenged {
 			_, _ = l.Prove(nil)
 		}
@@ -109,7 +109,7 @@ func TestProofOutOfTurn(t *testing.T) {
 // channel binding.
 func TestMovedBoundary(t *testing.T) {
 	v, key := scramSecrets(t, "secret")
-	l, server := &Login{Verifier: v, Key: key, Binding: []byte("false")}, &Check{Verifier: v, Binding: []byte("true")}
+	l, server := &SCRAMClient{Verifier: v, Key: key, Binding: []byte("false")}, &SCRAMServer{Verifier: v, Binding: []byte("true")}
 	if _, _, err := l.Begin(server.Mechanisms()); err != nil {
 		t.Fatal(err)
 	}

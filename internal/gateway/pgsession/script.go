@@ -24,9 +24,9 @@ type clientProgram struct {
 	ended      bool // its last message was COMMIT or ROLLBACK, as drivers spell them
 }
 
-// Introduce records what the StartupMessage reveals about the client program.
-func (s *Session) Introduce(c *Client) {
-	name := c.Setting("application_name")
+// IdentifyClient records what the StartupMessage reveals about the client program.
+func (s *Session) IdentifyClient(c *Client) {
+	name := c.Parameter("application_name")
 	s.program = clientProgram{tool: slices.Contains(scriptTools, name), maybe: true, named: name != ""}
 	words := strings.Split(string(c.startupMessage[8:]), "\x00")
 	for i := 0; i+1 < len(words) && words[i] != ""; i += 2 {

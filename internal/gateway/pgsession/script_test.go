@@ -9,7 +9,7 @@ import (
 
 func sessionFor(hello string) *Session {
 	s := NewSession()
-	s.Introduce(&Client{startupMessage: []byte("12345678" + strings.ReplaceAll("user app database app "+hello+" ", " ", "\x00"))})
+	s.IdentifyClient(&Client{startupMessage: []byte("12345678" + strings.ReplaceAll("user app database app "+hello+" ", " ", "\x00"))})
 	return s
 }
 
@@ -42,7 +42,7 @@ func TestWhoRunsAScript(t *testing.T) {
 		s := sessionFor(c.hello)
 		play(s, c.script+thenShutdown)
 		want := map[bool]string{true: "08007", false: "08007, ZI"}[c.ends]
-		if v := s.End(); (v.Over != "") != c.ends || summarize(v.Tell) != want {
+		if v := s.ServerLost(); (v.Over != "") != c.ends || summarize(v.Tell) != want {
 			t.Errorf("%s: the client gets %q, over %q", c.name, summarize(v.Tell), v.Over)
 		}
 	}
@@ -63,7 +63,7 @@ func TestScriptStops(t *testing.T) {
 	} {
 		s := sessionFor("application_name psql ")
 		play(s, script+thenShutdown)
-		if v := s.End(); summarize(v.Tell) != want || (v.Over != "") != (want != "") || want != "" && !isFatal(firstMessage(v.Tell)) {
+		if v := s.ServerLost(); summarize(v.Tell) != want || (v.Over != "") != (want != "") || want != "" && !isFatal(firstMessage(v.Tell)) {
 			t.Errorf("%s: the client gets %q, over %q", script, v.Tell, v.Over)
 		}
 	}

@@ -62,8 +62,8 @@ func NewSession() *Session {
 	return &Session{txStatus: txIdle, reported: map[string]string{}, reportedBeforeTx: map[string]string{}, portals: map[string][]effect{}}
 }
 
-// Know records the first server's ParameterStatus values.
-func (s *Session) Know(reported map[string]string) { s.reported = reported }
+// SetParameters records the first server's ParameterStatus values.
+func (s *Session) SetParameters(reported map[string]string) { s.reported = reported }
 
 // Full reports whether the client must wait for responses before more messages are forwarded.
 func (s *Session) Full() bool { return len(s.batches) >= maxBatches }

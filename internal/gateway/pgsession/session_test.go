@@ -15,9 +15,9 @@ func play(s *Session, script string) {
 	for line := range strings.SplitSeq(script, "|") {
 		line = strings.TrimSpace(line)
 		if said, ok := strings.CutPrefix(line, "> "); ok {
-			s.Hear(parseMessage(said))
+			s.TrackBackend(parseMessage(said))
 		} else if line != "" {
-			s.Send(parseMessage(line))
+			s.TrackFrontend(parseMessage(line))
 		}
 	}
 }
@@ -85,7 +85,7 @@ func TestPendingLimit(t *testing.T) {
 			case 'P':
 				m[len(m)-1]++ // the same one again is no more to remember
 			}
-			s.Send(m)
+			s.TrackFrontend(m)
 		}
 		size := 0
 		for _, g := range s.batches {
@@ -94,7 +94,7 @@ func TestPendingLimit(t *testing.T) {
 				size += len(p.message)
 			}
 		}
-		if v := s.End(); size+len(s.portals)*100 > 3*maxPendingBytes || v.Over == "" {
+		if v := s.ServerLost(); size+len(s.portals)*100 > 3*maxPendingBytes || v.Over == "" {
 			t.Errorf("%s: %d bytes, %d portals, over %q", name, size, len(s.portals), v.Over)
 		}
 	}
@@ -114,22 +114,22 @@ func TestMuchInATransaction(t *testing.T) {
 		},
 	} {
 		s := NewSession()
-		s.Send(append(parseMessage("P s set a = 1"), parseMessage("S")...))
-		s.Hear(slices.Concat(encode('1', nil), encode('Z', []byte("I"))))
-		s.Send(encodeQuery("begin"))
-		s.Hear(encode('Z', []byte("T")))
+		s.TrackFrontend(append(parseMessage("P s set a = 1"), parseMessage("S")...))
+		s.TrackBackend(slices.Concat(encode('1', nil), encode('Z', []byte("I"))))
+		s.TrackFrontend(encodeQuery("begin"))
+		s.TrackBackend(encode('Z', []byte("T")))
 		for i := range 5_000 {
-			s.Send(messages(i))
+			s.TrackFrontend(messages(i))
 			if messages(i)[0] == 'B' {
-				s.Hear(encode('2', nil))
+				s.TrackBackend(encode('2', nil))
 			}
-			s.Hear(encode('Z', []byte("T")))
+			s.TrackBackend(encode('Z', []byte("T")))
 		}
 		size := sizeOf(s.pendingSettings) + 100*len(s.pendingSettings)
 		for name := range s.portals {
 			size += len(name) + 100
 		}
-		if bound := s.End().Over != ""; size > 1<<20 || bound != (name != "one setting") {
+		if bound := s.ServerLost().Over != ""; size > 1<<20 || bound != (name != "one setting") {
 			t.Errorf("%s: %d bytes are remembered, and the session ends with its server: %v", name, size, bound)
 		}
 	}
@@ -157,9 +157,9 @@ func FuzzSession(f *testing.F) {
 			}
 			play(s, said)
 		}
-		s.Answer(parseMessage("Q commit"))
-		if v := s.End(); v.Over == "" {
-			s.Restore()
+		s.Intercept(parseMessage("Q commit"))
+		if v := s.ServerLost(); v.Over == "" {
+			s.RestoreSteps()
 		}
 		for _, p := range s.prepared {
 			if len(p.effects) > maxEffects {
@@ -174,7 +174,7 @@ func TestCancel(t *testing.T) {
 	s := NewSession()
 	play(s, "Q begin | > C | > Z T | Q delete"+thenShutdown)
 	s.Cancel()
-	if v := s.End(); v.Again != nil || summarize(v.Tell) != "40001, ZE" {
+	if v := s.ServerLost(); v.Again != nil || summarize(v.Tell) != "40001, ZE" {
 		t.Errorf("sent again as %q; the client gets %q", summarize(v.Again), summarize(v.Tell))
 	}
 }

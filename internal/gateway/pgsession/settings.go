@@ -24,7 +24,7 @@ func (s *Session) recordSettings(bt *batch, before byte) {
 		case s.pinnedForever: // no other server will need it
 		case e.setting != "" || e.resets != resetNothing:
 			if s.pendingSettings = withChange(s.pendingSettings, e); sizeOf(s.pendingSettings) > maxSettingsBytes {
-				s.Bind("too many settings")
+				s.Pin("too many settings")
 				s.pendingSettings = nil
 			}
 		case e.toSavepoint && len(s.pendingSettings) > 0:

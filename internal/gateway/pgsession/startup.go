@@ -45,9 +45,9 @@ type Client struct {
 	saslFinal      []byte // AuthenticationSASLFinal, once the client has authenticated
 }
 
-// Greet reads a client's StartupMessage or CancelRequest, and negotiates TLS if requested. first is the packet already
+// ReadStartup reads a client's StartupMessage or CancelRequest, and negotiates TLS if requested. first is the packet already
 // read. conf.RootCAs verify the servers.
-func Greet(ctx context.Context, client net.Conn, first []byte, conf *tls.Config) (*Client, error) {
+func ReadStartup(ctx context.Context, client net.Conn, first []byte, conf *tls.Config) (*Client, error) {
 	raw := &prefixedConn{client, first}
 	c := &Client{Conn: &Conn{Conn: raw}}
 	for range 3 { // GSSENCRequest, SSLRequest, StartupMessage
@@ -126,12 +126,12 @@ func (c *Client) acceptTLS(ctx context.Context, raw net.Conn, conf *tls.Config) 
 	if err != nil {
 		return err
 	}
-	c.Conn.Conn, c.usesTLS, c.binding, c.clusterCA = t, true, Binding(cert), conf.RootCAs
+	c.Conn.Conn, c.usesTLS, c.binding, c.clusterCA = t, true, ChannelBinding(cert), conf.RootCAs
 	return nil
 }
 
-// Setting returns a parameter of the StartupMessage, such as user.
-func (c *Client) Setting(name string) string {
+// Parameter returns a parameter of the StartupMessage, such as user.
+func (c *Client) Parameter(name string) string {
 	words := strings.Split(string(c.startupMessage[8:]), "\x00")
 	for i := 0; i+1 < len(words); i += 2 {
 		if words[i] == name {

@@ -11,9 +11,9 @@ import (
 // managerLibraries are the shared libraries of other HA managers. Postgres runs without them.
 var managerLibraries = []string{"repmgr", "pgautofailover"}
 
-// Missing names the libraries of shared_preload_libraries that the image lacks, with the remedy, or returns "".
+// MissingLibraries names the libraries of shared_preload_libraries that the image lacks, with the remedy, or returns "".
 // Postgres would not start without them.
-func Missing(setting string, has func(name string) bool) string {
+func MissingLibraries(setting string, has func(name string) bool) string {
 	var missing, rest []string
 	for _, l := range strings.Split(setting, ",") {
 		l = strings.TrimSpace(l)

@@ -46,8 +46,8 @@ func isPhysicalSlot(slot string) bool {
 	return err == nil && len(text) >= 84 && string(text[80:84]) == "\x00\x00\x00\x00"
 }
 
-// Logical reports whether a data directory has a logical replication slot.
-func Logical(data string) bool {
+// HasLogicalSlots reports whether a data directory has a logical replication slot.
+func HasLogicalSlots(data string) bool {
 	dir := filepath.Join(data, "pg_replslot")
 	entries, _ := os.ReadDir(dir)
 	return slices.ContainsFunc(entries, func(e os.DirEntry) bool { return !isPhysicalSlot(filepath.Join(dir, e.Name())) })

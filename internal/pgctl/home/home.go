@@ -59,8 +59,8 @@ type Survey struct {
 	Standby   bool
 }
 
-// Read parses the result sets of SQL.
-func Read[Row ~[]string](results [][]Row) (s Survey, ok bool) {
+// ParseSurvey parses the result sets of SQL.
+func ParseSurvey[Row ~[]string](results [][]Row) (s Survey, ok bool) {
 	if len(results) != 5 || len(results[4]) != 1 {
 		return s, false
 	}
@@ -107,19 +107,19 @@ func (s Survey) Names() (names []string) {
 	return names
 }
 
-// Lasting returns the claims that an earlier survey saw too. Only these justify terminating a session: Postgres locks a
+// PersistentClaims returns the claims that an earlier survey saw too. Only these justify terminating a session: Postgres locks a
 // database before it checks privileges, so any role can hold a claim for an instant.
-func (s Survey) Lasting(earlier []Claim) []Claim {
+func (s Survey) PersistentClaims(earlier []Claim) []Claim {
 	return slices.DeleteFunc(slices.Clone(s.Claims), func(c Claim) bool { return !slices.Contains(earlier, c) })
 }
 
-// InTheWay reports whether the backend with this PID is connected to a claimed database.
-func (s Survey) InTheWay(pid string, claims []Claim) bool {
+// BlocksClaim reports whether the backend with this PID is connected to a claimed database.
+func (s Survey) BlocksClaim(pid string, claims []Claim) bool {
 	return slices.ContainsFunc(claims, func(c Claim) bool { return c.Database == s.Sessions[pid] })
 }
 
-// Choices returns the databases to try at login: the known ones, then those of initdb, which may have been recreated.
-func Choices(known []string) []string {
+// LoginOrder returns the databases to try at login: the known ones, then those of initdb, which may have been recreated.
+func LoginOrder(known []string) []string {
 	out := slices.Clone(known)
 	for _, name := range []string{Main, Template} {
 		if !slices.Contains(out, name) {
@@ -129,7 +129,7 @@ func Choices(known []string) []string {
 	return out
 }
 
-// Users returns the names other than postgres and template1, sorted.
-func Users(names []string) []string {
+// UserDatabases returns the names other than postgres and template1, sorted.
+func UserDatabases(names []string) []string {
 	return slices.DeleteFunc(slices.Sorted(slices.Values(names)), func(name string) bool { return name == Main || name == Template })
 }

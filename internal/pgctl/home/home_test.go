@@ -12,7 +12,7 @@ import (
 func survey(t *testing.T, postgresOpen string, locks ...[]string) Survey {
 	t.Helper()
 	databases := [][]string{{"5", Main, postgresOpen}, {"1", Template, "t"}, {"20000", "shop", "t"}}
-	s, ok := Read([][][]string{nil, databases, locks, {{"77", "5"}}, {{"f"}}})
+	s, ok := ParseSurvey([][][]string{nil, databases, locks, {{"77", "5"}}, {{"f"}}})
 	if !ok {
 		t.Fatal("not read")
 	}
@@ -43,16 +43,16 @@ func TestBest(t *testing.T) {
 // An unprivileged role that retries DROP DATABASE makes a new claim each time, which terminates no session.
 func TestPersistentClaims(t *testing.T) {
 	first, again := survey(t, "t", []string{"5", "3/9", "40"}), survey(t, "t", []string{"5", "3/10", "40"})
-	if lasting := again.Lasting(first.Claims); again.InTheWay("77", lasting) {
+	if lasting := again.PersistentClaims(first.Claims); again.BlocksClaim("77", lasting) {
 		t.Errorf("%v lasts", lasting)
 	}
-	if lasting := first.Lasting(first.Claims); !first.InTheWay("77", lasting) || first.InTheWay("78", lasting) {
+	if lasting := first.PersistentClaims(first.Claims); !first.BlocksClaim("77", lasting) || first.BlocksClaim("78", lasting) {
 		t.Errorf("the wrong sessions are in the way of %v", lasting)
 	}
 }
 
 func TestLoginOrder(t *testing.T) {
-	if got := Choices([]string{"shop", Template}); !slices.Equal(got, []string{"shop", Template, Main}) {
+	if got := LoginOrder([]string{"shop", Template}); !slices.Equal(got, []string{"shop", Template, Main}) {
 		t.Errorf("got %q", got)
 	}
 }

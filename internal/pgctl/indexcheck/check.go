@@ -19,7 +19,7 @@ import (
 
 // Params is what Check needs.
 type Params struct {
-	Ask  versions.Ask
+	Ask  versions.QueryFunc
 	File string       // the verdict cache
 	Role string       // a role of the cluster, quoted; its comment is the marker of 5.4.i, visible in all databases
 	Tell func(string) // reports progress to operators
@@ -35,7 +35,7 @@ type Job struct {
 
 // Result is the state of the indexes. Its strings are messages for operators.
 type Result struct {
-	Texts   cluster.Texts
+	Texts   cluster.IndexCheck
 	Differs []string
 	Advice  []string
 	Rebuild string // what pgquorum reindex would rebuild; empty: nothing
@@ -55,7 +55,7 @@ const mixedMarker = "texts were written by several versions of the collations"
 // function.
 const listIndexesSQL = `SELECT 'checker', coalesce((SELECT quote_ident(nspname) FROM pg_extension JOIN pg_namespace n ON n.oid = extnamespace
 		JOIN pg_authid r ON r.oid = CASE nspowner WHEN 'pg_database_owner'::regrole THEN datdba ELSE nspowner END
-		WHERE extname = '` + versions.Checker + `' AND rolsuper), ''), '', '', '', '', '' FROM pg_database WHERE datname = current_database()
+		WHERE extname = '` + versions.AmcheckExtension + `' AND rolsuper), ''), '', '', '', '', '' FROM pg_database WHERE datname = current_database()
 	UNION ALL SELECT amname, c.oid::text, c.oid::regclass::text, pg_relation_filepath(c.oid), pg_relation_size(c.oid)::text, indisunique::text, concat(v, ' ', dv)
 		FROM pg_index i JOIN pg_class c ON c.oid = indexrelid AND relkind = 'i' AND relpersistence <> 't' JOIN pg_am a ON a.oid = relam,
 		(SELECT pg_database_collation_actual_version(oid) dv FROM pg_database WHERE datname = current_database()) d,
@@ -87,7 +87,7 @@ type check struct {
 
 // Check verifies the indexes under this image's collations. found is how those differ from the recorded versions.
 func Check(ctx context.Context, p Params, found *versions.Findings) (Result, error) {
-	rows, err := p.Ask(ctx, "", "SELECT coalesce(shobj_description("+conf.SQLText(p.Role)+"::regrole, 'pg_authid'), '')")
+	rows, err := p.Ask(ctx, "", "SELECT coalesce(shobj_description("+conf.QuoteLiteral(p.Role)+"::regrole, 'pg_authid'), '')")
 	if err != nil {
 		return Result{}, fmt.Errorf("read the marker of mixed collation versions: %w", err)
 	}
@@ -104,7 +104,7 @@ func Check(ctx context.Context, p Params, found *versions.Findings) (Result, err
 		return Result{}, durable.Remove(p.File)
 	}
 	if p.Epoch != 0 && !mixed {
-		if _, err := p.Ask(ctx, "", "COMMENT ON ROLE "+p.Role+" IS "+conf.SQLText(mixedMarker)); err != nil {
+		if _, err := p.Ask(ctx, "", "COMMENT ON ROLE "+p.Role+" IS "+conf.QuoteLiteral(mixedMarker)); err != nil {
 			return Result{}, fmt.Errorf("set the marker of mixed collation versions: %w", err)
 		}
 	}
@@ -112,7 +112,7 @@ func Check(ctx context.Context, p Params, found *versions.Findings) (Result, err
 		if p.Epoch != 0 && p.Needed {
 			err = c.createAmcheck(ctx, found.Databases)
 		}
-		return Result{Texts: cluster.TextsUnknown, Differs: found.Sorted, Advice: c.advice()}, err
+		return Result{Texts: cluster.IndexCheckUnavailable, Differs: found.Sorted, Advice: c.advice()}, err
 	}
 	if c.cached, err = loadVerdicts(p.File); err != nil {
 		return Result{}, err
@@ -164,7 +164,7 @@ func (c *check) listIndexes(ctx context.Context, db string) (list []index, schem
 	}
 	if c.Epoch != 0 && len(list) > 0 && schema == "" {
 		schema = "pg_catalog" // only a superuser can create objects there
-		if _, err := c.Ask(ctx, db, "CREATE EXTENSION "+versions.Checker+" SCHEMA pg_catalog"); ctx.Err() != nil {
+		if _, err := c.Ask(ctx, db, "CREATE EXTENSION "+versions.AmcheckExtension+" SCHEMA pg_catalog"); ctx.Err() != nil {
 			return nil, "", false, err
 		} else if err != nil { // this image may not have it
 			schema, c.amcheckFailedIn = "", db
@@ -185,8 +185,8 @@ func (c *check) createAmcheck(ctx context.Context, databases []string) error {
 
 func (c *check) dropAmcheck(ctx context.Context, databases []string) error {
 	for _, db := range databases {
-		if _, err := c.Ask(ctx, db, "DROP EXTENSION IF EXISTS "+versions.Checker); err != nil {
-			return fmt.Errorf("drop %s in database %s: %w", versions.Checker, db, err)
+		if _, err := c.Ask(ctx, db, "DROP EXTENSION IF EXISTS "+versions.AmcheckExtension); err != nil {
+			return fmt.Errorf("drop %s in database %s: %w", versions.AmcheckExtension, db, err)
 		}
 	}
 	return nil
@@ -307,7 +307,7 @@ func (c *check) refreshVersions(ctx context.Context, collations []versions.Colla
 		if x.Name != "" {
 			db = x.DB
 		}
-		if _, err := c.Ask(ctx, db, x.Record()); err != nil {
+		if _, err := c.Ask(ctx, db, x.RefreshSQL()); err != nil {
 			return fmt.Errorf("record the version of a collation: %w", err)
 		}
 	}

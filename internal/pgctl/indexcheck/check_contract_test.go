@@ -22,7 +22,7 @@ import (
 )
 
 // queryFunc opens a session for each query, with our search_path.
-func queryFunc(s *pgtest.Server) versions.Ask {
+func queryFunc(s *pgtest.Server) versions.QueryFunc {
 	return func(ctx context.Context, db, sql string) ([][]string, error) {
 		if db == "" {
 			db = "postgres"
@@ -57,9 +57,9 @@ func check(t *testing.T, s *pgtest.Server, job indexcheck.Job) indexcheck.Result
 	return r
 }
 
-// TestContractSorted simulates an ICU update: a collation keeps its name but changes its order and version. The standby
+// TestContractCollationUpdate simulates an ICU update: a collation keeps its name but changes its order and version. The standby
 // detects it, the primary rebuilds, and only then is the new version recorded.
-func TestContractSorted(t *testing.T) {
+func TestContractCollationUpdate(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		p := l.Init("p", "wal_level=replica\nautovacuum=off\n", "--locale=C.UTF-8", "--encoding=UTF8")
 		p.Start()
@@ -77,7 +77,7 @@ func TestContractSorted(t *testing.T) {
 			}
 			return check(t, s, job)
 		}
-		want := func(r indexcheck.Result, state cluster.Texts, parts ...string) {
+		want := func(r indexcheck.Result, state cluster.IndexCheck, parts ...string) {
 			t.Helper()
 			text := strings.Join(r.Differs, "; ")
 			for _, part := range parts {
@@ -99,31 +99,31 @@ func TestContractSorted(t *testing.T) {
 				t.Fatalf("the data record version %s", v)
 			}
 		}
-		want(inspect(b, indexcheck.Job{}), cluster.TextsAlike)
+		want(inspect(b, indexcheck.Job{}), cluster.IndexCheckNotNeeded)
 		p.One(`update pg_collation set collversion = '1.0' where collname = 'mine'; select 1`)
-		want(inspect(b, indexcheck.Job{}), cluster.TextsUnknown, "use the same image on every node") // until the primary has made the extension
-		p.One(`drop index "My tags"; select 1`)                                                      // nothing can check it
-		want(inspect(p, indexcheck.Job{Epoch: 1}), cluster.TextsAlike)
+		want(inspect(b, indexcheck.Job{}), cluster.IndexCheckUnavailable, "use the same image on every node") // until the primary has made the extension
+		p.One(`drop index "My tags"; select 1`)                                                               // nothing can check it
+		want(inspect(p, indexcheck.Job{Epoch: 1}), cluster.IndexCheckNotNeeded)
 		records(false)
 		p.One(`create index "My tags" on t using gin (tags); select 1`)
 		p.One(`update pg_collation set collversion = '1.0', ` + locale + ` = 'et' where collname = 'mine'; select 1`)
-		want(inspect(b, indexcheck.Job{}), cluster.TextsOutOfOrder, "public.t_pkey in database postgres (", "run pgquorum reindex")
+		want(inspect(b, indexcheck.Job{}), cluster.IndexCheckFailed, "public.t_pkey in database postgres (", "run pgquorum reindex")
 
-		want(inspect(p, indexcheck.Job{Epoch: 2}), cluster.TextsOutOfOrder, "public.t_pkey", `public."My tags"`)
+		want(inspect(p, indexcheck.Job{Epoch: 2}), cluster.IndexCheckFailed, "public.t_pkey", `public."My tags"`)
 		checkDuringReindex(t, p, func() { check(t, p, indexcheck.Job{Epoch: 2}) })
 		records(true)                                                           // there is no proof
 		p.One(`insert into t select * from t on conflict do nothing; select 1`) // the misordered index misses some conflicts
 		if p.One(`select count(*) > 5000 from t`) != "t" {
 			t.Fatal("no duplicates came in")
 		}
-		want(inspect(p, indexcheck.Job{Epoch: 2, Rebuild: true}), cluster.TextsOutOfOrder, "is duplicated")
+		want(inspect(p, indexcheck.Job{Epoch: 2, Rebuild: true}), cluster.IndexCheckFailed, "is duplicated")
 		p.One(`delete from t a using t b where a.ctid > b.ctid and a.c = b.c; select 1`)
-		want(inspect(p, indexcheck.Job{Epoch: 2, Rebuild: true}), cluster.TextsAlike)
+		want(inspect(p, indexcheck.Job{Epoch: 2, Rebuild: true}), cluster.IndexCheckNotNeeded)
 		records(false)
-		want(inspect(b, indexcheck.Job{}), cluster.TextsAlike)
+		want(inspect(b, indexcheck.Job{}), cluster.IndexCheckNotNeeded)
 		interruptReindex(t, p)
-		want(inspect(p, indexcheck.Job{Epoch: 3}), cluster.TextsAlike)
-		want(inspect(p, indexcheck.Job{Epoch: 3}), cluster.TextsAlike)
+		want(inspect(p, indexcheck.Job{Epoch: 3}), cluster.IndexCheckNotNeeded)
+		want(inspect(p, indexcheck.Job{Epoch: 3}), cluster.IndexCheckNotNeeded)
 		if p.One(`select (select count(*) from pg_extension where extname = 'amcheck') + (select count(*) from pg_index where not indisvalid)`) != "0" {
 			t.Error("the extension is still there, or what a rebuild left")
 		}
@@ -177,7 +177,7 @@ func checkDuringVacuum(t *testing.T, p *pgtest.Server) {
 	t.Helper()
 	vacuum := p.Conn()
 	pgtest.Query(t, vacuum, "begin; lock table t in share update exclusive mode")
-	if r := check(t, p, indexcheck.Job{Epoch: 3}); r.Texts != cluster.TextsInOrder {
+	if r := check(t, p, indexcheck.Job{Epoch: 3}); r.Texts != cluster.IndexCheckPassed {
 		t.Errorf("while the old index cannot be dropped, the index state is %q", r.Texts)
 	}
 	pgtest.Query(t, vacuum, "commit")
@@ -222,7 +222,7 @@ func TestContractNoVersion(t *testing.T) {
 			update pg_database set datcollversion = null, ` + locale + ` = 'et' where datname = 'postgres'; select 1`)
 		r := check(t, p, indexcheck.Job{Epoch: 1})
 		for _, index := range []string{"t_pkey", "of_row", "of_json"} {
-			if r.Texts != cluster.TextsOutOfOrder || !strings.Contains(r.Rebuild, index) {
+			if r.Texts != cluster.IndexCheckFailed || !strings.Contains(r.Rebuild, index) {
 				t.Fatalf("%s before a rebuild: %+v", index, r)
 			}
 		}

@@ -108,26 +108,26 @@ func (s *server) want(t *testing.T, said ...string) {
 func TestStandby(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "v")
 	s := server{indexes: map[string]bool{"btree_larger": true, "btree_a": true, "gin_tags": true}}
-	if r := s.check(t, file, Job{}, true); r.Texts != cluster.TextsUnknown || len(r.Differs) != 1 {
+	if r := s.check(t, file, Job{}, true); r.Texts != cluster.IndexCheckUnavailable || len(r.Differs) != 1 {
 		t.Errorf("without the extension: %+v", r)
 	}
 	s.want(t)
 	s.schema = "own"
-	if r := s.check(t, file, Job{}, true); r.Texts != cluster.TextsInOrder || r.Differs != nil {
+	if r := s.check(t, file, Job{}, true); r.Texts != cluster.IndexCheckPassed || r.Differs != nil {
 		t.Errorf("all in order: %+v", r)
 	}
 	s.want(t, "check btree_a", "check btree_larger")
 	s.indexes["btree_z"] = false
-	if r := s.check(t, file, Job{}, true); r.Texts != cluster.TextsOutOfOrder || len(r.Differs) != 1 || !strings.Contains(r.Differs[0], "btree_z") || r.Rebuild != "" {
+	if r := s.check(t, file, Job{}, true); r.Texts != cluster.IndexCheckFailed || len(r.Differs) != 1 || !strings.Contains(r.Differs[0], "btree_z") || r.Rebuild != "" {
 		t.Errorf("one out of order: %+v", r)
 	}
 	s.want(t, "check btree_z")
 	s.mark = mixedMarker // a primary with other rules has written
-	if r := s.check(t, file, Job{}, false); r.Texts != cluster.TextsOutOfOrder {
+	if r := s.check(t, file, Job{}, false); r.Texts != cluster.IndexCheckFailed {
 		t.Errorf("the data record its version, but others wrote too: %+v", r)
 	}
 	s.mark, s.silent = "", true
-	if r := s.check(t, file, Job{}, true); r.Texts != cluster.TextsUnknown {
+	if r := s.check(t, file, Job{}, true); r.Texts != cluster.IndexCheckUnavailable {
 		t.Errorf("a database that does not answer: %+v", r)
 	}
 }
@@ -137,19 +137,19 @@ func TestPrimary(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "v")
 	s := server{indexes: map[string]bool{"btree_a": true, "btree_big_one": false, "btree_unique": false}}
 	r := s.check(t, file, Job{Epoch: 2}, true)
-	if r.Texts != cluster.TextsOutOfOrder || !strings.HasPrefix(r.Rebuild, "btree_big_one in database shop (13 MB), btree_unique") {
+	if r.Texts != cluster.IndexCheckFailed || !strings.HasPrefix(r.Rebuild, "btree_big_one in database shop (13 MB), btree_unique") {
 		t.Errorf("%+v", r)
 	}
 	s.want(t, ": COMMENT ON ROLE \"repl\" IS '"+mixedMarker+"'", "shop: CREATE EXTENSION amcheck SCHEMA pg_catalog", "check btree_a", "check btree_unique", "check btree_big_one")
 
 	s.schema, s.failPrefix = "pg_catalog", "REINDEX INDEX CONCURRENTLY btree_unique"
-	if r = s.check(t, file, Job{Epoch: 2, Rebuild: true}, true); r.Texts != cluster.TextsOutOfOrder || !strings.Contains(r.Differs[0], "(x)=(a) is duplicated") {
+	if r = s.check(t, file, Job{Epoch: 2, Rebuild: true}, true); r.Texts != cluster.IndexCheckFailed || !strings.Contains(r.Differs[0], "(x)=(a) is duplicated") {
 		t.Errorf("with duplicates: %+v", r)
 	}
 	s.want(t, "shop: REINDEX INDEX CONCURRENTLY btree_big_one")
 	s.failPrefix = ""
 	recorded := []string{`: ALTER DATABASE "shop" REFRESH COLLATION VERSION`, "shop: ALTER COLLATION public.de REFRESH VERSION", `: COMMENT ON ROLE "repl" IS NULL`}
-	if r = s.check(t, file, Job{Epoch: 2, Rebuild: true}, true); r.Texts != cluster.TextsAlike {
+	if r = s.check(t, file, Job{Epoch: 2, Rebuild: true}, true); r.Texts != cluster.IndexCheckNotNeeded {
 		t.Errorf("after the rebuild: %+v", r)
 	}
 	s.want(t, append([]string{"shop: REINDEX INDEX CONCURRENTLY btree_unique", "check btree_big_one", "shop: REINDEX INDEX CONCURRENTLY btree_big_one"}, recorded...)...)
@@ -160,7 +160,7 @@ func TestPrimary(t *testing.T) {
 		t.Errorf("what the standby found was taken for a proof: %v", s.statements)
 	}
 	s.indexes["gin_tags"] = true
-	if r = s.check(t, file, Job{Epoch: 4}, true); r.Texts != cluster.TextsInOrder || len(r.Advice) != 1 || r.Rebuild == "" || s.mark == "" {
+	if r = s.check(t, file, Job{Epoch: 4}, true); r.Texts != cluster.IndexCheckPassed || len(r.Advice) != 1 || r.Rebuild == "" || s.mark == "" {
 		t.Errorf("an index that nothing can check: %+v", r)
 	}
 	delete(s.indexes, "gin_tags")
@@ -175,7 +175,7 @@ func TestPrimary(t *testing.T) {
 }
 
 // A rebuild interrupted after the swap leaves the old index behind. The primary drops it, but no user's invalid index.
-func TestCutOffRebuild(t *testing.T) {
+func TestInterruptedRebuild(t *testing.T) {
 	for _, c := range []struct {
 		invalid string
 		job     Job
@@ -196,11 +196,11 @@ func TestCutOffRebuild(t *testing.T) {
 
 // A vacuum holds the same lock as a rebuild. Nothing cleans up after the version is recorded, so recording waits.
 // Readers do not, and no index is checked twice.
-func TestCutOffRebuildBesideVacuum(t *testing.T) {
+func TestInterruptedRebuildDuringVacuum(t *testing.T) {
 	file, job := filepath.Join(t.TempDir(), "v"), Job{Epoch: 2}
 	s := server{indexes: map[string]bool{"btree_a": true}, schema: "pg_catalog", mark: mixedMarker, invalid: "btree_a_ccold", locked: true}
 	for _, said := range [][]string{{"check btree_a"}, nil} {
-		if r := s.check(t, file, job, true); r.Texts != cluster.TextsInOrder || r.Differs != nil {
+		if r := s.check(t, file, job, true); r.Texts != cluster.IndexCheckPassed || r.Differs != nil {
 			t.Errorf("during the vacuum: %+v", r)
 		}
 		s.want(t, said...)
@@ -216,7 +216,7 @@ func TestWithoutVersions(t *testing.T) {
 	s := server{indexes: map[string]bool{"btree_a": true}}
 	found := versions.Findings{Databases: []string{"shop"}, Collations: []versions.Collation{{DB: "shop", None: true}}, Sorted: []string{"version none"}}
 	p := Params{Ask: s.ask, File: filepath.Join(t.TempDir(), "v"), Role: `"repl"`, Job: Job{Epoch: 2, Needed: true}}
-	if r, err := Check(t.Context(), p, &found); err != nil || r.Texts != cluster.TextsUnknown || len(r.Differs) != 1 {
+	if r, err := Check(t.Context(), p, &found); err != nil || r.Texts != cluster.IndexCheckUnavailable || len(r.Differs) != 1 {
 		t.Errorf("%+v, %v", r, err)
 	}
 	s.want(t, ": COMMENT ON ROLE \"repl\" IS '"+mixedMarker+"'", "shop: CREATE EXTENSION amcheck SCHEMA pg_catalog")
@@ -229,7 +229,7 @@ func TestExtension(t *testing.T) {
 	s.check(t, file, Job{Epoch: 2, Needed: true}, false)
 	s.want(t, "shop: CREATE EXTENSION amcheck SCHEMA pg_catalog")
 	s.failPrefix = "CREATE"
-	if r := s.check(t, file, Job{Epoch: 2, Needed: true}, false); len(r.Advice) != 1 || r.Texts != cluster.TextsAlike {
+	if r := s.check(t, file, Job{Epoch: 2, Needed: true}, false); len(r.Advice) != 1 || r.Texts != cluster.IndexCheckNotNeeded {
 		t.Errorf("an image without the extension: %+v", r)
 	}
 	s.check(t, file, Job{Epoch: 2}, false)

@@ -27,7 +27,7 @@ func (c *check) rebuild(ctx context.Context, i *index, v *Verdict) error {
 		v.Why = fmt.Sprintf("%.1000s", err) // names the duplicates of a unique index; their owner controls the length
 		return c.dropInvalidIndexes(ctx, *i)
 	}
-	rows, err := c.Ask(ctx, i.db, "SELECT pg_relation_filepath("+conf.SQLText(i.name)+"::regclass)")
+	rows, err := c.Ask(ctx, i.db, "SELECT pg_relation_filepath("+conf.QuoteLiteral(i.name)+"::regclass)")
 	if err != nil || len(rows) == 0 {
 		return err // it is checked next time
 	}

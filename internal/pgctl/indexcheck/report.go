@@ -13,7 +13,7 @@ import (
 )
 
 func (i index) String() string {
-	return fmt.Sprintf("%s in database %s (%s)", i.name, i.db, cluster.RoughSize(uint64(i.size)))
+	return fmt.Sprintf("%s in database %s (%s)", i.name, i.db, cluster.ApproxSize(uint64(i.size)))
 }
 
 // maxListed is how many indexes a message names.
@@ -38,7 +38,7 @@ func (c *check) advice() []string {
 	if c.amcheckFailedIn == "" {
 		return nil
 	}
-	return []string{"the indexes on collatable columns cannot be checked, because CREATE EXTENSION " + versions.Checker + " fails in database " + c.amcheckFailedIn +
+	return []string{"the indexes on collatable columns cannot be checked, because CREATE EXTENSION " + versions.AmcheckExtension + " fails in database " + c.amcheckFailedIn +
 		": install the package postgresql-contrib in the image. If the database has the extension already, move it into a schema of a superuser"}
 }
 
@@ -47,25 +47,25 @@ func (c *check) result(found *versions.Findings) Result {
 	switch {
 	case len(c.suspect) > 0:
 	case c.failed:
-		return Result{Texts: cluster.TextsUnchecked}
+		return Result{Texts: cluster.IndexCheckPending}
 	case c.unverifiable:
-		return Result{Texts: cluster.TextsUnknown, Differs: found.Sorted, Advice: c.advice()}
+		return Result{Texts: cluster.IndexCheckUnavailable, Differs: found.Sorted, Advice: c.advice()}
 	default:
-		return Result{Texts: cluster.TextsInOrder}
+		return Result{Texts: cluster.IndexCheckPassed}
 	}
 	list, failed := c.describeSuspects(), ""
 	if c.rebuildErr != "" {
 		failed = ". Last time, one of them could not be rebuilt: " + c.rebuildErr
 	}
 	if !slices.ContainsFunc(c.suspect, func(i index) bool { return i.btree }) {
-		return Result{Texts: cluster.TextsInOrder, Rebuild: list, Advice: []string{"collation version mismatch between this image and the data. " +
+		return Result{Texts: cluster.IndexCheckPassed, Rebuild: list, Advice: []string{"collation version mismatch between this image and the data. " +
 			"Nothing can check whether these indexes are still in order: " + list + ". Run pgquorum reindex, which rebuilds them" + failed}}
 	}
 	if c.Epoch == 0 {
-		return Result{Texts: cluster.TextsOutOfOrder, Differs: []string{"the indexes are out of order under this image's collations, so readers here may miss rows. " +
+		return Result{Texts: cluster.IndexCheckFailed, Differs: []string{"the indexes are out of order under this image's collations, so readers here may miss rows. " +
 			"When a node with this image is the primary, run pgquorum reindex. It rebuilds " + list}}
 	}
 	text := "the indexes are out of order under this image's collations, so searches may miss rows, and unique keys accept duplicates. " +
 		"Run pgquorum reindex. It rebuilds " + list + failed
-	return Result{Texts: cluster.TextsOutOfOrder, Differs: []string{text}, Rebuild: list}
+	return Result{Texts: cluster.IndexCheckFailed, Differs: []string{text}, Rebuild: list}
 }

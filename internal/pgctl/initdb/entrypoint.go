@@ -30,9 +30,9 @@ func isOfficial(script string) bool {
 	return true
 }
 
-// Entrypoint searches the image for the official entrypoint. found is the path of any script of that name; ours is true
+// FindEntrypoint searches the image for the official entrypoint. found is the path of any script of that name; ours is true
 // if there is no official one, so that this package must do the initialisation.
-func Entrypoint(name string, env []string) (found string, ours bool) {
+func FindEntrypoint(name string, env []string) (found string, ours bool) {
 	for _, name := range []string{name, "/" + name} {
 		path, err := proc.Lookup(name, env)
 		if err != nil {

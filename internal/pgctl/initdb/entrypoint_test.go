@@ -29,11 +29,11 @@ func TestEntrypoint(t *testing.T) {
 		dir := t.TempDir()
 		path := filepath.Join(dir, name)
 		write(t, path, c.text, 0o755)
-		if found, ours := Entrypoint(name, []string{"PATH=/nowhere:" + dir}); found != path || ours != c.ours {
+		if found, ours := FindEntrypoint(name, []string{"PATH=/nowhere:" + dir}); found != path || ours != c.ours {
 			t.Errorf("%s: found %q, ours: %t", what, found, ours)
 		}
 	}
-	if found, ours := Entrypoint("no-"+name, []string{"PATH=/nowhere"}); found != "" || !ours {
+	if found, ours := FindEntrypoint("no-"+name, []string{"PATH=/nowhere"}); found != "" || !ours {
 		t.Errorf("without any: found %q, ours: %t", found, ours)
 	}
 }

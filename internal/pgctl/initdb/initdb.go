@@ -30,13 +30,13 @@ type Options struct {
 	Stdout, Stderr io.Writer
 }
 
-// Failed means that a program exited with an error. Its messages went to Stdout and Stderr.
-type Failed struct {
+// ExitError means that a program exited with an error. Its messages went to Stdout and Stderr.
+type ExitError struct {
 	What string
 	Exit proc.Exit
 }
 
-func (f *Failed) Error() string { return fmt.Sprintf("%s: %v", f.What, f.Exit) }
+func (f *ExitError) Error() string { return fmt.Sprintf("%s: %v", f.What, f.Exit) }
 
 const (
 	initScriptDir  = "/docker-entrypoint-initdb.d"
@@ -45,9 +45,9 @@ const (
 	unfinishedFile = "pgquorum.unfinished"
 )
 
-// Unfinished returns an error if the initialisation of a data directory was interrupted, so that the init scripts may
+// CheckFinished returns an error if the initialisation of a data directory was interrupted, so that the init scripts may
 // have run only in part.
-func Unfinished(dataDir string) error {
+func CheckFinished(dataDir string) error {
 	path := filepath.Join(dataDir, unfinishedFile)
 	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -88,7 +88,7 @@ func Run(ctx context.Context, o Options) error {
 		fmt.Fprint(o.Stderr, trustWarning)
 	}
 	if _, err := proc.Lookup("psql", o.Env); err != nil { // scripts use it
-		o.Env = append(without(o.Env, "PATH"), "PATH="+proc.Variable(o.Env, "PATH")+":"+o.BinDir)
+		o.Env = append(without(o.Env, "PATH"), "PATH="+proc.Getenv(o.Env, "PATH")+":"+o.BinDir)
 	}
 	m := initializer{Options: o, settings: s}
 	if err := m.initdb(ctx); err != nil {
@@ -138,7 +138,7 @@ func (m *initializer) run(ctx context.Context, what string, spec proc.Spec) erro
 	case err != nil:
 		return err
 	case !exit.OK():
-		return &Failed{What: what, Exit: exit}
+		return &ExitError{What: what, Exit: exit}
 	}
 	return nil
 }
@@ -147,7 +147,7 @@ func (m *initializer) bin(name string) string { return filepath.Join(m.BinDir, n
 
 // initdb passes the password through a pipe, so that it appears in no command line, environment or file.
 func (m *initializer) initdb(ctx context.Context) error {
-	spec := proc.Spec{Path: "/bin/sh", Env: Public(m.Env)}
+	spec := proc.Spec{Path: "/bin/sh", Env: WithoutPasswords(m.Env)}
 	from := ""
 	if m.password != "" {
 		r, w, err := os.Pipe()
@@ -167,7 +167,7 @@ func (m *initializer) initdb(ctx context.Context) error {
 			return fmt.Errorf("create a passwd entry for our UID: %w", err)
 		}
 		defer func() { _ = os.RemoveAll(dir) }()
-		spec.Env = append(spec.Env, Named(filepath.Join(dir, "passwd"), durable.Replace)...)
+		spec.Env = append(spec.Env, NSSWrapperEnv(filepath.Join(dir, "passwd"), durable.Replace)...)
 	}
 	spec.Env = append(spec.Env, "PGDATA="+m.DataDir)
 	spec.Args = m.settings.initdbArgs(m.bin("initdb"), from)
@@ -178,10 +178,10 @@ func (m *initializer) initdb(ctx context.Context) error {
 	return err
 }
 
-// Named writes a passwd file with an entry for our UID, and returns the variables that make nss_wrapper use it. initdb
+// NSSWrapperEnv writes a passwd file with an entry for our UID, and returns the variables that make nss_wrapper use it. initdb
 // and single-user mode need a user name, and docker run --user 1234 provides none. If the image lacks nss_wrapper,
 // Postgres reports the error.
-func Named(passwd string, write func(string, []byte) error) []string {
+func NSSWrapperEnv(passwd string, write func(string, []byte) error) []string {
 	line := fmt.Sprintf("postgres:x:%d:%d::/:/bin/false\n", os.Geteuid(), os.Getegid())
 	for _, pattern := range []string{"/usr/lib/*/libnss_wrapper.so", "/usr/lib/libnss_wrapper.so"} {
 		if found, _ := filepath.Glob(pattern); len(found) > 0 && write(passwd, []byte(line)) == nil {

@@ -21,7 +21,7 @@ func write(t *testing.T, path, text string, mode os.FileMode) {
 
 func TestUnfinished(t *testing.T) {
 	dir := t.TempDir()
-	if err := Unfinished(dir); err != nil {
+	if err := CheckFinished(dir); err != nil {
 		t.Error(err)
 	}
 	logs := t.TempDir()
@@ -30,7 +30,7 @@ func TestUnfinished(t *testing.T) {
 	if err := os.Symlink(logs, filepath.Join(dir, "pg_wal")); err != nil {
 		t.Fatal(err)
 	}
-	if err := Unfinished(dir); err == nil || !strings.Contains(err.Error(), dir) {
+	if err := CheckFinished(dir); err == nil || !strings.Contains(err.Error(), dir) {
 		t.Errorf("with the mark: %v", err)
 	}
 	if err := Clear(dir); err != nil {

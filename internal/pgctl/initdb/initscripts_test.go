@@ -44,8 +44,8 @@ func TestFindInitScripts(t *testing.T) {
 	}
 }
 
-// TestUnpack: a truncated file is an error, although psql only sees EOF.
-func TestUnpack(t *testing.T) {
+// TestDecompress: a truncated file is an error, although psql only sees EOF.
+func TestDecompress(t *testing.T) {
 	text := strings.Repeat("select 1; -- and what makes this longer\n", 5000)
 	for h, pack := range map[scriptKind]func(io.Writer) (io.WriteCloser, error){
 		kindGzip: func(w io.Writer) (io.WriteCloser, error) { return gzip.NewWriter(w), nil },

@@ -29,11 +29,11 @@ const trustWarning = `WARNING: POSTGRES_HOST_AUTH_METHOD has been set to "trust"
 
 func readSettings(env []string) (settings, error) {
 	s := settings{
-		password: proc.Variable(env, "POSTGRES_PASSWORD"), user: cmp.Or(proc.Variable(env, "POSTGRES_USER"), "postgres"),
-		args: proc.Variable(env, "POSTGRES_INITDB_ARGS"), walDir: proc.Variable(env, "POSTGRES_INITDB_WALDIR"),
-		method: proc.Variable(env, "POSTGRES_HOST_AUTH_METHOD"),
+		password: proc.Getenv(env, "POSTGRES_PASSWORD"), user: cmp.Or(proc.Getenv(env, "POSTGRES_USER"), "postgres"),
+		args: proc.Getenv(env, "POSTGRES_INITDB_ARGS"), walDir: proc.Getenv(env, "POSTGRES_INITDB_WALDIR"),
+		method: proc.Getenv(env, "POSTGRES_HOST_AUTH_METHOD"),
 	}
-	s.db = cmp.Or(proc.Variable(env, "POSTGRES_DB"), s.user)
+	s.db = cmp.Or(proc.Getenv(env, "POSTGRES_DB"), s.user)
 	if s.password == "" && s.method != trust {
 		return s, errNoPassword
 	}
@@ -62,8 +62,8 @@ func (s settings) hbaRule(encryption string) string {
 	return "\n" + comment + "host all all all " + cmp.Or(s.method, encryption) + "\n"
 }
 
-// Public returns env without the variables that carry the superuser's password.
-func Public(env []string) []string {
+// WithoutPasswords returns env without the variables that carry the superuser's password.
+func WithoutPasswords(env []string) []string {
 	return without(env, "POSTGRES_PASSWORD", "POSTGRES_PASSWORD_FILE", "PGPASSWORD")
 }
 
@@ -78,7 +78,7 @@ func without(env []string, names ...string) []string {
 // case the socket is not in the default location.
 func (s settings) envForScripts(env []string, dataDir, socket, port string) []string {
 	env = without(env, "PGHOST", "PGHOSTADDR", "PGPORT", "PGUSER", "PGDATABASE", "PGSERVICE", "POSTGRES_USER", "POSTGRES_DB", "PGDATA")
-	if proc.Variable(env, "PGPASSWORD") == "" {
+	if proc.Getenv(env, "PGPASSWORD") == "" {
 		env = append(without(env, "PGPASSWORD"), "PGPASSWORD="+s.password)
 	}
 	return append(env, "POSTGRES_USER="+s.user, "POSTGRES_DB="+s.db, "PGDATA="+dataDir, "PGHOST="+socket, "PGPORT="+port)

@@ -36,7 +36,7 @@ func TestPasswordStaysPrivate(t *testing.T) {
 		t.Errorf("initdb: %q", line)
 	}
 	env := []string{"POSTGRES_PASSWORD=hunter2", "PGPASSWORD=hunter2", "POSTGRES_PASSWORD_FILE=/hunter2", "PGHOST=elsewhere", "LANG=C"}
-	if got := Public(env); !slices.Equal(got, []string{"PGHOST=elsewhere", "LANG=C"}) {
+	if got := WithoutPasswords(env); !slices.Equal(got, []string{"PGHOST=elsewhere", "LANG=C"}) {
 		t.Errorf("a server has %q", got)
 	}
 	got := s.envForScripts(env[:1], "/data", "/sockets", "5433")

@@ -21,12 +21,12 @@ import (
 // serverEnv is the temporary server's environment. NOTIFY_SOCKET is removed, so that a service manager does not take
 // this server for the real one.
 func (m *initializer) serverEnv() []string {
-	return append(without(Public(m.Env), "PGDATA", "NOTIFY_SOCKET"), "PGDATA="+m.DataDir)
+	return append(without(WithoutPasswords(m.Env), "PGDATA", "NOTIFY_SOCKET"), "PGDATA="+m.DataDir)
 }
 
 // startTempServer starts a server without TCP listeners, and waits until it accepts connections.
 func (m *initializer) startTempServer(ctx context.Context) (*proc.Child, error) {
-	port := cmp.Or(proc.Variable(m.Env, "PGPORT"), "5432")
+	port := cmp.Or(proc.Getenv(m.Env, "PGPORT"), "5432")
 	log := &startupLog{Writer: m.Stdout} // as with pg_ctl, the server log goes to stdout
 	child, err := m.Start(proc.Spec{
 		Path: m.bin("postgres"), Name: "postgres", Args: append(slices.Clone(m.Args), "-c", "listen_addresses=", "-p", port),
@@ -36,13 +36,13 @@ func (m *initializer) startTempServer(ctx context.Context) (*proc.Child, error) 
 		return nil, fmt.Errorf("start the temporary server: %w", err)
 	}
 	for {
-		if socket, _, ready := datadir.Postmaster(m.DataDir, child.Pid()); ready {
+		if socket, _, ready := datadir.PostmasterReady(m.DataDir, child.Pid()); ready {
 			m.scriptEnv = m.envForScripts(m.Env, m.DataDir, socket, port)
 			return child, nil
 		}
 		select {
 		case <-child.Done():
-			return nil, &Failed{What: "start the temporary server: " + log.fatalMessage(), Exit: child.Exit()}
+			return nil, &ExitError{What: "start the temporary server: " + log.fatalMessage(), Exit: child.Exit()}
 		case <-ctx.Done():
 			return nil, errors.Join(context.Cause(ctx), stopTempServer(ctx, child))
 		case <-time.After(readyPoll):
@@ -87,7 +87,7 @@ func stopTempServer(ctx context.Context, server *proc.Child) error {
 	case err != nil:
 		return err
 	case !exit.OK():
-		return &Failed{What: "stop the temporary server", Exit: exit}
+		return &ExitError{What: "stop the temporary server", Exit: exit}
 	}
 	return nil
 }

@@ -19,8 +19,8 @@ type Params struct {
 	Env   func(name string) string // its environment
 }
 
-// Message returns the translation of a server message, or "" if the server logs it in English.
-func Message(p Params, message string) string {
+// Translate returns the translation of a server message, or "" if the server logs it in English.
+func Translate(p Params, message string) string {
 	for _, locale := range append(strings.Split(p.Env("LANGUAGE"), ":"), p.LC) {
 		locale, _, _ = strings.Cut(locale, ".")
 		language, _, _ := strings.Cut(locale, "_")

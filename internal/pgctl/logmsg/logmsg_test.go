@@ -58,7 +58,7 @@ func TestMessage(t *testing.T) {
 		{"xx_YY", "", "good", 16, ""},
 	} {
 		env := func(string) string { return c.language }
-		if got := Message(Params{Bin: filepath.Join(dir, "bin"), Major: c.major, LC: c.lc, Env: env}, c.message); got != c.want {
+		if got := Translate(Params{Bin: filepath.Join(dir, "bin"), Major: c.major, LC: c.lc, Env: env}, c.message); got != c.want {
 			t.Errorf("%+v: %q", c, got)
 		}
 	}

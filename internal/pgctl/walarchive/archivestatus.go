@@ -128,10 +128,10 @@ func (d walDir) fillHistories(l lineage, above cluster.Timeline) error {
 	return nil
 }
 
-// KeepName prevents a promotion from renaming the old timeline's last segment to .partial. A standby that was down may
+// PreventPartialRename prevents a promotion from renaming the old timeline's last segment to .partial. A standby that was down may
 // still request it, and another candidate may have archived other content under that name. The new timeline's first
 // segment has the same WAL.
-func KeepName(dataDir string, end cluster.Position) error {
+func PreventPartialRename(dataDir string, end cluster.Position) error {
 	c, err := wal.ReadControl(dataDir)
 	if err != nil || uint64(end.LSN)%uint64(c.WALSegmentSize) == 0 {
 		return err

@@ -127,7 +127,7 @@ func readChunk(r io.Reader, b []byte) (int, error) {
 	return n, err
 }
 
-func (k *Keeper) lookUp(ctx context.Context, name string, to destination) (lookupResult, error) {
+func (k *Reconciler) lookUp(ctx context.Context, name string, to destination) (lookupResult, error) {
 	if to.dir != "" {
 		return k.compareWithArchive(name, to.dir)
 	}
@@ -147,7 +147,7 @@ func (k *Keeper) lookUp(ctx context.Context, name string, to destination) (looku
 	return foundUnverified, nil
 }
 
-func (k *Keeper) compareWithArchive(name, dir string) (lookupResult, error) {
+func (k *Reconciler) compareWithArchive(name, dir string) (lookupResult, error) {
 	f, err := reconcileCopy(k.dir.path(name), dir)
 	if f == copyCompleted {
 		k.log.Warn("completed a partial copy in the archive", "file", name, "path", dir)

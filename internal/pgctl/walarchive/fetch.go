@@ -21,7 +21,7 @@ const fetchRetryDelay = 5 * time.Second
 
 // fetchMissing fetches unarchived segments from the standbys. A primary lacks them if it was cloned or rewound while
 // the archive was behind.
-func (k *Keeper) fetchMissing(ctx context.Context, peers []Peer, have fileStatuses) error {
+func (k *Reconciler) fetchMissing(ctx context.Context, peers []Peer, have fileStatuses) error {
 	t := k.term
 	for name := range t.fetched {
 		if s, there := have[name]; s == statusDone || !there {
@@ -64,7 +64,7 @@ func (k *Keeper) fetchMissing(ctx context.Context, peers []Peer, have fileStatus
 	return nil
 }
 
-func (k *Keeper) fetchFrom(ctx context.Context, p Peer, wanted []uint64) error {
+func (k *Reconciler) fetchFrom(ctx context.Context, p Peer, wanted []uint64) error {
 	t := k.term
 	theirs, err := k.server.ListWAL(ctx, p)
 	if err != nil {
@@ -85,7 +85,7 @@ func (k *Keeper) fetchFrom(ctx context.Context, p Peer, wanted []uint64) error {
 	return nil
 }
 
-func (k *Keeper) download(ctx context.Context, p Peer, n uint64) error {
+func (k *Reconciler) download(ctx context.Context, p Peer, n uint64) error {
 	t, name := k.term, k.term.segmentName(n)
 	temp := k.dir.path("xlogtemp.pgquorum") // Postgres removes such a file after a crash
 	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
@@ -96,7 +96,7 @@ func (k *Keeper) download(ctx context.Context, p Peer, n uint64) error {
 	if err := errors.Join(k.server.ReadWAL(ctx, p, name, t.segmentSize, f), f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	if info, err := os.Stat(temp); err != nil || info.Size() != int64(t.segmentSize) || !wal.Begun(temp, t.segmentStart(n)) {
+	if info, err := os.Stat(temp); err != nil || info.Size() != int64(t.segmentSize) || !wal.SegmentInUse(temp, t.segmentStart(n)) {
 		return errors.Join(fmt.Errorf("%s is not that segment", name), err)
 	}
 	if k.server.Pid() != t.pid { // a rewind or clone may have begun

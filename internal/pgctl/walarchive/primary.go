@@ -25,7 +25,7 @@ type primaryTerm struct {
 	waitReason    string // why the absent segments cannot be fetched now
 }
 
-func (k *Keeper) reconcilePrimary(ctx context.Context, pid int, s State, c Cluster) error {
+func (k *Reconciler) reconcilePrimary(ctx context.Context, pid int, s State, c Cluster) error {
 	if k.term == nil || k.term.pid != pid || k.term.timeline != s.Flush.Timeline {
 		if err := k.beginTerm(pid, s, c); err != nil {
 			return err
@@ -58,7 +58,7 @@ func (k *Keeper) reconcilePrimary(ctx context.Context, pid int, s State, c Clust
 }
 
 // beginTerm takes over what earlier primaries may have left unarchived. A standby marks all WAL as done on receipt.
-func (k *Keeper) beginTerm(pid int, s State, c Cluster) error {
+func (k *Reconciler) beginTerm(pid int, s State, c Cluster) error {
 	l, err := k.readLineage(s.Flush.Timeline, s)
 	if err != nil {
 		return err
@@ -130,7 +130,7 @@ func (t *primaryTerm) isUncertain(name string, s status, current uint64) bool {
 	return n < current && (s == statusPending || name == t.interrupted || t.queue[name] != nil)
 }
 
-func (k *Keeper) applyActions(ctx context.Context, next actions, s State, have fileStatuses) error {
+func (k *Reconciler) applyActions(ctx context.Context, next actions, s State, have fileStatuses) error {
 	var errs []error
 	for _, name := range next.park {
 		errs = append(errs, k.dir.unmark(name, ".ready"))
@@ -153,7 +153,7 @@ func (k *Keeper) applyActions(ctx context.Context, next actions, s State, have f
 
 // submit marks an uncertain file as .ready, unless the archive is seen to have that name: a plain cp and pgBackRest
 // would replace a real history file with a stub.
-func (k *Keeper) submit(ctx context.Context, name string, s State, have fileStatuses) error {
+func (k *Reconciler) submit(ctx context.Context, name string, s State, have fileStatuses) error {
 	to := destinationOf(s.Command)
 	if to.slow && !k.dir.isStub(name) {
 		return k.dir.markReady(name)
@@ -178,7 +178,7 @@ func (k *Keeper) submit(ctx context.Context, name string, s State, have fileStat
 
 // giveUp stops retrying a file that fails while others succeed. If the archive is seen to lack it, it stays and blocks
 // the archiver, as any file would.
-func (k *Keeper) giveUp(ctx context.Context, name string, s State, have fileStatuses) error {
+func (k *Reconciler) giveUp(ctx context.Context, name string, s State, have fileStatuses) error {
 	to := destinationOf(s.Command)
 	if f, err := k.lookUp(ctx, name, to); to != (destination{}) && f == notFound && err == nil {
 		k.term.queue.pin(name)

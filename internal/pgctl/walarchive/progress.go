@@ -13,9 +13,9 @@ import (
 
 const stateFile = "archived.json"
 
-// Stored returns the archive progress that a node last saved. The zero value, also returned for a corrupt file, makes
+// LoadProgress returns the archive progress that a node last saved. The zero value, also returned for a corrupt file, makes
 // the node archive all its WAL again.
-func Stored(stateDir string) (a cluster.Archived) {
+func LoadProgress(stateDir string) (a cluster.Archived) {
 	text, err := os.ReadFile(filepath.Join(stateDir, stateFile))
 	if err != nil || json.Unmarshal(text, &a) != nil {
 		return cluster.Archived{}
@@ -23,7 +23,7 @@ func Stored(stateDir string) (a cluster.Archived) {
 	return a
 }
 
-func (k *Keeper) saveProgress() error {
+func (k *Reconciler) saveProgress() error {
 	if k.archived == k.stored {
 		return nil
 	}

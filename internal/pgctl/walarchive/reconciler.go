@@ -70,8 +70,8 @@ type Report struct {
 	Busy     bool // the next pass should come soon
 }
 
-// Keeper reconciles one node's archive_status with what the archive needs. It is not safe for concurrent use.
-type Keeper struct {
+// Reconciler reconciles one node's archive_status with what the archive needs. It is not safe for concurrent use.
+type Reconciler struct {
 	server   Server
 	dir      walDir
 	stateDir string
@@ -86,9 +86,9 @@ type Keeper struct {
 }
 
 // New returns the reconciler for a data directory.
-func New(server Server, dataDir, stateDir string, log *slog.Logger) *Keeper {
-	k := &Keeper{server: server, dir: walDir(filepath.Join(dataDir, "pg_wal")), stateDir: stateDir, log: log,
-		stored: Stored(stateDir)}
+func New(server Server, dataDir, stateDir string, log *slog.Logger) *Reconciler {
+	k := &Reconciler{server: server, dir: walDir(filepath.Join(dataDir, "pg_wal")), stateDir: stateDir, log: log,
+		stored: LoadProgress(stateDir)}
 	k.archived = k.stored
 	return k
 }
@@ -96,8 +96,8 @@ func New(server Server, dataDir, stateDir string, log *slog.Logger) *Keeper {
 // busyPeriod is how long passes follow quickly after one that had work.
 const busyPeriod = 3 * time.Second
 
-// Pass runs one reconciliation pass. The report is valid even after an error.
-func (k *Keeper) Pass(ctx context.Context, c Cluster) (Report, error) {
+// Reconcile runs one reconciliation pass. The report is valid even after an error.
+func (k *Reconciler) Reconcile(ctx context.Context, c Cluster) (Report, error) {
 	err := errors.Join(k.reconcile(ctx, c), k.saveProgress())
 	if err != nil {
 		err = fmt.Errorf("keep the wal archive complete: %w", err)
@@ -113,7 +113,7 @@ func (k *Keeper) Pass(ctx context.Context, c Cluster) (Report, error) {
 	return r, err
 }
 
-func (k *Keeper) reconcile(ctx context.Context, c Cluster) error {
+func (k *Reconciler) reconcile(ctx context.Context, c Cluster) error {
 	pid := k.server.Pid()
 	if pid == 0 || pid == k.disabledPID { // archive_mode changes only with a restart
 		k.term = nil
@@ -138,7 +138,7 @@ func (k *Keeper) reconcile(ctx context.Context, c Cluster) error {
 }
 
 // reconcileStandby adopts the primary's archive progress. With archive_mode=always it also unblocks the local archiver.
-func (k *Keeper) reconcileStandby(s State, c Cluster) error {
+func (k *Reconciler) reconcileStandby(s State, c Cluster) error {
 	if i := slices.IndexFunc(c.Peers, func(p Peer) bool { return p.Serving }); i >= 0 {
 		switch reported := c.Peers[i].Archived; {
 		case reported == nil: // nothing would advance the slot
@@ -162,7 +162,7 @@ func (k *Keeper) reconcileStandby(s State, c Cluster) error {
 	return k.unblockArchiver(s, have)
 }
 
-func (k *Keeper) readLineage(t cluster.Timeline, s State) (lineage, error) {
+func (k *Reconciler) readLineage(t cluster.Timeline, s State) (lineage, error) {
 	h, err := wal.ReadHistory(string(k.dir), t)
 	// As after pg_resetwal: Postgres assumes a timeline without ancestors.
 	if errors.Is(err, fs.ErrNotExist) && !s.Standby {
@@ -171,7 +171,7 @@ func (k *Keeper) readLineage(t cluster.Timeline, s State) (lineage, error) {
 	return newLineage(t, h, s.SegmentSize), err
 }
 
-func (k *Keeper) dropSuperseded(l lineage, have fileStatuses) error {
+func (k *Reconciler) dropSuperseded(l lineage, have fileStatuses) error {
 	for name, s := range have {
 		if s != statusDone && l.superseded(name) {
 			if err := k.markArchived(name, have); err != nil {
@@ -183,7 +183,7 @@ func (k *Keeper) dropSuperseded(l lineage, have fileStatuses) error {
 }
 
 // markArchived marks a file as .done.
-func (k *Keeper) markArchived(name string, have fileStatuses) error {
+func (k *Reconciler) markArchived(name string, have fileStatuses) error {
 	if err := k.dir.markDone(name); err != nil {
 		return err
 	}
@@ -192,7 +192,7 @@ func (k *Keeper) markArchived(name string, have fileStatuses) error {
 }
 
 // unblockArchiver gets a failing cp past the files that its directory already has, in whole or in part.
-func (k *Keeper) unblockArchiver(s State, have fileStatuses) error {
+func (k *Reconciler) unblockArchiver(s State, have fileStatuses) error {
 	to := destinationOf(s.Command)
 	if to.dir == "" || !s.Stats.failing() {
 		return nil
@@ -219,14 +219,14 @@ func (k *Keeper) unblockArchiver(s State, have fileStatuses) error {
 
 // reportConflict records that the archive has different content under a name. For a stub that is expected: some node
 // did use that timeline ID.
-func (k *Keeper) reportConflict(name string, s State) {
+func (k *Reconciler) reportConflict(name string, s State) {
 	if isSegment(name) || name == wal.HistoryName(s.Flush.Timeline) {
 		k.reportDamage("the archive has another " + name + " than this cluster wrote: " +
 			"let no other server archive there, and make a new base backup")
 	}
 }
 
-func (k *Keeper) reportDamage(what string) {
+func (k *Reconciler) reportDamage(what string) {
 	k.log.Error("a restore from the archive of archive_command may be incomplete", "reason", what)
 	k.damage = damage{what, time.Now()}
 }

@@ -26,7 +26,7 @@ func writeFile(t *testing.T, path, text string) {
 // fakeServer is a primary on timeline 3, which forked at the end of segment 5, and its archiver.
 type fakeServer struct {
 	t       *testing.T
-	keeper  *Keeper
+	keeper  *Reconciler
 	state   State
 	accepts func(name string) bool
 	has     func() int // exit code of an archive lookup
@@ -71,7 +71,7 @@ func (f *fakeServer) run(c Cluster) {
 	f.t.Helper()
 	for range 100 {
 		var err error
-		if f.report, err = f.keeper.Pass(f.t.Context(), c); err != nil {
+		if f.report, err = f.keeper.Reconcile(f.t.Context(), c); err != nil {
 			f.t.Fatal(err)
 		}
 		have, _ := f.keeper.dir.list()
@@ -119,7 +119,7 @@ func TestWhatTheArchiveLacksIsNotGivenUp(t *testing.T) {
 	}
 }
 
-func TestStubWaitsForALook(t *testing.T) {
+func TestStubWaitsForLookup(t *testing.T) {
 	f := newFakeServer(t, "pgbackrest archive-push %p")
 	code := 103 // the repository is away just for the first look
 	f.accepts, f.has = func(string) bool { return true }, func() (was int) { was, code = code, 0; return was }
@@ -151,8 +151,8 @@ func TestStandbyFollowsThePrimarysReport(t *testing.T) {
 		{"it does not know yet", Peer{Serving: true, Archived: &cluster.Archived{}}, known},
 		{"it never will", Peer{Serving: true}, cluster.Archived{}},
 	} {
-		if _, err := f.keeper.Pass(t.Context(), Cluster{Peers: []Peer{c.primary}}); err != nil || Stored(f.keeper.stateDir) != c.want {
-			t.Errorf("%s: %+v, %v", c.name, Stored(f.keeper.stateDir), err)
+		if _, err := f.keeper.Reconcile(t.Context(), Cluster{Peers: []Peer{c.primary}}); err != nil || LoadProgress(f.keeper.stateDir) != c.want {
+			t.Errorf("%s: %+v, %v", c.name, LoadProgress(f.keeper.stateDir), err)
 		}
 	}
 }

@@ -15,7 +15,7 @@ import (
 
 // Params give access to the primary.
 type Params struct {
-	Ask upstream.Ask
+	Ask upstream.QueryFunc
 	// Find searches the WAL of the server's current timeline for a logical message.
 	Find func(t cluster.Timeline, end cluster.LSN, text string) (wal.Found, error)
 	// Barrier returns once all earlier WAL has reached as many standbys as a synchronous commit waits for.
@@ -30,37 +30,39 @@ const (
 	reasonNotReplicated = "it is committed on the primary, but not yet on enough other nodes: ask again"
 )
 
-func known(committed bool) cluster.Fate { return cluster.Fate{Known: true, Committed: committed} }
+func known(committed bool) cluster.XactStatus {
+	return cluster.XactStatus{Known: true, Committed: committed}
+}
 
-// Of returns the outcome of a transaction. Postgres must be the primary, and the answer is valid only if it still
+// Lookup returns the outcome of a transaction. Postgres must be the primary, and the answer is valid only if it still
 // serves clients afterwards.
-func Of(ctx context.Context, p Params, id cluster.TransactionID) (cluster.Fate, error) {
+func Lookup(ctx context.Context, p Params, id cluster.TransactionID) (cluster.XactStatus, error) {
 	found, why, err := p.findMessage(ctx, id)
 	switch {
 	case err != nil:
-		return cluster.Fate{}, fmt.Errorf("find the transaction in WAL: %w", err)
+		return cluster.XactStatus{}, fmt.Errorf("find the transaction in WAL: %w", err)
 	case found == wal.FoundOther:
 		return known(false), nil
 	case found != wal.FoundMessage:
-		return cluster.Fate{Why: why}, nil
+		return cluster.XactStatus{Why: why}, nil
 	}
 	row, err := p.queryRow(ctx, "select pg_xact_status('"+strconv.FormatUint(id.XID, 10)+"')", 1)
 	if err != nil {
-		return cluster.Fate{}, fmt.Errorf("ask for the status of a transaction: %w", err)
+		return cluster.XactStatus{}, fmt.Errorf("ask for the status of a transaction: %w", err)
 	}
 	switch row[0] {
 	case "committed":
 		// A commit whose wait for synchronous replication was cancelled or terminated shows as committed too.
 		if err := p.Barrier(ctx); err != nil {
-			return cluster.Fate{Why: reasonNotReplicated}, nil //nolint:nilerr // the reason is the answer
+			return cluster.XactStatus{Why: reasonNotReplicated}, nil //nolint:nilerr // the reason is the answer
 		}
 		return known(true), nil
 	case "aborted":
 		return known(false), nil
 	case "":
-		return cluster.Fate{Why: reasonTooOld}, nil
+		return cluster.XactStatus{Why: reasonTooOld}, nil
 	}
-	return cluster.Fate{Why: reasonInProgress}, nil
+	return cluster.XactStatus{Why: reasonInProgress}, nil
 }
 
 // findMessage searches for the transaction's logical message. why explains wal.FoundNothing.

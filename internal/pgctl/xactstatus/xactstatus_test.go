@@ -147,7 +147,7 @@ func TestStatusAcrossFailovers(t *testing.T) {
 				continue
 			}
 			for _, x := range s.all {
-				f, err := Of(t.Context(), s.params(), x.id)
+				f, err := Lookup(t.Context(), s.params(), x.id)
 				if err != nil || f.Known && (f.Committed != x.committed || x.open) {
 					t.Fatalf("seed %d: %s is said to be %q (%v): committed %v, open %v", seed, x.id.Text, f, err, x.committed, x.open)
 				}
@@ -173,7 +173,7 @@ func TestUnknown(t *testing.T) {
 	s.write(x, true)
 	s.flushed = 2
 	ask := func(p Params) string {
-		f, err := Of(t.Context(), p, x.id)
+		f, err := Lookup(t.Context(), p, x.id)
 		if err != nil {
 			return "error"
 		}

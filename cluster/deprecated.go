@@ -1,0 +1,214 @@
+// SPDX-License-Identifier: Apache-2.0
+
+// Names of release 0.1.0. They keep programs compiling that were written against it.
+
+package cluster
+
+import (
+	"time"
+)
+
+// Deprecated: Use [ActRequestAttach].
+const ActAsk = ActRequestAttach
+
+// Deprecated: Use [ActResign].
+const ActGiveUp = ActResign
+
+// Deprecated: Use [ActSetUpstream].
+const ActOrder = ActSetUpstream
+
+// Deprecated: Use [ActSetDonorUpstream].
+const ActOrderCatchUp = ActSetDonorUpstream
+
+// Deprecated: Use [ActReadPosition].
+const ActPosition = ActReadPosition
+
+// Deprecated: Use [SynchronizedSlots].
+func Awaited(k int, streaming []Follower, last []string) []string {
+	return SynchronizedSlots(k, streaming, last)
+}
+
+// Deprecated: Use [Cause.Describe].
+func (c Cause) Because(before NodeName) string { return c.Describe(before) }
+
+// Deprecated: Use [DecisionRecord].
+type Decided = DecisionRecord
+
+// Deprecated: Use [XactStatus].
+type Fate = XactStatus
+
+// Deprecated: Use [FormationSettings].
+type Formed = FormationSettings
+
+// Deprecated: Use [RetainedWAL].
+type Kept = RetainedWAL
+
+// Deprecated: Use [LeaderView.PrimaryPartitioned].
+func (v *LeaderView) CutOff() bool { return v.PrimaryPartitioned() }
+
+// Deprecated: Use [LeaderView.OthersCouldServe].
+func (v *LeaderView) OthersCould() bool { return v.OthersCouldServe() }
+
+// Deprecated: Use [LeaderView.LacksSyncStandbys].
+func (v *LeaderView) Short() bool { return v.LacksSyncStandbys() }
+
+// Deprecated: Use [LeaderView.RemovalBlocker].
+func (v *LeaderView) WhyStays(m *Member) string { return v.RemovalBlocker(m) }
+
+// Deprecated: Use [LeaseRemaining].
+func LeaseOver(r Report) time.Duration { return LeaseRemaining(r) }
+
+// Deprecated: Use [LoggedBoots.AllApplied].
+func (l *LoggedBoots) Over(index uint64) bool { return l.AllApplied(index) }
+
+// Deprecated: Use [LoggedBoots.Record].
+func (l *LoggedBoots) Saw(index uint64, command []byte) { l.Record(index, command) }
+
+// Deprecated: Use [LostBytes].
+func Lost(reports []Report, best Position) uint64 { return LostBytes(reports, best) }
+
+// Deprecated: Use [Mismatch.Reversed].
+func (m Mismatch) Turned() Mismatch { return m.Reversed() }
+
+// Deprecated: Use [MaxNodes].
+const MostNodes = MaxNodes
+
+// Deprecated: Use [NameRequest].
+type NameOrder = NameRequest
+
+// Deprecated: Use [NodeNameRule].
+const NameText = NodeNameRule
+
+// Deprecated: Use [OpRequestResult].
+const OpOrder = OpRequestResult
+
+// Deprecated: Use [OpDryRunUpgrade].
+const OpRehearse = OpDryRunUpgrade
+
+// Deprecated: Use [SlotTarget].
+type Place = SlotTarget
+
+// Deprecated: Use [RestartedGrantMemory].
+func Restarted(now time.Duration, longest time.Duration) GrantMemory {
+	return RestartedGrantMemory(now, longest)
+}
+
+// Deprecated: Use [DiskPressure].
+type Room = DiskPressure
+
+// Deprecated: Use [PressureNone].
+const RoomEnough = PressureNone
+
+// Deprecated: Use [PressureWarning].
+const RoomLow = PressureWarning
+
+// Deprecated: Use [PressureReadOnly].
+const RoomNone = PressureReadOnly
+
+// Deprecated: Use [PressureCritical].
+const RoomOut = PressureCritical
+
+// Deprecated: Use [PressureSwitchover].
+const RoomShort = PressureSwitchover
+
+// Deprecated: Use [ApproxSize].
+func RoughSize(n uint64) string { return ApproxSize(n) }
+
+// Deprecated: Use [Space.ResumeThreshold].
+func (s Space) Back() uint64 { return s.ResumeThreshold() }
+
+// Deprecated: Use [Space.DescribeFree].
+func (s Space) Left() string { return s.DescribeFree() }
+
+// Deprecated: Use [Space.MustReleaseBallast].
+func (s Space) LetGo() bool { return s.MustReleaseBallast() }
+
+// Deprecated: Use [Space.MustReleaseBallastToFollow].
+func (s Space) LetGoToFollow() bool { return s.MustReleaseBallastToFollow() }
+
+// Deprecated: Use [Space.PromotionReserve].
+func (s Space) Limit() uint64 { return s.PromotionReserve() }
+
+// Deprecated: Use [Space.PollInterval].
+func (s Space) LookAgain() time.Duration { return s.PollInterval() }
+
+// Deprecated: Use [Space.ShouldCreateBallast].
+func (s Space) MakeBallast() bool { return s.ShouldCreateBallast() }
+
+// Deprecated: Use [Space.MaxRetainedWAL].
+func (s Space) MostKept(held uint64, busy bool) uint64 { return s.MaxRetainedWAL(held, busy) }
+
+// Deprecated: Use [Space.NoBallastReason].
+func (s Space) NoBallast() string { return s.NoBallastReason() }
+
+// Deprecated: Use [Space.WorthSwitchover].
+func (s Space) Relieved(free uint64) bool { return s.WorthSwitchover(free) }
+
+// Deprecated: Use [Space.Pressure].
+func (s Space) Room(was DiskPressure) DiskPressure { return s.Pressure(was) }
+
+// Deprecated: Use [Space.ShortageOver].
+func (s Space) Roomy() bool { return s.ShortageOver() }
+
+// Deprecated: Use [State.BranchedEarly].
+func (s *State) BeganEarly(t Timeline, h History) (Position, bool) { return s.BranchedEarly(t, h) }
+
+// Deprecated: Use [State.KeepsRollbackData].
+func (s *State) Keeps(inc Incarnation) bool { return s.KeepsRollbackData(inc) }
+
+// Deprecated: Use [State.LosslessSince].
+func (s *State) KeptFrom() Epoch { return s.LosslessSince() }
+
+// Deprecated: Use [State.LongestLease].
+func (s *State) Longest() time.Duration { return s.LongestLease() }
+
+// Deprecated: Use [State.FirstEpochWithout].
+func (s *State) WentOn(end Position) (Epoch, bool) { return s.FirstEpochWithout(end) }
+
+// Deprecated: Use [State.ExclusionReason].
+func (s *State) WhyOut(n NodeName, inc Incarnation) string { return s.ExclusionReason(n, inc) }
+
+// Deprecated: Use [Status.CandidatePenalty].
+func (s *Status) Drawbacks() int { return s.CandidatePenalty() }
+
+// Deprecated: Use [Tally.PrimaryPartitioned].
+func (t Tally) CutOff() bool { return t.PrimaryPartitioned() }
+
+// Deprecated: Use [Tally.OthersCouldServe].
+func (t Tally) OthersCould() bool { return t.OthersCouldServe() }
+
+// Deprecated: Use [Tally.LacksSyncStandbys].
+func (t Tally) Short() bool { return t.LacksSyncStandbys() }
+
+// Deprecated: Use [Tally.RemovalBlocker].
+func (t Tally) WhyStays(m *Member) string { return t.RemovalBlocker(m) }
+
+// Deprecated: Use [IndexCheck].
+type Texts = IndexCheck
+
+// Deprecated: Use [IndexCheckNotNeeded].
+const TextsAlike = IndexCheckNotNeeded
+
+// Deprecated: Use [IndexCheckPassed].
+const TextsInOrder = IndexCheckPassed
+
+// Deprecated: Use [IndexCheckFailed].
+const TextsOutOfOrder = IndexCheckFailed
+
+// Deprecated: Use [IndexCheckPending].
+const TextsUnchecked = IndexCheckPending
+
+// Deprecated: Use [IndexCheckUnavailable].
+const TextsUnknown = IndexCheckUnavailable
+
+// Deprecated: Use [NothingDoneSuffix].
+const Undone = NothingDoneSuffix
+
+// Deprecated: Use [UpgradeRequest].
+type UpgradeOrder = UpgradeRequest
+
+// Deprecated: Use [UpgradeRollback].
+type WayBack = UpgradeRollback
+
+// Deprecated: Use [PauseRemedy].
+const WayOutOfPause = PauseRemedy
