@@ -1,4 +1,4 @@
-# Each rule carries out something that docs/architecture.md or CONTRIBUTING.md asks for.
+# Each rule carries out something that docs/internals/architecture.md or CONTRIBUTING.md asks for.
 version: "2"
 # Not on, for now:
 #   containedctx, contextcheck  a listener or a server that outlives its caller keeps a context of its own
@@ -27,10 +27,10 @@ linters:
           files: ["**/raft/**/*.go", "**/pgctl/**/*.go", "**/certs/*.go", "**/config/*.go", "!$test"]
           list-mode: lax
           deny:
-            - {pkg: "github.com/pgquorum/pgquorum/agent", desc: "imports point down (docs/architecture.md)"}
-            - {pkg: "github.com/pgquorum/pgquorum/api", desc: "imports point down (docs/architecture.md)"}
-            - {pkg: "github.com/pgquorum/pgquorum/cli", desc: "imports point down (docs/architecture.md)"}
-            - {pkg: "github.com/pgquorum/pgquorum/gateway", desc: "imports point down (docs/architecture.md)"}
+            - {pkg: "github.com/pgquorum/pgquorum/agent", desc: "imports point down (docs/internals/architecture.md)"}
+            - {pkg: "github.com/pgquorum/pgquorum/api", desc: "imports point down (docs/internals/architecture.md)"}
+            - {pkg: "github.com/pgquorum/pgquorum/cli", desc: "imports point down (docs/internals/architecture.md)"}
+            - {pkg: "github.com/pgquorum/pgquorum/gateway", desc: "imports point down (docs/internals/architecture.md)"}
             - {pkg: "github.com/pgquorum/pgquorum/sim", desc: "only tests import the simulation"}
         fronts-do-not-meet:
           files: ["**/agent/*.go", "!$test"]

@@ -153,7 +153,7 @@ bench-backup: image ## time and memory of a backup and a restore of a small data
 	PGQ_BENCH_GB='$(SIZE)' PGQ_BENCH_ROUNDS=$(ROUNDS) go test -tags e2e,bench -count=1 -timeout 0 -run '^TestBenchBackup$$' -v ./e2e
 
 bench-gateway: ROUNDS := 4
-bench-gateway: image ## what clients feel through a gateway, and what it costs, ROUNDS=4; parts of it: PART=pools, see docs/testing.md
+bench-gateway: image ## what clients feel through a gateway, and what it costs, ROUNDS=4; parts of it: PART=pools, see docs/internals/testing.md
 	PGQ_BENCH_ROUNDS=$(ROUNDS) PGQ_BENCH_PART='$(PART)' go test -tags e2e,bench -count=1 -timeout 60m -run '^TestBenchGateway$$' -v ./e2e
 
 size: ## the binary's size against its limit

@@ -27,7 +27,7 @@ func TestNamesRefused(t *testing.T) {
 		{"only copy", cluster.OpRemove, "a", func(s *cluster.State) {
 			s.D = cluster.Durability{Set: []cluster.Incarnation{1}, Mode: cluster.ModeQuorum}
 		}, 0, "only copy"},
-		{"no majority without it", cluster.OpRemove, "c", nil, 2, "1 of the 2 nodes that vote without it are in reach, and 2 are needed"},
+		{"no majority without it", cluster.OpRemove, "c", nil, 2, "1 of the 2 remaining voters are reachable, and 2 are needed"},
 		{"unknown", cluster.OpRemove, "x", nil, 0, "not a member"},
 		{"removed already", cluster.OpRemove, "x", func(s *cluster.State) { s.Names = []cluster.NameRequest{{Name: "x", Out: true}} }, 0, "not a member"},
 		{"member already", cluster.OpAdd, "b", nil, 0, "a member already"},
@@ -108,7 +108,7 @@ func TestRemoveThatWaits(t *testing.T) {
 	l.step(LinkDown{Inc: 1, Boot: bootOf(1), Out: true})
 	l.now += removeTimeout
 	l.receiveStatuses()
-	if a := l.answers(); len(a) != 1 || a[0].OK || !strings.Contains(a[0].Msg, "c is not removed yet, and will be: 1 of the 2 nodes") {
+	if a := l.answers(); len(a) != 1 || a[0].OK || !strings.Contains(a[0].Msg, "c is not removed yet, and will be: 1 of the 2 remaining voters") {
 		t.Fatalf("answers %+v", a)
 	}
 

@@ -73,7 +73,7 @@ func TestRecoverBesideAReadReplica(t *testing.T) {
 func TestRecoverBesideAnotherCluster(t *testing.T) {
 	for m, want := range map[cluster.Mismatch]string{
 		cluster.OtherCluster: "this volume is from another cluster than those of a and c. Give b its own volume back, or an empty one; nothing was done",
-		cluster.StaleSelf:    "this volume was rolled back or copied: a and c know of a later start of b. Give b an empty volume: it copies the data; nothing was done",
+		cluster.StaleSelf:    "this volume was rolled back or copied: a and c know of a later start of b. Give b an empty volume: it will be cloned; nothing was done",
 	} {
 		l := newHarness(t, 2, healthyState(), nil)
 		for _, inc := range []cluster.Incarnation{1, 3} {
@@ -92,7 +92,7 @@ func TestRecoverBesideAnotherCluster(t *testing.T) {
 		if r := recover(m); r.OK || r.Msg != want {
 			t.Errorf("%s: %+v", m, r)
 		}
-		if r := recover(""); !r.OK || !strings.HasPrefix(r.Msg, "If you have backups, look at them first") {
+		if r := recover(""); !r.OK || !strings.HasPrefix(r.Msg, "If you have backups, check them first") {
 			t.Errorf("%s, and the others are gone: %+v", m, r)
 		}
 	}

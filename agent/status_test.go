@@ -147,7 +147,7 @@ func TestAloneSaysWhatIsNeeded(t *testing.T) {
 			}
 		}
 	}
-	if want := "2 of 3 nodes are needed; start a or c, or mend the network. The data of b are here. Ask the others for their status: they may serve. Are they lost for ever? If you have backups, look at them first (pgquorum backups): a restore may bring back more. Otherwise: pgquorum recover"; !slices.Equal(told, []string{want}) {
+	if want := "2 of 3 nodes are needed; start a or c, or fix the network. The data of b are here. Ask the others for their status: they may serve. Are they lost for ever? If you have backups, check them first (pgquorum backups): a restore may bring back more. Otherwise: pgquorum recover"; !slices.Equal(told, []string{want}) {
 		t.Errorf("told %q, want %q once; rule %s", told, want, l.m.decision.rule)
 	}
 }

@@ -25,7 +25,7 @@ const (
 
 func counters() []metric {
 	return []metric{
-		{nameDecisions, []string{"rule"}, "Decisions by rule (docs/rules.md). A repeated decision counts once.", nil, kindCounter},
+		{nameDecisions, []string{"rule"}, "Decisions by rule (docs/internals/rules.md). A repeated decision counts once.", nil, kindCounter},
 		{nameElections, []string{"cause"}, "Primary elections seen by this node, by cause.", nil, kindCounter},
 		{nameTasks, []string{"action", "result"}, "Duration of tasks on Postgres, by action and result (ok, error, cancelled).", nil, kindHistogram},
 		{nameRefused, nil, "Connections rejected on the cluster port, mostly unauthenticated ones.", nil, kindCounter},

@@ -7,7 +7,7 @@
 // then read failover.go and election.go.
 //
 //   - Replicated state: state.go, command.go, apply*.go (guards and effects), history.go, level.go (mixed versions).
-//   - Decision tables, whose rows cite docs/protocol.md (rule.go): failover.go (when an election begins), election.go
+//   - Decision tables, whose rows cite docs/internals/protocol.md (rule.go): failover.go (when an election begins), election.go
 //     (who wins), membership.go, reconcile.go (a node's own Postgres), readonly.go (when a primary refuses writes).
 //   - Protocol arithmetic: durability.go (quorums), lease.go, lineage.go (timelines), boot.go (rolled-back volumes),
 //     slots.go, space.go (disk space).

@@ -112,7 +112,7 @@ func transcriptActs(t *testing.T) map[RuleID][]string {
 	return acts
 }
 
-// TestRulesDoc checks that docs/rules.md shows the tables as they are, and what each rule does in the transcripts.
+// TestRulesDoc checks that docs/internals/rules.md shows the tables as they are, and what each rule does in the transcripts.
 func TestRulesDoc(t *testing.T) {
 	acts := transcriptActs(t)
 	var b strings.Builder
@@ -122,7 +122,7 @@ func TestRulesDoc(t *testing.T) {
 	for _, x := range tables() {
 		b.WriteString("\n## " + x.title + "\n\n| rule | protocol | why | does |\n|---|---|---|---|\n" + strings.Join(ruleRows(t, x.rules, acts), "") + "\n" + diagram(t, x, acts))
 	}
-	golden(t, filepath.Join("..", "docs", "rules.md"), []byte(b.String()))
+	golden(t, filepath.Join("..", "docs", "internals", "rules.md"), []byte(b.String()))
 }
 
 func ruleActions(acts map[RuleID][]string, id RuleID) string {
@@ -158,7 +158,7 @@ func diagram(t *testing.T, x table, acts map[RuleID][]string) string {
 }
 
 func ruleRows(t *testing.T, table []row, acts map[RuleID][]string) []string {
-	protocol, err := os.ReadFile(filepath.Join("..", "docs", "protocol.md"))
+	protocol, err := os.ReadFile(filepath.Join("..", "docs", "internals", "protocol.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -170,7 +170,7 @@ func ruleRows(t *testing.T, table []row, acts map[RuleID][]string) []string {
 		}
 		for _, c := range strings.Split(r.cites, ", ") {
 			if c != "" && !cited(protocol, c) {
-				t.Errorf("rule %s cites %s, which docs/protocol.md does not have", r.id, c)
+				t.Errorf("rule %s cites %s, which docs/internals/protocol.md does not have", r.id, c)
 			}
 		}
 	}

@@ -119,7 +119,7 @@ func TestOldData(t *testing.T) {
 	untouched = listVolume(t, old)
 	newer := node(imageOf("18"), "pg2", old+line)
 	waitLog(t, newer, "data of Postgres 17 in /var/lib/postgresql/data/17/docker: this image has Postgres 18, "+
-		"and the programs of 17 are not on the volume: start the image of 17 for some minutes", 1)
+		"and the binaries of 17 are not on the volume: start the image of 17 for some minutes", 1)
 	if now := listVolume(t, old); now != untouched {
 		t.Fatalf("an image of another major touched the volume; before\n%s\nnow\n%s", untouched, now)
 	}

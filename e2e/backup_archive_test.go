@@ -27,7 +27,7 @@ func TestLastWALAtStop(t *testing.T) {
 	}
 	if !s.hasBaseSince(tc, asked) {
 		t.Error("backup --wait has ended, and the bucket has no new base backup")
-		tc.waitBackupStatus(func(line string) bool { return strings.Contains(line, "; restored as a trial on ") })
+		tc.waitBackupStatus(func(line string) bool { return strings.Contains(line, "; restore test passed on ") })
 	}
 
 	st, err := tc.AnyStatus(tc.ctx)
@@ -65,7 +65,7 @@ func TestCopiedVolumes(t *testing.T) {
 	s := startS3(t, "")
 	setenv(t, s.env())
 	tc := startIdleCluster(t, clusterOptions{project: "pgq-copied", port: 28281})
-	tc.waitBackupStatus(func(line string) bool { return strings.Contains(line, "; restored as a trial on ") })
+	tc.waitBackupStatus(func(line string) bool { return strings.Contains(line, "; restore test passed on ") })
 	tc.must(tc.Down(tc.ctx, false))
 	folder := s.folders(tc)[0]
 	staging := tc.copyVolumes("pgq-staging")

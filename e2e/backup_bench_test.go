@@ -29,7 +29,7 @@ func TestBenchBackup(t *testing.T) {
 		st := startS3(t, t.TempDir())
 		with := startIdleCluster(t, clusterOptions{project: "pgq-with", port: 26471, env: st.env()})
 		without := startIdleCluster(t, clusterOptions{project: "pgq-without", port: 26481})
-		with.waitBackupStatus(func(line string) bool { return strings.Contains(line, "; restored as a trial on ") }) // no backup is running then
+		with.waitBackupStatus(func(line string) bool { return strings.Contains(line, "; restore test passed on ") }) // no backup is running then
 		s := &comparison{ours: with.container(with.primary()), theirs: without.container(without.primary()), cluster: with}
 		ctx := deadline(t, time.Minute)
 		hz, err := s.ours.Exec(ctx, "getconf", "CLK_TCK")

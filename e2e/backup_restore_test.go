@@ -25,7 +25,7 @@ func TestBackups(t *testing.T) {
 	})
 	p := openPage(t, "backups.md", tc.Environ(), "Switch it on", "Go back to a moment", "Restore without pgquorum")
 	p.runNext("up -d")
-	tc.waitBackupStatus(func(line string) bool { return strings.Contains(line, "; restored as a trial on ") })
+	tc.waitBackupStatus(func(line string) bool { return strings.Contains(line, "; restore test passed on ") })
 	tc.addNote("before")
 
 	primary := tc.primary()
@@ -69,7 +69,7 @@ func TestLastChanges(t *testing.T) {
 	s := startS3(t, "")
 	tc := startIdleCluster(t, clusterOptions{project: "pgq-last-changes", port: 26681, shippedCaps: true, env: s.env()})
 	p := openPage(t, "backups.md", tc.Environ(), "Go back to a moment")
-	tc.waitBackupStatus(func(line string) bool { return strings.Contains(line, "; restored as a trial on ") })
+	tc.waitBackupStatus(func(line string) bool { return strings.Contains(line, "; restore test passed on ") })
 	objects := func() string {
 		list, err := s.local.List(tc.ctx, "")
 		tc.must(err)
@@ -89,7 +89,7 @@ func TestTableBack(t *testing.T) {
 	onlyVariants(t)
 	s := startS3(t, "")
 	tc := startIdleCluster(t, clusterOptions{project: "pgq-table-back", port: 26781, shippedCaps: true, env: s.env()})
-	tc.waitBackupStatus(func(line string) bool { return strings.Contains(line, "; restored as a trial on ") })
+	tc.waitBackupStatus(func(line string) bool { return strings.Contains(line, "; restore test passed on ") })
 	ask := func(sql string) string {
 		t.Helper()
 		answer, err := tc.sql(tc.ctx, tc.primary(), sql)

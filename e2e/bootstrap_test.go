@@ -46,11 +46,11 @@ func TestFailingInitScript(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		return containsAll(strings.Join(strings.Fields(res.Stdout), " "), []string{output, "mend the cause", "start this container again"})
+		return containsAll(strings.Join(strings.Fields(res.Stdout), " "), []string{output, "fix the cause", "start this container again"})
 	}); err != nil {
 		t.Fatal(err)
 	}
-	if public := publicStatus(ctx, t, c); strings.Contains(public, "hunter2") || !strings.Contains(public, "mend the cause") {
+	if public := publicStatus(ctx, t, c); strings.Contains(public, "hunter2") || !strings.Contains(public, "fix the cause") {
 		t.Errorf("the port reports %s", public)
 	}
 	beside := func() string {

@@ -125,9 +125,9 @@ func absentStandby(tc *testCluster) {
 	}
 	write(64)
 	tc.waitOutput(p, "pgquorum status", away+": ", 0)
-	tc.waitOutput(p, "pgquorum status", "MB of WAL are kept for it, at most 120 MB", 0)
+	tc.waitOutput(p, "pgquorum status", "MB of WAL retained for it, at most 120 MB", 0)
 	write(96)
-	tc.waitOutput(p, "pgquorum status", "no WAL is kept for it", 0)
+	tc.waitOutput(p, "pgquorum status", "no WAL is retained for it", 0)
 	for _, n := range []string{p, other} {
 		waitLog(tc.t, tc.container(n), "wal is not kept for a member any more", 1)
 	}

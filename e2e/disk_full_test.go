@@ -40,9 +40,9 @@ func TestNoRoomForACopy(t *testing.T) {
 	_, err = tc.exec(tc.ctx, node, `pkill -STOP -x postgres; mv "$PGDATA"/pg_wal/0* `+mountPoint+`; pkill -KILL -x postgres`) // this frees no disk space
 	tc.must(err)
 	tc.waitOutput(p, "pgquorum status", "make-room", 0)
-	tc.waitOutput(p, "pgquorum make-room", "does not wait for this", 1)
+	tc.waitOutput(p, "pgquorum make-room", "is not waiting for disk space", 1)
 	tc.waitOutput(node, `cat "$PGDATA"/PG_VERSION`, "", 0)
-	tc.waitOutput(node, "pgquorum make-room", "copies the data anew", 0)
+	tc.waitOutput(node, "pgquorum make-room", "clones the primary again", 0)
 	waitLog(t, tc.container(node), "old data are deleted to make room", 1)
 	tc.waitWritable(p, true)
 	tc.must(tc.container(other).Unpause(tc.ctx))
@@ -54,7 +54,7 @@ func TestNoRoomForACopy(t *testing.T) {
 		tc.must(err)
 	}
 	tc.waitOutput(p, "pgquorum status", "pgquorum make-room", 0)
-	tc.waitOutput(node, "pgquorum make-room", "copies the data anew", 0)
+	tc.waitOutput(node, "pgquorum make-room", "clones the primary again", 0)
 	tc.waitSettled("it has copied the data as they are now", time.Minute)
 	tc.stopAndVerify()
 }
@@ -116,7 +116,7 @@ func allDisksFull(tc *testCluster) {
 	}
 	tc.fillDisk(p, 30)
 	tc.waitWritable(p, false)
-	tc.waitOutput(p, "pgquorum status", "New writes come back by themselves", 0)
+	tc.waitOutput(p, "pgquorum status", "Writes resume automatically", 0)
 	tc.waitOutput(p, "pgquorum health --ready", "new writes are refused", 1)
 	ctx, cancel := tc.withTimeout(time.Minute) // it waits forever if the standbys had no room to replay
 	defer cancel()

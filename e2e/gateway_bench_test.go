@@ -28,7 +28,7 @@ type gatewayBench struct {
 	sharedGateway docker.Container // their gateway
 }
 
-// TestBenchGateway prints the outages that clients see through a gateway, and its overhead (see docs/testing.md). It
+// TestBenchGateway prints the outages that clients see through a gateway, and its overhead (see docs/internals/testing.md). It
 // fails only if something does not recover or an acknowledged row is lost.
 func TestBenchGateway(t *testing.T) {
 	b := &gatewayBench{t: t, rounds: envInt(t, "PGQ_BENCH_ROUNDS", 4), key: rand.Text() + rand.Text()}

@@ -94,7 +94,7 @@ func TestGatewayOfNode(t *testing.T) {
 	if code, err := tc.container(leaving).Stop(tc.ctx, 20*time.Second); err != nil || code != 0 {
 		t.Errorf("%s exits with code %d (%v)", leaving, code, err)
 	}
-	if log := tc.Logs(tc.ctx); strings.Contains(log, "a client was not let in") {
+	if log := tc.Logs(tc.ctx); strings.Contains(log, "could not accept a client connection") {
 		t.Error("a gateway accepts on a port that was closed")
 	}
 }
@@ -119,7 +119,7 @@ func (tc *testCluster) checkTrustedNetworkRefused() {
 	if err := bare("6432"); err == nil || !strings.Contains(err.Error(), "found no server") {
 		tc.t.Errorf("through a gateway whose address is trusted: %v", err)
 	}
-	if log := tc.Logs(tc.ctx); !strings.Contains(log, "a node shuts this gateway out") || !strings.Contains(log, "not everybody: "+line) {
+	if log := tc.Logs(tc.ctx); !strings.Contains(log, "a node blocks this gateway") || !strings.Contains(log, "not everybody: "+line) {
 		tc.t.Error("the gateways do not log why they refuse to route clients")
 	}
 	for _, n := range tc.Nodes() {

@@ -48,7 +48,7 @@ func TestParadeDB(t *testing.T) {
 	if got := tc.queryAsMyUser(first, "select string_agg(datname, ' ' order by datname) from pg_database where not datistemplate"); got != "mydatabase paradedb postgres" {
 		t.Errorf("databases: %s", got)
 	}
-	tc.waitOutput(first, "pgquorum status", "each new bm25 index ends the standbys, because this is ParadeDB Community", 0)
+	tc.waitOutput(first, "pgquorum status", "each new bm25 index stops the standbys, because this is ParadeDB Community", 0)
 
 	// Jobs and indexes go on after a failover.
 	tc.queryAsMyUser(first, "create table ticks (at timestamptz); create table items (id int primary key, note text, v vector(3))")

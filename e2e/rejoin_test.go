@@ -96,7 +96,7 @@ func (tc *testCluster) checkDiscardedRows(p string, cloned bool) {
 	page := openPage(tc.t, "lost-commits.md", tc.Environ())
 	text := page.runNext("pgquorum discarded")
 	found := regexp.MustCompile(` on `+p+`\s+in\s+(/\S+):`).FindAllStringSubmatch(text, -1) // the last one: earlier faults may have left something too
-	if all := strings.Join(strings.Fields(text), " "); found == nil || !strings.Contains(all, "lost nothing that the cluster had acknowledged") ||
+	if all := strings.Join(strings.Fields(text), " "); found == nil || !strings.Contains(all, "lost no acknowledged commits") ||
 		!strings.Contains(all, "public.stock in database postgres: 7 rows inserted (postgres.public.stock.csv)") {
 		tc.t.Fatalf("%s has discarded rows, and this is said:\n%s", p, text)
 	}

@@ -35,10 +35,10 @@ func TestStore(t *testing.T) {
 		{"delete lock", 0, ""},
 		{"put lock -- -1", 0, "49\n"},
 		{"put lock " + strings.Repeat("x", store.MaxValue+1), 1, "pgquorum: a value has at most 16384 bytes\n"},
-		{"put lock v --if-version x", 1, "pgquorum: \"x\" is no version\n"},
-		{"put lock v --if-version=", 1, "pgquorum: \"\" is no version\n"}, // from a script whose last put was refused
-		{"delete lock --if-version=", 1, "pgquorum: \"\" is no version\n"},
-		{"put lock v --ttl 1us", 1, "pgquorum: \"1µs\" is no time to live, such as 30s\n"},
+		{"put lock v --if-version x", 1, "pgquorum: \"x\" is not a version number\n"},
+		{"put lock v --if-version=", 1, "pgquorum: \"\" is not a version number\n"}, // from a script whose last put was refused
+		{"delete lock --if-version=", 1, "pgquorum: \"\" is not a version number\n"},
+		{"put lock v --ttl 1us", 1, "pgquorum: \"1µs\" is not a time to live, such as 30s\n"},
 		{"put lock", 2, "usage: pgquorum store put KEY VALUE\n"},
 	} {
 		if code, out := command(append([]string{"store"}, strings.Fields(x.line)...)...); code != x.code || out != x.want {

@@ -208,7 +208,7 @@ func TestContractStore(t *testing.T) {
 			"select pgquorum.store_put('k', repeat('x', 16385))": "at most 16384 bytes",
 			"select pgquorum.store_put('k', null)":               "not null",
 			"select pgquorum.store_put(null, 'v')":               "at least one character",
-			"select pgquorum.store_put('k', 'v', null)":          `"NULL" is no version`,
+			"select pgquorum.store_put('k', 'v', null)":          `"NULL" is not a version number`,
 			"select pgquorum.store_put('k', 'v', ttl => '0')":    "not a time to live",
 			"select * from pgquorum.store_list()":                "permission denied",
 		} {

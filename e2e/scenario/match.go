@@ -75,7 +75,7 @@ func (m *matcher) token(t, in string) (why string) {
 		m.s.Duration = d
 	case "RULE":
 		if m.s.Name = in; !ruleForm.MatchString(in) {
-			return fmt.Sprintf("%q is not the number of a rule: docs/rules.md has them", in)
+			return fmt.Sprintf("%q is not the number of a rule: docs/internals/rules.md has them", in)
 		}
 	case "NAME":
 		if m.s.Name = in; !nameForm.MatchString(in) || m.p.isNodeName(in) {

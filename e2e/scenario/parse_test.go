@@ -91,7 +91,7 @@ func TestMistakes(t *testing.T) {
 		{"number", head + "write many\n" + tail, `x.txt:2: write many: "many" is not a number; the form is: write NUMBER`},
 		{"sign", head + tail + "expect epoch 1\n", `x.txt:4: expect epoch 1: "1" is not a +number; the form is: expect epoch +NUMBER [or more]`},
 		{"time", head + tail + "expect no write for long\n", `x.txt:4: expect no write for long: "long" is not a time: write 300ms, 5s; the form is: expect no write for DURATION`},
-		{"rule", head + tail + "expect rule failover\n", `x.txt:4: expect rule failover: "failover" is not the number of a rule: docs/rules.md has them; the form is: expect rule RULE [on NODE]`},
+		{"rule", head + tail + "expect rule failover\n", `x.txt:4: expect rule failover: "failover" is not the number of a rule: docs/internals/rules.md has them; the form is: expect rule RULE [on NODE]`},
 		{"name taken", head + "let primary = pg1\n" + tail, `x.txt:2: let primary = pg1: "primary" cannot be a new name: write one of small letters and digits that is not taken; the form is: let NAME = NODE`},
 		{"other world", head + "pass 5s\n" + tail,
 			`x.txt:2: pass 5s: only sim has it (a container's clock is real: wait for a condition): add only sim: REASON to the head, or say it otherwise`},
@@ -175,9 +175,9 @@ func TestFiles(t *testing.T) {
 	}
 }
 
-// TestDocs: docs/testing.md has the form and the meaning of every step, and the name of every scenario.
+// TestDocs: docs/internals/testing.md has the form and the meaning of every step, and the name of every scenario.
 func TestDocs(t *testing.T) {
-	doc, err := os.ReadFile("../../docs/testing.md")
+	doc, err := os.ReadFile("../../docs/internals/testing.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -188,7 +188,7 @@ func TestDocs(t *testing.T) {
 		}
 		row := "| `" + strings.ReplaceAll(w.pattern, "|", `\|`) + "` | " + w.means + where + " |\n"
 		if !strings.Contains(string(doc), row) {
-			t.Errorf("docs/testing.md lacks the row\n%s", row)
+			t.Errorf("docs/internals/testing.md lacks the row\n%s", row)
 		}
 	}
 	list, err := Load(scenarios)
@@ -197,7 +197,7 @@ func TestDocs(t *testing.T) {
 	}
 	for _, s := range list {
 		if name := strings.TrimSuffix(s.File, ".txt"); !strings.Contains(string(doc), "`"+name+"`") {
-			t.Errorf("docs/testing.md does not name `%s`", name)
+			t.Errorf("docs/internals/testing.md does not name `%s`", name)
 		}
 	}
 }

@@ -110,7 +110,7 @@ var vocabulary = []stepKind{
 	{pattern: "wait ahead NODE [by NUMBER]", means: "until the node has WAL (at least so many bytes) that no other node has", call: func(ctx context.Context, p *play, s Step) error {
 		return p.withNode(ctx, s.Node, func(n string) error { return p.w.Ahead(ctx, n, max(1, s.Number)) })
 	}},
-	{pattern: "wait rule RULE [on NODE]", means: "until a node has followed a rule (docs/rules.md) since the last step that did something", call: func(ctx context.Context, p *play, s Step) error {
+	{pattern: "wait rule RULE [on NODE]", means: "until a node has followed a rule (docs/internals/rules.md) since the last step that did something", call: func(ctx context.Context, p *play, s Step) error {
 		return p.withNode(ctx, s.Node, func(n string) error { return p.w.Followed(ctx, s.Name, n) })
 	}},
 	{pattern: "wait rewinding NODE", only: Sim, why: noGlance, means: "until a rewind has changed a part of its data directory", call: func(ctx context.Context, p *play, s Step) error {

@@ -21,13 +21,13 @@ var (
 	invariant = regexp.MustCompile(`(?m)^\| (I\d+) \|`)
 )
 
-// TestContracts: what docs/contracts.md names is in the tree, and every invariant of protocol.md has a row there.
+// TestContracts: what internal/repocheck/testdata/contracts.md names is in the tree, and every invariant of protocol.md has a row there.
 func TestContracts(t *testing.T) {
-	doc, err := os.ReadFile("docs/contracts.md")
+	doc, err := os.ReadFile("internal/repocheck/testdata/contracts.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	protocol, err := os.ReadFile("docs/protocol.md")
+	protocol, err := os.ReadFile("docs/internals/protocol.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -20,7 +20,6 @@ var (
 
 	ruleMade  = regexp.MustCompile(`(?m)(?:\*\*|^#+ )(\d+(?:\.\d+)*(?:\.[a-z])?)\b`)
 	ruleCited = regexp.MustCompile(`\bPROTOCOL (\d+(?:\.\d+)*(?:\.[a-z])?)\b|\b(\d+\.\d+(?:\.\d)?\.[a-i])\b`)
-	decision  = regexp.MustCompile(`\b(?:[Dd]ecisions? |docs/decisions/)(\d{4})\b`)
 	finding   = regexp.MustCompile(`\b(?:S0\.\d+|[EP]\d{1,2})\b`)
 )
 
@@ -106,15 +105,15 @@ func TestWayBackDropsSlots(t *testing.T) {
 	}
 }
 
-// TestCitations: every rule of the protocol, every decision and every finding about Postgres that a text cites exists.
+// TestCitations: every rule of the protocol and every finding about Postgres that a text cites exists.
 func TestCitations(t *testing.T) {
 	all := texts(t)
 	rules, findings := map[string]bool{}, map[string]bool{}
-	for _, m := range ruleMade.FindAllStringSubmatch(all["docs/protocol.md"]+"\n"+all["docs/protocol-why.md"], -1) {
+	for _, m := range ruleMade.FindAllStringSubmatch(all["docs/internals/protocol.md"]+"\n"+all["docs/internals/design.md"], -1) {
 		rules[m[1]] = true
 		rules[strings.TrimSuffix(m[1], filepath.Ext(m[1]))] = true // 5.2 has no text of its own, only 5.2.a and so on
 	}
-	for _, row := range tableRows([]byte(all["docs/contracts.md"])) {
+	for _, row := range tableRows([]byte(all["internal/repocheck/testdata/contracts.md"])) {
 		for _, mark := range finding.FindAllString(row[0], -1) {
 			findings[mark] = true
 		}
@@ -122,17 +121,12 @@ func TestCitations(t *testing.T) {
 	for path, text := range all {
 		for _, m := range ruleCited.FindAllStringSubmatch(text, -1) {
 			if n := m[1] + m[2]; !rules[n] {
-				t.Errorf("%s cites rule %s, which docs/protocol.md does not have", path, n)
-			}
-		}
-		for _, m := range decision.FindAllStringSubmatch(text, -1) {
-			if found, _ := filepath.Glob("docs/decisions/" + m[1] + "-*.md"); len(found) != 1 {
-				t.Errorf("%s cites decision %s, which docs/decisions does not have", path, m[1])
+				t.Errorf("%s cites rule %s, which docs/internals/protocol.md does not have", path, n)
 			}
 		}
 		for _, mark := range finding.FindAllString(text, -1) {
 			if !findings[mark] {
-				t.Errorf("%s cites finding %s, which docs/contracts.md does not have", path, mark)
+				t.Errorf("%s cites finding %s, which internal/repocheck/testdata/contracts.md does not have", path, mark)
 			}
 		}
 	}

@@ -59,11 +59,12 @@ func Incompatible(ctx context.Context, exports []byte, tree string) ([]string, e
 	if err != nil {
 		return nil, err
 	}
-	var out []string
+	out := changedSignatures(old, now)
 	for _, c := range apidiff.ModuleChanges(&apidiff.Module{Path: module, Packages: old}, &apidiff.Module{Path: module, Packages: now}).Changes {
 		// Names and signatures are promised. Constants such as cluster.Level move on, except the words of the status document.
 		movesOn := strings.Contains(c.Message, ": value changed from ") && !strings.Contains(c.Message, "api/status.")
-		if !c.Compatible && !movesOn {
+		typeChange := strings.Contains(c.Message, ": changed from ") // changedSignatures judges these
+		if !c.Compatible && !movesOn && !typeChange {
 			out = append(out, c.Message)
 		}
 	}

@@ -15,7 +15,8 @@ import (
 // documents are the JSON documents of the API and of the commands, each with the Go types that it has had.
 var documents = map[string][]string{
 	"status": {"status.Doc"}, "facts": {"status.Facts"}, "outcome": {"status.Outcome"}, "request": {"status.Order", "cluster.Request"},
-	"patroni": {"api.patroniNode"}, "cluster": {"api.patroniMembers"}, "order": {"api.Order"}, "transaction": {"api.fate"}, "store": {"store.Entry"},
+	"patroni": {"api.patroniNode"}, "cluster": {"api.patroniMembers"}, "order": {"api.CommandBody", "api.Order"},
+	"transaction": {"api.transactionStatus", "api.fate"}, "store": {"store.Entry"},
 }
 
 // declarations are types by "package.Name". They are read from the source, because some are not exported.

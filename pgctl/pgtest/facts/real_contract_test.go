@@ -25,8 +25,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// TestContractFacts: what real Postgres does. A fact that fails on a new version says that a rule of docs/protocol.md
-// has lost its ground, or its reason. docs/contracts.md lists them.
+// TestContractFacts: what real Postgres does. A fact that fails on a new version says that a rule of docs/internals/protocol.md
+// has lost its ground, or its reason. internal/repocheck/testdata/contracts.md lists them.
 func TestContractFacts(t *testing.T) {
 	for _, f := range facts.All() {
 		t.Run(strings.ReplaceAll(f.Name, " ", "_"), func(t *testing.T) {
