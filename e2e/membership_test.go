@@ -30,8 +30,8 @@ type resizingCluster struct {
 	lastHealthy time.Time // when the cluster was last verified
 }
 
-// TestGrow follows docs/grow.md while clients write: one node becomes three, five and three again. Then one is replaced
-// under another name, and all change their addresses.
+// TestGrow follows docs/guides/operate.md on one host while clients write: one node becomes three, five and three
+// again. Then one is replaced under another name, and all change their addresses.
 func TestGrow(t *testing.T) {
 	onlyVariants(t)
 	root := t.TempDir()
@@ -40,7 +40,7 @@ func TestGrow(t *testing.T) {
 		t.Fatal(err)
 	}
 	tc := resizingCluster{testCluster: newClusterFromCopy(t, root, "pgq-grow", 25581, filepath.Join(compose, "five.yml"), one)}
-	page := openPage(t, "grow.md", tc.Environ())
+	page := newDocShell(t, tc.Environ())
 	page.dir = compose
 	tc.must(tc.Up(tc.ctx, "pg1"))
 	_, err := tc.Compose(tc.ctx, "up", "-d", "--no-deps", "db")
@@ -57,12 +57,13 @@ func TestGrow(t *testing.T) {
 		tc.must(tc.Up(tc.ctx, n))
 	}
 	tc.waitMembers("pg1", "pg2", "pg3")
-	t.Log(page.runNext("member add pg4"))
-	page.runNext("up -d --no-deps pg4 pg5")
+	t.Log(page.run("operate-add", " pg ", " pg1 "))
+	page.run("operate-add", " pg ", " pg1 ", "pg4", "pg5")
+	page.run("operate-start", "pg db", "pg4 pg5")
 	tc.waitMembers("pg1", "pg2", "pg3", "pg4", "pg5")
 
 	tc.demoteIfPrimary("pg5")
-	t.Log(page.runNext("member remove pg5"))
+	t.Log(page.run("operate-remove", " pg ", " pg1 ", "pg4", "pg5"))
 	tc.waitMembers("pg1", "pg2", "pg3", "pg4")
 	tc.waitRemoved("pg5")
 	tc.must(tc.container("pg5").Restart(tc.ctx))

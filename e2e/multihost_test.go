@@ -20,8 +20,8 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/stack"
 )
 
-// TestMachines follows docs/machines.md on simulated hosts, and injects faults while clients write. By default it runs
-// the two most important events; PGQ_MACHINES=all runs all.
+// TestMachines follows docs/guides/install.md on simulated hosts, and injects faults while clients write. By default it
+// runs the two most important events; PGQ_MACHINES=all runs all, and the procedures of docs/guides/operate.md.
 func TestMachines(t *testing.T) {
 	s := startSite(t, "pgq-machines", "com.docker.compose.service=")
 	c := &composeSite{site: s, dir: t.TempDir()}
@@ -34,6 +34,11 @@ func TestMachines(t *testing.T) {
 		events = append(events, event{"primary's machine: reboot", 1, reboot}, event{"primary's machine: network lost", 1, loseNetwork},
 			event{"primary's machine: a new one in its place", 1, c.replaceHost},
 			event{"standby's machine: power cut", 0, standbyLost},
+			event{"switchover while failover is paused", 1, c.switchOverPaused},
+			event{"primary's machine: maintenance", 1, c.maintain},
+			event{"standby: an empty volume", 0, c.rebuildStandby},
+			event{"a fourth node is added and removed", 1, c.addAndRemoveNode},
+			event{"full shutdown and startup", 3, c.stopAndStartAll},
 			event{"update, machine after machine", 2, func(*site, string) { c.rollingUpdate(nextImage, hostNames...) }},
 			event{"update, the primary last", 1, func(_ *site, primary string) { c.rollingUpdate(image(), next(primary)...) }},
 			event{"update, all machines at once", 3, func(*site, string) { c.updateAll(nextImage) }},
@@ -63,7 +68,7 @@ func (s *site) checkLoopbackNeedsPassword() {
 	}
 }
 
-// composeSite is the deployment of docs/machines.md: each host has a directory written by `pgquorum init`.
+// composeSite is the deployment of docs/guides/install.md: each host has a directory written by `pgquorum init`.
 type composeSite struct {
 	*site
 	dir string // has the directories of all machines
@@ -74,27 +79,21 @@ func (c *composeSite) home(machine string) string { return filepath.Join(c.dir, 
 // bootstrap follows the page.
 func (c *composeSite) bootstrap() {
 	c.t.Helper()
-	p := openPage(c.t, "machines.md", nil)
-	on := func(machine string) {
-		p.dir, p.env = c.home(machine), append(c.lab.Docker(machine), "PGQUORUM_IMAGE="+image())
-	}
+	p := newDocShell(c.t, nil)
 	p.dir = c.dir
-	p.runNext("init --hosts")
+	p.run("install-init")
 	var err error
 	c.password, err = readPassword(filepath.Join(c.home(hostNames[0]), ".secrets"))
 	c.must(err)
 	c.must(os.CopyFS(c.home(appHost), os.DirFS(c.home(hostNames[0]))))
 	c.must(os.WriteFile(filepath.Join(c.home(appHost), ".env"), []byte("PGQUORUM_GATEWAY_NAME=db-"+appHost+"\n"), 0o600))
-	up := p.blocks
 	began := time.Now()
 	for _, m := range hostNames {
-		on(m)
-		p.blocks = up
-		p.runNext("up -d")
+		c.shell(m).run("install-start")
 	}
 	c.waitRedundant()
 	c.t.Logf("three nodes replicate %s after the first start", time.Since(began).Round(time.Millisecond))
-	if output := p.runNext("status"); !strings.Contains(output, "redundant yes") {
+	if output := c.shell(hostNames[2]).run("install-status"); !strings.Contains(output, "redundant yes") {
 		c.t.Errorf("the status reports\n%s", output)
 	}
 	c.checkNoWarnings()
@@ -121,6 +120,77 @@ func (c *composeSite) bootstrap() {
 		}
 		return err
 	}))
+	if output := c.shell(hostNames[2]).run("install-query"); !slices.Contains(strings.Fields(output), "f") {
+		c.t.Errorf("the first query returns\n%s", output)
+	}
+}
+
+// shell is a terminal in a machine's directory.
+func (c *composeSite) shell(machine string) *docShell {
+	return &docShell{t: c.t, dir: c.home(machine), env: append(c.lab.Docker(machine), "PGQUORUM_IMAGE="+image())}
+}
+
+// replaceInFile edits a file in a machine's directory.
+func (c *composeSite) replaceInFile(machine, name string, replacements ...string) {
+	c.t.Helper()
+	file := filepath.Join(c.home(machine), name)
+	text, err := os.ReadFile(file)
+	c.must(err)
+	c.must(os.WriteFile(file, []byte(strings.NewReplacer(replacements...).Replace(string(text))), 0o600))
+}
+
+func (c *composeSite) switchOverPaused(s *site, primary string) {
+	sh := c.shell(primary)
+	sh.run("operate-pause")
+	if output := sh.run("operate-status"); !strings.Contains(output, "PAUSED") {
+		s.t.Errorf("the status reports\n%s", output)
+	}
+	sh.run("operate-switchover")
+	s.waitFailover(primary)
+	sh.run("operate-resume")
+}
+
+func (c *composeSite) maintain(s *site, primary string) {
+	sh := c.shell(primary)
+	sh.run("operate-switchover")
+	sh.run("operate-stop")
+	s.waitFailover(primary)
+	sh.run("operate-start")
+}
+
+func (c *composeSite) rebuildStandby(_ *site, primary string) {
+	c.shell(otherHosts(primary)[0]).run("operate-rebuild")
+}
+
+// addAndRemoveNode runs pg4 on the clients' machine for a while. The longer list of nodes needs a rolling restart.
+func (c *composeSite) addAndRemoveNode(s *site, primary string) {
+	sh := c.shell(primary)
+	sh.run("operate-add")
+	for _, m := range append(hostNames[:3:3], appHost) {
+		c.replaceInFile(m, "docker-compose.yml",
+			`"pg1,pg2,pg3"`, `"pg1,pg2,pg3,pg4"`, `&addresses [`, `&addresses ["pg4:`+s.lab.Address(appHost)+`", `)
+	}
+	for _, m := range otherHosts(primary) {
+		c.shell(m).run("operate-restart")
+	}
+	sh.run("operate-switchover")
+	sh.run("operate-restart")
+	c.replaceInFile(appHost, ".env", "PGQUORUM_GATEWAY_NAME=", "PGQUORUM_NODE=pg4\nPGQUORUM_GATEWAY_NAME=")
+	c.shell(appHost).run("install-start")
+	s.waitStatus(2*time.Minute, "pg4 to be in sync", func(st stack.Status) error {
+		return errorIf(!st.Member("pg4").Sync, st.String())
+	})
+	sh.run("operate-remove")
+	c.compose(appHost, image(), "stop", "pg")
+}
+
+func (c *composeSite) stopAndStartAll(*site, string) {
+	for _, m := range hostNames {
+		c.compose(m, image(), "stop")
+	}
+	for _, m := range hostNames {
+		c.compose(m, image(), "up", "-d")
+	}
 }
 
 // compose runs the compose client in a machine's directory.
@@ -177,10 +247,7 @@ func (c *composeSite) replaceHostAndAddress(s *site, primary string) {
 	s.must(s.lab.Replace(primary, now))
 	s.must(s.lab.Boot(s.ctx, primary))
 	for _, m := range append(hostNames[:3:3], appHost) {
-		file := filepath.Join(c.home(m), "docker-compose.yml")
-		text, err := os.ReadFile(file)
-		s.must(err)
-		s.must(os.WriteFile(file, []byte(strings.Replace(string(text), before, primary+":"+now, 1)), 0o600))
+		c.replaceInFile(m, "docker-compose.yml", before, primary+":"+now)
 	}
 	c.compose(appHost, image(), "up", "-d", "db")
 	for _, m := range append([]string{primary}, otherHosts(primary)...) {

@@ -133,13 +133,13 @@ func (tc *testCluster) checkShortStartupLog() {
 	}
 }
 
-// TestReadme: the README's commands start a cluster with nothing but Docker and the image.
+// TestReadme: the commands of docs/tutorial.md start a cluster and fail it over, with nothing but Docker and the image.
 func TestReadme(t *testing.T) {
 	env := []string{"PGQUORUM_IMAGE=" + image(), "PGQUORUM_PORT=25541", "PGQUORUM_READ_PORT=25545",
 		"PGQUORUM_PORT1=25542", "PGQUORUM_PORT2=25543", "PGQUORUM_PORT3=25544"}
-	p := openPage(t, "../README.md", env, "Without a checkout")
+	p := newDocShell(t, env)
 	compose := func(ctx context.Context, args string) (docker.Result, error) {
-		return docker.RunIn(ctx, p.dir, env, "bash", "-c", p.composeShim()+"docker compose "+args)
+		return docker.RunIn(ctx, p.dir, env, "bash", "-c", composeShim()+"docker compose "+args)
 	}
 	defer func() {
 		if _, err := compose(context.WithoutCancel(t.Context()), "down -v -t 5"); err != nil {
@@ -147,7 +147,7 @@ func TestReadme(t *testing.T) {
 		}
 	}()
 	began := time.Now()
-	p.runNext("docker compose up -d")
+	p.run("tutorial-start")
 	err := docker.Wait(deadline(t, 2*time.Minute), "three nodes that replicate", func(ctx context.Context) error {
 		res, err := compose(ctx, "exec -T pg1 pgquorum status")
 		if err == nil && !strings.Contains(res.Stdout, "redundant yes") {
@@ -159,7 +159,11 @@ func TestReadme(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Logf("a cluster after %s", time.Since(began).Round(time.Millisecond))
-	p.runNext("pgquorum status")
+	status := p.run("tutorial-status")
+	primary := regexp.MustCompile(`(?m)^primary +(pg\d)`).FindStringSubmatch(status)
+	if primary == nil {
+		t.Fatalf("the status names no primary:\n%s", status)
+	}
 	moved := filepath.Join(t.TempDir(), "renamed")
 	if err := os.Rename(p.dir, moved); err != nil {
 		t.Fatal(err)
@@ -174,4 +178,16 @@ func TestReadme(t *testing.T) {
 			t.Errorf("%s: %v %v", name, f, err)
 		}
 	}
+
+	p.run("tutorial-write")
+	p.run("tutorial-kill", "pg1", primary[1])
+	if output := p.run("tutorial-read"); !strings.Contains(output, "still here") {
+		t.Errorf("after the failover, the query returns\n%s", output)
+	}
+	output := p.run("tutorial-explain", "pg2", otherHosts(primary[1])[0])
+	if !regexp.MustCompile(`(?m)^before +` + primary[1]).MatchString(output) {
+		t.Errorf("the failover from %s is explained as\n%s", primary[1], output)
+	}
+	p.run("tutorial-rejoin")
+	p.run("tutorial-delete")
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
-// TestSwarm follows docs/swarm.md on four hosts, and injects faults while clients write. One client runs in its own
-// container, like those of other stacks.
+// TestSwarm follows docs/guides/install.md on four hosts, and injects faults while clients write. One client runs in
+// its own container, like those of other stacks.
 func TestSwarm(t *testing.T) {
 	s := &swarm{site: startSite(t, "pgq-swarm", "com.docker.swarm.service.name=pgquorum_")}
 	s.bootstrap()
@@ -76,7 +76,7 @@ func (s *swarm) join(manager, machine, role string) {
 func (s *swarm) bootstrap() {
 	s.t.Helper()
 	first := hostNames[0]
-	p := openPage(s.t, "swarm.md", append(s.lab.Docker(first), "PGQUORUM_IMAGE="+image()))
+	p := newDocShell(s.t, append(s.lab.Docker(first), "PGQUORUM_IMAGE="+image()))
 	s.dir = p.dir
 	s.runDocker(first, "swarm", "init", "--advertise-addr", s.lab.Address(first))
 	for _, m := range hostNames[1:] {
@@ -85,15 +85,13 @@ func (s *swarm) bootstrap() {
 	s.join(first, appHost, "worker")
 	file, err := os.ReadFile("../compose/swarm.yml")
 	s.must(errors.Join(err, os.WriteFile(filepath.Join(s.dir, "swarm.yml"), file, 0o600)))
-	p.runNext("node update")
-	p.runNext("secret create")
+	began := time.Now()
+	p.run("swarm-deploy")
 	s.password, err = readPassword(filepath.Join(s.dir, ".secrets"))
 	s.must(err)
-	began := time.Now()
-	p.runNext("stack deploy")
 	s.waitRedundant()
 	s.t.Logf("three nodes replicate after %s", time.Since(began).Round(time.Millisecond))
-	if output := p.runNext("pgquorum status"); !strings.Contains(output, "redundant yes") {
+	if output := p.run("swarm-status"); !strings.Contains(output, "redundant yes") {
 		s.t.Errorf("the status reports\n%s", output)
 	}
 	s.checkNoWarnings()

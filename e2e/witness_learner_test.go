@@ -21,15 +21,16 @@ import (
 // witnessLimit is the memory of a witness, in kB.
 const witnessLimit = 25 << 10
 
-// TestMembers follows docs/members.md while clients write: of two data nodes and a witness, each is lost in turn.
+// TestMembers follows docs/guides/install.md while clients write: of two data nodes and a witness, each is lost in
+// turn.
 func TestMembers(t *testing.T) {
 	onlyVariants(t)
 	root := t.TempDir()
 	compose := filepath.Join(root, "compose")
 	tc := newClusterFromCopy(t, root, "pgq-members", 25491, filepath.Join(compose, "witness.yml"))
-	page := openPage(t, "members.md", tc.Environ())
+	page := newDocShell(t, tc.Environ())
 	page.dir = compose
-	page.runNext("-f witness.yml up -d")
+	page.run("install-witness")
 	tc.waitRedundant(90 * time.Second)
 	tc.checkWitnessFootprint("pg3", 1)
 
@@ -43,8 +44,7 @@ func TestMembers(t *testing.T) {
 	tc.restartAndVerify("pg3")
 	primary := tc.primary()
 	tc.killAndMeasureOutage(primary, 45*time.Second)
-	page.env = append(tc.Environ(), "NODE="+tc.otherNode(primary))
-	if output := page.runNext("pgquorum status"); !strings.Contains(output, "ONE COPY") {
+	if output := page.run("operate-status", " pg ", " "+tc.otherNode(primary)+" "); !strings.Contains(output, "ONE COPY") {
 		t.Errorf("the status reports\n%s", output)
 	} else {
 		t.Log("\n" + output)
