@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
+	"github.com/pgquorum/pgquorum/internal/manual"
 )
 
 // TestArchiveCommand uses the archive_command of the PostgreSQL manual. A default restore must be complete after a
@@ -63,33 +64,31 @@ func TestArchiveCommand(t *testing.T) {
 	}
 }
 
-// TestOtherBackups follows docs/other-backups.md with the real pgBackRest. The primary is killed during an archive
+// TestOtherBackups follows docs/guides/backup.md with the real pgBackRest. The primary is killed during an archive
 // outage.
 func TestOtherBackups(t *testing.T) {
 	if os.Getenv("PGQ_OTHER_BACKUPS") == "" {
 		t.Skip("run by make other-backups, because it installs pgBackRest")
 	}
 	const mine = "my-postgres"
-	p := openPage(t, "other-backups.md", []string{"PGQUORUM_IMAGE=" + mine}) // later blocks inherit it
-	p.blocks[0] = strings.NewReplacer("pgquorum:18", image(), "apt-get update", "apt-get update -o Acquire::Check-Valid-Until=false").Replace(p.blocks[0])
-	p.runNext("apt-get install")
+	p := newDocShell(t, []string{"PGQUORUM_IMAGE=" + mine}) // later blocks inherit it
+	p.run("pgbackrest-image", "pgquorum:18", image(), "apt-get update", "apt-get update -o Acquire::Check-Valid-Until=false")
 	t.Cleanup(func() {
 		if _, err := docker.Command(context.Background(), "rmi", mine); err != nil {
 			t.Errorf("clean up: %v", err)
 		}
 	})
 	settings := []string{"-c", "archive_mode=on", "-c", "archive_command=pgbackrest --stanza=shop archive-push %p"}
-	page, err := os.ReadFile("../docs/other-backups.md")
-	if line := `["postgres", "` + strings.Join(settings, `", "`) + `"]`; err != nil || !strings.Contains(string(page), line) {
-		t.Fatalf("the page does not have %s (%v)", line, err)
+	if line := `["postgres", "` + strings.Join(settings, `", "`) + `"]`; !strings.Contains(manual.Block(t, "pgbackrest-settings"), line) {
+		t.Fatalf("the page does not have %s", line)
 	}
 	tc := startIdleCluster(t, clusterOptions{project: "pgq-other", port: 25591, image: mine, args: settings, backupDir: t.TempDir()})
 	p.env = tc.Environ()
 	old := tc.primary()
-	_, err = tc.exec(tc.ctx, old, "chown postgres /backup")
+	_, err := tc.exec(tc.ctx, old, "chown postgres /backup")
 	tc.must(err)
 	p.setEnv("PRIMARY", old)
-	p.runNext("pgbackrest --stanza=shop backup")
+	p.run("pgbackrest-backup")
 	if _, err := tc.exec(tc.ctx, tc.otherNode(old), "su postgres -c 'pgbackrest --stanza=shop backup'"); err == nil || !strings.Contains(err.Error(), "unable to find primary") {
 		t.Errorf("on a standby: %v", err)
 	}
@@ -109,7 +108,8 @@ func TestOtherBackups(t *testing.T) {
 	if got := tc.execAsPostgres(old, "cat /backup/archive/shop/*/00000004.history"); got != theirs {
 		t.Errorf("a real history file has become %q", got)
 	}
-	tc.restoreInto(func() { p.runNext("pgbackrest --stanza=shop restore") }, all)
+	p.setEnv("NODE", "pg1")
+	tc.restoreInto(func() { p.run("pgbackrest-restore") }, all)
 }
 
 // failOverWithoutArchive kills a primary that could not archive its last segments, and returns it.

@@ -13,9 +13,10 @@ import (
 	"time"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
+	"github.com/pgquorum/pgquorum/internal/manual"
 )
 
-// TestBackups follows docs/backups.md. The primary is killed during an S3 outage. Then the cluster is restored three
+// TestBackups follows docs/guides/backup.md. The primary is killed during an S3 outage. Then the cluster is restored three
 // ways: to the latest commit, to a point in time within the outage, and without pgquorum.
 func TestBackups(t *testing.T) {
 	s := startS3(t, "")
@@ -23,8 +24,8 @@ func TestBackups(t *testing.T) {
 		project: "pgq-backups", port: 25581, shippedCaps: true,
 		env: s.env(),
 	})
-	p := openPage(t, "backups.md", tc.Environ(), "Switch it on", "Go back to a moment", "Restore without pgquorum")
-	p.runNext("up -d")
+	p := newDocShell(t, append(tc.Environ(), "NODE=pg1"))
+	p.run("backup-enable")
 	tc.waitBackupStatus(func(line string) bool { return strings.Contains(line, "; restore test passed on ") })
 	tc.addNote("before")
 
@@ -50,17 +51,30 @@ func TestBackups(t *testing.T) {
 	tc.waitBackupStatus(func(line string) bool { return strings.Contains(line, " 0 s behind") })
 	t.Logf("the archive has everything up to %s; it is killed now", end)
 
-	second := tc.restoreInto(func() { p.runNext("PGQUORUM_RESTORE=latest") }, all)
+	if output, folder := p.run("backup-list"), s.originalFolder(tc); !strings.Contains(output, folder) {
+		t.Errorf("the list of backups lacks %s:\n%s", folder, output)
+	}
+	second := tc.restoreInto(func() { restoreLatest(p) }, all)
+	if output := p.run("restore-status"); !strings.Contains(output, "redundant yes") {
+		t.Errorf("the status of the restored cluster:\n%s", output)
+	}
 	rep, err := tc.ledger.Verify(tc.ctx, h)
 	tc.must(err)
 	tc.must(rep.Missing())
 	t.Logf("%d acknowledged rows are in the restored cluster", rep.Acknowledged)
 	tc.must(second.Down(tc.ctx, true))
-	tc.restoreInto(func() {
-		_, err := docker.RunIn(tc.ctx, p.dir, append(tc.Environ(), "PGQUORUM_RESTORE="+s.originalFolder(tc)+"@"+moment), "bash", "-c", p.composeShim()+"docker compose -p restored up -d")
-		tc.must(err)
-	}, "before away failover")
-	s.restoreByHand(tc, p, all)
+	tc.restoreInto(func() { p.run("restore-start", exampleTarget, "'"+s.originalFolder(tc)+"@"+moment+"'") }, "before away failover")
+	s.restoreByHand(tc, all)
+}
+
+// exampleTarget is the recovery target that the guide shows.
+const exampleTarget = "2026-12-17T05:59:00+01:00"
+
+// restoreLatest stops the cluster, and restores all that it has archived into the project "restored".
+func restoreLatest(p *docShell) {
+	p.t.Helper()
+	p.run("restore-stop")
+	p.run("restore-start", exampleTarget, "latest")
 }
 
 // TestLastChanges: a restore includes what was committed just before `docker compose down`.
@@ -68,7 +82,7 @@ func TestLastChanges(t *testing.T) {
 	onlyVariants(t)
 	s := startS3(t, "")
 	tc := startIdleCluster(t, clusterOptions{project: "pgq-last-changes", port: 26681, shippedCaps: true, env: s.env()})
-	p := openPage(t, "backups.md", tc.Environ(), "Go back to a moment")
+	p := newDocShell(t, tc.Environ())
 	tc.waitBackupStatus(func(line string) bool { return strings.Contains(line, "; restore test passed on ") })
 	objects := func() string {
 		list, err := s.local.List(tc.ctx, "")
@@ -81,7 +95,7 @@ func TestLastChanges(t *testing.T) {
 		return errorIf(objects() == old, "the bucket is as it was")
 	}))
 	all := tc.addNote("last")
-	tc.restoreInto(func() { p.runNext("docker compose down") }, all)
+	tc.restoreInto(func() { restoreLatest(p) }, all)
 }
 
 // TestTableBack restores a dropped table through a temporary node, keeping what was written after the drop.
@@ -103,19 +117,19 @@ func TestTableBack(t *testing.T) {
 	ask("SELECT pg_switch_wal()")
 	tc.waitBackupStatus(func(line string) bool { return strings.Contains(line, " 0 s behind") })
 
-	p := openPage(t, "backups.md", append(tc.Environ(), "BACKUP="+s.address, "AWS_ACCESS_KEY_ID="+s3KeyID, "AWS_SECRET_ACCESS_KEY="+s3Secret, "MOMENT="+moment,
-		"IMAGE="+tc.image, "PRIMARY="+tc.primary(), "OWNER=shop", "DATABASE=postgres", "TABLE=invoices"), "Have a table back")
+	p := newDocShell(t, append(tc.Environ(), "BACKUP="+s.address, "AWS_ACCESS_KEY_ID="+s3KeyID, "AWS_SECRET_ACCESS_KEY="+s3Secret, "MOMENT="+moment,
+		"IMAGE="+tc.image, "PRIMARY="+tc.primary(), "OWNER=shop", "DATABASE=postgres", "TABLE=invoices"))
 	t.Cleanup(func() { // after a failure
 		_, _ = docker.Command(context.Background(), "rm", "-f", "beside")
 		_, _ = docker.Command(context.Background(), "volume", "rm", "beside")
 	})
-	p.runNext("docker run")
+	p.run("restore-table-start")
 	tc.must(docker.Wait(deadline(t, time.Minute), "the restore", func(ctx context.Context) error {
 		_, err := docker.Command(ctx, "exec", "beside", "pgquorum", "health", "--ready")
 		return err
 	}))
-	p.runNext("pg_dump")
-	p.runNext("docker rm")
+	p.run("restore-table-copy")
+	p.run("restore-table-remove")
 	if n := ask("SELECT count(*) FROM invoices"); n != "1000" {
 		t.Errorf("%s rows are back", n)
 	}
@@ -137,8 +151,8 @@ func (s *s3Store) originalFolder(tc *testCluster) string {
 	return ""
 }
 
-// restoreByHand runs the last block of the page: plain Postgres on a copy of the bucket.
-func (s *s3Store) restoreByHand(tc *testCluster, p *docPage, notes string) {
+// restoreByHand restores with plain Postgres on a copy of the bucket.
+func (s *s3Store) restoreByHand(tc *testCluster, notes string) {
 	dir := tc.t.TempDir()
 	objects, err := s.local.List(tc.ctx, "")
 	tc.must(err)
@@ -151,8 +165,7 @@ func (s *s3Store) restoreByHand(tc *testCluster, p *docPage, notes string) {
 	files, err := s.local.List(tc.ctx, line+"/backups/")
 	tc.must(err)
 	base := strings.TrimSuffix(filepath.Base(files[0].Key), ".json")
-	block := p.blocks[0]
-	p.blocks = p.blocks[1:]
+	block := manual.Block(tc.t, "restore-by-hand")
 	c := startContainer(tc.t, docker.Options{
 		Image: tc.image, Env: []string{"LINE=" + line, "BACKUP=" + base},
 		Flags: []string{"-u", "postgres", "-v", dir + ":/backup", "--entrypoint", "bash"}, Args: []string{"-ec", block},
@@ -163,12 +176,13 @@ func (s *s3Store) restoreByHand(tc *testCluster, p *docPage, notes string) {
 	}
 }
 
-// restoreBaseBackupByHand follows docs/copy.md.
+// restoreBaseBackupByHand restores a file of pg_basebackup, and undoes that.
 func restoreBaseBackupByHand(tc *testCluster) {
-	p := openPage(tc.t, "copy.md", tc.Environ())
+	p := newDocShell(tc.t, tc.Environ())
 	before := tc.addNote("before")
-	tc.waitNotesOnAllNodes(before) // the page asks a standby
-	p.runNext("pg_basebackup")
+	tc.waitNotesOnAllNodes(before) // pg2 may be a standby
+	p.setEnv("NODE", "pg2")
+	p.run("basebackup-create")
 	since := tc.addNote("since")
 	restored, err := tc.Sibling(tc.ctx, "restored", tc.image)
 	tc.must(err)
@@ -177,12 +191,13 @@ func restoreBaseBackupByHand(tc *testCluster) {
 			tc.t.Error(err)
 		}
 	})
-	p.runNext("tar -xz")
+	p.setEnv("NODE", "pg1")
+	p.run("basebackup-restore")
 	second := *tc
 	second.Stack = restored
 	second.waitRedundant(90 * time.Second)
 	second.waitNotesOnAllNodes(before)
-	p.runNext("up -d")
+	p.run("restore-undo")
 	tc.waitRedundant(90 * time.Second)
 	tc.waitNotesOnAllNodes(since)
 }

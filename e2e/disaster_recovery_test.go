@@ -15,14 +15,14 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
-// TestLostNodes follows docs/lost-nodes.md with two data nodes and a witness. First the only copy of the last commits
-// is lost, then all nodes but a standby. Each time the old volumes return, and must stay inactive.
+// TestLostNodes follows docs/guides/disaster-recovery.md with two data nodes and a witness. First the only copy of the
+// last commits is lost, then all nodes but a standby. Each time the old volumes return, and must stay inactive.
 func TestLostNodes(t *testing.T) {
 	onlyVariants(t)
 	root := t.TempDir()
 	compose := filepath.Join(root, "compose")
 	tc := newClusterFromCopy(t, root, "pgq-lost", 25511, filepath.Join(compose, "witness.yml"))
-	page := openPage(t, "lost-nodes.md", tc.Environ())
+	page := newDocShell(t, tc.Environ())
 	page.dir = compose
 	tc.must(tc.Up(tc.ctx))
 	tc.waitRedundant(90 * time.Second)
@@ -36,10 +36,10 @@ func TestLostNodes(t *testing.T) {
 	tc.must(tc.container(first).Kill(tc.ctx))
 	tc.must(tc.container(left).Restart(tc.ctx))
 	tc.waitOutput(left, "pgquorum health", "pgquorum failover", 0)
-	if output := page.runNextFailing("pgquorum failover"); !strings.Contains(output, first+" may hold acknowledged commits") {
+	if output := page.runFailing("failover-safe"); !strings.Contains(output, first+" may hold acknowledged commits") {
 		t.Errorf("it reports %s", output)
 	}
-	page.runNext("--may-lose-commits")
+	page.run("failover-forced")
 	tc.waitPrimaryWithNotes(left, "both")
 	tc.checkStaysInactive(first)
 	tc.must(tc.Wipe(tc.ctx, first))
@@ -50,13 +50,13 @@ func TestLostNodes(t *testing.T) {
 	tc.must(tc.container("pg3").Kill(tc.ctx))
 	page.setEnv("NODE", first)
 	tc.waitOutput(first, "pgquorum health", "pgquorum recover", 0)
-	output := page.runNext("pgquorum recover")
+	output := page.run("recover-dry-run")
 	t.Log(output)
 	if !strings.Contains(output, "The last commit that "+first+" has is of ") {
 		t.Error("it does not report how new the data are")
 	}
 	page.setEnv("CLUSTER", output[strings.LastIndex(output, "recover ")+len("recover "):][:32])
-	page.runNext("pgquorum recover $CLUSTER")
+	page.run("recover-confirm")
 	tc.waitPrimaryWithNotes(first, "both")
 	for _, n := range []string{left, "pg3"} {
 		tc.checkStaysInactive(n)

@@ -19,10 +19,10 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
-// origin is a kind of server that docs/moving-in.md migrates from.
+// origin is a kind of server that docs/guides/migrate.md migrates from.
 type origin struct {
 	name     string
-	section  string // of the page
+	stop     string // id of the block that stops it
 	program  string // in e2e/origins; empty: the official image's
 	packages string // with which it is made
 	major    string
@@ -30,26 +30,26 @@ type origin struct {
 	user     string // that runs it; empty: root at first
 	standby  bool   // it has one, with a slot
 	slot     string // a part of the name of the slot that it leaves
-	remove   string // a part of the command that removes the last traces
+	remove   string // id of the block that removes the last traces
 }
 
 var origins = []origin{
-	{name: "official", section: "Stop the old server", major: "17", data: "/var/lib/postgresql/data"},
+	{name: "official", stop: "migrate-stop-server", major: "17", data: "/var/lib/postgresql/data"},
 	{
-		name: "patroni", section: "Patroni", program: "patroni", packages: "patroni etcd-server python3-etcd", major: "18",
-		data: "/home/postgres/pgdata", standby: true, slot: "shop_db_2", remove: "DROP ROLE replicator",
+		name: "patroni", stop: "migrate-stop-cluster", program: "patroni", packages: "patroni etcd-server python3-etcd", major: "18",
+		data: "/home/postgres/pgdata", standby: true, slot: "shop_db_2", remove: "migrate-clean-patroni",
 	},
 	{
-		name: "autofailover", section: "pg_auto_failover", program: "autofailover", packages: "pg-auto-failover-cli postgresql-18-auto-failover", major: "18",
-		data: "/var/lib/postgres", standby: true, slot: "pgautofailover_standby_", remove: "DROP ROLE pgautofailover_monitor",
+		name: "autofailover", stop: "migrate-stop-cluster", program: "autofailover", packages: "pg-auto-failover-cli postgresql-18-auto-failover", major: "18",
+		data: "/var/lib/postgres", standby: true, slot: "pgautofailover_standby_", remove: "migrate-clean-autofailover",
 	},
 	{
-		name: "bitnami", section: "Bitnami's images, with or without repmgr", program: "bitnami", packages: "repmgr postgresql-15-repmgr", major: "15",
-		data: "/bitnami/postgresql", user: "1001", slot: "repmgr_slot_", remove: "DROP DATABASE repmgr",
+		name: "bitnami", stop: "migrate-stop-bitnami", program: "bitnami", packages: "repmgr postgresql-15-repmgr", major: "15",
+		data: "/bitnami/postgresql", user: "1001", slot: "repmgr_slot_", remove: "migrate-clean-repmgr",
 	},
 }
 
-// TestMovingIn migrates from each origin as docs/moving-in.md describes, then rolls back to the official image.
+// TestMovingIn migrates from each origin as docs/guides/migrate.md describes, then rolls back to the official image.
 func TestMovingIn(t *testing.T) {
 	onlyVariants(t)
 	for _, o := range origins {
@@ -139,19 +139,18 @@ func (o origin) migrate(t *testing.T) {
 	tc.must(err)
 	o.startOldCluster(t, password)
 
-	own := openPage(t, "moving-in.md", tc.Environ(), o.section)
-	own.runNext("docker stop")
+	shell := newDocShell(t, tc.Environ())
+	shell.dir = here
+	shell.run(o.stop)
 	found := runContainer(t, []string{"-v", oldVolume + ":/v:ro", "--entrypoint", "find"}, "/v", "-path", "*/pg_replslot/*", "-name", "state")
 	if !strings.Contains(found.Stdout, o.slot) {
 		t.Fatalf("the old cluster leaves no slot %s, the test shows nothing: %+v", o.slot, found)
 	}
-	begin := openPage(t, "moving-in.md", tc.Environ(), "Start the cluster on its volume")
-	begin.dir = here
-	begin.runNext("up -d")
+	shell.run("migrate-adopt")
 	tc.waitRedundant(2 * time.Minute)
 	tc.switchOverTo("pg1")
 	if o.remove != "" {
-		own.runNext(o.remove)
+		shell.run(o.remove)
 	}
 	tc.checkMigrated(o)
 	tc.switchOverTo("pg2") // with the settings of the old primary

@@ -86,22 +86,23 @@ func (tc *testCluster) diverge(ctx context.Context, p string) (string, error) {
 	return tc.sql(ctx, p, "select pg_walfile_name(redo_lsn) from pg_control_checkpoint()")
 }
 
-// checkDiscardedRows follows docs/lost-commits.md: any node reports what p discarded, and the rows can be restored.
+// checkDiscardedRows follows docs/guides/disaster-recovery.md: any node reports what p discarded, and the rows can be
+// restored.
 func (tc *testCluster) checkDiscardedRows(p string, cloned bool) {
 	tc.t.Helper()
 	if cloned {
 		tc.checkOutput(tc.otherNode(p), 0, "pgquorum discarded", "public.unconfirmed in database postgres: 1001 rows inserted")
 		return
 	}
-	page := openPage(tc.t, "lost-commits.md", tc.Environ())
-	text := page.runNext("pgquorum discarded")
+	page := newDocShell(tc.t, tc.Environ())
+	text := page.run("discarded-list", "$NODE", "pg1")
 	found := regexp.MustCompile(` on `+p+`\s+in\s+(/\S+):`).FindAllStringSubmatch(text, -1) // the last one: earlier faults may have left something too
 	if all := strings.Join(strings.Fields(text), " "); found == nil || !strings.Contains(all, "lost no acknowledged commits") ||
 		!strings.Contains(all, "public.stock in database postgres: 7 rows inserted (postgres.public.stock.csv)") {
 		tc.t.Fatalf("%s has discarded rows, and this is said:\n%s", p, text)
 	}
 	page.env = append(page.env, "NODE="+p, "DIR="+found[len(found)-1][1], "FILE=postgres.public.stock.csv", "PRIMARY="+tc.primary(), "OWNER=postgres", "DATABASE=postgres", "TABLE=stock")
-	page.runNext("CREATE TABLE discarded")
+	page.run("discarded-load")
 	if rows, err := tc.sql(tc.ctx, tc.primary(), "select string_agg(id || what, ' ' order by id) from discarded"); err != nil || rows != "1lost 2lost 3lost 4lost 5lost 6lost 7lost" {
 		tc.t.Errorf("the rows that came back are %q, %v", rows, err)
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
-// TestPages follows docs/copy.md and docs/way-back.md on one cluster.
+// TestPages follows the pg_basebackup restore of docs/guides/backup.md and the rollback of migrate.md on one cluster.
 func TestPages(t *testing.T) {
 	tc := startIdleCluster(t, clusterOptions{project: "pgq-pages", port: 25391, shippedCaps: true})
 	tc.runSteps([]step{
@@ -25,8 +25,8 @@ func TestPages(t *testing.T) {
 	})
 }
 
-// startSingleServer starts the single server of docs/way-back.md, and removes it after the test.
-func (tc *testCluster) startSingleServer(p *docPage) docker.Container {
+// startSingleServer starts the single server of docs/guides/migrate.md, and removes it after the test.
+func (tc *testCluster) startSingleServer(p *docShell) docker.Container {
 	tc.t.Helper()
 	tc.t.Cleanup(func() {
 		if tc.t.Failed() {
@@ -37,7 +37,7 @@ func (tc *testCluster) startSingleServer(p *docPage) docker.Container {
 			tc.t.Error(err)
 		}
 	})
-	p.runNext("docker run")
+	p.run("rollback-start")
 	c := docker.Container{ID: "single"}
 	waitLocalLogin(tc.t, c)
 	return c
@@ -55,19 +55,19 @@ func rollBackToSingleServer(tc *testCluster) {
 	_, err = tc.sql(tc.ctx, "pg1", "CREATE TABLESPACE extra LOCATION '/var/lib/postgresql/extra'")
 	tc.must(err)
 	tc.waitOutput("pg1", "cat /var/lib/postgresql/extra/pgquorum.owner", "pg1", 0)
-	p := openPage(tc.t, "way-back.md", tc.Environ())
-	p.runNext("compose stop")
+	p := newDocShell(tc.t, tc.Environ())
+	p.run("rollback-stop")
 	c := tc.startSingleServer(p)
 	if got := execIn(tc, c, listSlots); got != "mine pgq_ pgq_" {
 		tc.t.Fatalf("the slots are %s: the test shows nothing", got)
 	}
-	p.runNext("pg_drop_replication_slot")
+	p.run("rollback-clean")
 	if got := execIn(tc, c, listSlots+` -c "SELECT rolname FROM pg_roles WHERE rolname !~ '^pg_' ORDER BY 1" -c "INSERT INTO notes VALUES ('single')"; ls /var/lib/postgresql`); got != "mine postgres reporter writers 18 extra" {
 		tc.t.Errorf("what is left: %s", got)
 	}
 	tc.checkNoLeftovers(c)
-	p.runNext("volume rm")
-	p.runNext("up -d")
+	p.run("rollback-remove")
+	p.run("rollback-undo")
 	tc.waitRedundant(90 * time.Second)
 	tc.waitNotesOnAllNodes(all + " single")
 

@@ -13,14 +13,14 @@ import (
 	"time"
 )
 
-// TestUpgradePage follows docs/dump.md: from 17 to 18 by dump and restore, then a rollback.
+// TestUpgradePage follows docs/guides/upgrade.md: from 17 to 18 by dump and restore, then a rollback.
 func TestUpgradePage(t *testing.T) {
 	onlyVariants(t)
 	tc := startIdleCluster(t, clusterOptions{project: "pgq-upgrade", port: 25401, image: imageOf("17"), shippedCaps: true})
 	tc.addNote("old")
-	p := openPage(t, "dump.md", tc.Environ())
+	p := newDocShell(t, append(tc.Environ(), "NODE=pg1"))
 	p.setEnv("PRIMARY", tc.primary())
-	p.runNext("pg_dumpall")
+	p.run("dump-create")
 	next, err := tc.Sibling(tc.ctx, "postgres18", "pgquorum:18")
 	tc.must(err)
 	t.Cleanup(func() {
@@ -29,7 +29,7 @@ func TestUpgradePage(t *testing.T) {
 		}
 	})
 	tc.must(os.Remove(filepath.Join(tc.hooks, "10_once.sql")))
-	output := p.runNext("health --ready")
+	output := p.run("dump-start") + p.run("dump-restore")
 	for line := range strings.Lines(output) {
 		if strings.Contains(line, "ERROR:") && !strings.Contains(line, "already exists") {
 			t.Errorf("the restore reports %s", line)
@@ -45,7 +45,7 @@ func TestUpgradePage(t *testing.T) {
 			t.Errorf("%s holds %s, %v", n, got, err)
 		}
 	}
-	p.runNext("down")
+	p.run("dump-undo")
 	if got, err := tc.sql(tc.ctx, tc.primary(), what); err != nil || got != "17|old|1|1|t|not the notes" {
 		t.Errorf("back on 17: %s, %v", got, err)
 	}

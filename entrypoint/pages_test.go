@@ -12,11 +12,12 @@ import (
 	"testing"
 
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/internal/manual"
 )
 
-// TestComingFrom: the commands, functions in SQL and variables that docs/coming-from.md leads people to are there.
+// TestComingFrom: the commands, functions in SQL and variables that examples/migration/README.md names exist.
 func TestComingFrom(t *testing.T) {
-	page, err := os.ReadFile("../docs/coming-from.md")
+	page, err := os.ReadFile("../examples/migration/README.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -50,16 +51,10 @@ func TestComingFrom(t *testing.T) {
 	}
 }
 
-// TestRestoreByHand: the commands of docs/backups.md for a restore without pgquorum write over no data, also in a shell
-// that goes on after an error.
+// TestRestoreByHand: the commands of docs/guides/backup.md for a restore without pgquorum write over no data, also in a
+// shell that goes on after an error.
 func TestRestoreByHand(t *testing.T) {
-	page, err := os.ReadFile("../docs/backups.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, section, _ := strings.Cut(string(page), "## Restore without pgquorum")
-	_, block, _ := strings.Cut(section, "```sh\n")
-	block, _, _ = strings.Cut(block, "```")
+	block := manual.Block(t, "restore-by-hand")
 	const programs = `cd() { :; }; zstd() { :; }; tar() { echo unpacked; }; postgres() { echo started; }; `
 	dir := t.TempDir()
 	restore := func(pgdata string) string {
