@@ -22,24 +22,22 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/docker"
 	"github.com/pgquorum/pgquorum/e2e/ledger"
 	"github.com/pgquorum/pgquorum/e2e/stack"
+	"github.com/pgquorum/pgquorum/internal/manual"
 )
 
-// startSidecarGateway starts the service shown in docs/gateway.md, under a name that does not clash with the shipped
-// gateway.
+// startSidecarGateway starts the service shown in docs/guides/connect.md, under a name that does not clash with the
+// shipped gateway.
 func (tc *testCluster) startSidecarGateway() docker.Container {
 	tc.t.Helper()
-	page, err := os.ReadFile("../docs/gateway.md")
-	tc.must(err)
-	_, text, _ := strings.Cut(string(page), "```yaml\n")
-	text, _, found := strings.Cut(text, "```")
+	text := manual.Block(tc.t, "sidecar-gateway") + "\n"
 	text = strings.NewReplacer("  db:\n", "  beside:\n", "image: pgquorum-gateway\n", "image: "+gatewayImage()+"\n").Replace(text)
-	if !found || !strings.Contains(text, "  beside:\n    image: "+gatewayImage()+"\n") {
-		tc.t.Fatalf("docs/gateway.md shows no service:\n%s", text)
+	if !strings.Contains(text, "  beside:\n    image: "+gatewayImage()+"\n") {
+		tc.t.Fatalf("block sidecar-gateway shows no service:\n%s", text)
 	}
 	tc.t.Setenv("PGQUORUM_GATEWAY_KEY", tc.gatewayKey())
 	file := filepath.Join(tc.t.TempDir(), "application.yml")
 	tc.must(os.WriteFile(file, []byte("version: \"3.8\"\n"+text), 0o644))
-	_, err = tc.Compose(tc.ctx, "-f", file, "up", "-d", "beside")
+	_, err := tc.Compose(tc.ctx, "-f", file, "up", "-d", "beside")
 	tc.must(err)
 	return tc.container("beside")
 }

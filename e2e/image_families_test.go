@@ -16,12 +16,13 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/pgquorum/pgquorum/e2e/docker"
+	"github.com/pgquorum/pgquorum/internal/manual"
 )
 
 // family is a popular third-party image, represented by a stand-in from images/families.
 type family struct {
 	name       string // of the stand-in
-	row        string // of the table in docs/images.md
+	row        string // of the table in docs/guides/images.md
 	user       string // the initial superuser; default: postgres
 	args       string // more settings, as the user of an extension gives them
 	hooks      bool   // the image has no init scripts, so some are mounted
@@ -70,36 +71,34 @@ var families = []family{
 	{name: "bare", row: "ghcr.io/cloudnative-pg/postgresql", hooks: true, setupSQL: "create extension vector; " + vectorTableSQL, checkSQL: nearestSQL, want: "5"},
 }
 
-// buildOverride builds a family's image as docs/images.md describes, and returns a compose override that runs it.
+// extraLines returns what the table of known images appends to the Dockerfile, each line after a newline.
+func (f family) extraLines(t *testing.T) (lines string) {
+	t.Helper()
+	for _, row := range markedTable(t, "guides/images.md", "image-families") {
+		if !strings.Contains(row[0], "`"+f.row+"`") {
+			continue
+		}
+		for i, part := range strings.Split(row[1], "`") {
+			if i%2 == 1 {
+				lines += "\n" + part
+			}
+		}
+		return lines
+	}
+	t.Fatalf("table image-families has no row for %s", f.row)
+	return ""
+}
+
+// buildOverride builds a family's image as docs/guides/images.md describes, and returns a compose override that runs it.
 func (f family) buildOverride(t *testing.T, dir string) string {
 	t.Helper()
-	text, err := os.ReadFile("../docs/images.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	page := string(text)
-	between := func(text, begin, end string) string {
-		t.Helper()
-		_, rest, found := strings.Cut(text, begin)
-		part, _, closed := strings.Cut(rest, end)
-		if !found || !closed {
-			t.Fatalf("docs/images.md has nothing between %q and %q", begin, end)
-		}
-		return part
-	}
 	base, err := docker.Run(deadline(t, 10*time.Minute), nil, "../images/families/build", f.name)
 	if err != nil {
 		t.Fatal(err)
 	}
-	row := between(page, "\n| `"+f.row+"` ", "\n")
-	lines := between(page, "```dockerfile\nFROM ", "\n```")
-	_, lines, _ = strings.Cut(lines, "\n")
-	lines = strings.Replace(lines, "--from=pgquorum-gateway", "--from="+gatewayImage(), 1)
-	lines = strings.Replace(lines, `CMD ["postgres"]`, "CMD "+between(row, "| `", "` |"), 1)
-	writes := strings.Contains(row, "Add `ENV PGQUORUM_PRESTART")
-	if strings.Contains(row, "Add `ENV ") {
-		lines += "\nENV " + between(row, "Add `ENV ", "`")
-	}
+	_, lines, _ := strings.Cut(manual.Block(t, "custom-image"), "\n") // without FROM
+	lines = strings.Replace(lines, "--from=pgquorum-gateway", "--from="+gatewayImage(), 1) + f.extraLines(t)
+	writes := strings.Contains(lines, "ENV PGQUORUM_PRESTART")
 	t.Log(lines)
 	name := "localhost/families:pgquorum-" + f.name
 	context := t.TempDir()
@@ -113,7 +112,7 @@ func (f family) buildOverride(t *testing.T, dir string) string {
 	var out strings.Builder
 	fmt.Fprintf(&out, "version: \"3.8\"\nx-node: &node\n  image: %s\n", name)
 	if writes {
-		fmt.Fprintf(&out, "  tmpfs: %s\n", between(page, "`tmpfs: ", "`"))
+		fmt.Fprintf(&out, "  %s\n", manual.Block(t, "prestart-tmpfs"))
 	}
 	if f.hooks {
 		hooks := filepath.Join(dir, "hooks")
@@ -130,7 +129,7 @@ func (f family) buildOverride(t *testing.T, dir string) string {
 	return out.String()
 }
 
-// TestFamilies adds pgquorum to each family's image as docs/images.md describes. Three nodes bootstrap, the image's
+// TestFamilies adds pgquorum to each family's image as docs/guides/images.md describes. Three nodes bootstrap, the image's
 // init scripts run once, and their objects and the user's still work after a failover.
 func TestFamilies(t *testing.T) {
 	onlyVariants(t)

@@ -28,22 +28,22 @@ func TestConsumersOn17(t *testing.T) {
 // synchronizes the slot every second.
 const maxRedeliveryAge = 4 * time.Second
 
-// runConsumers follows docs/logical.md. A consumer goes through the loss of a primary with unreplicated commits, its
+// runConsumers follows docs/guides/logical-replication.md. A consumer goes through the loss of a primary with unreplicated commits, its
 // return, and a switchover to it. A second consumer, on an ordinary slot, is the negative control.
 func runConsumers(t *testing.T, image string, port int) {
 	tc := startIdleCluster(t, clusterOptions{project: fmt.Sprintf("pgq-consumers-%d", port), port: port, image: image, args: []string{"-c", "wal_level=logical"}})
 	tc.startGateway(port + 8)
 	first := tc.primary()
-	page := openPage(t, "logical.md", tc.Environ())
-	page.runNext("failover => true")
+	shell := newDocShell(t, tc.Environ())
+	shell.run("logical-create-slot")
 	for _, slot := range []string{"loose", "old"} {
 		_, err := tc.sql(tc.ctx, first, "select pg_create_logical_replication_slot('"+slot+"', 'test_decoding')")
 		tc.must(err)
 	}
 	tc.waitAdvice("the logical slot old ends with the next change of primary", true)
-	page.runNext("ALTER_REPLICATION_SLOT old")
+	shell.run("logical-convert-slot")
 	tc.waitAdvice("the logical slot old ends with the next change of primary", false)
-	page.runNext("pg_drop_replication_slot('old')")
+	shell.run("logical-drop-slot")
 	dsn, err := tc.DSN()
 	tc.must(err)
 	tc.ledger, err = ledger.Start(tc.ctx, ledger.Options{DSN: dsn, Writers: 2}) // no row is older than the slots

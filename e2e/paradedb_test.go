@@ -19,24 +19,23 @@ import (
 // TestParadeDB follows examples/paradedb/README.md, with a custom user and database.
 func TestParadeDB(t *testing.T) {
 	onlyVariants(t)
-	p := openPage(t, "../examples/paradedb/README.md", nil)
-	example := filepath.Join(p.dir, "examples", "paradedb")
+	shell := newDocShell(t, nil)
+	example := filepath.Join(shell.dir, "examples", "paradedb")
 	file := filepath.Join(example, "docker-compose.yml")
 	if err := os.CopyFS(example, os.DirFS("../examples/paradedb")); err != nil {
 		t.Fatal(err)
 	}
-	tc := newClusterFromCopy(t, p.dir, "pgq-paradedb", 25441, file)
-	p.env = tc.Environ()
+	tc := newClusterFromCopy(t, shell.dir, "pgq-paradedb", 25441, file)
+	shell.env = tc.Environ()
 	text, err := os.ReadFile(file)
 	tc.must(err)
 	tc.must(os.WriteFile(file, []byte(strings.Replace(string(text), "  # environment: {POSTGRES_USER: myuser", "  environment: {POSTGRES_USER: myuser", 1)), 0o644))
 	base, err := docker.Run(deadline(t, 4*time.Minute), nil, "../images/paradedb/build")
 	tc.must(err)
-	p.blocks[0] = strings.Replace(p.blocks[0], "docker build", "docker build --build-arg BASE="+strings.TrimSpace(base.Stdout)+" --build-arg PGQUORUM="+image(), 1)
-	p.runNext("docker build")
-	p.runNext("up -d")
+	shell.run("paradedb-build", "docker build", "docker build --build-arg BASE="+strings.TrimSpace(base.Stdout)+" --build-arg PGQUORUM="+image())
+	shell.run("paradedb-start")
 	tc.waitRedundant(90 * time.Second)
-	if got := p.runNext("pgquorum status"); !strings.Contains(got, "redundant yes") {
+	if got := shell.run("paradedb-status"); !strings.Contains(got, "redundant yes") {
 		t.Errorf("the status is %s", got)
 	}
 	for _, n := range tc.Nodes() { // a quarter of mem_limit

@@ -9,27 +9,18 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
 )
 
-// rotationRound matches the rounds in the table of docs/security.md: the values of PGQUORUM_SECRET and
-// PGQUORUM_SECRET_ALSO.
-var rotationRound = regexp.MustCompile(`(?m)^\| (\d: .*) \| (old|new) \| (old|new|not set) \|$`)
-
-// TestNewSecret rotates PGQUORUM_SECRET under a writer, in the rounds of docs/security.md. The only primary change in a
-// round is the switchover when its container is recreated. Afterwards the old secret is refused.
+// TestNewSecret rotates PGQUORUM_SECRET under a writer, in the rounds of docs/guides/security.md. The only primary
+// change in a round is the switchover when its container is recreated. Afterwards the old secret is refused.
 func TestNewSecret(t *testing.T) {
 	onlyVariants(t)
-	page, err := os.ReadFile("../docs/security.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	rounds := rotationRound.FindAllStringSubmatch(string(page), -1)
+	rounds := markedTable(t, "guides/security.md", "secret-rotation")
 	if len(rounds) != 3 {
-		t.Fatalf("docs/security.md has %d rounds, want 3", len(rounds))
+		t.Fatalf("table secret-rotation has %d rounds, want 3", len(rounds))
 	}
 	secrets := map[string]string{"old": rand.Text() + rand.Text(), "new": rand.Text() + rand.Text()}
 	tc := startCluster(t, clusterOptions{project: "pgq-secret", port: 25511, env: map[string]string{"PGQUORUM_SECRET_FILE": "", "PGQUORUM_SECRET": secrets["old"]}})
@@ -40,18 +31,18 @@ func TestNewSecret(t *testing.T) {
 		tc.must(err)
 		after := before
 		for _, n := range append(tc.standbys(p), p) {
-			tc.recreateWithSecrets(n, secrets[r[2]], secrets[r[3]])
+			tc.recreateWithSecrets(n, secrets[r[1]], secrets[r[2]])
 			after = tc.waitRedundant(time.Minute)
 		}
 		if after.Epoch != before.Epoch+1 {
-			t.Errorf("%s: the primary moved %d times, want once", r[1], after.Epoch-before.Epoch)
+			t.Errorf("round %s: the primary moved %d times, want once", r[0], after.Epoch-before.Epoch)
 		}
 		for _, e := range after.History {
 			if e.What == "begin_election" && e.Epoch > before.Epoch && !strings.HasPrefix(e.Detail, "switchover: ") {
-				t.Errorf("%s: an unplanned election: %s", r[1], e.Detail)
+				t.Errorf("round %s: an unplanned election: %s", r[0], e.Detail)
 			}
 		}
-		t.Logf("%s: done after %s", r[1], time.Since(began).Round(time.Millisecond))
+		t.Logf("round %s: done after %s", r[0], time.Since(began).Round(time.Millisecond))
 	}
 	tc.waitSettled("with the new secret", time.Minute)
 	h := tc.ledger.Snapshot().Since(began)
