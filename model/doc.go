@@ -28,5 +28,36 @@
 // and records, which the model does not have; I9 is about progress, which the simulation checks. explore.go is the
 // search. It is breadth first, so that a counterexample is as short as possible; trace.go prints it. normalise.go and
 // symmetry.go merge equivalent states. catalog.go lists the guards that can be removed, here and never in the product;
-// each must yield a counterexample. docs/model.md has the figures.
+// each must yield a counterexample, unless another guard covers it (Held). testdata/figures.md has the size of each
+// search.
+//
+// # Bounds
+//
+// A World limits the number of events of each kind in a run: epochs, crashes of PID 1, client writes, changes of the
+// durability set, wiped volumes, removed members, and volumes rolled back to an old copy. Lag is the number of committed
+// entries that a node may be behind. States that differ only in node names count once, and entries that only permit
+// more (a boot, the end of a promotion) are applied immediately. States are identified by a 64-bit hash: the chance of a
+// collision is 3 in a million for ten million states, and 1 in 7,500 for seventy million.
+//
+// I1 and I5 are checked record by record at each election, acknowledgement and admission. I4 is recomputed without the
+// product's arithmetic. The worlds "third node replaced" and "volume set back" cover I6.
+//
+// # What the model leaves out
+//
+//   - WAL receivers, processes and files: the steps of a fence, the gate, stub history files, the watchdog, fsync
+//     errors, the steps of a rewind or clone, and the checkpoints and session waits of a change of durability. The
+//     contract tests and the simulation cover these.
+//   - Clocks: drift, pause, when a grant expires, and changes of the lease's length.
+//   - Bootstrap and forced recovery.
+//   - The need for the epoch in a standby's name (3.1.b). It shows only with five nodes and four epochs.
+//
+// # Results to know before changing the protocol
+//
+//   - A volume that is rolled back to a copy from its current boot can lose a commit (1.13, 15.d; TestCopyOfThisBoot).
+//     From the second election on, this could be detected by recording each member's last reported promise and position,
+//     and quarantining a node that registers with less. Within one boot, only a write outside the volume could help.
+//   - While a change of the durability set is pending, the primary must list the target set (3.3.b, ListedD). With the
+//     old set, it loses a commit if it restarts in place before it has applied its own SettleD.
+//   - Two guards are not needed for safety within these bounds. In MayGrant, the open election in the voter's state
+//     implies the check of its promise. Without the target in ListedD, SettleD is refused, so the change never ends.
 package model

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// These are the results of TestWorlds, TestMutants and TestHeld. TestDocs compares them with the documents.
+// These are the results of TestWorlds, TestMutants and TestHeld. TestDocs compares them with testdata/figures.md.
 var worldsDone, mutantsDone, heldDone []string
 
 func formatTrace(r Result) string {
@@ -110,13 +110,13 @@ func TestRows(t *testing.T) {
 	}
 }
 
-// TestDocs checks that docs/model.md has the figures of this commit.
+// TestDocs checks that testdata/figures.md has the figures of this commit.
 func TestDocs(t *testing.T) {
 	if *large || len(worldsDone) != len(Worlds()) || len(mutantsDone) != len(Mutants()) || len(heldDone) != len(Held()) {
 		t.Log("not all of the others ran, or not all passed: nothing to compare")
 		return
 	}
-	const path, mark = "../docs/model.md", "<!-- written by go test ./model -args -rewrite -->\n"
+	const path, mark = "testdata/figures.md", "<!-- written by go test ./model -args -rewrite -->\n"
 	text, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -126,8 +126,8 @@ func TestDocs(t *testing.T) {
 		t.Fatalf("%s has no line %q", path, mark)
 	}
 	want := head + mark + "\n## Worlds\n\n| world | bounds | states | transitions | depth |\n|---|---|---|---|---|\n" + strings.Join(worldsDone, "\n") +
-		"\n\n## Mutants\n\n| without its guard | rule | breaks | steps of the trace | states |\n|---|---|---|---|---|\n" + strings.Join(mutantsDone, "\n") +
-		"\n\n## Guards that another one holds\n\n| without its guard | rule | held by | states, all of them |\n|---|---|---|---|\n" +
+		"\n\n## Mutants\n\n| guard removed | rule | breaks | steps of the trace | states |\n|---|---|---|---|---|\n" + strings.Join(mutantsDone, "\n") +
+		"\n\n## Redundant guards\n\n| guard removed | rule | covered by | states |\n|---|---|---|---|\n" +
 		strings.Join(heldDone, "\n") + "\n"
 	if *rewrite {
 		if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
