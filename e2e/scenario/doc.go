@@ -4,8 +4,8 @@
 // (sim/scenario_test.go) and real containers (e2e/scenario_test.go).
 //
 // A scenario (e2e/scenarios/*.txt) is a header, which describes it and the cluster it needs, followed by one step a
-// line. Start with vocabulary.go, the table of all steps. parse.go reads files, world.go is the interface that a world
-// implements, play.go runs a scenario, and random.go generates one.
+// line; README.md describes the language. Start with vocabulary.go, the table of all steps. parse.go reads files,
+// world.go is the interface that a world implements, play.go runs a scenario, and random.go generates one.
 //
 // Steps have no timing: a fault lasts until another step ends it, and a scenario waits only for conditions. So a file
 // means the same on virtual time and on a slow host. A scenario for one world only says so in its header, and the other

@@ -31,7 +31,7 @@ func (m *matcher) match(pattern string) string {
 		}
 	}
 	if m.at < len(m.in) {
-		return fmt.Sprintf("%q is too much", m.in[m.at])
+		return fmt.Sprintf("%q is an extra argument", m.in[m.at])
 	}
 	return ""
 }
@@ -39,7 +39,7 @@ func (m *matcher) match(pattern string) string {
 func (m *matcher) all(pattern string) string {
 	for t := range strings.FieldsSeq(pattern) {
 		if m.at == len(m.in) {
-			return "it ends before " + t
+			return "missing " + t
 		}
 		if why := m.token(t, m.in[m.at]); why != "" {
 			return why
@@ -70,16 +70,16 @@ func (m *matcher) token(t, in string) (why string) {
 	case "DURATION":
 		d, err := time.ParseDuration(in)
 		if err != nil || d <= 0 {
-			return fmt.Sprintf("%q is not a time: write 300ms, 5s", in)
+			return fmt.Sprintf("%q is not a duration such as 300ms or 5s", in)
 		}
 		m.s.Duration = d
 	case "RULE":
 		if m.s.Name = in; !ruleForm.MatchString(in) {
-			return fmt.Sprintf("%q is not the number of a rule: docs/internals/rules.md has them", in)
+			return fmt.Sprintf("%q is not a rule number (see docs/internals/rules.md)", in)
 		}
 	case "NAME":
 		if m.s.Name = in; !nameForm.MatchString(in) || m.p.isNodeName(in) {
-			return fmt.Sprintf("%q cannot be a new name: write one of small letters and digits that is not taken", in)
+			return fmt.Sprintf("%q is taken or invalid: choose a new name of lower-case letters and digits", in)
 		}
 	case "KIND":
 		m.s.Name = in
@@ -98,9 +98,9 @@ func (m *matcher) nestedStep() string {
 	case why != "":
 		return why
 	case !then.kind.acts || then.Then != nil:
-		return fmt.Sprintf("%q is nothing that can strike", then.Text)
+		return fmt.Sprintf("%q is not an action that at can trigger", then.Text)
 	case then.kind.only != "" && m.p.s.Only != then.kind.only:
-		return fmt.Sprintf("%q: only %s has it", then.Text, then.kind.only)
+		return fmt.Sprintf("%q is available only in %s", then.Text, then.kind.only)
 	}
 	m.s.Then = &then
 	m.at = len(m.in) - 1
@@ -136,5 +136,5 @@ func (p *parser) ref(in string, all, or bool) (Ref, string) {
 	if all {
 		names = append(names, "all")
 	}
-	return r, fmt.Sprintf("%q is no node: name one of %s, or name one with let", in, strings.Join(names, ", "))
+	return r, fmt.Sprintf("%q is not a node: use one of %s, or define a name with let", in, strings.Join(names, ", "))
 }

@@ -36,10 +36,10 @@ func Load(dir string) ([]*Scenario, error) {
 type parser struct {
 	s     *Scenario
 	line  int
-	names []string // what lets have named
+	names []string // names defined by let
 	bad   []error
-	once  map[string]bool // lines of the head that may stand once
-	did   bool            // a step has done something
+	once  map[string]bool // header keywords seen so far
+	did   bool            // an action has been read
 	base  bool            // a step has waited for redundancy
 	armed bool            // a step waits for its window
 }
@@ -82,7 +82,7 @@ func split(line string) ([]string, error) {
 		case line[0] == '"':
 			in, rest, ok := strings.Cut(line[1:], `"`)
 			if !ok {
-				return nil, errors.New("a quote is not closed: write another one, or none")
+				return nil, errors.New("unterminated quote: close or remove it")
 			}
 			out, line = append(out, in), rest
 		default:
@@ -95,7 +95,7 @@ func split(line string) ([]string, error) {
 	}
 }
 
-// join is the line again.
+// join is the inverse of split.
 func join(fields []string) string {
 	out := slices.Clone(fields)
 	for i, f := range out {
@@ -134,14 +134,14 @@ var repeatableHeaders = []string{"found", "set", "catches"}
 
 func requireText(rest string) string {
 	if rest == "" {
-		return "nothing follows: write it behind the word"
+		return "missing text: add it after the keyword"
 	}
 	return ""
 }
 
 func requireNoText(rest string) string {
 	if rest != "" {
-		return fmt.Sprintf("%q follows, and nothing may: remove it", rest)
+		return fmt.Sprintf("unexpected argument %q: remove it", rest)
 	}
 	return ""
 }
@@ -153,7 +153,7 @@ func number(to *int, args []string, low, high int) string {
 			return ""
 		}
 	}
-	return fmt.Sprintf("%q is not a number from %d to %d: write one", strings.Join(args, " "), low, high)
+	return fmt.Sprintf("%q is not a number from %d to %d", strings.Join(args, " "), low, high)
 }
 
 func (p *parser) head(line string, fields []string) {
@@ -161,11 +161,11 @@ func (p *parser) head(line string, fields []string) {
 	rest, _, _ := strings.Cut(strings.TrimSpace(strings.TrimPrefix(line, name)), " #")
 	rest = strings.TrimSpace(rest)
 	if len(p.s.Steps) > 0 {
-		p.fail(line, "a line of the head, and line %d is a step: move it above", p.s.Steps[0].Line)
+		p.fail(line, "header line after the first step: move it above line %d", p.s.Steps[0].Line)
 		return
 	}
 	if p.once[name] && !slices.Contains(repeatableHeaders, name) {
-		p.fail(line, "it stands above already: remove one")
+		p.fail(line, "duplicate header line: remove one")
 		return
 	}
 	p.once[name] = true
@@ -186,7 +186,7 @@ func (p *parser) setting(rest string, args []string) string {
 		args = args[1:]
 	}
 	if len(args) != 1 || assignment.FindStringSubmatch(args[0]) == nil {
-		return fmt.Sprintf("%q is not a setting: write [NODE] PGQUORUM_NAME=value (docs/configuration.md)", rest)
+		return fmt.Sprintf("%q is not a setting: write [NODE] PGQUORUM_NAME=value (docs/reference/configuration.md)", rest)
 	}
 	m := assignment.FindStringSubmatch(args[0])
 	s.Name, s.Value = m[1], m[2]
@@ -198,7 +198,7 @@ func (p *parser) onlyIn(rest string, _ []string) string {
 	world, why, ok := strings.Cut(rest, ":")
 	p.s.Only, p.s.Why = strings.TrimSpace(world), strings.TrimSpace(why)
 	if !ok || p.s.Why == "" || p.s.Only != Sim && p.s.Only != Containers {
-		return fmt.Sprintf("%q does not say where and why: write only sim: REASON, or only containers: REASON", rest)
+		return fmt.Sprintf("%q lacks a world or a reason: write only sim: REASON, or only containers: REASON", rest)
 	}
 	return ""
 }
@@ -208,31 +208,31 @@ func (p *parser) checkFile() {
 	s := p.s
 	p.line = max(p.line, 1)
 	if s.About == "" {
-		p.fail("the file", "it does not say what it is about: begin with about TEXT")
+		p.fail("the file", "missing description: begin with about TEXT")
 	}
 	if !slices.ContainsFunc(s.Steps, func(s Step) bool { return strings.HasPrefix(s.Text, "expect ") }) {
-		p.fail("the file", "it expects nothing, so it could not fail: add a step that begins with expect")
+		p.fail("the file", "no expectation, so it cannot fail: add a step that begins with expect")
 	}
 	if p.armed {
-		p.fail("the file", "nothing waits until the last at has struck: add wait struck below it")
+		p.fail("the file", "no step waits for the last at to trigger: add wait struck after it")
 	}
 	names := p.nodes()
 	for _, set := range s.Settings {
 		if set.Node != "" && !slices.Contains(names, set.Node) {
-			p.fail("set "+set.Node, "there is no such node: the nodes are %s", strings.Join(names, ", "))
+			p.fail("set "+set.Node, "unknown node: the nodes are %s", strings.Join(names, ", "))
 		}
 		if s.Only != Containers && !slices.Contains(simSettings, set.Name) {
-			p.fail("set "+set.Name, "the simulation does not have it: add only containers: REASON, or use one of %s", strings.Join(simSettings, ", "))
+			p.fail("set "+set.Name, "the simulation does not support this setting: add only containers: REASON, or use one of %s", strings.Join(simSettings, ", "))
 		}
 	}
 	if s.Only != Sim && (s.Nodes != 3 || s.Witness != 0 || s.Noise) {
 		p.fail("the file", "%s and no noise: add only sim: REASON", threeOnly)
 	}
 	if s.Quick && s.Only == Sim {
-		p.fail("quick", "it says that make test plays it on containers, and only sim forbids that: remove one")
+		p.fail("quick", "it selects the scenario for containers, which conflicts with only sim: remove one")
 	}
 	if len(s.Catches) > 0 && s.Only == Containers {
-		p.fail("catches", "the broken builds are the simulation's, and only containers forbids that: remove one")
+		p.fail("catches", "it names a mutant of the simulation, which conflicts with only containers: remove one")
 	}
 }
 
@@ -278,13 +278,13 @@ func (p *parser) find(fields []string) (s Step, why string) {
 			first, _, _ := strings.Cut(w.pattern, " ")
 			all = append(all, first)
 		}
-		why = fmt.Sprintf("%q is no step: begin with one of %s", fields[0], strings.Join(slices.Compact(all), ", "))
+		why = fmt.Sprintf("%q is not a step: begin with one of %s", fields[0], strings.Join(slices.Compact(all), ", "))
 	case len(forms) == 1:
-		why += "; the form is: " + forms[0]
+		why += "; usage: " + forms[0]
 	case most == len(fields):
-		why = "it ends too early; the forms are: " + strings.Join(forms, "; ")
+		why = "incomplete step; usage: " + strings.Join(forms, "; ")
 	default:
-		why = fmt.Sprintf("%q fits nothing; the forms are: %s", fields[most], strings.Join(forms, "; "))
+		why = fmt.Sprintf("%q matches no step; usage: %s", fields[most], strings.Join(forms, "; "))
 	}
 	return s, why
 }
@@ -293,13 +293,13 @@ func (p *parser) add(s Step) {
 	w := s.kind
 	switch {
 	case w.only != "" && p.s.Only != w.only:
-		p.fail(s.Text, "only %s has it (%s): add only %s: REASON to the head, or say it otherwise", w.only, w.why, w.only)
+		p.fail(s.Text, "available only in %s (%s): add only %s: REASON to the header, or use another step", w.only, w.why, w.only)
 	case strings.HasPrefix(w.pattern, "expect epoch") && !p.base:
-		p.fail(s.Text, "nothing to count from: put wait redundant somewhere above")
+		p.fail(s.Text, "no initial epoch: add wait redundant before this step")
 	case strings.HasPrefix(w.pattern, "expect") && p.armed:
-		p.fail(s.Text, "what stands between at and wait struck may fail: put it below wait struck")
+		p.fail(s.Text, "failures between at and wait struck are ignored: move this step after wait struck")
 	case strings.HasPrefix(w.pattern, "outage") && !p.did:
-		p.fail(s.Text, "nothing has been done that it could count from: put it below a fault")
+		p.fail(s.Text, "no action to measure from: move this step after a fault")
 	}
 	if s.kind.pattern == "let NAME = NODE" {
 		p.names = append(p.names, s.Name)

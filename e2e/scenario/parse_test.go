@@ -78,48 +78,48 @@ func TestMistakes(t *testing.T) {
 	const head, tail = "about x\n", "wait redundant\nexpect no loss\n"
 	for _, tt := range []struct{ name, text, want string }{
 		{"no node", head + "kill pg9 container\n" + tail,
-			`x.txt:2: kill pg9 container: "pg9" is no node: name one of pg1, pg2, pg3, primary, elected, leader, standby1, all, or name one with let; the form is: kill NODES container|postgres`},
+			`x.txt:2: kill pg9 container: "pg9" is not a node: use one of pg1, pg2, pg3, primary, elected, leader, standby1, all, or define a name with let; usage: kill NODES container|postgres`},
 		{"another choice", head + "kill primary docker\n" + tail,
-			`x.txt:2: kill primary docker: "docker" is not container or postgres; the form is: kill NODES container|postgres`},
+			`x.txt:2: kill primary docker: "docker" is not container or postgres; usage: kill NODES container|postgres`},
 		{"no such step", head + "shoot primary\n" + tail,
-			`x.txt:2: shoot primary: "shoot" is no step: begin with one of let, write, kill, bounce, stop, start, reboot, freeze, thaw, cut, heal, wipe, save, restore, damage, drop, grow, block, promote, switchover, fault, at, pass, wait, expect, outage`},
+			`x.txt:2: shoot primary: "shoot" is not a step: begin with one of let, write, kill, bounce, stop, start, reboot, freeze, thaw, cut, heal, wipe, save, restore, damage, drop, grow, block, promote, switchover, fault, at, pass, wait, expect, outage`},
 		{"fits none", head + "wait patiently\n" + tail,
-			`x.txt:2: wait patiently: "patiently" fits nothing; the forms are: wait redundant; wait primary [is|not NODE]; wait ahead NODE [by NUMBER]; wait rule RULE [on NODE]; wait rewinding NODE; wait struck; wait refused NODE`},
+			`x.txt:2: wait patiently: "patiently" matches no step; usage: wait redundant; wait primary [is|not NODE]; wait ahead NODE [by NUMBER]; wait rule RULE [on NODE]; wait rewinding NODE; wait struck; wait refused NODE`},
 		{"too early", head + tail + "expect\n",
-			`x.txt:4: expect: it ends too early; the forms are: expect primary is|not NODE; expect epoch +NUMBER [or more]; expect no loss; expect no second primary; expect no write for DURATION; expect rule RULE [on NODE]; expect no rule RULE [on NODE]`},
-		{"too much", head + "heal everything\n" + tail, `x.txt:2: heal everything: "everything" is too much; the form is: heal`},
-		{"number", head + "write many\n" + tail, `x.txt:2: write many: "many" is not a number; the form is: write NUMBER`},
-		{"sign", head + tail + "expect epoch 1\n", `x.txt:4: expect epoch 1: "1" is not a +number; the form is: expect epoch +NUMBER [or more]`},
-		{"time", head + tail + "expect no write for long\n", `x.txt:4: expect no write for long: "long" is not a time: write 300ms, 5s; the form is: expect no write for DURATION`},
-		{"rule", head + tail + "expect rule failover\n", `x.txt:4: expect rule failover: "failover" is not the number of a rule: docs/internals/rules.md has them; the form is: expect rule RULE [on NODE]`},
-		{"name taken", head + "let primary = pg1\n" + tail, `x.txt:2: let primary = pg1: "primary" cannot be a new name: write one of small letters and digits that is not taken; the form is: let NAME = NODE`},
+			`x.txt:4: expect: incomplete step; usage: expect primary is|not NODE; expect epoch +NUMBER [or more]; expect no loss; expect no second primary; expect no write for DURATION; expect rule RULE [on NODE]; expect no rule RULE [on NODE]`},
+		{"too much", head + "heal everything\n" + tail, `x.txt:2: heal everything: "everything" is an extra argument; usage: heal`},
+		{"number", head + "write many\n" + tail, `x.txt:2: write many: "many" is not a number; usage: write NUMBER`},
+		{"sign", head + tail + "expect epoch 1\n", `x.txt:4: expect epoch 1: "1" is not a +number; usage: expect epoch +NUMBER [or more]`},
+		{"time", head + tail + "expect no write for long\n", `x.txt:4: expect no write for long: "long" is not a duration such as 300ms or 5s; usage: expect no write for DURATION`},
+		{"rule", head + tail + "expect rule failover\n", `x.txt:4: expect rule failover: "failover" is not a rule number (see docs/internals/rules.md); usage: expect rule RULE [on NODE]`},
+		{"name taken", head + "let primary = pg1\n" + tail, `x.txt:2: let primary = pg1: "primary" is taken or invalid: choose a new name of lower-case letters and digits; usage: let NAME = NODE`},
 		{"other world", head + "pass 5s\n" + tail,
-			`x.txt:2: pass 5s: only sim has it (a container's clock is real: wait for a condition): add only sim: REASON to the head, or say it otherwise`},
-		{"nothing to count from", head + "expect epoch +1\n" + tail, `x.txt:2: expect epoch +1: nothing to count from: put wait redundant somewhere above`},
-		{"nothing done", head + "outage below 1s\n" + tail, `x.txt:2: outage below 1s: nothing has been done that it could count from: put it below a fault`},
-		{"no title", tail, `x.txt:2: the file: it does not say what it is about: begin with about TEXT`},
-		{"cannot fail", head + "wait redundant\n", `x.txt:2: the file: it expects nothing, so it could not fail: add a step that begins with expect`},
-		{"head below", head + tail + "nodes 5\n", `x.txt:4: nodes 5: a line of the head, and line 2 is a step: move it above`},
-		{"twice", head + head + tail, `x.txt:2: about x: it stands above already: remove one`},
-		{"no reason", head + "only sim\n" + tail, `x.txt:2: only sim: "sim" does not say where and why: write only sim: REASON, or only containers: REASON`},
-		{"many nodes", head + "nodes 5\n" + tail, `x.txt:4: the file: the shipped stack has three nodes with data and no noise: add only sim: REASON`},
-		{"nodes", head + "nodes none\n" + tail, `x.txt:2: nodes none: "none" is not a number from 1 to 9: write one`},
-		{"setting", head + "set LEASE=3\n" + tail, `x.txt:2: set LEASE=3: "LEASE=3" is not a setting: write [NODE] PGQUORUM_NAME=value (docs/configuration.md)`},
+			`x.txt:2: pass 5s: available only in sim (containers run in real time, so wait for a condition): add only sim: REASON to the header, or use another step`},
+		{"nothing to count from", head + "expect epoch +1\n" + tail, `x.txt:2: expect epoch +1: no initial epoch: add wait redundant before this step`},
+		{"nothing done", head + "outage below 1s\n" + tail, `x.txt:2: outage below 1s: no action to measure from: move this step after a fault`},
+		{"no title", tail, `x.txt:2: the file: missing description: begin with about TEXT`},
+		{"cannot fail", head + "wait redundant\n", `x.txt:2: the file: no expectation, so it cannot fail: add a step that begins with expect`},
+		{"head below", head + tail + "nodes 5\n", `x.txt:4: nodes 5: header line after the first step: move it above line 2`},
+		{"twice", head + head + tail, `x.txt:2: about x: duplicate header line: remove one`},
+		{"no reason", head + "only sim\n" + tail, `x.txt:2: only sim: "sim" lacks a world or a reason: write only sim: REASON, or only containers: REASON`},
+		{"many nodes", head + "nodes 5\n" + tail, `x.txt:4: the file: containers support only three data nodes, no witness and no noise: add only sim: REASON`},
+		{"nodes", head + "nodes none\n" + tail, `x.txt:2: nodes none: "none" is not a number from 1 to 9`},
+		{"setting", head + "set LEASE=3\n" + tail, `x.txt:2: set LEASE=3: "LEASE=3" is not a setting: write [NODE] PGQUORUM_NAME=value (docs/reference/configuration.md)`},
 		{"setting of one world", head + "set PGQUORUM_STOP_MODE=smart\n" + tail,
-			`x.txt:4: set PGQUORUM_STOP_MODE: the simulation does not have it: add only containers: REASON, or use one of PGQUORUM_DURABILITY, PGQUORUM_LEASE, PGQUORUM_MAX_LAG, PGQUORUM_PRIORITY`},
-		{"setting of nobody", head + "set pg4 PGQUORUM_PRIORITY=0\n" + tail, `x.txt:4: set pg4: there is no such node: the nodes are pg1, pg2, pg3`},
-		{"quick", head + "only sim: x\nquick\n" + tail, `x.txt:5: quick: it says that make test plays it on containers, and only sim forbids that: remove one`},
-		{"nothing strikes", head + "at elected write 5\n" + tail, `x.txt:2: at elected write 5: "write 5" is nothing that can strike; the form is: at electing|elected|promoted|stopping|rewinding|cloning|changing STEP`},
-		{"no such window", head + "at night kill pg1 container\n" + tail, `x.txt:2: at night kill pg1 container: "night" is not electing or elected or promoted or stopping or rewinding or cloning or changing; the form is: at electing|elected|promoted|stopping|rewinding|cloning|changing STEP`},
-		{"not waited for", head + tail + "at elected bounce pg1\n", `x.txt:4: the file: nothing waits until the last at has struck: add wait struck below it`},
-		{"expected too early", head + "at elected bounce pg1\n" + tail + "wait struck\n", `x.txt:4: expect no loss: what stands between at and wait struck may fail: put it below wait struck`},
-		{"quote", head + "fault \"kill pg1\n" + tail, `x.txt:2: fault "kill pg1: a quote is not closed: write another one, or none`},
-		{"two mistakes", head + "heal x\nheal y\n" + tail, "x.txt:2: heal x: \"x\" is too much; the form is: heal\nx.txt:3: heal y: \"y\" is too much; the form is: heal"},
+			`x.txt:4: set PGQUORUM_STOP_MODE: the simulation does not support this setting: add only containers: REASON, or use one of PGQUORUM_DURABILITY, PGQUORUM_LEASE, PGQUORUM_MAX_LAG, PGQUORUM_PRIORITY`},
+		{"setting of nobody", head + "set pg4 PGQUORUM_PRIORITY=0\n" + tail, `x.txt:4: set pg4: unknown node: the nodes are pg1, pg2, pg3`},
+		{"quick", head + "only sim: x\nquick\n" + tail, `x.txt:5: quick: it selects the scenario for containers, which conflicts with only sim: remove one`},
+		{"nothing strikes", head + "at elected write 5\n" + tail, `x.txt:2: at elected write 5: "write 5" is not an action that at can trigger; usage: at electing|elected|promoted|stopping|rewinding|cloning|changing STEP`},
+		{"no such window", head + "at night kill pg1 container\n" + tail, `x.txt:2: at night kill pg1 container: "night" is not electing or elected or promoted or stopping or rewinding or cloning or changing; usage: at electing|elected|promoted|stopping|rewinding|cloning|changing STEP`},
+		{"not waited for", head + tail + "at elected bounce pg1\n", `x.txt:4: the file: no step waits for the last at to trigger: add wait struck after it`},
+		{"expected too early", head + "at elected bounce pg1\n" + tail + "wait struck\n", `x.txt:4: expect no loss: failures between at and wait struck are ignored: move this step after wait struck`},
+		{"quote", head + "fault \"kill pg1\n" + tail, `x.txt:2: fault "kill pg1: unterminated quote: close or remove it`},
+		{"two mistakes", head + "heal x\nheal y\n" + tail, "x.txt:2: heal x: \"x\" is an extra argument; usage: heal\nx.txt:3: heal y: \"y\" is an extra argument; usage: heal"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			_, err := Parse("x.txt", tt.text)
 			if err == nil || err.Error() != tt.want {
-				t.Errorf("it says\n%v\nwant\n%s", err, tt.want)
+				t.Errorf("got\n%v\nwant\n%s", err, tt.want)
 			}
 		})
 	}
@@ -167,17 +167,17 @@ func TestFiles(t *testing.T) {
 	}
 	for _, s := range controls {
 		if s.Fails == "" {
-			t.Errorf("%s: it does not say how it fails", s.File)
+			t.Errorf("%s: a control needs a fails line", s.File)
 		}
 	}
 	if _, err := Load(t.TempDir()); err == nil {
-		t.Error("an empty directory is no mistake")
+		t.Error("an empty directory was accepted")
 	}
 }
 
-// TestDocs: docs/internals/testing.md has the form and the meaning of every step, and the name of every scenario.
+// TestDocs: README.md has the form and the meaning of every step, and the name of every scenario.
 func TestDocs(t *testing.T) {
-	doc, err := os.ReadFile("../../docs/internals/testing.md")
+	doc, err := os.ReadFile("README.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -188,7 +188,7 @@ func TestDocs(t *testing.T) {
 		}
 		row := "| `" + strings.ReplaceAll(w.pattern, "|", `\|`) + "` | " + w.means + where + " |\n"
 		if !strings.Contains(string(doc), row) {
-			t.Errorf("docs/internals/testing.md lacks the row\n%s", row)
+			t.Errorf("README.md lacks the row\n%s", row)
 		}
 	}
 	list, err := Load(scenarios)
@@ -197,7 +197,7 @@ func TestDocs(t *testing.T) {
 	}
 	for _, s := range list {
 		if name := strings.TrimSuffix(s.File, ".txt"); !strings.Contains(string(doc), "`"+name+"`") {
-			t.Errorf("docs/internals/testing.md does not name `%s`", name)
+			t.Errorf("README.md does not name `%s`", name)
 		}
 	}
 }

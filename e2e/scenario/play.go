@@ -29,7 +29,7 @@ func Play(ctx context.Context, s *Scenario, w World, say func(string)) error {
 		err := p.step(ctx, step)
 		switch {
 		case err != nil && p.armed && ctx.Err() == nil:
-			say("  it failed, and may: " + err.Error())
+			say("  failed, which is allowed before wait struck: " + err.Error())
 		case err != nil:
 			return &StepError{s.File, step, err}
 		}
@@ -102,7 +102,7 @@ func (p *play) node(ctx context.Context, r Ref) (string, error) {
 		}
 		rest := slices.DeleteFunc(p.w.Data(), func(n string) bool { return n == primary })
 		if i > len(rest) {
-			return "", fmt.Errorf("find %s: there are %d beside %s", r.Name, len(rest), primary)
+			return "", fmt.Errorf("find %s: only %d data nodes besides %s", r.Name, len(rest), primary)
 		}
 		return rest[i-1], nil
 	}
@@ -192,9 +192,9 @@ func (p *play) followed(ctx context.Context, s Step, want bool) error {
 		return err
 	}
 	if want {
-		return errors.New("nobody asked followed it")
+		return errors.New("the rule was not applied")
 	}
-	return fmt.Errorf("it was followed %d times", n)
+	return fmt.Errorf("the rule was applied %d times", n)
 }
 
 func (p *play) outage(ctx context.Context, s Step) error {
@@ -203,7 +203,7 @@ func (p *play) outage(ctx context.Context, s Step) error {
 	case err != nil:
 		return err
 	case !judge:
-		p.log(fmt.Sprintf("  outage %s, not judged: the clock is real", d.Round(time.Millisecond)))
+		p.log(fmt.Sprintf("  outage %s, not checked in real time", d.Round(time.Millisecond)))
 	case d >= s.Duration:
 		return fmt.Errorf("no write was acknowledged for %s", d.Round(time.Microsecond))
 	}

@@ -23,8 +23,8 @@ type Scenario struct {
 	Settings []Setting // of the containers
 	Noise    bool      // of the simulation: messages are late, tasks fail
 	Only     string    // the one world that it can be played in; empty: both
-	Why      string    // only there
-	Quick    bool      // it is among those that `make test` plays on containers
+	Why      string    // the reason for that
+	Quick    bool      // `make test-slow` plays it on containers
 	Catches  []string  // broken builds of the simulation in which it must fail
 	Fails    string    // a control: it must fail, and say so
 	Open     string    // a known, unfixed defect: it must fail, and counts as skipped
