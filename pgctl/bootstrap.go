@@ -53,7 +53,7 @@ func (p *Postgres) initDataDir(ctx context.Context) error {
 	return p.dir.EndInit(c.SystemID)
 }
 
-// killedLimit is how long killed processes may take to end.
+// killedLimit is how long killed processes may take to exit.
 const killedLimit = 10 * time.Second
 
 // cleanUpFailedInit kills what the scripts of a failed initialisation left running, such as their temporary server. It
@@ -91,13 +91,13 @@ func (p *Postgres) runInit(ctx context.Context) error {
 		run.name, run.searchPath, run.args = "bash", true, append([]string{"-c", sourcedInit, "init", path}, args...)
 	} else {
 		if path != "" {
-			p.opt.Log.Info("the image's entrypoint is not made from the official one, and is not used", "path", path)
+			p.opt.Log.Info("the image's entrypoint is not derived from the official one, and is not used", "path", path)
 		}
 		return p.runBuiltinInit(ctx, env, server, &out)
 	}
 	_, err := p.runTool(ctx, run)
 	if e, ok := errors.AsType[*toolError](err); ok {
-		return fmt.Errorf("%s (%s ended with %v)", out.reason(), e.name, e.exit)
+		return fmt.Errorf("%s (%s failed: %v)", out.reason(), e.name, e.exit)
 	}
 	return err
 }
@@ -188,11 +188,11 @@ func (o *initOutput) reason() string {
 	if len(all) == 0 { // stdout and stderr are read at the same time, so the error may have come before the name of the script
 		all = o.lines
 	}
-	said := all[max(0, len(all)-reasonLines):]
+	excerpt := all[max(0, len(all)-reasonLines):]
 	if i := slices.IndexFunc(all, errorLine().MatchString); i >= 0 {
-		said = all[i:min(len(all), i+reasonLines)]
+		excerpt = all[i:min(len(all), i+reasonLines)]
 	}
-	text := strings.Join(said, "; ")
+	text := strings.Join(excerpt, "; ")
 	if o.script != "" && !strings.Contains(text, o.script) {
 		text = strings.TrimSuffix(o.script+": "+text, ": ")
 	}
@@ -231,8 +231,8 @@ func (p *Postgres) prepare(ctx context.Context) error {
 	if exists(p.dataFile("standby.signal")) || exists(p.dataFile("recovery.signal")) {
 		return errors.New("it belongs to a standby: promote it, or take the primary's")
 	}
-	did, err := hacleanup.Clear(p.opt.DataDir)
-	for _, what := range did {
+	changes, err := hacleanup.Clear(p.opt.DataDir)
+	for _, what := range changes {
 		p.opt.Log.Warn("data of another cluster", "changed", what)
 	}
 	if err != nil {
@@ -243,9 +243,9 @@ func (p *Postgres) prepare(ctx context.Context) error {
 		return err
 	}
 	if !strings.Contains(out, preparedToken+"_1") {
-		return fmt.Errorf("role %s was not made: %s", conf.LocalRole, lastLines(out))
+		return fmt.Errorf("role %s was not created: %s", conf.LocalRole, lastLines(out))
 	}
-	if err := os.Remove(p.dataFile(postmasterOpts)); err != nil && !errors.Is(err, fs.ErrNotExist) { // from here on the data belong to this cluster
+	if err := os.Remove(p.dataFile(postmasterOpts)); err != nil && !errors.Is(err, fs.ErrNotExist) { // from here on the data belongs to this cluster
 		return err
 	}
 	return nil

@@ -16,9 +16,10 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// What a failed init made is deleted by the next one. If a server has run on it since, as the official image starts one
-// on whatever has a PG_VERSION, it is somebody's database and stays. After an init that was killed nobody can tell.
-func TestFailedInitThatServed(t *testing.T) {
+// The files of a failed init are deleted by the next one. If a server has run on them since (the official image starts
+// one on anything with a PG_VERSION), they may hold user data and stay. After a killed init that is unknown, so they
+// are moved aside.
+func TestFailedInitUsedByAnotherServer(t *testing.T) {
 	children, err := proc.New(proc.Options{})
 	if err != nil {
 		t.Fatal(err)
@@ -51,7 +52,7 @@ func TestFailedInitThatServed(t *testing.T) {
 		}
 		err := p.Init(t.Context())
 		if err == nil || strings.Contains(err.Error(), "a server has run") != c.stays {
-			t.Errorf("%+v: the second init says %v", c, err)
+			t.Errorf("%+v: the second init returned %v", c, err)
 		}
 		var want []string
 		if c.aside {
@@ -86,13 +87,13 @@ func TestInitArgs(t *testing.T) {
 	}
 }
 
-// What a user is told of a failed init is the error, not what initdb says each time.
+// A failed init reports its error, not the hints that initdb always prints.
 func TestInitOutput(t *testing.T) {
 	const running, script = "/usr/local/bin/docker-ensure-initdb.sh: running ", "/docker-entrypoint-initdb.d/10_app"
 	hints := []string{`initdb: warning: enabling "trust" authentication`, "initdb: hint: You can change this by editing pg_hba.conf", ""}
 	for _, tt := range []struct {
 		name, script string
-		said         []string
+		stderr       []string
 		want         string
 	}{
 		{"statement", script + ".sql", []string{"psql:" + script + ".sql:2: NOTICE:  fine", "psql:" + script + ".sql:7: ERROR:  no such option", "LINE 7: create", "       ^"},
@@ -109,7 +110,7 @@ func TestInitOutput(t *testing.T) {
 		if tt.script != "" {
 			o.stdout(running + tt.script)
 		}
-		for _, line := range tt.said {
+		for _, line := range tt.stderr {
 			o.stderr(line)
 		}
 		if got := o.reason(); got != tt.want {
@@ -118,8 +119,8 @@ func TestInitOutput(t *testing.T) {
 	}
 }
 
-// TestLocalRoleHasAPassword: a cluster that was made by a user with a name may go on under one without (--user 1234),
-// for whom Postgres knows no peer.
+// TestLocalRoleHasAPassword: a cluster initialised by a named OS user may later run under a UID without a name (--user
+// 1234), for which peer authentication fails.
 func TestLocalRoleHasAPassword(t *testing.T) {
 	p := &Postgres{opt: Options{OSUser: "postgres"}}
 	p.SetCredentials(Credentials{Local: "local"})

@@ -29,7 +29,7 @@ import (
 var ErrNoSpace = errors.New("no space for a clone")
 
 // ErrOldDataKept means that the clone would fit if the old data directory were deleted (PROTOCOL 8.5.a).
-var ErrOldDataKept = errors.New("this node's old data are in the way")
+var ErrOldDataKept = errors.New("this node's old data occupies the space")
 
 // Free space to leave beside a clone: when it begins, including the WAL that arrives meanwhile; and at all times, for
 // the node itself.
@@ -53,7 +53,7 @@ func spaceNeeded(data, free int64) int64 {
 	if data+cloneReserve > free {
 		return data + cloneReserve
 	}
-	return free + cloneReserve // the WAL that came meanwhile has taken the rest
+	return free + cloneReserve // the WAL streamed meanwhile used the rest
 }
 
 // recoverLimit bounds crash recovery of the data that a clone replaces. It only serves to report what is discarded.
@@ -98,13 +98,13 @@ func (p *Postgres) clone(ctx context.Context, src Source, id cluster.SystemID, p
 			discarded.RemoveDatabaseNames(p.opt.StateDir)
 			p.saveDiverged(ctx, src.Fork)
 		} else if err := p.recoverCrash(limited); err != nil {
-			p.opt.Log.Warn("what is discarded here cannot be kept", "err", err)
+			p.opt.Log.Warn("cannot save the discarded transactions", "err", err)
 		} else {
 			p.saveDiverged(ctx, src.Fork)
 		}
 		cancel()
 	}
-	// Old directories that would go once this clone streams are removed now, to free space for it.
+	// Old directories that would be deleted once this clone streams are removed now, to free space for it.
 	if err := p.dir.PruneReplaced(); err != nil {
 		return err
 	}
@@ -160,7 +160,7 @@ func (p *Postgres) ConfirmStreaming() error {
 }
 
 // resolveShortfall returns an error if the space that the last clone lacked is still missing. If an operator has given
-// up the old data and the clone fits without them, it deletes them instead (PROTOCOL 8.5.a).
+// up the old data and the clone fits without it, it deletes that instead (PROTOCOL 8.5.a).
 func (p *Postgres) resolveShortfall(plan *datadir.Plan, givenUp bool, freeIn func([]string) (int64, error)) error {
 	if time.Since(p.shortfall.at) >= shortfallTTL {
 		return nil
@@ -169,21 +169,21 @@ func (p *Postgres) resolveShortfall(plan *datadir.Plan, givenUp bool, freeIn fun
 	if err != nil || free >= p.shortfall.bytes {
 		return err
 	}
-	lacks := fmt.Errorf("%w: it needs %d MB, some of that for the WAL that is written meanwhile; %d MB are free in %s",
+	noSpace := fmt.Errorf("%w: it needs %d MB, some of that for the WAL that is written meanwhile; %d MB are free in %s",
 		ErrNoSpace, p.shortfall.bytes>>20, free>>20, strings.Join(p.shortfall.dirs, ", "))
 	old, err := p.dir.Size()
-	links, noLinks := tablespace.Links(p.opt.DataDir)
-	switch err := errors.Join(err, noLinks); {
+	links, linksErr := tablespace.Links(p.opt.DataDir)
+	switch err := errors.Join(err, linksErr); {
 	case err != nil:
-		return errors.Join(lacks, err)
+		return errors.Join(noSpace, err)
 	case len(links) > 0 || len(p.shortfall.dirs) > 1: // it is unknown which volume is short of space
-		return fmt.Errorf("%w: enlarge the volumes, or free space on them", lacks)
+		return fmt.Errorf("%w: enlarge the volumes, or free space on them", noSpace)
 	case free+old < p.shortfall.bytes:
-		return fmt.Errorf("%w, and this node's old data take only %d MB: enlarge the volume, or free space on it", lacks, old>>20)
+		return fmt.Errorf("%w, and this node's old data takes only %d MB: enlarge the volume, or free space on it", noSpace, old>>20)
 	case !givenUp:
-		return fmt.Errorf("%w; %w", lacks, ErrOldDataKept)
+		return fmt.Errorf("%w; %w", noSpace, ErrOldDataKept)
 	}
-	p.opt.Log.Warn("the old data are deleted to make room for the copy", "mb", old>>20)
+	p.opt.Log.Warn("deleting the old data to free space for the clone", "mb", old>>20)
 	plan.Garbage = true
 	return p.dir.Discard(*plan)
 }
@@ -193,11 +193,11 @@ func (p *Postgres) resolveShortfall(plan *datadir.Plan, givenUp bool, freeIn fun
 func (p *Postgres) ensureSourcePrograms(ctx context.Context, env []string) error {
 	out, err := p.querySourceAnyDB(ctx, env, "SHOW server_version_num")
 	if err != nil {
-		return fmt.Errorf("ask for the version: %w", err)
+		return fmt.Errorf("query the source's version: %w", err)
 	}
 	number, err := strconv.Atoi(strings.TrimSpace(out))
 	if err != nil {
-		return fmt.Errorf("ask for the version: %w", err)
+		return fmt.Errorf("query the source's version: %w", err)
 	}
 	major := number / 10000
 	if _, err = p.programsFor(major); err == nil || major > p.imageMajor {
@@ -206,7 +206,7 @@ func (p *Postgres) ensureSourcePrograms(ctx context.Context, env []string) error
 	path := p.stateFile("kit.copy")
 	defer func() { _ = os.Remove(path) }()
 	if _, err := p.querySourceAnyDB(ctx, env, `\copy (`+kit.Query(major)+`) to `+conf.QuoteLiteral(path)+` (format binary)`); err != nil {
-		return fmt.Errorf("ask for postgres %d: %w", major, err)
+		return fmt.Errorf("fetch the binaries of postgres %d: %w", major, err)
 	}
 	f, err := os.Open(path)
 	if err != nil {
@@ -248,18 +248,18 @@ func (p *Postgres) runBaseBackup(ctx context.Context, env []string, id cluster.S
 	for _, d := range plan.Tablespaces {
 		dirs = append(dirs, filepath.Dir(d))
 	}
-	atFirst, err := freeSpace(dirs)
+	freeAtStart, err := freeSpace(dirs)
 	if err != nil {
 		return err
 	}
-	var whole atomic.Int64
+	var totalSize atomic.Int64
 	_, err = p.runTool(ctx, toolSpec{
 		name: "pg_basebackup", env: env, args: append(mapping,
 			"--pgdata="+dir, "--dbname=service="+sourceService, "--wal-method=stream", "--checkpoint=fast",
 			"--progress", "--no-password", "--label=pgquorum", "--no-manifest",
 		),
 		stderr: onProgress(func(done, total int64) {
-			whole.Store(total)
+			totalSize.Store(total)
 			if free, err := freeSpace(dirs); err != nil || free < total-done+reserve {
 				cancel(cmp.Or(err, ErrNoSpace))
 			}
@@ -270,18 +270,18 @@ func (p *Postgres) runBaseBackup(ctx context.Context, env []string, id cluster.S
 		}),
 	})
 	if strings.Contains(fmt.Sprint(err), "No space left on device") && ctx.Err() == nil { // before any progress report, or on the source
-		if whole.Store(p.measureSource(ctx, env)); whole.Load() > 0 && whole.Load()+cloneReserve > atFirst {
+		if totalSize.Store(p.measureSource(ctx, env)); totalSize.Load() > 0 && totalSize.Load()+cloneReserve > freeAtStart {
 			cancel(ErrNoSpace)
 		}
 	}
 	if cause := context.Cause(ctx); cause != nil {
 		if errors.Is(cause, ErrNoSpace) {
-			p.shortfall = spaceShortfall{spaceNeeded(whole.Load(), atFirst), time.Now(), dirs}
+			p.shortfall = spaceShortfall{spaceNeeded(totalSize.Load(), freeAtStart), time.Now(), dirs}
 		}
 		return cause
 	}
 	if strings.Contains(fmt.Sprint(err), "checksum") {
-		return fmt.Errorf("the data of the source node are corrupt, and its log names the file (docs/runbook.md): %w", err)
+		return fmt.Errorf("the data of the source node is corrupt, and its log names the file (docs/runbook.md): %w", err)
 	}
 	if err != nil {
 		return err
@@ -327,7 +327,7 @@ func (p *Postgres) finishClone(dir string, id cluster.SystemID) error {
 		return err
 	}
 	if id != 0 && c.SystemID != id {
-		return fmt.Errorf("the source is of system %d, not %d", c.SystemID, id)
+		return fmt.Errorf("the source has system identifier %d, not %d", c.SystemID, id)
 	}
 	for _, f := range []string{"postmaster.pid", "recovery.signal", "promote"} {
 		if err := durable.Remove(filepath.Join(dir, f)); err != nil {

@@ -18,7 +18,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
-// TestCloneOutOfSpace: WAL arrives beside a clone, so what fitted at first may not fit later. Then the clone ends
+// TestCloneOutOfSpace: WAL arrives beside a clone, so what fitted at first may not fit later. The clone is then aborted
 // (PROTOCOL 8.5). A test cannot fill this disk, so here it is the rest of the copy that grows.
 func TestCloneOutOfSpace(t *testing.T) {
 	p, plan := withFakeBaseBackup(t, `printf '0/9 kB\n1/9 kB\n2/9000000000000 kB\n' >&2; exec sleep 600`)
@@ -26,30 +26,30 @@ func TestCloneOutOfSpace(t *testing.T) {
 	defer cancel()
 	err := p.runBaseBackup(ctx, []string{"PATH=" + os.Getenv("PATH")}, 0, plan, nil, nil)
 	if !errors.Is(err, ErrNoSpace) || ctx.Err() != nil {
-		t.Errorf("the clone goes on: %v", err)
+		t.Errorf("the clone was not aborted: %v", err)
 	}
 	if err = p.resolveShortfall(&plan, true, freeSpace); !errors.Is(err, ErrNoSpace) {
-		t.Errorf("the source is asked again, although there is no more room than before: %v", err)
+		t.Errorf("the clone is retried, although no space was freed: %v", err)
 	}
 	p.shortfall.at = p.shortfall.at.Add(-shortfallTTL)
 	if err = p.resolveShortfall(&plan, true, freeSpace); err != nil {
-		t.Errorf("the source is never asked again: %v", err)
+		t.Errorf("the clone is never retried: %v", err)
 	}
 }
 
-// TestCloneFillsTheDisk: that can happen before pg_basebackup has told how much there is to copy. Then it is asked for
-// that.
+// TestCloneFillsTheDisk: that can happen before pg_basebackup has reported the total size. The size is then measured
+// separately.
 func TestCloneFillsTheDisk(t *testing.T) {
 	p, plan := withFakeBaseBackup(t, `case "$*" in *blackhole*) echo '1/9000000000000 kB' >&2 ;; *) echo 'No space left on device' >&2 ;; esac; exit 1`)
 	if err := p.runBaseBackup(t.Context(), nil, 0, plan, nil, nil); !errors.Is(err, ErrNoSpace) {
 		t.Errorf("the clone: %v", err)
 	}
 	if p.shortfall.bytes != 9000000000000<<10+cloneReserve {
-		t.Errorf("it is said to need %d bytes", p.shortfall.bytes)
+		t.Errorf("the recorded shortfall is %d bytes", p.shortfall.bytes)
 	}
 }
 
-// TestSourceIsFull: pg_basebackup says the same of the source's disk. That is no reason to delete anything here.
+// TestSourceIsFull: pg_basebackup reports the same error for the source's disk. That must not delete anything here.
 func TestSourceIsFull(t *testing.T) {
 	p, plan := withFakeBaseBackup(t, `case "$*" in *blackhole*) echo '1/9 kB' >&2 ;; esac; echo 'No space left on device' >&2; exit 1`)
 	if err := p.runBaseBackup(t.Context(), nil, 0, plan, nil, nil); err == nil || errors.Is(err, ErrNoSpace) || p.shortfall.bytes != 0 {
@@ -60,7 +60,7 @@ func TestSourceIsFull(t *testing.T) {
 func TestSpaceNeeded(t *testing.T) {
 	const gb = 1 << 30
 	if got := spaceNeeded(45*gb, 55*gb); got <= 55*gb {
-		t.Errorf("WAL has filled the disk, and the next attempt is content with the same room: %d", got)
+		t.Errorf("WAL has filled the disk, and the next attempt requires no more free space: %d", got)
 	}
 }
 
@@ -81,20 +81,20 @@ func withFakeBaseBackup(t *testing.T, script string) (*Postgres, datadir.Plan) {
 	return p, datadir.Plan{Clone: filepath.Join(dir, "clone")}
 }
 
-// TestOldDataDeletedForSpace: they go only if an operator says so, and if that helps (PROTOCOL 8.5.a). The holes of a
-// file do not help.
+// TestOldDataDeletedForSpace: it is deleted only on an operator's request, and only if the clone then fits (PROTOCOL
+// 8.5.a). The holes of a file do not help.
 func TestOldDataDeletedForSpace(t *testing.T) {
 	const free, old = 1000, 1 << 20
 	for what, c := range map[string]struct {
 		lacked  int64
 		givenUp bool
-		says    string
+		wantErr string
 		gone    bool
 	}{
-		"there is room":      {lacked: free, givenUp: true},
-		"nobody has said so": {lacked: old / 2, says: "in the way"},
-		"it would not help":  {lacked: 100 * old, givenUp: true, says: "enlarge the volume, or free space"},
-		"they go":            {lacked: old / 2, givenUp: true, gone: true},
+		"enough free space": {lacked: free, givenUp: true},
+		"not requested":     {lacked: old / 2, wantErr: "occupies the space"},
+		"it would not help": {lacked: 100 * old, givenUp: true, wantErr: "enlarge the volume, or free space"},
+		"deleted":           {lacked: old / 2, givenUp: true, gone: true},
 	} {
 		p := withDataDir(t.TempDir())
 		table := filepath.Join(p.opt.DataDir, "base", "table")
@@ -106,12 +106,12 @@ func TestOldDataDeletedForSpace(t *testing.T) {
 		p.shortfall = spaceShortfall{c.lacked, time.Now(), []string{p.opt.DataDir}}
 		plan := datadir.Plan{Kind: datadir.PlanClone, Step: datadir.StepBackup, Clone: p.dir.UnusedSiblingPath("clone")}
 		err := p.resolveShortfall(&plan, c.givenUp, func([]string) (int64, error) { return free, nil })
-		if (err == nil) != (c.says == "") || err != nil && !strings.Contains(err.Error(), c.says) {
+		if (err == nil) != (c.wantErr == "") || err != nil && !strings.Contains(err.Error(), c.wantErr) {
 			t.Errorf("%s: %v", what, err)
 		}
 		stored, err := p.dir.Plan()
 		if exists(table) == c.gone || exists(plan.Clone) || plan.Garbage != c.gone || stored.Garbage != c.gone || err != nil {
-			t.Errorf("%s: the old data are there: %t; the plan: %+v (%v)", what, exists(table), stored, err)
+			t.Errorf("%s: the old data exists: %t; the plan: %+v (%v)", what, exists(table), stored, err)
 		}
 	}
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/versions"
 )
 
-// CollationMismatch names the databases of a stopped data directory whose collation versions differ from this image's, or
-// returns "".
+// CollationMismatch names the databases of a stopped data directory whose collation versions differ from this image's,
+// or returns "".
 func (p *Postgres) CollationMismatch(ctx context.Context, dir string) (string, error) {
 	return collate.Mismatches(dir, p.stateFile("compare"), func(args []string, input string) (string, error) {
 		return p.runTool(ctx, toolSpec{name: "postgres", args: args, env: p.envWithUserName(), input: input})
@@ -39,9 +39,10 @@ func (p *Postgres) MissingLibraries(dir string) string {
 // compareLimit bounds the comparison of versions. Checking indexes may take much longer.
 const compareLimit = 10 * time.Minute
 
-// CompareVersions compares the extension and collation versions of the data with this image, and finds indexes that standbys do
-// not have. If collations differ, it checks the indexes on collatable columns. It opens one short session per query.
-func (p *Postgres) CompareVersions(ctx context.Context, job indexcheck.Job, tell func(string)) (versions.Findings, indexcheck.Result, error) {
+// CompareVersions compares the extension and collation versions of the data with this image, and finds indexes that
+// standbys do not have. If collations differ, it checks the indexes on collatable columns. It opens one short session
+// per query.
+func (p *Postgres) CompareVersions(ctx context.Context, job indexcheck.Job, progress func(string)) (versions.Findings, indexcheck.Result, error) {
 	first, cancel := context.WithTimeout(ctx, compareLimit)
 	defer cancel()
 	found, err := versions.Compare(first, p.queryDatabase)
@@ -51,8 +52,8 @@ func (p *Postgres) CompareVersions(ctx context.Context, job indexcheck.Job, tell
 	if p.managed.snapshot().applied.syncCommit() != "on" { // in async mode no commit waits
 		found.Lowered = nil
 	}
-	texts, err := indexcheck.Check(ctx, indexcheck.Params{
-		Ask: p.queryDatabase, File: filepath.Join(p.opt.StateDir, "sorted.json"), Role: conf.QuoteIdent(p.opt.ReplUser), Tell: tell, Job: job,
+	indexes, err := indexcheck.Check(ctx, indexcheck.Params{
+		Ask: p.queryDatabase, File: filepath.Join(p.opt.StateDir, "sorted.json"), Role: conf.QuoteIdent(p.opt.ReplUser), Tell: progress, Job: job,
 	}, &found)
-	return found, texts, err
+	return found, indexes, err
 }

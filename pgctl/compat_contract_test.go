@@ -10,7 +10,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgctl/indexcheck"
 )
 
-// TestContractTemporaryObjects: what a session has for itself says nothing about the data.
+// TestContractTemporaryObjects: a session's temporary objects produce no findings.
 func TestContractTemporaryObjects(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)

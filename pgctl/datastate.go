@@ -52,7 +52,7 @@ func (p *Postgres) Disk(_ context.Context) (Disk, error) {
 	}
 	d := Disk{Plan: plan}
 	if plan.Garbage {
-		d.Kind, d.Why = Interrupted, "a "+string(plan.Kind)+" did not end"
+		d.Kind, d.Why = Interrupted, "a "+string(plan.Kind)+" did not finish"
 		return d, nil
 	}
 	empty, err := p.dir.HasNoDatabase()
@@ -62,7 +62,7 @@ func (p *Postgres) Disk(_ context.Context) (Disk, error) {
 	if unfinished, err := p.dir.InitUnfinished(); err != nil {
 		return d, err
 	} else if unfinished {
-		d.Kind, d.Why = Interrupted, "the first initialisation did not end"
+		d.Kind, d.Why = Interrupted, "the first initialisation did not finish"
 		return d, nil
 	}
 	text, err := os.ReadFile(p.dataFile("PG_VERSION"))

@@ -21,14 +21,15 @@ const blockerSQL = `SELECT slot_name FROM pg_replication_slots WHERE (SELECT cou
 WITH s AS (SELECT * FROM pg_file_settings) SELECT sourcefile, sourceline, error FROM s WHERE error IS NOT NULL AND (NOT EXISTS (SELECT FROM s WHERE applied)
 	OR lower(name) IN (SELECT lower(name) FROM pg_settings WHERE vartype <> 'string' AND NOT pending_restart)) LIMIT 1`
 
-// ReplicationBlocker explains why a member could not follow this server if it were the primary (PROTOCOL 12.2.d), or returns "".
+// ReplicationBlocker explains why a member could not follow this server if it were the primary (PROTOCOL 12.2.d), or
+// returns "".
 func (p *Postgres) ReplicationBlocker(ctx context.Context, members []cluster.SlotTarget) (string, error) {
 	out, err := p.queryPooled(ctx, forMonitoring, blockerSQL)
 	if err != nil {
 		return "", fmt.Errorf("check slots and settings: %w", err)
 	}
-	if mistakes := out[1]; len(mistakes) > 0 {
-		r := mistakes[0]
+	if configErrors := out[1]; len(configErrors) > 0 {
+		r := configErrors[0]
 		return fmt.Sprintf("there is an error in line %s of %s: %s. Correct it now: until then, Postgres cannot start again on this node, and may be unable to take over",
 			r[1], r[0], r[2]), nil
 	}
@@ -58,8 +59,8 @@ SELECT count(*) * pg_size_bytes(current_setting('wal_segment_size')) FROM pg_ls_
 	WHERE name LIKE '%.ready' AND NOT pg_is_in_recovery() AND current_setting('archive_mode') <> 'off' AND coalesce(last_archived_time, '-infinity') < now() - interval '30 s'
 	HAVING min(modification) < now() - interval '30 s'`
 
-// RetainedWALReason names the inactive slot or failing archiver that prevents WAL removal and will fill the disk, or returns "". It
-// ignores the members' slots (see EnsureSlots) and synchronized slots, which the primary reports.
+// RetainedWALReason names the inactive slot or failing archiver that prevents WAL removal and will fill the disk, or
+// returns "". It ignores the members' slots (see EnsureSlots) and synchronized slots, which the primary reports.
 func (p *Postgres) RetainedWALReason(ctx context.Context) (string, error) {
 	out, err := p.queryPooled(ctx, forMonitoring, retainedWALSQL)
 	if err != nil {
@@ -73,18 +74,18 @@ func (p *Postgres) RetainedWALReason(ctx context.Context) (string, error) {
 }
 
 func explainRetainedWAL(out [][]row, free uint64) string {
-	much := func(bytes uint64) bool {
+	excessive := func(bytes uint64) bool {
 		return bytes >= slots.RetainedWALHigh || bytes >= slots.RetainedWALLow && bytes > free/10
 	}
 	for _, r := range out[0] {
-		if kept := parseUint(r[1]); !cluster.IsSlotName(r[0]) && much(kept) {
-			return fmt.Sprintf("%d MB of WAL are kept for the replication slot %s, and nobody reads from it: start its reader, or SELECT pg_catalog.pg_drop_replication_slot(%s)",
+		if kept := parseUint(r[1]); !cluster.IsSlotName(r[0]) && excessive(kept) {
+			return fmt.Sprintf("%d MB of WAL are retained for the inactive replication slot %s: start its consumer, or SELECT pg_catalog.pg_drop_replication_slot(%s)",
 				kept>>20, r[0], conf.QuoteLiteral(r[0]))
 		}
 	}
 	for _, r := range out[1] {
 		if kept := parseUint(r[0]); kept >= slots.RetainedWALLow {
-			return fmt.Sprintf("%d MB of WAL wait for the archive, which does not take them: fix archive_command, or set it to /bin/true if nobody needs an archive",
+			return fmt.Sprintf("%d MB of WAL are waiting to be archived: fix archive_command, or set it to /bin/true if no archive is needed",
 				kept>>20)
 		}
 	}
@@ -97,8 +98,8 @@ const connectionsSQL = `SELECT sum(count(*)) OVER (), most, usename, coalesce(ho
 		- coalesce(current_setting('reserved_connections', true), '0')::int AS most) x
 	WHERE backend_type = 'client backend' GROUP BY most, usename, client_addr, application_name ORDER BY count(*) DESC LIMIT 1`
 
-// ConnectionExhaustion reports that ordinary roles cannot connect, because all connection slots are taken or a lock blocks every
-// login, and who is responsible. Both strings are empty if they can connect.
+// ConnectionExhaustion reports that ordinary roles cannot connect, because all connection slots are taken or a lock
+// blocks every login, and who is responsible. Both strings are empty if they can connect.
 func (p *Postgres) ConnectionExhaustion(ctx context.Context) (full, holder string, err error) {
 	if full, holder, err = p.loginsBlockedByLock(ctx); full != "" || err != nil {
 		return full, holder, err
@@ -111,16 +112,16 @@ func (p *Postgres) ConnectionExhaustion(ctx context.Context) (full, holder strin
 		return "", "", nil
 	}
 	r := out[0][0]
-	way := fmt.Sprintf("`pgquorum psql` still gets in. To see them: SELECT pid, client_addr, state, state_change, query FROM pg_stat_activity WHERE %s; "+
+	remedy := fmt.Sprintf("`pgquorum psql` can still connect. To see them: SELECT pid, client_addr, state, state_change, query FROM pg_stat_activity WHERE %s; "+
 		"to terminate the idle ones: SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE %[1]s AND state LIKE 'idle%%'; then give their pool a limit", r[7])
 	if parseUint(r[0]) >= parseUint(r[8]) {
-		way = "Superusers have also taken the reserved connections, so nobody gets in. Restart that application, with a smaller pool and a role that is no superuser"
+		remedy = "Superusers have also taken the reserved connections, so no client can connect. Restart that application, with a smaller pool and a role that is not a superuser"
 	}
 	full = fmt.Sprintf("all %s connections that max_connections leaves to ordinary users are taken", r[1])
 	if r[2] == "" {
-		return full, fmt.Sprintf("most connections, %s, come from %s and have not logged in. If that is no application of yours, close the port to it", r[4], r[3]), nil
+		return full, fmt.Sprintf("most connections, %s, come from %s and have not logged in. If that is not one of your applications, close the port to it", r[4], r[3]), nil
 	}
-	return full, fmt.Sprintf("most connections, %s, are those of %s from %s with application_name %q, and %s of them are idle. %s", r[4], r[2], r[3], r[6], r[5], way), nil
+	return full, fmt.Sprintf("most connections, %s, are those of %s from %s with application_name %q, and %s of them are idle. %s", r[4], r[2], r[3], r[6], r[5], remedy), nil
 }
 
 // loginLockSQL finds a session that holds or awaits an ACCESS EXCLUSIVE lock on a catalog that every login reads:
@@ -131,11 +132,11 @@ const loginLockSQL = `SELECT pid, coalesce(host(client_addr), 'a unix socket'), 
 	ORDER BY xact_start LIMIT 1`
 
 // loginsBlockedByLock reports a catalog lock that blocks every login, and its holder.
-func (p *Postgres) loginsBlockedByLock(ctx context.Context) (shut, holder string, err error) {
+func (p *Postgres) loginsBlockedByLock(ctx context.Context) (blocked, holder string, err error) {
 	out, err := p.queryPooled(ctx, forMonitoring, loginLockSQL)
 	for _, r := range lastResult(out) {
-		shut = "nobody can log in: a session locks " + r[2] + ", or waits to do so"
+		blocked = "nobody can log in: a session locks " + r[2] + ", or is waiting for that lock"
 		holder = fmt.Sprintf("it is process %s, from %s. To terminate it, run this on the primary's host: docker exec -u postgres CONTAINER sh -c 'kill %[1]s'", r[0], r[1])
 	}
-	return shut, holder, err
+	return blocked, holder, err
 }

@@ -15,12 +15,12 @@ func TestRetainedWALReason(t *testing.T) {
 		free                uint64
 		want                string
 	}{
-		{slot, "1073741824", "0", 900 * gb, "1024 MB of WAL are kept for the replication slot reports, and nobody reads from it"},
+		{slot, "1073741824", "0", 900 * gb, "1024 MB of WAL are retained for the inactive replication slot reports"},
 		{slot, "104857600", "0", gb / 2, "100 MB"},
 		{slot, "104857600", "0", 9 * gb, ""},
 		{slot, "", "0", gb, ""},
 		{ours, "1073741824", "0", gb, ""},
-		{slot, "0", "67108864", 900 * gb, "64 MB of WAL wait for the archive"},
+		{slot, "0", "67108864", 900 * gb, "64 MB of WAL are waiting to be archived"},
 		{slot, "0", "33554432", gb, ""},
 	} {
 		if got := explainRetainedWAL([][]row{{{c.slot, c.kept}}, {{c.archive}}}, c.free); (got == "") != (c.want == "") || !strings.Contains(got, c.want) {

@@ -37,7 +37,7 @@ func (p *Postgres) saveDiverged(ctx context.Context, fork discarded.Fork) {
 		return
 	}
 	if s.Left, err = p.dir.SaveDiverged(c, fork.LSN); err != nil {
-		p.opt.Log.Warn("what is discarded here cannot be kept", "err", err)
+		p.opt.Log.Warn("cannot save the discarded transactions", "err", err)
 		return
 	}
 	if end := max(c.Checkpoint, c.MinRecoveryPoint); end > fork.LSN {
@@ -49,13 +49,13 @@ func (p *Postgres) saveDiverged(ctx context.Context, fork discarded.Fork) {
 		s.Why = err.Error()
 	}
 	if err := s.Save(); err != nil {
-		p.opt.Log.Warn("what is discarded here is not described", "err", err)
+		p.opt.Log.Warn("cannot save the summary of the discarded transactions", "err", err)
 	}
-	told := "no client that waited for the standbys should have been told that they are committed"
+	meaning := "they should not have been acknowledged to any client that waited for the standbys"
 	if s.Acked {
-		told = "clients may have been told that they are committed"
+		meaning = "they may have been acknowledged to clients"
 	}
-	p.opt.Log.Warn("transactions are discarded, because the cluster went on without them: see pgquorum discarded", "count", s.Transactions, "meaning", told, "path", s.Dir)
+	p.opt.Log.Warn("transactions are discarded, because the cluster continued without them: see pgquorum discarded", "count", s.Transactions, "meaning", meaning, "path", s.Dir)
 }
 
 // countDiscarded counts the transactions in the saved WAL.
@@ -82,7 +82,7 @@ func (p *Postgres) exportDiscardedRows(ctx context.Context, c wal.Control, count
 		return nil
 	}
 	if space, err := p.Space(); err == nil && space.Known && space.Free < minFreeForRows {
-		return errors.New("the disk had too little room for the rows")
+		return errors.New("the disk had too little free space to export the rows")
 	}
 	until := time.Now().Add(p.rowsLimit)
 	ctx, cancel := context.WithTimeout(ctx, namesLimit)

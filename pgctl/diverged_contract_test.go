@@ -27,7 +27,7 @@ func (w *testCluster) execIn(n *node, db, role, sql string) [][]string {
 	return rows
 }
 
-// TestContractDiscarded: what a node wrote behind a fork is counted by table, and its rows are written into files. Only
+// TestContractDiscarded: what a node wrote after a fork is counted by table, and its rows are written into files. Only
 // a superuser's functions run as superuser for that, and the name of a database is no option of the server that reads
 // the rows.
 func TestContractDiscarded(t *testing.T) {
@@ -60,7 +60,7 @@ func TestContractDiscarded(t *testing.T) {
 	w.sql(a, "CREATE TABLE other AS SELECT 1 AS x")
 	w.execIn(a, option, "postgres", "CREATE TABLE t AS SELECT 1 AS x")
 	if w.execIn(a, "shop", "postgres", "SELECT count(*) FROM orders WHERE id < 0"); !exists(mark) {
-		t.Fatal("a superuser's look at the table springs no trap: this test would find nothing")
+		t.Fatal("a superuser's query does not trigger the trap: this test would find nothing")
 	}
 	w.must(os.Remove(mark))
 	w.must(a.Kill())
@@ -70,9 +70,9 @@ func TestContractDiscarded(t *testing.T) {
 	begun := time.Now()
 	a.rowsLimit = time.Minute // on a busy machine, the rest of the tables would be left out
 	a.saveDiverged(w.ctx, discarded.Fork{LSN: fork, Epoch: 2, Acked: true})
-	t.Logf("set aside in %v", time.Since(begun))
+	t.Logf("saved in %v", time.Since(begun))
 	if c, err := wal.ReadControl(a.opt.DataDir); err != nil || c.State != wal.StateShutDown {
-		t.Errorf("the look has left the data %s: %v", c.State, err)
+		t.Errorf("the export left the server %s: %v", c.State, err)
 	}
 	if text, err := os.ReadFile(mark); err == nil {
 		t.Errorf("a user's function ran as %s", text)
@@ -101,7 +101,7 @@ func TestContractDiscarded(t *testing.T) {
 	w.restoreRows(a, all[0].Dir)
 }
 
-// restoreRows does what an operator does who wants the rows of a table.
+// restoreRows recovers the rows of a table as an operator would.
 func (w *testCluster) restoreRows(a *node, dir string) {
 	w.t.Helper()
 	w.must(a.Start(w.ctx, StartSpec{}))
@@ -127,12 +127,12 @@ func TestContractDiscardedOnce(t *testing.T) {
 	a.saveDiverged(short, fork)
 	w.must(a.recoverCrash(w.ctx))
 	if c, err := wal.ReadControl(a.opt.DataDir); err != nil || c.State != wal.StateShutDown {
-		t.Errorf("the data are %s: %v", c.State, err)
+		t.Errorf("the server is %s: %v", c.State, err)
 	}
 	first := a.Discarded()
 	a.saveDiverged(w.ctx, fork)
 	if again := a.Discarded(); len(first) != 1 || len(again) != 1 || again[0].At != first[0].At {
-		t.Errorf("set aside twice: %+v, %+v", first, again)
+		t.Errorf("saved twice: %+v, %+v", first, again)
 	}
 }
 
@@ -159,13 +159,13 @@ func TestContractCancelledWaits(t *testing.T) {
 	})
 	w.must(<-done)
 	n, by := 0, ""
-	look := func() {
+	observe := func() {
 		if st, err := a.Observe(w.ctx); err == nil && st.Cancelled > 0 {
 			n, by = n+st.Cancelled, st.CancelledBy
 		}
 	}
-	w.waitFor("it is counted", func() bool { look(); return n > 0 })
-	look()
+	w.waitFor("it is counted", func() bool { observe(); return n > 0 })
+	observe()
 	if n != 1 || by != `role pgquorum_local in database postgres, from this node with "pgquorum_test"` {
 		log, _ := os.ReadFile(filepath.Join(w.dir, "a", "log"))
 		t.Errorf("counted %d, by %q:\n%s", n, by, log[max(0, len(log)-1000):])
@@ -201,6 +201,6 @@ func TestContractDiscardedTrap(t *testing.T) {
 		t.Errorf("a user's function ran as %s", text)
 	}
 	if all := a.Discarded(); len(all) != 1 || len(all[0].Tables) != 1 || all[0].Tables[0].File != "" {
-		t.Errorf("the table is to be named, without its rows: %+v", all)
+		t.Errorf("want the table named, without its rows: %+v", all)
 	}
 }

@@ -9,7 +9,7 @@
 //   - Failover: fence.go, gate.go, promote.go, timeline.go, syncrep.go.
 //   - Configuration: settings.go, userconfig.go, hba.go, trust.go, tls.go, roles.go, passwords.go.
 //   - Replication: replication.go, slots.go, logical.go, walarchive.go.
-//   - Monitoring: status.go, diagnose.go, compat.go (do the data fit this image?).
+//   - Monitoring: status.go, diagnose.go, compat.go (does the data fit this image?).
 //   - Full disk: space.go, readonly.go.
 //   - Data directory: datastate.go, bootstrap.go, restore.go, tablespaces.go, upgrade.go, upgrade_dryrun.go.
 //   - Rejoin: rewind.go, clone.go, source.go, diverged.go.

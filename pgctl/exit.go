@@ -21,29 +21,29 @@ type Exit struct {
 	Tail   []string // the last lines it wrote to stderr
 
 	MayRefuse   bool // it had preloaded an extension that may refuse replay: see ReplicasRefused
-	OutOfMemory bool // the kernel's OOM killer ended one of its processes
+	OutOfMemory bool // the kernel's OOM killer killed one of its processes
 }
 
 func (e Exit) Error() string {
-	text, said := fmt.Sprintf("postgres ended (%v)", e.Status), fatalLogLine(e.Tail)
+	text, reason := fmt.Sprintf("postgres exited (%v)", e.Status), fatalLogLine(e.Tail)
 	if e.OutOfMemory {
 		return text + ": " + cluster.OutOfMemory + "; raise the container's memory limit, or lower work_mem, shared_buffers or max_connections"
 	}
-	if _, record, found := strings.Cut(said, redoAt); found { // "0/3033A78 for Tablespace/CREATE: ..."
+	if _, record, found := strings.Cut(reason, redoAt); found { // "0/3033A78 for Tablespace/CREATE: ..."
 		_, manager, _ := strings.Cut(record, " for ")
 		manager, _, _ = strings.Cut(manager, "/")
-		if strings.Contains(said, "No space left on device") {
-			said += "; a DROP on the primary does not reach this node: enlarge its volume, or, if the data are small enough now, re-clone it with `pgquorum make-room` there (docs/runbook.md)"
+		if strings.Contains(reason, "No space left on device") {
+			reason += "; a DROP on the primary does not reach this node: enlarge its volume, or, if the data is small enough now, re-clone it with `pgquorum make-room` there (docs/runbook.md)"
 		}
-		return "postgres cannot replay a record of " + manager + ": " + said
+		return "postgres cannot replay a record of " + manager + ": " + reason
 	}
-	if e.Status.Signal != 0 && !strings.HasPrefix(said, "FATAL:") && !strings.HasPrefix(said, "PANIC:") {
+	if e.Status.Signal != 0 && !strings.HasPrefix(reason, "FATAL:") && !strings.HasPrefix(reason, "PANIC:") {
 		return text // a killed server logs no reason, and its last line may quote a client's statement, which must not become public
 	}
-	return text + ": " + said
+	return text + ": " + reason
 }
 
-// killedForMemory reports whether the OOM killer ended Postgres, given that it struck in the container while Postgres
+// killedForMemory reports whether the OOM killer killed Postgres, given that it ran in the container while Postgres
 // ran. Its victim may have been another process, so any other cause in the log takes precedence. A log that goes to a
 // file shows none.
 func (e Exit) killedForMemory() bool {
@@ -59,7 +59,7 @@ func (e Exit) killedForMemory() bool {
 }
 
 // ReplicasRefused reports that an extension refuses to replay a record on any standby (PROTOCOL 8.6). The message alone
-// is no proof: any client can get it into the log.
+// is not proof: any client can get it into the log.
 func (e Exit) ReplicasRefused() bool {
 	return e.MayRefuse && slices.ContainsFunc(e.Tail, func(l string) bool { return strings.Contains(l, versions.ParadeDBRefusal) })
 }

@@ -33,15 +33,15 @@ func TestKilledForMemory(t *testing.T) {
 	}
 }
 
-// TestKilledExitQuotesNoLog: the last line before a kill is about something else, often a client's statement. Everybody
-// who reaches the port for health checks reads why Postgres ended.
+// TestKilledExitQuotesNoLog: the last line before a kill is about something else, often a client's statement. Any
+// client of the health check port can read the exit reason.
 func TestKilledExitQuotesNoLog(t *testing.T) {
 	const at = "2026-12-17 08:00:00.000 UTC [30] "
 	quoted := []string{at + "ERROR:  duplicate key value", at + "STATEMENT:  INSERT INTO cards VALUES ('4111')"}
 	for want, e := range map[string]Exit{
-		"postgres ended (killed by signal 9 (killed))":             {Status: proc.Exit{Signal: syscall.SIGKILL}, Tail: quoted},
-		"postgres ended (killed by signal 6 (aborted)): PANIC:  x": {Status: proc.Exit{Signal: syscall.SIGABRT}, Tail: append(quoted, at+"PANIC:  x")},
-		"postgres ended (exit code 2): postgres: no file":          {Status: proc.Exit{Code: 2}, Tail: []string{"postgres: no file"}},
+		"postgres exited (killed by signal 9 (killed))":             {Status: proc.Exit{Signal: syscall.SIGKILL}, Tail: quoted},
+		"postgres exited (killed by signal 6 (aborted)): PANIC:  x": {Status: proc.Exit{Signal: syscall.SIGABRT}, Tail: append(quoted, at+"PANIC:  x")},
+		"postgres exited (exit code 2): postgres: no file":          {Status: proc.Exit{Code: 2}, Tail: []string{"postgres: no file"}},
 		"postgres cannot replay a record of pg_search: FATAL:  no (replaying the WAL record at 0/24CCC48 for pg_search/INIT_INDEX: )": {
 			Status: proc.Exit{Code: 1}, Tail: []string{at + "FATAL:  no", at + "CONTEXT:  WAL redo at 0/24CCC48 for pg_search/INIT_INDEX: ", at + "LOG:  y"},
 		},

@@ -22,7 +22,7 @@ import (
 type Fenced struct {
 	Position cluster.Position // valid when Known
 	Known    bool             // false: a WAL receiver has not exited, or the WAL could not be read (PROTOCOL 5.2.f)
-	Claim    bool             // Position is where the WAL ends, but the data are not consistent: see wal.ErrInconsistent
+	Claim    bool             // Position is where the WAL ends, but the data is not consistent: see wal.ErrInconsistent
 	Why      string           // when not Known
 	Highest  cluster.Timeline // the highest timeline in any file; 0 when it could not be read
 	Backlog  uint64           // bytes of WAL that are not replayed yet
@@ -103,7 +103,7 @@ func (p *Postgres) Fence(ctx context.Context) (Fenced, error) {
 	defer cancel()
 	receivers, err := upstream.Fence(limited, p.fencer.file, p.Pid())
 	if err = p.killOverdueReceivers(begin, receivers, err); err != nil {
-		return Fenced{Why: "a wal receiver has not ended"}, err
+		return Fenced{Why: "a wal receiver has not exited"}, err
 	}
 	return p.Position(ctx), nil
 }

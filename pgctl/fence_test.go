@@ -16,8 +16,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
 )
 
-// TestSilentClientIsNotKilled: to kill a child of the postmaster ends Postgres. One without a title is most likely a
-// client that has said nothing yet, so fences wait much longer for it than for a WAL receiver (PROTOCOL 5.2.b).
+// TestSilentClientIsNotKilled: killing a child of the postmaster crashes Postgres. One without a title is most likely a
+// client that has sent nothing yet, so fences wait much longer for it than for a WAL receiver (PROTOCOL 5.2.b).
 func TestSilentClientIsNotKilled(t *testing.T) {
 	file, err := upstream.NewFile(upstream.FileOptions{Path: filepath.Join(t.TempDir(), "service.conf"), ParkingDir: "/parked", User: "pgquorum"})
 	if err != nil {
@@ -35,7 +35,7 @@ func TestSilentClientIsNotKilled(t *testing.T) {
 		{"postgres", 10 * time.Hour, syscall.SIGKILL},
 	} {
 		child := proctest.Child(t, c.title)
-		child.Hold() // only SIGKILL ends it now
+		child.Hold() // only SIGKILL terminates it now
 		p := &Postgres{fencer: fencer{killAfter: time.Hour}, opt: Options{Log: slog.New(slog.DiscardHandler)}}
 		left, err := upstream.Fence(over, file, os.Getpid())
 		if err = p.killOverdueReceivers(time.Now().Add(-c.waited), left, err); !errors.Is(err, upstream.ErrReceiverAlive) {

@@ -22,9 +22,9 @@ const postmasterOpts = "postmaster.opts"
 // memberCommandLine matches the command line of every server that a member starts: see fileArgs.
 var memberCommandLine = regexp.MustCompile(`"config_file=[^"]*/pg/postgresql\.conf" "-c" "hba_file=[^"]*/pg/pg_hba\.conf"`)
 
-// KillIfForeignPostmaster kills Postgres if another postmaster was started on the same data directory, and reports whether one was. The
-// official images do not notice a server in another container. Postgres itself checks only once a minute, and both
-// write meanwhile.
+// KillIfForeignPostmaster kills Postgres if another postmaster was started on the same data directory, and reports
+// whether one was. The official images do not notice a server in another container. Postgres itself checks only once a
+// minute, and both write meanwhile.
 func (p *Postgres) KillIfForeignPostmaster() bool {
 	s, started, stopRequested := p.supervisor.state()
 	if !started || stopRequested {

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestStartedExternally: a server that a member did not start is known by its command line, and only if that was
-// written whole.
+// TestStartedExternally: a server that a member did not start is known by its command line, and only if postmaster.opts
+// is complete.
 func TestStartedExternally(t *testing.T) {
 	dir := t.TempDir()
 	p := &Postgres{opt: Options{DataDir: dir, StateDir: "/my/state"}}

@@ -80,8 +80,8 @@ func (p *Postgres) runningGate() (*gate.Gate, int, error) {
 }
 
 // CloseGateFor closes the gate unless it is closed already: only our roles may connect, and every other session is
-// terminated (PROTOCOL 1.10). None of these starts another statement, but some may still be exiting: AwaitGateDrained waits for
-// that. The same reload applies s. It is not written durably, because every start writes it again.
+// terminated (PROTOCOL 1.10). None of these starts another statement, but some may still be exiting: AwaitGateDrained
+// waits for that. The same reload applies s. It is not written durably, because every start writes it again.
 func (p *Postgres) CloseGateFor(ctx context.Context, s Settings) error {
 	p.gate.switchMu.Lock()
 	defer p.gate.switchMu.Unlock()
@@ -126,7 +126,7 @@ func (p *Postgres) AwaitGateDrained(ctx context.Context) error {
 	return c.WaitExited(ctx)
 }
 
-// OpenGate lets users in. It returns once new connections reach authentication.
+// OpenGate admits clients. It returns once new connections reach authentication.
 func (p *Postgres) OpenGate(ctx context.Context) error {
 	p.gate.switchMu.Lock()
 	defer p.gate.switchMu.Unlock()

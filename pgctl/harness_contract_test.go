@@ -28,11 +28,16 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
+
+// These tests run a real Postgres: the first found in PG_BIN, PATH or Debian's place, as a user that is not
+// root. They need no network and no Docker: go test -c -tags contract ./pgctl, then run it anywhere.
 
 // scopedChildren gives each of several servers in one test process a KillAll of its own.
 type scopedChildren struct {
@@ -317,5 +322,31 @@ func (w *testCluster) initOrCopy(n *node) {
 		w.must(err)
 		copyDir(n.opt.DataDir, template)
 		templates[key] = template
+	}
+}
+
+// connectUser opens a session of a user's.
+func (w *testCluster) connectUser(n *node) *pgconn.PgConn {
+	w.t.Helper()
+	c, err := pgconn.Connect(w.ctx, fmt.Sprintf("host=%s port=%d user=u dbname=postgres", filepath.Join(w.dir, n.name, "sock"), n.port))
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	w.t.Cleanup(func() { _ = c.Close(context.Background()) })
+	return c
+}
+
+func (w *testCluster) exec(c *pgconn.PgConn, sql string) {
+	w.t.Helper()
+	if _, err := c.Exec(w.ctx, sql).ReadAll(); err != nil {
+		w.t.Fatalf("%s: %v", sql, err)
+	}
+}
+
+// alterSystem sends a single statement: ALTER SYSTEM cannot run in a transaction block.
+func (w *testCluster) alterSystem(n *node, setting string) {
+	w.t.Helper()
+	if _, err := n.execFresh(w.ctx, "test", "ALTER SYSTEM SET "+setting); err != nil {
+		w.t.Fatal(err)
 	}
 }

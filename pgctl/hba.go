@@ -72,7 +72,7 @@ func (p *Postgres) RefreshHBA() (changed bool, err error) {
 }
 
 // regenerateHBA rewrites pg_hba.conf without opening or closing the gate. It waits while the gate is being opened or
-// closed: an open file written over one that was just closed would let everybody in.
+// closed: an open file written over one that was just closed would admit every client.
 func (p *Postgres) regenerateHBA() (changed bool, err error) {
 	p.gate.switchMu.Lock()
 	defer p.gate.switchMu.Unlock()
@@ -116,8 +116,8 @@ var hostNetwork = sync.OnceValue(func() bool {
 	})
 })
 
-// userHBA tracks whether the user's pg_hba.conf is valid. Postgres rejects an invalid file as a whole and keeps the
-// old rules, so a server that starts, or a new primary, would let nobody in. While the file is invalid, we therefore
+// userHBA tracks whether the user's pg_hba.conf is valid. Postgres rejects an invalid file as a whole and keeps the old
+// rules, so a server that starts, or a new primary, would reject every client. While the file is invalid, we therefore
 // use a copy of the last valid one.
 type userHBA struct {
 	mu      sync.Mutex
@@ -132,22 +132,22 @@ func (r *userHBA) effective(file, good string) []byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err != nil || r.invalid != nil && bytes.Equal(text, r.invalid) {
-		text, _ = os.ReadFile(good) // without any, nobody gets in but the cluster itself
+		text, _ = os.ReadFile(good) // without one, only the cluster's roles can connect
 	}
 	return text
 }
 
 // noteFailedStart marks the file as invalid if it caused a failed start. With logging_collector the reason goes to a
 // file, so content that Postgres has rejected before is blamed too.
-func (r *userHBA) noteFailedStart(file, refused string, said []string) {
+func (r *userHBA) noteFailedStart(file, refused string, logLines []string) {
 	text, _ := os.ReadFile(file)
 	old, err := os.ReadFile(refused)
-	if err == nil && bytes.Equal(old, text) || slices.ContainsFunc(said, func(line string) bool {
+	if err == nil && bytes.Equal(old, text) || slices.ContainsFunc(logLines, func(line string) bool {
 		return strings.Contains(line, "could not load") && strings.Contains(line, "pg_hba.conf")
 	}) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.invalid, r.checked, r.why = text, text, file+" has a mistake"+lastValidRulesApply+"see the log"
+		r.invalid, r.checked, r.why = text, text, file+" has an error"+lastValidRulesApply+"see the log"
 	}
 }
 
@@ -207,7 +207,7 @@ func (p *Postgres) checkHBASyntax(ctx context.Context) (string, error) {
 	r, file := &p.hba, p.userFileFrom("pg_hba.conf", p.userSettings)
 	text, err := os.ReadFile(file)
 	if err != nil {
-		return fmt.Sprintf("pg_hba.conf cannot be read, and no node can copy these data%s%v. Put the file back. If it only belongs to somebody else, as after docker cp, restart this container", lastValidRulesApply, err), nil
+		return fmt.Sprintf("pg_hba.conf cannot be read, and no node can clone this data directory%s%v. Put the file back. If it only has the wrong owner, as after docker cp, restart this container", lastValidRulesApply, err), nil
 	}
 	why, seen := r.cachedVerdict(text)
 	if seen || p.gate.snapshot().closed {
@@ -225,10 +225,10 @@ func (p *Postgres) checkHBASyntax(ctx context.Context) (string, error) {
 	wasGood := err == nil && bytes.Equal(old, text)
 	switch rows := lastResult(out); {
 	case len(rows) > 0 && wasGood: // the fallback copy would not help
-		return fmt.Sprintf("a file that %s includes has a mistake. Correct it now: until then, Postgres can neither start nor take over on this node: %s",
+		return fmt.Sprintf("a file that %s includes has an error. Correct it now: until then, Postgres can neither start nor take over on this node: %s",
 			file, rows[0][1]), nil
 	case len(rows) > 0:
-		why = file + " has a mistake" + lastValidRulesApply + rows[0][1]
+		why = file + " has an error" + lastValidRulesApply + rows[0][1]
 		if includeDirective.Match(old) {
 			why += ". If it is in a file that they include, Postgres can neither start nor take over on this node"
 		}

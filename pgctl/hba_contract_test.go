@@ -16,9 +16,10 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// TestContractTrustedUntilReload: Postgres goes on with the older rules while pg_hba.conf is invalid. So do we: whoever
+// TestContractTrustedUntilReload: Postgres keeps the older rules while pg_hba.conf is invalid. So do we: whoever
 // follows our advice, and mistypes it, must not open the gateway.
 func TestContractTrustedUntilReload(t *testing.T) {
 	w := newTestCluster(t)
@@ -30,7 +31,7 @@ func TestContractTrustedUntilReload(t *testing.T) {
 		open             bool
 	}{
 		{"a trusted address", hba, rule + "trust", true},
-		{"a mistake", hba, rule + "scram-sha-265", true},
+		{"an invalid rule", hba, rule + "scram-sha-265", true},
 		{"a password", hba, rule + "scram-sha-256", false},
 		{"an included file", hba, "host all @" + hba + ".who 127.0.0.2/32 md5\n" + rule + "trust", true},
 		{"an included file that Postgres has not read again", hba + ".who", "all", true},
@@ -47,19 +48,19 @@ func TestContractTrustedUntilReload(t *testing.T) {
 		cfg.DialFunc = (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}).DialContext
 		c, err := pgconn.ConnectConfig(w.ctx, cfg)
 		if (err == nil) != step.open {
-			t.Fatalf("%s: Postgres says %v", step.name, err)
+			t.Fatalf("%s: connecting returned %v", step.name, err)
 		}
 		if err == nil {
 			_ = c.Close(w.ctx)
 		}
 		if why := n.TrustRule(w.ctx, netip.MustParseAddr("127.0.0.2")); (why != "") != step.open {
-			t.Errorf("%s: Postgres lets everybody in: %v, we say %q", step.name, step.open, why)
+			t.Errorf("%s: Postgres trusts the address: %v, TrustRule returns %q", step.name, step.open, why)
 		}
 	}
 }
 
-// TestContractInvalidHBA: while the user's pg_hba.conf is invalid, the last valid rules apply, also for a new
-// primary and for a server that starts. Postgres alone would let nobody in.
+// TestContractInvalidHBA: while the user's pg_hba.conf is invalid, the last valid rules apply, also for a new primary
+// and for a server that starts. Postgres alone would reject every client.
 func TestContractInvalidHBA(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.initPrimary("a", 0xa)
@@ -71,7 +72,7 @@ func TestContractInvalidHBA(t *testing.T) {
 		w.must(err)
 		why, err := n.CheckHBA(w.ctx)
 		if w.must(err); !strings.Contains(why, step.why) || (why == "") != (step.why == "") {
-			t.Fatalf("of %q it says %q", step.text, why)
+			t.Fatalf("for %q: got %q", step.text, why)
 		}
 	}
 	visit := func(when string) {
@@ -89,22 +90,22 @@ func TestContractInvalidHBA(t *testing.T) {
 	ctx, cancel := context.WithTimeout(w.ctx, 10*time.Second)
 	defer cancel()
 	if err := n.OpenGate(ctx); err != nil {
-		t.Fatalf("a new primary lets nobody in: %v", err)
+		t.Fatalf("a new primary rejects all clients: %v", err)
 	}
-	visit("behind a change of primary")
+	visit("after a change of primary")
 	_, err := n.Stop(w.ctx, StopSpec{Timeout: 10 * time.Second})
 	w.must(err)
 	n.hba.invalid = nil // PID 1 restarts too
 	if err := n.Start(w.ctx, StartSpec{Settings: n.managed.snapshot().applied}); err == nil {
-		t.Fatal("a mistake does not keep postgres from its start")
+		t.Fatal("postgres started with an invalid pg_hba.conf")
 	}
 	w.must(n.Start(w.ctx, StartSpec{Settings: n.managed.snapshot().applied}))
-	visit("behind a start")
+	visit("after a restart")
 	if why, err := n.CheckHBA(w.ctx); err != nil || why == "" {
-		t.Errorf("it says %q, %v", why, err)
+		t.Errorf("got %q, %v", why, err)
 	}
 	if good, err := os.ReadFile(n.lastValidHBAFile()); err != nil || strings.Contains(string(good), "trusty") {
-		t.Errorf("the mistake counts as good: %s, %v", good, err)
+		t.Errorf("the invalid file was saved as valid: %s, %v", good, err)
 	}
 }
 
@@ -123,7 +124,7 @@ func TestContractCloneOfInvalidHBA(t *testing.T) {
 	w.ensureSlots(a, activeMember(b.inc))
 	w.must(b.Clone(w.ctx, a.source(), 0, nil))
 	if b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}) == nil {
-		t.Fatal("the mistake was not copied")
+		t.Fatal("the invalid file was not copied")
 	}
 	if text := string(b.HBAText(false)); !strings.Contains(text, "127.0.0.2/32") || strings.Contains(text, "trusty") {
 		t.Errorf("its rules are\n%s", text)
@@ -138,23 +139,57 @@ func TestContractUnreadableRules(t *testing.T) {
 	before := string(n.HBAText(false))
 	w.must(errors.Join(err, os.Chmod(n.userFile("pg_hba.conf"), 0)))
 	if why, err := n.CheckHBA(w.ctx); err != nil || !strings.Contains(why, "permission denied") || string(n.HBAText(false)) != before {
-		t.Errorf("it says %q, %v, and has the rules\n%s", why, err, n.HBAText(false))
+		t.Errorf("got %q, %v, and has the rules\n%s", why, err, n.HBAText(false))
 	}
 }
 
-// TestContractInvalidIncludedHBA: there is no copy of such a file, so the operator has to hear of it at once.
+// TestContractInvalidIncludedHBA: there is no copy of such a file, so the error must be reported at once.
 func TestContractInvalidIncludedHBA(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.initPrimary("a", 0xa)
 	users := n.dataFile("users")
 	w.must(os.WriteFile(n.userFile("pg_hba.conf"), []byte("local all all trust\nhost all @"+users+" 127.0.0.2/32 trust\n"), 0o600))
-	for _, step := range []struct{ text, why string }{{"ann\n", ""}, {"\n", "includes has a mistake"}, {"bob\n", ""}} {
+	for _, step := range []struct{ text, why string }{{"ann\n", ""}, {"\n", "includes has an error"}, {"bob\n", ""}} {
 		w.must(os.WriteFile(users, []byte(step.text), 0o600))
 		_, err := n.RefreshHBA()
 		w.must(err)
 		why, err := n.CheckHBA(w.ctx)
 		if w.must(err); !strings.Contains(why, step.why) || (why == "") != (step.why == "") {
-			t.Fatalf("of %q it says %q", step.text, why)
+			t.Fatalf("for %q: got %q", step.text, why)
 		}
 	}
+}
+
+// TestContractUnauthenticatedSenders shows a known defect (docs/security.md): Postgres assigns a WAL sender slot before
+// it asks for a password, so unauthenticated clients can keep standbys out. Invert this when it is fixed.
+func TestContractUnauthenticatedSenders(t *testing.T) {
+	w := newTestCluster(t)
+	a := w.initPrimary("a", 0xa)
+	standby := func() error {
+		c, err := pgconn.Connect(w.ctx, fmt.Sprintf("host=127.0.0.1 port=%d user=pgquorum password=%s replication=true sslmode=require", a.port, string(a.creds().Replication)))
+		if err != nil {
+			return err
+		}
+		return c.Close(w.ctx)
+	}
+	var unauthenticated []net.Conn
+	for range parseUint(w.sql(a, "SHOW max_wal_senders")[0][0]) {
+		c, err := net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", a.port))
+		w.must(err)
+		unauthenticated = append(unauthenticated, c)
+		f := pgproto3.NewFrontend(c, c)
+		f.Send(&pgproto3.StartupMessage{ProtocolVersion: 3 << 16, Parameters: map[string]string{"user": "nobody", "replication": "database"}})
+		w.must(f.Flush())
+		m, err := f.Receive()
+		if _, asked := m.(*pgproto3.AuthenticationSASL); !asked {
+			t.Fatalf("an unauthenticated client is not asked for a password: %+v, %v", m, err)
+		}
+	}
+	if err := standby(); sqlState(err) != codeTooManyConnections {
+		t.Errorf("a standby is not kept out: %v", err)
+	}
+	for _, c := range unauthenticated {
+		w.must(c.Close())
+	}
+	w.waitFor("a standby connects once they have disconnected", func() bool { return standby() == nil })
 }

@@ -31,8 +31,8 @@ type LogicalSlotStatus struct {
 	Decoding  bool // wal_level allows logical slots
 }
 
-// MaintainLogicalSlots maintains the users' logical slots, so that their consumers continue after a failover (PROTOCOL 12.7 to
-// 12.10).
+// MaintainLogicalSlots maintains the users' logical slots, so that their consumers continue after a failover (PROTOCOL
+// 12.7 to 12.10).
 func (p *Postgres) MaintainLogicalSlots(ctx context.Context, c LogicalSlotSpec) (LogicalSlotStatus, error) {
 	found, err := p.maintainLogicalSlots(ctx, c)
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/slots"
 )
 
-// TestContractLogicalSlots takes a logical slot from one primary to the next and back. Versions before 17 say that they
-// cannot, and what is left of the slot is dropped (PROTOCOL 12.7 to 12.10).
+// TestContractLogicalSlots takes a logical slot from one primary to the next and back. Versions before 17 report that
+// they cannot, and what is left of the slot is dropped (PROTOCOL 12.7 to 12.10).
 func TestContractLogicalSlots(t *testing.T) {
 	w := newTestCluster(t)
 	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
@@ -45,7 +45,7 @@ func TestContractLogicalSlots(t *testing.T) {
 		return
 	}
 
-	// Nobody is named yet, so nothing may be seen.
+	// No standby slot is awaited yet, so the consumer must see nothing.
 	short, cancel := context.WithTimeout(w.ctx, 300*time.Millisecond)
 	defer cancel()
 	const read = "SELECT data FROM pg_logical_slot_get_changes('cdc', NULL, NULL) WHERE data LIKE 'table%'"
@@ -82,8 +82,8 @@ func TestContractLogicalSlots(t *testing.T) {
 	w.checkLastSyncedSlotDropped(b, a)
 }
 
-// checkLastSyncedSlotDropped: the last slot is dropped while a standby is away. Nobody can drop its copy by SQL, and it
-// would keep WAL for ever.
+// checkLastSyncedSlotDropped: the last slot is dropped while a standby is down. Its synchronized slot cannot be dropped
+// by SQL, and it would keep WAL for ever.
 func (w *testCluster) checkLastSyncedSlotDropped(primary, standby *node) {
 	w.t.Helper()
 	w.sql(primary, "SELECT pg_drop_replication_slot('cdc')")
@@ -104,13 +104,13 @@ func (w *testCluster) maintainLogical(n *node, c LogicalSlotSpec) LogicalSlotSta
 	return l
 }
 
-// awaitSlotSynced waits until a standby has a copy that counts, while a consumer goes on.
+// awaitSlotSynced waits until a standby has a persistent synchronized slot, while a consumer keeps reading.
 func (w *testCluster) awaitSlotSynced(primary, standby *node) {
 	w.t.Helper()
 	began := time.Now()
 	first := w.maintainLogical(standby, LogicalSlotSpec{Slots: []string{"cdc"}})
 	if !slices.Equal(first.Unready, []string{"cdc"}) || len(first.Advice) != 1 {
-		w.t.Errorf("there is no copy yet, and %s says %+v", standby.name, first)
+		w.t.Errorf("there is no copy yet, and %s reports %+v", standby.name, first)
 	}
 	w.waitFor(standby.name+" has a copy", func() bool {
 		w.sql(primary, "SELECT pg_log_standby_snapshot(); SELECT count(*) FROM pg_logical_slot_get_changes('cdc', NULL, NULL)")
@@ -119,7 +119,7 @@ func (w *testCluster) awaitSlotSynced(primary, standby *node) {
 	w.t.Logf("%s has a copy after %s", standby.name, time.Since(began))
 }
 
-// checkXminReleased shows that a standby which is away keeps dead rows on the primary, and for how long.
+// checkXminReleased shows that an absent standby retains dead rows on the primary, and for how long.
 func (w *testCluster) checkXminReleased(primary, standby *node) {
 	w.t.Helper()
 	kept := func() string {
@@ -132,20 +132,20 @@ func (w *testCluster) checkXminReleased(primary, standby *node) {
 	})
 	w.must(primary.releaseSlotXmin(w.ctx, time.Hour))
 	if kept() != "t" {
-		w.t.Error("the standby wants no rows: then nobody has to forget them")
+		w.t.Error("the slot has no xmin, so this test shows nothing")
 	}
 	w.must(primary.releaseSlotXmin(w.ctx, 0))
 	if kept() != "f" {
-		w.t.Error("dead rows are kept for a standby that is away")
+		w.t.Error("dead rows are kept for an absent standby")
 	}
 }
 
-// checkSlotEndsWithPrimary: the operator is told before, and a former primary drops what nobody can use any more.
+// checkSlotEndsWithPrimary: the operator is warned beforehand, and a former primary drops the unusable slot.
 func (w *testCluster) checkSlotEndsWithPrimary(a, b *node) {
 	w.t.Helper()
-	said := w.maintainLogical(a, LogicalSlotSpec{Primary: true, Names: []string{"b.e1"}, Awaited: []string{SlotName(b.inc)}})
-	if !slices.Equal(said.End, []string{"cdc"}) || len(said.Advice) != 1 || !strings.Contains(said.Advice[0], "must then resynchronise") {
-		w.t.Errorf("the primary says %+v", said)
+	status := w.maintainLogical(a, LogicalSlotSpec{Primary: true, Names: []string{"b.e1"}, Awaited: []string{SlotName(b.inc)}})
+	if !slices.Equal(status.End, []string{"cdc"}) || len(status.Advice) != 1 || !strings.Contains(status.Advice[0], "must then resynchronise") {
+		w.t.Errorf("the primary reports %+v", status)
 	}
 	w.must(a.Kill())
 	w.must(a.Gone(w.ctx))
@@ -156,8 +156,8 @@ func (w *testCluster) checkSlotEndsWithPrimary(a, b *node) {
 	}
 }
 
-// TestContractFormerPrimaryKeepsNoRows: after a switchover, the slots of the old primary still have what its standbys
-// wanted to keep.
+// TestContractFormerPrimaryKeepsNoRows: after a switchover, the slots of the old primary still hold the xmin of its
+// standbys.
 func TestContractFormerPrimaryKeepsNoRows(t *testing.T) {
 	w := newTestCluster(t)
 	a, b, _ := w.primaryAndTwoStandbys()

@@ -13,7 +13,7 @@ import (
 )
 
 // TestContractOwnFiles: pg_rewind and pg_basebackup bring the database, and leave the node's files and links alone
-// (PROTOCOL 8.10). Its WAL is behind a relative link, which must work wherever pg_rewind does.
+// (PROTOCOL 8.10). Its pg_wal is a relative link, which must work wherever pg_rewind does.
 func TestContractOwnFiles(t *testing.T) {
 	w := newTestCluster(t)
 	b, c, src, want := w.standbyPastFork()
@@ -74,15 +74,15 @@ func TestContractOwnFiles(t *testing.T) {
 func TestContractNoClientRule(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
-	for _, c := range []struct{ rules, says string }{
-		{"host all all all trusty\n", "pg_hba.conf lets no client in: " + a.dataFile("pg_hba.conf") + " has a mistake"}, // and there is no last valid copy
+	for _, c := range []struct{ rules, want string }{
+		{"host all all all trusty\n", "pg_hba.conf lets no client in: " + a.dataFile("pg_hba.conf") + " has an error"}, // and there is no last valid copy
 		{"", "pg_hba.conf lets no client in: add a line to " + a.dataFile("pg_hba.conf")},
 		{"host all all all md5\n", ""},
 	} {
 		w.must(os.WriteFile(a.dataFile("pg_hba.conf"), []byte(c.rules), 0o600))
 		_, err := a.RefreshHBA()
 		w.must(err)
-		if why, err := a.CheckHBA(w.ctx); err != nil || !strings.HasPrefix(why, c.says) || (why == "") != (c.says == "") {
+		if why, err := a.CheckHBA(w.ctx); err != nil || !strings.HasPrefix(why, c.want) || (why == "") != (c.want == "") {
 			t.Errorf("%q: %q, %v", c.rules, why, err)
 		}
 	}

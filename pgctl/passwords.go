@@ -33,9 +33,9 @@ func (p *Postgres) SuperuserMismatch(ctx context.Context) (string, error) {
 	case err != nil:
 		return "", fmt.Errorf("compare the password: %w", err)
 	case len(out[0]) == 0:
-		return fmt.Sprintf("the database has no user %s (POSTGRES_USER): name the one that it was made with, or CREATE ROLE %s", user, conf.QuoteIdent(user)), nil
+		return fmt.Sprintf("the database has no user %s (POSTGRES_USER): name the one that it was initialised with, or CREATE ROLE %s", user, conf.QuoteIdent(user)), nil
 	case !password.Matches(out[0][0][0], user, given):
-		return fmt.Sprintf("POSTGRES_PASSWORD is not the password of user %s: set the old one again, or take the new one over with ALTER ROLE %s PASSWORD '...'",
+		return fmt.Sprintf("POSTGRES_PASSWORD is not the password of user %s: set the old one again, or apply the new one with ALTER ROLE %s PASSWORD '...'",
 			user, conf.QuoteIdent(user)), nil
 	}
 	return "", nil

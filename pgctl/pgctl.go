@@ -152,7 +152,7 @@ func New(opt Options) (*Postgres, error) {
 		fencer:     fencer{killAfter: killAfter},
 	}
 	if args.DataDir != "" && args.ConfigFile == "" {
-		// As in the images of Supabase: -D names the directory of the configuration, which says where the data are.
+		// As in the images of Supabase: -D names the directory of the configuration, which says where the data is.
 		p.args.ConfigFile = filepath.Join(args.DataDir, "postgresql.conf")
 	}
 	p.tablespaces = tablespace.New(tablespace.Options{DataDir: opt.DataDir, Node: opt.Node, Incarnation: opt.Incarnation, Lost: opt.Lost})
@@ -207,5 +207,5 @@ func (p *Postgres) creds() Credentials {
 	return Credentials{}
 }
 
-// Close closes what New has opened. Postgres must have ended.
+// Close closes what New has opened. Postgres must have exited.
 func (p *Postgres) Close() error { return p.fencer.parking.Close() }

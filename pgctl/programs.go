@@ -34,7 +34,7 @@ func (c *kitCache) put(major int, programs kit.Programs) {
 	c.byMajor[major] = programs
 }
 
-// dataMajor is the major version of the data; 0: there are none.
+// dataMajor is the major version of the data; 0: there is none.
 func (p *Postgres) dataMajor() int { return kit.DataMajor(p.opt.DataDir) }
 
 // major is the version of the server that runs on the data, or will. It can change while we run: an upgrade replaces
@@ -55,14 +55,14 @@ func (p *Postgres) programsFor(major int) (kit.Programs, error) {
 		return found, nil
 	}
 	if major > p.imageMajor {
-		return found, fmt.Errorf("the data are of Postgres %d, this image has %d, which cannot read them: start the image of %d again", major, p.imageMajor, major)
+		return found, fmt.Errorf("the data is from Postgres %d, this image has %d, which cannot read it: start the image of %d again", major, p.imageMajor, major)
 	}
 	found, err := kit.Find(p.opt.StateDir, major)
 	if err == nil {
 		_, err = p.probeMajor(found) // it may need another C library or CPU
 	}
 	if err != nil {
-		return found, fmt.Errorf("the data are of Postgres %d, this image has %d, and cannot run %d: start the image of %d for some minutes, which leaves its programs on the volume (%w)",
+		return found, fmt.Errorf("the data is from Postgres %d, this image has %d, and cannot run %d: start the image of %d for a few minutes, which saves its binaries on the volume (%w)",
 			major, p.imageMajor, major, major, err)
 	}
 	p.kits.put(major, found)

@@ -28,7 +28,7 @@ func (w *testCluster) newerImage() (bin string) {
 	return bin
 }
 
-// TestContractNewerImage: an image that is newer than the data runs them with the programs that the old one has left on
+// TestContractNewerImage: an image that is newer than the data runs it with the binaries that the old one has saved on
 // the volume. A node without data gets both from its source (PROTOCOL 20.1, 20.2).
 func TestContractNewerImage(t *testing.T) {
 	w := newTestCluster(t)
@@ -82,6 +82,6 @@ func (w *testCluster) runsKit(n *node, major int) {
 	}
 	out := w.sql(n, "SELECT current_setting('server_version_num')::int / 10000, (SELECT x FROM t), 'x' COLLATE \"en-x-icu\" < 'y' FROM pg_timezone_names LIMIT 1")
 	if fmt.Sprint(out) != fmt.Sprintf("[[%d 1 t]]", major) {
-		w.t.Errorf("%s says %v", n.name, out)
+		w.t.Errorf("%s returns %v", n.name, out)
 	}
 }

@@ -19,7 +19,7 @@ func (p *Postgres) RefuseWrites(ctx context.Context, refuse bool) error {
 		return nil
 	}
 	var err error
-	if said := p.userSettings()[guc.ReadOnly]; refuse && said != "" && !guc.On(said) { // by ALTER SYSTEM, which would win
+	if value := p.userSettings()[guc.ReadOnly]; refuse && value != "" && !guc.On(value) { // by ALTER SYSTEM, which would win
 		_, err = p.execFresh(ctx, "writes", "ALTER SYSTEM RESET "+guc.ReadOnly)
 	}
 	if err == nil {
@@ -32,8 +32,8 @@ func (p *Postgres) RefuseWrites(ctx context.Context, refuse bool) error {
 	return p.signalReload()
 }
 
-// TerminateSessions terminates client sessions and returns how many. Those that wait for synchronous replication are never
-// merely cancelled: Postgres would report success (PROTOCOL 3.6.b). Of the writers, it terminates those whose
+// TerminateSessions terminates client sessions and returns how many. Those that wait for synchronous replication are
+// never merely cancelled: Postgres would report success (PROTOCOL 3.6.b). Of the writers, it terminates those whose
 // transaction or statement is older than since (PROTOCOL 12.11.d): a procedure that commits as it goes never becomes
 // read-only.
 func (p *Postgres) TerminateSessions(ctx context.Context, which cluster.Sessions, since time.Duration) (int, error) {

@@ -21,9 +21,9 @@ func (p *Postgres) senderPID(ctx context.Context, slot string) int {
 	return int(parseUint(out[0][0][0]))
 }
 
-// TerminateSender terminates the WAL sender that uses a slot (PROTOCOL 3.1.d). Once that is gone, it returns the flush LSN,
-// or zero in recovery. It also creates the slot if it is missing: the member is about to stream, and EnsureSlots may
-// not know a new member yet.
+// TerminateSender terminates the WAL sender that uses a slot (PROTOCOL 3.1.d). Once that is gone, it returns the flush
+// LSN, or zero in recovery. It also creates the slot if it is missing: the member is about to stream, and EnsureSlots
+// may not know a new member yet.
 func (p *Postgres) TerminateSender(ctx context.Context, slot string) (flush cluster.LSN, err error) {
 	err = poll(ctx, 2*time.Millisecond, func() (bool, error) {
 		p.slotLock.mu.Lock()

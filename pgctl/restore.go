@@ -16,20 +16,20 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// FetchBackup unpacks a base backup into a directory without a database; see datadir.Unpack. place creates the directory for a
-// tablespace that was at source. It returns the settings with which recovery fetches WAL, and a function to call after
-// recovery.
+// FetchBackup unpacks a base backup into a directory without a database; see datadir.Unpack. place creates the
+// directory for a tablespace that was at source. It returns the settings with which recovery fetches WAL, and a
+// function to call after recovery.
 type FetchBackup func(ctx context.Context, dir string, place func(oid uint32, source string) (string, error)) (settings []string, done func() error, err error)
 
 // Restore creates the data directory of a new cluster from a base backup, and recovers it to the target in the
 // settings. What a failed attempt leaves is deleted: it is only a copy.
-func (p *Postgres) Restore(ctx context.Context, fill FetchBackup) error {
+func (p *Postgres) Restore(ctx context.Context, fetch FetchBackup) error {
 	p.lifecycleMu.Lock()
 	defer p.lifecycleMu.Unlock()
 	if err := p.dir.BeginRestore(); err != nil {
 		return fmt.Errorf("restore a backup: %w", err)
 	}
-	settings, done, err := fill(ctx, p.opt.DataDir, func(oid uint32, source string) (string, error) {
+	settings, done, err := fetch(ctx, p.opt.DataDir, func(oid uint32, source string) (string, error) {
 		dir, err := p.tablespaces.CreateCloneDir(oid, source)
 		if err != nil {
 			return "", err
@@ -37,10 +37,10 @@ func (p *Postgres) Restore(ctx context.Context, fill FetchBackup) error {
 		link := p.dataFile("pg_tblspc/" + strconv.FormatUint(uint64(oid), 10)) // DropRestore follows this link
 		return dir, errors.Join(os.MkdirAll(filepath.Dir(link), 0o700), os.Symlink(dir, link))
 	})
-	var said string
+	var output string
 	if err == nil {
 		if err = p.moveWAL(); err == nil {
-			said, err = p.runSingleUser(ctx, disableSubscriptionsSQL, settings...)
+			output, err = p.runSingleUser(ctx, disableSubscriptionsSQL, settings...)
 		}
 		err = errors.Join(err, done())
 	}
@@ -57,7 +57,7 @@ func (p *Postgres) Restore(ctx context.Context, fill FetchBackup) error {
 	if err != nil {
 		return fmt.Errorf("restore a backup: %w", errors.Join(err, p.dir.DropRestore()))
 	}
-	if strings.Contains(said, `subname = "`) {
+	if strings.Contains(output, `subname = "`) {
 		p.opt.Log.Warn("the subscriptions of the restored data are disabled: use ALTER SUBSCRIPTION ... ENABLE (docs/backups.md)")
 	}
 	return p.dir.EndInit(c.SystemID)

@@ -51,7 +51,7 @@ func (p *Postgres) rewind(ctx context.Context, src Source, want RewindTarget) er
 	first, ifFails := datadir.Plan{Kind: datadir.PlanRewind, Step: datadir.StepRecover}, datadir.Plan{}
 	garbage := datadir.Plan{Kind: datadir.PlanRewind, Step: datadir.StepRewind, Garbage: true, Intact: true}
 	if p.recoveryTaintsWAL(src.Fork.LSN) {
-		if _, err := p.querySourceAnyDB(ctx, env, "SELECT 1"); err != nil { // a source that is busy for a moment must not cost a clone
+		if _, err := p.querySourceAnyDB(ctx, env, "SELECT 1"); err != nil { // a briefly unavailable source must not force a clone
 			return wrapUnreachable(err, "")
 		}
 		first, ifFails = garbage, garbage
@@ -74,31 +74,31 @@ func (p *Postgres) rewind(ctx context.Context, src Source, want RewindTarget) er
 		return err
 	}
 	p.dir.HoldWAL()
-	defer func() { _ = p.dir.DropHeldWAL() }() // or the next start does
+	defer func() { _ = p.dir.DropHeldWAL() }() // otherwise the next start removes the links
 	target, err := p.dir.BeginRewind()
 	if err != nil {
-		if stuck := p.dir.EndRewind(false); stuck != nil {
-			return errors.Join(err, stuck)
+		if moveErr := p.dir.EndRewind(false); moveErr != nil {
+			return errors.Join(err, moveErr)
 		}
 		return errors.Join(err, p.dir.SetPlan(ifFails))
 	}
-	said, err := p.runRewind(ctx, target, mainDB, env)
-	if err != nil && ctx.Err() == nil && !mayHaveModified(said) && !connectionLost(said) { // the source may have no database postgres
+	stderr, err := p.runRewind(ctx, target, mainDB, env)
+	if err != nil && ctx.Err() == nil && !mayHaveModified(stderr) && !connectionLost(stderr) { // the source may have no database postgres
 		if again, other := p.runRewind(ctx, target, templateDB, env); mayHaveModified(again) || !strings.Contains(again, libpqConnectFailure) {
-			said, err = again, other
+			stderr, err = again, other
 		}
 	}
-	if stuck := p.dir.EndRewind(err == nil); stuck != nil {
-		return errors.Join(err, stuck)
+	if moveErr := p.dir.EndRewind(err == nil); moveErr != nil {
+		return errors.Join(err, moveErr)
 	}
 	if err != nil {
 		// Most failures mean that the source cannot be reached. They must not make a clone necessary.
-		if ctx.Err() == nil && !mayHaveModified(said) {
-			err = errors.Join(wrapUnreachable(err, said), p.dir.SetPlan(ifFails))
+		if ctx.Err() == nil && !mayHaveModified(stderr) {
+			err = errors.Join(wrapUnreachable(err, stderr), p.dir.SetPlan(ifFails))
 		}
 		return err
 	}
-	return p.verifyRewind(want, said)
+	return p.verifyRewind(want, stderr)
 }
 
 // checkRewindable checks that the data directory has this system identifier, and that no server runs on it.
@@ -118,7 +118,7 @@ func (p *Postgres) checkRewindable(id cluster.SystemID) error {
 	}
 	c, err := wal.ReadControl(p.opt.DataDir)
 	if err == nil && c.SystemID != id {
-		err = fmt.Errorf("the directory is of system %d, not %d", c.SystemID, id)
+		err = fmt.Errorf("the directory has system identifier %d, not %d", c.SystemID, id)
 	}
 	return err
 }
@@ -145,8 +145,8 @@ func (p *Postgres) checkRewindTablespaces(ctx context.Context, env []string) err
 	return nil
 }
 
-// recoverCrash runs crash recovery on the data that are to be replaced, which ends with a checkpoint on their own
-// timeline. It also records their databases for exportDiscardedRows.
+// recoverCrash runs crash recovery on the data that is to be replaced, which ends with a checkpoint on its own
+// timeline. It also records its databases for exportDiscardedRows.
 func (p *Postgres) recoverCrash(ctx context.Context) error { return p.recoverPast(ctx, 0) }
 
 // recoverPast is recoverCrash that also recovers a standby which was shut down before its replay passed the fork.
@@ -183,7 +183,7 @@ func (p *Postgres) recoveryTaintsWAL(fork cluster.LSN) bool {
 // recreated database postgres.
 const grantsWait = 15 * time.Second
 
-// awaitGrants waits until pg_rewind has its privileges in a database of the source, because a failed rewind costs a
+// awaitGrants waits until pg_rewind has its privileges in a database of the source, because a failed rewind forces a
 // clone. If they do not come, or the source does not respond, pg_rewind is left to report that.
 func (p *Postgres) awaitGrants(ctx context.Context, env []string) {
 	ctx, cancel := context.WithTimeout(ctx, grantsWait)
@@ -201,7 +201,7 @@ func (p *Postgres) awaitGrants(ctx context.Context, env []string) {
 	})
 }
 
-func (p *Postgres) runRewind(ctx context.Context, target, db string, env []string) (said string, err error) {
+func (p *Postgres) runRewind(ctx context.Context, target, db string, env []string) (stderr string, err error) {
 	var b strings.Builder
 	_, err = p.runTool(ctx, toolSpec{name: "pg_rewind", env: env, stderr: func(l string) { b.WriteString(l + "\n") }, args: []string{
 		"--target-pgdata=" + target, "--no-ensure-shutdown",
@@ -216,11 +216,11 @@ func (p *Postgres) runRewind(ctx context.Context, target, db string, env []strin
 // mayHaveModified reports whether a failed pg_rewind may have changed files. Before it does, it prints where it rewinds
 // from and fetches the file list. Another version may word that differently, so every message counts that is not known
 // to come earlier or to be an error.
-func mayHaveModified(said string) bool {
-	if strings.Contains(said, "could not fetch file list") {
+func mayHaveModified(stderr string) bool {
+	if strings.Contains(stderr, "could not fetch file list") {
 		return false
 	}
-	for line := range strings.Lines(said) {
+	for line := range strings.Lines(stderr) {
 		_, text, ours := strings.Cut(line, "pg_rewind: ")
 		if ours && !slices.ContainsFunc(harmlessPrefixes, func(start string) bool { return strings.HasPrefix(text, start) }) {
 			return true
@@ -235,8 +235,8 @@ var harmlessPrefixes = []string{"servers diverged at ", "source and target clust
 // forceRecordLimit bounds forceWALRecord, which is only an optimisation.
 const forceRecordLimit = 5 * time.Second
 
-// forceWALRecord makes the source write a WAL record. After a rewind the data are consistent only once replay has
-// passed the point where the next record of the source was to begin. An idle source may write none for 15 s.
+// forceWALRecord makes the source write a WAL record. After a rewind the data is consistent only once replay has passed
+// the point where the next record of the source was to begin. An idle source may write none for 15 s.
 func (p *Postgres) forceWALRecord(ctx context.Context, db string, env []string) {
 	ctx, cancel := context.WithTimeout(ctx, forceRecordLimit)
 	defer cancel()
@@ -245,13 +245,13 @@ func (p *Postgres) forceWALRecord(ctx context.Context, db string, env []string) 
 	}
 }
 
-func (p *Postgres) verifyRewind(want RewindTarget, said string) error {
+func (p *Postgres) verifyRewind(want RewindTarget, stderr string) error {
 	c, err := wal.ReadControl(p.opt.DataDir)
 	if err != nil {
 		return err
 	}
-	if strings.Contains(said, "no rewind required") {
-		// The recovery before it may have written a checkpoint that the source does not have. So these data must not
+	if strings.Contains(stderr, "no rewind required") {
+		// The recovery before it may have written a checkpoint that the source does not have. So this data must not
 		// follow.
 		return errors.New("pg_rewind finds nothing to do, although the timelines have diverged")
 	}

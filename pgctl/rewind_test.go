@@ -30,9 +30,9 @@ func TestSilentSource(t *testing.T) {
 	}
 }
 
-// TestSourceUnreachable: a source that is lost before anything was changed is asked again. It is no reason for a clone.
+// TestSourceUnreachable: a source that is lost before anything was changed is retried. It must not cause a clone.
 func TestSourceUnreachable(t *testing.T) {
-	for said, want := range map[string]bool{
+	for stderr, want := range map[string]bool{
 		`connection to server at "pg1", port 5432 failed: Connection refused`:                                         true,
 		`could not fetch remote file "global/pg_control": could not receive data from server: Connection timed out`:   true,
 		`could not fetch file list: server closed the connection unexpectedly`:                                        true,
@@ -40,19 +40,19 @@ func TestSourceUnreachable(t *testing.T) {
 		`could not find common ancestor of the source and target cluster's timelines`:                                 false,
 		`could not fetch remote file "global/pg_control": ERROR:  permission denied for function pg_read_binary_file`: false,
 	} {
-		if got := errors.Is(wrapUnreachable(errors.New("exit status 1"), said), ErrSourceUnreachable); got != want {
-			t.Errorf("%s: away is %t", said, got)
+		if got := errors.Is(wrapUnreachable(errors.New("exit status 1"), stderr), ErrSourceUnreachable); got != want {
+			t.Errorf("%s: unreachable is %t", stderr, got)
 		}
 	}
 }
 
-// TestMayHaveModified: words that we do not know must not let half rewound data count as whole.
+// TestMayHaveModified: an unknown message must not let partly rewound data pass as intact.
 func TestMayHaveModified(t *testing.T) {
 	const (
 		diverged  = "pg_rewind: servers diverged at WAL location 0/3000060 on timeline 1\n"
 		rewinding = diverged + "pg_rewind: rewinding from last common checkpoint at 0/2000060 on timeline 1\n"
 	)
-	for said, want := range map[string]bool{
+	for stderr, want := range map[string]bool{
 		"": false,
 		"pg_rewind: error: connection to server failed\n\tIs the server running?\n": false,
 		diverged + "pg_rewind: error: could not find previous WAL record\n":         false,
@@ -61,8 +61,8 @@ func TestMayHaveModified(t *testing.T) {
 		rewinding + "pg_rewind: error: could not write file\n":                       true,
 		diverged + "pg_rewind: going back\npg_rewind: error: could not write file\n": true,
 	} {
-		if got := mayHaveModified(said); got != want {
-			t.Errorf("%q: touched is %t", said, got)
+		if got := mayHaveModified(stderr); got != want {
+			t.Errorf("%q: modified is %t", stderr, got)
 		}
 	}
 }

@@ -33,7 +33,8 @@ func TestContractChangedRoles(t *testing.T) {
 	w.must(n.CheckSettings(w.ctx))
 }
 
-// TestContractPlantedRoles: who may create roles in old data gains nothing by making ours before the cluster does.
+// TestContractPlantedRoles: a role with CREATEROLE in adopted data gains nothing by creating ours before the cluster
+// does.
 func TestContractPlantedRoles(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.node("a", 0xa)
@@ -53,8 +54,8 @@ func TestContractPlantedRoles(t *testing.T) {
 	}
 }
 
-// TestContractRoleMadeAgain: a dump of pg_dumpall --clean drops our role and makes it again. The sessions of the old
-// one can do nothing any more.
+// TestContractRoleMadeAgain: a dump of pg_dumpall --clean drops our role and recreates it. The sessions of the old role
+// lose all privileges.
 func TestContractRoleMadeAgain(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.initPrimary("a", 0xa)
@@ -62,15 +63,15 @@ func TestContractRoleMadeAgain(t *testing.T) {
 	boss := w.connectAs(n, "boss", mainDB, "options='-c synchronous_commit=local'")
 	w.exec(boss, "DROP OWNED BY pgquorum_local; DROP ROLE pgquorum_local")
 	if _, err := n.Observe(w.ctx); err != nil {
-		t.Errorf("without the role, Postgres looks mute: %v", err)
+		t.Errorf("without the role, Postgres seems unresponsive: %v", err)
 	}
 	w.exec(boss, "CREATE ROLE pgquorum_local LOGIN SUPERUSER")
-	w.waitFor("the kept sessions are a superuser's", func() bool {
+	w.waitFor("the pooled sessions are a superuser's", func() bool {
 		_, err := n.Observe(w.ctx)
 		w.must(err)
-		_, looking := n.EnsureRoles(w.ctx)
-		_, acting := n.TerminateSender(w.ctx, SlotName(0xb))
-		return looking == nil && acting == nil
+		_, monitoringErr := n.EnsureRoles(w.ctx)
+		_, urgentErr := n.TerminateSender(w.ctx, SlotName(0xb))
+		return monitoringErr == nil && urgentErr == nil
 	})
 }
 
@@ -94,7 +95,7 @@ func TestContractClosedDatabases(t *testing.T) {
 	w.must(err)
 }
 
-// TestContractKilledByHand: after SIGTERM, Postgres lets nobody in and waits for all sessions, among them ours.
+// TestContractKilledByHand: after SIGTERM, Postgres refuses connections and waits for all sessions, among them ours.
 func TestContractKilledByHand(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
@@ -118,11 +119,11 @@ func TestContractStopThatHangs(t *testing.T) {
 		return !a.Running()
 	})
 	if x := <-a.Exits(); !strings.Contains(strings.Join(x.Tail, "\n"), "immediate shutdown") {
-		t.Errorf("it has ended by itself: %q", x.Tail)
+		t.Errorf("it exited without escalation: %q", x.Tail)
 	}
 }
 
-// TestContractIdleSessionsEnded: some people end all idle sessions now and then. The next use of ours may be a
+// TestContractIdleSessionsEnded: some operators terminate all idle sessions periodically. The next use of ours may be a
 // switchover.
 func TestContractIdleSessionsEnded(t *testing.T) {
 	w := newTestCluster(t)

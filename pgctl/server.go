@@ -41,7 +41,7 @@ func (v *supervisor) current() *server {
 	return v.server
 }
 
-// state returns the running server, whether its Start has succeeded, and whether it was told to stop.
+// state returns the running server, whether its Start has succeeded, and whether a stop was requested.
 func (v *supervisor) state() (s *server, started, stopRequested bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -93,7 +93,7 @@ func (v *supervisor) unregister(s *server, detach func()) (expected bool) {
 	return s.stopRequested || !s.started
 }
 
-// whileServing calls f under the lock, provided that s still runs and was not told to stop.
+// whileServing calls f under the lock, provided that s still runs and no stop was requested.
 func (v *supervisor) whileServing(s *server, f func()) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -202,15 +202,15 @@ func (p *Postgres) watchExit(s *server) {
 	// We do not wait for Done: the backends of a crashed postmaster keep its output open, and a failover must not wait
 	// for them.
 	<-s.child.Ended()
-	var kept [poolSize]*session
-	expected := p.supervisor.unregister(s, func() { kept = p.sessions.takeAll() })
+	var pooled [poolSize]*session
+	expected := p.supervisor.unregister(s, func() { pooled = p.sessions.takeAll() })
 	close(s.unregistered)
 	if !expected {
 		select {
 		case p.supervisor.exits <- s.exit():
 		default:
-			p.opt.Log.Error("exit of postgres lost: nobody reads exits", "pid", s.child.Pid())
+			p.opt.Log.Error("dropped an exit event of postgres: the queue is full", "pid", s.child.Pid())
 		}
 	}
-	closeSessions(kept)
+	closeSessions(pooled)
 }

@@ -49,8 +49,8 @@ func (t *logTail) Write(b []byte) (int, error) {
 	defer t.mu.Unlock()
 	for rest := b; len(rest) > 0; {
 		line, after, whole := bytes.Cut(rest, []byte{'\n'})
-		if room := tailLineSize - len(t.partial); room > 0 {
-			t.partial = append(t.partial, line[:min(room, len(line))]...)
+		if free := tailLineSize - len(t.partial); free > 0 {
+			t.partial = append(t.partial, line[:min(free, len(line))]...)
 		}
 		rest = after
 		if !whole {
@@ -60,8 +60,8 @@ func (t *logTail) Write(b []byte) (int, error) {
 		if !isLoginRejection(text) {
 			t.recent = append(t.recent, text)
 		}
-		for _, words := range t.cancelMessages {
-			if before, found := strings.CutSuffix(text, words); found && strings.Index(before, ":  ") == len(before)-3 { // and not quoted by a client
+		for _, message := range t.cancelMessages {
+			if before, found := strings.CutSuffix(text, message); found && strings.Index(before, ":  ") == len(before)-3 { // and not quoted by a client
 				t.cancelled++
 				t.cancelledBy = ""
 				if m := logPID.FindStringSubmatch(before); m != nil {
@@ -104,12 +104,12 @@ func (p *Postgres) cancelMessages(bin string) []string {
 	for _, name := range []string{"LC_ALL", "LC_MESSAGES", "LANG"} {
 		lc = cmp.Or(lc, proc.Getenv(p.env, name))
 	}
-	words := []string{waitCancelled}
+	messages := []string{waitCancelled}
 	of := logmsg.Params{Bin: bin, Major: p.major(), LC: lc, Env: func(name string) string { return proc.Getenv(p.env, name) }}
 	if text := logmsg.Translate(of, waitCancelled); text != "" {
-		words = append(words, text)
+		messages = append(messages, text)
 	}
-	return words
+	return messages
 }
 
 // cancelledWaits returns how many synchronous replication waits were cancelled since the last call, and the PID of the
@@ -128,7 +128,7 @@ func fatalLogLine(lines []string) string {
 	if len(lines) == 0 {
 		return "no output"
 	}
-	said := lines[len(lines)-1]
+	reason := lines[len(lines)-1]
 	for i, l := range slices.Backward(lines) {
 		at := max(strings.Index(l, "FATAL:"), strings.Index(l, "PANIC:"))
 		if at < 0 {
@@ -137,7 +137,7 @@ func fatalLogLine(lines []string) string {
 		if record := redoRecord(lines[i+1:]); record != "" {
 			return l[at:] + redoAt + record + ")"
 		}
-		if i > 0 && strings.HasSuffix(l, " contains errors") { // said of our wrapper file; the line before names the user's
+		if i > 0 && strings.HasSuffix(l, " contains errors") { // refers to our wrapper file; the line before names the user's
 			if _, cause, found := strings.Cut(lines[i-1], "LOG:  "); found {
 				return "FATAL:  " + cause
 			}
@@ -145,17 +145,17 @@ func fatalLogLine(lines []string) string {
 		if !strings.Contains(l, "FATAL:  terminating ") {
 			return l[at:] + errorDetail(l, lines[i+1:])
 		}
-		said = l[at:]
+		reason = l[at:]
 	}
-	return said
+	return reason
 }
 
 // errorDetail returns the DETAIL that the same process logged next, or "".
-func errorDetail(said string, after []string) string {
+func errorDetail(reason string, after []string) string {
 	if len(after) == 0 {
 		return ""
 	}
-	of, next := logPID.FindStringSubmatch(said), logPID.FindStringSubmatch(after[0])
+	of, next := logPID.FindStringSubmatch(reason), logPID.FindStringSubmatch(after[0])
 	if _, text, found := strings.Cut(after[0], "DETAIL:  "); found && of != nil && next != nil && of[1] == next[1] {
 		return " (" + strings.TrimSuffix(text, ".") + ")"
 	}

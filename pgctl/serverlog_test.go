@@ -22,18 +22,18 @@ func TestTail(t *testing.T) {
 		fmt.Fprintln(l, "12:00 [7] FATAL:  the database system is shutting down")
 	}
 	if last := l.lines(); last[len(last)-1] != got[tailLines-1] {
-		t.Errorf("answers to clients drive the reason out: %q", last)
+		t.Errorf("login rejections displace the exit reason: %q", last)
 	}
 	words := []string{"ERROR: replicas are not supported on community and require"}
 	if (Exit{Tail: words}).ReplicasRefused() {
-		t.Error("any client can make a standby copy its data anew")
+		t.Error("any client can make a standby re-clone")
 	}
 	if !(Exit{Tail: words, MayRefuse: true}).ReplicasRefused() {
 		t.Error("paradedb was not recognised")
 	}
 }
 
-// TestFatalLogLine: what Postgres says when a standby ends, as 18 writes it, comes down to the cause.
+// TestFatalLogLine: the log of an exiting standby, as 18 writes it, is reduced to the cause.
 func TestFatalLogLine(t *testing.T) {
 	const at = "2026-12-17 08:00:00.000 UTC [30] "
 	for _, c := range []struct {
@@ -53,7 +53,7 @@ func TestFatalLogLine(t *testing.T) {
 			at + "FATAL:  recovery aborted because of insufficient parameter settings",
 			at + "DETAIL:  max_connections = 200 is a lower setting than on the primary server, where its value was 300.", at + "HINT:  You can restart the server",
 		}},
-		{"PANIC:  x", []string{at + "PANIC:  x", "2026-12-17 08:00:00.000 UTC [31] DETAIL:  a stranger's words"}},
+		{"PANIC:  x", []string{at + "PANIC:  x", "2026-12-17 08:00:00.000 UTC [31] DETAIL:  another process's detail"}},
 		{"PANIC:  could not write to file", []string{at + "PANIC:  could not write to file", at + "FATAL:  terminating connection due to unexpected postmaster exit"}},
 		{"FATAL:  terminating connection", []string{at + "FATAL:  terminating connection", at + "LOG:  y"}},
 		{"LOG:  y", []string{"LOG:  x", "LOG:  y"}},
@@ -65,20 +65,20 @@ func TestFatalLogLine(t *testing.T) {
 	}
 }
 
-// TestLoginRejectionIsNoExitReason: what Postgres tells clients that it turns away is never why it ended, and
-// unauthenticated clients choose the words.
+// TestLoginRejectionIsNoExitReason: a rejected login is never the reason for an exit, and unauthenticated clients
+// choose its content.
 func TestLoginRejectionIsNoExitReason(t *testing.T) {
 	const at = "2026-12-17 08:00:00.000 UTC [30] "
 	end := &logTail{out: io.Discard}
-	for _, said := range []string{
+	for _, line := range []string{
 		"PANIC:  could not write to file", `FATAL:  password authentication failed for user "bob"`, `FATAL:  role "is needed: call 555" does not exist`,
 		`FATAL:  no pg_hba.conf entry for host "192.0.2.1", user "x", database "y", no encryption`, "FATAL:  canceling authentication due to timeout",
 		`FATAL:  pg_hba.conf rejects connection for host "192.0.2.1"`, `FATAL:  database "shop" does not exist`, "FATAL:  sorry, too many clients already",
 	} {
-		fmt.Fprintln(end, at+said)
+		fmt.Fprintln(end, at+line)
 	}
 	if got := fatalLogLine(end.lines()); got != "PANIC:  could not write to file" {
-		t.Errorf("postgres ended, it is said, because of %s", got)
+		t.Errorf("got exit reason %s", got)
 	}
 }
 

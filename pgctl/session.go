@@ -29,10 +29,10 @@ var ErrTemplateBusy = errors.New("every database that our sessions can use is lo
 var ErrFull = errors.New("all connections to postgres are taken")
 
 // errClosed means that a session had ended before a statement was sent.
-var errClosed = errors.New("the session has ended")
+var errClosed = errors.New("the session is closed")
 
 // errLoginsBlocked means that no further login is tried, because too many are blocked already.
-var errLoginsBlocked = errors.New("connect to postgres: our logins to this database wait, perhaps for a lock")
+var errLoginsBlocked = errors.New("connect to postgres: our logins to this database are blocked, perhaps by a lock")
 
 // errMoved means that a login was abandoned because our sessions now use another database.
 var errMoved = errors.New("connect to postgres: our sessions have moved")
@@ -236,18 +236,18 @@ func (p *Postgres) login(ctx context.Context, db string, params map[string]strin
 		ctx, cancel = context.WithTimeout(ctx, connectTimeout)
 		defer cancel()
 	}
-	var made *session
+	var conn *session
 	opened := make(chan error, 1)
 	go func() {
 		defer next()
 		var err error
-		made, err = p.dial(context.WithoutCancel(ctx), s, db, params)
+		conn, err = p.dial(context.WithoutCancel(ctx), s, db, params)
 		opened <- err
 	}()
 	err := errMoved
 	select {
 	case err := <-opened:
-		return made, err
+		return conn, err
 	case <-moved:
 	case <-ctx.Done():
 		err = fmt.Errorf("connect to postgres: %w", ctx.Err())
@@ -256,7 +256,7 @@ func (p *Postgres) login(ctx context.Context, db string, params map[string]strin
 	go func() {
 		defer s.countAbandoned(db, -1)
 		if <-opened == nil {
-			made.close()
+			conn.close()
 		}
 	}()
 	return nil, err

@@ -35,7 +35,7 @@ func (w *testCluster) connectAs(n *node, role, db, more string) *pgconn.PgConn {
 	return c
 }
 
-// restartPrimary restarts a primary, and does what a member does until it lets clients in.
+// restartPrimary restarts a primary, and does what a member does until it admits clients.
 func (w *testCluster) restartPrimary(n *node) {
 	w.t.Helper()
 	_, err := n.Stop(w.ctx, StopSpec{})
@@ -91,8 +91,8 @@ func TestContractOurSessions(t *testing.T) {
 	noDatabasePostgres(w, a)
 }
 
-// TestContractCheckIndexes: a primary makes the extension that checks indexes, has the data record its collations, and
-// drops it again. It calls no function in a schema whose owner could have planted one there (PROTOCOL 5.4.g, 5.4.i).
+// TestContractCheckIndexes: a primary creates amcheck, records its collation versions, and drops amcheck again. It
+// calls no function in a schema whose owner could have planted one there (PROTOCOL 5.4.g, 5.4.i).
 func TestContractCheckIndexes(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
@@ -100,9 +100,9 @@ func TestContractCheckIndexes(t *testing.T) {
 	w.sql(a, "CREATE TABLE t (x text COLLATE mine PRIMARY KEY); UPDATE pg_collation SET collversion = '1.0' WHERE collname = 'mine'")
 	compare := func(want cluster.IndexCheck, advice int) {
 		t.Helper()
-		_, texts, err := a.CompareVersions(w.ctx, indexcheck.Job{Epoch: 1}, func(string) {})
-		if err != nil || texts.Texts != want || len(texts.Advice) != advice {
-			t.Fatalf("%+v, %v", texts, err)
+		_, indexes, err := a.CompareVersions(w.ctx, indexcheck.Job{Epoch: 1}, func(string) {})
+		if err != nil || indexes.Texts != want || len(indexes.Advice) != advice {
+			t.Fatalf("%+v, %v", indexes, err)
 		}
 	}
 	compare(cluster.IndexCheckUnavailable, 1)
@@ -123,8 +123,8 @@ func TestContractCheckIndexes(t *testing.T) {
 	}
 }
 
-// TestContractStuck: a primary whose postmaster is stopped answers in the sessions that there are, and reports that no
-// new one can connect. One whose connections are all taken reports who has them.
+// TestContractStuck: a primary whose postmaster is stopped still answers in existing sessions, and reports that no new
+// one can connect. One whose connections are all taken reports who has them.
 func TestContractStuck(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
@@ -165,18 +165,18 @@ func TestContractStuck(t *testing.T) {
 			t.Fatal(err)
 		}
 		full, holder, err := a.ConnectionExhaustion(w.ctx)
-		way := "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'app' AND application_name = '' AND"
+		remedy := "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'app' AND application_name = '' AND"
 		if role == "boss" {
-			way = "nobody gets in"
+			remedy = "no client can connect"
 		}
-		if err != nil || full == "" || !strings.Contains(holder, "those of app from a unix socket") || !strings.Contains(holder, way) {
+		if err != nil || full == "" || !strings.Contains(holder, "those of app from a unix socket") || !strings.Contains(holder, remedy) {
 			t.Fatalf("%s; %s, %v", full, holder, err)
 		}
 	}
 	w.must(a.Checkpoint(w.ctx)) // which a switchover begins with
 }
 
-// ownerOfPostgres: the owner of the database becomes no superuser, and keeps nobody from being served.
+// ownerOfPostgres: the owner of the database cannot become a superuser, or keep the primary from serving.
 func ownerOfPostgres(w *testCluster, a *node) {
 	w.exec(w.connectAs(a, "app", "postgres", ""), ownerTrapSQL)
 	const isSuper = "SELECT rolsuper FROM pg_catalog.pg_roles WHERE rolname OPERATOR(pg_catalog.=) 'app'"
@@ -199,8 +199,8 @@ func ownerOfPostgres(w *testCluster, a *node) {
 	w.restartPrimary(a)
 }
 
-// noDatabasePostgres: while our sessions are in template1, people can still copy that, and a copy that takes long is no
-// sign of a Postgres that hangs.
+// noDatabasePostgres: while our sessions are in template1, users can still copy it, and a slow copy is not taken for a
+// hung Postgres.
 func noDatabasePostgres(w *testCluster, a *node) {
 	t := w.t
 	w.exec(w.connectAs(a, "boss", "template1", ""), "ALTER DATABASE postgres ALLOW_CONNECTIONS false")
@@ -226,7 +226,7 @@ func noDatabasePostgres(w *testCluster, a *node) {
 	user := w.connectAs(a, "boss", "template1", "")
 	w.exec(user, "CREATE DATABASE first TEMPLATE template0")
 	w.must(user.Close(w.ctx))
-	user = w.connectAs(a, "boss", "first", "") // who copies template1 must not be connected to it
+	user = w.connectAs(a, "boss", "first", "") // the session that copies template1 must not be connected to it
 	for i := range 3 {
 		began := time.Now()
 		w.exec(user, fmt.Sprintf("CREATE DATABASE d%d", i))
@@ -235,7 +235,7 @@ func noDatabasePostgres(w *testCluster, a *node) {
 	close(stop)
 	w.must(<-watched)
 
-	// Without any session, nobody tells us of another database.
+	// Without a session, no other database can be discovered.
 	a.databases.surveyMu.Lock()
 	closeSessions(a.sessions.pooled)
 	a.databases.known = nil
@@ -261,9 +261,9 @@ func noDatabasePostgres(w *testCluster, a *node) {
 	})
 }
 
-// TestContractMembersAreAdmitted: unknown addresses are refused before a password is asked for. A member's address
-// counts from the moment on in which AdmitMembers returns, whether the gate is open or closed, and stays when the gate
-// moves (PROTOCOL 12.1.b).
+// TestContractMembersAreAdmitted: unknown addresses are refused before a password is asked for. A member's address is
+// admitted as soon as AdmitMembers returns, whether the gate is open or closed, and stays admitted when the gate opens
+// or closes (PROTOCOL 12.1.b).
 func TestContractMembersAreAdmitted(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.initPrimary("a", 0xa)
@@ -324,8 +324,8 @@ func lockedRole(w *testCluster, n *node) {
 	}
 }
 
-// TestContractLockedCatalog: who waits for a lock on the roles keeps new sessions out, and does not make Postgres seem
-// unresponsive.
+// TestContractLockedCatalog: a session that waits for a lock on pg_authid keeps new sessions out, and does not make
+// Postgres seem unresponsive.
 func TestContractLockedCatalog(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
@@ -346,14 +346,14 @@ func TestContractLockedCatalog(t *testing.T) {
 		_, err := vacuum.Exec(w.ctx, "VACUUM FULL pg_authid").ReadAll()
 		ended <- err
 	}()
-	w.waitFor("it waits", waits)
+	w.waitFor("VACUUM FULL waits for the lock", waits)
 	ctx, cancel := context.WithTimeout(w.ctx, time.Second)
 	defer cancel()
 	if _, err := a.Observe(ctx); err != nil {
 		t.Errorf("it seems unresponsive: %v", err)
 	}
-	w.waitFor("the session is named that keeps everybody out", func() bool {
-		shut, holder, _ := a.ConnectionExhaustion(w.ctx) // in the first seconds it goes on to count the connections, which waits for the lock too
+	w.waitFor("the blocking session is reported", func() bool {
+		shut, holder, _ := a.ConnectionExhaustion(w.ctx) // in the first seconds it proceeds to count the connections, which waits for the lock too
 		return strings.Contains(shut, "locks pg_authid") && strings.Contains(holder, fmt.Sprintf("'kill %d'", vacuum.PID()))
 	})
 	w.exec(reader, "COMMIT")
@@ -391,7 +391,7 @@ func crashedWithLock(w *testCluster, catalog string) *node {
 }
 
 // TestContractCrashWithLockedCatalog: a standby starts, and becomes the next primary, although nobody can log in to
-// database postgres. If nobody can log in at all, its start ends, so that it can get an upstream.
+// database postgres. If no login works at all, Start returns, so that it can get an upstream.
 func TestContractCrashWithLockedCatalog(t *testing.T) {
 	t.Run("of postgres", func(t *testing.T) {
 		w := newTestCluster(t)
@@ -399,7 +399,7 @@ func TestContractCrashWithLockedCatalog(t *testing.T) {
 		ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
 		defer cancel()
 		w.must(b.Start(ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
-		w.waitFor("a new session gets in", func() bool {
+		w.waitFor("a new session connects", func() bool {
 			_, err := b.execFresh(ctx, "test", "SELECT")
 			return err == nil
 		})
@@ -416,7 +416,7 @@ func TestContractCrashWithLockedCatalog(t *testing.T) {
 		b := crashedWithLock(w, "pg_db_role_setting")
 		ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
 		defer cancel()
-		if err := b.Start(ctx, StartSpec{Recovery: true, Settings: StandbySettings()}); err != nil && !errors.Is(err, ErrNeedsWAL) { // nil: it was in before replay
+		if err := b.Start(ctx, StartSpec{Recovery: true, Settings: StandbySettings()}); err != nil && !errors.Is(err, ErrNeedsWAL) { // nil: it logged in before replay
 			t.Fatal(err)
 		}
 	})
@@ -440,7 +440,7 @@ func TestContractPromoteBehindALock(t *testing.T) {
 			w.must(err)
 			w.must(b.CloseGateFor(ctx, StandbySettings()))
 			if _, err := client.Exec(ctx, "SELECT").ReadAll(); err == nil {
-				t.Error("a session goes on behind the closed gate")
+				t.Error("a session survived closing the gate")
 			}
 			_, err = b.Promote(ctx, 3, fenced.Position)
 			w.must(err)
@@ -448,4 +448,50 @@ func TestContractPromoteBehindALock(t *testing.T) {
 			w.exec(w.connectAs(b, "postgres", "postgres", "options='-c synchronous_commit=local'"), "CREATE TABLE t ()")
 		})
 	}
+}
+
+func TestExhaustedConnections(t *testing.T) {
+	w := newTestCluster(t)
+	n := w.initPrimary("n", 0xc)
+	w.sql(n, "CREATE ROLE u LOGIN")
+	full := false
+	for range 30 {
+		c, err := pgconn.Connect(w.ctx, fmt.Sprintf("host=%s port=%d user=u dbname=postgres", filepath.Join(w.dir, "n", "sock"), n.port))
+		if err != nil {
+			if full = sqlState(err) == "53300"; !full {
+				t.Fatal(err)
+			}
+			break
+		}
+		defer c.Close(w.ctx)
+	}
+	if _, err := n.Observe(w.ctx); err != nil || !full {
+		t.Errorf("observe with every connection taken (%v): %v", full, err)
+	}
+}
+
+// TestContractLoginsBehindALock: the owner of database postgres locks a catalog there. Our logins do not pile up, and
+// we get in elsewhere.
+func TestContractLoginsBehindALock(t *testing.T) {
+	w := newTestCluster(t)
+	a := w.initPrimary("a", 0xa)
+	locker, watcher := w.connectAs(a, "postgres", "postgres", ""), w.connectAs(a, "postgres", "template1", "")
+	w.exec(locker, "BEGIN; LOCK pg_class")
+	for range 10 * maxAbandonedLogins {
+		ctx, cancel := context.WithTimeout(w.ctx, 200*time.Millisecond)
+		_, _ = a.execFresh(ctx, "test", "SELECT")
+		cancel()
+	}
+	out, err := watcher.Exec(w.ctx, "SELECT count(DISTINCT pid) FROM pg_locks WHERE NOT granted").ReadAll()
+	w.must(err)
+	if n := parseUint(string(out[0].Rows[0][0])); n == 0 || n > maxAbandonedLogins+1 { // autovacuum may wait too
+		t.Errorf("%d logins wait", n)
+	}
+	w.must(a.Checkpoint(w.ctx))
+	w.exec(locker, "COMMIT")
+	w.waitFor("our sessions are in postgres again", func() bool {
+		_, _ = a.Observe(w.ctx)
+		out, err := a.execFresh(w.ctx, "test", "SELECT current_database()")
+		return err == nil && out[0][0] == mainDB
+	})
 }

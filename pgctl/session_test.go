@@ -36,8 +36,8 @@ func pipeSession(t *testing.T) (*session, net.Conn) {
 	return &session{conn: conn, busy: make(chan struct{}, 1)}, theirs
 }
 
-// A Postgres that ends closes the pooled sessions, also during a query: that is an error for the caller, and no crash
-// of PID 1.
+// A Postgres that exits closes the pooled sessions, also during a query: that is an error for the caller, and must not
+// crash PID 1.
 func TestSessionClosedDuringQuery(t *testing.T) {
 	s, theirs := pipeSession(t)
 	asked := make(chan error, 1)
@@ -46,7 +46,7 @@ func TestSessionClosedDuringQuery(t *testing.T) {
 		asked <- err
 	}()
 	first := make([]byte, 1)
-	if _, err := theirs.Read(first); err != nil { // the rest of the question is being written now, and nobody reads it
+	if _, err := theirs.Read(first); err != nil { // the rest of the query is being written now, and nobody reads it
 		t.Fatal(err)
 	}
 	s.close()
@@ -58,11 +58,11 @@ func TestSessionClosedDuringQuery(t *testing.T) {
 	case <-time.After(10 * time.Second):
 		t.Error("it still waits for an answer")
 	}
-	s.close() // once more is no harm
+	s.close() // closing twice is harmless
 }
 
 // TestSessionCutShort: a statement that runs out of time ends the session. Whoever waits for that session gets a new
-// one. A promotion failed by that. And no caller waits for it beyond its own deadline.
+// one. No caller waits for it beyond its own deadline.
 func TestSessionCutShort(t *testing.T) {
 	s, theirs := pipeSession(t)
 	p := &Postgres{}
@@ -79,7 +79,7 @@ func TestSessionCutShort(t *testing.T) {
 	short, over := context.WithCancel(t.Context())
 	over()
 	if _, err := p.queryPooled(short, forUrgent, "select 2"); !errors.Is(err, context.Canceled) {
-		t.Errorf("without time: %v", err)
+		t.Errorf("with an expired context: %v", err)
 	}
 	go func() {
 		_, err := p.queryPooled(t.Context(), forUrgent, "select 3")
@@ -149,8 +149,8 @@ func fakeServer(t *testing.T, answer func(sql string) []pgproto3.BackendMessage,
 		b := pgproto3.NewBackend(c, c)
 		_, _ = b.ReceiveStartupMessage()
 		b.Send(&pgproto3.AuthenticationOk{})
-		for says := atLogin; ; {
-			for _, m := range says {
+		for reply := atLogin; ; {
+			for _, m := range reply {
 				b.Send(m)
 			}
 			b.Send(&pgproto3.ReadyForQuery{TxStatus: 'I'})
@@ -160,7 +160,7 @@ func fakeServer(t *testing.T, answer func(sql string) []pgproto3.BackendMessage,
 			if !ok {
 				return
 			}
-			says = answer(q.String)
+			reply = answer(q.String)
 		}
 	}
 	go func() {
@@ -187,8 +187,8 @@ func oneRow(values ...string) []pgproto3.BackendMessage {
 	return []pgproto3.BackendMessage{fields, data, &pgproto3.CommandComplete{CommandTag: []byte("SELECT 1")}}
 }
 
-// TestWarningAtLogin: a barrier fails by a warning about its commit. Postgres warns at each login too, if the
-// database's collation has another version. That must not count: nobody would ever be let in.
+// TestWarningAtLogin: a barrier fails on a warning about its commit. Postgres warns at each login too, if the
+// database's collation has another version. That must not count: the gate would never open.
 func TestWarningAtLogin(t *testing.T) {
 	warning := func(text string) pgproto3.BackendMessage {
 		return &pgproto3.NoticeResponse{Severity: "WARNING", SeverityUnlocalized: "WARNING", Message: text}
@@ -202,7 +202,7 @@ func TestWarningAtLogin(t *testing.T) {
 			return oneRow("0") // no earlier barrier waits
 		}, warning(`database "postgres" has a collation version mismatch`))
 		if _, err := p.writeBarrier(t.Context(), "barrier", "on"); fmt.Sprint(err) != want {
-			t.Errorf("the barrier ends with %v, want %s", err, want)
+			t.Errorf("the barrier returned %v, want %s", err, want)
 		}
 	}
 }

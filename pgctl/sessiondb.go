@@ -144,8 +144,8 @@ func (p *Postgres) surveyIfDue(ctx context.Context) {
 		return
 	}
 	srv, started, stopRequested := p.supervisor.state()
-	kept := p.sessions.snapshot()
-	up := started && !stopRequested && kept[forMonitoring] != nil && !kept[forMonitoring].ended.Load()
+	pooled := p.sessions.snapshot()
+	up := started && !stopRequested && pooled[forMonitoring] != nil && !pooled[forMonitoring].ended.Load()
 	if !up || time.Now().Before(h.nextSurvey) && len(h.claims) == 0 && !h.isOffMain() {
 		h.surveyMu.Unlock()
 		return
@@ -155,7 +155,7 @@ func (p *Postgres) surveyIfDue(ctx context.Context) {
 		defer h.surveyMu.Unlock()
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*connectTimeout)
 		defer cancel()
-		if err := p.vacateClaimedDatabases(ctx, srv, kept); err != nil {
+		if err := p.vacateClaimedDatabases(ctx, srv, pooled); err != nil {
 			p.opt.Log.Debug("our sessions stay where they are", "err", err)
 		}
 	}()
@@ -163,8 +163,8 @@ func (p *Postgres) surveyIfDue(ctx context.Context) {
 
 // vacateClaimedDatabases moves the pooled sessions to the best database, and terminates the cluster's sessions in
 // claimed databases.
-func (p *Postgres) vacateClaimedDatabases(ctx context.Context, srv *server, kept [poolSize]*session) error {
-	out, err := kept[forMonitoring].query(ctx, home.SQL)
+func (p *Postgres) vacateClaimedDatabases(ctx context.Context, srv *server, pooled [poolSize]*session) error {
+	out, err := pooled[forMonitoring].query(ctx, home.SQL)
 	if err != nil {
 		return fmt.Errorf("survey the databases: %w", err)
 	}
@@ -172,26 +172,26 @@ func (p *Postgres) vacateClaimedDatabases(ctx context.Context, srv *server, kept
 	if !ok {
 		return fmt.Errorf("survey the databases: %d results", len(out))
 	}
-	lasting := s.PersistentClaims(p.databases.claims)
+	persistent := s.PersistentClaims(p.databases.claims)
 	p.databases.claims = s.Claims
 	p.databases.applySurvey(s)
 
 	// A restore may just have changed our role. Only a session that is open already can put it back.
-	var barred error
-	if !s.Standby && s.BlocksClaim(kept[forMonitoring].pid(), s.Claims) {
-		_, barred = p.repairRoles(ctx, kept[forMonitoring])
+	var roleErr error
+	if !s.Standby && s.BlocksClaim(pooled[forMonitoring].pid(), s.Claims) {
+		_, roleErr = p.repairRoles(ctx, pooled[forMonitoring])
 	}
-	moved := p.movePooledSessions(ctx, srv, s, kept)
+	moved := p.movePooledSessions(ctx, srv, s, pooled)
 	if strings.HasPrefix(sqlState(moved), classAuthorization) {
-		barred = moved
+		roleErr = moved
 	}
-	ended := p.evictClusterSessions(ctx, lasting)
-	for as, k := range kept {
-		if k != nil && barred == nil && s.BlocksClaim(k.pid(), lasting) { // if it is still pooled, no other database accepted us
+	ended := p.evictClusterSessions(ctx, persistent)
+	for as, k := range pooled {
+		if k != nil && roleErr == nil && s.BlocksClaim(k.pid(), persistent) { // if it is still pooled, no other database accepted us
 			p.replacePooledSession(srv, poolSlot(as), k, nil)
 		}
 	}
-	return errors.Join(barred, moved, ended, p.saveDatabases(s))
+	return errors.Join(roleErr, moved, ended, p.saveDatabases(s))
 }
 
 // classAuthorization is the SQLSTATE class of a login that is refused for its role or password.
@@ -199,23 +199,23 @@ const classAuthorization = "28"
 
 // movePooledSessions opens each pooled session in the best database before it closes the old one. It also reopens those
 // that were terminated, as by replay of DROP DATABASE: later there may be no connection slot left.
-func (p *Postgres) movePooledSessions(ctx context.Context, srv *server, s home.Survey, kept [poolSize]*session) error {
+func (p *Postgres) movePooledSessions(ctx context.Context, srv *server, s home.Survey, pooled [poolSize]*session) error {
 	best, ok := s.Best()
 	if !ok {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, moveLimit)
 	defer cancel()
-	for i, old := range kept {
+	for i, old := range pooled {
 		as := poolSlot(i)
 		if old == nil && as != forUrgent || old != nil && s.Sessions[old.pid()] == best.OID {
 			continue
 		}
-		made, err := p.login(ctx, best.Name, p.startupParams(as.name(), as.settings()), nil)
+		opened, err := p.login(ctx, best.Name, p.startupParams(as.name(), as.settings()), nil)
 		if err != nil {
 			return err
 		}
-		if p.replacePooledSession(srv, as, old, made) && as == forMonitoring {
+		if p.replacePooledSession(srv, as, old, opened) && as == forMonitoring {
 			p.opt.Log.Info("our sessions have moved to another database", "name", best.Name)
 		}
 	}
@@ -224,9 +224,9 @@ func (p *Postgres) movePooledSessions(ctx context.Context, srv *server, s home.S
 
 // replacePooledSession pools made, which may be nil, in place of old. If old is no longer pooled, or the server is
 // stopping, it closes made.
-func (p *Postgres) replacePooledSession(srv *server, as poolSlot, old, made *session) (replaced bool) {
-	unused := made
-	p.supervisor.whileServing(srv, func() { replaced, unused = p.sessions.compareAndSwap(as, old, made) })
+func (p *Postgres) replacePooledSession(srv *server, as poolSlot, old, opened *session) (replaced bool) {
+	unused := opened
+	p.supervisor.whileServing(srv, func() { replaced, unused = p.sessions.compareAndSwap(as, old, opened) })
 	if unused != nil {
 		unused.close()
 	}

@@ -28,10 +28,10 @@ func (w *testCluster) observeInBackground(n *node) (stop func()) {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		_ = poll(ctx, 50*time.Millisecond, func() (bool, error) {
-			look, done := context.WithTimeout(w.ctx, 10*time.Second)
+			attempt, done := context.WithTimeout(w.ctx, 10*time.Second)
 			defer done()
-			if _, err := n.Observe(look); errors.Is(err, context.DeadlineExceeded) {
-				w.t.Errorf("%s looks mute: %v", n.name, err)
+			if _, err := n.Observe(attempt); errors.Is(err, context.DeadlineExceeded) {
+				w.t.Errorf("%s seems unresponsive: %v", n.name, err)
 			}
 			return false, nil
 		})
@@ -70,14 +70,14 @@ func (w *testCluster) value(c *pgconn.PgConn, sql string) string {
 func (w *testCluster) awaitPooledIn(db string, clients ...*pgconn.PgConn) {
 	w.t.Helper()
 	for _, c := range clients {
-		w.waitFor("the kept sessions are in "+db, func() bool {
+		w.waitFor("the pooled sessions are in "+db, func() bool {
 			return w.value(c, "SELECT coalesce(string_agg(datname, ' '), '') FROM pg_stat_activity WHERE application_name IN ('pgquorum_observer', 'pgquorum_agent')") == db+" "+db
 		})
 	}
 }
 
-// TestContractSessionsVacateDatabase: every statement that needs a database to itself gets it, and our sessions stay open in another
-// one, also on a standby (PROTOCOL 12.6).
+// TestContractSessionsVacateDatabase: every statement that needs a database to itself gets it, and our sessions stay
+// open in another one, also on a standby (PROTOCOL 12.6).
 func TestContractSessionsVacateDatabase(t *testing.T) {
 	w := newTestCluster(t)
 	a, b := w.primaryAndStandby()
@@ -103,7 +103,7 @@ func TestContractSessionsVacateDatabase(t *testing.T) {
 		w.must(errors.Join(err, a.Checkpoint(w.ctx)))
 	})
 	w.awaitPooledInAfter(user, reader, "DROP DATABASE template1", "shop")
-	w.waitFor("the primary says what is missing", func() bool {
+	w.waitFor("the primary reports what is missing", func() bool {
 		return strings.Contains(strings.Join(w.maintainLogical(a, LogicalSlotSpec{Primary: true}).Advice, ""), "CREATE DATABASE postgres")
 	})
 	stopA()
@@ -154,8 +154,8 @@ func (w *testCluster) withConnectionsExhausted(n *node, db string, f func()) {
 	}
 }
 
-// TestContractTasksVacateDatabase: so do sessions that have a task in a database, and those of other nodes. People's sessions
-// are not ended.
+// TestContractTasksVacateDatabase: so do sessions that have a task in a database, and those of other nodes. Users'
+// sessions are not terminated.
 func TestContractTasksVacateDatabase(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
@@ -169,7 +169,7 @@ func TestContractTasksVacateDatabase(t *testing.T) {
 	go func() { _, err := a.queryDatabase(w.ctx, "shop", sleep); check <- err }()
 	go func() { _, err := a.querySource(w.ctx, mainDB, env, sleep); rewind <- err }()
 	go func() { _, err := a.execFresh(w.ctx, "test", sleep); own <- err }()
-	w.waitFor("all three are at work", func() bool {
+	w.waitFor("all three are running", func() bool {
 		return w.value(user, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'") == "3"
 	})
 	w.exec(user, "ALTER DATABASE shop RENAME TO store")
@@ -177,7 +177,7 @@ func TestContractTasksVacateDatabase(t *testing.T) {
 		t.Error("a check that was cut short counts")
 	}
 	if len(rewind)+len(own) > 0 {
-		t.Error("a session in another database was ended")
+		t.Error("a session in another database was terminated")
 	}
 	w.exec(user, "DROP DATABASE postgres")
 	if err := <-rewind; err == nil {
@@ -196,12 +196,12 @@ func TestContractTasksVacateDatabase(t *testing.T) {
 
 // runClient runs a program of Postgres as the superuser. It returns what the program has written to stdout and to
 // stderr.
-func (w *testCluster) runClient(n *node, program string, args ...string) (out, said string) {
+func (w *testCluster) runClient(n *node, program string, args ...string) (out, stderr string) {
 	w.t.Helper()
 	args = append([]string{"--host=" + n.Local().Dir, "--port=" + strconv.Itoa(n.port), "--username=postgres"}, args...)
-	out, err := n.runTool(w.ctx, toolSpec{name: program, args: args, stderr: func(line string) { said += line + "\n" }})
+	out, err := n.runTool(w.ctx, toolSpec{name: program, args: args, stderr: func(line string) { stderr += line + "\n" }})
 	w.must(err)
-	return out, said
+	return out, stderr
 }
 
 // TestContractRestoreClean: a dump of pg_dumpall --clean replaces the data and leaves the cluster's roles as they were,
@@ -235,8 +235,8 @@ func TestContractRestoreClean(t *testing.T) {
 	env, err := a.sourceEnv(a.source(), "pgq_rewind_test")
 	w.must(err)
 	for _, path := range append(dumps, dump(a, "own")) {
-		_, said := w.runClient(a, "psql", "--quiet", "--file="+path)
-		for line := range strings.Lines(said) {
+		_, stderr := w.runClient(a, "psql", "--quiet", "--file="+path)
+		for line := range strings.Lines(stderr) {
 			if strings.Contains(line, "ERROR") && !strings.Contains(line, `role "`) && !strings.Contains(line, "current user cannot be dropped") {
 				t.Errorf("%s: %s", path, line)
 			}
@@ -259,8 +259,8 @@ func TestContractRestoreClean(t *testing.T) {
 	}
 }
 
-// TestContractRewindAwaitsGrants: database postgres was made again just now, and the source has yet to grant pg_rewind
-// its rights.
+// TestContractRewindAwaitsGrants: database postgres was just recreated, and the source has yet to grant pg_rewind its
+// rights.
 func TestContractRewindAwaitsGrants(t *testing.T) {
 	w := newTestCluster(t)
 	a, b := w.primaryAndStandby()
@@ -293,7 +293,7 @@ func TestContractRewindAwaitsGrants(t *testing.T) {
 }
 
 // TestContractSlotSyncVacatesDatabase: the slot sync worker does not keep database postgres from being dropped, and
-// goes on without it.
+// continues without it.
 func TestContractSlotSyncVacatesDatabase(t *testing.T) {
 	w := newTestCluster(t)
 	if w.node("probe", 0xc).major() < slots.FirstWithFailover {
@@ -339,4 +339,19 @@ func TestContractUnreachable(t *testing.T) {
 	if err := a.awaitReady(ctx, a.supervisor.server, false); !errors.Is(err, os.ErrNotExist) || ctx.Err() != nil {
 		t.Errorf("without a socket: %v; %v", err, ctx.Err())
 	}
+}
+
+// TestContractDatabasePostgres: what docs/dump.md says about the database in which our sessions and grants are.
+func TestContractDatabasePostgres(t *testing.T) {
+	w := newTestCluster(t)
+	a := w.initPrimary("a", 0xa)
+	dump := func(args ...string) string {
+		out, err := a.runTool(w.ctx, toolSpec{name: "pg_dump", env: []string{"PGPASSWORD=p"}, args: append(args, "-U", "postgres", "-h", "127.0.0.1", "-p", fmt.Sprint(a.port))})
+		w.must(err)
+		return out
+	}
+	if all, without := dump(), dump("-N", "pg_catalog"); !strings.Contains(all, "TO pgquorum") || strings.Contains(without, "TO pgquorum") {
+		t.Errorf("a dump:\n%s\nwithout pg_catalog:\n%s", all, without)
+	}
+	w.exec(w.connectAs(a, "postgres", "template1", ""), "DROP DATABASE postgres WITH (FORCE)")
 }

@@ -17,11 +17,11 @@ import (
 // urgent queries, monitoring and password lookups never wait for each other.
 type poolSlot int
 
-func (as poolSlot) name() string { return [...]string{"observer", "agent", "logins"}[as] }
+func (slot poolSlot) name() string { return [...]string{"observer", "agent", "logins"}[slot] }
 
 // settings override sessionSettings for this session.
-func (as poolSlot) settings() map[string]string {
-	if as == forUrgent {
+func (slot poolSlot) settings() map[string]string {
+	if slot == forUrgent {
 		return nil
 	}
 	return map[string]string{"lock_timeout": "500"} // no lock may block these for long
@@ -53,10 +53,10 @@ func (sp *sessionPool) wasEvicted(err error, before uint64) bool {
 }
 
 // acquire returns the pooled session, which may be nil. Only if it is usable must the caller release it.
-func (sp *sessionPool) acquire(as poolSlot) (s *session, usable bool) {
+func (sp *sessionPool) acquire(slot poolSlot) (s *session, usable bool) {
 	sp.mu.Lock()
 	defer sp.mu.Unlock()
-	s = sp.pooled[as]
+	s = sp.pooled[slot]
 	if usable = s != nil && !s.ended.Load(); usable {
 		s.users++
 	}
@@ -65,21 +65,21 @@ func (sp *sessionPool) acquire(as poolSlot) (s *session, usable bool) {
 
 // adopt pools opened in place of lost, and acquires it. If another goroutine was faster, it acquires that one's session
 // instead.
-func (sp *sessionPool) adopt(as poolSlot, lost, opened *session) *session {
+func (sp *sessionPool) adopt(slot poolSlot, lost, opened *session) *session {
 	sp.mu.Lock()
 	defer sp.mu.Unlock()
-	if s := sp.pooled[as]; s == nil || s == lost {
-		sp.pooled[as] = opened
+	if s := sp.pooled[slot]; s == nil || s == lost {
+		sp.pooled[slot] = opened
 	}
-	sp.pooled[as].users++
-	return sp.pooled[as]
+	sp.pooled[slot].users++
+	return sp.pooled[slot]
 }
 
 // release returns an acquired session. The last user of one that was replaced meanwhile closes it.
-func (sp *sessionPool) release(as poolSlot, s *session) {
+func (sp *sessionPool) release(slot poolSlot, s *session) {
 	sp.mu.Lock()
 	s.users--
-	orphaned := s.users == 0 && sp.pooled[as] != s
+	orphaned := s.users == 0 && sp.pooled[slot] != s
 	sp.mu.Unlock()
 	if orphaned {
 		s.close()
@@ -88,13 +88,13 @@ func (sp *sessionPool) release(as poolSlot, s *session) {
 
 // compareAndSwap pools opened, which may be nil, if old is still pooled. It returns the session that the caller must
 // close, if any.
-func (sp *sessionPool) compareAndSwap(as poolSlot, old, opened *session) (swapped bool, unused *session) {
+func (sp *sessionPool) compareAndSwap(slot poolSlot, old, opened *session) (swapped bool, unused *session) {
 	sp.mu.Lock()
 	defer sp.mu.Unlock()
-	if sp.pooled[as] != old {
+	if sp.pooled[slot] != old {
 		return false, opened
 	}
-	sp.pooled[as] = opened
+	sp.pooled[slot] = opened
 	if old != nil && old.users == 0 { // otherwise release closes it
 		return true, old
 	}
@@ -128,8 +128,8 @@ func (sp *sessionPool) invalidate() {
 	}
 }
 
-func closeSessions(kept [poolSize]*session) {
-	for _, k := range kept {
+func closeSessions(pooled [poolSize]*session) {
+	for _, k := range pooled {
 		if k != nil {
 			k.close()
 		}
@@ -137,16 +137,16 @@ func closeSessions(kept [poolSize]*session) {
 }
 
 // acquireSession returns a pooled session, and reconnects if it was lost. The caller must release it.
-func (p *Postgres) acquireSession(ctx context.Context, as poolSlot) (*session, error) {
-	s, usable := p.sessions.acquire(as)
+func (p *Postgres) acquireSession(ctx context.Context, slot poolSlot) (*session, error) {
+	s, usable := p.sessions.acquire(slot)
 	if usable {
 		return s, nil
 	}
-	opened, err := p.connect(ctx, as.name(), as.settings())
+	opened, err := p.connect(ctx, slot.name(), slot.settings())
 	if err != nil {
 		return nil, err
 	}
-	pooled := p.sessions.adopt(as, s, opened)
+	pooled := p.sessions.adopt(slot, s, opened)
 	if pooled != opened { // another goroutine was faster
 		opened.close()
 	} else if s != nil {
@@ -156,15 +156,15 @@ func (p *Postgres) acquireSession(ctx context.Context, as poolSlot) (*session, e
 }
 
 // queryPooled runs statements in a pooled session.
-func (p *Postgres) queryPooled(ctx context.Context, as poolSlot, sql string) ([][]row, error) {
+func (p *Postgres) queryPooled(ctx context.Context, slot poolSlot, sql string) ([][]row, error) {
 	for {
-		s, err := p.acquireSession(ctx, as)
+		s, err := p.acquireSession(ctx, slot)
 		if err != nil {
 			return nil, err
 		}
 		before := p.sessions.evictions.Load()
 		out, err := s.query(ctx, sql)
-		p.sessions.release(as, s)
+		p.sessions.release(slot, s)
 		if !errors.Is(err, errClosed) && sqlState(err) != codeConflict && !p.sessions.wasEvicted(err, before) {
 			return out, err
 		}
@@ -193,7 +193,7 @@ func (p *Postgres) renewSessions(ctx context.Context) {
 		return
 	}
 	if err != nil || s.conn.ParameterStatus("is_superuser") != "on" {
-		p.opt.Log.Error("role pgquorum_local is gone or no superuser, so no node could take over: on the primary, run ALTER ROLE (or CREATE ROLE) pgquorum_local LOGIN SUPERUSER")
+		p.opt.Log.Error("role pgquorum_local is missing or is not a superuser, so no node could take over: on the primary, run ALTER ROLE (or CREATE ROLE) pgquorum_local LOGIN SUPERUSER")
 		return
 	}
 	p.sessions.invalidate()

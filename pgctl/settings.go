@@ -43,7 +43,8 @@ func (s Settings) syncCommit() string {
 	return s.SyncCommit
 }
 
-// StandbySettings returns the settings of a node that is not the primary. Its commits wait for a standby that does not exist.
+// StandbySettings returns the settings of a node that is not the primary. Its commits wait for a standby that does not
+// exist.
 func StandbySettings() Settings {
 	return Settings{SyncNames: []string{conf.PlaceholderStandby}, SyncK: 1, SyncCommit: "on", Recovery: true}
 }
@@ -233,8 +234,8 @@ func (p *Postgres) Apply(ctx context.Context, s Settings) error {
 	return p.signalReload()
 }
 
-// SkipWALInitZero sets whether Postgres creates WAL segments without zero-filling them (PROTOCOL 12.2.b). Turning it on takes
-// effect at the next reload, turning it off at once.
+// SkipWALInitZero sets whether Postgres creates WAL segments without zero-filling them (PROTOCOL 12.2.b). Turning it on
+// takes effect at the next reload, turning it off at once.
 func (p *Postgres) SkipWALInitZero(on bool) error {
 	p.managed.writeMu.Lock()
 	defer p.managed.writeMu.Unlock()
@@ -343,4 +344,4 @@ func (p *Postgres) checkSettings(ctx context.Context) (loaded string, err error)
 }
 
 // errNotInEffect means that a new session does not show a setting yet.
-var errNotInEffect = errors.New("not in force")
+var errNotInEffect = errors.New("not in effect")

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// TestContractInterruptedSettingsChange: a change of the settings whose time runs out half way leaves nothing behind for good.
+// TestContractInterruptedSettingsChange: a change of the settings that times out midway has no lasting effect.
 func TestContractInterruptedSettingsChange(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.initPrimary("n", 0xd)
@@ -26,12 +26,12 @@ func TestContractInterruptedSettingsChange(t *testing.T) {
 	w.sql(n, "SELECT pg_reload_conf()")
 	w.waitFor("the override shows", func() bool { return w.sql(n, "SHOW synchronous_standby_names")[0][0] == "" })
 	if _, err := n.UndoOverrides(late); err == nil {
-		t.Fatal("it is undone without time")
+		t.Fatal("the override was undone with a cancelled context")
 	}
 	alter("RESET synchronous_standby_names") // Postgres has done it, and only the answer was late
 	_, err := n.UndoOverrides(w.ctx)
 	w.must(err)
-	w.waitFor("the override is out of force", func() bool { return w.sql(n, "SHOW synchronous_standby_names")[0][0] != "" })
+	w.waitFor("the override is no longer in effect", func() bool { return w.sql(n, "SHOW synchronous_standby_names")[0][0] != "" })
 
 	alter("SET default_transaction_read_only = off")
 	managed := func() string {
@@ -41,7 +41,7 @@ func TestContractInterruptedSettingsChange(t *testing.T) {
 	}
 	before := managed()
 	if err := n.RefuseWrites(late, true); err == nil {
-		t.Fatal("writes are refused without time")
+		t.Fatal("read-only mode was set with a cancelled context")
 	}
 	if w.must(n.RefuseWrites(w.ctx, false)); managed() != before {
 		t.Errorf("the next reload reads:\n%s", managed())

@@ -14,7 +14,7 @@ import (
 // singlePrompt is what a single-user server prints, in any language, once it has entered its database.
 const singlePrompt = "backend> "
 
-// singleUserPreamble sets what our statements rely on, whatever the configuration says.
+// singleUserPreamble sets what our statements rely on, regardless of the configuration.
 const singleUserPreamble = "SET search_path = pg_catalog, pg_temp\nSET ROLE NONE\nSET default_transaction_read_only = off\nSET synchronous_commit = local\n"
 
 // runSingleUser runs statements, one per line, in single-user mode, in the first database that exists, starting with

@@ -55,7 +55,7 @@ func (p *Postgres) ensureSlots(ctx context.Context, members []cluster.SlotTarget
 	}
 	space, err := p.Space()
 	if err != nil {
-		p.opt.Log.Debug("disk space is not known", "err", err) // then no slot is dropped for keeping too much
+		p.opt.Log.Debug("disk space is not known", "err", err) // then no slot is dropped for retaining too much WAL
 	}
 	var have []slots.Slot
 	for _, r := range out[0] {
@@ -77,7 +77,7 @@ func (p *Postgres) ensureSlots(ctx context.Context, members []cluster.SlotTarget
 			return nil, err
 		}
 		if k := x.Kept; k != nil && err == nil {
-			p.opt.Log.Warn("wal is not kept for a member any more: it took too much of the disk", "slot", x.Slot,
+			p.opt.Log.Warn("wal is no longer retained for a member: it used too much disk space", "slot", x.Slot,
 				"kept_mb", k.Bytes>>20, "most_mb", k.Most>>20, "free_mb", space.Free>>20)
 		}
 	}
@@ -87,14 +87,14 @@ func (p *Postgres) ensureSlots(ctx context.Context, members []cluster.SlotTarget
 // absentXminRetention is how long an absent standby may hold back VACUUM on the primary.
 const absentXminRetention = 10 * time.Minute
 
-// releaseSlotXmin clears the xmin of the slots of members that have been absent for away, so that VACUUM can remove
-// dead rows. When such a member returns, it synchronizes the affected logical slots again. A standby holds back rows
-// for nobody: an xmin from its time as primary would reach the new primary by hot standby feedback, forever
-// (PROTOCOL 12.4).
-func (p *Postgres) releaseSlotXmin(ctx context.Context, away time.Duration) error {
+// releaseSlotXmin clears the xmin of the slots of members that have been absent for the given time, so that VACUUM can
+// remove dead rows. When such a member returns, it synchronizes the affected logical slots again. A standby must retain
+// no dead rows: an xmin from its time as primary would reach the new primary by hot standby feedback, forever (PROTOCOL
+// 12.4).
+func (p *Postgres) releaseSlotXmin(ctx context.Context, absence time.Duration) error {
 	out, err := p.queryPooled(ctx, forMonitoring, fmt.Sprintf(`SELECT slot_name, CASE WHEN r THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END
 		FROM pg_replication_slots s, pg_is_in_recovery() r WHERE slot_type = 'physical' AND NOT active AND coalesce(s.xmin, catalog_xmin) IS NOT NULL
-		AND (r OR (to_jsonb(s)->>'inactive_since')::timestamptz < now() - interval '%d ms')`, away.Milliseconds()))
+		AND (r OR (to_jsonb(s)->>'inactive_since')::timestamptz < now() - interval '%d ms')`, absence.Milliseconds()))
 	if err != nil {
 		return err
 	}

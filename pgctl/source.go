@@ -21,9 +21,9 @@ type Source struct {
 	Host string // a name, for messages and TLS; may be an address
 	Addr string // its IP address
 	Port int
-	Keep bool // the data that a clone replaces stay beside it (PROTOCOL 20.7)
+	Keep bool // the data that a clone replaces stays beside it (PROTOCOL 20.7)
 
-	GivenUp bool // a clone may delete the old data first, if it does not fit beside them (PROTOCOL 8.5.a)
+	GivenUp bool // a clone may delete the old data first, if both do not fit (PROTOCOL 8.5.a)
 
 	Fork discarded.Fork // what this node wrote after it is saved for the operator
 }
@@ -52,8 +52,8 @@ func (p *Postgres) sourceEnv(src Source, app string) ([]string, error) {
 		{"sslmode", mode},
 		{"channel_binding", binding},
 		{"connect_timeout", "5"},
-		// A machine without power closes no connection. The program would wait for its answer for hours
-		// (PROTOCOL 8.3.f).
+		// A host that loses power closes no connection. The program would wait for its answer for hours (PROTOCOL
+		// 8.3.f).
 		{"keepalives_idle", "10"},
 		{"keepalives_interval", "5"},
 		{"keepalives_count", "4"},
@@ -96,7 +96,7 @@ func (p *Postgres) querySourceAnyDB(ctx context.Context, env []string, sql strin
 func (p *Postgres) sourceTablespaces(ctx context.Context, env []string) ([]tablespace.Link, error) {
 	out, err := p.querySourceAnyDB(ctx, env, "SELECT oid, pg_catalog.pg_tablespace_location(oid) FROM pg_catalog.pg_tablespace")
 	if err != nil {
-		return nil, fmt.Errorf("ask for tablespaces: %w", err)
+		return nil, fmt.Errorf("query the source's tablespaces: %w", err)
 	}
 	var links []tablespace.Link
 	for line := range strings.Lines(out) {
@@ -117,13 +117,13 @@ const libpqConnectFailure = "connection to server"
 var lostConnection = regexp.MustCompile(`could not receive data from server|server closed the connection|terminating connection|SSL (SYSCALL error|error|connection has been closed)`)
 
 // connectionLost reports whether libpq's output shows that an established connection was lost.
-func connectionLost(said string) bool {
-	return !strings.Contains(said, libpqConnectFailure) && lostConnection.MatchString(said)
+func connectionLost(stderr string) bool {
+	return !strings.Contains(stderr, libpqConnectFailure) && lostConnection.MatchString(stderr)
 }
 
 // wrapUnreachable wraps err in ErrSourceUnreachable if it or the output shows a connection failure.
-func wrapUnreachable(err error, said string) error {
-	if said += err.Error(); strings.Contains(said, libpqConnectFailure) || connectionLost(said) {
+func wrapUnreachable(err error, stderr string) error {
+	if stderr += err.Error(); strings.Contains(stderr, libpqConnectFailure) || connectionLost(stderr) {
 		return fmt.Errorf("%w: %w", ErrSourceUnreachable, err)
 	}
 	return err

@@ -29,7 +29,7 @@ func freeSpace(dirs []string) (free int64, err error) {
 		var st syscall.Statfs_t
 		info, err := os.Stat(dir)
 		if err = errors.Join(err, syscall.Statfs(dir, &st)); err != nil {
-			return 0, fmt.Errorf("ask for free space: %w", err)
+			return 0, fmt.Errorf("read the free space: %w", err)
 		}
 		if dev := info.Sys().(*syscall.Stat_t).Dev; !seen[dev] {
 			seen[dev] = true

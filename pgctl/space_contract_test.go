@@ -23,7 +23,7 @@ import (
 
 const mb = 1 << 20
 
-// smallDisk makes the nodes of a world live on a file system of a few hundred MB: the container's /dev/shm.
+// smallDisk makes the nodes of a test cluster use a file system of a few hundred MB: the container's /dev/shm.
 func smallDisk(t *testing.T) *testCluster {
 	const shm = "/dev/shm"
 	stale, _ := filepath.Glob(shm + "/PostgreSQL.*") // the shared memory of servers that other tests have killed
@@ -38,7 +38,7 @@ func smallDisk(t *testing.T) *testCluster {
 	}
 	if !pgtest.Poll(10*time.Second, fits) {
 		left, _ := os.ReadDir(shm)
-		t.Fatalf("%s is no empty tmpfs of 250 MB to 1 GB (%v, %v): run the container with --shm-size 256m", shm, err, left)
+		t.Fatalf("%s is not an empty tmpfs of 250 MB to 1 GB (%v, %v): run the container with --shm-size 256m", shm, err, left)
 	}
 	w := newTestCluster(t)
 	dir, err := os.MkdirTemp(shm, "pgq")
@@ -80,7 +80,7 @@ func standbyOnFullDisk(w *testCluster) (*node, cluster.Position) {
 	before := w.space(n)
 	w.must(n.MakeBallast(w.ctx))
 	made := w.space(n)
-	if before.Ballast != 0 || made.Ballast != cluster.BallastSize || before.Free-made.Free < cluster.BallastSize-mb { // Postgres may let go of some pages meanwhile
+	if before.Ballast != 0 || made.Ballast != cluster.BallastSize || before.Free-made.Free < cluster.BallastSize-mb { // Postgres may free some pages meanwhile
 		w.t.Fatalf("the ballast takes nothing: %+v, then %+v", before, made)
 	}
 	w.must(durable.Reserve(w.ctx, filepath.Join(w.dir, "filler"), int64(made.Free-4*mb)))
@@ -111,20 +111,20 @@ func TestContractPromotionOnAFullDisk(t *testing.T) {
 		n, at := standbyOnFullDisk(w)
 		_, err := n.Promote(w.ctx, 2, at)
 		if err == nil {
-			t.Fatal("promoted without room: the ballast is not needed any more")
+			t.Fatal("promoted without free space: the ballast is not needed any more")
 		}
-		w.waitFor("postgres has ended", func() bool { return !n.Running() })
+		w.waitFor("postgres has exited", func() bool { return !n.Running() })
 		log, _ := os.ReadFile(filepath.Join(w.dir, "a", "log"))
 		if !strings.Contains(string(log), "No space left on device") {
 			t.Errorf("it failed for another reason: %v", err)
 		}
 	})
-	t.Run("ballast let go", func(t *testing.T) {
+	t.Run("ballast deleted", func(t *testing.T) {
 		w := smallDisk(t)
 		n, at := standbyOnFullDisk(w)
 		start := time.Now()
 		w.must(n.DropBallast())
-		t.Logf("let go in %v", time.Since(start))
+		t.Logf("deleted in %v", time.Since(start))
 		if s := w.space(n); s.Ballast != 0 || s.Free < cluster.BallastSize {
 			t.Errorf("%+v", s)
 		}
@@ -137,17 +137,17 @@ func TestContractPromotionOnAFullDisk(t *testing.T) {
 	})
 }
 
-// TestContractSlotOfTheAbsent: a member that is away keeps its slot until that takes a fifth of the disk. Then the WAL
-// goes, and a slot of a user's stays, whatever it keeps (PROTOCOL 12.4).
-func TestContractSlotOfTheAbsent(t *testing.T) {
+// TestContractAbsentMemberSlot: an absent member keeps its slot until that retains a fifth of the disk. Then the WAL is
+// removed. A user's slot stays, however much it retains (PROTOCOL 12.4).
+func TestContractAbsentMemberSlot(t *testing.T) {
 	w := smallDisk(t)
 	n := w.initPrimary("a", 0xa)
 	_, err := n.execFresh(w.ctx, "test", "ALTER SYSTEM SET wal_keep_size = 0")
 	w.must(err)
 	w.must(n.Reload())
 	w.ensureSlots(n, activeMember(0xb), activeMember(0xc))
-	away := cluster.SlotTarget{Inc: 0xb}
-	if kept := w.ensureSlots(n, away, activeMember(0xc)); len(kept) != 1 || kept[0].Inc != 0xb || kept[0].Gone || kept[0].Most == 0 {
+	absent := cluster.SlotTarget{Inc: 0xb}
+	if kept := w.ensureSlots(n, absent, activeMember(0xc)); len(kept) != 1 || kept[0].Inc != 0xb || kept[0].Gone || kept[0].Most == 0 {
 		t.Fatalf("%+v", kept)
 	}
 	oldest := func() cluster.LSN {
@@ -163,22 +163,22 @@ func TestContractSlotOfTheAbsent(t *testing.T) {
 	if at := oldest(); at != begin {
 		t.Fatalf("the slot keeps nothing: WAL begins at %s, not at %s", at, begin)
 	}
-	if kept := w.ensureSlots(n, away, activeMember(0xc)); len(kept) != 1 || !kept[0].Gone || kept[0].Bytes <= kept[0].Most {
+	if kept := w.ensureSlots(n, absent, activeMember(0xc)); len(kept) != 1 || !kept[0].Gone || kept[0].Bytes <= kept[0].Most {
 		t.Fatalf("%+v of %+v", kept, w.space(n))
 	}
-	if kept := w.ensureSlots(n, away, activeMember(0xc)); len(kept) != 1 || !kept[0].Gone {
-		t.Fatalf("it was made again: %+v", kept)
+	if kept := w.ensureSlots(n, absent, activeMember(0xc)); len(kept) != 1 || !kept[0].Gone {
+		t.Fatalf("it was recreated: %+v", kept)
 	}
 	w.sql(n, "SELECT pg_drop_replication_slot('"+SlotName(0xc)+"')")
-	w.waitFor("the WAL goes, which nothing keeps any more", func() bool {
+	w.waitFor("the WAL that no slot retains is removed", func() bool {
 		w.must(n.Checkpoint(w.ctx))
 		return oldest() > begin
 	})
 	if _, err := n.TerminateSender(w.ctx, SlotName(0xb)); err != nil { // it comes back, and asks to follow
 		t.Error(err)
 	}
-	if kept := w.ensureSlots(n, away); len(kept) != 1 || kept[0].Gone {
-		t.Errorf("its slot was not made again: %+v", kept)
+	if kept := w.ensureSlots(n, absent); len(kept) != 1 || kept[0].Gone {
+		t.Errorf("its slot was not recreated: %+v", kept)
 	}
 }
 
@@ -195,12 +195,12 @@ func TestContractSlotIsMadeOnce(t *testing.T) {
 		}()
 		w.ensureSlots(n, activeMember(0xb))
 		w.must(<-other)
-		w.ensureSlots(n) // it goes
+		w.ensureSlots(n) // drops the slot
 	}
 	log, err := os.ReadFile(filepath.Join(w.dir, "a", "log"))
 	w.must(err)
 	if c := strings.Count(string(log), "already exists"); c != 0 {
-		t.Errorf("Postgres said %d times that the slot is there already", c)
+		t.Errorf("Postgres logged %d times that the slot already exists", c)
 	}
 }
 
@@ -239,9 +239,8 @@ func readOnly(w *testCluster, c *pgconn.PgConn, sql string) bool {
 	return err != nil
 }
 
-// TestContractRefuseWrites: sessions that are there, and new ones, get an error for what they would write, unless they
-// ask for a transaction that may. A value that somebody has left in postgresql.auto.conf does not prevent it
-// (PROTOCOL 12.11.c).
+// TestContractRefuseWrites: writes fail in existing and new sessions, unless these request a read-write transaction. A
+// value that somebody has left in postgresql.auto.conf does not prevent it (PROTOCOL 12.11.c).
 func TestContractRefuseWrites(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
@@ -259,14 +258,14 @@ func TestContractRefuseWrites(t *testing.T) {
 			}
 			t.Error("an operator cannot delete anything")
 		}
-		w.sql(a, insert) // nor do ours need to ask
+		w.sql(a, insert) // our sessions can still write
 	}
 }
 
-// TestContractEndSessions: a client whose commit waits for a standby learns that its session has ended, and not that it
-// was done. From then on others read the row (PROTOCOL 3.6.b). A long transaction is ended too, and leaves nothing
-// (PROTOCOL 12.11.d).
-func TestContractEndSessions(t *testing.T) {
+// TestContractTerminateSessions: a client whose commit waits for a standby sees its session terminated, and no success. From
+// then on others read the row (PROTOCOL 3.6.b). A long transaction is terminated too, and rolled back (PROTOCOL
+// 12.11.d).
+func TestContractTerminateSessions(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
 	w.sql(a, "CREATE ROLE app LOGIN; CREATE TABLE t (i int); GRANT ALL ON t TO app")
@@ -275,11 +274,11 @@ func TestContractEndSessions(t *testing.T) {
 	end := func(sql string, which cluster.Sessions, rows string) {
 		t.Helper()
 		c, done := w.connectAs(a, "app", "postgres", ""), make(chan error, 1)
-		var said string
+		var tags string
 		go func() {
 			r, err := c.Exec(w.ctx, sql).ReadAll()
 			for _, x := range r {
-				said += x.CommandTag.String()
+				tags += x.CommandTag.String()
 			}
 			done <- err
 		}()
@@ -287,8 +286,8 @@ func TestContractEndSessions(t *testing.T) {
 			n, err := a.TerminateSessions(w.ctx, which, 0)
 			return err == nil && n == 1
 		})
-		if err := <-done; err == nil || said != "" {
-			t.Errorf("%s: the client was told %q, %v", sql, said, err)
+		if err := <-done; err == nil || tags != "" {
+			t.Errorf("%s: the client received %q, %v", sql, tags, err)
 		}
 		if got := w.sql(a, "SELECT count(*) FROM t")[0][0]; got != rows {
 			t.Errorf("%s: then %s rows are read", sql, got)
@@ -308,7 +307,7 @@ func TestContractBatchIsEnded(t *testing.T) {
 		_, err := c.Exec(w.ctx, "DO $$ BEGIN LOOP INSERT INTO t VALUES (1); PERFORM pg_sleep(0.01); COMMIT; END LOOP; END $$").ReadAll()
 		done <- err
 	}()
-	w.waitFor("it is ended", func() bool {
+	w.waitFor("the session is terminated", func() bool {
 		n, err := a.TerminateSessions(w.ctx, cluster.SessionsWriting, 2*time.Second)
 		return err == nil && n == 1
 	})

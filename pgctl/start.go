@@ -19,7 +19,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/upstream"
 )
 
-// StartSpec says how Postgres is to be started.
+// StartSpec holds the parameters of Start.
 type StartSpec struct {
 	Recovery   bool     // with standby.signal
 	Settings   Settings // of the managed file
@@ -109,7 +109,7 @@ func (p *Postgres) prepareStart(spec StartSpec) error {
 		}
 	}
 	if err := kit.Publish(p.opt.StateDir, p.opt.DataDir); err != nil {
-		p.opt.Log.Info("a new node with a newer image cannot get the programs of this one", "reason", err.Error())
+		p.opt.Log.Info("a new node with a newer image cannot fetch the binaries of this one", "reason", err.Error())
 	}
 	if _, err := p.stripAutoConf(); err != nil {
 		return err
@@ -151,7 +151,7 @@ func (p *Postgres) spawnPostmaster(s *server) (*proc.Child, error) {
 	return p.opt.Children.Start(spec)
 }
 
-// Args returns the user's server arguments, followed by the limits that the data require (PROTOCOL 12.3).
+// Args returns the user's server arguments, followed by the limits that the data requires (PROTOCOL 12.3).
 func (p *Postgres) Args() []string {
 	args := slices.Clone(p.args.Keep)
 	for _, r := range p.managed.snapshot().raised {
@@ -184,7 +184,7 @@ func serverEnv(env []string, serviceFile string) []string {
 func (p *Postgres) awaitReady(ctx context.Context, s *server, elected bool) error {
 	wait := starvationDetector{next: time.Now().Add(time.Second)}
 	var failing time.Time // since when logins fail without an answer from Postgres
-	warn := sync.OnceFunc(func() { p.opt.Log.Warn("postgres is ready, but our login waits, perhaps for a lock") })
+	warn := sync.OnceFunc(func() { p.opt.Log.Warn("postgres is ready, but our login is blocked, perhaps by a lock") })
 	return poll(ctx, startPoll, func() (bool, error) {
 		select {
 		case <-s.child.Done():
@@ -228,10 +228,10 @@ func (p *Postgres) awaitReady(ctx context.Context, s *server, elected bool) erro
 
 // ErrNeedsWAL means that a standby has replayed all its WAL and cannot accept connections without more: it is not
 // consistent yet, or an open transaction has more than 64 subtransactions or locks a catalog that every login needs.
-var ErrNeedsWAL = errors.New("postgres lets nobody in before the WAL goes on, or before a transaction that was open on the primary has ended")
+var ErrNeedsWAL = errors.New("postgres accepts no connections until it receives more WAL, or a transaction that was open on the primary ends")
 
-// starvationDetector detects a starting standby that waits for WAL in vain: it has no upstream, or the upstream refuses
-// one WAL receiver after another.
+// starvationDetector detects a starting standby that waits for WAL that cannot arrive: it has no upstream, or the
+// upstream refuses one WAL receiver after another.
 type starvationDetector struct {
 	next, since time.Time
 	receiver    int // the last one that was seen

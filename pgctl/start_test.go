@@ -29,9 +29,8 @@ func TestServerEnv(t *testing.T) {
 	}
 }
 
-// TestSourceSettingsAreNotUsed: a clone or rewind copies the source's settings file. What it says of upstream and
-// quorum is taken out before the start, and the server reads our files, which lie outside the data (PROTOCOL 8.2,
-// 12.1).
+// TestSourceSettingsAreNotUsed: a clone or rewind copies the source's settings file. Its upstream and quorum settings
+// are removed before the start, and the server reads our files, which lie outside the data (PROTOCOL 8.2, 12.1).
 func TestSourceSettingsAreNotUsed(t *testing.T) {
 	dir, err := os.MkdirTemp("", "pgq") // a socket's path must be short
 	if err != nil {
@@ -76,7 +75,7 @@ func TestSourceSettingsAreNotUsed(t *testing.T) {
 	}
 	for _, name := range []string{"config_file=" + p.confFile("postgresql.conf"), "hba_file=" + p.confFile("pg_hba.conf")} {
 		if !slices.Contains(p.fileArgs(), name) || strings.Contains(name, p.opt.DataDir) {
-			t.Errorf("the server is not told %s: %q", name, p.fileArgs())
+			t.Errorf("the server's arguments lack %s: %q", name, p.fileArgs())
 		}
 	}
 }

@@ -24,7 +24,7 @@ type Status struct {
 	Receive  cluster.LSN // pg_last_wal_receive_lsn: it has no timeline, see Receiver
 	Receiver Receiver
 	Paused   bool // replay is paused
-	Starved  bool // replay waits for WAL to come
+	Starved  bool // replay waits for more WAL
 
 	Backlog     uint64 // bytes received and not replayed
 	Senders     []Sender
@@ -108,7 +108,7 @@ func (h *hangDetector) measure(postmaster int, walEnd cluster.LSN, walWaiters, t
 // (sessiondb.go).
 func (p *Postgres) Observe(ctx context.Context) (Status, error) {
 	p.supervisor.escalateShutdown()
-	cancelled, pid := p.cancelledWaits() // first: what was cancelled is before the end of WAL that is read now
+	cancelled, pid := p.cancelledWaits() // read first, so that the cancelled commits precede the end of WAL read below
 	out, err := p.queryPooled(ctx, forMonitoring, observeSQL)
 	p.surveyIfDue(ctx)
 	if err != nil && ctx.Err() != nil && p.databases.loginsMayBlock() && p.postmasterResponds(context.WithoutCancel(ctx)) {
@@ -180,8 +180,8 @@ func (p *Postgres) postmasterResponds(ctx context.Context) bool {
 	return err == nil && g.Responds(ctx)
 }
 
-// ReceiverStatus reads only the row that admission depends on (PROTOCOL 5.7.c), because it is called every 2 ms. Its timeline
-// and LSN are consistent with each other.
+// ReceiverStatus reads only the row that admission depends on (PROTOCOL 5.7.c), because it is called every 2 ms. Its
+// timeline and LSN are consistent with each other.
 func (p *Postgres) ReceiverStatus(ctx context.Context) (Receiver, error) {
 	out, err := p.queryPooled(ctx, forUrgent, receiverSQL)
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// StopSpec says how Postgres is to be stopped.
+// StopSpec holds the parameters of Stop.
 type StopSpec struct {
 	KeepSlots []string      // the slots whose WAL senders still send the shutdown record; see Stop
 	Patience  time.Duration // duration of a smart shutdown before the fast one
@@ -64,7 +64,7 @@ func (p *Postgres) Stop(ctx context.Context, spec StopSpec) (Stopped, error) {
 	limit, cancel := context.WithTimeout(ctx, spec.Timeout)
 	defer cancel()
 	processes := procfs.NewReader()
-	var looked time.Time
+	var lastScan time.Time
 	err := poll(limit, stopPoll, func() (bool, error) {
 		select {
 		case <-s.child.Ended():
@@ -74,12 +74,12 @@ func (p *Postgres) Stop(ctx context.Context, spec StopSpec) (Stopped, error) {
 		if len(keep) > 0 && p.shutdownRecordSent(keep) {
 			return true, nil
 		}
-		if time.Since(looked) < sendersPoll {
+		if time.Since(lastScan) < sendersPoll {
 			return false, nil
 		}
 		// A standby that does not answer would delay the stop by wal_sender_timeout.
 		err := terminateSendersExcept(processes, s.child.Pid(), keep)
-		looked = time.Now()
+		lastScan = time.Now()
 		return false, err
 	})
 	if err != nil {
@@ -96,13 +96,13 @@ func (p *Postgres) Stop(ctx context.Context, spec StopSpec) (Stopped, error) {
 
 // smartShutdown begins a smart shutdown and waits a limited time for the clients to disconnect. Our own sessions are
 // closed first, because Postgres would wait for them too.
-func (p *Postgres) smartShutdown(ctx context.Context, s *server, patience time.Duration) error {
+func (p *Postgres) smartShutdown(ctx context.Context, s *server, timeout time.Duration) error {
 	if err := s.child.Signal(syscall.SIGTERM); err != nil {
 		return err
 	}
-	kept := p.sessions.takeAll()
-	closeSessions(kept)
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	pooled := p.sessions.takeAll()
+	closeSessions(pooled)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	select {
 	case <-s.child.Done():
@@ -135,7 +135,7 @@ func terminateSendersExcept(r *procfs.Reader, postmaster int, keep []int) error 
 	return nil
 }
 
-// awaitPreviousExit waits for an earlier server that was told to stop and is still shutting down.
+// awaitPreviousExit waits for an earlier server whose stop was requested and that is still shutting down.
 func (p *Postgres) awaitPreviousExit(ctx context.Context) error {
 	s, _, stopRequested := p.supervisor.state()
 	if !stopRequested {
@@ -152,12 +152,12 @@ func (p *Postgres) awaitPreviousExit(ctx context.Context) error {
 }
 
 // stoppedState reads from pg_control how the last server stopped.
-func (p *Postgres) stoppedState(asked bool) (Stopped, error) {
+func (p *Postgres) stoppedState(graceful bool) (Stopped, error) {
 	c, err := wal.ReadControl(p.opt.DataDir)
 	if err != nil {
 		return Stopped{}, fmt.Errorf("read the state of the stopped server: %w", err)
 	}
-	s := Stopped{Clean: asked && (c.State == wal.StateShutDown || c.State == wal.StateShutDownInRecovery)}
+	s := Stopped{Clean: graceful && (c.State == wal.StateShutDown || c.State == wal.StateShutDownInRecovery)}
 	if s.Clean && c.State == wal.StateShutDown {
 		if s.ShutdownEnd, err = p.recordEnd(c, c.Checkpoint); err != nil {
 			return s, fmt.Errorf("read the state of the stopped server: %w", err)

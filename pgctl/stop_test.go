@@ -23,7 +23,7 @@ func TestOnlyTheTargetsSenderStays(t *testing.T) {
 			t.Fatal(err)
 		}
 		if s := other.Gone(); s != syscall.SIGTERM {
-			t.Errorf("ended by %v", s)
+			t.Errorf("terminated by %v", s)
 		}
 	}
 	keep.Rename("postgres: main: walsender pgquorum 10.0.0.2(5000) streaming 0/3000200")

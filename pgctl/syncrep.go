@@ -102,8 +102,8 @@ func (p *Postgres) writeBarrier(ctx context.Context, name, commit string) (clust
 	return cluster.ParseLSN(out[0][0][0])
 }
 
-// XactStatus reports whether a transaction was committed (PROTOCOL 17). The answer is valid only if this primary still serves
-// afterwards.
+// XactStatus reports whether a transaction was committed (PROTOCOL 17). The answer is valid only if this primary still
+// serves afterwards.
 func (p *Postgres) XactStatus(ctx context.Context, id cluster.TransactionID) (cluster.XactStatus, error) {
 	ask := func(ctx context.Context, sql string) ([][]string, error) {
 		out, err := p.queryPooled(ctx, forMonitoring, sql)

@@ -34,10 +34,10 @@ func (p *Postgres) prepareTablespaces(standby bool) error {
 }
 
 // WatchTablespaces monitors the tablespace directories until ctx ends, and calls tell with each result (PROTOCOL 8.7).
-func (p *Postgres) WatchTablespaces(ctx context.Context, tell func(tablespace.Inspection, error)) {
+func (p *Postgres) WatchTablespaces(ctx context.Context, report func(tablespace.Inspection, error)) {
 	p.tablespaces.Watch(ctx, func() {
 		if p.Running() {
-			tell(p.tablespaces.Inspect())
+			report(p.tablespaces.Inspect())
 			return
 		}
 		if !p.lifecycleMu.TryLock() { // the data directory is being replaced
@@ -45,11 +45,11 @@ func (p *Postgres) WatchTablespaces(ctx context.Context, tell func(tablespace.In
 		}
 		defer p.lifecycleMu.Unlock()
 		if err := p.prepareTablespaces(exists(p.dataFile("standby.signal"))); err != nil {
-			tell(tablespace.Inspection{Trouble: err.Error(), Unfit: true}, nil)
+			report(tablespace.Inspection{Trouble: err.Error(), Unfit: true}, nil)
 			return
 		}
 		gone, err := p.tablespaces.Missing(p.pending.get)
-		tell(tablespace.Inspection{Trouble: gone}, err)
+		report(tablespace.Inspection{Trouble: gone}, err)
 	})
 }
 

@@ -5,6 +5,7 @@
 package pgctl
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -15,8 +16,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/tablespace"
 )
 
-// TestContractTablespaces: both nodes see the same paths here, which is the worst that a tablespace can meet: whatever
-// the primary uses is there for the standby too (PROTOCOL 8.7).
+// TestContractTablespaces: both nodes see the same paths here, which is the worst case: the standby can reach every
+// directory that the primary uses (PROTOCOL 8.7).
 func TestContractTablespaces(t *testing.T) {
 	w := newTestCluster(t)
 	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
@@ -43,7 +44,7 @@ func TestContractTablespaces(t *testing.T) {
 	// What the standby replays into is the primary's own directory.
 	w.tablespace(a, "two=2")
 	w.inspectTablespaces(a)
-	w.waitFor("the standby is told to end", func() bool { return w.inspectTablespaces(b).Unfit })
+	w.waitFor("the standby must stop", func() bool { return w.inspectTablespaces(b).Unfit })
 	if seen := w.inspectTablespaces(b); !strings.Contains(seen.Trouble, "a uses the same directory "+two) {
 		t.Errorf("%+v", seen)
 	}
@@ -57,7 +58,7 @@ func TestContractTablespaces(t *testing.T) {
 	}
 	w.must(b.Clone(w.ctx, a.source(), d.Control.SystemID, nil))
 	if _, err := os.Stat(copies[0].Path); err != nil {
-		t.Errorf("the old copy goes before the new one streams: %v", err)
+		t.Errorf("the old copy was deleted before the new one streams: %v", err)
 	}
 	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 	w.follow(b, a, "b.e1")
@@ -73,7 +74,7 @@ func TestContractTablespaces(t *testing.T) {
 	w.sql(a, `DROP TABLE "t_three"`)
 	_, err = a.execFresh(w.ctx, "test", "DROP TABLESPACE three")
 	w.must(err)
-	w.waitFor("the directory is left as it was", func() bool {
+	w.waitFor("the directory is empty again", func() bool {
 		w.inspectTablespaces(b)
 		left, err := os.ReadDir(three)
 		return err == nil && len(left) == 0
@@ -104,10 +105,10 @@ func (w *testCluster) missingDirectory(a, b *node, path string) {
 	select {
 	case e := <-b.Exits():
 		if !strings.Contains(e.Error(), path) {
-			w.t.Errorf("it ended for another reason: %v", e)
+			w.t.Errorf("it exited for another reason: %v", e)
 		}
 	case <-time.After(20 * time.Second):
-		w.t.Fatal("the standby does not miss the directory")
+		w.t.Fatal("the standby does not fail on the missing directory")
 	}
 	b.Position(w.ctx)
 	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
@@ -139,4 +140,25 @@ func (w *testCluster) inspectTablespaces(n *node) tablespace.Inspection {
 	seen, err := n.tablespaces.Inspect()
 	w.must(err)
 	return seen
+}
+
+// TestContractRestoredTablespace: a restore leaves no tablespace inside the data directory, because no standby would
+// start with it. Nor does a subscription run.
+func TestContractRestoredTablespace(t *testing.T) {
+	w := newTestCluster(t)
+	old, a := w.initPrimary("old", 0xc), w.node("a", 0xa)
+	c := w.connectAs(old, "postgres", "postgres", "")
+	for _, sql := range []string{"SET allow_in_place_tablespaces = on", "CREATE TABLESPACE late LOCATION ''", "CREATE TABLE t TABLESPACE late AS SELECT 7 AS n",
+		"CREATE SUBSCRIPTION s CONNECTION 'host=/nowhere' PUBLICATION p WITH (connect = false)", "ALTER SUBSCRIPTION s ENABLE"} {
+		w.exec(c, sql)
+	}
+	_, err := old.Stop(w.ctx, StopSpec{})
+	w.must(err)
+	w.must(a.Restore(w.ctx, func(_ context.Context, dir string, _ func(uint32, string) (string, error)) ([]string, func() error, error) {
+		return nil, func() error { return nil }, os.CopyFS(dir, os.DirFS(old.opt.DataDir))
+	}))
+	w.must(a.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
+	if got := w.sql(a, "SELECT n, subenabled FROM public.t, pg_subscription"); got[0][0] != "7" || got[0][1] != "f" {
+		t.Errorf("table row and subenabled: %q", got)
+	}
 }

@@ -29,8 +29,8 @@ func (w *testCluster) writePartialRecord(n *node, size uint64) {
 	w.sql(n, fmt.Sprintf("BEGIN; SELECT pg_logical_emit_message(false, 'test', repeat('x', %d)); ROLLBACK", size))
 }
 
-// TestContractPartialRecord: a stream may end in the middle of a record. Then replay stays behind what was received, and
-// yet it wants WAL. Only a standby that reports this attaches to its upstream again (PROTOCOL 5.5.c).
+// TestContractPartialRecord: a stream may end in the middle of a record. Then replay stays behind what was received,
+// and yet it wants WAL. Only a standby that reports this attaches to its upstream again (PROTOCOL 5.5.c).
 func TestContractPartialRecord(t *testing.T) {
 	w := newTestCluster(t)
 	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
@@ -39,24 +39,24 @@ func TestContractPartialRecord(t *testing.T) {
 	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 	w.follow(b, a, "b.e1")
 	const size = 100000
-	look := func() Status {
+	observe := func() Status {
 		s, err := b.Observe(w.ctx)
 		w.must(err)
 		return s
 	}
-	was := look().Receive
+	was := observe().Receive
 	w.writePartialRecord(a, size)
-	w.waitFor("most of the record has come", func() bool { return look().Receive > was+size/2 })
+	w.waitFor("most of the record has come", func() bool { return observe().Receive > was+size/2 })
 	_, err := b.Fence(w.ctx)
 	w.must(err)
-	if s := look(); s.Backlog < size/2 {
+	if s := observe(); s.Backlog < size/2 {
 		t.Fatalf("the stream did not end in the record: %+v", s)
 	}
-	w.waitFor("replay wants WAL", func() bool { return look().WantsWAL() })
+	w.waitFor("replay wants WAL", func() bool { return observe().WantsWAL() })
 }
 
 // TestContractCloneLacksHistory: a clone has the history file of its own timeline, and no older one. So a standby on an
-// older timeline cannot follow it, wherever its WAL ends. OldestWAL says so (PROTOCOL 5.5.c).
+// older timeline cannot follow it, wherever its WAL ends. OldestWAL reports that (PROTOCOL 5.5.c).
 func TestContractCloneLacksHistory(t *testing.T) {
 	w := newTestCluster(t)
 	_, b, late := w.primaryAndTwoStandbys()
@@ -86,11 +86,11 @@ func TestContractCloneLacksHistory(t *testing.T) {
 }
 
 // TestContractRenamedSegment: with archive_mode=on Postgres would rename the last segment of the timeline that a
-// promotion leaves. After two promotions within one segment, a standby that was away needs that file.
+// promotion leaves. After two promotions within one segment, a standby that was down needs that file.
 func TestContractRenamedSegment(t *testing.T) {
 	w := newTestCluster(t)
 	a, b, late := w.primaryAndTwoStandbys()
-	restart := func(n *node) cluster.Position { // by a kill: a shutdown would go on to the next segment
+	restart := func(n *node) cluster.Position { // by a kill: a shutdown would switch to the next segment
 		w.must(errors.Join(n.Kill(), n.Gone(w.ctx)))
 		end := n.Position(w.ctx)
 		w.must(n.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
@@ -108,7 +108,7 @@ func TestContractRenamedSegment(t *testing.T) {
 		w.must(b.Checkpoint(w.ctx))
 	}
 	if oldest, err := b.OldestWAL(); err != nil || oldest.Timeline > away.Timeline || oldest.LSN > away.LSN {
-		t.Fatalf("a standby at %s is told that WAL is kept from %s on: %v", away, oldest, err)
+		t.Fatalf("a standby at %s cannot follow: WAL is retained from %s: %v", away, oldest, err)
 	}
 	w.follow(late, b, "late.e3")
 	w.waitFor("it has replayed the last timeline", func() bool {
@@ -141,7 +141,7 @@ func (w *testCluster) awaitReceived(n *node, at cluster.LSN) {
 }
 
 // TestContractPartialRecordAtFork: the stream of the last primary ends with a segment, in the middle of a record. Once
-// that record is cut off, a standby gets the first commit of the next timeline (PROTOCOL 5.5.i).
+// that record is zeroed, a standby gets the first commit of the next timeline (PROTOCOL 5.5.i).
 func TestContractPartialRecordAtFork(t *testing.T) {
 	w := newTestCluster(t)
 	a, b, c := w.primaryAndTwoStandbys()
@@ -156,8 +156,8 @@ func TestContractPartialRecordAtFork(t *testing.T) {
 	_, err = c.Fence(w.ctx)
 	w.must(err)
 	fork := cluster.HistoryEntry{Timeline: 1, Switch: elected.Position.LSN}
-	if half, err := b.HasPartialRecord(fork); err != nil || !half {
-		t.Fatalf("no half record at %s: %v", fork.Switch, err)
+	if partial, err := b.HasPartialRecord(fork); err != nil || !partial {
+		t.Fatalf("no partial record at %s: %v", fork.Switch, err)
 	}
 	_, err = b.Promote(w.ctx, 3, elected.Position)
 	w.must(err)
@@ -173,7 +173,7 @@ func TestContractPartialRecordAtFork(t *testing.T) {
 	w.waitFor("the commit is replayed", func() bool { return w.sql(c, "SELECT count(*) FROM t")[0][0] == "2" })
 }
 
-// TestContractRewindUnreplayed: a standby has received WAL behind the fork, and was shut down before it replayed that
+// TestContractRewindUnreplayed: a standby has received WAL after the fork, and was shut down before it replayed that
 // (PROTOCOL 8.3.a).
 func TestContractRewindUnreplayed(t *testing.T) {
 	w := newTestCluster(t)
@@ -194,7 +194,7 @@ func TestContractStandbyWritesNoWAL(t *testing.T) {
 		return r.Position
 	}
 	before := end()
-	// As after a crash: a clone would have to recover it, to say what is discarded.
+	// As after a crash: a clone would have to recover it, to report what is discarded.
 	w.must(c.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
 	w.waitFor("it runs as a standby", func() bool {
 		d, err := wal.ReadControl(c.opt.DataDir)
@@ -210,7 +210,7 @@ func TestContractStandbyWritesNoWAL(t *testing.T) {
 	}
 	w.must(c.Recover(w.ctx))
 	if d, err := c.Disk(w.ctx); err != nil || d.Kind != Interrupted {
-		t.Fatalf("data with WAL that no primary has written count as %s: %v", d.Kind, err)
+		t.Fatalf("data with WAL that no primary has written counts as %s: %v", d.Kind, err)
 	}
 }
 
@@ -316,6 +316,57 @@ func TestContractRewindKeepsItsWAL(t *testing.T) {
 	}
 	w.must(os.Truncate(a.dataFile(needed), 0))
 	if a.dir.RestoreHeldWAL(rewound) == nil {
-		t.Error("data that lack this file are taken for good")
+		t.Error("a directory without this file passes verification")
+	}
+}
+
+// TestContractStartOverAGap: a standby holds WAL of an assigned timeline, which is not the number after its own, and
+// was killed before its control file says so. Recovery counts timelines up from there: without a stub for the number
+// between it ends at the old one (PROTOCOL 5.5.f, 5.6.b).
+func TestContractStartOverAGap(t *testing.T) {
+	w := newTestCluster(t)
+	a, b, c := w.initPrimary("a", 0xa), w.node("b", 0xb), w.node("c", 0xc)
+	w.sql(a, "CREATE TABLE t (x int)")
+	for _, n := range []*node{b, c} {
+		w.ensureSlots(a, activeMember(b.inc), activeMember(c.inc))
+		w.must(n.Clone(w.ctx, a.source(), 0, nil))
+		w.must(n.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
+		w.follow(n, a, n.name+".e1")
+	}
+	w.must(errors.Join(a.Kill(), a.Gone(w.ctx)))
+	f, err := b.Fence(w.ctx)
+	w.must(err)
+	w.ensureSlots(b, activeMember(c.inc))
+	_, err = b.Promote(w.ctx, 3, f.Position)
+	w.must(err)
+	_, err = c.Fence(w.ctx)
+	w.must(err)
+	w.follow(c, b, "c.e2")
+	w.sql(b, "INSERT INTO t VALUES (1)")
+	end := parseLSN(w.sql(b, "SELECT pg_current_wal_flush_lsn()")[0][0])
+	w.waitFor("c has it", func() bool {
+		r, err := c.ReceiverStatus(w.ctx)
+		return err == nil && r.Timeline == 3 && r.Flushed >= end
+	})
+	w.must(errors.Join(b.Kill(), c.Kill(), b.Gone(w.ctx), c.Gone(w.ctx)))
+	down := c.Position(w.ctx)
+	d, err := c.Disk(w.ctx)
+	if err != nil || !down.Known || down.Position.Timeline != 3 || d.Control.Timeline() != 1 {
+		t.Fatalf("down at %+v, control file on timeline %d, %v", down, d.Control.Timeline(), err)
+	}
+
+	w.must(c.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
+	if n := w.sql(c, "SELECT count(*) FROM t")[0][0]; n != "1" {
+		t.Errorf("recovery did not reach timeline 3: %s rows", n)
+	}
+	up, err := c.Fence(w.ctx)
+	if err != nil || up.Position != down.Position {
+		t.Fatalf("up at %+v, was down at %+v: %v", up, down, err)
+	}
+	if p, err := c.Promote(w.ctx, 5, up.Position); err != nil || p.Switch != up.Position.LSN {
+		t.Fatalf("promoted: %+v, %v", p, err)
+	}
+	if n := w.sql(c, "SELECT count(*) FROM t")[0][0]; n != "1" {
+		t.Errorf("%s rows after the promotion", n)
 	}
 }

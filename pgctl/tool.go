@@ -98,7 +98,7 @@ type outputBuffer struct {
 
 func (c *outputBuffer) Write(b []byte) (int, error) {
 	if c.tee != nil {
-		_, _ = c.tee.Write(b) // a full console must not end the program
+		_, _ = c.tee.Write(b) // a full console must not terminate the program
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

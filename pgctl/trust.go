@@ -40,7 +40,7 @@ func (t *trustCache) reverseLookup(a netip.Addr) *dnsLookup {
 		t.names[a] = l
 		ask := net.DefaultResolver.LookupAddr
 		go func() {
-			l.found, _ = ask(context.Background(), a.String()) // without a name Postgres lets nobody in by name either
+			l.found, _ = ask(context.Background(), a.String()) // without a name, no host name rule matches in Postgres either
 			close(l.done)
 		}()
 	}
@@ -140,7 +140,7 @@ func (p *Postgres) findTrustRule(ctx context.Context, from netip.Addr) (rule str
 // invalid, and reads an included file only at a reload.
 func (p *Postgres) hbaLoaded(ctx context.Context, files map[string]fileStamp) bool {
 	if p.Pid() == 0 {
-		return true // or it does not start
+		return true // Postgres does not start on invalid rules
 	}
 	ctx, cancel := context.WithTimeout(ctx, trustLookupLimit)
 	defer cancel()

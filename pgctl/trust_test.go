@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// TestTrustRuleFollowsFileChanges: a rule counts from the moment when its file says so, also in an included one.
+// TestTrustRuleFollowsFileChanges: a rule counts as soon as it is in its file, also in an included one.
 func TestTrustRuleFollowsFileChanges(t *testing.T) {
 	p := &Postgres{opt: Options{StateDir: t.TempDir()}}
 	main, more := p.confFile("pg_hba.conf"), p.confFile("more.conf")
@@ -27,7 +27,7 @@ func TestTrustRuleFollowsFileChanges(t *testing.T) {
 		{"a rule for the gateway", main, rule + "\n", rule},
 		{"an included file that is missing", main, "include more.conf\n", ""},
 		{"the included file", more, rule + "\n", rule},
-		{"everybody may do the same", more, rule + "\nhost all all all trust\n", ""},
+		{"all addresses are trusted too", more, rule + "\nhost all all all trust\n", ""},
 	} {
 		if err := os.WriteFile(step.path, []byte(step.text), 0o600); err != nil {
 			t.Fatal(err)
@@ -38,8 +38,8 @@ func TestTrustRuleFollowsFileChanges(t *testing.T) {
 	}
 }
 
-// TestTrustedSlowDNS: Postgres waits for the name of an address for longer than we do, so a rule for names may hold. It
-// holds nobody up for longer than the DNS does, and the gateways do not wait for one another.
+// TestTrustedSlowDNS: Postgres waits for the name of an address for longer than we do, so a rule for names may hold. No
+// caller waits longer than the lookup takes, and the gateways do not wait for one another.
 func TestTrustedSlowDNS(t *testing.T) {
 	usual := net.DefaultResolver
 	t.Cleanup(func() { net.DefaultResolver = usual })

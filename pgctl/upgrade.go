@@ -25,7 +25,7 @@ import (
 type upgradeState struct {
 	mu         sync.Mutex
 	prepared   *major.Upgrade // set by PrepareUpgrade, consumed by Upgrade
-	checkpoint string         // the shutdown checkpoint of the data that were upgraded
+	checkpoint string         // the shutdown checkpoint of the data that was upgraded
 }
 
 func (u *upgradeState) swapPrepared(next *major.Upgrade) (old *major.Upgrade) {
@@ -80,13 +80,13 @@ const plainSessionEnv = "PGOPTIONS=" + conf.PlainOptions
 func (p *Postgres) bootstrapSuperuser(ctx context.Context) (string, error) {
 	out, err := p.queryPooled(ctx, forUrgent, "SELECT rolname FROM pg_authid WHERE oid = 10")
 	if err != nil {
-		return "", fmt.Errorf("ask for the first superuser: %w", err)
+		return "", fmt.Errorf("query the bootstrap superuser: %w", err)
 	}
 	return out[0][0][0], nil
 }
 
-// PrepareUpgrade creates an empty data directory of this image's version beside the current one, whose server may be running.
-// It fails if the data cannot be upgraded.
+// PrepareUpgrade creates an empty data directory of this image's version beside the current one, whose server may be
+// running. It fails if the data cannot be upgraded.
 func (p *Postgres) PrepareUpgrade(ctx context.Context) error {
 	err := p.prepareUpgrade(ctx)
 	if err != nil {
@@ -97,7 +97,7 @@ func (p *Postgres) PrepareUpgrade(ctx context.Context) error {
 
 func (p *Postgres) prepareUpgrade(ctx context.Context) error {
 	if spaces, err := os.ReadDir(p.dataFile("pg_tblspc")); err != nil || len(spaces) > 0 {
-		return errors.Join(err, errors.New("there are tablespaces, with which this does not work: move their tables into the default one, or dump the data and restore them"))
+		return errors.Join(err, errors.New("there are tablespaces, with which this does not work: move their tables into the default one, or dump and restore the data"))
 	}
 	if err := p.dir.CheckUpgrade(); err != nil {
 		return err
@@ -109,13 +109,13 @@ func (p *Postgres) prepareUpgrade(ctx context.Context) error {
 	if len(out[0]) > 0 {
 		return fmt.Errorf("the logical replication slot %s would be lost: drop it, and resynchronize its consumer afterwards", out[0][0][0])
 	}
-	if p.dataMajor() < 17 { // from there on, pg_upgrade takes them along
+	if p.dataMajor() < 17 { // since 17, pg_upgrade preserves their state
 		out, err := p.queryPooled(ctx, forUrgent, "SELECT quote_ident(subname) FROM pg_subscription")
 		if err != nil {
 			return err
 		}
 		if len(out[0]) > 0 {
-			return fmt.Errorf("the subscription %s would forget its tables: drop it, and create it again afterwards, with its tables empty", out[0][0][0])
+			return fmt.Errorf("the subscription %s would lose its table list: drop it, and create it again afterwards, with its tables empty", out[0][0][0])
 		}
 	}
 	user, err := p.bootstrapSuperuser(ctx)
@@ -133,21 +133,21 @@ func (p *Postgres) prepareUpgrade(ctx context.Context) error {
 	return err
 }
 
-// Upgrade upgrades the cleanly shut down data into the directory from PrepareUpgrade. The old data are unusable afterwards,
-// even on failure: another server has run on them.
+// Upgrade upgrades the cleanly shut down data into the directory from PrepareUpgrade. The old data is unusable
+// afterwards, even on failure: another server has run on them.
 func (p *Postgres) Upgrade(ctx context.Context, t cluster.Timeline) (cluster.Upgraded, error) {
 	p.lifecycleMu.Lock()
 	defer p.lifecycleMu.Unlock()
 	u := p.upgrade.swapPrepared(nil)
 	err := p.awaitPreviousExit(ctx) // a switchover does not wait for the last process to exit
 	if err == nil && (u == nil || p.Running()) {
-		err = errors.New("nothing is prepared, or postgres runs")
+		err = errors.New("nothing is prepared, or postgres is running")
 	}
 	var c wal.Control
 	if err == nil {
 		c, err = wal.ReadControl(p.opt.DataDir)
 	}
-	if err == nil && c.State != wal.StateShutDown { // before the data are given up
+	if err == nil && c.State != wal.StateShutDown { // before the data is given up
 		err = errors.New("postgres did not shut down in time: try again when less is written")
 	}
 	if prepared, _ := os.ReadDir(p.dataFile("pg_twophase")); err == nil && len(prepared) > 0 { // pg_upgrade would refuse, but too late
@@ -180,12 +180,12 @@ func (p *Postgres) recordUpgradedDir() (cluster.Upgraded, error) {
 func (p *Postgres) PackUpgraded(w io.Writer) error {
 	checkpoint := p.upgrade.lastCheckpoint()
 	if checkpoint == "" {
-		return errors.New("no data were upgraded here")
+		return errors.New("no upgrade has run on this node")
 	}
 	return major.Pack(w, p.opt.DataDir, p.upgradeDir(), checkpoint)
 }
 
-// ReceiveUpgrade builds the upgraded data directory from another node's PackUpgraded stream. The current data are left
+// ReceiveUpgrade builds the upgraded data directory from another node's PackUpgraded stream. The current data is left
 // unchanged.
 func (p *Postgres) ReceiveUpgrade(_ context.Context, r io.Reader) (cluster.Upgraded, error) {
 	p.lifecycleMu.Lock()
@@ -211,7 +211,8 @@ func (p *Postgres) DropAlternateDataDir() error {
 	return errors.Join(p.dir.DropAlternate(), os.RemoveAll(p.upgradeDir()), os.RemoveAll(p.stateFile("upgrade")))
 }
 
-// InstallAlternateDataDir makes the alternate data directory the current one. With keep, the replaced one becomes the alternate.
+// InstallAlternateDataDir makes the alternate data directory the current one. With keep, the replaced one becomes the
+// alternate.
 func (p *Postgres) InstallAlternateDataDir(_ context.Context, keep bool) error {
 	p.lifecycleMu.Lock()
 	defer p.lifecycleMu.Unlock()
@@ -238,7 +239,7 @@ func (p *Postgres) installAlternate(keep bool) error {
 	return p.dir.Replace(o.Path, was)
 }
 
-// describeIfKept describes the current data if they are to be kept.
+// describeIfKept describes the current data if it is to be kept.
 func (p *Postgres) describeIfKept(keep bool) (*cluster.Upgraded, error) {
 	if !keep {
 		return nil, nil //nolint:nilnil // nothing is kept
@@ -265,7 +266,7 @@ func (p *Postgres) Analyze(ctx context.Context) error {
 			return nil
 		}
 		if ctx.Err() != nil || p.sessions.evictions.Load() == before { // otherwise it was evicted, and must be run again
-			return fmt.Errorf("make statistics: %w", err)
+			return fmt.Errorf("collect statistics: %w", err)
 		}
 	}
 }

@@ -21,8 +21,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/major"
 )
 
-// DryRunUpgrade upgrades a copy of the running server's data, and reports how long that took. Large tables are empty in the
-// copy: pg_upgrade does not read them.
+// DryRunUpgrade upgrades a copy of the running server's data, and reports how long that took. Large tables are empty in
+// the copy: pg_upgrade does not read them.
 func (p *Postgres) DryRunUpgrade(ctx context.Context) (note string, err error) {
 	copied, upgraded := p.dryRunDirs()
 	defer func() { err = errors.Join(err, p.removeDryRunDirs()) }()
@@ -49,7 +49,7 @@ func (p *Postgres) DryRunUpgrade(ctx context.Context) (note string, err error) {
 	}
 	took := time.Since(began)
 	if took > cluster.UpgradeLimit/2 {
-		return "", fmt.Errorf("pg_upgrade took %s on a copy, and the real one would be cut off after %s: try at a quieter time, or see docs/dump.md", took.Round(time.Second), cluster.UpgradeLimit)
+		return "", fmt.Errorf("pg_upgrade took %s on a copy, and the real one would time out after %s: try at a quieter time, or see docs/dump.md", took.Round(time.Second), cluster.UpgradeLimit)
 	}
 	if err := major.LinkUserFiles(copied, upgraded); err != nil {
 		return "", err
@@ -141,7 +141,7 @@ func (s *catalogExtractor) unpack(t *tar.Reader) error {
 		path := filepath.Join(s.dir, h.Name)
 		switch {
 		case !filepath.IsLocal(h.Name):
-			return fmt.Errorf("%s leads out of the directory", h.Name)
+			return fmt.Errorf("%s is outside the directory", h.Name)
 		case h.Typeflag == tar.TypeDir:
 			err = os.MkdirAll(path, 0o700)
 		case h.Typeflag == tar.TypeReg && h.Name != "standby.signal":

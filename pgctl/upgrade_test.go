@@ -79,34 +79,34 @@ func TestAwaitReplay(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer children.Close()
-	postmaster, err := children.Start(proc.Spec{Path: "/bin/sh", Args: []string{"-c", ":"}}) // only its number is needed
+	postmaster, err := children.Start(proc.Spec{Path: "/bin/sh", Args: []string{"-c", ":"}}) // only its PID is needed
 	if err != nil {
 		t.Fatal(err)
 	}
 	p := &Postgres{supervisor: supervisor{server: &server{child: postmaster, tail: &logTail{out: io.Discard}}}}
 	replayed := []string{"0/1000", "0/2000", "0/3000"}
-	var looks atomic.Int32
+	var polls atomic.Int32
 	p.sessions.pooled[forMonitoring] = scriptedSession(t, func(string) []row {
-		i := int(looks.Add(1)) - 1
+		i := int(polls.Add(1)) - 1
 		if i >= len(replayed) {
 			return nil
 		}
 		return []row{{"t", "1", "", replayed[i], "0/3000", "0", "f", "", "", "f", "f"}, nil, nil}
 	})
-	if err := p.AwaitReplay(t.Context()); err != nil || int(looks.Load()) != len(replayed) {
-		t.Errorf("the wait ended at look %d, and replay at look %d: %v", looks.Load(), len(replayed), err)
+	if err := p.AwaitReplay(t.Context()); err != nil || int(polls.Load()) != len(replayed) {
+		t.Errorf("the wait ended at poll %d, and replay at poll %d: %v", polls.Load(), len(replayed), err)
 	}
 }
 
-// TestSubscriptionStopsUpgrade: pg_upgrade takes subscriptions along only from data of 17 on. With older ones, the
-// operator is told what to do.
+// TestSubscriptionStopsUpgrade: pg_upgrade preserves subscription state only from 17 on. For older data, the error
+// gives the remedy.
 func TestSubscriptionStopsUpgrade(t *testing.T) {
-	const refused, goesOn = "the subscription orders would forget its tables: drop it", "ask for the first superuser"
+	const refused, proceeds = "the subscription orders would lose its table list: drop it", "query the bootstrap superuser"
 	for _, c := range []struct {
 		version      string
 		subscription row
 		want         string
-	}{{"15", row{"orders"}, refused}, {"16", row{"orders"}, refused}, {"16", nil, goesOn}, {"17", row{"orders"}, goesOn}} {
+	}{{"15", row{"orders"}, refused}, {"16", row{"orders"}, refused}, {"16", nil, proceeds}, {"17", row{"orders"}, proceeds}} {
 		p := withDataVersion(t, c.version)
 		p.sessions.pooled[forUrgent] = scriptedSession(t, func(sql string) []row {
 			switch {
@@ -124,7 +124,7 @@ func TestSubscriptionStopsUpgrade(t *testing.T) {
 }
 
 // TestUpgradeCutOff: the next start deletes what pg_upgrade had linked when its node died, and the copies of a dry run.
-// Upgraded data that are complete stay: an election may choose them.
+// A complete upgraded directory stays: an election may choose it.
 func TestUpgradeCutOff(t *testing.T) {
 	for _, complete := range []bool{false, true} {
 		p := withDataVersion(t, "17")
@@ -151,8 +151,8 @@ func TestUpgradeCutOff(t *testing.T) {
 	}
 }
 
-// TestUpgradeAfterAKill: pg_upgrade refuses data that were not shut down, or have a prepared transaction. So they must
-// not be given up for it.
+// TestUpgradeAfterAKill: pg_upgrade refuses data that was not shut down cleanly, or has a prepared transaction. The
+// data must not be marked as garbage in that case.
 func TestUpgradeAfterAKill(t *testing.T) {
 	for state, want := range map[wal.DBState]string{wal.StateInProduction: "did not shut down in time", wal.StateShutDown: "a transaction is prepared"} {
 		p := withDataVersion(t, "17")

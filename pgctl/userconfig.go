@@ -122,8 +122,8 @@ func (p *Postgres) configuredPort(user map[string]string) int {
 	return 5432
 }
 
-// AlterSystemDigest lists what ALTER SYSTEM has set on this node, for cluster.Status. A value may be a secret, so it is reduced
-// to a 16-bit hash.
+// AlterSystemDigest lists what ALTER SYSTEM has set on this node, for cluster.Status. A value may be a secret, so it is
+// reduced to a 16-bit hash.
 func (p *Postgres) AlterSystemDigest() []string {
 	all := []string{}
 	text, _ := os.ReadFile(p.dataFile("postgresql.auto.conf")) // no file, no settings

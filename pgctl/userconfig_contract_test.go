@@ -7,6 +7,7 @@ package pgctl
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -88,7 +89,7 @@ func TestContractReservedPort(t *testing.T) {
 	w.must(os.WriteFile(a.dataFile("postgresql.auto.conf"), []byte("port = '7432'\n"), 0o600))
 	a.args.Settings, a.opt.ReservedPorts = nil, map[int]string{7432: "PGQUORUM_RAFT_PORT"}
 	if err := a.Start(w.ctx, StartSpec{}); err == nil || !strings.Contains(err.Error(), "PGQUORUM_RAFT_PORT") || a.Running() {
-		t.Fatalf("the start ends with %v", err)
+		t.Fatalf("Start returned %v", err)
 	}
 }
 
@@ -102,4 +103,114 @@ func TestContractInitWithoutStandbys(t *testing.T) {
 	ctx, cancel := context.WithTimeout(w.ctx, time.Minute)
 	defer cancel()
 	w.must(a.Init(ctx))
+}
+
+func TestOverrideIsUndone(t *testing.T) {
+	w := newTestCluster(t)
+	n := w.initPrimary("n", 0xd)
+	w.must(n.Apply(w.ctx, Settings{SyncNames: []string{"x"}, SyncK: 1}))
+	for _, q := range []string{"ALTER SYSTEM SET synchronous_standby_names = ''", "ALTER SYSTEM SET work_mem = '5MB'"} {
+		if _, err := n.execFresh(w.ctx, "test", q); err != nil {
+			t.Fatal(err)
+		}
+	}
+	w.sql(n, "SELECT pg_reload_conf()")
+	w.waitFor("the override shows", func() bool { return n.CheckSettings(w.ctx) != nil })
+	undone, err := n.UndoOverrides(w.ctx)
+	if err != nil || len(undone) != 1 {
+		t.Fatalf("undone %v, %v", undone, err)
+	}
+	w.waitFor("the override is undone", func() bool { return n.CheckSettings(w.ctx) == nil })
+	if got := w.sql(n, "SHOW work_mem")[0][0]; got != "5MB" {
+		t.Errorf("work_mem is %s", got)
+	}
+	checkPassword(w, n)
+	lockedRole(w, n)
+}
+
+// TestContractConfigErrors: a line with which Postgres would not start is reported at once, and one that only needs a
+// restart is not. With an error in pg_hba.conf the second start works, also if the log goes elsewhere.
+func TestContractConfigErrors(t *testing.T) {
+	w := newTestCluster(t)
+	a := w.initPrimary("a", 0xa)
+	with := func(file, line string) (undo func()) {
+		old, err := os.ReadFile(file)
+		w.must(errors.Join(err, os.WriteFile(file, []byte(string(old)+line+"\n"), 0o600)))
+		return func() { w.must(os.WriteFile(file, old, 0o600)) }
+	}
+	for line, want := range map[string]string{"work_men = 8MB": "unrecognized", "work_mem = 8 MB": "syntax error", "max_files_per_process = 4G": "could not be applied",
+		"Work_Mem = 64mb": "could not be applied", "wal_buffers = 1MB": "", "default_text_search_config = 'of.another_database'": ""} {
+		undo := with(a.dataFile("postgresql.conf"), line)
+		if why, err := a.ReplicationBlocker(w.ctx, nil); err != nil || !strings.Contains(why, want) || want == "" && why != "" {
+			t.Errorf("%s: %q, %v", line, why, err)
+		}
+		undo()
+		if why, err := a.ReplicationBlocker(w.ctx, nil); err != nil || why != "" {
+			t.Errorf("without %s: %q, %v", line, why, err)
+		}
+	}
+	for _, line := range []string{"", "host all all 10.0.0.0/8 scram-sha256"} {
+		with(a.userFile("pg_hba.conf"), line)
+		_, err := a.RefreshHBA()
+		w.must(err)
+		_, err = a.CheckHBA(w.ctx)
+		w.must(err)
+	}
+	_, err := a.Stop(w.ctx, StopSpec{})
+	w.must(err)
+	a.hba.recheck() // as after a start of the container
+	with(a.dataFile("postgresql.conf"), "logging_collector = on")
+	if a.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}) == nil {
+		t.Fatal("the invalid rule has no effect")
+	}
+	w.must(a.Gone(w.ctx))
+	w.must(a.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
+}
+
+// TestContractSourceSettings: what was set on the source by ALTER SYSTEM comes with a clone. The clone still uses its
+// own upstream and quorum settings (PROTOCOL 8.2).
+func TestContractSourceSettings(t *testing.T) {
+	w := newTestCluster(t)
+	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)
+	for _, s := range []string{"primary_conninfo = 'host=evil'", "primary_slot_name = 'other'", "synchronous_standby_names = ''", "work_mem = '5MB'"} {
+		w.alterSystem(a, s)
+	}
+	w.ensureSlots(a, activeMember(b.inc))
+	w.must(b.Clone(w.ctx, a.source(), 0, nil))
+	w.must(b.Start(w.ctx, StartSpec{Recovery: true, Settings: StandbySettings()}))
+	rows, err := b.execFresh(w.ctx, "test", `SELECT current_setting('primary_conninfo'), current_setting('primary_slot_name'),
+		current_setting('synchronous_standby_names') <> '', current_setting('work_mem'), current_setting('config_file')`)
+	w.must(err)
+	if r := rows[0]; r[0] != "service=pgquorum dbname=postgres" || r[1] != SlotName(b.inc) || r[2] != "t" || r[3] != "5MB" || r[4] != b.confFile("postgresql.conf") {
+		t.Errorf("%q", r)
+	}
+	w.follow(b, a, "b.e1")
+}
+
+// TestCustomFileLocations: a configuration written for a single server, such as that of supabase/postgres, has its own file
+// locations. The server starts on our data, with the rules for clients from there, and finds nothing wrong with any
+// line.
+func TestCustomFileLocations(t *testing.T) {
+	w := newTestCluster(t)
+	n := w.node("n", 0x10)
+	dir := filepath.Join(w.dir, "etc")
+	w.must(os.Mkdir(dir, 0o700))
+	for name, text := range map[string]string{
+		"postgresql.conf": fmt.Sprintf("data_directory = '/nowhere'\nhba_file = '%[1]s/pg_hba.conf'\nident_file = '%[1]s/pg_ident.conf'\n", dir),
+		"pg_hba.conf":     "local all all trust\nhost all nobody 192.0.2.7/32 reject\n", "pg_ident.conf": "",
+	} {
+		w.must(os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+	}
+	n.opt.ServerArgs = append(n.opt.ServerArgs, "-c", "config_file="+filepath.Join(dir, "postgresql.conf"))
+	var err error
+	n.args, err = conf.ParseArgs(n.opt.ServerArgs)
+	w.must(err)
+	w.must(n.Init(w.ctx))
+	w.must(n.Prepare(w.ctx))
+	w.must(n.Start(w.ctx, StartSpec{}))
+	got := w.sql(n, "SELECT current_setting('data_directory'), (SELECT count(*) FROM pg_file_settings WHERE error IS NOT NULL), "+
+		"(SELECT count(*) FROM pg_hba_file_rules WHERE address = '192.0.2.7')")
+	if want := "[[" + n.opt.DataDir + " 0 1]]"; fmt.Sprint(got) != want {
+		t.Errorf("the server has %v, not %s", got, want)
+	}
 }

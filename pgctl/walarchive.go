@@ -19,7 +19,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
-// ArchiveKeeper returns the Keeper that fills gaps in the archive of the user's archive_command (PROTOCOL 12.13). A
+// ArchiveKeeper returns the Reconciler that fills gaps in the archive of the user's archive_command (PROTOCOL 12.13). A
 // node has one.
 func (p *Postgres) ArchiveKeeper() *walarchive.Reconciler {
 	return walarchive.New(archiveServer{p}, p.opt.DataDir, p.opt.StateDir, p.opt.Log)

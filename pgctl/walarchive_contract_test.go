@@ -24,13 +24,13 @@ import (
 // the agents would.
 type archiveCluster struct {
 	*testCluster
-	share    string
-	settings []string
-	nodes    []*node // those that run; the first is the primary
-	base     *node
-	keepers  map[*node]*walarchive.Reconciler
-	reports  map[*node]walarchive.Report
-	rows     int
+	share       string
+	settings    []string
+	nodes       []*node // those that run; the first is the primary
+	base        *node
+	reconcilers map[*node]*walarchive.Reconciler
+	reports     map[*node]walarchive.Report
+	rows        int
 }
 
 const manualCopy = "archive_command=test ! -f SHARE/%f && cp %p SHARE/%f"
@@ -38,7 +38,7 @@ const manualCopy = "archive_command=test ! -f SHARE/%f && cp %p SHARE/%f"
 // newArchiveCluster starts a primary and standbys. SHARE in a setting stands for the directory.
 func newArchiveCluster(t *testing.T, standbys int, settings ...string) *archiveCluster {
 	w := newTestCluster(t)
-	a := &archiveCluster{testCluster: w, share: filepath.Join(w.dir, "share"), keepers: map[*node]*walarchive.Reconciler{}, reports: map[*node]walarchive.Report{}}
+	a := &archiveCluster{testCluster: w, share: filepath.Join(w.dir, "share"), reconcilers: map[*node]*walarchive.Reconciler{}, reports: map[*node]walarchive.Report{}}
 	w.must(os.Mkdir(a.share, 0o700))
 	for _, s := range append([]string{"archive_mode=on"}, settings...) {
 		a.settings = append(a.settings, "-c", strings.ReplaceAll(s, "SHARE", a.share))
@@ -61,7 +61,7 @@ func newArchiveCluster(t *testing.T, standbys int, settings ...string) *archiveC
 func (a *archiveCluster) member(name string, inc cluster.Incarnation) *node {
 	n := a.node(name, inc)
 	n.args.Keep = append(n.args.Keep, a.settings...)
-	a.keepers[n] = n.ArchiveKeeper()
+	a.reconcilers[n] = n.ArchiveKeeper()
 	return n
 }
 
@@ -98,7 +98,7 @@ func (a *archiveCluster) maintainOnce() {
 				})
 			}
 		}
-		r, err := a.keepers[n].Reconcile(a.ctx, c)
+		r, err := a.reconcilers[n].Reconcile(a.ctx, c)
 		a.must(err)
 		a.reports[n] = r
 		a.ensureSlots(n, a.slotTargets(n)...)
@@ -112,7 +112,7 @@ func (a *archiveCluster) write() string {
 	return a.sql(a.nodes[0], "SELECT pg_walfile_name(pg_switch_wal() - 1)")[0][0]
 }
 
-// awaitComplete waits until the primary says that the archive has every whole segment and history file.
+// awaitComplete waits until the primary reports that the archive has every complete segment and history file.
 func (a *archiveCluster) awaitComplete() {
 	a.t.Helper()
 	deadline := time.Now().Add(time.Minute)
@@ -154,7 +154,7 @@ func (a *archiveCluster) failOver(to cluster.Timeline) {
 func (a *archiveCluster) breakArchive()  { a.must(os.Rename(a.share, a.share+".away")) }
 func (a *archiveCluster) repairArchive() { a.must(os.Rename(a.share+".away", a.share)) }
 
-// checkRestore checks that Postgres, told nothing but where the archive is, brings back every row.
+// checkRestore checks that Postgres, given only the archive's location, restores every row.
 func (a *archiveCluster) checkRestore() {
 	a.t.Helper()
 	a.must(errors.Join(os.RemoveAll(a.base.dataFile("standby.signal")), os.WriteFile(a.base.dataFile("recovery.signal"), nil, 0o600)))
@@ -167,13 +167,13 @@ func (a *archiveCluster) checkRestore() {
 	}
 }
 
-// awaitArchived waits for a file without a pass, so that no standby hears of it.
+// awaitArchived waits for a file without a pass, so that no standby learns of it.
 func (a *archiveCluster) awaitArchived(name string) {
 	a.waitFor(name+" is archived", func() bool { return exists(a.nodes[0].dataFile("pg_wal/archive_status/" + name + ".done")) })
 }
 
-// TestContractArchiveAfterFailover: the primary dies with one segment archived that nobody has heard of, and with
-// others that the archive lacks. The archive is still away when the next one begins.
+// TestContractArchiveAfterFailover: the primary dies with one segment archived that no standby knows about, and with
+// others that the archive lacks. The archive is still unavailable when the next primary starts.
 func TestContractArchiveAfterFailover(t *testing.T) {
 	for _, c := range []struct {
 		name, setting string
@@ -194,7 +194,7 @@ func TestContractArchiveAfterFailover(t *testing.T) {
 				a.must(os.Truncate(filepath.Join(a.share, twice), 5000))
 			}
 			a.breakArchive()
-			owed := a.write()
+			unarchived := a.write()
 			for range 3 { // enough for a standby to recycle what no slot keeps
 				a.write()
 				a.must(a.nodes[0].Checkpoint(a.ctx))
@@ -208,8 +208,8 @@ func TestContractArchiveAfterFailover(t *testing.T) {
 				return a.sql(a.nodes[0], "SELECT failed_count > 1 FROM pg_stat_archiver")[0][0] == "t"
 			})
 			a.repairArchive()
-			if exists(filepath.Join(a.share, owed)) {
-				t.Fatalf("%s was archived: there is no hole to close", owed)
+			if exists(filepath.Join(a.share, unarchived)) {
+				t.Fatalf("%s was archived: there is no gap to fill", unarchived)
 			}
 			a.awaitComplete()
 			a.checkRestore()
@@ -221,8 +221,8 @@ func TestContractArchiveAfterFailover(t *testing.T) {
 			}
 			a.awaitComplete()
 			a.must(a.nodes[0].Checkpoint(a.ctx))
-			if exists(a.nodes[0].dataFile("pg_wal/" + owed)) {
-				t.Errorf("%s is archived, and still kept", owed)
+			if exists(a.nodes[0].dataFile("pg_wal/" + unarchived)) {
+				t.Errorf("%s is archived, and still kept", unarchived)
 			}
 		})
 	}
@@ -257,8 +257,8 @@ func TestContractArchiveOfOlderVersion(t *testing.T) {
 	}
 }
 
-// TestContractArchiveOfAClone: a node is cloned while the archive is away, and then elected. What it lacks comes from a
-// standby, and if there is none, it says so.
+// TestContractArchiveOfAClone: a node is cloned while the archive is unavailable, and then elected. What it lacks comes
+// from a standby, and if there is none, it reports the gap.
 func TestContractArchiveOfAClone(t *testing.T) {
 	for name, standbys := range map[string]int{"a standby has it": 1, "nobody has it": 0} {
 		t.Run(name, func(t *testing.T) {
@@ -266,17 +266,17 @@ func TestContractArchiveOfAClone(t *testing.T) {
 			a.write()
 			a.awaitComplete()
 			a.breakArchive()
-			owed := a.write()
+			unarchived := a.write()
 			clone := a.join("z", 0x1a)
 			a.nodes = slices.Insert(a.nodes[:standbys+1], 1, clone)
 			a.maintainOnce()
 			a.failOver(3)
 			a.repairArchive()
-			if exists(clone.dataFile("pg_wal/"+owed)) || exists(filepath.Join(a.share, owed)) {
-				t.Fatalf("%s is not missing", owed)
+			if exists(clone.dataFile("pg_wal/"+unarchived)) || exists(filepath.Join(a.share, unarchived)) {
+				t.Fatalf("%s is not missing", unarchived)
 			}
 			a.awaitComplete()
-			if trouble := a.reports[clone].Trouble; standbys == 0 != strings.Contains(trouble, owed) {
+			if trouble := a.reports[clone].Trouble; standbys == 0 != strings.Contains(trouble, unarchived) {
 				t.Errorf("trouble: %q", trouble)
 			}
 			if standbys > 0 {

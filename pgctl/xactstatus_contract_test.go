@@ -63,12 +63,12 @@ func (w *testCluster) reuseXID(n *node, x trackedXact) {
 		}
 	}
 	if got := w.sql(n, "SELECT pg_xact_status('"+strings.SplitN(x.id.Text, "-", 2)[0]+"')"); got[0][0] != "committed" {
-		w.t.Fatalf("the number alone is %s: the test shows nothing", got[0][0])
+		w.t.Fatalf("the XID alone is %s: the test shows nothing", got[0][0])
 	}
 }
 
-// TestContractXactStatus asks for transactions whose IDs were reused, after a crash of the same primary and after a failover
-// (PROTOCOL 17).
+// TestContractXactStatus asks for transactions whose IDs were reused, after a crash of the same primary and after a
+// failover (PROTOCOL 17).
 func TestContractXactStatus(t *testing.T) {
 	w := newTestCluster(t)
 	a, b := w.initPrimary("a", 0xa), w.node("b", 0xb)

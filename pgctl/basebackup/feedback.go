@@ -16,9 +16,9 @@ import (
 // epochs.
 const feedbackSize = 1 + 8 + 4*4
 
-// ReleaseSlotXmin clears the xmin of an absent standby's slot, so that vacuum can remove dead rows. Postgres has no function
-// for that, so it sends empty hot standby feedback on the standby's behalf. The slot still retains WAL. end is the end
-// of WAL.
+// ReleaseSlotXmin clears the xmin of an absent standby's slot, so that vacuum can remove dead rows. Postgres has no
+// function for that, so it sends empty hot standby feedback on the standby's behalf. The slot still retains WAL. end is
+// the end of WAL.
 func ReleaseSlotXmin(ctx context.Context, s Server, slot string, end cluster.LSN) error {
 	conn, err := connect(ctx, s)
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
 
-// A difference is found and named, and the data directory stays as it is, down to the times of its files. The WAL
+// A difference is found and named, and the data directory is unchanged, down to the times of its files. The WAL
 // segments are too large for the default settings of Postgres.
 func TestContractDiffer(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
@@ -37,7 +37,7 @@ func TestContractDiffer(t *testing.T) {
 				t.Fatalf("%q, want %q, %v", got, want, err)
 			}
 			if modTimes(t, s.Data) != before {
-				t.Fatal("the data were touched")
+				t.Fatal("the data directory was modified")
 			}
 		}
 		differ("")

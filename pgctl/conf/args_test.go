@@ -12,7 +12,7 @@ func TestParseArgs(t *testing.T) {
 	a, err := ParseArgs([]string{
 		"-D", "/etc/postgresql", "-c", "work_mem=7MB", "-ep5433", "--jit=off",
 		"--config-file=/x/c.conf", "-k", "/run/x",
-		"-c", "fsync=on", "--full-page-writes=TRUE", "-chot_standby=1", "-c", "wal_log_hints=yes", "-c", "recovery_min_apply_delay=0ms", // what holds anyway
+		"-c", "fsync=on", "--full-page-writes=TRUE", "-chot_standby=1", "-c", "wal_log_hints=yes", "-c", "recovery_min_apply_delay=0ms", // equal to the managed values
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -27,6 +27,6 @@ func TestParseArgs(t *testing.T) {
 		t.Errorf("settings %s", got)
 	}
 	if _, err := ParseArgs([]string{"-c", "work_mem=7MB", "-F"}); err == nil {
-		t.Error("an option that is refused was taken")
+		t.Error("a refused option was accepted")
 	}
 }

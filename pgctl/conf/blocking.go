@@ -11,22 +11,22 @@ import (
 	"github.com/pgquorum/pgquorum/guc"
 )
 
-// BlockingSetting describes a user setting that keeps the other nodes from connecting, now or after the next restart, with the
-// remedy; it returns "" if there is none (PROTOCOL 12.2.d). started are the running server's settings, and peers the
-// other nodes' addresses.
+// BlockingSetting describes a user setting that keeps the other nodes from connecting, now or after the next restart,
+// with the remedy; it returns "" if there is none (PROTOCOL 12.2.d). started are the running server's settings, and
+// peers the other nodes' addresses.
 func BlockingSetting(user, started map[string]string, replTLS bool, peers []netip.Addr) string {
-	const harm, wayOut = "keeps the other nodes from this Postgres", "Remove it from postgresql.conf or the command line, or by ALTER SYSTEM RESET"
+	const effect, remedy = "keeps the other nodes from connecting to this Postgres", "Remove it from postgresql.conf or the command line, or by ALTER SYSTEM RESET"
 	if v, set := user["ssl"]; set && replTLS && !guc.On(v) {
-		return fmt.Sprintf("the setting ssl = %.10s %s, because replication uses TLS. %s", v, harm, wayOut)
+		return fmt.Sprintf("the setting ssl = %.10s %s, because replication uses TLS. %s", v, effect, remedy)
 	}
 	if !slices.ContainsFunc(peers, func(a netip.Addr) bool { return !a.IsLoopback() }) {
 		return ""
 	}
 	if onlyLoopback(user) {
-		return fmt.Sprintf("the setting listen_addresses = '%.60s' %s. %s", user["listen_addresses"], harm, wayOut)
+		return fmt.Sprintf("the setting listen_addresses = '%.60s' %s. %s", user["listen_addresses"], effect, remedy)
 	}
 	if onlyLoopback(started) {
-		return fmt.Sprintf("the former setting listen_addresses = '%.60s' still %s. Restart this container", started["listen_addresses"], harm)
+		return fmt.Sprintf("the former setting listen_addresses = '%.60s' still %s. Restart this container", started["listen_addresses"], effect)
 	}
 	return ""
 }

@@ -53,7 +53,7 @@ func HBA(p HBAParams) string {
 	for _, f := range p.From {
 		b.WriteString(conn + " replication,postgres,template1 " + role + " " + f + " scram-sha-256\n")
 	}
-	// This role has no other way in, whatever the user's lines say.
+	// This role has no other way in, regardless of the user's rules.
 	b.WriteString("host all,replication " + role + " all reject\n")
 	b.WriteString("local all,replication " + role + " reject\n")
 	if p.Closed {

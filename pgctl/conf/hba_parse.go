@@ -24,7 +24,7 @@ type HBARule struct {
 	method           string
 }
 
-// String is the rule as it stands in the file.
+// String is the rule as written in the file.
 func (r HBARule) String() string { return r.text }
 
 // encryption is a bit set of connection encryption kinds.

@@ -14,8 +14,8 @@ type RemoteClient struct {
 	Named func(host string) bool // whether Addr has this DNS name, or this suffix if it begins with a dot
 }
 
-// FindTrustRule returns a trust rule that admits this client but not every address, or "" if there is none. A proxy at such
-// an address would extend the trust to all of its own clients (PROTOCOL 16.9).
+// FindTrustRule returns a trust rule that admits this client but not every address, or "" if there is none. A proxy at
+// such an address would extend the trust to all of its own clients (PROTOCOL 16.9).
 //
 // Any role and database counts, and they are compared only by how the rules spell them. When in doubt, it reports the
 // rule.

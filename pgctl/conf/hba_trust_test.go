@@ -37,8 +37,8 @@ var gatewayAt = RemoteClient{
 
 const official = "local all all trust\nhost all all 127.0.0.1/32 trust\nhost all all ::1/128 trust\nhost replication all 127.0.0.1/32 trust\n"
 
-// TestTrusted: failure 1 and 2 of a gateway: everybody who reaches it gets in by a rule for its address.
-func TestTrusted(t *testing.T) {
+// TestFindTrustRule: a trust rule for a gateway's address would admit every client of that gateway.
+func TestFindTrustRule(t *testing.T) {
 	for _, c := range []struct{ name, hba, want string }{
 		{"the official file", official + "\nhost all all all scram-sha-256\n", ""},
 		{"POSTGRES_HOST_AUTH_METHOD=trust", official + "\nhost all all all trust\n", ""},
@@ -59,9 +59,9 @@ func TestTrusted(t *testing.T) {
 		{"an earlier rule for some of them", "host all +staff samenet md5\nhost all bob 172.18.0.0/16 trust", "host all bob 172.18.0.0/16 trust"},
 		{"an earlier rule for a name", "host all all db.example md5\nhost all all 172.18.0.0/16 trust", "host all all 172.18.0.0/16 trust"},
 		{"an earlier rule without TLS", "hostnossl all all all reject\nhost all all samenet trust", "host all all samenet trust"},
-		{"everybody may do the same", "host all all samenet trust\nhost all all 0.0.0.0/0 trust", ""},
-		{"everybody may do the same, but for one", "host all all samenet trust\nhost all admin all md5\nhost all all all trust", "host all all samenet trust"},
-		{"everybody may do less", "host all all samenet trust\nhost shop all all trust", "host all all samenet trust"},
+		{"all addresses are trusted too", "host all all samenet trust\nhost all all 0.0.0.0/0 trust", ""},
+		{"all addresses are trusted too, but for one", "host all all samenet trust\nhost all admin all md5\nhost all all all trust", "host all all samenet trust"},
+		{"all addresses are trusted for one database", "host all all samenet trust\nhost shop all all trust", "host all all samenet trust"},
 		{"everybody but a group", "host all bob samenet trust\nhost all +staff all md5\nhost all all all trust", "host all bob samenet trust"},
 		{"everybody but a network", "host all all 10.9.0.0/16 md5\nhost all all all trust", "host all all all trust"},
 		{"everybody but one from a network", "host all bob 10.9.0.0/16 reject\nhost all all all trust", "host all all all trust"},

@@ -12,8 +12,8 @@ import (
 	"github.com/pgquorum/pgquorum/guc"
 )
 
-// PlaceholderStandby is the only standby in synchronous_standby_names of a node that is not the primary. No standby has this
-// name, so if such a node took writes, it could not acknowledge them (PROTOCOL 3.1.e).
+// PlaceholderStandby is the only standby in synchronous_standby_names of a node that is not the primary. No standby has
+// this name, so if such a node took writes, it could not acknowledge them (PROTOCOL 3.1.e).
 const PlaceholderStandby = "pgquorum_nobody"
 
 // SyncNames renders synchronous_standby_names. No names and k = 0 give the empty string, that is, asynchronous
@@ -53,8 +53,8 @@ type ManagedParams struct {
 	ReadOnly    bool           // new writes are refused (PROTOCOL 12.11)
 }
 
-// SyncCommitMirror is a custom setting that mirrors synchronous_commit. A database owner can override synchronous_commit
-// but not this one, so it shows the value in the file.
+// SyncCommitMirror is a custom setting that mirrors synchronous_commit. A database owner can override
+// synchronous_commit but not this one, so it shows the value in the file.
 const SyncCommitMirror = "pgquorum.synchronous_commit"
 
 // Managed renders the managed file.
@@ -117,12 +117,12 @@ func conditionalSettings(p ManagedParams) (lines [][2]string) {
 	if p.ReadOnly {
 		lines = append(lines, [2]string{guc.ReadOnly, "on"})
 	}
-	if quick := p.WALInitZero != nil && !*p.WALInitZero; p.Recovery || quick {
+	if promoting := p.WALInitZero != nil && !*p.WALInitZero; p.Recovery || promoting {
 		// A promotion that arrives during replay sleeps this long once more. The setting also paces logical
 		// replication, so the user's value applies on a primary.
 		lines = append(lines, [2]string{"wal_retrieve_retry_interval", "10ms"})
 	}
-	if p.Recovery && p.User["wal_receiver_timeout"] == "" { // on a primary it would end subscriptions whose publisher works through a large transaction
+	if p.Recovery && p.User["wal_receiver_timeout"] == "" { // on a primary it would disconnect subscriptions whose publisher works through a large transaction
 		lines = append(lines, [2]string{"wal_receiver_timeout", "5s"})
 	}
 	if p.Version >= 17 && strings.EqualFold(p.User["wal_level"], "logical") {

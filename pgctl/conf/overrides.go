@@ -46,7 +46,7 @@ func Corrections(user map[string]string, socketDir string) (out []Correction) {
 	}
 	for _, name := range []string{"wal_sender_timeout", "wal_receiver_timeout"} {
 		if d, ok := guc.Duration(user[name], time.Millisecond); ok && d > 0 && d < shortestTimeout {
-			correct(name, "5s", "replication would break off again and again; a number without a unit is milliseconds")
+			correct(name, "5s", "replication would disconnect repeatedly; a number without a unit is milliseconds")
 		}
 	}
 	if d, ok := guc.Duration(user["transaction_timeout"], time.Millisecond); ok && d > 0 && d < shortestTimeout {
@@ -116,8 +116,8 @@ var limits = map[string]struct{ preset, least int }{ // preset: Postgres' defaul
 // higher value on the primary pauses replay on standbys whose release predates PROTOCOL 12.3.
 const minWALSenders = 14
 
-// RaisedLimits returns the limits that the user has set below what recovery needs (PROTOCOL 12.3). They go on the command
-// line, because the user's command line and ALTER SYSTEM override the managed file.
+// RaisedLimits returns the limits that the user has set below what recovery needs (PROTOCOL 12.3). They go on the
+// command line, because the user's command line and ALTER SYSTEM override the managed file.
 func RaisedLimits(user map[string]string, need map[string]int) (out []guc.Setting) {
 	for _, n := range slices.Sorted(maps.Keys(need)) {
 		if v, ok := guc.Int(user[n]); ok && v < need[n] {

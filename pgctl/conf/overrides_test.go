@@ -10,7 +10,7 @@ func TestCorrections(t *testing.T) {
 		{"max_wal_senders", "10", ""},
 		{"max_replication_slots", "010", "14"}, // octal
 		{"max_connections", "3", "10"},
-		{"max_connections", "many", ""}, // Postgres refuses it in its own words
+		{"max_connections", "many", ""}, // Postgres rejects it itself
 		{"wal_sender_timeout", "60", "5s"},
 		{"wal_sender_timeout", "0.2 s", "5s"},
 		{"wal_sender_timeout", "0", ""},

@@ -31,8 +31,8 @@ var (
 // lines is how many are tried at once, each in a file of its own: Postgres leaves a file at its first error.
 const lines = 60
 
-// TestContractParse: our parser of settings files and Postgres' own read the same of any line, or Postgres refuses it:
-// no entry that Postgres takes is missing from ours, or a managed one could pass unseen (PROTOCOL 12.1).
+// TestContractParse: our parser of settings files and Postgres' own parse any line alike, or Postgres refuses it: no
+// entry that Postgres takes is missing from ours, or a managed one could pass unseen (PROTOCOL 12.1).
 func TestContractParse(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		p := l.Init("p", "")
@@ -79,7 +79,7 @@ func TestContractParse(t *testing.T) {
 	})
 }
 
-// TestContractQuote: what we write into a settings file comes back from Postgres as it was.
+// TestContractQuote: what we write into a settings file is read back by Postgres unchanged.
 func TestContractQuote(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		p := l.Init("p", "include 'ours.conf'\n")

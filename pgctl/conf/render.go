@@ -63,8 +63,8 @@ func Main(p MainParams) string {
 	if p.UserFile != "" {
 		b.WriteString("\n# Yours.\ninclude " + Quote(p.UserFile) + "\n")
 	}
-	if most := maxWALSize(p.Disk); most != "" && (p.User["max_wal_size"] == "" || p.User["max_wal_size"] == "1GB") { // initdb writes 1GB into the user's file
-		b.WriteString("\n# The volume is small. Any value but 1GB wins over this one.\n" + Line("max_wal_size", most))
+	if limit := maxWALSize(p.Disk); limit != "" && (p.User["max_wal_size"] == "" || p.User["max_wal_size"] == "1GB") { // initdb writes 1GB into the user's file
+		b.WriteString("\n# The volume is small. Any value but 1GB wins over this one.\n" + Line("max_wal_size", limit))
 	}
 	b.WriteString("\n# What failover depends on.\ninclude " + Quote(p.ManagedFile) + "\n")
 	if len(p.CommandLine) > 0 {
@@ -80,11 +80,11 @@ func Main(p MainParams) string {
 
 // walKeepSize is the default wal_keep_size, reduced on a small volume.
 func walKeepSize(disk uint64) string {
-	const most = 512
-	if mb := disk >> 24; disk != 0 && mb < most { // a sixteenth
+	const limit = 512
+	if mb := disk >> 24; disk != 0 && mb < limit { // a sixteenth
 		return strconv.FormatUint(mb, 10) + "MB"
 	}
-	return strconv.Itoa(most) + "MB"
+	return strconv.Itoa(limit) + "MB"
 }
 
 // maxWALSize is max_wal_size for a small volume, a tenth of its size, or "" for the default of 1 GB. Postgres recycles

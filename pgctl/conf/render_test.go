@@ -67,16 +67,16 @@ func TestTLSLeftToUser(t *testing.T) {
 // everybody's file.
 func TestSmallVolume(t *testing.T) {
 	for _, c := range []struct {
-		disk uint64
-		said string
-		want string
+		disk  uint64
+		given string
+		want  string
 	}{
 		{0, "1GB", ""}, {20 << 30, "1GB", ""}, {5 << 30, "1GB", "512MB"}, {5 << 30, "", "512MB"}, {5 << 30, "2GB", ""}, {600 << 20, "1GB", "80MB"},
 	} {
-		got := Main(MainParams{UserFile: "/u", ManagedFile: "/m", Disk: c.disk, User: map[string]string{"max_wal_size": c.said}})
+		got := Main(MainParams{UserFile: "/u", ManagedFile: "/m", Disk: c.disk, User: map[string]string{"max_wal_size": c.given}})
 		_, after, _ := strings.Cut(got, "include '/u'")
 		if c.want == "" && strings.Contains(got, "max_wal_size") || c.want != "" && !strings.Contains(after, "max_wal_size = '"+c.want+"'\n") {
-			t.Errorf("a volume of %d MB and %q: want %q in\n%s", c.disk>>20, c.said, c.want, got)
+			t.Errorf("a volume of %d MB and %q: want %q in\n%s", c.disk>>20, c.given, c.want, got)
 		}
 	}
 }

@@ -49,7 +49,7 @@ func ServiceGroup(name, none string, options [][2]string) (string, error) {
 // checkValue refuses values that a service file cannot hold, because it has no quotes.
 func checkValue(key, v string) error {
 	if strings.ContainsAny(v, "\n\r\x00") || strings.TrimSpace(v) != v {
-		return fmt.Errorf("%s holds a line break or begins or ends in space", key)
+		return fmt.Errorf("%s contains a line break, or leading or trailing whitespace", key)
 	}
 	if len(key)+len(v)+1 > maxLine {
 		return fmt.Errorf("%s is longer than libpq reads", key)

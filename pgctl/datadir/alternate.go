@@ -48,8 +48,8 @@ func (d *Dir) DropAlternate() error {
 	return durable.Remove(d.stateFile(alternateFile))
 }
 
-// destroy deletes a data directory. pg_control goes first, so that no server starts on it: it may share hard links with
-// the one in use.
+// destroy deletes a data directory. pg_control is deleted first, so that no server starts on it: it may share hard
+// links with the one in use.
 func (d *Dir) destroy(path string) error {
 	if path == "" || path == d.opt.Path {
 		return nil

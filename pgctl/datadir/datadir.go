@@ -61,7 +61,8 @@ func (d *Dir) WALDir() string {
 	return dir
 }
 
-// UnusedSiblingPath returns the path beside the data directory that ends in kind-N, for the lowest N that is not in use.
+// UnusedSiblingPath returns the path beside the data directory that ends in kind-N, for the lowest N that is not in
+// use.
 func (d *Dir) UnusedSiblingPath(kind string) string {
 	for n := 1; ; n++ {
 		name := fmt.Sprintf("%s.%s-%d", d.opt.Path, kind, n)
@@ -74,8 +75,8 @@ func (d *Dir) UnusedSiblingPath(kind string) string {
 // Empty reports whether the data directory is missing or empty.
 func (d *Dir) Empty() (bool, error) { return isEmpty(d.opt.Path) }
 
-// HasNoDatabase reports whether the data directory contains only the user's mounts and links. A separate WAL volume may have
-// outlived its data, and does not count.
+// HasNoDatabase reports whether the data directory contains only the user's mounts and links. A separate WAL volume may
+// have outlived its data, and does not count.
 func (d *Dir) HasNoDatabase() (bool, error) {
 	if _, err := os.Lstat(d.file(versionFile)); err == nil {
 		return false, nil
@@ -129,7 +130,7 @@ func isEmpty(dir string) (bool, error) {
 	return len(entries) == 0, nil
 }
 
-// readJSON reads a file of ours into v, which stays as it is when there is no such file.
+// readJSON reads a file of ours into v, which is unchanged when there is no such file.
 func readJSON(path string, v any) error {
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {

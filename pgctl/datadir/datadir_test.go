@@ -40,7 +40,7 @@ func cloned(t *testing.T, d *Dir, name string, empty bool, older ...string) {
 		t.Fatal(err)
 	}
 	if plan, err := d.Plan(); err != nil || plan.Kind != "" {
-		t.Fatalf("the plan is not over: %+v, %v", plan, err)
+		t.Fatalf("the plan was not removed: %+v, %v", plan, err)
 	}
 }
 
@@ -65,7 +65,7 @@ func TestReplacedDirectoriesAreKept(t *testing.T) {
 	} {
 		dir := t.TempDir()
 		d := New(Options{Path: filepath.Join(dir, "data"), State: dir, KeepOld: keep, Log: slog.New(slog.DiscardHandler)})
-		if err := os.Mkdir(d.opt.Path+".old-77", 0o700); err != nil { // an operator's: it is on no list
+		if err := os.Mkdir(d.opt.Path+".old-77", 0o700); err != nil { // an operator's directory, not in kept.json
 			t.Fatal(err)
 		}
 		cloned(t, d, "old-3", false, d.opt.Path+".old-0")
@@ -123,7 +123,7 @@ func TestOldDirectoryStays(t *testing.T) {
 	}
 	check("swapped", d.opt.Path, "new")
 	check("swapped", plan.Old, "old")
-	if err := d.ConfirmStreaming(); err != nil { // of a swap that has not been written down as done
+	if err := d.ConfirmStreaming(); err != nil { // of a swap that is not recorded as complete
 		t.Fatal(err)
 	}
 	check("confirmed too early", plan.Old, "old")
@@ -136,7 +136,7 @@ func TestOldDirectoryStays(t *testing.T) {
 	}
 	check("started again", plan.Old, "old")
 	if err := d.ConfirmStreaming(); err != nil || exists(plan.Old) {
-		t.Errorf("it stays for ever: %v", err)
+		t.Errorf("the old directory is never deleted: %v", err)
 	}
 }
 
@@ -148,7 +148,8 @@ func TestInterruptedSwap(t *testing.T) {
 	}
 }
 
-// TestRollbackCopySurvivesCrash: the rollback copy of an upgrade is still recorded as such after a crash during the swap.
+// TestRollbackCopySurvivesCrash: the rollback copy of an upgrade is still recorded as such after a crash during the
+// swap.
 func TestRollbackCopySurvivesCrash(t *testing.T) {
 	d, plan := recoverMidSwap(t, Plan{Apart: true, Was: &cluster.Upgraded{}})
 	o, err := d.Alternate()
@@ -157,7 +158,7 @@ func TestRollbackCopySurvivesCrash(t *testing.T) {
 	}
 	d, plan = recoverMidSwap(t, Plan{Apart: true})
 	if o, err := d.Alternate(); err != nil || o.Path != "" || exists(plan.Old) {
-		t.Errorf("data are left that were to be deleted: %+v, %v", o, err)
+		t.Errorf("the replaced directory was not deleted: %+v, %v", o, err)
 	}
 }
 
@@ -230,7 +231,7 @@ func TestSavedWALIsBounded(t *testing.T) {
 			t.Fatal(err)
 		}
 		name := d.stateFile(fmt.Sprintf("diverged/1-%X", uint64(fork)))
-		at := time.Unix(int64(1e9+i), 0) // file systems count in steps that are longer than this test
+		at := time.Unix(int64(1e9+i), 0) // timestamps may be coarser than this test's duration
 		if err := os.Chtimes(name, at, at); err != nil {
 			t.Fatal(err)
 		}
@@ -286,12 +287,12 @@ func TestSwapWithUnreadableClone(t *testing.T) {
 		t.Error("no error")
 	}
 	if plan, err := d.Plan(); err != nil || !plan.Garbage {
-		t.Errorf("the data directory counts as whole: %+v, %v", plan, err)
+		t.Errorf("the data directory counts as intact: %+v, %v", plan, err)
 	}
 }
 
-// TestInterruptedRestore: the copies of tablespaces, which are beside the data or on other volumes, go with the rest.
-// Others stay. Only another restore may follow.
+// TestInterruptedRestore: the copies of tablespaces, which are beside the data or on other volumes, are deleted with
+// the rest. Others stay. Only another restore may follow.
 func TestInterruptedRestore(t *testing.T) {
 	top := t.TempDir()
 	d := New(Options{Path: filepath.Join(top, "data"), State: top, Log: slog.New(slog.DiscardHandler)})
@@ -314,7 +315,7 @@ func TestInterruptedRestore(t *testing.T) {
 	if exists(links) || exists(copied) || !exists(other) {
 		t.Errorf("links: %v, copy: %v, other: %v", exists(links), exists(copied), exists(other))
 	}
-	if err := d.BeginInit(); err == nil { // Compose forgets a variable that stood before its command
+	if err := d.BeginInit(); err == nil { // a variable set on Compose's command line is gone at the next start
 		t.Error("an empty database takes the place of the restore")
 	}
 }

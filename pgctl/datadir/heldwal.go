@@ -45,12 +45,12 @@ var labelLocations = regexp.MustCompile(`START WAL LOCATION: (\S+).*\nCHECKPOINT
 // source lacks it too, so the server could never start.
 func (d *Dir) RestoreHeldWAL(c wal.Control) error {
 	label, err := os.ReadFile(d.file("backup_label"))
-	places := labelLocations.FindStringSubmatch(string(label))
-	if places == nil {
+	locations := labelLocations.FindStringSubmatch(string(label))
+	if locations == nil {
 		return errors.Join(errors.New("backup_label does not say where replay begins"), err)
 	}
-	redo, err1 := cluster.ParseLSN(places[1])
-	checkpoint, err2 := cluster.ParseLSN(places[2])
+	redo, err1 := cluster.ParseLSN(locations[1])
+	checkpoint, err2 := cluster.ParseLSN(locations[2])
 	held, _ := os.ReadDir(d.stateFile(heldDir)) // there may be none
 	size := uint64(c.WALSegmentSize)
 	first := uint64(redo) / size

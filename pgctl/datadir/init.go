@@ -52,7 +52,7 @@ func (d *Dir) beginInit(next initMark) error {
 		return err
 	}
 	if mark.State == initBegun && mark.Restore && !next.Restore { // PROTOCOL 19.9
-		return errors.New("a restore was begun here and has not ended, but PGQUORUM_RESTORE is not set any more: set it again. " +
+		return errors.New("a restore was started here and has not finished, but PGQUORUM_RESTORE is no longer set: set it again. " +
 			"If you want an empty database, give all nodes empty volumes")
 	}
 	vacant, err := d.HasNoDatabase()
@@ -74,7 +74,7 @@ func (d *Dir) beginInit(next initMark) error {
 		return err
 	}
 	if !next.Restore && len(next.Own) > 0 {
-		return fmt.Errorf("initdb needs an empty directory, and %s has the mount or link %s: begin the cluster on new volumes without it, and add it afterwards",
+		return fmt.Errorf("initdb needs an empty directory, and %s has the mount or link %s: initialise the cluster on new volumes without it, and add it afterwards",
 			d.opt.Path, next.Own[0])
 	}
 	if err := d.setAside(isData); err != nil { // old WAL on a volume of its own
@@ -160,10 +160,10 @@ func (d *Dir) clearUnfinished(mark initMark) error {
 	case mark.Left == "" || sum == "":
 		return d.setAside(d.createdBy(mark))
 	case sum != mark.Left:
-		return fmt.Errorf("a server has run on what a failed initialisation left in %s: dump these data with a single server if you need them, "+
-			"then move them away", d.opt.Path)
+		return fmt.Errorf("a server has run on what a failed initialisation left in %s: dump this data with a standalone server if you need it, "+
+			"then move it away", d.opt.Path)
 	}
-	d.opt.Log.Info("data directory of an init that did not end is deleted", "path", d.opt.Path)
+	d.opt.Log.Info("deleting the data directory of an unfinished initialisation", "path", d.opt.Path)
 	return d.removeUnfinished(mark)
 }
 
@@ -176,7 +176,7 @@ func (d *Dir) controlChecksum() string {
 	return fmt.Sprintf("%x", sha256.Sum256(text))
 }
 
-// clearDir deletes the content of a directory, which may itself be a mount point. A missing directory is no error.
+// clearDir deletes the content of a directory, which may itself be a mount point. A missing directory is not an error.
 func clearDir(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -138,7 +138,7 @@ func (m *mover) remove(want func(name string) bool) error {
 }
 
 // A conflictFunc decides between two files of the same name: true replaces the existing one.
-type conflictFunc func(name string, comes, stays fs.FileInfo) bool
+type conflictFunc func(name string, incoming, existing fs.FileInfo) bool
 
 // mergeOwnFiles moves the non-database entries of another directory into the data directory, where their names are
 // free. With a conflictFunc it also merges directories, and may replace files. It never crosses a mount or a symbolic
@@ -155,18 +155,18 @@ func (m *mover) mergeOwnFiles(from string, replaces conflictFunc) error {
 
 func (m *mover) mergeEntry(from, name string, replaces conflictFunc) error {
 	source, target := filepath.Join(from, name), m.path(name)
-	stays, err := os.Lstat(target)
+	existing, err := os.Lstat(target)
 	if errors.Is(err, fs.ErrNotExist) {
 		return m.move(source, target)
 	}
-	if err != nil || replaces == nil || m.mounted(name) || stays.Mode()&fs.ModeSymlink != 0 {
+	if err != nil || replaces == nil || m.mounted(name) || existing.Mode()&fs.ModeSymlink != 0 {
 		return err
 	}
-	comes, err := os.Lstat(source)
+	incoming, err := os.Lstat(source)
 	switch {
 	case err != nil:
 		return err
-	case comes.IsDir() && stays.IsDir():
+	case incoming.IsDir() && existing.IsDir():
 		entries, err := os.ReadDir(source)
 		for _, e := range entries {
 			if err == nil {
@@ -174,9 +174,9 @@ func (m *mover) mergeEntry(from, name string, replaces conflictFunc) error {
 			}
 		}
 		return err
-	case m.mountBelow(name) || !replaces(name, comes, stays):
+	case m.mountBelow(name) || !replaces(name, incoming, existing):
 		return nil
-	case comes.IsDir() || stays.IsDir(): // rename cannot replace a file by a directory, or the reverse
+	case incoming.IsDir() || existing.IsDir(): // rename cannot replace a file by a directory, or the reverse
 		if err := os.RemoveAll(target); err != nil {
 			return err
 		}

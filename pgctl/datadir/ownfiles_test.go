@@ -172,11 +172,11 @@ func (v *volume) killed(n int, work func()) (died bool) {
 }
 
 // atEachKill repeats a scenario with a kill at the first rename, the second, and so on, until it runs to the end.
-func atEachKill(t *testing.T, story func(t *testing.T, n int) (died bool)) {
+func atEachKill(t *testing.T, scenario func(t *testing.T, n int) (died bool)) {
 	t.Helper()
 	n := 0
 	for died := true; died; n++ {
-		if !t.Run(fmt.Sprint(n), func(t *testing.T) { died = story(t, n) }) {
+		if !t.Run(fmt.Sprint(n), func(t *testing.T) { died = scenario(t, n) }) {
 			return
 		}
 	}
@@ -288,8 +288,8 @@ func TestSwapOfFirstRelease(t *testing.T) {
 	}
 }
 
-// TestRewindOfFirstRelease: its pg_rewind has emptied files and was killed. They are of no use, unlike those that it
-// had not come to.
+// TestRewindOfFirstRelease: its pg_rewind has emptied files and was killed. They are useless, unlike those that it had
+// not reached.
 func TestRewindOfFirstRelease(t *testing.T) {
 	hba := files{"pg_hba.conf": ""}
 	v := newVolume(t, database("old").with(hba, files{"postgresql.conf": "", "tls/key": "", "server.key": "mine"}), "pg_hba.conf")

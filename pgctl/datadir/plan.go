@@ -12,7 +12,7 @@ import (
 	"github.com/pgquorum/pgquorum/durable"
 )
 
-// PlanKind says how a data directory is being replaced.
+// PlanKind is how a data directory is being replaced.
 type PlanKind string
 
 // The kinds of plan.

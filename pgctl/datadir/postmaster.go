@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// PostmasterReady reads from postmaster.pid whether the server with this PID accepts connections, and where its socket is.
-// That is cheaper than connecting.
+// PostmasterReady reads from postmaster.pid whether the server with this PID accepts connections, and where its socket
+// is. That is cheaper than connecting.
 func PostmasterReady(dataDir string, pid int) (socketDir string, port int, ready bool) {
 	l, state := readPIDFile(dataDir, pid)
 	if state != "ready" && state != "standby" {

@@ -55,7 +55,7 @@ func (d *Dir) Swap(plan Plan) error {
 // beginSwap decides what moves. Release 0.1.0 swapped by two renames of whole directories, and each of them may have
 // happened.
 func (d *Dir) beginSwap(m *mover, plan Plan) (Plan, error) {
-	if _, err := os.Lstat(plan.Clone); errors.Is(err, fs.ErrNotExist) { // both have
+	if _, err := os.Lstat(plan.Clone); errors.Is(err, fs.ErrNotExist) { // both renames happened
 		return plan, nil
 	} else if err != nil {
 		return plan, err
@@ -92,9 +92,9 @@ func (d *Dir) moveOut(m *mover, plan Plan) error {
 	if err := errors.Join(readJSON(d.stateFile(initFile), &mark), m.mkdir(plan.Old)); err != nil {
 		return err
 	}
-	goes := isData
+	moves := isData
 	if mark.State == initBegun {
-		goes = d.createdBy(mark)
+		moves = d.createdBy(mark)
 	}
 	if err := m.shareOwnFiles(plan.Old); err != nil { // the database matters more
 		d.opt.Log.Warn("the replaced data directory lacks some of this node's files", "path", plan.Old, "err", err)
@@ -106,7 +106,7 @@ func (d *Dir) moveOut(m *mover, plan Plan) error {
 	}
 	m.changed[plan.Old] = true
 	return m.moveOut(plan.Old, func(name string) bool {
-		return goes(name) && name != versionFile || plan.Config && isConfig(name) && !isLink(d.file(name))
+		return moves(name) && name != versionFile || plan.Config && isConfig(name) && !isLink(d.file(name))
 	})
 }
 
@@ -174,8 +174,8 @@ func moveIn(m *mover, plan Plan) error {
 }
 
 // replaceIfEmpty replaces empty files. pg_rewind truncates all files before it fetches any.
-func replaceIfEmpty(_ string, comes, stays fs.FileInfo) bool {
-	return comes.Mode().IsRegular() && stays.Mode().IsRegular() && stays.Size() == 0
+func replaceIfEmpty(_ string, incoming, existing fs.FileInfo) bool {
+	return incoming.Mode().IsRegular() && existing.Mode().IsRegular() && existing.Size() == 0
 }
 
 // reclaimOwnFiles moves the node's own files back from the old directory, where release 0.1.0 left them, replacing the
@@ -193,9 +193,9 @@ func (d *Dir) reclaimOwnFiles(plan Plan) error {
 	if err != nil {
 		return err
 	}
-	err = m.mergeOwnFiles(original, func(name string, comes, _ fs.FileInfo) bool {
+	err = m.mergeOwnFiles(original, func(name string, incoming, _ fs.FileInfo) bool {
 		// An empty file or directory may be what was under a mount, or what a rewind has left.
-		return comes.Mode()&fs.ModeSymlink != 0 || !isConfig(name) && comes.Mode().IsRegular() && comes.Size() > 0
+		return incoming.Mode()&fs.ModeSymlink != 0 || !isConfig(name) && incoming.Mode().IsRegular() && incoming.Size() > 0
 	})
 	if err != nil || !exists(filepath.Join(original, versionFile)) {
 		return err

@@ -26,16 +26,16 @@ func (d *Dir) LinkExtensionData(upgraded string) error {
 	return errors.Join(err, m.sync())
 }
 
-// CheckUpgrade returns an error if a mount would break pg_upgrade, which would otherwise fail only after the point of no
-// return.
+// CheckUpgrade returns an error if a mount would break pg_upgrade, which would otherwise fail only after the point of
+// no return.
 func (d *Dir) CheckUpgrade() error {
 	m, err := d.mover()
 	for _, name := range m.mounts {
 		switch top, _, _ := strings.Cut(name, "/"); {
 		case name == autoFile:
-			return fmt.Errorf("%s is mounted, and has to be put aside meanwhile: move its settings to the command line, and remove the mount", d.file(name))
+			return fmt.Errorf("%s is mounted, and has to be moved aside during the upgrade: move its settings to the command line, and remove the mount", d.file(name))
 		case holdsData(name) && name != "base/pgsql_tmp" && (top == "base" || top == globalDir || slices.Contains(extensionEntries, top)):
-			return fmt.Errorf("%s is mounted, so its files cannot be linked: copy them into the data directory in its place, or dump the data and restore them", d.file(name))
+			return fmt.Errorf("%s is mounted, so its files cannot be linked: copy them into the data directory in its place, or dump and restore the data", d.file(name))
 		}
 	}
 	return err

@@ -76,8 +76,8 @@ func (d *Dir) HasPartialRecord(fork cluster.HistoryEntry) (bool, error) {
 	return wal.HasPartialRecord(d.file("pg_wal"), fork, c.WALSegmentSize)
 }
 
-// ZeroPartialRecord erases such a record before this node follows timeline t (PROTOCOL 5.5.i). A running server must then
-// be restarted.
+// ZeroPartialRecord erases such a record before this node follows timeline t (PROTOCOL 5.5.i). A running server must
+// then be restarted.
 func (d *Dir) ZeroPartialRecord(t cluster.Timeline, h cluster.History) (bool, error) {
 	c, err := wal.ReadControl(d.opt.Path)
 	if err != nil {

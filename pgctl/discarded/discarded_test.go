@@ -57,7 +57,7 @@ func TestCount(t *testing.T) {
 	}
 }
 
-// TestNames: a summary names a bounded number of tables, and rows only if their file is whole.
+// TestNames: a summary names a bounded number of tables, and rows only if their file is complete.
 func TestNames(t *testing.T) {
 	dir, c := t.TempDir(), NewCounter(0)
 	write := func(name, text string) {

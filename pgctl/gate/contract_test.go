@@ -120,7 +120,8 @@ func (d *gatedServer) open() {
 	}
 }
 
-// client is one kind of user: fast and slow starters, slow passwords, sessions that stay, connections that never speak.
+// client is one kind of user: fast and slow starters, slow passwords, sessions that stay, connections that send
+// nothing.
 type client struct {
 	user           string
 	beforeStart    int // ms at most
@@ -250,13 +251,13 @@ func TestContractGate(t *testing.T) {
 		}
 		defer func() { d.end.Store(true); d.wg.Wait() }()
 		rounds := pgtest.Rounds(60)
-		var doomed, gone, opened pgtest.Stats
+		var signalled, gone, opened pgtest.Stats
 		sessions, untitled := 0, 0
 		for range rounds {
 			time.Sleep(time.Duration(15+l.Rand.IntN(15)) * time.Millisecond)
 			c := d.close()
 			gone.Add(c.wait(t))
-			doomed.Add(c.signalled)
+			signalled.Add(c.signalled)
 			sessions += c.Ended
 			untitled += c.Untitled
 			time.Sleep(time.Duration(25+l.Rand.IntN(25)) * time.Millisecond)
@@ -264,13 +265,13 @@ func TestContractGate(t *testing.T) {
 			d.open()
 			opened.Add(time.Since(begin))
 			if _, err := pgtest.TryQuery(d.kept, "select 1"); err != nil {
-				t.Fatalf("our own session was ended: %v", err)
+				t.Fatalf("our own session was terminated: %v", err)
 			}
 		}
-		t.Logf("%d closings, %d sessions ended, %d of them untitled, %d queries answered, %d in a closed gate", rounds, sessions, untitled, d.fine.Load(), d.wrong.Load())
-		t.Logf("doomed %s; gone %s; open %s", doomed, gone, opened)
+		t.Logf("%d closings, %d sessions terminated, %d of them untitled, %d queries answered, %d in a closed gate", rounds, sessions, untitled, d.fine.Load(), d.wrong.Load())
+		t.Logf("signalled %s; gone %s; open %s", signalled, gone, opened)
 		if d.wrong.Load() != 0 || d.fine.Load() == 0 || untitled == 0 {
-			t.Error("queries were answered in a closed gate, or the test did not bite")
+			t.Error("queries were answered in a closed gate, or the test exercised nothing")
 		}
 		if receivers := countKind(d, procfs.KindReceiver); receivers != 1 {
 			t.Errorf("%d receivers after the closings", receivers)
@@ -337,7 +338,7 @@ func TestContractGateFull(t *testing.T) {
 		}
 		c := d.close()
 		gone := c.wait(t)
-		t.Logf("%d sessions held every slot: doomed %s, gone %s", len(held), c.signalled, gone)
+		t.Logf("%d sessions held every slot: signalled %s, gone %s", len(held), c.signalled, gone)
 		for _, h := range held {
 			h.Conn().Close()
 		}
@@ -355,22 +356,22 @@ func TestContractGateTimes(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		d := newGatedServer(t, l, "")
 		for _, n := range []int{0, 10, 100} {
-			var doomed, gone, opened pgtest.Stats
+			var signalled, gone, opened pgtest.Stats
 			for range max(3, pgtest.Rounds(10)/5) {
 				for range n {
 					d.s.ConnAs("app")
 				}
 				c := d.close()
 				gone.Add(c.wait(t))
-				doomed.Add(c.signalled)
+				signalled.Add(c.signalled)
 				if c.Ended < n || c.Ended > n+2 { // the probe's own backend may still be there
-					t.Errorf("%d sessions ended, want %d", c.Ended, n)
+					t.Errorf("%d sessions terminated, want %d", c.Ended, n)
 				}
 				begin := time.Now()
 				d.open()
 				opened.Add(time.Since(begin))
 			}
-			t.Logf("%d idle sessions: doomed %s; gone %s; open %s", n, doomed, gone, opened)
+			t.Logf("%d idle sessions: signalled %s; gone %s; open %s", n, signalled, gone, opened)
 		}
 	})
 }

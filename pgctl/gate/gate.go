@@ -21,7 +21,7 @@ const (
 	responseTimeout = time.Second // for callers that only test responsiveness
 )
 
-// Options says which Postgres the gate is in front of.
+// Options identifies the server that the gate guards.
 type Options struct {
 	HBAFile         string // what hba_file names; replaced by rename
 	Socket          string // path of a unix socket of this Postgres, for the probe

@@ -30,7 +30,7 @@ func TestShouldTerminate(t *testing.T) {
 		"postgres: slotsync worker":                                  false,
 	} {
 		if got := g.shouldTerminate(title); got != want {
-			t.Errorf("ends(%q) = %v", title, got)
+			t.Errorf("shouldTerminate(%q) = %v", title, got)
 		}
 	}
 }

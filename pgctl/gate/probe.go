@@ -35,7 +35,7 @@ const (
 	maxProbeAnswer         = 64 << 10
 )
 
-// rejectedByHBA says whether this is the refusal of our closed file. A missing role or a wrong password has other
+// rejectedByHBA reports whether this is the refusal of our closed file. A missing role or a wrong password has other
 // codes or comes after the file let the connection through.
 func (a probeResponse) rejectedByHBA() bool {
 	return a.refusal.Code == codeRejected && strings.Contains(a.refusal.Message, "pg_hba.conf")

@@ -19,7 +19,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// terminateSessions ends the sessions among the children of this process.
+// terminateSessions terminates the sessions among the children of this process.
 func terminateSessions(t *testing.T, limit time.Duration) (*procfs.Terminator, error) {
 	t.Helper()
 	g := New(Options{LocalRole: "pgquorum_local", ReplicationRole: "pgquorum", ClusterName: "main"})
@@ -43,13 +43,13 @@ func TestTerminate(t *testing.T) {
 	}
 	for _, f := range []*proctest.Fake{session, untitled} {
 		if s := f.Gone(); s != syscall.SIGTERM {
-			t.Errorf("ended by %v", s)
+			t.Errorf("terminated by %v", s)
 		}
 	}
 	ours.Rename("postgres: main: pgquorum_local postgres [local] SELECT")
 	worker.Rename("postgres: main: pg_cron launcher")
 	if startup.Ended() {
-		t.Error("the startup process was ended")
+		t.Error("the startup process was terminated")
 	}
 }
 
@@ -65,6 +65,6 @@ func TestTerminatePartialTitle(t *testing.T) {
 		t.Fatal(err)
 	}
 	if s := f.Gone(); s != syscall.SIGTERM {
-		t.Errorf("the session was ended by %v", s)
+		t.Errorf("the session was terminated by %v", s)
 	}
 }

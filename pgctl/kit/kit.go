@@ -48,7 +48,7 @@ func (p Programs) Environ(env []string) []string {
 	return append(out, add...)
 }
 
-// DataMajor is the major version of a data directory; 0: there are no data.
+// DataMajor is the major version of a data directory; 0: there is no data.
 func DataMajor(dir string) int {
 	text, _ := os.ReadFile(filepath.Join(dir, "PG_VERSION"))
 	n, _ := strconv.Atoi(strings.TrimSpace(string(text)))

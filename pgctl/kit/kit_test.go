@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-// image makes the files of a Postgres, with the places that Debian gives them.
+// image makes the files of a Postgres, in Debian's layout.
 func image(t *testing.T) (i Image, root string) {
 	root = t.TempDir()
 	for name, text := range map[string]string{
@@ -59,7 +59,7 @@ func list(t *testing.T, root string) (out []string) {
 	return out
 }
 
-// TestSave: the kit has what Postgres needs at its places, and lends a newer image only the libraries that this one
+// TestSave: the kit has what Postgres needs at the original paths, and supplies only the libraries that a newer image
 // lacks.
 func TestSave(t *testing.T) {
 	i, root := image(t)
@@ -68,7 +68,7 @@ func TestSave(t *testing.T) {
 		t.Fatalf("found before it was saved: %v", err)
 	}
 	if !save(t, state, i) || save(t, state, i) {
-		t.Error("the same image is to be saved once")
+		t.Error("the same image must be saved exactly once")
 	}
 	if err := os.Remove(filepath.Join(root, "lib/libicu.so.76")); err != nil { // the newer image has another one
 		t.Fatal(err)
@@ -89,7 +89,7 @@ func TestSave(t *testing.T) {
 		t.Errorf("the kit has %q\nnot %q", got, want)
 	}
 	if text, err := os.ReadFile(filepath.Join(kit, "lent/libicu.so.76")); string(text) != "sort" {
-		t.Errorf("the lent library: %q, %v", text, err)
+		t.Errorf("the fallback library: %q, %v", text, err)
 	}
 	if env := p.Environ([]string{"A=b", "LD_LIBRARY_PATH=/users"}); !slices.Equal(env, []string{"A=b", "LD_LIBRARY_PATH=" + kit + "/lent:/users"}) {
 		t.Errorf("environment: %q", env)
@@ -101,7 +101,7 @@ func TestSave(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := os.Lstat(filepath.Join(kit, "lent/libicu.so.76")); err == nil {
-		t.Error("the kit's library goes before the image's own")
+		t.Error("the kit's library overrides the image's")
 	}
 }
 

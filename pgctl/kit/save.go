@@ -76,11 +76,11 @@ func Save(ctx context.Context, state string, i Image) (saved bool, err error) {
 }
 
 // ParseMajor parses the major version from the output of postgres --version.
-func ParseMajor(said string) (int, error) {
-	if found := versionPattern().FindStringSubmatch(said); found != nil {
+func ParseMajor(output string) (int, error) {
+	if found := versionPattern().FindStringSubmatch(output); found != nil {
 		return strconv.Atoi(found[1])
 	}
-	return 0, fmt.Errorf("unexpected output of postgres --version: %q", said)
+	return 0, fmt.Errorf("unexpected output of postgres --version: %q", output)
 }
 
 var versionPattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(` (\d+)`) })
@@ -182,7 +182,7 @@ func (i Image) copy(ctx context.Context, root string, files []file, libraries []
 	}
 	var st syscall.Statfs_t
 	if err := syscall.Statfs(filepath.Dir(root), &st); err != nil {
-		return fmt.Errorf("ask for free space: %w", err)
+		return fmt.Errorf("read the free space: %w", err)
 	}
 	if free := int64(st.Bavail) * st.Bsize; free < freeSpaceFactor*size {
 		return fmt.Errorf("its %d MB are copied only where %d MB are free, and the volume has %d", size>>20, freeSpaceFactor*size>>20, free>>20)

@@ -19,11 +19,11 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// Upgrade is one upgrade. No server may run on either directory, except while Make runs.
+// Upgrade is one upgrade. No server may run on either directory, except while InitNew runs.
 type Upgrade struct {
 	OldBin, NewBin string // directories of the programs
 	Major          int    // of those in NewBin
-	Old, New       string // data directories; New is made
+	Old, New       string // data directories; InitNew creates New
 	Work           string // a private directory for settings and logs; InitNew recreates it
 	Sockets        string // a directory with a short path
 	User           string // the superuser that initdb made
@@ -42,15 +42,15 @@ func (u *Upgrade) InitNew(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	said, err := u.Run(ctx, filepath.Join(u.OldBin, "pg_controldata"), []string{"-D", u.Old})
+	output, err := u.Run(ctx, filepath.Join(u.OldBin, "pg_controldata"), []string{"-D", u.Old})
 	if err != nil {
 		return err
 	}
 	args := []string{"--pgdata=" + u.New, "--username=" + u.User, "--auth=trust", "--no-sync", "--wal-segsize=" + strconv.Itoa(int(c.WALSegmentSize>>20))}
-	switch without := strings.Contains(strings.Join(strings.Fields(said), " "), "checksum version: 0"); {
+	switch without := strings.Contains(strings.Join(strings.Fields(output), " "), "checksum version: 0"); {
 	case !without:
 		args = append(args, "--data-checksums")
-	case u.Major >= 18: // which has them unless told otherwise
+	case u.Major >= 18: // which enables them by default
 		args = append(args, "--no-data-checksums")
 	}
 	if _, err = u.Run(ctx, filepath.Join(u.NewBin, "initdb"), args); err != nil {
@@ -119,8 +119,8 @@ func (u *Upgrade) link(ctx context.Context, t cluster.Timeline) error {
 	return durable.SyncVolume(u.New)
 }
 
-// StartAndStop starts and stops the new server. Until then pg_control has wal_level=minimal, which standbys refuse. With nil
-// args it uses the upgrade's settings.
+// StartAndStop starts and stops the new server. Until then pg_control has wal_level=minimal, which standbys refuse.
+// With nil args it uses the upgrade's settings.
 func (u *Upgrade) StartAndStop(ctx context.Context, args []string) error {
 	if args == nil {
 		args = []string{"-c", "config_file=" + u.file("server.conf")}
@@ -186,7 +186,7 @@ func (u *Upgrade) failureReason() string {
 	var lists, errs []string
 	_ = filepath.WalkDir(filepath.Join(u.New, "pg_upgrade_output.d"), func(path string, d os.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
-			return nil //nolint:nilerr // what cannot be read says nothing
+			return nil //nolint:nilerr // an unreadable log is skipped
 		}
 		text, _ := os.ReadFile(path)
 		for line := range strings.Lines(string(text)) {
@@ -205,11 +205,11 @@ func (u *Upgrade) failureReason() string {
 	if len(all) == 0 {
 		return ""
 	}
-	said := strings.Join(all[:min(most, len(all))], "; ")
-	if strings.Contains(said, "unrecognized") {
-		said += ". The release of the new version may be older than that of the old one: take an image with a newer one"
+	output := strings.Join(all[:min(most, len(all))], "; ")
+	if strings.Contains(output, "unrecognized") {
+		output += ". The release of the new version may be older than that of the old one: use an image with a newer one"
 	}
-	return ": " + said
+	return ": " + output
 }
 
 // Describe returns the version, system identifier and end of WAL of a cleanly shut down data directory.

@@ -19,7 +19,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/versions"
 )
 
-// TestContractUpgrade: data with large WAL segments are upgraded, although the servers for that do not read their
+// TestContractUpgrade: data with large WAL segments is upgraded, although the temporary servers do not read its
 // configuration. An image has one version, so that is the old one and the new one.
 func TestContractUpgrade(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
@@ -28,7 +28,7 @@ func TestContractUpgrade(t *testing.T) {
 		s.One(`create table t (x text collate "de-x-icu" primary key); insert into t values ('kept');
 			update pg_collation set collversion = '1.0' where collname = 'de-x-icu'; select 1`)
 		if found := mismatchedCollations(t, s); len(found) != 1 {
-			t.Fatalf("sorted by other rules before the upgrade: %+v", found)
+			t.Fatalf("collation mismatches before the upgrade: %+v", found)
 		}
 		if l.Version >= 17 {
 			s.One(`create function f() returns event_trigger language plpgsql as $$ begin
@@ -76,7 +76,7 @@ func TestContractUpgrade(t *testing.T) {
 		// A known defect: the new directory records the image's ICU version, so the index is not checked. Invert this
 		// when it is fixed.
 		if found := mismatchedCollations(t, s); len(found) != 0 {
-			t.Errorf("the upgrade no longer forgets by which rules an index was sorted: %+v", found)
+			t.Errorf("the upgrade no longer forgets the collation version of an index: %+v", found)
 		}
 	})
 }

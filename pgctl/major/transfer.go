@@ -94,7 +94,7 @@ func Unpack(r io.Reader, old, dir string) error {
 		return err
 	}
 	if got := c.Checkpoint.String(); got != string(checkpoint) || c.State != wal.StateShutDownInRecovery {
-		return fmt.Errorf("the data here end with the checkpoint at %s (%s), and those that were upgraded with the one at %s", got, c.State, checkpoint)
+		return fmt.Errorf("the local data ends at checkpoint %s (%s), but the upgraded data was built from checkpoint %s", got, c.State, checkpoint)
 	}
 	var missing []string // files of tables that this node does not have
 	unlogged := map[string]bool{}
@@ -107,7 +107,7 @@ func Unpack(r io.Reader, old, dir string) error {
 			return fmt.Errorf("receive the upgraded data: %w", err)
 		}
 		if !filepath.IsLocal(h.Name) {
-			return fmt.Errorf("receive the upgraded data: %s leads out of the directory", h.Name)
+			return fmt.Errorf("receive the upgraded data: %s is outside the directory", h.Name)
 		}
 		if main, ok := strings.CutSuffix(h.Name, "_init"); ok {
 			unlogged[main] = true

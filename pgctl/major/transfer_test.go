@@ -47,7 +47,7 @@ func control(t *testing.T, dir string) {
 	}
 }
 
-// TestUnpack: the second node makes the new directory out of what it gets, and its own old files.
+// TestUnpack: the second node builds the new directory from the stream and its own old files.
 func TestUnpack(t *testing.T) {
 	first, second := t.TempDir(), t.TempDir()
 	old, upgraded := filepath.Join(first, "old"), filepath.Join(first, "new")

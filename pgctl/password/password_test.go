@@ -24,7 +24,7 @@ func TestMatches(t *testing.T) {
 	}
 }
 
-func TestGiven(t *testing.T) {
+func TestFromEnv(t *testing.T) {
 	for value, want := range map[string]string{"": "", "a b": "a b", "one\r": "one", "one\ntwo": "one", "pässwort": ""} {
 		if got := FromEnv(value); got != want {
 			t.Errorf("%q: %q, want %q", value, got, want)

@@ -8,6 +8,6 @@
 //
 //	CGO_ENABLED=0 go test -c -tags contract -o wal.test ./pgctl/wal && runuser -u postgres -- ./wal.test -test.v
 //
-// PGQ_CONTRACT_ROUNDS sets how often a randomised test repeats, PGQ_CONTRACT_VERSIONS (such as "15,18") which
-// servers it uses, PGQ_CONTRACT_SEED what it draws.
+// PGQ_CONTRACT_ROUNDS sets how often a randomised test repeats, PGQ_CONTRACT_VERSIONS (such as "15,18") which servers
+// it uses, PGQ_CONTRACT_SEED its random seed.
 package pgtest

@@ -17,8 +17,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 )
 
-// These tests are about Postgres and not about our code, and about what the simulated Postgres has no notion of. What
-// both worlds can say is in package facts.
+// These tests are about Postgres and not about our code, and about what the simulator does not model. Facts that hold
+// in both are in package facts.
 
 // held is how long a commit that must wait is watched.
 const held = 500 * time.Millisecond
@@ -44,7 +44,8 @@ func returns(t *testing.T, done <-chan error, what string) {
 	}
 }
 
-// TestContractCancelledWait is E6: a commit that waits and is cancelled is reported done, and is visible (15.a).
+// TestContractCancelledWait is E6: a commit that waits and is cancelled is reported as successful, and is visible
+// (15.a).
 func TestContractCancelledWait(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		p := l.Init("p", "synchronous_standby_names='ANY 1 (nobody)'\n")
@@ -69,7 +70,7 @@ func TestContractCancelledWait(t *testing.T) {
 }
 
 // TestContractAnyClientAcknowledges is E5: not only a standby but any replication client that bears a listed name
-// acknowledges commits (3.1.b); a physical slot has one WAL sender, and says so (3.1.d).
+// acknowledges commits (3.1.b); a physical slot admits only one WAL sender (3.1.d).
 func TestContractAnyClientAcknowledges(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		p := l.Init("p", "synchronous_standby_names='ANY 1 (member)'\n")

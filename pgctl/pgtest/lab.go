@@ -44,7 +44,7 @@ func Each(t *testing.T, f func(t *testing.T, l *Lab)) {
 	}
 }
 
-// Versions lists the majors that are installed and asked for.
+// Versions lists the majors that are installed and selected.
 func Versions() []int {
 	want := strings.Split(os.Getenv("PGQ_CONTRACT_VERSIONS"), ",")
 	dirs, _ := filepath.Glob("/usr/lib/postgresql/*/bin/postgres")
@@ -106,7 +106,7 @@ func (l *Lab) Run(program string, args ...string) string {
 // usedPorts holds the ports that FreePort has returned, so that a stopped server keeps its own.
 var usedPorts sync.Map
 
-// FreePort finds a free TCP port on loopback that nobody in this process was given before.
+// FreePort finds a free TCP port on loopback that this process has not handed out before.
 func FreePort(t testing.TB) int {
 	t.Helper()
 	for {
@@ -132,7 +132,7 @@ func Wait(t testing.TB, what string, limit time.Duration, f func() bool) time.Du
 	return time.Since(begin)
 }
 
-// Poll polls f until it is true; false: it was not in time.
+// Poll polls f until it is true; it returns false on a timeout.
 func Poll(limit time.Duration, f func() bool) bool {
 	for begin := time.Now(); !f(); time.Sleep(time.Millisecond) {
 		if time.Since(begin) > limit {

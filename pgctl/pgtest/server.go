@@ -174,7 +174,7 @@ func (s *Server) Signal(sig syscall.Signal) {
 	}
 }
 
-// Stop stops the server fast and waits for it.
+// Stop performs a fast shutdown and waits for it.
 func (s *Server) Stop() {
 	s.Lab.T.Helper()
 	s.Signal(syscall.SIGINT)
@@ -219,7 +219,7 @@ func (s *Server) Dial(user string) (*pgconn.PgConn, error) {
 	return pgconn.Connect(ctx, fmt.Sprintf("host=%s port=%d user=%s dbname=postgres sslmode=disable", s.Lab.Dir, s.Port, user))
 }
 
-// Conn connects over the unix socket as superuser, for the time of the test.
+// Conn connects over the unix socket as superuser, for the duration of the test.
 func (s *Server) Conn() *pgconn.PgConn {
 	s.Lab.T.Helper()
 	return s.ConnAs(User)

@@ -11,10 +11,10 @@ import (
 	"syscall"
 )
 
-// Exit is how a process ended.
+// Exit is the exit status of a process.
 type Exit struct {
 	Code   int            // if it exited normally
-	Signal syscall.Signal // when a signal ended it, otherwise 0
+	Signal syscall.Signal // if a signal killed it, otherwise 0
 	Err    error          // if the status is unknown
 }
 
@@ -67,14 +67,14 @@ type Child struct {
 // Pid is the process id. Once Done is closed it may belong to another process.
 func (c *Child) Pid() int { return c.pid }
 
-// Ended is closed when the process has ended and was reaped. Processes that it started may still hold its output
-// open: see Done.
+// Ended is closed when the process has exited and was reaped. Processes that it started may still hold its output open:
+// see Done.
 func (c *Child) Ended() <-chan struct{} { return c.ended }
 
-// Done is closed when the process has ended, was reaped and its output was read.
+// Done is closed when the process has exited, was reaped and its output was read.
 func (c *Child) Done() <-chan struct{} { return c.done }
 
-// Exit is how the process ended. Call it after Ended or Done only.
+// Exit returns the exit status. Call it only after Ended or Done.
 func (c *Child) Exit() Exit {
 	select {
 	case <-c.ended:
@@ -95,7 +95,7 @@ func (c *Child) Wait(ctx context.Context) (Exit, error) {
 }
 
 // Finish waits as Wait does, but when ctx ends first it kills the process and its group, and returns when their output
-// has ended.
+// is closed.
 func (c *Child) Finish(ctx context.Context) (Exit, error) {
 	exit, err := c.Wait(ctx)
 	if err != nil {
@@ -105,7 +105,7 @@ func (c *Child) Finish(ctx context.Context) (Exit, error) {
 	return exit, err
 }
 
-// Signal sends a signal to the process. It is no error if the process has ended.
+// Signal sends a signal to the process. It is not an error if the process has exited.
 func (c *Child) Signal(sig syscall.Signal) error { return c.send(c.pid, sig) }
 
 // SignalGroup sends a signal to the process group of a child that was started with one. The backends of Postgres are

@@ -25,14 +25,14 @@ var ErrKilled = errors.New("proc: everything was killed meanwhile")
 // ErrClosed is returned by Start after Close.
 var ErrClosed = errors.New("proc: closed")
 
-// The times of this package.
+// Intervals and timeouts.
 const (
 	defaultTick      = 10 * time.Second       // SIGCHLDs may coalesce, so the reaper also polls
 	outputDelay      = 500 * time.Millisecond // how long a dead child's descendants may keep its output pipe open
 	exitPollInterval = 2 * time.Millisecond
 )
 
-// Spec says what to start. Only Path is required.
+// Spec describes a process to start. Only Path is required.
 type Spec struct {
 	Path string   // looked up in PATH of Env when it has no slash
 	Args []string // without the program's name
@@ -76,7 +76,7 @@ type Children struct {
 	started atomic.Uint64
 	reaped  atomic.Uint64
 
-	spawn chan func()   // runs on a thread that never ends
+	spawn chan func()   // runs on a thread that never exits
 	wake  chan struct{} // reap orphans now
 	stop  chan struct{}
 	done  chan struct{}
@@ -128,8 +128,8 @@ func (c *Children) Close() {
 	<-c.done
 }
 
-// spawner runs every fork on one thread. PR_SET_PDEATHSIG fires when the *thread* that forked ends. Go ends threads
-// at any time, but never one that is locked by a living goroutine.
+// spawner runs every fork on one thread. PR_SET_PDEATHSIG fires when the *thread* that forked exits. Go terminates
+// threads at any time, but never one that is locked by a living goroutine.
 func (c *Children) spawner() {
 	runtime.LockOSThread()
 	for f := range c.spawn {
@@ -248,7 +248,7 @@ func (c *Children) wait(child *Child, pipes *pipes) {
 	close(child.done)
 }
 
-// Stats says how many processes were started, and how many orphans were reaped.
+// Stats returns how many processes were started, and how many orphans were reaped.
 func (c *Children) Stats() (started, reaped uint64) { return c.started.Load(), c.reaped.Load() }
 
 // Running lists the pids of the living processes that we started.

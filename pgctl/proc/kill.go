@@ -63,10 +63,10 @@ func OwnNamespace() error {
 		}
 		return nil
 	}
-	return errors.New("the kernel does not tell pid namespaces apart (no NSpid)")
+	return errors.New("the kernel does not report pid namespaces (no NSpid)")
 }
 
-// Scope says how far KillAll reaches.
+// Scope returns which processes KillAll may kill.
 func (c *Children) Scope() Scope { return c.scope }
 
 // KillAll kills every other process in scope. As PID 1 of our own namespace that is one kill(-1, SIGKILL), after which
@@ -165,7 +165,7 @@ func (c *Children) Gone(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("wait for the end of %d processes, first %s (pid %d): %w",
+			return fmt.Errorf("wait for %d processes to exit, first %s (pid %d): %w",
 				len(left), left[0].Comm(), left[0].PID, ctx.Err())
 		case <-time.After(exitPollInterval):
 		}

@@ -127,7 +127,7 @@ func TestExit(t *testing.T) {
 		}
 	}
 	if _, err := c.Start(Spec{Path: "no-such-program", Env: os.Environ()}); err == nil {
-		t.Error("started a program that is not there")
+		t.Error("started a missing program")
 	}
 	if _, err := c.Start(Spec{Path: "/no/such/program"}); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("got %v", err)
@@ -190,7 +190,7 @@ func TestKillAllOneByOne(t *testing.T) {
 	}
 }
 
-// startBystander starts a process that is no descendant of ours: it makes its child and dies under another reaper.
+// startBystander starts a process that is not a descendant of ours: it makes its child and dies under another reaper.
 func startBystander(t *testing.T) int {
 	t.Helper()
 	pid := os.Getppid() // "go test" is one already
@@ -221,7 +221,7 @@ func TestGoneNamesWhoIsLeft(t *testing.T) {
 	long, stop := context.WithTimeout(context.Background(), 10*time.Second)
 	defer stop()
 	if err := c.Gone(long); err != nil {
-		t.Errorf("with a child aside: %v", err)
+		t.Errorf("with an Aside child: %v", err)
 	}
 	_ = aside.Kill()
 	<-aside.Done()

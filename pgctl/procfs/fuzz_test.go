@@ -32,7 +32,7 @@ func FuzzClassify(f *testing.F) {
 			}
 		}
 		if strings.Contains(clusterName, "[local]") || hasHost(clusterName) {
-			return // such a name is refused by nobody, and only makes more processes look like sessions
+			return // such a name is not rejected, and only makes more processes look like sessions
 		}
 		for _, own := range []string{"walreceiver", "walreceiver streaming 0/3000000", "walreceiver restarting at 0/3000000", "walreceiver idle"} {
 			if k := Classify(title + own); k != KindReceiver {

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// HangDetector measures how long a process has hung: stopped by a signal or debugger, or in uninterruptible sleep, without any
-// CPU time since. A slow or CPU-starved process does not hang, because it runs occasionally or is runnable.
+// HangDetector measures how long a process has hung: stopped by a signal or debugger, or in uninterruptible sleep,
+// without any CPU time since. A slow or CPU-starved process does not hang, because it runs occasionally or is runnable.
 type HangDetector struct {
 	mu       sync.Mutex
 	reader   *Reader

@@ -23,7 +23,7 @@ func TestHang(t *testing.T) {
 		return h.Poll(progress, pids...) >= time.Millisecond
 	}
 	if grows(0, f.PID, idle.PID, os.Getpid(), 0, 1<<30) {
-		t.Fatal("nobody hangs")
+		t.Fatal("a process is reported as hung, but none is")
 	}
 	f.Hold()
 	if !grows(0, idle.PID, f.PID) {
@@ -33,10 +33,10 @@ func TestHang(t *testing.T) {
 		t.Fatalf("there was progress, and it has hung for %s", d)
 	}
 	if !grows(1, idle.PID) {
-		t.Fatal("it is not followed while it is not named")
+		t.Fatal("the hung process is not tracked once it is no longer listed")
 	}
 	f.Continue()
 	if grows(1, f.PID) {
-		t.Fatal("it goes on, and hangs")
+		t.Fatal("a resumed process still counts as hung")
 	}
 }

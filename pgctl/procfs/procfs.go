@@ -158,7 +158,7 @@ func (r *Reader) ignoreGone(err error) error {
 	return fmt.Errorf("read %s: %w", r.path, err)
 }
 
-// Stat reads one process; false when there is none, or it cannot be told.
+// Stat reads one process; false when there is none, or it cannot be read.
 func (r *Reader) Stat(pid int) (Process, bool) {
 	p, err := r.stat(pid)
 	return p, err == nil && p.PID != 0
@@ -177,8 +177,8 @@ func (r *Reader) stat(pid int) (Process, error) {
 	return p, nil
 }
 
-// parseStat takes a line of /proc/PID/stat apart. The command name stands in parentheses and may hold anything, so
-// fields are counted from the last one.
+// parseStat parses a line of /proc/PID/stat. The command name is in parentheses and may contain anything, so fields are
+// counted from the last one.
 func parseStat(b []byte) (Process, bool) {
 	open, end := bytes.IndexByte(b, '('), bytes.LastIndexByte(b, ')')
 	if open < 2 || end < open || len(b) < end+4 {
@@ -234,8 +234,8 @@ func (r *Reader) Alive(p Process) bool {
 	return ok && q.Start == p.Start && !q.Dead()
 }
 
-// Signal sends a signal to p and to nothing else: a pid that was given to another process meanwhile is left alone.
-// A process that is gone is no error.
+// Signal sends a signal to p and to nothing else: a pid that was given to another process meanwhile is left alone. A
+// process that is gone is not an error.
 func (r *Reader) Signal(p Process, sig unix.Signal) error {
 	fd, err := unix.PidfdOpen(p.PID, 0)
 	switch {

@@ -49,7 +49,7 @@ func TestClassify(t *testing.T) {
 	}
 }
 
-func TestOurs(t *testing.T) {
+func TestOwnSessionTitles(t *testing.T) {
 	for _, c := range []struct {
 		title, cluster string
 		want           bool
@@ -120,9 +120,9 @@ func TestChildren(t *testing.T) {
 		t.Error(err)
 	}
 	if err := cmd.Wait(); err == nil || r.Alive(child) {
-		t.Error("child lives")
+		t.Error("the child is still alive")
 	}
 	if err := snap.signal([]Process{child, other}, unix.SIGTERM); err != nil {
-		t.Error("signalling who is gone:", err)
+		t.Error("signalling an exited process:", err)
 	}
 }

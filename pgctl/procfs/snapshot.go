@@ -71,7 +71,7 @@ func (s *snapshot) read(pid int) (snapshotEntry, error) {
 	return m, nil
 }
 
-// signal signals children in one sweep. One that is gone is no error. After close it takes a little longer.
+// signal signals children in one sweep. One that is gone is not an error. After close it takes a little longer.
 func (s *snapshot) signal(list []Process, sig unix.Signal) error {
 	var failed error
 	for _, p := range list {

@@ -58,8 +58,8 @@ func (e *Terminator) Prefetch() error {
 	return err
 }
 
-// Add lists the children once, and adds those to be ended. A wanted child that was started before the call is among
-// them, unless it has ended.
+// Add lists the children once, and adds those to be terminated. A wanted child that was started before the call is
+// among them, unless it has exited.
 func (e *Terminator) Add() error {
 	now := time.Now()
 	begin, err := Now()
@@ -75,9 +75,9 @@ func (e *Terminator) Add() error {
 		return ErrNoPostmaster
 	}
 	for _, c := range children {
-		certain := TitleComplete(c.Title) || e.snapshot.reader.TitleSettled(&c)
+		settled := TitleComplete(c.Title) || e.snapshot.reader.TitleSettled(&c)
 		wanted := e.wanted(c.Title)
-		if certain && !wanted || c.Dead() || c.Start > begin || e.has(c) {
+		if settled && !wanted || c.Dead() || c.Start > begin || e.has(c) {
 			continue
 		}
 		e.targets = append(e.targets, target{Process: c, wanted: wanted, added: now})
@@ -100,12 +100,12 @@ func (e *Terminator) WaitExited(ctx context.Context) error {
 }
 
 // waitUntil polls until every remaining target satisfies fine.
-func (e *Terminator) waitUntil(ctx context.Context, fine func(target) bool) error {
+func (e *Terminator) waitUntil(ctx context.Context, done func(target) bool) error {
 	for {
 		if err := e.step(); err != nil {
 			return err
 		}
-		i := slices.IndexFunc(e.targets, func(t target) bool { return !fine(t) })
+		i := slices.IndexFunc(e.targets, func(t target) bool { return !done(t) })
 		if i < 0 {
 			return nil
 		}
@@ -129,8 +129,8 @@ func (e *Terminator) step() error {
 			continue
 		}
 		if !t.wanted {
-			certain := r.TitleSettled(&t.Process)
-			if t.wanted = e.wanted(t.Title); certain && !t.wanted {
+			settled := r.TitleSettled(&t.Process)
+			if t.wanted = e.wanted(t.Title); settled && !t.wanted {
 				continue // its title is final, and exempts it
 			}
 		}

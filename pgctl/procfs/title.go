@@ -11,7 +11,7 @@ import (
 type Kind int
 
 const (
-	// KindUntitled has the postmaster's own title still, or none any more: it may be or become anything.
+	// KindUntitled still has the postmaster's title, or no longer has one: it may be or become anything.
 	KindUntitled Kind = iota
 	// KindAuxiliary is a process of Postgres itself: startup, checkpointer, autovacuum launcher, io worker …
 	KindAuxiliary
@@ -19,7 +19,7 @@ const (
 	KindReceiver
 	// KindSlotSync is the slot sync worker of 17 and later; it uses the upstream file too.
 	KindSlotSync
-	// KindParallel is a parallel worker; it ends with its leader.
+	// KindParallel is a parallel worker; it exits with its leader.
 	KindParallel
 	// KindSender is a WAL sender.
 	KindSender
@@ -50,8 +50,8 @@ var auxiliary = []struct {
 	{"datachecksums", []string{"*"}},
 }
 
-// Classify says what a child with this title is. It needs no cluster_name: whatever stands before the last ": "
-// of an auxiliary process is prefix.
+// Classify returns the kind of a child with this title. It needs no cluster_name: in the title of an auxiliary process,
+// everything before the last ": " is a prefix.
 func Classify(title string) Kind {
 	rest, ok := strings.CutPrefix(title, "postgres: ")
 	if !ok {
@@ -88,7 +88,7 @@ func tail(rest string) string {
 	return rest
 }
 
-// isReceiver knows the four titles of a WAL receiver.
+// isReceiver matches the four titles of a WAL receiver.
 func isReceiver(s string) bool {
 	if s == "walreceiver" || s == "walreceiver idle" {
 		return true
@@ -114,8 +114,8 @@ func isLSN(s string) bool {
 	return e1 == nil && e2 == nil
 }
 
-// hasHost says whether a title names a peer, as that of every session and WAL sender does and no other: "[local]"
-// or "host(port)". The peer comes after role and database, so no choice of names can hide it.
+// hasHost reports whether a title names a peer, as that of every session and WAL sender does and no other: "[local]" or
+// "host(port)". The peer comes after role and database, so no choice of names can hide it.
 func hasHost(s string) bool {
 	for word := range strings.FieldsSeq(s) {
 		if word == "[local]" {
@@ -132,23 +132,23 @@ func hasHost(s string) bool {
 	return false
 }
 
-// isSender may err: a role named walsender only makes its own session look like one.
+// isSender has false positives: a role named walsender only makes its own session look like one.
 func isSender(rest string) bool {
 	return strings.HasPrefix(rest, "walsender ") || strings.Contains(rest, ": walsender ")
 }
 
-// SessionOf says whether a title is a session over the unix socket of exactly this role. Role must hold no space.
+// SessionOf reports whether a title is a session over the unix socket of exactly this role. Role must hold no space.
 func SessionOf(title, role, clusterName string) bool {
 	s, ok := cutCluster(title, clusterName)
 	if !ok {
 		return false
 	}
 	words := strings.Fields(s)
-	return len(words) >= 3 && words[0] == role && words[2] == "[local]" && !hasHost(strings.Join(words[3:], " ")) // else all that is a role's name
+	return len(words) >= 3 && words[0] == role && words[2] == "[local]" && !hasHost(strings.Join(words[3:], " ")) // otherwise these words are part of a role name
 }
 
-// SenderOf says whether a title is a physical WAL sender of exactly this role, or one for a database. A role
-// named "walsender" with a database named as role looks the same: Postgres' titles cannot tell them apart.
+// SenderOf reports whether a title is a physical WAL sender of exactly this role, or one for a database. A role named
+// "walsender" with a database named as role looks the same: Postgres' titles cannot tell them apart.
 func SenderOf(title, role, clusterName string) bool {
 	s, ok := cutCluster(title, clusterName)
 	if !ok {
@@ -161,8 +161,8 @@ func SenderOf(title, role, clusterName string) bool {
 	return hasHost(words[2]) || len(words) > 3 && hasHost(words[3])
 }
 
-// SanitizeClusterName returns a cluster_name that Postgres puts into titles unchanged, and that does not look like a client
-// address. Postgres would truncate it and replace non-ASCII characters in a version-dependent way.
+// SanitizeClusterName returns a cluster_name that Postgres puts into titles unchanged, and that does not look like a
+// client address. Postgres would truncate it and replace non-ASCII characters in a version-dependent way.
 func SanitizeClusterName(name string) string {
 	name = strings.Map(func(r rune) rune {
 		if r < ' ' || r > '~' || r == '(' || r == '[' {

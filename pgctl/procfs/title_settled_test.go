@@ -36,7 +36,7 @@ func until(t *testing.T, r *procfs.Reader, p *procfs.Process) procfs.Kind {
 	t.Helper()
 	for deadline := time.Now().Add(20 * time.Second); !r.TitleSettled(p); time.Sleep(100 * time.Microsecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("%q never became certain", p.Title)
+			t.Fatalf("%q never settled", p.Title)
 		}
 	}
 	return procfs.Classify(p.Title)
@@ -60,7 +60,7 @@ func TestPartialTitleNeverSettles(t *testing.T) {
 		p := child(t, r, f)
 		for range 200 {
 			if r.TitleSettled(&p) {
-				t.Fatalf("%q is certain", p.Title)
+				t.Fatalf("%q is settled", p.Title)
 			}
 		}
 		f.ContinueAs(c.whole)
@@ -88,7 +88,7 @@ func TestUntitledNeverSettles(t *testing.T) {
 	p := child(t, r, f)
 	for range 200 {
 		if r.TitleSettled(&p) {
-			t.Fatal("a process without a title is certain")
+			t.Fatal("a process without a title is settled")
 		}
 	}
 }

@@ -23,7 +23,7 @@ func TestParse(t *testing.T) {
 	}
 	for _, bad := range []string{"", "1", "1 (x)", "1 (x) S", "(x) S 1 1 1", "x (x) S 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1"} {
 		if _, ok := parseStat([]byte(bad)); ok {
-			t.Errorf("%q was understood", bad)
+			t.Errorf("%q was parsed", bad)
 		}
 	}
 }
@@ -50,15 +50,15 @@ func TestTree(t *testing.T) {
 		t.Errorf("this process is %+v, %q", p, title)
 	}
 	if _, there := self.Stat(1 << 22); there {
-		t.Error("a process that cannot be is there")
+		t.Error("found a process with an impossible PID")
 	}
 }
 
 // An unreadable process, for lack of descriptors say, must not pass for dead: the fence depends on it.
-func TestUnreadableIsNoEnd(t *testing.T) {
+func TestUnreadableIsNotDead(t *testing.T) {
 	r := NewReader()
 	if _, err := r.read(os.Getpid(), "mem/x"); err == nil { // ENOTDIR
-		t.Error("an error other than that it is gone was swallowed")
+		t.Error("an error other than ENOENT or ESRCH was swallowed")
 	}
 	if b, err := r.read(1<<22, "stat"); err != nil || b != nil {
 		t.Errorf("a process that is gone: %q, %v", b, err)

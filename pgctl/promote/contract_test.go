@@ -176,9 +176,9 @@ func (a *trio) fenceBoth() {
 	}
 }
 
-// TestContractFailover is E50 with the product's own code, in one cluster that goes on through all rounds: the
-// primary is killed under load, both standbys are fenced, one attaches to the other under its next name before that
-// one is promoted, and the first write is acknowledged by it.
+// TestContractFailover is E50 with the product's own code, in one cluster that lasts through all rounds: the primary is
+// killed under load, both standbys are fenced, one attaches to the other under its next name before that one is
+// promoted, and the first write is acknowledged by it.
 func TestContractFailover(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		a := newTrio(t, l)
@@ -200,7 +200,7 @@ func TestContractFailover(t *testing.T) {
 			a.arm(a.nodes[0])
 		}
 		t.Logf("%d failovers to timeline %d, %d commits acknowledged, none lost", rounds, a.tli, len(a.acked))
-		t.Logf("ms after the kill: fenced and read %s; ordered %s; promoted %s; flushed on T %s; first write acknowledged %s", fenced, attached, promoted, flushed, total)
+		t.Logf("ms after the kill: fenced and read %s; upstream set %s; promoted %s; flushed on T %s; first write acknowledged %s", fenced, attached, promoted, flushed, total)
 	})
 }
 

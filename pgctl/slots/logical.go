@@ -43,8 +43,8 @@ const firstOnStandbys = 16
 // tableSyncSlot matches a subscription's table synchronisation slots, which last only for the initial copy.
 var tableSyncSlot = regexp.MustCompile(`^pg_[0-9]+_sync_[0-9]+_[0-9]+$`)
 
-// ClassifyOnPrimary divides a primary's logical slots into failover slots (keep) and those that the next change of primary
-// loses (end). advice gives the remedy for the latter, and for invalidated slots (PROTOCOL 12.10).
+// ClassifyOnPrimary divides a primary's logical slots into failover slots (keep) and those that the next change of
+// primary loses (end). advice gives the remedy for the latter, and for invalidated slots (PROTOCOL 12.10).
 func ClassifyOnPrimary(have []Logical, version int) (keep, end, advice []string) {
 	for _, s := range have {
 		switch {
@@ -55,7 +55,7 @@ func ClassifyOnPrimary(have []Logical, version int) (keep, end, advice []string)
 			keep = append(keep, s.Name)
 		default:
 			end = append(end, s.Name)
-			advice = append(advice, fmt.Sprintf("the logical slot %s ends with the next change of primary, and its consumer must then resynchronise: %s", s.Name, s.remedy(version)))
+			advice = append(advice, fmt.Sprintf("the logical slot %s will be lost at the next failover or switchover, and its consumer must then resynchronise: %s", s.Name, s.remedy(version)))
 		}
 	}
 	return keep, end, advice
@@ -90,7 +90,8 @@ func replicationConnString(db string) string {
 	return "postgresql:///" + name + "?replication=database"
 }
 
-// NotFailoverReady returns the primary's slots that would not survive this standby's promotion, and why (PROTOCOL 12.9).
+// NotFailoverReady returns the primary's slots that would not survive this standby's promotion, and why (PROTOCOL
+// 12.9).
 func NotFailoverReady(wanted []string, have []Logical) (names, why []string) {
 	for _, name := range wanted {
 		i := slices.IndexFunc(have, func(s Logical) bool { return s.Name == name })
@@ -107,9 +108,9 @@ func NotFailoverReady(wanted []string, have []Logical) (names, why []string) {
 	return names, why
 }
 
-// StaleOnStandby returns the logical slots that a standby has left over from its time as primary. Postgres does not sync a slot
-// whose name is taken. Before version 16 they are unusable on a standby, and would later lack catalog rows removed
-// meanwhile.
+// StaleOnStandby returns the logical slots that a standby has left over from its time as primary. Postgres does not
+// sync a slot whose name is taken. Before version 16 they are unusable on a standby, and would later lack catalog rows
+// removed meanwhile.
 func StaleOnStandby(wanted []string, have []Logical, version int) (names []string) {
 	for _, s := range have {
 		if !s.Active && !s.Copy && (s.Failover || slices.Contains(wanted, s.Name) || version < firstOnStandbys) {

@@ -17,13 +17,13 @@ func TestOnPrimary(t *testing.T) {
 		keep, end bool
 		advice    string
 	}{
-		{"it survives", Logical{Failover: true}, 18, true, false, ""},
-		{"it does not", Logical{Database: "shop"}, 17, false, true, `stop the consumer, run pgquorum psql "dbname=shop replication=database" -c 'ALTER_REPLICATION_SLOT x (FAILOVER true)'`},
+		{"failover slot", Logical{Failover: true}, 18, true, false, ""},
+		{"ordinary slot", Logical{Database: "shop"}, 17, false, true, `stop the consumer, run pgquorum psql "dbname=shop replication=database" -c 'ALTER_REPLICATION_SLOT x (FAILOVER true)'`},
 		{"a shell would run its name", Logical{Database: `a"$(b) c`}, 17, false, true, `psql "postgresql:///a%22%24%28b%29%20c?replication=database" -c`},
-		{"another Postgres reads it", Logical{Active: true, Subscription: true}, 18, false, true, `ALTER SUBSCRIPTION "x" SET (failover = true)`},
-		{"this version cannot", Logical{}, 15, false, true, "Postgres 15 has no failover slots, 17 has"},
-		{"it is lost already", Logical{Failover: true, Lost: "wal_removed"}, 18, false, false, "is lost (wal_removed)"},
-		{"a session has it for itself", Logical{Temporary: true}, 18, false, false, ""},
+		{"subscription", Logical{Active: true, Subscription: true}, 18, false, true, `ALTER SUBSCRIPTION "x" SET (failover = true)`},
+		{"version without failover slots", Logical{}, 15, false, true, "Postgres 15 has no failover slots, 17 has"},
+		{"invalidated", Logical{Failover: true, Lost: "wal_removed"}, 18, false, false, "is lost (wal_removed)"},
+		{"temporary", Logical{Temporary: true}, 18, false, false, ""},
 		{"a table is being copied", Logical{Name: "pg_16394_sync_16385_7412345678901234567"}, 18, false, false, ""},
 	} {
 		if c.slot.Name == "" {
@@ -42,9 +42,9 @@ func TestNotFailoverReady(t *testing.T) {
 		have []Logical
 		why  string
 	}{
-		"it is there":                  {[]Logical{{Name: "x", Copy: true, Failover: true}}, ""},
-		"it is not":                    {[]Logical{{Name: "y", Copy: true}}, "confirmed newer changes"},
-		"it has just begun":            {[]Logical{{Name: "x", Copy: true, Temporary: true}}, "confirmed newer changes"},
+		"synchronized":                 {[]Logical{{Name: "x", Copy: true, Failover: true}}, ""},
+		"missing":                      {[]Logical{{Name: "y", Copy: true}}, "confirmed newer changes"},
+		"still temporary":              {[]Logical{{Name: "x", Copy: true, Temporary: true}}, "confirmed newer changes"},
 		"it is the last primary's own": {[]Logical{{Name: "x", Failover: true}}, "confirmed newer changes"},
 		"it is lost":                   {[]Logical{{Name: "x", Copy: true, Lost: "rows_removed"}}, "rows_removed"},
 	} {
@@ -55,20 +55,20 @@ func TestNotFailoverReady(t *testing.T) {
 	}
 }
 
-// TestStaleOnStandby: a standby drops what keeps Postgres from copying slots, and what would be wrong later. It never drops what
-// a user may have made there.
+// TestStaleOnStandby: a standby drops what keeps Postgres from copying slots, and what would be wrong later. It never
+// drops what a user may have made there.
 func TestStaleOnStandby(t *testing.T) {
 	for what, c := range map[string]struct {
 		slot    Logical
 		version int
 		want    bool
 	}{
-		"a slot that was to survive":         {Logical{Failover: true}, 17, true},
-		"in the way of a copy":               {Logical{Name: "cdc"}, 17, true},
-		"a copy":                             {Logical{Failover: true, Copy: true}, 17, false},
-		"perhaps a user's, on the standby":   {Logical{}, 16, false},
-		"on 15 nobody can use it":            {Logical{}, 15, true},
-		"somebody reads it, whatever it may": {Logical{Active: true}, 15, false},
+		"a former failover slot":           {Logical{Failover: true}, 17, true},
+		"same name as a synchronized slot": {Logical{Name: "cdc"}, 17, true},
+		"a copy":                           {Logical{Failover: true, Copy: true}, 17, false},
+		"perhaps a user's, on the standby": {Logical{}, 16, false},
+		"unusable on 15":                   {Logical{}, 15, true},
+		"active":                           {Logical{Active: true}, 15, false},
 	} {
 		if got := StaleOnStandby([]string{"cdc"}, []Logical{c.slot}, c.version); len(got) == 1 != c.want {
 			t.Errorf("%s: %v", what, got)

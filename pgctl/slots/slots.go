@@ -34,8 +34,8 @@ type Step struct {
 // seldom worth it.
 const stepBytes = cluster.SegmentBytes
 
-// RetainedWALLow is how much WAL may be retained for a consumer for a while without a warning. RetainedWALHigh is too much on
-// any disk.
+// RetainedWALLow is how much WAL may be retained for a consumer for a while without a warning. RetainedWALHigh is too
+// much on any disk.
 const (
 	RetainedWALLow  = 64 << 20
 	RetainedWALHigh = 1 << 30

@@ -19,9 +19,9 @@ import (
 // cloneDirName matches the directories of CreateCloneDir: a base, the tablespace OID and a counter.
 var cloneDirName = regexp.MustCompile(`^(.+)\.tablespace-\d+-\d+$`)
 
-// CreateCloneDir creates an empty directory for a clone's copy of a tablespace: inside this node's location for the tablespace
-// if that is on a volume, otherwise beside the data directory. Existing files are not touched. It never uses another
-// node's directory, where a pg_rewind of that node would delete it.
+// CreateCloneDir creates an empty directory for a clone's copy of a tablespace: inside this node's location for the
+// tablespace if that is on a volume, otherwise beside the data directory. Existing files are not touched. It never uses
+// another node's directory, where a pg_rewind of that node would delete it.
 func (k *Manager) CreateCloneDir(oid uint32, source string) (string, error) {
 	links, err := Links(k.opt.DataDir)
 	if err != nil {

@@ -124,7 +124,7 @@ func (k *Manager) Inspect() (Inspection, error) {
 }
 
 // errClaimPending means that the primary may be about to claim the directory.
-var errClaimPending = errors.New("nobody has claimed it yet")
+var errClaimPending = errors.New("the directory is not claimed yet")
 
 // mustStopError is a reason why a standby must stop.
 type mustStopError struct{ error }

@@ -16,15 +16,15 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// PrepareReplay creates the directories that WAL replay will need, or explains why one is unusable. Otherwise Postgres would exit
-// at that record on every start or, on a standby, write into another node's files.
+// PrepareReplay creates the directories that WAL replay will need, or explains why one is unusable. Otherwise Postgres
+// would exit at that record on every start or, on a standby, write into another node's files.
 func (k *Manager) PrepareReplay(created []wal.Tablespace, standby bool) error {
 	links, err := Links(k.opt.DataDir)
 	if err != nil {
 		return err
 	}
 	k.mu.Lock()
-	if k.known == nil { // what comes later is new
+	if k.known == nil { // links that appear later are new
 		k.known = linkSet(links)
 	}
 	k.mu.Unlock()
@@ -50,7 +50,7 @@ func (k *Manager) PrepareReplay(created []wal.Tablespace, standby bool) error {
 		if !filepath.IsAbs(l.Path) {
 			continue
 		}
-		err := os.Chmod(l.Path, 0o700) // replay does the same, and Postgres ends if it fails
+		err := os.Chmod(l.Path, 0o700) // replay does the same, and Postgres exits if it fails
 		if errors.Is(err, fs.ErrNotExist) {
 			err = k.createDir(l)
 		} else if err != nil {
@@ -88,11 +88,11 @@ func (k *Manager) checkVacant(l Link, d dataDirInfo, links []Link) error {
 // container.
 func (k *Manager) createDir(l Link) error {
 	if why := k.opt.Lost(l.Path); why != "" {
-		return fmt.Errorf("tablespace %d needs the directory %s, which is not there, and that place %s: mount a volume at %s",
+		return fmt.Errorf("tablespace %d needs the directory %s, which does not exist, and that location %s: mount a volume at %s",
 			l.OID, l.Path, why, l.Path)
 	}
 	if err := durable.Mkdir(l.Path, 0o700); err != nil {
-		return fmt.Errorf("tablespace %d needs the directory %s, which is not there: make it, for the user that runs Postgres: %w",
+		return fmt.Errorf("tablespace %d needs the directory %s, which does not exist: create it, for the user that runs Postgres: %w",
 			l.OID, l.Path, err)
 	}
 	return nil

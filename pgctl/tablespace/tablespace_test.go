@@ -41,7 +41,7 @@ func (l lab) write(path, text string) {
 	l.must(os.WriteFile(path, []byte(text), 0o600))
 }
 
-// node is a data directory of system 7, as a standby, and its keeper.
+// node is a data directory of system 7, as a standby, and its Manager.
 func (l lab) node(name string, inc cluster.Incarnation, lost func(string) string) *Manager {
 	l.Helper()
 	dir := l.path(name)
@@ -79,7 +79,7 @@ func (l lab) inspect(k *Manager) Inspection {
 func (l lab) wantMessage(got, want string) {
 	l.Helper()
 	if want == "" && got != "" || !strings.Contains(got, want) {
-		l.Errorf("says %q, want %q", got, want)
+		l.Errorf("got %q, want %q", got, want)
 	}
 }
 
@@ -101,11 +101,11 @@ func TestMissingDirectoryIsMadeOnAVolume(t *testing.T) {
 	})
 	l.must(k.PrepareReplay([]wal.Tablespace{{OID: 16384, Path: kept}, {OID: 16385}}, true))
 	if info, err := os.Stat(kept); err != nil || info.Mode().Perm() != 0o700 {
-		t.Errorf("not made: %v %v", info, err)
+		t.Errorf("not created: %v %v", info, err)
 	}
-	l.wantMessage(text(k.PrepareReplay([]wal.Tablespace{{OID: 16384, Path: layer}}, true)), "which is not there, and that place is on no volume: mount a volume at "+layer)
+	l.wantMessage(text(k.PrepareReplay([]wal.Tablespace{{OID: 16384, Path: layer}}, true)), "which does not exist, and that location is on no volume: mount a volume at "+layer)
 	if _, err := os.Stat(layer); err == nil {
-		t.Error("made where it is lost")
+		t.Error("created outside a volume")
 	}
 	l.replay(k, 16386, layer) // somebody made it by hand
 	l.wantMessage(l.inspect(k).Trouble, "tablespace 16386 in "+layer+" is on no volume")
@@ -124,7 +124,7 @@ func TestTwoNodesInOneDirectory(t *testing.T) {
 		t.Errorf("%+v", s)
 	}
 	if o, err := readOwner(shared); err != nil || o != (owner{}) || !standby.claimPending {
-		t.Errorf("the standby does not wait for the primary's word: %+v, %v", o, err)
+		t.Errorf("the standby does not wait for the primary's claim: %+v, %v", o, err)
 	}
 	// The standby claims the directory before the primary does. The primary's claim still wins.
 	l.must(owner{Node: "pg2", Incarnation: 2, System: 7, Tablespace: 16384}.write(Link{Path: shared}))
@@ -155,7 +155,7 @@ func TestTwoNodesInOneDirectory(t *testing.T) {
 	l.must(os.Rename(standby.opt.DataDir, standby.opt.DataDir+".old-1"))
 	l.must(standby.Remove(standby.opt.DataDir + ".old-1"))
 	if _, err := os.Stat(filepath.Join(shared, version)); err != nil {
-		t.Errorf("the primary's files went with the standby's old directory: %v", err)
+		t.Errorf("the primary's files were deleted with the standby's old directory: %v", err)
 	}
 }
 
@@ -174,7 +174,7 @@ func TestOldFilesAreNotTaken(t *testing.T) {
 	l.replay(k, 16384, dir)
 	for range 2 {
 		if s := l.inspect(k); !s.Unfit {
-			t.Errorf("a standby that has just replayed into it goes on: %+v", s)
+			t.Errorf("a standby that has just replayed into it keeps running: %+v", s)
 		}
 	}
 	l.wantMessage(text(k.PrepareReplay(create, true)), "files of another database")
@@ -186,7 +186,7 @@ func TestOldFilesAreNotTaken(t *testing.T) {
 	l.wantMessage(l.inspect(k).Trouble, "")
 	l.must(k.ReclaimAfterRewind())
 	l.must(os.Chtimes(filepath.Join(fresh, version, "5"), at, at))
-	l.must(k.PrepareReplay([]wal.Tablespace{{OID: 16385, Path: fresh}}, true)) // its own of before
+	l.must(k.PrepareReplay([]wal.Tablespace{{OID: 16385, Path: fresh}}, true)) // its own earlier tablespace
 	l.must(k.PrepareReplay([]wal.Tablespace{{OID: 16383, Path: fresh}}, true)) // one that was dropped had the same place
 	l.replay(k, 16383, fresh)
 	l.wantMessage(l.inspect(k).Trouble, "")
@@ -219,7 +219,7 @@ func TestMissingFiles(t *testing.T) {
 	l.wantMessage(gone, "")
 }
 
-func TestPlaceAndRemove(t *testing.T) {
+func TestCreateCloneDirAndRemove(t *testing.T) {
 	l := newLab(t)
 	k := l.node("pg1", 1, func(path string) string {
 		if strings.HasPrefix(path, l.path("layer")) {
@@ -250,7 +250,7 @@ func TestPlaceAndRemove(t *testing.T) {
 	l.must(owner{Node: "pg2", Incarnation: 2, System: 7, Tablespace: 16388}.write(Link{Path: theirs}))
 	place(16388, theirs, k.opt.DataDir+".tablespace-16388-1")
 
-	// The clone takes the old directory's place. What the old one had goes with it, and nothing else.
+	// The clone takes the old directory's place. The old one's tablespace files are deleted with it, and nothing else.
 	old := k.opt.DataDir + ".old-1"
 	l.must(os.Rename(k.opt.DataDir, old))
 	l.node("pg1", 1, nil)

@@ -18,7 +18,7 @@ const (
 
 // Watch calls inspect at once, then every second and whenever Postgres creates or drops a tablespace. It uses inotify,
 // because a standby must stop before it writes into another node's files.
-func (k *Manager) Watch(ctx context.Context, look func()) {
+func (k *Manager) Watch(ctx context.Context, inspect func()) {
 	var events *os.File
 	fd, err := syscall.InotifyInit1(syscall.IN_NONBLOCK | syscall.IN_CLOEXEC)
 	if err == nil {
@@ -30,7 +30,7 @@ func (k *Manager) Watch(ctx context.Context, look func()) {
 		if events != nil { // each time, because a clone or an initdb creates a new directory
 			_, err = syscall.InotifyAddWatch(fd, filepath.Join(k.opt.DataDir, "pg_tblspc"), syscall.IN_CREATE|syscall.IN_DELETE|syscall.IN_MOVED_TO)
 		}
-		look()
+		inspect()
 		k.mu.Lock()
 		wait := inspectInterval
 		if k.claimPending {

@@ -112,12 +112,12 @@ func (a *pair) load(n int) {
 }
 
 // beyond watches for a while whether a commit of the fenced epoch that lies beyond the position is acknowledged. (The
-// flush position that the primary has heard is no measure: it may lie inside a record that never became whole.)
+// flush position that the primary has heard is not a measure: it may lie inside a record that never became whole.)
 func (a *pair) beyond(pos cluster.LSN, watch time.Duration) string {
 	a.t.Helper()
 	for end := time.Now().Add(watch); time.Now().Before(end); {
 		if lsn := cluster.LSN(a.acked.Load()); lsn >= pos {
-			return fmt.Sprintf("a commit behind %s was acknowledged, position %s", lsn, pos)
+			return fmt.Sprintf("a commit after %s was acknowledged, position %s", lsn, pos)
 		}
 		time.Sleep(time.Millisecond)
 	}
@@ -281,7 +281,7 @@ func TestContractPositionAfterSwitch(t *testing.T) {
 			// Without a connection the walk begins at the redo point and must come to the same end.
 			slow, _, err := upstream.Position(context.Background(), a.s.Data, a.s.PID, nil)
 			if pos := a.position(); err != nil || pos != at || slow.LSN != at {
-				t.Fatalf("position %s and %s after a switch (%v), the primary says %s", pos, slow.LSN, err, at)
+				t.Fatalf("position %s and %s after a switch (%v), the primary reports %s", pos, slow.LSN, err, at)
 			}
 			pgtest.Query(t, a.sc, "select pg_wal_replay_resume()")
 			a.next()
@@ -292,7 +292,7 @@ func TestContractPositionAfterSwitch(t *testing.T) {
 			return len(pgtest.Query(t, a.sc, fmt.Sprintf("select 1 from pg_stat_wal_receiver where received_tli = 1 and flushed_lsn >= '%s'", at))) > 0
 		})
 		var ended []int
-		for range 2 { // a second fence finds nothing to end
+		for range 2 { // a second fence finds nothing to terminate
 			f, err := a.fence()
 			if err != nil {
 				t.Fatal(err)
@@ -306,7 +306,7 @@ func TestContractPositionAfterSwitch(t *testing.T) {
 	})
 }
 
-// A receiver that does not end makes the fence say so, and the fence can go on.
+// The fence reports a receiver that does not exit, and can keep waiting for it.
 func TestContractFenceStuck(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		a := newPair(t, l, "")
@@ -319,7 +319,7 @@ func TestContractFenceStuck(t *testing.T) {
 		}
 		begin := time.Now()
 		f, err := a.fence()
-		if !isNotGone(err) || f.Ended != 1 || time.Since(begin) > 2*fenceLimit {
+		if !isReceiverAlive(err) || f.Ended != 1 || time.Since(begin) > 2*fenceLimit {
 			t.Fatal(err, f.Ended, time.Since(begin))
 		}
 		if err := syscall.Kill(receivers[0].PID, syscall.SIGCONT); err != nil {

@@ -12,9 +12,9 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/procfs"
 )
 
-// ErrReceiverAlive means that an earlier WAL receiver, or a process that may be one, has not exited. It may still acknowledge
-// commits, and the position is unknown.
-var ErrReceiverAlive = errors.New("wal receiver has not ended")
+// ErrReceiverAlive means that an earlier WAL receiver, or a process that may be one, has not exited. It may still
+// acknowledge commits, and the position is unknown.
+var ErrReceiverAlive = errors.New("wal receiver has not exited")
 
 // Fence parks the file and terminates every WAL receiver started before. On success this node can acknowledge nothing
 // more to its old upstream, whatever state replay is in. If ctx ends first it returns ErrReceiverAlive, and the
@@ -38,7 +38,7 @@ func Fence(ctx context.Context, file *File, postmaster int) (*procfs.Terminator,
 	return receivers, nil
 }
 
-// connectsUpstream says whether a child with this title connects to the upstream.
+// connectsUpstream reports whether a child with this title connects to the upstream.
 func connectsUpstream(title string) bool {
 	k := procfs.Classify(title)
 	return k == procfs.KindReceiver || k == procfs.KindSlotSync

@@ -30,7 +30,7 @@ func fence(t *testing.T, limit time.Duration) (*procfs.Terminator, error) {
 	return Fence(ctx, f, os.Getpid())
 }
 
-func TestFenceEnds(t *testing.T) {
+func TestFenceTerminatesReceiver(t *testing.T) {
 	receiver := proctest.Child(t, "postgres: walreceiver streaming 0/3000148")
 	session := proctest.Child(t, "postgres: app db [local] idle")
 	startup := proctest.Child(t, "postgres: startup recovering 000000010000000000000003")
@@ -40,11 +40,11 @@ func TestFenceEnds(t *testing.T) {
 		t.Fatal(f.Ended, err)
 	}
 	if s := receiver.Gone(); s != syscall.SIGTERM {
-		t.Errorf("the receiver was ended by %v", s)
+		t.Errorf("the receiver was terminated by %v", s)
 	}
 	session.Rename("postgres: app db [local] SELECT")
 	if startup.Ended() {
-		t.Error("the startup process was ended")
+		t.Error("the startup process was terminated")
 	}
 }
 
@@ -62,12 +62,12 @@ func TestFencePart(t *testing.T) {
 			t.Fatal(f.Ended, err)
 		}
 		if s := r.Gone(); s != syscall.SIGTERM {
-			t.Errorf("the receiver was ended by %v", s)
+			t.Errorf("the receiver was terminated by %v", s)
 		}
 	}
 }
 
-// A child that has no title may be a receiver that is just being born.
+// A child that has no title may be a receiver that is just starting.
 func TestFenceUntitled(t *testing.T) {
 	young := proctest.Child(t, "postgres")
 	f, err := fence(t, 20*time.Second)
@@ -75,7 +75,7 @@ func TestFenceUntitled(t *testing.T) {
 		t.Fatal(f.Untitled, err)
 	}
 	if s := young.Gone(); s != syscall.SIGTERM {
-		t.Errorf("ended by %v", s)
+		t.Errorf("terminated by %v", s)
 	}
 }
 
@@ -98,14 +98,14 @@ func TestFenceParksFirst(t *testing.T) {
 
 // The slot sync worker of 17 and 18 uses the file too, and would stay on the old upstream (E55): both a fence and a new
 // upstream terminate it.
-func TestSlotSyncEnds(t *testing.T) {
+func TestSlotSyncIsTerminated(t *testing.T) {
 	f, _ := testFile(t)
 	worker := proctest.Child(t, "postgres: main: slotsync worker ")
 	if _, err := Fence(t.Context(), f, os.Getpid()); err != nil {
 		t.Fatal(err)
 	}
 	if s := worker.Gone(); s != syscall.SIGTERM {
-		t.Errorf("after the fence: ended by %v", s)
+		t.Errorf("after the fence: terminated by %v", s)
 	}
 	again := proctest.Child(t, "postgres: main: slotsync worker ")
 	signal.Ignore(syscall.SIGHUP) // setting the upstream signals the postmaster, which this process plays
@@ -114,6 +114,6 @@ func TestSlotSyncEnds(t *testing.T) {
 		t.Fatal(err)
 	}
 	if s := again.Gone(); s != syscall.SIGTERM {
-		t.Errorf("after the order: ended by %v", s)
+		t.Errorf("after Set: terminated by %v", s)
 	}
 }

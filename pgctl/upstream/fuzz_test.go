@@ -63,10 +63,10 @@ func FuzzUpstreamFile(f *testing.F) {
 			t.Fatal(err)
 		}
 		parked, ours := check(t, o.Path, user, map[string]string{"host": "/parked", "hostaddr": "", "password": ""}), 0
-		order := Target{Addr: host, Port: 5433, Password: password, AppName: app}
-		if err := file.setTarget(order); err != nil {
+		target := Target{Addr: host, Port: 5433, Password: password, AppName: app}
+		if err := file.setTarget(target); err != nil {
 			if after := check(t, o.Path, user, nil); !slices.Equal(after, parked) || !file.Parked() {
-				t.Fatalf("a refused order (%v) left %q", err, after)
+				t.Fatalf("a refused target (%v) left %q", err, after)
 			}
 			return
 		}
@@ -76,7 +76,7 @@ func FuzzUpstreamFile(f *testing.F) {
 			}
 		}
 		if ours != len(parked) {
-			t.Fatalf("an order sets %d of the %d options that a parked file sets (1.8)", ours, len(parked))
+			t.Fatalf("a target sets %d of the %d options that a parked file sets (1.8)", ours, len(parked))
 		}
 	})
 }

@@ -22,4 +22,4 @@ func dialSilent(t *testing.T, s *pgtest.Server) net.Conn {
 	return c
 }
 
-func isNotGone(err error) bool { return errors.Is(err, upstream.ErrReceiverAlive) }
+func isReceiverAlive(err error) bool { return errors.Is(err, upstream.ErrReceiverAlive) }

@@ -25,7 +25,7 @@ const queryTimeout = 200 * time.Millisecond
 // Position reads the position of a running standby after its fence: the end of the last complete WAL record on disk
 // (5.2.d). It depends on the bytes in the files alone, never on received_tli. The replay position only says where to
 // begin reading; without it that is the redo point of the control file. WAL receivers flush what they have received
-// before they end, so after a fence everything in the files is durable.
+// before they exit, so after a fence everything in the files is durable.
 //
 // replay is the point that replay had reached before; zero when it is not known.
 func Position(ctx context.Context, pgdata string, postmaster int, ask QueryFunc) (end wal.EndResult, replay cluster.LSN, err error) {

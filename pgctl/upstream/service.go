@@ -16,7 +16,7 @@ import (
 )
 
 // ErrNotParked means that the file is not parked and so cannot get an upstream. It is always parked in between (1.8),
-// because the WAL receivers of the old upstream must have ended before there is a new one.
+// because the WAL receivers of the old upstream must have exited before there is a new one.
 var ErrNotParked = errors.New("upstream file is not parked")
 
 // Target describes an upstream to connect to.
@@ -33,7 +33,7 @@ type FileOptions struct {
 	Path       string   // what PGSERVICEFILE names
 	UserFile   string   // the user's own service file, from which all other groups are copied; "" for none
 	ParkingDir string   // the directory of the parking socket
-	Parking    *Parking // is told whether the file is parked; nil in tests
+	Parking    *Parking // is notified when the file is parked or released; nil in tests
 	User       string   // the replication role
 	Insecure   bool     // no TLS: PGQUORUM_REPLICATION_TLS=off
 }
@@ -81,7 +81,7 @@ func (f *File) Park() error {
 	return err
 }
 
-// Parked says whether the file is parked.
+// Parked reports whether the file is parked.
 func (f *File) Parked() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -54,7 +54,7 @@ func TestContractSlotSync(t *testing.T) {
 		}
 		reload()
 		if !connected() || !slices.Equal(workers(), old) {
-			t.Error("parking alone ends the worker: nobody has to end it then")
+			t.Error("parking alone stops the worker, so the fence need not terminate it")
 		}
 		if _, err := a.fence(); err != nil {
 			t.Fatal(err)
@@ -62,10 +62,10 @@ func TestContractSlotSync(t *testing.T) {
 		if slices.Contains(workers(), old[0]) {
 			t.Error("the worker outlives the fence")
 		}
-		pgtest.Wait(t, "the primary sees its end", 5*time.Second, func() bool { return !connected() })
+		pgtest.Wait(t, "the primary sees it disconnect", 5*time.Second, func() bool { return !connected() })
 		a.next()
 		a.streaming()
-		pgtest.Wait(t, "the worker follows the order", 30*time.Second, func() bool {
+		pgtest.Wait(t, "the worker follows the new upstream", 30*time.Second, func() bool {
 			if c, err := a.s.Dial(pgtest.User); err == nil { // something has to wake the postmaster, which starts one every 10 s at most
 				c.Close(context.Background())
 			}

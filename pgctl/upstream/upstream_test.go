@@ -35,7 +35,7 @@ func testFile(t *testing.T) (*File, FileOptions) {
 	return f, o
 }
 
-func TestParkedAndOrdered(t *testing.T) {
+func TestParkAndSetTarget(t *testing.T) {
 	f, o := testFile(t)
 	read := func() string {
 		b, err := os.ReadFile(o.Path)
@@ -65,7 +65,7 @@ func TestParkedAndOrdered(t *testing.T) {
 		{Addr: "10.0.0.1", Port: 1, AppName: strings.Repeat("a", 2000)},
 	} {
 		if err := f.setTarget(bad); err == nil || read() != parked || !f.Parked() {
-			t.Errorf("order %+v: %v", bad, err)
+			t.Errorf("target %+v: %v", bad, err)
 		}
 	}
 	if err := f.setTarget(good); err != nil {
@@ -73,11 +73,11 @@ func TestParkedAndOrdered(t *testing.T) {
 	}
 	for _, want := range []string{"hostaddr=10.0.0.1\n", "password=p=w #d\n", "application_name=pg2.00.e1\n", "sslmode=require\nchannel_binding=require\n", "[other]"} {
 		if !strings.Contains(read(), want) {
-			t.Errorf("ordered file lacks %q:\n%s", want, read())
+			t.Errorf("the file with a target lacks %q:\n%s", want, read())
 		}
 	}
 	if err := f.setTarget(good); !errors.Is(err, ErrNotParked) {
-		t.Error("ordered twice without parking", err)
+		t.Error("a target was set twice without parking", err)
 	}
 	if err := f.Park(); err != nil || read() != parked {
 		t.Error(err)
@@ -102,8 +102,8 @@ func TestSilentUpstream(t *testing.T) {
 			set[name] = n
 		}
 	}
-	// Linux gives up after the last probe. With a user timeout it does so when that has passed and one probe was in
-	// vain.
+	// Linux gives up after the last probe. With a user timeout it does so when that has passed and one probe went
+	// unanswered.
 	seconds := set["keepalives_idle"] + set["keepalives_count"]*set["keepalives_interval"]
 	if ms := set["tcp_user_timeout"]; ms > 0 {
 		seconds = max(ms/1000, set["keepalives_idle"]+set["keepalives_interval"])
@@ -162,11 +162,11 @@ func TestParking(t *testing.T) {
 		}
 		conns = append(conns, c)
 	}
-	until(t, "the oldest are let go", func() bool { return p.Parked() == maxParked })
+	until(t, "the oldest are closed", func() bool { return p.Parked() == maxParked })
 	conns[len(conns)-1].Close()
 	until(t, "one that hung up is forgotten", func() bool { return p.Parked() == maxParked-1 })
 	p.Release()
-	until(t, "all are let go", func() bool { return p.Parked() == 0 })
+	until(t, "all are closed", func() bool { return p.Parked() == 0 })
 	late, err := net.Dial("unix", SocketPath(dir, 5432))
 	if err != nil {
 		t.Fatal(err)
@@ -185,7 +185,7 @@ func until(t *testing.T, what string, f func() bool) {
 	t.Helper()
 	for end := time.Now().Add(5 * time.Second); !f(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatal("in vain: " + what)
+			t.Fatal("timed out: " + what)
 		}
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
-// SyncCommitOverrides lists where synchronous_commit is lowered, so that commits do not wait for a standby's flush (PROTOCOL
-// 3.7.b). That may be intended.
+// SyncCommitOverrides lists where synchronous_commit is lowered, so that commits do not wait for a standby's flush
+// (PROTOCOL 3.7.b). That may be intended.
 type SyncCommitOverrides []SyncCommitOverride
 
 // SyncCommitOverride is an override by a role, a database, a role in a database, a function or a subscription.

@@ -20,15 +20,15 @@ import (
 // unreplicatedIndexes are the extensions whose indexes standbys lack or cannot replay. All other indexes replicate
 // normally.
 var unreplicatedIndexes = []struct {
-	extension  string
-	future     bool // the problem concerns indexes not yet created
-	when       func(u extensionUse) bool
-	text, cure string
+	extension    string
+	future       bool // the problem concerns indexes not yet created
+	when         func(u extensionUse) bool
+	text, remedy string
 }{
 	{
 		"pg_search", true, func(u extensionUse) bool { return u.stopsStandbys && !from27.MatchString(u.version) },
 		"each new bm25 index stops the standbys, because this is ParadeDB Community",
-		"they are then cloned again, and commits wait meanwhile; examples/paradedb says what you can do",
+		"they are then cloned again, and commits wait meanwhile; see examples/paradedb for the options",
 	},
 	{
 		"pg_search", false, func(u extensionUse) bool {
@@ -94,15 +94,16 @@ func (c *comparison) findUnreplicated(db string, used [][]string) {
 		switch {
 		case !there || !n.when(u):
 		case n.future:
-			c.notCopied.add(n.text, n.cure, "database "+db, 1)
+			c.notCopied.add(n.text, n.remedy, "database "+db, 1)
 		case u.indexes > 0:
-			c.notCopied.add(n.text, n.cure, "index "+u.first+" in database "+db, u.indexes)
+			c.notCopied.add(n.text, n.remedy, "index "+u.first+" in database "+db, u.indexes)
 		}
 	}
 }
 
-// ParadeDBRefusal is the error with which ParadeDB's pg_search stops a standby: at the WAL record of each new bm25 index, in
-// the Community edition from 0.24 to 0.26. Only a library that may do so contains the string, whatever its version.
+// ParadeDBRefusal is the error with which ParadeDB's pg_search stops a standby: at the WAL record of each new bm25
+// index, in the Community edition from 0.24 to 0.26. Only a library that may do so contains the string, whatever its
+// version.
 const ParadeDBRefusal = "replicas are not supported on community"
 
 const librarySQL = `SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR'`
@@ -121,7 +122,7 @@ func pgSearchStopsStandbys(ctx context.Context, ask QueryFunc) (bool, error) {
 	}
 	f, err := os.Open(filepath.Join(dir[0][0], pgSearch+".so"))
 	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil // what is not there ends nobody
+		return false, nil // a missing library stops no standby
 	}
 	if err != nil {
 		return false, err

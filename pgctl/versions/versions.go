@@ -13,8 +13,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/conf"
 )
 
-// QueryFunc runs a statement in a database, in a session of its own. Without a name it uses the database of our sessions.
-// If the database accepts no more connections it returns nothing.
+// QueryFunc runs a statement in a database, in a session of its own. Without a name it uses the database of our
+// sessions. If the database accepts no more connections it returns nothing.
 type QueryFunc func(ctx context.Context, db, sql string) ([][]string, error)
 
 // Users choose their collations' version strings, which are sent to other nodes, hence the truncation. template0
@@ -86,7 +86,7 @@ type Collation struct {
 	DB   string
 	Name string // as it is written in SQL; empty: the default of this database
 	None bool   // this image reports no version
-	Bare bool   // no version is recorded: the data come from such an image
+	Bare bool   // no version is recorded: the data comes from such an image
 }
 
 // RefreshSQL returns the statement that records this image's version.
@@ -121,11 +121,11 @@ func (f finding) String() string {
 // disagree, because one has not yet replayed a CREATE DATABASE.
 type findings []finding
 
-func (all *findings) add(text, cure, where string, places int) {
+func (all *findings) add(text, remedy, where string, places int) {
 	i := slices.IndexFunc(*all, func(f finding) bool { return f.text == text })
 	if i < 0 {
 		i = len(*all)
-		*all = append(*all, finding{text: text, remedy: cure, first: where})
+		*all = append(*all, finding{text: text, remedy: remedy, first: where})
 	}
 	(*all)[i].places += places
 }
@@ -151,7 +151,7 @@ type comparison struct {
 	found               Findings
 }
 
-func (c *comparison) add(db, text, cure string) { c.differs.add(text, cure, "database "+db, 1) }
+func (c *comparison) add(db, text, remedy string) { c.differs.add(text, remedy, "database "+db, 1) }
 
 // compareCollation compares a collation's recorded version with this image's. Alpine and the C collation have no
 // versions. name is empty for a database's default.
@@ -164,7 +164,7 @@ func (c *comparison) compareCollation(db, name, data, here string) {
 		what = "collation " + name
 	}
 	c.found.Collations = append(c.found.Collations, x)
-	c.collations.add(fmt.Sprintf("%s has version %s in this image, and the data were sorted by %s", what, orNone(here), orNone(data)),
+	c.collations.add(fmt.Sprintf("%s has version %s in this image, and the data was sorted by %s", what, orNone(here), orNone(data)),
 		sameImage+", then REINDEX and "+x.RefreshSQL(), "database "+db, 1)
 }
 

@@ -54,8 +54,8 @@ func TestContractNotCopied(t *testing.T) {
 	})
 }
 
-// TestContractVersionOfC: in Postgres 15 any role can give a version to a collation that has none. That is no image
-// without versions.
+// TestContractVersionOfC: in Postgres 15 any role can give a version to a collation that has none. That must not be
+// taken for an image without collation versions.
 func TestContractVersionOfC(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		p := l.Init("p", "", "--locale=C.UTF-8")

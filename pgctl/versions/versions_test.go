@@ -51,7 +51,7 @@ func TestCompare(t *testing.T) {
 			extensions: extensions, used: map[string][][]string{"postgres": {{"extension", "citext", "1.5", ""}, {"collation", "de", "57", "57"}}},
 		}, nil, false},
 		{"another libc, once for all databases", image{databases: [][]string{{"a", "2.36", "2.41"}, {"b", "2.36", "2.41"}, {"c", "2.36", "2.41"}}},
-			[]string{"the collation of databases has version 2.41 in this image, and the data were sorted by 2.36 (database a and 2 more): " +
+			[]string{"the collation of databases has version 2.41 in this image, and the data was sorted by 2.36 (database a and 2 more): " +
 				"use the same image on every node, then REINDEX and ALTER DATABASE \"a\" REFRESH COLLATION VERSION"}, false},
 		{"extensions", image{
 			databases: [][]string{{"shop", "", ""}}, extensions: extensions,
@@ -76,7 +76,7 @@ func TestCompare(t *testing.T) {
 		}, true},
 		{"a collation that something is sorted by", image{
 			databases: [][]string{{"shop", "", ""}}, used: map[string][][]string{"shop": {{"collation", "de", "57", ""}}},
-		}, []string{"collation de has version none in this image, and the data were sorted by 57 (database shop): " +
+		}, []string{"collation de has version none in this image, and the data was sorted by 57 (database shop): " +
 			"use the same image on every node, then REINDEX and ALTER COLLATION de REFRESH VERSION"}, false},
 	} {
 		got, err := Compare(t.Context(), c.image.ask)
@@ -90,8 +90,8 @@ func TestCompare(t *testing.T) {
 	}
 }
 
-// TestRefusal: the string in pg_search's library is found at any offset.
-func TestRefusal(t *testing.T) {
+// TestParadeDBRefusal: the string in pg_search's library is found at any offset.
+func TestParadeDBRefusal(t *testing.T) {
 	const size = 1 << 20 // of the parts in which it is read
 	for _, c := range []struct {
 		before int
@@ -117,8 +117,8 @@ func TestRefusal(t *testing.T) {
 	}
 }
 
-// TestNotCopied: which indexes standbys do not have.
-func TestNotCopied(t *testing.T) {
+// TestUnreplicatedIndexes: which indexes standbys do not have.
+func TestUnreplicatedIndexes(t *testing.T) {
 	has := func(name, version string, indexes int) [][]string {
 		used := [][]string{{"extension", name, version, ""}}
 		if indexes > 0 {
@@ -141,8 +141,8 @@ func TestNotCopied(t *testing.T) {
 		{"pgroonga with WAL in one database", map[string][][]string{
 			"a": append(has("pgroonga", "4.0.1", 1), []string{"setting", "pgroonga.enable_wal", "yes", ""}), "b": has("pgroonga", "4.0.1", 1),
 		}, groonga + ", because it does not write them into the WAL (index public.first in database b): "},
-		{"pg_search of old", map[string][][]string{"shop": has("pg_search", "0.15.2", 1)}, search},
-		{"pg_search of old, unused", map[string][][]string{"shop": has("pg_search", "0.15.2", 0)}, ""},
+		{"old pg_search", map[string][][]string{"shop": has("pg_search", "0.15.2", 1)}, search},
+		{"old pg_search, unused", map[string][][]string{"shop": has("pg_search", "0.15.2", 0)}, ""},
 		{"pg_search that replicates", map[string][][]string{"shop": has("pg_search", "0.24.0", 1)}, ""},
 		{"pg_search that wants a REINDEX", map[string][][]string{"shop": has("pg_search", "0.27.1", 1)}, search},
 	} {
@@ -157,11 +157,11 @@ func TestNotCopied(t *testing.T) {
 	}
 }
 
-// TestLowered: overrides of synchronous_commit are named with a remedy, and only the first few.
-func TestLowered(t *testing.T) {
+// TestSyncCommitOverrides: overrides of synchronous_commit are named with a remedy, and only the first few.
+func TestSyncCommitOverrides(t *testing.T) {
 	var l SyncCommitOverrides
 	if l.Advice() != nil {
-		t.Error("advice for nobody")
+		t.Error("advice without any override")
 	}
 	l = SyncCommitOverrides{{Who: "function f() in database shop"}}
 	l.addRoleSettings([][]string{{"etl", "", "off"}, {"etl", "shop", "local"}, {"", "logs", "off"}, {"", "", "remote_write"}, {"last", "", "off"}})

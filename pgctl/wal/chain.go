@@ -13,7 +13,7 @@ type chain struct {
 func newChain(t cluster.Timeline, h cluster.History) chain {
 	c := chain{begins: []cluster.LSN{0}}
 	for _, e := range h {
-		if e.Timeline >= t { // a history that goes on past t: stop at t
+		if e.Timeline >= t { // a history that continues past t: stop at t
 			break
 		}
 		c.timelines = append(c.timelines, e.Timeline)

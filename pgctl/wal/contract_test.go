@@ -66,7 +66,7 @@ func compareControl(t *testing.T, l *pgtest.Lab, data string) {
 		"Bytes per WAL segment":              fmt.Sprint(c.WALSegmentSize),
 	} {
 		if get[k] != v {
-			t.Errorf("%s: pg_controldata says %q, we %q", k, get[k], v)
+			t.Errorf("%s: pg_controldata shows %q, we read %q", k, get[k], v)
 		}
 	}
 }
@@ -82,7 +82,7 @@ func TestContractEnd(t *testing.T) {
 }
 
 // walkWhileWriting writes records of many sizes, with segment switches and recycled segments, and compares the walk
-// with what the server says and with pg_waldump.
+// with the server's LSNs and with pg_waldump.
 func walkWhileWriting(t *testing.T, l *pgtest.Lab, seg string) {
 	s := l.Init("w"+seg, "max_wal_size=32MB\nmin_wal_size=32MB\nfull_page_writes=on\nbgwriter_delay=10s\nwal_keep_size=8MB\n", "--wal-segsize="+seg)
 	s.Start()
@@ -164,12 +164,12 @@ func endBetween(t *testing.T, s *pgtest.Server, c *pgconn.PgConn) (cluster.LSN, 
 		}
 		return unheader(before, ctl), got, ctl
 	}
-	t.Fatal("the log never stands still")
+	t.Fatal("the WAL never stops advancing")
 	return 0, wal.EndResult{}, wal.Control{}
 }
 
-// unheader maps the insert position just behind a page header, as a server shows it on an empty page, to the end
-// of the record before.
+// unheader maps the insert position just after a page header, as a server shows it on an empty page, to the end of the
+// record before.
 func unheader(lsn cluster.LSN, c wal.Control) cluster.LSN {
 	if lsn%cluster.LSN(c.WALSegmentSize) == 40 {
 		return lsn - 40
@@ -200,7 +200,7 @@ func compareDump(t *testing.T, l *pgtest.Lab, s *pgtest.Server, got wal.EndResul
 	}
 }
 
-// A record torn by a crash stays in the log: recovery leaves it and goes on behind it, and so must the walk.
+// A record torn by a crash stays in the log: recovery skips it and continues after it, and so must the walk.
 func TestContractTornRecord(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		s := l.Init("torn", "wal_keep_size=200MB\n", "--wal-segsize=1")
@@ -232,7 +232,7 @@ func TestContractTornRecord(t *testing.T) {
 			p2.Start, p2.RedoPoint = torn.LSN, false
 			for _, q := range []wal.EndParams{p, p2} {
 				if res, err := wal.End(q); err != nil || res.LSN < at {
-					t.Fatalf("after recovery the log ends at %v, %v; the server says %s", res, err, at)
+					t.Fatalf("after recovery the log ends at %v, %v; the server reports %s", res, err, at)
 				}
 			}
 		}

@@ -62,8 +62,8 @@ type Control struct {
 // Timeline is the newest timeline that the control file names.
 func (c Control) Timeline() cluster.Timeline { return max(c.CheckpointTimeline, c.MinRecoveryTimeline) }
 
-// WALSizeSettings returns min_wal_size and max_wal_size for a server that does not read the data directory's configuration. With
-// large segments it would not start on the defaults.
+// WALSizeSettings returns min_wal_size and max_wal_size for a server that does not read the data directory's
+// configuration. With large segments it would not start on the defaults.
 func (c Control) WALSizeSettings() []string {
 	two := 2 * int(c.WALSegmentSize>>20)
 	return []string{fmt.Sprintf("min_wal_size=%dMB", max(80, two)), fmt.Sprintf("max_wal_size=%dMB", max(1024, two))}

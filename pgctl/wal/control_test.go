@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// TestWALSizeSettings: Postgres does not start unless min_wal_size and max_wal_size each hold two segments, of whatever size
-// initdb has made them.
+// TestWALSizeSettings: Postgres does not start unless min_wal_size and max_wal_size each hold two segments, of whatever
+// size initdb has made them.
 func TestWALSizeSettings(t *testing.T) {
 	for segment := uint32(1); segment <= 1024; segment *= 2 {
 		settings := strings.Join(Control{WALSegmentSize: segment << 20}.WALSizeSettings(), " ")

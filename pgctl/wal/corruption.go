@@ -10,9 +10,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// FindCorruption returns the LSN at which recovery would stop in a segment although valid WAL follows, or zero. p.Start is the
-// start of the segment, or of a record in it. whole means that Postgres has filled the segment; its last record may
-// then continue in the next one, which must be in p.Dir if it exists.
+// FindCorruption returns the LSN at which recovery would stop in a segment although valid WAL follows, or zero. p.Start
+// is the start of the segment, or of a record in it. whole means that Postgres has filled the segment; its last record
+// may then continue in the next one, which must be in p.Dir if it exists.
 func FindCorruption(p EndParams, whole bool) (cluster.LSN, error) {
 	size := cluster.LSN(p.SegmentSize)
 	r := reader{dir: p.Dir, chain: newChain(p.Timeline, p.History), segmentSize: uint64(size), keepRmgr: rmgrTablespace}

@@ -9,12 +9,13 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestFindCorruption: corruption is found in the segment in which its record begins, and no valid end of WAL is taken for it.
+// TestFindCorruption: corruption is found in the segment in which its record begins, and no valid end of WAL is taken
+// for it.
 func TestFindCorruption(t *testing.T) {
 	const file = 1 << 20
 	for _, c := range []struct {
 		name   string
-		change func(l *logBuilder) // the first file is whole, and the second one is begun
+		change func(l *logBuilder) // the first segment is complete, and the second one is partial
 		want   [2]bool
 	}{
 		{"none", func(*logBuilder) {}, [2]bool{}},
@@ -77,7 +78,7 @@ func TestForkBehindATornRecord(t *testing.T) {
 	}
 }
 
-// TestSwitchInTwoFiles: the rest of a file in which a switch ends is empty, and that is no damage.
+// TestSwitchInTwoFiles: the rest of a file in which a switch ends is empty, and that is not corruption.
 func TestSwitchInTwoFiles(t *testing.T) {
 	const file = 1 << 20
 	l := newLog(t)

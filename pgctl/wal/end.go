@@ -14,11 +14,11 @@ import (
 // then. To take the start itself as the position could claim less than the node holds.
 var ErrStart = errors.New("no record can be shown to start here")
 
-// ErrInconsistent means that the WAL ends before the data become consistent, as after a rewind from a busy source.
-// The result still says where it ends. The node can fetch the rest from that source, but it cannot be elected.
-var ErrInconsistent = errors.New("the data are not consistent yet")
+// ErrInconsistent means that the WAL ends before the data becomes consistent, as after a rewind from a busy source. The
+// result still says where it ends. The node can fetch the rest from that source, but it cannot be elected.
+var ErrInconsistent = errors.New("the data is not consistent yet")
 
-// EndParams says where End reads.
+// EndParams locates the WAL that End reads.
 type EndParams struct {
 	Dir         string           // pg_wal
 	Timeline    cluster.Timeline // the newest timeline that this node may hold

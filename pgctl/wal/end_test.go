@@ -59,7 +59,7 @@ func TestEndTorn(t *testing.T) {
 	}
 }
 
-// A recycled segment holds whole records with right checksums; only the link to the record before gives them away.
+// A recycled segment holds whole records with right checksums; only the link to the record before exposes them.
 func TestEndRecycled(t *testing.T) {
 	l := newLog(t)
 	l.record(100, 0)

@@ -12,14 +12,14 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// walFile is what a file name in pg_wal says.
+// walFile is a parsed file name of pg_wal.
 type walFile struct {
 	timeline cluster.Timeline
 	history  bool
 	segment  uint64 // raw: high and low half as in the name
 }
 
-// parseName knows history files, segments, partial segments and backup labels.
+// parseName recognises history files, segments, partial segments and backup labels.
 func parseName(name string) (walFile, bool) {
 	if len(name) < 8 {
 		return walFile{}, false
@@ -53,8 +53,8 @@ func SegmentName(t cluster.Timeline, lsn cluster.LSN, segmentSize uint32) string
 	return fmt.Sprintf("%08X%08X%08X", uint32(t), uint32(n/per), uint32(n%per))
 }
 
-// SegmentInUse reports whether the segment that begins at start holds its own WAL. A preallocated segment is empty, and a
-// recycled one holds older WAL.
+// SegmentInUse reports whether the segment that begins at start holds its own WAL. A preallocated segment is empty, and
+// a recycled one holds older WAL.
 func SegmentInUse(path string, start cluster.LSN) bool {
 	f, err := os.Open(path)
 	if err != nil {

@@ -67,7 +67,7 @@ func isForeign(dir, name string, f walFile, own cluster.Timeline, h cluster.Hist
 			return false, fmt.Errorf("read history file: %w", err)
 		}
 		parsed, err := ParseHistory(f.timeline, b)
-		return err != nil || !IsStub(parsed), nil //nolint:nilerr // what cannot be parsed is no file of ours
+		return err != nil || !IsStub(parsed), nil //nolint:nilerr // what cannot be parsed is not one of our files
 	}
 	if i < 0 {
 		return true, nil

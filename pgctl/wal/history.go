@@ -85,7 +85,7 @@ func HighestTimelineSeen(dir string) (cluster.Timeline, error) {
 	return HighestTimeline(names), err
 }
 
-// HighestTimeline is the highest one that any of these names of files has.
+// HighestTimeline returns the highest timeline in these file names.
 func HighestTimeline(names []string) (top cluster.Timeline) {
 	for _, n := range names {
 		if f, ok := parseName(n); ok {
@@ -95,8 +95,8 @@ func HighestTimeline(names []string) (top cluster.Timeline) {
 	return top
 }
 
-// OldestTimeline is the oldest one from which a standby can reach timeline t. Its WAL receiver asks for the history
-// file of every number on the way, and ends if one is missing. A clone has none from before its own timeline.
+// OldestTimeline returns the oldest timeline from which a standby can reach timeline t. Its WAL receiver asks for the
+// history file of every number on the way, and exits if one is missing. A clone has none from before its own timeline.
 func OldestTimeline(dir string, t cluster.Timeline) cluster.Timeline {
 	for ; t > 1; t-- {
 		if _, err := os.Lstat(filepath.Join(dir, HistoryName(t))); os.IsNotExist(err) {

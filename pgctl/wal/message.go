@@ -15,7 +15,7 @@ type Found uint8
 
 // The results.
 const (
-	FoundNothing Found = iota // this WAL is not kept any more
+	FoundNothing Found = iota // this WAL is no longer retained
 	FoundMessage              // the message
 	FoundOther                // other records: the message is not in this history
 )

@@ -42,7 +42,7 @@ func TestMessage(t *testing.T) {
 			t.Fatalf("record %d at %s: %d, want %d (%v)", i, end, got, want, err)
 		}
 		if got, err := findMessage(l.params(0), end, "\x00another"); got != FoundOther || err != nil {
-			t.Fatalf("another text at %s: %d (%v)", end, got, err)
+			t.Fatalf("other content at %s: %d (%v)", end, got, err)
 		}
 		if got, err := findMessage(l.params(0), end-8, "\x00"+text); got != FoundOther || err != nil {
 			t.Fatalf("8 bytes before %s: %d (%v)", end, got, err)

@@ -13,8 +13,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// HasPartialRecord reports whether an incomplete record begins at a fork, on the old timeline, and fills the rest of its
-// segment.
+// HasPartialRecord reports whether an incomplete record begins at a fork, on the old timeline, and fills the rest of
+// its segment.
 //
 // A standby that has read such a record waits for the next segment, and requests it from the new timeline. So it never
 // receives the fork's segment, yet acknowledges the commits in it (PROTOCOL 5.5.i).
@@ -26,9 +26,9 @@ func HasPartialRecord(dir string, fork cluster.HistoryEntry, segmentSize uint32)
 	return at != 0, err
 }
 
-// ZeroPartialRecord overwrites such a record with zeros, so that Postgres takes the fork for the end of WAL. All of it must
-// go, because an upstream may resend its first pages. It is left alone if the next timeline's segment has arrived. A
-// running server may have read the record already, and must be restarted.
+// ZeroPartialRecord overwrites such a record with zeros, so that Postgres takes the fork for the end of WAL. All of it
+// must be erased, because an upstream may resend its first pages. It is left alone if the next timeline's segment has
+// arrived. A running server may have read the record already, and must be restarted.
 func ZeroPartialRecord(dir string, own cluster.Timeline, h cluster.History, segmentSize uint32) (cut bool, err error) {
 	c := newChain(own, h)
 	for i, next := range c.timelines[1:] {
@@ -77,9 +77,9 @@ func openPartialRecord(dir string, fork cluster.HistoryEntry, segmentSize uint32
 	if err == nil {
 		_, err = f.ReadAt(last[:], size-pageSize)
 	}
-	room := size - at - (size-at)/pageSize*shortHeader
+	capacity := size - at - (size-at)/pageSize*shortHeader
 	le := binary.LittleEndian
-	if err == nil && int64(le.Uint32(length[:])) > room && cluster.LSN(le.Uint64(last[8:])) == begin+cluster.LSN(size-pageSize) {
+	if err == nil && int64(le.Uint32(length[:])) > capacity && cluster.LSN(le.Uint64(last[8:])) == begin+cluster.LSN(size-pageSize) {
 		return f, at, nil
 	}
 	_ = f.Close()

@@ -10,22 +10,23 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestPartialRecord: only a record that fills its segment is zeroed, wherever it begins, and the records before it stay.
+// TestPartialRecord: only a record that fills its segment is zeroed, wherever it begins, and the records before it
+// stay.
 func TestPartialRecord(t *testing.T) {
 	const seg, usable = 1 << 20, 1<<20 - longHeader - 127*shortHeader
 	for name, c := range map[string]struct {
-		before, size, have int // bytes of the record before the fork, of the one behind it, and of the segment
-		next, half         bool
+		before, size, have int // bytes of the record before the fork, of the one after it, and of the segment
+		next, partial      bool
 	}{
-		"half":                       {before: 104, size: seg, have: seg, half: true},
-		"one byte too long":          {before: 104, size: usable - 104 + 1, have: seg, half: true},
+		"half":                       {before: 104, size: seg, have: seg, partial: true},
+		"one byte too long":          {before: 104, size: usable - 104 + 1, have: seg, partial: true},
 		"ends with the segment":      {before: 104, size: usable - 104, have: seg},
-		"begins with a page":         {before: pageSize - longHeader, size: seg, have: seg, half: true},
-		"begins with a segment":      {size: 2 * seg, have: seg, half: true},
-		"only its length is there":   {before: usable - 8, size: 100, have: seg, half: true},
-		"the last page has not come": {before: 104, size: seg, have: seg - pageSize},
-		"nothing is behind the fork": {before: usable - 800, have: seg},
-		"the next timeline is begun": {before: 104, size: seg, have: seg, next: true, half: true},
+		"begins with a page":         {before: pageSize - longHeader, size: seg, have: seg, partial: true},
+		"begins with a segment":      {size: 2 * seg, have: seg, partial: true},
+		"only its length is there":   {before: usable - 8, size: 100, have: seg, partial: true},
+		"the last page is missing":   {before: 104, size: seg, have: seg - pageSize},
+		"nothing is after the fork":  {before: usable - 800, have: seg},
+		"the next timeline is begun": {before: 104, size: seg, have: seg, next: true, partial: true},
 	} {
 		l := newLog(t)
 		fork := cluster.HistoryEntry{Timeline: 1, Switch: l.base}
@@ -42,16 +43,16 @@ func TestPartialRecord(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if half, err := HasPartialRecord(l.dir, fork, seg); err != nil || half != c.half {
-			t.Errorf("%s: half is %t, %v", name, half, err)
+		if partial, err := HasPartialRecord(l.dir, fork, seg); err != nil || partial != c.partial {
+			t.Errorf("%s: partial is %t, %v", name, partial, err)
 		}
-		if cut, err := ZeroPartialRecord(l.dir, 3, cluster.History{fork}, seg); err != nil || cut != (c.half && !c.next) {
-			t.Errorf("%s: cut is %t, %v", name, cut, err)
+		if cut, err := ZeroPartialRecord(l.dir, 3, cluster.History{fork}, seg); err != nil || cut != (c.partial && !c.next) {
+			t.Errorf("%s: zeroed is %t, %v", name, cut, err)
 		}
-		if half, err := HasPartialRecord(l.dir, fork, seg); err != nil || half != c.next {
-			t.Errorf("%s: afterwards half is %t, %v", name, half, err)
+		if partial, err := HasPartialRecord(l.dir, fork, seg); err != nil || partial != c.next {
+			t.Errorf("%s: afterwards partial is %t, %v", name, partial, err)
 		}
-		if text, _ := os.ReadFile(filepath.Join(l.dir, SegmentName(1, l.base, seg))); c.half && !c.next && text[seg-1] != 0 {
+		if text, _ := os.ReadFile(filepath.Join(l.dir, SegmentName(1, l.base, seg))); c.partial && !c.next && text[seg-1] != 0 {
 			t.Errorf("%s: the end of the record is left", name)
 		}
 		p := l.params(l.base)

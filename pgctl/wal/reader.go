@@ -17,7 +17,7 @@ import (
 
 // The physical format of WAL, the same from 13 to 18 but for the magic number.
 const (
-	pageSize        = 8192 // XLOG_BLCKSZ of every packaged Postgres; ReadControl says when it differs
+	pageSize        = 8192 // XLOG_BLCKSZ of every packaged Postgres; ReadControl reports the actual size
 	shortHeader     = 24
 	longHeader      = 40
 	recordHeader    = 24
@@ -209,7 +209,7 @@ restart:
 		}
 		flags := binary.LittleEndian.Uint16(page[2:])
 		if flags&flagOverwrite != 0 {
-			// A crash tore the record here; recovery left it and went on at this page.
+			// A crash tore the record here; recovery skipped it and continued at this page.
 			lsn = pageAt
 			goto restart
 		}
@@ -272,11 +272,11 @@ func (r *reader) firstBoundary(lsn cluster.LSN, limit int) (cluster.LSN, error) 
 // continuationEnd is where the rest of a record that began in the segment before ends.
 func continuationEnd(lsn, header, rest, segmentSize cluster.LSN) cluster.LSN {
 	for {
-		room := pageSize - header
-		if rest <= room {
+		capacity := pageSize - header
+		if rest <= capacity {
 			return (lsn + header + rest + alignment - 1) &^ (alignment - 1)
 		}
-		rest -= room
+		rest -= capacity
 		lsn += pageSize
 		if header = shortHeader; lsn%segmentSize == 0 {
 			header = longHeader

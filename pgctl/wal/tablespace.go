@@ -16,7 +16,7 @@ type Tablespace struct {
 	Path string // empty: inside the data directory (allow_in_place_tablespaces)
 }
 
-// How a record's main data begins: blocks of other kinds may stand before it.
+// How a record's main data begins: blocks of other kinds may precede it.
 const (
 	infoCreateTablespace = 0x00
 	blockDataShort       = 255 // one byte of length
@@ -60,9 +60,10 @@ type Edit struct {
 	Bytes []byte
 }
 
-// InPlaceTablespaceEdits returns patches for the CREATE TABLESPACE records that begin in the segment at p.Start. Patched, replay
-// creates an in-place tablespace, or keeps an existing link. Unpatched, it would write to the recorded location, which
-// may belong to a running server. A record may continue in the next segment, which must be in p.Dir too.
+// InPlaceTablespaceEdits returns patches for the CREATE TABLESPACE records that begin in the segment at p.Start.
+// Patched, replay creates an in-place tablespace, or keeps an existing link. Unpatched, it would write to the recorded
+// location, which may belong to a running server. A record may continue in the next segment, which must be in p.Dir
+// too.
 func InPlaceTablespaceEdits(p EndParams) (out []Edit, err error) {
 	err = eachRecord(p, rmgrTablespace, func(r *reader, rec record) bool {
 		out = append(out, r.inPlaceEdits(rec)...)
@@ -90,12 +91,12 @@ func (r *reader) inPlaceEdits(rec record) []Edit {
 // recordByteLSN returns the LSN of a record's n-th byte, skipping page headers.
 func recordByteLSN(start cluster.LSN, n int, segmentSize cluster.LSN) cluster.LSN {
 	for {
-		room := pageSize - int(start%pageSize)
-		if n < room {
+		capacity := pageSize - int(start%pageSize)
+		if n < capacity {
 			return start + cluster.LSN(n)
 		}
-		n -= room
-		start += cluster.LSN(room)
+		n -= capacity
+		start += cluster.LSN(capacity)
 		if start%segmentSize == 0 {
 			start += longHeader
 		} else {

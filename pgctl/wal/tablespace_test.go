@@ -10,7 +10,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestInPlaceTablespaceEdits: wherever the record stands, also across pages and files, it is valid afterwards and names no directory.
+// TestInPlaceTablespaceEdits: wherever the record lies, also across pages and files, it is valid afterwards and names
+// no directory.
 func TestInPlaceTablespaceEdits(t *testing.T) {
 	const path = "/mnt/fast"
 	body := append([]byte{blockDataShort, byte(4 + len(path) + 1), 7, 0, 0, 0}, path+"\x00"...)

@@ -10,7 +10,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// The records that end a transaction: commits and aborts, also of prepared ones. Their data begin with the time.
+// The records that end a transaction: commits and aborts, also of prepared ones. Their data begins with the timestamp.
 const (
 	rmgrTransaction    = 1
 	infoXactOpMask     = 0x70
@@ -23,9 +23,9 @@ const (
 // postgresEpoch is the year 2000, from which Postgres counts microseconds.
 const postgresEpoch = 946_684_800_000_000
 
-// FindTargetTime reads the records that begin in the segment at p.Start, up to the first commit or abort after moment, as
-// recovery_target_time would. later is the start of that record, and last the end of the previous commit or abort; each
-// is zero if the segment has none. A record may continue in the next segment, which must be in p.Dir too.
+// FindTargetTime reads the records that begin in the segment at p.Start, up to the first commit or abort after moment,
+// as recovery_target_time would. later is the start of that record, and last the end of the previous commit or abort;
+// each is zero if the segment has none. A record may continue in the next segment, which must be in p.Dir too.
 func FindTargetTime(p EndParams, moment time.Time) (last, later cluster.LSN, err error) {
 	err = eachRecord(p, rmgrTransaction, func(r *reader, rec record) bool {
 		at, ends := xactEndTime(r.head[16], r.body)

@@ -10,8 +10,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestFindTargetTime: the transactions of a file are found, also long ones, and also if the file begins with a record that a
-// crash has torn.
+// TestFindTargetTime: the transactions of a file are found, also long ones, and also if the file begins with a record
+// that a crash has torn.
 func TestFindTargetTime(t *testing.T) {
 	const file = 1 << 20
 	noon := time.Date(2026, 12, 28, 12, 0, 0, 0, time.UTC)

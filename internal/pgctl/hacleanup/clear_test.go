@@ -37,14 +37,14 @@ func read(t *testing.T, path ...string) string {
 }
 
 // clearTwice runs Clear twice, and checks that the second run changes nothing.
-func clearTwice(t *testing.T, data string) (did string) {
+func clearTwice(t *testing.T, data string) (changes string) {
 	t.Helper()
 	first, err := Clear(data)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if again, err := Clear(data); err != nil || len(again) > 0 {
-		t.Errorf("the second time it did %q, %v", again, err)
+		t.Errorf("the second run changed %q, %v", again, err)
 	}
 	return strings.Join(first, "\n")
 }
@@ -79,7 +79,7 @@ func TestPatroni(t *testing.T) {
 		"pg_replslot/reports/state": physicalSlot,
 		"pg_replslot/stream/state":  logicalSlot,
 	})
-	did := clearTwice(t, data)
+	changes := clearTwice(t, data)
 	want := "# Patroni wrote this file. Nobody overwrites it any more.\ninclude 'postgresql.base.conf'\n\n" +
 		removedPrefix + "listen_addresses = '10.0.0.5'\n" + removedPrefix + "port = '5433'\nwork_mem = '7MB'\n" + removedPrefix + "synchronous_standby_names = '*'\n" +
 		removedPrefix + "ssl = 'on'\n" + removedPrefix + "ssl_cert_file = '/etc/patroni/server.crt'\n" + removedPrefix + "hba_file = '/old/pgroot/data/pg_hba.conf'\n" +
@@ -91,8 +91,8 @@ func TestPatroni(t *testing.T) {
 		t.Errorf("the slots are %s", got)
 	}
 	for _, part := range []string{"synchronous_standby_names", "replication slot pg2", "ssl_cert_file", "log_directory"} {
-		if !strings.Contains(did, part) {
-			t.Errorf("it does not say %q:\n%s", part, did)
+		if !strings.Contains(changes, part) {
+			t.Errorf("the report lacks %q:\n%s", part, changes)
 		}
 	}
 }
@@ -136,15 +136,15 @@ func TestNoSettings(t *testing.T) {
 }
 
 // The configuration of an ordinary image stays byte for byte.
-func TestOrdinary(t *testing.T) {
+func TestOrdinaryConfigUnchanged(t *testing.T) {
 	files := map[string]string{
 		"postgresql.conf": "listen_addresses = 'localhost'\nport = 5433\nssl = on\nssl_cert_file = 'server.crt'\nsynchronous_standby_names = ''\r\n" +
 			"shared_preload_libraries = 'pg_cron,vector'\nwal_keep_size = 1GB\nunix_socket_directories = '/run/x'\n  bad line",
 		"pg_hba.conf": "host all all all scram-sha-256", "pg_replslot/mine/state": physicalSlot,
 	}
 	data := write(t, files)
-	if did := clearTwice(t, data); did != "" {
-		t.Errorf("it did %s", did)
+	if changes := clearTwice(t, data); changes != "" {
+		t.Errorf("unexpected changes: %s", changes)
 	}
 	for name, text := range files {
 		if got := read(t, data, name); got != text {
@@ -153,7 +153,7 @@ func TestOrdinary(t *testing.T) {
 	}
 }
 
-func TestMissing(t *testing.T) {
+func TestMissingLibraries(t *testing.T) {
 	has := func(name string) bool { return slices.Contains([]string{"pg_cron", "vector"}, name) }
 	for setting, want := range map[string]string{
 		"": "", "pg_cron": "", `"pg_cron", $libdir/vector.so`: "", "repmgr, pg_cron": "", "/opt/own.so": "",
@@ -175,9 +175,9 @@ func TestLinkedSettingsStay(t *testing.T) {
 	if err := errors.Join(os.WriteFile(file, []byte(text), 0o600), os.Symlink(file, link)); err != nil {
 		t.Fatal(err)
 	}
-	did, err := Clear(data)
-	if said := strings.Join(did, "\n"); err != nil || !strings.Contains(said, "Change it yourself") {
-		t.Errorf("%s, %v", said, err)
+	changes, err := Clear(data)
+	if report := strings.Join(changes, "\n"); err != nil || !strings.Contains(report, "Change it yourself") {
+		t.Errorf("%s, %v", report, err)
 	}
 	target, _ := os.Readlink(link)
 	if got, _ := os.ReadFile(file); target != file || string(got) != text {

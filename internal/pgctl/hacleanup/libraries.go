@@ -11,8 +11,8 @@ import (
 // managerLibraries are the shared libraries of other HA managers. Postgres runs without them.
 var managerLibraries = []string{"repmgr", "pgautofailover"}
 
-// MissingLibraries names the libraries of shared_preload_libraries that the image lacks, with the remedy, or returns "".
-// Postgres would not start without them.
+// MissingLibraries names the libraries of shared_preload_libraries that the image lacks, with the remedy, or returns
+// "". Postgres would not start without them.
 func MissingLibraries(setting string, has func(name string) bool) string {
 	var missing, rest []string
 	for _, l := range strings.Split(setting, ",") {

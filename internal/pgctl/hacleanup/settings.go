@@ -25,11 +25,11 @@ var oldNodeSettings = []string{"listen_addresses", "port", "wal_keep_size", "wal
 var tlsFileSettings = []string{"ssl_cert_file", "ssl_key_file", "ssl_ca_file", "ssl_crl_file", "ssl_crl_dir", "ssl_dh_params_file"}
 
 // cleanSettings rewrites the content of a configuration file for its new data directory, and describes each change.
-func cleanSettings(text, data string, there func(string) bool) (string, []string) {
-	theirs := strings.Contains(text, patroniHeader) || strings.HasPrefix(text, autoFailoverHeader)
+func cleanSettings(text, data string, exists func(string) bool) (string, []string) {
+	generated := strings.Contains(text, patroniHeader) || strings.HasPrefix(text, autoFailoverHeader)
 	text = strings.Replace(text, patroniHeader, "# Patroni wrote this file. Nobody overwrites it any more.\n", 1)
 	all, _ := conf.Parse(text)
-	p := relocator{data: data, exists: there}
+	p := relocator{data: data, exists: exists}
 	noCert := slices.ContainsFunc(all, func(s guc.Setting) bool {
 		return (s.Name == "ssl_cert_file" || s.Name == "ssl_key_file") && p.locateFile(s.Value) == ""
 	})
@@ -37,7 +37,7 @@ func cleanSettings(text, data string, there func(string) bool) (string, []string
 	out := conf.Edit(text, func(s guc.Setting, line string) string {
 		value, why := p.fixSetting(s)
 		switch {
-		case theirs && slices.Contains(oldNodeSettings, s.Name):
+		case generated && slices.Contains(oldNodeSettings, s.Name):
 			value, why = "", "it was for the old cluster"
 		case s.Name == "ssl" && noCert:
 			value, why = "", "its certificate is not here: the cluster's own is used"

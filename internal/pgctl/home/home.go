@@ -107,8 +107,8 @@ func (s Survey) Names() (names []string) {
 	return names
 }
 
-// PersistentClaims returns the claims that an earlier survey saw too. Only these justify terminating a session: Postgres locks a
-// database before it checks privileges, so any role can hold a claim for an instant.
+// PersistentClaims returns the claims that an earlier survey saw too. Only these justify terminating a session:
+// Postgres locks a database before it checks privileges, so any role can hold a claim for an instant.
 func (s Survey) PersistentClaims(earlier []Claim) []Claim {
 	return slices.DeleteFunc(slices.Clone(s.Claims), func(c Claim) bool { return !slices.Contains(earlier, c) })
 }
@@ -118,7 +118,8 @@ func (s Survey) BlocksClaim(pid string, claims []Claim) bool {
 	return slices.ContainsFunc(claims, func(c Claim) bool { return c.Database == s.Sessions[pid] })
 }
 
-// LoginOrder returns the databases to try at login: the known ones, then those of initdb, which may have been recreated.
+// LoginOrder returns the databases to try at login: the known ones, then those of initdb, which may have been
+// recreated.
 func LoginOrder(known []string) []string {
 	out := slices.Clone(known)
 	for _, name := range []string{Main, Template} {

@@ -14,7 +14,7 @@ func survey(t *testing.T, postgresOpen string, locks ...[]string) Survey {
 	databases := [][]string{{"5", Main, postgresOpen}, {"1", Template, "t"}, {"20000", "shop", "t"}}
 	s, ok := ParseSurvey([][][]string{nil, databases, locks, {{"77", "5"}}, {{"f"}}})
 	if !ok {
-		t.Fatal("not read")
+		t.Fatal("the survey was not parsed")
 	}
 	return s
 }
@@ -44,10 +44,10 @@ func TestBest(t *testing.T) {
 func TestPersistentClaims(t *testing.T) {
 	first, again := survey(t, "t", []string{"5", "3/9", "40"}), survey(t, "t", []string{"5", "3/10", "40"})
 	if lasting := again.PersistentClaims(first.Claims); again.BlocksClaim("77", lasting) {
-		t.Errorf("%v lasts", lasting)
+		t.Errorf("%v counts as persistent", lasting)
 	}
 	if lasting := first.PersistentClaims(first.Claims); !first.BlocksClaim("77", lasting) || first.BlocksClaim("78", lasting) {
-		t.Errorf("the wrong sessions are in the way of %v", lasting)
+		t.Errorf("the wrong sessions block %v", lasting)
 	}
 }
 

@@ -135,8 +135,8 @@ func Check(ctx context.Context, p Params, found *versions.Findings) (Result, err
 func (c *check) proved() bool { return len(c.suspect) == 0 && !c.unverifiable && !c.failed }
 
 // saveVerdicts writes the verdict cache. After a partial pass it keeps the old verdicts of the indexes not visited.
-func (c *check) saveVerdicts(some bool) error {
-	if some {
+func (c *check) saveVerdicts(partial bool) error {
+	if partial {
 		for file, v := range c.cached {
 			if _, known := c.current[file]; !known {
 				c.current[file] = v
@@ -268,16 +268,16 @@ const (
 )
 
 func sqlState(err error) string {
-	var said interface{ SQLState() string }
-	if errors.As(err, &said) {
-		return said.SQLState()
+	var pgErr interface{ SQLState() string }
+	if errors.As(err, &pgErr) {
+		return pgErr.SQLState()
 	}
 	return ""
 }
 
 // verify runs bt_index_check on an index. To limit the load, it then sleeps for as long as the check took.
 func (c *check) verify(ctx context.Context, schema string, i index, v *Verdict) (done bool, err error) {
-	c.Tell("checks whether " + i.String() + " is in order")
+	c.Tell("verifies the sort order of " + i.String())
 	began := time.Now()
 	answer, err := c.Ask(ctx, i.db, "SELECT "+schema+".bt_index_check("+i.oid+"::oid::regclass)")
 	switch {

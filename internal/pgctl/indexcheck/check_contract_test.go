@@ -57,8 +57,8 @@ func check(t *testing.T, s *pgtest.Server, job indexcheck.Job) indexcheck.Result
 	return r
 }
 
-// TestContractCollationUpdate simulates an ICU update: a collation keeps its name but changes its order and version. The standby
-// detects it, the primary rebuilds, and only then is the new version recorded.
+// TestContractCollationUpdate simulates an ICU update: a collation keeps its name but changes its order and version.
+// The standby detects it, the primary rebuilds, and only then is the new version recorded.
 func TestContractCollationUpdate(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		p := l.Init("p", "wal_level=replica\nautovacuum=off\n", "--locale=C.UTF-8", "--encoding=UTF8")
@@ -82,7 +82,7 @@ func TestContractCollationUpdate(t *testing.T) {
 			text := strings.Join(r.Differs, "; ")
 			for _, part := range parts {
 				if !strings.Contains(text, part) {
-					t.Errorf("%q does not say %q", text, part)
+					t.Errorf("%q does not contain %q", text, part)
 				}
 			}
 			if r.Texts != state {
@@ -96,7 +96,7 @@ func TestContractCollationUpdate(t *testing.T) {
 		records := func(old bool) {
 			t.Helper()
 			if v := p.One("select collversion from pg_collation where collname = 'mine'"); (v == "1.0") != old {
-				t.Fatalf("the data record version %s", v)
+				t.Fatalf("the catalog records version %s", v)
 			}
 		}
 		want(inspect(b, indexcheck.Job{}), cluster.IndexCheckNotNeeded)
@@ -111,10 +111,10 @@ func TestContractCollationUpdate(t *testing.T) {
 
 		want(inspect(p, indexcheck.Job{Epoch: 2}), cluster.IndexCheckFailed, "public.t_pkey", `public."My tags"`)
 		checkDuringReindex(t, p, func() { check(t, p, indexcheck.Job{Epoch: 2}) })
-		records(true)                                                           // there is no proof
+		records(true)                                                           // there is not proof
 		p.One(`insert into t select * from t on conflict do nothing; select 1`) // the misordered index misses some conflicts
 		if p.One(`select count(*) > 5000 from t`) != "t" {
-			t.Fatal("no duplicates came in")
+			t.Fatal("no duplicates were inserted")
 		}
 		want(inspect(p, indexcheck.Job{Epoch: 2, Rebuild: true}), cluster.IndexCheckFailed, "is duplicated")
 		p.One(`delete from t a using t b where a.ctid > b.ctid and a.c = b.c; select 1`)
@@ -125,7 +125,7 @@ func TestContractCollationUpdate(t *testing.T) {
 		want(inspect(p, indexcheck.Job{Epoch: 3}), cluster.IndexCheckNotNeeded)
 		want(inspect(p, indexcheck.Job{Epoch: 3}), cluster.IndexCheckNotNeeded)
 		if p.One(`select (select count(*) from pg_extension where extname = 'amcheck') + (select count(*) from pg_index where not indisvalid)`) != "0" {
-			t.Error("the extension is still there, or what a rebuild left")
+			t.Error("the extension or an invalid index remains")
 		}
 	})
 }
@@ -163,10 +163,10 @@ func checkDuringReindex(t *testing.T, p *pgtest.Server, inspect func()) {
 	select {
 	case err := <-rebuilt:
 		if err != nil {
-			t.Errorf("an operator's rebuild was ended by a check: %v", err)
+			t.Errorf("an operator's rebuild was aborted by a check: %v", err)
 		}
 	case <-time.After(20 * time.Second):
-		t.Fatal("an operator's rebuild is held up by a check")
+		t.Fatal("an operator's rebuild is blocked by a check")
 	}
 	<-checked
 }

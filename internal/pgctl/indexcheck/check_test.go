@@ -97,10 +97,10 @@ func (s *server) check(t *testing.T, file string, job Job, differs bool) Result 
 	return r
 }
 
-func (s *server) want(t *testing.T, said ...string) {
+func (s *server) want(t *testing.T, want ...string) {
 	t.Helper()
-	if !slices.Equal(s.statements, said) {
-		t.Errorf("it says\n%s\nand not\n%s", strings.Join(s.statements, "\n"), strings.Join(said, "\n"))
+	if !slices.Equal(s.statements, want) {
+		t.Errorf("got statements\n%s\nwant\n%s", strings.Join(s.statements, "\n"), strings.Join(want, "\n"))
 	}
 }
 
@@ -122,9 +122,9 @@ func TestStandby(t *testing.T) {
 		t.Errorf("one out of order: %+v", r)
 	}
 	s.want(t, "check btree_z")
-	s.mark = mixedMarker // a primary with other rules has written
+	s.mark = mixedMarker // a primary with another collation version has written
 	if r := s.check(t, file, Job{}, false); r.Texts != cluster.IndexCheckFailed {
-		t.Errorf("the data record its version, but others wrote too: %+v", r)
+		t.Errorf("the recorded version matches, but the marker is set: %+v", r)
 	}
 	s.mark, s.silent = "", true
 	if r := s.check(t, file, Job{}, true); r.Texts != cluster.IndexCheckUnavailable {
@@ -157,7 +157,7 @@ func TestPrimary(t *testing.T) {
 	s.indexes = map[string]bool{"btree_a": true}
 	s.check(t, file, Job{}, true) // as a standby
 	if s.check(t, file, Job{Epoch: 4}, true); !slices.Contains(s.statements, "check btree_a") {
-		t.Errorf("what the standby found was taken for a proof: %v", s.statements)
+		t.Errorf("the primary relied on a standby's verdict: %v", s.statements)
 	}
 	s.indexes["gin_tags"] = true
 	if r = s.check(t, file, Job{Epoch: 4}, true); r.Texts != cluster.IndexCheckPassed || len(r.Advice) != 1 || r.Rebuild == "" || s.mark == "" {
@@ -170,7 +170,7 @@ func TestPrimary(t *testing.T) {
 	}
 	s.silent, s.closed = false, true
 	if s.check(t, file, Job{Epoch: 5}, true); slices.ContainsFunc(s.statements, func(x string) bool { return strings.Contains(x, "REFRESH") }) {
-		t.Errorf("indexes that nobody could check were taken for good: %v", s.statements)
+		t.Errorf("unverified indexes were taken for valid: %v", s.statements)
 	}
 }
 
@@ -189,7 +189,7 @@ func TestInterruptedRebuild(t *testing.T) {
 		s := server{indexes: map[string]bool{"btree_a": true}, schema: "pg_catalog", invalid: c.invalid}
 		s.check(t, filepath.Join(t.TempDir(), "v"), c.job, true)
 		if slices.Contains(s.statements, "shop: DROP INDEX CONCURRENTLY IF EXISTS "+c.invalid) != c.dropped {
-			t.Errorf("%+v: it says %q", c, s.statements)
+			t.Errorf("%+v: got %q", c, s.statements)
 		}
 	}
 }
@@ -199,11 +199,11 @@ func TestInterruptedRebuild(t *testing.T) {
 func TestInterruptedRebuildDuringVacuum(t *testing.T) {
 	file, job := filepath.Join(t.TempDir(), "v"), Job{Epoch: 2}
 	s := server{indexes: map[string]bool{"btree_a": true}, schema: "pg_catalog", mark: mixedMarker, invalid: "btree_a_ccold", locked: true}
-	for _, said := range [][]string{{"check btree_a"}, nil} {
+	for _, want := range [][]string{{"check btree_a"}, nil} {
 		if r := s.check(t, file, job, true); r.Texts != cluster.IndexCheckPassed || r.Differs != nil {
 			t.Errorf("during the vacuum: %+v", r)
 		}
-		s.want(t, said...)
+		s.want(t, want...)
 	}
 	s.locked = false
 	s.check(t, file, job, true)
@@ -222,7 +222,7 @@ func TestWithoutVersions(t *testing.T) {
 	s.want(t, ": COMMENT ON ROLE \"repl\" IS '"+mixedMarker+"'", "shop: CREATE EXTENSION amcheck SCHEMA pg_catalog")
 }
 
-// The extension is there as long as somebody needs it.
+// The extension exists only while some node needs it.
 func TestExtension(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "v")
 	s := server{indexes: map[string]bool{"btree_a": true}}
@@ -238,6 +238,6 @@ func TestExtension(t *testing.T) {
 	s.want(t)
 	ask := func(context.Context, string, string) ([][]string, error) { return nil, errors.New("no answer") }
 	if _, err := Check(t.Context(), Params{Ask: ask, File: file}, &versions.Findings{}); err == nil {
-		t.Error("no answer is taken for one")
+		t.Error("a failed query is not reported")
 	}
 }

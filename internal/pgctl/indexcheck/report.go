@@ -59,13 +59,13 @@ func (c *check) result(found *versions.Findings) Result {
 	}
 	if !slices.ContainsFunc(c.suspect, func(i index) bool { return i.btree }) {
 		return Result{Texts: cluster.IndexCheckPassed, Rebuild: list, Advice: []string{"collation version mismatch between this image and the data. " +
-			"Nothing can check whether these indexes are still in order: " + list + ". Run pgquorum reindex, which rebuilds them" + failed}}
+			"The sort order of these indexes cannot be verified: " + list + ". Run pgquorum reindex, which rebuilds them" + failed}}
 	}
 	if c.Epoch == 0 {
 		return Result{Texts: cluster.IndexCheckFailed, Differs: []string{"the indexes are out of order under this image's collations, so readers here may miss rows. " +
 			"When a node with this image is the primary, run pgquorum reindex. It rebuilds " + list}}
 	}
-	text := "the indexes are out of order under this image's collations, so searches may miss rows, and unique keys accept duplicates. " +
+	text := "the indexes are out of order under this image's collations, so queries may miss rows, and unique keys accept duplicates. " +
 		"Run pgquorum reindex. It rebuilds " + list + failed
 	return Result{Texts: cluster.IndexCheckFailed, Differs: []string{text}, Rebuild: list}
 }

@@ -24,11 +24,11 @@ func TestVerdict(t *testing.T) {
 		{"of a standby, today", Verdict{"2.41", 0, at(time.Hour), ""}, "2.41", 0, true},
 		{"of yesterday", Verdict{"2.41", 0, at(25 * time.Hour), ""}, "2.41", 0, false},
 		{"from the future", Verdict{"2.41", 0, at(-time.Hour), ""}, "2.41", 0, false},
-		{"by other rules", Verdict{"2.36", 0, at(time.Hour), ""}, "2.41", 0, false},
+		{"of another collation version", Verdict{"2.36", 0, at(time.Hour), ""}, "2.41", 0, false},
 		{"of the time before the promotion", Verdict{"2.41", 0, at(time.Minute), ""}, "2.41", 7, false},
 		{"of an earlier epoch", Verdict{"2.41", 5, at(time.Minute), ""}, "2.41", 7, false},
 		{"of this epoch, however old", Verdict{"2.41", 7, at(99 * time.Hour), ""}, "2.41", 7, true},
-		{"of this epoch by other rules", Verdict{"2.36", 7, at(time.Minute), ""}, "2.41", 7, false},
+		{"of this epoch of another collation version", Verdict{"2.36", 7, at(time.Minute), ""}, "2.41", 7, false},
 		{"of a primary that is a standby now", Verdict{"2.41", 7, at(time.Hour), ""}, "2.41", 0, true},
 	} {
 		if got := c.v.applies(c.version, c.epoch, now); got != c.want {

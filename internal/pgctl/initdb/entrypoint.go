@@ -30,8 +30,8 @@ func isOfficial(script string) bool {
 	return true
 }
 
-// FindEntrypoint searches the image for the official entrypoint. found is the path of any script of that name; ours is true
-// if there is no official one, so that this package must do the initialisation.
+// FindEntrypoint searches the image for the official entrypoint. found is the path of any script of that name; ours is
+// true if there is no official one, so that this package must do the initialisation.
 func FindEntrypoint(name string, env []string) (found string, ours bool) {
 	for _, name := range []string{name, "/" + name} {
 		path, err := proc.Lookup(name, env)

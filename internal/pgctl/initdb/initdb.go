@@ -45,8 +45,8 @@ const (
 	unfinishedFile = "pgquorum.unfinished"
 )
 
-// CheckFinished returns an error if the initialisation of a data directory was interrupted, so that the init scripts may
-// have run only in part.
+// CheckFinished returns an error if the initialisation of a data directory was interrupted, so that the init scripts
+// may have run only in part.
 func CheckFinished(dataDir string) error {
 	path := filepath.Join(dataDir, unfinishedFile)
 	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
@@ -173,14 +173,14 @@ func (m *initializer) initdb(ctx context.Context) error {
 	spec.Args = m.settings.initdbArgs(m.bin("initdb"), from)
 	err := m.run(ctx, "initdb", spec)
 	if errors.Is(err, fs.ErrNotExist) {
-		return errors.New("initdb needs a shell, and this image has no /bin/sh: begin the cluster, or the volume, with an image that has one")
+		return errors.New("initdb needs a shell, and this image has no /bin/sh: initialise the cluster, or the volume, with an image that has one")
 	}
 	return err
 }
 
-// NSSWrapperEnv writes a passwd file with an entry for our UID, and returns the variables that make nss_wrapper use it. initdb
-// and single-user mode need a user name, and docker run --user 1234 provides none. If the image lacks nss_wrapper,
-// Postgres reports the error.
+// NSSWrapperEnv writes a passwd file with an entry for our UID, and returns the variables that make nss_wrapper use it.
+// initdb and single-user mode need a user name, and docker run --user 1234 provides none. If the image lacks
+// nss_wrapper, Postgres reports the error.
 func NSSWrapperEnv(passwd string, write func(string, []byte) error) []string {
 	line := fmt.Sprintf("postgres:x:%d:%d::/:/bin/false\n", os.Geteuid(), os.Getegid())
 	for _, pattern := range []string{"/usr/lib/*/libnss_wrapper.so", "/usr/lib/libnss_wrapper.so"} {

@@ -67,7 +67,7 @@ func TestDecompress(t *testing.T) {
 		for _, size := range []int{3, packed.Len() / 2} {
 			cut := &decompressor{file: bytes.NewReader(packed.Bytes()[:size]), kind: h}
 			if _, err := io.ReadAll(cut); err == nil || cut.readErr() == nil {
-				t.Errorf("%d: %d bytes of %d are no error", h, size, packed.Len())
+				t.Errorf("%d: %d bytes of %d give no error", h, size, packed.Len())
 			}
 		}
 	}

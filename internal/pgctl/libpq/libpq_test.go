@@ -10,7 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// After Unset, pgx makes the same of a connection string as in an empty environment.
+// After Unset, pgx parses a connection string as it would in an empty environment.
 func TestUnset(t *testing.T) {
 	for name, value := range map[string]string{
 		"PGSERVICE": "shop", "PGCHANNELBINDING": "require", "PGREQUIREAUTH": "md5", "PGTARGETSESSIONATTRS": "standby", "PGOPTIONS": "-c role=app",

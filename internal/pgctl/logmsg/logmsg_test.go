@@ -10,9 +10,9 @@ import (
 )
 
 // writeCatalog writes a .mo file from sorted messages, each followed by its translation.
-func writeCatalog(t *testing.T, path string, texts ...string) {
+func writeCatalog(t *testing.T, path string, pairs ...string) {
 	t.Helper()
-	n := len(texts) / 2
+	n := len(pairs) / 2
 	le := binary.LittleEndian
 	head := le.AppendUint32(nil, moMagic)
 	for _, x := range []int{0, n, 28, 28 + 8*n, 0, 0} {
@@ -22,7 +22,7 @@ func writeCatalog(t *testing.T, path string, texts ...string) {
 	at := 28 + 16*n
 	for first := range 2 {
 		for i := range n {
-			text := texts[2*i+first]
+			text := pairs[2*i+first]
 			head = le.AppendUint32(le.AppendUint32(head, uint32(len(text))), uint32(at+len(body)))
 			body = append(body, text+"\x00"...)
 		}
@@ -35,7 +35,7 @@ func writeCatalog(t *testing.T, path string, texts ...string) {
 	}
 }
 
-func TestMessage(t *testing.T) {
+func TestTranslate(t *testing.T) {
 	dir := t.TempDir()
 	writeCatalog(t, filepath.Join(dir, "share/locale/xx/LC_MESSAGES/postgres-18.mo"), "bad", "schlecht", "good", "gut", "ugly", "hässlich")
 	writeCatalog(t, filepath.Join(dir, "share/locale/yy_ZZ/LC_MESSAGES/postgres-18.mo"), "good", "bon")

@@ -128,9 +128,9 @@ func (d walDir) fillHistories(l lineage, above cluster.Timeline) error {
 	return nil
 }
 
-// PreventPartialRename prevents a promotion from renaming the old timeline's last segment to .partial. A standby that was down may
-// still request it, and another candidate may have archived other content under that name. The new timeline's first
-// segment has the same WAL.
+// PreventPartialRename prevents a promotion from renaming the old timeline's last segment to .partial. A standby that
+// was down may still request it, and another candidate may have archived other content under that name. The new
+// timeline's first segment has the same WAL.
 func PreventPartialRename(dataDir string, end cluster.Position) error {
 	c, err := wal.ReadControl(dataDir)
 	if err != nil || uint64(end.LSN)%uint64(c.WALSegmentSize) == 0 {

@@ -100,7 +100,7 @@ func (k *Reconciler) download(ctx context.Context, p Peer, n uint64) error {
 		return errors.Join(fmt.Errorf("%s is not that segment", name), err)
 	}
 	if k.server.Pid() != t.pid { // a rewind or clone may have begun
-		return errors.New("postgres has ended")
+		return errors.New("postgres has exited")
 	}
 	return errors.Join(k.dir.unmark(name, ".done"), durable.Rename(temp, k.dir.path(name)))
 }

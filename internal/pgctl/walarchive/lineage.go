@@ -18,7 +18,7 @@ type lineage struct {
 	segmentSize uint32
 }
 
-// newLineage omits the stub with which upgraded data begin: the timelines before it belong to another system.
+// newLineage omits the stub with which upgraded data begins: the timelines before it belong to another system.
 func newLineage(t cluster.Timeline, h cluster.History, segmentSize uint32) lineage {
 	for i, e := range slices.Backward(h) {
 		if e.Switch == wal.StubSwitch {

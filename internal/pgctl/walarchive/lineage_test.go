@@ -31,12 +31,12 @@ func TestSegmentsOfARestore(t *testing.T) {
 	}
 	even := newLineage(3, cluster.History{{Timeline: 1, Switch: 4 * mb}}, mb)
 	if even.timelineOf(3) != 1 || even.timelineOf(4) != 3 || even.beginsIn(4) || !forked.beginsIn(7) || forked.beginsIn(8) {
-		t.Error("a fork at the end of a segment leaves that whole, and only such a one")
+		t.Error("wrong result for a fork at or inside a segment boundary")
 	}
 }
 
 // The archive may be shared with the data from before an upgrade, whose restore a stub would break.
-func TestUpgradedDataFillNoOlderNumbers(t *testing.T) {
+func TestNoHistoryFilesBeforeUpgrade(t *testing.T) {
 	l := newLineage(7, cluster.History{{Timeline: 1, Switch: wal.StubSwitch}, {Timeline: 5, Switch: mb}}, mb)
 	if got := l.historyFiles(0); !slices.Equal(got, []string{"00000006.history", "00000007.history"}) {
 		t.Error(got)

@@ -13,8 +13,8 @@ import (
 
 const stateFile = "archived.json"
 
-// LoadProgress returns the archive progress that a node last saved. The zero value, also returned for a corrupt file, makes
-// the node archive all its WAL again.
+// LoadProgress returns the archive progress that a node last saved. The zero value, also returned for a corrupt file,
+// makes the node archive all its WAL again.
 func LoadProgress(stateDir string) (a cluster.Archived) {
 	text, err := os.ReadFile(filepath.Join(stateDir, stateFile))
 	if err != nil || json.Unmarshal(text, &a) != nil {

@@ -221,7 +221,7 @@ func (k *Reconciler) unblockArchiver(s State, have fileStatuses) error {
 // did use that timeline ID.
 func (k *Reconciler) reportConflict(name string, s State) {
 	if isSegment(name) || name == wal.HistoryName(s.Flush.Timeline) {
-		k.reportDamage("the archive has another " + name + " than this cluster wrote: " +
+		k.reportDamage("the archive's " + name + " differs from the one that this cluster wrote: " +
 			"let no other server archive there, and make a new base backup")
 	}
 }

@@ -25,13 +25,13 @@ func writeFile(t *testing.T, path, text string) {
 
 // fakeServer is a primary on timeline 3, which forked at the end of segment 5, and its archiver.
 type fakeServer struct {
-	t       *testing.T
-	keeper  *Reconciler
-	state   State
-	accepts func(name string) bool
-	has     func() int // exit code of an archive lookup
-	got     []string
-	report  Report
+	t          *testing.T
+	reconciler *Reconciler
+	state      State
+	accepts    func(name string) bool
+	has        func() int // exit code of an archive lookup
+	got        []string
+	report     Report
 }
 
 func newFakeServer(t *testing.T, command string) *fakeServer {
@@ -40,8 +40,8 @@ func newFakeServer(t *testing.T, command string) *fakeServer {
 		t.Fatal(err)
 	}
 	f := &fakeServer{t: t, state: State{Mode: "on", Command: command, SegmentSize: mb, Flush: cluster.Position{Timeline: 3, LSN: 6*mb + 100}}}
-	f.keeper = New(f, data, state, slog.New(slog.DiscardHandler))
-	dir := f.keeper.dir
+	f.reconciler = New(f, data, state, slog.New(slog.DiscardHandler))
+	dir := f.reconciler.dir
 	writeFile(t, dir.path("00000003.history"), "1\t0/600000\tno recovery target specified\n")
 	for _, name := range []string{first, second} {
 		writeFile(t, dir.path(name), "")
@@ -62,8 +62,8 @@ func (*fakeServer) ReadWAL(context.Context, Peer, string, uint32, io.Writer) err
 func (f *fakeServer) SwitchWAL(context.Context) error {
 	name := wal.SegmentName(3, f.state.Flush.LSN, mb)
 	f.state.Flush.LSN += mb
-	writeFile(f.t, f.keeper.dir.path(name), "")
-	return f.keeper.dir.markReady(name)
+	writeFile(f.t, f.reconciler.dir.path(name), "")
+	return f.reconciler.dir.markReady(name)
 }
 
 // run alternates passes with one attempt of the archiver at its first file.
@@ -71,14 +71,14 @@ func (f *fakeServer) run(c Cluster) {
 	f.t.Helper()
 	for range 100 {
 		var err error
-		if f.report, err = f.keeper.Reconcile(f.t.Context(), c); err != nil {
+		if f.report, err = f.reconciler.Reconcile(f.t.Context(), c); err != nil {
 			f.t.Fatal(err)
 		}
-		have, _ := f.keeper.dir.list()
+		have, _ := f.reconciler.dir.list()
 		next, s := inArchiverOrder(have, func(_ string, s status) bool { return s == statusReady }), &f.state.Stats
 		if now := max(s.ArchivedAt, s.FailedAt) + 1; len(next) > 0 && f.accepts(next[0]) {
 			s.Archived, s.ArchivedAt, f.got = next[0], now, append(f.got, next[0])
-			f.keeper.dir.markDone(next[0])
+			f.reconciler.dir.markDone(next[0])
 		} else if len(next) > 0 {
 			s.Failed, s.FailedAt = next[0], now
 		}
@@ -121,16 +121,16 @@ func TestWhatTheArchiveLacksIsNotGivenUp(t *testing.T) {
 
 func TestStubWaitsForLookup(t *testing.T) {
 	f := newFakeServer(t, "pgbackrest archive-push %p")
-	code := 103 // the repository is away just for the first look
+	code := 103 // the repository is unreachable only for the first lookup
 	f.accepts, f.has = func(string) bool { return true }, func() (was int) { was, code = code, 0; return was }
 	if f.run(serving); !f.complete() || slices.Contains(f.got, "00000002.history") {
 		t.Errorf("%+v, with %s", f.report.Archived, f.got)
 	}
 }
 
-func TestHoleWaitsForANodeThatIsAway(t *testing.T) {
+func TestGapWaitsForUnreachableNode(t *testing.T) {
 	f := newFakeServer(t, "upload %p")
-	f.accepts, f.keeper.archived = func(string) bool { return true }, cluster.Archived{Timeline: 1, Until: 2 * mb}
+	f.accepts, f.reconciler.archived = func(string) bool { return true }, cluster.Archived{Timeline: 1, Until: 2 * mb}
 	f.run(Cluster{Serving: true, Peers: []Peer{{Name: "pg3"}}})
 	if f.report.Archived.Until != 2*mb || !strings.Contains(f.report.Trouble, "only pg3") || !slices.Contains(f.got, second) {
 		t.Errorf("%+v %q, with %s", f.report.Archived, f.report.Trouble, f.got)
@@ -146,13 +146,13 @@ func TestStandbyFollowsThePrimarysReport(t *testing.T) {
 		primary Peer
 		want    cluster.Archived
 	}{
-		{"it tells", Peer{Serving: true, Archived: &known}, known},
-		{"there is none", Peer{}, known},
-		{"it does not know yet", Peer{Serving: true, Archived: &cluster.Archived{}}, known},
-		{"it never will", Peer{Serving: true}, cluster.Archived{}},
+		{"the primary reports progress", Peer{Serving: true, Archived: &known}, known},
+		{"there is no primary", Peer{}, known},
+		{"the primary has no progress yet", Peer{Serving: true, Archived: &cluster.Archived{}}, known},
+		{"the primary does not archive", Peer{Serving: true}, cluster.Archived{}},
 	} {
-		if _, err := f.keeper.Reconcile(t.Context(), Cluster{Peers: []Peer{c.primary}}); err != nil || LoadProgress(f.keeper.stateDir) != c.want {
-			t.Errorf("%s: %+v, %v", c.name, LoadProgress(f.keeper.stateDir), err)
+		if _, err := f.reconciler.Reconcile(t.Context(), Cluster{Peers: []Peer{c.primary}}); err != nil || LoadProgress(f.reconciler.stateDir) != c.want {
+			t.Errorf("%s: %+v, %v", c.name, LoadProgress(f.reconciler.stateDir), err)
 		}
 	}
 }
@@ -161,7 +161,7 @@ func TestStandbyFollowsThePrimarysReport(t *testing.T) {
 func TestNoStubsBeforeTheFirstTimeline(t *testing.T) {
 	f := newFakeServer(t, "upload %p")
 	f.accepts = func(string) bool { return true }
-	writeFile(t, f.keeper.dir.path("00000002.history"), "1\t0/1\tpgquorum stub\n")
+	writeFile(t, f.reconciler.dir.path("00000002.history"), "1\t0/1\tpgquorum stub\n")
 	if f.run(Cluster{Serving: true, First: 3}); !f.complete() || slices.Contains(f.got, "00000002.history") {
 		t.Errorf("%+v, with %s", f.report.Archived, f.got)
 	}

@@ -25,7 +25,7 @@ type Params struct {
 // Why the outcome is unknown. Unauthenticated clients may see these strings.
 const (
 	reasonInProgress    = "the transaction may still be running: ask again"
-	reasonWALRemoved    = "the WAL of that transaction is not kept any more: ask sooner next time"
+	reasonWALRemoved    = "the WAL of that transaction is no longer retained: ask sooner next time"
 	reasonTooOld        = "the transaction is too old: Postgres no longer has its commit status"
 	reasonNotReplicated = "it is committed on the primary, but not yet on enough other nodes: ask again"
 )
@@ -48,7 +48,7 @@ func Lookup(ctx context.Context, p Params, id cluster.TransactionID) (cluster.Xa
 	}
 	row, err := p.queryRow(ctx, "select pg_xact_status('"+strconv.FormatUint(id.XID, 10)+"')", 1)
 	if err != nil {
-		return cluster.XactStatus{}, fmt.Errorf("ask for the status of a transaction: %w", err)
+		return cluster.XactStatus{}, fmt.Errorf("query the transaction status: %w", err)
 	}
 	switch row[0] {
 	case "committed":

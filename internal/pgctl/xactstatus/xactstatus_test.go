@@ -120,8 +120,8 @@ func (s *server) params() Params {
 	}
 }
 
-// TestStatusAcrossFailovers runs random transactions, crashes and failovers, and requires a true answer for every transaction.
-// pg_xact_status alone gives wrong answers, which shows that the model covers the hard case.
+// TestStatusAcrossFailovers runs random transactions, crashes and failovers, and requires a true answer for every
+// transaction. pg_xact_status alone gives wrong answers, which shows that the model covers the hard case.
 func TestStatusAcrossFailovers(t *testing.T) {
 	naive, answers := 0, map[string]int{}
 	for seed := range uint64(100) {
@@ -149,7 +149,7 @@ func TestStatusAcrossFailovers(t *testing.T) {
 			for _, x := range s.all {
 				f, err := Lookup(t.Context(), s.params(), x.id)
 				if err != nil || f.Known && (f.Committed != x.committed || x.open) {
-					t.Fatalf("seed %d: %s is said to be %q (%v): committed %v, open %v", seed, x.id.Text, f, err, x.committed, x.open)
+					t.Fatalf("seed %d: %s is reported as %q (%v): committed %v, open %v", seed, x.id.Text, f, err, x.committed, x.open)
 				}
 				answers[f.String()]++
 				if s.status(fmt.Sprint(x.id.XID)) == "committed" && !x.committed {
@@ -159,9 +159,9 @@ func TestStatusAcrossFailovers(t *testing.T) {
 		}
 	}
 	if naive == 0 || answers["committed"] == 0 || answers["not committed"] == 0 || answers[reasonInProgress] == 0 {
-		t.Errorf("the number alone was wrong %d times; answers: %v", naive, answers)
+		t.Errorf("the XID alone was wrong %d times; answers: %v", naive, answers)
 	}
-	t.Logf("the number alone was wrong %d times; answers: %v", naive, answers)
+	t.Logf("the XID alone was wrong %d times; answers: %v", naive, answers)
 }
 
 // TestUnknown covers the cases in which the outcome is unknown.

@@ -60,7 +60,7 @@ func divergedCounts(s *stage) {
 	s.must(old.Has(lost) && !old.Has(tx), "it has not diverged: the lost commit is there %t, the new one %t", old.Has(lost), old.Has(tx))
 }
 
-// conninfoEndsNothing: primary_conninfo is read only when replay needs more WAL, so changing it is no fence (1.8,
+// conninfoEndsNothing: primary_conninfo is read only when replay needs more WAL, so changing it does not fence (1.8,
 // 5.2.b).
 func conninfoEndsNothing(s *stage) {
 	p := s.Primary("p", "b")
@@ -207,7 +207,7 @@ func stopMakesVisible(s *stage) {
 	s.until("it is visible after the stop", func() bool { return p.Has(tx) })
 }
 
-// waitEndsWithStandby: a commit waits while its standby is away, and not longer (3.1.a).
+// waitEndsWithStandby: a commit waits while its standby is down, and not longer (3.1.a).
 func waitEndsWithStandby(s *stage) {
 	p := s.Primary("p", "b")
 	b := s.follow(p, "b")

@@ -25,8 +25,9 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// TestContractFacts: what real Postgres does. A fact that fails on a new version says that a rule of docs/internals/protocol.md
-// has lost its ground, or its reason. internal/repocheck/testdata/contracts.md lists them.
+// TestContractFacts: what real Postgres does. A fact that fails on a new version means that a rule of
+// docs/internals/protocol.md is no longer sound, or no longer needed. internal/repocheck/testdata/contracts.md lists
+// them.
 func TestContractFacts(t *testing.T) {
 	for _, f := range facts.All() {
 		t.Run(strings.ReplaceAll(f.Name, " ", "_"), func(t *testing.T) {
@@ -93,7 +94,7 @@ func (r *real) Primary(name string, list ...string) facts.Server {
 	return s
 }
 
-// server is one Postgres. Where its WAL comes from stands in a service file, as with the product's.
+// server is one Postgres. Its upstream is in a service file, as in the product.
 type server struct {
 	*pgtest.Server
 	r       *real
@@ -343,7 +344,7 @@ func (s *server) Position() cluster.Position {
 	c, err := s.Dial(pgtest.User)
 	var end wal.EndResult
 	switch {
-	case err != nil: // it does not run, or not as a whole
+	case err != nil: // it is down, or its postmaster is
 		end, _, err = wal.EndOfDirectory(s.Data)
 	case s.Recovering():
 		c.Close(context.Background())

@@ -65,8 +65,7 @@ func restartedShowsStart(s *stage) {
 	s.holds(p, b)
 }
 
-// sessionsOutlive: with the postmaster gone a busy session goes on committing. So the fence kills every process
-// (4.5.b).
+// sessionsOutlive: with the postmaster gone a busy session keeps committing. So the fence kills every process (4.5.b).
 func sessionsOutlive(s *stage) {
 	p := s.Primary("p")
 	begin := p.Position()
@@ -95,7 +94,7 @@ func readerBlocks(s *stage) {
 	s.promoted(b)
 }
 
-// endedReceiverKeeps: what a receiver acknowledged is on its disk when it has ended, and nothing more is acknowledged
+// endedReceiverKeeps: what a receiver acknowledged is on its disk when it has exited, and nothing more is acknowledged
 // (5.2.b, I11). It is a fence whether replay runs or not.
 func endedReceiverKeeps(s *stage) {
 	p := s.Primary("p", "b")

@@ -24,7 +24,7 @@ func (s *stage) until(what string, ok func() bool) {
 
 func (s *stage) stays(what string, ok func() bool) {
 	if !s.Stays(ok) {
-		s.fail("no longer so: %s", what)
+		s.fail("no longer true: %s", what)
 	}
 }
 

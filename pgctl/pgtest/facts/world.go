@@ -23,15 +23,15 @@ type Server interface {
 
 	Start()          // read-write
 	StartStandby()   // in recovery, with the upstream set by Order
-	Stop()           // a fast shutdown; it returns when everything has ended
+	Stop()           // a fast shutdown; it returns when all processes have exited
 	Kill()           // every process at once
-	KillPostmaster() // it alone
+	KillPostmaster() // only the postmaster
 
 	Order(up Server, app string)       // sets the next WAL receiver's upstream and application_name
 	OrderSilent(up Server, app string) // Order, but no WAL of a second timeline arrives
 	Park()                             // the next WAL receiver has no upstream
 	ClearConninfo()                    // primary_conninfo = '' and a reload
-	EndReceiver()                      // SIGTERM to the WAL receiver; it returns when that has ended
+	EndReceiver()                      // SIGTERM to the WAL receiver; it returns when that has exited
 
 	PauseReplay()
 	ResumeReplay()
@@ -40,13 +40,13 @@ type Server interface {
 	EndReader()
 
 	List(names ...string) // sets synchronous_standby_names; returns when sessions see it
-	HoldCheckpointer()    // it is in a long checkpoint
+	HoldCheckpointer()    // suspends it, as a long checkpoint would
 	FreeCheckpointer()
 	Checkpoint() // CHECKPOINT
 
 	AddStubs(t cluster.Timeline) // stub history files for the numbers below
 	RemoveStubs()                // no stubs
-	Promote()                    // asks for it
+	Promote()                    // requests the promotion
 	Rewind(from Server) bool     // whether pg_rewind found something to do; the server is stopped
 
 	Commit() Tx
@@ -64,7 +64,7 @@ type Server interface {
 
 // Tx is a transaction that was begun.
 type Tx interface {
-	Acked() bool // its client was told that it is done
+	Acked() bool // its client received the acknowledgement
 	Failed() bool
 }
 

@@ -90,7 +90,7 @@ func (f *Fake) Hold() {
 	}
 }
 
-// Continue lets a held child go on.
+// Continue resumes a stopped child.
 func (f *Fake) Continue() {
 	f.t.Helper()
 	if err := syscall.Kill(f.PID, syscall.SIGCONT); err != nil {
@@ -98,7 +98,7 @@ func (f *Fake) Continue() {
 	}
 }
 
-// ContinueAs lets a held child go on and waits until it has this title.
+// ContinueAs resumes a stopped child and waits until it has this title.
 func (f *Fake) ContinueAs(title string) {
 	f.t.Helper()
 	f.Continue()
@@ -112,13 +112,14 @@ func (f *Fake) Burn() {
 	f.awaitReply()
 }
 
-// Ended says whether the child is no longer there.
+// Ended reports whether the child has exited.
 func (f *Fake) Ended() bool {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", f.PID))
 	return err != nil || strings.Contains(string(b), ") Z ")
 }
 
-// Gone waits until the child has ended and says by which signal. One that does not end fails the test, and is killed.
+// Gone waits until the child has exited and returns the signal that killed it. One that does not exit fails the test,
+// and is killed.
 func (f *Fake) Gone() syscall.Signal {
 	late := time.AfterFunc(exitTimeout, func() {
 		f.t.Errorf("process %d does not end", f.PID)

@@ -1,0 +1,76 @@
+// SPDX-License-Identifier: Apache-2.0
+
+//go:build contract
+
+package pgctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+// TestContractSettleFromAsync: a statement that began before the reload keeps its synchronous_commit, so the change
+// from async waits for it, and for no other (PROTOCOL 3.3.f).
+func TestContractSettleFromAsync(t *testing.T) {
+	w := newTestCluster(t)
+	n := w.initPrimary("n", 0x11)
+	w.sql(n, "CREATE ROLE u LOGIN SUPERUSER")
+	w.must(n.Apply(w.ctx, Settings{SyncCommit: "local"}))
+	w.must(n.AwaitSettings(w.ctx))
+	holder := w.connectUser(n)
+	w.exec(holder, "SELECT pg_advisory_lock(7)")
+	waiting := func(key string, others int) {
+		t.Helper()
+		c := w.connectUser(n)
+		go func() { _, _ = c.Exec(w.ctx, "SELECT pg_advisory_lock("+key+")").ReadAll() }()
+		w.waitFor("a statement runs", func() bool {
+			return w.sql(n, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'advisory'")[0][0] == fmt.Sprint(others+1)
+		})
+	}
+	waiting("7", 0)
+	w.must(n.Apply(w.ctx, Settings{}))
+	ctx, cancel := context.WithTimeout(w.ctx, 2*time.Second)
+	defer cancel()
+	if _, err := n.Settle(ctx, SettleSpec{FromAsync: true, NoBarrier: true}); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "running statements") {
+		t.Fatalf("settled while an earlier statement still runs: %v", err)
+	}
+	if _, err := n.Settle(w.ctx, SettleSpec{NoBarrier: true}); err != nil {
+		t.Fatal(err)
+	}
+	w.exec(holder, "SELECT pg_advisory_lock(8)")
+	waiting("8", 1) // it began after the reload
+	w.exec(holder, "SELECT pg_advisory_unlock(7)")
+	if _, err := n.Settle(w.ctx, SettleSpec{FromAsync: true, NoBarrier: true}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestContractSettleFromZero: the checkpointer sets the flag that makes commits wait before it begins a second
+// checkpoint, so the change from k = 0 runs two (PROTOCOL 3.3.e, E4).
+func TestContractSettleFromZero(t *testing.T) {
+	w := newTestCluster(t)
+	n := w.initPrimary("n", 0x12)
+	logged := func(word string) int {
+		text, err := os.ReadFile(filepath.Join(w.dir, "n", "log"))
+		w.must(err)
+		return strings.Count(string(text), "checkpoint "+word+": ")
+	}
+	for zero, want := range map[bool]int{true: 2, false: 0} {
+		w.waitFor("all checkpoints have completed", func() bool { return logged("starting") == logged("complete") })
+		before := logged("starting")
+		if _, err := n.Settle(w.ctx, SettleSpec{FromZero: zero, NoBarrier: true}); err != nil {
+			t.Fatal(err)
+		}
+		w.sql(n, "CHECKPOINT")
+		w.waitFor("checkpoints are logged", func() bool { return logged("starting") > before+want && logged("starting") == logged("complete") })
+		if got := logged("starting") - before - 1; got != want {
+			t.Errorf("from zero %v: %d checkpoints", zero, got)
+		}
+	}
+}
