@@ -34,13 +34,13 @@ func (a *admissionState) recordFlush(inc cluster.Incarnation, pos cluster.Positi
 	a.flushed = append(a.flushed, standbyFlush{inc, pos})
 }
 
-// onFlushed is how far another node has flushed the epoch's timeline.
+// standbyFlush is how far another node has flushed the epoch's timeline.
 type standbyFlush struct {
 	inc cluster.Incarnation
 	pos cluster.Position
 }
 
-// serves reports whether this node is the primary for its clients, under a lease that runs.
+// serves reports whether this node is the primary for its clients, under a valid lease.
 func (m *Machine) serves() bool { return m.isPrimary() && m.node.serving && m.leaseValid() }
 
 // flushQuorum reports whether k other members of the listed Set have flushed, on this timeline, all that recovery has
@@ -109,8 +109,8 @@ func (m *Machine) sendFlushed(pos cluster.Position) {
 }
 
 // watchFlushDuringStartup reports the flush position of a standby that does not accept connections yet to a primary
-// that waits for it. A prepared transaction can keep the standby closed, and only a client of the primary can end that
-// (PROTOCOL 5.6.g).
+// that waits for it. A prepared transaction can keep the standby from accepting connections, and only a client of the
+// primary can end that (PROTOCOL 5.6.g).
 func (m *Machine) watchFlushDuringStartup() {
 	if m.tasks.inForeground(TaskStartStandby) && m.now > m.tasks.foreground.began+time.Second && m.following() && !m.electing() && !m.otherServes() &&
 		!m.tasks.inBackground(TaskWatchFlush) && m.due("watch", time.Second) {

@@ -9,23 +9,23 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestFlushIsOfTheEpoch: a standby tells what it has flushed only to the primary that its upstream file names, and
-// there it counts only on the epoch's timeline (PROTOCOL 5.7.c).
-func TestFlushIsOfTheEpoch(t *testing.T) {
-	told := func(l *harness) bool {
+// TestFlushCountsOnlyInItsEpoch: a standby reports its flush position only to the primary that its upstream file names,
+// and there it counts only on the epoch's timeline (PROTOCOL 5.7.c).
+func TestFlushCountsOnlyInItsEpoch(t *testing.T) {
+	reported := func(l *harness) bool {
 		l.step(FlushSeen{Position: cluster.Position{Timeline: 2, LSN: 0x3200}})
 		return l.sent(1, func(e cluster.Envelope) bool { return e.Flushed != nil }) != nil
 	}
 	l := newStandby(t)
-	if !told(l) {
-		t.Fatal("not told what was flushed")
+	if !reported(l) {
+		t.Fatal("the flush position is not reported")
 	}
-	if l.beginElection(cluster.CauseLeaseLapsed); told(l) {
-		t.Error("told after the election began")
+	if l.beginElection(cluster.CauseLeaseLapsed); reported(l) {
+		t.Error("reported after the election began")
 	}
 	parked := newHarness(t, 2, healthyState(), nil)
-	if told(parked) {
-		t.Error("told without an order")
+	if reported(parked) {
+		t.Error("reported while the upstream is parked")
 	}
 
 	p := newHarness(t, 1, healthyState(), func(o *Options) { o.LastServed = true })
@@ -43,8 +43,8 @@ func TestFlushIsOfTheEpoch(t *testing.T) {
 	}
 }
 
-// TestAdmissionTellsItsTimings: the record of a change of primary has the durations of its steps (I10).
-func TestAdmissionTellsItsTimings(t *testing.T) {
+// TestAdmissionRecordsTimings: the record of a change of primary has the durations of its steps (I10).
+func TestAdmissionRecordsTimings(t *testing.T) {
 	l := newPrimary(t)
 	for _, a := range l.all {
 		if p, ok := a.(Propose); ok && p.Command.Admitted != nil {

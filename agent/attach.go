@@ -97,7 +97,7 @@ func (m *Machine) onAttachChecked(t *runningTask, e Done) {
 		ok.Election, ok.App = m.st.Election.Index, cluster.ClonePrefix+string(mb.Name)
 	case !m.isPrimary() || m.promise.durable > ep.Epoch:
 		return
-	case e.Result.HalfRecord: // in recovery, Postgres would send it on (PROTOCOL 5.5.i)
+	case e.Result.HalfRecord: // in recovery, Postgres would stream it to the standby (PROTOCOL 5.5.i)
 		m.send(t.Peer, cluster.Envelope{Diverged: &cluster.Diverged{Epoch: ep.Epoch, Retry: true, Why: "not before the promotion"}})
 		return
 	case m.pg.ReadWrite && !m.node.promotedHere: // this node has not promoted it, as far as it knows yet

@@ -9,9 +9,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestNameOfTheEpoch: a standby that attaches is told the name that the primary lists in this epoch. An answer from an
-// older epoch sets no upstream (PROTOCOL 3.1.b, 3.1.c).
-func TestNameOfTheEpoch(t *testing.T) {
+// TestSyncNameHasEpoch: a standby that attaches receives the name that the primary lists in this epoch. An answer from
+// an older epoch sets no upstream (PROTOCOL 3.1.b, 3.1.c).
+func TestSyncNameHasEpoch(t *testing.T) {
 	l := newPrimary(t)
 	l.receive(2, cluster.Envelope{Attach: &cluster.Attach{Epoch: 2, Claim: cluster.Position{Timeline: 2, LSN: 0x3000}}})
 	l.finishTask(TaskCheckAttach, Result{Flush: 0x3100})
@@ -20,7 +20,7 @@ func TestNameOfTheEpoch(t *testing.T) {
 		t.Fatalf("started with the list %v", start.Names) // an empty one holds no commit (3.1.e)
 	}
 	if len(got) != 1 || !slices.Contains(l.m.settings().Names, got[0].AttachOK.App) || got[0].AttachOK.App != cluster.SyncName("b", 2, 2) {
-		t.Fatalf("told %+v, listed %v", got, l.m.settings().Names)
+		t.Fatalf("sent %+v, listed %v", got, l.m.settings().Names)
 	}
 
 	f := newStandby(t)
@@ -38,11 +38,11 @@ func TestNameOfTheEpoch(t *testing.T) {
 	f.apply(cluster.Command{Elect: &cluster.Elect{Epoch: 3, Election: f.st.Election.Index, Candidate: 3, Reports: reports, Wait: cluster.WaitLease, Rule: "F250"}})
 	f.receive(3, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 2, Timeline: 2, Port: 5432, App: "b.e2"}})
 	if o := f.latestTask(TaskSetUpstream); o.ID != before {
-		t.Fatalf("ordered by a word of epoch 2: %+v", o)
+		t.Fatalf("upstream set by an answer from epoch 2: %+v", o)
 	}
 	f.receive(3, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 3, Timeline: 4, Port: 5432, App: "b.e3"}})
 	if o := f.latestTask(TaskSetUpstream); o.ID == before || o.App != "b.e3" || o.Host != "c" {
-		t.Fatalf("rule %s, order %+v", f.m.decision.rule, o)
+		t.Fatalf("rule %s, upstream task %+v", f.m.decision.rule, o)
 	}
 }
 
@@ -85,13 +85,13 @@ func TestStandbyAhead(t *testing.T) {
 	}
 	l := newPrimary(t)
 	if d := ask(l); d != nil || l.m.node.down == nil {
-		t.Errorf("one of the set: refused by %+v, given up for %+v", d, l.m.node.down)
+		t.Errorf("one of the set: refused by %+v, steps down for %+v", d, l.m.node.down)
 	}
 	l = newPrimary(t)
 	l.st.D.Set = []cluster.Incarnation{1}
 	d := ask(l)
 	if len(d) != 1 || !d[0].Diverged.Gone || d[0].Diverged.Retry || l.m.node.down != nil {
-		t.Errorf("one outside the set: refused by %+v, given up for %+v", d, l.m.node.down)
+		t.Errorf("one outside the set: refused by %+v, steps down for %+v", d, l.m.node.down)
 	}
 }
 
@@ -109,8 +109,9 @@ func TestStandbyTooFarBack(t *testing.T) {
 	}
 }
 
-// TestHalfRecordIsNotSentOn: an upstream with half a record behind the fork lets nobody follow yet (PROTOCOL 5.5.i).
-func TestHalfRecordIsNotSentOn(t *testing.T) {
+// TestPartialRecordIsNotStreamed: an upstream with a partial record after the fork accepts no standby yet
+// (PROTOCOL 5.5.i).
+func TestPartialRecordIsNotStreamed(t *testing.T) {
 	l := newPrimary(t)
 	l.receive(2, cluster.Envelope{Attach: &cluster.Attach{Epoch: 2, Claim: cluster.Position{Timeline: 2, LSN: 0x3000}}})
 	l.finishTask(TaskCheckAttach, Result{HalfRecord: true})
@@ -130,7 +131,7 @@ func TestPlugBeforeAttach(t *testing.T) {
 	l.grantLeases()
 	l.finishTask(TaskStartStandby, Result{})
 	if r := l.latestTask(TaskStartStandby); r.Parent != 1 || r.Timeline != 2 {
-		t.Errorf("started without plugging the numbers between its own and the epoch's timeline: %+v", r)
+		t.Errorf("started without stubs for the numbers between its own and the epoch's timeline: %+v", r)
 	}
 	l.step(Observed{PG: Facts{Running: true, Position: st.Epochs[1].Elected}})
 	if l.latestTask(TaskCloseGate) != nil {
@@ -138,7 +139,7 @@ func TestPlugBeforeAttach(t *testing.T) {
 	}
 	l.receive(2, cluster.Envelope{Attach: &cluster.Attach{Epoch: 2, Claim: st.Epochs[1].Elected}})
 	if v := l.latestTask(TaskCheckAttach); v == nil || v.Parent != 1 || v.Timeline != 2 {
-		t.Errorf("answered without plugging them: %+v", v)
+		t.Errorf("answered without the stubs: %+v", v)
 	}
 	// It has left recovery already, perhaps because somebody promoted it onto another timeline.
 	granted := func(e cluster.Envelope) bool { return e.AttachOK != nil }

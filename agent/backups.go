@@ -37,7 +37,7 @@ type backupState struct {
 	move     cluster.MoveArchive // what that request proposes
 
 	founded  bool // this node was a member before the cluster had data
-	madeData bool // and has made them
+	madeData bool // and has initialised it
 
 	archive    cluster.Archive // the last report of the backup process
 	walArchive ArchivedSeen    // the last report on the user's archive_command
@@ -49,7 +49,7 @@ func (m *Machine) handleBackup(from cluster.Incarnation, r cluster.Request) {
 	case !m.opt.Archive:
 		m.refuse(from, r, "PGQUORUM_BACKUP is not set on "+string(m.opt.Name)+", or is off")
 	case r.TakeOver && m.st.Level < cluster.LevelClaims:
-		m.refuse(from, r, "some nodes run an older version, which does not know --take-over: update them first")
+		m.refuse(from, r, "some nodes run an older version, which does not support --take-over: update them first")
 	case !m.serves() && m.forwardToPrimary(from, r):
 	case !m.serves():
 		m.refuse(from, r, msgNoPrimary)
@@ -58,9 +58,9 @@ func (m *Machine) handleBackup(from cluster.Incarnation, r cluster.Request) {
 	case !r.TakeOver:
 		m.beginBackup(from, r, "a base backup begins", "")
 	case m.backups.takeover != nil:
-		m.refuse(from, r, "another takeover is under way")
+		m.refuse(from, r, "another takeover is in progress")
 	case !m.backups.archive.Doubt:
-		m.refuse(from, r, "the primary has found no sign of another cluster in its backups, so there is nothing to take over: leave out --take-over")
+		m.refuse(from, r, "the primary has found no sign of another cluster in its backups, so there is nothing to take over: omit --take-over")
 	default:
 		m.backups.takeover = &pendingRequest{Request: r, from: from, began: m.now}
 		// The id of a boot is random, so a cluster and its copy choose different folders.
@@ -71,7 +71,7 @@ func (m *Machine) handleBackup(from cluster.Incarnation, r cluster.Request) {
 
 func (m *Machine) beginBackup(from cluster.Incarnation, r cluster.Request, what, warning string) {
 	m.backups.asked++
-	s := m.Status() // before the answer: who waits reads the number of the request from it
+	s := m.Status() // before the answer: a waiting client reads the request number from it
 	m.send(from, cluster.Envelope{Status: &s})
 	m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: what + ", and nothing is saved yet. To wait until a backup is complete, use pgquorum backup --wait" + warning})
 }
@@ -89,8 +89,8 @@ func (m *Machine) backupStep() {
 	case o == nil:
 	case m.st.ArchiveFolder == b.move.To:
 		b.takeover = nil
-		m.logInfo("the backups go on in a new folder, at an operator's request; the old folder stays as it is")
-		m.beginBackup(o.from, o.Request, "the backups go on in a new folder, and the old one stays as it is. A base backup begins", "")
+		m.logInfo("backups continue in a new folder, at an operator's request; the old folder is left unchanged")
+		m.beginBackup(o.from, o.Request, "backups continue in a new folder, and the old one is left unchanged. A base backup begins", "")
 	case m.now > o.began+requestTimeout:
 		b.takeover = nil
 		m.answer(o.from, cluster.Response{ID: o.ID, Msg: "no majority of the nodes has confirmed the takeover; it may still happen: see pgquorum status"})
@@ -103,7 +103,7 @@ func (m *Machine) backupStep() {
 func (m *Machine) addBackupStatus(s *cluster.Status) {
 	if m.restoreIgnored() {
 		s.Advice = append(s.Advice, "PGQUORUM_RESTORE has no effect on this node, because the cluster already had data. If you expected a restore now, "+
-			"these are the old data: begin again, with new volumes for all nodes. If it was done earlier, take the setting out")
+			"this is the old data: start over with new volumes for all nodes. If it was done earlier, remove the setting")
 	}
 	if m.opt.Archive {
 		a := m.backups.archive
@@ -118,12 +118,12 @@ func (m *Machine) addBackupStatus(s *cluster.Status) {
 
 // backupsMissing is the trouble of a node without PGQUORUM_BACKUP that should have it (PROTOCOL 19.15).
 func (m *Machine) backupsMissing() string {
-	const wayOut = ". Set it and restart this node. To do without backups, set PGQUORUM_BACKUP=off on all nodes"
+	const remedy = ". Set it and restart this node. To do without backups, set PGQUORUM_BACKUP=off on all nodes"
 	switch {
 	case m.st != nil && m.isPrimary() && slices.ContainsFunc(m.peers, m.makesBackups):
-		return "backups: none are made, because the primary has no PGQUORUM_BACKUP, although other nodes have it" + wayOut
+		return "backups: none are taken, because the primary has no PGQUORUM_BACKUP, although other nodes have it" + remedy
 	case m.backups.Lost:
-		return "backups: PGQUORUM_BACKUP was set on this node and is missing now, so none are made while it is the primary" + wayOut
+		return "backups: PGQUORUM_BACKUP was set on this node and is missing now, so none are taken while it is the primary" + remedy
 	}
 	return ""
 }

@@ -55,9 +55,9 @@ func TestRestoreIgnored(t *testing.T) {
 	}
 }
 
-// TestBackupOrdered: the answer reports that nothing is saved yet. A takeover needs a doubt, and is answered when it is
-// committed.
-func TestBackupOrdered(t *testing.T) {
+// TestBackupRequest: the answer reports that nothing is saved yet. A takeover requires signs of another cluster, and is
+// answered when it is committed.
+func TestBackupRequest(t *testing.T) {
 	l := newPrimary(t)
 	l.m.opt.Archive = true
 	answer := func() (r cluster.Response) {
@@ -74,7 +74,7 @@ func TestBackupOrdered(t *testing.T) {
 	}
 	takeover := Requested{Request: cluster.Request{ID: 2, Op: cluster.OpBackup, TakeOver: true}}
 	if l.step(takeover); !strings.Contains(answer().Msg, "nothing to take over") {
-		t.Errorf("without a doubt: %+v", answer())
+		t.Errorf("without signs of another cluster: %+v", answer())
 	}
 	l.step(ArchiveSeen{Archive: cluster.Archive{Doubt: true}})
 	for _, a := range l.step(takeover) {

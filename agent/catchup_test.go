@@ -11,8 +11,8 @@ import (
 )
 
 // TestUnopenedDonor shows a known defect, and is to be inverted when that is fixed. A node that may not win has the
-// last WAL, and its Postgres lets nobody in without more (PROTOCOL 5.6.g). It starts again and again, and never hands
-// its WAL over.
+// last WAL, and its Postgres accepts no connections without more WAL (PROTOCOL 5.6.g). It restarts repeatedly, and
+// never serves its WAL.
 func TestUnopenedDonor(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), func(o *Options) { o.Priority = 0 })
 	l.beginElection(cluster.CauseLeaseLapsed)
@@ -23,7 +23,7 @@ func TestUnopenedDonor(t *testing.T) {
 		l.finishTask(TaskInspect, data)
 		l.receive(3, cluster.Envelope{Attach: &ask})
 		if len(l.sent(3, func(e cluster.Envelope) bool { return e.Diverged != nil && e.Diverged.Retry })) != 1 {
-			t.Fatalf("the taker is not put off: %+v", l.out)
+			t.Fatalf("the taker is not asked to retry: %+v", l.out)
 		}
 		// Only a start with an upstream, or for a promotion, gets past such a transaction: see
 		// pgctl.TestContractManySubtransactions.
@@ -75,8 +75,8 @@ func TestNoCatchUpBehindAnElect(t *testing.T) {
 	}
 }
 
-// TestDonorThatHasNothing: a taker that gets no WAL from its donor is not sent there for ever, because the donor may
-// have lost it. If the others hold all acknowledged commits, one of them is elected (PROTOCOL 5.4.a).
+// TestDonorThatHasNothing: a taker that gets no WAL from its donor does not retry it indefinitely, because the donor
+// may have lost it. If the others hold all acknowledged commits, one of them is elected (PROTOCOL 5.4.a).
 func TestDonorThatHasNothing(t *testing.T) {
 	l := newStandby(t)
 	l.st = l.st.Clone()

@@ -17,7 +17,7 @@ type dataDirState struct {
 	diskTL      cluster.Timeline // in the control file
 	highestTL   cluster.Timeline // in pg_wal
 	base        cluster.History  // of the founder's data
-	initialized bool             // the founder's data are ready
+	initialized bool             // the founder's data is ready
 	end         walEnd
 	floor       cluster.Position // what this node must have again before its position counts (PROTOCOL 8.4)
 	copy        copyState
@@ -26,7 +26,7 @@ type dataDirState struct {
 // knowsEnd reports whether the node has WAL, and knows where it ends.
 func (d *dataDirState) knowsEnd() bool { return d.end.known() && d.end.pos.Timeline != 0 }
 
-// copying reports whether the data are a rewind or clone that has not streamed yet.
+// copying reports whether the data is a rewind or clone that has not streamed yet.
 func (d *dataDirState) copying() bool { return d.copy == copyNew || d.copy == copyRan }
 
 // requireInspection has the data directory inspected again, because a failed task may have changed it.
@@ -39,17 +39,17 @@ func (d *dataDirState) requireInspection() {
 type walEnd struct {
 	pos     cluster.Position
 	quality endQuality
-	crashed bool // no shutdown record shows that nothing is missing behind pos
+	crashed bool // no shutdown record shows that nothing is missing after pos
 }
 
 type endQuality uint8
 
 const (
 	endUnknown    endQuality = iota // it has not been read, or may have moved since
-	endClaimed                      // the data are not consistent yet: pos is good enough to attach a new clone, but not for an election
+	endClaimed                      // the data is not consistent yet: pos is good enough to attach a new clone, but not for an election
 	endKnown                        // pos is where it ends
 	endUnreadable                   // the files do not show it: it is read again once Postgres has run
-	endForeign                      // the data are on a timeline that no election assigned, or that began too early
+	endForeign                      // the data is on a timeline that no election assigned, or that began too early
 )
 
 func walEndOf(r Result) walEnd {
@@ -108,7 +108,7 @@ func (m *Machine) recordWALEnd(r Result) {
 	if !m.st.Assigned(n.end.pos.Timeline) || !m.st.Assigned(n.diskTL) {
 		n.end.quality = endForeign
 		n.floor = m.raisedFloor(m.endBeforeForeignTimeline(r))
-		m.log(true, "foreign timeline", "", fmt.Sprintf("the data are at %s, control file on timeline %d, which no election assigned: somebody promoted this Postgres by hand",
+		m.log(true, "foreign timeline", "", fmt.Sprintf("the data is at %s, control file on timeline %d, which no election assigned: this Postgres was promoted manually",
 			n.end.pos, n.diskTL))
 	}
 	m.checkPromotion(r)
@@ -122,7 +122,7 @@ func (m *Machine) checkPromotion(r Result) {
 	if len(m.st.D.Set) < 2 {
 		return
 	}
-	for _, e := range slices.Backward(m.st.Epochs) { // mostly the next election has begun when the node reads its WAL
+	for _, e := range slices.Backward(m.st.Epochs) { // usually the next election has begun when the node reads its WAL
 		if e.Root {
 			break
 		}
@@ -132,7 +132,7 @@ func (m *Machine) checkPromotion(r Result) {
 	}
 	if elected, early := m.st.BranchedEarly(max(r.DiskTL, r.Position.Timeline), r.History); early {
 		n.end.quality, n.floor = endForeign, m.raisedFloor(elected)
-		m.log(true, "wal is missing", "", fmt.Sprintf("a promotion could not read the WAL up to %s: these data do not count any more; check the disk of the node that was promoted", elected))
+		m.log(true, "wal is missing", "", fmt.Sprintf("a promotion could not read the WAL up to %s: this data directory is no longer eligible; check the disk of the node that was promoted", elected))
 	}
 }
 
@@ -168,7 +168,7 @@ func (m *Machine) walUnreadable() bool {
 	return n.disk == cluster.DiskPresent && n.end.quality == endUnreadable && n.copy != copyNew && !m.pg.Running
 }
 
-// walReadAttempts is how often such a WAL is read, within some seconds, before it is taken for lost.
+// walReadAttempts is how often such a WAL is read, within some seconds, before it is considered lost.
 const walReadAttempts = 5
 
 // countWALRead counts consecutive failures to read the WAL, reports them and schedules a retry.
@@ -181,7 +181,7 @@ func (m *Machine) countWALRead() {
 	n.failedWALReads++
 	n.taskFailure = "its WAL cannot be read. When there is a primary, this node is cloned again"
 	if m.commitsMayBeLost() {
-		n.taskFailure = "its WAL cannot be read, and its tables may have commits that the cluster went on without: keep this volume, and give the node an empty one"
+		n.taskFailure = "its WAL cannot be read, and its tables may have commits that the cluster has discarded: keep this volume, and give the node an empty one"
 	}
 	m.node.backoff(m.now)
 }

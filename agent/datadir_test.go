@@ -8,8 +8,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestForeignTimeline: data on a timeline that no election assigned do not count, and are cloned over. This is also so
-// if somebody promoted Postgres while PID 1 was down (PROTOCOL 5.5.h).
+// TestForeignTimeline: data on a timeline that no election assigned does not count, and is replaced by a clone. This
+// also holds if somebody promoted Postgres while PID 1 was down (PROTOCOL 5.5.h).
 func TestForeignTimeline(t *testing.T) {
 	for _, c := range []struct {
 		control, end cluster.Timeline
@@ -51,7 +51,7 @@ func TestForeignFloor(t *testing.T) {
 	}
 }
 
-// TestShortPromotion: data that have lost a part of the elected position do not count, unless there are no others
+// TestShortPromotion: data that has lost WAL before the elected position does not count, unless it is the only copy
 // (PROTOCOL 5.6.h).
 func TestShortPromotion(t *testing.T) {
 	elected := healthyState().Epochs[1].Elected
@@ -64,15 +64,15 @@ func TestShortPromotion(t *testing.T) {
 		later  int // 1: the next election is open; 2: another node is promoted
 		counts bool
 	}{
-		"promoted at the right place":             {self: 1, end: ahead, fork: elected.LSN, counts: true},
-		"promoted too early":                      {self: 1, end: ahead, fork: short.LSN},
-		"killed before its first record":          {self: 1, end: short},
-		"and looks when the election is open":     {self: 1, end: short, later: 1},
-		"and looks after the next election":       {self: 1, end: short, later: 2},
-		"killed before it was promoted":           {self: 1, end: elected, later: 1, counts: true},
-		"followed one who was promoted too early": {self: 2, end: ahead, fork: short.LSN},
-		"a standby that is behind":                {self: 2, end: short, counts: true},
-		"the only copy":                           {self: 1, end: ahead, fork: short.LSN, alone: true, counts: true},
+		"promoted at the right place":                 {self: 1, end: ahead, fork: elected.LSN, counts: true},
+		"promoted too early":                          {self: 1, end: ahead, fork: short.LSN},
+		"killed before its first record":              {self: 1, end: short},
+		"and inspects while the election is open":     {self: 1, end: short, later: 1},
+		"and inspects after the next election":        {self: 1, end: short, later: 2},
+		"killed before it was promoted":               {self: 1, end: elected, later: 1, counts: true},
+		"followed a node that was promoted too early": {self: 2, end: ahead, fork: short.LSN},
+		"a standby that is behind":                    {self: 2, end: short, counts: true},
+		"the only copy":                               {self: 1, end: ahead, fork: short.LSN, alone: true, counts: true},
 	} {
 		st := healthyState()
 		st.Phase, st.Epochs[1].Promoted = cluster.PhasePromoting, false

@@ -31,7 +31,7 @@ func (m *Machine) sendReport() {
 		Evidence: m.evidence(), Priority: m.opt.Priority, Backlog: m.pg.Backlog, Running: m.pg.Running,
 	}
 	r.Eligible, r.WhyNot = m.eligible()
-	r.PrimaryEnd = cmp.Or(n.primaryEnd, cluster.Position{Timeline: n.lastPrimaryTimeline}) // who was the primary itself has forgotten nothing either (PROTOCOL 3.5.b)
+	r.PrimaryEnd = cmp.Or(n.primaryEnd, cluster.Position{Timeline: n.lastPrimaryTimeline}) // a former primary also counts as knowing the end (PROTOCOL 3.5.b)
 	r.Upgraded, r.NotUpgraded = n.upgraded, n.notUpgraded
 	r.Back = m.hasRollbackData()
 	if m.st.Primary() == m.opt.Self {
@@ -58,17 +58,17 @@ func (m *Machine) eligible() (bool, string) {
 	case m.stop.begun:
 		return false, "stopping"
 	case m.node.disk == cluster.DiskUnknown:
-		return false, "its data are not read yet"
+		return false, "its data directory has not been read yet"
 	case m.node.disk != cluster.DiskPresent:
-		return false, "no data that it may use"
+		return false, "no usable data"
 	case m.node.upgrade != nil && m.node.upgrade.From == 0 && m.node.notUpgraded == "": // its position still shows that another node has all data (PROTOCOL 20.5)
 		return false, "pg_upgrade has run on its data"
 	case m.outdated():
-		return false, "its data were replaced by an upgrade, or by its undoing"
+		return false, "its data was superseded by an upgrade or its rollback"
 	case m.otherSystem():
 		return false, "data of another cluster"
 	case m.tablespaces.Unfit:
-		return false, "a tablespace cannot be had"
+		return false, "a tablespace is unavailable"
 	case !m.space.MayPromote():
 		return false, m.space.shortage()
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // TestNothingMovesAfterTheReport: after its report, a node's WAL changes only by a catch-up that this election has
-// ordered, until an Elect is applied (PROTOCOL 5.2.g).
+// requested, until an Elect is applied (PROTOCOL 5.2.g).
 func TestNothingMovesAfterTheReport(t *testing.T) {
 	l := newStandby(t)
 	l.beginElection(cluster.CauseLeaseLapsed)
@@ -38,16 +38,16 @@ func TestNothingMovesAfterTheReport(t *testing.T) {
 	}
 	quiet("its report")
 	l.receive(1, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 2, Timeline: 2, Port: 5432, App: "b.e2"}})
-	quiet("a late word of the old primary")
+	quiet("a late answer from the old primary")
 	end := cluster.Position{Timeline: 2, LSN: 0x4000}
 	l.receive(1, cluster.Envelope{CatchUp: &cluster.CatchUp{Election: l.st.Election.Index - 1, Donor: 3, End: end}})
 	quiet("a catch-up of another election")
 	l.receive(3, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 2, Timeline: 2, Port: 5432, App: "x", Election: l.st.Election.Index}})
-	quiet("an upstream that nobody ordered")
+	quiet("an upstream that was not requested")
 	l.receive(1, cluster.Envelope{CatchUp: &cluster.CatchUp{Election: l.st.Election.Index, Donor: 3, End: end}})
 	l.receive(3, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 2, Timeline: 2, Port: 5432, App: "x", Election: l.st.Election.Index}})
 	if o := l.latestTask(TaskSetUpstream); o.ID <= last || o.App != "x" {
-		t.Fatalf("the ordered catch-up: %+v", o)
+		t.Fatalf("the requested catch-up: %+v", o)
 	}
 }
 
@@ -107,7 +107,7 @@ func TestForeignDataStillVotes(t *testing.T) {
 	}
 }
 
-// TestWrittenOutside: data on which a server ran outside the cluster are neither elected nor copied over
+// TestWrittenOutside: data on which a server ran outside the cluster is neither elected nor overwritten
 // (PROTOCOL 9.11).
 func TestWrittenOutside(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), func(o *Options) { o.Promise = 3 })

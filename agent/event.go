@@ -45,7 +45,8 @@ type (
 	}
 	// Removed: a peer refuses our link, because this volume was a member's that has left the cluster for good.
 	Removed struct{ Why string }
-	// Mismatched: a peer answers, and has no link because the two do not belong together. Empty: that has ended.
+	// Mismatched: a peer answers, and has no link because the two do not belong together. An empty Mismatch clears
+	// that.
 	Mismatched struct {
 		Name     cluster.NodeName
 		Mismatch cluster.Mismatch
@@ -67,7 +68,7 @@ type (
 	// Exited: Postgres has exited unexpectedly.
 	Exited struct {
 		Why     string
-		Refused bool // no standby with this image can replay the next record: only a copy helps, which begins behind it (PROTOCOL 8.6)
+		Refused bool // no standby with this image can replay the next record: only a clone that starts after it helps (PROTOCOL 8.6)
 
 		OutOfMemory bool // the kernel's OOM killer ended one of its processes
 	}
@@ -79,8 +80,7 @@ type (
 		Trouble string
 		Unfit   bool
 	}
-	// Killed: a TaskKill has killed every process of Postgres. They do nothing any more, but may take a while to be
-	// gone.
+	// Killed: a TaskKill has killed every process of Postgres. They no longer execute, but may take a while to exit.
 	Killed struct{ ID uint64 }
 	// PromiseSaved: a promise is durable.
 	PromiseSaved struct{ Epoch cluster.Epoch }
@@ -90,12 +90,13 @@ type (
 		Err    error
 		Result Result
 	}
-	// Progress reports how far a task is, for the status.
+	// Progress reports a task's progress, for the status.
 	Progress struct {
 		ID   uint64
 		Note string
 	}
-	// OpenTransactions is how many sessions that gateways keep are in a transaction. A switchover waits briefly for them.
+	// OpenTransactions is how many sessions that gateways keep are in a transaction. A switchover waits briefly for
+	// them.
 	OpenTransactions struct{ Transactions int }
 	// ArchiveSeen reports the progress of WAL archiving and base backups on this node.
 	ArchiveSeen struct{ Archive cluster.Archive }

@@ -18,11 +18,11 @@ func (m *Machine) handleFailover(from cluster.Incarnation, r cluster.Request) {
 	case !m.isRaftLeader() && from == m.opt.Self && m.raftLeader != 0:
 		m.forward(m.raftLeader, r)
 	case !m.isRaftLeader():
-		refuse(cmp.Or(m.View().QuorumAdvice(), "no majority of the nodes is in reach of "+string(m.opt.Name)))
+		refuse(cmp.Or(m.View().QuorumAdvice(), "no majority of the nodes is reachable from "+string(m.opt.Name)))
 	case m.switchover.request != nil:
-		refuse("a change of the primary is under way")
+		refuse("a change of primary is in progress")
 	case serves && !m.leaderView().OthersCouldServe():
-		refuse("no other node can take over from " + string(m.st.NameOf(m.st.Primary())) + " now, which serves")
+		refuse("no other node can take over from " + string(m.st.NameOf(m.st.Primary())) + ", which is serving")
 	case m.electing():
 		m.switchover = switchoverState{phase: switchoverElection, began: m.now, epoch: m.epoch(), request: &r, from: from}
 	default:
@@ -43,7 +43,7 @@ func (m *Machine) requestElection(from cluster.Incarnation, r cluster.Request) {
 		case !m.st.InSets(mb.Inc):
 			why = "not in the durability set"
 		case mb.Inc != m.opt.Self && (m.peers.get(mb.Inc) == nil || !m.peers.get(mb.Inc).linked()):
-			why = "not in reach"
+			why = "not reachable"
 		default:
 			target = mb.Inc
 		}
@@ -53,7 +53,7 @@ func (m *Machine) requestElection(from cluster.Incarnation, r cluster.Request) {
 		}
 	}
 	m.switchover = switchoverState{phase: switchoverElection, target: target, began: m.now, epoch: m.epoch(), request: &r, from: from}
-	m.leader.down = &cluster.PgDown{Epoch: m.epoch(), Why: "an operator ordered an election", Cause: cluster.CauseOperator, Target: target}
+	m.leader.down = &cluster.PgDown{Epoch: m.epoch(), Why: "an operator requested an election", Cause: cluster.CauseOperator, Target: target}
 }
 
 // dataLossPromptDelay is how long an election may take before an operator is asked to accept the loss of commits.
@@ -73,6 +73,6 @@ func (m *Machine) decideDataLoss() {
 		m.leader.force = true
 	default:
 		h.phase = switchoverNone
-		m.answerSwitchover(false, loss+". Are the others lost for ever? "+cluster.BackupsFirst+". Otherwise: pgquorum failover --may-lose-commits. After that, no restore brings these commits back")
+		m.answerSwitchover(false, loss+". Are the others permanently lost? "+cluster.BackupsFirst+". Otherwise: pgquorum failover --may-lose-commits. After that, no restore brings these commits back")
 	}
 }

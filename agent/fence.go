@@ -37,7 +37,7 @@ func (m *Machine) fence() {
 	case m.tasks.inForeground(TaskStartStandby) && m.node.upstream.attached() != 0: // it was started with the upstream of the old epoch
 		m.killPostgres()
 	case m.mayWrite():
-		if m.promise.durable >= target || !m.electing() { // the old primary promises first, and kills then (5.2.a)
+		if m.promise.durable >= target || !m.electing() { // the old primary promises first, and then kills (5.2.a)
 			m.killPostgres()
 		}
 	case m.pg.Running && m.tasks.foreground == nil && (m.node.upstream.attached() != 0 || !m.node.end.known()):
@@ -55,13 +55,13 @@ func (m *Machine) promiseTo(e cluster.Epoch) {
 	}
 }
 
-// killPostgres ends Postgres at once, and cancels the task that is under way.
+// killPostgres kills Postgres at once, and cancels the running task.
 func (m *Machine) killPostgres() {
 	if m.tasks.inForeground(TaskKill) {
 		return
 	}
 	if m.tasks.inForeground(TaskSwitchover) {
-		m.failoverFromSwitchover("postgres was killed during the hand-over")
+		m.failoverFromSwitchover("postgres was killed during the switchover")
 	}
 	if m.tasks.foreground != nil {
 		m.emit(Cancel{ID: m.tasks.foreground.ID})

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestUnkillable: while a process cannot be killed, the node does nothing else. Its status has to say why.
+// TestUnkillable: while a process cannot be killed, the node does nothing else. Its status must report why.
 func TestUnkillable(t *testing.T) {
 	l := newPrimary(t)
 	l.step(Exited{Why: "killed by signal 9"})
@@ -16,6 +16,6 @@ func TestUnkillable(t *testing.T) {
 		t.Errorf("its trouble is %q", got)
 	}
 	if l.finishTask(TaskKill, Result{}); l.m.Status().Trouble != "killed by signal 9" {
-		t.Errorf("the process has ended, and its trouble is %q", l.m.Status().Trouble)
+		t.Errorf("the process has exited, and its trouble is %q", l.m.Status().Trouble)
 	}
 }

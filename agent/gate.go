@@ -49,7 +49,7 @@ func (m *Machine) blockReaders() {
 	if m.st == nil || m.isPrimary() || !m.pg.Running || n.gate != gateOpen && n.gate != gateUnknown {
 		return
 	}
-	m.log(true, "read-only clients are rejected", "", "this standby is out of shared memory, mostly because a session holds too many locks: all sessions are terminated, and connections are rejected for 30 s")
+	m.log(true, "read-only clients are rejected", "", "this standby is out of shared memory, usually because a session holds too many locks: all sessions are terminated, and connections are rejected for 30 s")
 	n.gate, n.readersBlockedUntil = gateClosing, m.now+readerBlockTime
 	m.runTask(Task{Kind: TaskCloseGate, Limit: gateTimeout, Standby: true})
 	n.gateTask = m.tasks.lastID

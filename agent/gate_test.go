@@ -57,12 +57,13 @@ func TestHalfClosedGate(t *testing.T) {
 	l.beginElection(cluster.CauseLeaseLapsed)
 	elect(4, 3)
 	if l.step(Tick{}); l.latestTask(TaskOpenGate) == nil {
-		t.Fatalf("the gate stays as it is; rule %s: %s", l.m.decision.rule, l.m.decision.Why)
+		t.Fatalf("the gate is not reopened; rule %s: %s", l.m.decision.rule, l.m.decision.Why)
 	}
 }
 
-// TestReadersAreShutOut: a standby whose locks are used up closes its gate, and opens it only later (PROTOCOL 12.12).
-func TestReadersAreShutOut(t *testing.T) {
+// TestFullLockTableBlocksReaders: a standby whose lock table is full closes its gate, and opens it only later
+// (PROTOCOL 12.12).
+func TestFullLockTableBlocksReaders(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	l.m.pg.Running = true
 	l.m.onTaskDone(Done{Result: Result{NoLocks: true}})

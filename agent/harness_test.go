@@ -195,7 +195,7 @@ func (l *harness) answers() (list []cluster.Response) {
 	return list
 }
 
-// proposed is the latest proposal that fits.
+// proposed is the latest matching proposal.
 func (l *harness) proposed(fits func(cluster.Command) bool) *cluster.Command {
 	for i := len(l.all) - 1; i >= 0; i-- {
 		if p, ok := l.all[i].(Propose); ok && fits(p.Command) {
@@ -219,7 +219,7 @@ func newPrimary(t *testing.T) *harness {
 		l.receive(i, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Streaming: true, Known: true}})
 	}
 	if l.m.Service().Writes {
-		t.Fatal("gateways lead clients to a primary that lets nobody in yet")
+		t.Fatal("gateways route clients to a primary that does not admit them yet")
 	}
 	l.finishTask(TaskAdmit, Result{})
 	if !l.m.node.serving {
@@ -238,7 +238,7 @@ func (l *harness) grantLeases() {
 	}
 }
 
-// observeSenders makes Postgres say that it streams to these nodes.
+// observeSenders makes Postgres report that it streams to these nodes.
 func (l *harness) observeSenders(to ...cluster.Incarnation) {
 	f := Facts{Running: true, ReadWrite: true, Position: cluster.Position{Timeline: 2, LSN: 0x3100}}
 	for _, i := range to {

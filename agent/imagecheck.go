@@ -43,24 +43,24 @@ const (
 
 // differences lists the differences for the status.
 func (d *imageState) differences() []string {
-	told := slices.Clone(d.found[:min(maxStatusItems, len(d.found))])
+	lines := slices.Clone(d.found[:min(maxStatusItems, len(d.found))])
 	if d.indexCheck == cluster.IndexCheckPending {
-		told = append(told, "the collation versions of this image differ from those recorded in the data: its indexes on collatable columns are being checked")
+		lines = append(lines, "the collation versions of this image differ from those recorded in the data: its indexes on collatable columns are being checked")
 	}
-	return told
+	return lines
 }
 
-func (d *imageState) advice(primary bool) (told []string) {
+func (d *imageState) advice(primary bool) (lines []string) {
 	if primary {
-		told = slices.Clone(d.updates[:min(maxStatusItems, len(d.updates))])
+		lines = slices.Clone(d.updates[:min(maxStatusItems, len(d.updates))])
 	}
 	if d.progress != "" {
-		told = append(told, d.progress)
+		lines = append(lines, d.progress)
 	}
 	if d.failure != "" {
-		told = append(told, fmt.Sprintf("%s, and tries again: %.500s", cluster.NotCompared, d.failure))
+		lines = append(lines, fmt.Sprintf("%s, and tries again: %.500s", cluster.NotCompared, d.failure))
 	}
-	return told
+	return lines
 }
 
 // startImageCheck compares the image with the data, and looks for what is not replicated, once this node is healthy and
@@ -106,7 +106,7 @@ func (m *Machine) recordImageCheckError(t *runningTask, err error) {
 // onImageChecked records the differences, and schedules the next check.
 func (m *Machine) onImageChecked(t *runningTask, e Done) {
 	d, took := &m.image, m.now-t.began
-	if d.progress != "" && e.Result.Texts != cluster.IndexCheckPending { // else a check has failed: mostly replay ended it, after it had waited
+	if d.progress != "" && e.Result.Texts != cluster.IndexCheckPending { // otherwise a check has failed, usually cancelled by a recovery conflict
 		took = d.took
 	}
 	d.progress = ""
@@ -141,14 +141,14 @@ func (m *Machine) onImageChecked(t *runningTask, e Done) {
 	d.next = m.now + max(every, pause)
 }
 
-// logIndexCheck logs that a change of collation version has left the indexes in order.
+// logIndexCheck logs that a change of collation version has not affected the indexes.
 func (m *Machine) logIndexCheck(now cluster.IndexCheck) {
 	switch before := m.image.indexCheck; {
 	case now == before:
 	case now == cluster.IndexCheckPassed:
-		m.log(false, "indexes checked", "", "the collations have another version in this image, and all indexes on collatable columns are in order")
+		m.log(false, "indexes checked", "", "this image has different collation versions, and all indexes on collatable columns passed the check")
 	case now == cluster.IndexCheckNotNeeded && before != cluster.IndexCheckUnavailable:
-		m.log(false, "indexes checked", "", "all indexes on collatable columns are in order, and the data record the collations of this image")
+		m.log(false, "indexes checked", "", "all indexes on collatable columns passed the check, and the data records the collation versions of this image")
 	}
 }
 
@@ -161,15 +161,15 @@ func (m *Machine) handleReindex(from cluster.Incarnation, r cluster.Request) {
 		m.refuse(from, r, msgNoPrimary)
 	case d.rebuild != "":
 		d.reindexRequested = true
-		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: "the primary rebuilds " + d.rebuild + ". Clients go on. Unique indexes come first: if meanwhile " +
-			"duplicates came in, pgquorum status names them. It also says how far this is"})
+		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: "the primary rebuilds " + d.rebuild + ". Clients are not interrupted. Unique indexes come first: if " +
+			"duplicates were inserted meanwhile, pgquorum status lists them. It also shows the progress"})
 	case d.indexCheck != cluster.IndexCheckNotNeeded:
-		m.refuse(from, r, "it is not known yet which indexes are in order: see pgquorum status")
+		m.refuse(from, r, "the index check has not finished yet: see pgquorum status")
 	case other >= 0:
 		name := string(m.st.NameOf(m.peers[other].inc))
-		m.refuse(from, r, "the indexes are in order for the image of this primary, and not for that of "+name+
-			". If all nodes are to have that one, run pgquorum switchover "+name+" first")
+		m.refuse(from, r, "the indexes match the collations of this primary's image, but not those of "+name+
+			". If all nodes are to run that image, run pgquorum switchover "+name+" first")
 	default:
-		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: "all indexes are in order"})
+		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: "no index needs a rebuild"})
 	}
 }

@@ -18,63 +18,63 @@ import (
 // again soon while there are differences, and never checks during an election (PROTOCOL 5.4.e).
 func TestCompare(t *testing.T) {
 	l := newStandby(t)
-	look := func(after time.Duration) bool {
+	checking := func(after time.Duration) bool {
 		l.now += after
 		l.step(Tick{})
 		return l.m.tasks.inBackground(TaskCheckImage)
 	}
-	if look(0) {
-		t.Fatal("it looks while the epoch begins")
+	if checking(0) {
+		t.Fatal("it checks the image while the epoch begins")
 	}
-	if !look(imageCheckDelay) {
-		t.Fatal("it does not look")
+	if !checking(imageCheckDelay) {
+		t.Fatal("it does not check the image")
 	}
 	l.finishTask(TaskCheckImage, Result{Differs: []string{"1", "2", "3", "4", "5", "6"}})
 	if s := l.m.Status(); len(s.Differs) != maxStatusItems {
-		t.Errorf("the status tells %v", s.Differs)
+		t.Errorf("the status reports %v", s.Differs)
 	}
-	if look(imageRecheckInterval/2) || !look(imageRecheckInterval/2) {
-		t.Error("with a difference it looks again after another time")
+	if checking(imageRecheckInterval/2) || !checking(imageRecheckInterval/2) {
+		t.Error("with a difference it does not recheck at imageRecheckInterval")
 	}
 	l.step(Done{ID: l.latestTask(TaskCheckImage).ID, Err: errors.New("no answer")})
 	if len(l.m.image.found) != 6 {
-		t.Error("a look that failed took away what was known")
+		t.Error("a failed check cleared the known differences")
 	}
-	if !look(imageRecheckInterval) {
+	if !checking(imageRecheckInterval) {
 		t.Error("it does not try again")
 	}
 	id := l.latestTask(TaskCheckImage).ID
-	ended := func() bool { return slices.Contains(l.all, Action(Cancel{ID: id})) }
+	canceled := func() bool { return slices.Contains(l.all, Action(Cancel{ID: id})) }
 	l.step(Observed{PG: Facts{Running: true, WantsWAL: true}})
 	l.now += minSilenceTimeout
 	l.step(Tick{})
-	if l.m.decision.rule != "R580" || ended() {
-		t.Errorf("rule %s; a standby that looks for its upstream, as after each change of the durability set, must not end a look", l.m.decision.rule)
+	if l.m.decision.rule != "R580" || canceled() {
+		t.Errorf("rule %s; a standby that reattaches, as after each change of the durability set, must not cancel the check", l.m.decision.rule)
 	}
 	l.beginElection(cluster.CauseOperator)
-	if !ended() {
-		t.Error("it looks beside an election")
+	if !canceled() {
+		t.Error("the check continues during an election")
 	}
 	for _, a := range l.step(Done{ID: id, Err: context.Canceled}) {
 		if w, ok := a.(Log); ok && w.Level == slog.LevelWarn {
-			t.Errorf("a look that this node ended itself is no failure: %s %s", w.Msg, w.Reason)
+			t.Errorf("a check that this node cancelled is logged as a failure: %s %s", w.Msg, w.Reason)
 		}
 	}
-	if look(time.Hour) {
-		t.Error("it begins to look in an election")
+	if checking(time.Hour) {
+		t.Error("it starts a check during an election")
 	}
 }
 
-// TestNotCopied: only the primary reports what is not replicated. It checks soon after it began to serve, and logs it
-// once.
-func TestNotCopied(t *testing.T) {
+// TestNotReplicatedIsReported: only the primary reports what is not replicated. It checks soon after it began to serve,
+// and logs it once.
+func TestNotReplicatedIsReported(t *testing.T) {
 	found := Result{NotCopied: []string{"indexes"}}
 	l := newStandby(t)
 	l.now += imageCheckDelay
 	l.step(Tick{})
 	l.finishTask(TaskCheckImage, found)
 	if s := l.m.Status(); s.NotCopied != nil {
-		t.Errorf("a standby tells %v", s.NotCopied)
+		t.Errorf("a standby reports %v", s.NotCopied)
 	}
 	l = newPrimary(t)
 	l.m.image.next = time.Hour // it has compared as a standby
@@ -93,7 +93,7 @@ func TestNotCopied(t *testing.T) {
 		}
 	}
 	if s := l.m.Status(); !slices.Equal(s.NotCopied, found.NotCopied) || logged != 1 {
-		t.Errorf("the primary tells %v, and logs it %d times", s.NotCopied, logged)
+		t.Errorf("the primary reports %v, and logs it %d times", s.NotCopied, logged)
 	}
 }
 
@@ -109,8 +109,8 @@ func TestCompareFailedSlowly(t *testing.T) {
 	}
 }
 
-// TestCompareManyDatabases: a comparison that took long is not repeated soon.
-func TestCompareManyDatabases(t *testing.T) {
+// TestSlowImageCheckBacksOff: a comparison that took long is not repeated soon.
+func TestSlowImageCheckBacksOff(t *testing.T) {
 	l := newStandby(t)
 	l.now += imageCheckDelay
 	l.step(Tick{})
@@ -121,11 +121,11 @@ func TestCompareManyDatabases(t *testing.T) {
 	}
 }
 
-// TestCompareFails: a node that cannot compare reports that, until it can. One quick failure is no news: Postgres may
-// just be starting.
+// TestCompareFails: a node that cannot compare reports that, until it can. One quick failure is not reported: Postgres
+// may just be starting.
 func TestCompareFails(t *testing.T) {
 	l := newStandby(t)
-	says := func(takes time.Duration, err error) bool {
+	reportsFailure := func(takes time.Duration, err error) bool {
 		l.now = max(l.now+imageCheckDelay, l.m.image.next)
 		l.step(Tick{})
 		l.now += takes
@@ -133,31 +133,31 @@ func TestCompareFails(t *testing.T) {
 		return slices.ContainsFunc(l.m.Status().Advice, func(s string) bool { return strings.HasPrefix(s, "could not compare") && strings.Contains(s, "shop") })
 	}
 	err := errors.New("look into database shop: no answer")
-	if got := []bool{says(5*time.Second, err), says(0, err), says(0, nil), says(time.Minute, err)}; !slices.Equal(got, []bool{false, true, false, true}) {
-		t.Errorf("after a failure, another one, a success and a slow failure it says that it could not look: %v", got)
+	if got := []bool{reportsFailure(5*time.Second, err), reportsFailure(0, err), reportsFailure(0, nil), reportsFailure(time.Minute, err)}; !slices.Equal(got, []bool{false, true, false, true}) {
+		t.Errorf("after a failure, another one, a success and a slow failure it reports the failure: %v", got)
 	}
 	if s := l.m.Status(); s.CandidatePenalty() != 0 {
 		t.Errorf("what is not known counts in an election: %v", s.Differs)
 	}
 }
 
-// TestTexts: while a standby checks its indexes, and when one is not in order, readers are sent elsewhere, and it ranks
-// lower as a candidate (PROTOCOL 5.4.g).
-func TestTexts(t *testing.T) {
+// TestIndexCheckOnStandby: while a standby checks its indexes, and when one fails the check, readers are sent
+// elsewhere, and it ranks lower as a candidate (PROTOCOL 5.4.g).
+func TestIndexCheckOnStandby(t *testing.T) {
 	l := newStandby(t)
 	l.now += imageCheckDelay
 	l.step(Tick{})
-	want := func(texts cluster.IndexCheck, reads bool, differs int) {
+	want := func(result cluster.IndexCheck, reads bool, differs int) {
 		t.Helper()
-		if s := l.m.Status(); s.Texts != texts || l.m.Service().Reads != reads || len(s.Differs) != differs {
-			t.Errorf("texts %q, differs %q, reads %t", s.Texts, s.Differs, l.m.Service().Reads)
+		if s := l.m.Status(); s.Texts != result || l.m.Service().Reads != reads || len(s.Differs) != differs {
+			t.Errorf("index check %q, differs %q, reads %t", s.Texts, s.Differs, l.m.Service().Reads)
 		}
 	}
 	want(cluster.IndexCheckNotNeeded, true, 0)
 	l.step(Progress{ID: l.latestTask(TaskCheckImage).ID, Note: "checks a"})
 	want(cluster.IndexCheckPending, false, 1)
 	if s := l.m.Status(); len(s.Advice) != 1 || s.TaskNote != "" {
-		t.Errorf("it tells %q, and of its task %q", s.Advice, s.TaskNote)
+		t.Errorf("advice %q, task note %q", s.Advice, s.TaskNote)
 	}
 	l.now += imageRecheckInterval / 2 // the index check takes long, but the comparison did not: it may soon be repeated
 	l.finishTask(TaskCheckImage, Result{Texts: cluster.IndexCheckPassed})
@@ -178,11 +178,11 @@ func TestTexts(t *testing.T) {
 	l.now += imageRecheckInterval
 	l.finishTask(TaskCheckImage, Result{Texts: cluster.IndexCheckPending})
 	if next := l.m.image.next - l.now; next < imageCheckPauseFactor*imageRecheckInterval {
-		t.Errorf("a check that held replay up is repeated after %s", next)
+		t.Errorf("a check that delayed replay is repeated after %s", next)
 	}
 }
 
-// TestReindex: the primary rebuilds what is not in order for its own image, and reports why it does not.
+// TestReindex: the primary rebuilds the indexes that fail the check under its own image, or reports why it does not.
 func TestReindex(t *testing.T) {
 	l := newPrimary(t)
 	tick := func() *Task {
@@ -193,7 +193,7 @@ func TestReindex(t *testing.T) {
 		}
 		return l.latestTask(TaskCheckImage)
 	}
-	order := func(ok bool, part string) {
+	reindex := func(ok bool, part string) {
 		t.Helper()
 		for _, a := range l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpReindex}}) {
 			if r, is := a.(Answer); is && r.Response.OK == ok && strings.Contains(r.Response.Msg, part) {
@@ -202,32 +202,32 @@ func TestReindex(t *testing.T) {
 		}
 		t.Errorf("no answer with %q", part)
 	}
-	tell := func(texts cluster.IndexCheck) {
-		l.receive(2, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Streaming: true, Known: true, Texts: texts}})
+	standbyReports := func(result cluster.IndexCheck) {
+		l.receive(2, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Streaming: true, Known: true, Texts: result}})
 	}
 	if k := tick(); k.Checks || !k.Primary || k.Rebuild {
 		t.Errorf("%+v", k)
 	}
 	l.finishTask(TaskCheckImage, Result{})
-	order(true, "all indexes are in order")
-	tell(cluster.IndexCheckFailed)
+	reindex(true, "no index needs a rebuild")
+	standbyReports(cluster.IndexCheckFailed)
 	if !tick().Checks || l.m.Status().Checks {
-		t.Error("the primary does not make the extension that a standby needs, or tells of it before")
+		t.Error("the primary does not create the extension that a standby needs, or reports it too early")
 	}
 	l.finishTask(TaskCheckImage, Result{})
 	if !l.m.Status().Checks {
-		t.Error("the primary does not tell that standbys can check their indexes")
+		t.Error("the primary does not report that standbys can check their indexes")
 	}
-	tell(cluster.IndexCheckFailed)
-	order(false, "run pgquorum switchover b first")
-	tell(cluster.IndexCheckNotNeeded)
+	standbyReports(cluster.IndexCheckFailed)
+	reindex(false, "run pgquorum switchover b first")
+	standbyReports(cluster.IndexCheckNotNeeded)
 	tick()
 	l.finishTask(TaskCheckImage, Result{Texts: cluster.IndexCheckPending})
-	order(false, "not known yet")
+	reindex(false, "has not finished yet")
 	l.m.image.next = 0
 	tick()
 	l.finishTask(TaskCheckImage, Result{Texts: cluster.IndexCheckFailed, Rebuild: "the index a"})
-	order(true, "rebuilds the index a")
+	reindex(true, "rebuilds the index a")
 	if !tick().Rebuild {
 		t.Error("it does not rebuild")
 	}
@@ -238,9 +238,9 @@ func TestReindex(t *testing.T) {
 	}
 }
 
-// TestLacks: nobody switches over to a node whose image lacks what clients use, unless the primary's lacks it too
-// (PROTOCOL 5.4.f).
-func TestLacks(t *testing.T) {
+// TestNoSwitchoverToMissingLibrary: there is no switchover to a node whose image lacks what clients use, unless the
+// primary's lacks it too (PROTOCOL 5.4.f).
+func TestNoSwitchoverToMissingLibrary(t *testing.T) {
 	l := newPrimary(t)
 	l.observeSenders(2, 3)
 	l.receive(2, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Streaming: true, Known: true, Lacks: true}})

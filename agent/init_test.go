@@ -26,8 +26,8 @@ func TestFailedInitIsNotRepeated(t *testing.T) {
 	for range 20 {
 		l.now += maxRetryDelay
 		l.step(Tick{})
-		if look := l.latestTask(TaskInspect); l.m.tasks.inForeground(TaskInspect) {
-			l.step(Done{ID: look.ID, Result: Result{Disk: cluster.DiskInterrupted}})
+		if inspect := l.latestTask(TaskInspect); l.m.tasks.inForeground(TaskInspect) {
+			l.step(Done{ID: inspect.ID, Result: Result{Disk: cluster.DiskInterrupted}})
 		}
 	}
 	s := l.m.Status()
@@ -35,11 +35,11 @@ func TestFailedInitIsNotRepeated(t *testing.T) {
 		t.Errorf("rule %s, trouble %q; first task %d, last %d", l.m.decision.rule, s.Trouble, first.ID, again.ID)
 	}
 	if !strings.HasPrefix(s.Said, "psql:") || strings.Contains(s.Trouble, "hunter2") {
-		t.Errorf("said %q, trouble %q", s.Said, s.Trouble)
+		t.Errorf("script output %q, trouble %q", s.Said, s.Trouble)
 	}
 }
 
-// TestLongInit: the first data may come from a backup whose restore takes a day. The task has that time, and nothing
+// TestLongInit: the initial data may come from a backup whose restore takes a day. The task has that time, and nothing
 // else ends it.
 func TestLongInit(t *testing.T) {
 	const takes = 24 * time.Hour
@@ -48,12 +48,12 @@ func TestLongInit(t *testing.T) {
 	l := newHarness(t, 1, st, nil)
 	l.finishTask(TaskInspect, Result{Disk: cluster.DiskEmpty})
 	if task := l.latestTask(TaskInit); task == nil || task.Limit <= takes {
-		t.Fatalf("the first data may not take %s: %+v", takes, task)
+		t.Fatalf("the initialisation may not take %s: %+v", takes, task)
 	}
 	l.now += takes
 	l.step(Tick{})
 	l.finishTask(TaskInit, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 1, HighestTL: 1, Known: true, Position: cluster.Position{Timeline: 1, LSN: 0x3000}})
 	if l.latestTask(TaskPrepare) == nil {
-		t.Errorf("the data are not used: rule %s: %s", l.m.decision.rule, l.m.decision.Why)
+		t.Errorf("the data is not used: rule %s: %s", l.m.decision.rule, l.m.decision.Why)
 	}
 }

@@ -137,7 +137,7 @@ func (m *Machine) decideLeader() {
 			return
 		}
 		if d := o.CatchUp.Donor; m.leader.taker == o.To && m.leader.donor == d && !slices.Contains(m.leader.failedDonors, d) {
-			m.leader.failedDonors = append(m.leader.failedDonors, d) // it may not have that WAL any more: if the rules allow it, the election goes on without it
+			m.leader.failedDonors = append(m.leader.failedDonors, d) // it may not have that WAL any more: if the rules allow it, the election continues without it
 			return
 		}
 		m.leader.taker, m.leader.takerAt, m.leader.donor = o.To, m.now, o.CatchUp.Donor
@@ -168,7 +168,7 @@ func (m *Machine) leaderView() *cluster.LeaderView {
 		v.TransferAge = m.now - m.leader.transfer
 	}
 	if d := m.leader.down; d != nil && d.Cause == cluster.CauseUndo && m.st.WayBack == nil {
-		m.leader.down = nil // the upgrade was finished first, and this request would be refused for ever
+		m.leader.down = nil // the upgrade was finished first, and this request would be refused forever
 	} else if d != nil && d.Epoch == m.epoch() {
 		v.Down = d
 	}
@@ -197,9 +197,9 @@ func (m *Machine) leaderView() *cluster.LeaderView {
 	return v
 }
 
-// outageMS is for how long nobody has served, as far as the raft leader can tell when it opens an election. It is only
+// outageMS is how long no primary has served, as far as the raft leader can tell when it opens an election. It is only
 // for the history.
-func (m *Machine) outageMS(said *cluster.PgDown) (ms int64) {
+func (m *Machine) outageMS(down *cluster.PgDown) (ms int64) {
 	if !m.leader.hasServed { // this node has not seen the primary serve
 		return cluster.SilentUnknown
 	}
@@ -209,15 +209,15 @@ func (m *Machine) outageMS(said *cluster.PgDown) (ms int64) {
 			ms += p.status.StuckMS
 		}
 	}
-	if said != nil {
-		ms = max(ms, said.ForMS)
+	if down != nil {
+		ms = max(ms, down.ForMS)
 	}
 	return ms
 }
 
 // trackReplayProgress records the last progress of the replays that a new primary waits for (PROTOCOL 5.1.f). Before
 // its promotion it waits for its own replay. Afterwards it waits for standbys that do not stream yet. A standby that is
-// starting cannot say how far it is, so its start counts as progress. The start of a new clone does not, because that
+// starting cannot report its position, so its start counts as progress. The start of a new clone does not, because that
 // may wait for WAL.
 func (m *Machine) trackReplayProgress(peers []cluster.PeerView) {
 	l := &m.leader

@@ -33,7 +33,8 @@ func TestOutageWithoutAMajority(t *testing.T) {
 	}
 }
 
-// TestOutageOfAHungPostgres: the time in which the primary was heard, and nobody could commit, belongs to the outage.
+// TestOutageOfAHungPostgres: the time in which the primary was reachable but no client could commit, belongs to the
+// outage.
 func TestOutageOfAHungPostgres(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	stuck := cluster.StuckDeadline.Milliseconds()
@@ -53,7 +54,7 @@ func TestOutageOfAHungPostgres(t *testing.T) {
 	}
 }
 
-// TestLongReplay: a new primary has time for as long as a replay advances for which it waits, and 10 s more
+// TestLongReplay: a new primary does not time out until 10 s after the last progress of a replay that it waits for
 // (PROTOCOL 5.1.f).
 func TestLongReplay(t *testing.T) {
 	for name, c := range map[string]struct {
@@ -63,14 +64,14 @@ func TestLongReplay(t *testing.T) {
 		step   cluster.LSN
 		waits  bool
 	}{
-		"its own":                {cluster.PhasePromoting, 1, cluster.Status{}, 1, true},
-		"its own stands still":   {cluster.PhasePromoting, 1, cluster.Status{}, 0, false},
-		"another one, too early": {cluster.PhasePromoting, 3, cluster.Status{Eligible: true}, 1, false},
-		"a standby":              {cluster.PhasePromoted, 3, cluster.Status{Eligible: true}, 1, true},
-		"a standby starts":       {cluster.PhasePromoted, 3, cluster.Status{Eligible: true, Task: string(TaskStartStandby)}, 0, true},
-		"a new copy starts":      {cluster.PhasePromoted, 3, cluster.Status{Eligible: true, Copying: true, Task: string(TaskStartStandby)}, 0, false},
-		"a standby streams":      {cluster.PhasePromoted, 3, cluster.Status{Eligible: true, Streaming: true}, 1, false},
-		"a standby crashes":      {cluster.PhasePromoted, 3, cluster.Status{Task: string(TaskStartStandby)}, 1, false},
+		"its own":                   {cluster.PhasePromoting, 1, cluster.Status{}, 1, true},
+		"its own makes no progress": {cluster.PhasePromoting, 1, cluster.Status{}, 0, false},
+		"another one, too early":    {cluster.PhasePromoting, 3, cluster.Status{Eligible: true}, 1, false},
+		"a standby":                 {cluster.PhasePromoted, 3, cluster.Status{Eligible: true}, 1, true},
+		"a standby starts":          {cluster.PhasePromoted, 3, cluster.Status{Eligible: true, Task: string(TaskStartStandby)}, 0, true},
+		"a new copy starts":         {cluster.PhasePromoted, 3, cluster.Status{Eligible: true, Copying: true, Task: string(TaskStartStandby)}, 0, false},
+		"a standby streams":         {cluster.PhasePromoted, 3, cluster.Status{Eligible: true, Streaming: true}, 1, false},
+		"a standby crashes":         {cluster.PhasePromoted, 3, cluster.Status{Task: string(TaskStartStandby)}, 1, false},
 	} {
 		l := newStandby(t)
 		l.m.st.Phase = c.phase

@@ -75,7 +75,7 @@ func (m *Machine) loseLease(how string) {
 func (m *Machine) renewInterval() time.Duration {
 	every := cluster.RenewEvery(m.st.Lease())
 	switch e := m.lease.Ends(m.st.Voters()); {
-	case e > m.now: // the lease that it has may be a much shorter one, of before a change
+	case e > m.now: // the lease that it has may be a much shorter one, from before a change
 		return min(every, max((e-m.lease.renewedAt)/3, minRenewInterval))
 	case m.now < m.epochAt+eagerRenewWindow:
 		return eagerRenewInterval
@@ -150,8 +150,8 @@ func (m *Machine) onRenew(p *peer, r cluster.Renew) {
 	m.send(p.inc, cluster.Envelope{Grant: &g})
 }
 
-// grantLease decides as a voter (PROTOCOL 4.2). It goes by the promise in memory, so that a fence stops grants before
-// the promise is durable.
+// grantLease decides as a voter (PROTOCOL 4.2). It uses the promise in memory, so that a fence stops grants before the
+// promise is durable.
 func (m *Machine) grantLease(from cluster.Incarnation, r cluster.Renew) bool {
 	if !m.registered() || r.Config != newestConfig(m.st) || !cluster.MayGrant(m.st, m.opt.Self, from, m.promise.inMemory, r) {
 		return false

@@ -104,9 +104,9 @@ func TestLeaseCountsFromTheRequest(t *testing.T) {
 	}
 }
 
-// TestEndOfTheLeaseIsNoTrouble: the status of a primary that was killed for lack of a majority reports no fault in
+// TestLeaseExpiryIsNotTrouble: the status of a primary that was killed for lack of a majority reports no fault in
 // Postgres.
-func TestEndOfTheLeaseIsNoTrouble(t *testing.T) {
+func TestLeaseExpiryIsNotTrouble(t *testing.T) {
 	const killed = "postgres ended (killed by signal 9)"
 	for what, c := range map[string]struct {
 		early time.Duration // how long before the lease ends
@@ -139,7 +139,7 @@ func TestPauseSuspendsNothing(t *testing.T) {
 	l.apply(cluster.Command{Pause: &cluster.Pause{Paused: true}})
 	l.now += 2 * time.Second
 	if l.step(Tick{}); l.latestTask(TaskKill) == nil {
-		t.Error("a paused primary goes on without a lease")
+		t.Error("a paused primary keeps running without a lease")
 	}
 
 	st := healthyState()
@@ -162,7 +162,7 @@ func TestPauseSuspendsNothing(t *testing.T) {
 	}
 	s.receive(1, cluster.Envelope{Renew: &cluster.Renew{Epoch: 2, T0: 1, LeaseMS: 2000, Config: 1}})
 	if s.sent(1, func(e cluster.Envelope) bool { return e.Grant != nil }) != nil {
-		t.Error("and grants")
+		t.Error("a paused standby grants a lease after its promise")
 	}
 }
 
@@ -191,7 +191,7 @@ func TestNoWatchdogNoLease(t *testing.T) {
 	}
 	s.now = until
 	if s.step(Tick{}); s.latestTask(TaskKill) == nil {
-		t.Error("goes on without a watchdog")
+		t.Error("keeps running without a watchdog")
 	}
 }
 
@@ -214,8 +214,8 @@ func TestLeaseOfTheVotersBefore(t *testing.T) {
 	}
 }
 
-// TestServiceEndsWithTheLease: a gateway leads nobody to a primary that was frozen until its lease had ended, nor to
-// one for whose successor an election is open.
+// TestServiceEndsWithTheLease: a gateway routes no client to a primary that was frozen until its lease had ended, nor
+// to one for whose successor an election is open.
 func TestServiceEndsWithTheLease(t *testing.T) {
 	l := newPrimary(t)
 	if got := l.m.Service(); got != (view.Service{Cluster: "test", Epoch: 2, Writes: true, Port: 5432}) {

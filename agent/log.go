@@ -40,7 +40,7 @@ func (m *Machine) logStatusChanges() {
 		waits = m.leader.why // the raft leader knows what the election waits for
 	}
 	if m.tasks.foreground != nil || !m.registered() {
-		waits = "" // the node is at work, or has only just started
+		waits = "" // the node is running a task, or has only just started
 	}
 	if m.raftLeader == 0 || m.isPrimary() && !m.node.serving {
 		waits = cmp.Or(m.View().QuorumAdvice(), waits)
@@ -51,8 +51,8 @@ func (m *Machine) logStatusChanges() {
 	})...)
 }
 
-// logEvents logs the effects of a raft entry. A rejection is no warning: slow proposals are repeated, and the duplicate
-// is rejected.
+// logEvents logs the effects of a raft entry. A rejection is not a warning: slow proposals are repeated, and the
+// duplicate is rejected.
 func (m *Machine) logEvents(events []cluster.Event) {
 	for _, e := range events {
 		if e.Kind != "register" || e.Detail != "known boot" {

@@ -34,7 +34,7 @@ type Shell interface {
 	Fatal(err error)
 }
 
-// LoopOptions are what a Loop is made of.
+// LoopOptions configure a Loop.
 type LoopOptions struct {
 	Machine Options
 	Shell   Shell
@@ -44,7 +44,7 @@ type LoopOptions struct {
 	Decided func(cluster.RuleID) // called for each new decision; may be nil
 }
 
-// A machine is stepped at least at each Beat, and unless it is calm also when nothing has happened for a BusyTick.
+// A machine is stepped at least at each Beat, and unless it is idle also when nothing has happened for a BusyTick.
 const (
 	Beat     = 50 * time.Millisecond
 	BusyTick = 4 * time.Millisecond
@@ -107,17 +107,17 @@ func (l *Loop) Run(ctx context.Context) int {
 	defer stop()
 	timer := time.NewTimer(BusyTick)
 	defer timer.Stop()
-	calm := false
-	var told view.Service
+	idle := false
+	var lastService view.Service
 	var at time.Duration // of the last step
 	for {
 		var e Event
-		var asked func(*Machine)
+		var query func(*Machine)
 		select {
 		case e = <-l.events:
-		case asked = <-l.queries:
+		case query = <-l.queries:
 			if l.opt.Clock() <= at+2*Beat {
-				asked(l.m)
+				query(l.m)
 				continue
 			}
 			e = Tick{}
@@ -136,18 +136,18 @@ func (l *Loop) Run(ctx context.Context) int {
 			}
 			l.execute(ctx, a)
 		}
-		if asked != nil {
-			asked(l.m)
+		if query != nil {
+			query(l.m)
 		}
-		if was := calm; was != l.m.Idle() {
-			calm = !was
-			l.opt.Shell.Calm(calm)
+		if was := idle; was != l.m.Idle() {
+			idle = !was
+			l.opt.Shell.Calm(idle)
 		}
-		if now := l.m.Service(); now != told {
-			told = now
+		if now := l.m.Service(); now != lastService {
+			lastService = now
 			l.opt.Shell.Service(now)
 		}
-		if calm {
+		if idle {
 			timer.Stop()
 		} else {
 			timer.Reset(BusyTick)
@@ -217,5 +217,5 @@ func (l *Loop) log(a Log) {
 	if a.Reason != "" {
 		attrs = append(attrs, slog.String("reason", a.Reason))
 	}
-	l.opt.Log.LogAttrs(context.Background(), a.Level, a.Msg, attrs...) //nolint:sloglint // a sentence for people has names in it
+	l.opt.Log.LogAttrs(context.Background(), a.Level, a.Msg, attrs...) //nolint:sloglint // messages for operators contain node names
 }

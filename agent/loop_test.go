@@ -26,7 +26,7 @@ func (*failingDiskShell) SavePromise(cluster.Epoch) error { return errDisk }
 
 func (s *failingDiskShell) Fatal(err error) { s.fatal = append(s.fatal, err) }
 
-// TestPromiseThatCannotBeWritten: a promise that cannot be written ends PID 1. It is neither tried again nor taken for
+// TestPromiseThatCannotBeWritten: a promise that cannot be written ends PID 1. It is neither retried nor considered
 // durable (PROTOCOL 4.9).
 func TestPromiseThatCannotBeWritten(t *testing.T) {
 	sh := &failingDiskShell{}
@@ -37,7 +37,7 @@ func TestPromiseThatCannotBeWritten(t *testing.T) {
 	}
 	select {
 	case e := <-l.events:
-		t.Errorf("the machine is told %+v", e)
+		t.Errorf("the machine receives %+v", e)
 	default:
 	}
 }
@@ -51,8 +51,8 @@ func (idleShell) Service(view.Service) {}
 
 func (idleShell) Deadline(time.Duration) {}
 
-// TestAskedOfNow: a node was frozen and is asked at once. It reads its clock first, so it does not answer with an old
-// state as if it were the present one.
+// TestAskedOfNow: a node is queried right after it was frozen. It reads its clock first, so it does not answer with an
+// old state as if it were the present one.
 func TestAskedOfNow(t *testing.T) {
 	thawed := false
 	l := NewLoop(LoopOptions{Machine: Options{Self: 1}, Shell: idleShell{}, Clock: func() time.Duration {
@@ -98,16 +98,16 @@ func TestEndedTasksAreForgotten(t *testing.T) {
 
 // recordingShell only records what the loop asks for.
 type recordingShell struct {
-	calm chan bool
-	told chan view.Service
-	sent chan cluster.Envelope
+	idle     chan bool
+	services chan view.Service
+	sent     chan cluster.Envelope
 }
 
 func (s recordingShell) Send(_ cluster.Incarnation, env cluster.Envelope, _ bool) { s.sent <- env }
 
-func (s recordingShell) Calm(yes bool) { s.calm <- yes }
+func (s recordingShell) Calm(yes bool) { s.idle <- yes }
 
-func (s recordingShell) Service(now view.Service) { s.told <- now }
+func (s recordingShell) Service(now view.Service) { s.services <- now }
 
 func (recordingShell) Recover(*cluster.State, cluster.Response) {}
 
@@ -132,28 +132,28 @@ func (recordingShell) Work(ctx context.Context, _ Task, _ func(string)) (Result,
 	return Result{}, ctx.Err()
 }
 
-// TestLoopAtRest: an idle loop has no timer of its own, and steps at each beat that it is given. It reports when it
+// TestIdleLoop: an idle loop has no timer of its own, and steps at each beat that it is given. It reports when it
 // becomes busy.
-func TestLoopAtRest(t *testing.T) {
-	lab := newPrimary(t)
+func TestIdleLoop(t *testing.T) {
+	primary := newPrimary(t)
 	var now atomic.Int64
-	now.Store(int64(lab.now))
-	sh := recordingShell{calm: make(chan bool, 10), told: make(chan view.Service, 10), sent: make(chan cluster.Envelope, 1000)}
+	now.Store(int64(primary.now))
+	sh := recordingShell{idle: make(chan bool, 10), services: make(chan view.Service, 10), sent: make(chan cluster.Envelope, 1000)}
 	beat := make(chan struct{})
 	l := NewLoop(LoopOptions{
 		Shell: sh, Beat: beat, Log: slog.New(slog.DiscardHandler), Clock: func() time.Duration { return time.Duration(now.Load()) },
 	})
-	l.m = lab.m
+	l.m = primary.m
 	go l.Run(t.Context())
 	expect := func(want bool) {
 		t.Helper()
 		select {
-		case yes := <-sh.calm:
+		case yes := <-sh.idle:
 			if yes != want {
-				t.Fatalf("calm: %v, want %v", yes, want)
+				t.Fatalf("idle: %v, want %v", yes, want)
 			}
 		case <-time.After(10 * time.Second):
-			t.Fatalf("not told that calm is %v within 10 s", want)
+			t.Fatalf("not notified that idle is %v within 10 s", want)
 		}
 	}
 	expect(true)
@@ -174,14 +174,14 @@ func TestLoopAtRest(t *testing.T) {
 	}
 	l.Post(Exited{Why: "a test"})
 	expect(false)
-	for _, want := range []view.Service{{Cluster: "test", Epoch: 2, Writes: true, Port: 5432}, {Cluster: "test", Epoch: 2, Port: 5432}} { // told once, however many steps there were
+	for _, want := range []view.Service{{Cluster: "test", Epoch: 2, Writes: true, Port: 5432}, {Cluster: "test", Epoch: 2, Port: 5432}} { // reported once, however many steps there were
 		select {
-		case got := <-sh.told:
+		case got := <-sh.services:
 			if got != want {
-				t.Errorf("gateways are told %+v, want %+v", got, want)
+				t.Errorf("gateways receive %+v, want %+v", got, want)
 			}
 		case <-time.After(10 * time.Second):
-			t.Fatalf("gateways are not told %+v within 10 s", want)
+			t.Fatalf("gateways do not receive %+v within 10 s", want)
 		}
 	}
 }

@@ -145,8 +145,8 @@ func (m *Machine) handle(e Event) {
 			m.logUnresponsive()
 		}
 	case PostgresAbsent:
-		if m.pg.Running && m.tasks.foreground == nil { // its end came before the end of the task that had started it
-			m.onExited(Exited{Why: "there is no postgres any more"})
+		if m.pg.Running && m.tasks.foreground == nil { // it exited before the task that started it had finished
+			m.onExited(Exited{Why: "postgres is no longer running"})
 		}
 	case FlushSeen:
 		m.sendFlushed(e.Position)
@@ -230,7 +230,7 @@ func (m *Machine) setState(s *cluster.State) {
 		m.resetLease(max(m.lease.before, m.lease.Ends(old.Voters())))
 	}
 	if x := m.node.settled; x != nil {
-		if d, pending := s.ListedD(); !pending || !x.X.Equal(d) { // the change that was settled may have been taken back meanwhile
+		if d, pending := s.ListedD(); !pending || !x.X.Equal(d) { // the change that was settled may have been reverted meanwhile
 			m.node.settled = nil
 		}
 	}
@@ -244,7 +244,7 @@ func newestConfig(s *cluster.State) uint64 { return s.Configs[len(s.Configs)-1].
 // newPhase begins a phase or an election, and forgets what belonged to the last one.
 func (m *Machine) newPhase() {
 	m.phaseAt = m.now
-	if m.tasks.inForeground(TaskUpgrade) { // the election went on without it
+	if m.tasks.inForeground(TaskUpgrade) { // the election continued without it
 		m.emit(Cancel{ID: m.tasks.foreground.ID})
 	}
 	m.leader.electionProgress = electionProgress{}
@@ -326,9 +326,9 @@ func (m *Machine) dueSince(last *time.Duration, every time.Duration) bool {
 }
 
 // heldFor returns how long a condition has held. It records the beginning in since.
-func (m *Machine) heldFor(since *time.Duration, so bool) time.Duration {
+func (m *Machine) heldFor(since *time.Duration, holds bool) time.Duration {
 	switch {
-	case !so:
+	case !holds:
 		*since = 0
 		return 0
 	case *since == 0:

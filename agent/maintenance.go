@@ -46,7 +46,7 @@ func (m *Machine) startBackgroundTasks() {
 		m.runTask(Task{Kind: TaskWatchFlush, Limit: 10 * time.Second, Timeline: m.st.Epoch().Timeline})
 	}
 	if n.sentFlush.LSN != 0 && m.tasks.inBackground(TaskWatchFlush) && m.due("flushed", statusInterval) {
-		m.sendFlushed(n.sentFlush) // the message may have been lost, and there may be nothing new to tell
+		m.sendFlushed(n.sentFlush) // the message may have been lost, and there may be nothing new to report
 	}
 	// Postgres starts no WAL receiver while replay is paused or waits for a query (PROTOCOL 5.5.g).
 	if m.following() && !m.isPrimary() && !m.pg.Streaming && !m.pg.WantsWAL && m.st.Member(m.opt.Self) != nil &&
@@ -77,7 +77,7 @@ func (m *Machine) startMaintenance() {
 func (m *Machine) onMaintenanceDone(t *runningTask, e Done) {
 	r, n := &e.Result, &m.node
 	if r.NoLocks && t.Primary {
-		r.Full, r.Holder = "nobody can log in: Postgres is out of shared memory", "mostly one session holds too many locks, and the log of Postgres has its statement. "+
+		r.Full, r.Holder = "no client can log in: Postgres is out of shared memory", "usually one session holds too many locks, and the Postgres log shows its statement. "+
 			"Stop that application, or run `pgquorum failover`"
 	}
 	if r.Hoard != "" && n.retentionReason == "" {

@@ -53,7 +53,7 @@ func (m *Machine) member() cluster.Member {
 	return cluster.Member{Inc: m.opt.Self, Name: m.opt.Name, Witness: m.opt.Witness, Learner: m.opt.Learner, Priority: m.opt.Priority, Boot: m.opt.Boot, Program: m.opt.Program}
 }
 
-// removeTimeout is how long an operator waits until a node is removed. The cluster goes on with it afterwards.
+// removeTimeout is how long an operator waits until a node is removed. The removal continues after the timeout.
 const removeTimeout = time.Minute
 
 // handleMemberChange begins to add or remove a member (PROTOCOL 9.13), unless that is bound to fail.
@@ -62,7 +62,7 @@ func (m *Machine) handleMemberChange(from cluster.Incarnation, r cluster.Request
 	why := ""
 	switch {
 	case !n.Valid():
-		why = fmt.Sprintf("%q is no name of a node: it %s", n, cluster.NodeNameRule)
+		why = fmt.Sprintf("%q is not a valid node name: it %s", n, cluster.NodeNameRule)
 	case m.st.Level < cluster.LevelNames:
 		why = "some nodes run an older version, which does not support this command: update them first"
 	case r.Op == cluster.OpAdd && mb != nil && !m.st.Dismissed(n):
@@ -90,7 +90,7 @@ func (m *Machine) membershipStep() {
 		want := cluster.NameRequest{Name: o.Target, Out: o.Op == cluster.OpRemove}
 		known := slices.Contains(m.st.Names, want)
 		mb := m.st.MemberNamed(o.Target)
-		stays := func() string {
+		blocker := func() string {
 			if mb == nil || !want.Out {
 				return ""
 			}
@@ -101,11 +101,11 @@ func (m *Machine) membershipStep() {
 		case known && !want.Out:
 			msg, ok = m.joinInstructions(o.Target), true
 		case known && mb == nil && m.st.VotersConfirmed() || want.Out && o.Target == m.opt.Name && m.removalReason() != "":
-			msg, ok = fmt.Sprintf("%s is removed, and its data are left as they are; it may come back only after `pgquorum member add %s`", o.Target, o.Target), true
+			msg, ok = fmt.Sprintf("%s is removed, and its data is left unchanged; it can rejoin only after `pgquorum member add %s`", o.Target, o.Target), true
 		case known && m.now > o.began+removeTimeout:
-			msg = fmt.Sprintf("%s is not removed yet, and will be: %s", o.Target, cmp.Or(stays(), "see pgquorum status"))
+			msg = fmt.Sprintf("%s is not removed yet, and will be: %s", o.Target, cmp.Or(blocker(), "see pgquorum status"))
 		case !known && m.now > o.began+requestTimeout:
-			msg = cmp.Or(stays(), "no majority of the nodes has confirmed it; it may still take effect: see pgquorum status")
+			msg = cmp.Or(blocker(), "no majority of the nodes has confirmed it; it may still take effect: see pgquorum status")
 		case !known && m.raftLeader != 0 && o.term != m.term:
 			o.term = m.term
 			m.emit(Propose{Command: cluster.Command{OrderName: &want}})

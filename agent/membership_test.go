@@ -12,9 +12,9 @@ import (
 
 func isMemberChange(c cluster.Command) bool { return c.OrderName != nil }
 
-// TestNamesRefused: an operator hears at once why a node cannot be added or removed, and what to do first
+// TestMemberChangeRefused: an operator learns at once why a node cannot be added or removed, and what to do first
 // (PROTOCOL 9.13).
-func TestNamesRefused(t *testing.T) {
+func TestMemberChangeRefused(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		op     cluster.Op
@@ -71,7 +71,7 @@ func TestRemoveAnswersAtTheEnd(t *testing.T) {
 		t.Error("proposed again to the same leader")
 	}
 	if l.step(RaftChanged{Term: 2, Leader: 1}); l.proposed(isMemberChange) == nil {
-		t.Error("the next leader never hears of it")
+		t.Error("not proposed to the next leader")
 	}
 	l.apply(*c)
 	if a := l.answers(); len(a) != 0 {
@@ -100,7 +100,7 @@ func TestRemoveAnswersAtTheEnd(t *testing.T) {
 	}
 }
 
-// TestRemoveThatWaits: an operator hears how far the removal is, when something else has come between.
+// TestRemoveThatWaits: an operator sees the progress of a removal that is blocked.
 func TestRemoveThatWaits(t *testing.T) {
 	l := newStreamingNode(t, 2, nil)
 	l.request(cluster.OpRemove, "c")
@@ -122,19 +122,19 @@ func TestRemoveThatWaits(t *testing.T) {
 	}
 }
 
-// TestRemovedNodeStops: a node that was removed hears of it from the others, whatever its own state says. It stops
-// Postgres, and reports how it comes back.
+// TestRemovedNodeStops: a node that was removed learns that from the others, regardless of its own state. It stops
+// Postgres, and reports how to rejoin.
 func TestRemovedNodeStops(t *testing.T) {
 	l := newStreamingNode(t, 3, nil)
 	l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
 	l.finishTask(TaskStartStandby, Result{})
 	l.step(Removed{Why: "removed; pgquorum member add c"})
 	if l.latestTask(TaskStop) == nil {
-		t.Errorf("rule %s: postgres runs on", l.m.decision.rule)
+		t.Errorf("rule %s: postgres keeps running", l.m.decision.rule)
 	}
 	v := l.m.View()
 	if l.m.Status().Trouble != "removed; pgquorum member add c" || v.Removed == "" || v.QuorumAdvice() != "" {
-		t.Errorf("it says %q, %q, %q", l.m.Status().Trouble, v.Removed, v.QuorumAdvice())
+		t.Errorf("it reports %q, %q, %q", l.m.Status().Trouble, v.Removed, v.QuorumAdvice())
 	}
 	for _, p := range []cluster.Incarnation{1, 2} {
 		l.step(LinkDown{Inc: p, Boot: bootOf(p), Out: true})
@@ -142,6 +142,6 @@ func TestRemovedNodeStops(t *testing.T) {
 	l.finishTask(TaskStop, Result{Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
 	l.now += requestTimeout
 	if got := l.request(cluster.OpRecover, ""); !strings.HasPrefix(got, v.Removed) {
-		t.Errorf("it would go on alone: %q", got)
+		t.Errorf("it would continue alone: %q", got)
 	}
 }

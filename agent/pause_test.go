@@ -31,7 +31,7 @@ func TestPauseAndResume(t *testing.T) {
 			t.Errorf("%s: proposed again to the same leader", op)
 		}
 		if l.step(RaftChanged{Term: l.m.term + 1, Leader: 2}); l.proposed(isPause) == nil {
-			t.Errorf("%s: the next leader never hears of it", op)
+			t.Errorf("%s: not proposed to the next leader", op)
 		}
 		l.apply(*c)
 		if a := l.answers(); len(a) != 1 || !a[0].OK || a[0].ID != 1 {
@@ -88,25 +88,25 @@ func TestSwitchoverWithoutPrimary(t *testing.T) {
 	}
 	l.step(Requested{Request: cluster.Request{ID: 10, Op: "switchover"}})
 	if a := l.answers(); a[len(a)-1].ID != 10 || a[len(a)-1].OK {
-		t.Errorf("a second order takes the place of the first, which nobody answers: %+v", a)
+		t.Errorf("a second request replaces the first, which is never answered: %+v", a)
 	}
 	// The old primary reports that it has stepped down. That must not replace the operator's request.
 	l.receive(1, cluster.Envelope{PgDown: &cluster.PgDown{Epoch: 2, Cause: cluster.CausePgDown, Why: "postgres is down"}})
 	l.all = nil
 	l.now += time.Second
 	if l.step(Tick{}); l.proposed(isBeginElection) == nil {
-		t.Error("the order is forgotten before the log has it")
+		t.Error("the request is dropped before it is committed")
 	}
 
 	other := newPausedNode(t, 3, 2)
 	other.step(Requested{Request: cluster.Request{ID: 9, Op: "switchover"}})
 	if len(other.sent(2, func(e cluster.Envelope) bool { return e.Request != nil })) != 1 {
-		t.Errorf("the leader does not hear of an order given elsewhere: answers %+v", other.answers())
+		t.Errorf("a request made on another node is not forwarded to the leader: answers %+v", other.answers())
 	}
 	l = newPausedNode(t, 2, 2)
 	l.receive(3, cluster.Envelope{Request: &cluster.Request{ID: 9, Op: "switchover"}})
 	if l.proposed(isBeginElection) == nil {
-		t.Error("the leader does not carry out an order given elsewhere")
+		t.Error("the leader does not execute a forwarded request")
 	}
 }
 
@@ -148,6 +148,6 @@ func TestPausedPrimaryStopsInPlace(t *testing.T) {
 	l.apply(cluster.Command{Pause: &cluster.Pause{Paused: true}})
 	l.step(StopRequested{})
 	if l.latestTask(TaskCheckpoint) != nil || l.latestTask(TaskStop) == nil {
-		t.Errorf("it hands over: rule %s: %s", l.m.decision.rule, l.m.decision.Why)
+		t.Errorf("it switches over: rule %s: %s", l.m.decision.rule, l.m.decision.Why)
 	}
 }

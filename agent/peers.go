@@ -83,7 +83,7 @@ func (m *Machine) onLinkUp(e LinkUp) {
 	}
 	p := m.peers.add(e.Inc, m.now)
 	was := p.linked()
-	if p.boot != e.Boot { // its PID 1 has started again: what was known about it has no value any more
+	if p.boot != e.Boot { // its PID 1 has started again: what was known about it is stale
 		m.onUpstreamRestarted(p, e.Boot)
 		*p = peer{inc: e.Inc, changedAt: m.now, ownEvidence: p.ownEvidence, evidenceAt: p.evidenceAt, host: p.host}
 	}
@@ -117,7 +117,7 @@ func (m *Machine) onLinkDown(e LinkDown) {
 		p.changedAt = m.now
 	}
 	if e.Evidence == nil || m.st == nil {
-		if how := " is out of reach"; !p.out && !p.in {
+		if how := " is unreachable"; !p.out && !p.in {
 			if p.leaving {
 				how = " has stopped"
 				m.failForwarded(p)
@@ -165,7 +165,7 @@ func (m *Machine) onReceived(e Received) {
 	}
 	if !p.in && p.boot == e.Boot {
 		// It comes on a link that the peer dialled. After a silence, the end of the old link may be reported after the
-		// beginning of the new one. Without this line the peer would count as unlinked for ever.
+		// beginning of the new one. Without this line the peer would count as unlinked forever.
 		p.in = true
 		if p.linked() {
 			p.changedAt = m.now
@@ -185,7 +185,7 @@ func (m *Machine) onReceived(e Received) {
 	case env.Grant != nil:
 		m.lease.Granted(p.inc, *env.Grant)
 	case env.Refuse != nil:
-		// that node has promised a newer epoch, of which the log will tell
+		// that node has promised a newer epoch, which the log will show
 	case env.Status != nil:
 		m.onStatus(p, *env.Status)
 	case env.Evidence != nil:

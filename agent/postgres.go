@@ -30,7 +30,7 @@ func (m *Machine) mayWrite() bool {
 // onObserved records the result of a poll of Postgres.
 func (m *Machine) onObserved(f Facts) {
 	if !m.pg.Running || m.tasks.foreground != nil && m.tasks.inForeground(TaskKill) {
-		return // the answer is older than the end of Postgres
+		return // the poll predates the exit of Postgres
 	}
 	f.Running = true
 	f.ReadWrite = f.ReadWrite || m.pg.ReadWrite
@@ -64,7 +64,7 @@ func (m *Machine) onExited(e Exited) {
 		m.loseLease("the watchdog has killed postgres")
 		e.Why = ""
 	default:
-		m.log(true, "postgres ended", "", e.Why)
+		m.log(true, "postgres exited", "", e.Why)
 	}
 	m.resetRunState()
 	m.node.end.invalidate()
@@ -72,7 +72,7 @@ func (m *Machine) onExited(e Exited) {
 	m.node.backoff(m.now)
 	if m.st != nil && m.isPrimary() && m.switchover.phase != switchoverStopping {
 		if m.switchover.active() {
-			m.abortSwitchover("postgres ended")
+			m.abortSwitchover("postgres exited")
 		}
 		m.node.retryAt = 0
 		m.killPostgres() // backends can outlive the postmaster (PROTOCOL 4.5.b)
@@ -108,11 +108,11 @@ func (f *Facts) unresponsiveReason() string {
 	seconds := func(d time.Duration) string { return fmt.Sprintf(" for %d s", int(d.Seconds())) }
 	switch {
 	case f.Mute >= unresponsiveAfter:
-		return "postgres runs and has answered nothing" + seconds(f.Mute) + ": `pgquorum doctor` says if the machine is overloaded"
+		return "postgres is running but has not responded" + seconds(f.Mute) + ": `pgquorum doctor` shows whether the machine is overloaded"
 	case f.Hung >= unresponsiveAfter:
-		return "the disk has not answered" + seconds(f.Hung)
+		return "the disk has not responded" + seconds(f.Hung)
 	case f.Shut >= unresponsiveAfter:
-		return "nobody new has been let in" + seconds(f.Shut) + ": the first process of postgres was stopped by a signal or a debugger, or hangs"
+		return "no new connection has been accepted" + seconds(f.Shut) + ": the postmaster was stopped by a signal or a debugger, or hangs"
 	}
 	return ""
 }
@@ -122,6 +122,6 @@ func (m *Machine) logUnresponsive() {
 	why := m.pg.unresponsiveReason()
 	if stuck := why != ""; stuck != m.node.loggedUnresponsive {
 		m.node.loggedUnresponsive = stuck
-		m.log(stuck, "postgres is stuck", "", cmp.Or(why, "not any more"))
+		m.log(stuck, "postgres is stuck", "", cmp.Or(why, "resolved"))
 	}
 }

@@ -13,9 +13,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestEndIsTheTrouble: a standby names the reason why its Postgres ended, whatever fails after that, until it streams
-// again.
-func TestEndIsTheTrouble(t *testing.T) {
+// TestExitReasonIsReported: a standby names the reason why its Postgres exited, whatever fails after that, until it
+// streams again.
+func TestExitReasonIsReported(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x2000}})
 	l.finishTask(TaskStartStandby, Result{})
@@ -53,14 +53,14 @@ func TestEndIsTheTrouble(t *testing.T) {
 func TestTimelineStays(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	l.m.pg.Running = true
-	for _, told := range []cluster.Timeline{2, 1} {
-		if l.m.onObserved(Facts{Position: cluster.Position{Timeline: told, LSN: 0x9000}}); l.m.pg.Position.Timeline != 2 {
-			t.Errorf("Postgres says %d, and the node %s", told, l.m.pg.Position)
+	for _, polled := range []cluster.Timeline{2, 1} {
+		if l.m.onObserved(Facts{Position: cluster.Position{Timeline: polled, LSN: 0x9000}}); l.m.pg.Position.Timeline != 2 {
+			t.Errorf("Postgres reports timeline %d, and the node %s", polled, l.m.pg.Position)
 		}
 	}
 }
 
-// TestAbsent: a standby whose Postgres ended just as its start was done is not believed to run for ever.
+// TestAbsent: a standby whose Postgres exited just as its start task finished is not considered running.
 func TestAbsent(t *testing.T) {
 	l := newStandby(t)
 	l.step(PostgresAbsent{})
@@ -70,14 +70,14 @@ func TestAbsent(t *testing.T) {
 	}
 }
 
-// TestStuck: a primary that runs and is unresponsive reports why, to the others for their election and once in the log
-// (PROTOCOL 5.1.e).
-func TestStuck(t *testing.T) {
+// TestUnresponsiveIsReported: a primary that runs and is unresponsive reports why, to the others for their election and
+// once in the log (PROTOCOL 5.1.e).
+func TestUnresponsiveIsReported(t *testing.T) {
 	const long = 12 * time.Second
 	for why, f := range map[string]Facts{
-		"nobody new has been let in for 12 s":             {Shut: long},
-		"the disk has not answered for 12 s":              {Hung: long},
-		"postgres runs and has answered nothing for 12 s": {Mute: long, Shut: long},
+		"no new connection has been accepted for 12 s":       {Shut: long},
+		"the disk has not responded for 12 s":                {Hung: long},
+		"postgres is running but has not responded for 12 s": {Mute: long, Shut: long},
 	} {
 		l := newHarness(t, 1, healthyState(), nil)
 		l.m.pg.Running = true
@@ -90,16 +90,16 @@ func TestStuck(t *testing.T) {
 		}
 		l.step(Observed{})
 		if s := l.m.Status(); s.StuckWhy+s.Trouble != "" {
-			t.Errorf("%s: it is over, and it says %q, %q", why, s.StuckWhy, s.Trouble)
+			t.Errorf("%s: it has recovered, and still reports %q, %q", why, s.StuckWhy, s.Trouble)
 		}
-		var said []slog.Level
+		var levels []slog.Level
 		for _, a := range l.all {
 			if w, ok := a.(Log); ok && w.Msg == "postgres is stuck" {
-				said = append(said, w.Level)
+				levels = append(levels, w.Level)
 			}
 		}
-		if !slices.Equal(said, []slog.Level{slog.LevelWarn, slog.LevelDebug}) {
-			t.Errorf("%s: the log said it at the levels %v", why, said)
+		if !slices.Equal(levels, []slog.Level{slog.LevelWarn, slog.LevelDebug}) {
+			t.Errorf("%s: logged at the levels %v", why, levels)
 		}
 	}
 }

@@ -70,7 +70,7 @@ func (m *Machine) onReadWrite(t *runningTask, r Result) {
 	n.ran, n.lastPrimaryTimeline = true, t.Timeline
 	n.upstream.park()
 	n.end.invalidate()
-	n.admissionLSN = r.Flush // n.flushed stays: standbys may have told their positions already
+	n.admissionLSN = r.Flush // n.flushed stays: standbys may have reported their positions already
 	n.highestTL = max(n.highestTL, m.st.Epoch().Timeline)
 	if t.Kind == TaskPromote && t.Epoch == m.epoch() {
 		m.slots.recordPromotion(m.now)

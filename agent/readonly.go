@@ -74,7 +74,7 @@ func (m *Machine) decideReadOnly() {
 	}
 	if (o.Refuse != w.refuses || w.unsure || o.End != "") && !m.tasks.inBackground(TaskSetReadOnly) && m.due("writes", readOnlyInterval) {
 		since := m.now - w.since
-		if !w.refuses { // each transaction is from before. A short one gets the time to end by itself
+		if !w.refuses { // every transaction predates the change; short ones get time to finish
 			since = readOnlyInterval
 		}
 		m.runTask(Task{Kind: TaskSetReadOnly, Limit: 10 * time.Second, Refuse: o.Refuse, End: o.End, Since: since})

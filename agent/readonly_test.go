@@ -30,28 +30,28 @@ func TestRefuseWrites(t *testing.T) {
 	l := newPrimary(t)
 	l.observeSenders(2, 3)
 	if l.step(spaceWith(5000, 128)); l.finishReadOnlyTask() != nil || l.m.Status().Refuses != "" {
-		t.Fatal("refused on a disk with room")
+		t.Fatal("refused on a disk with free space")
 	}
 	for _, c := range []struct {
-		free   uint64
-		told   bool // again
-		refuse bool
-		end    cluster.Sessions
+		free     uint64
+		runsTask bool // again
+		refuse   bool
+		end      cluster.Sessions
 	}{
 		{191, true, true, ""}, {383, false, true, ""}, {95, true, true, cluster.SessionsWriting}, {384, true, false, ""}, {191, true, true, ""},
 	} {
 		l.m.space.samples = nil // it fills slowly
 		l.step(spaceWith(c.free, 128))
 		got := l.finishReadOnlyTask()
-		if (got != nil) != c.told || got != nil && (got.Refuse != c.refuse || got.End != c.end) {
+		if (got != nil) != c.runsTask || got != nil && (got.Refuse != c.refuse || got.End != c.end) {
 			t.Errorf("%d MB free: %+v", c.free, got)
 		}
 		if s := l.m.Status(); (s.Refuses != "") != c.refuse || c.refuse && !strings.Contains(s.Refuses, "SET default_transaction_read_only = off") {
-			t.Errorf("%d MB free: says %q", c.free, s.Refuses)
+			t.Errorf("%d MB free: reports %q", c.free, s.Refuses)
 		}
 	}
 	if l.latestTask(TaskReclaimWAL) == nil && !l.m.tasks.inBackground(TaskReclaimWAL) {
-		t.Error("no checkpoint, after which old WAL could go")
+		t.Error("no checkpoint, after which old WAL could be removed")
 	}
 	l.step(Exited{Why: "killed"})
 	if l.m.readOnly != (readOnlyState{}) {
@@ -59,7 +59,7 @@ func TestRefuseWrites(t *testing.T) {
 	}
 }
 
-// TestFillingFast: long transactions end at once if the rest of a disk would be gone in a moment, and only then
+// TestFillingFast: long transactions are terminated at once if the disk is about to fill up, and only then
 // (PROTOCOL 12.11.d).
 func TestFillingFast(t *testing.T) {
 	for _, c := range []struct {
@@ -78,15 +78,15 @@ func TestFillingFast(t *testing.T) {
 	}
 }
 
-// TestHandOverForRoom: a primary with little free space switches over to a standby with clearly more, and tries that
-// once in a while (PROTOCOL 12.11.b).
-func TestHandOverForRoom(t *testing.T) {
+// TestSwitchoverForDiskSpace: a primary with little free space switches over to a standby with clearly more, and tries
+// that once in a while (PROTOCOL 12.11.b).
+func TestSwitchoverForDiskSpace(t *testing.T) {
 	l := newPrimary(t)
 	l.observeSenders(2, 3)
-	room := func() {
+	reportFreeSpace := func() {
 		l.receive(2, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleFollowing, Epoch: 2, Eligible: true, Streaming: true, Known: true, DiskFree: 5 << 30}})
 	}
-	room()
+	reportFreeSpace()
 	l.step(spaceWith(383, 128))
 	if l.finishReadOnlyTask(); l.m.switchover.active() {
 		t.Fatal("at once, though the other may have the same disk")
@@ -94,26 +94,26 @@ func TestHandOverForRoom(t *testing.T) {
 	l.m.readOnly.betterNodeSince -= cluster.StatusFresh
 	l.finishReadOnlyTask()
 	if l.m.switchover.target != 2 || l.latestTask(TaskCheckpoint) == nil {
-		t.Fatalf("no hand-over: %+v", l.m.switchover)
+		t.Fatalf("no switchover: %+v", l.m.switchover)
 	}
-	l.step(Done{ID: l.latestTask(TaskCheckpoint).ID, Err: errors.New("cut off")})
+	l.step(Done{ID: l.latestTask(TaskCheckpoint).ID, Err: errors.New("interrupted")})
 	if l.m.switchover.active() {
 		t.Fatal("it has failed")
 	}
-	room()
+	reportFreeSpace()
 	if l.finishReadOnlyTask(); l.m.switchover.active() {
 		t.Error("tried again at once")
 	}
 	l.m.space.switchedOverAt -= spaceSwitchoverInterval
-	room()
+	reportFreeSpace()
 	if l.finishReadOnlyTask(); !l.m.switchover.active() {
 		t.Error("never tried again")
 	}
 }
 
-// TestCommitLimit: sessions that have waited for standbys for PGQUORUM_COMMIT_TIMEOUT are ended, and new writes refused
-// until enough standbys stream. That nobody waits any more is no progress, so that another node may still take over
-// (PROTOCOL 3.6).
+// TestCommitLimit: sessions that have waited for standbys for PGQUORUM_COMMIT_TIMEOUT are terminated, and new writes
+// refused until enough standbys stream. That no session waits any more does not count as progress, so that another node
+// may still take over (PROTOCOL 3.6).
 func TestCommitLimit(t *testing.T) {
 	l := newPrimary(t)
 	l.m.opt.CommitLimit = 5 * time.Second

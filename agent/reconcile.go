@@ -40,7 +40,7 @@ func (m *Machine) reconcileNode() {
 	if m.tasks.foreground != nil && d.Outcome.Act != cluster.ActFence && !early {
 		if m.tasks.inForeground(TaskSettle) { // it may wait for a member that has to be cloned first, and a clone needs a maintained primary
 			if x := m.settings(); !m.tasks.foreground.canceled && (x.K != m.tasks.foreground.Settings.K || !slices.Equal(x.Names, m.tasks.foreground.Settings.Names)) {
-				m.tasks.foreground.canceled = true // the change is taken back, or the other way round: its barrier may never be acknowledged
+				m.tasks.foreground.canceled = true // the change is reverted, or its revert is: its barrier may never be acknowledged
 				m.emit(Cancel{ID: m.tasks.foreground.ID})
 			}
 			m.startBackgroundTasks()
@@ -52,8 +52,8 @@ func (m *Machine) reconcileNode() {
 		m.logDecision(d.Outcome.Trouble, "node", d.Rule, d.Outcome.Why)
 	}
 	m.decision = nodeDecision{d.Outcome, d.Rule}
-	m.node.trouble = cmp.Or(m.node.exitReason, m.node.taskFailure) // a task that fails after Postgres ended is seldom the cause
-	if m.node.notCloned {                                          // but a clone is the cure for that
+	m.node.trouble = cmp.Or(m.node.exitReason, m.node.taskFailure) // a task that fails after Postgres exited is seldom the cause
+	if m.node.notCloned {                                          // unless it is the clone that was to fix that
 		m.node.trouble = cmp.Or(m.node.taskFailure, m.node.exitReason)
 	}
 	if d.Outcome.Trouble {
@@ -131,10 +131,10 @@ func (m *Machine) applyNodeAction(a cluster.NodeAct) {
 		m.runTask(Task{Kind: TaskAdmit, Limit: 5 * time.Second, Settings: m.settings()})
 	case cluster.ActSettle:
 		x := m.settings()
-		m.logInfo("the list of standbys that confirm commits changes, so they reconnect: the lines of Postgres about terminated connections are normal")
+		m.logInfo("the list of synchronous standbys changes, so they reconnect: Postgres log messages about terminated connections are expected")
 		m.runTask(Task{
 			Kind: TaskSettle, Limit: time.Hour, Settings: x, FromZero: m.st.D.K == 0,
-			FromAsync: !x.Async && m.st.Async(), // true as well when a change to async is taken back
+			FromAsync: !x.Async && m.st.Async(), // true as well when a change to async is reverted
 		})
 	case cluster.ActResign:
 		if n.down == nil { // a switchover may have left a reason that names its target
@@ -182,15 +182,15 @@ func (m *Machine) promotionCanSpareSelf() bool {
 		return false
 	}
 	d, _ := m.st.ListedD()
-	n, about := 0, false
+	n, promoting := 0, false
 	for _, p := range m.peers {
 		switch {
 		case !m.present(p) || p.leaving:
 		case p.inc == m.st.Primary():
-			about = !m.otherServes()
+			promoting = !m.otherServes()
 		case slices.Contains(d.Set, p.inc):
 			n++
 		}
 	}
-	return about && n >= max(d.K, 1)
+	return promoting && n >= max(d.K, 1)
 }

@@ -43,7 +43,7 @@ func (m *Machine) handleRecover(from cluster.Incarnation, r cluster.Request, me 
 	default:
 		id := sha256.Sum256(fmt.Append(nil, m.st.ClusterID, m.opt.Self, m.opt.Boot))
 		m.emit(Recover{State: m.st.Recover(m.opt.Self, hex.EncodeToString(id[:16])), Response: cluster.Response{
-			ID: r.ID, OK: true, Msg: string(m.opt.Name) + " goes on alone. Its container ends now; if no restart policy starts it again, do so",
+			ID: r.ID, OK: true, Msg: string(m.opt.Name) + " continues alone. Its container exits now; start it again unless a restart policy does",
 		}})
 	}
 }
@@ -52,14 +52,14 @@ func (m *Machine) handleRecover(from cluster.Incarnation, r cluster.Request, me 
 func (m *Machine) whyNotRecover(self *cluster.Status) string {
 	name, me := string(m.opt.Name), m.st.Member(m.opt.Self)
 	v := m.View()
-	linked, misplaced := v.Reachable(), v.MismatchAdvice()
+	linked, mismatch := v.Reachable(), v.MismatchAdvice()
 	switch {
 	case m.removalReason() != "":
 		return m.removalReason()
-	case misplaced != "":
-		return misplaced
+	case mismatch != "":
+		return mismatch
 	case m.st.HasMajority(linked):
-		return "a majority of the nodes is there: see pgquorum status, and pgquorum failover"
+		return "a majority of the nodes is reachable: see pgquorum status, and pgquorum failover"
 	case m.st.Phase == cluster.PhaseBlank:
 		return "this cluster has no data yet"
 	case me == nil || me.Quarantined:
@@ -67,16 +67,16 @@ func (m *Machine) whyNotRecover(self *cluster.Status) string {
 	case !self.Eligible:
 		return name + " cannot be the primary: " + self.WhyNot
 	case !self.Known:
-		return name + " does not know yet which commits it has: if that lasts, restart its container"
+		return name + " does not know yet which commits it has: if this persists, restart its container"
 	}
 	for _, p := range m.peers {
 		mb := m.st.Member(p.inc)
 		switch {
-		case mb == nil || mb.Witness || mb.Learner || !p.linked(): // these cannot go on alone
+		case mb == nil || mb.Witness || mb.Learner || !p.linked(): // these cannot continue alone
 		case !m.present(p) || !p.status.Known:
-			return string(mb.Name) + " is there too, and does not say which commits it has"
+			return string(mb.Name) + " is reachable too, and does not report which commits it has"
 		case p.status.Position.Compare(self.Position) > 0:
-			return string(mb.Name) + " is there too, and has newer commits: run the command there"
+			return string(mb.Name) + " is reachable too, and has newer commits: run the command there"
 		}
 	}
 	return ""
@@ -90,17 +90,17 @@ func (m *Machine) describeRecoveryLoss(end cluster.Position) string {
 			others = append(others, string(mb.Name))
 		}
 	}
-	text := fmt.Sprintf("%s would go on alone, as a new cluster, with the commits that it has, up to %s", m.opt.Name, end.LSN)
+	text := fmt.Sprintf("%s would continue alone, as a new cluster, with the commits that it has, up to %s", m.opt.Name, end.LSN)
 	if n := cluster.LostBytes([]cluster.Report{{PrimaryEnd: m.node.primaryEnd}}, end); n > 0 {
 		text += fmt.Sprintf(", which is at least %s of WAL less than the last primary had", cluster.ApproxSize(n))
 	}
 	for _, p := range m.peers {
 		if mb := m.st.Member(p.inc); mb != nil && mb.Learner && m.present(p) && (!p.status.Known || p.status.Position.Compare(end) > 0) {
-			text += ". The read replica " + string(mb.Name) + " may have newer commits, and cannot go on alone: save its data first"
+			text += ". The read replica " + string(mb.Name) + " may have newer commits, and cannot continue alone: save its data first"
 		}
 	}
 	return text + ". Commits that only " + strings.Join(others, " or ") + " had are lost, and their volumes can never be used with it again"
 }
 
 // splitBrainWarning warns of what a node cannot see: it may itself be the partitioned one.
-const splitBrainWarning = "First make sure that the others are off and stay off: if they are only out of reach, two databases would accept writes"
+const splitBrainWarning = "First make sure that the others are off and stay off: if they are only unreachable, two databases would accept writes"

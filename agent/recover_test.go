@@ -10,7 +10,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestRecoverRefuses: a node goes on alone only if nobody whom it reaches has more, or does not say what it has
+// TestRecoverRefuses: a node continues alone only if every reachable node reports its position, and none has more WAL
 // (PROTOCOL 9.10).
 func TestRecoverRefuses(t *testing.T) {
 	mine := cluster.Position{Timeline: 2, LSN: 0x3000}
@@ -18,8 +18,8 @@ func TestRecoverRefuses(t *testing.T) {
 		name, want string
 		status     *cluster.Status
 	}{
-		{"another has newer commits", "c is there too, and has newer commits", &cluster.Status{Epoch: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3001}}},
-		{"another does not know", "c is there too, and does not say", &cluster.Status{Epoch: 2}},
+		{"another has newer commits", "c is reachable too, and has newer commits", &cluster.Status{Epoch: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3001}}},
+		{"another does not know", "c is reachable too, and does not report", &cluster.Status{Epoch: 2}},
 		{"another has the same", "", &cluster.Status{Epoch: 2, Known: true, Position: mine}},
 	} {
 		st := healthyState()
@@ -37,20 +37,20 @@ func TestRecoverRefuses(t *testing.T) {
 		l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: mine})
 		l.receive(3, cluster.Envelope{Status: c.status})
 		l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpRecover, Old: "test"}})
-		var went bool
+		var recovered bool
 		for _, a := range l.all {
 			if _, ok := a.(Recover); ok {
-				went = true
+				recovered = true
 			}
 		}
-		if went != (c.want == "") || !went && !strings.HasPrefix(l.answers()[0].Msg, c.want) {
-			t.Errorf("%s: recovers: %v, answers %+v", c.name, went, l.answers())
+		if recovered != (c.want == "") || !recovered && !strings.HasPrefix(l.answers()[0].Msg, c.want) {
+			t.Errorf("%s: recovers: %v, answers %+v", c.name, recovered, l.answers())
 		}
 	}
 }
 
-// TestRecoverBesideAReadReplica: that one cannot go on alone, so nobody is sent there. But the operator hears of its
-// commits (PROTOCOL 9.10).
+// TestRecoverBesideAReadReplica: a read replica cannot continue alone, so the operator is not sent there, but is warned
+// of its commits (PROTOCOL 9.10).
 func TestRecoverBesideAReadReplica(t *testing.T) {
 	st := healthyState()
 	st.Members = append(st.Members, cluster.Member{Inc: 4, Name: "d", Learner: true, Boot: bootOf(4), Program: program})
@@ -68,8 +68,8 @@ func TestRecoverBesideAReadReplica(t *testing.T) {
 	}
 }
 
-// TestRecoverBesideAnotherCluster: a node with a volume from elsewhere, or an old one, does not go on alone while the
-// others answer. Once they are gone, it may (PROTOCOL 9.10).
+// TestRecoverBesideAnotherCluster: a node with a volume from elsewhere, or an old one, does not continue alone while
+// the others answer. Once they are gone, it may (PROTOCOL 9.10).
 func TestRecoverBesideAnotherCluster(t *testing.T) {
 	for m, want := range map[cluster.Mismatch]string{
 		cluster.OtherCluster: "this volume is from another cluster than those of a and c. Give b its own volume back, or an empty one; nothing was done",
@@ -82,9 +82,9 @@ func TestRecoverBesideAnotherCluster(t *testing.T) {
 		}
 		l.step(RaftChanged{Term: 2})
 		l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
-		recover := func(apart cluster.Mismatch) cluster.Response {
-			l.step(Mismatched{Name: "a", Mismatch: apart})
-			l.step(Mismatched{Name: "c", Mismatch: apart})
+		recover := func(mismatch cluster.Mismatch) cluster.Response {
+			l.step(Mismatched{Name: "a", Mismatch: mismatch})
+			l.step(Mismatched{Name: "c", Mismatch: mismatch})
 			l.all = nil
 			l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpRecover}})
 			return l.answers()[0]
@@ -111,7 +111,7 @@ func TestRecoverTwice(t *testing.T) {
 	}
 }
 
-// TestRecoverElsewhere: a request from another node ends nobody's cluster.
+// TestRecoverElsewhere: a request from another node is refused.
 func TestRecoverElsewhere(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	l.step(RaftChanged{Term: 2})

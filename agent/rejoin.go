@@ -18,7 +18,7 @@ const (
 type incompatibility struct {
 	diverged bool // the primary refused our position
 	walGone  bool // the primary does not keep the WAL that this node needs next
-	// refusedRecord: Postgres ends at a record that no standby can replay (PROTOCOL 8.6).
+	// refusedRecord: Postgres exits at a record that no standby can replay (PROTOCOL 8.6).
 	refusedRecord   bool
 	noRewind        bool          // a rewind has failed
 	cloneFailed     bool          // the last clone has failed, so the next one takes another source
@@ -63,7 +63,7 @@ func (m *Machine) rejoin(a cluster.NodeAct) {
 		t.Kind = TaskRewind
 	}
 	if n.end.known() && !m.outdated() {
-		if _, t.Fork = m.st.FitsState(n.end.pos, 0); t.Fork != 0 { // what lies behind it is set aside for people
+		if _, t.Fork = m.st.FitsState(n.end.pos, 0); t.Fork != 0 { // the WAL after it is saved for the operator
 			t.WentOn, t.Lossy = m.st.FirstEpochWithout(n.end.pos)
 		}
 	}
@@ -150,12 +150,12 @@ func (m *Machine) endBeforeForeignTimeline(r Result) cluster.Position {
 	return r.Position
 }
 
-// commitsMayBeLost reports whether acknowledged commits may have been given up since these data last ran.
+// commitsMayBeLost reports whether acknowledged commits may have been discarded since Postgres last ran on this data.
 func (m *Machine) commitsMayBeLost() bool {
 	return slices.ContainsFunc(m.st.Epochs, func(e cluster.EpochRecord) bool { return e.Lossy && e.Timeline > m.node.diskTL })
 }
 
-// mayBeAheadOfPrimary reports whether these data may have acknowledged commits that the primary lacks. One reason is a
+// mayBeAheadOfPrimary reports whether this data may have acknowledged commits that the primary lacks. One reason is a
 // primary that has lost the end of its WAL in a crash: it learns of that only from a standby that runs
 // (PROTOCOL 8.5.a).
 func (m *Machine) mayBeAheadOfPrimary() bool {
@@ -180,7 +180,7 @@ func (m *Machine) handleMakeRoom(from cluster.Incarnation, r cluster.Request) {
 	case m.keepsRollbackData():
 		m.refuse(from, r, "the old data of "+name+" are the rollback copy of the last upgrade: pgquorum upgrade --finish gives that up")
 	case !m.present(m.rewindSource()):
-		m.refuse(from, r, "there is no primary to copy from")
+		m.refuse(from, r, "there is no primary to clone")
 	case !r.MayLose && m.mayBeAheadOfPrimary():
 		m.refuse(from, r, "the old data of "+name+" may have commits that no other node has: copy its volume if you want them (docs/lost-commits.md), and add --may-lose-commits")
 	default:
@@ -188,6 +188,6 @@ func (m *Machine) handleMakeRoom(from cluster.Incarnation, r cluster.Request) {
 		if m.tasks.inForeground(TaskStartStandby) { // its replay may take longer than that to fail again
 			m.killPostgres()
 		}
-		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: name + " clones the primary again, and deletes its old data first if it needs the disk space; pgquorum status says how it goes"})
+		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: name + " clones the primary again, and deletes its old data first if it needs the disk space; pgquorum status shows the progress"})
 	}
 }

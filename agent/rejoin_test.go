@@ -46,14 +46,14 @@ func TestCloneOfAStandby(t *testing.T) {
 		t.Fatalf("after a failure: rule %s, %+v", l.m.decision.rule, again)
 	}
 	if s := l.m.Status(); s.Trouble == "" {
-		t.Error("the failure is not told")
+		t.Error("the failure is not reported")
 	}
 	l.step(Progress{ID: l.latestTask(TaskClone).ID, Note: "1 of 23 MB"})
 	if s := l.m.Status(); s.Trouble != "" {
-		t.Errorf("the copy goes on, and it is called trouble: %s", s.Trouble)
+		t.Errorf("the clone makes progress, but trouble is reported: %s", s.Trouble)
 	}
 	l.m.node.end.quality, l.m.node.diskTL = endForeign, 3
-	if s := l.m.Status(); !strings.Contains(s.TaskNote, "promoted its Postgres by hand") {
+	if s := l.m.Status(); !strings.Contains(s.TaskNote, "was promoted manually") {
 		t.Errorf("why it is copied: %q", s.TaskNote)
 	}
 	for what, change := range map[string]func(*cluster.Status){
@@ -74,7 +74,7 @@ func TestCloneOfAStandby(t *testing.T) {
 }
 
 // TestLargeCopy: to clone or rewind a large database can take days, and so can the replay until the copy is consistent.
-// What is cut off begins again, and would never end.
+// After a timeout it would start over, and never finish.
 func TestLargeCopy(t *testing.T) {
 	const long = 3 * 24 * time.Hour
 	at := cluster.Position{Timeline: 2, LSN: 0x3000}
@@ -99,7 +99,7 @@ func TestLargeCopy(t *testing.T) {
 			l.receive(1, cluster.Envelope{Status: &primary})
 			l.step(Tick{})
 			if l.step(end); l.m.node.taskFailure != "" || l.latestTask(TaskKill) != nil {
-				t.Fatalf("%s: the task %s is cut off: %s", kind, k, l.m.node.taskFailure)
+				t.Fatalf("%s: the task %s times out: %s", kind, k, l.m.node.taskFailure)
 			}
 		}
 		l.receive(1, cluster.Envelope{Status: &primary})
@@ -137,7 +137,7 @@ func TestFloorAfterAFailedRewind(t *testing.T) {
 }
 
 // TestFloorWithoutData: somebody has emptied the data directory of a node that may have acknowledged commits, and left
-// the rest of its volume. A standby may lack them, although it is as far as the primary was when it last told. So the
+// the rest of its volume. A standby may lack them, although it has reached the primary's last reported position. So the
 // node clones the primary (PROTOCOL 8.4).
 func TestFloorWithoutData(t *testing.T) {
 	at := cluster.Position{Timeline: 2, LSN: 0x3000}
@@ -150,11 +150,11 @@ func TestFloorWithoutData(t *testing.T) {
 	}
 }
 
-// TestRecordThatNoStandbyReplays: a standby that ends at such a record is cloned once its position is known, which is
+// TestRecordThatNoStandbyReplays: a standby that exits at such a record is cloned once its position is known, which is
 // the floor of the clone. One that lacks something is started again (PROTOCOL 8.6).
 func TestRecordThatNoStandbyReplays(t *testing.T) {
 	at := cluster.Position{Timeline: 2, LSN: 0x3000}
-	look := Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: at}
+	inspect := Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: at}
 	primary := cluster.Status{Role: cluster.RoleServing, Epoch: 2, Known: true, Position: at, Port: 5432, Serving: true, Checkpoint: true}
 	for _, c := range []struct {
 		name  string
@@ -170,18 +170,18 @@ func TestRecordThatNoStandbyReplays(t *testing.T) {
 		{"something is missing", func(l *harness, e Exited) { l.finishTask(TaskStartStandby, Result{}); l.step(e) }, Exited{Why: "a record"}, false},
 	} {
 		l := newHarness(t, 2, healthyState(), nil)
-		l.finishTask(TaskInspect, look)
-		looked, started := l.latestTask(TaskInspect).ID, l.latestTask(TaskStartStandby).ID
+		l.finishTask(TaskInspect, inspect)
+		inspected, started := l.latestTask(TaskInspect).ID, l.latestTask(TaskStartStandby).ID
 		c.ends(l, c.end)
 		again := func() {
 			l.now += maxRetryDelay
 			l.receive(1, cluster.Envelope{Status: &primary})
 		}
 		again()
-		if l.latestTask(TaskClone) != nil || l.latestTask(TaskInspect).ID == looked {
+		if l.latestTask(TaskClone) != nil || l.latestTask(TaskInspect).ID == inspected {
 			t.Fatalf("%s: rule %s before its position is known", c.name, l.m.decision.rule)
 		}
-		l.finishTask(TaskInspect, look)
+		l.finishTask(TaskInspect, inspect)
 		again()
 		if clone := l.latestTask(TaskClone); (clone != nil) != c.clone || clone != nil && clone.Floor != at {
 			t.Errorf("%s: rule %s, clone %+v", c.name, l.m.decision.rule, clone)
@@ -195,7 +195,7 @@ func TestRecordThatNoStandbyReplays(t *testing.T) {
 			}
 			continue
 		}
-		l.finishTask(TaskClone, look)
+		l.finishTask(TaskClone, inspect)
 		if s := l.m.Status(); s.Trouble != "" || l.m.node.refusedRecord {
 			t.Errorf("%s: after the clone: %+v", c.name, s)
 		}
@@ -216,7 +216,7 @@ func TestOldCopyStaysUntilTheNewStreams(t *testing.T) {
 		l.step(Observed{PG: Facts{Running: true, Position: at}})
 	}
 	if l.latestTask(TaskConfirmClone) != nil {
-		t.Fatal("the old directory goes before the copy streams")
+		t.Fatal("the old directory is deleted before the copy streams")
 	}
 	if l.step(Observed{PG: Facts{Running: true, Streaming: true, Position: at}}); l.latestTask(TaskConfirmClone) == nil {
 		t.Fatalf("the old directory stays; rule %s: %s", l.m.decision.rule, l.m.decision.Why)
@@ -228,13 +228,13 @@ func TestOldCopyStaysUntilTheNewStreams(t *testing.T) {
 func TestLostWAL(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	primary := cluster.Status{Role: cluster.RolePromoting, Epoch: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x9000}}
-	look := func(on cluster.Timeline) {
+	inspect := func(on cluster.Timeline) {
 		l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: on, HighestTL: on})
 		l.now = l.m.node.retryAt
 		l.receive(1, cluster.Envelope{Status: &primary})
 	}
 	for range walReadAttempts + 1 {
-		look(2)
+		inspect(2)
 	}
 	if s := l.m.Status(); l.latestTask(TaskClone) != nil || !strings.Contains(s.Trouble, "its WAL cannot be read") {
 		t.Fatalf("without a source: %+v, %q", l.latestTask(TaskClone), s.Trouble)
@@ -244,7 +244,7 @@ func TestLostWAL(t *testing.T) {
 		if l.latestTask(TaskClone) != nil {
 			t.Fatal("it is cloned at once")
 		}
-		look(2)
+		inspect(2)
 	}
 	if c := l.latestTask(TaskClone); c == nil || c.Floor != primary.Position {
 		t.Errorf("the clone: %+v; rule %s", c, l.m.decision.rule)
@@ -254,10 +254,10 @@ func TestLostWAL(t *testing.T) {
 	lossy.Epochs[1].Lossy = true
 	l = newHarness(t, 2, lossy, nil)
 	for range 2 * walReadAttempts {
-		look(1)
+		inspect(1)
 	}
 	if s := l.m.Status(); l.latestTask(TaskClone) != nil || !strings.Contains(s.Trouble, "keep this volume") {
-		t.Errorf("the cluster has given commits up since: %+v, %q", l.latestTask(TaskClone), s.Trouble)
+		t.Errorf("the cluster has discarded commits since: %+v, %q", l.latestTask(TaskClone), s.Trouble)
 	}
 }
 
@@ -271,28 +271,28 @@ func TestMakeRoom(t *testing.T) {
 		l.finishTask(TaskInspect, Result{Disk: cluster.DiskInterrupted})
 		return l.latestTask(TaskClone)
 	}
-	order := Requested{Request: cluster.Request{ID: 1, Op: cluster.OpMakeRoom}}
-	l.step(order)
+	request := Requested{Request: cluster.Request{ID: 1, Op: cluster.OpMakeRoom}}
+	l.step(request)
 	first := clone()
 	if first == nil || first.GivenUp {
-		t.Fatalf("after an order for which it did not wait: %+v", first)
+		t.Fatalf("after a request while it was not waiting for disk space: %+v", first)
 	}
 	l.step(Done{ID: first.ID, Err: ErrOldDataKept})
 	l.m.st.Epochs[1].Lossy = true
-	if l.step(order); l.m.node.mayDeleteUntil != 0 {
-		t.Fatal("commits that the cluster went on without are given up in silence")
+	if l.step(request); l.m.node.mayDeleteUntil != 0 {
+		t.Fatal("discarded commits are deleted without confirmation")
 	}
-	order.Request.MayLose = true
-	l.step(order)
+	request.Request.MayLose = true
+	l.step(request)
 	if second := clone(); second == nil || !second.GivenUp {
-		t.Fatalf("after the order: %+v", second)
+		t.Fatalf("after the request: %+v", second)
 	}
 	if l.finishTask(TaskClone, Result{}); l.m.node.mayDeleteUntil != 0 {
-		t.Error("the order counts for the next data too")
+		t.Error("the request also applies to the next data directory")
 	}
 }
 
-// TestMakeRoomAhead: data with more WAL than the primary has are not deleted, also if the node learns that after the
+// TestMakeRoomAhead: data with more WAL than the primary has is not deleted, also if the node learns that after the
 // request (PROTOCOL 8.5.a).
 func TestMakeRoomAhead(t *testing.T) {
 	for _, accepted := range []bool{false, true} {
@@ -301,23 +301,23 @@ func TestMakeRoomAhead(t *testing.T) {
 			Role: cluster.RolePromoting, Checkpoint: true, Epoch: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x9000},
 		}})
 		l.m.node.cloneLacksSpace = true
-		order := Requested{Request: cluster.Request{ID: 1, Op: cluster.OpMakeRoom, MayLose: accepted}}
-		if l.step(order); l.m.node.mayDeleteUntil == 0 {
-			t.Fatal("the order is refused before the end of WAL is read")
+		request := Requested{Request: cluster.Request{ID: 1, Op: cluster.OpMakeRoom, MayLose: accepted}}
+		if l.step(request); l.m.node.mayDeleteUntil == 0 {
+			t.Fatal("the request is refused before the end of WAL is read")
 		}
 		l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0xa000}})
 		if c := l.latestTask(TaskClone); c == nil || c.GivenUp != accepted {
 			t.Errorf("loss accepted: %t; the clone: %+v", accepted, c)
 		}
 		l.m.node.mayDeleteUntil = 0
-		if l.step(order); (l.m.node.mayDeleteUntil != 0) != accepted {
-			t.Errorf("loss accepted: %t; the second order has the wrong outcome", accepted)
+		if l.step(request); (l.m.node.mayDeleteUntil != 0) != accepted {
+			t.Errorf("loss accepted: %t; the second request has the wrong outcome", accepted)
 		}
 	}
 }
 
-// TestLastCopyIsNotRewound: data with commits that an operator has given up are cloned over, and so they are kept
-// (PROTOCOL 5.9.c).
+// TestLastCopyIsNotRewound: data with commits that an operator has given up is replaced by a clone, which keeps the old
+// directory (PROTOCOL 5.9.c).
 func TestLastCopyIsNotRewound(t *testing.T) {
 	for _, c := range []struct {
 		lossy bool
@@ -335,7 +335,7 @@ func TestLastCopyIsNotRewound(t *testing.T) {
 	}
 }
 
-// TestSourceAway: a rewind that could not begin is tried again, and does not become a copy of all data.
+// TestSourceAway: a rewind that could not begin is tried again, and does not fall back to a clone.
 func TestSourceAway(t *testing.T) {
 	for _, err := range []error{errors.New("the histories have nothing in common"), fmt.Errorf("%w: all connections are taken", ErrSourceUnreachable)} {
 		l := newStandby(t)

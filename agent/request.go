@@ -41,7 +41,7 @@ type forwardedRequest struct {
 func (m *Machine) handleRequest(from cluster.Incarnation, r cluster.Request) {
 	switch {
 	case m.st == nil:
-		m.refuse(from, r, "this node has not joined a cluster yet: pgquorum status says why")
+		m.refuse(from, r, "this node has not joined a cluster yet: pgquorum status shows why")
 	case r.Op == cluster.OpSwitchover:
 		m.handleSwitchover(from, r)
 	case r.Op == cluster.OpPause, r.Op == cluster.OpResume:
@@ -67,7 +67,7 @@ func (m *Machine) handleRequest(from cluster.Incarnation, r cluster.Request) {
 	case r.Op == cluster.OpDryRunUpgrade:
 		m.handleDryRun(from, r)
 	default:
-		m.refuse(from, r, "this node does not know the order "+string(r.Op))
+		m.refuse(from, r, "this node does not support the command "+string(r.Op))
 	}
 }
 
@@ -103,14 +103,14 @@ func (m *Machine) forwardToPrimary(from cluster.Incarnation, r cluster.Request) 
 func (m *Machine) failForwarded(p *peer) {
 	m.requests.forwarded = slices.DeleteFunc(m.requests.forwarded, func(o forwardedRequest) bool {
 		if o.to == p.inc {
-			m.emit(Answer{Response: cluster.Response{ID: o.id, Msg: string(p.name) + " has ended before it could answer: see pgquorum status"}})
+			m.emit(Answer{Response: cluster.Response{ID: o.id, Msg: string(p.name) + " exited before it could answer: see pgquorum status"}})
 		}
 		return o.to == p.inc
 	})
 }
 
-// onResponse handles a peer's response. That to a dry run is for this node; the others are for an operator. After a
-// successful dry run the preconditions of the upgrade are checked again, because hours may have passed.
+// onResponse handles a peer's response. The response to a dry run is for this node; the others are for an operator.
+// After a successful dry run the preconditions of the upgrade are checked again, because hours may have passed.
 func (m *Machine) onResponse(from cluster.Incarnation, a cluster.Response) {
 	m.requests.forwarded = slices.DeleteFunc(m.requests.forwarded, func(o forwardedRequest) bool { return o.id == a.ID && o.to == from })
 	u := m.upgrade.attempt

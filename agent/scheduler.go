@@ -90,7 +90,7 @@ func (m *Machine) onProgress(e Progress) {
 	i := slices.IndexFunc(m.tasks.background, func(r *runningTask) bool { return r.ID == e.ID && r.Kind == TaskCheckImage })
 	if i < 0 {
 		m.tasks.note = e.Note
-		if m.tasks.inForeground(TaskClone) { // it goes on, so its last failure is over
+		if m.tasks.inForeground(TaskClone) { // it makes progress, so its last failure is obsolete
 			m.node.taskFailure, m.node.trouble, m.node.cloneLacksSpace = "", m.node.exitReason, false
 		}
 		return
@@ -132,7 +132,7 @@ func (m *Machine) onTaskDone(e Done) {
 
 // longTaskMessages are logged when a task that can take long has succeeded.
 var longTaskMessages = map[TaskKind]string{
-	TaskInit: "the new database is made", TaskClone: "the data are copied", TaskRewind: "the data are rewound", TaskUpgrade: "the data are upgraded",
+	TaskInit: "the new database is initialised", TaskClone: "the data is copied", TaskRewind: "the data is rewound", TaskUpgrade: "the data is upgraded",
 }
 
 // recordSuccess resets the retry delay, and records and logs the task's duration.
@@ -245,7 +245,7 @@ func (m *Machine) onForegroundFailed(t *runningTask, e Done) {
 		m.killPostgres()
 	case TaskStartStandby:
 		if errors.Is(e.Err, ErrNeedsWAL) {
-			n.copy = copyNew // as such a one, it gets its upstream before it starts
+			n.copy = copyNew // like a new clone, it gets its upstream before it starts
 		}
 		m.pg.Running = true // processes may be left
 		m.killPostgres()

@@ -71,8 +71,8 @@ func (m *Machine) awaitedSlots(st *cluster.State, d cluster.Durability) []string
 	return cluster.SynchronizedSlots(d.K, streaming, m.slots.awaited)
 }
 
-// slotsToCheck are the logical slots that a TaskMaintenance has to check: on a standby the primary's failover slots, and
-// on the primary those that some standby lacks. A node that cannot be elected needs none.
+// slotsToCheck are the logical slots that a TaskMaintenance has to check: on a standby the primary's failover slots,
+// and on the primary those that some standby lacks. A node that cannot be elected needs none.
 func (m *Machine) slotsToCheck(primary bool) (names []string) {
 	if !primary {
 		if p := m.peers.get(m.st.Primary()); m.present(p) && p.status.Serving && p.status.Epoch == m.epoch() {

@@ -11,12 +11,12 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestPlacesOnStandbys: a standby advances its slots for the primary and for the members that follow the epoch. It
+// TestSlotTargetsOnStandbys: a standby advances its slots for the primary and for the members that follow the epoch. It
 // keeps the slots of members that are away, diverged or in another epoch. A primary advances none, and a member that is
 // being copied is not away (PROTOCOL 12.4).
-func TestPlacesOnStandbys(t *testing.T) {
+func TestSlotTargetsOnStandbys(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
-	tell := func(i cluster.Incarnation, s cluster.Status) { l.receive(i, cluster.Envelope{Status: &s}) }
+	receiveStatus := func(i cluster.Incarnation, s cluster.Status) { l.receive(i, cluster.Envelope{Status: &s}) }
 	check := func(what string, first, third cluster.SlotTarget) {
 		t.Helper()
 		first.Inc, third.Inc = 1, 3
@@ -25,20 +25,20 @@ func TestPlacesOnStandbys(t *testing.T) {
 		}
 	}
 	away, primary := cluster.SlotTarget{}, cluster.SlotTarget{Busy: true, End: 0x9000}
-	check("nobody was heard", away, away)
+	check("no status received", away, away)
 	at := cluster.Position{Timeline: 2, LSN: 0x9000}
-	tell(1, cluster.Status{Epoch: 2, Known: true, Position: at})
-	tell(3, cluster.Status{Epoch: 2, Known: true, Streaming: true, Position: cluster.Position{Timeline: 2, LSN: 0x8000}})
-	check("all is well", primary, cluster.SlotTarget{Busy: true, End: 0x8000})
+	receiveStatus(1, cluster.Status{Epoch: 2, Known: true, Position: at})
+	receiveStatus(3, cluster.Status{Epoch: 2, Known: true, Streaming: true, Position: cluster.Position{Timeline: 2, LSN: 0x8000}})
+	check("all are healthy", primary, cluster.SlotTarget{Busy: true, End: 0x8000})
 	for what, s := range map[string]cluster.Status{
 		"it does not stream":           {Epoch: 2, Known: true, Position: at},
 		"it is of another epoch":       {Epoch: 1, Known: true, Streaming: true, Position: at},
 		"it does not know where it is": {Epoch: 2, Streaming: true, Position: at},
 	} {
-		tell(3, s)
+		receiveStatus(3, s)
 		check(what, primary, away)
 	}
-	tell(3, cluster.Status{Epoch: 2, Copying: true})
+	receiveStatus(3, cluster.Status{Epoch: 2, Copying: true})
 	check("it is being copied", primary, cluster.SlotTarget{Busy: true})
 	l.now += cluster.StatusFresh
 	l.step(Tick{})
@@ -50,8 +50,8 @@ func TestPlacesOnStandbys(t *testing.T) {
 	}
 }
 
-// TestArchiveSlot: every node keeps the WAL that the backups lack, and gives up what the serving primary says is there
-// (PROTOCOL 19.1).
+// TestArchiveSlot: every node keeps the WAL that the backups lack, and releases what the serving primary reports as
+// archived (PROTOCOL 19.1).
 func TestArchiveSlot(t *testing.T) {
 	last := func(l *harness) cluster.SlotTarget {
 		all := l.m.slotTargets()
@@ -59,7 +59,7 @@ func TestArchiveSlot(t *testing.T) {
 	}
 	l := newHarness(t, 2, healthyState(), nil)
 	l.m.opt.Archive = true
-	tell := func(s cluster.Status) { l.receive(1, cluster.Envelope{Status: &s}) }
+	receiveStatus := func(s cluster.Status) { l.receive(1, cluster.Envelope{Status: &s}) }
 	there := &cluster.Archive{Until: 0x7000}
 	for _, c := range []struct {
 		what string
@@ -69,9 +69,9 @@ func TestArchiveSlot(t *testing.T) {
 		{"it serves", cluster.Status{Epoch: 2, Serving: true, Archive: there}, 0x7000},
 		{"it does not serve", cluster.Status{Epoch: 2, Archive: there}, 0},
 		{"it is of an older epoch", cluster.Status{Epoch: 1, Serving: true, Archive: there}, 0},
-		{"it says nothing", cluster.Status{Epoch: 2, Serving: true}, 0},
+		{"it reports no archive", cluster.Status{Epoch: 2, Serving: true}, 0},
 	} {
-		tell(c.s)
+		receiveStatus(c.s)
 		if got := last(l); got != (cluster.SlotTarget{Archive: true, End: c.want}) {
 			t.Errorf("%s: %+v", c.what, got)
 		}
@@ -84,9 +84,9 @@ func TestArchiveSlot(t *testing.T) {
 	}
 }
 
-// TestCopyIsNotAway: until a new clone has streamed, its node reports that it is being copied, so that nobody deletes
-// the WAL that it will ask for.
-func TestCopyIsNotAway(t *testing.T) {
+// TestNewCloneReportsCopying: until a new clone has streamed, its node reports that it is being copied, so that nobody
+// deletes the WAL that it will ask for.
+func TestNewCloneReportsCopying(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	l.receive(1, cluster.Envelope{Status: &cluster.Status{Role: cluster.RoleServing, Epoch: 2, Known: true, Serving: true, Checkpoint: true, Position: cluster.Position{Timeline: 2, LSN: 0x9000}}})
 	l.finishTask(TaskInspect, Result{Disk: cluster.DiskEmpty})
@@ -110,7 +110,7 @@ func TestCopyIsNotAway(t *testing.T) {
 }
 
 // TestConsumersWait: the consumers of logical slots wait for one standby, as commits do, and it is one that streams.
-// When it goes, another one is taken at once (PROTOCOL 12.8).
+// When it disconnects, another one is chosen at once (PROTOCOL 12.8).
 func TestConsumersWait(t *testing.T) {
 	l := newPrimary(t)
 	there := func(incs ...cluster.Incarnation) Observed {
@@ -121,7 +121,7 @@ func TestConsumersWait(t *testing.T) {
 		}
 		return Observed{PG: f}
 	}
-	house := func(what string, seen Observed, want ...string) {
+	expectAwaited := func(what string, seen Observed, want ...string) {
 		t.Helper()
 		l.finishTask(TaskMaintenance, Result{})
 		l.all = nil
@@ -129,7 +129,7 @@ func TestConsumersWait(t *testing.T) {
 		l.step(Tick{})
 		h := l.latestTask(TaskMaintenance)
 		if h == nil {
-			t.Fatalf("%s: nobody tells Postgres", what)
+			t.Fatalf("%s: no maintenance task updates Postgres", what)
 		}
 		if !slices.Equal(h.Settings.Awaited, want) {
 			t.Errorf("%s: consumers wait for %v, want %v", what, h.Settings.Awaited, want)
@@ -139,9 +139,9 @@ func TestConsumersWait(t *testing.T) {
 		l.now += maintenanceInterval
 		l.step(Tick{})
 	}
-	house("both stream", there(2, 3), cluster.SlotName(2))
-	house("the one has gone", there(3), cluster.SlotName(3))
-	house("both have gone", there())
+	expectAwaited("both stream", there(2, 3), cluster.SlotName(2))
+	expectAwaited("the one has gone", there(3), cluster.SlotName(3))
+	expectAwaited("both have gone", there())
 	again := there(2)
 	again.PG.Senders[0].Flush = 0
 	l.finishTask(TaskMaintenance, Result{})
@@ -157,22 +157,22 @@ func TestSlotsSurvive(t *testing.T) {
 	p.now += maintenanceInterval
 	p.step(Tick{})
 	p.finishTask(TaskMaintenance, Result{Slots: []string{"good", "new"}, Ending: []string{"old"}, Advice: []string{"old ends"}})
-	said := p.m.Status()
-	if !slices.Equal(said.Slots, []string{"good", "new"}) || !slices.Equal(said.Ending, []string{"old"}) || !slices.Contains(said.Advice, "old ends") || said.CandidatePenalty() != 0 {
-		t.Fatalf("the primary says %+v", said)
+	status := p.m.Status()
+	if !slices.Equal(status.Slots, []string{"good", "new"}) || !slices.Equal(status.Ending, []string{"old"}) || !slices.Contains(status.Advice, "old ends") || status.CandidatePenalty() != 0 {
+		t.Fatalf("the primary reports %+v", status)
 	}
 
 	l := newHarness(t, 2, healthyState(), nil)
 	l.m.pg = Facts{Running: true, Streaming: true}
-	said.Serving, said.Epoch = true, 2
-	l.receive(1, cluster.Envelope{Status: &said})
-	if got := l.m.slotsToCheck(false); !slices.Equal(got, said.Slots) {
-		t.Fatalf("the standby looks for %v", got)
+	status.Serving, status.Epoch = true, 2
+	l.receive(1, cluster.Envelope{Status: &status})
+	if got := l.m.slotsToCheck(false); !slices.Equal(got, status.Slots) {
+		t.Fatalf("the standby checks %v", got)
 	}
 	l.m.recordSlots(false, Result{Unready: []string{"new"}, Advice: []string{"new is not ready"}})
 	s := l.m.Status()
 	if s.CandidatePenalty() != 1 || !slices.Contains(s.Advice, "new is not ready") || len(s.Slots) > 0 {
-		t.Errorf("the standby says %+v", s)
+		t.Errorf("the standby reports %+v", s)
 	}
 	p.receive(2, cluster.Envelope{Status: &s})
 	if got := p.m.slotsToCheck(true); !slices.Equal(got, []string{"new"}) {
@@ -183,7 +183,7 @@ func TestSlotsSurvive(t *testing.T) {
 	l.m.node.serving = true
 	lost := func() string { return strings.Join(l.m.Status().Advice, "") }
 	if got := l.m.Status(); !slices.Equal(got.Slots, []string{"good"}) || len(got.Unready) > 0 {
-		t.Errorf("the new primary says %+v: the others would stop copying", got)
+		t.Errorf("the new primary reports %+v: the others would stop copying", got)
 	}
 	if got := lost(); !strings.Contains(got, "old, new") {
 		t.Errorf("the operator reads %q", got)

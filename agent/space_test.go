@@ -56,16 +56,16 @@ func newPromotingStandby(t *testing.T, seen SpaceSeen) (*harness, *Task) {
 // promotes, and fills new segments with zeros. With enough free space it does neither (PROTOCOL 5.2.c, 5.6.a, 12.2.b).
 func TestPromotionOnATightDisk(t *testing.T) {
 	if _, r := newReportingStandby(t, spaceWith(50, 0)); r.Eligible || !strings.Contains(r.WhyNot, "50 MB free") {
-		t.Errorf("without room and ballast: %+v", r)
+		t.Errorf("without free space and ballast: %+v", r)
 	}
 	if _, r := newReportingStandby(t, spaceWith(50, 128)); !r.Eligible {
-		t.Errorf("without room, with a ballast: %+v", r)
+		t.Errorf("without free space, with a ballast: %+v", r)
 	}
 	if _, p := newPromotingStandby(t, spaceWith(50, 128)); !p.LetGo || p.Settings.FastWAL {
 		t.Errorf("on a tight disk: %+v", p)
 	}
 	if _, p := newPromotingStandby(t, spaceWith(500, 128)); p.LetGo || !p.Settings.FastWAL {
-		t.Errorf("on a disk with room: %+v", p)
+		t.Errorf("on a disk with free space: %+v", p)
 	}
 	if _, p := newPromotingStandby(t, SpaceSeen{}); p.LetGo || !p.Settings.FastWAL {
 		t.Errorf("on a disk of which nothing is known: %+v", p)
@@ -85,8 +85,8 @@ func TestRestartOnATightDisk(t *testing.T) {
 	}
 }
 
-// TestOrderOnATightDisk: on a nearly full disk, a standby fills new segments with zeros (PROTOCOL 12.2.b).
-func TestOrderOnATightDisk(t *testing.T) {
+// TestSetUpstreamOnATightDisk: on a nearly full disk, a standby fills new segments with zeros (PROTOCOL 12.2.b).
+func TestSetUpstreamOnATightDisk(t *testing.T) {
 	for free, tight := range map[uint64]bool{50: true, 500: false} {
 		l := newHarness(t, 2, healthyState(), nil)
 		l.step(spaceWith(free, 0))
@@ -118,7 +118,7 @@ func TestFollowOnAFullDisk(t *testing.T) {
 		want bool
 	}{
 		{"full", 3, cluster.Position{Timeline: 1, LSN: 0x1000}, []cluster.Incarnation{1, 2, 3}, true},
-		{"room for it", 50, cluster.Position{Timeline: 1, LSN: 0x1000}, []cluster.Incarnation{1, 2, 3}, false},
+		{"enough space", 50, cluster.Position{Timeline: 1, LSN: 0x1000}, []cluster.Incarnation{1, 2, 3}, false},
 		{"it is there", 3, cluster.Position{Timeline: 2, LSN: 0x3000}, []cluster.Incarnation{1, 2, 3}, false},
 		{"nobody waits for it", 3, cluster.Position{Timeline: 1, LSN: 0x1000}, []cluster.Incarnation{1, 3}, false},
 	} {
@@ -175,24 +175,24 @@ func TestMakeBallast(t *testing.T) {
 	}
 }
 
-// TestBallastGivesWay: a promotion stops the making of a ballast.
-func TestBallastGivesWay(t *testing.T) {
+// TestPromotionCancelsBallast: a promotion cancels the creation of a ballast.
+func TestPromotionCancelsBallast(t *testing.T) {
 	l := newPrimary(t)
 	l.step(spaceWith(5000, 0))
 	b := l.latestTask(TaskMakeBallast)
 	l.out, l.m.out = nil, nil
 	if l.m.releaseBallast() {
-		t.Error("there is nothing to let go")
+		t.Error("there is no ballast to release")
 	}
 	if c, ok := l.m.out[0].(Cancel); !ok || c.ID != b.ID {
 		t.Errorf("%+v", l.m.out)
 	}
 }
 
-// TestSpaceIsSaid: the beginning and the end of a shortage are logged, and once why there is no ballast.
-func TestSpaceIsSaid(t *testing.T) {
+// TestShortageIsLogged: the beginning and the end of a shortage are logged, and once why there is no ballast.
+func TestShortageIsLogged(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
-	said := func(what string, e SpaceSeen, msg string) {
+	expectLog := func(what string, e SpaceSeen, msg string) {
 		t.Helper()
 		var got []string
 		for _, a := range l.step(e) {
@@ -206,11 +206,11 @@ func TestSpaceIsSaid(t *testing.T) {
 	}
 	small := spaceWith(200, 0)
 	small.Space.Size = 500 << 20
-	said("nothing known yet", SpaceSeen{}, "")
-	said("a small volume", small, "no ballast")
-	said("again", small, "")
-	said("tight", spaceWith(95, 0), "disk space is low")
-	said("at the limit", spaceWith(97, 0), "")
-	said("tight again", spaceWith(90, 0), "")
-	said("room", spaceWith(192, 0), "the disk has enough free space again")
+	expectLog("nothing known yet", SpaceSeen{}, "")
+	expectLog("a small volume", small, "no ballast")
+	expectLog("again", small, "")
+	expectLog("tight", spaceWith(95, 0), "disk space is low")
+	expectLog("at the limit", spaceWith(97, 0), "")
+	expectLog("tight again", spaceWith(90, 0), "")
+	expectLog("free space again", spaceWith(192, 0), "the disk has enough free space again")
 }

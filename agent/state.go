@@ -41,7 +41,7 @@ type electionState struct {
 	electionUpgrade
 }
 
-// runState is reset when Postgres ends.
+// runState is reset when Postgres exits.
 type runState struct {
 	gateControl
 	diagnosis

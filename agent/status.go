@@ -44,22 +44,22 @@ type problems struct {
 // is idle a status may wait to be batched with other messages, and only the raft leader gets each one: the others get
 // enough to satisfy StatusFresh.
 func (m *Machine) sendStatus() {
-	news := m.status.sentAt == 0
-	if !news && m.now < m.status.sentAt+statusInterval-statusSlack {
+	urgent := m.status.sentAt == 0
+	if !urgent && m.now < m.status.sentAt+statusInterval-statusSlack {
 		return
 	}
 	m.status.sentAt = m.now
-	calm := m.Idle() && !m.st.Async() && m.now < m.voter.grants.Last+cluster.RenewEvery(m.st.Lease())*3/2
-	rest := calm && m.status.wasIdle && !news
-	all := !rest || m.raftLeader == 0 || m.now >= m.status.broadcastAt+idleStatusInterval-statusSlack
+	idle := m.Idle() && !m.st.Async() && m.now < m.voter.grants.Last+cluster.RenewEvery(m.st.Lease())*3/2
+	batch := idle && m.status.wasIdle && !urgent
+	all := !batch || m.raftLeader == 0 || m.now >= m.status.broadcastAt+idleStatusInterval-statusSlack
 	if all {
 		m.status.broadcastAt = m.now
 	}
-	m.status.wasIdle = calm
+	m.status.wasIdle = idle
 	s := m.Status()
 	for _, p := range m.peers {
 		if p.out && (all || p.inc == m.raftLeader) {
-			m.emit(Send{To: p.inc, Env: cluster.Envelope{Status: &s}, Later: rest})
+			m.emit(Send{To: p.inc, Env: cluster.Envelope{Status: &s}, Later: batch})
 		}
 	}
 	if m.st.Member(m.opt.Self) == nil && m.removalReason() == "" {
@@ -105,8 +105,8 @@ func (m *Machine) Status() cluster.Status {
 	if m.st == nil {
 		return s
 	}
-	if s.Eligible && m.node.exitReason != "" && !m.electing() { // it may end again, so nothing but an election may choose it
-		s.Eligible, s.WhyNot = false, "its postgres ended, and has not streamed since"
+	if s.Eligible && m.node.exitReason != "" && !m.electing() { // it may exit again, so nothing but an election may choose it
+		s.Eligible, s.WhyNot = false, "its postgres exited, and has not streamed since"
 	}
 	s.OtherSystem, s.Guarded = m.otherSystem() && !m.outdated(), m.stop.guard.on
 	s.GrantAgeMS = (m.now - m.voter.grants.Last).Milliseconds()
@@ -116,7 +116,7 @@ func (m *Machine) Status() cluster.Status {
 			s.Advice = append(s.Advice, m.node.connHolder)
 		}
 		if why := m.upgrade.attempt.failed; why != "" {
-			s.Advice = append(s.Advice, fmt.Sprintf("the last `pgquorum upgrade` failed, and the data are as they were: %.1000s", why))
+			s.Advice = append(s.Advice, fmt.Sprintf("the last `pgquorum upgrade` failed, and the data is unchanged: %.1000s", why))
 		}
 		s.Checks, s.Upgrading, s.Weak = m.image.amcheckCreated, m.upgradeProgress(), m.image.weakCommitSettings
 		if text := m.node.cancelled.advice(m.now); text != "" {
@@ -163,7 +163,7 @@ func (m *Machine) taskProgress() string {
 	}
 	text := cmp.Or(m.tasks.note, taskDescriptions[m.tasks.foreground.Kind])
 	if m.tasks.inForeground(TaskClone) && m.node.end.quality == endForeign && !m.st.Assigned(max(m.node.diskTL, m.node.end.pos.Timeline)) {
-		text += "; somebody had promoted its Postgres by hand, which only pgquorum may do"
+		text += "; its Postgres was promoted manually, which only pgquorum may do"
 	}
 	return text
 }

@@ -26,9 +26,9 @@ func (l *harness) statuses() (n int, later bool) {
 	return n, later
 }
 
-// TestStatusWaitsOnlyAtRest: only a status of a node idle, without news, may wait for other messages. A failover never
-// waits for one.
-func TestStatusWaitsOnlyAtRest(t *testing.T) {
+// TestStatusIsBatchedOnlyWhenIdle: only an unchanged status of an idle node may be batched with other messages. A
+// failover never waits for one.
+func TestStatusIsBatchedOnlyWhenIdle(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	renewed := func() {
 		l.receive(1, cluster.Envelope{Renew: &cluster.Renew{Epoch: 2, LeaseMS: 2000, Config: 1}})
@@ -47,17 +47,17 @@ func TestStatusWaitsOnlyAtRest(t *testing.T) {
 	l.m.node.upstream.agree(cluster.AttachOK{}, "a")
 	l.m.node.upstream.set(2, bootOf(1), l.now)
 	renewed()
-	expect("the first one at rest", false)
+	expect("the first one while idle", false)
 	heard := map[cluster.Incarnation]int{}
 	for range 8 {
 		renewed()
-		expect("at rest", true)
+		expect("idle", true)
 		for _, to := range []cluster.Incarnation{1, 3} {
 			heard[to] += len(l.sent(to, func(e cluster.Envelope) bool { return e.Status != nil }))
 		}
 	}
 	if heard[1] != 8 || heard[3] != 2 {
-		t.Fatalf("in 0.8 s at rest the leader and another hear %v statuses", heard)
+		t.Fatalf("in 0.8 s while idle the leader and another peer receive %v statuses", heard)
 	}
 	l.step(LinkUp{Inc: 3, Name: "c", Boot: cluster.Boot{Number: 2, ID: 9}, Out: true})
 	l.step(LinkUp{Inc: 3, Name: "c", Boot: cluster.Boot{Number: 2, ID: 9}})
@@ -66,21 +66,21 @@ func TestStatusWaitsOnlyAtRest(t *testing.T) {
 	}
 	for _, a := range l.out {
 		if s, ok := a.(Send); ok && s.Later {
-			t.Fatalf("what is new waits: %+v", s)
+			t.Fatalf("an urgent status is deferred: %+v", s)
 		}
 	}
 	l.now += time.Second // nobody renews the lease, and the raft leader checks the age of the last grant (PROTOCOL 5.1.a)
 	expect("a lease that is not renewed", false)
 }
 
-// TestPortOfPostgres: the other nodes are told the port of Postgres, which may stand only in its own files.
+// TestPortOfPostgres: the other nodes are told the port of Postgres, which may be set only in its configuration files.
 func TestPortOfPostgres(t *testing.T) {
 	l := newHarness(t, 1, healthyState(), func(o *Options) { o.LastServed = true })
 	l.finishTask(TaskInspect, Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}})
 	l.grantLeases()
 	l.finishTask(TaskStartPrimary, Result{Flush: 0x3100, Port: 5433})
 	if got := l.m.Status().Port; got != 5433 {
-		t.Errorf("it says port %d", got)
+		t.Errorf("it reports port %d", got)
 	}
 	l.receive(2, cluster.Envelope{Attach: &cluster.Attach{Epoch: 2, Claim: cluster.Position{Timeline: 2, LSN: 0x3000}}})
 	l.finishTask(TaskCheckAttach, Result{Flush: 0x3100})
@@ -90,8 +90,7 @@ func TestPortOfPostgres(t *testing.T) {
 	}
 }
 
-// TestOneWarningIsEnough: what a node tries again, and what then works, is no reason to warn an operator, and neither
-// is the same refusal again and again.
+// TestOneWarningIsEnough: a failure that succeeds on retry logs no warning, and a repeated refusal logs only one.
 func TestOneWarningIsEnough(t *testing.T) {
 	warnings := func(l *harness, msg string) (n int) {
 		for _, a := range l.all {
@@ -129,31 +128,31 @@ func TestOneWarningIsEnough(t *testing.T) {
 	}
 }
 
-// TestAloneSaysWhatIsNeeded: after a stop of all nodes, the first one that starts can do nothing. Its log names the
-// nodes it needs, and reports that the data are there, although it has not inspected them yet.
-func TestAloneSaysWhatIsNeeded(t *testing.T) {
+// TestLoneNodeLogsQuorumAdvice: after a stop of all nodes, the first one that starts can do nothing. Its log names the
+// nodes it needs, and reports that the data is there, although it has not inspected them yet.
+func TestLoneNodeLogsQuorumAdvice(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), func(o *Options) { o.HasData, o.Boot.Number = true, 2 })
 	for _, inc := range []cluster.Incarnation{1, 3} {
 		l.step(LinkDown{Inc: inc, Boot: bootOf(inc), Out: true})
 		l.step(LinkDown{Inc: inc, Boot: bootOf(inc)})
 	}
 	l.step(RaftChanged{Term: 2})
-	var told []string
+	var logged []string
 	for range 100 {
 		l.now += 100 * time.Millisecond
 		for _, a := range l.step(Tick{}) {
 			if w, ok := a.(Log); ok && w.Level == slog.LevelInfo {
-				told = append(told, w.Msg)
+				logged = append(logged, w.Msg)
 			}
 		}
 	}
-	if want := "2 of 3 nodes are needed; start a or c, or fix the network. The data of b are here. Ask the others for their status: they may serve. Are they lost for ever? If you have backups, check them first (pgquorum backups): a restore may bring back more. Otherwise: pgquorum recover"; !slices.Equal(told, []string{want}) {
-		t.Errorf("told %q, want %q once; rule %s", told, want, l.m.decision.rule)
+	if want := "2 of 3 nodes are needed; start a or c, or fix the network. The data of b is here. Check the status of the others: they may be serving. Are they permanently lost? If you have backups, check them first (pgquorum backups): a restore may bring back more. Otherwise: pgquorum recover"; !slices.Equal(logged, []string{want}) {
+		t.Errorf("logged %q, want %q once; rule %s", logged, want, l.m.decision.rule)
 	}
 }
 
-// TestTasksInWords: an operator reads what a node does in words, and not the names of tasks.
-func TestTasksInWords(t *testing.T) {
+// TestTaskDescriptions: the status shows a description of the task, not its name.
+func TestTaskDescriptions(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	if s := l.m.Status(); s.Task != string(TaskInspect) || s.TaskNote != "reading the data directory" {
 		t.Errorf("%q, %q", s.Task, s.TaskNote)
@@ -164,7 +163,7 @@ func TestTasksInWords(t *testing.T) {
 	}
 }
 
-// TestRepeatedProposal: the guard that refuses the second copy of a proposal is no reason to warn anybody.
+// TestRepeatedProposal: a rejected duplicate of a proposal logs no warning.
 func TestRepeatedProposal(t *testing.T) {
 	l := newPrimary(t)
 	for _, a := range l.step(Applied{Index: 200, State: l.st, Events: []cluster.Event{{Kind: "rejected", Detail: "change_d: another change is pending"}}}) {

@@ -10,26 +10,26 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestCrashIsToldAfterTheKill: a primary whose Postgres has ended tells the raft leader, and reports for the election,
-// as soon as its kill has returned and its promise is durable. It does not wait until every process is gone: only its
-// files need that (PROTOCOL 5.2.a).
-func TestCrashIsToldAfterTheKill(t *testing.T) {
+// TestCrashIsReportedAfterTheKill: a primary whose Postgres has exited notifies the raft leader, and reports for the
+// election, as soon as its kill has returned and its promise is durable. It does not wait until every process is gone:
+// only its files need that (PROTOCOL 5.2.a).
+func TestCrashIsReportedAfterTheKill(t *testing.T) {
 	l := newPrimary(t)
 	l.step(RaftChanged{Term: 2, Leader: 2})
 	down := func(e cluster.Envelope) bool { return e.PgDown != nil }
-	told := func(e Event) bool { l.step(e); return len(l.sent(2, down)) != 0 }
-	if told(Exited{Why: "killed by signal 9"}) {
-		t.Fatal("told before the kill has returned")
+	reported := func(e Event) bool { l.step(e); return len(l.sent(2, down)) != 0 }
+	if reported(Exited{Why: "killed by signal 9"}) {
+		t.Fatal("reported before the kill has returned")
 	}
 	kill := l.latestTask(TaskKill)
 	if kill == nil {
 		t.Fatal("what the postmaster left is not killed")
 	}
-	if told(Killed{ID: kill.ID - 1}) {
-		t.Fatal("told after another kill")
+	if reported(Killed{ID: kill.ID - 1}) {
+		t.Fatal("reported after another kill")
 	}
-	if !told(Killed{ID: kill.ID}) && !told(PromiseSaved{Epoch: 3}) {
-		t.Fatalf("not told: rule %s: %s", l.m.decision.rule, l.m.decision.Why)
+	if !reported(Killed{ID: kill.ID}) && !reported(PromiseSaved{Epoch: 3}) {
+		t.Fatalf("not reported: rule %s: %s", l.m.decision.rule, l.m.decision.Why)
 	}
 	report := func(e cluster.Envelope) bool { return e.Report != nil }
 	l.beginElection(cluster.CausePgDown)
@@ -47,7 +47,7 @@ func TestCrashIsToldAfterTheKill(t *testing.T) {
 	}
 }
 
-// TestSlowStart: a primary whose Postgres takes long to start in place is given up if another node can serve
+// TestSlowStart: a primary whose Postgres takes long to start in place steps down if another node can serve
 // (PROTOCOL 5.1.b).
 func TestSlowStart(t *testing.T) {
 	l := newHarness(t, 1, healthyState(), func(o *Options) { o.LastServed = true })
@@ -70,10 +70,10 @@ func TestSlowStart(t *testing.T) {
 		}
 	}
 	if pass(9 * time.Second); l.latestTask(TaskKill) != nil {
-		t.Fatalf("given up too early: %s", l.m.decision.Why)
+		t.Fatalf("steps down too early: %s", l.m.decision.Why)
 	}
 	if pass(2 * time.Second); l.latestTask(TaskKill) == nil {
-		t.Fatalf("it goes on starting: rule %s: %s", l.m.decision.rule, l.m.decision.Why)
+		t.Fatalf("it keeps starting: rule %s: %s", l.m.decision.rule, l.m.decision.Why)
 	}
 }
 
@@ -92,7 +92,7 @@ func TestHistoryNamesOOMKill(t *testing.T) {
 		}
 		l.apply(*c)
 		if why := l.st.WhyElected(3, c.BeginElection.Cause, "a"); strings.Contains(why, "out of memory") != oom {
-			t.Errorf("OOM kill: %t, and the history says %q", oom, why)
+			t.Errorf("OOM kill: %t, and the history shows %q", oom, why)
 		}
 	}
 }
@@ -108,6 +108,6 @@ func TestLostLeaseIsNamed(t *testing.T) {
 	l.finishTask(TaskKill, Result{})
 	l.grantLeases()
 	if d := l.m.node.down; d == nil || !strings.Contains(d.Why, "lost its lease") {
-		t.Errorf("it gives up with %+v, by rule %s", d, l.m.decision.rule)
+		t.Errorf("it steps down with %+v, by rule %s", d, l.m.decision.rule)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// stopState is the planned stop of this node (PROTOCOL 10.3). Nothing takes it back.
+// stopState is the planned stop of this node (PROTOCOL 10.3). It cannot be cancelled.
 type stopState struct {
 	guard  stopGuardState // the wait for the other nodes, before the stop begins
 	begun  bool
@@ -75,7 +75,7 @@ func (m *Machine) stopStep() bool {
 	switch {
 	case m.tasks.inForeground(TaskStop) && m.tasks.foreground.Patience > 0 && late:
 		m.tasks.foreground.Patience = 0
-		m.emit(Cancel{ID: m.tasks.foreground.ID}) // this ends the smart shutdown, and the task goes on with a fast one
+		m.emit(Cancel{ID: m.tasks.foreground.ID}) // this ends the smart shutdown, and the task continues with a fast one
 		return true
 	case m.shutdownCutShort():
 		m.killPostgres()
@@ -98,7 +98,7 @@ func (m *Machine) stopStep() bool {
 	if m.pg.Running {
 		if late && (m.tasks.foreground != nil || m.switchover.active()) {
 			if m.switchover.active() {
-				m.failoverFromSwitchover("it had to stop before it had handed over")
+				m.failoverFromSwitchover("it had to stop before the switchover was complete")
 			}
 			m.killPostgres()
 		} else {

@@ -64,15 +64,15 @@ func TestStackThatStops(t *testing.T) {
 		p.receive(i, cluster.Envelope{Leaving: &cluster.Leaving{}})
 	}
 	if p.step(Tick{}); !exits() {
-		t.Error("waits for a successor that nobody can be")
+		t.Error("waits for a successor although none can be elected")
 	}
 }
 
-// TestGoodbyeAfterPostgres: PID 1 says goodbye and ends only after Postgres has ended, in whichever way that happens
+// TestGoodbyeAfterPostgres: PID 1 says goodbye and exits only after Postgres has exited, in whichever way that happens
 // (PROTOCOL 6.1).
 func TestGoodbyeAfterPostgres(t *testing.T) {
 	l := newStandby(t)
-	leaves := func() bool {
+	exited := func() bool {
 		for _, a := range l.all {
 			if _, ok := a.(Exit); ok {
 				return true
@@ -84,19 +84,19 @@ func TestGoodbyeAfterPostgres(t *testing.T) {
 	l.now += standbyWait
 	l.step(Tick{})
 	stop := l.latestTask(TaskStop)
-	if stop == nil || leaves() {
-		t.Fatalf("stop %+v, leaves: %v", stop, leaves())
+	if stop == nil || exited() {
+		t.Fatalf("stop %+v, leaves: %v", stop, exited())
 	}
 	l.step(Done{ID: stop.ID, Err: errors.New("postgres does not end")})
 	l.step(Tick{})
-	if l.latestTask(TaskKill) == nil || leaves() {
-		t.Fatalf("kill %+v, leaves: %v", l.latestTask(TaskKill), leaves())
+	if l.latestTask(TaskKill) == nil || exited() {
+		t.Fatalf("kill %+v, leaves: %v", l.latestTask(TaskKill), exited())
 	}
 	l.step(Killed{ID: l.latestTask(TaskKill).ID})
-	if leaves() {
+	if exited() {
 		t.Fatal("leaves while processes may still be there")
 	}
-	if l.finishTask(TaskKill, Result{}); !leaves() {
+	if l.finishTask(TaskKill, Result{}); !exited() {
 		t.Fatal("stays")
 	}
 }
@@ -117,28 +117,28 @@ func TestLongShutdown(t *testing.T) {
 	}
 }
 
-// TestLateStop: a primary that is killed at the end of its stop, because its checkpoint takes so long, tells the others
-// before it leaves.
+// TestLateStop: a primary that is killed at the end of its stop, because its checkpoint takes so long, notifies the
+// others before it exits.
 func TestLateStop(t *testing.T) {
 	l := newPrimary(t)
 	l.m.opt.StopTimeout = time.Second
 	l.observeSenders(2, 3)
 	l.step(StopRequested{})
 	if l.latestTask(TaskCheckpoint) == nil {
-		t.Fatal("no hand-over begins")
+		t.Fatal("no switchover begins")
 	}
 	l.grantLeases()
 	l.now += 1100 * time.Millisecond
 	l.step(Tick{})
-	leaves := func() bool { return slices.ContainsFunc(l.all, func(a Action) bool { _, ok := a.(Exit); return ok }) }
-	if l.finishTask(TaskKill, Result{}); leaves() {
-		t.Fatal("it leaves before it has told anybody")
+	exited := func() bool { return slices.ContainsFunc(l.all, func(a Action) bool { _, ok := a.(Exit); return ok }) }
+	if l.finishTask(TaskKill, Result{}); exited() {
+		t.Fatal("it exits before it has notified the others")
 	}
 	l.step(PromiseSaved{Epoch: 3})
 	if d := l.m.leader.down; d == nil || !d.Killed { // it is the raft leader itself, so it sends no message
-		t.Errorf("the others are not told: rule %s: %s", l.m.decision.rule, l.m.decision.Why)
+		t.Errorf("the others are not notified: rule %s: %s", l.m.decision.rule, l.m.decision.Why)
 	}
-	if l.step(Tick{}); !leaves() {
+	if l.step(Tick{}); !exited() {
 		t.Error("it stays")
 	}
 }

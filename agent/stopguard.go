@@ -49,7 +49,7 @@ func stopBlockers(self stopPeer, others []stopPeer) string {
 	for _, o := range others {
 		switch {
 		case !o.present:
-			why = append(why, string(o.name)+" is not in reach")
+			why = append(why, string(o.name)+" is not reachable")
 		case o.leaving:
 			why = append(why, string(o.name)+" is stopping")
 		case !o.healthy:
@@ -76,7 +76,7 @@ func (m *Machine) stopGuardStep() bool {
 	waits := stopBlockers(self, others)
 	switch {
 	case m.now > g.since+m.opt.StopGuard:
-		m.log(waits != "", "planned stop waits no longer", "", cmp.Or(waits, "the other nodes are well"))
+		m.log(waits != "", "planned stop waits no longer", "", cmp.Or(waits, "the other nodes are healthy"))
 	case m.now < g.since+stopGuardMinWait:
 		return false
 	case waits != "":

@@ -24,7 +24,7 @@ type switchoverState struct {
 	held    time.Duration // when gateways were told to queue new clients
 	epoch   cluster.Epoch
 	upgrade bool             // the primary stops in order to upgrade the data during the election (20.5)
-	system  cluster.SystemID // of the data that an upgrade, or its undoing, is to replace
+	system  cluster.SystemID // of the data that an upgrade, or its rollback, is to replace
 	request *cluster.Request // to be answered
 	from    cluster.Incarnation
 
@@ -37,7 +37,7 @@ const (
 	switchoverNone       switchoverPhase = iota
 	switchoverCheckpoint                 // a checkpoint, so that the stop is short
 	switchoverCatchUp                    // waiting until the target has almost all WAL
-	switchoverHold                       // gateways let new clients wait; those that it let through a moment ago log in
+	switchoverHold                       // gateways queue new clients; those already forwarded finish logging in
 	switchoverStopping                   // Postgres stops here
 	switchoverElection                   // the raft leader was asked for an election
 )
@@ -52,29 +52,29 @@ func (h *switchoverState) active() bool {
 func (m *Machine) handleSwitchover(from cluster.Incarnation, r cluster.Request) {
 	refuse := func(why string) { m.refuse(from, r, why) }
 	p := m.peers.get(m.st.Primary())
-	there := !m.electing() && p != nil && p.linked()
-	serves := there && m.present(p) && p.status.Serving
+	reachable := !m.electing() && p != nil && p.linked()
+	serves := reachable && m.present(p) && p.status.Serving
 	switch {
 	case m.isPrimary() && (m.node.serving || !m.st.Paused):
 		m.switchoverOnPrimary(from, r)
 	case serves && from != m.opt.Self:
-		refuse("there is a primary, " + string(p.name) + ", which the node that was asked does not hear: run the command there")
-	case from == m.opt.Self && (serves || there && !m.st.Paused):
+		refuse("there is a primary, " + string(p.name) + ", which the node that received the command cannot reach: run the command there")
+	case from == m.opt.Self && (serves || reachable && !m.st.Paused):
 		m.forward(p.inc, r)
 	case m.electing():
 		refuse("an election is open")
-	case (there || m.isPrimary()) && m.now < m.epochAt+cluster.ServeDeadline:
+	case (reachable || m.isPrimary()) && m.now < m.epochAt+cluster.ServeDeadline:
 		refuse(string(m.st.NameOf(m.st.Primary())) + " was elected a moment ago and is about to serve")
 	case !m.st.Paused:
-		refuse("there is no primary in reach of " + string(m.opt.Name) + ", and automatic failover is on")
+		refuse("no primary is reachable from " + string(m.opt.Name) + ", and automatic failover is on")
 	case m.isRaftLeader() && m.switchover.phase != switchoverNone && m.switchover.epoch == m.epoch():
-		refuse("a switchover is under way")
+		refuse("a switchover is in progress")
 	case m.isRaftLeader():
 		m.requestElection(from, r)
 	case from == m.opt.Self && m.raftLeader != 0:
 		m.forward(m.raftLeader, r)
 	default:
-		refuse("no majority of the nodes is in reach of " + string(m.opt.Name))
+		refuse("no majority of the nodes is reachable from " + string(m.opt.Name))
 	}
 }
 
@@ -83,11 +83,11 @@ func (m *Machine) switchoverOnPrimary(from cluster.Incarnation, r cluster.Reques
 	target, why := m.chooseTarget(r.Target)
 	switch {
 	case m.switchover.phase != switchoverNone && m.switchover.epoch == m.epoch():
-		why = "a switchover is under way" + cluster.NothingDoneSuffix
+		why = "a switchover is in progress" + cluster.NothingDoneSuffix
 	case !m.node.serving:
 		why = "the primary is not serving yet" + cluster.NothingDoneSuffix
 	case target != 0:
-		m.beginSwitchover(target, "an operator ordered it")
+		m.beginSwitchover(target, "an operator requested it")
 		m.switchover.request, m.switchover.from, m.switchover.requestedAt = &r, from, m.now
 		if m.slots.logicalDecoding {
 			m.maintenance.startedAt = m.now - maintenanceInterval // list the slots now: one may be new
@@ -129,8 +129,8 @@ func (m *Machine) chooseTarget(name cluster.NodeName) (cluster.Incarnation, stri
 	return 0, "no standby can take over" + cluster.NothingDoneSuffix
 }
 
-// compareStandbys compares two standbys. If both have almost all WAL, it goes by their replay; otherwise by what they
-// have.
+// compareStandbys compares two standbys. If both have almost all WAL, it compares their replay positions; otherwise
+// their flush positions.
 func (f *Facts) compareStandbys(a, b cluster.Sender) int {
 	flush := cmp.Compare(a.Flush, b.Flush)
 	if min(a.Flush, b.Flush)+cluster.SegmentBytes <= f.Position.LSN {
@@ -148,7 +148,7 @@ func (m *Machine) whyNotTarget(p *peer, mb *cluster.Member) (string, cluster.Sen
 	case m.st.Dismissed(mb.Name):
 		return "about to be removed", none
 	case !m.present(p):
-		return "not in reach", none
+		return "not reachable", none
 	case p.leaving || p.status.Leaving:
 		return "stopping", none
 	case !p.status.Eligible:
@@ -209,7 +209,7 @@ func (m *Machine) switchoverStep() {
 		return
 	}
 	switch h.phase {
-	case switchoverCheckpoint: // the checkpoint has not begun, because another task was under way
+	case switchoverCheckpoint: // the checkpoint has not begun, because another task was in progress
 		m.runTask(Task{Kind: TaskCheckpoint, Limit: time.Minute})
 	case switchoverCatchUp, switchoverHold:
 		mb := m.st.Member(h.target)
@@ -256,7 +256,7 @@ func (m *Machine) stopForTarget() {
 	for _, q := range m.peers {
 		switch {
 		case q.inc == m.switchover.target:
-		case m.switchover.upgrade: // one of them keeps the old data, and needs all of them
+		case m.switchover.upgrade: // one of them keeps the old data, and needs all WAL
 			slots = append(slots, cluster.SlotName(q.inc))
 		default:
 			m.send(q.inc, cluster.Envelope{Detach: &cluster.Detach{Epoch: m.epoch(), Why: "switchover"}})
@@ -289,7 +289,7 @@ func (m *Machine) onSwitchoverTaskDone(t *runningTask, r Result) {
 func (m *Machine) abortSwitchover(why string) {
 	m.switchover.phase = switchoverNone
 	m.log(true, "switchover failed", "", why)
-	m.answerSwitchover(false, why+"; the primary goes on")
+	m.answerSwitchover(false, why+"; the primary keeps serving")
 }
 
 // onSwitchoverTaskFailed handles the failure of a task of the switchover.
@@ -346,12 +346,12 @@ func (m *Machine) advancePrimaryChange() {
 			m.answerSwitchover(ok, msg)
 		}
 	}
-	most := requestTimeout
+	timeout := requestTimeout
 	if h.upgrade {
-		most = 3 * cluster.UpgradeLimit
+		timeout = 3 * cluster.UpgradeLimit
 	}
-	if m.now > h.began+most {
+	if m.now > h.began+timeout {
 		h.phase = switchoverNone
-		m.answerSwitchover(false, "the election takes long; see the status")
+		m.answerSwitchover(false, "the election is taking long; see pgquorum status")
 	}
 }

@@ -29,7 +29,7 @@ func (m *Machine) slotsAllowSwitchover(target *peer) bool {
 	case s.listedAt < h.requestedAt && m.now < h.requestedAt+slotListWait:
 	case len(s.primaryOnly) > 0:
 		m.refuseSwitchover("these logical slots exist only on the primary, and would be lost: " + strings.Join(s.primaryOnly, ", ") +
-			". pgquorum status says how to keep them. " + loseSlotsHint)
+			". pgquorum status shows how to keep them. " + loseSlotsHint)
 		return false
 	case len(missing) == 0:
 		return true

@@ -68,7 +68,7 @@ func TestSwitchoverKeepsSlots(t *testing.T) {
 			}
 			got := l.answers()[0]
 			if got.OK || !strings.Contains(got.Msg, c.refusal) || !strings.HasSuffix(got.Msg, "--may-lose-slots"+cluster.NothingDoneSuffix) || !l.m.Service().Writes {
-				t.Errorf("%+v, and gateways are told %+v", got, l.m.Service())
+				t.Errorf("%+v, and gateways receive %+v", got, l.m.Service())
 			}
 		})
 	}
@@ -78,11 +78,11 @@ func TestSwitchoverKeepsSlots(t *testing.T) {
 func TestStandbyNamesSyncedSlots(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	if got := l.m.Status().Synced; got == nil || len(got) > 0 {
-		t.Errorf("before it has looked: %#v", got)
+		t.Errorf("before its first check: %#v", got)
 	}
 	l.m.onMaintenanceDone(&runningTask{Task: Task{Slots: []string{"good", "new"}}}, Done{Result: Result{Unready: []string{"new"}}})
 	if got := l.m.Status().Synced; !slices.Equal(got, []string{"good"}) {
-		t.Errorf("it says %v", got)
+		t.Errorf("it reports %v", got)
 	}
 	if l.m.resetRunState(); len(l.m.Status().Synced) > 0 {
 		t.Error("it vouches for slots that a rewind or clone may have removed")

@@ -32,7 +32,7 @@ func TestSwitchoverWaitsForReplay(t *testing.T) {
 	}
 }
 
-// TestNoSwitchoverToAStart: a standby that streams and lets nobody in would have to start again.
+// TestNoSwitchoverToAStart: a standby that streams but accepts no connections would have to restart.
 func TestNoSwitchoverToAStart(t *testing.T) {
 	l := newPrimary(t)
 	p := l.m.peers.get(2)
@@ -43,7 +43,7 @@ func TestNoSwitchoverToAStart(t *testing.T) {
 	}
 }
 
-// TestBarredStandby: nobody could follow a node whose Postgres keeps the others out. It is no target (PROTOCOL 12.2.d).
+// TestBarredStandby: a node whose Postgres rejects replication connections is not a valid target (PROTOCOL 12.2.d).
 func TestBarredStandby(t *testing.T) {
 	l := newPrimary(t)
 	l.observeSenders(2, 3)
@@ -56,19 +56,19 @@ func TestBarredStandby(t *testing.T) {
 	}
 }
 
-// passClientHold takes the moment before a switchover in which gateways are told, and Postgres still serves those that
-// it has (PROTOCOL 10.1.c).
+// passClientHold advances through the phase of a switchover in which gateways queue new clients, and Postgres still
+// serves the connected ones (PROTOCOL 10.1.c).
 func (l *harness) passClientHold() {
 	l.t.Helper()
 	if l.m.Service().Writes || !l.m.node.serving || l.latestTask(TaskSwitchover) != nil {
-		l.t.Fatalf("gateways are not told before the stop: %+v", l.m.Service())
+		l.t.Fatalf("gateways are not notified before the stop: %+v", l.m.Service())
 	}
 	l.now += minClientHold
 	l.step(Tick{})
 }
 
 // TestSwitchoverWhileSettling: a change of durability waits for a standby, and a switchover is requested. The standby
-// may still attach, and the switchover, which cannot begin, is given up.
+// may still attach, and the switchover, which cannot begin, is aborted.
 func TestSwitchoverWhileSettling(t *testing.T) {
 	l := newPrimary(t)
 	l.observeSenders(2, 3)
@@ -94,7 +94,7 @@ func TestSwitchoverWhileSettling(t *testing.T) {
 	t.Fatal("the switchover neither begins nor ends")
 }
 
-// TestLeaseLostInHandover: if Postgres is killed during a switchover, the primary has to give up. Otherwise it would
+// TestLeaseLostInHandover: if Postgres is killed during a switchover, the primary has to step down. Otherwise it would
 // neither serve nor let others take over, because its lease is granted again.
 func TestLeaseLostInHandover(t *testing.T) {
 	l := newPrimary(t)
@@ -104,7 +104,7 @@ func TestLeaseLostInHandover(t *testing.T) {
 	l.observeSenders(2, 3)
 	l.passClientHold()
 	if l.latestTask(TaskSwitchover) == nil {
-		t.Fatal("no hand-over began")
+		t.Fatal("no switchover began")
 	}
 	l.now += 5 * time.Second
 	l.step(Tick{})
@@ -113,7 +113,7 @@ func TestLeaseLostInHandover(t *testing.T) {
 	l.step(PromiseSaved{Epoch: 3})
 	l.step(Tick{})
 	if d := l.m.leader.down; d == nil || !d.Killed { // it is the raft leader itself, so it sends no message
-		t.Fatalf("it does not give up: rule %s %s, phase %d", l.m.decision.rule, l.m.decision.Why, l.m.switchover.phase)
+		t.Fatalf("it does not step down: rule %s %s, phase %d", l.m.decision.rule, l.m.decision.Why, l.m.switchover.phase)
 	}
 }
 
@@ -127,7 +127,7 @@ func TestOutageOfAHungHandover(t *testing.T) {
 	l.observeSenders(2, 3)
 	l.passClientHold()
 	if l.latestTask(TaskSwitchover) == nil || l.m.Service().Writes {
-		t.Fatal("no hand-over began")
+		t.Fatal("no switchover began")
 	}
 	l.now += 5 * time.Second
 	l.step(Tick{})
@@ -145,9 +145,9 @@ func TestOutageOfAHungHandover(t *testing.T) {
 	}
 }
 
-// TestNobodyAttachesDuringAHandover: only the target gets the shutdown record. The other standbys are disconnected
+// TestNoAttachDuringSwitchover: only the target gets the shutdown record. The other standbys are disconnected
 // before the stop, and may not attach again (PROTOCOL 10.1.d).
-func TestNobodyAttachesDuringAHandover(t *testing.T) {
+func TestNoAttachDuringSwitchover(t *testing.T) {
 	l := newPrimary(t)
 	l.observeSenders(2, 3)
 	l.step(Requested{Request: cluster.Request{ID: 1, Op: "switchover", Target: "b"}})
@@ -164,12 +164,12 @@ func TestNobodyAttachesDuringAHandover(t *testing.T) {
 			}
 		case Run:
 			if x.Task.Kind == TaskSwitchover && (len(sent) != 1 || sent[0] != 3 || !slices.Equal(x.Task.Slots, []string{cluster.SlotName(2)})) {
-				t.Fatalf("the stop begins, sent away: %v, kept: %s", sent, x.Task.Slots)
+				t.Fatalf("the stop begins, detached: %v, kept: %s", sent, x.Task.Slots)
 			}
 		}
 	}
 	if l.latestTask(TaskSwitchover) == nil {
-		t.Fatal("no hand-over began")
+		t.Fatal("no switchover began")
 	}
 	l.receive(3, cluster.Envelope{Attach: &cluster.Attach{Epoch: 2, Claim: cluster.Position{Timeline: 2, LSN: 0x3000}}})
 	no := l.sent(3, func(e cluster.Envelope) bool { return e.Diverged != nil && e.Diverged.Retry })
@@ -178,9 +178,9 @@ func TestNobodyAttachesDuringAHandover(t *testing.T) {
 	}
 }
 
-// TestElectionEndsAHandover: an election that begins before the switchover has stopped anything ends the switchover,
+// TestElectionAbortsSwitchover: an election that begins before the switchover has stopped anything ends the switchover,
 // and the operator is told.
-func TestElectionEndsAHandover(t *testing.T) {
+func TestElectionAbortsSwitchover(t *testing.T) {
 	l := newPrimary(t)
 	l.observeSenders(2, 3)
 	l.step(Requested{Request: cluster.Request{ID: 1, Op: "switchover", Target: "b"}})
@@ -208,7 +208,7 @@ func TestHoldWithoutTarget(t *testing.T) {
 	l.observeSenders(2, 3)
 	l.passClientHold()
 	if l.latestTask(TaskSwitchover) == nil {
-		t.Error("no hand-over once the target is back")
+		t.Error("no switchover once the target is back")
 	}
 }
 
@@ -222,12 +222,12 @@ func TestHoldForTransactions(t *testing.T) {
 		l.finishTask(TaskCheckpoint, Result{})
 		l.step(Tick{})
 		if s := l.m.Service(); s.Writes || !s.Holds {
-			t.Fatalf("gateways are told %+v", s)
+			t.Fatalf("gateways receive %+v", s)
 		}
 		l.step(OpenTransactions{Transactions: 2})
 		l.now += minClientHold
 		if l.step(Tick{}); l.latestTask(TaskSwitchover) != nil {
-			t.Fatal("the transactions are cut off")
+			t.Fatal("the transactions are interrupted")
 		}
 		if stays {
 			l.now += maxClientHold
@@ -236,7 +236,7 @@ func TestHoldForTransactions(t *testing.T) {
 			l.step(OpenTransactions{})
 		}
 		if l.latestTask(TaskSwitchover) == nil {
-			t.Errorf("no hand-over, although the transactions stay open: %v", stays)
+			t.Errorf("no switchover, although the transactions stay open: %v", stays)
 		}
 	}
 }

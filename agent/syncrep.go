@@ -31,7 +31,7 @@ func (m *Machine) settingsIn(st *cluster.State, serving bool) Settings {
 // committed (PROTOCOL 3.7.a).
 type cancelledCommits struct {
 	n          int
-	by         string        // the last one: who; empty: not known
+	by         string        // the client of the last one; empty: unknown
 	at         time.Duration // and when
 	end        cluster.LSN   // all of them are before this
 	replicated bool          // enough standbys have flushed them
@@ -65,7 +65,7 @@ func (c *cancelledCommits) advice(now time.Duration) string {
 	if c.n == 1 {
 		times = "1 time"
 	}
-	text := fmt.Sprintf("%s a client cancelled its commit while it waited for another node, and was told that it is committed; the last one %s ago",
+	text := fmt.Sprintf("%s a client cancelled its commit while it waited for synchronous replication, and the commit was reported as successful; the last one %s ago",
 		times, (now - c.at).Round(time.Second))
 	if c.by != "" {
 		text += " (" + c.by + ")"

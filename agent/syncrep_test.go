@@ -10,9 +10,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestSettleKnowsWhereItComesFrom: a change from k = 0 or from async mode waits for more than the barrier
+// TestSettleFromAsync: a change from k = 0 or from async mode waits for more than the barrier
 // (PROTOCOL 3.3.e, 3.3.f).
-func TestSettleKnowsWhereItComesFrom(t *testing.T) {
+func TestSettleFromAsync(t *testing.T) {
 	l := newPrimary(t)
 	d := l.st.D
 	d.Mode = cluster.ModeAsync
@@ -29,8 +29,8 @@ func TestSettleKnowsWhereItComesFrom(t *testing.T) {
 	}
 }
 
-// TestSettleFromNobody: while k was 0, no commit waited for other nodes (PROTOCOL 3.3.e).
-func TestSettleFromNobody(t *testing.T) {
+// TestSettleFromZero: while k was 0, no commit waited for other nodes (PROTOCOL 3.3.e).
+func TestSettleFromZero(t *testing.T) {
 	st := healthyState()
 	st.D = cluster.Durability{Set: []cluster.Incarnation{1}, Mode: cluster.ModeQuorum}
 	l := newHarness(t, 1, st, func(o *Options) { o.LastServed = true })
@@ -44,29 +44,29 @@ func TestSettleFromNobody(t *testing.T) {
 	}
 }
 
-// TestCancelledWaits: an operator is told of commits whose clients did not wait, as lost with the next failover until
-// other nodes have them.
+// TestCancelledWaits: the status reports commits whose clients cancelled the wait, and warns that a failover would lose
+// them until other nodes have them.
 func TestCancelledWaits(t *testing.T) {
 	var c cancelledCommits
 	sender := func(flush cluster.LSN) []cluster.Sender {
 		return []cluster.Sender{{Flush: flush, Sync: "quorum"}, {Flush: 1 << 20, Sync: "async"}}
 	}
-	says := func(part string) {
+	expectAdvice := func(part string) {
 		t.Helper()
 		if text := c.advice(time.Minute); !strings.Contains(text, part) || (text == "") != (part == "") {
 			t.Errorf("%q, not %q", text, part)
 		}
 	}
 	c.update(Facts{Senders: sender(100)}, 1, 0)
-	says("")
+	expectAdvice("")
 	c.update(Facts{Position: cluster.Position{LSN: 200}, Senders: sender(100), Cancelled: 2, CancelledBy: "role etl"}, 1, 50*time.Second)
-	says("2 times a client cancelled its commit while it waited for another node, and was told that it is committed; the last one 10s ago (role etl). No other node")
+	expectAdvice("2 times a client cancelled its commit while it waited for synchronous replication, and the commit was reported as successful; the last one 10s ago (role etl). No other node")
 	c.update(Facts{Position: cluster.Position{LSN: 300}, Senders: sender(199)}, 1, 2*cancelledAdviceTime)
-	says("a failover now would lose it")
+	expectAdvice("a failover now would lose it")
 	c.update(Facts{Position: cluster.Position{LSN: 300}, Senders: sender(200)}, 1, 51*time.Second)
-	says("By now other nodes have these commits")
+	expectAdvice("By now other nodes have these commits")
 	c.update(Facts{}, 1, 50*time.Second+cancelledAdviceTime+1)
-	says("")
+	expectAdvice("")
 }
 
 // TestHouseIsKeptWhileSettling: a change of durability may wait for a member that has lost its data. That member can be
@@ -83,12 +83,12 @@ func TestHouseIsKeptWhileSettling(t *testing.T) {
 	l.m.node.hasCheckpoint, l.all = false, nil
 	l.now += maintenanceInterval
 	if l.step(Tick{}); l.latestTask(TaskFirstCheckpoint) == nil || l.latestTask(TaskMaintenance) == nil {
-		t.Fatal("neither checkpoint nor housekeeping before the change is settled")
+		t.Fatal("neither checkpoint nor maintenance before the change is settled")
 	}
 }
 
-// TestTakenBackWhileItWasSettled: a change may be taken back before its barrier has arrived. Then the primary carries
-// out that step as well (PROTOCOL 3.3.d).
+// TestTakenBackWhileItWasSettled: a change may be reverted before its barrier has arrived. Then the primary carries out
+// that step as well (PROTOCOL 3.3.d).
 func TestTakenBackWhileItWasSettled(t *testing.T) {
 	l := newPrimary(t)
 	l.observeSenders(2, 3)
@@ -98,7 +98,7 @@ func TestTakenBackWhileItWasSettled(t *testing.T) {
 	l.apply(cluster.Command{RevertD: &cluster.RevertD{Epoch: 2, Rule: "M120"}})
 	l.step(Tick{})
 	if l.latestTask(TaskSettle).ID == first {
-		t.Fatalf("the taking back is not carried out: rule %s: %s", l.m.decision.rule, l.m.decision.Why)
+		t.Fatalf("the revert is not carried out: rule %s: %s", l.m.decision.rule, l.m.decision.Why)
 	}
 	l.finishTask(TaskSettle, Result{Barrier: 0x3300})
 	l.now += time.Second

@@ -9,13 +9,13 @@ import (
 )
 
 // TestStandbyWithoutItsTablespace: a standby that runs on another node's files is killed. It is cloned once its
-// position is known, which is the floor of the clone. A primary goes on (PROTOCOL 8.7, 8.4).
+// position is known, which is the floor of the clone. A primary keeps running (PROTOCOL 8.7, 8.4).
 func TestStandbyWithoutItsTablespace(t *testing.T) {
 	unfit := TablespacesSeen{Trouble: "a uses the same directory", Unfit: true}
 	at := cluster.Position{Timeline: 2, LSN: 0x3000}
-	look := Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: at}
+	inspect := Result{Disk: cluster.DiskPresent, System: 7, DiskTL: 2, HighestTL: 2, Known: true, Position: at}
 	l := newHarness(t, 2, healthyState(), nil)
-	l.finishTask(TaskInspect, look)
+	l.finishTask(TaskInspect, inspect)
 	l.finishTask(TaskStartStandby, Result{})
 	l.step(TablespacesSeen{Trouble: "it is lost with the container"})
 	if s := l.m.Status(); l.latestTask(TaskKill) != nil || s.Trouble == "" || !s.Eligible {
@@ -24,7 +24,7 @@ func TestStandbyWithoutItsTablespace(t *testing.T) {
 	l.step(unfit)
 	kill := l.latestTask(TaskKill)
 	if kill == nil {
-		t.Fatal("it goes on")
+		t.Fatal("it is not killed")
 	}
 	l.step(Killed{ID: kill.ID})
 	l.finishTask(TaskKill, Result{})
@@ -36,14 +36,14 @@ func TestStandbyWithoutItsTablespace(t *testing.T) {
 	if s := l.m.Status(); s.Eligible || s.Trouble != unfit.Trouble {
 		t.Errorf("%+v", s)
 	}
-	l.finishTask(TaskInspect, look)
+	l.finishTask(TaskInspect, inspect)
 	l.now += maxRetryDelay
 	l.receive(1, cluster.Envelope{Status: &primary})
 	c := l.latestTask(TaskClone)
 	if c == nil || c.Floor != at {
 		t.Fatalf("rule %s: %s; %+v", l.m.decision.rule, l.m.decision.Why, c)
 	}
-	l.finishTask(TaskClone, look)
+	l.finishTask(TaskClone, inspect)
 	if s := l.m.Status(); s.Trouble != "" || !s.Eligible {
 		t.Errorf("after the clone: %+v", s)
 	}
@@ -58,15 +58,15 @@ func TestStandbyWithoutItsTablespace(t *testing.T) {
 	l = newHarness(t, 2, healthyState(), nil)
 	l.finishTask(TaskInspect, Result{Disk: cluster.DiskInterrupted, Position: at}) // and there is no node to clone
 	l.step(TablespacesSeen{Trouble: "the files of tablespace 16384 are gone"})
-	looked := l.latestTask(TaskInspect)
+	inspected := l.latestTask(TaskInspect)
 	l.step(TablespacesSeen{})
-	if again := l.latestTask(TaskInspect); again == nil || looked != nil && again.ID == looked.ID {
-		t.Errorf("its disk is not looked at again when they are back: rule %s", l.m.decision.rule)
+	if again := l.latestTask(TaskInspect); again == nil || inspected != nil && again.ID == inspected.ID {
+		t.Errorf("the data directory is not inspected again when the files are back: rule %s", l.m.decision.rule)
 	}
 }
 
-// TestOtherClusterWithoutItsTablespace: data of another Postgres cluster are never touched, even if one of their
-// tablespaces cannot be had (PROTOCOL 9.11).
+// TestOtherClusterWithoutItsTablespace: data of another Postgres cluster is never touched, even if one of its
+// tablespaces is unavailable (PROTOCOL 9.11).
 func TestOtherClusterWithoutItsTablespace(t *testing.T) {
 	at := cluster.Position{Timeline: 2, LSN: 0x3000}
 	l := newHarness(t, 2, healthyState(), nil)

@@ -18,7 +18,7 @@ const (
 	TaskKill         TaskKind = "kill"                             // kill Postgres, and wait until no process is left (PROTOCOL 4.5.b)
 	TaskStop         TaskKind = "stop"                             // stop Postgres cleanly
 	TaskFence        TaskKind = "fence"                            // park the upstream file, end the WAL receivers, read the end of WAL (5.2.b)
-	TaskInspect      TaskKind = "look"                             // look at the data directory and, if Postgres is down, read the end of WAL
+	TaskInspect      TaskKind = "look"                             // inspect the data directory and, if Postgres is down, read the end of WAL
 	TaskInit                  = TaskKind(cluster.TaskInit)         // initialise the founder's data directory
 	TaskPrepare               = TaskKind(cluster.TaskPrepare)      // prepare the founder's data for the cluster
 	TaskStartStandby          = TaskKind(cluster.TaskStartStandby) // start Postgres in recovery
@@ -30,35 +30,35 @@ const (
 	TaskClone                 = TaskKind(cluster.TaskClone)        // replace the data with a base backup
 	TaskRewind                = TaskKind(cluster.TaskRewind)       // run pg_rewind
 	TaskSwitchover   TaskKind = "handover"                         // stop the primary so that its successor gets all WAL (10.1.c to e)
-	TaskCheckpoint   TaskKind = "checkpoint"                       // so that the stop of a hand-over is short (10.1.a)
-	TaskUpgrade      TaskKind = "upgrade"                          // upgrade the data, or take over what another node has made of them (20.5)
-	TaskInstall      TaskKind = "install"                          // put the data in place that lie beside ours (20.7)
+	TaskCheckpoint   TaskKind = "checkpoint"                       // so that the shutdown of a switchover is short (10.1.a)
+	TaskUpgrade      TaskKind = "upgrade"                          // upgrade the data, or receive another node's upgraded data (20.5)
+	TaskInstall      TaskKind = "install"                          // swap in the alternate data directory (20.7)
 
-	TaskCheckAttach       TaskKind = "check_attach"     // read what decides whether a node may attach, and end its older WAL sender
-	TaskWatchFlush        TaskKind = "watch_flush"      // tell what this standby flushes, as FlushSeen
-	TaskMaintenance       TaskKind = "keep_house"       // look after slots, roles and settings
+	TaskCheckAttach       TaskKind = "check_attach"     // read what decides whether a node may attach, and terminate its older WAL sender
+	TaskWatchFlush        TaskKind = "watch_flush"      // report this standby's flush position, as FlushSeen
+	TaskMaintenance       TaskKind = "keep_house"       // maintain slots, roles and settings
 	TaskFirstCheckpoint   TaskKind = "first_checkpoint" // so that other nodes can be rewound to this primary
 	TaskConfirmClone      TaskKind = "confirm_clone"    // delete the directory that a copy has replaced
-	TaskResume            TaskKind = "resume_replay"    // and end the queries that it waits for (5.5.g)
+	TaskResume            TaskKind = "resume_replay"    // and terminate the queries that block it (5.5.g)
 	TaskCloseGate         TaskKind = "close_gate"       // early, when the election of this node is proposed
 	TaskOpenGate          TaskKind = "open_gate"        // again, when another node was elected
 	TaskMakeBallast       TaskKind = "make_ballast"     // (5.6.a)
-	TaskReclaimWAL        TaskKind = "make_room"        // write a checkpoint, after which old WAL can go (12.11.a)
-	TaskSetReadOnly       TaskKind = "writes"           // refuse new writes or take them again, and end sessions (3.6, 12.11)
+	TaskReclaimWAL        TaskKind = "make_room"        // write a checkpoint, after which old WAL can be removed (12.11.a)
+	TaskSetReadOnly       TaskKind = "writes"           // refuse new writes or accept them again, and terminate sessions (3.6, 12.11)
 	TaskCheckImage        TaskKind = "compare"          // compare the versions in the image with those of the data, and check indexes (5.4.e to 5.4.j)
-	TaskXactStatus        TaskKind = "fate"             // find out what has become of a transaction (17)
+	TaskXactStatus        TaskKind = "fate"             // look up whether a transaction was committed (17)
 	TaskDryRunUpgrade     TaskKind = "rehearse"         // upgrade a copy of this node's data (20.4)
 	TaskDropAlternate     TaskKind = "drop_other"       // delete the data directory beside the one in use, which nobody needs any more (20.7)
-	TaskAnalyze           TaskKind = "analyze"          // make the statistics that an upgrade did not take along
-	TaskInitUpgradeTarget TaskKind = "make_new"         // make an empty data directory for an upgrade (20.4)
+	TaskAnalyze           TaskKind = "analyze"          // collect the statistics that pg_upgrade did not transfer
+	TaskInitUpgradeTarget TaskKind = "make_new"         // initialise an empty data directory for an upgrade (20.4)
 )
 
 // taskDescriptions are shown in the status while a task runs. Background tasks are not shown.
 var taskDescriptions = map[TaskKind]string{
 	TaskKill: "killing Postgres", TaskStop: "stopping Postgres", TaskFence: "disconnecting from the last primary",
-	TaskInspect: "reading the data directory", TaskInit: "making the new database", TaskPrepare: "preparing the data for the cluster",
+	TaskInspect: "reading the data directory", TaskInit: "initialising the new database", TaskPrepare: "preparing the data for the cluster",
 	TaskStartStandby: "starting Postgres as a standby", TaskStartPrimary: "starting Postgres as the primary",
-	TaskPromote: "promoting Postgres", TaskAdmit: "letting clients in", TaskSettle: "changing the synchronous standbys",
+	TaskPromote: "promoting Postgres", TaskAdmit: "admitting clients", TaskSettle: "changing the synchronous standbys",
 	TaskSetUpstream: "connecting to the primary", TaskClone: "copying the data", TaskRewind: "rewinding the data",
 	TaskSwitchover: "switching over to another node", TaskCheckpoint: "writing a checkpoint before the switchover",
 	TaskUpgrade: "upgrading the data", TaskInstall: "putting the upgraded data in place",
@@ -98,7 +98,7 @@ type Task struct {
 	Host      string // of the upstream, or of the node that is copied
 	Port      int
 	App       string               // the sync name for this standby
-	Slot      string               // whose WAL sender is ended by a TaskCheckAttach
+	Slot      string               // whose WAL sender is terminated by a TaskCheckAttach
 	Slots     []string             // TaskSwitchover: whose WAL senders are kept; TaskMaintenance: see slotsToCheck
 	Peer      cluster.Incarnation  // TaskCheckAttach: who asks to attach; TaskUpgrade: who has upgraded the data already
 	Claim     cluster.Position     // TaskCheckAttach: where its WAL ends
@@ -107,7 +107,7 @@ type Task struct {
 	System    cluster.SystemID
 	Keep      bool // TaskClone, TaskInstall: keep the replaced data directory for a rollback (20.7)
 	Standby   bool // TaskCloseGate: Postgres keeps the settings of a standby
-	GivenUp   bool // TaskClone: the old data may be deleted first, if the copy does not fit beside them (8.5.a)
+	GivenUp   bool // TaskClone: the old data may be deleted first, if the copy does not fit beside it (8.5.a)
 	Lineage   cluster.History
 	Floor     cluster.Position
 	Fork      cluster.LSN   // TaskRewind, TaskClone: where the histories diverge, if that is known. TaskCheckAttach: the elected end
@@ -143,10 +143,10 @@ type Result struct {
 	History    cluster.History       // of the newest timeline in the data; nil: not read
 	Position   cluster.Position      // the end of WAL
 	Known      bool                  // Position was found
-	Claim      bool                  // Position was found, but the data are not consistent: it will do for an attach, not for an election
+	Claim      bool                  // Position was found, but the data is not consistent: it will do for an attach, not for an election
 	Backlog    uint64                // bytes of WAL that are not replayed yet
 	Flush      cluster.LSN           // what Postgres has flushed
-	HalfRecord bool                  // TaskCheckAttach: half a record lies behind the elected position
+	HalfRecord bool                  // TaskCheckAttach: a partial record follows the elected position
 	Oldest     cluster.Position      // TaskCheckAttach: the oldest timeline, and the oldest WAL, from which a standby can follow
 	Switch     cluster.LSN           // TaskPromote: where the new timeline begins
 	NextXID    uint64                // TaskPromote
@@ -162,7 +162,7 @@ type Result struct {
 	Decoding   bool                  // TaskMaintenance: wal_level allows logical slots
 	Full       string                // TaskMaintenance: why connection slots are exhausted
 	Holder     string                // TaskMaintenance: the client that holds most of them
-	Ended      Exited                // of a task that failed: why Postgres ended meanwhile
+	Ended      Exited                // of a task that failed: why Postgres exited meanwhile
 	Differs    []string              // TaskCheckImage
 	Lacks      bool                  // TaskCheckImage: the image lacks something that clients use
 	Texts      cluster.IndexCheck    // TaskCheckImage: the result of the index check after a collation change
@@ -177,16 +177,16 @@ type Result struct {
 }
 
 // ErrHalfStarted is the error of a task that restarted Postgres and did not see it ready: it may or may not be running.
-var ErrHalfStarted = errors.New("postgres was to be started again, and is not ready in time")
+var ErrHalfStarted = errors.New("postgres was restarted, and did not become ready in time")
 
 // ErrNeedsWAL is the error of a standby that cannot reach consistency without WAL from an upstream.
 var ErrNeedsWAL = errors.New("it needs WAL from the primary first")
 
-// ErrSourceUnreachable is the error of a rewind whose source is unreachable. The rewind is retried if the data are still
+// ErrSourceUnreachable is the error of a rewind whose source is unreachable. The rewind is retried if the data is still
 // intact.
-var ErrSourceUnreachable = errors.New("it is tried again")
+var ErrSourceUnreachable = errors.New("it will be retried")
 
-// ErrOldDataKept is the error of a clone that would fit if the old data were deleted.
+// ErrOldDataKept is the error of a clone that would fit if the old data was deleted.
 var ErrOldDataKept = errors.New("enlarge the volume, or delete them with `pgquorum make-room` on this node (docs/runbook.md, \"No room for a copy\")")
 
 // ErrNoSpace is the error of a clone that would not fit even without the old data, by the last measured size.

@@ -18,7 +18,7 @@ type upgradeState struct {
 	finishing    *pendingRequest  // waits until the rollback copy may be deleted
 }
 
-// electionUpgrade is this node's part in the election in which the data are upgraded (PROTOCOL 20.5).
+// electionUpgrade is this node's part in the election in which the data is upgraded (PROTOCOL 20.5).
 type electionUpgrade struct {
 	upgrade     *cluster.UpgradeRequest // the raft leader's instruction
 	upgraded    *cluster.Upgraded       // its result
@@ -41,11 +41,11 @@ type upgradePhase uint8
 
 const (
 	upgradeNone       upgradePhase = iota
-	upgradeInitTarget              // the new, empty data directory is made
+	upgradeInitTarget              // the new, empty data directory is initialised
 	upgradeDryRun                  // a standby tries it on a copy
 )
 
-// dryRunTimeout: a dry run reads all data once, while clients go on.
+// dryRunTimeout: a dry run reads all data once, while the cluster keeps serving.
 const dryRunTimeout = 24 * time.Hour
 
 // dryRunUnlinkedLimit is how long the node that does the dry run may have no link.
@@ -73,9 +73,9 @@ func (m *Machine) beginUpgrade(from cluster.Incarnation, r cluster.Request) {
 	by, why := m.chooseTarget("")
 	switch {
 	case m.upgrade.attempt.phase != upgradeNone:
-		why = "an upgrade is under way" + cluster.NothingDoneSuffix
+		why = "an upgrade is in progress" + cluster.NothingDoneSuffix
 	case m.switchover.phase != switchoverNone && m.switchover.epoch == m.epoch():
-		why = "a change of the primary is under way" + cluster.NothingDoneSuffix
+		why = "a change of primary is in progress" + cluster.NothingDoneSuffix
 	case by != 0:
 		why = m.whyNotUpgrade()
 	}
@@ -94,20 +94,20 @@ func (m *Machine) whyNotUpgrade() string {
 	}
 	image, data := m.pg.Image, m.pg.Data
 	if data == 0 || image == 0 {
-		return "the versions of the image and the data are not known yet: ask again" + cluster.NothingDoneSuffix
+		return "the versions of the image and the data are not known yet: try again" + cluster.NothingDoneSuffix
 	}
 	if image <= data {
-		return fmt.Sprintf("the data are of Postgres %d, and so is the image of %s: start every node with the image of the version that you want, one after the other%s", data, m.opt.Name, cluster.NothingDoneSuffix)
+		return fmt.Sprintf("the data is from Postgres %d, and so is the image of %s: restart the nodes one at a time with the image of the target version%s", data, m.opt.Name, cluster.NothingDoneSuffix)
 	}
 	if m.image.indexCheck.MissesRows() { // the new data would record the collations of this image, and nothing would report these indexes any more
-		return "some indexes on collatable columns may not be in order with this image: do what pgquorum status says first" + cluster.NothingDoneSuffix
+		return "some indexes on collatable columns may not match the collations of this image: follow the advice of pgquorum status first" + cluster.NothingDoneSuffix
 	}
 	for i := range m.st.Members {
 		mb := &m.st.Members[i]
 		if p := m.peers.get(mb.Inc); mb.Witness || mb.Inc == m.opt.Self {
 			continue
 		} else if !m.present(p) {
-			return string(mb.Name) + " is not in reach" + cluster.NothingDoneSuffix
+			return string(mb.Name) + " is not reachable" + cluster.NothingDoneSuffix
 		} else if !p.status.Streaming {
 			return string(mb.Name) + " does not follow the primary yet: see pgquorum status" + cluster.NothingDoneSuffix
 		} else if p.status.Image != image {
@@ -137,7 +137,7 @@ func (m *Machine) onUpgradeTargetReady(e Done) {
 // handleDryRun tries the upgrade on a copy of this node's data.
 func (m *Machine) handleDryRun(from cluster.Incarnation, r cluster.Request) {
 	same := func(t *runningTask) bool { return t.Kind == TaskDryRunUpgrade && t.Request.ID == r.ID }
-	switch { // the link was away for a moment, and with it perhaps the answer
+	switch { // the link was down briefly, and the answer may have been lost
 	case slices.ContainsFunc(m.tasks.background, same):
 		return
 	case r.ID != 0 && m.upgrade.dryRunAnswer.ID == r.ID:
@@ -209,11 +209,11 @@ func (m *Machine) upgradeFailed(why string) {
 func (m *Machine) upgradeProgress() string {
 	switch {
 	case m.upgrade.attempt.phase == upgradeInitTarget: // before and after the dry run
-		return "a new data directory is made"
+		return "a new data directory is being initialised"
 	case m.upgrade.attempt.phase == upgradeDryRun:
 		return string(m.st.NameOf(m.upgrade.attempt.dryRunNode)) + " does a dry run on a copy of its data"
 	case m.switchover.upgrade && m.switchover.active():
-		return "the database stops for it now"
+		return "the database is stopping for it"
 	}
 	return ""
 }
@@ -237,7 +237,7 @@ func (m *Machine) onUpgradeOrder(o cluster.UpgradeRequest) {
 	}
 }
 
-// onUpgradeDone records the upgraded data as the alternate data directory. The old data have not changed.
+// onUpgradeDone records the upgraded data as the alternate data directory. The old data has not changed.
 func (m *Machine) onUpgradeDone(beside cluster.Upgraded) {
 	n := &m.node
 	end := n.end
@@ -263,16 +263,16 @@ func (m *Machine) analyzeAfterUpgrade() {
 	}
 }
 
-// upgradeAnswer tells the operator the outcome of the upgrade. It goes by the data and not by the last epoch: more than
-// one may have begun.
+// upgradeAnswer tells the operator the outcome of the upgrade. It depends on the data and not on the last epoch: more
+// than one may have begun.
 func (m *Machine) upgradeAnswer() (ok bool, msg string) {
 	name := string(m.st.NameOf(m.st.Primary()))
 	if m.st.System == m.switchover.system {
-		return false, "the data are as they were, and " + name + " serves: " + cmp.Or(m.node.upgradeError, "the upgrade was cut off or undone, as the logs say")
+		return false, "the data is unchanged, and " + name + " serves: " + cmp.Or(m.node.upgradeError, "the upgrade was interrupted or rolled back: see the logs")
 	}
 	if b := m.st.WayBack; b != nil {
-		return true, fmt.Sprintf("the data are of Postgres %d now. %s keeps those from before: `pgquorum upgrade --undo` goes back to them, `pgquorum upgrade --finish` lets them go",
+		return true, fmt.Sprintf("the data is upgraded to Postgres %d. %s keeps the old data: `pgquorum upgrade --undo` rolls back to it, `pgquorum upgrade --finish` deletes it",
 			b.Major, m.st.NameOf(b.Keeper))
 	}
-	return true, "the data are upgraded"
+	return true, "the data is upgraded"
 }

@@ -38,7 +38,7 @@ func (m *Machine) handleUpgradeFinish(from cluster.Incarnation, r cluster.Reques
 	case m.st.WayBack == nil:
 		m.refuse(from, r, "no node keeps data from before an upgrade")
 	case m.upgrade.finishing != nil:
-		m.refuse(from, r, "that is under way")
+		m.refuse(from, r, "the upgrade is already being finished")
 	default:
 		m.upgrade.finishing = &pendingRequest{Request: r, from: from, began: m.now, system: m.st.System}
 	}
@@ -53,7 +53,7 @@ func (m *Machine) upgradeFinishStep() {
 		m.answer(o.from, cluster.Response{ID: o.ID, Msg: "the upgrade was undone meanwhile: see pgquorum status"})
 	case m.st.WayBack == nil:
 		m.upgrade.finishing = nil
-		m.answer(o.from, cluster.Response{ID: o.ID, OK: true, Msg: "the data from before the upgrade go as soon as their node has copied the new ones"})
+		m.answer(o.from, cluster.Response{ID: o.ID, OK: true, Msg: "the data from before the upgrade is deleted as soon as its node has cloned the new data"})
 	case m.now > o.began+requestTimeout:
 		m.upgrade.finishing = nil
 		m.answer(o.from, cluster.Response{ID: o.ID, Msg: "no majority of the nodes has confirmed it; it may still take effect: see pgquorum status"})
@@ -71,11 +71,11 @@ func (m *Machine) handleUpgradeUndo(from cluster.Incarnation, r cluster.Request)
 	case !m.isRaftLeader() && from == m.opt.Self && m.raftLeader != 0:
 		m.forward(m.raftLeader, r)
 	case !m.isRaftLeader():
-		m.refuse(from, r, cmp.Or(m.View().QuorumAdvice(), "no majority of the nodes is in reach of "+string(m.opt.Name)))
+		m.refuse(from, r, cmp.Or(m.View().QuorumAdvice(), "no majority of the nodes is reachable from "+string(m.opt.Name)))
 	case !r.MayLose:
 		m.answer(from, cluster.Response{ID: r.ID, OK: true, Msg: m.describeUndoLoss() + ". Nothing was done yet. To do it: pgquorum upgrade --undo --may-lose-commits"})
 	case b.Keeper != m.opt.Self && !m.present(m.peers.get(b.Keeper)):
-		m.refuse(from, r, string(m.st.NameOf(b.Keeper))+", which has the old data, is not in reach")
+		m.refuse(from, r, string(m.st.NameOf(b.Keeper))+", which has the old data, is not reachable")
 	default:
 		m.switchover = switchoverState{phase: switchoverElection, target: b.Keeper, began: m.now, epoch: m.epoch(), system: m.st.System, request: &r, from: from}
 		m.leader.undo = m.electing() // perhaps nobody else can win
@@ -83,8 +83,8 @@ func (m *Machine) handleUpgradeUndo(from cluster.Incarnation, r cluster.Request)
 	}
 }
 
-// undoAnswer reports whether the data from before the upgrade are in force again. Their keeper may also win with the
-// new data.
+// undoAnswer reports whether the data from before the upgrade is in use again. Its keeper may also win with the new
+// data.
 func (m *Machine) undoAnswer() (ok bool, msg string) {
 	msg = string(m.st.NameOf(m.st.Primary())) + " is the primary now"
 	if m.st.System == m.switchover.system {
@@ -96,7 +96,7 @@ func (m *Machine) undoAnswer() (ok bool, msg string) {
 // describeUndoLoss describes what a rollback of the upgrade loses.
 func (m *Machine) describeUndoLoss() string {
 	b := m.st.WayBack
-	text := "everything is lost that was written since the upgrade"
+	text := "this loses everything written since the upgrade"
 	if b.At != 0 {
 		text += " at " + time.UnixMilli(b.At).UTC().Format("2006-01-02 15:04:05 UTC")
 	}
@@ -107,7 +107,7 @@ func (m *Machine) describeUndoLoss() string {
 	if i := lastRoot(m.st.Epochs); i >= 0 && end.LSN > m.st.Epochs[i].Elected.LSN {
 		text += fmt.Sprintf(", up to %s of changes", cluster.ApproxSize(uint64(end.LSN-m.st.Epochs[i].Elected.LSN)))
 	}
-	return text + fmt.Sprintf(". %s goes on with the data that it has kept, and until the others have copied them, nobody else has them", m.st.NameOf(b.Keeper))
+	return text + fmt.Sprintf(". %s continues with the data that it has kept, which is the only copy until the others have cloned it", m.st.NameOf(b.Keeper))
 }
 
 // lastRoot finds the epoch with which the present data began; -1: it is too long ago.

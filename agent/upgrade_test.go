@@ -12,14 +12,14 @@ import (
 )
 
 // TestLongRehearsal: a dry run reads all data, which takes hours for a large database. The standby gets that time, and
-// the primary goes on with the upgrade afterwards (PROTOCOL 20.4).
+// the primary continues the upgrade afterwards (PROTOCOL 20.4).
 func TestLongRehearsal(t *testing.T) {
 	const takes = 2 * time.Hour
 	ask := cluster.Request{ID: 1, Op: cluster.OpDryRunUpgrade}
 	standby := newStandby(t)
 	standby.receive(1, cluster.Envelope{Request: &ask})
 	if task := standby.latestTask(TaskDryRunUpgrade); task == nil || task.Limit <= takes {
-		t.Errorf("the standby does not rehearse for %s: %+v", takes, task)
+		t.Errorf("the standby does not allow %s for the dry run: %+v", takes, task)
 	}
 
 	l := newPrimary(t)
@@ -47,7 +47,7 @@ func TestLongRehearsal(t *testing.T) {
 	l.receive(l.m.upgrade.attempt.dryRunNode, cluster.Envelope{Response: &cluster.Response{ID: ask.ID, OK: true}})
 	l.finishTask(TaskInitUpgradeTarget, Result{})
 	if !l.m.switchover.upgrade {
-		t.Errorf("the upgrade does not go on: %s", l.m.upgrade.attempt.failed)
+		t.Errorf("the upgrade does not continue: %s", l.m.upgrade.attempt.failed)
 	}
 }
 
@@ -68,7 +68,7 @@ func TestUpgradeNeedsAllStandbys(t *testing.T) {
 	}
 }
 
-// TestNoUpgradeOutOfOrder: the new data would record the collations of the image, and nothing would tell of the indexes
+// TestNoUpgradeOutOfOrder: the new data would record the collations of the image, and nothing would report the indexes
 // any more.
 func TestNoUpgradeOutOfOrder(t *testing.T) {
 	l := newPrimary(t)
@@ -78,14 +78,14 @@ func TestNoUpgradeOutOfOrder(t *testing.T) {
 	}
 }
 
-// TestUpgradeAnswers: the answer goes by the data that are in force when a primary serves again, however many epochs
+// TestUpgradeAnswers: the answer depends on the data that is in use when a primary serves again, however many epochs
 // that took.
 func TestUpgradeAnswers(t *testing.T) {
 	const old, upgraded = 7, 8
 	up, undo, finish := cluster.Request{}, cluster.Request{Undo: true, MayLose: true}, cluster.Request{Finish: true}
 	root, back, plain := cluster.EpochRecord{Root: true}, cluster.EpochRecord{Root: true, Lossy: true}, cluster.EpochRecord{}
 	for name, c := range map[string]struct {
-		order   cluster.Request
+		request cluster.Request
 		epochs  []cluster.EpochRecord
 		primary cluster.Incarnation // 3 keeps the old data
 		system  cluster.SystemID
@@ -108,9 +108,9 @@ func TestUpgradeAnswers(t *testing.T) {
 			l.st, l.idx = &s, l.idx+1
 			l.step(Applied{Index: l.idx, State: l.st})
 		}
-		r := c.order
+		r := c.request
 		r.ID, r.Op = 9, cluster.OpUpgrade
-		if c.order == up {
+		if c.request == up {
 			l.m.node.upgradeError = "an earlier failure"
 			l.m.beginSwitchover(2, upgradeStopReason)
 			l.m.switchover.phase, l.m.switchover.request, l.m.switchover.from = switchoverElection, &r, 1
@@ -144,7 +144,7 @@ func TestUpgradeAnswers(t *testing.T) {
 	}
 }
 
-// TestUndoComesTooLate: an undoing that the finish has overtaken does not stand in the way of the next failover.
+// TestUndoComesTooLate: an --undo that arrives after --finish does not block the next failover.
 func TestUndoComesTooLate(t *testing.T) {
 	st := healthyState()
 	st.System, st.WayBack = 8, &cluster.UpgradeRollback{Keeper: 3, System: 7, Next: 8, Major: 18}

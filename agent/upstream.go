@@ -182,8 +182,8 @@ func (m *Machine) checkUpstream() {
 	if u.silentAt == 0 {
 		u.silentAt = m.now
 	}
-	patience := max(minSilenceTimeout, 2*n.fenceTook) // to begin again costs a fence
-	if m.now >= u.silentAt+min(patience<<min(u.silentAttempts, 10), maxSilenceTimeout) && u.state == upSet && p != nil && p.linked() {
+	timeout := max(minSilenceTimeout, 2*n.fenceTook) // reattaching costs a fence
+	if m.now >= u.silentAt+min(timeout<<min(u.silentAttempts, 10), maxSilenceTimeout) && u.state == upSet && p != nil && p.linked() {
 		u.fail()
 		u.silentAttempts++
 		u.silentAt = 0

@@ -26,12 +26,12 @@ func TestUpstreamMoves(t *testing.T) {
 	l.finishTask(TaskFence, Result{Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}, HighestTL: 2})
 	l.receive(1, cluster.Envelope{AttachOK: &cluster.AttachOK{Epoch: 2, Timeline: 2, Port: 5432, App: "b.e2"}})
 	if o := l.latestTask(TaskSetUpstream); o == nil || o.Host != "elsewhere" {
-		t.Errorf("rule %s, order %+v", l.m.decision.rule, o)
+		t.Errorf("rule %s, upstream task %+v", l.m.decision.rule, o)
 	}
 }
 
 // TestNewCopyLosesItsUpstream: the start of a new clone waits for WAL. It is given up when the primary has moved, or
-// has let go (PROTOCOL 5.5.c).
+// has asked it to detach (PROTOCOL 5.5.c).
 func TestNewCopyLosesItsUpstream(t *testing.T) {
 	for name, change := range map[string]func(*harness){
 		"moved":    func(l *harness) { l.step(LinkUp{Inc: 1, Name: "a", Boot: bootOf(1), Out: true, Host: "elsewhere"}) },
@@ -45,14 +45,14 @@ func TestNewCopyLosesItsUpstream(t *testing.T) {
 			t.Fatalf("%s: started with %+v; rule %s", name, start, l.m.decision.rule)
 		}
 		if change(l); l.latestTask(TaskKill) == nil {
-			t.Errorf("%s: the start goes on", name)
+			t.Errorf("%s: the start is not cancelled", name)
 		}
 	}
 }
 
-// TestOrderAfterAFailedOne: setting the upstream fails because Postgres has exited. After the restart it is set once
+// TestSetUpstreamAfterFailure: setting the upstream fails because Postgres has exited. After the restart it is set once
 // more, and stays in force.
-func TestOrderAfterAFailedOne(t *testing.T) {
+func TestSetUpstreamAfterFailure(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
 	at := cluster.Position{Timeline: 2, LSN: 0x3000}
 	start := func() {
@@ -68,15 +68,15 @@ func TestOrderAfterAFailedOne(t *testing.T) {
 	l.step(Tick{})
 	start()
 	if o := l.latestTask(TaskSetUpstream); o.ID == first.ID {
-		t.Fatalf("not ordered again; rule %s: %s", l.m.decision.rule, l.m.decision.Why)
+		t.Fatalf("the upstream is not set again; rule %s: %s", l.m.decision.rule, l.m.decision.Why)
 	}
 	l.finishTask(TaskSetUpstream, Result{})
 	if f := l.latestTask(TaskFence); f != nil {
-		t.Fatalf("the new order is taken back; rule %s: %s", l.m.decision.rule, l.m.decision.Why)
+		t.Fatalf("the new upstream is parked again; rule %s: %s", l.m.decision.rule, l.m.decision.Why)
 	}
 }
 
-// TestHalfStarted: if nobody knows whether Postgres runs, it is killed and started again.
+// TestHalfStarted: if it is unknown whether Postgres runs, it is killed and started again.
 func TestHalfStarted(t *testing.T) {
 	for _, err := range []error{errors.New("the file cannot be written"), fmt.Errorf("%w: it replays", ErrHalfStarted)} {
 		l := newHarness(t, 2, healthyState(), nil)
@@ -90,7 +90,7 @@ func TestHalfStarted(t *testing.T) {
 	}
 }
 
-// TestNeedsWAL: a standby that Postgres opens only after it has got more WAL asks the primary first, and starts with it
+// TestNeedsWAL: a standby that needs more WAL before it accepts connections asks the primary first, and starts with it
 // as its upstream.
 func TestNeedsWAL(t *testing.T) {
 	l := newHarness(t, 2, healthyState(), nil)
@@ -135,14 +135,14 @@ func TestResumeOutsideSet(t *testing.T) {
 	}
 }
 
-// TestPatienceWithAnUpstream: a standby begins again if no WAL comes. On a slow machine it has more patience, and a
-// short stream does not end that: a receiver stops once more where the timeline changes (PROTOCOL 5.5.c).
+// TestPatienceWithAnUpstream: a standby reattaches if no WAL arrives. On a slow machine its timeout grows, and a short
+// stream does not reset it: a receiver stops once more where the timeline changes (PROTOCOL 5.5.c).
 func TestPatienceWithAnUpstream(t *testing.T) {
 	l := newStandby(t)
 	seen := func(streaming bool) {
 		l.step(Observed{PG: Facts{Running: true, Streaming: streaming, WantsWAL: !streaming}})
 	}
-	// after waits for WAL in vain, and follows the primary again. The fence for that takes some time.
+	// after waits for WAL that never arrives, and follows the primary again. The fence for that takes some time.
 	after := func(want, fence time.Duration) {
 		t.Helper()
 		seen(false)
@@ -151,7 +151,7 @@ func TestPatienceWithAnUpstream(t *testing.T) {
 			l.step(Tick{})
 		}
 		if got := l.now - began; (got - want).Abs() > 20*time.Millisecond {
-			t.Fatalf("it begins anew after %s, not %s", got, want)
+			t.Fatalf("it reattaches after %s, not %s", got, want)
 		}
 		l.now += fence
 		l.finishTask(TaskFence, Result{Known: true, Position: cluster.Position{Timeline: 2, LSN: 0x3000}, HighestTL: 2})

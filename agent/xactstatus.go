@@ -39,7 +39,7 @@ func (m *Machine) onXactStatusDone(t *runningTask, e Done) {
 	case !m.serves() || t.Epoch != m.epoch():
 		f = cluster.XactStatus{Why: msgNoPrimary}
 	case e.Err != nil: // the error itself goes only to the log
-		f = cluster.XactStatus{Why: "the primary could not find out, as its log says: ask again"}
+		f = cluster.XactStatus{Why: "the lookup failed on the primary (see its log): try again"}
 	}
 	m.answer(t.Peer, cluster.Response{ID: t.Request.ID, OK: f.Known, Msg: f.String()})
 }

@@ -15,17 +15,17 @@ func xactStatusRequest(id uint64) cluster.Request {
 	return cluster.Request{ID: id, Op: cluster.OpTransaction, Transaction: "0/1517210-725-ab5d9044-1bdf-4202-896f-75e68e777938"}
 }
 
-// TestFateAtPrimary: what a primary has read counts only if it serves afterwards. Otherwise the next one may have
+// TestXactStatusOnPrimary: what a primary has read counts only if it serves afterwards. Otherwise the next one may have
 // another history (PROTOCOL 17.4).
-func TestFateAtPrimary(t *testing.T) {
+func TestXactStatusOnPrimary(t *testing.T) {
 	committed := Result{Fate: cluster.XactStatus{Known: true, Committed: true}}
 	for name, c := range map[string]struct {
 		meanwhile func(l *harness)
 		want      cluster.Response
 	}{
-		"serves on":   {func(*harness) {}, cluster.Response{ID: 7, OK: true, Msg: "committed"}},
-		"an election": {func(l *harness) { l.beginElection(cluster.CauseOperator) }, cluster.Response{ID: 7, Msg: msgNoPrimary}},
-		"no lease":    {func(l *harness) { l.now += 3 * time.Second }, cluster.Response{ID: 7, Msg: msgNoPrimary}},
+		"keeps serving": {func(*harness) {}, cluster.Response{ID: 7, OK: true, Msg: "committed"}},
+		"an election":   {func(l *harness) { l.beginElection(cluster.CauseOperator) }, cluster.Response{ID: 7, Msg: msgNoPrimary}},
+		"no lease":      {func(l *harness) { l.now += 3 * time.Second }, cluster.Response{ID: 7, Msg: msgNoPrimary}},
 	} {
 		l := newPrimary(t)
 		l.step(Requested{Request: xactStatusRequest(7)})
@@ -47,8 +47,8 @@ func TestFateAtPrimary(t *testing.T) {
 	}
 }
 
-// TestFateElsewhere: any other node forwards the request, once, and answers at once when there is nobody to ask.
-func TestFateElsewhere(t *testing.T) {
+// TestXactStatusIsForwarded: any other node forwards the request, once, and answers at once when there is no primary.
+func TestXactStatusIsForwarded(t *testing.T) {
 	l := newStandby(t)
 	asks := func(e cluster.Envelope) bool { return e.Request != nil }
 	l.step(Requested{Request: xactStatusRequest(7)})
@@ -57,7 +57,7 @@ func TestFateElsewhere(t *testing.T) {
 	}
 	l.receive(3, cluster.Envelope{Request: &cluster.Request{ID: 8, Op: cluster.OpTransaction, Transaction: xactStatusRequest(8).Transaction}})
 	if got := l.sent(1, asks); len(got) != 0 {
-		t.Errorf("passed on again: %+v", got)
+		t.Errorf("forwarded again: %+v", got)
 	}
 	l.beginElection(cluster.CauseOperator)
 	l.step(Requested{Request: xactStatusRequest(9)})
@@ -67,9 +67,9 @@ func TestFateElsewhere(t *testing.T) {
 	}
 }
 
-// TestFateFlood: however many ask, the primary looks up one transaction at a time for each node, and for none while it
-// switches over.
-func TestFateFlood(t *testing.T) {
+// TestXactStatusFlood: however many clients ask, the primary looks up one transaction at a time for each node, and for
+// none while it switches over.
+func TestXactStatusFlood(t *testing.T) {
 	l := newPrimary(t)
 	count := func() (n int) {
 		for _, r := range l.m.tasks.background {

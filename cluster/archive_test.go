@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// TestClaims: the token that is in the backups stays known, however many are committed and never written, and whatever is claimed
-// elsewhere. Nothing counts before its level, or from a past epoch (PROTOCOL 19.12).
+// TestClaims: the token that is in the backups stays known, however many are committed and never written, and whatever
+// is claimed elsewhere. Nothing counts before its level, or from a past epoch (PROTOCOL 19.12).
 func TestClaims(t *testing.T) {
 	s := baseState()
 	claim := func(target, token, stored string) Command {

@@ -8,8 +8,8 @@ import (
 	"slices"
 )
 
-// Boot identifies one run of a node's PID 1 (PROTOCOL 1.7). The number grows by one at each start, and is durable before the
-// node sends anything. The id is random.
+// Boot identifies one run of a node's PID 1 (PROTOCOL 1.7). The number grows by one at each start, and is durable
+// before the node sends anything. The id is random.
 type Boot struct {
 	Number uint64 `json:"number"`
 	ID     uint64 `json:"id"`
@@ -18,8 +18,8 @@ type Boot struct {
 // MaxBoots bounds the boot list of a volume that is restarted often without being registered.
 const MaxBoots = 64
 
-// NextBoots adds a boot to the list of a volume. The list begins with the last boot that the volume knows to be registered
-// (PROTOCOL 1.13). When it is full, that boot and the newest ones stay.
+// NextBoots adds a boot to the list of a volume. The list begins with the last boot that the volume knows to be
+// registered (PROTOCOL 1.13). When it is full, that boot and the newest ones stay.
 func NextBoots(boots []Boot, id uint64) []Boot {
 	next := Boot{Number: 1, ID: id}
 	if n := len(boots); n > 0 {
@@ -34,8 +34,8 @@ func NextBoots(boots []Boot, id uint64) []Boot {
 
 func (b Boot) String() string { return fmt.Sprintf("%d.%016x", b.Number, b.ID) }
 
-// Follows reports whether a volume that lists these boots has run m's registered boot, or m has none yet. A volume that was
-// rolled back or copied before that boot does not list it (PROTOCOL 1.13).
+// Follows reports whether a volume that lists these boots has run m's registered boot, or m has none yet. A volume that
+// was rolled back or copied before that boot does not list it (PROTOCOL 1.13).
 func (m *Member) Follows(boots []Boot) bool {
 	return m.Boot == (Boot{}) || slices.Contains(boots, m.Boot)
 }
@@ -51,16 +51,16 @@ func (m *Member) registerBoot(c Register) {
 	m.Boot, m.Past, m.Program = c.Boot, past[max(0, len(past)-pastBootsMax):], c.Program
 }
 
-// MayLink is Follows for a peer whose state may be out of date. If the list begins above the boot that the peer knows, it
-// begins with one that was registered later.
+// MayLink is Follows for a peer whose state may be out of date. If the list begins above the boot that the peer knows,
+// it begins with one that was registered later.
 func (m *Member) MayLink(boots []Boot) bool {
 	return !m.Quarantined && len(boots) > 0 && (m.Follows(boots) || boots[0].Number > m.Boot.Number)
 }
 
-// LoggedBoots are the boots that are registered in a node's log, committed or not. After a crash a node does not know how
-// much of its log was committed. Until it has applied that part again, its state may lack a boot that it knew before, and
-// without that boot it would accept a volume that was rolled back (PROTOCOL 1.13). It can trust the log, because only the
-// volume that ran a boot can register it. The zero value holds no boots.
+// LoggedBoots are the boots that are registered in a node's log, committed or not. After a crash a node does not know
+// how much of its log was committed. Until it has applied that part again, its state may lack a boot that it knew
+// before, and without that boot it would accept a volume that was rolled back (PROTOCOL 1.13). It can trust the log,
+// because only the volume that ran a boot can register it. The zero value holds no boots.
 type LoggedBoots struct {
 	last  uint64               // the log's last index
 	boots map[Incarnation]Boot // the newest boot of each member

@@ -84,8 +84,8 @@ func TestLoggedBoots(t *testing.T) {
 	}
 }
 
-// TestLateRegister checks that a late Register for an earlier boot does not quarantine the node, and that a copy of its volume
-// is still found (I6).
+// TestLateRegister checks that a late Register for an earlier boot does not quarantine the node, and that a copy of its
+// volume is still found (I6).
 func TestLateRegister(t *testing.T) {
 	b := func(n uint64) Boot { return Boot{Number: n, ID: 100 + n} }
 	register := func(s *State, boots ...Boot) (*State, Event) {

@@ -7,8 +7,8 @@ import (
 	"fmt"
 )
 
-// Command is one entry of the replicated log; exactly one field beside At is set. PROTOCOL 2.4 lists who may propose each command,
-// and its guard: the condition that is checked again when the command is applied.
+// Command is one entry of the replicated log; exactly one field beside At is set. PROTOCOL 2.4 lists who may propose
+// each command, and its guard: the condition that is checked again when the command is applied.
 type Command struct {
 	Initialized   *Initialized   `json:"initialized,omitempty"`
 	Register      *Register      `json:"register,omitempty"`

@@ -35,8 +35,9 @@ func (s *State) HasMajority(who []Incarnation) bool {
 	return true
 }
 
-// Covers reports whether every commit that was acknowledged under d is on at least one node of who (PROTOCOL 3.2.a). Each
-// such commit is on k+1 of the n nodes of Set, so any n-k of them hold it: R + W > N. Async mode needs no coverage.
+// Covers reports whether every commit that was acknowledged under d is on at least one node of who (PROTOCOL 3.2.a).
+// Each such commit is on k+1 of the n nodes of Set, so any n-k of them hold it: R + W > N. Async mode needs no
+// coverage.
 func (d Durability) Covers(who []Incarnation) bool {
 	if d.Mode == ModeAsync {
 		return true
@@ -52,8 +53,8 @@ func (s *State) CoveredInFull(who []Incarnation) bool {
 	return s.D.coversInFull(who) && (s.Pending == nil || s.Pending.coversInFull(who))
 }
 
-// LostBytes returns how many bytes of the old primary's WAL are lost if the next epoch begins at best, up to the furthest
-// end of WAL that any reporter knows of.
+// LostBytes returns how many bytes of the old primary's WAL are lost if the next epoch begins at best, up to the
+// furthest end of WAL that any reporter knows of.
 func LostBytes(reports []Report, best Position) uint64 {
 	var end Position
 	for _, r := range reports {
@@ -79,8 +80,8 @@ func (s *State) Decisive(who []Incarnation) bool {
 	return s.Covered(who) || s.Primary() != 0 && slices.Contains(who, s.Primary())
 }
 
-// Async reports whether the primary may acknowledge commits alone (PROTOCOL 3.5.c). A change to async mode has this effect
-// as soon as it begins; a change back only when it is settled.
+// Async reports whether the primary may acknowledge commits alone (PROTOCOL 3.5.c). A change to async mode has this
+// effect as soon as it begins; a change back only when it is settled.
 func (s *State) Async() bool {
 	return s.D.Mode == ModeAsync || (s.Pending != nil && s.Pending.Mode == ModeAsync)
 }

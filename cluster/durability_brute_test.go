@@ -20,7 +20,8 @@ func forEachSubset(n int, f func(set []Incarnation)) {
 	}
 }
 
-// bruteMajority reports whether who contains more than half of the voters. It pairs each voter in who with one that is not.
+// bruteMajority reports whether who contains more than half of the voters. It pairs each voter in who with one that is
+// not.
 func bruteMajority(voters, who []Incarnation) bool {
 	surplus := 0
 	for _, v := range voters {
@@ -209,9 +210,9 @@ func TestBruteLease(t *testing.T) {
 	})
 }
 
-// TestBruteAwaited: logical consumers see what the primary and the awaited standbys have on disk. Whoever may elect the next primary has
-// it too, whichever standbys stream and however far (PROTOCOL 12.8).
-func TestBruteAwaited(t *testing.T) {
+// TestBruteSynchronizedSlots: logical consumers see what the primary and the awaited standbys have on disk. Whoever may
+// elect the next primary has it too, whichever standbys stream and however far (PROTOCOL 12.8).
+func TestBruteSynchronizedSlots(t *testing.T) {
 	inc := func(slot string) Incarnation {
 		for i := range Incarnation(bruteNodes + 1) {
 			if slot == SlotName(i) {

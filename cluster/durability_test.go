@@ -10,8 +10,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// This is another implementation of the arithmetic of durability. Sets are bit masks, and everything that can be enumerated
-// is enumerated.
+// This is another implementation of the arithmetic of durability. Sets are bit masks, and everything that can be
+// enumerated is enumerated.
 
 func mask(is []Incarnation) uint {
 	var m uint
@@ -31,7 +31,8 @@ func members(m uint) []Incarnation {
 	return is
 }
 
-// ackSets are the smallest sets of nodes that can have an acknowledged commit under d: a primary and k others of the Set.
+// ackSets are the smallest sets of nodes that can have an acknowledged commit under d: a primary and k others of the
+// Set.
 func ackSets(d Durability) []uint {
 	var sets []uint
 	all := mask(d.Set)
@@ -71,8 +72,8 @@ func TestCoverageMeetsEveryAcknowledgement(t *testing.T) {
 }
 
 // TestJointChangeNeverLosesACommit checks that reports that are Covered during a change have every commit that was
-// acknowledged under either durability. Coverage under only one of them would not be enough, and the test must see such a
-// case.
+// acknowledged under either durability. Coverage under only one of them would not be enough, and the test must see such
+// a case.
 func TestJointChangeNeverLosesACommit(t *testing.T) {
 	alone := 0
 	for n := 1; n <= 6; n++ {
@@ -112,8 +113,8 @@ func neighbours(d Durability) []Durability {
 	return ds
 }
 
-// TestSteppedMajoritiesMeet checks that among the reporters of an election there is a voter of every lease that may still run,
-// although the voters have changed by one.
+// TestSteppedMajoritiesMeet checks that among the reporters of an election there is a voter of every lease that may
+// still run, although the voters have changed by one.
 func TestSteppedMajoritiesMeet(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := &State{}

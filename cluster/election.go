@@ -213,7 +213,7 @@ func (t *Tally) deposedReason(inc Incarnation) string {
 	case e.Cause == CausePgDown:
 		return "its Postgres has exited"
 	case e.Cause == CauseUpgrade:
-		return "its data were to be upgraded"
+		return "its data was to be upgraded"
 	case e.Cause == CauseOperator && e.Target != inc:
 		return "an operator has replaced it"
 	}
@@ -443,7 +443,7 @@ func (t *Tally) elect(rule RuleID, candidate Incarnation, why string) LeaderOutc
 }
 
 func (t *Tally) whyNotCovered() LeaderOutcome {
-	return wait(fmt.Sprintf("waiting for %s, which may hold acknowledged commits that nobody else has", t.unreportedNames()))
+	return wait(fmt.Sprintf("waiting for %s, which may hold acknowledged commits that no other node has", t.unreportedNames()))
 }
 
 func (t *Tally) whyNoCandidate() LeaderOutcome {

@@ -17,8 +17,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestEveryLevelIsRead checks that a node reads what an older program has written, and writes it in the same way, because
-// nodes of both versions run side by side. So a new field must be left out while it is not set.
+// TestEveryLevelIsRead checks that a node reads what an older program has written, and writes it in the same way,
+// because nodes of both versions run side by side. So a new field must be left out while it is not set.
 func TestEveryLevelIsRead(t *testing.T) {
 	for v := 1; v <= Level; v++ {
 		dir := filepath.Join("testdata", "encoding", fmt.Sprintf("v%d", v))
@@ -37,13 +37,13 @@ func TestEveryLevelIsRead(t *testing.T) {
 				t.Fatal(err)
 			}
 			if d := cmp.Diff(was, is); d != "" {
-				t.Errorf("%s of level %d is written otherwise now:\n%s", f.Name(), v, d)
+				t.Errorf("%s of level %d is encoded differently now:\n%s", f.Name(), v, d)
 			}
 		}
 	}
-	for _, alien := range []string{`{"format":0}`, `{}`, `[]`, ``} {
-		if s, err := DecodeState([]byte(alien)); err == nil {
-			t.Errorf("what is no state was read: %s as %+v", alien, s)
+	for _, invalid := range []string{`{"format":0}`, `{}`, `[]`, ``} {
+		if s, err := DecodeState([]byte(invalid)); err == nil {
+			t.Errorf("an invalid state was decoded: %s as %+v", invalid, s)
 		}
 	}
 }
@@ -64,8 +64,8 @@ func readBack(name string, b []byte) ([]byte, error) {
 	return c.Encode(), err
 }
 
-// TestSamplesAreComplete checks that the golden files have every command with every field. Otherwise the name of a field could
-// change unnoticed.
+// TestSamplesAreComplete checks that the golden files have every command with every field. Otherwise the name of a
+// field could change unnoticed.
 func TestSamplesAreComplete(t *testing.T) {
 	seen := map[string]bool{}
 	for name, s := range samples() {
@@ -158,7 +158,7 @@ func rewriting() bool {
 	return f != nil && f.Value.String() == "true"
 }
 
-// golden compares a text with a file. With -rewrite it writes the file.
+// golden compares output with a file. With -rewrite it writes the file.
 func golden(t *testing.T, path string, got []byte) {
 	t.Helper()
 	if rewriting() {
@@ -171,7 +171,7 @@ func golden(t *testing.T, path string, got []byte) {
 		t.Fatal(err)
 	}
 	if !bytes.Equal(got, want) {
-		t.Errorf("%s is stale (run the test with -rewrite if the change is meant):\n%s", path, got)
+		t.Errorf("%s is stale (run the test with -rewrite if the change is intended):\n%s", path, got)
 	}
 }
 
@@ -186,9 +186,9 @@ func encodedAt(name string) string {
 	return filepath.Join("testdata", "encoding", "v1", name+".json")
 }
 
-// TestEncoding checks that the format of logs and snapshots stays the same. They outlive a version, so a change breaks running
-// clusters. It needs a new Level with files of its own: copy the old file into the folder of the new level, then use -rewrite.
-// The files of a level that was on the main branch never change.
+// TestEncoding checks that the format of logs and snapshots stays the same. They outlive a version, so a change breaks
+// running clusters. It needs a new Level with files of its own: copy the old file into the folder of the new level,
+// then use -rewrite. The files of a level that was on the main branch never change.
 func TestEncoding(t *testing.T) {
 	for name, c := range samples() {
 		var b bytes.Buffer

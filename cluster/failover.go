@@ -32,8 +32,8 @@ type LeaderView struct {
 	Down     *PgDown       // the primary has resigned this epoch; nil: it has not
 	CutFor   time.Duration // how long PrimaryPartitioned has been true
 	StuckFor time.Duration // how long Stuck has been true
-	Degrade  time.Duration // PGQUORUM_DEGRADE: how long to wait with too few standbys; zero: for ever
-	ShortFor time.Duration // how long Short has been true
+	Degrade  time.Duration // PGQUORUM_DEGRADE: how long to wait with too few standbys; zero: forever
+	ShortFor time.Duration // how long LacksSyncStandbys has been true
 
 	BlockedFor time.Duration // how long Blocked has been true
 
@@ -151,11 +151,11 @@ var causeRules = []Rule[LeaderView, LeaderOutcome]{
 		"F340", "5.1.c, 6", "every reachable voter saw the primary's PID 1 die",
 		(*LeaderView).allSawDeath,
 		func(v *LeaderView) LeaderOutcome {
-			return v.proposeElection("F340", CauseEvidence, "every voter in reach saw "+v.primaryName()+"'s container die")
+			return v.proposeElection("F340", CauseEvidence, "every reachable voter saw "+v.primaryName()+"'s container die")
 		},
 	},
 	{
-		"F350", "5.1.a", "a majority of voters granted nothing for a whole lease",
+		"F350", "5.1.a", "a majority of voters has granted no lease for a whole lease period",
 		(*LeaderView).leaseLapsed,
 		func(v *LeaderView) LeaderOutcome {
 			return v.proposeElection("F350", CauseLeaseLapsed, fmt.Sprintf("no majority has granted %s a lease for %s", v.primaryName(), v.State.Lease()))
@@ -168,14 +168,14 @@ var causeRules = []Rule[LeaderView, LeaderOutcome]{
 			if p := v.peer(v.State.Primary()); p != nil && p.hasFreshStatus() && p.Status.StuckWhy != "" {
 				return v.proposeElection("F360", CauseNoProgress, v.primaryName()+": "+p.Status.StuckWhy)
 			}
-			return v.proposeElection("F360", CauseNoProgress, fmt.Sprintf("commits on %s have waited, or reach nobody, for %s", v.primaryName(), StuckDeadline))
+			return v.proposeElection("F360", CauseNoProgress, fmt.Sprintf("commits on %s have been blocked, or reached no standby, for %s", v.primaryName(), StuckDeadline))
 		},
 	},
 	{
 		"F370", "5.1.f", "the new primary does not serve in time",
 		(*LeaderView).promotionTimedOut,
 		func(v *LeaderView) LeaderOutcome {
-			return v.proposeElection("F370", CauseTimeout, v.primaryName()+" does not get to serve")
+			return v.proposeElection("F370", CauseTimeout, v.primaryName()+" has not begun to serve in time")
 		},
 	},
 	{
@@ -245,16 +245,16 @@ func (v *LeaderView) leaseLapsed() bool {
 // true when storage shared by all nodes recovers, because they do not report that at the same instant.
 func (v *LeaderView) Stuck() bool {
 	p := v.peer(v.State.Primary())
-	says := p != nil && p.hasFreshStatus() && time.Duration(max(p.Status.StuckMS, p.Status.ShutMS))*time.Millisecond >= StuckDeadline
-	if says && p.Status.Refuses != "" { // no client is waiting, so a node that just returned gets time to stream: the others would lack what clients can read (3.6.b)
+	reportsStuck := p != nil && p.hasFreshStatus() && time.Duration(max(p.Status.StuckMS, p.Status.ShutMS))*time.Millisecond >= StuckDeadline
+	if reportsStuck && p.Status.Refuses != "" { // no client is waiting, so a node that just returned gets time to stream: the others would lack what clients can read (3.6.b)
 		return v.othersCouldServe(StuckDeadline)
 	}
-	return (says || v.CutFor >= StuckDeadline) && v.OthersCouldServe()
+	return (reportsStuck || v.CutFor >= StuckDeadline) && v.OthersCouldServe()
 }
 
-// PrimaryPartitioned reports whether the primary is partitioned: the raft leader gets no status from it, and so many standbys
-// report that they do not stream that its commits cannot reach a quorum. It may still hold its lease, if only its link
-// to the raft leader is down.
+// PrimaryPartitioned reports whether the primary is partitioned: the raft leader gets no status from it, and so many
+// standbys report that they do not stream that its commits cannot reach a quorum. It may still hold its lease, if only
+// its link to the raft leader is down.
 func (v *LeaderView) PrimaryPartitioned() bool {
 	if p := v.peer(v.State.Primary()); v.State.Phase != PhasePromoted || v.State.Async() || v.State.D.K == 0 || p == nil || p.hasFreshStatus() {
 		return false
@@ -285,7 +285,8 @@ func (v *LeaderView) promotionTimedOut() bool {
 	return v.State.Phase == PhasePromoting || !serving && v.OthersCouldServe()
 }
 
-// OthersCouldServe reports whether a majority of voters and a covering set of data nodes are linked without the primary.
+// OthersCouldServe reports whether a majority of voters and a covering set of data nodes are linked without the
+// primary.
 func (v *LeaderView) OthersCouldServe() bool { return v.othersCouldServe(0) }
 
 // othersCouldServe ignores nodes that have been linked for less than linked. A node whose disk or Postgres hangs could

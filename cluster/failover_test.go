@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// TestCutOff checks when the leader considers a primary partitioned: it does not hear the primary, and hears from the
-// others that its commits reach nobody. A node of which it knows nothing counts as reached (PROTOCOL 5.1.e).
-func TestCutOff(t *testing.T) {
+// TestPrimaryPartitioned checks when the leader considers a primary partitioned: it does not hear the primary, and the
+// others report that they do not stream from it. A node of which it knows nothing counts as reached (PROTOCOL 5.1.e).
+func TestPrimaryPartitioned(t *testing.T) {
 	view := func(change func(*LeaderView)) bool {
 		v := &LeaderView{
 			State: &State{
@@ -28,20 +28,20 @@ func TestCutOff(t *testing.T) {
 		return v.PrimaryPartitioned()
 	}
 	if !view(nil) {
-		t.Error("unheard, and nobody streams from it: not cut off")
+		t.Error("silent, and no standby streams from it, but not considered partitioned")
 	}
 	for what, change := range map[string]func(*LeaderView){
-		"heard":               func(v *LeaderView) { v.Peers[0].StatusAge = 0 },
-		"one streams":         func(v *LeaderView) { v.Peers[2].Status.Streaming = true },
-		"one is not heard":    func(v *LeaderView) { v.Peers[2].StatusAge = time.Minute },
-		"one said nothing":    func(v *LeaderView) { v.Peers[2].Status = nil },
-		"one is not known":    func(v *LeaderView) { v.Peers = v.Peers[:2] },
-		"async":               func(v *LeaderView) { v.State.D.Mode = ModeAsync },
-		"it waits for nobody": func(v *LeaderView) { v.State.D.K = 0 },
-		"not promoted yet":    func(v *LeaderView) { v.State.Phase = PhasePromoting },
+		"heard":              func(v *LeaderView) { v.Peers[0].StatusAge = 0 },
+		"one streams":        func(v *LeaderView) { v.Peers[2].Status.Streaming = true },
+		"one is not heard":   func(v *LeaderView) { v.Peers[2].StatusAge = time.Minute },
+		"one sent no status": func(v *LeaderView) { v.Peers[2].Status = nil },
+		"one is not known":   func(v *LeaderView) { v.Peers = v.Peers[:2] },
+		"async":              func(v *LeaderView) { v.State.D.Mode = ModeAsync },
+		"k is 0":             func(v *LeaderView) { v.State.D.K = 0 },
+		"not promoted yet":   func(v *LeaderView) { v.State.Phase = PhasePromoting },
 	} {
 		if view(change) {
-			t.Errorf("%s: cut off", what)
+			t.Errorf("%s: considered partitioned", what)
 		}
 	}
 }

@@ -174,7 +174,7 @@ func Genesis(offers []Offer) (*State, error) {
 // checkCompatible returns an error if an offer conflicts with those before it, which are sorted by name.
 func (o *Offer) checkCompatible(before []Offer) error {
 	if o.Inc == 0 || slices.ContainsFunc(before, func(p Offer) bool { return p.Inc == o.Inc }) {
-		return fmt.Errorf("form a cluster: %s has incarnation %s, which is no other node's; its volume was copied: empty it", o.Name, o.Inc)
+		return fmt.Errorf("form a cluster: %s has incarnation %s, which is not unique; its volume was copied: empty it", o.Name, o.Inc)
 	}
 	if len(before) == 0 {
 		return nil

@@ -40,8 +40,8 @@ func TestGenesisRefuses(t *testing.T) {
 		change     func([]Offer) []Offer
 	}{
 		{"nothing", "no offers", func([]Offer) []Offer { return nil }},
-		{"two peers sleep (9.2)", "waiting for b, c", func(o []Offer) []Offer { return o[:1] }},
-		{"a peer sleeps", "waiting for c", func(o []Offer) []Offer { return o[:2] }},
+		{"two peers are down (9.2)", "waiting for b, c", func(o []Offer) []Offer { return o[:1] }},
+		{"a peer is down", "waiting for c", func(o []Offer) []Offer { return o[:2] }},
 		{"other settings", "PGQUORUM_LEASE is 2s on a and 2.001s on b: make it the same on every node", func(o []Offer) []Offer { o[1].Settings.LeaseMS++; return o }},
 		{"images of two levels (2.5.d)", "a runs version v2 and b version v99: start every node with the same image", func(o []Offer) []Offer {
 			o[0].Program, o[1].Program = program(2), program(99)
@@ -90,7 +90,7 @@ func TestDifferenceNamesEverySetting(t *testing.T) {
 	}
 }
 
-func TestWaitingSaysWhy(t *testing.T) {
+func TestWaitingErrorHasReasons(t *testing.T) {
 	e := &WaitingError{For: []NodeName{"b", "c"}}
 	if got := e.Because(map[NodeName]string{"c": "it sleeps"}); got != "form a cluster: waiting for b, c (it sleeps)" {
 		t.Error(got)
@@ -110,8 +110,8 @@ func TestGenesisFounder(t *testing.T) {
 	}
 }
 
-// TestGenesisFor checks that only a node that is part of the genesis gets it. Any other node, perhaps one that has lost its
-// volume, only learns which cluster it must join (PROTOCOL 9.2).
+// TestGenesisFor checks that only a node that is part of the genesis gets it. Any other node, perhaps one that has lost
+// its volume, only learns which cluster it must join (PROTOCOL 9.2).
 func TestGenesisFor(t *testing.T) {
 	o := offersOf("a", "b", "c")
 	s, err := Genesis(o)
@@ -129,7 +129,8 @@ func TestGenesisFor(t *testing.T) {
 	}
 }
 
-// TestGenesisFresh checks that clients wait for a second copy if the cluster is founded without data and can have one (9.4).
+// TestGenesisFresh checks that clients wait for a second copy if the cluster is founded without data and can have one
+// (9.4).
 func TestGenesisFresh(t *testing.T) {
 	for _, c := range []struct {
 		name   string

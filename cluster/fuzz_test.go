@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// fuzzStates are states to which any bytes are applied: one in each phase, and some with a change under way.
+// fuzzStates are states to which any bytes are applied: one in each phase, and some with a change in progress.
 func fuzzStates() []*State {
 	electing := baseState()
 	electing.Phase, electing.Election = PhaseElecting, Election{Epoch: 3, Index: 50}
@@ -94,7 +94,7 @@ func FuzzParseLSN(f *testing.F) {
 			t.Fatalf("%q: %s, then %s, %v", s, l, again, err)
 		}
 		if strings.ContainsAny(s, "+-_ ") {
-			t.Fatalf("%q is no lsn of Postgres", s)
+			t.Fatalf("%q is not a valid LSN", s)
 		}
 	})
 }

@@ -26,8 +26,9 @@ var enumValues = map[reflect.Type][]string{
 	reflect.TypeFor[NodeName](): {"a", "b", "c", "d", "e"},
 }
 
-// fillRandom fills v, field by field, with random values. They are near the limits and near one another, so that unforeseen
-// combinations occur. A new field needs no change here. States are not filled, because they must come from commands.
+// fillRandom fills v, field by field, with random values. They are near the limits and near one another, so that
+// unforeseen combinations occur. A new field needs no change here. States are not filled, because they must come from
+// commands.
 func fillRandom(t *rapid.T, v reflect.Value) {
 	switch v.Kind() {
 	case reflect.Bool:
@@ -64,7 +65,7 @@ func fillRandom(t *rapid.T, v reflect.Value) {
 			}
 		}
 	default:
-		t.Fatalf("no wild values for %s", v.Type())
+		t.Fatalf("no random values for %s", v.Type())
 	}
 }
 
@@ -82,8 +83,8 @@ func draw[T any](t *rapid.T) T {
 	return x
 }
 
-// drawArbitraryCommand is a command with random content. Half of these commands name the current epoch and its primary, so that they get
-// past the first guards.
+// drawArbitraryCommand is a command with random content. Half of these commands name the current epoch and its primary,
+// so that they get past the first guards.
 func drawArbitraryCommand(t *rapid.T, s *State) Command {
 	var c Command
 	v := reflect.ValueOf(&c).Elem()
@@ -103,7 +104,8 @@ func drawArbitraryCommand(t *rapid.T, s *State) Command {
 	return c
 }
 
-// drawLeaderView is a random view of a state. Peers and reports are sorted, and each node has only one, as the agent guarantees.
+// drawLeaderView is a random view of a state. Peers and reports are sorted, and each node has only one, as the agent
+// guarantees.
 func drawLeaderView(t *rapid.T, s *State) *LeaderView {
 	v := draw[LeaderView](t)
 	v.State = s

@@ -54,7 +54,7 @@ func (c Cause) Describe(before NodeName) string {
 	case CauseLeaseLapsed:
 		return b + " stopped responding"
 	case CausePgDown:
-		return "Postgres ended on " + b
+		return "Postgres exited on " + b
 	case CauseNoProgress:
 		return b + " was running, but did not answer its clients"
 	case CauseTimeout:
@@ -84,13 +84,13 @@ const (
 // WhyElected describes why an epoch began. It prefers the old primary's own reason, while the history still has it.
 func (s *State) WhyElected(epoch Epoch, c Cause, before NodeName) string {
 	for _, d := range s.History {
-		switch said := strings.TrimPrefix(d.Detail, string(c)+": "+string(before)+": "); {
+		switch reason := strings.TrimPrefix(d.Detail, string(c)+": "+string(before)+": "); {
 		case d.Epoch != epoch || d.What != "begin_election":
-		case strings.HasPrefix(said, HandedOver), strings.HasPrefix(said, StartedAgain):
-			return string(before) + " " + said
-		case said == OutOfMemory:
+		case strings.HasPrefix(reason, HandedOver), strings.HasPrefix(reason, StartedAgain):
+			return string(before) + " " + reason
+		case reason == OutOfMemory:
 			return string(before) + " ran " + OutOfMemory
-		case said == LostLease:
+		case reason == LostLease:
 			return string(before) + " had lost the majority, or was overloaded"
 		}
 	}

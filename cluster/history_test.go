@@ -8,9 +8,9 @@ import (
 	"testing"
 )
 
-// TestHistoryTellsEachChange checks what the history keeps about a change of primary: the cause, the rules, how the old lease
-// ended, the elected position, the timeline and the timings (I10).
-func TestHistoryTellsEachChange(t *testing.T) {
+// TestHistoryRecordsEachChange checks what the history keeps about a change of primary: the cause, the rules, how the
+// old lease ended, the elected position, the timeline and the timings (I10).
+func TestHistoryRecordsEachChange(t *testing.T) {
 	s := baseState()
 	index := uint64(100)
 	apply := func(c Command) {
@@ -23,7 +23,7 @@ func TestHistoryTellsEachChange(t *testing.T) {
 		s = next
 	}
 	at := Position{2, 0x3000}
-	apply(Command{BeginElection: &BeginElection{Epoch: 3, Cause: CauseEvidence, Rule: "F340", Detail: "every voter in reach saw it die"}})
+	apply(Command{BeginElection: &BeginElection{Epoch: 3, Cause: CauseEvidence, Rule: "F340", Detail: "every reachable voter saw it die"}})
 	var reports []Report
 	for _, i := range incs([]string{"b", "c"}) {
 		reports = append(reports, Report{
@@ -42,7 +42,7 @@ func TestHistoryTellsEachChange(t *testing.T) {
 		rule RuleID
 		text []string
 	}{
-		{"begin_election", "F340", []string{"evidence: every voter in reach saw it die"}},
+		{"begin_election", "F340", []string{"evidence: every reachable voter saw it die"}},
 		{"elect", "F250", []string{"b leads epoch 3", "2:0/3000", "timeline 4", "(evidence)"}},
 		{"promoted", "", []string{"b on timeline 4"}},
 		{"admitted", "", nil},
@@ -69,16 +69,16 @@ func TestHistoryTellsEachChange(t *testing.T) {
 // TestWhyElected: the history shows the old primary's own reason, where that is more specific than the cause.
 func TestWhyElected(t *testing.T) {
 	for _, c := range []struct {
-		cause      Cause
-		said, want string
+		cause        Cause
+		reason, want string
 	}{
 		{CauseSwitchover, HandedOver + "its disk was nearly full", "pg2 handed over: its disk was nearly full"},
 		{CausePgDown, StartedAgain + "the host was rebooted", "pg2 was started again: the host was rebooted"},
 		{CausePgDown, LostLease, "pg2 had lost the majority, or was overloaded"},
 		{CausePgDown, OutOfMemory, "pg2 ran " + OutOfMemory},
-		{CausePgDown, "postgres is down", "Postgres ended on pg2"},
+		{CausePgDown, "postgres is down", "Postgres exited on pg2"},
 	} {
-		s := State{History: []DecisionRecord{{Epoch: 2, What: "begin_election", Detail: string(c.cause) + ": pg2: " + c.said}}}
+		s := State{History: []DecisionRecord{{Epoch: 2, What: "begin_election", Detail: string(c.cause) + ": pg2: " + c.reason}}}
 		if got := s.WhyElected(2, c.cause, "pg2"); got != c.want {
 			t.Errorf("%q, not %q", got, c.want)
 		}
@@ -88,8 +88,8 @@ func TestWhyElected(t *testing.T) {
 	}
 }
 
-// TestBecause: operators read a sentence about an election's cause, not its enum value.
-func TestBecause(t *testing.T) {
+// TestCauseDescribe: operators read a sentence about an election's cause, not its enum value.
+func TestCauseDescribe(t *testing.T) {
 	for _, c := range []Cause{
 		CauseLeaseLapsed, CausePgDown, CauseEvidence, CauseOperator, CauseSwitchover, CauseNoProgress, CauseTimeout, CauseRecovery, CauseUpgrade, CauseUndo,
 	} {

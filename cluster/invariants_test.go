@@ -152,15 +152,15 @@ func brokenInvariant(before, s *State) string {
 		}
 		for _, i := range d.Set {
 			if m := s.Member(i); m == nil || m.Witness || !s.IsVoter(i) {
-				return fmt.Sprintf("%s is in a set and no data voter (9.8)", i)
+				return fmt.Sprintf("%s is in a set and is not a data voter (9.8)", i)
 			}
 		}
 		if d.K < 0 || d.K >= len(d.Set) || !strictlyAscending(d.Set) {
-			return "a set nobody can meet"
+			return "an unsatisfiable durability set"
 		}
 	}
 	if m := s.Member(s.Primary()); m == nil || !m.Voter || !s.InSets(m.Inc) {
-		return "the primary is no voter in a set"
+		return "the primary is not a voter in a set"
 	}
 	for _, i := range before.Removed {
 		if s.Member(i) != nil || !s.WasRemoved(i) {
@@ -184,8 +184,8 @@ func brokenInvariant(before, s *State) string {
 	return ""
 }
 
-// TestNothingStaysOpen checks that the primary can finish everything that is under way, from any state: it can promote, confirm
-// the voters and settle a change (3.3.b).
+// TestNothingStaysOpen checks that the primary can finish everything that is in progress, from any state: it can
+// promote, confirm the voters and settle a change (3.3.b).
 func TestNothingStaysOpen(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := randomWalk(t, func(_, _ *State, _ string) {})

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// KillMargin is how long before the end of its lease a primary closes its gate and kills Postgres (PROTOCOL 4.5.a). It is
-// twice the slowest kill that was measured.
+// KillMargin is how long before the end of its lease a primary closes its gate and kills Postgres (PROTOCOL 4.5.a). It
+// is twice the slowest kill that was measured.
 const KillMargin = 150 * time.Millisecond
 
 // RenewEvery is the interval between renewals of a lease of length l.
@@ -82,8 +82,8 @@ type GrantMemory struct {
 	Last  time.Duration // when it gave the last grant for Epoch
 }
 
-// RestartedGrantMemory returns the memory of a voter that has just started. It has forgotten its grants, so it assumes that it
-// just gave one for the longest lease that it knows (PROTOCOL 4.2).
+// RestartedGrantMemory returns the memory of a voter that has just started. It has forgotten its grants, so it assumes
+// that it just gave one for the longest lease that it knows (PROTOCOL 4.2).
 func RestartedGrantMemory(now, longest time.Duration) GrantMemory {
 	return GrantMemory{At: now, Lease: longest, Last: now}
 }
@@ -99,8 +99,8 @@ func (m *GrantMemory) Granted(now time.Duration, e Epoch, lease time.Duration) {
 	m.Epoch, m.Last = e, now
 }
 
-// MayGrant reports whether a voter grants a renewal (PROTOCOL 4.2). It refuses if it has promised itself to a later epoch, or
-// knows another epoch, another primary, or an open election.
+// MayGrant reports whether a voter grants a renewal (PROTOCOL 4.2). It refuses if it has promised itself to a later
+// epoch, or knows another epoch, another primary, or an open election.
 func MayGrant(s *State, self, from Incarnation, promise Epoch, r Renew) bool {
 	e := s.Epoch()
 	for _, inc := range []Incarnation{self, from} { // 9.9: a quarantined node neither gives nor gets a grant
@@ -112,8 +112,8 @@ func MayGrant(s *State, self, from Incarnation, promise Epoch, r Renew) bool {
 		s.Phase != PhaseElecting
 }
 
-// LeaseRemaining returns how long the lease that a reporter has granted may still last when its report arrives (PROTOCOL
-// 4.4).
+// LeaseRemaining returns how long the lease that a reporter has granted may still last when its report arrives
+// (PROTOCOL 4.4).
 func LeaseRemaining(r Report) time.Duration {
 	if r.GrantLeaseMS == 0 {
 		return 0

@@ -52,7 +52,8 @@ func (w *leaseWorld) renew(i int, t0, t1 time.Duration, l time.Duration) {
 	w.lease.Granted(w.who[i], g)
 }
 
-// over is the real time at which the leader considers the lease over, by reports that were made at tr and received at rr.
+// over is the real time at which the leader considers the lease over, by reports that were made at tr and received at
+// rr.
 func (w *leaseWorld) over(reporters uint, tr, rr time.Duration) time.Duration {
 	end := time.Duration(0)
 	for i := range w.voters {
@@ -66,7 +67,8 @@ func (w *leaseWorld) over(reporters uint, tr, rr time.Duration) time.Duration {
 	return end
 }
 
-// check has the voters report at the real time tr. That must be early, because after the lease has ended any wait is enough.
+// check has the voters report at the real time tr. That must be early, because after the lease has ended any wait is
+// enough.
 func (w *leaseWorld) check(t interface{ Fatalf(string, ...any) }, what string, tr time.Duration) {
 	ends := w.lease.Ends(w.who)
 	if ends == 0 {
@@ -86,8 +88,8 @@ func (w *leaseWorld) check(t interface{ Fatalf(string, ...any) }, what string, t
 func membersFrom1(m uint) []Incarnation { return members(m << 1) }
 
 // TestLeaseOverBoundsEveryHistory checks that the leader never considers a lease over too early. It tries two rounds of
-// renewals to three voters, each delivered early, late or never, with another L in the second round (4.7), and the worst
-// clocks.
+// renewals to three voters, each delivered early, late or never, with another L in the second round (4.7), and the
+// worst clocks.
 func TestLeaseOverBoundsEveryHistory(t *testing.T) {
 	const slow, fast = 1.0, 1.0099
 	leases := []time.Duration{10 * time.Second, 19 * time.Second, 20 * time.Second}
@@ -131,7 +133,8 @@ func TestLeaseOverBoundsRandomHistories(t *testing.T) {
 	})
 }
 
-// TestRestartedVoter checks that the grant that a restarted voter assumes lasts as long as any that it has forgotten (4.2).
+// TestRestartedVoter checks that the grant that a restarted voter assumes lasts as long as any that it has forgotten
+// (4.2).
 func TestRestartedVoter(t *testing.T) {
 	m := RestartedGrantMemory(7*time.Second, 3*time.Second)
 	if r := (Report{GrantLeaseMS: m.Lease.Milliseconds()}); LeaseRemaining(r) != 3030*time.Millisecond {
@@ -187,7 +190,7 @@ func TestMayGrant(t *testing.T) {
 		{"another primary", nil, "b", "c", 2, 2, false},
 		{"an older epoch", nil, "b", "a", 1, 1, false},
 		{"a learner", func(s *State) { s.Configs[0].Voters = incs([]string{"a", "c"}) }, "b", "a", 2, 2, false},
-		{"a stranger", nil, "e", "a", 2, 2, false},
+		{"a non-member", nil, "e", "a", 2, 2, false},
 		{"an open election", func(s *State) { s.Phase = PhaseElecting }, "b", "a", 2, 2, false},
 		{"a quarantined voter", func(s *State) { s.Members[1].Quarantined = true }, "b", "a", 2, 2, false},
 		{"a quarantined primary", func(s *State) { s.Members[0].Quarantined = true }, "b", "a", 2, 2, false},

@@ -9,18 +9,18 @@ import (
 )
 
 // Level is the newest set of rules that this program knows. It covers what Apply does, and what is written into the log
-// and the state. During an update, nodes of two versions run side by side, and each log entry must have the same effect on
-// all of them. So a level that has been in a release never changes: a new command, guard or field gets the next
+// and the state. During an update, nodes of two versions run side by side, and each log entry must have the same effect
+// on all of them. So a level that has been in a release never changes: a new command, guard or field gets the next
 // number, and has no effect before State.Level has reached it (PROTOCOL 2.5).
 //
 //	1  programs from before there were levels; they cannot run beside later ones
-//	2  a node says which program it runs: Program in Register, Member and Offer
-//	3  a node that takes no part in a formation says so: Waits in Offer
-//	4  a member may be a read replica for good: Learner in Member and Offer; an operator adds and removes names: OrderName, and Names in
+//	2  a node reports which program it runs: Program in Register, Member and Offer
+//	3  a node that takes no part in a bootstrap reports that: Waits in Offer
+//	4  a member may be a permanent read replica: Learner in Member and Offer; an operator adds and removes names: OrderName, and Names in
 //	   State; an election may lose commits: Forced in Elect
 //	5  the history has times: At in Command, Silent in BeginElection, and what follows from them
 //	6  there is a store beside the state: Store in Command, and its part of a snapshot
-//	7  data can be upgraded: Upgrade and Back in Elect, FinishUpgrade, and Replaced and UpgradeRollback in State
+//	7  data can be upgraded: Upgrade and Back in Elect, FinishUpgrade, and Replaced and WayBack in State
 //	8  the cluster remembers which backups are its own: ClaimArchive, MoveArchive, and Claims and ArchiveFolder in State
 const Level = 8
 
@@ -71,8 +71,8 @@ func (p Program) Meets(needs Program) error {
 	return &OutdatedError{Runs: p, Needs: needs}
 }
 
-// Needs is the oldest program that may apply anything to s (PROTOCOL 2.5.c): the level in force, and, for error messages, the
-// version of a member that knows this level.
+// Needs is the oldest program that may apply anything to s (PROTOCOL 2.5.c): the level in force, and, for error
+// messages, the version of a member that knows this level.
 func (s *State) Needs() Program {
 	p := Program{Level: s.Level}
 	for i := range s.Members {

@@ -31,8 +31,8 @@ func TestNewCommandWaitsForItsLevel(t *testing.T) {
 	}
 }
 
-// TestLearnerStays: a member that is a learner by its own setting never becomes a voter. Before every program knows that, the leader does
-// not add one, and no program keeps the field: an older leader would make the node a voter.
+// TestLearnerStays: a member that is a learner by its own setting never becomes a voter. Before every program knows
+// that, the leader does not add one, and no program keeps the field: an older leader would make the node a voter.
 func TestLearnerStays(t *testing.T) {
 	d := Member{Inc: 4, Name: "d", Learner: true, Program: program(LevelLearner)}
 	for _, level := range []int{LevelLearner - 1, LevelLearner} {

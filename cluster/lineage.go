@@ -7,8 +7,8 @@ import (
 	"slices"
 )
 
-// Lineage is the ancestry of the current epoch's timeline, oldest first, by the replicated list of epochs (PROTOCOL 1.6). It
-// does not contain that timeline itself.
+// Lineage is the ancestry of the current epoch's timeline, oldest first, by the replicated list of epochs
+// (PROTOCOL 1.6). It does not contain that timeline itself.
 func (s *State) Lineage() History {
 	return s.lineageAt(len(s.Epochs) - 1)
 }
@@ -71,9 +71,9 @@ const (
 
 func (f Fit) String() string { return [...]string{"prefix", "diverged", "ahead"}[f] }
 
-// CheckAttach compares the position that a node claims with the history of its upstream (PROTOCOL 5.5.c). That history is
-// the lineage, then the timeline tl up to end. Before the promotion, nothing of the new timeline exists yet: tl is its
-// number and end is the LSN at which the primary was elected.
+// CheckAttach compares the position that a node claims with the history of its upstream (PROTOCOL 5.5.c). That history
+// is the lineage, then the timeline tl up to end. Before the promotion, nothing of the new timeline exists yet: tl is
+// its number and end is the LSN at which the primary was elected.
 //
 // For a diverged node it also returns an LSN by which the histories have certainly diverged. It is never too low,
 // because a rewound node must get back everything before it (PROTOCOL 8.4).
@@ -102,8 +102,8 @@ func CheckAttach(lineage History, tl Timeline, end LSN, claim Position) (Fit, LS
 	return FitDiverged, fork
 }
 
-// FitsState compares a claimed position with the current epoch, as far as the replicated state knows its history. That is
-// enough to choose between following and rejoining. end is how far the upstream has flushed; zero: not known.
+// FitsState compares a claimed position with the current epoch, as far as the replicated state knows its history. That
+// is enough to choose between following and rejoining. end is how far the upstream has flushed; zero: not known.
 func (s *State) FitsState(claim Position, end LSN) (Fit, LSN) {
 	e := s.Epoch()
 	if e.Elected.Timeline == 0 || e.Promoted {
@@ -123,8 +123,9 @@ func (s *State) NeverReaches(system SystemID, needs Position) bool {
 	return s.System == system && needs.Timeline < s.Epoch().Timeline && fit == FitDiverged
 }
 
-// FirstEpochWithout returns the first epoch that lacks the WAL of a diverged node, given where that WAL ends. lossy reports
-// whether it may contain acknowledged commits, because an election since then may have lost some (PROTOCOL 5.9.d).
+// FirstEpochWithout returns the first epoch that lacks the WAL of a diverged node, given where that WAL ends. lossy
+// reports whether it may contain acknowledged commits, because an election since then may have lost some
+// (PROTOCOL 5.9.d).
 func (s *State) FirstEpochWithout(end Position) (first Epoch, lossy bool) {
 	for _, e := range slices.Backward(s.Epochs) {
 		if e.Timeline > end.Timeline {
@@ -152,8 +153,8 @@ func (s *State) compactEpochs() {
 	}
 }
 
-// FitsTimeline compares a claimed position with the history of a node whose WAL ends at pos, on the timeline of any epoch.
-// Such a node is the donor of a catch-up (PROTOCOL 5.4.c).
+// FitsTimeline compares a claimed position with the history of a node whose WAL ends at pos, on the timeline of any
+// epoch. Such a node is the donor of a catch-up (PROTOCOL 5.4.c).
 func (s *State) FitsTimeline(pos, claim Position) (Fit, LSN) {
 	i := s.epochOfTimeline(pos.Timeline, len(s.Epochs))
 	if i < 0 {
@@ -184,8 +185,8 @@ func (s *State) nextTimeline(high Timeline) Timeline {
 	return next
 }
 
-// BranchedEarly reports whether the history of a node's timeline t branches off before the elected position, and returns
-// that position. Such a promotion has dropped commits (PROTOCOL 5.6.h).
+// BranchedEarly reports whether the history of a node's timeline t branches off before the elected position, and
+// returns that position. Such a promotion has dropped commits (PROTOCOL 5.6.h).
 func (s *State) BranchedEarly(t Timeline, h History) (Position, bool) {
 	i := s.epochOfTimeline(t, len(s.Epochs))
 	if i < 0 || s.Epochs[i].Promoted || len(h) == 0 {
@@ -196,8 +197,8 @@ func (s *State) BranchedEarly(t Timeline, h History) (Position, bool) {
 }
 
 // Assigned reports whether t may be the timeline of an epoch, perhaps of one that this node has not heard of yet. The
-// assigned numbers are all odd or all even. Only the ancestors of adopted data may have others. WAL on a timeline that was
-// not assigned is foreign (PROTOCOL 5.5.h).
+// assigned numbers are all odd or all even. Only the ancestors of adopted data may have others. WAL on a timeline that
+// was not assigned is foreign (PROTOCOL 5.5.h).
 func (s *State) Assigned(t Timeline) bool {
 	return t == 0 || len(s.Epochs) == 0 || (t^s.Epoch().Timeline)&1 == 0 || s.epochOfTimeline(t, len(s.Epochs)) >= 0 ||
 		slices.ContainsFunc(s.Base, func(h HistoryEntry) bool { return h.Timeline == t })

@@ -9,8 +9,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// walBytes is a node's WAL, written out: for each byte the timeline on which it was written. An end of WAL at LSN n is a length
-// of n.
+// walBytes is a node's WAL, written out: for each byte the timeline on which it was written. An end of WAL at LSN n is
+// a length of n.
 type walBytes []Timeline
 
 func (h walBytes) end() Position { return Position{h[len(h)-1], LSN(len(h))} }
@@ -45,8 +45,8 @@ func appendEpoch(t testing.TB, s *State, at Position) {
 	}
 }
 
-// TestCheckAttachAgainstBytes compares CheckAttach with a comparison byte by byte. It makes random histories in which each
-// epoch begins at any point of an earlier one, also of one that is void by then (5.5.e).
+// TestCheckAttachAgainstBytes compares CheckAttach with a comparison byte by byte. It makes random histories in which
+// each epoch begins at any point of an earlier one, also of one that is void by then (5.5.e).
 func TestCheckAttachAgainstBytes(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		first := Timeline(rapid.IntRange(1, 3).Draw(t, "first"))
@@ -131,8 +131,8 @@ func TestLineageOfNothing(t *testing.T) {
 	}
 }
 
-// TestAssignedTimelines checks that the next timeline is above all that were seen, and is none that Postgres takes when somebody
-// promotes it manually (PROTOCOL 5.5.a, 5.5.h).
+// TestAssignedTimelines checks that the next timeline is above all that were seen, and is none that Postgres takes when
+// somebody promotes it manually (PROTOCOL 5.5.a, 5.5.h).
 func TestAssignedTimelines(t *testing.T) {
 	for _, first := range []Timeline{1, 2, 7} {
 		s := &State{Base: History{{Timeline: 5, Switch: 0x10}}, Epochs: []EpochRecord{{Epoch: 1, Timeline: first}}}
@@ -158,8 +158,8 @@ func TestAssignedTimelines(t *testing.T) {
 	}
 }
 
-// TestFirstEpochWithout: the WAL of a node that comes back was left behind by the first epoch after its timeline. Any election since may have lost what
-// was acknowledged in it.
+// TestFirstEpochWithout: the WAL of a node that comes back was left behind by the first epoch after its timeline. Any
+// election since may have lost what was acknowledged in it.
 func TestFirstEpochWithout(t *testing.T) {
 	s := &State{Epochs: []EpochRecord{{Epoch: 1, Timeline: 1}, {Epoch: 2, Timeline: 3}, {Epoch: 3, Timeline: 5}, {Epoch: 4, Timeline: 7, Lossy: true}, {Epoch: 5, Timeline: 9}}}
 	for end, want := range map[Timeline]struct {
@@ -181,7 +181,7 @@ func TestTimelineAfterARestore(t *testing.T) {
 	}
 }
 
-// TestSourceLostAfterARewind: the data were rewound to timeline 3, which the next primary has left at 500.
+// TestSourceLostAfterARewind: the data was rewound to timeline 3, which the next primary has left at 500.
 func TestSourceLostAfterARewind(t *testing.T) {
 	st := &State{Epochs: []EpochRecord{
 		{Epoch: 1, Timeline: 3, Promoted: true},

@@ -209,8 +209,8 @@ func (v *LeaderView) streams(inc Incarnation) bool {
 	return p != nil && p.hasFreshStatus() && slices.ContainsFunc(p.Status.Senders, func(s Sender) bool { return s.App == name && s.State == "streaming" })
 }
 
-// LacksSyncStandbys reports whether commits lack synchronous standbys. An election or a silent primary does not end that: while two
-// data nodes are partitioned from each other, each may be elected in turn, and neither serves.
+// LacksSyncStandbys reports whether commits lack synchronous standbys. An election or a silent primary does not end
+// that: while two data nodes are partitioned from each other, each may be elected in turn, and neither serves.
 func (v *LeaderView) LacksSyncStandbys() bool {
 	d := v.State.D
 	return !v.State.Async() && d.K > 0 && (v.electing() || v.liveCopies(d) <= d.K)
@@ -244,8 +244,9 @@ func (v *LeaderView) memberToRemove() *Member {
 	return v.replacedMember()
 }
 
-// RemovalBlocker returns why a member cannot be removed now, or "" if it can. Without it, the reachable nodes must still be a
-// majority, and commits must still complete (PROTOCOL 9.13). So unreachable members have to be removed first.
+// RemovalBlocker returns why a member cannot be removed now, or "" if it can. Without it, the reachable nodes must
+// still be a majority, and commits must still complete (PROTOCOL 9.13). So unreachable members have to be removed
+// first.
 func (v *LeaderView) RemovalBlocker(m *Member) string {
 	s := v.State
 	if m.Inc == s.Primary() {
@@ -267,7 +268,7 @@ func (v *LeaderView) RemovalBlocker(m *Member) string {
 	}
 	d := s.D.Without(m.Inc)
 	if n := v.liveCopies(d); slices.Contains(s.D.Set, m.Inc) && v.streams(m.Inc) && n <= d.K {
-		return fmt.Sprintf("without it each commit has to be on %d nodes with data, and %d are there: start the others, or remove them first", d.K+1, n)
+		return fmt.Sprintf("without it each commit has to be on %d nodes with data, and %d are available: start the others, or remove them first", d.K+1, n)
 	}
 	return ""
 }
@@ -311,7 +312,7 @@ func (v *LeaderView) memberToAdd() *Member {
 }
 
 // validJoin returns a linked node's join request, or nil if there is none or it would be rejected. A rejected request
-// would be proposed for ever and block all others.
+// would be proposed forever and block all others.
 func (v *LeaderView) validJoin(p *PeerView) *Member {
 	j := p.Join
 	if j == nil || j.Learner && v.State.Level < LevelLearner || !p.Linked || j.Inc != p.Inc || j.Inc == 0 || j.Name == "" || v.State.Member(j.Inc) != nil || v.State.ExclusionReason(j.Name, j.Inc) != "" ||

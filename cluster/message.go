@@ -130,8 +130,8 @@ type Join struct {
 	Member Member `json:"member"`
 }
 
-// GenesisCopy answers an Offer when the cluster exists already. State is the genesis. It is empty if the sender of the offer
-// is not part of it: then that node must join instead (PROTOCOL 9.2).
+// GenesisCopy answers an Offer when the cluster exists already. State is the genesis. It is empty if the sender of the
+// offer is not part of it: then that node must join instead (PROTOCOL 9.2).
 type GenesisCopy struct {
 	ClusterID string `json:"cluster_id"`
 	State     []byte `json:"state,omitempty"`

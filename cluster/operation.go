@@ -56,7 +56,7 @@ func Operations() []Operation {
 		{Op: OpRemove, SQL: true, HTTP: "/member/remove", Names: true, Help: "take NODE out of the cluster, whether it runs or not; its data stay"},
 		{Op: OpBackup, SQL: true, HTTP: "/backup", Help: "make a base backup now, and every day at this hour"},
 		{Op: OpUpgrade, Ends: true, Loses: true, Help: "upgrade the data to the major version of Postgres in the image"},
-		{Op: OpReindex, Help: "rebuild the indexes that are not in order after an update of the image"},
+		{Op: OpReindex, Help: "rebuild the indexes affected by a collation change in the image"},
 		{Op: OpMakeRoom, Loses: true, Help: "on a standby that is down for lack of disk space: delete its data and clone it again"},
 		{Op: OpTransaction, SQL: true, HTTP: "/transaction/ID", Asks: true, Help: "say whether the transaction ID was committed, although the primary has changed"},
 		{Op: OpRecover, Old: true, Help: "continue with this node alone, when the others are permanently lost"},

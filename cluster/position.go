@@ -34,8 +34,8 @@ func ParseLSN(s string) (LSN, error) {
 	return LSN(h<<32 | l), nil
 }
 
-// Position is the end of the last complete WAL record on disk, and the timeline of that record (PROTOCOL 1.5). The timeline
-// is compared first, because an LSN alone says nothing.
+// Position is the end of the last complete WAL record on disk, and the timeline of that record (PROTOCOL 1.5). The
+// timeline is compared first, because an LSN alone says nothing.
 type Position struct {
 	Timeline Timeline `json:"timeline"`
 	LSN      LSN      `json:"lsn"`
@@ -57,5 +57,6 @@ type HistoryEntry struct {
 	Switch   LSN      `json:"switch"`
 }
 
-// History is the ancestry of a timeline, oldest first, as in its .history file. It does not contain the timeline itself.
+// History is the ancestry of a timeline, oldest first, as in its .history file. It does not contain the timeline
+// itself.
 type History []HistoryEntry

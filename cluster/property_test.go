@@ -51,8 +51,8 @@ func drawEntry(t *rapid.T, s *State, index uint64) logEntry {
 	return logEntry{index: index, c: drawCommand(t, s)}
 }
 
-// drawUncheckedElect is the Elect of a leader that checks nothing: it takes any reports, any of the best nodes and any reason not to
-// wait. The guards must refuse what a correct leader would not propose.
+// drawUncheckedElect is the Elect of a leader that checks nothing: it takes any reports, any of the best nodes and any
+// reason not to wait. The guards must refuse what a correct leader would not propose.
 func drawUncheckedElect(t *rapid.T, s *State) Command {
 	c := &Elect{Epoch: s.Election.Epoch, Election: s.Election.Index, Wait: rapid.SampledFrom([]Wait{WaitLease, WaitLease, WaitOwnFence, WaitEvidence, WaitNone}).Draw(t, "wait")}
 	var best Position
@@ -105,9 +105,9 @@ func drawGenesis(t *rapid.T) *State {
 	return s
 }
 
-// applyRandom applies random commands, sensible and wild ones, on three replicas. One applies each entry, one applies it again,
-// and one starts from a snapshot before each entry. They must have the same state, byte for byte. No entry may modify the old
-// state or break an invariant.
+// applyRandom applies random commands, valid and arbitrary ones, on three replicas. One applies each entry, one applies
+// it again, and one starts from a snapshot before each entry. They must have the same state, byte for byte. No entry
+// may modify the old state or break an invariant.
 func applyRandom(t *rapid.T) {
 	s := drawGenesis(t)
 	for i := range rapid.IntRange(1, 30).Draw(t, "steps") {
@@ -149,7 +149,7 @@ var phases = map[Phase][]Phase{
 	PhasePromoting: {PhasePromoting, PhasePromoted, PhaseElecting},
 }
 
-// illegalTransition says which invariant the entry has broken; empty: none.
+// illegalTransition returns which invariant the entry has broken; empty: none.
 func illegalTransition(before, s *State, e logEntry, ev Event) string {
 	switch {
 	case !slices.Contains(phases[before.Phase], s.Phase):
@@ -265,10 +265,10 @@ func wronglyElected(before, s *State, c *Elect) string {
 		return "an acknowledged commit may be on none of the reporters (3.2.a)"
 	}
 	if winner == nil || !winner.Known || !winner.Eligible || winner.Position != best || best.Timeline == 0 {
-		return "not the best position won (5.4.a)"
+		return "the winner does not have the best position (5.4.a)"
 	}
 	if m := before.Member(c.Candidate); m.Witness || !slices.Contains(before.Voters(), m.Inc) || !before.InSets(m.Inc) {
-		return "who won may not (2.4)"
+		return "the winner is not eligible (2.4)"
 	}
 	if why := leaseMayRun(before, c); why != "" {
 		return why
@@ -279,7 +279,7 @@ func wronglyElected(before, s *State, c *Elect) string {
 	return ""
 }
 
-// leaseMayRun says why the old lease may not have ended, although the command says so (5.3.c).
+// leaseMayRun returns why the old lease may not have ended, although the command says so (5.3.c).
 func leaseMayRun(before *State, c *Elect) string {
 	async := before.D.Mode == ModeAsync || before.Pending != nil && before.Pending.Mode == ModeAsync
 	own, all := false, true
@@ -291,7 +291,7 @@ func leaseMayRun(before *State, c *Elect) string {
 	}
 	switch {
 	case c.Wait == WaitOwnFence && !own:
-		return "nobody said that the old primary is fenced"
+		return "no report shows that the old primary is fenced"
 	case c.Wait == WaitEvidence && (!all || async || before.FastOff):
 		return "evidence of some, or where it does not count (6.5)"
 	case c.Wait == WaitNone && len(before.Voters()) > 1:
@@ -341,8 +341,8 @@ func addSeeds(f *testing.F) {
 	}
 }
 
-// decideRandom asks every table for a random view of a random state. The table must decide the same twice, must not modify the
-// view, and must not propose what a guard refuses.
+// decideRandom asks every table for a random view of a random state. The table must decide the same twice, must not
+// modify the view, and must not propose what a guard refuses.
 func decideRandom(t *rapid.T) {
 	s := drawGenesis(t)
 	for i := range rapid.IntRange(0, 12).Draw(t, "steps") {

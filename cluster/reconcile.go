@@ -43,7 +43,7 @@ type NodeView struct {
 	FencedFor     Epoch // this node no longer helps any epoch below this one
 	Position      Position
 	PositionKnown bool // Position has been read, and nothing has happened since that could change it
-	Initialized   bool // the founder's data is ready, and the log does not say so yet
+	Initialized   bool // the founder's data is ready, and that is not committed yet
 	InitFailed    bool // the founder's init has failed since PID 1 started
 
 	ForeignWAL bool // there is WAL, or a control file, of a timeline that no election assigned, or that began too early (5.6.h)
@@ -69,7 +69,7 @@ type NodeView struct {
 	Serving       bool // it accepts clients
 	FlushQuorum   bool // k members have flushed everything that recovery brought back (5.7.c)
 	MarginOver    bool // enough time has passed since the old primary died (5.7.d)
-	Settled       bool // we have settled the pending change of durability, and the log does not say so yet
+	Settled       bool // we have settled the pending change of durability, and that is not committed yet
 	SameKernel    bool // the host has not rebooted since this node last served
 	Crashed       bool // the control file shows no clean shutdown of a primary; read with the position
 	NobodyMayWin  bool // neither this node nor a linked member of Set is eligible, e.g. all disks are full
@@ -298,7 +298,7 @@ func primaryRules() []Rule[NodeView, NodeOutcome] {
 			func(v *NodeView) bool { return v.primary() && !v.Running && (v.Disk != DiskPresent || v.ForeignWAL) },
 			func(v *NodeView) NodeOutcome {
 				if v.ForeignWAL {
-					return NodeOutcome{Act: ActResign, Why: "this postgres was promoted by hand, or without all its WAL"}
+					return NodeOutcome{Act: ActResign, Why: "this postgres was promoted manually, or without all its WAL"}
 				}
 				if v.Disk == DiskOutside {
 					return NodeOutcome{Act: ActResign, Why: "postgres has run on its volume outside the cluster"}
@@ -308,17 +308,17 @@ func primaryRules() []Rule[NodeView, NodeOutcome] {
 		},
 		{
 			"R317", "5.5.h", "a Postgres that was promoted manually is not the one that was elected",
-			func(v *NodeView) bool { return v.primary() && v.ReadWrite && !v.PromotedHere }, act(ActResign, "postgres left recovery unasked"),
+			func(v *NodeView) bool { return v.primary() && v.ReadWrite && !v.PromotedHere }, act(ActResign, "postgres left recovery unexpectedly"),
 		},
 		{
-			"R318", "5.6.e", "the log says promoted, but Postgres has lost the promotion: it cannot be repeated in this epoch",
+			"R318", "5.6.e", "the log records the promotion, but Postgres has lost the promotion: it cannot be repeated in this epoch",
 			func(v *NodeView) bool { return v.promoted() && v.Running && !v.ReadWrite }, act(ActResign, "the promotion was lost"),
 		},
 		{
 			"R320", "5.6.e", "an interrupted promotion is repeated in a new epoch",
 			func(v *NodeView) bool {
 				return v.promoting() && !v.PromotedHere && v.DiskTL != v.timeline() && (v.PromoteTried || v.HighestTL >= v.timeline())
-			}, act(ActResign, "the promotion was cut off"),
+			}, act(ActResign, "the promotion was interrupted"),
 		},
 		{
 			"R330", "5.6.a", "no promotion and no read-write start without a lease",
@@ -331,7 +331,7 @@ func primaryRules() []Rule[NodeView, NodeOutcome] {
 			}, act(ActReadPosition, "reading the end of WAL"),
 		},
 		{
-			"R340", "5.6.e", "Postgres is down: start it in recovery, unless the control file already says the new timeline",
+			"R340", "5.6.e", "Postgres is down: start it in recovery, unless the control file already shows the new timeline",
 			func(v *NodeView) bool { return v.promoting() && !v.Running && v.DiskTL != v.timeline() }, act(ActStartRecovery, "starting before the promotion"),
 		},
 		{
@@ -393,7 +393,7 @@ func servingRules() []Rule[NodeView, NodeOutcome] {
 			func(v *NodeView) bool {
 				_, pending := v.State.ListedD()
 				return v.promoted() && !v.Serving && v.ReadWrite && v.LeaseValid && v.State.NeedsCopy && pending && !v.Settled
-			}, act(ActSettle, "settling a change of durability before clients come"),
+			}, act(ActSettle, "settling a change of durability before admitting clients"),
 		},
 		{
 			"R408", "9.4", "in a new cluster, even a client's first commit must be on two nodes",

@@ -65,7 +65,7 @@ func (v *LeaderView) Loss() string {
 	if !t.forced || next == nil || !v.State.HasMajority(t.voters) {
 		return ""
 	}
-	text := fmt.Sprintf("%s may hold acknowledged commits that nobody else has. %s would take over with what it has, up to %s",
+	text := fmt.Sprintf("%s may hold acknowledged commits that no other node has. %s would take over with what it has, up to %s",
 		t.unreportedNames(), v.State.NameOf(next.Inc), t.best.LSN)
 	if t.lost > 0 {
 		text += fmt.Sprintf(": at least %s of WAL would be lost", ApproxSize(t.lost))
@@ -107,8 +107,8 @@ func (s *State) acceptDataLoss(c Elect) string {
 // others may have continued without it for a while.
 const RecoveryGap = 1000
 
-// Recover makes the first state of a new cluster from the last one that a survivor knows of its old cluster. The survivor is the only
-// member, and an election is open that it will win with the data that it has.
+// Recover makes the first state of a new cluster from the last one that a survivor knows of its old cluster. The
+// survivor is the only member, and an election is open that it will win with the data that it has.
 func (s *State) Recover(survivor Incarnation, id string) *State {
 	n := s.Clone()
 	n.Former, n.ClusterID = append(slices.Clone(s.Former), s.ClusterID), id
@@ -134,8 +134,8 @@ func (s *State) Recover(survivor Incarnation, id string) *State {
 	return n
 }
 
-// LosslessSince returns the first epoch since which no acknowledged commit was lost. A session from an earlier epoch may
-// have seen lost commits.
+// LosslessSince returns the first epoch since which no acknowledged commit was lost. A session from an earlier epoch
+// may have seen lost commits.
 func (s *State) LosslessSince() Epoch {
 	if s.Async() {
 		return s.Epoch().Epoch

@@ -4,7 +4,8 @@ package cluster
 
 import "testing"
 
-// TestLosslessSince: sessions from before commits were lost do not go on, also if there have been other primaries since.
+// TestLosslessSince: sessions from before commits were lost do not resume, even if there have been other primaries
+// since.
 func TestLosslessSince(t *testing.T) {
 	s := baseState()
 	for _, want := range []struct {

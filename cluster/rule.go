@@ -2,12 +2,12 @@
 
 package cluster
 
-// RuleID is a rule's number: a letter for the table, hundreds for the section. It appears in every log line, event, metric
-// label and history record that the rule causes.
+// RuleID is a rule's number: a letter for the table, hundreds for the section. It appears in every log line, event,
+// metric label and history record that the rule causes.
 type RuleID string
 
-// Rule is one row of a table that makes an outcome O from a view V. The first row whose When holds decides. In every table
-// the last row always holds.
+// Rule is one row of a table that makes an outcome O from a view V. The first row whose When holds decides. In every
+// table the last row always holds.
 type Rule[V, O any] struct {
 	ID    RuleID
 	Cites string // the rules of the protocol that it carries out

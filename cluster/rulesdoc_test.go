@@ -112,7 +112,8 @@ func transcriptActs(t *testing.T) map[RuleID][]string {
 	return acts
 }
 
-// TestRulesDoc checks that docs/internals/rules.md shows the tables as they are, and what each rule does in the transcripts.
+// TestRulesDoc checks that docs/internals/rules.md shows the tables as they are, and what each rule does in the
+// transcripts.
 func TestRulesDoc(t *testing.T) {
 	acts := transcriptActs(t)
 	var b strings.Builder

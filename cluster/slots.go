@@ -61,10 +61,11 @@ type Follower struct {
 	Flush LSN
 }
 
-// SynchronizedSlots chooses synchronized_standby_slots: the physical slots of the k members of Set that logical consumers wait
-// for (PROTOCOL 12.8). What a consumer sees is then on as many disks as an acknowledged commit, so every later primary
-// has it. One more slot would only delay consumers when that standby is slow or dies. The previous choice stays while
-// it is within a segment of the best. The result is empty if fewer than k standbys stream; consumers then wait.
+// SynchronizedSlots chooses synchronized_standby_slots: the physical slots of the k members of Set that logical
+// consumers wait for (PROTOCOL 12.8). What a consumer sees is then on as many disks as an acknowledged commit, so every
+// later primary has it. One more slot would only delay consumers when that standby is slow or dies. The previous choice
+// stays while it is within a segment of the best. The result is empty if fewer than k standbys stream; consumers then
+// wait.
 func SynchronizedSlots(k int, streaming []Follower, last []string) []string {
 	if k == 0 || len(streaming) < k {
 		return nil
@@ -74,11 +75,11 @@ func SynchronizedSlots(k int, streaming []Follower, last []string) []string {
 		end = max(end, f.Flush)
 	}
 	stays := func(f Follower) bool { return slices.Contains(last, SlotName(f.Inc)) && f.Flush+SegmentBytes > end }
-	order := slices.SortedFunc(slices.Values(streaming), func(a, b Follower) int {
+	ranked := slices.SortedFunc(slices.Values(streaming), func(a, b Follower) int {
 		return cmp.Or(trueFirst(stays(a), stays(b)), cmp.Compare(b.Flush, a.Flush), cmp.Compare(a.Inc, b.Inc))
 	})
 	names := make([]string, 0, k)
-	for _, f := range order[:k] {
+	for _, f := range ranked[:k] {
 		names = append(names, SlotName(f.Inc))
 	}
 	slices.Sort(names)

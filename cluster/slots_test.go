@@ -18,8 +18,8 @@ func TestIsSlotName(t *testing.T) {
 	}
 }
 
-// TestAwaitedStays: the choice changes only when there is a reason, because each change is a reload.
-func TestAwaitedStays(t *testing.T) {
+// TestSynchronizedSlotsAreStable: the choice changes only when there is a reason, because each change is a reload.
+func TestSynchronizedSlotsAreStable(t *testing.T) {
 	a, b, c := Follower{1, 1 << 30}, Follower{2, 1<<30 + 5}, Follower{3, 1<<30 - SegmentBytes}
 	name := func(f Follower) string { return SlotName(f.Inc) }
 	for what, x := range map[string]struct {
@@ -27,12 +27,12 @@ func TestAwaitedStays(t *testing.T) {
 		last      []string
 		want      []string
 	}{
-		"the furthest is the first choice":      {[]Follower{a, b, c}, nil, []string{name(b)}},
-		"a few bytes are no reason":             {[]Follower{a, b, c}, []string{name(a)}, []string{name(a)}},
-		"a segment is one":                      {[]Follower{a, b, c}, []string{name(c)}, []string{name(b)}},
-		"one that does not stream is one":       {[]Follower{a}, []string{name(b)}, []string{name(a)}},
-		"with nobody there, consumers wait":     {nil, []string{name(b)}, nil},
-		"at the same place, the order is fixed": {[]Follower{{2, 7}, {1, 7}}, nil, []string{SlotName(1)}},
+		"the furthest is the first choice":           {[]Follower{a, b, c}, nil, []string{name(b)}},
+		"a few bytes are no reason":                  {[]Follower{a, b, c}, []string{name(a)}, []string{name(a)}},
+		"a lag of one segment is a reason":           {[]Follower{a, b, c}, []string{name(c)}, []string{name(b)}},
+		"a standby that does not stream is replaced": {[]Follower{a}, []string{name(b)}, []string{name(a)}},
+		"with nobody there, consumers wait":          {nil, []string{name(b)}, nil},
+		"at the same place, the order is fixed":      {[]Follower{{2, 7}, {1, 7}}, nil, []string{SlotName(1)}},
 	} {
 		if got := SynchronizedSlots(1, x.streaming, x.last); !slices.Equal(got, x.want) {
 			t.Errorf("%s: %v, want %v", what, got, x.want)

@@ -61,8 +61,8 @@ func (s Space) Since(before Space) Space {
 	return s
 }
 
-// minFree is the free space below which a primary becomes read-only. Twice Limit leaves space for a promotion, for
-// Postgres' own writes, and for an operator who deletes data.
+// minFree is the free space below which a primary becomes read-only. Twice PromotionReserve leaves space for a
+// promotion, for Postgres' own writes, and for an operator who deletes data.
 func (s Space) minFree() uint64 {
 	size, _ := s.fullerDevice()
 	return min(2*s.PromotionReserve(), size/minFreeDivisor)
@@ -101,13 +101,15 @@ func (s Space) DescribeFree() string {
 	return ApproxSize(free) + " of " + ApproxSize(size)
 }
 
-// PromotionReserve is the free space that a promotion may need: the first two segments of the new timeline, and a margin.
+// PromotionReserve is the free space that a promotion may need: the first two segments of the new timeline, and a
+// margin.
 func (s Space) PromotionReserve() uint64 { return 2*s.Segment + spaceMargin }
 
 // Tight reports whether a promotion may run out of disk space, which would crash Postgres.
 func (s Space) Tight() bool { return s.Known && s.Free < s.PromotionReserve() }
 
-// ShortageOver reports whether a shortage is over. The threshold is well above Limit, so that the log does not flap.
+// ShortageOver reports whether a shortage is over. The threshold is well above PromotionReserve, so that the log does
+// not flap.
 func (s Space) ShortageOver() bool { return s.Known && s.Free >= 2*s.PromotionReserve() }
 
 // MayPromote reports whether there is enough space for a promotion once the ballast is deleted.
@@ -116,7 +118,8 @@ func (s Space) MayPromote() bool { return !s.Known || s.Free+s.Ballast >= s.Prom
 // MustReleaseBallast reports whether the ballast must be deleted before Postgres becomes read-write (PROTOCOL 5.6.a).
 func (s Space) MustReleaseBallast() bool { return s.Tight() && s.Ballast > 0 }
 
-// MustReleaseBallastToFollow reports whether a standby must delete the ballast to fit the first segments of a new timeline.
+// MustReleaseBallastToFollow reports whether a standby must delete the ballast to fit the first segments of a new
+// timeline.
 func (s Space) MustReleaseBallastToFollow() bool {
 	return s.MustReleaseBallast() && s.Free < 2*s.Segment
 }
@@ -135,15 +138,15 @@ func (s Space) NoBallastReason() string {
 	return ""
 }
 
-// ShouldCreateBallast reports whether the ballast is missing and fits. Enough must stay free that the ballast itself never
-// causes a shortage.
+// ShouldCreateBallast reports whether the ballast is missing and fits. Enough must stay free that the ballast itself
+// never causes a shortage.
 func (s Space) ShouldCreateBallast() bool {
 	return s.NoBallastReason() == "" && s.Ballast == 0 && s.Free >= BallastSize+max(BallastSize+s.PromotionReserve(), s.ResumeThreshold())
 }
 
-// MaxRetainedWAL is how much WAL may be retained for a disconnected member, given that held bytes are retained now (PROTOCOL
-// 12.4): at most a fifth of the disk, and half of the space that stays free. A member that is rejoining may have as
-// much as stays free.
+// MaxRetainedWAL is how much WAL may be retained for a disconnected member, given that held bytes are retained now
+// (PROTOCOL 12.4): at most a fifth of the disk, and half of the space that stays free. A member that is rejoining may
+// have as much as stays free.
 func (s Space) MaxRetainedWAL(held uint64, busy bool) uint64 {
 	if busy {
 		return (s.Free + held) / 2

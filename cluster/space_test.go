@@ -18,12 +18,12 @@ func spaceWith(free, ballast uint64) Space {
 // TestSpace checks what a node may do, and does, with different amounts of free space (PROTOCOL 5.2.c, 5.6.a).
 func TestSpace(t *testing.T) {
 	for _, c := range []struct {
-		name                             string
-		s                                Space
-		tight, roomy, may, letGo, doMake bool
+		name                                      string
+		s                                         Space
+		tight, shortageOver, may, release, create bool
 	}{
 		{"nothing is known", Space{}, false, false, true, false, false},
-		{"room for everything", spaceWith(5<<30, 0), false, true, true, false, true},
+		{"enough space for everything", spaceWith(5<<30, 0), false, true, true, false, true},
 		{"and it is made", spaceWith(5<<30, 128*mb), false, true, true, false, false},
 		{"just enough to make it", spaceWith(512*mb, 0), false, true, true, false, true},
 		{"it would leave too little", spaceWith(512*mb-1, 0), false, true, true, false, false},
@@ -36,13 +36,13 @@ func TestSpace(t *testing.T) {
 		{"large segments", Space{Known: true, Size: 1 << 40, Free: 500 * mb, Ballast: 128 * mb, Segment: 1 << 30}, true, false, false, true, false},
 	} {
 		got := []bool{c.s.Tight(), c.s.ShortageOver(), c.s.MayPromote(), c.s.MustReleaseBallast(), c.s.ShouldCreateBallast()}
-		for i, want := range []bool{c.tight, c.roomy, c.may, c.letGo, c.doMake} {
+		for i, want := range []bool{c.tight, c.shortageOver, c.may, c.release, c.create} {
 			if got[i] != want {
-				t.Errorf("%s: %s is %v", c.name, []string{"Tight", "Roomy", "MayPromote", "LetGo", "MakeBallast"}[i], got[i])
+				t.Errorf("%s: %s is %v", c.name, []string{"Tight", "ShortageOver", "MayPromote", "MustReleaseBallast", "ShouldCreateBallast"}[i], got[i])
 			}
 		}
 		if c.s.ShouldCreateBallast() && (Space{Known: true, Size: c.s.Size, Free: c.s.Free - BallastSize, Ballast: BallastSize, Segment: c.s.Segment}).Tight() {
-			t.Errorf("%s: making the ballast brings the shortage about", c.name)
+			t.Errorf("%s: creating the ballast causes a shortage", c.name)
 		}
 	}
 }
@@ -55,7 +55,7 @@ func TestReleaseBallastToFollow(t *testing.T) {
 		}
 	}
 	if spaceWith(0, 0).MustReleaseBallastToFollow() || (Space{}).MustReleaseBallastToFollow() {
-		t.Error("there is nothing to let go")
+		t.Error("there is no ballast to release")
 	}
 }
 
@@ -73,6 +73,6 @@ func TestNoBallast(t *testing.T) {
 		}
 	}
 	if near, far := spaceWith(700*mb, 0).PollInterval(), spaceWith(5<<30, 0).PollInterval(); near >= far || far > time.Second {
-		t.Errorf("looks every %s when it fills up, every %s before", near, far)
+		t.Errorf("polls every %s when it fills up, every %s before", near, far)
 	}
 }

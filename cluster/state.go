@@ -48,7 +48,7 @@ type State struct {
 	Phase     Phase            `json:"phase"`              //
 	Election  Election         `json:"election"`           // set in PhaseElecting only
 	D         Durability       `json:"d"`                  // the durability in force
-	Pending   *Durability      `json:"pending"`            // the durability that is to come; nil: no change is under way (3.3)
+	Pending   *Durability      `json:"pending"`            // the durability that is to come; nil: no change is in progress (3.3)
 	Reverting bool             `json:"reverting"`          // the pending change is being reverted
 	NeedsCopy bool             `json:"fresh,omitempty"`    // bootstrapped empty: clients wait for the first synchronous standby (9.4)
 	Replaced  []SystemID       `json:"replaced,omitempty"` // system identifiers that an upgrade or its rollback has replaced
@@ -109,7 +109,7 @@ type EpochRecord struct {
 	NextXID  uint64      `json:"next_xid,omitempty"`
 	Promoted bool        `json:"promoted,omitempty"`
 	Lossy    bool        `json:"lossy,omitempty"` // commits that were acknowledged before it may be missing
-	Root     bool        `json:"root,omitempty"`  // another system's data begin here: the ancestors are in Base alone (PROTOCOL 20)
+	Root     bool        `json:"root,omitempty"`  // another system's data begins here: the ancestors are in Base alone (PROTOCOL 20)
 
 	// Informational, from LevelTimes on. Times are Unix ms.
 	Cause  Cause `json:"cause,omitempty"`  // of its election
@@ -182,8 +182,8 @@ func (s *State) Primary() Incarnation { return s.Epoch().Primary }
 // Lease is L (PROTOCOL 4.1).
 func (s *State) Lease() time.Duration { return time.Duration(s.LeaseMS) * time.Millisecond }
 
-// LongestLease is the largest L that was ever in force. No grant that a node made before a restart used a longer lease: the entry
-// that raised L is older in the log than the node's present Register (PROTOCOL 4.2).
+// LongestLease is the largest L that was ever in force. No grant that a node made before a restart used a longer lease:
+// the entry that raised L is older in the log than the node's present Register (PROTOCOL 4.2).
 func (s *State) LongestLease() time.Duration {
 	return time.Duration(max(s.LeaseMS, s.LongestMS)) * time.Millisecond
 }
@@ -239,8 +239,8 @@ func (s *State) Encode() []byte {
 	return b
 }
 
-// DecodeState reads a snapshot. Before a program applies anything to the state, it must check that it Meets what the state
-// Needs.
+// DecodeState reads a snapshot. Before a program applies anything to the state, it must check that it Meets what the
+// state Needs.
 func DecodeState(b []byte) (*State, error) {
 	var s State
 	if err := json.Unmarshal(b, &s); err != nil {

@@ -82,8 +82,8 @@ const NotCompared = "could not compare this image with the data"
 // CandidatePenalty counts the ways in which this node would be a worse primary than the last one (PROTOCOL 5.4.e).
 func (s *Status) CandidatePenalty() int { return len(s.Differs) + len(s.Unready) }
 
-// IndexCheck is the result of checking the indexes on collatable columns against the collations of a node's image (PROTOCOL
-// 5.4.g).
+// IndexCheck is the result of checking the indexes on collatable columns against the collations of a node's image
+// (PROTOCOL 5.4.g).
 type IndexCheck string
 
 // The results of the index check.

@@ -154,8 +154,8 @@ func (l *transcript) conf(d *datadriven.TestData) string {
 	return l.applied(ApplyConf(l.s, l.next(), MemberChange{Kind: ChangeKind(d.CmdArgs[0].Key), Member: m, Epoch: Epoch(a.num("epoch", uint64(l.s.Epoch().Epoch))), Rule: "M230"}))
 }
 
-// TestTranscripts runs every transcript. Each rule must decide at least once: one that never does is untested, or can never
-// hold because of the rules above it.
+// TestTranscripts runs every transcript. Each rule must decide at least once: one that never does is untested, or can
+// never hold because of the rules above it.
 func TestTranscripts(t *testing.T) {
 	hit := map[RuleID]bool{}
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {

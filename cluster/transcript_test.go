@@ -15,8 +15,8 @@ import (
 	"github.com/cockroachdb/datadriven"
 )
 
-// transcript runs the transcripts in testdata. A node is a letter. The letter's number is its incarnation (a = 1) and the id of its
-// boot. Each command begins with defaults, and names only what differs from them:
+// transcript runs the transcripts in testdata. A node is a letter. The letter's number is its incarnation (a = 1) and
+// the id of its boot. Each command begins with defaults, and names only what differs from them:
 //
 //	state    three data nodes a, b, c, all voters and in the Set with k = 1; epoch 2, primary a, elected at
 //	         1:0/1000, timeline 2, promoted. The leader knows nothing yet.
@@ -351,7 +351,7 @@ func (l *transcript) leader(d *datadriven.TestData) string {
 	return ""
 }
 
-// loss says what an operator would give up.
+// loss shows what an operator would give up.
 func (l *transcript) loss(*datadriven.TestData) string {
 	l.v.State = l.s
 	return cmp.Or(l.v.Loss(), "nothing") + "\n"

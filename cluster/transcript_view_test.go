@@ -167,7 +167,8 @@ func nodeFlags(n *NodeView) map[string]*bool {
 	}
 }
 
-// node begins with a registered node that has complete data of this cluster. Its Postgres is down, and its position unknown.
+// node begins with a registered node that has complete data of this cluster. Its Postgres is down, and its position
+// unknown.
 func (l *transcript) node(d *datadriven.TestData) string {
 	l.n = NodeView{
 		State: l.s, Self: inc(d.CmdArgs[0].Key), Registered: true, Disk: DiskPresent, DiskSystem: l.s.System,
@@ -220,10 +221,10 @@ func (l *transcript) reconcile(*datadriven.TestData) string {
 	return text
 }
 
-// stuckFor makes a primary useless: its commits wait, or it lets nobody new in and says so.
+// stuckFor makes a primary unresponsive: its commits wait, or it reports that it accepts no new connections.
 func (s *Status) stuckFor(how string, d time.Duration) {
 	if how == "shut" {
-		s.ShutMS, s.StuckWhy = d.Milliseconds(), "nobody new is let in"
+		s.ShutMS, s.StuckWhy = d.Milliseconds(), "no new connection is accepted"
 		return
 	}
 	if how == "refuses" { // new writes, since commits found too few standbys
@@ -232,7 +233,8 @@ func (s *Status) stuckFor(how string, d time.Duration) {
 	s.StuckMS = d.Milliseconds()
 }
 
-// writes begins with the primary a, which takes writes and has 5000 of 10,000 MB free. b and c stream, and have as much.
+// writes begins with the primary a, which takes writes and has 5000 of 10,000 MB free. b and c stream, and have as
+// much.
 func (l *transcript) writes(d *datadriven.TestData) string {
 	v := WritesView{Name: "a", K: 1, Space: Space{Known: true, Size: 10000 * mb, Free: 5000 * mb, Segment: 4 * mb}}
 	was := PressureNone

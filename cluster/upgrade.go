@@ -220,7 +220,8 @@ func (t *Tally) upgrading() bool {
 	return t.State.Election.Cause == CauseUpgrade && t.upgrade().Why != ""
 }
 
-// upgrade is the next step of the upgrade in the open election. Without a Why there is none: the election ends as any other.
+// upgrade is the next step of the upgrade in the open election. An empty Why means there is none: the election ends
+// like any other.
 func (t *Tally) upgrade() LeaderOutcome {
 	first := t.State.Election.Target
 	mine := t.validReport(first)
@@ -238,7 +239,7 @@ func (t *Tally) upgrade() LeaderOutcome {
 		case r != nil && r.Known && r.Position == mine.Position && r.NotUpgraded == "":
 			others = append(others, r)
 		case t.PhaseAge < UpgradeReports && mine.Upgraded == nil:
-			return wait(fmt.Sprintf("waiting until %s has all data, before they are upgraded", t.State.NameOf(inc)))
+			return wait(fmt.Sprintf("waiting until %s has all data, before it is upgraded", t.State.NameOf(inc)))
 		default:
 			return LeaderOutcome{} // the old data must be safe on every node
 		}

@@ -32,9 +32,9 @@ func TestElectUpgraded(t *testing.T) {
 		n, ev := Apply(s, 60, Command{Elect: c})
 		return n, ev[0].Detail
 	}
-	s, said := apply(election(CauseUpgrade, 1), elect())
+	s, detail := apply(election(CauseUpgrade, 1), elect())
 	if s.System != 9 || s.Primary() != 1 || letters(s.D.Set) != "ab" || s.D.K != 1 || s.WayBack == nil || s.Phase != PhasePromoting || len(s.Lineage()) != 1 {
-		t.Fatalf("%s: %+v", said, s)
+		t.Fatalf("%s: %+v", detail, s)
 	}
 	for why, change := range map[string]func(*Elect){
 		"fewer than two nodes": func(c *Elect) { c.Reports[1].Upgraded = nil },
@@ -48,8 +48,8 @@ func TestElectUpgraded(t *testing.T) {
 	} {
 		c := elect()
 		change(c)
-		if n, said := apply(election(CauseUpgrade, 1), c); n.System == 9 || !strings.Contains(said, why) {
-			t.Errorf("%s: %s", why, said)
+		if n, detail := apply(election(CauseUpgrade, 1), c); n.System == 9 || !strings.Contains(detail, why) {
+			t.Errorf("%s: %s", why, detail)
 		}
 	}
 	s.Phase, s.Election = PhaseElecting, Election{Epoch: 4, Index: 70, Cause: CauseUndo, Target: 3}
@@ -59,22 +59,23 @@ func TestElectUpgraded(t *testing.T) {
 		r := &back.Reports[i]
 		r.Election, r.Promise, r.Upgraded = 70, 4, nil
 	}
-	if n, said := apply(s, back); n.Epoch().Epoch == 4 || !strings.Contains(said, "does not have the old data") {
-		t.Errorf("the way back without the data: %s", said)
+	if n, detail := apply(s, back); n.Epoch().Epoch == 4 || !strings.Contains(detail, "does not have the old data") {
+		t.Errorf("rollback without the data: %s", detail)
 	}
 	back.Reports[2].Back = true
-	if n, said := apply(s, back); n.Epoch().Epoch != 4 || n.System != 7 || n.Primary() != 3 || !n.Epoch().Lossy || n.WayBack != nil || !n.Outdated(DiskPresent, 9) {
-		t.Errorf("the way back: %s: %+v", said, n)
+	if n, detail := apply(s, back); n.Epoch().Epoch != 4 || n.System != 7 || n.Primary() != 3 || !n.Epoch().Lossy || n.WayBack != nil || !n.Outdated(DiskPresent, 9) {
+		t.Errorf("rollback: %s: %+v", detail, n)
 	}
 }
 
-// TestFinishUpgrade: the old data may go once, and only those that the operator saw. Until then their node stays.
+// TestFinishUpgrade: the old data is released once, and only for the upgrade that the operator saw. Until then its node
+// cannot be removed.
 func TestFinishUpgrade(t *testing.T) {
 	s := baseState()
 	s.WayBack = &UpgradeRollback{Keeper: 3, System: 6, Next: 7, Major: 18}
 	v := &LeaderView{State: s}
 	if why := v.RemovalBlocker(s.Member(3)); !strings.Contains(why, "upgrade --finish") {
-		t.Errorf("the keeper may go: %q", why)
+		t.Errorf("the keeper may be removed: %q", why)
 	}
 	for _, c := range []struct {
 		system SystemID

@@ -12,7 +12,7 @@ func TestParseTransactionID(t *testing.T) {
 	}
 	for _, bad := range []string{"", "725", "0/1517210", "0/1517210-725", "0/1517210-0-" + uuid, "0/1517210--1-" + uuid, "0/1517210-725-short", "x-725-" + uuid} {
 		if id, err := ParseTransactionID(bad); err == nil {
-			t.Errorf("%q is taken for %+v", bad, id)
+			t.Errorf("%q is parsed as %+v", bad, id)
 		}
 	}
 }

@@ -48,8 +48,8 @@ func TestAsyncLimit(t *testing.T) {
 	}
 }
 
-// cutOffThenKill lets the primary and a witness go on for a minute without the standby. Then the primary dies, and the
-// network heals.
+// cutOffThenKill lets the primary and a witness continue for a minute without the standby. Then the primary dies, and
+// the network heals.
 func cutOffThenKill(t *testing.T, w *World) (primary *node) {
 	t.Helper()
 	w.startAll()
@@ -78,7 +78,7 @@ func TestAsyncOldEnd(t *testing.T) {
 	}
 }
 
-// TestAsyncUnbounded checks the checker, with nodes that go by a higher limit than it does.
+// TestAsyncUnbounded checks the checker, with nodes that use a higher limit than it does.
 func TestAsyncUnbounded(t *testing.T) {
 	w := newWorld(t, Options{Seed: 1, Data: 2, Witnesses: 1, Clients: 3, Mode: cluster.ModeAsync, MaxLag: 1 << 40})
 	cutOffThenKill(t, w)
@@ -88,7 +88,8 @@ func TestAsyncUnbounded(t *testing.T) {
 	}
 }
 
-// TestAsyncPrimaryLeaves: the primary reports a little more WAL than the others have, and ends before they can take it.
+// TestAsyncPrimaryLeaves: the primary reports a little more WAL than the others have, and exits before they can fetch
+// it.
 func TestAsyncPrimaryLeaves(t *testing.T) {
 	w := newWorld(t, Options{Seed: 2, Data: 3, Clients: 3, Mode: cluster.ModeAsync})
 	w.startAll()
@@ -100,14 +101,14 @@ func TestAsyncPrimaryLeaves(t *testing.T) {
 	w.mustRun(t, 300*time.Millisecond)
 	p.life.runOrDefer(byAgent, func() { p.life.post(agent.StopRequested{}) })
 	if ok, err := w.Until(30*time.Second, func() bool { return p.life == nil }); err != nil || !ok {
-		t.Fatalf("the primary has not ended: %v", err)
+		t.Fatalf("the primary has not exited: %v", err)
 	}
 	w.net.heal()
 	checkWritesResume(t, w)
 }
 
-// TestAsyncBackToTheFirst: the first primary has never heard another one. It has not been restarted, so it counts among
-// those who remember.
+// TestAsyncBackToTheFirst: the first primary has never heard another one. It has not been restarted, so it counts as
+// knowing the primary's end of WAL.
 func TestAsyncBackToTheFirst(t *testing.T) {
 	w := newWorld(t, Options{Seed: 2, Data: 3, Clients: 3, Mode: cluster.ModeAsync})
 	w.startAll()

@@ -41,7 +41,7 @@ func (l *container) form() {
 	})
 }
 
-// writeDurably is a file made durable.
+// writeDurably simulates writing and fsyncing a file.
 func (l *container) writeDurably(what string, then func()) {
 	l.fsync(byAgent, 200, 3000, func() {
 		if l.vol.broken() {

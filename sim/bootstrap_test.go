@@ -39,8 +39,8 @@ func TestFormation(t *testing.T) {
 }
 
 // TestFormationOfTwo: a node has not heard one of the others and so does not take part when they form the cluster. That
-// one is emptied, and the other is unreachable: what it offered before is no offer any more. A second cluster, of the
-// node and the empty one, must not come to be (PROTOCOL 9.2, I7).
+// one is emptied, and the other is unreachable: its earlier offer has expired. A second cluster, of the node and the
+// empty one, must not form (PROTOCOL 9.2, I7).
 func TestFormationOfTwo(t *testing.T) {
 	cryptotest.SetGlobalRandom(t, 1)
 	w := New(Options{Seed: 1, Data: 3, Clients: 1})

@@ -17,10 +17,10 @@ func busyWorld(t *testing.T, seed uint64, times float64) *World {
 	return w
 }
 
-// TestBusyMachine: where everything takes sixty times as long, a failover takes some seconds. Nobody gives up a new
-// primary that is still on its way, or a standby that is still connecting, only to begin again and be as slow again
-// (PROTOCOL 5.1.f, 5.5.c). In one run of 200 the latencies that chance draws are so long that the promotion alone takes
-// 10 s. Then it is given up, as it should be.
+// TestBusyMachine: where everything takes sixty times as long, a failover takes some seconds. Neither a new primary
+// that is still promoting nor a standby that is still connecting times out, since a retry would be just as slow
+// (PROTOCOL 5.1.f, 5.5.c). In one run of 200 the random latencies are so long that the promotion alone takes 10 s. Then
+// it times out, as it should.
 func TestBusyMachine(t *testing.T) {
 	const runs, unlucky = 40, 2
 	late := 0

@@ -50,7 +50,7 @@ func TestCatchUpOnce(t *testing.T) {
 		t.Fatalf("no failover to %s: %v\n%s", behind.name, err, w.Tail())
 	}
 	if n := unlisted(trace.String(), behind); n != 1 {
-		t.Errorf("%s was ordered %d times for its catch-up\n%s", behind.name, n, w.Tail())
+		t.Errorf("%s had its upstream set %d times for its catch-up\n%s", behind.name, n, w.Tail())
 	}
 	t.Logf("first write after %s", w.check.lastAck-at)
 	w.net.heal()
@@ -67,10 +67,10 @@ func TestCatchUpFromStopped(t *testing.T) {
 			return
 		}
 	}
-	t.Error("nobody was ordered to catch up in 50 seeds: this test proves nothing")
+	t.Error("no node was asked to catch up in 50 seeds: this test proves nothing")
 }
 
-func catchUpFromStopped(t *testing.T, seed uint64) (ordered bool) {
+func catchUpFromStopped(t *testing.T, seed uint64) (caughtUp bool) {
 	t.Helper()
 	var trace bytes.Buffer
 	w := newWorld(t, Options{Seed: seed, Data: 3, Clients: 3, Out: &trace})
@@ -93,7 +93,7 @@ func catchUpFromStopped(t *testing.T, seed uint64) (ordered bool) {
 	primary.life.post(agent.Exited{Why: "crashed"})
 	asked := func() bool { return strings.Contains(trace.String(), "stepping down as primary") }
 	if ok, err := w.Until(time.Second, asked); err != nil || !ok {
-		t.Fatalf("the epoch is not given up: %v", err)
+		t.Fatalf("the primary does not step down: %v", err)
 	}
 	w.nodes[1].kill()
 	ok, err := w.Until(20*time.Second, func() bool {
@@ -102,8 +102,8 @@ func catchUpFromStopped(t *testing.T, seed uint64) (ordered bool) {
 	if err != nil || !ok {
 		t.Fatalf("no failover: %v\n%s", err, w.Tail())
 	}
-	ordered = unlisted(trace.String(), w.serving()) == 1
+	caughtUp = unlisted(trace.String(), w.serving()) == 1
 	w.nodes[1].start()
 	healthy(t, w, 30*time.Second)
-	return ordered
+	return caughtUp
 }

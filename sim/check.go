@@ -43,7 +43,7 @@ type asyncAck struct {
 	lsn   cluster.LSN
 }
 
-// reported is what a node said of itself in its last report for an election.
+// reported is what a node reported in its last report for an election.
 type reported struct {
 	epoch cluster.Epoch
 	pos   cluster.Position
@@ -172,7 +172,7 @@ func (c *checker) checkElection(l *container, old, s *cluster.State, e cluster.E
 		if r.Known {
 			known[r.Inc] = true
 		}
-		// A node may have more WAL than it reported, if somebody has promoted it by hand since then, or if it has
+		// A node may have more WAL than it reported, if somebody has promoted it manually since then, or if it has
 		// caught up while this command was on its way. A catch-up takes it no further than the best position.
 		v := c.w.volume(r.Inc)
 		if r.Known && v != nil && old.Assigned(v.pg.end().Timeline) && v.pg.end().Compare(r.Position) > 0 && v.pg.end().Compare(best) > 0 && c.reported[r.Inc] != (reported{e.Epoch, r.Position}) {
@@ -224,7 +224,7 @@ func (c *checker) checkCoverage(old *cluster.State, e cluster.Elect, known map[c
 const asyncLossWindow = 3 * time.Second
 
 // checkAsyncLoss checks that async mode loses no more than its limit and the commits of the last moments (3.5.b),
-// unless the old primary's data are gone.
+// unless the old primary's data is gone.
 func (c *checker) checkAsyncLoss(old *cluster.State, e cluster.Elect, best cluster.Position) {
 	p := old.Member(old.Primary())
 	if e.Forced || p == nil || p.Quarantined || c.w.volume(p.Inc) == nil {
@@ -252,7 +252,7 @@ func (c *checker) checkHistory(s *cluster.State, e cluster.Elect) {
 }
 
 // checkLeaseExpired checks that the old primary's lease has ended, or its processes have (I2). A Postgres that somebody
-// promoted by hand has no lease, and runs until its PID 1 notices (PROTOCOL 15.e).
+// promoted manually has no lease, and runs until its PID 1 notices (PROTOCOL 15.e).
 func (c *checker) checkLeaseExpired(old *cluster.State, e cluster.Elect) {
 	for _, n := range c.w.nodes {
 		l := n.life
@@ -275,7 +275,7 @@ func (c *checker) checkWinnerWAL(s *cluster.State, e cluster.Elect) {
 		return
 	}
 	pg := v.pg
-	if v.alternate != nil && v.alternate.system == s.System { // it puts them in place now
+	if v.alternate != nil && v.alternate.system == s.System { // it swaps it in now
 		pg = v.alternate
 	}
 	elected := s.Epoch().Elected
@@ -291,7 +291,7 @@ func (c *checker) checkWinnerWAL(s *cluster.State, e cluster.Elect) {
 	}
 	if s.Epoch().Lossy && c.isSynchronous() {
 		if !c.w.mayLose {
-			c.fail("I1", "epoch %d gives commits up, and no operator wanted that", e.Epoch)
+			c.fail("I1", "epoch %d discards commits, and no operator accepted that", e.Epoch)
 		}
 		c.acks = slices.DeleteFunc(c.acks, func(id uint64) bool { return !canon[id] })
 	} else if c.isSynchronous() && !root { // a transaction that this primary had called lost could be there again
@@ -428,7 +428,7 @@ func (c *checker) checkUpstreamSet(l *container, f upstreamFile) {
 	}
 	mine, theirs := l.pg.d.recs, o.vol.pg.recs
 	if n := len(mine); n > len(theirs) || n > 0 && mine[n-1].uid != theirs[n-1].uid {
-		c.fail("I12", "the upstream file of %s is ordered to %s, which does not have all of its WAL", l.n.name, f.host)
+		c.fail("I12", "the upstream file of %s is set to %s, which does not have all of its WAL", l.n.name, f.host)
 	}
 }
 
@@ -465,7 +465,7 @@ func (c *checker) sent(l *container, env cluster.Envelope) {
 	if r.Promise > l.vol.promise {
 		c.fail("I13", "%s reports promise %d, durable is %d", l.n.name, r.Promise, l.vol.promise)
 	}
-	upgraded := !r.Eligible && r.Upgraded != nil && l.vol.alternate != nil // it holds them in their new form
+	upgraded := !r.Eligible && r.Upgraded != nil && l.vol.alternate != nil // it holds the upgraded data
 	if r.Known && !upgraded && l.vol.pg.end().Compare(r.Position) < 0 {
 		c.fail("I13", "%s reports %s and holds %s", l.n.name, r.Position, l.vol.pg.end())
 	}

@@ -31,7 +31,7 @@ func (c *client) next() {
 	}
 	var open []*postgres
 	for _, n := range c.w.nodes {
-		if n.life != nil && n.life.pg != nil && n.life.pg.gate && n.life.pg.rw && (n.life.pg.postmasterStoppedAt == 0 || c.i%2 == 0) { // the others come again each time
+		if n.life != nil && n.life.pg != nil && n.life.pg.gate && n.life.pg.rw && (n.life.pg.postmasterStoppedAt == 0 || c.i%2 == 0) { // the others reconnect each time
 			open = append(open, n.life.pg)
 		}
 	}

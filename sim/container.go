@@ -34,7 +34,7 @@ type container struct {
 	events      []agent.Event
 	draining    bool
 	deferred    [3][]func()
-	saving      bool          // a write of raft's log is under way
+	saving      bool          // a write of raft's log is in progress
 	ticked      bool          // raft has a tick that waits for the end of it
 	tickAt      time.Duration // when the machine gets a tick if nothing happens before; zero: at the next beat
 	ticking     bool          // a timer for that runs
@@ -45,7 +45,7 @@ type container struct {
 	upstreamConf upstreamFile
 	pg           *postgres
 	pgGen        uint64
-	lastService  view.Service // what the gateway was told last
+	lastService  view.Service // the last one sent to the gateway
 	mutantState  mutantState
 }
 
@@ -58,7 +58,7 @@ const (
 	byWatchdog
 )
 
-// justThawed: its PID 1 has not had the time yet to end what it may not do any more (PROTOCOL 15.c).
+// justThawed reports whether PID 1 has not yet had time to kill a Postgres whose lease has expired (PROTOCOL 15.c).
 func (l *container) justThawed() bool {
 	return l.n.w.now <= l.thawed+time.Duration(max(l.n.w.busy, 1)*float64(20*time.Millisecond))
 }
@@ -234,7 +234,7 @@ func (l *container) step(e agent.Event) {
 	l.w.check.stepped(l)
 }
 
-// awaitTick is the timer of the agent's loop: it runs unless the machine is calm, and each event resets it.
+// awaitTick is the timer of the agent's loop: it runs unless the machine is idle, and each event resets it.
 func (l *container) awaitTick() {
 	if l.tickAt = 0; l.m.Idle() {
 		return
@@ -259,7 +259,7 @@ func (l *container) startTick() {
 	})
 }
 
-// beat does what a container does regularly, idle too.
+// beat is the container's periodic tick, also while it is idle.
 func (l *container) beat() {
 	l.after(byAgent, agent.Beat, l.beat)
 	if !l.saving || !l.ticked { // while raft's loop waits for the disk, only one tick waits for it

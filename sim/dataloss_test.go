@@ -11,7 +11,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// runRequest gives an operator's request on a node, and returns the answer.
+// runRequest submits an operator's request on a node, and returns the answer.
 func runRequest(t *testing.T, w *World, n *node, r cluster.Request) cluster.Response {
 	t.Helper()
 	r.ID = w.nextUID()
@@ -34,7 +34,7 @@ func runRequest(t *testing.T, w *World, n *node, r cluster.Request) cluster.Resp
 	return *got
 }
 
-// TestFailoverMayLose: a pair has gone on with one copy, and that copy is lost. The other one serves only when an
+// TestFailoverMayLose: a pair has continued with one copy, and that copy is lost. The other one serves only when an
 // operator gives up what it lacks. The lost copy takes no part when it comes back, because it has the last commits, and
 // joins again with an empty volume (PROTOCOL 5.9).
 func TestFailoverMayLose(t *testing.T) {
@@ -50,7 +50,7 @@ func TestFailoverMayLose(t *testing.T) {
 		if a.OK || !strings.Contains(a.Msg, string(lost.name)+" may hold acknowledged commits") || !strings.Contains(a.Msg, "--may-lose-commits") {
 			t.Fatalf("seed %d: the answer is %+v", w.opt.Seed, a)
 		}
-		if !strings.Contains(a.Msg, "If you have backups, look at them first") {
+		if !strings.Contains(a.Msg, "If you have backups, check them first") {
 			t.Fatalf("seed %d: the backups may have these commits, and the answer is %+v", w.opt.Seed, a)
 		}
 		at := w.now
@@ -95,12 +95,12 @@ func TestFailoverLosesNothing(t *testing.T) {
 		w.nodes[(w.serving().idx+1)%3].kill() // without the primary there would be no majority any more
 		w.mustRun(t, time.Second)
 		if a := runRequest(t, w, w.serving(), cluster.Request{Op: cluster.OpFailover, MayLose: true}); a.OK {
-			t.Fatalf("seed %d: a primary is given up that nobody can replace: %+v", w.opt.Seed, a)
+			t.Fatalf("seed %d: a primary steps down that no node can replace: %+v", w.opt.Seed, a)
 		}
 	}
 }
 
-// TestRecover: two of three volumes are lost. The survivor goes on alone when an operator wants that, with everything
+// TestRecover: two of three volumes are lost. The survivor continues alone at an operator's request, with everything
 // that it has, and the others join again (PROTOCOL 9.10).
 func TestRecover(t *testing.T) {
 	for seed := range uint64(11) {

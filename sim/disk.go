@@ -73,7 +73,7 @@ func (l *container) watchSpace() {
 	l.after(byAgent, s.PollInterval(), l.watchSpace)
 }
 
-// setReadOnly has Postgres refuse new writes, or take them again (PROTOCOL 12.11).
+// setReadOnly has Postgres refuse new writes, or accept them again (PROTOCOL 12.11).
 func (j *job) setReadOnly() {
 	if j.l.pg == nil {
 		j.finish(agent.Result{}, errNotRunning)

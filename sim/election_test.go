@@ -9,8 +9,8 @@ import (
 	"github.com/pgquorum/pgquorum/agent"
 )
 
-// A whole stack that is told to stop ends in order: the primary while it has its lease, and before the voters that can
-// renew it stop waiting (PROTOCOL 10.3).
+// A whole stack that is told to stop shuts down in sequence: the primary while it has its lease, and before the voters
+// that can renew it stop waiting (PROTOCOL 10.3).
 func TestWholeStackStops(t *testing.T) {
 	for seed := uint64(1); seed <= 8; seed++ {
 		w := newWorld(t, Options{Seed: seed, Data: 3, Clients: 4})
@@ -32,9 +32,9 @@ func TestWholeStackStops(t *testing.T) {
 			return true
 		})
 		if err != nil || !ok {
-			t.Errorf("seed %d: not all have ended after %s: %v\n%s", seed, w.now-at, err, w.Tail())
+			t.Errorf("seed %d: not all have exited after %s: %v\n%s", seed, w.now-at, err, w.Tail())
 		}
-		t.Logf("seed %d: all have ended after %s", seed, w.now-at)
+		t.Logf("seed %d: all have exited after %s", seed, w.now-at)
 	}
 }
 
@@ -69,8 +69,8 @@ func TestCatchUp(t *testing.T) {
 	}
 }
 
-// TestOtherVersions: a standby whose image is not what the data were made with does not win while another one may,
-// though it is ahead; when it is the only one, it does (PROTOCOL 5.4.e).
+// TestOtherVersions: a standby whose image differs from the one that created the data does not win while another one
+// may, though it is ahead; when it is the only one, it does (PROTOCOL 5.4.e).
 func TestOtherVersions(t *testing.T) {
 	for seed := uint64(1); seed <= 8; seed++ {
 		w := newWorld(t, Options{Seed: seed, Data: 3, Clients: 4})
@@ -86,7 +86,7 @@ func TestOtherVersions(t *testing.T) {
 			return len(odd.life.m.Status().Differs) == 1 && len(same.life.m.Status().Differs) == 0
 		}
 		if ok, err := w.Until(8*time.Minute, known); err != nil || !ok {
-			t.Fatalf("seed %d: it did not look: %v\n%s", seed, err, w.Tail())
+			t.Fatalf("seed %d: it did not check its image: %v\n%s", seed, err, w.Tail())
 		}
 		w.net.cutPG[p.idx][same.idx], w.net.cutPG[same.idx][p.idx] = true, true
 		if err := w.Run(500 * time.Millisecond); err != nil {

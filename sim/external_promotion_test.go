@@ -26,9 +26,9 @@ func (w *World) standbys() []*node {
 	return slices.DeleteFunc(slices.Clone(w.nodes), func(n *node) bool { return n == w.serving() || n.witness })
 }
 
-// TestUnaskedPromotion: somebody calls pg_promote() on a standby that is partitioned, which is told neither of that nor
-// of the epoch that follows elsewhere. The numbers of the two timelines differ, so that the node's WAL tells what it
-// is, also to a PID 1 that was not there when it happened (PROTOCOL 5.5.h).
+// TestUnaskedPromotion: somebody calls pg_promote() on a partitioned standby, whose agent learns neither of that nor of
+// the epoch that follows elsewhere. The two timeline numbers differ, so the WAL identifies the promotion even to a PID
+// 1 that was down at the time (PROTOCOL 5.5.h).
 func TestUnaskedPromotion(t *testing.T) {
 	w := newWorld(t, Options{Seed: 31})
 	w.startAll()
@@ -53,9 +53,9 @@ func TestUnaskedPromotion(t *testing.T) {
 	}
 }
 
-// TestUnaskedPromotionOfTheElected: the node that was elected is promoted by somebody else, while others follow it
+// TestManualPromotionOfTheElected: the node that was elected is promoted by somebody else, while others follow it
 // already. They all hold what they received, so it must not be worthless (PROTOCOL 5.6.b).
-func TestUnaskedPromotionOfTheElected(t *testing.T) {
+func TestManualPromotionOfTheElected(t *testing.T) {
 	for seed := range uint64(50) { // in some of them somebody follows before it has promoted
 		if promoteElectedExternally(t, seed) {
 			return
@@ -71,7 +71,7 @@ func promoteElectedExternally(t *testing.T, seed uint64) bool {
 	was := w.serving()
 	was.wipe()
 	var c *node
-	for c == nil || len(c.life.pg.senders) == 0 { // until somebody follows who was elected
+	for c == nil || len(c.life.pg.senders) == 0 { // until a standby follows the elected node
 		if err := w.Run(time.Millisecond); err != nil || w.now > time.Minute {
 			t.Fatalf("nobody follows: %v\n%s", err, w.Tail())
 		}

@@ -15,10 +15,10 @@ type defect string
 
 // controls has for each fact a Postgres for which it is not true.
 var controls = []struct {
-	fact string
-	lie  defect
+	fact   string
+	defect defect
 }{
-	{"diverged receiver counts", "refuses who has diverged"},
+	{"diverged receiver counts", "refuses a diverged standby"},
 	{"conninfo does not end a receiver", "a reload ends the receiver"},
 	{"timelines collide", "numbers of its own"},
 	{"stubs reserve timelines", "stubs are ignored"},
@@ -37,10 +37,10 @@ var controls = []struct {
 	{"received timeline jumps", "shows what is on disk"},
 	{"restarted receiver shows too little", "shows what is on disk"},
 	{"sessions outlive the postmaster", "sessions end with it"},
-	{"reader blocks promotion", "readers are ended"},
+	{"reader blocks promotion", "readers are terminated"},
 	{"ended receiver keeps what it acknowledged", "a receiver forgets"},
 	{"attach before the promotion", "a promotion ends WAL senders"},
-	{"no receiver behind a backlog", "replay goes on"},
+	{"no receiver behind a backlog", "replay continues"},
 	{"no receiver behind a pause", "a pause is ignored"},
 	{"switch record ends a segment", "a switch record is short"},
 	{"promotion takes all WAL", "takes what is replayed"},
@@ -51,13 +51,13 @@ var controls = []struct {
 // TestFactsControl checks that each fact fails for a Postgres that is wrong. A fact that always holds would prove
 // nothing.
 func TestFactsControl(t *testing.T) {
-	told := map[string]bool{}
+	covered := map[string]bool{}
 	for _, c := range controls {
-		told[c.fact] = true
-		t.Run(strings.ReplaceAll(c.fact+", "+string(c.lie), " ", "_"), func(t *testing.T) {
+		covered[c.fact] = true
+		t.Run(strings.ReplaceAll(c.fact+", "+string(c.defect), " ", "_"), func(t *testing.T) {
 			for seed := uint64(1); seed <= 3; seed++ {
 				w := factsWorld(t, seed)
-				w.lie = c.lie
+				w.defect = c.defect
 				if err := factNamed(t, c.fact).Try(w); err == nil {
 					t.Errorf("seed %d: holds", seed)
 				} else if seed == 1 {
@@ -67,7 +67,7 @@ func TestFactsControl(t *testing.T) {
 		})
 	}
 	for _, f := range facts.All() {
-		if !told[f.Name] {
+		if !covered[f.Name] {
 			t.Errorf("%q cannot fail", f.Name)
 		}
 	}
@@ -87,7 +87,7 @@ func factNamed(t *testing.T, name string) facts.Fact {
 // defectiveServer is a server that does one thing wrong.
 type defectiveServer struct{ *simServer }
 
-func (p defectiveServer) is(l defect) bool { return p.s.lie == l }
+func (p defectiveServer) is(l defect) bool { return p.s.defect == l }
 
 // Backup implements facts.Server.
 func (p defectiveServer) Backup(name, slot string, list ...string) facts.Server {
@@ -100,7 +100,7 @@ func (p defectiveServer) Backup(name, slot string, list ...string) facts.Server 
 // Order implements facts.Server.
 func (p defectiveServer) Order(up facts.Server, app string) {
 	switch {
-	case p.is("refuses who has diverged") && app == "diverged", p.is("no receiver comes back") && p.Parked():
+	case p.is("refuses a diverged standby") && app == "diverged", p.is("no receiver comes back") && p.Parked():
 		return
 	case p.is("names are checked"):
 		app = "no " + app
@@ -125,10 +125,10 @@ func (p defectiveServer) ClearConninfo() {
 // Promote implements facts.Server.
 func (p defectiveServer) Promote() {
 	d := p.n.vol.pg
-	switch p.s.lie {
+	switch p.s.defect {
 	case "numbers of its own":
 		d.stubsBelow = cluster.Timeline(p.n.idx + 2)
-	case "readers are ended":
+	case "readers are terminated":
 		p.pg().unblock()
 	case "a promotion ends WAL senders":
 		for _, s := range append([]*stream(nil), p.pg().senders...) {
@@ -160,7 +160,7 @@ func (p defectiveServer) RemoveStubs() {
 
 // Rewind implements facts.Server.
 func (p defectiveServer) Rewind(from facts.Server) bool {
-	switch p.s.lie {
+	switch p.s.defect {
 	case "always rewinds":
 		p.n.vol.pg.copyFrom(nodeOf(from).vol.pg)
 		return true
@@ -208,7 +208,7 @@ func (p defectiveServer) Kill() {
 
 // Stop implements facts.Server.
 func (p defectiveServer) Stop() {
-	switch p.s.lie {
+	switch p.s.defect {
 	case "a stop forgets what waits":
 		p.forget()
 	case "waits for no standby":
@@ -239,8 +239,8 @@ func (p defectiveServer) PauseReplay() {
 func (p defectiveServer) EndReceiver() {
 	p.simServer.EndReceiver()
 	d := p.n.vol.pg
-	switch p.s.lie {
-	case "replay goes on":
+	switch p.s.defect {
+	case "replay continues":
 		p.pg().unblock()
 	case "a receiver forgets":
 		d.recs = d.recs[:len(d.recs)-1]

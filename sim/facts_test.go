@@ -14,8 +14,8 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/pgtest/facts"
 )
 
-// TestFacts checks that the simulated Postgres does what pgctl/pgtest/facts says of the real one, with other latencies
-// each time.
+// TestFacts checks that the simulated Postgres behaves as pgctl/pgtest/facts describes the real one, with other
+// latencies each time.
 func TestFacts(t *testing.T) {
 	first := seed.First()
 	t.Logf("seeds from %d", first)
@@ -33,11 +33,11 @@ func TestFacts(t *testing.T) {
 
 // simFacts is a world with Postgres alone: its containers have no PID 1 that could interfere.
 type simFacts struct {
-	t    *testing.T
-	w    *World
-	used int // nodes
-	ids  uint64
-	lie  defect // a wrong Postgres: facts_control_test.go
+	t      *testing.T
+	w      *World
+	used   int // nodes
+	ids    uint64
+	defect defect // a wrong Postgres: facts_control_test.go
 }
 
 func factsWorld(t *testing.T, seed uint64) *simFacts {
@@ -89,7 +89,7 @@ func (s *simFacts) run(d time.Duration) {
 func (s *simFacts) must(what string, ok func() bool) {
 	s.t.Helper()
 	if !s.Until(ok) {
-		s.t.Fatalf("in vain: %s\n%s", what, s.w.Tail())
+		s.t.Fatalf("timed out waiting until: %s\n%s", what, s.w.Tail())
 	}
 }
 
@@ -112,7 +112,7 @@ func (s *simFacts) Primary(name string, list ...string) facts.Server {
 
 // shown is a server as the facts see it.
 func (s *simFacts) shown(p *simServer) facts.Server {
-	if s.lie != "" {
+	if s.defect != "" {
 		return defectiveServer{p}
 	}
 	return p
@@ -231,17 +231,17 @@ func (p *simServer) Park() { p.up, p.l.upstreamConf = upstreamFile{}, upstreamFi
 func (p *simServer) ClearConninfo() {
 	pg := p.pg()
 	p.Park()
-	var look func()
-	look = func() {
+	var poll func()
+	poll = func() {
 		switch {
 		case pg.dead || pg.recv == nil:
 		case pg.rereadsConninfo():
 			pg.recv.close()
 		default:
-			p.l.after(byPostgres, time.Millisecond, look)
+			p.l.after(byPostgres, time.Millisecond, poll)
 		}
 	}
-	look()
+	poll()
 }
 
 // EndReceiver implements facts.Server.

@@ -308,7 +308,7 @@ func (m *nemesis) setLease(n *node) {
 }
 
 // wipe empties a volume, one at a time and only while the cluster is whole: no protocol survives the loss of two.
-// Before there are data, any volume but the founder's may be emptied.
+// Before there is data, any volume but the founder's may be emptied.
 func (m *nemesis) wipe(n *node) {
 	if m.w.opt.Data == 1 && !n.witness || m.w.Healthy() != "" && (m.wiped > 0 || !m.w.isUninitialized(n)) {
 		return
@@ -318,7 +318,7 @@ func (m *nemesis) wipe(n *node) {
 	m.undoLater(n.start)
 }
 
-// isUninitialized reports whether there are no data anywhere, and no genesis, written or being written, that depends on
+// isUninitialized reports whether there is no data anywhere, and no genesis, written or being written, that depends on
 // this node.
 func (w *World) isUninitialized(n *node) bool {
 	held := 0
@@ -385,7 +385,7 @@ func (m *nemesis) request(n *node, r cluster.Request) {
 	}
 }
 
-// addAgain takes back the removal of a node, or adds it with an empty volume.
+// addAgain reverts the removal of a node, or adds it with an empty volume.
 func (m *nemesis) addAgain(n *node) {
 	s := m.w.check.newest
 	if s == nil || !s.Dismissed(n.name) && !s.WasRemoved(n.vol.inc) {
@@ -449,7 +449,7 @@ func (d *dataDir) oldest() cluster.LSN {
 	return d.recs[d.removed-1].end
 }
 
-// promote is a pg_promote() that somebody calls. As a wipe, it takes a copy away, so it happens only if the others
+// promote is a pg_promote() that somebody calls. Like a wipe, it takes a copy away, so it happens only if the others
 // cover.
 func (m *nemesis) promote(n *node) {
 	if l := n.life; l != nil && l.pg != nil && !l.stopped[byPostgres] && m.w.coveredWithout(n) {
@@ -495,6 +495,6 @@ func (m *nemesis) stopPostmaster(n *node) {
 }
 
 func (l *container) stopPostmaster() {
-	l.note("postmaster stopped, sessions go on")
+	l.note("postmaster stopped, sessions continue")
 	l.pg.postmasterStoppedAt = l.w.now
 }

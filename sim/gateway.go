@@ -155,8 +155,8 @@ func (e *simGateway) heartbeat(i int, k *gatewayLink) {
 	})
 }
 
-// onServiceChanged is called when a node does something else for clients. That is the worst moment to freeze, so it
-// often happens then.
+// onServiceChanged is called when a node's Service changes. That is the worst moment to freeze, so it often happens
+// then.
 func (e *simGateway) onServiceChanged(l *container) {
 	if !e.quiet && e.w.now > e.frozen && e.rng.IntN(4) == 0 {
 		e.freeze(e.us(50_000, 1_400_000))
@@ -183,7 +183,7 @@ func (e *simGateway) sendUpdate(i int, k *gatewayLink) {
 			e.step(gateway.UpdateReceived{Node: l.n.name, Link: k.id, News: news})
 			for _, g := range e.clients {
 				if g.connected && g.epoch < e.newest {
-					e.w.check.fail("16.5", "a session of epoch %d goes on although the gateway knows epoch %d", g.epoch, e.newest)
+					e.w.check.fail("16.5", "a session of epoch %d continues although the gateway knows epoch %d", g.epoch, e.newest)
 				}
 			}
 		})
@@ -233,7 +233,7 @@ func (e *simGateway) step(ev gateway.Event) {
 	}
 }
 
-// addClient is a new client. One that has no server after a while comes again.
+// addClient is a new client. One that gets no server in time reconnects.
 func (e *simGateway) addClient() { e.accept() }
 
 // accept is a new connection to the gateway.
@@ -250,7 +250,7 @@ func (e *simGateway) accept() *gatewayClient {
 	return g
 }
 
-// closeClient ends a session, if it has not ended. Its client comes again.
+// closeClient ends a session, if it has not ended. Its client reconnects.
 func (e *simGateway) closeClient(g *gatewayClient) {
 	if e.clients[g.id] != g {
 		return

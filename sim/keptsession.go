@@ -69,19 +69,19 @@ func message(kind byte, body string) []byte {
 
 // push sends what waits, if it may be sent (PROTOCOL 16.11).
 func (t *keptClient) push() {
-	for t.next != nil && t.s.MustIntercept() { // the transaction may have been lost since the client spoke
-		left, tell := t.s.Intercept(t.next)
+	for t.next != nil && t.s.MustIntercept() { // the transaction may have been lost since the client sent the statement
+		left, reply := t.s.Intercept(t.next)
 		if t.next = left; len(left) == 0 {
 			t.next = nil
 		}
-		t.receive(tell)
+		t.receive(reply)
 	}
 	switch {
 	case t.next == nil && t.resend == nil, t.waits:
 	case t.g == nil:
 		t.g = t.e.accept()
 		t.g.kept = t
-	case !t.g.connected: // served is called
+	case !t.g.connected: // onServerReady continues
 	case t.resend != nil:
 		b := t.resend
 		t.resend = nil
@@ -204,9 +204,9 @@ func (t *keptClient) receive(b []byte) {
 }
 
 func (t *keptClient) checkAnswer(code string, state byte) {
-	said := t.todo[0]
+	statement := t.todo[0]
 	t.todo = t.todo[1:]
-	ends := said == "commit" || strings.HasPrefix(said, "insert") && state == 'I'
+	ends := statement == "commit" || strings.HasPrefix(statement, "insert") && state == 'I'
 	switch {
 	case code == "" && ends && !t.e.outcomes.acked[t.id]:
 		t.e.w.check.fail("16.12", "transaction %d is called committed, and nobody has committed it", t.id)

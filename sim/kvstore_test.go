@@ -166,7 +166,7 @@ type modelKey struct {
 	version, last uint64
 }
 
-// keyModel reports what one key does when requests come one after the other.
+// keyModel is the sequential specification of one key.
 var keyModel = porcupine.Model{
 	Partition: func(all []porcupine.Operation) [][]porcupine.Operation {
 		keys := map[string][]porcupine.Operation{}

@@ -41,8 +41,8 @@ func TestLeaseChanges(t *testing.T) {
 	}
 }
 
-// TestMutantShorter plays a case that chance hardly hits. The primary is partitioned, and the others make the lease
-// shorter. What they have granted before still counts.
+// TestMutantShorter plays a case that random seeds rarely hit. The primary is partitioned, and the others make the
+// lease shorter. What they have granted before still counts.
 func TestMutantShorter(t *testing.T) {
 	run := func(seed uint64, m Mutant) error {
 		w := newWorld(t, Options{Seed: seed, Data: 3, Clients: 3, Mutant: m})
@@ -76,7 +76,7 @@ func TestMutantShorter(t *testing.T) {
 	caught := 0
 	for seed := uint64(1); seed <= 10; seed++ {
 		if err := run(seed, MutantNone); err != nil {
-			t.Fatalf("the right build, seed %d: %v", seed, err)
+			t.Fatalf("the unmutated build, seed %d: %v", seed, err)
 		}
 		if err := run(seed, MutantShorter); err != nil {
 			t.Logf("seed %d: %v", seed, err)

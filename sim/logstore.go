@@ -70,8 +70,8 @@ func (s *simStore) CreateSnapshot(index uint64, conf *raftpb.ConfState, data []b
 	return err
 }
 
-// crash leaves what the next start finds. Of a write that was under way there are some of the entries or none, and the
-// hard state, which is written last, is the previous one.
+// crash leaves what the next start finds. Of a write that was in progress there are some of the entries or none, and
+// the hard state, which is written last, is the previous one.
 func (s *simStore) crash(saving bool) error {
 	snap, err := s.Snapshot()
 	if err != nil {

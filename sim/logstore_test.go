@@ -23,8 +23,8 @@ func (d storeDisk) Open() (raft.LogStore, error) { return d.simStore, nil }
 
 func (d storeDisk) Crash(saving bool) error { return d.crashed(d.simStore, saving) }
 
-// TestStore: what raft/storetest says of every log store is true of the simulated one: its unsynced commit index may be
-// lost at a crash, and the write under way torn.
+// TestStore: the simulated log store passes raft/storetest: its unsynced commit index may be lost at a crash, and the
+// write in progress torn.
 func TestStore(t *testing.T) {
 	first := seed.First()
 	t.Logf("seed %d", first)
@@ -33,7 +33,7 @@ func TestStore(t *testing.T) {
 	}
 }
 
-// TestStoreControl: and a store that breaks it is found.
+// TestStoreControl: a store that violates the contract is detected.
 func TestStoreControl(t *testing.T) {
 	for name, crash := range map[string]func(*simStore, bool) error{
 		"torn though it was synced": func(s *simStore, _ bool) error { return s.crash(true) },

@@ -100,8 +100,8 @@ func (g *memberOperator) remove(n *node) {
 func TestGrow(t *testing.T) {
 	for seed := range uint64(6) {
 		g := newMemberOperator(t, Options{Seed: seed + 1, Data: 5, Later: 4, Clients: 3})
-		stranger := g.nodes[4]
-		stranger.start() // under a name that nobody has added
+		outsider := g.nodes[4]
+		outsider.start() // under a name that nobody has added
 		g.mustRun(t, 5*time.Second)
 		if s := g.check.newest; len(s.Members) != 1 {
 			t.Fatalf("seed %d: %d members", seed, len(s.Members))
@@ -134,7 +134,7 @@ func TestGrow(t *testing.T) {
 		for _, n := range gone {
 			if n.vol.pg.kind == cluster.DiskPresent {
 				if v := n.life.m.View(); !strings.Contains(v.Removed, "pgquorum member add "+string(n.name)) {
-					t.Errorf("seed %d: after its start %s says %q", seed, n.name, v.Removed)
+					t.Errorf("seed %d: after its start %s reports %q", seed, n.name, v.Removed)
 				}
 				n.wipe()
 			}
@@ -143,7 +143,7 @@ func TestGrow(t *testing.T) {
 	}
 }
 
-// TestMutantSmaller plays a case that chance does not hit. Of five nodes, two are removed that alone have the last
+// TestMutantSmaller plays a case that random seeds do not hit. Of five nodes, two are removed that alone have the last
 // commits beside the primary, which dies then. They may not go before the others have these commits too.
 func TestMutantSmaller(t *testing.T) {
 	run := func(seed uint64, m Mutant) error {
@@ -174,7 +174,7 @@ func TestMutantSmaller(t *testing.T) {
 	caught := 0
 	for seed := uint64(1); seed <= 10; seed++ {
 		if err := run(seed, MutantNone); err != nil {
-			t.Fatalf("the right build, seed %d: %v", seed, err)
+			t.Fatalf("the unmutated build, seed %d: %v", seed, err)
 		}
 		if err := run(seed, MutantSmaller); err != nil {
 			t.Logf("seed %d: %v", seed, err)

@@ -89,13 +89,13 @@ func Mutants() []Mutant {
 	return all
 }
 
-// mutantSpec reports how a mutant is run.
+// mutantSpec describes how a mutant is run.
 type mutantSpec struct {
 	name     Mutant
 	maxSeeds int      // seeds within which it must be caught
 	with     []string // faults that happen in each run
 	liveness bool     // it breaks liveness only
-	draft    bool     // it is not always caught yet, which is no failure
+	draft    bool     // it is not always caught yet, which is not a failure
 	opt      func(*Options)
 }
 

@@ -49,8 +49,8 @@ func TestMutants(t *testing.T) {
 	}
 }
 
-// TestMutantLSN plays a case that chance does not hit. The old primary comes back with WAL that nobody else has, and
-// with more of it than the next epoch has acknowledged. Then all nodes are killed, and the old WAL must not win.
+// TestMutantLSN plays a case that random seeds do not hit. The old primary comes back with WAL that nobody else has,
+// and with more of it than the next epoch has acknowledged. Then all nodes are killed, and the old WAL must not win.
 func TestMutantLSN(t *testing.T) {
 	run := func(seed uint64, m Mutant) error {
 		w := newWorld(t, Options{Seed: seed, Data: 3, Clients: 12, Mutant: m})
@@ -81,7 +81,7 @@ func TestMutantLSN(t *testing.T) {
 	caught := 0
 	for seed := uint64(1); seed <= 10; seed++ {
 		if err := run(seed, MutantNone); err != nil {
-			t.Fatalf("the right build, seed %d: %v", seed, err)
+			t.Fatalf("the unmutated build, seed %d: %v", seed, err)
 		}
 		if err := run(seed, MutantLSN); err != nil {
 			t.Logf("seed %d: %v", seed, err)

@@ -127,7 +127,7 @@ func (l *container) acceptsLinkFrom(o *container) bool {
 	return l.w.opt.Mutant == MutantOldBoot || l.fsm.MayLink(o.vol.inc, o.boots)
 }
 
-// watch closes a link that has been silent for too long, on both sides. That is no evidence.
+// watch closes a link that has been silent for too long, on both sides. That is not evidence.
 func (t *network) watch(c *conn) {
 	i, j := c.from.n.idx, c.to.n.idx
 	if !t.anyCut(i, j) && !c.to.silent() && !c.to.dead {

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// Plan reports what goes wrong in a run. It is drawn from the seed before the run begins, so that a shorter plan can be
-// tried.
+// Plan describes what goes wrong in a run. It is drawn from the seed before the run begins, so that a shorter plan can
+// be tried.
 type Plan struct {
 	Noise  bool          // messages are late, tasks fail
 	Early  bool          // faults begin before all nodes have joined
@@ -45,8 +45,8 @@ func (p Plan) String() string {
 	return b.String()
 }
 
-// DrawPlan makes the plan of a seed. It first draws which kinds of faults the run has, and how often: a run with few kinds
-// finds more than one with a little of everything.
+// DrawPlan makes the plan of a seed. It first draws which kinds of faults the run has, and how often: a run with few
+// kinds finds more than one with a little of everything.
 func DrawPlan(opt Options) Plan {
 	m := &nemesis{rng: rand.New(rand.NewPCG(opt.Seed, 0x6e656d65736973))}
 	p := Plan{Noise: m.chance(0.7), Early: m.chance(0.2) || opt.Early, Length: m.between(20*time.Second, 90*time.Second)}
@@ -69,7 +69,7 @@ func DrawPlan(opt Options) Plan {
 	return p
 }
 
-// Shrink looks for a shorter plan that fails in the same way. run runs one; at most most are tried.
+// Shrink looks for a shorter plan that fails in the same way. run runs one; most bounds the number of runs.
 func Shrink(p Plan, rule string, most int, run func(Plan) error) (Plan, int) {
 	tried := 0
 	fails := func(q Plan) bool {

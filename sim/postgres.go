@@ -34,7 +34,7 @@ type dataDir struct {
 	crashed    bool             // a server has run that has not shut down
 	working    bool             // a rewind or an init is changing the directory
 	trusted    bool             // a mutant trusts a rewind that did nothing
-	viewTL     cluster.Timeline // what pg_stat_wal_receiver last said (S0.8)
+	viewTL     cluster.Timeline // what pg_stat_wal_receiver last showed (S0.8)
 	removed    int              // WAL before this record was removed
 	stubsBelow cluster.Timeline // all timelines below this one have a history file, or a stub in its place
 	noStubs    bool             // a start does not make these stubs
@@ -125,9 +125,9 @@ type postgres struct {
 	recoveryLimit      int     // records up to the end that recovery knows of
 	unread             int     // the record that a promotion cannot read, and takes for the end of WAL; zero: none
 	paused             bool    // replay is paused (S0.2): it asks for no WAL, not even when it has replayed everything
-	reader             bool    // a query keeps replay from going on (S0.11)
+	reader             bool    // a query blocks replay (S0.11)
 	promoteRequested   bool    // pg_promote() was called, and waits for that query
-	promotedExternally bool    // somebody promoted it by hand
+	promotedExternally bool    // somebody promoted it manually
 	busy               bool    // its checkpointer is in a long checkpoint
 	rounds             int     // checkpoints since the list of synchronous standbys was read
 	waiting            []*commit
@@ -211,7 +211,7 @@ func (p *postgres) replay() {
 	}
 }
 
-// unblock resumes replay, and ends the queries that block it (PROTOCOL 5.5.g).
+// unblock resumes replay, and terminates the queries that block it (PROTOCOL 5.5.g).
 func (p *postgres) unblock() {
 	p.paused, p.reader = false, false
 	p.replay()
@@ -220,13 +220,13 @@ func (p *postgres) unblock() {
 	}
 }
 
-// pgExits ends Postgres unasked.
+// pgExits makes Postgres exit unexpectedly.
 func (l *container) pgExits(why string) {
 	l.terminatePostgres(why)
 	l.notifyExit(l.w.us(100, 3000), why)
 }
 
-// notifyExit tells the machine that Postgres has ended, unless the next one runs already.
+// notifyExit tells the machine that Postgres has exited, unless the next one runs already.
 func (l *container) notifyExit(d time.Duration, why string) {
 	gen := l.pgGen
 	l.after(byAgent, d, func() {
@@ -350,7 +350,7 @@ func (p *postgres) drained(last cluster.LSN) bool {
 	return !slices.ContainsFunc(p.senders, func(s *stream) bool { return s.acked < last })
 }
 
-// terminateSessions ends the clients' sessions, as closing the gate does.
+// terminateSessions terminates the clients' sessions, as closing the gate does.
 func (p *postgres) terminateSessions() {
 	p.gate = false
 	p.waiting = slices.DeleteFunc(p.waiting, func(c *commit) bool {
@@ -395,7 +395,7 @@ func (p *postgres) promote(tl cluster.Timeline, elected cluster.Position, e clus
 }
 
 // promoteExternally is a pg_promote() that somebody called. Postgres itself chooses the next free timeline. A paused
-// replay goes on for this, but one that waits for a query does not (S0.11).
+// replay resumes for this, but one that waits for a query does not (S0.11).
 func (p *postgres) promoteExternally() {
 	if p.rw || p.dead {
 		return
@@ -406,7 +406,7 @@ func (p *postgres) promoteExternally() {
 	}
 	end := p.d.posAt(len(p.d.recs))
 	tl := max(end.Timeline+1, p.d.stubsBelow)
-	p.l.note("promoted by somebody, unasked, onto timeline %d", tl)
+	p.l.note("promoted manually onto timeline %d", tl)
 	p.promotedExternally = true
 	p.replay()
 	_, _ = p.promote(tl, end, p.epoch)

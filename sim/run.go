@@ -122,7 +122,7 @@ func (w *World) Healthy() string {
 		switch {
 		case n.nonMember:
 			if l != nil && l.pg != nil {
-				return string(n.name) + " is no member, and runs postgres"
+				return string(n.name) + " is not a member, and runs postgres"
 			}
 		case l == nil || l.frozen:
 			return string(n.name) + " is down"

@@ -226,7 +226,7 @@ func (s *scenarioWorld) GrowWAL(_ context.Context, name string) error {
 		return err
 	}
 	if l.pg == nil || !l.pg.gate {
-		return fmt.Errorf("%s is no primary", name)
+		return fmt.Errorf("%s is not a primary", name)
 	}
 	for range 20 {
 		l.pg.write(l.pg.timeline(), 0)
@@ -247,7 +247,7 @@ func (s *scenarioWorld) recovering(name string) (*postgres, error) {
 		return nil, err
 	}
 	if l.pg == nil || l.pg.rw {
-		return nil, fmt.Errorf("%s is no standby", name)
+		return nil, fmt.Errorf("%s is not a standby", name)
 	}
 	return l.pg, nil
 }
@@ -284,18 +284,18 @@ func (s *scenarioWorld) Switchover(ctx context.Context, to string) error {
 	if err != nil {
 		return err
 	}
-	order := func() {
+	request := func() {
 		s.answer = ""
 		p.life.postIfRunning(agent.Requested{Request: cluster.Request{ID: s.nextUID(), Op: "switchover", Target: cluster.NodeName(to)}})
 	}
-	order()
+	request()
 	return s.until(func() string {
 		now, err := s.Epoch(ctx)
 		switch {
 		case err != nil:
 			return err.Error()
 		case strings.HasSuffix(s.answer, ": not streaming"+cluster.NothingDoneSuffix): // after a freeze, the primary polls again only when its last poll has ended
-			order()
+			request()
 			return "refused for the moment"
 		case s.answer != "":
 			return "refused: " + s.answer

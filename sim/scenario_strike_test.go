@@ -19,8 +19,8 @@ type pendingStrike struct {
 }
 
 const (
-	glance     = 100 * time.Microsecond // how often a moment is looked for: the shortest lasts as long as a message takes
-	strikeWait = 10 * time.Second
+	strikePollInterval = 100 * time.Microsecond // how often moments are polled for: the shortest lasts as long as a message takes
+	strikeWait         = 10 * time.Second
 )
 
 // At implements scenario.Faults.
@@ -29,7 +29,7 @@ func (s *scenarioWorld) At(ctx context.Context, moment string, do func(context.C
 	return nil
 }
 
-// strike takes the steps whose moment has come. One that cannot be taken any more, because its node is down, is missed.
+// strike runs the steps whose moment has come. One that cannot be taken any more, because its node is down, is missed.
 func (s *scenarioWorld) strike() error {
 	for {
 		i := slices.IndexFunc(s.strikes, func(x pendingStrike) bool { return s.is(x.moment) })

@@ -239,9 +239,9 @@ func TestDraft(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%v\n%s", err, w.Summary())
 		}
-		story := w.Summary()
+		summary := w.Summary()
 		for _, f := range p.Faults {
-			if !strings.Contains(story, " nemesis "+f.Kind+" ") {
+			if !strings.Contains(summary, " nemesis "+f.Kind+" ") {
 				t.Errorf("seed %d: %s did not happen", seed, f)
 			}
 		}

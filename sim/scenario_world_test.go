@@ -60,7 +60,7 @@ func (s *scenarioWorld) run(d time.Duration) error {
 	for end := s.now + d; s.now < end; {
 		step := slice
 		if len(s.strikes) > 0 {
-			step = glance
+			step = strikePollInterval
 		}
 		if err := s.Run(min(step, end-s.now)); err != nil {
 			return err
@@ -400,7 +400,7 @@ func (s *scenarioWorld) Strike(_ context.Context, kind, node string, primary boo
 	return nil
 }
 
-// own gives the nemesis a source of its own for a step.
+// own gives the nemesis its own random source for a step.
 func (s *scenarioWorld) own() *nemesis {
 	s.m.rng = rand.New(rand.NewPCG(s.rng.Uint64(), 1))
 	return s.m

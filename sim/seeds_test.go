@@ -67,7 +67,7 @@ func explain(t *testing.T, opt Options) {
 	if *flagTrace {
 		detail = w.Tail()
 	}
-	t.Errorf("seed %d: %v\n%d data nodes, %d witnesses, %s; of %d faults %d are enough (%d runs):\n%s\n%s\nagain: make sim-seed SEED=%d\nas a scenario, for e2e/scenarios when it is mended:\n%s",
+	t.Errorf("seed %d: %v\n%d data nodes, %d witnesses, %s; of %d faults %d are enough (%d runs):\n%s\n%s\nagain: make sim-seed SEED=%d\nas a scenario, for e2e/scenarios when it is fixed:\n%s",
 		opt.Seed, o.Err, opt.Data, opt.Witnesses, w.opt.Mode, len(whole.Faults), len(plan.Faults), tried, plan, detail, opt.Seed, draft(opt, plan, o.Err))
 }
 

@@ -53,7 +53,7 @@ func TestPromotionOnAFullDisk(t *testing.T) {
 	}
 	for _, n := range w.nodes {
 		if n != old && n.vol.disk.ballast {
-			t.Errorf("%s kept its ballast, and has no room for the new timeline", n.name)
+			t.Errorf("%s kept its ballast, and has no space for the new timeline", n.name)
 		}
 		n.vol.disk.heal()
 	}
@@ -64,9 +64,9 @@ func TestPromotionOnAFullDisk(t *testing.T) {
 	}
 }
 
-// TestNobodyHasRoom: without a ballast nobody on a full disk is elected, and the first that has disk space is
+// TestNoNodeHasDiskSpace: without a ballast nobody on a full disk is elected, and the first that has disk space is
 // (PROTOCOL 5.4.d).
-func TestNobodyHasRoom(t *testing.T) {
+func TestNoNodeHasDiskSpace(t *testing.T) {
 	w, old := newFullDiskWorld(t, func(n *node) {
 		n.vol.disk.ballast = false // as if its volume were too small for one
 	})
@@ -75,7 +75,7 @@ func TestNobodyHasRoom(t *testing.T) {
 		t.Fatal(err)
 	}
 	if e := w.check.newest.Epoch().Epoch; e != was || w.serving() != nil {
-		t.Fatalf("epoch %d after %d: elected without room\n%s", e, was, w.Tail())
+		t.Fatalf("epoch %d after %d: elected without free space\n%s", e, was, w.Tail())
 	}
 	next := w.nodes[(old.idx+1)%3]
 	next.vol.disk.heal()
@@ -83,7 +83,7 @@ func TestNobodyHasRoom(t *testing.T) {
 		return w.check.newest.Primary() == next.vol.inc && w.check.newest.Phase == cluster.PhasePromoted
 	})
 	if err != nil || !ok {
-		t.Fatalf("%s has room, and is not promoted: %v\n%s", next.name, err, w.Tail())
+		t.Fatalf("%s has free space, and is not promoted: %v\n%s", next.name, err, w.Tail())
 	}
 	w.nodes[(old.idx+2)%3].vol.disk.heal() // without disk space for the new timeline it acknowledges nothing
 	at := w.now

@@ -20,7 +20,7 @@ type stream struct {
 	slot     string
 	acked    cluster.LSN // as the sender knows it
 	flushLSN cluster.LSN // as the receiver reports it
-	shown    cluster.LSN // as pg_stat_wal_receiver says: with a new timeline it restarts at the segment's start (S0.8)
+	shown    cluster.LSN // as pg_stat_wal_receiver shows it: with a new timeline it restarts at the segment's start (S0.8)
 	fed      bool        // WAL has come
 	diverged bool        // attached although it must not be: it acknowledges what it does not hold
 	flight   bool

@@ -84,7 +84,7 @@ func (j *job) later(from, to int64, fn func()) {
 
 func (j *job) begin() {
 	l := j.l
-	// An init that failed waits for a person (R115), and there is none here.
+	// An init that failed waits for an operator (R115), and there is none here.
 	if l.w.faults && !isUntraced(j.t.Kind) && j.t.Kind != agent.TaskKill && j.t.Kind != agent.TaskInit && l.w.chance(0.01) {
 		j.later(1000, 100000, func() { j.finish(agent.Result{}, errors.New("injected failure")) })
 		return
@@ -279,7 +279,7 @@ func (j *job) promote() {
 		p.unblock() // readers are sessions
 		p.applySettings(j.t.Settings)
 		j.releaseBallast()
-		p.epoch = j.t.Epoch // its names are
+		p.epoch = j.t.Epoch // its synchronous_standby_names belong to this epoch
 		j.addStubs()
 		j.later(8000*slow, 40000*slow, func() {
 			if p.dead {
@@ -304,10 +304,10 @@ func (j *job) promote() {
 	})
 }
 
-// releaseBallast deletes the ballast if the machine reports that.
+// releaseBallast deletes the ballast if the task requests that.
 func (j *job) releaseBallast() {
 	if j.t.LetGo {
-		j.l.note("ballast let go")
+		j.l.note("ballast released")
 		j.l.vol.disk.releaseBallast()
 	}
 }

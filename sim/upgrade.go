@@ -37,7 +37,7 @@ func (j *job) upgrade() {
 	j.later(2000000, 6000000, func() {
 		d := l.vol.pg
 		if l.pg != nil || d.kind != cluster.DiskPresent {
-			l.w.check.fail("20.5", "%s upgrades data that are in use", l.n.name)
+			l.w.check.fail("20.5", "%s upgrades data that is in use", l.n.name)
 		}
 		if l.w.chance(0.2) { // it may have changed the files
 			*d = dataDir{kind: cluster.DiskInterrupted}
@@ -49,7 +49,7 @@ func (j *job) upgrade() {
 		n.flushed, n.controlTL, n.highest = len(n.recs), j.t.Timeline, j.t.Timeline
 		n.system, n.major, n.stubsBelow = cluster.SystemID(l.w.rng.Uint64()>>1+1), newMajor, j.t.Timeline+1
 		l.vol.alternate = &n
-		*d = dataDir{kind: cluster.DiskInterrupted} // another server has run on them
+		*d = dataDir{kind: cluster.DiskInterrupted} // another server has run on it
 		j.finish(agent.Result{Beside: l.vol.describeAlternate()}, nil)
 	})
 }
@@ -65,7 +65,7 @@ func (j *job) receiveUpgrade() {
 			break
 		}
 		if n := len(d.recs); n == 0 || n != len(from.recs)-1 || from.recs[n-1].uid != d.recs[n-1].uid {
-			j.finish(agent.Result{}, errors.New("the data are not those that were upgraded"))
+			j.finish(agent.Result{}, errors.New("the data is not what was upgraded"))
 			return
 		}
 		n := *from
@@ -77,7 +77,7 @@ func (j *job) receiveUpgrade() {
 	j.finish(agent.Result{}, errors.New("the node that has upgraded the data is gone"))
 }
 
-// keepRollbackCopy puts the data that are replaced beside the new ones, if they have to stay.
+// keepRollbackCopy keeps the replaced data as the alternate data directory, if the task requests that.
 func (j *job) keepRollbackCopy() {
 	if v := j.l.vol; j.t.Keep {
 		old := *v.pg
@@ -94,7 +94,7 @@ func (j *job) install() {
 		return
 	}
 	if l.pg != nil || v.alternate == nil || v.alternate.system != j.t.System {
-		j.finish(agent.Result{}, errors.New("there are no such data, or postgres runs"))
+		j.finish(agent.Result{}, errors.New("there is no such data, or postgres runs"))
 		return
 	}
 	n := v.alternate

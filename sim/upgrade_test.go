@@ -37,12 +37,12 @@ func upgraded(t *testing.T, w *World) {
 		}
 		healthy(t, w, time.Minute)
 		if a.OK != (w.major() == newMajor) {
-			t.Fatalf("seed %d: the answer is %+v, and the data are of %d\n%s", w.opt.Seed, a, w.major(), w.Tail())
+			t.Fatalf("seed %d: the answer is %+v, and the data is of version %d\n%s", w.opt.Seed, a, w.major(), w.Tail())
 		}
 	}
 }
 
-// TestUpgrade: the data get another major version, go back, get it again, and stay (PROTOCOL 20).
+// TestUpgrade: the data is upgraded, rolled back and upgraded again, and the upgrade is finished (PROTOCOL 20).
 func TestUpgrade(t *testing.T) {
 	for seed := range uint64(8) {
 		w := newWorld(t, Options{Seed: seed + 1, Data: 3 + int(seed%2), Clients: 3})
@@ -51,10 +51,10 @@ func TestUpgrade(t *testing.T) {
 		upgraded(t, w)
 		keeper := w.check.newest.WayBack.Keeper
 		if w.volume(keeper).alternate == nil {
-			t.Fatalf("seed %d: the old data are gone\n%s", w.opt.Seed, w.Tail())
+			t.Fatalf("seed %d: the old data is gone\n%s", w.opt.Seed, w.Tail())
 		}
 		a := runRequest(t, w, w.nodes[seed%3], cluster.Request{Op: cluster.OpUpgrade, Undo: true})
-		if !a.OK || !strings.Contains(a.Msg, "everything is lost that was written since") || w.major() != newMajor {
+		if !a.OK || !strings.Contains(a.Msg, "this loses everything written since") || w.major() != newMajor {
 			t.Fatalf("seed %d: the answer is %+v\n%s", w.opt.Seed, a, w.Tail())
 		}
 		w.mayLose = true
@@ -64,7 +64,7 @@ func TestUpgrade(t *testing.T) {
 		w.mayLose = false
 		healthy(t, w, time.Minute)
 		if w.major() != oldMajor {
-			t.Fatalf("seed %d: the data are of %d after the way back\n%s", w.opt.Seed, w.major(), w.Tail())
+			t.Fatalf("seed %d: the data is of version %d after the rollback\n%s", w.opt.Seed, w.major(), w.Tail())
 		}
 		upgraded(t, w)
 		if a = runRequest(t, w, w.nodes[seed%3], cluster.Request{Op: cluster.OpUpgrade, Finish: true}); !a.OK {
@@ -80,7 +80,7 @@ func TestUpgrade(t *testing.T) {
 }
 
 // TestUpgradeCutOff: a node dies or freezes at any moment of an upgrade, and comes back later. Whichever version the
-// data have then, every node has the same, and no acknowledged commit is lost.
+// data has then, every node has the same, and no acknowledged commit is lost.
 func TestUpgradeCutOff(t *testing.T) {
 	ends := map[int]int{}
 	for seed := range uint64(60) {
@@ -111,11 +111,11 @@ func TestUpgradeCutOff(t *testing.T) {
 		ends[w.major()]++
 	}
 	if ends[oldMajor] < 5 || ends[newMajor] < 5 {
-		t.Errorf("the data were of these versions in the end, so often: %v", ends)
+		t.Errorf("runs by final major version: %v", ends)
 	}
 }
 
-// TestLostAfterUpgrade: the new primary is lost for ever when the third node has just copied the new data. The two
+// TestLostAfterUpgrade: the new primary is permanently lost when the third node has just copied the new data. The two
 // others serve.
 func TestLostAfterUpgrade(t *testing.T) {
 	for seed := range uint64(8) {
@@ -138,7 +138,7 @@ func TestLostAfterUpgrade(t *testing.T) {
 	}
 }
 
-// TestLostInUpgrade: a standby is lost for ever while the old data of the primary are spoilt already. The two others
+// TestLostInUpgrade: a standby is permanently lost while the primary's old data is already unusable. The two others
 // serve.
 func TestLostInUpgrade(t *testing.T) {
 	for seed := range uint64(16) {
@@ -164,7 +164,7 @@ func TestLostInUpgrade(t *testing.T) {
 			t.Errorf("seed %d: nobody serves\n%s", w.opt.Seed, w.Tail())
 		}
 		if seed%4 < 2 && p.vol.pg.major != oldMajor { // that a node is frozen may not show before the upgrade is done
-			t.Errorf("seed %d: the old data are given up, and nobody is there to keep them\n%s", w.opt.Seed, w.Tail())
+			t.Errorf("seed %d: the old data is given up, and nobody is there to keep them\n%s", w.opt.Seed, w.Tail())
 		}
 	}
 }

@@ -241,7 +241,7 @@ func (j *job) switchover() {
 				j.later(500, 2000, wait)
 				return
 			}
-			l.terminatePostgres("handed over")
+			l.terminatePostgres("switched over")
 			j.finish(l.inspectDataDir(), nil)
 		}
 		wait()

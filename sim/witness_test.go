@@ -68,8 +68,8 @@ func TestWitnessElectsNoStaleCopy(t *testing.T) {
 	}
 }
 
-// TestOneCopy: with PGQUORUM_DEGRADE a pair goes on writing after the loss of either, and not before its time. The copy
-// that was away does not win until it has everything again.
+// TestOneCopy: with PGQUORUM_DEGRADE a pair resumes writing after the loss of either node, but only after that delay.
+// The copy that was away does not win until it has everything again.
 func TestOneCopy(t *testing.T) {
 	const degrade = 30 * time.Second
 	for seed := range uint64(8) {
@@ -102,8 +102,9 @@ func TestOneCopy(t *testing.T) {
 	}
 }
 
-// TestOneCopyApart: two data nodes that reach the witness and not each other do not take turns for ever.
-func TestOneCopyApart(t *testing.T) {
+// TestOneCopyPartitioned: two data nodes that reach the witness and not each other do not alternate as primary
+// indefinitely.
+func TestOneCopyPartitioned(t *testing.T) {
 	for seed := range uint64(8) {
 		w, a, b, _ := newWitnessWorld(t, seed+1, 30*time.Second)
 		for _, x := range [][2]int{{a.idx, b.idx}, {b.idx, a.idx}} {
@@ -187,7 +188,7 @@ func checkWritesResume(t *testing.T, w *World) {
 }
 
 // TestLostAgainWhileItReturns: a pair writes with one copy. The other node comes back, and is lost again just when its
-// return to the durability set is pending. The change is taken back (M120), so writes go on.
+// return to the durability set is pending. The change is reverted (M120), so writes continue.
 func TestLostAgainWhileItReturns(t *testing.T) {
 	for seed := range uint64(6) {
 		w, _, standby, _ := newWitnessWorld(t, seed+1, 30*time.Second)
@@ -205,7 +206,7 @@ func TestLostAgainWhileItReturns(t *testing.T) {
 	}
 }
 
-// TestSickWhileItReturns: its PID 1 lives, but it streams no more.
+// TestSickWhileItReturns: its PID 1 is alive, but it no longer streams.
 func TestSickWhileItReturns(t *testing.T) {
 	w, primary, standby, _ := newWitnessWorld(t, 1, 30*time.Second)
 	standby.kill()
@@ -247,8 +248,8 @@ func TestAsyncAfterRestarts(t *testing.T) {
 	}
 }
 
-// TestAsyncWithoutTheOldData: nobody knows the loss, and the old primary is back with an empty volume. It can never
-// tell.
+// TestAsyncWithoutTheOldData: the loss is unknown, and the old primary is back with an empty volume, so it can never
+// report its position.
 func TestAsyncWithoutTheOldData(t *testing.T) {
 	w := newWorld(t, Options{Seed: 1, Data: 3, Mode: "async", Clients: 3})
 	w.startAll()

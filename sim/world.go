@@ -35,7 +35,7 @@ type Options struct {
 	With      []string  // kinds of faults that are drawn in any case
 	Without   []string  // and those that are not
 	Early     bool      // faults begin before all nodes have joined
-	Founded   bool      // but not before there are data
+	Founded   bool      // but not before there is data
 	Out       io.Writer // the whole trace, if set
 }
 

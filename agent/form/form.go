@@ -74,7 +74,7 @@ func (f *Former) TimedOut(now time.Duration) bool {
 	return f.until != 0 && now >= f.until && f.Result() == nil
 }
 
-// WaitReason reports what the formation waits for. unreached reports why a peer cannot be reached, where that is known.
+// WaitReason reports what the formation waits for. unreached holds why a peer cannot be reached, where that is known.
 func (f *Former) WaitReason(unreached map[cluster.NodeName]string) string {
 	var waiting *cluster.WaitingError
 	_, err := cluster.Genesis(f.offers())
@@ -86,7 +86,7 @@ func (f *Former) WaitReason(unreached map[cluster.NodeName]string) string {
 	case err != nil:
 		return err.Error()
 	case f.waitingForUnlisted():
-		return "form a cluster: waiting for a moment, in case that others have one with this node"
+		return "form a cluster: waiting briefly, in case this node belongs to an existing one"
 	}
 	return f.disagreement()
 }

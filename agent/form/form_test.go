@@ -28,7 +28,7 @@ func former(peers ...cluster.NodeName) *Former {
 	return f
 }
 
-func says(t *testing.T, f *Former, want string) {
+func expectWait(t *testing.T, f *Former, want string) {
 	t.Helper()
 	if r := f.Result(); r != nil {
 		t.Fatalf("a cluster was formed: %+v", r)
@@ -40,26 +40,26 @@ func says(t *testing.T, f *Former, want string) {
 
 func TestFormerWaitsForEachPeer(t *testing.T) {
 	f := former("pg1", "pg2", "pg3")
-	says(t, f, "form a cluster: waiting for pg2, pg3 (it sleeps)")
+	expectWait(t, f, "form a cluster: waiting for pg2, pg3 (it sleeps)")
 	f.Received(offer("pg2", 2, "pg1", "pg2", "pg3"))
-	says(t, f, "form a cluster: waiting for pg3 (it sleeps)")
+	expectWait(t, f, "form a cluster: waiting for pg3 (it sleeps)")
 	f.RemovePeer(2)
-	says(t, f, "form a cluster: waiting for pg2, pg3 (it sleeps)")
+	expectWait(t, f, "form a cluster: waiting for pg2, pg3 (it sleeps)")
 	all := []cluster.Incarnation{1, 2, 3}
 	f.Received(holding(offer("pg2", 2, "pg1", "pg2", "pg3"), all...))
 	f.Received(holding(offer("pg3", 3, "pg1", "pg2", "pg3"), all...))
 	if f.Result() == nil {
-		t.Fatalf("everybody is there: %s", f.WaitReason(nil))
+		t.Fatalf("all peers are present: %s", f.WaitReason(nil))
 	}
 }
 
 // TestAlone: a node that lists only itself may be a member of a cluster that has grown, and have lost its volume. So it
-// waits for a moment, and tells everybody who links to it of its offer (I7).
+// waits for a moment, and sends its offer to every node that connects (I7).
 func TestAlone(t *testing.T) {
 	f := former("pg1")
-	says(t, f, "form a cluster: waiting for a moment, in case that others have one with this node")
+	expectWait(t, f, "form a cluster: waiting briefly, in case this node belongs to an existing one")
 	if _, to, due := f.Offer(time.Second+offerInterval, "pg3", "pg2"); !due || !slices.Equal(to, []cluster.NodeName{"pg2", "pg3"}) {
-		t.Errorf("it tells %v, due %v", to, due)
+		t.Errorf("it sends to %v, due %v", to, due)
 	}
 	f.Received(cluster.Envelope{Genesis: &cluster.GenesisCopy{ClusterID: "theirs"}})
 	if r := f.Result(); r == nil || r.State != nil || r.ClusterID != "theirs" {
@@ -80,9 +80,9 @@ func TestFormerWaitsUntilAllAgree(t *testing.T) {
 	f := former(peers...)
 	f.Received(holding(offer("pg2", 2, peers...), 1, 2, 4)) // 4 is pg3 before it was emptied
 	f.Received(holding(offer("pg3", 3, peers...), 1, 2, 3))
-	says(t, f, "form a cluster: waiting until pg2 hears pg3")
+	expectWait(t, f, "form a cluster: waiting until pg2 hears pg3")
 	f.Received(holding(offer("pg2", 2, peers...), 1, 2, 3, 4))
-	says(t, f, "form a cluster: waiting until pg2 has forgotten a node that is gone")
+	expectWait(t, f, "form a cluster: waiting until pg2 has forgotten a node that is gone")
 	f.Received(holding(offer("pg2", 2, peers...), 1, 2, 3))
 	r := f.Result()
 	if r == nil {
@@ -96,9 +96,9 @@ func TestFormerWaitsUntilAllAgree(t *testing.T) {
 	}
 }
 
-// TestFormerTellsWhomItHears: a node announces at once which offers it holds, so that the formation takes no longer
+// TestFormerAnnouncesHeldOffers: a node announces at once which offers it holds, so that the formation takes no longer
 // than it has to.
-func TestFormerTellsWhomItHears(t *testing.T) {
+func TestFormerAnnouncesHeldOffers(t *testing.T) {
 	f := former("pg1", "pg2")
 	f.Received(offer("pg2", 2, "pg1", "pg2"))
 	e, _, due := f.Offer(time.Second + 1)
@@ -107,21 +107,21 @@ func TestFormerTellsWhomItHears(t *testing.T) {
 	}
 }
 
-// TestFormerForgetsStaleOffers: an offer that is not repeated ends, even if nobody has reported the end of its link.
+// TestFormerForgetsStaleOffers: an offer that is not repeated expires, even if nobody has reported the end of its link.
 func TestFormerForgetsStaleOffers(t *testing.T) {
 	f := former("pg1", "pg2")
 	f.Received(offer("pg2", 2, "pg1", "pg2"))
 	f.Offer(time.Second + offerTTL + 1)
-	says(t, f, "form a cluster: waiting for pg2")
+	expectWait(t, f, "form a cluster: waiting for pg2")
 }
 
-func TestFormerSeesTwins(t *testing.T) {
+func TestFormerDetectsDuplicateNames(t *testing.T) {
 	f := former("pg1", "pg2", "pg3")
 	f.Received(offer("pg2", 2, "pg1", "pg2", "pg3"))
 	f.Received(offer("pg2", 4, "pg1", "pg2", "pg3"))
-	says(t, f, "form a cluster: two nodes are called pg2: give each container its own hostname (or PGQUORUM_NODE)")
+	expectWait(t, f, "form a cluster: two nodes are called pg2: give each container its own hostname (or PGQUORUM_NODE)")
 	f.RemovePeer(4)
-	says(t, f, "form a cluster: waiting for pg3 (it sleeps)")
+	expectWait(t, f, "form a cluster: waiting for pg3 (it sleeps)")
 }
 
 // TestFormerAnswersWhoeverOffers: a node that sends an offer is told which peers this node lists, even if it is not one
@@ -138,16 +138,16 @@ func TestFormerAnswersWhoeverOffers(t *testing.T) {
 	}
 }
 
-func TestFormerGivesUp(t *testing.T) {
+func TestFormerTimesOut(t *testing.T) {
 	f := New(*offer("pg1", 1, "pg1", "pg2").Offer, time.Second, time.Minute)
 	if f.TimedOut(time.Second+time.Minute-1) || !f.TimedOut(time.Second+time.Minute) {
-		t.Error("the limit is not kept")
+		t.Error("the timeout is not respected")
 	}
 	f.Received(holding(offer("pg2", 2, "pg1", "pg2"), 1, 2))
 	if f.TimedOut(time.Hour) {
-		t.Error("it gave up though everybody is there")
+		t.Error("it timed out although all peers are present")
 	}
 	if former("pg1", "pg2").TimedOut(1 << 60) {
-		t.Error("it gave up without a limit")
+		t.Error("it timed out without a limit")
 	}
 }

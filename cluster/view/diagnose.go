@@ -10,8 +10,8 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// QuorumAdvice tells an operator what to do when too few nodes are reachable for a majority or for synchronous commits. It
-// returns "" if there are enough, or if this node has no vote.
+// QuorumAdvice tells an operator what to do when too few nodes are reachable for a majority or for synchronous commits.
+// It returns "" if there are enough, or if this node has no vote.
 func (v *View) QuorumAdvice() string {
 	if v.State == nil || v.Removed != "" || v.ServingPrimary() != 0 {
 		return ""
@@ -59,8 +59,8 @@ func (v *View) QuorumAdvice() string {
 	default:
 		text += fmt.Sprintf("start %d of %s, or fix the network", missing, strings.Join(away, ", "))
 	}
-	if me := v.State.Member(v.Self); v.HasData && len(stale) == 0 && (me == nil || !me.Learner) { // a learner cannot go on alone
-		text += ". The data of " + string(v.Name) + " are here. Ask the others for their status: they may serve. Are they lost for ever? " + cluster.BackupsFirst + ". Otherwise: pgquorum recover"
+	if me := v.State.Member(v.Self); v.HasData && len(stale) == 0 && (me == nil || !me.Learner) { // a learner cannot continue alone
+		text += ". The data of " + string(v.Name) + " is here. Check the status of the others: they may be serving. Are they permanently lost? " + cluster.BackupsFirst + ". Otherwise: pgquorum recover"
 	}
 	return text
 }
@@ -76,8 +76,8 @@ func (v *View) mismatched(as cluster.Mismatch) (names []string) {
 	return names
 }
 
-// MismatchAdvice returns why this node does not belong to the reachable nodes, and the remedy. It returns "" if it does, or
-// if a majority of its own cluster is reachable.
+// MismatchAdvice returns why this node does not belong to the reachable nodes, and the remedy. It returns "" if it
+// does, or if a majority of its own cluster is reachable.
 func (v *View) MismatchAdvice() string {
 	if v.State == nil || v.State.HasMajority(v.Reachable()) {
 		return ""
@@ -121,7 +121,7 @@ func (v *View) missingCopiesAdvice() string {
 	start := "start " + strings.Join(away, " or ") + ", or fix the network"
 	switch here := len(d.Set) - len(away); {
 	case v.State.Phase == cluster.PhaseElecting && here < len(d.Set)-d.K:
-		return "the last commits may be on no other node than " + strings.Join(away, " and ") + ": " + start + ". Is that lost for ever? " +
+		return "the last commits may be on no other node than " + strings.Join(away, " and ") + ": " + start + ". Is that node permanently lost? " +
 			cluster.BackupsFirst + ". Otherwise: pgquorum failover"
 	case v.State.Phase == cluster.PhasePromoted && v.Linked(v.State.Primary()) && here < d.K+1:
 		return fmt.Sprintf("each commit has to be on %d nodes with data, and %d can be reached: %s", d.K+1, here, start)

@@ -175,7 +175,7 @@ func (v *View) ServingPrimary() cluster.Incarnation {
 	return v.Primary()
 }
 
-// Serving reports whether this node is the Server.
+// Serving reports whether this node is the ServingPrimary.
 func (v *View) Serving() bool { return v.Self != 0 && v.ServingPrimary() == v.Self }
 
 // PostgresUp reports whether the Postgres of this node answers.

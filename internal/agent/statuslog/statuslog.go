@@ -11,7 +11,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// waitLogDelay is how long a node must have waited for the same before the log reports that.
+// waitLogDelay is how long a node must have waited for the same reason before the log reports that.
 const waitLogDelay = 3 * time.Second
 
 // Snapshot is what a node knows at one moment.
@@ -111,14 +111,14 @@ func durabilityMessage(st *cluster.State) string {
 	}
 	switch {
 	case st.D.Mode == cluster.ModeAsync || st.D.K == 0:
-		return "each commit is on " + primary + " before it returns, and on no other node for certain"
+		return "each commit is on " + primary + " before it returns, and not necessarily on any other node"
 	case len(others) == st.D.K:
 		return "each commit is on " + primary + " and " + strings.Join(others, " and ") + " before it returns"
 	}
 	return fmt.Sprintf("each commit is on %s and on %d of %s before it returns", primary, st.D.K, strings.Join(others, ", "))
 }
 
-// waitMessages reports what a node has been waiting for, after waitLogDelay and only, once.
+// waitMessages reports what a node has been waiting for, after waitLogDelay, and only once.
 func (s *Tracker) waitMessages(v Snapshot) []string {
 	if v.Serves || v.Follows || v.Waits != s.waitReason {
 		s.waitReason, s.since, s.waitLogged = v.Waits, v.Now, false
@@ -127,7 +127,7 @@ func (s *Tracker) waitMessages(v Snapshot) []string {
 	if s.waitLogged || v.Waits == "" || v.Now < s.since+waitLogDelay {
 		return nil
 	}
-	s.waitLogged, s.role = true, role{} // what comes after it is news
+	s.waitLogged, s.role = true, role{} // the next role is logged again
 	return []string{v.Waits}
 }
 
@@ -149,5 +149,5 @@ func (s *Tracker) PeerUp(name cluster.NodeName) []string {
 		return nil
 	}
 	delete(s.unreachable, name)
-	return []string{string(name) + " is in reach again"}
+	return []string{string(name) + " is reachable again"}
 }

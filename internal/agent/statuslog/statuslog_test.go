@@ -22,14 +22,14 @@ func state(epoch cluster.Epoch, primary cluster.Incarnation) *cluster.State {
 	return s
 }
 
-// TestFailover: the node that takes over reports that once, with the reason; the others say whom they follow.
+// TestFailover: the node that takes over reports that once, with the reason; the others log which node they follow.
 func TestFailover(t *testing.T) {
 	var s statuslog.Tracker
 	expect := func(v statuslog.Snapshot, want ...string) {
 		t.Helper()
 		v.Self, v.Current = 2, true
 		if got := s.Update(v); !slices.Equal(got, want) {
-			t.Errorf("told %q, want %q", got, want)
+			t.Errorf("logged %q, want %q", got, want)
 		}
 	}
 	expect(statuslog.Snapshot{State: state(1, 1), Follows: true}, "pg2 follows pg1")
@@ -46,34 +46,34 @@ func TestFailover(t *testing.T) {
 	expect(statuslog.Snapshot{State: next, Serves: true}, "pg3 joins the cluster", "each commit is on pg2 and pg1 before it returns")
 }
 
-// TestHistoryIsNotNews: what a node reads again from its log after a start is not told.
-func TestHistoryIsNotNews(t *testing.T) {
+// TestReplayedLogIsSilent: entries replayed from raft's log after a start are not logged.
+func TestReplayedLogIsSilent(t *testing.T) {
 	var s statuslog.Tracker
 	if got := s.Update(statuslog.Snapshot{Self: 1, State: state(4, 1), Serves: true}); got != nil {
-		t.Errorf("told %q", got)
+		t.Errorf("logged %q", got)
 	}
 }
 
-// TestWaiting: what lasts is told, once; what passes is not.
+// TestWaiting: a lasting wait is logged once; a short one is not.
 func TestWaiting(t *testing.T) {
 	var s statuslog.Tracker
-	var told []string
+	var logged []string
 	for now := time.Duration(0); now < 10*time.Second; now += 100 * time.Millisecond {
 		why := "fencing"
 		if now > time.Second {
 			why = "waiting for the election"
 		}
-		told = append(told, s.Update(statuslog.Snapshot{Now: now, Self: 1, State: state(2, 2), Current: true, Waits: why})...)
+		logged = append(logged, s.Update(statuslog.Snapshot{Now: now, Self: 1, State: state(2, 2), Current: true, Waits: why})...)
 	}
-	if !slices.Equal(told, []string{"waiting for the election"}) {
-		t.Errorf("told %q", told)
+	if !slices.Equal(logged, []string{"waiting for the election"}) {
+		t.Errorf("logged %q", logged)
 	}
 }
 
 func TestPeers(t *testing.T) {
 	var s statuslog.Tracker
-	got := slices.Concat(s.PeerUp("pg3"), s.PeerDown("pg3", "'s container died"), s.PeerDown("pg3", " is out of reach"), s.PeerUp("pg3"), s.PeerUp("pg3"), s.PeerDown("pg2", " is out of reach"))
-	if want := []string{"pg3's container died", "pg3 is in reach again", "pg2 is out of reach"}; !slices.Equal(got, want) {
-		t.Errorf("told %q", got)
+	got := slices.Concat(s.PeerUp("pg3"), s.PeerDown("pg3", "'s container died"), s.PeerDown("pg3", " is unreachable"), s.PeerUp("pg3"), s.PeerUp("pg3"), s.PeerDown("pg2", " is unreachable"))
+	if want := []string{"pg3's container died", "pg3 is reachable again", "pg2 is unreachable"}; !slices.Equal(got, want) {
+		t.Errorf("logged %q", got)
 	}
 }
