@@ -35,12 +35,12 @@ type peersBench struct {
 	run   *peers.Run
 	image string
 	flags []string       // of the clients' container
-	fault *regexp.Regexp // which ones; an empty one: all of them, and the costs
-	file  string         // of the run; "": none
-	same  string         // the settings of the first system, which all have
+	fault *regexp.Regexp // selects faults; if empty, all faults and the costs are measured
+	file  string         // where the run is saved; empty if it is not
+	same  string         // the first system's settings, which all others must match
 }
 
-// TestBenchPeers compares pgquorum with the systems in e2e/peers. A full run writes docs/benchmarks.md.
+// TestBenchPeers compares pgquorum with the systems in e2e/peers. A full run writes docs/reference/benchmarks.md.
 // PGQ_BENCH_SYSTEM and PGQ_BENCH_FAULT select parts by regular expression. A partial run is only printed, and saved if
 // PGQ_BENCH_RUN names a file.
 func TestBenchPeers(t *testing.T) {
@@ -49,9 +49,9 @@ func TestBenchPeers(t *testing.T) {
 	var err error
 	b.run, err = peers.Load(b.file)
 	b.must(err)
-	whole := system+fault+b.file == ""
-	if whole {
-		b.file = "../docs/benchmarks/run.json"
+	full := system+fault+b.file == ""
+	if full {
+		b.file = "../docs/reference/benchmarks/run.json"
 	}
 	b.build()
 	t.Cleanup(func() {
@@ -63,14 +63,14 @@ func TestBenchPeers(t *testing.T) {
 		b.run.Began = time.Now()
 	}
 	for round := range envInt(t, "PGQ_BENCH_ROUNDS", 3) {
-		for i := range peers.Systems { // another one begins each round
+		for i := range peers.Systems { // rotate the order in each round
 			if s := peers.Systems[(i+round)%len(peers.Systems)]; regexp.MustCompile(system).MatchString(s.Name) {
 				b.measureSystem(s)
 			}
 		}
 	}
-	if whole {
-		b.must(b.run.Write("../docs"))
+	if full {
+		b.must(b.run.Write("../docs/reference"))
 	}
 	t.Log(b.run.Summary())
 	if n := b.run.Sum(peers.Lost, peers.Ours); n != 0 {
@@ -93,7 +93,7 @@ func (b *peersBench) must(err error) {
 	}
 }
 
-// build makes the image and the clients' program, and asks for the versions.
+// build builds the image and the client program, and records the versions.
 func (b *peersBench) build() {
 	b.t.Helper()
 	ctx := deadline(b.t, 15*time.Minute)
@@ -112,7 +112,7 @@ func (b *peersBench) build() {
 		`pgquorum --version; postgres --version; patroni --version; etcd --version | head -1; haproxy -v | head -1; pg_autoctl --version | head -1`)
 	b.must(err)
 	b.run.Versions = strings.Split(strings.TrimSpace(versions.Stdout), "\n")
-	machine, err := docker.Run(ctx, nil, "sh", "-c", `echo "$(nproc) processors ($(sed -n 's/^model name.*: //p' /proc/cpuinfo | head -1)), `+
+	machine, err := docker.Run(ctx, nil, "sh", "-c", `echo "$(nproc) CPUs ($(sed -n 's/^model name.*: //p' /proc/cpuinfo | head -1)), `+
 		`$(awk '/MemTotal/ {printf "%.0f", $2 / 1e6}' /proc/meminfo) GB of memory, Linux $(uname -r), Docker $(docker version -f '{{.Server.Version}}')"`)
 	b.must(err)
 	b.run.Machine = strings.TrimSpace(machine.Stdout)
@@ -186,13 +186,13 @@ func (b *peersBench) measureFault(c *peers.Cluster, f peers.Fault) bool {
 	}
 	proven := time.Now()
 	writes := pool.wait(limited(), func(h ledger.History) bool { return workersSince(h, proven) == peerWorkers })
-	whole := began
+	healed := began
 	if f.Heal != nil {
-		whole = time.Now()
+		healed = time.Now()
 		b.must(f.Heal(victim, ctx))
 	}
 	now, restored := c.WaitRedundant(limited())
-	figures := map[string]float64{peers.Redundancy: min(time.Since(whole), peers.Limit).Seconds()}
+	figures := map[string]float64{peers.Redundancy: min(time.Since(healed), peers.Limit).Seconds()}
 	pool.since(began.Add(-300*time.Millisecond), func(_ string, h ledger.History) { // with commits before the fault
 		outage, _ := h.Outage()
 		figures[peers.Outage], figures[peers.Errors] = min(outage, peers.Limit).Seconds(), float64(h.Count(ledger.Unknown))
@@ -214,7 +214,7 @@ func (b *peersBench) measureFault(c *peers.Cluster, f peers.Fault) bool {
 	return restored == nil
 }
 
-// workersSince is how many workers of a pool have committed something since then.
+// workersSince is how many workers of a pool have committed something since the given time.
 func workersSince(h ledger.History, at time.Time) int {
 	wrote := map[int]bool{}
 	for _, a := range h.Since(at) {
@@ -278,23 +278,23 @@ func (b *peersBench) measureCosts(c *peers.Cluster) {
 	before, began := b.cpuSeconds(ctx, c), time.Now()
 	<-time.After(peerIdle) // the measured time itself
 	idle := (b.cpuSeconds(ctx, c) - before) / time.Since(began).Seconds()
-	b.run.Add(peers.Costs, "processor of all containers while nobody uses them, % of one", c.Name, 100*idle)
-	b.run.Add(peers.Costs, "memory of all processes beside the three Postgres, MB", c.Name, b.memory(ctx, c))
+	b.run.Add(peers.Costs, "idle CPU of all containers, % of one core", c.Name, 100*idle)
+	b.run.Add(peers.Costs, "memory excluding the three database servers, MB", c.Name, b.memory(ctx, c))
 	_, err := c.Sh(ctx, peers.Clients, fmt.Sprintf("pgbench -iqs 10 '%s'", c.Entry()))
 	b.must(err)
 	primary, err := c.WaitRedundant(ctx)
 	b.must(err)
 	for _, load := range []struct{ row, address string }{
-		{"waiting for a standby", c.Entry()},
-		{"without", c.Entry() + "&options=-c%20synchronous_commit%3Dlocal"},
-		{"waiting, and direct", peers.Direct(primary)},
+		{"synchronous", c.Entry()},
+		{"local commit", c.Entry() + "&options=-c%20synchronous_commit%3Dlocal"},
+		{"synchronous, direct", peers.Direct(primary)},
 	} {
 		text, err := c.Sh(ctx, peers.Clients, fmt.Sprintf("pgbench -nNM prepared -c 16 -j 2 -T %d '%s'", peerLoad, load.address))
 		b.must(err)
 		tps, err := parseTPS("\n" + text)
 		b.must(err)
 		b.run.Add(peers.Commits, load.row, c.Name, tps)
-		b.t.Logf("%s: %.0f commits a second %s", c.Name, tps, load.row)
+		b.t.Logf("%s: %.0f commits per second, %s", c.Name, tps, load.row)
 	}
 	b.save()
 }
@@ -321,7 +321,7 @@ func (b *peersBench) memory(ctx context.Context, c *peers.Cluster) (total float6
 		for _, pid := range strings.Fields(top.Stdout)[1:] {
 			exe, err := os.Readlink("/proc/" + pid + "/exe")
 			if err != nil || filepath.Base(exe) == "postgres" && slices.Contains(peers.Nodes, h) {
-				continue // gone meanwhile, or Postgres
+				continue // already exited, or Postgres
 			}
 			if _, pss, _, err := readProcessUsage(pid); err == nil {
 				total += float64(pss) / 1024
@@ -339,7 +339,7 @@ func (b *peersBench) memory(ctx context.Context, c *peers.Cluster) (total float6
 const sameForAll = `('shared_buffers', 'fsync', 'full_page_writes', 'synchronous_commit', 'max_connections', 'max_wal_size', 'checkpoint_timeout',
 	'wal_buffers', 'autovacuum', 'ssl', 'wal_sync_method')`
 
-// settings reads how Postgres is configured. The page shows what a system has set and another has not.
+// settings reads how Postgres is configured. The page shows the settings that differ between systems.
 func (b *peersBench) settings(ctx context.Context, c *peers.Cluster) {
 	b.t.Helper()
 	primary, err := c.Primary(ctx)
@@ -347,7 +347,7 @@ func (b *peersBench) settings(ctx context.Context, c *peers.Cluster) {
 	same, err := c.SQL(ctx, primary, `select name || '=' || setting from pg_settings where name in `+sameForAll+` order by 1`)
 	b.must(err)
 	if b.same = cmp.Or(b.same, same); b.same != same {
-		b.t.Errorf("%s has other settings, which makes the comparison unfair:\n%s", c.Name, diffLines(b.same, same))
+		b.t.Errorf("%s has different settings, which makes the comparison unfair:\n%s", c.Name, diffLines(b.same, same))
 	}
 	text, err := c.SQL(ctx, primary, `select name || '=' || current_setting(name) from pg_settings
 		where setting is distinct from boot_val and source not in ('client', 'session') and name not in `+mayDiffer+` order by 1`)

@@ -24,7 +24,7 @@ type Cluster struct {
 const Clients = "clients"
 
 const (
-	// label marks everything that belongs to a cluster, also to one of a killed run.
+	// label marks everything that belongs to a cluster, including leftovers of a killed run.
 	label    = "io.pgquorum.peers"
 	project  = "pgq-peers"
 	password = "correcthorse"
@@ -62,7 +62,7 @@ func (s System) Up(ctx context.Context, image string, flags ...string) (*Cluster
 	return c, errors.Join(append(errs, start(Clients, []string{"sleep", "infinity"}, append(flags, "--init")...))...)
 }
 
-// Down removes what any Up has made.
+// Down removes everything that Up has created.
 func Down(ctx context.Context) error {
 	for _, kind := range []struct{ name, list, remove string }{{"container", "-aq", "-fv"}, {"volume", "-q", "-f"}, {"network", "-q", ""}} {
 		res, err := docker.Command(ctx, kind.name, "ls", kind.list, "--filter", "label="+label)
@@ -109,7 +109,7 @@ func (c *Cluster) Sh(ctx context.Context, host, line string) (string, error) {
 	return strings.TrimSpace(res.Stdout), err
 }
 
-// SQL asks the Postgres of a node.
+// SQL runs a statement on a node.
 func (c *Cluster) SQL(ctx context.Context, node, statement string) (string, error) {
 	res, err := c.at[node].Exec(ctx, "psql", "-XAtqU", "postgres", "-d", "postgres", "-h", "/var/run/postgresql", "-c", statement)
 	if err == nil && res.Code != 0 {
@@ -121,15 +121,15 @@ func (c *Cluster) SQL(ctx context.Context, node, statement string) (string, erro
 // Primary is the node to which both others replicate, one of them at least synchronously.
 func (c *Cluster) Primary(ctx context.Context) (string, error) {
 	const standbys = `select count(*), count(*) filter (where sync_state in ('sync', 'quorum')) from pg_stat_replication where state = 'streaming'`
-	var said []string
+	var answers []string
 	for _, n := range Nodes {
 		answer, err := c.SQL(ctx, n, standbys)
 		if strings.HasPrefix(answer, "2|") && answer != "2|0" {
 			return n, nil
 		}
-		said = append(said, fmt.Sprintf("%s: %s (%v)", n, answer, err))
+		answers = append(answers, fmt.Sprintf("%s: %s (%v)", n, answer, err))
 	}
-	return "", fmt.Errorf("find a primary with two standbys, one of them synchronous; there are: %s", strings.Join(said, ", "))
+	return "", fmt.Errorf("find a primary with two standbys, one of them synchronous; there are: %s", strings.Join(answers, ", "))
 }
 
 // WaitRedundant waits until both standbys stream and the system reports that it could fail over. It returns the primary.
@@ -144,7 +144,7 @@ func (c *Cluster) WaitRedundant(ctx context.Context) (string, error) {
 	return primary, err
 }
 
-// Logs is what all containers have printed last.
+// Logs returns the last log lines of all containers.
 func (c *Cluster) Logs(ctx context.Context) string {
 	var b strings.Builder
 	for _, host := range c.Hosts() {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package peers runs pgquorum and comparable HA systems, injects faults, and writes docs/benchmarks.md.
+// Package peers runs pgquorum and comparable HA systems, injects faults, and writes docs/reference/benchmarks.md.
 //
 // Start with systems.go, which describes each system's containers and how clients connect. All run the image of
 // image/Dockerfile, and so the same Postgres. cluster.go starts and stops a system, and faults.go has the faults.
-// TestBenchPeers in package e2e fills a Run (run.go), from which page.go and plot.go generate every figure on the page.
+// TestBenchPeers in package e2e fills a Run (run.go), from which page.go and plot.go generate the comparison.
 package peers

@@ -10,19 +10,19 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
-// Fault is a way to lose the primary.
+// Fault is a failure or planned stop of the primary.
 type Fault struct {
 	Name   string
 	Inject func(ctx context.Context, c *Cluster, primary string) error // returns when its effect is proven
-	Heal   func(docker.Container, context.Context) error               // nil: the system and Docker do it
+	Heal   func(docker.Container, context.Context) error               // nil if the system and Docker recover unaided
 }
 
-// Faults are those that are compared, in the order of the page.
+// Faults lists the compared faults in page order.
 var Faults = []Fault{
 	{"container killed", onPrimary(docker.Container.KillInit), nil}, // its restart policy brings it back
-	{"Postgres killed", killPostmaster, nil},
+	{"postmaster killed", killPostmaster, nil},
 	{"container frozen", onPrimary(docker.Container.Pause), docker.Container.Unpause},
-	{"machine cut off", onPrimary(docker.Container.Disconnect), docker.Container.Reconnect},
+	{"network partition", onPrimary(docker.Container.Disconnect), docker.Container.Reconnect},
 	{"planned switchover", switchover, nil},
 	{"docker stop", onPrimary(stop), docker.Container.Restart},
 }
@@ -52,6 +52,6 @@ func switchover(ctx context.Context, c *Cluster, primary string) error {
 				return nil
 			}
 		}
-		return errors.New("there is none")
+		return errors.New("no other node is primary")
 	})
 }

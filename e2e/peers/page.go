@@ -15,7 +15,7 @@ import (
 	"strings"
 )
 
-// The tables of a run, which are parts of the page too.
+// The tables of a run. Each is also a generated section of the page.
 const (
 	Outage     = "outage"
 	Errors     = "errors"
@@ -25,21 +25,21 @@ const (
 	Costs      = "costs"
 )
 
-// table says how to read a table's figures.
+// table describes how a table's figures are summarized and formatted.
 type table struct {
 	name, what     string
-	higherIsBetter bool // more is better
-	total          bool // what counts is the sum of all rounds
-	seconds        bool // they end at Limit
+	higherIsBetter bool // a larger value is better
+	total          bool // report the sum of all rounds instead of the median
+	seconds        bool // values are durations, capped at Limit
 }
 
 var tables = []table{
-	{name: Outage, what: "seconds without a commit", seconds: true},
-	{name: Errors, what: "transactions that failed"},
-	{name: Lost, what: "acknowledged rows that were lost", total: true},
-	{name: Redundancy, what: "seconds until full redundancy", seconds: true},
-	{name: Commits, what: "commits a second", higherIsBetter: true},
-	{name: Costs}, // each row says what it is
+	{name: Outage, what: "write outage, s", seconds: true},
+	{name: Errors, what: "failed transactions"},
+	{name: Lost, what: "lost acknowledged rows", total: true},
+	{name: Redundancy, what: "time to full redundancy, s", seconds: true},
+	{name: Commits, what: "commits per second", higherIsBetter: true},
+	{name: Costs}, // each row names its own unit
 }
 
 // Unknown is the value of a figure that could not be measured.
@@ -65,12 +65,12 @@ func (r *Run) Page(text string) (string, error) {
 		return m[1] + filled + m[3]
 	})
 	if len(unknown)+len(parts) > 0 {
-		return "", fmt.Errorf("fill the page: it has the parts %q that no run has, or twice, and lacks %q", unknown, slices.Sorted(maps.Keys(parts)))
+		return "", fmt.Errorf("fill the page: unknown or duplicate sections %q, missing sections %q", unknown, slices.Sorted(maps.Keys(parts)))
 	}
 	return text, nil
 }
 
-// Summary is everything that a run can say, for a terminal.
+// Summary formats all results of a run for a terminal.
 func (r *Run) Summary() string {
 	text := r.describe()
 	for _, t := range tables {
@@ -89,17 +89,17 @@ func (r *Run) Sum(table, system string) (sum float64) {
 	return sum
 }
 
-// Files are the page, and its plots, by their paths below docs.
+// Files returns the page and its plots, keyed by path relative to docs/reference.
 func (r *Run) Files(page string) (map[string]string, error) {
 	text, err := r.Page(page)
 	return map[string]string{
 		"benchmarks.md":          text,
-		"benchmarks/outage.svg":  r.plot(Outage, "Seconds without a commit", true),
-		"benchmarks/commits.svg": r.plot(Commits, "Commits a second", false),
+		"benchmarks/outage.svg":  r.plot(Outage, "Write outage in seconds", true),
+		"benchmarks/commits.svg": r.plot(Commits, "Commits per second", false),
 	}, err
 }
 
-// Write writes all of them, given the directory docs.
+// Write updates the page and its plots in the directory docs.
 func (r *Run) Write(docs string) error {
 	page, err := os.ReadFile(filepath.Join(docs, "benchmarks.md"))
 	if err != nil {
@@ -125,15 +125,15 @@ func (r *Run) describe() string {
 	slices.Sort(r.Stolen)
 	var b strings.Builder
 	if median(r.Busy) > maxBusyPercent {
-		b.WriteString("> **Do not quote these figures.** Other programs were at work on the machine at the same time. They show that the bench works, and nothing else.\n\n")
+		b.WriteString("> **Do not quote these figures.** The machine was busy with other programs, so they only show that the benchmark runs.\n\n")
 	}
 	for _, s := range Systems {
 		if !slices.Contains(r.systems(), s.Name) {
-			fmt.Fprintf(&b, "> This run has no figures of %s.\n\n", s.Name)
+			fmt.Fprintf(&b, "> This run has no figures for %s.\n\n", s.Name)
 		}
 	}
-	fmt.Fprintf(&b, "%s, %s in %.0f minutes, on %s.\n", r.Began.UTC().Format("2 January 2006"), r.rounds(), r.Ended.Sub(r.Began).Minutes(), r.Machine)
-	fmt.Fprintf(&b, "Other programs took %.0f %% of the processors (at most %.0f %%), and the host took away %.0f %% (at most %.0f %%).\n\n",
+	fmt.Fprintf(&b, "Measured over %s in %.0f minutes, on %s.\n", r.rounds(), r.Ended.Sub(r.Began).Minutes(), r.Machine)
+	fmt.Fprintf(&b, "Other programs used %.0f%% of the CPUs (at most %.0f%%), and CPU steal was %.0f%% (at most %.0f%%).\n\n",
 		median(r.Busy), largest(r.Busy), median(r.Stolen), largest(r.Stolen))
 	for _, v := range r.Versions {
 		b.WriteString("- " + v + "\n")
@@ -180,7 +180,7 @@ func (t table) format(v float64) string {
 	return strconv.FormatFloat(v, 'f', 2, 64)
 }
 
-// cell is a median with the worst round behind it, if that is another figure.
+// cell formats the median, followed by the worst round if that differs.
 func (t table) cell(sorted []float64) string {
 	if len(sorted) == 0 {
 		return ""
@@ -231,7 +231,7 @@ func (r *Run) worse() string {
 			}
 		}
 	}
-	return cmp.Or(b.String(), "In this run, in no figure.\n")
+	return cmp.Or(b.String(), "None in this run.\n")
 }
 
 func (r *Run) settings() string {

@@ -13,11 +13,11 @@ import (
 	"testing"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write docs/benchmarks.md and its plots again, of the last run")
+var rewrite = flag.Bool("rewrite", false, "regenerate docs/reference/benchmarks.md and its plots from the last run")
 
 // TestPage: the page shows the figures of the run beside it, and no others.
 func TestPage(t *testing.T) {
-	const docs = "../../docs"
+	const docs = "../../docs/reference"
 	r, err := Load(filepath.Join(docs, "benchmarks/run.json"))
 	if err != nil {
 		t.Fatal(err)
@@ -37,7 +37,7 @@ func TestPage(t *testing.T) {
 	}
 	for name, want := range files {
 		if got, err := os.ReadFile(filepath.Join(docs, name)); err != nil || string(got) != want {
-			t.Errorf("docs/%s is not what the run says (%v): go test ./e2e/peers -rewrite", name, err)
+			t.Errorf("docs/reference/%s does not match the run (%v): go test ./e2e/peers -rewrite", name, err)
 		}
 	}
 }
@@ -75,7 +75,7 @@ func TestTables(t *testing.T) {
 		change     func(*Run)
 	}{
 		{"as it is", "", func(*Run) {}},
-		{"a row was lost", "acknowledged rows that were lost: 1, but Patroni 0", func(r *Run) {
+		{"a row was lost", "lost acknowledged rows: 1, but Patroni 0", func(r *Run) {
 			r.Add(Lost, "cut", Ours, 1)
 			r.Add(Lost, "cut", "Patroni", 0)
 		}},
@@ -84,15 +84,15 @@ func TestTables(t *testing.T) {
 		broken.change(r)
 		text := r.Summary()
 		for _, want := range []string{
-			"Do not quote these figures", "This run has no figures of pg_auto_failover",
-			"| seconds without a commit | pgquorum | Patroni |\n|---|---|---|\n| killed | 0.40 (0.51) | 31 (over 120) |\n| frozen | 2.0 | over 120 |\n",
+			"Do not quote these figures", "This run has no figures for pg_auto_failover",
+			"| write outage, s | pgquorum | Patroni |\n|---|---|---|\n| killed | 0.40 (0.51) | 31 (over 120) |\n| frozen | 2.0 | over 120 |\n",
 			"| killed | 0 | 3 |\n| frozen | 0 | unknown |\n",
 			"| alone | 1000 (900) | 1250 (1200) |\n",
-			"- alone, commits a second: 1000, but Patroni 1250\n",
+			"- alone, commits per second: 1000, but Patroni 1250\n",
 			broken.want,
 		} {
 			if !strings.Contains(text, want) {
-				t.Errorf("%s: the run does not say %q:\n%s", broken.name, want, text)
+				t.Errorf("%s: the summary lacks %q:\n%s", broken.name, want, text)
 			}
 		}
 		if got := strings.Count(text, ", but "); got != 1+min(1, len(broken.want)) {
@@ -150,7 +150,7 @@ func TestPlot(t *testing.T) {
 	}
 }
 
-// TestSave: what was written is read again.
+// TestSave: a saved run loads unchanged.
 func TestSave(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "run.json")
 	if err := sample().Save(path); err != nil {

@@ -11,14 +11,14 @@ import (
 // Sizes of a plot, in pixels.
 const (
 	plotWidth  = 760
-	plotLeft   = 170 // where the axis begins: the names of the rows stand before it
+	plotLeft   = 170 // start of the axis, right of the row labels
 	plotRight  = 730
 	plotTop    = 64
 	plotLine   = 13 // of one system
 	plotMargin = 12 // between two rows
 )
 
-// colours of the systems. All can be told apart on white and on black, also by those who do not see red and green.
+// colours of the systems. They stay distinct on white and on black, and with red-green colour blindness.
 var colours = []string{"#1a85d6", "#d9601a", "#c99a00", "#a765c4"}
 
 // plot draws the figures of a table: a line for each system, a dot for each round, and a bar at the median.
@@ -63,7 +63,7 @@ func (r *Run) plot(name, title string, logarithmic bool) string {
 	return b.String() + "</svg>\n"
 }
 
-// scale says where a figure is on the axis.
+// scale maps a value to a position on the axis.
 type scale struct {
 	logarithmic bool
 	from, to    float64

@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// Run is what the bench has measured.
+// Run holds the results of a benchmark run.
 type Run struct {
 	Began, Ended time.Time
 	Machine      string
@@ -25,7 +25,7 @@ type Run struct {
 	Figures      []Figure
 }
 
-// Figure is one thing measured once. Table and Row say what: see tables in page.go.
+// Figure is a single measurement, identified by Table and Row: see tables in page.go.
 type Figure struct {
 	Table, Row, System string
 	Value              float64
@@ -35,7 +35,7 @@ type Figure struct {
 // at it.
 const Limit = 2 * time.Minute
 
-// rounds says how often each fault was played.
+// rounds reports how often each fault was injected.
 func (r *Run) rounds() string {
 	most, times := 1, map[Figure]int{}
 	for _, f := range r.Figures {
@@ -49,12 +49,12 @@ func (r *Run) rounds() string {
 	return fmt.Sprintf("%d rounds", most)
 }
 
-// Add adds a figure, with three digits behind the point.
+// Add adds a figure, rounded to three decimals.
 func (r *Run) Add(table, row, system string, value float64) {
 	r.Figures = append(r.Figures, Figure{table, row, system, math.Round(1000*value) / 1000})
 }
 
-// Configured takes what a system has set in Postgres: a line NAME=VALUE for each setting.
+// Configured records a system's Postgres settings, given as NAME=VALUE lines.
 func (r *Run) Configured(system, text string) {
 	for line := range strings.Lines(text) {
 		name, value, _ := strings.Cut(strings.TrimSpace(line), "=")
@@ -65,7 +65,7 @@ func (r *Run) Configured(system, text string) {
 	}
 }
 
-// values are all figures of one kind, the smallest first.
+// values returns the measurements of one cell in ascending order.
 func (r *Run) values(table, row, system string) []float64 {
 	var list []float64
 	for _, f := range r.Figures {
@@ -77,7 +77,7 @@ func (r *Run) values(table, row, system string) []float64 {
 	return list
 }
 
-// rows are the rows of a table that have figures, in the order in which they came.
+// rows are the rows of a table that have figures, in order of first appearance.
 func (r *Run) rows(table string) []string {
 	var list []string
 	for _, f := range r.Figures {
@@ -107,7 +107,7 @@ func median(sorted []float64) float64 {
 	return sorted[(len(sorted)-1)/2]
 }
 
-// Load reads a run from a file. One that is not there is an empty run.
+// Load reads a run from a file. A missing file yields an empty run.
 func Load(path string) (*Run, error) {
 	r := &Run{Settings: map[string]map[string]string{}}
 	text, err := os.ReadFile(path)
