@@ -16,10 +16,10 @@ var (
 	troubleText = regexp.MustCompile(`trouble\(Act\w+, "([^"]{30})`)
 )
 
-// TestFailureModes: each fault of docs/failure-modes.md names a test or a scenario, and these exist.
+// TestFailureModes: each fault of internal/repocheck/testdata/failure-modes.md names a test or a scenario, and these exist.
 func TestFailureModes(t *testing.T) {
 	c := &contracts{t: t, dirs: map[string][]byte{}}
-	rows := tableRows(read(t, "docs/failure-modes.md"))
+	rows := tableRows(read(t, "internal/repocheck/testdata/failure-modes.md"))
 	for _, row := range rows[1:] {
 		proof, found := row[len(row)-1], 0
 		for _, m := range testRef.FindAllStringSubmatch(proof, -1) {
