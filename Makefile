@@ -22,7 +22,7 @@ STACK      := go run ./e2e/cmd/stack
 
 .DEFAULT_GOAL := help
 .PHONY: help build images image gateway-image release up down destroy status logs kill-primary test test-slow unit lint sim sim-seed sim-soak model model-large contract \
-	e2e scenarios machines variants monitoring official other-backups regress chaos soak-sessions power-cuts bench bench-failover bench-throughput bench-gateway bench-store bench-backup size rss fuzz mutants mutants-containers fmt clean needs
+	e2e scenarios machines variants monitoring official other-backups regress chaos soak-sessions power-cuts bench bench-failover bench-throughput bench-gateway bench-store bench-backup pictures size rss fuzz mutants mutants-containers fmt clean needs
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  %-17s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -155,6 +155,10 @@ bench-backup: image ## time and memory of a backup and a restore of a small data
 bench-gateway: ROUNDS := 4
 bench-gateway: image ## what clients feel through a gateway, and what it costs, ROUNDS=4; parts of it: PART=pools, see docs/internals/testing.md
 	PGQ_BENCH_ROUNDS=$(ROUNDS) PGQ_BENCH_PART='$(PART)' go test -tags e2e,bench -count=1 -timeout 60m -run '^TestBenchGateway$$' -v ./e2e
+
+pictures: image ## the manual's pictures of the status page, in docs/pictures
+	@images/prepare chromium
+	docs/pictures/capture
 
 size: ## the binary's size against its limit
 	@.ci/suite image size
