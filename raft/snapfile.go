@@ -15,6 +15,8 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/pgquorum/pgquorum/durable"
 )
 
 // A snapshot file is: 8 bytes of magic, CRC-32C of the rest, the marshalled raftpb.Snapshot.
@@ -53,7 +55,7 @@ func writeSnap(dir string, s *raftpb.Snapshot) error {
 	if err := os.Rename(path+tmpSuffix, path); err != nil {
 		return fmt.Errorf("rename snapshot: %w", err)
 	}
-	return syncDir(dir)
+	return durable.SyncDir(dir)
 }
 
 func readSnap(dir string, id snapID) (*raftpb.Snapshot, error) {
@@ -123,18 +125,6 @@ func writeSynced(path string, b []byte) (err error) {
 	}
 	if err := f.Sync(); err != nil {
 		return fmt.Errorf("sync file: %w", err)
-	}
-	return nil
-}
-
-func syncDir(path string) (err error) {
-	d, err := os.Open(path)
-	if err != nil {
-		return fmt.Errorf("open directory: %w", err)
-	}
-	defer func() { err = errors.Join(err, d.Close()) }()
-	if err := d.Sync(); err != nil {
-		return fmt.Errorf("sync directory: %w", err)
 	}
 	return nil
 }

@@ -20,6 +20,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/pgquorum/pgquorum/durable"
 )
 
 const (
@@ -117,7 +119,7 @@ func create(o WALOptions, snap *raftpb.Snapshot) (err error) {
 		return fmt.Errorf("create raft state: %w", err)
 	}
 	for _, d := range []string{filepath.Join(tmp, snapDir), filepath.Join(tmp, walDir), tmp} {
-		if err := syncDir(d); err != nil {
+		if err := durable.SyncDir(d); err != nil {
 			return fmt.Errorf("create raft state: %w", err)
 		}
 	}
@@ -125,7 +127,7 @@ func create(o WALOptions, snap *raftpb.Snapshot) (err error) {
 	if err := os.Rename(tmp, o.Dir); err != nil {
 		return fmt.Errorf("create raft state: %w", err)
 	}
-	return syncDir(filepath.Dir(filepath.Clean(o.Dir)))
+	return durable.SyncDir(filepath.Dir(filepath.Clean(o.Dir)))
 }
 
 // OpenWAL opens an existing store.
