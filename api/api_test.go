@@ -34,7 +34,7 @@ func codePaths() []string {
 	}
 }
 
-// TestCodes keeps the code of each health check in each situation, and proves HEAD and OPTIONS to be like GET.
+// TestCodes pins the status code of each health check in each situation, and checks that HEAD and OPTIONS match GET.
 func TestCodes(t *testing.T) {
 	var b strings.Builder
 	for _, s := range situations() {
@@ -73,7 +73,7 @@ func indented(t *testing.T, doc any) string {
 	return string(b) + "\n"
 }
 
-// TestStatus keeps the status document of each situation, one line for each member.
+// TestStatus pins the status document of each situation, one line for each member.
 func TestStatus(t *testing.T) {
 	var b strings.Builder
 	for _, s := range situations() {
@@ -108,7 +108,7 @@ func TestPatroniDocuments(t *testing.T) {
 	}
 }
 
-func TestLivenessSeesAStuckLoop(t *testing.T) {
+func TestLivenessDetectsStalledLoop(t *testing.T) {
 	var p livenessTracker
 	v := onPrimary()
 	at := time.Unix(1000, 0)
@@ -119,7 +119,7 @@ func TestLivenessSeesAStuckLoop(t *testing.T) {
 		t.Fatal("too early: " + a.why)
 	}
 	if a := p.check(v, at.Add(stallTimeout)); a.ok {
-		t.Fatal("the clock stood still and nobody noticed")
+		t.Fatal("a stalled clock was not detected")
 	}
 	v.Now++
 	if a := p.check(v, at.Add(2*stallTimeout)); !a.ok {
@@ -127,7 +127,7 @@ func TestLivenessSeesAStuckLoop(t *testing.T) {
 	}
 	v.Now = 0 // the loop did not answer
 	if a := p.check(v, at.Add(3*stallTimeout)); a.ok {
-		t.Fatal("a loop that does not answer is alive")
+		t.Fatal("an unresponsive loop is reported as alive")
 	}
 }
 
@@ -166,7 +166,7 @@ func TestSecretsStayLocal(t *testing.T) {
 	}
 }
 
-// TestUnknownOutage: the history gives no length for an outage whose beginning nobody has seen.
+// TestUnknownOutage: the history gives no length for an outage whose start was not observed.
 func TestUnknownOutage(t *testing.T) {
 	s := state()
 	s.Epochs[1].Down -= cluster.SilentUnknown
@@ -175,7 +175,7 @@ func TestUnknownOutage(t *testing.T) {
 	}
 }
 
-// TestNewcomer: a node with a new volume is not called unreachable, and the status says what it waits for.
+// TestNewcomer: a node with a new volume is not called unreachable, and the status reports what it waits for.
 func TestNewcomer(t *testing.T) {
 	v := onPrimary()
 	v.Peers = []view.Peer{peerOf("pg2", pg2, standbyStatus()), {Name: "pg3", Inc: 0x4444, Linked: true}}

@@ -18,9 +18,9 @@ const apiToken = "0123456789abcdefghijklmnopqrstuv"
 
 // TestAuthorization: commands require TLS and the token, and must not come from a browser.
 func TestAuthorization(t *testing.T) {
-	ordered := 0
+	requested := 0
 	node := &fakeNode{view: onPrimary(), request: func(context.Context, cluster.Request) (cluster.Response, error) {
-		ordered++
+		requested++
 		return cluster.Response{OK: true}, nil
 	}}
 	node.view.Local.Said = "hunter2"
@@ -31,13 +31,13 @@ func TestAuthorization(t *testing.T) {
 		return h
 	}
 	for _, c := range []struct {
-		name   string
-		token  string
-		tls    bool
-		header http.Header
-		code   int
-		says   string
-		reads  bool // what only operators may read
+		name     string
+		token    string
+		tls      bool
+		header   http.Header
+		code     int
+		wantText string
+		reads    bool // what only operators may read
 	}{
 		{"with the token", apiToken, true, bearer, 200, "", true},
 		{"as a Patroni client", apiToken, true, http.Header{"Authorization": {"Basic " + "YWRtaW46MDEyMzQ1Njc4OWFiY2RlZmdoaWprbG1ub3BxcnN0dXY="}}, 200, "", true},
@@ -61,12 +61,12 @@ func TestAuthorization(t *testing.T) {
 			h.ServeHTTP(w, r)
 			return w
 		}
-		ordered = 0
-		if w := call(http.MethodPost, "/pause"); w.Code != c.code || !strings.Contains(w.Body.String(), c.says) || (ordered == 1) != (c.code == 200) {
-			t.Errorf("%s: code %d, %d orders: %s", c.name, w.Code, ordered, w.Body)
+		requested = 0
+		if w := call(http.MethodPost, "/pause"); w.Code != c.code || !strings.Contains(w.Body.String(), c.wantText) || (requested == 1) != (c.code == 200) {
+			t.Errorf("%s: code %d, %d orders: %s", c.name, w.Code, requested, w.Body)
 		}
 		if w := call(http.MethodGet, "/status"); strings.Contains(w.Body.String(), "hunter2") != c.reads {
-			t.Errorf("%s: who may read what a script printed? %s", c.name, w.Body)
+			t.Errorf("%s: script output has the wrong visibility: %s", c.name, w.Body)
 		}
 	}
 }

@@ -55,7 +55,7 @@ func (f *httpHandler) serveCommand(w http.ResponseWriter, r *http.Request, path 
 	all := cluster.Operations()
 	i := slices.IndexFunc(all, func(o cluster.Operation) bool { return o.HTTP == path && !o.Asks })
 	if i < 0 || r.Method != http.MethodPost {
-		end(http.StatusBadRequest, cmp.Or(patroniAlternatives[path], "there is no command "+r.Method+" "+path))
+		end(http.StatusBadRequest, cmp.Or(patroniAlternatives[path], "unknown command "+r.Method+" "+path))
 		return
 	}
 	body, err := readCommandBody(w, r)

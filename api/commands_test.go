@@ -21,7 +21,7 @@ func TestPatroniCommands(t *testing.T) {
 		call, body string
 		answer     cluster.Response // the node's
 		code       int
-		says       string
+		wantText   string
 		does       cluster.Request
 	}{
 		{"POST /switchover", `{"leader":"pg1"}`, cluster.Response{OK: true, Msg: "pg2 is primary"}, 200, "pg2 is primary", cluster.Request{Op: "switchover"}},
@@ -48,8 +48,8 @@ func TestPatroniCommands(t *testing.T) {
 		{"POST /member/remove", ``, failed, 400, "name the node", cluster.Request{}},
 		{"POST /restart", `{}`, failed, 400, "restart the container", cluster.Request{}},
 		{"PATCH /config", `{"ttl":30}`, failed, 400, "ALTER SYSTEM", cluster.Request{}},
-		{"POST /recover", `{}`, failed, 400, "there is no command POST /recover", cluster.Request{}},
-		{"POST /transaction/ID", ``, failed, 400, "there is no command", cluster.Request{}},
+		{"POST /recover", `{}`, failed, 400, "unknown command POST /recover", cluster.Request{}},
+		{"POST /transaction/ID", ``, failed, 400, "unknown command", cluster.Request{}},
 	} {
 		var did cluster.Request
 		h := NewHTTP(Options{Node: &fakeNode{view: onPrimary(), request: func(_ context.Context, r cluster.Request) (cluster.Response, error) {
@@ -62,8 +62,8 @@ func TestPatroniCommands(t *testing.T) {
 		r.Header.Set("Authorization", "Bearer "+apiToken)
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, r)
-		if w.Code != c.code || !strings.Contains(w.Body.String(), c.says) || did != c.does {
-			t.Errorf("%s %.80s: code %d, want %d: %s ordered %+v, want %+v", c.call, c.body, w.Code, c.code, w.Body, did, c.does)
+		if w.Code != c.code || !strings.Contains(w.Body.String(), c.wantText) || did != c.does {
+			t.Errorf("%s %.80s: code %d, want %d: %s requested %+v, want %+v", c.call, c.body, w.Code, c.code, w.Body, did, c.does)
 		}
 	}
 }

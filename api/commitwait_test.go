@@ -23,7 +23,8 @@ func commitsWait(d time.Duration) *view.View {
 	})
 }
 
-// Commits that wait are seen: since when, for whom and why. /primary goes on to say yes, a container's health does not.
+// Stalled commits are reported with their duration, standby and cause. /primary still passes, but the container's
+// readiness check fails.
 func TestCommitsWait(t *testing.T) {
 	want := `no standby acknowledges; pg2: postgres cannot replay a record of Tablespace: FATAL:  directory "/ts" does not exist ` +
 		`(replaying the WAL record at 0/3033A78 for Tablespace/CREATE: 16384 "/ts"); pg3: no link for 1m0s: connection refused`
@@ -41,7 +42,7 @@ func TestCommitsWait(t *testing.T) {
 		t.Errorf("in the answer of /primary: %+v", n.Waits)
 	}
 	if v = commitsWait(5 * time.Second); !inService(v).ok || Status(v).Waits == nil {
-		t.Error("it is said at once, and ends the readiness after 10 s only")
+		t.Error("the stall must be reported at once, and fail readiness only after 10 s")
 	}
 	for what, f := range map[string]func(*view.View){
 		"idle":           func(v *view.View) { v.Local.StuckMS = 0 },

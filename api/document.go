@@ -108,7 +108,7 @@ func backupStatus(v *view.View) *status.Backups {
 		return nil
 	}
 	if len(lacking) > 0 {
-		b.Lacking = "PGQUORUM_BACKUP is missing on " + strings.Join(lacking, ", ") + ": no backups are made while such a node is the primary"
+		b.Lacking = "PGQUORUM_BACKUP is missing on " + strings.Join(lacking, ", ") + ": no backups are taken while such a node is the primary"
 	}
 	if a := p.Archive; a != nil {
 		b.BehindS, b.Since, b.Tried, b.TriedS = a.AgeS, formatTime(a.Since*1000), formatTime(a.Tried*1000), a.TriedS

@@ -12,7 +12,7 @@ import (
 
 // TestBackupsLacking: a missing PGQUORUM_BACKUP is reported at once, not only when that node becomes primary.
 func TestBackupsLacking(t *testing.T) {
-	const rest = ": no backups are made while such a node is the primary"
+	const rest = ": no backups are taken while such a node is the primary"
 	v := onPrimary()
 	if b := Status(v).Backups; b == nil || b.Lacking != "" {
 		t.Errorf("all have it: %+v", b)
@@ -34,8 +34,8 @@ func TestBackupsLacking(t *testing.T) {
 // TestFirstStart: the status reports the progress of the bootstrap.
 func TestFirstStart(t *testing.T) {
 	want := map[string]string{
-		"the first data are made":   "the database is being initialized on pg1; the other nodes clone it afterwards",
-		"the first data are copied": "the database is on pg1; clients are accepted once a second node has cloned it",
+		"the database is initialized": "the database is being initialized on pg1; the other nodes clone it afterwards",
+		"the database is cloned":      "the database is on pg1; clients are accepted once a second node has cloned it",
 	}
 	for _, s := range situations() {
 		if s.view.State == nil || s.view.Removed != "" {
@@ -57,8 +57,8 @@ func TestFirstStartFails(t *testing.T) {
 	}
 }
 
-// TestOneCopy: after a recovery one node has all data, until another one has copied them. A cluster that was made with
-// one node is no news.
+// TestOneCopy: after a recovery one node has all data, until another one has cloned it. A cluster that was bootstrapped
+// with one node is not reported.
 func TestOneCopy(t *testing.T) {
 	for _, former := range [][]string{nil, {"7c1f9a2b4d5e6f70"}} {
 		v := change(onPrimary(), func(v *view.View) {

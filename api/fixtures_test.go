@@ -151,12 +151,12 @@ func healthySituations() []situation {
 		{"aside", &view.View{
 			Name: "pg1", Self: pg1, Forming: "the volume has data of an older image", Aside: true, Version: "0.1", Now: time.Second,
 		}},
-		{"the first data are made", change(onStandby(), func(v *view.View) {
+		{"the database is initialized", change(onStandby(), func(v *view.View) {
 			v.State.Founder, v.State.Phase, v.State.Epochs, v.State.D = pg1, cluster.PhaseBlank, nil, cluster.Durability{Set: []cluster.Incarnation{pg1}}
 			v.Local = cluster.Status{Role: cluster.RoleDown, WhyNot: "no data"}
 			v.Peers[0] = peerOf("pg1", pg1, cluster.Status{Role: cluster.RoleDown, WhyNot: "no data", Task: "init"})
 		})},
-		{"the first data are copied", change(onStandby(), func(v *view.View) {
+		{"the database is cloned", change(onStandby(), func(v *view.View) {
 			v.State.Founder, v.State.NeedsCopy, v.State.Epochs, v.State.D = pg1, true, v.State.Epochs[:1], cluster.Durability{Set: []cluster.Incarnation{pg1}}
 			v.State.Epochs[0].Primary = pg1
 			v.Local = cluster.Status{Role: cluster.RoleDown, WhyNot: "no data", Task: "clone", TaskNote: "12 of 23 MB"}
@@ -198,7 +198,7 @@ func healthySituations() []situation {
 			v.State.D.Set = []cluster.Incarnation{pg1, pg3}
 			v.Local = cluster.Status{Role: cluster.RoleDown, Epoch: 2, WhyNot: "witness"}
 		})},
-		{"the witness is away", change(onPrimary(), func(v *view.View) {
+		{"the witness is down", change(onPrimary(), func(v *view.View) {
 			v.State.Members[2].Witness = true
 			v.State.D.Set = []cluster.Incarnation{pg1, pg2}
 			v.Peers[1].Linked, v.Peers[1].LinkAge, v.Peers[1].StatusAge = false, time.Minute, time.Minute
@@ -237,7 +237,7 @@ func badSituations() []situation {
 		{"alone after a stop of all", change(partitionedStandby(), func(v *view.View) {
 			v.Registered, v.HasData = false, true
 			v.Local = cluster.Status{
-				Role: cluster.RoleDown, Epoch: 2, Position: cluster.Position{Timeline: 1, LSN: 0x3000000}, WhyNot: "its data are not read yet",
+				Role: cluster.RoleDown, Epoch: 2, Position: cluster.Position{Timeline: 1, LSN: 0x3000000}, WhyNot: "its data is not read yet",
 				Task: "waiting until the cluster knows of this start",
 			}
 		})},
@@ -251,7 +251,7 @@ func badSituations() []situation {
 			v.Peers[1].Linked = true
 			v.Local.Role = cluster.RolePromoting
 		})},
-		{"the only copy is away", change(partitionedStandby(), func(v *view.View) {
+		{"the only copy is down", change(partitionedStandby(), func(v *view.View) {
 			v.State.Members[2].Witness = true
 			v.State.D = cluster.Durability{Set: []cluster.Incarnation{pg1}, Mode: cluster.ModeQuorum}
 			v.State.Phase = cluster.PhaseElecting

@@ -53,7 +53,7 @@ func socket(t *testing.T, n Node) (string, *http.Client) {
 	}}}
 }
 
-func TestSocketIsForItsOwner(t *testing.T) {
+func TestSocketIsOwnerOnly(t *testing.T) {
 	path, client := socket(t, &fakeNode{view: onStandby()})
 	st, err := os.Lstat(path)
 	if err != nil || st.Mode() != os.ModeSocket|0o600 {
@@ -116,7 +116,7 @@ func TestCommands(t *testing.T) {
 		}
 	}
 	if len(asked) != 3 {
-		t.Errorf("a bad order reached the node: %+v", asked)
+		t.Errorf("an invalid request reached the node: %+v", asked)
 	}
 }
 
@@ -153,7 +153,7 @@ func TestCommandOutlivesTimeouts(t *testing.T) {
 	select {
 	case <-cancelled:
 	case <-time.After(5 * time.Second):
-		t.Fatal("the node still waits for nobody")
+		t.Fatal("the node still waits after the client disconnected")
 	}
 }
 
@@ -184,8 +184,8 @@ func TestNotFormed(t *testing.T) {
 	}
 }
 
-// TestIdleConnectionsKeepNobodyOut: a load balancer gets through while idle connections fill the limit.
-func TestIdleConnectionsKeepNobodyOut(t *testing.T) {
+// TestIdleConnectionsDoNotBlockClients: a load balancer gets through while idle connections fill the limit.
+func TestIdleConnectionsDoNotBlockClients(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	ln, err := Listen(ctx, "127.0.0.1", 0)
@@ -233,7 +233,7 @@ func TestServeOnNetwork(t *testing.T) {
 			t.Fatal(err)
 		}
 	case <-time.After(5 * time.Second):
-		t.Fatal("it does not end")
+		t.Fatal("the server does not stop")
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-// A member that was replaced is no part of the cluster any more, and nobody waits for it. One that is to join is there.
+// A replaced member is neither listed nor waited for. A joining one is listed.
 func TestRemovedMemberIsNotListed(t *testing.T) {
 	v := onPrimary()
 	v.State.Removed = []cluster.Incarnation{0x4444}
@@ -30,15 +30,15 @@ func TestRemovedMemberIsNotListed(t *testing.T) {
 	}
 }
 
-// A node that takes no part has no use for a majority, even while raft still counts its vote.
-func TestLackingOnlyForThoseWhoTakePart(t *testing.T) {
+// An inactive node reports no missing quorum, even while raft still counts its vote.
+func TestInactiveNodeReportsNoMissingQuorum(t *testing.T) {
 	for what, f := range map[string]func(*cluster.State){
 		"removed":     func(s *cluster.State) { s.Members = slices.Delete(s.Members, 1, 2) },
 		"quarantined": func(s *cluster.State) { s.Members[1].Quarantined = true },
 	} {
 		v := partitionedStandby()
 		if v.QuorumAdvice() == "" {
-			t.Fatal("a member that is alone lacks nobody")
+			t.Fatal("an isolated member reports no missing nodes")
 		}
 		if f(v.State); v.QuorumAdvice() != "" {
 			t.Errorf("%s: %s", what, v.QuorumAdvice())
@@ -81,7 +81,7 @@ func TestMisplacedVolume(t *testing.T) {
 }
 
 // A removed node reports its removal, and not its stale view of the cluster.
-func TestRemovedNodeSaysSo(t *testing.T) {
+func TestRemovedNodeReportsRemoval(t *testing.T) {
 	v := change(partitionedStandby(), func(v *view.View) { v.Removed = "an operator removed pg2 from the cluster" })
 	if d := Status(v); d.Phase != status.PhaseRemoved || d.Forming != v.Removed || d.Cluster != "" || len(d.Members) != 1 || d.Members[0].Name != "pg2" {
 		t.Errorf("%+v", d)
@@ -112,8 +112,8 @@ func TestAlterSystemWarning(t *testing.T) {
 	}
 }
 
-// Each node's version is shown, also of one that is away, and who keeps an update from being finished.
-func TestMembersSayWhatTheyRun(t *testing.T) {
+// Each node's version is shown, also of an absent one, and which nodes hold up a rolling update.
+func TestMemberVersions(t *testing.T) {
 	v := change(onPrimary(), func(v *view.View) {
 		v.Version = "0.3"
 		for i, p := range []cluster.Program{{Level: cluster.Level, Version: "0.3"}, {Level: cluster.Level, Version: "0.3"}, {Level: cluster.Level - 1, Version: "0.2"}} {
@@ -132,7 +132,7 @@ func TestMembersSayWhatTheyRun(t *testing.T) {
 	}
 	v.State.Members[2].Quarantined = true
 	if d := Status(v); d.Update != "" {
-		t.Errorf("one that takes no part holds up the update: %s", d.Update)
+		t.Errorf("an inactive node holds up the update: %s", d.Update)
 	}
 }
 
@@ -159,7 +159,7 @@ func TestMembersSayWhatIsWrong(t *testing.T) {
 		v.Local.Kept = []cluster.RetainedWAL{{Inc: pg2, Gone: true}}
 		v.Peers[0].Status = &cluster.Status{Task: string(cluster.TaskClone), Trouble: "the last copy failed"}
 	})).Members[1]; m.State != "cloning" || m.WALKept != nil {
-		t.Errorf("no WAL is kept for a node that is being copied anew, and none is missing: %+v", m)
+		t.Errorf("no WAL is kept for a node that is being cloned again, and none is missing: %+v", m)
 	}
 	away := commitsWait(time.Minute)
 	away.Local.Kept = []cluster.RetainedWAL{{Inc: pg2, Gone: true}, {Inc: pg3, Bytes: 3 << 30, Most: 20 << 30}}

@@ -18,10 +18,10 @@ func TestPage(t *testing.T) {
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, r)
 		if got := w.Header().Get("Content-Type"); got != want || w.Code != http.StatusOK {
-			t.Errorf("who accepts %q gets %s with code %d", accept, got, w.Code)
+			t.Errorf("a client that accepts %q gets %s with code %d", accept, got, w.Code)
 		}
 	}
 	if text := string(page); strings.Contains(text, "http") || strings.Contains(text, "innerHTML") {
-		t.Error("the page loads something from elsewhere, or takes a node's texts for HTML")
+		t.Error("the page loads something from elsewhere, or takes a node's strings for HTML")
 	}
 }

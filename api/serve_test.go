@@ -58,8 +58,8 @@ func TestFailedAccept(t *testing.T) {
 	}
 }
 
-// TestBothOnOnePort: the same port answers with TLS and without, and knows which it was.
-func TestBothOnOnePort(t *testing.T) {
+// TestTLSAndPlaintextOnOnePort: the same port answers with TLS and without, and knows which it was.
+func TestTLSAndPlaintextOnOnePort(t *testing.T) {
 	files, err := certs.Postgres([]byte("seed"), "127.0.0.1")
 	if err != nil {
 		t.Fatal(err)

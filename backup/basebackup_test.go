@@ -64,6 +64,6 @@ func TestMadeOnce(t *testing.T) {
 		err = repo.writeJSON(t.Context(), repo.baseMetadataKey(baseID("pg2", noon)), BaseBackup{}, false)
 	}
 	if err = errors.Join(err, a.takeBaseBackup(t.Context(), state, noon)); err != nil {
-		t.Errorf("it is made again: %v", err)
+		t.Errorf("the backup is taken again: %v", err)
 	}
 }

@@ -24,7 +24,7 @@ const claimFile = "claim.json"
 const claimInterval = time.Minute
 
 // takeOverHint follows every errForeignWriter, which ends with a question mark.
-const takeOverHint = "This cluster makes no backups now. If it is a copy, give it its own PGQUORUM_BACKUP, or off. " +
+const takeOverHint = "This cluster takes no backups now. If it is a copy, give it its own PGQUORUM_BACKUP, or off. " +
 	"If it is the real one, run pgquorum backup --take-over"
 
 // errCopiedVolumes matches errForeignWriter, although no other cluster need have written yet.

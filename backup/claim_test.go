@@ -80,7 +80,7 @@ func TestSnapshotWhileOriginalIsDown(t *testing.T) {
 	commitClaim(t, next, state)
 	original.renewClaim(t.Context(), &claimRenewal{}, noon)
 	if was, _ := original.currentState(); original.writerFor(was) != nil {
-		t.Error("a writer goes on although the repository has a token that it does not know")
+		t.Error("a writer continues although the repository has a token that it does not know")
 	}
 }
 

@@ -20,14 +20,14 @@ type DamageError struct {
 }
 
 func (e *DamageError) Error() string {
-	way := "PGQUORUM_RESTORE=partial"
+	remedy := "PGQUORUM_RESTORE=partial"
 	if !e.Base.IsZero() {
-		way = "a time in PGQUORUM_RESTORE before this base backup, " + e.Base.UTC().Format(time.RFC3339) +
+		remedy = "a time in PGQUORUM_RESTORE before this base backup, " + e.Base.UTC().Format(time.RFC3339) +
 			" (pgquorum backups shows whether there is an older one)"
 	}
 	return fmt.Sprintf("the object %s in %s is damaged (%s), so the commits after it cannot be restored: "+
 		"put the object back if you have it, "+
-		"or accept their loss with %s", e.Key, e.Bucket, e.How, way)
+		"or accept their loss with %s", e.Key, e.Bucket, e.How, remedy)
 }
 
 func (repo *Repository) newDamageError(key, how string) *DamageError {

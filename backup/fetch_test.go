@@ -17,9 +17,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestDeadTail: a failed primary's WAL after the switchpoint is not restored. The target timeline is given by number,
-// because Postgres probes for the latest only up to the first gap (PROTOCOL 19.9).
-func TestDeadTail(t *testing.T) {
+// TestWALAfterSwitchpointIsNotRestored: a failed primary's WAL after the switchpoint is not restored. The target
+// timeline is given by number, because Postgres probes for the latest only up to the first gap (PROTOCOL 19.9).
+func TestWALAfterSwitchpointIsNotRestored(t *testing.T) {
 	w := newWALSim(t, 1)
 	w.write(w.nodes[0], 5*tinySegment)
 	for range 6 {
@@ -89,7 +89,7 @@ func TestUnreachableIsNotAbsent(t *testing.T) {
 	to := filepath.Join(t.TempDir(), "got")
 	w.bucket.unreachable = true
 	if _, err := f.fetchOnce(t.Context(), w.lineage.segmentName(2), to); err == nil || errors.Is(err, errAbsent) {
-		t.Errorf("the bucket is away: %v", err)
+		t.Errorf("the bucket is unreachable: %v", err)
 	}
 	w.bucket.unreachable = false
 	if _, err := f.fetchOnce(t.Context(), w.lineage.segmentName(9), to); !errors.Is(err, errAbsent) {

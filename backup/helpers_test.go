@@ -96,7 +96,7 @@ type memBucket struct {
 	at          time.Time // modification time of all objects
 }
 
-var errUnreachable = errors.New("the bucket is away")
+var errUnreachable = errors.New("the bucket is unreachable")
 
 func newMemBucket() *memBucket {
 	return &memBucket{objects: map[string][]byte{}, sums: map[string]string{}}

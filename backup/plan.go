@@ -14,7 +14,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// RestorePlan is a restore plan: the base backup and the WAL that lead to a recovery target.
+// RestorePlan is the base backup and the WAL that lead to a recovery target.
 type RestorePlan struct {
 	Line    *Repository
 	Base    BaseBackup

@@ -30,7 +30,7 @@ type Facts struct {
 	Began    time.Time        `json:"began"`
 }
 
-// Repository is a repository: the base backups and WAL of one cluster in a bucket. A cluster that was bootstrapped again,
+// Repository holds the base backups and WAL of one cluster in a bucket. A cluster that was bootstrapped again,
 // force-recovered or restored gets a new one, so that clusters never mix even if they share a bucket (PROTOCOL 19.2).
 type Repository struct {
 	Facts

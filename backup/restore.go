@@ -28,7 +28,7 @@ const spoolDir = "pgquorum_restore"
 var notRestored = []string{"standby.signal", "recovery.signal", "tablespace_map", "postmaster.pid", "postmaster.opts"}
 
 // Extract extracts the base backup into an empty directory, verifying the checksum of each file.
-func (p *RestorePlan) Extract(ctx context.Context, dir string, place TablespaceMapper, progress func(bytes int64)) error {
+func (p *RestorePlan) Extract(ctx context.Context, dir string, mapTablespace TablespaceMapper, progress func(bytes int64)) error {
 	roots := map[string]string{"": dir}
 	spaces := ""
 	for _, a := range p.Base.Archives {
@@ -39,7 +39,7 @@ func (p *RestorePlan) Extract(ctx context.Context, dir string, place TablespaceM
 		if err != nil {
 			return fmt.Errorf("base backup %s: %s is not a tablespace archive", p.Base.ID, a.Name)
 		}
-		at, err := place(uint32(oid), a.Path)
+		at, err := mapTablespace(uint32(oid), a.Path)
 		if err != nil {
 			return err
 		}
@@ -71,7 +71,7 @@ func (p *RestorePlan) Extract(ctx context.Context, dir string, place TablespaceM
 // extractEntry extracts one tar entry, which must stay inside root.
 func extractEntry(root string, h *tar.Header, body io.Reader) error {
 	if !filepath.IsLocal(h.Name) {
-		return fmt.Errorf("%s leads out of the data directory", h.Name)
+		return fmt.Errorf("%s is outside the data directory", h.Name)
 	}
 	path := filepath.Join(root, h.Name)
 	switch {
@@ -128,7 +128,7 @@ func (p *RestorePlan) StartRecovery(ctx context.Context, dir, program string) (s
 			return errors.Join(p.damageError(*f.damaged.Load()), err)
 		// Postgres takes a missing segment for the end of the WAL.
 		case gone != nil && p.toEnd && p.lineage.segmentStart(next) < p.end:
-			return errors.Join(fmt.Errorf("the recovery has ended before %s, which was there when it began: "+
+			return errors.Join(fmt.Errorf("recovery ended before %s, which was in the archive when it began: "+
 				"try again", p.Line.walKey(p.lineage.segmentName(next))), err)
 		}
 		return err

@@ -181,7 +181,7 @@ func TestContractRestore(t *testing.T) {
 		p.One("create table t (n serial, what text) tablespace elsewhere; insert into t (what) values ('first'); select 1")
 		a := startArchiver(t, p, b, 1, nil)
 		a.ship(t)
-		pgtest.Wait(t, "a base backup was made and tried", 2*time.Minute, func() bool {
+		pgtest.Wait(t, "a base backup was taken and tested", 2*time.Minute, func() bool {
 			a.ship(t)
 			return a.lastStatus().Last != nil && a.lastStatus().Tried != 0
 		})
@@ -225,7 +225,7 @@ func TestContractBeforeDropDatabase(t *testing.T) {
 		pgtest.Query(t, c, `create view t as select oid as n, datname as what from pg_database where datname in ('first', 'second') and datconnlimit <> -2
 			and (pg_stat_file('base/' || oid || '/PG_VERSION', true)).size > 0 union all select 4294967295::oid, count(*)::name from pg_tables where tablename like 'many%'`)
 		a := startArchiver(t, p, b, 1, nil)
-		pgtest.Wait(t, "a base backup was made", 2*time.Minute, func() bool {
+		pgtest.Wait(t, "a base backup was taken", 2*time.Minute, func() bool {
 			a.ship(t)
 			return a.lastStatus().Last != nil
 		})
@@ -244,7 +244,7 @@ func TestContractBeforeDropDatabase(t *testing.T) {
 	})
 }
 
-// failover promotes a standby that has everything up to here, while the old primary goes on for a while.
+// failover promotes a standby that has everything up to here, while the old primary keeps running for a while.
 func failover(t *testing.T, l *pgtest.Lab, b bucket.Bucket, a *labArchiver, moment time.Time) {
 	p := a.server
 	q := p.Backup("q", fmt.Sprintf("primary_conninfo='host=%s port=%d user=%s'\n", l.Dir, p.Port, pgtest.User))
@@ -347,7 +347,7 @@ func loseSegment(t *testing.T, l *pgtest.Lab, repo *Repository, a *labArchiver) 
 	a.server.One("insert into t (what) values ('behind'); select 1")
 	a.server.One(closeFile)
 	a.ship(t)
-	a.stop() // or it makes another base backup
+	a.stop() // or it takes another base backup
 	corruptSegment(t, l, repo, name, behind)
 	found, err := PlanRestore(t.Context(), repo.bucket, RecoveryTarget{})
 	if err = errors.Join(err, repo.bucket.Delete(t.Context(), key)); err != nil {

@@ -53,7 +53,7 @@ func runInterruptedRestoreTest(t *testing.T, happen func(volume string) error) (
 		return "", ctx.Err()
 	}
 	if err := a.testRestoreIfDue(limit, w.repo, func(string) {}); err != nil || !replays || limit.Err() != nil {
-		t.Fatalf("the replay has begun: %t; it went on until the test ended it: %t", replays, limit.Err() != nil)
+		t.Fatalf("the replay has begun: %t; it ran until the test stopped it: %t", replays, limit.Err() != nil)
 	}
 	return a, w.repo
 }
@@ -80,7 +80,7 @@ func TestRestoreTestWithoutBackup(t *testing.T) {
 
 // TestRestoreTestErrorIsRedacted: port 8008 does not show a restore test's Postgres errors to unauthenticated clients.
 func TestRestoreTestErrorIsRedacted(t *testing.T) {
-	text := restoreTest{At: noon, Error: `database "payroll": postgres ended with status 1: [7] FATAL: no key`}.failureProblem()
+	text := restoreTest{At: noon, Error: `database "payroll": postgres exited with status 1: [7] FATAL: no key`}.failureProblem()
 	if got := status.Quiet(text); !strings.Contains(text, "payroll") || got != "the restore test of 2026-12-24T12:00:00Z failed (its log says more)" {
 		t.Errorf("%q is shown as %q", text, got)
 	}

@@ -105,7 +105,7 @@ func (a *Archiver) schedule(ctx context.Context, sched *baseScheduler, state Clu
 	}
 	why := baseBackupDue(now, sched.bases, sched.gap)
 	if state.Asked > sched.requested {
-		why = "an operator has asked for it"
+		why = "requested by an operator"
 		clear(sched.failedAt) // the cause of the last failures may be gone
 	}
 	if n := len(sched.bases); n > 0 && sched.bases[n-1].Began.Unix() == now.Unix() { // it would get the ID of the last one
@@ -252,10 +252,10 @@ func (a *Archiver) reportSchedule(sched *baseScheduler, err error) {
 			t.baseBackup = "WAL is missing in the archive, so nothing after " + sched.gap.String() +
 				" can be restored before the next base backup is complete"
 		case len(sched.bases) == 0 && (len(sched.failedAt) > 0 || time.Since(sched.began) > maxBaseAge):
-			t.baseBackup = "the first base backup could not be made, so nothing can be restored yet: see the logs"
+			t.baseBackup = "the first base backup could not be taken, so nothing can be restored yet: see the logs"
 		case len(sched.bases) > 0 && time.Since(sched.bases[len(sched.bases)-1].Began) > maxBaseAge:
 			t.baseBackup = "the newest base backup is from " +
-				sched.bases[len(sched.bases)-1].Began.Format(time.RFC3339) + ", and no newer one could be made: see the logs"
+				sched.bases[len(sched.bases)-1].Began.Format(time.RFC3339) + ", and no newer one could be taken: see the logs"
 		}
 	})
 }

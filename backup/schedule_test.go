@@ -59,7 +59,7 @@ func TestOutcomeOfARequest(t *testing.T) {
 			step := func() { a.reportSchedule(&ch, a.schedule(t.Context(), &ch, state)) }
 			step()
 			if step(); a.published.Maker != 2 || a.published.Answered != 0 {
-				t.Fatalf("while it is made: %+v", a.published)
+				t.Fatalf("while it is being taken: %+v", a.published)
 			}
 			if c.stored {
 				storeBase(t, repo, time.UnixMilli(ch.job))
@@ -199,7 +199,7 @@ func TestNoFirstBaseIsTrouble(t *testing.T) {
 		a.status.Sent = 1 << 20
 		var c baseScheduler
 		if a.reportSchedule(&c, a.schedule(t.Context(), &c, state)); c.job == 0 || a.published.Trouble != "" {
-			t.Fatalf("while it is made: job %d, %q", c.job, a.published.Trouble)
+			t.Fatalf("while it is being taken: job %d, %q", c.job, a.published.Trouble)
 		}
 		happen(a, &c)
 		if a.reportSchedule(&c, a.schedule(t.Context(), &c, state)); !strings.Contains(a.published.Trouble, "nothing can be restored") {

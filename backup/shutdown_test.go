@@ -72,7 +72,7 @@ func TestCopyProbesAtShutdown(t *testing.T) {
 		copied := siblingOf(t, original)
 		copied.SetState(ClusterState{Cluster: state.Cluster, Timeline: 1, End: 1 << 24, Stopped: true, Elected: true})
 		if err := copied.ArchiveFinalWAL(t.Context()); !errors.Is(err, errObjection) {
-			t.Errorf("it goes on to send: %v", err)
+			t.Errorf("it continues to upload: %v", err)
 		}
 	})
 }

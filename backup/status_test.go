@@ -67,7 +67,7 @@ func TestStatusSurvivesFailovers(t *testing.T) {
 			a.SetState(ClusterState{Cluster: id, Primary: true, Timeline: cluster.Timeline(2*timeline + 2), End: 1 << 30})
 			time.Sleep(30 * time.Second)
 			if got := reported(); got != (cluster.Archive{AgeS: age + 30, Last: base}) {
-				t.Errorf("30 s after it heard of %d s: %+v", age, got)
+				t.Errorf("30 s after a reported lag of %d s: %+v", age, got)
 			}
 			a.updateStatus(func(out *cluster.Archive, tr *problems) { out.Sent, tr.walArchiving = 9, "of this term" })
 		}

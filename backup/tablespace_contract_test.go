@@ -34,7 +34,7 @@ func TestContractLateTablespace(t *testing.T) {
 		p.One("create role " + conf.LocalRole + " superuser login replication; select pg_create_physical_replication_slot('" + cluster.ArchiveSlot + "', true)")
 		a := startArchiver(t, p, b, 1, nil)
 		a.ship(t)
-		pgtest.Wait(t, "a base backup was made and tried", 2*time.Minute, func() bool {
+		pgtest.Wait(t, "a base backup was taken and tested", 2*time.Minute, func() bool {
 			a.ship(t)
 			return a.lastStatus().Last != nil && a.lastStatus().Tried != 0
 		})
@@ -118,7 +118,7 @@ func TestContractTablespaceDuringBackup(t *testing.T) {
 		p.Start()
 		p.One("create role " + conf.LocalRole + " superuser login replication; select pg_create_physical_replication_slot('" + cluster.ArchiveSlot + "', true)")
 		a := startArchiver(t, p, b, 1, nil)
-		pgtest.Wait(t, "a base backup was made and tried", 2*time.Minute, func() bool {
+		pgtest.Wait(t, "a base backup was taken and tested", 2*time.Minute, func() bool {
 			a.ship(t)
 			return a.lastStatus().Last != nil && a.lastStatus().Tried != 0
 		})

@@ -14,7 +14,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// RecoveryTarget is a recovery target: the parsed value of PGQUORUM_RESTORE.
+// RecoveryTarget is the parsed value of PGQUORUM_RESTORE.
 type RecoveryTarget struct {
 	Line string    // repository ID; empty: the only one
 	Time time.Time // zero: the end of the archive

@@ -36,10 +36,10 @@ type uploader struct {
 
 func (t *uploader) Archive(a basebackup.Archive) (io.WriteCloser, error) {
 	t.base.Archives = append(t.base.Archives, Archive{Name: a.Name, Path: a.Path})
-	made := &t.base.Archives[len(t.base.Archives)-1]
+	current := &t.base.Archives[len(t.base.Archives)-1]
 	return t.newFile(func() (string, int64) {
-		made.Parts++
-		return t.repo.tarKey(t.base.ID, made.Name, made.Parts-1), maxTarObjectSize
+		current.Parts++
+		return t.repo.tarKey(t.base.ID, current.Name, current.Parts-1), maxTarObjectSize
 	})
 }
 

@@ -94,7 +94,7 @@ func authorityKey(purpose string, root []byte) (*ecdsa.PrivateKey, error) {
 	return nil, fmt.Errorf("derive the authority's key: %w", err)
 }
 
-// sign makes a fresh key and a certificate for it; the first name is also the subject.
+// sign generates a fresh key and a certificate for it; the first name is also the subject.
 func (a *authority) sign(names []string, uses ...x509.ExtKeyUsage) ([]byte, *ecdsa.PrivateKey, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -102,7 +102,7 @@ func (a *authority) sign(names []string, uses ...x509.ExtKeyUsage) ([]byte, *ecd
 	}
 	serial := make([]byte, 15)
 	if _, err := rand.Read(serial); err != nil {
-		return nil, nil, fmt.Errorf("draw serial number: %w", err)
+		return nil, nil, fmt.Errorf("generate serial number: %w", err)
 	}
 	t := template(names[0])
 	t.SerialNumber = new(big.Int).SetBytes(serial)

@@ -90,9 +90,9 @@ func TestDifferentSecretsRefuseEachOther(t *testing.T) {
 	if cerr == nil {
 		t.Fatal("client accepted a server of another cluster")
 	}
-	blind := a.ClientTLS("pg2")
-	blind.InsecureSkipVerify = true
-	if _, _, serr := handshake(t, b.ServerTLS(), blind); serr == nil {
+	unverified := a.ClientTLS("pg2")
+	unverified.InsecureSkipVerify = true
+	if _, _, serr := handshake(t, b.ServerTLS(), unverified); serr == nil {
 		t.Fatal("server accepted a client of another cluster")
 	}
 	if _, _, serr := handshake(t, b.ServerTLS(), &tls.Config{InsecureSkipVerify: true}); serr == nil {
@@ -181,9 +181,9 @@ func TestPostgresFiles(t *testing.T) {
 	}
 }
 
-// TestPostgresKeyOpensNothing: Postgres' key, read from a volume, does not authenticate a member, even if the seed were
-// the secret.
-func TestPostgresKeyOpensNothing(t *testing.T) {
+// TestPostgresKeyDoesNotAuthenticateMember: Postgres' key, read from a volume, does not authenticate a member, even if
+// the seed were the secret.
+func TestPostgresKeyDoesNotAuthenticateMember(t *testing.T) {
 	f, _ := postgres(t, "s", "pg2")
 	pair, err := tls.X509KeyPair(f.Cert, f.Key)
 	if err != nil {

@@ -25,7 +25,8 @@ type Identity struct {
 }
 
 // Key is a stretched secret. Version 0.1.0 takes a secret byte for byte, with a carriage return or quotes, and later versions clean it.
-// An Identity links with both: its certificate is of the verbatim spelling, and it also proves that it knows the clean one.
+// An Identity links with both: its certificate is derived from the verbatim spelling, and it also proves that it knows
+// the clean one.
 type Key struct {
 	Clean    []byte
 	Verbatim []byte // nil: the same
@@ -80,7 +81,7 @@ func New(name cluster.NodeName, secret []byte, others ...[]byte) (*Identity, err
 }
 
 // Gateway signs a certificate for one end of a link between a node and a gateway, with the authority of the gateways' key, which
-// is stretched. Such a link is no link between members, and its certificate does not open one.
+// is stretched. Its certificate is not accepted for a link between members.
 func Gateway(name cluster.NodeName, key []byte) (*Identity, error) {
 	return newIdentity("gateways", name, key)
 }

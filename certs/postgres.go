@@ -13,7 +13,7 @@ type PostgresFiles struct {
 	Cert, Key, CA []byte
 }
 
-// Postgres makes a server certificate for the names and addresses under which clients reach this node's Postgres.
+// Postgres issues a server certificate for the names and addresses under which clients reach this node's Postgres.
 func Postgres(seed []byte, names ...string) (PostgresFiles, error) {
 	if len(names) == 0 {
 		return PostgresFiles{}, fmt.Errorf("make certificates: no name for Postgres")

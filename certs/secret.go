@@ -29,7 +29,7 @@ func Stretch(secret []byte) ([]byte, error) {
 	return key, nil
 }
 
-// derive returns n bytes that only somebody who knows the secret can compute. A label is for one purpose only.
+// derive returns n bytes that can be computed only with the secret. A label is for one purpose only.
 func derive(secret []byte, label string, n int) ([]byte, error) {
 	if len(secret) == 0 {
 		return nil, fmt.Errorf("derive %s: empty secret", label)

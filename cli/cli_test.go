@@ -104,10 +104,10 @@ func docs() map[string]status.Doc {
 	last := standby("pg3")
 	last.Version = "0.1.0"
 	// As in a rolling update of the image: one has an extension that another lacks, and two have a newer libc.
-	sorts := "the collation of databases has version 2.41 in this image, and the data were sorted by 2.36 (database shop): use the same image on every node, then REINDEX and ALTER DATABASE shop REFRESH COLLATION VERSION"
-	last.Differs = []string{"extension citext is not in this image (database shop): use the same image on every node", sorts}
+	collation := "the collation of databases has version 2.41 in this image, and the data were sorted by 2.36 (database shop): use the same image on every node, then REINDEX and ALTER DATABASE shop REFRESH COLLATION VERSION"
+	last.Differs = []string{"extension citext is not in this image (database shop): use the same image on every node", collation}
 	first := standby("pg2")
-	first.Differs = []string{sorts}
+	first.Differs = []string{collation}
 	updating.Members, updating.Update = members(primary, first, last), "not finished: pg3 runs 0.1.0"
 
 	electing := healthy
@@ -202,7 +202,7 @@ func newerImages(d status.Doc, nodes int) status.Doc {
 	return d
 }
 
-// removed is what a node says that was removed.
+// removed is the status of a removed node.
 func removed() status.Doc {
 	return status.Doc{
 		Node: "pg3", Version: "0.2.0", Phase: status.PhaseRemoved,
@@ -322,8 +322,8 @@ func TestSwitchover(t *testing.T) {
 	}
 }
 
-// TestNodeEnds: a command whose node stops meanwhile has an unknown result.
-func TestNodeEnds(t *testing.T) {
+// TestNodeStopsDuringCommand: a command whose node stops meanwhile has an unknown result.
+func TestNodeStopsDuringCommand(t *testing.T) {
 	env := node(t, func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
 	c, out := call(env)
 	if OperationCommand(cluster.Operation{Op: cluster.OpUpgrade})(t.Context(), c) != exitFailure || !strings.Contains(out.String(), "which may still complete: run pgquorum status") {

@@ -163,7 +163,7 @@ func (c *client) describeError(err error) error {
 	case errors.Is(err, fs.ErrPermission):
 		return fmt.Errorf("%s may be used by root and by the postgres user only", c.path)
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return fmt.Errorf("nobody listens on %s: the node is starting or stopping", c.path)
+		return fmt.Errorf("nothing is listening on %s: the node is starting or stopping", c.path)
 	case errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("the node does not answer on %s in time", c.path)
 	}

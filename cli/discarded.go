@@ -87,7 +87,7 @@ func (x discardedBy) summary() string {
 func (x discardedBy) describe() string {
 	var b strings.Builder
 	head := func(key, text string) { b.WriteString(wrap(fmt.Sprintf("%-9s ", key), text)) }
-	head("discarded", fmt.Sprintf("%s, when it rejoined on %s UTC. Epoch %d had begun without them",
+	head("discarded", fmt.Sprintf("%s, when it rejoined on %s UTC. Epoch %d had started without them",
 		x.summary(), time.UnixMilli(x.At).UTC().Format(time.DateTime), x.Epoch))
 	switch {
 	case x.Acked && x.Transactions == 0 && !x.More && x.Why == "":

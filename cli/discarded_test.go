@@ -44,7 +44,7 @@ func TestDiscarded(t *testing.T) {
 	}
 	list := func(c Call) int { return Discarded(t.Context(), c) }
 	run(list, exitOK, `discarded at least 1 transaction of pg1, when it rejoined on 2026-12-23 15:33:20
-          UTC. Epoch 2 had begun without them
+          UTC. Epoch 2 had started without them
 LOST      clients may have been told that these are committed
           and 2 other tables
 unknown   the analysis is incomplete: no space
@@ -52,7 +52,7 @@ kept      on pg1 in /state/diverged/1-1400000: 300 MB of WAL, without the last 4
           files. It is kept until pg1 has discarded transactions 4 more times
 
 discarded 3 transactions of pg1, when it rejoined on 2026-12-23 17:13:20 UTC.
-          Epoch 3 had begun without them
+          Epoch 3 had started without them
 lost      no acknowledged commits. A client saw its transaction commit only if
           it did not wait for a standby: with a lower synchronous_commit, or by
           cancelling the wait
@@ -82,8 +82,8 @@ The steps are no longer available: only those of recent changes are kept.
 	run(list, exitFailure, "No reachable node has discarded transactions.\npgquorum: could not query: pg2 (there is no link to it)\n")
 }
 
-// TestDiscardedNothing: to have found no transaction is no proof that none is lost, and after a recovery nobody keeps
-// what is lost.
+// TestDiscardedNothing: finding no transaction does not prove that none was lost, and after a forced recovery no node
+// keeps the lost ones.
 func TestDiscardedNothing(t *testing.T) {
 	doc := status.Doc{Members: members(status.Member{Name: "pg1"}), Changes: []status.Change{{Epoch: 3, Primary: "pg1", MayLack: true}}}
 	found := status.Facts{Discarded: []status.Discarded{{At: 1798046000000, Epoch: 3, Dir: "/state/diverged/3-14002A8", Bytes: 5000, Acked: true}}}

@@ -32,9 +32,9 @@ func TestDoctor(t *testing.T) {
 		answer(http.StatusNotFound, status.Outcome{Message: "this container is a gateway: ask a node"})(w, r)
 	}
 	for what, c := range map[string]struct {
-		env  map[string]string
-		code int
-		says []string
+		env       map[string]string
+		code      int
+		wantLines []string
 	}{
 		"a cluster whose clocks differ": {node(t, whole(good)), exitFailure, []string{"ok       cluster   pg1 is the primary\n", "ok       disk      pg1, pg2, pg3: room\n", "TROUBLE  clocks"}},
 		"nodes that do not know the question": {
@@ -53,8 +53,8 @@ func TestDoctor(t *testing.T) {
 		}
 		call, out := call(c.env)
 		code := Doctor(t.Context(), call)
-		if code != c.code || slices.ContainsFunc(c.says, func(s string) bool { return !strings.Contains(out.String(), s) }) {
-			t.Errorf("%s: code %d, want %d with %q:\n%s", what, code, c.code, c.says, out)
+		if code != c.code || slices.ContainsFunc(c.wantLines, func(s string) bool { return !strings.Contains(out.String(), s) }) {
+			t.Errorf("%s: code %d, want %d with %q:\n%s", what, code, c.code, c.wantLines, out)
 		}
 	}
 }

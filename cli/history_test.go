@@ -69,21 +69,22 @@ The steps are no longer available: only those of recent changes are kept.
 		asked, out := call(env, c.args...)
 		code := c.run(t.Context(), asked)
 		if code != c.code || out.String() != c.want {
-			t.Errorf("%v ends with %d and prints\n%s", c.args, code, out.String())
+			t.Errorf("%v exits with %d and prints\n%s", c.args, code, out.String())
 		}
 	}
 }
 
-// TestExplainWhat: a wrong argument is no failure of the node.
-func TestExplainWhat(t *testing.T) {
+// TestExplainInvalidArgument: a wrong argument is not a failure of the node.
+func TestExplainInvalidArgument(t *testing.T) {
 	asked, out := call(node(t, answer(http.StatusOK, status.Doc{})), "abc")
 	if code := Explain(t.Context(), asked); code != exitUsage {
 		t.Errorf("code %d: %s", code, out)
 	}
 }
 
-// TestExplainNow: without a primary, the current outage comes first, and a promotion in progress is shown as such.
-func TestExplainNow(t *testing.T) {
+// TestExplainCurrentOutage: without a primary, the current outage comes first, and a promotion in progress is shown as
+// such.
+func TestExplainCurrentOutage(t *testing.T) {
 	change := status.Change{Epoch: 4, Primary: "pg2", Before: "pg1", Why: cluster.CauseRecovery.Describe(""), Down: "2026-12-23T03:05:11.000Z", MayLack: true}
 	doc := status.Doc{Epoch: 4, Phase: "promoting", Lacking: "2 of 3 nodes are needed; start pg1 or pg3", Changes: []status.Change{change}}
 	asked, out := call(node(t, answer(http.StatusOK, doc)))

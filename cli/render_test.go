@@ -9,12 +9,12 @@ import (
 )
 
 func TestBackups(t *testing.T) {
-	made := status.Backups{BehindS: 3, Last: "2026-12-24T00:08:12Z", By: "pg2", Bytes: 23 << 20, Since: "2026-12-24T00:08:15Z", Doing: "pg3: copying the data"}
+	taken := status.Backups{BehindS: 3, Last: "2026-12-24T00:08:12Z", By: "pg2", Bytes: 23 << 20, Since: "2026-12-24T00:08:15Z", Doing: "pg3: copying the data"}
 	const text = "restorable to any time since 2026-12-24 00:08 UTC, 3 s behind; newest base backup 2026-12-24 00:08 by pg2, 23 MB; now pg3: copying the data"
-	lacking := made
+	lacking := taken
 	lacking.Lacking = "PGQUORUM_BACKUP is missing on pg3"
 	for want, b := range map[string]status.Backups{
-		"none known yet: the first is not complete, or the bucket has not been read since the start": {}, text: made, text + ". " + lacking.Lacking: lacking,
+		"none known yet: the first is not complete, or the bucket has not been read since the start": {}, text: taken, text + ". " + lacking.Lacking: lacking,
 		lacking.Lacking: {Lacking: lacking.Lacking}, // the primary says nothing
 	} {
 		if got := describeBackups(b); got != want {

@@ -81,7 +81,7 @@ func (c Call) watch(ctx context.Context, cl *client, every time.Duration, asJSON
 		case !asJSON:
 			text = time.Now().UTC().Format("2006-01-02 15:04:05 UTC") + "\n" + text + "\n"
 			if live {
-				text, above = redraw(text+"Ctrl-C ends this.", above, rows, columns)
+				text, above = redraw(text+"Press Ctrl-C to exit.", above, rows, columns)
 			}
 		}
 		if _, err := io.WriteString(c.Stdout, text); err != nil { // the reader is gone

@@ -40,7 +40,7 @@ func terminalOf(t *testing.T, rows, columns uint16) (screen, program *os.File) {
 }
 
 // TestWatchTerminal: on a terminal each status covers the last one, also when the node is away for a moment, and Ctrl-C
-// is no failure.
+// is not a failure.
 func TestWatchTerminal(t *testing.T) {
 	screen, program := terminalOf(t, 8, 40)
 	asked := 0
@@ -71,7 +71,7 @@ func TestWatchTerminal(t *testing.T) {
 	}
 }
 
-// TestWatchPipe: what is no terminal gets no control characters, and a time for each status.
+// TestWatchPipe: output that is not a terminal gets no control characters, and a time for each status.
 func TestWatchPipe(t *testing.T) {
 	env := node(t, answer(http.StatusOK, docs()["healthy"]))
 	c, _ := call(env, "--watch", "--every", "100ms")

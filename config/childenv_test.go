@@ -15,7 +15,7 @@ func TestClientEnv(t *testing.T) {
 	}
 }
 
-func TestFromFiles(t *testing.T) {
+func TestResolveFileVariables(t *testing.T) {
 	read := func(path string) ([]byte, error) { return []byte("from " + path + "\n\n"), nil }
 	got, err := ResolveFileVariables([]string{"POSTGRES_PASSWORD_FILE=/p", "POSTGRES_USER=bob", "POSTGRES_DB=", "PGDATA=/d", "X=y"}, read)
 	if want := []string{"PGDATA=/d", "X=y", "POSTGRES_PASSWORD=from /p", "POSTGRES_USER=bob"}; err != nil || !slices.Equal(got, want) {

@@ -150,7 +150,7 @@ func TestPasswordAsOfficial(t *testing.T) {
 		if err != nil || Lookup(cfg.InitEnv(environ, "/h"), passwordVar) != c.want || Lookup(single, passwordVar) != c.want {
 			t.Errorf("%q: got %q, %v", c.file, cfg.Postgres.Password.Reveal(), err)
 		}
-		if said := slices.Concat(warnings, []Warning{""})[0]; (said == "") != (c.warning == "") || !strings.Contains(string(said), c.warning) {
+		if first := slices.Concat(warnings, []Warning{""})[0]; (first == "") != (c.warning == "") || !strings.Contains(string(first), c.warning) {
 			t.Errorf("%q: warnings %q", c.file, warnings)
 		}
 	}

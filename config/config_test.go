@@ -115,7 +115,7 @@ func TestErrors(t *testing.T) {
 		{"PGQUORUM_PEERS=pg2,p!g", "is not host or host:port"},
 		{"PGQUORUM_PEERS=pg2:x", "no port between 1 and 65535"},
 		{"PGQUORUM_PEERS=pg2,a,b,c,d,e,f,g,h,i", "lists 10 nodes"},
-		{"PGQUORUM_PEERS= , ", "lists nobody"},
+		{"PGQUORUM_PEERS= , ", "lists no nodes"},
 		{"PGQUORUM_NODE=pg9", "is not in PGQUORUM_PEERS (pg1, pg2, pg3)"},
 		{"PGQUORUM_PEER=pg1", "PGQUORUM_PEER: there is no such variable\n  did you mean PGQUORUM_PEERS?"},
 		{"PGQUORUM_LEASE=soon", "PGQUORUM_LEASE=\"soon\": must be a duration"},
@@ -140,8 +140,8 @@ func TestErrors(t *testing.T) {
 		{"PGQUORUM_RAFT_PORT=5432", "is Postgres' port"},
 		{"PGQUORUM_REPLICATION_USER=postgres", "must not be the superuser"},
 		{"PGQUORUM_REPLICATION_USER=bob-2", "must be a lower-case name"},
-		{"PGQUORUM_HBA_REPLICATION=10.0.0.0/8,10.0.0.0/33", "has 10.0.0.0/33, which is no address"},
-		{"PGQUORUM_CERT_NAMES=db,192.0.2.7,db:5432", "has db:5432, which is no host name and no address\n  for example db,db.example.com"},
+		{"PGQUORUM_HBA_REPLICATION=10.0.0.0/8,10.0.0.0/33", "has 10.0.0.0/33, which is not an address"},
+		{"PGQUORUM_CERT_NAMES=db,192.0.2.7,db:5432", "has db:5432, which is neither a host name nor an address\n  for example db,db.example.com"},
 		{"PGDATA=", "PGDATA: is not set"},
 	} {
 		cfg, _, err := Parse(envWith(c.set), nil, "pg2", noFiles)
@@ -155,7 +155,7 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-// TestGatewayPort: a node's gateway needs three ports that nobody else has.
+// TestGatewayPort: a node's gateway needs three unused ports.
 func TestGatewayPort(t *testing.T) {
 	for _, c := range []struct{ set, want string }{
 		{"5000", ""},
@@ -198,7 +198,7 @@ func TestWitness(t *testing.T) {
 		t.Error("a data node needs PGDATA")
 	}
 	_, _, err := Parse(envWith("PGQUORUM_ROLE=witness", "PGQUORUM_ADOPT=yes"), nil, "pg2", noFiles)
-	if err == nil || !strings.Contains(err.Error(), `PGQUORUM_ADOPT="yes": is set, and a cluster does not begin with the data of a witness`) {
+	if err == nil || !strings.Contains(err.Error(), `PGQUORUM_ADOPT="yes": is set, but a cluster cannot be bootstrapped from the data of a witness`) {
 		t.Errorf("got %v", err)
 	}
 }

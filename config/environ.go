@@ -108,14 +108,14 @@ func (p *parser) warnSuspicious(v variable, text, value string) {
 	case v.kind == kindCommand || v.kind == kindArguments:
 	case v.name == passwordVar:
 		if has := describeStrayChars(strings.TrimRight(value, "\r")); has != "" { // initdb drops the carriage return
-			p.warn("%s has %s: as in the official image, that is a part of the password", v.name, has)
+			p.warn("%s has %s: as in the official image, that is part of the password", v.name, has)
 		}
 	case unexpandedReference.MatchString(value):
 		p.warn("%s: %s", v.name, unexpandedHint(value))
 	case found != nil && found[1] != v.name && !v.secret:
-		p.warn("%s: ${%s} was not expanded, so the default after it counts", v.name, found[1])
+		p.warn("%s: ${%s} was not expanded, so its default value applies", v.name, found[1])
 	case v.isBackupURL() && strings.HasSuffix(value, " "):
-		p.warn("%s ends with a blank, which is a part of the address: remove it, unless there are backups at %q", v.name, value)
+		p.warn("%s ends with a space, which is part of the address: remove it, unless there are backups at %q", v.name, value)
 	}
 }
 

@@ -18,7 +18,7 @@ type Problem struct {
 	Variable string // or command line argument
 	Value    string // as given, secrets masked; empty when there is none to show
 	Rule     string // what is wrong
-	Fix      string // what to do, if the rule does not say that already
+	Fix      string // what to do, unless the rule makes that obvious
 
 	official bool // the mistake has the text and the exit code of the base image
 }

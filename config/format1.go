@@ -50,7 +50,7 @@ func (p *parser) allowFormat1Replication() {
 			p.cfg.HBAReplication = List{"all"}
 		}
 	}
-	p.warn("%s is deprecated: whoever knows it can copy all data, from %s. To do without it, stop all nodes and remove it",
+	p.warn("%s is deprecated: anyone who knows it can copy all data, from %s. To do without it, stop all nodes and remove it",
 		replicationPasswordVar, strings.Join(p.cfg.HBAReplication, ", "))
 }
 

@@ -19,9 +19,9 @@ func FuzzEnvironment(f *testing.F) {
 	f.Fuzz(func(t *testing.T, lines, host string) {
 		environ := append([]string{"PGQUORUM_SECRET=" + secret, "PGDATA=/var/lib/postgresql/18/docker"}, strings.Split(lines, "\n")...)
 		cfg, warnings, err := Parse(environ, nil, host, noFiles)
-		said := fmt.Sprintf("%v %v %+v", err, warnings, cfg)
-		if strings.Contains(said, secret) {
-			t.Fatalf("the secret is printed: %s", said)
+		printed := fmt.Sprintf("%v %v %+v", err, warnings, cfg)
+		if strings.Contains(printed, secret) {
+			t.Fatalf("the secret is printed: %s", printed)
 		}
 		var e *Error
 		if err != nil && (!errors.As(err, &e) || len(e.Problems) == 0) {

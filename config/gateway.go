@@ -16,13 +16,13 @@ func ParseGateway(environ []string, readFile func(string) ([]byte, error)) (Conf
 	p.cfg.resolved = make(map[string]bool)
 	p.rejectUnknown(environ)
 	if lookupClean(environ, secretVar) != "" || lookupClean(environ, secretVar+fileSuffix) != "" {
-		p.warn("%s is set: a gateway does not need it, and whoever breaks into the gateway has it then", secretVar)
+		p.warn("%s is set: a gateway does not need it, and a compromised gateway would expose it", secretVar)
 	}
 	p.vars = slices.DeleteFunc(p.vars, func(v variable) bool { return !slices.Contains(gatewayVars, v.name) })
 	p.readEnvironment(environ)
 	p.decodeValues()
 	if p.cfg.GatewayKey.Empty() && !p.hasProblem(gatewayKeyVar) {
-		p.fail(gatewayKeyVar, "give it the value that the nodes have", "is missing; the nodes need it to know their gateways")
+		p.fail(gatewayKeyVar, "give it the value that the nodes have", "is missing; the nodes need it to authenticate gateways")
 	}
 	p.validateGatewayKey()
 	p.requireOneOf("PGQUORUM_GATEWAY_TLS", p.cfg.GatewayTLS, "allow", TLSRequire)

@@ -20,7 +20,7 @@ func TestGateway(t *testing.T) {
 	for _, c := range []struct{ environ, want string }{
 		{"PGQUORUM_PEERS=pg1", "PGQUORUM_GATEWAY_KEY: is missing"},
 		{"PGQUORUM_PEERS=pg1 PGQUORUM_GATEWAY_KEY=short", "PGQUORUM_GATEWAY_KEY=\"***\": is too short"},
-		{key, "PGQUORUM_PEERS: lists nobody"},
+		{key, "PGQUORUM_PEERS: lists no nodes"},
 		{"PGQUORUM_PEERS=pg1 PGQUORUM_GATEWAY_TLS=on " + key, "PGQUORUM_GATEWAY_TLS=\"on\": "},
 		{"PGQUORUM_PEERS=pg1 PGQUORUM_GATEWAY_KEI=x " + key, "did you mean PGQUORUM_GATEWAY_KEY?"},
 	} {
@@ -29,7 +29,7 @@ func TestGateway(t *testing.T) {
 		}
 	}
 	if _, _, err := Parse([]string{"PGQUORUM_PEERS=pg1", key}, nil, "pg1", noFiles); err == nil || !strings.Contains(err.Error(), "pgquorum gateway") {
-		t.Errorf("who forgot the command of a gateway reads only %v", err)
+		t.Errorf("without the gateway command, the error is only %v", err)
 	}
 	if _, _, err := Parse(envWith("PGQUORUM_GATEWAY_KEY="+goodSecret), nil, "pg2", noFiles); err == nil {
 		t.Error("a node takes its secret for the gateways' key")

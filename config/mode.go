@@ -29,7 +29,7 @@ func ClusterMode(environ []string) bool {
 }
 
 // EntrypointPath is the entrypoint of the base image, and whether the user has chosen it. It does not need a valid
-// Config, because other commands (bash, psql) must run whatever the environment says.
+// Config, because other commands (bash, psql) must run regardless of the environment.
 func EntrypointPath(environ []string) (name string, chosen bool) {
 	if v := lookupClean(environ, entrypointVar); v != "" {
 		return v, true
@@ -66,7 +66,7 @@ func CheckSingle(environ []string) ([]Warning, error) {
 		case value == "" || base == entrypointVar || name == prestartVar || !slices.ContainsFunc(p.vars, func(v variable) bool { return v.name == base }):
 		case base == secretVar:
 			p.problems = append(p.problems, Problem{
-				Variable: peersVar, Rule: "is not set, but " + name + " is: without it each container would be a database of its own",
+				Variable: peersVar, Rule: "is not set, but " + name + " is: without it each container would be a separate database",
 				Fix: "list all members, the same on every node, for example PGQUORUM_PEERS=pg1,pg2,pg3; for a single server remove " + name,
 			})
 		case name == roleVar && value != RoleData:

@@ -10,7 +10,7 @@ import (
 
 // Without PGQUORUM_PEERS three containers would be three databases: what shows that a cluster was meant is an error.
 func TestSingleMode(t *testing.T) {
-	const noPeers = "error: PGQUORUM_PEERS: is not set, but %s is: without it each container would be a database of its own\n" +
+	const noPeers = "error: PGQUORUM_PEERS: is not set, but %s is: without it each container would be a separate database\n" +
 		"  list all members, the same on every node, for example PGQUORUM_PEERS=pg1,pg2,pg3; for a single server remove %[1]s"
 	for _, c := range []struct {
 		env  string

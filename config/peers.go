@@ -40,7 +40,7 @@ func (p *parser) parseMembers() bool {
 		return false
 	}
 	if len(p.cfg.Peers) == 0 {
-		p.fail(peersName, "for example pg1,pg2,pg3", "lists nobody")
+		p.fail(peersName, "for example pg1,pg2,pg3", "lists no nodes")
 		return false
 	}
 	ok := true
@@ -119,7 +119,7 @@ func (p *parser) parsePeer(entry string) (Peer, bool) {
 		return Peer{}, false
 	}
 	if strings.Trim(host, "0123456789.") == "" {
-		p.warn("PGQUORUM_PEERS: %s is no IP address, and a host name of digits alone is not looked up in DNS: put a letter into it", host)
+		p.warn("PGQUORUM_PEERS: %s is not an IP address, and an all-numeric host name is not looked up in DNS: add a letter to it", host)
 	}
 	return Peer{Host: host, Port: port}, true
 }
@@ -188,7 +188,7 @@ func (p *parser) findSelf() {
 	switch {
 	case i < 0 && !given && randomHost.MatchString(p.hostname):
 		p.fail(nodeVar, "set hostname: in the compose file (docker run --hostname), or PGQUORUM_NODE, to one of: "+list,
-			"is not set, and the hostname %s is a random one that Docker made", p.hostname)
+			"is not set, and the hostname %s is a random one that Docker generated", p.hostname)
 		return
 	case i < 0 && !given:
 		p.fail(nodeVar, "set hostname: (docker run --hostname) or PGQUORUM_NODE to this node's name in the list, or add it",

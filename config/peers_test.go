@@ -69,7 +69,7 @@ func TestPeerForms(t *testing.T) {
 
 func TestRandomHostname(t *testing.T) {
 	_, _, err := Parse(baseEnv, nil, "3f9a2c1b5d60", noFiles)
-	if err == nil || !strings.Contains(err.Error(), "set hostname:") || !strings.Contains(err.Error(), "random one that Docker made") {
+	if err == nil || !strings.Contains(err.Error(), "set hostname:") || !strings.Contains(err.Error(), "random one that Docker generated") {
 		t.Errorf("got %v", err)
 	}
 }

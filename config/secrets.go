@@ -36,7 +36,7 @@ func (p *parser) isReused(name string, others ...string) bool {
 			return true
 		}
 		if p.values[name] == p.values[other] {
-			p.warn("%s is the value of %s too: make another one", name, other)
+			p.warn("%s is the value of %s too: generate a different one", name, other)
 		}
 	}
 	return false
@@ -78,9 +78,9 @@ func secretWeakness(secret Secret) string {
 	return ""
 }
 
-// secretFix shows how to make a secret with a program that every machine has.
+// secretFix shows how to generate a secret with a program that every machine has.
 func secretFix(name string) string {
-	return "make one with\n    openssl rand -hex 32\n  or\n    head -c 32 /dev/urandom | base64\n" +
+	return "generate one with\n    openssl rand -hex 32\n  or\n    head -c 32 /dev/urandom | base64\n" +
 		"  and give the same to every node (" + name + ", or " + name + "_FILE with the name of a file)"
 }
 
@@ -94,7 +94,7 @@ func (p *parser) validateSecret() {
 		if !p.cfg.GatewayKey.Empty() {
 			fix += "\n  or, if this container is to be a gateway, start it with the command\n    pgquorum gateway"
 		}
-		p.fail(name, fix, "is missing; the nodes need it to know each other")
+		p.fail(name, fix, "is missing; the nodes need it to authenticate each other")
 		return
 	}
 	p.requireStrong(name, p.cfg.Secret)
@@ -112,11 +112,11 @@ func (p *parser) validateGatewayKey() {
 	switch {
 	case p.cfg.GatewayKey.Empty():
 		if p.cfg.GatewayPort != 0 && !p.hasProblem(gatewayKeyVar) {
-			p.fail(gatewayKeyVar, "make one with\n    openssl rand -hex 32\n  and give the same to every node",
+			p.fail(gatewayKeyVar, "generate one with\n    openssl rand -hex 32\n  and give the same to every node",
 				"is missing, and PGQUORUM_GATEWAY_PORT is set: the nodes accept no gateway without the key")
 		}
 	case p.isReused(gatewayKeyVar, secretVar, secretAlsoVar):
-		p.fail(gatewayKeyVar, "make another one", "is the nodes' secret too, which a gateway must not know")
+		p.fail(gatewayKeyVar, "generate a different one", "is the nodes' secret too, which a gateway must not know")
 	default:
 		p.requireStrong(gatewayKeyVar, p.cfg.GatewayKey)
 	}
@@ -128,7 +128,7 @@ func (p *parser) validateAPIToken() {
 	switch {
 	case p.cfg.APIToken.Empty():
 	case p.isReused(name, secretVar, secretAlsoVar, gatewayKeyVar):
-		p.fail(name, "make another one", "is also another secret of this cluster, which grants more access")
+		p.fail(name, "generate a different one", "is also another secret of this cluster, which grants more access")
 	default:
 		p.requireStrong(name, p.cfg.APIToken)
 	}

@@ -26,7 +26,7 @@ const masked = "***"
 // Reveal returns the secret itself.
 func (s Secret) Reveal() string { return string(s) }
 
-// Empty reports that it is not set.
+// Empty reports whether the secret is unset.
 func (s Secret) Empty() bool { return s == "" }
 
 func (s Secret) String() string {
@@ -51,7 +51,7 @@ func (s Secret) LogValue() slog.Value { return slog.StringValue(s.String()) }
 // Size is a number of bytes.
 type Size int64
 
-// OptionalTimeout is an optional timeout. Zero means none, which users write as "never".
+// OptionalTimeout is a duration for which zero means no timeout. Users write that as "never".
 type OptionalTimeout time.Duration
 
 // List is a list of words.

@@ -57,14 +57,14 @@ func (p *parser) validate() {
 		p.warn("PGQUORUM_DURABILITY=async: a failover may lose the last acknowledged commits")
 	}
 	if p.cfg.Role != RoleData && p.cfg.Adopt {
-		p.fail("PGQUORUM_ADOPT", "remove it here, and give the data to a node without PGQUORUM_ROLE", "is set, and a cluster does not begin with the data of a %s", p.cfg.Role)
+		p.fail("PGQUORUM_ADOPT", "remove it here, and give the data to a node without PGQUORUM_ROLE", "is set, but a cluster cannot be bootstrapped from the data of a %s", p.cfg.Role)
 	}
 	if !p.cfg.Witness() && p.cfg.Postgres.Password.Empty() && p.cfg.Postgres.HostAuthMethod != "trust" && !p.cfg.resolved["POSTGRES_PASSWORD"] {
 		p.warn("POSTGRES_PASSWORD is not set: without it this node can join a cluster, but not create the database")
 	}
 }
 
-// hasProblem reports that a variable, or its _FILE variable, already has a mistake.
+// hasProblem reports whether a variable, or its _FILE variable, already has an error.
 func (p *parser) hasProblem(name string) bool {
 	return slices.ContainsFunc(p.problems, func(q Problem) bool {
 		return q.Variable == name || q.Variable == name+fileSuffix
@@ -145,7 +145,7 @@ func (p *parser) validateHBAAddresses() {
 		case err == nil:
 			p.cfg.HBAReplication[i] = netip.PrefixFrom(ip.WithZone(""), ip.BitLen()).String()
 		case noMask != nil && !hostName.MatchString(text):
-			p.fail(name, "for example 192.0.2.7 or 192.0.2.0/24", "has %s, which is no address", text)
+			p.fail(name, "for example 192.0.2.7 or 192.0.2.0/24", "has %s, which is not an address", text)
 		}
 	}
 }
@@ -154,7 +154,7 @@ func (p *parser) validateHBAAddresses() {
 func (p *parser) validateCertNames() {
 	for _, name := range p.cfg.CertNames {
 		if _, err := netip.ParseAddr(name); err != nil && !hostRule.MatchString(strings.ToLower(name)) {
-			p.fail("PGQUORUM_CERT_NAMES", "for example db,db.example.com", "has %s, which is no host name and no address", name)
+			p.fail("PGQUORUM_CERT_NAMES", "for example db,db.example.com", "has %s, which is neither a host name nor an address", name)
 		}
 	}
 }
@@ -187,7 +187,7 @@ func (p *parser) validatePaths() {
 	}
 }
 
-// Inside reports that path is dir or inside it. Both paths must be clean.
+// Inside reports whether path is dir or inside it. Both paths must be clean.
 func Inside(path, dir string) bool {
 	rel, err := filepath.Rel(filepath.Clean(dir), filepath.Clean(path))
 	return err == nil && rel != ".." && !strings.HasPrefix(rel, "../")

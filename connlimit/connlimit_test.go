@@ -31,7 +31,7 @@ func TestOldestIsClosed(t *testing.T) {
 	}
 }
 
-// TestFloodEvictsItsOwnConnections: whoever opens many connections does not push out those of others.
+// TestFloodEvictsItsOwnConnections: a client that opens many connections does not evict those of others.
 func TestFloodEvictsItsOwnConnections(t *testing.T) {
 	l := New(3)
 	honest, first := &conn{from: "192.0.2.1"}, &conn{from: "192.0.2.66"}
@@ -41,6 +41,6 @@ func TestFloodEvictsItsOwnConnections(t *testing.T) {
 		l.Add(&conn{from: "192.0.2.66"})
 	}
 	if honest.closed || !first.closed {
-		t.Errorf("closed: the honest one %v, the stranger's first %v", honest.closed, first.closed)
+		t.Errorf("closed: the legitimate one %v, the flooder's first %v", honest.closed, first.closed)
 	}
 }

@@ -60,7 +60,7 @@ func Rewrite(path string, data []byte) error {
 	return nil
 }
 
-// Replace replaces a whole file for everybody who reads it from now on, on a full disk too. It syncs nothing: after a crash of the host the
+// Replace atomically replaces a file, even on a full disk. It syncs nothing: after a crash of the host the
 // file may hold anything. Use it only for files that are written again at every start.
 func Replace(path string, data []byte) error {
 	return writeAndExchange(path, ".new", data, func(*os.File) error { return nil })
@@ -143,7 +143,7 @@ func Copy(from, to string) error {
 	return errors.Join(err, out.Close())
 }
 
-// Remove removes files or empty directories and makes that durable. One that is not there is no error.
+// Remove removes files or empty directories and makes that durable. A missing one is not an error.
 func Remove(paths ...string) error {
 	var dirs []string
 	for _, path := range paths {
@@ -166,8 +166,8 @@ func Remove(paths ...string) error {
 	return nil
 }
 
-// Mkdir makes a directory durable, with exactly the mode perm, and its missing parents with mode 0755. One that
-// exists is no error and keeps its mode.
+// Mkdir durably creates a directory, with exactly the mode perm, and its missing parents with mode 0755. An existing
+// one is not an error, and keeps its mode.
 func Mkdir(path string, perm os.FileMode) error {
 	info, err := os.Stat(path)
 	if err == nil && info.IsDir() {
@@ -184,7 +184,7 @@ func Mkdir(path string, perm os.FileMode) error {
 	if err := os.Mkdir(path, perm); err != nil {
 		return fmt.Errorf("make directory: %w", err)
 	}
-	if err := os.Chmod(path, perm); err != nil { // the umask may have taken bits away
+	if err := os.Chmod(path, perm); err != nil { // the umask may have cleared bits
 		return fmt.Errorf("make directory: %w", err)
 	}
 	return SyncDir(filepath.Dir(path))

@@ -13,7 +13,7 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/loop"
 )
 
-// TestPowerCut: what has returned is on disk. The power goes right after each step, on a real file system.
+// TestPowerCut: what has returned is on disk. The power is cut right after each step, on a real file system.
 func TestPowerCut(t *testing.T) {
 	if err := loop.Available(); err != nil {
 		t.Skip(err)
@@ -41,7 +41,7 @@ func TestPowerCut(t *testing.T) {
 		{"new directories", func() error { return Mkdir(at("d/e"), 0o700) }, "b", "two"},
 		{"file moved there", func() error { return Rename(at("b"), at("d/e/b")) }, "d/e/b", "two"},
 		{"removed file", func() error { return Remove(at("d/e/b")) }, "d/e/b", gone},
-		{"file that nobody synced", func() error { return Replace(at("c"), []byte("three")) }, "c", gone},
+		{"unsynced file", func() error { return Replace(at("c"), []byte("three")) }, "c", gone},
 	} {
 		if err := step.do(); err != nil {
 			t.Fatalf("%s: %v", step.what, err)

@@ -14,17 +14,17 @@ import (
 // TestReserve: the file has its blocks, whether the file system can reserve them or has to be written to.
 func TestReserve(t *testing.T) {
 	const size = 20<<20 + 4096
-	ways := map[string]func(*os.File, int64, int64) error{
+	methods := map[string]func(*os.File, int64, int64) error{
 		"allocated": allocate,
 		"written":   func(*os.File, int64, int64) error { return syscall.EOPNOTSUPP },
 		"old":       func(*os.File, int64, int64) error { return syscall.ENOSYS },
 	}
-	for name, way := range ways {
+	for name, method := range methods {
 		path := filepath.Join(t.TempDir(), "ballast")
 		if err := os.WriteFile(TempName(path), []byte("left over from a crash"), 0o400); err != nil {
 			t.Fatal(err)
 		}
-		if err := reserve(t.Context(), path, size, way); err != nil {
+		if err := reserve(t.Context(), path, size, method); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
 		info, err := os.Stat(path)
@@ -51,12 +51,12 @@ func TestReserveLeavesNothing(t *testing.T) {
 		return allocate(f, at, n)
 	}
 	for name, c := range map[string]struct {
-		ctx  context.Context
-		way  func(*os.File, int64, int64) error
-		want error
+		ctx    context.Context
+		method func(*os.File, int64, int64) error
+		want   error
 	}{"full": {t.Context(), full, syscall.ENOSPC}, "given up": {ended, allocate, context.Canceled}} {
 		dir := t.TempDir()
-		if err := reserve(c.ctx, filepath.Join(dir, "ballast"), 20<<20, c.way); !errors.Is(err, c.want) {
+		if err := reserve(c.ctx, filepath.Join(dir, "ballast"), 20<<20, c.method); !errors.Is(err, c.want) {
 			t.Errorf("%s: %v", name, err)
 		}
 		if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {

@@ -14,7 +14,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/datadir"
 )
 
-func TestConfigurationErrorsEndIn78(t *testing.T) {
+func TestConfigurationErrorsExit78(t *testing.T) {
 	var out, stderr bytes.Buffer
 	code := run(context.Background(), []string{"run", "-c", "synchronous_standby_names=x"},
 		[]string{"PGQUORUM_PEERS=a,b", "PGDATA=/nowhere/pg"}, strings.NewReader(""), &out, &stderr)
@@ -32,15 +32,15 @@ func TestConfigurationErrorsEndIn78(t *testing.T) {
 // because it restores again.
 func TestIgnoredRestoreWarning(t *testing.T) {
 	state, data := t.TempDir(), t.TempDir()
-	says := func(moment string) bool { return ignoredRestoreWarning(moment, state, data) != "" }
+	warns := func(moment string) bool { return ignoredRestoreWarning(moment, state, data) != "" }
 	d := datadir.New(datadir.Options{Path: data, State: state})
-	if says("latest") {
+	if warns("latest") {
 		t.Error("on an empty volume")
 	}
-	if err := errors.Join(d.BeginRestore(), os.WriteFile(filepath.Join(data, "PG_VERSION"), nil, 0o600)); err != nil || says("latest") {
+	if err := errors.Join(d.BeginRestore(), os.WriteFile(filepath.Join(data, "PG_VERSION"), nil, 0o600)); err != nil || warns("latest") {
 		t.Errorf("after half a restore (%v)", err)
 	}
-	if err := d.EndInit(1); err != nil || !says("latest") || says("") {
-		t.Errorf("with data, it says so with the setting: %t, and without: %t (%v)", says("latest"), says(""), err)
+	if err := d.EndInit(1); err != nil || !warns("latest") || warns("") {
+		t.Errorf("with data, it warns with the setting: %t, and without: %t (%v)", warns("latest"), warns(""), err)
 	}
 }

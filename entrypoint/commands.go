@@ -49,9 +49,9 @@ type section struct {
 
 // sections returns all commands. The cluster operations come from package cluster.
 func sections() []section {
-	var orders []command
+	var operations []command
 	for _, o := range cluster.Operations() {
-		orders = append(orders, command{name: string(o.Op), help: o.Help, callNode: cli.OperationCommand(o)})
+		operations = append(operations, command{name: string(o.Op), help: o.Help, callNode: cli.OperationCommand(o)})
 	}
 	var onStore []command
 	for _, o := range cluster.StoreOperations() {
@@ -68,7 +68,7 @@ func sections() []section {
 			{name: "report", help: "print status, history and settings for a bug report, without secrets", callNode: cli.Report},
 			{name: "psql", help: "connect psql to the primary, from any node", argsUsage: "[ARGUMENTS OF psql]", run: operatorCommand(cli.Psql, "")},
 		}},
-		{"Manage the cluster", orders},
+		{"Manage the cluster", operations},
 		{"Key-value store (works while Postgres is down)", onStore},
 		{"For containers and scripts", []command{
 			{name: "init", help: scaffold.Help, run: initCommand},

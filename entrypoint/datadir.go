@@ -46,7 +46,7 @@ func (m *member) locateDataDir(ctx context.Context) error {
 		// Root chowns the data directory to the postgres user, who can write the journal. So the directory must be the
 		// one that is checked below.
 		if l = volume.FindLayout(asked, facts); l.DataDir != m.dataDir || l.StateDir != m.stateDir {
-			return fmt.Errorf("%w: after an interrupted move to %s, the data are in %s: start the container again", errEnvironment, m.dataDir, l.DataDir)
+			return fmt.Errorf("%w: after an interrupted move to %s, the data is in %s: start the container again", errEnvironment, m.dataDir, l.DataDir)
 		}
 	}
 	var warning string
@@ -73,7 +73,7 @@ func (m *member) planAdoption(asked volume.Request, facts volume.Facts, l volume
 	if d := choice.Adopt; d != nil && d.PIDFile && m.ownedByOtherUser(d.Path) {
 		if err := l.CheckAdoptable(asked, d.Path); err != nil {
 			choice = volume.AdoptionChoice{
-				Waits: err.Error() + "; then restart this container, which takes their files over from another user",
+				Waits: err.Error() + "; then restart this container, which takes ownership of the files from another user",
 			}
 		}
 	}
@@ -133,7 +133,7 @@ func singleDataDir(ctx context.Context, env []string) (string, error) {
 	}
 	facts, err := inspectVolume(asked)
 	if errors.Is(err, os.ErrPermission) && !asked.HasCustomDataDir() && !exists(filepath.Join(pgdata, "PG_VERSION")) {
-		return "", fmt.Errorf("%w\n  A new database would be made beside it. Give these files to the user who runs Postgres in this image, or set PGDATA", err)
+		return "", fmt.Errorf("%w\n  A new database would be created next to it. Give these files to the user who runs Postgres in this image, or set PGDATA", err)
 	} else if errors.Is(err, os.ErrPermission) {
 		return pgdata, nil
 	}

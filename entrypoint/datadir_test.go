@@ -12,7 +12,7 @@ import (
 )
 
 // Files of a running server with another UID, as in the Alpine images, are not chowned: it would crash.
-func TestFilesOfARunningServerStayItsOwn(t *testing.T) {
+func TestRunningServerFilesAreNotChowned(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)

@@ -34,7 +34,7 @@ func asksForHelp(args []string) bool {
 }
 
 // dispatch decides what runs. No arguments mean postgres: a Dockerfile that sets ENTRYPOINT silently loses the CMD of
-// its base image, and without arguments the image's own entrypoint ends with code 0 and no message.
+// its base image, and without arguments the image's own entrypoint exits with code 0 and no message.
 func dispatch(args, env []string) (runMode, []string) {
 	if len(args) == 0 {
 		args = []string{"postgres"}

@@ -42,11 +42,11 @@ func hasFormat1Volume(cfg config.Config, env []string) (found bool) {
 		}
 		stateDir = volume.FindLayout(asked, facts).StateDir
 	}
-	look := func() (err error) {
+	detect := func() (err error) {
 		found, err = format1.OnVolume(stateDir)
 		return err
 	}
-	return (look() == nil || unprivilegedUser().runAs(look) == nil) && found // root may lack CAP_DAC_READ_SEARCH
+	return (detect() == nil || unprivilegedUser().runAs(detect) == nil) && found // root may lack CAP_DAC_READ_SEARCH
 }
 
 func hasFormat1Peer(ctx context.Context, cfg config.Config) bool {

@@ -40,6 +40,6 @@ func leaveCluster(pgdata string, warn func(string, ...any)) {
 		warn("warning: if its cluster is started again, it may overwrite what is written here; docs/way-back.md explains how to keep it")
 	}
 	if exists(filepath.Join(pgdata, "standby.signal")) {
-		warn("warning: this volume was a standby's: the server is read-only and follows nobody; the volume of the last primary is the one to use")
+		warn("warning: this volume was a standby's: the server is read-only and has no upstream; use the volume of the last primary")
 	}
 }

@@ -119,19 +119,19 @@ func runGateway(ctx context.Context, cfg config.Config, log *slog.Logger) error 
 	if err != nil {
 		return err
 	}
-	doors := map[gateway.PortKind]net.Listener{}
+	listeners := map[gateway.PortKind]net.Listener{}
 	for d, address := range gatewayPorts {
-		if doors[d], err = (&net.ListenConfig{}).Listen(ctx, "tcp", address); err != nil {
+		if listeners[d], err = (&net.ListenConfig{}).Listen(ctx, "tcp", address); err != nil {
 			return fmt.Errorf("listen for clients: %w", err)
 		}
 	}
 	go func() { // a failure shows in the health check
 		if err := api.ServeLocal(ctx, socket, gatewayHealth(g), log); err != nil {
-			log.Warn("health checks are not answered any more", "err", err)
+			log.Warn("health checks are no longer answered", "err", err)
 		}
 	}()
 	log.Info("gateway started", "version", version)
-	return g.Run(ctx, doors)
+	return g.Run(ctx, listeners)
 }
 
 // gatewaySocket drops root and opens the socket for health checks.
@@ -156,7 +156,7 @@ func gatewayHealth(g *gateway.Gateway) http.Handler {
 			out.Message += "; " + why
 		}
 		if p := g.Primary(); p != "" {
-			out.Message = strings.TrimSuffix("clients are led to "+string(p)+"; "+g.ClusterMismatch(), "; ")
+			out.Message = strings.TrimSuffix("clients are routed to "+string(p)+"; "+g.ClusterMismatch(), "; ")
 		} else if r.URL.Query().Get("ready") != "" {
 			out.OK = false
 			w.WriteHeader(http.StatusServiceUnavailable)

@@ -78,8 +78,8 @@ func mkdirIn(root *os.Root, name string, perm os.FileMode) error {
 		// On failure the owner keeps a permission it could grant itself.
 		defer func() { _ = root.Chmod(parent, info.Mode()) }()
 	}
-	his := osUser{Name: fmt.Sprint(ownerUID(info)), UID: ownerUID(info), GID: int(info.Sys().(*syscall.Stat_t).Gid)}
-	return his.runAs(func() error { return root.Mkdir(name, perm) })
+	parentOwner := osUser{Name: fmt.Sprint(ownerUID(info)), UID: ownerUID(info), GID: int(info.Sys().(*syscall.Stat_t).Gid)}
+	return parentOwner.runAs(func() error { return root.Mkdir(name, perm) })
 }
 
 // ensureOwnerAccess adds any missing owner permissions (u+rwx) to a directory.

@@ -74,7 +74,7 @@ func loadIncarnation(state, role string) (inc cluster.Incarnation, fresh bool, e
 		case err != nil:
 			err = fmt.Errorf("%s is damaged: %w%s", path, err, identityFix)
 		case was != role:
-			err = fmt.Errorf("%w: its volume was made with PGQUORUM_ROLE=%s, and not with %s%s", errEnvironment, was, role, roleFix)
+			err = fmt.Errorf("%w: its volume was created with PGQUORUM_ROLE=%s, not with %s%s", errEnvironment, was, role, roleFix)
 		}
 		return inc, false, err
 	case !errors.Is(err, fs.ErrNotExist):

@@ -79,7 +79,7 @@ func TestRoleOfTheVolume(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := loadIdentity(dir, other); !errors.Is(err, errEnvironment) || !strings.Contains(err.Error(), "made with PGQUORUM_ROLE="+role) {
+		if _, err := loadIdentity(dir, other); !errors.Is(err, errEnvironment) || !strings.Contains(err.Error(), "created with PGQUORUM_ROLE="+role) {
 			t.Errorf("%s: got %v", role, err)
 		}
 		if again, err := loadIdentity(dir, role); err != nil || again.incarnation != first.incarnation || again.boot.Number != 2 {

@@ -89,7 +89,7 @@ func (l *volumeLock) Close() {
 
 // volumeInUseMessage is the message for an operator whose container did not get the lock.
 func volumeInUseMessage(path string) string {
-	return fmt.Sprintf("%s is in use by another container (or by another process of this machine), which did not let go"+
+	return fmt.Sprintf("%s is in use by another container (or by another process of this machine), which did not release it"+
 		" within %s.\nTwo servers on one data directory destroy it, so this one does not start. Find the other with"+
 		"\n  docker ps --filter volume=VOLUME\nand stop it, or give this container a volume of its own.", path, lockWait)
 }

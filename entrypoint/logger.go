@@ -16,7 +16,7 @@ import (
 	"github.com/pgquorum/pgquorum/config"
 )
 
-// newLogger makes the log of a cluster member: coloured on a terminal, plain text or JSON otherwise. Postgres' own
+// newLogger returns the logger of a cluster member: coloured on a terminal, plain text or JSON otherwise. Postgres' own
 // lines do not pass through it.
 func newLogger(cfg config.Config, w io.Writer) *slog.Logger {
 	var level slog.Level

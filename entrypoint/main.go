@@ -18,7 +18,7 @@ import (
 	"github.com/pgquorum/pgquorum/internal/pgctl/libpq"
 )
 
-// Exit codes of our own. When Postgres ends, its code is passed on, or 128+n if signal n ended it.
+// Exit codes of our own. When Postgres exits, its code is passed on, or 128+n if signal n killed it.
 const (
 	exitOK       = 0
 	exitFailure  = 1

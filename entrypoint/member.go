@@ -88,7 +88,7 @@ func (m *member) prepareWitness(ctx context.Context) error {
 	}
 	data, err := volume.WitnessDataDir(m.stateDir)
 	if err == nil && data != "" {
-		err = fmt.Errorf("there are data of Postgres in %s, and a witness has none\n  give it an empty volume, or run it without PGQUORUM_ROLE=witness", data)
+		err = fmt.Errorf("there is Postgres data in %s, but a witness must have none\n  give it an empty volume, or run it without PGQUORUM_ROLE=witness", data)
 	}
 	if err != nil {
 		return fmt.Errorf("%w: %w", errEnvironment, err)
@@ -115,7 +115,7 @@ func (m *member) makeDirectories() error {
 			return err
 		}
 		if err := m.user.runAs(func() error { return ensureOwnerAccess(parent) }); err != nil {
-			m.log.Warn("configuration", "reason", "no clone can be made next to the data directory: "+err.Error())
+			m.log.Warn("configuration", "reason", "no clone can be created next to the data directory: "+err.Error())
 		}
 	}
 	if err := m.user.makeDatabaseDirs(m.dataDir, m.cfg.Postgres.InitdbWALDir); err != nil {

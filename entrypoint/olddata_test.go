@@ -43,7 +43,7 @@ func isolatedNamespace() *syscall.SysProcAttr {
 
 // onOldData runs the program on a volume where the official image of 17 has left data, in a directory with this mode.
 // It returns the PGDATA that the image's entrypoint was given.
-func onOldData(t *testing.T, mode os.FileMode, args ...string) (pgdata, said string, err error) {
+func onOldData(t *testing.T, mode os.FileMode, args ...string) (pgdata, output string, err error) {
 	t.Helper()
 	probe := exec.Command("unshare", "--mount", "true")
 	probe.SysProcAttr = isolatedNamespace()
@@ -78,16 +78,16 @@ func TestWhoGetsOldData(t *testing.T) {
 		{[]string{script}, oldDataDir},
 		{[]string{"bash"}, newDataDir},
 	} {
-		if got, said, err := onOldData(t, 0o700, c.args...); got != c.want || err != nil {
-			t.Errorf("%q has PGDATA=%s, want %s; %v %s", c.args, got, c.want, err, said)
+		if got, output, err := onOldData(t, 0o700, c.args...); got != c.want || err != nil {
+			t.Errorf("%q has PGDATA=%s, want %s; %v %s", c.args, got, c.want, err, output)
 		}
 	}
 }
 
-// TestUnreadableOldData: the image's entrypoint would begin an empty database beside data that belong to another user.
+// TestUnreadableOldData: the image's entrypoint would begin an empty database beside data that belongs to another user.
 func TestUnreadableOldData(t *testing.T) {
-	got, said, err := onOldData(t, 0, "postgres")
-	if got != "" || err == nil || !strings.Contains(said, oldDataDir) || !strings.Contains(said, "Give these files to the user") {
-		t.Errorf("the entrypoint runs with PGDATA=%q; %v %s", got, err, said)
+	got, output, err := onOldData(t, 0, "postgres")
+	if got != "" || err == nil || !strings.Contains(output, oldDataDir) || !strings.Contains(output, "Give these files to the user") {
+		t.Errorf("the entrypoint runs with PGDATA=%q; %v %s", got, err, output)
 	}
 }

@@ -87,7 +87,7 @@ func TestOperations(t *testing.T) {
 			line += " b"
 		}
 		if _, out := command(strings.Fields(line)...); len(n.took) != 1 || n.took[0] != o.Op || strings.Contains(out, unknown) {
-			t.Errorf("pgquorum %s: the agent is ordered %v: %s", o.Op, n.took, out)
+			t.Errorf("pgquorum %s: the agent received %v: %s", o.Op, n.took, out)
 		}
 	}
 	for name, want := range map[string]int{"status": 2, "health": 0, "ca": 0} { // status: there is no primary

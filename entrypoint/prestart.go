@@ -36,7 +36,7 @@ func runPrestart(ctx context.Context, children *proc.Children, command string, i
 		rule = err.Error()
 	}
 	return &config.Error{Problems: []config.Problem{{
-		Variable: "PGQUORUM_PRESTART", Value: command, Rule: rule, Fix: "this command has to succeed before Postgres starts; what it said is above",
+		Variable: "PGQUORUM_PRESTART", Value: command, Rule: rule, Fix: "this command has to succeed before Postgres starts; see its output above",
 	}}}
 }
 

@@ -74,5 +74,5 @@ func TestReportKeepsSecrets(t *testing.T) {
 	common := []string{"archive_command = (set", "work_mem = 64MB", "PGQUORUM_PEERS=a,b", "PGQUORUM_LEASE=3s", "PGQUORUM_SECRET=***", "postgres 18.1"}
 	report(append(common, "the first initialisation failed")...)
 	s.Close()
-	report(append(common, "nobody listens")...)
+	report(append(common, "nothing is listening")...)
 }

@@ -91,7 +91,7 @@ func (r *signalRelay) handle(sig syscall.Signal) {
 			return
 		}
 		// As PID 1 the image's entrypoint, a shell, would ignore these signals: a stop during the first start would
-		// take the whole grace period and end in SIGKILL. As our child it ends at once.
+		// take the whole grace period and end in SIGKILL. As our child it exits at once.
 		first := r.stopped == 0
 		if first {
 			r.stopped = sig
@@ -131,18 +131,18 @@ func isServer(p procfs.Process) bool {
 }
 
 // finish returns the exit code. After a stop during the first start it also stops the temporary server of the
-// entrypoint. That one has not ended with the process group, because pg_ctl gave it a session of its own.
+// entrypoint. That one survives the process group, because pg_ctl gave it a session of its own.
 func (r *signalRelay) finish(signals <-chan os.Signal) int {
 	if r.stopped == 0 {
 		return r.child.Exit().Status()
 	}
 	how := syscall.SIGINT
-	for told := false; ; told = true {
+	for signalled := false; ; signalled = true {
 		servers := orphanServers()
 		if len(servers) == 0 {
 			break
 		}
-		if !told {
+		if !signalled {
 			signalAll(servers, how)
 		}
 		select {

@@ -21,8 +21,8 @@ import (
 )
 
 // runSingle runs an ordinary Postgres container: the image's own entrypoint is our child, and we do only the duties of
-// PID 1. If Postgres were PID 1 itself, it would take every orphan that ends with a code above 1 for a crashed backend,
-// and restart the whole database.
+// PID 1. If Postgres were PID 1 itself, it would take every orphan that exits with a code above 1 for a crashed
+// backend, and restart the whole database.
 func runSingle(ctx context.Context, args []string, in invocation) int {
 	signals, stop := signals.Signals()
 	defer stop()
@@ -41,7 +41,7 @@ func runSingle(ctx context.Context, args []string, in invocation) int {
 		return exitNotFound
 	}
 	if entrypoint.ignored != "" {
-		warn("%s of this image is not made from the official image's, and is not used; to use it, set PGQUORUM_ENTRYPOINT to it", entrypoint.ignored)
+		warn("%s of this image is not derived from the official image's, and is not used; to use it, set PGQUORUM_ENTRYPOINT to it", entrypoint.ignored)
 	}
 	pgdata, err := singleDataDir(ctx, in.env)
 	if err != nil {

@@ -176,7 +176,7 @@ func TestSecondContainerWaitsForTheFirst(t *testing.T) {
 	if err := second.Start(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the second says that it waits", func() bool {
+	eventually(t, "the second reports that it waits", func() bool {
 		text, _ := os.ReadFile(pipe.Name())
 		return strings.Contains(string(text), "is in use by another container; waiting")
 	})
@@ -211,8 +211,8 @@ func TestSingleDropsMemberSlots(t *testing.T) {
 		}
 		return strings.Join(strings.Fields(string(text)), " "), errs.String()
 	}
-	if out, said := start(); strings.Count(out, "pgq_") != 3 || said != "" {
-		t.Errorf("never a member: %s, %s", out, said)
+	if out, logged := start(); strings.Count(out, "pgq_") != 3 || logged != "" {
+		t.Errorf("never a member: %s, %s", out, logged)
 	}
 	if err := os.Mkdir(filepath.Join(dir, "pgquorum"), 0o700); err != nil {
 		t.Fatal(err)
@@ -220,22 +220,22 @@ func TestSingleDropsMemberSlots(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "pgquorum", lockFile), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if out, said := start(); out != "debezium pgq_of_a_user" || !strings.Contains(said, "2 replication slots") {
-		t.Errorf("once a member: %s, %s", out, said)
+	if out, logged := start(); out != "debezium pgq_of_a_user" || !strings.Contains(logged, "2 replication slots") {
+		t.Errorf("once a member: %s, %s", out, logged)
 	}
-	if out, said := start(); out != "debezium pgq_of_a_user" || said != "" {
-		t.Errorf("the next start: %s, %s", out, said)
+	if out, logged := start(); out != "debezium pgq_of_a_user" || logged != "" {
+		t.Errorf("the next start: %s, %s", out, logged)
 	}
 	if err := os.WriteFile(filepath.Join(dir, "data", "standby.signal"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, said := start(); !strings.Contains(said, "was a standby's") {
-		t.Errorf("with the data of a standby: %s", said)
+	if _, logged := start(); !strings.Contains(logged, "was a standby's") {
+		t.Errorf("with the data of a standby: %s", logged)
 	}
 }
 
 // A directory that a rewind has left half done looks like a good one to Postgres, and is not.
-func TestSingleRefusesHalfARewind(t *testing.T) {
+func TestSingleRefusesInterruptedRewind(t *testing.T) {
 	dir := fakeImage(t, `echo served`)
 	for name, text := range map[string]string{"data/PG_VERSION": "17\n", "pgquorum/" + lockFile: ""} {
 		if err := os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o700); err != nil {

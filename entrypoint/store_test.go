@@ -51,7 +51,7 @@ func TestStore(t *testing.T) {
 	if code, out := command("store", "put", "", "v"); code != 1 || out != "pgquorum: a key has at least one character\n" {
 		t.Errorf("without a key: code %d: %s", code, out)
 	}
-	closed = "no majority of the nodes is in reach"
+	closed = "no majority of the nodes is reachable"
 	if code, out := command("store", "put", "lock", "v"); code != 1 || !strings.Contains(out, closed+": nothing was done") {
 		t.Errorf("without a majority: code %d: %s", code, out)
 	}

@@ -68,7 +68,7 @@ func TestDeadPeers(t *testing.T) {
 			}
 			idle := 0
 			if err := raw.Control(func(fd uintptr) { idle, _ = unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_KEEPIDLE) }); err != nil || idle != 30 {
-				t.Errorf("the %s is looked after when it has been silent for %d s (%v)", who, idle, err)
+				t.Errorf("the %s is probed after being idle for %d s (%v)", who, idle, err)
 			}
 		}
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// TestHalfARow: a client that has part of a long row when the server dies gets no other bytes after it.
-func TestHalfARow(t *testing.T) {
+// TestServerLostMidRow: a client that has part of a long row when the server dies gets no other bytes after it.
+func TestServerLostMidRow(t *testing.T) {
 	l := newSessionLab(t, testTimeout, func(b *pgproto3.Backend, c net.Conn) {
 		_, _ = b.Receive()
 		_, _ = c.Write(append([]byte{'D', 0, 1, 0, 0}, make([]byte, 50000)...))
@@ -27,8 +27,8 @@ func TestHalfARow(t *testing.T) {
 	}
 }
 
-// TestBothLeave: a client and its server may end in the same moment.
-func TestBothLeave(t *testing.T) {
+// TestClientAndServerCloseTogether: a client and its server may end in the same moment.
+func TestClientAndServerCloseTogether(t *testing.T) {
 	l := newSessionLab(t, testTimeout, func(b *pgproto3.Backend, _ net.Conn) { _, _ = b.Receive() }, answerQueries)
 	var clients sync.WaitGroup
 	for range 8 {

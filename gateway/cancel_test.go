@@ -65,7 +65,7 @@ func TestCancelOverTLS(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12}) //nolint:gosec // a version that sends nothing else then
-	ask(c, pgsession.CancelRequest, []byte("a key that nobody has")...)
+	ask(c, pgsession.CancelRequest, []byte("an unknown cancel key")...)
 	if last, err := io.ReadAll(raw); err != nil || len(last) == 0 || last[0] != alert {
 		t.Errorf("the connection ends with %x, %v", last, err)
 	}

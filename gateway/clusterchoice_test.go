@@ -14,7 +14,7 @@ import (
 // recovered alone serves once the others are known to be gone (PROTOCOL 16.15).
 func TestClusterChoice(t *testing.T) {
 	here, alone := primary(4), clusterUpdate("alone", view.Service{Epoch: 1004, Writes: true, Former: "older now"})
-	stranger := clusterUpdate("strange", view.Service{Epoch: 1004, Writes: true, Former: "other"})
+	foreign := clusterUpdate("strange", view.Service{Epoch: 1004, Writes: true, Former: "other"})
 	up := func(node cluster.NodeName, link uint64, n NodeUpdate) []Event {
 		return []Event{LinkUp{Node: node, Link: link}, UpdateReceived{Node: node, Link: link, News: n}}
 	}
@@ -27,18 +27,18 @@ func TestClusterChoice(t *testing.T) {
 		want   cluster.NodeName
 		mixed  string
 	}{
-		{"one node is heard", up("a", 1, here), "", ""},
-		{"two nodes are heard", healthy, "a", ""},
-		{"the stranger is heard first", up("c", 3, stranger), "", ""},
-		{"then one of the others", slices.Concat(up("c", 3, stranger), up("a", 1, here)), "", "the volumes of a and c are from different clusters: compare pgquorum status there"},
-		{"then both", slices.Concat(up("c", 3, stranger), healthy), "a",
+		{"one node reports", up("a", 1, here), "", ""},
+		{"two nodes report", healthy, "a", ""},
+		{"the foreign node reports first", up("c", 3, foreign), "", ""},
+		{"then one of the others", slices.Concat(up("c", 3, foreign), up("a", 1, here)), "", "the volumes of a and c are from different clusters: compare pgquorum status there"},
+		{"then both", slices.Concat(up("c", 3, foreign), healthy), "a",
 			"not routing to c, whose volume is from another cluster than a and b: restart c with its own volume or an empty one"},
 		{"both start again", slices.Concat(healthy, up("c", 3, alone), lost[4:]), "", ""},
-		{"both are away for long, and the stranger is not from their cluster", slices.Concat(lost, up("c", 3, stranger), gone("a"), gone("b")), "",
+		{"both are away for long, and the foreign node is not from their cluster", slices.Concat(lost, up("c", 3, foreign), gone("a"), gone("b")), "",
 			"not routing to c, whose volume is from another cluster than before: restart this gateway if the previous cluster is gone for good"},
-		{"the stranger is alone after a word of the others", slices.Concat(up("a", 1, here), up("c", 3, stranger), []Event{LinkDown{Node: "a", Link: 1}}, gone("a"), gone("b")), "",
+		{"the foreign node is alone after an update from the others", slices.Concat(up("a", 1, here), up("c", 3, foreign), []Event{LinkDown{Node: "a", Link: 1}}, gone("a"), gone("b")), "",
 			"not routing to c, whose volume is from another cluster than before: restart this gateway if the previous cluster is gone for good"},
-		{"one went on alone", slices.Concat(lost, gone("a"), gone("b"), up("c", 3, alone)), "c", ""},
+		{"one was recovered alone", slices.Concat(lost, gone("a"), gone("b"), up("c", 3, alone)), "c", ""},
 		{"the gateway starts later", slices.Concat(up("c", 3, alone), gone("a"), gone("b")), "c", ""},
 		{"an old one comes back", slices.Concat(up("c", 3, alone), gone("a"), gone("b"), up("a", 1, notServing(4))), "c",
 			"the volumes of a and c are from different clusters: compare pgquorum status there"},
@@ -62,7 +62,7 @@ func TestClusterChoice(t *testing.T) {
 // TestChoiceEndsSessions: sessions end if their cluster turns out to be the wrong one.
 func TestChoiceEndsSessions(t *testing.T) {
 	m := NewMachine()
-	expectActions(t, m, "the stranger is alone", []Event{
+	expectActions(t, m, "the foreign node is alone", []Event{
 		LinkUp{Node: "c", Link: 3}, update("c", 3, clusterUpdate("alone", view.Service{Epoch: 9, Writes: true}), 0), ClientArrived{Client: 1}, Connected{Client: 1, Try: 1},
 		update("c", 3, clusterUpdate("alone", view.Service{Epoch: 9, Writes: true}), 1),
 	}, "dial 1 c", "ask 3", "speak 1")

@@ -46,7 +46,7 @@ func TestContractDifferential(t *testing.T) {
 			next    atomic.Int64
 			workers sync.WaitGroup
 		)
-		trials := make([]*sequenceRun, rounds)
+		runs := make([]*sequenceRun, rounds)
 		for i := range 16 {
 			workers.Go(func() {
 				t.Run(fmt.Sprint("gateway", i), func(t *testing.T) {
@@ -56,7 +56,7 @@ func TestContractDifferential(t *testing.T) {
 						if err := r.run(); err != nil {
 							t.Fatalf("seed %d: %v\n%s", r.seed, err, strings.Join(r.trace, "\n"))
 						}
-						r.trace, trials[n] = nil, r
+						r.trace, runs[n] = nil, r
 					}
 				})
 			})
@@ -65,9 +65,9 @@ func TestContractDifferential(t *testing.T) {
 			t.Log(pg.LogTail())
 			return
 		}
-		compareRows(t, pg, trials)
+		compareRows(t, pg, runs)
 		t.Logf("%d sequences from seed %d, %d messages, %d equal answers; %d changes of the primary, %d of them within an answer; "+
-			"%d sessions went on after one and %d after all, %d batches got an error for one; %d rows", rounds, first, all.messages.Load(), all.answers.Load(),
+			"%d sessions continued after one and %d after all, %d batches got an error for one; %d rows", rounds, first, all.messages.Load(), all.answers.Load(),
 			all.changes.Load(), all.cuts.Load(), all.survived.Load(), all.finished.Load(), all.errors.Load(), all.rows.Load())
 		if n := int64(rounds); n >= 100 && (all.finished.Load() < n*6/10 || all.errors.Load() < n/4 || all.cuts.Load() < n/4) {
 			t.Error("too few sessions were kept, or hurt, to show anything")
@@ -212,7 +212,7 @@ func (r *sequenceRun) fail(takes bool) {
 	if r.s.rng.IntN(3) > 0 {
 		last, _ = (&pgproto3.ErrorResponse{Severity: "FATAL", SeverityUnlocalized: "FATAL", Code: "57P01"}).Encode(nil)
 	}
-	r.trace = append(r.trace, fmt.Sprintf("the primary changes, with a last word: %t", last != nil))
+	r.trace = append(r.trace, fmt.Sprintf("the primary changes, with a final message: %t", last != nil))
 	old := r.tap.current()
 	r.failover()
 	r.tap.end(old, last)
@@ -336,7 +336,7 @@ func (r *sequenceRun) recover(batch []request) error {
 
 // compareRows checks that each insert is there as often as on the direct connection. One hit by a failover is there at
 // most once, and only if it was reported as done or in doubt.
-func compareRows(t *testing.T, pg *pgtest.Server, trials []*sequenceRun) {
+func compareRows(t *testing.T, pg *pgtest.Server, runs []*sequenceRun) {
 	t.Helper()
 	pgtest.Wait(t, "all sessions have ended", testTimeout, func() bool {
 		return pg.One("select count(*) from pg_stat_activity where usename like 'gateway%'") == "0"
@@ -346,7 +346,7 @@ func compareRows(t *testing.T, pg *pgtest.Server, trials []*sequenceRun) {
 		if _, err := fmt.Sscanf(row, "%d|%d|%d", &token, &want, &got); err != nil {
 			t.Fatal(err)
 		}
-		r := trials[token/tokens]
+		r := runs[token/tokens]
 		r.rows.Add(int64(got))
 		if may, disturbed := r.unknown[token]; !disturbed && got != want || got > 1 || disturbed && !may && got > 0 {
 			t.Errorf("seed %d: token %d is there %d times, and %d times without a gateway", r.seed, token%tokens, got, want)

@@ -47,11 +47,11 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 			return nil, nil, cs.failQueued(codeQueryCanceled, "the client cancelled while waiting for a primary")
 		case cs.busy:
 		case cs.state.MustIntercept():
-			var tell []byte
-			b, tell = cs.state.Intercept(b)
+			var toClient []byte
+			b, toClient = cs.state.Intercept(b)
 			cs.queued = cs.queued && len(b) > 0
 			cs.mu.Unlock() // the write may block
-			_, err := cs.client.Write(tell)
+			_, err := cs.client.Write(toClient)
 			cs.mu.Lock()
 			if err != nil || len(b) == 0 {
 				return nil, nil, err
@@ -87,7 +87,7 @@ func (cs *clientSession) awaitBackend(ctx context.Context, b []byte) (*backend, 
 
 const codeQueryCanceled = "57014"
 
-// failQueued ends the session with an error for a queued message. The caller holds k.mu.
+// failQueued ends the session with an error for a queued message. The caller holds cs.mu.
 func (cs *clientSession) failQueued(code, why string) error {
 	end := "; the statement was not sent"
 	if cs.state.InDoubt() { // the client takes this as the response to an earlier statement, which was sent

@@ -17,7 +17,7 @@ import (
 // TestCopy: some drivers send COPY data before CopyInResponse, and continue after an error. The server gets every byte,
 // and none is taken for a statement.
 func TestCopy(t *testing.T) {
-	heard := make(chan string, 10)
+	received := make(chan string, 10)
 	l := newSessionLab(t, testTimeout, func(b *pgproto3.Backend, _ net.Conn) {
 		for {
 			m, err := b.Receive()
@@ -26,14 +26,14 @@ func TestCopy(t *testing.T) {
 			}
 			switch m := m.(type) {
 			case *pgproto3.Query:
-				heard <- m.String
+				received <- m.String
 				b.Send(&pgproto3.ErrorResponse{Severity: "ERROR", SeverityUnlocalized: "ERROR", Code: "23505"})
 				b.Send(ready)
 				_ = b.Flush()
 			case *pgproto3.CopyData:
-				heard <- fmt.Sprint(len(m.Data))
+				received <- fmt.Sprint(len(m.Data))
 			default:
-				heard <- fmt.Sprintf("%T", m)
+				received <- fmt.Sprintf("%T", m)
 			}
 		}
 	}, nil)
@@ -46,16 +46,16 @@ func TestCopy(t *testing.T) {
 		_ = c.Frontend.Flush()
 		for _, want := range []string{"copy t from stdin", "5", "110000", "*pgproto3.CopyDone"} {
 			select {
-			case got := <-heard:
+			case got := <-received:
 				if got != want {
-					t.Fatalf("the server hears %q, want %q", got, want)
+					t.Fatalf("the server receives %q, want %q", got, want)
 				}
 			case <-time.After(testTimeout / 5):
-				t.Fatalf("the server does not hear %q", want)
+				t.Fatalf("the server does not receive %q", want)
 			}
 		}
 		if code := readUntilReady(t, c); code != "23505" {
-			t.Fatalf("the client is told %q", code)
+			t.Fatalf("the client receives %q", code)
 		}
 	}
 }
@@ -79,7 +79,7 @@ func TestQueuedIsNotSentLate(t *testing.T) {
 			l.g.forwardCancel(t.Context(), session.client.CancelKey)
 			m, err := c.Frontend.Receive()
 			if e, ok := m.(*pgproto3.ErrorResponse); !ok || e.Code != codeQueryCanceled {
-				t.Errorf("the client is told %+v, %v", m, err)
+				t.Errorf("the client receives %+v, %v", m, err)
 			}
 		} else {
 			_ = c.Conn.Close()
@@ -112,21 +112,21 @@ func TestCancelledIsNotRepeated(t *testing.T) {
 	l.b.publish(view.Service{Epoch: 2, Writes: true})
 	m, err := c.Frontend.Receive()
 	if e, ok := m.(*pgproto3.ErrorResponse); !ok || e.Code != codeQueryCanceled {
-		t.Errorf("the client is told %+v, %v", m, err)
+		t.Errorf("the client receives %+v, %v", m, err)
 	}
 }
 
 // TestQueueTimeout: a client that times out learns whether an earlier statement is in doubt.
 func TestQueueTimeout(t *testing.T) {
 	for sent, want := range map[bool]string{false: codeCannotConnectNow, true: "08007"} {
-		deaf := func(b *pgproto3.Backend, _ net.Conn) {
+		unresponsive := func(b *pgproto3.Backend, _ net.Conn) {
 			for {
 				if _, err := b.Receive(); err != nil {
 					return
 				}
 			}
 		}
-		l := newSessionLab(t, 300*time.Millisecond, deaf, answerQueries)
+		l := newSessionLab(t, 300*time.Millisecond, unresponsive, answerQueries)
 		conn := l.login()
 		if sent {
 			query(conn, "insert a")
@@ -136,7 +136,7 @@ func TestQueueTimeout(t *testing.T) {
 		l.waitPrimary("")
 		query(conn, "insert b")
 		if got := firstErrorCode(t, conn); got != want {
-			t.Errorf("something was sent: %v; the client is told %s, want %s", sent, got, want)
+			t.Errorf("something was sent: %v; the client receives %s, want %s", sent, got, want)
 		}
 	}
 }

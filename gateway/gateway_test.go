@@ -37,9 +37,9 @@ func TestChangeOfPrimary(t *testing.T) {
 	}
 }
 
-// TestAskedBeforeTheFirstByte: a primary that has lost its role, and has not told the gateway yet, gets none of a
+// TestProbeBeforeFirstByte: a primary that has lost its role, and has not told the gateway yet, gets none of a
 // client's bytes.
-func TestAskedBeforeTheFirstByte(t *testing.T) {
+func TestProbeBeforeFirstByte(t *testing.T) {
 	l := newLab(t, testTimeout)
 	l.a.publish(view.Service{Epoch: 1, Writes: true})
 	c := l.client()
@@ -50,7 +50,7 @@ func TestAskedBeforeTheFirstByte(t *testing.T) {
 	l.send(c, secondPacket)
 	_ = c.SetReadDeadline(time.Now().Add(2 * heartbeatInterval)) // by then a has been asked
 	if n, err := c.Read(make([]byte, 1)); err == nil {
-		t.Fatalf("the client reads %d bytes although nobody is primary", n)
+		t.Fatalf("the client reads %d bytes although there is no primary", n)
 	}
 	_ = c.SetReadDeadline(time.Now().Add(testTimeout))
 	l.b.publish(view.Service{Epoch: 2, Writes: true})

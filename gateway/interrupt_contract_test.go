@@ -143,7 +143,7 @@ func TestContractScripts(t *testing.T) {
 			_, _ = io.WriteString(stdin, strings.TrimPrefix(c.after+"\n", "\n")+drop+";\n")
 			code, out := wait()
 			if dropped := f.pg.One("select to_regclass('old') is null") == "t"; code != c.code || dropped != (c.code == 0) {
-				t.Errorf("%s: psql ends with %d, and has dropped the table: %t\n%s", c.name, code, dropped, out)
+				t.Errorf("%s: psql exits with %d, and has dropped the table: %t\n%s", c.name, code, dropped, out)
 			}
 		}
 		f.restores()
@@ -165,7 +165,7 @@ func (f faultLab) restores() {
 	_, wait = f.tool("", "pg_restore", dump)
 	f.switchover(f.backend("wait_event_type = 'Lock'"))
 	if code, out := wait(); code == 0 || f.pg.One("select count(*) from b") != "0" {
-		f.t.Errorf("pg_restore has gone on, and ends with %d\n%s", code, out)
+		f.t.Errorf("pg_restore continued, and exits with %d\n%s", code, out)
 	}
 }
 
@@ -210,7 +210,7 @@ func TestContractCrash(t *testing.T) {
 			if e := new(pgconn.PgError); c.code == "" && err != nil || c.code != "" && (!errors.As(err, &e) || e.Code != c.code) {
 				t.Errorf("%s: the client gets %v, want %q", c.name, err, c.code)
 			}
-			pgtest.Query(t, conn, "rollback") // the session goes on
+			pgtest.Query(t, conn, "rollback") // the session continues
 			_ = conn.Close(t.Context())
 		}
 	})

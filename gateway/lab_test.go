@@ -86,13 +86,13 @@ func startNode(t *testing.T, name string, key []byte) (*fakeNode, Node) {
 	go acceptEach(postgres, func(c net.Conn) {
 		n.conns.Add(1)
 		b := make([]byte, 100)
-		for said := false; ; said = true {
+		for greeted := false; ; greeted = true {
 			k, err := c.Read(b)
 			if err != nil {
 				return
 			}
 			n.received.Add(int64(k))
-			if !said {
+			if !greeted {
 				_, _ = c.Write([]byte(n.name))
 			}
 			_, _ = c.Write(b[:k])
@@ -241,7 +241,7 @@ func acceptLogin(t *testing.T, c net.Conn, stored string, pair tls.Certificate) 
 		return nil
 	}
 	b, check := pgproto3.NewBackend(c, c), &pgsession.SCRAMServer{Verifier: v}
-	say := func(all ...pgproto3.BackendMessage) {
+	sendAll := func(all ...pgproto3.BackendMessage) {
 		for _, m := range all {
 			b.Send(m)
 		}
@@ -257,7 +257,7 @@ func acceptLogin(t *testing.T, c net.Conn, stored string, pair tls.Certificate) 
 	if err != nil {
 		return nil
 	}
-	say(&pgproto3.AuthenticationSASL{AuthMechanisms: check.Mechanisms()})
+	sendAll(&pgproto3.AuthenticationSASL{AuthMechanisms: check.Mechanisms()})
 	_ = b.SetAuthType(pgproto3.AuthTypeSASL)
 	answer, _ := b.Receive()
 	first, ok := answer.(*pgproto3.SASLInitialResponse)
@@ -269,7 +269,7 @@ func acceptLogin(t *testing.T, c net.Conn, stored string, pair tls.Certificate) 
 		t.Error(err)
 		return nil
 	}
-	say(&pgproto3.AuthenticationSASLContinue{Data: challenge})
+	sendAll(&pgproto3.AuthenticationSASLContinue{Data: challenge})
 	_ = b.SetAuthType(pgproto3.AuthTypeSASLContinue)
 	answer, _ = b.Receive()
 	proof, ok := answer.(*pgproto3.SASLResponse)
@@ -281,7 +281,7 @@ func acceptLogin(t *testing.T, c net.Conn, stored string, pair tls.Certificate) 
 		t.Error(err)
 		return nil
 	}
-	say(&pgproto3.AuthenticationSASLFinal{Data: last}, &pgproto3.AuthenticationOk{}, &pgproto3.BackendKeyData{ProcessID: 1, SecretKey: []byte(serverSecret)}, ready)
+	sendAll(&pgproto3.AuthenticationSASLFinal{Data: last}, &pgproto3.AuthenticationOk{}, &pgproto3.BackendKeyData{ProcessID: 1, SecretKey: []byte(serverSecret)}, ready)
 	return b
 }
 
@@ -308,7 +308,7 @@ func (l *lab) waitPrimary(name cluster.NodeName) {
 	l.t.Helper()
 	for end := time.Now().Add(testTimeout); l.g.Primary() != name; time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			l.t.Fatalf("the gateway does not hear that %s is the primary", name)
+			l.t.Fatalf("the gateway does not learn that %s is the primary", name)
 		}
 	}
 }

@@ -70,7 +70,7 @@ func TestMovedNode(t *testing.T) {
 	l.run(opt)
 	for end := time.Now().Add(testTimeout); !strings.Contains(l.g.LinkErrors(), "no link to b"); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatal("nobody looks for b at its old address")
+			t.Fatal("b is not dialled at its old address")
 		}
 	}
 	l.a.nodes.Store(&[]Node{a, b})
@@ -102,6 +102,6 @@ func TestSessionSurvivesRelink(t *testing.T) {
 	began := time.Now()
 	query(c, "select 1")
 	if code := firstErrorCode(t, c); code != "" {
-		t.Fatalf("after %v the client is told %s", time.Since(began), code)
+		t.Fatalf("after %v the client receives %s", time.Since(began), code)
 	}
 }

@@ -77,7 +77,7 @@ func TestLongUserName(t *testing.T) {
 	name := strings.Repeat("<", 9000) // it fits into a startup packet, and JSON escapes each byte into six
 	l.login("&user=" + name)
 	if _, err := l.g.lookupLogin(t.Context(), name); err == nil { // the second line of defence, for a name that was not cut
-		t.Error("a question is answered that is too long for the link")
+		t.Error("a lookup is answered that is too long for the link")
 	}
 	l.login()
 	if link() != before {

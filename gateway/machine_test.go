@@ -59,12 +59,12 @@ func TestProbeConfirmation(t *testing.T) {
 		{"no answer yet", nil, nil},
 		{"older news", []Event{update("a", 1, primary(4), 1)}, []string{"speak 1"}},
 		{"yes", []Event{update("a", 1, primary(4), 2)}, []string{"speak 1", "speak 2"}},
-		{"yes to a later question", []Event{update("a", 1, primary(4), 3)}, []string{"speak 1", "speak 2"}},
+		{"confirmation of a later probe", []Event{update("a", 1, primary(4), 3)}, []string{"speak 1", "speak 2"}},
 		{"no", []Event{update("a", 1, notServing(4), 2)}, []string{"hang 1", "hang 2"}},
 		{"yes, for another epoch", []Event{update("a", 1, primary(5), 2)}, []string{"hang 1", "hang 2", "dial 1 a", "dial 2 a"}},
 		{"yes, but b knows better", []Event{update("b", 2, notServing(5), 0), update("a", 1, primary(4), 2)}, []string{"hang 1", "hang 2"}},
 		{"the link ends first", []Event{LinkDown{Node: "a", Link: 1}, update("a", 1, primary(4), 2)}, []string{"hang 1", "hang 2"}},
-		{"yes over the next link", []Event{
+		{"confirmation over the next link", []Event{
 			LinkDown{Node: "a", Link: 1}, LinkUp{Node: "a", Link: 9, Host: "a"}, update("a", 9, primary(4), 2),
 		}, []string{"hang 1", "hang 2", "dial 1 a", "dial 2 a"}},
 	} {

@@ -136,7 +136,7 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 	from := at.Addr().Unmap().WithZone("")
 	go func() { cancel(h.readMessages(ctx, c, l, from.String())) }()
 	var sent []Node
-	for beat := true; ; {
+	for heartbeatDue := true; ; {
 		// Read the probe first, so that the sample is newer than it.
 		n := NodeUpdate{Answer: l.lastProbe.Load(), Logins: h.Login != nil}
 		var err error
@@ -145,7 +145,7 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 				// After the sample: a serving node has already applied its current pg_hba.conf.
 				n.Shut = h.Shut(ctx, from)
 			}
-			if beat && h.Nodes != nil {
+			if heartbeatDue && h.Nodes != nil {
 				if now := h.Nodes(); !slices.Equal(now, sent) {
 					n.Nodes, sent = now, now
 				}
@@ -159,9 +159,9 @@ func (h *NodeServer) sendUpdates(ctx context.Context, c *tls.Conn, l *linkedGate
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-l.due:
-			beat = false
+			heartbeatDue = false
 		case <-time.After(untilHeartbeat(time.Now())):
-			beat = true
+			heartbeatDue = true
 		}
 	}
 }

@@ -47,7 +47,7 @@ func TestSlowLogins(t *testing.T) {
 		}
 	})
 	if !answered {
-		t.Error("the node does not say whether it serves")
+		t.Error("the node does not report whether it serves")
 	}
 }
 
@@ -99,7 +99,7 @@ func TestBlockedGateway(t *testing.T) {
 		time.Sleep(time.Millisecond)
 	}
 	if why := g.BlockedReason(); !strings.Contains(why, "a blocks this gateway: 127.0.0.1 is trusted") || g.Primary() != "" {
-		t.Errorf("clients are led to %q, although %q", g.Primary(), why)
+		t.Errorf("clients are routed to %q, although %q", g.Primary(), why)
 	}
 	cancel()
 	if err := <-ended; err != nil {
@@ -125,7 +125,7 @@ func TestSampleIsNewerThanProbe(t *testing.T) {
 	next := func() *serviceSample { h.mu.Lock(); defer h.mu.Unlock(); return h.nextSample }
 	go ask()
 	if <-began; next() != nil {
-		t.Fatal("the next question would be answered by a look that has begun")
+		t.Fatal("the next probe would be answered by a sample that has already started")
 	}
 	go ask()
 	for next() == nil {
@@ -133,12 +133,12 @@ func TestSampleIsNewerThanProbe(t *testing.T) {
 	}
 	epoch <- 1
 	if first := <-got; first != 1 {
-		t.Errorf("the first one heard of epoch %d", first)
+		t.Errorf("the first one received epoch %d", first)
 	}
 	<-began
 	epoch <- 2
 	if second := <-got; second != 2 {
-		t.Errorf("the second one heard of epoch %d", second)
+		t.Errorf("the second one received epoch %d", second)
 	}
 }
 
@@ -146,19 +146,19 @@ func TestSampleIsNewerThanProbe(t *testing.T) {
 // continue, as on port 5434.
 func TestBlockedGatewayKeepsSessions(t *testing.T) {
 	l := newSessionLab(t, 2*time.Second, answerQueries, answerQueries)
-	var shut atomic.Bool
+	var blocked atomic.Bool
 	c := l.login()
 	query(c, "select 1")
 	readUntilReady(t, c)
 	l.g.mu.Lock()
 	l.a.server.Shut = func(context.Context, netip.Addr) string {
-		if shut.Load() {
+		if blocked.Load() {
 			return "a line of pg_hba.conf"
 		}
 		return ""
 	}
 	l.g.mu.Unlock()
-	shut.Store(true)
+	blocked.Store(true)
 	l.a.server.Changed()
 	for end := time.Now().Add(testTimeout); l.g.BlockedReason() == ""; time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
@@ -169,6 +169,6 @@ func TestBlockedGatewayKeepsSessions(t *testing.T) {
 	if m, err := c.Frontend.Receive(); err != nil {
 		t.Fatal(err)
 	} else if e, ok := m.(*pgproto3.ErrorResponse); ok {
-		t.Errorf("a session from before is told: %s %s %s", e.Severity, e.Code, e.Message)
+		t.Errorf("an existing session receives: %s %s %s", e.Severity, e.Code, e.Message)
 	}
 }

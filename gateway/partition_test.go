@@ -24,12 +24,12 @@ const awayAfter = 2 * time.Second
 // blockableListener is a listener that can drop all new connections.
 type blockableListener struct {
 	net.Listener
-	shut atomic.Bool
+	blocked atomic.Bool
 }
 
 func (g *blockableListener) Accept() (net.Conn, error) {
 	c, err := g.Listener.Accept()
-	if err == nil && g.shut.Load() {
+	if err == nil && g.blocked.Load() {
 		_ = c.Close()
 	}
 	return c, err
@@ -37,7 +37,7 @@ func (g *blockableListener) Accept() (net.Conn, error) {
 
 // cutOff cuts the link to node a. No node reports a later epoch, as when a majority is down.
 func (l *lab) cutOff() {
-	l.a.links.shut.Store(true)
+	l.a.links.blocked.Store(true)
 	l.g.mu.Lock()
 	defer l.g.mu.Unlock()
 	if a := l.g.m.nodes["a"]; a != nil && l.g.links[a.link] != nil {
@@ -72,7 +72,7 @@ func TestOrphansAreCancelled(t *testing.T) {
 	l.g.mu.Unlock()
 	l.cutOff()
 	l.waitSession(func(k *clientSession) bool { return k.server == nil })
-	l.a.links.shut.Store(false)
+	l.a.links.blocked.Store(false)
 	_ = postgres.(*net.TCPListener).SetDeadline(time.Now().Add(testTimeout))
 	c, err := postgres.Accept()
 	if err != nil {
@@ -82,7 +82,7 @@ func TestOrphansAreCancelled(t *testing.T) {
 	primary := l.g.Primary()
 	m, err := pgproto3.NewBackend(c, c).ReceiveStartupMessage()
 	if r, ok := m.(*pgproto3.CancelRequest); !ok || string(r.SecretKey) != serverSecret || primary != "" {
-		t.Errorf("the server gets %+v (%v), while clients are led to %q", m, err, primary)
+		t.Errorf("the server gets %+v (%v), while clients are routed to %q", m, err, primary)
 	}
 }
 
@@ -92,7 +92,7 @@ func TestSessionWithUnreachablePrimary(t *testing.T) {
 	l, c, ended := awayWithStatement(t, awayAfter)
 	l.cutOff()
 	if code := readUntilReady(t, c); code != "08007" {
-		t.Errorf("the client is told %q", code)
+		t.Errorf("the client receives %q", code)
 	}
 	if err := <-ended; !errors.Is(err, syscall.ECONNRESET) {
 		t.Errorf("the server reads %v", err)
@@ -116,16 +116,16 @@ func TestClientGivesUpFirst(t *testing.T) {
 // of the server's next read.
 func awayWithStatement(t *testing.T, wait time.Duration) (l *lab, c *pgconn.HijackedConn, ended chan error) {
 	t.Helper()
-	heard, ended := make(chan struct{}), make(chan error, 1)
+	received, ended := make(chan struct{}), make(chan error, 1)
 	l = newSessionLab(t, wait, func(b *pgproto3.Backend, c net.Conn) {
 		_, _ = b.Receive()
-		close(heard)
+		close(received)
 		_, err := c.Read(make([]byte, 1))
 		ended <- err
 	}, nil)
 	l.waitPrimary("a")
 	c = l.login()
 	query(c, "insert into t values (1)")
-	<-heard
+	<-received
 	return l, c, ended
 }

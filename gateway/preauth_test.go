@@ -66,7 +66,7 @@ func TestPreAuthLimit(t *testing.T) {
 				break
 			}
 			if time.Now().After(end) {
-				t.Errorf("after %v %d strangers have a place", step.limit, n)
+				t.Errorf("after %v %d unauthenticated clients hold a slot", step.limit, n)
 				break
 			}
 		}

@@ -45,8 +45,8 @@ func (cs *clientSession) reconnect(ctx context.Context, again []byte) {
 
 var errCommitsMayBeLost = errors.New("this change of primary may have lost acknowledged commits")
 
-// restoreState replays the session state on a new backend, and compares the reported parameters. k.busy keeps the state
-// from changing meanwhile.
+// restoreState replays the session state on a new backend, and compares the reported parameters. cs.busy keeps the
+// state from changing meanwhile.
 func (cs *clientSession) restoreState(b *backend) error {
 	if b.to.cluster != cs.lastTarget.cluster || cs.lastTarget.epoch < b.to.keptFrom {
 		return errCommitsMayBeLost
@@ -55,10 +55,10 @@ func (cs *clientSession) restoreState(b *backend) error {
 	if err := cs.state.Replay(b.Server); err != nil {
 		return err
 	}
-	tell, differs := cs.state.CompareParameters(b.Reported)
+	toClient, differs := cs.state.CompareParameters(b.Reported)
 	if differs != "" {
 		return errors.New("the new server has a different " + differs)
 	}
-	_, err := cs.client.Write(tell)
+	_, err := cs.client.Write(toClient)
 	return err
 }

@@ -24,7 +24,7 @@ func TestNoResumeAfterLoss(t *testing.T) {
 		{"commits were lost before it began", "", 2, ""},
 		{"commits may be lost by this change", "", 3, "57P01"},
 		{"a session that does not wait for standbys", "&synchronous_commit=local", 0, "57P01"},
-		{"the same, said in another way", "&options=-c%20synchronous_commit%3Doff", 0, "57P01"},
+		{"the same, in another syntax", "&options=-c%20synchronous_commit%3Doff", 0, "57P01"},
 		{"and in a third one", "&options=-c%20synchronous-commit%3Doff", 0, "57P01"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -36,7 +36,7 @@ func TestNoResumeAfterLoss(t *testing.T) {
 			l.waitPrimary("a")
 			query(conn, "select 1")
 			if got := firstErrorCode(t, conn); got != c.want {
-				t.Errorf("the client is told %q, want %q", got, c.want)
+				t.Errorf("the client receives %q, want %q", got, c.want)
 			}
 		})
 	}

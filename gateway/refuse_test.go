@@ -80,7 +80,7 @@ func TestTLSOnly(t *testing.T) {
 		}
 	}
 	c := l.client()
-	l.send(c, "\x00\x00\x00\x08\x04\xd2\x16\x30") // asks for GSS, and goes on in the clear
+	l.send(c, "\x00\x00\x00\x08\x04\xd2\x16\x30") // asks for GSS, and continues in plaintext
 	l.expect(c, "N")
 	l.send(c, "\x00\x00\x00\x12\x00\x03\x00\x00user\x00app\x00\x00")
 	if got, _ := io.ReadAll(c); !strings.Contains(string(got), codeInvalidAuthorization) {

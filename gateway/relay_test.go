@@ -45,7 +45,7 @@ func TestPendingResponseIsDelivered(t *testing.T) {
 	s := &proxyConn{client: clientEnd, server: serverEnd}
 	s.interrupt()
 	if _, err := s.server.Write([]byte("hello")); err == nil { // the startup packet, if the session ends just before it
-		t.Error("the old primary can still be spoken to")
+		t.Error("the old primary still receives client data")
 	}
 	New(Options{}).relay(s)
 	_ = clientEnd.Close()

@@ -54,15 +54,15 @@ func TestRoutingTable(t *testing.T) {
 		{"only b is left", func(t *routingTable) { t.removeLink("a", 1); t.applyUpdate("b", 2, primary(5)); t.removeLink("c", 3) }, "b", "b", true},
 		{"a lies: it still serves the old epoch", func(t *routingTable) { t.applyUpdate("b", 2, notServing(5)) }, "", "", true},
 		{"a lies, and b serves the new one", func(t *routingTable) { t.applyUpdate("b", 2, primary(5)) }, "b", "b", true},
-		{"a lies, and those who know better have gone", func(t *routingTable) {
+		{"a lies, and the nodes with the later epoch are gone", func(t *routingTable) {
 			t.applyUpdate("b", 2, primary(5))
 			t.removeLink("b", 2)
 			t.removeLink("c", 3)
 		}, "", "", true},
 		{"a's lease has ended", func(t *routingTable) { t.applyUpdate("a", 1, notServing(4)) }, "", "b", false},
 		{"a is silent and comes back", func(t *routingTable) { t.removeLink("a", 1); t.addLink("a", 9, "a"); t.applyUpdate("a", 9, primary(4)) }, "a", "b", false},
-		{"a comes back and has said nothing", func(t *routingTable) { t.removeLink("a", 1); t.addLink("a", 9, "a") }, "", "b", false},
-		{"a's words of before the end arrive after it", func(t *routingTable) { t.removeLink("a", 1); t.addLink("a", 9, "a"); t.applyUpdate("a", 1, primary(4)) }, "", "b", false},
+		{"a comes back and has sent no update", func(t *routingTable) { t.removeLink("a", 1); t.addLink("a", 9, "a") }, "", "b", false},
+		{"a's updates arrive after the end of its link", func(t *routingTable) { t.removeLink("a", 1); t.addLink("a", 9, "a"); t.applyUpdate("a", 1, primary(4)) }, "", "b", false},
 		{"the old link ends after the new one has begun", func(t *routingTable) {
 			t.addLink("a", 9, "a")
 			t.applyUpdate("a", 9, primary(4))

@@ -27,10 +27,10 @@ func TestPanicEndsOneSession(t *testing.T) {
 	victim.Frontend.Send(&pgproto3.Bind{})
 	_ = victim.Frontend.Flush()
 	if m, err := victim.Frontend.Receive(); err == nil {
-		t.Errorf("the session that cannot be followed goes on: %T", m)
+		t.Errorf("the session that cannot be tracked continues: %T", m)
 	}
 	if query(other, "select 1"); readUntilReady(t, other) != "" {
-		t.Error("another session is hurt")
+		t.Error("another session is affected")
 	}
 }
 

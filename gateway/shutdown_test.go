@@ -93,7 +93,7 @@ func TestStopAfterTransactions(t *testing.T) {
 	}
 	query(c, "commit")
 	if code := readUntilReady(t, c); code != "" {
-		t.Errorf("the client is told %s", code)
+		t.Errorf("the client receives %s", code)
 	}
 	if m, err := c.Frontend.Receive(); !errors.Is(err, io.ErrUnexpectedEOF) && !errors.Is(err, io.EOF) {
 		t.Errorf("after its transaction the client gets %v (%v)", m, err)

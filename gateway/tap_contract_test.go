@@ -26,7 +26,7 @@ type tap struct {
 	mu      sync.Mutex
 	gateway net.Conn // its last connection
 	answers int      // that are still passed on; below zero: all
-	deaf    bool     // Postgres gets nothing
+	muted   bool     // Postgres gets nothing
 	got     int      // bytes from the gateway since hold
 }
 
@@ -44,7 +44,7 @@ func (p *tap) serve(_ *pgproto3.Backend, gateway net.Conn) {
 	p.serving.Lock()
 	defer p.serving.Unlock()
 	p.mu.Lock()
-	p.gateway, p.answers, p.deaf = gateway, -1, false
+	p.gateway, p.answers, p.muted = gateway, -1, false
 	p.mu.Unlock()
 	var answers sync.WaitGroup
 	answers.Go(func() { p.answer(gateway) })
@@ -54,10 +54,10 @@ func (p *tap) serve(_ *pgproto3.Backend, gateway net.Conn) {
 			break
 		}
 		p.mu.Lock()
-		deaf := p.deaf
+		muted := p.muted
 		p.got += len(b)
 		p.mu.Unlock()
-		if !deaf {
+		if !muted {
 			_, _ = p.backend.Write(bytes.TrimSuffix(b, []byte("X\x00\x00\x00\x04")))
 		}
 	}
@@ -95,10 +95,10 @@ func (p *tap) answer(gateway net.Conn) {
 }
 
 // hold lets only so many more answers through.
-func (p *tap) hold(answers int, deaf bool) {
+func (p *tap) hold(answers int, muted bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.answers, p.deaf, p.got = answers, deaf, 0
+	p.answers, p.muted, p.got = answers, muted, 0
 }
 
 func (p *tap) received() int {

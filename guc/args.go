@@ -13,7 +13,7 @@ type Setting struct {
 // Option is one option of the server's command line.
 type Option struct {
 	Form    string // as it was written, for messages
-	letter  byte   // 0: it is no option; --name=value is -c name=value
+	letter  byte   // 0: not an option; --name=value is -c name=value
 	value   string // what follows the letter
 	Setting        // what the option sets; no Name: nothing relevant here
 }

@@ -56,7 +56,7 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// ALTER SYSTEM may not set what a file of ours sets; what the command line alone may not say stays the user's.
+// ALTER SYSTEM may not set what a file of ours sets; a setting that only the command line may not set stays the user's.
 func TestIsManaged(t *testing.T) {
 	for name, want := range map[string]bool{
 		"primary_conninfo": true, "recovery_target_xid": true, "fsync": true, "hba_file": true, "data_directory": true,
@@ -71,7 +71,7 @@ func TestIsManaged(t *testing.T) {
 	}
 }
 
-// FuzzOptions: what Words gives to the server means the same as what was written.
+// FuzzOptions: what Args gives to the server means the same as what was written.
 func FuzzOptions(f *testing.F) {
 	for _, s := range []string{"-c\nwork_mem=1MB", "-jcx=y", "-D\n/x\n-p5433", "-F", "-c", "x", "-\n--", "-j-a=b"} {
 		f.Add(s)

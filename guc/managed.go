@@ -15,12 +15,12 @@ type Managed struct {
 	// Allow reports whether the command line may set this value; nil allows none. The command line overrides every file
 	// until restart, so a setting that pgquorum changes at run time must not be there at all.
 	Allow    func(value string) bool
-	why, Fix string // why the command line is refused, and the way out
+	why, Fix string // why the command line is refused, and the fix
 }
 
 const (
-	whySyncStandbys = "is managed by pgquorum: which standbys must confirm a commit is decided by the cluster"
-	whyUpstream     = "is managed by pgquorum: from where a node replicates is decided by the cluster"
+	whySyncStandbys = "is managed by pgquorum: the cluster chooses the synchronous standbys"
+	whyUpstream     = "is managed by pgquorum: the cluster chooses each node's upstream"
 	whyRecovery     = "is managed by pgquorum: a member of a cluster always recovers to the end of the latest timeline"
 	whyNeeded       = "is managed by pgquorum: replication and failover do not work with this value"
 	whyPinned       = "is managed by pgquorum, which has to change it while the server runs"
@@ -51,10 +51,10 @@ var Table = []Managed{
 	{Name: "restart_after_crash", why: whyPinned, Fix: fixRemove},
 	{Name: "restore_command", why: whyUpstream, Fix: fixRemove},
 	{Name: "standby_mode", why: whyUpstream, Fix: fixRemove},
-	{Name: "sync_replication_slots", why: whyPinned, Fix: "remove it; logical slots with failover = true are copied by themselves"},
+	{Name: "sync_replication_slots", why: whyPinned, Fix: "remove it; logical slots with failover = true are synchronized automatically"},
 	{Name: "synchronized_standby_slots", why: whySyncStandbys, Fix: "remove it; the consumers of logical slots wait for as many standbys as commits do"},
 	{Name: "synchronous_commit", why: whyPinned, Fix: fixSession},
-	{Name: "synchronous_standby_names", why: whySyncStandbys, Fix: "remove it; PGQUORUM_DURABILITY says how durable commits are"},
+	{Name: "synchronous_standby_names", why: whySyncStandbys, Fix: "remove it; PGQUORUM_DURABILITY sets the durability of commits"},
 	{Name: "trigger_file", why: whyUpstream, Fix: fixSwitch},
 	{Name: "wal_init_zero", InFiles: true, why: whyPinned, Fix: "set it in postgresql.conf instead"},
 	{Name: "wal_level", InFiles: true, Allow: notMinimal, why: whyNeeded, Fix: "replica and logical are possible"},

@@ -11,10 +11,10 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// ConfType is what a change of the configuration does.
+// ConfType is the type of a configuration change.
 type ConfType uint8
 
-// The changes. Promoting a learner is AddVoter.
+// The configuration changes. Promoting a learner is AddVoter.
 const (
 	AddLearner ConfType = iota + 1
 	AddVoter

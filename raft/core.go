@@ -16,12 +16,12 @@ import (
 // FSM is the state that the members agree on. Its methods are called by Core.Ready, one at a time, in the order of
 // the log, and must be deterministic.
 type FSM interface {
-	// Apply carries out a committed command. data is nil for entries without a command: raft's own at the start of
+	// Apply applies a committed command. data is nil for entries without a command: raft's own at the start of
 	// a term, and a configuration change that raft itself had to refuse. An error is fatal: nothing after this entry is
-	// applied, and no snapshot is made.
+	// applied, and no snapshot is taken.
 	Apply(index, term uint64, data []byte) error
-	// ApplyConf decides about a committed change of the configuration. A change that is not accepted is applied
-	// to raft as an empty one. An error is that of Apply.
+	// ApplyConf accepts or rejects a committed configuration change. A change that is not accepted is applied
+	// to raft as an empty one. An error is fatal, as for Apply.
 	ApplyConf(index, term uint64, change ConfChange) (accept bool, err error)
 	// Snapshot returns the whole state as of the last Apply.
 	Snapshot() []byte
@@ -36,7 +36,7 @@ type Options struct {
 	FSM    FSM
 	Logger *slog.Logger
 
-	ElectionTicks  int // 10 if zero; raft draws from one to two times this
+	ElectionTicks  int // 10 if zero; raft randomises between one and two times this
 	HeartbeatTicks int // 1 if zero
 
 	SnapshotEvery uint64 // applied entries between snapshots; 1000 if zero
@@ -57,7 +57,7 @@ const (
 	MaxProposal = 1 << 20
 	// A snapshot that is not acknowledged after this many election timeouts is sent again.
 	snapshotResendTimeouts = 2
-	// The log is in memory too. So large commands make a snapshot earlier, and fewer of them are kept.
+	// The log is in memory too. So large commands trigger a snapshot earlier, and fewer of them are kept.
 	snapshotBytes = 4 << 20
 	keepBytes     = 1 << 20
 )
@@ -66,7 +66,7 @@ const (
 var ErrTooLarge = errors.New("proposal is too large")
 
 // ErrRolledBack stops a member whose log lacks entries that it has acknowledged to the leader.
-var ErrRolledBack = errors.New("this volume was rolled back or copied, or its disk has lost what it had confirmed")
+var ErrRolledBack = errors.New("this volume was rolled back or copied, or its disk has lost acknowledged writes")
 
 // Core is one member: raft's RawNode, its store and the owner's FSM. It has no goroutine, no clock and no lock.
 // Everything it does is decided by the calls made and by crypto/rand (election timeouts), so that a simulator which
@@ -84,10 +84,10 @@ type Core struct {
 	bytes       uint64 // of the commands since the last snapshot
 	confChanged bool   // since the last snapshot
 	role        RoleChanged
-	snapSince   map[uint64]uint64 // member -> tick since which it is sent a snapshot; looked up, never iterated
+	snapSince   map[uint64]uint64 // member -> tick at which its snapshot was sent; looked up, never iterated
 }
 
-// Output is what one Ready leaves to the caller.
+// Output is the part of a Ready that the caller must handle.
 type Output struct {
 	Messages []*raftpb.Message
 	Role     *RoleChanged // nil when nothing changed
@@ -190,7 +190,7 @@ func (c *Core) Step(m *raftpb.Message) error {
 	if m.GetType() == raftpb.MsgHeartbeat { // its commit index never exceeds what this member has acknowledged
 		last, err := c.opts.Store.LastIndex()
 		if err == nil && last < m.GetCommit() {
-			err = fmt.Errorf("%w: raft's log ends with entry %d, and entry %d was here", ErrRolledBack, last, m.GetCommit())
+			err = fmt.Errorf("%w: raft's log ends with entry %d, but this node had acknowledged entry %d", ErrRolledBack, last, m.GetCommit())
 		}
 		if err != nil {
 			c.err = err
@@ -217,7 +217,7 @@ func (c *Core) Propose(data []byte) error {
 	return nil
 }
 
-// ProposeConf hands a change of the configuration to raft. While another change is not applied yet, the leader silently
+// ProposeConf hands a configuration change to raft. While another change is not applied yet, the leader silently
 // replaces this one by an empty entry. So check the configuration afterwards, and propose again if need be.
 func (c *Core) ProposeConf(change ConfChange) error {
 	if c.err != nil {
@@ -241,7 +241,7 @@ func (c *Core) Campaign() error {
 	return c.rn.Campaign()
 }
 
-// ForgetLeader makes a follower grant pre-votes at once instead of waiting out the leader's silence. Call it only
+// ForgetLeader makes a follower grant pre-votes at once instead of waiting for the election timeout. Call it only
 // with evidence that the leader is dead (PROTOCOL 6.6).
 func (c *Core) ForgetLeader() error {
 	if c.err != nil {
@@ -271,7 +271,7 @@ func (c *Core) SnapshotFailed(id uint64) {
 	}
 }
 
-// HasReady reports whether Ready has something to do.
+// HasReady reports whether a Ready is pending.
 func (c *Core) HasReady() bool { return c.err == nil && c.rn.HasReady() }
 
 // Ready processes one raft Ready completely: persist, send, apply, and perhaps snapshot. It returns false if there was
@@ -301,7 +301,7 @@ func (c *Core) Ready() (Output, bool, error) {
 	return out, true, nil
 }
 
-// sendEarly hands out what does not depend on our disk and returns the rest.
+// sendEarly sends the messages that do not depend on our fsync and returns the rest.
 func (c *Core) sendEarly(all []*raftpb.Message) []*raftpb.Message {
 	var early, late []*raftpb.Message
 	for _, m := range all {
@@ -375,13 +375,13 @@ func (c *Core) apply(e *raftpb.Entry) error {
 	return nil
 }
 
-// emptyChange is what raft wants for a change that was refused: it must be told of every one in the log.
+// emptyChange replaces a rejected change: raft requires ApplyConfChange for every one in the log.
 func emptyChange() *raftpb.ConfChange {
 	return &raftpb.ConfChange{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: proto.Uint64(0)}
 }
 
-// maybeSnapshot also makes a snapshot after each change of the configuration: raft ignores a snapshot in whose
-// configuration the receiver does not occur, so an older one could never feed a new member.
+// maybeSnapshot also takes a snapshot after each configuration change: raft ignores a snapshot whose configuration
+// lacks the receiver, so a new member could never start from an older one.
 func (c *Core) maybeSnapshot() error {
 	entries := c.applied - c.snapshotted
 	if entries < c.opts.SnapshotEvery && c.bytes < snapshotBytes && !c.confChanged {

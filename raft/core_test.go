@@ -250,7 +250,7 @@ func TestCoreMembership(t *testing.T) {
 		t.Fatalf("learner did not catch up: %+v", st)
 	}
 	if l.fsms[4].restored != 1 {
-		t.Fatalf("learner was fed %d snapshots", l.fsms[4].restored)
+		t.Fatalf("learner received %d snapshots", l.fsms[4].restored)
 	}
 	change(ConfChange{Type: AddVoter, ID: 4})
 	victim := l.ids[int(lead)%3]
@@ -353,14 +353,14 @@ func TestCoreStopsAtStoreError(t *testing.T) {
 		t.Fatalf("got %v, %v, %v", out, more, err)
 	}
 	if err := c.Propose([]byte("x")); !errors.Is(err, errDisk) {
-		t.Fatalf("a dead core took a proposal: %v", err)
+		t.Fatalf("a failed core accepted a proposal: %v", err)
 	}
 	if _, _, err := c.Ready(); !errors.Is(err, errDisk) {
-		t.Fatalf("a dead core went on: %v", err)
+		t.Fatalf("a failed core continued: %v", err)
 	}
 }
 
-// TestCoreStopsWithAnOldLog: a member whose log was set back says so, and does not panic.
+// TestCoreStopsWithAnOldLog: a member whose log was rolled back reports that, and does not panic.
 func TestCoreStopsWithAnOldLog(t *testing.T) {
 	l := newTestCluster(t, 1, 2, 3)
 	if err := l.cores[1].Campaign(); err != nil {
@@ -391,7 +391,7 @@ func TestCoreStopsWithAnOldLog(t *testing.T) {
 	}
 }
 
-// TestCoreStopsAtApplyError: what the owner cannot apply ends the core before it applies more or makes a snapshot.
+// TestCoreStopsAtApplyError: an error from the FSM stops the core before it applies more or takes a snapshot.
 func TestCoreStopsAtApplyError(t *testing.T) {
 	s, err := NewMemStore([]uint64{1}, nil)
 	if err != nil {

@@ -38,7 +38,7 @@ func (r raftLogger) Warningf(f string, v ...any) { r.printf(slog.LevelWarn, f, v
 func (r raftLogger) Error(v ...any)              { r.print(slog.LevelError, v) }
 func (r raftLogger) Errorf(f string, v ...any)   { r.printf(slog.LevelError, f, v) }
 
-// A broken invariant of raft is a panic: nothing may go on after it, and the process' death is the fence.
+// A broken invariant of raft is a panic: nothing may continue after it, and the exit of the process fences the node.
 func (r raftLogger) Fatal(v ...any)            { r.Panic(v...) }
 func (r raftLogger) Fatalf(f string, v ...any) { r.Panicf(f, v...) }
 func (r raftLogger) Panic(v ...any)            { panic("raft: " + fmt.Sprint(v...)) }

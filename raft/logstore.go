@@ -21,15 +21,15 @@ type LogStore interface {
 	// synced.
 	Save(hs *raftpb.HardState, entries []*raftpb.Entry, snap *raftpb.Snapshot, mustSync bool) error
 
-	// CreateSnapshot keeps data as the state machine's state at an applied index, durably, and then forgets the
-	// log up to keep entries before it.
+	// CreateSnapshot durably stores data as the state machine's state at an applied index, and then compacts the log,
+	// retaining keep entries before it.
 	CreateSnapshot(index uint64, conf *raftpb.ConfState, data []byte, keep uint64) error
 
 	Close() error
 }
 
-// MemStore is a LogStore without a disk, for tests and the simulator. What was saved is there as long as the value
-// is: to simulate a crash, make a new Core on the same MemStore.
+// MemStore is a LogStore without a disk, for tests and the simulator. Its contents last as long as the value: to
+// simulate a crash, create a new Core on the same MemStore.
 type MemStore struct {
 	*etcdraft.MemoryStorage
 }
@@ -121,8 +121,8 @@ func ForEachCommand(s LogStore, each func(index uint64, command []byte)) error {
 	return nil
 }
 
-// Genesis is at index 1 and term 1 on every founding node, as if one entry had been agreed on already. Index 0
-// would do for raft, but the library treats a snapshot at index 0 as none.
+// Genesis is at index 1 and term 1 on every founding node, as if one entry had been agreed on already. Index 0 would
+// suffice for raft, but the library treats a snapshot at index 0 as none.
 const (
 	genesisIndex = 1
 	genesisTerm  = 1

@@ -39,13 +39,13 @@ const (
 	defaultTick  = 50 * time.Millisecond
 )
 
-// Reasons for which a call of a Node did not reach its loop.
+// Errors of a call that did not reach the Node's loop.
 var (
 	ErrBusy   = errors.New("raft queue is full")
 	ErrClosed = errors.New("raft is closed")
 )
 
-// Node runs a Core: one goroutine that ticks it, feeds it and carries its messages out. All methods are safe for
+// Node runs a Core: one goroutine that ticks it, steps it and sends its messages. All methods are safe for
 // concurrent use and none of them waits for the loop, which may be waiting for the disk, except Close.
 type Node struct {
 	opts NodeOptions
@@ -61,7 +61,7 @@ type Node struct {
 	closeOnce sync.Once
 	closeErr  error
 
-	unreachable []*raftpb.Message // dropped while sending; told to raft after the Ready
+	unreachable []*raftpb.Message // dropped while sending; reported to raft after the Ready
 }
 
 type proposal struct {
@@ -115,7 +115,7 @@ func (n *Node) Propose(data []byte) error {
 	return n.propose(proposal{data: data})
 }
 
-// ProposeConf queues a change of the configuration; see Core.ProposeConf.
+// ProposeConf queues a configuration change; see Core.ProposeConf.
 func (n *Node) ProposeConf(change ConfChange) error {
 	if _, err := change.encode(); err != nil {
 		return fmt.Errorf("propose configuration: %w", err)
@@ -141,7 +141,7 @@ func (n *Node) TransferLeader(id uint64) error {
 // Fatal delivers the error that ended the loop, if one did. The process must exit then (PROTOCOL 4.9).
 func (n *Node) Fatal() <-chan error { return n.fatal }
 
-// Close ends the loop and closes the store. After a fatal error the store is left alone.
+// Close stops the loop and closes the store. After a fatal error the store is left alone.
 func (n *Node) Close() error {
 	n.closeOnce.Do(func() {
 		close(n.stop)

@@ -102,7 +102,7 @@ func (r *recorder) run(cmd *exec.Cmd) error {
 		case ws.Exited() || ws.Signaled():
 			if tid == pid {
 				if ws.ExitStatus() != 0 {
-					return fmt.Errorf("the program ended with status %d, signal %v", ws.ExitStatus(), ws.Signal())
+					return fmt.Errorf("the program exited with status %d, signal %v", ws.ExitStatus(), ws.Signal())
 				}
 				return nil
 			}
@@ -268,7 +268,7 @@ func (r *recorder) readOnce() (map[uint64]inode, error) {
 		return nil
 	})
 	if err != nil {
-		return nil, fmt.Errorf("look at the directory: %w", err)
+		return nil, fmt.Errorf("inspect the directory: %w", err)
 	}
 	return now, nil
 }

@@ -9,7 +9,7 @@ import (
 	etcdraft "go.etcd.io/raft/v3"
 )
 
-// Role is what a member is in raft.
+// Role is a member's raft role.
 type Role uint8
 
 // The roles. A learner is a follower that does not vote.

@@ -49,7 +49,7 @@ func TestSlowVoter(t *testing.T) {
 	}
 }
 
-// elects lets a voter with a quick disk stand, who needs the vote of a slow one.
+// elects lets a voter with a fast disk campaign, which needs the vote of a slow one.
 func elects(t *testing.T, fsync, timeout time.Duration) bool {
 	var led atomic.Bool
 	nodes := network{}

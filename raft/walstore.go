@@ -81,7 +81,7 @@ func markCorrupt(err error) error {
 	return fmt.Errorf("%w: %w", ErrCorrupt, err)
 }
 
-// CreateGenesis makes the store of a founding member: a snapshot at index 1, term 1, with all voters and the state.
+// CreateGenesis creates the store of a founding member: a snapshot at index 1, term 1, with all voters and the state.
 // Every founder must give the same voters and data.
 func CreateGenesis(o WALOptions, voters []uint64, data []byte) error {
 	voters = slices.Sorted(slices.Values(voters))
@@ -91,7 +91,7 @@ func CreateGenesis(o WALOptions, voters []uint64, data []byte) error {
 	return create(o, genesisSnapshot(voters, data))
 }
 
-// CreateEmpty makes the store of a member that joins an existing cluster and is sent a snapshot by the leader.
+// CreateEmpty creates the store of a member that joins an existing cluster and is sent a snapshot by the leader.
 func CreateEmpty(o WALOptions) error { return create(o, nil) }
 
 // create builds the store in a temporary directory and renames it into place.
@@ -171,7 +171,7 @@ func (s *WALStore) newestSnapshot(valid []*walpb.Snapshot) (snap *raftpb.Snapsho
 		wanted = wanted || v.GetIndex() > 0
 	}
 	ids, err := listSnaps(s.path(snapDir))
-	if errors.Is(err, os.ErrNotExist) { // a store is made with this directory, so no crash leaves one without it
+	if errors.Is(err, os.ErrNotExist) { // a store is created with this directory, so no crash leaves one without it
 		return nil, nil, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
 	if err != nil {
@@ -221,8 +221,8 @@ func (s *WALStore) open(snap *raftpb.Snapshot) error {
 	return nil
 }
 
-// readLog opens the log behind the snapshot and reads all of it. A torn end is cut off once; whatever else is wrong
-// is refused.
+// readLog reads the whole log after the snapshot. A torn write at its end is truncated once; any other damage is an
+// error.
 func (s *WALStore) readLog(from *walpb.Snapshot, repair bool) ([]byte, *raftpb.HardState, []*raftpb.Entry, error) {
 	w, err := wal.Open(s.zap, s.path(walDir), from)
 	if err != nil {
@@ -373,7 +373,7 @@ func (s *WALStore) removeSnaps(ids []snapID) error {
 	return nil
 }
 
-// removeSegments deletes the segments that end before index. A segment's name says its first entry.
+// removeSegments deletes the segments that end before index. A segment's name holds the index of its first entry.
 func (s *WALStore) removeSegments(index uint64) error {
 	entries, err := os.ReadDir(s.path(walDir)) // sorted by name, which is sorted by sequence number
 	if err != nil {

@@ -351,7 +351,7 @@ func corruptFile(t *testing.T, path string) {
 	}
 }
 
-func TestOldSegmentsGo(t *testing.T) {
+func TestOldSegmentsAreRemoved(t *testing.T) {
 	dir := genesisDir(t)
 	s := openTest(t, dir)
 	big := strings.Repeat("x", 256<<10)
@@ -373,7 +373,7 @@ func TestOldSegmentsGo(t *testing.T) {
 	expectState(t, copyStore(t, dir), "state", index-1)
 }
 
-// The whole of a member on disk: a Core that is killed and opened again goes on where it was.
+// The whole of a member on disk: a Core that is killed and reopened continues where it was.
 func TestCoreOnDisk(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "raft")
 	if err := CreateGenesis(walOptions(dir), []uint64{7}, nil); err != nil {
@@ -420,7 +420,7 @@ func drainReady(t *testing.T, c *Core) {
 
 var _ etcdraft.Storage = (*WALStore)(nil)
 
-// TestDiskFullDuringSnapshot: a node whose disk is full goes on with the log that it has, and makes the next snapshot when
+// TestDiskFullDuringSnapshot: a node whose disk is full keeps its whole log, and takes the next snapshot when
 // there is free space (PROTOCOL 12.11.f).
 func TestDiskFullDuringSnapshot(t *testing.T) {
 	dir := genesisDir(t)
@@ -432,7 +432,7 @@ func TestDiskFullDuringSnapshot(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := s.CreateSnapshot(8, conf, []byte("eight"), 0); err != nil {
-		t.Fatalf("the node ends: %v", err)
+		t.Fatalf("the node stops: %v", err)
 	}
 	fill(t, s, 10, 12)
 	if err := s.Close(); err != nil {
@@ -469,7 +469,7 @@ func TestDiskFullAtStart(t *testing.T) {
 		fill(t, s, 2, 3)
 		big := entry(4, 2, strings.Repeat("x", segmentBytes))
 		if err := s.Save(hardState(2, 8, 3), []*raftpb.Entry{big}, nil, true); err == nil {
-			t.Error("the log goes on in its next file: the defect is fixed")
+			t.Error("the log continues in its next file: the defect is fixed")
 		}
 	})
 }

@@ -15,7 +15,7 @@ const (
 	maxGroupName = 255
 )
 
-// Reasons for which a frame of a peer is not a message for us.
+// Errors of Decode.
 var (
 	ErrOtherGroup = errors.New("raft message is for another cluster")
 	errBadFrame   = errors.New("raft message is malformed")

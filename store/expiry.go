@@ -49,7 +49,7 @@ func (x *Expiry) Due(s *Store, now time.Duration) (due []cluster.StoreCommand, n
 func (d *Service) Run(ctx context.Context) {
 	defer close(d.ended)
 	var x Expiry
-	began := time.Now() // CLOCK_MONOTONIC: nobody can set it
+	began := time.Now() // CLOCK_MONOTONIC, which cannot be set
 	for {
 		changed := d.Changed() // before the scan, so that no change is missed
 		due, next := x.Due(d.Store, time.Since(began))

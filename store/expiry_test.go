@@ -15,7 +15,7 @@ import (
 func TestExpiry(t *testing.T) {
 	var s Store
 	var x Expiry
-	look := func(now int, want string, wantNext int) {
+	scan := func(now int, want string, wantNext int) {
 		t.Helper()
 		due, next := x.Due(&s, time.Duration(now)*time.Second)
 		var got []string
@@ -29,18 +29,18 @@ func TestExpiry(t *testing.T) {
 			t.Errorf("after %d s: %q are due and the next at %s; want %q, %d s", now, got, next, want, wantNext)
 		}
 	}
-	look(0, "", 0)
+	scan(0, "", 0)
 	_, _ = s.Apply(1, put("stays", ""))
 	_, _ = s.Apply(2, cluster.StoreCommand{Key: "a", TTLMS: 10000})
-	look(100, "", 110)
+	scan(100, "", 110)
 	_, _ = s.Apply(3, cluster.StoreCommand{Key: "b", TTLMS: 5000})
-	look(104, "", 109)
+	scan(104, "", 109)
 	_, _ = s.Apply(4, cluster.StoreCommand{Key: "a", TTLMS: 10000})
-	look(109, "b3", 110)
-	look(110, "b3", 111) // the proposal may have been lost
+	scan(109, "b3", 110)
+	scan(110, "b3", 111) // the proposal may have been lost
 	_, _ = s.Apply(5, cluster.StoreCommand{Key: "b", Delete: true})
-	look(118, "", 119)
-	look(119, "a4", 120)
+	scan(118, "", 119)
+	scan(119, "a4", 120)
 	for i := range 100 {
 		_, _ = s.Apply(uint64(10+i), cluster.StoreCommand{Key: fmt.Sprint(i), TTLMS: 1})
 	}

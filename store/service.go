@@ -29,7 +29,7 @@ const (
 var (
 	ErrRefused = errors.New("nothing was done") // may succeed later
 	ErrBusy    = fmt.Errorf("too many requests at once: %w", ErrRefused)
-	ErrInDoubt = errors.New("there is no outcome yet: it may have been done, or may still be")
+	ErrInDoubt = errors.New("the outcome is not known yet: the request may have been applied, or may still be")
 )
 
 // InvalidError rejects a request that can never succeed.
@@ -164,7 +164,7 @@ func (d *Service) ReadBarrier(ctx context.Context) error {
 
 // Watch reports every key with a prefix, and then every change, until ctx ends or the node stops. Rapid changes of one
 // key are coalesced.
-func (d *Service) Watch(ctx context.Context, prefix string, tell func(Entry) error) error {
+func (d *Service) Watch(ctx context.Context, prefix string, notify func(Entry) error) error {
 	known := map[string]uint64{}
 	for {
 		changed := d.Changed() // before the scan, so that no change is missed
@@ -175,13 +175,13 @@ func (d *Service) Watch(ctx context.Context, prefix string, tell func(Entry) err
 				continue
 			}
 			known[e.Key] = e.Version
-			if err := tell(e); err != nil {
+			if err := notify(e); err != nil {
 				return err
 			}
 		}
 		for key := range gone {
 			delete(known, key)
-			if err := tell(Entry{Key: key}); err != nil {
+			if err := notify(Entry{Key: key}); err != nil {
 				return err
 			}
 		}

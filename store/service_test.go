@@ -49,7 +49,7 @@ func newSingleNode() *singleNode {
 	return a
 }
 
-func TestDesk(t *testing.T) {
+func TestService(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, ctx := newSingleNode(), t.Context()
 		if e, err := a.Do(ctx, put("k", "v")); err != nil || e.Value != "v" || e.Version == 0 {
@@ -76,7 +76,7 @@ func TestDesk(t *testing.T) {
 			t.Errorf("without an outcome: %v after %s", err, time.Since(began))
 		}
 		if err := a.ReadBarrier(ctx); !errors.Is(err, ErrInDoubt) {
-			t.Errorf("a read that must be true, without the others: %v", err)
+			t.Errorf("a linearizable read, without the others: %v", err)
 		}
 		a.Closed = func() string { return "closed" }
 		if _, err := a.Do(ctx, put("k", "x")); !errors.Is(err, ErrRefused) {
@@ -114,15 +114,15 @@ func TestFlood(t *testing.T) {
 	})
 }
 
-// TestWatch: a watcher hears of what there is, of changes, and of keys that expire. Others' keys are none of its business.
+// TestWatch: a watcher receives existing keys, changes and expirations, but only for its prefix.
 func TestWatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newSingleNode()
 		ctx, stop := context.WithCancel(t.Context())
-		heard := make(chan string, 10)
+		received := make(chan string, 10)
 		next := func(want string) {
 			t.Helper()
-			if got := <-heard; got != want {
+			if got := <-received; got != want {
 				t.Errorf("heard %q, not %q", got, want)
 			}
 		}
@@ -136,10 +136,10 @@ func TestWatch(t *testing.T) {
 		do(put("b", ""))
 		go a.Run(ctx)
 		go func() {
-			if err := a.Watch(ctx, "a/", func(e Entry) error { heard <- fmt.Sprint(e.Key, e.Value, e.Version); return nil }); err != nil {
+			if err := a.Watch(ctx, "a/", func(e Entry) error { received <- fmt.Sprint(e.Key, e.Value, e.Version); return nil }); err != nil {
 				t.Error(err)
 			}
-			close(heard)
+			close(received)
 		}()
 		next("a/1first1")
 		do(put("b", ""))
@@ -153,8 +153,8 @@ func TestWatch(t *testing.T) {
 		do(cluster.StoreCommand{Key: "a/1", Delete: true})
 		next("a/10")
 		stop()
-		if e, open := <-heard; open {
-			t.Errorf("heard %q at the end", e)
+		if e, open := <-received; open {
+			t.Errorf("received %q at the end", e)
 		}
 	})
 }

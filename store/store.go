@@ -50,11 +50,11 @@ type Store struct {
 	entries map[string]Entry
 	size    int
 	base    uint64        // is added to an index of the log to make a version
-	changed chan struct{} // closed at the next change; nil: nobody waits for it
+	changed chan struct{} // closed at the next change; nil: no waiter
 }
 
-// Apply carries out the command at an index of the log. An error means that it changed nothing, and is the same on every node. The
-// entry is what was put or deleted, or what there is instead.
+// Apply applies the command at an index of the log. An error means that it changed nothing, and is the same on every
+// node. The entry is what was put or deleted, or the existing one if the command was refused.
 func (s *Store) Apply(index uint64, c cluster.StoreCommand) (Entry, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -135,7 +135,7 @@ func (s *Store) list(want func(Entry) bool) []Entry {
 	return all
 }
 
-// snapshot is the store in a snapshot of raft.
+// snapshot is the store's format in a raft snapshot.
 type snapshot struct {
 	Base    uint64  `json:"base,omitempty"`
 	Entries []Entry `json:"entries,omitempty"`
@@ -169,7 +169,7 @@ func (n snapshot) encode() []byte {
 // higher versions than this node (PROTOCOL 18.6).
 const recoveryVersionGap = 1 << 40
 
-// Recovered is what Encode would return in the cluster that follows this one.
+// Recovered returns the encoded store for the cluster that is recovered from this one.
 func (s *Store) Recovered() []byte {
 	n := s.snapshot()
 	n.Base += recoveryVersionGap

@@ -100,7 +100,7 @@ func TestSnapshot(t *testing.T) {
 		t.Fatal(err)
 	}
 	if e, err := next.Apply(2, put("b", "new")); err != nil || e.Version <= 8 {
-		t.Errorf("after a recovery, whose log begins anew, a put gives %+v, %v", e, err)
+		t.Errorf("after a recovery, whose log restarts, a put gives %+v, %v", e, err)
 	}
 	if err := again.Restore([]byte("{")); err == nil {
 		t.Error("nonsense was read")

@@ -45,7 +45,7 @@ func run(t *testing.T, c *pgconn.PgConn) {
 	pgtest.Query(t, c, text)
 }
 
-// follow is what makes a standby of s.
+// follow returns what is needed to start a standby of s.
 func follow(s *pgtest.Server) string {
 	return fmt.Sprintf("primary_conninfo='host=%s port=%d user=postgres'\n", s.Lab.Dir, s.Port)
 }
@@ -106,7 +106,7 @@ func TestContractFunctions(t *testing.T) {
 			}
 			for _, c := range []*pgconn.PgConn{primary, reading, replica} {
 				got := pgtest.Query(t, c, call(f))
-				if order := strings.HasPrefix(got[0], "pg2-"); order {
+				if isCommand := strings.HasPrefix(got[0], "pg2-"); isCommand {
 					id, _, _ := strings.Cut(got[0], "|")
 					if again := pgtest.Query(t, c, "select * from pgquorum.operation('"+id+"')"); !slices.Equal(got, again) {
 						t.Errorf("%s: %q, and asked again %q", f.name, got, again)
@@ -170,7 +170,7 @@ func TestContractWaiterDoesNotStopReplay(t *testing.T) {
 	})
 }
 
-// The store works where Postgres lets nobody write, and gives every value back as it was.
+// The store works where Postgres is read-only, and returns every value unchanged.
 func TestContractStore(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		s, _ := install(t, l)
@@ -179,7 +179,7 @@ func TestContractStore(t *testing.T) {
 		standby.Start()
 		c := standby.Conn()
 		pgtest.Query(t, c, "begin read only")
-		for _, x := range []struct{ asks, rows string }{
+		for _, x := range []struct{ query, rows string }{
 			{"select pgquorum.store_put('lock', 'me', 0, '1 min 1.5 s')", "41"},
 			{"select pgquorum.store_put('lock', 'you', 0)", ""},
 			{"select * from pgquorum.store_get('lock')", "me|41|61500"},
@@ -191,8 +191,8 @@ func TestContractStore(t *testing.T) {
 			{"select * from pgquorum.store_get('lock')", ""},
 			{"select * from pgquorum.store_list('lo')", ""},
 		} {
-			if got := strings.Join(pgtest.Query(t, c, x.asks), " "); got != x.rows {
-				t.Errorf("%s: %q, want %q", x.asks, got, x.rows)
+			if got := strings.Join(pgtest.Query(t, c, x.query), " "); got != x.rows {
+				t.Errorf("%s: %q, want %q", x.query, got, x.rows)
 			}
 		}
 		app := s.ConnAs("app")
@@ -204,7 +204,7 @@ func TestContractStore(t *testing.T) {
 			t.Logf("%d bytes take %s", len(value), time.Since(began))
 		}
 		pgtest.Query(t, app, "select pgquorum.store_put('k', 'v', -1, null)")
-		for asks, why := range map[string]string{
+		for query, why := range map[string]string{
 			"select pgquorum.store_put('k', repeat('x', 16385))": "at most 16384 bytes",
 			"select pgquorum.store_put('k', null)":               "not null",
 			"select pgquorum.store_put(null, 'v')":               "at least one character",
@@ -212,14 +212,14 @@ func TestContractStore(t *testing.T) {
 			"select pgquorum.store_put('k', 'v', ttl => '0')":    "not a time to live",
 			"select * from pgquorum.store_list()":                "permission denied",
 		} {
-			if rows, err := pgtest.TryQuery(app, asks); err == nil || !strings.Contains(err.Error(), why) {
-				t.Errorf("%s: %q, %v, want %q", asks, rows, err, why)
+			if rows, err := pgtest.TryQuery(app, query); err == nil || !strings.Contains(err.Error(), why) {
+				t.Errorf("%s: %q, %v, want %q", query, rows, err, why)
 			}
 		}
 	})
 }
 
-// What makes the extension also updates it: old functions are replaced, and who may use one stays as it is.
+// The install script also updates the extension: old functions are replaced, and privileges are preserved.
 func TestContractUpdate(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		s, _ := install(t, l)
@@ -229,14 +229,14 @@ func TestContractUpdate(t *testing.T) {
 			drop function pgquorum.store_put, pgquorum.store_get, pgquorum.status; create function pgquorum.status() returns table (old text) language sql as 'select 1::text';
 			create or replace function pgquorum.health() returns table (node text, ready boolean, reason text) language sql as 'select 1::text, true, 1::text'`)
 		run(t, c)
-		for asks, want := range map[string]string{
+		for query, want := range map[string]string{
 			"select node from pgquorum.status()": "pg2", "select node from pgquorum.health()": "pg2", "select pgquorum.store_put('k', 'v')": "41",
 			`select string_agg(concat_ws(' ', r, f), ', ' order by r, f) from unnest('{app,oncall,pg_monitor,public}'::text[]) r,
 				unnest('{"ask(text,text)",leader(),pause(),resume(),status(),"store_get(text,boolean)"}'::text[]) f
 				where has_function_privilege(r, 'pgquorum.' || f, 'execute')`: "oncall pause(), pg_monitor status()",
 		} {
-			if got := pgtest.Query(t, c, asks); !slices.Equal(got, []string{want}) {
-				t.Errorf("%s: %q, want %q", asks, got, want)
+			if got := pgtest.Query(t, c, query); !slices.Equal(got, []string{want}) {
+				t.Errorf("%s: %q, want %q", query, got, want)
 			}
 		}
 	})
@@ -284,9 +284,9 @@ func TestContractAttacks(t *testing.T) {
 		// A string stays one literal, whatever it contains.
 		const evil = `a'); select pause(); --`
 		pgtest.Query(t, s.Conn(), "select * from pgquorum.member_remove($$"+evil+"$$)")
-		const worse = `a\' , pause()`
-		pgtest.Query(t, s.Conn(), "select * from pgquorum.member_remove($$"+worse+"$$)")
-		if want := []cluster.Request{{Op: cluster.OpPause}, {Op: cluster.OpRemove, Target: evil}, {Op: cluster.OpRemove, Target: worse}}; !slices.Equal(n.took, want) {
+		const hostile = `a\' , pause()`
+		pgtest.Query(t, s.Conn(), "select * from pgquorum.member_remove($$"+hostile+"$$)")
+		if want := []cluster.Request{{Op: cluster.OpPause}, {Op: cluster.OpRemove, Target: evil}, {Op: cluster.OpRemove, Target: hostile}}; !slices.Equal(n.took, want) {
 			t.Errorf("orders %v, want %v", n.took, want)
 		}
 
@@ -313,7 +313,7 @@ func TestContractEncoding(t *testing.T) {
 			t.Errorf("%q", rows)
 		}
 		if _, err := pgtest.TryQuery(c, "select * from pgquorum.store_list()"); err == nil || !strings.Contains(err.Error(), "this client or database uses LATIN1") {
-			t.Errorf("the store, whose texts must stay as they are: %v", err)
+			t.Errorf("the store, whose strings must not be changed: %v", err)
 		}
 	})
 }

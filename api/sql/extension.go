@@ -21,7 +21,7 @@ var script []byte
 // files returns the extension's files by name. One script both installs it and updates from any version. It is
 // installed under the older versions' names too, for databases that have one of them.
 func files() map[string][]byte {
-	all := map[string][]byte{"pgquorum.control": fmt.Appendf(nil, "comment = 'pgquorum in SQL: the status of the cluster, orders to it, and its store'\n"+
+	all := map[string][]byte{"pgquorum.control": fmt.Appendf(nil, "comment = 'pgquorum in SQL: cluster status, commands and the key-value store'\n"+
 		"default_version = '%d'\nschema = pg_catalog\nrelocatable = false\n", version)}
 	for old := 1; old < version; old++ {
 		all[fmt.Sprintf("pgquorum--%d.sql", old)] = script

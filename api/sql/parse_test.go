@@ -39,7 +39,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// FuzzParse: however a text is quoted, it arrives as it was, and nothing of it becomes another part of the statement.
+// FuzzParse: however a string is quoted, it arrives unchanged, and nothing of it becomes another part of the statement.
 func FuzzParse(f *testing.F) {
 	for _, s := range []string{"", "pg1", "a'b", "a', 'b", `\'`, "$1", "a');select pause();--", "null", "from f("} {
 		f.Add(s)

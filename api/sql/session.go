@@ -71,7 +71,7 @@ func (n *session) startup(c net.Conn, welcome bool) bool {
 			}
 		case *pgproto3.StartupMessage:
 			if !welcome {
-				n.b.Send(&pgproto3.ErrorResponse{Severity: "FATAL", SeverityUnlocalized: "FATAL", Code: "28000", Message: "this socket is for root and for the user of Postgres"})
+				n.b.Send(&pgproto3.ErrorResponse{Severity: "FATAL", SeverityUnlocalized: "FATAL", Code: "28000", Message: "this socket is for root and the postgres user only"})
 				_ = n.b.Flush()
 				return false
 			}
@@ -178,7 +178,7 @@ func (n *session) handleExtended(m pgproto3.FrontendMessage) {
 			q = n.prepared[m.Name]
 		}
 		if q == nil {
-			n.fail(codeSyntax, fmt.Errorf("there is no statement %q", m.Name))
+			n.fail(codeSyntax, fmt.Errorf("prepared statement %q does not exist", m.Name))
 			return
 		}
 		if m.ObjectType == 'S' {
@@ -192,7 +192,7 @@ func (n *session) handleExtended(m pgproto3.FrontendMessage) {
 	case *pgproto3.Execute:
 		q := n.portals[m.Portal]
 		if q == nil {
-			n.fail(codeSyntax, fmt.Errorf("there is no portal %q", m.Portal))
+			n.fail(codeSyntax, fmt.Errorf("portal %q does not exist", m.Portal))
 		} else if rows, ok := n.run(q); ok {
 			n.send(q, rows)
 		}
@@ -237,7 +237,7 @@ func (q *query) parameters() []uint32 {
 // bind returns a copy of the statement with its parameters bound.
 func (q *query) bind(m *pgproto3.Bind) (*query, error) {
 	if q == nil {
-		return nil, fmt.Errorf("there is no statement %q", m.PreparedStatement)
+		return nil, fmt.Errorf("prepared statement %q does not exist", m.PreparedStatement)
 	}
 	if needed := len(q.parameters()); needed != len(m.Parameters) {
 		return nil, fmt.Errorf("the statement requires %d parameters, but %d were supplied", needed, len(m.Parameters))

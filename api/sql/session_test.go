@@ -76,7 +76,7 @@ func TestOtherStatements(t *testing.T) {
 		"select drop_all()":           "there is no function drop_all",
 		"select member_remove()":      "the function is member_remove(node)",
 		"select switchover('a', 'b')": "the function is switchover([node])",
-		"select explain('x')":         `"x" is not a number`,
+		"select explain('x')":         `"x" is not a valid number`,
 		"select operation('pg3-abc')": "query pg3, which ran this operation: it does not answer",
 		"select operation('pg2-abc')": "pg2 no longer knows this operation",
 		"select operation('abc')":     "is not an operation id",
@@ -129,14 +129,14 @@ func TestCommandOutlivesItsSession(t *testing.T) {
 // TestPeerCredentials: the socket's mode lets anyone connect, and the server checks the peer credentials.
 func TestPeerCredentials(t *testing.T) {
 	if os.Geteuid() != 0 {
-		t.Skip("only root can be somebody else")
+		t.Skip("only root can switch users")
 	}
 	dir := shortTempDir(t)
 	start(t, dir)
 	if err := os.Chmod(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	said := make(chan string)
+	response := make(chan string)
 	go func() {
 		runtime.LockOSThread() // this thread is another user's from now on, and ends with the function
 		const keep, nobody = ^uintptr(0), 65534
@@ -151,9 +151,9 @@ func TestPeerCredentials(t *testing.T) {
 		b := make([]byte, 1000)
 		n, _ := unix.Read(fd, b)
 		unix.Close(fd)
-		said <- string(b[:max(0, n)]) + errors.Join(err, e).Error()
+		response <- string(b[:max(0, n)]) + errors.Join(err, e).Error()
 	}()
-	if got := <-said; !strings.Contains(got, "this socket is for root") {
-		t.Errorf("somebody else is told %q", got)
+	if got := <-response; !strings.Contains(got, "this socket is for root") {
+		t.Errorf("another user gets %q", got)
 	}
 }

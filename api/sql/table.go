@@ -72,7 +72,7 @@ func viewFunction[T any](name, help string, arguments []argument, rows func(v *v
 		if len(values) > 0 && !values[0].null {
 			var err error
 			if n, err = strconv.ParseUint(values[0].text, 10, 64); err != nil {
-				return nil, fmt.Errorf("%q is not a number that %s takes", values[0].text, name)
+				return nil, fmt.Errorf("%q is not a valid number for %s", values[0].text, name)
 			}
 		}
 		return rows(s.opt.Node.View(), n), nil

@@ -48,7 +48,7 @@ func parseAddress(address string) (location, error) {
 		return location{}, fmt.Errorf("%q is not a bucket address: write %s", address, addressForms)
 	}
 	if !strings.HasPrefix(address, "file:///") && userInfoPattern().MatchString(rest) {
-		return location{}, errors.New("the address of the bucket has a user or a password in it: take that out, " +
+		return location{}, errors.New("the bucket address contains a user name or password: remove it, " +
 			"and set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
 	}
 	switch scheme {

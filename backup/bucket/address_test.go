@@ -45,12 +45,12 @@ func TestParseErrors(t *testing.T) {
 		"s3://abc?endpont=h":                 `the address of bucket abc has the option "endpont", which does not exist: there are endpoint, region, tls, path, list, conditional`,
 		"s3://abc?tls=no":                    `the address of bucket abc has tls=no: it is on or off`,
 		"s3://abc?a=%zz":                     `s3://abc: malformed query string: write NAME=VALUE&NAME=VALUE`,
-		"s3://AKIA:hunter2@abc/p":            `the address of the bucket has a user or a password in it: take that out, and set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY`,
-		"s3://AKIA:hunter2/x@abc/p":          `the address of the bucket has a user or a password in it: take that out, and set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY`,
-		"s3://abc/p?endpoint=AKIA:hunter2@h": `the address of the bucket has a user or a password in it: take that out, and set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY`,
-		"file://AKIA:hunter2@nas/p":          `the address of the bucket has a user or a password in it: take that out, and set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY`,
+		"s3://AKIA:hunter2@abc/p":            `the bucket address contains a user name or password: remove it, and set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY`,
+		"s3://AKIA:hunter2/x@abc/p":          `the bucket address contains a user name or password: remove it, and set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY`,
+		"s3://abc/p?endpoint=AKIA:hunter2@h": `the bucket address contains a user name or password: remove it, and set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY`,
+		"file://AKIA:hunter2@nas/p":          `the bucket address contains a user name or password: remove it, and set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY`,
 		"s3://abc?secret_key=hunter2":        `the address of bucket abc has the option "secret_key", which does not exist: there are endpoint, region, tls, path, list, conditional`,
-		"https://AKIA:hunter2@abc/p?x=y":     `the address of the bucket has a user or a password in it: take that out, and set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY`,
+		"https://AKIA:hunter2@abc/p?x=y":     `the bucket address contains a user name or password: remove it, and set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY`,
 	} {
 		_, err := Open(address, Credentials{KeyID: "AKIA", Secret: "hunter2"})
 		if err == nil || err.Error() != want {

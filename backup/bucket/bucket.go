@@ -38,7 +38,7 @@ type Bucket interface {
 	Head(ctx context.Context, key string) (Info, error)
 	// List returns all objects whose keys begin with prefix, sorted by key.
 	List(ctx context.Context, prefix string) ([]Info, error)
-	// Delete removes objects; a missing one is no error. It returns ErrForbidden for an object lock or a missing
+	// Delete removes objects; a missing one is not an error. It returns ErrForbidden for an object lock or a missing
 	// permission.
 	Delete(ctx context.Context, keys ...string) error
 	// String returns the address, without secrets.
@@ -65,7 +65,7 @@ func Open(address string, c Credentials) (Bucket, error) {
 		return &dirBucket{root: p.dir}, nil
 	}
 	if (c.KeyID == "") != (c.Secret == "") { // the server would only answer AccessDenied
-		return nil, errors.New("AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY belong together, and only one of them is set")
+		return nil, errors.New("AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY are both required, but only one of them is set")
 	}
 	return newS3(p, c), nil
 }
@@ -120,5 +120,5 @@ func checkSum(sum string) error {
 }
 
 func wrongSize(got, want int64) error {
-	return fmt.Errorf("the object should have %d bytes, and its source gave %d", want, got)
+	return fmt.Errorf("the object should have %d bytes, but its source returned %d", want, got)
 }

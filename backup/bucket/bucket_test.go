@@ -140,8 +140,8 @@ func TestOnce(t *testing.T) {
 	})
 }
 
-// TestOnceAtOnce: of many concurrent writers of one key, one wins, and the object has that writer's checksum.
-func TestOnceAtOnce(t *testing.T) {
+// TestConcurrentPutOnce: of many concurrent writers of one key, one wins, and the object has that writer's checksum.
+func TestConcurrentPutOnce(t *testing.T) {
 	forEachBackend(t, func(t *testing.T, b Bucket) {
 		if strings.HasSuffix(t.Name(), "no_conditions") {
 			return // impossible without conditional writes
@@ -164,7 +164,7 @@ func TestOnceAtOnce(t *testing.T) {
 			text, info := read(t, b, key)
 			for i, err := range errs {
 				if won := text == fmt.Sprint("writer ", i); won && (err != nil || info.Sum != fmt.Sprint(i)) || !won && !errors.Is(err, ErrExists) {
-					t.Errorf("%s: writer %d heard %v; there is %q with the sum %q", key, i, err, text, info.Sum)
+					t.Errorf("%s: writer %d got %v; there is %q with the sum %q", key, i, err, text, info.Sum)
 				}
 			}
 		}
@@ -210,8 +210,8 @@ func TestDelete(t *testing.T) {
 	})
 }
 
-// TestWholeOrNot: however the source fails, no partial object is visible, and an existing one stays.
-func TestWholeOrNot(t *testing.T) {
+// TestPutIsAtomic: however the source fails, no partial object is visible, and an existing one stays.
+func TestPutIsAtomic(t *testing.T) {
 	forEachBackend(t, func(t *testing.T, b Bucket) {
 		put(t, b, "old", "old", Options{Sum: "1"})
 		large := bytes.Repeat([]byte("0123456789abcdef"), 1<<17)
@@ -274,7 +274,7 @@ func TestKeys(t *testing.T) {
 			}
 		}
 		if err := b.Put(t.Context(), "a", strings.NewReader("x"), Options{Sum: "two words"}); err == nil {
-			t.Error("a sum with a space was taken")
+			t.Error("a checksum with a space was accepted")
 		}
 	})
 }

@@ -81,7 +81,7 @@ func TestCrash(t *testing.T) {
 	}
 }
 
-func TestSumsAreNotLeft(t *testing.T) {
+func TestNoOrphanedChecksums(t *testing.T) {
 	top := t.TempDir()
 	b := open(t, "file://"+top, Credentials{})
 	for range 3 {

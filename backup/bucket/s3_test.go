@@ -145,7 +145,7 @@ func TestFaults(t *testing.T) {
 		"away":      "connection reset by peer",
 		"cut-write": "",
 		"slow-down": "SlowDown on PutObject: Please reduce your request rate",
-		"read-only": "AccessDenied on PutObject: Access Denied (the key needs the rights to get, put, list and delete objects)",
+		"read-only": "AccessDenied on PutObject: Access Denied (the key needs permission to get, put, list and delete objects)",
 		"clock":     "RequestTimeTooSkewed on PutObject: The difference between the request time and the current time is too large (this machine's clock is 17 min behind)",
 	} {
 		for _, size := range []int{100, testPart + 100} {
@@ -269,7 +269,7 @@ func TestRefusals(t *testing.T) {
 	for _, c := range []struct{ address, key, secret, want string }{
 		{"s3://backups?tls=off&endpoint=" + host, "AKIB", secret, "InvalidAccessKeyId on GetObject: The AWS Access Key Id you provided does not exist in our records (" + host + " does not know this AWS_ACCESS_KEY_ID)"},
 		{"s3://backups?tls=off&endpoint=" + host, "AKIA", secret + "x", "SignatureDoesNotMatch on GetObject: The request signature we calculated does not match the signature you provided (AWS_SECRET_ACCESS_KEY does not belong to AWS_ACCESS_KEY_ID)"},
-		{"s3://other?tls=off&endpoint=" + host, "AKIA", secret, "NoSuchBucket on GetObject: The specified bucket does not exist (make bucket other on " + host + " first)"},
+		{"s3://other?tls=off&endpoint=" + host, "AKIA", secret, "NoSuchBucket on GetObject: The specified bucket does not exist (create bucket other on " + host + " first)"},
 		{"s3://backups?tls=off&region=nbg1&endpoint=" + host, "AKIA", secret, "AuthorizationHeaderMalformed on GetObject: The authorization header is malformed; the region 'nbg1' is wrong; expecting 'fsn1' (write region=fsn1 in the address)"},
 		{"s3://backups?endpoint=" + host, "AKIA", secret, host + " has no TLS: write &tls=off in the address"},
 		{"s3://backups?tls=off&endpoint=" + plain.Listener.Addr().String(), "AKIA", secret, "404 Not Found on GetObject (is endpoint=" + plain.Listener.Addr().String() + " the address of an S3 store?)"},

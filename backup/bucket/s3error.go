@@ -83,9 +83,9 @@ func (s *s3Bucket) advise(f *responseError, date string) string {
 	case "ExpiredToken", "InvalidToken":
 		return "the temporary credentials have expired"
 	case "AccessDenied", "403 Forbidden":
-		return "the key needs the rights to get, put, list and delete objects"
+		return "the key needs permission to get, put, list and delete objects"
 	case "NoSuchBucket":
-		return fmt.Sprintf("make bucket %s on %s first", s.loc.bucket, host)
+		return fmt.Sprintf("create bucket %s on %s first", s.loc.bucket, host)
 	case "RequestTimeTooSkewed":
 		there, err := http.ParseTime(date)
 		if err != nil {

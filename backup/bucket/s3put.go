@@ -29,8 +29,8 @@ const (
 )
 
 // partSizeFor returns the part size for an object. Some servers require all parts but the last to be equal.
-func partSizeFor(size, least int64) int64 {
-	return max(least, (size+maxParts-1)/maxParts)
+func partSizeFor(size, minSize int64) int64 {
+	return max(minSize, (size+maxParts-1)/maxParts)
 }
 
 func (s *s3Bucket) Put(ctx context.Context, key string, r io.Reader, o Options) error {

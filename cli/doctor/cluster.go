@@ -69,16 +69,16 @@ func checkService(d status.Doc) status.Check {
 	if d.Primary == "" {
 		return trouble(name, "there is no primary: %s", NoPrimary(d))
 	}
-	var texts []string
+	var findings []string
 	if d.Waits != nil {
-		texts = append(texts, "commits wait: "+d.Waits.Why)
+		findings = append(findings, "commits wait: "+d.Waits.Why)
 	}
 	for _, a := range Alarms(d) {
-		texts = append(texts, a.Name+": "+a.Text)
+		findings = append(findings, a.Name+": "+a.Text)
 	}
 	switch {
-	case len(texts) > 0:
-		return trouble(name, "%s", strings.Join(texts, ". "))
+	case len(findings) > 0:
+		return trouble(name, "%s", strings.Join(findings, ". "))
 	case !d.Redundant && len(d.Members) > 1:
 		return trouble(name, "%s is the primary, but the cluster is not redundant: pgquorum status shows why", d.Primary)
 	}
@@ -95,31 +95,31 @@ func NoPrimary(d status.Doc) string {
 
 // checkMembers checks that no member reports trouble.
 func checkMembers(d status.Doc) status.Check {
-	var texts []string
+	var findings []string
 	if d.Backups != nil && d.Backups.Lacking != "" {
-		texts = append(texts, d.Backups.Lacking)
+		findings = append(findings, d.Backups.Lacking)
 	}
 	for _, m := range d.Members {
 		for _, text := range MemberProblems(m) {
-			texts = append(texts, m.Name+": "+strings.TrimPrefix(text, troublePrefix))
+			findings = append(findings, m.Name+": "+strings.TrimPrefix(text, troublePrefix))
 		}
 	}
-	if len(texts) > 0 {
-		return trouble("nodes", "%s", strings.Join(texts, "; "))
+	if len(findings) > 0 {
+		return trouble("nodes", "%s", strings.Join(findings, "; "))
 	}
 	return ok("nodes", "no problems reported")
 }
 
 // checkLinks checks that this node reaches every other node by name on the cluster port.
 func checkLinks(d status.Doc) status.Check {
-	var texts []string
+	var findings []string
 	for _, m := range d.Members {
 		if m.State == status.StateUnreachable {
-			texts = append(texts, m.Name+": "+m.WhyNot)
+			findings = append(findings, m.Name+": "+m.WhyNot)
 		}
 	}
-	if len(texts) > 0 {
-		return trouble("names", "%s cannot reach %s", d.Node, strings.Join(texts, "; "))
+	if len(findings) > 0 {
+		return trouble("names", "%s cannot reach %s", d.Node, strings.Join(findings, "; "))
 	}
 	return ok("names", "%s reaches every other node by name", d.Node)
 }
@@ -153,13 +153,13 @@ func mergeNodeChecks(answers map[string]NodeFacts) []status.Check {
 const maxClockSkew = time.Second
 
 func checkClocks(self string, answers map[string]NodeFacts) status.Check {
-	var off, heard []string
+	var off, answered []string
 	for _, node := range slices.Sorted(maps.Keys(answers)) {
 		a := answers[node]
 		if a.Err != nil || node == self {
 			continue
 		}
-		heard = append(heard, node)
+		answered = append(answered, node)
 		at := time.UnixMilli(a.At)
 		if ahead := at.Sub(a.Heard); ahead > maxClockSkew {
 			off = append(off, fmt.Sprintf("%s is %s ahead", node, ahead.Round(time.Second)))
@@ -171,7 +171,7 @@ func checkClocks(self string, answers map[string]NodeFacts) status.Check {
 	switch {
 	case len(off) > 0:
 		return trouble("clocks", "compared with %s, %s: synchronize the machines' clocks with NTP, or now() jumps when the primary changes", self, strings.Join(off, ", "))
-	case len(heard) == 0 && len(answers) > 1:
+	case len(answered) == 0 && len(answers) > 1:
 		return unknown("clocks", errors.New("no other node answers"))
 	}
 	return ok("clocks", "less than a second apart")
@@ -179,17 +179,17 @@ func checkClocks(self string, answers map[string]NodeFacts) status.Check {
 
 // checkVersions checks that all nodes run the same pgquorum, in an image that matches their data.
 func checkVersions(d status.Doc) status.Check {
-	var texts, silent, blind []string
+	var findings, silent, unchecked []string
 	if d.Update != "" {
-		texts = append(texts, "the update is "+d.Update+": start every node with the same image")
+		findings = append(findings, "the update is "+d.Update+": start every node with the same image")
 	}
 	for _, m := range d.Members {
 		for _, text := range m.Differs {
-			texts = append(texts, m.Name+": "+text)
+			findings = append(findings, m.Name+": "+text)
 		}
 		for _, text := range m.Advice {
 			if strings.HasPrefix(text, cluster.NotCompared) {
-				blind = append(blind, m.Name+": "+text)
+				unchecked = append(unchecked, m.Name+": "+text)
 			}
 		}
 		if m.Role != status.RoleWitness && m.State != status.StateServing && m.State != status.StateStreaming {
@@ -197,12 +197,12 @@ func checkVersions(d status.Doc) status.Check {
 		}
 	}
 	switch {
-	case len(texts) > 0:
-		return trouble("versions", "%s", strings.Join(texts, "; "))
+	case len(findings) > 0:
+		return trouble("versions", "%s", strings.Join(findings, "; "))
 	case len(silent) > 0:
 		return unknown("versions", fmt.Errorf("%s neither serves nor streams", strings.Join(silent, ", ")))
-	case len(blind) > 0:
-		return status.Check{Name: "versions", State: Unknown, Text: strings.Join(blind, "; ")}
+	case len(unchecked) > 0:
+		return status.Check{Name: "versions", State: Unknown, Text: strings.Join(unchecked, "; ")}
 	}
 	return ok("versions", "collation and extension versions match the data")
 }

@@ -16,8 +16,8 @@ import (
 
 func TestJudge(t *testing.T) {
 	for _, c := range []struct {
-		got         status.Check
-		state, says string
+		got             status.Check
+		state, wantText string
 	}{
 		{judgeDisk("/data", 30*gb, 100*gb), OK, "30 GB of 100 GB"},
 		{judgeDisk("/data", 4*gb, 100*gb), Trouble, "4096 MB of 100 GB are free at /data"},
@@ -32,8 +32,8 @@ func TestJudge(t *testing.T) {
 		{judgeLimits(0, 100, 100), Trouble, "raise pids_limit (docker run --pids-limit) to 150"},
 		{judgeLimits(0, 150, 100), OK, "no process"},
 	} {
-		if c.got.State != c.state || !strings.Contains(c.got.Text, c.says) {
-			t.Errorf("got %+v, want %s with %q", c.got, c.state, c.says)
+		if c.got.State != c.state || !strings.Contains(c.got.Text, c.wantText) {
+			t.Errorf("got %+v, want %s with %q", c.got, c.state, c.wantText)
 		}
 	}
 }
@@ -186,10 +186,10 @@ func TestSettings(t *testing.T) {
 	}
 }
 
-// TestFilesOfNodes: a rule that only one node has is gone after a failover, and a comment is not. Replaced data are
-// named.
+// TestFilesOfNodes: a rule that only one node has is gone after a failover, and a comment is not. Replaced data is
+// reported.
 func TestFilesOfNodes(t *testing.T) {
-	look := func(hba string) status.Facts {
+	inspect := func(hba string) status.Facts {
 		dir := filepath.Join(t.TempDir(), "data")
 		if err := errors.Join(os.Mkdir(dir, 0o700), os.Mkdir(dir+".old-1", 0o700), os.WriteFile(filepath.Join(dir, hbaFile), []byte(hba), 0o600)); err != nil {
 			t.Fatal(err)
@@ -198,11 +198,11 @@ func TestFilesOfNodes(t *testing.T) {
 	}
 	const all = "host all all 10.0.0.0/8 scram-sha-256\n"
 	for hba, want := range map[string]string{"# ours\n" + all: OK, "host all app all reject\n" + all: Trouble} {
-		if c := compareSettings(map[string]map[string]string{"pg1": look(all).Settings, "pg2": look(hba).Settings}); c.State != want {
+		if c := compareSettings(map[string]map[string]string{"pg1": inspect(all).Settings, "pg2": inspect(hba).Settings}); c.State != want {
 			t.Errorf("%q: %+v", hba, c)
 		}
 	}
-	if c := look(all).Checks[0]; !strings.HasSuffix(c.Text, "data.old-1") {
+	if c := inspect(all).Checks[0]; !strings.HasSuffix(c.Text, "data.old-1") {
 		t.Errorf("%+v", c)
 	}
 }

@@ -134,7 +134,7 @@ func compareSettings(nodes map[string]map[string]string) status.Check {
 		if len(on) == 1 || !names[name] {
 			continue
 		}
-		var texts []string
+		var findings []string
 		text := "one value"
 		for _, value := range slices.Sorted(maps.Keys(on)) {
 			where := " on " + strings.Join(on[value], ", ")
@@ -144,9 +144,9 @@ func compareSettings(nodes map[string]map[string]string) status.Check {
 			if value != "" {
 				value = "set to " + value
 			}
-			texts = append(texts, cmp.Or(value, "not set")+where)
+			findings = append(findings, cmp.Or(value, "not set")+where)
 		}
-		differ = append(differ, name+" is "+strings.Join(texts, ", and "))
+		differ = append(differ, name+" is "+strings.Join(findings, ", and "))
 	}
 	if len(differ) > 0 {
 		return trouble("settings", "%s: make it the same on every node, or clients notice when the primary changes. It comes from the container's arguments or variables, from ALTER SYSTEM, or from a file in the data directory",

@@ -34,7 +34,7 @@ const notArchived = "the last wal before the stop is not archived: it is on the 
 // nice gives Postgres priority for the CPU.
 const nice = 10
 
-// Serve is the main function of the child process. It makes backups until ctx ends or PID 1 closes the control socket.
+// Serve is the main function of the child process. It takes backups until ctx ends or PID 1 closes the control socket.
 // env is for the programs that it starts.
 func Serve(ctx context.Context, env []string, logger func(level, format string) *slog.Logger) error {
 	var cfg childConfig
@@ -124,7 +124,7 @@ func (s postgresRunner) run(ctx context.Context, args []string, input string) (s
 	exit, err := c.Finish(ctx)
 	if err == nil && !exit.OK() {
 		lines := strings.Split(strings.TrimSpace(errs.String()), "\n")
-		err = fmt.Errorf("postgres ended with %s: %s", exit, strings.Join(lines[max(0, len(lines)-3):], "; "))
+		err = fmt.Errorf("postgres exited with %s: %s", exit, strings.Join(lines[max(0, len(lines)-3):], "; "))
 	}
 	return out.String(), err
 }

@@ -22,7 +22,7 @@ import (
 // RestoreDataDir returns the function that restores a new cluster's data directory to the target in PGQUORUM_RESTORE (PROTOCOL
 // 19.9).
 func RestoreDataDir(cfg *config.Config, log *slog.Logger, progress func(string)) pgctl.FetchBackup {
-	return func(ctx context.Context, dir string, place backup.TablespaceMapper) ([]string, func() error, error) {
+	return func(ctx context.Context, dir string, mapTablespace backup.TablespaceMapper) ([]string, func() error, error) {
 		p, err := planRestore(ctx, cfg)
 		if err != nil {
 			return nil, nil, err
@@ -34,7 +34,7 @@ func RestoreDataDir(cfg *config.Config, log *slog.Logger, progress func(string))
 		}
 		of := "restoring the backup of " + p.Base.Began.Format(time.RFC3339) + ": "
 		if err := datadir.Unpack(dir, func(into string) error {
-			return p.Extract(ctx, into, place, func(bytes int64) {
+			return p.Extract(ctx, into, mapTablespace, func(bytes int64) {
 				progress(of + fmt.Sprintf("%d of %d MB", bytes>>20, p.Base.Bytes>>20))
 			})
 		}); err != nil {

@@ -42,7 +42,7 @@ func TestStall(t *testing.T) {
 			k.setStatus(cluster.Archive{Sent: 1000})
 			k.checkStall(c.state, now.Add(182*time.Second))
 			if reported != (cluster.Archive{Sent: 1000}) {
-				t.Errorf("all is sent, and it tells %+v", reported)
+				t.Errorf("everything is archived, but it reports %+v", reported)
 			}
 		})
 	}

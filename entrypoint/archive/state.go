@@ -55,7 +55,7 @@ func FinalClusterState(st *cluster.State, self cluster.Incarnation) backup.Clust
 	setClaims(&s, st)
 	switch {
 	case e.Promoted:
-	case e.Root || len(s.Before) == 0: // upgraded data have no WAL before their promotion
+	case e.Root || len(s.Before) == 0: // upgraded data has no WAL before its promotion
 		s.Elected = false
 	default: // the new timeline has no commits, and the old one ends at the elected position
 		s.Timeline, s.End, s.Before = e.Elected.Timeline, e.Elected.LSN, s.Before[:len(s.Before)-1]

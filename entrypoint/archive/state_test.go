@@ -44,7 +44,7 @@ func TestFinalClusterState(t *testing.T) {
 	}
 	s.Phase, s.Epochs[1].Promoted = cluster.PhaseElecting, true
 	if got := FinalClusterState(s, 2); !got.Elected || got.Timeline != 2 || got.End != 0 || len(got.Before) != 1 {
-		t.Errorf("promoted, and nobody is elected after it: %+v", got)
+		t.Errorf("promoted, and no node is elected after it: %+v", got)
 	}
 	if got := FinalClusterState(s, 1); got.Elected || !got.Stopped {
 		t.Errorf("the one before: %+v", got)

@@ -30,8 +30,8 @@ type ExistingData struct {
 // adoptionRetryInterval is how often data that could not be offered is checked again.
 const adoptionRetryInterval = 2 * time.Second
 
-const noOldData = "PGQUORUM_ADOPT=yes is set there, and its volume has no data: give it the volume or directory that has them; " +
-	"if another node has them, or if the database is to be empty, remove the setting there"
+const noOldData = "PGQUORUM_ADOPT=yes is set there, and its volume has no data: give it the volume or directory that has the data; " +
+	"if another node has it, or if the database is to be empty, remove the setting there"
 
 // adoptionBlocker returns why the node cannot offer its existing data yet, or "".
 func (n *node) adoptionBlocker(ctx context.Context) string {
@@ -43,7 +43,7 @@ func (n *node) adoptionBlocker(ctx context.Context) string {
 		return err.Error()
 	}
 	if why := n.pg.bootstrap.MissingLibraries(o.Adopt); why != "" {
-		return "there are data in " + o.Adopt + " that need a library that this image does not have: " + why
+		return "there is data in " + o.Adopt + " that needs a library that this image does not have: " + why
 	}
 	if _, err := os.Lstat(filepath.Join(o.Adopt, "backup_label")); err == nil {
 		return "" // a base backup must be recovered before its collations can be compared
@@ -58,9 +58,9 @@ func (n *node) adoptionBlocker(ctx context.Context) string {
 	differ := n.collations.differ
 	switch {
 	case err != nil:
-		return fmt.Sprintf("there are data in %s: %v", o.Adopt, err)
+		return fmt.Sprintf("there is data in %s: %v", o.Adopt, err)
 	case differ != "":
-		return "there are data in " + o.Adopt + " whose collation versions differ from this image's (" + differ + "), which damages " +
+		return "there is data in " + o.Adopt + " whose collation versions differ from this image's (" + differ + "), which damages " +
 			"indexes: use an image on the same release of the same system, or reindex first (docs/moving-in.md)"
 	}
 	return ""
@@ -75,13 +75,13 @@ type collationCheck struct {
 // joinBlocker returns why a node with existing data does not join the cluster it found, or "". Joining is permanent, so
 // the data must be in the data directory and must not have another system identifier than the cluster.
 func (n *node) joinBlocker(f *form.Formation, own cluster.Offer) string {
-	const found = "join a cluster: there is one already, and PGQUORUM_ADOPT counts only while it is being formed: "
+	const found = "join a cluster: there is one already, and PGQUORUM_ADOPT applies only at bootstrap: "
 	switch o := n.opt.Old; {
 	case o.Waits != "":
 		return found + o.Waits
 	case f.State == nil && (o.Adopt != "" && o.Adopt != n.opt.Postgres.DataDir || own.System != 0 && f.System != 0 && own.System != f.System):
-		return found + "the data in " + cmp.Or(o.Adopt, n.opt.Postgres.DataDir) + " are left as they are: move them away, or give this node an empty volume" +
-			" (to migrate them, bootstrap the cluster again: docs/moving-in.md)"
+		return found + "the data in " + cmp.Or(o.Adopt, n.opt.Postgres.DataDir) + " is left untouched: move it away, or give this node an empty volume" +
+			" (to migrate it, bootstrap the cluster again: docs/moving-in.md)"
 	}
 	return ""
 }
@@ -96,18 +96,18 @@ func (n *node) adopt(ctx context.Context, forms bool) (stopped bool) {
 	if n.opt.Old.Adopt == "" || n.opt.Old.Adopt == n.opt.Postgres.DataDir && !forms {
 		return false
 	}
-	var said waitLog
+	var logged waitLog
 	for {
 		err := move()
 		if err == nil {
 			if n.opt.Old.Adopt == n.opt.Postgres.DataDir {
-				n.log.Info("old data adopted where they are", "path", n.opt.Postgres.DataDir)
+				n.log.Info("old data adopted in place", "path", n.opt.Postgres.DataDir)
 			} else {
 				n.log.Info("old data adopted", "from", n.opt.Old.Adopt, "to", n.opt.Postgres.DataDir)
 			}
 			return false
 		}
-		n.reportWaiting(&said, "form a cluster: "+err.Error(), false)
+		n.reportWaiting(&logged, "form a cluster: "+err.Error(), false)
 		select {
 		case <-ctx.Done():
 			return true

@@ -35,7 +35,7 @@ func TestAdoptionBlocker(t *testing.T) {
 	n := &node{pg: splitByJob(pg), opt: Options{Old: ExistingData{Adopt: dir, Sound: func() error { return nil }}}}
 	for range 2 {
 		if n.adoptionBlocker(t.Context()) == "" || len(pg.calls) != 1 {
-			t.Fatalf("data of other rules are offered, or asked again: %q", pg.calls)
+			t.Fatalf("data with other collations is offered, or compared again: %q", pg.calls)
 		}
 	}
 	if err := os.WriteFile(filepath.Join(dir, "backup_label"), nil, 0o600); err != nil {
@@ -45,8 +45,8 @@ func TestAdoptionBlocker(t *testing.T) {
 		t.Fatalf("a base backup is not offered: %s, %q", why, pg.calls)
 	}
 	pg.missingLibraries = "timescaledb"
-	if why := n.adoptionBlocker(t.Context()); !strings.Contains(why, "need a library that this image does not have: timescaledb") {
-		t.Fatalf("data on which Postgres would not start are offered: %q", why)
+	if why := n.adoptionBlocker(t.Context()); !strings.Contains(why, "needs a library that this image does not have: timescaledb") {
+		t.Fatalf("data on which Postgres would not start is offered: %q", why)
 	}
 }
 
@@ -56,20 +56,20 @@ func TestDataInPlaceIsRechecked(t *testing.T) {
 	n := newTestShell(t, &fakePG{}).n
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	n.opt.Old = ExistingData{Adopt: n.opt.Postgres.DataDir, Sound: func() error { return errors.New("a server runs on them") }}
+	n.opt.Old = ExistingData{Adopt: n.opt.Postgres.DataDir, Sound: func() error { return errors.New("a server runs on it") }}
 	if !n.adopt(ctx, true) {
 		t.Error("a cluster begins with data on which another server runs")
 	}
 	if n.adopt(ctx, false) {
-		t.Error("a node that joins a cluster waits for data that are not asked for")
+		t.Error("a node that joins a cluster waits for data that is not needed")
 	}
 	n.opt.Old.Sound = func() error { return nil }
 	if n.adopt(ctx, true) {
-		t.Error("a cluster does not begin with data that are sound")
+		t.Error("a cluster does not begin with valid data")
 	}
 }
 
-// TestOtherDataDoNotJoin: a volume that had joined could not begin a cluster of its own any more.
+// TestOtherDataDoNotJoin: a volume that had joined could no longer bootstrap its own cluster.
 func TestOtherDataDoNotJoin(t *testing.T) {
 	n := newTestShell(t, &fakePG{}).n
 	n.opt.Old.Adopt = n.opt.Postgres.DataDir

@@ -16,7 +16,7 @@ import (
 	"github.com/pgquorum/pgquorum/raft/fsm"
 )
 
-// errNotFormed ends a node after PGQUORUM_BOOTSTRAP_TIMEOUT.
+// errNotFormed stops a node after PGQUORUM_BOOTSTRAP_TIMEOUT.
 var errNotFormed = errors.New("the cluster was not formed in time (PGQUORUM_BOOTSTRAP_TIMEOUT)")
 
 // The reason why bootstrap waits is logged when it changes, and periodically.
@@ -48,7 +48,7 @@ func (n *node) exchangeOffers(ctx context.Context, offer cluster.Offer) (stopped
 	defer tick.Stop()
 	again := time.NewTicker(adoptionRetryInterval)
 	defer again.Stop()
-	var said waitLog
+	var logged waitLog
 	for {
 		r, why := f.Result(), f.WaitReason(n.missingOffers())
 		if r != nil {
@@ -62,7 +62,7 @@ func (n *node) exchangeOffers(ctx context.Context, offer cluster.Offer) (stopped
 			}
 			return n.applyGenesis(ctx, g)
 		}
-		n.reportWaiting(&said, why, r != nil)
+		n.reportWaiting(&logged, why, r != nil)
 		if f.TimedOut(Now()) {
 			return false, fmt.Errorf("%w after %s: %s", errNotFormed, n.opt.Config.BootstrapTimeout, f.WaitReason(n.missingOffers()))
 		}
@@ -119,8 +119,8 @@ type waitLog struct {
 }
 
 // reportWaiting publishes what the node waits for, and logs it.
-func (n *node) reportWaiting(last *waitLog, why string, aside bool) {
-	n.forming.Store(&waitReason{why, aside})
+func (n *node) reportWaiting(last *waitLog, why string, isInactive bool) {
+	n.forming.Store(&waitReason{why, isInactive})
 	now := Now()
 	if why != last.why && now > last.at+waitLogMinInterval || now > last.at+waitLogInterval {
 		last.why, last.at = why, now
@@ -192,7 +192,7 @@ func (n *node) missingOffers() map[cluster.NodeName]string {
 	why := tr.Unreached()
 	for _, l := range tr.Links() {
 		if l.Dialled {
-			why[l.Peer.Name] = "it is there, but has made no offer yet"
+			why[l.Peer.Name] = "it is reachable, but has made no offer yet"
 		}
 	}
 	return why

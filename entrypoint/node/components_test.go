@@ -17,7 +17,7 @@ func TestComponentFails(t *testing.T) {
 		{"api", func(context.Context) error { return broken }},
 	})
 	if err := <-n.fatal; !errors.Is(err, broken) || err.Error() != "api: broken" {
-		t.Errorf("the node ends with %v", err)
+		t.Errorf("the node exits with %v", err)
 	}
 	stop()
 	if len(n.fatal) > 0 {

@@ -145,6 +145,6 @@ func (n *node) caCertificate() []byte {
 // checkAttach tries again.
 func (n *node) admitMembers() {
 	if err := n.pg.auth.AdmitMembers(); err != nil {
-		n.log.Warn("postgres does not know the address of a member", "err", err)
+		n.log.Warn("could not add a member's address to pg_hba.conf", "err", err)
 	}
 }

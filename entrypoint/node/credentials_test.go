@@ -37,6 +37,6 @@ func TestNamesInTheCertificate(t *testing.T) {
 func TestNoSeed(t *testing.T) {
 	n := &node{opt: Options{Agent: agent.Options{Name: "a"}}, pg: splitByJob(&fakePG{})}
 	if err := n.stateChanged(fsm.Change{State: &cluster.State{}}); err == nil || !strings.Contains(err.Error(), "has no seed") {
-		t.Errorf("a node goes on without a seed: %v", err)
+		t.Errorf("a node continues without a seed: %v", err)
 	}
 }

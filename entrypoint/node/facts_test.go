@@ -25,16 +25,16 @@ func TestCheckPeerPorts(t *testing.T) {
 	shut := peer("shut", cluster.RoleFollowing)
 	shut.Host = "127.0.0.2" // where nobody listens
 	for _, c := range []struct {
-		peers       []view.Peer
-		state, says string
+		peers           []view.Peer
+		state, wantText string
 	}{
 		{nil, doctor.OK, "no other node"},
 		{[]view.Peer{peer("down", cluster.RoleDown), peer("down", cluster.RoleDown)}, doctor.Unknown, "reached on down"},
 		{[]view.Peer{peer("b", cluster.RoleServing), peer("a", cluster.RoleFollowing)}, doctor.OK, "the others"},
 		{[]view.Peer{peer("a", cluster.RoleServing), shut}, doctor.Trouble, "shut (dial tcp 127.0.0.2"},
 	} {
-		if got := checkPeerPorts(t.Context(), &view.View{Peers: c.peers}); got.State != c.state || !strings.Contains(got.Text, c.says) {
-			t.Errorf("got %+v, want %s with %q", got, c.state, c.says)
+		if got := checkPeerPorts(t.Context(), &view.View{Peers: c.peers}); got.State != c.state || !strings.Contains(got.Text, c.wantText) {
+			t.Errorf("got %+v, want %s with %q", got, c.state, c.wantText)
 		}
 	}
 	replaced, fresh := peer("a", cluster.RoleDown), peer("a", cluster.RoleFollowing)

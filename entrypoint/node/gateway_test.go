@@ -28,9 +28,9 @@ func (m membersOnly) Message(transport.Message) {
 	m.t.Error("a gateway has sent a message to raft or the agent")
 }
 
-// TestWhoIsAGateway: the raft port accepts a gateway only with the gateway key and the gateway protocol. The members'
-// secret and the gateway key cannot replace each other.
-func TestWhoIsAGateway(t *testing.T) {
+// TestGatewayAuthentication: the raft port accepts a gateway only with the gateway key and the gateway protocol. The
+// members' secret and the gateway key cannot replace each other.
+func TestGatewayAuthentication(t *testing.T) {
 	const key, secret = "the gateways' key", "the members' secret"
 	stretched := map[string][]byte{}
 	for _, s := range []string{key, secret, "another key"} {
@@ -69,20 +69,20 @@ func TestWhoIsAGateway(t *testing.T) {
 		return tr.Addr().String()
 	}
 	with, without := listen(key), listen("")
-	asks := []string{gateway.Protocol}
+	alpn := []string{gateway.Protocol}
 	for _, c := range []struct {
 		name, address string
 		id            *certs.Identity
 		protocols     []string
 		in            bool
 	}{
-		{"a gateway", with, identity(certs.Gateway, "gateway", key), asks, true},
+		{"a gateway", with, identity(certs.Gateway, "gateway", key), alpn, true},
 		{"a gateway that would be a member", with, identity(certs.Gateway, "b", key), nil, false},
-		{"a gateway with another key", with, identity(certs.Gateway, "gateway", "another key"), asks, false},
-		{"a gateway whose key is the members' secret", with, identity(certs.Gateway, "gateway", secret), asks, false},
+		{"a gateway with another key", with, identity(certs.Gateway, "gateway", "another key"), alpn, false},
+		{"a gateway whose key is the members' secret", with, identity(certs.Gateway, "gateway", secret), alpn, false},
 		{"a gateway that would be a member, and knows their secret as its key", with, identity(certs.Gateway, "b", secret), nil, false},
-		{"a member that would be a gateway", with, identity(member, "b", secret), asks, false},
-		{"a gateway, at a node without a key", without, identity(certs.Gateway, "gateway", key), asks, false},
+		{"a member that would be a gateway", with, identity(member, "b", secret), alpn, false},
+		{"a gateway, at a node without a key", without, identity(certs.Gateway, "gateway", key), alpn, false},
 	} {
 		conf := c.id.ClientTLS("a")
 		conf.NextProtos = c.protocols

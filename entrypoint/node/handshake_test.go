@@ -30,13 +30,13 @@ func TestMessageOfAnotherCluster(t *testing.T) {
 			t.Errorf("link of cluster %q: %v", id, err)
 		}
 	}
-	say := func(from cluster.Incarnation, id string) {
+	sendFrom := func(from cluster.Incarnation, id string) {
 		n.links.handleEnvelope(transport.Hello{Node: from}, cluster.Envelope{ClusterID: id, Detach: &cluster.Detach{Epoch: 9}})
 	}
-	say(7, "theirs")
-	say(8, "")
-	say(2, "ours")
-	heard := func() map[cluster.Incarnation]bool {
+	sendFrom(7, "theirs")
+	sendFrom(8, "")
+	sendFrom(2, "ours")
+	received := func() map[cluster.Incarnation]bool {
 		who := map[cluster.Incarnation]bool{}
 		if err := n.loop.Query(t.Context(), func(m *agent.Machine) {
 			for _, p := range m.View().Peers {
@@ -47,12 +47,12 @@ func TestMessageOfAnotherCluster(t *testing.T) {
 		}
 		return who
 	}
-	for end := time.Now().Add(10 * time.Second); !heard()[2]; { // the loop takes them in their order
+	for end := time.Now().Add(10 * time.Second); !received()[2]; { // the loop takes them in their order
 		if time.Now().After(end) {
-			t.Fatal("a message of the cluster is not heard")
+			t.Fatal("a message from the own cluster is not delivered")
 		}
 	}
-	if who := heard(); who[7] || who[8] {
+	if who := received(); who[7] || who[8] {
 		t.Errorf("heard: %v", who)
 	}
 }
@@ -89,7 +89,7 @@ func TestRolledBackVolume(t *testing.T) {
 	}
 	applied(1, 1)
 	if hello(old...) == nil {
-		t.Error("let in against the log")
+		t.Error("accepted despite the log")
 	}
 	if err := hello(append(old[:1:1], cluster.Boot{Number: 2, ID: 20}, cluster.Boot{Number: 3, ID: 30})...); err != nil {
 		t.Errorf("the volume itself: %v", err)
@@ -99,7 +99,7 @@ func TestRolledBackVolume(t *testing.T) {
 		t.Errorf("refused for a Register that came to nothing: %v", err)
 	}
 	if applied(3, 2); hello(old...) == nil {
-		t.Error("let in against the state")
+		t.Error("accepted despite the state")
 	}
 }
 
@@ -179,7 +179,7 @@ func TestRemovedIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := n.acceptLink(transport.Hello{Name: "b", Node: 3}); err != nil {
-		t.Errorf("a new volume, while this node may have missed an order: %v", err)
+		t.Errorf("a new volume, while this node may have missed a command: %v", err)
 	}
 	if err := n.acceptLink(transport.Hello{Name: "c", Node: 4, Refused: "removed", Removed: true}); err != nil {
 		t.Error(err)
@@ -190,7 +190,7 @@ func TestRemovedIsRefused(t *testing.T) {
 			break
 		}
 		if time.Now().After(end) {
-			t.Fatal("the agent does not hear that this node was removed")
+			t.Fatal("the agent is not notified that this node was removed")
 		}
 	}
 }

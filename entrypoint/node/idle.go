@@ -105,8 +105,8 @@ func newProcLimiter() procLimiter {
 	}
 }
 
-func (p procLimiter) setIdle(calm bool) {
-	p.idle.Store(calm)
+func (p procLimiter) setIdle(isIdle bool) {
+	p.idle.Store(isIdle)
 	select {
 	case p.changed <- struct{}{}:
 	default:

@@ -16,25 +16,25 @@ func TestSharedTicker(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	heard, deaf := b.subscribe(), b.subscribe()
+	reader, nonReader := b.subscribe(), b.subscribe()
 	each := make(chan struct{}, 100)
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	began := time.Now()
 	go func() { ended <- b.run(ctx, func() { each <- struct{}{} }) }()
-	const beats = 4
-	for range beats {
+	const numTicks = 4
+	for range numTicks {
 		select {
-		case <-heard:
+		case <-reader:
 		case <-time.After(10 * time.Second):
-			t.Fatal("no beat within 10 s")
+			t.Fatal("no tick within 10 s")
 		}
 	}
-	if took := time.Since(began); took < (beats-1)*agent.Beat {
-		t.Fatalf("%d beats in %s", beats, took)
+	if took := time.Since(began); took < (numTicks-1)*agent.Beat {
+		t.Fatalf("%d beats in %s", numTicks, took)
 	}
-	if len(each) < beats-1 || len(deaf) != 1 {
-		t.Fatalf("called at %d beats; %d for who does not listen", len(each), len(deaf))
+	if len(each) < numTicks-1 || len(nonReader) != 1 {
+		t.Fatalf("called at %d ticks; %d queued for the subscriber that does not read", len(each), len(nonReader))
 	}
 	cancel()
 	if err := <-ended; err != nil {
@@ -65,13 +65,13 @@ func TestProcLimiter(t *testing.T) {
 				t.Fatalf("%d processors, want %d", n, want)
 			}
 		case <-time.After(10 * time.Second):
-			t.Fatalf("not given %d processors within 10 s", want)
+			t.Fatalf("not given %d CPUs within 10 s", want)
 		}
 		return time.Since(began)
 	}
 	p.setIdle(true)
 	if took := next(1); took < idleDelay/2 {
-		t.Fatalf("one processor after %s of rest", took)
+		t.Fatalf("one CPU after %s of idling", took)
 	}
 	p.setIdle(false)
 	next(all)

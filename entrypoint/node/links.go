@@ -153,7 +153,7 @@ func (k *links) peers() []transport.Peer {
 	k.mu.Unlock()
 	if s != nil {
 		for _, m := range s.Members {
-			if _, heard := all[m.Name]; !heard {
+			if _, known := all[m.Name]; !known {
 				all[m.Name] = transport.Peer{Name: m.Name, Host: string(m.Name), Port: k.n.opt.Config.Self.Port}
 			}
 		}
@@ -253,7 +253,7 @@ func (k *links) Message(e transport.Message) {
 	case transport.KindAgent:
 		env, err := cluster.DecodeEnvelope(e.Payload)
 		if err != nil {
-			k.n.log.Warn("message of a peer cannot be read", "peer", string(e.From.Name), "err", err)
+			k.n.log.Warn("could not decode a message from a peer", "peer", string(e.From.Name), "err", err)
 			return
 		}
 		k.handleEnvelope(e.From, env)
@@ -293,7 +293,7 @@ func (k *links) mayJoin(from transport.Hello, m cluster.Member) bool {
 	listed := slices.ContainsFunc(k.n.opt.Config.Members, func(p config.Peer) bool { return p.Name == m.Name })
 	may := s != nil && s.MayJoin(m.Name, listed)
 	if !may && k.firstRefusal(m.Name) {
-		k.n.log.Warn("a node wants to join under a name that nobody has added: run `pgquorum member add` with it, or stop the node", "peer", string(m.Name))
+		k.n.log.Warn("a node wants to join under a name that has not been added: run `pgquorum member add` with it, or stop the node", "peer", string(m.Name))
 	}
 	return may
 }

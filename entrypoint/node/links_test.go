@@ -21,7 +21,8 @@ import (
 )
 
 // TestEvidence: only the end of a link that we dialled, by the kernel, to PID 1 of a container, at an address that both
-// ends agree about, with a redial that is refused or finds another boot, says that a node is dead (PROTOCOL 6.2, 6.3).
+// ends agree about, with a redial that is refused or finds another boot, proves that a node is dead (PROTOCOL 6.2,
+// 6.3).
 func TestEvidence(t *testing.T) {
 	boot := cluster.Boot{Number: 3, ID: 7}
 	dead := transport.LinkDown{
@@ -139,9 +140,9 @@ func (nopHandler) LinkDown(transport.LinkDown)         {}
 func (nopHandler) HelloChanged(transport.HelloChanged) {}
 func (nopHandler) Message(transport.Message)           {}
 
-// TestWhomToDial: a node dials whom PGQUORUM_PEERS lists here, the members, and newcomers that may join, where they say
-// that they are; and nobody whom an operator has removed (PROTOCOL 9.13).
-func TestWhomToDial(t *testing.T) {
+// TestPeersToDial: a node dials the peers in its PGQUORUM_PEERS, the members, and newcomers that may join, at their
+// advertised addresses, but no removed node (PROTOCOL 9.13).
+func TestPeersToDial(t *testing.T) {
 	n := runningMember(t)
 	n.opt.Config.Self = config.Peer{Name: "a", Host: "a.lan", Port: 7432}
 	n.opt.Config.Members = []config.Peer{n.opt.Config.Self, {Name: "b", Host: "b.lan", Port: 7000}}

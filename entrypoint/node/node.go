@@ -123,7 +123,7 @@ func Run(ctx context.Context, opt Options) int {
 		if errors.Is(err, raft.ErrCorrupt) {
 			err = fmt.Errorf("%w%s", err, damagedFix)
 		}
-		n.log.Error("node ends", "err", err)
+		n.log.Error("node exiting", "err", err)
 		var outdated *cluster.OutdatedError
 		switch {
 		case errors.As(err, &outdated), errors.Is(err, format1.ErrSecret):

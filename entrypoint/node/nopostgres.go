@@ -64,8 +64,8 @@ func (n *node) runInactive(ctx context.Context) (int, error) {
 	defer stop()
 	tick := time.NewTicker(waitLogMinInterval)
 	defer tick.Stop()
-	for said := (waitLog{at: -waitLogInterval}); ; {
-		n.reportWaiting(&said, n.opt.Old.Waits, true)
+	for logged := (waitLog{at: -waitLogInterval}); ; {
+		n.reportWaiting(&logged, n.opt.Old.Waits, true)
 		select {
 		case err := <-n.fatal:
 			return exitFailure, err

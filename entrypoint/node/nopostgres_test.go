@@ -55,7 +55,7 @@ func nodeWithoutPostgres(t *testing.T, kind string) *node {
 			}
 			return nil
 		}); err != nil {
-			t.Fatal("the node does not say why it waits")
+			t.Fatal("the node does not report why it waits")
 		}
 		return n
 	}
@@ -88,7 +88,7 @@ func nodeWithoutPostgres(t *testing.T, kind string) *node {
 // TestWithoutPostgres: nothing that an operator or a peer may ask crashes a node that has no Postgres.
 func TestWithoutPostgres(t *testing.T) {
 	type ask func(context.Context, *node) error
-	asks := map[string]ask{
+	requests := map[string]ask{
 		"facts":            func(ctx context.Context, n *node) error { _, err := n.facts(ctx, ""); return err },
 		"facts of a peer":  func(ctx context.Context, n *node) error { _, _ = n.facts(ctx, "b"); return nil },
 		"order of a peer":  func(ctx context.Context, n *node) error { _, _ = n.peerOperation(ctx, "b", "1"); return nil },
@@ -99,7 +99,7 @@ func TestWithoutPostgres(t *testing.T) {
 		"a gateway's link": func(ctx context.Context, n *node) error { n.gatewayTrustProblem(ctx, netip.IPv6Loopback()); return nil },
 	}
 	for _, op := range []cluster.Op{cluster.OpFacts, cluster.OpRequestResult} {
-		asks["a peer asks for "+string(op)] = func(_ context.Context, n *node) error {
+		requests["a peer asks for "+string(op)] = func(_ context.Context, n *node) error {
 			if n.tr.Load() != nil { // an inactive node has no peers
 				n.answerPeer("b", cluster.Request{Op: op})
 			}
@@ -107,7 +107,7 @@ func TestWithoutPostgres(t *testing.T) {
 		}
 	}
 	for _, o := range append(cluster.Operations(), cluster.Operation{Op: cluster.OpDryRunUpgrade}) {
-		asks[string(o.Op)] = func(ctx context.Context, n *node) error {
+		requests[string(o.Op)] = func(ctx context.Context, n *node) error {
 			ctx, cancel := context.WithTimeout(ctx, 50*time.Millisecond) // some wait for a majority
 			defer cancel()
 			_, _ = apiNode{n}.Request(ctx, cluster.Request{Op: o.Op, Target: "b"})
@@ -116,7 +116,7 @@ func TestWithoutPostgres(t *testing.T) {
 	}
 	for _, kind := range []string{"witness", "witness that waits", "stands aside"} {
 		n := nodeWithoutPostgres(t, kind)
-		for name, ask := range asks {
+		for name, ask := range requests {
 			func() {
 				defer func() {
 					if p := recover(); p != nil {

@@ -16,7 +16,7 @@ import (
 )
 
 // observe polls Postgres and reports its status to the agent.
-func (n *node) observe(ctx context.Context, beat <-chan struct{}) {
+func (n *node) observe(ctx context.Context, ticks <-chan struct{}) {
 	var k pollState
 	for ctx.Err() == nil {
 		var on bool
@@ -37,7 +37,7 @@ func (n *node) observe(ctx context.Context, beat <-chan struct{}) {
 			select {
 			case <-ctx.Done():
 				return
-			case <-beat:
+			case <-ticks:
 			}
 		}
 	}
@@ -121,7 +121,7 @@ func (n *node) observeOnce(ctx context.Context, k *pollState) {
 	k.unresponsive = 0
 	if now := Now(); now > k.lastPIDCheck+time.Second {
 		if k.lastPIDCheck = now; n.pg.monitor.KillIfForeignPostmaster() {
-			n.log.Error("another server was started on this node's volume: postgres ends here at once. Stop that container. What it wrote is only on this volume: save that, and then give this node an empty one")
+			n.log.Error("another server was started on this node's volume: postgres is stopped here immediately. Stop that container. What it wrote is only on this volume: save that, and then give this node an empty one")
 			return
 		}
 	}
@@ -168,7 +168,7 @@ func (n *node) memberSenders(ctx context.Context, k *pollState, senders []pgctl.
 			continue
 		}
 		if found = append(found, x.Pid); !slices.Contains(k.rogueSenders, x.Pid) {
-			n.log.Warn("ending a wal sender: it acknowledges commits under the name of a member, for a role that is not the members'. "+
+			n.log.Warn("terminating a wal sender: it acknowledges commits under the name of a member, for a role that is not the members'. "+
 				"Commits may not wait for standbys any more: take REPLICATION from that role, and run pgquorum switchover",
 				"role", x.User, "address", x.Addr, "name", x.App)
 			n.counters.RogueSender()

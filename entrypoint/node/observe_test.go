@@ -13,7 +13,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 
-// Commits that nobody confirms are stuck from the last progress on, also when the WAL senders end one after the other.
+// Unacknowledged commits count as stalled since the last progress, even if the WAL senders exit one after the other.
 func TestCommitStall(t *testing.T) {
 	at := func(flushes ...cluster.LSN) (list []cluster.Sender) {
 		for _, f := range flushes {
@@ -35,13 +35,13 @@ func TestCommitStall(t *testing.T) {
 		{8 * time.Second, 3, at(), 5 * time.Second},
 		{9 * time.Second, 3, at(120), 6 * time.Second}, // back, with what it had
 		{10 * time.Second, 3, at(121), 0},
-		{14 * time.Second, 0, at(121), 0}, // nobody has waited for a while
+		{14 * time.Second, 0, at(121), 0}, // no client has waited for a while
 		{15 * time.Second, 1, at(121), time.Second},
 		{18 * time.Second, 1, at(121), 4 * time.Second},
 		{20 * time.Second, 0, at(121), 6 * time.Second}, // they have only given up
 		{22 * time.Second, 1, at(121), 8 * time.Second},
 		{23 * time.Second, 1, at(500), 0},
-		{30 * time.Second, 1, at(500), 0}, // they have everything: it is not for the disks that somebody waits
+		{30 * time.Second, 1, at(500), 0}, // the standbys have flushed everything, so clients wait for something else
 	} {
 		if got := k.commitStall(tt.now, tt.waiting, 1, tt.senders, 500); got != tt.want {
 			t.Errorf("at %s: stuck for %s, want %s", tt.now, got, tt.want)
@@ -49,7 +49,7 @@ func TestCommitStall(t *testing.T) {
 	}
 }
 
-// Where two standbys have to confirm a commit, what one of them writes is no progress.
+// If two standbys must acknowledge a commit, a flush by only one of them is not progress.
 func TestCommitStallWithTooFewStandbys(t *testing.T) {
 	at := func(flushes ...cluster.LSN) (list []cluster.Sender) {
 		for _, f := range flushes {
@@ -79,8 +79,8 @@ type fullPG struct{ fakePG }
 
 func (*fullPG) Observe(context.Context) (pgctl.Status, error) { return pgctl.Status{}, pgctl.ErrFull }
 
-// TestFullIsAnAnswer: a Postgres that has run out of connections is not unresponsive (PROTOCOL 5.1.e).
-func TestFullIsAnAnswer(t *testing.T) {
+// TestTooManyConnectionsIsAResponse: a Postgres that has run out of connections is not unresponsive (PROTOCOL 5.1.e).
+func TestTooManyConnectionsIsAResponse(t *testing.T) {
 	n := &node{pg: splitByJob(&fullPG{})}
 	n.loop = agent.NewLoop(agent.LoopOptions{Machine: agent.Options{Self: 1}, Clock: Now})
 	k := pollState{unresponsive: 9 * time.Second}
@@ -109,6 +109,6 @@ func TestDetectsForeignPostmaster(t *testing.T) {
 	n.pg = splitByJob(p)
 	n.observeOnce(t.Context(), &pollState{lastPIDCheck: Now() - time.Second - time.Millisecond})
 	if !slices.Contains(p.calls, "end if usurped") {
-		t.Error("a second after the last look, postgres goes on beside another server")
+		t.Error("a second after the last check, postgres still runs beside another server")
 	}
 }

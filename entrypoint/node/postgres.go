@@ -157,7 +157,7 @@ type pgMaintenance interface {
 	AlterSystemDigest() []string
 	BlockingSetting() (why string)
 	UndoOverrides(ctx context.Context) ([]guc.Setting, error)
-	CompareVersions(ctx context.Context, job indexcheck.Job, tell func(string)) (versions.Findings, indexcheck.Result, error)
+	CompareVersions(ctx context.Context, job indexcheck.Job, progress func(string)) (versions.Findings, indexcheck.Result, error)
 	ReplicationBlocker(ctx context.Context, members []cluster.SlotTarget) (why string, err error)
 	RetainedWALReason(ctx context.Context) (why string, err error)
 	ConnectionExhaustion(ctx context.Context) (full, holder string, err error)

@@ -19,10 +19,10 @@ import (
 
 const recoveryFile = "recovery.json"
 
-// errRecover ends a node so that its next start begins a new cluster.
-var errRecover = errors.New("the next start of this container goes on alone, as a new cluster")
+// errRecover stops a node so that its next start begins a new cluster.
+var errRecover = errors.New("at its next start this container continues alone, as a new cluster")
 
-// Recover writes the genesis for the next start, answers the operator, and then ends PID 1.
+// Recover writes the genesis for the next start, answers the operator, and then makes PID 1 exit.
 func (s *shell) Recover(st *cluster.State, r cluster.Response) {
 	go func() {
 		g := genesisFile{ClusterID: st.ClusterID, State: st.Encode()}
@@ -89,11 +89,11 @@ func (n *node) handleRecoveredPeer(h transport.Hello) error {
 	}
 	if n.files.coexistsWith(append(h.Former, h.Cluster)...) {
 		return &transport.MismatchError{Mismatch: cluster.OtherCluster, Why: fmt.Sprintf(
-			"an operator had %s go on without this node, which is part of a cluster that works: give one side empty volumes", h.Name)}
+			"an operator recovered %s without this node, which is part of a working cluster: give one side empty volumes", h.Name)}
 	}
 	err := n.files.saveExclusion(exclusionFile{Node: h.Name, Cluster: h.Cluster})
 	if err == nil {
-		err = fmt.Errorf("the cluster of %s goes on without this node", h.Name)
+		err = fmt.Errorf("the cluster of %s continues without this node", h.Name)
 	}
 	n.fail(err)
 	return err

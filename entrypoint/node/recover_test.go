@@ -54,7 +54,7 @@ func TestRecoveredPeer(t *testing.T) {
 		}
 		why, err := start().files.exclusionReason(false)
 		if _, gone := n.files.genesis(); (why != "") != member || (gone == nil) != member || err != nil {
-			t.Errorf("it was a member: %t; it stands aside: %q, %v; its genesis: %v", member, why, err, gone)
+			t.Errorf("it was a member: %t; it is inactive: %q, %v; its genesis: %v", member, why, err, gone)
 		}
 	}
 }
@@ -86,15 +86,15 @@ func TestRecoveryDropsTheFloor(t *testing.T) {
 
 // TestWaitForExecs: PID 1 does not exit while the command that requested the recovery runs.
 func TestWaitForExecs(t *testing.T) {
-	looks := 0
+	polls := 0
 	waitForExecs(func() ([]procfs.Process, error) {
 		all := []procfs.Process{{PID: 1}, {PID: 9, Parent: 1}}
-		if looks++; looks == 1 {
+		if polls++; polls == 1 {
 			all = append(all, procfs.Process{PID: 70})
 		}
 		return all, nil
 	})
-	if looks != 2 {
-		t.Errorf("it looked %d times", looks)
+	if polls != 2 {
+		t.Errorf("it looked %d times", polls)
 	}
 }

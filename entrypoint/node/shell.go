@@ -59,7 +59,7 @@ func (s *shell) Send(to cluster.Incarnation, env cluster.Envelope, later bool) {
 	tr.Send(to, transport.KindAgent, b)
 }
 
-// Calm is told whether the node is idle.
+// Calm is called with whether the node is idle.
 func (s *shell) Calm(yes bool) { s.procs.setIdle(yes) }
 
 // Service notifies gateways of a change. They fetch the current value themselves, so they never get a stale one.
@@ -114,7 +114,7 @@ func (s *shell) Answer(r cluster.Response) {
 	}
 }
 
-// Fatal ends PID 1 at once (PROTOCOL 4.9).
+// Fatal makes PID 1 exit at once (PROTOCOL 4.9).
 func (s *shell) Fatal(err error) { s.n.fail(err) }
 
 // request posts an operator's request to the agent and waits for the response.

@@ -24,7 +24,7 @@ func TestLateAnswer(t *testing.T) {
 	var waits []uint64
 	for end := time.Now().Add(10 * time.Second); len(waits) == 0; {
 		if time.Now().After(end) {
-			t.Fatal("no order waits for its answer")
+			t.Fatal("no request waits for its response")
 		}
 		s.mu.Lock()
 		for id := range s.requests {
@@ -32,7 +32,7 @@ func TestLateAnswer(t *testing.T) {
 		}
 		s.mu.Unlock()
 	}
-	s.Answer(cluster.Response{ID: 1, Msg: "of the first order of the last boot"})
+	s.Answer(cluster.Response{ID: 1, Msg: "of the first request of the last boot"})
 	s.Answer(cluster.Response{ID: waits[0], OK: true})
 	if r := <-got; !r.OK {
 		t.Errorf("%+v", r)

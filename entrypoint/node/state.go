@@ -32,7 +32,7 @@ func (n *node) stateChanged(c fsm.Change) error {
 	n.loop.Post(agent.Applied{Index: c.Index, State: c.State, Events: c.Events})
 	if c.Command == nil || c.Command.Register != nil {
 		n.tr.Load().PeersChanged()
-		n.tr.Load().Recheck() // ends the links of members that were removed, and of boots that are over
+		n.tr.Load().Recheck() // closes the links of removed members and superseded boots
 	}
 	return nil
 }
@@ -45,7 +45,7 @@ func (n *node) persistLevel(s *cluster.State) {
 	}
 	n.persisted.level = s.Level
 	if err := n.files.saveNeeds(cluster.Program{Level: s.Level, Version: n.opt.Agent.Program.Version}); err != nil {
-		n.log.Warn("level not written", "err", err)
+		n.log.Warn("could not record the cluster level", "err", err)
 	}
 }
 
@@ -57,6 +57,6 @@ func (n *node) persistRegistration(s *cluster.State) {
 	}
 	n.persisted.registered = true
 	if err := n.opt.Registered(); err != nil {
-		n.log.Warn("list of boots not written", "err", err)
+		n.log.Warn("could not write the list of boots", "err", err)
 	}
 }

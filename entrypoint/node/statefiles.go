@@ -145,7 +145,7 @@ func (s *stateFiles) exclusionReason(hasData bool) (string, error) {
 		}
 		return "", durable.Remove(filepath.Join(s.dir, "genesis.json"), filepath.Join(s.dir, "left.json"))
 	}
-	return fmt.Sprintf("an operator had %s go on without this node, as a new cluster. What is on this volume is left as it is, and may have commits "+
+	return fmt.Sprintf("an operator recovered %s as a new cluster, without this node. This volume is left untouched, and may have commits "+
 		"that are nowhere else. To bring this node back, give it an empty volume", l.Node), err
 }
 

@@ -90,7 +90,7 @@ func TestFloor(t *testing.T) {
 	}
 }
 
-// TestOutdatedProgram: a program that the cluster has left behind ends wherever it learns of that, before it applies
+// TestOutdatedProgram: a program that is too old for the cluster exits wherever it learns of that, before it applies
 // anything that it does not know: from the volume, from the log or a snapshot, from a peer (PROTOCOL 2.5.c).
 func TestOutdatedProgram(t *testing.T) {
 	old := cluster.Program{Level: cluster.Level, Version: "old"}
@@ -130,7 +130,7 @@ func TestOutdatedProgram(t *testing.T) {
 	n.fsm.Changed = func(fsm.Change) error { t.Error("it acts on the newer state"); return nil }
 	outdated("log", n.fsm.Restore(2, state(newer)))
 	if n.fsm.State().Level != cluster.Level {
-		t.Error("it went on with the newer state")
+		t.Error("it continued with the newer state")
 	}
 	outdated("peer", n.acceptLink(transport.Hello{Name: "b", Node: 2, Program: newer, Needs: newer}))
 	outdated("peer, to the node", <-n.fatal)

@@ -20,7 +20,7 @@ func (n *node) startStoreService() {
 		case s.Level < cluster.LevelStore:
 			return "some nodes run an older version, which does not know the store: update them first"
 		case !n.hasLeader.Load():
-			return "no majority of the nodes is in reach"
+			return "no majority of the nodes is reachable"
 		}
 		return ""
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/pgquorum/pgquorum/agent"
 )
 
-// TestAdmissionWaitsNoLonger: terminated sessions delay an admission by at most 500 ms (PROTOCOL 5.7.e).
-func TestAdmissionWaitsNoLonger(t *testing.T) {
+// TestAdmissionWaitIsBounded: terminated sessions delay an admission by at most 500 ms (PROTOCOL 5.7.e).
+func TestAdmissionWaitIsBounded(t *testing.T) {
 	p := &lingeringSessionsPG{}
 	s := newTestShell(t, &p.fakePG)
 	s.n.pg = splitByJob(p)

@@ -69,7 +69,7 @@ func (s *shell) inspectDataDir(ctx context.Context) (agent.Result, error) {
 	}
 	needs := cluster.Position{Timeline: d.Control.MinRecoveryTimeline, LSN: d.Control.MinRecoveryPoint}
 	if st := s.n.fsm.State(); p.Claim && st != nil && st.NeverReaches(r.System, needs) {
-		s.n.log.Warn("data directory is incomplete", "reason", "it needs WAL that the cluster went on without")
+		s.n.log.Warn("data directory is incomplete", "reason", "it needs WAL that the cluster has abandoned")
 		return agent.Result{Disk: cluster.DiskInterrupted}, nil // the floor was stored before the rewind
 	}
 	r.Known, r.Claim, r.Position, r.Crashed = p.Known, p.Claim, p.Position, d.Control.State != wal.StateShutDown

@@ -65,7 +65,7 @@ func (s *shell) stopForSwitchover(ctx context.Context, t agent.Task) (agent.Resu
 	return r, err
 }
 
-// exitCause returns why Postgres ended, if the task failed for that reason.
+// exitCause returns why Postgres exited, if the task failed for that reason.
 func exitCause(err error) agent.Exited {
 	var x pgctl.Exit
 	if errors.As(err, &x) {
@@ -81,8 +81,8 @@ func exitEvent(x pgctl.Exit) agent.Exited {
 // reload handles SIGHUP: it regenerates our configuration files from the user's and reloads Postgres.
 func (n *node) reload() {
 	if err := n.pg.lifecycle.Reload(); err != nil {
-		n.log.Warn("settings not read again", "err", err)
+		n.log.Warn("could not reload the configuration", "err", err)
 		return
 	}
-	n.log.Info("settings are read again", "running", n.pg.lifecycle.Running())
+	n.log.Info("configuration reloaded", "running", n.pg.lifecycle.Running())
 }

@@ -56,7 +56,7 @@ func (s *shell) maintainSettings(ctx context.Context, t agent.Task) error {
 	if changed, err := pg.RefreshHBA(); err != nil {
 		return err
 	} else if changed {
-		s.n.log.Debug("pg_hba.conf or pg_ident.conf is read again: yours has changed, or an address of a member")
+		s.n.log.Debug("reloading pg_hba.conf and pg_ident.conf: your files or a member's address changed")
 	}
 	if err := s.restoreWALInitZero(ctx, t); err != nil {
 		return err
@@ -65,7 +65,7 @@ func (s *shell) maintainSettings(ctx context.Context, t agent.Task) error {
 	if over, err := pg.UndoOverrides(ctx); err != nil {
 		return err
 	} else if len(over) > 0 {
-		s.n.log.Warn("managed settings were changed and are put back", "count", len(over))
+		s.n.log.Warn("managed settings were changed and have been restored", "count", len(over))
 		s.n.counters.OverrideRepairs(len(over))
 	}
 	if !t.Primary {
@@ -103,7 +103,7 @@ func (s *shell) comparePassword(ctx context.Context) error {
 	}
 	why, err := s.n.pg.maintenance.SuperuserMismatch(ctx)
 	if why != "" {
-		s.n.log.Warn("the database was made with another user or password", "reason", why)
+		s.n.log.Warn("the database was created with another user or password", "reason", why)
 	}
 	return err
 }
@@ -114,10 +114,10 @@ func (s *shell) checkVersions(ctx context.Context, t agent.Task, progress func(s
 	if t.Primary {
 		job.Epoch = t.Epoch
 	}
-	found, texts, err := s.n.pg.maintenance.CompareVersions(ctx, job, progress)
+	found, indexes, err := s.n.pg.maintenance.CompareVersions(ctx, job, progress)
 	return agent.Result{
-		Differs: append(found.Differs, texts.Differs...), Lacks: found.Lacks, Texts: texts.Texts, Rebuild: texts.Rebuild,
-		Advice: slices.Concat(found.Lowered.Advice(), found.Updates, texts.Advice, found.Unlogged), Weak: len(found.Lowered), NotCopied: found.NotCopied,
+		Differs: append(found.Differs, indexes.Differs...), Lacks: found.Lacks, Texts: indexes.Texts, Rebuild: indexes.Rebuild,
+		Advice: slices.Concat(found.Lowered.Advice(), found.Updates, indexes.Advice, found.Unlogged), Weak: len(found.Lowered), NotCopied: found.NotCopied,
 	}, err
 }
 
@@ -127,7 +127,7 @@ func (s *shell) makeBallast(ctx context.Context) error {
 	if err := s.n.pg.maintenance.MakeBallast(ctx); err != nil {
 		return err
 	}
-	s.n.log.Debug("ballast made: a promotion on a full disk deletes it")
+	s.n.log.Debug("ballast created: a promotion on a full disk deletes it")
 	return nil
 }
 
@@ -141,5 +141,5 @@ func (s *shell) releaseBallast(t agent.Task) {
 		s.n.log.Warn("ballast not deleted", "err", err)
 		return
 	}
-	s.n.log.Warn("the disk is tight: ballast deleted")
+	s.n.log.Warn("low disk space: ballast deleted")
 }

@@ -42,7 +42,7 @@ func (s *shell) setReadOnly(ctx context.Context, t agent.Task) error {
 	}
 	ended, err := s.n.pg.settings.TerminateSessions(ctx, t.End, t.Since)
 	if ended > 0 {
-		s.n.log.Warn("sessions ended", "count", ended, "that_were", string(t.End))
+		s.n.log.Warn("sessions terminated", "count", ended, "that_were", string(t.End))
 	}
 	return err
 }

@@ -17,13 +17,13 @@ import (
 // startStandby starts Postgres in recovery and creates the members' slots.
 func (s *shell) startStandby(ctx context.Context, t agent.Task) error {
 	if t.Host != "" {
-		ordered := make(chan struct{})
+		upstreamSet := make(chan struct{})
 		ctx, stop := context.WithCancel(ctx)
 		go func() {
-			defer close(ordered)
+			defer close(upstreamSet)
 			s.setUpstreamEarly(ctx, t)
 		}()
-		defer func() { stop(); <-ordered }()
+		defer func() { stop(); <-upstreamSet }()
 	}
 	err := s.n.pg.standby.Start(ctx, pgctl.StartSpec{Recovery: true, Settings: pgctl.StandbySettings(), Timeline: t.Timeline, History: t.Lineage, Elected: t.Primary})
 	if errors.Is(err, pgctl.ErrNeedsWAL) {

@@ -52,7 +52,7 @@ func (s *shell) upgrade(ctx context.Context, t agent.Task) (r agent.Result, err 
 	case agent.TaskDropAlternate:
 		err = pg.DropAlternateDataDir()
 	case agent.TaskInstall:
-		// The floor belongs to the data that were in use.
+		// The floor belongs to the data that was in use.
 		if err = errors.Join(s.n.files.saveFloor(cluster.Position{}), pg.InstallAlternateDataDir(ctx, t.Keep)); err == nil {
 			return s.inspect(ctx)
 		}
@@ -109,11 +109,11 @@ func (n *node) saveKit(ctx context.Context) {
 		if !n.pg.upgrade.Running() {
 			continue
 		}
-		var said bytes.Buffer
+		var output bytes.Buffer
 		program, err := os.Executable()
 		if err == nil {
 			err = n.opt.Children.Run(ctx, proc.Spec{
-				Path: program, Args: []string{"kit"}, Stderr: &said, Setpgid: true, Aside: true,
+				Path: program, Args: []string{"kit"}, Stderr: &output, Setpgid: true, Aside: true,
 				Env: append(slices.Clone(n.opt.Postgres.Env), "PGQUORUM_STATE_DIR="+n.opt.Postgres.StateDir),
 			})
 		}
@@ -121,7 +121,7 @@ func (n *node) saveKit(ctx context.Context) {
 			return
 		}
 		if ctx.Err() == nil {
-			n.log.Info("postgres binaries not saved to the volume: a newer image will not find them", "err", err, "reason", strings.TrimSpace(said.String()))
+			n.log.Info("postgres binaries not saved to the volume: a newer image will not find them", "err", err, "reason", strings.TrimSpace(output.String()))
 		}
 		wait = kitRetryInterval
 	}

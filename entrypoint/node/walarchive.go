@@ -22,13 +22,13 @@ const (
 // maintainWALArchive keeps the archive of the user's archive_command complete (PROTOCOL 12.13).
 func (n *node) maintainWALArchive(ctx context.Context) {
 	keeper := n.pg.backup.ArchiveKeeper()
-	told := agent.ArchivedSeen{Archived: &cluster.Archived{}}
-	n.loop.Post(told)
+	reported := agent.ArchivedSeen{Archived: &cluster.Archived{}}
+	n.loop.Post(reported)
 	var due time.Time
 	var epoch cluster.Epoch // of the last pass
 	for quietSince := time.Now(); ; {
 		wait := archiveBusyInterval
-		if told.Archived == nil {
+		if reported.Archived == nil {
 			wait = archiveInterval
 		}
 		select {
@@ -56,9 +56,9 @@ func (n *node) maintainWALArchive(ctx context.Context) {
 			quietSince = time.Now()
 			n.log.Warn("the archive of archive_command may have gaps", "err", err)
 		}
-		if seen := (agent.ArchivedSeen{Archived: r.Archived, Trouble: r.Trouble}); !reflect.DeepEqual(seen, told) {
-			told = seen
-			n.loop.Post(told)
+		if seen := (agent.ArchivedSeen{Archived: r.Archived, Trouble: r.Trouble}); !reflect.DeepEqual(seen, reported) {
+			reported = seen
+			n.loop.Post(reported)
 		}
 	}
 }

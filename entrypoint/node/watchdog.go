@@ -15,11 +15,11 @@ import (
 // startWatchdog keeps a watchdog running, and tells the agent whenever there is none.
 func (n *node) startWatchdog(ctx context.Context) error {
 	first := make(chan error, 1)
-	told := false
+	reported := false
 	go watchdog.Supervise(ctx, watchdog.Options{Children: n.opt.Children}, func(c *watchdog.Client, err error) {
 		n.watchdog.Store(c)
-		if !told {
-			told = true
+		if !reported {
+			reported = true
 			first <- err
 		}
 		if tr := n.tr.Load(); tr != nil {
@@ -64,7 +64,7 @@ func (s *shell) Deadline(at time.Duration) {
 		err = d.Extend(at)
 	}
 	if err != nil && !errors.Is(err, watchdog.ErrGone) { // it exits with each kill of Postgres and is restarted
-		s.n.log.Warn("tell the watchdog", "err", err)
+		s.n.log.Warn("notify the watchdog", "err", err)
 	}
 }
 

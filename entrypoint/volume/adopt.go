@@ -85,7 +85,7 @@ func MoveInterrupted(dataDir string) bool {
 	return !isNotExist(errBefore) || errAfter == nil
 }
 
-// ResumeMove completes an interrupted move, or undoes it. Call it before anything looks for data.
+// ResumeMove completes an interrupted move, or undoes it. Call it before anything searches for data.
 func ResumeMove(dataDir string) error {
 	if err := resume(dataDir); err != nil {
 		return fmt.Errorf("resume the interrupted adoption of old data: %w", err)
@@ -108,7 +108,7 @@ func resume(dataDir string) error {
 	return j.run(Facts{}, dataDir)
 }
 
-// finishMove does what is left of a move that was interrupted after its last rename. The data are complete, so a
+// finishMove does what is left of a move that was interrupted after its last rename. The data is complete, so a
 // damaged journal stops nothing.
 func finishMove(dataDir string) error {
 	path := filepath.Join(dataDir, journalFile)
@@ -185,7 +185,7 @@ func (j journal) moveForward(f Facts, to string) error {
 	if _, err := os.Lstat(filepath.Join(j.From, "global")); err == nil {
 		time.Sleep(pidFileDelay)
 		if _, err := os.Lstat(filepath.Join(j.From, "postmaster.pid")); !isNotExist(err) {
-			return errors.New("a server has just been started on them: stop its container (docker ps --filter volume=" + f.mountOf(j.From).volumeName() + ")")
+			return errors.New("a server has just been started on it: stop its container (docker ps --filter volume=" + f.mountOf(j.From).volumeName() + ")")
 		}
 	}
 	return renameAll(j.Names, j.From, to)
@@ -199,7 +199,7 @@ func renameAll(names []string, from, to string) error {
 		_, errNow := os.Lstat(now)
 		switch {
 		case isNotExist(errOld):
-			continue // moved already, or removed by somebody
+			continue // moved already, or removed by another process
 		case errOld != nil:
 			return errOld
 		case !isNotExist(errNow):

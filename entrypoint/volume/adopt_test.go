@@ -14,7 +14,7 @@ import (
 	"testing"
 )
 
-// oldVolume is a volume with data at its root, and with what is no part of them.
+// oldVolume is a volume with data and unrelated files at its root.
 func oldVolume(t *testing.T) (root string, l Layout) {
 	t.Helper()
 	root = t.TempDir()
@@ -60,7 +60,7 @@ var (
 	}
 )
 
-// What is no part of the data stays: other majors, the state directory, the way to the new place, mount points.
+// Unrelated entries stay: other major versions, the state directory, the parents of the destination, mount points.
 func TestStaysBehind(t *testing.T) {
 	root, l := oldVolume(t)
 	entries, err := os.ReadDir(root)
@@ -79,7 +79,7 @@ func TestStaysBehind(t *testing.T) {
 	}
 }
 
-// A move that was interrupted anywhere is ended at the next start, in the direction that it had.
+// A move that was interrupted at any point is completed at the next start, in the same direction.
 func TestResume(t *testing.T) {
 	for moved := range len(dataEntries) + 1 {
 		for _, back := range []bool{false, true} {
@@ -97,7 +97,7 @@ func TestResume(t *testing.T) {
 					t.Fatal(err)
 				}
 				if !MoveInterrupted(l.DataDir) {
-					t.Fatal("it is not seen that a move was cut off")
+					t.Fatal("the interrupted move is not detected")
 				}
 				if err := ResumeMove(l.DataDir); err != nil {
 					t.Fatal(err)
@@ -114,8 +114,7 @@ func TestResume(t *testing.T) {
 	}
 }
 
-// The old container may be started again. It would make a new database in an empty directory, and makes none in one
-// with a file.
+// The old container may be started again. It would run initdb in an empty directory, but not in one with a file.
 func TestOldPlaceIsNotEmpty(t *testing.T) {
 	root := t.TempDir()
 	from, dataDir := filepath.Join(root, "data"), filepath.Join(root, "17", "docker")
@@ -128,10 +127,10 @@ func TestOldPlaceIsNotEmpty(t *testing.T) {
 	}
 	left := files(t, from)
 	if len(left) != 1 {
-		t.Fatalf("in the old place there are %q", left)
+		t.Fatalf("the old directory contains %q", left)
 	}
 	if note, err := os.ReadFile(filepath.Join(from, left[0])); err != nil || !strings.Contains(string(note), dataDir) {
-		t.Errorf("%s does not say where the data are: %q, %v", left[0], note, err)
+		t.Errorf("%s does not name the data directory: %q, %v", left[0], note, err)
 	}
 }
 
@@ -142,14 +141,14 @@ func TestOldPlaceAfterCrash(t *testing.T) {
 	if err := errors.Join(os.WriteFile(filepath.Join(dataDir, versionFile), nil, 0o600), j.write(dataDir)); err != nil {
 		t.Fatal(err)
 	}
-	if !MoveInterrupted(dataDir) { // else nobody calls Resume
-		t.Error("it is not seen that a move was cut off")
+	if !MoveInterrupted(dataDir) { // otherwise ResumeMove is not called
+		t.Error("the interrupted move is not detected")
 	}
 	if err := ResumeMove(dataDir); err != nil {
 		t.Fatal(err)
 	}
 	if old, now := files(t, from), files(t, dataDir); len(old) != 1 || !slices.Equal(now, j.Names) {
-		t.Errorf("in the old place there are %q, in the new one %q", old, now)
+		t.Errorf("the old directory contains %q, in the new one %q", old, now)
 	}
 }
 
@@ -177,7 +176,7 @@ func TestMoveAgainstServer(t *testing.T) {
 	}
 }
 
-// Where the new place has been filled meanwhile, the data go back to where the old container looks for them.
+// If the destination has been filled meanwhile, the data moves back to where the old container expects it.
 func TestMoveIntoFullDirectory(t *testing.T) {
 	root, l := oldVolume(t)
 	to := l.DataDir + adoptingSuffix

@@ -27,7 +27,8 @@ const identityFile = "identity.json"
 // controlFile is in every data directory, and in nothing else.
 const controlFile = "global/pg_control"
 
-// Inspect inspects the volume for Find. It changes nothing. An unreadable directory is an error, never taken for empty.
+// Inspect reads the volume for FindLayout. It changes nothing. An unreadable directory is an error, never taken for
+// empty.
 func Inspect(a Request) (Facts, error) {
 	mounts, err := readMounts()
 	if err != nil {
@@ -38,15 +39,15 @@ func Inspect(a Request) (Facts, error) {
 
 func inspect(a Request, mounts []Mount, home string) (Facts, error) {
 	f := Facts{Mounts: mounts, Real: map[string]string{}, Used: map[string]string{}, Kits: map[string][]string{}, Same: map[string]string{}}
-	places, err := candidateDirs(a, mounts, home)
+	candidates, err := candidateDirs(a, mounts, home)
 	if err != nil {
 		return f, err
 	}
-	for i := 0; i < len(places); i++ {
-		path := places[i]
+	for i := 0; i < len(candidates); i++ {
+		path := candidates[i]
 		d, found, err := inspectDataDir(path, mounts)
 		if err != nil {
-			return f, fmt.Errorf("look for data in %s: %w", path, err)
+			return f, fmt.Errorf("search for data in %s: %w", path, err)
 		}
 		if f.resolve(path); found {
 			f.add(d)
@@ -56,8 +57,8 @@ func inspect(a Request, mounts []Mount, home string) (Facts, error) {
 			if _, err := os.Stat(filepath.Join(state, identityFile)); err == nil && !slices.Contains(f.States, state) {
 				f.States = append(f.States, state)
 				f.readStateDir(state)
-				if used := f.Used[state]; used != "" && !slices.Contains(places, used) {
-					places = append(places, used)
+				if used := f.Used[state]; used != "" && !slices.Contains(candidates, used) {
+					candidates = append(candidates, used)
 				}
 			}
 			f.resolve(state)
@@ -150,7 +151,7 @@ func candidateDirs(a Request, mounts []Mount, home string) ([]string, error) {
 		}
 		entries, err := os.ReadDir(root)
 		if err != nil && !isNotExist(err) {
-			return nil, fmt.Errorf("look for data: %w", err)
+			return nil, fmt.Errorf("search for data: %w", err)
 		}
 		for _, e := range entries {
 			if _, err := strconv.ParseFloat(e.Name(), 32); err != nil {

@@ -35,7 +35,7 @@ func TestOneDirectoryCountsOnce(t *testing.T) {
 			t.Errorf("a link %s: %+v, %v", name, got, err)
 		}
 
-		// PGDATA may lead through the link. Then the data are in their place.
+		// PGDATA may lead through the link. Then the data is already in place.
 		below, _ := filepath.Rel(filepath.Join(home, c.target), data)
 		a.DataDir = filepath.Join(home, c.link, below)
 		f, err = inspect(a, mounts, home)
@@ -46,7 +46,7 @@ func TestOneDirectoryCountsOnce(t *testing.T) {
 	}
 }
 
-// Look finds data wherever images keep them, and nothing else.
+// Inspect finds data wherever images keep it, and nothing else.
 func TestInspect(t *testing.T) {
 	home := t.TempDir()
 	for _, dir := range []string{"16/main", "data/17/docker", "17/docker.old-1", "data/base/1", "18/docker.adopting"} {
@@ -103,8 +103,8 @@ func TestLinkToASecret(t *testing.T) {
 	}
 }
 
-// The place of the data and the kits are read where an earlier image has left them, also after the volume was mounted
-// elsewhere.
+// The data directory's path and the kits are read where an earlier image has left them, also after the volume was
+// mounted elsewhere.
 func TestRecordDataDir(t *testing.T) {
 	home := t.TempDir()
 	before, after := filepath.Join(home, "before"), filepath.Join(home, "after")
@@ -131,7 +131,7 @@ func TestRecordDataDir(t *testing.T) {
 	}
 }
 
-// A witness's volume may hold the only data of a cluster (I7): they are found beside its state directory.
+// A witness's volume may hold the only data of a cluster (I7): it is found beside its state directory.
 func TestWitnessDataDir(t *testing.T) {
 	state := filepath.Join(t.TempDir(), stateName)
 	if data, err := WitnessDataDir(state); data != "" || err != nil {

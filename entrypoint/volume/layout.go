@@ -40,7 +40,7 @@ type Request struct {
 	Ephemeral bool // PGQUORUM_ALLOW_EPHEMERAL
 }
 
-// Facts are what inspecting the volume has found.
+// Facts are the results of Inspect.
 type Facts struct {
 	Mounts []Mount
 	Data   []Data              // the data directories found
@@ -87,7 +87,7 @@ func FindLayout(a Request, f Facts) Layout {
 			l = other
 		}
 	}
-	// Images have their data directories in different places. The node's data stay where they are.
+	// Images have their data directories in different places. The node's data stays where it is.
 	if was := f.dataAt(f.Used[l.StateDir]); was != nil {
 		if d := f.dataAt(l.DataDir); d == nil || d.Major != was.Major {
 			l.DataDir = was.Path
@@ -150,7 +150,7 @@ func (a Request) checkShellSafe(path string) error {
 		return nil
 	}
 	return fmt.Errorf("data directory %q: was found on the volume, and its name is not safe for scripts that run as root"+
-		"\n  if these are your data, move them to %s; if nobody knows this name, somebody may have attacked this server", path, a.DataDir)
+		"\n  if this is your data, move it to %s; if you do not recognize the name, this server may have been attacked", path, a.DataDir)
 }
 
 const fixMounts = "\n  mount one volume at /var/lib/postgresql and leave PGDATA unset, or use a data directory below it, such as PGDATA=" +
@@ -180,7 +180,7 @@ func (l Layout) Check(a Request, f Facts) (warning, trouble string, err error) {
 	case f.hasData(l.DataDir) || slices.Contains(f.States, l.StateDir):
 		return "", f.rescueAdvice(a, l, on), nil
 	case len(l.Old) > 0:
-		return "", "", nil // Choose decides about these data
+		return "", "", nil // ChooseAdoption decides about this data
 	}
 	return "", "", fmt.Errorf("state directory %s %s: this node would forget its votes and its data"+
 		"\n  mount a named volume, or a directory of the host, at %s\n  or, for a test only, set PGQUORUM_ALLOW_EPHEMERAL=1", l.StateDir, on.ephemeralReason(), volumeRoot)

@@ -83,8 +83,8 @@ var layouts = []layoutCase{
 		trouble: "-v " + hex + ":/from -v db:/to"},
 	{name: "copied there", mounts: oldLine, data: d17 + "=17 " + in + "=17", want: in, wantState: lib + "/data/pgquorum"},
 
-	{name: "old data, the word is missing", mounts: oldLine, data: lib + "/data=17", want: in, wantState: lib + "/data/pgquorum",
-		waits: "there are data of Postgres 17 in /var/lib/postgresql/data: set PGQUORUM_ADOPT=yes"},
+	{name: "old data without PGQUORUM_ADOPT", mounts: oldLine, data: lib + "/data=17", want: in, wantState: lib + "/data/pgquorum",
+		waits: "there is data of Postgres 17 in /var/lib/postgresql/data: set PGQUORUM_ADOPT=yes"},
 	{name: "adopted", mounts: oldLine, data: lib + "/data=17", adopt: true, want: in, wantState: lib + "/data/pgquorum", adopts: lib + "/data"},
 	{name: "adopted before", mounts: oldLine, data: in + "=17", state: lib + "/data/pgquorum", want: in, wantState: lib + "/data/pgquorum"},
 	{name: "adopted before, mounted as new", mounts: new17, data: d17 + "=17", state: lib + "/pgquorum", want: d17, wantState: lib + "/pgquorum"},
@@ -98,8 +98,8 @@ var layouts = []layoutCase{
 		waits: "set PGDATA"},
 
 	{name: "another major", mounts: newLine, data: lib + "/16/docker=16", adopt: true, want: d17, wantState: lib + "/pgquorum",
-		waits: "Postgres 16 in /var/lib/postgresql/16/docker: this image has Postgres 17: go back to the image of 16, or upgrade them (docs/dump.md)"},
-	{name: "a newer one", mounts: oldLine, data: lib + "/data=18", want: in, wantState: lib + "/data/pgquorum", waits: "cannot read them: go back to the image of 18"},
+		waits: "Postgres 16 in /var/lib/postgresql/16/docker: this image has Postgres 17: go back to the image of 16, or upgrade it (docs/dump.md)"},
+	{name: "a newer one", mounts: oldLine, data: lib + "/data=18", want: in, wantState: lib + "/data/pgquorum", waits: "cannot read it: go back to the image of 18"},
 	{name: "another major of an adopted volume", mounts: oldLine, data: lib + "/data/16/docker=16", state: lib + "/data/pgquorum", member: true, want: in,
 		wantState: lib + "/data/pgquorum", waits: "start the image of 16 for some minutes"},
 	{name: "another major in N/data", mounts: newLine, asked: Request{DataDir: lib + "/17/data"}, data: lib + "/16/data=16", state: lib + "/16/pgquorum",
@@ -122,7 +122,7 @@ var layouts = []layoutCase{
 		waits: "start the image of 16 for some minutes"},
 	{name: "an older image", mounts: newLine, data: lib + "/18/docker=18", state: lib + "/pgquorum", used: lib + "/18/docker", kit: "18", member: true,
 		want: lib + "/18/docker", wantState: lib + "/pgquorum", waits: "go back to the image of 18"},
-	{name: "an older image, whose data are still there", mounts: newLine, data: d17 + "=17 " + lib + "/18/docker=18", state: lib + "/pgquorum", used: lib + "/18/docker",
+	{name: "an older image, whose data is still there", mounts: newLine, data: d17 + "=17 " + lib + "/18/docker=18", state: lib + "/pgquorum", used: lib + "/18/docker",
 		member: true, want: lib + "/18/docker", wantState: lib + "/pgquorum", waits: "go back to the image of 18"},
 	{name: "the user has moved the data", mounts: newLine, asked: Request{DataDir: lib + "/new"}, data: d17 + "=17 " + lib + "/new=17", state: lib + "/pgquorum", used: d17,
 		member: true, want: lib + "/new", wantState: lib + "/pgquorum"},
@@ -132,8 +132,8 @@ var layouts = []layoutCase{
 	{name: "state within", mounts: "/my=pg1", asked: Request{DataDir: "/my/pg", StateDir: "/my/pg/x"}, want: "/my/pg", wantState: "/my/pg/x", bad: "inside the data directory"},
 }
 
-// What a node makes of its volumes: where its data and its state are, whether it may run there, and what it does about
-// what others left.
+// For each set of volumes: where a node's data and state are, whether it may run there, and what it does with existing
+// data.
 func TestLayouts(t *testing.T) {
 	for _, c := range layouts {
 		t.Run(c.name, func(t *testing.T) {
@@ -149,11 +149,11 @@ func TestLayouts(t *testing.T) {
 				t.Fatalf("data in %s, state in %s", l.DataDir, l.StateDir)
 			}
 			warning, trouble, err := l.Check(a, f)
-			said := ""
+			message := ""
 			if err != nil {
-				said = err.Error()
+				message = err.Error()
 			}
-			checkMessage(t, "error", said, c.bad)
+			checkMessage(t, "error", message, c.bad)
 			checkMessage(t, "trouble", trouble, c.trouble)
 			if (warning != "") != a.Ephemeral {
 				t.Errorf("warning %q", warning)

@@ -47,17 +47,17 @@ func (d Data) startBlocker(f Facts) string {
 	switch {
 	case d.Backup && !d.PIDFile && !d.Standby:
 	case d.Standby || d.State == wal.StateShutDownInRecovery || d.State == wal.StateInArchiveRecovery:
-		return "they are a standby's: take the volume of its primary"
+		return "it is a standby's: take the volume of its primary"
 	case (d.State != wal.StateShutDown || d.PIDFile) && d.Bitnami:
-		return "they were not shut down, which docker stop alone does not do with this image: stop this node, start the old container once more, type docker exec CONTAINER " +
+		return "it was not shut down cleanly, which docker stop alone does not do with this image: stop this node, start the old container once more, run docker exec CONTAINER " +
 			bitnamiBinDir + "pg_ctl stop -D /bitnami/postgresql/data, and then docker stop CONTAINER"
 	case d.State != wal.StateShutDown || d.PIDFile:
-		look := "docker ps"
+		listCommand := "docker ps"
 		// Otherwise a bind mount, whose host path is unknown here.
 		if volume := f.mountOf(d.Path).volumeName(); volume != "" {
-			look += " --filter volume=" + volume
+			listCommand += " --filter volume=" + volume
 		}
-		return "they were not shut down: stop the container that runs on them (" + look + "); if there is none, stop this node, start the old container once more, and stop it with docker stop"
+		return "it was not shut down cleanly: stop the container that runs on it (" + listCommand + "); if there is none, stop this node, start the old container once more, and stop it with docker stop"
 	}
 	return ""
 }
@@ -65,14 +65,14 @@ func (d Data) startBlocker(f Facts) string {
 // moveBlocker returns why this data cannot be moved, or "".
 func (d Data) moveBlocker() string {
 	if len(d.Volumes) > 0 {
-		return d.Volumes[0] + " is a volume of its own, which cannot move with them: copy its files into the data directory in its place"
+		return d.Volumes[0] + " is a volume of its own, which cannot move with the data: copy its files into the data directory in its place"
 	}
 	for _, l := range d.Links {
 		switch {
 		case l.Gone:
-			return "their " + l.Name + " leads to " + l.Target + ", which is not here: mount it as the old container did"
+			return "its " + l.Name + " points to " + l.Target + ", which is not here: mount it as the old container did"
 		case !filepath.IsAbs(l.Target) || config.Inside(l.Target, d.Path):
-			return "their link " + l.Name + " leads to " + l.Target + ", which would be wrong in another place: move that out of the data directory"
+			return "its link " + l.Name + " points to " + l.Target + ", which would be wrong in another place: move that out of the data directory"
 		}
 	}
 	for _, s := range d.Settings {
@@ -104,7 +104,7 @@ func (l Layout) CheckAdoptable(a Request, path string) error {
 	}
 	d := f.dataAt(path)
 	if d == nil {
-		return fmt.Errorf("there are no data in %s any more", path)
+		return fmt.Errorf("there is no data in %s any more", path)
 	}
 	why := d.startBlocker(f)
 	if why == "" && path != l.DataDir {
@@ -133,15 +133,15 @@ func (l Layout) ChooseAdoption(a Request, f Facts, adopt, member bool) AdoptionC
 	found := describeData(ours) + ": "
 	switch {
 	case member:
-		return AdoptionChoice{Waits: found + "its data directory " + l.DataDir + " is empty: set PGDATA to where they are, or move them away"}
+		return AdoptionChoice{Waits: found + "its data directory " + l.DataDir + " is empty: set PGDATA to where the data is, or move it away"}
 	case !adopt:
-		return AdoptionChoice{Waits: found + "set PGQUORUM_ADOPT=yes to begin the cluster with them (docs/moving-in.md), or move them away"}
+		return AdoptionChoice{Waits: found + "set PGQUORUM_ADOPT=yes to bootstrap the cluster from it (docs/moving-in.md), or move it away"}
 	case len(ours) > 1:
 		return AdoptionChoice{Waits: found + "PGQUORUM_ADOPT takes one: move the others away"}
 	case f.mountOf(d.Path).ephemeralReason() != "" && !a.Ephemeral:
 		return AdoptionChoice{Waits: found + f.rescueAdvice(a, l, f.mountOf(d.Path))}
 	case f.mountOf(d.Path) != f.mountOf(l.DataDir):
-		return AdoptionChoice{Waits: found + "they are on another volume than " + l.DataDir + ": mount theirs alone, at " + volumeRoot}
+		return AdoptionChoice{Waits: found + "it is on another volume than " + l.DataDir + ": mount only its volume, at " + volumeRoot}
 	}
 	return AdoptionChoice{Adopt: &d}
 }
@@ -191,14 +191,14 @@ func (l Layout) splitByMajor(a Request) (ours, others []Data) {
 func majorMismatch(a Request, others []Data) string {
 	for _, d := range others {
 		if a.Major != "" && majorNumber(d.Major) > majorNumber(a.Major) {
-			return fmt.Sprintf("%s: this image has Postgres %s, which cannot read them: go back to the image of %s", describeData(others), a.Major, d.Major)
+			return fmt.Sprintf("%s: this image has Postgres %s, which cannot read it: go back to the image of %s", describeData(others), a.Major, d.Major)
 		}
 	}
 	if a.Major == "" {
 		return describeData(others) + ": the version of this image's Postgres is not known: set PG_MAJOR to it"
 	}
 	last := others[len(others)-1]
-	return fmt.Sprintf("%s: this image has Postgres %s: go back to the image of %s, or upgrade them (docs/dump.md); if nobody needs them, move them away",
+	return fmt.Sprintf("%s: this image has Postgres %s: go back to the image of %s, or upgrade it (docs/dump.md); if it is not needed, move it away",
 		describeData(others), a.Major, last.Major)
 }
 
@@ -207,5 +207,5 @@ func describeData(all []Data) string {
 	for i, d := range all {
 		words[i] = "data of Postgres " + d.Major + " in " + d.Path
 	}
-	return "there are " + strings.Join(words, " and ")
+	return "there is " + strings.Join(words, " and ")
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 )
 
-// Only data that were shut down, are no standby's and are right in another place are adopted.
+// Data is adopted only if it was shut down cleanly, is not a standby's, and can be moved.
 func TestAdoptionBlockers(t *testing.T) {
 	f := factsOf(oldLine, "", "")
 	for _, c := range []struct {
@@ -38,7 +38,7 @@ func TestAdoptionBlockers(t *testing.T) {
 	}
 }
 
-// An ordinary server uses old data where they are.
+// A standalone server uses existing data in place.
 func TestInPlace(t *testing.T) {
 	for _, c := range []struct{ mounts, data, want, bad string }{
 		{oldLine, lib + "/data=17", lib + "/data", ""},
@@ -60,7 +60,7 @@ func TestInPlace(t *testing.T) {
 func TestCustomDataDir(t *testing.T) {
 	for _, c := range []struct{ data, states, want string }{
 		{lib + "/data/pgdata=17", "", lib + "/data/restored"},
-		{lib + "/data/pgdata=17", lib + "/data/pgquorum", lib + "/data/pgdata"}, // a member's, which may have moved them
+		{lib + "/data/pgdata=17", lib + "/data/pgquorum", lib + "/data/pgdata"}, // a member's, which may have moved it
 	} {
 		a, f := Request{DataDir: lib + "/data/restored", Major: "17"}, factsOf(oldLine, c.data, c.states)
 		if got, err := FindLayout(a, f).StandaloneDataDir(a, f); err != nil || got != c.want {
@@ -69,7 +69,7 @@ func TestCustomDataDir(t *testing.T) {
 	}
 }
 
-// TestUnknownMajor: an image that does not say its version has the usual place, and the user has not chosen it.
+// TestUnknownMajor: an image of unknown version has the default data directory, and the user has not chosen it.
 func TestUnknownMajor(t *testing.T) {
 	a, f := Request{DataDir: lib + "/18/docker"}, factsOf(newLine, d17+"=17", "")
 	if got, err := FindLayout(a, f).StandaloneDataDir(a, f); err == nil {

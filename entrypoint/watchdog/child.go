@@ -60,7 +60,7 @@ func (c *child) loop() int {
 			fmt.Fprintf(os.Stderr, "pgquorum watchdog: poll: %v\n", err)
 			return 1
 		}
-		// Read messages before looking at the clock: a deadline that was extended in time counts, even if we were not
+		// Read messages before checking the clock: a deadline that was extended in time counts, even if we were not
 		// scheduled in time to read the message.
 		quit, err := c.readMessages()
 		if err != nil {
@@ -161,7 +161,7 @@ func (c *child) fire() {
 
 func (c *child) send(m message) {
 	if c.socket >= 0 {
-		_ = unix.Sendmsg(c.socket, m.encode(), nil, nil, unix.MSG_NOSIGNAL) // a full or closed socket: nobody listens
+		_ = unix.Sendmsg(c.socket, m.encode(), nil, nil, unix.MSG_NOSIGNAL) // a full or closed socket: PID 1 is not reading
 	}
 }
 

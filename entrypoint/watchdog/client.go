@@ -18,7 +18,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/proc"
 )
 
-// ErrGone means that the watchdog process has ended.
+// ErrGone means that the watchdog process has exited.
 var ErrGone = errors.New("watchdog: not running")
 
 // Timeouts of the client.
@@ -46,7 +46,7 @@ type Client struct {
 	confirmed atomic.Int64 // the deadline that the child has confirmed; 0 when disarmed
 	fired     atomic.Uint64
 
-	mu      sync.Mutex // also orders the packets
+	mu      sync.Mutex // also serialises the packets
 	seq     uint64
 	holdID  uint64
 	waiting map[uint64]waiter
@@ -54,7 +54,7 @@ type Client struct {
 }
 
 type waiter struct {
-	done     chan bool // nil: nobody waits
+	done     chan bool // nil: no waiter
 	deadline int64
 	arms     bool
 }
@@ -191,7 +191,7 @@ func (c *Client) send(kind byte, arg uint64, w waiter, fd int) error {
 	_ = c.conn.SetWriteDeadline(time.Now().Add(writeTimeout))
 	if _, _, err := c.conn.WriteMsgUnix(message{kind, c.seq, arg}.encode(), oob, nil); err != nil {
 		delete(c.waiting, c.seq)
-		return fmt.Errorf("tell the watchdog: %w", err)
+		return fmt.Errorf("notify the watchdog: %w", err)
 	}
 	return nil
 }
@@ -278,10 +278,10 @@ func (c *Client) Alive() bool {
 	}
 }
 
-// Done is closed when the watchdog process has ended.
+// Done is closed when the watchdog process has exited.
 func (c *Client) Done() <-chan struct{} { return c.child.Done() }
 
-// Close ends the watchdog and waits for that. Links that it held close with it.
+// Close stops the watchdog and waits for it to exit. Links that it held close with it.
 func (c *Client) Close() {
 	_ = c.send(kindQuit, 0, waiter{}, -1)
 	select {

@@ -51,7 +51,7 @@ func decode(b []byte) (message, error) {
 	return message{b[0], binary.LittleEndian.Uint64(b[1:]), binary.LittleEndian.Uint64(b[9:])}, nil
 }
 
-// Now reads CLOCK_BOOTTIME, the clock of leases: it goes on while the machine sleeps.
+// Now reads CLOCK_BOOTTIME, the clock of leases: it advances while the machine is suspended.
 func Now() time.Duration {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {

@@ -64,7 +64,7 @@ func arm(ctx context.Context, c *Client, deadline time.Duration) error {
 	return errors.Join(c.Extend(deadline), c.Armed(ctx))
 }
 
-// TestArmed: nobody may write before the watchdog holds a deadline (PROTOCOL 4.5.c).
+// TestArmed: Postgres must not write before the watchdog holds a deadline (PROTOCOL 4.5.c).
 func TestArmed(t *testing.T) {
 	_, c := start(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
@@ -108,7 +108,7 @@ func TestDeadlineKills(t *testing.T) {
 	} else {
 		t.Logf("killed and reaped %s after the deadline", at-later)
 	}
-	eventually(t, "it says that it fired", func() bool { return c.Fired() == 1 && c.Confirmed() == 0 })
+	eventually(t, "it reports that it fired", func() bool { return c.Fired() == 1 && c.Confirmed() == 0 })
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	if err := children.Gone(ctx); err != nil {
@@ -161,7 +161,7 @@ func tcpPair(t *testing.T) (near, far *net.TCPConn) {
 	return a.(*net.TCPConn), b.(*net.TCPConn)
 }
 
-// staysSilent says whether nothing, not even EOF, arrives for a while.
+// staysSilent reports whether nothing, not even EOF, arrives for a while.
 func staysSilent(t *testing.T, c *net.TCPConn) bool {
 	t.Helper()
 	_ = c.SetReadDeadline(time.Now().Add(100 * time.Millisecond))
@@ -263,7 +263,7 @@ func TestGoneClient(t *testing.T) {
 	}
 }
 
-func TestKeepRestarts(t *testing.T) {
+func TestSuperviseRestarts(t *testing.T) {
 	children, err := proc.New(proc.Options{})
 	if err != nil {
 		t.Fatal(err)

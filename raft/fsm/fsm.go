@@ -16,7 +16,7 @@ import (
 // The other methods are those of raft.FSM, which run on raft's.
 type FSM struct {
 	Program cluster.Program    // of this node
-	Changed func(Change) error // acts on a new state before the next entry is applied; an error ends raft
+	Changed func(Change) error // acts on a new state before the next entry is applied; an error stops raft
 	Log     *slog.Logger
 	Command func(*cluster.State, uint64, cluster.Command) (*cluster.State, []cluster.Event) // default: cluster.Apply
 
@@ -88,7 +88,7 @@ func (f *FSM) applyStore(index uint64, c cluster.StoreCommand) {
 	}
 }
 
-// Apply carries out a committed command.
+// Apply applies a committed command.
 func (f *FSM) Apply(index, _ uint64, data []byte) error {
 	defer f.applied.Store(index)
 	old := f.State()
@@ -114,7 +114,7 @@ func (f *FSM) Apply(index, _ uint64, data []byte) error {
 	return f.publishState(Change{Index: index, State: s, Command: &c, Events: events})
 }
 
-// ApplyConf decides about a committed change of the configuration.
+// ApplyConf accepts or rejects a committed configuration change.
 func (f *FSM) ApplyConf(index, _ uint64, change raft.ConfChange) (bool, error) {
 	defer f.applied.Store(index)
 	old := f.State()

@@ -25,13 +25,13 @@ func TestRefused(t *testing.T) {
 	}
 	was := f.State()
 	if err := f.Apply(3, 1, []byte("{")); err != nil || f.State() != was {
-		t.Errorf("an entry that is no command: %v", err)
+		t.Errorf("an entry that is not a command: %v", err)
 	}
 	add := cluster.MemberChange{Kind: cluster.AddLearner, Member: cluster.Member{Inc: 2, Name: "b"}}
 	for name, c := range map[string]raft.ConfChange{
-		"no change of ours":       {Type: raft.AddLearner, ID: 2, Context: []byte("{")},
-		"raft adds somebody else": {Type: raft.AddLearner, ID: 3, Context: add.Encode()},
-		"no context":              {Type: raft.AddLearner, ID: 2},
+		"no change of ours":        {Type: raft.AddLearner, ID: 2, Context: []byte("{")},
+		"raft adds another member": {Type: raft.AddLearner, ID: 3, Context: add.Encode()},
+		"no context":               {Type: raft.AddLearner, ID: 2},
 	} {
 		if accepted, err := f.ApplyConf(4, 1, c); accepted || err != nil || f.State() != was {
 			t.Errorf("%s: %v, %v", name, accepted, err)

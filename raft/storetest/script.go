@@ -26,7 +26,7 @@ type Op struct {
 	Data     []byte
 }
 
-// Do carries the write out.
+// Do performs the write.
 func (o Op) Do(s raft.LogStore) error {
 	if o.Compact > 0 {
 		return s.CreateSnapshot(o.Compact, nil, o.Data, o.Keep)
@@ -243,7 +243,7 @@ type Disk interface {
 }
 
 // Run writes scripts to a store that crashes after every write, or in the middle of it, and checks what is left. It
-// returns the first broken promise.
+// returns the first violated guarantee.
 func Run(rng *rand.Rand, scripts int, fresh func() (Disk, error)) error {
 	for range scripts {
 		s := NewScript(rng, 30)
@@ -262,7 +262,7 @@ func Run(rng *rand.Rand, scripts int, fresh func() (Disk, error)) error {
 	return nil
 }
 
-// crashAfter makes the writes up to and with number last, crashes, checks, and goes on from there.
+// crashAfter makes the writes up to and with number last, crashes, checks, and continues from there.
 func (s Script) crashAfter(d Disk, last int, saving bool) error {
 	store, err := d.Open()
 	if err != nil {

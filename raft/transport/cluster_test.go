@@ -268,7 +268,7 @@ func TestThreeMembersLive(t *testing.T) {
 	a.start(lead.name)
 	a.settle(second, len(second.list()))
 	if lead.restored < 2 {
-		t.Fatalf("the lagging member was not fed a snapshot: %d restores", lead.restored)
+		t.Fatalf("the lagging member did not receive a snapshot: %d restores", lead.restored)
 	}
 
 	a.create("pg4", 1004, nil)

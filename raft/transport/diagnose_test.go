@@ -15,7 +15,7 @@ import (
 )
 
 // Why a peer has no link is told apart, and says what to set: a name twice and a secret that differs look alike to TLS.
-func TestUnreachedSaysWhy(t *testing.T) {
+func TestUnreachedReportsCause(t *testing.T) {
 	auth, other := testAuthority(t), testAuthority(t)
 	closed, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -63,10 +63,10 @@ func TestUnreachedSaysWhy(t *testing.T) {
 		"pg10": "pg10 has another PGQUORUM_SECRET",
 		"pg12": "is not a pgquorum node",
 	}
-	said := func(name cluster.NodeName, got string) bool { return strings.Contains(got, want[name]) }
+	matches := func(name cluster.NodeName, got string) bool { return strings.Contains(got, want[name]) }
 	poll(t, "a reason for each peer", func() bool { return len(a.Unreached()) == len(want) })
 	for name, got := range a.Unreached() {
-		if !said(name, got) {
+		if !matches(name, got) {
 			t.Errorf("%s: %q, want %q", name, got, want[name])
 		}
 	}
@@ -79,7 +79,7 @@ func TestUnreachedSaysWhy(t *testing.T) {
 	}
 }
 
-// A peer that is not there yet is no reason for a warning: the containers of a cluster start one after the other. An
+// A peer that is not there yet causes no warning: the containers of a cluster start one after the other. An
 // error that waiting cannot fix is logged at once.
 func TestStartingPeersAreNotLogged(t *testing.T) {
 	auth, other := testAuthority(t), testAuthority(t)
@@ -91,12 +91,12 @@ func TestStartingPeersAreNotLogged(t *testing.T) {
 	_ = closed.Close()
 	secret := startNode(t, other, "pg3", nil)
 	for _, c := range []struct {
-		patience time.Duration
-		warns    bool
+		grace time.Duration
+		warns bool
 	}{{time.Hour, false}, {50 * time.Millisecond, true}} {
 		var logged syncBuffer
 		a := startNode(t, auth, "pg1", func(o *Options) {
-			o.Patience, o.Logger = c.patience, slog.New(slog.NewTextHandler(&logged, nil))
+			o.Patience, o.Logger = c.grace, slog.New(slog.NewTextHandler(&logged, nil))
 		})
 		a.setPeers(late, secret.peer("pg3"))
 		poll(t, "a reason for each peer", func() bool { return len(a.Unreached()) == 2 })
@@ -111,7 +111,7 @@ func TestStartingPeersAreNotLogged(t *testing.T) {
 
 // A node that runs a version of before there were levels is told apart from a foreign service, on both sides of a link
 // (PROTOCOL 2.5.e).
-func TestVersionsThatCannotMeet(t *testing.T) {
+func TestIncompatibleVersions(t *testing.T) {
 	_, err := parseHello([]byte(`{"name":"pg2","version":"0.0.9","protocol":1}`))
 	want := "pg2 runs version 0.0.9, which cannot run beside this one: stop all nodes, then start them with one image"
 	if _, text := (&Transport{}).explainDialError(Peer{Name: "pg2"}, err); text != want || explainAcceptError(err) != want {
@@ -119,8 +119,8 @@ func TestVersionsThatCannotMeet(t *testing.T) {
 	}
 }
 
-// A connection whose other end has not proved to be a member is no business of the watchdog's; that a good link is not held
-// twice is news.
+// A connection whose other end has not proved to be a member is not given to the watchdog. A good link that is not held
+// twice is logged.
 func TestOnlyMembersAreHeld(t *testing.T) {
 	auth, other := testAuthority(t), testAuthority(t)
 	var logged syncBuffer

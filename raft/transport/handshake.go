@@ -22,7 +22,7 @@ func (r refusal) Error() string { return "peer refused: " + r.err.Error() }
 func (r refusal) Unwrap() error { return r.err }
 
 // errALPN means that a connection negotiated an application protocol: it is not a link, and goes to Options.Guest.
-var errALPN = errors.New("the connection is no link between nodes")
+var errALPN = errors.New("the connection is not a link between nodes")
 
 // establish does everything up to the point where the link is usable. On an error but errALPN the link is closed; the
 // peer's Hello may be set even then.

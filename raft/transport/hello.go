@@ -68,8 +68,8 @@ func parseHello(b []byte) (Hello, error) {
 	return h, nil
 }
 
-// addressesAgree compares both ends' views. A proxy or a translated address in between can die alone, so that the
-// end of such a link says nothing about the node (PROTOCOL 6.3).
+// addressesAgree compares both ends' views. A proxy or a translated address in between can die alone, so that the end
+// of such a link proves nothing about the node (PROTOCOL 6.3).
 func addressesAgree(c net.Conn, peer Hello) bool {
 	return sameAddress(c.LocalAddr().String(), peer.Remote) && sameAddress(c.RemoteAddr().String(), peer.Local)
 }

@@ -164,7 +164,7 @@ func (l *link) peerHello() Hello {
 	return l.hello
 }
 
-// readLoop carries frames to the handler until the link ends.
+// readLoop delivers frames to the handler until the link ends.
 func (l *link) readLoop() error {
 	r := bufio.NewReaderSize(idleTimeoutReader{l}, 16<<10)
 	for {
@@ -232,7 +232,7 @@ func (l *link) closeLocally(goodbye bool) {
 }
 
 // teardown ends a link: TLS close and shutdown(2) of both directions first, because with a second holder close(2) alone
-// would tell the peer nothing; then the holder lets go; then our own descriptor goes.
+// would tell the peer nothing; then the holder releases its copy; then our own descriptor is closed.
 func (l *link) teardown() {
 	_ = l.raw.SetDeadline(time.Now().Add(closeTimeout))
 	if l.local.Load() && l.tls != nil {

@@ -39,14 +39,15 @@ type Options struct {
 	Hello   func() Hello      // our own; asked at every link and at RefreshHello
 	Accept  func(Hello) error // refuses a link: a volume that was rolled back, another cluster; asked again as the link comes up, and at Recheck
 	Handler Handler
-	// Mismatch is told which peers answer with a volume that does not belong to this node's, and when that ends; nil: nobody is.
+	// Mismatch, if set, is called when a peer answers with a volume that does not match this node's, and when that
+	// ends.
 	Mismatch func(cluster.NodeName, cluster.Mismatch)
 	Holder   Holder // nil: no link is held twice
 	Logger   *slog.Logger
 
 	// Guest takes an accepted connection whose two ends have agreed on an application protocol (ALPN). Nodes never do that
-	// among themselves, so it is no link. ServerTLS has checked its certificate. Guest returns when ctx ends, and the
-	// connection is closed then. It may be nil if ServerTLS offers no such protocol.
+	// among themselves, so it is not a link. ServerTLS has checked its certificate. Guest returns when ctx ends, and
+	// the connection is closed then. It may be nil if ServerTLS offers no such protocol.
 	Guest func(ctx context.Context, c *tls.Conn)
 
 	BackoffMin time.Duration // 20 ms

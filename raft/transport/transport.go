@@ -159,7 +159,7 @@ func (t *Transport) RefreshHello() {
 	}
 }
 
-// Withdraw takes back on every link that it is held twice: the holder is gone.
+// Withdraw retracts on every link the claim that it is held twice: the holder is gone.
 func (t *Transport) Withdraw() {
 	for _, l := range t.snapshotLinks() {
 		l.withdrawHold()
@@ -290,11 +290,11 @@ func (t *Transport) serve(ctx context.Context, l *link) *link {
 	t.removeLink(l)
 	// Wake the writer without claiming that the end was ours.
 	l.stopOnce.Do(func() { close(l.stop) })
-	patience := end.Add(closeTimeout) // time for a TLS close, unless the connection is gone anyhow
+	closeBy := end.Add(closeTimeout) // time for a TLS close, unless the connection is gone anyhow
 	if raw := l.conn.firstReadErr(); raw != nil && !errors.Is(raw, os.ErrDeadlineExceeded) {
-		patience = end
+		closeBy = end
 	}
-	_ = l.raw.SetWriteDeadline(patience)
+	_ = l.raw.SetWriteDeadline(closeBy)
 	<-l.writerDone
 	down := LinkDown{Dialled: l.dialled, Cause: l.cause(readErr), AddressesAgree: l.addrsAgree}
 	l.teardown()

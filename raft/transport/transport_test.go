@@ -43,7 +43,7 @@ func pair(t *testing.T) (a, b *testNode) {
 	return a, b
 }
 
-func TestFramesTravel(t *testing.T) {
+func TestFramesAreDelivered(t *testing.T) {
 	a, b := pair(t)
 	big := bytes.Repeat([]byte("0123456789abcdef"), 1<<18) // 4 MB
 	if !a.Send(b.hello.Node, KindRaft, big) || !a.SendName("pg2", []byte("hello")) {
@@ -352,7 +352,7 @@ func TestUnauthenticatedPeersAreRefusedAndLoggedOnce(t *testing.T) {
 		t.Fatalf("%d lines for one host:\n%s", n, logged.String())
 	}
 	if len(a.Links()) != 1 || len(stranger.Links()) != 0 {
-		t.Fatal("the stranger disturbed something")
+		t.Fatal("the foreign node disturbed something")
 	}
 	if !a.SendName("pg2", []byte("still here")) {
 		t.Fatal("the good link is gone")
@@ -394,14 +394,14 @@ func TestMismatch(t *testing.T) {
 	auth := testAuthority(t)
 	var refuse atomic.Bool
 	refuse.Store(true)
-	heard := make(chan string, 8)
-	hear := func(self string) func(*Options) {
+	reported := make(chan string, 8)
+	onMismatch := func(self string) func(*Options) {
 		return func(o *Options) {
-			o.Mismatch = func(n cluster.NodeName, m cluster.Mismatch) { heard <- self + " of " + string(n) + ": " + string(m) }
+			o.Mismatch = func(n cluster.NodeName, m cluster.Mismatch) { reported <- self + " of " + string(n) + ": " + string(m) }
 		}
 	}
 	a := startNode(t, auth, "pg1", func(o *Options) {
-		hear("pg1")(o)
+		onMismatch("pg1")(o)
 		o.Accept = func(Hello) error {
 			if refuse.Load() {
 				return &MismatchError{Mismatch: cluster.StalePeer, Why: "it was rolled back"}
@@ -409,12 +409,12 @@ func TestMismatch(t *testing.T) {
 			return nil
 		}
 	})
-	b := startNode(t, auth, "pg2", hear("pg2"))
+	b := startNode(t, auth, "pg2", onMismatch("pg2"))
 	b.setPeers(a.peer("pg1"))
 	a.setPeers(b.peer("pg2"))
 	expect := func(want ...string) {
 		t.Helper()
-		got := []string{<-heard, <-heard}
+		got := []string{<-reported, <-reported}
 		if slices.Sort(got); !slices.Equal(got, want) {
 			t.Errorf("heard %q, want %q", got, want)
 		}
@@ -495,8 +495,8 @@ func TestRedialComesFast(t *testing.T) {
 	_ = d
 }
 
-// TestRecheckWhileALinkComesUp: the owner learns better just after it has let a peer in, and its Recheck does not find the link yet.
-// The link ends all the same, whoever has dialled.
+// TestRecheckWhileALinkComesUp: the owner changes its decision just after accepting a peer, and its Recheck does not
+// find the link yet. The link ends all the same, whoever has dialled.
 func TestRecheckWhileALinkComesUp(t *testing.T) {
 	for _, dialled := range []bool{false, true} {
 		auth := testAuthority(t)

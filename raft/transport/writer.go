@@ -62,7 +62,7 @@ func (l *link) enqueue(kind Kind, payload []byte, wait bool) bool {
 	}
 }
 
-// writeLoop carries queued frames out until the link is stopped or a write fails. A failed write does not close the link:
+// writeLoop sends queued frames until the link is stopped or a write fails. A failed write does not close the link:
 // the reader must see for itself why it ended.
 func (l *link) writeLoop() {
 	defer close(l.writerDone)

@@ -23,7 +23,7 @@ func TestSendLaterWaitsForFlush(t *testing.T) {
 	<-l.wake
 	l.enqueue(KindAgent, []byte("grant"), false)
 	if len(l.wake) != 1 {
-		t.Fatal("a frame in a hurry did not wake the writer")
+		t.Fatal("an urgent frame did not wake the writer")
 	}
 	for _, want := range []string{"status", "grant"} {
 		if f, ok := l.nextFrame(); !ok || string(f.payload) != want {

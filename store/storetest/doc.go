@@ -1,4 +1,4 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package storetest has a store for the tests of what uses one.
+// Package storetest provides a store service for other packages' tests.
 package storetest

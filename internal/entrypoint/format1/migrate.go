@@ -25,7 +25,7 @@ import (
 var ErrSecret = errors.New("PGQUORUM_SECRET is not the secret that this volume ran with under release 950565f, and its first start with this version needs that one")
 
 // Migrate adds the seed to every state in a state directory that lacks one, and reports whether there was any. secrets
-// are those that the node knows, its own first. Each file is replaced at once and gets the same seed every time, so
+// are those that the node knows, its own first. Each file is replaced atomically and gets the same seed every time, so
 // after a kill the next start does the rest.
 func Migrate(stateDir string, secrets ...string) (migrated bool, err error) {
 	seed := sync.OnceValues(func() (string, error) {

@@ -38,7 +38,7 @@ func newSeed(secret string) (string, error) {
 // Passwords are those of the cluster's two roles.
 type Passwords struct{ Replication, Local string }
 
-// PasswordsOf returns the passwords in the seed of a migrated cluster; false: it is the seed of another one.
+// PasswordsOf returns the passwords in the seed of a migrated cluster; it returns false for any other seed.
 func PasswordsOf(seed string) (Passwords, bool) {
 	parts := strings.Split(seed, ":")
 	if len(parts) != 4 || parts[0] != seedPrefix {

@@ -47,7 +47,7 @@ func Serve(ctx context.Context, run func(context.Context, ChildConfig, map[gatew
 	return run(ctx, o, ports)
 }
 
-// drainingListener can be closed while sessions continue: Accept then blocks until they are to end too.
+// drainingListener can be closed while sessions continue: Accept then blocks until they must end too.
 type drainingListener struct {
 	net.Listener
 	ctx context.Context

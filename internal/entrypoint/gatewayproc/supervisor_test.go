@@ -108,9 +108,9 @@ func (l *fixture) client(d gateway.PortKind) (c net.Conn, pid int) {
 	l.t.Cleanup(func() { _ = c.Close() })
 	_ = c.SetDeadline(time.Now().Add(testTimeout))
 	line, err := bufio.NewReader(c).ReadString('\n')
-	var door gateway.PortKind
-	if _, scan := fmt.Sscanf(line, "key %d %d", &door, &pid); err != nil || scan != nil || door != d {
-		l.t.Fatalf("a client of door %d reads %q (%v)", d, line, err)
+	var portKind gateway.PortKind
+	if _, scan := fmt.Sscanf(line, "key %d %d", &portKind, &pid); err != nil || scan != nil || portKind != d {
+		l.t.Fatalf("a client of port %d reads %q (%v)", d, line, err)
 	}
 	return c, pid
 }
@@ -158,7 +158,7 @@ func TestInheritsNoLink(t *testing.T) {
 	}
 }
 
-// TestClose: new clients are refused, and those who are there go on until the node ends.
+// TestClose: new clients are refused, and existing ones continue until the node stops.
 func TestClose(t *testing.T) {
 	l := start(t)
 	c, pid := l.client(gateway.ToPrimary)
@@ -186,6 +186,6 @@ func TestClose(t *testing.T) {
 	}
 	l.end()
 	if _, err := c.Read(make([]byte, 1)); err == nil {
-		t.Error("the session goes on without the node")
+		t.Error("the session continues without the node")
 	}
 }

@@ -11,24 +11,24 @@ import (
 func TestFatalIsWithheld(t *testing.T) {
 	s := NewSession()
 	if got := s.TrackBackend(append(parseMessage("N x"), parseMessage("FATAL 57P01")...)); summarize(got) != "N x" || errorField(s.LastFatal()[headerSize:], 'C') != "57P01" {
-		t.Errorf("the client hears %q, and the last word is %q", got, s.LastFatal())
+		t.Errorf("the client receives %q, and the final message is %q", got, s.LastFatal())
 	}
 }
 
 // TestTrailingFatal: a stopping Postgres flushes its descriptions together with its FATAL error. The client gets neither,
 // and the batch is retried.
 func TestTrailingFatal(t *testing.T) {
-	for said, again := range map[string]bool{"T": true, "D": false} {
+	for response, again := range map[string]bool{"T": true, "D": false} {
 		s := NewSession()
 		play(s, "Q begin | > C | > Z T | Q select")
-		out := s.TrackBackend(slices.Concat(parseMessage(said+" x"), encodeError("FATAL", "57P01", "")))
+		out := s.TrackBackend(slices.Concat(parseMessage(response+" x"), encodeError("FATAL", "57P01", "")))
 		if v := s.ServerLost(); (len(out) == 0) != again || (v.Again != nil) != again {
-			t.Errorf("%s: the client hears %q, and the next server is asked %q", said, out, v.Again)
+			t.Errorf("%s: the client receives %q, and the next server receives %q", response, out, v.Again)
 		}
 	}
 	for routine, last := range map[string]bool{"quickdie": true, "exec_stmt_raise": false} {
 		if notice := encode('N', []byte("C57P02\x00R"+routine+"\x00\x00")); (trailingFatal(notice) != nil) != last {
-			t.Errorf("a notice from %s is the server's last word: %t", routine, !last)
+			t.Errorf("a notice from %s is the server's final message: %t", routine, !last)
 		}
 	}
 }

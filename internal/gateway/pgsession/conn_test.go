@@ -36,7 +36,7 @@ func TestConn(t *testing.T) {
 		_ = far.Close()
 	}()
 	c := &Conn{Conn: near}
-	var got, heard []byte
+	var got, received []byte
 	for {
 		b, part, err := c.Next()
 		if err != nil {
@@ -44,11 +44,11 @@ func TestConn(t *testing.T) {
 		}
 		got = append(got, b...)
 		if !part {
-			eachMessage(b, func(m message) { heard = append(heard, m.kind) })
+			eachMessage(b, func(m message) { received = append(received, m.kind) })
 		}
 	}
-	if !bytes.Equal(got, sent) || !bytes.Equal(heard, kinds) {
-		t.Errorf("%d bytes of %d arrived, and the messages %q", len(got), len(sent), heard)
+	if !bytes.Equal(got, sent) || !bytes.Equal(received, kinds) {
+		t.Errorf("%d bytes of %d arrived, and the messages %q", len(got), len(sent), received)
 	}
 	if c.buffer != nil {
 		t.Error("an idle connection holds a buffer")

@@ -11,7 +11,7 @@ const minSegmentBytes = 1100
 func (s *Session) MarkConnReset() { s.reset = true }
 
 // mayHaveCrashed reports whether an unanswered statement may have crashed the server (PROTOCOL 16.17). A killed
-// backend, container or machine sends nothing. A notice that another process crashed is no acquittal: that may be the
+// backend, container or machine sends nothing. A notice that another process crashed does not clear it: that may be the
 // statement's parallel worker, or a victim of its memory use.
 func (s *Session) mayHaveCrashed() bool {
 	switch {

@@ -13,12 +13,12 @@ func TestCrash(t *testing.T) {
 	const begun = "Q begin | > C | > Z T"
 	quickdie := encode('N', []byte("C57P02\x00Rquickdie\x00\x00"))
 	for _, c := range []struct {
-		name, script string
-		last         []byte
-		reset        bool
-		tell, again  string
+		name, script    string
+		last            []byte
+		reset           bool
+		toClient, again string
 	}{
-		{"the backend says nothing", begun + " | Q hog", nil, false, "57P02, ZE", ""},
+		{"the backend sends nothing", begun + " | Q hog", nil, false, "57P02, ZE", ""},
 		{"another process has crashed, perhaps its worker", begun + " | Q hog", quickdie, false, "57P02, ZE", ""},
 		{"with its BEGIN", "P - begin | B - | E | P - hog | B - | E | S", nil, false, "57P02, ZE", ""},
 		{"while it is prepared", "P - hog | S", nil, false, "57P02, ZI", ""},
@@ -40,7 +40,7 @@ func TestCrash(t *testing.T) {
 			s.MarkConnReset()
 		}
 		v := s.ServerLost()
-		if summarize(v.Tell) != c.tell || summarize(v.Again) != c.again || (c.tell != "") != bytes.Contains(v.Tell, []byte("may be the cause")) {
+		if summarize(v.Tell) != c.toClient || summarize(v.Again) != c.again || (c.toClient != "") != bytes.Contains(v.Tell, []byte("may be the cause")) {
 			t.Errorf("%s: the client gets %q, the next server %q", c.name, v.Tell, summarize(v.Again))
 		}
 	}

@@ -156,20 +156,20 @@ func (s *Session) lostCommitError(bt *batch) []byte {
 
 // appendReady ends a synthesised response with ReadyForQuery. Like Postgres, it first reverts the parameters that were
 // local to the transaction: a pooler would pass them on.
-func (s *Session) appendReady(tell []byte) []byte {
+func (s *Session) appendReady(toClient []byte) []byte {
 	if s.txStatus == txIdle {
 		for _, name := range slices.Sorted(maps.Keys(s.reportedBeforeTx)) {
-			tell = s.appendParameter(tell, name, s.reportedBeforeTx[name])
+			toClient = s.appendParameter(toClient, name, s.reportedBeforeTx[name])
 		}
 		clear(s.reportedBeforeTx)
 	}
-	return append(tell, encode('Z', []byte{s.txStatus})...)
+	return append(toClient, encode('Z', []byte{s.txStatus})...)
 }
 
 // appendParameter appends a ParameterStatus message.
-func (s *Session) appendParameter(tell []byte, name, value string) []byte {
+func (s *Session) appendParameter(toClient []byte, name, value string) []byte {
 	s.reported[name] = value
-	return append(tell, encode('S', []byte(name+"\x00"+value+"\x00"))...)
+	return append(toClient, encode('S', []byte(name+"\x00"+value+"\x00"))...)
 }
 
 // Ended reports whether tracking a backend message has sent the client a FATAL error.

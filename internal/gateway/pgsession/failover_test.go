@@ -77,9 +77,9 @@ func TestLocalSettingIsTakenBack(t *testing.T) {
 // serverLossCases are the cases of a lost server: what the client is told, what is retried, why the session ends, or
 // else how it is restored.
 var serverLossCases = []struct {
-	name, script      string
-	tell, again, over string
-	restore           string
+	name, script          string
+	toClient, again, over string
+	restore               string
 }{
 	{"idle", "Q select 1 | > C | > Z I", "", "", "", ""},
 	{"a statement in doubt", "Q insert", "08007, ZI", "", "", ""},
@@ -141,7 +141,7 @@ var serverLossCases = []struct {
 	{"a setting that was committed before an error", "Q set a = 1; commit; select 1/0 | > C | > C | > E 22012 | > Z I", "57P01", "", "it used a setting that may have been rolled back", ""},
 	{"DISCARD ALL before an error", "Q set role a | > C | > Z I | P - discard all | B - | E | P - x | S | > 1 | > 2 | > C | > E 42601 | > Z I",
 		"57P01", "", "it used a setting that may have been rolled back", ""},
-	{"a COMMIT before a text that is refused", "Q begin | > C | > Z T | Q set role a | > C | > Z T | P - commit | B - | E | P - x | S | > 1 | > 2 | > C | > E 42601 | > Z I",
+	{"a COMMIT before a query string that is rejected", "Q begin | > C | > Z T | Q set role a | > C | > Z T | P - commit | B - | E | P - x | S | > 1 | > 2 | > C | > E 42601 | > Z I",
 		"57P01", "", "it used a setting that may have been rolled back", ""},
 	{"DEALLOCATE before an error", "P a select 1 | S | > 1 | > Z I | Q deallocate a; select 1/0 | > C | > E 22012 | > Z I", "57P01", "", "it used DEALLOCATE in a pipeline", ""},
 	{"DISCARD ALL before a transaction that is rolled back", "Q set role a | > C | > Z I | P - discard all | B - | E | P - begin | B - | E | S | > 1 | > 2 | > C | > 1 | > 2 | > C | > Z T | Q rollback | > C | > Z I",
@@ -168,13 +168,13 @@ var serverLossCases = []struct {
 	{"LISTEN behind DISCARD ALL", "P - discard all | B - | E | P - listen a | B - | E | S | > 1 | > 2 | > C | > 1 | > 2 | > C | > Z I", "57P01", "", "it used LISTEN", ""},
 	{"DISCARD ALL with the next statement behind it", "Q listen a | > C | > Z I | Q discard all | Q select 1 | > C | > Z I | > C | > Z I", "", "", "", ""},
 	{"what DISCARD ALL leaves", "Q load 'a' | > C | > Z I | Q listen a | > C | > Z I | Q discard all | > C | > Z I", "57P01", "", "it used LOAD", ""},
-	{"a notification that nobody has seen coming", "Q select f() | > C | > Z I | > A", "57P01", "", "it used LISTEN", ""},
+	{"a notification without a tracked LISTEN", "Q select f() | > C | > Z I | > A", "57P01", "", "it used LISTEN", ""},
 	{"a savepoint of the driver behind a BEGIN without a Sync", "P - begin | B - | E | Q savepoint a | P - insert | B - | E | S",
 		"", "P begin, B , , Q savepoint a, P insert, B , , S ", "", ""},
 	{"the same with a long statement", "P - begin | B - | E | Q savepoint a | P - insert " + strings.Repeat("x", maxRetryBytes) + " | B - | E | S", "40001, ZE", "", "",
 		"Q BEGIN, D Pthe_primary_has_ended, S "},
 	{"a statement without a name behind a BEGIN, run after a while", "Q begin | > C | > Z T | P - select $1 | D | H | > 1 | > t | > T", "", "", "", "P select $1, S "},
-	{"settings in one text", "Q set a = 'b;c'; set d = 1 | > C | > C | > Z I", "", "", "", "Q set a = 'b;c', Q set d = 1"},
+	{"settings in one query string", "Q set a = 'b;c'; set d = 1 | > C | > C | > Z I", "", "", "", "Q set a = 'b;c', Q set d = 1"},
 	{"a statement that was prepared, and is run after a while", "P a select $1 | D | H | > 1 | > t | > T", "", "", "", "P a select $1, S "},
 	{"the same behind a BEGIN", "Q begin | > C | > Z T | P a select $1 | D | H | > 1 | > t | > T", "", "", "", "P a select $1, S , Q begin"},
 	{"the same later in a transaction", "Q begin | > C | > Z T | Q insert | > C | > Z T | P a select $1 | D | H | > 1 | > t | > T", "", "", "", "P a select $1, S "},
@@ -183,7 +183,7 @@ var serverLossCases = []struct {
 	{"a setting without an answer", "Q set role a | > C | > Z I | Q set role b", "08007", "", "it used " + pinUncertainSetting, ""},
 	{"a setting and its COMMIT without an answer", "P - begin | B - | E | P - set role a | B - | E | P - commit | B - | E | S", "08007", "", "it used " + pinUncertainSetting, ""},
 	{"DISCARD ALL without an answer", "Q set role a | > C | > Z I | Q discard all", "08007", "", "it used " + pinUncertainSetting, ""},
-	{"a BEGIN in one text with the first statement", "Q begin; update debit", "08007", "", "it used " + pinUnknownTxStatus, ""},
+	{"a BEGIN in one query string with the first statement", "Q begin; update debit", "08007", "", "it used " + pinUnknownTxStatus, ""},
 	{"the same, with an error", "Q begin; update debit | > C | > E 1", "57P01", "", "it used " + pinUnknownTxStatus, ""},
 	{"a second transaction before the Sync", "P - begin | B - | E | P - commit | B - | E | P - begin | B - | E | P - update debit | B - | E | S", "08007", "", "it used " + pinUnknownTxStatus, ""},
 	{"a BEGIN whose statement is replaced behind it", "P - begin | S | > 1 | > Z I | B - | E | P - insert | S | > 2 | > C | > 1 | > Z T | B - | E | S",
@@ -208,7 +208,7 @@ func TestServerLost(t *testing.T) {
 				restore = append(restore, summarize(b))
 			}
 		}
-		if summarize(v.Tell) != c.tell || summarize(v.Again) != c.again || v.Over != c.over || strings.Join(restore, ", ") != c.restore {
+		if summarize(v.Tell) != c.toClient || summarize(v.Again) != c.again || v.Over != c.over || strings.Join(restore, ", ") != c.restore {
 			t.Errorf("%s: the client gets %q, the next server %q and %q, over %q", c.name, summarize(v.Tell), restore, summarize(v.Again), v.Over)
 		}
 	}

@@ -7,7 +7,7 @@ func (s *Session) MustIntercept() bool { return s.txLost || s.skipping || s.defe
 
 // Intercept answers the messages of a client that has yet to learn that its transaction is lost. It returns the messages
 // left for the server, and the response.
-func (s *Session) Intercept(b []byte) (left, tell []byte) {
+func (s *Session) Intercept(b []byte) (left, toClient []byte) {
 	for len(b) > 0 && s.MustIntercept() {
 		m := firstMessage(b)
 		if s.txLost && s.isRollback(m) {
@@ -19,32 +19,32 @@ func (s *Session) Intercept(b []byte) (left, tell []byte) {
 		case s.skipping && m.kind != 'S', isCopyMessage(m), m.kind == 'H', m.kind == 'X':
 		case s.skipping:
 			s.skipping = false
-			tell = s.appendReady(tell)
+			toClient = s.appendReady(toClient)
 		case s.deferredError != nil:
-			tell, s.deferredError = s.answerWithError(tell, m, s.deferredError), nil
+			toClient, s.deferredError = s.answerWithError(toClient, m, s.deferredError), nil
 		case m.kind == 'S':
-			tell = s.appendReady(tell)
+			toClient = s.appendReady(toClient)
 		case m.kind == 'C': // some drivers send this before a ROLLBACK
-			if tell = append(tell, encode('3', nil)...); len(m.body) > 1 && m.body[0] == 'S' {
+			if toClient = append(toClient, encode('3', nil)...); len(m.body) > 1 && m.body[0] == 'S' {
 				s.deallocate(cString(m.body[1:]))
 			}
 		default:
 			s.txLost, s.txStatus = false, txFailed
-			tell = s.answerWithError(tell, m, rolledBackError)
+			toClient = s.answerWithError(toClient, m, rolledBackError)
 		}
 	}
-	return b, tell
+	return b, toClient
 }
 
 // answerWithError answers a message with an error, as Postgres would.
-func (s *Session) answerWithError(tell []byte, m message, why []byte) []byte {
+func (s *Session) answerWithError(toClient []byte, m message, why []byte) []byte {
 	if k := s.kindOf(m); k == txCommit || k == txRollback {
 		s.txStatus = txIdle
 	}
-	if tell, s.skipping = append(tell, why...), !oneOf(m.kind, readyTypes); s.skipping {
-		return tell
+	if toClient, s.skipping = append(toClient, why...), !oneOf(m.kind, readyTypes); s.skipping {
+		return toClient
 	}
-	return s.appendReady(tell)
+	return s.appendReady(toClient)
 }
 
 func (s *Session) isRollback(m message) bool { return s.kindOf(m) == txRollback }

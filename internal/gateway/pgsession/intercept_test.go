@@ -10,7 +10,7 @@ import (
 // TestLostTransaction: a client whose transaction died while it was silent learns it from its next statement, whatever
 // that is.
 func TestLostTransaction(t *testing.T) {
-	for _, c := range []struct{ name, says, tell, left string }{
+	for _, c := range []struct{ name, sends, toClient, left string }{
 		{"a statement", "Q insert", "40001, ZE", ""},
 		{"COMMIT", "Q commit", "40001, ZI", ""},
 		{"ROLLBACK", "Q rollback", "", "Q rollback"},
@@ -23,15 +23,15 @@ func TestLostTransaction(t *testing.T) {
 		s := NewSession()
 		play(s, "Q begin | > C | > Z T | Q insert | > C | > Z T")
 		if v := s.ServerLost(); v.Tell != nil || !s.MustIntercept() {
-			t.Errorf("%s: the client is told %q before it asks", c.name, summarize(v.Tell))
+			t.Errorf("%s: the client receives %q before it asks", c.name, summarize(v.Tell))
 		}
 		var b []byte
-		for line := range strings.SplitSeq(c.says, "|") {
+		for line := range strings.SplitSeq(c.sends, "|") {
 			b = append(b, parseMessage(strings.TrimSpace(line))...)
 		}
-		left, tell := s.Intercept(b)
-		if summarize(tell) != c.tell || summarize(left) != c.left {
-			t.Errorf("%s: the client gets %q, and the server %q", c.name, summarize(tell), summarize(left))
+		left, toClient := s.Intercept(b)
+		if summarize(toClient) != c.toClient || summarize(left) != c.left {
+			t.Errorf("%s: the client gets %q, and the server %q", c.name, summarize(toClient), summarize(left))
 		}
 	}
 }
@@ -42,7 +42,7 @@ func TestLostSavepoint(t *testing.T) {
 	s := NewSession()
 	play(s, "Q begin | > C | > Z T | Q savepoint a | > C | > Z T | Q insert | > E 23505 | > Z E")
 	s.ServerLost()
-	if left, tell := s.Intercept(parseMessage("Q rollback to a")); len(left) > 0 || summarize(tell) != "40001, ZE" {
-		t.Errorf("the client gets %q, the next server %q", summarize(tell), summarize(left))
+	if left, toClient := s.Intercept(parseMessage("Q rollback to a")); len(left) > 0 || summarize(toClient) != "40001, ZE" {
+		t.Errorf("the client gets %q, the next server %q", summarize(toClient), summarize(left))
 	}
 }

@@ -26,7 +26,7 @@ var (
 )
 
 // impostor is a server that sends fixed messages, with the certificate of the given cluster, if any.
-func impostor(t *testing.T, cluster string, says ...[]byte) net.Conn {
+func impostor(t *testing.T, cluster string, sends ...[]byte) net.Conn {
 	near, far := net.Pipe()
 	t.Cleanup(func() { _ = near.Close() })
 	conf := configOf(t, cluster)
@@ -37,7 +37,7 @@ func impostor(t *testing.T, cluster string, says ...[]byte) net.Conn {
 			far = tls.Server(far, conf)
 		}
 		_, _ = far.Read(make([]byte, len(emptyStartup)))
-		_, _ = far.Write(slices.Concat(says...))
+		_, _ = far.Write(slices.Concat(sends...))
 		_, _ = io.Copy(io.Discard, far)
 	}()
 	return near
@@ -61,10 +61,10 @@ func configOf(t *testing.T, cluster string) *tls.Config {
 // TestImpostor: a server that asks for no proof, and gives none, does not get a client's session.
 func TestImpostor(t *testing.T) {
 	v, key := scramSecrets(t, "secret")
-	for _, says := range [][][]byte{{authOK, readyForQuery}, {readyForQuery}} {
+	for _, sends := range [][][]byte{{authOK, readyForQuery}, {readyForQuery}} {
 		c := &Client{startupMessage: []byte(emptyStartup), verifier: v, clientKey: key}
-		if _, err := c.Reauthenticate(t.Context(), impostor(t, "", says...)); err == nil {
-			t.Errorf("it does by %q", says)
+		if _, err := c.Reauthenticate(t.Context(), impostor(t, "", sends...)); err == nil {
+			t.Errorf("it does by %q", sends)
 		}
 	}
 }
@@ -72,26 +72,26 @@ func TestImpostor(t *testing.T) {
 // TestFalseCertificate: a TLS client verifies only the gateway. So the gateway forwards nothing from a server that has
 // neither the cluster's certificate nor the role's verifier (PROTOCOL 16.10).
 func TestFalseCertificate(t *testing.T) {
-	for _, says := range [][][]byte{{cleartext, authOK, readyForQuery}, {authOK, readyForQuery}} {
+	for _, sends := range [][][]byte{{cleartext, authOK, readyForQuery}, {authOK, readyForQuery}} {
 		for _, cluster := range []string{"ours", "other"} {
 			near, far := net.Pipe()
-			heard := make(chan []byte)
+			received := make(chan []byte)
 			go func() {
 				app := tls.Client(far, &tls.Config{InsecureSkipVerify: true})
 				_, _ = app.Write([]byte(emptyStartup))
 				go func() { _, _ = app.Write(encode('p', []byte("secret\x00"))) }()
 				all, _ := io.ReadAll(app)
-				heard <- all
+				received <- all
 			}()
 			c, err := ReadStartup(t.Context(), near, nil, configOf(t, "ours"))
 			if err != nil {
 				t.Fatal(err)
 			}
-			_, err = c.Authenticate(t.Context(), impostor(t, cluster, says...), nil)
+			_, err = c.Authenticate(t.Context(), impostor(t, cluster, sends...), nil)
 			_ = near.Close()
-			all := <-heard
+			all := <-received
 			if cluster == "ours" && !bytes.HasSuffix(all, readyForQuery) || cluster != "ours" && (err == nil || len(all) > 0) {
-				t.Errorf("the certificate is %s, the server says %q: the client hears %q, error %v", cluster, says, all, err)
+				t.Errorf("the certificate is %s, the server sends %q: the client receives %q, error %v", cluster, sends, all, err)
 			}
 		}
 	}
@@ -117,7 +117,7 @@ func TestCertificateWithoutDigest(t *testing.T) {
 	}()
 	_, err = (&Server{Conn: &Conn{Conn: near}}).startTLS(t.Context(), near)
 	if _, refused := errors.AsType[*RefusedError](err); !refused {
-		t.Errorf("the login goes on: %v", err)
+		t.Errorf("the login continues: %v", err)
 	}
 }
 
@@ -131,7 +131,7 @@ func TestNegotiatedOnce(t *testing.T) {
 			g.client.saslFinal = []byte(last)
 		}
 		if _, err := (&Server{}).handleStartupMessage(version, &SCRAMClient{}, g.client, g); err != nil || !bytes.Equal(g.out, want) {
-			t.Errorf("%q: the client is to hear %q, error %v", last, g.out, err)
+			t.Errorf("%q: the client would receive %q, error %v", last, g.out, err)
 		}
 	}
 }

@@ -137,56 +137,56 @@ func (p *modelServer) run(sql string) (code string) {
 
 // modelClient is a client that writes rows through a session whose servers die at random points.
 type modelClient struct {
-	rng     *rand.Rand
-	s       *Session
-	server  *modelServer
-	db      database
-	setting string
-	there   map[string]int // by row: 1 acknowledged, 0 rolled back, -1 in doubt
-	rows    int
-	deaths  int
-	overs   int // sessions that ended because their settings were unknown
+	rng      *rand.Rand
+	s        *Session
+	server   *modelServer
+	db       database
+	setting  string
+	there    map[string]int // by row: 1 acknowledged, 0 rolled back, -1 in doubt
+	rows     int
+	deaths   int
+	numEnded int // sessions that ended because their settings were unknown
 }
 
 // roundTrip sends messages and returns the answer as far as the last ReadyForQuery, and the first error in it.
 func (p *modelClient) roundTrip(b []byte) (state byte, code string) {
-	if p.server != nil && p.rng.IntN(6) == 0 { // while nobody asks anything
+	if p.server != nil && p.rng.IntN(6) == 0 { // while the client is idle
 		p.server = nil
 		p.deaths++
 		if v := p.s.ServerLost(); v.Tell != nil || v.Again != nil || v.Over != "" {
 			panic(fmt.Sprintf("a silent client gets %q %q", v.Tell, v.Over))
 		}
 	}
-	var heard []byte
+	var received []byte
 	for p.s.MustIntercept() {
-		var tell []byte
-		b, tell = p.s.Intercept(b)
-		if heard = append(heard, tell...); len(b) == 0 {
-			return outcome(heard)
+		var toClient []byte
+		b, toClient = p.s.Intercept(b)
+		if received = append(received, toClient...); len(b) == 0 {
+			return outcome(received)
 		}
 	}
 	dies := p.rng.IntN(4) == 0
 	p.reconnect()
 	for p.s.TrackFrontend(b); ; p.reconnect() {
 		answer, alive := p.serve(b, dies)
-		heard = append(heard, p.s.TrackBackend(answer)...)
+		received = append(received, p.s.TrackBackend(answer)...)
 		if alive {
-			return outcome(heard)
+			return outcome(received)
 		}
 		if p.server, dies = nil, false; p.rng.IntN(3) > 0 { // else it has crashed
 			play(p.s, thenShutdown)
 		}
 		v := p.s.ServerLost()
 		if v.Over != "" { // the client connects again
-			if state, code := outcome(append(heard, v.Tell...)); code != "08007" {
+			if state, code := outcome(append(received, v.Tell...)); code != "08007" {
 				panic(fmt.Sprintf("%s: the client gets %c %q", v.Over, state, code))
 			}
-			p.s, p.setting, p.overs = NewSession(), "", p.overs+1
+			p.s, p.setting, p.numEnded = NewSession(), "", p.numEnded+1
 			return txIdle, "08007"
 		}
-		heard = append(heard, v.Tell...)
+		received = append(received, v.Tell...)
 		if b = v.Again; b == nil {
-			return outcome(heard)
+			return outcome(received)
 		}
 	}
 }
@@ -201,19 +201,19 @@ func (p *modelClient) serve(b []byte, dies bool) (answer []byte, alive bool) {
 		left = p.rng.IntN(n + 1)
 		p.deaths++
 	}
-	var said [][]byte
+	var responses [][]byte
 	eachMessage(b, func(m message) {
 		if left--; left >= 0 {
-			eachMessage(p.server.take(m), func(m message) { said = append(said, m.all) })
+			eachMessage(p.server.take(m), func(m message) { responses = append(responses, m.all) })
 		}
 	})
 	if dies {
-		said = said[:p.rng.IntN(len(said)+1)]
-		if len(said) > 0 && said[len(said)-1][0] == 'Z' {
-			said = said[:len(said)-1]
+		responses = responses[:p.rng.IntN(len(responses)+1)]
+		if len(responses) > 0 && responses[len(responses)-1][0] == 'Z' {
+			responses = responses[:len(responses)-1]
 		}
 	}
-	for _, m := range said {
+	for _, m := range responses {
 		answer = append(answer, m...)
 	}
 	return answer, !dies
@@ -237,8 +237,8 @@ func (p *modelClient) reconnect() {
 	}
 }
 
-func outcome(heard []byte) (state byte, code string) {
-	eachMessage(heard, func(m message) {
+func outcome(received []byte) (state byte, code string) {
+	eachMessage(received, func(m message) {
 		switch m.kind {
 		case 'Z':
 			state = m.body[0]
@@ -254,8 +254,8 @@ func outcome(heard []byte) (state byte, code string) {
 // exec sends statements in one of the ways that drivers do.
 func (p *modelClient) exec(sql ...string) (byte, string) {
 	var b []byte
-	way := p.rng.IntN(4)
-	if way == 3 && len(sql) == 1 && sql[0] != "commit" && sql[0] != "rollback" { // prepared in one step, and run in the next
+	style := p.rng.IntN(4)
+	if style == 3 && len(sql) == 1 && sql[0] != "commit" && sql[0] != "rollback" { // prepared in one step, and run in the next
 		if state, code := p.roundTrip(append(parseMessage("P - "+sql[0]), parseMessage("S")...)); code != "" {
 			return state, code
 		}
@@ -263,9 +263,9 @@ func (p *modelClient) exec(sql ...string) (byte, string) {
 	}
 	for i, q := range sql {
 		switch {
-		case way == 0 && len(sql) == 1:
+		case style == 0 && len(sql) == 1:
 			return p.roundTrip(encodeQuery(q))
-		case way == 1 && i == 0 && strings.HasPrefix(q, "check"): // with a name
+		case style == 1 && i == 0 && strings.HasPrefix(q, "check"): // with a name
 			p.rows++
 			name := fmt.Sprint("s", p.rows)
 			b = append(b, parseMessage("P "+name+" "+q)...)
@@ -312,12 +312,12 @@ func (p *modelClient) transaction() error {
 		state, code = p.exec("insert " + rows[len(rows)-1])
 	}
 	if code != "" && code != "40001" && code != "57P02" || code == "" && state != txOpen {
-		return fmt.Errorf("a transaction says %q, and stands at %c", code, state)
+		return fmt.Errorf("a transaction returns %q, with status %c", code, state)
 	}
 	if code != "" || p.rng.IntN(3) == 0 {
 		p.judge("40001", rows...)
 		if state, code = p.exec("rollback"); state != txIdle {
-			return fmt.Errorf("ROLLBACK says %q, and the transaction stands at %c", code, state)
+			return fmt.Errorf("ROLLBACK returns %q, with transaction status %c", code, state)
 		}
 		return nil
 	}
@@ -335,7 +335,7 @@ func (p *modelClient) transaction() error {
 		state, code = p.exec("commit")
 	}
 	if p.judge(code, rows...); state != txIdle {
-		return fmt.Errorf("COMMIT says %q, and the transaction stands at %c", code, state)
+		return fmt.Errorf("COMMIT returns %q, with transaction status %c", code, state)
 	}
 	if code == "" {
 		p.setting = setting
@@ -398,14 +398,14 @@ func (p *modelClient) play() error {
 // TestModel: whenever servers die, no client believes in a commit that is not there, none is written twice, and
 // settings stay.
 func TestModel(t *testing.T) {
-	deaths, overs := 0, 0
+	deaths, numEnded := 0, 0
 	for seed := range uint64(*seeds) {
 		db := database{}
 		p := &modelClient{rng: rand.New(rand.NewPCG(seed, 1)), s: NewSession(), db: db, there: map[string]int{}}
 		if err := p.play(); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
-		deaths, overs = deaths+p.deaths, overs+p.overs
+		deaths, numEnded = deaths+p.deaths, numEnded+p.numEnded
 	}
-	t.Logf("%d servers died, %d sessions with them", deaths, overs)
+	t.Logf("%d servers died, %d sessions with them", deaths, numEnded)
 }

@@ -17,11 +17,11 @@ const preparedAndBegun = "P a insert | S | > 1 | > Z I | Q begin | > C | > Z T"
 func TestResponseMatching(t *testing.T) {
 	const copyIn = "P - copy t from stdin | B - | E | S"
 	for _, c := range []struct {
-		name, script, tell string
-		over               bool
+		name, script, toClient string
+		over                   bool
 	}{
 		{"a query behind an error", preparedAndBegun + " | " + savepointMode + " | Q commit | > C | > Z I", "", false},
-		{"queries and calls that are sent before the error is heard", "P - x | Q a | F | Q b | S | > E 1 | > Z I", "", false},
+		{"queries and calls that are sent before the error arrives", "P - x | Q a | F | Q b | S | > E 1 | > Z I", "", false},
 		{"and after it", "P - x | H | > E 1 | Q a | F | S | > Z I", "", false},
 		{"what follows the Sync counts", "P - x | Q a | S | Q insert | > E 1 | > Z I", "08007, ZI", false},
 		{"an error in a query discards nothing", "P - a | Q x | Q insert | > 1 | > E 1 | > Z I", "08007, ZI", false},
@@ -45,7 +45,7 @@ func TestResponseMatching(t *testing.T) {
 	} {
 		s := NewSession()
 		play(s, c.script+thenShutdown)
-		if v := s.ServerLost(); summarize(v.Tell) != c.tell || (v.Over != "") != c.over || v.Again != nil {
+		if v := s.ServerLost(); summarize(v.Tell) != c.toClient || (v.Over != "") != c.over || v.Again != nil {
 			t.Errorf("%s: the client gets %q, the next server %q, over %q", c.name, summarize(v.Tell), summarize(v.Again), v.Over)
 		}
 	}
@@ -65,19 +65,19 @@ func TestManyErrors(t *testing.T) {
 	}
 }
 
-// TestErrorWaitsForAQuestion: a client that has all its answers, but has not sent its Sync, gets the error for what it
-// sends next.
-func TestErrorWaitsForAQuestion(t *testing.T) {
-	for says, want := range map[string]string{"S": "08007, ZI", "Q select": "08007, ZI", "H | B - | Q select | S": "08007, ZI", "H": ""} {
+// TestErrorWaitsForNextMessage: a client that has all its answers, but has not sent its Sync, gets the error for what
+// it sends next.
+func TestErrorWaitsForNextMessage(t *testing.T) {
+	for sends, want := range map[string]string{"S": "08007, ZI", "Q select": "08007, ZI", "H | B - | Q select | S": "08007, ZI", "H": ""} {
 		s := NewSession()
 		play(s, "P - insert | B - | E | H | > 1 | > 2 | > C")
-		tell := s.ServerLost().Tell
-		for line := range strings.SplitSeq(says, " | ") {
+		toClient := s.ServerLost().Tell
+		for line := range strings.SplitSeq(sends, " | ") {
 			_, more := s.Intercept(parseMessage(line))
-			tell = append(tell, more...)
+			toClient = append(toClient, more...)
 		}
-		if summarize(tell) != want {
-			t.Errorf("%s: the client gets %q", says, summarize(tell))
+		if summarize(toClient) != want {
+			t.Errorf("%s: the client gets %q", sends, summarize(toClient))
 		}
 	}
 }

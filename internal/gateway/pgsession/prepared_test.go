@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// TestMuchIsPrepared: a client that prepares statements without end costs the gateway little memory, and is pinned.
-func TestMuchIsPrepared(t *testing.T) {
+// TestPreparedBytesLimit: a client that prepares statements without end costs the gateway little memory, and is pinned.
+func TestPreparedBytesLimit(t *testing.T) {
 	s := NewSession()
 	for i := range 2 * maxPreparedBytes >> 10 {
 		play(s, fmt.Sprintf("P p%d %s | S | > 1 | > Z I", i, strings.Repeat("x", 1<<10)))
@@ -25,7 +25,7 @@ func TestMuchIsPrepared(t *testing.T) {
 	}
 }
 
-// TestManyArePrepared: statements may be too many although they are short. The session goes on with all of them, or
+// TestManyArePrepared: statements may be too many although they are short. The session continues with all of them, or
 // ends.
 func TestManyArePrepared(t *testing.T) {
 	s := NewSession()
@@ -35,6 +35,6 @@ func TestManyArePrepared(t *testing.T) {
 	v := s.ServerLost()
 	steps, _ := s.RestoreSteps()
 	if again := strings.Count(summarize(slices.Concat(steps...)), "P p"); v.Over == "" && again <= maxBatches {
-		t.Errorf("the session goes on with %d of %d statements", again, maxBatches+1)
+		t.Errorf("the session continues with %d of %d statements", again, maxBatches+1)
 	}
 }

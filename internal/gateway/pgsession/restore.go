@@ -90,19 +90,19 @@ func (s *Session) Replay(b *Server) error {
 // others to build statements.
 var mayDiffer = []string{"server_version", "in_hot_standby", "default_transaction_read_only"}
 
-// CompareParameters compares a restored server's parameters with those that the client knows. tell holds ParameterStatus messages
-// for the client. differs names a parameter that prevents resuming.
-func (s *Session) CompareParameters(now map[string]string) (tell []byte, differs string) {
+// CompareParameters compares a restored server's parameters with those that the client knows. toClient holds
+// ParameterStatus messages for the client. differs names a parameter that prevents resuming.
+func (s *Session) CompareParameters(now map[string]string) (toClient []byte, differs string) {
 	for _, name := range slices.Sorted(maps.Keys(now)) {
 		before, changed := s.reportedBeforeTx[name]
 		switch {
 		case s.reported[name] == now[name]:
 		case slices.Contains(mayDiffer, name), changed && before == now[name]: // the change was rolled back
-			tell = s.appendParameter(tell, name, now[name])
+			toClient = s.appendParameter(toClient, name, now[name])
 		default:
 			return nil, name
 		}
 	}
 	clear(s.reportedBeforeTx)
-	return tell, ""
+	return toClient, ""
 }

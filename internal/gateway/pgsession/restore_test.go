@@ -8,8 +8,8 @@ import "testing"
 func TestCompare(t *testing.T) {
 	s := NewSession()
 	play(s, "> S= standard_conforming_strings on | > S= server_version 18.1")
-	if tell, differs := s.CompareParameters(map[string]string{"standard_conforming_strings": "on", "server_version": "18.2"}); differs != "" || summarize(tell) != "S server_version 18.2" {
-		t.Errorf("%q differs; the client is told %q", differs, summarize(tell))
+	if toClient, differs := s.CompareParameters(map[string]string{"standard_conforming_strings": "on", "server_version": "18.2"}); differs != "" || summarize(toClient) != "S server_version 18.2" {
+		t.Errorf("%q differs; the client receives %q", differs, summarize(toClient))
 	}
 	if _, differs := s.CompareParameters(map[string]string{"standard_conforming_strings": "off"}); differs != "standard_conforming_strings" {
 		t.Errorf("another escaping is accepted (%q)", differs)
@@ -25,8 +25,8 @@ func TestLocalSetting(t *testing.T) {
 	if v := s.ServerLost(); summarize(v.Tell) != "40001, ZE" {
 		t.Fatalf("the client gets %q", summarize(v.Tell))
 	}
-	if tell, differs := s.CompareParameters(map[string]string{"search_path": "public"}); differs != "" || summarize(tell) != "S search_path public" {
-		t.Errorf("%q differs; the client is told %q", differs, summarize(tell))
+	if toClient, differs := s.CompareParameters(map[string]string{"search_path": "public"}); differs != "" || summarize(toClient) != "S search_path public" {
+		t.Errorf("%q differs; the client receives %q", differs, summarize(toClient))
 	}
 	play(s, "> S= search_path b | Q select 1 | > C | > Z I")
 	if _, differs := s.CompareParameters(map[string]string{"search_path": "public"}); differs != "search_path" {

@@ -42,7 +42,7 @@ func TestContractSplit(t *testing.T) {
 			compared++
 		}
 		if compared < 1000 {
-			t.Errorf("only %d texts were compared", compared)
+			t.Errorf("only %d query strings were compared", compared)
 		}
 	})
 }

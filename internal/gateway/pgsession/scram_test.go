@@ -58,7 +58,7 @@ func TestLogIn(t *testing.T) {
 		t.Error("a client that was kept from binding its login to TLS is let in")
 	}
 	if _, _, err := (&SCRAMClient{Verifier: v, Key: key, Binding: []byte("a")}).Begin([]string{Scram}); err == nil {
-		t.Error("a server that hides that it can bind the login to TLS is spoken to")
+		t.Error("a server that hides that it can bind the login to TLS is accepted")
 	}
 	if _, err := ParseVerifier("md5aa"); err == nil {
 		t.Error("an md5 hash is taken for a verifier")

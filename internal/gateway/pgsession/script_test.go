@@ -13,8 +13,8 @@ func sessionFor(hello string) *Session {
 	return s
 }
 
-// TestWhoRunsAScript: psql is known under any name, and drivers are not taken for it.
-func TestWhoRunsAScript(t *testing.T) {
+// TestScriptDetection: psql is known under any name, and drivers are not taken for it.
+func TestScriptDetection(t *testing.T) {
 	const (
 		named = "application_name shop "
 		done  = " | > C | > Z I | "

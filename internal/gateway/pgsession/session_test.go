@@ -14,8 +14,8 @@ import (
 func play(s *Session, script string) {
 	for line := range strings.SplitSeq(script, "|") {
 		line = strings.TrimSpace(line)
-		if said, ok := strings.CutPrefix(line, "> "); ok {
-			s.TrackBackend(parseMessage(said))
+		if response, ok := strings.CutPrefix(line, "> "); ok {
+			s.TrackBackend(parseMessage(response))
 		} else if line != "" {
 			s.TrackFrontend(parseMessage(line))
 		}
@@ -148,14 +148,14 @@ func FuzzSession(f *testing.F) {
 		s := NewSession()
 		for line := range strings.SplitSeq(script, "|") {
 			line = strings.TrimSpace(line)
-			said, server := strings.CutPrefix(line, "> ")
-			if said = strings.TrimSpace(said); said == "" || server && said[0] == 'Z' && len(said) != 3 {
+			response, server := strings.CutPrefix(line, "> ")
+			if response = strings.TrimSpace(response); response == "" || server && response[0] == 'Z' && len(response) != 3 {
 				continue // the server is Postgres
 			}
 			if server {
-				said = "> " + said
+				response = "> " + response
 			}
-			play(s, said)
+			play(s, response)
 		}
 		s.Intercept(parseMessage("Q commit"))
 		if v := s.ServerLost(); v.Over == "" {

@@ -90,11 +90,11 @@ func (s *statementSignature) isKnown() bool { return s != nil && s.parameters|s.
 // signatureCheck returns a check for the descriptions that a new server sends during a restore. Each starts with a
 // ParameterDescription.
 func (s *Session) signatureCheck() func(message) error {
-	told := slices.DeleteFunc(slices.Clone(s.prepared), func(p preparedStatement) bool { return !p.signature.isKnown() })
+	described := slices.DeleteFunc(slices.Clone(s.prepared), func(p preparedStatement) bool { return !p.signature.isKnown() })
 	var now *statementSignature // of the statement being described; nil: the columns belong to a query
 	return func(m message) error {
-		if m.kind == 't' && len(told) > 0 {
-			now, told = told[0].signature, told[1:]
+		if m.kind == 't' && len(described) > 0 {
+			now, described = described[0].signature, described[1:]
 		}
 		if now != nil && !now.recordOrCompare(m) {
 			return errSignatureChanged
