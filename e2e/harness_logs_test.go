@@ -7,7 +7,6 @@ package e2e
 import (
 	"context"
 	"fmt"
-	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -46,29 +45,17 @@ func waitLog(t *testing.T, c docker.Container, want string, n int) {
 // warningLine matches pgquorum's and Postgres' log lines of level WARNING and above.
 var warningLine = regexp.MustCompile(`\b(WRN|ERR|WARNING|ERROR|FATAL|PANIC)\b`)
 
-// expectedWarning matches the first column of the table in docs/bad-input.md that lists the warnings of a healthy
-// start.
-var expectedWarning = regexp.MustCompile("(?m)^\\| `([^`]+)` \\|")
-
-// checkNoWarnings fails the test for each warning in a log that docs/bad-input.md does not list as normal.
+// checkNoWarnings fails the test for each warning in a log that the troubleshooting guide does not list as harmless.
 func checkNoWarnings(t *testing.T, log string) {
 	t.Helper()
-	page, err := os.ReadFile("../docs/bad-input.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, section, _ := strings.Cut(string(page), "\n## Lines that are normal\n")
-	expected := expectedWarning.FindAllStringSubmatch(section, -1)
-	if len(expected) == 0 {
-		t.Fatal("docs/bad-input.md lists no normal lines")
-	}
+	harmless := markedTable(t, "guides/troubleshooting.md", "harmless-log-lines")
 lines:
 	for line := range strings.Lines(log) {
 		if !warningLine.MatchString(line) {
 			continue
 		}
-		for _, e := range expected {
-			if strings.Contains(line, e[1]) {
+		for _, row := range harmless {
+			if strings.Contains(line, strings.Trim(row[0], "`")) {
 				continue lines
 			}
 		}

@@ -9,24 +9,23 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/pgquorum/pgquorum/agent"
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/config"
+	"github.com/pgquorum/pgquorum/internal/manual"
 	"github.com/pgquorum/pgquorum/pgctl"
 	"github.com/pgquorum/pgquorum/pgctl/pgtest"
 	"github.com/pgquorum/pgquorum/pgctl/wal"
 	"github.com/pgquorum/pgquorum/raft"
 )
 
-// TestDamagedFile: a node that cannot read one of its files names the remedy, and the runbook lists its message.
+// TestDamagedFile: a node that cannot read one of its files names the remedy, and the manual lists its message.
 func TestDamagedFile(t *testing.T) {
-	page, err := os.ReadFile("../../docs/runbook.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	listed := strings.Split(manual.Block(t, "damaged-file-messages"), "\n")
 	for words, said := range map[string]string{
 		"is damaged":                             logAfterGarbage(t, "promise"),
 		"raft state is corrupt":                  logAfterGarbage(t, "raft/wal/0000000000000000-0000000000000000.wal"),
@@ -35,8 +34,8 @@ func TestDamagedFile(t *testing.T) {
 		if !strings.Contains(said, words) || !strings.Contains(said, "give this one an empty volume (docs/runbook.md)") {
 			t.Errorf("%s: the node says %s", words, said)
 		}
-		if !strings.Contains(string(page), "`"+words+"`") {
-			t.Errorf("the runbook does not know %q", words)
+		if !slices.Contains(listed, words) {
+			t.Errorf("the troubleshooting guide does not list %q", words)
 		}
 	}
 }

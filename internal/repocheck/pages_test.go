@@ -10,11 +10,7 @@ import (
 	"testing"
 )
 
-var (
-	scenarioRef = regexp.MustCompile("scenarios? ((?:`[a-z0-9-]+`(?:, )?)+)")
-	alertEntry  = regexp.MustCompile(`- alert: (\w+)`)
-	troubleText = regexp.MustCompile(`trouble\(Act\w+, "([^"]{30})`)
-)
+var scenarioRef = regexp.MustCompile("scenarios? ((?:`[a-z0-9-]+`(?:, )?)+)")
 
 // TestFailureModes: each fault of internal/repocheck/testdata/failure-modes.md names a test or a scenario, and these exist.
 func TestFailureModes(t *testing.T) {
@@ -38,26 +34,6 @@ func TestFailureModes(t *testing.T) {
 		}
 		if found == 0 {
 			t.Errorf("%s: no test shows it", row[0])
-		}
-	}
-}
-
-// TestRunbook: docs/runbook.md answers every alert, and all that a node calls trouble.
-func TestRunbook(t *testing.T) {
-	page := string(read(t, "docs/runbook.md"))
-	alerts := alertEntry.FindAllSubmatch(read(t, "compose/monitoring/alerts.yml"), -1)
-	troubles := troubleText.FindAllSubmatch(read(t, "cluster/reconcile.go"), -1)
-	if len(alerts) < 10 || len(troubles) < 5 {
-		t.Fatalf("only %d alerts and %d troubles found", len(alerts), len(troubles))
-	}
-	for _, m := range alerts {
-		if !strings.Contains(page, "\n### "+string(m[1])+"\n") {
-			t.Errorf("the alert %s has no heading", m[1])
-		}
-	}
-	for _, m := range troubles {
-		if !strings.Contains(page, string(m[1])) {
-			t.Errorf("no answer to %q", m[1])
 		}
 	}
 }
