@@ -14,9 +14,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestCompare: a node compares versions once it is healthy and the epoch has settled. It reports what it found, checks
+// TestImageCheck: a node compares versions once it is healthy and the epoch has settled. It reports what it found, checks
 // again soon while there are differences, and never checks during an election (PROTOCOL 5.4.e).
-func TestCompare(t *testing.T) {
+func TestImageCheck(t *testing.T) {
 	l := newStandby(t)
 	checking := func(after time.Duration) bool {
 		l.now += after
@@ -97,8 +97,8 @@ func TestNotReplicatedIsReported(t *testing.T) {
 	}
 }
 
-// TestCompareFailedSlowly: one slow failure on a busy machine does not stay in the status for long.
-func TestCompareFailedSlowly(t *testing.T) {
+// TestImageCheckFailsSlowly: one slow failure on a busy machine does not stay in the status for long.
+func TestImageCheckFailsSlowly(t *testing.T) {
 	l := newStandby(t)
 	l.now += imageCheckDelay
 	l.step(Tick{})
@@ -121,9 +121,9 @@ func TestSlowImageCheckBacksOff(t *testing.T) {
 	}
 }
 
-// TestCompareFails: a node that cannot compare reports that, until it can. One quick failure is not reported: Postgres
+// TestImageCheckFails: a node that cannot compare reports that, until it can. One quick failure is not reported: Postgres
 // may just be starting.
-func TestCompareFails(t *testing.T) {
+func TestImageCheckFails(t *testing.T) {
 	l := newStandby(t)
 	reportsFailure := func(takes time.Duration, err error) bool {
 		l.now = max(l.now+imageCheckDelay, l.m.image.next)

@@ -195,9 +195,9 @@ func TestNoWatchdogNoLease(t *testing.T) {
 	}
 }
 
-// TestLeaseOfTheVotersBefore: the lease that the previous voters granted counts until the newest voters are confirmed.
+// TestLeaseOfPreviousVoters: the lease that the previous voters granted counts until the newest voters are confirmed.
 // After that, a primary without a lease from the newest ones is killed at once (PROTOCOL 4.6.a).
-func TestLeaseOfTheVotersBefore(t *testing.T) {
+func TestLeaseOfPreviousVoters(t *testing.T) {
 	l := newPrimary(t)
 	ends := l.m.watchdog.deadline
 	st := l.m.st.Clone()

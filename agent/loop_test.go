@@ -51,9 +51,9 @@ func (idleShell) Service(view.Service) {}
 
 func (idleShell) Deadline(time.Duration) {}
 
-// TestAskedOfNow: a node is queried right after it was frozen. It reads its clock first, so it does not answer with an
+// TestQuerySeesCurrentTime: a node is queried right after it was frozen. It reads its clock first, so it does not answer with an
 // old state as if it were the present one.
-func TestAskedOfNow(t *testing.T) {
+func TestQuerySeesCurrentTime(t *testing.T) {
 	thawed := false
 	l := NewLoop(LoopOptions{Machine: Options{Self: 1}, Shell: idleShell{}, Clock: func() time.Duration {
 		if !thawed {

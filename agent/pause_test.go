@@ -130,7 +130,7 @@ func TestPausedPrimaryStartsAgain(t *testing.T) {
 	}
 }
 
-func TestResumeWhileCutOff(t *testing.T) {
+func TestResumeWhilePartitioned(t *testing.T) {
 	l := newHarness(t, 3, healthyState(), nil)
 	l.step(RaftChanged{Term: l.m.term + 1})
 	l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpResume}})

@@ -335,8 +335,8 @@ func TestLastCopyIsNotRewound(t *testing.T) {
 	}
 }
 
-// TestSourceAway: a rewind that could not begin is tried again, and does not fall back to a clone.
-func TestSourceAway(t *testing.T) {
+// TestSourceUnreachable: a rewind that could not begin is tried again, and does not fall back to a clone.
+func TestSourceUnreachable(t *testing.T) {
 	for _, err := range []error{errors.New("the histories have nothing in common"), fmt.Errorf("%w: all connections are taken", ErrSourceUnreachable)} {
 		l := newStandby(t)
 		l.m.runTask(Task{Kind: TaskRewind, Limit: time.Hour})

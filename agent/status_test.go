@@ -173,7 +173,7 @@ func TestRepeatedProposal(t *testing.T) {
 	}
 }
 
-func TestBacklogIsTold(t *testing.T) {
+func TestBacklogIsReported(t *testing.T) {
 	l := newHarness(t, 3, healthyState(), nil)
 	for backlog, want := range map[uint64]bool{1 << 20: false, 1 << 30: true} {
 		l.m.pg = Facts{Running: true, Backlog: backlog}

@@ -43,8 +43,8 @@ func TestNoSwitchoverToAStart(t *testing.T) {
 	}
 }
 
-// TestBarredStandby: a node whose Postgres rejects replication connections is not a valid target (PROTOCOL 12.2.d).
-func TestBarredStandby(t *testing.T) {
+// TestBlockedStandby: a node whose Postgres rejects replication connections is not a valid target (PROTOCOL 12.2.d).
+func TestBlockedStandby(t *testing.T) {
 	l := newPrimary(t)
 	l.observeSenders(2, 3)
 	if to, why := l.m.chooseTarget("b"); to != 2 {
@@ -94,9 +94,9 @@ func TestSwitchoverWhileSettling(t *testing.T) {
 	t.Fatal("the switchover neither begins nor ends")
 }
 
-// TestLeaseLostInHandover: if Postgres is killed during a switchover, the primary has to step down. Otherwise it would
+// TestLeaseLostInSwitchover: if Postgres is killed during a switchover, the primary has to step down. Otherwise it would
 // neither serve nor let others take over, because its lease is granted again.
-func TestLeaseLostInHandover(t *testing.T) {
+func TestLeaseLostInSwitchover(t *testing.T) {
 	l := newPrimary(t)
 	l.observeSenders(2, 3)
 	l.step(Requested{Request: cluster.Request{ID: 1, Op: "switchover", Target: "b"}})
@@ -117,9 +117,9 @@ func TestLeaseLostInHandover(t *testing.T) {
 	}
 }
 
-// TestOutageOfAHungHandover shows a known defect: the history counts an outage from the election, although clients have
+// TestOutageOfHungSwitchover shows a known defect: the history counts an outage from the election, although clients have
 // waited since the switchover began. Invert this test when it is fixed.
-func TestOutageOfAHungHandover(t *testing.T) {
+func TestOutageOfHungSwitchover(t *testing.T) {
 	l := newPrimary(t)
 	l.observeSenders(2, 3)
 	l.step(Requested{Request: cluster.Request{ID: 1, Op: cluster.OpSwitchover, Target: "b"}})

@@ -69,9 +69,9 @@ func TestCancelledWaits(t *testing.T) {
 	expectAdvice("")
 }
 
-// TestHouseIsKeptWhileSettling: a change of durability may wait for a member that has lost its data. That member can be
+// TestMaintenanceContinuesWhileSettling: a change of durability may wait for a member that has lost its data. That member can be
 // cloned only after the primary's first checkpoint, so the primary has to make it.
-func TestHouseIsKeptWhileSettling(t *testing.T) {
+func TestMaintenanceContinuesWhileSettling(t *testing.T) {
 	l := newPrimary(t)
 	l.apply(cluster.Command{ChangeD: &cluster.ChangeD{Epoch: 2, D: l.st.D.Without(3), Rule: "M210"}})
 	if !l.m.tasks.inForeground(TaskSettle) {
@@ -87,9 +87,9 @@ func TestHouseIsKeptWhileSettling(t *testing.T) {
 	}
 }
 
-// TestTakenBackWhileItWasSettled: a change may be reverted before its barrier has arrived. Then the primary carries out
+// TestChangeRevertedWhileSettling: a change may be reverted before its barrier has arrived. Then the primary carries out
 // that step as well (PROTOCOL 3.3.d).
-func TestTakenBackWhileItWasSettled(t *testing.T) {
+func TestChangeRevertedWhileSettling(t *testing.T) {
 	l := newPrimary(t)
 	l.observeSenders(2, 3)
 	l.apply(cluster.Command{ChangeD: &cluster.ChangeD{Epoch: 2, D: l.st.D.Without(3), Rule: "M210"}})

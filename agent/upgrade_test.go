@@ -11,9 +11,9 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-// TestLongRehearsal: a dry run reads all data, which takes hours for a large database. The standby gets that time, and
+// TestLongUpgradeDryRun: a dry run reads all data, which takes hours for a large database. The standby gets that time, and
 // the primary continues the upgrade afterwards (PROTOCOL 20.4).
-func TestLongRehearsal(t *testing.T) {
+func TestLongUpgradeDryRun(t *testing.T) {
 	const takes = 2 * time.Hour
 	ask := cluster.Request{ID: 1, Op: cluster.OpDryRunUpgrade}
 	standby := newStandby(t)
@@ -144,8 +144,8 @@ func TestUpgradeAnswers(t *testing.T) {
 	}
 }
 
-// TestUndoComesTooLate: an --undo that arrives after --finish does not block the next failover.
-func TestUndoComesTooLate(t *testing.T) {
+// TestRollbackTooLate: an --undo that arrives after --finish does not block the next failover.
+func TestRollbackTooLate(t *testing.T) {
 	st := healthyState()
 	st.System, st.WayBack = 8, &cluster.UpgradeRollback{Keeper: 3, System: 7, Next: 8, Major: 18}
 	l := newHarness(t, 2, st, nil)

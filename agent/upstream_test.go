@@ -135,9 +135,9 @@ func TestResumeOutsideSet(t *testing.T) {
 	}
 }
 
-// TestPatienceWithAnUpstream: a standby reattaches if no WAL arrives. On a slow machine its timeout grows, and a short
+// TestUpstreamTimeout: a standby reattaches if no WAL arrives. On a slow machine its timeout grows, and a short
 // stream does not reset it: a receiver stops once more where the timeline changes (PROTOCOL 5.5.c).
-func TestPatienceWithAnUpstream(t *testing.T) {
+func TestUpstreamTimeout(t *testing.T) {
 	l := newStandby(t)
 	seen := func(streaming bool) {
 		l.step(Observed{PG: Facts{Running: true, Streaming: streaming, WantsWAL: !streaming}})

@@ -52,8 +52,8 @@ func TestFailedBackupLeavesNothing(t *testing.T) {
 	}
 }
 
-// TestMadeOnce: a restarted process does not overwrite a complete base backup.
-func TestMadeOnce(t *testing.T) {
+// TestBaseBackupIsTakenOnce: a restarted process does not overwrite a complete base backup.
+func TestBaseBackupIsTakenOnce(t *testing.T) {
 	a := newIdleArchiver(t)
 	state := ClusterState{Cluster: "0123456789abcdef", Server: basebackup.Server{Dir: a.DataDir, Port: 1}}
 	if err := a.takeBaseBackup(t.Context(), state, noon); err == nil {

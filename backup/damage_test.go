@@ -62,8 +62,8 @@ func TestPartialFails(t *testing.T) {
 	}
 }
 
-// TestNoSum: an object that has lost its checksum, as in a copy of the bucket, is compared by its content.
-func TestNoSum(t *testing.T) {
+// TestMissingChecksum: an object that has lost its checksum, as in a copy of the bucket, is compared by its content.
+func TestMissingChecksum(t *testing.T) {
 	w := newWALSim(t, 1)
 	put := func(text string) error {
 		defer clear(w.bucket.sums)

@@ -88,7 +88,7 @@ func TestOldData(t *testing.T) {
 	untouched := listVolume(t, old)
 
 	// The data is not on the node that would bootstrap a new cluster.
-	const found = "waiting for pg2: there are data of Postgres 17 in /var/lib/postgresql/data: "
+	const found = "waiting for pg2: there is data of Postgres 17 in /var/lib/postgresql/data: "
 	image := imageOf("17")
 	first, third := node(image, "pg1", newVolume(t)+":/var/lib/postgresql"), node(image, "pg3", newVolume(t)+line)
 	second := node(image, "pg2", old+line)

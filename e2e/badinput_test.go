@@ -14,7 +14,7 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
-const secretText = `  make one with
+const secretText = `  generate one with
     openssl rand -hex 32
   or
     head -c 32 /dev/urandom | base64
@@ -36,7 +36,7 @@ func TestBadSettings(t *testing.T) {
 		want  string // all of stderr
 	}{
 		{"missing secret", memberFlags("pg1", "pg1,pg2,pg3", "-e", "PGQUORUM_SECRET="), nil,
-			"error: PGQUORUM_SECRET: is missing; the nodes need it to know each other\n" + secretText},
+			"error: PGQUORUM_SECRET: is missing; the nodes need it to authenticate each other\n" + secretText},
 		{"weak secret", memberFlags("pg1", "pg1,pg2,pg3", "-e", "PGQUORUM_SECRET="+strings.Repeat("correct-horse-17", 2)), nil,
 			"error: PGQUORUM_SECRET=\"***\": is too easy to guess: its second half repeats the first\n" + secretText},
 		{"short secret", memberFlags("pg1", "pg1,pg2,pg3", "-e", "PGQUORUM_SECRET=short"), nil,
@@ -47,13 +47,13 @@ func TestBadSettings(t *testing.T) {
 		{"duplicate peers", memberFlags("pg1", "pg1,pg2,pg1"), nil,
 			"error: PGQUORUM_PEERS=\"pg1,pg2,pg1\": lists pg1 twice (pg1 and pg1)\n  name each node once\n"},
 		{"gateway without a key", []string{"-e", "PGQUORUM_PEERS=pg1,pg2,pg3"}, []string{"pgquorum", "gateway"},
-			"error: PGQUORUM_GATEWAY_KEY: is missing; the nodes need it to know their gateways\n  give it the value that the nodes have\n"},
+			"error: PGQUORUM_GATEWAY_KEY: is missing; the nodes need it to authenticate gateways\n  give it the value that the nodes have\n"},
 		{"unknown variable", memberFlags("pg1", "pg1,pg2,pg3", "-e", "PGQUORUM_LEESE=3s"), nil,
 			"error: PGQUORUM_LEESE: there is no such variable\n  did you mean PGQUORUM_LEASE?\n"},
 		{"mistyped list", append(memberFlags("pg1", ""), "-e", "PGQUORUM_SECRET=", "-e", "PGQUORUM_PEER=pg1,pg2,pg3"), nil,
 			"error: PGQUORUM_PEER: there is no such variable\n  did you mean PGQUORUM_PEERS?\n"},
 		{"secret without a list", memberFlags("pg1", ""), nil,
-			"error: PGQUORUM_PEERS: is not set, but PGQUORUM_SECRET is: without it each container would be a database of its own\n" +
+			"error: PGQUORUM_PEERS: is not set, but PGQUORUM_SECRET is: without it each container would be a separate database\n" +
 				"  list all members, the same on every node, for example PGQUORUM_PEERS=pg1,pg2,pg3; for a single server remove PGQUORUM_SECRET\n"},
 		{"missing configuration file", memberFlags("pg1", "pg1,pg2,pg3"), []string{"-c", "config_file=/etc/postgresql/postgresql.conf"},
 			"error: argument -c config_file=/etc/postgresql/postgresql.conf: /etc/postgresql/postgresql.conf cannot be read: no such file or directory\n" +
@@ -61,15 +61,15 @@ func TestBadSettings(t *testing.T) {
 				" (docs/images.md), because a member of a cluster does not run that entrypoint\n"},
 		{"failing command before the start", memberFlags("pg1", "pg1,pg2,pg3", "-e", "PGQUORUM_PRESTART=echo no storage type >&2; exit 3", "-v", newVolume(t)+":/var/lib/postgresql"), nil,
 			"no storage type\nerror: PGQUORUM_PRESTART=\"echo no storage type >&2; exit 3\": exit code 3\n" +
-				"  this command has to succeed before Postgres starts; what it said is above\n"},
+				"  this command has to succeed before Postgres starts; see its output above\n"},
 		{"no address", memberFlags("pg1", "pg1,pg2,pg3", "-e", "PGQUORUM_HBA_REPLICATION=10.0.0.0/33"), nil,
-			"error: PGQUORUM_HBA_REPLICATION=\"10.0.0.0/33\": has 10.0.0.0/33, which is no address\n  for example 192.0.2.7 or 192.0.2.0/24\n"},
+			"error: PGQUORUM_HBA_REPLICATION=\"10.0.0.0/33\": has 10.0.0.0/33, which is not an address\n  for example 192.0.2.7 or 192.0.2.0/24\n"},
 		{"no host", memberFlags("pg1", "pg1,pg2,pg3", "-e", "PGQUORUM_CERT_NAMES=db:5432"), nil,
-			"error: PGQUORUM_CERT_NAMES=\"db:5432\": has db:5432, which is no host name and no address\n  for example db,db.example.com\n"},
+			"error: PGQUORUM_CERT_NAMES=\"db:5432\": has db:5432, which is neither a host name nor an address\n  for example db,db.example.com\n"},
 		{"managed setting", memberFlags("pg1", "pg1,pg2,pg3"), []string{"-c", "synchronous_standby_names=pg2"},
 			"error: argument -c synchronous_standby_names=pg2: synchronous_standby_names is managed by pgquorum: " +
-				"which standbys must confirm a commit is decided by the cluster\n" +
-				"  remove it; PGQUORUM_DURABILITY says how durable commits are\n"},
+				"the cluster chooses the synchronous standbys\n" +
+				"  remove it; PGQUORUM_DURABILITY sets the durability of commits\n"},
 		{"several at once", memberFlags("pg1", "pg1,pg2,pg1", "-e", "PGQUORUM_SECRET=short", "-e", "PGQUORUM_LEESE=3s"), []string{"-c", "fsync=off"},
 			"error: PGQUORUM_LEESE: there is no such variable\n  did you mean PGQUORUM_LEASE?\n" +
 				"error: PGQUORUM_SECRET=\"***\": is too short: 5 characters, at least 32 are needed\n" + secretText +

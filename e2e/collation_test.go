@@ -54,7 +54,7 @@ func TestCollations(t *testing.T) {
 	tc.must(tc.WithImage(same).Up(tc.ctx, "pg2"))
 	tc.eventually("pg2 to have checked its indexes", func(ctx context.Context) error {
 		c, err := tc.Container(ctx, "pg2")
-		if err == nil && !strings.Contains(logs(t, c), "all indexes on collatable columns are in order") {
+		if err == nil && !strings.Contains(logs(t, c), "all indexes on collatable columns passed the check") {
 			err = errors.New("it has not")
 		}
 		return err

@@ -129,7 +129,7 @@ func absentStandby(tc *testCluster) {
 	write(96)
 	tc.waitOutput(p, "pgquorum status", "no WAL is retained for it", 0)
 	for _, n := range []string{p, other} {
-		waitLog(tc.t, tc.container(n), "wal is not kept for a member any more", 1)
+		waitLog(tc.t, tc.container(n), "wal is no longer retained for a member", 1)
 	}
 	_, err := tc.sql(tc.ctx, p, "checkpoint")
 	tc.must(err)

@@ -97,7 +97,7 @@ func (tc *testCluster) checkNotesOnDataNodes(want string) {
 func (tc *testCluster) checkStaysInactive(node string) {
 	tc.t.Helper()
 	tc.must(tc.container(node).Restart(tc.ctx))
-	tc.waitOutput(node, "pgquorum status", "go on without", 2)
+	tc.waitOutput(node, "pgquorum status", "as a new cluster, without this node", 2)
 	if got, err := tc.exec(tc.ctx, node, "pgrep -c postgres || true"); err != nil || got != "0" {
 		tc.t.Errorf("%s: %s processes of Postgres, %v", node, got, err)
 	}

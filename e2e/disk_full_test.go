@@ -43,7 +43,7 @@ func TestNoRoomForACopy(t *testing.T) {
 	tc.waitOutput(p, "pgquorum make-room", "is not waiting for disk space", 1)
 	tc.waitOutput(node, `cat "$PGDATA"/PG_VERSION`, "", 0)
 	tc.waitOutput(node, "pgquorum make-room", "clones the primary again", 0)
-	waitLog(t, tc.container(node), "old data are deleted to make room", 1)
+	waitLog(t, tc.container(node), "deleting the old data to free space", 1)
 	tc.waitWritable(p, true)
 	tc.must(tc.container(other).Unpause(tc.ctx))
 	tc.waitSettled("an operator has allowed it", 2*time.Minute)

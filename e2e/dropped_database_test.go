@@ -50,7 +50,7 @@ func TestWithoutDatabasePostgres(t *testing.T) {
 	tc.killAndAwaitFailover(first)
 	tc.must(tc.container(first).Restart(tc.ctx))
 	tc.eventually("the old primary is rewound", func(context.Context) error {
-		if log := logs(t, tc.container(first)); !strings.Contains(log, "the data are rewound") {
+		if log := logs(t, tc.container(first)); !strings.Contains(log, "the data is rewound") {
 			return fmt.Errorf("its log ends with %s", log[max(0, len(log)-500):])
 		}
 		return nil

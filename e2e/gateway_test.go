@@ -155,7 +155,7 @@ func TestGatewayImage(t *testing.T) {
 		says  string
 		flags []string
 	}{
-		{"as it is", "clients are led to pg1", []string{"-e", "PGQUORUM_GATEWAY_KEY=" + anotherSecret}},
+		{"as it is", "clients are routed to pg1", []string{"-e", "PGQUORUM_GATEWAY_KEY=" + anotherSecret}},
 		{"as root with another key", "no primary serves: clients wait; no link to pg1: " + otherKey, []string{
 			"--user", "0", "-e", "PGQUORUM_GATEWAY_KEY_FILE=/key", "-v", file + ":/key:ro",
 			"--cap-add", "DAC_READ_SEARCH", "--cap-add", "SETGID", "--cap-add", "SETUID",

@@ -20,9 +20,9 @@ import (
 func TestStuck(t *testing.T) {
 	tc, disks := startClusterOnDisks(t, clusterOptions{project: "pgq-stuck", port: 26101}, "/var/lib/postgresql")
 	tc.runSteps([]step{
-		{"the postmaster is stopped", func(tc *testCluster) { tc.checkStuckFailover("nobody new has been let in", suspendPostmaster) }},
+		{"the postmaster is stopped", func(tc *testCluster) { tc.checkStuckFailover("no new connection has been accepted", suspendPostmaster) }},
 		{"the disk hangs", func(tc *testCluster) {
-			tc.checkStuckFailover("the disk has not answered", disks.hang("/var/lib/postgresql"))
+			tc.checkStuckFailover("the disk has not responded", disks.hang("/var/lib/postgresql"))
 		}},
 	})
 	tc.stopAndVerify()
@@ -35,7 +35,7 @@ func TestStuckDisks(t *testing.T) {
 	tc.runSteps([]step{
 		{"the write-ahead log hangs", func(tc *testCluster) {
 			tc.checkSeparateWALDisk()
-			tc.checkStuckFailover("the disk has not answered", disks.hang("/wal"))
+			tc.checkStuckFailover("the disk has not responded", disks.hang("/wal"))
 		}},
 		{"a session cannot be killed", disks.unkillable},
 	})
@@ -56,7 +56,7 @@ func (d disks) unkillable(tc *testCluster) {
 		until grep -qs "^State:.D" /proc/$(head -1 /tmp/session)/status; do sleep 0.01; done; kill -9 $(head -1 $PGDATA/postmaster.pid)`)
 	tc.must(err)
 	tc.waitReplaced(ctx, before, time.Now())
-	tc.waitOutput(before.Primary, "pgquorum status", "wait for the end of 1 processes", 0)
+	tc.waitOutput(before.Primary, "pgquorum status", "wait for 1 processes to exit", 0)
 	tc.must(thaw(ctx))
 	tc.waitSettled("the session has ended", 2*time.Minute)
 }

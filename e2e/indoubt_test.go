@@ -43,7 +43,7 @@ func TestInDoubt(t *testing.T) {
 	stored, err := tc.sql(tc.ctx, tc.primary(), "select id from doubt limit 1")
 	tc.must(err)
 	out, err := tc.exec(tc.ctx, tc.otherNode(tc.primary()), "pgquorum transaction "+stored)
-	if err != nil || !strings.HasPrefix(out, "committed") && !strings.Contains(out, "not kept") {
+	if err != nil || !strings.HasPrefix(out, "committed") && !strings.Contains(out, "no longer retained") {
 		t.Errorf("pgquorum transaction reports %q (%v)", out, err)
 	}
 	tc.stopAndVerify()

@@ -40,9 +40,9 @@ func runConsumers(t *testing.T, image string, port int) {
 		_, err := tc.sql(tc.ctx, first, "select pg_create_logical_replication_slot('"+slot+"', 'test_decoding')")
 		tc.must(err)
 	}
-	tc.waitAdvice("the logical slot old ends with the next change of primary", true)
+	tc.waitAdvice("the logical slot old will be lost at the next failover or switchover", true)
 	shell.run("logical-convert-slot")
-	tc.waitAdvice("the logical slot old ends with the next change of primary", false)
+	tc.waitAdvice("the logical slot old will be lost at the next failover or switchover", false)
 	shell.run("logical-drop-slot")
 	dsn, err := tc.DSN()
 	tc.must(err)

@@ -126,7 +126,7 @@ func blockingSettings(tc *testCluster) {
 		tc.must(err)
 	}
 	alter("set ssl = off")
-	tc.waitOutput(p, "pgquorum status | cat", "the setting ssl = off keeps the other nodes from this Postgres", 0)
+	tc.waitOutput(p, "pgquorum status | cat", "the setting ssl = off keeps the other nodes from connecting to this Postgres", 0)
 	alter("set ssl = on") // without a certificate of the user's
 	alter("set listen_addresses = 'localhost'")
 	tc.waitOutput(p, "pgquorum status | cat", "the setting listen_addresses = 'localhost' keeps", 0)

@@ -218,7 +218,7 @@ func (tc *testCluster) checkFailingArchiverReported(p string) {
 		_, err := tc.sql(tc.ctx, p, "SELECT pg_logical_emit_message(false, '', ''), pg_switch_wal()")
 		tc.must(err)
 	}
-	tc.waitOutput(p, "pgquorum status", "MB of WAL wait for the archive", 0)
+	tc.waitOutput(p, "pgquorum status", "MB of WAL are waiting to be archived", 0)
 	_, err := tc.sql(tc.ctx, p, "ALTER SYSTEM SET archive_command = '/bin/true'")
 	tc.must(err)
 	_, err = tc.sql(tc.ctx, p, "SELECT pg_reload_conf()")

@@ -104,7 +104,7 @@ func impersonateStandby(tc *testCluster) {
 		tc.t.Errorf("it is there after 2 s: %v", err)
 	}
 	tc.must(docker.Wait(deadline(tc.t, 30*time.Second), "the log line", func(ctx context.Context) error { // once or twice
-		if !strings.Contains(tc.Logs(ctx), "ending a wal sender: it acknowledges commits under the name of a member") {
+		if !strings.Contains(tc.Logs(ctx), "terminating a wal sender: it acknowledges commits under the name of a member") {
 			return errors.New("it does not")
 		}
 		return nil

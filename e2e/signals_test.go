@@ -51,7 +51,7 @@ func TestReload(t *testing.T) {
 	becomes("SHOW work_mem", "7MB")
 	change("host all nobody 192.0.2.1/32 reject", "pg_hba.conf") // this one is read within a second, and reloads all
 	becomes("SELECT count(*)::text FROM pg_hba_file_rules WHERE 'nobody' = ANY (user_name)", "1")
-	waitLog(t, c, "settings are read again", 1)
+	waitLog(t, c, "configuration reloaded", 1)
 }
 
 // TestSmartStop: with PGQUORUM_STOP_MODE=smart, new connections are refused and open sessions may finish. A second

@@ -68,7 +68,7 @@ func TestSecondContainerOnVolumeGivesUp(t *testing.T) {
 				t.Fatalf("code %d after %s, %v; want 75 after a minute", code, time.Since(began), err)
 			}
 			log := logs(t, second)
-			want := tt.error + " is in use by another container (or by another process of this machine), which did not let go within 1m0s.\n" +
+			want := tt.error + " is in use by another container (or by another process of this machine), which did not release it within 1m0s.\n" +
 				"Two servers on one data directory destroy it, so this one does not start. Find the other with\n" +
 				"  docker ps --filter volume=VOLUME\nand stop it, or give this container a volume of its own.\n"
 			if err := containsAll(log, []string{tt.busy + "\n", want}); err != nil || strings.Contains(log, readyLine) {

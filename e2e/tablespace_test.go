@@ -35,7 +35,7 @@ func checkTablespaces(tc *testCluster) {
 	tc.createTablespace(p, "layer", "/srv/layer", time.Minute)
 	tc.waitSettled("in the container's own file system", time.Minute)
 	tc.checkLogged(tc.standbys(p)[0], "needs the directory /srv/layer: give it to the user that runs Postgres")
-	tc.checkLogged(tc.standbys(p)[1], "needs the directory /srv/layer, which is not there")
+	tc.checkLogged(tc.standbys(p)[1], "needs the directory /srv/layer, which does not exist")
 	tc.waitOutput(p, "pgquorum status", p+": TROUBLE: ", 0)
 	tc.waitOutput(p, "pgquorum status", "in /srv/layer is on the container's own file system", 0)
 

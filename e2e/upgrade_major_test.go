@@ -59,7 +59,7 @@ func TestUpgradeCommand(t *testing.T) {
 
 	_, err = tc.sql(tc.ctx, tc.primary(), "CREATE TABLE late AS SELECT 1 AS x")
 	tc.must(err)
-	if output := tc.runUpgrade("--undo"); !strings.Contains(output, "everything is lost that was written since the upgrade at") || !strings.Contains(output, "Nothing was done yet") {
+	if output := tc.runUpgrade("--undo"); !strings.Contains(output, "this loses everything written since the upgrade at") || !strings.Contains(output, "Nothing was done yet") {
 		t.Errorf("before the rollback: %s", output)
 	}
 	tc.checkMajorVersion("18")

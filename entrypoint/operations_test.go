@@ -73,7 +73,7 @@ func TestOperations(t *testing.T) {
 		Configs: []cluster.VoterConfig{{Index: 1, Voters: []cluster.Incarnation{1}}}, Epochs: []cluster.EpochRecord{{Epoch: 1, Primary: 1, Timeline: 1}},
 	}})}
 	command := serveLocalSocket(t, api.Options{Node: n, CA: func() []byte { return []byte("certificate") }})
-	const unknown = "does not know the order"
+	const unknown = "does not support the command"
 	if r, _ := n.Request(t.Context(), cluster.Request{Op: "nonsense"}); !strings.Contains(r.Msg, unknown) {
 		t.Errorf("the agent's answer to nonsense: %+v", r)
 	}

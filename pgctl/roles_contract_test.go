@@ -54,9 +54,9 @@ func TestContractPlantedRoles(t *testing.T) {
 	}
 }
 
-// TestContractRoleMadeAgain: a dump of pg_dumpall --clean drops our role and recreates it. The sessions of the old role
+// TestContractRoleRecreated: a dump of pg_dumpall --clean drops our role and recreates it. The sessions of the old role
 // lose all privileges.
-func TestContractRoleMadeAgain(t *testing.T) {
+func TestContractRoleRecreated(t *testing.T) {
 	w := newTestCluster(t)
 	n := w.initPrimary("a", 0xa)
 	w.sql(n, "CREATE ROLE boss LOGIN SUPERUSER")
@@ -95,8 +95,8 @@ func TestContractClosedDatabases(t *testing.T) {
 	w.must(err)
 }
 
-// TestContractKilledByHand: after SIGTERM, Postgres refuses connections and waits for all sessions, among them ours.
-func TestContractKilledByHand(t *testing.T) {
+// TestContractExternalShutdown: after SIGTERM, Postgres refuses connections and waits for all sessions, among them ours.
+func TestContractExternalShutdown(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
 	_, err := a.Observe(w.ctx)
@@ -123,9 +123,9 @@ func TestContractStopThatHangs(t *testing.T) {
 	}
 }
 
-// TestContractIdleSessionsEnded: some operators terminate all idle sessions periodically. The next use of ours may be a
+// TestContractIdleSessionsTerminated: some operators terminate all idle sessions periodically. The next use of ours may be a
 // switchover.
-func TestContractIdleSessionsEnded(t *testing.T) {
+func TestContractIdleSessionsTerminated(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
 	out, err := a.queryPooled(w.ctx, forUrgent, "SELECT pg_backend_pid()")

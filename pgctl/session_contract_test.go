@@ -123,9 +123,9 @@ func TestContractCheckIndexes(t *testing.T) {
 	}
 }
 
-// TestContractStuck: a primary whose postmaster is stopped still answers in existing sessions, and reports that no new
+// TestContractHungPostmasterAndFullConnections: a primary whose postmaster is stopped still answers in existing sessions, and reports that no new
 // one can connect. One whose connections are all taken reports who has them.
-func TestContractStuck(t *testing.T) {
+func TestContractHungPostmasterAndFullConnections(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
 	shut := func(want bool) {

@@ -61,9 +61,9 @@ func TestSessionClosedDuringQuery(t *testing.T) {
 	s.close() // closing twice is harmless
 }
 
-// TestSessionCutShort: a statement that runs out of time ends the session. Whoever waits for that session gets a new
+// TestSessionTimeout: a statement that runs out of time ends the session. Whoever waits for that session gets a new
 // one. No caller waits for it beyond its own deadline.
-func TestSessionCutShort(t *testing.T) {
+func TestSessionTimeout(t *testing.T) {
 	s, theirs := pipeSession(t)
 	p := &Postgres{}
 	p.sessions.pooled[forUrgent] = s
@@ -207,9 +207,9 @@ func TestWarningAtLogin(t *testing.T) {
 	}
 }
 
-// TestLoginWaitsAlone: the password of a client at a gateway is looked up in pg_authid, which somebody may have locked.
+// TestPasswordLookupDoesNotBlockMonitoring: the password of a client at a gateway is looked up in pg_authid, which somebody may have locked.
 // Postgres must not seem unresponsive meanwhile.
-func TestLoginWaitsAlone(t *testing.T) {
+func TestPasswordLookupDoesNotBlockMonitoring(t *testing.T) {
 	waits, unlocked := make(chan struct{}), make(chan struct{})
 	p := fakeServer(t, func(sql string) []pgproto3.BackendMessage {
 		if strings.Contains(sql, "rolpassword") {

@@ -297,8 +297,8 @@ func TestContractTerminateSessions(t *testing.T) {
 	end("WITH x AS (INSERT INTO t VALUES (2) RETURNING i) SELECT pg_sleep(60) FROM x", cluster.SessionsWriting, "1")
 }
 
-// TestContractBatchIsEnded: a procedure that commits as it goes has only young transactions (PROTOCOL 12.11.d).
-func TestContractBatchIsEnded(t *testing.T) {
+// TestContractBatchIsTerminated: a procedure that commits as it goes has only young transactions (PROTOCOL 12.11.d).
+func TestContractBatchIsTerminated(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)
 	w.sql(a, "CREATE TABLE t (i int); CREATE ROLE app LOGIN; GRANT ALL ON t TO app")

@@ -123,9 +123,9 @@ func TestSubscriptionStopsUpgrade(t *testing.T) {
 	}
 }
 
-// TestUpgradeCutOff: the next start deletes what pg_upgrade had linked when its node died, and the copies of a dry run.
+// TestInterruptedUpgrade: the next start deletes what pg_upgrade had linked when its node died, and the copies of a dry run.
 // A complete upgraded directory stays: an election may choose it.
-func TestUpgradeCutOff(t *testing.T) {
+func TestInterruptedUpgrade(t *testing.T) {
 	for _, complete := range []bool{false, true} {
 		p := withDataVersion(t, "17")
 		made := []string{p.upgradeDir()}

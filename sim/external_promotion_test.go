@@ -26,10 +26,10 @@ func (w *World) standbys() []*node {
 	return slices.DeleteFunc(slices.Clone(w.nodes), func(n *node) bool { return n == w.serving() || n.witness })
 }
 
-// TestUnaskedPromotion: somebody calls pg_promote() on a partitioned standby, whose agent learns neither of that nor of
+// TestManualPromotion: somebody calls pg_promote() on a partitioned standby, whose agent learns neither of that nor of
 // the epoch that follows elsewhere. The two timeline numbers differ, so the WAL identifies the promotion even to a PID
 // 1 that was down at the time (PROTOCOL 5.5.h).
-func TestUnaskedPromotion(t *testing.T) {
+func TestManualPromotion(t *testing.T) {
 	w := newWorld(t, Options{Seed: 31})
 	w.startAll()
 	healthy(t, w, 30*time.Second)

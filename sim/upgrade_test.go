@@ -79,9 +79,9 @@ func TestUpgrade(t *testing.T) {
 	}
 }
 
-// TestUpgradeCutOff: a node dies or freezes at any moment of an upgrade, and comes back later. Whichever version the
+// TestInterruptedUpgrade: a node dies or freezes at any moment of an upgrade, and comes back later. Whichever version the
 // data has then, every node has the same, and no acknowledged commit is lost.
-func TestUpgradeCutOff(t *testing.T) {
+func TestInterruptedUpgrade(t *testing.T) {
 	ends := map[int]int{}
 	for seed := range uint64(60) {
 		w := newWorld(t, Options{Seed: seed + 1, Data: 3, Clients: 3, Witnesses: int(seed % 2 * 2)})

@@ -124,9 +124,9 @@ func TestFormerDetectsDuplicateNames(t *testing.T) {
 	expectWait(t, f, "form a cluster: waiting for pg3 (it sleeps)")
 }
 
-// TestFormerAnswersWhoeverOffers: a node that sends an offer is told which peers this node lists, even if it is not one
+// TestFormerAnswersEveryOffer: a node that sends an offer is told which peers this node lists, even if it is not one
 // of them. Otherwise it would wait without knowing why.
-func TestFormerAnswersWhoeverOffers(t *testing.T) {
+func TestFormerAnswersEveryOffer(t *testing.T) {
 	f := former("pg1", "pg2")
 	f.Received(offer("pg9", 9, "pg1", "pg9"))
 	_, to, due := f.Offer(time.Second + offerInterval)

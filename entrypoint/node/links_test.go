@@ -179,8 +179,8 @@ func TestPeersToDial(t *testing.T) {
 	}
 }
 
-// TestWhomMayJoin: a node asks to join only for itself, and under a name that is free to it (PROTOCOL 9.12, 9.13).
-func TestWhomMayJoin(t *testing.T) {
+// TestWhoMayJoin: a node asks to join only for itself, and under a name that is free to it (PROTOCOL 9.12, 9.13).
+func TestWhoMayJoin(t *testing.T) {
 	n := runningMember(t)
 	n.opt.Config.Members = []config.Peer{{Name: "listed"}, {Name: "gone"}}
 	n.fsm.Changed = func(fsm.Change) error { return nil }

@@ -18,7 +18,7 @@ import (
 
 // A difference is found and named, and the data directory is unchanged, down to the times of its files. The WAL
 // segments are too large for the default settings of Postgres.
-func TestContractDiffer(t *testing.T) {
+func TestContractMismatches(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		s := l.Init("old", "", "--locale=en_US.utf8", "--wal-segsize=64")
 		run := func(args []string, input string) (string, error) {

@@ -200,7 +200,7 @@ func startBystander(t *testing.T) int {
 	return pid
 }
 
-func TestGoneNamesWhoIsLeft(t *testing.T) {
+func TestGoneReportsSurvivors(t *testing.T) {
 	c := newChildren(t)
 	child, err := c.Start(Spec{Path: "sleep", Args: []string{"3600"}, Env: os.Environ()})
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestOnPrimary: each logical slot survives a failover, does not, or is invalidated, and the advice gives the remedy.
-func TestOnPrimary(t *testing.T) {
+// TestClassifyOnPrimary: each logical slot survives a failover, does not, or is invalidated, and the advice gives the remedy.
+func TestClassifyOnPrimary(t *testing.T) {
 	for _, c := range []struct {
 		what      string
 		slot      Logical

@@ -159,7 +159,7 @@ func TestTwoNodesInOneDirectory(t *testing.T) {
 	}
 }
 
-func TestOldFilesAreNotTaken(t *testing.T) {
+func TestStaleFilesAreRejected(t *testing.T) {
 	l := newLab(t)
 	k := l.node("pg1", 1, nil)
 	dir := l.path("ts")

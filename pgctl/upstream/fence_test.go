@@ -49,7 +49,7 @@ func TestFenceTerminatesReceiver(t *testing.T) {
 }
 
 // A receiver that shows only a part of its title is one that may acknowledge.
-func TestFencePart(t *testing.T) {
+func TestFencePartialTitle(t *testing.T) {
 	for _, part := range []string{"postgres: main", "postgres: main: walre"} {
 		r := proctest.Child(t, part)
 		r.Hold()

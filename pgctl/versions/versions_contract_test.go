@@ -16,9 +16,9 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl/versions"
 )
 
-// TestContractNotCopied: indexes are found by the extension that brings their access method, and PGroonga's settings
+// TestContractUnreplicatedIndexes: indexes are found by the extension that brings their access method, and PGroonga's settings
 // also when its library is not loaded.
-func TestContractNotCopied(t *testing.T) {
+func TestContractUnreplicatedIndexes(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		p := l.Init("p", "", "--locale=C.UTF-8")
 		p.Start()
@@ -125,9 +125,9 @@ func wantShortFindings(t *testing.T, ask versions.QueryFunc, want int) {
 	}
 }
 
-// TestContractLowered: whoever lowers synchronous_commit is named. The SET clause of a function does not count, because
+// TestContractSyncCommitOverrides: whoever lowers synchronous_commit is named. The SET clause of a function does not count, because
 // the commit comes after the function.
-func TestContractLowered(t *testing.T) {
+func TestContractSyncCommitOverrides(t *testing.T) {
 	pgtest.Each(t, func(t *testing.T, l *pgtest.Lab) {
 		p := l.Init("p", "synchronous_standby_names = 'nobody'\n", "--locale=C.UTF-8")
 		p.Start()

@@ -54,9 +54,9 @@ func TestFindCorruption(t *testing.T) {
 	}
 }
 
-// TestForkBehindATornRecord: the file in which a timeline begins starts with the rest of a record that a crash has
+// TestForkAfterTornRecord: the file in which a timeline begins starts with the rest of a record that a crash has
 // torn. It is not foreign.
-func TestForkBehindATornRecord(t *testing.T) {
+func TestForkAfterTornRecord(t *testing.T) {
 	const file = 1 << 20
 	l := newLog(t)
 	for len(l.buf) < file-pageSize {

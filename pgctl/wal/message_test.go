@@ -55,8 +55,8 @@ func TestMessage(t *testing.T) {
 	}
 }
 
-// TestMessageBehindASwitch: where a lost primary wrote the message, the next one has left its file empty.
-func TestMessageBehindASwitch(t *testing.T) {
+// TestMessageAfterSwitch: where a lost primary wrote the message, the next one has left its file empty.
+func TestMessageAfterSwitch(t *testing.T) {
 	l := newLog(t)
 	l.logMessage("kept")
 	at := l.record(recordHeader, infoSwitch)

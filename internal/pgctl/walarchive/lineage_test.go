@@ -46,7 +46,7 @@ func TestNoHistoryFilesBeforeUpgrade(t *testing.T) {
 	}
 }
 
-func TestFurthest(t *testing.T) {
+func TestFurthestProgress(t *testing.T) {
 	report := func(t cluster.Timeline, until cluster.LSN, h cluster.Timeline) cluster.Archived {
 		return cluster.Archived{Timeline: t, Until: until * mb, Histories: h}
 	}

@@ -91,7 +91,7 @@ func (f *fakeServer) complete() bool {
 
 var serving = Cluster{Serving: true}
 
-func TestOutageIsNoRefusal(t *testing.T) {
+func TestOutageIsNotARejection(t *testing.T) {
 	f := newFakeServer(t, "upload %p")
 	f.accepts = func(string) bool { return false }
 	f.run(serving)
@@ -106,7 +106,7 @@ func TestOutageIsNoRefusal(t *testing.T) {
 }
 
 // A nearly full repository takes the empty segments of a switch, and no others.
-func TestWhatTheArchiveLacksIsNotGivenUp(t *testing.T) {
+func TestUnarchivedFileIsRetried(t *testing.T) {
 	f := newFakeServer(t, "pgbackrest archive-push %p")
 	f.accepts, f.has = func(name string) bool { return name != first }, func() int { return 1 }
 	f.run(serving)
