@@ -98,14 +98,14 @@ var alerts = []alert{
 // TestAlerts writes the rules for Prometheus.
 func TestAlerts(t *testing.T) {
 	var b strings.Builder
-	b.WriteString("# Alerts for Prometheus; docs/metrics.md has them as a table. Generated from api/alerts_test.go; do not edit:\n" +
+	b.WriteString("# Alerts for Prometheus; docs/reference/metrics.md has them as a table. Generated from api/alerts_test.go; do not edit:\n" +
 		"# go test ./api -run TestAlerts -rewrite\ngroups:\n  - name: pgquorum\n    rules:\n")
 	for _, a := range alerts {
 		severity := "warning"
 		if a.urgent {
 			severity = "critical"
 		}
-		fmt.Fprintf(&b, "      - alert: Pgquorum%s\n        expr: %s\n        for: %s\n        labels: {severity: %s}\n        annotations:\n          summary: %q\n          description: %q\n          runbook: docs/runbook.md#pgquorum%s\n",
+		fmt.Fprintf(&b, "      - alert: Pgquorum%s\n        expr: %s\n        for: %s\n        labels: {severity: %s}\n        annotations:\n          summary: %q\n          description: %q\n          runbook: docs/guides/troubleshooting.md#pgquorum%s\n",
 			a.name, a.condition, a.lasts, severity, a.means, a.do, strings.ToLower(a.name))
 	}
 	golden(t, "../compose/monitoring/alerts.yml", b.String())

@@ -117,7 +117,7 @@ func (o CommandBody) request(op cluster.Operation, v *view.View) (r cluster.Requ
 		return bad(o.Leader + " cannot switch over to itself")
 	case o.Node != "" && !op.Names, o.Candidate != "" && !op.Target && !op.Loses, o.MayLose != nil && (!op.Loses || o.Candidate != ""),
 		o.MayLoseSlots && !op.Slots && o.Candidate == "":
-		return bad("invalid combination of fields for " + op.HTTP + ": see docs/http.md")
+		return bad("invalid combination of fields for " + op.HTTP + ": see docs/reference/api.md")
 	case op.Names && o.Node == "":
 		return bad(`name the node: {"node": "pg4"}`)
 	case op.Op == cluster.OpSwitchover && o.Leader == "": // so that a duplicate request does not switch over twice

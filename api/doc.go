@@ -7,6 +7,6 @@
 //
 //   - document.go, members.go and commitwait.go build the status document; patroni.go builds Patroni's.
 //   - health.go and liveness.go are the health checks.
-//   - metrics.go, counters.go and gateways.go define the metrics; docs/metrics.md is generated from them.
+//   - metrics.go, counters.go and gateways.go define the metrics; docs/reference/metrics.md is generated from them.
 //   - commands.go runs commands. The socket's file mode authorizes them, or TLS and a token (auth.go).
 package api

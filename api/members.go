@@ -100,7 +100,7 @@ func alterSystemWarnings(v *view.View, primary *cluster.Status) []string {
 		return nil
 	}
 	return []string{"ALTER SYSTEM changes one node only, so the next primary may have a different " + strings.Join(slices.Compact(names), ", ") +
-		". Run it on every node, or RESET it and use the compose file (docs/configuration.md). `pgquorum doctor` shows the values"}
+		". Run it on every node, or RESET it and use the compose file (docs/reference/configuration.md). `pgquorum doctor` shows the values"}
 }
 
 // postgresAddress returns where this node reaches a node's Postgres.

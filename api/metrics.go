@@ -11,7 +11,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster/view"
 )
 
-// metric defines one metric, for both the registry and docs/metrics.md.
+// metric defines one metric, for both the registry and docs/reference/metrics.md.
 type metric struct {
 	name   string
 	labels []string

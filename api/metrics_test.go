@@ -55,7 +55,7 @@ func TestMetrics(t *testing.T) {
 	}
 	for _, m := range regexp.MustCompile(`(?m)^# TYPE (\S+)`).FindAllStringSubmatch(text, -1) {
 		if !described[m[1]] {
-			t.Errorf("%s is not in docs/metrics.md", m[1])
+			t.Errorf("%s is not in docs/reference/metrics.md", m[1])
 		}
 	}
 }

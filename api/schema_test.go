@@ -23,7 +23,7 @@ import (
 	"github.com/pgquorum/pgquorum/cluster"
 )
 
-const schemaFile = "../docs/openapi.json"
+const schemaFile = "../docs/reference/openapi.json"
 
 // schemaNames are the published names of schemas whose Go type is called otherwise. Generated clients rely on them.
 var schemaNames = map[string]string{"transactionStatus": "Fate", "CommandBody": "Order"}
@@ -42,7 +42,7 @@ var documents = map[string]struct {
 	"/transaction/{id}": {transactionStatus{}, "Whether a transaction was committed."},
 }
 
-// TestSchema writes docs/openapi.json from the Go types and their comments, and validates real responses against it.
+// TestSchema writes docs/reference/openapi.json from the Go types and their comments, and validates real responses against it.
 func TestSchema(t *testing.T) {
 	m := schemaBuilder{notes: comments(t, ".", "status", "../store"), defs: object{}}
 	paths := object{}
@@ -63,14 +63,14 @@ func TestSchema(t *testing.T) {
 	paths["/store"] = m.storePaths(t)
 	paths["/transaction/{id}"].(object)["parameters"] = []any{object{"name": "id", "in": "path", "required": true, "schema": object{"type": "string"}}}
 	golden(t, schemaFile, indented(t, object{
-		"openapi": "3.1.0", "info": object{"title": "pgquorum", "version": "1", "description": "See http.md. Generated from the types in api/; do not edit: go test ./api -run TestSchema -rewrite"},
+		"openapi": "3.1.0", "info": object{"title": "pgquorum", "version": "1", "description": "See api.md#http. Generated from the types in api/; do not edit: go test ./api -run TestSchema -rewrite"},
 		"paths": paths, "components": object{"schemas": m.defs, "securitySchemes": object{"token": object{"type": "http", "scheme": "bearer"}}},
 	}))
 
-	page, err := os.ReadFile("../docs/http.md")
+	page, err := os.ReadFile("../docs/reference/api.md")
 	for path := range paths {
 		if !strings.Contains(string(page), "`"+path+"`") {
-			t.Errorf("docs/http.md lacks %s (%v)", path, err)
+			t.Errorf("docs/reference/api.md lacks %s (%v)", path, err)
 		}
 	}
 	text, err := os.ReadFile(schemaFile)

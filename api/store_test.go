@@ -20,19 +20,19 @@ import (
 	"github.com/pgquorum/pgquorum/store/storetest"
 )
 
-// storePaths describes the store for docs/openapi.json. The form of an answer depends on what was asked for.
+// storePaths describes the store for docs/reference/openapi.json. The form of an answer depends on what was asked for.
 func (m schemaBuilder) storePaths(t *testing.T) object {
 	given := map[string]string{
 		"key": "The key.", "prefix": "List all keys with this prefix.", "watch": "Stream one object for each change. A deleted key has version 0.",
 		"linearizable": "Read the cluster's current state, not this node's possibly stale copy.", "if_version": "Only if the key has this version; 0: only if it does not exist.", "ttl": "Delete the key after this time, such as 30s.",
 	}
 	takes := map[string][]string{"GET": {"key", "prefix", "watch", "linearizable"}, "PUT": {"key", "if_version", "ttl"}, "DELETE": {"key", "if_version"}}
-	page, err := os.ReadFile("../docs/http.md")
+	page, err := os.ReadFile("../docs/reference/api.md")
 	out, entry := object{}, m.schema(reflect.TypeFor[store.Entry]())
 	for _, o := range cluster.StoreOperations() {
 		method, _, ok := strings.Cut(o.HTTP, " /store?")
-		if !ok || takes[method] == nil || !strings.Contains(string(page), "\n| `"+o.HTTP+"` | ") {
-			t.Errorf("%s is at %s, which docs/http.md or this test does not know (%v)", o.Op, o.HTTP, err)
+		if !ok || takes[method] == nil || !strings.Contains(string(page), "| `"+o.HTTP+"` | ") {
+			t.Errorf("%s is at %s, which docs/reference/api.md or this test does not know (%v)", o.Op, o.HTTP, err)
 			continue
 		}
 		parameters := []any{}
@@ -40,7 +40,7 @@ func (m schemaBuilder) storePaths(t *testing.T) object {
 			parameters = append(parameters, object{"name": name, "in": "query", "required": name == "key" && method != "GET", "schema": object{"type": "string"}, "description": given[name]})
 		}
 		found := object{"oneOf": []any{entry, object{"type": "array", "items": entry}}}
-		op := object{"security": []any{object{"token": []any{}}}, "parameters": parameters, "description": "See store.md."}
+		op := object{"security": []any{object{"token": []any{}}}, "parameters": parameters, "description": "See api.md#key-value-store."}
 		if method != "GET" {
 			found = entry
 		}

@@ -5,5 +5,5 @@
 // operation.go builds one for each row of cluster.Operations.
 //
 // A command takes a Call and returns the exit code. It reads nothing else of its process, so that tests can run it;
-// only doctor and psql also inspect the container. docs/commands.md shows the output and exit codes.
+// only doctor and psql also inspect the container. docs/reference/cli.md shows the output and exit codes.
 package cli

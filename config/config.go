@@ -15,26 +15,26 @@ import (
 //	scope            C: the same on all nodes, seeds the cluster when it is formed; N: of this node
 //	doc              one or two sentences
 type Config struct {
-	Peers      List   `env:"PGQUORUM_PEERS" type:"list of [name=]host[:port]" scope:"C" doc:"All members of the cluster, this node included; setting it turns cluster mode on. All nodes need the same list at bootstrap (later: [grow.md](grow.md)). Names are resolved at every connection; IP addresses must be static."`
+	Peers      List   `env:"PGQUORUM_PEERS" type:"list of [name=]host[:port]" scope:"C" doc:"All members of the cluster, this node included; setting it turns cluster mode on. All nodes need the same list at bootstrap (later: [add a node](../guides/operate.md#add-a-node)). Names are resolved at every connection; IP addresses must be static."`
 	Secret     Secret `env:"PGQUORUM_SECRET" type:"secret" scope:"C" doc:"At least 32 random characters, from which the nodes derive their certificates. Anyone who knows it can join the cluster."`
-	SecretAlso Secret `env:"PGQUORUM_SECRET_ALSO" type:"secret" scope:"C" doc:"A second secret that the node accepts while you [rotate PGQUORUM_SECRET](security.md#a-new-pgquorum_secret-without-an-outage)."`
-	GatewayKey Secret `env:"PGQUORUM_GATEWAY_KEY" type:"secret" scope:"C" doc:"Lets [gateways](gateway.md) ask the nodes for the primary: at least 32 random characters, the same on nodes and gateways, and not PGQUORUM_SECRET. A node without it accepts no gateway."`
+	SecretAlso Secret `env:"PGQUORUM_SECRET_ALSO" type:"secret" scope:"C" doc:"A second secret that the node accepts while you [rotate PGQUORUM_SECRET](../guides/security.md#rotate-secrets)."`
+	GatewayKey Secret `env:"PGQUORUM_GATEWAY_KEY" type:"secret" scope:"C" doc:"Lets [gateways](../guides/connect.md) ask the nodes for the primary: at least 32 random characters, the same on nodes and gateways, and not PGQUORUM_SECRET. A node without it accepts no gateway."`
 	Node       string `env:"PGQUORUM_NODE" type:"name" scope:"N" doc:"This node's name or host in PGQUORUM_PEERS. Default: the hostname."`
 
 	Cluster        string `env:"PGQUORUM_CLUSTER" envDefault:"pgquorum" type:"name" scope:"C" doc:"The cluster name. It keeps a node from joining the wrong cluster."`
-	Role           string `env:"PGQUORUM_ROLE" envDefault:"data" type:"data, witness or learner" scope:"N" doc:"data runs Postgres and votes. witness only votes, and ignores Postgres settings. learner is an asynchronous read replica that is never promoted. See [members.md](members.md)."`
+	Role           string `env:"PGQUORUM_ROLE" envDefault:"data" type:"data, witness or learner" scope:"N" doc:"data runs PostgreSQL and votes. witness only votes, and ignores PostgreSQL settings. learner is an asynchronous read replica that is never promoted. See [witnesses](../guides/install.md#two-machines-and-a-witness) and [read replicas](../guides/operate.md#add-a-read-replica)."`
 	StateDir       string `env:"PGQUORUM_STATE_DIR" type:"path" scope:"N" doc:"Holds the node's identity and raft log. It must be on the data volume, outside PGDATA. Default: /var/lib/postgresql/pgquorum for /var/lib/postgresql/18/docker, otherwise pgquorum next to PGDATA."`
-	Adopt          bool   `env:"PGQUORUM_ADOPT" envDefault:"no" type:"boolean" scope:"N" doc:"Bootstrap the cluster from data that [another image](moving-in.md) or an older layout left on this volume. Ignored afterwards."`
+	Adopt          bool   `env:"PGQUORUM_ADOPT" envDefault:"no" type:"boolean" scope:"N" doc:"Bootstrap the cluster from data that [another image](../guides/migrate.md#migrate-from-a-single-server) or an older layout left on this volume. Ignored afterwards."`
 	AllowEphemeral bool   `env:"PGQUORUM_ALLOW_EPHEMERAL" envDefault:"false" type:"boolean" scope:"N" doc:"For tests only: allow an empty volume that is lost with the container, along with the node's votes and data."`
 	Advertise      string `env:"PGQUORUM_ADVERTISE" type:"host" scope:"N" doc:"The host at which peers reach this node. Default: its entry in PGQUORUM_PEERS."`
 	Listen         string `env:"PGQUORUM_LISTEN" type:"address" scope:"N" doc:"The bind address of the raft, API and gateway ports. Default: all, IPv4 and IPv6."`
 	RaftPort       int    `env:"PGQUORUM_RAFT_PORT" envDefault:"7432" type:"port" scope:"C" doc:"The port for traffic between nodes. An entry of PGQUORUM_PEERS can override it."`
-	APIPort        int    `env:"PGQUORUM_API_PORT" envDefault:"8008" type:"port, 0 = off" scope:"C" doc:"The port of the [HTTP API](http.md): status page, metrics, Patroni-compatible health checks and commands."`
-	APIToken       Secret `env:"PGQUORUM_API_TOKEN" type:"secret" scope:"C" doc:"Authorizes [commands](http.md#orders) and key-value store access on PGQUORUM_API_PORT, over TLS; unset, both are refused. At least 32 random characters, unlike any other secret."`
+	APIPort        int    `env:"PGQUORUM_API_PORT" envDefault:"8008" type:"port, 0 = off" scope:"C" doc:"The port of the [HTTP API](api.md#http): status page, metrics, Patroni-compatible health checks and commands."`
+	APIToken       Secret `env:"PGQUORUM_API_TOKEN" type:"secret" scope:"C" doc:"Authorizes [commands](api.md#commands) and key-value store access on PGQUORUM_API_PORT, over TLS; unset, both are refused. At least 32 random characters, unlike any other secret."`
 
 	Durability      string          `env:"PGQUORUM_DURABILITY" envDefault:"quorum" type:"quorum or async" scope:"C" doc:"quorum: synchronous replication, so a failover loses no acknowledged commit. async: commits wait for no standby, and a failover may lose the latest."`
-	Degrade         OptionalTimeout `env:"PGQUORUM_DEGRADE" envDefault:"never" type:"never, or duration, 30s to 24h" scope:"C" doc:"After commits have waited this long for the standby, the primary [continues alone](members.md#go-on-with-one-copy). Applies only with two data nodes, not counting learners, and while automatic failover is on."`
-	CommitTimeout   OptionalTimeout `env:"PGQUORUM_COMMIT_TIMEOUT" envDefault:"never" type:"never, or duration, 5s to 24h" scope:"C" doc:"After commits have waited this long for standbys, they fail with an unknown outcome. The cluster is [read-only](read-only.md#commits-that-wait) until enough standbys return."`
+	Degrade         OptionalTimeout `env:"PGQUORUM_DEGRADE" envDefault:"never" type:"never, or duration, 30s to 24h" scope:"C" doc:"After commits have waited this long for the standby, the primary [continues alone](../guides/install.md#two-machines-and-a-witness). Applies only with two data nodes, not counting learners, and while automatic failover is on."`
+	CommitTimeout   OptionalTimeout `env:"PGQUORUM_COMMIT_TIMEOUT" envDefault:"never" type:"never, or duration, 5s to 24h" scope:"C" doc:"After commits have waited this long for standbys, they fail with an unknown outcome. The cluster is [read-only](../guides/troubleshooting.md#commits-wait) until enough standbys return."`
 	Failover        string          `env:"PGQUORUM_FAILOVER" envDefault:"auto" type:"auto or manual" scope:"C" doc:"auto replaces a failed primary; manual waits for pgquorum switchover. After bootstrap, change it with pgquorum pause and pgquorum resume."`
 	FastFailover    bool            `env:"PGQUORUM_FAST_FAILOVER" envDefault:"on" type:"boolean" scope:"C" doc:"Fail over at once when the primary's kernel has closed its connections. off: always wait for the lease to expire."`
 	Priority        int             `env:"PGQUORUM_PRIORITY" envDefault:"50" type:"0 to 100" scope:"N" doc:"Among equally good candidates, the highest priority is promoted. 0: never."`
@@ -45,34 +45,34 @@ type Config struct {
 
 	StopTimeout      time.Duration `env:"PGQUORUM_STOP_TIMEOUT" envDefault:"8s" type:"duration" scope:"N" doc:"The time limit of a planned stop, switchover included, 1s to 1h. Keep it below the container's stop grace period (Docker: 10s)."`
 	StopMode         string        `env:"PGQUORUM_STOP_MODE" envDefault:"fast" type:"fast or smart" scope:"N" doc:"fast terminates sessions at once. smart refuses new ones and first waits up to PGQUORUM_STOP_TIMEOUT. A switchover always terminates them."`
-	StopGuard        time.Duration `env:"PGQUORUM_STOP_GUARD" envDefault:"0" type:"duration, 0 = off" scope:"N" doc:"Before a planned stop, keep serving up to this long (at most 1h) until all other nodes are in sync, so that simultaneous restarts become rolling. A full shutdown waits the whole time, and the stop grace period must exceed this plus PGQUORUM_STOP_TIMEOUT. Not for [Swarm](swarm.md) overlay networks, where a stopping node cannot be found."`
+	StopGuard        time.Duration `env:"PGQUORUM_STOP_GUARD" envDefault:"0" type:"duration, 0 = off" scope:"N" doc:"Before a planned stop, keep serving up to this long (at most 1h) until all other nodes are in sync, so that simultaneous restarts become rolling. A full shutdown waits the whole time, and the stop grace period must exceed this plus PGQUORUM_STOP_TIMEOUT. Not for [Swarm](../guides/install.md#docker-swarm) overlay networks, where a stopping node cannot be found."`
 	Rejoin           List          `env:"PGQUORUM_REJOIN" envDefault:"rewind,clone" type:"list of rewind, clone; or manual" scope:"N" doc:"What a diverged node may do automatically. rewind: run pg_rewind. clone: take a new base backup, also after a failed rewind. manual: neither. An empty data directory is always cloned."`
 	RejoinKeep       int           `env:"PGQUORUM_REJOIN_KEEP" envDefault:"1" type:"0 to 9" scope:"N" doc:"How many data directories replaced by a clone are kept, as PGDATA.old-N, each at full size; one more if a clone was replaced before it streamed. Before a clone, the oldest are deleted down to one fewer."`
 	BootstrapTimeout time.Duration `env:"PGQUORUM_BOOTSTRAP_TIMEOUT" envDefault:"0" type:"duration, 0 = for ever" scope:"N" doc:"How long to wait for the other nodes at bootstrap. The node then exits with code 75, and retries at its next start."`
 
-	Backup      string        `env:"PGQUORUM_BACKUP" type:"address of a bucket or directory" scope:"C" doc:"Enables [WAL archiving and point-in-time recovery](backups.md): s3://BUCKET/PREFIX?endpoint=HOST, or file:///DIRECTORY for a mounted share. To disable backups, set off: a node that had them reports trouble if it is unset."`
+	Backup      string        `env:"PGQUORUM_BACKUP" type:"address of a bucket or directory" scope:"C" doc:"Enables [WAL archiving and point-in-time recovery](../guides/backup.md#enable-backups): s3://BUCKET/PREFIX?endpoint=HOST, or file:///DIRECTORY for a mounted share. To disable backups, set off: a node that had them reports trouble if it is unset."`
 	BackupKeep  time.Duration `env:"PGQUORUM_BACKUP_KEEP" envDefault:"14d" type:"duration, at least 1d" scope:"C" doc:"Backup retention: how far back the cluster can be restored."`
 	BackupTrial bool          `env:"PGQUORUM_BACKUP_TRIAL" envDefault:"yes" type:"boolean" scope:"C" doc:"Run a weekly restore test next to the data, and report trouble after 9 days without one. Set no if you test restores elsewhere."`
 	BackupOff   bool          // PGQUORUM_BACKUP is off; Backup is empty then
 	Restore     string        `env:"PGQUORUM_RESTORE" type:"latest, partial, or time" scope:"C" doc:"Bootstrap from a backup, if no node has data: latest, or a time such as 2026-12-17T05:59:00+01:00. At a missing or damaged WAL file, latest fails and partial stops. If the bucket holds several clusters, prefix the ID: 3f9a2c1b-18@latest."`
 	RestoreFrom string        `env:"PGQUORUM_RESTORE_FROM" type:"address of a bucket or directory" scope:"C" doc:"The backups for PGQUORUM_RESTORE. Default: PGQUORUM_BACKUP."`
 	S3KeyID     string        `env:"AWS_ACCESS_KEY_ID" type:"id of a key" scope:"C" doc:"The S3 access key for PGQUORUM_BACKUP. Default: the machine's IAM role."`
-	S3Secret    Secret        `env:"AWS_SECRET_ACCESS_KEY" type:"secret" scope:"C" doc:"The S3 secret key. In a cluster with PGQUORUM_BACKUP, Postgres does not inherit these three variables."`
+	S3Secret    Secret        `env:"AWS_SECRET_ACCESS_KEY" type:"secret" scope:"C" doc:"The S3 secret key. In a cluster with PGQUORUM_BACKUP, PostgreSQL does not inherit these three variables."`
 	S3Token     Secret        `env:"AWS_SESSION_TOKEN" type:"secret" scope:"C" doc:"The token of temporary S3 credentials."`
 
 	ReplicationUser string `env:"PGQUORUM_REPLICATION_USER" envDefault:"pgquorum" type:"role name" scope:"C" doc:"The role that standbys use, for replication only."`
 	HBAReplication  List   `env:"PGQUORUM_HBA_REPLICATION" type:"list of addresses" scope:"C" doc:"Further addresses from which the replication role may connect, in pg_hba.conf syntax. Members need no entry."`
 	CertNames       List   `env:"PGQUORUM_CERT_NAMES" envDefault:"db" type:"list of hosts" scope:"N" doc:"Further names and addresses in the server certificate, such as gateways', for sslmode=verify-full. Use the same list on all nodes; it applies at the next start."`
 	ReplicationTLS  bool   `env:"PGQUORUM_REPLICATION_TLS" envDefault:"on" type:"boolean" scope:"C" doc:"Encrypt replication. Raft traffic is always encrypted."`
-	GatewayPort     int    `env:"PGQUORUM_GATEWAY_PORT" envDefault:"0" type:"port, 0 = off" scope:"N" doc:"Runs a [gateway](gateway.md) in this node: this port (usually 6432) for the primary, the next two for standbys and passthrough. Needs PGQUORUM_GATEWAY_KEY."`
-	GatewayKeep     bool   `env:"PGQUORUM_GATEWAY_KEEP" envDefault:"on" type:"boolean" scope:"C" doc:"Gateways [keep sessions across a failover](gateway.md#what-happens-at-a-failover), for which nodes send them password verifiers. off: they only forward bytes."`
+	GatewayPort     int    `env:"PGQUORUM_GATEWAY_PORT" envDefault:"0" type:"port, 0 = off" scope:"N" doc:"Runs a [gateway](../guides/connect.md) in this node: this port (usually 6432) for the primary, the next two for standbys and passthrough. Needs PGQUORUM_GATEWAY_KEY."`
+	GatewayKeep     bool   `env:"PGQUORUM_GATEWAY_KEEP" envDefault:"on" type:"boolean" scope:"C" doc:"Gateways [keep sessions across a failover](../guides/connect.md#errors-at-a-failover), for which nodes send them password verifiers. off: they only forward bytes."`
 	GatewayTLS      string `env:"PGQUORUM_GATEWAY_TLS" envDefault:"allow" type:"allow or require" scope:"N" doc:"require: a gateway, standalone or in a node, refuses clients without TLS on all its ports."`
 
-	ReplicationPassword Secret `env:"PGQUORUM_REPLICATION_PASSWORD" type:"secret" scope:"C" doc:"Deprecated. The password of PGQUORUM_REPLICATION_USER, only in a cluster [created by release 950565f](updates.md#from-release-950565f)."`
+	ReplicationPassword Secret `env:"PGQUORUM_REPLICATION_PASSWORD" type:"secret" scope:"C" doc:"Deprecated. The password of PGQUORUM_REPLICATION_USER, only in a cluster [created by release 950565f](../../CHANGELOG.md)."`
 
-	Entrypoint string `env:"PGQUORUM_ENTRYPOINT" envDefault:"docker-entrypoint.sh" type:"path" scope:"N" doc:"The base image's entrypoint, which [creates the database](images.md#the-first-start). One not derived from the official image's is skipped, except by a standalone server with this variable set."`
-	Prestart   string `env:"PGQUORUM_PRESTART" type:"shell command" scope:"N" file:"no" doc:"[Runs before Postgres](images.md#a-command-before-each-start) at each container start, as root if the container starts as root. If it fails, the container exits with code 78."`
-	LogLevel   string `env:"PGQUORUM_LOG_LEVEL" envDefault:"info" type:"debug, info, warn or error" scope:"N" doc:"The level of pgquorum's own log. Postgres' log is always passed through."`
+	Entrypoint string `env:"PGQUORUM_ENTRYPOINT" envDefault:"docker-entrypoint.sh" type:"path" scope:"N" doc:"The base image's entrypoint, which [creates the database](../guides/images.md#initialize-the-database). One not derived from the official image's is skipped, except by a single server with this variable set."`
+	Prestart   string `env:"PGQUORUM_PRESTART" type:"shell command" scope:"N" file:"no" doc:"[Runs before PostgreSQL](../guides/images.md#run-a-command-before-each-start) at each container start, as root if the container starts as root. If it fails, the container exits with code 78."`
+	LogLevel   string `env:"PGQUORUM_LOG_LEVEL" envDefault:"info" type:"debug, info, warn or error" scope:"N" doc:"The level of pgquorum's own log. The PostgreSQL log is always passed through."`
 	LogFormat  string `env:"PGQUORUM_LOG_FORMAT" envDefault:"text" type:"text or json" scope:"N" doc:"The format of pgquorum's own log."`
 
 	Postgres Postgres
@@ -85,14 +85,14 @@ type Config struct {
 
 // Postgres holds the base image's variables that pgquorum reads too, with the same meaning.
 type Postgres struct {
-	Password       Secret `env:"POSTGRES_PASSWORD" type:"secret" scope:"C" doc:"The superuser's password. It is used only when the database is created; see [changing it](security.md#a-new-password-for-the-superuser)."`
+	Password       Secret `env:"POSTGRES_PASSWORD" type:"secret" scope:"C" doc:"The superuser's password. It is used only when the database is created; see [changing it](../guides/security.md#change-the-superuser-password)."`
 	User           string `env:"POSTGRES_USER" envDefault:"postgres" type:"role name" scope:"C" doc:"The superuser's name."`
 	DB             string `env:"POSTGRES_DB" type:"name" scope:"C" doc:"The database to create. Default: the superuser's name."`
-	InitdbArgs     string `env:"POSTGRES_INITDB_ARGS" type:"arguments" scope:"C" doc:"Arguments for initdb. From Postgres 16 on, a new cluster has 4 MB WAL segments unless you pass --wal-segsize."`
+	InitdbArgs     string `env:"POSTGRES_INITDB_ARGS" type:"arguments" scope:"C" doc:"Arguments for initdb. From PostgreSQL 16 on, a new cluster has 4 MB WAL segments unless you pass --wal-segsize."`
 	InitdbWALDir   string `env:"POSTGRES_INITDB_WALDIR" type:"path" scope:"N" file:"no" doc:"A separate WAL directory. In a cluster only the node that runs initdb uses it; clones keep WAL in PGDATA."`
 	HostAuthMethod string `env:"POSTGRES_HOST_AUTH_METHOD" type:"method" scope:"C" file:"no" doc:"The authentication method for remote clients, in the last line of a new pg_hba.conf."`
 	DataDir        string `env:"PGDATA" type:"path" scope:"N" file:"no" doc:"The data directory."`
-	Port           int    `env:"PGPORT" type:"port" scope:"N" file:"no" doc:"The port of Postgres, unless an argument or configuration file sets it. Default: 5432."`
+	Port           int    `env:"PGPORT" type:"port" scope:"N" file:"no" doc:"The port of PostgreSQL, unless an argument or configuration file sets it. Default: 5432."`
 }
 
 // Values of PGQUORUM_ROLE.

@@ -12,86 +12,105 @@ import (
 // In these strings, ' stands for a backquote.
 const docsHead = `# Configuration
 
-pgquorum is configured by environment variables. A cluster needs 'POSTGRES_PASSWORD', 'PGQUORUM_PEERS' and 'PGQUORUM_SECRET'.
+pgquorum is configured by environment variables. A cluster needs 'POSTGRES_PASSWORD', 'PGQUORUM_PEERS' and
+'PGQUORUM_SECRET'. Without 'PGQUORUM_PEERS' the container is a [single server](single-server.md): it reads only
+'PGQUORUM_ENTRYPOINT' and 'PGQUORUM_PRESTART' from the first table, and refuses to start if 'PGQUORUM_SECRET' is set.
 
-Without 'PGQUORUM_PEERS' the container is a standalone server. It ignores the first table, except 'PGQUORUM_ENTRYPOINT' and
-'PGQUORUM_PRESTART', passes the second on unchanged, and refuses to start if 'PGQUORUM_SECRET' is set.
+## Syntax
 
-- Scope **C** (cluster): use the same value on every node. Scope **N**: per node. 'PGQUORUM_CLUSTER', 'PGQUORUM_DURABILITY',
-  'PGQUORUM_FAILOVER', 'PGQUORUM_FAST_FAILOVER' and 'PGQUORUM_MAX_LAG' are read at bootstrap only.
-- Boolean: '1 0 true false yes no on off'. Duration: '500ms', '10s', '2m', '14d', or seconds. Size: '512kB', '16MB', '1GB'.
-  List: separated by commas, semicolons or spaces. Empty means unset.
-- 'NAME_FILE' reads a value from a UTF-8 or UTF-16 file, except where noted. Setting both is an error.
-- Surrounding whitespace, quotes and a byte order mark are stripped, unless they belong to an existing path. 'POSTGRES_PASSWORD' keeps them,
-  as in the official image, with a warning.
-- Keywords, units and host names are case-insensitive, and '#' after them begins a comment. An unexpanded '${NAME:-default}' yields its default.
+- Booleans are '1', 'true', 'yes', 'on' or their opposites. Durations look like '500ms', '2m' or '14d' (default unit:
+  seconds), and sizes like '16MB'. Lists are separated by commas, semicolons or spaces. Empty means unset.
+- 'NAME_FILE' reads the value from a UTF-8 or UTF-16 file. Setting both forms is an error.
+- Surrounding whitespace, quotes and byte order marks are stripped, except from existing paths and 'POSTGRES_PASSWORD'.
+- Keywords, units and host names are case-insensitive, and '#' after them begins a comment. An unexpanded
+  '${NAME:-default}' yields its default.
 - An unknown 'PGQUORUM_' variable is an error. All errors are reported together, with exit code 78.
 
+## Variables
+
+Scope **C** variables need the same value on every node; scope **N** variables are per node. 'PGQUORUM_CLUSTER',
+'PGQUORUM_DURABILITY', 'PGQUORUM_FAILOVER', 'PGQUORUM_FAST_FAILOVER' and 'PGQUORUM_MAX_LAG' are read at bootstrap only.
+`
+
+const docsBaseImage = `
+pgquorum also reads these variables of the base image:
 `
 
 const docsArgs = `
-## Names of nodes
+## Node names
 
-| Entries of 'PGQUORUM_PEERS' | Names of the nodes | Rule |
+|Entries in 'PGQUORUM_PEERS'|Names|Rule|
 |---|---|---|
-| 'pg1.example.com', 'Shop_DB_2' | 'pg1', 'shop-db-2' | the host up to its first dot, in lower case, with dashes for underscores |
-| 'db.site1', 'db.site2' | 'db-site1', 'db-site2' | the whole host, if two begin alike |
-| '192.0.2.1' | '192-0-2-1' | the address |
-| 'east=db.site1:7000' | 'east' | the name that you give |
+|'pg1.example.com', 'Shop_DB_2'|'pg1', 'shop-db-2'|First label, normalized|
+|'db.site1', 'db.site2'|'db-site1', 'db-site2'|Whole host, if first labels collide|
+|'192.0.2.1'|'192-0-2-1'|Address|
+|'east=db.site1:7000'|'east'|Explicit name|
 
-Nodes and gateways must arrive at the same names. If a change of the list would rename a member, write its name before its host.
-## Directories of the host
+Nodes and gateways must derive the same names. If editing the list would rename a member, name it explicitly.
 
-A bind-mounted directory may have any owner and mode. A node creates its directories inside, and chowns it to the postgres user if that user cannot enter it.
+## Data directory
 
-## Settings of Postgres
+A bind mount may have any owner and mode; the node chowns it if the 'postgres' user cannot enter it. 'initdb' needs an
+empty data directory, so add mounts inside it after bootstrap.
 
-Write them into the compose file, below 'x-node' ([three machines](machines.md): below 'pg', in each copy of the file):
+A rewind, clone, restore or upgrade keeps the configuration files, keys, logs, mounts and symbolic links in the data
+directory. Only 'pgquorum upgrade --undo' brings back older configuration files. A new node copies its configuration
+files from the node that it clones.
 
-'''yaml
-  command: ["postgres", "-c", "max_connections=300", "-c", "shared_buffers=1GB"]
-'''
+## PostgreSQL settings
 
-Then do a [rolling restart](updates.md#a-new-image). **'ALTER SYSTEM', and files in the data directory, change
-only one node**: after a failover, another value applies. 'pgquorum doctor' names all such settings, and 'pgquorum status' those of 'ALTER SYSTEM'.
-**Change 'pg_hba.conf' on every node, too.** 'pgquorum doctor' compares the one in the data directory. A new node gets these files from the node that it clones.
+[Set them on the command line](../guides/operate.md#change-postgresql-settings) of every node. **'ALTER SYSTEM' and files
+such as 'pg_hba.conf' affect only one node**; 'pgquorum doctor' reports differences. A rolling restart cannot lower
+'max_connections', 'max_worker_processes', 'max_prepared_transactions' or 'max_locks_per_transaction'.
 
-A rewind, clone, restore or upgrade replaces only the database. Whatever else is in the data directory stays in use: configuration files, keys, logs, mounts and symbolic links.
-Only 'pgquorum upgrade --undo' brings back the configuration files of the older version. 'initdb' needs an empty directory, so add mounts there after the first start of the cluster.
-
-A cluster has other defaults than Postgres for a few settings. Your own values take precedence. Clients notice 'authentication_timeout=5s',
+A cluster changes a few defaults, which you may override. Clients notice 'authentication_timeout=5s',
 'tcp_user_timeout=2min', 'tcp_keepalives_idle=10' and 'superuser_reserved_connections=5'.
 
-Some settings decide how failover works. In files and by ALTER SYSTEM, most of them are overridden. A member of a cluster does not start if they are on its command line:
+### Managed settings
 
+Failover depends on these settings. A node refuses to start with them on its command line, and overrides most of them
+in files and 'ALTER SYSTEM'.
 `
 
 const docsEnd = `
-A cluster cannot work with the following values. Wherever they were set, a node overrides them when it starts Postgres, and logs a warning:
+A 'port' that equals the raft, API or gateway port is also refused, wherever it is set.
 
-| Setting | Value | Becomes |
+### Overridden values
+
+A cluster cannot work with these values. A node overrides them when it starts PostgreSQL, and logs a warning.
+
+|Setting|Value|Becomes|
 |---|---|---|
-| 'max_wal_senders', 'max_replication_slots' | below 10 | 14 |
-| 'max_connections' | below 10 | 10 |
-| 'wal_sender_timeout', 'wal_receiver_timeout' | 1 to 499 ms | 5 s |
-| 'pre_auth_delay', 'post_auth_delay', 'db_user_namespace' | on | off |
-| 'ssl_max_protocol_version' | below TLSv1.2 | TLSv1.2 |
-| 'unix_socket_directories' | without an absolute path in front | one is moved there, or pgquorum's private directory is added |
-| 'unix_socket_permissions' | the owner may not write | the owner may |
-A lower 'max_connections', 'max_worker_processes', 'max_prepared_transactions' or 'max_locks_per_transaction' than before has no effect
-in a rolling restart.
+|'max_wal_senders', 'max_replication_slots'|below 10|14|
+|'max_connections'|below 10|10|
+|'wal_sender_timeout', 'wal_receiver_timeout', 'transaction_timeout'|1 to 499 ms|5 s|
+|'pre_auth_delay', 'post_auth_delay'|above 0|0|
+|'db_user_namespace'|on|off|
+|'ssl_max_protocol_version'|below TLSv1.2|TLSv1.2|
+|'unix_socket_directories'|first entry not absolute|an absolute path comes first|
+|'unix_socket_permissions'|not writable by the owner|writable|
 
-<!-- Generated from config/ and guc/; do not edit: go test ./config -run TestDocs -rewrite -->
+For the replication role, 'session_preload_libraries' and 'transaction_timeout' are disabled, because they could break a
+clone or rewind.
+
+<!-- Edit config/docs.go, not this page: go test ./config -run TestDocs -rewrite -->
 `
 
-// Docs is the text of docs/configuration.md.
+// The marks around a table that comes from the code.
+const (
+	generatedBegin = "\n<!-- generated -->\n\n"
+	generatedEnd   = "\n<!-- /generated -->\n"
+)
+
+// Docs is the text of docs/reference/configuration.md.
 func Docs() string {
 	var b strings.Builder
 	b.WriteString(strings.ReplaceAll(docsHead, "'", "`"))
-	writeVariableTable(&b, "## Variables of pgquorum", variablesOf(reflect.TypeFor[Config]()))
-	writeVariableTable(&b, "\n## Variables of the base image that pgquorum reads too", variablesOf(reflect.TypeFor[Postgres]()))
+	writeVariableTable(&b, variablesOf(reflect.TypeFor[Config]()))
+	b.WriteString(docsBaseImage)
+	writeVariableTable(&b, variablesOf(reflect.TypeFor[Postgres]()))
 	b.WriteString(strings.ReplaceAll(docsArgs, "'", "`"))
-	b.WriteString("| Setting | Refused | What to do |\n|---|---|---|\n")
+	b.WriteString(generatedBegin + "| Setting | Refused | What to do |\n|---|---|---|\n")
 	for _, m := range guc.Table {
 		when := "always"
 		if m.Allow != nil {
@@ -99,14 +118,14 @@ func Docs() string {
 		}
 		b.WriteString("| `" + m.Name + "` | " + when + " | " + m.Fix + " |\n")
 	}
-	b.WriteString(strings.ReplaceAll(docsEnd, "'", "`"))
+	b.WriteString(generatedEnd + strings.ReplaceAll(docsEnd, "'", "`"))
 	return b.String()
 }
 
-func writeVariableTable(b *strings.Builder, head string, list []variable) {
-	b.WriteString(head + "\n\n| Variable | Value | Default | Scope | Meaning |\n|---|---|---|---|---|\n")
+func writeVariableTable(b *strings.Builder, list []variable) {
+	b.WriteString(generatedBegin + "| Variable | Value | Default | Scope | Meaning |\n|---|---|---|---|---|\n")
 	for _, v := range list {
-		def, doc := "", v.doc
+		def, doc := "", `<a id="`+strings.ToLower(v.name)+`"></a>`+v.doc
 		if v.def != "" {
 			def = "`" + v.def + "`"
 		}
@@ -115,4 +134,5 @@ func writeVariableTable(b *strings.Builder, head string, list []variable) {
 		}
 		b.WriteString("| `" + v.name + "` | " + v.kind + " | " + def + " | " + v.scope + " | " + doc + " |\n")
 	}
+	b.WriteString(generatedEnd)
 }

@@ -11,7 +11,7 @@ import (
 var rewrite = flag.Bool("rewrite", false, "write generated files again")
 
 func TestDocs(t *testing.T) {
-	const path = "../docs/configuration.md"
+	const path = "../docs/reference/configuration.md"
 	if *rewrite {
 		if err := os.WriteFile(path, []byte(Docs()), 0o644); err != nil {
 			t.Fatal(err)

@@ -99,7 +99,7 @@ func (p *parser) rejectUnknown(environ []string) {
 		if base != name {
 			suffix = fileSuffix
 		}
-		fix := "see docs/configuration.md for all names, or remove it"
+		fix := "see docs/reference/configuration.md for all names, or remove it"
 		if n := closestName(base, p.vars); n != "" {
 			fix = "did you mean " + n + suffix + "?"
 		}

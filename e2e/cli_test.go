@@ -29,9 +29,9 @@ func checkCommands(tc *testCluster) {
 	tc.checkOutput(tc.otherNode(primary), 2, "pgquorum psql -c 'select 1' </dev/null", "password")
 	tc.checkOutput(primary, 0, "timeout --foreground --preserve-status -s INT 1 pgquorum status --watch --every 200ms", " UTC\nprimary   "+primary)
 	tc.checkOutput(primary, 0, `source <(pgquorum completion bash); COMP_WORDS=(pgquorum switchover ""); COMP_CWORD=2; _pgquorum; echo "${COMPREPLY[@]}"`, "pg1 pg2 pg3")
-	tc.checkOutput(stack.Gateway, 0, "pgquorum doctor", "clients are led to "+primary)
+	tc.checkOutput(stack.Gateway, 0, "pgquorum doctor", "clients are routed to "+primary)
 
-	openPage(tc.t, "commands.md", tc.Environ()).runNext("pgquorum report")
+	newDocShell(tc.t, tc.Environ()).run("cli-report")
 
 	ctx, cancel := tc.withTimeout(30 * time.Second)
 	defer cancel()

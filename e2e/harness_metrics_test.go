@@ -21,11 +21,11 @@ const (
 	discardedTransactions = "pgquorum_discarded_transactions_total"
 )
 
-// waitCountersNonZero waits until every counter of docs/metrics.md that which selects is non-zero on some node. It must
+// waitCountersNonZero waits until every counter of docs/reference/metrics.md that which selects is non-zero on some node. It must
 // select no fewer than least.
 func (tc *testCluster) waitCountersNonZero(least int, which func(string) bool) {
 	tc.t.Helper()
-	doc, err := os.ReadFile("../docs/metrics.md")
+	doc, err := os.ReadFile("../docs/reference/metrics.md")
 	tc.must(err)
 	var want []string
 	for _, m := range regexp.MustCompile("(?m)^\\| `(\\w+)` \\| (counter|histogram)").FindAllStringSubmatch(string(doc), -1) {
@@ -34,7 +34,7 @@ func (tc *testCluster) waitCountersNonZero(least int, which func(string) bool) {
 		}
 	}
 	if len(want) < least {
-		tc.t.Fatalf("docs/metrics.md lists %v", want)
+		tc.t.Fatalf("docs/reference/metrics.md lists %v", want)
 	}
 	ctx, cancel := tc.withTimeout(20 * time.Second)
 	defer cancel()

@@ -19,7 +19,7 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/dropin"
 )
 
-// TestOfficial: a single server behaves like its base image, except for the differences in docs/single-server.md.
+// TestOfficial: a single server behaves like its base image, except for the differences in docs/reference/single-server.md.
 // PGQ_OFFICIAL names base images, each of which is run in several setups (make official).
 func TestOfficial(t *testing.T) {
 	t.Parallel()

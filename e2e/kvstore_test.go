@@ -15,16 +15,16 @@ import (
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
-// checkKVStore follows docs/store.md. A lock holder is frozen until another node takes the lock, after which its old
+// checkKVStore follows examples/lock. A lock holder is frozen until another node takes the lock, after which its old
 // token has no effect. Finally the store is used on a node whose Postgres has just died.
 func checkKVStore(tc *testCluster) {
-	p := openPage(tc.t, "store.md", tc.Environ())
-	if output := p.runNext("store get colour"); !strings.HasSuffix(output, "\nblue\n") {
+	p := newDocShell(tc.t, tc.Environ())
+	if output := p.run("api-store"); !strings.HasSuffix(output, "\nblue\n") {
 		tc.t.Errorf("it prints %q", output)
 	}
 	primary := tc.primary()
 	p.setEnv("PRIMARY", primary)
-	p.runNext("CREATE TABLE report")
+	p.run("lock-setup")
 	job, err := os.ReadFile(filepath.Join(p.dir, "report.sh"))
 	tc.must(err)
 	frozen := "pg2"
@@ -52,7 +52,7 @@ func checkKVStore(tc *testCluster) {
 	holder(frozen)
 	tc.must(c.Pause(ctx))
 	holder("")
-	if output := p.runNext("sh -s <report.sh"); output != "UPDATE 1\n" {
+	if output := p.run("lock-run"); output != "UPDATE 1\n" {
 		tc.t.Errorf("the next holder prints %q", output)
 	}
 	tc.must(c.Unpause(ctx))

@@ -141,7 +141,7 @@ func blockingSettings(tc *testCluster) {
 	tc.waitRedundant(time.Minute)
 }
 
-// checkCounters: each counter in docs/metrics.md is non-zero on some node. TestGatewayOfNode covers those of gateways;
+// checkCounters: each counter in docs/reference/metrics.md is non-zero on some node. TestGatewayOfNode covers those of gateways;
 // TestCluster and TestWaits cover those of commits that may be lost.
 func checkCounters(tc *testCluster) {
 	p := tc.primary()

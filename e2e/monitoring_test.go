@@ -21,6 +21,7 @@ import (
 
 	"github.com/pgquorum/pgquorum/e2e/browser"
 	"github.com/pgquorum/pgquorum/e2e/docker"
+	"github.com/pgquorum/pgquorum/internal/manual"
 )
 
 // TestMonitoring observes a failover from outside: with a browser, with Prometheus configured by compose/monitoring,
@@ -39,9 +40,9 @@ func TestMonitoring(t *testing.T) {
 	look := monitoringImage(t)
 	env := append(tc.Environ(), "PROMETHEUS_IMAGE="+look, fmt.Sprintf("PROMETHEUS_PORT=%d", port+5), "PGQUORUM_API_TOKEN="+token)
 
-	metrics := openPage(t, "metrics.md", env)
+	metrics := newDocShell(t, env)
 	metrics.dir = compose
-	metrics.runNext("-f monitoring/compose.yml up -d")
+	metrics.run("metrics-up")
 	tc.waitRedundant(90 * time.Second)
 	prom := prometheus(fmt.Sprintf("http://127.0.0.1:%d/api/v1/", port+5))
 	tc.checkAlertRules(look)
@@ -119,7 +120,7 @@ func monitoringImage(t *testing.T) string {
 
 var digits = regexp.MustCompile(`\d+`)
 
-// checkHTTPExamples runs the examples of docs/http.md, and compares the responses with those on the page.
+// checkHTTPExamples runs the examples of docs/reference/api.md, and compares the responses with those on the page.
 func (tc *testCluster) checkHTTPExamples(dir string, env []string) {
 	tc.t.Helper()
 	if tc.primary() != "pg1" {
@@ -129,15 +130,16 @@ func (tc *testCluster) checkHTTPExamples(dir string, env []string) {
 	}
 	ip, err := tc.container("pg1").IP(tc.ctx)
 	tc.must(err)
-	p := openPage(tc.t, "http.md", append(env, `BASH_FUNC_curl%%=() { command curl -sS --connect-to pg1:8008:`+ip+`:8008 "$@"; }`))
+	p := newDocShell(tc.t, append(env, `BASH_FUNC_curl%%=() { command curl -sS --connect-to pg1:8008:`+ip+`:8008 "$@"; }`))
 	p.env = append(p.env, "PWD="+dir)
 	p.dir = dir
-	text, err := os.ReadFile("../docs/http.md")
-	tc.must(err)
-	for _, path := range []string{"switchover", "store"} {
-		got := p.runNext("https://pg1:8008/" + path)
-		if want := "```\n" + digits.ReplaceAllString(got, "N") + "```"; !strings.Contains(digits.ReplaceAllString(string(text), "N"), want) {
-			tc.t.Errorf("docs/http.md shows another answer than\n%s", got)
+	for _, example := range []struct{ request, response string }{
+		{"api-http-switchover", "api-http-switchover-output"},
+		{"api-http-store", "api-http-store-output"},
+	} {
+		got, want := p.run(example.request), manual.Block(tc.t, example.response)+"\n"
+		if digits.ReplaceAllString(got, "N") != digits.ReplaceAllString(want, "N") {
+			tc.t.Errorf("block %s shows another response than\n%s", example.response, got)
 		}
 		tc.waitRedundant(time.Minute)
 	}
@@ -230,10 +232,10 @@ func (tc *testCluster) checkScrapeOverTLS(p prometheus, dir string) {
 	}))
 }
 
-// checkScrapedMetrics: Prometheus has exactly the pgquorum metrics that docs/metrics.md describes.
+// checkScrapedMetrics: Prometheus has exactly the pgquorum metrics that docs/reference/metrics.md describes.
 func (tc *testCluster) checkScrapedMetrics(p prometheus) {
 	tc.t.Helper()
-	text, err := os.ReadFile("../docs/metrics.md")
+	text, err := os.ReadFile("../docs/reference/metrics.md")
 	tc.must(err)
 	var described []string
 	for _, m := range regexp.MustCompile("(?m)^\\| `(pgquorum_\\w+)` \\| (\\w+)").FindAllStringSubmatch(string(text), -1) {

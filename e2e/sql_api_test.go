@@ -7,21 +7,33 @@ package e2e
 import (
 	"context"
 	"fmt"
-	"os"
 	"regexp"
 	"strings"
 	"time"
 
 	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/e2e/docker"
+	"github.com/pgquorum/pgquorum/internal/manual"
 )
 
 var (
-	sqlBlock    = regexp.MustCompile("(?s)\n```sql\n(.*?)\n```\n(?:\n```\n(.*?)\n```\n)?")
 	operationID = regexp.MustCompile(`pg\d-[a-z2-7]{12}`)
 	figures     = regexp.MustCompile(`\d+`)
 	gaps        = regexp.MustCompile(` +|-+`)
 )
+
+// sqlExamples are the ids of the SQL blocks in docs/reference/api.md, and of the output shown for them.
+var sqlExamples = []struct{ query, output string }{
+	{"api-sql-extension", ""},
+	{"api-sql-members", "api-sql-members-output"},
+	{"api-sql-grant", ""},
+	{"api-sql-switchover", "api-sql-switchover-output"},
+	{"api-sql-history", "api-sql-history-output"},
+	{"api-sql-lsn", ""},
+	{"api-sql-put", "api-sql-put-output"},
+	{"api-sql-list", "api-sql-list-output"},
+	{"api-sql-store-grant", ""},
+}
 
 // normalizePsql removes what varies in psql's output: numbers and column widths.
 func normalizePsql(text string) string {
@@ -29,20 +41,19 @@ func normalizePsql(text string) string {
 	return gaps.ReplaceAllStringFunc(strings.TrimSpace(text), func(s string) string { return s[:1] })
 }
 
-// checkSQLAPI runs docs/sql.md on the primary, and then each function on every node.
+// checkSQLAPI runs sqlExamples on the primary, and then each function on every node.
 func checkSQLAPI(tc *testCluster) {
-	page, err := os.ReadFile("../docs/sql.md")
-	tc.must(err)
 	before := tc.waitRedundant(time.Minute)
 	p := before.Primary
-	for _, m := range sqlBlock.FindAllStringSubmatch(string(page), -1) {
-		res, err := tc.container(p).Exec(tc.ctx, "psql", "-XU", "postgres", "-c", m[1])
-		if err != nil || res.Code != 0 && !strings.Contains(m[1], "switchover") {
-			tc.t.Fatalf("%s: %+v, %v", m[1], res, err)
+	for _, example := range sqlExamples {
+		query := manual.Block(tc.t, example.query)
+		res, err := tc.container(p).Exec(tc.ctx, "psql", "-XU", "postgres", "-c", query)
+		if err != nil || res.Code != 0 && !strings.Contains(query, "switchover") {
+			tc.t.Fatalf("%s: %+v, %v", query, res, err)
 		}
-		tc.t.Logf("%s\n%s", m[1], res.Stdout)
-		if m[2] != "" && normalizePsql(res.Stdout) != normalizePsql(m[2]) {
-			tc.t.Error("docs/sql.md shows something else")
+		tc.t.Logf("%s\n%s", query, res.Stdout)
+		if example.output != "" && normalizePsql(res.Stdout) != normalizePsql(manual.Block(tc.t, example.output)) {
+			tc.t.Errorf("block %s shows something else", example.output)
 		}
 		if id := operationID.FindString(res.Stdout); id != "" {
 			now, err := tc.waitEpoch(tc.ctx, before.Epoch)
@@ -87,7 +98,7 @@ func checkSQLAPI(tc *testCluster) {
 			tc.t.Errorf("%s: a switchover to nobody: %v", n, err)
 		}
 	}
-	openPage(tc.t, "sql.md", tc.Environ()).runNext("/run/pgquorum")
+	newDocShell(tc.t, tc.Environ()).run("api-sql-socket")
 	id, err = tc.sql(tc.ctx, tc.otherNode(p), "select operation from pgquorum.failover()")
 	tc.must(err)
 	tc.waitOperation(tc.otherNode(p), id, "done")

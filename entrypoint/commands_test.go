@@ -19,12 +19,12 @@ import (
 	"github.com/pgquorum/pgquorum/api/status"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write the output of the commands into docs/commands.md")
+var rewrite = flag.Bool("rewrite", false, "write the output of the commands into docs/reference/cli.md")
 
 // commandBlock matches a code block that shows a command and its output.
-var commandBlock = regexp.MustCompile("(?s)```\n\\$ pgquorum ([^\n]+)\n(.*?)```")
+var commandBlock = regexp.MustCompile("(?s)```console\n\\$ pgquorum ([^\n]+)\n(.*?)```")
 
-// TestCommandsPage: what docs/commands.md shows is what the commands print, given the answers of a real cluster whose
+// TestCommandsPage: what docs/reference/cli.md shows is what the commands print, given the answers of a real cluster whose
 // primary was killed before. They are in testdata/cluster.json.
 func TestCommandsPage(t *testing.T) {
 	var cluster struct {
@@ -62,7 +62,7 @@ func TestCommandsPage(t *testing.T) {
 	go s.Serve(ln)
 	defer s.Close()
 
-	const page = "../docs/commands.md"
+	const page = "../docs/reference/cli.md"
 	before, err := os.ReadFile(page)
 	if err != nil {
 		t.Fatal(err)
@@ -71,9 +71,9 @@ func TestCommandsPage(t *testing.T) {
 		command := commandBlock.FindStringSubmatch(block)[1]
 		var b bytes.Buffer
 		run(t.Context(), strings.Fields(command), []string{"PGQUORUM_PEERS=pg1", "PGQUORUM_STATE_DIR=" + dir}, strings.NewReader(""), &b, &b)
-		return "```\n$ pgquorum " + command + "\n" + b.String() + "```"
+		return "```console\n$ pgquorum " + command + "\n" + b.String() + "```"
 	})
-	if after == string(before) && strings.Count(after, "```\n$ pgquorum ") > 4 {
+	if after == string(before) && strings.Count(after, "```console\n$ pgquorum ") > 4 {
 		return
 	}
 	if !*rewrite {

@@ -3,12 +3,15 @@
 package sql
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/pgquorum/pgquorum/internal/manual"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write the extension's script")
@@ -72,14 +75,7 @@ func TestExtension(t *testing.T) {
 		has = append(has, fmt.Sprintf("\n        ('%s', '{%s}')", f.name, strings.Join(names, ",")))
 	}
 	fmt.Fprintf(&b, before, strings.Join(has, ","))
-	page, err := os.ReadFile("../../docs/sql.md")
-	if err != nil {
-		t.Fatal(err)
-	}
 	for _, f := range functions() {
-		if row := "| `" + f.String() + "` | " + f.help + " |\n"; !strings.Contains(string(page), row) {
-			t.Errorf("docs/sql.md does not have the line %s", row)
-		}
 		b.WriteString(f.definition())
 		if f.forMonitor {
 			reads = append(reads, f.name)
@@ -93,6 +89,40 @@ func TestExtension(t *testing.T) {
 	} else if b.String() != string(script) {
 		t.Errorf("%s is out of date: go test ./api/sql -run TestExtension -rewrite", path)
 	}
+}
+
+// descriptions replace help strings in the manual, because those cannot change without a new version of the extension.
+var descriptions = map[string]string{
+	"members":       "all nodes and their problems",
+	"leader":        "the Raft leader, which need not be the primary",
+	"history":       "failovers and switchovers, with cause and outage",
+	"events":        "cluster decisions after this log index",
+	"explain":       "the steps of the last failover or switchover, or of that epoch",
+	"log_stats":     "each node's applied Raft log index",
+	"operation":     "the state of a command",
+	"switchover":    "switch over to node, or to the best standby",
+	"failover":      "elect another primary immediately",
+	"pause":         "pause automatic failover",
+	"resume":        "resume automatic failover",
+	"member_add":    "allow a new node to join",
+	"member_remove": "remove a node, running or not, and keep its data",
+	"backup":        "take a base backup now, and daily at this hour",
+	"transaction":   "whether a transaction committed, even across a failover",
+	"store_put":     "set a key and return its version",
+}
+
+// TestFunctionsDoc writes the table of functions in docs/reference/api.md.
+func TestFunctionsDoc(t *testing.T) {
+	var b strings.Builder
+	b.WriteString("| Function | Description | Granted to |\n|---|---|---|\n")
+	for _, f := range functions() {
+		role := "superusers"
+		if f.forMonitor {
+			role = "`pg_monitor`"
+		}
+		fmt.Fprintf(&b, "| `%s` | %s | %s |\n", f.String(), cmp.Or(descriptions[f.name], f.help), role)
+	}
+	manual.Table(t, "../../docs/reference/api.md", b.String(), *rewrite)
 }
 
 // definition makes a function of the extension. It names the columns, so that a newer program may have more of them.

@@ -257,5 +257,5 @@ const (
 	PathCA      = "/v1/ca"
 	PathHealth  = "/v1/health" // ?ready=1
 	PathFacts   = "/v1/facts"  // ?node=pg2; default: this node
-	PathStore   = "/v1/store"  // docs/store.md
+	PathStore   = "/v1/store"  // docs/reference/api.md
 )

@@ -1,4 +1,4 @@
-# Alerts for Prometheus; docs/metrics.md has them as a table. Generated from api/alerts_test.go; do not edit:
+# Alerts for Prometheus; docs/reference/metrics.md has them as a table. Generated from api/alerts_test.go; do not edit:
 # go test ./api -run TestAlerts -rewrite
 groups:
   - name: pgquorum
@@ -10,7 +10,7 @@ groups:
         annotations:
           summary: "No primary accepts writes."
           description: "Run `pgquorum status` on any node for the cause and the fix."
-          runbook: docs/runbook.md#pgquorumnoprimary
+          runbook: docs/guides/troubleshooting.md#pgquorumnoprimary
       - alert: PgquorumCommitsWait
         expr: max by (cluster) (pgquorum_commit_stuck_seconds) > 10
         for: 10s
@@ -18,7 +18,7 @@ groups:
         annotations:
           summary: "Commits are stalled waiting for synchronous replication."
           description: "`pgquorum status` shows which standby is missing. Restart it."
-          runbook: docs/runbook.md#pgquorumcommitswait
+          runbook: docs/guides/troubleshooting.md#pgquorumcommitswait
       - alert: PgquorumOneCopy
         expr: max by (cluster) (pgquorum_one_copy) == 1
         for: 1m
@@ -26,7 +26,7 @@ groups:
         annotations:
           summary: "The last commits may be on one disk only."
           description: "Restart or replace the other data node."
-          runbook: docs/runbook.md#pgquorumonecopy
+          runbook: docs/guides/troubleshooting.md#pgquorumonecopy
       - alert: PgquorumCommitsMayBeLost
         expr: time() - max by (cluster) (pgquorum_last_loss_timestamp_seconds) < 86400
         for: 0s
@@ -34,7 +34,7 @@ groups:
         annotations:
           summary: "A promotion in the last 24 hours may have lost acknowledged commits."
           description: "`pgquorum explain` shows the cause, and `pgquorum discarded` the transactions found so far. Other nodes' volumes may hold more."
-          runbook: docs/runbook.md#pgquorumcommitsmaybelost
+          runbook: docs/guides/troubleshooting.md#pgquorumcommitsmaybelost
       - alert: PgquorumNodeMissing
         expr: up{job="pgquorum"} == 0
         for: 2m
@@ -42,7 +42,7 @@ groups:
         annotations:
           summary: "Node {{ $labels.instance }} is unreachable."
           description: "Start its container. If its machine is lost, start it on another one, with an empty volume."
-          runbook: docs/runbook.md#pgquorumnodemissing
+          runbook: docs/guides/troubleshooting.md#pgquorumnodemissing
       - alert: PgquorumNotRedundant
         expr: max by (cluster) (pgquorum_redundant) == 0
         for: 10m
@@ -50,7 +50,7 @@ groups:
         annotations:
           summary: "The next node failure may cause an outage."
           description: "`pgquorum status` shows which node is missing, and why."
-          runbook: docs/runbook.md#pgquorumnotredundant
+          runbook: docs/guides/troubleshooting.md#pgquorumnotredundant
       - alert: PgquorumNodeInTrouble
         expr: pgquorum_trouble == 1
         for: 5m
@@ -58,7 +58,7 @@ groups:
         annotations:
           summary: "Node {{ $labels.instance }} needs an operator."
           description: "`pgquorum status` shows the problem."
-          runbook: docs/runbook.md#pgquorumnodeintrouble
+          runbook: docs/guides/troubleshooting.md#pgquorumnodeintrouble
       - alert: PgquorumStandbyBehind
         expr: max by (cluster, peer) (pgquorum_replication_lag_bytes) > 256e6
         for: 5m
@@ -66,7 +66,7 @@ groups:
         annotations:
           summary: "{{ $labels.peer }} is more than 256 MB behind the primary."
           description: "Check whether its disk or network is slower than the primary's."
-          runbook: docs/runbook.md#pgquorumstandbybehind
+          runbook: docs/guides/troubleshooting.md#pgquorumstandbybehind
       - alert: PgquorumReplayBehind
         expr: pgquorum_wal_position_bytes - (pgquorum_replay_position_bytes > 0) > 256e6
         for: 5m
@@ -74,7 +74,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has more than 256 MB of WAL to replay."
           description: "Its readers see stale data, and a failover to it takes longer."
-          runbook: docs/runbook.md#pgquorumreplaybehind
+          runbook: docs/guides/troubleshooting.md#pgquorumreplaybehind
       - alert: PgquorumNodeAway
         expr: max by (cluster, peer) (pgquorum_wal_kept_bytes) > 0
         for: 1h
@@ -82,7 +82,7 @@ groups:
         annotations:
           summary: "{{ $labels.peer }} is absent, and the primary retains WAL for it."
           description: "Restart it soon, or it will have to be cloned. If it is gone for good, replace it."
-          runbook: docs/runbook.md#pgquorumnodeaway
+          runbook: docs/guides/troubleshooting.md#pgquorumnodeaway
       - alert: PgquorumDiskAlmostFull
         expr: pgquorum_wal_disk_free_bytes < 1e9 and pgquorum_wal_position_bytes > 0
         for: 5m
@@ -90,7 +90,7 @@ groups:
         annotations:
           summary: "Node {{ $labels.instance }} has less than 1 GB of free space for WAL."
           description: "Enlarge the volume or delete data. If an inactive replication slot is the cause, `pgquorum status` names it."
-          runbook: docs/runbook.md#pgquorumdiskalmostfull
+          runbook: docs/guides/troubleshooting.md#pgquorumdiskalmostfull
       - alert: PgquorumWritesRefused
         expr: max by (cluster) (pgquorum_writes_refused) == 1
         for: 30s
@@ -98,7 +98,7 @@ groups:
         annotations:
           summary: "The primary is read-only."
           description: "`pgquorum status` shows why, usually a nearly full disk."
-          runbook: docs/runbook.md#pgquorumwritesrefused
+          runbook: docs/guides/troubleshooting.md#pgquorumwritesrefused
       - alert: PgquorumBackupsStopped
         expr: max by (cluster) (pgquorum_backup_expected) == 1 unless max by (cluster) (pgquorum_backup_behind_seconds) < 300
         for: 5m
@@ -106,7 +106,7 @@ groups:
         annotations:
           summary: "WAL archiving has stopped."
           description: "`pgquorum status` shows why. To turn backups off, set PGQUORUM_BACKUP=off on all nodes."
-          runbook: docs/runbook.md#pgquorumbackupsstopped
+          runbook: docs/guides/troubleshooting.md#pgquorumbackupsstopped
       - alert: PgquorumBaseBackupOld
         expr: time() - max by (cluster) (pgquorum_backup_last_timestamp_seconds) > 36 * 3600
         for: 1h
@@ -114,7 +114,7 @@ groups:
         annotations:
           summary: "No base backup was taken in the last 36 hours."
           description: "`pgquorum backup --wait` takes one, or reports why it cannot."
-          runbook: docs/runbook.md#pgquorumbasebackupold
+          runbook: docs/guides/troubleshooting.md#pgquorumbasebackupold
       - alert: PgquorumTrialRestoreOverdue
         expr: max by (cluster) (pgquorum_backup_trial_overdue) == 1
         for: 1h
@@ -122,7 +122,7 @@ groups:
         annotations:
           summary: "The last restore test failed, or none ran for 9 days."
           description: "`pgquorum status` shows why. `pgquorum backup --wait` tries again."
-          runbook: docs/runbook.md#pgquorumtrialrestoreoverdue
+          runbook: docs/guides/troubleshooting.md#pgquorumtrialrestoreoverdue
       - alert: PgquorumPaused
         expr: max by (cluster) (pgquorum_paused) == 1
         for: 1h
@@ -130,7 +130,7 @@ groups:
         annotations:
           summary: "Automatic failover is paused."
           description: "Run `pgquorum resume`."
-          runbook: docs/runbook.md#pgquorumpaused
+          runbook: docs/guides/troubleshooting.md#pgquorumpaused
       - alert: PgquorumGatewayWithoutServer
         expr: max by (cluster, gateway) (pgquorum_gateway_waiting) > 0
         for: 30s
@@ -138,7 +138,7 @@ groups:
         annotations:
           summary: "Clients of the gateway {{ $labels.gateway }} get no server."
           description: "If there is a primary, the gateway cannot reach its port 5432: check the network."
-          runbook: docs/runbook.md#pgquorumgatewaywithoutserver
+          runbook: docs/guides/troubleshooting.md#pgquorumgatewaywithoutserver
       - alert: PgquorumGatewayGone
         expr: max by (cluster, gateway) (pgquorum_gateway_clients offset 1h) unless max by (cluster, gateway) (pgquorum_gateway_clients)
         for: 1m
@@ -146,7 +146,7 @@ groups:
         annotations:
           summary: "Gateway {{ $labels.gateway }} was connected an hour ago, and no longer is."
           description: "Restart it. If it was removed, the alert clears within an hour."
-          runbook: docs/runbook.md#pgquorumgatewaygone
+          runbook: docs/guides/troubleshooting.md#pgquorumgatewaygone
       - alert: PgquorumGatewayRefuses
         expr: max by (cluster, gateway, reason) (rate(pgquorum_gateway_refused_total[5m])) > 0
         for: 10m
@@ -154,4 +154,4 @@ groups:
         annotations:
           summary: "Gateway {{ $labels.gateway }} keeps rejecting clients: {{ $labels.reason }}."
           description: "`pgquorum status` shows the counts, and the gateway's log the addresses."
-          runbook: docs/runbook.md#pgquorumgatewayrefuses
+          runbook: docs/guides/troubleshooting.md#pgquorumgatewayrefuses

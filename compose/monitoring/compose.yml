@@ -1,4 +1,4 @@
-# Prometheus for the cluster, at http://127.0.0.1:9090. See docs/metrics.md.
+# Prometheus for the cluster, at http://127.0.0.1:9090. See docs/reference/metrics.md.
 
 services:
   prometheus:

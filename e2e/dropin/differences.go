@@ -9,7 +9,7 @@ import (
 
 // Difference is one between the official image and ours.
 type Difference struct {
-	What, Official, Ours, Why string // a row of docs/single-server.md
+	What, Official, Ours, Why string // a row of docs/reference/single-server.md
 
 	Shows []Lines // empty: another test shows it
 }
@@ -25,10 +25,10 @@ type Lines struct {
 // Differences lists every known difference.
 var Differences = []Difference{
 	{
-		What:     "Process 1",
-		Official: "Postgres",
-		Ours:     "`pgquorum`, which hands signals on to Postgres. It stays root, unless the container starts as another user",
-		Why:      "for the next three rows",
+		What:     "PID 1",
+		Official: "PostgreSQL",
+		Ours:     "`pgquorum`, which forwards signals to PostgreSQL. It stays root unless the container starts as another user",
+		Why:      "enables the next three rows",
 		Shows: []Lines{
 			{Says: "what the image declares", Diff: `
 -Entrypoint: ["docker-entrypoint.sh"]
@@ -43,37 +43,37 @@ var Differences = []Difference{
 		},
 	},
 	{
-		What:     "A process is left alone and ends with an error, such as a health check that took too long",
-		Official: "all sessions end, and the database recovers as after a crash",
-		Ours:     "nothing happens",
-		Why:      "Postgres as process 1 takes it for one of its own",
+		What:     "An orphaned process, such as a timed-out health check, exits with an error",
+		Official: "all sessions are terminated, and crash recovery runs",
+		Ours:     "no effect",
+		Why:      "as PID 1, PostgreSQL mistakes it for a crashed backend",
 		Shows: []Lines{{Says: "an orphan that ends with code 3", Diff: `
 -all sessions ended, and the database recovered
 +nothing happened`}},
 	},
 	{
-		What:     "`docker stop` during the first start",
+		What:     "`docker stop` during initialization",
 		Official: "waits until Docker kills the container (code 137)",
-		Ours:     "ends it at once (code 130)",
-		Why:      "a shell as process 1 ignores the signal. With both images, remove the unfinished data before you start again",
+		Ours:     "exits immediately (code 130)",
+		Why:      "a shell as PID 1 ignores the signal. With either image, remove the incomplete data before restarting",
 		Shows: []Lines{{Says: "docker stop during the first start", Diff: `
 -it ends with code 137
 +it ends with code 130`}},
 	},
 	{
 		What:     "A second container on the same volume",
-		Official: "starts a second server, and they destroy the data",
-		Ours:     "waits until the first has ended, for a minute at most (code 75), if the first one runs pgquorum too",
-		Why:      "Postgres does not see a server in another container",
+		Official: "starts a second server, which corrupts the data",
+		Ours:     "waits up to a minute for the first to exit (then code 75), if that also runs pgquorum",
+		Why:      "PostgreSQL cannot detect a server in another container",
 		Shows: []Lines{{Says: "a second container on the same volume", Diff: `
 -` + ready + `
 +is in use by another container; waiting`}},
 	},
 	{
-		What:     "What the image declares",
+		What:     "Image metadata",
 		Official: "port 5432",
-		Ours:     "also ports 7432 and 8008, and the user root, as whom Postgres never runs; and no health check, even if the base image has one",
-		Why:      "these are for clusters. A single server listens on port 5432 only",
+		Ours:     "also ports 7432 and 8008; user root (PostgreSQL never runs as root); no health check, even if the base image has one",
+		Why:      "needed for clusters. A single server listens only on port 5432",
 		Shows: []Lines{{Says: "what the image declares", Diff: `
 -User: ""
 +User: "root"
@@ -83,19 +83,19 @@ var Differences = []Difference{
 +Port: 8008/tcp`}},
 	},
 	{
-		What:     "A Dockerfile that sets `ENTRYPOINT` and no `CMD`",
-		Official: "the container ends at once, with code 0 and no message",
-		Ours:     "runs Postgres",
-		Why:      "Docker forgets the `CMD` of the base image then",
+		What:     "A Dockerfile that sets `ENTRYPOINT` but no `CMD`",
+		Official: "exits silently with code 0",
+		Ours:     "runs PostgreSQL",
+		Why:      "Docker resets the base image's `CMD`",
 		Shows: []Lines{{Says: "no command at all, as in a Dockerfile that sets ENTRYPOINT only", Diff: `
 -it ends with code 0
 +it ends with code 1 ...`}},
 	},
 	{
-		What:     "From 18 on, a volume at `/var/lib/postgresql/data`, with or without data of the same major version",
+		What:     "18 and later: a volume at `/var/lib/postgresql/data`, empty or with data of the same major version",
 		Official: "refuses to start",
 		Ours:     "uses it",
-		Why:      "the volume line of older images goes on working",
+		Why:      "existing volume mounts keep working",
 		Shows: []Lines{
 			{Says: "data of this major version where older images have them", From: 18, Diff: `
 -it ends with code 1 ...
@@ -109,10 +109,10 @@ var Differences = []Difference{
 		},
 	},
 	{
-		What:     "Up to 17, the data directory (`PGDATA`)",
+		What:     "17 and earlier: `PGDATA`",
 		Official: "`/var/lib/postgresql/data`. With a volume at `/var/lib/postgresql`, the next container does not find the data",
-		Ours:     "`/var/lib/postgresql/17/docker`, as from 18 on. A volume at either place works. With one at the old place, `$PGDATA` in `docker exec` still names the new one: set `PGDATA` if your scripts use it",
-		Why:      "one volume holds the data and, in a cluster, what is beside them",
+		Ours:     "`/var/lib/postgresql/17/docker`; either mount point works. With the old one, `$PGDATA` in `docker exec` still names the new path, so set it if scripts use it",
+		Why:      "one volume holds both the data and the cluster state",
 		Shows: []Lines{
 			{Says: "what the image declares", UpTo: 17, Diff: `
 -Env: PGDATA=/var/lib/postgresql/data
@@ -129,10 +129,10 @@ var Differences = []Difference{
 		},
 	},
 	{
-		What:     "Up to 17, `--user` with a number that has no name, on a new volume",
+		What:     "17 and earlier: `--user` with a UID that has no name, on a new volume",
 		Official: "refuses to start",
-		Ours:     "works, as from 18 on",
-		Why:      "it follows from the row above",
+		Ours:     "works, as in 18",
+		Why:      "follows from the previous row",
 		Shows: []Lines{{Says: "a user without a name, on a new volume", UpTo: 17, Diff: `
 -it ends with code 1 ...
 +it serves`}},
@@ -140,29 +140,29 @@ var Differences = []Difference{
 	{
 		What:     "Data of another major version",
 		Official: "refuses to start",
-		Ours:     "refuses too, and names the data, the image that reads them, and the way to upgrade",
+		Ours:     "also refuses, and names the directory, the matching image and the upgrade procedure",
 		Why:      "",
 		Shows: []Lines{
 			{Says: "a database in the layout of older images", From: 18, Diff: `
 - ...
-+pgquorum: error: there are data of Postgres 12 in /var/lib/postgresql/data: this image has Postgres ...`},
++pgquorum: error: there is data of Postgres 12 in /var/lib/postgresql/data: this image has Postgres ...`},
 			{Says: "a database in the layout of older images", UpTo: 17, Diff: `
 -it ends with code 2
 +it ends with code 1
 - ...
-+pgquorum: error: there are data of Postgres 12 in /var/lib/postgresql/data: this image has Postgres ...`},
++pgquorum: error: there is data of Postgres 12 in /var/lib/postgresql/data: this image has Postgres ...`},
 			{Says: "data of another major version", Diff: `
 -
 -PostgreSQL Database directory appears to contain a database; Skipping initialization ...
-+pgquorum: error: there are data of Postgres 12 in $PGDATA: this image has Postgres ...`},
++pgquorum: error: there is data of Postgres 12 in $PGDATA: this image has Postgres ...`},
 		},
 	},
 }
 
-// Table is what docs/single-server.md has of the differences.
+// Table is what docs/reference/single-server.md has of the differences.
 func Table() string {
 	var b strings.Builder
-	b.WriteString("| | official image | pgquorum | why |\n|---|---|---|---|\n")
+	b.WriteString("| Case | Official image | pgquorum | Reason |\n|---|---|---|---|\n")
 	for _, d := range Differences {
 		fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", d.What, d.Official, d.Ours, d.Why)
 	}

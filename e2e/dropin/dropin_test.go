@@ -4,34 +4,16 @@ package dropin
 
 import (
 	"flag"
-	"os"
-	"strings"
 	"testing"
+
+	"github.com/pgquorum/pgquorum/internal/manual"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write the table of differences into docs/single-server.md")
+var rewrite = flag.Bool("rewrite", false, "write the table of differences into docs/reference/single-server.md")
 
 // TestDocs: users read the same differences that the comparison allows.
 func TestDocs(t *testing.T) {
-	const path, heading = "../../docs/single-server.md", "\n## What is different from the official image\n\n"
-	text, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	before, after, found := strings.Cut(string(text), heading)
-	if !found {
-		t.Fatalf("%s has no heading %q", path, strings.TrimSpace(heading))
-	}
-	table, rest, _ := strings.Cut(after, "\n\n")
-	switch {
-	case strings.TrimSpace(table) == strings.TrimSpace(Table()):
-	case *rewrite:
-		if err := os.WriteFile(path, []byte(before+heading+Table()+"\n"+rest), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	default:
-		t.Errorf("%s has another table of differences: go test ./e2e/dropin -rewrite", path)
-	}
+	manual.Table(t, "../../docs/reference/single-server.md", Table(), *rewrite)
 }
 
 // TestDifferences: every difference must belong to an existing statement, or it could never be removed.

@@ -75,14 +75,14 @@ func TestLinks(t *testing.T) {
 	}
 }
 
-// hasHeading reports whether a page has a heading that GitHub gives this anchor.
+// hasHeading reports whether a page has a heading that GitHub gives this anchor, or an explicit anchor of that name.
 func hasHeading(page, anchor string) bool {
 	for _, m := range mdTitle.FindAllStringSubmatch(page, -1) {
 		if strings.ReplaceAll(noAnchor.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-") == anchor {
 			return true
 		}
 	}
-	return false
+	return strings.Contains(page, `<a id="`+anchor+`">`)
 }
 
 // TestTransactionStatement: what docs/gateway.md has its readers run is what the tests run and the program names.

@@ -31,6 +31,14 @@ func Surface(ctx context.Context, tree string) ([]string, error) {
 
 func (s *surface) add(format string, a ...any) { s.lines[fmt.Sprintf(format, a...)] = true }
 
+// reference returns the path of a reference file in the tree. Up to release 0.1.0 they are directly in docs.
+func (s *surface) reference(name string) string {
+	if _, err := os.Stat(filepath.Join(s.tree, "docs", name)); err == nil {
+		return filepath.Join("docs", name)
+	}
+	return filepath.Join("docs", "reference", name)
+}
+
 // matches finds a pattern in the files of a glob, which leaves tests out. It returns the groups of each match.
 func (s *surface) matches(glob, pattern string) ([][]string, error) {
 	files, err := filepath.Glob(filepath.Join(s.tree, glob))
@@ -64,7 +72,7 @@ func (s *surface) routes() error {
 	for _, m := range append(found, local...) {
 		s.add("route %s", m[1])
 	}
-	text, errSchema := os.ReadFile(filepath.Join(s.tree, "docs", "openapi.json"))
+	text, errSchema := os.ReadFile(filepath.Join(s.tree, s.reference("openapi.json")))
 	if errors.Is(errSchema, os.ErrNotExist) {
 		return errors.Join(err, errLocal)
 	}
@@ -101,7 +109,7 @@ func (s *surface) sqlFunctions() error {
 }
 
 func (s *surface) metrics() error {
-	found, err := s.matches("docs/metrics.md", "(?m)^\\| `(pgquorum_\\w+)` \\| (\\w+) \\|([^|]*)\\|")
+	found, err := s.matches(s.reference("metrics.md"), "(?m)^\\| `(pgquorum_\\w+)` \\| (\\w+) \\|([^|]*)\\|")
 	for _, m := range found {
 		s.add("metric %s %s", m[1], m[2])
 		for _, label := range list(m[3]) {
