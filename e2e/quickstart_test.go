@@ -164,7 +164,7 @@ func TestReadme(t *testing.T) {
 	if primary == nil {
 		t.Fatalf("the status names no primary:\n%s", status)
 	}
-	moved := filepath.Join(t.TempDir(), "renamed")
+	original, moved := p.dir, filepath.Join(t.TempDir(), "renamed")
 	if err := os.Rename(p.dir, moved); err != nil {
 		t.Fatal(err)
 	}
@@ -179,6 +179,10 @@ func TestReadme(t *testing.T) {
 		}
 	}
 
+	if err := os.Rename(moved, original); err != nil { // or Compose recreates every container, for the secrets' new paths
+		t.Fatal(err)
+	}
+	p.dir = original
 	p.run("tutorial-write")
 	p.run("tutorial-kill", "pg1", primary[1])
 	if output := p.run("tutorial-read"); !strings.Contains(output, "still here") {
