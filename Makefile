@@ -118,7 +118,7 @@ official: ## a single server on ours and on the image it was made from, started 
 	PGQ_OFFICIAL='$(if $(filter file,$(origin BASE)),postgres:18 postgres:17 postgres:15,$(BASE))' \
 		go test -tags e2e -count=1 -timeout 90m -parallel 4 -run '^TestOfficial$$' -v ./e2e
 
-other-backups: image ## pgBackRest beside a cluster, as docs/other-backups.md says: it restores everything after a failover
+other-backups: image ## pgBackRest beside a cluster, as docs/guides/backup.md says: it restores everything after a failover
 	PGQ_OTHER_BACKUPS=1 go test -tags e2e -count=1 -timeout 20m -run '^TestOtherBackups$$' -v ./e2e
 
 regress: image ## the tests of Postgres itself and of two drivers, without and through a gateway; one of them: SUITE=pgx, or postgres, isolation, libpq, node
@@ -136,7 +136,7 @@ soak-sessions: image ## ROUNDS=200 failovers and switchovers under clients of a 
 	PGQ_BENCH_ROUNDS=$(if $(filter file,$(origin ROUNDS)),200,$(ROUNDS)) go test -tags e2e,bench -count=1 -timeout 0 -run '^TestSoakSessions$$' -v ./e2e
 
 bench: ROUNDS := 3
-bench: gateway-image ## beside Patroni and pg_auto_failover: writes docs/benchmarks.md, ROUNDS=3. Parts are only printed: SYSTEM=Patroni, FAULT=frozen
+bench: gateway-image ## beside Patroni and pg_auto_failover: writes docs/reference/benchmarks.md, ROUNDS=3. Parts are only printed: SYSTEM=Patroni, FAULT=frozen
 	PGQ_BENCH_ROUNDS=$(ROUNDS) PGQ_BENCH_SYSTEM='$(SYSTEM)' PGQ_BENCH_FAULT='$(FAULT)' go test -tags e2e,bench -count=1 -timeout 0 -run '^TestBenchPeers$$' -v ./e2e
 
 bench-failover: image ## the outages of every fault, or of FAULT='killed, stays down', in ROUNDS=10; p99 from 100 on. Under CPU saturation: LOAD=writers, or logins

@@ -182,7 +182,7 @@ func (m *Machine) handleMakeRoom(from cluster.Incarnation, r cluster.Request) {
 	case !m.present(m.rewindSource()):
 		m.refuse(from, r, "there is no primary to clone")
 	case !r.MayLose && m.mayBeAheadOfPrimary():
-		m.refuse(from, r, "the old data of "+name+" may have commits that no other node has: copy its volume if you want them (docs/lost-commits.md), and add --may-lose-commits")
+		m.refuse(from, r, "the old data of "+name+" may have commits that no other node has: copy its volume if you want them (docs/guides/disaster-recovery.md#inspect-an-old-volume), and add --may-lose-commits")
 	default:
 		m.node.mayDeleteUntil, m.node.lossAccepted, m.node.retryAt = m.now+time.Minute, r.MayLose, 0
 		if m.tasks.inForeground(TaskStartStandby) { // its replay may take longer than that to fail again

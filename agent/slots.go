@@ -125,7 +125,7 @@ func (m *Machine) addSlotStatus(status *cluster.Status) {
 	}
 	status.Slots, status.Ending = s.failover, s.primaryOnly
 	if len(s.lost) > 0 {
-		status.Advice = append(status.Advice, fmt.Sprintf("logical slots that did not survive the last change of primary: %s. Their consumers have to resynchronize (docs/logical.md)",
+		status.Advice = append(status.Advice, fmt.Sprintf("logical slots that did not survive the last change of primary: %s. Their consumers have to resynchronize (docs/guides/logical-replication.md)",
 			strings.Join(s.lost, ", ")))
 	}
 }

@@ -187,7 +187,7 @@ var ErrNeedsWAL = errors.New("it needs WAL from the primary first")
 var ErrSourceUnreachable = errors.New("it will be retried")
 
 // ErrOldDataKept is the error of a clone that would fit if the old data was deleted.
-var ErrOldDataKept = errors.New("enlarge the volume, or delete them with `pgquorum make-room` on this node (docs/runbook.md, \"No room for a copy\")")
+var ErrOldDataKept = errors.New("enlarge the volume, or delete them with `pgquorum make-room` on this node (docs/guides/troubleshooting.md#free-space-for-a-clone)")
 
 // ErrNoSpace is the error of a clone that would not fit even without the old data, by the last measured size.
 var ErrNoSpace = errors.New("if you have made the database smaller, `pgquorum make-room` on this node tries again: it DELETES the old data if the copy fits then")

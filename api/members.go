@@ -205,7 +205,7 @@ func whyNot(v *view.View, name cluster.NodeName, inc cluster.Incarnation, s *clu
 		return strings.TrimSuffix("never seen: "+v.Unreached[name], ": ")
 	}
 	if isJoining(v, inc) && v.Stalled() {
-		return "new, and can join only when another standby streams: fix that one first (docs/runbook.md)"
+		return "new, and can join only when another standby streams: fix that one first (docs/guides/troubleshooting.md#no-standby-can-be-repaired)"
 	}
 	if isJoining(v, inc) {
 		return "new, waiting to join"

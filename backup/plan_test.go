@@ -87,7 +87,7 @@ func TestPlanRestore(t *testing.T) {
 	}
 	find("latest", "memory has backups of several clusters: a-18 (shop, Postgres 18, since 2026-12-24), b-18 (shop, Postgres 18, since 2026-12-24), c-18 (blog, Postgres 18, since 2026-12-24) without a base backup. Say which, as in PGQUORUM_RESTORE=<id>@<time> or <id>@latest (pgquorum backups shows what each has)")
 	b.objects["lines/c-18.json"] = []byte("{}")
-	find("latest", "the metadata object lines/c-18.json in memory is damaged (it describes no cluster): put it back if you have it, or see docs/backups.md#when-something-is-wrong")
+	find("latest", "the metadata object lines/c-18.json in memory is damaged (it describes no cluster): put it back if you have it, or see docs/guides/backup.md#troubleshoot-backups")
 }
 
 // TestMissingFile: Postgres takes a missing segment for the end of the WAL. Such a restore happens only on request.

@@ -118,7 +118,7 @@ func readJSON(ctx context.Context, b bucket.Bucket, key string, into any) error 
 // files of a base backup without metadata, and a restore might pick the wrong cluster.
 func corruptMetadata(b bucket.Bucket, key string, why error) error {
 	return fmt.Errorf("the metadata object %s in %s is damaged (%w): put it back if you have it, "+
-		"or see docs/backups.md#when-something-is-wrong", key, b, why)
+		"or see docs/guides/backup.md#troubleshoot-backups", key, b, why)
 }
 
 // writeJSON stores a metadata object. With once, it returns bucket.ErrExists rather than overwrite.

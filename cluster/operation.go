@@ -48,17 +48,17 @@ type Operation struct {
 // Operations returns all operations that the agent executes.
 func Operations() []Operation {
 	return []Operation{
-		{Op: OpSwitchover, SQL: true, HTTP: "/switchover", Target: true, Slots: true, Help: "hand over to NODE, or to the best standby"},
-		{Op: OpFailover, SQL: true, HTTP: "/failover", Loses: true, Help: "elect another primary at once, without a hand-over"},
-		{Op: OpPause, SQL: true, HTTP: "/pause", Help: "switch automatic failover off: only your orders change the primary"},
-		{Op: OpResume, SQL: true, HTTP: "/resume", Help: "switch automatic failover on again"},
-		{Op: OpAdd, SQL: true, HTTP: "/member/add", Names: true, Help: "let a new node join under the name NODE"},
-		{Op: OpRemove, SQL: true, HTTP: "/member/remove", Names: true, Help: "take NODE out of the cluster, whether it runs or not; its data stay"},
-		{Op: OpBackup, SQL: true, HTTP: "/backup", Help: "make a base backup now, and every day at this hour"},
+		{Op: OpSwitchover, SQL: true, HTTP: "/switchover", Target: true, Slots: true, Help: "switch over to NODE, or to the best standby"},
+		{Op: OpFailover, SQL: true, HTTP: "/failover", Loses: true, Help: "elect another primary immediately, without a clean shutdown of the old one"},
+		{Op: OpPause, SQL: true, HTTP: "/pause", Help: "pause automatic failover: only commands change the primary"},
+		{Op: OpResume, SQL: true, HTTP: "/resume", Help: "resume automatic failover"},
+		{Op: OpAdd, SQL: true, HTTP: "/member/add", Names: true, Help: "allow a new node to join as NODE"},
+		{Op: OpRemove, SQL: true, HTTP: "/member/remove", Names: true, Help: "remove NODE, running or not, and keep its data"},
+		{Op: OpBackup, SQL: true, HTTP: "/backup", Help: "take a base backup now, and daily at this hour"},
 		{Op: OpUpgrade, Ends: true, Loses: true, Help: "upgrade the data to the major version of Postgres in the image"},
 		{Op: OpReindex, Help: "rebuild the indexes affected by a collation change in the image"},
 		{Op: OpMakeRoom, Loses: true, Help: "on a standby that is down for lack of disk space: delete its data and clone it again"},
-		{Op: OpTransaction, SQL: true, HTTP: "/transaction/ID", Asks: true, Help: "say whether the transaction ID was committed, although the primary has changed"},
+		{Op: OpTransaction, SQL: true, HTTP: "/transaction/ID", Asks: true, Help: "show whether transaction ID committed, even across a failover"},
 		{Op: OpRecover, Old: true, Help: "continue with this node alone, when the others are permanently lost"},
 	}
 }
@@ -67,7 +67,7 @@ func Operations() []Operation {
 // method with path and query.
 func StoreOperations() []Operation {
 	return []Operation{
-		{Op: "store put", SQL: true, HTTP: "PUT /store?key=KEY", Help: "keep VALUE under KEY, and show its version"},
+		{Op: "store put", SQL: true, HTTP: "PUT /store?key=KEY", Help: "set KEY to VALUE, and show its version"},
 		{Op: "store get", SQL: true, HTTP: "GET /store?key=KEY", Help: "show the value of KEY"},
 		{Op: "store delete", SQL: true, HTTP: "DELETE /store?key=KEY", Help: "delete KEY"},
 		{Op: "store list", SQL: true, HTTP: "GET /store?prefix=PREFIX", Help: "list the keys that begin with PREFIX: version, key and value"},

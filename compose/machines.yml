@@ -1,5 +1,5 @@
 # One node on each host. `pg` runs PostgreSQL. The gateway `db` routes the host's applications to the current primary,
-# on whichever host that is. See docs/machines.md.
+# on whichever host that is. See docs/guides/install.md.
 #
 # `pgquorum init --hosts` writes a directory for each host. They differ only in .env, which names the node and gateway.
 #
@@ -20,7 +20,7 @@ services:
       PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/pgquorum_gateway_key
       PGQUORUM_PEERS: *nodes
       PGQUORUM_NODE: ${PGQUORUM_NODE:-} # empty: the host's name
-      # Backups: set these in the file .env (docs/backups.md).
+      # Backups: set these in the file .env (docs/guides/backup.md).
       PGQUORUM_BACKUP: ${PGQUORUM_BACKUP:-}
       PGQUORUM_BACKUP_KEEP: ${PGQUORUM_BACKUP_KEEP:-}
       PGQUORUM_BACKUP_TRIAL: ${PGQUORUM_BACKUP_TRIAL:-}

@@ -1,5 +1,5 @@
 # Docker Swarm: `pg` runs PostgreSQL on each host with the label pgquorum=node. The gateway `db` routes applications to
-# the current primary. See docs/swarm.md.
+# the current primary. See docs/guides/install.md#docker-swarm.
 #
 # Edit only the next two lines: the names of the hosts, and their addresses.
 x-nodes: &nodes "pg1,pg2,pg3"
@@ -20,7 +20,7 @@ services:
       PGQUORUM_GATEWAY_KEY_FILE: /run/secrets/pgquorum_gateway_key
       PGQUORUM_PEERS: *nodes
       PGQUORUM_STOP_GUARD: 90s # a stop waits until the previous node has rejoined, which Swarm does not check
-      # Backups: Swarm takes these from the shell that runs `docker stack deploy` (docs/backups.md).
+      # Backups: Swarm takes these from the shell that runs `docker stack deploy` (docs/guides/backup.md).
       PGQUORUM_BACKUP: ${PGQUORUM_BACKUP:-}
       PGQUORUM_BACKUP_KEEP: ${PGQUORUM_BACKUP_KEEP:-}
       PGQUORUM_BACKUP_TRIAL: ${PGQUORUM_BACKUP_TRIAL:-}

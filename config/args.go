@@ -82,7 +82,7 @@ func (c Config) missingFiles(readFile func(string) ([]byte, error)) []Problem {
 			missing = append(missing, Problem{
 				Variable: "argument " + s.Form, Rule: fmt.Sprintf("%s cannot be read: %v", s.Value, withoutPath(err)),
 				Fix: "mount it, or build it into the image; if the base image's entrypoint writes it at each start, have PGQUORUM_PRESTART do that" +
-					" (docs/images.md), because a member of a cluster does not run that entrypoint",
+					" (docs/guides/images.md), because a member of a cluster does not run that entrypoint",
 			})
 		}
 	}

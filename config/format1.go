@@ -30,7 +30,7 @@ func ParseFormat1(environ, args []string, hostname string, readFile func(string)
 	p.problems = slices.DeleteFunc(p.problems, func(q Problem) bool {
 		weak := (q.Variable == secretVar || q.Variable == secretAlsoVar) && strings.HasPrefix(q.Rule, "is too ")
 		if weak = weak && utf8.RuneCountInString(p.verbatim[q.Variable]) >= minSecretFormat1; weak {
-			p.warn("%s %s (docs/security.md says how to change it)", q.Variable, q.Rule)
+			p.warn("%s %s (docs/guides/security.md#rotate-secrets says how to change it)", q.Variable, q.Rule)
 		}
 		return weak
 	})

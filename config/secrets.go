@@ -55,7 +55,7 @@ func (p *parser) requireStrong(name string, secret Secret) {
 		p.fail(name, secretFix(name), "%s", cmp.Or(why, shared))
 	case why == "":
 	case secretWeakness(verbatim) == "": // an existing cluster may use it
-		p.warn("%s %s (docs/security.md says how to change it)", name, why)
+		p.warn("%s %s (docs/guides/security.md#rotate-secrets says how to change it)", name, why)
 	default:
 		p.fail(name, secretFix(name), "%s", why)
 	}

@@ -150,7 +150,7 @@ func TestSettingsAsSaved(t *testing.T) {
 		next = "db-site1"
 	}
 	h.waitOutput(h.nodes["db.site1"], "", "pgquorum", "switchover", next)
-	h.waitOutput(db, "led to "+strings.ToLower(strings.ReplaceAll(next, "_", "-")), "pgquorum", "health", "--ready")
+	h.waitOutput(db, "routed to "+strings.ToLower(strings.ReplaceAll(next, "_", "-")), "pgquorum", "health", "--ready")
 	h.waitOutput(db, "CREATE TABLE", "env", `PGPASSWORD="pw"`, "psql", "-h", "db", "-U", "postgres", "shop", "-c", "create table if not exists t ()")
 	for _, n := range nodes {
 		h.waitOutput(h.nodes[n.host], "shop", "env", `PGPASSWORD="pw"`, "pgquorum", "psql", "-Atc", "select current_database()")

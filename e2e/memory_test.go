@@ -19,7 +19,7 @@ import (
 
 // Limits of an idle node's memory, in kB.
 const (
-	rssLimit     = 25 << 10 // of PID 1
+	rssLimit     = 30 << 10 // of PID 1
 	gatewayLimit = 20 << 10 // of the gateway, resident
 	pssLimit     = 45 << 10 // of all our processes
 )

@@ -133,8 +133,8 @@ func (tc *testCluster) checkShortStartupLog() {
 	}
 }
 
-// TestReadme: the commands of docs/tutorial.md start a cluster and fail it over, with nothing but Docker and the image.
-func TestReadme(t *testing.T) {
+// TestTutorial: the commands of docs/tutorial.md start a cluster and fail it over, with nothing but Docker and the image.
+func TestTutorial(t *testing.T) {
 	env := []string{"PGQUORUM_IMAGE=" + image(), "PGQUORUM_PORT=25541", "PGQUORUM_READ_PORT=25545",
 		"PGQUORUM_PORT1=25542", "PGQUORUM_PORT2=25543", "PGQUORUM_PORT3=25544"}
 	p := newDocShell(t, env)

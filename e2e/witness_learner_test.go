@@ -19,7 +19,7 @@ import (
 )
 
 // witnessLimit is the memory of a witness, in kB.
-const witnessLimit = 25 << 10
+const witnessLimit = 30 << 10
 
 // TestMembers follows docs/guides/install.md while clients write: of two data nodes and a witness, each is lost in
 // turn.

@@ -130,7 +130,7 @@ func TestHelp(t *testing.T) {
 		"pause --now":             {exitUsage, "pgquorum: flag provided but not defined: --now\n"},
 		"pause --timeout x":       {exitUsage, "for flag --timeout: "},
 		"upgrade --undo --finish": {exitUsage, "not both"},
-		"member --help":           {exitOK, "usage: pgquorum member COMMAND [ARGUMENTS]\n\n  member add    let"},
+		"member --help":           {exitOK, "usage: pgquorum member COMMAND [ARGUMENTS]\n\n  member add    allow"},
 		"store":                   {exitUsage, "  store watch   list"},
 		"kit now":                 {exitUsage, "pgquorum: unexpected argument \"now\"\nusage: pgquorum kit\n"},
 		"statu":                   {exitUsage, "pgquorum: unknown command \"statu\"\nDid you mean: pgquorum status\nAll commands: pgquorum help\n"},

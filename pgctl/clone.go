@@ -281,7 +281,7 @@ func (p *Postgres) runBaseBackup(ctx context.Context, env []string, id cluster.S
 		return cause
 	}
 	if strings.Contains(fmt.Sprint(err), "checksum") {
-		return fmt.Errorf("the data of the source node is corrupt, and its log names the file (docs/runbook.md): %w", err)
+		return fmt.Errorf("the data of the source node is corrupt, and its log names the file (docs/guides/troubleshooting.md#a-file-is-damaged): %w", err)
 	}
 	if err != nil {
 		return err

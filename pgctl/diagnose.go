@@ -36,7 +36,7 @@ func (p *Postgres) ReplicationBlocker(ctx context.Context, members []cluster.Slo
 	for _, m := range members {
 		if all := out[0]; len(all) > 0 && !m.Archive && !slices.ContainsFunc(all, func(r row) bool { return r[0] == m.Slot() }) {
 			return fmt.Sprintf("all %d replication slots are in use, and none is left for a node that has to follow this one: drop a slot of yours here "+
-				"(docs/runbook.md), or raise max_replication_slots", len(all)), nil
+				"(docs/guides/troubleshooting.md#no-replication-slot-is-left), or raise max_replication_slots", len(all)), nil
 		}
 	}
 	return "", nil

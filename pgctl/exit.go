@@ -33,7 +33,7 @@ func (e Exit) Error() string {
 		_, manager, _ := strings.Cut(record, " for ")
 		manager, _, _ = strings.Cut(manager, "/")
 		if strings.Contains(reason, "No space left on device") {
-			reason += "; a DROP on the primary does not reach this node: enlarge its volume, or, if the data is small enough now, re-clone it with `pgquorum make-room` there (docs/runbook.md)"
+			reason += "; a DROP on the primary does not reach this node: enlarge its volume, or, if the data is small enough now, re-clone it with `pgquorum make-room` there (docs/guides/troubleshooting.md#free-space-for-a-clone)"
 		}
 		return "postgres cannot replay a record of " + manager + ": " + reason
 	}

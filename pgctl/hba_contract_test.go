@@ -160,7 +160,7 @@ func TestContractInvalidIncludedHBA(t *testing.T) {
 	}
 }
 
-// TestContractUnauthenticatedSenders shows a known defect (docs/security.md): Postgres assigns a WAL sender slot before
+// TestContractUnauthenticatedSenders shows a limit (docs/limits.md): Postgres assigns a WAL sender slot before
 // it asks for a password, so unauthenticated clients can keep standbys out. Invert this when it is fixed.
 func TestContractUnauthenticatedSenders(t *testing.T) {
 	w := newTestCluster(t)

@@ -341,7 +341,7 @@ func TestContractUnreachable(t *testing.T) {
 	}
 }
 
-// TestContractDatabasePostgres: what docs/dump.md says about the database in which our sessions and grants are.
+// TestContractDatabasePostgres: what docs/limits.md says about the database in which our sessions and grants are.
 func TestContractDatabasePostgres(t *testing.T) {
 	w := newTestCluster(t)
 	a := w.initPrimary("a", 0xa)

@@ -49,7 +49,7 @@ func (p *Postgres) DryRunUpgrade(ctx context.Context) (note string, err error) {
 	}
 	took := time.Since(began)
 	if took > cluster.UpgradeLimit/2 {
-		return "", fmt.Errorf("pg_upgrade took %s on a copy, and the real one would time out after %s: try at a quieter time, or see docs/dump.md", took.Round(time.Second), cluster.UpgradeLimit)
+		return "", fmt.Errorf("pg_upgrade took %s on a copy, and the real one would time out after %s: try at a quieter time, or see docs/guides/upgrade.md#upgrade-by-dump-and-restore", took.Round(time.Second), cluster.UpgradeLimit)
 	}
 	if err := major.LinkUserFiles(copied, upgraded); err != nil {
 		return "", err

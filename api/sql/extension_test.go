@@ -3,7 +3,6 @@
 package sql
 
 import (
-	"cmp"
 	"flag"
 	"fmt"
 	"os"
@@ -91,26 +90,6 @@ func TestExtension(t *testing.T) {
 	}
 }
 
-// descriptions replace help strings in the manual, because those cannot change without a new version of the extension.
-var descriptions = map[string]string{
-	"members":       "all nodes and their problems",
-	"leader":        "the Raft leader, which need not be the primary",
-	"history":       "failovers and switchovers, with cause and outage",
-	"events":        "cluster decisions after this log index",
-	"explain":       "the steps of the last failover or switchover, or of that epoch",
-	"log_stats":     "each node's applied Raft log index",
-	"operation":     "the state of a command",
-	"switchover":    "switch over to node, or to the best standby",
-	"failover":      "elect another primary immediately",
-	"pause":         "pause automatic failover",
-	"resume":        "resume automatic failover",
-	"member_add":    "allow a new node to join",
-	"member_remove": "remove a node, running or not, and keep its data",
-	"backup":        "take a base backup now, and daily at this hour",
-	"transaction":   "whether a transaction committed, even across a failover",
-	"store_put":     "set a key and return its version",
-}
-
 // TestFunctionsDoc writes the table of functions in docs/reference/api.md.
 func TestFunctionsDoc(t *testing.T) {
 	var b strings.Builder
@@ -120,7 +99,7 @@ func TestFunctionsDoc(t *testing.T) {
 		if f.forMonitor {
 			role = "`pg_monitor`"
 		}
-		fmt.Fprintf(&b, "| `%s` | %s | %s |\n", f.String(), cmp.Or(descriptions[f.name], f.help), role)
+		fmt.Fprintf(&b, "| `%s` | %s | %s |\n", f.String(), f.help, role)
 	}
 	manual.Table(t, "../../docs/reference/api.md", b.String(), *rewrite)
 }

@@ -36,17 +36,17 @@ type argument struct{ name, kind, defaultValue string }
 var functions = sync.OnceValue(func() []function {
 	list := []function{
 		viewFunction("status", "the cluster as this node sees it", nil, func(v *view.View, _ uint64) []status.Doc { return []status.Doc{api.Public(v)} }),
-		viewFunction("members", "all nodes, and what is wrong with them", nil, func(v *view.View, _ uint64) []status.Member { return api.Public(v).Members }),
-		viewFunction("leader", "the leader of raft: the node that decides. It need not be the primary", nil, leader),
+		viewFunction("members", "all nodes and their problems", nil, func(v *view.View, _ uint64) []status.Member { return api.Public(v).Members }),
+		viewFunction("leader", "the raft leader, which need not be the primary", nil, leader),
 		viewFunction("health", "whether this node serves or streams, and if not, why", nil, health),
-		viewFunction("history", "the changes of the primary, each with its cause and its outage", nil, func(v *view.View, _ uint64) []status.Change { return api.Public(v).Changes }),
-		viewFunction("events", "the decisions that came after the one with this index", bigintArgument("since", "0"), func(v *view.View, since uint64) []status.Event {
+		viewFunction("history", "failovers and switchovers, with cause and outage", nil, func(v *view.View, _ uint64) []status.Change { return api.Public(v).Changes }),
+		viewFunction("events", "cluster decisions after this log index", bigintArgument("since", "0"), func(v *view.View, since uint64) []status.Event {
 			return slices.DeleteFunc(api.Public(v).History, func(e status.Event) bool { return e.Index <= since })
 		}),
-		viewFunction("explain", "what happened at the last change of the primary, or in that epoch, step by step", bigintArgument("epoch", "NULL"), explain),
-		viewFunction("log_stats", "how far each node has applied the log of raft", nil, logStats),
+		viewFunction("explain", "the steps of the last failover or switchover, or of that epoch", bigintArgument("epoch", "NULL"), explain),
+		viewFunction("log_stats", "the applied raft log index of each node", nil, logStats),
 		{
-			name: "operation", help: "how an order went", forMonitor: true, arguments: []argument{{name: "id", kind: "text"}}, columns: columns(reflect.TypeFor[Operation]()),
+			name: "operation", help: "the state of a command", forMonitor: true, arguments: []argument{{name: "id", kind: "text"}}, columns: columns(reflect.TypeFor[Operation]()),
 			rows: func(s *Server, _ string, values []value) (any, error) { return s.findOperation(values[0].text) },
 		},
 	}

@@ -90,7 +90,7 @@ func NoPrimary(d status.Doc) string {
 	if d.Phase == status.PhaseForming && d.Forming == "" {
 		return "none known to this node, which is waiting to join the cluster. Try another node"
 	}
-	return cmp.Or(d.WayOut, d.Lacking, d.Forming, "none accepts clients yet. See `pgquorum status` for what the cluster waits for, and docs/runbook.md for what to do")
+	return cmp.Or(d.WayOut, d.Lacking, d.Forming, "none accepts clients yet. See `pgquorum status` for what the cluster waits for, and docs/guides/troubleshooting.md#writes-have-stopped for what to do")
 }
 
 // checkMembers checks that no member reports trouble.

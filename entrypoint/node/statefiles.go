@@ -59,7 +59,7 @@ func openStateFiles(dir, kernelBoot string) (*stateFiles, error) {
 }
 
 // damagedFix is the remedy when a file on the volume cannot be read.
-const damagedFix = "; if the other nodes serve, give this one an empty volume (docs/runbook.md)"
+const damagedFix = "; if the other nodes serve, give this one an empty volume (docs/guides/troubleshooting.md#a-file-is-damaged)"
 
 func (s *stateFiles) read(name string, into any) error {
 	b, err := os.ReadFile(filepath.Join(s.dir, name))

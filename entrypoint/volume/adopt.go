@@ -163,7 +163,7 @@ func (j journal) run(f Facts, dataDir string) error {
 // initdb there.
 func leaveMovedNote(from, dataDir string) {
 	if left, err := os.ReadDir(from); err == nil && len(left) == 0 {
-		text := "pgquorum has moved the database from here to " + dataDir + ", on the same volume.\nSee docs/way-back.md for the way back.\n"
+		text := "pgquorum has moved the database from here to " + dataDir + ", on the same volume.\nTo roll back, see docs/guides/migrate.md.\n"
 		_ = os.WriteFile(filepath.Join(from, "moved.txt"), []byte(text), 0o600)
 	}
 }

@@ -98,7 +98,7 @@ var layouts = []layoutCase{
 		waits: "set PGDATA"},
 
 	{name: "another major", mounts: newLine, data: lib + "/16/docker=16", adopt: true, want: d17, wantState: lib + "/pgquorum",
-		waits: "Postgres 16 in /var/lib/postgresql/16/docker: this image has Postgres 17: go back to the image of 16, or upgrade it (docs/dump.md)"},
+		waits: "Postgres 16 in /var/lib/postgresql/16/docker: this image has Postgres 17: go back to the image of 16, or upgrade it (docs/guides/upgrade.md)"},
 	{name: "a newer one", mounts: oldLine, data: lib + "/data=18", want: in, wantState: lib + "/data/pgquorum", waits: "cannot read it: go back to the image of 18"},
 	{name: "another major of an adopted volume", mounts: oldLine, data: lib + "/data/16/docker=16", state: lib + "/data/pgquorum", member: true, want: in,
 		wantState: lib + "/data/pgquorum", waits: "start the image of 16 for some minutes"},

@@ -135,7 +135,7 @@ func (l Layout) ChooseAdoption(a Request, f Facts, adopt, member bool) AdoptionC
 	case member:
 		return AdoptionChoice{Waits: found + "its data directory " + l.DataDir + " is empty: set PGDATA to where the data is, or move it away"}
 	case !adopt:
-		return AdoptionChoice{Waits: found + "set PGQUORUM_ADOPT=yes to bootstrap the cluster from it (docs/moving-in.md), or move it away"}
+		return AdoptionChoice{Waits: found + "set PGQUORUM_ADOPT=yes to bootstrap the cluster from it (docs/guides/migrate.md), or move it away"}
 	case len(ours) > 1:
 		return AdoptionChoice{Waits: found + "PGQUORUM_ADOPT takes one: move the others away"}
 	case f.mountOf(d.Path).ephemeralReason() != "" && !a.Ephemeral:
@@ -198,7 +198,7 @@ func majorMismatch(a Request, others []Data) string {
 		return describeData(others) + ": the version of this image's Postgres is not known: set PG_MAJOR to it"
 	}
 	last := others[len(others)-1]
-	return fmt.Sprintf("%s: this image has Postgres %s: go back to the image of %s, or upgrade it (docs/dump.md); if it is not needed, move it away",
+	return fmt.Sprintf("%s: this image has Postgres %s: go back to the image of %s, or upgrade it (docs/guides/upgrade.md); if it is not needed, move it away",
 		describeData(others), a.Major, last.Major)
 }
 

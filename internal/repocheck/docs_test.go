@@ -7,23 +7,26 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/pgquorum/pgquorum/cluster"
+	"github.com/pgquorum/pgquorum/internal/manual"
 )
 
 var (
-	mdLink   = regexp.MustCompile(`\]\(([^)\s]+)\)`)
-	mdTitle  = regexp.MustCompile(`(?m)^#+ (.+)$`)
-	noAnchor = regexp.MustCompile(`[^\p{L}\p{N} _-]`)
+	mdLink    = regexp.MustCompile(`\]\(([^)\s]+)\)`)
+	mdTitle   = regexp.MustCompile(`(?m)^#+ (.+)$`)
+	pageNamed = regexp.MustCompile(`\b(docs/[a-z/-]+\.md)(?:#([a-z0-9_-]+)(%?))?`)
+	noAnchor  = regexp.MustCompile(`[^\p{L}\p{N} _-]`)
 
 	ruleMade  = regexp.MustCompile(`(?m)(?:\*\*|^#+ )(\d+(?:\.\d+)*(?:\.[a-z])?)\b`)
 	ruleCited = regexp.MustCompile(`\bPROTOCOL (\d+(?:\.\d+)*(?:\.[a-z])?)\b|\b(\d+\.\d+(?:\.\d)?\.[a-i])\b`)
 	finding   = regexp.MustCompile(`\b(?:S0\.\d+|[EP]\d{1,2})\b`)
 )
 
-// texts are the files that people read: Go, Markdown and the test data that cites rules.
+// texts are the files that people read: Go, Markdown, YAML and the test data that cites rules.
 func texts(t *testing.T) map[string]string {
 	t.Helper()
 	out := map[string]string{}
@@ -37,7 +40,7 @@ func texts(t *testing.T) map[string]string {
 			}
 			return nil
 		}
-		if ext := filepath.Ext(path); ext == ".go" || ext == ".md" || ext == ".txt" && strings.HasPrefix(path, self+"/") {
+		if ext := filepath.Ext(path); ext == ".go" || ext == ".md" || ext == ".yml" || ext == ".txt" && strings.HasPrefix(path, self+"/") {
 			text, err := os.ReadFile(path)
 			out[filepath.ToSlash(path)] = string(text)
 			return err
@@ -85,10 +88,25 @@ func hasHeading(page, anchor string) bool {
 	return strings.Contains(page, `<a id="`+anchor+`">`)
 }
 
-// TestTransactionStatement: what docs/gateway.md has its readers run is what the tests run and the program names.
+// TestPagesNamedInCode: a message, comment or compose file that names a page, or a heading of it, names one that exists.
+func TestPagesNamedInCode(t *testing.T) {
+	all := texts(t)
+	for path, text := range all {
+		if filepath.Ext(path) == ".md" {
+			continue
+		}
+		for _, m := range pageNamed.FindAllStringSubmatch(text, -1) {
+			if page, ok := all[m[1]]; !ok || m[2] != "" && m[3] == "" && !hasHeading(page, m[2]) {
+				t.Errorf("%s names %s, which does not exist", path, m[0])
+			}
+		}
+	}
+}
+
+// TestTransactionStatement: the manual shows the statement that the tests run and the program's messages name.
 func TestTransactionStatement(t *testing.T) {
-	if text, err := os.ReadFile("docs/gateway.md"); err != nil || !strings.Contains(string(text), "\n"+cluster.TransactionSQL+"\n") {
-		t.Errorf("docs/gateway.md does not have the statement %s (%v)", cluster.TransactionSQL, err)
+	if block := manual.Block(t, "transaction-id"); !slices.Contains(strings.Split(block, "\n"), cluster.TransactionSQL) {
+		t.Errorf("the manual has\n%s\nwant the line %s", block, cluster.TransactionSQL)
 	}
 }
 

@@ -59,7 +59,7 @@ var sessions = map[string]string{
 	"pgctl/source.go":                       "psql on the source: the service file pins the search path, and the role is no superuser",
 	"pgctl/singleuser.go":                   "the single-user server: its first statements pin the same",
 	"pgctl/collate/collate.go":              "the single-user server, in a copy of template0: it obeys no settings of databases and roles",
-	"pgctl/major/major.go":                  "the single-user server gets no statement; pg_upgrade does run functions of owners, as security.md says",
+	"pgctl/major/major.go":                  "the single-user server gets no statement; pg_upgrade does run functions of owners, as docs/guides/security.md says",
 	"internal/pgctl/initdb/initdb.go":       "the user's own scripts, before anybody else could log in",
 	"pgctl/basebackup/basebackup.go":        "a base backup: a replication connection is in no database",
 	"backup/restoretest.go":                 "the single-user server, on a copy that is deleted afterwards",

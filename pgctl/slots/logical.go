@@ -65,7 +65,7 @@ func ClassifyOnPrimary(have []Logical, version int) (keep, end, advice []string)
 func (s Logical) remedy(version int) string {
 	switch {
 	case version < FirstWithFailover:
-		return fmt.Sprintf("Postgres %d has no failover slots, %d has (docs/logical.md)", version, FirstWithFailover)
+		return fmt.Sprintf("Postgres %d has no failover slots, %d has (docs/guides/logical-replication.md)", version, FirstWithFailover)
 	case s.Subscription:
 		name := conf.QuoteIdent(s.Name)
 		return fmt.Sprintf("run ALTER SUBSCRIPTION %s DISABLE; ALTER SUBSCRIPTION %s SET (failover = true); ALTER SUBSCRIPTION %s ENABLE where the subscription is", name, name, name)

@@ -100,7 +100,7 @@ CREATE OR REPLACE FUNCTION pgquorum.members()
     SELECT * FROM pgquorum.ask(pgquorum.node(), 'SELECT name, incarnation, role, state, timeline, lsn, lag_bytes, streaming, sync, lease_ms, epoch, linked, version, image, data, task, why_not, trouble, disk_left, wal_kept, host, port FROM members()')
         AS t (name text, incarnation text, role text, state text, timeline bigint, lsn pg_lsn, lag_bytes bigint, streaming boolean, sync boolean, lease_ms bigint, epoch bigint, linked boolean, version text, image bigint, data bigint, task text, why_not text, trouble text, disk_left text, wal_kept jsonb, host text, port bigint)
 $$;
-COMMENT ON FUNCTION pgquorum.members IS 'all nodes, and what is wrong with them';
+COMMENT ON FUNCTION pgquorum.members IS 'all nodes and their problems';
 
 CREATE OR REPLACE FUNCTION pgquorum.leader()
     RETURNS TABLE (leader text)
@@ -108,7 +108,7 @@ CREATE OR REPLACE FUNCTION pgquorum.leader()
     SELECT * FROM pgquorum.ask(pgquorum.node(), 'SELECT leader FROM leader()')
         AS t (leader text)
 $$;
-COMMENT ON FUNCTION pgquorum.leader IS 'the leader of raft: the node that decides. It need not be the primary';
+COMMENT ON FUNCTION pgquorum.leader IS 'the raft leader, which need not be the primary';
 
 CREATE OR REPLACE FUNCTION pgquorum.health()
     RETURNS TABLE (node text, ready boolean, reason text)
@@ -124,7 +124,7 @@ CREATE OR REPLACE FUNCTION pgquorum.history()
     SELECT * FROM pgquorum.ask(pgquorum.node(), 'SELECT epoch, primary_node, before, why, down, served, outage_ms, may_lack FROM history()')
         AS t (epoch bigint, primary_node text, before text, why text, down timestamptz, served timestamptz, outage_ms bigint, may_lack boolean)
 $$;
-COMMENT ON FUNCTION pgquorum.history IS 'the changes of the primary, each with its cause and its outage';
+COMMENT ON FUNCTION pgquorum.history IS 'failovers and switchovers, with cause and outage';
 
 CREATE OR REPLACE FUNCTION pgquorum.events(since bigint DEFAULT 0)
     RETURNS TABLE (index bigint, epoch bigint, at timestamptz, what text, rule text, detail text, timings jsonb, reports jsonb)
@@ -132,7 +132,7 @@ CREATE OR REPLACE FUNCTION pgquorum.events(since bigint DEFAULT 0)
     SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT index, epoch, at, what, rule, detail, timings, reports FROM events(%L)', $1))
         AS t (index bigint, epoch bigint, at timestamptz, what text, rule text, detail text, timings jsonb, reports jsonb)
 $$;
-COMMENT ON FUNCTION pgquorum.events IS 'the decisions that came after the one with this index';
+COMMENT ON FUNCTION pgquorum.events IS 'cluster decisions after this log index';
 
 CREATE OR REPLACE FUNCTION pgquorum.explain(epoch bigint DEFAULT NULL)
     RETURNS TABLE (at timestamptz, what text, detail text, rule text, timings jsonb, reports jsonb)
@@ -140,7 +140,7 @@ CREATE OR REPLACE FUNCTION pgquorum.explain(epoch bigint DEFAULT NULL)
     SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT at, what, detail, rule, timings, reports FROM explain(%L)', $1))
         AS t (at timestamptz, what text, detail text, rule text, timings jsonb, reports jsonb)
 $$;
-COMMENT ON FUNCTION pgquorum.explain IS 'what happened at the last change of the primary, or in that epoch, step by step';
+COMMENT ON FUNCTION pgquorum.explain IS 'the steps of the last failover or switchover, or of that epoch';
 
 CREATE OR REPLACE FUNCTION pgquorum.log_stats()
     RETURNS TABLE (node text, leads boolean, votes boolean, term bigint, applied bigint)
@@ -148,7 +148,7 @@ CREATE OR REPLACE FUNCTION pgquorum.log_stats()
     SELECT * FROM pgquorum.ask(pgquorum.node(), 'SELECT node, leads, votes, term, applied FROM log_stats()')
         AS t (node text, leads boolean, votes boolean, term bigint, applied bigint)
 $$;
-COMMENT ON FUNCTION pgquorum.log_stats IS 'how far each node has applied the log of raft';
+COMMENT ON FUNCTION pgquorum.log_stats IS 'the applied raft log index of each node';
 
 CREATE OR REPLACE FUNCTION pgquorum.operation(id text)
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
@@ -156,7 +156,7 @@ CREATE OR REPLACE FUNCTION pgquorum.operation(id text)
     SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM operation(%L)', $1))
         AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
 $$;
-COMMENT ON FUNCTION pgquorum.operation IS 'how an order went';
+COMMENT ON FUNCTION pgquorum.operation IS 'the state of a command';
 
 CREATE OR REPLACE FUNCTION pgquorum.switchover(node text DEFAULT NULL)
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
@@ -164,7 +164,7 @@ CREATE OR REPLACE FUNCTION pgquorum.switchover(node text DEFAULT NULL)
     SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM switchover(%L)', $1))
         AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
 $$;
-COMMENT ON FUNCTION pgquorum.switchover IS 'hand over to node, or to the best standby';
+COMMENT ON FUNCTION pgquorum.switchover IS 'switch over to node, or to the best standby';
 
 CREATE OR REPLACE FUNCTION pgquorum.failover(may_lose_commits boolean DEFAULT false)
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
@@ -172,7 +172,7 @@ CREATE OR REPLACE FUNCTION pgquorum.failover(may_lose_commits boolean DEFAULT fa
     SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM failover(%L)', $1))
         AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
 $$;
-COMMENT ON FUNCTION pgquorum.failover IS 'elect another primary at once, without a hand-over';
+COMMENT ON FUNCTION pgquorum.failover IS 'elect another primary immediately, without a clean shutdown of the old one';
 
 CREATE OR REPLACE FUNCTION pgquorum.pause()
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
@@ -180,7 +180,7 @@ CREATE OR REPLACE FUNCTION pgquorum.pause()
     SELECT * FROM pgquorum.ask(pgquorum.node(), 'SELECT operation, what, target, state, message, begun, duration_ms FROM pause()')
         AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
 $$;
-COMMENT ON FUNCTION pgquorum.pause IS 'switch automatic failover off: only your orders change the primary';
+COMMENT ON FUNCTION pgquorum.pause IS 'pause automatic failover: only commands change the primary';
 
 CREATE OR REPLACE FUNCTION pgquorum.resume()
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
@@ -188,7 +188,7 @@ CREATE OR REPLACE FUNCTION pgquorum.resume()
     SELECT * FROM pgquorum.ask(pgquorum.node(), 'SELECT operation, what, target, state, message, begun, duration_ms FROM resume()')
         AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
 $$;
-COMMENT ON FUNCTION pgquorum.resume IS 'switch automatic failover on again';
+COMMENT ON FUNCTION pgquorum.resume IS 'resume automatic failover';
 
 CREATE OR REPLACE FUNCTION pgquorum.member_add(node text)
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
@@ -196,7 +196,7 @@ CREATE OR REPLACE FUNCTION pgquorum.member_add(node text)
     SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM member_add(%L)', $1))
         AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
 $$;
-COMMENT ON FUNCTION pgquorum.member_add IS 'let a new node join under the name node';
+COMMENT ON FUNCTION pgquorum.member_add IS 'allow a new node to join as node';
 
 CREATE OR REPLACE FUNCTION pgquorum.member_remove(node text)
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
@@ -204,7 +204,7 @@ CREATE OR REPLACE FUNCTION pgquorum.member_remove(node text)
     SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM member_remove(%L)', $1))
         AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
 $$;
-COMMENT ON FUNCTION pgquorum.member_remove IS 'take node out of the cluster, whether it runs or not; its data stay';
+COMMENT ON FUNCTION pgquorum.member_remove IS 'remove node, running or not, and keep its data';
 
 CREATE OR REPLACE FUNCTION pgquorum.backup()
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
@@ -212,7 +212,7 @@ CREATE OR REPLACE FUNCTION pgquorum.backup()
     SELECT * FROM pgquorum.ask(pgquorum.node(), 'SELECT operation, what, target, state, message, begun, duration_ms FROM backup()')
         AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
 $$;
-COMMENT ON FUNCTION pgquorum.backup IS 'make a base backup now, and every day at this hour';
+COMMENT ON FUNCTION pgquorum.backup IS 'take a base backup now, and daily at this hour';
 
 CREATE OR REPLACE FUNCTION pgquorum.transaction(id text)
     RETURNS TABLE (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
@@ -220,7 +220,7 @@ CREATE OR REPLACE FUNCTION pgquorum.transaction(id text)
     SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT operation, what, target, state, message, begun, duration_ms FROM transaction(%L)', $1))
         AS t (operation text, what text, target text, state text, message text, begun timestamptz, duration_ms bigint)
 $$;
-COMMENT ON FUNCTION pgquorum.transaction IS 'say whether the transaction id was committed, although the primary has changed';
+COMMENT ON FUNCTION pgquorum.transaction IS 'show whether transaction id committed, even across a failover';
 
 CREATE OR REPLACE FUNCTION pgquorum.store_put(key text, value text, if_version bigint DEFAULT -1, ttl interval DEFAULT NULL)
     RETURNS TABLE (version bigint)
@@ -228,7 +228,7 @@ CREATE OR REPLACE FUNCTION pgquorum.store_put(key text, value text, if_version b
     SELECT * FROM pgquorum.ask(pgquorum.node(), format('SELECT version FROM store_put(%L, %L, %L, %L)', $1, $2, $3, extract(epoch FROM $4) || 's'))
         AS t (version bigint)
 $$;
-COMMENT ON FUNCTION pgquorum.store_put IS 'keep value under key, and show its version';
+COMMENT ON FUNCTION pgquorum.store_put IS 'set key to value, and show its version';
 
 CREATE OR REPLACE FUNCTION pgquorum.store_get(key text, linearizable boolean DEFAULT false)
     RETURNS TABLE (value text, version bigint, ttl_ms bigint)
