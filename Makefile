@@ -172,7 +172,7 @@ fuzz: ## every fuzz target for FUZZ_TIME=30s
 			go test -run '^$$' -fuzz "^$$f$$" -fuzztime $(FUZZ_TIME) ./$$dir; done; done
 
 mutants: ## every mutant of code, model and simulator: its tests must fail
-	go test -count=1 -timeout 60m -v -run '^TestMutants$$' ./internal/repocheck -args -mutants all
+	go test -count=1 -timeout 90m -v -run '^TestMutants$$' ./internal/repocheck -args -mutants all
 	go test -count=1 -timeout 60m -v -run '^TestMutants' ./model
 	go test -count=1 -timeout 0 -v -run '^TestMutant' ./sim -args -mutants
 

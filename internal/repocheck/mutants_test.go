@@ -221,6 +221,7 @@ func TestMutants(t *testing.T) {
 			continue
 		}
 		t.Run(strings.ReplaceAll(m.name, " ", "_"), func(t *testing.T) {
+			t.Parallel()
 			found := m.run(t)
 			for _, want := range m.tests {
 				if !slices.Contains(found, want) {
