@@ -171,11 +171,13 @@ func (m *sourceMutant) run(t *testing.T) []string {
 	if m.tests[0] == "?" {
 		pattern = "."
 	}
-	args := []string{"test", "-overlay", overlay, "-count=1", "-vet=off", "-run", pattern, "./" + m.pkg}
+	unoptimised := "-gcflags=" + module + "/...=-N -l -dwarf=false" // compiling takes longer than most of these tests
+	args := []string{"test", "-overlay", overlay, unoptimised, "-count=1", "-vet=off", "-run", pattern, "./" + m.pkg}
 	if m.pkg == "cluster" { // what is found need not be small, nor kept
 		args = append(args, "-rapid.nofailfile", "-rapid.shrinktime=0s", "-rapid.seed=1", "-rapid.checks=3000")
 	}
 	cmd := exec.Command("go", args...)
+	cmd.Env = append(os.Environ(), "GOGC=400")
 	out, err := cmd.CombinedOutput()
 	if err == nil {
 		return nil

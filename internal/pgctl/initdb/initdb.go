@@ -170,7 +170,7 @@ func (m *initializer) initdb(ctx context.Context) error {
 		spec.Env = append(spec.Env, NSSWrapperEnv(filepath.Join(dir, "passwd"), durable.Replace)...)
 	}
 	spec.Env = append(spec.Env, "PGDATA="+m.DataDir)
-	spec.Args = m.settings.initdbArgs(m.bin("initdb"), from)
+	spec.Args = m.initdbArgs(m.bin("initdb"), from)
 	err := m.run(ctx, "initdb", spec)
 	if errors.Is(err, fs.ErrNotExist) {
 		return errors.New("initdb needs a shell, and this image has no /bin/sh: initialise the cluster, or the volume, with an image that has one")
