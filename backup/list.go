@@ -55,7 +55,7 @@ func (repo *Repository) print(ctx context.Context, w io.Writer) error {
 	if name := s.firstMissing(); name != "" {
 		fmt.Fprintf(w, "  the object %s is missing: nothing after it can be restored\n", repo.walKey(name))
 	} else {
-		fmt.Fprintf(w, "  any moment since %s; the latest is of %s\n", first.Format(listTimeLayout),
+		fmt.Fprintf(w, "  restorable from %s to %s\n", first.Format(listTimeLayout),
 			at.UTC().Format(listTimeLayout))
 	}
 	for _, b := range s.bases {

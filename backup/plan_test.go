@@ -57,7 +57,7 @@ func TestPlanRestore(t *testing.T) {
 	find("2026-12-25 12:00 UTC", "the backups in memory end at 2026-12-24T13:00:00Z, before 2026-12-25T12:00:00Z: name an earlier time, or set PGQUORUM_RESTORE=latest")
 	find("b-18@latest", "memory has no backups of b-18, but of a-18 (shop, Postgres 18, since 2026-12-24)")
 	var list strings.Builder
-	if err := PrintCatalog(t.Context(), &list, b); err != nil || !strings.Contains(list.String(), "any moment since 2026-12-24 12:00:01Z; the latest is of 2026-12-24 13:00:00Z") {
+	if err := PrintCatalog(t.Context(), &list, b); err != nil || !strings.Contains(list.String(), "restorable from 2026-12-24 12:00:01Z to 2026-12-24 13:00:00Z") {
 		t.Errorf("%s%v", &list, err)
 	}
 	// A failover that lost WAL leaves the newest base backup on an abandoned branch.
@@ -130,7 +130,7 @@ func TestMissingFile(t *testing.T) {
 			if (err != nil) != want || want && !strings.Contains(err.Error(), key) {
 				t.Errorf("latest: %v", err)
 			}
-			if strings.Contains(list.String(), key) != want || strings.Contains(list.String(), "any moment") == want {
+			if strings.Contains(list.String(), key) != want || strings.Contains(list.String(), "restorable from") == want {
 				t.Errorf("the list:\n%s", &list)
 			}
 		})
@@ -162,7 +162,7 @@ func TestHistoryFileDoesNotExtendWindow(t *testing.T) {
 	var list strings.Builder
 	err = errors.Join(repo.writeJSON(t.Context(), repo.baseMetadataKey(base.ID), base, false), repo.writeJSON(t.Context(), repo.walKey(lin.segmentName(100)), "", false),
 		repo.archiveHistory(t.Context(), lin), PrintCatalog(t.Context(), &list, b))
-	if err != nil || !strings.Contains(list.String(), "the latest is of 2026-12-24 13:00:00Z") {
+	if err != nil || !strings.Contains(list.String(), " to 2026-12-24 13:00:00Z") {
 		t.Errorf("%s%v", &list, err)
 	}
 }

@@ -225,7 +225,7 @@ func (a *Archiver) refreshCatalog(ctx context.Context, sched *baseScheduler, sta
 			b := bases[n-1]
 			out.Last = &cluster.BaseBackup{At: b.Began.Unix(), Node: cluster.NodeName(b.Node), Bytes: b.Bytes,
 				Stored: b.Stored}
-			out.Since = recoverableSince(names, lin, bases, sent).Unix()
+			out.Since = nextSecond(recoverableSince(names, lin, bases, sent)).Unix()
 		}
 		if tr.restoreTest = t.failureProblem(); tr.restoreTest == "" && !a.NoTrial && len(bases) > 0 {
 			tr.restoreTest = t.overdueProblem(time.Now(), repo.Began)

@@ -91,7 +91,7 @@ func primaryLine(d status.Doc) (key, text string) {
 	case d.Phase == status.PhaseForming:
 		return "primary", "unknown: this node is waiting to join the cluster. Run pgquorum status on another node"
 	case chosen >= 0:
-		return "primary", "none: " + d.Members[chosen].Name + " was chosen, and does not accept clients now"
+		return "primary", "none: " + d.Members[chosen].Name + " was elected, but is not accepting clients"
 	}
 	return "primary", "none, " + d.Phase
 }
@@ -99,12 +99,13 @@ func primaryLine(d status.Doc) (key, text string) {
 // describeBackups describes the recovery window, and when it was last tested.
 func describeBackups(b status.Backups) string {
 	at := func(clock string) string { return strings.Replace(clock[:min(16, len(clock))], "T", " ", 1) }
-	text := "none known yet: the first is not complete, or the bucket has not been read since the start"
+	since := strings.Replace(b.Since[:min(19, len(b.Since))], "T", " ", 1) // the minute alone would be too early to restore
+	text := "not known yet: the bucket is being read, or the first base backup is being taken and tested"
 	if b.Last == "" && b.Lacking != "" {
 		return b.Lacking
 	}
 	if b.Last != "" {
-		text = fmt.Sprintf("restorable to any time since %s UTC, %d s behind; newest base backup %s by %s, %d MB", at(b.Since), b.BehindS, at(b.Last), b.By, b.Bytes>>20)
+		text = fmt.Sprintf("restorable to any time since %s UTC, %d s behind; newest base backup %s by %s, %d MB", since, b.BehindS, at(b.Last), b.By, b.Bytes>>20)
 	}
 	if b.Tried != "" {
 		text += fmt.Sprintf("; restore test passed on %s, in %d s", at(b.Tried), b.TriedS)

@@ -10,11 +10,11 @@ import (
 
 func TestBackups(t *testing.T) {
 	taken := status.Backups{BehindS: 3, Last: "2026-12-24T00:08:12Z", By: "pg2", Bytes: 23 << 20, Since: "2026-12-24T00:08:15Z", Doing: "pg3: copying the data"}
-	const text = "restorable to any time since 2026-12-24 00:08 UTC, 3 s behind; newest base backup 2026-12-24 00:08 by pg2, 23 MB; now pg3: copying the data"
+	const text = "restorable to any time since 2026-12-24 00:08:15 UTC, 3 s behind; newest base backup 2026-12-24 00:08 by pg2, 23 MB; now pg3: copying the data"
 	lacking := taken
 	lacking.Lacking = "PGQUORUM_BACKUP is missing on pg3"
 	for want, b := range map[string]status.Backups{
-		"none known yet: the first is not complete, or the bucket has not been read since the start": {}, text: taken, text + ". " + lacking.Lacking: lacking,
+		"not known yet: the bucket is being read, or the first base backup is being taken and tested": {}, text: taken, text + ". " + lacking.Lacking: lacking,
 		lacking.Lacking: {Lacking: lacking.Lacking}, // the primary says nothing
 	} {
 		if got := describeBackups(b); got != want {

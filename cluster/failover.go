@@ -122,7 +122,7 @@ var inhibitRules = []Rule[LeaderView, LeaderOutcome]{
 }
 
 // PauseRemedy is the remedy for a paused cluster without a primary.
-const PauseRemedy = "`pgquorum switchover [NODE]` chooses a primary; `pgquorum resume` has the cluster choose one, now and later"
+const PauseRemedy = "`pgquorum switchover [NODE]` chooses a primary; `pgquorum resume` turns automatic failover back on"
 
 // electionReason returns why an election would be opened if the cluster were not paused, or "".
 func (v *LeaderView) electionReason() string { return Decide(causeRules, v).Outcome.Why }

@@ -322,7 +322,7 @@ func primaryRules() []Rule[NodeView, NodeOutcome] {
 		},
 		{
 			"R330", "5.6.a", "no promotion and no read-write start without a lease",
-			func(v *NodeView) bool { return v.primary() && !v.LeaseValid && !v.Serving && v.Running && !v.ReadWrite }, act(ActNone, "waiting for the lease"),
+			func(v *NodeView) bool { return v.primary() && !v.LeaseValid && !v.Serving && v.Running && !v.ReadWrite }, act(ActNone, "waiting for a majority to grant the lease"),
 		},
 		{
 			"R335", "5.5.h, 5.6.e", "Postgres is down: read the end of its WAL before it starts and others follow it",
@@ -352,7 +352,7 @@ func restartRules() []Rule[NodeView, NodeOutcome] {
 		},
 		{
 			"R373", "5.8", "no restart without a lease",
-			func(v *NodeView) bool { return v.primary() && !v.Running && !v.LeaseValid }, act(ActNone, "waiting for the lease"),
+			func(v *NodeView) bool { return v.primary() && !v.Running && !v.LeaseValid }, act(ActNone, "waiting for a majority to grant the lease"),
 		},
 		{
 			"R375", "5.8", "after a reboot of the host flushed WAL may be gone: if others may have it, they elect",

@@ -52,7 +52,7 @@ func TestLostNodes(t *testing.T) {
 	tc.waitOutput(first, "pgquorum health", "pgquorum recover", 0)
 	output := page.run("recover-dry-run")
 	t.Log(output)
-	if !strings.Contains(output, "The last commit that "+first+" has is of ") {
+	if !strings.Contains(output, "The last commit that "+first+" has is from ") {
 		t.Error("it does not report how new the data are")
 	}
 	page.setEnv("CLUSTER", output[strings.LastIndex(output, "recover ")+len("recover "):][:32])

@@ -107,7 +107,7 @@ func checkMembers(d status.Doc) status.Check {
 	if len(findings) > 0 {
 		return trouble("nodes", "%s", strings.Join(findings, "; "))
 	}
-	return ok("nodes", "no problems reported")
+	return ok("nodes", "no reachable node reports a problem")
 }
 
 // checkLinks checks that this node reaches every other node by name on the cluster port.
@@ -200,7 +200,7 @@ func checkVersions(d status.Doc) status.Check {
 	case len(findings) > 0:
 		return trouble("versions", "%s", strings.Join(findings, "; "))
 	case len(silent) > 0:
-		return unknown("versions", fmt.Errorf("%s neither serves nor streams", strings.Join(silent, ", ")))
+		return unknown("versions", fmt.Errorf("Postgres is neither serving nor streaming on %s", strings.Join(silent, ", ")))
 	case len(unchecked) > 0:
 		return status.Check{Name: "versions", State: Unknown, Text: strings.Join(unchecked, "; ")}
 	}

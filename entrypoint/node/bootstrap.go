@@ -192,7 +192,7 @@ func (n *node) missingOffers() map[cluster.NodeName]string {
 	why := tr.Unreached()
 	for _, l := range tr.Links() {
 		if l.Dialled {
-			why[l.Peer.Name] = "it is reachable, but has made no offer yet"
+			why[l.Peer.Name] = "it is reachable, but not ready yet"
 		}
 	}
 	return why

@@ -88,7 +88,7 @@ func checkPeerPorts(ctx context.Context, v *view.View) status.Check {
 		c.State, c.Text = doctor.Trouble, "does not reach the Postgres of "+strings.Join(bad, ", ")+": open that port between the nodes"
 	case len(down) > 0:
 		slices.Sort(down) // a node with a new volume is listed twice
-		c.State, c.Text = doctor.Unknown, "no Postgres to be reached on "+strings.Join(slices.Compact(down), ", ")
+		c.State, c.Text = doctor.Unknown, "cannot reach Postgres on "+strings.Join(slices.Compact(down), ", ")
 	case reached == 0:
 		c.Text = "no other node has Postgres"
 	default:

@@ -29,7 +29,7 @@ func TestCheckPeerPorts(t *testing.T) {
 		state, wantText string
 	}{
 		{nil, doctor.OK, "no other node"},
-		{[]view.Peer{peer("down", cluster.RoleDown), peer("down", cluster.RoleDown)}, doctor.Unknown, "reached on down"},
+		{[]view.Peer{peer("down", cluster.RoleDown), peer("down", cluster.RoleDown)}, doctor.Unknown, "reach Postgres on down"},
 		{[]view.Peer{peer("b", cluster.RoleServing), peer("a", cluster.RoleFollowing)}, doctor.OK, "the others"},
 		{[]view.Peer{peer("a", cluster.RoleServing), shut}, doctor.Trouble, "shut (dial tcp 127.0.0.2"},
 	} {

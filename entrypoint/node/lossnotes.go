@@ -45,7 +45,7 @@ func lastCommitNote(ctx context.Context, node, pgdata string, end cluster.Positi
 	case last.IsZero():
 		return fmt.Sprintf("The last commit that %s has is older than its checkpoint of %s UTC. ", node, c.CheckpointTime.UTC().Format(time.DateTime))
 	default:
-		return fmt.Sprintf("The last commit that %s has is of %s UTC. ", node, last.UTC().Format("2006-01-02 15:04:05.000"))
+		return fmt.Sprintf("The last commit that %s has is from %s UTC. ", node, last.UTC().Format("2006-01-02 15:04:05.000"))
 	}
 }
 

@@ -29,7 +29,7 @@ func TestContractLossNotes(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := lastCommitNote(t.Context(), "a", s.Data, end.Position); got != "The last commit that a has is of "+want+" UTC. " {
+		if got := lastCommitNote(t.Context(), "a", s.Data, end.Position); got != "The last commit that a has is from "+want+" UTC. " {
 			t.Errorf("%q, want %s", got, want)
 		}
 		if got := slotsNote(s.Data); !strings.Contains(got, ": cdc. ") {

@@ -121,7 +121,7 @@ func (n *node) saveKit(ctx context.Context) {
 			return
 		}
 		if ctx.Err() == nil {
-			n.log.Info("postgres binaries not saved to the volume: a newer image will not find them", "err", err, "reason", strings.TrimSpace(output.String()))
+			n.log.Info("could not save the postgres binaries for a major upgrade, will retry", "err", err, "reason", strings.TrimSpace(output.String()))
 		}
 		wait = kitRetryInterval
 	}

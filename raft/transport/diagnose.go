@@ -105,7 +105,7 @@ func (t *Transport) explainDialError(p Peer, err error) (kind, text string) {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return "listen", fmt.Sprintf("nothing listens on %s (connection refused)", address)
 	case errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.ENETUNREACH), isTimeout(err):
-		return "silent", fmt.Sprintf("no answer from %s: its machine is off or frozen, or nodes cannot reach that port (PGQUORUM_RAFT_PORT) of each other", address)
+		return "silent", fmt.Sprintf("no answer from %s: its machine is off or frozen, or a firewall blocks that port (PGQUORUM_RAFT_PORT)", address)
 	}
 	return "other", err.Error()
 }

@@ -40,7 +40,7 @@ func TestCrash(t *testing.T) {
 			s.MarkConnReset()
 		}
 		v := s.ServerLost()
-		if summarize(v.Tell) != c.toClient || summarize(v.Again) != c.again || (c.toClient != "") != bytes.Contains(v.Tell, []byte("may be the cause")) {
+		if summarize(v.Tell) != c.toClient || summarize(v.Again) != c.again || (c.toClient != "") != bytes.Contains(v.Tell, []byte("can cause a crash")) {
 			t.Errorf("%s: the client gets %q, the next server %q", c.name, v.Tell, summarize(v.Again))
 		}
 	}

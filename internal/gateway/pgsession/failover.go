@@ -14,8 +14,8 @@ const msgInDoubt = "the primary is down or unreachable, and has not answered: " 
 
 const (
 	msgNotCommitted   = "the primary is down or unreachable, and this transaction is not committed"
-	msgMayHaveCrashed = ". The primary crashed while this statement ran, so the statement may be the cause, as by exhausting memory: " +
-		"check `pgquorum explain` before you run it again"
+	msgMayHaveCrashed = ". The primary crashed or was fenced while this statement ran. A statement can cause a crash, as by " +
+		"exhausting memory: check `pgquorum explain` before you run it again"
 )
 
 // Errors for a client whose server is lost. The session survives an ERROR, but not a FATAL.
