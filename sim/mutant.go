@@ -94,6 +94,7 @@ type mutantSpec struct {
 	name     Mutant
 	maxSeeds int      // seeds within which it must be caught
 	with     []string // faults that happen in each run
+	scenario string   // played in place of random faults, which seldom arrange what the mutant needs
 	liveness bool     // it breaks liveness only
 	draft    bool     // it is not always caught yet, which is not a failure
 	opt      func(*Options)
@@ -151,7 +152,7 @@ var mutants = []mutantSpec{
 	{name: MutantArmed, maxSeeds: 400, with: []string{"kill", "cut replication"}, opt: faultsDuringGrowth},
 	{name: MutantName, maxSeeds: 400, draft: true, with: []string{"cut links only", "switchover"}, opt: fiveDataNodes},
 	{name: MutantSameInc, maxSeeds: 100, draft: true, with: []string{"wipe"}}, // since raft notices that its log lacks what was confirmed, this does no harm
-	{name: MutantOldBoot, maxSeeds: 200, with: []string{"roll back"}},
+	{name: MutantOldBoot, maxSeeds: 100, scenario: "rolled-back-volume.txt"},
 	{name: MutantMarker, maxSeeds: 200, with: []string{"forge resets", "kill", "kill and restart at once"}},
 	{name: MutantRewind, maxSeeds: 300, with: []string{"forge resets", "isolate"}},
 }

@@ -4,10 +4,12 @@ package sim
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/pgquorum/pgquorum/e2e/scenario"
 	"github.com/pgquorum/pgquorum/e2e/seed"
 )
 
@@ -29,14 +31,8 @@ func TestMutants(t *testing.T) {
 		t.Run(strings.ReplaceAll(string(m.name), " ", "_"), func(t *testing.T) {
 			began := time.Now()
 			for seed := uint64(1); seed <= uint64(m.maxSeeds); seed++ {
-				opt := seedOptions(seed)
-				opt.Mutant, opt.With = m.name, m.with
-				if m.opt != nil {
-					m.opt(&opt)
-				}
-				_, o := runSeed(t, opt)
-				if r := ViolatedRule(o.Err); r != "" && (r != "liveness" || m.liveness) {
-					t.Logf("%s: caught by seed %d after %s: %v", m.name, seed, time.Since(began).Round(time.Millisecond), o.Err)
+				if err := m.violation(t, seed); err != nil {
+					t.Logf("%s: caught by seed %d after %s: %v", m.name, seed, time.Since(began).Round(time.Millisecond), err)
 					return
 				}
 			}
@@ -47,6 +43,25 @@ func TestMutants(t *testing.T) {
 			t.Errorf("%s: not caught in %d seeds", m.name, m.maxSeeds)
 		})
 	}
+}
+
+// violation runs the mutant with one seed, and returns the failure that counts as catching it.
+func (m mutantSpec) violation(t *testing.T, seed uint64) error {
+	if m.scenario != "" {
+		all := loadScenarios(t, scenarioDir)
+		_, err := playScenario(t, all[slices.IndexFunc(all, func(s *scenario.Scenario) bool { return s.File == m.scenario })], seed, m.name)
+		return err
+	}
+	opt := seedOptions(seed)
+	opt.Mutant, opt.With = m.name, m.with
+	if m.opt != nil {
+		m.opt(&opt)
+	}
+	_, o := runSeed(t, opt)
+	if r := ViolatedRule(o.Err); r == "" || r == "liveness" && !m.liveness {
+		return nil
+	}
+	return o.Err
 }
 
 // TestMutantLSN plays a case that random seeds do not hit. The old primary comes back with WAL that nobody else has,

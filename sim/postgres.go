@@ -33,6 +33,7 @@ type dataDir struct {
 	highest    cluster.Timeline
 	crashed    bool             // a server has run that has not shut down
 	working    bool             // a rewind or an init is changing the directory
+	torn       bool             // a rewind was interrupted, and a mutant does not know
 	trusted    bool             // a mutant trusts a rewind that did nothing
 	viewTL     cluster.Timeline // what pg_stat_wal_receiver last showed (S0.8)
 	removed    int              // WAL before this record was removed
@@ -43,7 +44,7 @@ type dataDir struct {
 func (d *dataDir) interrupt(w *World) {
 	if w.opt.Mutant == MutantMarker { // some files are new, some are old, and nobody notices
 		d.recs = d.recs[:w.rng.IntN(len(d.recs)+1)]
-		d.flushed, d.working = len(d.recs), false
+		d.flushed, d.working, d.torn = len(d.recs), false, true
 		return
 	}
 	*d = dataDir{kind: cluster.DiskInterrupted}
@@ -147,6 +148,9 @@ type commit struct {
 }
 
 func (l *container) pgStart(rw bool) *postgres {
+	if l.vol.pg.torn {
+		l.w.check.fail("8.2", "Postgres starts on the half-rewound data directory of %s", l.n.name)
+	}
 	p := &postgres{w: l.w, l: l, d: l.vol.pg, rw: rw, progress: l.w.now, syncRepActive: !rw} // a standby lists a name that is nobody's
 	p.recoveryLimit = p.d.recoveryLimit()
 	p.replayed = min(len(p.d.recs), p.recoveryLimit)
