@@ -71,7 +71,7 @@ test: ## lint, unit tests, a slice of the simulation, contract tests on the newe
 
 test-slow: ## the rest of CI: govulncheck, simulation, model check, mutants, older Postgres, all container tests
 	@images/prepare go
-	@.ci/suite vulnerabilities simulation model mutants images contract-old containers
+	@.ci/suite vulnerabilities simulation model mutants images contract-rest containers
 
 unit: ## tests that need nothing but Go
 	@.ci/suite unit
@@ -95,7 +95,7 @@ model-large: ## the same with larger bounds: half an hour, 6 GB of memory
 	go test -count=1 -timeout 0 -v ./model -run TestWorlds -args -large
 
 contract: ## the tests against real Postgres 15, 17 and 18; CI runs only a part of them on 17
-	@PGQ_CONTRACT=all .ci/suite images contract contract-old
+	@PGQ_CONTRACT=all .ci/suite images contract contract-rest
 
 e2e: ## the tests on containers; one of them: RUN=TestName
 	@PGQ_E2E_RUN='$(RUN)' .ci/suite images containers

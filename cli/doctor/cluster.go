@@ -200,7 +200,7 @@ func checkVersions(d status.Doc) status.Check {
 	case len(findings) > 0:
 		return trouble("versions", "%s", strings.Join(findings, "; "))
 	case len(silent) > 0:
-		return unknown("versions", fmt.Errorf("Postgres is neither serving nor streaming on %s", strings.Join(silent, ", ")))
+		return unknown("versions", fmt.Errorf("no Postgres is serving or streaming on %s", strings.Join(silent, ", ")))
 	case len(unchecked) > 0:
 		return status.Check{Name: "versions", State: Unknown, Text: strings.Join(unchecked, "; ")}
 	}

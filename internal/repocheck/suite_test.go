@@ -50,14 +50,17 @@ func TestSuiteInParallel(t *testing.T) {
 
 // TestSuiteNamesTests: a test that the suite names and that is gone would pass by not running.
 func TestSuiteNamesTests(t *testing.T) {
-	out, err := suiteShell(t, `echo "$failover_test" "${untimed_tests[@]}"`)
+	out, err := suiteShell(t, `echo "$failover_test" "${untimed_tests[@]}" "${long_contract_tests[@]}"`)
 	if err != nil {
 		t.Fatal(err, out)
 	}
-	source := string((&contracts{t: t, dirs: map[string][]byte{}}).source("e2e"))
+	var source strings.Builder
+	for _, text := range texts(t) {
+		source.WriteString(text)
+	}
 	for name := range strings.FieldsSeq(out) {
-		if !strings.Contains(source, "\nfunc "+name+"(") {
-			t.Errorf(".ci/suite names %s, which e2e does not have", name)
+		if !strings.Contains(source.String(), "\nfunc "+name+"(") {
+			t.Errorf(".ci/suite names %s, which does not exist", name)
 		}
 	}
 }
