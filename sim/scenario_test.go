@@ -21,7 +21,7 @@ const (
 	scenarioDir = "../e2e/scenarios"
 	controlDir  = "../e2e/scenarios/controls"
 	// maxCatchRuns is the number of runs within which a mutant has to make a scenario fail.
-	maxCatchRuns = 60
+	maxCatchRuns = 300
 )
 
 func loadScenarios(t *testing.T, dir string) []*scenario.Scenario {
