@@ -125,7 +125,7 @@ func docs() map[string]status.Doc {
 	paused.Phase, paused.Paused, paused.WayOut = "promoted", true, "what `pgquorum status` says to do"
 
 	alone := electing
-	alone.Phase, alone.Leader, alone.Lacking = "promoted", "", "2 of 3 nodes are needed; start pg1 or pg3, or mend the network. The data of pg2 are here. Are the others lost for ever? If you have backups, look at them first (pgquorum backups): a restore may bring back more. Otherwise: pgquorum recover"
+	alone.Phase, alone.Leader, alone.Lacking = "promoted", "", "2 of 3 nodes are needed; start pg1 or pg3, or fix the network. The data of pg2 is here. Are the others permanently lost? If you have backups, check them first (pgquorum backups): a restore may bring back more. Otherwise: pgquorum recover"
 
 	forming := status.Doc{Node: "pg1", Version: "0.2.0", Phase: "forming", Forming: "waiting for pg2, pg3", Members: members(
 		status.Member{Name: "pg1", Role: status.RoleUnknown, State: status.StateWaiting, Linked: true, Version: "0.2.0"},

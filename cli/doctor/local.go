@@ -199,10 +199,10 @@ func checkLoad(proc string) status.Check {
 // maxLoadPerCPU is the highest tolerated load per CPU. Less is common on busy machines, and does not endanger leases.
 const maxLoadPerCPU = 4
 
-func judgeLoad(waiting float64, processors int) status.Check {
-	if waiting > float64(maxLoadPerCPU*processors) {
+func judgeLoad(waiting float64, cpus int) status.Check {
+	if waiting > float64(maxLoadPerCPU*cpus) {
 		return trouble("load", "the 5-minute load average is %.0f on %d CPUs: reduce the load "+
-			"or add CPUs. A node that stalls for PGQUORUM_LEASE loses its role", waiting, processors)
+			"or add CPUs. A node that stalls for PGQUORUM_LEASE loses its role", waiting, cpus)
 	}
 	return ok("load", "the 5-minute load average is at most %d per CPU", maxLoadPerCPU)
 }

@@ -94,7 +94,7 @@ const (
 type procLimiter struct {
 	idle          *atomic.Bool
 	changed       chan struct{}
-	setMaxProcs   func(processors int) (before int) // runtime.GOMAXPROCS
+	setMaxProcs   func(n int) (before int) // runtime.GOMAXPROCS
 	releaseMemory func()                            // subprocess.ReleaseMemory
 }
 

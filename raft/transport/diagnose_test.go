@@ -128,11 +128,11 @@ func TestOnlyMembersAreHeld(t *testing.T) {
 	a := startNode(t, auth, "pg1", func(o *Options) {
 		o.Holder, o.Logger = slow, slog.New(slog.NewTextHandler(&logged, nil))
 	})
-	stranger := startNode(t, other, "pg2", nil)
-	a.setPeers(stranger.peer("pg2"))
+	outsider := startNode(t, other, "pg2", nil)
+	a.setPeers(outsider.peer("pg2"))
 	poll(t, "a dial that failed", func() bool { return a.Unreached()["pg2"] != "" })
 	if len(slow.asked) != 0 || strings.Contains(logged.String(), "not held twice") {
-		t.Fatalf("the watchdog was asked to hold the socket of a stranger:\n%s", logged.String())
+		t.Fatalf("the watchdog was asked to hold the socket of a outsider:\n%s", logged.String())
 	}
 	b := startNode(t, auth, "pg3", nil)
 	a.setPeers(b.peer("pg3"))

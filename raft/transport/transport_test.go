@@ -338,8 +338,8 @@ func TestUnauthenticatedPeersAreRefusedAndLoggedOnce(t *testing.T) {
 	b := startNode(t, auth, "pg2", nil)
 	a.setPeers(b.peer("pg2"))
 	await(t, a.inbox, "link up", up("pg2", true))
-	stranger := startNode(t, other, "pg3", nil)
-	stranger.setPeers(a.peer("pg1"))
+	outsider := startNode(t, other, "pg3", nil)
+	outsider.setPeers(a.peer("pg1"))
 	poll(t, "five refusals", func() bool { return a.Refused() >= 5 })
 	plain, err := net.Dial("tcp", a.Addr().String())
 	if err != nil {
@@ -351,7 +351,7 @@ func TestUnauthenticatedPeersAreRefusedAndLoggedOnce(t *testing.T) {
 	if n := strings.Count(logged.String(), "connection refused"); n != 1 {
 		t.Fatalf("%d lines for one host:\n%s", n, logged.String())
 	}
-	if len(a.Links()) != 1 || len(stranger.Links()) != 0 {
+	if len(a.Links()) != 1 || len(outsider.Links()) != 0 {
 		t.Fatal("the foreign node disturbed something")
 	}
 	if !a.SendName("pg2", []byte("still here")) {

@@ -1,6 +1,6 @@
 \echo Use "CREATE EXTENSION pgquorum" or "ALTER EXTENSION pgquorum UPDATE" to load this file. \quit
 
--- Each function sends one statement to process 1 of its node, which answers in SQL too (package api/sql). They run as a superuser, because
+-- Each function sends one statement to PID 1 of its node, which answers in SQL too (package api/sql). They run as a superuser, because
 -- others may not use a connection without a password. So each pins its search path, and lets nobody choose where it connects.
 --
 -- The same file makes the extension and updates it. Who may use a function stays as it is, unless its columns have changed.
@@ -12,7 +12,7 @@ SELECT set_config('pgquorum.had', array(SELECT oid FROM pg_proc WHERE pronamespa
 -- The library of dblink, without the extension dblink: that one would let everybody connect from this server to others.
 CREATE OR REPLACE FUNCTION pgquorum.ask(node text, statement text) RETURNS SETOF record LANGUAGE c STRICT AS '$libdir/dblink', 'dblink_record';
 
--- How to reach process 1. Its socket is beside its other files where it has no place in /run. A connection of somebody's session, or a
+-- How to reach PID 1. Its socket is beside its other files where it has no place in /run. A connection of somebody's session, or a
 -- foreign server, that has the name of this text would be taken in its place: so nobody can know how it begins.
 CREATE OR REPLACE FUNCTION pgquorum.node() RETURNS text LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT concat('application_name=', gen_random_uuid(), ' port=5432 dbname=pgquorum connect_timeout=5 user=',
