@@ -41,6 +41,9 @@ func TestArchiveCommand(t *testing.T) {
 	tc.execAsPostgres(clone, "mv /backup/archive /backup/away")
 	tc.addNote("before the clone")
 	owed := tc.switchWAL()
+	// A clone of a standby begins at the last checkpoint that the standby has replayed, which must be after that segment.
+	tc.execAsPostgres(tc.primary(), "psql -Xqc CHECKPOINT")
+	tc.waitNotesOnAllNodes(tc.addNote("after the checkpoint"))
 	tc.must(tc.Wipe(tc.ctx, clone))
 	tc.must(tc.Up(tc.ctx, clone))
 	tc.waitRedundant(time.Minute)

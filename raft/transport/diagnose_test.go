@@ -132,7 +132,7 @@ func TestOnlyMembersAreHeld(t *testing.T) {
 	a.setPeers(outsider.peer("pg2"))
 	poll(t, "a dial that failed", func() bool { return a.Unreached()["pg2"] != "" })
 	if len(slow.asked) != 0 || strings.Contains(logged.String(), "not held twice") {
-		t.Fatalf("the watchdog was asked to hold the socket of a outsider:\n%s", logged.String())
+		t.Fatalf("the watchdog was asked to hold the socket of an outsider:\n%s", logged.String())
 	}
 	b := startNode(t, auth, "pg3", nil)
 	a.setPeers(b.peer("pg3"))
