@@ -95,7 +95,7 @@ type procLimiter struct {
 	idle          *atomic.Bool
 	changed       chan struct{}
 	setMaxProcs   func(n int) (before int) // runtime.GOMAXPROCS
-	releaseMemory func()                            // subprocess.ReleaseMemory
+	releaseMemory func()                   // subprocess.ReleaseMemory
 }
 
 func newProcLimiter() procLimiter {
