@@ -16,6 +16,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/pgquorum/pgquorum/cluster"
 	"github.com/pgquorum/pgquorum/e2e/docker"
 )
 
@@ -167,8 +168,9 @@ func (o origin) migrate(t *testing.T) {
 func (tc *testCluster) checkMigrated(o origin) {
 	tc.t.Helper()
 	p := tc.primary()
+	notArchive := " WHERE slot_name <> '" + cluster.SlotTarget{Command: true}.Slot() + "'" // with the old archive_command, we have one more
 	for sql, want := range map[string]string{
-		"SELECT string_agg(left(slot_name, 4), ' ') FROM pg_replication_slots":                   "pgq_ pgq_",
+		"SELECT string_agg(left(slot_name, 4), ' ') FROM pg_replication_slots" + notArchive:      "pgq_ pgq_",
 		"SELECT string_agg(rolname, ' ' ORDER BY rolname) FROM pg_roles WHERE rolname !~ '^pg_'": "app pgquorum pgquorum_local postgres",
 		"SELECT string_agg(datname, ' ' ORDER BY datname) FROM pg_database":                      "postgres template0 template1",
 	} {
