@@ -118,7 +118,7 @@ func allDisksFull(tc *testCluster) {
 	tc.waitWritable(p, false)
 	tc.waitOutput(p, "pgquorum status", "Writes resume automatically", 0)
 	tc.waitOutput(p, "pgquorum health --ready", "new writes are refused", 1)
-	ctx, cancel := tc.withTimeout(time.Minute) // it waits forever if the standbys had no room to replay
+	ctx, cancel := tc.withTimeout(time.Minute) // it waits forever if the standbys had no disk space to replay
 	defer cancel()
 	_, err = tc.sql(ctx, p, "begin read write; create table mine (); drop table mine; commit")
 	tc.must(err)

@@ -265,7 +265,7 @@ func (c *scenarioCluster) recordHeal(heal healFunc) {
 // Heal implements scenario.Faults.
 func (c *scenarioCluster) Heal(ctx context.Context) error {
 	c.mu.Lock()
-	frozen, mends := slices.Sorted(maps.Keys(c.frozen)), c.heals
+	frozen, heals := slices.Sorted(maps.Keys(c.frozen)), c.heals
 	c.heals = nil
 	c.mu.Unlock()
 	var errs []error
@@ -273,10 +273,10 @@ func (c *scenarioCluster) Heal(ctx context.Context) error {
 		errs = append(errs, c.Thaw(ctx, n))
 	}
 	healed := make(chan error)
-	for _, heal := range mends { // concurrently: partitions may overlap, and each heal verifies that its ports are reachable
+	for _, heal := range heals { // concurrently: partitions may overlap, and each heal verifies that its ports are reachable
 		go func() { healed <- heal(ctx) }()
 	}
-	for range mends {
+	for range heals {
 		errs = append(errs, <-healed)
 	}
 	return errors.Join(errs...)

@@ -281,7 +281,7 @@ func (e *simGateway) connect(g *gatewayClient, a gateway.Dial) {
 	})
 }
 
-// runTransactions sends a client's transactions to its server, one after the other.
+// runTransactions sends a client's transactions to its server, in sequence.
 func (e *simGateway) runTransactions(g *gatewayClient, p *postgres) {
 	g.transactions++
 	e.timeOutSession(g, p, g.transactions)

@@ -13,7 +13,7 @@ import (
 	"github.com/pgquorum/pgquorum/pgctl"
 )
 
-// Unacknowledged commits count as stalled since the last progress, even if the WAL senders exit one after the other.
+// Unacknowledged commits count as stalled since the last progress, even if the WAL senders exit one at a time.
 func TestCommitStall(t *testing.T) {
 	at := func(flushes ...cluster.LSN) (list []cluster.Sender) {
 		for _, f := range flushes {

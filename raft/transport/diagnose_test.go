@@ -79,7 +79,7 @@ func TestUnreachedReportsCause(t *testing.T) {
 	}
 }
 
-// A peer that is not there yet causes no warning: the containers of a cluster start one after the other. An
+// A peer that is not there yet causes no warning: the containers of a cluster start at different times. An
 // error that waiting cannot fix is logged at once.
 func TestStartingPeersAreNotLogged(t *testing.T) {
 	auth, other := testAuthority(t), testAuthority(t)
