@@ -1,4 +1,4 @@
 // SPDX-License-Identifier: Apache-2.0
 
-// Package cgroup reads the container's OOM kill count and process limit, from cgroup v2 or v1.
+// Package cgroup reads the container's OOM kill count and its process and memory limits, from cgroup v2 or v1.
 package cgroup
