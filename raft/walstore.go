@@ -58,6 +58,10 @@ type WALStore struct {
 	wal  *wal.WAL
 
 	snapReadErr error // the I/O error for which a possibly intact snapshot was skipped
+
+	listed  *walpb.Snapshot // the newest snapshot that the log lists
+	wasFull bool            // the log may have failed to allocate its next segment
+	idle    int             // calls of Save since the last one that wrote
 }
 
 // Exists reports whether dir holds a store. Creation is atomic, so a partial one does not count. An unreadable one
@@ -198,7 +202,8 @@ func (s *WALStore) newestSnapshot(valid []*walpb.Snapshot) (snap *raftpb.Snapsho
 }
 
 func (s *WALStore) open(snap *raftpb.Snapshot) error {
-	meta, hs, entries, err := s.readLog(walSnap(snap), true)
+	s.listed, s.wasFull = walSnap(snap), diskIsFull(s.opts.Dir)
+	meta, hs, entries, err := s.readLog(s.listed, true)
 	if err != nil {
 		return err
 	}
@@ -268,6 +273,9 @@ func (s *WALStore) validateLog(meta []byte, hs *raftpb.HardState, entries []*raf
 // Save implements LogStore. The order for a received snapshot is: file, record in the log, hard state, fsync, and
 // only then what is older may go. A crash anywhere leaves the state before or the state after.
 func (s *WALStore) Save(hs *raftpb.HardState, entries []*raftpb.Entry, snap *raftpb.Snapshot, mustSync bool) error {
+	if err := s.reopenAfterFullDisk(len(entries) > 0 || !etcdraft.IsEmptyHardState(hs) || !etcdraft.IsEmptySnap(snap)); err != nil {
+		return err
+	}
 	received := !etcdraft.IsEmptySnap(snap)
 	if received {
 		if err := s.recordSnapshot(snap); err != nil {
@@ -338,6 +346,7 @@ func (s *WALStore) listSnapshot(snap *raftpb.Snapshot) error {
 	if err := s.wal.SaveSnapshot(walSnap(snap)); err != nil {
 		return fmt.Errorf("record snapshot in log: %w", err)
 	}
+	s.listed = walSnap(snap)
 	return nil
 }
 

@@ -27,7 +27,7 @@ var errALPN = errors.New("the connection is not a link between nodes")
 // establish does everything up to the point where the link is usable. On an error but errALPN the link is closed; the
 // peer's Hello may be set even then.
 func (t *Transport) establish(ctx context.Context, raw *net.TCPConn, peer Peer, dialled bool) (*link, error) {
-	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout+t.opts.Doubt())
 	defer cancel()
 	l := t.newLink(raw, dialled)
 	l.peer = peer

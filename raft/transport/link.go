@@ -192,7 +192,7 @@ func (l *link) readLoop() error {
 type idleTimeoutReader struct{ l *link }
 
 func (p idleTimeoutReader) Read(b []byte) (int, error) {
-	if err := p.l.raw.SetReadDeadline(time.Now().Add(p.l.t.opts.Silence)); err != nil {
+	if err := p.l.raw.SetReadDeadline(time.Now().Add(p.l.t.opts.Silence + p.l.t.opts.Doubt())); err != nil {
 		return 0, err
 	}
 	return p.l.tls.Read(b)

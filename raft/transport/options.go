@@ -50,6 +50,10 @@ type Options struct {
 	// the connection is closed then. It may be nil if ServerTLS offers no such protocol.
 	Guest func(ctx context.Context, c *tls.Conn)
 
+	// Doubt returns how much is added to Silence and to the time for a handshake, because this machine is starved. It may
+	// be nil.
+	Doubt func() time.Duration
+
 	BackoffMin time.Duration // 20 ms
 	BackoffMax time.Duration // 500 ms
 	Ping       time.Duration // 1 s of silence of our own before we send a ping
@@ -77,6 +81,9 @@ func (o *Options) applyDefaults() error {
 	if o.Self == "" || o.Peers == nil || o.ServerTLS == nil || o.ClientTLS == nil || o.Hello == nil ||
 		o.Accept == nil || o.Handler == nil || o.Logger == nil {
 		return errors.New("start transport: an option is missing")
+	}
+	if o.Doubt == nil {
+		o.Doubt = func() time.Duration { return 0 }
 	}
 	if o.Mismatch == nil {
 		o.Mismatch = func(cluster.NodeName, cluster.Mismatch) {}

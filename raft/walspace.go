@@ -1,0 +1,47 @@
+// SPDX-License-Identifier: Apache-2.0
+
+package raft
+
+import (
+	"errors"
+	"fmt"
+	"syscall"
+)
+
+// diskIsFull reports whether the log's next segment may not fit into dir. It is a variable for tests.
+var diskIsFull = func(dir string) bool {
+	var vol syscall.Statfs_t
+	if syscall.Statfs(dir, &vol) != nil {
+		return false
+	}
+	return vol.Blocks != 0 && vol.Bavail*uint64(max(vol.Frsize, 1)) < 2*segmentBytes || vol.Files != 0 && vol.Ffree < 2
+}
+
+// allocationSaves is for how many heartbeats after a write the log may still be allocating its next segment.
+const allocationSaves = 100
+
+// reopenAfterFullDisk reopens the log once a full disk has space again. etcd's log allocates its next segment in advance
+// and only once: after a failure it would fail when it needs that segment, however much is free by then.
+func (s *WALStore) reopenAfterFullDisk(writes bool) error {
+	if s.idle++; writes {
+		s.idle = 0
+	}
+	was := s.wasFull
+	if !was && s.idle > allocationSaves {
+		return nil
+	}
+	if s.wasFull = diskIsFull(s.opts.Dir); !was || s.wasFull {
+		return nil
+	}
+	if err := errors.Join(s.wal.Sync(), s.wal.Close()); err != nil {
+		return fmt.Errorf("close write-ahead log: %w", err)
+	}
+	_, hs, _, err := s.readLog(s.listed, false)
+	if err != nil {
+		return err
+	}
+	if err := s.wal.Save(hs, nil); err != nil { // for the head of the next segment, as in open
+		return fmt.Errorf("save hard state: %w", err)
+	}
+	return nil
+}
